@@ -103,15 +103,15 @@ func (p *partition) acceptLocked(a *answer, n *notices) outcome {
 	if p.divergingLocked(a, n) {
 		return outcome{served: true}
 	}
-	before := p.pos.CaughtUp()
+	before := p.positionLocked().CaughtUp()
+	p.fetchSucceededLocked(a.version)
 	seen := p.pos.UpdatedAt
 	n.stable = p.endsLocked(a.wanted.epoch, a.part.LogStartOffset, a.part.LastStableOffset, a.part.HighWatermark)
 	if a.wanted.followed {
 		p.pos.UpdatedAt = seen // a follower may be cut off and behind; the sampler asks the leader
 	}
 	// Who reads up to an end must hear that it is reached already.
-	n.moved = n.moved || !before && p.pos.CaughtUp()
-	p.trouble.unknown = 0
+	n.moved = n.moved || !before && p.positionLocked().CaughtUp()
 	follows := p.preferLocked(a, n)
 	if len(a.part.RecordBatches) == 0 {
 		p.trouble.streak = 0

@@ -40,10 +40,7 @@ func newBroker(c *Consumer, id int32) *broker {
 
 // poke makes the loop look again at what it could fetch.
 func (b *broker) poke() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	signal(b.wake)
 }
 
 func (b *broker) add(p *partition) {

@@ -27,7 +27,7 @@ func (c *Consumer) AddConsumeTopics(topics ...string) {
 		}
 		return nil
 	})
-	c.meta.refresh()
+	c.meta.refreshNow()
 }
 
 // AddConsumePartitions reads partitions, each from the offset given. One that
@@ -48,7 +48,7 @@ func (c *Consumer) AddConsumePartitions(partitions map[string]map[int32]kgo.Offs
 		}
 		return nil
 	})
-	c.meta.refresh()
+	c.meta.refreshNow()
 }
 
 // RemoveConsumePartitions ends the reading of partitions: polls that begin

@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -55,6 +56,9 @@ type claim struct {
 	at    kgo.EpochOffset
 	moves int  // of the partition's progress when the offset was read
 	exact bool // the caller named the offset: it may go back
+
+	topicID [16]byte // of the log that at refers to; zero if unknown
+	derived bool     // taken from the position or the mark, not from an argument
 }
 
 // claims are the offsets of one commit.
@@ -67,7 +71,7 @@ func (s *commits) gather(pick func(*partition) (kgo.EpochOffset, bool)) claims {
 	for _, p := range s.c.allPartitions() {
 		p.mu.Lock()
 		if at, ok := pick(p); ok {
-			all[p.key()] = claim{p: p, at: at, moves: p.progress.moves}
+			all[p.key()] = claim{p: p, at: at, moves: p.progress.moves, topicID: p.topicID, derived: true}
 		}
 		p.mu.Unlock()
 	}
@@ -105,7 +109,7 @@ func (s *commits) explicit(offsets map[string]map[int32]kgo.EpochOffset) claims 
 			cl := claim{p: s.c.partition(topic, id), at: at, exact: true}
 			if cl.p != nil {
 				cl.p.mu.Lock()
-				cl.moves = cl.p.progress.moves
+				cl.moves, cl.topicID = cl.p.progress.moves, cl.p.topicID
 				cl.p.mu.Unlock()
 			}
 			all[key{topic: topic, partition: id}] = cl
@@ -114,12 +118,43 @@ func (s *commits) explicit(offsets map[string]map[int32]kgo.EpochOffset) claims 
 	return all
 }
 
+// ofRecords returns the offsets that acknowledge records. It leaves out records
+// of a deleted topic and reports them in stale.
+func (s *commits) ofRecords(rs []*kgo.Record) (all claims, stale error) {
+	all = make(claims)
+	for r := range highestPerLog(rs) {
+		cl, err := s.ofRecord(r)
+		k := key{topic: r.Topic, partition: r.Partition}
+		if err != nil {
+			stale = err
+		} else if other, ok := all[k]; !ok || cl.at.Offset >= other.at.Offset {
+			all[k] = cl
+		}
+	}
+	return all, stale
+}
+
+func (s *commits) ofRecord(r *kgo.Record) (claim, error) {
+	p := s.c.partition(r.Topic, r.Partition)
+	if p == nil {
+		return claim{at: kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, exact: true}, nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	at, topicID := p.commitOffsetLocked(r)
+	current := cmp.Or(p.topicID, s.c.group.topicID(p.topic)) // a new assignment has no ID yet
+	if topicID != noTopicID && topicID != current {
+		return claim{}, p.recreatedError()
+	}
+	return claim{p: p, at: p.pastLocked(at), moves: p.progress.moves, topicID: current}, nil
+}
+
 // nextLocked is what a commit of everything handed out commits.
 func (p *partition) nextLocked() kgo.EpochOffset {
 	if p.c.cfg.commitRecordsOnly {
 		return p.progress.handed
 	}
-	return kgo.EpochOffset{Epoch: p.pos.NextEpoch, Offset: p.pos.Next}
+	return p.positionOffsetLocked()
 }
 
 // dueLocked reports whether to commit an offset. Where reading goes on by itself

@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"context"
 	"math"
 
@@ -33,43 +34,22 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 	return c.group.commits.wait(ctx, c.group.commits.marked())
 }
 
-// CommitRecords commits that records have been worked on, and all records of
-// their partitions in front of them, and waits. It returns the first error. It
-// also passes the markers and aborted data behind the last of them. Records in
-// front of what is committed change nothing. A partition that is not this
-// member's any more is refused with REBALANCE_IN_PROGRESS.
+// CommitRecords commits the given records and all earlier records of their
+// partitions, waits, and returns the first error. The commit also passes the
+// markers and aborted data that follow the last record. Records below the
+// committed offset change nothing.
+//
+// A partition that this member no longer owns is refused with
+// REBALANCE_IN_PROGRESS. Records of a topic that has since been recreated are
+// refused with UNKNOWN_TOPIC_ID, and records lost to a log truncation commit the
+// truncation offset. Both checks need the Topic string of the polled record: a
+// record built with another string is taken to belong to the current log.
 func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 	if c.group == nil {
 		return c.cl.CommitRecords(ctx, rs...)
 	}
-	s := &c.group.commits
-	all := s.explicit(lastOf(rs))
-	for k, cl := range all {
-		if cl.p == nil {
-			continue
-		}
-		cl.p.mu.Lock()
-		cl.at, cl.exact = cl.p.pastLocked(cl.at), false
-		cl.p.mu.Unlock()
-		all[k] = cl
-	}
-	return s.wait(ctx, all)
-}
-
-// lastOf is one past the last of the records, by partition.
-func lastOf(rs []*kgo.Record) map[string]map[int32]kgo.EpochOffset {
-	last := make(map[string]map[int32]kgo.EpochOffset)
-	for _, r := range rs {
-		ps := last[r.Topic]
-		if ps == nil {
-			ps = make(map[int32]kgo.EpochOffset)
-			last[r.Topic] = ps
-		}
-		if at, ok := ps[r.Partition]; !ok || r.Offset >= at.Offset {
-			ps[r.Partition] = kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}
-		}
-	}
-	return last
+	all, stale := c.group.commits.ofRecords(rs)
+	return cmp.Or(c.group.commits.wait(ctx, all), stale)
 }
 
 func (s *commits) wait(ctx context.Context, all claims) (err error) {
@@ -140,20 +120,16 @@ func (c *Consumer) marking() bool {
 // kgo.AutoCommitMarks; it does nothing otherwise. A mark covers all records of
 // its partition in front of it. Marks never go back, and a record that was
 // handed out before a seek or in an earlier assignment, beyond what has been
-// handed out since, marks nothing.
+// handed out since, marks nothing. Neither does a record of a topic that has
+// since been recreated.
 func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 	if !c.marking() {
 		return
 	}
-	for len(rs) > 0 {
-		last, n := rs[0], 1 // the records of one partition most often stand together
-		for ; n < len(rs) && rs[n].Partition == last.Partition && rs[n].Topic == last.Topic; n++ {
-			if rs[n].Offset > last.Offset {
-				last = rs[n]
-			}
+	for r := range highestPerLog(rs) {
+		if p := c.partition(r.Topic, r.Partition); p != nil {
+			p.markRecord(r)
 		}
-		c.mark(last.Topic, last.Partition, kgo.EpochOffset{Epoch: last.LeaderEpoch, Offset: last.Offset + 1}, false)
-		rs = rs[n:]
 	}
 }
 
@@ -168,24 +144,27 @@ func (c *Consumer) MarkCommitOffsets(offsets map[string]map[int32]kgo.EpochOffse
 	}
 	for topic, ps := range offsets {
 		for id, at := range ps {
-			c.mark(topic, id, at, true)
+			if p := c.partition(topic, id); p != nil {
+				p.markOffset(at)
+			}
 		}
 	}
 }
 
-// mark marks an offset; a chosen one may lie ahead of the position, one that
-// comes from a record may not.
-func (c *Consumer) mark(topic string, id int32, at kgo.EpochOffset, chosen bool) {
-	p := c.partition(topic, id)
-	if p == nil {
-		return
-	}
+// markRecord marks the offset after r, unless it is ahead of the position.
+func (p *partition) markRecord(r *kgo.Record) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch {
-	case !chosen:
+	if at, topicID := p.commitOffsetLocked(r); topicID == noTopicID || topicID == p.topicID {
 		p.progress.setMark(at, p.pos.Next)
-	case p.progress.begun(p.pos.Next):
+	}
+}
+
+// markOffset marks an offset, which may be ahead of the position.
+func (p *partition) markOffset(at kgo.EpochOffset) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.progress.begun(p.pos.Next) {
 		p.progress.setMark(at, math.MaxInt64)
 	}
 }

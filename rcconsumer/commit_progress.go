@@ -19,7 +19,15 @@ type progress struct {
 
 	mark   kgo.EpochOffset
 	marked bool
-	runs   []run // handed out and not below the mark, in offset order
+	// provisional is set while mark is only the target of a backward seek. A record
+	// mark at or above markFloor, the mark before that seek, replaces it.
+	provisional bool
+	markFloor   int64
+
+	metadata string // of the group's commit, as last fetched or committed
+
+	runs        []run // returned offsets from trackedFrom on, in offset order
+	trackedFrom int64 // below this offset, a gap in runs proves nothing; -1 before the start is known
 
 	moves   int  // how often reading was moved
 	moved   bool // by SetOffsets, so that the place itself is worth a commit
@@ -40,19 +48,24 @@ const maxRuns = 1024
 
 // newProgress begins at an offset, -1 if it is not known yet.
 func newProgress(committed kgo.EpochOffset) progress {
-	return progress{start: -1, handed: noOffset, committed: committed}
+	return progress{start: -1, trackedFrom: -1, handed: noOffset, committed: committed}
 }
 
 // begin notes where reading starts, which is no move.
 func (g *progress) begin(at kgo.EpochOffset) {
 	g.start, g.handed = at.Offset, at
 	g.holding = false
-	g.runs = nil
+	g.runs, g.trackedFrom = nil, at.Offset
 }
 
 // move notes that reading goes on elsewhere. Marks made before mean nothing any
 // more.
 func (g *progress) move(at kgo.EpochOffset, byUser bool) {
+	if g.marked && !g.provisional {
+		g.markFloor = g.mark.Offset
+	}
+	g.markFloor = min(g.markFloor, at.Offset)
+	g.provisional = byUser && at.Offset <= g.handed.Offset
 	g.begin(at)
 	g.mark, g.marked = at, byUser
 	g.moves++
@@ -65,7 +78,11 @@ func (g *progress) move(at kgo.EpochOffset, byUser bool) {
 // commit has to go back.
 func (g *progress) jump(from int64, to kgo.EpochOffset) {
 	held, holding, rewound := g.held, g.holding, g.rewound
+	mark, marked := g.mark, g.marked
 	g.move(to, false)
+	if marked && mark.Offset <= to.Offset {
+		g.mark, g.marked = mark, true
+	}
 	if to.Offset >= from {
 		g.held, g.holding, g.rewound = held, holding, rewound
 	}
@@ -102,10 +119,17 @@ func (g *progress) handOut(first, last int64, epoch, epochBefore int32) {
 // handed out since reading began here, or was moved here, is of an earlier
 // assignment or from before a seek.
 func (g *progress) setMark(at kgo.EpochOffset, limit int64) {
-	if at.Offset > limit || g.marked && at.Offset < g.mark.Offset || at.Offset < g.start {
+	floor := min(g.start, g.committed.Offset)
+	switch {
+	case g.provisional:
+		floor = max(floor, g.markFloor)
+	case g.marked:
+		floor = g.mark.Offset
+	}
+	if at.Offset < floor || at.Offset > limit {
 		return
 	}
-	g.mark, g.marked = at, true
+	g.mark, g.marked, g.provisional = at, true, false
 	g.forget(at.Offset)
 }
 
@@ -122,13 +146,19 @@ func (g *progress) forget(offset int64) {
 	for i < len(g.runs) && g.runs[i].last < offset {
 		i++
 	}
-	g.runs = g.runs[i:]
+	if i > 0 {
+		g.trackedFrom = g.runs[i-1].last + 1
+		g.runs = g.runs[i:]
+	}
 }
 
 // past is the lowest offset from at on that is not invisible: at itself if a
 // record handed out has it, else the next such record, else next, where the
-// position stands.
+// position stands. An offset below the tracked range is not extended.
 func (g *progress) past(at, next kgo.EpochOffset) kgo.EpochOffset {
+	if g.trackedFrom < 0 || at.Offset < g.trackedFrom {
+		return at
+	}
 	if at.Offset >= g.handed.Offset {
 		if next.Offset > at.Offset {
 			return next
@@ -189,9 +219,9 @@ func (g *progress) commit(at kgo.EpochOffset, moves int) {
 	}
 	g.rewound, g.moved = false, false
 	if g.marked && g.mark.Offset < at.Offset {
-		g.mark = at
-		g.forget(at.Offset)
+		g.mark, g.provisional = at, false
 	}
+	g.forget(at.Offset)
 	if g.holding && g.held.Offset < at.Offset {
 		g.held = at
 	}

@@ -76,12 +76,16 @@ type envelope struct {
 	all     claims
 	auto    bool // nobody asked for it
 	refused []kmsg.OffsetCommitRequestTopic
+
+	restored map[string]map[int32]kgo.EpochOffset // see restoreTopics
+	sent     []kmsg.OffsetCommitRequestTopic
 }
 
 // answered notes what was accepted before it tells done, which sees what was
 // refused here answered like the rest.
 func (e *envelope) answered(done commitFunc) func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {
 	return func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		e.dropKgoRefusals(req, resp)
 		e.s.heard(req, resp, err)
 		if resp != nil {
 			nameTopics(req, resp)
@@ -111,6 +115,7 @@ func (e *envelope) note(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitRe
 			}
 			if cl.p != nil && accepted[k] {
 				cl.p.committed(kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, cl.moves)
+				cl.p.setCommitMetadata(rp.Metadata)
 			}
 		}
 	}
@@ -174,7 +179,7 @@ func (e *envelope) judge(topic string, id int32) verdict {
 		return p.judgeLocked(cl, e.auto)
 	case e.s.c.cl.Context().Err() != nil:
 		return sent // it is not, and kgo says why: the client is closed
-	case p == nil && cl.p == nil && !slices.Contains(e.s.c.cl.GetConsumeTopics(), topic) && !e.s.c.group.guard.gaveUp(topic):
+	case p == nil && cl.p == nil && !slices.Contains(e.s.c.cl.GetConsumeTopics(), topic) && !e.s.c.group.guard.gaveUp(topic) && !e.s.c.group.renewing(topic):
 		return sent
 	default:
 		return refused
@@ -193,38 +198,29 @@ func (p *partition) judgeLocked(cl claim, auto bool) verdict {
 	}
 }
 
-// context carries the look at ownership to kgo, behind what the caller's own
-// context carries there. With a nil context kgo would wait forever and let
-// nobody join meanwhile.
+// context returns ctx with our pre-commit function wrapped around the caller's.
+// With a nil context kgo would wait forever and block rebalances.
 func (e *envelope) context(ctx context.Context) context.Context {
 	if ctx == nil {
 		ctx = e.s.c.cl.Context()
 	}
-	return commitContext{Context: ctx, own: kgo.PreCommitFnContext(context.Background(), func(req *kmsg.OffsetCommitRequest) error {
-		e.keepOwned(req)
-		return nil
-	})}
+	return commitContext{Context: ctx, e: e}
 }
 
 type commitContext struct {
 	context.Context
-	own context.Context // answers for kgo's key alone
+	e *envelope
 }
 
+type preCommitFunc = func(*kmsg.OffsetCommitRequest) error
+
+// preCommitProbe has a value for kgo's private pre-commit key and for no other.
+var preCommitProbe = kgo.PreCommitFnContext(context.Background(), func(*kmsg.OffsetCommitRequest) error { return nil })
+
 func (c commitContext) Value(k any) any {
-	type preCommit = func(*kmsg.OffsetCommitRequest) error
-	own, ok := c.own.Value(k).(preCommit)
-	if !ok {
+	if preCommitProbe.Value(k) == nil {
 		return c.Context.Value(k)
 	}
-	theirs, ok := c.Context.Value(k).(preCommit)
-	if !ok {
-		return own
-	}
-	return func(req *kmsg.OffsetCommitRequest) error {
-		if err := theirs(req); err != nil {
-			return err
-		}
-		return own(req)
-	}
+	callers, _ := c.Context.Value(k).(preCommitFunc)
+	return func(req *kmsg.OffsetCommitRequest) error { return c.e.preCommit(req, callers) }
 }

@@ -27,6 +27,7 @@ type Consumer struct {
 	budget  *budget
 	limits  limits
 	pauses  pauses
+	origins origins
 	meta    *metadata
 	resets  *resetter
 	listing throttles // of questions to ListOffsets
@@ -47,6 +48,8 @@ type Consumer struct {
 	polls     atomic.Int32 // polls in progress
 	pollEnded moment       // when the last one returned
 	stirred   atomic.Bool  // a loop over Records took a record since that was noted
+
+	failureReported moment // by requestFailed
 
 	out    handOut
 	stable bell // rings when a last stable offset changed

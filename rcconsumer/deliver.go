@@ -108,9 +108,9 @@ func (p *partition) decodeLocked() bool {
 		if len(q.kept) == 0 {
 			return q.err != nil
 		}
-		k, gen := q.kept[0], p.gen
+		k, gen, topic := q.kept[0], p.gen, p.recordTopicLocked()
 		p.mu.Unlock()
-		records, err := p.decode(k, q.broker)
+		records, err := p.decode(k, topic, q.broker)
 		p.mu.Lock()
 		if p.gen != gen {
 			p.giveUpLocked(records)
@@ -144,9 +144,9 @@ func (p *partition) giveUpLocked(records []*kgo.Record) {
 }
 
 // decode decodes one kept batch, sent by broker; no lock is held.
-func (p *partition) decode(k pass.Kept, broker int32) ([]*kgo.Record, error) {
+func (p *partition) decode(k pass.Kept, topic string, broker int32) ([]*kgo.Record, error) {
 	d := pass.Decoder{
-		Topic: p.topic, Partition: p.id,
+		Topic: topic, Partition: p.id,
 		Custom: p.c.cfg.decompressor, MaxBatchBytes: p.c.cfg.maxDecompressed, Pools: p.c.cfg.pools,
 	}
 	if p.c.report.wantsRead {

@@ -2,14 +2,20 @@ package rcconsumer
 
 import "time"
 
-// probing finds out whether anything is left below the last stable offset. An
-// empty answer there can mean two things: other partitions used up the answer's
-// size, or compaction removed everything up to the end. To tell them apart the
-// partition is asked for alone, twice.
+// probing is the state of a partition that gets empty responses below its end
+// offset. Other partitions may have filled the response, a read from tiered
+// storage may be slow or over quota, or compaction may have removed the tail of
+// the log. The tail counts as read only if tail_check.go rules out tiered
+// storage and two requests for this partition alone are empty as well.
 type probing struct {
-	due     bool
-	empties int   // empty answers to a request for this partition alone
-	end     int64 // the smallest end of these answers, exclusive
+	since time.Time // of the first empty response; zero if there is none
+
+	check     tailCheckState
+	checkedAt time.Time
+
+	due     bool  // the next request is for this partition alone
+	empties int   // empty responses to such requests
+	end     int64 // their smallest end offset, exclusive
 }
 
 const probesNeeded = 2
@@ -54,8 +60,19 @@ func (p *partition) quietLocked() {
 }
 
 func (p *partition) probeLocked(alone bool, end int64, n *notices) {
+	now := time.Now()
+	if p.probe.since.IsZero() {
+		p.probe.since = now
+	}
+	if p.probe.check != tailLocal {
+		if p.probe.check == tailUnproven && now.Sub(p.probe.checkedAt) >= tailCheckInterval {
+			p.probe.check, n.awaits = tailCheckDue, true
+		}
+		p.quietLocked()
+		return
+	}
 	if !alone {
-		p.probe = probing{due: true}
+		p.probe.due = true
 		return
 	}
 	if p.probe.empties == 0 || end < p.probe.end {

@@ -14,10 +14,11 @@ const (
 	isolationCommitted   int8 = 1
 )
 
-// question is one partition whose end is asked for.
+// question is one partition of a ListOffsets request.
 type question struct {
-	key   key   // by topic name
-	epoch int32 // leader epoch of the asker, -1 to ask whoever leads
+	key       key   // by topic name
+	epoch     int32 // leader epoch of the asker, -1 to ask whoever leads
+	timestamp int64
 }
 
 // ends is the answer of one leader, with every partition asked for.
@@ -25,35 +26,50 @@ type ends map[key]listed
 
 func (p *partition) key() key { return key{topic: p.topic, partition: p.id} }
 
-// listEnds asks one leader, once, for the ends of partitions: the last stable
-// offsets at isolationCommitted, the high watermarks at isolationUncommitted.
-// The error is that of the whole request. Other than [Consumer.list] it goes to
-// the leader named and is not retried, so that its cost is known.
+// listEnds is listOffsets for background requests, which yield to offset resets
+// at a broker that throttles.
 func (c *Consumer) listEnds(ctx context.Context, leader int32, isolation int8, of []question) (ends, error) {
 	defer c.listing.enter(ctx, leader, false)()
-	resp, err := c.cl.Broker(int(leader)).Request(ctx, endsRequest(isolation, of))
+	return c.listOffsets(ctx, leader, isolation, of)
+}
+
+// listOffsets sends one ListOffsets request to a leader, with kgo's timeout and
+// without retries: kgo's retries would hold back all partitions while one fails.
+// The error is that of the whole request.
+func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8, of []question) (ends, error) {
+	resp, err := endsRequest(isolation, of).RequestWith(ctx, c.cl.Broker(int(leader)))
 	if err != nil {
-		return nil, fmt.Errorf("list offsets of broker %d: %w", leader, err)
+		return nil, fmt.Errorf("ListOffsets to broker %d: %w", leader, err)
 	}
-	answer := resp.(*kmsg.ListOffsetsResponse) //nolint:forcetypeassert // kgo answers a ListOffsetsRequest with nothing else
-	c.listing.note(leader, time.Duration(answer.ThrottleMillis)*time.Millisecond)
-	e := make(ends, len(of))
-	if answer.Version < minListVersion {
-		return e, &VersionError{Request: "ListOffsets", Got: answer.Version, Need: minListVersion}
+	c.listing.note(leader, time.Duration(resp.ThrottleMillis)*time.Millisecond)
+	if resp.Version < minListVersion {
+		return nil, &VersionError{Request: "ListOffsets", Got: resp.Version, Need: minListVersion}
 	}
-	for _, q := range of {
-		e[q.key] = listed{offset: -1, epoch: -1, err: q.key.listError(errLeftOut)}
-	}
-	for i := range answer.Topics {
-		for j := range answer.Topics[i].Partitions {
-			p := &answer.Topics[i].Partitions[j]
-			k := key{topic: answer.Topics[i].Topic, partition: p.Partition}
-			if _, asked := e[k]; asked {
-				e[k] = k.listedOf(p, false)
-			}
+	parts := make(map[key]*kmsg.ListOffsetsResponseTopicPartition, len(of))
+	for _, t := range resp.Topics {
+		for i := range t.Partitions {
+			parts[key{topic: t.Topic, partition: t.Partitions[i].Partition}] = &t.Partitions[i]
 		}
 	}
-	return e, nil
+	results := make(ends, len(of))
+	for _, q := range of {
+		results[q.key] = q.result(parts[q.key], resp.Version)
+	}
+	return results, nil
+}
+
+// result reads one partition of a response. A special timestamp that the broker
+// does not support finds nothing.
+func (q question) result(p *kmsg.ListOffsetsResponseTopicPartition, version int16) listed {
+	switch {
+	case p == nil:
+		return listed{offset: -1, epoch: -1, timestamp: -1, err: q.key.listError(errLeftOut)}
+	case q.timestamp == timestampNewest && version < minNewestVersion,
+		q.timestamp == timestampLocalStart && version < minLocalStartVersion:
+		return listed{offset: -1, epoch: -1, timestamp: -1}
+	default:
+		return q.key.listedOf(p, q.timestamp >= 0 || q.timestamp == timestampNewest)
+	}
 }
 
 func endsRequest(isolation int8, of []question) *kmsg.ListOffsetsRequest {
@@ -70,7 +86,7 @@ func endsRequest(isolation int8, of []question) *kmsg.ListOffsetsRequest {
 			req.Topics = append(req.Topics, t)
 		}
 		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.CurrentLeaderEpoch, p.Timestamp = q.key.partition, q.epoch, timestampEnd
+		p.Partition, p.CurrentLeaderEpoch, p.Timestamp = q.key.partition, q.epoch, q.timestamp
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
 	return req

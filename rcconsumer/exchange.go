@@ -75,7 +75,7 @@ func (b *broker) remember(pl *plan, resp *kmsg.FetchResponse) {
 	full := b.session.full
 	b.session.answered(resp, time.Now())
 	if !full {
-		b.unchanged(pl, bytesIn(resp))
+		b.unchanged(pl, resp)
 		return
 	}
 	for i := range pl.wanted {
@@ -104,6 +104,7 @@ func (b *broker) failed(ctx context.Context, err error) {
 	if b.told.fresh(err, now) {
 		b.c.report.fetchError("", -1, err)
 	}
+	b.c.requestFailed(err)
 	if isTooLarge(err) {
 		b.c.inject("", -1, err) // would fail again in the same way, for ever
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // group makes the consumer a member of a consumer group. kgo runs the
@@ -22,6 +21,10 @@ type group struct {
 	renewals
 	membership
 	ready chan struct{} // closed when callbacks may use the consumer
+
+	// fetchedMetadata passes commit metadata from onOffsetFetch to offsetsFetched,
+	// which kgo calls next on the same goroutine.
+	fetchedMetadata map[key]*string
 }
 
 // newGroup returns nil if the options name no group.
@@ -52,6 +55,7 @@ func (g *group) options() []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.ConsumeStartOffset(atStart), kgo.ConsumeResetOffset(atStart),
 		kgo.OnPartitionsAssigned(g.assigned),
+		kgo.OnOffsetsFetched(g.onOffsetFetch),
 		kgo.AdjustFetchOffsetsFn(g.offsetsFetched),
 		kgo.OnPartitionsRevoked(g.revoked),
 		kgo.OnPartitionsLost(g.lost),
@@ -63,13 +67,6 @@ func (g *group) options() []kgo.Opt {
 	}
 	if fn := cfg.blocked; fn != nil {
 		opts = append(opts, kgo.OnPartitionsCallbackBlocked(func(ctx context.Context, _ *kgo.Client) { fn(ctx, g.c) }))
-	}
-	if fn := cfg.fetched; fn != nil {
-		opts = append(opts, kgo.OnOffsetsFetched(func(ctx context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
-			<-g.ready
-			g.named()
-			return fn(ctx, g.c, resp)
-		}))
 	}
 	return opts
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // assigned makes the new partitions known, so that the user can seek in them.
@@ -16,6 +17,11 @@ func (g *group) assigned(ctx context.Context, _ *kgo.Client, added map[string][]
 		for _, id := range ids {
 			g.await(topic, id)
 		}
+	}
+	if len(added) > 0 && g.joined.isSet() {
+		// kgo fetches offsets by topic ID, and a member that read no partition of a
+		// topic has had no reason to notice its recreation.
+		g.c.cl.ForceMetadataRefresh()
 	}
 	g.joins()
 	if fn := g.c.cfg.assigned; fn != nil {
@@ -28,12 +34,29 @@ func (g *group) assigned(ctx context.Context, _ *kgo.Client, added map[string][]
 	}
 }
 
+// onOffsetFetch records the metadata of the group's commits and calls the
+// application's OnOffsetsFetched.
+func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
+	<-g.ready
+	g.named() // the callbacks that follow may be slow
+	g.fetchedMetadata = make(map[key]*string)
+	for _, rg := range resp.Groups {
+		for _, t := range rg.Topics {
+			for _, rp := range t.Partitions {
+				g.fetchedMetadata[key{topic: t.Topic, partition: rp.Partition}] = rp.Metadata
+			}
+		}
+	}
+	if fn := g.c.cfg.fetched; fn != nil {
+		return fn(ctx, g.c, resp)
+	}
+	return nil
+}
+
 // offsetsFetched begins to read partitions: at the group's commits, or where the
 // options say. Partitions that are read already were taken out and assigned
 // anew: they begin anew too. Nothing is left for kgo to consume.
 func (g *group) offsetsFetched(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-	<-g.ready
-	g.named() // the group has answered; what follows may be slow and the caller's
 	fetched := make(map[key]bool)
 	committed := make(map[key]kgo.EpochOffset)
 	for topic, ps := range offsets {
@@ -62,12 +85,14 @@ func (g *group) offsetsFetched(ctx context.Context, offsets map[string]map[int32
 			if !ok {
 				at = noOffset
 			}
-			g.begin(topic, id, specOf(o), at)
+			start := specOf(o)
+			start.stored = ok || o != g.c.cfg.startAsSet
+			g.begin(topic, id, start, at)
 		}
 	}
 	g.leftOut(fetched)
 	g.inSession()
-	g.c.meta.refresh()
+	g.c.meta.refreshNow()
 	return nil, nil //nolint:nilnil // an empty map: kgo has nothing to consume
 }
 
@@ -95,6 +120,7 @@ func (g *group) begin(topic string, id int32, start offsetSpec, committed kgo.Ep
 		p = g.await(topic, id)
 		p.started(start, committed)
 	}
+	p.setCommitMetadata(g.fetchedMetadata[p.key()])
 	c.place(p)
 	if start.at == atCommitted && p.rests() {
 		c.inject(topic, id, fmt.Errorf("topic %s partition %d: %w", topic, id, errNoCommittedOffset))
@@ -103,14 +129,7 @@ func (g *group) begin(topic string, id int32, start offsetSpec, committed kgo.Ep
 
 // await makes a partition known that waits for the group's offset.
 func (g *group) await(topic string, id int32) *partition {
-	p := g.c.ensure(topic, id, offsetSpec{at: atAssigned})
-	retired := g.ids(topic)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.phase == assigned {
-		p.retired = retired
-	}
-	return p
+	return g.c.ensure(topic, id, offsetSpec{at: atAssigned})
 }
 
 func (p *partition) rests() bool {

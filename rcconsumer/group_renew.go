@@ -1,7 +1,6 @@
 package rcconsumer
 
 import (
-	"slices"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -11,29 +10,33 @@ import (
 // such a topic under its old ID until somebody purges it.
 type renewals struct {
 	mu      sync.Mutex
-	retired map[string][][16]byte // earlier IDs by name, the newest last
-	purged  map[string]bool       // by the caller, and not added again since
+	ids     map[string][16]byte // the latest accepted ID of each topic
+	renewed map[string]bool     // purged from kgo by renew, and not read again yet
+	purged  map[string]bool     // by the caller, and not added again since
 }
 
-// retire remembers that an ID is out of use, and reports whether that is news.
-func (r *renewals) retire(topic string, id [16]byte) bool {
+// setTopicID records the ID under which a topic is read, or is about to be read
+// after a renewal.
+func (r *renewals) setTopicID(topic string, id [16]byte, renewing bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if slices.Contains(r.retired[topic], id) {
-		return false
+	if r.ids == nil {
+		r.ids, r.renewed = make(map[string][16]byte), make(map[string]bool)
 	}
-	if r.retired == nil {
-		r.retired = make(map[string][][16]byte)
-	}
-	ids := append(r.retired[topic], id)
-	r.retired[topic] = ids[max(0, len(ids)-maxRetired):]
-	return true
+	r.ids[topic], r.renewed[topic] = id, renewing
 }
 
-func (r *renewals) ids(topic string) [][16]byte {
+func (r *renewals) topicID(topic string) [16]byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.retired[topic])
+	return r.ids[topic]
+}
+
+// renewing reports whether kgo may lack the topic although it is still subscribed.
+func (r *renewals) renewing(topic string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.renewed[topic] && !r.purged[topic]
 }
 
 // want and unwant note what the caller adds and purges.
@@ -61,17 +64,16 @@ func (r *renewals) wanted(topic string) bool {
 // renew takes a topic up anew that has another ID than before. Nothing that was
 // read of the old one is handed out or committed any more; the group says where
 // to begin, as for a topic that has just been added.
-func (g *group) renew(topic string, old [16]byte) {
-	if !g.retire(topic, old) {
-		return
-	}
+func (g *group) renew(topic string, id [16]byte) {
+	g.setTopicID(topic, id, true)
 	c := g.c
 	c.report.log(kgo.LogLevelWarn, "a topic was deleted and created again, and is taken up anew", "topic", topic)
 	c.releaseTopic(topic)
 	c.last.Go(func() {
 		c.cl.PurgeTopicsFromConsuming(topic)
 		if g.wanted(topic) && !g.guard.gaveUp(topic) {
-			c.cl.AddConsumeTopics(topic) // does nothing for a pattern, which finds the topic again
+			c.cl.AddConsumeTopics(topic)
+			c.cl.ForceMetadataRefresh() // a pattern finds the topic only this way
 		}
 	})
 }

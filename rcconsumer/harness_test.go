@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/goleak"
 
@@ -232,3 +233,13 @@ func (h *resetHook) all() [][2]int64 {
 
 // noWait is the nil context, with which polls take what is there.
 var noWait context.Context
+
+// configure sets a config of [topic].
+func (w *world) configure(name, value string) {
+	w.t.Helper()
+	cl := w.client()
+	defer cl.Close()
+	resps, err := kadm.NewClient(cl).AlterTopicConfigs(w.t.Context(), []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
+	require.NoError(w.t, err)
+	require.NoError(w.t, resps[0].Err)
+}

@@ -55,6 +55,10 @@ const (
 	// CauseUnreadable: what a broker sends for a partition cannot be read. It is
 	// asked for again.
 	CauseUnreadable Cause = "data_unreadable"
+	// CauseNoData: Fetch responses below the end offset have held no records and
+	// no error for two seconds. Tiered storage does this while remote reads are
+	// slow or over quota. The consumer keeps fetching.
+	CauseNoData Cause = "no_data_below_end"
 	// CauseStopped: an error was handed out that only SetOffsets ends.
 	CauseStopped Cause = "partition_stopped"
 	// CauseNotPolled: records wait, and nobody has polled for a minute.
@@ -88,6 +92,7 @@ var causeWords = []struct {
 	{CauseListOffsets, "offsets cannot be listed"},
 	{CauseFetch, "fetching fails"},
 	{CauseUnreadable, "data cannot be read"},
+	{CauseNoData, "the broker returns no records below the end offset; reads from tiered storage may be slow or over quota"},
 	{CauseStopped, "a partition is stopped until SetOffsets"},
 	{CauseNotPolled, "records wait for a poll"},
 	{CauseBlocked, "blocked by an open transaction"},

@@ -63,6 +63,9 @@ func (p *partition) findingsLocked(now time.Time, paused bool, f findings) {
 	if !told && now.Sub(heard) > lateAfter*p.c.cfg.stableInterval {
 		f.add(CauseLate, at, heard, "")
 	}
+	if since := p.probe.since; p.phase == fetching && !since.IsZero() && now.Sub(since) >= noDataAfter {
+		f.add(CauseNoData, at, since, fmt.Sprintf("fetch offset %d", p.fetchOffset))
+	}
 	if p.blockedLocked(now) {
 		f.add(CauseBlocked, at, p.heldSince, fmt.Sprintf("last stable offset %d, high watermark %d", p.pos.LastStableOffset, p.pos.HighWatermark))
 	}
@@ -74,12 +77,14 @@ const (
 	// lateAfter is in intervals of StableOffsetInterval, within which two
 	// attempts to learn the ends of a partition are made.
 	lateAfter = 3
+	// noDataAfter is how long empty responses last before Health reports them.
+	noDataAfter = 2 * time.Second
 )
 
 // blockedLocked reports whether everything readable was read, and an open
 // transaction has held back the rest for long.
 func (p *partition) blockedLocked(now time.Time) bool {
-	return !p.pos.readUncommitted && p.phase == fetching && p.pos.HeldBack() > 0 && p.pos.CaughtUp() &&
+	return !p.pos.readUncommitted && p.phase == fetching && p.pos.HeldBack() > 0 && p.positionLocked().CaughtUp() &&
 		!p.heldSince.IsZero() && now.Sub(p.heldSince) >= p.c.cfg.blockedAfter
 }
 

@@ -51,12 +51,12 @@ func (c *Consumer) Lag() []PartitionLag {
 func (p *partition) lag(now time.Time) PartitionLag {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l := PartitionLag{Topic: p.topic, Partition: p.id, Position: p.pos}
+	l := PartitionLag{Topic: p.topic, Partition: p.id, Position: p.positionLocked()}
 	ms, buffered := p.oldestLocked()
 	switch {
 	case buffered && ms >= 0:
 		l.OldestUnread = max(1, now.Sub(time.UnixMilli(ms)))
-	case buffered || !p.pos.CaughtUp():
+	case buffered || !l.CaughtUp():
 		l.OldestUnread = unknownAge
 	}
 	return l

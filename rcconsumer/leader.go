@@ -1,9 +1,6 @@
 package rcconsumer
 
 import (
-	"fmt"
-	"slices"
-
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -33,6 +30,9 @@ func (m *metadata) adopt(topic string, t *kmsg.MetadataResponseTopic) (complete 
 // answer without it proves nothing.
 func (m *metadata) lead(p *partition, topicID [16]byte, meta *kmsg.MetadataResponseTopicPartition) (complete bool) {
 	k := p.key()
+	if !m.c.identify(p, topicID) {
+		return false
+	}
 	if meta == nil {
 		m.failed(k, kerr.UnknownTopicOrPartition)
 		return false
@@ -41,9 +41,6 @@ func (m *metadata) lead(p *partition, topicID [16]byte, meta *kmsg.MetadataRespo
 		m.failed(k, err)
 	} else {
 		delete(m.told, k)
-	}
-	if !m.c.identify(p, topicID) {
-		return false
 	}
 	moved, behind := p.leads(meta.Leader, meta.LeaderEpoch)
 	if moved {
@@ -61,73 +58,6 @@ func leaderError(p *kmsg.MetadataResponseTopicPartition) error {
 		return err
 	}
 	return kerr.LeaderNotAvailable
-}
-
-// maxRetired is how many earlier topic IDs of a name are remembered.
-const maxRetired = 8
-
-// identify compares the topic's ID with the one known, and starts a partition
-// anew if its topic was deleted and created again under the same name: nothing
-// of the old topic's offsets means anything in the new one. It reports false
-// if the answer is about a topic that is gone already, from a broker that is
-// behind.
-func (c *Consumer) identify(p *partition, id [16]byte) (current bool) {
-	p.mu.Lock()
-	old := p.topicID
-	switch {
-	case p.gone, old == id, id == [16]byte{}:
-		p.mu.Unlock()
-		return true
-	case slices.Contains(p.retired, id):
-		p.mu.Unlock()
-		return false
-	case old == [16]byte{}:
-		p.topicID = id
-		p.mu.Unlock()
-		return true
-	}
-	if c.group != nil {
-		p.mu.Unlock()
-		c.group.renew(p.topic, old)
-		return true
-	}
-	p.topicID = id
-	p.retired = append(p.retired, old)
-	p.retired = p.retired[max(0, len(p.retired)-maxRetired):]
-	var n notices
-	p.beginAnewLocked(&n)
-	n.ready = p.deliverableLocked()
-	p.mu.Unlock()
-	c.tell(p, &n)
-	return true
-}
-
-// beginAnewLocked reads a recreated topic by the reset policy: from its start
-// unless the policy names a place.
-func (p *partition) beginAnewLocked(n *notices) {
-	p.leader, p.leaderEpoch, p.endsEpoch = noLeader, -1, -1 // epochs begin anew
-	p.follow = following{replica: noLeader}
-	p.forgetEndsLocked(-1, -1)
-	if p.c.cfg.reset.noReset {
-		err := fmt.Errorf("topic %s partition %d: the topic was deleted and created again: %w", p.topic, p.id, kerr.UnknownTopicID)
-		p.dropLocked()
-		p.stopLocked(err)
-		p.handOutLocked(err, n)
-		return
-	}
-	spec := p.c.cfg.reset
-	if spec.at == atRewind {
-		spec = offsetSpec{at: atStart, epoch: -1}
-	}
-	from := p.pos.Next
-	p.pos.Next, p.pos.NextEpoch = -1, -1
-	p.beginLocked(spec)
-	if p.phase == awaiting {
-		n.awaits = true
-		p.want.anew, p.want.from = true, from
-	} else {
-		n.reset = &reset{from: from, to: p.fetchOffset}
-	}
 }
 
 // setLeaderLocked adopts what metadata or a broker's hint says, if it is not

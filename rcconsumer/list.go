@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -24,9 +23,10 @@ const (
 
 // Special timestamps of ListOffsets.
 const (
-	timestampEnd    = -1
-	timestampStart  = -2
-	timestampNewest = -3
+	timestampEnd        = -1
+	timestampStart      = -2
+	timestampNewest     = -3
+	timestampLocalStart = -4
 )
 
 // minListVersion is the first ListOffsets version that knows isolation levels.
@@ -35,8 +35,8 @@ const minListVersion = 2
 // minNewestVersion is the first that knows the newest record (KIP-734).
 const minNewestVersion = 7
 
-// listTimeout bounds one round of ListOffsets.
-const listTimeout = 15 * time.Second
+// minLocalStartVersion is the first that knows the local log start (KIP-405).
+const minLocalStartVersion = 8
 
 // listed is the answer to a query.
 type listed struct {
@@ -85,8 +85,10 @@ func (j *job) asks(cfg *config, q query) bool {
 		return false
 	}
 	switch q {
-	case queryStart, queryEnd:
+	case queryStart:
 		return true
+	case queryEnd:
+		return j.want.outOfRange || spec.byTime || spec.at != atStart || spec.relative > 0
 	case queryHighWatermark:
 		return j.want.outOfRange
 	case queryNewest:
@@ -128,81 +130,46 @@ func (j *job) timestamp(cfg *config, q query) int64 {
 // back goes d back in time, but never to a timestamp with a special meaning.
 func back(ms int64, d time.Duration) int64 { return max(ms-d.Milliseconds(), 1) }
 
-// list asks q for all jobs and notes the answers in them.
-func (c *Consumer) list(ctx context.Context, q query, jobs []*job) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
-	defer cancel()
-	req := kmsg.NewPtrListOffsetsRequest()
-	if !c.cfg.readUncommitted && q != queryHighWatermark {
-		req.IsolationLevel = isolationCommitted
+// asksAfter reports whether the job needs a query that follows q.
+func (j *job) asksAfter(cfg *config, q query) bool {
+	for q++; q < queries; q++ {
+		if j.asks(cfg, q) {
+			return true
+		}
 	}
-	byKey := make(map[key]*job, len(jobs))
-	topics := make(map[string]int)
+	return false
+}
+
+// list sends q for the jobs that need it and stores the results in them.
+func (c *Consumer) list(ctx context.Context, leader int32, q query, jobs []*job) {
+	var questions []question
 	for _, j := range jobs {
-		byKey[j.p.key()] = j
-		j.answers[q] = listed{offset: -1, epoch: -1, timestamp: -1, err: errLeftOut}
-		i, ok := topics[j.p.topic]
-		if !ok {
-			i = len(req.Topics)
-			topics[j.p.topic] = i
-			t := kmsg.NewListOffsetsRequestTopic()
-			t.Topic = j.p.topic
-			req.Topics = append(req.Topics, t)
+		if j.asks(&c.cfg, q) {
+			questions = append(questions, question{key: j.p.key(), epoch: j.leaderEpoch, timestamp: j.timestamp(&c.cfg, q)})
 		}
-		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition = j.p.id
-		p.Timestamp = j.timestamp(&c.cfg, q)
-		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}
-	for _, shard := range c.cl.RequestSharded(ctx, req) {
-		if resp, ok := shard.Resp.(*kmsg.ListOffsetsResponse); ok && shard.Err == nil {
-			c.listing.note(shard.Meta.NodeID, time.Duration(resp.ThrottleMillis)*time.Millisecond)
+	if len(questions) == 0 {
+		return
+	}
+	isolation := isolationCommitted
+	if c.cfg.readUncommitted || q == queryHighWatermark {
+		isolation = isolationUncommitted
+	}
+	defer c.listing.enter(ctx, leader, true)()
+	defer c.meta.watch(time.Second)() // the leader may have moved or died
+	results, err := c.listOffsets(ctx, leader, isolation, questions)
+	for _, j := range jobs {
+		switch {
+		case !j.asks(&c.cfg, q):
+		case err != nil:
+			j.answers[q].err = j.p.key().listError(err)
+		default:
+			j.answers[q] = results[j.p.key()]
 		}
-		noteShard(shard, q, byKey)
 	}
 }
 
 var errNegativeOffset = errors.New("the broker listed a negative offset")
-
-func noteShard(shard kgo.ResponseShard, q query, byKey map[key]*job) {
-	err := shard.Err
-	resp, ok := shard.Resp.(*kmsg.ListOffsetsResponse)
-	if err == nil && ok && resp.Version < minListVersion {
-		err = &VersionError{Request: "ListOffsets", Got: resp.Version, Need: minListVersion}
-	}
-	if err != nil {
-		failShard(shard.Req, q, byKey, err)
-		return
-	}
-	for i := range resp.Topics {
-		t := &resp.Topics[i]
-		for k := range t.Partitions {
-			p := &t.Partitions[k]
-			j := byKey[key{topic: t.Topic, partition: p.Partition}]
-			switch {
-			case j == nil:
-			case q == queryNewest && resp.Version < minNewestVersion:
-				j.answers[q] = listed{offset: -1, epoch: -1, timestamp: -1} // taken for now
-			default:
-				j.answers[q] = j.p.key().listedOf(p, q == queryTime || q == queryNewest)
-			}
-		}
-	}
-}
-
-func failShard(req kmsg.Request, q query, byKey map[key]*job, err error) {
-	r, ok := req.(*kmsg.ListOffsetsRequest)
-	if !ok {
-		return
-	}
-	for i := range r.Topics {
-		for k := range r.Topics[i].Partitions {
-			if j := byKey[key{topic: r.Topics[i].Topic, partition: r.Topics[i].Partitions[k].Partition}]; j != nil {
-				j.answers[q].err = j.wrap(err)
-			}
-		}
-	}
-}
 
 // listedOf reads one partition's answer. Only a search by time may find nothing.
 func (k key) listedOf(p *kmsg.ListOffsetsResponseTopicPartition, byTime bool) listed {
@@ -214,8 +181,4 @@ func (k key) listedOf(p *kmsg.ListOffsetsResponseTopicPartition, byTime bool) li
 		return listed{offset: -1, epoch: -1, timestamp: -1, err: k.listError(err)}
 	}
 	return listed{offset: p.Offset, epoch: p.LeaderEpoch, timestamp: p.Timestamp}
-}
-
-func (j *job) wrap(err error) error {
-	return j.p.key().listError(err)
 }

@@ -15,8 +15,9 @@ import (
 // metadata keeps leaders, topic IDs and the partitions of whole topics up to
 // date, on a goroutine that lives as long as the consumer.
 type metadata struct {
-	c    *Consumer
-	wake chan struct{} // capacity 1
+	c      *Consumer
+	wake   chan struct{} // capacity 1
+	urgent chan struct{} // capacity 1; ends the pause between two requests
 
 	// Of the goroutine alone:
 	failures int
@@ -31,15 +32,19 @@ type metadata struct {
 const refreshEvery = 100 * time.Millisecond
 
 func newMetadata(c *Consumer) *metadata {
-	return &metadata{c: c, wake: make(chan struct{}, 1), told: make(map[key]toldError), missing: make(map[string]time.Time)}
+	return &metadata{
+		c: c, wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
+		told: make(map[key]toldError), missing: make(map[string]time.Time),
+	}
 }
 
 // refresh asks for metadata soon.
-func (m *metadata) refresh() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+func (m *metadata) refresh() { signal(m.wake) }
+
+// refreshNow is refresh without the rate limit, for a new assignment.
+func (m *metadata) refreshNow() {
+	signal(m.wake)
+	signal(m.urgent)
 }
 
 // watch asks for metadata when d has passed, and every second after that,
@@ -74,7 +79,7 @@ func (m *metadata) run(ctx context.Context) {
 		}
 		started := time.Now()
 		wait = m.update(ctx)
-		sleep(ctx, refreshEvery-time.Since(started), nil)
+		sleep(ctx, refreshEvery-time.Since(started), m.urgent)
 	}
 }
 
@@ -82,7 +87,9 @@ func (m *metadata) run(ctx context.Context) {
 // woken before.
 func (m *metadata) update(ctx context.Context) time.Duration {
 	named, all := m.c.subscribed()
-	if len(named) == 0 && !all {
+	// kgo matches a group's patterns, and says nothing if it cannot log in.
+	connecting := m.c.group != nil && !m.c.watch.first.isSet()
+	if len(named) == 0 && !all && !connecting {
 		m.ails.ended()
 		m.topics.turn()
 		return m.c.cfg.metadataMaxAge
@@ -92,6 +99,7 @@ func (m *metadata) update(ctx context.Context) time.Duration {
 	if err != nil {
 		m.failures++
 		m.failedToAsk(err)
+		m.c.requestFailed(fmt.Errorf("metadata: %w", err))
 		m.tell(key{partition: -1}, fmt.Errorf("metadata: %w", err), false)
 		return backoff(m.failures, 250*time.Millisecond, 2500*time.Millisecond)
 	}
@@ -201,8 +209,14 @@ func (m *metadata) failed(k key, err error) {
 		wrapped = fmt.Errorf("topic %s partition %d: metadata: %w", k.topic, k.partition, err)
 	}
 	stays := !kerr.IsRetriable(err)
-	if m.tell(k, wrapped, stays) && (stays || m.c.cfg.keepRetryable) {
+	if !m.tell(k, wrapped, stays) {
+		return
+	}
+	if stays || m.c.cfg.keepRetryable {
 		m.c.injectAsked(k, wrapped)
+	}
+	if m.c.group != nil && m.c.cfg.regex {
+		m.c.cl.ForceMetadataRefresh() // kgo removes a deleted topic from the subscription
 	}
 }
 

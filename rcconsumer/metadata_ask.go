@@ -21,11 +21,9 @@ type metadataAnswer struct {
 	err  error
 }
 
-// request returns the first answer that comes. The end of its time, which is
-// short at first, also ends connections on which nothing comes any more.
+// request returns the first response that arrives. The timeouts are kgo's.
 func (m *metadata) request(ctx context.Context, named []string, all bool) (*kmsg.MetadataResponse, error) {
-	limit := m.c.cfg.requestTimeout
-	ctx, cancel := context.WithTimeout(ctx, min(limit, backoff(m.failures+1, metadataAsks*metadataPatience, limit)))
+	ctx, cancel := context.WithCancel(ctx)
 	var asks sync.WaitGroup
 	defer asks.Wait()
 	defer cancel()
@@ -65,7 +63,7 @@ func firstAnswer(answers <-chan metadataAnswer, ask func()) (*kmsg.MetadataRespo
 // ask asks one broker; kgo chooses another one each time.
 func (m *metadata) ask(ctx context.Context, named []string, all bool) (*kmsg.MetadataResponse, error) {
 	req := kmsg.NewPtrMetadataRequest()
-	req.AllowAutoTopicCreation = m.c.cfg.autoCreate
+	req.AllowAutoTopicCreation = m.c.cfg.autoCreate && !all && m.c.subscribedByName(named)
 	if !all {
 		req.Topics = make([]kmsg.MetadataRequestTopic, 0, len(named))
 		for _, name := range named {
@@ -73,8 +71,10 @@ func (m *metadata) ask(ctx context.Context, named []string, all bool) (*kmsg.Met
 			t.Topic = kmsg.StringPtr(name)
 			req.Topics = append(req.Topics, t)
 		}
-		// Through kgo's cache, so that kgo's own ListOffsets follows; never
-		// from the cache, since we ask when we doubt it.
+	}
+	if !all && req.AllowAutoTopicCreation == m.c.cfg.autoCreate {
+		// This path reports a failure after fewer retries, but it always uses the
+		// client's AllowAutoTopicCreation. No cached entry is young enough.
 		return m.c.cl.RequestCachedMetadata(ctx, req, time.Nanosecond)
 	}
 	return req.RequestWith(ctx, m.c.cl)

@@ -103,18 +103,18 @@ func (j *job) afterLoss(cfg *config, start, end int64) (to listed, lost bool) {
 	return to.within(first, listed{offset: end, epoch: -1}), true
 }
 
-// firstReset is where a partition goes that has read nothing yet. Without a
-// policy for that (a rewind has nothing to rewind from) it is the nearest bound
-// of what may be read, as kgo documents for exact offsets.
+// firstReset returns the reset offset of a partition that has returned no record.
+// A rewind has nothing to rewind from and goes to the log start. Only a start
+// option beyond the end goes to the end, as kgo.ConsumeStartOffset documents.
 func (j *job) firstReset(cfg *config, first listed, end int64) listed {
 	last := listed{offset: end, epoch: -1}
 	switch {
 	case cfg.reset.at != atRewind:
 		return j.place(cfg.reset).within(first, last)
-	case j.want.from < first.offset:
-		return first
-	default:
+	case j.want.startOption && j.want.from > end:
 		return j.answers[queryEnd].within(first, last)
+	default:
+		return first
 	}
 }
 
@@ -132,6 +132,8 @@ func (j *job) place(spec offsetSpec) listed {
 		to = end.plus(spec.relative)
 	case spec.at >= 0:
 		to = listed{offset: max(0, added(spec.at, spec.relative)), epoch: -1}
+	case spec.relative <= 0:
+		return start
 	default: // the start, and a rewind from where nothing was read
 		to = start.plus(spec.relative)
 	}

@@ -103,3 +103,11 @@ func backoff(n int, first, most time.Duration) time.Duration {
 // minBackoff is the shortest pause after a failed request, whatever
 // kgo.RetryBackoffFn says: nothing may spin.
 const minBackoff = 20 * time.Millisecond
+
+// signal wakes the receiver of a channel of capacity 1 without blocking.
+func signal(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}

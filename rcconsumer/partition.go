@@ -38,16 +38,19 @@ type partition struct {
 	gone bool // no longer read; nothing changes any more
 
 	phase phase
-	want  want // how to find the fetch offset, while awaiting
+	start offsetSpec // the start offset, or the target of the latest seek
+	want  want       // how to find the fetch offset, while awaiting
 
-	leader      int32 // noLeader if unknown
-	leaderEpoch int32
-	follow      following
-	rewinds     int // Metadata answers in a row that named an older epoch
-	topicID     [16]byte
-	retired     [][16]byte // earlier IDs of the topic's name, the newest last
-	listing     bool       // ListOffsets is on its way
-	asked       int32      // leader that is being asked where fetchEpoch ends, noLeader if none is
+	leader       int32 // noLeader if unknown
+	leaderEpoch  int32
+	follow       following
+	rewinds      int // Metadata answers in a row that named an older epoch
+	topicID      [16]byte
+	idMismatches int   // Metadata responses in a row with another topic ID
+	idRejected   bool  // the latest Fetch response rejected topicID
+	everFetched  bool  // a Fetch has succeeded
+	listing      int32 // leader with a ListOffsets request in flight, or noLeader
+	asked        int32 // leader that is being asked where fetchEpoch ends, noLeader if none is
 
 	fetchOffset int64 // end of the last scanned batch
 	fetchEpoch  int32 // leader epoch of that batch, or of what lies in front of a start; -1 unknown
@@ -73,16 +76,17 @@ type partition struct {
 	lastTime  time.Time // timestamp of the last record handed out since the last seek
 
 	// Of a group's partition:
-	progress progress
-	sought   *kgo.EpochOffset // where SetOffsets moved it while assigned
-	leaving  bool             // nothing more is handed out
-	lost     bool             // nothing more is committed
+	progress    progress
+	recordTopic string           // cached result of origins.topicName
+	sought      *kgo.EpochOffset // where SetOffsets moved it while assigned
+	leaving     bool             // nothing more is handed out
+	lost        bool             // nothing more is committed
 }
 
 func newPartition(c *Consumer, topic string, id int32, start offsetSpec) *partition {
 	p := &partition{
 		topic: topic, id: id, c: c, leader: noLeader, leaderEpoch: -1, endsEpoch: -1,
-		follow: following{replica: noLeader}, asked: noLeader, fetchEpoch: -1, began: time.Now(),
+		follow: following{replica: noLeader}, listing: noLeader, asked: noLeader, fetchEpoch: -1, began: time.Now(),
 	}
 	p.pos = Position{
 		Next: -1, NextEpoch: -1, LogStartOffset: -1, LastStableOffset: -1, HighWatermark: -1, Committed: -1,
@@ -97,12 +101,15 @@ func newPartition(c *Consumer, topic string, id int32, start offsetSpec) *partit
 
 // beginLocked starts to read at the place spec names.
 func (p *partition) beginLocked(spec offsetSpec) {
+	p.start = spec
 	if spec.at == atAssigned {
 		p.phase = assigned
 		return
 	}
 	if at, ok := spec.exact(); ok {
 		p.seekLocked(at, spec.epoch)
+		p.progress.begin(p.positionOffsetLocked())
+		p.doubtLocked() // the log may have been truncated since the epoch was stored
 		return
 	}
 	p.awaitLocked(want{spec: spec})
@@ -116,7 +123,7 @@ func (p *partition) seekLocked(at int64, epoch int32) {
 	p.dropLocked()
 	p.phase = fetching
 	p.fetchFromLocked(at, epoch)
-	p.doubtLocked() // whoever remembers an epoch may remember a log that is gone
+	p.doubted = false
 	p.pos.Next, p.pos.NextEpoch = at, p.fetchEpoch
 	p.pos.readTo = 0
 	p.lastTime = time.Time{}
@@ -125,7 +132,6 @@ func (p *partition) seekLocked(at int64, epoch int32) {
 	p.ails.decode.ended()
 	p.ails.stopped.ended()
 	p.parked = time.Time{}
-	p.progress.begin(kgo.EpochOffset{Epoch: p.pos.NextEpoch, Offset: at})
 	if p.leaving {
 		p.restLocked()
 	}
@@ -159,7 +165,22 @@ func (p *partition) parkLocked(d time.Duration) { p.parked = time.Now().Add(d) }
 func (p *partition) position() Position {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.pos
+	return p.positionLocked()
+}
+
+// positionLocked returns the position as the application sees it.
+func (p *partition) positionLocked() Position {
+	pos := p.pos
+	if p.deliverableLocked() {
+		pos.readTo = 0 // the compacted tail follows the buffered records
+	}
+	pos.resetPending = p.phase == awaiting || p.lastJump() >= 0 || p.idRejected ||
+		pos.HighWatermark >= 0 && pos.Next > pos.HighWatermark
+	return pos
+}
+
+func (p *partition) positionOffsetLocked() kgo.EpochOffset {
+	return kgo.EpochOffset{Epoch: p.pos.NextEpoch, Offset: p.pos.Next}
 }
 
 func (p *partition) statistics() PartitionStats {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -58,6 +59,18 @@ func (c *Consumer) inject(topic string, partition int32, err error) {
 		Partitions: []kgo.FetchPartition{{Partition: partition, Err: err}},
 	}}})
 	c.out.signalLocked()
+}
+
+// requestFailed returns the error of a whole request from polls, every few
+// seconds, if authentication or authorization failed.
+func (c *Consumer) requestFailed(err error) {
+	if !isLogin(err) && !isDenied(err) {
+		return
+	}
+	if now := time.Now(); now.Sub(c.failureReported.get(c.watch.began)) >= tellAgainAfter {
+		c.failureReported.set(c.watch.began, now)
+		c.inject("", -1, err)
+	}
 }
 
 // waitsLocked reports whether the same error waits for a poll already.

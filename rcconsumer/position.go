@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -33,6 +34,7 @@ type Position struct {
 
 	readTo          int64 // nothing is left below this offset, although Next is smaller
 	readUncommitted bool
+	resetPending    bool // Next may be outside the log
 }
 
 // end is the bound of what this reader may see, exclusive.
@@ -60,10 +62,10 @@ func (p Position) HeldBack() int64 {
 }
 
 // CaughtUp reports whether nothing readable is left: the end is known and Next
-// has reached it. It is also true if the broker twice had nothing between Next
-// and the end, because compaction removed it.
+// has reached it, or compaction has removed everything between them. It is false
+// while Next is outside the log and an offset reset is pending.
 func (p Position) CaughtUp() bool {
-	return p.end() >= 0 && max(p.Next, p.readTo) >= p.end()
+	return !p.resetPending && p.end() >= 0 && max(p.Next, p.readTo) >= p.end()
 }
 
 // Position returns where the consumer stands in a partition; false if the
@@ -98,9 +100,10 @@ func collect[T any](c *Consumer, ask func(*partition) T) map[string]map[int32]T 
 // not being read and a negative offset are skipped, as in kgo. It ends the rest
 // of a partition that an error has stopped.
 //
-// An epoch >= 0 is the leader epoch of the record in front of the offset. The
-// leader is asked first whether its log still has it, and a *kgo.ErrDataLoss is
-// handed out if not (KIP-320); -1 goes to the offset unasked.
+// An epoch above 0 is the leader epoch of the record before the offset. The leader
+// validates it, and a poll returns a *kgo.ErrDataLoss if the log was truncated
+// (KIP-320). Epoch -1 skips the validation. Epoch 0, the value of an omitted
+// field, counts as -1 unless it is the current leader epoch.
 func (c *Consumer) SetOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
 	for topic, ps := range offsets {
 		for id, eo := range ps {
@@ -123,6 +126,19 @@ func (p *partition) soughtLocked(to kgo.EpochOffset) {
 		p.sought = &to
 		return
 	}
-	p.seekLocked(to.Offset, to.Epoch)
+	if to.Epoch == 0 && p.leaderEpoch != 0 {
+		to.Epoch = -1
+	}
+	p.start = offsetSpec{at: to.Offset, epoch: -1, stored: true}
+	if !p.continuesAtLocked(to) {
+		p.seekLocked(to.Offset, to.Epoch)
+		p.doubtLocked()
+	}
 	p.progress.move(to, true)
+}
+
+// continuesAtLocked reports whether a seek would only fetch the buffered records again.
+func (p *partition) continuesAtLocked(to kgo.EpochOffset) bool {
+	return p.phase == fetching && to == p.positionOffsetLocked() && p.deliverableLocked() &&
+		!slices.ContainsFunc(p.queue, func(q *piece) bool { return q.err != nil || q.jump })
 }

@@ -126,6 +126,10 @@ func (p *partition) settleLocked() (moved bool) {
 			break
 		}
 		if q.jump {
+			if q.jumpTo < p.pos.Next {
+				p.c.origins.truncate(p.key(), p.topicID, kgo.EpochOffset{Epoch: q.jumpEpoch, Offset: q.jumpTo})
+				p.recordTopic = ""
+			}
 			p.progress.jump(p.pos.Next, kgo.EpochOffset{Epoch: q.jumpEpoch, Offset: q.jumpTo})
 			p.pos.Next, p.pos.NextEpoch, p.pos.readTo = q.jumpTo, q.jumpEpoch, 0
 		}
@@ -154,7 +158,7 @@ func (p *partition) handedOutLocked(d *decoded, records []*kgo.Record) {
 	p.stats.addDelivered(d.batch, len(records), d.fresh)
 	d.fresh = false
 	p.lastTime = last.Timestamp
-	if !d.batch.Control { // a marker is nothing to work on
+	if p.c.group != nil && !d.batch.Control { // a marker is nothing to work on
 		p.progress.handOut(records[0].Offset, last.Offset, last.LeaderEpoch, d.batch.EpochBefore)
 	}
 	p.reachLocked(last.Offset+1, last.LeaderEpoch)

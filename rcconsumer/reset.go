@@ -13,10 +13,11 @@ type want struct {
 	spec offsetSpec // where to start
 
 	// outOfRange: a broker said that from is not in the log.
-	outOfRange bool
-	from       int64
-	consumed   time.Time // timestamp of the last record read in front of from; zero if none
-	tries      int       // how often from turned out to be in the log after all
+	outOfRange  bool
+	from        int64
+	consumed    time.Time // timestamp of the last record read in front of from; zero if none
+	startOption bool      // from is the exact offset of a start option, and was never in range
+	tries       int       // how often from turned out to be in the log after all
 
 	// diverged: the leader knows nothing of epoch, that of the record in front
 	// of from. That from lies within the bounds of its log means nothing then.
@@ -36,6 +37,8 @@ func (p *partition) outOfRangeLocked() {
 	p.gen++
 	p.phase = awaiting
 	p.want = want{outOfRange: true, from: p.fetchOffset, consumed: p.readUpToLocked(), tries: tries}
+	_, exact := p.start.exact()
+	p.want.startOption = exact && !p.start.stored && !p.everFetched
 	p.parked = time.Time{}
 }
 
@@ -66,10 +69,7 @@ func newResetter(c *Consumer) *resetter {
 }
 
 func (r *resetter) poke() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	signal(r.wake)
 }
 
 func (r *resetter) run(ctx context.Context) {
@@ -83,17 +83,21 @@ func (r *resetter) run(ctx context.Context) {
 		for leader, led := range doubted {
 			r.c.spawn(func(ctx context.Context) { r.validate(ctx, leader, led) })
 		}
+		for leader, checks := range r.dueTailChecks() {
+			r.c.spawn(func(ctx context.Context) { r.c.checkTails(ctx, leader, checks) })
+		}
 		sleep(ctx, min(next, sooner), r.wake)
 	}
 }
 
 // job is one partition whose offset is being found.
 type job struct {
-	p       *partition
-	gen     uint64
-	want    want
-	epoch   int32 // leader epoch of the last batch scanned
-	answers [queries]listed
+	p           *partition
+	gen         uint64
+	want        want
+	epoch       int32 // leader epoch of the last batch scanned
+	leaderEpoch int32
+	answers     [queries]listed
 }
 
 // due returns what can be asked now, by leader, and when there may be more.
@@ -103,7 +107,7 @@ func (r *resetter) due(now time.Time) (jobs map[int32][]*job, next time.Duration
 	for _, p := range r.c.allPartitions() {
 		p.mu.Lock()
 		switch {
-		case p.phase != awaiting || p.leader == noLeader || p.listing:
+		case p.phase != awaiting || p.leader == noLeader || p.listing == p.leader:
 		case p.parked.After(now):
 			next = min(next, p.parked.Sub(now))
 		default:
@@ -111,45 +115,41 @@ func (r *resetter) due(now time.Time) (jobs map[int32][]*job, next time.Duration
 				next = min(next, left)
 				break
 			}
-			p.listing = true
-			jobs[p.leader] = append(jobs[p.leader], &job{p: p, gen: p.gen, want: p.want, epoch: p.fetchEpoch})
+			p.listing = p.leader
+			jobs[p.leader] = append(jobs[p.leader], &job{p: p, gen: p.gen, want: p.want, epoch: p.fetchEpoch, leaderEpoch: p.leaderEpoch})
 		}
 		p.mu.Unlock()
 	}
 	return jobs, next
 }
 
-// resolve lists what the jobs need, one kind of question after the other, and
-// applies the answers.
+// resolve sends one ListOffsets request per kind of query. A job is applied as
+// soon as it is complete, so a slow search by timestamp delays no other job.
 func (r *resetter) resolve(ctx context.Context, leader int32, jobs []*job) {
 	for q := range queries {
-		var asked []*job
-		for _, j := range jobs {
-			if j.asks(&r.c.cfg, q) {
-				asked = append(asked, j)
+		r.c.list(ctx, leader, q, jobs)
+		if ctx.Err() != nil {
+			return
+		}
+		jobs = slices.DeleteFunc(jobs, func(j *job) bool {
+			done := !j.asksAfter(&r.c.cfg, q)
+			if done {
+				r.apply(leader, j)
 			}
-		}
-		if len(asked) > 0 {
-			leave := r.c.listing.enter(ctx, leader, true)
-			r.c.list(ctx, q, asked)
-			leave()
-		}
+			return done
+		})
+		r.poke() // for failed and outdated jobs
 	}
-	if ctx.Err() != nil {
-		return
-	}
-	for _, j := range jobs {
-		r.apply(j)
-	}
-	r.poke() // for those that something newer has sent to look again
 }
 
 // apply moves the partition, unless something newer has moved it meanwhile.
-func (r *resetter) apply(j *job) {
+func (r *resetter) apply(leader int32, j *job) {
 	p := j.p
 	var n notices
 	p.mu.Lock()
-	p.listing = false
+	if p.listing == leader {
+		p.listing = noLeader
+	}
 	if p.gen == j.gen && p.phase == awaiting {
 		p.resolvedLocked(j, &n)
 	}
@@ -180,7 +180,7 @@ func (p *partition) resolvedLocked(j *job, n *notices) {
 		to := j.place(j.want.spec)
 		p.trouble.streak = 0
 		p.seekLocked(to.offset, to.epoch)
-		p.doubted = false // it comes from the leader itself
+		p.progress.begin(p.positionOffsetLocked())
 		n.moved = true
 		if j.want.anew {
 			n.reset = &reset{from: j.want.from, to: to.offset}

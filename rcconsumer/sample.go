@@ -171,7 +171,7 @@ func (s *sampler) ask(ctx context.Context, leader int32, samples []sample) {
 func (s *sampler) bothEnds(ctx context.Context, leader int32, samples []sample) (stable, high ends, err error) {
 	questions := make([]question, 0, len(samples))
 	for _, m := range samples {
-		questions = append(questions, question{key: m.p.key(), epoch: m.epoch})
+		questions = append(questions, question{key: m.p.key(), epoch: m.epoch, timestamp: timestampEnd})
 	}
 	if stable, err = s.c.listEnds(ctx, leader, isolationCommitted, questions); err == nil {
 		high, err = s.c.listEnds(ctx, leader, isolationUncommitted, questions)
@@ -191,10 +191,7 @@ func (s *sampler) done(leader int32, began time.Time, err error) {
 		l.failures, pause = 0, s.every()
 	}
 	l.notBefore = began.Add(pause)
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	signal(s.wake)
 }
 
 // sampled notes what a leader said, unless what is known of the log changed
@@ -209,10 +206,10 @@ func (c *Consumer) sampled(m sample, asked time.Time, stable, high listed) error
 	var n notices
 	p.mu.Lock()
 	if p.lineage == m.lineage {
-		before, heard := p.pos.CaughtUp(), p.pos.UpdatedAt
+		before, heard := p.positionLocked().CaughtUp(), p.pos.UpdatedAt
 		n.stable = p.endsLocked(m.epoch, -1, stable.offset, high.offset)
 		p.pos.UpdatedAt = later(heard, asked) // the answers are as old as the questions may be
-		n.moved = !before && p.pos.CaughtUp()
+		n.moved = !before && p.positionLocked().CaughtUp()
 	}
 	p.mu.Unlock()
 	c.tell(p, &n)

@@ -128,7 +128,8 @@ func (s *session) broken(err error) (again bool) {
 
 // unchanged goes through the partitions that an answer within a session left
 // out: the broker has nothing to tell of them.
-func (b *broker) unchanged(pl *plan, total int) {
+func (b *broker) unchanged(pl *plan, resp *kmsg.FetchResponse) {
+	total := bytesIn(resp)
 	for i := range pl.wanted {
 		w := &pl.wanted[i]
 		if w.settled {
@@ -137,6 +138,7 @@ func (b *broker) unchanged(pl *plan, total int) {
 		var n notices
 		w.p.mu.Lock()
 		if w.p.gen == w.gen {
+			w.p.fetchSucceededLocked(resp.Version)
 			w.p.unchangedLocked(total, &n)
 		}
 		w.p.mu.Unlock()
@@ -153,7 +155,7 @@ func (p *partition) unchangedLocked(total int, n *notices) {
 	if stable := p.pos.LastStableOffset; stable >= 0 && (stable == p.pos.HighWatermark || !p.pos.readUncommitted) {
 		p.pos.UpdatedAt = time.Now()
 	}
-	p.trouble.streak, p.trouble.unknown = 0, 0
+	p.trouble.streak = 0
 	p.ails.fetch.ended()
 	end := p.pos.end()
 	switch {

@@ -30,6 +30,7 @@ type offsetSpec struct {
 	byTime   bool  // at is a timestamp, in milliseconds since the Unix epoch
 	noReset  bool  // an offset out of range is fatal for the partition
 	lookback time.Duration
+	stored   bool // a committed or sought offset, not a start option: out of range, it resets to the log start
 }
 
 // exact reports whether the spec names one offset, and which.

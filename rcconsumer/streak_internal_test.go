@@ -124,5 +124,5 @@ func TestEveryCauseHasWordsOfItsOwn(t *testing.T) {
 		require.False(t, seen[c.words] || seen[string(c.cause)], "%s", c.cause)
 		seen[c.words], seen[string(c.cause)] = true, true
 	}
-	require.Len(t, causeWords, 21)
+	require.Len(t, causeWords, 22)
 }

@@ -163,3 +163,9 @@ func (c *Consumer) startSubscribed(topic string, existing map[int32]*kmsg.Metada
 	}
 	return absent
 }
+
+// subscribedByName reports whether the application names all of the topics.
+// Only those may be auto-created, not matched or purged ones.
+func (c *Consumer) subscribedByName(topics []string) bool {
+	return !slices.ContainsFunc(topics, func(topic string) bool { return c.namedAt(topic) == 0 })
+}

@@ -101,8 +101,5 @@ func (t *throttles) leave(e *throttle) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.busy = false
-	select {
-	case e.freed <- struct{}{}:
-	default:
-	}
+	signal(e.freed)
 }

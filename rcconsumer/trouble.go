@@ -76,6 +76,7 @@ func (p *partition) errorLocked(a *answer, err error, n *notices) outcome {
 	if a.broker == p.follow.replica {
 		return p.followerErrorLocked(a, err, n)
 	}
+	p.idRejected = is(err, kerr.UnknownTopicID, kerr.InconsistentTopicID, kerr.UnknownTopicOrPartition)
 	o := outcome{served: true, refresh: true}
 	switch {
 	case errors.Is(err, kerr.OffsetOutOfRange):

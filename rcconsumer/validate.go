@@ -120,8 +120,6 @@ func (p *partition) wrapEpoch(err error) error {
 
 // epochEnds asks a leader where the epochs end, and notes the answers.
 func (c *Consumer) epochEnds(ctx context.Context, leader int32, led []*validation) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
-	defer cancel()
 	kresp, err := c.cl.Broker(int(leader)).Request(ctx, epochRequest(led))
 	resp, _ := kresp.(*kmsg.OffsetForLeaderEpochResponse) // nil only with an error
 	all := epochEnd{err: err}

@@ -30,7 +30,7 @@ func (w *stableWait) ask(ctx context.Context) {
 	}
 	byLeader := make(map[int32][]question)
 	for k, leader := range leaders {
-		byLeader[leader] = append(byLeader[leader], question{key: k, epoch: -1})
+		byLeader[leader] = append(byLeader[leader], question{key: k, epoch: -1, timestamp: timestampEnd})
 	}
 	for leader, questions := range byLeader {
 		w.c.spawn(func(ctx context.Context) { w.askLeader(ctx, leader, questions) })
@@ -54,10 +54,7 @@ func (w *stableWait) end(leader int32) {
 }
 
 func (w *stableWait) wake() {
-	select {
-	case w.changed <- struct{}{}:
-	default:
-	}
+	signal(w.changed)
 }
 
 func (w *stableWait) askLeader(ctx context.Context, leader int32, questions []question) {
@@ -95,8 +92,6 @@ func (w *stableWait) note(k key, l listed) {
 
 // leaders asks for metadata, and notes why a partition has no leader.
 func (w *stableWait) leaders(ctx context.Context, asks []key) (map[key]int32, error) {
-	ctx, cancel := context.WithTimeout(ctx, w.c.cfg.requestTimeout)
-	defer cancel()
 	req := kmsg.NewPtrMetadataRequest()
 	topics := make(map[string]bool)
 	for _, k := range asks {

@@ -1,0 +1,99 @@
+package rcconsumer
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// preCommit edits the request just before kgo sends it. callers is the function
+// of the caller's kgo.PreCommitFnContext, or nil.
+func (e *envelope) preCommit(req *kmsg.OffsetCommitRequest, callers preCommitFunc) error {
+	restored := e.restoreTopics(req)
+	for i := range req.Topics {
+		t := &req.Topics[i]
+		for j := range t.Partitions {
+			rp := &t.Partitions[j]
+			cl := e.all[key{topic: t.Topic, partition: rp.Partition}]
+			// The broker rejects the commit if the topic that we read is gone.
+			t.TopicID = cmp.Or(cl.topicID, t.TopicID)
+			if cl.derived {
+				cl.p.keepCommitMetadata(rp)
+			}
+		}
+	}
+	if callers != nil {
+		if err := callers(req); err != nil {
+			return err
+		}
+	}
+	e.keepOwned(req)
+	e.restored, e.sent = restored, slices.Clone(req.Topics)
+	return nil
+}
+
+// restoreTopics adds the topics that kgo left out, and returns their offsets.
+// kgo refuses to commit a topic whose ID differs from the first one it saw,
+// after a recreation or a stale Metadata response. It reads nothing, so only we
+// know which topic the offsets belong to.
+func (e *envelope) restoreTopics(req *kmsg.OffsetCommitRequest) map[string]map[int32]kgo.EpochOffset {
+	missing := e.all.offsets()
+	for i := range req.Topics {
+		delete(missing, req.Topics[i].Topic)
+	}
+	for topic, offsets := range missing {
+		t := kmsg.NewOffsetCommitRequestTopic()
+		t.Topic = topic
+		for id, at := range offsets {
+			rp := kmsg.NewOffsetCommitRequestTopicPartition()
+			rp.Partition, rp.Offset, rp.LeaderEpoch, rp.Metadata = id, at.Offset, at.Epoch, &req.MemberID
+			t.Partitions = append(t.Partitions, rp)
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	return missing
+}
+
+// dropKgoRefusals removes the duplicate entries that kgo adds to request and
+// response for the topics that restoreTopics put back.
+func (e *envelope) dropKgoRefusals(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
+	if len(e.restored) == 0 {
+		return
+	}
+	req.Topics = e.sent
+	if resp == nil {
+		return
+	}
+	for topic, offsets := range e.restored {
+		i := slices.IndexFunc(resp.Topics, func(t kmsg.OffsetCommitResponseTopic) bool {
+			return t.Topic == topic && len(t.Partitions) == len(offsets) && t.Partitions[0].ErrorCode == kerr.UnknownTopicID.Code
+		})
+		if i >= 0 {
+			resp.Topics = slices.Delete(resp.Topics, i, i+1)
+		}
+	}
+}
+
+// keepCommitMetadata keeps the group's metadata in a commit that passes only
+// markers and aborted data. kgo would not send that commit at all.
+func (p *partition) keepCommitMetadata(rp *kmsg.OffsetCommitRequestTopicPartition) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	g := &p.progress
+	if g.committed.Offset >= 0 && rp.Offset >= g.committed.Offset && rp.Offset <= p.pastLocked(g.committed).Offset {
+		rp.Metadata = new(g.metadata)
+	}
+}
+
+// setCommitMetadata records the metadata that the group holds.
+func (p *partition) setCommitMetadata(metadata *string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.progress.metadata = ""
+	if metadata != nil {
+		p.progress.metadata = *metadata
+	}
+}

@@ -1,0 +1,104 @@
+package rcconsumer
+
+import (
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// noTopicID is the ID of a topic whose ID is unknown.
+var noTopicID [16]byte
+
+// identify compares a topic ID from Metadata with the one being read. It
+// reports false if the response must be ignored.
+//
+// Topic IDs have no order, so another ID means either a recreated topic or a
+// broker with stale metadata. The new ID is accepted once the leader has
+// rejected the old one. A partition that is not being fetched accepts it after
+// epochPatience responses in a row.
+func (c *Consumer) identify(p *partition, id [16]byte) (current bool) {
+	var n notices
+	p.mu.Lock()
+	current, renew := p.identifyLocked(id, &n)
+	n.ready = p.deliverableLocked()
+	p.mu.Unlock()
+	if renew {
+		c.group.renew(p.topic, id)
+	}
+	c.tell(p, &n)
+	return current
+}
+
+func (p *partition) identifyLocked(id [16]byte, n *notices) (current, renew bool) {
+	switch {
+	case p.gone, id == p.topicID, id == noTopicID:
+		p.idMismatches = 0
+		return true, false
+	case p.topicID == noTopicID:
+		p.topicID = id
+		if g := p.c.group; g != nil {
+			g.setTopicID(p.topic, id, false)
+		}
+		return true, false
+	}
+	if p.idMismatches++; !p.idRejected && p.idMismatches < epochPatience {
+		return false, false
+	}
+	if p.c.group != nil {
+		return true, true
+	}
+	p.topicID, p.idMismatches, p.idRejected = id, 0, false
+	p.beginAnewLocked(n)
+	return true, false
+}
+
+// beginAnewLocked reads a recreated topic by the reset policy: from its start,
+// unless the policy names another offset.
+func (p *partition) beginAnewLocked(n *notices) {
+	p.leader, p.leaderEpoch, p.endsEpoch = noLeader, -1, -1 // leader epochs restart too
+	p.follow = following{replica: noLeader}
+	p.forgetEndsLocked(-1, -1)
+	if p.c.cfg.reset.noReset {
+		err := p.recreatedError()
+		p.dropLocked()
+		p.stopLocked(err)
+		p.handOutLocked(err, n)
+		return
+	}
+	spec, from := p.restartOffsetLocked(), p.pos.Next
+	p.pos.Next, p.pos.NextEpoch, p.pos.readTo = -1, -1, 0
+	p.beginLocked(spec)
+	if p.phase == awaiting {
+		n.awaits = true
+		p.want.anew, p.want.from = true, from
+	} else {
+		n.reset = &reset{from: from, to: p.fetchOffset}
+	}
+}
+
+// restartOffsetLocked returns where to read under a new topic ID. If no Fetch has
+// succeeded yet, the first ID may have been stale, and the start offset applies.
+func (p *partition) restartOffsetLocked() offsetSpec {
+	switch {
+	case p.everFetched && p.c.cfg.reset.at != atRewind:
+		return p.c.cfg.reset
+	case p.everFetched:
+		return offsetSpec{at: atStart, epoch: -1}
+	case p.pos.Next < 0 || p.start.at == atStart:
+		return p.start
+	default:
+		return offsetSpec{at: p.pos.Next, epoch: -1, stored: true}
+	}
+}
+
+func (p *partition) recreatedError() error {
+	return fmt.Errorf("topic %s partition %d: the topic was deleted and created again: %w", p.topic, p.id, kerr.UnknownTopicID)
+}
+
+// fetchSucceededLocked records a Fetch response without an error.
+func (p *partition) fetchSucceededLocked(version int16) {
+	p.everFetched, p.idRejected, p.trouble.unknown = true, false, 0
+	if version > maxVersionWithoutIDs {
+		p.idMismatches = 0
+	}
+}
