@@ -4,9 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"example.com/readcommitted/internal/pass"
 )
 
 // broker fetches from one broker, one request at a time, on a goroutine that
@@ -22,16 +21,23 @@ type broker struct {
 	sent  time.Time    // when the Fetch in flight was sent; zero if none is
 	due   time.Time    // when its answer is late
 
-	ails sharedStreak // requests without a usable answer
+	ails      sharedStreak // requests without a usable answer
+	longPolls interrupter
+
+	// Buffered responses of this broker:
+	responses     atomic.Int32
+	responseBytes atomic.Int64
 
 	// Of the goroutine alone:
-	scanner   pass.Scanner
-	session   session
-	failures  int       // requests that failed, in a row
-	hasty     int       // answers in a row that brought nothing and did not wait
-	notBefore time.Time // throttled, backing off or pacing: nothing is sent
-	paced     time.Time // nothing is sent while a partition waits for room
-	told      once
+	session     session
+	failures    int       // requests that failed, in a row
+	hasty       int       // answers in a row that brought nothing and did not wait
+	notBefore   time.Time // throttled, backing off or pacing: nothing is sent
+	paced       time.Time // nothing is sent while a partition waits for room
+	told        once
+	expected    int64 // size of the last response if it was oversized, otherwise 0
+	discarded   bool  // the last response did not fit the buffer
+	interrupted bool  // the last request was cancelled
 }
 
 func newBroker(c *Consumer, id int32) *broker {
@@ -49,7 +55,6 @@ func (b *broker) add(p *partition) {
 		b.parts = append(b.parts, p)
 	}
 	b.mu.Unlock()
-	b.poke()
 }
 
 func (b *broker) remove(p *partition) {
@@ -95,28 +100,68 @@ func (b *broker) rotate(served map[*partition]bool) {
 }
 
 func (b *broker) run(ctx context.Context) {
+	defer b.closeSession()
+	defer b.c.budget.withdraw(b.wake)
 	for ctx.Err() == nil {
-		now := time.Now()
-		if wait := b.notBefore.Sub(now); wait > 0 {
-			b.rest(ctx, wait)
-			continue
+		b.rest(ctx, time.Until(b.notBefore))
+		if b.longPolls.takeUrgent() {
+			b.paced = time.Time{}
+			sleep(ctx, assignmentLinger, nil)
 		}
-		pl := b.plan(now)
-		if len(pl.wanted) == 0 {
-			sleep(ctx, pl.wait(now), b.wake)
-			continue
-		}
-		if wait := b.paced.Sub(now); pl.leftOut && wait > 0 {
-			sleep(ctx, wait, b.wake)
-			continue
-		}
-		reserved := b.c.budget.reserve(b.share())
-		if reserved == 0 {
-			sleep(ctx, time.Hour, b.wake) // whoever frees bytes pokes
-			continue
-		}
-		b.fetch(ctx, &pl, reserved)
+		sleep(ctx, b.step(ctx), b.wake)
 	}
+}
+
+// step sends one Fetch if it can, and returns how long to wait for a wakeup.
+func (b *broker) step(ctx context.Context) time.Duration {
+	if b.backlogged() {
+		b.c.budget.withdraw(b.wake)
+		return aside
+	}
+	share := b.share()
+	l, needsRoom := b.c.budget.reserve(b.wake, share, b.expected)
+	if l == nil && (!needsRoom || !b.c.onlyPausedBuffered()) {
+		return aside
+	}
+	now := time.Now()
+	pl := b.plan(now)
+	wait := b.delay(&pl, now)
+	switch {
+	case wait > 0 && l == nil:
+		b.c.budget.withdraw(b.wake)
+	case wait > 0:
+		l.cancel()
+	case l == nil:
+		if l = b.reserveEvicting(share); l == nil {
+			return aside
+		}
+		fallthrough
+	default:
+		b.fetch(ctx, &pl, l, min(share, l.bytes))
+	}
+	return wait
+}
+
+// delay returns how long a plan must wait, or 0 if it can be sent.
+func (b *broker) delay(pl *plan, now time.Time) time.Duration {
+	switch {
+	case len(pl.wanted) == 0:
+		return pl.wait(now)
+	case pl.leftOut:
+		return max(0, b.paced.Sub(now))
+	default:
+		return 0
+	}
+}
+
+// minBacklog is how many bytes a broker may always be ahead, within the budget.
+const minBacklog = 1 << 20
+
+// backlogged reports whether the broker is far enough ahead of the application:
+// one response of kgo.FetchMaxBytes is being polled and the next is buffered.
+func (b *broker) backlogged() bool {
+	return b.responses.Load() >= 2 && b.responseBytes.Load() >= max(minBacklog, int64(b.c.limits.answer.Load())) &&
+		(b.c.pauses.none() || slices.ContainsFunc(b.turn(), (*partition).pollable))
 }
 
 // share is how many bytes one Fetch of this broker may ask for, so that the
@@ -156,11 +201,15 @@ func (b *broker) plan(now time.Time) plan {
 	return pl
 }
 
-// wantLocked says what to ask for the partition, if anything; pl learns of a
-// partition that would like more but must wait.
+// wantLocked returns the partition's entry in the next request, if it has one,
+// and notes in pl if the partition has to wait.
 func (p *partition) wantLocked(broker int32, now time.Time, pl *plan) (w wanted, probing bool) {
+	if p.sourceLocked() != broker {
+		return w, false
+	}
+	p.planned = false
 	switch {
-	case p.sourceLocked() != broker || p.phase != fetching || p.mustValidateLocked() || p.c.pauses.paused(p.topic, p.id):
+	case !p.fetchableLocked():
 		return w, false
 	case p.parked.After(now):
 		if pl.next.IsZero() || p.parked.Before(pl.next) {
@@ -171,8 +220,16 @@ func (p *partition) wantLocked(broker int32, now time.Time, pl *plan) (w wanted,
 		pl.leftOut = true
 		return w, false
 	}
+	p.planned, p.plannedGen = true, p.gen
+	pl.expectsData = pl.expectsData || p.fetchOffset < p.pos.end() && p.quiet == 0
 	return wanted{
 		p: p, gen: p.gen, offset: p.fetchOffset, epoch: p.leaderEpoch, topicID: p.topicID,
+		lag:      max(0, p.pos.HighWatermark-p.fetchOffset),
 		followed: p.leader != broker, rackless: p.leader == broker && p.shunsLocked(now),
 	}, p.probe.due
+}
+
+// fetchableLocked reports whether the partition has a valid offset and is not paused.
+func (p *partition) fetchableLocked() bool {
+	return p.phase == fetching && !p.mustValidateLocked() && !p.c.pauses.paused(p.topic, p.id)
 }

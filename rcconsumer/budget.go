@@ -1,130 +1,226 @@
 package rcconsumer
 
-import "sync"
+import (
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
 
-// budget bounds the memory held for data not yet handed out, in bytes. Bytes
-// of a Fetch are reserved before it is sent and corrected when it is answered.
+// budget admits Fetch requests within BufferBytes and kgo.MaxConcurrentFetches.
+// A request reserves bytes and a slot before it is sent, and its response keeps
+// both until the last record of it is returned or dropped. Fetchers are admitted
+// in FIFO order, so a broker with large responses cannot starve.
+//
+// No other lock is taken under mu.
 type budget struct {
-	freed func() // called without the lock after bytes became free
+	limit    int64 // bytes
+	slots    int   // requests in flight plus buffered responses
+	onDemand bool  // MaxConcurrentFetches(0): fetch only for a poll that found nothing
 
-	mu    sync.Mutex
-	limit int64
-	used  int64 // reserved or held
-	held  int64 // of used: bytes that are here
+	mu        sync.Mutex
+	reserved  int64 // bytes, by requests in flight
+	held      int64 // bytes of responses and decoded batches
+	decoded   int64 // the part of held that is decoded batches
+	inFlight  int
+	responses int
+	waiters   []chan<- struct{} // wake channels of the waiting fetchers
+
+	largeSent time.Time // of the request in flight that expects more than the free bytes; zero if none
+
+	waitingPolls int
+	emptyPoll    bool // a poll that does not wait has found nothing since the last response
 }
 
-func newBudget(limit int64, freed func()) *budget { return &budget{limit: limit, freed: freed} }
+// newBudget returns a budget. maxConcurrent is the value of kgo.MaxConcurrentFetches.
+func newBudget(limit int64, maxConcurrent int) *budget {
+	b := &budget{limit: limit, slots: max(1, maxConcurrent), onDemand: maxConcurrent == 0}
+	if maxConcurrent < 0 {
+		b.slots = math.MaxInt
+	}
+	return b
+}
 
-// reserve takes up to want bytes and returns how many it took. It takes
-// nothing while little is free, so that a full buffer does not degrade into
-// fetches of single batches, but always something when nothing is held: what
-// others have only reserved must not stop a broker, since an idle one reserves
-// again and again.
-func (b *budget) reserve(want int64) int64 {
+// reserve admits a request for up to want bytes, or queues the fetcher and returns
+// nil. expected is the size of the response if it is likely to exceed the request,
+// otherwise 0. needsRoom reports that only buffered data is in the way.
+func (b *budget) reserve(wake chan<- struct{}, want, expected int64) (l *lease, needsRoom bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	free := b.limit - b.used
-	if want <= 0 || b.held > 0 && free < min(want, b.least()) {
-		return 0
+	if !slices.Contains(b.waiters, wake) {
+		b.waiters = append(b.waiters, wake)
 	}
-	got := max(1, min(want, free))
-	b.used += got
-	return got
+	free := b.limit - b.held - b.reserved
+	large := expected > 0 && expected > free
+	switch {
+	case b.waiters[0] != wake, b.onDemand && b.waitingPolls == 0 && !b.emptyPoll:
+		return nil, false
+	case b.inFlight+b.responses >= b.slots:
+		return nil, b.inFlight == 0
+	case b.held > 0 && free < max(expected, min(want, b.least())):
+		// Reservations alone block nobody: an idle fetcher always has one.
+		return nil, true
+	case large && time.Since(b.largeSent) < aside:
+		return nil, false // one at a time, unless that broker is slow
+	}
+	if large {
+		b.largeSent = time.Now()
+	}
+	l = &lease{budget: b, large: large, bytes: max(1, min(want, free), expected)}
+	b.reserved += l.bytes
+	b.inFlight++
+	b.withdrawLocked(wake)
+	return l, false
 }
 
-// least is the smallest reservation, unless less than that is wanted.
+// least is the smallest reservation, unless less is wanted. It keeps a full
+// buffer from degrading into fetches of single batches.
 func (b *budget) least() int64 { return max(1, b.limit/8) }
 
-// unreserve gives back a reservation that was not used.
-func (b *budget) unreserve(n int64) { b.settle(n, 0) }
-
-// settle turns a reservation into the bytes that came.
-func (b *budget) settle(reserved, actual int64) {
+// withdraw takes a fetcher out of the queue.
+func (b *budget) withdraw(wake chan<- struct{}) {
 	b.mu.Lock()
-	b.used += actual - reserved
-	b.held += actual
-	b.mu.Unlock()
-	if actual < reserved {
-		b.freed()
+	defer b.mu.Unlock()
+	b.withdrawLocked(wake)
+}
+
+func (b *budget) withdrawLocked(wake chan<- struct{}) {
+	if i := slices.Index(b.waiters, wake); i >= 0 {
+		b.waiters = slices.Delete(b.waiters, i, i+1)
+		b.wakeLocked()
 	}
 }
 
-// add books bytes without asking: a batch that is here must pass.
-func (b *budget) add(n int64) {
-	b.mu.Lock()
-	b.used += n
-	b.held += n
-	b.mu.Unlock()
+func (b *budget) wakeLocked() {
+	if len(b.waiters) > 0 {
+		signal(b.waiters[0])
+	}
 }
 
-func (b *budget) release(n int64) {
+// addWaitingPolls counts polls that start (1) or stop (-1) waiting for records.
+func (b *budget) addWaitingPolls(n int) {
+	if !b.onDemand {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.waitingPolls += n
+	b.wakeLocked()
+}
+
+// noteEmptyPoll allows one request for a poll that found nothing and does not wait.
+func (b *budget) noteEmptyPoll() {
+	if !b.onDemand {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.emptyPoll = true
+	b.wakeLocked()
+}
+
+// addDecoded counts the bytes of a decoded batch, or frees them if n is negative.
+func (b *budget) addDecoded(n int64) {
 	if n == 0 {
 		return
 	}
 	b.mu.Lock()
-	b.used -= n
-	b.held -= n
-	b.mu.Unlock()
-	b.freed()
+	defer b.mu.Unlock()
+	b.held += n
+	b.decoded += n
+	if n < 0 && b.responses < b.slots {
+		b.wakeLocked()
+	}
+}
+
+// exceedsLocked reports whether n more bytes would exceed the limit by over 10 %.
+func (b *budget) exceedsLocked(n int64) bool { return b.held+n-b.limit > b.limit/10 }
+
+// tooMuchDecoded reports whether decoded batches must go before another is decoded.
+func (b *budget) tooMuchDecoded() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.decoded > 0 && b.exceedsLocked(0)
 }
 
 // full reports whether there is no room to fetch more.
 func (b *budget) full() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.held > 0 && b.limit-b.held < b.least()
+	return b.responses >= b.slots || b.held > 0 && b.limit-b.held < b.least()
 }
 
-// holds is how many bytes are here.
+// holds returns the buffered bytes.
 func (b *budget) holds() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.held
 }
 
-// lease is the share of one answer in the budget. The answer's bytes are one
-// allocation, so they stay booked until the last piece of it is gone.
+// lease is one Fetch's share of the budget. It starts as a reservation, which
+// ends with cancel or fill. A response is a single allocation, so all of it
+// stays counted until its last reference is dropped.
 type lease struct {
 	budget  *budget
-	release func() // called when the bytes are not needed any more; may be nil
-
-	mu    sync.Mutex
-	bytes int64
-	refs  int
+	bytes   int64
+	large   bool
+	release func() // called when the last reference is dropped; may be nil
+	refs    atomic.Int32
 }
 
-// newLease takes over a reservation, with one reference for the caller.
-func newLease(b *budget, reserved int64) *lease { return &lease{budget: b, bytes: reserved, refs: 1} }
-
-// resize corrects the booking, once, to the bytes that really came.
-func (l *lease) resize(actual int64) {
-	l.mu.Lock()
-	reserved := l.bytes
-	l.bytes = actual
-	l.mu.Unlock()
-	l.budget.settle(reserved, actual)
+// cancel returns an unused reservation.
+func (l *lease) cancel() {
+	l.budget.mu.Lock()
+	defer l.budget.mu.Unlock()
+	l.unreserveLocked()
 }
 
-func (l *lease) retain() {
-	l.mu.Lock()
-	l.refs++
-	l.mu.Unlock()
+func (l *lease) unreserveLocked() {
+	b := l.budget
+	b.reserved -= l.bytes
+	b.inFlight--
+	if l.large {
+		b.largeSent = time.Time{}
+	}
+	b.wakeLocked()
 }
+
+// fill turns the reservation into a response of size bytes, with one reference
+// for the caller. A broker returns a whole batch however little was requested;
+// unless force is set, fill refuses such a response if it does not fit.
+func (l *lease) fill(size int64, force bool) bool {
+	b := l.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	l.unreserveLocked()
+	if !force && oversized(size, l.bytes) && b.held > 0 && b.exceedsLocked(size) {
+		return false
+	}
+	l.bytes = size
+	l.retain()
+	b.held += size
+	b.responses++
+	b.emptyPoll = false
+	return true
+}
+
+// oversized reports whether a response exceeds its request by more than framing.
+func oversized(size, requested int64) bool { return size-requested > requested/10 }
+
+func (l *lease) retain() { l.refs.Add(1) }
 
 func (l *lease) drop() {
-	l.mu.Lock()
-	l.refs--
-	last := l.refs == 0
-	n := l.bytes
-	if last {
-		l.bytes = 0
-	}
-	l.mu.Unlock()
-	if !last {
+	if l.refs.Add(-1) > 0 {
 		return
 	}
+	b := l.budget
+	b.mu.Lock()
+	b.held -= l.bytes
+	b.responses--
+	b.wakeLocked()
+	b.mu.Unlock()
 	if l.release != nil {
 		l.release()
 	}
-	l.budget.release(n)
 }

@@ -46,6 +46,7 @@ type config struct {
 	maxBytes        int32
 	maxPartBytes    int32
 	maxConcurrent   int
+	preferLag       kgo.PreferLagFn // nil if not set
 	noSessions      bool
 	rack            string
 	recheck         time.Duration // how long a follower is read from
@@ -186,6 +187,7 @@ func configOf(cl *kgo.Client) config {
 		maxBytes:          value[int32](cl, kgo.FetchMaxBytes),
 		maxPartBytes:      value[int32](cl, kgo.FetchMaxPartitionBytes),
 		maxConcurrent:     value[int](cl, kgo.MaxConcurrentFetches),
+		preferLag:         value[kgo.PreferLagFn](cl, kgo.ConsumePreferringLagFn),
 		noSessions:        value[bool](cl, kgo.DisableFetchSessions),
 		rack:              value[string](cl, kgo.Rack),
 		recheck:           value[time.Duration](cl, kgo.RecheckPreferredReplicaInterval),

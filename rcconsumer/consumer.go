@@ -33,17 +33,17 @@ type Consumer struct {
 	listing throttles // of questions to ListOffsets
 	ends    *sampler
 	fetch   fetchFunc
-	slots   chan struct{} // kgo.MaxConcurrentFetches; nil if not limited
 
-	mu       sync.Mutex
-	sub      subscription
-	parts    map[string]map[int32]*partition
-	brokers  map[int32]*broker
-	known    map[int32]bool // brokers that the newest metadata names
-	opened   bool           // New is done with hooks
-	running  bool           // there is, or was, something to read
-	closed   bool
-	closedAt time.Time // when Close was called
+	mu         sync.Mutex
+	sub        subscription
+	parts      map[string]map[int32]*partition
+	brokers    map[int32]*broker
+	known      map[int32]bool               // brokers that the newest metadata names
+	brokerInfo map[int32]kgo.BrokerMetadata // of the known brokers, for hooks
+	opened     bool                         // New is done with hooks
+	running    bool                         // there is, or was, something to read
+	closed     bool
+	closedAt   time.Time // when Close was called
 
 	polls     atomic.Int32 // polls in progress
 	pollEnded moment       // when the last one returned
@@ -71,8 +71,8 @@ type Consumer struct {
 // or brings nothing for a minute. What a follower says is no error: the leader
 // decides.
 //
-// kgo.MaxConcurrentFetches bounds how many Fetch requests are in flight, and
-// [BufferBytes] what waits to be handed out. kgo.MetadataMinAge bounds requests
+// kgo.MaxConcurrentFetches bounds the fetches that are in flight or buffered, and
+// [BufferBytes] the memory that they hold. kgo.MetadataMinAge bounds requests
 // of the client underneath only: where something failed the consumer asks anew
 // at once, at most ten times a second. With kgo.TransactionalID nothing is
 // committed without being asked for, as with kgo.
@@ -107,15 +107,11 @@ func newConsumer(cfg config) *Consumer {
 	c.sub = newSubscription(&c.cfg)
 	c.group = newGroup(c)
 	c.report = newReporter(&c.cfg)
-	c.budget = newBudget(cfg.bufferBytes, c.pokeBrokers)
+	c.budget = newBudget(cfg.bufferBytes, cfg.maxConcurrent)
 	c.meta = newMetadata(c)
 	c.resets = newResetter(c)
 	c.ends = newSampler(c)
 	c.fetch = c.fetchThroughKgo
-	c.out.init()
-	if cfg.maxConcurrent > 0 {
-		c.slots = make(chan struct{}, cfg.maxConcurrent)
-	}
 	return c
 }
 
@@ -231,23 +227,4 @@ func (c *Consumer) Close() {
 func (c *Consumer) CloseAllowingRebalance() {
 	c.AllowRebalance()
 	c.Close()
-}
-
-// begin waits for a slot of kgo.MaxConcurrentFetches.
-func (c *Consumer) begin(ctx context.Context) bool {
-	if c.slots == nil {
-		return true
-	}
-	select {
-	case c.slots <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-func (c *Consumer) end() {
-	if c.slots != nil {
-		<-c.slots
-	}
 }

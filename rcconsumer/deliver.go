@@ -16,19 +16,29 @@ func (l *takeLimit) reached(maxRecords int) bool {
 	return maxRecords > 0 && l.records <= 0 || l.bytes <= 0
 }
 
-// takeFrom takes what is buffered of one partition, batch by batch. more
-// reports whether something is left.
-func (c *Consumer) takeFrom(p *partition, limit *takeLimit, maxRecords int) (fp kgo.FetchPartition, topicID [16]byte, more bool) {
+// polledPartition is one partition's part of a poll.
+type polledPartition struct {
+	p        *partition
+	fetched  kgo.FetchPartition
+	topicID  [16]byte
+	more     bool // something is left for a later poll
+	midBatch bool // and its first batch is decoded
+}
+
+// takeFrom adds a partition's buffered records to out, batch by batch. With
+// finishOnly it decodes no further batch.
+func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords int, finishOnly bool) {
+	p, fp := out.p, &out.fetched
 	fp.Partition = p.id
 	p.mu.Lock()
 	if p.polling { // another poll is at it, and offers it again when it is done
 		p.mu.Unlock()
-		return fp, topicID, false
+		return
 	}
 	p.polling = true
-	before := p.pos.Next
+	before, head := p.pos.Next, p.headLocked()
 	for !limit.reached(maxRecords) && !c.pauses.paused(p.topic, p.id) {
-		if !p.decodeLocked() {
+		if finishOnly && !p.midBatchLocked() || !p.decodeLocked() {
 			break
 		}
 		q := p.queue[0]
@@ -42,13 +52,15 @@ func (c *Consumer) takeFrom(p *partition, limit *takeLimit, maxRecords int) (fp 
 		fp.Records = p.takeRecordsLocked(fp.Records, limit, maxRecords)
 	}
 	p.polling = false
-	topicID = p.topicID
-	more = p.deliverableLocked()
-	moved := p.pos.Next != before && len(fp.Records) == 0 // a batch turned out to hold nothing to hand out
+	out.topicID, out.midBatch = p.topicID, p.midBatchLocked()
+	out.more = p.deliverableLocked() && !c.pauses.paused(p.topic, p.id)
+	moved := p.pos.Next != before && len(fp.Records) == 0 // a batch turned out to hold no record to return
+	room := p.headLocked() != head
 	p.mu.Unlock()
 	c.offer(p, false, moved)
-	c.pokeLeader(p)
-	return fp, topicID, more && !c.pauses.paused(p.topic, p.id)
+	if room {
+		c.madeRoom(p)
+	}
 }
 
 // takeErrorLocked hands out the error of a piece, and what lies behind it comes
@@ -73,7 +85,7 @@ func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRe
 	limit.records -= n
 	if !d.open() {
 		limit.bytes -= d.bytes
-		p.c.budget.release(d.bytes)
+		p.c.budget.addDecoded(-d.bytes)
 		d.bytes = 0
 	}
 	p.handedOutLocked(d, records)
@@ -110,11 +122,12 @@ func (p *partition) decodeLocked() bool {
 		}
 		k, gen, topic := q.kept[0], p.gen, p.recordTopicLocked()
 		p.mu.Unlock()
-		records, err := p.decode(k, topic, q.broker)
+		p.c.trimDecoded()
+		records, size, err := p.decode(k, topic, q.broker)
 		p.mu.Lock()
 		if p.gen != gen {
 			p.giveUpLocked(records)
-			continue // a seek or a pause may have taken the batch away
+			continue // a seek or an eviction may have taken the batch away
 		}
 		if err != nil {
 			p.damagedLocked(q, k, err)
@@ -125,8 +138,9 @@ func (p *partition) decodeLocked() bool {
 			p.reachLocked(k.Batch.LastOffset()+1, k.Batch.PartitionLeaderEpoch())
 			continue
 		}
-		q.decoded = decoded{records: records, batch: k, fresh: true, bytes: weigh(records)}
-		p.c.budget.add(q.decoded.bytes)
+		q.decoded = decoded{records: records, batch: k, fresh: !q.resumed, bytes: size}
+		q.resumed = false
+		p.c.budget.addDecoded(size)
 		return true
 	}
 }
@@ -137,26 +151,39 @@ func (p *partition) giveUpLocked(records []*kgo.Record) {
 	defer p.mu.Lock()
 	if p.c.report.listen {
 		p.c.report.unbuffered(records, false)
+		return
 	}
-	for _, r := range records {
-		r.Recycle()
-	}
+	p.c.discardRecords(records)
 }
 
-// decode decodes one kept batch, sent by broker; no lock is held.
-func (p *partition) decode(k pass.Kept, topic string, broker int32) ([]*kgo.Record, error) {
+// decode decodes one kept batch, sent by broker, and returns the memory that its
+// records keep reachable. No lock is held.
+func (p *partition) decode(k pass.Kept, topic string, broker int32) (records []*kgo.Record, size int64, err error) {
 	d := pass.Decoder{
 		Topic: topic, Partition: p.id,
 		Custom: p.c.cfg.decompressor, MaxBatchBytes: p.c.cfg.maxDecompressed, Pools: p.c.cfg.pools,
 	}
-	if p.c.report.wantsRead {
-		d.Read = func(m kgo.FetchBatchMetrics) { p.c.report.batchRead(broker, p.topic, p.id, m) }
+	// The records of a batch that is entered in the middle pin all of it.
+	partial := k.From > k.Batch.BaseOffset() || k.Batch.Magic() < 2
+	var metrics *kgo.FetchBatchMetrics
+	if partial || p.c.report.wantsRead {
+		m := new(kgo.FetchBatchMetrics)
+		metrics, d.Read = m, func(read kgo.FetchBatchMetrics) { *m = read }
 	}
-	records, err := d.Append(make([]*kgo.Record, 0, k.SizeHint()), k)
-	if err == nil && p.c.report.listen {
+	if records, err = d.Append(make([]*kgo.Record, 0, k.SizeHint()), k); err != nil {
+		return nil, 0, err
+	}
+	size = weigh(records)
+	if partial {
+		size = max(size, int64(metrics.UncompressedBytes)+recordOverhead*int64(metrics.NumRecords))
+	}
+	if p.c.report.wantsRead {
+		p.c.report.batchRead(p.c.brokerMetadata(broker), p.topic, p.id, *metrics)
+	}
+	if p.c.report.listen {
 		p.c.report.buffered(records)
 	}
-	return records, err
+	return records, size, nil
 }
 
 // damagedLocked pins the position in front of a batch whose records cannot be

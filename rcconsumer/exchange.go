@@ -7,36 +7,40 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/pass"
 )
 
-// fetch sends one request and gives out its answer.
-func (b *broker) fetch(ctx context.Context, pl *plan, reserved int64) {
+// fetch sends one request for at most maxBytes and handles its response.
+func (b *broker) fetch(ctx context.Context, pl *plan, l *lease, maxBytes int64) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	pl.preferLag(b.c.cfg.preferLag)
 	wait := pl.longPoll(b.c.cfg.maxWait)
-	if !b.c.begin(ctx) {
-		b.c.budget.unreserve(reserved)
-		return
+	if !pl.expectsData || b.c.cfg.minBytes > 1 {
+		wait = b.longPolls.begin(wait, cancel)
 	}
-	sent := time.Now()
-	b.sends(wait + lateAnswer)
-	overdue := b.c.meta.watch(wait + lateFetch) // the leader may have moved or died
-	req := pl.request(&b.c.cfg, int32(reserved), b.c.limits.partition.Load(), wait)
+	req := pl.request(&b.c.cfg, int32(maxBytes), b.c.limits.partition.Load(), wait)
 	within := b.prepare(pl, req)
-	resp, release, err := b.c.fetch(ctx, b.id, req)
-	overdue()
-	b.answered()
-	b.c.end()
-	l := newLease(b.c.budget, reserved)
-	l.release = release
-	defer l.drop()
+	sent := time.Now()
+	resp, release, err := b.roundTrip(ctx, req, wait)
+	reconnecting := b.interrupted // kgo may still have been closing the connection
+	b.interrupted = ctx.Err() != nil
 	if err != nil {
-		l.resize(0)
+		l.cancel()
 		b.session.broken(err)
-		b.failed(ctx, err)
+		if !reconnecting {
+			b.failed(ctx, err)
+		}
 		return
 	}
 	b.failures = 0
-	l.resize(int64(bytesIn(resp)))
 	defer b.throttled(time.Now(), time.Duration(resp.ThrottleMillis)*time.Millisecond)
+	if !b.buffer(resp, l, maxBytes, release) {
+		b.session.discard(resp)
+		return
+	}
+	defer l.drop()
 	if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
 		if !b.session.broken(err) {
 			b.failed(ctx, err)
@@ -45,10 +49,61 @@ func (b *broker) fetch(ctx context.Context, pl *plan, reserved int64) {
 	}
 	b.ails.ended()
 	got := b.deliver(pl, resp, l)
+	if resp.ThrottleMillis == 0 && (!within || b.session.full) {
+		pl.noteOmitted()
+	}
 	if within {
 		b.remember(pl, resp)
 	}
 	b.pace(got, pl.leftOut, wait, time.Since(sent))
+}
+
+func (b *broker) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, func(), error) {
+	defer b.longPolls.end()
+	b.sends(wait + lateAnswer)
+	defer b.answered()
+	defer b.c.meta.watch(wait + lateFetch)() // the leader may have moved or died
+	return b.c.fetch(ctx, b.id, req)
+}
+
+// buffer counts a response against the budget. It reports false if the response
+// does not fit; the next request then reserves enough for it.
+func (b *broker) buffer(resp *kmsg.FetchResponse, l *lease, requested int64, release func()) bool {
+	if release == nil {
+		release = func() {}
+	}
+	size := retainedSize(resp)
+	b.expected = 0
+	if oversized(size, requested) {
+		b.expected = size
+	}
+	if b.discarded = !l.fill(size, b.discarded); b.discarded {
+		release()
+		return false
+	}
+	b.responses.Add(1)
+	b.responseBytes.Add(size)
+	l.release = func() {
+		release()
+		b.responses.Add(-1)
+		b.responseBytes.Add(-size)
+		b.poke()
+	}
+	return true
+}
+
+// noteOmitted records, for Health, the partitions that a full response lacks.
+func (pl *plan) noteOmitted() {
+	for _, w := range pl.wanted {
+		if w.settled {
+			continue
+		}
+		w.p.mu.Lock()
+		if w.p.gen == w.gen {
+			w.p.ails.fetch.failed(errLeftOut, time.Now())
+		}
+		w.p.mu.Unlock()
+	}
 }
 
 const (
@@ -123,6 +178,8 @@ func bytesIn(resp *kmsg.FetchResponse) int {
 // deliver gives every partition its part of the answer, and reports whether
 // any got something.
 func (b *broker) deliver(pl *plan, resp *kmsg.FetchResponse, l *lease) (got bool) {
+	scanner, _ := scanners.Get().(*pass.Scanner)
+	defer scanners.Put(scanner)
 	index := pl.index(resp.Version)
 	served := make(map[*partition]bool)
 	total, refresh := bytesIn(resp), false
@@ -141,7 +198,7 @@ func (b *broker) deliver(pl *plan, resp *kmsg.FetchResponse, l *lease) (got bool
 			}
 			w.settled = true
 			a := answer{
-				wanted: w, part: &t.Partitions[j], broker: b.id, version: resp.Version, lease: l, scanner: &b.scanner,
+				wanted: w, part: &t.Partitions[j], broker: b.id, version: resp.Version, lease: l, scanner: scanner,
 				alone: pl.alone, first: w == &pl.wanted[0], total: total,
 			}
 			o := b.c.accept(&a)

@@ -78,7 +78,7 @@ func (g *group) revoked(ctx context.Context, cl *kgo.Client, gone map[string][]i
 		g.lost(ctx, cl, gone)
 		return
 	}
-	g.end(g.partitionsOf(gone), false, func() {
+	g.end(g.c.partitionsByID(gone), false, func() {
 		if fn := g.c.cfg.revoked; fn != nil {
 			fn(ctx, g.c, gone)
 		} else if g.c.cfg.commitMode.byItself() {
@@ -97,17 +97,6 @@ func (g *group) lost(ctx context.Context, _ *kgo.Client, gone map[string][]int32
 			fn(ctx, g.c, gone)
 		}
 	})
-}
-
-func (g *group) partitionsOf(ids map[string][]int32) (ps []*partition) {
-	for topic, ids := range ids {
-		for _, id := range ids {
-			if p := g.c.partition(topic, id); p != nil {
-				ps = append(ps, p)
-			}
-		}
-	}
-	return ps
 }
 
 // end drops what is buffered, lets polls return what they have taken, calls last

@@ -42,7 +42,7 @@ func TestPartitionThatIsTakenAwayHasNoFindings(t *testing.T) {
 	p.mu.Unlock()
 	require.True(t, found(p).has(CauseStopped))
 	require.Len(t, found(p), 1, "what is stopped is not retried")
-	p.c.budget = newBudget(1, func() {})
+	p.c.budget = newBudget(1, -1)
 	p.leave(false)
 	require.Empty(t, found(p))
 }

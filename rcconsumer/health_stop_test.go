@@ -174,7 +174,7 @@ func TestSeekEndsWhatWasAmissWithTheSearchForAnOffset(t *testing.T) {
 		p.well(t)
 
 		w.refuseEnds(kerr.KafkaStorageError, 1000)
-		p.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: 0, Offset: 5}}})
+		p.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: 1, Offset: 5}}})
 		p.ails(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
 		seek(p.Consumer, 5)
 		p.well(t)

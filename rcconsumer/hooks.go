@@ -155,13 +155,10 @@ func (r *reporter) unbuffered(records []*kgo.Record, polled bool) {
 	})
 }
 
-// batchRead tells kgo's hooks of a batch that was decoded. Of the broker only
-// the node ID is known. Dropped batches are not told, since nobody knows how
-// large they would have been: see Stats.
-func (r *reporter) batchRead(broker int32, topic string, partition int32, m kgo.FetchBatchMetrics) {
-	eachKgo(r.cfg.kgoHooks, func(h kgo.HookFetchBatchRead) {
-		h.OnFetchBatchRead(kgo.BrokerMetadata{NodeID: broker}, topic, partition, m)
-	})
+// batchRead reports a decoded batch to kgo's hooks. Dropped batches are not
+// reported, because their decompressed size is unknown: see Stats.
+func (r *reporter) batchRead(broker kgo.BrokerMetadata, topic string, partition int32, m kgo.FetchBatchMetrics) {
+	eachKgo(r.cfg.kgoHooks, func(h kgo.HookFetchBatchRead) { h.OnFetchBatchRead(broker, topic, partition, m) })
 }
 
 func (r *reporter) anomaly(a Anomaly) {

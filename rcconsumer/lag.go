@@ -23,7 +23,7 @@ type PartitionLag struct {
 	//
 	//   - 0: nothing readable is left ([Position.CaughtUp]).
 	//   - -1: not known, because the record is not in the buffer (not fetched
-	//     yet, or the partition is paused) or has no timestamp.
+	//     yet, or evicted during a pause) or has no timestamp.
 	//
 	// Of an unread record it is at least 1 ns, also where its timestamp lies
 	// in the future. It is the producer's clock against this machine's, or the

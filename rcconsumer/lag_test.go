@@ -97,7 +97,7 @@ func TestOldestUnreadSaysWhereItIsNotKnown(t *testing.T) {
 		{"no timestamp", batchtest.Log{future.Each(func(r batchtest.Record) batchtest.Record { r.Timestamp = -1; return r })}, nil, unknown},
 		{"a message without timestamp", batchtest.Log{batchtest.MessageV0(0, 3).Codec(batchtest.Gzip)}, nil, unknown},
 		{"a message", batchtest.Log{batchtest.MessageV1(0, 3).Codec(batchtest.Gzip)}, nil, tiny},
-		{"paused and dropped", batchtest.Log{future}, func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) }, unknown},
+		{"paused", batchtest.Log{future}, func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) }, tiny},
 		{"stamped by the broker", batchtest.Log{future.LogAppendTime(1)}, nil, 0},
 	}
 	for _, test := range tests {

@@ -156,7 +156,9 @@ func (c *Consumer) list(ctx context.Context, leader int32, q query, jobs []*job)
 		isolation = isolationUncommitted
 	}
 	defer c.listing.enter(ctx, leader, true)()
-	defer c.meta.watch(time.Second)() // the leader may have moved or died
+	if q < queryNewest { // a search by timestamp may be slow on a healthy leader
+		defer c.meta.watch(time.Second)()
+	}
 	results, err := c.listOffsets(ctx, leader, isolation, questions)
 	for _, j := range jobs {
 		switch {

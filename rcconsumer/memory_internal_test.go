@@ -30,7 +30,7 @@ func TestNothingIsKeptOfTransactionsThatEnded(t *testing.T) {
 		p.mu.Lock()
 		gen := p.gen
 		p.mu.Unlock()
-		l := newLease(c.budget, 0)
+		l := emptyLease(c)
 		c.accept(&answer{wanted: &wanted{p: p, gen: gen}, part: part, version: 12, lease: l, scanner: scanner})
 		l.drop()
 		for fs := c.PollFetches(nil); !fs.Empty(); fs = c.PollFetches(nil) { //nolint:staticcheck // the nil context takes what is there
@@ -85,4 +85,11 @@ func heap() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
+}
+
+// emptyLease returns the lease of a response that counts no bytes.
+func emptyLease(c *Consumer) *lease {
+	l, _ := c.budget.reserve(make(chan struct{}, 1), 1, 0)
+	l.fill(0, true)
+	return l
 }

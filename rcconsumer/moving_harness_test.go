@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -28,6 +29,7 @@ type mover interface {
 	PauseFetchTopics(topics ...string) []string
 	ResumeFetchTopics(topics ...string)
 	UpdateFetchMaxBytes(maxBytes, maxPartBytes int32)
+	PollRecords(ctx context.Context, n int) kgo.Fetches
 	BufferedFetchRecords() int64
 	BufferedFetchBytes() int64
 	Close()

@@ -9,8 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// DefaultBufferBytes is how much fetched data a consumer holds at most unless
-// [BufferBytes] says otherwise, in bytes.
+// DefaultBufferBytes is the default of [BufferBytes].
 const DefaultBufferBytes = 128 << 20
 
 // ours are the values of this package's own options.
@@ -49,13 +48,14 @@ func newOption(name string, apply func(*ours) error) kgo.Opt {
 // options counts.
 func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommitted()) }
 
-// BufferBytes bounds the memory that the consumer holds of data not yet handed
-// out: fetched bytes, decompressed batches and their records, in bytes. The
-// default is [DefaultBufferBytes]. One batch always passes, however large, so
-// that a small bound slows a consumer down but never stops it.
+// BufferBytes bounds the memory that the consumer keeps reachable for data that no
+// poll has returned yet: Fetch responses, decompressed batches and their records.
+// The live heap stays within n + 20 % + one batch. One batch always passes,
+// however large, so a small bound slows a consumer down but never stops it.
 //
-// Fetched bytes count from the moment they are asked for. New refuses a bound
-// below 1.
+// A Fetch counts from the moment it is sent. As in kgo, a record that the
+// application keeps pins its response or its decompressed batch, outside this
+// bound. The default is [DefaultBufferBytes]. New refuses a bound below 1.
 func BufferBytes(n int64) kgo.Opt {
 	return newOption("BufferBytes", func(o *ours) error {
 		if n < 1 {

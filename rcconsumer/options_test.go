@@ -40,8 +40,7 @@ func TestNewRefusesWhatItCannotHonourByName(t *testing.T) {
 		{"marked autocommitting", group(kgo.AutoCommitMarks(), kgo.DisableAutoCommit())},
 		{"direct-partition", group(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"y": {0: kgo.NewOffset()}}))},
 		{"ShareGroup", []kgo.Opt{kgo.ShareGroup("g"), kgo.ConsumeTopics("x")}},
-		{"ConsumePreferringLagFn", []kgo.Opt{kgo.ConsumePreferringLagFn(kgo.PreferLagAt(1))}},
-		{"MaxConcurrentFetches", []kgo.Opt{kgo.MaxConcurrentFetches(0)}},
+
 		{"BufferBytes", []kgo.Opt{rcconsumer.BufferBytes(0)}},
 		{"OnAnomalyDo", []kgo.Opt{rcconsumer.OnAnomalyDo(7)}},
 		{"WithHooks", []kgo.Opt{rcconsumer.WithHooks(struct{}{})}},
@@ -59,9 +58,9 @@ func TestNewRefusesWhatItCannotHonourByName(t *testing.T) {
 			require.Nil(t, c)
 		})
 	}
-	_, err := rcconsumer.New(kgo.MaxConcurrentFetches(0), kgo.ConsumePreferringLagFn(kgo.PreferLagAt(1)))
-	require.ErrorContains(t, err, "MaxConcurrentFetches")
-	require.ErrorContains(t, err, "ConsumePreferringLagFn", "all are named at once")
+	_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(topic), kgo.ShareMaxRecords(5))
+	require.ErrorContains(t, err, "ShareGroup")
+	require.ErrorContains(t, err, "ShareMaxRecords", "all are named at once")
 }
 
 func TestOptionsOfOursChangeNothingForKgo(t *testing.T) {
@@ -97,7 +96,7 @@ func TestGivenValuesWinOverDefaults(t *testing.T) {
 func TestReadingOptionsLeavesNothingBehind(t *testing.T) {
 	before := goleak.IgnoreCurrent()
 	for range 3 {
-		_, err := rcconsumer.New(kgo.MaxConcurrentFetches(0), kgo.SeedBrokers("127.0.0.1:1"))
+		_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(topic), kgo.SeedBrokers("127.0.0.1:1"))
 		require.Error(t, err)
 	}
 	require.NoError(t, goleak.Find(before))

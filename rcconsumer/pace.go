@@ -24,7 +24,7 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 // rest lets a pause pass. In a long one after failures the leaders may move: a
 // dead broker's successor is elected some time after it died.
 func (b *broker) rest(ctx context.Context, d time.Duration) {
-	if b.failures > 0 {
+	if b.failures > 0 && d > 0 {
 		rested := b.c.meta.watch(time.Second)
 		defer rested()
 	}
@@ -35,9 +35,8 @@ func (b *broker) rest(ctx context.Context, d time.Duration) {
 // kgo.FetchMaxWait may be hours.
 const aside = 500 * time.Millisecond
 
-// maxLongPoll bounds how long a seek or a new assignment waits for the Fetch that
-// is in flight to its broker, whatever kgo.FetchMaxWait says: it cannot be
-// cancelled without losing the connection.
+// maxLongPoll caps kgo.FetchMaxWait. It bounds how long a dead connection goes
+// unnoticed, and how long a retry waits behind the Fetch in flight.
 const maxLongPoll = 5 * time.Second
 
 // longPoll is how long the broker may wait for data before it answers.

@@ -28,11 +28,13 @@ type partition struct {
 	id    int32
 	c     *Consumer
 
+	ready bool // listed in handOut.ready; guarded by handOut.mu
+
 	mu sync.Mutex
 	// The rest is guarded by mu.
 
 	// gen changes with everything that makes an answer on its way worthless:
-	// a seek, a reset, another broker to ask, a pause, an end of the assignment.
+	// a seek, a reset, another broker to ask, an eviction, an end of the assignment.
 	gen uint64
 
 	gone bool // no longer read; nothing changes any more
@@ -52,9 +54,11 @@ type partition struct {
 	listing      int32 // leader with a ListOffsets request in flight, or noLeader
 	asked        int32 // leader that is being asked where fetchEpoch ends, noLeader if none is
 
-	fetchOffset int64 // end of the last scanned batch
-	fetchEpoch  int32 // leader epoch of that batch, or of what lies in front of a start; -1 unknown
-	doubted     bool  // the leader may not have what lies in front of fetchOffset
+	fetchOffset int64  // end of the last scanned batch
+	fetchEpoch  int32  // leader epoch of that batch, or of what lies in front of a start; -1 unknown
+	doubted     bool   // the leader may not have what lies in front of fetchOffset
+	planned     bool   // part of its fetcher's latest request,
+	plannedGen  uint64 // at this generation
 	parked      time.Time
 	trouble     trouble // errors of this partition in a row
 	ails        ails    // what Health tells of it

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // pauses remembers what is paused, also of topics that are not read yet. As in
@@ -12,9 +13,16 @@ type pauses struct {
 	mu         sync.Mutex
 	topics     map[string]bool
 	partitions map[string]map[int32]bool
+	some       atomic.Bool // either map has an entry
 }
 
+// none reports whether nothing is paused.
+func (s *pauses) none() bool { return !s.some.Load() }
+
 func (s *pauses) paused(topic string, id int32) bool {
+	if s.none() {
+		return false
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.topics[topic] || s.partitions[topic][id]
@@ -53,6 +61,7 @@ func (s *pauses) setTopics(topics []string, paused bool) {
 			delete(s.topics, t)
 		}
 	}
+	s.some.Store(len(s.topics)+len(s.partitions) > 0)
 }
 
 func (s *pauses) setPartitions(lists map[string][]int32, paused bool) {
@@ -76,15 +85,16 @@ func (s *pauses) setPartitions(lists map[string][]int32, paused bool) {
 			delete(s.partitions, topic)
 		}
 	}
+	s.some.Store(len(s.topics)+len(s.partitions) > 0)
 }
 
 // PauseFetchTopics stops fetching topics and returns all paused topics, sorted.
-// Records that are buffered are not returned by later polls; they are fetched
-// again after ResumeFetchTopics, which a pause for each poll pays for each time.
+// Buffered records are kept and returned after ResumeFetchTopics. They are dropped
+// and fetched again only if other partitions need the room.
 // Without arguments it only returns the list.
 func (c *Consumer) PauseFetchTopics(topics ...string) []string {
 	c.pauses.setTopics(topics, true)
-	c.dropPaused()
+	c.pokeBrokers() // a fetcher that waits for room may now evict
 	return c.pauses.topicList()
 }
 
@@ -94,7 +104,7 @@ func (c *Consumer) PauseFetchTopics(topics ...string) []string {
 // records are treated as by [Consumer.PauseFetchTopics].
 func (c *Consumer) PauseFetchPartitions(partitions map[string][]int32) map[string][]int32 {
 	c.pauses.setPartitions(partitions, true)
-	c.dropPaused()
+	c.pokeBrokers() // a fetcher that waits for room may now evict
 	return c.pauses.partitionLists()
 }
 
@@ -102,37 +112,22 @@ func (c *Consumer) PauseFetchPartitions(partitions map[string][]int32) map[strin
 // stay paused. Fetching goes on at the position, or where SetOffsets put it.
 func (c *Consumer) ResumeFetchTopics(topics ...string) {
 	c.pauses.setTopics(topics, false)
-	c.resume()
+	for _, topic := range topics {
+		c.resume(c.partitionsOf(topic))
+	}
 }
 
 // ResumeFetchPartitions ends the pause of partitions; a pause of their topic
 // goes on.
 func (c *Consumer) ResumeFetchPartitions(partitions map[string][]int32) {
 	c.pauses.setPartitions(partitions, false)
-	c.resume()
+	c.resume(c.partitionsByID(partitions))
 }
 
-// dropPaused gives back the memory of paused partitions, whatever they are
-// doing: kept, it could fill the buffer and stop all others.
-func (c *Consumer) dropPaused() {
-	for _, p := range c.allPartitions() {
-		if !c.pauses.paused(p.topic, p.id) {
-			continue
-		}
-		p.mu.Lock()
-		p.rewindLocked()
-		p.mu.Unlock()
-	}
-}
-
-// resume fetches on, and offers what a partition that may not be rewound has
-// kept through its pause, for example an error.
-func (c *Consumer) resume() {
-	c.pokeBrokers()
-	for _, p := range c.allPartitions() {
-		p.mu.Lock()
-		ready := p.deliverableLocked()
-		p.mu.Unlock()
-		c.offer(p, ready && !c.pauses.paused(p.topic, p.id), false)
+// resume offers the buffered records of partitions to polls and restarts fetching.
+func (c *Consumer) resume(partitions []*partition) {
+	for _, p := range partitions {
+		c.offer(p, p.pollable(), false)
+		c.fetchNow(p)
 	}
 }

@@ -1,7 +1,11 @@
 package rcconsumer
 
 import (
+	"encoding/binary"
+	"unsafe"
+
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/pass"
 )
@@ -23,9 +27,11 @@ type piece struct {
 	broker                                          int32 // that sent it
 	highWatermark, lastStableOffset, logStartOffset int64 // as the answer had them
 
-	lease   *lease // nil if no bytes are held
-	bytes   int    // record bytes of this partition in the answer
-	decoded decoded
+	lease    *lease // nil if no bytes are held
+	bytes    int    // record bytes of this partition in the answer
+	decoded  decoded
+	extended bool // end and bytes include later responses that had nothing to return
+	resumed  bool // some records of kept[0] were returned before it was decoded again
 }
 
 // decoded is the batch at the front of a piece while its records are handed out.
@@ -55,6 +61,46 @@ func weigh(records []*kgo.Record) int64 {
 	return n
 }
 
+// Sizes in a Fetch response, in bytes.
+const (
+	partitionHeaderSize = 48
+	abortedEntrySize    = 17
+	batchLengthOffset   = 8
+	batchPrefixSize     = 12 // base offset and length
+)
+
+// retainedSize returns the memory that a response occupies while it is buffered:
+// its bytes on the wire and our index of its batches. A response without records
+// is not buffered.
+func retainedSize(resp *kmsg.FetchResponse) int64 {
+	framing, data := 0, 0
+	for _, t := range resp.Topics {
+		for i := range t.Partitions {
+			rp := &t.Partitions[i]
+			framing += partitionHeaderSize + abortedEntrySize*len(rp.AbortedTransactions)
+			if len(rp.RecordBatches) > 0 {
+				data += len(rp.RecordBatches) + int(unsafe.Sizeof(piece{})) + countBatches(rp.RecordBatches)*int(unsafe.Sizeof(pass.Kept{}))
+			}
+		}
+	}
+	if data == 0 {
+		return 0
+	}
+	return int64(framing + data)
+}
+
+// countBatches follows the length fields. The scan validates them later.
+func countBatches(b []byte) (n int) {
+	for ; len(b) >= batchPrefixSize; n++ {
+		length := int(int32(binary.BigEndian.Uint32(b[batchLengthOffset:])))
+		if length <= 0 || length > len(b)-batchPrefixSize {
+			break
+		}
+		b = b[batchPrefixSize+length:]
+	}
+	return n
+}
+
 // holds reports whether the piece has records to hand out.
 func (q *piece) holds() bool { return len(q.kept) > 0 || q.decoded.open() }
 
@@ -70,15 +116,15 @@ func (q *piece) onlyError() bool {
 // were told of.
 func (q *piece) discard(b *budget) (unbuffered []*kgo.Record) {
 	unbuffered = q.decoded.records
-	b.release(q.decoded.bytes)
+	b.addDecoded(-q.decoded.bytes)
 	q.decoded = decoded{}
-	q.kept = nil
 	q.letGo()
 	return unbuffered
 }
 
 // letGo ends the piece's claim on the answer's bytes.
 func (q *piece) letGo() {
+	q.kept = nil // even an empty slice would keep the response reachable
 	if q.lease != nil {
 		q.lease.drop()
 		q.lease = nil

@@ -3,6 +3,7 @@ package rcconsumer
 import (
 	"context"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -32,6 +33,7 @@ func (c *Consumer) place(p *partition) {
 	}
 	c.mu.Unlock()
 	p.mu.Unlock()
+	c.fetchNow(p)
 	if awaits {
 		c.resets.poke()
 	}
@@ -42,6 +44,7 @@ func (c *Consumer) startBrokerLocked(id int32) *broker {
 	b := newBroker(c, id)
 	ctx, cancel := context.WithCancel(c.ctx)
 	b.stop = cancel
+	b.longPolls.interrupt() // more partitions are about to follow
 	c.brokers[id] = b
 	c.spawn(func(context.Context) {
 		defer cancel()
@@ -57,11 +60,13 @@ func (c *Consumer) learnBrokers(brokers []kmsg.MetadataResponseBroker) {
 		return // a broker that has just started knows nobody
 	}
 	known := make(map[int32]bool, len(brokers))
-	for i := range brokers {
-		known[brokers[i].NodeID] = true
+	info := make(map[int32]kgo.BrokerMetadata, len(brokers))
+	for _, b := range brokers {
+		known[b.NodeID] = true
+		info[b.NodeID] = kgo.BrokerMetadata{NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack}
 	}
 	c.mu.Lock()
-	c.known = known
+	c.known, c.brokerInfo = known, info
 	c.mu.Unlock()
 	for _, p := range c.allPartitions() {
 		c.leaveUnknown(p, known)
@@ -86,4 +91,13 @@ func (c *Consumer) knows(id int32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.known[id]
+}
+
+// brokerMetadata describes a broker; only by its ID if it has left the cluster.
+func (c *Consumer) brokerMetadata(id int32) kgo.BrokerMetadata {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	meta := c.brokerInfo[id]
+	meta.NodeID = id
+	return meta
 }

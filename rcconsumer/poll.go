@@ -15,16 +15,20 @@ type handOut struct {
 	mu       sync.Mutex
 	ready    []*partition
 	injected []kgo.Fetch
-	moved    bool          // a position moved since the last poll that cared
-	taken    []*partition  // by the latest poll, of a group's
-	changed  chan struct{} // closed when any of the above changes
+	moved    bool         // a position moved since the last poll that cared
+	taken    []*partition // by the latest poll, of a group's
+	midBatch *partition   // the latest poll ended inside one of its batches
+	changed  bell         // rings when there is something new for polls
 }
 
-func (h *handOut) init() { h.changed = make(chan struct{}) }
-
-func (h *handOut) signalLocked() {
-	close(h.changed)
-	h.changed = make(chan struct{})
+// addLocked appends a partition to ready and reports whether it was missing.
+func (h *handOut) addLocked(p *partition) bool {
+	if p.ready {
+		return false
+	}
+	p.ready = true
+	h.ready = append(h.ready, p)
+	return true
 }
 
 // offer tells polls that a partition has something, or that its position moved.
@@ -34,11 +38,11 @@ func (c *Consumer) offer(p *partition, ready, moved bool) {
 	}
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	if ready && !slices.Contains(c.out.ready, p) {
-		c.out.ready = append(c.out.ready, p)
+	if ready {
+		c.out.addLocked(p)
 	}
 	c.out.moved = c.out.moved || moved
-	c.out.signalLocked()
+	c.out.changed.ring()
 }
 
 // maxInjected bounds errors that nobody polls for; the oldest go first.
@@ -58,7 +62,7 @@ func (c *Consumer) inject(topic string, partition int32, err error) {
 		Topic:      topic,
 		Partitions: []kgo.FetchPartition{{Partition: partition, Err: err}},
 	}}})
-	c.out.signalLocked()
+	c.out.changed.ring()
 }
 
 // requestFailed returns the error of a whole request from polls, every few
@@ -112,7 +116,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 		return kgo.NewErrFetch(ctx.Err())
 	}
 	for {
-		changed := c.out.wait()
+		changed := c.out.changed.wait()
 		if c.ctx.Err() != nil {
 			return kgo.NewErrFetch(kgo.ErrClientClosed)
 		}
@@ -121,24 +125,38 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 		}
 		fetches := c.takeAllowed(maxRecords)
 		moved := c.out.takeMoved() // whatever is returned, the caller sees positions as they are by then
-		if len(fetches) > 0 || ctx == nil || moved && c.cfg.returnOnProgress {
+		if len(fetches) > 0 || moved && c.cfg.returnOnProgress {
 			return fetches
 		}
-		select {
-		case <-changed:
-		case <-c.drainSoon():
-		case <-ctx.Done():
-			return kgo.NewErrFetch(ctx.Err())
-		case <-c.ctx.Done():
-			return kgo.NewErrFetch(kgo.ErrClientClosed)
+		if ctx == nil {
+			c.budget.noteEmptyPoll()
+			return nil
+		}
+		if err := c.awaitChange(ctx, changed); err != nil {
+			return kgo.NewErrFetch(err)
 		}
 	}
+}
+
+// awaitChange blocks a poll until it should look again, or until ctx ends.
+func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) error {
+	c.budget.addWaitingPolls(1)
+	defer c.budget.addWaitingPolls(-1)
+	select {
+	case <-changed:
+	case <-c.drainSoon():
+	case <-c.ctx.Done():
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return nil
 }
 
 // forget ends that polls look at a partition.
 func (h *handOut) forget(p *partition) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	p.ready = false
 	h.ready = slices.DeleteFunc(h.ready, func(q *partition) bool { return q == p })
 }
 
@@ -150,12 +168,6 @@ func (h *handOut) dropErrors(of func(topic string, partition int32) bool) {
 		ts := f.Topics
 		return len(ts) == 1 && len(ts[0].Partitions) == 1 && of(ts[0].Topic, ts[0].Partitions[0].Partition)
 	})
-}
-
-func (h *handOut) wait() <-chan struct{} {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.changed
 }
 
 func (h *handOut) takeMoved() bool {
@@ -182,6 +194,7 @@ func (h *handOut) next() *partition {
 		return nil
 	}
 	p := h.ready[0]
+	h.ready[0], p.ready = nil, false
 	h.ready = h.ready[1:]
 	return p
 }
@@ -190,35 +203,28 @@ func (h *handOut) next() *partition {
 // in memory. Batches are decoded when a poll takes them.
 const maxPollBytes = 16 << 20
 
-// take collects what one poll returns.
+// take collects the result of one poll.
 func (c *Consumer) take(maxRecords int) kgo.Fetches {
-	limit := takeLimit{records: maxRecords, bytes: min(maxPollBytes, c.cfg.bufferBytes)}
 	var fetch kgo.Fetch
-	var again []*partition
-	taken := make(map[*partition]bool)
-	for !limit.reached(maxRecords) {
-		p := c.out.next()
-		if p == nil {
-			break
+	topics := make(map[string]int)
+	for _, out := range c.takePartitions(maxRecords) {
+		c.offer(out.p, out.more, false)
+		if out.more && out.midBatch {
+			c.out.swapMidBatch(out.p)
 		}
-		if taken[p] { // what arrived meanwhile waits for the next poll
-			again = append(again, p)
+		if len(out.fetched.Records) > 0 && c.group != nil {
+			c.out.tookFrom(out.p)
+		}
+		if len(out.fetched.Records) == 0 && out.fetched.Err == nil {
 			continue
 		}
-		taken[p] = true
-		fp, topicID, more := c.takeFrom(p, &limit, maxRecords)
-		if more {
-			again = append(again, p)
+		i, ok := topics[out.p.topic]
+		if !ok {
+			i = len(fetch.Topics)
+			topics[out.p.topic] = i
+			fetch.Topics = append(fetch.Topics, kgo.FetchTopic{Topic: out.p.topic, TopicID: out.topicID})
 		}
-		if len(fp.Records) > 0 || fp.Err != nil {
-			addPartition(&fetch, p.topic, topicID, fp)
-		}
-		if len(fp.Records) > 0 && c.group != nil {
-			c.out.tookFrom(p)
-		}
-	}
-	for _, p := range again {
-		c.offer(p, true, false)
+		fetch.Topics[i].Partitions = append(fetch.Topics[i].Partitions, out.fetched)
 	}
 	fetches := kgo.Fetches(c.out.takeInjected())
 	if len(fetch.Topics) > 0 {
@@ -227,11 +233,39 @@ func (c *Consumer) take(maxRecords int) kgo.Fetches {
 	return fetches
 }
 
-func addPartition(fetch *kgo.Fetch, topic string, id [16]byte, fp kgo.FetchPartition) {
-	i := slices.IndexFunc(fetch.Topics, func(t kgo.FetchTopic) bool { return t.Topic == topic })
-	if i < 0 {
-		i = len(fetch.Topics)
-		fetch.Topics = append(fetch.Topics, kgo.FetchTopic{Topic: topic, TopicID: id})
+// takePartitions first finishes the batch that the previous poll began, so that
+// only one batch at a time stays decoded. Then each ready partition gets one turn.
+func (c *Consumer) takePartitions(maxRecords int) (polled []polledPartition) {
+	limit := takeLimit{records: maxRecords, bytes: min(maxPollBytes, c.cfg.bufferBytes)}
+	resumed := c.out.swapMidBatch(nil)
+	if resumed != nil {
+		polled = append(polled, polledPartition{p: resumed})
+		c.takeFrom(&polled[0], &limit, maxRecords, true)
 	}
-	fetch.Topics[i].Partitions = append(fetch.Topics[i].Partitions, fp)
+	visited := make(map[*partition]int)
+	for !limit.reached(maxRecords) {
+		p := c.out.next()
+		if p == nil {
+			break
+		}
+		i, again := visited[p]
+		if again { // newer data waits for the next poll
+			polled[i].more = true
+			continue
+		}
+		if p != resumed {
+			i = len(polled)
+			polled = append(polled, polledPartition{p: p})
+		}
+		visited[p] = i
+		c.takeFrom(&polled[i], &limit, maxRecords, false)
+	}
+	return polled
+}
+
+func (h *handOut) swapMidBatch(p *partition) (previous *partition) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	previous, h.midBatch = h.midBatch, p
+	return previous
 }

@@ -319,7 +319,7 @@ func TestHooksOfKgoCountRecordsInAndOut(t *testing.T) {
 		require.Len(t, offsets(poll(c, time.Second)), 0)
 		seek(c, 0)
 		require.Len(t, offsets(c.PollRecords(t.Context(), 4)), 4)
-		c.PauseFetchTopics(topic) // six are given up
+		c.PauseFetchTopics(topic) // the decoded records stay
 		c.ResumeFetchTopics(topic)
 		require.Len(t, offsets(c.PollRecords(t.Context(), 1)), 1)
 		c.Close()
@@ -331,7 +331,7 @@ func TestHooksOfKgoCountRecordsInAndOut(t *testing.T) {
 		hook.mu.Lock()
 		defer hook.mu.Unlock()
 		require.Equal(t, 3+19+4+1, hook.polled)
-		require.Equal(t, hook.in, hook.polled+7+6+5)
+		require.Equal(t, hook.in, hook.polled+7+5)
 	})
 }
 

@@ -103,7 +103,7 @@ func collect[T any](c *Consumer, ask func(*partition) T) map[string]map[int32]T 
 // An epoch above 0 is the leader epoch of the record before the offset. The leader
 // validates it, and a poll returns a *kgo.ErrDataLoss if the log was truncated
 // (KIP-320). Epoch -1 skips the validation. Epoch 0, the value of an omitted
-// field, counts as -1 unless it is the current leader epoch.
+// field, counts as -1 unless the consumer knows it to be right.
 func (c *Consumer) SetOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
 	for topic, ps := range offsets {
 		for id, eo := range ps {
@@ -114,7 +114,7 @@ func (c *Consumer) SetOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
 			p.mu.Lock()
 			p.soughtLocked(eo)
 			p.mu.Unlock()
-			c.pokeLeader(p)
+			c.fetchNow(p)
 			c.resets.poke()
 		}
 	}
@@ -126,7 +126,7 @@ func (p *partition) soughtLocked(to kgo.EpochOffset) {
 		p.sought = &to
 		return
 	}
-	if to.Epoch == 0 && p.leaderEpoch != 0 {
+	if to.Epoch == 0 && p.leaderEpoch != 0 && to != p.positionOffsetLocked() {
 		to.Epoch = -1
 	}
 	p.start = offsetSpec{at: to.Offset, epoch: -1, stored: true}

@@ -18,65 +18,25 @@ func (p *partition) dropLocked() {
 	p.queue, p.queued = nil, 0
 }
 
-// discardLocked gives back what a piece holds.
-func (p *partition) discardLocked(q *piece) {
-	dropped := q.discard(p.c.budget)
-	if len(dropped) > 0 && p.c.report.listen {
-		p.c.aside.Go(func() { p.c.report.unbuffered(dropped, false) }) // as in kgo, on a goroutine of its own
-	}
-}
+// discardLocked frees everything that a piece holds.
+func (p *partition) discardLocked(q *piece) { p.c.discardRecords(q.discard(p.c.budget)) }
 
-// rewindLocked gives back the memory of what is queued; it is fetched again
-// later. Errors come again with it and are dropped too, but for a jump: the log
-// it was found in may look whole by then, and nobody would hear of the loss.
-func (p *partition) rewindLocked() {
-	jump := -1
-	holds := false
-	for i, q := range p.queue {
-		holds = holds || q.holds()
-		if q.jump {
-			jump = i
-		}
-	}
-	switch {
-	case jump >= 0:
-		p.keepJumpLocked(jump)
-	case holds:
-		p.dropLocked()
-		p.phase = fetching
-		p.fetchFromLocked(p.pos.Next, p.pos.NextEpoch)
-	case p.phase == fetching:
-		p.gen++ // an answer on its way would be buffered
-		p.audit.Clear()
-	default:
+// discardRecords disposes of decoded records that no poll returns. As in kgo,
+// hooks get them on another goroutine, and may keep or recycle them.
+func (c *Consumer) discardRecords(records []*kgo.Record) {
+	if len(records) > 0 && c.report.listen {
+		c.aside.Go(func() { c.report.unbuffered(records, false) })
 		return
 	}
-	p.probe = probing{}
-}
-
-// keepJumpLocked drops all data, and keeps the jump at index i with its error
-// and those in front of it.
-func (p *partition) keepJumpLocked(i int) {
-	kept := make([]*piece, 0, i+1)
-	for k, q := range p.queue {
-		event := k <= i && (q.err != nil || q.jump)
-		p.discardLocked(q)
-		if event {
-			q.end, q.bytes = -1, 0
-			kept = append(kept, q)
-		}
+	for _, r := range records {
+		r.Recycle()
 	}
-	p.gen++
-	p.audit.Clear()
-	p.queue, p.queued = kept, 0
-	p.phase = fetching
-	p.fetchFromLocked(p.unreadLocked())
 }
 
 // roomLocked reports whether more may be fetched for the partition: one answer
 // is handed out while the next one arrives.
 func (p *partition) roomLocked() bool {
-	return len(p.queue) < 2 || p.queued < int(p.c.limits.partition.Load())
+	return len(p.queue) == 0 || len(p.queue) == 1 && !p.queue[0].extended || p.queued < int(p.c.limits.partition.Load())
 }
 
 // appendLocked queues what an answer brought and moves Next as far as nothing
@@ -92,6 +52,14 @@ func (p *partition) appendLocked(q *piece) (moved bool) {
 		}
 		p.queue[n-1] = q // the same trouble again, and nobody asked: the newest is enough
 		p.queued += q.bytes - before.bytes
+		return false
+	}
+	if n := len(p.queue); n > 0 && q.empty() && !q.jump && p.queue[n-1].err == nil && !p.queue[n-1].jump {
+		last := p.queue[n-1] // markers and aborted data need no entry of their own
+		last.end, last.endEpoch = q.end, q.endEpoch
+		last.bytes += q.bytes
+		last.extended = true
+		p.queued += q.bytes
 		return false
 	}
 	if len(p.queue) == 0 {
@@ -133,8 +101,12 @@ func (p *partition) settleLocked() (moved bool) {
 			p.progress.jump(p.pos.Next, kgo.EpochOffset{Epoch: q.jumpEpoch, Offset: q.jumpTo})
 			p.pos.Next, p.pos.NextEpoch, p.pos.readTo = q.jumpTo, q.jumpEpoch, 0
 		}
+		p.queue[0] = nil
 		p.queue = p.queue[1:]
 		p.queued -= q.bytes
+	}
+	if len(p.queue) == 0 {
+		p.queue = nil
 	}
 	return p.pos.Next != before
 }
@@ -166,3 +138,14 @@ func (p *partition) handedOutLocked(d *decoded, records []*kgo.Record) {
 		p.reachLocked(d.batch.Batch.LastOffset()+1, last.LeaderEpoch)
 	}
 }
+
+// headLocked returns the first buffered piece, or nil.
+func (p *partition) headLocked() *piece {
+	if len(p.queue) == 0 {
+		return nil
+	}
+	return p.queue[0]
+}
+
+// midBatchLocked reports whether a decoded batch has records left.
+func (p *partition) midBatchLocked() bool { return len(p.queue) > 0 && p.queue[0].decoded.open() }

@@ -19,9 +19,10 @@ import (
 
 // badLogin is a way in that leads nowhere.
 type badLogin struct {
-	name string
-	opts []kgo.Opt
-	is   func(error) bool // how a caller knows the error
+	name   string
+	opts   []kgo.Opt
+	is     func(error) bool // how a caller knows the error
+	polled bool             // polls return it; a closed connection alone may be a restart
 }
 
 func isA(target error) func(error) bool {
@@ -42,16 +43,16 @@ func badLogins(t *testing.T, c *kafkatest.SecuredCluster) (all []badLogin, secre
 	inside := kgo.DialTLSConfig(kafkatest.ClientTLS(certs.CA))
 	denied := isA(kerr.SaslAuthenticationFailed)
 	return []badLogin{
-		{"wrong password, PLAIN over TLS", enter(c, kafkatest.SASLOverTLS, inside, byPlain(kafkatest.PlainUser, wrong.Password)), denied},
-		{"wrong password, SCRAM-SHA-256", enter(c, kafkatest.SASL, kgo.SASL(wrong.SHA256())), denied},
-		{"wrong password, SCRAM-SHA-512 over TLS", enter(c, kafkatest.SASLOverTLS, inside, kgo.SASL(wrong.SHA512())), denied},
-		{"unknown user", enter(c, kafkatest.SASL, kgo.SASL(nobody.SHA512())), denied},
-		{"unknown CA", enter(c, kafkatest.TLS, kgo.DialTLSConfig(kafkatest.ClientTLS(certs.UnknownCA))), isUnknownAuthority},
-		{"no client certificate", enter(c, kafkatest.MutualTLS, inside), isAlert},
-		{"unknown client certificate", enter(c, kafkatest.MutualTLS, kgo.DialTLSConfig(kafkatest.ClientTLS(certs.CA, certs.UnknownClient))), isAlert},
-		{"plaintext at a TLS listener", enter(c, kafkatest.TLS), isForeign},
-		{"no SASL at a SASL listener", enter(c, kafkatest.SASL), isHangUp},
-		{"TLS at a plaintext listener", enter(c, kafkatest.SASL, inside), isHangUp},
+		{"wrong password, PLAIN over TLS", enter(c, kafkatest.SASLOverTLS, inside, byPlain(kafkatest.PlainUser, wrong.Password)), denied, true},
+		{"wrong password, SCRAM-SHA-256", enter(c, kafkatest.SASL, kgo.SASL(wrong.SHA256())), denied, true},
+		{"wrong password, SCRAM-SHA-512 over TLS", enter(c, kafkatest.SASLOverTLS, inside, kgo.SASL(wrong.SHA512())), denied, true},
+		{"unknown user", enter(c, kafkatest.SASL, kgo.SASL(nobody.SHA512())), denied, true},
+		{"unknown CA", enter(c, kafkatest.TLS, kgo.DialTLSConfig(kafkatest.ClientTLS(certs.UnknownCA))), isUnknownAuthority, true},
+		{"no client certificate", enter(c, kafkatest.MutualTLS, inside), isAlert, true},
+		{"unknown client certificate", enter(c, kafkatest.MutualTLS, kgo.DialTLSConfig(kafkatest.ClientTLS(certs.CA, certs.UnknownClient))), isAlert, true},
+		{"plaintext at a TLS listener", enter(c, kafkatest.TLS), isForeign, false},
+		{"no SASL at a SASL listener", enter(c, kafkatest.SASL), isHangUp, false},
+		{"TLS at a plaintext listener", enter(c, kafkatest.SASL, inside), isHangUp, false},
 	}, []string{wrong.Password, nobody.Password, user.Password}
 }
 
@@ -89,12 +90,12 @@ const (
 	maxDials   = 8 // in that time
 )
 
-// direct: a poll waits, as kgo's does, since the cluster may change its mind. A
-// ping says what is wrong, and so does the hook.
+// direct: the consumer keeps trying. Polls, Ping and the hook report the error.
 func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
 	consumer, w := secured(t, c, append(r.opts, from(topic, 0, at(0)))...)
-	require.Empty(t, listen(consumer, topic))
+	said := listen(consumer, topic)
 	require.LessOrEqual(t, w.connections(), maxDials)
+	r.checkPolls(t, consumer, said)
 	kafkatest.Wait(t, "the hook to be told", func(context.Context) (string, bool) { return w.failures(), w.told(r.is) })
 
 	ping, end := context.WithTimeout(t.Context(), 10*time.Second)
@@ -105,8 +106,7 @@ func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string
 	t.Logf("%d connections in %v; %v", w.connections(), refusedFor, err)
 }
 
-// inGroup: polls wait here too, until kgo knows the topics. The hook hears of
-// the metadata that we ask for.
+// inGroup: kgo does not join without metadata. Our Metadata request reports the error.
 func (r badLogin) inGroup(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
 	join := append(r.opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(topic))
 	consumer, w := secured(t, c, join...)
@@ -114,10 +114,23 @@ func (r badLogin) inGroup(t *testing.T, c *kafkatest.SecuredCluster, topic strin
 	client := c.Client(t, append(theirs.opts(), join...)...)
 	kgoSays := make(chan map[string]int)
 	go func() { kgoSays <- listen(client, topic) }()
-	require.Empty(t, listen(consumer, topic))
-	require.Empty(t, <-kgoSays, "nor does kgo")
+	said := listen(consumer, topic)
+	require.Empty(t, <-kgoSays, "kgo stays silent")
 	kafkatest.Wait(t, "the hook to be told", func(context.Context) (string, bool) { return w.failures(), w.told(r.is) })
 	t.Logf("%d connections in %v, kgo made %d", w.connections(), refusedFor, theirs.connections())
 	require.LessOrEqual(t, w.connections(), maxDials)
+	r.checkPolls(t, consumer, said)
 	w.keeps(t, secrets)
+}
+
+// checkPolls verifies the errors that polls have returned, or waits for the first.
+func (r badLogin) checkPolls(t *testing.T, c poller, said map[string]int) {
+	t.Helper()
+	switch {
+	case !r.polled:
+		require.Empty(t, said)
+	case len(said) == 0:
+		err := poll(c, patience).Err()
+		require.True(t, r.is(err), "%v", err)
+	}
 }

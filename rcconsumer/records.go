@@ -3,7 +3,6 @@ package rcconsumer
 import (
 	"context"
 	"iter"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -88,21 +87,21 @@ func (it *iteration) await() (*kgo.Record, error) {
 	it.c.report.pollStart(it.ctx)
 	it.worked()
 	for {
-		changed := it.c.out.wait()
+		changed := it.c.out.changed.wait()
 		if it.c.ctx.Err() != nil {
 			it.over = true
 			return nil, kgo.ErrClientClosed
 		}
-		if r, err := it.allowed(); r != nil || err != nil || it.ctx == nil {
+		if r, err := it.allowed(); r != nil || err != nil {
 			return r, err
 		}
-		select {
-		case <-changed:
-		case <-it.c.drainSoon():
-		case <-it.c.ctx.Done():
-		case <-it.ctx.Done():
+		if it.ctx == nil {
+			it.c.budget.noteEmptyPoll()
+			return nil, nil
+		}
+		if err := it.c.awaitChange(it.ctx, changed); err != nil {
 			it.over = true
-			return nil, it.ctx.Err()
+			return nil, err
 		}
 	}
 }
@@ -190,7 +189,7 @@ func (it *iteration) open(p *partition) (r *kgo.Record, err error) {
 		return nil, nil
 	}
 	p.polling = true
-	before := p.pos.Next
+	before, head := p.pos.Next, p.headLocked()
 	if !it.c.pauses.paused(p.topic, p.id) && p.decodeLocked() {
 		if q := p.queue[0]; q.decoded.open() {
 			it.left -= q.decoded.bytes
@@ -202,28 +201,32 @@ func (it *iteration) open(p *partition) (r *kgo.Record, err error) {
 	p.polling = false
 	more := p.deliverableLocked()
 	moved := p.pos.Next != before && r == nil
+	room := p.headLocked() != head
 	p.mu.Unlock()
 	it.c.offer(p, false, moved)
 	if more && !it.c.pauses.paused(p.topic, p.id) {
 		it.c.out.keep(p)
 	}
-	it.c.pokeLeader(p)
+	if room {
+		it.c.madeRoom(p)
+	}
 	return r, err
 }
 
 // takeOne hands out one record of the batch that is decoded, nil if none is.
 func (p *partition) takeOne() *kgo.Record {
 	p.mu.Lock()
-	if p.polling || len(p.queue) == 0 || !p.queue[0].decoded.open() {
+	if p.polling || !p.midBatchLocked() || p.c.pauses.paused(p.topic, p.id) {
 		p.mu.Unlock()
 		return nil
 	}
+	head := p.headLocked()
 	p.progress.polled() // the record before has been worked on
 	r := p.takeRecordsLocked(nil, &takeLimit{records: 1}, 1)[0]
-	room := len(p.queue) == 0 || !p.queue[0].decoded.open()
+	room := p.headLocked() != head
 	p.mu.Unlock()
 	if room {
-		p.c.pokeLeader(p)
+		p.c.madeRoom(p)
 	}
 	return r
 }
@@ -233,9 +236,8 @@ func (p *partition) takeOne() *kgo.Record {
 func (h *handOut) keep(p *partition) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !slices.Contains(h.ready, p) {
-		h.ready = append(h.ready, p)
-		h.signalLocked()
+	if h.addLocked(p) {
+		h.changed.ring()
 	}
 }
 

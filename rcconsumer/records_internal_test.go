@@ -35,7 +35,7 @@ func BenchmarkRecords(b *testing.B) {
 					p.seekLocked(0, -1)
 					gen := p.gen
 					p.mu.Unlock()
-					l := newLease(c.budget, 0)
+					l := emptyLease(c)
 					c.accept(&answer{wanted: &wanted{p: p, gen: gen}, part: part, version: 12, lease: l, scanner: new(pass.Scanner)})
 					l.drop()
 					require.Equal(b, records, drain(c))

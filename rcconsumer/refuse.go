@@ -23,10 +23,6 @@ func refusedOptions(cl *kgo.Client) []string {
 	refuse(share && value[int32](cl, kgo.ShareMaxRecords) != -1, "ShareMaxRecords: use kgo itself for share groups")
 	refuse(value[bool](cl, kgo.ShareMaxRecordsStrict), "ShareMaxRecordsStrict: use kgo itself for share groups")
 	refuse(value[func(*kgo.Client, kgo.ShareAckResults)](cl, kgo.ShareAckCallback) != nil, "ShareAckCallback: use kgo itself for share groups")
-	refuse(value[kgo.PreferLagFn](cl, kgo.ConsumePreferringLagFn) != nil,
-		"ConsumePreferringLagFn: partitions take turns here; leave it out")
-	refuse(value[int](cl, kgo.MaxConcurrentFetches) == 0 && !value[bool](cl, kgo.ShareMaxRecordsStrict), // which sets it
-		"MaxConcurrentFetches(0): fetching only while polling is not supported; use BufferBytes to bound memory")
 	return names
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -29,6 +30,7 @@ type wanted struct {
 	p       *partition
 	gen     uint64 // of the partition when it was asked for
 	offset  int64
+	lag     int64 // to the high watermark
 	epoch   int32
 	topicID [16]byte
 
@@ -39,10 +41,11 @@ type wanted struct {
 
 // plan is what one Fetch asks for.
 type plan struct {
-	wanted  []wanted
-	leftOut bool      // a partition that wants data has no room for it
-	alone   bool      // asks whether anything is left, see probing
-	next    time.Time // when the next parked partition wants in; zero if none
+	wanted      []wanted
+	leftOut     bool      // a partition that wants data has no room for it
+	expectsData bool      // a partition is known to be behind its end
+	alone       bool      // asks whether anything is left, see probing
+	next        time.Time // when the next parked partition wants in; zero if none
 }
 
 // key finds a partition of the plan in an answer: by topic ID from version 13
@@ -115,4 +118,33 @@ func (pl *plan) request(cfg *config, maxBytes, maxPartBytes int32, wait time.Dur
 		return namedFetch{req}
 	}
 	return req
+}
+
+// preferLag reorders the plan by kgo.ConsumePreferringLagFn. Topics and partitions
+// that fn does not return follow the others, in their previous order.
+func (pl *plan) preferLag(fn kgo.PreferLagFn) {
+	if fn == nil {
+		return
+	}
+	var topics []string
+	partitions := make(map[string][]int32)
+	lag := make(map[string]map[int32]int64)
+	for _, w := range pl.wanted {
+		if lag[w.p.topic] == nil {
+			lag[w.p.topic] = make(map[int32]int64)
+			topics = append(topics, w.p.topic)
+		}
+		lag[w.p.topic][w.p.id] = w.lag
+		partitions[w.p.topic] = append(partitions[w.p.topic], w.p.id)
+	}
+	firstTopics, firstPartitions := fn(lag, topics, partitions)
+	rank := make(map[key]int, len(pl.wanted))
+	for _, topic := range slices.Concat(firstTopics, topics) {
+		for _, id := range slices.Concat(firstPartitions[topic], partitions[topic]) {
+			if k := (key{topic: topic, partition: id}); rank[k] == 0 {
+				rank[k] = len(rank) + 1
+			}
+		}
+	}
+	slices.SortStableFunc(pl.wanted, func(a, b wanted) int { return rank[a.p.key()] - rank[b.p.key()] })
 }

@@ -156,7 +156,7 @@ func (r *resetter) apply(leader int32, j *job) {
 	n.ready = p.deliverableLocked()
 	p.mu.Unlock()
 	r.c.tell(p, &n)
-	r.c.pokeLeader(p)
+	r.c.fetchNow(p)
 }
 
 // errNoCommittedOffset ends the reading of a partition that was to start at

@@ -59,6 +59,18 @@ func (c *Consumer) partitionsOf(topic string) []*partition {
 	return slices.Collect(maps.Values(c.parts[topic]))
 }
 
+// partitionsByID returns those of the named partitions that are being read.
+func (c *Consumer) partitionsByID(ids map[string][]int32) (ps []*partition) {
+	for topic, ids := range ids {
+		for _, id := range ids {
+			if p := c.partition(topic, id); p != nil {
+				ps = append(ps, p)
+			}
+		}
+	}
+	return ps
+}
+
 func (c *Consumer) broker(id int32) *broker {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,9 +89,13 @@ func (c *Consumer) busy() (n int) {
 	return n
 }
 
-// pokeLeader makes the broker that is asked for the partition look at it again:
-// its leader, or the follower that the leader prefers.
-func (c *Consumer) pokeLeader(p *partition) {
+// madeRoom wakes the fetchers that may have waited for a poll to finish one of the
+// partition's responses. With paused partitions that is any of them: see evict.go.
+func (c *Consumer) madeRoom(p *partition) {
+	if !c.pauses.none() {
+		c.pokeBrokers()
+		return
+	}
 	p.mu.Lock()
 	source := p.sourceLocked()
 	p.mu.Unlock()

@@ -18,7 +18,7 @@ func TestSampleOfAnEarlierLeaderOrLogIsDropped(t *testing.T) {
 	}{
 		{"nothing happened", func(*partition) {}, 90},
 		{"a seek", func(p *partition) { p.seekLocked(7, -1) }, 90},
-		{"a pause", func(p *partition) { p.rewindLocked() }, 90},
+		{"an eviction", func(p *partition) { p.evictLocked() }, 90},
 		{"a new leader", func(p *partition) { p.setLeaderLocked(2, 4) }, 50},
 		{"a new epoch", func(p *partition) { p.setLeaderLocked(1, 4) }, 50},
 		{"a truncation", func(p *partition) { p.forgetEndsLocked(0, 60) }, -1},

@@ -164,6 +164,7 @@ func TestErrorOfTheSamplerIsRetriedAndNotHandedOut(t *testing.T) {
 				c := w.consumer(startAt(40), rcconsumer.WithHooks(&hook))
 				eventually(t, "the ends", func() bool { return position(c).LastStableOffset == 40 })
 				c.PauseFetchTopics(topic)
+				silent(t, c, time.Second) // the Fetch in flight ends
 				w.change(func() {
 					f.lso = 45
 					w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {

@@ -1,6 +1,8 @@
 package rcconsumer
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"time"
 
@@ -124,6 +126,31 @@ func (s *session) broken(err error) (again bool) {
 	}
 	s.losses++
 	return s.losses == 1
+}
+
+// discard restarts the session after a response that was not processed.
+func (s *session) discard(resp *kmsg.FetchResponse) {
+	s.id = cmp.Or(resp.SessionID, s.id)
+	s.broken(nil)
+}
+
+// closeSessionTimeout bounds how long Close waits for a broker, as in kgo.
+const closeSessionTimeout = time.Second
+
+// closeSession frees the session's slot in the broker's cache.
+func (b *broker) closeSession() {
+	if b.session.id == 0 || b.notBefore.After(time.Now()) { // a throttled or failing broker would hold up Close
+		return
+	}
+	ctx, cancel := context.WithTimeout(b.c.cl.Context(), closeSessionTimeout)
+	defer cancel()
+	req := kmsg.NewPtrFetchRequest()
+	req.SessionID = b.session.id // the default epoch, -1, closes it
+	for range 2 {                // the first attempt may get the connection of the cancelled Fetch
+		if _, err := req.RequestWith(ctx, b.c.cl.Broker(int(b.id))); err == nil {
+			return
+		}
+	}
 }
 
 // unchanged goes through the partitions that an answer within a session left

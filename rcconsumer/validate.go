@@ -94,7 +94,7 @@ func (r *resetter) validated(leader int32, v *validation) {
 	n.ready = p.deliverableLocked()
 	p.mu.Unlock()
 	r.c.tell(p, &n)
-	r.c.pokeLeader(p)
+	r.c.fetchNow(p)
 }
 
 // validatedLocked acts on the leader's word.

@@ -304,9 +304,8 @@ func TestPausedPartitionIsValidatedBeforeItIsReadOn(t *testing.T) {
 		w.becomes(f, 5, written(4, 0, 59), written(5, 60, 119))
 		lead([2]int32{0, 5})
 		eventually(t, "the question", func() bool { return len(w.epochAsks()) == 1 })
-		c.PauseFetchTopics(topic) // what is buffered beyond 80 goes, and the question was for that
+		c.PauseFetchTopics(topic)
 		letGo()
-		eventually(t, "the second question", func() bool { return len(w.epochAsks()) == 2 })
 		silent(t, c, 5*time.Second)
 		c.ResumeFetchTopics(topic)
 		var lost *kgo.ErrDataLoss
@@ -338,8 +337,9 @@ func TestFetchOffsetThatGoesBackIsValidatedByTheEpochThere(t *testing.T) {
 			})
 		})
 	}
-	run("by a pause", slices.Concat(written(3, 0, 19), written(7, 20, 29)), func(_ *testing.T, c *rcconsumer.Consumer) {
+	run("by an eviction", slices.Concat(written(3, 0, 19), written(7, 20, 29)), func(_ *testing.T, c *rcconsumer.Consumer) {
 		c.PauseFetchTopics(topic)
+		rcconsumer.Evict(c, topic, 0)
 		c.ResumeFetchTopics(topic)
 	})
 	bad := batchtest.Log{badRecords().LeaderEpoch(3)}
@@ -349,7 +349,7 @@ func TestFetchOffsetThatGoesBackIsValidatedByTheEpochThere(t *testing.T) {
 	})
 }
 
-func TestPauseBehindALossGoesBackToTheEpochOfItsEnd(t *testing.T) {
+func TestEvictionAfterALossGoesBackToTheEpochOfItsEnd(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 0, written(4, 0, 99))
@@ -365,6 +365,7 @@ func TestPauseBehindALossGoesBackToTheEpochOfItsEnd(t *testing.T) {
 		})
 		w.becomes(f, 6, written(4, 0, 59), written(5, 60, 69), written(6, 70, 89))
 		c.PauseFetchTopics(topic)
+		rcconsumer.Evict(c, topic, 0)
 		lead([2]int32{0, 6})
 		eventually(t, "the question", func() bool { return len(w.epochAsks()) == 2 })
 		require.Equal(t, int32(4), w.epochAsks()[1].epoch)

@@ -1,0 +1,172 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// These tests weigh the heap of the process, so none of them is parallel.
+
+const mib = 1 << 20
+
+// heapScale measures the live heap that a client adds to a world.
+type heapScale struct {
+	cable cable
+	base  int64
+}
+
+// forgeEach gives each partition a log, and returns a scale that excludes the logs.
+func (w *world) forgeEach(partitions int32, log func(partition int32) batchtest.Log) *heapScale {
+	for p := range partitions {
+		w.forge(p, log(p)...)
+	}
+	w.see(func() {
+		for _, f := range w.forged {
+			f.answer(ask{}, 1, true) // encodes the log
+		}
+	})
+	s := &heapScale{cable: cable{w: w}}
+	s.base = s.live()
+	return s
+}
+
+func (s *heapScale) opts(more ...kgo.Opt) []kgo.Opt {
+	return append(more, kgo.ConsumeTopics(topic), kgo.Dialer(s.cable.dial))
+}
+
+// live lets the client fill its buffer, and returns the live bytes. It cuts the
+// connections meanwhile, because kfake keeps a write buffer for each.
+func (s *heapScale) live() int64 {
+	s.cable.w.pause(10 * time.Second)
+	s.cable.cut(refusal())
+	defer s.cable.mend()
+	s.cable.w.pause(time.Second)
+	runtime.GC()
+	runtime.GC() // empties the sync.Pools
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc) - s.base
+}
+
+// batchesOf returns a log of n batches with the given records of size bytes.
+func batchesOf(n, records int64, size int, codec batchtest.Codec) (log batchtest.Log) {
+	value := make([]byte, size)
+	for i := range n {
+		log = append(log, batchtest.Data(i*records, (i+1)*records-1).Codec(codec).Each(func(r batchtest.Record) batchtest.Record {
+			r.Value = value
+			return r
+		}))
+	}
+	return log
+}
+
+// orderCheck checks that each partition's offsets arrive without gaps or repeats.
+type orderCheck struct {
+	next  map[int32]int64
+	total int
+}
+
+func (o *orderCheck) poll(t *testing.T, c mover, n int) (last int32) {
+	t.Helper()
+	if o.next == nil {
+		o.next = make(map[int32]int64)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	fs := c.PollRecords(ctx, n)
+	require.NoError(t, fs.Err())
+	for r := range fs.RecordsAll() {
+		require.Equal(t, o.next[r.Partition], r.Offset)
+		o.next[r.Partition]++
+		o.total++
+		last = r.Partition
+	}
+	return last
+}
+
+func (o *orderCheck) readTo(t *testing.T, c mover, total int) {
+	t.Helper()
+	for o.total < total {
+		o.poll(t, c, 0)
+	}
+}
+
+func TestReturnedResponsesAreNotRetained(t *testing.T) {
+	makeWorld(t, 1, 10, func(t *testing.T, w *world) {
+		s := w.forgeEach(10, func(p int32) batchtest.Log { return batchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
+		c := w.consumer(s.opts()...)
+		for o := new(orderCheck); o.total < 55*6; w.pause(time.Second) {
+			o.poll(t, c, 20)
+		}
+		require.Less(t, s.live(), int64(mib))
+	})
+}
+
+func TestBufferBytesBoundsTheLiveHeap(t *testing.T) {
+	const limit = 4 * mib
+	for name, test := range map[string]struct {
+		brokers          int
+		partitions       int32
+		batches, records int64
+		size             int
+		codec            batchtest.Codec
+		pause            bool
+	}{
+		"compressed batches":          {1, 40, 1, 100, 9000, batchtest.Zstd, false},
+		"paused inside each batch":    {1, 40, 1, 100, 9000, batchtest.Zstd, true},
+		"tiny batches":                {4, 8, 8000, 1, 0, batchtest.None, false},
+		"large batches, many brokers": {8, 8, 2, 200, 7000, batchtest.None, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			makeWorld(t, test.brokers, test.partitions, func(t *testing.T, w *world) {
+				s := w.forgeEach(test.partitions, func(int32) batchtest.Log { return batchesOf(test.batches, test.records, test.size, test.codec) })
+				c := w.consumer(s.opts(rcconsumer.BufferBytes(limit))...)
+				var o orderCheck
+				for range 35 {
+					if p := o.poll(t, c, 10); test.pause {
+						c.PauseFetchPartitions(map[string][]int32{topic: {p}})
+					}
+				}
+				live := s.live()
+				t.Logf("%.1f MiB live", float64(live)/mib)
+				require.Less(t, live, limit*12/10+test.records*int64(test.size))
+				c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
+				o.readTo(t, c, int(int64(test.partitions)*test.batches*test.records))
+				require.Equal(t, test.batches, c.Stats()[topic][0].DeliveredBatches)
+				require.Zero(t, c.BufferedFetchBytes())
+			})
+		})
+	}
+}
+
+func TestFetchLimitsBoundTheLiveHeapAsInKgo(t *testing.T) {
+	for name, concurrent := range map[string]int{"one fetch": 1, "unlimited": -1} {
+		t.Run(name, func(t *testing.T) {
+			makeWorld(t, 1, 10, func(t *testing.T, w *world) {
+				s := w.forgeEach(10, func(int32) batchtest.Log { return batchesOf(20, 10, 10_000, batchtest.None) })
+				opts := s.opts(kgo.FetchMaxBytes(mib), kgo.MaxConcurrentFetches(concurrent))
+				weigh := func(c mover) int64 {
+					new(orderCheck).poll(t, c, 1)
+					live := s.live()
+					c.Close()
+					s.base += s.live()
+					return live
+				}
+				theirs, ours := weigh(w.client(opts...)), weigh(w.consumer(opts...))
+				t.Logf("kgo %.1f MiB, ours %.1f MiB", float64(theirs)/mib, float64(ours)/mib)
+				if concurrent < 0 {
+					theirs += mib // we prefetch one more response
+				}
+				require.Less(t, ours, theirs+mib/2)
+			})
+		})
+	}
+}
