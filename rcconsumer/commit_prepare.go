@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -11,7 +12,7 @@ import (
 
 // preCommit edits the request just before kgo sends it. callers is the function
 // of the caller's kgo.PreCommitFnContext, or nil.
-func (e *envelope) preCommit(req *kmsg.OffsetCommitRequest, callers preCommitFunc) error {
+func (e *envelope) preCommit(ctx context.Context, req *kmsg.OffsetCommitRequest, callers preCommitFunc) error {
 	restored := e.restoreTopics(req)
 	for i := range req.Topics {
 		t := &req.Topics[i]
@@ -30,9 +31,34 @@ func (e *envelope) preCommit(req *kmsg.OffsetCommitRequest, callers preCommitFun
 			return err
 		}
 	}
+	e.lookUpSuspectTopics(ctx)
 	e.keepOwned(req)
 	e.restored, e.sent = restored, slices.Clone(req.Topics)
 	return nil
+}
+
+// lookUpSuspectTopics fetches the current IDs of topics that may have been
+// recreated. Before version 10, OffsetCommit has no topic ID for the broker to check.
+func (e *envelope) lookUpSuspectTopics(ctx context.Context) {
+	var topics []string
+	for k, cl := range e.all {
+		if cl.topicID != noTopicID && cl.p.topicIDSuspect() && !slices.Contains(topics, k.topic) {
+			topics = append(topics, k.topic)
+		}
+	}
+	if len(topics) == 0 {
+		return
+	}
+	resp, err := e.s.c.meta.request(ctx, topics, false)
+	if err != nil {
+		return // a suspicion alone does not fail a commit
+	}
+	e.currentIDs = make(map[string][16]byte)
+	for _, t := range resp.Topics {
+		if t.Topic != nil {
+			e.currentIDs[*t.Topic] = t.TopicID
+		}
+	}
 }
 
 // restoreTopics adds the topics that kgo left out, and returns their offsets.

@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -77,8 +78,9 @@ type envelope struct {
 	auto    bool // nobody asked for it
 	refused []kmsg.OffsetCommitRequestTopic
 
-	restored map[string]map[int32]kgo.EpochOffset // see restoreTopics
-	sent     []kmsg.OffsetCommitRequestTopic
+	restored   map[string]map[int32]kgo.EpochOffset // see restoreTopics
+	sent       []kmsg.OffsetCommitRequestTopic
+	currentIDs map[string][16]byte // see lookUpSuspectTopics
 }
 
 // answered notes what was accepted before it tells done, which sees what was
@@ -173,6 +175,8 @@ func (e *envelope) judge(topic string, id int32) verdict {
 	switch {
 	case !asked: // added by the caller's own kgo.PreCommitFnContext
 		return sent
+	case cmp.Or(e.currentIDs[topic], cl.topicID) != cl.topicID:
+		return refused
 	case p != nil && p == cl.p:
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -222,5 +226,5 @@ func (c commitContext) Value(k any) any {
 		return c.Context.Value(k)
 	}
 	callers, _ := c.Context.Value(k).(preCommitFunc)
-	return func(req *kmsg.OffsetCommitRequest) error { return c.e.preCommit(req, callers) }
+	return func(req *kmsg.OffsetCommitRequest) error { return c.e.preCommit(c.Context, req, callers) }
 }

@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/rcconsumer"
@@ -248,5 +250,55 @@ func TestPositionOutsideTheLogIsNotCaughtUp(t *testing.T) {
 		read(t, c, 10)
 		seek(c, 500)
 		require.False(t, position(c).CaughtUp())
+	})
+}
+
+// capVersion limits one request to an older version.
+func capVersion(key kmsg.Key, version int16) kfake.Opt {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(key), version)
+	return kfake.MaxVersions(versions)
+}
+
+func TestCommitByNameChecksATopicThatTheLeaderRejects(t *testing.T) {
+	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+		w.produce(topic, 0, values(10)...)
+		c := w.consumer(inGroup(manually)...)
+		old := read(t, c, 10)
+		require.NoError(t, w.DeleteTopic(topic))
+		w.pause(10 * time.Second)
+		require.NoError(t, w.CreateTopic(topic, 1, nil))
+		require.Error(t, c.CommitRecords(t.Context(), old...))
+		require.EqualValues(t, -1, w.committed(0))
+	}, capVersion(kmsg.OffsetCommit, 9))
+}
+
+func TestFetchByNameWaitsWhileTheTopicIDIsInDoubt(t *testing.T) {
+	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+		w.produce(topic, 0, values(10)...)
+		c := w.consumer(startAt(0))
+		read(t, c, 10)
+		c.PauseFetchTopics(topic)
+		w.pause(time.Second)
+		w.recreate()
+		require.NoError(t, w.MoveTopicPartition(topic, 0, 0)) // the same leader epoch as before
+		w.produce(topic, 0, values(15)...)
+		c.ForceMetadataRefresh()
+		w.pause(time.Millisecond)
+		c.ResumeFetchTopics(topic)
+		require.Equal(t, span(0, 14), readOffsets(t, c, 15))
+	}, capVersion(kmsg.Fetch, 12))
+}
+
+func TestFetchedCommitIsNotAppliedToARecreatedTopic(t *testing.T) {
+	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+		w.produce(topic, 0, values(10)...)
+		w.commitAs(10, "")
+		recreate := sync.OnceFunc(func() {
+			w.recreate()
+			w.produce(topic, 0, values(15)...)
+		})
+		c := w.consumer(inGroup(manually, adjust(func(map[string]map[int32]kgo.Offset) { recreate() }))...)
+		require.Equal(t, span(0, 14), offsetsIn(collectRecords(t, c, 15)))
 	})
 }

@@ -22,9 +22,9 @@ type group struct {
 	membership
 	ready chan struct{} // closed when callbacks may use the consumer
 
-	// fetchedMetadata passes commit metadata from onOffsetFetch to offsetsFetched,
+	// fetchedCommits passes from onOffsetFetch to offsetsFetched,
 	// which kgo calls next on the same goroutine.
-	fetchedMetadata map[key]*string
+	fetchedCommits map[key]fetchedCommit
 }
 
 // newGroup returns nil if the options name no group.

@@ -34,16 +34,28 @@ func (g *group) assigned(ctx context.Context, _ *kgo.Client, added map[string][]
 	}
 }
 
+// fetchedCommit is the part of an OffsetFetch response that kgo.Offset lacks.
+type fetchedCommit struct {
+	metadata *string
+	topicID  [16]byte // zero if the offsets were fetched by name
+}
+
+// minOffsetFetchByID is the first OffsetFetch version with topic IDs.
+const minOffsetFetchByID = 10
+
 // onOffsetFetch records the metadata of the group's commits and calls the
 // application's OnOffsetsFetched.
 func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
 	<-g.ready
 	g.named() // the callbacks that follow may be slow
-	g.fetchedMetadata = make(map[key]*string)
+	g.fetchedCommits = make(map[key]fetchedCommit)
 	for _, rg := range resp.Groups {
 		for _, t := range rg.Topics {
+			if resp.Version < minOffsetFetchByID {
+				t.TopicID = noTopicID
+			}
 			for _, rp := range t.Partitions {
-				g.fetchedMetadata[key{topic: t.Topic, partition: rp.Partition}] = rp.Metadata
+				g.fetchedCommits[key{topic: t.Topic, partition: rp.Partition}] = fetchedCommit{rp.Metadata, t.TopicID}
 			}
 		}
 	}
@@ -120,7 +132,9 @@ func (g *group) begin(topic string, id int32, start offsetSpec, committed kgo.Ep
 		p = g.await(topic, id)
 		p.started(start, committed)
 	}
-	p.setCommitMetadata(g.fetchedMetadata[p.key()])
+	fetched := g.fetchedCommits[p.key()]
+	p.setCommitMetadata(fetched.metadata)
+	c.identify(p, fetched.topicID) // the offset is valid in this topic only
 	c.place(p)
 	if start.at == atCommitted && p.rests() {
 		c.inject(topic, id, fmt.Errorf("topic %s partition %d: %w", topic, id, errNoCommittedOffset))

@@ -40,6 +40,14 @@ func (i *interrupter) interrupt() {
 	}
 }
 
+// shorten interrupts, and switches to short polls at once.
+func (i *interrupter) shorten() {
+	i.interrupt()
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.count = maxInterrupts
+}
+
 // takeUrgent reports whether interrupt was called since the previous call.
 func (i *interrupter) takeUrgent() bool {
 	i.mu.Lock()
@@ -85,6 +93,11 @@ func (c *Consumer) fetchNow(p *partition) {
 	}
 	if missing {
 		b.longPolls.interrupt()
+	}
+	if missing && c.budget.slots < len(c.brokers) { // any broker's long poll may hold the slot
+		for _, other := range c.brokers {
+			other.longPolls.shorten()
+		}
 	}
 	b.poke()
 }

@@ -197,3 +197,16 @@ func TestBatchReadHookGetsTheBrokerAddress(t *testing.T) {
 		require.EqualValues(t, 9092, hook.port.Load())
 	})
 }
+
+func TestSeekDoesNotWaitForTheSlotOfAnIdleBroker(t *testing.T) {
+	inWorld(t, 3, 3, func(t *testing.T, w *world) {
+		w.produce(topic, 0, "a")
+		c := w.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(5*time.Second), kgo.MaxConcurrentFetches(1))
+		read(t, c, 1)
+		for range 5 {
+			silent(t, c, 7*time.Second)
+			seek(c, 0)
+			require.Len(t, offsets(poll(c, 100*time.Millisecond)), 1)
+		}
+	})
+}

@@ -43,16 +43,17 @@ type partition struct {
 	start offsetSpec // the start offset, or the target of the latest seek
 	want  want       // how to find the fetch offset, while awaiting
 
-	leader       int32 // noLeader if unknown
-	leaderEpoch  int32
-	follow       following
-	rewinds      int // Metadata answers in a row that named an older epoch
-	topicID      [16]byte
-	idMismatches int   // Metadata responses in a row with another topic ID
-	idRejected   bool  // the latest Fetch response rejected topicID
-	everFetched  bool  // a Fetch has succeeded
-	listing      int32 // leader with a ListOffsets request in flight, or noLeader
-	asked        int32 // leader that is being asked where fetchEpoch ends, noLeader if none is
+	leader        int32 // noLeader if unknown
+	leaderEpoch   int32
+	follow        following
+	rewinds       int // Metadata answers in a row that named an older epoch
+	topicID       [16]byte
+	idMismatches  int   // Metadata responses in a row with another topic ID
+	idRejected    bool  // the latest Fetch response rejected topicID
+	fetchedByName bool  // the latest successful Fetch carried no topic ID
+	everFetched   bool  // a Fetch has succeeded
+	listing       int32 // leader with a ListOffsets request in flight, or noLeader
+	asked         int32 // leader that is being asked where fetchEpoch ends, noLeader if none is
 
 	fetchOffset int64  // end of the last scanned batch
 	fetchEpoch  int32  // leader epoch of that batch, or of what lies in front of a start; -1 unknown

@@ -38,11 +38,10 @@ func (c *Consumer) offer(p *partition, ready, moved bool) {
 	}
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	if ready {
-		c.out.addLocked(p)
-	}
 	c.out.moved = c.out.moved || moved
-	c.out.changed.ring()
+	if ready && c.out.addLocked(p) || moved {
+		c.out.changed.ring()
+	}
 }
 
 // maxInjected bounds errors that nobody polls for; the oldest go first.

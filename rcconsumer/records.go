@@ -203,10 +203,8 @@ func (it *iteration) open(p *partition) (r *kgo.Record, err error) {
 	moved := p.pos.Next != before && r == nil
 	room := p.headLocked() != head
 	p.mu.Unlock()
-	it.c.offer(p, false, moved)
-	if more && !it.c.pauses.paused(p.topic, p.id) {
-		it.c.out.keep(p)
-	}
+	// Other polls must see the partition too: the loop may end or block at any step.
+	it.c.offer(p, more && !it.c.pauses.paused(p.topic, p.id), moved)
 	if room {
 		it.c.madeRoom(p)
 	}
@@ -229,16 +227,6 @@ func (p *partition) takeOne() *kgo.Record {
 		p.c.madeRoom(p)
 	}
 	return r
-}
-
-// keep lists a partition for everybody while a loop takes from it: the loop may
-// be left at any step, and may rest in its body for ever.
-func (h *handOut) keep(p *partition) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.addLocked(p) {
-		h.changed.ring()
-	}
 }
 
 // takeOneInjected takes the oldest error that belongs to no partition's queue.

@@ -32,6 +32,7 @@ func (c *Consumer) identify(p *partition, id [16]byte) (current bool) {
 func (p *partition) identifyLocked(id [16]byte, n *notices) (current, renew bool) {
 	switch {
 	case p.gone, id == p.topicID, id == noTopicID:
+		n.newLeader = p.awaitsTopicIDLocked() // fetching resumes
 		p.idMismatches = 0
 		return true, false
 	case p.topicID == noTopicID:
@@ -98,7 +99,18 @@ func (p *partition) recreatedError() error {
 // fetchSucceededLocked records a Fetch response without an error.
 func (p *partition) fetchSucceededLocked(version int16) {
 	p.everFetched, p.idRejected, p.trouble.unknown = true, false, 0
-	if version > maxVersionWithoutIDs {
+	if p.fetchedByName = version <= maxVersionWithoutIDs; !p.fetchedByName {
 		p.idMismatches = 0
 	}
+}
+
+// awaitsTopicIDLocked reports whether fetching waits for an ID mismatch to be
+// resolved. A Fetch by name would read a recreated topic at the old offset.
+func (p *partition) awaitsTopicIDLocked() bool { return p.fetchedByName && p.idMismatches > 0 }
+
+// topicIDSuspect reports whether there is a sign that the topic was deleted.
+func (p *partition) topicIDSuspect() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.idRejected || p.idMismatches > 0
 }
