@@ -11,6 +11,12 @@ const (
 	minScratch = 64 << 10
 	maxScratch = 4 << 20 // larger buffers are not kept
 	maxEmpty   = 100     // reads without bytes or error before giving up
+
+	// maxSinglePass is the most output that is buffered before its size is
+	// known. Larger output is decoded twice: once to count it, then into a
+	// buffer of that size. Growing a buffer would take a multiple of the size,
+	// and the whole limit before an oversized batch could be refused.
+	maxSinglePass = 32 << 20
 )
 
 // pool is a sync.Pool of one type. The zero value is ready, Get returns a zero
@@ -36,58 +42,116 @@ func (d *Decompressor) putScratch(slot *[]byte, b []byte) {
 	d.scratch.put(slot)
 }
 
-// readAll reads r to its end into fresh memory of the right size, never more
-// than limit bytes. With size > 0, which is what the output is believed to be,
-// it reads into the result directly; otherwise into a kept buffer first.
-func (d *Decompressor) readAll(r io.Reader, size, limit int) ([]byte, error) {
-	if size > 0 {
-		// One byte more: a full read of size bytes then ends with EOF
-		// instead of a larger buffer.
-		out, err := readInto(r, make([]byte, 0, size+1), limit)
-		return out[:len(out):len(out)], err
+// reserve returns an empty, non-nil slice with room for size bytes: dst if it
+// is large enough, otherwise a new one.
+func reserve(dst []byte, size int) []byte {
+	if dst != nil && cap(dst) >= size {
+		return dst[:0]
 	}
-	slot := d.scratch.get()
-	buf := *slot
-	if cap(buf) == 0 {
-		buf = make([]byte, 0, minScratch)
-	}
-	buf, err := readInto(r, buf, limit)
-	defer d.putScratch(slot, buf)
-	if err != nil {
+	return make([]byte, 0, size)
+}
+
+// stream is a decompressing reader that can restart at the start of its source.
+type stream interface {
+	io.Reader
+	rewind() error
+}
+
+// readAll returns the output of s, in dst if it fits. expected is the probable
+// size of the output, or 0 if unknown.
+func (d *Decompressor) readAll(dst []byte, s stream, expected, limit int) ([]byte, error) {
+	if err := s.rewind(); err != nil {
 		return nil, err
 	}
-	return own(buf), nil
-}
-
-// own copies a kept buffer to fresh memory, which is never nil.
-func own(buf []byte) []byte {
-	out := bytes.Clone(buf[:len(buf):len(buf)])
-	if out == nil {
-		out = []byte{}
+	if expected > cap(dst) {
+		dst = make([]byte, 0, expected+1) // the extra byte lets fill see EOF
 	}
-	return out[:len(out):len(out)]
+	r := limitedReader{r: s, limit: limit}
+	head, err := r.fill(dst)
+	if err != nil || r.eof {
+		return head, err
+	}
+
+	slot := d.scratch.get()
+	scratch := reserve(*slot, minScratch)
+	defer func() { d.putScratch(slot, scratch) }()
+	chunks := append(make([][]byte, 0, 8), head)
+	for chunk := scratch; ; chunk = make([]byte, min(r.total, maxScratch)) {
+		if chunk, err = r.fill(chunk); err != nil {
+			return nil, err
+		}
+		chunks = append(chunks, chunk)
+		if r.eof {
+			break
+		}
+		if r.total >= maxSinglePass {
+			if err := r.discard(chunk); err != nil {
+				return nil, err
+			}
+			return reread(s, r.total)
+		}
+	}
+	overflow := r.total - len(head)
+	if overflow == 0 && head != nil {
+		return head, nil
+	}
+	if overflow >= cap(scratch) {
+		scratch = reserve(scratch, min(2*overflow, maxScratch)) // for the next batch
+	}
+	return bytes.Join(chunks, nil), nil
 }
 
-// readInto reads r to its end into buf, which is empty, and grows it.
-func readInto(r io.Reader, buf []byte, limit int) ([]byte, error) {
-	for empty := 0; empty < maxEmpty; {
-		if len(buf) == cap(buf) {
-			buf = append(make([]byte, 0, min(2*cap(buf), limit+1)), buf...)
-		}
-		n, err := r.Read(buf[len(buf):min(cap(buf), limit+1)])
+// reread decodes s again after a first pass has verified it and found its size.
+func reread(s stream, size int) ([]byte, error) {
+	if err := s.rewind(); err != nil {
+		return nil, err
+	}
+	out := make([]byte, size)
+	_, err := io.ReadFull(s, out)
+	return out, err
+}
+
+// limitedReader counts decompressed bytes and fails once they exceed the limit.
+type limitedReader struct {
+	r     io.Reader
+	limit int
+	total int
+	eof   bool
+}
+
+// fill overwrites buf up to its capacity or the end of the stream. Unlike
+// io.ReadFull it distinguishes that end from a truncated source.
+func (l *limitedReader) fill(buf []byte) ([]byte, error) {
+	buf = buf[:0]
+	end := min(cap(buf), l.limit-l.total+1)
+	for empty := 0; len(buf) < end && !l.eof; {
+		n, err := l.r.Read(buf[len(buf):end])
 		buf = buf[:len(buf)+n]
+		l.total += n
 		switch {
-		case len(buf) > limit:
-			return buf, tooLarge(limit)
+		case l.total > l.limit:
+			return nil, tooLarge(l.limit)
 		case errors.Is(err, io.EOF):
-			return buf, nil
+			l.eof = true
 		case err != nil:
-			return buf, err
-		case n == 0:
-			empty++
-		default:
+			return nil, err
+		case n > 0:
 			empty = 0
+		case empty == maxEmpty:
+			return nil, io.ErrNoProgress
+		default:
+			empty++
 		}
 	}
-	return buf, io.ErrNoProgress
+	return buf, nil
+}
+
+// discard counts the rest of the stream, using buf as scratch space.
+func (l *limitedReader) discard(buf []byte) error {
+	for !l.eof {
+		if _, err := l.fill(buf); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -60,14 +61,22 @@ func New() *Decompressor {
 //
 // Source: org.apache.kafka.common.compress.
 func (d *Decompressor) Decompress(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
+	out, err := d.DecompressInto(nil, c, src, limit)
+	return slices.Clip(out), err
+}
+
+// DecompressInto is like [Decompressor.Decompress], but if the output fits the
+// capacity of dst it is written there, from index 0, and keeps that capacity.
+// All of that capacity may be overwritten in any case.
+func (d *Decompressor) DecompressInto(dst []byte, c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
 	if c == batchdecode.CodecNone {
 		return src, nil
 	}
 	if limit <= 0 {
 		limit = batchdecode.DefaultDecompressLimit
 	}
-	limit = min(limit, math.MaxInt-zstdSlack) // room for sums with small sizes
-	out, err := d.decompress(c, src, limit)
+	limit = min(limit, math.MaxInt-zstdMaxBlock-zstdSlack) // room for sums with small sizes
+	out, err := d.decompress(dst[:0], c, src, limit)
 	if err == nil {
 		return out, nil
 	}
@@ -77,19 +86,19 @@ func (d *Decompressor) Decompress(c batchdecode.Codec, src []byte, limit int) ([
 	return nil, fmt.Errorf("%s: %w", c, err)
 }
 
-func (d *Decompressor) decompress(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
+func (d *Decompressor) decompress(dst []byte, c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
 	if len(src) == 0 {
 		return nil, errEmpty
 	}
 	switch c {
 	case batchdecode.CodecGzip:
-		return d.decompressGzip(src, limit)
+		return d.decompressGzip(dst, src, limit)
 	case batchdecode.CodecSnappy:
-		return decompressSnappy(src, limit)
+		return decompressSnappy(dst, src, limit)
 	case batchdecode.CodecLZ4:
-		return d.decompressLZ4(src, limit)
+		return d.decompressLZ4(dst, src, limit)
 	case batchdecode.CodecZstd:
-		return d.decompressZstd(src, limit)
+		return d.decompressZstd(dst, src, limit)
 	default:
 		return nil, fmt.Errorf("%w: codec number %d", batchdecode.ErrUnsupported, uint8(c))
 	}
@@ -102,7 +111,7 @@ func tooLarge(limit int) error {
 
 // hint returns a claimed size if it may be allocated at once, otherwise 0.
 func hint(claimed uint64, src []byte, limit int) int {
-	if claimed > uint64(limit) || claimed > uint64(len(src))*maxHintRatio {
+	if claimed > uint64(min(limit, maxSinglePass)) || claimed > uint64(len(src))*maxHintRatio {
 		return 0
 	}
 	return int(claimed)

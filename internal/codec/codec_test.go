@@ -182,3 +182,23 @@ func TestUnknownCodecIsUnsupported(t *testing.T) {
 	require.ErrorIs(t, err, batchdecode.ErrUnsupported)
 	require.NotErrorIs(t, err, batchdecode.ErrCorrupt)
 }
+
+func TestDecompressIntoUsesTheBufferIfTheOutputFits(t *testing.T) {
+	for _, c := range formats() {
+		t.Run(c.String(), func(t *testing.T) {
+			src := c.Compress(plain)
+			for _, room := range []int{1, len(plain) - 1, len(plain), len(plain) + 1, 1 << 20} {
+				dst := bytes.Repeat([]byte{0xff}, room)[:1:room]
+				out, err := d.DecompressInto(dst, number(c), src, 0)
+				require.NoError(t, err)
+				require.True(t, bytes.Equal(plain, out), "room %d", room)
+				if room >= len(plain) {
+					require.Same(t, &dst[0], &out[0], "room %d", room)
+					require.Equal(t, room, cap(out))
+				}
+				_, err = d.DecompressInto(dst, number(c), src, len(plain)-1)
+				require.ErrorIs(t, err, batchdecode.ErrTooLarge, "room %d", room)
+			}
+		})
+	}
+}

@@ -17,7 +17,16 @@ type gzipReader struct {
 	src   bytes.Reader
 }
 
-func (d *Decompressor) decompressGzip(src []byte, limit int) ([]byte, error) {
+func (r *gzipReader) Read(p []byte) (int, error) { return r.inner.Read(p) }
+
+func (r *gzipReader) rewind() error {
+	if _, err := r.src.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	return r.inner.Reset(&r.src)
+}
+
+func (d *Decompressor) decompressGzip(dst, src []byte, limit int) ([]byte, error) {
 	if len(src) < minGzip {
 		return nil, io.ErrUnexpectedEOF
 	}
@@ -25,11 +34,8 @@ func (d *Decompressor) decompressGzip(src []byte, limit int) ([]byte, error) {
 	defer d.gzip.put(r)
 	r.src.Reset(src)
 	defer r.src.Reset(nil)
-	if err := r.inner.Reset(&r.src); err != nil {
-		return nil, err
-	}
 	// The trailer has the size of the last member modulo 2^32. That is the
 	// whole output when there is one member, as there nearly always is.
 	size := binary.LittleEndian.Uint32(src[len(src)-4:])
-	return d.readAll(&r.inner, hint(uint64(size), src, limit), limit)
+	return d.readAll(dst, r, hint(uint64(size), src, limit), limit)
 }

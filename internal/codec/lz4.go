@@ -3,6 +3,7 @@ package codec
 import (
 	"bytes"
 	"encoding/binary"
+	"io"
 
 	"github.com/pierrec/lz4/v4"
 )
@@ -15,17 +16,31 @@ const (
 	lz4ContentSize   = 1 << 3 // flag: the content size is there
 )
 
+type lz4Reader struct {
+	inner *lz4.Reader
+	src   bytes.Reader
+}
+
+func (r *lz4Reader) Read(p []byte) (int, error) { return r.inner.Read(p) }
+
+func (r *lz4Reader) rewind() error {
+	r.inner.Reset(&r.src)
+	_, err := r.src.Seek(0, io.SeekStart)
+	return err
+}
+
 // decompressLZ4 makes a reader for each source. Its large buffers are kept by
 // the lz4 package; the reader itself is small, and a reused one would let
 // linked blocks of a damaged frame refer to the data of an earlier batch.
-func (d *Decompressor) decompressLZ4(src []byte, limit int) ([]byte, error) {
+func (d *Decompressor) decompressLZ4(dst, src []byte, limit int) ([]byte, error) {
 	claimed := lz4Claims(src)
 	if claimed > uint64(limit) {
 		return nil, tooLarge(limit)
 	}
-	r := lz4.NewReader(bytes.NewReader(src))
-	defer r.Reset(nil) // gives the buffers back
-	return d.readAll(r, hint(claimed, src, limit), limit)
+	r := &lz4Reader{inner: lz4.NewReader(nil)}
+	r.src.Reset(src)
+	defer r.inner.Reset(nil) // gives the buffers back
+	return d.readAll(dst, r, hint(claimed, src, limit), limit)
 }
 
 // lz4Claims returns the content size of the first frame, 0 if it has none. The

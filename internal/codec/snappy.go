@@ -25,15 +25,15 @@ const (
 
 var errXerial = errors.New("malformed xerial framing")
 
-func decompressSnappy(src []byte, limit int) ([]byte, error) {
+func decompressSnappy(dst, src []byte, limit int) ([]byte, error) {
 	if bytes.HasPrefix(src, []byte(xerialMagic)) {
-		return decompressXerial(src, limit)
+		return decompressXerial(dst, src, limit)
 	}
 	size, err := snappySize(src, limit, limit)
 	if err != nil {
 		return nil, err
 	}
-	return s2.Decode(make([]byte, size), src)
+	return s2.Decode(reserve(dst, size), src)
 }
 
 // snappySize returns the size that a raw block claims to have decompressed. Of
@@ -52,7 +52,7 @@ func snappySize(block []byte, room, limit int) (int, error) {
 }
 
 // decompressXerial adds up what the chunks claim before it allocates.
-func decompressXerial(src []byte, limit int) ([]byte, error) {
+func decompressXerial(dst, src []byte, limit int) ([]byte, error) {
 	total := 0
 	for rest := src; len(rest) > 0; {
 		block, next, err := nextXerial(rest)
@@ -68,7 +68,7 @@ func decompressXerial(src []byte, limit int) ([]byte, error) {
 		}
 		rest = next
 	}
-	out := make([]byte, 0, total)
+	out := reserve(dst, total)
 	for rest := src; len(rest) > 0; {
 		block, next, err := nextXerial(rest)
 		if err != nil {

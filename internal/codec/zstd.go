@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -21,65 +22,121 @@ const (
 // minZstdRoom is the smallest output to begin with where its size is not known.
 const minZstdRoom = 1 << 20
 
+// maxZstdTrial is the largest buffer that is tried for a source that may exceed
+// maxSinglePass. A failed attempt costs up to three times the buffer, because
+// the decoder reallocates a full buffer before it reports the overflow.
+const maxZstdTrial = 8 << 20
+
+// maxZstdCountWindow is the largest window that is allocated to count output:
+// that of compression level 22, and libzstd's default limit for streams.
+const maxZstdCountWindow = 128 << 20
+
+var errZstdOverflow = errors.New("zstd output does not fit the buffer")
+
 // zstdSlack is capacity behind the output, with which the decoder is faster.
 const zstdSlack = 64
 
 // zstdSize is what the frames of a source can come to.
 type zstdSize struct {
-	bound uint64 // upper bound of the decompressed bytes
-	exact bool   // every frame states its content size
+	bound  uint64 // upper bound of the decompressed bytes
+	exact  bool   // every frame states its content size
+	window uint64 // largest window of a frame
 }
 
-// decompressZstd gives the decoder an output of limited capacity. The Java
-// producer states no content size, so that the output has to grow; the window
-// that its header asks for is not memory here, since the output is the window.
-func (d *Decompressor) decompressZstd(src []byte, limit int) ([]byte, error) {
+// decompressZstd decodes straight into the result if the frames state their
+// content size. The Java producer's do not: those are decoded into a scratch
+// buffer and copied, or counted first if they are large.
+func (d *Decompressor) decompressZstd(dst, src []byte, limit int) ([]byte, error) {
 	size, err := measureZstd(src, uint64(limit))
 	switch {
 	case err != nil:
 		return nil, err
 	case size.exact && size.bound > uint64(limit):
 		return nil, tooLarge(limit)
-	case size.exact:
-		out, err := d.zstd.DecodeAll(src, make([]byte, 0, int(size.bound)+zstdSlack))
-		return out[:len(out):len(out)], err
+	case size.exact, size.bound <= uint64(min(cap(dst), limit)):
+		return d.decodeZstd(dst, src, int(size.bound))
 	}
-	slot := d.scratch.get()
-	out, buf, err := d.growZstd(src, *slot, size.bound, limit)
-	defer d.putScratch(slot, buf)
+	most := int(min(size.bound, uint64(limit)))
+	large := most > maxSinglePass
+	if large {
+		most = maxZstdTrial
+	}
+	out, err := d.growZstd(dst, src, size.bound, most)
+	switch {
+	case !errors.Is(err, errZstdOverflow):
+		return out, err
+	case !large:
+		return nil, tooLarge(limit)
+	}
+	n, err := countZstd(src, size, limit)
 	if err != nil {
 		return nil, err
 	}
-	return own(out), nil
+	return d.decodeZstd(dst, src, n)
 }
 
-// growZstd decodes into buf, and again into one eight times as large while it
-// does not fit, up to limit. kept is the buffer for the next source, with all
-// of its capacity, also where out uses but a part of it.
-//
-// The decoder has no error of its own for a full output, so every error but a
-// wrong checksum counts as one as long as the blocks could hold more. Damage
-// in a source that may exceed the limit can so be reported as too large.
-func (d *Decompressor) growZstd(src, buf []byte, bound uint64, limit int) (out, kept []byte, err error) {
-	most := int(min(bound, uint64(limit)))
-	room := min(most, max(minZstdRoom, len(src)*maxHintRatio/4))
-	for {
-		if cap(buf) < room+zstdSlack {
-			buf = make([]byte, 0, room+zstdSlack)
+// decodeZstd decodes a source whose output is at most size bytes. The output
+// serves as the window, so no other large buffer is needed.
+func (d *Decompressor) decodeZstd(dst, src []byte, size int) ([]byte, error) {
+	if dst == nil || cap(dst) < size {
+		if size > maxScratch {
+			// A frame that understates its size fails one block too late. Leave
+			// room for that block, or the decoder would copy the whole buffer.
+			size += zstdMaxBlock
 		}
-		out, err = d.zstd.DecodeAll(src, buf[:0:room+zstdSlack])
+		dst = make([]byte, 0, size+zstdSlack)
+	}
+	return d.zstd.DecodeAll(src, dst)
+}
+
+// growZstd decodes into scratch buffers of increasing size and copies the
+// output, to dst if it fits. It returns errZstdOverflow above most bytes.
+//
+// The decoder has no distinct error for a full buffer, so every error except a
+// checksum mismatch counts as an overflow if the blocks could hold more.
+func (d *Decompressor) growZstd(dst, src []byte, bound uint64, most int) ([]byte, error) {
+	slot := d.scratch.get()
+	buf := *slot
+	defer func() { d.putScratch(slot, buf) }()
+	for room := max(minZstdRoom, min(len(src), most)*8); ; room *= 8 {
+		room = min(room, most)
+		buf = reserve(buf, room+zstdSlack)
+		out, err := d.zstd.DecodeAll(src, buf[:0:room+zstdSlack])
 		full := err != nil && !errors.Is(err, zstd.ErrCRCMismatch)
 		switch {
-		case full && room < most/8:
-			room *= 8
 		case full && room < most:
-			room = most
-		case full && bound > uint64(limit), len(out) > limit:
-			return nil, buf, tooLarge(limit)
+			continue
+		case full && bound > uint64(most), len(out) > most:
+			return nil, errZstdOverflow
+		case err != nil:
+			return nil, err
+		case dst == nil || cap(dst) < len(out):
+			return bytes.Clone(out), nil
 		default:
-			return out, buf, err
+			return append(dst, out...), nil
 		}
 	}
+}
+
+// countZstd returns the size of the output while holding only one window of it.
+// If the window is too large for that, the bound from the block headers is used
+// as the size.
+func countZstd(src []byte, size zstdSize, limit int) (int, error) {
+	if size.window > maxZstdCountWindow {
+		if size.bound > uint64(limit) {
+			return 0, fmt.Errorf("%w: up to %d bytes with a window of %d", tooLarge(limit), size.bound, size.window)
+		}
+		return int(size.bound), nil
+	}
+	// This decoder is not reused because it would keep its window.
+	z, err := zstd.NewReader(bytes.NewReader(src), zstd.WithDecoderConcurrency(1))
+	if err != nil {
+		return 0, err
+	}
+	defer z.Close()
+	r := limitedReader{r: z, limit: limit}
+	err = r.discard(make([]byte, zstdMaxBlock))
+	return r.total, err
 }
 
 // measureZstd walks over frames and block headers without decoding. A content
@@ -116,6 +173,10 @@ func measureZstd(src []byte, limit uint64) (zstdSize, error) {
 			blocks = h.FrameContentSize
 		}
 		size.bound += blocks
+		size.window = max(size.window, h.WindowSize)
+		if h.SingleSegment {
+			size.window = max(size.window, h.FrameContentSize)
+		}
 	}
 	return size, nil
 }
