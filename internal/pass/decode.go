@@ -1,6 +1,7 @@
 package pass
 
 import (
+	"math"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -25,7 +26,7 @@ type Decoder struct {
 	// Custom replaces the built-in codecs if it is not nil.
 	Custom kgo.Decompressor
 	// MaxBatchBytes caps the decompressed size of one batch, in bytes;
-	// <= 0 means DefaultMaxBatchBytes.
+	// <= 0 means DefaultMaxBatchBytes. As in kgo, it does not apply to Custom.
 	MaxBatchBytes int
 	// Pools, if not empty, give the memory of records, so that
 	// kgo.Record.Recycle works as it does in kgo.
@@ -50,8 +51,11 @@ const slabRecords = 1024
 //
 // Errors are of the classes of package batchdecode.
 func (d *Decoder) Append(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
-	if k.Batch.Magic() < 2 || len(d.Pools) > 0 {
-		return d.appendThroughKgo(dst, k)
+	if k.Batch.Magic() < 2 {
+		return d.appendLegacy(dst, k)
+	}
+	if len(d.Pools) > 0 {
+		return d.appendPooled(dst, k)
 	}
 	var err error
 	tee := &d.tee
@@ -110,6 +114,9 @@ func (d *Decoder) decompressor() batchdecode.Decompressor {
 }
 
 func (d *Decoder) maxBytes() int {
+	if d.Custom != nil {
+		return math.MaxInt
+	}
 	if d.MaxBatchBytes > 0 {
 		return d.MaxBatchBytes
 	}

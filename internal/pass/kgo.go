@@ -1,6 +1,7 @@
 package pass
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 
@@ -10,23 +11,36 @@ import (
 	"example.com/readcommitted/batchdecode"
 )
 
-// appendThroughKgo hands one batch to kgo's own decoder: messages of formats
-// v0 and v1, which we do not decode, and everything when the user gave pools,
-// because only kgo can make records that go back to them.
-//
-// The batch was judged already, so kgo is asked to keep all of it. One call a
-// batch keeps a decompression error from being swallowed behind records of an
-// earlier batch.
-func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
-	b := k.Batch
-	decompressor := d.kgoDecompressor()
-	if b.Magic() == 2 {
-		section, err := d.verify(b)
-		if err != nil {
-			return dst, err
-		}
-		decompressor = decompressed{section}
+// appendPooled decodes a v2 batch with kgo's decoder, because only records made
+// by kgo return their memory to the pools on Recycle.
+func (d *Decoder) appendPooled(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
+	pool := d.bytesPool()
+	tee := &teeDecompressor{inner: d.decompressor()}
+	if pool != nil && d.Custom == nil { // a custom decompressor gets its own buffers
+		tee.inner = pooledCodec{pool}
 	}
+	err := d.verify(k.Batch, tee)
+	section := &decompressed{section: tee.out}
+	if err == nil {
+		dst, err = d.appendThroughKgo(dst, k, section)
+	}
+	if pool != nil && !section.taken && cap(tee.out) > 0 {
+		putBytes(pool, tee.out)
+	}
+	return dst, err
+}
+
+// appendLegacy decodes a v0 or v1 message with kgo's decoder. Recycle does
+// nothing for its records, so they must not use pooled memory.
+func (d *Decoder) appendLegacy(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
+	return d.appendThroughKgo(dst, k, d.legacyDecompressor())
+}
+
+// appendThroughKgo passes one batch to kgo's decoder. The scan has already
+// filtered it, so kgo reads it uncommitted. Given several batches, kgo would
+// suppress a decompression error in any but the first.
+func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.Decompressor) ([]*kgo.Record, error) {
+	b := k.Batch
 	opts := kgo.ProcessFetchPartitionOpts{
 		KeepControlRecords:   k.Control,
 		DisableCRCValidation: b.Magic() == 2, // checked by the scan; message CRCs are kgo's to check
@@ -58,19 +72,17 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept) ([]*kgo.Record, er
 	return append(dst, fp.Records...), nil
 }
 
-// verify decodes all records without keeping any, and returns the decompressed
-// record section. kgo allocates for as many records as a header claims, up to
-// one for each byte, and hands out what it can read of a damaged batch.
-func (d *Decoder) verify(b batchdecode.Batch) (section []byte, err error) {
-	tee := &teeDecompressor{inner: d.decompressor()}
-	records, err := b.Records(tee, d.maxBytes())
+// verify decodes all records without keeping any. kgo would allocate as many
+// records as the header claims and return the readable part of a corrupt batch.
+func (d *Decoder) verify(b batchdecode.Batch, decompressor batchdecode.Decompressor) error {
+	records, err := b.Records(decompressor, d.maxBytes())
 	if err != nil {
-		return nil, err
+		return err
 	}
 	var r batchdecode.Record
 	for records.Next(&r) {
 	}
-	return tee.out, records.Err()
+	return records.Err()
 }
 
 // teeDecompressor notes what was decompressed.
@@ -86,17 +98,71 @@ func (t *teeDecompressor) Decompress(c batchdecode.Codec, src []byte, limit int)
 }
 
 // decompressed gives kgo's decoder the section of the batch at hand.
-type decompressed struct{ section []byte }
+type decompressed struct {
+	section []byte
+	taken   bool // kgo is now responsible for returning section to the pool
+}
 
-func (d decompressed) Decompress([]byte, kgo.CompressionCodecType) ([]byte, error) {
+func (d *decompressed) Decompress([]byte, kgo.CompressionCodecType) ([]byte, error) {
+	d.taken = true
 	return d.section, nil
 }
 
-func (d *Decoder) kgoDecompressor() kgo.Decompressor {
-	if d.Custom != nil {
-		return d.Custom
+// bytesPool returns the pool that kgo puts decompressed bytes into, or nil.
+func (d *Decoder) bytesPool() kgo.PoolDecompressBytes {
+	for _, p := range d.Pools {
+		if pool, ok := p.(kgo.PoolDecompressBytes); ok {
+			return pool
+		}
 	}
-	return boundedKgo{d.maxBytes()}
+	return nil
+}
+
+// putBytes returns a buffer as Recycle does: zeroed and at its full capacity.
+func putBytes(pool kgo.PoolDecompressBytes, buf []byte) {
+	buf = buf[:cap(buf)]
+	clear(buf)
+	pool.PutDecompressBytes(buf)
+}
+
+// pooledCodec runs the built-in codecs on buffers from a pool. As in kgo, a
+// buffer that is too small is dropped, and its replacement is put back later.
+type pooledCodec struct{ pool kgo.PoolDecompressBytes }
+
+func (p pooledCodec) Decompress(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
+	buf := p.pool.GetDecompressBytes(src, kgoCodecs[c])
+	out, err := sharedCodec.DecompressInto(buf, c, src, limit)
+	if err != nil || len(out) == 0 {
+		putBytes(p.pool, buf)
+		return nil, err
+	}
+	return out, nil
+}
+
+func (d *Decoder) legacyDecompressor() kgo.Decompressor {
+	if d.Custom == nil {
+		return boundedKgo{d.maxBytes()}
+	}
+	if pool := d.bytesPool(); pool != nil {
+		return copyingDecompressor{d.Custom, pool}
+	}
+	return d.Custom
+}
+
+// copyingDecompressor copies the output of a custom decompressor and returns
+// the original to the pool immediately.
+type copyingDecompressor struct {
+	inner kgo.Decompressor
+	pool  kgo.PoolDecompressBytes
+}
+
+func (d copyingDecompressor) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, error) {
+	out, err := d.inner.Decompress(src, c)
+	if err != nil || cap(out) == 0 {
+		return nil, err
+	}
+	defer putBytes(d.pool, out)
+	return bytes.Clone(out), nil
 }
 
 func recycle(records []*kgo.Record) {

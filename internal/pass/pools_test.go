@@ -1,6 +1,8 @@
 package pass_test
 
 import (
+	"bytes"
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -88,4 +90,95 @@ func TestRecycleWithoutPoolsDoesNothing(t *testing.T) {
 	before := *got[0]
 	got[0].Recycle()
 	require.Equal(t, before, *got[0])
+}
+
+// checkedPool counts buffers and checks that they come back zeroed.
+type checkedPool struct {
+	recordPool
+	t          *testing.T
+	size       int
+	gets, puts int
+}
+
+func (p *checkedPool) GetDecompressBytes([]byte, kgo.CompressionCodecType) []byte {
+	p.gets++
+	return make([]byte, p.size)
+}
+
+func (p *checkedPool) PutDecompressBytes(b []byte) {
+	p.puts++
+	require.GreaterOrEqual(p.t, cap(b), p.size)
+	require.Equal(p.t, cap(b), bytes.Count(b[:cap(b)], []byte{0}))
+}
+
+func TestPoolsAreBalancedOnEveryPath(t *testing.T) {
+	type testCase struct {
+		entry   batchtest.Entry
+		from    int64
+		limit   int
+		records int
+		fails   bool
+	}
+	cases := map[string]testCase{
+		"empty output": {entry: batchtest.Data(0, 3).Codec(batchtest.Snappy).Payload([]byte{0}), fails: true},
+	}
+	for _, c := range []batchtest.Codec{batchtest.Gzip, batchtest.Snappy, batchtest.Xerial, batchtest.LZ4Bare, batchtest.Zstd, batchtest.ZstdStream} {
+		b, name := batchtest.Data(0, 3).Codec(c), c.String()+"/"
+		cases[name+"whole"] = testCase{entry: b, records: 4}
+		cases[name+"partial"] = testCase{entry: b, from: 2, records: 2}
+		cases[name+"compacted"] = testCase{entry: b.Keep(0), from: 2}
+		cases[name+"skipped"] = testCase{entry: b, from: 4}
+		cases[name+"too large"] = testCase{entry: b, limit: 10, fails: true}
+		cases[name+"bad payload"] = testCase{entry: b.Payload([]byte("not compressed")), fails: true}
+		cases[name+"bad count"] = testCase{entry: b.ClaimCount(1000), fails: true}
+		cases[name+"bad record"] = testCase{entry: b.Spoil(batchtest.FaultLength, 3), fails: true}
+		if c != batchtest.Zstd && c != batchtest.ZstdStream {
+			cases[name+"v0"] = testCase{entry: batchtest.MessageV0(0, 3).Codec(c), records: 4}
+			cases[name+"v1"] = testCase{entry: batchtest.MessageV1(0, 3).Codec(c), records: 4}
+		}
+	}
+	for name, tt := range cases {
+		k := scan(pass.Options{}, batchtest.Log{tt.entry}).Kept[0]
+		k.From = tt.from
+		for _, size := range []int{1, 4096} {
+			for _, custom := range []bool{false, true} {
+				if custom && tt.limit > 0 {
+					continue
+				}
+				t.Run(fmt.Sprintf("%s/size=%d/custom=%t", name, size, custom), func(t *testing.T) {
+					p, second := &checkedPool{t: t, size: size}, &checkedPool{t: t}
+					var got, want kgo.FetchBatchMetrics
+					d := pass.Decoder{Pools: []kgo.Pool{p, second}, MaxBatchBytes: tt.limit, Read: func(m kgo.FetchBatchMetrics) { got = m }}
+					if custom {
+						d.Custom = kgo.DefaultDecompressor(p)
+					}
+					records, err := d.Append(nil, k)
+					require.Equal(t, tt.fails, err != nil, "%v", err)
+					require.Len(t, records, tt.records)
+					for _, r := range records {
+						require.Equal(t, batchtest.Value(r.Offset), r.Value)
+						r.Recycle()
+					}
+					require.Equal(t, p.gets, p.puts)
+					require.Equal(t, p.lent, p.back)
+					require.Zero(t, second.gets+second.puts+second.lent+second.back)
+					if tt.records > 0 {
+						rp := batchtest.Log{batchtest.Raw(k.Batch.Bytes())}.Partition(nil)
+						kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{}, rp, kgo.DefaultDecompressor(), func(m kgo.FetchBatchMetrics) { want = m })
+						require.Equal(t, want, got)
+					}
+				})
+			}
+		}
+	}
+}
+
+// The documentation of kgo.MaxDecompressBatchBytes exempts custom decompressors.
+func TestLimitDoesNotApplyToCustomDecompressor(t *testing.T) {
+	res := scan(pass.Options{}, batchtest.Log{batchtest.Data(0, 3).Codec(batchtest.Snappy)})
+	for _, pools := range [][]kgo.Pool{nil, {&recordPool{}}} {
+		got, err := decode(&pass.Decoder{Custom: kgo.DefaultDecompressor(), MaxBatchBytes: 1, Pools: pools}, res)
+		require.NoError(t, err)
+		require.Len(t, got, 4)
+	}
 }

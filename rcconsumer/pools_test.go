@@ -1,0 +1,79 @@
+package rcconsumer_test
+
+import (
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+)
+
+// allKindsPool implements every pool interface of kgo and counts the calls.
+type allKindsPool struct{ bytes, records, kRecords poolCalls }
+
+type poolCalls struct{ gets, puts atomic.Int64 }
+
+func (c *poolCalls) load() [2]int64 { return [2]int64{c.gets.Load(), c.puts.Load()} }
+
+func (p *allKindsPool) GetDecompressBytes([]byte, kgo.CompressionCodecType) []byte {
+	p.bytes.gets.Add(1)
+	return make([]byte, 1024)
+}
+
+func (p *allKindsPool) GetRecords(n int) []kgo.Record {
+	p.records.gets.Add(1)
+	return make([]kgo.Record, n)
+}
+
+func (p *allKindsPool) GetKRecords(n int) []kmsg.Record {
+	p.kRecords.gets.Add(1)
+	return make([]kmsg.Record, n)
+}
+
+func (p *allKindsPool) PutDecompressBytes([]byte) { p.bytes.puts.Add(1) }
+func (p *allKindsPool) PutRecords([]kgo.Record)   { p.records.puts.Add(1) }
+func (p *allKindsPool) PutKRecords([]kmsg.Record) { p.kRecords.puts.Add(1) }
+
+func TestPoolCallsMatchKgo(t *testing.T) {
+	const batches = 50
+	// zstd is tested in internal/pass: kgo closes its decoder in a finalizer,
+	// which is fatal for a decoder created inside a synctest bubble.
+	codecs := []batchtest.Codec{batchtest.Gzip, batchtest.Snappy, batchtest.Xerial, batchtest.LZ4Bare}
+	var log batchtest.Log
+	for i := range int64(batches) {
+		log = append(log, batchtest.Data(2*i, 2*i+1).Codec(codecs[int(i)%len(codecs)]))
+	}
+	for name, decompressor := range map[string]func(kgo.Pool) kgo.Decompressor{
+		"unset":   func(kgo.Pool) kgo.Decompressor { return nil },
+		"default": func(p kgo.Pool) kgo.Decompressor { return kgo.DefaultDecompressor(p) },
+		"custom":  func(p kgo.Pool) kgo.Decompressor { return struct{ kgo.Decompressor }{kgo.DefaultDecompressor(p)} },
+	} {
+		for client, open := range map[string]func(*world, ...kgo.Opt) poller{
+			"kgo":        func(w *world, opts ...kgo.Opt) poller { return w.client(opts...) },
+			"rcconsumer": func(w *world, opts ...kgo.Opt) poller { return w.consumer(opts...) },
+		} {
+			t.Run(name+"/"+client, func(t *testing.T) {
+				inWorld(t, 1, 1, func(t *testing.T, w *world) {
+					w.forge(0, log...)
+					p := new(allKindsPool)
+					c := open(w, startAt(0), kgo.WithPools(p), kgo.WithDecompressor(decompressor(p)))
+					for next := int64(0); next < 2*batches; {
+						fs := poll(c, patience)
+						require.NoError(t, fs.Err())
+						for _, r := range fs.Records() {
+							require.Equal(t, batchtest.Value(next), r.Value)
+							r.Recycle()
+							next++
+						}
+					}
+					require.Equal(t, [2]int64{batches, batches}, p.bytes.load())
+					require.Equal(t, [2]int64{batches, batches}, p.records.load())
+					require.Zero(t, p.kRecords.load(), "deprecated and unused in kgo")
+				})
+			})
+		}
+	}
+}
