@@ -2,8 +2,10 @@ package rcconsumer_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/batchtest"
@@ -71,4 +73,25 @@ func TestMessageSetDoesNotReachBeyondItsOwnOffset(t *testing.T) {
 	require.ErrorContains(t, fp.Err, "offset 4 in a message set that ends at 0")
 	require.Empty(t, fp.Records)
 	require.Zero(t, next)
+}
+
+func TestV1WrapperAppendTimeAppliesToInnerMessages(t *testing.T) {
+	const appended = 1234
+	for _, c := range []batchtest.Codec{batchtest.Gzip, batchtest.Snappy, batchtest.LZ4} {
+		rp := batchtest.Log{
+			batchtest.MessageV1(0, 2).Codec(c), batchtest.MessageV1(3, 5).Codec(c).LogAppendTime(appended),
+		}.Partition(nil)
+		fp, _, _ := rcconsumer.ProcessFetchPartition(rcconsumer.PassOptions{}, rp)
+		require.NoError(t, fp.Err)
+		require.Len(t, fp.Records, 6)
+
+		// kgo returns the inner timestamps, and agrees in everything else.
+		want, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{}, rp, kgo.DefaultDecompressor(), nil)
+		for _, r := range want.Records[3:] {
+			require.Equal(t, batchtest.Timestamp(r.Offset), r.Timestamp.UnixMilli())
+			r.Timestamp = time.UnixMilli(appended)
+			r.Attrs = kgo.NewRecordAttrs(kgo.RecordAttrsOpts{Codec: kgo.CompressionCodecType(c), TimestampType: 1})
+		}
+		require.Equal(t, want.Records, fp.Records)
+	}
 }

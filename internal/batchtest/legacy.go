@@ -13,6 +13,8 @@ type Message struct {
 	codec   Codec
 	records []Record
 	damage  []func([]byte) []byte
+
+	appendTime *int64 // nil for CreateTime
 }
 
 // MessageV0 is a message of format v0, which has no timestamp. Several offsets
@@ -29,6 +31,10 @@ func message(magic int8, base, last int64) Message {
 
 // Codec compresses the messages into a wrapper.
 func (m Message) Codec(c Codec) Message { m.codec = c; return m }
+
+// LogAppendTime stamps a v1 message as a broker does. The inner messages of a
+// wrapper keep the producer's timestamps on the wire.
+func (m Message) LogAppendTime(ms int64) Message { m.appendTime = &ms; return m }
 
 // Keep removes all records but those at the offsets, as compaction does. One
 // must be left.
@@ -52,6 +58,11 @@ func (m Message) then(damage func([]byte) []byte) Message {
 // there are several records and no codec.
 func (m Message) Bytes() []byte {
 	last := m.records[len(m.records)-1]
+	attributes := int8(m.codec.bits())
+	if m.appendTime != nil {
+		attributes |= int8(attrLogAppendTime)
+		last.Timestamp = *m.appendTime
+	}
 	var raw []byte
 	switch {
 	case m.codec != None:
@@ -62,11 +73,11 @@ func (m Message) Bytes() []byte {
 			}
 			inner = append(inner, legacy(m.magic, 0, r)...)
 		}
-		raw = legacy(m.magic, int8(m.codec.bits()), Record{
+		raw = legacy(m.magic, attributes, Record{
 			Offset: last.Offset, Timestamp: last.Timestamp, Value: m.codec.Compress(inner),
 		})
 	case len(m.records) == 1:
-		raw = legacy(m.magic, 0, last)
+		raw = legacy(m.magic, attributes, last)
 	default:
 		panic("several messages need a codec")
 	}
@@ -91,12 +102,14 @@ func legacy(magic, attributes int8, r Record) []byte {
 }
 
 func (m Message) sent() []Record {
-	if m.magic == 1 {
-		return m.records
-	}
 	records := slices.Clone(m.records)
 	for i := range records {
-		records[i].Timestamp = -1
+		switch {
+		case m.magic == 0:
+			records[i].Timestamp = -1
+		case m.appendTime != nil:
+			records[i].Timestamp = *m.appendTime
+		}
 	}
 	return records
 }

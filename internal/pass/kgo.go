@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -33,7 +34,16 @@ func (d *Decoder) appendPooled(dst []*kgo.Record, k Kept) ([]*kgo.Record, error)
 // appendLegacy decodes a v0 or v1 message with kgo's decoder. Recycle does
 // nothing for its records, so they must not use pooled memory.
 func (d *Decoder) appendLegacy(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
-	return d.appendThroughKgo(dst, k, d.legacyDecompressor())
+	out, err := d.appendThroughKgo(dst, k, d.legacyDecompressor())
+	if k.Batch.IsLogAppendTime() {
+		// The broker stamps only the wrapper of a compressed message set. The
+		// Java client applies that time to the inner messages; kgo does not.
+		attrs, appended := d.prototype(k).Attrs, time.UnixMilli(k.Batch.MaxTimestamp())
+		for _, r := range out[len(dst):] {
+			r.Attrs, r.Timestamp = attrs, appended
+		}
+	}
+	return out, err
 }
 
 // appendThroughKgo passes one batch to kgo's decoder. The scan has already
