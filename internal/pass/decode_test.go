@@ -256,3 +256,13 @@ func TestDecodeSlicesHaveNoSpareCapacity(t *testing.T) {
 		}
 	}
 }
+
+func TestSkipCRCAppliesToLegacyMessages(t *testing.T) {
+	const crcAt = 12
+	l := batchtest.Log{batchtest.MessageV0(0, 0).Flip(crcAt), batchtest.MessageV1(1, 2).Codec(batchtest.Snappy).Flip(crcAt)}
+	want, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{DisableCRCValidation: true}, l.Partition(nil), kgo.DefaultDecompressor(), nil)
+	got, err := decode(&pass.Decoder{}, scan(pass.Options{SkipCRC: true}, l))
+	require.NoError(t, err)
+	require.Len(t, got, 3)
+	require.Equal(t, want.Records, got)
+}

@@ -53,7 +53,7 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.D
 	b := k.Batch
 	opts := kgo.ProcessFetchPartitionOpts{
 		KeepControlRecords:   k.Control,
-		DisableCRCValidation: b.Magic() == 2, // checked by the scan; message CRCs are kgo's to check
+		DisableCRCValidation: b.Magic() == 2 || k.skipCRC, // v2 is checked by the scan; message CRCs are kgo's to check
 		Offset:               k.From,
 		IsolationLevel:       kgo.ReadUncommitted(),
 		Topic:                d.Topic,

@@ -35,7 +35,7 @@ type Options struct {
 	Offset          int64 // fetch offset: records below it are dropped, inclusive lower bound
 	ReadUncommitted bool  // keep aborted data, ignore the broker's list
 	KeepControl     bool  // keep control batches as well
-	SkipCRC         bool  // do not verify CRC-32C
+	SkipCRC         bool  // do not verify CRCs
 
 	Audit   *abortset.Audit // checks markers against what earlier responses delivered; nil for none
 	Aborted bool            // list every dropped batch in Result.Aborted
@@ -47,6 +47,7 @@ type Kept struct {
 	Batch   batchdecode.Batch
 	From    int64 // records below this offset are dropped: the fetch offset or the end of the batch before; inclusive
 	Control bool  // a control batch, kept because Options.KeepControl was set
+	skipCRC bool  // Options.SkipCRC; v0 and v1 CRCs are checked during decoding
 
 	// EpochBefore is the partition leader epoch of the batch scanned just
 	// before; -1 if unknown or none.
@@ -285,7 +286,7 @@ func (r *Result) add(o Options, b batchdecode.Batch, kind abortset.Kind, v abort
 	}
 	if keeps(o, b, v) {
 		control := kind != abortset.Plain && kind != abortset.Transactional
-		r.Kept = append(r.Kept, Kept{Batch: b, From: r.Next, Control: control, EpochBefore: r.NextEpoch})
+		r.Kept = append(r.Kept, Kept{Batch: b, From: r.Next, Control: control, skipCRC: o.SkipCRC, EpochBefore: r.NextEpoch})
 	}
 }
 
