@@ -10,7 +10,7 @@ import (
 // those that begin in or before the view, of producers that seem to be in it. A
 // broker lists transactions up to the end of a segment, which can be very many
 // beside a megabyte of data, and so none of the others is copied.
-func (s *Scanner) shorten(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
+func (s *scratch) shorten(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
 	s.list = s.list[:0]
 	if len(list) == 0 || len(s.judged) == 0 {
 		return

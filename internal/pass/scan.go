@@ -13,6 +13,8 @@ package pass
 import (
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -94,6 +96,25 @@ type Result struct {
 // Scanner holds the scratch memory of scans, and none of the bytes that were
 // scanned. The zero value is ready. It must not be used concurrently.
 type Scanner struct {
+	scratch *scratch
+
+	// anomalyOffsets maps Anomaly.Batch to a base offset, for the last scan.
+	anomalyOffsets map[int]int64
+}
+
+// Limits on scratch memory, in batches or aborted transactions. A batch takes
+// about 80 bytes.
+const (
+	maxOwnedScratch  = 1 << 12 // kept by the Scanner
+	maxPooledScratch = 1 << 16 // kept in largeScratch
+)
+
+// largeScratch lets busy scanners reuse large scratch memory, while the garbage
+// collector can still free it once they are idle.
+var largeScratch sync.Pool
+
+// scratch is the working memory of one scan.
+type scratch struct {
 	batches  []batchdecode.Batch
 	judged   []abortset.Batch
 	list     []abortset.AbortedTransaction
@@ -106,11 +127,30 @@ type Scanner struct {
 // This is the rule of the Java client (CompletedFetch.java), applied to the
 // whole response so that markers in view are believed over the list.
 func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) Result {
+	work := s.scratch
+	if work == nil {
+		work, _ = largeScratch.Get().(*scratch)
+	}
+	if work == nil {
+		work = new(scratch)
+	}
+	res := work.scan(o, records, list)
+	s.anomalyOffsets = work.offsetsOf(res.Anomalies)
+
+	s.scratch = nil
+	switch size := max(cap(work.batches), cap(work.list)); {
+	case size <= maxOwnedScratch:
+		s.scratch = work
+	case size <= maxPooledScratch:
+		res.Anomalies = slices.Clone(res.Anomalies) // they alias work
+		largeScratch.Put(work)
+	}
+	return res
+}
+
+func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) Result {
 	res := Result{Next: o.Offset, NextEpoch: -1}
 	s.batches, s.judged = s.batches[:0], s.judged[:0]
-	if cap(s.judged) > maxScratch {
-		s.judged = nil
-	}
 	res.Err = s.readHeaders(o, records)
 	res.Complete = len(s.batches)
 
@@ -126,13 +166,13 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		res.NextEpoch = b.PartitionLeaderEpoch()
 	}
 	res.Anomalies = s.audit(o, verdicts, res.Anomalies)
-	s.shrink()
+	clear(s.batches) // they alias the fetch response
 	return res
 }
 
 // readHeaders fills s.batches and s.judged with all complete batches in front
 // of the first cut or damaged one.
-func (s *Scanner) readHeaders(o Options, records []byte) error {
+func (s *scratch) readHeaders(o Options, records []byte) error {
 	next := batchdecode.Next
 	if o.SkipCRC {
 		next = batchdecode.NextUnchecked
@@ -213,28 +253,12 @@ func controlKind(b batchdecode.Batch) (abortset.Kind, error) {
 }
 
 // judge returns a verdict per batch, or nil if every data batch is delivered.
-func (s *Scanner) judge(o Options, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
+func (s *scratch) judge(o Options, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
 	if o.ReadUncommitted {
 		return nil, nil // the list is not ours to apply: twmb/franz-go#758
 	}
 	s.shorten(list)
 	return s.response.Judge(s.judged, s.list)
-}
-
-// maxScratch is how many list entries, and batches, stay allocated between
-// scans.
-const maxScratch = 1 << 16
-
-// shrink lets go of the bytes that were scanned and of what only a large answer
-// needed. What [Scanner.OffsetOf] looks at stays.
-func (s *Scanner) shrink() {
-	clear(s.batches)
-	if cap(s.list) > maxScratch {
-		s.list = nil
-	}
-	if cap(s.batches) > maxScratch {
-		s.batches = nil
-	}
 }
 
 // verdict is what happens to batch i; without verdicts nothing is dropped.
@@ -250,7 +274,7 @@ func verdict(verdicts []abortset.Verdict, judged []abortset.Batch, i int) aborts
 	}
 }
 
-func (s *Scanner) countKept(o Options, verdicts []abortset.Verdict) int {
+func (s *scratch) countKept(o Options, verdicts []abortset.Verdict) int {
 	n := 0
 	for i := range s.batches {
 		if keeps(o, s.batches[i], verdict(verdicts, s.judged, i)) {
@@ -291,7 +315,7 @@ func (r *Result) add(o Options, b batchdecode.Batch, kind abortset.Kind, v abort
 }
 
 // audit compares abort markers with what earlier responses delivered.
-func (s *Scanner) audit(o Options, verdicts []abortset.Verdict, anomalies []abortset.Anomaly) []abortset.Anomaly {
+func (s *scratch) audit(o Options, verdicts []abortset.Verdict, anomalies []abortset.Anomaly) []abortset.Anomaly {
 	if o.Audit == nil || o.ReadUncommitted {
 		return anomalies
 	}
@@ -310,14 +334,22 @@ func (s *Scanner) audit(o Options, verdicts []abortset.Verdict, anomalies []abor
 // OffsetOf returns the base offset of the batch at which an anomaly of the last
 // scan shows, or the first scanned offset if it is about the list alone.
 func (s *Scanner) OffsetOf(a abortset.Anomaly) int64 {
-	switch {
-	case a.Batch >= 0 && a.Batch < len(s.judged):
-		return s.judged[a.Batch].BaseOffset
-	case len(s.judged) > 0:
-		return s.judged[0].BaseOffset
-	default:
-		return a.Offset
+	if offset, ok := s.anomalyOffsets[a.Batch]; ok {
+		return offset
 	}
+	return a.Offset
+}
+
+// offsetsOf extracts what [Scanner.OffsetOf] needs, so that s can be released.
+func (s *scratch) offsetsOf(anomalies []abortset.Anomaly) map[int]int64 {
+	if len(anomalies) == 0 || len(s.judged) == 0 {
+		return nil
+	}
+	offsets := make(map[int]int64)
+	for _, a := range anomalies {
+		offsets[a.Batch] = s.judged[max(a.Batch, 0)].BaseOffset
+	}
+	return offsets
 }
 
 // Harmless reports whether an anomaly could not have changed what is delivered.
