@@ -36,6 +36,9 @@ func (m Message) Codec(c Codec) Message { m.codec = c; return m }
 // wrapper keep the producer's timestamps on the wire.
 func (m Message) LogAppendTime(ms int64) Message { m.appendTime = &ms; return m }
 
+// With replaces the records.
+func (m Message) With(records ...Record) Message { m.records = records; return m }
+
 // Keep removes all records but those at the offsets, as compaction does. One
 // must be left.
 func (m Message) Keep(offsets ...int64) Message {

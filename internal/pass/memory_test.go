@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/pass"
@@ -35,5 +36,30 @@ func TestIdleScannerStaysSmall(t *testing.T) {
 		require.Len(t, res.Anomalies, 1)
 		require.Less(t, liveHeap()-before, int64(512<<10), "%d batches", batches)
 		runtime.KeepAlive(s)
+	}
+}
+
+// The tests of internal/codec cover the codecs; this covers the paths to them.
+func TestLargeBatchIsAllocatedOnce(t *testing.T) {
+	const size, overhead = 48 << 20, 40 << 20
+	r := batchtest.Record{Value: make([]byte, size)}
+	v2 := scan(pass.Options{}, batchtest.Log{batchtest.Data(0, 0).With(r).Codec(batchtest.LZ4Bare)})
+	v1 := scan(pass.Options{}, batchtest.Log{batchtest.MessageV1(0, 0).With(r).Codec(batchtest.LZ4Bare)})
+	for name, tt := range map[string]struct {
+		res   pass.Result
+		pools []kgo.Pool
+	}{"v2": {res: v2}, "pools": {v2, []kgo.Pool{&bytesPool{}}}, "v1": {res: v1}} {
+		t.Run(name, func(t *testing.T) {
+			var err error
+			var reported int
+			d := &pass.Decoder{Pools: tt.pools, Read: func(m kgo.FetchBatchMetrics) { reported = m.UncompressedBytes }}
+			require.Less(t, allocated(func() { _, err = decode(d, tt.res) }), uint64(size+overhead))
+			require.NoError(t, err)
+			require.InDelta(t, size, reported, 100)
+
+			d.MaxBatchBytes = size
+			require.Less(t, allocated(func() { _, err = decode(d, tt.res) }), uint64(overhead))
+			require.True(t, pass.IsTooLarge(err))
+		})
 	}
 }
