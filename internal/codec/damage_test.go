@@ -104,10 +104,8 @@ func rleBlocks(n int) (b []byte) {
 // A few kilobytes that stand for gigabytes: twmb/franz-go commit 19b10ce2.
 func TestBombsAreBoundedBeforeTheyAllocate(t *testing.T) {
 	zeros := make([]byte, 64<<20)
-	var members []byte
-	for range 8 {
-		members = append(members, batchtest.Gzip.Compress(zeros)...)
-	}
+	member := batchtest.Gzip.Compress(zeros)
+	members := bytes.Repeat(member, 8)
 	lz4Size := batchtest.LZ4Size.Compress(zeros[:100])
 	copy(lz4Size[6:], binary.LittleEndian.AppendUint64(nil, 1<<40))
 	var chunks []byte
@@ -125,7 +123,7 @@ func TestBombsAreBoundedBeforeTheyAllocate(t *testing.T) {
 		{"zstd is 8 GiB", batchdecode.CodecZstd, append(zstdHeader(8<<30), rleBlocks(8<<30>>17)...)},
 		{"zstd is 8 GiB, size not stated", batchdecode.CodecZstd, append(stream, rleBlocks(8<<30>>17)...)},
 		{"zstd frames add up", batchdecode.CodecZstd, bytes.Repeat(append(zstdHeader(128<<10), rleBlocks(1)...), 10_000)},
-		{"gzip of zeros", batchdecode.CodecGzip, batchtest.Gzip.Compress(zeros)},
+		{"gzip of zeros", batchdecode.CodecGzip, member},
 		{"gzip members add up", batchdecode.CodecGzip, members},
 		{"snappy claims 4 GiB", batchdecode.CodecSnappy, []byte{0xff, 0xff, 0xff, 0xff, 0x0f, 0, 'x'}},
 		{"xerial chunk claims 4 GiB", batchdecode.CodecSnappy, append([]byte(xerial), chunk([]byte{0xff, 0xff, 0xff, 0xff, 0x0f, 0, 'x'})...)},

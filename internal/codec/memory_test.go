@@ -1,3 +1,7 @@
+//go:build !race
+
+// The race detector makes these tests slow. .ci/run runs them without it.
+
 package codec_test
 
 import (
@@ -15,8 +19,6 @@ func TestLargeOutputIsAllocatedOnce(t *testing.T) {
 	const frames, overhead = 16, 56 << 20
 	part := slices.Concat(plain[:1000], make([]byte, 4<<20))
 	size := frames * len(part)
-	// The other lz4 formats have 4 MiB block buffers in a sync.Pool, which
-	// drops them at random under the race detector.
 	for _, c := range []batchtest.Codec{batchtest.Gzip, batchtest.Xerial, batchtest.LZ4Bare, batchtest.Zstd, batchtest.ZstdStream} {
 		t.Run(c.String(), func(t *testing.T) {
 			src := bytes.Repeat(c.Compress(part), frames)

@@ -1,3 +1,7 @@
+//go:build !race
+
+// The race detector makes these tests slow. .ci/run runs them without it.
+
 package pass_test
 
 import (
