@@ -100,7 +100,7 @@ func split(opts []kgo.Opt) (o ours, theirs []kgo.Opt, err error) {
 func defaults() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.FetchMaxWait(500 * time.Millisecond), // a Fetch in flight cannot be cancelled without losing the connection
+		kgo.FetchMaxWait(500 * time.Millisecond), // keeps the end offsets of idle partitions fresh
 	}
 }
 

@@ -22,7 +22,8 @@ type PassOptions struct {
 	// Decompressor replaces the built-in codecs; nil for these.
 	Decompressor kgo.Decompressor
 	// MaxDecompressBatchBytes caps the decompressed size of one batch, in
-	// bytes; <= 0 for kgo's default of 1 GiB.
+	// bytes; <= 0 for kgo's default of 1 GiB. As in kgo, it does not apply to
+	// Decompressor.
 	MaxDecompressBatchBytes int32
 }
 
