@@ -213,7 +213,7 @@ func TestEmptyResponsesEndAPartitionOnlyWithEvidence(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
 				if test.compacted {
-					w.configure("cleanup.policy", "compact")
+					w.enableCompaction()
 				}
 				if test.denied {
 					w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Err: kerr.TopicAuthorizationFailed, Count: -1})

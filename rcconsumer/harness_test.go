@@ -234,12 +234,12 @@ func (h *resetHook) all() [][2]int64 {
 // noWait is the nil context, with which polls take what is there.
 var noWait context.Context
 
-// configure sets a config of [topic].
-func (w *world) configure(name, value string) {
+// enableCompaction sets the cleanup policy of [topic].
+func (w *world) enableCompaction() {
 	w.t.Helper()
 	cl := w.client()
 	defer cl.Close()
-	resps, err := kadm.NewClient(cl).AlterTopicConfigs(w.t.Context(), []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
+	resps, err := kadm.NewClient(cl).AlterTopicConfigs(w.t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, topic)
 	require.NoError(w.t, err)
 	require.NoError(w.t, resps[0].Err)
 }

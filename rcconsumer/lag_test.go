@@ -129,7 +129,7 @@ func TestOldestUnreadSaysWhereItIsNotKnown(t *testing.T) {
 	})
 	t.Run("read to a compacted end", func(t *testing.T) {
 		inWorld(t, 1, 1, func(t *testing.T, w *world) {
-			w.configure("cleanup.policy", "compact")
+			w.enableCompaction()
 			w.script(0, func(ask) *kmsg.FetchResponseTopicPartition { return nothing(4, 4) })
 			c := w.consumer(startAt(0))
 			eventually(t, "the end", func() bool { return len(c.Lag()) == 1 && lagOf(c).CaughtUp() })

@@ -121,7 +121,7 @@ func TestAnswerWithoutBytesNeverMovesThePosition(t *testing.T) {
 // offset and the end was compacted away.
 func TestCompactedTailCountsAsReadButIsNotPassed(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.configure("cleanup.policy", "compact")
+		w.enableCompaction()
 		f := w.forge(0, batchtest.Data(0, 9))
 		f.lso, f.hw = 20, 20
 		c := w.consumer(startAt(0))
@@ -147,7 +147,7 @@ func TestCompactedTailCountsAsReadButIsNotPassed(t *testing.T) {
 // The other reason for an empty answer: other partitions used up its size.
 func TestPartitionCrowdedOutIsNotTakenForCompacted(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.configure("cleanup.policy", "compact")
+		w.enableCompaction()
 		f := w.script(0, func(a ask) *kmsg.FetchResponseTopicPartition {
 			if a.offset == 0 && !a.alone {
 				return nothing(10, 10)

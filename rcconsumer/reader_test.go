@@ -120,7 +120,7 @@ func TestMarkerAtTheStartIsNoLoss(t *testing.T) {
 // counted in the end and is compacted away.
 func TestReaderIsDoneWhereTheLastMarkerWasCompactedAway(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.configure("cleanup.policy", "compact")
+		w.enableCompaction()
 		f := w.forge(0, batchtest.Data(0, 90))
 		w.change(func() { f.lso, f.hw = 92, 92 })
 		c := w.consumer(startAt(0), rcconsumer.ReturnOnProgress())

@@ -277,7 +277,7 @@ func TestPartitionThatIsAskedForAloneStopsWhenItWaits(t *testing.T) {
 
 func TestCompactedTailIsFoundBesideIdleAndBusyPartitions(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
-		w.configure("cleanup.policy", "compact")
+		w.enableCompaction()
 		w.script(0, func(ask) *kmsg.FetchResponseTopicPartition { return nothing(0, 0) })
 		w.script(1, func(ask) *kmsg.FetchResponseTopicPartition { return nothing(5, 5) })
 		w.script(2, func(a ask) *kmsg.FetchResponseTopicPartition {

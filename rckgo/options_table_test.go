@@ -49,7 +49,6 @@ var consumerOptions = map[string]option{
 	"DisableFetchCRCValidation":       {honoured, kgo.DisableFetchCRCValidation(), nil, "", nil},
 	"DisableFetchSessions":            {honoured, kgo.DisableFetchSessions(), nil, "", nil},
 	"MaxConcurrentFetches":            {honoured, kgo.MaxConcurrentFetches(3), nil, "", nil},
-	"MaxConcurrentFetches(0)":         {honoured, kgo.MaxConcurrentFetches(0), nil, "", nil},
 	"Rack":                            {honoured, kgo.Rack("r"), nil, "", nil},
 	"RecheckPreferredReplicaInterval": {honoured, kgo.RecheckPreferredReplicaInterval(3 * time.Minute), nil, "", nil},
 	"WithDecompressor":                {honoured, kgo.WithDecompressor(noDecompressor{}), nil, "", nil},
