@@ -44,7 +44,8 @@ func newBudget(limit int64, maxConcurrent int) *budget {
 
 // reserve admits a request for up to want bytes, or queues the fetcher and returns
 // nil. expected is the size of the response if it is likely to exceed the request,
-// otherwise 0. needsRoom reports that only buffered data is in the way.
+// otherwise 0. needsRoom reports that a poll has found nothing and that only
+// buffered data is in the way.
 func (b *budget) reserve(wake chan<- struct{}, want, expected int64) (l *lease, needsRoom bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -53,14 +54,15 @@ func (b *budget) reserve(wake chan<- struct{}, want, expected int64) (l *lease, 
 	}
 	free := b.limit - b.held - b.reserved
 	large := expected > 0 && expected > free
+	demand := b.waitingPolls > 0 || b.emptyPoll
 	switch {
-	case b.waiters[0] != wake, b.onDemand && b.waitingPolls == 0 && !b.emptyPoll:
+	case b.waiters[0] != wake, b.onDemand && !demand:
 		return nil, false
 	case b.inFlight+b.responses >= b.slots:
-		return nil, b.inFlight == 0
+		return nil, demand && b.inFlight == 0
 	case b.held > 0 && free < max(expected, min(want, b.least())):
 		// Reservations alone block nobody: an idle fetcher always has one.
-		return nil, true
+		return nil, demand
 	case large && time.Since(b.largeSent) < aside:
 		return nil, false // one at a time, unless that broker is slow
 	}
@@ -100,9 +102,6 @@ func (b *budget) wakeLocked() {
 
 // addWaitingPolls counts polls that start (1) or stop (-1) waiting for records.
 func (b *budget) addWaitingPolls(n int) {
-	if !b.onDemand {
-		return
-	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.waitingPolls += n
@@ -111,9 +110,6 @@ func (b *budget) addWaitingPolls(n int) {
 
 // noteEmptyPoll allows one request for a poll that found nothing and does not wait.
 func (b *budget) noteEmptyPoll() {
-	if !b.onDemand {
-		return
-	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.emptyPoll = true

@@ -17,6 +17,9 @@ func (b *broker) fetch(ctx context.Context, pl *plan, l *lease, maxBytes int64) 
 	defer cancel()
 	pl.preferLag(b.c.cfg.preferLag)
 	wait := pl.longPoll(b.c.cfg.maxWait)
+	if !pl.expectsData && b.expected > 0 {
+		wait = 0 // a long poll would keep the large reservation from other brokers
+	}
 	if !pl.expectsData || b.c.cfg.minBytes > 1 {
 		wait = b.longPolls.begin(wait, cancel)
 	}

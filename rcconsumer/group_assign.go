@@ -18,9 +18,9 @@ func (g *group) assigned(ctx context.Context, _ *kgo.Client, added map[string][]
 			g.await(topic, id)
 		}
 	}
-	if len(added) > 0 && g.joined.isSet() {
-		// kgo fetches offsets by topic ID, and a member that read no partition of a
-		// topic has had no reason to notice its recreation.
+	if g.joined.isSet() {
+		// A member that read no partition of a topic does not notice its recreation.
+		// kgo needs the new ID to fetch offsets, and the partition count to assign.
 		g.c.cl.ForceMetadataRefresh()
 	}
 	g.joins()

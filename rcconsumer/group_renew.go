@@ -1,7 +1,9 @@
 package rcconsumer
 
 import (
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -13,6 +15,9 @@ type renewals struct {
 	ids     map[string][16]byte // the latest accepted ID of each topic
 	renewed map[string]bool     // purged from kgo by renew, and not read again yet
 	purged  map[string]bool     // by the caller, and not added again since
+
+	expected map[string]time.Time // matched topics that may come back, and until when
+	searched time.Time            // the latest search for them
 }
 
 // setTopicID records the ID under which a topic is read, or is about to be read
@@ -73,9 +78,48 @@ func (g *group) renew(topic string, id [16]byte) {
 		c.cl.PurgeTopicsFromConsuming(topic)
 		if g.wanted(topic) && !g.guard.gaveUp(topic) {
 			c.cl.AddConsumeTopics(topic)
-			c.cl.ForceMetadataRefresh() // a pattern finds the topic only this way
+			g.expect(topic)
 		}
 	})
+}
+
+const (
+	rediscoverFor   = time.Minute
+	rediscoverEvery = 2 * time.Second
+)
+
+// expect starts the search for a matched topic that was deleted or purged. kgo
+// alone would find it again only after MetadataMaxAge.
+func (g *group) expect(topic string) {
+	if !g.c.cfg.regex {
+		return
+	}
+	g.mu.Lock()
+	if g.expected == nil {
+		g.expected = make(map[string]time.Time)
+	}
+	g.expected[topic] = time.Now().Add(rediscoverFor)
+	g.mu.Unlock()
+	g.c.cl.ForceMetadataRefresh()
+	g.c.meta.refresh()
+}
+
+// rediscover refreshes kgo's metadata if an expected topic is missing from its
+// subscription. It reports whether any topic is still expected.
+func (g *group) rediscover(now time.Time) bool {
+	subscribed := g.c.cl.GetConsumeTopics()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for topic, until := range g.expected {
+		switch {
+		case now.After(until):
+			delete(g.expected, topic)
+		case now.Sub(g.searched) >= rediscoverEvery && !slices.Contains(subscribed, topic):
+			g.searched = now
+			g.c.cl.ForceMetadataRefresh()
+		}
+	}
+	return len(g.expected) > 0
 }
 
 // add subscribes the group to more topics.

@@ -227,3 +227,18 @@ func TestDiscardedRecordsReturnToTheirPool(t *testing.T) {
 		require.Zero(t, pool.out.Load())
 	})
 }
+
+func TestPausedDataStaysWhileNoPollNeedsItsRoom(t *testing.T) {
+	inWorld(t, 1, 2, func(t *testing.T, w *world) {
+		w.forge(0, batchesOf(10, 100, 100, batchtest.None)...)
+		w.forge(1)
+		c := w.consumer(kgo.ConsumeTopics(topic), kgo.MaxConcurrentFetches(1))
+		for o := new(orderCheck); o.total < 1000; {
+			paused := c.PauseFetchPartitions(map[string][]int32{topic: {o.poll(t, c, 50)}})
+			w.pause(time.Second)
+			c.ResumeFetchPartitions(paused)
+		}
+		stats := c.Stats()[topic][0]
+		require.Equal(t, stats.DeliveredBytes, stats.FetchedBytes)
+	})
+}

@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -79,6 +80,9 @@ func (m *metadata) run(ctx context.Context) {
 		}
 		started := time.Now()
 		wait = m.update(ctx)
+		if g := m.c.group; g != nil && m.c.cfg.regex && g.rediscover(time.Now()) {
+			wait = min(wait, rediscoverEvery)
+		}
 		sleep(ctx, refreshEvery-time.Since(started), m.urgent)
 	}
 }
@@ -215,8 +219,8 @@ func (m *metadata) failed(k key, err error) {
 	if stays || m.c.cfg.keepRetryable {
 		m.c.injectAsked(k, wrapped)
 	}
-	if m.c.group != nil && m.c.cfg.regex {
-		m.c.cl.ForceMetadataRefresh() // kgo removes a deleted topic from the subscription
+	if g := m.c.group; g != nil && errors.Is(err, kerr.UnknownTopicOrPartition) {
+		g.expect(k.topic)
 	}
 }
 

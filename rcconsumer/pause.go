@@ -90,7 +90,7 @@ func (s *pauses) setPartitions(lists map[string][]int32, paused bool) {
 
 // PauseFetchTopics stops fetching topics and returns all paused topics, sorted.
 // Buffered records are kept and returned after ResumeFetchTopics. They are dropped
-// and fetched again only if other partitions need the room.
+// and fetched again only if a poll waits for other partitions that need the room.
 // Without arguments it only returns the list.
 func (c *Consumer) PauseFetchTopics(topics ...string) []string {
 	c.pauses.setTopics(topics, true)

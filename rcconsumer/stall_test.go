@@ -206,3 +206,42 @@ func BenchmarkPollOneRecord(b *testing.B) {
 		}
 	}
 }
+
+func TestRegexGroupFindsATopicThatWasBrieflyMissing(t *testing.T) {
+	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
+		m := w.joins(nil, slices.Concat(opts, []kgo.Opt{kgo.ConsumeRegex(), manually})...)
+		w.produce(topic, 0, "0")
+		w.pause(20 * time.Second)
+		require.NoError(t, w.DeleteTopic(topic))
+		w.pause(10 * time.Second)
+		require.NoError(t, w.CreateTopic(topic, 1, nil))
+		w.produce(topic, 0, "1")
+		got(t, numbers(0, 1), m)
+	})
+}
+
+func TestIdleGroupLeaderAssignsAllPartitionsOfARecreatedTopic(t *testing.T) {
+	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+		var members []*member
+		for _, id := range []string{"z", "a"} { // z leads, a gets the only partition
+			members = append(members, w.joins(nil, kgo.ClientID(id), kgo.Balancers(kgo.RangeBalancer()), manually))
+			w.pause(20 * time.Second)
+		}
+		require.Empty(t, reads(members[0].Consumer))
+		require.NoError(t, w.DeleteTopic(topic))
+		require.NoError(t, w.CreateTopic(topic, 4, nil))
+		shared(t, 4, members[0].Consumer, members[1].Consumer)
+	})
+}
+
+func TestIdleBrokerKeepsNoLargeReservation(t *testing.T) {
+	inWorld(t, 2, 2, func(t *testing.T, w *world) {
+		w.forge(0, batchesOf(10, 1, 90_000, batchtest.None)...)
+		w.forge(1, batchesOf(1, 1, 90_000, batchtest.None)...)
+		c, began := w.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(50_000)), time.Now()
+		for o := new(orderCheck); o.total < 11; w.pause(time.Millisecond) {
+			o.poll(t, c, 1)
+		}
+		require.Less(t, time.Since(began), 100*time.Millisecond)
+	})
+}
