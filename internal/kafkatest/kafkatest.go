@@ -21,6 +21,7 @@ package kafkatest
 import (
 	"context"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -73,6 +74,7 @@ type Cluster struct {
 	local   *localkafka.Cluster
 	private bool // local is this test's alone
 	fake    *kfake.Cluster
+	opts    []kgo.Opt   // applied to every client
 	client  *kgo.Client // for set-up, waits and plain producing
 	admin   *kadm.Client
 }
@@ -104,7 +106,14 @@ func Fake(t testing.TB, config Config) *Cluster {
 	fake, err := kfake.NewCluster(opts...)
 	require.NoError(t, err)
 	t.Cleanup(fake.Close)
-	c := &Cluster{addrs: fake.ListenAddrs(), fake: fake}
+	return Attach(t, fake)
+}
+
+// Attach wraps a kfake cluster that the caller starts and closes. Every client
+// gets opts, for example the dialer of a virtual network.
+func Attach(t testing.TB, fake *kfake.Cluster, opts ...kgo.Opt) *Cluster {
+	t.Helper()
+	c := &Cluster{addrs: fake.ListenAddrs(), fake: fake, opts: opts}
 	c.connect(t)
 	return c
 }
@@ -130,7 +139,7 @@ func (c *Cluster) Fake() *kfake.Cluster { return c.fake }
 // Client returns a plain kgo client of the cluster, closed when the test ends.
 func (c *Cluster) Client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(c.addrs...)}, opts...)...)
+	client, err := kgo.NewClient(slices.Concat([]kgo.Opt{kgo.SeedBrokers(c.addrs...)}, c.opts, opts)...)
 	require.NoError(t, err)
 	t.Cleanup(client.Close)
 	return client
