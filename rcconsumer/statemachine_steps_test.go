@@ -1,0 +1,231 @@
+package rcconsumer_test
+
+import (
+	"fmt"
+	"slices"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// appendBatch adds one to six records to the model and returns them as a batch.
+func (m *smMachine) appendBatch(s smStep, visibility smVisibility, writer string) (batch kafkatest.Batch, base int64) {
+	log := m.log(s.partition)
+	base = log.end()
+	var values []string
+	for range 1 + s.n%6 {
+		values = append(values, smLocation{m.incarnation(), log.end()}.String())
+		log.entries = append(log.entries, smEntry{visibility: visibility, producer: s.actor})
+	}
+	m.note(fmt.Sprintf("%s writes p%d: %d-%d", writer, s.partition, base, log.end()-1))
+	return kafkatest.Values(values...), base
+}
+
+func (m *smMachine) produce(s smStep) {
+	batch, base := m.appendBatch(s, smVisible, "producer")
+	require.Equal(m.w.t, base, m.cluster.Produce(m.w.t, topic, s.partition, batch))
+}
+
+func (m *smMachine) produceInTxn(s smStep) {
+	name := fmt.Sprintf("txn-%d", s.actor)
+	if m.producers[s.actor] == nil {
+		m.producers[s.actor] = m.cluster.Producer(m.w.t, kafkatest.ProducerConfig{
+			TransactionalID: name, Timeout: 15 * time.Minute, TransactionVersion: int16(1 + s.actor),
+		})
+	}
+	batch, base := m.appendBatch(s, smUndecided, name)
+	require.Equal(m.w.t, base, m.producers[s.actor].Produce(m.w.t, topic, s.partition, batch))
+}
+
+func (m *smMachine) endTxn(s smStep) {
+	outcome, verb, end := smInvisible, "aborts", (*kafkatest.Producer).Abort
+	if s.n%2 == 1 {
+		outcome, verb, end = smVisible, "commits", (*kafkatest.Producer).Commit
+	}
+	open := false
+	for p := range int32(smPartitions) {
+		open = m.log(p).endTxn(s.actor, outcome) || open
+	}
+	if open {
+		m.note(fmt.Sprintf("txn-%d %s", s.actor, verb))
+		end(m.producers[s.actor], m.w.t)
+	}
+}
+
+// endAllTxns aborts the first producer's transaction and commits the second's.
+func (m *smMachine) endAllTxns() {
+	for i := range m.producers {
+		m.endTxn(smStep{actor: i, n: i})
+	}
+}
+
+func (m *smMachine) moveLeader(s smStep) {
+	m.note(fmt.Sprintf("leader of p%d moves", s.partition))
+	next := (m.w.LeaderFor(topic, s.partition) + 1) % smBrokers
+	require.NoError(m.w.t, m.w.MoveTopicPartition(topic, s.partition, next))
+}
+
+func (m *smMachine) deleteRecords(s smStep) {
+	log := m.log(s.partition)
+	log.start += int64(s.n) % (log.lso() - log.start + 1)
+	m.note(fmt.Sprintf("records of p%d before %d are deleted", s.partition, log.start))
+	require.NoError(m.w.t, m.w.DeleteRecords(topic, s.partition, log.start))
+}
+
+func (m *smMachine) recreateTopic(smStep) {
+	if m.config.realClock {
+		return // the model could not attribute a concurrent assignment to an incarnation
+	}
+	m.endAllTxns()
+	clear(m.producers[:]) // their sequence numbers belong to the old topic
+	m.note("topic is recreated")
+	synctest.Wait()
+	require.NoError(m.w.t, m.w.DeleteTopic(topic))
+	synctest.Wait()
+	m.logs = append(m.logs, &[smPartitions]smLog{})
+	m.recreations.Add(1)
+	require.NoError(m.w.t, m.w.CreateTopic(topic, smPartitions, nil))
+	for p := range int32(smPartitions) { // kfake picks leaders at random
+		require.NoError(m.w.t, m.w.MoveTopicPartition(topic, p, p%smBrokers))
+	}
+}
+
+func (m *smMachine) poll(s smStep) { m.pollMember(m.member(s), s.n%6) }
+
+// idle is an application that holds its records while heartbeats, fetches and
+// auto-commits continue.
+func (m *smMachine) idle(s smStep) {
+	d := []time.Duration{2100 * time.Millisecond, 50 * time.Millisecond, 5100 * time.Millisecond}[s.n%3]
+	m.note(fmt.Sprintf("%v pass", d))
+	m.w.pause(d)
+}
+
+// pickHeld acknowledges one of a member's records, of whatever age, in the model.
+// An even n counts from the oldest record, an odd n from the newest.
+// It returns nil if there is nothing to commit.
+func (m *smMachine) pickHeld(s smStep) *kgo.Record {
+	held := m.member(s).held
+	if !m.grouped() || len(held) == 0 {
+		return nil
+	}
+	i := s.n / 2 % len(held)
+	if s.n%2 == 1 {
+		i = len(held) - 1 - i
+	}
+	m.acknowledgeRecords(held[i])
+	return held[i]
+}
+
+// acknowledge marks a held record, or commits it if marks are not in use.
+func (m *smMachine) acknowledge(s smStep) {
+	if m.config.commitMode != smMarks {
+		m.commitHeld(s)
+	} else if c, r := m.member(s), m.pickHeld(s); r != nil {
+		m.note(fmt.Sprintf("%s marks p%d:%s", c.name, r.Partition, r.Value))
+		c.MarkCommitRecords(r)
+	}
+}
+
+func (m *smMachine) commitHeld(s smStep) {
+	if c, r := m.member(s), m.pickHeld(s); r != nil {
+		err := c.CommitRecords(m.w.t.Context(), r)
+		m.note(fmt.Sprintf("%s commits p%d:%s: %v", c.name, r.Partition, r.Value, err))
+	}
+}
+
+// commitAll commits all marks, or all returned records if marks are not in use.
+func (m *smMachine) commitAll(s smStep) {
+	switch c := m.member(s); {
+	case !m.grouped():
+	case m.config.commitMode == smMarks:
+		m.note(fmt.Sprintf("%s commits its marks: %v", c.name, c.CommitMarkedOffsets(m.w.t.Context())))
+	default:
+		m.acknowledgeRecords(c.held...)
+		m.note(fmt.Sprintf("%s commits all: %v", c.name, c.CommitUncommittedOffsets(m.w.t.Context())))
+	}
+}
+
+func (m *smMachine) seek(s smStep) {
+	c, log := m.member(s), m.log(s.partition)
+	c.applyAssignments(false)
+	cursor := &c.cursors[s.partition]
+	if _, assigned := c.Position(topic, s.partition); !assigned || len(*cursor) == 0 {
+		return
+	}
+	to := log.start + int64(s.n)%(log.end()-log.start+1)
+	m.note(fmt.Sprintf("%s seeks p%d to %d", c.name, s.partition, to))
+	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {s.partition: {Epoch: -1, Offset: to}}})
+
+	// The consumer may not have detected the latest incarnations yet.
+	var targets smCursor
+	for i := (*cursor)[0].incarnation; i <= m.incarnation(); i++ {
+		targets = append(targets, smLocation{i, to})
+	}
+	c.deferredSeeks[s.partition] = nil
+	if pos, _ := c.Position(topic, s.partition); pos.Next < 0 {
+		c.deferredSeeks[s.partition] = slices.Clone(targets)
+		log.skip(0, to)
+	}
+	known := len(*cursor)
+	c.applyAssignments(true)
+	for _, from := range *cursor {
+		log.skip(from.offsetIn(m.incarnation()), to)
+	}
+	if m.config.commitMode != smManual {
+		log.acknowledge(to - 1) // as in kgo, auto-commit commits the target of a seek
+	}
+	*cursor = append(targets, (*cursor)[known:]...)
+}
+
+// acknowledgeAcrossSeek is a worker that finishes a record after the poll loop has
+// moved elsewhere. Single steps rarely form this sequence in a short run.
+func (m *smMachine) acknowledgeAcrossSeek(s smStep) {
+	c := m.member(s)
+	first := len(c.held)
+	if m.pollMember(c, 0); len(c.held) == first {
+		return
+	}
+	r := c.held[first]
+	beyond := max(0, r.Offset-m.log(r.Partition).start) + 2 // leaves a record in between
+	m.seek(smStep{actor: s.actor, partition: r.Partition, n: int(beyond) + s.n%3})
+	m.pollMember(c, 0)
+	m.acknowledge(smStep{actor: s.actor, n: 2 * first})
+}
+
+func (m *smMachine) pause(s smStep) {
+	m.note(fmt.Sprintf("%s pauses p%d", m.member(s).name, s.partition))
+	m.member(s).PauseFetchPartitions(map[string][]int32{topic: {s.partition}})
+}
+
+func (m *smMachine) resume(s smStep) {
+	m.note(fmt.Sprintf("%s resumes p%d", m.member(s).name, s.partition))
+	m.member(s).ResumeFetchPartitions(map[string][]int32{topic: {s.partition}})
+}
+
+// rebalance forces a rejoin, or adds or removes the second member.
+func (m *smMachine) rebalance(s smStep) {
+	switch {
+	case !m.grouped():
+	case s.n%3 == 2, !m.config.allowsTwoMembers():
+		m.note(m.member(s).name + " forces a rebalance")
+		m.member(s).ForceRebalance()
+	case len(m.members) == 1:
+		m.note("B joins")
+		m.members = append(m.members, m.newMember("B"))
+	default:
+		m.note("B leaves")
+		m.members[1].Close()
+		m.members = m.members[:1]
+	}
+}
+
+func (m *smMachine) restart(s smStep) {
+	c := m.member(s)
+	m.note(c.name + " restarts")
+	c.Close()
+	m.members[s.actor%len(m.members)] = m.newMember(c.name)
+}
