@@ -66,6 +66,7 @@ type Config struct {
 	Fake []kfake.Opt
 
 	listeners map[string]string // of [Secured]
+	tiered    bool              // set by [Tiered]
 }
 
 // Cluster is a cluster as one test sees it.

@@ -103,5 +103,6 @@ func (c Config) local() localkafka.Config {
 	}
 	return localkafka.Config{
 		Version: version, Nodes: max(c.Nodes, 1), Racks: c.Racks, Settings: c.Settings, Listeners: c.listeners,
+		TieredStorage: c.tiered,
 	}
 }

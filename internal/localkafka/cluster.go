@@ -58,6 +58,11 @@ type Config struct {
 	// settings belong into Settings.
 	Listeners map[string]string
 
+	// TieredStorage enables remote storage (KIP-405) in a directory that all
+	// nodes share. Topics opt in with remote.storage.enable=true. It needs a JDK,
+	// because the storage plugin is compiled at start.
+	TieredStorage bool
+
 	// FormatArgs are more arguments for StorageTool's format command, such as
 	// "--add-scram" and its value.
 	FormatArgs []string
@@ -149,6 +154,11 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 	}
 	if err := c.layOut(listeners); err != nil {
 		return err
+	}
+	if c.config.TieredStorage {
+		if err := c.installRemoteStorage(ctx); err != nil {
+			return err
+		}
 	}
 	if err := c.format(ctx); err != nil {
 		return err

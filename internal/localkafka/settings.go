@@ -43,6 +43,9 @@ func (n *Node) settings() map[string]string {
 		// How often the coordinator looks for transactions past their timeout.
 		"transaction.abort.timed.out.transaction.cleanup.interval.ms": "500",
 	}
+	if n.cluster.config.TieredStorage {
+		maps.Copy(s, n.cluster.tieredSettings())
+	}
 	maps.Copy(s, n.identity())
 	maps.Copy(s, n.cluster.config.Settings)
 	return s

@@ -46,7 +46,7 @@ func (c *Cluster) RunTool(ctx context.Context, stdin io.Reader, stdout io.Writer
 // javaArgs are what every Java program here is started with.
 func (c *Cluster) javaArgs() []string {
 	return []string{
-		"-cp", filepath.Join(c.jars, "*"),
+		"-cp", filepath.Join(c.jars, "*") + string(os.PathListSeparator) + c.path(pluginDir),
 		"-Djava.io.tmpdir=" + c.dir, // where lz4's library is unpacked; nobody else would remove it after a kill
 		"-XX:+UseSerialGC",
 		"-XX:TieredStopAtLevel=1", // short runs: start-up counts, peak speed does not
