@@ -25,7 +25,7 @@ for the transactions that are open below it.
 
 With -g it reads as a member of a consumer group, which assigns the partitions.
 It begins where the group has committed; --from counts where there is no commit.
---until is sampled when a partition is assigned for the first time. The read
+Both bounds are sampled when a partition is first assigned. The read
 ends when all partitions that the member has by then are read; those taken away
 are not waited for, and a member without partitions waits for some.
 What was printed is committed, and what lies behind it unseen: markers and

@@ -28,7 +28,7 @@ func (a *app) consumeAsMember(ctx context.Context, f *consumeFlags, form appendR
 		return err
 	}
 	a.begin("reading at %s as a member of group %s: %s, until %s", f.isolation.value, f.group, strings.Join(req.topics, ", "), f.until.text)
-	m := &membership{app: a, group: f.group, admin: admin, req: req}
+	m := &membership{app: a, group: f.group, admin: admin, req: req, starts: make(startOffsets)}
 	refused := &refusals{}
 	opts = append(opts, rcconsumer.WithHooks(refused))
 	m.consumer, err = rcconsumer.New(append(opts, m.options(f.markers)...)...)

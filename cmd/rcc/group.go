@@ -22,10 +22,11 @@ import (
 // A rebalance waits for that, since the read holds it off while it prints. A nil
 // membership is that of a read without a group.
 type membership struct {
-	app   *app
-	group string
-	admin *kadm.Client // to measure partitions with when they are assigned
-	req   request
+	app    *app
+	group  string
+	admin  *kadm.Client // to measure partitions with when they are assigned
+	req    request
+	starts startOffsets // used only by begin, which kgo never calls concurrently
 
 	consumer   *rcconsumer.Consumer
 	rebalances int64 // assignments after the first one
@@ -86,7 +87,7 @@ func (m *membership) begin(ctx context.Context, offsets map[string]map[int32]kgo
 	slices.SortFunc(chosen, func(a, b window) int {
 		return cmp.Or(strings.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
 	})
-	windows, err := measure(ctx, m.admin, m.req, chosen)
+	windows, err := m.resolve(ctx, chosen)
 	if err != nil {
 		return nil, &measureError{err}
 	}
@@ -97,6 +98,27 @@ func (m *membership) begin(ctx context.Context, offsets map[string]map[int32]kgo
 	}
 	m.tell(groupEvent{assigned: windows})
 	return offsets, nil
+}
+
+// resolve turns the bounds into offsets of newly assigned partitions.
+func (m *membership) resolve(ctx context.Context, chosen []window) ([]window, error) {
+	windows, err := measure(ctx, m.admin, m.req, chosen)
+	if err != nil {
+		return nil, err
+	}
+	// WithAuthorizedOps bypasses the metadata cache, which may hold an old topic ID.
+	ctx, cancel := context.WithTimeout(kadm.WithAuthorizedOps(ctx), answerTimeout)
+	defer cancel()
+	topics, err := m.admin.ListTopicsWithInternal(ctx, m.req.topics...)
+	if err != nil {
+		return nil, fmt.Errorf("topic metadata: %w", authorized(err))
+	}
+	for i, w := range windows {
+		if err := m.starts.restore(&windows[i], topics[w.topic].ID); err != nil {
+			return nil, err
+		}
+	}
+	return windows, nil
 }
 
 // measureError ends a read: without its bounds nothing can be read.

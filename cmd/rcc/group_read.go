@@ -133,7 +133,7 @@ func (r *read) mark(p *partitionRead) {
 		return
 	}
 	pos, ok := r.source.Position(p.topic, p.partition)
-	if !ok || p.marked || p.pending > 0 {
+	if !ok || p.marked || r.outputFailed {
 		return
 	}
 	at := kgo.EpochOffset{Epoch: pos.NextEpoch, Offset: pos.Next}

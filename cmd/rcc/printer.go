@@ -29,7 +29,6 @@ type printing struct {
 func (w *printer) add(p *partitionRead, f *kgo.FetchPartition, record *kgo.Record) error {
 	w.buf = w.form(w.buf, f, record)
 	w.pending = append(w.pending, printing{p: p, record: record, end: len(w.buf)})
-	p.pending++
 	if len(w.buf) < flushBytes {
 		return nil
 	}
@@ -59,7 +58,6 @@ func (w *printer) flush() error {
 
 // printedOne counts a record that is out.
 func (p *partitionRead) printedOne(record *kgo.Record) {
-	p.pending--
 	if record.Attrs.IsControl() {
 		p.markers++
 		return

@@ -35,8 +35,7 @@ type partitionRead struct {
 	printed, markers int64
 	done             bool
 
-	pending int         // records handed to the printer that are not out
-	last    *kgo.Record // the last one that is out; a member takes it to commit it
+	last *kgo.Record // the last one that is out; a member takes it to commit it
 	memberPart
 }
 
@@ -56,6 +55,9 @@ type read struct {
 	stalled     func(*partitionRead, rcconsumer.Position)
 	stallAfter  time.Duration
 	told        bool // stalled was called since a position moved
+
+	// outputFailed means that positions may be past records that were not printed.
+	outputFailed bool
 }
 
 // newRead prepares a read; a count of 0 means no limit.
@@ -95,6 +97,7 @@ func (r *read) run(ctx context.Context) error {
 		fetches := r.poll(ctx)
 		r.follow()
 		if err := r.printAll(fetches); err != nil {
+			r.outputFailed = true
 			return err
 		}
 		r.markPrinted()
@@ -208,7 +211,7 @@ func (r *read) settle() {
 	var behind int64
 	for _, p := range r.partitions {
 		pos, ok := r.source.Position(p.topic, p.partition)
-		if ok && !p.done && p.until != noEnd {
+		if ok && !p.done && p.until != noEnd && !p.commitBeyond(max(p.high, pos.HighWatermark)) {
 			p.done = pos.Next >= p.until || pos.CaughtUp() && r.end(pos) >= p.until
 			if p.done {
 				pause[p.topic] = append(pause[p.topic], p.partition)

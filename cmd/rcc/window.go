@@ -32,7 +32,12 @@ type window struct {
 func (w window) name() string { return fmt.Sprintf("%s/%d", w.topic, w.partition) }
 
 // empty reports whether there is nothing to read, now or later.
-func (w window) empty() bool { return w.until != noEnd && w.from >= w.until }
+func (w window) empty() bool { return w.until != noEnd && w.from >= w.until && !w.commitBeyond(w.high) }
+
+// commitBeyond reports whether the group's commit is above a high watermark. Such
+// a commit may come from another log and does not prove that this one was read.
+// The consumer either sees the log reach it or reports it as out of range.
+func (w window) commitBeyond(high int64) bool { return w.hasCommit && w.committed > high }
 
 func (w window) String() string {
 	if w.until == noEnd {
@@ -189,13 +194,7 @@ func (w *window) resolve(req request, fromTime, untilTime int64) {
 		end = w.high
 	}
 	w.from = w.begin(req.from, end, fromTime)
-	if w.from < w.logStart {
-		w.note = fmt.Sprintf("%s: offset %d is below the log start, reading from %d", w.name(), w.from, w.logStart)
-		w.from = w.logStart
-	} else if w.from > w.high && !w.hasCommit {
-		w.note = fmt.Sprintf("%s: offset %d is beyond the end, reading from %d", w.name(), w.from, w.high)
-		w.from = w.high
-	}
+	w.clampStart()
 	switch req.until.kind {
 	case atStable:
 		w.until = w.stable
@@ -207,6 +206,17 @@ func (w *window) resolve(req request, fromTime, untilTime int64) {
 		w.until = untilTime
 	case never, fromStart, fromEnd, beforeEnd:
 		w.until = noEnd
+	}
+}
+
+// clampStart moves a start outside the log to the nearest offset in it.
+func (w *window) clampStart() {
+	if w.from < w.logStart {
+		w.note = fmt.Sprintf("%s: offset %d is below the log start, reading from %d", w.name(), w.from, w.logStart)
+		w.from = w.logStart
+	} else if w.from > w.high && !w.hasCommit {
+		w.note = fmt.Sprintf("%s: offset %d is beyond the end, reading from %d", w.name(), w.from, w.high)
+		w.from = w.high
 	}
 }
 
