@@ -21,7 +21,8 @@ const consumeHelp = `Print the records of topics, at read_committed unless told 
 
 The end of a read is reached by its position, not by a record: a partition
 whose last offsets are markers or aborted data ends too. A read until hw waits
-for the transactions that are open below it.
+for the transactions that are open below it. If a broker returns no data below
+the end, as with slow or throttled tiered storage, the read waits and says so.
 
 With -g it reads as a member of a consumer group, which assigns the partitions.
 It begins where the group has committed; --from counts where there is no commit.
@@ -210,6 +211,7 @@ func commonOptions(req request, markers bool) []kgo.Opt {
 // read that failed or was interrupted.
 func (a *app) readAll(ctx context.Context, r *read) error {
 	r.stalled = a.tellStall
+	r.noData = func(reason rcconsumer.Reason) { a.say("waiting: %s [%s]", reason.Text, reason.Cause) }
 	progress := a.newBar(r.partitions)
 	if progress != nil {
 		r.progress = progress

@@ -19,6 +19,7 @@ type source interface {
 	PauseFetchPartitions(topicPartitions map[string][]int32) map[string][]int32
 	Position(topic string, partition int32) (rcconsumer.Position, bool)
 	Stats() map[string]map[int32]rcconsumer.PartitionStats
+	Health() rcconsumer.Health
 }
 
 const (
@@ -58,6 +59,10 @@ type read struct {
 
 	// outputFailed means that positions may be past records that were not printed.
 	outputFailed bool
+
+	noData        func(rcconsumer.Reason) // reports empty responses below the end
+	lastNoData    string                  // text of the last report
+	healthChecked time.Time
 }
 
 // newRead prepares a read; a count of 0 means no limit.
@@ -147,7 +152,23 @@ func (r *read) poll(ctx context.Context) kgo.Fetches {
 		r.told = true
 		r.tellStall()
 	}
+	r.reportNoData()
 	return fetches
+}
+
+// reportNoData reports partitions for which the broker returns no data below the
+// end, even while other partitions make progress.
+func (r *read) reportNoData() {
+	if r.noData == nil || time.Since(r.healthChecked) < r.stallAfter {
+		return
+	}
+	r.healthChecked = time.Now()
+	for _, reason := range r.source.Health().Details {
+		if reason.Cause == rcconsumer.CauseNoData && reason.Text != r.lastNoData {
+			r.lastNoData = reason.Text
+			r.noData(reason)
+		}
+	}
 }
 
 func (r *read) tellStall() {

@@ -23,7 +23,10 @@ type fakeSource struct {
 	polls  []fakePoll
 	pos    rcconsumer.Position
 	paused []string
+	health rcconsumer.Health
 }
+
+func (f *fakeSource) Health() rcconsumer.Health { return f.health }
 
 // fakePoll is what one poll returns and where the position is after it.
 type fakePoll struct {
@@ -143,6 +146,20 @@ func TestSizesHaveThreeDigits(t *testing.T) {
 	for n, want := range map[int64]string{0: "0 B", 999: "999 B", 1000: "1 kB", 1234: "1.23 kB", 999_499: "999 kB", 999_500: "1 MB", 12_345_678: "12.3 MB", 5e15: "5 PB"} {
 		require.Equal(t, want, size(n))
 	}
+}
+
+func TestReadReportsNoDataOnceWhileRecordsArrive(t *testing.T) {
+	noData := rcconsumer.Reason{Cause: rcconsumer.CauseNoData, Text: "no data: orders/1"}
+	src := &fakeSource{
+		polls:  []fakePoll{{offsets: []int64{0}, next: 1, stable: 2}, {offsets: []int64{1}, next: 2, stable: 2}},
+		health: rcconsumer.Health{Details: []rcconsumer.Reason{{Cause: rcconsumer.CauseBlocked, Text: "blocked"}, noData}},
+	}
+	r := newRead(src, []window{{topic: "orders", until: 2}}, byOffset, io.Discard, 0)
+	r.stallAfter = 0
+	var stderr bytes.Buffer
+	require.NoError(t, newApp(nil, io.Discard, &stderr).readAll(t.Context(), r))
+	require.Contains(t, stderr.String(), "rcc: waiting: no data: orders/1 [no_data_below_end]\n")
+	require.Equal(t, 1, bytes.Count(stderr.Bytes(), []byte("waiting")))
 }
 
 func TestReadTellsOnceWhatItWaitsFor(t *testing.T) {
