@@ -83,9 +83,10 @@ func TestConsumeStopsAtABatchItCannotRead(t *testing.T) {
 // consumeLog runs a consume until the last stable offset against a broker
 // whose one partition holds these bytes and ends at end.
 func consumeLog(t *testing.T, log []byte, end int64, out, errs *bytes.Buffer) int {
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
+	require.NoError(t, cluster.CreateTopic("orders", 1, map[string]string{"cleanup.policy": "compact"}))
 	cluster.ControlKey(int16(kmsg.ListOffsets), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
 		return listed(req.(*kmsg.ListOffsetsRequest), end), nil, true
