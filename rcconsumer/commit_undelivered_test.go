@@ -302,3 +302,17 @@ func TestFetchedCommitIsNotAppliedToARecreatedTopic(t *testing.T) {
 		require.Equal(t, span(0, 14), offsetsIn(collectRecords(t, c, 15)))
 	})
 }
+
+func TestSeekDoesNotCarryOverIntoARecreatedTopic(t *testing.T) {
+	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+		w.produce(topic, 0, values(4)...)
+		c := w.consumer(startAt(0))
+		c.PauseFetchTopics(topic)
+		w.pause(time.Second)
+		seek(c, 2)
+		w.recreate()
+		w.produce(topic, 0, values(4)...)
+		c.ResumeFetchTopics(topic)
+		require.Equal(t, span(0, 3), readOffsets(t, c, 4))
+	})
+}

@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -77,18 +78,23 @@ func (p *partition) beginAnewLocked(n *notices) {
 	}
 }
 
-// restartOffsetLocked returns where to read under a new topic ID. If no Fetch has
-// succeeded yet, the first ID may have been stale, and the start offset applies.
+// staleFirstIDWindow is how long after its start a partition that has not been
+// fetched takes a new topic ID for the correction of a stale one.
+const staleFirstIDWindow = 5 * time.Second
+
+// restartOffsetLocked returns where to read under a new topic ID: at the start
+// option if the first ID was stale, otherwise by the reset policy.
 func (p *partition) restartOffsetLocked() offsetSpec {
+	staleFirstID := !p.everFetched && !p.start.stored && time.Since(p.began) < staleFirstIDWindow
 	switch {
-	case p.everFetched && p.c.cfg.reset.at != atRewind:
-		return p.c.cfg.reset
-	case p.everFetched:
-		return offsetSpec{at: atStart, epoch: -1}
-	case p.pos.Next < 0 || p.start.at == atStart:
+	case staleFirstID && (p.pos.Next < 0 || p.start.at == atStart):
 		return p.start
-	default:
+	case staleFirstID:
 		return offsetSpec{at: p.pos.Next, epoch: -1, stored: true}
+	case p.c.cfg.reset.at == atRewind:
+		return offsetSpec{at: atStart, epoch: -1}
+	default:
+		return p.c.cfg.reset
 	}
 }
 
