@@ -3,6 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -114,16 +115,22 @@ func deniedAlone(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing.T
 		h.look(t, 100*time.Millisecond)
 	}
 	require.True(t, seen.told(isA(kerr.SaslAuthenticationFailed)), "%v", seen.failures())
-	before := seen.connections()
-	h.quiet(t, 3*time.Second)
+	before, records := seen.connections(), h.total()
+	h.look(t, 3*time.Second)
+	require.Equal(t, records, h.total())
 	t.Logf("denied: %d connections in 3 s", seen.connections()-before)
 	require.LessOrEqual(t, seen.connections()-before, 12)
 
 	c.SetPassword(t, user)
 	rounds(t, w, 1, 0)
 	end := l.settle(t, 0)
-	require.Equal(t, l.visible(0, false, 0, end), h.untilNext(t, l.topic, 0, end), "nothing lost, nothing twice")
-	seen.keeps(t, []string{user.Password})
+	h.until(t, "the rest", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0], "nothing lost, nothing twice")
+	require.NotEmpty(t, h.errs)
+	for _, err := range h.errs {
+		require.ErrorIs(t, err, kerr.SaslAuthenticationFailed)
+	}
+	seen.keeps(t, []string{user.Password}, fmt.Sprint(h.errs))
 }
 
 func deniedInGroup(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing.T, kafkatest.User)) {
@@ -138,10 +145,9 @@ func deniedInGroup(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing
 	require.NoError(t, consumer.CommitUncommittedOffsets(t.Context()))
 
 	deny(t, user)
-	h.until(t, "the end of the session", func() bool { return len(h.errs) > 0 })
 	var session *kgo.ErrGroupSession
-	require.True(t, errors.As(h.errs[0], &session), "%v", h.errs)
-	require.ErrorIs(t, h.errs[0], kerr.SaslAuthenticationFailed)
+	h.until(t, "the end of the session", func() bool { return errors.As(errors.Join(h.errs...), &session) })
+	require.ErrorIs(t, session, kerr.SaslAuthenticationFailed)
 	rounds(t, w, 1, 0)
 	before := seen.connections()
 	h.look(t, 3*time.Second)
