@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Checker judges one history.
+// Checker detects anomalies in one history.
 type Checker struct {
 	run        uint64
 	partitions int
@@ -21,20 +21,21 @@ type Checker struct {
 	unjudged int
 	hidden   int
 
-	showsAborted bool // the log had records of a transaction that was aborted
+	showsAborted bool // the log contains records of an aborted transaction
 }
 
-// NewChecker begins to judge a history, by its number, in some partitions.
+// NewChecker returns a checker for the history with the given run ID and
+// partition count.
 func NewChecker(run uint64, partitions int) *Checker {
 	return &Checker{
 		run: run, partitions: partitions, lanes: map[laneKey]*lane{}, ends: make([]int64, partitions), counts: map[accusation]int{},
 	}
 }
 
-// anomaliesKept bounds how many of one kind and reader are kept.
+// maxAnomalies limits the anomalies stored per kind and reader.
 const anomaliesKept = 3
 
-// accuse keeps an anomaly of a part, once for each kind and reader.
+// reportOnce records an anomaly in p, at most once per kind and reader.
 func (c *Checker) accuse(p *part, kind Kind, reader string, offset int64, expected, observed string) {
 	a := accusation{kind, reader}
 	if slices.Contains(p.accused, a) {
@@ -51,7 +52,7 @@ func (c *Checker) tell(a Anomaly) {
 	}
 }
 
-// Tell adds an anomaly that somebody else found.
+// Tell records an anomaly that the caller detected.
 func (c *Checker) Tell(a Anomaly) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -60,12 +61,13 @@ func (c *Checker) Tell(a Anomaly) {
 
 func (t *Transaction) String() string {
 	if t.ending == Plain {
-		return fmt.Sprintf("a batch of producer %d without a transaction", t.producer)
+		return fmt.Sprintf("non-transactional batch of producer %d", t.producer)
 	}
-	return fmt.Sprintf("transaction %d of producer %d, planned to %s", t.number, t.producer, t.ending)
+	return fmt.Sprintf("transaction %d of producer %d (plan: %s)", t.number, t.producer, t.ending)
 }
 
-// Anomalies are the first of each kind and reader. more counts all of them.
+// Anomalies returns the first few anomalies of each kind and reader, and the
+// total number detected.
 func (c *Checker) Anomalies() (first []Anomaly, all int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,23 +77,25 @@ func (c *Checker) Anomalies() (first []Anomaly, all int) {
 	return slices.Clone(c.found), all
 }
 
-// Saw reports whether one of some readers, by name, saw anything; "" is the log.
+// Saw reports whether any of the named readers saw an anomaly. The log reader's
+// name is "".
 func (c *Checker) Saw(readers ...string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.ContainsFunc(c.found, func(a Anomaly) bool { return slices.Contains(readers, a.Reader) })
 }
 
-// Unjudged is how many records could not be judged, because what they belong
-// to was forgotten, and hidden how many aborted ones the log did not show.
+// Unjudged returns the number of records left unchecked because their
+// transactions were pruned, and the number of aborted records that the broker
+// hid at read_uncommitted.
 func (c *Checker) Unjudged() (unjudged, hidden int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.unjudged, c.hidden
 }
 
-// Lag is by how many offsets the slowest reader is behind the acknowledged
-// records, in the partition where that is most.
+// Lag returns the largest lag of any active reader in any partition, measured in
+// offsets from the last acknowledged record.
 func (c *Checker) Lag() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,8 +110,8 @@ func (c *Checker) Lag() int64 {
 	return lag
 }
 
-// Signature is what kinds of anomalies there are: the same fault in another
-// history has the same.
+// Signature returns the distinct kinds of the anomalies, sorted. It is used to
+// recognize the same failure in another history.
 func Signature(anomalies []Anomaly) []Kind {
 	var kinds []Kind
 	for _, a := range anomalies {

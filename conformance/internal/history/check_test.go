@@ -10,7 +10,7 @@ import (
 
 var t0 = time.Unix(1000, 0)
 
-// story is a history that a test tells by hand, in one partition unless said.
+// fixture builds a scripted history with a log reader and two consumers, r and s.
 type story struct {
 	c     *Checker
 	log   *Reader
@@ -27,8 +27,8 @@ func newStory() *story {
 	}
 }
 
-// begin starts a transaction of a producer that writes one batch to each of
-// some partitions.
+// begin starts a transaction that writes one batch to each partition, or to
+// partition 0 if none is given.
 func (s *story) begin(name string, producer int, ending Ending, records int, partitions ...int) {
 	plan := Txn{Ending: ending}
 	if len(partitions) == 0 {
@@ -53,8 +53,8 @@ func (s *story) records(name string, partition int, base int64, which ...int) []
 	return out
 }
 
-// logged shows a batch in the log, where it was acknowledged, of a producer ID
-// that is its name's first letter.
+// logged acknowledges a batch at base and passes it to the log reader. The
+// producer ID is the first letter of name.
 func (s *story) logged(name string, partition int, base int64) {
 	s.txns[name].Acknowledged(partition, base)
 	s.log.Logged(partition, int64(name[0]), s.records(name, partition, base))
@@ -85,7 +85,7 @@ func TestAnomalies(t *testing.T) {
 		want []Kind
 		by   string // the reader of the first anomaly
 	}{
-		{"a commit that both read", func(s *story) {
+		{"commit read by both readers", func(s *story) {
 			s.begin("a", 1, Commit, 2)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
@@ -93,13 +93,13 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a", 0, 0))
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, nil, ""},
-		{"an abort that nobody reads", func(s *story) {
+		{"abort read by neither reader", func(s *story) {
 			s.begin("a", 1, Abort, 2)
 			s.logged("a", 0, 0)
 			s.txns["a"].Dead()
 			s.marked("a", 0, 2, Aborted)
 		}, nil, ""},
-		{"an aborted record before one that is read", func(s *story) {
+		{"abort followed by a commit", func(s *story) {
 			s.begin("a", 1, Abort, 2)
 			s.logged("a", 0, 0)
 			s.txns["a"].Dead()
@@ -117,14 +117,14 @@ func TestAnomalies(t *testing.T) {
 			s.txns["a"].Dead()
 			s.r.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{AbortedRead}, "r"},
-		{"aborted read that the log decides later", func(s *story) {
+		{"aborted read before the marker is seen", func(s *story) {
 			s.begin("a", 1, Leave, 1)
 			s.logged("a", 0, 0)
 			s.txns["a"].Committing(t0)
 			s.r.Read(0, after, s.records("a", 0, 0))
 			s.marked("a", 0, 1, Aborted)
 		}, []Kind{AbortedRead}, "r"},
-		{"aborted read of what its producer gave up", func(s *story) {
+		{"aborted read of a planned commit", func(s *story) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.txns["a"].Dead()
@@ -139,7 +139,7 @@ func TestAnomalies(t *testing.T) {
 			s.commit("a", after)
 			s.marked("a", 0, 1, Committed)
 		}, []Kind{EarlyRead}, "r"},
-		{"early read, known when the commit was sent", func(s *story) {
+		{"early read reported after the commit", func(s *story) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.commit("a", after)
@@ -155,7 +155,7 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, t0, s.records("a", 0, 0))
 			s.marked("a", 0, 1, Committed)
 		}, nil, ""},
-		{"zombie: what was fenced has a COMMIT marker", func(s *story) {
+		{"COMMIT marker for a fenced transaction", func(s *story) {
 			s.begin("a", 1, Zombie, 1)
 			s.txns["a"].Dead()
 			s.logged("a", 0, 0)
@@ -175,7 +175,7 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a2", 0, 4))
 			s.s.Read(0, after, append(s.records("a", 0, 0), s.records("a2", 0, 4)...))
 		}, []Kind{Torn}, "r"},
-		{"a hole within a transaction", func(s *story) {
+		{"gap within a transaction", func(s *story) {
 			s.begin("a", 1, Commit, 3)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
@@ -241,7 +241,7 @@ func TestAnomalies(t *testing.T) {
 			s.marked("a", 0, 1, Committed)
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{Lost}, "r"},
-		{"lost, and decided after it was passed by", func(s *story) {
+		{"skipped before the commit is known", func(s *story) {
 			s.begin("a", 1, Leave, 1)
 			s.logged("a", 0, 0)
 			s.txns["a"].Committing(t0)
@@ -252,12 +252,12 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, after, append(s.records("a", 0, 0), s.records("a2", 0, 3)...))
 			s.marked("a", 0, 4, Committed)
 		}, []Kind{Lost}, "r"},
-		{"an acknowledged write that the log never has", func(s *story) {
+		{"acknowledged write never appears in the log", func(s *story) {
 			s.begin("a", 1, Commit, 1)
 			s.txns["a"].Acknowledged(0, 5)
 			s.commit("a", t0)
 		}, []Kind{BrokenCommit, Lost}, ""},
-		{"an acknowledged write that the log was read past", func(s *story) {
+		{"acknowledged write missing before a later record", func(s *story) {
 			s.begin("a", 1, Plain, 1)
 			s.begin("a2", 1, Plain, 1)
 			s.txns["a"].Committing(t0)
@@ -267,7 +267,7 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a2", 0, 1))
 			s.s.Read(0, after, s.records("a2", 0, 1))
 		}, []Kind{Lost}, ""},
-		{"a write without an answer that never came", func(s *story) {
+		{"unacknowledged write never appears in the log", func(s *story) {
 			s.begin("a", 1, Crash, 1)
 			s.txns["a"].Dead()
 			s.begin("a2", 1, Plain, 1)
@@ -285,13 +285,13 @@ func TestAnomalies(t *testing.T) {
 			s.txns["a"].Dead()
 			s.marked("a", 0, 1, Aborted)
 		}, nil, ""},
-		{"a commit without an answer that was aborted, where read_uncommitted hides that", func(s *story) {
+		{"unacknowledged commit aborted, broker hides aborted records", func(s *story) {
 			s.begin("a", 1, Commit, 1)
 			s.txns["a"].Acknowledged(0, 0)
 			s.txns["a"].Committing(t0)
 			s.marked("a", 0, 1, Aborted)
 		}, nil, ""},
-		{"the same where aborted records are shown", func(s *story) {
+		{"unacknowledged commit aborted, broker returns other aborted records", func(s *story) {
 			s.begin("z", 3, Abort, 1)
 			s.logged("z", 0, 0)
 			s.marked("z", 0, 1, Aborted)
@@ -333,7 +333,7 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, after, s.records("a", 0, 1))
 			s.log.Logged(0, -1, s.records("a", 0, 0))
 		}, []Kind{Moved}, "s"},
-		{"spurious offset of an acknowledgement", func(s *story) {
+		{"acknowledged at the wrong offset", func(s *story) {
 			s.begin("a", 1, Plain, 1)
 			s.txns["a"].Committing(t0)
 			s.log.Logged(0, -1, s.records("a", 0, 4))
@@ -387,7 +387,7 @@ func TestHiddenRecordsAreCounted(t *testing.T) {
 	require.Equal(t, 3, hidden)
 }
 
-func TestAnomaliesAreCountedAndFewAreKept(t *testing.T) {
+func TestStoredAnomaliesAreCapped(t *testing.T) {
 	c := NewChecker(7, 1)
 	r := c.Reader("r")
 	for i := range 50 {
@@ -398,7 +398,7 @@ func TestAnomaliesAreCountedAndFewAreKept(t *testing.T) {
 	require.Equal(t, 50, all)
 }
 
-func TestLagIsThatOfTheSlowestReader(t *testing.T) {
+func TestLagTracksSlowestReader(t *testing.T) {
 	s := newStory()
 	s.begin("a", 1, Plain, 5)
 	s.txns["a"].Committing(t0)

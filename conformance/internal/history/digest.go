@@ -6,14 +6,14 @@ import (
 	"slices"
 )
 
-// digestBlock is how many offsets one number stands for.
+// digestBlock is the number of offsets covered by one hash.
 const digestBlock = 1000
 
-// Digests are numbers that stand for records, one for each block of offsets.
-// Two readers that got the same records have the same ones.
+// Digests holds one hash per block of offsets. Readers that received the same
+// records have equal digests.
 type Digests map[int64]uint64
 
-// Add counts a record in.
+// Add adds a record to its block's hash.
 func (d Digests) Add(offset int64, value []byte) {
 	h := fnv.New64a()
 	_, _ = h.Write(binary.BigEndian.AppendUint64(nil, uint64(offset)))
@@ -21,7 +21,8 @@ func (d Digests) Add(offset int64, value []byte) {
 	d[offset/digestBlock] += h.Sum64()
 }
 
-// Differ are the first offsets of the blocks in which two differ, ascending.
+// Differ returns the first offset of each block in which d and other differ, in
+// ascending order.
 func (d Digests) Differ(from Digests) []int64 {
 	var out []int64
 	for block, sum := range d {

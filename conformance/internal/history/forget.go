@@ -2,14 +2,14 @@ package history
 
 import "math"
 
-// Sizes of what a lane keeps.
+// Pruning thresholds, in parts per stream.
 const (
-	compactFrom = 32   // parts, before anything is thrown away
-	partsKept   = 4096 // parts, whatever is still needed of them
+	compactFrom = 32   // shorter streams are not pruned
+	partsKept   = 4096 // older parts are pruned even if a reader still needs them
 )
 
-// compact throws away what nobody needs any more, when a lane has become twice
-// as long as it was after the last time.
+// prune drops fully checked parts and merges adjacent aborted parts. It runs
+// only once the stream has doubled in length since it was last pruned.
 func (c *Checker) compact(key laneKey, l *lane) {
 	if len(l.parts) < l.compactAt {
 		return
@@ -19,7 +19,7 @@ func (c *Checker) compact(key laneKey, l *lane) {
 	for _, p := range l.parts {
 		switch {
 		case len(kept) == 0 && p.last <= slowest && (p.logged != Undecided || p.txn.told == dead):
-			l.forgotten = p.last // everybody has it, or has passed by, and was judged
+			l.forgotten = p.last // every reader has received or skipped p
 		case len(kept) > 0 && p.nothing(logged) && kept[len(kept)-1].nothing(logged):
 			kept[len(kept)-1].extend(p)
 		default:
@@ -35,8 +35,8 @@ func (c *Checker) compact(key laneKey, l *lane) {
 	l.compactAt = max(compactFrom, 2*len(kept))
 }
 
-// behind are the numbers up to which all readers, and the one of the log, have
-// seen a lane.
+// progress returns the last sequence numbers of a stream seen by the slowest
+// reader and by the log reader.
 func (c *Checker) behind(key laneKey) (slowest, logged uint64) {
 	slowest = math.MaxUint64
 	for _, r := range c.readers {
@@ -51,13 +51,13 @@ func (c *Checker) behind(key laneKey) (slowest, logged uint64) {
 	return slowest, logged
 }
 
-// nothing reports whether all that is left to know of the part is that it must
-// not show.
+// mergeable reports whether p is aborted and the log reader has passed it. The
+// only remaining check is that no consumer receives its records.
 func (p *part) nothing(logged uint64) bool {
 	return p.last <= logged && (p.logged == Aborted || p.txn.told == dead && p.inLog == 0)
 }
 
-// extend adds a part to one before it that came to nothing too.
+// merge extends the aborted part p to cover the next aborted part q.
 func (p *part) extend(q *part) {
 	p.last, p.batches = q.last, nil
 	if q.logged == Aborted {

@@ -11,7 +11,7 @@ import (
 
 func hex(n uint64) string { return fmt.Sprintf("%016x", n) }
 
-// turn is one transaction of a producer in an honest cluster of one partition.
+// runTxn simulates the nth transaction in partition 0 of a correct cluster.
 func (s *story) turn(n int64, producer int, commit bool, readers ...*Reader) {
 	ending := Abort
 	if commit {
@@ -33,7 +33,6 @@ func (s *story) turn(n int64, producer int, commit bool, readers ...*Reader) {
 	s.marked("a", 0, 3*n+2, Aborted)
 }
 
-// However long a history is, what is kept of it does not grow.
 func TestMemoryIsBounded(t *testing.T) {
 	s := newStory()
 	random := rand.New(rand.NewPCG(1, 1))
@@ -62,9 +61,10 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// A producer that only aborts gives readers nothing that they could be seen to
-// pass: its transactions become one range, and still none of them may show.
-func TestAbortsBecomeOneRange(t *testing.T) {
+// Readers never advance in the stream of a producer that only aborts, so its
+// parts cannot be dropped. They must be merged, and aborted reads must still be
+// detected.
+func TestAbortedPartsAreMerged(t *testing.T) {
 	s := newStory()
 	for n := range int64(5000) {
 		s.turn(n, 1, false)
@@ -77,9 +77,9 @@ func TestAbortsBecomeOneRange(t *testing.T) {
 	require.Equal(t, []Kind{AbortedRead}, Signature(found))
 }
 
-// A reader that is left behind too far is not judged for what was forgotten,
-// and that is said.
-func TestWhatIsForgottenIsCounted(t *testing.T) {
+// Records pruned before a slow reader reaches them are reported as unchecked,
+// not as anomalies.
+func TestPrunedRecordsAreUnchecked(t *testing.T) {
 	s := newStory()
 	for n := range int64(3 * partsKept) {
 		s.turn(n, 1, true, s.s)
@@ -89,7 +89,7 @@ func TestWhatIsForgottenIsCounted(t *testing.T) {
 	unjudged, _ := s.c.Unjudged()
 	require.Positive(t, unjudged)
 	found, all := s.c.Anomalies()
-	require.Equal(t, []Kind{Lost}, Signature(found), "what is remembered still counts")
+	require.Equal(t, []Kind{Lost}, Signature(found), "retained parts are still checked")
 	require.GreaterOrEqual(t, all, partsKept/2)
 	s = newStory()
 	for n := range int64(3 * partsKept) {

@@ -1,53 +1,53 @@
-// Package history makes random histories of producers and judges, while they
-// go on, what readers see of them.
+// Package history generates random transactional workloads and checks them for
+// read_committed anomalies while they run.
 //
-// A [Plan] says what each producer does. A [Checker] is told what producers do
-// and get acknowledged, what readers deliver and what the log holds, each as it
-// happens, and finds what read_committed rules out. It needs no graph and no
-// whole history: all takes place in one process, so that the moment is known at
-// which a commit was sent, and values say of themselves what they belong to.
+// A [Plan] lists the actions of each producer. The caller executes the plan and
+// reports writes, acknowledgements, consumed records and log contents to a
+// [Checker] as they occur. The checker needs neither a dependency graph nor the
+// full history: all clients run in one process, so the time at which each commit
+// was sent is known, and every record [Value] identifies its transaction.
 //
-// The package is pure: no network, no clock, no goroutine. Times come in.
+// The package performs no I/O, reads no clock and starts no goroutines.
 //
 // # Memory
 //
-// A checker keeps what lies between the slowest reader and the producers, and
-// of each reader one number for each producer and partition. Transactions that
-// came to nothing are kept as ranges. Where that is not enough it forgets the
-// oldest and counts what it could not judge, see [Checker.Unjudged].
+// A checker retains the transactions that the slowest reader has not passed,
+// plus one sequence number per reader, producer and partition. Consecutive
+// aborted transactions are merged into ranges. Beyond a fixed limit the checker
+// prunes the oldest transactions; see [Checker.Unchecked].
 //
 // # Concurrency
 //
-// All methods may overlap; each [Transaction] and each [Reader] belongs to one
-// goroutine.
+// A Checker is safe for concurrent use. Each [Transaction] and [Reader] must be
+// used by one goroutine.
 package history
 
 import "fmt"
 
-// Kind is a way in which a history breaks read_committed.
+// Kind is a type of read_committed anomaly.
 type Kind string
 
-// The kinds.
+// Anomaly kinds.
 const (
-	AbortedRead  Kind = "aborted read"       // G1a
-	EarlyRead    Kind = "early read"         // before the commit was sent
-	Lost         Kind = "lost record"        // committed, and passed by
-	Torn         Kind = "torn transaction"   // some of it shows and some does not
-	Duplicate    Kind = "duplicate"          // or out of the order of its producer
-	Backwards    Kind = "backwards"          // a reader goes back
-	Moved        Kind = "moved record"       // one record at two offsets, or not where it was acknowledged
+	AbortedRead  Kind = "aborted read"       // an aborted record was delivered (G1a)
+	EarlyRead    Kind = "early read"         // a record was delivered before its commit was sent
+	Lost         Kind = "lost record"        // a committed record was skipped
+	Torn         Kind = "torn transaction"   // only part of a transaction is visible
+	Duplicate    Kind = "duplicate"          // a producer's record is repeated or out of order
+	Backwards    Kind = "backwards"          // a reader's offset decreased
+	Moved        Kind = "moved record"       // a record's offset differs from an earlier read or its acknowledgement
 	Changed      Kind = "changed record"     // two reads of one offset differ
-	Garbage      Kind = "garbage"            // nobody wrote that
-	WrongCommit  Kind = "wrong commit"       // a COMMIT marker for what nobody committed
-	BrokenCommit Kind = "broken commit"      // acknowledged, and aborted or never carried out
-	Stuck        Kind = "stuck"              // a reader, or the last stable offset, does not come to the end
-	Bounds       Kind = "contradicted bound" // the last stable offset is wrong for what is open, or goes back
+	Garbage      Kind = "garbage"            // no producer wrote the record
+	WrongCommit  Kind = "wrong commit"       // a transaction has a COMMIT marker although no commit was sent
+	BrokenCommit Kind = "broken commit"      // an acknowledged commit was aborted or never applied
+	Stuck        Kind = "stuck"              // a reader or the LSO never reaches the end of the log
+	Bounds       Kind = "contradicted bound" // the LSO decreased or is inconsistent with the open transactions
 )
 
-// Anomaly is one thing that a reader must not see.
+// Anomaly is an observed violation of read_committed semantics.
 type Anomaly struct {
 	Kind      Kind
-	Reader    string // who saw it; "" for what the log alone shows
+	Reader    string // reader name, or "" for an anomaly in the log itself
 	Partition int
 	Offset    int64 // -1 for none
 	Expected  string
@@ -58,16 +58,16 @@ func (a Anomaly) String() string {
 	return fmt.Sprintf("%s: partition %d, offset %d, %s: expected %s, observed %s", a.Kind, a.Partition, a.Offset, a.Reader, a.Expected, a.Observed)
 }
 
-// Record is a record as a reader got it.
+// Record is a record received by a reader.
 type Record struct {
 	Offset int64
 	Value  []byte
 }
 
-// Fate is what the log says of a transaction in one partition.
+// Fate is a transaction's outcome in one partition, according to the log.
 type Fate int8
 
-// The fates. Undecided: no marker was read.
+// Transaction outcomes. Undecided means that no marker has been read.
 const (
 	Undecided Fate = iota
 	Committed

@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-// told is what a transaction's producer knows of it.
+// txnState is the state of a transaction as its producer sees it.
 type told int8
 
 const (
 	open       told = iota
-	committing      // the commit was sent, and its answer is not there, or says nothing
-	committed       // acknowledged
-	dead            // nobody sent a commit, and nobody will: it must never show
+	committing      // the commit was sent and its result is unknown
+	committed       // the commit was acknowledged
+	dead            // no commit was or will be sent, so the records must stay invisible
 )
 
-// Transaction is one that a producer writes, or a batch without one.
+// Transaction tracks a transaction or a single non-transactional batch.
 type Transaction struct {
 	c           *Checker
 	producer    uint16
@@ -25,36 +25,36 @@ type Transaction struct {
 	number      uint32
 	ending      Ending
 	told        told
-	invoked     time.Time // when the commit was sent first
+	invoked     time.Time // when the commit was first sent
 	bitmap      uint64
-	parts       []*part // by partition
+	parts       []*part // ordered by partition
 }
 
-// part is a transaction in one partition, or a range of several that came to
-// nothing.
+// part tracks a transaction's records in one partition, or a merged range of
+// aborted transactions.
 type part struct {
 	txn         *Transaction
 	partition   int
-	first, last uint64 // numbers, both inclusive
-	next        uint64 // number of the next record to be written
+	first, last uint64 // sequence numbers, inclusive
+	next        uint64 // sequence number of the next record to write
 	batches     []batch
-	inLog       int // records of it that the log showed
+	inLog       int // number of records found in the log
 	logged      Fate
-	skips       []sight // readers that passed all of it
-	deliveries  []sight // readers that got some of it
+	skips       []sight // readers that skipped all the records
+	deliveries  []sight // readers that received at least one record
 	accused     []accusation
 }
 
-// batch is a write of some records, consecutive in number and offset.
+// batch is one write of records with consecutive sequence numbers and offsets.
 type batch struct {
-	first  uint64 // number
+	first  uint64 // sequence number of the first record
 	n      int
-	acked  int64 // base offset by its acknowledgement, -1 without
-	seen   int64 // base offset by what readers saw, -1 for nothing
-	missed bool  // the log was read past it, and did not have it
+	acked  int64 // acknowledged base offset, or -1
+	seen   int64 // base offset observed by readers, or -1
+	missed bool  // the log reader passed the batch without finding it
 }
 
-// sight is where a reader saw something, or did not.
+// readerOffset is the offset at which a reader received or skipped a part.
 type sight struct {
 	reader string
 	offset int64
@@ -65,21 +65,20 @@ type accusation struct {
 	reader string
 }
 
-// lane is what one producer writes to one partition.
+// stream tracks one producer's records in one partition.
 type lane struct {
-	parts     []*part // ascending; ranges without gaps
-	next      uint64  // number to be given out next
-	forgotten uint64  // numbers up to here are not known any more
-	compactAt int     // parts
+	parts     []*part // ascending and contiguous
+	next      uint64  // next sequence number to assign
+	forgotten uint64  // highest pruned sequence number
+	compactAt int     // length of parts that triggers pruning
 }
 
-// laneKey names a lane.
 type laneKey struct {
 	producer  uint16
 	partition int
 }
 
-// find is the part that holds a number, nil if it is forgotten or not given out.
+// find returns the part that contains seq, or nil if seq is pruned or unassigned.
 func (l *lane) find(number uint64) *part {
 	if i := l.at(number); i < len(l.parts) && l.parts[i].first <= number {
 		return l.parts[i]
@@ -87,13 +86,13 @@ func (l *lane) find(number uint64) *part {
 	return nil
 }
 
-// at is the index of the part that holds a number, or else of the one above.
+// search returns the index of the first part that ends at or after seq.
 func (l *lane) at(number uint64) int {
 	return sort.Search(len(l.parts), func(i int) bool { return l.parts[i].last >= number })
 }
 
-// Begin notes that a producer begins a transaction of its plan, or what is one
-// batch without. number counts the producer's transactions from 1 on.
+// Begin records the start of a planned transaction or non-transactional batch.
+// Each producer's transactions are numbered from 1.
 func (c *Checker) Begin(producer, incarnation, number int, plan Txn) *Transaction {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,8 +135,8 @@ func (t *Transaction) part(partition int) *part {
 	return t.parts[i]
 }
 
-// Values are those of the transaction's next write of n records, which goes
-// out now.
+// Values registers the transaction's next write of n records and returns their
+// values. Call it just before producing them.
 func (t *Transaction) Values(partition, n, padding int) [][]byte {
 	t.c.mu.Lock()
 	defer t.c.mu.Unlock()
@@ -155,8 +154,8 @@ func (t *Transaction) Values(partition, n, padding int) [][]byte {
 	return out
 }
 
-// Acknowledged notes that the newest write to a partition was taken, at a base
-// offset.
+// Acknowledged records that the latest write to partition was acknowledged at
+// offset base.
 func (t *Transaction) Acknowledged(partition int, base int64) {
 	c := t.c
 	c.mu.Lock()
@@ -166,21 +165,21 @@ func (t *Transaction) Acknowledged(partition int, base int64) {
 	b.acked = base
 	c.ends[partition] = max(c.ends[partition], base+int64(b.n))
 	if b.seen >= 0 && b.seen != base {
-		c.accuse(p, Moved, "", base, fmt.Sprintf("record %d at %d, where a reader saw it", b.first, b.seen), fmt.Sprintf("it was acknowledged at %d", base))
+		c.accuse(p, Moved, "", base, fmt.Sprintf("record %d at offset %d, where it was read", b.first, b.seen), fmt.Sprintf("acknowledged at offset %d", base))
 	}
 	if b.missed {
 		c.missing(p, b)
 	}
 }
 
-// Committing notes that a commit is about to be sent for the first time; for a
-// batch without a transaction, that it is about to be written.
+// Committing records that the commit, or the non-transactional write, is about
+// to be sent for the first time.
 func (t *Transaction) Committing(at time.Time) { t.tell(committing, at) }
 
-// Committed notes that the commit, or the write, was acknowledged.
+// Committed records that the commit or non-transactional write was acknowledged.
 func (t *Transaction) Committed() { t.tell(committed, time.Time{}) }
 
-// Dead notes that no commit was sent and none will be.
+// Dead records that no commit was or will be sent.
 func (t *Transaction) Dead() { t.tell(dead, time.Time{}) }
 
 func (t *Transaction) tell(what told, at time.Time) {
@@ -195,23 +194,24 @@ func (t *Transaction) tell(what told, at time.Time) {
 	}
 }
 
-// weigh holds what is known of a part against itself.
+// checkPart reports conflicts among the producer's state, the markers and the
+// readers' observations of p.
 func (c *Checker) weigh(p *part) {
 	t := p.txn
 	switch {
 	case t.told == committed && p.logged == Aborted:
-		c.accuse(p, BrokenCommit, "", -1, "a COMMIT marker: the commit was acknowledged", "an ABORT marker")
+		c.accuse(p, BrokenCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "an ABORT marker")
 	case t.told == dead && p.logged == Committed:
-		c.accuse(p, WrongCommit, "", -1, "no COMMIT marker: nobody committed", "a COMMIT marker")
+		c.accuse(p, WrongCommit, "", -1, "no COMMIT marker, because no commit was sent", "a COMMIT marker")
 	}
 	if t.told == committed || p.logged == Committed && t.told != dead {
 		for _, s := range p.skips {
-			c.accuse(p, Lost, s.reader, s.offset, "its records: it is committed", fmt.Sprintf("the reader passed by at offset %d", s.offset))
+			c.accuse(p, Lost, s.reader, s.offset, "all records of the committed transaction", fmt.Sprintf("the consumer skipped them and reached offset %d", s.offset))
 		}
 	}
 	if t.told == dead || p.logged == Aborted {
 		for _, s := range p.deliveries {
-			c.accuse(p, AbortedRead, s.reader, s.offset, "none of its records: it is aborted", fmt.Sprintf("the reader got one at offset %d", s.offset))
+			c.accuse(p, AbortedRead, s.reader, s.offset, "no records of the aborted transaction", fmt.Sprintf("the consumer received a record at offset %d", s.offset))
 		}
 	}
 	for _, other := range t.parts {

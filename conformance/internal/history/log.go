@@ -1,6 +1,6 @@
 package history
 
-// Logged takes data of the log that a producer wrote, in offset order.
+// Logged passes one producer's records to the log reader, in offset order.
 func (r *Reader) Logged(partition int, producerID int64, records []Record) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
@@ -22,8 +22,8 @@ func (r *Reader) Logged(partition int, producerID int64, records []Record) {
 	}
 }
 
-// Marked takes a marker of the log: it decides what its producer has written
-// since the one before.
+// Marked passes a marker to the log reader. The outcome applies to all records
+// that the producer wrote since its previous marker.
 func (r *Reader) Marked(partition int, producerID, offset int64, fate Fate) {
 	c := r.c
 	c.mu.Lock()
@@ -31,7 +31,7 @@ func (r *Reader) Marked(partition int, producerID, offset int64, fate Fate) {
 	r.next[partition] = max(r.next[partition], offset+1)
 	for _, p := range r.open[partition][producerID] {
 		if p.logged != Undecided && p.logged != fate {
-			c.accuse(p, Torn, "", offset, "one marker, or equal ones: it is "+p.logged.String(), "records of it that are "+fate.String())
+			c.accuse(p, Torn, "", offset, "all records in the partition are "+p.logged.String(), "some records are "+fate.String())
 		}
 		p.logged = fate
 		c.showsAborted = c.showsAborted || fate == Aborted
@@ -40,7 +40,8 @@ func (r *Reader) Marked(partition int, producerID, offset int64, fate Fate) {
 	delete(r.open[partition], producerID)
 }
 
-// Open reports whether the log has data of a partition that no marker ended.
+// Open reports whether the log reader has seen transactional records in
+// partition that have no marker yet.
 func (r *Reader) Open(partition int) bool {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()

@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// Ending is what becomes of a transaction by its plan.
+// Ending is the planned way for a transaction to end.
 type Ending uint8
 
-// The endings.
+// Transaction endings.
 const (
-	Plain   Ending = iota // no transaction: the record counts once it is written
-	Commit                // committed
-	Abort                 // aborted
-	Abandon               // left open; the next producer of its ID ends it
-	Zombie                // as Abandon, and its producer writes on when the next one has begun
-	Crash                 // as Abandon, from within a write whose answer nobody waits for
-	Leave                 // the commit is sent, and nobody waits for its answer: either is right, all of it or none
+	Plain   Ending = iota // a write outside any transaction
+	Commit                // commit normally
+	Abort                 // abort normally
+	Abandon               // leave the transaction open until the transactional ID is reinitialized
+	Zombie                // like Abandon, but the fenced producer keeps writing
+	Crash                 // like Abandon, but with a write in flight
+	Leave                 // send the commit and disconnect; either outcome is valid if it is atomic
 	endings
 )
 
@@ -27,20 +27,20 @@ func (e Ending) String() string {
 	return [...]string{"write", "commit", "abort", "abandon", "zombie", "crash", "leave"}[e]
 }
 
-// mayShow reports whether a reader may ever get such records.
+// mayBeVisible reports whether a read_committed consumer may receive the records.
 func (e Ending) mayShow() bool { return e == Plain || e == Commit || e == Leave }
 
-// Fault is what a request of a transaction meets on its way.
+// Fault is a network fault applied to one request of a transaction.
 type Fault uint8
 
-// The faults.
+// Network faults.
 const (
 	NoFault Fault = iota
-	Delay         // the request comes later
-	Stall         // the answer comes later
-	Drop          // the answer is lost
-	Cut           // the request is lost half-way
-	Late          // its sender has gone by the time that it arrives
+	Delay         // delay the request
+	Stall         // delay the response
+	Drop          // discard the response
+	Cut           // disconnect halfway through the request
+	Late          // deliver the request after the sender has disconnected
 	faults
 )
 
@@ -48,60 +48,59 @@ func (f Fault) String() string {
 	return [...]string{"", "delayed", "stalled", "dropped", "cut", "late"}[f]
 }
 
-// Step is a kind of request of a transaction.
+// Step selects the request that a Fault applies to.
 type Step uint8
 
-// The steps.
+// Transaction steps.
 const (
-	OnAdd   Step = iota // the first AddPartitionsToTxn, of producers that send it
+	OnAdd   Step = iota // the first AddPartitionsToTxn, if the producer sends any
 	OnWrite             // the last Produce
 	OnEnd               // EndTxn
-	OnBegin             // the InitProducerId after it, of producers that are replaced
+	OnBegin             // the next InitProducerId, if the producer is replaced
 	steps
 )
 
 func (s Step) String() string { return [...]string{"add", "write", "end", "begin"}[s] }
 
-// Plan is what happens, without when: the same seed and shape make the same
-// plan.
+// Plan lists each producer's actions but does not fix their interleaving.
 type Plan struct {
 	Partitions int
 	Actors     []Actor
 }
 
-// Actor is one producer, with what it does one after the other.
+// Actor is one producer and its transactions, in order.
 type Actor struct {
-	Old  bool // speaks the older of the protocols that the cluster has
+	Old  bool // use the oldest transaction protocol that the cluster supports
 	Txns []Txn
 }
 
-// Txn is one transaction, or one batch without.
+// Txn is a planned transaction or non-transactional batch.
 type Txn struct {
 	Writes []Write
 	Ending Ending
 	Fault  Fault
-	On     Step          // of Fault
-	Wait   time.Duration // of Fault, if it has one
+	On     Step          // request that Fault applies to
+	Wait   time.Duration // duration of Fault, if it involves a delay
 }
 
-// Write is one batch, and the pause after it.
+// Write is one batch, followed by a pause.
 type Write struct {
 	Partition, Records int
 	Pause              time.Duration
 }
 
-// Shape is how large a plan is, and what happens in it.
+// Shape sets the size of a plan and the failures it includes.
 type Shape struct {
 	Partitions   int
-	Producers    int // with transactions
-	Plain        int // producers without
-	Transactions int // of each producer
+	Producers    int // number of transactional producers
+	Plain        int // number of non-transactional producers
+	Transactions int // per producer
 	Pause        time.Duration
-	Crashes      bool // producers go away, come back and are replaced
-	Faults       bool // requests of producers with transactions fail on their way
+	Crashes      bool // producers crash, become zombies and are replaced
+	Faults       bool // inject network faults into transactional producers' requests
 }
 
-// NewPlan makes a plan.
+// NewPlan generates a plan. The same arguments always yield the same plan.
 func NewPlan(seed uint64, s Shape) Plan {
 	r := rand.New(rand.NewPCG(seed, 0x72616e646f6d))
 	p := Plan{Partitions: s.Partitions}
@@ -128,7 +127,7 @@ func (s Shape) transaction(r *rand.Rand) Txn {
 		t.Fault, t.On = 1+Fault(r.IntN(int(faults-1))), Step(r.IntN(int(steps)))
 		t.Wait = time.Duration(20+r.IntN(280)) * time.Millisecond
 		if t.On == OnBegin && t.Fault == Late {
-			t.Fault = Drop // it would end a transaction of its own producer, rightly
+			t.Fault = Drop // a late InitProducerId would legitimately abort the producer's next transaction
 		}
 	}
 	return t
@@ -139,7 +138,7 @@ func (s Shape) write(r *rand.Rand) Write {
 	if s.Pause > 0 {
 		w.Pause = time.Duration(r.Int64N(int64(s.Pause)))
 		if r.IntN(50) == 0 {
-			w.Pause *= 20 // a producer that sleeps within a transaction
+			w.Pause *= 20 // occasionally stall inside a transaction
 		}
 	}
 	return w
@@ -156,7 +155,7 @@ func (s Shape) ending(r *rand.Rand) Ending {
 	return Commit
 }
 
-// Transactions counts those of all actors, batches without included.
+// Transactions returns the number of transactions and non-transactional batches.
 func (p Plan) Transactions() int {
 	n := 0
 	for _, a := range p.Actors {
@@ -165,7 +164,8 @@ func (p Plan) Transactions() int {
 	return n
 }
 
-// String is the plan in one line for each actor.
+// String formats the plan with one line per producer. Changing the format
+// changes [Plan.Hash].
 func (p Plan) String() string {
 	var b strings.Builder
 	for i, a := range p.Actors {
@@ -203,7 +203,7 @@ func (t Txn) String() string {
 	return b.String()
 }
 
-// Hash tells plans apart.
+// Hash returns a fingerprint that identifies the plan in reports.
 func (p Plan) Hash() uint64 {
 	h := fnv.New64a()
 	_, _ = fmt.Fprintf(h, "%d\n%s", p.Partitions, p)

@@ -10,18 +10,17 @@ import (
 
 var shape = Shape{Partitions: 3, Producers: 4, Plain: 1, Transactions: 50, Pause: time.Millisecond, Crashes: true}
 
-// A seed is all that is needed to have a plan again, on any machine.
-func TestPlansComeFromTheirSeeds(t *testing.T) {
+func TestPlansAreDeterministic(t *testing.T) {
 	p := NewPlan(1, shape)
 	require.Equal(t, p, NewPlan(1, shape))
 	require.Equal(t, p.Hash(), NewPlan(1, shape).Hash())
 	require.NotEqual(t, p.Hash(), NewPlan(2, shape).Hash())
 	require.EqualValues(t, "7680a13f47e0a908", hex(NewPlan(1, Shape{Partitions: 2, Producers: 1, Transactions: 2}).Hash()),
-		"a plan that changes makes seeds in old reports mean something else")
+		"seeds in saved reports must keep producing the same plan")
 	require.Equal(t, 250, p.Transactions())
 }
 
-func TestPlansHaveAllThatTheirShapeAsksFor(t *testing.T) {
+func TestPlansFollowConfig(t *testing.T) {
 	count := func(s Shape) map[Ending]int {
 		n := map[Ending]int{}
 		for _, a := range NewPlan(3, s).Actors {
@@ -55,8 +54,8 @@ func TestPlansHaveAllThatTheirShapeAsksFor(t *testing.T) {
 	require.Len(t, count(calm), 3)
 }
 
-// blames is a test that fails if the plan has some transactions, by the text of
-// each.
+// failsWith returns a predicate that is true for plans containing all the named
+// endings.
 func blames(culprits ...string) func(Plan) bool {
 	return func(p Plan) bool {
 		for _, c := range culprits {
@@ -70,7 +69,7 @@ func blames(culprits ...string) func(Plan) bool {
 	}
 }
 
-func TestPlansShrink(t *testing.T) {
+func TestShrink(t *testing.T) {
 	p := NewPlan(5, shape)
 	for _, culprits := range [][]string{{"zombie"}, {"zombie", "leave"}, {"write"}} {
 		small := Shrink(p, blames(culprits...))
@@ -78,20 +77,20 @@ func TestPlansShrink(t *testing.T) {
 		require.Equal(t, len(culprits), small.Transactions(), small.String())
 		require.Equal(t, len(culprits), small.writes(), small.String())
 		require.False(t, small.paused())
-		require.Len(t, small.Actors, len(p.Actors), "actors keep their numbers")
+		require.Len(t, small.Actors, len(p.Actors), "producers keep their indexes")
 	}
 	wild := shape
 	wild.Faults = true
 	for _, a := range Shrink(NewPlan(5, wild), blames("zombie")).Actors {
 		require.False(t, slices.ContainsFunc(a.Txns, func(t Txn) bool { return t.Fault != NoFault }))
 	}
-	require.Equal(t, p, Shrink(p, func(Plan) bool { return false }), "nothing smaller fails")
+	require.Equal(t, p, Shrink(p, func(Plan) bool { return false }), "no smaller plan fails")
 	tries := 0
 	Shrink(p, func(Plan) bool { tries++; return tries < 3 })
-	require.Less(t, tries, 3*p.writes(), "it ends")
+	require.Less(t, tries, 3*p.writes(), "the number of attempts is bounded")
 }
 
-func TestOften(t *testing.T) {
+func TestFailsAtLeast(t *testing.T) {
 	for _, k := range []struct {
 		r, n, failing int
 		want          bool

@@ -7,25 +7,25 @@ import (
 	"time"
 )
 
-// Reader is what a reader has seen: one at read_committed, or the one that
-// reads the log.
+// Reader tracks the records seen by a read_committed consumer or by the log
+// reader, which reads at read_uncommitted.
 type Reader struct {
 	c       *Checker
 	name    string
 	log     bool
 	gone    bool
-	next    []int64 // by partition, the offset that comes next
+	next    []int64 // next expected offset, by partition
 	last    map[laneKey]uint64
-	open    []map[int64][]*part // of the log: by partition and producer ID, what has no marker
-	digests []Digests           // by partition
+	open    []map[int64][]*part // log reader only: parts without a marker, by partition and producer ID
+	digests []Digests           // ordered by partition
 	got     int
 }
 
-// Reader adds a reader at read_committed that begins at the begin of every
-// partition.
+// Reader registers a read_committed consumer that reads every partition from the
+// start.
 func (c *Checker) Reader(name string) *Reader { return c.add(&Reader{name: name}) }
 
-// Log adds the reader of the log. There must be one, and only one.
+// Log registers the log reader. It must be called exactly once.
 func (c *Checker) Log() *Reader { return c.add(&Reader{log: true}) }
 
 func (c *Checker) add(r *Reader) *Reader {
@@ -40,25 +40,26 @@ func (c *Checker) add(r *Reader) *Reader {
 	return r
 }
 
-// Leave takes the reader out: it is waited for no more.
+// Leave excludes the reader from lag and pruning decisions.
 func (r *Reader) Leave() {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	r.gone = true
 }
 
-// Got is how many records the reader got.
+// Got returns the number of records that the reader has received.
 func (r *Reader) Got() int {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	return r.got
 }
 
-// Digests are those of what the reader got of a partition. It must be at rest.
+// Digests returns the digests of the records received from partition. The reader
+// must be idle.
 func (r *Reader) Digests(partition int) Digests { return r.digests[partition] }
 
-// Read takes records that a reader at read_committed got, in their order. at is
-// when it had them, or later.
+// Read checks records delivered to a read_committed consumer, in delivery order.
+// at must not be earlier than the time of delivery.
 func (r *Reader) Read(partition int, at time.Time, records []Record) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
@@ -69,19 +70,19 @@ func (r *Reader) Read(partition int, at time.Time, records []Record) {
 	}
 }
 
-// Passed notes that the reader has everything below an offset behind it.
+// Passed records that the reader's position in partition has reached next.
 func (r *Reader) Passed(partition int, next int64) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	r.next[partition] = max(r.next[partition], next)
 }
 
-// place finds what a record belongs to, and judges all that needs no more than
-// its place. p is nil where nothing more is to be said.
+// locate checks a record's value, order and offset, and returns its part. p is
+// nil if the record cannot be checked further.
 func (r *Reader) place(partition int, record Record) (p *part, v Value) {
 	c := r.c
 	if record.Offset < r.next[partition] {
-		c.tell(Anomaly{Backwards, r.name, partition, record.Offset, fmt.Sprintf("an offset from %d on", r.next[partition]), fmt.Sprintf("offset %d", record.Offset)})
+		c.tell(Anomaly{Backwards, r.name, partition, record.Offset, fmt.Sprintf("offset >= %d", r.next[partition]), fmt.Sprintf("offset %d", record.Offset)})
 		return nil, v
 	}
 	r.next[partition] = record.Offset + 1
@@ -92,15 +93,15 @@ func (r *Reader) place(partition int, record Record) (p *part, v Value) {
 	l := c.lanes[key]
 	switch {
 	case err != nil:
-		c.tell(Anomaly{Garbage, r.name, partition, record.Offset, "a value that a producer of this history wrote", err.Error()})
+		c.tell(Anomaly{Garbage, r.name, partition, record.Offset, "a value written by this workload", err.Error()})
 		return nil, v
 	case v.Run != c.run, l == nil, v.Partitions>>partition&1 == 0, v.Number >= l.next:
-		c.tell(Anomaly{Garbage, r.name, partition, record.Offset, "a record of this history and partition", v.String() + ", of another one"})
+		c.tell(Anomaly{Garbage, r.name, partition, record.Offset, "a record written to this partition by this workload", v.String() + ", which does not belong here"})
 		return nil, v
 	case v.Number <= r.last[key]:
 		c.tell(Anomaly{
 			Duplicate, r.name, partition, record.Offset,
-			fmt.Sprintf("a record of producer %d above number %d", v.Producer, r.last[key]), fmt.Sprintf("%s, number %d", v, v.Number),
+			fmt.Sprintf("a record of producer %d with a sequence number above %d", v.Producer, r.last[key]), fmt.Sprintf("%s, sequence number %d", v, v.Number),
 		})
 		return nil, v
 	}
@@ -114,7 +115,8 @@ func (r *Reader) place(partition int, record Record) (p *part, v Value) {
 	return p, v
 }
 
-// hold holds the offset of a record against what is known of its batch.
+// checkOffset compares a record's offset with its acknowledgement and with
+// earlier reads of its batch.
 func (c *Checker) hold(p *part, v Value, reader string, offset int64) {
 	for i := range p.batches {
 		b := &p.batches[i]
@@ -124,38 +126,38 @@ func (c *Checker) hold(p *part, v Value, reader string, offset int64) {
 		base := offset - int64(v.Number-b.first)
 		switch {
 		case b.acked >= 0 && b.acked != base:
-			c.accuse(p, Moved, reader, offset, fmt.Sprintf("%s at %d, where it was acknowledged", v, offset-base+b.acked), fmt.Sprintf("it is at %d", offset))
+			c.accuse(p, Moved, reader, offset, fmt.Sprintf("%s at offset %d, where it was acknowledged", v, offset-base+b.acked), fmt.Sprintf("offset %d", offset))
 		case b.seen >= 0 && b.seen != base:
-			c.accuse(p, Moved, reader, offset, fmt.Sprintf("%s at %d, where it was read before", v, offset-base+b.seen), fmt.Sprintf("it is at %d", offset))
+			c.accuse(p, Moved, reader, offset, fmt.Sprintf("%s at offset %d, where it was read before", v, offset-base+b.seen), fmt.Sprintf("offset %d", offset))
 		case b.seen < 0:
 			b.seen = base
 		}
 	}
 }
 
-// deliver judges a record that a reader at read_committed got.
+// checkDelivery checks that a read_committed consumer was allowed to receive v.
 func (r *Reader) deliver(p *part, v Value, offset int64, at time.Time) {
 	c, t := r.c, p.txn
 	early := func(what string) {
-		c.accuse(p, EarlyRead, r.name, offset, "nothing of a transaction before its commit is sent", what+": "+v.String())
+		c.accuse(p, EarlyRead, r.name, offset, "no records before the commit is sent", what+": "+v.String())
 	}
 	if !slices.ContainsFunc(p.deliveries, func(s sight) bool { return s.reader == r.name }) {
 		p.deliveries = append(p.deliveries, sight{r.name, offset})
 	}
 	switch {
 	case !v.Ending.mayShow(), t.told == dead, p.logged == Aborted:
-		c.accuse(p, AbortedRead, r.name, offset, "no record of a transaction that is not committed", v.String())
+		c.accuse(p, AbortedRead, r.name, offset, "no records of an uncommitted transaction", v.String())
 	case t.told == open:
-		early("it is open")
+		early("read while the transaction was open")
 	case at.Before(t.invoked):
-		early(fmt.Sprintf("%v before that", t.invoked.Sub(at)))
+		early(fmt.Sprintf("read %v before the commit was sent", t.invoked.Sub(at)))
 	}
-	// Another reader may have passed by while nothing was known of it.
+	// Another reader may have skipped p while its outcome was unknown.
 	c.weigh(p)
 }
 
-// pass judges the numbers between two of a lane that a reader did not get,
-// although it got the second one, at an offset.
+// checkGap checks the records strictly between sequence numbers last and seq,
+// which the reader skipped before reaching offset.
 func (r *Reader) pass(l *lane, last, number uint64, offset int64) {
 	for i := l.at(last + 1); i < len(l.parts) && l.parts[i].first < number; i++ {
 		p := l.parts[i]
@@ -164,10 +166,10 @@ func (r *Reader) pass(l *lane, last, number uint64, offset int64) {
 		case from > to:
 		case r.log:
 			r.miss(p, from, to)
-		case p.txn.told == dead || p.logged == Aborted: // what it got of it is wrong already
+		case p.txn.told == dead || p.logged == Aborted: // aborted records are meant to be skipped
 		case from > p.first || to < p.last:
-			r.c.accuse(p, Torn, r.name, offset, fmt.Sprintf("all of its %d records in the partition, or none", p.last-p.first+1),
-				fmt.Sprintf("without numbers %d to %d", from, to))
+			r.c.accuse(p, Torn, r.name, offset, fmt.Sprintf("all or none of its %d records in the partition", p.last-p.first+1),
+				fmt.Sprintf("sequence numbers %d to %d are missing", from, to))
 		default:
 			p.skips = append(p.skips, sight{r.name, offset})
 			r.c.weigh(p)
@@ -178,7 +180,7 @@ func (r *Reader) pass(l *lane, last, number uint64, offset int64) {
 	}
 }
 
-// miss notes numbers that the log does not have.
+// markMissing records that sequence numbers [from, to] are absent from the log.
 func (r *Reader) miss(p *part, from, to uint64) {
 	for i := range p.batches {
 		if b := &p.batches[i]; b.first <= to && b.first+uint64(b.n) > from {
@@ -190,20 +192,21 @@ func (r *Reader) miss(p *part, from, to uint64) {
 	}
 }
 
-// missing judges an acknowledged batch that the log does not have. Clusters may
-// hide at read_uncommitted what is aborted, and a commit without an answer may
-// have come to that; a cluster that showed some of it hides nothing.
+// checkMissing handles an acknowledged batch that is absent from the log. A
+// broker may hide aborted records at read_uncommitted, so an aborted batch is
+// not lost. A batch whose commit was never acknowledged is assumed to be aborted
+// and hidden, unless the broker has returned other aborted records.
 func (c *Checker) missing(p *part, b *batch) {
 	perhaps := p.txn.told == committing && p.txn.ending != Plain && p.inLog == 0 && !c.showsAborted
 	if p.txn.told == dead || p.logged == Aborted || !p.txn.ending.mayShow() || perhaps {
 		c.hidden += b.n
 		return
 	}
-	c.accuse(p, Lost, "", b.acked, fmt.Sprintf("the records that were acknowledged at %d", b.acked), "the log was read past them and does not have them")
+	c.accuse(p, Lost, "", b.acked, fmt.Sprintf("the records acknowledged at offset %d", b.acked), "the records are missing from the log")
 }
 
-// Finish judges what the reader never got although it has read all of a
-// partition, up to an offset.
+// Finish checks for missing records and markers after the reader has read the
+// whole partition, up to offset end.
 func (r *Reader) Finish(partition int, end int64) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
@@ -215,7 +218,7 @@ func (r *Reader) Finish(partition int, end int64) {
 		if r.log {
 			for _, p := range l.parts {
 				if p.txn.told == committed && p.logged == Undecided {
-					r.c.accuse(p, BrokenCommit, "", -1, "a COMMIT marker: the commit was acknowledged", "none up to the end of the log")
+					r.c.accuse(p, BrokenCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "no marker before the end of the log")
 				}
 			}
 		}

@@ -1,9 +1,9 @@
 package history
 
-// Shrink looks for a smaller plan that fails too: without faults, without some
-// producers, then without some transactions, then without some writes, then with
-// shorter pauses. fails has to answer false when there is no time left. The plan itself
-// is returned if nothing smaller fails.
+// Shrink searches for a smaller plan that still fails. It removes faults,
+// producers, transactions and writes, in that order, and then shortens pauses.
+// It returns p if no smaller plan fails. To enforce a time limit, make fails
+// return false once the limit expires.
 func Shrink(p Plan, fails func(Plan) bool) Plan {
 	if calm := p.withoutFaults(); calm.Hash() != p.Hash() && fails(calm) {
 		p = calm
@@ -30,8 +30,8 @@ func Shrink(p Plan, fails func(Plan) bool) Plan {
 	return p
 }
 
-// Often makes a test that fails if r of at most n runs do: what depends on time
-// does not fail always.
+// Often returns a predicate that calls run up to n times and reports whether r
+// of the runs failed. Use it for timing-dependent failures.
 func Often(r, n int, run func(Plan) bool) func(Plan) bool {
 	return func(p Plan) bool {
 		failed := 0
@@ -44,8 +44,8 @@ func Often(r, n int, run func(Plan) bool) func(Plan) bool {
 	}
 }
 
-// reduce is delta debugging: it takes away parts of n things, large ones first,
-// as long as the rest fails.
+// reduce minimizes a set of n elements by delta debugging: it removes ever
+// smaller chunks as long as the remainder fails.
 func reduce(n int, fails func(keep []bool) bool) []bool {
 	keep := make([]bool, n)
 	for i := range keep {
@@ -82,7 +82,7 @@ func (p Plan) withActors(actors []int, keep []bool) Plan {
 	out := Plan{Partitions: p.Partitions, Actors: append([]Actor{}, p.Actors...)}
 	for i, at := range actors {
 		if !keep[i] {
-			out.Actors[at].Txns = nil // numbers of others stay
+			out.Actors[at].Txns = nil // keep the other producers' indexes
 		}
 	}
 	return out
@@ -140,8 +140,8 @@ func (p Plan) withPauses(change func(*Write)) Plan {
 	})
 }
 
-// filter makes a plan of some of the transactions, by their place in the whole
-// plan, perhaps changed.
+// filter returns a plan with the transactions that pick keeps and possibly
+// modifies. n is the transaction's index in the whole plan.
 func (p Plan) filter(pick func(n int, t Txn) (Txn, bool)) Plan {
 	out := Plan{Partitions: p.Partitions}
 	n := 0

@@ -8,23 +8,23 @@ import (
 	"hash/crc32"
 )
 
-// Value is what a record says of itself: who wrote it, as part of what, and
-// what its transaction was planned to come to. A reader needs nothing else to
-// know an aborted record, or half a transaction, when it gets one.
+// Value is a self-describing record value. It identifies the producer, the
+// transaction and its planned ending, which is enough to detect an aborted
+// record or a partial transaction.
 type Value struct {
-	Run         uint64 // the history that it belongs to
-	Producer    uint16 // of the plan
-	Incarnation uint16 // how often the producer had begun anew
-	Txn         uint32 // of the producer, from 1 on; 0 for records without a transaction
-	Ending      Ending // planned
-	Index       uint16 // among the transaction's records in the partition, from 0 on
-	Count       uint16 // of these
-	Partitions  uint64 // bit i: the transaction writes to partition i
-	Number      uint64 // of the producer in the partition, from 1 on and without a gap
+	Run         uint64 // ID of the history
+	Producer    uint16 // producer index in the plan
+	Incarnation uint16 // number of producer restarts
+	Txn         uint32 // producer's transaction number, from 1; 0 if non-transactional
+	Ending      Ending // planned ending
+	Index       uint16 // index among the transaction's records in this partition
+	Count       uint16 // number of the transaction's records in this partition
+	Partitions  uint64 // bit i is set if the transaction writes to partition i
+	Number      uint64 // sequence number per producer and partition, consecutive from 1
 }
 
-// Layout of a value: the mark, the fields in their order, padding, the CRC of
-// all of it.
+// An encoded value consists of the magic number, the fields in order, padding,
+// and a CRC of all preceding bytes.
 const (
 	valueMark   = 0x7c48
 	fieldsBytes = 2 + 8 + 2 + 2 + 4 + 1 + 2 + 2 + 8 + 8
@@ -33,7 +33,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Encode makes the value's bytes, with some bytes of padding.
+// Encode serializes v with the given number of padding bytes.
 func (v Value) Encode(padding int) []byte {
 	b := make([]byte, 0, leastBytes+padding)
 	b = binary.BigEndian.AppendUint16(b, valueMark)
@@ -50,17 +50,17 @@ func (v Value) Encode(padding int) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// Parse reads a value back. Anything that Encode did not make is an error.
+// Parse decodes and validates a value written by [Value.Encode].
 func Parse(b []byte) (v Value, err error) {
 	if len(b) < leastBytes {
-		return v, fmt.Errorf("%d bytes, of at least %d", len(b), leastBytes)
+		return v, fmt.Errorf("value has %d bytes, want at least %d", len(b), leastBytes)
 	}
 	body, sum := b[:len(b)-crc32.Size], binary.BigEndian.Uint32(b[len(b)-crc32.Size:])
 	switch {
 	case binary.BigEndian.Uint16(b) != valueMark:
-		return v, errors.New("it does not begin as values do")
+		return v, errors.New("value has the wrong magic number")
 	case crc32.Checksum(body, castagnoli) != sum:
-		return v, errors.New("its CRC is wrong")
+		return v, errors.New("value has an invalid CRC")
 	}
 	v = Value{
 		Run:         binary.BigEndian.Uint64(b[2:]),
@@ -74,15 +74,15 @@ func Parse(b []byte) (v Value, err error) {
 		Number:      binary.BigEndian.Uint64(b[31:]),
 	}
 	if v.Ending >= endings || v.Index >= v.Count || v.Number == 0 {
-		return v, errors.New("its fields make no sense")
+		return v, errors.New("value has out-of-range fields")
 	}
 	return v, nil
 }
 
-// String names the record in a line of evidence.
+// String describes the record for a report.
 func (v Value) String() string {
 	if v.Txn == 0 {
 		return fmt.Sprintf("record %d of producer %d", v.Number, v.Producer)
 	}
-	return fmt.Sprintf("record %d of %d of transaction %d of producer %d, planned to %s", v.Index+1, v.Count, v.Txn, v.Producer, v.Ending)
+	return fmt.Sprintf("record %d/%d in transaction %d of producer %d (plan: %s)", v.Index+1, v.Count, v.Txn, v.Producer, v.Ending)
 }

@@ -10,7 +10,7 @@ func someValue() Value {
 	return Value{Run: 1, Producer: 2, Incarnation: 3, Txn: 4, Ending: Abort, Index: 5, Count: 6, Partitions: 7, Number: 8}
 }
 
-func TestValuesReadBack(t *testing.T) {
+func TestValueRoundTrip(t *testing.T) {
 	for _, padding := range []int{0, 1, 1000} {
 		got, err := Parse(someValue().Encode(padding))
 		require.NoError(t, err)
@@ -18,8 +18,7 @@ func TestValuesReadBack(t *testing.T) {
 	}
 }
 
-// No byte of a value can change, or be missing, without being noticed.
-func TestValuesAreHeldByTheirCRC(t *testing.T) {
+func TestParseRejectsCorruptValues(t *testing.T) {
 	whole := someValue().Encode(9)
 	for i := range whole {
 		_, err := Parse(whole[:i])

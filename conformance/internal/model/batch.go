@@ -9,23 +9,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Kind says what a batch is for the rules of read_committed.
+// Kind classifies a batch for read_committed filtering.
 type Kind int8
 
-// The kinds of batches.
+// Batch kinds.
 const (
 	Data         Kind = iota
 	CommitMarker      // control type 1
 	AbortMarker       // control type 0
 	OtherControl      // any other control type
-	EmptyControl      // a control batch that compaction left without its record
+	EmptyControl      // control batch whose record was removed by compaction
 )
 
 func (k Kind) String() string {
 	return [...]string{"data", "commit marker", "abort marker", "control", "empty control"}[k]
 }
 
-// Batch is a record batch (format v2) by its header, with its bytes.
+// Batch is a v2 record batch: its decoded header and its raw bytes.
 type Batch struct {
 	Base, Last    int64 // offsets, both inclusive
 	ProducerID    int64
@@ -33,16 +33,16 @@ type Batch struct {
 	BaseSequence  int32
 	LeaderEpoch   int32
 	Attributes    int16
-	Count         int32 // of records, as the header claims
+	Count         int32 // record count declared in the header
 	BaseTimestamp int64
 	MaxTimestamp  int64
 	Kind          Kind
-	Marker        Marker // of control batches with a record
+	Marker        Marker // set for control batches that have a record
 	CRCValid      bool
-	Raw           []byte // the whole batch, aliasing what it was parsed from
+	Raw           []byte // the whole batch; aliases the input of Parse
 }
 
-// Marker is what a control record holds beside its type.
+// Marker holds the decoded key and value of a control record.
 type Marker struct {
 	KeyVersion       int16
 	Type             int16
@@ -51,17 +51,17 @@ type Marker struct {
 	CoordinatorEpoch int32
 }
 
-// Bits of a batch's attributes (KIP-98).
+// Batch attribute bits (KIP-98).
 const (
 	codecBits        = 0x07
-	appendTimeBit    = 1 << 3 // the batch has the broker's time, for all records
+	appendTimeBit    = 1 << 3 // the timestamp type is LogAppendTime
 	transactionalBit = 1 << 4
 	controlBit       = 1 << 5
 )
 
 const (
-	headerBytes = 61 // of a v2 batch, up to its records
-	lengthEnds  = 12 // the length field counts what follows this position
+	headerBytes = 61 // size of a v2 batch header
+	lengthEnds  = 12 // base offset and length fields, which the length excludes
 	magicAt     = 16
 	crcAt       = 17
 	crcCovers   = 21
@@ -75,28 +75,28 @@ func (b *Batch) Transactional() bool { return b.Attributes&transactionalBit != 0
 // Control reports whether the batch holds a control record instead of data.
 func (b *Batch) Control() bool { return b.Attributes&controlBit != 0 }
 
-// AppendTime reports whether the records have the broker's time of the append,
-// which is the batch's largest timestamp, instead of their own.
+// AppendTime reports whether the timestamp type is LogAppendTime, in which case
+// every record has the batch's MaxTimestamp.
 func (b *Batch) AppendTime() bool { return b.Attributes&appendTimeBit != 0 }
 
-// Codec is the number of the compression codec, 0 for none.
+// Codec returns the compression codec ID, or 0 if the batch is uncompressed.
 func (b *Batch) Codec() int8 { return int8(b.Attributes & codecBits) }
 
-// FormatError is what is wrong with bytes, and where.
+// FormatError describes a malformed batch.
 type FormatError struct {
-	Position int    // in the bytes of the answer
-	Offset   int64  // of the batch, -1 if it cannot be told
-	What     string // one clause
+	Position int   // byte position of the batch in the input
+	Offset   int64 // base offset of the batch, or -1 if unknown
+	What     string
 }
 
 func (p *FormatError) Error() string {
 	return fmt.Sprintf("byte %d, offset %d: %s", p.Position, p.Offset, p.What)
 }
 
-// Parse cuts an answer's bytes into batches. tail is how many bytes at the end
-// belong to a batch that was cut off, which is normal. A problem ends the
-// batches; those before it count. A wrong CRC is not a problem here, see
-// [Batch.CRCValid].
+// Parse splits the record data of a Fetch response into batches. tail is the
+// size of a trailing partial batch, which brokers may return. Parse stops at the
+// first malformed batch and returns the earlier batches with the error. A CRC
+// mismatch is not an error; see [Batch.CRCValid].
 func Parse(raw []byte) (batches []Batch, tail int, problem *FormatError) {
 	for at := 0; at < len(raw); {
 		rest := raw[at:]
@@ -109,7 +109,7 @@ func Parse(raw []byte) (batches []Batch, tail int, problem *FormatError) {
 		case rest[magicAt] != 2:
 			return batches, 0, &FormatError{at, base, fmt.Sprintf("magic %d, want 2", rest[magicAt])}
 		case size < headerBytes:
-			return batches, 0, &FormatError{at, base, fmt.Sprintf("a batch of %d bytes; the header alone has %d", size, headerBytes)}
+			return batches, 0, &FormatError{at, base, fmt.Sprintf("batch size %d is less than the header size %d", size, headerBytes)}
 		case size > int64(len(rest)):
 			return batches, len(rest), nil
 		}
@@ -126,7 +126,7 @@ func Parse(raw []byte) (batches []Batch, tail int, problem *FormatError) {
 func parseBatch(raw []byte) (b Batch, problem string) {
 	wire := kmsg.NewRecordBatch()
 	if err := wire.UnsafeReadFrom(raw); err != nil {
-		return b, "the header does not decode"
+		return b, "malformed batch header"
 	}
 	b = Batch{
 		Base: wire.FirstOffset, Last: wire.FirstOffset + int64(wire.LastOffsetDelta),
@@ -142,13 +142,14 @@ func parseBatch(raw []byte) (b Batch, problem string) {
 	return b, problem
 }
 
-// recordBytes is what a record takes at least: its length, its attributes, two
-// deltas, a key, a value and a count of headers, of one byte each.
+// minRecordSize is the size of the smallest record: one byte each for the
+// length, attributes, timestamp delta, offset delta, key length, value length
+// and header count.
 const recordBytes = 7
 
-// oddClaim says what the header claims that cannot be, "" for nothing. Offsets
-// and counts are relied on from here on: one past the last offset is an offset,
-// and there is no more to go through than the bytes may hold.
+// validateHeader describes the first invalid header field, or returns "". Other
+// code relies on its guarantees: Last+1 does not overflow, and Count does not
+// exceed the number of records that could fit in the batch.
 func (b *Batch) oddClaim(lastDelta int32) string {
 	offsets, room := b.Last-b.Base+1, len(b.Raw)-headerBytes
 	if b.Codec() != 0 {
@@ -156,18 +157,18 @@ func (b *Batch) oddClaim(lastDelta int32) string {
 	}
 	switch {
 	case b.Base < 0:
-		return fmt.Sprintf("base offset %d", b.Base)
+		return fmt.Sprintf("invalid base offset %d", b.Base)
 	case lastDelta < 0, b.Last < b.Base, b.Last == math.MaxInt64:
-		return fmt.Sprintf("last offset delta %d", lastDelta)
+		return fmt.Sprintf("invalid last offset delta %d", lastDelta)
 	case b.Count < 0 || int64(b.Count) > offsets:
-		return fmt.Sprintf("%d records in %d offsets", b.Count, offsets)
+		return fmt.Sprintf("header declares %d records in %d offsets", b.Count, offsets)
 	case int(b.Count) > room/recordBytes:
-		return fmt.Sprintf("%d records in %d bytes", b.Count, room)
+		return fmt.Sprintf("header declares %d records in %d bytes", b.Count, room)
 	}
 	return ""
 }
 
-// parseMarker reads the control record. Compaction may have taken it away.
+// parseMarker decodes the control record, unless compaction removed it.
 func (b *Batch) parseMarker() (problem string) {
 	if b.Count == 0 {
 		b.Kind = EmptyControl
@@ -178,7 +179,7 @@ func (b *Batch) parseMarker() (problem string) {
 	case err != nil:
 		return "control record: " + err.Error()
 	case len(records) == 0 || len(records[0].Key) < 4:
-		return "a control record without a key of 4 bytes"
+		return "control record key is shorter than 4 bytes"
 	}
 	key, value := records[0].Key, records[0].Value
 	b.Marker.KeyVersion = int16(binary.BigEndian.Uint16(key))

@@ -12,9 +12,9 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// FuzzAnswer reads any bytes as an answer, and judges what could be read. What
-// is allocated has to be in proportion to the bytes, but for decompression,
-// which has a bound of its own.
+// FuzzResponse parses arbitrary bytes and runs the rules on the result.
+// Allocations must be proportional to the input, except for decompression, which
+// has a separate limit.
 func FuzzAnswer(f *testing.F) {
 	scenarios, err := batchtest.Load(os.DirFS("../../../testdata/scenarios"))
 	require.NoError(f, err)
@@ -58,7 +58,7 @@ func readRecords(t *testing.T, b *model.Batch) {
 	require.LessOrEqual(t, len(offsets), int(b.Count))
 }
 
-// judgeAny must not panic, whatever the log is.
+// runAllRules verifies that no rule panics on the batches.
 func judgeAny(batches []model.Batch) {
 	if len(batches) == 0 {
 		return

@@ -2,16 +2,17 @@ package model
 
 import "fmt"
 
-// History judges what one answer may say after another: U10, and U1 under
-// load. Answers must come in the order in which a connection gave them. The
-// zero value is ready.
+// History checks the invariants that compare consecutive Fetch responses: U10,
+// and U1 under load. Each connection's responses must be checked in the order
+// received. The zero value is ready to use.
 type History struct {
 	last  map[line]*View
-	first map[line]int64 // the high watermark of the line's first answer
+	first map[line]int64 // high watermark of each stream's first response
 }
 
-// line is what bounds may not go back along: answers of one leader on one
-// connection. When leadership moves they may go back, also when it returns.
+// streamKey identifies a sequence of responses whose offsets must not decrease:
+// those from one leader on one connection. Offsets may decrease after a leader
+// change, even if leadership returns to the same broker.
 type line struct {
 	conn        uint64
 	partition   Partition
@@ -19,14 +20,14 @@ type line struct {
 	leaderEpoch int32
 }
 
-// Before is the answer that Next would compare this one with, nil for none.
+// Before returns the response that Check would compare v with, or nil.
 func (h *History) Before(v *View) *View {
 	return h.last[line{v.Conn, v.Partition, v.Isolation, v.LeaderEpoch}]
 }
 
-// Next judges one answer by those before it, and reports whether there was one
-// to compare it with. Followers are not judged: what they truncate may take
-// their last stable offset back for a moment.
+// Next compares v with the previous response of its stream and reports whether
+// there was one. It ignores responses from followers, because truncation can
+// briefly lower a follower's LSO.
 func (h *History) Next(v *View) (out []Breach, compared bool) {
 	if h.last == nil {
 		h.last, h.first = map[line]*View{}, map[line]int64{}
@@ -38,7 +39,7 @@ func (h *History) Next(v *View) (out []Breach, compared bool) {
 	at := line{v.Conn, v.Partition, v.Isolation, v.LeaderEpoch}
 	before := h.last[at]
 	if v.ErrorCode != 0 || v.HighW < 0 {
-		delete(h.last, at) // the broker may not lead any more
+		delete(h.last, at) // the broker may have lost leadership
 		return nil, false
 	}
 	h.last[at] = v
@@ -47,13 +48,13 @@ func (h *History) Next(v *View) (out []Breach, compared bool) {
 		return nil, false
 	}
 	out = wentBack(before, v, v.Elected && before.HighW <= h.first[at])
-	// The high watermark is sampled before the LSO, so that of one answer an
-	// LSO above the watermark is legal; of the next one it is not.
+	// The broker reads the high watermark before the LSO. The LSO may therefore
+	// exceed the high watermark of the same response, but not of the next one.
 	if v.Isolation == ReadCommitted && before.LastStableOffset > v.HighW {
 		out = append(out, Breach{
 			Invariant: "U1", Severity: Failure, Offset: v.HighW,
-			Requirement: "the last stable offset is never above the next answer's high watermark",
-			Consequence: "readers are told of stable data that does not exist",
+			Requirement: "the last stable offset never exceeds the high watermark of the next response",
+			Consequence: "consumers see a last stable offset beyond the replicated data",
 			Expected:    fmt.Sprintf("HW >= %d", before.LastStableOffset),
 			Observed:    fmt.Sprintf("HW %d after LSO %d", v.HighW, before.LastStableOffset),
 		})
@@ -61,8 +62,8 @@ func (h *History) Next(v *View) (out []Breach, compared bool) {
 	return out, true
 }
 
-// leave forgets what other brokers said of the partition: the leader may be
-// another one by the time that they are asked again.
+// dropOtherBrokers discards other brokers' responses for v's partition, because
+// leadership may change before those brokers respond again.
 func (h *History) leave(v *View) {
 	for at, other := range h.last {
 		if at.partition == v.Partition && other.Broker != v.Broker {
@@ -71,12 +72,14 @@ func (h *History) leave(v *View) {
 	}
 }
 
-// wentBack compares two answers. fresh says that the leader's high watermark has
-// not moved since it was elected. Apache Kafka (UnifiedLog.truncateTo) rebuilds
-// what it knows of producers when it truncates as a follower, without regard to
-// the high watermark: transactions that ended below it then wait for it to move
-// again, and the first append as a leader takes the last stable offset back to
-// them.
+// checkMonotonic checks U10 for two consecutive responses.
+//
+// justElected means that the high watermark has not advanced since the leader
+// was elected. The LSO may decrease in that state. When an Apache Kafka follower
+// truncates (UnifiedLog.truncateTo), it rebuilds producer state without regard
+// to the high watermark. Transactions that ended below the high watermark are
+// then treated as unreplicated until it advances, and the broker's first append
+// as leader moves the LSO back to the oldest of them.
 func wentBack(before, v *View, fresh bool) []Breach {
 	var out []Breach
 	check := func(name string, was, is int64) {
@@ -85,8 +88,8 @@ func wentBack(before, v *View, fresh bool) []Breach {
 		}
 		out = append(out, Breach{
 			Invariant: "U10", Severity: Failure, Offset: is,
-			Requirement: "on one connection to one leader the bounds of a partition never go back",
-			Consequence: "positions and lag go back, and readers may reset or read twice",
+			Requirement: "the log start offset, last stable offset and high watermark never decrease on one connection to one leader",
+			Consequence: "positions and lag move backwards, and consumers may reset their offsets or read duplicates",
 			Expected:    fmt.Sprintf("%s >= %d", name, was),
 			Observed:    fmt.Sprintf("%s %d", name, is),
 		})
@@ -94,10 +97,10 @@ func wentBack(before, v *View, fresh bool) []Breach {
 	check("HW", before.HighW, v.HighW)
 	check("log start offset", before.LogStartOffset, v.LogStartOffset)
 	if v.Isolation == ReadCommitted && !fresh {
-		// Apache Kafka (UnifiedLog.lastStableOffset) asks for the high watermark
-		// twice. One that moves in between leaves the LSO above a transaction
-		// that it passed, and shows in an LSO above the answer's own watermark:
-		// no more than up to there was stable then.
+		// Apache Kafka (UnifiedLog.lastStableOffset) reads the high watermark twice.
+		// If it advances between the reads, the reported LSO can skip an open
+		// transaction. Such an LSO exceeds the high watermark of the same response,
+		// so use the lower of the two as the baseline.
 		check("LSO", min(before.LastStableOffset, before.HighW), v.LastStableOffset)
 	}
 	return out

@@ -13,16 +13,16 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// history draws a small log: producers whose transactions overlap, commit,
-// abort, stay open or have no data, with plain batches between.
+// drawLog generates a small log. Its transactions overlap, commit, abort, stay
+// open or are empty, and are mixed with non-transactional batches.
 func history(t *rapid.T) *model.Log {
 	var log batchtest.Log
 	next := int64(0)
 	epoch, open := map[int64]int16{}, map[int64]bool{}
-	bump := rapid.Bool().Draw(t, "markers have the next epoch")
+	bump := rapid.Bool().Draw(t, "markers bump the epoch")
 	for range rapid.IntRange(1, 14).Draw(t, "steps") {
 		id := int64(rapid.IntRange(7, 9).Draw(t, "producer"))
-		last := next + int64(rapid.IntRange(0, 2).Draw(t, "more records"))
+		last := next + int64(rapid.IntRange(0, 2).Draw(t, "extra records"))
 		b := batchtest.Data(next, last).Codec(rapid.SampledFrom([]batchtest.Codec{batchtest.None, batchtest.LZ4}).Draw(t, "codec"))
 		switch rapid.IntRange(0, 5).Draw(t, "step") {
 		case 0:
@@ -49,8 +49,8 @@ func history(t *rapid.T) *model.Log {
 	return model.NewLog(partition, 0, next, batches)
 }
 
-// honestly is what a right broker answers, with the freedom that it has: how
-// much it returns, and how much more than needed it lists.
+// drawValidResponse generates a correct broker's response, varying the number of
+// batches and of optional abortedTransactions entries.
 func honestly(t *rapid.T, l *model.Log, from int64, isolation int8) *model.View {
 	v := &model.View{
 		Partition: partition, Isolation: isolation, Version: 17, FetchOffset: from, Quiet: true,
@@ -80,7 +80,7 @@ func honestly(t *rapid.T, l *model.Log, from int64, isolation int8) *model.View 
 			list = append(list, r)
 		}
 	}
-	if rapid.Bool().Draw(t, "in order of markers") {
+	if rapid.Bool().Draw(t, "marker order") {
 		slices.SortFunc(list, func(a, b model.Run) int { return cmp.Compare(a.Marker, b.Marker) })
 	}
 	for _, r := range list {
@@ -90,12 +90,12 @@ func honestly(t *rapid.T, l *model.Log, from int64, isolation int8) *model.View 
 	return v
 }
 
-// trimmed is the log after the records below an offset were deleted.
+// trimmed returns the log after deleting the records below start.
 func trimmed(l *model.Log, start int64) *model.Log {
 	return model.NewLog(partition, start, l.End, l.Batches[l.At(start):])
 }
 
-func TestNothingIsHeldAgainstAnHonestBroker(t *testing.T) {
+func TestValidResponsesHaveNoViolations(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := history(t)
 		require.Empty(t, model.U9(l), "%s", l)
@@ -108,56 +108,56 @@ func TestNothingIsHeldAgainstAnHonestBroker(t *testing.T) {
 					continue
 				}
 				v.LogStartOffset, v.LastStableOffset = after.Start, after.LSO()
-				require.Empty(t, judged(v, after), "fetch at %d of %s, from %d on: %s", from, l, after.Start, explain(v, after))
+				require.Empty(t, judged(v, after), "fetch at %d of %s, log start %d: %s", from, l, after.Start, explain(v, after))
 			}
 		}
 	})
 }
 
-// damages are single faults of an answer at read_committed. Each reports
-// whether the answer had what it takes.
+// faults lists ways to corrupt a read_committed response. inject reports whether
+// the fault was applicable.
 var damages = []struct {
 	name string
-	want []string // one of these has to be seen
+	want []string // at least one must be reported
 	do   func(*rapid.T, *model.View, *model.Log) bool
 }{
-	{"a needed entry is missing", []string{"U3"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
+	{"required entry missing", []string{"U3"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, v.List, func(e model.Entry) bool { return needed(e, v, l) })
 		if ok {
 			v.List = slices.Delete(v.List, i, i+1)
 		}
 		return ok
 	}},
-	{"an entry twice", []string{"U5"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"duplicate entry", []string{"U5"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
 		i, ok := oneOf(t, v.List, func(model.Entry) bool { return true })
 		if ok {
 			v.List = append(v.List, v.List[i])
 		}
 		return ok
 	}},
-	{"an entry of a transaction that has ended", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
+	{"entry aborted before the fetch offset", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, l.Runs, func(r model.Run) bool { return r.Fate == model.Aborted && r.Marker < v.FetchOffset })
 		return ok && list(v, l.Runs[i].ProducerID, l.Runs[i].First)
 	}},
-	{"an entry of a committed transaction", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
+	{"committed transaction listed", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, l.Runs, func(r model.Run) bool { return r.Fate == model.Committed })
 		return ok && list(v, l.Runs[i].ProducerID, l.Runs[i].First)
 	}},
-	{"an entry of an open transaction", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
+	{"open transaction listed", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, l.Runs, func(r model.Run) bool { return r.Fate == model.Open })
 		return ok && list(v, l.Runs[i].ProducerID, l.Runs[i].First)
 	}},
-	{"an entry of nobody", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
+	{"unknown producer listed", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		return list(v, 6, int64(rapid.IntRange(0, int(l.End)-1).Draw(t, "first")))
 	}},
-	{"an entry shifted", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
+	{"first offset off by one", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, v.List, func(model.Entry) bool { return true })
 		if ok {
 			v.List[i].FirstOffset += rapid.SampledFrom([]int64{-1, 1}).Draw(t, "by")
 		}
 		return ok && v.List[i].FirstOffset < l.End
 	}},
-	{"a committed batch left out", []string{"U13"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
+	{"committed batch omitted", []string{"U13"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, v.Batches, func(b model.Batch) bool {
 			at, _ := l.Find(b.Base)
 			return (l.Fate(at) == model.Committed || l.Fate(at) == model.Plain) && b.Last+1 < v.End() && b.Last >= v.FetchOffset
@@ -167,14 +167,14 @@ var damages = []struct {
 		}
 		return ok
 	}},
-	{"a batch twice", []string{"U7"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"duplicate batch", []string{"U7"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
 		i, ok := oneOf(t, v.Batches, func(model.Batch) bool { return true })
 		if ok {
 			v.Batches = slices.Insert(v.Batches, i, v.Batches[i])
 		}
 		return ok
 	}},
-	{"two batches changed places", []string{"U7"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"batches swapped", []string{"U7"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
 		if len(v.Batches) < 2 {
 			return false
 		}
@@ -182,7 +182,7 @@ var damages = []struct {
 		v.Batches[i-1], v.Batches[i] = v.Batches[i], v.Batches[i-1]
 		return true
 	}},
-	{"a batch beyond the last stable offset", []string{"U2"}, func(_ *rapid.T, v *model.View, l *model.Log) bool {
+	{"batch beyond the LSO", []string{"U2"}, func(_ *rapid.T, v *model.View, l *model.Log) bool {
 		at := l.At(v.LastStableOffset)
 		if at == len(l.Batches) || v.FetchOffset > v.LastStableOffset {
 			return false
@@ -190,7 +190,7 @@ var damages = []struct {
 		v.Batches = append(v.Batches, l.Batches[at])
 		return true
 	}},
-	{"a commit for an abort, or the other way round", []string{"U11"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"marker type flipped", []string{"U11"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
 		return rewrite(t, v, func(b model.Batch) bool { return b.Kind == model.CommitMarker || b.Kind == model.AbortMarker }, func(b *model.Batch) {
 			entry := batchtest.Commit(b.Base, b.ProducerID)
 			if b.Kind == model.CommitMarker {
@@ -199,48 +199,48 @@ var damages = []struct {
 			b.Raw = entry.Epoch(b.Epoch).Bytes()
 		})
 	}},
-	{"a byte of a record", []string{"U7", "U11", "U11 warning"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"corrupt record", []string{"U7", "U11", "U11 warning"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
 		return rewrite(t, v, func(b model.Batch) bool { return !b.Control() }, func(b *model.Batch) {
 			b.Raw[rapid.IntRange(61, len(b.Raw)-1).Draw(t, "byte")] ^= 0x20
-			if rapid.Bool().Draw(t, "under a right CRC") {
+			if rapid.Bool().Draw(t, "recompute CRC") {
 				model.Seal(b.Raw)
 			}
 		})
 	}},
-	{"a byte of the header", []string{"U7"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"corrupt header", []string{"U7"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
 		return rewrite(t, v, func(model.Batch) bool { return true }, func(b *model.Batch) {
 			b.Raw[rapid.IntRange(17, 60).Draw(t, "byte")] ^= 1
 		})
 	}},
-	{"another producer", []string{"U11"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"wrong producer ID", []string{"U11"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
 		return rewrite(t, v, func(model.Batch) bool { return true }, func(b *model.Batch) {
 			binary.BigEndian.PutUint64(b.Raw[43:], uint64(b.ProducerID+1))
 			model.Seal(b.Raw)
 		})
 	}},
-	{"a last stable offset above the high watermark", []string{"U1"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
+	{"LSO above the high watermark", []string{"U1"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
 		v.LastStableOffset = v.HighW + 1
 		return true
 	}},
-	{"a last stable offset too high", []string{"U2b"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
+	{"LSO one too high", []string{"U2b"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
 		v.LastStableOffset++
 		return len(v.Open) > 0
 	}},
-	{"the high watermark for the last stable offset", []string{"U2b"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
+	{"high watermark reported as LSO", []string{"U2b"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
 		v.LastStableOffset = v.HighW
 		return len(v.Open) > 0
 	}},
-	{"a last stable offset below the log start", []string{"U1"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
+	{"LSO below the log start offset", []string{"U1"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
 		v.LastStableOffset, v.Batches = v.LogStartOffset-1, nil
 		return true
 	}},
-	{"a list at read_uncommitted", []string{"U6"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
+	{"aborted transactions at read_uncommitted", []string{"U6"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
 		v.Isolation = model.ReadUncommitted
 		return len(v.List) > 0
 	}},
 }
 
-func TestEachDamageOfAnAnswerIsSeen(t *testing.T) {
+func TestInjectedFaultsAreDetected(t *testing.T) {
 	for _, d := range damages {
 		t.Run(d.name, func(t *testing.T) {
 			seen := 0
@@ -248,7 +248,7 @@ func TestEachDamageOfAnAnswerIsSeen(t *testing.T) {
 				l := history(t)
 				v := honestly(t, l, int64(rapid.IntRange(0, int(l.End)).Draw(t, "fetch offset")), model.ReadCommitted)
 				if !d.do(t, v, l) {
-					return // most logs have something to damage; see below
+					return // not applicable to this log; at least one must be, see below
 				}
 				seen++
 				got := judged(v, l)
@@ -271,7 +271,7 @@ func needed(e model.Entry, v *model.View, l *model.Log) bool {
 	return slices.Contains(l.Needed(v.FetchOffset, v.End()), e)
 }
 
-// list adds an entry that is not there yet.
+// addAbortedTxn lists a transaction and reports whether it was absent before.
 func list(v *model.View, producerID, first int64) bool {
 	e := model.Entry{ProducerID: producerID, FirstOffset: first}
 	if slices.Contains(v.List, e) {
@@ -281,7 +281,7 @@ func list(v *model.View, producerID, first int64) bool {
 	return true
 }
 
-// rewrite changes the bytes of one batch and reads it anew.
+// rewrite modifies the bytes of one matching batch and parses it again.
 func rewrite(t *rapid.T, v *model.View, which func(model.Batch) bool, change func(*model.Batch)) bool {
 	i, ok := oneOf(t, v.Batches, which)
 	if !ok {

@@ -15,7 +15,7 @@ import (
 
 var partition = model.Partition{Topic: "t", Index: 0}
 
-// parse reads the part of batchtest's notation that stands above the dashes.
+// parse parses the input section of a batchtest scenario.
 func parse(t testing.TB, text string) batchtest.Scenario {
 	t.Helper()
 	s, err := batchtest.Parse("case", "# a case\n"+text+"\n----\nvisible none\nnext 0\nuncommitted none\n")
@@ -23,7 +23,7 @@ func parse(t testing.TB, text string) batchtest.Scenario {
 	return s
 }
 
-// batches parses the bytes of a log in batchtest's notation.
+// batches returns the batches of a log in batchtest notation.
 func batches(t testing.TB, text string) []model.Batch {
 	t.Helper()
 	s := parse(t, text)
@@ -33,15 +33,14 @@ func batches(t testing.TB, text string) []model.Batch {
 	return out
 }
 
-// logOf is a partition in batchtest's notation, from its log-start to its end.
+// logOf builds a Log from batchtest notation.
 func logOf(t testing.TB, text string) *model.Log {
 	t.Helper()
 	s := parse(t, text)
 	return model.NewLog(partition, s.LogStartOffset, s.HighWatermark, batches(t, text))
 }
 
-// answered is an answer in batchtest's notation: what comes back for a fetch
-// offset, with bounds and list.
+// responseOf builds a Fetch response from batchtest notation.
 func answered(t testing.TB, text string) *model.View {
 	t.Helper()
 	s := parse(t, text)
@@ -63,8 +62,8 @@ func viewOf(p *kmsg.FetchResponseTopicPartition) *model.View {
 	return v
 }
 
-// judged are the breaches of an answer, each as "U3", or "U5 warning" where it
-// is no failure, in the order of the rules.
+// violatedRules names the rules that v violates, in rule order: "U3" for a
+// failure, "U5 warning" or "U6 info" for the lower severities.
 func judged(v *model.View, l *model.Log) (out []string) {
 	for _, rule := range model.Rules {
 		if !rule.Applies(v) || rule.NeedsLog && l == nil {
@@ -79,7 +78,7 @@ func names(breaches []model.Breach) (out []string) {
 	for _, b := range breaches {
 		name := b.Invariant
 		if b.Severity != model.Failure {
-			name += " " + [...]string{"fact", "warning"}[b.Severity]
+			name += " " + [...]string{"info", "warning"}[b.Severity]
 		}
 		if !slices.Contains(out, name) {
 			out = append(out, name)
@@ -88,17 +87,16 @@ func names(breaches []model.Breach) (out []string) {
 	return out
 }
 
-// judgement is a case of a table: a partition, an answer, and what is wrong
-// with the answer.
+// ruleCase is a log, a Fetch response and the expected violations.
 type judgement struct {
 	name   string
-	log    string // the partition
-	answer string // "" is the partition itself, from offset 0
+	log    string
+	answer string // defaults to the whole log, fetched from offset 0
 	uncommitted,
 	quiet bool
-	version int16 // 0 is 17
+	version int16 // defaults to 17
 	open    []model.Pinned
-	want    string // breaches, separated by commas
+	want    string // comma-separated violations
 }
 
 func (j judgement) view(t testing.TB) *model.View {
@@ -128,7 +126,7 @@ func check(t *testing.T, cases []judgement) {
 	}
 }
 
-// explain is every breach in full.
+// explain formats all violations for a failure message.
 func explain(v *model.View, l *model.Log) string {
 	var b strings.Builder
 	for _, rule := range model.Rules {

@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// Fate is what a batch of the log came to.
+// Fate is the outcome of the transaction that a batch belongs to.
 type Fate int8
 
-// The fates of a batch. A marker's own is Control.
+// Batch outcomes. Every control batch, including a marker, has outcome Control.
 const (
 	Plain Fate = iota
 	Committed
@@ -23,42 +23,42 @@ func (f Fate) String() string {
 	return [...]string{"plain", "committed", "aborted", "open", "control"}[f]
 }
 
-// Run is what one producer wrote to the partition in one transaction.
+// Run is the part of a transaction that was written to one partition.
 type Run struct {
 	ProducerID  int64
-	Epoch       int16 // of the data; the highest, if a broker let it change
+	Epoch       int16 // highest producer epoch of the data batches
 	First, Last int64 // offsets of the data, both inclusive
-	Marker      int64 // offset of the marker, -1 while it is open
+	Marker      int64 // offset of the marker, or -1 if the transaction is open
 	MarkerEpoch int16
 	Fate        Fate  // Committed, Aborted or Open
 	Batches     []int // indexes into Log.Batches
 }
 
-// Log is what a partition holds, read at read_uncommitted.
+// Log is the content of a partition, read at read_uncommitted.
 type Log struct {
 	Partition Partition
 	Start     int64 // log start offset
-	End       int64 // the high watermark up to which it was read, exclusive
+	End       int64 // high watermark at the time of the read, exclusive
 	Batches   []Batch
 
-	// Whole says that the log begins where the partition began, so that the
-	// first batch of each transaction is known.
+	// Whole is true if the log starts at the partition's first record, so the
+	// first batch of every transaction is known.
 	Whole bool
 
-	Runs    []Run           // in the order of their first offsets
-	fates   []Fate          // by batch
-	runOf   []int           // by batch, -1 for none
-	markers map[int64][]int // commit and abort markers by producer ID, ascending
+	Runs    []Run           // ordered by first offset
+	fates   []Fate          // parallel to Batches
+	runOf   []int           // index into Transactions for each batch, or -1
+	markers map[int64][]int // ascending indexes of commit and abort markers, by producer ID
 }
 
-// NewLog works out what became of each transaction. The batches must come in
-// offset order.
+// NewLog groups batches into transactions and determines their outcomes. The
+// batches must be in offset order.
 func NewLog(p Partition, start, end int64, batches []Batch) *Log {
 	l := &Log{
 		Partition: p, Start: start, End: end, Batches: batches, Whole: start == 0,
 		fates: make([]Fate, len(batches)), runOf: make([]int, len(batches)), markers: map[int64][]int{},
 	}
-	open := map[int64]int{} // producer ID to run
+	open := map[int64]int{} // producer ID to transaction index
 	for i := range batches {
 		l.runOf[i] = -1
 		switch b := &batches[i]; {
@@ -108,10 +108,10 @@ func (l *Log) endRun(i int, open map[int64]int) {
 	}
 }
 
-// Fate is what became of batch i.
+// Fate returns the outcome of batch i.
 func (l *Log) Fate(i int) Fate { return l.fates[i] }
 
-// Run is the run that batch i belongs to, or that it ended; nil for none.
+// Run returns the transaction that batch i belongs to or ends, or nil.
 func (l *Log) Run(i int) *Run {
 	if l.runOf[i] < 0 {
 		return nil
@@ -119,25 +119,25 @@ func (l *Log) Run(i int) *Run {
 	return &l.Runs[l.runOf[i]]
 }
 
-// At is the index of the batch that holds an offset, or else of the one after
-// it; len(Batches) if there is none.
+// At returns the index of the first batch that ends at or after offset, or
+// len(l.Batches) if there is none.
 func (l *Log) At(offset int64) int {
 	return sort.Search(len(l.Batches), func(i int) bool { return l.Batches[i].Last >= offset })
 }
 
-// Find is the index of the batch with this base offset.
+// Find returns the index of the batch with the given base offset.
 func (l *Log) Find(base int64) (int, bool) {
 	i := l.At(base)
 	return i, i < len(l.Batches) && l.Batches[i].Base == base
 }
 
-// holding is the index of the batch that holds an offset.
+// containing returns the index of the batch that contains offset.
 func (l *Log) holding(offset int64) (int, bool) {
 	i := l.At(offset)
 	return i, i < len(l.Batches) && l.Batches[i].Base <= offset
 }
 
-// openRun is the run of a producer that no marker has ended, nil for none.
+// openTxn returns the producer's open transaction, or nil.
 func (l *Log) openRun(producerID int64) *Run {
 	for i := range l.Runs {
 		if r := &l.Runs[i]; r.ProducerID == producerID && r.Fate == Open {
@@ -147,8 +147,9 @@ func (l *Log) openRun(producerID int64) *Run {
 	return nil
 }
 
-// LSO is where the last stable offset must be once every marker is replicated:
-// at the oldest open transaction, or at the end.
+// LSO returns the expected last stable offset once every marker is replicated:
+// the first offset of the oldest open transaction, or End if none is open. It is
+// never below Start.
 func (l *Log) LSO() int64 {
 	for _, r := range l.Runs {
 		if r.Fate == Open {
@@ -158,12 +159,14 @@ func (l *Log) LSO() int64 {
 	return l.End
 }
 
-// Visible are the offsets in [from, to) that a reader at read_committed gets.
+// Visible returns the offsets of the committed and non-transactional records in
+// [from, to).
 func (l *Log) Visible(from, to int64) ([]int64, error) {
 	return l.collect(from, to, func(f Fate) bool { return f == Plain || f == Committed })
 }
 
-// Records are the offsets in [from, to) that a reader at read_uncommitted gets.
+// Records returns the offsets in [from, to) that a read_uncommitted consumer
+// receives.
 func (l *Log) Records(from, to int64) ([]int64, error) {
 	return l.collect(from, to, func(f Fate) bool { return f != Control })
 }
@@ -187,9 +190,9 @@ func (l *Log) collect(from, to int64, want func(Fate) bool) ([]int64, error) {
 	return out, nil
 }
 
-// Needed are the entries that an answer must have that shows all data in
-// [from, to): one for each aborted transaction with a batch there whose marker
-// does not lie below from.
+// Needed returns the aborted transactions that a response containing all of
+// [from, to) must list: those with a batch in the range and a marker at or after
+// from.
 func (l *Log) Needed(from, to int64) []Entry {
 	return l.entries(from, func(r *Run) bool {
 		k := sort.Search(len(r.Batches), func(k int) bool { return l.Batches[r.Batches[k]].Last >= from })
@@ -197,8 +200,8 @@ func (l *Log) Needed(from, to int64) []Entry {
 	})
 }
 
-// NeededFor are the entries that an answer must have: one for each aborted
-// transaction of which it shows a batch. A broker may leave aborted batches out.
+// NeededFor returns the aborted transactions that v must list: those with a
+// batch in v. A broker that omits a transaction's batches need not list it.
 func (l *Log) NeededFor(v *View) []Entry {
 	var out []Entry
 	seen := map[Entry]bool{}
@@ -215,9 +218,8 @@ func (l *Log) NeededFor(v *View) []Entry {
 	return out
 }
 
-// Allowed are the entries that an answer from an offset on may have: one for
-// each aborted transaction whose marker does not lie below it, wherever its
-// data is.
+// Allowed returns the aborted transactions that a response for fetch offset from
+// may list: all those with a marker at or after from.
 func (l *Log) Allowed(from int64) []Entry { return l.entries(from, func(*Run) bool { return true }) }
 
 func (l *Log) entries(from int64, want func(*Run) bool) []Entry {
@@ -230,11 +232,11 @@ func (l *Log) entries(from int64, want func(*Run) bool) []Entry {
 	return out
 }
 
-// Markers are the indexes of a producer's markers, commit and abort. The slice
-// is the log's.
+// Markers returns the indexes of a producer's commit and abort markers. The
+// caller must not modify the slice.
 func (l *Log) Markers(producerID int64) []int { return l.markers[producerID] }
 
-// nextMarker is the first marker of a producer above an offset.
+// nextMarker returns the index of the producer's first marker after offset.
 func (l *Log) nextMarker(producerID, offset int64) (index int, ok bool) {
 	all := l.markers[producerID]
 	k := l.markersUpTo(producerID, offset)
@@ -244,17 +246,17 @@ func (l *Log) nextMarker(producerID, offset int64) (index int, ok bool) {
 	return all[k], true
 }
 
-// markersUpTo counts the markers of a producer at or below an offset.
+// markersUpTo returns the number of the producer's markers at or before offset.
 func (l *Log) markersUpTo(producerID, offset int64) int {
 	all := l.markers[producerID]
 	return sort.Search(len(all), func(k int) bool { return l.Batches[all[k]].Base > offset })
 }
 
-// Over lays an older reading of the same log below this one: batches that have
-// gone since are there again, so that answers given before can be judged.
+// Over returns l extended with the deleted batches that an older snapshot of the
+// partition still has, so that earlier responses can be checked.
 func (l *Log) Over(older *Log) *Log {
 	if older == nil || older.Start >= l.Start || older.End < l.Start {
-		return l // nothing below, or something between that neither has
+		return l // nothing was deleted, or there is a gap between the snapshots
 	}
 	var below []Batch
 	for _, b := range older.Batches {
@@ -267,10 +269,11 @@ func (l *Log) Over(older *Log) *Log {
 	return merged
 }
 
-// String draws the log in one line: 0..2 D p7 | 3 A p7 | 4 plain.
+// String formats the log on one line, for example "0..2 aborted pid 7/0 | 3
+// abort marker pid 7/0 | 4 plain".
 func (l *Log) String() string { return l.Draw(0, len(l.Batches)) }
 
-// Draw is String for the batches in [from, to).
+// Draw is like String for the batches with indexes in [from, to).
 func (l *Log) Draw(from, to int) string {
 	parts := make([]string, 0, to-from)
 	for i := max(from, 0); i < min(to, len(l.Batches)); i++ {

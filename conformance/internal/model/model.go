@@ -1,11 +1,27 @@
-// Package model is the reference that a cluster is judged by: what a partition
-// holds, what each transaction in it came to, and which answers to a Fetch
-// agree with that.
+// Package model is the reference model that Fetch responses are checked against.
 //
-// It knows a partition from a whole read at read_uncommitted, where markers say
-// how each transaction ended, and from nothing else: not from the abort lists
-// that it judges, and with no code of the consumer's. It is pure: bytes and
-// times come in, breaches come out.
+// The model is built only from a full read_uncommitted read of a partition,
+// whose markers give the outcome of each transaction. It does not rely on the
+// abortedTransactions lists under test and shares no code with the consumer. It
+// performs no I/O.
+//
+// # Invariants
+//
+//   - U1: log start offset <= last stable offset (LSO) <= high watermark.
+//   - U2: no batch is returned at or above the end offset of the isolation
+//     level.
+//   - U2b: an open transaction holds back the LSO and all later records.
+//   - U3: every aborted batch returned is covered by abortedTransactions.
+//   - U4: every listed transaction was aborted at or after the fetch offset.
+//   - U5: abortedTransactions has no duplicates and is ordered per producer.
+//   - U6: read_uncommitted responses list no aborted transactions.
+//   - U7: batches are well formed and in offset order.
+//   - U8: control batches follow KIP-98.
+//   - U9: a marker's producer epoch is at least that of its transaction.
+//   - U10: the log start offset, LSO and high watermark never decrease.
+//   - U11: records below the high watermark never change.
+//   - U12: ListOffsets and Fetch report the same end offsets.
+//   - U13: the Java consumer's filter returns exactly the committed records.
 package model
 
 import (
@@ -13,7 +29,7 @@ import (
 	"strings"
 )
 
-// Partition names a partition.
+// Partition identifies a topic partition.
 type Partition struct {
 	Topic string
 	Index int32
@@ -21,7 +37,7 @@ type Partition struct {
 
 func (p Partition) String() string { return fmt.Sprintf("%s/%d", p.Topic, p.Index) }
 
-// Entry is one entry of an answer's abortedTransactions.
+// Entry is an element of abortedTransactions in a Fetch response.
 type Entry struct {
 	ProducerID  int64 `json:"producer_id"`
 	FirstOffset int64 `json:"first_offset"`
@@ -29,11 +45,11 @@ type Entry struct {
 
 func (e Entry) String() string { return fmt.Sprintf("{pid %d, first %d}", e.ProducerID, e.FirstOffset) }
 
-// entriesShown bounds the entries in a line of evidence. Each breach has such a
-// line, and a list may have thousands of entries with a breach for each.
+// maxAbortedTxnsShown limits the entries in a violation message. Without it, a
+// list with thousands of invalid entries would produce quadratic output.
 const entriesShown = 16
 
-// ListString is a list as evidence shows it: its first entries.
+// ListString formats aborted transactions for a report, truncating long lists.
 func ListString(list []Entry) string {
 	parts := make([]string, 0, entriesShown+1)
 	for i, e := range list {

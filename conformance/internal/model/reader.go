@@ -5,9 +5,8 @@ import (
 	"slices"
 )
 
-// Deliver is what the Java client's rule makes of one answer at read_committed:
-// the offsets that it hands to the application (CompletedFetch in Kafka's
-// clients).
+// Deliver returns the offsets that the Java consumer would deliver from a
+// read_committed response. It follows Kafka's CompletedFetch.
 func Deliver(list []Entry, batches []Batch, fetchOffset int64) ([]int64, error) {
 	waiting := slices.SortedFunc(slices.Values(list), func(x, y Entry) int { return cmp.Compare(x.FirstOffset, y.FirstOffset) })
 	aborted := map[int64]bool{}

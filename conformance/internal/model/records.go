@@ -10,22 +10,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Record is a record of a batch.
+// Record is a decoded record.
 type Record struct {
 	Offset    int64
-	Timestamp int64 // milliseconds since the epoch
+	Timestamp int64 // Unix milliseconds
 	Key       []byte
 	Value     []byte
 	Headers   []kmsg.Header
 }
 
-// maxDecompressed bounds what one batch may decompress to, in bytes. What the
-// checker writes is far below. Decoded, a byte of small records or headers takes
-// up to 20.
+// maxDecompressed limits the decompressed size of a batch, in bytes. The
+// checker's own batches are much smaller. Decoding small records or headers can
+// take up to 20 times their encoded size in memory.
 const maxDecompressed = 16 << 20
 
-// Records decodes the records, whose offsets ascend within the batch's. Keys and values alias the batch's bytes, or
-// what these decompressed to.
+// Records decodes the records and verifies that their offsets ascend within the
+// batch's range. Keys and values alias Raw or the decompressed data.
 func (b *Batch) Records() ([]Record, error) {
 	raw := b.Raw[headerBytes:]
 	if b.Codec() != 0 {
@@ -44,7 +44,7 @@ func (b *Batch) Records() ([]Record, error) {
 		}
 		offset := b.Base + int64(record.OffsetDelta)
 		if offset < least || offset > b.Last {
-			return records, fmt.Errorf("record %d: offset %d, want one in %d..%d", i, offset, least, b.Last)
+			return records, fmt.Errorf("record %d: offset %d is outside %d..%d", i, offset, least, b.Last)
 		}
 		least = offset + 1
 		timestamp := b.BaseTimestamp + record.TimestampDelta64
@@ -64,9 +64,9 @@ func (b *Batch) Records() ([]Record, error) {
 	return records, nil
 }
 
-// Offsets are the offsets of the records, ascending. A batch that compaction
-// did not touch has a record for each of its offsets, and is not decoded unless
-// it is compressed: a few bytes may then claim millions of records.
+// Offsets returns the record offsets in ascending order. It skips decoding for
+// an uncompressed batch without compaction gaps. A compressed batch is always
+// decoded, because a few bytes can declare millions of records.
 func (b *Batch) Offsets() ([]int64, error) {
 	if b.Codec() == 0 && int64(b.Count) == b.Last-b.Base+1 {
 		offsets := make([]int64, b.Count)
@@ -86,11 +86,11 @@ func (b *Batch) Offsets() ([]int64, error) {
 func nextRecord(raw []byte) (record kmsg.Record, rest []byte, err error) {
 	size, n := binary.Varint(raw)
 	if n <= 0 || size < 0 || size > int64(len(raw)-n) {
-		return record, nil, errors.New("its length does not fit")
+		return record, nil, errors.New("invalid record length")
 	}
 	end := n + int(size)
 	if claimsHeaders(raw[n:end]) {
-		return record, nil, errors.New("it claims more headers than its bytes hold")
+		return record, nil, errors.New("header count exceeds the record size")
 	}
 	if err := record.UnsafeReadFrom(raw[:end]); err != nil {
 		return record, nil, err
@@ -98,12 +98,13 @@ func nextRecord(raw []byte) (record kmsg.Record, rest []byte, err error) {
 	return record, raw[end:], nil
 }
 
-// headerLeast is what a header takes at least: the lengths of its key and value.
+// minRecordHeaderSize is one byte each for the key length and the value length.
 const headerLeast = 2
 
-// claimsHeaders reports whether a record, without its length, claims more headers
-// than its bytes can hold: the decoder makes room for all of them before it reads
-// one. Anything else that is wrong is for the decoder to find.
+// headerCountTooLarge reports whether a record body, excluding its length
+// prefix, declares more headers than could fit in it. The check is needed
+// because kmsg allocates all headers before reading any. Other errors are left
+// to kmsg.
 func claimsHeaders(body []byte) bool {
 	next := func() int64 {
 		v, n := binary.Varint(body)
@@ -121,12 +122,12 @@ func claimsHeaders(body []byte) bool {
 	return claimed > int64(len(body)/headerLeast)
 }
 
-// decompressor is a kgo client's own, since only a client's is bounded. The
-// client has dialed nothing.
+// decompressor is taken from a kgo client, which is the only way to get one with
+// a size limit. The client never connects.
 var decompressor = sync.OnceValue(func() kgo.Decompressor {
 	client, err := kgo.NewClient(kgo.MaxDecompressBatchBytes(maxDecompressed))
 	if err != nil {
-		panic(err) // the one option is a constant
+		panic(err) // unreachable: the only option is a valid constant
 	}
 	defer client.Close()
 	return client.OptValue(kgo.WithDecompressor).(kgo.Decompressor)

@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-func TestRecordsInEachCodec(t *testing.T) {
+func TestRecordsDecodesEveryCodec(t *testing.T) {
 	for _, c := range batchtest.Codecs() {
 		t.Run(c.String(), func(t *testing.T) {
 			got, tail, problem := model.Parse(batchtest.Data(5, 7).Codec(c).Bytes())
@@ -32,7 +32,7 @@ func TestRecordsInEachCodec(t *testing.T) {
 	}
 }
 
-func TestTimestampsOfTheBroker(t *testing.T) {
+func TestLogAppendTime(t *testing.T) {
 	got, _, problem := model.Parse(batchtest.Data(0, 1).LogAppendTime(7).Bytes())
 	require.Nil(t, problem)
 	records, err := got[0].Records()
@@ -41,7 +41,7 @@ func TestTimestampsOfTheBroker(t *testing.T) {
 	require.EqualValues(t, 7, records[1].Timestamp)
 }
 
-func TestWrittenBatchesReadBack(t *testing.T) {
+func TestEncodeRoundTrip(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_000)
 	for _, codec := range []kgo.CompressionCodec{
 		kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
@@ -70,15 +70,15 @@ func TestWrittenBatchesReadBack(t *testing.T) {
 	}
 }
 
-// A few bytes may stand for gigabytes. They are refused without ever taking the
-// memory.
-func TestBombsDoNotGoOff(t *testing.T) {
+// A small payload can expand to gigabytes. Records must reject it without
+// allocating the decompressed size.
+func TestDecompressionBombsAreRejected(t *testing.T) {
 	const size = 1 << 30
 	plain := make([]byte, size/16)
 	for _, c := range []batchtest.Codec{batchtest.Gzip, batchtest.LZ4, batchtest.Snappy, batchtest.Xerial, batchtest.Zstd, batchtest.ZstdStream} {
 		t.Run(c.String(), func(t *testing.T) {
 			payload := c.Compress(append(plain, 0))
-			if c != batchtest.Snappy { // frames may follow one another
+			if c != batchtest.Snappy { // the framed formats can be concatenated
 				payload = bytes.Repeat(payload, 16)
 			}
 			raw := batchtest.Data(0, 0).Codec(c).Payload(payload).Bytes()
@@ -89,27 +89,29 @@ func TestBombsDoNotGoOff(t *testing.T) {
 			_, err := got[0].Records()
 			runtime.ReadMemStats(&after)
 			require.Error(t, err)
-			// A buffer that grows is allocated several times over.
+			// The limit leaves room for a growing buffer to be reallocated several
+			// times.
 			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(size), "bytes allocated")
 		})
 	}
 }
 
-// atTheLastOffset is a batch after which there is no offset.
+// batchAtMaxOffset returns a batch at offset math.MaxInt64.
 func atTheLastOffset() batchtest.Batch {
 	return batchtest.Data(0, 0).Set(0, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff)
 }
 
-// What a header claims is refused before anything is made or gone through for it.
-func TestClaimsTakeNeitherMemoryNorTime(t *testing.T) {
+// Parse must reject these headers before any code allocates or loops based on
+// their values.
+func TestParseRejectsImpossibleHeaders(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		batch batchtest.Batch
 		want  string
 	}{
-		{"records beyond the bytes", batchtest.Data(0, 0).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32), "2147483647 records in 19 bytes"},
-		{"records beyond what may be decompressed", batchtest.Data(0, 0).Codec(batchtest.Zstd).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32), "2147483647 records in 16777216 bytes"},
-		{"the last of all offsets", atTheLastOffset(), "last offset delta 0"},
+		{"count exceeds the batch size", batchtest.Data(0, 0).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32), "header declares 2147483647 records in 19 bytes"},
+		{"count exceeds the decompression limit", batchtest.Data(0, 0).Codec(batchtest.Zstd).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32), "header declares 2147483647 records in 16777216 bytes"},
+		{"next offset overflows", atTheLastOffset(), "invalid last offset delta 0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, _, problem := model.Parse(c.batch.Bytes())
@@ -120,9 +122,9 @@ func TestClaimsTakeNeitherMemoryNorTime(t *testing.T) {
 	}
 }
 
-// A compressed batch may claim as many records as could be decompressed. It has
-// the offsets of those that are there.
-func TestOffsetsOfCompressedBatchesAreNotClaims(t *testing.T) {
+// Parse cannot verify the record count of a compressed batch, so Offsets must
+// return only the records that are present.
+func TestOffsetsDecodesCompressedBatches(t *testing.T) {
 	got, _, problem := model.Parse(batchtest.Data(5, 7).Codec(batchtest.Zstd).ClaimLastOffsetDelta(999_999).ClaimCount(1_000_000).Bytes())
 	require.Nil(t, problem)
 	offsets, err := got[0].Offsets()
@@ -130,9 +132,9 @@ func TestOffsetsOfCompressedBatchesAreNotClaims(t *testing.T) {
 	require.Equal(t, []int64{5, 6, 7}, offsets)
 }
 
-// A record that claims a header for each of its bytes is refused before room is
-// made for these. As many headers as its bytes hold are read.
-func TestHeadersAreNotMadeForClaims(t *testing.T) {
+// The largest header count that fits in the record is accepted. One more is
+// rejected before the headers are allocated.
+func TestRecordHeaderCountLimit(t *testing.T) {
 	const size = 1 << 20
 	record := func(headers int64) []byte {
 		body := []byte{0, 0, 0, 1, 1} // attributes, deltas, no key, no value
@@ -149,5 +151,5 @@ func TestHeadersAreNotMadeForClaims(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, records[0].Headers, size/2)
 	_, err = read(size/2 + 1)
-	require.ErrorContains(t, err, "more headers than its bytes hold")
+	require.ErrorContains(t, err, "header count exceeds the record size")
 }

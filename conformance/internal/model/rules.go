@@ -1,18 +1,17 @@
 package model
 
-// Rule is one invariant over single answers.
+// Rule is an invariant of a single Fetch response.
 type Rule struct {
 	Name string
-	// Applies reports whether an answer says anything about the invariant.
+	// Applies reports whether the invariant is relevant to a response.
 	Applies func(*View) bool
-	// Judge returns the breaches. The log may be nil unless NeedsLog.
+	// Judge returns the violations. The log may be nil unless NeedsLog is set.
 	Judge    func(*View, *Log) []Breach
 	NeedsLog bool
 }
 
-// Rules are the invariants over single answers, in order. U1 (under load) and
-// U10 compare answers, see [History]; U9 judges a log; U12 holds ListOffsets
-// against Fetch, see [U12].
+// Rules lists the invariants of a single response, in order. For the others, see
+// [MonotonicityChecker] (U10, and U1 under load), [U9] and [U12].
 var Rules = []Rule{
 	{"U1", quiet, alone(U1), false},
 	{"U2", quiet, alone(U2), false},

@@ -2,7 +2,8 @@ package model
 
 import "fmt"
 
-// U1 judges the three bounds of a quiet partition.
+// U1 checks that log start offset <= LSO <= high watermark on a quiescent
+// partition.
 func U1(v *View) []Breach {
 	if !v.Quiet {
 		return nil
@@ -11,21 +12,22 @@ func U1(v *View) []Breach {
 	missing := high < 0 || v.Isolation == ReadCommitted && lso < 0 || v.Version >= 5 && start < 0
 	stable := lso
 	if v.Isolation == ReadUncommitted {
-		stable = high // brokers differ in what they say of the LSO to a reader who did not ask for it
+		stable = high // brokers differ in the LSO they report at read_uncommitted
 	}
 	if !missing && start <= stable && stable <= high {
 		return nil
 	}
 	return []Breach{{
 		Invariant: "U1", Severity: Failure, Offset: lso,
-		Requirement: "log start offset <= last stable offset <= high watermark, all of them known",
-		Consequence: "lag and end offsets that clients work out from these are wrong; readers may wait for ever",
+		Requirement: "log start offset <= last stable offset <= high watermark, and all three are reported",
+		Consequence: "clients compute wrong lag and end offsets, and consumers may wait forever",
 		Expected:    "start <= LSO <= HW",
 		Observed:    fmt.Sprintf("start %d, LSO %d, HW %d", start, lso, high),
 	}}
 }
 
-// U2 judges that a quiet partition gives nothing that is not decided.
+// U2 checks that a quiescent partition returns no batch at or above the LSO, or
+// the high watermark at read_uncommitted.
 func U2(v *View) []Breach {
 	if !v.Quiet {
 		return nil
@@ -38,18 +40,18 @@ func U2(v *View) []Breach {
 		if b := &v.Batches[i]; b.Last >= limit {
 			return []Breach{{
 				Invariant: "U2", Severity: Failure, Offset: b.Base,
-				Requirement: "an answer holds no batch at or above the bound of its isolation level",
-				Consequence: "readers at read_committed get records of transactions that may still be aborted",
+				Requirement: "a response contains no batch at or above the last stable offset (the high watermark at read_uncommitted)",
+				Consequence: "read_committed consumers receive records of transactions that may still abort",
 				Expected:    fmt.Sprintf("last offset of every batch < %s %d", name, limit),
-				Observed:    fmt.Sprintf("a batch %d..%d", b.Base, b.Last),
+				Observed:    fmt.Sprintf("batch %d..%d", b.Base, b.Last),
 			}}
 		}
 	}
 	return nil
 }
 
-// U2b judges, also under load, that an open transaction holds everything back
-// from its first record on.
+// U2b checks that neither the LSO nor the returned batches pass the first offset
+// of an open transaction. Unlike U2, it also applies under load.
 func U2b(v *View) []Breach {
 	if v.Isolation != ReadCommitted {
 		return nil
@@ -62,8 +64,8 @@ func U2b(v *View) []Breach {
 		breach := Breach{
 			Invariant: "U2b", Severity: Failure, Offset: open.First,
 			Requirement: "while a transaction is open, nothing at or above its first offset is stable",
-			Consequence: "readers at read_committed get records of a transaction that may still be aborted",
-			Expected: fmt.Sprintf("LSO <= %d and no batch from there on (pid %d has been open there since before the request)",
+			Consequence: "read_committed consumers receive records of a transaction that may still abort",
+			Expected: fmt.Sprintf("LSO <= %d and no batch at or above that offset (pid %d opened a transaction there before the request)",
 				open.First, open.ProducerID),
 		}
 		if v.LastStableOffset > open.First {
@@ -72,7 +74,7 @@ func U2b(v *View) []Breach {
 			continue
 		}
 		if n := len(v.Batches); n > 0 && v.Batches[n-1].Last >= open.First {
-			breach.Observed = fmt.Sprintf("a batch %d..%d", v.Batches[n-1].Base, v.Batches[n-1].Last)
+			breach.Observed = fmt.Sprintf("batch %d..%d", v.Batches[n-1].Base, v.Batches[n-1].Last)
 			out = append(out, breach)
 		}
 	}

@@ -8,39 +8,39 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// U7 judges the shape of the bytes.
+// U7 checks that the batches are well formed and in offset order.
 func U7(v *View) []Breach {
 	breach := func(offset int64, expected, observed string) []Breach {
 		return []Breach{{
 			Invariant: "U7", Severity: Failure, Offset: offset,
-			Requirement: "batches are whole and valid, ascend without overlap, and begin with the one that holds the fetch offset or lies after it",
-			Consequence: "clients stop at the batch, or read records twice or never",
+			Requirement: "batches are well formed, are in offset order without overlap, and end at or after the fetch offset",
+			Consequence: "clients fail on the batch, read duplicates or skip records",
 			Expected:    expected, Observed: observed,
 		}}
 	}
 	if v.Problem != nil {
-		return breach(v.Problem.Offset, "batches of format v2", v.Problem.Error())
+		return breach(v.Problem.Offset, "v2 record batches", v.Problem.Error())
 	}
 	next := v.FetchOffset
 	for i := range v.Batches {
 		b := &v.Batches[i]
 		switch {
 		case !b.CRCValid:
-			return breach(b.Base, "a valid CRC", fmt.Sprintf("the CRC of batch %d..%d is wrong", b.Base, b.Last))
+			return breach(b.Base, "a valid CRC", fmt.Sprintf("CRC mismatch in batch %d..%d", b.Base, b.Last))
 		case b.Last < next:
-			return breach(b.Base, fmt.Sprintf("a batch that ends at or after %d", next), fmt.Sprintf("a batch %d..%d", b.Base, b.Last))
+			return breach(b.Base, fmt.Sprintf("a batch that ends at or after %d", next), fmt.Sprintf("batch %d..%d", b.Base, b.Last))
 		case i > 0 && b.Base < next:
-			return breach(b.Base, fmt.Sprintf("a batch that begins at or after %d", next), fmt.Sprintf("a batch %d..%d", b.Base, b.Last))
+			return breach(b.Base, fmt.Sprintf("a batch that begins at or after %d", next), fmt.Sprintf("batch %d..%d", b.Base, b.Last))
 		}
 		if _, err := b.Records(); err != nil {
-			return breach(b.Base, "records that decode", fmt.Sprintf("in batch %d..%d: %v", b.Base, b.Last, err))
+			return breach(b.Base, "well-formed records", fmt.Sprintf("in batch %d..%d: %v", b.Base, b.Last, err))
 		}
 		next = b.Last + 1
 	}
 	return nil
 }
 
-// U8 judges the control batches.
+// U8 checks the format of control batches.
 func U8(v *View) []Breach {
 	var out []Breach
 	for i := range v.Batches {
@@ -51,9 +51,9 @@ func U8(v *View) []Breach {
 		if what, severity := oddMarker(b); what != "" {
 			out = append(out, Breach{
 				Invariant: "U8", Severity: severity, Offset: b.Base,
-				Requirement: "a control batch has the bits, the single record, the key and the value of KIP-98",
-				Consequence: "clients that look at these fields stop, or take the marker for something else",
-				Expected:    "transactional and control bits, one record, key version 0 with type 0 or 1, a value of 6 bytes, base sequence -1, a producer ID",
+				Requirement: "a control batch has the attributes, single record, key and value that KIP-98 specifies",
+				Consequence: "clients that read these fields fail or misinterpret the marker",
+				Expected:    "transactional and control bits, one record, key version 0 with type 0 or 1, a 6-byte value, base sequence -1, a producer ID",
 				Observed:    fmt.Sprintf("%s at %d: %s", b.Kind, b.Base, what),
 			})
 		}
@@ -78,12 +78,12 @@ func oddMarker(b *Batch) (what string, severity Severity) {
 	case b.Kind == OtherControl:
 		return fmt.Sprintf("control type %d", b.Marker.Type), Warning
 	case b.Marker.ValueLength < 6:
-		return fmt.Sprintf("a value of %d bytes", b.Marker.ValueLength), Warning
+		return fmt.Sprintf("value length %d", b.Marker.ValueLength), Warning
 	}
 	return "", Fact
 }
 
-// U11 judges that a batch reads the same each time.
+// U11 checks that every batch in the response matches the log.
 func U11(v *View, l *Log) []Breach {
 	for i := range v.Batches {
 		b := &v.Batches[i]
@@ -96,21 +96,21 @@ func U11(v *View, l *Log) []Breach {
 		}
 		return []Breach{{
 			Invariant: "U11", Severity: severity, Offset: b.Base,
-			Requirement: "what lies below the high watermark never changes",
-			Consequence: "two readers, or one reader twice, see different records",
-			Expected:    fmt.Sprintf("the batch at %d as it reads at read_uncommitted", b.Base),
+			Requirement: "records below the high watermark never change",
+			Consequence: "two reads of the same offset return different records",
+			Expected:    fmt.Sprintf("the same batch at offset %d as at read_uncommitted", b.Base),
 			Observed:    observed,
 		}}
 	}
 	return nil
 }
 
-// differs compares a batch with the log's. Only what clients see counts as a
-// failure: a broker may pack the same records anew.
+// compareWithLog describes how b differs from the log. Only differences visible
+// to clients are failures, because a broker may re-encode the same records.
 func differs(b *Batch, l *Log) (Severity, string) {
 	first, ok := l.holding(b.Base)
 	if !ok {
-		return Failure, fmt.Sprintf("batch %d..%d, which the log does not have", b.Base, b.Last)
+		return Failure, fmt.Sprintf("batch %d..%d is not in the log", b.Base, b.Last)
 	}
 	if bytes.Equal(b.Raw, l.Batches[first].Raw) {
 		return Fact, ""
@@ -123,7 +123,7 @@ func differs(b *Batch, l *Log) (Severity, string) {
 	for i := first; i < len(l.Batches) && l.Batches[i].Base <= b.Last; i++ {
 		other := &l.Batches[i]
 		if b.ProducerID != other.ProducerID || b.Epoch != other.Epoch || b.Transactional() != other.Transactional() || b.Kind != other.Kind {
-			return Failure, fmt.Sprintf("batch %d..%d %s pid %d/%d, and %d..%d %s pid %d/%d in the log", b.Base, b.Last, b.Kind,
+			return Failure, fmt.Sprintf("batch %d..%d %s pid %d/%d, but the log has %d..%d %s pid %d/%d", b.Base, b.Last, b.Kind,
 				b.ProducerID, b.Epoch, other.Base, other.Last, other.Kind, other.ProducerID, other.Epoch)
 		}
 		within, err := other.Records()
@@ -134,9 +134,9 @@ func differs(b *Batch, l *Log) (Severity, string) {
 	}
 	outside := func(r Record) bool { return r.Offset < b.Base || r.Offset > b.Last }
 	if !slices.EqualFunc(mine, slices.DeleteFunc(theirs, outside), sameRecord) {
-		return Failure, fmt.Sprintf("other records in batch %d..%d", b.Base, b.Last)
+		return Failure, fmt.Sprintf("batch %d..%d has different records", b.Base, b.Last)
 	}
-	return Warning, fmt.Sprintf("the same records in other bytes in batch %d..%d", b.Base, b.Last)
+	return Warning, fmt.Sprintf("batch %d..%d has the same records in a different encoding", b.Base, b.Last)
 }
 
 func sameRecord(a, b Record) bool {
@@ -146,5 +146,5 @@ func sameRecord(a, b Record) bool {
 		})
 }
 
-// sameBytes tells null from empty: a null value is a tombstone.
+// sameBytes distinguishes null from empty, because a null value is a tombstone.
 func sameBytes(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }

@@ -6,8 +6,8 @@ import (
 	"sort"
 )
 
-// U5 judges the list by itself: no entry twice, and the entries of a producer
-// in ascending order.
+// U5 checks that abortedTransactions has no duplicates and that each producer's
+// entries are in ascending order.
 func U5(v *View) []Breach {
 	var out []Breach
 	seen := map[Entry]bool{}
@@ -18,17 +18,17 @@ func U5(v *View) []Breach {
 		case seen[e]:
 			out = append(out, Breach{
 				Invariant: "U5", Severity: Failure, Offset: e.FirstOffset,
-				Requirement: "no entry of abortedTransactions comes twice",
-				Consequence: "clients that keep entries in a queue drop the producer's next committed transaction (kgo does)",
+				Requirement: "abortedTransactions has no duplicate entries",
+				Consequence: "clients that queue the entries, such as kgo, drop the producer's next committed transaction",
 				Expected:    "one entry " + e.String(),
 				Observed:    ListString(v.List),
 			})
 		case ok && e.FirstOffset < before:
 			out = append(out, Breach{
 				Invariant: "U5", Severity: Warning, Offset: e.FirstOffset,
-				Requirement: "the entries of one producer come in ascending order",
-				Consequence: "clients that walk the list in its order may hand out aborted records",
-				Expected:    "ascending first offsets of pid " + fmt.Sprint(e.ProducerID),
+				Requirement: "each producer's abortedTransactions entries are in ascending order",
+				Consequence: "clients that do not sort the entries may deliver aborted records",
+				Expected:    "ascending first offsets for pid " + fmt.Sprint(e.ProducerID),
 				Observed:    ListString(v.List),
 			})
 		}
@@ -38,15 +38,16 @@ func U5(v *View) []Breach {
 	return out
 }
 
-// U6 judges that a reader who did not ask for the list gets none.
+// U6 checks that a read_uncommitted response lists no aborted transactions. An
+// empty list in place of null is only informational.
 func U6(v *View) []Breach {
 	if v.Isolation != ReadUncommitted || v.ListNull {
 		return nil
 	}
 	b := Breach{
 		Invariant: "U6", Severity: Fact, Offset: -1,
-		Requirement: "an answer at read_uncommitted has no list",
-		Consequence: "clients that apply the list whatever they asked for drop records (kgo did)",
+		Requirement: "abortedTransactions is null at read_uncommitted",
+		Consequence: "clients that apply abortedTransactions at any isolation level, as kgo once did, drop records",
 		Expected:    "null",
 		Observed:    ListString(v.List),
 	}
@@ -56,7 +57,7 @@ func U6(v *View) []Breach {
 	return []Breach{b}
 }
 
-// U3 judges that every aborted batch in view is covered by the list.
+// U3 checks that abortedTransactions covers every aborted batch in the response.
 func U3(v *View, l *Log) []Breach {
 	if v.Isolation != ReadCommitted {
 		return nil
@@ -78,18 +79,18 @@ func U3(v *View, l *Log) []Breach {
 		run := l.Run(at)
 		out = append(out, Breach{
 			Invariant: "U3", Severity: Failure, Offset: b.Base,
-			Requirement: "every aborted batch in an answer is covered by an entry of abortedTransactions",
-			Consequence: "clients hand out records of an aborted transaction",
+			Requirement: "every aborted batch in a response is covered by an abortedTransactions entry",
+			Consequence: "clients deliver records of an aborted transaction",
 			Expected:    fmt.Sprintf("fetch at %d: an entry %s", v.FetchOffset, Entry{run.ProducerID, run.First}),
-			Observed:    fmt.Sprintf("%s, with the aborted batch %d..%d in view", listOrNull(v), b.Base, b.Last),
+			Observed:    fmt.Sprintf("%s, but the response contains aborted batch %d..%d", listOrNull(v), b.Base, b.Last),
 		})
 	}
 	return out
 }
 
-// covered reports whether an entry is in force at a batch: it begins at or
-// before the batch's last offset, and after the producer's abort marker before.
-// firsts are the first offsets of the producer's entries, ascending.
+// covered reports whether a listed transaction starts after the producer's
+// previous abort marker and no later than b's last offset. firstOffsets holds
+// the first offsets listed for the producer, in ascending order.
 func covered(firsts []int64, b *Batch, l *Log) bool {
 	before := int64(-1)
 	markers := l.Markers(b.ProducerID)
@@ -103,8 +104,8 @@ func covered(firsts []int64, b *Batch, l *Log) bool {
 	return k < len(firsts) && firsts[k] <= b.Last
 }
 
-// U4 judges that every entry stands for an aborted transaction that matters to
-// this answer.
+// U4 checks that every abortedTransactions entry matches a transaction whose
+// abort marker is at or after the fetch offset.
 func U4(v *View, l *Log) []Breach {
 	if v.Isolation != ReadCommitted {
 		return nil
@@ -112,7 +113,7 @@ func U4(v *View, l *Log) []Breach {
 	var out []Breach
 	for _, e := range v.List {
 		if e.FirstOffset >= l.End {
-			continue // beyond what was read: nothing to hold it against
+			continue // beyond the log snapshot, so it cannot be checked
 		}
 		want, ok := rightEntry(v, l, e)
 		if ok {
@@ -129,21 +130,21 @@ func U4(v *View, l *Log) []Breach {
 	return out
 }
 
-// rightEntry looks for the aborted transaction that an entry stands for: the
-// one that the producer's next marker ended.
+// validateAbortedTxn reports whether e matches the transaction that the
+// producer's next marker aborts. If not, want describes the expected entry.
 func rightEntry(v *View, l *Log, e Entry) (want string, ok bool) {
-	none := fmt.Sprintf("no entry of pid %d", e.ProducerID)
-	below := e.FirstOffset < l.Start // where it began has been deleted
+	none := fmt.Sprintf("no entry for pid %d", e.ProducerID)
+	below := e.FirstOffset < l.Start
 	if at, isBatch := l.Find(e.FirstOffset); below && l.Whole || isBatch && l.Batches[at].Control() {
 		return none, false
 	}
 	if below && v.FetchOffset < l.Start {
-		return "", true // its marker may have been deleted since: nothing to hold it against
+		return "", true // cannot be checked: the marker may have been deleted after the response
 	}
 	m, ok := l.nextMarker(e.ProducerID, max(e.FirstOffset, l.Start-1))
 	if !ok {
-		// The marker may have been in the broker's log, and not yet below the
-		// high watermark up to which this log was read.
+		// The broker may have appended the marker above the high watermark of the
+		// log snapshot.
 		run := l.openRun(e.ProducerID)
 		return none, !v.Quiet && run != nil && (below || run.First == e.FirstOffset)
 	}
@@ -155,14 +156,14 @@ func rightEntry(v *View, l *Log, e Entry) (want string, ok bool) {
 	case below, run != nil && run.First == e.FirstOffset:
 		return "", true
 	case run == nil:
-		return none, false // a marker of a transaction without data here
+		return none, false // the marker's transaction has no data in this partition
 	}
 	return Entry{e.ProducerID, run.First}.String(), false
 }
 
 func listOrNull(v *View) string {
 	if v.ListNull {
-		return "no list"
+		return "null abortedTransactions"
 	}
 	return ListString(v.List)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// listScript writes a log batch by batch; no bytes are behind it.
+// logBuilder builds a log from batch headers, without record data.
 type listScript struct {
 	batches []Batch
 	next    int64
@@ -34,7 +34,7 @@ func (s *listScript) end(producerID int64, kind Kind) {
 
 func (s *listScript) log() *Log { return NewLog(Partition{"t", 0}, 0, s.next, s.batches) }
 
-// randomListLog is a log of many producers' transactions, all of them ended.
+// randomLog returns a log of completed transactions from four producers.
 func randomListLog(r *rand.Rand, steps int) *Log {
 	var s listScript
 	for range steps {
@@ -55,7 +55,7 @@ func randomListLog(r *rand.Rand, steps int) *Log {
 	return s.log()
 }
 
-// neededSlowly asks of each transaction whether one of its batches is there.
+// naiveRequiredAborts is a linear-scan reference for Log.RequiredAborts.
 func neededSlowly(l *Log, from, to int64) (out []Entry) {
 	for _, r := range l.Runs {
 		inside := slices.ContainsFunc(r.Batches, func(i int) bool { return l.Batches[i].Last >= from && l.Batches[i].Base < to })
@@ -66,7 +66,7 @@ func neededSlowly(l *Log, from, to int64) (out []Entry) {
 	return out
 }
 
-// coveredSlowly walks the whole log for the abort marker before the batch.
+// naiveCovered is a linear-scan reference for covered.
 func coveredSlowly(list []Entry, l *Log, i int) bool {
 	before := int64(-1)
 	for k := range i {
@@ -79,7 +79,7 @@ func coveredSlowly(list []Entry, l *Log, i int) bool {
 	})
 }
 
-func TestListRulesAgreeWithASlowReading(t *testing.T) {
+func TestAbortedRulesMatchNaiveReference(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		l := randomListLog(r, 60)
@@ -108,12 +108,12 @@ func TestListRulesAgreeWithASlowReading(t *testing.T) {
 		for _, b := range U3(v, l) {
 			got = append(got, b.Offset)
 		}
-		require.Equal(t, want, got, "%s by %s", l, ListString(list))
+		require.Equal(t, want, got, "log %s, aborted transactions %s", l, ListString(list))
 	}
 }
 
-// A range between two batches of a transaction holds none of its data.
-func TestLogNeededLooksAtBatches(t *testing.T) {
+// A range between two batches of a transaction does not require an entry.
+func TestRequiredAbortsSkipsGaps(t *testing.T) {
 	var s listScript
 	s.data(7, 1) // 0
 	s.plain(4)   // 1..4
@@ -130,12 +130,13 @@ func TestLogNeededLooksAtBatches(t *testing.T) {
 	require.Empty(t, l.Allowed(7))
 }
 
-func TestListStringIsBounded(t *testing.T) {
+func TestFormatAbortedTxnsTruncates(t *testing.T) {
 	require.Equal(t, "[{pid 1, first 2}]", ListString([]Entry{{1, 2}}))
 	require.Contains(t, ListString(make([]Entry, 20)), "{pid 0, first 0} and 4 more]")
 }
 
-// abortedLog is a log of n aborted transactions of one record by one producer.
+// abortedLog returns a log of n single-record aborted transactions from one
+// producer.
 func abortedLog(n int) *Log {
 	var s listScript
 	for range n {
@@ -145,9 +146,9 @@ func abortedLog(n int) *Log {
 	return s.log()
 }
 
-// Long lists are judged in time that hardly grows faster than they do, right
-// and wrong ones: 8 times the list takes less than 32 times as long.
-func TestListRulesStayFast(t *testing.T) {
+// Checking a list 8 times as long must take less than 32 times as long, whether
+// its entries are valid or not.
+func TestAbortedRulesAreSubquadratic(t *testing.T) {
 	judge := func(n int) time.Duration {
 		l := abortedLog(n)
 		right := l.Allowed(0)
@@ -165,7 +166,7 @@ func TestListRulesStayFast(t *testing.T) {
 		return time.Since(begin)
 	}
 	few, many := time.Hour, time.Hour
-	for round := 0; round < 3 || many >= 32*few && round < 20; round++ { // others may be busy
+	for round := 0; round < 3 || many >= 32*few && round < 20; round++ { // retry on a loaded machine
 		few, many = min(few, judge(500)), min(many, judge(4000))
 	}
 	require.Less(t, many, 32*few, "500 entries take %v", few)

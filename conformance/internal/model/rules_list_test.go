@@ -2,8 +2,8 @@ package model_test
 
 import "testing"
 
-// twoProducers is the log that most cases of the list use: producer 8 aborts
-// inside a transaction of producer 7, which commits.
+// twoProducers is a log in which producer 8 aborts while producer 7 has an open
+// transaction, which later commits.
 const twoProducers = `
 	batch  0-1 producer=7 txn
 	batch  2   producer=8 txn
@@ -12,7 +12,7 @@ const twoProducers = `
 	commit 5   producer=7
 `
 
-// again is one producer whose transactions commit and abort by turns.
+// alternating is a log in which one producer alternates commits and aborts.
 const again = `
 	batch  0-1 producer=7 txn
 	commit 2   producer=7
@@ -31,37 +31,37 @@ func TestAbortedBatchesAreCovered(t *testing.T) {
 	check(t, []judgement{
 		{name: "listed", log: twoProducers, answer: "aborted producer=8 first=2" + twoProducers},
 		{name: "not listed", log: twoProducers, answer: twoProducers, want: "U3, U13"},
-		{name: "no list at all", log: twoProducers, answer: "aborted null" + twoProducers, want: "U3, U13"},
+		{name: "null list", log: twoProducers, answer: "aborted null" + twoProducers, want: "U3, U13"},
 		{name: "the wrong producer listed", log: twoProducers, answer: "aborted producer=7 first=0" + twoProducers, want: "U3, U4, U13"},
-		{name: "listed from behind the batch", log: twoProducers, answer: "aborted producer=8 first=3" + twoProducers, want: "U3, U4, U13"},
-		{name: "listed from before the batch", log: twoProducers, answer: "aborted producer=8 first=1" + twoProducers, want: "U4"},
+		{name: "first offset after the batch", log: twoProducers, answer: "aborted producer=8 first=3" + twoProducers, want: "U3, U4, U13"},
+		{name: "first offset before the batch", log: twoProducers, answer: "aborted producer=8 first=1" + twoProducers, want: "U4"},
 		{
-			name: "only the first of two runs listed", log: again, answer: "aborted producer=7 first=3" + again,
+			name: "only the first of two transactions listed", log: again, answer: "aborted producer=7 first=3" + again,
 			want: "U3, U13",
 		},
 		{
-			name: "only the second of two runs listed", log: again, answer: "aborted producer=7 first=9" + again,
+			name: "only the second of two transactions listed", log: again, answer: "aborted producer=7 first=9" + again,
 			want: "U3, U13",
 		},
 		{
-			name: "both runs listed", log: again, answer: "aborted producer=7 first=3\naborted producer=7 first=9" + again,
+			name: "both transactions listed", log: again, answer: "aborted producer=7 first=3\naborted producer=7 first=9" + again,
 		},
 		{
-			name: "the marker lies outside the answer", log: twoProducers,
+			name: "marker beyond the response", log: twoProducers,
 			answer: `aborted producer=8 first=2
 				hw 6
 				batch 0-1 producer=7 txn
 				batch 2   producer=8 txn`,
 		},
 		{
-			name: "the marker lies outside the answer, and nothing is listed", log: twoProducers,
+			name: "marker beyond the response, not listed", log: twoProducers,
 			answer: `hw 6
 				batch 0-1 producer=7 txn
 				batch 2   producer=8 txn`,
 			want: "U3, U13",
 		},
 		{
-			name: "the transaction began before the answer", log: again,
+			name: "transaction starts before the fetch offset", log: again,
 			answer: `fetch 5
 				aborted producer=7 first=3
 				hw 13
@@ -69,7 +69,7 @@ func TestAbortedBatchesAreCovered(t *testing.T) {
 				abort 6 producer=7`,
 		},
 		{
-			name: "the fetch begins inside an aborted batch", log: again,
+			name: "fetch offset inside an aborted batch", log: again,
 			answer: `fetch 4
 				aborted producer=7 first=3
 				hw 13
@@ -78,7 +78,7 @@ func TestAbortedBatchesAreCovered(t *testing.T) {
 				abort 6   producer=7`,
 		},
 		{
-			name: "the fetch begins inside an aborted batch that nothing covers", log: again,
+			name: "fetch offset inside an aborted batch, not listed", log: again,
 			answer: `fetch 4
 				hw 13
 				batch 3-4 producer=7 txn
@@ -86,50 +86,50 @@ func TestAbortedBatchesAreCovered(t *testing.T) {
 				abort 6   producer=7`,
 			want: "U3, U13",
 		},
-		{name: "nothing is wanted of read_uncommitted", log: twoProducers, answer: "aborted null" + twoProducers, uncommitted: true},
+		{name: "not required at read_uncommitted", log: twoProducers, answer: "aborted null" + twoProducers, uncommitted: true},
 	})
 }
 
-func TestEntriesAreRight(t *testing.T) {
+func TestListedTransactionsAreAborted(t *testing.T) {
 	const rest = `
 		hw 13
 		batch  7   producer=7 txn
 		commit 8   producer=7
 	`
 	check(t, []judgement{
-		{name: "a list trimmed to the answer", log: again, answer: "fetch 7" + rest},
-		{name: "an entry beyond the data", log: again, answer: "fetch 7\naborted producer=7 first=9" + rest},
+		{name: "list trimmed to the response", log: again, answer: "fetch 7" + rest},
+		{name: "entry beyond the returned batches", log: again, answer: "fetch 7\naborted producer=7 first=9" + rest},
 		{
-			name: "an entry kept after its marker", log: again,
+			name: "fetch offset after the abort marker", log: again,
 			answer: "fetch 7\naborted producer=7 first=3" + rest, want: "U4, U13",
 		},
 		{
-			name: "an entry at its own marker", log: again,
+			name: "fetch offset at the abort marker", log: again,
 			answer: "fetch 6\naborted producer=7 first=3\nabort 6 producer=7" + rest,
 		},
 		{
-			name: "an entry of a committed transaction", log: again,
+			name: "committed transaction listed", log: again,
 			answer: "fetch 7\naborted producer=7 first=7" + rest, want: "U4, U13",
 		},
 		{
-			name: "an entry of a producer that is not in the log", log: again,
+			name: "unknown producer listed", log: again,
 			answer: "fetch 7\naborted producer=9 first=7" + rest, want: "U4",
 		},
 		{
-			name: "an entry at a marker", log: again,
+			name: "first offset at a marker", log: again,
 			answer: "fetch 7\naborted producer=7 first=8" + rest, want: "U4",
 		},
 		{
-			name: "an entry that begins before the log did", log: again,
+			name: "negative first offset", log: again,
 			answer: "fetch 7\naborted producer=7 first=-1" + rest, want: "U4, U13",
 		},
 		{
-			name: "an entry one offset late", log: again,
+			name: "first offset one too high", log: again,
 			answer: "fetch 3\naborted producer=7 first=4\nbatch 3-4 producer=7 txn\nbatch 5 producer=7 txn\nabort 6 producer=7\nhw 13",
 			want:   "U4",
 		},
 		{
-			name: "an entry of a transaction without data", log: `
+			name: "empty transaction listed", log: `
 				batch  0 producer=7 txn
 				commit 1 producer=7
 				abort  2 producer=8
@@ -143,7 +143,7 @@ func TestEntriesAreRight(t *testing.T) {
 			want: "U4",
 		},
 		{
-			name: "an entry of a transaction that is open", log: "batch 0\nbatch 1 producer=7 txn", quiet: true,
+			name: "open transaction listed", log: "batch 0\nbatch 1 producer=7 txn", quiet: true,
 			answer: "aborted producer=7 first=1\nlso 1\nhw 2\nbatch 0", want: "U4",
 		},
 		{
@@ -151,13 +151,13 @@ func TestEntriesAreRight(t *testing.T) {
 			answer: "aborted producer=7 first=1\nlso 1\nhw 2\nbatch 0",
 		},
 		{
-			name: "an entry above the end is not known", log: "batch 0\nbatch 1",
+			name: "entry beyond the log end is ignored", log: "batch 0\nbatch 1",
 			answer: "aborted producer=7 first=9\nhw 2\nbatch 0\nbatch 1",
 		},
 	})
 }
 
-func TestListsByThemselves(t *testing.T) {
+func TestAbortedListFormat(t *testing.T) {
 	overlapping := `
 		batch 0 producer=7 txn
 		batch 1 producer=8 txn
@@ -166,40 +166,40 @@ func TestListsByThemselves(t *testing.T) {
 		abort 4 producer=7
 	`
 	check(t, []judgement{
-		{name: "in order of the markers", log: overlapping, answer: "aborted producer=8 first=1\naborted producer=7 first=0" + overlapping},
-		{name: "in order of the first offsets", log: overlapping, answer: "aborted producer=7 first=0\naborted producer=8 first=1" + overlapping},
+		{name: "ordered by marker", log: overlapping, answer: "aborted producer=8 first=1\naborted producer=7 first=0" + overlapping},
+		{name: "ordered by first offset", log: overlapping, answer: "aborted producer=7 first=0\naborted producer=8 first=1" + overlapping},
 		{name: "a duplicate", log: overlapping, answer: "aborted producer=8 first=1\naborted producer=7 first=0\naborted producer=8 first=1" + overlapping, want: "U5"},
-		{name: "one producer's in the wrong order", log: again, answer: "aborted producer=7 first=9\naborted producer=7 first=3" + again, want: "U5 warning"},
+		{name: "one producer's entries out of order", log: again, answer: "aborted producer=7 first=9\naborted producer=7 first=3" + again, want: "U5 warning"},
 		{name: "null with nothing aborted", log: "batch 0", answer: "aborted null\nbatch 0"},
 		{name: "empty with nothing aborted", log: "batch 0"},
 		{name: "null at read_uncommitted", log: "batch 0", answer: "aborted null\nbatch 0", uncommitted: true},
-		{name: "empty at read_uncommitted", log: "batch 0", uncommitted: true, want: "U6 fact"},
-		{name: "a list at read_uncommitted", log: twoProducers, answer: "aborted producer=8 first=2" + twoProducers, uncommitted: true, want: "U6"},
+		{name: "empty at read_uncommitted", log: "batch 0", uncommitted: true, want: "U6 info"},
+		{name: "aborted transactions at read_uncommitted", log: twoProducers, answer: "aborted producer=8 first=2" + twoProducers, uncommitted: true, want: "U6"},
 	})
 }
 
-// What a client makes of an answer is judged too: some answers are wrong only
-// as a whole.
-func TestDeliveriesAreTheCommittedRecords(t *testing.T) {
+// Some responses pass every other rule and still make a client deliver the wrong
+// records.
+func TestFilteringYieldsCommittedRecords(t *testing.T) {
 	check(t, []judgement{
 		{
-			name: "a committed batch left out", log: "batch 0\nbatch 1\nbatch 2",
+			name: "committed batch omitted", log: "batch 0\nbatch 1\nbatch 2",
 			answer: "batch 0\nbatch 2", want: "U13",
 		},
 		{
-			name: "the batch of the fetch offset left out", log: "batch 0\nbatch 1\nbatch 2",
+			name: "batch at the fetch offset omitted", log: "batch 0\nbatch 1\nbatch 2",
 			answer: "batch 1\nbatch 2", want: "U13",
 		},
 		{
-			name: "aborted batches left out by the broker", log: twoProducers,
+			name: "aborted batches omitted", log: twoProducers,
 			answer: "hw 6\nbatch 0-1 producer=7 txn\nbatch 3\ncommit 5 producer=7",
 		},
 		{
-			name: "markers left out by the broker", log: "batch 0 producer=7 txn\ncommit 1 producer=7\nbatch 2",
+			name: "commit marker omitted", log: "batch 0 producer=7 txn\ncommit 1 producer=7\nbatch 2",
 			answer: "hw 3\nbatch 0 producer=7 txn\nbatch 2",
 		},
 		{
-			name: "an abort marker left out, so that the next transaction is dropped", log: again,
+			name: "omitted abort marker hides the next transaction", log: again,
 			answer: `fetch 3
 				aborted producer=7 first=3
 				hw 13
@@ -214,14 +214,13 @@ func TestDeliveriesAreTheCommittedRecords(t *testing.T) {
 			answer: "batch 0\nbatch 1 producer=7 txn", want: "U13",
 		},
 		{
-			name: "a transaction that went on after its read", log: "batch 0\nbatch 1 producer=7 txn\ncommit 2 producer=7\nbatch 3",
+			name: "transaction committed after the response", log: "batch 0\nbatch 1 producer=7 txn\ncommit 2 producer=7\nbatch 3",
 			answer: "lso 1\nhw 2\nbatch 0",
 		},
 	})
 }
 
-// A log need not begin where the partition did, and compaction leaves holes.
-func TestLogsThatLostTheirBeginning(t *testing.T) {
+func TestRulesAfterDeletionAndCompaction(t *testing.T) {
 	const inside = `
 		log-start 5
 		batch  5   producer=7 txn
@@ -236,41 +235,41 @@ func TestLogsThatLostTheirBeginning(t *testing.T) {
 		abort  6   producer=7
 	`
 	check(t, []judgement{
-		{name: "an entry below the log start", log: inside, answer: "fetch 5\naborted producer=7 first=3" + inside},
-		{name: "no entry for what is left", log: inside, answer: "fetch 5" + inside, want: "U3, U13"},
+		{name: "entry below the log start", log: inside, answer: "fetch 5\naborted producer=7 first=3" + inside},
+		{name: "partly deleted transaction not listed", log: inside, answer: "fetch 5" + inside, want: "U3, U13"},
 		{
-			name: "an entry below the log start, kept too long", log: inside,
+			name: "stale entry below the log start", log: inside,
 			answer: "fetch 7\naborted producer=7 first=3\nlog-start 5\nbatch 7 producer=7 txn\ncommit 8 producer=7", want: "U4, U13",
 		},
 		{
-			name: "an entry below the log start of another producer", log: inside,
+			name: "unknown producer listed below the log start", log: inside,
 			answer: "fetch 5\naborted producer=7 first=3\naborted producer=9 first=1" + inside, want: "U4",
 		},
 		{
-			name: "an entry whose marker was deleted after the answer", log: inside,
+			name: "marker deleted after the response", log: inside,
 			answer: "fetch 1\naborted producer=7 first=1\nlog-start 0\nlso 4\nhw 4\nbatch 1 producer=7 txn\nabort 2 producer=7\nbatch 3-4 producer=7 txn",
 		},
 		{
-			name: "an entry before a commit, whose marker was deleted after the answer", log: "log-start 7\nbatch 7 producer=7 txn\ncommit 8 producer=7",
+			name: "marker deleted after the response, next marker is a commit", log: "log-start 7\nbatch 7 producer=7 txn\ncommit 8 producer=7",
 			answer: "fetch 3\naborted producer=7 first=3\nlog-start 0\nhw 9\nbatch 3-4 producer=7 txn\nbatch 5 producer=7 txn\nabort 6 producer=7",
 		},
 		{
-			name: "an entry whose producer has no marker any more", log: "log-start 7\nbatch 7",
+			name: "all markers of the producer deleted", log: "log-start 7\nbatch 7",
 			answer: "fetch 3\naborted producer=7 first=3\nlog-start 0\nhw 8\nbatch 3-4 producer=7 txn\nbatch 5 producer=7 txn\nabort 6 producer=7",
 		},
-		{name: "an entry above the first batch that is left", log: inside, answer: "fetch 5\naborted producer=7 first=6" + inside, want: "U3, U4, U13"},
-		{name: "the log starts within a batch", log: within, answer: "fetch 4\naborted producer=7 first=3" + within},
-		{name: "the log starts within a batch that nothing covers", log: within, answer: "fetch 4" + within, want: "U3, U13"},
+		{name: "first offset after the first remaining batch", log: inside, answer: "fetch 5\naborted producer=7 first=6" + inside, want: "U3, U4, U13"},
+		{name: "log start inside a batch", log: within, answer: "fetch 4\naborted producer=7 first=3" + within},
+		{name: "log start inside a batch, not listed", log: within, answer: "fetch 4" + within, want: "U3, U13"},
 		{
-			name: "records gone from a committed batch",
+			name: "compacted committed batch",
 			log:  "batch 0-4 producer=7 txn records=1,3\ncommit 5 producer=7\nbatch 6",
 		},
 		{
-			name: "a batch without records", log: "empty 0-4 producer=7 txn\nabort 5 producer=7\nbatch 6",
+			name: "empty data batch", log: "empty 0-4 producer=7 txn\nabort 5 producer=7\nbatch 6",
 			answer: "aborted producer=7 first=0\nempty 0-4 producer=7 txn\nabort 5 producer=7\nbatch 6",
 		},
 		{
-			name: "a marker without its record", log: "batch 0\nempty 1 producer=7 txn control\nbatch 2 producer=7 txn\ncommit 3 producer=7",
+			name: "empty control batch", log: "batch 0\nempty 1 producer=7 txn control\nbatch 2 producer=7 txn\ncommit 3 producer=7",
 		},
 	})
 }

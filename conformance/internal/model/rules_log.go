@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// U9 judges the markers of a log.
+// U9 checks that no marker has a lower producer epoch than the transaction it
+// ends.
 func U9(l *Log) []Breach {
 	var out []Breach
 	for _, r := range l.Runs {
@@ -14,8 +15,8 @@ func U9(l *Log) []Breach {
 		}
 		out = append(out, Breach{
 			Invariant: "U9", Severity: Failure, Offset: r.Marker,
-			Requirement: "a marker's producer epoch is not below that of the data which it ends",
-			Consequence: "a coordinator's late marker ended a newer transaction: committed data is lost or aborted data shown",
+			Requirement: "a marker's producer epoch is at least that of the transaction it ends",
+			Consequence: "a delayed marker ends a newer transaction, so committed data is lost or aborted data is exposed",
 			Expected:    fmt.Sprintf("epoch >= %d for pid %d", r.Epoch, r.ProducerID),
 			Observed:    fmt.Sprintf("a marker at %d with epoch %d", r.Marker, r.MarkerEpoch),
 		})
@@ -23,8 +24,8 @@ func U9(l *Log) []Breach {
 	return out
 }
 
-// U13 runs a client's rule over an answer with the answer's own list, and
-// holds what it delivers against what the log says.
+// U13 filters the response as the Java consumer would and compares the result
+// with the committed records in the log.
 func U13(v *View, l *Log) []Breach {
 	if v.Isolation != ReadCommitted || len(v.Batches) == 0 || v.Problem != nil || v.FetchOffset < l.Start {
 		return nil
@@ -33,7 +34,7 @@ func U13(v *View, l *Log) []Breach {
 	got, err := Deliver(v.List, v.Batches, v.FetchOffset)
 	want, wantErr := l.Visible(v.FetchOffset, end)
 	if err != nil || wantErr != nil {
-		return nil // U7 and U11 say what is wrong with such bytes
+		return nil // U7 and U11 report corrupt records
 	}
 	got = slices.DeleteFunc(got, func(o int64) bool { return o >= end })
 	if slices.Equal(got, want) {
@@ -42,10 +43,10 @@ func U13(v *View, l *Log) []Breach {
 	extra, lost := Difference(got, want)
 	b := Breach{
 		Invariant: "U13", Severity: Failure, Offset: firstOf(extra, lost),
-		Requirement: "a client that follows the list delivers exactly the committed records",
-		Consequence: "records of aborted transactions are handed out, or committed ones vanish",
+		Requirement: "a client that filters by abortedTransactions delivers exactly the committed records",
+		Consequence: "clients deliver aborted records or lose committed records",
 		Expected:    fmt.Sprintf("fetch at %d: offsets %s", v.FetchOffset, Spans(want)),
-		Observed:    fmt.Sprintf("offsets %s by %s", Spans(got), listOrNull(v)),
+		Observed:    fmt.Sprintf("offsets %s after filtering by %s", Spans(got), listOrNull(v)),
 	}
 	if len(extra) > 0 {
 		b.Observed += "; not committed: " + Spans(extra)
@@ -56,7 +57,7 @@ func U13(v *View, l *Log) []Breach {
 	return []Breach{b}
 }
 
-// Difference is what only one of two ascending lists has.
+// Difference returns the elements unique to each of two ascending slices.
 func Difference(a, b []int64) (onlyA, onlyB []int64) {
 	i, k := 0, 0
 	for i < len(a) || k < len(b) {
@@ -74,10 +75,10 @@ func Difference(a, b []int64) (onlyA, onlyB []int64) {
 	return onlyA, onlyB
 }
 
-// spansShown bounds how many spans a line of evidence has.
+// maxRangesShown limits the offset ranges in a violation message.
 const spansShown = 12
 
-// Spans is a list of ascending offsets as text: 0..2 5 7..9.
+// Spans formats ascending offsets as ranges, for example "0..2 5 7..9".
 func Spans(offsets []int64) string {
 	if len(offsets) == 0 {
 		return "none"

@@ -8,57 +8,58 @@ const (
 	ReadCommitted   int8 = 1
 )
 
-// View is one partition of one answer to a Fetch, with what is known about the
-// moment at which it was given.
+// View is one partition of a Fetch response, together with the state that the
+// checker knew at the time.
 type View struct {
 	Partition   Partition
 	Isolation   int8
 	Version     int16
 	FetchOffset int64
 	Conn        uint64
-	Broker      int32 // who answered
-	Follower    bool  // by a broker that does not lead, as far as the asker knows
-	Elected     bool  // the leader epoch began while the asker looked on
-	LeaderEpoch int32 // of the partition, as the asker knew it when it asked; -1: not known
+	Broker      int32 // node ID of the responding broker
+	Follower    bool  // the broker is not the leader in the checker's metadata
+	Elected     bool  // the checker saw this leader epoch begin
+	LeaderEpoch int32 // leader epoch known when the request was sent, or -1
 	Sent        time.Time
 	Received    time.Time
 	Throttled   bool
 
 	ErrorCode                               int16
-	LogStartOffset, LastStableOffset, HighW int64 // -1: the version does not carry it
+	LogStartOffset, LastStableOffset, HighW int64 // -1 if absent from this Fetch version
 	List                                    []Entry
 	ListNull                                bool
 	Batches                                 []Batch
-	Tail                                    int          // bytes of a batch that was cut off
-	Problem                                 *FormatError // what made the bytes unreadable
-	Body                                    []byte       // the whole answer as it came
-	Shed                                    bool         // see [View.Bounds]
+	Tail                                    int          // size of a trailing partial batch
+	Problem                                 *FormatError // first malformed batch, if any
+	Body                                    []byte       // raw body of the whole response
+	Shed                                    bool         // see [FetchObservation.Strip]
 
-	// Quiet says that nothing was being written to the partition, and no
-	// marker was on its way, from before the request to after the answer.
+	// Quiet is true if no write or marker for the partition was in flight at any
+	// time between the request and the response.
 	Quiet bool
 
-	// Open are the transactions that had acknowledged data before the request
-	// went out and that nobody had begun to end when the answer came.
+	// Open lists the transactions that had acknowledged data before the request
+	// was sent and had not started to end when the response arrived.
 	Open []Pinned
 }
 
-// Pinned is an open transaction, by the offset of its first acknowledged batch.
+// Pinned identifies an open transaction by its producer and the offset of its
+// first acknowledged batch.
 type Pinned struct {
 	ProducerID int64
 	First      int64
 }
 
-// fencing is the first version of a Fetch that names the leader's epoch
+// minLeaderEpochVersion is the first Fetch version with CurrentLeaderEpoch
 // (KIP-320).
 const fencing = 9
 
-// Fenced reports whether the answer is surely of the leader epoch that the
-// asker knew: the request named it, and a broker in another one would have
-// refused.
+// Fenced reports whether the request carried LeaderEpoch. If so, the response is
+// from that epoch, because a broker in any other epoch rejects the request.
 func (v *View) Fenced() bool { return v.Version >= fencing && v.LeaderEpoch >= 0 }
 
-// End is one past the last offset in view; the fetch offset if there is none.
+// End returns the offset after the last batch, or the fetch offset if the
+// response has no batches.
 func (v *View) End() int64 {
 	if len(v.Batches) == 0 {
 		return v.FetchOffset
@@ -66,8 +67,9 @@ func (v *View) End() int64 {
 	return max(v.FetchOffset, v.Batches[len(v.Batches)-1].Last+1)
 }
 
-// Bounds is the view without its bytes, its list, and all batches but the last
-// one: what [History] compares, and little to keep. No rule may judge it.
+// Bounds returns a small copy of v for [MonotonicityChecker] to retain. The copy
+// omits the raw bytes, the aborted transactions and all batches but the last,
+// and must not be passed to a [Rule].
 func (v *View) Bounds() *View {
 	light := *v
 	light.Shed, light.Body, light.List, light.Batches, light.Problem = true, nil, nil, nil, nil
@@ -79,21 +81,21 @@ func (v *View) Bounds() *View {
 	return &light
 }
 
-// Severity is how bad a breach is, apart from the class of its invariant.
+// Severity grades a violation, independently of the class of its invariant.
 type Severity int8
 
-// Severities. Fact is recorded and nothing else.
+// Severities. Info is recorded but does not affect the outcome.
 const (
 	Fact Severity = iota
 	Warning
 	Failure
 )
 
-// Breach is an invariant that an answer does not hold to.
+// Breach describes a violated invariant.
 type Breach struct {
 	Invariant   string // U1 to U13
 	Severity    Severity
-	Offset      int64 // the offending one, -1 for none
+	Offset      int64 // offending offset, or -1
 	Requirement string
 	Consequence string
 	Expected    string

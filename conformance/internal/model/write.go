@@ -11,19 +11,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Write is a batch to be produced, exactly as told.
+// Write describes a batch to produce. Its fields are encoded without validation.
 type Write struct {
-	ProducerID    int64 // -1: none
+	ProducerID    int64 // -1 for none
 	Epoch         int16
 	BaseSequence  int32
 	Transactional bool
 	Values        [][]byte
-	Keys          [][]byte  // nil: none has one
-	Timestamp     time.Time // of all records; zero: now
+	Keys          [][]byte  // nil if all keys are null
+	Timestamp     time.Time // applies to all records; defaults to the current time
 	Codec         kgo.CompressionCodec
 }
 
-// Encode makes the batch's bytes.
+// Encode returns the batch in the v2 wire format.
 func (w Write) Encode() ([]byte, error) {
 	if w.Timestamp.IsZero() {
 		w.Timestamp = time.Now()
@@ -51,7 +51,7 @@ func (w Write) Encode() ([]byte, error) {
 	return raw, nil
 }
 
-// Seal writes the length and the CRC of a batch to where they belong.
+// Seal recomputes the length and CRC fields of an encoded batch in place.
 func Seal(raw []byte) {
 	binary.BigEndian.PutUint32(raw[lengthEnds-4:], uint32(len(raw)-lengthEnds))
 	binary.BigEndian.PutUint32(raw[crcAt:], crc32.Checksum(raw[crcCovers:], castagnoli))
@@ -64,8 +64,8 @@ func (w Write) encodeRecords() (out []byte) {
 		if w.Keys != nil {
 			r.Key = w.Keys[i]
 		}
-		// The length counts what follows it, and a length of 0 takes one byte:
-		// write once to know it, then again with it.
+		// Encode the record once to measure it. The length excludes the length
+		// field, which takes one byte while it is 0.
 		r.Length = int32(len(r.AppendTo(nil)) - 1)
 		out = r.AppendTo(out)
 	}

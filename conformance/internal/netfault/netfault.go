@@ -1,6 +1,8 @@
-// Package netfault is a network that fails when it is told to. Its connections
-// look at the frames of requests, above TLS, so that a fault can be aimed at
-// one request of one producer, on any cluster and without leave of its owner.
+// Package netfault injects network faults into the checker's own connections.
+//
+// It inspects request frames above the TLS layer, so a fault can target one
+// request of one producer. It works with any cluster and needs no access to the
+// brokers' hosts.
 package netfault
 
 import (
@@ -14,26 +16,26 @@ import (
 	"time"
 )
 
-// Kind is a way in which a request fails on its way.
+// Kind is a type of network fault.
 type Kind uint8
 
-// The kinds.
+// Fault kinds.
 const (
 	None  Kind = iota
-	Delay      // the request comes later
-	Stall      // the answer comes later
-	Drop       // the request is carried out, and the connection is cut instead of the answer
-	Cut        // the connection is cut within the request
-	Late       // the connection is cut, and the request arrives all the same, later
+	Delay      // delay the request
+	Stall      // delay the response
+	Drop       // deliver the request, discard the response and disconnect
+	Cut        // disconnect halfway through the request
+	Late       // disconnect the sender, then deliver the request after a delay
 )
 
-// Fault is what happens to one request.
+// Fault is a fault applied to one request.
 type Fault struct {
 	Kind Kind
-	Wait time.Duration // of Delay, Stall and Late
+	Wait time.Duration // duration of a Delay, Stall or Late fault
 }
 
-// Network makes connections. All methods may overlap.
+// Network dials connections that inject faults. It is safe for concurrent use.
 type Network struct {
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
 	late sync.WaitGroup
@@ -44,48 +46,49 @@ type Network struct {
 	done  map[Kind]int
 }
 
-// armed is a fault that waits for its request.
+// oneShot is a fault for the next matching request.
 type armed struct {
 	key   int16
 	mark  string
 	fault Fault
 }
 
-// turn is a fault for one of n requests.
+// periodic applies a fault to every nth request with an API key.
 type turn struct {
 	key     int16
 	n, seen int
 	faults  []Fault
 }
 
-// New makes a network over one that works.
+// New returns a Network that wraps the connections returned by dial.
 func New(dial func(ctx context.Context, network, address string) (net.Conn, error)) *Network {
 	return &Network{dial: dial, done: map[Kind]int{}}
 }
 
-// Arm aims a fault at the next request with a key that has a mark, such as a
-// transactional ID, in its bytes.
+// Arm applies fault to the next request that has the API key and contains
+// substring, for example a transactional ID.
 func (n *Network) Arm(key int16, mark string, fault Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.armed = append(n.armed, armed{key, mark, fault})
 }
 
-// Disarm takes back what was aimed at requests with a mark and has not met one.
+// Disarm cancels the pending faults that were armed with substring.
 func (n *Network) Disarm(mark string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.armed = slices.DeleteFunc(n.armed, func(a armed) bool { return a.mark == mark })
 }
 
-// Every lets one of n requests with a key fail, by the faults in turn.
+// Every injects a fault once per period requests with the API key, cycling
+// through faults.
 func (n *Network) Every(key int16, one int, faults ...Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.turns = append(n.turns, turn{key: key, n: one, faults: faults})
 }
 
-// Done is how many requests met a fault.
+// Done returns the number of faults injected so far.
 func (n *Network) Done() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -96,10 +99,10 @@ func (n *Network) Done() int {
 	return all
 }
 
-// Wait returns when no request is on its way any more whose sender has gone.
+// Wait blocks until all requests held back by a Late fault have finished.
 func (n *Network) Wait() { n.late.Wait() }
 
-// Dial makes a connection.
+// Dial opens a connection that is subject to the network's faults.
 func (n *Network) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := n.dial(ctx, network, address)
 	if err != nil {
@@ -108,7 +111,8 @@ func (n *Network) Dial(ctx context.Context, network, address string) (net.Conn, 
 	return &conn{Conn: c, network: n}, nil
 }
 
-// take is the fault for a request, if the bytes are a whole one.
+// take returns the fault to apply to frame. It returns the zero Fault unless
+// frame is exactly one request.
 func (n *Network) take(frame []byte) Fault {
 	if len(frame) < 8 || int(binary.BigEndian.Uint32(frame)) != len(frame)-4 {
 		return Fault{}
@@ -140,19 +144,18 @@ func (n *Network) takeArmed(key int16, frame []byte) Fault {
 	return Fault{}
 }
 
-// conn is one connection of the network.
 type conn struct {
 	net.Conn
 	network *Network
 
 	mu    sync.Mutex
-	stall time.Duration // before the next answer
-	drop  bool          // the next answer
-	cut   bool          // the sender has lost it
-	late  bool          // and it lives on without the sender
+	stall time.Duration // delay before the next response
+	drop  bool          // discard the next response
+	cut   bool          // reads return EOF
+	late  bool          // deliverLate owns the underlying connection
 }
 
-// Write sends a request, or lets it fail.
+// Write sends a request, applying any matching fault.
 func (c *conn) Write(p []byte) (int, error) {
 	f := c.network.take(p)
 	if f.Kind == Delay {
@@ -180,10 +183,11 @@ func (c *conn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// arriving bounds how long a late request takes once it is sent.
+// lateTimeout limits the round trip of a late request.
 const arriving = 5 * time.Second
 
-// arrive sends a request whose sender has gone.
+// deliverLate sends frame after wait, discards the response and closes the
+// connection.
 func (c *conn) arrive(frame []byte, wait time.Duration) {
 	defer func() { _ = c.Conn.Close() }()
 	time.Sleep(wait)
@@ -193,7 +197,7 @@ func (c *conn) arrive(frame []byte, wait time.Duration) {
 	}
 }
 
-// Read returns what is answered, unless that is lost.
+// Read reads response data, applying any pending fault.
 func (c *conn) Read(p []byte) (int, error) {
 	c.mu.Lock()
 	stall, drop, cut := c.stall, c.drop, c.cut
@@ -211,8 +215,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// Close ends the connection, unless a request is to arrive after its sender has
-// gone.
+// Close closes the connection, unless a late request needs it.
 func (c *conn) Close() error {
 	if c.isLate() {
 		return nil
@@ -220,7 +223,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// SetDeadline is for the sender's exchanges, and not for what arrives later.
+// SetDeadline sets the deadline, unless it would apply to a late request.
 func (c *conn) SetDeadline(t time.Time) error {
 	if c.isLate() {
 		return nil
@@ -234,7 +237,7 @@ func (c *conn) isLate() bool {
 	return c.late
 }
 
-// discard reads one answer and throws it away.
+// discard reads and drops one response.
 func discard(r io.Reader) error {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {

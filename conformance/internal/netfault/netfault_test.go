@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// peer answers each frame with "yes" and tells what it got.
+// peer starts a server that replies "yes" to each request and sends the request
+// body to got, or "half" if the request is truncated.
 func peer(t *testing.T) (address string, got chan string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -58,7 +59,7 @@ func TestFaults(t *testing.T) {
 	for _, k := range []struct {
 		name     string
 		fault    Fault
-		arrives  string // "" for nothing
+		arrives  string // value reported by peer
 		answered bool
 		slow     bool
 	}{
@@ -85,9 +86,9 @@ func TestFaults(t *testing.T) {
 				_, err = io.ReadFull(c, answer)
 				return err == nil
 			}
-			require.True(t, answered(26, "another one's"[:7]), "it has not the mark")
+			require.True(t, answered(26, "another"), "different substring")
 			require.Equal(t, "another", <-got)
-			require.True(t, answered(0, "one"), "it has another key")
+			require.True(t, answered(0, "one"), "different API key")
 			require.Equal(t, "one", <-got)
 			begin := time.Now()
 			require.Equal(t, k.answered, answered(26, "one"))
@@ -107,7 +108,7 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-func TestFaultsInTurn(t *testing.T) {
+func TestPeriodicFaults(t *testing.T) {
 	n := New(nil)
 	n.Every(1, 3, Fault{Kind: Drop}, Fault{Kind: Cut})
 	var kinds []Kind

@@ -11,39 +11,38 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Client holds connections to a cluster: one for each broker and lane. A lane
-// is a name that the caller makes up; requests of different lanes never wait
-// for each other.
+// Client keeps one connection per broker and lane. A lane is an arbitrary name
+// chosen by the caller. Requests on different lanes never block each other.
 type Client struct {
 	config Config
 	nextID atomic.Uint64
 	watch  func(*Exchange)
-	life   context.Context //nolint:containedctx // ends with Close, and every dialing with it
+	life   context.Context //nolint:containedctx // cancelled by Close to interrupt dials
 	end    context.CancelFunc
 
 	mu      sync.Mutex
 	conns   map[lane]*slot
 	brokers map[int32]string // addresses by node ID
-	asked   int16            // the version of ApiVersions that works, -1: not known
+	asked   int16            // last ApiVersions version that succeeded, or -1
 	closed  bool
 }
 
 type lane struct {
-	broker int32 // Bootstrap for any
+	broker int32 // node ID or Bootstrap
 	name   string
 }
 
-// slot makes those who want the same connection wait for one attempt.
+// connSlot holds a lane's connection and serializes attempts to dial it.
 type slot struct {
 	mu   sync.Mutex
 	conn *Conn
 }
 
-// Bootstrap stands for whichever bootstrap address answers.
+// Bootstrap is a broker ID that selects the first reachable seed address.
 const Bootstrap int32 = -1
 
-// New makes a client; nothing is dialed yet. watch is called with every
-// finished exchange, from the goroutine that made it; nil is fine.
+// New returns a client that connects on demand. If observe is not nil, it is
+// called after every exchange on the goroutine that sent the request.
 func New(config Config, watch func(*Exchange)) *Client {
 	if watch == nil {
 		watch = func(*Exchange) {}
@@ -55,7 +54,7 @@ func New(config Config, watch func(*Exchange)) *Client {
 	}
 }
 
-// Close ends all connections of lanes, and what is being dialed.
+// Close closes all lane connections and cancels dials in progress.
 func (c *Client) Close() {
 	c.end()
 	c.mu.Lock()
@@ -72,8 +71,8 @@ func (c *Client) Close() {
 	}
 }
 
-// Conn is the connection of a lane, made if there is none or the last one is
-// of no use any more, such as one that the broker closed for being idle.
+// Conn returns the lane's connection. It dials if the lane has no usable
+// connection, for example because the broker closed an idle one.
 func (c *Client) Conn(ctx context.Context, broker int32, name string) (*Conn, error) {
 	c.mu.Lock()
 	if c.closed {
@@ -104,7 +103,7 @@ func (c *Client) Conn(ctx context.Context, broker int32, name string) (*Conn, er
 	return conn, nil
 }
 
-// Fresh is a connection of its own, which the caller closes.
+// Fresh opens a connection that belongs to no lane. The caller must close it.
 func (c *Client) Fresh(ctx context.Context, broker int32) (*Conn, error) {
 	addresses, err := c.addresses(broker)
 	if err != nil {
@@ -131,7 +130,7 @@ func (c *Client) Fresh(ctx context.Context, broker int32) (*Conn, error) {
 	return nil, last
 }
 
-// Do sends a request on a lane's connection. The version must be set.
+// Do sends req on the lane's connection. The caller must set the request version.
 func (c *Client) Do(ctx context.Context, broker int32, name string, req kmsg.Request) *Exchange {
 	conn, err := c.Conn(ctx, broker, name)
 	if err != nil {
@@ -140,14 +139,14 @@ func (c *Client) Do(ctx context.Context, broker int32, name string, req kmsg.Req
 	return c.On(ctx, conn, req)
 }
 
-// On sends a request on a given connection.
+// On sends req on conn and passes the exchange to the observer.
 func (c *Client) On(ctx context.Context, conn *Conn, req kmsg.Request) *Exchange {
 	e := conn.Do(ctx, req)
 	c.watch(e)
 	return e
 }
 
-// Learn takes over the addresses of an answer to Metadata.
+// Learn records the broker addresses in a Metadata response.
 func (c *Client) Learn(resp *kmsg.MetadataResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -184,7 +183,8 @@ func (c *Client) learn(asked int16) {
 	c.asked = asked
 }
 
-// IsUnknown reports whether an error leaves open if the request was carried out.
+// IsUnknown reports whether the broker may have applied a request that failed
+// with err.
 func IsUnknown(err error) bool {
 	return errors.Is(err, ErrCut) || errors.Is(err, ErrTimeout) || errors.Is(err, ErrGarbage)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Conn is one connection to one broker, logged in.
+// Conn is an authenticated connection to one broker.
 type Conn struct {
 	id      uint64
 	broker  int32
@@ -23,22 +23,24 @@ type Conn struct {
 	config  *Config
 	format  *kmsg.RequestFormatter
 	ranges  Versions
-	closed  atomic.Bool // by Close
+	closed  atomic.Bool // set by Close
 
 	mu          sync.Mutex // held for a whole exchange
 	socket      net.Conn
 	reader      *bufio.Reader
 	correlation int32
-	expires     time.Time // when the login has to be renewed; zero: never
-	used        time.Time // by the last exchange
-	dead        error     // set once the stream is of no use any more
+	expires     time.Time // when to stop using the SASL session; zero means never
+	used        time.Time // end of the last exchange
+	dead        error     // first error that made the connection unusable
 }
 
-// Versions are what the broker announced when the connection was made.
+// Versions returns the API versions that the broker advertised on this
+// connection.
 func (c *Conn) Versions() Versions { return c.ranges }
 
-// usable reports whether the next request may go out. A login that is about to
-// expire (KIP-368) is not renewed; the next request gets a new connection.
+// usable reports whether the connection can send another request. A connection
+// whose SASL session is about to expire (KIP-368) is replaced rather than
+// reauthenticated.
 func (c *Conn) usable() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -49,14 +51,14 @@ func (c *Conn) usable() bool {
 }
 
 const (
-	// idle is how long nothing was asked before a connection is looked at:
-	// brokers close those that nobody uses.
+	// probeAfterIdle is the idle time after which a connection is probed before
+	// reuse, because brokers close idle connections.
 	idle = time.Second
-	// glance is how long that may take.
+	// probeTimeout is the read timeout of that probe.
 	glance = time.Millisecond
 )
 
-// look finds out whether the broker closed the connection.
+// probe marks the connection as failed if the broker has closed it.
 func (c *Conn) look() {
 	_ = c.socket.SetReadDeadline(time.Now().Add(glance))
 	_, err := c.reader.Peek(1)
@@ -67,13 +69,13 @@ func (c *Conn) look() {
 	}
 }
 
-// Close ends the connection. An exchange under way ends with ErrCut.
+// Close closes the connection. A request in flight fails with ErrDisconnected.
 func (c *Conn) Close() {
 	c.closed.Store(true)
 	_ = c.socket.Close()
 }
 
-// Do sends a request in the version it carries and waits for the answer.
+// Do sends req at the version set on it and waits for the response.
 func (c *Conn) Do(ctx context.Context, req kmsg.Request) *Exchange {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,14 +88,14 @@ func (c *Conn) Do(ctx context.Context, req kmsg.Request) *Exchange {
 	return e
 }
 
-// SendAndLeave sends a request and closes the connection without reading the
-// answer: the broker may carry the request out, and nobody is told.
+// SendAndLeave sends req and closes the connection without reading the response.
+// The broker may or may not apply the request.
 func (c *Conn) SendAndLeave(ctx context.Context, req kmsg.Request) *Exchange {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.exchange(req)
 	if e.Err = c.send(ctx, e); e.Err == nil {
-		e.Err = fmt.Errorf("%w: by the checker, on purpose", ErrCut)
+		e.Err = fmt.Errorf("%w: closed deliberately by the checker", ErrCut)
 	}
 	c.end(e.Err)
 	return e
@@ -103,7 +105,7 @@ func (c *Conn) exchange(req kmsg.Request) *Exchange {
 	return &Exchange{Broker: c.broker, Address: c.address, Conn: c.id, Request: req}
 }
 
-// end makes the connection unusable; the first reason is kept.
+// fail closes the socket and records err, unless an earlier error is recorded.
 func (c *Conn) end(err error) {
 	if c.dead == nil {
 		c.dead = err
@@ -116,12 +118,12 @@ func (c *Conn) send(ctx context.Context, e *Exchange) error {
 	case c.closed.Load():
 		return fmt.Errorf("%w: the connection is closed", ErrUnreachable)
 	case c.dead != nil:
-		return fmt.Errorf("%w: the connection is gone: %w", ErrUnreachable, c.dead)
+		return fmt.Errorf("%w: the connection failed earlier: %w", ErrUnreachable, c.dead)
 	case ctx.Err() != nil:
 		return failed(ctx, ErrUnreachable, ctx.Err())
 	}
 	if !c.ranges.Allow(e.Request.Key(), e.Request.GetVersion()) {
-		return fmt.Errorf("%w: %s v%d; the broker has %s", ErrUnsupported,
+		return fmt.Errorf("%w: %s v%d; the broker supports %s", ErrUnsupported,
 			kmsg.NameForKey(e.Request.Key()), e.Request.GetVersion(), c.ranges.Describe(e.Request.Key()))
 	}
 	c.correlation++
@@ -137,7 +139,7 @@ func (c *Conn) send(ctx context.Context, e *Exchange) error {
 	return nil
 }
 
-// receive waits for the answer to what was just sent.
+// receive reads and decodes the response to e.Request.
 func (c *Conn) receive(ctx context.Context, e *Exchange) {
 	stop := c.bound(ctx, c.config.Timeout+allowedWait(e.Request))
 	defer stop()
@@ -156,8 +158,8 @@ func (c *Conn) receive(ctx context.Context, e *Exchange) {
 	}
 }
 
-// bound makes reads and writes end with the context or after limit. After stop
-// nothing of it is left, so that the next exchange has only a bound of its own.
+// setDeadline makes socket I/O fail when ctx is done or the timeout expires.
+// Once stop returns, neither can affect a later exchange.
 func (c *Conn) bound(ctx context.Context, limit time.Duration) (stop func()) {
 	deadline := time.Now().Add(limit)
 	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
@@ -177,9 +179,9 @@ func (c *Conn) bound(ctx context.Context, limit time.Duration) (stop func()) {
 	}
 }
 
-// readFrame reads one answer with its header, or what there is of it: of a size
-// that makes no sense, the size. Memory grows with the bytes that arrive, not
-// with what the size claims.
+// readFrame reads one response, including its header. On error it returns the
+// partial response, or the size prefix if that is invalid. It allocates in
+// proportion to the bytes received, not the declared size.
 func (c *Conn) readFrame(ctx context.Context) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(c.reader, head[:]); err != nil {
@@ -187,7 +189,7 @@ func (c *Conn) readFrame(ctx context.Context) ([]byte, error) {
 	}
 	size := int32(binary.BigEndian.Uint32(head[:]))
 	if size < 4 || size > c.config.MaxAnswer {
-		return head[:], fmt.Errorf("%w: a size of %d bytes (%q)", errFrame, size, head[:])
+		return head[:], fmt.Errorf("%w: invalid frame size %d (%q)", errFrame, size, head[:])
 	}
 	body, err := io.ReadAll(io.LimitReader(c.reader, int64(size)))
 	if err != nil {
@@ -199,24 +201,24 @@ func (c *Conn) readFrame(ctx context.Context) ([]byte, error) {
 	return body, nil
 }
 
-// unwrap takes the response header off.
+// stripHeader validates the response header and returns the body.
 func (c *Conn) unwrap(frame []byte, req kmsg.Request) ([]byte, error) {
 	if got := int32(binary.BigEndian.Uint32(frame)); got != c.correlation {
 		return frame, fmt.Errorf("%w: correlation ID %d, want %d", ErrGarbage, got, c.correlation)
 	}
 	body := frame[4:]
-	// The header of an ApiVersions answer is never flexible (KIP-511).
+	// The ApiVersions response header is never flexible (KIP-511).
 	if !req.IsFlexible() || req.Key() == int16(kmsg.ApiVersions) {
 		return body, nil
 	}
 	rest, ok := skipTags(body)
 	if !ok {
-		return body, fmt.Errorf("%w: response header", ErrGarbage)
+		return body, fmt.Errorf("%w: invalid tagged fields in the header", ErrGarbage)
 	}
 	return rest, nil
 }
 
-// skipTags steps over a section of tagged fields (KIP-482).
+// skipTags skips a tagged-field section (KIP-482).
 func skipTags(b []byte) ([]byte, bool) {
 	count, n := binary.Uvarint(b)
 	if n <= 0 {
@@ -247,7 +249,7 @@ func decode(req kmsg.Request, body []byte) (resp kmsg.Response, err error) {
 	return resp, nil
 }
 
-// allowedWait is how long the request itself lets the broker wait.
+// allowedWait returns how long req allows the broker to delay its response.
 func allowedWait(req kmsg.Request) time.Duration {
 	if r, ok := req.(kmsg.TimeoutRequest); ok {
 		return time.Duration(r.Timeout()) * time.Millisecond

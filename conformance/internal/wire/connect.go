@@ -13,26 +13,26 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 )
 
-// fallbacks are the versions of ApiVersions to try, one after the other, on a
-// connection of its own each: there are brokers that cut the connection, or
-// answer what nobody can read, instead of answering version 0 with an error
-// (KIP-511). Features are told from version 3 on.
+// apiVersionsFallbacks lists the ApiVersions versions to try, in order. Each
+// attempt uses a new connection, because some brokers disconnect or send a
+// malformed response instead of the v0 error response that KIP-511 requires.
+// Only v3 and later report features.
 var fallbacks = []int16{4, 3, 2, 0}
 
-// unknownVersionError is the answer of a broker that does not know the version
-// of ApiVersions, and says which it knows.
+// unsupportedVersionError is an UNSUPPORTED_VERSION response to ApiVersions.
+// newest is the highest version to try next.
 type unknownVersionError struct{ asked, newest int16 }
 
 func (e *unknownVersionError) Error() string {
-	return fmt.Sprintf("ApiVersions v%d is answered with %s", e.asked, kerr.UnsupportedVersion.Message)
+	return fmt.Sprintf("ApiVersions v%d failed with %s", e.asked, kerr.UnsupportedVersion.Message)
 }
 
-// Unwrap is for [errors.Is].
+// Unwrap returns ErrMalformed.
 func (e *unknownVersionError) Unwrap() error { return ErrGarbage }
 
-// connect makes a connection that is ready for requests. first is the version
-// of ApiVersions that worked before, -1 if none is known. Brokers end the
-// connection after they refused a mechanism, so that each has one of its own.
+// connect dials, negotiates versions and authenticates. maxVersion is the last
+// ApiVersions version that succeeded, or -1. Each SASL mechanism is tried on a
+// new connection, because brokers disconnect after rejecting one.
 func connect(ctx context.Context, config *Config, broker int32, address string, id uint64, first int16) (*Conn, error) {
 	c, err := greet(ctx, config, broker, address, id, first)
 	if err != nil || len(config.Mechanisms) == 0 {
@@ -55,8 +55,8 @@ func connect(ctx context.Context, config *Config, broker int32, address string, 
 	return nil, err
 }
 
-// greet makes a connection and asks for the versions. A connection that was cut
-// is made once more before it counts: any broker may be restarting.
+// negotiate dials and sends ApiVersions. After a disconnect it retries the same
+// version once before falling back, because the broker may be restarting.
 func greet(ctx context.Context, config *Config, broker int32, address string, id uint64, first int16) (*Conn, error) {
 	var last error
 	for _, version := range fallbacks {
@@ -87,8 +87,9 @@ func greet(ctx context.Context, config *Config, broker int32, address string, id
 	return nil, last
 }
 
-// firstCorrelation makes the first request hold two ends of lines, in its correlation
-// ID: a port that reads lines, such as one of HTTP, would wait for one in silence.
+// initialCorrelationID makes the first request's correlation ID "\r\n\r\n". A
+// line-based server, such as an HTTP server, then responds immediately instead
+// of waiting for the end of a line.
 const firstCorrelation = 0x0d0a0d0a - 1
 
 func dial(ctx context.Context, config *Config, broker int32, address string, id uint64) (*Conn, error) {
@@ -112,7 +113,7 @@ func (c *Conn) askVersions(ctx context.Context, version int16) (Versions, error)
 	req.ClientSoftwareName, req.ClientSoftwareVersion = "rcc-check", "1"
 	e := c.Do(ctx, req)
 	if e.Err != nil {
-		// A broker that does not know the version answers in version 0.
+		// A broker that does not support the version responds with v0.
 		if low := new(kmsg.ApiVersionsResponse); len(e.Bytes) > 0 && low.ReadFrom(e.Bytes) == nil &&
 			low.ErrorCode == kerr.UnsupportedVersion.Code {
 			return Versions{}, &unknownVersionError{version, newestOf(low, version-1)}
@@ -127,8 +128,8 @@ func (c *Conn) askVersions(ctx context.Context, version int16) (Versions, error)
 	return ranges, nil
 }
 
-// newestOf is the newest version of ApiVersions that an answer names, otherwise
-// if it names none.
+// advertisedMax returns the highest ApiVersions version advertised in resp, or
+// limit if that is lower or resp advertises none.
 func newestOf(resp *kmsg.ApiVersionsResponse, otherwise int16) int16 {
 	for _, k := range resp.ApiKeys {
 		if k.ApiKey == int16(kmsg.ApiVersions) && k.MaxVersion < otherwise {
@@ -138,7 +139,7 @@ func newestOf(resp *kmsg.ApiVersionsResponse, otherwise int16) int16 {
 	return otherwise
 }
 
-// login authenticates by KIP-43 and KIP-152.
+// authenticate performs SASL authentication (KIP-43, KIP-152).
 func (c *Conn) login(ctx context.Context, mechanism sasl.Mechanism) error {
 	if err := c.handshake(ctx, mechanism); err != nil {
 		return err
@@ -164,7 +165,7 @@ func (c *Conn) login(ctx context.Context, mechanism sasl.Mechanism) error {
 			c.expires = time.Now().Add(time.Duration(life) * time.Millisecond / 2)
 		}
 		if done {
-			break // the answer to the last message of the client says nothing more
+			break // the response to the client's final message carries no challenge
 		}
 		done, token, err = session.Challenge(resp.SASLAuthBytes)
 	}
@@ -174,7 +175,7 @@ func (c *Conn) login(ctx context.Context, mechanism sasl.Mechanism) error {
 	return nil
 }
 
-// handshake asks for a mechanism.
+// handshake selects the SASL mechanism.
 func (c *Conn) handshake(ctx context.Context, mechanism sasl.Mechanism) error {
 	req := kmsg.NewPtrSASLHandshakeRequest()
 	req.SetVersion(1)

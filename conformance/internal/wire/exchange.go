@@ -6,23 +6,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Exchange is one request and what became of it.
+// Exchange is a request and its response or error.
 type Exchange struct {
-	Broker  int32  // who was asked; -1 for a bootstrap address
+	Broker  int32  // node ID or Bootstrap
 	Address string // host:port
-	Conn    uint64 // which connection, unique within a Client
+	Conn    uint64 // connection ID, unique within a Client
 
-	Sent, Received time.Time // Received is zero without an answer
+	Sent, Received time.Time // Received is zero if no read was attempted
 	Request        kmsg.Request
-	Response       kmsg.Response // nil without a readable answer
-	Bytes          []byte        // the answer's body as it came, also an unreadable one
-	Err            error         // what ended the exchange instead of an answer
+	Response       kmsg.Response // nil if Err is set
+	Bytes          []byte        // raw response body, even if malformed
+	Err            error         // transport or decoding error
 }
 
-// Took is how long the answer took.
+// Took returns the round-trip time.
 func (e *Exchange) Took() time.Duration { return e.Received.Sub(e.Sent) }
 
-// ThrottleMillis is for how long the broker says that it throttles the client.
+// ThrottleMillis returns the throttle time in the response, or 0.
 func (e *Exchange) ThrottleMillis() int32 {
 	if throttled, ok := e.Response.(kmsg.ThrottleResponse); ok && e.Response != nil {
 		millis, _ := throttled.Throttle()
@@ -31,7 +31,6 @@ func (e *Exchange) ThrottleMillis() int32 {
 	return 0
 }
 
-// Throttled reports whether the answer came from a broker that throttles the
-// client. Such an answer says nothing about what the broker holds: a throttled
-// Fetch is empty.
+// Throttled reports whether the broker throttled the request. A throttled Fetch
+// response is empty regardless of the log's content.
 func (e *Exchange) Throttled() bool { return e.ThrottleMillis() > 0 }

@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// from is a client that reaches a cluster as kgo would with these options.
+// clientFromKgo returns a client configured from kgo options.
 func from(t testing.TB, opts ...kgo.Opt) *wire.Client {
 	t.Helper()
 	config, err := wire.FromKgo(opts...)
@@ -25,9 +25,9 @@ func from(t testing.TB, opts ...kgo.Opt) *wire.Client {
 	return client(t, config)
 }
 
-func TestClusterIsReached(t *testing.T) {
+func TestConnectToCluster(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-		cl := from(t, kgo.SeedBrokers(c.Addrs()...), kgo.ClientID("somebody"))
+		cl := from(t, kgo.SeedBrokers(c.Addrs()...), kgo.ClientID("wire-test"))
 		e := cl.Do(t.Context(), wire.Bootstrap, "a", ask())
 		require.NoError(t, e.Err)
 		resp := e.Response.(*kmsg.MetadataResponse)
@@ -37,15 +37,15 @@ func TestClusterIsReached(t *testing.T) {
 	})
 }
 
-// denied is a mechanism that brokers do not have.
+// unsupportedMechanism is a SASL mechanism that no broker supports.
 type denied struct{}
 
 func (denied) Name() string { return "SCRAM-MD5" }
 func (denied) Authenticate(context.Context, string) (sasl.Session, []byte, error) {
-	panic("no broker has it")
+	panic("the handshake should have failed")
 }
 
-func TestSecuredClusterIsReached(t *testing.T) {
+func TestConnectToSecuredCluster(t *testing.T) {
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	certs, user := c.Certificates, c.User(t)
 	known, wrong := plain.Auth{User: kafkatest.PlainUser, Pass: kafkatest.PlainPassword}.AsMechanism(), user
@@ -59,15 +59,15 @@ func TestSecuredClusterIsReached(t *testing.T) {
 		want     error
 	}{
 		{"TLS", kafkatest.TLS, inside, nil, nil},
-		{"TLS, broker of an unknown authority", kafkatest.TLS, kafkatest.ClientTLS(certs.UnknownCA), nil, wire.ErrUnreachable},
-		{"TLS to a listener without it", kafkatest.SASL, inside, nil, wire.ErrUnreachable},
+		{"TLS with an unknown CA", kafkatest.TLS, kafkatest.ClientTLS(certs.UnknownCA), nil, wire.ErrUnreachable},
+		{"TLS to a plaintext listener", kafkatest.SASL, inside, nil, wire.ErrUnreachable},
 		{"mutual TLS", kafkatest.MutualTLS, kafkatest.ClientTLS(certs.CA, certs.Client), nil, nil},
 		{"PLAIN", kafkatest.SASL, nil, []sasl.Mechanism{known}, nil},
 		{"PLAIN over TLS", kafkatest.SASLOverTLS, inside, []sasl.Mechanism{known}, nil},
 		{"SCRAM-SHA-256 over TLS", kafkatest.SASLOverTLS, inside, []sasl.Mechanism{user.SHA256()}, nil},
 		{"SCRAM-SHA-512", kafkatest.SASL, nil, []sasl.Mechanism{user.SHA512()}, nil},
-		{"the second of two mechanisms", kafkatest.SASL, nil, []sasl.Mechanism{denied{}, user.SHA512()}, nil},
-		{"a mechanism that the broker does not have", kafkatest.SASL, nil, []sasl.Mechanism{denied{}}, kerr.UnsupportedSaslMechanism},
+		{"fallback to the second mechanism", kafkatest.SASL, nil, []sasl.Mechanism{denied{}, user.SHA512()}, nil},
+		{"unsupported mechanism", kafkatest.SASL, nil, []sasl.Mechanism{denied{}}, kerr.UnsupportedSaslMechanism},
 		{"wrong password", kafkatest.SASLOverTLS, inside, []sasl.Mechanism{wrong.SHA512()}, wire.ErrRefused},
 	} {
 		t.Run(way.name, func(t *testing.T) {
@@ -83,15 +83,13 @@ func TestSecuredClusterIsReached(t *testing.T) {
 			require.NoError(t, e.Err)
 		})
 	}
-	t.Run("no login where one is asked for", func(t *testing.T) {
+	t.Run("no credentials on a SASL listener", func(t *testing.T) {
 		e := from(t, kgo.SeedBrokers(c.ListenerAddrs(kafkatest.SASL)...)).Do(t.Context(), wire.Bootstrap, "a", ask())
 		require.Error(t, e.Err)
 	})
 }
 
-// A session that is about to expire is not used any more: the lane gets another
-// connection before the broker ends this one.
-func TestSessionsThatExpire(t *testing.T) {
+func TestReconnectBeforeSASLSessionExpires(t *testing.T) {
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	cl := from(t, kgo.SeedBrokers(c.ListenerAddrs(kafkatest.Expiring)...), kgo.SASL(c.User(t).SHA512()))
 	conns := map[uint64]bool{}

@@ -20,15 +20,15 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m, kafkatest.LeakOptions()...) }
 
-// server is a listener that says what a test wants it to say.
+// server is a scripted Kafka server.
 type server struct {
 	addr  string
 	dials atomic.Int32
 	stop  chan struct{} // closed when the test ends
 }
 
-// serve answers each request by a script. What it returns is written as it
-// stands; nil writes nothing. The connection ends when the script says so.
+// serve starts a server that passes each request frame to script and writes the
+// response verbatim. It then closes the connection unless keepOpen is true.
 func serve(t testing.TB, script func(frame []byte) (answer []byte, goOn bool)) *server {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -85,13 +85,14 @@ func talk(conn net.Conn, script func([]byte) ([]byte, bool)) {
 func keyOf(frame []byte) int16     { return int16(binary.BigEndian.Uint16(frame)) }
 func versionOf(frame []byte) int16 { return int16(binary.BigEndian.Uint16(frame[2:])) }
 
-// framed is an answer to a request.
+// framed prefixes body with its size and the correlation ID of the request frame.
 func framed(frame, body []byte) []byte {
 	out := binary.BigEndian.AppendUint32(nil, uint32(4+len(body)))
 	return append(append(out, frame[4:8]...), body...)
 }
 
-// versions answers ApiVersions with what the tests use.
+// versions returns an ApiVersions response that advertises the APIs used in
+// tests.
 func versions(frame []byte) []byte {
 	resp := kmsg.NewPtrApiVersionsResponse()
 	resp.SetVersion(versionOf(frame))
@@ -103,7 +104,7 @@ func versions(frame []byte) []byte {
 	return framed(frame, resp.AppendTo(nil))
 }
 
-// broker is a server that answers ApiVersions, and everything else by a script.
+// broker is like serve, but handles ApiVersions itself.
 func broker(t testing.TB, script func(frame []byte) ([]byte, bool)) *server {
 	t.Helper()
 	return serve(t, func(frame []byte) ([]byte, bool) {
@@ -114,7 +115,7 @@ func broker(t testing.TB, script func(frame []byte) ([]byte, bool)) *server {
 	})
 }
 
-// metadata answers Metadata without brokers or topics.
+// metadata returns an empty Metadata response.
 func metadata(frame []byte) ([]byte, bool) {
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.SetVersion(versionOf(frame))

@@ -7,24 +7,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Range is the versions of one request that a broker announces, both inclusive.
+// Range is an inclusive range of API versions.
 type Range struct{ Min, Max int16 }
 
-// Versions are the requests that a broker announces.
+// Versions holds the APIs and features that a broker advertises.
 type Versions struct {
-	Asked   int16 // the version of ApiVersions that the broker answered
+	Asked   int16 // version of the ApiVersions request that succeeded
 	Keys    map[int16]Range
 	Feature map[string]int16 // finalized features, such as transaction.version
 }
 
-// Has reports whether the broker announces a request at all.
+// Has reports whether the broker supports any version of an API.
 func (v Versions) Has(key int16) bool {
 	_, ok := v.Keys[key]
 	return ok
 }
 
-// Max is the newest version of a request that broker and kmsg share, at most
-// limit; -1 without one.
+// Max returns the highest version of an API, up to limit, that both the broker
+// and kmsg support, or -1 if there is none.
 func (v Versions) Max(key, limit int16) int16 {
 	r, ok := v.Keys[key]
 	if !ok {
@@ -37,7 +37,8 @@ func (v Versions) Max(key, limit int16) int16 {
 	return newest
 }
 
-// Allow reports whether a request may be sent. ApiVersions always may.
+// Allow reports whether a request version may be sent. ApiVersions is always
+// allowed.
 func (v Versions) Allow(key, version int16) bool {
 	if key == int16(kmsg.ApiVersions) || v.Keys == nil && isLogin(key) {
 		return true
@@ -46,7 +47,7 @@ func (v Versions) Allow(key, version int16) bool {
 	return ok && r.Min <= version && version <= r.Max
 }
 
-// Describe is the range of a request as text.
+// Describe formats the supported version range of an API.
 func (v Versions) Describe(key int16) string {
 	r, ok := v.Keys[key]
 	if !ok {
@@ -55,8 +56,8 @@ func (v Versions) Describe(key int16) string {
 	return fmt.Sprintf("v%d to v%d", r.Min, r.Max)
 }
 
-// TransactionVersion is the finalized level of transaction.version; 1 for a
-// cluster that has transactions and no such feature.
+// TransactionVersion returns the finalized level of transaction.version, or 1 if
+// the feature is absent or at level 0.
 func (v Versions) TransactionVersion() int16 {
 	return max(v.Feature["transaction.version"], 1)
 }
@@ -65,7 +66,7 @@ func isLogin(key int16) bool {
 	return key == int16(kmsg.SASLHandshake) || key == int16(kmsg.SASLAuthenticate)
 }
 
-// versionsOf reads an answer to ApiVersions.
+// versionsOf converts an ApiVersions response.
 func versionsOf(resp *kmsg.ApiVersionsResponse) (Versions, error) {
 	if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
 		return Versions{}, err

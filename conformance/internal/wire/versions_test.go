@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-func TestVersionsThatBothSidesHave(t *testing.T) {
+func TestVersions(t *testing.T) {
 	fetch := kmsg.Fetch.Int16()
 	have := func(low, high int16) wire.Versions {
 		return wire.Versions{Keys: map[int16]wire.Range{fetch: {Min: low, Max: high}}}

@@ -1,18 +1,18 @@
-// Package wire speaks Kafka's protocol to a cluster that is being judged.
+// Package wire is the low-level Kafka protocol client of the conformance checker.
 //
-// It decides nothing that a client library would decide: each request goes out
-// once, in the version that the caller names, on the connection that the caller
-// names, and what came back is kept as it came. That makes it possible to do
-// what no honest client does (leave before the answer, send a request twice on
-// two connections), and to show the bytes of an answer that nobody can read.
+// Unlike a client library, it neither retries nor routes requests. It sends each
+// request once, at the version and on the connection that the caller chooses,
+// and keeps the raw response. Scenarios can therefore misbehave on purpose
+// (disconnect before the response, or send one request on two connections), and
+// reports can show the bytes of a malformed response.
 //
-// Messages are encoded and decoded by kmsg. Dialing, TLS and SASL mechanisms
-// are those of the kgo options that a [Config] was made from.
+// Messages are encoded and decoded by kmsg. [FromKgo] takes the dialer, TLS and
+// SASL settings from kgo options.
 //
 // # Concurrency
 //
-// All methods of Client may overlap. A Conn has one request in flight at a
-// time; others wait.
+// Client and Conn are safe for concurrent use. A Conn has one request in flight
+// at a time; other callers block.
 package wire
 
 import (
@@ -27,46 +27,49 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 )
 
-// The ways in which an exchange ends without an answer. They are told apart
-// because they say different things about a cluster.
+// Errors that end an exchange without a valid response. Test for them with
+// [errors.Is].
 var (
-	// ErrUnsupported: the broker does not announce the request, or not in the
-	// version asked for. Nothing was sent.
+	// ErrUnsupported means that the broker does not advertise the API or version.
+	// The request was not sent.
 	ErrUnsupported = errors.New("not supported")
-	// ErrUnreachable: there is no connection; nothing was sent.
+	// ErrUnreachable means that no connection was available. The request was not
+	// sent.
 	ErrUnreachable = errors.New("unreachable")
-	// ErrCut: the connection ended before the whole answer was there. Whether
-	// the request was carried out is not known.
-	ErrCut = errors.New("connection cut")
-	// ErrTimeout: no answer in time. As with ErrCut, nothing is known.
-	ErrTimeout = errors.New("no answer in time")
-	// ErrGarbage: an answer that is none: bytes that do not decode, a size or
-	// a correlation ID that makes no sense. The exchange has the bytes.
-	ErrGarbage = errors.New("unreadable answer")
-	// ErrRefused: the broker refused the login.
-	ErrRefused = errors.New("login refused")
+	// ErrCut means that the connection closed before the full response arrived.
+	// The broker may have applied the request.
+	ErrCut = errors.New("connection lost")
+	// ErrTimeout means that no response arrived in time. The broker may have
+	// applied the request.
+	ErrTimeout = errors.New("request timed out")
+	// ErrGarbage means that the response has an invalid size, correlation ID or
+	// encoding. Exchange.Bytes holds the data received.
+	ErrGarbage = errors.New("malformed response")
+	// ErrRefused means that SASL authentication failed.
+	ErrRefused = errors.New("authentication failed")
 
-	// errFrame: an ErrGarbage that is no frame of Kafka's at all.
+	// errFrame is an ErrMalformed caused by an invalid frame size, which suggests
+	// that the peer is not a Kafka broker.
 	errFrame = fmt.Errorf("%w", ErrGarbage)
 )
 
-// Config says how to reach a cluster.
+// Config holds the connection settings for a cluster.
 type Config struct {
 	Seeds    []string // bootstrap addresses, host:port
 	ClientID string
 
-	// Dial opens a connection, TLS included.
+	// Dial opens a connection, including any TLS handshake.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// Mechanisms are for SASL; the first that the broker has is taken. Empty:
-	// no login.
+	// Mechanisms lists SASL mechanisms in order of preference. If it is empty, the
+	// client does not authenticate.
 	Mechanisms []sasl.Mechanism
 
-	// Timeout bounds one exchange, without the time that the request itself
-	// lets the broker wait. The default is 15 s.
+	// Timeout is the request timeout, excluding any wait that the request allows
+	// the broker, such as a Fetch's MaxWaitMillis. The default is 15 s.
 	Timeout time.Duration
 
-	// MaxAnswer bounds the size of an answer, in bytes. The default is 100 MiB.
+	// MaxAnswer limits the size of a response. The default is 100 MiB.
 	MaxAnswer int32
 }
 
@@ -75,14 +78,14 @@ const (
 	defaultMaxAnswer = 100 << 20
 )
 
-// FromKgo takes over what kgo's options say about reaching a cluster: seeds,
-// dialer or TLS, SASL, client ID.
+// FromKgo builds a Config from the seed brokers, dialer, TLS, SASL and client ID
+// settings in opts.
 func FromKgo(opts ...kgo.Opt) (Config, error) {
 	client, err := kgo.NewClient(opts...)
 	if err != nil {
 		return Config{}, err
 	}
-	defer client.Close() // it has dialed nothing
+	defer client.Close() // the client never connects
 	c := Config{}
 	seeds, _ := client.OptValue(kgo.SeedBrokers).([]string)
 	for _, seed := range seeds {
@@ -94,7 +97,7 @@ func FromKgo(opts ...kgo.Opt) (Config, error) {
 	return c, nil
 }
 
-// withPort adds Kafka's port to an address without one, as kgo does.
+// withPort adds the default Kafka port to an address without one, as kgo does.
 func withPort(seed string) string {
 	if _, _, err := net.SplitHostPort(seed); err == nil {
 		return seed
@@ -115,8 +118,9 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// failed gives an error its class. What the context says comes first: a closed
-// connection may only be the way in which it ended.
+// classify wraps err in the sentinel error class, or in ErrTimeout if it is a
+// timeout. The context's error takes precedence, because cancellation also
+// surfaces as an I/O error.
 func failed(ctx context.Context, class, err error) error {
 	var timeout net.Error
 	switch {

@@ -18,26 +18,26 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-func TestWaysInWhichAnExchangeEnds(t *testing.T) {
+func TestExchangeErrors(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		answer func(frame []byte) ([]byte, bool)
-		want   error // nil: there is an answer
+		want   error
 		bytes  string
 	}{
-		{"an answer", metadata, nil, ""},
-		{"never", func([]byte) ([]byte, bool) { return nil, true }, wire.ErrTimeout, ""},
-		{"cut", func([]byte) ([]byte, bool) { return nil, false }, wire.ErrCut, ""},
-		{"cut within the size", func([]byte) ([]byte, bool) { return []byte{0, 0}, false }, wire.ErrCut, ""},
-		{"cut within the answer", func(f []byte) ([]byte, bool) { a, _ := metadata(f); return a[:len(a)-1], false }, wire.ErrCut, ""},
-		{"half an answer, and no more", func(f []byte) ([]byte, bool) { a, _ := metadata(f); return a[:len(a)-1], true }, wire.ErrTimeout, ""},
-		{"something else than Kafka", func([]byte) ([]byte, bool) { return []byte("HTTP/1.1 400 Bad Request\r\n"), true }, wire.ErrGarbage, "HTTP"},
-		{"a size that is too large", func([]byte) ([]byte, bool) { return []byte{0x7f, 0xff, 0xff, 0xff}, true }, wire.ErrGarbage, "\x7f\xff\xff\xff"},
-		{"a size that is too small", func([]byte) ([]byte, bool) { return []byte{0, 0, 0, 3, 1, 2, 3}, true }, wire.ErrGarbage, "\x00\x00\x00\x03"},
-		{"a negative size", func([]byte) ([]byte, bool) { return []byte{0xff, 0xff, 0xff, 0xff}, true }, wire.ErrGarbage, "\xff\xff\xff\xff"},
-		{"another correlation ID", func(f []byte) ([]byte, bool) { a, _ := metadata(f); a[7]++; return a, true }, wire.ErrGarbage, ""},
-		{"a body that does not decode", func(f []byte) ([]byte, bool) { return framed(f, []byte{0, 'a', 'b'}), true }, wire.ErrGarbage, "ab"},
-		{"a header that does not decode", func(f []byte) ([]byte, bool) { return framed(f, []byte{9, 1, 200}), true }, wire.ErrGarbage, "\x09\x01\xc8"},
+		{"valid response", metadata, nil, ""},
+		{"no response", func([]byte) ([]byte, bool) { return nil, true }, wire.ErrTimeout, ""},
+		{"disconnect", func([]byte) ([]byte, bool) { return nil, false }, wire.ErrCut, ""},
+		{"disconnect inside the size prefix", func([]byte) ([]byte, bool) { return []byte{0, 0}, false }, wire.ErrCut, ""},
+		{"disconnect inside the response", func(f []byte) ([]byte, bool) { a, _ := metadata(f); return a[:len(a)-1], false }, wire.ErrCut, ""},
+		{"stall inside the response", func(f []byte) ([]byte, bool) { a, _ := metadata(f); return a[:len(a)-1], true }, wire.ErrTimeout, ""},
+		{"HTTP response", func([]byte) ([]byte, bool) { return []byte("HTTP/1.1 400 Bad Request\r\n"), true }, wire.ErrGarbage, "HTTP"},
+		{"size too large", func([]byte) ([]byte, bool) { return []byte{0x7f, 0xff, 0xff, 0xff}, true }, wire.ErrGarbage, "\x7f\xff\xff\xff"},
+		{"size too small", func([]byte) ([]byte, bool) { return []byte{0, 0, 0, 3, 1, 2, 3}, true }, wire.ErrGarbage, "\x00\x00\x00\x03"},
+		{"negative size", func([]byte) ([]byte, bool) { return []byte{0xff, 0xff, 0xff, 0xff}, true }, wire.ErrGarbage, "\xff\xff\xff\xff"},
+		{"wrong correlation ID", func(f []byte) ([]byte, bool) { a, _ := metadata(f); a[7]++; return a, true }, wire.ErrGarbage, ""},
+		{"malformed body", func(f []byte) ([]byte, bool) { return framed(f, []byte{0, 'a', 'b'}), true }, wire.ErrGarbage, "ab"},
+		{"malformed header", func(f []byte) ([]byte, bool) { return framed(f, []byte{9, 1, 200}), true }, wire.ErrGarbage, "\x09\x01\xc8"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -55,7 +55,7 @@ func TestWaysInWhichAnExchangeEnds(t *testing.T) {
 			if c.bytes != "" {
 				require.Equal(t, c.bytes, string(e.Bytes))
 			}
-			// The stream is of no use any more: the lane gets another one.
+			// The failed connection must be replaced.
 			first := s.dials.Load()
 			_ = cl.Do(t.Context(), wire.Bootstrap, "a", ask())
 			require.Greater(t, s.dials.Load(), first)
@@ -63,7 +63,7 @@ func TestWaysInWhichAnExchangeEnds(t *testing.T) {
 	}
 }
 
-func TestNothingIsSentThatTheBrokerDoesNotHave(t *testing.T) {
+func TestUnsupportedRequestsAreNotSent(t *testing.T) {
 	s := broker(t, metadata)
 	c := client(t, wire.Config{Seeds: []string{s.addr}})
 	tooNew := ask()
@@ -74,15 +74,15 @@ func TestNothingIsSentThatTheBrokerDoesNotHave(t *testing.T) {
 	require.EqualValues(t, 1, s.dials.Load())
 }
 
-// There are brokers that cut the connection, or answer what nobody can read,
-// for a version of ApiVersions that they do not know.
+// Some brokers disconnect or send a malformed response when they do not support
+// the ApiVersions version.
 func TestApiVersionsFallsBack(t *testing.T) {
 	unsupported := func(frame []byte) ([]byte, bool) {
-		resp := kmsg.NewPtrApiVersionsResponse() // in version 0, whatever was asked
+		resp := kmsg.NewPtrApiVersionsResponse() // v0, regardless of the request version
 		resp.ErrorCode = kerr.UnsupportedVersion.Code
 		return framed(frame, resp.AppendTo(nil)), true
 	}
-	naming := func(newest int16) func([]byte) ([]byte, bool) { // which it knows, as Kafka does (KIP-511)
+	naming := func(newest int16) func([]byte) ([]byte, bool) { // as Kafka does (KIP-511)
 		return func(frame []byte) ([]byte, bool) {
 			resp := kmsg.NewPtrApiVersionsResponse()
 			resp.ErrorCode = kerr.UnsupportedVersion.Code
@@ -94,20 +94,20 @@ func TestApiVersionsFallsBack(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name   string
-		newest int16 // that is answered
+		newest int16 // highest supported version
 		dials  int32
-		answer func(frame []byte) ([]byte, bool) // to newer ones
+		answer func(frame []byte) ([]byte, bool) // handles higher versions
 	}{
-		{"the newest", 4, 1, nil},
-		{"an error in version 0", 3, 2, unsupported},
-		{"errors in version 0", 2, 3, unsupported},
-		{"an error that names what there is", 3, 2, naming(3)},
-		{"an error that names old ones", 2, 2, naming(2)},
-		{"an error that names none but the first", 0, 2, naming(0)},
-		{"cut", 3, 3, func([]byte) ([]byte, bool) { return nil, false }},
-		{"unreadable", 2, 3, func(f []byte) ([]byte, bool) { return framed(f, []byte{1, 2, 3}), true }},
-		{"another correlation ID", 3, 2, func(f []byte) ([]byte, bool) { a := versions(f); a[7]++; return a, true }},
-		{"cut down to 0", 0, 7, func([]byte) ([]byte, bool) { return nil, false }},
+		{"no fallback", 4, 1, nil},
+		{"one v0 error", 3, 2, unsupported},
+		{"two v0 errors", 2, 3, unsupported},
+		{"error advertises v3", 3, 2, naming(3)},
+		{"error advertises v2", 2, 2, naming(2)},
+		{"error advertises v0", 0, 2, naming(0)},
+		{"disconnect", 3, 3, func([]byte) ([]byte, bool) { return nil, false }},
+		{"malformed", 2, 3, func(f []byte) ([]byte, bool) { return framed(f, []byte{1, 2, 3}), true }},
+		{"wrong correlation ID", 3, 2, func(f []byte) ([]byte, bool) { a := versions(f); a[7]++; return a, true }},
+		{"disconnects until v0", 0, 7, func([]byte) ([]byte, bool) { return nil, false }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := serve(t, func(frame []byte) ([]byte, bool) {
@@ -128,13 +128,13 @@ func TestApiVersionsFallsBack(t *testing.T) {
 
 			_, err = cl.Conn(t.Context(), wire.Bootstrap, "b")
 			require.NoError(t, err)
-			require.Equal(t, c.dials+1, s.dials.Load(), "what worked is remembered")
+			require.Equal(t, c.dials+1, s.dials.Load(), "the negotiated version is reused")
 		})
 	}
 }
 
-// A connection that was cut once says nothing of the versions.
-func TestACutConnectionIsMadeOnceMore(t *testing.T) {
+// A single disconnect must not cause a fallback to an older version.
+func TestApiVersionsRetriesAfterDisconnect(t *testing.T) {
 	var cut atomic.Bool
 	s := serve(t, func(frame []byte) ([]byte, bool) {
 		if cut.CompareAndSwap(false, true) {
@@ -147,11 +147,11 @@ func TestACutConnectionIsMadeOnceMore(t *testing.T) {
 	require.EqualValues(t, 4, conn.Versions().Asked)
 }
 
-func TestNobodyAnswersApiVersions(t *testing.T) {
+func TestApiVersionsTimeout(t *testing.T) {
 	s := serve(t, func([]byte) ([]byte, bool) { return nil, true })
 	c := client(t, wire.Config{Seeds: []string{s.addr}, Timeout: 200 * time.Millisecond})
 	require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err, wire.ErrTimeout)
-	require.LessOrEqual(t, s.dials.Load(), int32(1), "no answer is not a refusal of the version")
+	require.LessOrEqual(t, s.dials.Load(), int32(1), "a timeout must not cause a fallback")
 }
 
 func TestSeedsAreTriedInOrder(t *testing.T) {
@@ -167,27 +167,27 @@ func TestSeedsAreTriedInOrder(t *testing.T) {
 	err = c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err
 	require.ErrorIs(t, err, wire.ErrUnreachable)
 	require.False(t, wire.IsUnknown(err))
-	require.ErrorIs(t, c.Do(t.Context(), 7, "a", ask()).Err, wire.ErrUnreachable, "a broker that nobody has named")
+	require.ErrorIs(t, c.Do(t.Context(), 7, "a", ask()).Err, wire.ErrUnreachable, "unknown broker ID")
 }
 
-func TestContextsEndExchanges(t *testing.T) {
+func TestContextInterruptsRequest(t *testing.T) {
 	asked := make(chan struct{}, 9)
 	s := broker(t, func([]byte) ([]byte, bool) { asked <- struct{}{}; return nil, true })
 	c := client(t, wire.Config{Seeds: []string{s.addr}})
-	t.Run("cancelled while it waits", func(t *testing.T) {
+	t.Run("cancelled in flight", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { <-asked; cancel() }()
 		err := c.Do(ctx, wire.Bootstrap, "a", ask()).Err
 		require.ErrorIs(t, err, context.Canceled)
-		require.True(t, wire.IsUnknown(err), "the broker has the request")
+		require.True(t, wire.IsUnknown(err), "the broker received the request")
 	})
-	t.Run("over while it waits", func(t *testing.T) {
+	t.Run("deadline expires in flight", func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		require.ErrorIs(t, c.Do(ctx, wire.Bootstrap, "a", ask()).Err, wire.ErrTimeout)
 		<-asked
 	})
-	t.Run("over before it is sent", func(t *testing.T) {
+	t.Run("cancelled before sending", func(t *testing.T) {
 		conn, err := c.Conn(t.Context(), wire.Bootstrap, "b")
 		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -197,13 +197,12 @@ func TestContextsEndExchanges(t *testing.T) {
 		require.False(t, wire.IsUnknown(err), "nothing was sent")
 		again, err := c.Conn(t.Context(), wire.Bootstrap, "b")
 		require.NoError(t, err)
-		require.Same(t, conn, again, "and the connection is as good as before")
+		require.Same(t, conn, again, "the connection is still usable")
 		require.Empty(t, asked)
 	})
 }
 
-// A context that ends just after its exchange leaves nothing behind.
-func TestContextsEndNothingElse(t *testing.T) {
+func TestLateCancelDoesNotAffectNextRequest(t *testing.T) {
 	s := broker(t, metadata)
 	c := client(t, wire.Config{Seeds: []string{s.addr}})
 	conn, err := c.Conn(t.Context(), wire.Bootstrap, "a")
@@ -222,10 +221,10 @@ func TestContextsEndNothingElse(t *testing.T) {
 	}
 }
 
-func TestClosing(t *testing.T) {
+func TestClose(t *testing.T) {
 	asked := make(chan struct{}, 9)
 	silent := func([]byte) ([]byte, bool) { asked <- struct{}{}; return []byte{}, true }
-	t.Run("a connection with an exchange under way", func(t *testing.T) {
+	t.Run("connection with a request in flight", func(t *testing.T) {
 		c := client(t, wire.Config{Seeds: []string{broker(t, silent).addr}})
 		conn, err := c.Fresh(t.Context(), wire.Bootstrap)
 		require.NoError(t, err)
@@ -233,7 +232,7 @@ func TestClosing(t *testing.T) {
 		require.ErrorIs(t, conn.Do(t.Context(), ask()).Err, wire.ErrCut)
 		require.ErrorIs(t, conn.Do(t.Context(), ask()).Err, wire.ErrUnreachable)
 	})
-	t.Run("an idle connection of a lane", func(t *testing.T) {
+	t.Run("idle lane connection", func(t *testing.T) {
 		s := broker(t, metadata)
 		c := client(t, wire.Config{Seeds: []string{s.addr}})
 		conn, err := c.Conn(t.Context(), wire.Bootstrap, "a")
@@ -245,7 +244,7 @@ func TestClosing(t *testing.T) {
 		require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
 		require.EqualValues(t, 2, s.dials.Load())
 	})
-	t.Run("a client with an exchange under way", func(t *testing.T) {
+	t.Run("client with a request in flight", func(t *testing.T) {
 		c := client(t, wire.Config{Seeds: []string{broker(t, silent).addr}})
 		go func() { <-asked; c.Close() }()
 		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err, wire.ErrCut)
@@ -253,7 +252,7 @@ func TestClosing(t *testing.T) {
 		_, err := c.Fresh(t.Context(), wire.Bootstrap)
 		require.ErrorIs(t, err, wire.ErrUnreachable)
 	})
-	t.Run("a client that is dialing", func(t *testing.T) {
+	t.Run("client while dialing", func(t *testing.T) {
 		dialing := make(chan struct{})
 		c := client(t, wire.Config{Seeds: []string{"127.0.0.1:1"}, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			close(dialing)
@@ -267,7 +266,7 @@ func TestClosing(t *testing.T) {
 	})
 }
 
-func TestLeavingBeforeTheAnswer(t *testing.T) {
+func TestSendAndClose(t *testing.T) {
 	asked := make(chan int16, 1)
 	c := client(t, wire.Config{Seeds: []string{broker(t, func(f []byte) ([]byte, bool) { asked <- keyOf(f); return nil, true }).addr}})
 	conn, err := c.Fresh(t.Context(), wire.Bootstrap)
@@ -278,7 +277,7 @@ func TestLeavingBeforeTheAnswer(t *testing.T) {
 	require.ErrorIs(t, conn.Do(t.Context(), ask()).Err, wire.ErrUnreachable)
 }
 
-// Requests of different lanes do not wait for each other; those of one do.
+// A request in flight on one lane must not block another lane.
 func TestLanes(t *testing.T) {
 	hold := make(chan struct{})
 	c := client(t, wire.Config{Seeds: []string{broker(t, func(f []byte) ([]byte, bool) {
@@ -299,8 +298,7 @@ func TestLanes(t *testing.T) {
 	require.NoError(t, (<-done).Err)
 }
 
-// The time that a request lets the broker wait is not counted.
-func TestLongPollsMayTakeTheirTime(t *testing.T) {
+func TestTimeoutExcludesFetchMaxWait(t *testing.T) {
 	c := client(t, wire.Config{Timeout: 300 * time.Millisecond, Seeds: []string{broker(t, func(f []byte) ([]byte, bool) {
 		time.Sleep(600 * time.Millisecond)
 		resp := kmsg.NewPtrFetchResponse()
@@ -312,7 +310,7 @@ func TestLongPollsMayTakeTheirTime(t *testing.T) {
 	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", fetch).Err)
 }
 
-func TestEveryExchangeIsWatched(t *testing.T) {
+func TestObserverSeesFailedExchange(t *testing.T) {
 	var seen []error
 	s := broker(t, func(f []byte) ([]byte, bool) { return binary.BigEndian.AppendUint32(nil, 1), true })
 	c := wire.New(wire.Config{Seeds: []string{s.addr}}, func(e *wire.Exchange) { seen = append(seen, e.Err) })
@@ -322,9 +320,9 @@ func TestEveryExchangeIsWatched(t *testing.T) {
 	require.True(t, errors.Is(seen[0], wire.ErrGarbage))
 }
 
-// Brokers close connections that nobody uses (connections.max.idle.ms). Nothing
-// was asked then, and nothing is left open.
-func TestIdleConnectionsThatWereClosedAreMadeAnew(t *testing.T) {
+// Brokers close idle connections (connections.max.idle.ms). The next request
+// must reconnect instead of failing with an indeterminate error.
+func TestReconnectAfterIdleClose(t *testing.T) {
 	var asked atomic.Int32
 	s := broker(t, func(frame []byte) ([]byte, bool) {
 		answer, _ := metadata(frame)
@@ -332,16 +330,16 @@ func TestIdleConnectionsThatWereClosedAreMadeAnew(t *testing.T) {
 	})
 	c := client(t, wire.Config{Seeds: []string{s.addr}})
 	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
-	time.Sleep(1100 * time.Millisecond) // the time is what is tested
+	time.Sleep(1100 * time.Millisecond)
 	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
 	require.EqualValues(t, 2, s.dials.Load())
 	time.Sleep(1100 * time.Millisecond)
 	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
-	require.EqualValues(t, 2, s.dials.Load(), "one that is there is kept")
+	require.EqualValues(t, 2, s.dials.Load(), "an open idle connection is reused")
 }
 
-// A port that reads lines answers at once, and only once.
-func TestAPortOfHTTPIsFoundOutAtOnce(t *testing.T) {
+// Connecting to an HTTP port must fail without a timeout or a retry.
+func TestHTTPPortFailsFast(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	var conns atomic.Int32
@@ -371,8 +369,7 @@ func TestAPortOfHTTPIsFoundOutAtOnce(t *testing.T) {
 	<-done
 }
 
-// An address without a port has Kafka's, as for every other client.
-func TestAddressesHaveAPort(t *testing.T) {
+func TestSeedsGetDefaultPort(t *testing.T) {
 	config, err := wire.FromKgo(kgo.SeedBrokers("kafka-1", "kafka-2:9093", "::1", "[::2]", "[::3]:9094"))
 	require.NoError(t, err)
 	require.Equal(t, []string{"kafka-1:9092", "kafka-2:9093", "[::1]:9092", "[::2]:9092", "[::3]:9094"}, config.Seeds)
