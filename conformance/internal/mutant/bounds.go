@@ -8,10 +8,10 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// bounds are damages of the last stable offset and the high watermark.
+// lsoMutants mishandle the last stable offset (LSO) or the high watermark.
 var bounds = slices.Concat(wrongBounds, undecided, waiting, listing)
 
-// wrongBounds are damages of where the bounds are.
+// wrongLSOMutants report a wrong LSO or high watermark.
 var wrongBounds = []Mutant{
 	{
 		Number: 9, Name: "LSO one too high", Kills: []string{"L-01", "L-06"},
@@ -53,15 +53,15 @@ var wrongBounds = []Mutant{
 		Make: func() Damage { return misplaced(newestOpen) },
 	},
 	{
-		Number: 45, Name: "LSO and high watermark go back", Kills: []string{"L-11"},
+		Number: 45, Name: "LSO and high watermark decrease", Kills: []string{"L-11"},
 		Make: staleBounds,
 	},
 	{
-		Number: 121, Name: "LSO moves only when nothing is open", Kills: []string{"L-02", "L-14", "L-15"}, Slow: 0.2,
+		Number: 121, Name: "LSO advances only when no transaction is open", Kills: []string{"L-02", "L-14", "L-15"}, Slow: 0.2,
 		Make: func() Damage { return misplaced(sinceNothingWasOpen) },
 	},
 	{
-		Number: 129, Name: "now and then the LSO is the high watermark", Kills: []string{"L-11"},
+		Number: 129, Name: "LSO is the high watermark in 1 of 10 responses", Kills: []string{"L-11"},
 		Make: func() Damage {
 			answers := 0
 			return misplaced(func(l *model.Log) int64 {
@@ -74,7 +74,7 @@ var wrongBounds = []Mutant{
 	},
 }
 
-// newestOpen is where the newest open transaction begins.
+// newestOpen returns the first offset of the newest open transaction, or l.End.
 func newestOpen(l *model.Log) int64 {
 	for _, r := range slices.Backward(l.Runs) {
 		if r.Fate == model.Open {
@@ -84,8 +84,8 @@ func newestOpen(l *model.Log) int64 {
 	return l.End
 }
 
-// sinceNothingWasOpen is where the chain of overlapping transactions begins of
-// which one is still open.
+// overlapStart returns the first offset of the chain of overlapping transactions
+// that is still open, or l.End.
 func sinceNothingWasOpen(l *model.Log) int64 {
 	open, begin := map[int64]bool{}, int64(0)
 	for i := range l.Batches {
@@ -105,8 +105,8 @@ func sinceNothingWasOpen(l *model.Log) int64 {
 	return begin
 }
 
-// misplaced puts the last stable offset where a function says, in answers to
-// Fetch with all that follows from it, and in those to ListOffsets.
+// overrideLSO makes Fetch and ListOffsets responses consistent with the LSO that
+// the function computes.
 func misplaced(lso func(*model.Log) int64) Damage {
 	d := onCommittedCall(func(c *Call, f fetched) {
 		s := sourceOf(c, f)
@@ -132,8 +132,7 @@ func misplaced(lso func(*model.Log) int64) Damage {
 	return d
 }
 
-// move sets the last stable offset and gives what a broker gives that believes
-// in it: batches up to there, and the list for these.
+// setLSO sets the LSO and adjusts the batches and aborted transactions to match.
 func (f fetched) move(l *model.Log, lso int64) {
 	batches := f.batches()
 	end := f.fetchOffset
@@ -160,8 +159,8 @@ func (f fetched) addEntry(e model.Entry) {
 	f.AbortedTransactions = append(f.AbortedTransactions, a)
 }
 
-// staleBounds gives every fifth answer the bounds of an older one, as a cache
-// does that is not always asked.
+// staleEndOffsets gives every fifth response the LSO and high watermark of an
+// earlier response, as a stale cache would.
 func staleBounds() Damage {
 	type line struct {
 		p         model.Partition

@@ -8,37 +8,36 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// undecided are damages that give out, or hold back, what the right last stable
-// offset does not allow.
+// visibilityMutants expose unstable records or withhold stable ones.
 var undecided = []Mutant{
 	{
 		Number: 13, Name: "one batch beyond the LSO", Kills: []string{"L-01", "L-03", "L-06"},
 		Make: func() Damage { return onCommittedCall(oneBeyond) },
 	},
 	{
-		Number: 122, Name: "records without a transaction pass an open one", Kills: []string{"L-03"},
+		Number: 122, Name: "non-transactional records returned beyond the LSO", Kills: []string{"L-03"},
 		Make: func() Damage { return onCommittedCall(plainPasses) },
 	},
 	{
-		Number: 130, Name: "records without a transaction are lost where one was open", Kills: []string{"L-03"},
+		Number: 130, Name: "non-transactional records interleaved with a transaction are lost", Kills: []string{"L-03"},
 		Make: func() Damage { return onCommittedCall(plainLost) },
 	},
 	{
-		Number: 48, Name: "an empty registration pins the LSO", Kills: []string{"L-10"}, Slow: 0.2,
+		Number: 48, Name: "AddPartitionsToTxn without data holds back the LSO", Kills: []string{"L-10"}, Slow: 0.2,
 		Make: registrationPins,
 	},
 	{
-		Number: 124, Name: "an empty registration that was aborted is listed", Kills: []string{"L-10"},
+		Number: 124, Name: "empty aborted transaction is listed", Kills: []string{"L-10"},
 		Make: func() Damage { return onCommittedCall(emptyAbortsListed) },
 	},
 	{
-		Number: 127, Name: "aborted records are not given out and cannot be passed", Kills: []string{"L-12"}, Slow: 0.2,
+		Number: 127, Name: "responses stop before the first aborted batch", Kills: []string{"L-12"}, Slow: 0.2,
 		Make: func() Damage { return onCommittedCall(abortedNotPassed) },
 	},
 }
 
-// oneBeyond adds the batch at the last stable offset, or at the fetch offset if
-// that lies above it.
+// leakOneBatch appends the batch at the LSO, or at the fetch offset if that is
+// higher.
 func oneBeyond(c *Call, f fetched) {
 	batches, next := f.batches(), f.fetchOffset
 	if n := len(batches); n > 0 {
@@ -75,7 +74,7 @@ func plainLost(c *Call, f fetched) {
 	}))
 }
 
-// emptyAbortsListed lists abort markers that end no data of their partition.
+// listEmptyAborts lists aborted transactions that have no data in the partition.
 func emptyAbortsListed(c *Call, f fetched) {
 	l := sourceOf(c, f).log(f.LastStableOffset)
 	for i := range l.Batches {
@@ -85,7 +84,7 @@ func emptyAbortsListed(c *Call, f fetched) {
 	}
 }
 
-// abortedNotPassed takes away what comes from the first aborted batch on.
+// stopAtAborted removes the first aborted batch and all later batches.
 func abortedNotPassed(c *Call, f fetched) {
 	l := sourceOf(c, f).log(f.LastStableOffset)
 	var kept []model.Batch
@@ -98,8 +97,8 @@ func abortedNotPassed(c *Call, f fetched) {
 	f.put(kept)
 }
 
-// registrations are where the high watermark stood when a transaction took a
-// partition up.
+// registrations records each partition's high watermark at the time it was added
+// to a transaction.
 type registrations struct {
 	pins  map[string]map[model.Partition]int64 // by transactional ID
 	names map[[16]byte]string
@@ -147,7 +146,8 @@ func (r *registrations) add(c *Call, req *kmsg.AddPartitionsToTxnRequest) {
 	}
 }
 
-// lowest is the lowest pin of a partition, known by name or by ID.
+// lowest returns the lowest offset recorded for p, at most end. p.Topic may be a
+// topic name or ID.
 func (r *registrations) lowest(p model.Partition, end int64) int64 {
 	var id [16]byte
 	if copy(id[:], p.Topic) == len(id) && r.names[id] != "" {

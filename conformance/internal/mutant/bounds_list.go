@@ -6,23 +6,24 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// listing are damages of ListOffsets.
+// listOffsetsMutants ignore the isolation level in ListOffsets.
 var listing = []Mutant{
 	{
 		Number: 23, Name: "ListOffsets ignores the isolation level", Kills: []string{"L-05", "L-11"},
 		Make: func() Damage { return onList(func(int64) bool { return true }) },
 	},
 	{
-		Number: 123, Name: "ListOffsets by time ignores the isolation level", Warns: []string{"L-05"},
+		Number: 123, Name: "ListOffsets by timestamp ignores the isolation level", Warns: []string{"L-05"},
 		Make: func() Damage { return onList(func(timestamp int64) bool { return timestamp >= 0 }) },
 	},
 	{
-		Number: 126, Name: "ListOffsets of the largest timestamp ignores the isolation level", Warns: []string{"L-05"},
+		Number: 126, Name: "ListOffsets for the max timestamp ignores the isolation level", Warns: []string{"L-05"},
 		Make: func() Damage { return onList(func(timestamp int64) bool { return timestamp == -3 }) },
 	},
 }
 
-// onList asks some of the searches at read_uncommitted.
+// listUncommitted switches ListOffsets requests with a matching timestamp to
+// read_uncommitted.
 func onList(some func(timestamp int64) bool) Damage {
 	return Damage{
 		Keys: []kmsg.Key{kmsg.ListOffsets},

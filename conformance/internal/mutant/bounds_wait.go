@@ -8,36 +8,35 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// longPoll is the MaxWait in milliseconds from which on a Fetch counts as one
-// that means to wait.
+// longPollMillis is the smallest MaxWaitMillis that is treated as a long poll.
 const longPoll = 500
 
-// waiting are damages of fetches that wait.
+// longPollMutants mishandle Fetch requests that wait for data.
 var waiting = []Mutant{
 	{
-		Number: 19, Name: "a long poll is not woken by the end of a transaction", Kills: []string{"L-07", "L-08"}, Slow: 0.2,
+		Number: 19, Name: "ending a transaction does not wake a long poll", Kills: []string{"L-07", "L-08"}, Slow: 0.2,
 		Make: func() Damage {
 			return onLongPoll(func(_ *Call, req *kmsg.FetchRequest) { req.MinBytes = math.MaxInt32 }, nil)
 		},
 	},
 	{
-		Number: 20, Name: "an empty answer at once at the LSO", Kills: []string{"L-09"}, Warns: []string{"L-06"},
+		Number: 20, Name: "long poll at the LSO returns immediately", Kills: []string{"L-09"}, Warns: []string{"L-06"},
 		Make: func() Damage {
 			return onLongPoll(func(_ *Call, req *kmsg.FetchRequest) { req.MaxWaitMillis = 1 }, nil)
 		},
 	},
 	{
-		Number: 21, Name: "no list after a wait", Kills: []string{"L-07"},
+		Number: 21, Name: "no aborted transactions after a long poll", Kills: []string{"L-07"},
 		Make: func() Damage {
 			return onLongPoll(nil, func(_ *Call, f fetched) { f.AbortedTransactions = nil })
 		},
 	},
 	{
-		Number: 125, Name: "a wait that is over gives what is undecided", Kills: []string{"L-06"},
+		Number: 125, Name: "expired long poll returns an unstable batch", Kills: []string{"L-06"},
 		Make: func() Damage { return onLongPoll(nil, oneBeyond) },
 	},
 	{
-		Number: 128, Name: "MinBytes counts what is undecided", Kills: []string{"L-09"},
+		Number: 128, Name: "unstable data satisfies MinBytes", Kills: []string{"L-09"},
 		Make: func() Damage {
 			return onLongPoll(func(c *Call, req *kmsg.FetchRequest) {
 				topic := req.Topics[0]
@@ -50,8 +49,8 @@ var waiting = []Mutant{
 	},
 }
 
-// onLongPoll is a damage of fetches at read_committed that find nothing, or too
-// little, and mean to wait for it: of the request, of the answer, or both.
+// onLongPoll mutates read_committed fetches that must wait for MinBytes. Either
+// callback may be nil.
 func onLongPoll(request func(*Call, *kmsg.FetchRequest), response func(*Call, fetched)) Damage {
 	waits := map[*Call]bool{}
 	return Damage{

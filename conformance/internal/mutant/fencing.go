@@ -2,5 +2,6 @@ package mutant
 
 import "slices"
 
-// fencing are damages of producer IDs, epochs, sequences and timeouts.
+// fencingMutants mishandle producer IDs, epochs, sequences and transaction
+// timeouts.
 var fencing = slices.Concat(takeovers, zombies, sequences, timeouts)

@@ -6,12 +6,12 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// sequences are damages of idempotence.
+// sequenceMutants break idempotence.
 var sequences = []Mutant{
-	{Number: 25, Name: "a duplicate is appended", Kills: []string{"F-07"}, Make: func() Damage {
+	{Number: 25, Name: "duplicate batch appended", Kills: []string{"F-07"}, Make: func() Damage {
 		return renumbering(func(sequence, next int32) bool { return sequence < next })
 	}},
-	{Number: 186, Name: "a plain batch within a transaction accepted", Kills: []string{"F-06"}, Make: func() Damage {
+	{Number: 186, Name: "non-transactional batch accepted during a transaction", Kills: []string{"F-06"}, Make: func() Damage {
 		return Damage{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *Call) {
 			eachSent(c.Request.(*kmsg.ProduceRequest), func(s sent) {
 				if !s.transactional() {
@@ -20,19 +20,19 @@ var sequences = []Mutant{
 			})
 		}}
 	}},
-	{Number: 187, Name: "a gap in the sequences accepted", Kills: []string{"F-08"}, Make: func() Damage {
+	{Number: 187, Name: "sequence gap accepted", Kills: []string{"F-08"}, Make: func() Damage {
 		return renumbering(func(sequence, next int32) bool { return sequence > next })
 	}},
-	{Number: 190, Name: "a duplicate acknowledged at another offset", Kills: []string{"F-07"}, Make: duplicatesElsewhere},
+	{Number: 190, Name: "duplicate acknowledged at the wrong offset", Kills: []string{"F-07"}, Make: duplicatesElsewhere},
 }
 
-// stream is what a broker counts sequences in.
+// sequenceKey is the scope of a sequence number.
 type stream struct {
 	who       identity
 	partition model.Partition
 }
 
-// counting follows the next sequence of each stream.
+// nextSequences tracks the sequence numbers that the broker expects next.
 type counting map[stream]int32
 
 func (n counting) learn(c *Call) {
@@ -42,8 +42,8 @@ func (n counting) learn(c *Call) {
 	})
 }
 
-// renumbering gives batches whose sequence is wrong in some way the right one,
-// so that the cluster takes them.
+// repairSequences gives matching batches the expected sequence number, so that
+// the broker accepts them.
 func renumbering(wrong func(sequence, next int32) bool) Damage {
 	next := counting{}
 	return Damage{
@@ -59,7 +59,8 @@ func renumbering(wrong func(sequence, next int32) bool) Damage {
 	}
 }
 
-// duplicatesElsewhere names the end of the log in the answer to a duplicate.
+// ackDuplicatesAtEnd acknowledges a duplicate batch at the end of the log
+// instead of its original offset.
 func duplicatesElsewhere() Damage {
 	next, repeated := counting{}, map[*kmsg.ProduceRequest]int32{}
 	return Damage{

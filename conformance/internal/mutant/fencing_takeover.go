@@ -8,14 +8,13 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// takeovers are damages of what happens when a transactional ID is initialized
-// anew.
+// reinitMutants mishandle InitProducerId for an existing transactional ID.
 var takeovers = []Mutant{
 	{Number: 26, Name: "re-init does not abort", Kills: []string{"F-01", "F-03", "F-05"}, Make: neverTakenOver},
 	{Number: 32, Name: "new data before the ABORT marker", Kills: []string{"F-01", "F-03"}, Make: lateAborts},
-	{Number: 182, Name: "a commit acknowledged and then aborted by a re-init", Kills: []string{"F-04"}, Make: commitsOnlyAcknowledged},
-	{Number: 183, Name: "the abort by a re-init is a COMMIT in one partition", Kills: []string{"F-03", "F-04"}, Make: halfTakenOver},
-	{Number: 184, Name: "re-init takes any epoch", Kills: []string{"F-05"}, Make: func() Damage {
+	{Number: 182, Name: "acknowledged commit aborted by a re-init", Kills: []string{"F-04"}, Make: commitsOnlyAcknowledged},
+	{Number: 183, Name: "re-init commits in some partitions", Kills: []string{"F-03", "F-04"}, Make: halfTakenOver},
+	{Number: 184, Name: "re-init accepts any epoch", Kills: []string{"F-05"}, Make: func() Damage {
 		return Damage{Keys: []kmsg.Key{kmsg.InitProducerID}, Request: func(c *Call) {
 			req := c.Request.(*kmsg.InitProducerIDRequest)
 			req.ProducerID, req.ProducerEpoch = -1, -1
@@ -24,8 +23,9 @@ var takeovers = []Mutant{
 	{Number: 185, Name: "re-init fences other IDs too", Kills: []string{"F-09"}, Make: fencesOthers},
 }
 
-// named calls do with where a request has its transactional ID, and with who
-// the producer is. Batches of a Produce have that in themselves.
+// visitProducer lets fn read and change a request's transactional ID and
+// producer. For Produce, fn is called per batch and changes to the producer are
+// ignored.
 func named(req kmsg.Request, do func(name *string, who *identity)) {
 	switch r := req.(type) {
 	case *kmsg.AddPartitionsToTxnRequest:
@@ -50,11 +50,11 @@ func named(req kmsg.Request, do func(name *string, who *identity)) {
 
 var transactionKeys = []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.Produce, kmsg.EndTxn}
 
-// neverTakenOver gives every new initialization of an ID another ID at the
-// cluster, so that the one before goes on.
+// neverFence maps each InitProducerId to a new transactional ID on the broker,
+// so the previous producer is never fenced.
 func neverTakenOver() Damage {
-	generations, of := map[string]int{}, map[string]string{} // by the checker's ID; the checker's ID by the cluster's
-	known := map[int64]string{}                              // the cluster's ID by producer ID
+	generations, of := map[string]int{}, map[string]string{} // init count by transactional ID; transactional ID by alias
+	known := map[int64]string{}                              // producer ID to alias
 	return Damage{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
@@ -77,7 +77,7 @@ func neverTakenOver() Damage {
 	}
 }
 
-// commitsOnlyAcknowledged keeps commits from the cluster.
+// swallowCommits acknowledges commits without forwarding them to the broker.
 func commitsOnlyAcknowledged() Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *Call) {
 		req := c.Request.(*kmsg.EndTxnRequest)
@@ -90,8 +90,8 @@ func commitsOnlyAcknowledged() Damage {
 	}}
 }
 
-// halfTakenOver shows the abort of a transaction that nobody ended as a commit,
-// in every second partition.
+// tearCoordinatorAborts turns aborts that the producer did not request into
+// commits in odd-numbered partitions.
 func halfTakenOver() Damage {
 	asked := map[identity]bool{}
 	d := Damage{Keys: []kmsg.Key{kmsg.Fetch, kmsg.EndTxn}}
@@ -109,7 +109,7 @@ func halfTakenOver() Damage {
 			if f.partition.Index%2 == 0 {
 				return
 			}
-			f.turnMarkers(func(b model.Batch) bool { // a marker may have the next epoch
+			f.turnMarkers(func(b model.Batch) bool { // the marker's epoch may be bumped
 				return !asked[identity{b.ProducerID, b.Epoch}] && !asked[identity{b.ProducerID, b.Epoch - 1}]
 			})
 			f.strike(func(int64) bool { return true })
@@ -118,8 +118,7 @@ func halfTakenOver() Damage {
 	return d
 }
 
-// lateAborts shows the abort marker of a re-init after the batch that followed
-// it.
+// delayAbortMarkers swaps an abort marker with the producer's next data batch.
 func lateAborts() Damage {
 	return onFetch(func(f fetched) {
 		batches := f.batches()
@@ -134,7 +133,7 @@ func lateAborts() Damage {
 	})
 }
 
-// fencesOthers takes over every other ID with a transaction when one is.
+// fenceOthers makes a re-init also fence every other ID with an open transaction.
 func fencesOthers() Damage {
 	seen, open := map[string]bool{}, map[string]bool{}
 	return Damage{
@@ -162,11 +161,11 @@ func fencesOthers() Damage {
 	}
 }
 
-// takeOver initializes an ID, and reports whether that is done already.
+// fence sends InitProducerId for txnID and reports whether it succeeded.
 func takeOver(c *Call, name string) bool {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &name, 60_000
 	req.ProducerID, req.ProducerEpoch = -1, -1
 	resp, ok := c.Forward(req).(*kmsg.InitProducerIDResponse)
-	return ok && resp.ErrorCode == 0 // the answer may be that it takes a while
+	return ok && resp.ErrorCode == 0 // the broker may return CONCURRENT_TRANSACTIONS
 }

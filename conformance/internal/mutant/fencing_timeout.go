@@ -7,7 +7,7 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// timeouts are damages of how long a transaction may last.
+// timeoutMutants mishandle transaction timeouts.
 var timeouts = []Mutant{
 	{Number: 33, Name: "timeout never fires", Kills: []string{"T-01"}, Slow: 0.1, Make: func() Damage {
 		return retimed(func(int32) int32 { return 600_000 })
@@ -16,12 +16,12 @@ var timeouts = []Mutant{
 		return retimed(func(millis int32) int32 { return min(millis, 1000) })
 	}},
 	{Number: 36, Name: "late EndTxn accepted", Kills: []string{"T-02"}, Make: lateCommits},
-	{Number: 188, Name: "the abort by timeout is a COMMIT in one partition", Kills: []string{"T-05"}, Make: halfTakenOver},
-	{Number: 189, Name: "odd timeouts cut down instead of refused", Kills: []string{"T-03"}, Make: func() Damage {
+	{Number: 188, Name: "timeout commits in some partitions", Kills: []string{"T-05"}, Make: halfTakenOver},
+	{Number: 189, Name: "invalid timeouts clamped instead of rejected", Kills: []string{"T-03"}, Make: func() Damage {
 		return retimed(func(millis int32) int32 { return min(max(millis, 1000), 60_000) })
 	}},
-	{Number: 192, Name: "every second timeout is a commit", Kills: []string{"T-01"}, Make: nowAndThenCommittedLate},
-	{Number: 193, Name: "an abort with nothing behind it holds every partition back but one", Kills: []string{"T-05"}, Slow: 0.2, Make: func() Damage {
+	{Number: 192, Name: "every second timeout commits", Kills: []string{"T-01"}, Make: nowAndThenCommittedLate},
+	{Number: 193, Name: "trailing abort holds back the LSO except in partition 0", Kills: []string{"T-05"}, Slow: 0.2, Make: func() Damage {
 		return misplaced(func(l *model.Log) int64 {
 			if l.Partition.Index == 0 {
 				return l.LSO()
@@ -29,15 +29,16 @@ var timeouts = []Mutant{
 			return abortedTail(l)
 		})
 	}},
-	{Number: 194, Name: "an abort with nothing behind it holds the LSO back", Kills: []string{"T-02"}, Slow: 0.2, Make: func() Damage {
+	{Number: 194, Name: "trailing abort holds back the LSO", Kills: []string{"T-02"}, Slow: 0.2, Make: func() Damage {
 		return misplaced(abortedTail)
 	}},
-	{Number: 195, Name: "an abort with nothing behind it holds the LSO back, of transactions v2 too", Kills: []string{"V-03", "V-08"}, Slow: hasty, Second: true, Make: func() Damage {
+	{Number: 195, Name: "trailing abort holds back the LSO with TV2", Kills: []string{"V-03", "V-08"}, Slow: hasty, Second: true, Make: func() Damage {
 		return misplaced(abortedTail)
 	}},
 }
 
-// abortedTail is the first offset of the last transaction, if that was aborted.
+// abortedTail returns the first offset of the last transaction if the log ends
+// with its abort marker, and the correct LSO otherwise.
 func abortedTail(l *model.Log) int64 {
 	if n := len(l.Runs); n > 0 && l.Runs[n-1].Fate == model.Aborted && l.Runs[n-1].Marker == l.End-1 {
 		return l.Runs[n-1].First
@@ -45,8 +46,8 @@ func abortedTail(l *model.Log) int64 {
 	return l.LSO()
 }
 
-// nowAndThenCommittedLate shows as committed what every second producer with a
-// short timeout wrote, none of which ends its transactions itself.
+// commitSomeTimeouts turns aborts into commits for every second producer with a
+// short transaction timeout. Those producers never send EndTxn.
 func nowAndThenCommittedLate() Damage {
 	n, turned := 0, map[int64]bool{}
 	match := func(producerID int64) bool { return turned[producerID] }
@@ -67,7 +68,7 @@ func nowAndThenCommittedLate() Damage {
 	}}
 }
 
-// retimed changes the transaction timeout on its way to the cluster.
+// rewriteTimeout changes the transaction timeout in InitProducerId requests.
 func retimed(change func(millis int32) int32) Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.InitProducerID}, Request: func(c *Call) {
 		req := c.Request.(*kmsg.InitProducerIDRequest)
@@ -75,8 +76,8 @@ func retimed(change func(millis int32) int32) Damage {
 	}}
 }
 
-// lateCommits accepts a commit that comes too late, and shows the transaction
-// as committed from then on.
+// acceptLateCommits acknowledges a commit that the broker rejected and shows the
+// transaction as committed in later fetches.
 func lateCommits() Damage {
 	committed := map[int64]bool{}
 	match := func(producerID int64) bool { return committed[producerID] }

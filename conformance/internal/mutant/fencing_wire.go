@@ -8,13 +8,12 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// identity is what a producer shows itself by.
 type identity struct {
 	id    int64
 	epoch int16
 }
 
-// Where a batch (format v2) has its attributes and its producer.
+// Field positions in a v2 batch header.
 const (
 	attributesAt = 21
 	producerAt   = 43
@@ -22,7 +21,7 @@ const (
 	headerEnds   = 61
 )
 
-// sent is a batch on its way to the cluster.
+// producedBatch is a batch in a Produce request.
 type sent struct {
 	partition model.Partition
 	raw       []byte
@@ -34,12 +33,12 @@ func (s sent) producer() identity {
 
 func (s sent) sequence() int32 { return int32(binary.BigEndian.Uint32(s.raw[sequenceAt:])) }
 
-// count is how many records the batch says that it has.
+// count returns the record count in the header.
 func (s sent) count() int32 { return int32(binary.BigEndian.Uint32(s.raw[headerEnds-4:])) }
 
 func (s sent) transactional() bool { return s.raw[attributesAt+1]&(1<<4) != 0 }
 
-// as makes the batch another producer's.
+// setProducer overwrites the producer ID, epoch and base sequence.
 func (s sent) as(who identity, sequence int32) {
 	binary.BigEndian.PutUint64(s.raw[producerAt:], uint64(who.id))
 	binary.BigEndian.PutUint16(s.raw[epochAt:], uint16(who.epoch))
@@ -47,13 +46,13 @@ func (s sent) as(who identity, sequence int32) {
 	model.Seal(s.raw)
 }
 
-// asNobody takes the batch out of its transaction.
+// clearProducer makes the batch non-transactional and non-idempotent.
 func (s sent) asNobody() {
 	s.raw[attributesAt+1] &^= 1 << 4
 	s.as(identity{-1, -1}, -1)
 }
 
-// eachSent calls do for every batch of a Produce.
+// eachProduced calls fn for every batch in req.
 func eachSent(req *kmsg.ProduceRequest, do func(sent)) {
 	for _, topic := range req.Topics {
 		for _, p := range topic.Partitions {
@@ -64,7 +63,7 @@ func eachSent(req *kmsg.ProduceRequest, do func(sent)) {
 	}
 }
 
-// eachWritten is eachSent for the batches that the cluster took.
+// eachAccepted calls fn for every batch that the broker accepted.
 func eachWritten(req *kmsg.ProduceRequest, resp *kmsg.ProduceResponse, do func(sent)) {
 	eachSent(req, func(s sent) {
 		for _, topic := range resp.Topics {
@@ -77,7 +76,7 @@ func eachWritten(req *kmsg.ProduceRequest, resp *kmsg.ProduceResponse, do func(s
 	})
 }
 
-// eachAnswered calls do for every partition of an answer to a Produce.
+// eachProduceResult calls fn for every partition in resp.
 func eachAnswered(resp *kmsg.ProduceResponse, do func(*kmsg.ProduceResponseTopicPartition)) {
 	for i := range resp.Topics {
 		for k := range resp.Topics[i].Partitions {
@@ -86,8 +85,7 @@ func eachAnswered(resp *kmsg.ProduceResponse, do func(*kmsg.ProduceResponseTopic
 	}
 }
 
-// turnMarkers turns an answer's abort markers that match into commits, and takes
-// their producers' transactions off the list.
+// flipAborts turns matching abort markers into commit markers.
 func (f fetched) turnMarkers(match func(model.Batch) bool) {
 	batches := f.batches()
 	for i, b := range batches {
@@ -98,7 +96,7 @@ func (f fetched) turnMarkers(match func(model.Batch) bool) {
 	f.put(batches)
 }
 
-// strike takes a producer's entries off an answer's list.
+// removeAborted removes matching producers from the aborted transactions.
 func (f fetched) strike(match func(producerID int64) bool) {
 	kept := f.AbortedTransactions[:0:0]
 	for _, e := range f.AbortedTransactions {
@@ -109,7 +107,8 @@ func (f fetched) strike(match func(producerID int64) bool) {
 	f.AbortedTransactions = kept
 }
 
-// moved is a batch at another offset. The CRC does not cover it.
+// withBaseOffset returns a copy of b at a new base offset, which the CRC does
+// not cover.
 func moved(b model.Batch, base int64) model.Batch {
 	b.Raw = append([]byte(nil), b.Raw...)
 	binary.BigEndian.PutUint64(b.Raw, uint64(base))

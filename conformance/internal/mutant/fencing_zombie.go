@@ -7,15 +7,14 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// zombies are damages of what a producer gets that is not the owner of its
-// transactional ID any more.
+// zombieMutants mishandle requests from fenced producers.
 var zombies = []Mutant{
-	{Number: 31, Name: "a zombie's Produce and EndTxn accepted", Kills: []string{"F-02"}, Make: zombiesGoOn},
-	{Number: 181, Name: "a zombie's Produce refused and written", Kills: []string{"F-02"}, Make: zombiesWriteAllTheSame},
-	{Number: 191, Name: "a Produce out of its time acknowledged and lost", Kills: []string{"F-02", "T-02"}, Make: zombiesAcknowledged},
+	{Number: 31, Name: "zombie's Produce and EndTxn accepted", Kills: []string{"F-02"}, Make: zombiesGoOn},
+	{Number: 181, Name: "zombie's Produce rejected but written", Kills: []string{"F-02"}, Make: zombiesWriteAllTheSame},
+	{Number: 191, Name: "late Produce acknowledged but not written", Kills: []string{"F-02", "T-02"}, Make: zombiesAcknowledged},
 }
 
-// newest follows who the cluster takes for the owner of each transactional ID.
+// currentProducers tracks the producer ID and epoch of each transactional ID.
 type newest map[string]identity
 
 func (n newest) learn(c *Call) {
@@ -31,20 +30,19 @@ func (n newest) learn(c *Call) {
 	}
 }
 
-// zombie reports whether a producer was fenced.
 func (n newest) zombie(name string, who identity) bool {
 	now, ok := n[name]
 	return ok && now.id == who.id && who.epoch < now.epoch
 }
 
-// ghost is a transactional ID of the damage's own, under which a zombie goes on.
+// surrogate is a producer that the proxy creates to carry a zombie's requests.
 type ghost struct {
 	name     string
 	who      identity
 	sequence map[model.Partition]int32
 }
 
-// zombiesGoOn lets a fenced producer write and end transactions.
+// acceptZombies lets a fenced producer write and end transactions.
 func zombiesGoOn() Damage {
 	owners, ghosts := newest{}, map[identity]*ghost{}
 	of := func(c *Call, name string, who identity) *ghost {
@@ -68,7 +66,7 @@ func zombiesGoOn() Damage {
 	}
 }
 
-// enter makes the batches of a Produce the ghost's.
+// adopt assigns the batches of a Produce request to the surrogate.
 func (g *ghost) enter(req kmsg.Request) {
 	if produce, ok := req.(*kmsg.ProduceRequest); ok {
 		eachSent(produce, func(s sent) {
@@ -78,7 +76,7 @@ func (g *ghost) enter(req kmsg.Request) {
 	}
 }
 
-// newGhost asks the cluster for a producer ID.
+// newSurrogate initializes a transactional ID derived from txnID.
 func newGhost(c *Call, name string) *ghost {
 	g := &ghost{name: name + "-ghost", sequence: map[model.Partition]int32{}}
 	req := kmsg.NewPtrInitProducerIDRequest()
@@ -93,7 +91,8 @@ func newGhost(c *Call, name string) *ghost {
 	return g
 }
 
-// zombiesWriteAllTheSame refuses a zombie's batch as it should, and writes it.
+// writeRejectedBatches writes a zombie's batch but returns
+// INVALID_PRODUCER_EPOCH.
 func zombiesWriteAllTheSame() Damage {
 	owners, written := newest{}, map[kmsg.Request]bool{}
 	return Damage{
@@ -122,7 +121,8 @@ func zombiesWriteAllTheSame() Damage {
 	}
 }
 
-// zombiesAcknowledged says that a batch was written that the cluster refused.
+// ackRejectedBatches replaces fencing and transaction state errors in Produce
+// responses with success.
 func zombiesAcknowledged() Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
 		eachAnswered(c.Response.(*kmsg.ProduceResponse), func(p *kmsg.ProduceResponseTopicPartition) {

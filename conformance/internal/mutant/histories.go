@@ -6,11 +6,11 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// histories are damages that come now and then: a scenario that looks at one
-// situation once may well not meet them.
+// intermittentMutants misbehave so rarely that only the randomized scenarios are
+// likely to detect them.
 var histories = []Mutant{
 	{
-		Number: 260, Name: "an entry missing in 1 of 200 answers", Kills: []string{"X-01"},
+		Number: 260, Name: "aborted transaction missing in 1 of 200 responses", Kills: []string{"X-01"},
 		Make: func() Damage {
 			return oneIn(200, func(f fetched) bool {
 				if len(f.AbortedTransactions) == 0 {
@@ -26,7 +26,7 @@ var histories = []Mutant{
 		},
 	},
 	{
-		Number: 261, Name: "LSO one too high in 1 of 100 answers", Kills: []string{"X-01"},
+		Number: 261, Name: "LSO one too high in 1 of 100 responses", Kills: []string{"X-01"},
 		Make: func() Damage {
 			return oneIn(100, func(f fetched) bool {
 				if f.LastStableOffset >= f.HighWatermark {
@@ -38,11 +38,11 @@ var histories = []Mutant{
 		},
 	},
 	{
-		Number: 262, Name: "a committed batch missing in 1 of 1,000 answers", Kills: []string{"X-01"},
+		Number: 262, Name: "committed batch missing in 1 of 1,000 responses", Kills: []string{"X-01"},
 		Make: func() Damage {
 			return oneIn(1000, func(f fetched) bool {
 				batches := f.batches()
-				for i := 0; i < len(batches)-1; i++ { // a reader asks for the last one again
+				for i := 0; i < len(batches)-1; i++ { // a consumer would refetch a missing last batch
 					if b := &batches[i]; b.Kind == model.Data && !f.aborted(b) && b.Base >= f.fetchOffset {
 						f.put(append(batches[:i:i], batches[i+1:]...))
 						return true
@@ -52,11 +52,11 @@ var histories = []Mutant{
 			})
 		},
 	},
-	{Number: 263, Name: "a re-init commits in 1 of 3", Kills: []string{"X-02"}, Make: nowAndThenCommitted},
+	{Number: 263, Name: "1 of 3 re-inits commits", Kills: []string{"X-02"}, Make: nowAndThenCommitted},
 }
 
-// oneIn damages one in n answers at read_committed, or the next one that can be
-// damaged.
+// oneIn mutates every nth read_committed response. If mutate returns false, it
+// is tried again on the next response.
 func oneIn(n int, damage func(fetched) bool) Damage {
 	since := 0
 	return onCommitted(func(f fetched) {
@@ -66,8 +66,8 @@ func oneIn(n int, damage func(fetched) bool) Damage {
 	})
 }
 
-// needed is the index of an entry without which data of the answer would show,
-// -1 if there is none.
+// firstRequiredAbort returns the index of the first aborted transaction with
+// data in the response, or -1.
 func (f fetched) needed() int {
 	batches := f.batches()
 	for i, e := range f.AbortedTransactions {
@@ -85,7 +85,7 @@ func (f fetched) needed() int {
 	return -1
 }
 
-// aborted reports whether a batch stands for an entry of the list.
+// listsProducer reports whether b's producer is among the aborted transactions.
 func (f fetched) aborted(b *model.Batch) bool {
 	for _, e := range f.AbortedTransactions {
 		if e.ProducerID == b.ProducerID {
@@ -95,8 +95,8 @@ func (f fetched) aborted(b *model.Batch) bool {
 	return false
 }
 
-// nowAndThenCommitted commits what an initialization has to abort, in one of
-// three.
+// commitSomeReinits commits every third transaction that InitProducerId should
+// abort.
 func nowAndThenCommitted() Damage {
 	inside, n := map[string]identity{}, 0
 	return Damage{

@@ -11,22 +11,22 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// link is one client connection and the one to the broker behind it. Brokers
-// answer in the order of the requests.
+// proxyConn pairs a client connection with a broker connection. It relies on
+// brokers responding in request order.
 type link struct {
 	proxy          *Proxy
 	broker         int32
 	client, server net.Conn
-	waiting        chan *Call // answered in this order
+	waiting        chan *Call // in request order
 }
 
-// header is the fixed part of a request's header.
+// header is the fixed-size part of a request header.
 type header struct {
 	key, version int16
 	correlation  int32
 }
 
-// pending adds to a call what the link needs to answer it.
+// pending holds the state needed to encode a call's response.
 type pending struct {
 	header
 	decoded bool
@@ -48,7 +48,7 @@ func (l *link) requests() {
 		frame = l.damageRequest(call, frame)
 		l.waiting <- call
 		if frame == nil {
-			continue // answered by the damage
+			continue // the fault supplied the response
 		}
 		if err := writeFrame(l.server, frame); err != nil {
 			return
@@ -56,7 +56,8 @@ func (l *link) requests() {
 	}
 }
 
-// damageRequest returns the frame to send on, nil if there is an answer already.
+// mutateRequest applies the fault and returns the frame to forward, or nil if
+// the fault supplied a response.
 func (l *link) damageRequest(call *Call, frame []byte) []byte {
 	if !l.wants(call.pending.key) {
 		return frame
@@ -90,7 +91,7 @@ func (l *link) responses() {
 	defer l.end()
 	r := bufio.NewReader(l.server)
 	for call := range l.waiting {
-		if call.Response != nil { // answered by the damage
+		if call.Response != nil { // the fault supplied the response
 			if l.answer(call, call.Response) != nil {
 				return
 			}
@@ -121,7 +122,7 @@ func (l *link) responses() {
 	}
 }
 
-// answer damages an answer and gives it to the client.
+// respond applies the fault to resp and sends the result to the client.
 func (l *link) answer(call *Call, resp kmsg.Response) error {
 	call.Response = resp
 	if l.proxy.damage.Response != nil && slices.Contains(l.proxy.damage.Keys, kmsg.Key(call.pending.key)) {
@@ -138,7 +139,7 @@ func (l *link) answer(call *Call, resp kmsg.Response) error {
 	return writeFrame(l.client, call.Response.AppendTo(frame))
 }
 
-// forward asks the cluster something of the damage's own.
+// forward implements Call.Forward.
 func (l *link) forward(req kmsg.Request) kmsg.Response {
 	resp, err := l.proxy.upstream.Broker(int(l.broker)).RetriableRequest(context.Background(), req)
 	if err != nil {
@@ -152,11 +153,10 @@ func (l *link) end() {
 	l.proxy.untrack(l.server)
 }
 
-// namesBrokers are the requests whose answers name brokers.
+// addressKeys lists the APIs whose responses contain broker addresses.
 var namesBrokers = []kmsg.Key{kmsg.Metadata, kmsg.FindCoordinator, kmsg.DescribeCluster, kmsg.Fetch, kmsg.Produce}
 
-// wants reports whether a request has to be decoded: for the damage, or because
-// its answer names brokers.
+// mustDecode reports whether the fault or address rewriting applies to an API.
 func (l *link) wants(key int16) bool {
 	if slices.Contains(namesBrokers, kmsg.Key(key)) {
 		return true
@@ -164,7 +164,7 @@ func (l *link) wants(key int16) bool {
 	return slices.Contains(l.proxy.damage.Keys, kmsg.Key(key))
 }
 
-// readdress puts the proxy's addresses where an answer names brokers.
+// rewriteAddresses replaces the broker addresses in resp with proxy addresses.
 func (p *Proxy) readdress(resp kmsg.Response) {
 	to := func(broker int32, host *string, port *int32) {
 		if broker < 0 || *host == "" {
@@ -203,7 +203,7 @@ func (p *Proxy) readdress(resp kmsg.Response) {
 	}
 }
 
-// splitRequest takes the header off a request.
+// splitRequest returns the client ID and body of a request frame.
 func splitRequest(frame []byte, req kmsg.Request) (clientID *string, body []byte, ok bool) {
 	if len(frame) < 10 {
 		return nil, nil, false
@@ -219,7 +219,7 @@ func splitRequest(frame []byte, req kmsg.Request) (clientID *string, body []byte
 	}
 	if req.IsFlexible() {
 		if len(body) == 0 || body[0] != 0 {
-			return nil, nil, false // tagged fields: nobody sends any
+			return nil, nil, false // tagged header fields are unsupported; no client sends them
 		}
 		body = body[1:]
 	}

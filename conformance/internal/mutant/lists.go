@@ -6,27 +6,27 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// lists are damages of abortedTransactions that look at one answer only; those
-// that know the log, or the time, follow in others.
+// abortedListMutants corrupt abortedTransactions. Those defined inline depend
+// only on the current response.
 var lists = slices.Concat([]Mutant{
 	{
-		Number: 1, Name: "no list", Kills: []string{"A-01", "A-02"},
+		Number: 1, Name: "no aborted transactions", Kills: []string{"A-01", "A-02"},
 		Make: func() Damage { return onCommitted(func(f fetched) { f.AbortedTransactions = nil }) },
 	},
 	{
-		Number: 2, Name: "the list's first entry missing", Kills: []string{"A-01", "A-03", "A-04"},
+		Number: 2, Name: "first aborted transaction missing", Kills: []string{"A-01", "A-03", "A-04"},
 		Make: func() Damage {
 			return onEntries(func(list []listedEntry) []listedEntry { return list[1:] })
 		},
 	},
 	{
-		Number: 4, Name: "an entry twice", Kills: []string{"A-01", "A-02", "A-05"},
+		Number: 4, Name: "aborted transaction listed twice", Kills: []string{"A-01", "A-02", "A-05"},
 		Make: func() Damage {
 			return onEntries(func(list []listedEntry) []listedEntry { return append(list, list[len(list)-1]) })
 		},
 	},
 	{
-		Number: 5, Name: "the list in reverse order", Kills: []string{"A-05"},
+		Number: 5, Name: "aborted transactions in reverse order", Kills: []string{"A-05"},
 		Make: func() Damage {
 			return onEntries(func(list []listedEntry) []listedEntry {
 				slices.Reverse(list)
@@ -39,7 +39,7 @@ var lists = slices.Concat([]Mutant{
 		Make: func() Damage { return shifted(+1) },
 	},
 	{
-		Number: 22, Name: "no list beside more than 64 batches", Kills: []string{"A-04", "A-07"},
+		Number: 22, Name: "no aborted transactions in responses with over 64 batches", Kills: []string{"A-04", "A-07"},
 		Make: func() Damage {
 			return onCommitted(func(f fetched) {
 				if len(f.batches()) > 64 {
@@ -49,7 +49,7 @@ var lists = slices.Concat([]Mutant{
 		},
 	},
 	{
-		Number: 141, Name: "the list's last entry missing", Kills: []string{"A-01", "A-03", "A-04"},
+		Number: 141, Name: "last aborted transaction missing", Kills: []string{"A-01", "A-03", "A-04"},
 		Make: func() Damage {
 			return onEntries(func(list []listedEntry) []listedEntry { return list[:len(list)-1] })
 		},
@@ -59,7 +59,7 @@ var lists = slices.Concat([]Mutant{
 		Make: func() Damage { return shifted(-1) },
 	},
 	{
-		Number: 143, Name: "one entry of each producer", Kills: []string{"A-03", "A-07"},
+		Number: 143, Name: "only one aborted transaction per producer", Kills: []string{"A-03", "A-07"},
 		Make: func() Damage {
 			return onEntries(func(list []listedEntry) []listedEntry {
 				seen := map[int64]bool{}
@@ -72,13 +72,13 @@ var lists = slices.Concat([]Mutant{
 		},
 	},
 	{
-		Number: 144, Name: "a list of at most 300 entries", Kills: []string{"A-07"},
+		Number: 144, Name: "at most 300 aborted transactions", Kills: []string{"A-07"},
 		Make: func() Damage {
 			return onEntries(func(list []listedEntry) []listedEntry { return list[:min(len(list), 300)] })
 		},
 	},
 	{
-		Number: 145, Name: "only transactions that begin in the answer are listed", Kills: []string{"A-08"},
+		Number: 145, Name: "only transactions that start in the response are listed", Kills: []string{"A-08"},
 		Make: func() Damage {
 			return onCommitted(func(f fetched) {
 				batches := f.batches()
@@ -89,7 +89,7 @@ var lists = slices.Concat([]Mutant{
 		},
 	},
 	{
-		Number: 153, Name: "no list where the limit of the whole answer ends it", Kills: []string{"A-08"},
+		Number: 153, Name: "no aborted transactions when MaxBytes truncates the response", Kills: []string{"A-08"},
 		Make: func() Damage {
 			return onCommitted(func(f fetched) {
 				batches := f.batches()
@@ -101,10 +101,10 @@ var lists = slices.Concat([]Mutant{
 	},
 }, listsByLog, listsByTime)
 
-// listedEntry is an entry of a list.
 type listedEntry = kmsg.FetchResponseTopicPartitionAbortedTransaction
 
-// onEntries is a damage of lists at read_committed that are not empty.
+// onAbortedList mutates non-empty abortedTransactions in read_committed
+// responses.
 func onEntries(damage func([]listedEntry) []listedEntry) Damage {
 	return onCommitted(func(f fetched) {
 		if len(f.AbortedTransactions) > 0 {

@@ -9,15 +9,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// listsByLog are damages of lists and of what stands beside them that depend on
-// how transactions ended.
+// outcomeMutants corrupt abortedTransactions or drop batches, depending on the
+// transaction outcomes in the log.
 var listsByLog = []Mutant{
 	{
-		Number: 3, Name: "an entry stays until its producer has ended another transaction", Kills: []string{"A-02", "A-03", "A-06"},
+		Number: 3, Name: "aborted transaction listed until the producer's next marker", Kills: []string{"A-02", "A-03", "A-06"},
 		Make: func() Damage { return byLog(stale) },
 	},
 	{
-		Number: 7, Name: "an entry of a committed transaction", Kills: []string{"A-01", "A-02", "A-03", "A-04", "A-09"},
+		Number: 7, Name: "committed transaction listed as aborted", Kills: []string{"A-01", "A-02", "A-03", "A-04", "A-09"},
 		Make: func() Damage {
 			return byLog(func(f fetched, batches []model.Batch, l *model.Log) {
 				if c := within(batches, l, model.Committed); len(c) > 0 {
@@ -27,15 +27,15 @@ var listsByLog = []Mutant{
 		},
 	},
 	{
-		Number: 14, Name: "a committed batch in the middle missing", Kills: []string{"A-04", "A-08", "A-09"},
+		Number: 14, Name: "committed batch missing in the middle of a response", Kills: []string{"A-04", "A-08", "A-09"},
 		Make: func() Damage { return byLog(dropCommitted) },
 	},
 	{
-		Number: 151, Name: "a committed batch missing at both isolation levels", Kills: []string{"P-11"},
+		Number: 151, Name: "committed batch missing at both isolation levels", Kills: []string{"P-11"},
 		Make: lostBatch,
 	},
 	{
-		Number: 146, Name: "only transactions whose marker is in the answer are listed", Kills: []string{"A-08"},
+		Number: 146, Name: "only transactions whose marker is in the response are listed", Kills: []string{"A-08"},
 		Make: func() Damage {
 			return byLog(func(f fetched, batches []model.Batch, l *model.Log) {
 				end := int64(-1)
@@ -50,7 +50,7 @@ var listsByLog = []Mutant{
 		},
 	},
 	{
-		Number: 147, Name: "inside an aborted transaction the producers beside it are listed", Kills: []string{"A-09"},
+		Number: 147, Name: "fetch inside an aborted transaction lists another producer", Kills: []string{"A-09"},
 		Make: func() Damage {
 			return byLog(func(f fetched, batches []model.Batch, l *model.Log) {
 				c := within(batches, l, model.Committed)
@@ -61,7 +61,7 @@ var listsByLog = []Mutant{
 		},
 	},
 	{
-		Number: 148, Name: "inside an aborted transaction only the last batch is answered", Kills: []string{"A-09"},
+		Number: 148, Name: "fetch inside an aborted transaction returns only the last batch", Kills: []string{"A-09"},
 		Make: func() Damage {
 			return byLog(func(f fetched, batches []model.Batch, l *model.Log) {
 				if len(within(batches, l, model.Aborted)) == 0 && len(f.AbortedTransactions) > 0 && len(batches) > 1 {
@@ -71,7 +71,7 @@ var listsByLog = []Mutant{
 		},
 	},
 	{
-		Number: 149, Name: "a transaction is listed by its second batch", Kills: []string{"A-03", "A-04"},
+		Number: 149, Name: "first offset taken from the second batch", Kills: []string{"A-03", "A-04"},
 		Make: func() Damage {
 			return byLog(func(f fetched, _ []model.Batch, l *model.Log) {
 				for i := range f.AbortedTransactions {
@@ -85,16 +85,17 @@ var listsByLog = []Mutant{
 	},
 }
 
-// memory is what a damage has seen of the partitions, in answers at either
-// isolation level.
+// firstSeenLogs rebuilds each partition's log from Fetch responses at either
+// isolation level. It keeps the first version of each batch, so it is unaffected
+// by later compaction.
 type memory map[model.Partition]*remembered
 
 type remembered struct {
-	batches []model.Batch // by offset
-	log     *model.Log    // of them; nil: not worked out since the last one came
+	batches []model.Batch // in offset order
+	log     *model.Log    // built from batches on demand; nil if stale
 }
 
-// learn takes in the batches of an answer.
+// observe adds the batches that have not been seen before.
 func (m memory) learn(p model.Partition, batches []model.Batch) {
 	at := m[p]
 	if at == nil {
@@ -109,7 +110,7 @@ func (m memory) learn(p model.Partition, batches []model.Batch) {
 	}
 }
 
-// log is the partition as far as it was seen.
+// log returns the log of the batches seen so far.
 func (m memory) log(p model.Partition) *model.Log {
 	at := m[p]
 	if at.log == nil {
@@ -122,8 +123,8 @@ func (m memory) log(p model.Partition) *model.Log {
 	return at.log
 }
 
-// byLog is a damage of answers at read_committed that knows the log: clients
-// of the checker read it at read_uncommitted first.
+// onCommittedWithLog is like onCommitted but also passes the log seen so far. It
+// relies on the checker reading the partition at read_uncommitted first.
 func byLog(damage func(fetched, []model.Batch, *model.Log)) Damage {
 	seen := memory{}
 	return onFetch(func(f fetched) {
@@ -135,15 +136,14 @@ func byLog(damage func(fetched, []model.Batch, *model.Log)) Damage {
 	})
 }
 
-// list adds an entry.
 func (f fetched) list(producerID, first int64) {
 	e := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
 	e.ProducerID, e.FirstOffset = producerID, first
 	f.AbortedTransactions = append(f.AbortedTransactions, e)
 }
 
-// stale lists aborted transactions that ended before the fetch offset, until
-// the producer has ended another one.
+// listStaleAborts keeps listing a transaction aborted before the fetch offset
+// until the fetch offset passes the producer's next marker.
 func stale(f fetched, _ []model.Batch, l *model.Log) {
 	for _, r := range l.Runs {
 		if r.Fate != model.Aborted || r.Marker >= f.fetchOffset {
@@ -158,8 +158,7 @@ func stale(f fetched, _ []model.Batch, l *model.Log) {
 	}
 }
 
-// dropCommitted takes a committed data batch out that is neither the first nor
-// the last one.
+// dropCommitted removes one committed batch from the middle of the response.
 func dropCommitted(f fetched, batches []model.Batch, l *model.Log) {
 	c := slices.DeleteFunc(within(batches, l, model.Committed), func(i int) bool { return i == 0 || i == len(batches)-1 })
 	if len(c) > 0 {
@@ -168,8 +167,8 @@ func dropCommitted(f fetched, batches []model.Batch, l *model.Log) {
 	}
 }
 
-// lostBatch loses the first committed batch behind offset 2 of each partition,
-// unless it is the only one of an answer.
+// loseBatch hides each partition's first committed batch after offset 2, unless
+// it is the only batch in the response.
 func lostBatch() Damage {
 	seen, lost := memory{}, map[model.Partition]int64{}
 	return onFetch(func(f fetched) {
@@ -193,7 +192,7 @@ func lostBatch() Damage {
 	})
 }
 
-// within are the indexes of the batches that came to a fate.
+// withOutcome returns the indexes of the batches with the given outcome.
 func within(batches []model.Batch, l *model.Log, fate model.Fate) (out []int) {
 	for i := range batches {
 		if at, ok := l.Find(batches[i].Base); ok && l.Fate(at) == fate {
@@ -203,7 +202,7 @@ func within(batches []model.Batch, l *model.Log, fate model.Fate) (out []int) {
 	return out
 }
 
-// runOf is the transaction that an entry stands for.
+// txnOf returns the transaction that e refers to, or nil.
 func runOf(l *model.Log, e listedEntry) *model.Run {
 	at, ok := l.Find(e.FirstOffset)
 	if !ok {

@@ -8,15 +8,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// listsByTime are damages that only a reader notices who reads while
-// transactions end.
+// abortRaceMutants can be detected only by fetching while transactions are open
+// or ending.
 var listsByTime = []Mutant{
 	{
-		Number: 44, Name: "no list for 100 ms after an abort", Kills: []string{"A-10"},
+		Number: 44, Name: "no aborted transactions for 100 ms after an abort", Kills: []string{"A-10"},
 		Make: lateLists,
 	},
 	{
-		Number: 150, Name: "every fifth answer at read_committed is one at read_uncommitted", Kills: []string{"A-10"},
+		Number: 150, Name: "every fifth Fetch ignores read_committed", Kills: []string{"A-10"},
 		Make: func() Damage {
 			n := 0
 			return Damage{
@@ -32,13 +32,13 @@ var listsByTime = []Mutant{
 		},
 	},
 	{
-		Number: 152, Name: "open transactions are answered, aborted ones are listed", Kills: []string{"A-01", "A-10"},
+		Number: 152, Name: "open transactions returned, aborted transactions listed", Kills: []string{"A-01", "A-10"},
 		Make: openReadable,
 	},
 }
 
-// openReadable answers at read_uncommitted, with the list that the same Fetch
-// has at read_committed.
+// exposeOpenTxns serves read_committed fetches at read_uncommitted, with the
+// aborted transactions of the read_committed response.
 func openReadable() Damage {
 	lists := map[*Call]*kmsg.FetchResponse{}
 	return Damage{
@@ -49,7 +49,7 @@ func openReadable() Damage {
 				return
 			}
 			same := *req
-			same.MaxWaitMillis = 1 // nobody else gets through until it is back
+			same.MaxWaitMillis = 1 // Forward blocks all other fault callbacks
 			lists[c], _ = c.Forward(&same).(*kmsg.FetchResponse)
 			req.IsolationLevel = model.ReadUncommitted
 		},
@@ -67,8 +67,8 @@ func openReadable() Damage {
 	}
 }
 
-// lateLists counts from the moment at which the broker is asked to abort, and
-// again from its answer.
+// delayAbortedList omits abortedTransactions for 100 ms after an abort request,
+// and for 100 ms after its response.
 func lateLists() Damage {
 	var ready time.Time
 	later := func(c *Call) bool {

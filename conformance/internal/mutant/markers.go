@@ -8,14 +8,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// hasty is for damages that are noticed by waiting for a marker in vain.
+// markerTimeoutScale is the TimeoutScale of mutants that are detected by a
+// timeout while waiting for a marker.
 const hasty = 0.4
 
-// oddPartition is the one that damages of a single partition are about.
+// faultyPartition is the target of faults that affect a single partition.
 const oddPartition = 3
 
-// markers are damages of control batches, of how transactions end, and of what
-// is said about them.
+// markerMutants corrupt control batches, transaction completion and the APIs
+// that describe transactions.
 var markers = slices.Concat(ended, described)
 
 var ended = []Mutant{
@@ -26,19 +27,19 @@ var ended = []Mutant{
 		},
 	},
 	{
-		Number: 17, Name: "COMMIT markers are ABORT markers and the other way round", Kills: []string{"M-01", "M-02", "M-08"},
+		Number: 17, Name: "COMMIT and ABORT markers swapped", Kills: []string{"M-01", "M-02", "M-08"},
 		Make: func() Damage { return onFetch(func(f fetched) { f.replace(isMarker, turned) }) },
 	},
 	{
-		Number: 18, Name: "a marker missing in one partition", Kills: []string{"M-02"}, Slow: hasty,
+		Number: 18, Name: "marker missing in one partition", Kills: []string{"M-02"}, Slow: hasty,
 		Make: func() Damage { return unmarked(model.CommitMarker, model.AbortMarker) },
 	},
 	{
-		Number: 27, Name: "a second EndTxn turns the outcome round", Kills: []string{"M-08"},
+		Number: 27, Name: "retried EndTxn flips the outcome", Kills: []string{"M-08"},
 		Make: retryTurns,
 	},
 	{
-		Number: 35, Name: "an abort misses one partition", Kills: []string{"M-02"}, Slow: hasty,
+		Number: 35, Name: "ABORT marker missing in one partition", Kills: []string{"M-02"}, Slow: hasty,
 		Make: func() Damage { return unmarked(model.AbortMarker) },
 	},
 	{
@@ -48,7 +49,7 @@ var ended = []Mutant{
 		},
 	},
 	{
-		Number: 47, Name: "marker epoch below the data's", Kills: []string{"M-01"},
+		Number: 47, Name: "marker epoch below the data epoch", Kills: []string{"M-01"},
 		Make: func() Damage {
 			return onFetchWithLog(func(f fetched, l *model.Log) {
 				f.replace(isMarker, func(b model.Batch) []byte {
@@ -62,11 +63,11 @@ var ended = []Mutant{
 		},
 	},
 	{
-		Number: 161, Name: "Produce answers do not count markers", Kills: []string{"M-03"},
+		Number: 161, Name: "Produce response offsets ignore markers", Kills: []string{"M-03"},
 		Make: countingRecords,
 	},
 	{
-		Number: 162, Name: "an administrator's ABORT marker is a COMMIT marker", Kills: []string{"M-05"},
+		Number: 162, Name: "WriteTxnMarkers commits instead of aborting", Kills: []string{"M-05"},
 		Make: func() Damage {
 			return Damage{Keys: []kmsg.Key{kmsg.WriteTxnMarkers}, Request: func(c *Call) {
 				for i := range c.Request.(*kmsg.WriteTxnMarkersRequest).Markers {
@@ -77,7 +78,7 @@ var ended = []Mutant{
 		},
 	},
 	{
-		Number: 163, Name: "WriteTxnMarkers refuses nothing", Kills: []string{"M-06"},
+		Number: 163, Name: "WriteTxnMarkers never returns an error", Kills: []string{"M-06"},
 		Make: func() Damage {
 			return Damage{Keys: []kmsg.Key{kmsg.WriteTxnMarkers}, Response: func(c *Call) {
 				for _, m := range c.Response.(*kmsg.WriteTxnMarkersResponse).Markers {
@@ -91,7 +92,7 @@ var ended = []Mutant{
 		},
 	},
 	{
-		Number: 164, Name: "one partition ends the other way", Kills: []string{"M-02", "M-09"},
+		Number: 164, Name: "opposite outcome in one partition", Kills: []string{"M-02", "M-09"},
 		Make: func() Damage {
 			return turnedWhere(func(l *model.Log, i int) bool { return l.Partition.Index == oddPartition })
 		},
@@ -101,7 +102,7 @@ var ended = []Mutant{
 		Make: func() Damage { return onFetch(func(f fetched) { f.replace(isMarker, withoutValue) }) },
 	},
 	{
-		Number: 166, Name: "an EndTxn for the other outcome is acknowledged", Kills: []string{"M-08"},
+		Number: 166, Name: "EndTxn with the opposite outcome acknowledged", Kills: []string{"M-08"},
 		Make: func() Damage {
 			return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
 				if r := c.Response.(*kmsg.EndTxnResponse); r.ErrorCode == invalidTxnState {
@@ -111,7 +112,7 @@ var ended = []Mutant{
 		},
 	},
 	{
-		Number: 167, Name: "a second EndTxn bumps the epoch again", Kills: []string{"M-08"},
+		Number: 167, Name: "retried EndTxn bumps the epoch again", Kills: []string{"M-08"},
 		Second: true, Make: retryBumps,
 	},
 	{
@@ -128,7 +129,7 @@ func isMarker(b model.Batch) bool {
 	return b.Kind == model.CommitMarker || b.Kind == model.AbortMarker
 }
 
-// without removes batches from the answer.
+// removeBatches removes all matching batches.
 func (f fetched) without(gone func(model.Batch) bool) {
 	all := f.batches()
 	if left := slices.DeleteFunc(slices.Clone(all), gone); len(left) < len(all) {
@@ -136,7 +137,8 @@ func (f fetched) without(gone func(model.Batch) bool) {
 	}
 }
 
-// replace puts other bytes in the place of some batches.
+// replaceBatches replaces each matching batch with the bytes that rewrite
+// returns.
 func (f fetched) replace(which func(model.Batch) bool, by func(model.Batch) []byte) {
 	all, changed := f.batches(), false
 	for i := range all {

@@ -9,14 +9,14 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Positions in a batch of format v2.
+// More field positions in a v2 batch header.
 const (
 	epochAt   = 51
 	countAt   = 57
 	recordsAt = 61
 )
 
-// turned is a marker of the other type.
+// flipped returns the marker with COMMIT and ABORT swapped.
 func turned(b model.Batch) []byte {
 	return withRecord(b, func(r *kmsg.Record) {
 		r.Key = bytes.Clone(r.Key)
@@ -24,13 +24,13 @@ func turned(b model.Batch) []byte {
 	})
 }
 
-// withoutValue is a marker whose record has no value.
+// withoutValue returns the marker with a null record value.
 func withoutValue(b model.Batch) []byte {
 	return withRecord(b, func(r *kmsg.Record) { r.Value = nil })
 }
 
-// emptied is a control batch without its record, as compaction leaves it: it
-// says nothing.
+// emptied returns the control batch without its record, as compaction leaves it.
+// The result ends no transaction.
 func emptied(b model.Batch) []byte {
 	raw := bytes.Clone(b.Raw[:recordsAt])
 	binary.BigEndian.PutUint32(raw[countAt:], 0)
@@ -38,7 +38,7 @@ func emptied(b model.Batch) []byte {
 	return raw
 }
 
-// withEpoch is a batch with another producer epoch.
+// withEpoch returns the batch with a different producer epoch.
 func withEpoch(b model.Batch, epoch int16) []byte {
 	raw := bytes.Clone(b.Raw)
 	binary.BigEndian.PutUint16(raw[epochAt:], uint16(epoch))
@@ -46,7 +46,7 @@ func withEpoch(b model.Batch, epoch int16) []byte {
 	return raw
 }
 
-// withRecord is a batch of one record with that changed.
+// withRecord returns a single-record batch with change applied to the record.
 func withRecord(b model.Batch, change func(*kmsg.Record)) []byte {
 	var r kmsg.Record
 	if r.ReadFrom(b.Raw[recordsAt:]) != nil {

@@ -2,14 +2,15 @@ package mutant
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// described are damages of what a cluster says of its transactions.
+// describeMutants corrupt DescribeProducers, DescribeTransactions and
+// ListTransactions.
 var described = []Mutant{
 	{
-		Number: 169, Name: "DescribeProducers knows no transaction", Kills: []string{"D-01"},
+		Number: 169, Name: "DescribeProducers omits open transactions", Kills: []string{"D-01"},
 		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideStarts} },
 	},
 	{
-		Number: 170, Name: "DescribeTransactions knows no transaction", Kills: []string{"D-02"},
+		Number: 170, Name: "DescribeTransactions always reports Empty", Kills: []string{"D-02"},
 		Make: func() Damage {
 			return Damage{Keys: []kmsg.Key{kmsg.DescribeTransactions}, Response: func(c *Call) {
 				states := c.Response.(*kmsg.DescribeTransactionsResponse).TransactionStates
@@ -20,7 +21,7 @@ var described = []Mutant{
 		},
 	},
 	{
-		Number: 171, Name: "ListTransactions filters nothing", Kills: []string{"D-03"},
+		Number: 171, Name: "ListTransactions ignores filters", Kills: []string{"D-03"},
 		Make: func() Damage {
 			return Damage{Keys: []kmsg.Key{kmsg.ListTransactions}, Request: func(c *Call) {
 				req := c.Request.(*kmsg.ListTransactionsRequest)
@@ -29,7 +30,7 @@ var described = []Mutant{
 		},
 	},
 	{
-		Number: 172, Name: "nobody is said to hold the last stable offset", Kills: []string{"D-04"}, Slow: 0.1,
+		Number: 172, Name: "DescribeProducers hides the transaction at the LSO", Kills: []string{"D-04"}, Slow: 0.1,
 		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideStarts} },
 	},
 }

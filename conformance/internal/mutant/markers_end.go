@@ -16,7 +16,7 @@ func newEntry(r model.Run) abortedTransaction {
 	return e
 }
 
-// acknowledgeEnd answers an EndTxn as if it had been carried out.
+// acknowledgeEnd acknowledges an EndTxn request without forwarding it.
 func acknowledgeEnd(c *Call) {
 	req := c.Request.(*kmsg.EndTxnRequest)
 	resp := req.ResponseKind().(*kmsg.EndTxnResponse)
@@ -24,7 +24,8 @@ func acknowledgeEnd(c *Call) {
 	c.Response = resp
 }
 
-// acknowledgeMarkers answers a WriteTxnMarkers as if it had been carried out.
+// acknowledgeMarkers acknowledges a WriteTxnMarkers request without forwarding
+// it.
 func acknowledgeMarkers(c *Call) {
 	req := c.Request.(*kmsg.WriteTxnMarkersRequest)
 	resp := req.ResponseKind().(*kmsg.WriteTxnMarkersResponse)
@@ -46,15 +47,13 @@ func acknowledgeMarkers(c *Call) {
 	c.Response = resp
 }
 
-// ends follows the transactions of producers, to tell an EndTxn from one that
-// comes again.
+// endTxnTracker distinguishes a retried EndTxn from the first attempt.
 type ends struct {
-	done  map[string]bool // by transactional ID: ended, and nothing written since
-	count map[int64]int   // transactions ended, by producer ID
+	done  map[string]bool // transactional IDs with no write since their last EndTxn
+	count map[int64]int   // completed transactions by producer ID
 }
 
-// repeated takes note of an exchange and reports whether it was an EndTxn that
-// the cluster had carried out before.
+// observe records a call and reports whether it is a successful EndTxn retry.
 func (s *ends) repeated(c *Call) bool {
 	switch req := c.Request.(type) {
 	case *kmsg.ProduceRequest:
@@ -76,10 +75,9 @@ func (s *ends) repeated(c *Call) bool {
 
 func newEnds() *ends { return &ends{done: map[string]bool{}, count: map[int64]int{}} }
 
-// retryTurns is a cluster in which an EndTxn that comes again makes the outcome
-// the other one.
+// flipOnRetry makes a retried EndTxn flip the transaction's outcome.
 func retryTurns() Damage {
-	state, turnedRuns := newEnds(), map[int64][]int{} // producer ID to the numbers of its transactions
+	state, turnedRuns := newEnds(), map[int64][]int{} // transaction indexes by producer ID
 	d := turnedWhere(func(l *model.Log, marker int) bool {
 		id := l.Batches[marker].ProducerID
 		return slices.Contains(turnedRuns[id], slices.Index(l.Markers(id), marker))
@@ -99,8 +97,7 @@ func retryTurns() Damage {
 	return d
 }
 
-// retryBumps is a cluster in which an EndTxn that comes again bumps the epoch
-// again.
+// bumpOnRetry makes a retried EndTxn bump the epoch again.
 func retryBumps() Damage {
 	state := newEnds()
 	return Damage{Keys: []kmsg.Key{kmsg.EndTxn, kmsg.Produce}, Response: func(c *Call) {
@@ -110,8 +107,8 @@ func retryBumps() Damage {
 	}}
 }
 
-// countingRecords is a cluster that acknowledges batches by the number of
-// records before them, as if markers took no offsets.
+// ignoreMarkerOffsets computes the base offsets in Produce responses as if
+// markers occupied no offsets.
 func countingRecords() Damage {
 	written := map[model.Partition]int64{}
 	return Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
@@ -130,7 +127,7 @@ func countingRecords() Damage {
 	}}
 }
 
-// recordsFor is how many records a Produce has for a partition.
+// recordsFor returns the number of records that req writes to a partition.
 func recordsFor(req *kmsg.ProduceRequest, to model.Partition) (n int64) {
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {

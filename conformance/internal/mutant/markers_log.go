@@ -8,11 +8,11 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// logs is what a damage has seen of each partition's log: only with what came
-// before can it tell which transaction a batch belongs to.
+// latestLogs rebuilds each partition's log from Fetch responses, so that a fault
+// can map batches to transactions. It keeps the latest version of each batch.
 type logs map[model.Partition]map[int64]model.Batch
 
-// see takes over an answer's batches and returns the log as far as it is known.
+// observe adds the batches of f and returns the log seen so far.
 func (s logs) see(f fetched) *model.Log {
 	known := s[f.partition]
 	if known == nil {
@@ -30,15 +30,14 @@ func (s logs) see(f fetched) *model.Log {
 	return model.NewLog(f.partition, 0, f.HighWatermark, batches)
 }
 
-// onFetchWithLog is onFetch for damages that need the log.
+// onFetchWithLog is like onFetch but also passes the log seen so far.
 func onFetchWithLog(damage func(fetched, *model.Log)) Damage {
 	seen := logs{}
 	return onFetch(func(f fetched) { damage(f, seen.see(f)) })
 }
 
-// unmarked is a cluster in whose odd partition markers of some kinds are
-// missing, so that the transactions stay open there. Their offsets are taken by
-// control batches that say nothing.
+// dropMarkers replaces markers of the given kinds in faultyPartition with empty
+// control batches, so their transactions stay open.
 func unmarked(kinds ...model.Kind) Damage {
 	missing := func(b model.Batch) bool { return slices.Contains(kinds, b.Kind) }
 	return onFetchWithLog(func(f fetched, l *model.Log) {
@@ -60,8 +59,8 @@ func unmarked(kinds ...model.Kind) Damage {
 	})
 }
 
-// turnedWhere is a cluster in which some markers, chosen by where they stand in
-// the log, are of the other type, and the lists go with them.
+// flipMarkers swaps COMMIT and ABORT in matching markers and updates
+// abortedTransactions accordingly.
 func turnedWhere(which func(l *model.Log, marker int) bool) Damage {
 	return onFetchWithLog(func(f fetched, l *model.Log) {
 		f.replace(isMarker, func(b model.Batch) []byte {
@@ -76,8 +75,8 @@ func turnedWhere(which func(l *model.Log, marker int) bool) Damage {
 	})
 }
 
-// relist puts into the list what the turned markers aborted, and takes out what
-// they committed.
+// relistFlipped updates abortedTransactions for the flipped markers that match
+// selects.
 func (f fetched) relist(l *model.Log, which func(l *model.Log, marker int) bool) {
 	for _, r := range l.Runs {
 		i, ok := l.Find(r.Marker)

@@ -6,11 +6,10 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// severalBrokers are damages that only show where a partition has another
-// leader, or a follower that gives it to readers.
+// failoverMutants misbehave only after a leader change or on a follower.
 var severalBrokers = []Mutant{
 	{
-		Number: 43, Name: "no list after a leader move", Kills: []string{"R-01", "R-02"}, Brokers: 3,
+		Number: 43, Name: "no aborted transactions after a leader change", Kills: []string{"R-01", "R-02"}, Brokers: 3,
 		Make: func() Damage {
 			return elsewhere(func(f fetched, _ *model.Log) {
 				if f.committed {
@@ -20,7 +19,7 @@ var severalBrokers = []Mutant{
 		},
 	},
 	{
-		Number: 250, Name: "a new leader does not know of open transactions", Kills: []string{"R-01"}, Brokers: 3,
+		Number: 250, Name: "new leader ignores open transactions", Kills: []string{"R-01"}, Brokers: 3,
 		Make: func() Damage {
 			return elsewhere(func(f fetched, l *model.Log) {
 				if f.committed && f.LastStableOffset < f.HighWatermark {
@@ -30,11 +29,11 @@ var severalBrokers = []Mutant{
 		},
 	},
 	{
-		Number: 251, Name: "a transaction ends the other way where the leader moved", Kills: []string{"R-01"}, Brokers: 3,
+		Number: 251, Name: "outcomes flipped after a leader change", Kills: []string{"R-01"}, Brokers: 3,
 		Make: tornByMove,
 	},
 	{
-		Number: 252, Name: "a new leader lacks a committed batch", Kills: []string{"R-02"}, Brokers: 3,
+		Number: 252, Name: "new leader loses committed batches", Kills: []string{"R-02"}, Brokers: 3,
 		Make: func() Damage {
 			return elsewhere(func(f fetched, l *model.Log) {
 				f.without(func(b model.Batch) bool {
@@ -45,27 +44,27 @@ var severalBrokers = []Mutant{
 		},
 	},
 	{
-		Number: 253, Name: "a new leader has other records", Kills: []string{"R-02"}, Brokers: 3,
+		Number: 253, Name: "new leader has different records", Kills: []string{"R-02"}, Brokers: 3,
 		Make: func() Damage {
 			return elsewhere(func(f fetched, _ *model.Log) { damageBatches(f, alteredValue) })
 		},
 	},
 	{
-		Number: 254, Name: "a follower has no list", Kills: []string{"R-06"}, Brokers: 3,
+		Number: 254, Name: "follower lists no aborted transactions", Kills: []string{"R-06"}, Brokers: 3,
 		Make: func() Damage {
 			return elsewhere(func(f fetched, _ *model.Log) { f.AbortedTransactions = nil })
 		},
 	},
 	{
-		Number: 255, Name: "a follower answers up to its high watermark", Kills: []string{"R-06"}, Brokers: 3,
+		Number: 255, Name: "follower returns records up to the high watermark", Kills: []string{"R-06"}, Brokers: 3,
 		Make: func() Damage {
 			return elsewhere(func(f fetched, l *model.Log) { f.move(l, f.HighWatermark) })
 		},
 	},
 }
 
-// elsewhere is a damage of answers to a Fetch that come from another broker
-// than the first one that was asked for the partition. It knows the log.
+// onOtherBroker is like onFetchWithLog but skips responses from the first broker
+// that served the partition.
 func elsewhere(damage func(fetched, *model.Log)) Damage {
 	seen, first := logs{}, map[model.Partition]int32{}
 	return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *Call) {
@@ -81,10 +80,10 @@ func elsewhere(damage func(fetched, *model.Log)) Damage {
 	}}
 }
 
-// tornByMove is a cluster in which the markers that a partition got since its
-// leader moved are of the other type, and the lists go with them.
+// flipAfterLeaderChange flips the markers written after a partition's leader
+// changed and updates abortedTransactions accordingly.
 func tornByMove() Damage {
-	since := map[model.Partition]int64{} // the first offset that only a new leader had
+	since := map[model.Partition]int64{} // first high watermark reported by the new leader
 	damage := elsewhere(func(f fetched, _ *model.Log) {
 		if _, known := since[f.partition]; !known {
 			since[f.partition] = f.HighWatermark

@@ -8,51 +8,52 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Mutant is a broken cluster with a name, and the scenarios that have to notice.
+// Mutant is a simulated broker bug and the scenarios that must detect it.
 type Mutant struct {
 	Number int
 	Name   string
-	Kills  []string // scenario IDs; each has to fail, or warn where its class is SHOULD
+	Kills  []string // IDs of the scenarios that must fail, or warn if their class is SHOULD
 
-	// Warns are scenarios that have to warn: what is damaged weighs less there
-	// than the rest of the scenario.
+	// Warns lists the scenarios that must warn, because the fault violates only a
+	// minor assertion in them.
 	Warns []string
-	// Readers says that only readers under judgement meet the damage, not the
-	// checker: together with it they are a broken reader.
+	// Readers routes only the consumers under test through the proxy, which
+	// simulates a consumer bug.
 	Readers bool
-	// Second says that only transactions v2 show the damage.
+	// Second is true if the fault is observable only with transaction version 2.
 	Second bool
-	// Brokers is how many the cluster must have; 0 means 1.
+	// Brokers is the required cluster size. The default is 1.
 	Brokers int
-	// Slow scales the scenarios' bounds on time, for damages that they only
-	// notice by waiting in vain; 0 means 1.
+	// Slow multiplies the scenario timeouts, to speed up mutants that are detected
+	// by a timeout. The default is 1.
 	Slow float64
-	// Make begins a damage, with a memory of its own.
+	// Make returns the fault with fresh state.
 	Make func() Damage
 }
 
-// All are the mutants, by their numbers.
+// All returns every mutant, grouped by subject.
 func All() []Mutant {
 	return slices.Concat(lists, bounds, shape, shapeOfBytes, shapeOfRequests, markers, fencing, second, offsets, storage, severalBrokers, histories, readers)
 }
 
-// fetched is one partition of an answer to a Fetch, with what was asked for.
+// fetchPartition is one partition of a Fetch response, with its request
+// parameters.
 type fetched struct {
 	*kmsg.FetchResponseTopicPartition
-	partition   model.Partition // the topic by name or, from v13 on, by ID
+	partition   model.Partition // Topic holds the topic ID in v13 and later
 	fetchOffset int64
-	committed   bool // asked for at read_committed
+	committed   bool
 	version     int16
-	tightest    bool // the limit of the whole answer is below the partition's
+	tightest    bool // the request's MaxBytes is less than PartitionMaxBytes
 }
 
-// batches are the partition's batches, as far as they can be read.
+// batches returns the batches up to the first partial or malformed one.
 func (f fetched) batches() []model.Batch {
 	batches, _, _ := model.Parse(f.RecordBatches)
 	return batches
 }
 
-// put replaces the partition's bytes by these batches.
+// setBatches replaces the partition's record data.
 func (f fetched) put(batches []model.Batch) {
 	var raw []byte
 	for _, b := range batches {
@@ -61,8 +62,8 @@ func (f fetched) put(batches []model.Batch) {
 	f.RecordBatches = raw
 }
 
-// onFetch is a damage of the partitions of answers to a Fetch that have no
-// error.
+// onFetch returns a fault that mutates every error-free partition of each Fetch
+// response.
 func onFetch(damage func(fetched)) Damage {
 	return Damage{
 		Keys: []kmsg.Key{kmsg.Fetch},
@@ -73,7 +74,7 @@ func onFetch(damage func(fetched)) Damage {
 	}
 }
 
-// onCommitted is onFetch for answers at read_committed.
+// onCommitted is like onFetch but applies only at read_committed.
 func onCommitted(damage func(fetched)) Damage {
 	return onFetch(func(f fetched) {
 		if f.committed {

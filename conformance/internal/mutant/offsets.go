@@ -5,7 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// offsets are damages of groups' offsets that are committed in transactions.
+// txnOffsetMutants mishandle transactional offset commits.
 var offsets = []Mutant{
 	{Number: 28, Name: "pending offset visible", Kills: []string{"O-01", "O-03"}, Make: func() Damage {
 		return answeringOffsets(func(l *ledger, o answered) {
@@ -17,7 +17,7 @@ var offsets = []Mutant{
 	{Number: 29, Name: "RequireStable ignored", Kills: []string{"O-01", "O-03"}, Make: func() Damage {
 		return Damage{Keys: []kmsg.Key{kmsg.OffsetFetch}, Request: func(c *Call) { c.Request.(*kmsg.OffsetFetchRequest).RequireStable = false }}
 	}},
-	{Number: 219, Name: "the first offset of committed transactions stays", Kills: []string{"O-09"}, Slow: 0.3, Make: func() Damage {
+	{Number: 219, Name: "only the first transactional offset commit takes effect", Kills: []string{"O-09"}, Slow: 0.3, Make: func() Damage {
 		return answeringOffsets(func(l *ledger, o answered) {
 			if first, ok := l.first[o.at]; ok && !o.failed() {
 				o.say(first)
@@ -34,7 +34,7 @@ var offsets = []Mutant{
 	{Number: 221, Name: "offsets of aborted transactions kept", Kills: []string{"O-02", "O-08"}, Make: func() Damage {
 		return keepingOffsets(func(e end) bool { return e == aborted })
 	}},
-	{Number: 222, Name: "a group whose first offset is pending has none, and is stable", Kills: []string{"O-03"}, Make: func() Damage {
+	{Number: 222, Name: "pending first offset reported as absent instead of unstable", Kills: []string{"O-03"}, Make: func() Damage {
 		return answeringOffsets(func(l *ledger, o answered) {
 			if l.plainAt(o.at) == none && *o.code == kerr.UnstableOffsetCommit.Code {
 				o.say(none)
@@ -42,10 +42,10 @@ var offsets = []Mutant{
 		})
 	}},
 	{Number: 223, Name: "one pending offset makes the others unstable", Kills: []string{"O-04"}, Make: groupsUnstable},
-	{Number: 224, Name: "an offset is pending for ever", Kills: []string{"O-05"}, Slow: 0.2, Make: func() Damage {
+	{Number: 224, Name: "offset stays pending forever", Kills: []string{"O-05"}, Slow: 0.2, Make: func() Damage {
 		return retimed(func(int32) int32 { return 600_000 })
 	}},
-	{Number: 225, Name: "every second answer has the offset of the transaction", Kills: []string{"O-06"}, Make: func() Damage {
+	{Number: 225, Name: "every second OffsetFetch returns the transaction's offset", Kills: []string{"O-06"}, Make: func() Damage {
 		n := 0
 		return answeringOffsets(func(l *ledger, o answered) {
 			if offset, ok := l.committed[o.at]; ok && !o.failed() {
@@ -55,26 +55,25 @@ var offsets = []Mutant{
 			}
 		})
 	}},
-	{Number: 226, Name: "offsets in transactions accepted from anybody", Kills: []string{"O-07"}, Make: anybodyCommits},
-	{Number: 227, Name: "offsets kept of transactions that a takeover ended", Kills: []string{"O-08"}, Make: func() Damage {
+	{Number: 226, Name: "TxnOffsetCommit ignores group membership", Kills: []string{"O-07"}, Make: anybodyCommits},
+	{Number: 227, Name: "offsets of fenced transactions kept", Kills: []string{"O-08"}, Make: func() Damage {
 		return keepingOffsets(func(e end) bool { return e == takenOver })
 	}},
-	{Number: 228, Name: "copies of aborted transactions read after them", Kills: []string{"O-08"}, Make: func() Damage {
+	{Number: 228, Name: "output of aborted transactions visible", Kills: []string{"O-08"}, Make: func() Damage {
 		return onCommitted(func(f fetched) { f.AbortedTransactions = nil })
 	}},
-	{Number: 229, Name: "copies read while their transactions are open", Kills: []string{"O-08"}, Make: openReadable},
+	{Number: 229, Name: "output of open transactions visible", Kills: []string{"O-08"}, Make: openReadable},
 }
 
-// none is the offset of a partition for which a group has none.
+// noOffset means that the group has no committed offset for a partition.
 const none = -1
 
-// groupPartition is where a group has an offset.
+// groupPartition is the key of a committed offset.
 type groupPartition struct {
 	group, topic string
 	partition    int32
 }
 
-// end is how a transaction ended.
 type end int8
 
 const (
@@ -83,19 +82,19 @@ const (
 	takenOver
 )
 
-// ledger follows what is committed for groups.
+// offsetTracker tracks the offset commits that pass through the proxy.
 type ledger struct {
-	plain     map[groupPartition]int64            // outside transactions
-	committed map[groupPartition]int64            // in transactions that were committed
-	first     map[groupPartition]int64            // of those, by the first one
-	pending   map[string]map[groupPartition]int64 // in open ones, by transactional ID
-	// kept are offsets of transactions that ended otherwise, as far as keeps
-	// says so, and nothing was committed for the group since.
+	plain     map[groupPartition]int64            // latest offset from OffsetCommit
+	committed map[groupPartition]int64            // latest offset from a committed transaction
+	first     map[groupPartition]int64            // first offset from a committed transaction
+	pending   map[string]map[groupPartition]int64 // offsets in open transactions, by transactional ID
+	// leaked holds the offsets of aborted or fenced transactions selected by
+	// shouldLeak, until a later commit replaces them.
 	kept  map[groupPartition]int64
 	keeps func(end) bool
 }
 
-// offsetKeys are the requests that a ledger has to see.
+// offsetKeys lists the APIs that an offsetTracker observes.
 var offsetKeys = []kmsg.Key{kmsg.OffsetCommit, kmsg.TxnOffsetCommit, kmsg.InitProducerID, kmsg.EndTxn, kmsg.OffsetFetch}
 
 func newLedger() *ledger {
@@ -106,12 +105,11 @@ func newLedger() *ledger {
 	}
 }
 
-// answeringOffsets is a damage of the answers to OffsetFetch, by what was
-// committed before.
+// onOffsetFetch mutates OffsetFetch responses based on earlier commits.
 func answeringOffsets(damage func(*ledger, answered)) Damage { return newLedger().damage(damage) }
 
-// keepingOffsets keeps the offsets of transactions with some ends that are no
-// commit.
+// leakOffsets makes OffsetFetch return the offsets of the aborted or fenced
+// transactions that shouldLeak selects.
 func keepingOffsets(keeps func(end) bool) Damage {
 	l := newLedger()
 	l.keeps = keeps
@@ -195,7 +193,7 @@ func (l *ledger) pendingAt(at groupPartition) (int64, bool) {
 	return 0, false
 }
 
-// answered is one partition of an answer to OffsetFetch.
+// fetchedOffset is one partition of an OffsetFetch response.
 type answered struct {
 	at     groupPartition
 	offset *int64
@@ -204,10 +202,10 @@ type answered struct {
 
 func (o answered) failed() bool { return *o.code != 0 }
 
-// say makes it an offset.
+// set sets the offset and clears the error code.
 func (o answered) say(offset int64) { *o.offset, *o.code = offset, 0 }
 
-// eachOffset calls do for every partition of an answer to OffsetFetch.
+// eachOffset calls fn for every partition of an OffsetFetch response.
 func eachOffset(c *Call, do func(answered)) {
 	resp, ok := c.Response.(*kmsg.OffsetFetchResponse)
 	if !ok {
@@ -231,7 +229,7 @@ func eachOffset(c *Call, do func(answered)) {
 	}
 }
 
-// groupsUnstable says of all partitions what is true of one.
+// spreadUnstable returns UNSTABLE_OFFSET_COMMIT for all partitions if any has it.
 func groupsUnstable() Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.OffsetFetch}, Response: func(c *Call) {
 		unstable := false
@@ -244,7 +242,7 @@ func groupsUnstable() Damage {
 	}}
 }
 
-// anybodyCommits accepts offsets from who is not in the group.
+// ignoreMembership clears group membership errors in TxnOffsetCommit responses.
 func anybodyCommits() Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, Response: func(c *Call) {
 		topics := c.Response.(*kmsg.TxnOffsetCommitResponse).Topics

@@ -1,10 +1,10 @@
-// Package mutant puts a proxy that knows Kafka's protocol in front of a
-// cluster and damages what it says, one way at a time, to find out what a
-// checker notices.
+// Package mutant simulates broker bugs to test that the conformance checker
+// detects them.
 //
-// The proxy has an address for each broker and puts these into the answers that
-// name brokers, so that no client goes around it. Without a damage it changes
-// nothing else.
+// A [Proxy] sits between the clients and a correct cluster and injects one
+// [Fault] into the Kafka protocol traffic. It listens on one address per broker
+// and rewrites the broker addresses in responses, so clients cannot bypass it.
+// With the zero Fault it changes nothing else.
 package mutant
 
 import (
@@ -22,48 +22,47 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Damage is one way to be wrong. Both functions may be nil; they are called
-// for one exchange at a time.
+// Damage modifies requests and responses to simulate one bug. Either callback
+// may be nil. The proxy never runs callbacks concurrently.
 type Damage struct {
-	// Request may change the request, or answer it by setting Call.Response,
-	// in which case the broker never sees it.
+	// Request may modify the request. If it sets Call.Response, the request is not
+	// forwarded to the broker.
 	Request func(*Call)
-	// Response may change the answer.
+	// Response may modify the response.
 	Response func(*Call)
-	// Keys are the requests that are decoded for the damage; others pass as
-	// they are.
+	// Keys lists the APIs that the callbacks apply to.
 	Keys []kmsg.Key
 }
 
-// Call is one exchange on its way through the proxy.
+// Call is a request and its response passing through the proxy.
 type Call struct {
 	Broker   int32
 	Request  kmsg.Request
 	Response kmsg.Response
 
-	// Forward sends a request of the damage's own to the same broker and
-	// returns the answer, nil if there was none.
+	// Forward sends an extra request to the same broker, bypassing the fault. It
+	// returns nil if the request fails.
 	Forward func(kmsg.Request) kmsg.Response
 
 	pending pending
 }
 
-// Proxy stands before a cluster until it is closed.
+// Proxy is a fault-injecting Kafka proxy.
 type Proxy struct {
 	damage   Damage
 	upstream *kgo.Client
 
-	turn sync.Mutex // one exchange at a time is damaged
+	turn sync.Mutex // serializes the fault's callbacks
 
 	mu        sync.Mutex
 	listeners map[int32]net.Listener
-	addresses map[int32]string // of the brokers themselves
+	addresses map[int32]string // real broker addresses by node ID
 	open      map[net.Conn]bool
 	closed    bool
 	running   sync.WaitGroup
 }
 
-// New starts a proxy before the cluster with these bootstrap addresses.
+// New starts a proxy for the cluster at seeds. The caller must close it.
 func New(ctx context.Context, seeds []string, damage Damage) (*Proxy, error) {
 	upstream, err := kgo.NewClient(kgo.SeedBrokers(seeds...))
 	if err != nil {
@@ -87,7 +86,7 @@ func New(ctx context.Context, seeds []string, damage Damage) (*Proxy, error) {
 	return p, nil
 }
 
-// Addrs are the addresses to reach the cluster through the proxy.
+// Addrs returns the proxy's listen addresses.
 func (p *Proxy) Addrs() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,7 +97,7 @@ func (p *Proxy) Addrs() []string {
 	return out
 }
 
-// Close ends the proxy and all connections through it.
+// Close stops the proxy and closes all its connections.
 func (p *Proxy) Close() {
 	p.mu.Lock()
 	p.closed = true
@@ -113,7 +112,8 @@ func (p *Proxy) Close() {
 	p.upstream.Close()
 }
 
-// address is where the proxy stands for a broker.
+// listenFor records a broker's real address and returns its proxy address,
+// starting a listener if needed.
 func (p *Proxy) address(broker int32, host string, port int32) (net.Addr, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -173,7 +173,7 @@ func (p *Proxy) untrack(c net.Conn) {
 	_ = c.Close()
 }
 
-// readFrame reads one message without its size.
+// readFrame reads one message and strips its size prefix.
 func readFrame(r *bufio.Reader) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -181,7 +181,7 @@ func readFrame(r *bufio.Reader) ([]byte, error) {
 	}
 	size := binary.BigEndian.Uint32(head[:])
 	if size > 256<<20 {
-		return nil, fmt.Errorf("a message of %d bytes", size)
+		return nil, fmt.Errorf("frame of %d bytes is too large", size)
 	}
 	frame := make([]byte, size)
 	_, err := io.ReadFull(r, frame)

@@ -8,15 +8,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// readers are damages that only a reader's records show. The checker does not
-// meet them: what a reader makes of them is the reader's own fault to it.
+// consumerMutants simulate consumer bugs. The checker bypasses the proxy and
+// sees a correct cluster, so it attributes the wrong records to the consumer.
 var readers = []Mutant{
 	{
-		Number: 201, Name: "readers get no list", Kills: []string{"C-01", "C-03", "C-05", "C-06", "C-08"}, Readers: true,
+		Number: 201, Name: "consumer ignores aborted transactions", Kills: []string{"C-01", "C-03", "C-05", "C-06", "C-08"}, Readers: true,
 		Make: func() Damage { return onCommitted(func(f fetched) { f.AbortedTransactions = nil }) },
 	},
 	{
-		Number: 202, Name: "readers miss the first data batch after another one", Kills: []string{"C-01", "C-02", "C-03"}, Readers: true,
+		Number: 202, Name: "consumer skips a data batch after the first batch", Kills: []string{"C-01", "C-02", "C-03"}, Readers: true,
 		Make: func() Damage {
 			return onFetch(func(f fetched) {
 				f.withoutBatch(func(b, before *model.Batch) bool { return before != nil && !b.Control() })
@@ -24,7 +24,7 @@ var readers = []Mutant{
 		},
 	},
 	{
-		Number: 203, Name: "readers miss the batch that holds the start offset", Kills: []string{"C-03"}, Readers: true,
+		Number: 203, Name: "consumer skips the batch that contains the start offset", Kills: []string{"C-03"}, Readers: true,
 		Make: func() Damage {
 			return onFetch(func(f fetched) {
 				f.withoutBatch(func(b, _ *model.Batch) bool { return b.Base < f.fetchOffset && b.Last > f.fetchOffset })
@@ -32,7 +32,7 @@ var readers = []Mutant{
 		},
 	},
 	{
-		Number: 204, Name: "readers that begin at a marker miss the records behind it", Kills: []string{"C-05"}, Readers: true,
+		Number: 204, Name: "consumer starting at a marker skips the next data batch", Kills: []string{"C-05"}, Readers: true,
 		Make: func() Damage {
 			return onFetch(func(f fetched) {
 				atMarker := false
@@ -44,7 +44,7 @@ var readers = []Mutant{
 		},
 	},
 	{
-		Number: 205, Name: "readers get the list of the answer before", Kills: []string{"C-08"}, Readers: true,
+		Number: 205, Name: "consumer uses the previous response's aborted transactions", Kills: []string{"C-08"}, Readers: true,
 		Make: func() Damage {
 			before := map[model.Partition][]kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 			return onCommitted(func(f fetched) {
@@ -55,7 +55,7 @@ var readers = []Mutant{
 		},
 	},
 	{
-		Number: 206, Name: "readers are answered as at read_uncommitted", Kills: []string{"C-01", "C-06", "C-08"}, Readers: true,
+		Number: 206, Name: "consumer fetches at read_uncommitted", Kills: []string{"C-01", "C-06", "C-08"}, Readers: true,
 		Make: func() Damage {
 			return Damage{
 				Keys:    []kmsg.Key{kmsg.Fetch},
@@ -64,13 +64,13 @@ var readers = []Mutant{
 		},
 	},
 	{
-		Number: 207, Name: "readers are told of an LSO at the high watermark", Kills: []string{"C-04"}, Readers: true, Slow: 0.2,
+		Number: 207, Name: "consumer uses the high watermark as the LSO", Kills: []string{"C-04"}, Readers: true, Slow: 0.2,
 		Make: func() Damage { return onCommitted(func(f fetched) { f.LastStableOffset = f.HighWatermark }) },
 	},
 }
 
-// withoutBatch takes the first batch out of an answer that a rule picks; before
-// is the one in front of it, nil for none.
+// removeFirstBatch removes the first matching batch. prev is the batch before b,
+// or nil.
 func (f fetched) withoutBatch(pick func(b, before *model.Batch) bool) {
 	batches := f.batches()
 	var before *model.Batch

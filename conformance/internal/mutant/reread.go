@@ -6,7 +6,8 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// onCommittedCall is onCommitted for damages that ask the cluster themselves.
+// onCommittedCall is like onCommitted but also passes the Call, so that the
+// fault can send extra requests.
 func onCommittedCall(damage func(*Call, fetched)) Damage {
 	return Damage{
 		Keys: []kmsg.Key{kmsg.Fetch},
@@ -20,8 +21,8 @@ func onCommittedCall(damage func(*Call, fetched)) Damage {
 	}
 }
 
-// source is what a damage reads for itself: a partition by topic name or, from
-// v13 on, by ID.
+// upstreamPartition reads a partition directly from the broker. It identifies
+// the topic by name, or by ID in Fetch v13 and later.
 type source struct {
 	call    *Call
 	topic   string
@@ -30,7 +31,7 @@ type source struct {
 	version int16
 }
 
-// byName reads with the newest version that knows topics by their names.
+// upstreamByName uses Fetch v12, the last version with topic names.
 func byName(c *Call, topic string, index int32) source {
 	return source{call: c, topic: topic, index: index, version: 12}
 }
@@ -44,16 +45,17 @@ func sourceOf(c *Call, f fetched) source {
 	return s
 }
 
-// pinned is a Fetch in a version that names topics as the damage knows them.
+// cappedFetch limits the Fetch version, which determines whether the topic is
+// identified by name or by ID.
 type pinned struct {
 	*kmsg.FetchRequest
 	newest int16
 }
 
-// MaxVersion is what the client behind the proxy goes by.
+// MaxVersion returns the highest version that kgo may use.
 func (p pinned) MaxVersion() int16 { return p.newest }
 
-// read is what a Fetch of the damage's own answers, nil if that does not work.
+// read fetches the partition at offset. It returns nil if the request fails.
 func (s source) read(isolation int8, offset int64) *kmsg.FetchResponseTopicPartition {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis, req.MinBytes, req.MaxBytes, req.IsolationLevel, req.SessionEpoch = 1, 1, 50<<20, isolation, -1
@@ -71,7 +73,7 @@ func (s source) read(isolation int8, offset int64) *kmsg.FetchResponseTopicParti
 	return &resp.Topics[0].Partitions[0]
 }
 
-// batches is what read_uncommitted shows in [from, to).
+// batches reads [from, to) at read_uncommitted.
 func (s source) batches(from, to int64) []model.Batch {
 	var out []model.Batch
 	for from < to {
@@ -93,7 +95,7 @@ func (s source) batches(from, to int64) []model.Batch {
 	return out
 }
 
-// log is what the partition holds up to an offset, from 0 on.
+// log reads [0, end) at read_uncommitted.
 func (s source) log(end int64) *model.Log {
 	p := model.Partition{Topic: s.topic, Index: s.index}
 	if s.topic == "" {
@@ -102,14 +104,16 @@ func (s source) log(end int64) *model.Log {
 	return model.NewLog(p, 0, end, s.batches(0, end))
 }
 
-// listed is an answer to ListOffsets for one partition, with what was asked for.
+// listedOffset is one partition of a ListOffsets response, with its request
+// parameters.
 type listed struct {
 	*kmsg.ListOffsetsResponseTopicPartition
 	topic     string
 	timestamp int64
 }
 
-// eachListed goes through the answers to ListOffsets at read_committed.
+// eachListedOffset calls fn for every error-free partition of a read_committed
+// ListOffsets response.
 func eachListed(c *Call, do func(listed)) {
 	req, resp := c.Request.(*kmsg.ListOffsetsRequest), c.Response.(*kmsg.ListOffsetsResponse)
 	if req.IsolationLevel != model.ReadCommitted {

@@ -10,26 +10,26 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// second are damages of what KIP-890 brought: requests that come out of their
-// time are told apart, and writes add partitions.
+// txnV2Mutants break KIP-890, which rejects late requests and lets Produce add
+// partitions to a transaction.
 var second = slices.Concat(secondEnds, secondWrites)
 
 var secondEnds = []Mutant{
-	{Number: 230, Name: "EndTxn takes any epoch", Kills: []string{"V-03", "V-08"}, Second: true, Make: func() Damage { return anyEpochEnds(0) }},
-	{Number: 231, Name: "EndTxn of an old epoch refused and carried out", Kills: []string{"V-03", "V-08"}, Second: true, Make: func() Damage {
+	{Number: 230, Name: "EndTxn accepts any epoch", Kills: []string{"V-03", "V-08"}, Second: true, Make: func() Damage { return anyEpochEnds(0) }},
+	{Number: 231, Name: "EndTxn with a stale epoch rejected but applied", Kills: []string{"V-03", "V-08"}, Second: true, Make: func() Damage {
 		return anyEpochEnds(kerr.ProducerFenced.Code)
 	}},
-	{Number: 232, Name: "EndTxn v5 tells the old epoch", Kills: []string{"V-04", "V-06"}, Second: true, Make: func() Damage {
+	{Number: 232, Name: "EndTxn v5 returns the old epoch", Kills: []string{"V-04", "V-06"}, Second: true, Make: func() Damage {
 		return retold(func(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) { resp.ProducerEpoch = req.ProducerEpoch })
 	}},
-	{Number: 233, Name: "EndTxn v5 tells an epoch that nobody has", Kills: []string{"V-04", "V-06"}, Second: true, Make: func() Damage {
+	{Number: 233, Name: "EndTxn v5 returns an unassigned epoch", Kills: []string{"V-04", "V-06"}, Second: true, Make: func() Damage {
 		return retold(func(_ *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) { resp.ProducerEpoch++ })
 	}},
 	{Number: 234, Name: "EndTxn up to v4 fences its own producer", Kills: []string{"V-09"}, Make: fencedByItself},
 }
 
-// anyEpochEnds lets an EndTxn of an older epoch end what its ID has open, and
-// answers it with a code.
+// applyStaleEndTxn lets an EndTxn with a stale epoch end the current
+// transaction, and responds with the given error code.
 func anyEpochEnds(code int16) Damage {
 	owners, late := newest{}, map[kmsg.Request]bool{}
 	return Damage{
@@ -50,7 +50,7 @@ func anyEpochEnds(code int16) Damage {
 	}
 }
 
-// retold changes what answers to EndTxn v5 tell of the next transaction.
+// onEndTxnV5 mutates successful EndTxn responses of v5 and later.
 func retold(change func(*kmsg.EndTxnRequest, *kmsg.EndTxnResponse)) Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
 		if resp := c.Response.(*kmsg.EndTxnResponse); resp.ErrorCode == 0 && resp.Version >= 5 {
@@ -59,8 +59,8 @@ func retold(change func(*kmsg.EndTxnRequest, *kmsg.EndTxnResponse)) Damage {
 	}}
 }
 
-// fencedByItself bumps the epoch after an EndTxn in whose answer there is no
-// room for it.
+// fenceAfterEndTxn bumps the epoch after EndTxn v4 and earlier, whose responses
+// cannot carry the new epoch.
 func fencedByItself() Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
 		if resp := c.Response.(*kmsg.EndTxnResponse); resp.ErrorCode != 0 || resp.Version >= 5 {
@@ -76,7 +76,7 @@ func fencedByItself() Damage {
 }
 
 var secondWrites = []Mutant{
-	{Number: 235, Name: "a write out of its transaction is a plain one", Kills: []string{"V-01", "V-02"}, Make: plainOutOfPlace},
+	{Number: 235, Name: "write outside its transaction accepted as non-transactional", Kills: []string{"V-01", "V-02"}, Make: plainOutOfPlace},
 	{Number: 236, Name: "only the first of several writes adds its partition", Kills: []string{"V-05"}, Second: true, Make: func() Damage {
 		return Damage{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *Call) {
 			req := c.Request.(*kmsg.ProduceRequest)
@@ -88,15 +88,15 @@ var secondWrites = []Mutant{
 			})
 		}}
 	}},
-	{Number: 237, Name: "an end misses a partition that a write added", Kills: []string{"V-05"}, Slow: hasty, Second: true, Make: func() Damage {
+	{Number: 237, Name: "no marker in an implicitly added partition", Kills: []string{"V-05"}, Slow: hasty, Second: true, Make: func() Damage {
 		return unmarked(model.CommitMarker, model.AbortMarker)
 	}},
-	{Number: 238, Name: "Produce v12 takes only partitions that were added", Kills: []string{"V-05"}, Second: true, Make: onlyAdded},
-	{Number: 239, Name: "the producer ID after the last epoch is nobody's", Kills: []string{"V-07"}, Make: unknownSuccessor},
+	{Number: 238, Name: "Produce v12 requires AddPartitionsToTxn", Kills: []string{"V-05"}, Second: true, Make: onlyAdded},
+	{Number: 239, Name: "unknown producer ID returned after epoch exhaustion", Kills: []string{"V-07"}, Make: unknownSuccessor},
 }
 
-// membership is which partitions each transactional ID has in its transaction,
-// as far as AddPartitionsToTxn tells.
+// addedPartitions tracks the partitions added by AddPartitionsToTxn to the open
+// transaction of each transactional ID.
 type membership map[string]map[model.Partition]bool
 
 func (m membership) learn(req kmsg.Request) {
@@ -115,9 +115,9 @@ func (m membership) learn(req kmsg.Request) {
 	}
 }
 
-// plainOutOfPlace takes the batches of a producer that the cluster would refuse
-// out of their transactions: those whose partition was not added and, from
-// Produce v12 on, those of an older epoch.
+// acceptStrayWrites makes batches non-transactional if the broker would reject
+// them: those with a stale epoch and, before Produce v12, those for a partition
+// that was not added.
 func plainOutOfPlace() Damage {
 	inside, owners := membership{}, newest{}
 	return Damage{
@@ -140,8 +140,8 @@ func plainOutOfPlace() Damage {
 	}
 }
 
-// onlyAdded refuses writes to partitions that were not added, whatever their
-// version.
+// requireAddPartitions rejects transactional writes to partitions that were not
+// added explicitly, at every Produce version.
 func onlyAdded() Damage {
 	inside := membership{}
 	return Damage{Keys: transactionKeys, Request: func(c *Call) {
@@ -158,7 +158,7 @@ func onlyAdded() Damage {
 	}}
 }
 
-// refusedWrite is the answer to a Produce for one partition.
+// produceError builds a Produce response with an error for one partition.
 func refusedWrite(req *kmsg.ProduceRequest, to model.Partition, code int16) *kmsg.ProduceResponse {
 	p := kmsg.NewProduceResponseTopicPartition()
 	p.Partition, p.ErrorCode, p.BaseOffset = to.Index, code, -1
@@ -170,8 +170,8 @@ func refusedWrite(req *kmsg.ProduceRequest, to model.Partition, code int16) *kms
 	return resp
 }
 
-// unknownSuccessor is a cluster whose epochs are used up at once, and that gives
-// a producer ID then of which it knows nothing.
+// unknownProducerID simulates epoch exhaustion after three InitProducerId
+// requests and then returns a producer ID that the broker does not know.
 func unknownSuccessor() Damage {
 	asked := map[string]int{}
 	return Damage{Keys: []kmsg.Key{kmsg.InitProducerID}, Response: func(c *Call) {

@@ -7,10 +7,10 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// shape are damages of what an answer holds, whatever it says of transactions.
+// protocolMutants break basic rules of Fetch and Produce responses.
 var shape = []Mutant{
 	{
-		Number: 8, Name: "a list at read_uncommitted", Kills: []string{"P-02"},
+		Number: 8, Name: "aborted transactions listed at read_uncommitted", Kills: []string{"P-02"},
 		Make: func() Damage {
 			return onFetch(func(f fetched) {
 				if f.committed {
@@ -23,7 +23,7 @@ var shape = []Mutant{
 		},
 	},
 	{
-		Number: 15, Name: "the batch that holds the fetch offset is dropped where the offset lies inside it", Kills: []string{"P-04"},
+		Number: 15, Name: "first batch dropped if it starts before the fetch offset", Kills: []string{"P-04"},
 		Make: func() Damage {
 			return onFetch(func(f fetched) {
 				if batches := f.batches(); len(batches) > 0 && batches[0].Base < f.fetchOffset {
@@ -33,7 +33,7 @@ var shape = []Mutant{
 		},
 	},
 	{
-		Number: 24, Name: "every acknowledgement names offset 0", Kills: []string{"P-11"},
+		Number: 24, Name: "Produce always returns offset 0", Kills: []string{"P-11"},
 		Make: func() Damage {
 			return Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
 				for i := range c.Response.(*kmsg.ProduceResponse).Topics {
@@ -48,7 +48,7 @@ var shape = []Mutant{
 		},
 	},
 	{
-		Number: 39, Name: "an error between the LSO and the high watermark", Kills: []string{"P-05"},
+		Number: 39, Name: "OFFSET_OUT_OF_RANGE between the LSO and the high watermark", Kills: []string{"P-05"},
 		Make: func() Damage {
 			return onCommitted(func(f fetched) {
 				if f.LastStableOffset < f.fetchOffset && f.fetchOffset <= f.HighWatermark {
@@ -58,7 +58,7 @@ var shape = []Mutant{
 		},
 	},
 	{
-		Number: 40, Name: "the list is lost where topic IDs stand for names", Kills: []string{"P-06"},
+		Number: 40, Name: "no aborted transactions with topic IDs", Kills: []string{"P-06"},
 		Make: func() Damage {
 			return onCommitted(func(f fetched) {
 				if f.version >= 13 {
@@ -68,11 +68,11 @@ var shape = []Mutant{
 		},
 	},
 	{
-		Number: 42, Name: "the lists of two partitions are swapped", Kills: []string{"P-08"},
+		Number: 42, Name: "aborted transactions of two partitions swapped", Kills: []string{"P-08"},
 		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: swapLists} },
 	},
 	{
-		Number: 101, Name: "only transactions whose marker is in the answer are listed", Kills: []string{"P-09"},
+		Number: 101, Name: "only transactions whose marker is in the response are listed", Kills: []string{"P-09"},
 		Make: func() Damage {
 			return onCommitted(func(f fetched) {
 				ended := map[int64]bool{}
@@ -90,11 +90,11 @@ var shape = []Mutant{
 		},
 	},
 	{
-		Number: 107, Name: "an offset out of range is answered without an error", Kills: []string{"P-05"},
+		Number: 107, Name: "no error for an out-of-range offset", Kills: []string{"P-05"},
 		Make: toleratedOffsets,
 	},
 	{
-		Number: 111, Name: "no list instead of an empty one", Kills: []string{"P-03"},
+		Number: 111, Name: "null instead of empty aborted transactions", Kills: []string{"P-03"},
 		Make: func() Damage {
 			return onCommitted(func(f fetched) {
 				if len(f.AbortedTransactions) == 0 {
@@ -105,7 +105,8 @@ var shape = []Mutant{
 	},
 }
 
-// needed are the entries for the aborted transactions that end in the answer.
+// abortedIn returns the aborted transactions that have both data and a marker in
+// f.
 func needed(f fetched) []model.Entry {
 	batches := f.batches()
 	if len(batches) == 0 {
@@ -121,8 +122,8 @@ func entry(e model.Entry) kmsg.FetchResponseTopicPartitionAbortedTransaction {
 	return out
 }
 
-// swapLists gives the first and the last partition of each topic the list of
-// the other.
+// swapAbortedLists swaps the aborted transactions of each topic's first and last
+// partition.
 func swapLists(c *Call) {
 	if c.Request.(*kmsg.FetchRequest).IsolationLevel != model.ReadCommitted {
 		return
@@ -136,8 +137,8 @@ func swapLists(c *Call) {
 	}
 }
 
-// toleratedOffsets answers an offset out of range with the bounds that the
-// partition had last, and nothing else.
+// hideOutOfRange replaces OFFSET_OUT_OF_RANGE with an empty response that has
+// the last known log start offset, LSO and high watermark.
 func toleratedOffsets() Damage {
 	type bounds struct{ start, stable, high int64 }
 	last := map[model.Partition]bounds{}
@@ -159,8 +160,8 @@ func toleratedOffsets() Damage {
 	}}
 }
 
-// rememberedAs is the key by which a damage remembers a partition: its topic by name
-// or, from v13 on, by ID.
+// partitionKey identifies a partition by topic name, or by topic ID in v13 and
+// later.
 func rememberedAs(topic *kmsg.FetchResponseTopic, partition int32) model.Partition {
 	if topic.Topic == "" {
 		return model.Partition{Topic: string(topic.TopicID[:]), Index: partition}

@@ -7,7 +7,7 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Where a batch of format v2 has what these damages change.
+// Positions of the CRC and the low attributes byte, and masks for that byte.
 const (
 	crcAt         = 17
 	attributesLow = 22
@@ -15,16 +15,17 @@ const (
 	transactional = 1 << 4
 )
 
-// shapeOfBytes are damages of batches whose CRC stays right, and of the CRC.
+// batchMutants corrupt either the content of a batch, keeping its CRC valid, or
+// the CRC itself.
 var shapeOfBytes = []Mutant{
 	{
-		Number: 46, Name: "a record's body is altered", Kills: []string{"P-11"},
+		Number: 46, Name: "record value altered", Kills: []string{"P-11"},
 		Make: func() Damage {
 			return onFetch(func(f fetched) { damageBatches(f, alteredValue) })
 		},
 	},
 	{
-		Number: 103, Name: "the codec in a batch's attributes is another one", Kills: []string{"P-10"},
+		Number: 103, Name: "wrong codec in the batch attributes", Kills: []string{"P-10"},
 		Make: func() Damage {
 			return onFetch(func(f fetched) {
 				damageBatches(f, func(b *model.Batch, raw []byte) bool {
@@ -68,8 +69,8 @@ var shapeOfBytes = []Mutant{
 	},
 }
 
-// alteredValue changes the last record, which ends with its value and the count
-// of its headers, one byte.
+// corruptValue flips a bit in the last record's value. A record without headers
+// ends with its value and a one-byte header count.
 func alteredValue(b *model.Batch, raw []byte) bool {
 	end := len(raw) - 1
 	if b.Control() || b.Codec() != 0 || b.Count == 0 || raw[end] != 0 {
@@ -79,8 +80,8 @@ func alteredValue(b *model.Batch, raw []byte) bool {
 	return true
 }
 
-// damageBatches changes batches in place and gives those that were changed the
-// CRC of what they hold then.
+// mutateBatches calls mutate on a copy of each batch. If mutate returns true,
+// the copy replaces the batch with a recomputed CRC.
 func damageBatches(f fetched, damage func(b *model.Batch, raw []byte) bool) {
 	batches := f.batches()
 	for i := range batches {

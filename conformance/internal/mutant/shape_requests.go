@@ -6,10 +6,11 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// shapeOfRequests are damages that depend on how a client asks.
+// requestMutants misbehave for certain request versions, limits or fetch
+// sessions.
 var shapeOfRequests = []Mutant{
 	{
-		Number: 41, Name: "incremental answers omit the partition", Kills: []string{"P-07"},
+		Number: 41, Name: "incremental responses omit the partition", Kills: []string{"P-07"},
 		Make: func() Damage {
 			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if incremental(req) {
@@ -19,7 +20,7 @@ var shapeOfRequests = []Mutant{
 		},
 	},
 	{
-		Number: 102, Name: "nothing is answered where the limit is below the size of the batch", Kills: []string{"P-13", "P-09"},
+		Number: 102, Name: "no data if the first batch exceeds PartitionMaxBytes", Kills: []string{"P-13", "P-09"},
 		Make: func() Damage {
 			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				eachFetched(req, resp, func(f fetched) {
@@ -32,7 +33,7 @@ var shapeOfRequests = []Mutant{
 		},
 	},
 	{
-		Number: 106, Name: "a fetch that does not wait is answered without topics", Kills: []string{"P-15"},
+		Number: 106, Name: "no topics in the response if MaxWaitMillis is 0", Kills: []string{"P-15"},
 		Make: func() Damage {
 			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if req.MaxWaitMillis == 0 {
@@ -42,7 +43,7 @@ var shapeOfRequests = []Mutant{
 		},
 	},
 	{
-		Number: 108, Name: "incremental answers have no list", Kills: []string{"P-07"},
+		Number: 108, Name: "incremental responses omit aborted transactions", Kills: []string{"P-07"},
 		Make: func() Damage {
 			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if incremental(req) {
@@ -72,7 +73,7 @@ var shapeOfRequests = []Mutant{
 		},
 	},
 	{
-		Number: 112, Name: "incremental answers lose the first of several batches", Kills: []string{"P-07"},
+		Number: 112, Name: "incremental responses lose the first of several batches", Kills: []string{"P-07"},
 		Make: func() Damage {
 			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if !incremental(req) {
@@ -87,7 +88,7 @@ var shapeOfRequests = []Mutant{
 		},
 	},
 	{
-		Number: 113, Name: "the first batch is cut off at the limit", Kills: []string{"P-13", "P-09"},
+		Number: 113, Name: "first batch truncated at PartitionMaxBytes", Kills: []string{"P-13", "P-09"},
 		Make: func() Damage {
 			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				eachFetched(req, resp, func(f fetched) {
@@ -100,17 +101,17 @@ var shapeOfRequests = []Mutant{
 	},
 }
 
-// onFetches is a damage of whole answers to a Fetch.
+// onFetchResponse mutates whole Fetch responses.
 func onFetches(damage func(*kmsg.FetchRequest, *kmsg.FetchResponse)) Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *Call) {
 		damage(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse))
 	}}
 }
 
-// incremental reports whether a request goes on with a fetch session.
+// incremental reports whether req continues a fetch session.
 func incremental(req *kmsg.FetchRequest) bool { return req.SessionID != 0 && req.SessionEpoch > 0 }
 
-// limitOf is how many bytes of a partition a request wants.
+// partitionMaxBytes returns the request's size limit for p, or 0 if p is absent.
 func limitOf(req *kmsg.FetchRequest, p model.Partition) int32 {
 	for _, topic := range req.Topics {
 		for _, asked := range topic.Partitions {

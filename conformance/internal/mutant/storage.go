@@ -9,11 +9,10 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// storage are damages that depend on where records lie, or on which of them are
-// left.
+// storageMutants mishandle log segments, deletion and compaction.
 var storage = slices.Concat([]Mutant{
 	{
-		Number: 240, Name: "a transaction whose beginning was deleted is not listed", Kills: []string{"S-05"},
+		Number: 240, Name: "partly deleted aborted transaction is not listed", Kills: []string{"S-05"},
 		Make: func() Damage {
 			return onCommitted(func(f fetched) {
 				f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e listedEntry) bool {
@@ -23,7 +22,7 @@ var storage = slices.Concat([]Mutant{
 		},
 	},
 	{
-		Number: 241, Name: "an emptied log has no offsets", Kills: []string{"S-07"},
+		Number: 241, Name: "OFFSET_OUT_OF_RANGE after all records are deleted", Kills: []string{"S-07"},
 		Make: func() Damage {
 			return onFetch(func(f fetched) {
 				if f.LogStartOffset > 0 && f.LogStartOffset == f.HighWatermark {
@@ -33,7 +32,7 @@ var storage = slices.Concat([]Mutant{
 		},
 	},
 	{
-		Number: 243, Name: "an open transaction whose beginning was deleted holds nothing back", Kills: []string{"S-06"},
+		Number: 243, Name: "partly deleted open transaction does not hold back the LSO", Kills: []string{"S-06"},
 		Make: func() Damage {
 			return onCommittedCall(func(c *Call, f fetched) {
 				if f.LogStartOffset > 0 && f.LastStableOffset <= f.LogStartOffset {
@@ -56,11 +55,11 @@ var storage = slices.Concat([]Mutant{
 		},
 	},
 	{
-		Number: 246, Name: "a transaction of a deleted topic holds back the new one of its name", Kills: []string{"S-09"}, Slow: 0.3,
+		Number: 246, Name: "deleted topic's transaction holds back the recreated topic", Kills: []string{"S-09"}, Slow: 0.3,
 		Make: oldTopicPins,
 	},
 	{
-		Number: 247, Name: "a marker of nobody's ends every open transaction", Kills: []string{"S-09"},
+		Number: 247, Name: "orphan marker ends every open transaction", Kills: []string{"S-09"},
 		Make: func() Damage {
 			return onCommittedCall(func(c *Call, f fetched) {
 				l := sourceOf(c, f).log(f.HighWatermark)
@@ -76,10 +75,10 @@ var storage = slices.Concat([]Mutant{
 	},
 }, storageCleaned)
 
-// segmentBytes is the size of the segments that scenarios ask for.
+// segmentBytes is the segment size that the scenarios configure.
 const segmentBytes = 1 << 20
 
-// farther reports whether the log has more than a segment between two offsets.
+// exceedsSegment reports whether the batches in [from, to) exceed segmentBytes.
 func farther(l *model.Log, from, to int64) bool {
 	n := 0
 	for i := l.At(from); i < len(l.Batches) && l.Batches[i].Base < to; i++ {
@@ -88,8 +87,8 @@ func farther(l *model.Log, from, to int64) bool {
 	return n > segmentBytes
 }
 
-// bySegments takes entries out of lists by where their transaction lies, and by
-// where the answer ends.
+// omitAborted removes the aborted transactions that omit selects. end is the
+// offset after the last batch in the response.
 func bySegments(missing func(f fetched, end int64, r *model.Run, l *model.Log) bool) Damage {
 	return byLog(func(f fetched, batches []model.Batch, l *model.Log) {
 		end := f.fetchOffset
@@ -103,8 +102,8 @@ func bySegments(missing func(f fetched, end int64, r *model.Run, l *model.Log) b
 	})
 }
 
-// oldTopicPins remembers, by the names of topics, where a transaction held them
-// back, and holds back topics of the same names that have other IDs.
+// inheritLSO carries the LSO of a topic with an open transaction over to a
+// recreated topic with the same name.
 func oldTopicPins() Damage {
 	type pin struct {
 		id    [16]byte

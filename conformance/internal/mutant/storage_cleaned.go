@@ -7,19 +7,18 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// storageCleaned are damages of logs that were compacted. They show once a
-// partition was.
+// compactionMutants misbehave once a partition has been compacted.
 var storageCleaned = []Mutant{
 	{
-		Number: 30, Name: "compaction keeps an aborted value and takes the committed one before it", Kills: []string{"S-03"},
+		Number: 30, Name: "compaction lets an aborted value replace a committed value", Kills: []string{"S-03"},
 		Make: func() Damage { return onCleaned(takeBeforeAborted) },
 	},
 	{
-		Number: 242, Name: "compaction passes an open transaction", Kills: []string{"S-10"},
+		Number: 242, Name: "compaction proceeds past an open transaction", Kills: []string{"S-10"},
 		Make: func() Damage { return onCleaned(passOpen) },
 	},
 	{
-		Number: 248, Name: "compaction forgets which transactions were aborted", Kills: []string{"S-03"},
+		Number: 248, Name: "compaction loses the aborted transaction index", Kills: []string{"S-03"},
 		Make: func() Damage {
 			return onCleaned(func(f fetched, _ []model.Batch, l *model.Log) {
 				if f.committed {
@@ -30,13 +29,13 @@ var storageCleaned = []Mutant{
 		},
 	},
 	{
-		Number: 249, Name: "compaction takes abort markers before the records", Kills: []string{"S-04"},
+		Number: 249, Name: "compaction removes abort markers before their records", Kills: []string{"S-04"},
 		Make: func() Damage { return onCleaned(takeMarkers) },
 	},
 }
 
-// onCleaned is a damage of partitions in which records are missing that were
-// there before. It is given the log as it was.
+// onCompacted mutates responses for partitions that have been compacted. mutate
+// receives the log as it was before compaction.
 func onCleaned(damage func(fetched, []model.Batch, *model.Log)) Damage {
 	seen, cleaned := memory{}, map[model.Partition]bool{}
 	return onFetch(func(f fetched) {
@@ -49,13 +48,13 @@ func onCleaned(damage func(fetched, []model.Batch, *model.Log)) Damage {
 	})
 }
 
-// lacks reports whether an answer has less than was there before.
+// recordsRemoved reports whether the response lacks records seen earlier.
 func (m memory) lacks(f fetched, batches []model.Batch) bool {
 	at := m[f.partition]
 	if at == nil || len(batches) == 0 {
 		return false
 	}
-	there := map[int64]int32{} // records by base offset
+	there := map[int64]int32{} // record count by base offset
 	for _, b := range batches {
 		there[b.Base] = b.Count
 	}
@@ -65,10 +64,10 @@ func (m memory) lacks(f fetched, batches []model.Batch) bool {
 	})
 }
 
-// takeBeforeAborted takes committed batches all of whose keys were changed by
-// an aborted transaction after them.
+// dropOverwrittenByAbort removes a committed batch if later aborted transactions
+// wrote all of its keys.
 func takeBeforeAborted(f fetched, batches []model.Batch, l *model.Log) {
-	aborted := map[string]int64{} // the newest offset by key
+	aborted := map[string]int64{} // latest aborted offset by key
 	for i := range l.Batches {
 		if l.Fate(i) == model.Aborted {
 			records, _ := l.Batches[i].Records()
@@ -86,7 +85,7 @@ func takeBeforeAborted(f fetched, batches []model.Batch, l *model.Log) {
 	}))
 }
 
-// passOpen takes the first committed batch above the last stable offset.
+// compactPastLSO removes the first committed batch above the LSO.
 func passOpen(f fetched, batches []model.Batch, l *model.Log) {
 	lso := l.LSO()
 	at := slices.IndexFunc(batches, func(b model.Batch) bool {
@@ -98,8 +97,8 @@ func passOpen(f fetched, batches []model.Batch, l *model.Log) {
 	}
 }
 
-// restoreAborted puts back what compaction took of aborted transactions, and
-// returns the transactions of which that was something.
+// restoreAborted restores the aborted records that compaction removed and
+// returns their transactions.
 func (f fetched) restoreAborted(l *model.Log) (restored []*model.Run) {
 	batches := f.batches()
 	end := batches[len(batches)-1].Last
@@ -123,8 +122,8 @@ func (f fetched) restoreAborted(l *model.Log) (restored []*model.Run) {
 	return restored
 }
 
-// takeMarkers puts aborted records back, and takes the markers behind them, at
-// read_uncommitted.
+// dropAbortMarkers restores aborted records and empties their markers in
+// read_uncommitted responses.
 func takeMarkers(f fetched, _ []model.Batch, l *model.Log) {
 	if f.committed {
 		return
