@@ -12,14 +12,14 @@ type Checker struct {
 	run        uint64
 	partitions int
 
-	mu       sync.Mutex
-	lanes    map[laneKey]*lane
-	readers  []*Reader
-	ends     []int64 // by partition, one past the highest acknowledged offset
-	counts   map[accusation]int
-	found    []Anomaly
-	unjudged int
-	hidden   int
+	mu        sync.Mutex
+	streams   map[streamKey]*stream
+	readers   []*Reader
+	ackedEnds []int64 // by partition, one past the highest acknowledged offset
+	counts    map[anomalyKey]int
+	anomalies []Anomaly
+	unchecked int
+	hidden    int
 
 	showsAborted bool // the log contains records of an aborted transaction
 }
@@ -28,27 +28,27 @@ type Checker struct {
 // partition count.
 func NewChecker(run uint64, partitions int) *Checker {
 	return &Checker{
-		run: run, partitions: partitions, lanes: map[laneKey]*lane{}, ends: make([]int64, partitions), counts: map[accusation]int{},
+		run: run, partitions: partitions, streams: map[streamKey]*stream{}, ackedEnds: make([]int64, partitions), counts: map[anomalyKey]int{},
 	}
 }
 
 // maxAnomalies limits the anomalies stored per kind and reader.
-const anomaliesKept = 3
+const maxAnomalies = 3
 
 // reportOnce records an anomaly in p, at most once per kind and reader.
-func (c *Checker) accuse(p *part, kind Kind, reader string, offset int64, expected, observed string) {
-	a := accusation{kind, reader}
-	if slices.Contains(p.accused, a) {
+func (c *Checker) reportOnce(p *part, kind Kind, reader string, offset int64, expected, observed string) {
+	a := anomalyKey{kind, reader}
+	if slices.Contains(p.reported, a) {
 		return
 	}
-	p.accused = append(p.accused, a)
-	c.tell(Anomaly{kind, reader, p.partition, offset, p.txn.String() + ": " + expected, observed})
+	p.reported = append(p.reported, a)
+	c.report(Anomaly{kind, reader, p.partition, offset, p.txn.String() + ": " + expected, observed})
 }
 
-func (c *Checker) tell(a Anomaly) {
-	key := accusation{a.Kind, a.Reader}
-	if c.counts[key]++; c.counts[key] <= anomaliesKept {
-		c.found = append(c.found, a)
+func (c *Checker) report(a Anomaly) {
+	key := anomalyKey{a.Kind, a.Reader}
+	if c.counts[key]++; c.counts[key] <= maxAnomalies {
+		c.anomalies = append(c.anomalies, a)
 	}
 }
 
@@ -56,7 +56,7 @@ func (c *Checker) tell(a Anomaly) {
 func (c *Checker) Tell(a Anomaly) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.tell(a)
+	c.report(a)
 }
 
 func (t *Transaction) String() string {
@@ -68,13 +68,13 @@ func (t *Transaction) String() string {
 
 // Anomalies returns the first few anomalies of each kind and reader, and the
 // total number detected.
-func (c *Checker) Anomalies() (first []Anomaly, all int) {
+func (c *Checker) Anomalies() (first []Anomaly, total int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, n := range c.counts {
-		all += n
+		total += n
 	}
-	return slices.Clone(c.found), all
+	return slices.Clone(c.anomalies), total
 }
 
 // Saw reports whether any of the named readers saw an anomaly. The log reader's
@@ -82,16 +82,16 @@ func (c *Checker) Anomalies() (first []Anomaly, all int) {
 func (c *Checker) Saw(readers ...string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.ContainsFunc(c.found, func(a Anomaly) bool { return slices.Contains(readers, a.Reader) })
+	return slices.ContainsFunc(c.anomalies, func(a Anomaly) bool { return slices.Contains(readers, a.Reader) })
 }
 
 // Unjudged returns the number of records left unchecked because their
 // transactions were pruned, and the number of aborted records that the broker
 // hid at read_uncommitted.
-func (c *Checker) Unjudged() (unjudged, hidden int) {
+func (c *Checker) Unjudged() (unchecked, hidden int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.unjudged, c.hidden
+	return c.unchecked, c.hidden
 }
 
 // Lag returns the largest lag of any active reader in any partition, measured in
@@ -101,8 +101,8 @@ func (c *Checker) Lag() int64 {
 	defer c.mu.Unlock()
 	lag := int64(0)
 	for _, r := range c.readers {
-		for partition, end := range c.ends {
-			if !r.gone {
+		for partition, end := range c.ackedEnds {
+			if !r.closed {
 				lag = max(lag, end-r.next[partition])
 			}
 		}

@@ -11,7 +11,7 @@ import (
 var t0 = time.Unix(1000, 0)
 
 // fixture builds a scripted history with a log reader and two consumers, r and s.
-type story struct {
+type fixture struct {
 	c     *Checker
 	log   *Reader
 	r, s  *Reader
@@ -19,9 +19,9 @@ type story struct {
 	value map[string][][]byte
 }
 
-func newStory() *story {
+func newFixture() *fixture {
 	c := NewChecker(7, 2)
-	return &story{
+	return &fixture{
 		c: c, log: c.Log(), r: c.Reader("r"), s: c.Reader("s"),
 		txns: map[string]*Transaction{}, value: map[string][][]byte{},
 	}
@@ -29,7 +29,7 @@ func newStory() *story {
 
 // begin starts a transaction that writes one batch to each partition, or to
 // partition 0 if none is given.
-func (s *story) begin(name string, producer int, ending Ending, records int, partitions ...int) {
+func (s *fixture) begin(name string, producer int, ending Ending, records int, partitions ...int) {
 	plan := Txn{Ending: ending}
 	if len(partitions) == 0 {
 		partitions = []int{0}
@@ -43,7 +43,7 @@ func (s *story) begin(name string, producer int, ending Ending, records int, par
 	}
 }
 
-func (s *story) records(name string, partition int, base int64, which ...int) []Record {
+func (s *fixture) records(name string, partition int, base int64, which ...int) []Record {
 	var out []Record
 	for i, v := range s.value[fmt.Sprint(name, partition)] {
 		if len(which) == 0 || i >= which[0] && i < which[1] {
@@ -55,21 +55,21 @@ func (s *story) records(name string, partition int, base int64, which ...int) []
 
 // logged acknowledges a batch at base and passes it to the log reader. The
 // producer ID is the first letter of name.
-func (s *story) logged(name string, partition int, base int64) {
+func (s *fixture) logged(name string, partition int, base int64) {
 	s.txns[name].Acknowledged(partition, base)
 	s.log.Logged(partition, int64(name[0]), s.records(name, partition, base))
 }
 
-func (s *story) commit(name string, at time.Time) {
+func (s *fixture) commit(name string, at time.Time) {
 	s.txns[name].Committing(at)
 	s.txns[name].Committed()
 }
 
-func (s *story) marked(name string, partition int, offset int64, fate Fate) {
-	s.log.Marked(partition, int64(name[0]), offset, fate)
+func (s *fixture) marked(name string, partition int, offset int64, outcome Fate) {
+	s.log.Marked(partition, int64(name[0]), offset, outcome)
 }
 
-func (s *story) end() {
+func (s *fixture) end() {
 	for p := range 2 {
 		for _, r := range s.c.readers {
 			r.Finish(p, 1000)
@@ -81,11 +81,11 @@ func TestAnomalies(t *testing.T) {
 	after := t0.Add(time.Second)
 	for _, k := range []struct {
 		name string
-		tell func(*story)
+		run  func(*fixture)
 		want []Kind
 		by   string // the reader of the first anomaly
 	}{
-		{"commit read by both readers", func(s *story) {
+		{"commit read by both readers", func(s *fixture) {
 			s.begin("a", 1, Commit, 2)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
@@ -93,13 +93,13 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a", 0, 0))
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, nil, ""},
-		{"abort read by neither reader", func(s *story) {
+		{"abort read by neither reader", func(s *fixture) {
 			s.begin("a", 1, Abort, 2)
 			s.logged("a", 0, 0)
 			s.txns["a"].Dead()
 			s.marked("a", 0, 2, Aborted)
 		}, nil, ""},
-		{"abort followed by a commit", func(s *story) {
+		{"abort followed by a commit", func(s *fixture) {
 			s.begin("a", 1, Abort, 2)
 			s.logged("a", 0, 0)
 			s.txns["a"].Dead()
@@ -111,27 +111,27 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a2", 0, 3))
 			s.s.Read(0, after, s.records("a2", 0, 3))
 		}, nil, ""},
-		{"aborted read, G1a", func(s *story) {
+		{"aborted read, G1a", func(s *fixture) {
 			s.begin("a", 1, Abort, 2)
 			s.logged("a", 0, 0)
 			s.txns["a"].Dead()
 			s.r.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{AbortedRead}, "r"},
-		{"aborted read before the marker is seen", func(s *story) {
+		{"aborted read before the marker is seen", func(s *fixture) {
 			s.begin("a", 1, Leave, 1)
 			s.logged("a", 0, 0)
 			s.txns["a"].Committing(t0)
 			s.r.Read(0, after, s.records("a", 0, 0))
 			s.marked("a", 0, 1, Aborted)
 		}, []Kind{AbortedRead}, "r"},
-		{"aborted read of a planned commit", func(s *story) {
+		{"aborted read of a planned commit", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.txns["a"].Dead()
 			s.marked("a", 0, 1, Aborted)
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{AbortedRead}, "s"},
-		{"dirty read of an open transaction", func(s *story) {
+		{"dirty read of an open transaction", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.r.Read(0, t0, s.records("a", 0, 0))
@@ -139,7 +139,7 @@ func TestAnomalies(t *testing.T) {
 			s.commit("a", after)
 			s.marked("a", 0, 1, Committed)
 		}, []Kind{EarlyRead}, "r"},
-		{"early read reported after the commit", func(s *story) {
+		{"early read reported after the commit", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.commit("a", after)
@@ -147,7 +147,7 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, after, s.records("a", 0, 0))
 			s.marked("a", 0, 1, Committed)
 		}, []Kind{EarlyRead}, "r"},
-		{"a read at the moment of the commit", func(s *story) {
+		{"a read at the moment of the commit", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
@@ -155,14 +155,14 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, t0, s.records("a", 0, 0))
 			s.marked("a", 0, 1, Committed)
 		}, nil, ""},
-		{"COMMIT marker for a fenced transaction", func(s *story) {
+		{"COMMIT marker for a fenced transaction", func(s *fixture) {
 			s.begin("a", 1, Zombie, 1)
 			s.txns["a"].Dead()
 			s.logged("a", 0, 0)
 			s.marked("a", 0, 1, Committed)
 			s.r.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{AbortedRead, WrongCommit}, ""},
-		{"intermediate read, G1b", func(s *story) {
+		{"intermediate read, G1b", func(s *fixture) {
 			s.begin("a", 1, Commit, 3)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
@@ -175,7 +175,7 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a2", 0, 4))
 			s.s.Read(0, after, append(s.records("a", 0, 0), s.records("a2", 0, 4)...))
 		}, []Kind{Torn}, "r"},
-		{"gap within a transaction", func(s *story) {
+		{"gap within a transaction", func(s *fixture) {
 			s.begin("a", 1, Commit, 3)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
@@ -184,7 +184,7 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, []Record{all[0], all[2]})
 			s.s.Read(0, after, all)
 		}, []Kind{Torn}, "r"},
-		{"torn between partitions", func(s *story) {
+		{"torn between partitions", func(s *fixture) {
 			s.begin("a", 1, Leave, 1, 0, 1)
 			s.txns["a"].Committing(t0)
 			s.logged("a", 0, 0)
@@ -194,7 +194,7 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a", 0, 0))
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{Torn}, ""},
-		{"torn within a partition by two markers", func(s *story) {
+		{"torn within a partition by two markers", func(s *fixture) {
 			s.begin("a", 1, Leave, 2)
 			s.txns["a"].Committing(t0)
 			s.log.Logged(0, 'a', s.records("a", 0, 0, 0, 1))
@@ -203,7 +203,7 @@ func TestAnomalies(t *testing.T) {
 			s.log.Logged(0, 'a', []Record{{2, v}})
 			s.marked("a", 0, 3, Committed)
 		}, []Kind{Lost, Moved, Torn}, ""},
-		{"seen in one partition and not yet in another", func(s *story) {
+		{"seen in one partition and not yet in another", func(s *fixture) {
 			s.begin("a", 1, Commit, 1, 0, 1)
 			s.logged("a", 0, 0)
 			s.logged("a", 1, 0)
@@ -215,7 +215,7 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(1, after, s.records("a", 1, 0))
 			s.s.Read(1, after, s.records("a", 1, 0))
 		}, nil, ""},
-		{"writes in opposite orders, G0", func(s *story) {
+		{"writes in opposite orders, G0", func(s *fixture) {
 			s.begin("a", 1, Commit, 1, 0, 1)
 			s.begin("b", 2, Commit, 1, 0, 1)
 			s.logged("a", 0, 0)
@@ -234,14 +234,14 @@ func TestAnomalies(t *testing.T) {
 				r.Read(1, after, append(s.records("b", 1, 0), s.records("a", 1, 1)...))
 			}
 		}, nil, ""},
-		{"lost by one reader", func(s *story) {
+		{"lost by one reader", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
 			s.marked("a", 0, 1, Committed)
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{Lost}, "r"},
-		{"skipped before the commit is known", func(s *story) {
+		{"skipped before the commit is known", func(s *fixture) {
 			s.begin("a", 1, Leave, 1)
 			s.logged("a", 0, 0)
 			s.txns["a"].Committing(t0)
@@ -252,12 +252,12 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, after, append(s.records("a", 0, 0), s.records("a2", 0, 3)...))
 			s.marked("a", 0, 4, Committed)
 		}, []Kind{Lost}, "r"},
-		{"acknowledged write never appears in the log", func(s *story) {
+		{"acknowledged write never appears in the log", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.txns["a"].Acknowledged(0, 5)
 			s.commit("a", t0)
 		}, []Kind{BrokenCommit, Lost}, ""},
-		{"acknowledged write missing before a later record", func(s *story) {
+		{"acknowledged write missing before a later record", func(s *fixture) {
 			s.begin("a", 1, Plain, 1)
 			s.begin("a2", 1, Plain, 1)
 			s.txns["a"].Committing(t0)
@@ -267,31 +267,31 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a2", 0, 1))
 			s.s.Read(0, after, s.records("a2", 0, 1))
 		}, []Kind{Lost}, ""},
-		{"unacknowledged write never appears in the log", func(s *story) {
+		{"unacknowledged write never appears in the log", func(s *fixture) {
 			s.begin("a", 1, Crash, 1)
 			s.txns["a"].Dead()
 			s.begin("a2", 1, Plain, 1)
 			s.txns["a2"].Committing(t0)
 		}, nil, ""},
-		{"an acknowledged commit that was aborted", func(s *story) {
+		{"an acknowledged commit that was aborted", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
 			s.marked("a", 0, 1, Aborted)
 		}, []Kind{BrokenCommit}, ""},
-		{"aborted records that read_uncommitted hides", func(s *story) {
+		{"aborted records that read_uncommitted hides", func(s *fixture) {
 			s.begin("a", 1, Abort, 1)
 			s.txns["a"].Acknowledged(0, 0)
 			s.txns["a"].Dead()
 			s.marked("a", 0, 1, Aborted)
 		}, nil, ""},
-		{"unacknowledged commit aborted, broker hides aborted records", func(s *story) {
+		{"unacknowledged commit aborted, broker hides aborted records", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.txns["a"].Acknowledged(0, 0)
 			s.txns["a"].Committing(t0)
 			s.marked("a", 0, 1, Aborted)
 		}, nil, ""},
-		{"unacknowledged commit aborted, broker returns other aborted records", func(s *story) {
+		{"unacknowledged commit aborted, broker returns other aborted records", func(s *fixture) {
 			s.begin("z", 3, Abort, 1)
 			s.logged("z", 0, 0)
 			s.marked("z", 0, 1, Aborted)
@@ -300,7 +300,7 @@ func TestAnomalies(t *testing.T) {
 			s.txns["a"].Committing(t0)
 			s.marked("a", 0, 3, Aborted)
 		}, []Kind{Lost}, ""},
-		{"duplicate", func(s *story) {
+		{"duplicate", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
@@ -310,14 +310,14 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, both)
 			s.s.Read(0, after, both)
 		}, []Kind{Duplicate}, ""},
-		{"nonmonotonic send", func(s *story) {
+		{"nonmonotonic send", func(s *fixture) {
 			s.begin("a", 1, Plain, 1)
 			s.begin("a2", 1, Plain, 1)
 			s.txns["a"].Committing(t0)
 			s.txns["a2"].Committing(t0)
 			s.log.Logged(0, -1, append(s.records("a2", 0, 0), s.records("a", 0, 1)...))
 		}, []Kind{Duplicate, Lost}, ""},
-		{"nonmonotonic poll", func(s *story) {
+		{"nonmonotonic poll", func(s *fixture) {
 			s.begin("a", 1, Commit, 2)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
@@ -326,14 +326,14 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a", 0, 0, 1, 2))
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{Backwards}, "r"},
-		{"inconsistent offsets of two readers", func(s *story) {
+		{"inconsistent offsets of two readers", func(s *fixture) {
 			s.begin("a", 1, Plain, 1)
 			s.txns["a"].Committing(t0)
 			s.r.Read(0, after, s.records("a", 0, 0))
 			s.s.Read(0, after, s.records("a", 0, 1))
 			s.log.Logged(0, -1, s.records("a", 0, 0))
 		}, []Kind{Moved}, "s"},
-		{"acknowledged at the wrong offset", func(s *story) {
+		{"acknowledged at the wrong offset", func(s *fixture) {
 			s.begin("a", 1, Plain, 1)
 			s.txns["a"].Committing(t0)
 			s.log.Logged(0, -1, s.records("a", 0, 4))
@@ -341,18 +341,18 @@ func TestAnomalies(t *testing.T) {
 			s.r.Read(0, after, s.records("a", 0, 4))
 			s.s.Read(0, after, s.records("a", 0, 4))
 		}, []Kind{Moved}, ""},
-		{"garbage", func(s *story) { s.r.Read(0, after, []Record{{0, []byte("x")}}) }, []Kind{Garbage}, "r"},
-		{"a record of another run", func(s *story) {
+		{"garbage", func(s *fixture) { s.r.Read(0, after, []Record{{0, []byte("x")}}) }, []Kind{Garbage}, "r"},
+		{"a record of another run", func(s *fixture) {
 			s.begin("a", 1, Plain, 1)
 			v := Value{Run: 8, Producer: 1, Count: 1, Partitions: 1, Number: 1}
 			s.r.Read(0, after, []Record{{0, v.Encode(0)}})
 		}, []Kind{Garbage}, "r"},
-		{"a record of another partition", func(s *story) {
+		{"a record of another partition", func(s *fixture) {
 			s.begin("a", 1, Plain, 1, 1)
 			s.txns["a"].Committing(t0)
 			s.r.Read(0, after, s.records("a", 1, 0))
 		}, []Kind{Garbage}, "r"},
-		{"a record that was not written yet", func(s *story) {
+		{"a record that was not written yet", func(s *fixture) {
 			s.begin("a", 1, Plain, 1)
 			s.txns["a"].Committing(t0)
 			v := Value{Run: 7, Producer: 1, Count: 1, Partitions: 1, Number: 9}
@@ -360,8 +360,8 @@ func TestAnomalies(t *testing.T) {
 		}, []Kind{Garbage}, "r"},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			s := newStory()
-			k.tell(s)
+			s := newFixture()
+			k.run(s)
 			s.end()
 			found, all := s.c.Anomalies()
 			require.Equal(t, k.want, Signature(found), "%v", found)
@@ -377,13 +377,13 @@ func TestAnomalies(t *testing.T) {
 }
 
 func TestHiddenRecordsAreCounted(t *testing.T) {
-	s := newStory()
+	s := newFixture()
 	s.begin("a", 1, Abort, 3)
 	s.txns["a"].Acknowledged(0, 0)
 	s.txns["a"].Dead()
 	s.end()
-	unjudged, hidden := s.c.Unjudged()
-	require.Zero(t, unjudged)
+	unchecked, hidden := s.c.Unjudged()
+	require.Zero(t, unchecked)
 	require.Equal(t, 3, hidden)
 }
 
@@ -394,12 +394,12 @@ func TestStoredAnomaliesAreCapped(t *testing.T) {
 		r.Read(0, t0, []Record{{int64(i), nil}})
 	}
 	found, all := c.Anomalies()
-	require.Len(t, found, anomaliesKept)
+	require.Len(t, found, maxAnomalies)
 	require.Equal(t, 50, all)
 }
 
 func TestLagTracksSlowestReader(t *testing.T) {
-	s := newStory()
+	s := newFixture()
 	s.begin("a", 1, Plain, 5)
 	s.txns["a"].Committing(t0)
 	s.txns["a"].Acknowledged(0, 0)

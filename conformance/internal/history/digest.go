@@ -23,14 +23,14 @@ func (d Digests) Add(offset int64, value []byte) {
 
 // Differ returns the first offset of each block in which d and other differ, in
 // ascending order.
-func (d Digests) Differ(from Digests) []int64 {
+func (d Digests) Differ(other Digests) []int64 {
 	var out []int64
 	for block, sum := range d {
-		if from[block] != sum {
+		if other[block] != sum {
 			out = append(out, block*digestBlock)
 		}
 	}
-	for block := range from {
+	for block := range other {
 		if _, ok := d[block]; !ok {
 			out = append(out, block*digestBlock)
 		}

@@ -12,7 +12,7 @@ import (
 func hex(n uint64) string { return fmt.Sprintf("%016x", n) }
 
 // runTxn simulates the nth transaction in partition 0 of a correct cluster.
-func (s *story) turn(n int64, producer int, commit bool, readers ...*Reader) {
+func (s *fixture) runTxn(n int64, producer int, commit bool, readers ...*Reader) {
 	ending := Abort
 	if commit {
 		ending = Commit
@@ -34,12 +34,12 @@ func (s *story) turn(n int64, producer int, commit bool, readers ...*Reader) {
 }
 
 func TestMemoryIsBounded(t *testing.T) {
-	s := newStory()
+	s := newFixture()
 	random := rand.New(rand.NewPCG(1, 1))
 	n := int64(0)
-	run := func(turns int) {
-		for range turns {
-			s.turn(n, random.IntN(4), random.IntN(2) == 0, s.r, s.s)
+	run := func(count int) {
+		for range count {
+			s.runTxn(n, random.IntN(4), random.IntN(2) == 0, s.r, s.s)
 			n++
 		}
 	}
@@ -50,8 +50,8 @@ func TestMemoryIsBounded(t *testing.T) {
 	s.end()
 	found, _ := s.c.Anomalies()
 	require.Empty(t, found)
-	unjudged, _ := s.c.Unjudged()
-	require.Zero(t, unjudged)
+	unchecked, _ := s.c.Unjudged()
+	require.Zero(t, unchecked)
 }
 
 func heap() uint64 {
@@ -65,12 +65,12 @@ func heap() uint64 {
 // parts cannot be dropped. They must be merged, and aborted reads must still be
 // detected.
 func TestAbortedPartsAreMerged(t *testing.T) {
-	s := newStory()
+	s := newFixture()
 	for n := range int64(5000) {
-		s.turn(n, 1, false)
+		s.runTxn(n, 1, false)
 	}
-	l := s.c.lanes[laneKey{1, 0}]
-	require.Less(t, len(l.parts), 2*compactFrom)
+	st := s.c.streams[streamKey{1, 0}]
+	require.Less(t, len(st.parts), 2*minPruneParts)
 	v := Value{Run: 7, Producer: 1, Txn: 1, Ending: Commit, Count: 1, Partitions: 1, Number: 17}
 	s.r.Read(0, t0, []Record{{20_000, v.Encode(0)}})
 	found, _ := s.c.Anomalies()
@@ -80,25 +80,25 @@ func TestAbortedPartsAreMerged(t *testing.T) {
 // Records pruned before a slow reader reaches them are reported as unchecked,
 // not as anomalies.
 func TestPrunedRecordsAreUnchecked(t *testing.T) {
-	s := newStory()
-	for n := range int64(3 * partsKept) {
-		s.turn(n, 1, true, s.s)
+	s := newFixture()
+	for n := range int64(3 * maxParts) {
+		s.runTxn(n, 1, true, s.s)
 	}
-	require.LessOrEqual(t, len(s.c.lanes[laneKey{1, 0}].parts), 2*partsKept)
-	s.turn(3*partsKept, 1, true, s.r, s.s)
-	unjudged, _ := s.c.Unjudged()
-	require.Positive(t, unjudged)
+	require.LessOrEqual(t, len(s.c.streams[streamKey{1, 0}].parts), 2*maxParts)
+	s.runTxn(3*maxParts, 1, true, s.r, s.s)
+	unchecked, _ := s.c.Unjudged()
+	require.Positive(t, unchecked)
 	found, all := s.c.Anomalies()
 	require.Equal(t, []Kind{Lost}, Signature(found), "retained parts are still checked")
-	require.GreaterOrEqual(t, all, partsKept/2)
-	s = newStory()
-	for n := range int64(3 * partsKept) {
-		s.turn(n, 1, true, s.s)
+	require.GreaterOrEqual(t, all, maxParts/2)
+	s = newFixture()
+	for n := range int64(3 * maxParts) {
+		s.runTxn(n, 1, true, s.s)
 	}
 	v := Value{Run: 7, Producer: 1, Txn: 1, Ending: Commit, Count: 2, Partitions: 1, Number: 1}
 	s.r.Read(0, t0, []Record{{0, v.Encode(0)}})
-	unjudged, _ = s.c.Unjudged()
-	require.Positive(t, unjudged)
+	unchecked, _ = s.c.Unjudged()
+	require.Positive(t, unchecked)
 	found, _ = s.c.Anomalies()
 	require.Empty(t, found)
 }

@@ -8,13 +8,13 @@ import (
 )
 
 // txnState is the state of a transaction as its producer sees it.
-type told int8
+type txnState int8
 
 const (
-	open       told = iota
-	committing      // the commit was sent and its result is unknown
-	committed       // the commit was acknowledged
-	dead            // no commit was or will be sent, so the records must stay invisible
+	open       txnState = iota
+	committing          // the commit was sent and its result is unknown
+	committed           // the commit was acknowledged
+	aborting            // no commit was or will be sent, so the records must stay invisible
 )
 
 // Transaction tracks a transaction or a single non-transactional batch.
@@ -24,8 +24,8 @@ type Transaction struct {
 	incarnation uint16
 	number      uint32
 	ending      Ending
-	told        told
-	invoked     time.Time // when the commit was first sent
+	state       txnState
+	commitSent  time.Time // when the commit was first sent
 	bitmap      uint64
 	parts       []*part // ordered by partition
 }
@@ -39,10 +39,10 @@ type part struct {
 	next        uint64 // sequence number of the next record to write
 	batches     []batch
 	inLog       int // number of records found in the log
-	logged      Fate
-	skips       []sight // readers that skipped all the records
-	deliveries  []sight // readers that received at least one record
-	accused     []accusation
+	outcome     Fate
+	skips       []readerOffset // readers that skipped all the records
+	deliveries  []readerOffset // readers that received at least one record
+	reported    []anomalyKey
 }
 
 // batch is one write of records with consecutive sequence numbers and offsets.
@@ -55,40 +55,40 @@ type batch struct {
 }
 
 // readerOffset is the offset at which a reader received or skipped a part.
-type sight struct {
+type readerOffset struct {
 	reader string
 	offset int64
 }
 
-type accusation struct {
+type anomalyKey struct {
 	kind   Kind
 	reader string
 }
 
 // stream tracks one producer's records in one partition.
-type lane struct {
-	parts     []*part // ascending and contiguous
-	next      uint64  // next sequence number to assign
-	forgotten uint64  // highest pruned sequence number
-	compactAt int     // length of parts that triggers pruning
+type stream struct {
+	parts   []*part // ascending and contiguous
+	next    uint64  // next sequence number to assign
+	pruned  uint64  // highest pruned sequence number
+	pruneAt int     // length of parts that triggers pruning
 }
 
-type laneKey struct {
+type streamKey struct {
 	producer  uint16
 	partition int
 }
 
 // find returns the part that contains seq, or nil if seq is pruned or unassigned.
-func (l *lane) find(number uint64) *part {
-	if i := l.at(number); i < len(l.parts) && l.parts[i].first <= number {
-		return l.parts[i]
+func (st *stream) find(seq uint64) *part {
+	if i := st.search(seq); i < len(st.parts) && st.parts[i].first <= seq {
+		return st.parts[i]
 	}
 	return nil
 }
 
 // search returns the index of the first part that ends at or after seq.
-func (l *lane) at(number uint64) int {
-	return sort.Search(len(l.parts), func(i int) bool { return l.parts[i].last >= number })
+func (st *stream) search(seq uint64) int {
+	return sort.Search(len(st.parts), func(i int) bool { return st.parts[i].last >= seq })
 }
 
 // Begin records the start of a planned transaction or non-transactional batch.
@@ -111,23 +111,23 @@ func (c *Checker) Begin(producer, incarnation, number int, plan Txn) *Transactio
 		if n == 0 {
 			continue
 		}
-		l := c.lane(laneKey{t.producer, partition})
-		c.compact(laneKey{t.producer, partition}, l)
-		p := &part{txn: t, partition: partition, first: l.next, last: l.next + uint64(n) - 1, next: l.next}
-		l.next += uint64(n)
-		l.parts = append(l.parts, p)
+		st := c.stream(streamKey{t.producer, partition})
+		c.prune(streamKey{t.producer, partition}, st)
+		p := &part{txn: t, partition: partition, first: st.next, last: st.next + uint64(n) - 1, next: st.next}
+		st.next += uint64(n)
+		st.parts = append(st.parts, p)
 		t.parts = append(t.parts, p)
 	}
 	return t
 }
 
-func (c *Checker) lane(key laneKey) *lane {
-	l := c.lanes[key]
-	if l == nil {
-		l = &lane{next: 1, compactAt: compactFrom}
-		c.lanes[key] = l
+func (c *Checker) stream(key streamKey) *stream {
+	st := c.streams[key]
+	if st == nil {
+		st = &stream{next: 1, pruneAt: minPruneParts}
+		c.streams[key] = st
 	}
-	return l
+	return st
 }
 
 func (t *Transaction) part(partition int) *part {
@@ -163,60 +163,60 @@ func (t *Transaction) Acknowledged(partition int, base int64) {
 	p := t.part(partition)
 	b := &p.batches[len(p.batches)-1]
 	b.acked = base
-	c.ends[partition] = max(c.ends[partition], base+int64(b.n))
+	c.ackedEnds[partition] = max(c.ackedEnds[partition], base+int64(b.n))
 	if b.seen >= 0 && b.seen != base {
-		c.accuse(p, Moved, "", base, fmt.Sprintf("record %d at offset %d, where it was read", b.first, b.seen), fmt.Sprintf("acknowledged at offset %d", base))
+		c.reportOnce(p, Moved, "", base, fmt.Sprintf("record %d at offset %d, where it was read", b.first, b.seen), fmt.Sprintf("acknowledged at offset %d", base))
 	}
 	if b.missed {
-		c.missing(p, b)
+		c.checkMissing(p, b)
 	}
 }
 
 // Committing records that the commit, or the non-transactional write, is about
 // to be sent for the first time.
-func (t *Transaction) Committing(at time.Time) { t.tell(committing, at) }
+func (t *Transaction) Committing(at time.Time) { t.setState(committing, at) }
 
 // Committed records that the commit or non-transactional write was acknowledged.
-func (t *Transaction) Committed() { t.tell(committed, time.Time{}) }
+func (t *Transaction) Committed() { t.setState(committed, time.Time{}) }
 
 // Dead records that no commit was or will be sent.
-func (t *Transaction) Dead() { t.tell(dead, time.Time{}) }
+func (t *Transaction) Dead() { t.setState(aborting, time.Time{}) }
 
-func (t *Transaction) tell(what told, at time.Time) {
+func (t *Transaction) setState(state txnState, at time.Time) {
 	t.c.mu.Lock()
 	defer t.c.mu.Unlock()
-	t.told = what
+	t.state = state
 	if !at.IsZero() {
-		t.invoked = at
+		t.commitSent = at
 	}
 	for _, p := range t.parts {
-		t.c.weigh(p)
+		t.c.checkPart(p)
 	}
 }
 
 // checkPart reports conflicts among the producer's state, the markers and the
 // readers' observations of p.
-func (c *Checker) weigh(p *part) {
+func (c *Checker) checkPart(p *part) {
 	t := p.txn
 	switch {
-	case t.told == committed && p.logged == Aborted:
-		c.accuse(p, BrokenCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "an ABORT marker")
-	case t.told == dead && p.logged == Committed:
-		c.accuse(p, WrongCommit, "", -1, "no COMMIT marker, because no commit was sent", "a COMMIT marker")
+	case t.state == committed && p.outcome == Aborted:
+		c.reportOnce(p, BrokenCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "an ABORT marker")
+	case t.state == aborting && p.outcome == Committed:
+		c.reportOnce(p, WrongCommit, "", -1, "no COMMIT marker, because no commit was sent", "a COMMIT marker")
 	}
-	if t.told == committed || p.logged == Committed && t.told != dead {
+	if t.state == committed || p.outcome == Committed && t.state != aborting {
 		for _, s := range p.skips {
-			c.accuse(p, Lost, s.reader, s.offset, "all records of the committed transaction", fmt.Sprintf("the consumer skipped them and reached offset %d", s.offset))
+			c.reportOnce(p, Lost, s.reader, s.offset, "all records of the committed transaction", fmt.Sprintf("the consumer skipped them and reached offset %d", s.offset))
 		}
 	}
-	if t.told == dead || p.logged == Aborted {
+	if t.state == aborting || p.outcome == Aborted {
 		for _, s := range p.deliveries {
-			c.accuse(p, AbortedRead, s.reader, s.offset, "no records of the aborted transaction", fmt.Sprintf("the consumer received a record at offset %d", s.offset))
+			c.reportOnce(p, AbortedRead, s.reader, s.offset, "no records of the aborted transaction", fmt.Sprintf("the consumer received a record at offset %d", s.offset))
 		}
 	}
 	for _, other := range t.parts {
-		if p.logged != Undecided && other.logged != Undecided && p.logged != other.logged {
-			c.accuse(p, Torn, "", -1, fmt.Sprintf("%s, as in partition %d", other.logged, other.partition), p.logged.String())
+		if p.outcome != Undecided && other.outcome != Undecided && p.outcome != other.outcome {
+			c.reportOnce(p, Torn, "", -1, fmt.Sprintf("%s, as in partition %d", other.outcome, other.partition), p.outcome.String())
 		}
 	}
 }

@@ -6,14 +6,14 @@ func (r *Reader) Logged(partition int, producerID int64, records []Record) {
 	defer r.c.mu.Unlock()
 	open := r.open[partition]
 	for _, record := range records {
-		p, _ := r.place(partition, record)
+		p, _ := r.locate(partition, record)
 		if p == nil {
 			continue
 		}
 		p.inLog++
 		if p.txn.ending == Plain {
-			p.logged = Committed
-			r.c.weigh(p)
+			p.outcome = Committed
+			r.c.checkPart(p)
 			continue
 		}
 		if all := open[producerID]; len(all) == 0 || all[len(all)-1] != p {
@@ -24,18 +24,18 @@ func (r *Reader) Logged(partition int, producerID int64, records []Record) {
 
 // Marked passes a marker to the log reader. The outcome applies to all records
 // that the producer wrote since its previous marker.
-func (r *Reader) Marked(partition int, producerID, offset int64, fate Fate) {
+func (r *Reader) Marked(partition int, producerID, offset int64, outcome Fate) {
 	c := r.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r.next[partition] = max(r.next[partition], offset+1)
 	for _, p := range r.open[partition][producerID] {
-		if p.logged != Undecided && p.logged != fate {
-			c.accuse(p, Torn, "", offset, "all records in the partition are "+p.logged.String(), "some records are "+fate.String())
+		if p.outcome != Undecided && p.outcome != outcome {
+			c.reportOnce(p, Torn, "", offset, "all records in the partition are "+p.outcome.String(), "some records are "+outcome.String())
 		}
-		p.logged = fate
-		c.showsAborted = c.showsAborted || fate == Aborted
-		c.weigh(p)
+		p.outcome = outcome
+		c.showsAborted = c.showsAborted || outcome == Aborted
+		c.checkPart(p)
 	}
 	delete(r.open[partition], producerID)
 }

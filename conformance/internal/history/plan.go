@@ -20,7 +20,7 @@ const (
 	Zombie                // like Abandon, but the fenced producer keeps writing
 	Crash                 // like Abandon, but with a write in flight
 	Leave                 // send the commit and disconnect; either outcome is valid if it is atomic
-	endings
+	numEndings
 )
 
 func (e Ending) String() string {
@@ -28,7 +28,7 @@ func (e Ending) String() string {
 }
 
 // mayBeVisible reports whether a read_committed consumer may receive the records.
-func (e Ending) mayShow() bool { return e == Plain || e == Commit || e == Leave }
+func (e Ending) mayBeVisible() bool { return e == Plain || e == Commit || e == Leave }
 
 // Fault is a network fault applied to one request of a transaction.
 type Fault uint8
@@ -41,7 +41,7 @@ const (
 	Drop          // discard the response
 	Cut           // disconnect halfway through the request
 	Late          // deliver the request after the sender has disconnected
-	faults
+	numFaults
 )
 
 func (f Fault) String() string {
@@ -57,7 +57,7 @@ const (
 	OnWrite             // the last Produce
 	OnEnd               // EndTxn
 	OnBegin             // the next InitProducerId, if the producer is replaced
-	steps
+	numSteps
 )
 
 func (s Step) String() string { return [...]string{"add", "write", "end", "begin"}[s] }
@@ -124,7 +124,7 @@ func (s Shape) transaction(r *rand.Rand) Txn {
 		t.Writes = append(t.Writes, s.write(r))
 	}
 	if s.Faults && r.IntN(3) == 0 {
-		t.Fault, t.On = 1+Fault(r.IntN(int(faults-1))), Step(r.IntN(int(steps)))
+		t.Fault, t.On = 1+Fault(r.IntN(int(numFaults-1))), Step(r.IntN(int(numSteps)))
 		t.Wait = time.Duration(20+r.IntN(280)) * time.Millisecond
 		if t.On == OnBegin && t.Fault == Late {
 			t.Fault = Drop // a late InitProducerId would legitimately abort the producer's next transaction

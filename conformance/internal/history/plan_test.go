@@ -8,13 +8,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var shape = Shape{Partitions: 3, Producers: 4, Plain: 1, Transactions: 50, Pause: time.Millisecond, Crashes: true}
+var testConfig = Shape{Partitions: 3, Producers: 4, Plain: 1, Transactions: 50, Pause: time.Millisecond, Crashes: true}
 
 func TestPlansAreDeterministic(t *testing.T) {
-	p := NewPlan(1, shape)
-	require.Equal(t, p, NewPlan(1, shape))
-	require.Equal(t, p.Hash(), NewPlan(1, shape).Hash())
-	require.NotEqual(t, p.Hash(), NewPlan(2, shape).Hash())
+	p := NewPlan(1, testConfig)
+	require.Equal(t, p, NewPlan(1, testConfig))
+	require.Equal(t, p.Hash(), NewPlan(1, testConfig).Hash())
+	require.NotEqual(t, p.Hash(), NewPlan(2, testConfig).Hash())
 	require.EqualValues(t, "7680a13f47e0a908", hex(NewPlan(1, Shape{Partitions: 2, Producers: 1, Transactions: 2}).Hash()),
 		"seeds in saved reports must keep producing the same plan")
 	require.Equal(t, 250, p.Transactions())
@@ -35,30 +35,30 @@ func TestPlansFollowConfig(t *testing.T) {
 		}
 		return n
 	}
-	all := count(shape)
-	for e := range endings {
+	all := count(testConfig)
+	for e := range numEndings {
 		require.Positive(t, all[e], e)
 	}
-	wild := shape
-	wild.Faults = true
+	withFaults := testConfig
+	withFaults.Faults = true
 	seen := map[string]bool{}
-	for _, a := range NewPlan(3, wild).Actors {
+	for _, a := range NewPlan(3, withFaults).Actors {
 		for _, txn := range a.Txns {
 			seen[txn.Fault.String()], seen[txn.On.String()] = true, true
 			require.False(t, txn.Fault == Late && txn.On == OnBegin)
 		}
 	}
-	require.Len(t, seen, int(faults)+int(steps))
-	calm := shape
-	calm.Crashes = false
-	require.Len(t, count(calm), 3)
+	require.Len(t, seen, int(numFaults)+int(numSteps))
+	noCrashes := testConfig
+	noCrashes.Crashes = false
+	require.Len(t, count(noCrashes), 3)
 }
 
 // failsWith returns a predicate that is true for plans containing all the named
 // endings.
-func blames(culprits ...string) func(Plan) bool {
+func failsWith(endings ...string) func(Plan) bool {
 	return func(p Plan) bool {
-		for _, c := range culprits {
+		for _, c := range endings {
 			if !slices.ContainsFunc(p.Actors, func(a Actor) bool {
 				return slices.ContainsFunc(a.Txns, func(t Txn) bool { return t.Ending.String() == c })
 			}) {
@@ -70,18 +70,18 @@ func blames(culprits ...string) func(Plan) bool {
 }
 
 func TestShrink(t *testing.T) {
-	p := NewPlan(5, shape)
-	for _, culprits := range [][]string{{"zombie"}, {"zombie", "leave"}, {"write"}} {
-		small := Shrink(p, blames(culprits...))
-		require.True(t, blames(culprits...)(small))
-		require.Equal(t, len(culprits), small.Transactions(), small.String())
-		require.Equal(t, len(culprits), small.writes(), small.String())
-		require.False(t, small.paused())
+	p := NewPlan(5, testConfig)
+	for _, endings := range [][]string{{"zombie"}, {"zombie", "leave"}, {"write"}} {
+		small := Shrink(p, failsWith(endings...))
+		require.True(t, failsWith(endings...)(small))
+		require.Equal(t, len(endings), small.Transactions(), small.String())
+		require.Equal(t, len(endings), small.writes(), small.String())
+		require.False(t, small.hasPauses())
 		require.Len(t, small.Actors, len(p.Actors), "producers keep their indexes")
 	}
-	wild := shape
-	wild.Faults = true
-	for _, a := range Shrink(NewPlan(5, wild), blames("zombie")).Actors {
+	withFaults := testConfig
+	withFaults.Faults = true
+	for _, a := range Shrink(NewPlan(5, withFaults), failsWith("zombie")).Actors {
 		require.False(t, slices.ContainsFunc(a.Txns, func(t Txn) bool { return t.Fault != NoFault }))
 	}
 	require.Equal(t, p, Shrink(p, func(Plan) bool { return false }), "no smaller plan fails")

@@ -10,15 +10,15 @@ import (
 // Reader tracks the records seen by a read_committed consumer or by the log
 // reader, which reads at read_uncommitted.
 type Reader struct {
-	c       *Checker
-	name    string
-	log     bool
-	gone    bool
-	next    []int64 // next expected offset, by partition
-	last    map[laneKey]uint64
-	open    []map[int64][]*part // log reader only: parts without a marker, by partition and producer ID
-	digests []Digests           // ordered by partition
-	got     int
+	c        *Checker
+	name     string
+	isLog    bool
+	closed   bool
+	next     []int64 // next expected offset, by partition
+	last     map[streamKey]uint64
+	open     []map[int64][]*part // log reader only: parts without a marker, by partition and producer ID
+	digests  []Digests           // ordered by partition
+	received int
 }
 
 // Reader registers a read_committed consumer that reads every partition from the
@@ -26,12 +26,12 @@ type Reader struct {
 func (c *Checker) Reader(name string) *Reader { return c.add(&Reader{name: name}) }
 
 // Log registers the log reader. It must be called exactly once.
-func (c *Checker) Log() *Reader { return c.add(&Reader{log: true}) }
+func (c *Checker) Log() *Reader { return c.add(&Reader{isLog: true}) }
 
 func (c *Checker) add(r *Reader) *Reader {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r.c, r.next, r.last = c, make([]int64, c.partitions), map[laneKey]uint64{}
+	r.c, r.next, r.last = c, make([]int64, c.partitions), map[streamKey]uint64{}
 	for range c.partitions {
 		r.digests = append(r.digests, Digests{})
 		r.open = append(r.open, map[int64][]*part{})
@@ -44,14 +44,14 @@ func (c *Checker) add(r *Reader) *Reader {
 func (r *Reader) Leave() {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
-	r.gone = true
+	r.closed = true
 }
 
 // Got returns the number of records that the reader has received.
 func (r *Reader) Got() int {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
-	return r.got
+	return r.received
 }
 
 // Digests returns the digests of the records received from partition. The reader
@@ -64,8 +64,8 @@ func (r *Reader) Read(partition int, at time.Time, records []Record) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	for _, record := range records {
-		if p, v := r.place(partition, record); p != nil {
-			r.deliver(p, v, record.Offset, at)
+		if p, v := r.locate(partition, record); p != nil {
+			r.checkDelivery(p, v, record.Offset, at)
 		}
 	}
 }
@@ -79,45 +79,45 @@ func (r *Reader) Passed(partition int, next int64) {
 
 // locate checks a record's value, order and offset, and returns its part. p is
 // nil if the record cannot be checked further.
-func (r *Reader) place(partition int, record Record) (p *part, v Value) {
+func (r *Reader) locate(partition int, record Record) (p *part, v Value) {
 	c := r.c
 	if record.Offset < r.next[partition] {
-		c.tell(Anomaly{Backwards, r.name, partition, record.Offset, fmt.Sprintf("offset >= %d", r.next[partition]), fmt.Sprintf("offset %d", record.Offset)})
+		c.report(Anomaly{Backwards, r.name, partition, record.Offset, fmt.Sprintf("offset >= %d", r.next[partition]), fmt.Sprintf("offset %d", record.Offset)})
 		return nil, v
 	}
 	r.next[partition] = record.Offset + 1
 	r.digests[partition].Add(record.Offset, record.Value)
-	r.got++
+	r.received++
 	v, err := Parse(record.Value)
-	key := laneKey{v.Producer, partition}
-	l := c.lanes[key]
+	key := streamKey{v.Producer, partition}
+	st := c.streams[key]
 	switch {
 	case err != nil:
-		c.tell(Anomaly{Garbage, r.name, partition, record.Offset, "a value written by this workload", err.Error()})
+		c.report(Anomaly{Garbage, r.name, partition, record.Offset, "a value written by this workload", err.Error()})
 		return nil, v
-	case v.Run != c.run, l == nil, v.Partitions>>partition&1 == 0, v.Number >= l.next:
-		c.tell(Anomaly{Garbage, r.name, partition, record.Offset, "a record written to this partition by this workload", v.String() + ", which does not belong here"})
+	case v.Run != c.run, st == nil, v.Partitions>>partition&1 == 0, v.Number >= st.next:
+		c.report(Anomaly{Garbage, r.name, partition, record.Offset, "a record written to this partition by this workload", v.String() + ", which does not belong here"})
 		return nil, v
 	case v.Number <= r.last[key]:
-		c.tell(Anomaly{
+		c.report(Anomaly{
 			Duplicate, r.name, partition, record.Offset,
 			fmt.Sprintf("a record of producer %d with a sequence number above %d", v.Producer, r.last[key]), fmt.Sprintf("%s, sequence number %d", v, v.Number),
 		})
 		return nil, v
 	}
-	r.pass(l, r.last[key], v.Number, record.Offset)
+	r.checkGap(st, r.last[key], v.Number, record.Offset)
 	r.last[key] = v.Number
-	if p = l.find(v.Number); p == nil {
-		c.unjudged++
+	if p = st.find(v.Number); p == nil {
+		c.unchecked++
 		return nil, v
 	}
-	c.hold(p, v, r.name, record.Offset)
+	c.checkOffset(p, v, r.name, record.Offset)
 	return p, v
 }
 
 // checkOffset compares a record's offset with its acknowledgement and with
 // earlier reads of its batch.
-func (c *Checker) hold(p *part, v Value, reader string, offset int64) {
+func (c *Checker) checkOffset(p *part, v Value, reader string, offset int64) {
 	for i := range p.batches {
 		b := &p.batches[i]
 		if v.Number < b.first || v.Number >= b.first+uint64(b.n) {
@@ -126,9 +126,9 @@ func (c *Checker) hold(p *part, v Value, reader string, offset int64) {
 		base := offset - int64(v.Number-b.first)
 		switch {
 		case b.acked >= 0 && b.acked != base:
-			c.accuse(p, Moved, reader, offset, fmt.Sprintf("%s at offset %d, where it was acknowledged", v, offset-base+b.acked), fmt.Sprintf("offset %d", offset))
+			c.reportOnce(p, Moved, reader, offset, fmt.Sprintf("%s at offset %d, where it was acknowledged", v, offset-base+b.acked), fmt.Sprintf("offset %d", offset))
 		case b.seen >= 0 && b.seen != base:
-			c.accuse(p, Moved, reader, offset, fmt.Sprintf("%s at offset %d, where it was read before", v, offset-base+b.seen), fmt.Sprintf("offset %d", offset))
+			c.reportOnce(p, Moved, reader, offset, fmt.Sprintf("%s at offset %d, where it was read before", v, offset-base+b.seen), fmt.Sprintf("offset %d", offset))
 		case b.seen < 0:
 			b.seen = base
 		}
@@ -136,57 +136,57 @@ func (c *Checker) hold(p *part, v Value, reader string, offset int64) {
 }
 
 // checkDelivery checks that a read_committed consumer was allowed to receive v.
-func (r *Reader) deliver(p *part, v Value, offset int64, at time.Time) {
+func (r *Reader) checkDelivery(p *part, v Value, offset int64, at time.Time) {
 	c, t := r.c, p.txn
-	early := func(what string) {
-		c.accuse(p, EarlyRead, r.name, offset, "no records before the commit is sent", what+": "+v.String())
+	early := func(when string) {
+		c.reportOnce(p, EarlyRead, r.name, offset, "no records before the commit is sent", when+": "+v.String())
 	}
-	if !slices.ContainsFunc(p.deliveries, func(s sight) bool { return s.reader == r.name }) {
-		p.deliveries = append(p.deliveries, sight{r.name, offset})
+	if !slices.ContainsFunc(p.deliveries, func(s readerOffset) bool { return s.reader == r.name }) {
+		p.deliveries = append(p.deliveries, readerOffset{r.name, offset})
 	}
 	switch {
-	case !v.Ending.mayShow(), t.told == dead, p.logged == Aborted:
-		c.accuse(p, AbortedRead, r.name, offset, "no records of an uncommitted transaction", v.String())
-	case t.told == open:
+	case !v.Ending.mayBeVisible(), t.state == aborting, p.outcome == Aborted:
+		c.reportOnce(p, AbortedRead, r.name, offset, "no records of an uncommitted transaction", v.String())
+	case t.state == open:
 		early("read while the transaction was open")
-	case at.Before(t.invoked):
-		early(fmt.Sprintf("read %v before the commit was sent", t.invoked.Sub(at)))
+	case at.Before(t.commitSent):
+		early(fmt.Sprintf("read %v before the commit was sent", t.commitSent.Sub(at)))
 	}
 	// Another reader may have skipped p while its outcome was unknown.
-	c.weigh(p)
+	c.checkPart(p)
 }
 
 // checkGap checks the records strictly between sequence numbers last and seq,
 // which the reader skipped before reaching offset.
-func (r *Reader) pass(l *lane, last, number uint64, offset int64) {
-	for i := l.at(last + 1); i < len(l.parts) && l.parts[i].first < number; i++ {
-		p := l.parts[i]
-		from, to := max(p.first, last+1), min(p.last, number-1)
+func (r *Reader) checkGap(st *stream, last, seq uint64, offset int64) {
+	for i := st.search(last + 1); i < len(st.parts) && st.parts[i].first < seq; i++ {
+		p := st.parts[i]
+		from, to := max(p.first, last+1), min(p.last, seq-1)
 		switch {
 		case from > to:
-		case r.log:
-			r.miss(p, from, to)
-		case p.txn.told == dead || p.logged == Aborted: // aborted records are meant to be skipped
+		case r.isLog:
+			r.markMissing(p, from, to)
+		case p.txn.state == aborting || p.outcome == Aborted: // aborted records are meant to be skipped
 		case from > p.first || to < p.last:
-			r.c.accuse(p, Torn, r.name, offset, fmt.Sprintf("all or none of its %d records in the partition", p.last-p.first+1),
+			r.c.reportOnce(p, Torn, r.name, offset, fmt.Sprintf("all or none of its %d records in the partition", p.last-p.first+1),
 				fmt.Sprintf("sequence numbers %d to %d are missing", from, to))
 		default:
-			p.skips = append(p.skips, sight{r.name, offset})
-			r.c.weigh(p)
+			p.skips = append(p.skips, readerOffset{r.name, offset})
+			r.c.checkPart(p)
 		}
 	}
-	if l.forgotten > last {
-		r.c.unjudged += int(min(l.forgotten, number-1) - last)
+	if st.pruned > last {
+		r.c.unchecked += int(min(st.pruned, seq-1) - last)
 	}
 }
 
 // markMissing records that sequence numbers [from, to] are absent from the log.
-func (r *Reader) miss(p *part, from, to uint64) {
+func (r *Reader) markMissing(p *part, from, to uint64) {
 	for i := range p.batches {
 		if b := &p.batches[i]; b.first <= to && b.first+uint64(b.n) > from {
 			b.missed = true
 			if b.acked >= 0 {
-				r.c.missing(p, b)
+				r.c.checkMissing(p, b)
 			}
 		}
 	}
@@ -196,13 +196,13 @@ func (r *Reader) miss(p *part, from, to uint64) {
 // broker may hide aborted records at read_uncommitted, so an aborted batch is
 // not lost. A batch whose commit was never acknowledged is assumed to be aborted
 // and hidden, unless the broker has returned other aborted records.
-func (c *Checker) missing(p *part, b *batch) {
-	perhaps := p.txn.told == committing && p.txn.ending != Plain && p.inLog == 0 && !c.showsAborted
-	if p.txn.told == dead || p.logged == Aborted || !p.txn.ending.mayShow() || perhaps {
+func (c *Checker) checkMissing(p *part, b *batch) {
+	maybeAborted := p.txn.state == committing && p.txn.ending != Plain && p.inLog == 0 && !c.showsAborted
+	if p.txn.state == aborting || p.outcome == Aborted || !p.txn.ending.mayBeVisible() || maybeAborted {
 		c.hidden += b.n
 		return
 	}
-	c.accuse(p, Lost, "", b.acked, fmt.Sprintf("the records acknowledged at offset %d", b.acked), "the records are missing from the log")
+	c.reportOnce(p, Lost, "", b.acked, fmt.Sprintf("the records acknowledged at offset %d", b.acked), "the records are missing from the log")
 }
 
 // Finish checks for missing records and markers after the reader has read the
@@ -210,15 +210,15 @@ func (c *Checker) missing(p *part, b *batch) {
 func (r *Reader) Finish(partition int, end int64) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
-	for key, l := range r.c.lanes {
+	for key, st := range r.c.streams {
 		if key.partition != partition {
 			continue
 		}
-		r.pass(l, r.last[key], math.MaxUint64, end)
-		if r.log {
-			for _, p := range l.parts {
-				if p.txn.told == committed && p.logged == Undecided {
-					r.c.accuse(p, BrokenCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "no marker before the end of the log")
+		r.checkGap(st, r.last[key], math.MaxUint64, end)
+		if r.isLog {
+			for _, p := range st.parts {
+				if p.txn.state == committed && p.outcome == Undecided {
+					r.c.reportOnce(p, BrokenCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "no marker before the end of the log")
 				}
 			}
 		}

@@ -5,22 +5,22 @@ package history
 // It returns p if no smaller plan fails. To enforce a time limit, make fails
 // return false once the limit expires.
 func Shrink(p Plan, fails func(Plan) bool) Plan {
-	if calm := p.withoutFaults(); calm.Hash() != p.Hash() && fails(calm) {
-		p = calm
+	if faultFree := p.withoutFaults(); faultFree.Hash() != p.Hash() && fails(faultFree) {
+		p = faultFree
 	}
-	actors := make([]int, 0, len(p.Actors))
+	producers := make([]int, 0, len(p.Actors))
 	for i, a := range p.Actors {
 		if len(a.Txns) > 0 {
-			actors = append(actors, i)
+			producers = append(producers, i)
 		}
 	}
-	keep := reduce(len(actors), func(keep []bool) bool { return fails(p.withActors(actors, keep)) })
-	p = p.withActors(actors, keep)
+	keep := reduce(len(producers), func(keep []bool) bool { return fails(p.withProducers(producers, keep)) })
+	p = p.withProducers(producers, keep)
 	keep = reduce(p.Transactions(), func(keep []bool) bool { return fails(p.withTransactions(keep)) })
 	p = p.withTransactions(keep)
 	keep = reduce(p.writes(), func(keep []bool) bool { return fails(p.withWrites(keep)) })
 	p = p.withWrites(keep)
-	for p.paused() {
+	for p.hasPauses() {
 		shorter := p.withPauses(func(w *Write) { w.Pause /= 8 })
 		if !fails(shorter) {
 			break
@@ -54,16 +54,16 @@ func reduce(n int, fails func(keep []bool) bool) []bool {
 	for size := (n + 1) / 2; size > 0 && n > 1; size /= 2 {
 		for from := 0; from < n; from += size {
 			try := append([]bool{}, keep...)
-			taken, left := 0, 0
+			removed, left := 0, 0
 			for i := range try {
 				if i >= from && i < from+size && try[i] {
 					try[i] = false
-					taken++
+					removed++
 				} else if try[i] {
 					left++
 				}
 			}
-			if taken > 0 && left > 0 && fails(try) {
+			if removed > 0 && left > 0 && fails(try) {
 				keep = try
 			}
 		}
@@ -78,9 +78,9 @@ func (p Plan) withoutFaults() Plan {
 	})
 }
 
-func (p Plan) withActors(actors []int, keep []bool) Plan {
+func (p Plan) withProducers(producers []int, keep []bool) Plan {
 	out := Plan{Partitions: p.Partitions, Actors: append([]Actor{}, p.Actors...)}
-	for i, at := range actors {
+	for i, at := range producers {
 		if !keep[i] {
 			out.Actors[at].Txns = nil // keep the other producers' indexes
 		}
@@ -116,7 +116,7 @@ func (p Plan) withWrites(keep []bool) Plan {
 	})
 }
 
-func (p Plan) paused() bool {
+func (p Plan) hasPauses() bool {
 	for _, a := range p.Actors {
 		for _, t := range a.Txns {
 			for _, w := range t.Writes {

@@ -26,17 +26,17 @@ type Value struct {
 // An encoded value consists of the magic number, the fields in order, padding,
 // and a CRC of all preceding bytes.
 const (
-	valueMark   = 0x7c48
-	fieldsBytes = 2 + 8 + 2 + 2 + 4 + 1 + 2 + 2 + 8 + 8
-	leastBytes  = fieldsBytes + crc32.Size
+	valueMagic   = 0x7c48
+	fieldsSize   = 2 + 8 + 2 + 2 + 4 + 1 + 2 + 2 + 8 + 8
+	minValueSize = fieldsSize + crc32.Size
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Encode serializes v with the given number of padding bytes.
 func (v Value) Encode(padding int) []byte {
-	b := make([]byte, 0, leastBytes+padding)
-	b = binary.BigEndian.AppendUint16(b, valueMark)
+	b := make([]byte, 0, minValueSize+padding)
+	b = binary.BigEndian.AppendUint16(b, valueMagic)
 	b = binary.BigEndian.AppendUint64(b, v.Run)
 	b = binary.BigEndian.AppendUint16(b, v.Producer)
 	b = binary.BigEndian.AppendUint16(b, v.Incarnation)
@@ -52,12 +52,12 @@ func (v Value) Encode(padding int) []byte {
 
 // Parse decodes and validates a value written by [Value.Encode].
 func Parse(b []byte) (v Value, err error) {
-	if len(b) < leastBytes {
-		return v, fmt.Errorf("value has %d bytes, want at least %d", len(b), leastBytes)
+	if len(b) < minValueSize {
+		return v, fmt.Errorf("value has %d bytes, want at least %d", len(b), minValueSize)
 	}
 	body, sum := b[:len(b)-crc32.Size], binary.BigEndian.Uint32(b[len(b)-crc32.Size:])
 	switch {
-	case binary.BigEndian.Uint16(b) != valueMark:
+	case binary.BigEndian.Uint16(b) != valueMagic:
 		return v, errors.New("value has the wrong magic number")
 	case crc32.Checksum(body, castagnoli) != sum:
 		return v, errors.New("value has an invalid CRC")
@@ -73,7 +73,7 @@ func Parse(b []byte) (v Value, err error) {
 		Partitions:  binary.BigEndian.Uint64(b[23:]),
 		Number:      binary.BigEndian.Uint64(b[31:]),
 	}
-	if v.Ending >= endings || v.Index >= v.Count || v.Number == 0 {
+	if v.Ending >= numEndings || v.Index >= v.Count || v.Number == 0 {
 		return v, errors.New("value has out-of-range fields")
 	}
 	return v, nil

@@ -37,7 +37,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		v, err := Parse(b)
 		if err == nil {
-			require.Equal(t, b[:fieldsBytes], v.Encode(0)[:fieldsBytes])
+			require.Equal(t, b[:fieldsSize], v.Encode(0)[:fieldsSize])
 			require.NotEmpty(t, v.String())
 		}
 	})

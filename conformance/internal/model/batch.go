@@ -60,11 +60,11 @@ const (
 )
 
 const (
-	headerBytes = 61 // size of a v2 batch header
-	lengthEnds  = 12 // base offset and length fields, which the length excludes
-	magicAt     = 16
-	crcAt       = 17
-	crcCovers   = 21
+	batchHeaderSize = 61 // size of a v2 batch header
+	logOverhead     = 12 // base offset and length fields, which the length excludes
+	magicPos        = 16
+	crcPos          = 17
+	attributesPos   = 21
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -97,63 +97,63 @@ func (p *FormatError) Error() string {
 // size of a trailing partial batch, which brokers may return. Parse stops at the
 // first malformed batch and returns the earlier batches with the error. A CRC
 // mismatch is not an error; see [Batch.CRCValid].
-func Parse(raw []byte) (batches []Batch, tail int, problem *FormatError) {
-	for at := 0; at < len(raw); {
-		rest := raw[at:]
-		if len(rest) < magicAt+1 {
+func Parse(raw []byte) (batches []Batch, tail int, parseErr *FormatError) {
+	for pos := 0; pos < len(raw); {
+		rest := raw[pos:]
+		if len(rest) < magicPos+1 {
 			return batches, len(rest), nil
 		}
 		base := int64(binary.BigEndian.Uint64(rest))
-		size := int64(int32(binary.BigEndian.Uint32(rest[8:]))) + lengthEnds
+		size := int64(int32(binary.BigEndian.Uint32(rest[8:]))) + logOverhead
 		switch {
-		case rest[magicAt] != 2:
-			return batches, 0, &FormatError{at, base, fmt.Sprintf("magic %d, want 2", rest[magicAt])}
-		case size < headerBytes:
-			return batches, 0, &FormatError{at, base, fmt.Sprintf("batch size %d is less than the header size %d", size, headerBytes)}
+		case rest[magicPos] != 2:
+			return batches, 0, &FormatError{pos, base, fmt.Sprintf("magic %d, want 2", rest[magicPos])}
+		case size < batchHeaderSize:
+			return batches, 0, &FormatError{pos, base, fmt.Sprintf("batch size %d is less than the header size %d", size, batchHeaderSize)}
 		case size > int64(len(rest)):
 			return batches, len(rest), nil
 		}
-		b, what := parseBatch(rest[:size])
-		if what != "" {
-			return batches, 0, &FormatError{at, base, what}
+		b, reason := parseBatch(rest[:size])
+		if reason != "" {
+			return batches, 0, &FormatError{pos, base, reason}
 		}
 		batches = append(batches, b)
-		at += int(size)
+		pos += int(size)
 	}
 	return batches, 0, nil
 }
 
-func parseBatch(raw []byte) (b Batch, problem string) {
-	wire := kmsg.NewRecordBatch()
-	if err := wire.UnsafeReadFrom(raw); err != nil {
+func parseBatch(raw []byte) (b Batch, reason string) {
+	header := kmsg.NewRecordBatch()
+	if err := header.UnsafeReadFrom(raw); err != nil {
 		return b, "malformed batch header"
 	}
 	b = Batch{
-		Base: wire.FirstOffset, Last: wire.FirstOffset + int64(wire.LastOffsetDelta),
-		ProducerID: wire.ProducerID, Epoch: wire.ProducerEpoch, BaseSequence: wire.FirstSequence,
-		LeaderEpoch: wire.PartitionLeaderEpoch, Attributes: wire.Attributes, Count: wire.NumRecords,
-		BaseTimestamp: wire.FirstTimestamp, MaxTimestamp: wire.MaxTimestamp,
-		CRCValid: crc32.Checksum(raw[crcCovers:], castagnoli) == uint32(wire.CRC),
+		Base: header.FirstOffset, Last: header.FirstOffset + int64(header.LastOffsetDelta),
+		ProducerID: header.ProducerID, Epoch: header.ProducerEpoch, BaseSequence: header.FirstSequence,
+		LeaderEpoch: header.PartitionLeaderEpoch, Attributes: header.Attributes, Count: header.NumRecords,
+		BaseTimestamp: header.FirstTimestamp, MaxTimestamp: header.MaxTimestamp,
+		CRCValid: crc32.Checksum(raw[attributesPos:], castagnoli) == uint32(header.CRC),
 		Raw:      raw,
 	}
-	if problem = b.oddClaim(wire.LastOffsetDelta); problem == "" && b.Control() {
-		problem = b.parseMarker()
+	if reason = b.validateHeader(header.LastOffsetDelta); reason == "" && b.Control() {
+		reason = b.parseMarker()
 	}
-	return b, problem
+	return b, reason
 }
 
 // minRecordSize is the size of the smallest record: one byte each for the
 // length, attributes, timestamp delta, offset delta, key length, value length
 // and header count.
-const recordBytes = 7
+const minRecordSize = 7
 
 // validateHeader describes the first invalid header field, or returns "". Other
 // code relies on its guarantees: Last+1 does not overflow, and Count does not
 // exceed the number of records that could fit in the batch.
-func (b *Batch) oddClaim(lastDelta int32) string {
-	offsets, room := b.Last-b.Base+1, len(b.Raw)-headerBytes
+func (b *Batch) validateHeader(lastDelta int32) string {
+	offsets, capacity := b.Last-b.Base+1, len(b.Raw)-batchHeaderSize
 	if b.Codec() != 0 {
-		room = maxDecompressed
+		capacity = maxDecompressed
 	}
 	switch {
 	case b.Base < 0:
@@ -162,14 +162,14 @@ func (b *Batch) oddClaim(lastDelta int32) string {
 		return fmt.Sprintf("invalid last offset delta %d", lastDelta)
 	case b.Count < 0 || int64(b.Count) > offsets:
 		return fmt.Sprintf("header declares %d records in %d offsets", b.Count, offsets)
-	case int(b.Count) > room/recordBytes:
-		return fmt.Sprintf("header declares %d records in %d bytes", b.Count, room)
+	case int(b.Count) > capacity/minRecordSize:
+		return fmt.Sprintf("header declares %d records in %d bytes", b.Count, capacity)
 	}
 	return ""
 }
 
 // parseMarker decodes the control record, unless compaction removed it.
-func (b *Batch) parseMarker() (problem string) {
+func (b *Batch) parseMarker() (reason string) {
 	if b.Count == 0 {
 		b.Kind = EmptyControl
 		return ""

@@ -15,7 +15,7 @@ import (
 // FuzzResponse parses arbitrary bytes and runs the rules on the result.
 // Allocations must be proportional to the input, except for decompression, which
 // has a separate limit.
-func FuzzAnswer(f *testing.F) {
+func FuzzResponse(f *testing.F) {
 	scenarios, err := batchtest.Load(os.DirFS("../../../testdata/scenarios"))
 	require.NoError(f, err)
 	for _, s := range scenarios {
@@ -23,11 +23,11 @@ func FuzzAnswer(f *testing.F) {
 	}
 	f.Add(batchtest.Data(0, 0).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32).Bytes())
 	f.Add(batchtest.Data(0, 0).Codec(batchtest.Zstd).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32).Bytes())
-	f.Add(atTheLastOffset().Bytes())
+	f.Add(batchAtMaxOffset().Bytes())
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		batches, tail, problem := model.Parse(raw)
+		batches, tail, parseErr := model.Parse(raw)
 		runtime.ReadMemStats(&after)
 		require.LessOrEqual(t, after.TotalAlloc-before.TotalAlloc, uint64(64<<10+100*len(raw)), "bytes allocated by Parse")
 		read := tail
@@ -35,11 +35,11 @@ func FuzzAnswer(f *testing.F) {
 			read += len(batches[i].Raw)
 		}
 		require.LessOrEqual(t, read, len(raw))
-		require.Equal(t, problem == nil, read == len(raw))
+		require.Equal(t, parseErr == nil, read == len(raw))
 		for i := range batches {
 			readRecords(t, &batches[i])
 		}
-		judgeAny(batches)
+		runAllRules(batches)
 	})
 }
 
@@ -59,7 +59,7 @@ func readRecords(t *testing.T, b *model.Batch) {
 }
 
 // runAllRules verifies that no rule panics on the batches.
-func judgeAny(batches []model.Batch) {
+func runAllRules(batches []model.Batch) {
 	if len(batches) == 0 {
 		return
 	}
@@ -69,7 +69,7 @@ func judgeAny(batches []model.Batch) {
 		Partition: partition, Isolation: model.ReadCommitted, Version: 17, FetchOffset: batches[0].Base, Quiet: true,
 		LastStableOffset: end, HighW: end, Batches: batches, List: []model.Entry{{ProducerID: batches[0].ProducerID, FirstOffset: batches[0].Base}},
 	}
-	judged(v, l)
+	violatedRules(v, l)
 	model.U9(l)
 	_ = l.String()
 }
@@ -83,7 +83,7 @@ func TestEveryScenarioFileCanBeRead(t *testing.T) {
 			for i := range batches {
 				readRecords(t, &batches[i])
 			}
-			judgeAny(batches)
+			runAllRules(batches)
 		})
 	}
 }

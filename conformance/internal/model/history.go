@@ -6,14 +6,14 @@ import "fmt"
 // and U1 under load. Each connection's responses must be checked in the order
 // received. The zero value is ready to use.
 type History struct {
-	last  map[line]*View
-	first map[line]int64 // high watermark of each stream's first response
+	last    map[streamKey]*View
+	firstHW map[streamKey]int64 // high watermark of each stream's first response
 }
 
 // streamKey identifies a sequence of responses whose offsets must not decrease:
 // those from one leader on one connection. Offsets may decrease after a leader
 // change, even if leadership returns to the same broker.
-type line struct {
+type streamKey struct {
 	conn        uint64
 	partition   Partition
 	isolation   int8
@@ -22,7 +22,7 @@ type line struct {
 
 // Before returns the response that Check would compare v with, or nil.
 func (h *History) Before(v *View) *View {
-	return h.last[line{v.Conn, v.Partition, v.Isolation, v.LeaderEpoch}]
+	return h.last[streamKey{v.Conn, v.Partition, v.Isolation, v.LeaderEpoch}]
 }
 
 // Next compares v with the previous response of its stream and reports whether
@@ -30,33 +30,33 @@ func (h *History) Before(v *View) *View {
 // briefly lower a follower's LSO.
 func (h *History) Next(v *View) (out []Breach, compared bool) {
 	if h.last == nil {
-		h.last, h.first = map[line]*View{}, map[line]int64{}
+		h.last, h.firstHW = map[streamKey]*View{}, map[streamKey]int64{}
 	}
 	if v.Follower {
 		return nil, false
 	}
-	h.leave(v)
-	at := line{v.Conn, v.Partition, v.Isolation, v.LeaderEpoch}
-	before := h.last[at]
+	h.dropOtherBrokers(v)
+	key := streamKey{v.Conn, v.Partition, v.Isolation, v.LeaderEpoch}
+	prev := h.last[key]
 	if v.ErrorCode != 0 || v.HighW < 0 {
-		delete(h.last, at) // the broker may have lost leadership
+		delete(h.last, key) // the broker may have lost leadership
 		return nil, false
 	}
-	h.last[at] = v
-	if before == nil {
-		h.first[at] = v.HighW
+	h.last[key] = v
+	if prev == nil {
+		h.firstHW[key] = v.HighW
 		return nil, false
 	}
-	out = wentBack(before, v, v.Elected && before.HighW <= h.first[at])
+	out = checkMonotonic(prev, v, v.Elected && prev.HighW <= h.firstHW[key])
 	// The broker reads the high watermark before the LSO. The LSO may therefore
 	// exceed the high watermark of the same response, but not of the next one.
-	if v.Isolation == ReadCommitted && before.LastStableOffset > v.HighW {
+	if v.Isolation == ReadCommitted && prev.LastStableOffset > v.HighW {
 		out = append(out, Breach{
 			Invariant: "U1", Severity: Failure, Offset: v.HighW,
 			Requirement: "the last stable offset never exceeds the high watermark of the next response",
 			Consequence: "consumers see a last stable offset beyond the replicated data",
-			Expected:    fmt.Sprintf("HW >= %d", before.LastStableOffset),
-			Observed:    fmt.Sprintf("HW %d after LSO %d", v.HighW, before.LastStableOffset),
+			Expected:    fmt.Sprintf("HW >= %d", prev.LastStableOffset),
+			Observed:    fmt.Sprintf("HW %d after LSO %d", v.HighW, prev.LastStableOffset),
 		})
 	}
 	return out, true
@@ -64,10 +64,10 @@ func (h *History) Next(v *View) (out []Breach, compared bool) {
 
 // dropOtherBrokers discards other brokers' responses for v's partition, because
 // leadership may change before those brokers respond again.
-func (h *History) leave(v *View) {
-	for at, other := range h.last {
-		if at.partition == v.Partition && other.Broker != v.Broker {
-			delete(h.last, at)
+func (h *History) dropOtherBrokers(v *View) {
+	for key, other := range h.last {
+		if key.partition == v.Partition && other.Broker != v.Broker {
+			delete(h.last, key)
 		}
 	}
 }
@@ -80,28 +80,28 @@ func (h *History) leave(v *View) {
 // to the high watermark. Transactions that ended below the high watermark are
 // then treated as unreplicated until it advances, and the broker's first append
 // as leader moves the LSO back to the oldest of them.
-func wentBack(before, v *View, fresh bool) []Breach {
+func checkMonotonic(prev, v *View, justElected bool) []Breach {
 	var out []Breach
-	check := func(name string, was, is int64) {
-		if is >= was || is < 0 {
+	check := func(name string, old, current int64) {
+		if current >= old || current < 0 {
 			return
 		}
 		out = append(out, Breach{
-			Invariant: "U10", Severity: Failure, Offset: is,
+			Invariant: "U10", Severity: Failure, Offset: current,
 			Requirement: "the log start offset, last stable offset and high watermark never decrease on one connection to one leader",
 			Consequence: "positions and lag move backwards, and consumers may reset their offsets or read duplicates",
-			Expected:    fmt.Sprintf("%s >= %d", name, was),
-			Observed:    fmt.Sprintf("%s %d", name, is),
+			Expected:    fmt.Sprintf("%s >= %d", name, old),
+			Observed:    fmt.Sprintf("%s %d", name, current),
 		})
 	}
-	check("HW", before.HighW, v.HighW)
-	check("log start offset", before.LogStartOffset, v.LogStartOffset)
-	if v.Isolation == ReadCommitted && !fresh {
+	check("HW", prev.HighW, v.HighW)
+	check("log start offset", prev.LogStartOffset, v.LogStartOffset)
+	if v.Isolation == ReadCommitted && !justElected {
 		// Apache Kafka (UnifiedLog.lastStableOffset) reads the high watermark twice.
 		// If it advances between the reads, the reported LSO can skip an open
 		// transaction. Such an LSO exceeds the high watermark of the same response,
 		// so use the lower of the two as the baseline.
-		check("LSO", min(before.LastStableOffset, before.HighW), v.LastStableOffset)
+		check("LSO", min(prev.LastStableOffset, prev.HighW), v.LastStableOffset)
 	}
 	return out
 }

@@ -15,7 +15,7 @@ import (
 
 // drawLog generates a small log. Its transactions overlap, commit, abort, stay
 // open or are empty, and are mixed with non-transactional batches.
-func history(t *rapid.T) *model.Log {
+func drawLog(t *rapid.T) *model.Log {
 	var log batchtest.Log
 	next := int64(0)
 	epoch, open := map[int64]int16{}, map[int64]bool{}
@@ -43,15 +43,15 @@ func history(t *rapid.T) *model.Log {
 		}
 		next = last + 1
 	}
-	batches, tail, problem := model.Parse(log.Bytes())
-	require.Nil(t, problem)
+	batches, tail, parseErr := model.Parse(log.Bytes())
+	require.Nil(t, parseErr)
 	require.Zero(t, tail)
 	return model.NewLog(partition, 0, next, batches)
 }
 
 // drawValidResponse generates a correct broker's response, varying the number of
 // batches and of optional abortedTransactions entries.
-func honestly(t *rapid.T, l *model.Log, from int64, isolation int8) *model.View {
+func drawValidResponse(t *rapid.T, l *model.Log, from int64, isolation int8) *model.View {
 	v := &model.View{
 		Partition: partition, Isolation: isolation, Version: 17, FetchOffset: from, Quiet: true,
 		LogStartOffset: l.Start, LastStableOffset: l.LSO(), HighW: l.End,
@@ -97,18 +97,18 @@ func trimmed(l *model.Log, start int64) *model.Log {
 
 func TestValidResponsesHaveNoViolations(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		l := history(t)
+		l := drawLog(t)
 		require.Empty(t, model.U9(l), "%s", l)
 		after := trimmed(l, int64(rapid.IntRange(0, int(l.End)).Draw(t, "log start")))
 		for from := range l.End + 1 {
 			for _, isolation := range []int8{model.ReadUncommitted, model.ReadCommitted} {
-				v := honestly(t, l, from, isolation)
-				require.Empty(t, judged(v, l), "fetch at %d of %s: %s", from, l, explain(v, l))
+				v := drawValidResponse(t, l, from, isolation)
+				require.Empty(t, violatedRules(v, l), "fetch at %d of %s: %s", from, l, explain(v, l))
 				if from < after.Start {
 					continue
 				}
 				v.LogStartOffset, v.LastStableOffset = after.Start, after.LSO()
-				require.Empty(t, judged(v, after), "fetch at %d of %s, log start %d: %s", from, l, after.Start, explain(v, after))
+				require.Empty(t, violatedRules(v, after), "fetch at %d of %s, log start %d: %s", from, l, after.Start, explain(v, after))
 			}
 		}
 	})
@@ -116,13 +116,13 @@ func TestValidResponsesHaveNoViolations(t *testing.T) {
 
 // faults lists ways to corrupt a read_committed response. inject reports whether
 // the fault was applicable.
-var damages = []struct {
-	name string
-	want []string // at least one must be reported
-	do   func(*rapid.T, *model.View, *model.Log) bool
+var faults = []struct {
+	name   string
+	want   []string // at least one must be reported
+	inject func(*rapid.T, *model.View, *model.Log) bool
 }{
 	{"required entry missing", []string{"U3"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
-		i, ok := oneOf(t, v.List, func(e model.Entry) bool { return needed(e, v, l) })
+		i, ok := oneOf(t, v.List, func(e model.Entry) bool { return isRequired(e, v, l) })
 		if ok {
 			v.List = slices.Delete(v.List, i, i+1)
 		}
@@ -137,18 +137,18 @@ var damages = []struct {
 	}},
 	{"entry aborted before the fetch offset", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, l.Runs, func(r model.Run) bool { return r.Fate == model.Aborted && r.Marker < v.FetchOffset })
-		return ok && list(v, l.Runs[i].ProducerID, l.Runs[i].First)
+		return ok && addAbortedTxn(v, l.Runs[i].ProducerID, l.Runs[i].First)
 	}},
 	{"committed transaction listed", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, l.Runs, func(r model.Run) bool { return r.Fate == model.Committed })
-		return ok && list(v, l.Runs[i].ProducerID, l.Runs[i].First)
+		return ok && addAbortedTxn(v, l.Runs[i].ProducerID, l.Runs[i].First)
 	}},
 	{"open transaction listed", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, l.Runs, func(r model.Run) bool { return r.Fate == model.Open })
-		return ok && list(v, l.Runs[i].ProducerID, l.Runs[i].First)
+		return ok && addAbortedTxn(v, l.Runs[i].ProducerID, l.Runs[i].First)
 	}},
 	{"unknown producer listed", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
-		return list(v, 6, int64(rapid.IntRange(0, int(l.End)-1).Draw(t, "first")))
+		return addAbortedTxn(v, 6, int64(rapid.IntRange(0, int(l.End)-1).Draw(t, "first")))
 	}},
 	{"first offset off by one", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
 		i, ok := oneOf(t, v.List, func(model.Entry) bool { return true })
@@ -241,17 +241,17 @@ var damages = []struct {
 }
 
 func TestInjectedFaultsAreDetected(t *testing.T) {
-	for _, d := range damages {
+	for _, d := range faults {
 		t.Run(d.name, func(t *testing.T) {
 			seen := 0
 			rapid.Check(t, func(t *rapid.T) {
-				l := history(t)
-				v := honestly(t, l, int64(rapid.IntRange(0, int(l.End)).Draw(t, "fetch offset")), model.ReadCommitted)
-				if !d.do(t, v, l) {
+				l := drawLog(t)
+				v := drawValidResponse(t, l, int64(rapid.IntRange(0, int(l.End)).Draw(t, "fetch offset")), model.ReadCommitted)
+				if !d.inject(t, v, l) {
 					return // not applicable to this log; at least one must be, see below
 				}
 				seen++
-				got := judged(v, l)
+				got := violatedRules(v, l)
 				for _, name := range got {
 					if slices.Contains(d.want, name) {
 						return
@@ -264,7 +264,7 @@ func TestInjectedFaultsAreDetected(t *testing.T) {
 	}
 }
 
-func needed(e model.Entry, v *model.View, l *model.Log) bool {
+func isRequired(e model.Entry, v *model.View, l *model.Log) bool {
 	if len(v.Batches) == 0 {
 		return false
 	}
@@ -272,7 +272,7 @@ func needed(e model.Entry, v *model.View, l *model.Log) bool {
 }
 
 // addAbortedTxn lists a transaction and reports whether it was absent before.
-func list(v *model.View, producerID, first int64) bool {
+func addAbortedTxn(v *model.View, producerID, first int64) bool {
 	e := model.Entry{ProducerID: producerID, FirstOffset: first}
 	if slices.Contains(v.List, e) {
 		return false
@@ -282,33 +282,33 @@ func list(v *model.View, producerID, first int64) bool {
 }
 
 // rewrite modifies the bytes of one matching batch and parses it again.
-func rewrite(t *rapid.T, v *model.View, which func(model.Batch) bool, change func(*model.Batch)) bool {
-	i, ok := oneOf(t, v.Batches, which)
+func rewrite(t *rapid.T, v *model.View, match func(model.Batch) bool, change func(*model.Batch)) bool {
+	i, ok := oneOf(t, v.Batches, match)
 	if !ok {
 		return false
 	}
 	changed := v.Batches[i]
 	changed.Raw = slices.Clone(changed.Raw)
 	change(&changed)
-	again, tail, problem := model.Parse(changed.Raw)
-	if problem != nil || tail > 0 {
+	reparsed, tail, parseErr := model.Parse(changed.Raw)
+	if parseErr != nil || tail > 0 {
 		v.Problem = &model.FormatError{Offset: changed.Base, What: "does not parse"}
 		v.Batches = v.Batches[:i]
 		return true
 	}
-	v.Batches[i] = again[0]
+	v.Batches[i] = reparsed[0]
 	return true
 }
 
-func oneOf[T any](t *rapid.T, from []T, which func(T) bool) (int, bool) {
-	var fit []int
+func oneOf[T any](t *rapid.T, from []T, match func(T) bool) (int, bool) {
+	var matches []int
 	for i, x := range from {
-		if which(x) {
-			fit = append(fit, i)
+		if match(x) {
+			matches = append(matches, i)
 		}
 	}
-	if len(fit) == 0 {
+	if len(matches) == 0 {
 		return 0, false
 	}
-	return rapid.SampledFrom(fit).Draw(t, "which"), true
+	return rapid.SampledFrom(matches).Draw(t, "which"), true
 }

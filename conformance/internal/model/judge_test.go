@@ -27,8 +27,8 @@ func parse(t testing.TB, text string) batchtest.Scenario {
 func batches(t testing.TB, text string) []model.Batch {
 	t.Helper()
 	s := parse(t, text)
-	out, tail, problem := model.Parse(s.Records)
-	require.Nil(t, problem)
+	out, tail, parseErr := model.Parse(s.Records)
+	require.Nil(t, parseErr)
 	require.Zero(t, tail)
 	return out
 }
@@ -41,15 +41,15 @@ func logOf(t testing.TB, text string) *model.Log {
 }
 
 // responseOf builds a Fetch response from batchtest notation.
-func answered(t testing.TB, text string) *model.View {
+func responseOf(t testing.TB, text string) *model.View {
 	t.Helper()
 	s := parse(t, text)
-	v := viewOf(s.Partition())
+	v := observationOf(s.Partition())
 	v.FetchOffset = s.Fetch
 	return v
 }
 
-func viewOf(p *kmsg.FetchResponseTopicPartition) *model.View {
+func observationOf(p *kmsg.FetchResponseTopicPartition) *model.View {
 	v := &model.View{
 		Partition: partition, Isolation: model.ReadCommitted, Version: 17,
 		LogStartOffset: p.LogStartOffset, LastStableOffset: p.LastStableOffset, HighW: p.HighWatermark,
@@ -64,7 +64,7 @@ func viewOf(p *kmsg.FetchResponseTopicPartition) *model.View {
 
 // violatedRules names the rules that v violates, in rule order: "U3" for a
 // failure, "U5 warning" or "U6 info" for the lower severities.
-func judged(v *model.View, l *model.Log) (out []string) {
+func violatedRules(v *model.View, l *model.Log) (out []string) {
 	for _, rule := range model.Rules {
 		if !rule.Applies(v) || rule.NeedsLog && l == nil {
 			continue
@@ -74,8 +74,8 @@ func judged(v *model.View, l *model.Log) (out []string) {
 	return out
 }
 
-func names(breaches []model.Breach) (out []string) {
-	for _, b := range breaches {
+func names(violations []model.Breach) (out []string) {
+	for _, b := range violations {
 		name := b.Invariant
 		if b.Severity != model.Failure {
 			name += " " + [...]string{"info", "warning"}[b.Severity]
@@ -88,40 +88,40 @@ func names(breaches []model.Breach) (out []string) {
 }
 
 // ruleCase is a log, a Fetch response and the expected violations.
-type judgement struct {
-	name   string
-	log    string
-	answer string // defaults to the whole log, fetched from offset 0
+type ruleCase struct {
+	name     string
+	log      string
+	response string // defaults to the whole log, fetched from offset 0
 	uncommitted,
-	quiet bool
+	quiescent bool
 	version int16 // defaults to 17
 	open    []model.Pinned
 	want    string // comma-separated violations
 }
 
-func (j judgement) view(t testing.TB) *model.View {
+func (c ruleCase) observation(t testing.TB) *model.View {
 	t.Helper()
-	text := j.answer
+	text := c.response
 	if text == "" {
-		text = j.log
+		text = c.log
 	}
-	v := answered(t, text)
-	v.Quiet, v.Open = j.quiet, j.open
-	if j.uncommitted {
+	v := responseOf(t, text)
+	v.Quiet, v.Open = c.quiescent, c.open
+	if c.uncommitted {
 		v.Isolation = model.ReadUncommitted
 	}
-	if j.version != 0 {
-		v.Version = j.version
+	if c.version != 0 {
+		v.Version = c.version
 	}
 	return v
 }
 
-func check(t *testing.T, cases []judgement) {
+func check(t *testing.T, cases []ruleCase) {
 	t.Helper()
-	for _, j := range cases {
-		t.Run(j.name, func(t *testing.T) {
-			v, l := j.view(t), logOf(t, j.log)
-			require.Equal(t, j.want, strings.Join(judged(v, l), ", "), "log %s\nlist %s\n%s", l, model.ListString(v.List), explain(v, l))
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) {
+			v, l := c.observation(t), logOf(t, c.log)
+			require.Equal(t, c.want, strings.Join(violatedRules(v, l), ", "), "log %s\nlist %s\n%s", l, model.ListString(v.List), explain(v, l))
 		})
 	}
 }
@@ -133,8 +133,8 @@ func explain(v *model.View, l *model.Log) string {
 		if !rule.Applies(v) || rule.NeedsLog && l == nil {
 			continue
 		}
-		for _, breach := range rule.Judge(v, l) {
-			fmt.Fprintf(&b, "%s at %d: expected %s, observed %s\n", breach.Invariant, breach.Offset, breach.Expected, breach.Observed)
+		for _, violation := range rule.Judge(v, l) {
+			fmt.Fprintf(&b, "%s at %d: expected %s, observed %s\n", violation.Invariant, violation.Offset, violation.Expected, violation.Observed)
 		}
 	}
 	return b.String()

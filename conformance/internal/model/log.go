@@ -45,10 +45,10 @@ type Log struct {
 	// first batch of every transaction is known.
 	Whole bool
 
-	Runs    []Run           // ordered by first offset
-	fates   []Fate          // parallel to Batches
-	runOf   []int           // index into Transactions for each batch, or -1
-	markers map[int64][]int // ascending indexes of commit and abort markers, by producer ID
+	Runs     []Run           // ordered by first offset
+	outcomes []Fate          // parallel to Batches
+	txnIndex []int           // index into Transactions for each batch, or -1
+	markers  map[int64][]int // ascending indexes of commit and abort markers, by producer ID
 }
 
 // NewLog groups batches into transactions and determines their outcomes. The
@@ -56,67 +56,67 @@ type Log struct {
 func NewLog(p Partition, start, end int64, batches []Batch) *Log {
 	l := &Log{
 		Partition: p, Start: start, End: end, Batches: batches, Whole: start == 0,
-		fates: make([]Fate, len(batches)), runOf: make([]int, len(batches)), markers: map[int64][]int{},
+		outcomes: make([]Fate, len(batches)), txnIndex: make([]int, len(batches)), markers: map[int64][]int{},
 	}
 	open := map[int64]int{} // producer ID to transaction index
 	for i := range batches {
-		l.runOf[i] = -1
+		l.txnIndex[i] = -1
 		switch b := &batches[i]; {
 		case b.Control():
-			l.fates[i] = Control
-			l.endRun(i, open)
+			l.outcomes[i] = Control
+			l.endTxn(i, open)
 		case b.Transactional():
-			l.extendRun(i, open)
+			l.extendTxn(i, open)
 		}
 	}
 	return l
 }
 
-func (l *Log) extendRun(i int, open map[int64]int) {
+func (l *Log) extendTxn(i int, open map[int64]int) {
 	b := &l.Batches[i]
-	at, ok := open[b.ProducerID]
+	index, ok := open[b.ProducerID]
 	if !ok {
-		at = len(l.Runs)
-		open[b.ProducerID] = at
+		index = len(l.Runs)
+		open[b.ProducerID] = index
 		l.Runs = append(l.Runs, Run{ProducerID: b.ProducerID, Epoch: b.Epoch, First: b.Base, Marker: -1, Fate: Open})
 	}
-	r := &l.Runs[at]
-	r.Last, r.Epoch = b.Last, max(r.Epoch, b.Epoch)
-	r.Batches = append(r.Batches, i)
-	l.fates[i], l.runOf[i] = Open, at
+	txn := &l.Runs[index]
+	txn.Last, txn.Epoch = b.Last, max(txn.Epoch, b.Epoch)
+	txn.Batches = append(txn.Batches, i)
+	l.outcomes[i], l.txnIndex[i] = Open, index
 }
 
-func (l *Log) endRun(i int, open map[int64]int) {
+func (l *Log) endTxn(i int, open map[int64]int) {
 	b := &l.Batches[i]
 	if b.Kind != CommitMarker && b.Kind != AbortMarker {
 		return
 	}
 	l.markers[b.ProducerID] = append(l.markers[b.ProducerID], i)
-	at, ok := open[b.ProducerID]
+	index, ok := open[b.ProducerID]
 	if !ok {
 		return
 	}
 	delete(open, b.ProducerID)
-	r := &l.Runs[at]
-	r.Marker, r.MarkerEpoch, r.Fate = b.Base, b.Epoch, Committed
+	txn := &l.Runs[index]
+	txn.Marker, txn.MarkerEpoch, txn.Fate = b.Base, b.Epoch, Committed
 	if b.Kind == AbortMarker {
-		r.Fate = Aborted
+		txn.Fate = Aborted
 	}
-	l.runOf[i] = at
-	for _, k := range r.Batches {
-		l.fates[k] = r.Fate
+	l.txnIndex[i] = index
+	for _, k := range txn.Batches {
+		l.outcomes[k] = txn.Fate
 	}
 }
 
 // Fate returns the outcome of batch i.
-func (l *Log) Fate(i int) Fate { return l.fates[i] }
+func (l *Log) Fate(i int) Fate { return l.outcomes[i] }
 
 // Run returns the transaction that batch i belongs to or ends, or nil.
 func (l *Log) Run(i int) *Run {
-	if l.runOf[i] < 0 {
+	if l.txnIndex[i] < 0 {
 		return nil
 	}
-	return &l.Runs[l.runOf[i]]
+	return &l.Runs[l.txnIndex[i]]
 }
 
 // At returns the index of the first batch that ends at or after offset, or
@@ -132,16 +132,16 @@ func (l *Log) Find(base int64) (int, bool) {
 }
 
 // containing returns the index of the batch that contains offset.
-func (l *Log) holding(offset int64) (int, bool) {
+func (l *Log) containing(offset int64) (int, bool) {
 	i := l.At(offset)
 	return i, i < len(l.Batches) && l.Batches[i].Base <= offset
 }
 
 // openTxn returns the producer's open transaction, or nil.
-func (l *Log) openRun(producerID int64) *Run {
+func (l *Log) openTxn(producerID int64) *Run {
 	for i := range l.Runs {
-		if r := &l.Runs[i]; r.ProducerID == producerID && r.Fate == Open {
-			return r
+		if txn := &l.Runs[i]; txn.ProducerID == producerID && txn.Fate == Open {
+			return txn
 		}
 	}
 	return nil
@@ -151,9 +151,9 @@ func (l *Log) openRun(producerID int64) *Run {
 // the first offset of the oldest open transaction, or End if none is open. It is
 // never below Start.
 func (l *Log) LSO() int64 {
-	for _, r := range l.Runs {
-		if r.Fate == Open {
-			return max(r.First, l.Start)
+	for _, txn := range l.Runs {
+		if txn.Fate == Open {
+			return max(txn.First, l.Start)
 		}
 	}
 	return l.End
@@ -171,10 +171,10 @@ func (l *Log) Records(from, to int64) ([]int64, error) {
 	return l.collect(from, to, func(f Fate) bool { return f != Control })
 }
 
-func (l *Log) collect(from, to int64, want func(Fate) bool) ([]int64, error) {
+func (l *Log) collect(from, to int64, include func(Fate) bool) ([]int64, error) {
 	var out []int64
 	for i := l.At(from); i < len(l.Batches) && l.Batches[i].Base < to; i++ {
-		if !want(l.fates[i]) {
+		if !include(l.outcomes[i]) {
 			continue
 		}
 		offsets, err := l.Batches[i].Offsets()
@@ -194,9 +194,9 @@ func (l *Log) collect(from, to int64, want func(Fate) bool) ([]int64, error) {
 // [from, to) must list: those with a batch in the range and a marker at or after
 // from.
 func (l *Log) Needed(from, to int64) []Entry {
-	return l.entries(from, func(r *Run) bool {
-		k := sort.Search(len(r.Batches), func(k int) bool { return l.Batches[r.Batches[k]].Last >= from })
-		return k < len(r.Batches) && l.Batches[r.Batches[k]].Base < to
+	return l.abortedTxns(from, func(txn *Run) bool {
+		k := sort.Search(len(txn.Batches), func(k int) bool { return l.Batches[txn.Batches[k]].Last >= from })
+		return k < len(txn.Batches) && l.Batches[txn.Batches[k]].Base < to
 	})
 }
 
@@ -206,11 +206,11 @@ func (l *Log) NeededFor(v *View) []Entry {
 	var out []Entry
 	seen := map[Entry]bool{}
 	for i := range v.Batches {
-		at, ok := l.Find(v.Batches[i].Base)
-		if !ok || l.Fate(at) != Aborted || v.Batches[i].Last < v.FetchOffset {
+		index, ok := l.Find(v.Batches[i].Base)
+		if !ok || l.Fate(index) != Aborted || v.Batches[i].Last < v.FetchOffset {
 			continue
 		}
-		if e := (Entry{l.Run(at).ProducerID, l.Run(at).First}); !seen[e] {
+		if e := (Entry{l.Run(index).ProducerID, l.Run(index).First}); !seen[e] {
 			seen[e] = true
 			out = append(out, e)
 		}
@@ -220,13 +220,15 @@ func (l *Log) NeededFor(v *View) []Entry {
 
 // Allowed returns the aborted transactions that a response for fetch offset from
 // may list: all those with a marker at or after from.
-func (l *Log) Allowed(from int64) []Entry { return l.entries(from, func(*Run) bool { return true }) }
+func (l *Log) Allowed(from int64) []Entry {
+	return l.abortedTxns(from, func(*Run) bool { return true })
+}
 
-func (l *Log) entries(from int64, want func(*Run) bool) []Entry {
+func (l *Log) abortedTxns(from int64, include func(*Run) bool) []Entry {
 	var out []Entry
 	for i := range l.Runs {
-		if r := &l.Runs[i]; r.Fate == Aborted && r.Marker >= from && want(r) {
-			out = append(out, Entry{r.ProducerID, r.First})
+		if txn := &l.Runs[i]; txn.Fate == Aborted && txn.Marker >= from && include(txn) {
+			out = append(out, Entry{txn.ProducerID, txn.First})
 		}
 	}
 	return out
@@ -258,13 +260,13 @@ func (l *Log) Over(older *Log) *Log {
 	if older == nil || older.Start >= l.Start || older.End < l.Start {
 		return l // nothing was deleted, or there is a gap between the snapshots
 	}
-	var below []Batch
+	var deleted []Batch
 	for _, b := range older.Batches {
 		if b.Base < l.Start && (len(l.Batches) == 0 || b.Last < l.Batches[0].Base) {
-			below = append(below, b)
+			deleted = append(deleted, b)
 		}
 	}
-	merged := NewLog(l.Partition, older.Start, l.End, slices.Concat(below, l.Batches))
+	merged := NewLog(l.Partition, older.Start, l.End, slices.Concat(deleted, l.Batches))
 	merged.Whole = older.Whole
 	return merged
 }
@@ -277,12 +279,12 @@ func (l *Log) String() string { return l.Draw(0, len(l.Batches)) }
 func (l *Log) Draw(from, to int) string {
 	parts := make([]string, 0, to-from)
 	for i := max(from, 0); i < min(to, len(l.Batches)); i++ {
-		parts = append(parts, l.drawBatch(i))
+		parts = append(parts, l.formatBatch(i))
 	}
 	return strings.Join(parts, " | ")
 }
 
-func (l *Log) drawBatch(i int) string {
+func (l *Log) formatBatch(i int) string {
 	b := &l.Batches[i]
 	span := fmt.Sprint(b.Base)
 	if b.Last > b.Base {
@@ -292,7 +294,7 @@ func (l *Log) drawBatch(i int) string {
 	case b.Control():
 		return fmt.Sprintf("%s %s pid %d/%d", span, b.Kind, b.ProducerID, b.Epoch)
 	case b.Transactional():
-		return fmt.Sprintf("%s %s pid %d/%d", span, l.fates[i], b.ProducerID, b.Epoch)
+		return fmt.Sprintf("%s %s pid %d/%d", span, l.outcomes[i], b.ProducerID, b.Epoch)
 	}
 	return span + " plain"
 }

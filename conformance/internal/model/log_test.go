@@ -81,7 +81,7 @@ func TestMarkerEpoch(t *testing.T) {
 }
 
 func TestRequiredAborts(t *testing.T) {
-	l := logOf(t, again)
+	l := logOf(t, alternating)
 	first, second := model.Entry{ProducerID: 7, FirstOffset: 3}, model.Entry{ProducerID: 7, FirstOffset: 9}
 	require.Equal(t, []model.Entry{first, second}, l.Needed(0, 13))
 	require.Equal(t, []model.Entry{first}, l.Needed(0, 4))
@@ -120,8 +120,8 @@ func TestMergeOlderRestoresDeletedBatches(t *testing.T) {
 // first offset up to the producer's next abort marker in the response.
 func TestDeliveredOffsets(t *testing.T) {
 	for _, c := range []struct {
-		name, answer string
-		want         []int64
+		name, response string
+		want           []int64
 	}{
 		{"aborted transaction listed", "aborted producer=8 first=2" + twoProducers, []int64{0, 1, 3}},
 		{"aborted transaction not listed", twoProducers, []int64{0, 1, 2, 3}},
@@ -134,7 +134,7 @@ func TestDeliveredOffsets(t *testing.T) {
 		{"first offset inside a batch drops the whole batch", "aborted producer=7 first=1\nbatch 0-2 producer=7 txn", nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			v := answered(t, c.answer)
+			v := responseOf(t, c.response)
 			got, err := model.Deliver(v.List, v.Batches, v.FetchOffset)
 			require.NoError(t, err)
 			require.Equal(t, c.want, got)

@@ -47,13 +47,13 @@ func (e Entry) String() string { return fmt.Sprintf("{pid %d, first %d}", e.Prod
 
 // maxAbortedTxnsShown limits the entries in a violation message. Without it, a
 // list with thousands of invalid entries would produce quadratic output.
-const entriesShown = 16
+const maxAbortedTxnsShown = 16
 
 // ListString formats aborted transactions for a report, truncating long lists.
 func ListString(list []Entry) string {
-	parts := make([]string, 0, entriesShown+1)
+	parts := make([]string, 0, maxAbortedTxnsShown+1)
 	for i, e := range list {
-		if i == entriesShown {
+		if i == maxAbortedTxnsShown {
 			parts = append(parts, fmt.Sprintf("and %d more", len(list)-i))
 			break
 		}

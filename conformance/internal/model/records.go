@@ -27,7 +27,7 @@ const maxDecompressed = 16 << 20
 // Records decodes the records and verifies that their offsets ascend within the
 // batch's range. Keys and values alias Raw or the decompressed data.
 func (b *Batch) Records() ([]Record, error) {
-	raw := b.Raw[headerBytes:]
+	raw := b.Raw[batchHeaderSize:]
 	if b.Codec() != 0 {
 		plain, err := decompress(raw, b.Codec())
 		if err != nil {
@@ -35,18 +35,18 @@ func (b *Batch) Records() ([]Record, error) {
 		}
 		raw = plain
 	}
-	records := make([]Record, 0, min(int(b.Count), len(raw)/recordBytes))
-	least := b.Base
+	records := make([]Record, 0, min(int(b.Count), len(raw)/minRecordSize))
+	minOffset := b.Base
 	for i := range b.Count {
 		record, rest, err := nextRecord(raw)
 		if err != nil {
 			return records, fmt.Errorf("record %d: %w", i, err)
 		}
 		offset := b.Base + int64(record.OffsetDelta)
-		if offset < least || offset > b.Last {
-			return records, fmt.Errorf("record %d: offset %d is outside %d..%d", i, offset, least, b.Last)
+		if offset < minOffset || offset > b.Last {
+			return records, fmt.Errorf("record %d: offset %d is outside %d..%d", i, offset, minOffset, b.Last)
 		}
-		least = offset + 1
+		minOffset = offset + 1
 		timestamp := b.BaseTimestamp + record.TimestampDelta64
 		if b.AppendTime() {
 			timestamp = b.MaxTimestamp
@@ -89,7 +89,7 @@ func nextRecord(raw []byte) (record kmsg.Record, rest []byte, err error) {
 		return record, nil, errors.New("invalid record length")
 	}
 	end := n + int(size)
-	if claimsHeaders(raw[n:end]) {
+	if headerCountTooLarge(raw[n:end]) {
 		return record, nil, errors.New("header count exceeds the record size")
 	}
 	if err := record.UnsafeReadFrom(raw[:end]); err != nil {
@@ -99,13 +99,13 @@ func nextRecord(raw []byte) (record kmsg.Record, rest []byte, err error) {
 }
 
 // minRecordHeaderSize is one byte each for the key length and the value length.
-const headerLeast = 2
+const minRecordHeaderSize = 2
 
 // headerCountTooLarge reports whether a record body, excluding its length
 // prefix, declares more headers than could fit in it. The check is needed
 // because kmsg allocates all headers before reading any. Other errors are left
 // to kmsg.
-func claimsHeaders(body []byte) bool {
+func headerCountTooLarge(body []byte) bool {
 	next := func() int64 {
 		v, n := binary.Varint(body)
 		body = body[max(n, 0):]
@@ -118,8 +118,8 @@ func claimsHeaders(body []byte) bool {
 		length := next()
 		body = body[min(max(length, 0), int64(len(body))):]
 	}
-	claimed := next()
-	return claimed > int64(len(body)/headerLeast)
+	count := next()
+	return count > int64(len(body)/minRecordHeaderSize)
 }
 
 // decompressor is taken from a kgo client, which is the only way to get one with

@@ -18,8 +18,8 @@ import (
 func TestRecordsDecodesEveryCodec(t *testing.T) {
 	for _, c := range batchtest.Codecs() {
 		t.Run(c.String(), func(t *testing.T) {
-			got, tail, problem := model.Parse(batchtest.Data(5, 7).Codec(c).Bytes())
-			require.Nil(t, problem)
+			got, tail, parseErr := model.Parse(batchtest.Data(5, 7).Codec(c).Bytes())
+			require.Nil(t, parseErr)
 			require.Zero(t, tail)
 			records, err := got[0].Records()
 			require.NoError(t, err)
@@ -33,8 +33,8 @@ func TestRecordsDecodesEveryCodec(t *testing.T) {
 }
 
 func TestLogAppendTime(t *testing.T) {
-	got, _, problem := model.Parse(batchtest.Data(0, 1).LogAppendTime(7).Bytes())
-	require.Nil(t, problem)
+	got, _, parseErr := model.Parse(batchtest.Data(0, 1).LogAppendTime(7).Bytes())
+	require.Nil(t, parseErr)
 	records, err := got[0].Records()
 	require.NoError(t, err)
 	require.EqualValues(t, 7, records[0].Timestamp)
@@ -52,8 +52,8 @@ func TestEncodeRoundTrip(t *testing.T) {
 		}
 		raw, err := w.Encode()
 		require.NoError(t, err)
-		got, tail, problem := model.Parse(raw)
-		require.Nil(t, problem)
+		got, tail, parseErr := model.Parse(raw)
+		require.Nil(t, parseErr)
 		require.Zero(t, tail)
 		require.Len(t, got, 1)
 		b := got[0]
@@ -82,8 +82,8 @@ func TestDecompressionBombsAreRejected(t *testing.T) {
 				payload = bytes.Repeat(payload, 16)
 			}
 			raw := batchtest.Data(0, 0).Codec(c).Payload(payload).Bytes()
-			got, _, problem := model.Parse(raw)
-			require.Nil(t, problem)
+			got, _, parseErr := model.Parse(raw)
+			require.Nil(t, parseErr)
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
 			_, err := got[0].Records()
@@ -97,7 +97,7 @@ func TestDecompressionBombsAreRejected(t *testing.T) {
 }
 
 // batchAtMaxOffset returns a batch at offset math.MaxInt64.
-func atTheLastOffset() batchtest.Batch {
+func batchAtMaxOffset() batchtest.Batch {
 	return batchtest.Data(0, 0).Set(0, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff)
 }
 
@@ -111,13 +111,13 @@ func TestParseRejectsImpossibleHeaders(t *testing.T) {
 	}{
 		{"count exceeds the batch size", batchtest.Data(0, 0).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32), "header declares 2147483647 records in 19 bytes"},
 		{"count exceeds the decompression limit", batchtest.Data(0, 0).Codec(batchtest.Zstd).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32), "header declares 2147483647 records in 16777216 bytes"},
-		{"next offset overflows", atTheLastOffset(), "invalid last offset delta 0"},
+		{"next offset overflows", batchAtMaxOffset(), "invalid last offset delta 0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, _, problem := model.Parse(c.batch.Bytes())
+			got, _, parseErr := model.Parse(c.batch.Bytes())
 			require.Empty(t, got)
-			require.NotNil(t, problem)
-			require.Equal(t, c.want, problem.What)
+			require.NotNil(t, parseErr)
+			require.Equal(t, c.want, parseErr.What)
 		})
 	}
 }
@@ -125,8 +125,8 @@ func TestParseRejectsImpossibleHeaders(t *testing.T) {
 // Parse cannot verify the record count of a compressed batch, so Offsets must
 // return only the records that are present.
 func TestOffsetsDecodesCompressedBatches(t *testing.T) {
-	got, _, problem := model.Parse(batchtest.Data(5, 7).Codec(batchtest.Zstd).ClaimLastOffsetDelta(999_999).ClaimCount(1_000_000).Bytes())
-	require.Nil(t, problem)
+	got, _, parseErr := model.Parse(batchtest.Data(5, 7).Codec(batchtest.Zstd).ClaimLastOffsetDelta(999_999).ClaimCount(1_000_000).Bytes())
+	require.Nil(t, parseErr)
 	offsets, err := got[0].Offsets()
 	require.Error(t, err)
 	require.Equal(t, []int64{5, 6, 7}, offsets)
@@ -143,8 +143,8 @@ func TestRecordHeaderCountLimit(t *testing.T) {
 		return append(binary.AppendVarint(nil, int64(len(body))), body...)
 	}
 	read := func(headers int64) ([]model.Record, error) {
-		got, _, problem := model.Parse(batchtest.Data(0, 0).Payload(record(headers)).Bytes())
-		require.Nil(t, problem)
+		got, _, parseErr := model.Parse(batchtest.Data(0, 0).Payload(record(headers)).Bytes())
+		require.Nil(t, parseErr)
 		return got[0].Records()
 	}
 	records, err := read(size / 2)

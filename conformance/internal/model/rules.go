@@ -13,26 +13,26 @@ type Rule struct {
 // Rules lists the invariants of a single response, in order. For the others, see
 // [MonotonicityChecker] (U10, and U1 under load), [U9] and [U12].
 var Rules = []Rule{
-	{"U1", quiet, alone(U1), false},
-	{"U2", quiet, alone(U2), false},
-	{"U2b", func(v *View) bool { return committed(v) && len(v.Open) > 0 }, alone(U2b), false},
-	{"U3", func(v *View) bool { return committed(v) && len(v.Batches) > 0 }, U3, true},
-	{"U4", func(v *View) bool { return committed(v) && len(v.List) > 0 }, U4, true},
-	{"U5", func(v *View) bool { return len(v.List) > 0 }, alone(U5), false},
-	{"U6", func(v *View) bool { return v.Isolation == ReadUncommitted }, alone(U6), false},
-	{"U7", func(v *View) bool { return len(v.Batches) > 0 || v.Problem != nil }, alone(U7), false},
-	{"U8", hasMarkers, alone(U8), false},
+	{"U1", isQuiescent, withoutLog(U1), false},
+	{"U2", isQuiescent, withoutLog(U2), false},
+	{"U2b", func(v *View) bool { return isReadCommitted(v) && len(v.Open) > 0 }, withoutLog(U2b), false},
+	{"U3", func(v *View) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, U3, true},
+	{"U4", func(v *View) bool { return isReadCommitted(v) && len(v.List) > 0 }, U4, true},
+	{"U5", func(v *View) bool { return len(v.List) > 0 }, withoutLog(U5), false},
+	{"U6", func(v *View) bool { return v.Isolation == ReadUncommitted }, withoutLog(U6), false},
+	{"U7", func(v *View) bool { return len(v.Batches) > 0 || v.Problem != nil }, withoutLog(U7), false},
+	{"U8", hasMarkers, withoutLog(U8), false},
 	{"U11", func(v *View) bool { return len(v.Batches) > 0 }, U11, true},
-	{"U13", func(v *View) bool { return committed(v) && len(v.Batches) > 0 }, U13, true},
+	{"U13", func(v *View) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, U13, true},
 }
 
-func alone(judge func(*View) []Breach) func(*View, *Log) []Breach {
-	return func(v *View, _ *Log) []Breach { return judge(v) }
+func withoutLog(check func(*View) []Breach) func(*View, *Log) []Breach {
+	return func(v *View, _ *Log) []Breach { return check(v) }
 }
 
-func quiet(v *View) bool { return v.Quiet }
+func isQuiescent(v *View) bool { return v.Quiet }
 
-func committed(v *View) bool { return v.Isolation == ReadCommitted }
+func isReadCommitted(v *View) bool { return v.Isolation == ReadCommitted }
 
 func hasMarkers(v *View) bool {
 	for i := range v.Batches {

@@ -61,7 +61,7 @@ func U2b(v *View) []Breach {
 		if v.LogStartOffset > open.First {
 			continue
 		}
-		breach := Breach{
+		violation := Breach{
 			Invariant: "U2b", Severity: Failure, Offset: open.First,
 			Requirement: "while a transaction is open, nothing at or above its first offset is stable",
 			Consequence: "read_committed consumers receive records of a transaction that may still abort",
@@ -69,13 +69,13 @@ func U2b(v *View) []Breach {
 				open.First, open.ProducerID),
 		}
 		if v.LastStableOffset > open.First {
-			breach.Observed = fmt.Sprintf("LSO %d", v.LastStableOffset)
-			out = append(out, breach)
+			violation.Observed = fmt.Sprintf("LSO %d", v.LastStableOffset)
+			out = append(out, violation)
 			continue
 		}
 		if n := len(v.Batches); n > 0 && v.Batches[n-1].Last >= open.First {
-			breach.Observed = fmt.Sprintf("batch %d..%d", v.Batches[n-1].Base, v.Batches[n-1].Last)
-			out = append(out, breach)
+			violation.Observed = fmt.Sprintf("batch %d..%d", v.Batches[n-1].Base, v.Batches[n-1].Last)
+			out = append(out, violation)
 		}
 	}
 	return out

@@ -10,7 +10,7 @@ import (
 
 // U7 checks that the batches are well formed and in offset order.
 func U7(v *View) []Breach {
-	breach := func(offset int64, expected, observed string) []Breach {
+	violation := func(offset int64, expected, observed string) []Breach {
 		return []Breach{{
 			Invariant: "U7", Severity: Failure, Offset: offset,
 			Requirement: "batches are well formed, are in offset order without overlap, and end at or after the fetch offset",
@@ -19,21 +19,21 @@ func U7(v *View) []Breach {
 		}}
 	}
 	if v.Problem != nil {
-		return breach(v.Problem.Offset, "v2 record batches", v.Problem.Error())
+		return violation(v.Problem.Offset, "v2 record batches", v.Problem.Error())
 	}
 	next := v.FetchOffset
 	for i := range v.Batches {
 		b := &v.Batches[i]
 		switch {
 		case !b.CRCValid:
-			return breach(b.Base, "a valid CRC", fmt.Sprintf("CRC mismatch in batch %d..%d", b.Base, b.Last))
+			return violation(b.Base, "a valid CRC", fmt.Sprintf("CRC mismatch in batch %d..%d", b.Base, b.Last))
 		case b.Last < next:
-			return breach(b.Base, fmt.Sprintf("a batch that ends at or after %d", next), fmt.Sprintf("batch %d..%d", b.Base, b.Last))
+			return violation(b.Base, fmt.Sprintf("a batch that ends at or after %d", next), fmt.Sprintf("batch %d..%d", b.Base, b.Last))
 		case i > 0 && b.Base < next:
-			return breach(b.Base, fmt.Sprintf("a batch that begins at or after %d", next), fmt.Sprintf("batch %d..%d", b.Base, b.Last))
+			return violation(b.Base, fmt.Sprintf("a batch that begins at or after %d", next), fmt.Sprintf("batch %d..%d", b.Base, b.Last))
 		}
 		if _, err := b.Records(); err != nil {
-			return breach(b.Base, "well-formed records", fmt.Sprintf("in batch %d..%d: %v", b.Base, b.Last, err))
+			return violation(b.Base, "well-formed records", fmt.Sprintf("in batch %d..%d: %v", b.Base, b.Last, err))
 		}
 		next = b.Last + 1
 	}
@@ -48,20 +48,20 @@ func U8(v *View) []Breach {
 		if !b.Control() {
 			continue
 		}
-		if what, severity := oddMarker(b); what != "" {
+		if reason, severity := validateMarker(b); reason != "" {
 			out = append(out, Breach{
 				Invariant: "U8", Severity: severity, Offset: b.Base,
 				Requirement: "a control batch has the attributes, single record, key and value that KIP-98 specifies",
 				Consequence: "clients that read these fields fail or misinterpret the marker",
 				Expected:    "transactional and control bits, one record, key version 0 with type 0 or 1, a 6-byte value, base sequence -1, a producer ID",
-				Observed:    fmt.Sprintf("%s at %d: %s", b.Kind, b.Base, what),
+				Observed:    fmt.Sprintf("%s at %d: %s", b.Kind, b.Base, reason),
 			})
 		}
 	}
 	return out
 }
 
-func oddMarker(b *Batch) (what string, severity Severity) {
+func validateMarker(b *Batch) (reason string, severity Severity) {
 	switch {
 	case !b.Transactional():
 		return "no transactional bit", Failure
@@ -90,7 +90,7 @@ func U11(v *View, l *Log) []Breach {
 		if b.Base < l.Start || b.Last >= l.End {
 			continue
 		}
-		severity, observed := differs(b, l)
+		severity, observed := compareWithLog(b, l)
 		if severity == Fact {
 			continue
 		}
@@ -107,33 +107,33 @@ func U11(v *View, l *Log) []Breach {
 
 // compareWithLog describes how b differs from the log. Only differences visible
 // to clients are failures, because a broker may re-encode the same records.
-func differs(b *Batch, l *Log) (Severity, string) {
-	first, ok := l.holding(b.Base)
+func compareWithLog(b *Batch, l *Log) (Severity, string) {
+	first, ok := l.containing(b.Base)
 	if !ok {
 		return Failure, fmt.Sprintf("batch %d..%d is not in the log", b.Base, b.Last)
 	}
 	if bytes.Equal(b.Raw, l.Batches[first].Raw) {
 		return Fact, ""
 	}
-	mine, err := b.Records()
+	got, err := b.Records()
 	if err != nil {
 		return Failure, fmt.Sprintf("batch %d..%d: %v", b.Base, b.Last, err)
 	}
-	var theirs []Record
+	var want []Record
 	for i := first; i < len(l.Batches) && l.Batches[i].Base <= b.Last; i++ {
 		other := &l.Batches[i]
 		if b.ProducerID != other.ProducerID || b.Epoch != other.Epoch || b.Transactional() != other.Transactional() || b.Kind != other.Kind {
 			return Failure, fmt.Sprintf("batch %d..%d %s pid %d/%d, but the log has %d..%d %s pid %d/%d", b.Base, b.Last, b.Kind,
 				b.ProducerID, b.Epoch, other.Base, other.Last, other.Kind, other.ProducerID, other.Epoch)
 		}
-		within, err := other.Records()
+		records, err := other.Records()
 		if err != nil {
 			return Failure, fmt.Sprintf("batch %d..%d of the log: %v", other.Base, other.Last, err)
 		}
-		theirs = append(theirs, within...)
+		want = append(want, records...)
 	}
 	outside := func(r Record) bool { return r.Offset < b.Base || r.Offset > b.Last }
-	if !slices.EqualFunc(mine, slices.DeleteFunc(theirs, outside), sameRecord) {
+	if !slices.EqualFunc(got, slices.DeleteFunc(want, outside), sameRecord) {
 		return Failure, fmt.Sprintf("batch %d..%d has different records", b.Base, b.Last)
 	}
 	return Warning, fmt.Sprintf("batch %d..%d has the same records in a different encoding", b.Base, b.Last)

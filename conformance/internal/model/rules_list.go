@@ -62,26 +62,26 @@ func U3(v *View, l *Log) []Breach {
 	if v.Isolation != ReadCommitted {
 		return nil
 	}
-	firsts := map[int64][]int64{}
+	firstOffsets := map[int64][]int64{}
 	for _, e := range v.List {
-		firsts[e.ProducerID] = append(firsts[e.ProducerID], e.FirstOffset)
+		firstOffsets[e.ProducerID] = append(firstOffsets[e.ProducerID], e.FirstOffset)
 	}
-	for _, all := range firsts {
+	for _, all := range firstOffsets {
 		slices.Sort(all)
 	}
 	var out []Breach
 	for i := range v.Batches {
 		b := &v.Batches[i]
-		at, ok := l.holding(b.Base)
-		if !ok || l.Fate(at) != Aborted || b.Last < v.FetchOffset || covered(firsts[b.ProducerID], b, l) {
+		at, ok := l.containing(b.Base)
+		if !ok || l.Fate(at) != Aborted || b.Last < v.FetchOffset || covered(firstOffsets[b.ProducerID], b, l) {
 			continue
 		}
-		run := l.Run(at)
+		txn := l.Run(at)
 		out = append(out, Breach{
 			Invariant: "U3", Severity: Failure, Offset: b.Base,
 			Requirement: "every aborted batch in a response is covered by an abortedTransactions entry",
 			Consequence: "clients deliver records of an aborted transaction",
-			Expected:    fmt.Sprintf("fetch at %d: an entry %s", v.FetchOffset, Entry{run.ProducerID, run.First}),
+			Expected:    fmt.Sprintf("fetch at %d: an entry %s", v.FetchOffset, Entry{txn.ProducerID, txn.First}),
 			Observed:    fmt.Sprintf("%s, but the response contains aborted batch %d..%d", listOrNull(v), b.Base, b.Last),
 		})
 	}
@@ -91,17 +91,17 @@ func U3(v *View, l *Log) []Breach {
 // covered reports whether a listed transaction starts after the producer's
 // previous abort marker and no later than b's last offset. firstOffsets holds
 // the first offsets listed for the producer, in ascending order.
-func covered(firsts []int64, b *Batch, l *Log) bool {
-	before := int64(-1)
+func covered(firstOffsets []int64, b *Batch, l *Log) bool {
+	prevAbort := int64(-1)
 	markers := l.Markers(b.ProducerID)
 	for k := l.markersUpTo(b.ProducerID, b.Base) - 1; k >= 0; k-- {
 		if m := &l.Batches[markers[k]]; m.Kind == AbortMarker {
-			before = m.Base
+			prevAbort = m.Base
 			break
 		}
 	}
-	k := sort.Search(len(firsts), func(k int) bool { return firsts[k] > before })
-	return k < len(firsts) && firsts[k] <= b.Last
+	k := sort.Search(len(firstOffsets), func(k int) bool { return firstOffsets[k] > prevAbort })
+	return k < len(firstOffsets) && firstOffsets[k] <= b.Last
 }
 
 // U4 checks that every abortedTransactions entry matches a transaction whose
@@ -115,7 +115,7 @@ func U4(v *View, l *Log) []Breach {
 		if e.FirstOffset >= l.End {
 			continue // beyond the log snapshot, so it cannot be checked
 		}
-		want, ok := rightEntry(v, l, e)
+		want, ok := validateAbortedTxn(v, l, e)
 		if ok {
 			continue
 		}
@@ -132,33 +132,33 @@ func U4(v *View, l *Log) []Breach {
 
 // validateAbortedTxn reports whether e matches the transaction that the
 // producer's next marker aborts. If not, want describes the expected entry.
-func rightEntry(v *View, l *Log, e Entry) (want string, ok bool) {
+func validateAbortedTxn(v *View, l *Log, e Entry) (want string, ok bool) {
 	none := fmt.Sprintf("no entry for pid %d", e.ProducerID)
-	below := e.FirstOffset < l.Start
-	if at, isBatch := l.Find(e.FirstOffset); below && l.Whole || isBatch && l.Batches[at].Control() {
+	startDeleted := e.FirstOffset < l.Start
+	if at, isBatch := l.Find(e.FirstOffset); startDeleted && l.Whole || isBatch && l.Batches[at].Control() {
 		return none, false
 	}
-	if below && v.FetchOffset < l.Start {
+	if startDeleted && v.FetchOffset < l.Start {
 		return "", true // cannot be checked: the marker may have been deleted after the response
 	}
 	m, ok := l.nextMarker(e.ProducerID, max(e.FirstOffset, l.Start-1))
 	if !ok {
 		// The broker may have appended the marker above the high watermark of the
 		// log snapshot.
-		run := l.openRun(e.ProducerID)
-		return none, !v.Quiet && run != nil && (below || run.First == e.FirstOffset)
+		txn := l.openTxn(e.ProducerID)
+		return none, !v.Quiet && txn != nil && (startDeleted || txn.First == e.FirstOffset)
 	}
 	if l.Batches[m].Kind != AbortMarker || l.Batches[m].Base < v.FetchOffset {
 		return none, false
 	}
-	run := l.Run(m)
+	txn := l.Run(m)
 	switch {
-	case below, run != nil && run.First == e.FirstOffset:
+	case startDeleted, txn != nil && txn.First == e.FirstOffset:
 		return "", true
-	case run == nil:
+	case txn == nil:
 		return none, false // the marker's transaction has no data in this partition
 	}
-	return Entry{e.ProducerID, run.First}.String(), false
+	return Entry{e.ProducerID, txn.First}.String(), false
 }
 
 func listOrNull(v *View) string {

@@ -11,32 +11,32 @@ import (
 )
 
 // logBuilder builds a log from batch headers, without record data.
-type listScript struct {
+type logBuilder struct {
 	batches []Batch
 	next    int64
 }
 
-func (s *listScript) add(b Batch, n int64) {
+func (s *logBuilder) add(b Batch, n int64) {
 	b.Base, b.Last, b.Count = s.next, s.next+n-1, int32(n)
 	s.next += n
 	s.batches = append(s.batches, b)
 }
 
-func (s *listScript) data(producerID, n int64) {
+func (s *logBuilder) data(producerID, n int64) {
 	s.add(Batch{ProducerID: producerID, Attributes: transactionalBit}, n)
 }
 
-func (s *listScript) plain(n int64) { s.add(Batch{ProducerID: -1}, n) }
+func (s *logBuilder) plain(n int64) { s.add(Batch{ProducerID: -1}, n) }
 
-func (s *listScript) end(producerID int64, kind Kind) {
+func (s *logBuilder) end(producerID int64, kind Kind) {
 	s.add(Batch{ProducerID: producerID, Kind: kind, Attributes: transactionalBit | controlBit}, 1)
 }
 
-func (s *listScript) log() *Log { return NewLog(Partition{"t", 0}, 0, s.next, s.batches) }
+func (s *logBuilder) log() *Log { return NewLog(Partition{"t", 0}, 0, s.next, s.batches) }
 
 // randomLog returns a log of completed transactions from four producers.
-func randomListLog(r *rand.Rand, steps int) *Log {
-	var s listScript
+func randomLog(r *rand.Rand, steps int) *Log {
+	var s logBuilder
 	for range steps {
 		switch id := r.Int64N(4); r.IntN(6) {
 		case 0:
@@ -56,7 +56,7 @@ func randomListLog(r *rand.Rand, steps int) *Log {
 }
 
 // naiveRequiredAborts is a linear-scan reference for Log.RequiredAborts.
-func neededSlowly(l *Log, from, to int64) (out []Entry) {
+func naiveRequiredAborts(l *Log, from, to int64) (out []Entry) {
 	for _, r := range l.Runs {
 		inside := slices.ContainsFunc(r.Batches, func(i int) bool { return l.Batches[i].Last >= from && l.Batches[i].Base < to })
 		if r.Fate == Aborted && r.Marker >= from && inside {
@@ -67,7 +67,7 @@ func neededSlowly(l *Log, from, to int64) (out []Entry) {
 }
 
 // naiveCovered is a linear-scan reference for covered.
-func coveredSlowly(list []Entry, l *Log, i int) bool {
+func naiveCovered(list []Entry, l *Log, i int) bool {
 	before := int64(-1)
 	for k := range i {
 		if b := &l.Batches[k]; b.Kind == AbortMarker && b.ProducerID == l.Batches[i].ProducerID {
@@ -82,10 +82,10 @@ func coveredSlowly(list []Entry, l *Log, i int) bool {
 func TestAbortedRulesMatchNaiveReference(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		l := randomListLog(r, 60)
+		l := randomLog(r, 60)
 		from := r.Int64N(l.End)
 		to := from + 1 + r.Int64N(l.End-from)
-		require.Equal(t, neededSlowly(l, from, to), l.Needed(from, to), "[%d, %d) of %s", from, to, l)
+		require.Equal(t, naiveRequiredAborts(l, from, to), l.Needed(from, to), "[%d, %d) of %s", from, to, l)
 
 		var shown []Batch
 		for _, b := range l.Batches {
@@ -100,7 +100,7 @@ func TestAbortedRulesMatchNaiveReference(t *testing.T) {
 		v := &View{Isolation: ReadCommitted, List: list, Batches: l.Batches}
 		var want []int64
 		for i := range l.Batches {
-			if l.Fate(i) == Aborted && !coveredSlowly(list, l, i) {
+			if l.Fate(i) == Aborted && !naiveCovered(list, l, i) {
 				want = append(want, l.Batches[i].Base)
 			}
 		}
@@ -114,7 +114,7 @@ func TestAbortedRulesMatchNaiveReference(t *testing.T) {
 
 // A range between two batches of a transaction does not require an entry.
 func TestRequiredAbortsSkipsGaps(t *testing.T) {
-	var s listScript
+	var s logBuilder
 	s.data(7, 1) // 0
 	s.plain(4)   // 1..4
 	s.data(7, 1) // 5
@@ -138,7 +138,7 @@ func TestFormatAbortedTxnsTruncates(t *testing.T) {
 // abortedLog returns a log of n single-record aborted transactions from one
 // producer.
 func abortedLog(n int) *Log {
-	var s listScript
+	var s logBuilder
 	for range n {
 		s.data(7, 1)
 		s.end(7, AbortMarker)
@@ -149,7 +149,7 @@ func abortedLog(n int) *Log {
 // Checking a list 8 times as long must take less than 32 times as long, whether
 // its entries are valid or not.
 func TestAbortedRulesAreSubquadratic(t *testing.T) {
-	judge := func(n int) time.Duration {
+	measure := func(n int) time.Duration {
 		l := abortedLog(n)
 		right := l.Allowed(0)
 		wrong := slices.Clone(right)
@@ -159,7 +159,7 @@ func TestAbortedRulesAreSubquadratic(t *testing.T) {
 		begin := time.Now()
 		for _, list := range [][]Entry{right, wrong, nil} {
 			v := &View{Isolation: ReadCommitted, List: list, Batches: l.Batches}
-			for _, rule := range []func(*View, *Log) []Breach{U3, U4, alone(U5), U13} {
+			for _, rule := range []func(*View, *Log) []Breach{U3, U4, withoutLog(U5), U13} {
 				rule(v, l)
 			}
 		}
@@ -167,12 +167,12 @@ func TestAbortedRulesAreSubquadratic(t *testing.T) {
 	}
 	few, many := time.Hour, time.Hour
 	for round := 0; round < 3 || many >= 32*few && round < 20; round++ { // retry on a loaded machine
-		few, many = min(few, judge(500)), min(many, judge(4000))
+		few, many = min(few, measure(500)), min(many, measure(4000))
 	}
 	require.Less(t, many, 32*few, "500 entries take %v", few)
 }
 
-func BenchmarkListRules(b *testing.B) {
+func BenchmarkAbortedRules(b *testing.B) {
 	for _, n := range []int{1000, 8000} {
 		l := abortedLog(n)
 		v := &View{Isolation: ReadCommitted, List: l.Allowed(0), Batches: l.Batches}

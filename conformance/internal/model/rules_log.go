@@ -9,16 +9,16 @@ import (
 // ends.
 func U9(l *Log) []Breach {
 	var out []Breach
-	for _, r := range l.Runs {
-		if r.Marker < 0 || r.MarkerEpoch >= r.Epoch {
+	for _, txn := range l.Runs {
+		if txn.Marker < 0 || txn.MarkerEpoch >= txn.Epoch {
 			continue
 		}
 		out = append(out, Breach{
-			Invariant: "U9", Severity: Failure, Offset: r.Marker,
+			Invariant: "U9", Severity: Failure, Offset: txn.Marker,
 			Requirement: "a marker's producer epoch is at least that of the transaction it ends",
 			Consequence: "a delayed marker ends a newer transaction, so committed data is lost or aborted data is exposed",
-			Expected:    fmt.Sprintf("epoch >= %d for pid %d", r.Epoch, r.ProducerID),
-			Observed:    fmt.Sprintf("a marker at %d with epoch %d", r.Marker, r.MarkerEpoch),
+			Expected:    fmt.Sprintf("epoch >= %d for pid %d", txn.Epoch, txn.ProducerID),
+			Observed:    fmt.Sprintf("a marker at %d with epoch %d", txn.Marker, txn.MarkerEpoch),
 		})
 	}
 	return out
@@ -76,7 +76,7 @@ func Difference(a, b []int64) (onlyA, onlyB []int64) {
 }
 
 // maxRangesShown limits the offset ranges in a violation message.
-const spansShown = 12
+const maxRangesShown = 12
 
 // Spans formats ascending offsets as ranges, for example "0..2 5 7..9".
 func Spans(offsets []int64) string {
@@ -90,7 +90,7 @@ func Spans(offsets []int64) string {
 		for k+1 < len(offsets) && offsets[k+1] == offsets[k]+1 {
 			k++
 		}
-		if shown == spansShown {
+		if shown == maxRangesShown {
 			return string(fmt.Appendf(out, " and %d more", len(offsets)-i))
 		}
 		if shown > 0 {

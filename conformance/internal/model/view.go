@@ -52,11 +52,11 @@ type Pinned struct {
 
 // minLeaderEpochVersion is the first Fetch version with CurrentLeaderEpoch
 // (KIP-320).
-const fencing = 9
+const minLeaderEpochVersion = 9
 
 // Fenced reports whether the request carried LeaderEpoch. If so, the response is
 // from that epoch, because a broker in any other epoch rejects the request.
-func (v *View) Fenced() bool { return v.Version >= fencing && v.LeaderEpoch >= 0 }
+func (v *View) Fenced() bool { return v.Version >= minLeaderEpochVersion && v.LeaderEpoch >= 0 }
 
 // End returns the offset after the last batch, or the fetch offset if the
 // response has no batches.
@@ -71,14 +71,14 @@ func (v *View) End() int64 {
 // omits the raw bytes, the aborted transactions and all batches but the last,
 // and must not be passed to a [Rule].
 func (v *View) Bounds() *View {
-	light := *v
-	light.Shed, light.Body, light.List, light.Batches, light.Problem = true, nil, nil, nil, nil
+	stripped := *v
+	stripped.Shed, stripped.Body, stripped.List, stripped.Batches, stripped.Problem = true, nil, nil, nil, nil
 	if n := len(v.Batches); n > 0 {
 		last := v.Batches[n-1]
 		last.Raw = nil
-		light.Batches = []Batch{last}
+		stripped.Batches = []Batch{last}
 	}
-	return &light
+	return &stripped
 }
 
 // Severity grades a violation, independently of the class of its invariant.

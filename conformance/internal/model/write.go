@@ -42,8 +42,8 @@ func (w Write) Encode() ([]byte, error) {
 		return nil, fmt.Errorf("codec: %w", err)
 	}
 	if compressor != nil {
-		packed, codec := compressor.Compress(new(bytes.Buffer), b.Records)
-		b.Records = bytes.Clone(packed)
+		compressed, codec := compressor.Compress(new(bytes.Buffer), b.Records)
+		b.Records = bytes.Clone(compressed)
 		b.Attributes |= int16(codec)
 	}
 	raw := b.AppendTo(nil)
@@ -53,8 +53,8 @@ func (w Write) Encode() ([]byte, error) {
 
 // Seal recomputes the length and CRC fields of an encoded batch in place.
 func Seal(raw []byte) {
-	binary.BigEndian.PutUint32(raw[lengthEnds-4:], uint32(len(raw)-lengthEnds))
-	binary.BigEndian.PutUint32(raw[crcAt:], crc32.Checksum(raw[crcCovers:], castagnoli))
+	binary.BigEndian.PutUint32(raw[logOverhead-4:], uint32(len(raw)-logOverhead))
+	binary.BigEndian.PutUint32(raw[crcPos:], crc32.Checksum(raw[attributesPos:], castagnoli))
 }
 
 func (w Write) encodeRecords() (out []byte) {

@@ -9,14 +9,14 @@ import (
 )
 
 // lsoMutants mishandle the last stable offset (LSO) or the high watermark.
-var bounds = slices.Concat(wrongBounds, undecided, waiting, listing)
+var lsoMutants = slices.Concat(wrongLSOMutants, visibilityMutants, longPollMutants, listOffsetsMutants)
 
 // wrongLSOMutants report a wrong LSO or high watermark.
-var wrongBounds = []Mutant{
+var wrongLSOMutants = []Mutant{
 	{
 		Number: 9, Name: "LSO one too high", Kills: []string{"L-01", "L-06"},
 		Make: func() Damage {
-			return onCommitted(func(f fetched) {
+			return onCommitted(func(f fetchPartition) {
 				if f.LastStableOffset < f.HighWatermark {
 					f.LastStableOffset++
 				}
@@ -25,12 +25,12 @@ var wrongBounds = []Mutant{
 	},
 	{
 		Number: 10, Name: "LSO is the high watermark", Kills: []string{"L-01", "L-02", "L-03"},
-		Make: func() Damage { return onCommitted(func(f fetched) { f.LastStableOffset = f.HighWatermark }) },
+		Make: func() Damage { return onCommitted(func(f fetchPartition) { f.LastStableOffset = f.HighWatermark }) },
 	},
 	{
 		Number: 11, Name: "LSO frozen at the first transaction", Kills: []string{"L-02", "L-04"}, Slow: 0.2,
 		Make: func() Damage {
-			return misplaced(func(l *model.Log) int64 {
+			return overrideLSO(func(l *model.Log) int64 {
 				if len(l.Runs) > 0 {
 					return l.Runs[0].First
 				}
@@ -41,7 +41,7 @@ var wrongBounds = []Mutant{
 	{
 		Number: 12, Name: "LSO above the high watermark", Kills: []string{"L-01", "L-02"},
 		Make: func() Damage {
-			return onCommitted(func(f fetched) {
+			return onCommitted(func(f fetchPartition) {
 				if f.LastStableOffset == f.HighWatermark {
 					f.LastStableOffset++
 				}
@@ -50,22 +50,22 @@ var wrongBounds = []Mutant{
 	},
 	{
 		Number: 38, Name: "LSO at the newest open transaction", Kills: []string{"L-02"},
-		Make: func() Damage { return misplaced(newestOpen) },
+		Make: func() Damage { return overrideLSO(newestOpen) },
 	},
 	{
 		Number: 45, Name: "LSO and high watermark decrease", Kills: []string{"L-11"},
-		Make: staleBounds,
+		Make: staleEndOffsets,
 	},
 	{
 		Number: 121, Name: "LSO advances only when no transaction is open", Kills: []string{"L-02", "L-14", "L-15"}, Slow: 0.2,
-		Make: func() Damage { return misplaced(sinceNothingWasOpen) },
+		Make: func() Damage { return overrideLSO(overlapStart) },
 	},
 	{
 		Number: 129, Name: "LSO is the high watermark in 1 of 10 responses", Kills: []string{"L-11"},
 		Make: func() Damage {
-			answers := 0
-			return misplaced(func(l *model.Log) int64 {
-				if answers++; answers%10 == 0 {
+			responses := 0
+			return overrideLSO(func(l *model.Log) int64 {
+				if responses++; responses%10 == 0 {
 					return l.End
 				}
 				return l.LSO()
@@ -86,7 +86,7 @@ func newestOpen(l *model.Log) int64 {
 
 // overlapStart returns the first offset of the chain of overlapping transactions
 // that is still open, or l.End.
-func sinceNothingWasOpen(l *model.Log) int64 {
+func overlapStart(l *model.Log) int64 {
 	open, begin := map[int64]bool{}, int64(0)
 	for i := range l.Batches {
 		switch b := &l.Batches[i]; {
@@ -107,21 +107,21 @@ func sinceNothingWasOpen(l *model.Log) int64 {
 
 // overrideLSO makes Fetch and ListOffsets responses consistent with the LSO that
 // the function computes.
-func misplaced(lso func(*model.Log) int64) Damage {
-	d := onCommittedCall(func(c *Call, f fetched) {
-		s := sourceOf(c, f)
+func overrideLSO(lso func(*model.Log) int64) Damage {
+	fault := onCommittedCall(func(c *Call, f fetchPartition) {
+		s := upstreamOf(c, f)
 		l := s.log(f.HighWatermark)
-		f.move(l, lso(l))
+		f.setLSO(l, lso(l))
 	})
-	fetch := d.Response
-	d.Keys = append(d.Keys, kmsg.ListOffsets)
-	d.Response = func(c *Call) {
+	fetch := fault.Response
+	fault.Keys = append(fault.Keys, kmsg.ListOffsets)
+	fault.Response = func(c *Call) {
 		if _, ok := c.Request.(*kmsg.FetchRequest); ok {
 			fetch(c)
 			return
 		}
-		eachListed(c, func(p listed) {
-			s := byName(c, p.topic, p.Partition)
+		eachListedOffset(c, func(p listedOffset) {
+			s := upstreamByName(c, p.topic, p.Partition)
 			got := s.read(model.ReadUncommitted, 0)
 			if got == nil || p.timestamp != -1 {
 				return
@@ -129,11 +129,11 @@ func misplaced(lso func(*model.Log) int64) Damage {
 			p.Offset = lso(s.log(got.HighWatermark))
 		})
 	}
-	return d
+	return fault
 }
 
 // setLSO sets the LSO and adjusts the batches and aborted transactions to match.
-func (f fetched) move(l *model.Log, lso int64) {
+func (f fetchPartition) setLSO(l *model.Log, lso int64) {
 	batches := f.batches()
 	end := f.fetchOffset
 	if n := len(batches); n > 0 {
@@ -145,15 +145,15 @@ func (f fetched) move(l *model.Log, lso int64) {
 		}
 	}
 	batches = slices.DeleteFunc(batches, func(b model.Batch) bool { return b.Last >= lso })
-	f.put(batches)
+	f.setBatches(batches)
 	f.LastStableOffset = lso
 	f.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 	for _, e := range l.Needed(f.fetchOffset, lso) {
-		f.addEntry(e)
+		f.addAborted(e)
 	}
 }
 
-func (f fetched) addEntry(e model.Entry) {
+func (f fetchPartition) addAborted(e model.Entry) {
 	a := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
 	a.ProducerID, a.FirstOffset = e.ProducerID, e.FirstOffset
 	f.AbortedTransactions = append(f.AbortedTransactions, a)
@@ -161,15 +161,15 @@ func (f fetched) addEntry(e model.Entry) {
 
 // staleEndOffsets gives every fifth response the LSO and high watermark of an
 // earlier response, as a stale cache would.
-func staleBounds() Damage {
-	type line struct {
+func staleEndOffsets() Damage {
+	type key struct {
 		p         model.Partition
 		committed bool
 	}
 	type pair struct{ lso, high int64 }
-	seen := map[line][]pair{}
-	return onFetch(func(f fetched) {
-		at := line{f.partition, f.committed}
+	seen := map[key][]pair{}
+	return onFetch(func(f fetchPartition) {
+		at := key{f.partition, f.readCommitted}
 		seen[at] = append(seen[at], pair{f.LastStableOffset, f.HighWatermark})
 		if n := len(seen[at]); n%5 == 0 {
 			old := seen[at][n-5]

@@ -7,31 +7,31 @@ import (
 )
 
 // listOffsetsMutants ignore the isolation level in ListOffsets.
-var listing = []Mutant{
+var listOffsetsMutants = []Mutant{
 	{
 		Number: 23, Name: "ListOffsets ignores the isolation level", Kills: []string{"L-05", "L-11"},
-		Make: func() Damage { return onList(func(int64) bool { return true }) },
+		Make: func() Damage { return listUncommitted(func(int64) bool { return true }) },
 	},
 	{
 		Number: 123, Name: "ListOffsets by timestamp ignores the isolation level", Warns: []string{"L-05"},
-		Make: func() Damage { return onList(func(timestamp int64) bool { return timestamp >= 0 }) },
+		Make: func() Damage { return listUncommitted(func(timestamp int64) bool { return timestamp >= 0 }) },
 	},
 	{
 		Number: 126, Name: "ListOffsets for the max timestamp ignores the isolation level", Warns: []string{"L-05"},
-		Make: func() Damage { return onList(func(timestamp int64) bool { return timestamp == -3 }) },
+		Make: func() Damage { return listUncommitted(func(timestamp int64) bool { return timestamp == -3 }) },
 	},
 }
 
 // listUncommitted switches ListOffsets requests with a matching timestamp to
 // read_uncommitted.
-func onList(some func(timestamp int64) bool) Damage {
+func listUncommitted(match func(timestamp int64) bool) Damage {
 	return Damage{
 		Keys: []kmsg.Key{kmsg.ListOffsets},
 		Request: func(c *Call) {
 			req := c.Request.(*kmsg.ListOffsetsRequest)
 			for _, topic := range req.Topics {
 				for _, p := range topic.Partitions {
-					if some(p.Timestamp) {
+					if match(p.Timestamp) {
 						req.IsolationLevel = model.ReadUncommitted
 					}
 				}

@@ -9,10 +9,10 @@ import (
 )
 
 // longPollMillis is the smallest MaxWaitMillis that is treated as a long poll.
-const longPoll = 500
+const longPollMillis = 500
 
 // longPollMutants mishandle Fetch requests that wait for data.
-var waiting = []Mutant{
+var longPollMutants = []Mutant{
 	{
 		Number: 19, Name: "ending a transaction does not wake a long poll", Kills: []string{"L-07", "L-08"}, Slow: 0.2,
 		Make: func() Damage {
@@ -28,19 +28,19 @@ var waiting = []Mutant{
 	{
 		Number: 21, Name: "no aborted transactions after a long poll", Kills: []string{"L-07"},
 		Make: func() Damage {
-			return onLongPoll(nil, func(_ *Call, f fetched) { f.AbortedTransactions = nil })
+			return onLongPoll(nil, func(_ *Call, f fetchPartition) { f.AbortedTransactions = nil })
 		},
 	},
 	{
 		Number: 125, Name: "expired long poll returns an unstable batch", Kills: []string{"L-06"},
-		Make: func() Damage { return onLongPoll(nil, oneBeyond) },
+		Make: func() Damage { return onLongPoll(nil, leakOneBatch) },
 	},
 	{
 		Number: 128, Name: "unstable data satisfies MinBytes", Kills: []string{"L-09"},
 		Make: func() Damage {
 			return onLongPoll(func(c *Call, req *kmsg.FetchRequest) {
 				topic := req.Topics[0]
-				s := source{c, topic.Topic, topic.TopicID, topic.Partitions[0].Partition, req.Version}
+				s := upstreamPartition{c, topic.Topic, topic.TopicID, topic.Partitions[0].Partition, req.Version}
 				if got := s.read(model.ReadUncommitted, topic.Partitions[0].FetchOffset); got != nil && len(got.RecordBatches) >= int(req.MinBytes) {
 					req.MaxWaitMillis = 1
 				}
@@ -51,7 +51,7 @@ var waiting = []Mutant{
 
 // onLongPoll mutates read_committed fetches that must wait for MinBytes. Either
 // callback may be nil.
-func onLongPoll(request func(*Call, *kmsg.FetchRequest), response func(*Call, fetched)) Damage {
+func onLongPoll(request func(*Call, *kmsg.FetchRequest), response func(*Call, fetchPartition)) Damage {
 	waits := map[*Call]bool{}
 	return Damage{
 		Keys: []kmsg.Key{kmsg.Fetch},
@@ -71,18 +71,18 @@ func onLongPoll(request func(*Call, *kmsg.FetchRequest), response func(*Call, fe
 			}
 			delete(waits, c)
 			if response != nil {
-				eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetched) { response(c, f) })
+				eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetchPartition) { response(c, f) })
 			}
 		},
 	}
 }
 
 func hasToWait(c *Call, req *kmsg.FetchRequest) bool {
-	if req.IsolationLevel != model.ReadCommitted || req.MaxWaitMillis < longPoll || len(req.Topics) != 1 || len(req.Topics[0].Partitions) != 1 {
+	if req.IsolationLevel != model.ReadCommitted || req.MaxWaitMillis < longPollMillis || len(req.Topics) != 1 || len(req.Topics[0].Partitions) != 1 {
 		return false
 	}
 	topic := req.Topics[0]
-	s := source{c, topic.Topic, topic.TopicID, topic.Partitions[0].Partition, req.Version}
+	s := upstreamPartition{c, topic.Topic, topic.TopicID, topic.Partitions[0].Partition, req.Version}
 	got := s.read(model.ReadCommitted, topic.Partitions[0].FetchOffset)
 	return got != nil && got.ErrorCode == 0 && len(got.RecordBatches) < int(req.MinBytes)
 }

@@ -4,4 +4,4 @@ import "slices"
 
 // fencingMutants mishandle producer IDs, epochs, sequences and transaction
 // timeouts.
-var fencing = slices.Concat(takeovers, zombies, sequences, timeouts)
+var fencingMutants = slices.Concat(reinitMutants, zombieMutants, sequenceMutants, timeoutMutants)

@@ -8,21 +8,21 @@ import (
 )
 
 // timeoutMutants mishandle transaction timeouts.
-var timeouts = []Mutant{
+var timeoutMutants = []Mutant{
 	{Number: 33, Name: "timeout never fires", Kills: []string{"T-01"}, Slow: 0.1, Make: func() Damage {
-		return retimed(func(int32) int32 { return 600_000 })
+		return rewriteTimeout(func(int32) int32 { return 600_000 })
 	}},
 	{Number: 34, Name: "timeout fires early", Kills: []string{"T-04"}, Make: func() Damage {
-		return retimed(func(millis int32) int32 { return min(millis, 1000) })
+		return rewriteTimeout(func(millis int32) int32 { return min(millis, 1000) })
 	}},
-	{Number: 36, Name: "late EndTxn accepted", Kills: []string{"T-02"}, Make: lateCommits},
-	{Number: 188, Name: "timeout commits in some partitions", Kills: []string{"T-05"}, Make: halfTakenOver},
+	{Number: 36, Name: "late EndTxn accepted", Kills: []string{"T-02"}, Make: acceptLateCommits},
+	{Number: 188, Name: "timeout commits in some partitions", Kills: []string{"T-05"}, Make: tearCoordinatorAborts},
 	{Number: 189, Name: "invalid timeouts clamped instead of rejected", Kills: []string{"T-03"}, Make: func() Damage {
-		return retimed(func(millis int32) int32 { return min(max(millis, 1000), 60_000) })
+		return rewriteTimeout(func(millis int32) int32 { return min(max(millis, 1000), 60_000) })
 	}},
-	{Number: 192, Name: "every second timeout commits", Kills: []string{"T-01"}, Make: nowAndThenCommittedLate},
+	{Number: 192, Name: "every second timeout commits", Kills: []string{"T-01"}, Make: commitSomeTimeouts},
 	{Number: 193, Name: "trailing abort holds back the LSO except in partition 0", Kills: []string{"T-05"}, Slow: 0.2, Make: func() Damage {
-		return misplaced(func(l *model.Log) int64 {
+		return overrideLSO(func(l *model.Log) int64 {
 			if l.Partition.Index == 0 {
 				return l.LSO()
 			}
@@ -30,10 +30,10 @@ var timeouts = []Mutant{
 		})
 	}},
 	{Number: 194, Name: "trailing abort holds back the LSO", Kills: []string{"T-02"}, Slow: 0.2, Make: func() Damage {
-		return misplaced(abortedTail)
+		return overrideLSO(abortedTail)
 	}},
-	{Number: 195, Name: "trailing abort holds back the LSO with TV2", Kills: []string{"V-03", "V-08"}, Slow: hasty, Second: true, Make: func() Damage {
-		return misplaced(abortedTail)
+	{Number: 195, Name: "trailing abort holds back the LSO with TV2", Kills: []string{"V-03", "V-08"}, Slow: markerTimeoutScale, Second: true, Make: func() Damage {
+		return overrideLSO(abortedTail)
 	}},
 }
 
@@ -48,28 +48,28 @@ func abortedTail(l *model.Log) int64 {
 
 // commitSomeTimeouts turns aborts into commits for every second producer with a
 // short transaction timeout. Those producers never send EndTxn.
-func nowAndThenCommittedLate() Damage {
-	n, turned := 0, map[int64]bool{}
-	match := func(producerID int64) bool { return turned[producerID] }
+func commitSomeTimeouts() Damage {
+	n, flip := 0, map[int64]bool{}
+	match := func(producerID int64) bool { return flip[producerID] }
 	return Damage{Keys: []kmsg.Key{kmsg.InitProducerID, kmsg.Fetch}, Response: func(c *Call) {
 		switch req := c.Request.(type) {
 		case *kmsg.InitProducerIDRequest:
 			resp := c.Response.(*kmsg.InitProducerIDResponse)
 			if resp.ErrorCode == 0 && req.TransactionTimeoutMillis <= 10_000 {
-				turned[resp.ProducerID] = n%2 == 0
+				flip[resp.ProducerID] = n%2 == 0
 				n++
 			}
 		case *kmsg.FetchRequest:
-			eachFetched(req, c.Response.(*kmsg.FetchResponse), func(f fetched) {
-				f.turnMarkers(func(b model.Batch) bool { return match(b.ProducerID) })
-				f.strike(match)
+			eachFetched(req, c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
+				f.flipAborts(func(b model.Batch) bool { return match(b.ProducerID) })
+				f.removeAborted(match)
 			})
 		}
 	}}
 }
 
 // rewriteTimeout changes the transaction timeout in InitProducerId requests.
-func retimed(change func(millis int32) int32) Damage {
+func rewriteTimeout(change func(millis int32) int32) Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.InitProducerID}, Request: func(c *Call) {
 		req := c.Request.(*kmsg.InitProducerIDRequest)
 		req.TransactionTimeoutMillis = change(req.TransactionTimeoutMillis)
@@ -78,7 +78,7 @@ func retimed(change func(millis int32) int32) Damage {
 
 // acceptLateCommits acknowledges a commit that the broker rejected and shows the
 // transaction as committed in later fetches.
-func lateCommits() Damage {
+func acceptLateCommits() Damage {
 	committed := map[int64]bool{}
 	match := func(producerID int64) bool { return committed[producerID] }
 	return Damage{
@@ -93,9 +93,9 @@ func lateCommits() Damage {
 				committed[req.ProducerID] = true
 				resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = 0, req.ProducerID, req.ProducerEpoch+1
 			case *kmsg.FetchRequest:
-				eachFetched(req, c.Response.(*kmsg.FetchResponse), func(f fetched) {
-					f.turnMarkers(func(b model.Batch) bool { return match(b.ProducerID) })
-					f.strike(match)
+				eachFetched(req, c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
+					f.flipAborts(func(b model.Batch) bool { return match(b.ProducerID) })
+					f.removeAborted(match)
 				})
 			}
 		},

@@ -8,83 +8,83 @@ import (
 )
 
 // zombieMutants mishandle requests from fenced producers.
-var zombies = []Mutant{
-	{Number: 31, Name: "zombie's Produce and EndTxn accepted", Kills: []string{"F-02"}, Make: zombiesGoOn},
-	{Number: 181, Name: "zombie's Produce rejected but written", Kills: []string{"F-02"}, Make: zombiesWriteAllTheSame},
-	{Number: 191, Name: "late Produce acknowledged but not written", Kills: []string{"F-02", "T-02"}, Make: zombiesAcknowledged},
+var zombieMutants = []Mutant{
+	{Number: 31, Name: "zombie's Produce and EndTxn accepted", Kills: []string{"F-02"}, Make: acceptZombies},
+	{Number: 181, Name: "zombie's Produce rejected but written", Kills: []string{"F-02"}, Make: writeRejectedBatches},
+	{Number: 191, Name: "late Produce acknowledged but not written", Kills: []string{"F-02", "T-02"}, Make: ackRejectedBatches},
 }
 
 // currentProducers tracks the producer ID and epoch of each transactional ID.
-type newest map[string]identity
+type currentProducers map[string]producerIDAndEpoch
 
-func (n newest) learn(c *Call) {
+func (n currentProducers) observe(c *Call) {
 	switch resp := c.Response.(type) {
 	case *kmsg.InitProducerIDResponse:
 		if req := c.Request.(*kmsg.InitProducerIDRequest); resp.ErrorCode == 0 && req.TransactionalID != nil {
-			n[*req.TransactionalID] = identity{resp.ProducerID, resp.ProducerEpoch}
+			n[*req.TransactionalID] = producerIDAndEpoch{resp.ProducerID, resp.ProducerEpoch}
 		}
 	case *kmsg.EndTxnResponse:
 		if req := c.Request.(*kmsg.EndTxnRequest); resp.ErrorCode == 0 && resp.Version >= 5 {
-			n[req.TransactionalID] = identity{resp.ProducerID, resp.ProducerEpoch}
+			n[req.TransactionalID] = producerIDAndEpoch{resp.ProducerID, resp.ProducerEpoch}
 		}
 	}
 }
 
-func (n newest) zombie(name string, who identity) bool {
-	now, ok := n[name]
-	return ok && now.id == who.id && who.epoch < now.epoch
+func (n currentProducers) isFenced(txnID string, producer producerIDAndEpoch) bool {
+	current, ok := n[txnID]
+	return ok && current.id == producer.id && producer.epoch < current.epoch
 }
 
 // surrogate is a producer that the proxy creates to carry a zombie's requests.
-type ghost struct {
-	name     string
-	who      identity
+type surrogate struct {
+	txnID    string
+	producer producerIDAndEpoch
 	sequence map[model.Partition]int32
 }
 
 // acceptZombies lets a fenced producer write and end transactions.
-func zombiesGoOn() Damage {
-	owners, ghosts := newest{}, map[identity]*ghost{}
-	of := func(c *Call, name string, who identity) *ghost {
-		if ghosts[who] == nil {
-			ghosts[who] = newGhost(c, name)
+func acceptZombies() Damage {
+	owners, surrogates := currentProducers{}, map[producerIDAndEpoch]*surrogate{}
+	surrogateFor := func(c *Call, txnID string, producer producerIDAndEpoch) *surrogate {
+		if surrogates[producer] == nil {
+			surrogates[producer] = newSurrogate(c, txnID)
 		}
-		return ghosts[who]
+		return surrogates[producer]
 	}
 	return Damage{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
-			named(c.Request, func(name *string, who *identity) {
-				if owners.zombie(*name, *who) {
-					g := of(c, *name, *who)
-					g.enter(c.Request)
-					*name, *who = g.name, g.who
+			visitProducer(c.Request, func(txnID *string, producer *producerIDAndEpoch) {
+				if owners.isFenced(*txnID, *producer) {
+					g := surrogateFor(c, *txnID, *producer)
+					g.adopt(c.Request)
+					*txnID, *producer = g.txnID, g.producer
 				}
 			})
 		},
-		Response: func(c *Call) { owners.learn(c) },
+		Response: func(c *Call) { owners.observe(c) },
 	}
 }
 
 // adopt assigns the batches of a Produce request to the surrogate.
-func (g *ghost) enter(req kmsg.Request) {
+func (g *surrogate) adopt(req kmsg.Request) {
 	if produce, ok := req.(*kmsg.ProduceRequest); ok {
-		eachSent(produce, func(s sent) {
-			s.as(g.who, g.sequence[s.partition])
+		eachProduced(produce, func(s producedBatch) {
+			s.setProducer(g.producer, g.sequence[s.partition])
 			g.sequence[s.partition] += s.count()
 		})
 	}
 }
 
 // newSurrogate initializes a transactional ID derived from txnID.
-func newGhost(c *Call, name string) *ghost {
-	g := &ghost{name: name + "-ghost", sequence: map[model.Partition]int32{}}
+func newSurrogate(c *Call, txnID string) *surrogate {
+	g := &surrogate{txnID: txnID + "-ghost", sequence: map[model.Partition]int32{}}
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.TransactionalID, req.TransactionTimeoutMillis = &g.name, 60_000
+	req.TransactionalID, req.TransactionTimeoutMillis = &g.txnID, 60_000
 	req.ProducerID, req.ProducerEpoch = -1, -1
 	for range 10 {
 		if resp, ok := c.Forward(req).(*kmsg.InitProducerIDResponse); ok && resp.ErrorCode == 0 {
-			g.who = identity{resp.ProducerID, resp.ProducerEpoch}
+			g.producer = producerIDAndEpoch{resp.ProducerID, resp.ProducerEpoch}
 			break
 		}
 	}
@@ -93,8 +93,8 @@ func newGhost(c *Call, name string) *ghost {
 
 // writeRejectedBatches writes a zombie's batch but returns
 // INVALID_PRODUCER_EPOCH.
-func zombiesWriteAllTheSame() Damage {
-	owners, written := newest{}, map[kmsg.Request]bool{}
+func writeRejectedBatches() Damage {
+	owners, written := currentProducers{}, map[kmsg.Request]bool{}
 	return Damage{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
@@ -102,18 +102,18 @@ func zombiesWriteAllTheSame() Damage {
 			if !ok || req.TransactionID == nil {
 				return
 			}
-			name := *req.TransactionID
-			eachSent(req, func(s sent) {
-				if owners.zombie(name, s.producer()) {
-					s.asNobody()
+			txnID := *req.TransactionID
+			eachProduced(req, func(s producedBatch) {
+				if owners.isFenced(txnID, s.producer()) {
+					s.clearProducer()
 					req.TransactionID, written[req] = nil, true
 				}
 			})
 		},
 		Response: func(c *Call) {
-			owners.learn(c)
+			owners.observe(c)
 			if written[c.Request] {
-				eachAnswered(c.Response.(*kmsg.ProduceResponse), func(p *kmsg.ProduceResponseTopicPartition) {
+				eachProduceResult(c.Response.(*kmsg.ProduceResponse), func(p *kmsg.ProduceResponseTopicPartition) {
 					p.ErrorCode, p.BaseOffset = kerr.InvalidProducerEpoch.Code, -1
 				})
 			}
@@ -123,9 +123,9 @@ func zombiesWriteAllTheSame() Damage {
 
 // ackRejectedBatches replaces fencing and transaction state errors in Produce
 // responses with success.
-func zombiesAcknowledged() Damage {
+func ackRejectedBatches() Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
-		eachAnswered(c.Response.(*kmsg.ProduceResponse), func(p *kmsg.ProduceResponseTopicPartition) {
+		eachProduceResult(c.Response.(*kmsg.ProduceResponse), func(p *kmsg.ProduceResponseTopicPartition) {
 			switch p.ErrorCode {
 			case kerr.InvalidProducerEpoch.Code, kerr.ProducerFenced.Code, kerr.InvalidTxnState.Code, kerr.TransactionAbortable.Code:
 				p.ErrorCode, p.BaseOffset = 0, 0

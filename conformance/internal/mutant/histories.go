@@ -8,15 +8,15 @@ import (
 
 // intermittentMutants misbehave so rarely that only the randomized scenarios are
 // likely to detect them.
-var histories = []Mutant{
+var intermittentMutants = []Mutant{
 	{
 		Number: 260, Name: "aborted transaction missing in 1 of 200 responses", Kills: []string{"X-01"},
 		Make: func() Damage {
-			return oneIn(200, func(f fetched) bool {
+			return oneIn(200, func(f fetchPartition) bool {
 				if len(f.AbortedTransactions) == 0 {
 					return false
 				}
-				needed := f.needed()
+				needed := f.firstRequiredAbort()
 				if needed < 0 {
 					return false
 				}
@@ -28,7 +28,7 @@ var histories = []Mutant{
 	{
 		Number: 261, Name: "LSO one too high in 1 of 100 responses", Kills: []string{"X-01"},
 		Make: func() Damage {
-			return oneIn(100, func(f fetched) bool {
+			return oneIn(100, func(f fetchPartition) bool {
 				if f.LastStableOffset >= f.HighWatermark {
 					return false
 				}
@@ -40,11 +40,11 @@ var histories = []Mutant{
 	{
 		Number: 262, Name: "committed batch missing in 1 of 1,000 responses", Kills: []string{"X-01"},
 		Make: func() Damage {
-			return oneIn(1000, func(f fetched) bool {
+			return oneIn(1000, func(f fetchPartition) bool {
 				batches := f.batches()
 				for i := 0; i < len(batches)-1; i++ { // a consumer would refetch a missing last batch
-					if b := &batches[i]; b.Kind == model.Data && !f.aborted(b) && b.Base >= f.fetchOffset {
-						f.put(append(batches[:i:i], batches[i+1:]...))
+					if b := &batches[i]; b.Kind == model.Data && !f.listsProducer(b) && b.Base >= f.fetchOffset {
+						f.setBatches(append(batches[:i:i], batches[i+1:]...))
 						return true
 					}
 				}
@@ -52,15 +52,15 @@ var histories = []Mutant{
 			})
 		},
 	},
-	{Number: 263, Name: "1 of 3 re-inits commits", Kills: []string{"X-02"}, Make: nowAndThenCommitted},
+	{Number: 263, Name: "1 of 3 re-inits commits", Kills: []string{"X-02"}, Make: commitSomeReinits},
 }
 
 // oneIn mutates every nth read_committed response. If mutate returns false, it
 // is tried again on the next response.
-func oneIn(n int, damage func(fetched) bool) Damage {
+func oneIn(n int, mutate func(fetchPartition) bool) Damage {
 	since := 0
-	return onCommitted(func(f fetched) {
-		if since++; since >= n && damage(f) {
+	return onCommitted(func(f fetchPartition) {
+		if since++; since >= n && mutate(f) {
 			since = 0
 		}
 	})
@@ -68,7 +68,7 @@ func oneIn(n int, damage func(fetched) bool) Damage {
 
 // firstRequiredAbort returns the index of the first aborted transaction with
 // data in the response, or -1.
-func (f fetched) needed() int {
+func (f fetchPartition) firstRequiredAbort() int {
 	batches := f.batches()
 	for i, e := range f.AbortedTransactions {
 		for k := range batches {
@@ -86,7 +86,7 @@ func (f fetched) needed() int {
 }
 
 // listsProducer reports whether b's producer is among the aborted transactions.
-func (f fetched) aborted(b *model.Batch) bool {
+func (f fetchPartition) listsProducer(b *model.Batch) bool {
 	for _, e := range f.AbortedTransactions {
 		if e.ProducerID == b.ProducerID {
 			return true
@@ -97,31 +97,31 @@ func (f fetched) aborted(b *model.Batch) bool {
 
 // commitSomeReinits commits every third transaction that InitProducerId should
 // abort.
-func nowAndThenCommitted() Damage {
-	inside, n := map[string]identity{}, 0
+func commitSomeReinits() Damage {
+	openTxns, n := map[string]producerIDAndEpoch{}, 0
 	return Damage{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
 			switch req := c.Request.(type) {
 			case *kmsg.EndTxnRequest:
-				delete(inside, req.TransactionalID)
+				delete(openTxns, req.TransactionalID)
 			case *kmsg.InitProducerIDRequest:
 				if req.TransactionalID == nil {
 					return
 				}
-				name := *req.TransactionalID
-				who, open := inside[name]
-				delete(inside, name)
+				txnID := *req.TransactionalID
+				producer, open := openTxns[txnID]
+				delete(openTxns, txnID)
 				if !open {
 					return
 				}
 				if n++; n%3 == 0 {
 					end := kmsg.NewPtrEndTxnRequest()
-					end.TransactionalID, end.ProducerID, end.ProducerEpoch, end.Commit = name, who.id, who.epoch, true
+					end.TransactionalID, end.ProducerID, end.ProducerEpoch, end.Commit = txnID, producer.id, producer.epoch, true
 					_ = c.Forward(end)
 				}
 			default:
-				named(c.Request, func(name *string, who *identity) { inside[*name] = *who })
+				visitProducer(c.Request, func(txnID *string, producer *producerIDAndEpoch) { openTxns[*txnID] = *producer })
 			}
 		},
 	}

@@ -13,11 +13,11 @@ import (
 
 // proxyConn pairs a client connection with a broker connection. It relies on
 // brokers responding in request order.
-type link struct {
+type proxyConn struct {
 	proxy          *Proxy
 	broker         int32
 	client, server net.Conn
-	waiting        chan *Call // in request order
+	inFlight       chan *Call // in request order
 }
 
 // header is the fixed-size part of a request header.
@@ -32,25 +32,25 @@ type pending struct {
 	decoded bool
 }
 
-func (l *link) requests() {
-	defer l.end()
-	defer close(l.waiting)
-	r := bufio.NewReader(l.client)
+func (c *proxyConn) relayRequests() {
+	defer c.close()
+	defer close(c.inFlight)
+	r := bufio.NewReader(c.client)
 	for {
 		frame, err := readFrame(r)
 		if err != nil || len(frame) < 8 {
 			return
 		}
-		call := &Call{Broker: l.broker, Forward: l.forward}
+		call := &Call{Broker: c.broker, Forward: c.forward}
 		call.pending.header = header{
 			int16(binary.BigEndian.Uint16(frame)), int16(binary.BigEndian.Uint16(frame[2:])), int32(binary.BigEndian.Uint32(frame[4:])),
 		}
-		frame = l.damageRequest(call, frame)
-		l.waiting <- call
+		frame = c.mutateRequest(call, frame)
+		c.inFlight <- call
 		if frame == nil {
 			continue // the fault supplied the response
 		}
-		if err := writeFrame(l.server, frame); err != nil {
+		if err := writeFrame(c.server, frame); err != nil {
 			return
 		}
 	}
@@ -58,8 +58,8 @@ func (l *link) requests() {
 
 // mutateRequest applies the fault and returns the frame to forward, or nil if
 // the fault supplied a response.
-func (l *link) damageRequest(call *Call, frame []byte) []byte {
-	if !l.wants(call.pending.key) {
+func (c *proxyConn) mutateRequest(call *Call, frame []byte) []byte {
+	if !c.mustDecode(call.pending.key) {
 		return frame
 	}
 	req := kmsg.RequestForKey(call.pending.key)
@@ -69,12 +69,12 @@ func (l *link) damageRequest(call *Call, frame []byte) []byte {
 		return frame
 	}
 	call.Request, call.pending.decoded = req, true
-	if l.proxy.damage.Request == nil || !slices.Contains(l.proxy.damage.Keys, kmsg.Key(call.pending.key)) {
+	if c.proxy.fault.Request == nil || !slices.Contains(c.proxy.fault.Keys, kmsg.Key(call.pending.key)) {
 		return frame
 	}
-	l.proxy.turn.Lock()
-	l.proxy.damage.Request(call)
-	l.proxy.turn.Unlock()
+	c.proxy.faultMu.Lock()
+	c.proxy.fault.Request(call)
+	c.proxy.faultMu.Unlock()
 	if call.Response != nil {
 		call.Response.SetVersion(call.pending.version)
 		return nil
@@ -87,12 +87,12 @@ func (l *link) damageRequest(call *Call, frame []byte) []byte {
 	return kmsg.NewRequestFormatter(opts...).AppendRequest(nil, call.Request, call.pending.correlation)[4:]
 }
 
-func (l *link) responses() {
-	defer l.end()
-	r := bufio.NewReader(l.server)
-	for call := range l.waiting {
+func (c *proxyConn) relayResponses() {
+	defer c.close()
+	r := bufio.NewReader(c.server)
+	for call := range c.inFlight {
 		if call.Response != nil { // the fault supplied the response
-			if l.answer(call, call.Response) != nil {
+			if c.respond(call, call.Response) != nil {
 				return
 			}
 			continue
@@ -102,7 +102,7 @@ func (l *link) responses() {
 			return
 		}
 		if !call.pending.decoded {
-			if writeFrame(l.client, frame) != nil {
+			if writeFrame(c.client, frame) != nil {
 				return
 			}
 			continue
@@ -111,66 +111,66 @@ func (l *link) responses() {
 		resp.SetVersion(call.pending.version)
 		body, ok := splitResponse(frame[4:], call)
 		if !ok || resp.ReadFrom(body) != nil {
-			if writeFrame(l.client, frame) != nil {
+			if writeFrame(c.client, frame) != nil {
 				return
 			}
 			continue
 		}
-		if l.answer(call, resp) != nil {
+		if c.respond(call, resp) != nil {
 			return
 		}
 	}
 }
 
 // respond applies the fault to resp and sends the result to the client.
-func (l *link) answer(call *Call, resp kmsg.Response) error {
+func (c *proxyConn) respond(call *Call, resp kmsg.Response) error {
 	call.Response = resp
-	if l.proxy.damage.Response != nil && slices.Contains(l.proxy.damage.Keys, kmsg.Key(call.pending.key)) {
-		l.proxy.turn.Lock()
-		l.proxy.damage.Response(call)
-		l.proxy.turn.Unlock()
+	if c.proxy.fault.Response != nil && slices.Contains(c.proxy.fault.Keys, kmsg.Key(call.pending.key)) {
+		c.proxy.faultMu.Lock()
+		c.proxy.fault.Response(call)
+		c.proxy.faultMu.Unlock()
 	}
-	l.proxy.readdress(call.Response)
+	c.proxy.rewriteAddresses(call.Response)
 	call.Response.SetVersion(call.pending.version)
 	frame := binary.BigEndian.AppendUint32(nil, uint32(call.pending.correlation))
 	if call.Response.IsFlexible() && call.pending.key != int16(kmsg.ApiVersions) {
 		frame = append(frame, 0) // no tagged fields
 	}
-	return writeFrame(l.client, call.Response.AppendTo(frame))
+	return writeFrame(c.client, call.Response.AppendTo(frame))
 }
 
 // forward implements Call.Forward.
-func (l *link) forward(req kmsg.Request) kmsg.Response {
-	resp, err := l.proxy.upstream.Broker(int(l.broker)).RetriableRequest(context.Background(), req)
+func (c *proxyConn) forward(req kmsg.Request) kmsg.Response {
+	resp, err := c.proxy.upstream.Broker(int(c.broker)).RetriableRequest(context.Background(), req)
 	if err != nil {
 		return nil
 	}
 	return resp
 }
 
-func (l *link) end() {
-	l.proxy.untrack(l.client)
-	l.proxy.untrack(l.server)
+func (c *proxyConn) close() {
+	c.proxy.untrack(c.client)
+	c.proxy.untrack(c.server)
 }
 
 // addressKeys lists the APIs whose responses contain broker addresses.
-var namesBrokers = []kmsg.Key{kmsg.Metadata, kmsg.FindCoordinator, kmsg.DescribeCluster, kmsg.Fetch, kmsg.Produce}
+var addressKeys = []kmsg.Key{kmsg.Metadata, kmsg.FindCoordinator, kmsg.DescribeCluster, kmsg.Fetch, kmsg.Produce}
 
 // mustDecode reports whether the fault or address rewriting applies to an API.
-func (l *link) wants(key int16) bool {
-	if slices.Contains(namesBrokers, kmsg.Key(key)) {
+func (c *proxyConn) mustDecode(key int16) bool {
+	if slices.Contains(addressKeys, kmsg.Key(key)) {
 		return true
 	}
-	return slices.Contains(l.proxy.damage.Keys, kmsg.Key(key))
+	return slices.Contains(c.proxy.fault.Keys, kmsg.Key(key))
 }
 
 // rewriteAddresses replaces the broker addresses in resp with proxy addresses.
-func (p *Proxy) readdress(resp kmsg.Response) {
-	to := func(broker int32, host *string, port *int32) {
+func (p *Proxy) rewriteAddresses(resp kmsg.Response) {
+	rewrite := func(broker int32, host *string, port *int32) {
 		if broker < 0 || *host == "" {
 			return
 		}
-		at, err := p.address(broker, *host, *port)
+		at, err := p.listenFor(broker, *host, *port)
 		if err != nil {
 			return
 		}
@@ -181,24 +181,24 @@ func (p *Proxy) readdress(resp kmsg.Response) {
 	switch r := resp.(type) {
 	case *kmsg.MetadataResponse:
 		for i := range r.Brokers {
-			to(r.Brokers[i].NodeID, &r.Brokers[i].Host, &r.Brokers[i].Port)
+			rewrite(r.Brokers[i].NodeID, &r.Brokers[i].Host, &r.Brokers[i].Port)
 		}
 	case *kmsg.FindCoordinatorResponse:
-		to(r.NodeID, &r.Host, &r.Port)
+		rewrite(r.NodeID, &r.Host, &r.Port)
 		for i := range r.Coordinators {
-			to(r.Coordinators[i].NodeID, &r.Coordinators[i].Host, &r.Coordinators[i].Port)
+			rewrite(r.Coordinators[i].NodeID, &r.Coordinators[i].Host, &r.Coordinators[i].Port)
 		}
 	case *kmsg.DescribeClusterResponse:
 		for i := range r.Brokers {
-			to(r.Brokers[i].NodeID, &r.Brokers[i].Host, &r.Brokers[i].Port)
+			rewrite(r.Brokers[i].NodeID, &r.Brokers[i].Host, &r.Brokers[i].Port)
 		}
 	case *kmsg.FetchResponse:
 		for i := range r.Brokers {
-			to(r.Brokers[i].NodeID, &r.Brokers[i].Host, &r.Brokers[i].Port)
+			rewrite(r.Brokers[i].NodeID, &r.Brokers[i].Host, &r.Brokers[i].Port)
 		}
 	case *kmsg.ProduceResponse:
 		for i := range r.Brokers {
-			to(r.Brokers[i].NodeID, &r.Brokers[i].Host, &r.Brokers[i].Port)
+			rewrite(r.Brokers[i].NodeID, &r.Brokers[i].Host, &r.Brokers[i].Port)
 		}
 	}
 }

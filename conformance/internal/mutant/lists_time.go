@@ -10,10 +10,10 @@ import (
 
 // abortRaceMutants can be detected only by fetching while transactions are open
 // or ending.
-var listsByTime = []Mutant{
+var abortRaceMutants = []Mutant{
 	{
 		Number: 44, Name: "no aborted transactions for 100 ms after an abort", Kills: []string{"A-10"},
-		Make: lateLists,
+		Make: delayAbortedList,
 	},
 	{
 		Number: 150, Name: "every fifth Fetch ignores read_committed", Kills: []string{"A-10"},
@@ -33,13 +33,13 @@ var listsByTime = []Mutant{
 	},
 	{
 		Number: 152, Name: "open transactions returned, aborted transactions listed", Kills: []string{"A-01", "A-10"},
-		Make: openReadable,
+		Make: exposeOpenTxns,
 	},
 }
 
 // exposeOpenTxns serves read_committed fetches at read_uncommitted, with the
 // aborted transactions of the read_committed response.
-func openReadable() Damage {
+func exposeOpenTxns() Damage {
 	lists := map[*Call]*kmsg.FetchResponse{}
 	return Damage{
 		Keys: []kmsg.Key{kmsg.Fetch},
@@ -69,27 +69,27 @@ func openReadable() Damage {
 
 // delayAbortedList omits abortedTransactions for 100 ms after an abort request,
 // and for 100 ms after its response.
-func lateLists() Damage {
+func delayAbortedList() Damage {
 	var ready time.Time
-	later := func(c *Call) bool {
+	observeEndTxn := func(c *Call) bool {
 		req, ok := c.Request.(*kmsg.EndTxnRequest)
 		if ok && !req.Commit {
 			ready = time.Now().Add(100 * time.Millisecond)
 		}
 		return ok
 	}
-	damage := onCommitted(func(f fetched) {
+	fault := onCommitted(func(f fetchPartition) {
 		if time.Now().Before(ready) {
 			f.AbortedTransactions = nil
 		}
 	})
-	fetch := damage.Response
-	damage.Keys = append(damage.Keys, kmsg.EndTxn)
-	damage.Request = func(c *Call) { later(c) }
-	damage.Response = func(c *Call) {
-		if !later(c) {
+	fetch := fault.Response
+	fault.Keys = append(fault.Keys, kmsg.EndTxn)
+	fault.Request = func(c *Call) { observeEndTxn(c) }
+	fault.Response = func(c *Call) {
+		if !observeEndTxn(c) {
 			fetch(c)
 		}
 	}
-	return damage
+	return fault
 }

@@ -10,40 +10,42 @@ import (
 
 // markerTimeoutScale is the TimeoutScale of mutants that are detected by a
 // timeout while waiting for a marker.
-const hasty = 0.4
+const markerTimeoutScale = 0.4
 
 // faultyPartition is the target of faults that affect a single partition.
-const oddPartition = 3
+const faultyPartition = 3
 
 // markerMutants corrupt control batches, transaction completion and the APIs
 // that describe transactions.
-var markers = slices.Concat(ended, described)
+var markerMutants = slices.Concat(endTxnMutants, describeMutants)
 
-var ended = []Mutant{
+var endTxnMutants = []Mutant{
 	{
 		Number: 16, Name: "no ABORT markers at read_committed", Kills: []string{"A-01", "M-02"},
 		Make: func() Damage {
-			return onCommitted(func(f fetched) { f.without(func(b model.Batch) bool { return b.Kind == model.AbortMarker }) })
+			return onCommitted(func(f fetchPartition) {
+				f.removeBatches(func(b model.Batch) bool { return b.Kind == model.AbortMarker })
+			})
 		},
 	},
 	{
 		Number: 17, Name: "COMMIT and ABORT markers swapped", Kills: []string{"M-01", "M-02", "M-08"},
-		Make: func() Damage { return onFetch(func(f fetched) { f.replace(isMarker, turned) }) },
+		Make: func() Damage { return onFetch(func(f fetchPartition) { f.replaceBatches(isMarker, flipped) }) },
 	},
 	{
-		Number: 18, Name: "marker missing in one partition", Kills: []string{"M-02"}, Slow: hasty,
-		Make: func() Damage { return unmarked(model.CommitMarker, model.AbortMarker) },
+		Number: 18, Name: "marker missing in one partition", Kills: []string{"M-02"}, Slow: markerTimeoutScale,
+		Make: func() Damage { return dropMarkers(model.CommitMarker, model.AbortMarker) },
 	},
 	{
 		Number: 27, Name: "retried EndTxn flips the outcome", Kills: []string{"M-08"},
-		Make: retryTurns,
+		Make: flipOnRetry,
 	},
 	{
-		Number: 35, Name: "ABORT marker missing in one partition", Kills: []string{"M-02"}, Slow: hasty,
-		Make: func() Damage { return unmarked(model.AbortMarker) },
+		Number: 35, Name: "ABORT marker missing in one partition", Kills: []string{"M-02"}, Slow: markerTimeoutScale,
+		Make: func() Damage { return dropMarkers(model.AbortMarker) },
 	},
 	{
-		Number: 37, Name: "EndTxn acknowledged, not applied", Kills: []string{"M-02"}, Slow: hasty,
+		Number: 37, Name: "EndTxn acknowledged, not applied", Kills: []string{"M-02"}, Slow: markerTimeoutScale,
 		Make: func() Damage {
 			return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Request: acknowledgeEnd}
 		},
@@ -51,8 +53,8 @@ var ended = []Mutant{
 	{
 		Number: 47, Name: "marker epoch below the data epoch", Kills: []string{"M-01"},
 		Make: func() Damage {
-			return onFetchWithLog(func(f fetched, l *model.Log) {
-				f.replace(isMarker, func(b model.Batch) []byte {
+			return onFetchWithLog(func(f fetchPartition, l *model.Log) {
+				f.replaceBatches(isMarker, func(b model.Batch) []byte {
 					i, ok := l.Find(b.Base)
 					if r := l.Run(i); ok && r != nil {
 						return withEpoch(b, r.Epoch-1)
@@ -64,7 +66,7 @@ var ended = []Mutant{
 	},
 	{
 		Number: 161, Name: "Produce response offsets ignore markers", Kills: []string{"M-03"},
-		Make: countingRecords,
+		Make: ignoreMarkerOffsets,
 	},
 	{
 		Number: 162, Name: "WriteTxnMarkers commits instead of aborting", Kills: []string{"M-05"},
@@ -94,12 +96,12 @@ var ended = []Mutant{
 	{
 		Number: 164, Name: "opposite outcome in one partition", Kills: []string{"M-02", "M-09"},
 		Make: func() Damage {
-			return turnedWhere(func(l *model.Log, i int) bool { return l.Partition.Index == oddPartition })
+			return flipMarkers(func(l *model.Log, i int) bool { return l.Partition.Index == faultyPartition })
 		},
 	},
 	{
 		Number: 165, Name: "markers without a value", Kills: []string{"M-01"},
-		Make: func() Damage { return onFetch(func(f fetched) { f.replace(isMarker, withoutValue) }) },
+		Make: func() Damage { return onFetch(func(f fetchPartition) { f.replaceBatches(isMarker, withoutValue) }) },
 	},
 	{
 		Number: 166, Name: "EndTxn with the opposite outcome acknowledged", Kills: []string{"M-08"},
@@ -113,10 +115,10 @@ var ended = []Mutant{
 	},
 	{
 		Number: 167, Name: "retried EndTxn bumps the epoch again", Kills: []string{"M-08"},
-		Second: true, Make: retryBumps,
+		Second: true, Make: bumpOnRetry,
 	},
 	{
-		Number: 168, Name: "WriteTxnMarkers acknowledged, not applied", Kills: []string{"M-05"}, Slow: hasty,
+		Number: 168, Name: "WriteTxnMarkers acknowledged, not applied", Kills: []string{"M-05"}, Slow: markerTimeoutScale,
 		Make: func() Damage {
 			return Damage{Keys: []kmsg.Key{kmsg.WriteTxnMarkers}, Request: acknowledgeMarkers}
 		},
@@ -130,23 +132,23 @@ func isMarker(b model.Batch) bool {
 }
 
 // removeBatches removes all matching batches.
-func (f fetched) without(gone func(model.Batch) bool) {
+func (f fetchPartition) removeBatches(match func(model.Batch) bool) {
 	all := f.batches()
-	if left := slices.DeleteFunc(slices.Clone(all), gone); len(left) < len(all) {
-		f.put(left)
+	if left := slices.DeleteFunc(slices.Clone(all), match); len(left) < len(all) {
+		f.setBatches(left)
 	}
 }
 
 // replaceBatches replaces each matching batch with the bytes that rewrite
 // returns.
-func (f fetched) replace(which func(model.Batch) bool, by func(model.Batch) []byte) {
+func (f fetchPartition) replaceBatches(match func(model.Batch) bool, rewrite func(model.Batch) []byte) {
 	all, changed := f.batches(), false
 	for i := range all {
-		if which(all[i]) {
-			all[i].Raw, changed = by(all[i]), true
+		if match(all[i]) {
+			all[i].Raw, changed = rewrite(all[i]), true
 		}
 	}
 	if changed {
-		f.put(all)
+		f.setBatches(all)
 	}
 }

@@ -11,13 +11,13 @@ import (
 
 // More field positions in a v2 batch header.
 const (
-	epochAt   = 51
-	countAt   = 57
-	recordsAt = 61
+	epochPos   = 51
+	countPos   = 57
+	recordsPos = 61
 )
 
 // flipped returns the marker with COMMIT and ABORT swapped.
-func turned(b model.Batch) []byte {
+func flipped(b model.Batch) []byte {
 	return withRecord(b, func(r *kmsg.Record) {
 		r.Key = bytes.Clone(r.Key)
 		r.Key[3] ^= 1 // 0 is ABORT, 1 is COMMIT
@@ -32,8 +32,8 @@ func withoutValue(b model.Batch) []byte {
 // emptied returns the control batch without its record, as compaction leaves it.
 // The result ends no transaction.
 func emptied(b model.Batch) []byte {
-	raw := bytes.Clone(b.Raw[:recordsAt])
-	binary.BigEndian.PutUint32(raw[countAt:], 0)
+	raw := bytes.Clone(b.Raw[:recordsPos])
+	binary.BigEndian.PutUint32(raw[countPos:], 0)
 	model.Seal(raw)
 	return raw
 }
@@ -41,7 +41,7 @@ func emptied(b model.Batch) []byte {
 // withEpoch returns the batch with a different producer epoch.
 func withEpoch(b model.Batch, epoch int16) []byte {
 	raw := bytes.Clone(b.Raw)
-	binary.BigEndian.PutUint16(raw[epochAt:], uint16(epoch))
+	binary.BigEndian.PutUint16(raw[epochPos:], uint16(epoch))
 	model.Seal(raw)
 	return raw
 }
@@ -49,13 +49,13 @@ func withEpoch(b model.Batch, epoch int16) []byte {
 // withRecord returns a single-record batch with change applied to the record.
 func withRecord(b model.Batch, change func(*kmsg.Record)) []byte {
 	var r kmsg.Record
-	if r.ReadFrom(b.Raw[recordsAt:]) != nil {
+	if r.ReadFrom(b.Raw[recordsPos:]) != nil {
 		return b.Raw
 	}
 	change(&r)
 	r.Length = 0
 	r.Length = int32(len(r.AppendTo(nil)) - 1) // a length of 0 takes one byte
-	raw := r.AppendTo(bytes.Clone(b.Raw[:recordsAt]))
+	raw := r.AppendTo(bytes.Clone(b.Raw[:recordsPos]))
 	model.Seal(raw)
 	return raw
 }

@@ -4,10 +4,10 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 
 // describeMutants corrupt DescribeProducers, DescribeTransactions and
 // ListTransactions.
-var described = []Mutant{
+var describeMutants = []Mutant{
 	{
 		Number: 169, Name: "DescribeProducers omits open transactions", Kills: []string{"D-01"},
-		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideStarts} },
+		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideTxnStartOffsets} },
 	},
 	{
 		Number: 170, Name: "DescribeTransactions always reports Empty", Kills: []string{"D-02"},
@@ -31,11 +31,11 @@ var described = []Mutant{
 	},
 	{
 		Number: 172, Name: "DescribeProducers hides the transaction at the LSO", Kills: []string{"D-04"}, Slow: 0.1,
-		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideStarts} },
+		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideTxnStartOffsets} },
 	},
 }
 
-func hideStarts(c *Call) {
+func hideTxnStartOffsets(c *Call) {
 	for _, t := range c.Response.(*kmsg.DescribeProducersResponse).Topics {
 		for _, p := range t.Partitions {
 			for i := range p.ActiveProducers {

@@ -48,13 +48,13 @@ func acknowledgeMarkers(c *Call) {
 }
 
 // endTxnTracker distinguishes a retried EndTxn from the first attempt.
-type ends struct {
+type endTxnTracker struct {
 	done  map[string]bool // transactional IDs with no write since their last EndTxn
 	count map[int64]int   // completed transactions by producer ID
 }
 
 // observe records a call and reports whether it is a successful EndTxn retry.
-func (s *ends) repeated(c *Call) bool {
+func (s *endTxnTracker) observe(c *Call) bool {
 	switch req := c.Request.(type) {
 	case *kmsg.ProduceRequest:
 		if req.TransactionID != nil {
@@ -73,35 +73,37 @@ func (s *ends) repeated(c *Call) bool {
 	return false
 }
 
-func newEnds() *ends { return &ends{done: map[string]bool{}, count: map[int64]int{}} }
+func newEndTxnTracker() *endTxnTracker {
+	return &endTxnTracker{done: map[string]bool{}, count: map[int64]int{}}
+}
 
 // flipOnRetry makes a retried EndTxn flip the transaction's outcome.
-func retryTurns() Damage {
-	state, turnedRuns := newEnds(), map[int64][]int{} // transaction indexes by producer ID
-	d := turnedWhere(func(l *model.Log, marker int) bool {
+func flipOnRetry() Damage {
+	state, retried := newEndTxnTracker(), map[int64][]int{} // transaction indexes by producer ID
+	fault := flipMarkers(func(l *model.Log, marker int) bool {
 		id := l.Batches[marker].ProducerID
-		return slices.Contains(turnedRuns[id], slices.Index(l.Markers(id), marker))
+		return slices.Contains(retried[id], slices.Index(l.Markers(id), marker))
 	})
-	onFetched := d.Response
-	d.Keys = append(d.Keys, kmsg.EndTxn, kmsg.Produce)
-	d.Response = func(c *Call) {
+	onFetched := fault.Response
+	fault.Keys = append(fault.Keys, kmsg.EndTxn, kmsg.Produce)
+	fault.Response = func(c *Call) {
 		if _, ok := c.Request.(*kmsg.FetchRequest); ok {
 			onFetched(c)
 			return
 		}
-		if state.repeated(c) {
+		if state.observe(c) {
 			id := c.Request.(*kmsg.EndTxnRequest).ProducerID
-			turnedRuns[id] = append(turnedRuns[id], state.count[id]-1)
+			retried[id] = append(retried[id], state.count[id]-1)
 		}
 	}
-	return d
+	return fault
 }
 
 // bumpOnRetry makes a retried EndTxn bump the epoch again.
-func retryBumps() Damage {
-	state := newEnds()
+func bumpOnRetry() Damage {
+	state := newEndTxnTracker()
 	return Damage{Keys: []kmsg.Key{kmsg.EndTxn, kmsg.Produce}, Response: func(c *Call) {
-		if state.repeated(c) {
+		if state.observe(c) {
 			c.Response.(*kmsg.EndTxnResponse).ProducerEpoch++
 		}
 	}}
@@ -109,7 +111,7 @@ func retryBumps() Damage {
 
 // ignoreMarkerOffsets computes the base offsets in Produce responses as if
 // markers occupied no offsets.
-func countingRecords() Damage {
+func ignoreMarkerOffsets() Damage {
 	written := map[model.Partition]int64{}
 	return Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
 		req, resp := c.Request.(*kmsg.ProduceRequest), c.Response.(*kmsg.ProduceResponse)

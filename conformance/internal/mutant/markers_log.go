@@ -10,10 +10,10 @@ import (
 
 // latestLogs rebuilds each partition's log from Fetch responses, so that a fault
 // can map batches to transactions. It keeps the latest version of each batch.
-type logs map[model.Partition]map[int64]model.Batch
+type latestLogs map[model.Partition]map[int64]model.Batch
 
 // observe adds the batches of f and returns the log seen so far.
-func (s logs) see(f fetched) *model.Log {
+func (s latestLogs) observe(f fetchPartition) *model.Log {
 	known := s[f.partition]
 	if known == nil {
 		known = map[int64]model.Batch{}
@@ -31,17 +31,17 @@ func (s logs) see(f fetched) *model.Log {
 }
 
 // onFetchWithLog is like onFetch but also passes the log seen so far.
-func onFetchWithLog(damage func(fetched, *model.Log)) Damage {
-	seen := logs{}
-	return onFetch(func(f fetched) { damage(f, seen.see(f)) })
+func onFetchWithLog(mutate func(fetchPartition, *model.Log)) Damage {
+	seen := latestLogs{}
+	return onFetch(func(f fetchPartition) { mutate(f, seen.observe(f)) })
 }
 
 // dropMarkers replaces markers of the given kinds in faultyPartition with empty
 // control batches, so their transactions stay open.
-func unmarked(kinds ...model.Kind) Damage {
+func dropMarkers(kinds ...model.Kind) Damage {
 	missing := func(b model.Batch) bool { return slices.Contains(kinds, b.Kind) }
-	return onFetchWithLog(func(f fetched, l *model.Log) {
-		if f.partition.Index != oddPartition {
+	return onFetchWithLog(func(f fetchPartition, l *model.Log) {
+		if f.partition.Index != faultyPartition {
 			return
 		}
 		left := slices.Clone(l.Batches)
@@ -52,35 +52,35 @@ func unmarked(kinds ...model.Kind) Damage {
 		}
 		open := model.NewLog(l.Partition, 0, l.End, left).LSO()
 		f.LastStableOffset = min(f.LastStableOffset, open)
-		f.replace(missing, emptied)
-		if f.committed {
-			f.without(func(b model.Batch) bool { return b.Last >= open })
+		f.replaceBatches(missing, emptied)
+		if f.readCommitted {
+			f.removeBatches(func(b model.Batch) bool { return b.Last >= open })
 		}
 	})
 }
 
 // flipMarkers swaps COMMIT and ABORT in matching markers and updates
 // abortedTransactions accordingly.
-func turnedWhere(which func(l *model.Log, marker int) bool) Damage {
-	return onFetchWithLog(func(f fetched, l *model.Log) {
-		f.replace(isMarker, func(b model.Batch) []byte {
-			if i, ok := l.Find(b.Base); ok && which(l, i) {
-				return turned(b)
+func flipMarkers(match func(l *model.Log, marker int) bool) Damage {
+	return onFetchWithLog(func(f fetchPartition, l *model.Log) {
+		f.replaceBatches(isMarker, func(b model.Batch) []byte {
+			if i, ok := l.Find(b.Base); ok && match(l, i) {
+				return flipped(b)
 			}
 			return b.Raw
 		})
-		if f.committed {
-			f.relist(l, which)
+		if f.readCommitted {
+			f.relistFlipped(l, match)
 		}
 	})
 }
 
 // relistFlipped updates abortedTransactions for the flipped markers that match
 // selects.
-func (f fetched) relist(l *model.Log, which func(l *model.Log, marker int) bool) {
+func (f fetchPartition) relistFlipped(l *model.Log, match func(l *model.Log, marker int) bool) {
 	for _, r := range l.Runs {
 		i, ok := l.Find(r.Marker)
-		if !ok || r.Marker < f.fetchOffset || !which(l, i) {
+		if !ok || r.Marker < f.fetchOffset || !match(l, i) {
 			continue
 		}
 		entry := newEntry(r)

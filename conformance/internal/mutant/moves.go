@@ -7,12 +7,12 @@ import (
 )
 
 // failoverMutants misbehave only after a leader change or on a follower.
-var severalBrokers = []Mutant{
+var failoverMutants = []Mutant{
 	{
 		Number: 43, Name: "no aborted transactions after a leader change", Kills: []string{"R-01", "R-02"}, Brokers: 3,
 		Make: func() Damage {
-			return elsewhere(func(f fetched, _ *model.Log) {
-				if f.committed {
+			return onOtherBroker(func(f fetchPartition, _ *model.Log) {
+				if f.readCommitted {
 					f.AbortedTransactions = nil
 				}
 			})
@@ -21,22 +21,22 @@ var severalBrokers = []Mutant{
 	{
 		Number: 250, Name: "new leader ignores open transactions", Kills: []string{"R-01"}, Brokers: 3,
 		Make: func() Damage {
-			return elsewhere(func(f fetched, l *model.Log) {
-				if f.committed && f.LastStableOffset < f.HighWatermark {
-					f.move(l, f.HighWatermark)
+			return onOtherBroker(func(f fetchPartition, l *model.Log) {
+				if f.readCommitted && f.LastStableOffset < f.HighWatermark {
+					f.setLSO(l, f.HighWatermark)
 				}
 			})
 		},
 	},
 	{
 		Number: 251, Name: "outcomes flipped after a leader change", Kills: []string{"R-01"}, Brokers: 3,
-		Make: tornByMove,
+		Make: flipAfterLeaderChange,
 	},
 	{
 		Number: 252, Name: "new leader loses committed batches", Kills: []string{"R-02"}, Brokers: 3,
 		Make: func() Damage {
-			return elsewhere(func(f fetched, l *model.Log) {
-				f.without(func(b model.Batch) bool {
+			return onOtherBroker(func(f fetchPartition, l *model.Log) {
+				f.removeBatches(func(b model.Batch) bool {
 					at, ok := l.Find(b.Base)
 					return ok && l.Fate(at) == model.Committed && b.Last+1 < l.End/2
 				})
@@ -46,35 +46,35 @@ var severalBrokers = []Mutant{
 	{
 		Number: 253, Name: "new leader has different records", Kills: []string{"R-02"}, Brokers: 3,
 		Make: func() Damage {
-			return elsewhere(func(f fetched, _ *model.Log) { damageBatches(f, alteredValue) })
+			return onOtherBroker(func(f fetchPartition, _ *model.Log) { mutateBatches(f, corruptValue) })
 		},
 	},
 	{
 		Number: 254, Name: "follower lists no aborted transactions", Kills: []string{"R-06"}, Brokers: 3,
 		Make: func() Damage {
-			return elsewhere(func(f fetched, _ *model.Log) { f.AbortedTransactions = nil })
+			return onOtherBroker(func(f fetchPartition, _ *model.Log) { f.AbortedTransactions = nil })
 		},
 	},
 	{
 		Number: 255, Name: "follower returns records up to the high watermark", Kills: []string{"R-06"}, Brokers: 3,
 		Make: func() Damage {
-			return elsewhere(func(f fetched, l *model.Log) { f.move(l, f.HighWatermark) })
+			return onOtherBroker(func(f fetchPartition, l *model.Log) { f.setLSO(l, f.HighWatermark) })
 		},
 	},
 }
 
 // onOtherBroker is like onFetchWithLog but skips responses from the first broker
 // that served the partition.
-func elsewhere(damage func(fetched, *model.Log)) Damage {
-	seen, first := logs{}, map[model.Partition]int32{}
+func onOtherBroker(mutate func(fetchPartition, *model.Log)) Damage {
+	seen, first := latestLogs{}, map[model.Partition]int32{}
 	return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *Call) {
-		eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetched) {
-			l := seen.see(f)
+		eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
+			l := seen.observe(f)
 			if _, known := first[f.partition]; !known {
 				first[f.partition] = c.Broker
 			}
 			if c.Broker != first[f.partition] {
-				damage(f, l)
+				mutate(f, l)
 			}
 		})
 	}}
@@ -82,33 +82,33 @@ func elsewhere(damage func(fetched, *model.Log)) Damage {
 
 // flipAfterLeaderChange flips the markers written after a partition's leader
 // changed and updates abortedTransactions accordingly.
-func tornByMove() Damage {
+func flipAfterLeaderChange() Damage {
 	since := map[model.Partition]int64{} // first high watermark reported by the new leader
-	damage := elsewhere(func(f fetched, _ *model.Log) {
+	fault := onOtherBroker(func(f fetchPartition, _ *model.Log) {
 		if _, known := since[f.partition]; !known {
 			since[f.partition] = f.HighWatermark
 		}
 	})
-	seen, moved := logs{}, damage.Response
-	damage.Response = func(c *Call) {
+	seen, moved := latestLogs{}, fault.Response
+	fault.Response = func(c *Call) {
 		moved(c)
-		eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetched) {
+		eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
 			from, hasMoved := since[f.partition]
-			l := seen.see(f)
+			l := seen.observe(f)
 			if !hasMoved {
 				return
 			}
 			late := func(l *model.Log, marker int) bool { return l.Batches[marker].Base >= from }
-			f.replace(isMarker, func(b model.Batch) []byte {
+			f.replaceBatches(isMarker, func(b model.Batch) []byte {
 				if i, ok := l.Find(b.Base); ok && late(l, i) {
-					return turned(b)
+					return flipped(b)
 				}
 				return b.Raw
 			})
-			if f.committed {
-				f.relist(l, late)
+			if f.readCommitted {
+				f.relistFlipped(l, late)
 			}
 		})
 	}
-	return damage
+	return fault
 }

@@ -33,28 +33,28 @@ type Mutant struct {
 
 // All returns every mutant, grouped by subject.
 func All() []Mutant {
-	return slices.Concat(lists, bounds, shape, shapeOfBytes, shapeOfRequests, markers, fencing, second, offsets, storage, severalBrokers, histories, readers)
+	return slices.Concat(abortedListMutants, lsoMutants, protocolMutants, batchMutants, requestMutants, markerMutants, fencingMutants, txnV2Mutants, txnOffsetMutants, storageMutants, failoverMutants, intermittentMutants, consumerMutants)
 }
 
 // fetchPartition is one partition of a Fetch response, with its request
 // parameters.
-type fetched struct {
+type fetchPartition struct {
 	*kmsg.FetchResponseTopicPartition
-	partition   model.Partition // Topic holds the topic ID in v13 and later
-	fetchOffset int64
-	committed   bool
-	version     int16
-	tightest    bool // the request's MaxBytes is less than PartitionMaxBytes
+	partition         model.Partition // Topic holds the topic ID in v13 and later
+	fetchOffset       int64
+	readCommitted     bool
+	version           int16
+	limitedByMaxBytes bool // the request's MaxBytes is less than PartitionMaxBytes
 }
 
 // batches returns the batches up to the first partial or malformed one.
-func (f fetched) batches() []model.Batch {
+func (f fetchPartition) batches() []model.Batch {
 	batches, _, _ := model.Parse(f.RecordBatches)
 	return batches
 }
 
 // setBatches replaces the partition's record data.
-func (f fetched) put(batches []model.Batch) {
+func (f fetchPartition) setBatches(batches []model.Batch) {
 	var raw []byte
 	for _, b := range batches {
 		raw = append(raw, b.Raw...)
@@ -64,26 +64,26 @@ func (f fetched) put(batches []model.Batch) {
 
 // onFetch returns a fault that mutates every error-free partition of each Fetch
 // response.
-func onFetch(damage func(fetched)) Damage {
+func onFetch(mutate func(fetchPartition)) Damage {
 	return Damage{
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Response: func(c *Call) {
 			req := c.Request.(*kmsg.FetchRequest)
-			eachFetched(req, c.Response.(*kmsg.FetchResponse), damage)
+			eachFetched(req, c.Response.(*kmsg.FetchResponse), mutate)
 		},
 	}
 }
 
 // onCommitted is like onFetch but applies only at read_committed.
-func onCommitted(damage func(fetched)) Damage {
-	return onFetch(func(f fetched) {
-		if f.committed {
-			damage(f)
+func onCommitted(mutate func(fetchPartition)) Damage {
+	return onFetch(func(f fetchPartition) {
+		if f.readCommitted {
+			mutate(f)
 		}
 	})
 }
 
-func eachFetched(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, do func(fetched)) {
+func eachFetched(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, fn func(fetchPartition)) {
 	for i := range resp.Topics {
 		topic := &resp.Topics[i]
 		for k := range topic.Partitions {
@@ -91,22 +91,22 @@ func eachFetched(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, do func(fetch
 			if p.ErrorCode != 0 {
 				continue
 			}
-			f := fetched{
-				FetchResponseTopicPartition: p, committed: req.IsolationLevel == model.ReadCommitted, version: resp.Version,
+			f := fetchPartition{
+				FetchResponseTopicPartition: p, readCommitted: req.IsolationLevel == model.ReadCommitted, version: resp.Version,
 				partition: model.Partition{Topic: topic.Topic, Index: p.Partition}, fetchOffset: -1,
 			}
 			if topic.Topic == "" {
 				f.partition.Topic = string(topic.TopicID[:])
 			}
-			for _, asked := range req.Topics {
-				for _, ap := range asked.Partitions {
-					if ap.Partition == p.Partition && (asked.Topic == topic.Topic && topic.Topic != "" || asked.TopicID == topic.TopicID && topic.Topic == "") {
-						f.fetchOffset = ap.FetchOffset
-						f.tightest = req.MaxBytes < ap.PartitionMaxBytes
+			for _, reqTopic := range req.Topics {
+				for _, reqPartition := range reqTopic.Partitions {
+					if reqPartition.Partition == p.Partition && (reqTopic.Topic == topic.Topic && topic.Topic != "" || reqTopic.TopicID == topic.TopicID && topic.Topic == "") {
+						f.fetchOffset = reqPartition.FetchOffset
+						f.limitedByMaxBytes = req.MaxBytes < reqPartition.PartitionMaxBytes
 					}
 				}
 			}
-			do(f)
+			fn(f)
 		}
 	}
 }

@@ -6,11 +6,11 @@ import (
 )
 
 // txnOffsetMutants mishandle transactional offset commits.
-var offsets = []Mutant{
+var txnOffsetMutants = []Mutant{
 	{Number: 28, Name: "pending offset visible", Kills: []string{"O-01", "O-03"}, Make: func() Damage {
-		return answeringOffsets(func(l *ledger, o answered) {
-			if pending, ok := l.pendingAt(o.at); ok {
-				o.say(pending)
+		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
+			if pending, ok := tracker.pendingOffset(o.key); ok {
+				o.set(pending)
 			}
 		})
 	}},
@@ -18,55 +18,55 @@ var offsets = []Mutant{
 		return Damage{Keys: []kmsg.Key{kmsg.OffsetFetch}, Request: func(c *Call) { c.Request.(*kmsg.OffsetFetchRequest).RequireStable = false }}
 	}},
 	{Number: 219, Name: "only the first transactional offset commit takes effect", Kills: []string{"O-09"}, Slow: 0.3, Make: func() Damage {
-		return answeringOffsets(func(l *ledger, o answered) {
-			if first, ok := l.first[o.at]; ok && !o.failed() {
-				o.say(first)
+		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
+			if first, ok := tracker.first[o.key]; ok && !o.failed() {
+				o.set(first)
 			}
 		})
 	}},
 	{Number: 220, Name: "offsets of committed transactions lost", Kills: []string{"O-02", "O-08", "O-09"}, Slow: 0.3, Make: func() Damage {
-		return answeringOffsets(func(l *ledger, o answered) {
+		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
 			if !o.failed() {
-				o.say(l.plainAt(o.at))
+				o.set(tracker.nonTxnOffset(o.key))
 			}
 		})
 	}},
 	{Number: 221, Name: "offsets of aborted transactions kept", Kills: []string{"O-02", "O-08"}, Make: func() Damage {
-		return keepingOffsets(func(e end) bool { return e == aborted })
+		return leakOffsets(func(e txnResult) bool { return e == aborted })
 	}},
 	{Number: 222, Name: "pending first offset reported as absent instead of unstable", Kills: []string{"O-03"}, Make: func() Damage {
-		return answeringOffsets(func(l *ledger, o answered) {
-			if l.plainAt(o.at) == none && *o.code == kerr.UnstableOffsetCommit.Code {
-				o.say(none)
+		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
+			if tracker.nonTxnOffset(o.key) == noOffset && *o.code == kerr.UnstableOffsetCommit.Code {
+				o.set(noOffset)
 			}
 		})
 	}},
-	{Number: 223, Name: "one pending offset makes the others unstable", Kills: []string{"O-04"}, Make: groupsUnstable},
+	{Number: 223, Name: "one pending offset makes the others unstable", Kills: []string{"O-04"}, Make: spreadUnstable},
 	{Number: 224, Name: "offset stays pending forever", Kills: []string{"O-05"}, Slow: 0.2, Make: func() Damage {
-		return retimed(func(int32) int32 { return 600_000 })
+		return rewriteTimeout(func(int32) int32 { return 600_000 })
 	}},
 	{Number: 225, Name: "every second OffsetFetch returns the transaction's offset", Kills: []string{"O-06"}, Make: func() Damage {
 		n := 0
-		return answeringOffsets(func(l *ledger, o answered) {
-			if offset, ok := l.committed[o.at]; ok && !o.failed() {
+		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
+			if offset, ok := tracker.committed[o.key]; ok && !o.failed() {
 				if n++; n%2 == 0 {
-					o.say(offset)
+					o.set(offset)
 				}
 			}
 		})
 	}},
-	{Number: 226, Name: "TxnOffsetCommit ignores group membership", Kills: []string{"O-07"}, Make: anybodyCommits},
+	{Number: 226, Name: "TxnOffsetCommit ignores group membership", Kills: []string{"O-07"}, Make: ignoreMembership},
 	{Number: 227, Name: "offsets of fenced transactions kept", Kills: []string{"O-08"}, Make: func() Damage {
-		return keepingOffsets(func(e end) bool { return e == takenOver })
+		return leakOffsets(func(e txnResult) bool { return e == fenced })
 	}},
 	{Number: 228, Name: "output of aborted transactions visible", Kills: []string{"O-08"}, Make: func() Damage {
-		return onCommitted(func(f fetched) { f.AbortedTransactions = nil })
+		return onCommitted(func(f fetchPartition) { f.AbortedTransactions = nil })
 	}},
-	{Number: 229, Name: "output of open transactions visible", Kills: []string{"O-08"}, Make: openReadable},
+	{Number: 229, Name: "output of open transactions visible", Kills: []string{"O-08"}, Make: exposeOpenTxns},
 }
 
 // noOffset means that the group has no committed offset for a partition.
-const none = -1
+const noOffset = -1
 
 // groupPartition is the key of a committed offset.
 type groupPartition struct {
@@ -74,119 +74,121 @@ type groupPartition struct {
 	partition    int32
 }
 
-type end int8
+type txnResult int8
 
 const (
-	committed end = iota
+	committed txnResult = iota
 	aborted
-	takenOver
+	fenced
 )
 
 // offsetTracker tracks the offset commits that pass through the proxy.
-type ledger struct {
-	plain     map[groupPartition]int64            // latest offset from OffsetCommit
+type offsetTracker struct {
+	nonTxn    map[groupPartition]int64            // latest offset from OffsetCommit
 	committed map[groupPartition]int64            // latest offset from a committed transaction
 	first     map[groupPartition]int64            // first offset from a committed transaction
 	pending   map[string]map[groupPartition]int64 // offsets in open transactions, by transactional ID
 	// leaked holds the offsets of aborted or fenced transactions selected by
 	// shouldLeak, until a later commit replaces them.
-	kept  map[groupPartition]int64
-	keeps func(end) bool
+	leaked     map[groupPartition]int64
+	shouldLeak func(txnResult) bool
 }
 
 // offsetKeys lists the APIs that an offsetTracker observes.
 var offsetKeys = []kmsg.Key{kmsg.OffsetCommit, kmsg.TxnOffsetCommit, kmsg.InitProducerID, kmsg.EndTxn, kmsg.OffsetFetch}
 
-func newLedger() *ledger {
-	return &ledger{
-		plain: map[groupPartition]int64{}, committed: map[groupPartition]int64{}, first: map[groupPartition]int64{},
-		pending: map[string]map[groupPartition]int64{}, kept: map[groupPartition]int64{},
-		keeps: func(end) bool { return false },
+func newOffsetTracker() *offsetTracker {
+	return &offsetTracker{
+		nonTxn: map[groupPartition]int64{}, committed: map[groupPartition]int64{}, first: map[groupPartition]int64{},
+		pending: map[string]map[groupPartition]int64{}, leaked: map[groupPartition]int64{},
+		shouldLeak: func(txnResult) bool { return false },
 	}
 }
 
 // onOffsetFetch mutates OffsetFetch responses based on earlier commits.
-func answeringOffsets(damage func(*ledger, answered)) Damage { return newLedger().damage(damage) }
+func onOffsetFetch(mutate func(*offsetTracker, fetchedOffset)) Damage {
+	return newOffsetTracker().fault(mutate)
+}
 
 // leakOffsets makes OffsetFetch return the offsets of the aborted or fenced
 // transactions that shouldLeak selects.
-func keepingOffsets(keeps func(end) bool) Damage {
-	l := newLedger()
-	l.keeps = keeps
-	return l.damage(func(l *ledger, o answered) {
-		if offset, ok := l.kept[o.at]; ok && !o.failed() {
-			o.say(offset)
+func leakOffsets(shouldLeak func(txnResult) bool) Damage {
+	tracker := newOffsetTracker()
+	tracker.shouldLeak = shouldLeak
+	return tracker.fault(func(tracker *offsetTracker, o fetchedOffset) {
+		if offset, ok := tracker.leaked[o.key]; ok && !o.failed() {
+			o.set(offset)
 		}
 	})
 }
 
-func (l *ledger) damage(damage func(*ledger, answered)) Damage {
+func (tracker *offsetTracker) fault(mutate func(*offsetTracker, fetchedOffset)) Damage {
 	return Damage{Keys: offsetKeys, Response: func(c *Call) {
-		l.learn(c)
-		eachOffset(c, func(o answered) { damage(l, o) })
+		tracker.observe(c)
+		eachOffset(c, func(o fetchedOffset) { mutate(tracker, o) })
 	}}
 }
 
-func (l *ledger) learn(c *Call) {
+func (tracker *offsetTracker) observe(c *Call) {
 	switch req := c.Request.(type) {
 	case *kmsg.OffsetCommitRequest:
 		for _, t := range req.Topics {
 			for _, p := range t.Partitions {
-				at := groupPartition{req.Group, t.Topic, p.Partition}
-				l.plain[at] = p.Offset
-				delete(l.kept, at)
+				key := groupPartition{req.Group, t.Topic, p.Partition}
+				tracker.nonTxn[key] = p.Offset
+				delete(tracker.leaked, key)
 			}
 		}
 	case *kmsg.TxnOffsetCommitRequest:
-		if l.pending[req.TransactionalID] == nil {
-			l.pending[req.TransactionalID] = map[groupPartition]int64{}
+		if tracker.pending[req.TransactionalID] == nil {
+			tracker.pending[req.TransactionalID] = map[groupPartition]int64{}
 		}
 		for _, t := range req.Topics {
 			for _, p := range t.Partitions {
-				l.pending[req.TransactionalID][groupPartition{req.Group, t.Topic, p.Partition}] = p.Offset
+				tracker.pending[req.TransactionalID][groupPartition{req.Group, t.Topic, p.Partition}] = p.Offset
 			}
 		}
 	case *kmsg.InitProducerIDRequest:
 		if req.TransactionalID != nil && c.Response.(*kmsg.InitProducerIDResponse).ErrorCode == 0 {
-			l.ends(*req.TransactionalID, takenOver)
+			tracker.endTxn(*req.TransactionalID, fenced)
 		}
 	case *kmsg.EndTxnRequest:
 		if c.Response.(*kmsg.EndTxnResponse).ErrorCode == 0 {
-			how := aborted
+			result := aborted
 			if req.Commit {
-				how = committed
+				result = committed
 			}
-			l.ends(req.TransactionalID, how)
+			tracker.endTxn(req.TransactionalID, result)
 		}
 	}
 }
 
-func (l *ledger) ends(name string, how end) {
-	for at, offset := range l.pending[name] {
+func (tracker *offsetTracker) endTxn(txnID string, result txnResult) {
+	for key, offset := range tracker.pending[txnID] {
 		switch {
-		case how == committed:
-			if _, ok := l.first[at]; !ok {
-				l.first[at] = offset
+		case result == committed:
+			if _, ok := tracker.first[key]; !ok {
+				tracker.first[key] = offset
 			}
-			l.committed[at] = offset
-			delete(l.kept, at)
-		case l.keeps(how):
-			l.kept[at] = offset
+			tracker.committed[key] = offset
+			delete(tracker.leaked, key)
+		case tracker.shouldLeak(result):
+			tracker.leaked[key] = offset
 		}
 	}
-	delete(l.pending, name)
+	delete(tracker.pending, txnID)
 }
 
-func (l *ledger) plainAt(at groupPartition) int64 {
-	if offset, ok := l.plain[at]; ok {
+func (tracker *offsetTracker) nonTxnOffset(key groupPartition) int64 {
+	if offset, ok := tracker.nonTxn[key]; ok {
 		return offset
 	}
-	return none
+	return noOffset
 }
 
-func (l *ledger) pendingAt(at groupPartition) (int64, bool) {
-	for _, offsets := range l.pending {
-		if offset, ok := offsets[at]; ok {
+func (tracker *offsetTracker) pendingOffset(key groupPartition) (int64, bool) {
+	for _, offsets := range tracker.pending {
+		if offset, ok := offsets[key]; ok {
 			return offset, true
 		}
 	}
@@ -194,19 +196,19 @@ func (l *ledger) pendingAt(at groupPartition) (int64, bool) {
 }
 
 // fetchedOffset is one partition of an OffsetFetch response.
-type answered struct {
-	at     groupPartition
+type fetchedOffset struct {
+	key    groupPartition
 	offset *int64
 	code   *int16
 }
 
-func (o answered) failed() bool { return *o.code != 0 }
+func (o fetchedOffset) failed() bool { return *o.code != 0 }
 
 // set sets the offset and clears the error code.
-func (o answered) say(offset int64) { *o.offset, *o.code = offset, 0 }
+func (o fetchedOffset) set(offset int64) { *o.offset, *o.code = offset, 0 }
 
 // eachOffset calls fn for every partition of an OffsetFetch response.
-func eachOffset(c *Call, do func(answered)) {
+func eachOffset(c *Call, fn func(fetchedOffset)) {
 	resp, ok := c.Response.(*kmsg.OffsetFetchResponse)
 	if !ok {
 		return
@@ -215,7 +217,7 @@ func eachOffset(c *Call, do func(answered)) {
 		t := &resp.Topics[i]
 		for k := range t.Partitions {
 			p := &t.Partitions[k]
-			do(answered{groupPartition{c.Request.(*kmsg.OffsetFetchRequest).Group, t.Topic, p.Partition}, &p.Offset, &p.ErrorCode})
+			fn(fetchedOffset{groupPartition{c.Request.(*kmsg.OffsetFetchRequest).Group, t.Topic, p.Partition}, &p.Offset, &p.ErrorCode})
 		}
 	}
 	for g := range resp.Groups {
@@ -223,27 +225,27 @@ func eachOffset(c *Call, do func(answered)) {
 			t := &resp.Groups[g].Topics[i]
 			for k := range t.Partitions {
 				p := &t.Partitions[k]
-				do(answered{groupPartition{resp.Groups[g].Group, t.Topic, p.Partition}, &p.Offset, &p.ErrorCode})
+				fn(fetchedOffset{groupPartition{resp.Groups[g].Group, t.Topic, p.Partition}, &p.Offset, &p.ErrorCode})
 			}
 		}
 	}
 }
 
 // spreadUnstable returns UNSTABLE_OFFSET_COMMIT for all partitions if any has it.
-func groupsUnstable() Damage {
+func spreadUnstable() Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.OffsetFetch}, Response: func(c *Call) {
 		unstable := false
-		eachOffset(c, func(o answered) { unstable = unstable || *o.code == kerr.UnstableOffsetCommit.Code })
-		eachOffset(c, func(o answered) {
+		eachOffset(c, func(o fetchedOffset) { unstable = unstable || *o.code == kerr.UnstableOffsetCommit.Code })
+		eachOffset(c, func(o fetchedOffset) {
 			if unstable {
-				*o.offset, *o.code = none, kerr.UnstableOffsetCommit.Code
+				*o.offset, *o.code = noOffset, kerr.UnstableOffsetCommit.Code
 			}
 		})
 	}}
 }
 
 // ignoreMembership clears group membership errors in TxnOffsetCommit responses.
-func anybodyCommits() Damage {
+func ignoreMembership() Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, Response: func(c *Call) {
 		topics := c.Response.(*kmsg.TxnOffsetCommitResponse).Topics
 		for i := range topics {

@@ -49,10 +49,10 @@ type Call struct {
 
 // Proxy is a fault-injecting Kafka proxy.
 type Proxy struct {
-	damage   Damage
+	fault    Damage
 	upstream *kgo.Client
 
-	turn sync.Mutex // serializes the fault's callbacks
+	faultMu sync.Mutex // serializes the fault's callbacks
 
 	mu        sync.Mutex
 	listeners map[int32]net.Listener
@@ -63,13 +63,13 @@ type Proxy struct {
 }
 
 // New starts a proxy for the cluster at seeds. The caller must close it.
-func New(ctx context.Context, seeds []string, damage Damage) (*Proxy, error) {
+func New(ctx context.Context, seeds []string, fault Damage) (*Proxy, error) {
 	upstream, err := kgo.NewClient(kgo.SeedBrokers(seeds...))
 	if err != nil {
 		return nil, err
 	}
 	p := &Proxy{
-		damage: damage, upstream: upstream,
+		fault: fault, upstream: upstream,
 		listeners: map[int32]net.Listener{}, addresses: map[int32]string{}, open: map[net.Conn]bool{},
 	}
 	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, upstream)
@@ -78,7 +78,7 @@ func New(ctx context.Context, seeds []string, damage Damage) (*Proxy, error) {
 		return nil, err
 	}
 	for _, b := range resp.Brokers {
-		if _, err := p.address(b.NodeID, b.Host, b.Port); err != nil {
+		if _, err := p.listenFor(b.NodeID, b.Host, b.Port); err != nil {
 			p.Close()
 			return nil, err
 		}
@@ -114,7 +114,7 @@ func (p *Proxy) Close() {
 
 // listenFor records a broker's real address and returns its proxy address,
 // starting a listener if needed.
-func (p *Proxy) address(broker int32, host string, port int32) (net.Addr, error) {
+func (p *Proxy) listenFor(broker int32, host string, port int32) (net.Addr, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.addresses[broker] = net.JoinHostPort(host, strconv.Itoa(int(port)))
@@ -147,9 +147,9 @@ func (p *Proxy) accept(broker int32, l net.Listener) {
 			_ = client.Close()
 			continue
 		}
-		link := &link{proxy: p, broker: broker, client: client, server: server, waiting: make(chan *Call, 1024)}
-		p.running.Go(link.requests)
-		p.running.Go(link.responses)
+		conn := &proxyConn{proxy: p, broker: broker, client: client, server: server, inFlight: make(chan *Call, 1024)}
+		p.running.Go(conn.relayRequests)
+		p.running.Go(conn.relayResponses)
 	}
 }
 

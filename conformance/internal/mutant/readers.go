@@ -10,34 +10,34 @@ import (
 
 // consumerMutants simulate consumer bugs. The checker bypasses the proxy and
 // sees a correct cluster, so it attributes the wrong records to the consumer.
-var readers = []Mutant{
+var consumerMutants = []Mutant{
 	{
 		Number: 201, Name: "consumer ignores aborted transactions", Kills: []string{"C-01", "C-03", "C-05", "C-06", "C-08"}, Readers: true,
-		Make: func() Damage { return onCommitted(func(f fetched) { f.AbortedTransactions = nil }) },
+		Make: func() Damage { return onCommitted(func(f fetchPartition) { f.AbortedTransactions = nil }) },
 	},
 	{
 		Number: 202, Name: "consumer skips a data batch after the first batch", Kills: []string{"C-01", "C-02", "C-03"}, Readers: true,
 		Make: func() Damage {
-			return onFetch(func(f fetched) {
-				f.withoutBatch(func(b, before *model.Batch) bool { return before != nil && !b.Control() })
+			return onFetch(func(f fetchPartition) {
+				f.removeFirstBatch(func(b, prev *model.Batch) bool { return prev != nil && !b.Control() })
 			})
 		},
 	},
 	{
 		Number: 203, Name: "consumer skips the batch that contains the start offset", Kills: []string{"C-03"}, Readers: true,
 		Make: func() Damage {
-			return onFetch(func(f fetched) {
-				f.withoutBatch(func(b, _ *model.Batch) bool { return b.Base < f.fetchOffset && b.Last > f.fetchOffset })
+			return onFetch(func(f fetchPartition) {
+				f.removeFirstBatch(func(b, _ *model.Batch) bool { return b.Base < f.fetchOffset && b.Last > f.fetchOffset })
 			})
 		},
 	},
 	{
 		Number: 204, Name: "consumer starting at a marker skips the next data batch", Kills: []string{"C-05"}, Readers: true,
 		Make: func() Damage {
-			return onFetch(func(f fetched) {
+			return onFetch(func(f fetchPartition) {
 				atMarker := false
-				f.withoutBatch(func(b, before *model.Batch) bool {
-					atMarker = atMarker || before == nil && b.Control()
+				f.removeFirstBatch(func(b, prev *model.Batch) bool {
+					atMarker = atMarker || prev == nil && b.Control()
 					return atMarker && !b.Control()
 				})
 			})
@@ -46,10 +46,10 @@ var readers = []Mutant{
 	{
 		Number: 205, Name: "consumer uses the previous response's aborted transactions", Kills: []string{"C-08"}, Readers: true,
 		Make: func() Damage {
-			before := map[model.Partition][]kmsg.FetchResponseTopicPartitionAbortedTransaction{}
-			return onCommitted(func(f fetched) {
+			prev := map[model.Partition][]kmsg.FetchResponseTopicPartitionAbortedTransaction{}
+			return onCommitted(func(f fetchPartition) {
 				if len(f.RecordBatches) > 0 {
-					f.AbortedTransactions, before[f.partition] = before[f.partition], f.AbortedTransactions
+					f.AbortedTransactions, prev[f.partition] = prev[f.partition], f.AbortedTransactions
 				}
 			})
 		},
@@ -65,20 +65,20 @@ var readers = []Mutant{
 	},
 	{
 		Number: 207, Name: "consumer uses the high watermark as the LSO", Kills: []string{"C-04"}, Readers: true, Slow: 0.2,
-		Make: func() Damage { return onCommitted(func(f fetched) { f.LastStableOffset = f.HighWatermark }) },
+		Make: func() Damage { return onCommitted(func(f fetchPartition) { f.LastStableOffset = f.HighWatermark }) },
 	},
 }
 
 // removeFirstBatch removes the first matching batch. prev is the batch before b,
 // or nil.
-func (f fetched) withoutBatch(pick func(b, before *model.Batch) bool) {
+func (f fetchPartition) removeFirstBatch(match func(b, prev *model.Batch) bool) {
 	batches := f.batches()
-	var before *model.Batch
+	var prev *model.Batch
 	for i := range batches {
-		if pick(&batches[i], before) {
-			f.put(slices.Delete(batches, i, i+1))
+		if match(&batches[i], prev) {
+			f.setBatches(slices.Delete(batches, i, i+1))
 			return
 		}
-		before = &batches[i]
+		prev = &batches[i]
 	}
 }

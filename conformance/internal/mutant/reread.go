@@ -8,13 +8,13 @@ import (
 
 // onCommittedCall is like onCommitted but also passes the Call, so that the
 // fault can send extra requests.
-func onCommittedCall(damage func(*Call, fetched)) Damage {
+func onCommittedCall(mutate func(*Call, fetchPartition)) Damage {
 	return Damage{
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Response: func(c *Call) {
-			eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetched) {
-				if f.committed {
-					damage(c, f)
+			eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
+				if f.readCommitted {
+					mutate(c, f)
 				}
 			})
 		},
@@ -23,7 +23,7 @@ func onCommittedCall(damage func(*Call, fetched)) Damage {
 
 // upstreamPartition reads a partition directly from the broker. It identifies
 // the topic by name, or by ID in Fetch v13 and later.
-type source struct {
+type upstreamPartition struct {
 	call    *Call
 	topic   string
 	topicID [16]byte
@@ -32,12 +32,12 @@ type source struct {
 }
 
 // upstreamByName uses Fetch v12, the last version with topic names.
-func byName(c *Call, topic string, index int32) source {
-	return source{call: c, topic: topic, index: index, version: 12}
+func upstreamByName(c *Call, topic string, index int32) upstreamPartition {
+	return upstreamPartition{call: c, topic: topic, index: index, version: 12}
 }
 
-func sourceOf(c *Call, f fetched) source {
-	s := source{call: c, topic: f.partition.Topic, index: f.partition.Index, version: f.version}
+func upstreamOf(c *Call, f fetchPartition) upstreamPartition {
+	s := upstreamPartition{call: c, topic: f.partition.Topic, index: f.partition.Index, version: f.version}
 	if f.version >= 13 {
 		s.topic = ""
 		copy(s.topicID[:], f.partition.Topic)
@@ -47,16 +47,16 @@ func sourceOf(c *Call, f fetched) source {
 
 // cappedFetch limits the Fetch version, which determines whether the topic is
 // identified by name or by ID.
-type pinned struct {
+type cappedFetch struct {
 	*kmsg.FetchRequest
-	newest int16
+	maxVersion int16
 }
 
 // MaxVersion returns the highest version that kgo may use.
-func (p pinned) MaxVersion() int16 { return p.newest }
+func (p cappedFetch) MaxVersion() int16 { return p.maxVersion }
 
 // read fetches the partition at offset. It returns nil if the request fails.
-func (s source) read(isolation int8, offset int64) *kmsg.FetchResponseTopicPartition {
+func (s upstreamPartition) read(isolation int8, offset int64) *kmsg.FetchResponseTopicPartition {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis, req.MinBytes, req.MaxBytes, req.IsolationLevel, req.SessionEpoch = 1, 1, 50<<20, isolation, -1
 	partition := kmsg.NewFetchRequestTopicPartition()
@@ -66,7 +66,7 @@ func (s source) read(isolation int8, offset int64) *kmsg.FetchResponseTopicParti
 	topic.Topic, topic.TopicID = s.topic, s.topicID
 	topic.Partitions = append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
-	resp, ok := s.call.Forward(pinned{req, s.version}).(*kmsg.FetchResponse)
+	resp, ok := s.call.Forward(cappedFetch{req, s.version}).(*kmsg.FetchResponse)
 	if !ok || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return nil
 	}
@@ -74,7 +74,7 @@ func (s source) read(isolation int8, offset int64) *kmsg.FetchResponseTopicParti
 }
 
 // batches reads [from, to) at read_uncommitted.
-func (s source) batches(from, to int64) []model.Batch {
+func (s upstreamPartition) batches(from, to int64) []model.Batch {
 	var out []model.Batch
 	for from < to {
 		got := s.read(model.ReadUncommitted, from)
@@ -96,7 +96,7 @@ func (s source) batches(from, to int64) []model.Batch {
 }
 
 // log reads [0, end) at read_uncommitted.
-func (s source) log(end int64) *model.Log {
+func (s upstreamPartition) log(end int64) *model.Log {
 	p := model.Partition{Topic: s.topic, Index: s.index}
 	if s.topic == "" {
 		p.Topic = string(s.topicID[:])
@@ -106,7 +106,7 @@ func (s source) log(end int64) *model.Log {
 
 // listedOffset is one partition of a ListOffsets response, with its request
 // parameters.
-type listed struct {
+type listedOffset struct {
 	*kmsg.ListOffsetsResponseTopicPartition
 	topic     string
 	timestamp int64
@@ -114,7 +114,7 @@ type listed struct {
 
 // eachListedOffset calls fn for every error-free partition of a read_committed
 // ListOffsets response.
-func eachListed(c *Call, do func(listed)) {
+func eachListedOffset(c *Call, fn func(listedOffset)) {
 	req, resp := c.Request.(*kmsg.ListOffsetsRequest), c.Response.(*kmsg.ListOffsetsResponse)
 	if req.IsolationLevel != model.ReadCommitted {
 		return
@@ -122,10 +122,10 @@ func eachListed(c *Call, do func(listed)) {
 	for i := range resp.Topics {
 		for k := range resp.Topics[i].Partitions {
 			p := &resp.Topics[i].Partitions[k]
-			for _, asked := range req.Topics {
-				for _, ap := range asked.Partitions {
-					if p.ErrorCode == 0 && asked.Topic == resp.Topics[i].Topic && ap.Partition == p.Partition {
-						do(listed{p, asked.Topic, ap.Timestamp})
+			for _, reqTopic := range req.Topics {
+				for _, reqPartition := range reqTopic.Partitions {
+					if p.ErrorCode == 0 && reqTopic.Topic == resp.Topics[i].Topic && reqPartition.Partition == p.Partition {
+						fn(listedOffset{p, reqTopic.Topic, reqPartition.Timestamp})
 					}
 				}
 			}

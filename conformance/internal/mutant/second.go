@@ -12,37 +12,37 @@ import (
 
 // txnV2Mutants break KIP-890, which rejects late requests and lets Produce add
 // partitions to a transaction.
-var second = slices.Concat(secondEnds, secondWrites)
+var txnV2Mutants = slices.Concat(txnV2EndMutants, txnV2ProduceMutants)
 
-var secondEnds = []Mutant{
-	{Number: 230, Name: "EndTxn accepts any epoch", Kills: []string{"V-03", "V-08"}, Second: true, Make: func() Damage { return anyEpochEnds(0) }},
+var txnV2EndMutants = []Mutant{
+	{Number: 230, Name: "EndTxn accepts any epoch", Kills: []string{"V-03", "V-08"}, Second: true, Make: func() Damage { return applyStaleEndTxn(0) }},
 	{Number: 231, Name: "EndTxn with a stale epoch rejected but applied", Kills: []string{"V-03", "V-08"}, Second: true, Make: func() Damage {
-		return anyEpochEnds(kerr.ProducerFenced.Code)
+		return applyStaleEndTxn(kerr.ProducerFenced.Code)
 	}},
 	{Number: 232, Name: "EndTxn v5 returns the old epoch", Kills: []string{"V-04", "V-06"}, Second: true, Make: func() Damage {
-		return retold(func(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) { resp.ProducerEpoch = req.ProducerEpoch })
+		return onEndTxnV5(func(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) { resp.ProducerEpoch = req.ProducerEpoch })
 	}},
 	{Number: 233, Name: "EndTxn v5 returns an unassigned epoch", Kills: []string{"V-04", "V-06"}, Second: true, Make: func() Damage {
-		return retold(func(_ *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) { resp.ProducerEpoch++ })
+		return onEndTxnV5(func(_ *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) { resp.ProducerEpoch++ })
 	}},
-	{Number: 234, Name: "EndTxn up to v4 fences its own producer", Kills: []string{"V-09"}, Make: fencedByItself},
+	{Number: 234, Name: "EndTxn up to v4 fences its own producer", Kills: []string{"V-09"}, Make: fenceAfterEndTxn},
 }
 
 // applyStaleEndTxn lets an EndTxn with a stale epoch end the current
 // transaction, and responds with the given error code.
-func anyEpochEnds(code int16) Damage {
-	owners, late := newest{}, map[kmsg.Request]bool{}
+func applyStaleEndTxn(code int16) Damage {
+	owners, late := currentProducers{}, map[kmsg.Request]bool{}
 	return Damage{
 		Keys: []kmsg.Key{kmsg.InitProducerID, kmsg.EndTxn},
 		Request: func(c *Call) {
-			named(c.Request, func(name *string, who *identity) {
-				if owners.zombie(*name, *who) {
-					*who, late[c.Request] = owners[*name], true
+			visitProducer(c.Request, func(txnID *string, producer *producerIDAndEpoch) {
+				if owners.isFenced(*txnID, *producer) {
+					*producer, late[c.Request] = owners[*txnID], true
 				}
 			})
 		},
 		Response: func(c *Call) {
-			owners.learn(c)
+			owners.observe(c)
 			if resp, ok := c.Response.(*kmsg.EndTxnResponse); ok && late[c.Request] && resp.ErrorCode == 0 {
 				resp.ErrorCode = code
 			}
@@ -51,7 +51,7 @@ func anyEpochEnds(code int16) Damage {
 }
 
 // onEndTxnV5 mutates successful EndTxn responses of v5 and later.
-func retold(change func(*kmsg.EndTxnRequest, *kmsg.EndTxnResponse)) Damage {
+func onEndTxnV5(change func(*kmsg.EndTxnRequest, *kmsg.EndTxnResponse)) Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
 		if resp := c.Response.(*kmsg.EndTxnResponse); resp.ErrorCode == 0 && resp.Version >= 5 {
 			change(c.Request.(*kmsg.EndTxnRequest), resp)
@@ -61,13 +61,13 @@ func retold(change func(*kmsg.EndTxnRequest, *kmsg.EndTxnResponse)) Damage {
 
 // fenceAfterEndTxn bumps the epoch after EndTxn v4 and earlier, whose responses
 // cannot carry the new epoch.
-func fencedByItself() Damage {
+func fenceAfterEndTxn() Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
 		if resp := c.Response.(*kmsg.EndTxnResponse); resp.ErrorCode != 0 || resp.Version >= 5 {
 			return
 		}
 		for range 100 { // the markers may not be written yet
-			if takeOver(c, c.Request.(*kmsg.EndTxnRequest).TransactionalID) {
+			if fence(c, c.Request.(*kmsg.EndTxnRequest).TransactionalID) {
 				return
 			}
 			time.Sleep(10 * time.Millisecond)
@@ -75,31 +75,31 @@ func fencedByItself() Damage {
 	}}
 }
 
-var secondWrites = []Mutant{
-	{Number: 235, Name: "write outside its transaction accepted as non-transactional", Kills: []string{"V-01", "V-02"}, Make: plainOutOfPlace},
+var txnV2ProduceMutants = []Mutant{
+	{Number: 235, Name: "write outside its transaction accepted as non-transactional", Kills: []string{"V-01", "V-02"}, Make: acceptStrayWrites},
 	{Number: 236, Name: "only the first of several writes adds its partition", Kills: []string{"V-05"}, Second: true, Make: func() Damage {
 		return Damage{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *Call) {
 			req := c.Request.(*kmsg.ProduceRequest)
-			eachSent(req, func(s sent) {
+			eachProduced(req, func(s producedBatch) {
 				if req.Version >= 12 && s.transactional() && s.partition.Index > 0 {
-					s.asNobody()
+					s.clearProducer()
 					req.TransactionID = nil
 				}
 			})
 		}}
 	}},
-	{Number: 237, Name: "no marker in an implicitly added partition", Kills: []string{"V-05"}, Slow: hasty, Second: true, Make: func() Damage {
-		return unmarked(model.CommitMarker, model.AbortMarker)
+	{Number: 237, Name: "no marker in an implicitly added partition", Kills: []string{"V-05"}, Slow: markerTimeoutScale, Second: true, Make: func() Damage {
+		return dropMarkers(model.CommitMarker, model.AbortMarker)
 	}},
-	{Number: 238, Name: "Produce v12 requires AddPartitionsToTxn", Kills: []string{"V-05"}, Second: true, Make: onlyAdded},
-	{Number: 239, Name: "unknown producer ID returned after epoch exhaustion", Kills: []string{"V-07"}, Make: unknownSuccessor},
+	{Number: 238, Name: "Produce v12 requires AddPartitionsToTxn", Kills: []string{"V-05"}, Second: true, Make: requireAddPartitions},
+	{Number: 239, Name: "unknown producer ID returned after epoch exhaustion", Kills: []string{"V-07"}, Make: unknownProducerID},
 }
 
 // addedPartitions tracks the partitions added by AddPartitionsToTxn to the open
 // transaction of each transactional ID.
-type membership map[string]map[model.Partition]bool
+type addedPartitions map[string]map[model.Partition]bool
 
-func (m membership) learn(req kmsg.Request) {
+func (m addedPartitions) observe(req kmsg.Request) {
 	switch r := req.(type) {
 	case *kmsg.AddPartitionsToTxnRequest:
 		if m[r.TransactionalID] == nil {
@@ -118,48 +118,48 @@ func (m membership) learn(req kmsg.Request) {
 // acceptStrayWrites makes batches non-transactional if the broker would reject
 // them: those with a stale epoch and, before Produce v12, those for a partition
 // that was not added.
-func plainOutOfPlace() Damage {
-	inside, owners := membership{}, newest{}
+func acceptStrayWrites() Damage {
+	added, owners := addedPartitions{}, currentProducers{}
 	return Damage{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
-			inside.learn(c.Request)
+			added.observe(c.Request)
 			req, ok := c.Request.(*kmsg.ProduceRequest)
 			if !ok || req.TransactionID == nil {
 				return
 			}
-			name := *req.TransactionID
-			eachSent(req, func(s sent) {
-				if req.Version < 12 && !inside[name][s.partition] || owners.zombie(name, s.producer()) {
-					s.asNobody()
+			txnID := *req.TransactionID
+			eachProduced(req, func(s producedBatch) {
+				if req.Version < 12 && !added[txnID][s.partition] || owners.isFenced(txnID, s.producer()) {
+					s.clearProducer()
 					req.TransactionID = nil
 				}
 			})
 		},
-		Response: func(c *Call) { owners.learn(c) },
+		Response: func(c *Call) { owners.observe(c) },
 	}
 }
 
 // requireAddPartitions rejects transactional writes to partitions that were not
 // added explicitly, at every Produce version.
-func onlyAdded() Damage {
-	inside := membership{}
+func requireAddPartitions() Damage {
+	added := addedPartitions{}
 	return Damage{Keys: transactionKeys, Request: func(c *Call) {
-		inside.learn(c.Request)
+		added.observe(c.Request)
 		req, ok := c.Request.(*kmsg.ProduceRequest)
 		if !ok || req.TransactionID == nil {
 			return
 		}
-		eachSent(req, func(s sent) {
-			if !inside[*req.TransactionID][s.partition] {
-				c.Response = refusedWrite(req, s.partition, kerr.InvalidTxnState.Code)
+		eachProduced(req, func(s producedBatch) {
+			if !added[*req.TransactionID][s.partition] {
+				c.Response = produceError(req, s.partition, kerr.InvalidTxnState.Code)
 			}
 		})
 	}}
 }
 
 // produceError builds a Produce response with an error for one partition.
-func refusedWrite(req *kmsg.ProduceRequest, to model.Partition, code int16) *kmsg.ProduceResponse {
+func produceError(req *kmsg.ProduceRequest, to model.Partition, code int16) *kmsg.ProduceResponse {
 	p := kmsg.NewProduceResponseTopicPartition()
 	p.Partition, p.ErrorCode, p.BaseOffset = to.Index, code, -1
 	topic := kmsg.NewProduceResponseTopic()
@@ -172,14 +172,14 @@ func refusedWrite(req *kmsg.ProduceRequest, to model.Partition, code int16) *kms
 
 // unknownProducerID simulates epoch exhaustion after three InitProducerId
 // requests and then returns a producer ID that the broker does not know.
-func unknownSuccessor() Damage {
-	asked := map[string]int{}
+func unknownProducerID() Damage {
+	inits := map[string]int{}
 	return Damage{Keys: []kmsg.Key{kmsg.InitProducerID}, Response: func(c *Call) {
 		req, resp := c.Request.(*kmsg.InitProducerIDRequest), c.Response.(*kmsg.InitProducerIDResponse)
 		if resp.ErrorCode != 0 || req.TransactionalID == nil {
 			return
 		}
-		if asked[*req.TransactionalID]++; asked[*req.TransactionalID] > 3 {
+		if inits[*req.TransactionalID]++; inits[*req.TransactionalID] > 3 {
 			resp.ProducerID, resp.ProducerEpoch = resp.ProducerID+1<<40, 0
 		}
 	}}

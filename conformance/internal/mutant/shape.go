@@ -8,15 +8,15 @@ import (
 )
 
 // protocolMutants break basic rules of Fetch and Produce responses.
-var shape = []Mutant{
+var protocolMutants = []Mutant{
 	{
 		Number: 8, Name: "aborted transactions listed at read_uncommitted", Kills: []string{"P-02"},
 		Make: func() Damage {
-			return onFetch(func(f fetched) {
-				if f.committed {
+			return onFetch(func(f fetchPartition) {
+				if f.readCommitted {
 					return
 				}
-				for _, e := range needed(f) {
+				for _, e := range abortedIn(f) {
 					f.AbortedTransactions = append(f.AbortedTransactions, entry(e))
 				}
 			})
@@ -25,9 +25,9 @@ var shape = []Mutant{
 	{
 		Number: 15, Name: "first batch dropped if it starts before the fetch offset", Kills: []string{"P-04"},
 		Make: func() Damage {
-			return onFetch(func(f fetched) {
+			return onFetch(func(f fetchPartition) {
 				if batches := f.batches(); len(batches) > 0 && batches[0].Base < f.fetchOffset {
-					f.put(batches[1:])
+					f.setBatches(batches[1:])
 				}
 			})
 		},
@@ -50,7 +50,7 @@ var shape = []Mutant{
 	{
 		Number: 39, Name: "OFFSET_OUT_OF_RANGE between the LSO and the high watermark", Kills: []string{"P-05"},
 		Make: func() Damage {
-			return onCommitted(func(f fetched) {
+			return onCommitted(func(f fetchPartition) {
 				if f.LastStableOffset < f.fetchOffset && f.fetchOffset <= f.HighWatermark {
 					f.ErrorCode, f.RecordBatches = kerr.OffsetOutOfRange.Code, nil
 				}
@@ -60,7 +60,7 @@ var shape = []Mutant{
 	{
 		Number: 40, Name: "no aborted transactions with topic IDs", Kills: []string{"P-06"},
 		Make: func() Damage {
-			return onCommitted(func(f fetched) {
+			return onCommitted(func(f fetchPartition) {
 				if f.version >= 13 {
 					f.AbortedTransactions = nil
 				}
@@ -69,12 +69,12 @@ var shape = []Mutant{
 	},
 	{
 		Number: 42, Name: "aborted transactions of two partitions swapped", Kills: []string{"P-08"},
-		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: swapLists} },
+		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: swapAbortedLists} },
 	},
 	{
 		Number: 101, Name: "only transactions whose marker is in the response are listed", Kills: []string{"P-09"},
 		Make: func() Damage {
-			return onCommitted(func(f fetched) {
+			return onCommitted(func(f fetchPartition) {
 				ended := map[int64]bool{}
 				for _, b := range f.batches() {
 					ended[b.ProducerID] = ended[b.ProducerID] || b.Kind == model.AbortMarker
@@ -91,12 +91,12 @@ var shape = []Mutant{
 	},
 	{
 		Number: 107, Name: "no error for an out-of-range offset", Kills: []string{"P-05"},
-		Make: toleratedOffsets,
+		Make: hideOutOfRange,
 	},
 	{
 		Number: 111, Name: "null instead of empty aborted transactions", Kills: []string{"P-03"},
 		Make: func() Damage {
-			return onCommitted(func(f fetched) {
+			return onCommitted(func(f fetchPartition) {
 				if len(f.AbortedTransactions) == 0 {
 					f.AbortedTransactions = nil
 				}
@@ -107,7 +107,7 @@ var shape = []Mutant{
 
 // abortedIn returns the aborted transactions that have both data and a marker in
 // f.
-func needed(f fetched) []model.Entry {
+func abortedIn(f fetchPartition) []model.Entry {
 	batches := f.batches()
 	if len(batches) == 0 {
 		return nil
@@ -124,7 +124,7 @@ func entry(e model.Entry) kmsg.FetchResponseTopicPartitionAbortedTransaction {
 
 // swapAbortedLists swaps the aborted transactions of each topic's first and last
 // partition.
-func swapLists(c *Call) {
+func swapAbortedLists(c *Call) {
 	if c.Request.(*kmsg.FetchRequest).IsolationLevel != model.ReadCommitted {
 		return
 	}
@@ -139,10 +139,10 @@ func swapLists(c *Call) {
 
 // hideOutOfRange replaces OFFSET_OUT_OF_RANGE with an empty response that has
 // the last known log start offset, LSO and high watermark.
-func toleratedOffsets() Damage {
+func hideOutOfRange() Damage {
 	type bounds struct{ start, stable, high int64 }
 	last := map[model.Partition]bounds{}
-	healthy := onFetch(func(f fetched) {
+	healthy := onFetch(func(f fetchPartition) {
 		last[f.partition] = bounds{f.LogStartOffset, f.LastStableOffset, f.HighWatermark}
 	})
 	return Damage{Keys: healthy.Keys, Response: func(c *Call) {
@@ -152,7 +152,7 @@ func toleratedOffsets() Damage {
 			for k := range resp.Topics[i].Partitions {
 				p := &resp.Topics[i].Partitions[k]
 				if p.ErrorCode == kerr.OffsetOutOfRange.Code {
-					b := last[rememberedAs(&resp.Topics[i], p.Partition)]
+					b := last[partitionKey(&resp.Topics[i], p.Partition)]
 					p.ErrorCode, p.LogStartOffset, p.LastStableOffset, p.HighWatermark = 0, b.start, b.stable, b.high
 				}
 			}
@@ -162,7 +162,7 @@ func toleratedOffsets() Damage {
 
 // partitionKey identifies a partition by topic name, or by topic ID in v13 and
 // later.
-func rememberedAs(topic *kmsg.FetchResponseTopic, partition int32) model.Partition {
+func partitionKey(topic *kmsg.FetchResponseTopic, partition int32) model.Partition {
 	if topic.Topic == "" {
 		return model.Partition{Topic: string(topic.TopicID[:]), Index: partition}
 	}

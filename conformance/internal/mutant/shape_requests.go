@@ -8,11 +8,11 @@ import (
 
 // requestMutants misbehave for certain request versions, limits or fetch
 // sessions.
-var shapeOfRequests = []Mutant{
+var requestMutants = []Mutant{
 	{
 		Number: 41, Name: "incremental responses omit the partition", Kills: []string{"P-07"},
 		Make: func() Damage {
-			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if incremental(req) {
 					resp.Topics = nil
 				}
@@ -22,10 +22,10 @@ var shapeOfRequests = []Mutant{
 	{
 		Number: 102, Name: "no data if the first batch exceeds PartitionMaxBytes", Kills: []string{"P-13", "P-09"},
 		Make: func() Damage {
-			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-				eachFetched(req, resp, func(f fetched) {
+			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+				eachFetched(req, resp, func(f fetchPartition) {
 					batches := f.batches()
-					if f.fetchOffset > 0 && len(batches) > 0 && len(batches[0].Raw) > int(limitOf(req, f.partition)) {
+					if f.fetchOffset > 0 && len(batches) > 0 && len(batches[0].Raw) > int(partitionMaxBytes(req, f.partition)) {
 						f.RecordBatches = nil
 					}
 				})
@@ -35,7 +35,7 @@ var shapeOfRequests = []Mutant{
 	{
 		Number: 106, Name: "no topics in the response if MaxWaitMillis is 0", Kills: []string{"P-15"},
 		Make: func() Damage {
-			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if req.MaxWaitMillis == 0 {
 					resp.Topics = nil
 				}
@@ -45,9 +45,9 @@ var shapeOfRequests = []Mutant{
 	{
 		Number: 108, Name: "incremental responses omit aborted transactions", Kills: []string{"P-07"},
 		Make: func() Damage {
-			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if incremental(req) {
-					eachFetched(req, resp, func(f fetched) { f.AbortedTransactions = nil })
+					eachFetched(req, resp, func(f fetchPartition) { f.AbortedTransactions = nil })
 				}
 			})
 		},
@@ -75,13 +75,13 @@ var shapeOfRequests = []Mutant{
 	{
 		Number: 112, Name: "incremental responses lose the first of several batches", Kills: []string{"P-07"},
 		Make: func() Damage {
-			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if !incremental(req) {
 					return
 				}
-				eachFetched(req, resp, func(f fetched) {
+				eachFetched(req, resp, func(f fetchPartition) {
 					if batches := f.batches(); len(batches) > 1 {
-						f.put(batches[1:])
+						f.setBatches(batches[1:])
 					}
 				})
 			})
@@ -90,9 +90,9 @@ var shapeOfRequests = []Mutant{
 	{
 		Number: 113, Name: "first batch truncated at PartitionMaxBytes", Kills: []string{"P-13", "P-09"},
 		Make: func() Damage {
-			return onFetches(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-				eachFetched(req, resp, func(f fetched) {
-					if limit := int(limitOf(req, f.partition)); f.fetchOffset >= 0 && len(f.RecordBatches) > limit {
+			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+				eachFetched(req, resp, func(f fetchPartition) {
+					if limit := int(partitionMaxBytes(req, f.partition)); f.fetchOffset >= 0 && len(f.RecordBatches) > limit {
 						f.RecordBatches = f.RecordBatches[:limit]
 					}
 				})
@@ -102,9 +102,9 @@ var shapeOfRequests = []Mutant{
 }
 
 // onFetchResponse mutates whole Fetch responses.
-func onFetches(damage func(*kmsg.FetchRequest, *kmsg.FetchResponse)) Damage {
+func onFetchResponse(mutate func(*kmsg.FetchRequest, *kmsg.FetchResponse)) Damage {
 	return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *Call) {
-		damage(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse))
+		mutate(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse))
 	}}
 }
 
@@ -112,11 +112,11 @@ func onFetches(damage func(*kmsg.FetchRequest, *kmsg.FetchResponse)) Damage {
 func incremental(req *kmsg.FetchRequest) bool { return req.SessionID != 0 && req.SessionEpoch > 0 }
 
 // partitionMaxBytes returns the request's size limit for p, or 0 if p is absent.
-func limitOf(req *kmsg.FetchRequest, p model.Partition) int32 {
+func partitionMaxBytes(req *kmsg.FetchRequest, p model.Partition) int32 {
 	for _, topic := range req.Topics {
-		for _, asked := range topic.Partitions {
-			if asked.Partition == p.Index && (topic.Topic == p.Topic || string(topic.TopicID[:]) == p.Topic) {
-				return asked.PartitionMaxBytes
+		for _, reqPartition := range topic.Partitions {
+			if reqPartition.Partition == p.Index && (topic.Topic == p.Topic || string(topic.TopicID[:]) == p.Topic) {
+				return reqPartition.PartitionMaxBytes
 			}
 		}
 	}

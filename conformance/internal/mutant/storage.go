@@ -10,12 +10,12 @@ import (
 )
 
 // storageMutants mishandle log segments, deletion and compaction.
-var storage = slices.Concat([]Mutant{
+var storageMutants = slices.Concat([]Mutant{
 	{
 		Number: 240, Name: "partly deleted aborted transaction is not listed", Kills: []string{"S-05"},
 		Make: func() Damage {
-			return onCommitted(func(f fetched) {
-				f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e listedEntry) bool {
+			return onCommitted(func(f fetchPartition) {
+				f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e abortedTxn) bool {
 					return e.FirstOffset < f.LogStartOffset
 				})
 			})
@@ -24,7 +24,7 @@ var storage = slices.Concat([]Mutant{
 	{
 		Number: 241, Name: "OFFSET_OUT_OF_RANGE after all records are deleted", Kills: []string{"S-07"},
 		Make: func() Damage {
-			return onFetch(func(f fetched) {
+			return onFetch(func(f fetchPartition) {
 				if f.LogStartOffset > 0 && f.LogStartOffset == f.HighWatermark {
 					f.ErrorCode = kerr.OffsetOutOfRange.Code
 				}
@@ -34,10 +34,10 @@ var storage = slices.Concat([]Mutant{
 	{
 		Number: 243, Name: "partly deleted open transaction does not hold back the LSO", Kills: []string{"S-06"},
 		Make: func() Damage {
-			return onCommittedCall(func(c *Call, f fetched) {
+			return onCommittedCall(func(c *Call, f fetchPartition) {
 				if f.LogStartOffset > 0 && f.LastStableOffset <= f.LogStartOffset {
 					f.LastStableOffset = f.HighWatermark
-					f.put(sourceOf(c, f).batches(f.fetchOffset, f.HighWatermark))
+					f.setBatches(upstreamOf(c, f).batches(f.fetchOffset, f.HighWatermark))
 				}
 			})
 		},
@@ -45,41 +45,45 @@ var storage = slices.Concat([]Mutant{
 	{
 		Number: 244, Name: "transactions whose marker is more than a segment away are not listed", Kills: []string{"S-01"},
 		Make: func() Damage {
-			return bySegments(func(f fetched, end int64, r *model.Run, l *model.Log) bool { return farther(l, end, r.Marker) })
+			return omitAborted(func(f fetchPartition, end int64, r *model.Run, l *model.Log) bool {
+				return exceedsSegment(l, end, r.Marker)
+			})
 		},
 	},
 	{
 		Number: 245, Name: "transactions that began more than a segment ago are not listed", Kills: []string{"S-02"},
 		Make: func() Damage {
-			return bySegments(func(f fetched, _ int64, r *model.Run, l *model.Log) bool { return farther(l, r.First, f.fetchOffset) })
+			return omitAborted(func(f fetchPartition, _ int64, r *model.Run, l *model.Log) bool {
+				return exceedsSegment(l, r.First, f.fetchOffset)
+			})
 		},
 	},
 	{
 		Number: 246, Name: "deleted topic's transaction holds back the recreated topic", Kills: []string{"S-09"}, Slow: 0.3,
-		Make: oldTopicPins,
+		Make: inheritLSO,
 	},
 	{
 		Number: 247, Name: "orphan marker ends every open transaction", Kills: []string{"S-09"},
 		Make: func() Damage {
-			return onCommittedCall(func(c *Call, f fetched) {
-				l := sourceOf(c, f).log(f.HighWatermark)
+			return onCommittedCall(func(c *Call, f fetchPartition) {
+				l := upstreamOf(c, f).log(f.HighWatermark)
 				for i := range l.Batches {
 					if b := &l.Batches[i]; (b.Kind == model.AbortMarker || b.Kind == model.CommitMarker) && l.Run(i) == nil {
 						f.LastStableOffset = f.HighWatermark
-						f.put(slices.DeleteFunc(l.Batches, func(b model.Batch) bool { return b.Last < f.fetchOffset }))
+						f.setBatches(slices.DeleteFunc(l.Batches, func(b model.Batch) bool { return b.Last < f.fetchOffset }))
 						return
 					}
 				}
 			})
 		},
 	},
-}, storageCleaned)
+}, compactionMutants)
 
 // segmentBytes is the segment size that the scenarios configure.
 const segmentBytes = 1 << 20
 
 // exceedsSegment reports whether the batches in [from, to) exceed segmentBytes.
-func farther(l *model.Log, from, to int64) bool {
+func exceedsSegment(l *model.Log, from, to int64) bool {
 	n := 0
 	for i := l.At(from); i < len(l.Batches) && l.Batches[i].Base < to; i++ {
 		n += len(l.Batches[i].Raw)
@@ -89,44 +93,44 @@ func farther(l *model.Log, from, to int64) bool {
 
 // omitAborted removes the aborted transactions that omit selects. end is the
 // offset after the last batch in the response.
-func bySegments(missing func(f fetched, end int64, r *model.Run, l *model.Log) bool) Damage {
-	return byLog(func(f fetched, batches []model.Batch, l *model.Log) {
+func omitAborted(omit func(f fetchPartition, end int64, r *model.Run, l *model.Log) bool) Damage {
+	return onCommittedWithLog(func(f fetchPartition, batches []model.Batch, l *model.Log) {
 		end := f.fetchOffset
 		if n := len(batches); n > 0 {
 			end = batches[n-1].Last + 1
 		}
-		f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e listedEntry) bool {
-			r := runOf(l, e)
-			return r != nil && missing(f, end, r, l)
+		f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e abortedTxn) bool {
+			r := txnOf(l, e)
+			return r != nil && omit(f, end, r, l)
 		})
 	})
 }
 
 // inheritLSO carries the LSO of a topic with an open transaction over to a
 // recreated topic with the same name.
-func oldTopicPins() Damage {
-	type pin struct {
+func inheritLSO() Damage {
+	type openTxn struct {
 		id    [16]byte
 		first int64
 	}
-	names, pins := map[[16]byte]string{}, map[string]pin{}
-	d := onCommitted(func(f fetched) {
+	names, openTxns := map[[16]byte]string{}, map[string]openTxn{}
+	fault := onCommitted(func(f fetchPartition) {
 		var id [16]byte
 		copy(id[:], f.partition.Topic)
 		name := names[id]
-		old, pinned := pins[name]
+		old, found := openTxns[name]
 		switch {
 		case f.version < 13 || name == "":
-		case pinned && old.id != id:
+		case found && old.id != id:
 			f.LastStableOffset = min(f.LastStableOffset, old.first)
-			f.without(func(b model.Batch) bool { return b.Last >= old.first })
+			f.removeBatches(func(b model.Batch) bool { return b.Last >= old.first })
 		case f.LastStableOffset < f.HighWatermark:
-			pins[name] = pin{id, f.LastStableOffset}
+			openTxns[name] = openTxn{id, f.LastStableOffset}
 		}
 	})
-	fetches := d.Response
-	d.Keys = append(d.Keys, kmsg.Metadata)
-	d.Response = func(c *Call) {
+	fetches := fault.Response
+	fault.Keys = append(fault.Keys, kmsg.Metadata)
+	fault.Response = func(c *Call) {
 		metadata, ok := c.Response.(*kmsg.MetadataResponse)
 		if !ok {
 			fetches(c)
@@ -138,5 +142,5 @@ func oldTopicPins() Damage {
 			}
 		}
 	}
-	return d
+	return fault
 }

@@ -8,20 +8,20 @@ import (
 )
 
 // compactionMutants misbehave once a partition has been compacted.
-var storageCleaned = []Mutant{
+var compactionMutants = []Mutant{
 	{
 		Number: 30, Name: "compaction lets an aborted value replace a committed value", Kills: []string{"S-03"},
-		Make: func() Damage { return onCleaned(takeBeforeAborted) },
+		Make: func() Damage { return onCompacted(dropOverwrittenByAbort) },
 	},
 	{
 		Number: 242, Name: "compaction proceeds past an open transaction", Kills: []string{"S-10"},
-		Make: func() Damage { return onCleaned(passOpen) },
+		Make: func() Damage { return onCompacted(compactPastLSO) },
 	},
 	{
 		Number: 248, Name: "compaction loses the aborted transaction index", Kills: []string{"S-03"},
 		Make: func() Damage {
-			return onCleaned(func(f fetched, _ []model.Batch, l *model.Log) {
-				if f.committed {
+			return onCompacted(func(f fetchPartition, _ []model.Batch, l *model.Log) {
+				if f.readCommitted {
 					f.restoreAborted(l)
 					f.AbortedTransactions = nil
 				}
@@ -30,43 +30,43 @@ var storageCleaned = []Mutant{
 	},
 	{
 		Number: 249, Name: "compaction removes abort markers before their records", Kills: []string{"S-04"},
-		Make: func() Damage { return onCleaned(takeMarkers) },
+		Make: func() Damage { return onCompacted(dropAbortMarkers) },
 	},
 }
 
 // onCompacted mutates responses for partitions that have been compacted. mutate
 // receives the log as it was before compaction.
-func onCleaned(damage func(fetched, []model.Batch, *model.Log)) Damage {
-	seen, cleaned := memory{}, map[model.Partition]bool{}
-	return onFetch(func(f fetched) {
+func onCompacted(mutate func(fetchPartition, []model.Batch, *model.Log)) Damage {
+	seen, compacted := firstSeenLogs{}, map[model.Partition]bool{}
+	return onFetch(func(f fetchPartition) {
 		batches := f.batches()
-		cleaned[f.partition] = cleaned[f.partition] || seen.lacks(f, batches)
-		seen.learn(f.partition, batches)
-		if cleaned[f.partition] && len(batches) > 0 {
-			damage(f, batches, seen.log(f.partition))
+		compacted[f.partition] = compacted[f.partition] || seen.recordsRemoved(f, batches)
+		seen.observe(f.partition, batches)
+		if compacted[f.partition] && len(batches) > 0 {
+			mutate(f, batches, seen.log(f.partition))
 		}
 	})
 }
 
 // recordsRemoved reports whether the response lacks records seen earlier.
-func (m memory) lacks(f fetched, batches []model.Batch) bool {
-	at := m[f.partition]
-	if at == nil || len(batches) == 0 {
+func (m firstSeenLogs) recordsRemoved(f fetchPartition, batches []model.Batch) bool {
+	seen := m[f.partition]
+	if seen == nil || len(batches) == 0 {
 		return false
 	}
-	there := map[int64]int32{} // record count by base offset
+	recordCount := map[int64]int32{} // record count by base offset
 	for _, b := range batches {
-		there[b.Base] = b.Count
+		recordCount[b.Base] = b.Count
 	}
 	end := batches[len(batches)-1].Last
-	return slices.ContainsFunc(at.batches, func(b model.Batch) bool {
-		return f.fetchOffset <= b.Base && b.Last <= end && there[b.Base] < b.Count
+	return slices.ContainsFunc(seen.batches, func(b model.Batch) bool {
+		return f.fetchOffset <= b.Base && b.Last <= end && recordCount[b.Base] < b.Count
 	})
 }
 
 // dropOverwrittenByAbort removes a committed batch if later aborted transactions
 // wrote all of its keys.
-func takeBeforeAborted(f fetched, batches []model.Batch, l *model.Log) {
+func dropOverwrittenByAbort(f fetchPartition, batches []model.Batch, l *model.Log) {
 	aborted := map[string]int64{} // latest aborted offset by key
 	for i := range l.Batches {
 		if l.Fate(i) == model.Aborted {
@@ -76,7 +76,7 @@ func takeBeforeAborted(f fetched, batches []model.Batch, l *model.Log) {
 			}
 		}
 	}
-	f.put(slices.DeleteFunc(batches, func(b model.Batch) bool {
+	f.setBatches(slices.DeleteFunc(batches, func(b model.Batch) bool {
 		at, ok := l.Find(b.Base)
 		records, _ := b.Records()
 		return ok && l.Fate(at) == model.Committed && len(records) > 0 && !slices.ContainsFunc(records, func(r model.Record) bool {
@@ -86,51 +86,51 @@ func takeBeforeAborted(f fetched, batches []model.Batch, l *model.Log) {
 }
 
 // compactPastLSO removes the first committed batch above the LSO.
-func passOpen(f fetched, batches []model.Batch, l *model.Log) {
+func compactPastLSO(f fetchPartition, batches []model.Batch, l *model.Log) {
 	lso := l.LSO()
 	at := slices.IndexFunc(batches, func(b model.Batch) bool {
 		i, ok := l.Find(b.Base)
 		return ok && b.Base >= lso && l.Fate(i) == model.Committed
 	})
 	if at >= 0 {
-		f.put(slices.Delete(batches, at, at+1))
+		f.setBatches(slices.Delete(batches, at, at+1))
 	}
 }
 
 // restoreAborted restores the aborted records that compaction removed and
 // returns their transactions.
-func (f fetched) restoreAborted(l *model.Log) (restored []*model.Run) {
+func (f fetchPartition) restoreAborted(l *model.Log) (restored []*model.Run) {
 	batches := f.batches()
 	end := batches[len(batches)-1].Last
 	for i := l.At(f.fetchOffset); i < len(l.Batches) && l.Batches[i].Base <= end; i++ {
 		if l.Fate(i) != model.Aborted {
 			continue
 		}
-		was := l.Batches[i]
-		k, there := slices.BinarySearchFunc(batches, was.Base, func(x model.Batch, base int64) int { return cmp.Compare(x.Base, base) })
+		original := l.Batches[i]
+		k, found := slices.BinarySearchFunc(batches, original.Base, func(x model.Batch, base int64) int { return cmp.Compare(x.Base, base) })
 		switch {
-		case !there:
-			batches = slices.Insert(batches, k, was)
-		case batches[k].Count < was.Count:
-			batches[k] = was
+		case !found:
+			batches = slices.Insert(batches, k, original)
+		case batches[k].Count < original.Count:
+			batches[k] = original
 		default:
 			continue
 		}
 		restored = append(restored, l.Run(i))
 	}
-	f.put(batches)
+	f.setBatches(batches)
 	return restored
 }
 
 // dropAbortMarkers restores aborted records and empties their markers in
 // read_uncommitted responses.
-func takeMarkers(f fetched, _ []model.Batch, l *model.Log) {
-	if f.committed {
+func dropAbortMarkers(f fetchPartition, _ []model.Batch, l *model.Log) {
+	if f.readCommitted {
 		return
 	}
 	gone := map[int64]bool{}
 	for _, r := range f.restoreAborted(l) {
 		gone[r.Marker] = true
 	}
-	f.replace(func(b model.Batch) bool { return b.Control() && gone[b.Base] }, emptied)
+	f.replaceBatches(func(b model.Batch) bool { return b.Control() && gone[b.Base] }, emptied)
 }

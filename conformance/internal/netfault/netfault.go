@@ -40,21 +40,21 @@ type Network struct {
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
 	late sync.WaitGroup
 
-	mu    sync.Mutex
-	armed []armed
-	turns []turn
-	done  map[Kind]int
+	mu       sync.Mutex
+	armed    []oneShot
+	periodic []periodic
+	injected map[Kind]int
 }
 
 // oneShot is a fault for the next matching request.
-type armed struct {
-	key   int16
-	mark  string
-	fault Fault
+type oneShot struct {
+	key       int16
+	substring string
+	fault     Fault
 }
 
 // periodic applies a fault to every nth request with an API key.
-type turn struct {
+type periodic struct {
 	key     int16
 	n, seen int
 	faults  []Fault
@@ -62,30 +62,30 @@ type turn struct {
 
 // New returns a Network that wraps the connections returned by dial.
 func New(dial func(ctx context.Context, network, address string) (net.Conn, error)) *Network {
-	return &Network{dial: dial, done: map[Kind]int{}}
+	return &Network{dial: dial, injected: map[Kind]int{}}
 }
 
 // Arm applies fault to the next request that has the API key and contains
 // substring, for example a transactional ID.
-func (n *Network) Arm(key int16, mark string, fault Fault) {
+func (n *Network) Arm(key int16, substring string, fault Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.armed = append(n.armed, armed{key, mark, fault})
+	n.armed = append(n.armed, oneShot{key, substring, fault})
 }
 
 // Disarm cancels the pending faults that were armed with substring.
-func (n *Network) Disarm(mark string) {
+func (n *Network) Disarm(substring string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.armed = slices.DeleteFunc(n.armed, func(a armed) bool { return a.mark == mark })
+	n.armed = slices.DeleteFunc(n.armed, func(a oneShot) bool { return a.substring == substring })
 }
 
 // Every injects a fault once per period requests with the API key, cycling
 // through faults.
-func (n *Network) Every(key int16, one int, faults ...Fault) {
+func (n *Network) Every(key int16, period int, faults ...Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.turns = append(n.turns, turn{key: key, n: one, faults: faults})
+	n.periodic = append(n.periodic, periodic{key: key, n: period, faults: faults})
 }
 
 // Done returns the number of faults injected so far.
@@ -93,7 +93,7 @@ func (n *Network) Done() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	all := 0
-	for _, count := range n.done {
+	for _, count := range n.injected {
 		all += count
 	}
 	return all
@@ -121,22 +121,22 @@ func (n *Network) take(frame []byte) Fault {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f := n.takeArmed(key, frame)
-	for i := range n.turns {
-		if t := &n.turns[i]; f.Kind == None && t.key == key {
+	for i := range n.periodic {
+		if t := &n.periodic[i]; f.Kind == None && t.key == key {
 			if t.seen++; t.seen%t.n == 0 {
 				f = t.faults[t.seen/t.n%len(t.faults)]
 			}
 		}
 	}
 	if f.Kind != None {
-		n.done[f.Kind]++
+		n.injected[f.Kind]++
 	}
 	return f
 }
 
 func (n *Network) takeArmed(key int16, frame []byte) Fault {
 	for i, a := range n.armed {
-		if a.key == key && bytes.Contains(frame, []byte(a.mark)) {
+		if a.key == key && bytes.Contains(frame, []byte(a.substring)) {
 			n.armed = slices.Delete(n.armed, i, i+1)
 			return a.fault
 		}
@@ -148,11 +148,11 @@ type conn struct {
 	net.Conn
 	network *Network
 
-	mu    sync.Mutex
-	stall time.Duration // delay before the next response
-	drop  bool          // discard the next response
-	cut   bool          // reads return EOF
-	late  bool          // deliverLate owns the underlying connection
+	mu           sync.Mutex
+	stall        time.Duration // delay before the next response
+	drop         bool          // discard the next response
+	disconnected bool          // reads return EOF
+	late         bool          // deliverLate owns the underlying connection
 }
 
 // Write sends a request, applying any matching fault.
@@ -170,28 +170,28 @@ func (c *conn) Write(p []byte) (int, error) {
 	case Drop:
 		c.drop = true
 	case Cut:
-		c.cut = true
+		c.disconnected = true
 		_, err := c.Conn.Write(p[:len(p)/2])
 		_ = c.Conn.Close()
 		return len(p), err
 	case Late:
-		c.cut, c.late = true, true
+		c.disconnected, c.late = true, true
 		frame := bytes.Clone(p)
-		c.network.late.Go(func() { c.arrive(frame, f.Wait) })
+		c.network.late.Go(func() { c.deliverLate(frame, f.Wait) })
 		return len(p), nil
 	}
 	return c.Conn.Write(p)
 }
 
 // lateTimeout limits the round trip of a late request.
-const arriving = 5 * time.Second
+const lateTimeout = 5 * time.Second
 
 // deliverLate sends frame after wait, discards the response and closes the
 // connection.
-func (c *conn) arrive(frame []byte, wait time.Duration) {
+func (c *conn) deliverLate(frame []byte, wait time.Duration) {
 	defer func() { _ = c.Conn.Close() }()
 	time.Sleep(wait)
-	_ = c.Conn.SetDeadline(time.Now().Add(arriving))
+	_ = c.Conn.SetDeadline(time.Now().Add(lateTimeout))
 	if _, err := c.Conn.Write(frame); err == nil {
 		_ = discard(c.Conn)
 	}
@@ -200,7 +200,7 @@ func (c *conn) arrive(frame []byte, wait time.Duration) {
 // Read reads response data, applying any pending fault.
 func (c *conn) Read(p []byte) (int, error) {
 	c.mu.Lock()
-	stall, drop, cut := c.stall, c.drop, c.cut
+	stall, drop, cut := c.stall, c.drop, c.disconnected
 	c.stall = 0
 	c.mu.Unlock()
 	switch {

@@ -60,7 +60,7 @@ func TestFaults(t *testing.T) {
 		name     string
 		fault    Fault
 		arrives  string // value reported by peer
-		answered bool
+		responds bool
 		slow     bool
 	}{
 		{"none", Fault{}, "one", true, false},
@@ -79,19 +79,19 @@ func TestFaults(t *testing.T) {
 			c, err := n.Dial(context.Background(), "tcp", address)
 			require.NoError(t, err)
 			defer c.Close()
-			answered := func(key int16, body string) bool {
+			roundTrip := func(key int16, body string) bool {
 				_, err := c.Write(request(key, body))
 				require.NoError(t, err)
-				answer := make([]byte, 7)
-				_, err = io.ReadFull(c, answer)
+				response := make([]byte, 7)
+				_, err = io.ReadFull(c, response)
 				return err == nil
 			}
-			require.True(t, answered(26, "another"), "different substring")
+			require.True(t, roundTrip(26, "another"), "different substring")
 			require.Equal(t, "another", <-got)
-			require.True(t, answered(0, "one"), "different API key")
+			require.True(t, roundTrip(0, "one"), "different API key")
 			require.Equal(t, "one", <-got)
 			begin := time.Now()
-			require.Equal(t, k.answered, answered(26, "one"))
+			require.Equal(t, k.responds, roundTrip(26, "one"))
 			_ = c.Close() // it may be closed already
 			if k.slow {
 				require.GreaterOrEqual(t, time.Since(begin), wait)

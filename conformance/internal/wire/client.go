@@ -14,26 +14,26 @@ import (
 // Client keeps one connection per broker and lane. A lane is an arbitrary name
 // chosen by the caller. Requests on different lanes never block each other.
 type Client struct {
-	config Config
-	nextID atomic.Uint64
-	watch  func(*Exchange)
-	life   context.Context //nolint:containedctx // cancelled by Close to interrupt dials
-	end    context.CancelFunc
+	config  Config
+	nextID  atomic.Uint64
+	observe func(*Exchange)
+	ctx     context.Context //nolint:containedctx // cancelled by Close to interrupt dials
+	cancel  context.CancelFunc
 
-	mu      sync.Mutex
-	conns   map[lane]*slot
-	brokers map[int32]string // addresses by node ID
-	asked   int16            // last ApiVersions version that succeeded, or -1
-	closed  bool
+	mu         sync.Mutex
+	conns      map[laneKey]*connSlot
+	brokers    map[int32]string // addresses by node ID
+	negotiated int16            // last ApiVersions version that succeeded, or -1
+	closed     bool
 }
 
-type lane struct {
+type laneKey struct {
 	broker int32 // node ID or Bootstrap
 	name   string
 }
 
 // connSlot holds a lane's connection and serializes attempts to dial it.
-type slot struct {
+type connSlot struct {
 	mu   sync.Mutex
 	conn *Conn
 }
@@ -43,24 +43,24 @@ const Bootstrap int32 = -1
 
 // New returns a client that connects on demand. If observe is not nil, it is
 // called after every exchange on the goroutine that sent the request.
-func New(config Config, watch func(*Exchange)) *Client {
-	if watch == nil {
-		watch = func(*Exchange) {}
+func New(config Config, observe func(*Exchange)) *Client {
+	if observe == nil {
+		observe = func(*Exchange) {}
 	}
-	life, end := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(context.Background())
 	return &Client{
-		config: config.withDefaults(), watch: watch, life: life, end: end,
-		conns: map[lane]*slot{}, brokers: map[int32]string{}, asked: -1,
+		config: config.withDefaults(), observe: observe, ctx: ctx, cancel: cancel,
+		conns: map[laneKey]*connSlot{}, brokers: map[int32]string{}, negotiated: -1,
 	}
 }
 
 // Close closes all lane connections and cancels dials in progress.
 func (c *Client) Close() {
-	c.end()
+	c.cancel()
 	c.mu.Lock()
 	c.closed = true
 	slots := c.conns
-	c.conns = map[lane]*slot{}
+	c.conns = map[laneKey]*connSlot{}
 	c.mu.Unlock()
 	for _, s := range slots {
 		s.mu.Lock()
@@ -73,16 +73,16 @@ func (c *Client) Close() {
 
 // Conn returns the lane's connection. It dials if the lane has no usable
 // connection, for example because the broker closed an idle one.
-func (c *Client) Conn(ctx context.Context, broker int32, name string) (*Conn, error) {
+func (c *Client) Conn(ctx context.Context, broker int32, lane string) (*Conn, error) {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
 		return nil, fmt.Errorf("%w: the client is closed", ErrUnreachable)
 	}
-	key := lane{broker, name}
+	key := laneKey{broker, lane}
 	s := c.conns[key]
 	if s == nil {
-		s = new(slot)
+		s = new(connSlot)
 		c.conns[key] = s
 	}
 	c.mu.Unlock()
@@ -111,28 +111,28 @@ func (c *Client) Fresh(ctx context.Context, broker int32) (*Conn, error) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(c.life, cancel)()
-	var last error
+	defer context.AfterFunc(c.ctx, cancel)()
+	var lastErr error
 	for _, address := range addresses {
-		conn, err := connect(ctx, &c.config, broker, address, c.nextID.Add(1), c.known())
+		conn, err := connect(ctx, &c.config, broker, address, c.nextID.Add(1), c.negotiatedVersion())
 		if err == nil {
-			c.learn(conn.ranges.Asked)
+			c.setNegotiatedVersion(conn.versions.Asked)
 			return conn, nil
 		}
-		last = err
-		if c.life.Err() != nil {
+		lastErr = err
+		if c.ctx.Err() != nil {
 			return nil, fmt.Errorf("%w: the client is closed", ErrUnreachable)
 		}
 		if ctx.Err() != nil {
 			break
 		}
 	}
-	return nil, last
+	return nil, lastErr
 }
 
 // Do sends req on the lane's connection. The caller must set the request version.
-func (c *Client) Do(ctx context.Context, broker int32, name string, req kmsg.Request) *Exchange {
-	conn, err := c.Conn(ctx, broker, name)
+func (c *Client) Do(ctx context.Context, broker int32, lane string, req kmsg.Request) *Exchange {
+	conn, err := c.Conn(ctx, broker, lane)
 	if err != nil {
 		return &Exchange{Broker: broker, Request: req, Err: err}
 	}
@@ -142,7 +142,7 @@ func (c *Client) Do(ctx context.Context, broker int32, name string, req kmsg.Req
 // On sends req on conn and passes the exchange to the observer.
 func (c *Client) On(ctx context.Context, conn *Conn, req kmsg.Request) *Exchange {
 	e := conn.Do(ctx, req)
-	c.watch(e)
+	c.observe(e)
 	return e
 }
 
@@ -171,16 +171,16 @@ func (c *Client) addresses(broker int32) ([]string, error) {
 	return []string{address}, nil
 }
 
-func (c *Client) known() int16 {
+func (c *Client) negotiatedVersion() int16 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.asked
+	return c.negotiated
 }
 
-func (c *Client) learn(asked int16) {
+func (c *Client) setNegotiatedVersion(version int16) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.asked = asked
+	c.negotiated = version
 }
 
 // IsUnknown reports whether the broker may have applied a request that failed

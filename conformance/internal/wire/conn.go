@@ -17,26 +17,26 @@ import (
 
 // Conn is an authenticated connection to one broker.
 type Conn struct {
-	id      uint64
-	broker  int32
-	address string
-	config  *Config
-	format  *kmsg.RequestFormatter
-	ranges  Versions
-	closed  atomic.Bool // set by Close
+	id       uint64
+	broker   int32
+	address  string
+	config   *Config
+	format   *kmsg.RequestFormatter
+	versions Versions
+	closed   atomic.Bool // set by Close
 
 	mu          sync.Mutex // held for a whole exchange
 	socket      net.Conn
 	reader      *bufio.Reader
 	correlation int32
 	expires     time.Time // when to stop using the SASL session; zero means never
-	used        time.Time // end of the last exchange
-	dead        error     // first error that made the connection unusable
+	lastUsed    time.Time // end of the last exchange
+	err         error     // first error that made the connection unusable
 }
 
 // Versions returns the API versions that the broker advertised on this
 // connection.
-func (c *Conn) Versions() Versions { return c.ranges }
+func (c *Conn) Versions() Versions { return c.versions }
 
 // usable reports whether the connection can send another request. A connection
 // whose SASL session is about to expire (KIP-368) is replaced rather than
@@ -44,28 +44,28 @@ func (c *Conn) Versions() Versions { return c.ranges }
 func (c *Conn) usable() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dead == nil && !c.closed.Load() && time.Since(c.used) > idle {
-		c.look()
+	if c.err == nil && !c.closed.Load() && time.Since(c.lastUsed) > probeAfterIdle {
+		c.probe()
 	}
-	return c.dead == nil && !c.closed.Load() && (c.expires.IsZero() || time.Now().Before(c.expires))
+	return c.err == nil && !c.closed.Load() && (c.expires.IsZero() || time.Now().Before(c.expires))
 }
 
 const (
 	// probeAfterIdle is the idle time after which a connection is probed before
 	// reuse, because brokers close idle connections.
-	idle = time.Second
+	probeAfterIdle = time.Second
 	// probeTimeout is the read timeout of that probe.
-	glance = time.Millisecond
+	probeTimeout = time.Millisecond
 )
 
 // probe marks the connection as failed if the broker has closed it.
-func (c *Conn) look() {
-	_ = c.socket.SetReadDeadline(time.Now().Add(glance))
+func (c *Conn) probe() {
+	_ = c.socket.SetReadDeadline(time.Now().Add(probeTimeout))
 	_, err := c.reader.Peek(1)
 	_ = c.socket.SetReadDeadline(time.Time{})
 	var timeout net.Error
 	if err != nil && (!errors.As(err, &timeout) || !timeout.Timeout()) {
-		c.end(fmt.Errorf("%w: %w", ErrCut, err))
+		c.fail(fmt.Errorf("%w: %w", ErrCut, err))
 	}
 }
 
@@ -79,12 +79,12 @@ func (c *Conn) Close() {
 func (c *Conn) Do(ctx context.Context, req kmsg.Request) *Exchange {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.exchange(req)
+	e := c.newExchange(req)
 	if e.Err = c.send(ctx, e); e.Err != nil {
 		return e
 	}
 	c.receive(ctx, e)
-	c.used = time.Now()
+	c.lastUsed = time.Now()
 	return e
 }
 
@@ -93,22 +93,22 @@ func (c *Conn) Do(ctx context.Context, req kmsg.Request) *Exchange {
 func (c *Conn) SendAndLeave(ctx context.Context, req kmsg.Request) *Exchange {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.exchange(req)
+	e := c.newExchange(req)
 	if e.Err = c.send(ctx, e); e.Err == nil {
 		e.Err = fmt.Errorf("%w: closed deliberately by the checker", ErrCut)
 	}
-	c.end(e.Err)
+	c.fail(e.Err)
 	return e
 }
 
-func (c *Conn) exchange(req kmsg.Request) *Exchange {
+func (c *Conn) newExchange(req kmsg.Request) *Exchange {
 	return &Exchange{Broker: c.broker, Address: c.address, Conn: c.id, Request: req}
 }
 
 // fail closes the socket and records err, unless an earlier error is recorded.
-func (c *Conn) end(err error) {
-	if c.dead == nil {
-		c.dead = err
+func (c *Conn) fail(err error) {
+	if c.err == nil {
+		c.err = err
 	}
 	_ = c.socket.Close()
 }
@@ -117,23 +117,23 @@ func (c *Conn) send(ctx context.Context, e *Exchange) error {
 	switch {
 	case c.closed.Load():
 		return fmt.Errorf("%w: the connection is closed", ErrUnreachable)
-	case c.dead != nil:
-		return fmt.Errorf("%w: the connection failed earlier: %w", ErrUnreachable, c.dead)
+	case c.err != nil:
+		return fmt.Errorf("%w: the connection failed earlier: %w", ErrUnreachable, c.err)
 	case ctx.Err() != nil:
-		return failed(ctx, ErrUnreachable, ctx.Err())
+		return classify(ctx, ErrUnreachable, ctx.Err())
 	}
-	if !c.ranges.Allow(e.Request.Key(), e.Request.GetVersion()) {
+	if !c.versions.Allow(e.Request.Key(), e.Request.GetVersion()) {
 		return fmt.Errorf("%w: %s v%d; the broker supports %s", ErrUnsupported,
-			kmsg.NameForKey(e.Request.Key()), e.Request.GetVersion(), c.ranges.Describe(e.Request.Key()))
+			kmsg.NameForKey(e.Request.Key()), e.Request.GetVersion(), c.versions.Describe(e.Request.Key()))
 	}
 	c.correlation++
 	frame := c.format.AppendRequest(nil, e.Request, c.correlation)
-	stop := c.bound(ctx, c.config.Timeout)
+	stop := c.setDeadline(ctx, c.config.Timeout)
 	defer stop()
 	e.Sent = time.Now()
 	if _, err := c.socket.Write(frame); err != nil {
-		err = failed(ctx, ErrCut, err)
-		c.end(err)
+		err = classify(ctx, ErrCut, err)
+		c.fail(err)
 		return err
 	}
 	return nil
@@ -141,39 +141,39 @@ func (c *Conn) send(ctx context.Context, e *Exchange) error {
 
 // receive reads and decodes the response to e.Request.
 func (c *Conn) receive(ctx context.Context, e *Exchange) {
-	stop := c.bound(ctx, c.config.Timeout+allowedWait(e.Request))
+	stop := c.setDeadline(ctx, c.config.Timeout+allowedWait(e.Request))
 	defer stop()
 	var err error
 	e.Bytes, err = c.readFrame(ctx)
 	e.Received = time.Now()
 	if err == nil {
-		e.Bytes, err = c.unwrap(e.Bytes, e.Request)
+		e.Bytes, err = c.stripHeader(e.Bytes, e.Request)
 	}
 	if err == nil {
 		e.Response, err = decode(e.Request, e.Bytes)
 	}
 	if err != nil {
 		e.Err = err
-		c.end(err)
+		c.fail(err)
 	}
 }
 
 // setDeadline makes socket I/O fail when ctx is done or the timeout expires.
 // Once stop returns, neither can affect a later exchange.
-func (c *Conn) bound(ctx context.Context, limit time.Duration) (stop func()) {
-	deadline := time.Now().Add(limit)
+func (c *Conn) setDeadline(ctx context.Context, timeout time.Duration) (stop func()) {
+	deadline := time.Now().Add(timeout)
 	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
 		deadline = d
 	}
 	_ = c.socket.SetDeadline(deadline)
-	over := make(chan struct{})
-	unhook := context.AfterFunc(ctx, func() {
-		defer close(over)
+	interrupted := make(chan struct{})
+	unregister := context.AfterFunc(ctx, func() {
+		defer close(interrupted)
 		_ = c.socket.SetDeadline(time.Unix(1, 0))
 	})
 	return func() {
-		if !unhook() {
-			<-over
+		if !unregister() {
+			<-interrupted
 		}
 		_ = c.socket.SetDeadline(time.Time{})
 	}
@@ -185,7 +185,7 @@ func (c *Conn) bound(ctx context.Context, limit time.Duration) (stop func()) {
 func (c *Conn) readFrame(ctx context.Context) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(c.reader, head[:]); err != nil {
-		return nil, failed(ctx, ErrCut, err)
+		return nil, classify(ctx, ErrCut, err)
 	}
 	size := int32(binary.BigEndian.Uint32(head[:]))
 	if size < 4 || size > c.config.MaxAnswer {
@@ -193,7 +193,7 @@ func (c *Conn) readFrame(ctx context.Context) ([]byte, error) {
 	}
 	body, err := io.ReadAll(io.LimitReader(c.reader, int64(size)))
 	if err != nil {
-		return body, failed(ctx, ErrCut, err)
+		return body, classify(ctx, ErrCut, err)
 	}
 	if len(body) < int(size) {
 		return body, fmt.Errorf("%w: after %d of %d bytes", ErrCut, len(body), size)
@@ -202,7 +202,7 @@ func (c *Conn) readFrame(ctx context.Context) ([]byte, error) {
 }
 
 // stripHeader validates the response header and returns the body.
-func (c *Conn) unwrap(frame []byte, req kmsg.Request) ([]byte, error) {
+func (c *Conn) stripHeader(frame []byte, req kmsg.Request) ([]byte, error) {
 	if got := int32(binary.BigEndian.Uint32(frame)); got != c.correlation {
 		return frame, fmt.Errorf("%w: correlation ID %d, want %d", ErrGarbage, got, c.correlation)
 	}

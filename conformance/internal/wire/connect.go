@@ -17,34 +17,34 @@ import (
 // attempt uses a new connection, because some brokers disconnect or send a
 // malformed response instead of the v0 error response that KIP-511 requires.
 // Only v3 and later report features.
-var fallbacks = []int16{4, 3, 2, 0}
+var apiVersionsFallbacks = []int16{4, 3, 2, 0}
 
 // unsupportedVersionError is an UNSUPPORTED_VERSION response to ApiVersions.
 // newest is the highest version to try next.
-type unknownVersionError struct{ asked, newest int16 }
+type unsupportedVersionError struct{ requested, newest int16 }
 
-func (e *unknownVersionError) Error() string {
-	return fmt.Sprintf("ApiVersions v%d failed with %s", e.asked, kerr.UnsupportedVersion.Message)
+func (e *unsupportedVersionError) Error() string {
+	return fmt.Sprintf("ApiVersions v%d failed with %s", e.requested, kerr.UnsupportedVersion.Message)
 }
 
 // Unwrap returns ErrMalformed.
-func (e *unknownVersionError) Unwrap() error { return ErrGarbage }
+func (e *unsupportedVersionError) Unwrap() error { return ErrGarbage }
 
 // connect dials, negotiates versions and authenticates. maxVersion is the last
 // ApiVersions version that succeeded, or -1. Each SASL mechanism is tried on a
 // new connection, because brokers disconnect after rejecting one.
-func connect(ctx context.Context, config *Config, broker int32, address string, id uint64, first int16) (*Conn, error) {
-	c, err := greet(ctx, config, broker, address, id, first)
+func connect(ctx context.Context, config *Config, broker int32, address string, id uint64, maxVersion int16) (*Conn, error) {
+	c, err := negotiate(ctx, config, broker, address, id, maxVersion)
 	if err != nil || len(config.Mechanisms) == 0 {
 		return c, err
 	}
 	for i, mechanism := range config.Mechanisms {
 		if i > 0 {
-			if c, err = greet(ctx, config, broker, address, id, c.ranges.Asked); err != nil {
+			if c, err = negotiate(ctx, config, broker, address, id, c.versions.Asked); err != nil {
 				return nil, err
 			}
 		}
-		if err = c.login(ctx, mechanism); err == nil {
+		if err = c.authenticate(ctx, mechanism); err == nil {
 			return c, nil
 		}
 		c.Close()
@@ -57,10 +57,10 @@ func connect(ctx context.Context, config *Config, broker int32, address string, 
 
 // negotiate dials and sends ApiVersions. After a disconnect it retries the same
 // version once before falling back, because the broker may be restarting.
-func greet(ctx context.Context, config *Config, broker int32, address string, id uint64, first int16) (*Conn, error) {
-	var last error
-	for _, version := range fallbacks {
-		if first >= 0 && version > first {
+func negotiate(ctx context.Context, config *Config, broker int32, address string, id uint64, maxVersion int16) (*Conn, error) {
+	var lastErr error
+	for _, version := range apiVersionsFallbacks {
+		if maxVersion >= 0 && version > maxVersion {
 			continue
 		}
 		for range 2 {
@@ -68,79 +68,79 @@ func greet(ctx context.Context, config *Config, broker int32, address string, id
 			if err != nil {
 				return nil, err
 			}
-			if c.ranges, last = c.askVersions(ctx, version); last == nil {
+			if c.versions, lastErr = c.requestVersions(ctx, version); lastErr == nil {
 				return c, nil
 			}
 			c.Close()
-			if !errors.Is(last, ErrCut) || ctx.Err() != nil {
+			if !errors.Is(lastErr, ErrCut) || ctx.Err() != nil {
 				break
 			}
 		}
-		again := errors.Is(last, ErrCut) || errors.Is(last, ErrGarbage) && !errors.Is(last, errFrame)
-		if !again || ctx.Err() != nil {
-			return nil, last
+		fallBack := errors.Is(lastErr, ErrCut) || errors.Is(lastErr, ErrGarbage) && !errors.Is(lastErr, errFrame)
+		if !fallBack || ctx.Err() != nil {
+			return nil, lastErr
 		}
-		if unknown := (*unknownVersionError)(nil); errors.As(last, &unknown) {
-			first = unknown.newest
+		if unsupported := (*unsupportedVersionError)(nil); errors.As(lastErr, &unsupported) {
+			maxVersion = unsupported.newest
 		}
 	}
-	return nil, last
+	return nil, lastErr
 }
 
 // initialCorrelationID makes the first request's correlation ID "\r\n\r\n". A
 // line-based server, such as an HTTP server, then responds immediately instead
 // of waiting for the end of a line.
-const firstCorrelation = 0x0d0a0d0a - 1
+const initialCorrelationID = 0x0d0a0d0a - 1
 
 func dial(ctx context.Context, config *Config, broker int32, address string, id uint64) (*Conn, error) {
-	dialing, cancel := context.WithTimeout(ctx, config.Timeout)
+	dialCtx, cancel := context.WithTimeout(ctx, config.Timeout)
 	defer cancel()
-	socket, err := config.Dial(dialing, "tcp", address)
+	socket, err := config.Dial(dialCtx, "tcp", address)
 	if err != nil {
-		return nil, failed(ctx, ErrUnreachable, err)
+		return nil, classify(ctx, ErrUnreachable, err)
 	}
 	return &Conn{
-		correlation: firstCorrelation,
+		correlation: initialCorrelationID,
 		id:          id, broker: broker, address: address, config: config,
 		format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(config.ClientID)),
 		socket: socket, reader: bufio.NewReader(socket),
 	}, nil
 }
 
-func (c *Conn) askVersions(ctx context.Context, version int16) (Versions, error) {
+func (c *Conn) requestVersions(ctx context.Context, version int16) (Versions, error) {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.SetVersion(version)
 	req.ClientSoftwareName, req.ClientSoftwareVersion = "rcc-check", "1"
 	e := c.Do(ctx, req)
 	if e.Err != nil {
 		// A broker that does not support the version responds with v0.
-		if low := new(kmsg.ApiVersionsResponse); len(e.Bytes) > 0 && low.ReadFrom(e.Bytes) == nil &&
-			low.ErrorCode == kerr.UnsupportedVersion.Code {
-			return Versions{}, &unknownVersionError{version, newestOf(low, version-1)}
+		if v0 := new(kmsg.ApiVersionsResponse); len(e.Bytes) > 0 && v0.ReadFrom(e.Bytes) == nil &&
+			v0.ErrorCode == kerr.UnsupportedVersion.Code {
+			return Versions{}, &unsupportedVersionError{version, advertisedMax(v0, version-1)}
 		}
 		return Versions{}, e.Err
 	}
-	ranges, err := versionsOf(e.Response.(*kmsg.ApiVersionsResponse))
+	versions, err := versionsOf(e.Response.(*kmsg.ApiVersionsResponse))
 	if err != nil {
 		return Versions{}, fmt.Errorf("%w: ApiVersions v%d: %w", ErrGarbage, version, err)
 	}
-	ranges.Asked = version
-	return ranges, nil
+	versions.Asked = version
+	return versions, nil
 }
 
 // advertisedMax returns the highest ApiVersions version advertised in resp, or
 // limit if that is lower or resp advertises none.
-func newestOf(resp *kmsg.ApiVersionsResponse, otherwise int16) int16 {
+func advertisedMax(resp *kmsg.ApiVersionsResponse, limit int16) int16 {
 	for _, k := range resp.ApiKeys {
-		if k.ApiKey == int16(kmsg.ApiVersions) && k.MaxVersion < otherwise {
+		if k.ApiKey == int16(kmsg.ApiVersions) && k.MaxVersion < limit {
 			return k.MaxVersion
 		}
 	}
-	return otherwise
+	return limit
 }
 
 // authenticate performs SASL authentication (KIP-43, KIP-152).
-func (c *Conn) login(ctx context.Context, mechanism sasl.Mechanism) error {
+func (c *Conn) authenticate(ctx context.Context, mechanism sasl.Mechanism) error {
 	if err := c.handshake(ctx, mechanism); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (c *Conn) login(ctx context.Context, mechanism sasl.Mechanism) error {
 	session, token, err := mechanism.Authenticate(ctx, host)
 	for done := false; err == nil && (!done || len(token) > 0); {
 		req := kmsg.NewPtrSASLAuthenticateRequest()
-		req.SetVersion(max(0, c.ranges.Max(req.Key(), 2)))
+		req.SetVersion(max(0, c.versions.Max(req.Key(), 2)))
 		req.SASLAuthBytes = token
 		e := c.Do(ctx, req)
 		if e.Err != nil {
@@ -161,8 +161,8 @@ func (c *Conn) login(ctx context.Context, mechanism sasl.Mechanism) error {
 		if code := kerr.ErrorForCode(resp.ErrorCode); code != nil {
 			return fmt.Errorf("%w: %w", ErrRefused, code)
 		}
-		if life := resp.SessionLifetimeMillis; life > 0 {
-			c.expires = time.Now().Add(time.Duration(life) * time.Millisecond / 2)
+		if lifetime := resp.SessionLifetimeMillis; lifetime > 0 {
+			c.expires = time.Now().Add(time.Duration(lifetime) * time.Millisecond / 2)
 		}
 		if done {
 			break // the response to the client's final message carries no challenge

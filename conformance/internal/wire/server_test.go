@@ -29,7 +29,7 @@ type server struct {
 
 // serve starts a server that passes each request frame to script and writes the
 // response verbatim. It then closes the connection unless keepOpen is true.
-func serve(t testing.TB, script func(frame []byte) (answer []byte, goOn bool)) *server {
+func serve(t testing.TB, script func(frame []byte) (response []byte, keepOpen bool)) *server {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -52,7 +52,7 @@ func serve(t testing.TB, script func(frame []byte) (answer []byte, goOn bool)) *
 					}
 					_ = conn.Close()
 				})
-				talk(conn, script)
+				serveConn(conn, script)
 			})
 		}
 	})
@@ -64,7 +64,7 @@ func serve(t testing.TB, script func(frame []byte) (answer []byte, goOn bool)) *
 	return s
 }
 
-func talk(conn net.Conn, script func([]byte) ([]byte, bool)) {
+func serveConn(conn net.Conn, script func([]byte) ([]byte, bool)) {
 	r := bufio.NewReader(conn)
 	for {
 		var head [4]byte
@@ -75,8 +75,8 @@ func talk(conn net.Conn, script func([]byte) ([]byte, bool)) {
 		if _, err := io.ReadFull(r, frame); err != nil {
 			return
 		}
-		answer, goOn := script(frame)
-		if _, err := conn.Write(answer); err != nil || !goOn {
+		response, keepOpen := script(frame)
+		if _, err := conn.Write(response); err != nil || !keepOpen {
 			return
 		}
 	}
@@ -136,7 +136,7 @@ func client(t testing.TB, config wire.Config) *wire.Client {
 	return c
 }
 
-func ask() *kmsg.MetadataRequest {
+func metadataRequest() *kmsg.MetadataRequest {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version = 9
 	return req

@@ -40,7 +40,7 @@ func (v Versions) Max(key, limit int16) int16 {
 // Allow reports whether a request version may be sent. ApiVersions is always
 // allowed.
 func (v Versions) Allow(key, version int16) bool {
-	if key == int16(kmsg.ApiVersions) || v.Keys == nil && isLogin(key) {
+	if key == int16(kmsg.ApiVersions) || v.Keys == nil && isSASL(key) {
 		return true
 	}
 	r, ok := v.Keys[key]
@@ -62,7 +62,7 @@ func (v Versions) TransactionVersion() int16 {
 	return max(v.Feature["transaction.version"], 1)
 }
 
-func isLogin(key int16) bool {
+func isSASL(key int16) bool {
 	return key == int16(kmsg.SASLHandshake) || key == int16(kmsg.SASLAuthenticate)
 }
 

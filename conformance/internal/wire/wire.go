@@ -74,8 +74,8 @@ type Config struct {
 }
 
 const (
-	defaultTimeout   = 15 * time.Second
-	defaultMaxAnswer = 100 << 20
+	defaultTimeout          = 15 * time.Second
+	defaultMaxResponseBytes = 100 << 20
 )
 
 // FromKgo builds a Config from the seed brokers, dialer, TLS, SASL and client ID
@@ -110,7 +110,7 @@ func (c Config) withDefaults() Config {
 		c.Timeout = defaultTimeout
 	}
 	if c.MaxAnswer <= 0 {
-		c.MaxAnswer = defaultMaxAnswer
+		c.MaxAnswer = defaultMaxResponseBytes
 	}
 	if c.Dial == nil {
 		c.Dial = (&net.Dialer{}).DialContext
@@ -121,7 +121,7 @@ func (c Config) withDefaults() Config {
 // classify wraps err in the sentinel error class, or in ErrTimeout if it is a
 // timeout. The context's error takes precedence, because cancellation also
 // surfaces as an I/O error.
-func failed(ctx context.Context, class, err error) error {
+func classify(ctx context.Context, class, err error) error {
 	var timeout net.Error
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):

@@ -20,10 +20,10 @@ import (
 
 func TestExchangeErrors(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		answer func(frame []byte) ([]byte, bool)
-		want   error
-		bytes  string
+		name    string
+		handler func(frame []byte) ([]byte, bool)
+		want    error
+		bytes   string
 	}{
 		{"valid response", metadata, nil, ""},
 		{"no response", func([]byte) ([]byte, bool) { return nil, true }, wire.ErrTimeout, ""},
@@ -41,9 +41,9 @@ func TestExchangeErrors(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := broker(t, c.answer)
+			s := broker(t, c.handler)
 			cl := client(t, wire.Config{Seeds: []string{s.addr}, Timeout: 500 * time.Millisecond})
-			e := cl.Do(t.Context(), wire.Bootstrap, "a", ask())
+			e := cl.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
 			if c.want == nil {
 				require.NoError(t, e.Err)
 				require.NotZero(t, e.Took())
@@ -57,7 +57,7 @@ func TestExchangeErrors(t *testing.T) {
 			}
 			// The failed connection must be replaced.
 			first := s.dials.Load()
-			_ = cl.Do(t.Context(), wire.Bootstrap, "a", ask())
+			_ = cl.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
 			require.Greater(t, s.dials.Load(), first)
 		})
 	}
@@ -66,11 +66,11 @@ func TestExchangeErrors(t *testing.T) {
 func TestUnsupportedRequestsAreNotSent(t *testing.T) {
 	s := broker(t, metadata)
 	c := client(t, wire.Config{Seeds: []string{s.addr}})
-	tooNew := ask()
+	tooNew := metadataRequest()
 	tooNew.Version = 13
 	require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", tooNew).Err, wire.ErrUnsupported)
 	require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", kmsg.NewPtrEndTxnRequest()).Err, wire.ErrUnsupported)
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
+	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
 	require.EqualValues(t, 1, s.dials.Load())
 }
 
@@ -82,7 +82,7 @@ func TestApiVersionsFallsBack(t *testing.T) {
 		resp.ErrorCode = kerr.UnsupportedVersion.Code
 		return framed(frame, resp.AppendTo(nil)), true
 	}
-	naming := func(newest int16) func([]byte) ([]byte, bool) { // as Kafka does (KIP-511)
+	advertising := func(newest int16) func([]byte) ([]byte, bool) { // as Kafka does (KIP-511)
 		return func(frame []byte) ([]byte, bool) {
 			resp := kmsg.NewPtrApiVersionsResponse()
 			resp.ErrorCode = kerr.UnsupportedVersion.Code
@@ -93,17 +93,17 @@ func TestApiVersionsFallsBack(t *testing.T) {
 		}
 	}
 	for _, c := range []struct {
-		name   string
-		newest int16 // highest supported version
-		dials  int32
-		answer func(frame []byte) ([]byte, bool) // handles higher versions
+		name    string
+		newest  int16 // highest supported version
+		dials   int32
+		handler func(frame []byte) ([]byte, bool) // handles higher versions
 	}{
 		{"no fallback", 4, 1, nil},
 		{"one v0 error", 3, 2, unsupported},
 		{"two v0 errors", 2, 3, unsupported},
-		{"error advertises v3", 3, 2, naming(3)},
-		{"error advertises v2", 2, 2, naming(2)},
-		{"error advertises v0", 0, 2, naming(0)},
+		{"error advertises v3", 3, 2, advertising(3)},
+		{"error advertises v2", 2, 2, advertising(2)},
+		{"error advertises v0", 0, 2, advertising(0)},
 		{"disconnect", 3, 3, func([]byte) ([]byte, bool) { return nil, false }},
 		{"malformed", 2, 3, func(f []byte) ([]byte, bool) { return framed(f, []byte{1, 2, 3}), true }},
 		{"wrong correlation ID", 3, 2, func(f []byte) ([]byte, bool) { a := versions(f); a[7]++; return a, true }},
@@ -115,7 +115,7 @@ func TestApiVersionsFallsBack(t *testing.T) {
 				case keyOf(frame) != kmsg.ApiVersions.Int16():
 					return metadata(frame)
 				case versionOf(frame) > c.newest:
-					return c.answer(frame)
+					return c.handler(frame)
 				}
 				return versions(frame), true
 			})
@@ -124,7 +124,7 @@ func TestApiVersionsFallsBack(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, c.newest, conn.Versions().Asked)
 			require.Equal(t, c.dials, s.dials.Load())
-			require.NoError(t, cl.On(t.Context(), conn, ask()).Err)
+			require.NoError(t, cl.On(t.Context(), conn, metadataRequest()).Err)
 
 			_, err = cl.Conn(t.Context(), wire.Bootstrap, "b")
 			require.NoError(t, err)
@@ -150,55 +150,55 @@ func TestApiVersionsRetriesAfterDisconnect(t *testing.T) {
 func TestApiVersionsTimeout(t *testing.T) {
 	s := serve(t, func([]byte) ([]byte, bool) { return nil, true })
 	c := client(t, wire.Config{Seeds: []string{s.addr}, Timeout: 200 * time.Millisecond})
-	require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err, wire.ErrTimeout)
+	require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err, wire.ErrTimeout)
 	require.LessOrEqual(t, s.dials.Load(), int32(1), "a timeout must not cause a fallback")
 }
 
 func TestSeedsAreTriedInOrder(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	gone := l.Addr().String()
+	closedAddr := l.Addr().String()
 	require.NoError(t, l.Close())
 	s := broker(t, metadata)
-	c := client(t, wire.Config{Seeds: []string{gone, s.addr}})
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
+	c := client(t, wire.Config{Seeds: []string{closedAddr, s.addr}})
+	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
 
-	c = client(t, wire.Config{Seeds: []string{gone}})
-	err = c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err
+	c = client(t, wire.Config{Seeds: []string{closedAddr}})
+	err = c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err
 	require.ErrorIs(t, err, wire.ErrUnreachable)
 	require.False(t, wire.IsUnknown(err))
-	require.ErrorIs(t, c.Do(t.Context(), 7, "a", ask()).Err, wire.ErrUnreachable, "unknown broker ID")
+	require.ErrorIs(t, c.Do(t.Context(), 7, "a", metadataRequest()).Err, wire.ErrUnreachable, "unknown broker ID")
 }
 
 func TestContextInterruptsRequest(t *testing.T) {
-	asked := make(chan struct{}, 9)
-	s := broker(t, func([]byte) ([]byte, bool) { asked <- struct{}{}; return nil, true })
+	received := make(chan struct{}, 9)
+	s := broker(t, func([]byte) ([]byte, bool) { received <- struct{}{}; return nil, true })
 	c := client(t, wire.Config{Seeds: []string{s.addr}})
 	t.Run("cancelled in flight", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		go func() { <-asked; cancel() }()
-		err := c.Do(ctx, wire.Bootstrap, "a", ask()).Err
+		go func() { <-received; cancel() }()
+		err := c.Do(ctx, wire.Bootstrap, "a", metadataRequest()).Err
 		require.ErrorIs(t, err, context.Canceled)
 		require.True(t, wire.IsUnknown(err), "the broker received the request")
 	})
 	t.Run("deadline expires in flight", func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		require.ErrorIs(t, c.Do(ctx, wire.Bootstrap, "a", ask()).Err, wire.ErrTimeout)
-		<-asked
+		require.ErrorIs(t, c.Do(ctx, wire.Bootstrap, "a", metadataRequest()).Err, wire.ErrTimeout)
+		<-received
 	})
 	t.Run("cancelled before sending", func(t *testing.T) {
 		conn, err := c.Conn(t.Context(), wire.Bootstrap, "b")
 		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		err = conn.Do(ctx, ask()).Err
+		err = conn.Do(ctx, metadataRequest()).Err
 		require.ErrorIs(t, err, context.Canceled)
 		require.False(t, wire.IsUnknown(err), "nothing was sent")
 		again, err := c.Conn(t.Context(), wire.Bootstrap, "b")
 		require.NoError(t, err)
 		require.Same(t, conn, again, "the connection is still usable")
-		require.Empty(t, asked)
+		require.Empty(t, received)
 	})
 }
 
@@ -211,26 +211,26 @@ func TestLateCancelDoesNotAffectNextRequest(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { defer close(done); time.Sleep(50 * time.Microsecond); cancel() }()
-		if err := conn.Do(ctx, ask()).Err; err != nil {
+		if err := conn.Do(ctx, metadataRequest()).Err; err != nil {
 			require.ErrorIs(t, err, context.Canceled)
 			conn, err = c.Conn(t.Context(), wire.Bootstrap, "a")
 			require.NoError(t, err)
 		}
-		require.NoError(t, c.On(t.Context(), conn, ask()).Err)
+		require.NoError(t, c.On(t.Context(), conn, metadataRequest()).Err)
 		<-done
 	}
 }
 
 func TestClose(t *testing.T) {
-	asked := make(chan struct{}, 9)
-	silent := func([]byte) ([]byte, bool) { asked <- struct{}{}; return []byte{}, true }
+	received := make(chan struct{}, 9)
+	silent := func([]byte) ([]byte, bool) { received <- struct{}{}; return []byte{}, true }
 	t.Run("connection with a request in flight", func(t *testing.T) {
 		c := client(t, wire.Config{Seeds: []string{broker(t, silent).addr}})
 		conn, err := c.Fresh(t.Context(), wire.Bootstrap)
 		require.NoError(t, err)
-		go func() { <-asked; conn.Close() }()
-		require.ErrorIs(t, conn.Do(t.Context(), ask()).Err, wire.ErrCut)
-		require.ErrorIs(t, conn.Do(t.Context(), ask()).Err, wire.ErrUnreachable)
+		go func() { <-received; conn.Close() }()
+		require.ErrorIs(t, conn.Do(t.Context(), metadataRequest()).Err, wire.ErrCut)
+		require.ErrorIs(t, conn.Do(t.Context(), metadataRequest()).Err, wire.ErrUnreachable)
 	})
 	t.Run("idle lane connection", func(t *testing.T) {
 		s := broker(t, metadata)
@@ -238,17 +238,17 @@ func TestClose(t *testing.T) {
 		conn, err := c.Conn(t.Context(), wire.Bootstrap, "a")
 		require.NoError(t, err)
 		conn.Close()
-		err = conn.Do(t.Context(), ask()).Err
+		err = conn.Do(t.Context(), metadataRequest()).Err
 		require.ErrorIs(t, err, wire.ErrUnreachable)
 		require.False(t, wire.IsUnknown(err), "nothing was sent")
-		require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
+		require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
 		require.EqualValues(t, 2, s.dials.Load())
 	})
 	t.Run("client with a request in flight", func(t *testing.T) {
 		c := client(t, wire.Config{Seeds: []string{broker(t, silent).addr}})
-		go func() { <-asked; c.Close() }()
-		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err, wire.ErrCut)
-		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err, wire.ErrUnreachable)
+		go func() { <-received; c.Close() }()
+		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err, wire.ErrCut)
+		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err, wire.ErrUnreachable)
 		_, err := c.Fresh(t.Context(), wire.Bootstrap)
 		require.ErrorIs(t, err, wire.ErrUnreachable)
 	})
@@ -261,20 +261,20 @@ func TestClose(t *testing.T) {
 		}})
 		go func() { <-dialing; c.Close() }()
 		begin := time.Now()
-		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err, wire.ErrUnreachable)
+		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err, wire.ErrUnreachable)
 		require.Less(t, time.Since(begin), 4*time.Second)
 	})
 }
 
 func TestSendAndClose(t *testing.T) {
-	asked := make(chan int16, 1)
-	c := client(t, wire.Config{Seeds: []string{broker(t, func(f []byte) ([]byte, bool) { asked <- keyOf(f); return nil, true }).addr}})
+	received := make(chan int16, 1)
+	c := client(t, wire.Config{Seeds: []string{broker(t, func(f []byte) ([]byte, bool) { received <- keyOf(f); return nil, true }).addr}})
 	conn, err := c.Fresh(t.Context(), wire.Bootstrap)
 	require.NoError(t, err)
-	e := conn.SendAndLeave(t.Context(), ask())
+	e := conn.SendAndLeave(t.Context(), metadataRequest())
 	require.ErrorIs(t, e.Err, wire.ErrCut)
-	require.Equal(t, kmsg.Metadata.Int16(), <-asked)
-	require.ErrorIs(t, conn.Do(t.Context(), ask()).Err, wire.ErrUnreachable)
+	require.Equal(t, kmsg.Metadata.Int16(), <-received)
+	require.ErrorIs(t, conn.Do(t.Context(), metadataRequest()).Err, wire.ErrUnreachable)
 }
 
 // A request in flight on one lane must not block another lane.
@@ -293,7 +293,7 @@ func TestLanes(t *testing.T) {
 	fetch.Version = 12
 	done := make(chan *wire.Exchange)
 	go func() { done <- c.Do(t.Context(), wire.Bootstrap, "a", fetch) }()
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "b", ask()).Err)
+	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "b", metadataRequest()).Err)
 	close(hold)
 	require.NoError(t, (<-done).Err)
 }
@@ -315,7 +315,7 @@ func TestObserverSeesFailedExchange(t *testing.T) {
 	s := broker(t, func(f []byte) ([]byte, bool) { return binary.BigEndian.AppendUint32(nil, 1), true })
 	c := wire.New(wire.Config{Seeds: []string{s.addr}}, func(e *wire.Exchange) { seen = append(seen, e.Err) })
 	defer c.Close()
-	c.Do(t.Context(), wire.Bootstrap, "a", ask())
+	c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
 	require.Len(t, seen, 1)
 	require.True(t, errors.Is(seen[0], wire.ErrGarbage))
 }
@@ -323,18 +323,18 @@ func TestObserverSeesFailedExchange(t *testing.T) {
 // Brokers close idle connections (connections.max.idle.ms). The next request
 // must reconnect instead of failing with an indeterminate error.
 func TestReconnectAfterIdleClose(t *testing.T) {
-	var asked atomic.Int32
+	var received atomic.Int32
 	s := broker(t, func(frame []byte) ([]byte, bool) {
-		answer, _ := metadata(frame)
-		return answer, asked.Add(1) > 1
+		response, _ := metadata(frame)
+		return response, received.Add(1) > 1
 	})
 	c := client(t, wire.Config{Seeds: []string{s.addr}})
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
+	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
 	time.Sleep(1100 * time.Millisecond)
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
+	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
 	require.EqualValues(t, 2, s.dials.Load())
 	time.Sleep(1100 * time.Millisecond)
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err)
+	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
 	require.EqualValues(t, 2, s.dials.Load(), "an open idle connection is reused")
 }
 
@@ -360,7 +360,7 @@ func TestHTTPPortFailsFast(t *testing.T) {
 	}()
 	c := client(t, wire.Config{Seeds: []string{l.Addr().String()}, ClientID: "rcc-check-0123456789ab"})
 	begin := time.Now()
-	err = c.Do(t.Context(), wire.Bootstrap, "a", ask()).Err
+	err = c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err
 	require.ErrorIs(t, err, wire.ErrGarbage)
 	require.ErrorContains(t, err, `"HTTP"`)
 	require.Less(t, time.Since(begin), 3*time.Second)
