@@ -1,6 +1,7 @@
 package history
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -104,3 +105,5 @@ func TestFailsAtLeast(t *testing.T) {
 		require.Equal(t, k.runs, runs, k)
 	}
 }
+
+func hex(n uint64) string { return fmt.Sprintf("%016x", n) }

@@ -80,24 +80,3 @@ func (v *View) Bounds() *View {
 	}
 	return &stripped
 }
-
-// Severity grades a violation, independently of the class of its invariant.
-type Severity int8
-
-// Severities. Info is recorded but does not affect the outcome.
-const (
-	Fact Severity = iota
-	Warning
-	Failure
-)
-
-// Breach describes a violated invariant.
-type Breach struct {
-	Invariant   string // U1 to U13
-	Severity    Severity
-	Offset      int64 // offending offset, or -1
-	Requirement string
-	Consequence string
-	Expected    string
-	Observed    string
-}

@@ -84,35 +84,3 @@ func eachProduceResult(resp *kmsg.ProduceResponse, fn func(*kmsg.ProduceResponse
 		}
 	}
 }
-
-// flipAborts turns matching abort markers into commit markers.
-func (f fetchPartition) flipAborts(match func(model.Batch) bool) {
-	batches := f.batches()
-	for i, b := range batches {
-		if b.Kind == model.AbortMarker && match(b) {
-			batches[i].Raw = flipped(b)
-		}
-	}
-	f.setBatches(batches)
-}
-
-// removeAborted removes matching producers from the aborted transactions.
-func (f fetchPartition) removeAborted(match func(producerID int64) bool) {
-	kept := f.AbortedTransactions[:0:0]
-	for _, e := range f.AbortedTransactions {
-		if !match(e.ProducerID) {
-			kept = append(kept, e)
-		}
-	}
-	f.AbortedTransactions = kept
-}
-
-// withBaseOffset returns a copy of b at a new base offset, which the CRC does
-// not cover.
-func withBaseOffset(b model.Batch, base int64) model.Batch {
-	b.Raw = append([]byte(nil), b.Raw...)
-	binary.BigEndian.PutUint64(b.Raw, uint64(base))
-	b.Last += base - b.Base
-	b.Base = base
-	return b
-}

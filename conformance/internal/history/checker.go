@@ -2,7 +2,6 @@ package history
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"sync"
 )
@@ -57,13 +56,6 @@ func (c *Checker) Tell(a Anomaly) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.report(a)
-}
-
-func (t *Transaction) String() string {
-	if t.ending == Plain {
-		return fmt.Sprintf("non-transactional batch of producer %d", t.producer)
-	}
-	return fmt.Sprintf("transaction %d of producer %d (plan: %s)", t.number, t.producer, t.ending)
 }
 
 // Anomalies returns the first few anomalies of each kind and reader, and the

@@ -1,15 +1,12 @@
 package history
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
-
-func hex(n uint64) string { return fmt.Sprintf("%016x", n) }
 
 // runTxn simulates the nth transaction in partition 0 of a correct cluster.
 func (s *fixture) runTxn(n int64, producer int, commit bool, readers ...*Reader) {

@@ -220,3 +220,10 @@ func (c *Checker) checkPart(p *part) {
 		}
 	}
 }
+
+func (t *Transaction) String() string {
+	if t.ending == Plain {
+		return fmt.Sprintf("non-transactional batch of producer %d", t.producer)
+	}
+	return fmt.Sprintf("transaction %d of producer %d (plan: %s)", t.number, t.producer, t.ending)
+}

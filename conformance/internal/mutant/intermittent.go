@@ -66,35 +66,6 @@ func oneIn(n int, mutate func(fetchPartition) bool) Damage {
 	})
 }
 
-// firstRequiredAbort returns the index of the first aborted transaction with
-// data in the response, or -1.
-func (f fetchPartition) firstRequiredAbort() int {
-	batches := f.batches()
-	for i, e := range f.AbortedTransactions {
-		for k := range batches {
-			b := &batches[k]
-			if b.ProducerID != e.ProducerID || b.Last < e.FirstOffset {
-				continue
-			}
-			if b.Control() {
-				break
-			}
-			return i
-		}
-	}
-	return -1
-}
-
-// listsProducer reports whether b's producer is among the aborted transactions.
-func (f fetchPartition) listsProducer(b *model.Batch) bool {
-	for _, e := range f.AbortedTransactions {
-		if e.ProducerID == b.ProducerID {
-			return true
-		}
-	}
-	return false
-}
-
 // commitSomeReinits commits every third transaction that InitProducerId should
 // abort.
 func commitSomeReinits() Damage {

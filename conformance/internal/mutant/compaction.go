@@ -1,7 +1,6 @@
 package mutant
 
 import (
-	"cmp"
 	"slices"
 
 	"example.com/readcommitted/conformance/internal/model"
@@ -48,22 +47,6 @@ func onCompacted(mutate func(fetchPartition, []model.Batch, *model.Log)) Damage 
 	})
 }
 
-// recordsRemoved reports whether the response lacks records seen earlier.
-func (m firstSeenLogs) recordsRemoved(f fetchPartition, batches []model.Batch) bool {
-	seen := m[f.partition]
-	if seen == nil || len(batches) == 0 {
-		return false
-	}
-	recordCount := map[int64]int32{} // record count by base offset
-	for _, b := range batches {
-		recordCount[b.Base] = b.Count
-	}
-	end := batches[len(batches)-1].Last
-	return slices.ContainsFunc(seen.batches, func(b model.Batch) bool {
-		return f.fetchOffset <= b.Base && b.Last <= end && recordCount[b.Base] < b.Count
-	})
-}
-
 // dropOverwrittenByAbort removes a committed batch if later aborted transactions
 // wrote all of its keys.
 func dropOverwrittenByAbort(f fetchPartition, batches []model.Batch, l *model.Log) {
@@ -95,31 +78,6 @@ func compactPastLSO(f fetchPartition, batches []model.Batch, l *model.Log) {
 	if at >= 0 {
 		f.setBatches(slices.Delete(batches, at, at+1))
 	}
-}
-
-// restoreAborted restores the aborted records that compaction removed and
-// returns their transactions.
-func (f fetchPartition) restoreAborted(l *model.Log) (restored []*model.Run) {
-	batches := f.batches()
-	end := batches[len(batches)-1].Last
-	for i := l.At(f.fetchOffset); i < len(l.Batches) && l.Batches[i].Base <= end; i++ {
-		if l.Fate(i) != model.Aborted {
-			continue
-		}
-		original := l.Batches[i]
-		k, found := slices.BinarySearchFunc(batches, original.Base, func(x model.Batch, base int64) int { return cmp.Compare(x.Base, base) })
-		switch {
-		case !found:
-			batches = slices.Insert(batches, k, original)
-		case batches[k].Count < original.Count:
-			batches[k] = original
-		default:
-			continue
-		}
-		restored = append(restored, l.Run(i))
-	}
-	f.setBatches(batches)
-	return restored
 }
 
 // dropAbortMarkers restores aborted records and empties their markers in

@@ -59,3 +59,13 @@ func withRecord(b model.Batch, change func(*kmsg.Record)) []byte {
 	model.Seal(raw)
 	return raw
 }
+
+// withBaseOffset returns a copy of b at a new base offset, which the CRC does
+// not cover.
+func withBaseOffset(b model.Batch, base int64) model.Batch {
+	b.Raw = append([]byte(nil), b.Raw...)
+	binary.BigEndian.PutUint64(b.Raw, uint64(base))
+	b.Last += base - b.Base
+	b.Base = base
+	return b
+}

@@ -6,21 +6,6 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// onCommittedCall is like onCommitted but also passes the Call, so that the
-// fault can send extra requests.
-func onCommittedCall(mutate func(*Call, fetchPartition)) Damage {
-	return Damage{
-		Keys: []kmsg.Key{kmsg.Fetch},
-		Response: func(c *Call) {
-			eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
-				if f.readCommitted {
-					mutate(c, f)
-				}
-			})
-		},
-	}
-}
-
 // upstreamPartition reads a partition directly from the broker. It identifies
 // the topic by name, or by ID in Fetch v13 and later.
 type upstreamPartition struct {
@@ -102,33 +87,4 @@ func (s upstreamPartition) log(end int64) *model.Log {
 		p.Topic = string(s.topicID[:])
 	}
 	return model.NewLog(p, 0, end, s.batches(0, end))
-}
-
-// listedOffset is one partition of a ListOffsets response, with its request
-// parameters.
-type listedOffset struct {
-	*kmsg.ListOffsetsResponseTopicPartition
-	topic     string
-	timestamp int64
-}
-
-// eachListedOffset calls fn for every error-free partition of a read_committed
-// ListOffsets response.
-func eachListedOffset(c *Call, fn func(listedOffset)) {
-	req, resp := c.Request.(*kmsg.ListOffsetsRequest), c.Response.(*kmsg.ListOffsetsResponse)
-	if req.IsolationLevel != model.ReadCommitted {
-		return
-	}
-	for i := range resp.Topics {
-		for k := range resp.Topics[i].Partitions {
-			p := &resp.Topics[i].Partitions[k]
-			for _, reqTopic := range req.Topics {
-				for _, reqPartition := range reqTopic.Partitions {
-					if p.ErrorCode == 0 && reqTopic.Topic == resp.Topics[i].Topic && reqPartition.Partition == p.Partition {
-						fn(listedOffset{p, reqTopic.Topic, reqPartition.Timestamp})
-					}
-				}
-			}
-		}
-	}
 }

@@ -148,3 +148,22 @@ func sameRecord(a, b Record) bool {
 
 // sameBytes distinguishes null from empty, because a null value is a tombstone.
 func sameBytes(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }
+
+// U9 checks that no marker has a lower producer epoch than the transaction it
+// ends.
+func U9(l *Log) []Breach {
+	var out []Breach
+	for _, txn := range l.Runs {
+		if txn.Marker < 0 || txn.MarkerEpoch >= txn.Epoch {
+			continue
+		}
+		out = append(out, Breach{
+			Invariant: "U9", Severity: Failure, Offset: txn.Marker,
+			Requirement: "a marker's producer epoch is at least that of the transaction it ends",
+			Consequence: "a delayed marker ends a newer transaction, so committed data is lost or aborted data is exposed",
+			Expected:    fmt.Sprintf("epoch >= %d for pid %d", txn.Epoch, txn.ProducerID),
+			Observed:    fmt.Sprintf("a marker at %d with epoch %d", txn.Marker, txn.MarkerEpoch),
+		})
+	}
+	return out
+}

@@ -1,8 +1,6 @@
 package mutant
 
 import (
-	"slices"
-
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/model"
@@ -67,18 +65,4 @@ var consumerMutants = []Mutant{
 		Number: 207, Name: "consumer uses the high watermark as the LSO", Kills: []string{"C-04"}, Readers: true, Slow: 0.2,
 		Make: func() Damage { return onCommitted(func(f fetchPartition) { f.LastStableOffset = f.HighWatermark }) },
 	},
-}
-
-// removeFirstBatch removes the first matching batch. prev is the batch before b,
-// or nil.
-func (f fetchPartition) removeFirstBatch(match func(b, prev *model.Batch) bool) {
-	batches := f.batches()
-	var prev *model.Batch
-	for i := range batches {
-		if match(&batches[i], prev) {
-			f.setBatches(slices.Delete(batches, i, i+1))
-			return
-		}
-		prev = &batches[i]
-	}
 }

@@ -1,28 +1,10 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
-
-// U9 checks that no marker has a lower producer epoch than the transaction it
-// ends.
-func U9(l *Log) []Breach {
-	var out []Breach
-	for _, txn := range l.Runs {
-		if txn.Marker < 0 || txn.MarkerEpoch >= txn.Epoch {
-			continue
-		}
-		out = append(out, Breach{
-			Invariant: "U9", Severity: Failure, Offset: txn.Marker,
-			Requirement: "a marker's producer epoch is at least that of the transaction it ends",
-			Consequence: "a delayed marker ends a newer transaction, so committed data is lost or aborted data is exposed",
-			Expected:    fmt.Sprintf("epoch >= %d for pid %d", txn.Epoch, txn.ProducerID),
-			Observed:    fmt.Sprintf("a marker at %d with epoch %d", txn.Marker, txn.MarkerEpoch),
-		})
-	}
-	return out
-}
 
 // U13 filters the response as the Java consumer would and compares the result
 // with the committed records in the log.
@@ -116,4 +98,35 @@ func firstOf(a, b []int64) int64 {
 		return a[0]
 	}
 	return min(a[0], b[0])
+}
+
+// Deliver returns the offsets that the Java consumer would deliver from a
+// read_committed response. It follows Kafka's CompletedFetch.
+func Deliver(list []Entry, batches []Batch, fetchOffset int64) ([]int64, error) {
+	waiting := slices.SortedFunc(slices.Values(list), func(x, y Entry) int { return cmp.Compare(x.FirstOffset, y.FirstOffset) })
+	aborted := map[int64]bool{}
+	var out []int64
+	for i := range batches {
+		b := &batches[i]
+		for len(waiting) > 0 && waiting[0].FirstOffset <= b.Last {
+			aborted[waiting[0].ProducerID] = true
+			waiting = waiting[1:]
+		}
+		if b.Kind == AbortMarker {
+			delete(aborted, b.ProducerID)
+		}
+		if b.Control() || b.Transactional() && aborted[b.ProducerID] {
+			continue
+		}
+		offsets, err := b.Offsets()
+		if err != nil {
+			return out, err
+		}
+		for _, o := range offsets {
+			if o >= fetchOffset {
+				out = append(out, o)
+			}
+		}
+	}
+	return out, nil
 }
