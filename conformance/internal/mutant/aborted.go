@@ -135,7 +135,7 @@ var outcomeMutants = []Mutant{
 		Make: func() Damage {
 			return onCommittedWithLog(func(f fetchPartition, batches []model.Batch, l *model.Log) {
 				if c := withOutcome(batches, l, model.Committed); len(c) > 0 {
-					f.list(batches[c[0]].ProducerID, batches[c[0]].Base)
+					f.addAborted(batches[c[0]].ProducerID, batches[c[0]].Base)
 				}
 			})
 		},
@@ -169,7 +169,7 @@ var outcomeMutants = []Mutant{
 			return onCommittedWithLog(func(f fetchPartition, batches []model.Batch, l *model.Log) {
 				c := withOutcome(batches, l, model.Committed)
 				if len(withOutcome(batches, l, model.Aborted)) == 0 && len(f.AbortedTransactions) > 0 && len(c) > 0 {
-					f.list(batches[c[0]].ProducerID, batches[c[0]].Base)
+					f.addAborted(batches[c[0]].ProducerID, batches[c[0]].Base)
 				}
 			})
 		},
@@ -210,7 +210,7 @@ func listStaleAborts(f fetchPartition, _ []model.Batch, l *model.Log) {
 			return r.Marker < l.Batches[m].Base && l.Batches[m].Base < f.fetchOffset
 		})
 		if !ended {
-			f.list(r.ProducerID, r.First)
+			f.addAborted(r.ProducerID, r.First)
 		}
 	}
 }

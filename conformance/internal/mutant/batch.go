@@ -9,11 +9,21 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// More field positions in a v2 batch header.
+// Field positions in a v2 batch.
 const (
-	epochPos   = 51
-	countPos   = 57
-	recordsPos = 61
+	crcPos           = 17
+	attributesLowPos = 22 // low byte of the attributes
+	producerIDPos    = 43
+	epochPos         = 51
+	sequencePos      = 53
+	countPos         = 57
+	recordsPos       = 61
+)
+
+// Masks for the low byte of the attributes.
+const (
+	codecMask        = 0x07
+	transactionalBit = 1 << 4
 )
 
 // flipped returns the marker with COMMIT and ABORT swapped.

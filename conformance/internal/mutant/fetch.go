@@ -54,14 +54,8 @@ func (f fetchPartition) setLSO(l *model.Log, lso int64) {
 	f.LastStableOffset = lso
 	f.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 	for _, e := range l.Needed(f.fetchOffset, lso) {
-		f.addAborted(e)
+		f.addAborted(e.ProducerID, e.FirstOffset)
 	}
-}
-
-func (f fetchPartition) addAborted(e model.Entry) {
-	a := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
-	a.ProducerID, a.FirstOffset = e.ProducerID, e.FirstOffset
-	f.AbortedTransactions = append(f.AbortedTransactions, a)
 }
 
 // flipAborts turns matching abort markers into commit markers.
@@ -115,7 +109,7 @@ func (f fetchPartition) listsProducer(b *model.Batch) bool {
 	return false
 }
 
-func (f fetchPartition) list(producerID, first int64) {
+func (f fetchPartition) addAborted(producerID, first int64) {
 	e := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
 	e.ProducerID, e.FirstOffset = producerID, first
 	f.AbortedTransactions = append(f.AbortedTransactions, e)
@@ -151,12 +145,11 @@ func (f fetchPartition) relistFlipped(l *model.Log, match func(l *model.Log, mar
 		if !ok || r.Marker < f.fetchOffset || !match(l, i) {
 			continue
 		}
-		entry := newEntry(r)
-		f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e abortedTransaction) bool {
+		f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e abortedTxn) bool {
 			return e.ProducerID == r.ProducerID && e.FirstOffset == r.First
 		})
 		if r.Fate == model.Committed {
-			f.AbortedTransactions = append(f.AbortedTransactions, entry)
+			f.addAborted(r.ProducerID, r.First)
 		}
 	}
 }

@@ -222,7 +222,7 @@ func listEmptyAborts(c *Call, f fetchPartition) {
 	l := upstreamOf(c, f).log(f.LastStableOffset)
 	for i := range l.Batches {
 		if b := &l.Batches[i]; b.Kind == model.AbortMarker && l.Run(i) == nil && b.Base >= f.fetchOffset {
-			f.addAborted(model.Entry{ProducerID: b.ProducerID, FirstOffset: b.Base})
+			f.addAborted(b.ProducerID, b.Base)
 		}
 	}
 }

@@ -131,14 +131,6 @@ func isMarker(b model.Batch) bool {
 	return b.Kind == model.CommitMarker || b.Kind == model.AbortMarker
 }
 
-type abortedTransaction = kmsg.FetchResponseTopicPartitionAbortedTransaction
-
-func newEntry(r model.Run) abortedTransaction {
-	e := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
-	e.ProducerID, e.FirstOffset = r.ProducerID, r.First
-	return e
-}
-
 // acknowledgeEnd acknowledges an EndTxn request without forwarding it.
 func acknowledgeEnd(c *Call) {
 	req := c.Request.(*kmsg.EndTxnRequest)

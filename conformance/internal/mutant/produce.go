@@ -13,14 +13,6 @@ type producerIDAndEpoch struct {
 	epoch int16
 }
 
-// Field positions in a v2 batch header.
-const (
-	attributesPos = 21
-	producerIDPos = 43
-	sequencePos   = 53
-	headerEnds    = 61
-)
-
 // producedBatch is a batch in a Produce request.
 type producedBatch struct {
 	partition model.Partition
@@ -34,9 +26,9 @@ func (s producedBatch) producer() producerIDAndEpoch {
 func (s producedBatch) sequence() int32 { return int32(binary.BigEndian.Uint32(s.raw[sequencePos:])) }
 
 // count returns the record count in the header.
-func (s producedBatch) count() int32 { return int32(binary.BigEndian.Uint32(s.raw[headerEnds-4:])) }
+func (s producedBatch) count() int32 { return int32(binary.BigEndian.Uint32(s.raw[countPos:])) }
 
-func (s producedBatch) transactional() bool { return s.raw[attributesPos+1]&(1<<4) != 0 }
+func (s producedBatch) transactional() bool { return s.raw[attributesLowPos]&transactionalBit != 0 }
 
 // setProducer overwrites the producer ID, epoch and base sequence.
 func (s producedBatch) setProducer(producer producerIDAndEpoch, sequence int32) {
@@ -48,7 +40,7 @@ func (s producedBatch) setProducer(producer producerIDAndEpoch, sequence int32) 
 
 // clearProducer makes the batch non-transactional and non-idempotent.
 func (s producedBatch) clearProducer() {
-	s.raw[attributesPos+1] &^= 1 << 4
+	s.raw[attributesLowPos] &^= transactionalBit
 	s.setProducer(producerIDAndEpoch{-1, -1}, -1)
 }
 
@@ -56,7 +48,7 @@ func (s producedBatch) clearProducer() {
 func eachProduced(req *kmsg.ProduceRequest, fn func(producedBatch)) {
 	for _, topic := range req.Topics {
 		for _, p := range topic.Partitions {
-			if len(p.Records) >= headerEnds {
+			if len(p.Records) >= recordsPos {
 				fn(producedBatch{model.Partition{Topic: topic.Topic, Index: p.Partition}, p.Records})
 			}
 		}

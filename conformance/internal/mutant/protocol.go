@@ -20,7 +20,7 @@ var protocolMutants = []Mutant{
 					return
 				}
 				for _, e := range abortedIn(f) {
-					f.AbortedTransactions = append(f.AbortedTransactions, entry(e))
+					f.addAborted(e.ProducerID, e.FirstOffset)
 				}
 			})
 		},
@@ -119,12 +119,6 @@ func abortedIn(f fetchPartition) []model.Entry {
 	return model.NewLog(f.partition, f.fetchOffset, end, batches).Needed(f.fetchOffset, end)
 }
 
-func entry(e model.Entry) kmsg.FetchResponseTopicPartitionAbortedTransaction {
-	out := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
-	out.ProducerID, out.FirstOffset = e.ProducerID, e.FirstOffset
-	return out
-}
-
 // swapAbortedLists swaps the aborted transactions of each topic's first and last
 // partition.
 func swapAbortedLists(c *Call) {
@@ -162,14 +156,6 @@ func hideOutOfRange() Damage {
 		}
 	}}
 }
-
-// Positions of the CRC and the low attributes byte, and masks for that byte.
-const (
-	crcPos           = 17
-	attributesLowPos = 22
-	codecMask        = 0x07
-	transactionalBit = 1 << 4
-)
 
 // batchMutants corrupt either the content of a batch, keeping its CRC valid, or
 // the CRC itself.
