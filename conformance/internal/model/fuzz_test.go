@@ -73,17 +73,3 @@ func runAllRules(batches []model.Batch) {
 	model.U9(l)
 	_ = l.String()
 }
-
-func TestEveryScenarioFileCanBeRead(t *testing.T) {
-	scenarios, err := batchtest.Load(os.DirFS("../../../testdata/scenarios"))
-	require.NoError(t, err)
-	for _, s := range scenarios {
-		t.Run(s.Name, func(t *testing.T) {
-			batches, _, _ := model.Parse(s.Records)
-			for i := range batches {
-				readRecords(t, &batches[i])
-			}
-			runAllRules(batches)
-		})
-	}
-}

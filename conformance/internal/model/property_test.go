@@ -23,7 +23,8 @@ func drawLog(t *rapid.T) *model.Log {
 	for range rapid.IntRange(1, 14).Draw(t, "steps") {
 		id := int64(rapid.IntRange(7, 9).Draw(t, "producer"))
 		last := next + int64(rapid.IntRange(0, 2).Draw(t, "extra records"))
-		b := batchtest.Data(next, last).Codec(rapid.SampledFrom([]batchtest.Codec{batchtest.None, batchtest.LZ4}).Draw(t, "codec"))
+		// LZ4Bare needs 64 KiB buffers per batch, where LZ4 needs 4 MiB.
+		b := batchtest.Data(next, last).Codec(rapid.SampledFrom([]batchtest.Codec{batchtest.None, batchtest.LZ4Bare}).Draw(t, "codec"))
 		switch rapid.IntRange(0, 5).Draw(t, "step") {
 		case 0:
 			log = append(log, b)

@@ -73,13 +73,13 @@ func TestEncodeRoundTrip(t *testing.T) {
 // A small payload can expand to gigabytes. Records must reject it without
 // allocating the decompressed size.
 func TestDecompressionBombsAreRejected(t *testing.T) {
-	const size = 1 << 30
-	plain := make([]byte, size/16)
+	const limit, size = 16 << 20, 1 << 30
+	plain := make([]byte, limit+1)
 	for _, c := range []batchtest.Codec{batchtest.Gzip, batchtest.LZ4, batchtest.Snappy, batchtest.Xerial, batchtest.Zstd, batchtest.ZstdStream} {
 		t.Run(c.String(), func(t *testing.T) {
-			payload := c.Compress(append(plain, 0))
-			if c != batchtest.Snappy { // the framed formats can be concatenated
-				payload = bytes.Repeat(payload, 16)
+			payload := c.Compress(plain)
+			if c != batchtest.Snappy && c != batchtest.Xerial { // the other formats allow concatenated frames
+				payload = bytes.Repeat(payload, size/limit)
 			}
 			raw := batchtest.Data(0, 0).Codec(c).Payload(payload).Bytes()
 			got, _, parseErr := model.Parse(raw)
@@ -88,8 +88,8 @@ func TestDecompressionBombsAreRejected(t *testing.T) {
 			runtime.ReadMemStats(&before)
 			_, err := got[0].Records()
 			runtime.ReadMemStats(&after)
-			require.Error(t, err)
-			// The limit leaves room for a growing buffer to be reallocated several
+			require.ErrorIs(t, err, kgo.ErrMaxDecompress)
+			// The bound leaves room for a growing buffer to be reallocated several
 			// times.
 			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(size), "bytes allocated")
 		})
