@@ -2,6 +2,7 @@ package wire_test
 
 import (
 	"bufio"
+	"context"
 	"encoding/binary"
 	"io"
 	"net"
@@ -107,12 +108,40 @@ func versions(frame []byte) []byte {
 // broker is like serve, but handles ApiVersions itself.
 func broker(t testing.TB, script func(frame []byte) ([]byte, bool)) *server {
 	t.Helper()
-	return serve(t, func(frame []byte) ([]byte, bool) {
+	return serve(t, withVersions(script))
+}
+
+// withVersions adds ApiVersions handling to a script.
+func withVersions(script func([]byte) ([]byte, bool)) func([]byte) ([]byte, bool) {
+	return func(frame []byte) ([]byte, bool) {
 		if keyOf(frame) == kmsg.ApiVersions.Int16() {
 			return versions(frame), true
 		}
 		return script(frame)
-	})
+	}
+}
+
+// inMemory is like serve but uses pipes, so it works under synctest. It returns
+// a Config that connects to the server, and the number of dials.
+func inMemory(script func([]byte) ([]byte, bool)) (wire.Config, *atomic.Int32) {
+	var dials atomic.Int32
+	dial := func(context.Context, string, string) (net.Conn, error) {
+		dials.Add(1)
+		local, remote := net.Pipe()
+		go func() {
+			defer remote.Close()
+			serveConn(remote, script)
+		}()
+		return local, nil
+	}
+	return wire.Config{Seeds: []string{"pipe"}, Dial: dial}, &dials
+}
+
+// emptyFetch returns an empty response to a Fetch of v12 or later.
+func emptyFetch(frame []byte) ([]byte, bool) {
+	resp := kmsg.NewPtrFetchResponse()
+	resp.SetVersion(versionOf(frame))
+	return framed(frame, append([]byte{0}, resp.AppendTo(nil)...)), true
 }
 
 // metadata returns an empty Metadata response.

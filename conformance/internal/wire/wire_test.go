@@ -7,8 +7,10 @@ import (
 	"errors"
 	"math"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -280,35 +282,42 @@ func TestSendAndClose(t *testing.T) {
 
 // A request in flight on one lane must not block another lane.
 func TestLanes(t *testing.T) {
-	hold := make(chan struct{})
+	received, hold := make(chan struct{}), make(chan struct{})
+	release := sync.OnceFunc(func() { close(hold) })
+	defer release()
 	c := client(t, wire.Config{Seeds: []string{broker(t, func(f []byte) ([]byte, bool) {
 		if keyOf(f) == kmsg.Fetch.Int16() {
+			close(received)
 			<-hold
-			resp := kmsg.NewPtrFetchResponse()
-			resp.SetVersion(versionOf(f))
-			return framed(f, append([]byte{0}, resp.AppendTo(nil)...)), true
+			return emptyFetch(f)
 		}
 		return metadata(f)
 	}).addr}})
 	fetch := kmsg.NewPtrFetchRequest()
 	fetch.Version = 12
-	done := make(chan *wire.Exchange)
+	done := make(chan *wire.Exchange, 1)
 	go func() { done <- c.Do(t.Context(), wire.Bootstrap, "a", fetch) }()
+	select {
+	case <-received:
+	case e := <-done:
+		t.Fatalf("the Fetch did not reach the broker: %v", e.Err)
+	}
 	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "b", metadataRequest()).Err)
-	close(hold)
-	require.NoError(t, (<-done).Err)
+	release()
+	require.NoError(t, (<-done).Err, "Metadata must not wait for the Fetch to time out")
 }
 
 func TestTimeoutExcludesFetchMaxWait(t *testing.T) {
-	c := client(t, wire.Config{Timeout: 300 * time.Millisecond, Seeds: []string{broker(t, func(f []byte) ([]byte, bool) {
-		time.Sleep(600 * time.Millisecond)
-		resp := kmsg.NewPtrFetchResponse()
-		resp.SetVersion(versionOf(f))
-		return framed(f, append([]byte{0}, resp.AppendTo(nil)...)), true
-	}).addr}})
-	fetch := kmsg.NewPtrFetchRequest()
-	fetch.Version, fetch.MaxWaitMillis = 12, 5000
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", fetch).Err)
+	synctest.Test(t, func(t *testing.T) {
+		config, _ := inMemory(withVersions(func(f []byte) ([]byte, bool) {
+			time.Sleep(600 * time.Millisecond)
+			return emptyFetch(f)
+		}))
+		config.Timeout = 300 * time.Millisecond
+		fetch := kmsg.NewPtrFetchRequest()
+		fetch.Version, fetch.MaxWaitMillis = 12, 5000
+		require.NoError(t, client(t, config).Do(t.Context(), wire.Bootstrap, "a", fetch).Err)
+	})
 }
 
 func TestObserverSeesFailedExchange(t *testing.T) {
@@ -324,19 +333,21 @@ func TestObserverSeesFailedExchange(t *testing.T) {
 // Brokers close idle connections (connections.max.idle.ms). The next request
 // must reconnect instead of failing with an indeterminate error.
 func TestReconnectAfterIdleClose(t *testing.T) {
-	var received atomic.Int32
-	s := broker(t, func(frame []byte) ([]byte, bool) {
-		response, _ := metadata(frame)
-		return response, received.Add(1) > 1
+	synctest.Test(t, func(t *testing.T) {
+		var received atomic.Int32
+		config, dials := inMemory(withVersions(func(frame []byte) ([]byte, bool) {
+			response, _ := metadata(frame)
+			return response, received.Add(1) > 1
+		}))
+		c := client(t, config)
+		require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
+		time.Sleep(1100 * time.Millisecond)
+		require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
+		require.EqualValues(t, 2, dials.Load())
+		time.Sleep(1100 * time.Millisecond)
+		require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
+		require.EqualValues(t, 2, dials.Load(), "an open idle connection is reused")
 	})
-	c := client(t, wire.Config{Seeds: []string{s.addr}})
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
-	time.Sleep(1100 * time.Millisecond)
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
-	require.EqualValues(t, 2, s.dials.Load())
-	time.Sleep(1100 * time.Millisecond)
-	require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
-	require.EqualValues(t, 2, s.dials.Load(), "an open idle connection is reused")
 }
 
 // Connecting to an HTTP port must fail without a timeout or a retry.
