@@ -246,21 +246,24 @@ func TestInjectedFaultsAreDetected(t *testing.T) {
 		t.Run(d.name, func(t *testing.T) {
 			seen := 0
 			rapid.Check(t, func(t *rapid.T) {
-				l := drawLog(t)
-				v := drawValidResponse(t, l, int64(rapid.IntRange(0, int(l.End)).Draw(t, "fetch offset")), model.ReadCommitted)
-				if !d.inject(t, v, l) {
-					return // not applicable to this log; at least one must be, see below
-				}
-				seen++
-				got := violatedRules(v, l)
-				for _, name := range got {
-					if slices.Contains(d.want, name) {
-						return
+				// Some faults apply to few logs, so each case tries several.
+				for range 6 {
+					l := drawLog(t)
+					v := drawValidResponse(t, l, int64(rapid.IntRange(0, int(l.End)).Draw(t, "fetch offset")), model.ReadCommitted)
+					if !d.inject(t, v, l) {
+						continue
 					}
+					seen++
+					got := violatedRules(v, l)
+					for _, name := range got {
+						if slices.Contains(d.want, name) {
+							return
+						}
+					}
+					t.Fatalf("want one of %v, got %v: fetch at %d of %s, list %s", d.want, got, v.FetchOffset, l, model.ListString(v.List))
 				}
-				t.Fatalf("want one of %v, got %v: fetch at %d of %s, list %s", d.want, got, v.FetchOffset, l, model.ListString(v.List))
 			})
-			require.NotZero(t, seen)
+			require.NotZero(t, seen, "the fault applied to no generated log")
 		})
 	}
 }
