@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"fmt"
 	"time"
 
 	"example.com/readcommitted/conformance/internal/model"
@@ -145,11 +144,4 @@ func (r *Result) Of(subject Subject, outcome Outcome) bool {
 		}
 	}
 	return false
-}
-
-func (f *Finding) place() string {
-	if f.Topic == "" {
-		return ""
-	}
-	return fmt.Sprintf("%s/%d@%d", f.Topic, f.Partition, f.Offset)
 }

@@ -182,3 +182,10 @@ func requireHarmless(t *testing.T, report *Report, legal ...Outcome) {
 		require.Contains(t, legal, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, findingsOf(r))
 	}
 }
+
+func (f *Finding) place() string {
+	if f.Topic == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s/%d@%d", f.Topic, f.Partition, f.Offset)
+}
