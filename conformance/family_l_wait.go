@@ -137,7 +137,7 @@ func (t *trial) grows(p model.Partition, w *producer, spec fetchSpec) {
 		a, ok := poll.answer(t.bound(settled))
 		poll.close()
 		if !ok {
-			t.undecided("a fetch of %s with MaxWait %s was not answered within %s", p, spec.maxWait, t.bound(settled))
+			t.undecidedBy(CauseUnavailable, "a fetch of %s with MaxWait %s was not answered within %s", p, spec.maxWait, t.bound(settled))
 		}
 		t.heldBackAt(1)(a)
 		if took = a.took; took >= early(spec.maxWait) {

@@ -105,7 +105,7 @@ func foreignMarker(t *trial) {
 	var r reply
 	id := nobody + t.rand.Int64N(1<<40)
 	t.whileMarkerMayCome(p, id, func() { r = t.tryAbortMarker(p, adminMarker{producerID: id}) })
-	t.witness(r.exchange != nil, "no answer")
+	t.witnessBy(CauseUnavailable, r.exchange != nil, "no answer")
 	t.fact("%s: a marker of an unknown producer ID is answered with %s, and %d are in the log", t.level, r, t.markers(p, id))
 	t.wantNothingOpen(p)
 	t.wantEntries(t.shown(p, 0, 0))

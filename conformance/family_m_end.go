@@ -42,7 +42,7 @@ func (w *producer) sendEnd(req *kmsg.EndTxnRequest) reply {
 		return replyIn(w.t.do(w.coordinator(), w.lane(), req))
 	})
 	if r.err == nil && passes(r.code) {
-		w.t.undecided("EndTxn sent again: %s for too long", r)
+		w.t.undecidedBy(CauseUnavailable, "EndTxn sent again: %s for too long", r)
 	}
 	return r
 }
@@ -122,7 +122,7 @@ func (w *producer) leaveCommitting() {
 func (t *trial) sendAndLeave(broker int32, req kmsg.Request) *wire.Exchange {
 	conn, err := t.client.Fresh(t.ctx, broker)
 	if err != nil {
-		t.undecided("a connection to broker %d: %v", broker, err)
+		t.undecidedBy(causeOfError(err), "a connection to broker %d: %v", broker, err)
 	}
 	defer conn.Close()
 	e := conn.SendAndLeave(t.ctx, req)

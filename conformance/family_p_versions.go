@@ -74,7 +74,7 @@ const newestAsked = 4
 func versionFallback(t *trial) {
 	conn, err := t.client.Conn(t.ctx, wire.Bootstrap, "metadata")
 	if err != nil {
-		t.undecided("connecting: %v", err)
+		t.undecidedBy(causeOfError(err), "connecting: %v", err)
 	}
 	t.witness(true, "")
 	asked := min(conn.Versions().Asked, t.run.features.versions.Asked)

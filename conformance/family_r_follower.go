@@ -77,7 +77,8 @@ func (t *trial) preferredReplica(p model.Partition, rack string) int32 {
 	rp := partitionIn(e.Response.(*kmsg.FetchResponse), p.Index)
 	switch {
 	case rp == nil || rp.ErrorCode != 0 && !passes(rp.ErrorCode):
-		t.undecided("fetch of %s with a rack: %s", p, whyNone(rp, e.Response.(*kmsg.FetchResponse).ErrorCode))
+		why, cause := whyNone(rp, e.Response.(*kmsg.FetchResponse).ErrorCode)
+		t.undecidedBy(cause, "fetch of %s with a rack: %s", p, why)
 	case rp.ErrorCode != 0:
 		t.refresh(p)
 	default:

@@ -81,7 +81,7 @@ func (l *traffic) keepOn(stop *atomic.Bool, step func()) {
 		if end == nil {
 			continue
 		}
-		if end.outcome != Inconclusive || end.crashed || t.ctx.Err() != nil {
+		if end.outcome != Inconclusive || end.cause == CauseChecker || t.ctx.Err() != nil {
 			panic(*end)
 		}
 		t.factOnce("producers or readers went on after a step without an answer")

@@ -134,7 +134,7 @@ func oddTimeouts(t *trial) {
 		}
 	}
 	refused(0, ask(0))
-	t.witness(answered, "no answer")
+	t.witnessBy(CauseUnavailable, answered, "no answer")
 }
 
 // Of T-04: how long the transaction may last, and how long it does.

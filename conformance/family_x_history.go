@@ -66,7 +66,7 @@ func (t *trial) judgeHistory(s history.Shape) {
 	x := t.history(plan)
 	if end := t.guarded(func() { x.carryOut(t.run.config.Clients) }); end != nil {
 		x.tell(x.shown(planShown(plan)))
-		t.stop(end.outcome, end.reason)
+		panic(*end)
 	}
 	x.witness(s)
 	x.reread(rereadAnswers)

@@ -133,6 +133,7 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 		r, _ := behind(t, d, quickly, scenario(writes))
 		require.Equal(t, Inconclusive, r.Outcome)
 		require.Contains(t, r.Reason, "still REQUEST_TIMED_OUT")
+		require.Equal(t, CauseUnavailable, r.Cause)
 	})
 }
 

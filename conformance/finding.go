@@ -47,6 +47,7 @@ type Result struct {
 	Outcome   Outcome       `json:"outcome"`
 	Reason    string        `json:"reason,omitempty"` // of SKIP, INCONCLUSIVE, and a WARN without a finding
 	Detail    string        `json:"detail,omitempty"` // of a SKIP: what was refused or is not there, in words
+	Cause     string        `json:"cause,omitempty"`  // why the result is INCONCLUSIVE: one of the Cause constants
 	Duration  time.Duration `json:"duration_ns"`
 	Levels    []string      `json:"levels,omitempty"`       // the protocol versions that it ran with
 	Facts     []string      `json:"observations,omitempty"` // observed and legal

@@ -19,13 +19,13 @@ const drawnAround = 12
 // evidence to what was found.
 func (t *trial) judge() {
 	logs := map[model.Partition]*model.Log{}
-	unread := ""
+	unread, cause := "", ""
 	for _, p := range t.judgeable() {
 		l, end := t.finalLog(p)
 		if end == nil {
 			logs[p] = l
 		} else {
-			unread = orElse(unread, end.reason)
+			unread, cause = orElse(unread, end.reason), orElse(cause, end.cause)
 			t.guarded(func() { t.begins(p, t.list(p, model.ReadUncommitted, earliest)) })
 		}
 		t.kept(p)
@@ -37,7 +37,7 @@ func (t *trial) judge() {
 	}
 	t.illustrate(logs)
 	if unread != "" && !t.run.config.assertionsOnly {
-		t.undecided("its answers could not be judged: %s", unread)
+		t.undecidedBy(orElse(cause, CauseStepFailed), "its answers could not be judged: %s", unread)
 	}
 }
 

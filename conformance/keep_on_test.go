@@ -18,7 +18,7 @@ func TestTrafficKeepsOn(t *testing.T) {
 	}{
 		{"without an answer", func(tr *trial) { tr.undecided("no answer in time") }, 3, nil},
 		{"without a right", func(tr *trial) { tr.skip(ReasonNotAuthorized, "x") }, 1, &stopped{outcome: Skip, reason: ReasonNotAuthorized, detail: "x"}},
-		{"with a fault of the checker's own", func(*trial) { panic("oh") }, 1, &stopped{outcome: Inconclusive, reason: "the checker failed: oh", crashed: true}},
+		{"with a fault of the checker's own", func(*trial) { panic("oh") }, 1, &stopped{outcome: Inconclusive, reason: "the checker failed: oh", cause: CauseChecker}},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			tr := playing(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -25,7 +26,11 @@ func judgedBy(ctx context.Context, t *testing.T, c *kafkatest.Cluster, change fu
 	r, err := newRun(t.Context(), config)
 	require.NoError(t, err)
 	defer r.client.Close()
-	return r.judge(ctx, scenarios)
+	report := r.judge(ctx, scenarios)
+	for _, result := range report.Results {
+		require.Equal(t, result.Outcome == Inconclusive, result.Cause != "", "%s is %s with cause %q", result.ID, result.Outcome, result.Cause)
+	}
+	return report
 }
 
 // scenario is a MUST scenario with a script, at one level.
@@ -116,6 +121,7 @@ func TestDeadlines(t *testing.T) {
 	s.Limit = 100 * time.Millisecond
 	r := resultOf(t, c, s)
 	require.Equal(t, Inconclusive, r.Outcome)
+	require.Equal(t, CauseTimeLimit, r.Cause)
 	require.Contains(t, r.Reason, "out of time: waiting for the end")
 	require.Less(t, r.Duration, 30*time.Second)
 }
@@ -348,5 +354,35 @@ func TestReasonsForWhichNothingRuns(t *testing.T) {
 		r := judgedBy(ctx, t, c, nil, scenario(never)).Results[0]
 		require.Equal(t, Inconclusive, r.Outcome)
 		require.Equal(t, "interrupted", r.Reason)
+		require.Equal(t, CauseInterrupted, r.Cause)
 	})
+}
+
+func TestInconclusiveResultsRecordCause(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	requestFails := func(err error) func(*trial) {
+		return func(t *trial) { t.broken("x", &wire.Exchange{Err: err}) }
+	}
+	for name, test := range map[string]struct {
+		body func(*trial)
+		want string
+	}{
+		"request timeout":       {requestFails(wire.ErrTimeout), CauseUnavailable},
+		"closed connection":     {requestFails(wire.ErrCut), CauseUnavailable},
+		"unreachable broker":    {requestFails(wire.ErrUnreachable), CauseUnavailable},
+		"failed authentication": {requestFails(wire.ErrRefused), CauseStepFailed},
+		"retriable error":       {func(t *trial) { t.refused("x", nil, kerr.NotCoordinator.Code) }, CauseUnavailable},
+		"non-retriable error":   {func(t *trial) { t.refused("x", nil, kerr.UnknownServerError.Code) }, CauseStepFailed},
+		"misleading reason":     {func(t *trial) { t.undecided("unreachable") }, CauseStepFailed},
+		"unmet precondition":    {func(t *trial) { t.witness(false, "unreachable") }, CausePrecondition},
+		"unchecked consumer":    {func(t *trial) { t.witness(true, ""); t.unread("x") }, CauseClient},
+		"panic":                 {func(*trial) { panic("x") }, CauseChecker},
+		"skip after a downgraded finding": {func(t *trial) {
+			t.expect(false, nowhere, -1, "e", "o")
+			t.witness(false, "x")
+			t.skip(ReasonRefused, "x")
+		}, CausePrecondition},
+	} {
+		t.Run(name, func(t *testing.T) { require.Equal(t, test.want, resultOf(t, c, scenario(test.body)).Cause) })
+	}
 }

@@ -138,7 +138,7 @@ func (t *trial) retried(what string, attempt func() reply) reply {
 		}
 		return !passes(r.code)
 	}) {
-		t.undecided("%s: still %s", what, r)
+		t.undecidedBy(CauseUnavailable, "%s: still %s", what, r)
 	}
 	return r
 }

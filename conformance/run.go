@@ -128,7 +128,7 @@ func (r *run) one(ctx context.Context, s *Scenario, begin time.Time) Result {
 		result.Outcome, result.Reason, result.Detail = Skip, reason, what
 		return result
 	case ctx.Err() != nil:
-		result.Outcome, result.Reason = Inconclusive, interrupted
+		result.Outcome, result.Reason, result.Cause = Inconclusive, interrupted, CauseInterrupted
 		return result
 	case r.config.MaxTime > 0 && time.Since(begin) > r.config.MaxTime:
 		result.Outcome, result.Reason = Skip, ReasonMaxTime
@@ -138,7 +138,7 @@ func (r *run) one(ctx context.Context, s *Scenario, begin time.Time) Result {
 		result.merge(level, r.retried(ctx, s, level))
 	}
 	if ctx.Err() != nil && result.Outcome == Inconclusive {
-		result.Reason, result.Detail = interrupted, ""
+		result.Reason, result.Detail, result.Cause = interrupted, "", CauseInterrupted
 	}
 	return result
 }
@@ -164,9 +164,11 @@ func (r *run) retried(ctx context.Context, s *Scenario, level Level) Result {
 		return second
 	case second.Outcome == Skip:
 		second.Outcome, second.Reason = Inconclusive, "missed its bounds, and could not be tried again: "+second.Reason
+		second.Cause = CauseUnconfirmed
 	case second.Outcome == Inconclusive:
 	case len(doubtful) > 0:
 		second.Outcome, second.Reason, second.Detail = Inconclusive, "missed after a bound was over, and not again with its bounds doubled", ""
+		second.Cause = CauseUnconfirmed
 	default:
 		second.Outcome, second.Reason, second.Detail = Warn, "flaky: passed with its bounds doubled", ""
 	}
@@ -241,9 +243,9 @@ func (r *Result) merge(level Level, of Result) {
 	switch {
 	case len(r.Levels) == 0, r.Outcome != of.Outcome && worse(r.Outcome, of.Outcome) == of.Outcome:
 		r.skippedAt(r.Levels)
-		r.Outcome, r.Reason, r.Detail = of.Outcome, of.Reason, of.Detail
+		r.Outcome, r.Reason, r.Detail, r.Cause = of.Outcome, of.Reason, of.Detail, of.Cause
 	case r.Reason == "" && of.Outcome == r.Outcome:
-		r.Reason, r.Detail = of.Reason, of.Detail
+		r.Reason, r.Detail, r.Cause = of.Reason, of.Detail, of.Cause
 	case of.Outcome != r.Outcome:
 		of.skippedAt([]string{level.String()})
 	}

@@ -37,23 +37,24 @@ type trial struct {
 	rough atomic.Bool  // brokers come and go: see [trial.act]
 	turns atomic.Int32 // of brokers that are asked what any of them knows
 
-	mu        sync.Mutex
-	result    Result
-	witnessed bool
-	missing   string               // what a witness did not see
-	unjudged  string               // why a reader was not judged
-	names     int                  // of transactional IDs so far
-	values    int                  // written so far
-	endings   map[string]time.Time // by transactional ID, when something was last sent that may end its transaction
-	topics    []string
-	places    map[model.Partition]*place
-	order     []model.Partition // of places
-	views     []*model.View
-	trace     trace
-	cleaned   bool             // the log is compacted: answers are not held against it
-	late      bool             // see beLate
-	unpinned  bool             // what was sent to begin a transaction may come late, and end another one
-	down      map[int32]string // brokers that the hook took away, and how
+	mu           sync.Mutex
+	result       Result
+	witnessed    bool
+	missing      string               // what a witness did not see
+	missingCause string               // cause code of the unmet precondition
+	unjudged     string               // why a reader was not judged
+	names        int                  // of transactional IDs so far
+	values       int                  // written so far
+	endings      map[string]time.Time // by transactional ID, when something was last sent that may end its transaction
+	topics       []string
+	places       map[model.Partition]*place
+	order        []model.Partition // of places
+	views        []*model.View
+	trace        trace
+	cleaned      bool             // the log is compacted: answers are not held against it
+	late         bool             // see beLate
+	unpinned     bool             // what was sent to begin a transaction may come late, and end another one
+	down         map[int32]string // brokers that the hook took away, and how
 }
 
 // stopped ends a script from within. It never leaves the package.
@@ -61,12 +62,12 @@ type stopped struct {
 	outcome Outcome
 	reason  string
 	detail  string // see [Result.Detail]
-	crashed bool   // by a panic of the checker's own
+	cause   string // see [Result.Cause]
 }
 
 // stop ends the script with an outcome, on top of what was found so far.
 func (t *trial) stop(outcome Outcome, reason string) {
-	panic(stopped{outcome: outcome, reason: reason})
+	panic(stopped{outcome: outcome, reason: reason, cause: CauseStepFailed})
 }
 
 // skip ends the script: the cluster cannot do, or refuses, what it needs.
@@ -76,7 +77,12 @@ func (t *trial) skip(reason, detail string) {
 
 // undecided ends the script: what it needs did not work.
 func (t *trial) undecided(format string, args ...any) {
-	t.stop(Inconclusive, fmt.Sprintf(format, args...))
+	t.undecidedBy(CauseStepFailed, format, args...)
+}
+
+// undecidedBy stops the scenario as inconclusive with the given cause code.
+func (t *trial) undecidedBy(cause, format string, args ...any) {
+	panic(stopped{outcome: Inconclusive, reason: fmt.Sprintf(format, args...), cause: cause})
 }
 
 // broken ends the script for an exchange that had no answer.
@@ -90,7 +96,7 @@ func (t *trial) broken(what string, e *wire.Exchange) {
 			Observed:    e.Err.Error(), Bytes: e.Bytes[:min(len(e.Bytes), evidenceBytes)],
 		})
 	}
-	t.undecided("%s: %v", what, e.Err)
+	t.undecidedBy(causeOfError(e.Err), "%s: %v", what, e.Err)
 }
 
 // evidenceBytes bounds the bytes of one answer in a report.
@@ -104,7 +110,7 @@ func (t *trial) refused(what string, req kmsg.Request, code int16) {
 	if refusal(code) == ReasonNotAuthorized {
 		t.skip(ReasonNotAuthorized, what+": "+codeName(code)+rightMissed(req, code))
 	}
-	t.undecided("%s: %v", what, kerr.ErrorForCode(code))
+	t.undecidedBy(causeOfCode(code), "%s: %v", what, kerr.ErrorForCode(code))
 }
 
 // declined is refused for what clusters announce and may decline all the same:
@@ -127,11 +133,16 @@ func (t *trial) fact(format string, args ...any) {
 // witness says what proves that the scenario's situation existed, and whether
 // it was seen. Every script has to call it.
 func (t *trial) witness(ok bool, format string, args ...any) {
+	t.witnessBy(CausePrecondition, ok, format, args...)
+}
+
+// witnessBy records a precondition, and the cause code to report if it is not met.
+func (t *trial) witnessBy(cause string, ok bool, format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.witnessed = true
 	if !ok && t.missing == "" {
-		t.missing = fmt.Sprintf(format, args...)
+		t.missing, t.missingCause = fmt.Sprintf(format, args...), cause
 	}
 }
 
@@ -242,7 +253,7 @@ func (t *trial) guarded(part func()) (end *stopped) {
 				Requirement: "the checker does not fail",
 				Expected:    "a verdict", Observed: fmt.Sprintf("panic: %v\n%s", cause, debug.Stack()),
 			})
-			end = &stopped{outcome: Inconclusive, reason: fmt.Sprintf("the checker failed: %v", cause), crashed: true}
+			end = &stopped{outcome: Inconclusive, reason: fmt.Sprintf("the checker failed: %v", cause), cause: CauseChecker}
 		}
 	}()
 	part()
@@ -257,21 +268,25 @@ func (t *trial) conclude(end *stopped) {
 	r.Outcome = Pass
 	switch {
 	case end != nil:
-		r.Outcome, r.Reason, r.Detail = end.outcome, end.reason, end.detail
+		r.Outcome, r.Reason, r.Detail, r.Cause = end.outcome, end.reason, end.detail, end.cause
 	case t.missing != "":
-		r.Outcome, r.Reason = Inconclusive, "no witness: "+t.missing
+		r.Outcome, r.Reason, r.Cause = Inconclusive, "no witness: "+t.missing, t.missingCause
 	case !t.witnessed:
-		r.Outcome, r.Reason = Inconclusive, "no witness"
+		r.Outcome, r.Reason, r.Cause = Inconclusive, "no witness", CausePrecondition
 	case t.unjudged != "":
-		r.Outcome, r.Reason = Inconclusive, t.unjudged
+		r.Outcome, r.Reason, r.Cause = Inconclusive, t.unjudged, CauseClient
 	}
 	if t.missing != "" {
 		r.unwitnessed()
+		r.Cause = orElse(r.Cause, t.missingCause)
 	}
 	if r.Outcome == Inconclusive && errors.Is(t.ctx.Err(), context.DeadlineExceeded) {
-		r.Reason = "out of time: " + r.Reason
+		r.Reason, r.Cause = "out of time: "+r.Reason, CauseTimeLimit
 	}
 	r.settle()
+	if r.Outcome != Inconclusive {
+		r.Cause = ""
+	}
 }
 
 // report keeps a finding.

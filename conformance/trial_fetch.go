@@ -66,7 +66,7 @@ func (t *trial) uncommitted(p model.Partition, offset int64) answer {
 func (t *trial) fetch(p model.Partition, offset int64, spec fetchSpec) answer {
 	a := t.tryFetch(p, offset, spec)
 	if a.absent {
-		t.undecided("fetch of %s: %s", p, a.nothing())
+		t.undecidedBy(causeOfCode(a.ErrorCode), "fetch of %s: %s", p, a.nothing())
 	}
 	return a
 }

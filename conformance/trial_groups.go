@@ -127,7 +127,7 @@ func (g *group) offsets(stable bool, ps ...model.Partition) []groupOffset {
 		}
 		return true
 	}) {
-		t.undecided("offset fetch of %s: no coordinator answers", g.name)
+		t.undecidedBy(CauseUnavailable, "offset fetch of %s: no coordinator answers", g.name)
 	}
 	return out
 }

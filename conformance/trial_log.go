@@ -77,7 +77,7 @@ func (t *trial) tryListAt(p model.Partition, isolation int8, timestamp int64, ve
 		}
 		return true
 	}) {
-		t.undecided("list offsets of %s: no leader answers", p)
+		t.undecidedBy(CauseUnavailable, "list offsets of %s: no leader answers", p)
 	}
 	return a
 }

@@ -28,7 +28,7 @@ func (t *trial) sameLeader(n int) []model.Partition {
 // the order of the partitions.
 func (t *trial) fetchEach(ps []model.Partition, offsets []int64, spec fetchSpec) []answer {
 	var out []answer
-	var why string
+	var why, cause string
 	if !t.until(t.bound(settled), "an answer with several partitions", func() bool {
 		req := t.fetchEachRequest(ps, offsets, spec)
 		quiet, told := t.watchQuiet(ps), t.reachedEach(ps)
@@ -37,24 +37,24 @@ func (t *trial) fetchEach(ps []model.Partition, offsets []int64, spec fetchSpec)
 		for i, p := range ps {
 			rp := partitionIn(e.Response.(*kmsg.FetchResponse), p.Index)
 			if rp == nil || rp.ErrorCode != 0 {
-				why = whyNone(rp, e.Response.(*kmsg.FetchResponse).ErrorCode)
+				why, cause = whyNone(rp, e.Response.(*kmsg.FetchResponse).ErrorCode)
 				t.refresh(p)
 				return false
 			}
 			a := t.take(p, offsets[i], rp, e, quiet(p))
 			if a.Follower {
-				why = "no one broker leads them"
+				why, cause = "no one broker leads them", CauseStepFailed
 				return false
 			}
 			if t.lags(a.View, told[i]) {
-				why = "the high watermark of a new leader stays behind"
+				why, cause = "the high watermark of a new leader stays behind", CauseStepFailed
 				return false
 			}
 			out = append(out, a)
 		}
 		return true
 	}) {
-		t.undecided("fetch of several partitions at once: %s", why)
+		t.undecidedBy(cause, "fetch of several partitions at once: %s", why)
 	}
 	return out
 }
@@ -129,9 +129,9 @@ func (t *trial) watchQuiet(ps []model.Partition) func(model.Partition) bool {
 }
 
 // whyNone says why a partition of an answer is of no use.
-func whyNone(rp *kmsg.FetchResponseTopicPartition, code int16) string {
+func whyNone(rp *kmsg.FetchResponseTopicPartition, code int16) (why, cause string) {
 	if rp != nil {
-		return codeName(rp.ErrorCode)
+		return codeName(rp.ErrorCode), causeOfCode(rp.ErrorCode)
 	}
-	return "missing; " + codeName(code)
+	return "missing; " + codeName(code), causeOfCode(code)
 }

@@ -110,7 +110,7 @@ func (t *trial) whole() {
 		why = t.partsMissing()
 		return why == ""
 	}) {
-		t.undecided("the cluster does not become whole again: %s", why)
+		t.undecidedBy(CauseUnavailable, "the cluster does not become whole again: %s", why)
 	}
 }
 

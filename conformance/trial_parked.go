@@ -51,7 +51,7 @@ func (t *trial) parkFor(p model.Partition, offset int64, spec fetchSpec, again b
 func (k *parked) send() {
 	req, broker := k.t.fetchRequest(k.p, k.offset, k.spec), k.t.leader(k.p)
 	if _, err := k.t.client.Conn(k.ctx, broker, "parked"); err != nil { // so that the request goes out at once
-		k.t.undecided("a connection to broker %d: %v", broker, err)
+		k.t.undecidedBy(causeOfError(err), "a connection to broker %d: %v", broker, err)
 	}
 	k.running.Go(func() {
 		for {
@@ -160,7 +160,8 @@ func (k *parked) take(e *wire.Exchange) (answer, bool) {
 	}
 	v := t.viewOf(k.p, k.offset, k.spec, e, false)
 	if v == nil {
-		t.undecided("fetch of %s: %s", k.p, absentFrom(e, k.p, k.offset, k.spec).nothing())
+		a := absentFrom(e, k.p, k.offset, k.spec)
+		t.undecidedBy(causeOfCode(a.ErrorCode), "fetch of %s: %s", k.p, a.nothing())
 	}
 	if passes(v.ErrorCode) {
 		t.refresh(k.p)

@@ -64,7 +64,7 @@ func (t *trial) filledInside(p model.Partition, base, offset int64, spec fetchSp
 		if a.absent || a.ErrorCode != 0 {
 			refused = a.nothing()
 			if harmless(a.ErrorCode) {
-				t.undecided("reading %s at %d: %s", p, offset, refused)
+				t.undecidedBy(causeOfCode(a.ErrorCode), "reading %s at %d: %s", p, offset, refused)
 			}
 		}
 		if a.Problem != nil {

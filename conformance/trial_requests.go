@@ -121,7 +121,7 @@ func (t *trial) refresh(p model.Partition) int32 {
 		}
 		return leader >= 0
 	}) {
-		t.undecided("%s has no leader", p)
+		t.undecidedBy(CauseUnavailable, "%s has no leader", p)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -180,7 +180,7 @@ func (t *trial) coordinator(key string, kind int8) int32 {
 		}
 		return broker >= 0
 	}) {
-		t.undecided("%s has no coordinator", key)
+		t.undecidedBy(CauseUnavailable, "%s has no coordinator", key)
 	}
 	return broker
 }

@@ -178,7 +178,7 @@ func creationPasses(code int16) bool {
 
 // notCreated ends the script for the last answer before its time was over.
 func (t *trial) notCreated(code int16) {
-	t.undecided("the topic was not created in time: %v", kerr.ErrorForCode(code))
+	t.undecidedBy(CauseUnavailable, "the topic was not created in time: %v", kerr.ErrorForCode(code))
 }
 
 func (t *trial) controller() int32 {
