@@ -17,7 +17,7 @@ func twice(t *testing.T, script func(t *trial, p model.Partition, attempt int)) 
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	run, err := newRun(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: "attempts"})
 	require.NoError(t, err)
-	defer run.client.Close()
+	defer run.close()
 	s := &Scenario{ID: "Z-01", Class: Must, run: func(t *trial) {
 		t.witness(true, "")
 		p := t.partition()

@@ -28,16 +28,8 @@ func Outline(config Config) (*Examination, error) {
 		return nil, err
 	}
 	e := &Examination{config: config}
-	able := &features{newest: TV2}
 	for _, s := range config.selected() {
-		x := Examined{Scenario: s}
-		for _, n := range s.needs {
-			if reason := n.missing(able, &config); isOfConfig(reason) {
-				x.Skipped = reason
-				break
-			}
-		}
-		e.Scenarios = append(e.Scenarios, x)
+		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: s.skippedBy(&config)})
 	}
 	return e, nil
 }
@@ -54,8 +46,8 @@ func Examine(ctx context.Context, config Config) (*Examination, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer r.client.Close()
-	cluster := r.features.describe()
+	defer r.close()
+	cluster := describeCluster(r)
 	e := &Examination{Cluster: &cluster, config: r.config}
 	for _, s := range r.config.selected() {
 		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: r.missing(s)})

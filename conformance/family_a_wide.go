@@ -21,7 +21,7 @@ const (
 func manyAborts(t *trial) {
 	b := t.book()
 	each, limit := manyEach, time.Minute
-	if t.run.config.Profile == Soak {
+	if t.options().Profile == Soak {
 		each, limit = manySoakEach, 10*time.Minute
 	}
 	deadline := time.Now().Add(t.bound(limit))
@@ -48,13 +48,17 @@ func manyAborts(t *trial) {
 	t.fact("%d aborted transactions, %d of them in the first answer's list", aborted, len(answers[0].List))
 }
 
-// Sizes of, in bytes.
+// Sizes for scenarios that write large transactions.
 const (
-	farPadding  = 8 << 10
-	farBatch    = 8 // records
+	farPadding = 8 << 10   // bytes added to each record
+	farBatch   = 8         // records per batch
+	farWindow  = 256 << 10 // fetch size in bytes
+)
+
+// Sizes of the logs of.
+const (
 	farBatches  = 128
-	farWindow   = 256 << 10
-	farDistance = 4 << 20 // between the end of an answer and the marker
+	farDistance = 4 << 20 // bytes between the end of a response and the marker
 )
 
 // markerFarAhead reads a transaction in windows that end long before its

@@ -26,7 +26,7 @@ func leniency(t *trial) {
 	for _, fault := range faults {
 		answer := rawAnswer(a.View)
 		fault.damage(answer, whole.log)
-		for _, c := range t.run.config.Clients {
+		for _, c := range t.options().Clients {
 			if r, ok := c.(Replayer); ok {
 				t.fact("%s: %s", fault.name, replayed(r, whole, answer))
 			}

@@ -10,7 +10,7 @@ import (
 
 // needTelling is the need of a client that says where it stands. Whether it
 // does shows only when it reads.
-var needTelling = need{"a client that tells its position", needClient.missing}
+var needTelling = needClient.describedAs("a client that tells its position")
 
 // telling is how long a reader may take to hear of an end: some ask every 5 s.
 const telling = 6 * time.Second

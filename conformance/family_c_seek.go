@@ -22,7 +22,7 @@ func seekEverywhere(t *trial) {
 	t.witness(fates[model.Committed] && fates[model.Aborted] && w.log.End > seekedOffsets, "the log of %s is %s", p, w.log)
 	order := t.rand.Perm(int(w.end - w.start))
 	var functions []func()
-	for _, c := range t.run.config.Clients {
+	for _, c := range t.options().Clients {
 		functions = append(functions, func() { t.seekWith(c, w, order) })
 	}
 	t.together(functions...)

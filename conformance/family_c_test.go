@@ -89,7 +89,7 @@ func TestReadersOfOtherFamiliesLogs(t *testing.T) {
 			Clients: []Client{&fakeReader{seeds: c.Addrs(), flaw: f}},
 		})
 		require.NoError(t, err)
-		defer r.client.Close()
+		defer r.close()
 		result := r.trial(t.Context(), &Scenario{
 			ID: "M-99", Class: Info, Requirement: "something else",
 			run: func(t *trial) {

@@ -31,12 +31,12 @@ func listedTransactions(t *trial) {
 	t.until(t.bound(settled), "the end of a transaction", func() bool { return !t.describedUnfinished(ended) })
 	list("states Empty and CompleteCommit", transactionFilter{states: []string{stateEmpty, stateCompleteCommit}}, ended, idle)
 	list("state and producer ID of different ones", transactionFilter{states: []string{stateOngoing}, ids: []int64{idle.id}})
-	if t.run.features.has(kmsg.ListTransactions, 1) {
+	if t.features().has(kmsg.ListTransactions, 1) {
 		t.pause(2*shortest, "a transaction of some duration")
 		list("Ongoing for longer than 20 ms", transactionFilter{states: []string{stateOngoing}, longer: shortest}, open)
 		list("Ongoing for longer than an hour", transactionFilter{states: []string{stateOngoing}, longer: time.Hour})
 	}
-	if t.run.features.has(kmsg.ListTransactions, 2) {
+	if t.features().has(kmsg.ListTransactions, 2) {
 		list("the pattern of one name", transactionFilter{pattern: regexp.QuoteMeta(idle.name)}, idle)
 		list("a pattern that begins all names", transactionFilter{pattern: regexp.QuoteMeta(t.idPrefix()) + ".*"}, ended, idle, open)
 	}
@@ -47,7 +47,7 @@ func listedTransactions(t *trial) {
 const shortest = 20 * time.Millisecond
 
 func (t *trial) describedUnfinished(w *producer) bool {
-	return t.run.features.has(kmsg.DescribeTransactions, 0) && t.describeTransaction(w.name).unfinished()
+	return t.features().has(kmsg.DescribeTransactions, 0) && t.describeTransaction(w.name).unfinished()
 }
 
 // wantInTransactionList asserts which of the trial's transactional IDs are listed.

@@ -85,8 +85,12 @@ func reinitDuringEnd(t *trial) {
 	for _, r := range rounds {
 		whole = t.wantWhole(ps, logs, r) && whole
 	}
+	cause := CausePrecondition
+	if err := rounds[len(rounds)-1].answer.err; err != nil {
+		cause = causeOfError(err)
+	}
 	// A transaction that is torn needs no more to be so.
-	t.witness(!whole || taken > 0 && taken < len(rounds), "%d of %d commits were acknowledged, the last was answered with %s",
+	t.witnessBy(cause, !whole || taken > 0 && taken < len(rounds), "%d of %d commits were acknowledged, the last was answered with %s",
 		taken, len(rounds), rounds[len(rounds)-1].answer)
 }
 
@@ -128,10 +132,7 @@ type span struct{ begin, end time.Time }
 // raced does one side of a race, a random moment late in two of three rounds.
 func (t *trial) raced(n int, atMost time.Duration, do func()) span {
 	if n%3 > 0 {
-		t.mu.Lock()
-		late := time.Duration(t.rand.Int64N(int64(atMost)))
-		t.mu.Unlock()
-		t.pause(late, "a moment of the race")
+		t.pause(t.randomDelay(atMost), "a moment of the race")
 	}
 	begin := time.Now()
 	do()

@@ -35,7 +35,7 @@ func (t *trial) listedByTime(p model.Partition) {
 	}
 	t.wantListed(p, Should, model.ReadCommitted, before.MaxTimestamp, t.list(p, model.ReadUncommitted, before.MaxTimestamp))
 	t.wantDecided(p, at, open.Base, "a search by time")
-	if t.run.features.has(kmsg.ListOffsets, 7) {
+	if t.features().has(kmsg.ListOffsets, 7) {
 		t.wantDecided(p, maxTimestamp, open.Base, "the search for the largest timestamp")
 	}
 }

@@ -34,7 +34,7 @@ func TestPollsThatAreNeverWokenAreNoticedWithMuchPatience(t *testing.T) {
 			t.Cleanup(proxy.Close)
 			run, err := newRun(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: newRunID(t), Slow: 5})
 			require.NoError(t, err)
-			defer run.client.Close()
+			defer run.close()
 			r := run.trial(t.Context(), Find(id), TV1, 1) // a second attempt would take twice as long
 			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 		})

@@ -50,7 +50,7 @@ func adminAbort(t *trial) {
 // producer is said to.
 func (t *trial) wantNothingOpen(p model.Partition) {
 	t.expect(t.settle(p), p, -1, "the last stable offset at the high watermark with nothing open", "it stays below")
-	if !t.run.features.has(kmsg.DescribeProducers, 0) {
+	if !t.features().has(kmsg.DescribeProducers, 0) {
 		return
 	}
 	for _, a := range t.activeProducers(p) {

@@ -120,14 +120,14 @@ func (w *producer) leaveCommitting() {
 // sendAndLeave sends a request on a connection of its own, which it closes
 // without waiting for the answer.
 func (t *trial) sendAndLeave(broker int32, req kmsg.Request) *wire.Exchange {
-	conn, err := t.client.Fresh(t.ctx, broker)
+	conn, err := t.client.Fresh(t.context(), broker)
 	if err != nil {
 		t.undecidedBy(causeOfError(err), "a connection to broker %d: %v", broker, err)
 	}
 	defer conn.Close()
-	e := conn.SendAndLeave(t.ctx, req)
+	e := conn.SendAndLeave(t.context(), req)
 	t.run.made.watch(e)
-	t.remember(step{exchange: e})
+	t.recordExchange(e)
 	if !errors.Is(e.Err, wire.ErrCut) {
 		t.broken(kmsg.NameForKey(req.Key()), e)
 	}

@@ -47,7 +47,7 @@ type copying struct {
 
 func readProcessWrite(t *trial) {
 	c := &copying{t: t, g: t.group(), runs: copyRuns, most: copyMost}
-	if t.run.config.Profile.includes(Extended) {
+	if t.options().Profile.includes(Extended) {
 		c.runs, c.most = copyRunsExtended, copyMostExtended
 	}
 	for _, p := range t.partitions(2) {

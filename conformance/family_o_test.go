@@ -244,10 +244,12 @@ func TestCopiesAreCounted(t *testing.T) {
 		{"one too many", copies("a", "b"), copies("c", "d"), []string{"out/1@1 has the copy of d"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := &copying{t: bare(), out: []outputOf{{p: out[0], after: test.first}, {p: out[1], after: test.second}}}
-			c.wantEachOnce("a reader", []string{"a", "b", "c"}, func(o outputOf) []Delivered { return o.after })
+			r := playOnFake(t, TV1, func(tr *trial) {
+				c := &copying{t: tr, out: []outputOf{{p: out[0], after: test.first}, {p: out[1], after: test.second}}}
+				c.wantEachOnce("a reader", []string{"a", "b", "c"}, func(o outputOf) []Delivered { return o.after })
+			})
 			var got []string
-			for _, f := range c.t.result.Findings {
+			for _, f := range r.Findings {
 				got = append(got, f.Observed)
 			}
 			require.Equal(t, test.want, got)

@@ -33,7 +33,7 @@ var codecs = []codecUnderTest{
 func compressionMatrix(t *trial) {
 	compressed := 0
 	for _, c := range codecs {
-		if c.name == "zstd" && (!t.run.features.has(kmsg.Produce, 7) || !t.run.features.has(kmsg.Fetch, 10)) { // KIP-110
+		if c.name == "zstd" && (!t.features().has(kmsg.Produce, 7) || !t.features().has(kmsg.Fetch, 10)) { // KIP-110
 			t.fact("zstd: %s", ReasonAbsent)
 			continue
 		}
@@ -57,7 +57,7 @@ func compressionMatrix(t *trial) {
 // script, a missing right too, which says nothing about the cluster.
 func (t *trial) notTried(end *stopped, what string) {
 	if end.outcome != Skip || end.reason == ReasonNotAuthorized {
-		panic(*end)
+		end.resume()
 	}
 	t.fact("%s: %s", what, end.reason)
 }

@@ -22,9 +22,9 @@ var toldKeys = []kmsg.Key{
 
 // capabilities is P-01.
 func capabilities(t *trial) {
-	f := t.run.features
+	f := t.features()
 	t.witness(len(f.brokers) > 0, "no broker")
-	t.fact("%d brokers, transactions up to %s (transaction.version %d)", len(f.brokers), f.newest, f.versions.TransactionVersion())
+	t.fact("%d brokers, transactions up to %s (transaction.version %d)", len(f.brokers), newestLevel(f), f.versions.TransactionVersion())
 	for _, key := range toldKeys {
 		t.fact("%s: %s", key.Name(), f.versions.Describe(int16(key)))
 	}
@@ -39,11 +39,11 @@ var toldLimits = []string{
 
 // limits records the settings of one broker, where it tells them.
 func (t *trial) limits() {
-	if len(t.run.features.brokers) == 0 || !t.run.features.has(kmsg.DescribeConfigs, 0) {
+	if len(t.features().brokers) == 0 || !t.features().has(kmsg.DescribeConfigs, 0) {
 		t.fact("the brokers do not tell their settings: no DescribeConfigs")
 		return
 	}
-	broker := t.run.features.brokers[0]
+	broker := t.features().brokers[0]
 	t.controller() // learns the addresses
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = t.version(kmsg.DescribeConfigs, anyVersion)
@@ -72,12 +72,12 @@ const newestAsked = 4
 
 // versionFallback is P-16.
 func versionFallback(t *trial) {
-	conn, err := t.client.Conn(t.ctx, wire.Bootstrap, "metadata")
+	conn, err := t.client.Conn(t.context(), wire.Bootstrap, "metadata")
 	if err != nil {
 		t.undecidedBy(causeOfError(err), "connecting: %v", err)
 	}
 	t.witness(true, "")
-	asked := min(conn.Versions().Asked, t.run.features.versions.Asked)
+	asked := min(conn.Versions().Asked, t.features().versions.Asked)
 	t.fact("ApiVersions v%d is answered", asked)
 	if asked < newestAsked {
 		t.fact("above v%d it is not, up to v%d: the connection is cut, or nobody can read the answer", asked, newestAsked)
@@ -144,7 +144,7 @@ func (t *trial) listedIfEver(p model.Partition, isolation int8, timestamp int64,
 // sharedVersions are the versions of a request from least to limit that all
 // brokers and the checker have.
 func (t *trial) sharedVersions(key kmsg.Key, least, limit int16) func(func(int16) bool) {
-	from := max(least, t.run.features.versions.Keys[int16(key)].Min)
+	from := max(least, t.features().versions.Keys[int16(key)].Min)
 	to := t.version(key, limit)
 	return func(yield func(int16) bool) {
 		for v := from; v <= to && yield(v); v++ {

@@ -59,7 +59,7 @@ func (t *trial) nearFollower(p model.Partition) fetchSpec {
 
 // racks are those of the brokers that have one.
 func (t *trial) racks() map[int32]string {
-	e := t.unthrottled(wire.Bootstrap, "metadata", t.run.features.askBrokers())
+	e := t.unthrottled(wire.Bootstrap, "metadata", t.features().askBrokers())
 	out := map[int32]string{}
 	for _, b := range e.Response.(*kmsg.MetadataResponse).Brokers {
 		if b.Rack != nil {

@@ -27,7 +27,7 @@ func pausedLeader(t *trial) {
 		t.pause(time.Second, "producers and readers at work")
 		t.takeAway(actPause, victim)
 		t.pause(standStill, "a leader that stands still")
-		t.witness(t.run.answersNow(t.ctx, victim) != nil, "broker %d answered while it was paused", victim)
+		t.witness(t.ping(victim) != nil, "broker %d answered while it was paused", victim)
 		t.fact("%d transactions ended before and while broker %d stood still", load.ended(), victim)
 		t.act(actResume, victim)
 		resumed = time.Now()

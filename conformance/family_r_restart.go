@@ -32,8 +32,8 @@ func restartWhileOpen(t *trial) {
 		t.wantStable(p, first[p])
 	}
 	t.whole()
-	answered := len(t.run.features.brokers) > 2 && !slices.ContainsFunc(ps, func(p model.Partition) bool { return len(t.holders(p)) < 2 })
-	for _, broker := range t.run.features.brokers {
+	answered := len(t.features().brokers) > 2 && !slices.ContainsFunc(ps, func(p model.Partition) bool { return len(t.holders(p)) < 2 })
+	for _, broker := range t.features().brokers {
 		t.takeAway(actStop, broker)
 		t.wantStillOpen(deeds, first, answered)
 		t.bringBack(broker)

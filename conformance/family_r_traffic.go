@@ -81,8 +81,8 @@ func (l *traffic) keepOn(stop *atomic.Bool, step func()) {
 		if end == nil {
 			continue
 		}
-		if end.outcome != Inconclusive || end.cause == CauseChecker || t.ctx.Err() != nil {
-			panic(*end)
+		if end.outcome != Inconclusive || end.cause == CauseChecker || t.context().Err() != nil {
+			end.resume()
 		}
 		t.factOnce("producers or readers went on after a step without an answer")
 		t.pause(retryPause, "another attempt")

@@ -55,7 +55,7 @@ func (t *trial) recreate(p model.Partition) {
 	t.refresh(p)
 	after := t.topicID(p)
 	t.witness(before == [16]byte{} || after != before, "topic %s has its ID of before", p.Topic)
-	if t.run.features.has(kmsg.Metadata, 10) {
+	if t.features().has(kmsg.Metadata, 10) {
 		t.knownEverywhere(p.Topic, after)
 	}
 	high := t.highWatermark(p)
@@ -64,7 +64,7 @@ func (t *trial) recreate(p model.Partition) {
 
 // deleteTopic deletes a topic and waits until its name is free.
 func (t *trial) deleteTopic(name string) {
-	req := t.run.features.deleteTopics(name)
+	req := t.features().deleteTopics(name)
 	t.version(kmsg.DeleteTopics, 5)
 	broker := t.controller()
 	r := t.retried("DeleteTopics", func() reply {
@@ -120,7 +120,7 @@ func (t *trial) bury(p model.Partition) {
 // knownEverywhere waits until every broker names a topic's ID: one that is late
 // would still take records for an older topic of that name.
 func (t *trial) knownEverywhere(topic string, id [16]byte) {
-	for _, broker := range t.run.features.brokers {
+	for _, broker := range t.features().brokers {
 		if !t.until(t.bound(settled), fmt.Sprintf("broker %d to know topic %s", broker, topic), func() bool {
 			return t.describeAt(broker, topic).TopicID == id
 		}) {

@@ -74,7 +74,7 @@ func TestFaultsOfACompactedLog(t *testing.T) {
 		keyed(5, "k1", "aborted").Txn(8), batchtest.Abort(6, 8),
 		keyed(7, "k1", "open").Txn(9),
 	)
-	c := &compacted{book: &book{t: bare(), p: p0}}
+	c := &compacted{book: &book{p: p0}}
 	v := c.latestValues(l)
 	all := map[int64]Delivered{}
 	for i, value := range map[int64]string{0: "k1 old", 2: "k1 new", 3: "k2 only", 5: "k1 aborted", 7: "k1 open"} {
@@ -164,14 +164,16 @@ func TestFaultsThatPass(t *testing.T) {
 		{"one that passes while another comes", [][]difference{fault(3), fault(4)}, []Outcome{Warn}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			tr := bare()
-			c, n := &compacted{book: &book{t: tr, p: p0}}, -1
-			c.wantNone(Must, "nothing", func() []difference {
-				n++
-				return test.looks[n]
+			n := -1
+			r := playOnFake(t, TV1, func(tr *trial) {
+				c := &compacted{book: &book{t: tr, p: p0}}
+				c.wantNone(Must, "nothing", func() []difference {
+					n++
+					return test.looks[n]
+				})
 			})
 			var got []Outcome
-			for _, f := range tr.result.Findings {
+			for _, f := range r.Findings {
 				got = append(got, f.Outcome)
 			}
 			require.Equal(t, test.want, got)

@@ -18,7 +18,7 @@ func playOnFake(t *testing.T, level Level, script func(*trial)) Result {
 		Options: []kgo.Opt{kgo.SeedBrokers(kafkatest.Fake(t, kafkatest.Config{}).Addrs()...)}, RunID: newRunID(t),
 	})
 	require.NoError(t, err)
-	defer r.client.Close()
+	defer r.close()
 	s := &Scenario{ID: "Z-00", Class: Must, run: func(t *trial) {
 		t.witness(true, "")
 		script(t)

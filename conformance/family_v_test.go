@@ -20,8 +20,8 @@ func TestHangingTransactionsAreNoticedAndFreed(t *testing.T) {
 		Slow: 0.3, // a hang is noticed by waiting in vain
 	})
 	require.NoError(t, err)
-	defer r.client.Close()
-	defer func() { require.Empty(t, r.cleanUp(t.Context())) }()
+	defer r.close()
+	defer func() { require.Empty(t, r.admin.cleanUp(t.Context())) }()
 	for range 2 { // a broker that has just begun may be slower than that allows
 		r.trial(t.Context(), Find("V-09"), TV1, 5)
 	}

@@ -50,7 +50,7 @@ var familyX = []*Scenario{
 		levels:      anyLevel, alone: true,
 		run: func(t *trial) {
 			t.expectOutages()
-			t.unpinned = true
+			t.allowLateRequests()
 			t.judgeHistory(history.Shape{Crashes: true, Pause: outagePause})
 		},
 	},

@@ -51,7 +51,7 @@ func (x *randomRun) readerNetwork() *netfault.Network {
 	if !x.wild {
 		return nil
 	}
-	n := netfault.New(x.t.run.wire.Dial)
+	n := netfault.New(x.t.wireConfig().Dial)
 	n.Every(int16(kmsg.Fetch), readerFaultOneIn, readerFaults...)
 	return n
 }

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"slices"
@@ -59,14 +60,14 @@ type randomRun struct {
 // judgeHistory makes a plan of a shape, carries it out and judges it.
 func (t *trial) judgeHistory(s history.Shape) {
 	s.Partitions, s.Producers, s.Plain = historyPartitions, historyProducers, historyPlain
-	s.Transactions, s.Pause = historyTransactions, orElse(s.Pause, historyPause)
+	s.Transactions, s.Pause = historyTransactions, cmp.Or(s.Pause, historyPause)
 	plan := history.NewPlan(t.rand.Uint64(), s)
 	t.fact("seed %d makes plan %016x: %d producers, %d transactions and batches without one in %d partitions",
-		t.run.config.Seed, plan.Hash(), len(plan.Actors), plan.Transactions(), plan.Partitions)
+		t.options().Seed, plan.Hash(), len(plan.Actors), plan.Transactions(), plan.Partitions)
 	x := t.history(plan)
-	if end := t.guarded(func() { x.carryOut(t.run.config.Clients) }); end != nil {
+	if end := t.guarded(func() { x.carryOut(t.options().Clients) }); end != nil {
 		x.tell(x.shown(planShown(plan)))
-		panic(*end)
+		end.resume()
 	}
 	x.witness(s)
 	x.reread(rereadAnswers)
@@ -78,7 +79,7 @@ func (x *randomRun) goesOn() bool {
 	ran := time.Since(x.begun)
 	enough := x.committed.Load() >= leastCommitted && x.aborted.Load() >= leastAborted
 	atLeast := ran < x.t.bound(historyTime)
-	if x.t.rough.Load() {
+	if x.t.isRough() {
 		atLeast = x.outages.Load() < x.outagesWanted()
 	}
 	return !x.broken() && (atLeast || ran < x.t.bound(historyAtMost) && !enough)
@@ -112,7 +113,7 @@ func (x *randomRun) witness(s history.Shape) {
 		t.fact("%d requests of producers met a fault of the network", t.network.Done())
 		want("requests met a fault of the network", int64(t.network.Done()), leastFaults)
 	}
-	if t.rough.Load() {
+	if t.isRough() {
 		want("outages were over while producers were at work", x.outages.Load(), x.outagesWanted())
 	}
 	unjudged, hidden := x.check.Unjudged()
@@ -125,7 +126,7 @@ func (x *randomRun) witness(s history.Shape) {
 // history is a plan that is about to be carried out, with partitions of its own.
 func (t *trial) history(plan history.Plan) *randomRun {
 	x := &randomRun{
-		t: t, plan: plan, wild: t.network != nil || t.rough.Load(), begun: time.Now(), ps: t.partitions(int32(plan.Partitions)),
+		t: t, plan: plan, wild: t.network != nil || t.isRough(), begun: time.Now(), ps: t.partitions(int32(plan.Partitions)),
 		did: make([]atomic.Int64, len(plan.Actors)), evidence: map[int][]string{},
 	}
 	x.check = history.NewChecker(x.number(), plan.Partitions)
@@ -202,8 +203,6 @@ func (x *randomRun) notice(i int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.evidence[i] == nil {
-		x.t.mu.Lock()
-		defer x.t.mu.Unlock()
-		x.evidence[i] = x.t.trace.last(evidenceLines, x.ps[i])
+		x.evidence[i] = x.t.recentExchanges(x.ps[i])
 	}
 }

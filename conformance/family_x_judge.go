@@ -38,7 +38,7 @@ func (x *randomRun) reread(answers int) {
 // shown is what each finding says of the history, with its plan as text.
 func (x *randomRun) shown(plan string) string {
 	_, all := x.check.Anomalies()
-	return fmt.Sprintf("%d anomalies in all, with seed %d, plan %016x: %s", all, x.t.run.config.Seed, x.plan.Hash(), plan)
+	return fmt.Sprintf("%d anomalies in all, with seed %d, plan %016x: %s", all, x.t.options().Seed, x.plan.Hash(), plan)
 }
 
 // judge reports what was found.

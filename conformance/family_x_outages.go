@@ -29,7 +29,7 @@ func gentle(t history.Txn) history.Txn {
 }
 
 func (x *randomRun) outagesWanted() int64 {
-	if !x.t.rough.Load() {
+	if !x.t.isRough() {
 		return 0
 	}
 	return int64(len(outageActions))
@@ -37,7 +37,7 @@ func (x *randomRun) outagesWanted() int64 {
 
 // outage is what happens to brokers, nothing in other scenarios.
 func (x *randomRun) outage() []func() {
-	if !x.t.rough.Load() {
+	if !x.t.isRough() {
 		return nil
 	}
 	return []func(){x.disturb}
@@ -47,7 +47,7 @@ func (x *randomRun) outage() []func() {
 // and brings it back.
 func (x *randomRun) disturb() {
 	t := x.t
-	brokers := t.run.features.brokers
+	brokers := t.features().brokers
 	first := t.rand.IntN(len(brokers))
 	for i, action := range outageActions {
 		t.pause(outageCalm, "producers and readers at work")

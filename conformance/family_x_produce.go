@@ -56,10 +56,10 @@ func (x *randomRun) produce(n int, plan history.Actor) {
 			return
 		}
 		x.did[n].Add(1)
-		if x.t.rough.Load() {
+		if x.t.isRough() {
 			txn = gentle(txn)
 		}
-		if a.carryOut(txn); x.t.rough.Load() && a.transactional() {
+		if a.carryOut(txn); x.t.isRough() && a.transactional() {
 			a.replace() // what was sent again may come late, and has an older epoch then
 		}
 	}

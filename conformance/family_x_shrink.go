@@ -21,13 +21,13 @@ const (
 func (x *randomRun) shrunk() string {
 	found, _ := x.check.Anomalies()
 	found = slices.DeleteFunc(found, func(a history.Anomaly) bool { return clientOf(a.Reader) != "" })
-	if len(found) == 0 || x.t.run.config.noShrinking {
+	if len(found) == 0 || x.t.options().noShrinking {
 		return planShown(x.plan)
 	}
 	deadline := time.Now().Add(x.t.bound(shrinkTime))
 	tried := 0
 	small := history.Shrink(x.done(), history.Often(1, shrinkTries, func(p history.Plan) bool {
-		if time.Now().After(deadline) || x.t.ctx.Err() != nil {
+		if time.Now().After(deadline) || x.t.context().Err() != nil {
 			return false
 		}
 		tried++

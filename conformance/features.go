@@ -18,7 +18,7 @@ type features struct {
 	versions  wire.Versions // the requests that every broker has, in the versions that every broker has
 	brokers   []int32
 	clusterID string
-	newest    Level
+	tv2       bool // transaction version 2 (KIP-890) is usable
 }
 
 // max is the newest version of a request that all brokers share, up to limit;
@@ -76,10 +76,7 @@ func probe(ctx context.Context, client *wire.Client) (*features, error) {
 		}
 		f.versions = intersect(f.versions, conn.Versions())
 	}
-	f.newest = Level(min(f.versions.TransactionVersion(), int16(TV2)))
-	if f.newest == TV2 && (!f.has(kmsg.EndTxn, 5) || !f.has(kmsg.Produce, 12)) {
-		f.newest = TV1
-	}
+	f.tv2 = f.versions.TransactionVersion() >= 2 && f.has(kmsg.EndTxn, 5) && f.has(kmsg.Produce, 12)
 	return f, f.check()
 }
 
@@ -115,6 +112,7 @@ func intersect(a, b wire.Versions) wire.Versions {
 func needAPI(key kmsg.Key, least int16) need {
 	return need{
 		what: fmt.Sprintf("%s v%d", key.Name(), least),
+		api:  key.Name(),
 		missing: func(f *features, _ *Config) string {
 			if f.has(key, least) {
 				return ""
@@ -144,25 +142,25 @@ func notBuilt(what string) need {
 }
 
 var (
-	needTV2 = need{"transaction.version 2", func(f *features, _ *Config) string {
-		if f.newest >= TV2 {
+	needTV2 = need{what: "transaction.version 2", missing: func(f *features, _ *Config) string {
+		if f.tv2 {
 			return ""
 		}
 		return ReasonNoLevel
 	}}
-	needHook = need{"a hook to the brokers", func(_ *features, c *Config) string {
+	needHook = need{what: "a hook to the brokers", missing: func(_ *features, c *Config) string {
 		if c.Hook != nil {
 			return ""
 		}
 		return ReasonNoHook
 	}}
-	needAdmin = need{"leave to use admin requests", func(_ *features, c *Config) string {
+	needAdmin = need{what: "leave to use admin requests", missing: func(_ *features, c *Config) string {
 		if c.AllowAdmin {
 			return ""
 		}
 		return ReasonNoAdmin
 	}}
-	needClient = need{"a client to judge", func(_ *features, c *Config) string {
+	needClient = need{what: "a client to judge", missing: func(_ *features, c *Config) string {
 		if len(c.Clients) > 0 {
 			return ""
 		}
@@ -185,10 +183,11 @@ func refusal(code int16) string {
 	return ""
 }
 
-// describe is what reports say of the cluster.
-func (f *features) describe() Cluster {
+// describeCluster is what reports say of the cluster.
+func describeCluster(r *run) Cluster {
+	f := r.features
 	c := Cluster{
-		ID: f.clusterID, Brokers: f.brokers, Level: f.newest.String(),
+		ID: f.clusterID, Brokers: f.brokers, Level: newestLevel(r.features).String(),
 		Versions: map[string]Span{}, Features: f.versions.Feature, ApiVersions: f.versions.Asked,
 	}
 	for key, r := range f.versions.Keys {

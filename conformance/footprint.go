@@ -140,8 +140,6 @@ func (s *Scenario) Footprint() (f Footprint, ok bool) {
 		return f, true
 	}
 	f.Requests = []string{"AddPartitionsToTxn", "CreateTopics", "EndTxn", "Fetch", "InitProducerID", "ListOffsets", "Produce"}
-	for _, need := range s.Needs() {
-		f.Requests = append(f.Requests, strings.Fields(need)[0]) // a request and its version, or words that are no request
-	}
+	f.Requests = append(f.Requests, s.requiredAPIs()...)
 	return f, false
 }

@@ -88,7 +88,7 @@ func (t *trial) restore() {
 		}
 		answers := t.run.answersAgain(ctx, broker, time.Duration(float64(limit)*max(t.run.config.Slow, 1)))
 		if err = cmp.Or(err, answers); answers != nil {
-			t.run.made.broker(fmt.Sprintf("broker %d, after the %s of %s: %v", broker, left[broker], t.scenario.ID, err))
+			t.run.reportBrokerDown(fmt.Sprintf("broker %d, after the %s of %s: %v", broker, left[broker], t.scenario.ID, err))
 			continue
 		}
 		t.noteDown(broker, "")
@@ -122,3 +122,12 @@ func (r *run) answersNow(ctx context.Context, broker int32) error {
 	conn.Close()
 	return nil
 }
+
+func (r *run) reportBrokerDown(message string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.brokersDown = append(r.brokersDown, message)
+}
+
+// ping returns nil if the broker accepts a new connection.
+func (t *trial) ping(broker int32) error { return t.run.answersNow(t.ctx, broker) }

@@ -45,8 +45,12 @@ func newFakeHook(t *testing.T, c *kafkatest.Cluster) *fakeHook {
 // use has a run go through the hook. Brokers in this process keep their
 // connections when they go, so these are cut from here.
 func (h *fakeHook) use(c *Config) {
-	c.Hook = h.do
-	c.Options = append(c.Options, kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+	c.Hook, c.Options = h.do, append(c.Options, h.dialer())
+}
+
+// dialer returns an option that lets the hook close and pause the client's connections.
+func (h *fakeHook) dialer() kgo.Opt {
+	return kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 		inner, err := (&net.Dialer{}).DialContext(ctx, network, address)
 		if err != nil {
 			return nil, err
@@ -56,7 +60,7 @@ func (h *fakeHook) use(c *Config) {
 		conn := newFakeConn(inner, h.still[address])
 		h.conns[address] = append(h.conns[address], conn)
 		return conn, nil
-	}))
+	})
 }
 
 func (h *fakeHook) remove(broker int32) error {

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -25,7 +26,7 @@ func (t *trial) judge() {
 		if end == nil {
 			logs[p] = l
 		} else {
-			unread, cause = orElse(unread, end.reason), orElse(cause, end.cause)
+			unread, cause = cmp.Or(unread, end.reason), cmp.Or(cause, end.cause)
 			t.guarded(func() { t.begins(p, t.list(p, model.ReadUncommitted, earliest)) })
 		}
 		t.kept(p)
@@ -37,7 +38,7 @@ func (t *trial) judge() {
 	}
 	t.illustrate(logs)
 	if unread != "" && !t.run.config.assertionsOnly {
-		t.undecidedBy(orElse(cause, CauseStepFailed), "its answers could not be judged: %s", unread)
+		t.undecidedBy(cmp.Or(cause, CauseStepFailed), "its answers could not be judged: %s", unread)
 	}
 }
 
@@ -220,7 +221,7 @@ func (t *trial) breach(p model.Partition, b model.Breach, ends *ListedEnds, view
 // and of the answers.
 func (t *trial) decidedBefore(p model.Partition, views []*model.View) []string {
 	t.mu.Lock()
-	out := lines(t.trace.decided(p, views[len(views)-1].Received))
+	out := t.trace.writesBefore(p, views[len(views)-1].Received)
 	t.mu.Unlock()
 	for _, v := range views {
 		out = append(out, describeView(v))
@@ -257,3 +258,14 @@ func (t *trial) illustrate(logs map[model.Partition]*model.Log) {
 	}
 	t.result.keepEvidence(logs)
 }
+
+// markCompacted disables the invariants that compare responses with the final log.
+func (t *trial) markCompacted() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cleaned = true
+}
+
+// allowLateRequests disables the checks that rely on knowing which transactions are
+// open, because a delayed request may end one. Call it before starting goroutines.
+func (t *trial) allowLateRequests() { t.unpinned = true }

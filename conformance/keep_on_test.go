@@ -21,14 +21,16 @@ func TestTrafficKeepsOn(t *testing.T) {
 		{"with a fault of the checker's own", func(*trial) { panic("oh") }, 1, &stopped{outcome: Inconclusive, reason: "the checker failed: oh", cause: CauseChecker}},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			tr := playing(t)
 			var stop atomic.Bool
 			tries := 0
-			end := tr.guarded(func() {
-				(&traffic{t: tr}).keepOn(&stop, func() {
-					tries++
-					stop.Store(tries == 3)
-					k.step(tr)
+			var end *stopped
+			playOnFake(t, TV1, func(tr *trial) {
+				end = tr.guarded(func() {
+					(&traffic{t: tr}).keepOn(&stop, func() {
+						tries++
+						stop.Store(tries == 3)
+						k.step(tr)
+					})
 				})
 			})
 			require.Equal(t, k.end, end)

@@ -1,17 +1,12 @@
 package conformance
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"example.com/readcommitted/conformance/internal/wire"
 )
 
 // Leftover is something that an older run made and that is still there.
@@ -46,7 +41,7 @@ func FindLeftovers(ctx context.Context, opts []kgo.Opt, age time.Duration) (*Lef
 	for _, kind := range []struct {
 		name string
 		list func(context.Context) ([]string, error)
-	}{{"transactional ID", r.openTransactions}, {"group", r.allGroups}, {"topic", r.allTopics}} {
+	}{{"transactional ID", r.admin.openTransactions}, {"group", r.admin.allGroups}, {"topic", r.admin.allTopics}} {
 		names, err := kind.list(ctx)
 		if err != nil {
 			if ctx.Err() != nil {
@@ -82,72 +77,8 @@ func (l *Leftovers) Remove(ctx context.Context) (left []string) {
 			l.run.made.transactionalID(f.Name)
 		}
 	}
-	return l.run.cleanUp(ctx)
+	return l.run.admin.cleanUp(ctx)
 }
 
 // Close ends the connections.
-func (l *Leftovers) Close() { l.run.client.Close() }
-
-func (r *run) allTopics(ctx context.Context) ([]string, error) {
-	req := kmsg.NewPtrMetadataRequest()
-	req.Version = r.features.max(kmsg.Metadata, 12) // no list of topics: all
-	e := r.client.Do(ctx, wire.Bootstrap, "cleanup", req)
-	if e.Err != nil {
-		return nil, e.Err
-	}
-	var names []string
-	for _, t := range e.Response.(*kmsg.MetadataResponse).Topics {
-		if t.Topic != nil {
-			names = append(names, *t.Topic)
-		}
-	}
-	return names, nil
-}
-
-// allGroups asks every broker: each knows those that it coordinates.
-func (r *run) allGroups(ctx context.Context) ([]string, error) {
-	req := kmsg.NewPtrListGroupsRequest()
-	req.Version = r.features.max(kmsg.ListGroups, 4)
-	return r.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
-		groups := resp.(*kmsg.ListGroupsResponse)
-		for _, g := range groups.Groups {
-			names = append(names, g.Group)
-		}
-		return names, groups.ErrorCode
-	})
-}
-
-// openTransactions are the IDs that have one; others only wait to expire.
-func (r *run) openTransactions(ctx context.Context) ([]string, error) {
-	req := kmsg.NewPtrListTransactionsRequest()
-	req.Version = r.features.max(kmsg.ListTransactions, 0)
-	req.StateFilters = []string{"Ongoing"}
-	return r.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
-		list := resp.(*kmsg.ListTransactionsResponse)
-		for _, t := range list.TransactionStates {
-			names = append(names, t.TransactionalID)
-		}
-		return names, list.ErrorCode
-	})
-}
-
-func (r *run) ofEveryBroker(ctx context.Context, req kmsg.Request, names func(kmsg.Response) ([]string, int16)) ([]string, error) {
-	if req.GetVersion() < 0 {
-		return nil, fmt.Errorf("the cluster has no %s", kmsg.NameForKey(req.Key()))
-	}
-	var out []string
-	var failed error
-	for _, broker := range r.features.brokers {
-		e := r.client.Do(ctx, broker, "cleanup", req)
-		if e.Err != nil {
-			failed = cmp.Or(failed, e.Err)
-			continue
-		}
-		found, code := names(e.Response)
-		if err := kerr.ErrorForCode(code); err != nil {
-			failed = cmp.Or(failed, fmt.Errorf("broker %d: %w", broker, err))
-		}
-		out = append(out, found...)
-	}
-	return out, failed
-}
+func (l *Leftovers) Close() { l.run.close() }

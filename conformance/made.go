@@ -24,8 +24,6 @@ type made struct {
 	topics []string
 	ids    []string
 	groups []string
-
-	brokers []string // those that a hook stopped and that do not run again, and why
 }
 
 func newMade(prefix string) *made { return &made{prefix: prefix} }
@@ -48,12 +46,6 @@ func (m *made) group(name string) {
 	m.groups = append(m.groups, name)
 }
 
-func (m *made) broker(what string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.brokers = append(m.brokers, what)
-}
-
 // all is everything that was made, each once.
 func (m *made) all() (ids, groups, topics []string) {
 	m.mu.Lock()
@@ -69,19 +61,19 @@ const (
 )
 
 // cleaningLimit bounds the removal of so many things.
-func (r *run) cleaningLimit(things int) time.Duration {
+func (a *admin) cleaningLimit(things int) time.Duration {
 	limit := cleaning + time.Duration(things)*cleaningEach
-	return max(limit, r.bound(limit))
+	return max(limit, a.bound(limit))
 }
 
 // cleanUp ends the transactions that are still open, by taking over every
 // transactional ID, and then deletes groups and topics. It returns what could
 // not be removed.
-func (r *run) cleanUp(ctx context.Context) (left []string) {
-	ids, groups, topics := r.made.all()
-	ctx, cancel := context.WithTimeout(ctx, r.cleaningLimit(len(ids)+len(groups)+len(topics)))
+func (a *admin) cleanUp(ctx context.Context) (left []string) {
+	ids, groups, topics := a.made.all()
+	ctx, cancel := context.WithTimeout(ctx, a.cleaningLimit(len(ids)+len(groups)+len(topics)))
 	defer cancel()
-	if err := r.answers(ctx); err != nil { // nothing of it would work, each after a wait of its own
+	if err := a.answers(ctx); err != nil { // nothing of it would work, each after a wait of its own
 		for kind, names := range map[string][]string{"transactional ID": ids, "group": groups, "topic": topics} {
 			for _, name := range names {
 				left = append(left, fmt.Sprintf("%s %s: %v", kind, name, err))
@@ -91,12 +83,12 @@ func (r *run) cleanUp(ctx context.Context) (left []string) {
 	}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, DefaultParallel)
+	slots := make(chan struct{}, concurrentAborts)
 	for _, id := range ids {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			if err := r.takeOver(ctx, id); err != nil {
+			if err := a.takeOver(ctx, id); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				left = append(left, fmt.Sprintf("transactional ID %s: %v", id, err))
@@ -108,8 +100,8 @@ func (r *run) cleanUp(ctx context.Context) (left []string) {
 		name  string
 		names []string
 		ask   deletion
-	}{{"group", groups, r.deleteGroups}, {"topic", topics, r.deleteTopics()}} {
-		still := r.deleteAll(ctx, kind.names, kind.ask)
+	}{{"group", groups, a.deleteGroups}, {"topic", topics, a.deleteTopics()}} {
+		still := a.deleteAll(ctx, kind.names, kind.ask)
 		for _, name := range slices.Sorted(maps.Keys(still)) {
 			left = append(left, fmt.Sprintf("%s %s: %v", kind.name, name, still[name]))
 		}
@@ -118,21 +110,21 @@ func (r *run) cleanUp(ctx context.Context) (left []string) {
 }
 
 // answers waits until the cluster answers at all.
-func (r *run) answers(ctx context.Context) error {
-	return r.untilTaken(ctx, r.bound(settled), func() (int16, error) {
-		_, err := r.controller(ctx)
+func (a *admin) answers(ctx context.Context) error {
+	return a.untilTaken(ctx, a.bound(retryTimeout), func() (int16, error) {
+		_, err := a.controller(ctx)
 		return 0, err
 	})
 }
 
 // takeOver re-initializes a transactional ID, which aborts what is open.
-func (r *run) takeOver(ctx context.Context, id string) error {
+func (a *admin) takeOver(ctx context.Context, id string) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.Version = r.features.max(kmsg.InitProducerID, 5)
+	req.Version = a.features.max(kmsg.InitProducerID, 5)
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = &id, -1, -1
 	for timeout := modestTimeout; ; timeout /= 2 {
 		req.TransactionTimeoutMillis = int32(timeout.Milliseconds())
-		err := r.askCoordinator(ctx, id, ofTransaction, req, func(resp kmsg.Response) int16 {
+		err := a.askCoordinator(ctx, id, ofTransaction, req, func(resp kmsg.Response) int16 {
 			return resp.(*kmsg.InitProducerIDResponse).ErrorCode
 		})
 		if !errors.Is(err, kerr.InvalidTransactionTimeout) || timeout < 2*leastTimeout {
@@ -143,10 +135,10 @@ func (r *run) takeOver(ctx context.Context, id string) error {
 
 // askCoordinator sends a request to whoever coordinates a transactional ID or a
 // group, until it is taken. code is the error code of an answer.
-func (r *run) askCoordinator(ctx context.Context, key string, kind int8, req kmsg.Request, code func(kmsg.Response) int16) error {
-	find := r.features.findCoordinator(key, kind)
-	return r.untilTaken(ctx, r.bound(settled), func() (int16, error) {
-		e := r.client.Do(ctx, wire.Bootstrap, "cleanup", find)
+func (a *admin) askCoordinator(ctx context.Context, key string, kind int8, req kmsg.Request, code func(kmsg.Response) int16) error {
+	find := a.features.findCoordinator(key, kind)
+	return a.untilTaken(ctx, a.bound(retryTimeout), func() (int16, error) {
+		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", find)
 		if e.Err != nil {
 			return 0, e.Err
 		}
@@ -154,7 +146,7 @@ func (r *run) askCoordinator(ctx context.Context, key string, kind int8, req kms
 		if found.ErrorCode != 0 {
 			return found.ErrorCode, nil
 		}
-		if e = r.client.Do(ctx, found.NodeID, "cleanup", req); e.Err != nil {
+		if e = a.client.Do(ctx, found.NodeID, "cleanup", req); e.Err != nil {
 			return 0, e.Err
 		}
 		return code(e.Response), nil
@@ -162,25 +154,25 @@ func (r *run) askCoordinator(ctx context.Context, key string, kind int8, req kms
 }
 
 // controller is the broker that deletes topics.
-func (r *run) controller(ctx context.Context) (int32, error) {
-	e := r.client.Do(ctx, wire.Bootstrap, "cleanup", r.features.askBrokers())
+func (a *admin) controller(ctx context.Context) (int32, error) {
+	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.askBrokers())
 	if e.Err != nil {
 		return wire.Bootstrap, e.Err
 	}
 	resp := e.Response.(*kmsg.MetadataResponse)
-	r.client.Learn(resp)
+	a.client.Learn(resp)
 	return resp.ControllerID, nil
 }
 
 // bound is a bound on time, scaled for slow clusters.
-func (r *run) bound(d time.Duration) time.Duration {
-	return time.Duration(float64(d) * r.config.Slow)
+func (a *admin) bound(d time.Duration) time.Duration {
+	return time.Duration(float64(d) * a.timeoutScale)
 }
 
 // untilTaken does something again, no longer than limit, while the error passes
 // with time; broken connections do too. What a cluster does not have, it will
 // not have later.
-func (r *run) untilTaken(ctx context.Context, limit time.Duration, attempt func() (int16, error)) error {
+func (a *admin) untilTaken(ctx context.Context, limit time.Duration, attempt func() (int16, error)) error {
 	deadline := time.Now().Add(limit)
 	for {
 		code, err := attempt()
@@ -200,3 +192,23 @@ func (r *run) untilTaken(ctx context.Context, limit time.Duration, attempt func(
 		time.Sleep(retryPause)
 	}
 }
+
+// admin sends the requests that belong to a whole run rather than to one scenario.
+type admin struct {
+	client       *wire.Client
+	features     *features
+	made         *made
+	timeoutScale float64
+}
+
+// makeAdmin returns an Admin that cleans up the given resources. It multiplies its
+// timeouts by timeoutScale.
+func makeAdmin(client *wire.Client, f *features, created *made, timeoutScale float64) *admin {
+	return &admin{client: client, features: f, made: created, timeoutScale: timeoutScale}
+}
+
+// retryTimeout limits the retries of one request, before scaling.
+const retryTimeout = 10 * time.Second
+
+// concurrentAborts is the number of transactional IDs that are cleaned up in parallel.
+const concurrentAborts = 8

@@ -24,12 +24,12 @@ var errUntold = errors.New("the answer does not name it")
 
 // deleteAll deletes things, many with one request. It returns what is still there,
 // and why.
-func (r *run) deleteAll(ctx context.Context, names []string, ask deletion) (left map[string]error) {
+func (a *admin) deleteAll(ctx context.Context, names []string, ask deletion) (left map[string]error) {
 	left = map[string]error{}
 	for size := deletedAtOnce; len(names) > 0; {
 		some := names[:min(size, len(names))]
 		names = names[len(some):]
-		waiting, err := r.deleteSome(ctx, some, ask, left)
+		waiting, err := a.deleteSome(ctx, some, ask, left)
 		if len(some) > 1 && tooMany(err) && ctx.Err() == nil {
 			names, size = slices.Concat(waiting, names), max(1, len(some)/4)
 		}
@@ -44,8 +44,8 @@ func tooMany(err error) bool {
 
 // deleteSome asks for the removal of things, again while that may help, and returns
 // those for which it may help later. All that is still there is in left.
-func (r *run) deleteSome(ctx context.Context, names []string, ask deletion, left map[string]error) (waiting []string, err error) {
-	for deadline := time.Now().Add(r.bound(settled)); ; time.Sleep(retryPause) {
+func (a *admin) deleteSome(ctx context.Context, names []string, ask deletion, left map[string]error) (waiting []string, err error) {
+	for deadline := time.Now().Add(a.bound(retryTimeout)); ; time.Sleep(retryPause) {
 		codes, asking := ask(ctx, names)
 		before := len(names)
 		names, err = sift(names, codes, asking, left)
@@ -55,7 +55,7 @@ func (r *run) deleteSome(ctx context.Context, names []string, ask deletion, left
 		case errors.Is(err, wire.ErrTimeout), errors.Is(err, errUntold):
 			return names, err
 		case len(names) < before:
-			deadline = time.Now().Add(r.bound(settled))
+			deadline = time.Now().Add(a.bound(retryTimeout))
 		case time.Now().After(deadline), ctx.Err() != nil:
 			return names, err
 		}
@@ -87,11 +87,11 @@ func sift(names []string, codes map[string]int16, asking error, left map[string]
 }
 
 // deleteTopics is a deletion.
-func (r *run) deleteTopics() deletion {
+func (a *admin) deleteTopics() deletion {
 	broker := wire.Bootstrap // brokers hand it on to the controller, and those that do not say so
 	return func(ctx context.Context, names []string) (map[string]int16, error) {
-		req := r.features.deleteTopics(names...)
-		e := r.client.Do(ctx, broker, "cleanup", req)
+		req := a.features.deleteTopics(names...)
+		e := a.client.Do(ctx, broker, "cleanup", req)
 		if e.Err != nil {
 			broker = wire.Bootstrap
 			return nil, e.Err
@@ -106,7 +106,7 @@ func (r *run) deleteTopics() deletion {
 			case kerr.UnknownTopicOrPartition.Code:
 				codes[*t.Topic] = 0
 			case kerr.NotController.Code:
-				controller, err := r.controller(ctx)
+				controller, err := a.controller(ctx)
 				if broker = controller; err != nil {
 					return codes, err
 				}
@@ -117,16 +117,16 @@ func (r *run) deleteTopics() deletion {
 }
 
 // deleteGroups is a deletion. It asks each coordinator for those that are its own.
-func (r *run) deleteGroups(ctx context.Context, names []string) (map[string]int16, error) {
+func (a *admin) deleteGroups(ctx context.Context, names []string) (map[string]int16, error) {
 	codes := map[string]int16{}
-	at, err := r.coordinators(ctx, names, codes)
+	at, err := a.coordinators(ctx, names, codes)
 	if err != nil {
 		return codes, err
 	}
 	for broker, groups := range at {
 		req := kmsg.NewPtrDeleteGroupsRequest()
-		req.Version, req.Groups = r.features.max(kmsg.DeleteGroups, 2), groups
-		e := r.client.Do(ctx, broker, "cleanup", req)
+		req.Version, req.Groups = a.features.max(kmsg.DeleteGroups, 2), groups
+		e := a.client.Do(ctx, broker, "cleanup", req)
 		if e.Err != nil {
 			return codes, e.Err
 		}
@@ -141,7 +141,7 @@ func (r *run) deleteGroups(ctx context.Context, names []string) (map[string]int1
 
 // coordinators are groups by the broker that coordinates them. The error codes of
 // those of which that is not told are in codes.
-func (r *run) coordinators(ctx context.Context, groups []string, codes map[string]int16) (map[int32][]string, error) {
+func (a *admin) coordinators(ctx context.Context, groups []string, codes map[string]int16) (map[int32][]string, error) {
 	at := map[int32][]string{}
 	keep := func(name string, broker int32, code int16) {
 		if code != 0 {
@@ -150,8 +150,8 @@ func (r *run) coordinators(ctx context.Context, groups []string, codes map[strin
 		}
 		at[broker] = append(at[broker], name)
 	}
-	if r.features.has(kmsg.FindCoordinator, 4) {
-		e := r.client.Do(ctx, wire.Bootstrap, "cleanup", r.features.findCoordinators(groups, ofGroup))
+	if a.features.has(kmsg.FindCoordinator, 4) {
+		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.findCoordinators(groups, ofGroup))
 		if e.Err != nil {
 			return nil, e.Err
 		}
@@ -161,7 +161,7 @@ func (r *run) coordinators(ctx context.Context, groups []string, codes map[strin
 		return at, nil
 	}
 	for _, name := range groups {
-		e := r.client.Do(ctx, wire.Bootstrap, "cleanup", r.features.findCoordinator(name, ofGroup))
+		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.findCoordinator(name, ofGroup))
 		if e.Err != nil {
 			return nil, e.Err
 		}

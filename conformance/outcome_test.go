@@ -25,7 +25,7 @@ func judgedBy(ctx context.Context, t *testing.T, c *kafkatest.Cluster, change fu
 	}
 	r, err := newRun(t.Context(), config)
 	require.NoError(t, err)
-	defer r.client.Close()
+	defer r.close()
 	report := r.judge(ctx, scenarios)
 	for _, result := range report.Results {
 		require.Equal(t, result.Outcome == Inconclusive, result.Cause != "", "%s is %s with cause %q", result.ID, result.Outcome, result.Cause)

@@ -55,7 +55,7 @@ func (r *run) newReport() *Report {
 	report := &Report{
 		Schema: ReportSchema, Suite: SuiteVersion, RunID: r.config.RunID, Profile: r.config.Profile,
 		Seed: r.config.Seed, Started: time.Now().UTC(), Under: r.config.conditions(),
-		Cluster: r.features.describe(),
+		Cluster: describeCluster(r),
 	}
 	return report
 }

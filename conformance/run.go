@@ -24,9 +24,13 @@ type run struct {
 	client   *wire.Client // for the probe and for cleaning up
 	features *features
 	made     *made
+	admin    *admin
 	shared   shared
 	refused  refusedDefaults
 	longest  atomic.Int64 // transaction timeout that is allowed, in nanoseconds, if it is below one that was asked for
+
+	mu          sync.Mutex
+	brokersDown []string // brokers that the hook failed to restore, with the error
 }
 
 // Run judges the cluster. The report is there, as far as it got, even with an
@@ -38,7 +42,7 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer r.client.Close()
+	defer r.close()
 	return r.judge(ctx, r.config.selected()), nil
 }
 
@@ -46,13 +50,13 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 func (r *run) judge(ctx context.Context, scenarios []*Scenario) *Report {
 	report := r.newReport()
 	if slices.ContainsFunc(scenarios, func(s *Scenario) bool { return r.missing(s) == "" }) {
-		r.warmUp(ctx)
+		r.admin.warmUp(ctx)
 	}
 	report.Results = r.all(ctx, scenarios)
 	if !r.config.Keep {
-		report.Left = r.cleanUp(context.WithoutCancel(ctx))
+		report.Left = r.admin.cleanUp(context.WithoutCancel(ctx))
 	}
-	report.Left = append(report.Left, r.made.brokers...)
+	report.Left = append(report.Left, r.brokersDown...)
 	report.finish()
 	return report
 }
@@ -76,6 +80,7 @@ func newRun(ctx context.Context, config Config) (*run, error) {
 		r.client.Close()
 		return nil, err
 	}
+	r.admin = makeAdmin(r.client, r.features, r.made, config.Slow)
 	return r, nil
 }
 
@@ -134,7 +139,7 @@ func (r *run) one(ctx context.Context, s *Scenario, begin time.Time) Result {
 		result.Outcome, result.Reason = Skip, ReasonMaxTime
 		return result
 	}
-	for _, level := range s.levels.of(r.features.newest) {
+	for _, level := range s.levels.of(newestLevel(r.features)) {
 		result.merge(level, r.retried(ctx, s, level))
 	}
 	if ctx.Err() != nil && result.Outcome == Inconclusive {
@@ -185,7 +190,7 @@ func (r *run) missing(s *Scenario) string {
 // lacks is missing, with what it is that the cluster does not have; what the run
 // does not have, its reason says.
 func (r *run) lacks(s *Scenario) (reason, what string) {
-	if s.levels == onlyTV2 && r.features.newest < TV2 {
+	if s.levels == onlyTV2 && !r.features.tv2 {
 		return ReasonNoLevel, ""
 	}
 	for _, n := range s.needs {
@@ -290,3 +295,6 @@ func IsUnreachable(err error) bool {
 // IsUnreadable reports whether an error of Run says that what answered is no
 // Kafka broker.
 func IsUnreadable(err error) bool { return errors.Is(err, wire.ErrGarbage) }
+
+// close closes the connections to the cluster.
+func (r *run) close() { r.client.Close() }

@@ -64,7 +64,7 @@ func (s *Scenario) NeedsAdmin() bool {
 
 // Built reports whether the scenario can run anywhere, and is not only listed.
 func (s *Scenario) Built() bool {
-	return !slices.ContainsFunc(s.needs, func(n need) bool { return n.missing(&features{newest: TV2}, &Config{}) == ReasonNotBuilt })
+	return !slices.ContainsFunc(s.needs, func(n need) bool { return n.missing(&features{tv2: true}, &Config{}) == ReasonNotBuilt })
 }
 
 // levels says for which versions of the protocol a scenario runs.
@@ -95,6 +95,7 @@ func (l levels) of(newest Level) []Level {
 // need is something that a scenario cannot do without.
 type need struct {
 	what    string
+	api     string                                   // name of the required API, if any
 	missing func(*features, *Config) (reason string) // "" if it is there
 }
 
@@ -113,3 +114,37 @@ const (
 	ReasonMaxTime       = "max-time"
 	ReasonNotBuilt      = "not-built" // the catalogue has it, this checker does not
 )
+
+// skippedBy returns the reason why the options alone rule the scenario out, or "".
+func (s *Scenario) skippedBy(options *Config) string {
+	for _, n := range s.needs {
+		if reason := n.missing(&features{tv2: true}, options); isOfConfig(reason) {
+			return reason
+		}
+	}
+	return ""
+}
+
+// requiredAPIs returns the names of the APIs among the scenario's prerequisites.
+func (s *Scenario) requiredAPIs() (names []string) {
+	for _, n := range s.needs {
+		if n.api != "" {
+			names = append(names, n.api)
+		}
+	}
+	return names
+}
+
+// describedAs returns the same prerequisite with another description.
+func (n need) describedAs(description string) need {
+	n.what = description
+	return n
+}
+
+// newestLevel returns the highest transaction version that the cluster supports.
+func newestLevel(f *features) Level {
+	if f.tv2 {
+		return TV2
+	}
+	return TV1
+}

@@ -70,7 +70,7 @@ func TestAnswersThatAreNotKeptAreJudged(t *testing.T) {
 	for _, f := range tr.result.Findings {
 		found = append(found, f.Invariant)
 	}
-	require.Equal(t, []string{"U7"}, found, "%s", findingsOf(tr.result))
+	require.Equal(t, []string{"U7"}, found, "%+v", tr.result.Findings)
 	require.NotNil(t, tr.result.Findings[0].Answers[0].Body)
 
 	tr = bare()

@@ -192,3 +192,9 @@ func lines(steps []seen) []string {
 	}
 	return out
 }
+
+// writesBefore formats the last state-changing request of each kind that affected a
+// partition up to the given time.
+func (t *trace) writesBefore(p model.Partition, until time.Time) []string {
+	return lines(t.decided(p, until))
+}

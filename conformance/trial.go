@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -160,7 +161,7 @@ func (t *trial) unread(format string, args ...any) {
 // while brokers come and go.
 func (t *trial) bound(d time.Duration) time.Duration {
 	patience := t.patience
-	if t.rough.Load() {
+	if t.isRough() {
 		patience *= roughPatience
 	}
 	return time.Duration(float64(d) * patience)
@@ -278,7 +279,7 @@ func (t *trial) conclude(end *stopped) {
 	}
 	if t.missing != "" {
 		r.unwitnessed()
-		r.Cause = orElse(r.Cause, t.missingCause)
+		r.Cause = cmp.Or(r.Cause, t.missingCause)
 	}
 	if r.Outcome == Inconclusive && errors.Is(t.ctx.Err(), context.DeadlineExceeded) {
 		r.Reason, r.Cause = "out of time: "+r.Reason, CauseTimeLimit
@@ -301,4 +302,26 @@ func (t *trial) report(f Finding) {
 		f.Exchanges = t.trace.last(evidenceLines, model.Partition{Topic: f.Topic, Index: f.Partition})
 	}
 	t.result.add(f)
+}
+
+// resume stops the scenario again with a stop that was recovered.
+func (s *stopped) resume() { panic(*s) }
+
+// context returns a context that ends when the scenario must stop.
+func (t *trial) context() context.Context { return t.ctx }
+
+// options returns the options of the run. Callers must not modify them.
+func (t *trial) options() *Config { return &t.run.config }
+
+// features returns the probed features of the cluster.
+func (t *trial) features() *features { return t.run.features }
+
+// wireConfig returns the connection settings, without injected network faults.
+func (t *trial) wireConfig() wire.Config { return t.run.wire }
+
+// randomDelay returns a random duration below limit. It is safe for concurrent use.
+func (t *trial) randomDelay(limit time.Duration) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Duration(t.rand.Int64N(int64(limit)))
 }

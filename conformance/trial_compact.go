@@ -29,9 +29,7 @@ func (t *trial) compacted(configs ...string) *compacted {
 	if policy := t.topicSetting(p.Topic, "cleanup.policy"); !strings.Contains(policy, "compact") {
 		t.otherSetting("cleanup.policy", policy, "compact")
 	}
-	t.mu.Lock()
-	t.cleaned = true
-	t.mu.Unlock()
+	t.markCompacted()
 	c := &compacted{book: &book{t: t, p: p}, size: size}
 	c.filler = c.author()
 	for i := range farBatch {

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -134,7 +135,7 @@ func (t *trial) fetchOnce(p model.Partition, offset int64, spec fetchSpec) (e *w
 	e = t.exchange(broker, lane, time.Duration(req.MaxWaitMillis)*time.Millisecond, req)
 	after, quietAfter := t.quietNow(p)
 	if e.Err != nil || e.Throttled() {
-		t.remember(step{exchange: e})
+		t.recordExchange(e)
 	}
 	return e, quietBefore && quietAfter && before == after
 }
@@ -146,19 +147,19 @@ func (t *trial) fetchRequest(p model.Partition, offset int64, spec fetchSpec) *k
 	if spec.version == 0 {
 		req.Version = t.version(kmsg.Fetch, t.fetchLimit(p))
 	}
-	req.MaxWaitMillis = int32(orElse(spec.maxWait, defaultMaxWait).Milliseconds())
+	req.MaxWaitMillis = int32(cmp.Or(spec.maxWait, defaultMaxWait).Milliseconds())
 	if spec.zeroWait {
 		req.MaxWaitMillis = 0
 	}
-	req.MinBytes = orElse(spec.minBytes, 1)
-	req.MaxBytes = orElse(spec.maxBytes, defaultMaxBytes)
+	req.MinBytes = cmp.Or(spec.minBytes, 1)
+	req.MaxBytes = cmp.Or(spec.maxBytes, defaultMaxBytes)
 	req.IsolationLevel = spec.isolation
 	req.SessionEpoch = -1 // no fetch session
 	req.Rack = spec.rack
 	partition := kmsg.NewFetchRequestTopicPartition()
 	partition.Partition, partition.FetchOffset = p.Index, offset
 	partition.CurrentLeaderEpoch, partition.LogStartOffset = t.leaderEpoch(p), -1
-	partition.PartitionMaxBytes = orElse(spec.partitionMaxBytes, defaultPartitionMaxBytes)
+	partition.PartitionMaxBytes = cmp.Or(spec.partitionMaxBytes, defaultPartitionMaxBytes)
 	topic := kmsg.NewFetchRequestTopic()
 	topic.Topic, topic.TopicID = p.Topic, t.topicID(p)
 	topic.Partitions = append(topic.Partitions, partition)
@@ -179,7 +180,7 @@ func (t *trial) topicID(p model.Partition) [16]byte {
 	t.mu.Lock()
 	id := t.placeLocked(p).topicID
 	t.mu.Unlock()
-	if id != ([16]byte{}) || !t.run.features.has(kmsg.Metadata, 10) {
+	if id != ([16]byte{}) || !t.features().has(kmsg.Metadata, 10) {
 		return id
 	}
 	id = t.describe(p.Topic).TopicID
@@ -239,12 +240,4 @@ func (t *trial) keep(v *model.View) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.views = append(t.views, v)
-}
-
-func orElse[T comparable](v, otherwise T) T {
-	var zero T
-	if v == zero {
-		return otherwise
-	}
-	return v
 }

@@ -21,7 +21,7 @@ func (t *trial) group() *group {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.names++
-	return &group{t: t, name: fmt.Sprintf("%s%s-g%d", t.run.config.Prefix(), t.label(), t.names)}
+	return &group{t: t, name: fmt.Sprintf("%s%s-g%d", t.options().Prefix(), t.label(), t.names)}
 }
 
 // coordinator is the broker that keeps the group's offsets.
@@ -97,7 +97,7 @@ func (o groupOffset) is(offset int64) bool {
 func (o groupOffset) unstable() bool { return o.code == kerr.UnstableOffsetCommit.Code }
 
 // pendingShown reports whether the cluster can be asked for stable offsets only.
-func (t *trial) pendingShown() bool { return t.run.features.has(kmsg.OffsetFetch, stableLeast) }
+func (t *trial) pendingShown() bool { return t.features().has(kmsg.OffsetFetch, stableLeast) }
 
 // offset asks for the group's offset in one partition.
 func (g *group) offset(p model.Partition, stable bool) groupOffset { return g.offsets(stable, p)[0] }

@@ -121,7 +121,7 @@ func epochSent(req *kmsg.FetchRequest, index int32) int32 {
 // that cannot name one, it is known only if the epoch is the same to this day.
 func (t *trial) oneLeader(before, v *model.View) bool {
 	switch {
-	case before.Fenced() && v.Fenced(), len(t.run.features.brokers) == 1:
+	case before.Fenced() && v.Fenced(), len(t.features().brokers) == 1:
 		return true
 	case v.LeaderEpoch < 0:
 		return false

@@ -13,7 +13,7 @@ import (
 // leads, so that one request can ask for all of them.
 func (t *trial) sameLeader(n int) []model.Partition {
 	led := map[int32][]model.Partition{}
-	for _, p := range t.partitions(int32(n * len(t.run.features.brokers))) {
+	for _, p := range t.partitions(int32(n * len(t.features().brokers))) {
 		leader := t.leader(p)
 		if led[leader] = append(led[leader], p); len(led[leader]) == n {
 			return led[leader]

@@ -90,16 +90,16 @@ func (m *member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 func (m *member) leave() {
 	t := m.g.t
 	req := kmsg.NewPtrLeaveGroupRequest()
-	if req.Version = t.run.features.max(kmsg.LeaveGroup, 5); req.Version < 0 {
+	if req.Version = t.features().max(kmsg.LeaveGroup, 5); req.Version < 0 {
 		return
 	}
 	req.Group, req.MemberID = m.g.name, m.id
 	leaving := kmsg.NewLeaveGroupRequestMember()
 	leaving.MemberID, leaving.InstanceID = m.id, m.instance
 	req.Members = append(req.Members, leaving)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), sessionTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.context()), sessionTimeout)
 	defer cancel()
-	_ = t.run.askCoordinator(ctx, m.g.name, ofGroup, req, func(resp kmsg.Response) int16 {
+	_ = t.run.admin.askCoordinator(ctx, m.g.name, ofGroup, req, func(resp kmsg.Response) int16 {
 		return resp.(*kmsg.LeaveGroupResponse).ErrorCode
 	})
 }

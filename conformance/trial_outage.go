@@ -24,7 +24,7 @@ const roughAnswer = 5 * time.Second
 // expectOutages has the scenario take it for ordinary that brokers do not
 // answer.
 func (t *trial) expectOutages() {
-	if !t.rough.Load() {
+	if !t.isRough() {
 		t.controller() // so that every broker's address is known
 		t.rough.Store(true)
 	}
@@ -33,13 +33,13 @@ func (t *trial) expectOutages() {
 // outage reports whether an exchange had no answer for a reason that passes
 // with time, because brokers come and go.
 func (t *trial) outage(err error) bool {
-	return t.rough.Load() && t.ctx.Err() == nil &&
+	return t.isRough() && t.ctx.Err() == nil &&
 		(errors.Is(err, wire.ErrCut) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrUnreachable))
 }
 
 // exchange sends one request on a lane of the trial.
 func (t *trial) exchange(broker int32, lane string, wait time.Duration, req kmsg.Request) *wire.Exchange {
-	if !t.rough.Load() {
+	if !t.isRough() {
 		return t.client.Do(t.ctx, broker, lane, req)
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, wait+time.Duration(float64(roughAnswer)*t.patience))
@@ -54,7 +54,7 @@ func (t *trial) exchange(broker int32, lane string, wait time.Duration, req kmsg
 // away, and another one each time that one did not answer.
 func (t *trial) somebody() int32 {
 	down := t.downNow()
-	up := slices.DeleteFunc(slices.Clone(t.run.features.brokers), func(b int32) bool { return down[b] != "" })
+	up := slices.DeleteFunc(slices.Clone(t.features().brokers), func(b int32) bool { return down[b] != "" })
 	if len(up) == 0 {
 		return wire.Bootstrap
 	}
@@ -80,7 +80,7 @@ func (t *trial) anybody(lane string, req kmsg.Request) *wire.Exchange {
 func (t *trial) takeAway(action string, broker int32) {
 	t.act(action, broker)
 	gone := t.until(t.bound(stableFollows), fmt.Sprintf("the end of broker %d", broker), func() bool {
-		return t.run.answersNow(t.ctx, broker) != nil
+		return t.ping(broker) != nil
 	})
 	t.witness(gone, "broker %d answers after the %s of the hook", broker, action)
 	if !gone {
@@ -118,8 +118,8 @@ func (t *trial) whole() {
 const transactionLog = "__transaction_state"
 
 func (t *trial) partsMissing() string {
-	for _, b := range t.run.features.brokers {
-		if err := t.run.answersNow(t.ctx, b); err != nil {
+	for _, b := range t.features().brokers {
+		if err := t.ping(b); err != nil {
 			return fmt.Sprintf("broker %d: %v", b, err)
 		}
 	}
@@ -139,3 +139,6 @@ func (t *trial) partsMissing() string {
 	}
 	return ""
 }
+
+// isRough reports whether the scenario has begun to stop or pause brokers.
+func (t *trial) isRough() bool { return t.rough.Load() }

@@ -43,7 +43,7 @@ func (t *trial) parkForData(p model.Partition, offset int64, spec fetchSpec) *pa
 
 func (t *trial) parkFor(p model.Partition, offset int64, spec fetchSpec, again bool) *parked {
 	k := &parked{t: t, p: p, offset: offset, spec: spec, again: again, answers: make(chan *wire.Exchange, 1)}
-	k.ctx, k.cancel = context.WithCancel(t.ctx)
+	k.ctx, k.cancel = context.WithCancel(t.context())
 	k.send()
 	return k
 }
@@ -99,7 +99,7 @@ const parkedFor = 300 * time.Millisecond
 func (k *parked) idle(e *wire.Exchange) time.Duration {
 	switch {
 	case e.Throttled():
-		k.t.remember(step{exchange: e})
+		k.t.recordExchange(e)
 		return time.Duration(e.ThrottleMillis()) * time.Millisecond
 	case k.again && isEmpty(e):
 		k.t.viewOf(k.p, k.offset, k.spec, e, false)
@@ -138,8 +138,8 @@ func (k *parked) answer(limit time.Duration) (answer, bool) {
 			}
 			k.send()
 			watch = k.t.stopwatch()
-		case <-k.t.ctx.Done():
-			k.t.undecided("waiting for the answer to a fetch of %s: %v", k.p, k.t.ctx.Err())
+		case <-k.t.context().Done():
+			k.t.undecided("waiting for the answer to a fetch of %s: %v", k.p, k.t.context().Err())
 		case <-time.After(pollPause):
 			switch {
 			case k.throttled.Load():
@@ -155,7 +155,7 @@ func (k *parked) answer(limit time.Duration) (answer, bool) {
 func (k *parked) take(e *wire.Exchange) (answer, bool) {
 	t := k.t
 	if e.Err != nil {
-		t.remember(step{exchange: e})
+		t.recordExchange(e)
 		t.broken("fetch of "+k.p.String(), e)
 	}
 	v := t.viewOf(k.p, k.offset, k.spec, e, false)

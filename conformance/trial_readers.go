@@ -159,7 +159,7 @@ type readings []*reading
 
 // openAll begins to read with every client.
 func (t *trial) openAll(a Assignment) (rs readings) {
-	for _, c := range t.run.config.Clients {
+	for _, c := range t.options().Clients {
 		if r := t.open(c, a); r != nil {
 			rs = append(rs, r)
 		}

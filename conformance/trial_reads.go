@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -124,7 +125,7 @@ func (t *trial) answersInside(p model.Partition, base, from, to int64, spec fetc
 	for from < to {
 		a, ok := t.filledInside(p, base, from, spec)
 		if !ok || a.End() <= from {
-			t.expect(false, p, from, fmt.Sprintf("%s in v%d with a limit of %d bytes: a batch", a.about(), a.Version, orElse(spec.partitionMaxBytes, defaultPartitionMaxBytes)),
+			t.expect(false, p, from, fmt.Sprintf("%s in v%d with a limit of %d bytes: a batch", a.about(), a.Version, cmp.Or(spec.partitionMaxBytes, defaultPartitionMaxBytes)),
 				a.nothing()+", where ordinary fetches get one")
 			t.stop(Inconclusive, "the reader cannot get past an offset")
 		}

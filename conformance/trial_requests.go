@@ -12,11 +12,11 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Pauses between the attempts of something that has to wait.
-const (
-	pollPause  = 10 * time.Millisecond
-	retryPause = 50 * time.Millisecond
-)
+// pollPause is the initial interval at which a condition is polled.
+const pollPause = 10 * time.Millisecond
+
+// retryPause is the delay before a request is retried.
+const retryPause = 50 * time.Millisecond
 
 // passing are the error codes of things that pass with time.
 var passing = []int16{
@@ -34,12 +34,12 @@ func passes(code int16) bool { return slices.Contains(passing, code) }
 // any broker may answer is asked again while brokers come and go.
 func (t *trial) do(broker int32, lane string, req kmsg.Request) *wire.Exchange {
 	var e *wire.Exchange
-	if broker == wire.Bootstrap && t.rough.Load() {
+	if broker == wire.Bootstrap && t.isRough() {
 		e = t.anybody(lane, req)
 	} else {
 		e = t.exchange(broker, lane, 0, req)
 	}
-	t.remember(step{exchange: e})
+	t.recordExchange(e)
 	return e
 }
 
@@ -56,7 +56,7 @@ func (t *trial) remember(s step) {
 // version is the newest version of a request that all brokers share, up to
 // limit. Without one the scenario is skipped.
 func (t *trial) version(key kmsg.Key, limit int16) int16 {
-	v := t.run.features.max(key, limit)
+	v := t.features().max(key, limit)
 	if v < 0 {
 		t.skip(ReasonAbsent, "the cluster has no "+key.Name())
 	}
@@ -126,7 +126,7 @@ func (t *trial) refresh(p model.Partition) int32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := t.placeLocked(p)
-	at.led(leader, epoch, len(t.run.features.brokers) == 1)
+	at.led(leader, epoch, len(t.features().brokers) == 1)
 	at.topicID = id
 	return leader
 }
@@ -163,7 +163,7 @@ func (t *trial) metadataOf(broker int32, topic string, create bool) kmsg.Metadat
 
 // coordinator is the broker that coordinates a transactional ID or a group.
 func (t *trial) coordinator(key string, kind int8) int32 {
-	req := t.run.features.findCoordinator(key, kind)
+	req := t.features().findCoordinator(key, kind)
 	broker := int32(-1)
 	if !t.until(t.bound(settled), "the coordinator of "+key, func() bool {
 		e := t.do(wire.Bootstrap, "metadata", req)
@@ -190,3 +190,13 @@ const (
 	ofGroup       int8 = 0
 	ofTransaction int8 = 1
 )
+
+// recordExchange adds a request and its response to the trace.
+func (t *trial) recordExchange(e *wire.Exchange) { t.remember(step{exchange: e}) }
+
+// recentExchanges returns the latest trace lines about a partition.
+func (t *trial) recentExchanges(p model.Partition) []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.trace.last(evidenceLines, p)
+}

@@ -39,7 +39,7 @@ func (t *trial) mayDelete(topic string) (why string) {
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
 		var told *string
 		t.guarded(func() {
-			if t.run.features.has(kmsg.DescribeConfigs, 0) {
+			if t.features().has(kmsg.DescribeConfigs, 0) {
 				told, _ = t.setting(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
 			}
 		})

@@ -63,7 +63,7 @@ func TestRecordsThatAScriptDeletes(t *testing.T) {
 		p := tr.partition()
 		tr.plain(p, 3)
 		tr.deleteBelow(p, 2)
-		wantsAll(tr, p)
+		tr.wantOffsets(p, "in the log", []int64{tr.list(p, model.ReadUncommitted, earliest)}, []int64{0})
 	})).Results[0]
 	require.Equal(t, Fail, r.Outcome, r.Reason)
 }

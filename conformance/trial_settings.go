@@ -13,7 +13,7 @@ import (
 // brokerSetting is a numeric setting of a broker; ok is false if the cluster
 // does not tell it, and withheld says that it takes a right to be told.
 func (t *trial) brokerSetting(broker int32, name string) (value int64, ok, withheld bool) {
-	if t.run.features.max(kmsg.DescribeConfigs, 4) < 0 {
+	if t.features().max(kmsg.DescribeConfigs, 4) < 0 {
 		return 0, false, false
 	}
 	told, e := t.setting(broker, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)), name)

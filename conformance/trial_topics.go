@@ -21,7 +21,7 @@ func (t *trial) partition(configs ...string) model.Partition {
 // partitions makes a topic with n partitions, each with a leader. configs are
 // topic configurations, as key=value.
 func (t *trial) partitions(n int32, configs ...string) []model.Partition {
-	if t.run.config.ReuseTopics && len(configs) == 0 && !t.scenario.ownTopics {
+	if t.options().ReuseTopics && len(configs) == 0 && !t.scenario.ownTopics {
 		out := t.sharedPartitions(n)
 		for _, p := range out {
 			t.refresh(p)
@@ -41,7 +41,7 @@ func (t *trial) partitions(n int32, configs ...string) []model.Partition {
 func (t *trial) topicName() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	name := fmt.Sprintf("%s%s-%d", t.run.config.Prefix(), strings.ToLower(t.label()), len(t.topics))
+	name := fmt.Sprintf("%s%s-%d", t.options().Prefix(), strings.ToLower(t.label()), len(t.topics))
 	t.topics = append(t.topics, name)
 	return name
 }
@@ -62,7 +62,7 @@ func (t *trial) create(name string, partitions int32, configs []string) {
 
 // createAs makes a topic; anew says that one of that name was deleted just now.
 func (t *trial) createAs(name string, partitions int32, configs []string, anew bool) {
-	if !t.run.features.has(kmsg.CreateTopics, 0) {
+	if !t.features().has(kmsg.CreateTopics, 0) {
 		t.createByAsking(name, partitions, configs)
 		return
 	}
@@ -71,9 +71,9 @@ func (t *trial) createAs(name string, partitions int32, configs []string, anew b
 	req.Version = t.version(kmsg.CreateTopics, 7)
 	topic := kmsg.NewCreateTopicsRequestTopic()
 	topic.Topic, topic.NumPartitions = name, partitions
-	topic.ReplicationFactor = int16(min(3, len(t.run.features.brokers)))
+	topic.ReplicationFactor = int16(min(3, len(t.features().brokers)))
 	settings := &topicSettings{fixed: map[string]string{}, refused: t.run.refused.known()}
-	maps.Copy(settings.fixed, t.run.config.TopicConfig)
+	maps.Copy(settings.fixed, t.options().TopicConfig)
 	if topic.ReplicationFactor == 3 {
 		setDefault(settings.fixed, "min.insync.replicas", "2")
 	}
@@ -182,7 +182,7 @@ func (t *trial) notCreated(code int16) {
 }
 
 func (t *trial) controller() int32 {
-	e := t.do(wire.Bootstrap, "metadata", t.run.features.askBrokers())
+	e := t.do(wire.Bootstrap, "metadata", t.features().askBrokers())
 	if e.Err != nil {
 		t.broken("metadata", e)
 	}

@@ -33,7 +33,7 @@ func (t *trial) sharedPartitions(n int32) []model.Partition {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.next+n > s.size {
-		name := fmt.Sprintf("%sx-00-shared-%d", t.run.config.Prefix(), s.topics)
+		name := fmt.Sprintf("%sx-00-shared-%d", t.options().Prefix(), s.topics)
 		s.topics++
 		s.size = 0 // if it cannot be made, the next one who asks tries again
 		t.create(name, max(n, SharedPartitions), nil)

@@ -76,7 +76,7 @@ func (f transactionFilter) request(version int16) *kmsg.ListTransactionsRequest 
 func (t *trial) listTransactions(f transactionFilter) map[string]string {
 	req := f.request(t.version(kmsg.ListTransactions, anyVersion))
 	states := map[string]string{}
-	for _, broker := range t.run.features.brokers {
+	for _, broker := range t.features().brokers {
 		for _, s := range t.listTransactionsAt(broker, req) {
 			if strings.HasPrefix(s.TransactionalID, t.idPrefix()) {
 				states[s.TransactionalID] = s.TransactionState
@@ -105,5 +105,5 @@ func (t *trial) listTransactionsAt(broker int32, req *kmsg.ListTransactionsReque
 
 // idPrefix begins the names of the trial's transactional IDs.
 func (t *trial) idPrefix() string {
-	return t.run.config.Prefix() + t.label() + "-x"
+	return t.options().Prefix() + t.label() + "-x"
 }

@@ -1,12 +1,15 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/wire"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // coldStart bounds how long a cluster may take until it has coordinators: the
@@ -15,18 +18,82 @@ const coldStart = time.Minute
 
 // warmUp waits until the cluster has coordinators, so that no scenario's time
 // goes by with that. What else may be wrong with them is for scenarios to say.
-func (r *run) warmUp(ctx context.Context) {
-	limit := max(coldStart, r.bound(coldStart)) // starting takes its time for whoever is in a hurry too
+func (a *admin) warmUp(ctx context.Context) {
+	limit := max(coldStart, a.bound(coldStart)) // starting takes its time for whoever is in a hurry too
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for _, kind := range []int8{ofTransaction, ofGroup} {
-		find := r.features.findCoordinator(r.config.Prefix()+"first", kind)
-		_ = r.untilTaken(ctx, limit, func() (int16, error) {
-			e := r.client.Do(ctx, wire.Bootstrap, "metadata", find)
+		find := a.features.findCoordinator(a.made.prefix+"first", kind)
+		_ = a.untilTaken(ctx, limit, func() (int16, error) {
+			e := a.client.Do(ctx, wire.Bootstrap, "metadata", find)
 			if e.Err != nil {
 				return 0, e.Err
 			}
 			return e.Response.(*kmsg.FindCoordinatorResponse).ErrorCode, nil
 		})
 	}
+}
+
+func (a *admin) allTopics(ctx context.Context) ([]string, error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Version = a.features.max(kmsg.Metadata, 12) // no list of topics: all
+	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", req)
+	if e.Err != nil {
+		return nil, e.Err
+	}
+	var names []string
+	for _, t := range e.Response.(*kmsg.MetadataResponse).Topics {
+		if t.Topic != nil {
+			names = append(names, *t.Topic)
+		}
+	}
+	return names, nil
+}
+
+// allGroups asks every broker: each knows those that it coordinates.
+func (a *admin) allGroups(ctx context.Context) ([]string, error) {
+	req := kmsg.NewPtrListGroupsRequest()
+	req.Version = a.features.max(kmsg.ListGroups, 4)
+	return a.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
+		groups := resp.(*kmsg.ListGroupsResponse)
+		for _, g := range groups.Groups {
+			names = append(names, g.Group)
+		}
+		return names, groups.ErrorCode
+	})
+}
+
+// openTransactions are the IDs that have one; others only wait to expire.
+func (a *admin) openTransactions(ctx context.Context) ([]string, error) {
+	req := kmsg.NewPtrListTransactionsRequest()
+	req.Version = a.features.max(kmsg.ListTransactions, 0)
+	req.StateFilters = []string{"Ongoing"}
+	return a.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
+		list := resp.(*kmsg.ListTransactionsResponse)
+		for _, t := range list.TransactionStates {
+			names = append(names, t.TransactionalID)
+		}
+		return names, list.ErrorCode
+	})
+}
+
+func (a *admin) ofEveryBroker(ctx context.Context, req kmsg.Request, names func(kmsg.Response) ([]string, int16)) ([]string, error) {
+	if req.GetVersion() < 0 {
+		return nil, fmt.Errorf("the cluster has no %s", kmsg.NameForKey(req.Key()))
+	}
+	var out []string
+	var failed error
+	for _, broker := range a.features.brokers {
+		e := a.client.Do(ctx, broker, "cleanup", req)
+		if e.Err != nil {
+			failed = cmp.Or(failed, e.Err)
+			continue
+		}
+		found, code := names(e.Response)
+		if err := kerr.ErrorForCode(code); err != nil {
+			failed = cmp.Or(failed, fmt.Errorf("broker %d: %w", broker, err))
+		}
+		out = append(out, found...)
+	}
+	return out, failed
 }
