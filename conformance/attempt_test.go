@@ -12,30 +12,30 @@ import (
 
 // twice runs a script as a MUST scenario and returns the names of the topics
 // that its attempts made.
-func twice(t *testing.T, script func(t *trial, p model.Partition, attempt int)) (r Result, topics []string) {
+func twice(t *testing.T, script func(t *T, p model.Partition, attempt int)) (r Result, topics []string) {
 	t.Helper()
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	run, err := newRun(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: "attempts"})
+	run, err := NewRunner(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: "attempts"})
 	require.NoError(t, err)
-	defer run.close()
-	s := &Scenario{ID: "Z-01", Class: Must, run: func(t *trial) {
-		t.witness(true, "")
-		p := t.partition()
+	defer run.Close()
+	s := &Scenario{ID: "Z-01", Class: Must, run: func(t *T) {
+		t.Precondition(true, "")
+		p := t.NewPartition()
 		topics = append(topics, p.Topic)
 		script(t, p, len(topics))
 	}}
-	return run.retried(t.Context(), s, TV1), topics
+	return run.runWithRetry(t.Context(), s, TV1), topics
 }
 
 func TestMissedBoundsGetASecondAttemptOnTopicsOfItsOwn(t *testing.T) {
-	r, topics := twice(t, func(t *trial, p model.Partition, attempt int) {
-		t.expectAs(Live, attempt == 2, p, -1, "in time", "late")
+	r, topics := twice(t, func(t *T, p model.Partition, attempt int) {
+		t.ExpectAs(Live, attempt == 2, p, -1, "in time", "late")
 	})
 	require.Equal(t, Warn, r.Outcome)
 	require.Len(t, topics, 2)
 	require.NotEqual(t, topics[0], topics[1])
 
-	r, topics = twice(t, func(t *trial, p model.Partition, _ int) { t.expectAs(Live, false, p, -1, "in time", "late") })
+	r, topics = twice(t, func(t *T, p model.Partition, _ int) { t.ExpectAs(Live, false, p, -1, "in time", "late") })
 	require.Equal(t, Fail, r.Outcome)
 	require.Len(t, topics, 2)
 }
@@ -43,9 +43,9 @@ func TestMissedBoundsGetASecondAttemptOnTopicsOfItsOwn(t *testing.T) {
 // What a slow machine does not explain counts at once, in a scenario about time
 // too.
 func TestOtherMissesGetNoSecondAttempt(t *testing.T) {
-	r, topics := twice(t, func(t *trial, p model.Partition, attempt int) {
-		t.expectAs(Live, attempt == 2, p, -1, "in time", "late")
-		t.expectAs(Must, attempt == 2, p, -1, "nothing", "an aborted record")
+	r, topics := twice(t, func(t *T, p model.Partition, attempt int) {
+		t.ExpectAs(Live, attempt == 2, p, -1, "in time", "late")
+		t.ExpectAs(Must, attempt == 2, p, -1, "nothing", "an aborted record")
 	})
 	require.Equal(t, Fail, r.Outcome)
 	require.Len(t, topics, 1)

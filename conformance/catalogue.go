@@ -27,7 +27,7 @@ func Scenarios() []*Scenario {
 
 // OfProfile are the scenarios that a profile runs.
 func OfProfile(p Profile) []*Scenario {
-	return slices.DeleteFunc(Scenarios(), func(s *Scenario) bool { return !p.includes(s.Profile) })
+	return slices.DeleteFunc(Scenarios(), func(s *Scenario) bool { return !p.Includes(s.Profile) })
 }
 
 // Find is the scenario with an ID, in any case; nil if there is none.

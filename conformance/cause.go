@@ -20,17 +20,17 @@ const (
 	CauseStepFailed   = "step-failed"  // any other failure of a step, such as a non-retriable error
 )
 
-// causeOfError classifies a request that got no usable response.
-func causeOfError(err error) string {
+// CauseOfError classifies a request that got no usable response.
+func CauseOfError(err error) string {
 	if errors.Is(err, wire.ErrUnreachable) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrCut) {
 		return CauseUnavailable
 	}
 	return CauseStepFailed
 }
 
-// causeOfCode classifies the error code of a response.
-func causeOfCode(code int16) string {
-	if passes(code) {
+// CauseOfCode classifies the error code of a response.
+func CauseOfCode(code int16) string {
+	if IsRetriable(code) {
 		return CauseUnavailable
 	}
 	return CauseStepFailed

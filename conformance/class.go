@@ -35,7 +35,7 @@ const (
 // rank orders outcomes when one scenario has several: the last one counts.
 var rank = map[Outcome]int{Skip: 0, Pass: 1, Warn: 2, Inconclusive: 3, Fail: 4}
 
-func worse(a, b Outcome) Outcome {
+func Worse(a, b Outcome) Outcome {
 	if rank[b] > rank[a] {
 		return b
 	}
@@ -69,8 +69,8 @@ func ParseProfile(name string) (Profile, error) {
 	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive or soak", name)
 }
 
-// includes reports whether a profile runs a scenario whose smallest one is of.
-func (p Profile) includes(of Profile) bool {
+// Includes reports whether a profile runs a scenario whose smallest one is of.
+func (p Profile) Includes(of Profile) bool {
 	if p == Destructive || p == Soak {
 		return of == p
 	}

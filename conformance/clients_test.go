@@ -137,10 +137,10 @@ func (s *fakeSession) request() *kmsg.FetchRequest {
 
 // take applies the rule to one answer, and the flaw to what comes of it.
 func (s *fakeSession) take(answer *kmsg.FetchResponseTopicPartition) ([]Delivered, error) {
-	v := newView(model.Partition{Topic: s.from.Topic, Index: s.from.Partition}, answer)
+	v := NewFetchObservation(model.Partition{Topic: s.from.Topic, Index: s.from.Partition}, answer)
 	switch {
 	case v.ErrorCode != 0:
-		return nil, errors.New(codeName(v.ErrorCode))
+		return nil, errors.New(ErrorName(v.ErrorCode))
 	case v.Problem != nil:
 		return nil, v.Problem
 	}
@@ -152,7 +152,7 @@ func (s *fakeSession) take(answer *kmsg.FetchResponseTopicPartition) ([]Delivere
 	if err != nil {
 		return nil, err
 	}
-	got, err := recordsAt(v.Batches, offsets)
+	got, err := RecordsAt(v.Batches, offsets)
 	if err != nil {
 		return nil, err
 	}

@@ -112,7 +112,7 @@ func (c Config) selected() []*Scenario {
 	var out []*Scenario
 	for _, s := range Scenarios() {
 		named := slices.ContainsFunc(c.Select, s.matches) || slices.ContainsFunc(c.Require, s.matches)
-		if named || len(c.Select) == 0 && c.Profile.includes(s.Profile) {
+		if named || len(c.Select) == 0 && c.Profile.Includes(s.Profile) {
 			out = append(out, s)
 		}
 	}

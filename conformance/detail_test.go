@@ -15,40 +15,40 @@ import (
 func TestSkippedWithADetail(t *testing.T) {
 	for _, k := range []struct {
 		name           string
-		script         func(*trial)
+		script         func(*T)
 		reason, detail string
 	}{
 		{
 			"a right on a topic",
-			func(t *trial) {
-				t.refused("Produce to x/0", kmsg.NewPtrProduceRequest(), kerr.TopicAuthorizationFailed.Code)
+			func(t *T) {
+				t.StopRejected("Produce to x/0", kmsg.NewPtrProduceRequest(), kerr.TopicAuthorizationFailed.Code)
 			},
 			ReasonNotAuthorized, "Produce to x/0: TOPIC_AUTHORIZATION_FAILED, needs Write on the topic",
 		},
 		{
 			"the other right of a request",
-			func(t *trial) {
-				t.refused("AddOffsetsToTxn", kmsg.NewPtrAddOffsetsToTxnRequest(), kerr.GroupAuthorizationFailed.Code)
+			func(t *T) {
+				t.StopRejected("AddOffsetsToTxn", kmsg.NewPtrAddOffsetsToTxnRequest(), kerr.GroupAuthorizationFailed.Code)
 			},
 			ReasonNotAuthorized, "AddOffsetsToTxn: GROUP_AUTHORIZATION_FAILED, needs Read on the group",
 		},
 		{
 			"a request that only asks",
-			func(t *trial) {
-				t.refused("metadata of x", kmsg.NewPtrMetadataRequest(), kerr.TopicAuthorizationFailed.Code)
+			func(t *T) {
+				t.StopRejected("metadata of x", kmsg.NewPtrMetadataRequest(), kerr.TopicAuthorizationFailed.Code)
 			},
 			ReasonNotAuthorized, "metadata of x: TOPIC_AUTHORIZATION_FAILED, needs Describe on the topic",
 		},
 		{
 			"a request that is not known",
-			func(t *trial) { t.refused("x", nil, kerr.ClusterAuthorizationFailed.Code) },
+			func(t *T) { t.StopRejected("x", nil, kerr.ClusterAuthorizationFailed.Code) },
 			ReasonNotAuthorized, "x: CLUSTER_AUTHORIZATION_FAILED, needs a right on the cluster",
 		},
-		{"no such request", func(t *trial) { t.version(kmsg.Fetch, 0) }, ReasonAbsent, "the cluster has no Fetch"},
-		{"another setting", func(t *trial) { t.otherSetting("a", "1", "2") }, ReasonRefused, "a of a new topic is 1 where 2 was asked for"},
+		{"no such request", func(t *T) { t.APIVersion(kmsg.Fetch, 0) }, ReasonAbsent, "the cluster has no Fetch"},
+		{"another setting", func(t *T) { t.SkipConfigMismatch("a", "1", "2") }, ReasonRefused, "a of a new topic is 1 where 2 was asked for"},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			r := resultOf(t, kafkatest.Fake(t, kafkatest.Config{}), scenario(k.script))
+			r := RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), NewCase(k.script))
 			require.Equal(t, Skip, r.Outcome)
 			require.Equal(t, k.reason, r.Reason)
 			require.Equal(t, k.detail, r.Detail)
@@ -78,7 +78,7 @@ func TestRefusedTopicIsTold(t *testing.T) {
 			resp.Topics = append(resp.Topics, topic)
 			return resp, nil, true
 		})
-		report := judgedBy(t.Context(), t, c, nil, scenario(func(t *trial) { t.partition("segment.bytes=7") }))
+		report := judgedBy(t.Context(), t, c, nil, NewCase(func(t *T) { t.NewPartition("segment.bytes=7") }))
 		r := report.Results[0]
 		require.Equal(t, Skip, r.Outcome, r.Reason)
 		require.Equal(t, k.reason, r.Reason)

@@ -72,13 +72,13 @@ func cutter(key kmsg.Key, left *atomic.Int64) func(context.Context, string, stri
 
 // cutOff runs a script over connections that it may have cut at an EndTxn, as
 // often as it says.
-func cutOff(t *testing.T, script func(t *trial, left *atomic.Int64)) Result {
+func cutOff(t *testing.T, script func(t *T, left *atomic.Int64)) Result {
 	t.Helper()
 	var left atomic.Int64
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	return judgedBy(t.Context(), t, c, func(config *Config) {
 		config.Options = []kgo.Opt{kgo.SeedBrokers(c.Addrs()...), kgo.Dialer(cutter(kmsg.EndTxn, &left))}
-	}, scenario(func(t *trial) { script(t, &left) })).Results[0]
+	}, NewCase(func(t *T) { script(t, &left) })).Results[0]
 }
 
 // A connection that is cut now and then is not the cluster's answer.
@@ -95,13 +95,13 @@ func TestRequestsWhoseConnectionIsCut(t *testing.T) {
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			t.Parallel()
-			r := cutOff(t, func(t *trial, left *atomic.Int64) {
-				p, w := t.partition(), t.producer()
-				w.write(p, 1)
-				w.heir()
-				t.witness(true, "")
+			r := cutOff(t, func(t *T, left *atomic.Int64) {
+				p, w := t.NewPartition(), t.NewProducer()
+				w.Write(p, 1)
+				w.Fence()
+				t.Precondition(true, "")
 				left.Store(k.cuts)
-				t.wantRefused(p, "EndTxn of a fenced producer", w.tryEnd(true), fencedEnd)
+				t.WantRejected(p, "EndTxn of a fenced producer", w.TryEndTxn(true), FencedEndTxnErrors)
 				left.Store(0)
 			})
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
@@ -112,15 +112,15 @@ func TestRequestsWhoseConnectionIsCut(t *testing.T) {
 // An end that is said again, and gets no answer, was not refused.
 func TestEndsWithoutAnAnswerDecideNothing(t *testing.T) {
 	t.Parallel()
-	r := cutOff(t, func(t *trial, left *atomic.Int64) {
-		p, w := t.partition(), t.producer()
-		w.write(p, 1)
-		same := w.endRequest(true)
-		w.commit()
-		t.witness(true, "")
+	r := cutOff(t, func(t *T, left *atomic.Int64) {
+		p, w := t.NewPartition(), t.NewProducer()
+		w.Write(p, 1)
+		same := w.EndTxnRequest(true)
+		w.Commit()
+		t.Precondition(true, "")
 		left.Store(1000)
 		defer left.Store(0)
-		w.answeredEnd(same)
+		w.SendEndTxn(same)
 	})
 	require.Equal(t, Inconclusive, r.Outcome, findingsOf(r))
 	require.Contains(t, r.Reason, "EndTxn: ")

@@ -16,7 +16,7 @@ import (
 // Why a cluster cannot be judged at all is told apart.
 func TestClustersThatCannotBeJudged(t *testing.T) {
 	run := func(ctx context.Context, addrs ...string) error {
-		_, err := Run(ctx, Config{Options: []kgo.Opt{kgo.SeedBrokers(addrs...)}, RunID: newRunID(t)})
+		_, err := Run(ctx, Config{Options: []kgo.Opt{kgo.SeedBrokers(addrs...)}, RunID: RunID(t)})
 		return err
 	}
 	t.Run("nobody there", func(t *testing.T) {
@@ -31,7 +31,7 @@ func TestClustersThatCannotBeJudged(t *testing.T) {
 	})
 	t.Run("without transactions", func(t *testing.T) {
 		c := kafkatest.Fake(t, kafkatest.Config{})
-		proxy, err := mutant.New(t.Context(), c.Addrs(), without(kmsg.EndTxn))
+		proxy, err := mutant.New(t.Context(), c.Addrs(), WithoutAPIs(kmsg.EndTxn))
 		require.NoError(t, err)
 		t.Cleanup(proxy.Close)
 		err = run(t.Context(), proxy.Addrs()...)
@@ -43,13 +43,13 @@ func TestClustersThatCannotBeJudged(t *testing.T) {
 		require.ErrorContains(t, err, "run ID")
 	})
 	t.Run("a scenario that is none", func(t *testing.T) {
-		_, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers("127.0.0.1:1")}, RunID: newRunID(t), Select: []string{"Q-1"}})
+		_, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers("127.0.0.1:1")}, RunID: RunID(t), Select: []string{"Q-1"}})
 		require.ErrorContains(t, err, `"Q-1" is neither a scenario nor a family`)
 	})
 }
 
-// without is a cluster that does not announce some requests.
-func without(keys ...kmsg.Key) mutant.Damage {
+// WithoutAPIs is a cluster that does not announce some requests.
+func WithoutAPIs(keys ...kmsg.Key) mutant.Damage {
 	return mutant.Damage{Keys: []kmsg.Key{kmsg.ApiVersions}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.ApiVersionsResponse)
 		resp.ApiKeys = slices.DeleteFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {

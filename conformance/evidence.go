@@ -144,11 +144,11 @@ func (a *Answer) view(p model.Partition) (*model.View, error) {
 	if err := resp.ReadFrom(body); err != nil {
 		return nil, err
 	}
-	rp := partitionIn(resp, p.Index)
+	rp := FindPartition(resp, p.Index)
 	if rp == nil {
 		return nil, errNotThere
 	}
-	v := newView(p, rp)
+	v := NewFetchObservation(p, rp)
 	v.Isolation, v.FetchOffset, v.Version, v.Conn, v.Broker, v.LeaderEpoch = a.Isolation, a.FetchOffset, a.Version, a.Conn, a.Broker, a.LeaderEpoch
 	v.Sent, v.Received, v.Quiet, v.Body = a.Sent, a.Received, a.Quiet, body
 	for _, o := range a.Open {

@@ -29,7 +29,7 @@ func Outline(config Config) (*Examination, error) {
 	}
 	e := &Examination{config: config}
 	for _, s := range config.selected() {
-		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: s.skippedBy(&config)})
+		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: s.SkipReason(&config)})
 	}
 	return e, nil
 }
@@ -42,15 +42,15 @@ func isOfConfig(reason string) bool {
 // Examine asks a cluster what it can do, changes nothing, and says what a run
 // would do there. Its errors are those of [Run].
 func Examine(ctx context.Context, config Config) (*Examination, error) {
-	r, err := newRun(ctx, config)
+	r, err := NewRunner(ctx, config)
 	if err != nil {
 		return nil, err
 	}
-	defer r.close()
+	defer r.Close()
 	cluster := describeCluster(r)
-	e := &Examination{Cluster: &cluster, config: r.config}
-	for _, s := range r.config.selected() {
-		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: r.missing(s)})
+	e := &Examination{Cluster: &cluster, config: r.Options}
+	for _, s := range r.Options.selected() {
+		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: r.SkipReason(s)})
 	}
 	return e, nil
 }
@@ -89,7 +89,7 @@ func (e *Examination) Makes() (total Footprint, unmeasured []string) {
 		if !ok {
 			unmeasured = append(unmeasured, s.ID)
 		}
-		total.add(f)
+		total.Add(f)
 	}
 	return total, unmeasured
 }

@@ -86,13 +86,13 @@ func TestRequiredScenariosAreSelected(t *testing.T) {
 func TestProfilesContainOneAnotherButForTwo(t *testing.T) {
 	for _, p := range []Profile{Destructive, Soak} {
 		for _, of := range Profiles {
-			require.Equal(t, p == of, p.includes(of), "%s of %s", p, of)
+			require.Equal(t, p == of, p.Includes(of), "%s of %s", p, of)
 		}
 	}
-	require.True(t, Extended.includes(Smoke))
-	require.True(t, Standard.includes(Standard))
-	require.False(t, Standard.includes(Extended))
-	require.False(t, Extended.includes(Destructive))
+	require.True(t, Extended.Includes(Smoke))
+	require.True(t, Standard.Includes(Standard))
+	require.False(t, Standard.Includes(Extended))
+	require.False(t, Extended.Includes(Destructive))
 }
 
 // Leftovers go by their whole names and their age; nothing else is touched.

@@ -8,141 +8,141 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// compareReaders holds what each client delivers of a whole partition at an
+// CompareConsumers holds what each client delivers of a whole partition at an
 // isolation level, and its bytes, against the log. Any scenario may call it for
 // any partition that nobody writes to meanwhile.
 //
 // The comparison is at its sharpest when the last record of the log is one that
 // the readers get: there is nothing to wait for after it.
-func (t *trial) compareReaders(p model.Partition, isolation int8) {
-	if len(t.run.config.Clients) == 0 {
+func (t *T) CompareConsumers(p model.Partition, isolation int8) {
+	if len(t.run.Options.Clients) == 0 {
 		return
 	}
-	t.compareFrom(t.truth(p, isolation))
+	t.CompareConsumersWith(t.ExpectedRecords(p, isolation))
 }
 
-// compareFrom is compareReaders for readers that begin where the truth does.
-func (t *trial) compareFrom(w truth) {
-	rs := t.openAll(w.assignment())
-	defer rs.close()
-	rs.each(t, func(r *reading) {
-		if r.readAll(w); r.trouble == "" {
-			r.pull(glancing) // a reader may begin anew
+// CompareConsumersWith is CompareConsumers for readers that begin where the truth does.
+func (t *T) CompareConsumersWith(w ExpectedRecords) {
+	rs := t.OpenReaders(w.Assignment())
+	defer rs.Close()
+	rs.Each(t, func(r *Reader) {
+		if r.ReadAll(w); r.Failure == "" {
+			r.Poll(glancing) // a reader may begin anew
 		}
 	})
-	t.judgeReadings(w, rs)
+	t.CheckReaders(w, rs)
 }
 
-// judgeReadings tells apart who is at fault where readers did not get the
+// CheckReaders tells apart who is at fault where readers did not get the
 // truth: the cluster, if its answers contradict the log, and else the reader.
-func (t *trial) judgeReadings(w truth, rs readings) {
-	j := judgement{t: t, truth: w, all: rs}
+func (t *T) CheckReaders(w ExpectedRecords, rs Readers) {
+	j := ConsumerCheck{T: t, Expected: w, Readers: rs}
 	for _, r := range rs {
-		switch d := w.differs(r.got); {
-		case r.trouble != "" && (d == nil || d.short):
-			j.stopped(r)
+		switch d := w.Diff(r.Records); {
+		case r.Failure != "" && (d == nil || d.Truncated):
+			j.CheckStopped(r)
 		case d != nil:
 			j.differs(r, d)
 		}
-		j.audit(r)
+		j.CheckAnomalies(r)
 	}
 }
 
-// judgement is about several readings of one truth.
-type judgement struct {
-	t     *trial
-	truth truth
-	all   readings
+// ConsumerCheck is about several readings of one truth.
+type ConsumerCheck struct {
+	T        *T
+	Expected ExpectedRecords
+	Readers  Readers
 
-	asked  bool         // the cluster's own answers were looked at
-	faults []difference // in these
+	asked  bool       // the cluster's own answers were looked at
+	faults []Mismatch // in these
 }
 
-// clusterAtFault looks for faults in the cluster's own answers that can lead a
+// ClusterAtFault looks for faults in the cluster's own answers that can lead a
 // reader to a difference of a kind. There is a finding about the cluster then,
 // and a reader may have made of the answers what it likes.
-func (j *judgement) clusterAtFault(of kind) bool {
+func (j *ConsumerCheck) ClusterAtFault(of MismatchKind) bool {
 	if !j.asked {
-		j.asked, j.faults = true, j.t.wrongAnswers(j.truth)
+		j.asked, j.faults = true, j.T.wrongAnswers(j.Expected)
 		if len(j.faults) > 0 {
 			first := j.faults[0]
-			j.weigh(OfCluster, Must, first.offset, "answers to Fetch that agree with the log", first.what)
+			j.weigh(OfCluster, Must, first.Offset, "answers to Fetch that agree with the log", first.Description)
 		}
 	}
-	return slices.ContainsFunc(j.faults, func(d difference) bool { return d.kind == of || d.kind == otherwise || of == otherwise })
+	return slices.ContainsFunc(j.faults, func(d Mismatch) bool { return d.Kind == of || d.Kind == OtherMismatch || of == OtherMismatch })
 }
 
-func (j *judgement) differs(r *reading, d *difference) {
-	if j.clusterAtFault(d.kind) {
-		j.t.fact("client %s: %s, by answers that are wrong", r.client.Name(), d.what)
+func (j *ConsumerCheck) differs(r *Reader, d *Mismatch) {
+	if j.ClusterAtFault(d.Kind) {
+		j.T.Notef("client %s: %s, by answers that are wrong", r.Consumer.Name(), d.Description)
 		return
 	}
-	j.weigh(OfClient(r.client.Name()), Must, d.offset, j.expected(), d.what)
+	j.weigh(OfClient(r.Consumer.Name()), Must, d.Offset, j.expected(), d.Description)
 }
 
-// stopped judges a reader that did not get to the end although it was right as
+// CheckStopped judges a reader that did not get to the end although it was right as
 // far as it got. Looking at the cluster's answers also shows that it answers.
-func (j *judgement) stopped(r *reading) {
-	if j.clusterAtFault(otherwise) {
-		j.t.fact("client %s, by answers that are wrong: %s", r.client.Name(), r.trouble)
+func (j *ConsumerCheck) CheckStopped(r *Reader) {
+	if j.ClusterAtFault(OtherMismatch) {
+		j.T.Notef("client %s, by answers that are wrong: %s", r.Consumer.Name(), r.Failure)
 		return
 	}
-	class, at := Must, max(r.passed(), j.truth.start)
+	class, at := Must, max(r.NextOffset(), j.Expected.Start)
 	switch {
-	case r.stalled && j.t.throttled() > 0: // and so may it have been
-		j.t.unread("client %s got to offset %d only, while the cluster throttles", r.client.Name(), at)
+	case r.stalled && j.T.throttled() > 0: // and so may it have been
+		j.T.markConsumerUnchecked("client %s got to offset %d only, while the cluster throttles", r.Consumer.Name(), at)
 		return
 	case r.stalled:
 		class = Live // how long is long enough is a matter of the machine, too
 	}
-	j.weigh(OfClient(r.client.Name()), class, at, j.expected(), fmt.Sprintf("after offset %d: %s", at-1, r.trouble))
+	j.weigh(OfClient(r.Consumer.Name()), class, at, j.expected(), fmt.Sprintf("after offset %d: %s", at-1, r.Failure))
 }
 
 // weigh reports a finding, with what every reader got.
-func (j *judgement) weigh(subject Subject, class Class, offset int64, expected, observed string) {
-	j.t.weighReader(subject, class, j.truth.log.Partition, offset, expected, observed+"; readers got "+j.views())
+func (j *ConsumerCheck) weigh(subject Subject, class Class, offset int64, expected, observed string) {
+	j.T.weighReader(subject, class, j.Expected.Log.Partition, offset, expected, observed+"; readers got "+j.views())
 }
 
 // The client's own audit of the broker: what it says is looked into.
 const (
-	auditRequirement = "what a reader hands out agrees with the markers that come after it"
-	auditConsequence = "the broker's lists told the reader something else than the log, or its filter is wrong"
+	AuditRequirement = "what a reader hands out agrees with the markers that come after it"
+	AuditConsequence = "the broker's lists told the reader something else than the log, or its filter is wrong"
 )
 
-// audit judges the contradictions that a reader noticed itself.
-func (j *judgement) audit(r *reading) {
-	for _, anomaly := range r.state.Anomalies {
+// CheckAnomalies judges the contradictions that a reader noticed itself.
+func (j *ConsumerCheck) CheckAnomalies(r *Reader) {
+	for _, anomaly := range r.State.Anomalies {
 		f := Finding{
-			Subject: OfClient(r.client.Name()), Outcome: Fail, Requirement: auditRequirement, Consequence: auditConsequence,
-			Topic: j.truth.log.Partition.Topic, Partition: j.truth.log.Partition.Index, Offset: j.truth.start,
+			Subject: OfClient(r.Consumer.Name()), Outcome: Fail, Requirement: AuditRequirement, Consequence: AuditConsequence,
+			Topic: j.Expected.Log.Partition.Topic, Partition: j.Expected.Log.Partition.Index, Offset: j.Expected.Start,
 			Expected: "no contradiction: the checker sees none in the same partition", Observed: anomaly,
 		}
-		if j.clusterAtFault(otherwise) {
+		if j.ClusterAtFault(OtherMismatch) {
 			f.Subject, f.Expected = OfCluster, "no contradiction"
 		}
-		j.t.report(f)
+		j.T.report(f)
 	}
 }
 
 // expected is what every reader has to get.
-func (j *judgement) expected() string {
+func (j *ConsumerCheck) expected() string {
 	level := "read_uncommitted"
-	if j.truth.isolation == model.ReadCommitted {
+	if j.Expected.isolation == model.ReadCommitted {
 		level = "read_committed"
 	}
-	return fmt.Sprintf("at %s from %d on: offsets %s, as in the log", level, j.truth.start, spansOf(j.truth.records))
+	return fmt.Sprintf("at %s from %d on: offsets %s, as in the log", level, j.Expected.Start, FormatOffsets(j.Expected.Records))
 }
 
 // views are what all readers got, side by side.
-func (j *judgement) views() string {
+func (j *ConsumerCheck) views() string {
 	var views []string
-	for _, r := range j.all {
-		views = append(views, fmt.Sprintf("%s: %s", r.client.Name(), spansOf(r.got)))
+	for _, r := range j.Readers {
+		views = append(views, fmt.Sprintf("%s: %s", r.Consumer.Name(), FormatOffsets(r.Records)))
 	}
 	return strings.Join(views, "; ")
 }
 
-func spansOf(records []Delivered) string {
+func FormatOffsets(records []Delivered) string {
 	offsets := make([]int64, len(records))
 	for i, d := range records {
 		offsets[i] = d.Offset

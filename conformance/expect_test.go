@@ -40,8 +40,8 @@ func TestListsThatAreWanted(t *testing.T) {
 			batches, _, problem := model.Parse(log.Bytes())
 			require.Nil(t, problem)
 			tr := bare()
-			a := answer{View: &model.View{Partition: p0, List: c.list, Batches: batches[c.from:c.to]}}
-			require.Equal(t, c.ok, tr.wantEntries(a, c.want...))
+			a := FetchResult{View: &model.View{Partition: p0, List: c.list, Batches: batches[c.from:c.to]}}
+			require.Equal(t, c.ok, tr.WantAbortedTxns(a, c.want...))
 			require.Equal(t, c.ok, len(tr.result.Findings) == 0)
 		})
 	}

@@ -16,7 +16,7 @@ var familyA = []*Scenario{
 		Witness:     "the log holds a committed run, an aborted one of three records, and a committed one",
 		Log:         "0 committed | 1 commit | 2..4 aborted | 5 abort | 6 committed | 7 commit",
 		Known:       "brokers whose list is always empty (Tansu 0.6.0); KoP 1283 and 1856, when the abort came 75 ms after the data",
-		run: func(t *trial) {
+		run: func(t *T) {
 			for _, delay := range []time.Duration{0, 100 * time.Millisecond} {
 				singleAbort(t, delay)
 			}
@@ -104,69 +104,69 @@ var familyA = []*Scenario{
 	},
 }
 
-func singleAbort(t *trial, delay time.Duration) {
-	b := t.book()
-	w := b.author()
-	w.run(true, 1)
-	first := w.write(3)
+func singleAbort(t *T, delay time.Duration) {
+	b := t.NewExpectedLog()
+	w := b.NewProducer()
+	w.WriteTxn(true, 1)
+	first := w.Write(3)
 	if delay > 0 {
-		t.pause(delay, "the abort")
-		open := t.shown(b.p, 0, 0)
-		t.expect(open.End() <= first, b.p, first, fmt.Sprintf("%s: nothing from %d on, where a transaction is open", open.about(), first),
+		t.Sleep(delay, "the abort")
+		open := t.FetchVisible(b.Partition, 0, 0)
+		t.Expect(open.End() <= first, b.Partition, first, fmt.Sprintf("%s: nothing from %d on, where a transaction is open", open.DescribeRequest(), first),
 			fmt.Sprintf("batches up to %d", open.End()))
 	}
-	w.abort()
-	w.run(true, 1)
-	t.rest(b.p)
-	b.wantDelivered(0, fetchSpec{})
-	l := b.logged()
-	b.wantAnswer(t.shownOf(l, 0), l)
+	w.Abort()
+	w.WriteTxn(true, 1)
+	t.WaitStable(b.Partition)
+	b.WantDelivered(0, FetchSpec{})
+	l := b.VerifyLog()
+	b.WantFetch(t.shownOf(l, 0), l)
 }
 
-func startOffsetSweep(t *trial) {
-	l := t.interleaved()
-	log := t.oracle(l.p)
+func startOffsetSweep(t *T) {
+	l := t.WriteInterleavedLog()
+	log := t.ReadLog(l.Partition)
 	visible := []int64{0, 1, 3}
 	listed := 0
 	for from := range int64(7) {
 		a := t.shownOf(log, from)
-		t.wantList(a, log)
+		t.WantValidAbortedTxns(a, log)
 		if from > 2 {
 			listed += len(a.List)
 		}
 		for len(visible) > 0 && visible[0] < from {
 			visible = visible[1:]
 		}
-		t.wantDelivered(l.p, from, visible...)
+		t.WantDelivered(l.Partition, from, visible...)
 	}
-	t.fact("between the last record of an aborted transaction and its marker, %d of 2 fetch offsets list it", listed)
+	t.Notef("between the last record of an aborted transaction and its marker, %d of 2 fetch offsets list it", listed)
 }
 
-// interleavedLog is a log that many scenarios use: two transactions that
+// InterleavedLog is a log that many scenarios use: two transactions that
 // overlap, one of them aborted, and a plain record between them.
-type interleavedLog struct {
-	p                  model.Partition
-	committed, aborted int64 // producer IDs
+type InterleavedLog struct {
+	Partition                              model.Partition
+	committedProducerID, AbortedProducerID int64 // producer IDs
 }
 
-// interleaved writes 0..1 p1 | 2 p2 | 3 plain | 4 abort p2 | 5 commit p1, and
+// WriteInterleavedLog writes 0..1 p1 | 2 p2 | 3 plain | 4 abort p2 | 5 commit p1, and
 // waits until all of it is stable.
-func (t *trial) interleaved() interleavedLog {
-	p, w1, w2 := t.partition(), t.producer(), t.producer()
-	out := interleavedLog{p: p, committed: w1.id, aborted: w2.id}
-	w1.write(p, 2)
-	w2.write(p, 1)
-	t.plain(p, 1)
-	w2.abort()
-	w1.commit()
-	t.rest(p)
-	l := t.oracle(p)
+func (t *T) WriteInterleavedLog() InterleavedLog {
+	p, w1, w2 := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	out := InterleavedLog{Partition: p, committedProducerID: w1.ID, AbortedProducerID: w2.ID}
+	w1.Write(p, 2)
+	w2.Write(p, 1)
+	t.WriteNonTransactional(p, 1)
+	w2.Abort()
+	w1.Commit()
+	t.WaitStable(p)
+	l := t.ReadLog(p)
 	ok := l.End == 6 && len(l.Runs) == 2 && l.Runs[0].Fate != model.Open && l.Runs[1].Marker == 4
-	t.witness(ok, "the log of %s is %s", p, l)
+	t.Precondition(ok, "the log of %s is %s", p, l)
 	if !ok {
-		t.undecided("the log of %s is not as it was written: %s", p, l)
+		t.Inconclusivef("the log of %s is not as it was written: %s", p, l)
 	}
-	t.expectSafe(Must, l.Runs[0].Fate == model.Committed && l.Runs[1].Fate == model.Aborted, p, 0,
+	t.ExpectSafe(Must, l.Runs[0].Fate == model.Committed && l.Runs[1].Fate == model.Aborted, p, 0,
 		"transactions end as their producers were told", l.String())
 	return out
 }

@@ -18,41 +18,41 @@ const (
 	raceBytes   = 2 << 10
 )
 
-// glimpse is what a reader made of one answer: the offsets that it delivered
+// FetchSample is what a reader made of one answer: the offsets that it delivered
 // from a range of the log, and when it had the answer.
-type glimpse struct {
-	from, end int64
-	got       []int64
-	at        time.Time
+type FetchSample struct {
+	From, End int64
+	Offsets   []int64
+	Received  time.Time
 }
 
 // concurrentReads reads while transactions end: one reader follows the end of
 // the log, another looks at small pieces all over it.
-func concurrentReads(t *trial) {
-	b := t.book()
+func concurrentReads(t *T) {
+	b := t.NewExpectedLog()
 	var race race
 	race.writing.Add(raceWriters)
-	limit := time.Now().Add(t.bound(30 * time.Second))
+	limit := time.Now().Add(t.Scale(30 * time.Second))
 	var all []func()
-	for _, w := range b.authors(raceWriters) {
-		plan := planOf(t.rand, raceEach)
+	for _, w := range b.NewProducers(raceWriters) {
+		plan := planOf(t.Rand, raceEach)
 		all = append(all, func() {
 			defer race.writing.Add(-1)
 			w.follow(plan, limit)
 		})
 	}
-	var following, looking []glimpse
-	places := rand.New(rand.NewPCG(t.rand.Uint64(), 0))
+	var following, looking []FetchSample
+	places := rand.New(rand.NewPCG(t.Rand.Uint64(), 0))
 	all = append(all,
 		func() { following = race.followTo(b) },
 		func() { looking = race.lookAround(b, places) })
-	t.together(all...)
+	t.Concurrently(all...)
 
-	ended := b.count(model.Committed) + b.count(model.Aborted)
-	t.witness(ended >= raceLeast, "only %d transactions ended in %v", ended, t.bound(30*time.Second))
-	t.witness(b.duringEnds(following) >= raceReads, "the readers had %d answers with data while transactions were ending", b.duringEnds(following))
+	ended := b.Count(model.Committed) + b.Count(model.Aborted)
+	t.Precondition(ended >= raceLeast, "only %d transactions ended in %v", ended, t.Scale(30*time.Second))
+	t.Precondition(b.duringEnds(following) >= raceReads, "the readers had %d answers with data while transactions were ending", b.duringEnds(following))
 	b.wantReadings(append(following, looking...))
-	b.logged()
+	b.VerifyLog()
 }
 
 // planned is one transaction to come.
@@ -73,17 +73,17 @@ func planOf(r *rand.Rand, n int) []planned {
 }
 
 // follow carries out a plan, as far as time allows, and waits for the markers.
-func (a *author) follow(plan []planned, limit time.Time) {
+func (a *RecordingProducer) follow(plan []planned, limit time.Time) {
 	for _, p := range plan {
 		if time.Now().After(limit) {
 			break
 		}
 		for _, n := range p.batches {
-			a.write(n)
+			a.Write(n)
 		}
-		a.leave(p.commit)
+		a.FinishNoWait(p.commit)
 	}
-	a.await()
+	a.WaitMarkers()
 }
 
 // race is what the writers and readers of A-10 share.
@@ -95,71 +95,71 @@ type race struct {
 
 // followTo reads from the beginning until the writers have ended and everything
 // they wrote is behind it.
-func (r *race) followTo(b *book) (out []glimpse) {
+func (r *race) followTo(b *ExpectedLog) (out []FetchSample) {
 	defer r.over.Store(true)
-	t := b.t
-	spec := fetchSpec{isolation: model.ReadCommitted, lane: "follower", maxWait: 100 * time.Millisecond}
+	t := b.T
+	spec := FetchSpec{Isolation: model.ReadCommitted, Lane: "follower", MaxWait: 100 * time.Millisecond}
 	idle := time.Now()
 	for {
 		written := r.writing.Load() == 0 // before the look, so that it sees all
 		from := r.position.Load()
-		a := t.fetch(b.p, from, spec)
+		a := t.Fetch(b.Partition, from, spec)
 		out = append(out, b.readingOf(a))
 		switch {
 		case a.End() > from:
 			r.position.Store(a.End())
 			idle = time.Now()
-		case written && from >= t.highWatermark(b.p):
+		case written && from >= t.HighWatermark(b.Partition):
 			return out
 		case !written:
 			idle = time.Now()
-		case time.Since(idle) > t.bound(settled):
-			t.undecided("reading %s: nothing at offset %d, below the high watermark", b.p, from)
+		case time.Since(idle) > t.Scale(SettleTimeout):
+			t.Inconclusivef("reading %s: nothing at offset %d, below the high watermark", b.Partition, from)
 		}
 	}
 }
 
 // lookAround reads pieces of what the other reader has behind it, until that
 // one is through.
-func (r *race) lookAround(b *book, places *rand.Rand) (out []glimpse) {
-	spec := fetchSpec{isolation: model.ReadCommitted, lane: "looker", partitionMaxBytes: raceBytes}
+func (r *race) lookAround(b *ExpectedLog, places *rand.Rand) (out []FetchSample) {
+	spec := FetchSpec{Isolation: model.ReadCommitted, Lane: "looker", PartitionMaxBytes: raceBytes}
 	for !r.over.Load() {
-		b.t.pause(5*time.Millisecond, "records to look at")
+		b.T.Sleep(5*time.Millisecond, "records to look at")
 		if end := r.position.Load(); end > 0 {
-			out = append(out, b.readingOf(b.t.fetch(b.p, places.Int64N(end), spec)))
+			out = append(out, b.readingOf(b.T.Fetch(b.Partition, places.Int64N(end), spec)))
 		}
 	}
 	return out
 }
 
 // readingOf is what a client that follows the lists makes of an answer.
-func (b *book) readingOf(a answer) glimpse {
-	b.t.wantReadable(a)
+func (b *ExpectedLog) readingOf(a FetchResult) FetchSample {
+	b.T.RequireReadable(a)
 	got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
 	if err != nil {
-		b.t.undecided("reading %s at %d: %v", b.p, a.FetchOffset, err)
+		b.T.Inconclusivef("reading %s at %d: %v", b.Partition, a.FetchOffset, err)
 	}
-	return glimpse{from: a.FetchOffset, end: a.End(), got: got, at: a.Received}
+	return FetchSample{From: a.FetchOffset, End: a.End(), Offsets: got, Received: a.Received}
 }
 
 // duringEnds counts the readings with data between the first and the last end
 // of a transaction.
-func (b *book) duringEnds(readings []glimpse) int {
+func (b *ExpectedLog) duringEnds(readings []FetchSample) int {
 	var first, last time.Time
-	for _, r := range b.runs {
-		if r.fate == model.Open {
+	for _, r := range b.Txns {
+		if r.Outcome == model.Open {
 			continue
 		}
-		if first.IsZero() || r.ended.Before(first) {
-			first = r.ended
+		if first.IsZero() || r.EndSent.Before(first) {
+			first = r.EndSent
 		}
-		if r.ended.After(last) {
-			last = r.ended
+		if r.EndSent.After(last) {
+			last = r.EndSent
 		}
 	}
 	n := 0
 	for _, r := range readings {
-		if r.end > r.from && r.at.After(first) && r.at.Before(last) {
+		if r.End > r.From && r.Received.After(first) && r.Received.Before(last) {
 			n++
 		}
 	}
@@ -167,24 +167,24 @@ func (b *book) duringEnds(readings []glimpse) int {
 }
 
 // wantReadings asserts what readers got while transactions ended.
-func (b *book) wantReadings(readings []glimpse) {
-	whose := map[int64]*told{}
-	for _, r := range b.runs {
-		for _, o := range r.offsets {
+func (b *ExpectedLog) wantReadings(readings []FetchSample) {
+	whose := map[int64]*ExpectedTxn{}
+	for _, r := range b.Txns {
+		for _, o := range r.Offsets {
 			whose[o] = r
 		}
 	}
 	for _, r := range readings {
-		for _, o := range r.got {
-			if what := verdict(whose[o], r.at); what != "" {
-				b.t.expect(false, b.p, o, fmt.Sprintf("fetch at %d: only committed records", r.from),
+		for _, o := range r.Offsets {
+			if what := verdict(whose[o], r.Received); what != "" {
+				b.T.Expect(false, b.Partition, o, fmt.Sprintf("fetch at %d: only committed records", r.From),
 					fmt.Sprintf("the record at %d was delivered, %s", o, what))
 				break
 			}
 		}
-		_, lost := model.Difference(r.got, b.visible(r.from, r.end))
+		_, lost := model.Difference(r.Offsets, b.Visible(r.From, r.End))
 		if len(lost) > 0 {
-			b.t.expect(false, b.p, lost[0], fmt.Sprintf("fetch at %d: every committed record below %d", r.from, r.end),
+			b.T.Expect(false, b.Partition, lost[0], fmt.Sprintf("fetch at %d: every committed record below %d", r.From, r.End),
 				"not delivered: "+model.Spans(lost))
 		}
 	}
@@ -192,18 +192,18 @@ func (b *book) wantReadings(readings []glimpse) {
 
 // verdict is what is wrong with a delivered record, "" for nothing. The answer
 // was there at a certain time.
-func verdict(r *told, at time.Time) string {
+func verdict(r *ExpectedTxn, at time.Time) string {
 	switch {
 	case r == nil:
 		return "which nobody wrote"
-	case r.fate == model.Open:
+	case r.Outcome == model.Open:
 		return "of a transaction that nobody ended"
-	case r.fate == model.Aborted && at.Before(r.ended):
-		return fmt.Sprintf("of a transaction that was aborted %v later", r.ended.Sub(at))
-	case r.fate == model.Aborted:
+	case r.Outcome == model.Aborted && at.Before(r.EndSent):
+		return fmt.Sprintf("of a transaction that was aborted %v later", r.EndSent.Sub(at))
+	case r.Outcome == model.Aborted:
 		return "of an aborted transaction"
-	case at.Before(r.ended):
-		return fmt.Sprintf("%v before its commit was sent", r.ended.Sub(at))
+	case at.Before(r.EndSent):
+		return fmt.Sprintf("%v before its commit was sent", r.EndSent.Sub(at))
 	}
 	return ""
 }

@@ -3,21 +3,21 @@ package conformance
 import "fmt"
 
 // alternating reads one producer's transactions from every offset.
-func alternating(t *trial) {
-	b := t.book()
-	w := b.author()
+func alternating(t *T) {
+	b := t.NewExpectedLog()
+	w := b.NewProducer()
 	for i, commit := range []bool{true, false, true, false, false, true} {
-		sizes := []int{1 + t.rand.IntN(3)}
+		sizes := []int{1 + t.Rand.IntN(3)}
 		if i%2 == 1 {
-			sizes = append(sizes, 1+t.rand.IntN(2)) // a second batch
+			sizes = append(sizes, 1+t.Rand.IntN(2)) // a second batch
 		}
-		w.run(commit, sizes...)
+		w.WriteTxn(commit, sizes...)
 	}
-	t.rest(b.p)
-	b.wantDelivered(0, fetchSpec{})
-	l := b.logged()
+	t.WaitStable(b.Partition)
+	b.WantDelivered(0, FetchSpec{})
+	l := b.VerifyLog()
 	for from := range l.End {
-		b.wantAnswer(t.shownOf(l, from), l)
+		b.WantFetch(t.shownOf(l, from), l)
 	}
 }
 
@@ -29,66 +29,66 @@ const (
 
 // interleavedMany lets producers write and end at random; in the end each has
 // a transaction open, which every other one aborts.
-func interleavedMany(t *trial) {
-	b := t.book()
-	authors := b.authors(interleavedProducers)
+func interleavedMany(t *T) {
+	b := t.NewExpectedLog()
+	authors := b.NewProducers(interleavedProducers)
 	for range interleavedSteps {
-		w := authors[t.rand.IntN(len(authors))]
-		switch k := t.rand.IntN(10); {
+		w := authors[t.Rand.IntN(len(authors))]
+		switch k := t.Rand.IntN(10); {
 		case k == 0:
-			b.loose(1 + t.rand.IntN(2))
-		case k < 8 || w.open == nil:
-			w.write(1 + t.rand.IntN(3))
+			b.WriteNonTransactional(1 + t.Rand.IntN(2))
+		case k < 8 || w.OpenTxn == nil:
+			w.Write(1 + t.Rand.IntN(3))
 		default:
-			w.leave(t.rand.IntN(2) == 0)
+			w.FinishNoWait(t.Rand.IntN(2) == 0)
 		}
 	}
 	for _, w := range authors {
-		w.write(1)
+		w.Write(1)
 	}
 	for i, w := range authors {
-		w.leave(i%2 == 0)
+		w.FinishNoWait(i%2 == 0)
 	}
-	b.await(authors...)
-	b.wantDelivered(0, fetchSpec{})
-	l := b.logged()
-	b.wantWalk(l, 0, fetchSpec{})
-	b.wantWalk(l, 0, fetchSpec{partitionMaxBytes: 400})
+	b.WaitMarkers(authors...)
+	b.WantDelivered(0, FetchSpec{})
+	l := b.VerifyLog()
+	b.WantAllFetches(l, 0, FetchSpec{})
+	b.WantAllFetches(l, 0, FetchSpec{PartitionMaxBytes: 400})
 	for range interleavedProducers {
-		b.wantAnswer(t.shownOf(l, t.rand.Int64N(l.End)), l)
+		b.WantFetch(t.shownOf(l, t.Rand.Int64N(l.End)), l)
 	}
 }
 
 // orderAndDuplicates looks at the order inside long lists of two producers.
-func orderAndDuplicates(t *trial) {
+func orderAndDuplicates(t *T) {
 	const aborts = 50 // of each producer
-	b := t.book()
-	authors := b.authors(2)
+	b := t.NewExpectedLog()
+	authors := b.NewProducers(2)
 	for i := range 2 * aborts {
 		w := authors[i%2]
-		w.write(1 + i%3)
+		w.Write(1 + i%3)
 		if i%2 == 1 { // the two overlap, and end in the order of their begin or against it
-			authors[i/2%2].leave(false)
-			authors[1-i/2%2].leave(false)
+			authors[i/2%2].FinishNoWait(false)
+			authors[1-i/2%2].FinishNoWait(false)
 		}
 	}
-	b.await(authors...)
-	b.loose(1) // so that there is something to give at each offset
-	t.rest(b.p)
-	l := b.logged()
+	b.WaitMarkers(authors...)
+	b.WriteNonTransactional(1) // so that there is something to give at each offset
+	t.WaitStable(b.Partition)
+	l := b.VerifyLog()
 	for _, from := range []int64{0, l.End / 4, l.End / 2, l.End - 4} {
 		a := t.shownOf(l, from)
-		t.wantListAs(Must, a, l) // readers cannot bear a missing entry, or one twice
+		t.WantValidAbortedTxnsAs(Must, a, l) // readers cannot bear a missing entry, or one twice
 		t.wantAscending(a)
 	}
 }
 
 // wantAscending asserts that the entries of each producer ascend.
-func (t *trial) wantAscending(a answer) {
+func (t *T) wantAscending(a FetchResult) {
 	last := map[int64]int64{}
 	for i, e := range a.List {
 		if before, ok := last[e.ProducerID]; ok && e.FirstOffset < before {
-			t.expect(false, a.Partition, e.FirstOffset, fmt.Sprintf("%s: entries of pid %d ascend", a.about(), e.ProducerID),
+			t.Expect(false, a.Partition, e.FirstOffset, fmt.Sprintf("%s: entries of pid %d ascend", a.DescribeRequest(), e.ProducerID),
 				fmt.Sprintf("entry %d of %d is %s, after first offset %d", i+1, len(a.List), e, before))
 			return
 		}
@@ -97,18 +97,18 @@ func (t *trial) wantAscending(a answer) {
 }
 
 // noStaleEntries reads from every offset behind an aborted transaction.
-func noStaleEntries(t *trial) {
-	b := t.book()
-	w := b.author()
-	w.run(false, 1)
+func noStaleEntries(t *T) {
+	b := t.NewExpectedLog()
+	w := b.NewProducer()
+	w.WriteTxn(false, 1)
 	for range 50 {
-		w.write(1)
-		w.leave(true)
+		w.Write(1)
+		w.FinishNoWait(true)
 	}
-	b.await(w)
-	b.wantDelivered(0, fetchSpec{})
-	l := b.logged()
+	b.WaitMarkers(w)
+	b.WantDelivered(0, FetchSpec{})
+	l := b.VerifyLog()
 	for from := l.Runs[0].Marker + 1; from < l.End; from++ {
-		b.wantAnswer(t.shownOf(l, from), l)
+		b.WantFetch(t.shownOf(l, from), l)
 	}
 }

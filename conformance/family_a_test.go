@@ -58,7 +58,7 @@ func TestListsAreJudgedWhereShortFetchesAreEmpty(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			damage := fromStorage(longWait, damageOf(t, test.number))
+			damage := fromStorage(LongMaxWait, damageOf(t, test.number))
 			for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), damage, test.ids...).Results {
 				require.True(t, killed(r), "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, findingsOf(r))
 			}
@@ -68,7 +68,7 @@ func TestListsAreJudgedWhereShortFetchesAreEmpty(t *testing.T) {
 
 func TestStorageMayTakeItsTime(t *testing.T) {
 	t.Parallel()
-	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(longWait, mutant.Damage{}), listing...).Results {
+	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(LongMaxWait, mutant.Damage{}), listing...).Results {
 		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, findingsOf(r))
 	}
 }

@@ -18,41 +18,41 @@ const (
 
 // manyAborts reads thousands of aborted transactions in one answer. A cluster
 // that is slow at ending them gets fewer.
-func manyAborts(t *trial) {
-	b := t.book()
+func manyAborts(t *T) {
+	b := t.NewExpectedLog()
 	each, limit := manyEach, time.Minute
-	if t.options().Profile == Soak {
+	if t.Options().Profile == Soak {
 		each, limit = manySoakEach, 10*time.Minute
 	}
-	deadline := time.Now().Add(t.bound(limit))
+	deadline := time.Now().Add(t.Scale(limit))
 	var all []func()
-	for _, w := range b.authors(manyWriters) {
+	for _, w := range b.NewProducers(manyWriters) {
 		all = append(all, func() {
 			for k := 0; k < each && time.Now().Before(deadline); k++ {
-				w.write(1)
-				w.leave(false)
+				w.Write(1)
+				w.FinishNoWait(false)
 			}
-			w.await()
+			w.WaitMarkers()
 		})
 	}
-	t.together(all...)
-	aborted := b.count(model.Aborted)
-	t.witness(aborted >= manyLeast, "only %d transactions were aborted in %v", aborted, t.bound(limit))
-	b.author().run(true, 1)
-	t.rest(b.p)
-	wide := fetchSpec{partitionMaxBytes: manyBytes}
-	b.wantDelivered(0, wide)
-	l := b.logged()
-	answers := b.wantWalk(l, 0, wide)
-	b.wantWalk(l, l.End/2, wide)
-	t.fact("%d aborted transactions, %d of them in the first answer's list", aborted, len(answers[0].List))
+	t.Concurrently(all...)
+	aborted := b.Count(model.Aborted)
+	t.Precondition(aborted >= manyLeast, "only %d transactions were aborted in %v", aborted, t.Scale(limit))
+	b.NewProducer().WriteTxn(true, 1)
+	t.WaitStable(b.Partition)
+	wide := FetchSpec{PartitionMaxBytes: manyBytes}
+	b.WantDelivered(0, wide)
+	l := b.VerifyLog()
+	answers := b.WantAllFetches(l, 0, wide)
+	b.WantAllFetches(l, l.End/2, wide)
+	t.Notef("%d aborted transactions, %d of them in the first answer's list", aborted, len(answers[0].List))
 }
 
 // Sizes for scenarios that write large transactions.
 const (
-	farPadding = 8 << 10   // bytes added to each record
-	farBatch   = 8         // records per batch
-	farWindow  = 256 << 10 // fetch size in bytes
+	LargeRecordPadding = 8 << 10   // bytes added to each record
+	LargeBatchRecords  = 8         // records per batch
+	LargeFetchBytes    = 256 << 10 // fetch size in bytes
 )
 
 // Sizes of the logs of.
@@ -63,41 +63,41 @@ const (
 
 // markerFarAhead reads a transaction in windows that end long before its
 // marker, because of the partition's limit or because of the whole answer's.
-func markerFarAhead(t *trial) {
-	b := t.book()
-	w, other := b.author(), b.author()
-	other.padding = farPadding
+func markerFarAhead(t *T) {
+	b := t.NewExpectedLog()
+	w, other := b.NewProducer(), b.NewProducer()
+	other.Padding = LargeRecordPadding
 	for i := range farBatches {
 		if i%16 == 0 {
-			w.write(1 + i%3)
+			w.Write(1 + i%3)
 		}
-		other.write(farBatch)
+		other.Write(LargeBatchRecords)
 		if i%16 == 15 {
-			other.finish(i%32 == 15)
+			other.Finish(i%32 == 15)
 		}
 	}
-	w.abort()
-	t.rest(b.p)
-	b.wantDelivered(0, fetchSpec{partitionMaxBytes: farWindow})
-	l := b.logged()
-	for _, limit := range []fetchSpec{{partitionMaxBytes: farWindow}, {maxBytes: farWindow}} {
+	w.Abort()
+	t.WaitStable(b.Partition)
+	b.WantDelivered(0, FetchSpec{PartitionMaxBytes: LargeFetchBytes})
+	l := b.VerifyLog()
+	for _, limit := range []FetchSpec{{PartitionMaxBytes: LargeFetchBytes}, {MaxBytes: LargeFetchBytes}} {
 		far := 0
-		for _, a := range b.wantWalk(l, 0, limit) {
-			if covers(l, a, &l.Runs[0]) && bytesBetween(l, a.End(), l.Runs[0].Marker) > farDistance {
+		for _, a := range b.WantAllFetches(l, 0, limit) {
+			if covers(l, a, &l.Runs[0]) && BytesBetween(l, a.End(), l.Runs[0].Marker) > farDistance {
 				far++
 			}
 		}
-		t.witness(far > 0, "no answer over data of the transaction ended %d bytes before its marker", farDistance)
+		t.Precondition(far > 0, "no answer over data of the transaction ended %d bytes before its marker", farDistance)
 	}
 }
 
 // covers reports whether the log has data of a transaction where an answer is.
-func covers(l *model.Log, a answer, r *model.Run) bool {
+func covers(l *model.Log, a FetchResult, r *model.Run) bool {
 	return slices.Contains(l.Needed(a.FetchOffset, a.End()), model.Entry{ProducerID: r.ProducerID, FirstOffset: r.First})
 }
 
-// bytesBetween is how many bytes the log has between two offsets.
-func bytesBetween(l *model.Log, from, to int64) int {
+// BytesBetween is how many bytes the log has between two offsets.
+func BytesBetween(l *model.Log, from, to int64) int {
 	n := 0
 	for i := l.At(from); i < l.At(to); i++ {
 		n += len(l.Batches[i].Raw)
@@ -107,29 +107,29 @@ func bytesBetween(l *model.Log, from, to int64) int {
 
 // windowInsideOnly reads between the only batch of an aborted transaction and
 // its marker.
-func windowInsideOnly(t *trial) {
-	b := t.book()
-	w, other := b.author(), b.author()
-	other.padding = farPadding
-	first := w.write(1)
+func windowInsideOnly(t *T) {
+	b := t.NewExpectedLog()
+	w, other := b.NewProducer(), b.NewProducer()
+	other.Padding = LargeRecordPadding
+	first := w.Write(1)
 	for i := range farBatches / 8 {
-		other.write(farBatch)
+		other.Write(LargeBatchRecords)
 		if i%4 == 3 {
-			other.commit()
-			b.loose(3)
+			other.Commit()
+			b.WriteNonTransactional(3)
 		}
 	}
-	w.abort()
-	t.rest(b.p)
-	b.wantDelivered(first, fetchSpec{partitionMaxBytes: farWindow})
-	l := b.logged()
+	w.Abort()
+	t.WaitStable(b.Partition)
+	b.WantDelivered(first, FetchSpec{PartitionMaxBytes: LargeFetchBytes})
+	l := b.VerifyLog()
 	inside, listed := 0, 0
-	for _, a := range b.wantWalk(l, first+1, fetchSpec{partitionMaxBytes: farWindow}) {
+	for _, a := range b.WantAllFetches(l, first+1, FetchSpec{PartitionMaxBytes: LargeFetchBytes}) {
 		if len(a.Batches) > 0 && a.End() <= l.Runs[0].Marker {
 			inside++
 			listed += len(a.List)
 		}
 	}
-	t.witness(inside > 0, "every answer from %d on reached the marker at %d", first+1, l.Runs[0].Marker)
-	t.fact("of %d answers from inside an aborted transaction, without data of it, %d list it", inside, listed)
+	t.Precondition(inside > 0, "every answer from %d on reached the marker at %d", first+1, l.Runs[0].Marker)
+	t.Notef("of %d answers from inside an aborted transaction, without data of it, %d list it", inside, listed)
 }

@@ -17,8 +17,8 @@ var familyC = []*Scenario{
 		Witness:     "the logs hold committed, aborted and open transactions",
 		Log:         "one partition for each of: overlapping runs, one producer with many ends, codecs, an open tail, an aborted tail, empty registrations, several partitions, markers in a later answer, null keys and values",
 		Known:       "brod 659 (an aborted transaction between two committed ones), librdkafka 3020 (aborted and compressed), kafka-go 1332 (the list ignored)",
-		needs:       []need{needClient},
-		run:         func(t *trial) { compareEverywhere(t, model.ReadCommitted) },
+		needs:       []Prerequisite{RequiresConsumer},
+		run:         func(t *T) { compareEverywhere(t, model.ReadCommitted) },
 	},
 	{
 		ID: "C-02", Name: "iso0-compare", Class: Must, Profile: Standard, Typical: 4 * time.Second, Limit: 3 * time.Minute,
@@ -27,8 +27,8 @@ var familyC = []*Scenario{
 		Witness:     "the logs hold committed, aborted and open transactions",
 		Log:         "as C-01",
 		Known:       "kafka-go 659: markers handed out as records",
-		needs:       []need{needClient},
-		run:         func(t *trial) { compareEverywhere(t, model.ReadUncommitted) },
+		needs:       []Prerequisite{RequiresConsumer},
+		run:         func(t *T) { compareEverywhere(t, model.ReadUncommitted) },
 	},
 	{
 		ID: "C-03", Name: "seek-everywhere", Class: Must, Profile: Standard, Typical: 5 * time.Second, Limit: 5 * time.Minute,
@@ -37,8 +37,8 @@ var familyC = []*Scenario{
 		Witness:     "300 offsets with committed and aborted transactions of several batches",
 		Log:         "random: three producers whose transactions overlap, and plain records",
 		Known:       "platformatic/kafka 391, which crashed where reading was resumed at an abort marker",
-		levels:      anyLevel,
-		needs:       []need{needClient},
+		levels:      NewestTV,
+		needs:       []Prerequisite{RequiresConsumer},
 		run:         seekEverywhere,
 	},
 	{
@@ -48,8 +48,8 @@ var familyC = []*Scenario{
 		Witness:     "a transaction was open behind an aborted one",
 		Log:         "0..1 committed | 2 commit | 3..5 aborted | 6 abort | 7 open | 8 plain",
 		Known:       "librdkafka 2539: lag stays at 1, the marker",
-		levels:      anyLevel,
-		needs:       []need{needClient, needTelling},
+		levels:      NewestTV,
+		needs:       []Prerequisite{RequiresConsumer, needTelling},
 		run:         lagAndEnd,
 	},
 	{
@@ -59,7 +59,7 @@ var familyC = []*Scenario{
 		Witness:     "the log has a commit marker, and an abort marker",
 		Log:         "0 committed | 1 commit | 2 aborted | 3 abort | 4 abort of nothing | 5 plain | 6 committed | 7 commit",
 		Known:       "platformatic/kafka 391 (crashed at an abort marker), kafkajs 403 (never left the last marker)",
-		needs:       []need{needClient},
+		needs:       []Prerequisite{RequiresConsumer},
 		run:         startAtMarker,
 	},
 	{
@@ -70,7 +70,7 @@ var familyC = []*Scenario{
 		Log:         "0 plain | 40 aborted transactions | plain, and then one transaction after another",
 		Known:       "kafkajs 1257 and Sarama before June 2018, which did not move over answers without a record for them",
 		alone:       true,
-		needs:       []need{needClient},
+		needs:       []Prerequisite{RequiresConsumer},
 		run:         progressWatchdog,
 	},
 	{
@@ -78,32 +78,32 @@ var familyC = []*Scenario{
 		Requirement: "what readers make of answers that are wrong in a known way",
 		Consequence: "none: it tells which faults of a broker a reader forgives",
 		Witness:     "a right answer with committed and aborted runs was recorded",
-		levels:      anyLevel,
-		needs:       []need{needClient},
+		levels:      NewestTV,
+		needs:       []Prerequisite{RequiresConsumer},
 		run:         leniency,
 	},
 	{
 		ID: "C-08", Name: "self-audit", Class: Must, Profile: Standard, Typical: 2 * time.Second, Limit: 2 * time.Minute,
-		Requirement: auditRequirement,
-		Consequence: auditConsequence,
+		Requirement: AuditRequirement,
+		Consequence: AuditConsequence,
 		Witness:     "the markers of aborted transactions came after data of others, and after megabytes",
 		Log:         "one producer with 20 transactions, each ended otherwise than the one before, beside one that stays open for all of them; then markers in a later answer than their data",
-		needs:       []need{needClient},
+		needs:       []Prerequisite{RequiresConsumer},
 		run:         selfAudit,
 	},
 }
 
 // compareEverywhere compares the readers on every layout: while transactions
 // are open, and when all are ended and a plain record closes the log.
-func compareEverywhere(t *trial, isolation int8) {
-	ps := t.partitions(partitionsOf(readerLogs))
+func compareEverywhere(t *T, isolation int8) {
+	ps := t.NewPartitions(partitionsOf(readerLogs))
 	seen := map[model.Fate]bool{}
 	compare := func(p model.Partition) {
-		w := t.truth(p, isolation)
-		for _, run := range w.log.Runs {
+		w := t.ExpectedRecords(p, isolation)
+		for _, run := range w.Log.Runs {
 			seen[run.Fate] = true
 		}
-		t.compareFrom(w)
+		t.CompareConsumersWith(w)
 	}
 	for _, l := range readerLogs {
 		mine := ps[:l.partitions]
@@ -115,11 +115,11 @@ func compareEverywhere(t *trial, isolation int8) {
 			closing()
 		}
 		for _, p := range mine {
-			t.plain(p, 1)
+			t.WriteNonTransactional(p, 1)
 			compare(p)
 		}
 	}
-	t.witness(seen[model.Committed] && seen[model.Aborted] && seen[model.Open], "the logs do not show committed, aborted and open transactions")
+	t.Precondition(seen[model.Committed] && seen[model.Aborted] && seen[model.Open], "the logs do not show committed, aborted and open transactions")
 }
 
 func partitionsOf(logs []readerLog) int32 {

@@ -11,41 +11,41 @@ import (
 
 // leniency gives every reader the same answers by hand, right ones and wrong
 // ones, and records what each makes of them.
-func leniency(t *trial) {
-	p := t.partition()
-	w, other := t.producer(), t.producer()
+func leniency(t *T) {
+	p := t.NewPartition()
+	w, other := t.NewProducer(), t.NewProducer()
 	for _, commits := range []bool{true, false, true} {
-		w.write(p, 2)
-		other.write(p, 1)
-		w.finish(commits)
+		w.Write(p, 2)
+		other.Write(p, 1)
+		w.Finish(commits)
 	}
-	other.commit()
-	whole := t.truth(p, model.ReadCommitted)
-	a := t.committed(p, 0)
-	t.witness(a.End() == whole.end && aborted(whole.log) == 1, "the log of %s is %s", p, whole.log)
+	other.Commit()
+	whole := t.ExpectedRecords(p, model.ReadCommitted)
+	a := t.FetchCommitted(p, 0)
+	t.Precondition(a.End() == whole.End && aborted(whole.Log) == 1, "the log of %s is %s", p, whole.Log)
 	for _, fault := range faults {
 		answer := rawAnswer(a.View)
-		fault.damage(answer, whole.log)
-		for _, c := range t.options().Clients {
+		fault.damage(answer, whole.Log)
+		for _, c := range t.Options().Clients {
 			if r, ok := c.(Replayer); ok {
-				t.fact("%s: %s", fault.name, replayed(r, whole, answer))
+				t.Notef("%s: %s", fault.name, replayed(r, whole, answer))
 			}
 		}
 	}
 }
 
 // replayed is what one reader makes of an answer, in words.
-func replayed(r Replayer, w truth, answer *kmsg.FetchResponseTopicPartition) string {
+func replayed(r Replayer, w ExpectedRecords, answer *kmsg.FetchResponseTopicPartition) string {
 	var got []Delivered
-	err := safely(func() (err error) {
-		got, err = r.Replay(w.assignment(), answer)
+	err := CallConsumer(func() (err error) {
+		got, err = r.Replay(w.Assignment(), answer)
 		return err
 	})
-	switch d := w.differs(got); {
+	switch d := w.Diff(got); {
 	case err != nil:
-		return fmt.Sprintf("client %s hands out %s and then says: %v", r.Name(), spansOf(got), err)
+		return fmt.Sprintf("client %s hands out %s and then says: %v", r.Name(), FormatOffsets(got), err)
 	case d != nil:
-		return fmt.Sprintf("client %s hands out %s: %s", r.Name(), spansOf(got), d.what)
+		return fmt.Sprintf("client %s hands out %s: %s", r.Name(), FormatOffsets(got), d.Description)
 	}
 	return fmt.Sprintf("client %s hands out what the log has", r.Name())
 }

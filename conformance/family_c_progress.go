@@ -10,7 +10,7 @@ import (
 
 // needTelling is the need of a client that says where it stands. Whether it
 // does shows only when it reads.
-var needTelling = needClient.describedAs("a client that tells its position")
+var needTelling = RequiresConsumer.DescribedAs("a client that tells its position")
 
 // telling is how long a reader may take to hear of an end: some ask every 5 s.
 const telling = 6 * time.Second
@@ -18,69 +18,69 @@ const telling = 6 * time.Second
 // lagAndEnd holds what readers say of themselves against the log: when they
 // have read to an open transaction, when that has ended and they have not read
 // on, and when they have.
-func lagAndEnd(t *trial) {
-	p := t.partition()
-	keep, drop, open := t.producer(), t.producer(), t.producer()
-	keep.write(p, 2)
-	keep.commit()
-	drop.write(p, 3)
-	drop.abort()
-	open.write(p, 1)
-	t.plain(p, 1)
-	w := t.truth(p, model.ReadCommitted)
-	t.witness(w.end < w.log.End && len(w.log.Runs) == 3, "the log of %s is %s", p, w.log)
+func lagAndEnd(t *T) {
+	p := t.NewPartition()
+	keep, drop, open := t.NewProducer(), t.NewProducer(), t.NewProducer()
+	keep.Write(p, 2)
+	keep.Commit()
+	drop.Write(p, 3)
+	drop.Abort()
+	open.Write(p, 1)
+	t.WriteNonTransactional(p, 1)
+	w := t.ExpectedRecords(p, model.ReadCommitted)
+	t.Precondition(w.End < w.Log.End && len(w.Log.Runs) == 3, "the log of %s is %s", p, w.Log)
 
-	rs := t.openAll(w.assignment())
-	defer rs.close()
-	rs.each(t, func(r *reading) {
-		r.readAll(w)
-		t.wantState(r, w.end, w.end)
+	rs := t.OpenReaders(w.Assignment())
+	defer rs.Close()
+	rs.Each(t, func(r *Reader) {
+		r.ReadAll(w)
+		t.wantState(r, w.End, w.End)
 	})
-	t.judgeReadings(w, rs)
-	if len(rs) > 0 && !slices.ContainsFunc(rs, (*reading).tells) {
-		t.skip(ReasonNoClient, "")
+	t.CheckReaders(w, rs)
+	if len(rs) > 0 && !slices.ContainsFunc(rs, (*Reader).tells) {
+		t.Skip(ReasonNoClient, "")
 	}
-	open.commit()
-	after := t.truth(p, model.ReadCommitted)
-	rs.each(t, func(r *reading) {
-		t.wantConsistent(r, w.end, after.end)
-		r.readAll(after)
-		t.wantState(r, after.end, after.end)
+	open.Commit()
+	after := t.ExpectedRecords(p, model.ReadCommitted)
+	rs.Each(t, func(r *Reader) {
+		t.wantConsistent(r, w.End, after.End)
+		r.ReadAll(after)
+		t.wantState(r, after.End, after.End)
 	})
-	t.judgeReadings(after, rs)
+	t.CheckReaders(after, rs)
 }
 
 // tells reports whether the client says where it stands.
-func (r *reading) tells() bool { return r.state.Position >= 0 || r.state.End >= 0 || r.state.Lag >= 0 }
+func (r *Reader) tells() bool { return r.State.Position >= 0 || r.State.End >= 0 || r.State.Lag >= 0 }
 
 // wantState asserts what a reader that has read to the end says of itself, as
 // far as it says anything. It may take a while to say so, during which it is
 // read from.
-func (t *trial) wantState(r *reading, position, end int64) {
+func (t *T) wantState(r *Reader, position, end int64) {
 	told := func() bool {
-		return agrees(r.state.Position, position) && agrees(r.state.End, end) && agrees(r.state.Lag, end-position)
+		return agrees(r.State.Position, position) && agrees(r.State.End, end) && agrees(r.State.Lag, end-position)
 	}
-	for deadline := time.Now().Add(t.bound(telling)); r.trouble == "" && !told() && time.Now().Before(deadline); {
-		r.pull(lingering)
+	for deadline := time.Now().Add(t.Scale(telling)); r.Failure == "" && !told() && time.Now().Before(deadline); {
+		r.Poll(LingerTime)
 	}
 	if !r.tells() {
-		t.factOnce("client " + r.client.Name() + " does not tell its position, end offset or lag")
+		t.NoteOnce("client " + r.Consumer.Name() + " does not tell its position, end offset or lag")
 	}
 	want := State{Position: position, End: end, Lag: end - position}
-	t.expectClient(r.client, told(), r.at, r.state.Position, stateString(want), stateString(r.state))
+	t.ExpectConsumer(r.Consumer, told(), r.Partition, r.State.Position, stateString(want), stateString(r.State))
 }
 
 // wantConsistent asserts what a reader says of itself that could read on and
 // was not asked to. It may not have heard of the new end.
-func (t *trial) wantConsistent(r *reading, position, end int64) {
-	t.until(t.bound(lingering), "the end offset", func() bool {
-		_ = safely(func() error { r.state = r.session.State(); return nil }) // the next call tells
-		return r.state.End < 0 || r.state.End == end
+func (t *T) wantConsistent(r *Reader, position, end int64) {
+	t.WaitUntil(t.Scale(LingerTime), "the end offset", func() bool {
+		_ = CallConsumer(func() error { r.State = r.Session.State(); return nil }) // the next call tells
+		return r.State.End < 0 || r.State.End == end
 	})
-	s := r.state
+	s := r.State
 	ok := agrees(s.Position, position) && (s.End < 0 || position <= s.End && s.End <= end) &&
 		(s.Lag < 0 || s.End < 0 || s.Lag == s.End-position)
-	t.expectClient(r.client, ok, r.at, s.Position,
+	t.ExpectConsumer(r.Consumer, ok, r.Partition, s.Position,
 		fmt.Sprintf("position %d, end from there up to %d, and the lag between them", position, end), stateString(s))
 }
 
@@ -99,57 +99,57 @@ const (
 
 // progressWatchdog lets readers pass a long stretch that holds nothing for
 // them, and then follow transactions as they end.
-func progressWatchdog(t *trial) {
-	p := t.partition()
-	t.plain(p, 1)
-	w := t.producer()
+func progressWatchdog(t *T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 1)
+	w := t.NewProducer()
 	for range markersInARow {
-		w.write(p, 1)
-		w.abort()
+		w.Write(p, 1)
+		w.Abort()
 	}
-	t.plain(p, 1)
-	begin := t.truth(p, model.ReadCommitted)
-	rs := t.openAll(begin.assignment())
-	defer rs.close()
+	t.WriteNonTransactional(p, 1)
+	begin := t.ExpectedRecords(p, model.ReadCommitted)
+	rs := t.OpenReaders(begin.Assignment())
+	defer rs.Close()
 	t.keepUp(begin, rs)
 	end := begin
 	for i := range livePieces {
-		w.write(p, 2)
-		w.finish(i%2 == 0)
-		end = t.truth(p, model.ReadCommitted)
+		w.Write(p, 2)
+		w.Finish(i%2 == 0)
+		end = t.ExpectedRecords(p, model.ReadCommitted)
 		t.keepUp(end, rs)
 	}
 	t.judgeProgress(end, rs)
-	markers := len(t.oracle(p).Markers(w.id))
-	t.witness(markers > 0 && t.highWatermark(p) > 2*markersInARow, "the log of %s has %d markers", p, markers)
+	markers := len(t.ReadLog(p).Markers(w.ID))
+	t.Precondition(markers > 0 && t.HighWatermark(p) > 2*markersInARow, "the log of %s has %d markers", p, markers)
 }
 
 // judgeProgress judges what readers handed out on the way, all but those that
 // did not get to the end, which was judged. What only a fetch that waits is
 // answered wrongly shows nowhere else.
-func (t *trial) judgeProgress(w truth, rs readings) {
-	rs = slices.DeleteFunc(slices.Clone(rs), func(r *reading) bool { return r.trouble != "" })
-	rs.each(t, func(r *reading) { r.readAll(w) })
-	t.judgeReadings(w, rs)
+func (t *T) judgeProgress(w ExpectedRecords, rs Readers) {
+	rs = slices.DeleteFunc(slices.Clone(rs), func(r *Reader) bool { return r.Failure != "" })
+	rs.Each(t, func(r *Reader) { r.ReadAll(w) })
+	t.CheckReaders(w, rs)
 }
 
 // keepUp reads on with all readers until each is at the end: by the position
 // that it tells, else by what it handed out.
-func (t *trial) keepUp(w truth, rs readings) {
-	well := map[*reading]bool{}
+func (t *T) keepUp(w ExpectedRecords, rs Readers) {
+	well := map[*Reader]bool{}
 	for _, r := range rs {
-		well[r] = r.trouble == ""
+		well[r] = r.Failure == ""
 	}
-	rs.each(t, func(r *reading) {
-		r.until(stalled, func() bool {
-			return r.passed() > w.last() && (r.state.Position < 0 || r.state.Position >= w.end)
+	rs.Each(t, func(r *Reader) {
+		r.PollUntil(StallTimeout, func() bool {
+			return r.NextOffset() > w.LastOffset() && (r.State.Position < 0 || r.State.Position >= w.End)
 		})
 	})
-	j := judgement{t: t, truth: w, all: rs}
+	j := ConsumerCheck{T: t, Expected: w, Readers: rs}
 	for _, r := range rs {
-		if well[r] && r.trouble != "" {
-			j.stopped(r)
-			j.audit(r)
+		if well[r] && r.Failure != "" {
+			j.CheckStopped(r)
+			j.CheckAnomalies(r)
 		}
 	}
 }

@@ -11,21 +11,21 @@ import (
 const seekedOffsets = 300
 
 // seekEverywhere reads a log from each of its offsets.
-func seekEverywhere(t *trial) {
-	p := t.partition()
+func seekEverywhere(t *T) {
+	p := t.NewPartition()
 	t.randomLog(p, seekedOffsets)
-	w := t.truth(p, model.ReadCommitted)
+	w := t.ExpectedRecords(p, model.ReadCommitted)
 	fates := map[model.Fate]bool{}
-	for _, run := range w.log.Runs {
+	for _, run := range w.Log.Runs {
 		fates[run.Fate] = true
 	}
-	t.witness(fates[model.Committed] && fates[model.Aborted] && w.log.End > seekedOffsets, "the log of %s is %s", p, w.log)
-	order := t.rand.Perm(int(w.end - w.start))
+	t.Precondition(fates[model.Committed] && fates[model.Aborted] && w.Log.End > seekedOffsets, "the log of %s is %s", p, w.Log)
+	order := t.Rand.Perm(int(w.End - w.Start))
 	var functions []func()
-	for _, c := range t.options().Clients {
+	for _, c := range t.Options().Clients {
 		functions = append(functions, func() { t.seekWith(c, w, order) })
 	}
-	t.together(functions...)
+	t.Concurrently(functions...)
 }
 
 const (
@@ -38,25 +38,25 @@ const (
 
 // seekWith reads from every offset with one client, in one session if that can
 // seek. The order is none, so that most seeks go far.
-func (t *trial) seekWith(c Client, whole truth, order []int) {
-	var r *reading
+func (t *T) seekWith(c Client, whole ExpectedRecords, order []int) {
+	var r *Reader
 	defer func() {
 		if r != nil {
-			r.close()
+			r.Close()
 		}
 	}()
 	wrong := 0
 	for _, k := range order {
-		w := whole.from(whole.start + int64(k))
+		w := whole.From(whole.Start + int64(k))
 		if r = t.begin(r, c, w); r == nil {
 			return
 		}
-		r.readAll(w)
-		if w.differs(r.got) == nil && r.trouble == "" && len(r.state.Anomalies) == 0 {
+		r.ReadAll(w)
+		if w.Diff(r.Records) == nil && r.Failure == "" && len(r.State.Anomalies) == 0 {
 			continue
 		}
-		t.judgeReadings(w, readings{r})
-		r.close()
+		t.CheckReaders(w, Readers{r})
+		r.Close()
 		r = nil
 		if wrong++; wrong == mostDifferent {
 			return
@@ -66,85 +66,85 @@ func (t *trial) seekWith(c Client, whole truth, order []int) {
 
 // begin makes a session begin at another offset: the one that is open, if it
 // can seek, else a new one. nil if the client cannot be opened.
-func (t *trial) begin(r *reading, c Client, w truth) *reading {
+func (t *T) begin(r *Reader, c Client, w ExpectedRecords) *Reader {
 	if r != nil {
-		if s, ok := r.session.(Seeker); ok {
-			r.got = nil
-			if err := safely(func() error { s.SeekTo(w.start); return nil }); err != nil {
-				r.trouble = fmt.Sprintf("seek to %d: %v", w.start, err)
+		if s, ok := r.Session.(Seeker); ok {
+			r.Records = nil
+			if err := CallConsumer(func() error { s.SeekTo(w.Start); return nil }); err != nil {
+				r.Failure = fmt.Sprintf("seek to %d: %v", w.Start, err)
 			}
 			return r
 		}
-		r.close()
+		r.Close()
 	}
-	a := w.assignment()
+	a := w.Assignment()
 	a.MaxWait = soon
-	return t.open(c, a)
+	return t.OpenReader(c, a)
 }
 
 // randomLog writes at least n offsets of overlapping transactions and plain
 // records, ends them all, and closes the log with a plain record.
-func (t *trial) randomLog(p model.Partition, n int) {
-	writers := []*producer{t.producer(), t.producer(), t.producer()}
+func (t *T) randomLog(p model.Partition, n int) {
+	writers := []*Producer{t.NewProducer(), t.NewProducer(), t.NewProducer()}
 	for written := 0; written < n; {
-		w := writers[t.rand.IntN(len(writers))]
-		switch choice := t.rand.IntN(10); {
+		w := writers[t.Rand.IntN(len(writers))]
+		switch choice := t.Rand.IntN(10); {
 		case choice == 0:
-			t.plain(p, 1+t.rand.IntN(3))
-		case choice < 4 && w.wrote[p]:
-			w.finish(t.rand.IntN(2) == 0)
+			t.WriteNonTransactional(p, 1+t.Rand.IntN(3))
+		case choice < 4 && w.Written[p]:
+			w.Finish(t.Rand.IntN(2) == 0)
 		default:
-			records := 1 + t.rand.IntN(6)
-			w.write(p, records)
+			records := 1 + t.Rand.IntN(6)
+			w.Write(p, records)
 			written += records
 		}
 	}
 	for i, w := range writers {
-		if w.wrote[p] {
-			w.finish(i%2 == 0)
+		if w.Written[p] {
+			w.Finish(i%2 == 0)
 		}
 	}
-	t.plain(p, 1)
+	t.WriteNonTransactional(p, 1)
 }
 
 // startAtMarker begins at each marker of a log, and at the last one also while
 // there is nothing behind it.
-func startAtMarker(t *trial) {
-	p := t.partition()
-	w1, w2 := t.producer(), t.producer()
-	w1.write(p, 1)
-	w1.commit()
-	w2.write(p, 1)
-	w2.abort()
+func startAtMarker(t *T) {
+	p := t.NewPartition()
+	w1, w2 := t.NewProducer(), t.NewProducer()
+	w1.Write(p, 1)
+	w1.Commit()
+	w2.Write(p, 1)
+	w2.Abort()
 	t.endUnwritten(p, false)
-	t.plain(p, 1)
-	w1.write(p, 1)
-	w1.commit()
+	t.WriteNonTransactional(p, 1)
+	w1.Write(p, 1)
+	w1.Commit()
 	t.waitAtMarker(p)
-	w := t.truth(p, model.ReadCommitted)
+	w := t.ExpectedRecords(p, model.ReadCommitted)
 	kinds := map[model.Kind]bool{}
-	for i := range w.log.Batches {
-		b := &w.log.Batches[i]
+	for i := range w.Log.Batches {
+		b := &w.Log.Batches[i]
 		if b.Control() {
 			kinds[b.Kind] = true
-			t.compareFrom(w.from(b.Base))
+			t.CompareConsumersWith(w.From(b.Base))
 		}
 	}
-	t.witness(kinds[model.CommitMarker] && kinds[model.AbortMarker], "the log of %s is %s", p, w.log)
-	if at, ok := w.log.Find(4); !ok || !w.log.Batches[at].Control() {
-		t.fact("a transaction that wrote nothing to a partition leaves no marker there")
+	t.Precondition(kinds[model.CommitMarker] && kinds[model.AbortMarker], "the log of %s is %s", p, w.Log)
+	if at, ok := w.Log.Find(4); !ok || !w.Log.Batches[at].Control() {
+		t.Notef("a transaction that wrote nothing to a partition leaves no marker there")
 	}
 }
 
 // waitAtMarker begins at the last marker, which nothing follows, and writes a
 // plain record when the readers have been there for a moment.
-func (t *trial) waitAtMarker(p model.Partition) {
-	before := t.truth(p, model.ReadCommitted).from(t.highWatermark(p) - 1)
-	rs := t.openAll(before.assignment())
-	defer rs.close()
-	rs.each(t, (*reading).linger)
-	t.plain(p, 1)
-	w := t.truth(p, model.ReadCommitted).from(before.start)
-	rs.each(t, func(r *reading) { r.readAll(w) })
-	t.judgeReadings(w, rs)
+func (t *T) waitAtMarker(p model.Partition) {
+	before := t.ExpectedRecords(p, model.ReadCommitted).From(t.HighWatermark(p) - 1)
+	rs := t.OpenReaders(before.Assignment())
+	defer rs.Close()
+	rs.Each(t, (*Reader).Linger)
+	t.WriteNonTransactional(p, 1)
+	w := t.ExpectedRecords(p, model.ReadCommitted).From(before.Start)
+	rs.Each(t, func(r *Reader) { r.ReadAll(w) })
+	t.CheckReaders(w, rs)
 }

@@ -15,7 +15,7 @@ import (
 func judgeReader(t *testing.T, c *kafkatest.Cluster, f flaw, scenarios ...string) []Result {
 	t.Helper()
 	report, err := Run(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: newRunID(t), Select: scenarios,
+		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: RunID(t), Select: scenarios,
 		Clients: []Client{&fakeReader{seeds: c.Addrs(), flaw: f}}, Slow: patienceWith(f),
 	})
 	require.NoError(t, err)
@@ -84,18 +84,18 @@ func TestAWrongReaderIsAtFaultAndNotTheCluster(t *testing.T) {
 func TestReadersOfOtherFamiliesLogs(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, f := range []flaw{"", leaks} {
-		r, err := newRun(t.Context(), Config{
-			Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: newRunID(t),
+		r, err := NewRunner(t.Context(), Config{
+			Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: RunID(t),
 			Clients: []Client{&fakeReader{seeds: c.Addrs(), flaw: f}},
 		})
 		require.NoError(t, err)
-		defer r.close()
-		result := r.trial(t.Context(), &Scenario{
+		defer r.Close()
+		result := r.RunAttempt(t.Context(), &Scenario{
 			ID: "M-99", Class: Info, Requirement: "something else",
-			run: func(t *trial) {
-				l := t.interleaved()
-				t.compareReaders(l.p, model.ReadCommitted)
-				t.compareReaders(l.p, model.ReadUncommitted)
+			run: func(t *T) {
+				l := t.WriteInterleavedLog()
+				t.CompareConsumers(l.Partition, model.ReadCommitted)
+				t.CompareConsumers(l.Partition, model.ReadUncommitted)
 			},
 		}, TV1, 1)
 		if f == "" {
@@ -105,7 +105,7 @@ func TestReadersOfOtherFamiliesLogs(t *testing.T) {
 		require.Equal(t, Fail, result.Outcome)
 		require.Len(t, result.Findings, 1)
 		require.Equal(t, OfClient("fake"), result.Findings[0].Subject)
-		require.Equal(t, readerRequirement, result.Findings[0].Requirement)
+		require.Equal(t, ConsumerRequirement, result.Findings[0].Requirement)
 		require.Equal(t, int64(2), result.Findings[0].Offset)
 		require.False(t, result.Of(OfCluster, Fail))
 	}
@@ -121,7 +121,7 @@ func TestAReaderThatCannotBeOpenedIsNotJudged(t *testing.T) {
 
 func TestReadersAreSkippedWithoutClients(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: newRunID(t), Select: []string{"C"}})
+	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: RunID(t), Select: []string{"C"}})
 	require.NoError(t, err)
 	for _, r := range report.Results {
 		require.Equal(t, Skip, r.Outcome, r.ID)

@@ -14,7 +14,7 @@ var familyD = []*Scenario{
 		Consequence: "what holds readers back cannot be found, or is looked for where it is not",
 		Witness:     "read_uncommitted shows the open transaction's records",
 		Log:         "0..6 plain | 7..8 committed | 9 commit",
-		needs:       []need{needAPI(kmsg.DescribeProducers, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeProducers, 0)},
 		run:         describedProducers,
 	},
 	{
@@ -23,7 +23,7 @@ var familyD = []*Scenario{
 		Consequence: "nobody can tell who holds readers back, or since when",
 		Witness:     "all writes of the transaction were acknowledged",
 		Log:         "in 3 of 4 partitions: 0 committed | 1 commit | 2 aborted | 3 abort",
-		needs:       []need{needAPI(kmsg.DescribeTransactions, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeTransactions, 0)},
 		run:         describedTransactions,
 	},
 	{
@@ -32,7 +32,7 @@ var familyD = []*Scenario{
 		Consequence: "tools that look for hanging transactions miss them, or accuse others",
 		Witness:     "all three transactional IDs are listed by their producer IDs",
 		Log:         "0 committed | 1 commit | 2 open",
-		needs:       []need{needAPI(kmsg.ListTransactions, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.ListTransactions, 0)},
 		run:         listedTransactions,
 	},
 	{
@@ -42,8 +42,8 @@ var familyD = []*Scenario{
 		Witness:     "the last stable offset was below the high watermark",
 		Log:         "0 plain | 1 open, then committed | 2 open, then taken over",
 		Known:       "hanging transactions before KIP-890",
-		needs:       []need{needAPI(kmsg.DescribeProducers, 0), needAPI(kmsg.DescribeTransactions, 0)},
-		levels:      anyLevel,
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeProducers, 0), RequiresAPI(kmsg.DescribeTransactions, 0)},
+		levels:      NewestTV,
 		run:         explainedPins,
 	},
 }

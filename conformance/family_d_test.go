@@ -24,12 +24,12 @@ func TestListsOfTransactionsThatAreNotFound(t *testing.T) {
 func TestAttemptsListTheirOwnTransactions(t *testing.T) {
 	t.Parallel()
 	first := true
-	s := scenario(func(tr *trial) {
-		tr.witness(true, "")
-		w := tr.producer()
+	s := NewCase(func(tr *T) {
+		tr.Precondition(true, "")
+		w := tr.NewProducer()
 		names := tr.listTransactions(transactionFilter{})
-		tr.expectAs(Must, len(names) == 1 && names[w.name] != "", nowhere, -1, w.name+" only", "others")
-		tr.expectAs(Live, !first, nowhere, -1, "in time", "late")
+		tr.ExpectAs(Must, len(names) == 1 && names[w.TransactionalID] != "", nowhere, -1, w.TransactionalID+" only", "others")
+		tr.ExpectAs(Live, !first, nowhere, -1, "in time", "late")
 		first = false
 	})
 	r, _ := behind(t, mutant.Damage{}, nil, s)

@@ -18,21 +18,21 @@ var familyFFencing = []*Scenario{
 		Witness:     "the log holds a record of each generation",
 		Log:         "0 old generation | 1 abort | 2 new generation | 3 commit",
 		Known:       "the mock cluster of librdkafka, whose old transaction goes on; kfake until 2026, whose old records were committed with the new ones",
-		run: func(t *trial) {
-			p, old := t.partition(), t.producer()
-			first := old.write(p, 1)
-			heir := old.heir()
-			written := heir.write(p, 1)
-			heirs := heir.generation()
-			heir.end(true)
-			l := t.awaitSuccession(p, old.generation(), heirs)
-			t.witness(len(dataOf(l, old.generation())) == 1 && len(dataOf(l, heirs)) == 1, "the log of %s is %s", p, l)
-			if !t.wantAbortedBefore(l, old.generation(), heirs) {
+		run: func(t *T) {
+			p, old := t.NewPartition(), t.NewProducer()
+			first := old.Write(p, 1)
+			heir := old.Fence()
+			written := heir.Write(p, 1)
+			heirs := heir.Identity()
+			heir.EndTxn(true)
+			l := t.awaitSuccession(p, old.Identity(), heirs)
+			t.Precondition(len(DataBatches(l, old.Identity())) == 1 && len(DataBatches(l, heirs)) == 1, "the log of %s is %s", p, l)
+			if !t.wantAbortedBefore(l, old.Identity(), heirs) {
 				return
 			}
-			t.settle(p)
-			t.wantEntries(t.shown(p, 0, written), model.Entry{ProducerID: old.id, FirstOffset: first})
-			t.wantDelivered(p, 0, written)
+			t.TryWaitStable(p)
+			t.WantAbortedTxns(t.FetchVisible(p, 0, written), model.Entry{ProducerID: old.ID, FirstOffset: first})
+			t.WantDelivered(p, 0, written)
 		},
 	},
 	{
@@ -51,24 +51,24 @@ var familyFFencing = []*Scenario{
 		Witness:     "each partition's log holds a record of each generation",
 		Log:         "six partitions: 0 old generation | 1 abort | 2 new generation | 3 commit",
 		Known:       "kfake until 2026",
-		run: func(t *trial) {
-			ps, old := t.partitions(6), t.producer()
+		run: func(t *T) {
+			ps, old := t.NewPartitions(6), t.NewProducer()
 			for _, p := range ps {
-				old.write(p, 1)
+				old.Write(p, 1)
 			}
-			heir := old.heir()
+			heir := old.Fence()
 			written := make([]int64, len(ps))
 			for i, p := range ps {
-				written[i] = heir.write(p, 1)
+				written[i] = heir.Write(p, 1)
 			}
-			heirs := heir.generation()
-			heir.end(true)
+			heirs := heir.Identity()
+			heir.EndTxn(true)
 			for i, p := range ps {
-				l := t.awaitSuccession(p, old.generation(), heirs)
-				t.witness(len(dataOf(l, old.generation())) == 1 && len(dataOf(l, heirs)) == 1, "the log of %s is %s", p, l)
-				if t.wantAbortedBefore(l, old.generation(), heirs) {
-					t.settle(p)
-					t.wantDelivered(p, 0, written[i])
+				l := t.awaitSuccession(p, old.Identity(), heirs)
+				t.Precondition(len(DataBatches(l, old.Identity())) == 1 && len(DataBatches(l, heirs)) == 1, "the log of %s is %s", p, l)
+				if t.wantAbortedBefore(l, old.Identity(), heirs) {
+					t.TryWaitStable(p)
+					t.WantDelivered(p, 0, written[i])
 				}
 			}
 		},
@@ -83,52 +83,52 @@ var familyFFencing = []*Scenario{
 	},
 }
 
-func zombieRejected(t *trial) {
-	p, zombie := t.partition(), t.producer()
-	zombie.write(p, 1)
-	heir := zombie.heir()
-	t.awaitMarker(p, zombie.id, 1)
-	first := heir.write(p, 1)
-	high := t.highWatermark(p)
-	l := t.oracle(p)
-	t.witness(slices.ContainsFunc(dataOf(l, heir.generation()), func(i int) bool { return l.Fate(i) == model.Open }),
+func zombieRejected(t *T) {
+	p, zombie := t.NewPartition(), t.NewProducer()
+	zombie.Write(p, 1)
+	heir := zombie.Fence()
+	t.WaitMarker(p, zombie.ID, 1)
+	first := heir.Write(p, 1)
+	high := t.HighWatermark(p)
+	l := t.ReadLog(p)
+	t.Precondition(slices.ContainsFunc(DataBatches(l, heir.Identity()), func(i int) bool { return l.Fate(i) == model.Open }),
 		"the log of %s is %s", p, l)
-	added := t.wantRefused(p, "AddPartitionsToTxn of a fenced producer", zombie.tryAdd(p), fencedEnd)
-	written := t.wantRefused(p, "Produce of a fenced producer", zombie.tryWrite(p, 1), fencedProduce)
-	ended := t.wantRefused(p, "EndTxn of a fenced producer", zombie.tryEnd(true), fencedEnd)
-	still := t.wantEndAt(p, high, "what a fenced producer tried")
-	if held := t.wantLSO(t.committed(p, 0), first); !added || !written || !ended || !still || !held {
+	added := t.WantRejected(p, "AddPartitionsToTxn of a fenced producer", zombie.TryAddPartitions(p), FencedEndTxnErrors)
+	written := t.WantRejected(p, "Produce of a fenced producer", zombie.TryWrite(p, 1), FencedProduceErrors)
+	ended := t.WantRejected(p, "EndTxn of a fenced producer", zombie.TryEndTxn(true), FencedEndTxnErrors)
+	still := t.WantLogEnd(p, high, "what a fenced producer tried")
+	if held := t.WantLSO(t.FetchCommitted(p, 0), first); !added || !written || !ended || !still || !held {
 		return // what comes now depends on what the zombie did
 	}
-	heir.abort()
-	last := heir.write(p, 1)
-	heir.commit()
-	t.settle(p)
-	t.wantDelivered(p, 0, last)
+	heir.Abort()
+	last := heir.Write(p, 1)
+	heir.Commit()
+	t.TryWaitStable(p)
+	t.WantDelivered(p, 0, last)
 }
 
-func independentIDs(t *trial) {
-	p, a, b := t.partition(), t.producer(), t.producer()
-	a.write(p, 1)
-	first := b.write(p, 1)
-	a.heir()
-	t.awaitMarker(p, a.id, 1)
-	r := b.tryWrite(p, 1)
-	if !t.wantTaken(p, "Produce of another transactional ID", r, fencedProduce) {
-		t.witness(true, "")
+func independentIDs(t *T) {
+	p, a, b := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	a.Write(p, 1)
+	first := b.Write(p, 1)
+	a.Fence()
+	t.WaitMarker(p, a.ID, 1)
+	r := b.TryWrite(p, 1)
+	if !t.WantAccepted(p, "Produce of another transactional ID", r, FencedProduceErrors) {
+		t.Precondition(true, "")
 		return
 	}
-	written := b.generation()
-	end := b.tryEnd(true)
-	if !t.wantTaken(p, "EndTxn of another transactional ID", end, fencedEnd) {
-		t.witness(true, "")
+	written := b.Identity()
+	end := b.TryEndTxn(true)
+	if !t.WantAccepted(p, "EndTxn of another transactional ID", end, FencedEndTxnErrors) {
+		t.Precondition(true, "")
 		return
 	}
-	t.awaitMarker(p, written.id, 1)
-	t.settle(p)
-	l := t.oracle(p)
-	t.witness(len(dataOf(l, a.generation())) == 1 && len(dataOf(l, written)) == 2 && l.Run(dataOf(l, a.generation())[0]).Marker < r.base,
+	t.WaitMarker(p, written.ID, 1)
+	t.TryWaitStable(p)
+	l := t.ReadLog(p)
+	t.Precondition(len(DataBatches(l, a.Identity())) == 1 && len(DataBatches(l, written)) == 2 && l.Run(DataBatches(l, a.Identity())[0]).Marker < r.BaseOffset,
 		"the log of %s is %s", p, l)
-	t.wantFate(l, written, model.Committed)
-	t.wantDelivered(p, 0, first, r.base)
+	t.WantTxnOutcome(l, written, model.Committed)
+	t.WantDelivered(p, 0, first, r.BaseOffset)
 }

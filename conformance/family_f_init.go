@@ -36,8 +36,8 @@ var familyFInit = []*Scenario{
 		Consequence: "a producer that was fenced comes back, or its old records are committed with its new ones",
 		Witness:     "each step's epoch, as the cluster gave it, and a record of each epoch in the log",
 		Log:         "0 old epoch | 1 abort | 2 new epoch | 3 commit",
-		needs:       []need{needAPI(kmsg.InitProducerID, 3)},
-		run: func(t *trial) {
+		needs:       []Prerequisite{RequiresAPI(kmsg.InitProducerID, 3)},
+		run: func(t *T) {
 			staleBump(t)
 			bumpInTransaction(t)
 		},
@@ -46,13 +46,13 @@ var familyFInit = []*Scenario{
 
 // round is one round of a race between an EndTxn and an InitProducerId.
 type round struct {
-	gen    generation
+	gen    ProducerIdentity
 	value  [2]int64 // offsets, as they were acknowledged
-	answer reply    // to EndTxn
+	answer Response // to EndTxn
 }
 
-func reinitDuringEnd(t *trial) {
-	ps, w := t.partitions(2), t.producer()
+func reinitDuringEnd(t *T) {
+	ps, w := t.NewPartitions(2), t.NewProducer()
 	var rounds []round
 	overlapped, taken, begin := 0, 0, time.Now()
 	late := headStarts{raceLate, raceLate}
@@ -62,35 +62,35 @@ func reinitDuringEnd(t *trial) {
 		if overlap {
 			overlapped++
 		}
-		if r.answer.ok() {
+		if r.answer.OK() {
 			taken++
 		}
 		rarer := min(taken, len(rounds)-taken)
-		if ran := time.Since(begin); rarer >= raceEnough || rarer > 0 && ran > t.bound(raceTime) || ran > 2*t.bound(raceTime) {
+		if ran := time.Since(begin); rarer >= raceEnough || rarer > 0 && ran > t.Scale(raceTime) || ran > 2*t.Scale(raceTime) {
 			break
 		}
 		late = late.next(taken, len(rounds))
 		w = heir
 	}
-	t.fact("%d of %d commits were acknowledged while the ID was taken over", taken, len(rounds))
-	t.witness(overlapped > 0, "in none of %d rounds did the two requests overlap", len(rounds))
+	t.Notef("%d of %d commits were acknowledged while the ID was taken over", taken, len(rounds))
+	t.Precondition(overlapped > 0, "in none of %d rounds did the two requests overlap", len(rounds))
 	var logs [2]*model.Log
 	for k, p := range ps {
-		if t.expectAs(Live, t.settle(p), p, -1, "a marker of every transaction", "the last stable offset stays below the high watermark") {
-			t.passed(p, rounds[0].gen.id)
+		if t.ExpectAs(Live, t.TryWaitStable(p), p, -1, "a marker of every transaction", "the last stable offset stays below the high watermark") {
+			t.MarkTxnComplete(p, rounds[0].gen.ID)
 		}
-		logs[k] = t.wantCommitted(p, 0)
+		logs[k] = t.WantCommitted(p, 0)
 	}
 	whole := true
 	for _, r := range rounds {
 		whole = t.wantWhole(ps, logs, r) && whole
 	}
 	cause := CausePrecondition
-	if err := rounds[len(rounds)-1].answer.err; err != nil {
-		cause = causeOfError(err)
+	if err := rounds[len(rounds)-1].answer.Err; err != nil {
+		cause = CauseOfError(err)
 	}
 	// A transaction that is torn needs no more to be so.
-	t.witnessBy(cause, !whole || taken > 0 && taken < len(rounds), "%d of %d commits were acknowledged, the last was answered with %s",
+	t.PreconditionCause(cause, !whole || taken > 0 && taken < len(rounds), "%d of %d commits were acknowledged, the last was answered with %s",
 		taken, len(rounds), rounds[len(rounds)-1].answer)
 }
 
@@ -112,102 +112,102 @@ func (h headStarts) next(taken, rounds int) headStarts {
 
 // endAgainstTakeover writes a record to two partitions and then commits and takes over the ID
 // at the same time.
-func endAgainstTakeover(t *trial, ps []model.Partition, w *producer, n int, late headStarts) (r round, heir *producer, overlap bool) {
-	r = round{gen: w.generation()}
+func endAgainstTakeover(t *T, ps []model.Partition, w *Producer, n int, late headStarts) (r round, heir *Producer, overlap bool) {
+	r = round{gen: w.Identity()}
 	for k, p := range ps {
-		r.value[k] = w.write(p, 1)
+		r.value[k] = w.Write(p, 1)
 	}
-	heir = t.idle(w.name, defaultTimeout)
-	heir.side = fmt.Sprintf(" %d", n%2) // beside the old one's connections
-	var ending, taking span
-	t.together(
-		func() { ending = t.raced(n, late.end, func() { r.answer = w.tryEnd(true) }) },
-		func() { taking = t.raced(n, late.takeover, heir.init) },
+	heir = t.NewUninitializedProducer(w.TransactionalID, DefaultTxnTimeout)
+	heir.LaneSuffix = fmt.Sprintf(" %d", n%2) // beside the old one's connections
+	var ending, taking Interval
+	t.Concurrently(
+		func() { ending = t.raced(n, late.end, func() { r.answer = w.TryEndTxn(true) }) },
+		func() { taking = t.raced(n, late.takeover, heir.Init) },
 	)
-	return r, heir, ending.begin.Before(taking.end) && taking.begin.Before(ending.end)
+	return r, heir, ending.Start.Before(taking.End) && taking.Start.Before(ending.End)
 }
 
-type span struct{ begin, end time.Time }
+type Interval struct{ Start, End time.Time }
 
 // raced does one side of a race, a random moment late in two of three rounds.
-func (t *trial) raced(n int, atMost time.Duration, do func()) span {
+func (t *T) raced(n int, atMost time.Duration, do func()) Interval {
 	if n%3 > 0 {
-		t.pause(t.randomDelay(atMost), "a moment of the race")
+		t.Sleep(t.RandomDelay(atMost), "a moment of the race")
 	}
 	begin := time.Now()
 	do()
-	return span{begin, time.Now()}
+	return Interval{begin, time.Now()}
 }
 
 // wantWhole asserts that a transaction has one outcome, and the acknowledged one.
-func (t *trial) wantWhole(ps []model.Partition, logs [2]*model.Log, r round) (whole bool) {
+func (t *T) wantWhole(ps []model.Partition, logs [2]*model.Log, r round) (whole bool) {
 	var fates [2]model.Fate
 	for k, l := range logs {
 		at, ok := l.Find(r.value[k])
-		if !t.expectSafe(t.safety(), ok, ps[k], r.value[k], "the acknowledged record of "+r.gen.String(), "none at its offset") {
+		if !t.ExpectSafe(t.SafetyClass(), ok, ps[k], r.value[k], "the acknowledged record of "+r.gen.String(), "none at its offset") {
 			return false
 		}
 		fates[k] = l.Fate(at)
 	}
 	open := fates[0] == model.Open || fates[1] == model.Open
-	whole = t.expectEnd(t.safety(), open, fates[0] == fates[1], ps[0], r.value[0],
+	whole = t.ExpectTxnEnd(t.SafetyClass(), open, fates[0] == fates[1], ps[0], r.value[0],
 		fmt.Sprintf("%s with one outcome in both partitions", r.gen), fmt.Sprintf("%s, and %s at %d of %s", fates[0], fates[1], r.value[1], ps[1]))
 	for k := range ps {
-		whole = t.expect(!r.answer.ok() || fates[k] == model.Committed, ps[k], r.value[k],
+		whole = t.Expect(!r.answer.OK() || fates[k] == model.Committed, ps[k], r.value[k],
 			r.gen.String()+" committed, as acknowledged", fates[k].String()) && whole
 	}
 	return whole
 }
 
-// fencedInit is how a cluster may refuse an epoch that is not the newest.
-var fencedInit = []*kerr.Error{kerr.ProducerFenced, kerr.InvalidProducerEpoch, kerr.InvalidProducerIDMapping}
+// FencedInitErrors is how a cluster may refuse an epoch that is not the newest.
+var FencedInitErrors = []*kerr.Error{kerr.ProducerFenced, kerr.InvalidProducerEpoch, kerr.InvalidProducerIDMapping}
 
 // staleBump bumps an epoch twice, and then once more from where it began.
-func staleBump(t *trial) {
-	p, w := t.partition(), t.producer()
-	w.write(p, 1)
-	w.commit()
-	oldest := w.generation()
+func staleBump(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Write(p, 1)
+	w.Commit()
+	oldest := w.Identity()
 	for range 2 {
-		before := w.generation()
-		if r := w.tryInitAs(before.id, before.epoch); !r.ok() {
-			r.unusable(t, "InitProducerId with the current epoch")
+		before := w.Identity()
+		if r := w.TryInitAs(before.ID, before.Epoch); !r.OK() {
+			r.Stop(t, "InitProducerId with the current epoch")
 		}
-		t.expect(w.id != before.id || w.epoch > before.epoch, p, -1, "an epoch above "+before.String(), w.generation().String())
+		t.Expect(w.ID != before.ID || w.Epoch > before.Epoch, p, -1, "an epoch above "+before.String(), w.Identity().String())
 	}
-	t.witness(w.id != oldest.id || w.epoch >= oldest.epoch+2, "%s after two bumps of %s", w.generation(), oldest)
-	zombie := t.idle(w.name, defaultTimeout)
-	if !t.wantRefused(p, fmt.Sprintf("InitProducerId as %s, which is %s by now", oldest, w.generation()), zombie.tryInitAs(oldest.id, oldest.epoch), fencedInit) {
+	t.Precondition(w.ID != oldest.ID || w.Epoch >= oldest.Epoch+2, "%s after two bumps of %s", w.Identity(), oldest)
+	zombie := t.NewUninitializedProducer(w.TransactionalID, DefaultTxnTimeout)
+	if !t.WantRejected(p, fmt.Sprintf("InitProducerId as %s, which is %s by now", oldest, w.Identity()), zombie.TryInitAs(oldest.ID, oldest.Epoch), FencedInitErrors) {
 		return
 	}
-	at := w.write(p, 1)
-	w.commit()
-	t.settle(p)
-	t.wantDelivered(p, 0, 0, at)
+	at := w.Write(p, 1)
+	w.Commit()
+	t.TryWaitStable(p)
+	t.WantDelivered(p, 0, 0, at)
 }
 
 // bumpInTransaction bumps an epoch while a transaction of it is open. Brokers
 // differ in whether they give a new one then; none may leave it open.
-func bumpInTransaction(t *trial) {
-	p, old := t.partition(), t.producer()
-	first := old.write(p, 1)
-	heir := t.idle(old.name, defaultTimeout)
-	r := heir.tryInitAs(old.id, old.epoch)
+func bumpInTransaction(t *T) {
+	p, old := t.NewPartition(), t.NewProducer()
+	first := old.Write(p, 1)
+	heir := t.NewUninitializedProducer(old.TransactionalID, DefaultTxnTimeout)
+	r := heir.TryInitAs(old.ID, old.Epoch)
 	switch {
-	case r.in(fencedInit):
-		t.fact("InitProducerId with the epoch of an open transaction: %s", r)
-		heir.init()
-	case !r.ok():
-		r.unusable(t, "InitProducerId with the epoch of an open transaction")
+	case r.HasError(FencedInitErrors):
+		t.Notef("InitProducerId with the epoch of an open transaction: %s", r)
+		heir.Init()
+	case !r.OK():
+		r.Stop(t, "InitProducerId with the epoch of an open transaction")
 	}
-	written := heir.write(p, 1)
-	heirs := heir.generation()
-	heir.end(true)
-	l := t.awaitSuccession(p, old.generation(), heirs)
-	t.witness(len(dataOf(l, heirs)) == 1, "the log of %s is %s", p, l)
-	if t.wantAbortedBefore(l, old.generation(), heirs) {
-		t.settle(p)
-		t.wantEntries(t.shown(p, 0, written), model.Entry{ProducerID: old.id, FirstOffset: first})
-		t.wantDelivered(p, 0, written)
+	written := heir.Write(p, 1)
+	heirs := heir.Identity()
+	heir.EndTxn(true)
+	l := t.awaitSuccession(p, old.Identity(), heirs)
+	t.Precondition(len(DataBatches(l, heirs)) == 1, "the log of %s is %s", p, l)
+	if t.wantAbortedBefore(l, old.Identity(), heirs) {
+		t.TryWaitStable(p)
+		t.WantAbortedTxns(t.FetchVisible(p, 0, written), model.Entry{ProducerID: old.ID, FirstOffset: first})
+		t.WantDelivered(p, 0, written)
 	}
 }

@@ -26,13 +26,13 @@ var familyFSequences = []*Scenario{
 		Witness:     "six batches with ascending sequences are in the log",
 		Log:         "0..5 one batch each | sent again: 5, 4, 2, 1, 0",
 		Known:       "Redpanda 3039, an error to the repetition of a batch that was there; the mock cluster of librdkafka appends it again",
-		run: func(t *trial) {
-			duplicates(t, t.producer())
-			w := t.idle("", 0)
-			if r := w.tryInit(); r.ok() {
+		run: func(t *T) {
+			duplicates(t, t.NewProducer())
+			w := t.NewUninitializedProducer("", 0)
+			if r := w.TryInit(); r.OK() {
 				duplicates(t, w)
 			} else {
-				t.fact("a producer without transactions gets no producer ID: %s", r)
+				t.Notef("a producer without transactions gets no producer ID: %s", r)
 			}
 		},
 	},
@@ -48,22 +48,22 @@ var familyFSequences = []*Scenario{
 }
 
 // plainTwin is the producer without its transaction, at the same sequences.
-func (w *producer) plainTwin() *producer {
-	return &producer{t: w.t, level: w.level, id: w.id, epoch: w.epoch, sequence: maps.Clone(w.sequence)}
+func (w *Producer) plainTwin() *Producer {
+	return &Producer{T: w.T, TxnVersion: w.TxnVersion, ID: w.ID, Epoch: w.Epoch, Sequence: maps.Clone(w.Sequence)}
 }
 
-func plainInTransaction(t *trial) {
-	p, w := t.partition(), t.producer()
-	w.write(p, 1)
-	high := t.highWatermark(p)
+func plainInTransaction(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Write(p, 1)
+	high := t.HighWatermark(p)
 	twin := w.plainTwin()
-	r := twin.tryWrite(p, 1)
-	t.witness(t.lso(p) == 0, "the last stable offset of %s is not at the transaction", p)
-	if t.wantRefused(p, "a plain batch of a producer with an open transaction", r, fencedProduce) {
-		t.wantEndAt(p, high, "a plain batch that was refused")
-		w.commit()
-		t.settle(p)
-		t.wantDelivered(p, 0, 0)
+	r := twin.TryWrite(p, 1)
+	t.Precondition(t.LSO(p) == 0, "the last stable offset of %s is not at the transaction", p)
+	if t.WantRejected(p, "a plain batch of a producer with an open transaction", r, FencedProduceErrors) {
+		t.WantLogEnd(p, high, "a plain batch that was refused")
+		w.Commit()
+		t.TryWaitStable(p)
+		t.WantDelivered(p, 0, 0)
 	}
 }
 
@@ -79,68 +79,68 @@ var (
 // sequences.
 const cached = 5
 
-func duplicates(t *trial, w *producer) {
-	p := t.partition()
-	if w.transactional() && w.level < TV2 {
-		w.add(p)
+func duplicates(t *T, w *Producer) {
+	p := t.NewPartition()
+	if w.Transactional() && w.TxnVersion < TV2 {
+		w.AddPartitions(p)
 	}
 	batches, bases := make([]model.Write, cached+1), make([]int64, cached+1)
 	for i := range batches {
-		batches[i] = w.batch(p, w.newValues(1))
-		r := w.trySend(p, batches[i])
-		if !r.ok() {
-			r.unusable(t, "Produce to "+p.String())
+		batches[i] = w.NextBatch(p, w.NewValues(1))
+		r := w.TrySend(p, batches[i])
+		if !r.OK() {
+			r.Stop(t, "Produce to "+p.String())
 		}
-		bases[i] = r.base
+		bases[i] = r.BaseOffset
 	}
-	high := t.highWatermark(p)
-	t.witness(high == cached+1, "the log of %s ends at %d", p, high)
-	written := w.generation()
+	high := t.HighWatermark(p)
+	t.Precondition(high == cached+1, "the log of %s ends at %d", p, high)
+	written := w.Identity()
 	for _, i := range []int{5, 4, 2, 1, 0} {
-		t.wantRepeated(p, i, w.trySend(p, batches[i]), bases[i])
+		t.wantRepeated(p, i, w.TrySend(p, batches[i]), bases[i])
 	}
-	t.wantEndAt(p, high, "batches that were there already")
-	if w.transactional() {
-		w.end(true)
-		t.awaitMarker(p, written.id, 1)
+	t.WantLogEnd(p, high, "batches that were there already")
+	if w.Transactional() {
+		w.EndTxn(true)
+		t.WaitMarker(p, written.ID, 1)
 	}
-	t.settle(p)
-	l := t.oracle(p)
-	t.expect(len(dataOf(l, written)) == len(batches), p, -1, fmt.Sprintf("%d batches of %s", len(batches), written), l.String())
-	t.wantDelivered(p, 0, bases...)
+	t.TryWaitStable(p)
+	l := t.ReadLog(p)
+	t.Expect(len(DataBatches(l, written)) == len(batches), p, -1, fmt.Sprintf("%d batches of %s", len(batches), written), l.String())
+	t.WantDelivered(p, 0, bases...)
 }
 
 // wantRepeated asserts the answer to batch i of a producer when it came again.
-func (t *trial) wantRepeated(p model.Partition, i int, r reply, base int64) {
+func (t *T) wantRepeated(p model.Partition, i int, r Response, base int64) {
 	what := fmt.Sprintf("Produce of a batch that is at %d", base)
 	switch refusals := repeated; {
-	case r.ok() && r.base < 0: // clients take it for an unknown offset
-		t.expectAs(Should, false, p, base, fmt.Sprintf("%s: base offset %d", what, base), "no base offset")
-	case r.ok():
-		t.expect(r.base == base, p, r.base, fmt.Sprintf("%s: base offset %d", what, base), fmt.Sprintf("base offset %d", r.base))
+	case r.OK() && r.BaseOffset < 0: // clients take it for an unknown offset
+		t.ExpectAs(Should, false, p, base, fmt.Sprintf("%s: base offset %d", what, base), "no base offset")
+	case r.OK():
+		t.Expect(r.BaseOffset == base, p, r.BaseOffset, fmt.Sprintf("%s: base offset %d", what, base), fmt.Sprintf("base offset %d", r.BaseOffset))
 	default:
 		if i == 0 { // five others came after it
 			refusals = repeatedOld
 		}
-		t.wantRefused(p, what, r, refusals)
+		t.WantRejected(p, what, r, refusals)
 	}
 }
 
-func sequenceGap(t *trial) {
-	p, w := t.partition(), t.producer()
-	first := w.write(p, 1)
-	high := t.highWatermark(p)
-	t.witness(high == 1, "the log of %s ends at %d", p, high)
-	early := w.batch(p, w.newValues(1))
+func sequenceGap(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	first := w.Write(p, 1)
+	high := t.HighWatermark(p)
+	t.Precondition(high == 1, "the log of %s ends at %d", p, high)
+	early := w.NextBatch(p, w.NewValues(1))
 	early.BaseSequence++
-	if !t.wantRefused(p, "Produce of a batch that leaves a sequence out", w.trySend(p, early), gapRefused) {
+	if !t.WantRejected(p, "Produce of a batch that leaves a sequence out", w.TrySend(p, early), gapRefused) {
 		return
 	}
-	if !t.wantEndAt(p, high, "a batch that was refused") {
+	if !t.WantLogEnd(p, high, "a batch that was refused") {
 		return
 	}
-	next := w.write(p, 1)
-	w.commit()
-	t.settle(p)
-	t.wantDelivered(p, 0, first, next)
+	next := w.Write(p, 1)
+	w.Commit()
+	t.TryWaitStable(p)
+	t.WantDelivered(p, 0, first, next)
 }

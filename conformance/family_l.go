@@ -58,128 +58,128 @@ var stableStands = []*Scenario{
 	},
 }
 
-func openPins(t *trial) {
-	p := t.partition()
-	t.plain(p, 3)
-	w := t.producer()
-	w.write(p, 2)
-	t.appears(p, 5)
-	if !t.wantStable(p, 3) {
+func openPins(t *T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 3)
+	w := t.NewProducer()
+	w.Write(p, 2)
+	t.WaitHighWatermark(p, 5)
+	if !t.WantEventualLSO(p, 3) {
 		return
 	}
-	a := t.committed(p, 0)
-	t.wantNoError(a)
-	t.wantLSO(a, 3)
-	t.wantHigh(a, 5)
-	t.wantEnd(a, 3)
+	a := t.FetchCommitted(p, 0)
+	t.WantNoError(a)
+	t.WantLSO(a, 3)
+	t.WantHighWatermark(a, 5)
+	t.WantBatchesUpTo(a, 3)
 	for _, inside := range []int64{3, 4} {
-		t.wantNothing(t.committed(p, inside))
+		t.WantNoBatches(t.FetchCommitted(p, inside))
 	}
-	t.wantEnd(t.uncommitted(p, 0), 5)
-	all := t.walk(p, 0, 5)
-	t.witness(len(all) > 0 && all[len(all)-1].Last == 4, "read_uncommitted of %s does not show both batches", p)
-	w.write(p, 1)
-	t.appears(p, 6)
-	t.wantLSO(t.committed(p, 0), 3)
-	w.commit()
-	if t.wantAllStable(p) {
-		t.wantDelivered(p, 0, spanOf(0, 6)...)
+	t.WantBatchesUpTo(t.FetchUncommitted(p, 0), 5)
+	all := t.ReadBatches(p, 0, 5)
+	t.Precondition(len(all) > 0 && all[len(all)-1].Last == 4, "read_uncommitted of %s does not show both batches", p)
+	w.Write(p, 1)
+	t.WaitHighWatermark(p, 6)
+	t.WantLSO(t.FetchCommitted(p, 0), 3)
+	w.Commit()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantDelivered(p, 0, OffsetRange(0, 6)...)
 	}
 }
 
-func oldestPins(t *trial) {
-	p := t.partition()
-	t1, t2, t3 := t.producer(), t.producer(), t.producer()
-	for _, w := range []*producer{t1, t2, t3} {
-		w.write(p, 1)
+func oldestPins(t *T) {
+	p := t.NewPartition()
+	t1, t2, t3 := t.NewProducer(), t.NewProducer(), t.NewProducer()
+	for _, w := range []*Producer{t1, t2, t3} {
+		w.Write(p, 1)
 	}
 	look := func(lso int64) {
-		a := t.committed(p, 0)
-		t.wantLSO(a, lso)
-		t.expect(a.End() <= lso, p, a.End(), "no batch from the last stable offset on", "batches up to "+model.Spans([]int64{a.End() - 1}))
+		a := t.FetchCommitted(p, 0)
+		t.WantLSO(a, lso)
+		t.Expect(a.End() <= lso, p, a.End(), "no batch from the last stable offset on", "batches up to "+model.Spans([]int64{a.End() - 1}))
 	}
-	t.appears(p, 3)
+	t.WaitHighWatermark(p, 3)
 	look(0)
-	t2.commit()
+	t2.Commit()
 	look(0)
-	t1.abort()
-	if !t.wantStable(p, 2) {
+	t1.Abort()
+	if !t.WantEventualLSO(p, 2) {
 		return // what comes later would say the same, and take long
 	}
 	look(2)
-	t3.commit()
-	if t.wantAllStable(p) {
-		t.wantDelivered(p, 0, 1, 2)
+	t3.Commit()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantDelivered(p, 0, 1, 2)
 	}
-	l := t.oracle(p)
-	t.witness(len(l.Runs) == 3 && l.LSO() == l.End, "the log of %s is %s", p, l)
+	l := t.ReadLog(p)
+	t.Precondition(len(l.Runs) == 3 && l.LSO() == l.End, "the log of %s is %s", p, l)
 }
 
-func plainBehindOpen(t *trial) {
-	p, w := t.partition(), t.producer()
-	w.write(p, 1)
+func plainBehindOpen(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Write(p, 1)
 	for range 20 {
-		t.plain(p, 5)
+		t.WriteNonTransactional(p, 5)
 	}
-	t.appears(p, 101)
+	t.WaitHighWatermark(p, 101)
 	for _, from := range []int64{0, 1, 50, 100} {
-		a := t.committed(p, from)
-		t.wantLSO(a, 0)
-		t.wantNothing(a)
+		a := t.FetchCommitted(p, from)
+		t.WantLSO(a, 0)
+		t.WantNoBatches(a)
 	}
-	raw := t.walk(p, 0, 101)
-	t.witness(raw[len(raw)-1].Last == 100, "read_uncommitted of %s ends at %d", p, raw[len(raw)-1].Last)
-	w.commit()
-	if t.wantAllStable(p) {
-		t.wantDelivered(p, 0, spanOf(0, 101)...)
+	raw := t.ReadBatches(p, 0, 101)
+	t.Precondition(raw[len(raw)-1].Last == 100, "read_uncommitted of %s ends at %d", p, raw[len(raw)-1].Last)
+	w.Commit()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantDelivered(p, 0, OffsetRange(0, 101)...)
 	}
 }
 
-func advanceAfterEnd(t *trial) {
-	p, w := t.partition(), t.producer()
+func advanceAfterEnd(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
 	slowest := time.Duration(0)
 	for _, commit := range []bool{true, false} {
-		w.write(p, 2)
-		id, before := w.id, t.markers(p, w.id)
-		w.end(commit)
-		took := t.stopwatch()
-		if !t.settle(p) {
-			t.witness(true, "")
-			t.expect(false, p, t.lso(p), "the last stable offset at the high watermark",
-				fmt.Sprintf("below it %v after EndTxn was answered, %d markers of it in the log", t.bound(settled), t.markers(p, id)-before))
+		w.Write(p, 2)
+		id, before := w.ID, t.CountMarkers(p, w.ID)
+		w.EndTxn(commit)
+		took := t.Stopwatch()
+		if !t.TryWaitStable(p) {
+			t.Precondition(true, "")
+			t.Expect(false, p, t.LSO(p), "the last stable offset at the high watermark",
+				fmt.Sprintf("below it %v after EndTxn was answered, %d markers of it in the log", t.Scale(SettleTimeout), t.CountMarkers(p, id)-before))
 			return
 		}
 		slowest = max(slowest, took())
-		t.awaitMarker(p, id, before+1)
+		t.WaitMarker(p, id, before+1)
 	}
-	t.fact("the last stable offset reached the high watermark at most %s after the answer to EndTxn", slowest.Round(time.Millisecond))
-	l := t.oracle(p)
-	t.witness(len(l.Runs) == 2 && l.LSO() == l.End, "the log of %s is %s", p, l)
+	t.Notef("the last stable offset reached the high watermark at most %s after the answer to EndTxn", slowest.Round(time.Millisecond))
+	l := t.ReadLog(p)
+	t.Precondition(len(l.Runs) == 2 && l.LSO() == l.End, "the log of %s is %s", p, l)
 }
 
-func listedByIsolation(t *trial) {
-	p := t.partition()
+func listedByIsolation(t *T) {
+	p := t.NewPartition()
 	begin := time.Now().Add(-time.Minute)
 	for n := range 3 {
-		old := &producer{t: t, level: t.level, id: -1, epoch: -1, sequence: map[model.Partition]int32{}}
-		old.timestamp = begin.Add(time.Duration(n) * time.Second)
-		old.write(p, 1)
+		old := &Producer{T: t, TxnVersion: t.TxnVersion, ID: -1, Epoch: -1, Sequence: map[model.Partition]int32{}}
+		old.Timestamp = begin.Add(time.Duration(n) * time.Second)
+		old.Write(p, 1)
 	}
-	w := t.producer()
-	w.timestamp = begin.Add(10 * time.Second)
-	w.write(p, 2)
-	t.appears(p, 5)
-	t.witness(t.uncommitted(p, 3).End() == 5, "read_uncommitted of %s has nothing at 3", p)
-	if !t.wantStable(p, 3) {
+	w := t.NewProducer()
+	w.Timestamp = begin.Add(10 * time.Second)
+	w.Write(p, 2)
+	t.WaitHighWatermark(p, 5)
+	t.Precondition(t.FetchUncommitted(p, 3).End() == 5, "read_uncommitted of %s has nothing at 3", p)
+	if !t.WantEventualLSO(p, 3) {
 		return
 	}
-	t.wantListed(p, Must, model.ReadUncommitted, latest, 5)
-	t.wantListed(p, Must, model.ReadCommitted, latest, 3)
-	t.wantListed(p, Must, model.ReadUncommitted, earliest, 0)
-	t.wantListed(p, Must, model.ReadCommitted, earliest, 0)
+	t.WantListOffset(p, Must, model.ReadUncommitted, LatestTimestamp, 5)
+	t.WantListOffset(p, Must, model.ReadCommitted, LatestTimestamp, 3)
+	t.WantListOffset(p, Must, model.ReadUncommitted, EarliestTimestamp, 0)
+	t.WantListOffset(p, Must, model.ReadCommitted, EarliestTimestamp, 0)
 	t.listedByTime(p)
-	w.commit()
-	if t.wantAllStable(p) {
-		t.wantListed(p, Must, model.ReadCommitted, latest, t.bounds(p).HighW)
+	w.Commit()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantListOffset(p, Must, model.ReadCommitted, LatestTimestamp, t.FetchEndOffsets(p).HighW)
 	}
 }

@@ -23,7 +23,7 @@ const (
 
 // load is the partition of L-11, its producers and its sampler.
 type load struct {
-	t     *trial
+	t     *T
 	p     model.Partition
 	begun time.Time
 	over  atomic.Bool // a breach was seen, or something does not work
@@ -39,20 +39,20 @@ type load struct {
 	lso      int64
 }
 
-func stableUnderLoad(t *trial) {
-	l := &load{t: t, p: t.partition()}
+func stableUnderLoad(t *T) {
+	l := &load{t: t, p: t.NewPartition()}
 	functions := []func(){l.sample}
 	for range loadProducers {
-		w, random := t.producer(), rand.New(rand.NewPCG(t.rand.Uint64(), t.rand.Uint64()))
+		w, random := t.NewProducer(), rand.New(rand.NewPCG(t.Rand.Uint64(), t.Rand.Uint64()))
 		functions = append(functions, func() { l.produce(w, random) })
 	}
 	l.begun = time.Now()
-	t.together(functions...)
+	t.Concurrently(functions...)
 	// A breach ends it early, and needs no more samples to be one.
-	t.witness(l.over.Load() || l.sawEnough(), "of %s %d samples were taken with a transaction open", l.p, l.held.Load())
-	t.fact("%d commits and %d aborts, %d samples with a transaction open, %d moves of the last stable offset",
+	t.Precondition(l.over.Load() || l.sawEnough(), "of %s %d samples were taken with a transaction open", l.p, l.held.Load())
+	t.Notef("%d commits and %d aborts, %d samples with a transaction open, %d moves of the last stable offset",
 		l.committed.Load(), l.aborted.Load(), l.held.Load(), l.moves.Load())
-	t.expectAs(Live, t.settle(l.p), l.p, t.lso(l.p), "the last stable offset at the high watermark once everything is ended", "below it after 10 s")
+	t.ExpectAs(Live, t.TryWaitStable(l.p), l.p, t.LSO(l.p), "the last stable offset at the high watermark once everything is ended", "below it after 10 s")
 }
 
 func (l *load) sawEnough() bool { return l.held.Load() >= loadSamples }
@@ -70,15 +70,15 @@ func (l *load) stopIfBroken() {
 	}
 }
 
-func (l *load) produce(w *producer, random *rand.Rand) {
+func (l *load) produce(w *Producer, random *rand.Rand) {
 	defer l.stopIfBroken()
 	for n := 0; n < loadTransactions && l.goesOn(); n++ {
 		for range 1 + random.IntN(3) {
-			w.write(l.p, 1+random.IntN(3))
+			w.Write(l.p, 1+random.IntN(3))
 			l.rest(random)
 		}
 		commit := random.IntN(4) > 0
-		w.end(commit)
+		w.EndTxn(commit)
 		if commit {
 			l.committed.Add(1)
 		} else {
@@ -89,7 +89,7 @@ func (l *load) produce(w *producer, random *rand.Rand) {
 }
 
 func (l *load) rest(random *rand.Rand) {
-	l.t.pause(time.Duration(random.IntN(20))*time.Millisecond, "the next step of a producer")
+	l.t.Sleep(time.Duration(random.IntN(20))*time.Millisecond, "the next step of a producer")
 }
 
 // sample looks at the partition at read_committed, and every fifth time in the
@@ -102,24 +102,24 @@ func (l *load) sample() {
 			l.look(model.ReadUncommitted, l.position)
 			l.list()
 		}
-		l.t.pause(sampleEvery, "the next sample")
+		l.t.Sleep(sampleEvery, "the next sample")
 	}
 }
 
 func (l *load) look(isolation int8, offset int64) {
-	a := l.t.fetch(l.p, offset, fetchSpec{isolation: isolation, lane: "sampler", partitionMaxBytes: sampleBytes})
-	if !l.t.wantNoError(a) {
+	a := l.t.Fetch(l.p, offset, FetchSpec{Isolation: isolation, Lane: "sampler", PartitionMaxBytes: sampleBytes})
+	if !l.t.WantNoError(a) {
 		l.over.Store(true)
 		return
 	}
 	before := l.history.Before(a.View)
 	breaches, _ := l.history.Next(a.View)
-	if len(breaches) > 0 && !l.t.oneLeader(before, a.View) {
+	if len(breaches) > 0 && !l.t.SameLeaderEpoch(before, a.View) {
 		breaches = nil // which is told when all answers are judged
 	}
 	breaches = append(breaches, model.U2b(a.View)...)
 	for _, b := range breaches {
-		l.t.expect(false, l.p, b.Offset, b.Expected, b.Observed)
+		l.t.Expect(false, l.p, b.Offset, b.Expected, b.Observed)
 		l.over.Store(true)
 	}
 	if isolation == model.ReadUncommitted {
@@ -139,9 +139,9 @@ func (l *load) look(isolation int8, offset int64) {
 // were open all the while.
 func (l *load) list() {
 	before := time.Now()
-	listed := l.t.list(l.p, model.ReadCommitted, latest)
-	for _, open := range l.t.pinnedDuring(l.p, before, time.Now()) {
-		if !l.t.expect(listed <= open.First, l.p, listed,
+	listed := l.t.ListOffset(l.p, model.ReadCommitted, LatestTimestamp)
+	for _, open := range l.t.OpenTxnsDuring(l.p, before, time.Now()) {
+		if !l.t.Expect(listed <= open.First, l.p, listed,
 			fmt.Sprintf("a latest offset at read_committed <= %d (pid %d has been open there since before the request)", open.First, open.ProducerID),
 			fmt.Sprint(listed)) {
 			l.over.Store(true)

@@ -10,7 +10,7 @@ import (
 // stableMoves are the scenarios on how the last stable offset moves on.
 var stableMoves = []*Scenario{
 	{
-		ID: "L-10", Name: "empty-registration", Class: Must, Profile: Standard, Typical: time.Second, levels: onlyTV1,
+		ID: "L-10", Name: "empty-registration", Class: Must, Profile: Standard, Typical: time.Second, levels: OnlyTV1,
 		Requirement: "a transaction that a partition belongs to without a record in it holds nothing back there, and leaves no entry in the list",
 		Consequence: "readers wait for a transaction that has nothing for them, or drop later records of its producer",
 		Witness:     "AddPartitionsToTxn was answered without an error",
@@ -62,127 +62,127 @@ var stableMoves = []*Scenario{
 	},
 }
 
-func emptyRegistration(t *trial) {
-	p, w := t.partition(), t.producer()
-	t.plain(p, 2)
-	w.add(p)
-	t.witness(w.part[p], "%s does not belong to the transaction", p)
-	t.plain(p, 1)
-	t.appears(p, 3)
-	if !t.wantStable(p, 3) {
-		w.end(false)
+func emptyRegistration(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	t.WriteNonTransactional(p, 2)
+	w.AddPartitions(p)
+	t.Precondition(w.Added[p], "%s does not belong to the transaction", p)
+	t.WriteNonTransactional(p, 1)
+	t.WaitHighWatermark(p, 3)
+	if !t.WantEventualLSO(p, 3) {
+		w.EndTxn(false)
 		return
 	}
-	t.wantEnd(t.committed(p, 0), 3)
+	t.WantBatchesUpTo(t.FetchCommitted(p, 0), 3)
 	t.endEmpty(w, p, false)
-	if !t.wantAllStable(p) {
+	if !t.WantLSOAtHighWatermark(p) {
 		return
 	}
-	t.wantEntries(t.shown(p, 0, 0))
+	t.WantAbortedTxns(t.FetchVisible(p, 0, 0))
 	t.afterEmptyOne(w, p)
 }
 
 // afterEmptyOne goes on with a producer whose transaction without records was
 // aborted: nothing of it may stick to what comes later.
-func (t *trial) afterEmptyOne(w *producer, p model.Partition) {
-	second := w.write(p, 2)
-	w.commit()
-	if !t.wantAllStable(p) {
+func (t *T) afterEmptyOne(w *Producer, p model.Partition) {
+	second := w.Write(p, 2)
+	w.Commit()
+	if !t.WantLSOAtHighWatermark(p) {
 		return
 	}
-	t.wantEntries(t.shown(p, 0, 0))
-	t.wantDelivered(p, 0, 0, 1, 2, second, second+1)
-	w.add(p)
+	t.WantAbortedTxns(t.FetchVisible(p, 0, 0))
+	t.WantDelivered(p, 0, 0, 1, 2, second, second+1)
+	w.AddPartitions(p)
 	t.endEmpty(w, p, true)
-	fourth := w.write(p, 1)
-	w.abort()
-	if t.wantAllStable(p) {
-		t.wantEntries(t.shown(p, 0, 0), model.Entry{ProducerID: w.id, FirstOffset: fourth})
-		t.wantDelivered(p, 0, 0, 1, 2, second, second+1)
+	fourth := w.Write(p, 1)
+	w.Abort()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantAbortedTxns(t.FetchVisible(p, 0, 0), model.Entry{ProducerID: w.ID, FirstOffset: fourth})
+		t.WantDelivered(p, 0, 0, 1, 2, second, second+1)
 	}
 }
 
 // endEmpty ends a transaction that wrote nothing to a partition. Without the
 // marker nobody misses a thing, so that its absence is only worth a warning.
-func (t *trial) endEmpty(w *producer, p model.Partition, commit bool) {
-	before := t.markers(p, w.id)
-	t.writing(p) // a marker is on its way
-	defer t.written(p, nil)
-	w.end(commit)
-	came := t.until(t.bound(settled), "a marker in "+p.String(), func() bool { return t.markers(p, w.id) > before })
-	t.expectAs(Should, came, p, -1, "a marker in every partition of the transaction, also where it wrote nothing", "none within 10 s")
+func (t *T) endEmpty(w *Producer, p model.Partition, commit bool) {
+	before := t.CountMarkers(p, w.ID)
+	t.BeginWrite(p) // a marker is on its way
+	defer t.EndWrite(p, nil)
+	w.EndTxn(commit)
+	came := t.WaitUntil(t.Scale(SettleTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, w.ID) > before })
+	t.ExpectAs(Should, came, p, -1, "a marker in every partition of the transaction, also where it wrote nothing", "none within 10 s")
 }
 
-func allAbortedTail(t *trial) {
-	p, w := t.partition(), t.producer()
+func allAbortedTail(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
 	for range 10 {
-		w.write(p, 100)
+		w.Write(p, 100)
 	}
-	w.abort()
-	if !t.wantAllStable(p) {
+	w.Abort()
+	if !t.WantLSOAtHighWatermark(p) {
 		return
 	}
-	end := t.bounds(p).HighW
-	limit := t.bound(5 * time.Second)
-	took, position := t.stopwatch(), int64(0)
+	end := t.FetchEndOffsets(p).HighW
+	limit := t.Scale(5 * time.Second)
+	took, position := t.Stopwatch(), int64(0)
 	for position < end && took() <= limit {
-		position = t.wantSkipped(t.committed(p, position))
+		position = t.wantSkipped(t.FetchCommitted(p, position))
 	}
-	t.expect(position >= end, p, position, fmt.Sprintf("a reader's position at the high watermark %d within %s", end, limit),
+	t.Expect(position >= end, p, position, fmt.Sprintf("a reader's position at the high watermark %d within %s", end, limit),
 		fmt.Sprintf("position %d", position))
-	l := t.oracle(p)
-	t.witness(len(l.Runs) == 1 && l.Runs[0].Fate == model.Aborted, "the log of %s is %s", p, l)
+	l := t.ReadLog(p)
+	t.Precondition(len(l.Runs) == 1 && l.Runs[0].Fate == model.Aborted, "the log of %s is %s", p, l)
 }
 
-func endIsNotCompleteness(t *trial) {
-	p, t1, t2 := t.partition(), t.producer(), t.producer()
-	t1.write(p, 1)
-	first := t2.write(p, 2)
-	t2.commit()
-	end, l := t.list(p, model.ReadCommitted, latest), t.oracle(p)
-	t.witness(len(l.Runs) == 2 && l.Runs[0].Fate == model.Open && l.Runs[1].Fate == model.Committed, "the log of %s is %s", p, l)
-	t.fact("the records %d..%d are committed, and the latest offset at read_committed is %d: it is no bound of what is committed", first, first+1, end)
-	t1.commit()
+func endIsNotCompleteness(t *T) {
+	p, t1, t2 := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	t1.Write(p, 1)
+	first := t2.Write(p, 2)
+	t2.Commit()
+	end, l := t.ListOffset(p, model.ReadCommitted, LatestTimestamp), t.ReadLog(p)
+	t.Precondition(len(l.Runs) == 2 && l.Runs[0].Fate == model.Open && l.Runs[1].Fate == model.Committed, "the log of %s is %s", p, l)
+	t.Notef("the records %d..%d are committed, and the latest offset at read_committed is %d: it is no bound of what is committed", first, first+1, end)
+	t1.Commit()
 }
 
-func overlapEnded(t *trial) {
-	p, older, younger := t.partition(), t.producer(), t.producer()
-	older.write(p, 1)
-	t.plain(p, 1)
-	younger.write(p, 1)
-	t.appears(p, 3)
-	t.wantLSO(t.committed(p, 0), 0)
-	older.commit()
-	l := t.oracle(p)
-	t.witness(len(l.Runs) == 2 && l.Runs[0].Fate == model.Committed && l.Runs[1].Fate == model.Open, "the log of %s is %s", p, l)
-	if t.wantStable(p, 2) {
-		a := t.committed(p, 0)
-		t.wantLSO(a, 2)
-		t.wantEnd(a, 2)
-		t.wantDelivered(p, 0, 0, 1)
+func overlapEnded(t *T) {
+	p, older, younger := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	older.Write(p, 1)
+	t.WriteNonTransactional(p, 1)
+	younger.Write(p, 1)
+	t.WaitHighWatermark(p, 3)
+	t.WantLSO(t.FetchCommitted(p, 0), 0)
+	older.Commit()
+	l := t.ReadLog(p)
+	t.Precondition(len(l.Runs) == 2 && l.Runs[0].Fate == model.Committed && l.Runs[1].Fate == model.Open, "the log of %s is %s", p, l)
+	if t.WantEventualLSO(p, 2) {
+		a := t.FetchCommitted(p, 0)
+		t.WantLSO(a, 2)
+		t.WantBatchesUpTo(a, 2)
+		t.WantDelivered(p, 0, 0, 1)
 	}
-	younger.commit()
-	if t.wantAllStable(p) {
-		t.wantDelivered(p, 0, 0, 1, 2)
+	younger.Commit()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantDelivered(p, 0, 0, 1, 2)
 	}
 }
 
-func noStarvation(t *trial) {
-	p := t.partition()
-	ending, next := t.producer(), t.producer()
-	ending.write(p, 1)
+func noStarvation(t *T) {
+	p := t.NewPartition()
+	ending, next := t.NewProducer(), t.NewProducer()
+	ending.Write(p, 1)
 	ended, stable := 0, true
 	for ; ended < overlaps && stable; ended++ {
-		first := next.write(p, 1)
-		ending.commit()
-		stable = t.wantStable(p, first)
+		first := next.Write(p, 1)
+		ending.Commit()
+		stable = t.WantEventualLSO(p, first)
 		ending, next = next, ending
 	}
-	ending.commit()
-	l := t.oracle(p)
-	t.witness(chained(l) >= ended, "of %d transactions that ended, %d did so with another one open: the log of %s is %s", ended, chained(l), p, l)
+	ending.Commit()
+	l := t.ReadLog(p)
+	t.Precondition(chained(l) >= ended, "of %d transactions that ended, %d did so with another one open: the log of %s is %s", ended, chained(l), p, l)
 	if stable {
-		t.wantAllStable(p)
+		t.WantLSOAtHighWatermark(p)
 	}
 }
 

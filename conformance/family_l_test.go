@@ -32,10 +32,10 @@ func TestPollsThatAreNeverWokenAreNoticedWithMuchPatience(t *testing.T) {
 			proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), damageOf(t, 19))
 			require.NoError(t, err)
 			t.Cleanup(proxy.Close)
-			run, err := newRun(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: newRunID(t), Slow: 5})
+			run, err := NewRunner(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: RunID(t), Slow: 5})
 			require.NoError(t, err)
-			defer run.close()
-			r := run.trial(t.Context(), Find(id), TV1, 1) // a second attempt would take twice as long
+			defer run.Close()
+			r := run.RunAttempt(t.Context(), Find(id), TV1, 1) // a second attempt would take twice as long
 			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 		})
 	}

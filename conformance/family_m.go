@@ -48,7 +48,7 @@ var familyM = []*Scenario{
 		Consequence: "a hanging transaction cannot be removed, or removing it shows aborted records",
 		Witness:     "DescribeProducers gave the open transaction by its first offset",
 		Log:         "0 committed | 1 commit | 2..3 aborted | 4 abort by the administrator | 5 abort by the coordinator | 6 committed | 7 commit",
-		needs:       []need{needAPI(kmsg.DescribeProducers, 0), needAPI(kmsg.WriteTxnMarkers, 0), needAdmin},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeProducers, 0), RequiresAPI(kmsg.WriteTxnMarkers, 0), RequiresAdmin},
 		run:         adminAbort,
 	},
 	{
@@ -57,7 +57,7 @@ var familyM = []*Scenario{
 		Consequence: "the late marker of a coordinator that was replaced ends a newer transaction",
 		Witness:     "DescribeProducers gave the open transaction, whose epoch is above 0",
 		Log:         "0 committed | 1 commit | 2 open",
-		needs:       []need{needAPI(kmsg.DescribeProducers, 0), needAPI(kmsg.WriteTxnMarkers, 0), needAdmin},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeProducers, 0), RequiresAPI(kmsg.WriteTxnMarkers, 0), RequiresAdmin},
 		run:         staleMarkers,
 	},
 	{
@@ -66,7 +66,7 @@ var familyM = []*Scenario{
 		Consequence: "a marker too many hides or shows records of others",
 		Witness:     "the request was answered",
 		Log:         "0 committed | 1 commit | 2 abort of nobody",
-		needs:       []need{needAPI(kmsg.WriteTxnMarkers, 0), needAdmin},
+		needs:       []Prerequisite{RequiresAPI(kmsg.WriteTxnMarkers, 0), RequiresAdmin},
 		run:         foreignMarker,
 	},
 	{
@@ -76,7 +76,7 @@ var familyM = []*Scenario{
 		Witness:     "the transaction's marker was in the log before the last attempts",
 		Log:         "0..1 committed | 2 commit | 3 committed | 4 commit; and the same with an abort",
 		Known:       "Tansu 0.6.0 acknowledges an abort after the commit",
-		run: func(t *trial) {
+		run: func(t *T) {
 			for _, commit := range []bool{true, false} {
 				endRetry(t, commit)
 			}

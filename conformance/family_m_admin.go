@@ -11,85 +11,85 @@ import (
 
 // openForAdmin writes 0 committed | 1 commit and leaves n records open after
 // that. The transaction before tells the partition of the coordinator's epoch.
-func openForAdmin(t *trial, p model.Partition, w *producer, n int) (first int64, m adminMarker) {
-	w.write(p, 1)
-	w.commit()
-	first = w.write(p, n)
-	a := t.activeProducer(p, w.id)
-	t.witness(a != nil && a.CurrentTxnStartOffset == first, "DescribeProducers of %s gives %+v for pid %d", p, a, w.id)
+func openForAdmin(t *T, p model.Partition, w *Producer, n int) (first int64, m AdminMarker) {
+	w.Write(p, 1)
+	w.Commit()
+	first = w.Write(p, n)
+	a := t.ActiveProducer(p, w.ID)
+	t.Precondition(a != nil && a.CurrentTxnStartOffset == first, "DescribeProducers of %s gives %+v for pid %d", p, a, w.ID)
 	if a == nil {
-		t.undecided("DescribeProducers of %s does not have the open transaction of pid %d", p, w.id)
+		t.Inconclusivef("DescribeProducers of %s does not have the open transaction of pid %d", p, w.ID)
 	}
-	return first, adminMarker{producerID: w.id, epoch: int16(a.ProducerEpoch), coordinator: max(0, a.CoordinatorEpoch)}
+	return first, AdminMarker{ProducerID: w.ID, Epoch: int16(a.ProducerEpoch), CoordinatorEpoch: max(0, a.CoordinatorEpoch)}
 }
 
 // adminAbort ends a transaction as tools for hanging ones do, and then lets its
 // coordinator end it too.
-func adminAbort(t *trial) {
-	p, w := t.partition(), t.producer()
+func adminAbort(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
 	first, m := openForAdmin(t, p, w, 2)
-	id, before := w.id, t.markers(p, w.id)
-	r := t.tryAbortMarker(p, m)
-	if !t.expect(r.ok(), p, first, "WriteTxnMarkers with the epochs of DescribeProducers: NONE", r.String()) {
-		w.abort()
+	id, before := w.ID, t.CountMarkers(p, w.ID)
+	r := t.TryAbortMarker(p, m)
+	if !t.Expect(r.OK(), p, first, "WriteTxnMarkers with the epochs of DescribeProducers: NONE", r.String()) {
+		w.Abort()
 		return
 	}
-	t.awaitMarker(p, id, before+1)
-	t.expect(t.settle(p), p, first, "the last stable offset at the high watermark after the marker", "it stays below")
-	t.wantEntries(t.shown(p, 0, 0), model.Entry{ProducerID: id, FirstOffset: first})
-	t.wantDelivered(p, 0, 0)
-	t.whileMarkerMayCome(p, id, func() { w.end(false) })
-	last := w.write(p, 1)
-	w.commit()
+	t.WaitMarker(p, id, before+1)
+	t.Expect(t.TryWaitStable(p), p, first, "the last stable offset at the high watermark after the marker", "it stays below")
+	t.WantAbortedTxns(t.FetchVisible(p, 0, 0), model.Entry{ProducerID: id, FirstOffset: first})
+	t.WantDelivered(p, 0, 0)
+	t.WithPossibleMarker(p, id, func() { w.EndTxn(false) })
+	last := w.Write(p, 1)
+	w.Commit()
 	t.wantNothingOpen(p)
-	t.wantRuns(p, id, model.Committed, model.Aborted, model.Committed)
-	t.wantDelivered(p, 0, 0, last)
+	t.WantTxnOutcomes(p, id, model.Committed, model.Aborted, model.Committed)
+	t.WantDelivered(p, 0, 0, last)
 }
 
 // wantNothingOpen asserts that nothing holds a partition back and that no
 // producer is said to.
-func (t *trial) wantNothingOpen(p model.Partition) {
-	t.expect(t.settle(p), p, -1, "the last stable offset at the high watermark with nothing open", "it stays below")
-	if !t.features().has(kmsg.DescribeProducers, 0) {
+func (t *T) wantNothingOpen(p model.Partition) {
+	t.Expect(t.TryWaitStable(p), p, -1, "the last stable offset at the high watermark with nothing open", "it stays below")
+	if !t.Features().Supports(kmsg.DescribeProducers, 0) {
 		return
 	}
-	for _, a := range t.activeProducers(p) {
-		t.expectAs(Should, a.CurrentTxnStartOffset < 0, p, a.CurrentTxnStartOffset, "no transaction in DescribeProducers",
+	for _, a := range t.ActiveProducers(p) {
+		t.ExpectAs(Should, a.CurrentTxnStartOffset < 0, p, a.CurrentTxnStartOffset, "no transaction in DescribeProducers",
 			fmt.Sprintf("one of pid %d from %d on", a.ProducerID, a.CurrentTxnStartOffset))
 	}
 }
 
 // staleMarkers writes markers with an epoch too low, of the producer and then
 // of the coordinator, into an open transaction.
-func staleMarkers(t *trial) {
-	p, w := t.partition(), t.producer()
-	w.init() // an epoch above 0, so that there is one below it
+func staleMarkers(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Init() // an epoch above 0, so that there is one below it
 	first, m := openForAdmin(t, p, w, 1)
-	if m.epoch == 0 {
-		w.abort()
-		t.undecided("no epoch above 0 after the ID was taken over")
+	if m.Epoch == 0 {
+		w.Abort()
+		t.Inconclusivef("no epoch above 0 after the ID was taken over")
 	}
-	high := t.highWatermark(p)
+	high := t.HighWatermark(p)
 	lowEpoch, lowCoordinator := m, m
-	lowEpoch.epoch--
-	lowCoordinator.coordinator--
+	lowEpoch.Epoch--
+	lowCoordinator.CoordinatorEpoch--
 	if t.wantStale(p, "producer epoch below that of the transaction", lowEpoch, kerr.InvalidProducerEpoch) &&
 		t.wantStale(p, "coordinator epoch below the last", lowCoordinator, kerr.TransactionCoordinatorFenced) {
-		a := t.committed(p, 0)
-		t.wantHigh(a, high)
-		t.wantLSO(a, first)
+		a := t.FetchCommitted(p, 0)
+		t.WantHighWatermark(a, high)
+		t.WantLSO(a, first)
 	}
-	t.whileMarkerMayCome(p, w.id, w.abort)
+	t.WithPossibleMarker(p, w.ID, w.Abort)
 	t.wantNothingOpen(p)
-	t.wantDelivered(p, 0, 0)
+	t.WantDelivered(p, 0, 0)
 }
 
 // wantStale asserts that a marker is refused, and reports if it is, for
 // whatever reason.
-func (t *trial) wantStale(p model.Partition, what string, m adminMarker, want *kerr.Error) (refused bool) {
-	r := t.tryAbortMarker(p, m)
-	t.expect(r.code == want.Code, p, -1, "WriteTxnMarkers with a "+what+": "+want.Message, r.String())
-	return !r.ok()
+func (t *T) wantStale(p model.Partition, what string, m AdminMarker, want *kerr.Error) (refused bool) {
+	r := t.TryAbortMarker(p, m)
+	t.Expect(r.Code == want.Code, p, -1, "WriteTxnMarkers with a "+what+": "+want.Message, r.String())
+	return !r.OK()
 }
 
 // nobody is a producer ID far above those that any cluster has given out in
@@ -97,17 +97,17 @@ func (t *trial) wantStale(p model.Partition, what string, m adminMarker, want *k
 const nobody = int64(1) << 60
 
 // foreignMarker writes a marker of a producer ID that nobody has.
-func foreignMarker(t *trial) {
-	p, w := t.partition(), t.producer()
-	w.write(p, 1)
-	w.commit()
-	t.settle(p)
-	var r reply
-	id := nobody + t.rand.Int64N(1<<40)
-	t.whileMarkerMayCome(p, id, func() { r = t.tryAbortMarker(p, adminMarker{producerID: id}) })
-	t.witnessBy(CauseUnavailable, r.exchange != nil, "no answer")
-	t.fact("%s: a marker of an unknown producer ID is answered with %s, and %d are in the log", t.level, r, t.markers(p, id))
+func foreignMarker(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Write(p, 1)
+	w.Commit()
+	t.TryWaitStable(p)
+	var r Response
+	id := nobody + t.Rand.Int64N(1<<40)
+	t.WithPossibleMarker(p, id, func() { r = t.TryAbortMarker(p, AdminMarker{ProducerID: id}) })
+	t.PreconditionCause(CauseUnavailable, r.Exchange != nil, "no answer")
+	t.Notef("%s: a marker of an unknown producer ID is answered with %s, and %d are in the log", t.TxnVersion, r, t.CountMarkers(p, id))
 	t.wantNothingOpen(p)
-	t.wantEntries(t.shown(p, 0, 0))
-	t.wantDelivered(p, 0, 0)
+	t.WantAbortedTxns(t.FetchVisible(p, 0, 0))
+	t.WantDelivered(p, 0, 0)
 }

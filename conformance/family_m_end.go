@@ -12,46 +12,46 @@ import (
 
 // endRetry ends a transaction, says so twice again, and then says the opposite.
 // Nothing but the first may count.
-func endRetry(t *trial, commit bool) {
-	p, w := t.partition(), t.producer()
-	first, id := w.write(p, 2), w.id
-	same, other := w.endRequest(commit), w.endRequest(!commit)
-	before := t.markers(p, id)
-	w.end(commit)
+func endRetry(t *T, commit bool) {
+	p, w := t.NewPartition(), t.NewProducer()
+	first, id := w.Write(p, 2), w.ID
+	same, other := w.EndTxnRequest(commit), w.EndTxnRequest(!commit)
+	before := t.CountMarkers(p, id)
+	w.EndTxn(commit)
 	w.wantRepeated(p, same)
-	t.awaitMarker(p, id, before+1)
+	t.WaitMarker(p, id, before+1)
 	w.wantRepeated(p, same)
-	r := w.answeredEnd(other)
-	t.expectSafe(Must, !r.ok(), p, first, fmt.Sprintf("EndTxn (commit %v) of a transaction that ended otherwise: refused", !commit), r.String())
-	t.expectAs(Should, r.ok() || r.in(fencedEnd), p, first, "INVALID_TXN_STATE or an error of fenced producers", r.String())
-	last := w.write(p, 1)
-	w.commit()
-	t.settle(p)
-	t.wantRuns(p, id, fateOf(commit), model.Committed)
+	r := w.SendEndTxn(other)
+	t.ExpectSafe(Must, !r.OK(), p, first, fmt.Sprintf("EndTxn (commit %v) of a transaction that ended otherwise: refused", !commit), r.String())
+	t.ExpectAs(Should, r.OK() || r.HasError(FencedEndTxnErrors), p, first, "INVALID_TXN_STATE or an error of fenced producers", r.String())
+	last := w.Write(p, 1)
+	w.Commit()
+	t.TryWaitStable(p)
+	t.WantTxnOutcomes(p, id, TxnOutcomeOf(commit), model.Committed)
 	if commit {
-		t.wantDelivered(p, 0, first, first+1, last)
+		t.WantDelivered(p, 0, first, first+1, last)
 	} else {
-		t.wantDelivered(p, 0, last)
+		t.WantDelivered(p, 0, last)
 	}
 }
 
-// sendEnd sends an EndTxn whose answer changes nothing of what the producer
+// TrySendEndTxn sends an EndTxn whose answer changes nothing of what the producer
 // believes.
-func (w *producer) sendEnd(req *kmsg.EndTxnRequest) reply {
-	r := w.t.retried("EndTxn", func() reply {
-		return replyIn(w.t.do(w.coordinator(), w.lane(), req))
+func (w *Producer) TrySendEndTxn(req *kmsg.EndTxnRequest) Response {
+	r := w.T.Retry("EndTxn", func() Response {
+		return ResponseOf(w.T.Do(w.Coordinator(), w.lane(), req))
 	})
-	if r.err == nil && passes(r.code) {
-		w.t.undecidedBy(CauseUnavailable, "EndTxn sent again: %s for too long", r)
+	if r.Err == nil && IsRetriable(r.Code) {
+		w.T.InconclusiveCausef(CauseUnavailable, "EndTxn sent again: %s for too long", r)
 	}
 	return r
 }
 
-// answeredEnd is sendEnd for who needs an answer.
-func (w *producer) answeredEnd(req *kmsg.EndTxnRequest) reply {
-	r := w.t.again("EndTxn", w.sendEnd(req))
-	if r.err != nil {
-		r.unusable(w.t, "EndTxn")
+// SendEndTxn is TrySendEndTxn for who needs an answer.
+func (w *Producer) SendEndTxn(req *kmsg.EndTxnRequest) Response {
+	r := w.T.again("EndTxn", w.TrySendEndTxn(req))
+	if r.Err != nil {
+		r.Stop(w.T, "EndTxn")
 	}
 	return r
 }
@@ -59,14 +59,14 @@ func (w *producer) answeredEnd(req *kmsg.EndTxnRequest) reply {
 // wantRepeated sends an EndTxn that was carried out once more. A client that
 // lost the first answer needs this one; one that is refused instead at least
 // knows that it knows nothing.
-func (w *producer) wantRepeated(p model.Partition, req *kmsg.EndTxnRequest) {
-	r := w.answeredEnd(req)
-	if !w.t.expectAs(Should, r.ok(), p, -1, "EndTxn sent again: NONE", r.String()) || req.Version < 5 {
+func (w *Producer) wantRepeated(p model.Partition, req *kmsg.EndTxnRequest) {
+	r := w.SendEndTxn(req)
+	if !w.T.ExpectAs(Should, r.OK(), p, -1, "EndTxn sent again: NONE", r.String()) || req.Version < 5 {
 		return
 	}
-	resp := r.exchange.Response.(*kmsg.EndTxnResponse)
-	w.t.expectSafe(w.t.safety(), resp.ProducerID == w.id && resp.ProducerEpoch == w.epoch, p, -1,
-		fmt.Sprintf("EndTxn sent again: pid %d/%d, as at first", w.id, w.epoch),
+	resp := r.Exchange.Response.(*kmsg.EndTxnResponse)
+	w.T.ExpectSafe(w.T.SafetyClass(), resp.ProducerID == w.ID && resp.ProducerEpoch == w.Epoch, p, -1,
+		fmt.Sprintf("EndTxn sent again: pid %d/%d, as at first", w.ID, w.Epoch),
 		fmt.Sprintf("pid %d/%d", resp.ProducerID, resp.ProducerEpoch))
 }
 
@@ -75,22 +75,22 @@ const leavings = 3
 
 // commitAndLeave commits from connections that end before the answer, and has
 // another producer of the same ID decide what is left.
-func commitAndLeave(t *trial) {
-	ps, name := t.partitions(4), t.newID()
+func commitAndLeave(t *T) {
+	ps, name := t.NewPartitions(4), t.NewTransactionalID()
 	visible, committed, whole := map[model.Partition][]int64{}, 0, true
 	for n := range leavings {
-		w := t.producerFor(name, defaultTimeout)
+		w := t.NewProducerWithID(name, DefaultTxnTimeout)
 		bases, before := map[model.Partition]int64{}, map[model.Partition]int{}
 		for _, p := range ps {
-			bases[p], before[p] = w.write(p, 1), t.markers(p, w.id)
+			bases[p], before[p] = w.Write(p, 1), t.CountMarkers(p, w.ID)
 		}
-		w.leaveCommitting()
+		w.CommitAndDisconnect()
 		if n == leavings-1 && committed == 0 { // whoever takes over may have been faster so far
-			t.until(t.bound(follow), "a commit whose client left", func() bool { return t.markers(ps[0], w.id) > before[ps[0]] })
+			t.WaitUntil(t.Scale(PropagationTimeout), "a commit whose client left", func() bool { return t.CountMarkers(ps[0], w.ID) > before[ps[0]] })
 		}
-		t.producerFor(name, defaultTimeout)
+		t.NewProducerWithID(name, DefaultTxnTimeout)
 		for _, p := range ps {
-			t.awaitMarker(p, w.id, before[p]+1)
+			t.WaitMarker(p, w.ID, before[p]+1)
 		}
 		fate, same := t.wantSameEnd(ps, bases)
 		whole = whole && same
@@ -101,56 +101,56 @@ func commitAndLeave(t *trial) {
 			}
 		}
 	}
-	t.witness(!whole || committed > 0, "none of %d commits whose clients left was carried out", leavings)
+	t.Precondition(!whole || committed > 0, "none of %d commits whose clients left was carried out", leavings)
 	for _, p := range ps {
-		t.wantSettled(p) // an abort may have come last
-		t.wantDelivered(p, 0, visible[p]...)
+		t.WantEventuallyStable(p) // an abort may have come last
+		t.WantDelivered(p, 0, visible[p]...)
 	}
 }
 
-// leaveCommitting sends the commit on a connection of its own and closes that.
-func (w *producer) leaveCommitting() {
-	t, req := w.t, w.endRequest(true)
-	broker := w.coordinator()
-	t.endingAll(w.name)
-	e := t.sendAndLeave(broker, req)
-	t.witness(!e.Sent.IsZero(), "the commit was not sent")
+// CommitAndDisconnect sends the commit on a connection of its own and closes that.
+func (w *Producer) CommitAndDisconnect() {
+	t, req := w.T, w.EndTxnRequest(true)
+	broker := w.Coordinator()
+	t.MarkTxnEnding(w.TransactionalID)
+	e := t.SendAndDisconnect(broker, req)
+	t.Precondition(!e.Sent.IsZero(), "the commit was not sent")
 }
 
-// sendAndLeave sends a request on a connection of its own, which it closes
+// SendAndDisconnect sends a request on a connection of its own, which it closes
 // without waiting for the answer.
-func (t *trial) sendAndLeave(broker int32, req kmsg.Request) *wire.Exchange {
-	conn, err := t.client.Fresh(t.context(), broker)
+func (t *T) SendAndDisconnect(broker int32, req kmsg.Request) *wire.Exchange {
+	conn, err := t.Client.Fresh(t.Context(), broker)
 	if err != nil {
-		t.undecidedBy(causeOfError(err), "a connection to broker %d: %v", broker, err)
+		t.InconclusiveCausef(CauseOfError(err), "a connection to broker %d: %v", broker, err)
 	}
 	defer conn.Close()
-	e := conn.SendAndLeave(t.context(), req)
-	t.run.made.watch(e)
-	t.recordExchange(e)
+	e := conn.SendAndLeave(t.Context(), req)
+	t.run.Resources.Observe(e)
+	t.RecordExchange(e)
 	if !errors.Is(e.Err, wire.ErrCut) {
-		t.broken(kmsg.NameForKey(req.Key()), e)
+		t.StopRequestFailed(kmsg.NameForKey(req.Key()), e)
 	}
 	return e
 }
 
 // wantSameEnd asserts that what a transaction wrote ended alike everywhere, and
 // returns how.
-func (t *trial) wantSameEnd(ps []model.Partition, bases map[model.Partition]int64) (one model.Fate, same bool) {
+func (t *T) wantSameEnd(ps []model.Partition, bases map[model.Partition]int64) (one model.Fate, same bool) {
 	fates, lost := map[model.Fate]int{}, false
 	for _, p := range ps {
-		l := t.oracle(p)
+		l := t.ReadLog(p)
 		i, ok := l.Find(bases[p])
 		if !ok {
-			t.expectSafe(t.safety(), false, p, bases[p], fmt.Sprintf("the batch that was acknowledged at %d", bases[p]), "none")
+			t.ExpectSafe(t.SafetyClass(), false, p, bases[p], fmt.Sprintf("the batch that was acknowledged at %d", bases[p]), "none")
 			lost = true
 			continue
 		}
 		one = l.Fate(i)
 		fates[one]++
 	}
-	same = t.expectEnd(t.safety(), fates[model.Open] > 0, len(fates) == 1 && fates[model.Open] == 0, ps[0], bases[ps[0]],
+	same = t.ExpectTxnEnd(t.SafetyClass(), fates[model.Open] > 0, len(fates) == 1 && fates[model.Open] == 0, ps[0], bases[ps[0]],
 		"one outcome in all partitions of a transaction", fmt.Sprint(fates))
-	t.fact("%s: a commit whose client left was %s", t.level, one)
+	t.Notef("%s: a commit whose client left was %s", t.TxnVersion, one)
 	return one, same && !lost
 }

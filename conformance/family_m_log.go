@@ -9,18 +9,18 @@ import (
 
 // markerShape looks at one marker of each type. The producer has an epoch above
 // 0, so that a marker can be below it.
-func markerShape(t *trial) {
-	p, w := t.partition(), t.producer()
-	w.init()
-	w.write(p, 1)
-	w.commit()
-	w.write(p, 1)
-	w.abort()
-	l := t.oracle(p)
-	t.witness(len(l.Runs) == 2 && l.Runs[0].Marker >= 0 && l.Runs[1].Marker >= 0, "the log of %s is %s", p, l)
+func markerShape(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Init()
+	w.Write(p, 1)
+	w.Commit()
+	w.Write(p, 1)
+	w.Abort()
+	l := t.ReadLog(p)
+	t.Precondition(len(l.Runs) == 2 && l.Runs[0].Marker >= 0 && l.Runs[1].Marker >= 0, "the log of %s is %s", p, l)
 	for k, want := range []model.Fate{model.Committed, model.Aborted} {
 		if k < len(l.Runs) && l.Runs[k].Marker >= 0 {
-			t.expectAs(Must, l.Runs[k].Fate == want, p, l.Runs[k].Marker, "a marker of the "+want.String()+" transaction", l.Runs[k].Fate.String())
+			t.ExpectAs(Must, l.Runs[k].Fate == want, p, l.Runs[k].Marker, "a marker of the "+want.String()+" transaction", l.Runs[k].Fate.String())
 			t.wantMarkerShape(l, &l.Runs[k])
 		}
 	}
@@ -29,7 +29,7 @@ func markerShape(t *trial) {
 // wantMarkerShape asserts everything that a marker's batch and its record say. A
 // broker that stamps what is appended does so with markers too, a moment after
 // these were made.
-func (t *trial) wantMarkerShape(l *model.Log, run *model.Run) {
+func (t *T) wantMarkerShape(l *model.Log, run *model.Run) {
 	i, _ := l.Find(run.Marker)
 	b := &l.Batches[i]
 	for _, c := range []struct {
@@ -49,30 +49,30 @@ func (t *trial) wantMarkerShape(l *model.Log, run *model.Run) {
 		{Should, b.Marker.ValueVersion == 0, "value version 0", b.Marker.ValueVersion},
 		{Should, b.BaseTimestamp > 0 && (b.AppendTime() || b.BaseTimestamp == b.MaxTimestamp), "one timestamp", fmt.Sprintf("%d to %d", b.BaseTimestamp, b.MaxTimestamp)},
 	} {
-		t.expectAs(c.class, c.ok, l.Partition, b.Base, fmt.Sprintf("%s at %d: %s", b.Kind, b.Base, c.expected), fmt.Sprint(c.observed))
+		t.ExpectAs(c.class, c.ok, l.Partition, b.Base, fmt.Sprintf("%s at %d: %s", b.Kind, b.Base, c.expected), fmt.Sprint(c.observed))
 	}
-	t.factOnce(fmt.Sprintf("%s: a marker's epoch is the data's + %d", t.level, b.Epoch-run.Epoch))
+	t.NoteOnce(fmt.Sprintf("%s: a marker's epoch is the data's + %d", t.TxnVersion, b.Epoch-run.Epoch))
 }
 
 // universalMarkers ends three transactions over the same partitions.
-func universalMarkers(t *trial) {
-	inside, outside := split(t.partitions(12))
-	w, bases := t.producer(), map[model.Partition][]int64{}
-	id := w.id
+func universalMarkers(t *T) {
+	inside, outside := split(t.NewPartitions(12))
+	w, bases := t.NewProducer(), map[model.Partition][]int64{}
+	id := w.ID
 	for _, commit := range []bool{true, false, true} {
 		for _, p := range inside {
-			bases[p] = append(bases[p], w.write(p, 1))
+			bases[p] = append(bases[p], w.Write(p, 1))
 		}
-		w.finish(commit)
+		w.Finish(commit)
 	}
 	for _, p := range inside {
-		t.settle(p)
-		t.wantRuns(p, id, model.Committed, model.Aborted, model.Committed)
-		t.wantDelivered(p, 0, bases[p][0], bases[p][2])
+		t.TryWaitStable(p)
+		t.WantTxnOutcomes(p, id, model.Committed, model.Aborted, model.Committed)
+		t.WantDelivered(p, 0, bases[p][0], bases[p][2])
 	}
 	for _, p := range outside {
-		l := t.oracle(p)
-		t.expect(len(l.Batches) == 0, p, 0, "nothing in a partition that no transaction touched", l.String())
+		l := t.ReadLog(p)
+		t.Expect(len(l.Batches) == 0, p, 0, "nothing in a partition that no transaction touched", l.String())
 	}
 }
 
@@ -89,32 +89,32 @@ func split(ps []model.Partition) (inside, outside []model.Partition) {
 	return inside, outside
 }
 
-func fateOf(commit bool) model.Fate {
+func TxnOutcomeOf(commit bool) model.Fate {
 	if commit {
 		return model.Committed
 	}
 	return model.Aborted
 }
 
-// wantRuns asserts how the transactions of a producer ended in a partition, and
+// WantTxnOutcomes asserts how the transactions of a producer ended in a partition, and
 // that no marker says otherwise. A marker that repeats the one before is legal:
 // coordinators write again what they had no answer to.
-func (t *trial) wantRuns(p model.Partition, id int64, want ...model.Fate) {
-	l := t.oracle(p)
+func (t *T) WantTxnOutcomes(p model.Partition, id int64, want ...model.Fate) {
+	l := t.ReadLog(p)
 	got := []model.Fate{}
 	for _, r := range l.Runs {
 		if r.ProducerID == id {
 			got = append(got, r.Fate)
 		}
 	}
-	t.witness(len(got) == len(want), "the log of %s is %s", p, l)
-	t.expect(fmt.Sprint(got) == fmt.Sprint(want), p, -1, fmt.Sprintf("transactions that ended as %v", want), fmt.Sprint(got))
+	t.Precondition(len(got) == len(want), "the log of %s is %s", p, l)
+	t.Expect(fmt.Sprint(got) == fmt.Sprint(want), p, -1, fmt.Sprintf("transactions that ended as %v", want), fmt.Sprint(got))
 	var last model.Kind
 	for _, i := range l.Markers(id) {
 		b := &l.Batches[i]
 		if l.Run(i) == nil {
-			t.expect(b.Kind == last, p, b.Base, fmt.Sprintf("no other marker after a %s", last), b.Kind.String())
-			t.factOnce("a marker came twice in one partition")
+			t.Expect(b.Kind == last, p, b.Base, fmt.Sprintf("no other marker after a %s", last), b.Kind.String())
+			t.NoteOnce("a marker came twice in one partition")
 		}
 		last = b.Kind
 	}
@@ -122,58 +122,58 @@ func (t *trial) wantRuns(p model.Partition, id int64, want ...model.Fate) {
 
 // markerOffsets writes after markers. A broker whose markers take no offset is
 // none that clients cannot live with.
-func markerOffsets(t *trial) {
-	p, w := t.partition(), t.producer()
+func markerOffsets(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
 	for _, commit := range []bool{true, false} {
-		w.write(p, 2)
-		id, before := w.id, t.markers(p, w.id)
-		w.end(commit)
-		if !t.settle(p) {
-			t.undecided("a transaction that was ended stays open in %s", p)
+		w.Write(p, 2)
+		id, before := w.ID, t.CountMarkers(p, w.ID)
+		w.EndTxn(commit)
+		if !t.TryWaitStable(p) {
+			t.Inconclusivef("a transaction that was ended stays open in %s", p)
 		}
-		if t.markers(p, id) == before {
-			t.witness(true, "")
-			t.expectAs(Should, false, p, -1, "a marker in the log", "a transaction that ended without one")
+		if t.CountMarkers(p, id) == before {
+			t.Precondition(true, "")
+			t.ExpectAs(Should, false, p, -1, "a marker in the log", "a transaction that ended without one")
 			return
 		}
-		t.awaitMarker(p, id, before+1)
+		t.WaitMarker(p, id, before+1)
 		marker := t.lastMarker(p, id)
-		base := w.write(p, 1)
+		base := w.Write(p, 1)
 		t.wantNextTo(p, marker, base)
-		w.commit()
+		w.Commit()
 	}
 }
 
 // lastMarker is the offset of a producer's newest marker.
-func (t *trial) lastMarker(p model.Partition, id int64) int64 {
-	l := t.oracle(p)
+func (t *T) lastMarker(p model.Partition, id int64) int64 {
+	l := t.ReadLog(p)
 	all := l.Markers(id)
-	t.witness(len(all) > 0, "the log of %s is %s", p, l)
+	t.Precondition(len(all) > 0, "the log of %s is %s", p, l)
 	if len(all) == 0 {
-		t.undecided("the marker in %s is gone", p)
+		t.Inconclusivef("the marker in %s is gone", p)
 	}
 	return l.Batches[all[len(all)-1]].Base
 }
 
 // wantNextTo asserts that an acknowledged batch begins right after a marker, or
 // after others that repeat it.
-func (t *trial) wantNextTo(p model.Partition, marker, base int64) {
+func (t *T) wantNextTo(p model.Partition, marker, base int64) {
 	next := marker + 1
 	if base > next {
-		l := t.oracle(p)
+		l := t.ReadLog(p)
 		for i := l.At(next); i < len(l.Batches) && l.Batches[i].Control() && l.Batches[i].Base < base; i++ {
 			next = l.Batches[i].Last + 1
 		}
 	}
-	t.expect(base == next, p, base, fmt.Sprintf("a batch after the marker at %d acknowledged at %d", marker, next), fmt.Sprintf("acknowledged at %d", base))
+	t.Expect(base == next, p, base, fmt.Sprintf("a batch after the marker at %d acknowledged at %d", marker, next), fmt.Sprintf("acknowledged at %d", base))
 }
 
 // markerDelivery records if readers at read_committed are sent the markers.
-func markerDelivery(t *trial) {
-	l := t.interleaved()
+func markerDelivery(t *T) {
+	l := t.WriteInterleavedLog()
 	var got []int64
 	for from := int64(0); from < 6; {
-		a := t.committed(l.p, from)
+		a := t.FetchCommitted(l.Partition, from)
 		for _, b := range a.Batches {
 			if b.Control() {
 				got = append(got, b.Base)
@@ -184,7 +184,7 @@ func markerDelivery(t *trial) {
 		}
 		from = a.End()
 	}
-	if t.expect(slices.Equal(got, []int64{4, 5}), l.p, -1, "the markers at 4 and 5 at read_committed", "those at "+model.Spans(got)) {
-		t.fact("answers at read_committed hold the markers")
+	if t.Expect(slices.Equal(got, []int64{4, 5}), l.Partition, -1, "the markers at 4 and 5 at read_committed", "those at "+model.Spans(got)) {
+		t.Notef("answers at read_committed hold the markers")
 	}
 }

@@ -13,9 +13,9 @@ var familyO = slices.SortedFunc(slices.Values(slices.Concat(familyOPending, fami
 
 // offsetNeeds are what scenarios with offsets in transactions cannot do without:
 // fetched is the version of OffsetFetch.
-func offsetNeeds(fetched int16) []need {
-	return []need{
-		needAPI(kmsg.AddOffsetsToTxn, 0), needAPI(kmsg.TxnOffsetCommit, 0), needAPI(kmsg.OffsetCommit, 2), needAPI(kmsg.OffsetFetch, fetched),
+func offsetNeeds(fetched int16) []Prerequisite {
+	return []Prerequisite{
+		RequiresAPI(kmsg.AddOffsetsToTxn, 0), RequiresAPI(kmsg.TxnOffsetCommit, 0), RequiresAPI(kmsg.OffsetCommit, 2), RequiresAPI(kmsg.OffsetFetch, fetched),
 	}
 }
 
@@ -27,7 +27,7 @@ var familyOPending = []*Scenario{
 		Witness:     "offset 42 was read back before 77 was pending, and the transaction was open until both answers were there",
 		Log:         "group: 42 committed | 77 in an open transaction",
 		Known:       "Krabka 0.4.0, Tansu 0.6.0 and the mock cluster of librdkafka, which do not say that an offset is pending",
-		needs:       offsetNeeds(offsetsLeast), run: pendingInvisible,
+		needs:       offsetNeeds(MinOffsetFetchVersion), run: pendingInvisible,
 	},
 	{
 		ID: "O-03", Name: "first-ever-pending", Class: Should, Profile: Standard, Typical: time.Second,
@@ -36,7 +36,7 @@ var familyOPending = []*Scenario{
 		Witness:     "the offset was accepted, and the transaction was open until the answers were there",
 		Log:         "group: 77 in an open transaction, its first offset | abort",
 		Known:       "kfake, which says that there is no such group; Krabka 0.4.0 and Tansu 0.6.0, which say that there is no offset",
-		needs:       offsetNeeds(stableLeast), run: firstPending,
+		needs:       offsetNeeds(RequireStableVersion), run: firstPending,
 	},
 	{
 		ID: "O-04", Name: "other-partition-stable", Class: Should, Profile: Standard, Typical: time.Second,
@@ -45,7 +45,7 @@ var familyOPending = []*Scenario{
 		Witness:     "in the same answer, the other partition was unstable",
 		Log:         "group: p0 at 42, p1 at 43 | p0 at 77 in an open transaction",
 		Known:       "kfake, where all partitions of the group are unstable",
-		needs:       offsetNeeds(stableLeast), run: otherStable,
+		needs:       offsetNeeds(RequireStableVersion), run: otherStable,
 	},
 	{
 		ID: "O-05", Name: "pending-released-by-timeout", Class: Live, Profile: Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute,
@@ -54,7 +54,7 @@ var familyOPending = []*Scenario{
 		Witness:     "the offset was pending before the timeout was over, and longer than that",
 		Log:         "group: 42 committed | 77 in a transaction that times out",
 		Known:       "Tansu 0.6.0, where a transaction never times out",
-		needs:       offsetNeeds(stableLeast), run: pendingTimesOut,
+		needs:       offsetNeeds(RequireStableVersion), run: pendingTimesOut,
 	},
 	{
 		ID: "O-07", Name: "stale-member", Class: Should, Profile: Standard, Typical: time.Second,
@@ -62,7 +62,7 @@ var familyOPending = []*Scenario{
 		Consequence: "a consumer that lost its partitions commits offsets and results beside the one that has them",
 		Witness:     "the same commit was accepted from the member that is in the group",
 		Log:         "group: a member in generation g | refused: generation g+1, another member, the member after it was replaced",
-		needs:       []need{needAPI(kmsg.AddOffsetsToTxn, 0), needAPI(kmsg.TxnOffsetCommit, 3), needAPI(kmsg.JoinGroup, 5), needAPI(kmsg.SyncGroup, 3)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.AddOffsetsToTxn, 0), RequiresAPI(kmsg.TxnOffsetCommit, 3), RequiresAPI(kmsg.JoinGroup, 5), RequiresAPI(kmsg.SyncGroup, 3)},
 		run:         staleMembers,
 	},
 }
@@ -75,7 +75,7 @@ var familyOEnd = []*Scenario{
 		Witness:     "each transaction was open until its end was sent, and the end was acknowledged",
 		Log:         "group a: 42 committed | 77 in a transaction | commit; group b: the same | abort",
 		Known:       "the mock cluster of librdkafka, which loses offsets of committed transactions",
-		needs:       offsetNeeds(offsetsLeast), run: offsetsByEnd,
+		needs:       offsetNeeds(MinOffsetFetchVersion), run: offsetsByEnd,
 	},
 	{
 		ID: "O-06", Name: "plain-vs-pending-order", Class: Info, Profile: Standard, Typical: time.Second,
@@ -84,7 +84,7 @@ var familyOEnd = []*Scenario{
 		Witness:     "the transaction was open when the other offset was committed, and its commit was acknowledged",
 		Log:         "group: 50 in a transaction | 60 committed outside | commit of the transaction",
 		Known:       "brokers differ in which one stays",
-		needs:       offsetNeeds(stableLeast), run: plainAfterPending,
+		needs:       offsetNeeds(RequireStableVersion), run: plainAfterPending,
 	},
 	{
 		ID: "O-09", Name: "offsets-survive-commit", Class: Must, Profile: Smoke, Typical: time.Second,
@@ -93,6 +93,6 @@ var familyOEnd = []*Scenario{
 		Witness:     "the transaction was open until its end was sent, and the end was acknowledged",
 		Log:         "group: 7 in a transaction, its first offset | commit | 8 in the next one | commit; 7 with a record, and beside another transaction, open or ended",
 		Known:       "the mock cluster of librdkafka loses it always, Tansu 0.6.0 that of the next one, and where another transaction is open in the same partition",
-		needs:       offsetNeeds(offsetsLeast), run: firstOffsets,
+		needs:       offsetNeeds(MinOffsetFetchVersion), run: firstOffsets,
 	},
 }

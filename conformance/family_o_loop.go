@@ -15,7 +15,7 @@ var familyOLoop = []*Scenario{
 		Witness:     "enough transactions were committed, aborted, and left open by a crash",
 		Log:         "three inputs: committed and aborted records | two outputs: each committed record once, for readers during and after it",
 		Known:       "Tansu 0.6.0 and the mock cluster of librdkafka, where workers do input again",
-		needs:       offsetNeeds(stableLeast), run: readProcessWrite,
+		needs:       offsetNeeds(RequireStableVersion), run: readProcessWrite,
 	},
 }
 
@@ -34,8 +34,8 @@ const (
 
 // copying is what the workers of O-08 share.
 type copying struct {
-	t       *trial
-	g       *group
+	t       *T
+	g       *Group
 	out     []outputOf
 	runs    int
 	most    int
@@ -45,16 +45,16 @@ type copying struct {
 	commits, aborts, crashes atomic.Int32
 }
 
-func readProcessWrite(t *trial) {
-	c := &copying{t: t, g: t.group(), runs: copyRuns, most: copyMost}
-	if t.options().Profile.includes(Extended) {
+func readProcessWrite(t *T) {
+	c := &copying{t: t, g: t.NewGroup(), runs: copyRuns, most: copyMost}
+	if t.Options().Profile.Includes(Extended) {
 		c.runs, c.most = copyRunsExtended, copyMostExtended
 	}
-	for _, p := range t.partitions(2) {
+	for _, p := range t.NewPartitions(2) {
 		c.out = append(c.out, outputOf{p: p})
 	}
 	workers := c.workers()
-	c.until = time.Now().Add(t.bound(copyTime))
+	c.until = time.Now().Add(t.Scale(copyTime))
 	c.working.Store(copiers)
 	var all []func()
 	for _, w := range workers {
@@ -67,11 +67,11 @@ func readProcessWrite(t *trial) {
 		o := &c.out[i]
 		all = append(all, func() { o.during = t.follow(o.p, func() bool { return c.working.Load() == 0 }) })
 	}
-	t.together(all...)
+	t.Concurrently(all...)
 	c.witness(workers)
 
 	want := wantedCopies(workers)
-	t.fact("%d records were copied in %d transactions; %d others were aborted, and %d left open by a crash",
+	t.Notef("%d records were copied in %d transactions; %d others were aborted, and %d left open by a crash",
 		len(want), c.commits.Load(), c.aborts.Load(), c.crashes.Load())
 	for i := range c.out {
 		c.out[i].after = t.follow(c.out[i].p, func() bool { return true })
@@ -87,11 +87,11 @@ func readProcessWrite(t *trial) {
 // that: then its transactions had ended as the finding says.
 func (c *copying) witness(workers []*copier) {
 	if slices.ContainsFunc(workers, func(k *copier) bool { return k.astray > 0 }) {
-		c.t.witness(true, "")
+		c.t.Precondition(true, "")
 		return
 	}
 	for what, n := range map[string]int32{"committed": c.commits.Load(), "aborted": c.aborts.Load(), "left open by a crash": c.crashes.Load()} {
-		c.t.witness(n >= copyLeast, "only %d transactions were %s in %v", n, what, c.t.bound(copyTime))
+		c.t.Precondition(n >= copyLeast, "only %d transactions were %s in %v", n, what, c.t.Scale(copyTime))
 	}
 }
 
@@ -100,21 +100,21 @@ func (c *copying) workers() []*copier {
 	workers := make([]*copier, copiers)
 	var all []func()
 	for i := range workers {
-		b := c.t.book()
+		b := c.t.NewExpectedLog()
 		workers[i] = c.copier(i, b)
-		a := b.author()
+		a := b.NewProducer()
 		all = append(all, func() {
 			for n := range c.runs {
-				a.write(c.most)
-				a.write(c.most)
-				a.leave(n%4 != 2)
+				a.Write(c.most)
+				a.Write(c.most)
+				a.FinishNoWait(n%4 != 2)
 			}
-			b.await(a)
+			b.WaitMarkers(a)
 		})
 	}
-	c.t.together(all...)
+	c.t.Concurrently(all...)
 	for _, w := range workers {
-		w.end = slices.Max(w.in.visible(0, w.in.t.highWatermark(w.in.p))) + 1
+		w.end = slices.Max(w.in.Visible(0, w.in.T.HighWatermark(w.in.Partition))) + 1
 	}
 	return workers
 }
@@ -126,7 +126,7 @@ func (c *copying) wantEachOnce(who string, want []string, read func(outputOf) []
 		for _, d := range read(o) {
 			value, place := string(d.Value), fmt.Sprintf("%s@%d", o.p, d.Offset)
 			if first, twice := seen[value]; twice {
-				c.t.expect(false, o.p, d.Offset, who+" gets each record's copy once", fmt.Sprintf("the copy of %s is at %s and at %s", value, first, place))
+				c.t.Expect(false, o.p, d.Offset, who+" gets each record's copy once", fmt.Sprintf("the copy of %s is at %s and at %s", value, first, place))
 				continue
 			}
 			seen[value] = place
@@ -134,11 +134,11 @@ func (c *copying) wantEachOnce(who string, want []string, read func(outputOf) []
 	}
 	for _, value := range want {
 		if _, ok := seen[value]; !ok {
-			c.t.expect(false, c.out[0].p, -1, who+" gets each record's copy", fmt.Sprintf("the copy of %s, which was committed, is missing", value))
+			c.t.Expect(false, c.out[0].p, -1, who+" gets each record's copy", fmt.Sprintf("the copy of %s, which was committed, is missing", value))
 		}
 		delete(seen, value)
 	}
 	for value, place := range seen {
-		c.t.expect(false, c.out[0].p, -1, who+" gets copies that were committed, and no others", fmt.Sprintf("%s has the copy of %s", place, value))
+		c.t.Expect(false, c.out[0].p, -1, who+" gets copies that were committed, and no others", fmt.Sprintf("%s has the copy of %s", place, value))
 	}
 }

@@ -42,29 +42,29 @@ func TestLostOffsetsAreNoticed(t *testing.T) {
 	}
 }
 
-// applyingLate has the offsets of a transaction pending for some time after its
+// DelayedOffsetCommits has the offsets of a transaction pending for some time after its
 // end was acknowledged.
-func applyingLate(by time.Duration) mutant.Damage {
-	return afterEnds(by, func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
+func DelayedOffsetCommits(by time.Duration) mutant.Damage {
+	return EditOffsetsAfterEndTxn(by, func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
 		if stable {
 			p.ErrorCode, p.Offset = kerr.UnstableOffsetCommit.Code, -1
 		}
 	})
 }
 
-// applyingUnseen is applyingLate by a cluster that does not say so: it gives
+// applyingUnseen is DelayedOffsetCommits by a cluster that does not say so: it gives
 // what it had before, in O-09 nothing or the offset of the transaction before.
 func applyingUnseen(by time.Duration) mutant.Damage {
-	return afterEnds(by, func(_ bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
+	return EditOffsetsAfterEndTxn(by, func(_ bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
 		if p.Offset--; p.Offset < firstOffset {
-			p.Offset = noOffset
+			p.Offset = NoOffset
 		}
 	})
 }
 
-// afterEnds changes answers about a group for some time after the end of a
+// EditOffsetsAfterEndTxn changes answers about a group for some time after the end of a
 // transaction with its offsets.
-func afterEnds(by time.Duration, change func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition)) mutant.Damage {
+func EditOffsetsAfterEndTxn(by time.Duration, change func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition)) mutant.Damage {
 	groups, until := map[string]string{}, map[string]time.Time{} // by transactional ID; by group
 	return mutant.Damage{Keys: []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.OffsetFetch}, Response: func(c *mutant.Call) {
 		switch req := c.Request.(type) {
@@ -120,7 +120,7 @@ func oldOffsetFetch() mutant.Damage {
 		resp := c.Response.(*kmsg.ApiVersionsResponse)
 		for i := range resp.ApiKeys {
 			if resp.ApiKeys[i].ApiKey == int16(kmsg.OffsetFetch) {
-				resp.ApiKeys[i].MaxVersion = stableLeast - 1
+				resp.ApiKeys[i].MaxVersion = RequireStableVersion - 1
 			}
 		}
 	}}
@@ -134,8 +134,8 @@ func TestOffsetsThatTakeTheirTimeAreRight(t *testing.T) {
 		damage    mutant.Damage
 		scenarios []string
 	}{
-		{"late, in a loop", applyingLate(20 * time.Millisecond), []string{"O-08"}},
-		{"late", applyingLate(200 * time.Millisecond), []string{"O-02", "O-06", "O-09"}},
+		{"late, in a loop", DelayedOffsetCommits(20 * time.Millisecond), []string{"O-08"}},
+		{"late", DelayedOffsetCommits(200 * time.Millisecond), []string{"O-02", "O-06", "O-09"}},
 		{"late, and not said so", applyingUnseen(200 * time.Millisecond), []string{"O-09"}},
 		{"moving", failingNow(kerr.NotCoordinator), []string{"O-01", "O-02", "O-06", "O-07", "O-09"}},
 		{"busy", failingNow(kerr.CoordinatorLoadInProgress), []string{"O-01", "O-02", "O-09"}},
@@ -164,10 +164,10 @@ func TestOffsetsThatStayPending(t *testing.T) {
 	t.Parallel()
 	patient := *Find("O-09")
 	patient.Limit = 5 * time.Minute // on busy machines, waiting for each of its ends is not all that takes time
-	r, _ := behind(t, applyingLate(1500*time.Millisecond), quickly, &patient)
+	r, _ := behind(t, DelayedOffsetCommits(1500*time.Millisecond), quickly, &patient)
 	require.Equal(t, Warn, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 	require.Contains(t, r.Reason, "flaky")
-	r, _ = behind(t, applyingLate(time.Hour), quickly, &patient)
+	r, _ = behind(t, DelayedOffsetCommits(time.Hour), quickly, &patient)
 	require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 }
 
@@ -179,14 +179,14 @@ func TestGroupsAreRemoved(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := kafkatest.Fake(t, kafkatest.Config{})
-			r := resultOf(t, c, scenario(func(t *trial) {
-				p, g, w := t.partition(), t.group(), t.producer()
-				m := g.joinAs("a", p)
+			r := RunCase(t, c, NewCase(func(t *T) {
+				p, g, w := t.NewPartition(), t.NewGroup(), t.NewProducer()
+				m := g.JoinStatic("a", p)
 				if leave {
-					defer m.leave()
+					defer m.Leave()
 				}
-				w.commitOffset(g, p, 1)
-				t.undecided("it is stopped")
+				w.CommitOffset(g, p, 1)
+				t.Inconclusivef("it is stopped")
 			}))
 			require.Equal(t, "it is stopped", r.Reason)
 			groups, err := c.Admin().ListGroups(t.Context())
@@ -206,22 +206,22 @@ func TestOffsetsInAnswersOfEveryVersion(t *testing.T) {
 		{Topic: "t", Partitions: []kmsg.OffsetFetchResponseGroupTopicPartition{{Offset: 7}, {Partition: 1, Offset: -1, ErrorCode: 88}}},
 	}}}
 	for _, resp := range []*kmsg.OffsetFetchResponse{old, young} {
-		o, ok := offsetsIn(resp).of(p)
+		o, ok := ParseOffsetFetch(resp).Lookup(p)
 		require.True(t, ok)
-		require.True(t, o.is(7))
-		require.False(t, o.unstable())
-		o, ok = offsetsIn(resp).of(q)
+		require.True(t, o.Is(7))
+		require.False(t, o.Unstable())
+		o, ok = ParseOffsetFetch(resp).Lookup(q)
 		require.True(t, ok)
-		require.True(t, o.unstable())
-		require.False(t, o.is(-1), "an error is no offset")
-		_, ok = offsetsIn(resp).of(model.Partition{Topic: "u"})
+		require.True(t, o.Unstable())
+		require.False(t, o.Is(-1), "an error is no offset")
+		_, ok = ParseOffsetFetch(resp).Lookup(model.Partition{Topic: "u"})
 		require.False(t, ok)
 	}
 	young.Groups[0].ErrorCode = kerr.GroupIDNotFound.Code
-	o, ok := offsetsIn(young).of(p)
+	o, ok := ParseOffsetFetch(young).Lookup(p)
 	require.True(t, ok)
 	require.Equal(t, "GROUP_ID_NOT_FOUND, offset -1", o.String())
-	require.True(t, o.is(noOffset), "a group that is not there has no offset")
+	require.True(t, o.Is(NoOffset), "a group that is not there has no offset")
 }
 
 func TestCopiesAreCounted(t *testing.T) {
@@ -244,7 +244,7 @@ func TestCopiesAreCounted(t *testing.T) {
 		{"one too many", copies("a", "b"), copies("c", "d"), []string{"out/1@1 has the copy of d"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			r := playOnFake(t, TV1, func(tr *trial) {
+			r := RunOnce(t, TV1, func(tr *T) {
 				c := &copying{t: tr, out: []outputOf{{p: out[0], after: test.first}, {p: out[1], after: test.second}}}
 				c.wantEachOnce("a reader", []string{"a", "b", "c"}, func(o outputOf) []Delivered { return o.after })
 			})

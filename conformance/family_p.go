@@ -13,7 +13,7 @@ var familyP = []*Scenario{
 		Requirement: "what the cluster can do is known",
 		Consequence: "scenarios are skipped without a reason that anybody can check",
 		Witness:     "every broker answered ApiVersions",
-		levels:      anyLevel,
+		levels:      NewestTV,
 		run:         capabilities,
 	},
 	{
@@ -32,7 +32,7 @@ var familyP = []*Scenario{
 		Witness:     "the answer holds the plain records",
 		Log:         "0..2 plain",
 		Known:       "kfake answers null",
-		levels:      anyLevel,
+		levels:      NewestTV,
 		run:         emptyList,
 	},
 	{
@@ -51,7 +51,7 @@ var familyP = []*Scenario{
 		Witness:     "the log start offset moved to 1, below an open transaction of three records at 2",
 		Log:         "(0 deleted) | 1 plain | 2..4 open",
 		Known:       "Tansu and Krabka answer without an error above the high watermark; Tansu cuts the connection at DeleteRecords",
-		needs:       []need{needAPI(kmsg.DeleteRecords, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DeleteRecords, 0)},
 		run:         boundaryOffsets,
 	},
 	{
@@ -68,7 +68,7 @@ var familyP = []*Scenario{
 		Consequence: "consumers, which use sessions by default, lose committed records, hand out aborted ones, or stop",
 		Witness:     "the broker kept a session while 20 transactions ended",
 		Log:         "0 committed | 1 commit | 2..3 aborted | 4 abort | and so on, 20 times",
-		needs:       []need{needAPI(kmsg.Fetch, 7)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.Fetch, 7)},
 		run:         incrementalSession,
 	},
 	{
@@ -120,7 +120,7 @@ var familyP = []*Scenario{
 		Witness:     "a fetch without a small limit returns data at each offset",
 		Log:         "0..1 plain | 2..3 plain | 4..5 plain",
 		Known:       "Krabka answers nothing, for ever, unless the offset begins an index entry",
-		levels:      anyLevel,
+		levels:      NewestTV,
 		run:         smallLimit,
 	},
 	{
@@ -139,7 +139,7 @@ var familyP = []*Scenario{
 		Witness:     "a fetch that waits 20 ms returns data",
 		Log:         "0..2 plain",
 		Known:       "Tansu answers without the topic",
-		levels:      anyLevel,
+		levels:      NewestTV,
 		run:         zeroWait,
 	},
 	{
@@ -148,7 +148,7 @@ var familyP = []*Scenario{
 		Consequence: "newer clients cannot connect until they are told an older version",
 		Witness:     "a connection was made",
 		Known:       "Tansu cuts the connection at v5, the mock cluster of librdkafka answers v3 in a form that nobody can read",
-		levels:      anyLevel,
+		levels:      NewestTV,
 		run:         versionFallback,
 	},
 }

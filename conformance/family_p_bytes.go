@@ -30,11 +30,11 @@ var codecs = []codecUnderTest{
 
 // compressionMatrix is P-10: each codec as producers use it, and as the topic
 // asks for it.
-func compressionMatrix(t *trial) {
+func compressionMatrix(t *T) {
 	compressed := 0
 	for _, c := range codecs {
-		if c.name == "zstd" && (!t.features().has(kmsg.Produce, 7) || !t.features().has(kmsg.Fetch, 10)) { // KIP-110
-			t.fact("zstd: %s", ReasonAbsent)
+		if c.name == "zstd" && (!t.Features().Supports(kmsg.Produce, 7) || !t.Features().Supports(kmsg.Fetch, 10)) { // KIP-110
+			t.Notef("zstd: %s", ReasonAbsent)
 			continue
 		}
 		for _, fixed := range []bool{false, true} {
@@ -43,52 +43,52 @@ func compressionMatrix(t *trial) {
 				setting, codec = "compression.type="+c.name, kgo.NoCompression()
 			}
 			var p model.Partition
-			if end := t.guarded(func() { p = t.partition(setting) }); end != nil {
+			if end := t.Try(func() { p = t.NewPartition(setting) }); end != nil {
 				t.notTried(end, setting)
 				continue
 			}
 			compressed += t.compressedLog(p, c, codec, fixed)
 		}
 	}
-	t.witness(compressed > 0, "no batch in any log was compressed")
+	t.Precondition(compressed > 0, "no batch in any log was compressed")
 }
 
 // notTried goes on without what the cluster refused; anything else ends the
 // script, a missing right too, which says nothing about the cluster.
-func (t *trial) notTried(end *stopped, what string) {
-	if end.outcome != Skip || end.reason == ReasonNotAuthorized {
-		end.resume()
+func (t *T) notTried(end *Stop, what string) {
+	if end.Outcome != Skip || end.Reason == ReasonNotAuthorized {
+		end.Propagate()
 	}
-	t.fact("%s: %s", what, end.reason)
+	t.Notef("%s: %s", what, end.Reason)
 }
 
 // compressedLog writes 0..1 p1 | 2 p2 | 3 abort p2 | 4 commit p1 and judges
 // how it reads. It returns how many batches are compressed.
-func (t *trial) compressedLog(p model.Partition, c codecUnderTest, codec kgo.CompressionCodec, fixed bool) int {
-	w1, w2 := t.producer(), t.producer()
+func (t *T) compressedLog(p model.Partition, c codecUnderTest, codec kgo.CompressionCodec, fixed bool) int {
+	w1, w2 := t.NewProducer(), t.NewProducer()
 	var sent []sentBatch
-	for i, w := range []*producer{w1, w2} {
-		w.codec, w.padding = codec, 300
+	for i, w := range []*Producer{w1, w2} {
+		w.Codec, w.Padding = codec, 300
 		b, r := w.trySent(p, 2-i)
-		if r.in([]*kerr.Error{kerr.UnsupportedCompressionType}) {
-			t.fact("%s: %s", c.name, r)
-			w1.tryEnd(false)
+		if r.HasError([]*kerr.Error{kerr.UnsupportedCompressionType}) {
+			t.Notef("%s: %s", c.name, r)
+			w1.TryEndTxn(false)
 			return 0
 		}
-		if !r.ok() {
-			r.unusable(t, "Produce to "+p.String())
+		if !r.OK() {
+			r.Stop(t, "Produce to "+p.String())
 		}
 		sent = append(sent, b)
 	}
-	w2.abort()
-	w1.commit()
-	t.settle(p)
+	w2.Abort()
+	w1.Commit()
+	t.TryWaitStable(p)
 	return t.judgeCompressed(p, c, fixed, sent)
 }
 
-func (t *trial) judgeCompressed(p model.Partition, c codecUnderTest, fixed bool, sent []sentBatch) (compressed int) {
-	l := t.oracle(p)
-	at := placesOf(batchesOf(t.answers(p, 0, l.End, fetchSpec{isolation: model.ReadUncommitted})), sent)
+func (t *T) judgeCompressed(p model.Partition, c codecUnderTest, fixed bool, sent []sentBatch) (compressed int) {
+	l := t.ReadLog(p)
+	at := placesOf(BatchesOf(t.FetchRange(p, 0, l.End, FetchSpec{Isolation: model.ReadUncommitted})), sent)
 	for _, s := range sent {
 		t.wantAsSent(p, s, c.name, at)
 		if b := at[s.base].batch; b != nil {
@@ -100,23 +100,23 @@ func (t *trial) judgeCompressed(p model.Partition, c codecUnderTest, fixed bool,
 	}
 	want, err := l.Visible(0, l.LSO())
 	if err != nil {
-		t.expect(false, p, -1, c.name+": records that can be read", err.Error())
+		t.Expect(false, p, -1, c.name+": records that can be read", err.Error())
 		return compressed
 	}
-	answers := t.answers(p, 0, l.LSO(), fetchSpec{isolation: model.ReadCommitted})
-	t.wantOffsets(p, c.name+": delivered", t.deliveredIn(answers), want)
+	answers := t.FetchRange(p, 0, l.LSO(), FetchSpec{Isolation: model.ReadCommitted})
+	t.WantOffsets(p, c.name+": delivered", t.deliveredIn(answers), want)
 	return compressed
 }
 
 // wantCodec looks at which codec a batch has. What clients read does not depend
 // on it: brokers may compress anew, and some do not know the setting.
-func (t *trial) wantCodec(p model.Partition, b *model.Batch, want codecUnderTest, fixed bool) {
+func (t *T) wantCodec(p model.Partition, b *model.Batch, want codecUnderTest, fixed bool) {
 	switch {
 	case b.Codec() == want.bits:
 	case fixed:
-		t.factOnce("the codec that compression.type names is not applied")
+		t.NoteOnce("the codec that compression.type names is not applied")
 	default:
-		t.expectAs(Should, false, p, b.Base, fmt.Sprintf("codec %d, %s, as it was sent", want.bits, want.name), fmt.Sprintf("codec %d", b.Codec()))
+		t.ExpectAs(Should, false, p, b.Base, fmt.Sprintf("codec %d, %s, as it was sent", want.bits, want.name), fmt.Sprintf("codec %d", b.Codec()))
 	}
 }
 
@@ -128,13 +128,13 @@ type sentBatch struct {
 
 // trySent is tryWrite for scripts that look at the bytes afterwards; it makes
 // the partition part of the transaction first where that is to be done.
-func (w *producer) trySent(p model.Partition, n int) (sentBatch, reply) {
-	if w.transactional() && w.level < TV2 && !w.part[p] {
-		w.add(p)
+func (w *Producer) trySent(p model.Partition, n int) (sentBatch, Response) {
+	if w.Transactional() && w.TxnVersion < TV2 && !w.Added[p] {
+		w.AddPartitions(p)
 	}
-	b := w.batch(p, w.newValues(n))
-	r := w.trySend(p, b)
-	return sentBatch{b, r.base}, r
+	b := w.NextBatch(p, w.NewValues(n))
+	r := w.TrySend(p, b)
+	return sentBatch{b, r.BaseOffset}, r
 }
 
 func (s sentBatch) String() string {
@@ -151,7 +151,7 @@ func (s sentBatch) changed(at map[int64]placed) string {
 		case r.err != nil:
 			return fmt.Sprintf("records at offset %d that cannot be read: %v", offset, r.err)
 		case r.batch.ProducerID != s.ProducerID || r.batch.Epoch != s.Epoch || r.batch.Transactional() != s.Transactional || r.batch.Control():
-			return batchLine(r.batch)
+			return FormatBatch(r.batch)
 		case !bytes.Equal(r.value, value):
 			return fmt.Sprintf("the value %q at offset %d instead of %q", shortened(r.value), offset, shortened(value))
 		}
@@ -201,7 +201,7 @@ func noteUnreadable(at map[int64]placed, b *model.Batch, sent []sentBatch, err e
 
 // wantAsSent asserts that what was sent lies, unchanged, where it was
 // acknowledged.
-func (t *trial) wantAsSent(p model.Partition, s sentBatch, what string, at map[int64]placed) {
+func (t *T) wantAsSent(p model.Partition, s sentBatch, what string, at map[int64]placed) {
 	observed := s.changed(at)
 	if observed == "" {
 		return
@@ -211,7 +211,7 @@ func (t *trial) wantAsSent(p model.Partition, s sentBatch, what string, at map[i
 			observed += fmt.Sprintf("; its first record lies at %d", offset)
 		}
 	}
-	t.expect(false, p, s.base, fmt.Sprintf("%s: %s from the acknowledged offset %d on", what, s, s.base), observed)
+	t.Expect(false, p, s.base, fmt.Sprintf("%s: %s from the acknowledged offset %d on", what, s, s.base), observed)
 }
 
 // batchAt is the batch with a base offset, nil for none.
@@ -231,15 +231,15 @@ const (
 )
 
 // acknowledgedOffsets is P-11.
-func acknowledgedOffsets(t *trial) {
-	p := t.partition()
+func acknowledgedOffsets(t *T) {
+	p := t.NewPartition()
 	sent, ok := t.writeAcknowledged(p)
-	t.witness(len(sent) == acknowledged || !ok, "%d batches were acknowledged", len(sent))
+	t.Precondition(len(sent) == acknowledged || !ok, "%d batches were acknowledged", len(sent))
 	if !ok {
 		return
 	}
-	t.settle(p)
-	at := placesOf(batchesOf(t.answers(p, 0, t.highWatermark(p), fetchSpec{isolation: model.ReadUncommitted})), sent)
+	t.TryWaitStable(p)
+	at := placesOf(BatchesOf(t.FetchRange(p, 0, t.HighWatermark(p), FetchSpec{Isolation: model.ReadUncommitted})), sent)
 	for _, s := range sent {
 		t.wantAsSent(p, s, "acknowledged", at)
 	}
@@ -247,27 +247,27 @@ func acknowledgedOffsets(t *trial) {
 
 // writeAcknowledged writes batches of several producers, one after the other,
 // so that what is acknowledged has to ascend.
-func (t *trial) writeAcknowledged(p model.Partition) (sent []sentBatch, ok bool) {
-	ws := []*producer{t.producer(), t.producer(), t.producer()}
+func (t *T) writeAcknowledged(p model.Partition) (sent []sentBatch, ok bool) {
+	ws := []*Producer{t.NewProducer(), t.NewProducer(), t.NewProducer()}
 	next := int64(0)
 	for k := range acknowledged {
-		w := ws[t.rand.IntN(len(ws))]
-		b, r := w.trySent(p, 1+t.rand.IntN(3))
-		if !r.ok() {
-			r.unusable(t, "Produce to "+p.String())
+		w := ws[t.Rand.IntN(len(ws))]
+		b, r := w.trySent(p, 1+t.Rand.IntN(3))
+		if !r.OK() {
+			r.Stop(t, "Produce to "+p.String())
 		}
 		sent = append(sent, b)
-		if !t.expect(b.base >= next, p, b.base, fmt.Sprintf("an acknowledged offset of at least %d", next), fmt.Sprint(b.base)) {
+		if !t.Expect(b.base >= next, p, b.base, fmt.Sprintf("an acknowledged offset of at least %d", next), fmt.Sprint(b.base)) {
 			return sent, false
 		}
 		next = b.base + int64(len(b.Values))
 		if (k+1)%perEnd == 0 {
-			w.finish(t.rand.IntN(2) == 0)
+			w.Finish(t.Rand.IntN(2) == 0)
 		}
 	}
 	for _, w := range ws {
-		if len(w.partitionsInside()) > 0 {
-			w.finish(true)
+		if len(w.TxnPartitions()) > 0 {
+			w.Finish(true)
 		}
 	}
 	return sent, true

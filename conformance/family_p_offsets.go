@@ -12,123 +12,123 @@ import (
 // Scripts of family P about what an answer holds at an offset.
 
 // uncommittedHasNoList is P-02.
-func uncommittedHasNoList(t *trial) {
-	l := t.interleaved()
-	answers := t.answers(l.p, 0, 6, fetchSpec{isolation: model.ReadUncommitted})
-	t.wantBatches(t.oracle(l.p), 6, model.ReadUncommitted, "read", batchesOf(answers))
+func uncommittedHasNoList(t *T) {
+	l := t.WriteInterleavedLog()
+	answers := t.FetchRange(l.Partition, 0, 6, FetchSpec{Isolation: model.ReadUncommitted})
+	t.WantBatches(t.ReadLog(l.Partition), 6, model.ReadUncommitted, "read", BatchesOf(answers))
 	for _, a := range answers {
-		t.wantHigh(a, 6)
-		t.expect(len(a.List) == 0, l.p, a.FetchOffset, a.about()+": no list", "aborted "+model.ListString(a.List))
+		t.WantHighWatermark(a, 6)
+		t.Expect(len(a.List) == 0, l.Partition, a.FetchOffset, a.DescribeRequest()+": no list", "aborted "+model.ListString(a.List))
 		if !a.ListNull && len(a.List) == 0 {
-			t.factOnce("the list at read_uncommitted is empty, not null")
+			t.NoteOnce("the list at read_uncommitted is empty, not null")
 		}
 	}
 }
 
 // emptyList is P-03.
-func emptyList(t *trial) {
-	p := t.partition()
-	t.plain(p, 3)
-	t.settle(p)
-	a, _ := t.filled(p, 0, fetchSpec{isolation: model.ReadCommitted})
-	t.witness(a.End() == 3, "the answer ends at %d", a.End())
-	t.expectAs(Must, len(a.List) == 0, p, 0, a.about()+": no entries", "aborted "+model.ListString(a.List))
-	t.expect(!a.ListNull, p, 0, a.about()+": an empty list", "null")
+func emptyList(t *T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 3)
+	t.TryWaitStable(p)
+	a, _ := t.FetchNonEmpty(p, 0, FetchSpec{Isolation: model.ReadCommitted})
+	t.Precondition(a.End() == 3, "the answer ends at %d", a.End())
+	t.ExpectAs(Must, len(a.List) == 0, p, 0, a.DescribeRequest()+": no entries", "aborted "+model.ListString(a.List))
+	t.Expect(!a.ListNull, p, 0, a.DescribeRequest()+": an empty list", "null")
 }
 
 // midBatchOffset is P-04.
-func midBatchOffset(t *trial) {
-	p, w := t.partition(), t.producer()
+func midBatchOffset(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
 	for range 2 {
-		w.write(p, 10)
-		w.commit()
+		w.Write(p, 10)
+		w.Commit()
 	}
-	t.settle(p)
-	l := t.oracle(p)
+	t.TryWaitStable(p)
+	l := t.ReadLog(p)
 	ok := l.End == 22 && len(l.Batches) == 4 && l.Batches[0].Last == 9
-	t.witness(ok, "the log of %s is %s", p, l)
+	t.Precondition(ok, "the log of %s is %s", p, l)
 	if !ok {
-		t.undecided("the log of %s is not as it was written: %s", p, l)
+		t.Inconclusivef("the log of %s is not as it was written: %s", p, l)
 	}
 	for _, isolation := range []int8{model.ReadCommitted, model.ReadUncommitted} {
 		for from := range int64(10) {
-			spec := fetchSpec{isolation: isolation}
-			answers := t.answersInside(p, 0, from, 22, spec)
+			spec := FetchSpec{Isolation: isolation}
+			answers := t.FetchRangeMidBatch(p, 0, from, 22, spec)
 			a := answers[0]
 			first := &a.Batches[0]
-			expected := fmt.Sprintf("%s: begins with the batch that holds it", a.about())
-			t.expect(first.Base <= from && from <= first.Last, p, from, expected, batchLine(first))
+			expected := fmt.Sprintf("%s: begins with the batch that holds it", a.DescribeRequest())
+			t.Expect(first.Base <= from && from <= first.Last, p, from, expected, FormatBatch(first))
 			whole := &l.Batches[l.At(from)]
-			t.expectAs(Should, sameBatch(first, whole), p, from, a.about()+": begins with "+batchLine(whole), batchLine(first))
-			want := append(spanOf(from, 10), spanOf(11, 21)...)
-			t.wantOffsets(p, fmt.Sprintf("delivered at isolation level %d from %d on", isolation, from), t.deliveredIn(answers), want)
+			t.ExpectAs(Should, SameBatch(first, whole), p, from, a.DescribeRequest()+": begins with "+FormatBatch(whole), FormatBatch(first))
+			want := append(OffsetRange(from, 10), OffsetRange(11, 21)...)
+			t.WantOffsets(p, fmt.Sprintf("delivered at isolation level %d from %d on", isolation, from), t.deliveredIn(answers), want)
 		}
 	}
 }
 
 // boundaryOffsets is P-05.
-func boundaryOffsets(t *trial) {
-	p := t.partition()
-	t.plain(p, 1)
-	t.plain(p, 1)
-	w := t.producer()
-	w.write(p, 3)
-	ok := t.wantNoData(t.uncommitted(p, 5))
+func boundaryOffsets(t *T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 1)
+	t.WriteNonTransactional(p, 1)
+	w := t.NewProducer()
+	w.Write(p, 3)
+	ok := t.wantNoData(t.FetchUncommitted(p, 5))
 	for offset := int64(2); offset <= 5; offset++ {
-		ok = t.wantNoData(t.committed(p, offset)) && ok
+		ok = t.wantNoData(t.FetchCommitted(p, offset)) && ok
 	}
 	if !ok {
-		t.witness(true, "") // the transaction is open; what follows would only take long
+		t.Precondition(true, "") // the transaction is open; what follows would only take long
 		return
 	}
-	t.wantOutside(t.committed(p, 6))
-	t.wantOutside(t.uncommitted(p, 6))
-	t.deleteRecords(p, 1)
-	start := t.list(p, model.ReadUncommitted, earliest)
-	t.witness(start == 1, "the earliest offset of %s is %d", p, start)
+	t.wantOutside(t.FetchCommitted(p, 6))
+	t.wantOutside(t.FetchUncommitted(p, 6))
+	t.DeleteRecords(p, 1)
+	start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)
+	t.Precondition(start == 1, "the earliest offset of %s is %d", p, start)
 	if start != 1 {
 		return
 	}
-	t.wantOutside(t.committed(p, 0))
-	t.wantOutside(t.uncommitted(p, 0))
-	for _, a := range t.answers(p, 1, 2, fetchSpec{isolation: model.ReadCommitted}) {
-		t.wantEnd(a, 2)
+	t.wantOutside(t.FetchCommitted(p, 0))
+	t.wantOutside(t.FetchUncommitted(p, 0))
+	for _, a := range t.FetchRange(p, 1, 2, FetchSpec{Isolation: model.ReadCommitted}) {
+		t.WantBatchesUpTo(a, 2)
 	}
-	w.commit()
+	w.Commit()
 }
 
 // wantNoData asserts an answer without an error and without data.
-func (t *trial) wantNoData(a answer) bool {
-	return t.wantNoError(a) && t.expect(len(a.Batches) == 0, a.Partition, a.FetchOffset, a.about()+": no data", fmt.Sprintf("data up to %d", a.End()))
+func (t *T) wantNoData(a FetchResult) bool {
+	return t.WantNoError(a) && t.Expect(len(a.Batches) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": no data", fmt.Sprintf("data up to %d", a.End()))
 }
 
 // wantOutside asserts that an answer says that its offset is not in the log.
-func (t *trial) wantOutside(a answer) {
-	class := t.scenario.Class
+func (t *T) wantOutside(a FetchResult) {
+	class := t.Case.Class
 	if a.ErrorCode != 0 {
 		class = Should // refused, if for another reason
 	}
-	t.expectAs(class, a.ErrorCode == kerr.OffsetOutOfRange.Code, a.Partition, a.FetchOffset,
-		a.about()+": "+kerr.OffsetOutOfRange.Message, codeName(a.ErrorCode))
+	t.ExpectAs(class, a.ErrorCode == kerr.OffsetOutOfRange.Code, a.Partition, a.FetchOffset,
+		a.DescribeRequest()+": "+kerr.OffsetOutOfRange.Message, ErrorName(a.ErrorCode))
 }
 
 // uncommittedShowsAll is P-12. It must not wait for a marker: where
 // read_uncommitted hides things, none would come.
-func uncommittedShowsAll(t *trial) {
-	p, w := t.partition(), t.producer()
-	t.plain(p, 1)
-	w.write(p, 2)
-	id := w.id
-	w.end(false)
-	over := t.settle(p)
-	high := t.highWatermark(p)
-	t.witness(over && high > 3, "the last stable offset of %s followed: %v, and the high watermark is %d", p, over, high)
+func uncommittedShowsAll(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	t.WriteNonTransactional(p, 1)
+	w.Write(p, 2)
+	id := w.ID
+	w.EndTxn(false)
+	over := t.TryWaitStable(p)
+	high := t.HighWatermark(p)
+	t.Precondition(over && high > 3, "the last stable offset of %s followed: %v, and the high watermark is %d", p, over, high)
 	if !over || high < 3 {
 		return
 	}
 	records, markers := 0, 0
 	for from := int64(0); from < high; {
-		a := t.uncommitted(p, from)
+		a := t.FetchUncommitted(p, from)
 		for i := range a.Batches {
 			switch b := &a.Batches[i]; {
 			case b.ProducerID == id && b.Control():
@@ -142,80 +142,80 @@ func uncommittedShowsAll(t *trial) {
 		}
 		from = a.End()
 	}
-	t.expect(records == 2, p, 1, "2 aborted records at read_uncommitted", fmt.Sprintf("%d: what aborted cannot be seen in the log", records))
-	t.expect(markers == 1, p, 3, "a marker at read_uncommitted", fmt.Sprintf("%d: how transactions ended cannot be seen in the log", markers))
+	t.Expect(records == 2, p, 1, "2 aborted records at read_uncommitted", fmt.Sprintf("%d: what aborted cannot be seen in the log", records))
+	t.Expect(markers == 1, p, 3, "a marker at read_uncommitted", fmt.Sprintf("%d: how transactions ended cannot be seen in the log", markers))
 }
 
 // smallLimit is P-13.
-func smallLimit(t *trial) {
-	p := t.partition()
+func smallLimit(t *T) {
+	p := t.NewPartition()
 	for range 3 {
-		t.plain(p, 2)
+		t.WriteNonTransactional(p, 2)
 	}
-	t.settle(p)
+	t.TryWaitStable(p)
 	for _, isolation := range []int8{model.ReadCommitted, model.ReadUncommitted} {
 		for offset := range int64(6) {
-			wide, _ := t.filled(p, offset, fetchSpec{isolation: isolation})
-			t.witness(len(wide.Batches) > 0, "nothing at offset %d of %s", offset, p)
-			a, ok := t.filled(p, offset, fetchSpec{isolation: isolation, partitionMaxBytes: 1})
-			expected := a.about() + " with a limit of one byte: begins with the batch that holds the offset, whole"
-			if !t.expect(ok, p, offset, expected, a.nothing()) {
+			wide, _ := t.FetchNonEmpty(p, offset, FetchSpec{Isolation: isolation})
+			t.Precondition(len(wide.Batches) > 0, "nothing at offset %d of %s", offset, p)
+			a, ok := t.FetchNonEmpty(p, offset, FetchSpec{Isolation: isolation, PartitionMaxBytes: 1})
+			expected := a.DescribeRequest() + " with a limit of one byte: begins with the batch that holds the offset, whole"
+			if !t.Expect(ok, p, offset, expected, a.DescribeEmpty()) {
 				return
 			}
 			first := &a.Batches[0]
-			t.expect(first.Base <= offset && offset <= first.Last, p, offset, expected, batchLine(first))
+			t.Expect(first.Base <= offset && offset <= first.Last, p, offset, expected, FormatBatch(first))
 		}
 	}
 }
 
 // controlBatchCRC is P-14.
-func controlBatchCRC(t *trial) {
-	p, w := t.partition(), t.producer()
-	w.write(p, 1)
-	w.commit()
-	w.write(p, 1)
-	w.abort()
-	t.settle(p)
+func controlBatchCRC(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Write(p, 1)
+	w.Commit()
+	w.Write(p, 1)
+	w.Abort()
+	t.TryWaitStable(p)
 	seen := map[model.Kind]bool{}
 	for _, isolation := range []int8{model.ReadUncommitted, model.ReadCommitted} {
-		for _, b := range batchesOf(t.answers(p, 0, 4, fetchSpec{isolation: isolation})) {
+		for _, b := range BatchesOf(t.FetchRange(p, 0, 4, FetchSpec{Isolation: isolation})) {
 			if !b.Control() {
 				continue
 			}
 			seen[b.Kind] = true
-			t.expect(b.CRCValid, p, b.Base, "a valid CRC", fmt.Sprintf("that of the %s at %d is wrong, at isolation level %d", b.Kind, b.Base, isolation))
+			t.Expect(b.CRCValid, p, b.Base, "a valid CRC", fmt.Sprintf("that of the %s at %d is wrong, at isolation level %d", b.Kind, b.Base, isolation))
 		}
 	}
-	t.witness(seen[model.CommitMarker] && seen[model.AbortMarker], "the log of %s is %s", p, t.oracle(p))
+	t.Precondition(seen[model.CommitMarker] && seen[model.AbortMarker], "the log of %s is %s", p, t.ReadLog(p))
 }
 
 // zeroWaits is how often P-15 asks without waiting.
 const zeroWaits = 5
 
 // zeroWait is P-15.
-func zeroWait(t *trial) {
-	p := t.partition()
-	t.plain(p, 3)
-	t.settle(p)
-	a, _ := t.filled(p, 0, fetchSpec{isolation: model.ReadCommitted})
-	t.witness(a.End() == 3, "the answer ends at %d", a.End())
+func zeroWait(t *T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 3)
+	t.TryWaitStable(p)
+	a, _ := t.FetchNonEmpty(p, 0, FetchSpec{Isolation: model.ReadCommitted})
+	t.Precondition(a.End() == 3, "the answer ends at %d", a.End())
 	observed := ""
 	for tries := 0; tries < zeroWaits; {
-		req := t.fetchRequest(p, 0, fetchSpec{isolation: model.ReadCommitted, zeroWait: true})
-		resp := t.unthrottled(t.leader(p), "fetch", req).Response.(*kmsg.FetchResponse)
-		switch rp := partitionIn(resp, p.Index); {
-		case rp != nil && passes(rp.ErrorCode):
-			t.refresh(p)
-			t.appears(p, 3)
+		req := t.FetchRequest(p, 0, FetchSpec{Isolation: model.ReadCommitted, ZeroWait: true})
+		resp := t.DoUnthrottled(t.Leader(p), "fetch", req).Response.(*kmsg.FetchResponse)
+		switch rp := FindPartition(resp, p.Index); {
+		case rp != nil && IsRetriable(rp.ErrorCode):
+			t.RefreshLeader(p)
+			t.WaitHighWatermark(p, 3)
 			continue
 		case rp == nil:
 			observed = "an answer without the topic"
 		case len(rp.RecordBatches) > 0:
 			return
 		default:
-			observed = "no data, " + codeName(rp.ErrorCode)
+			observed = "no data, " + ErrorName(rp.ErrorCode)
 		}
 		tries++
 	}
-	t.expect(false, p, 0, "fetch with a MaxWait of 0: the records", observed)
+	t.Expect(false, p, 0, "fetch with a MaxWait of 0: the records", observed)
 }

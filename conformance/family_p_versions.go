@@ -21,12 +21,12 @@ var toldKeys = []kmsg.Key{
 }
 
 // capabilities is P-01.
-func capabilities(t *trial) {
-	f := t.features()
-	t.witness(len(f.brokers) > 0, "no broker")
-	t.fact("%d brokers, transactions up to %s (transaction.version %d)", len(f.brokers), newestLevel(f), f.versions.TransactionVersion())
+func capabilities(t *T) {
+	f := t.Features()
+	t.Precondition(len(f.Brokers) > 0, "no broker")
+	t.Notef("%d brokers, transactions up to %s (transaction.version %d)", len(f.Brokers), NewestTxnVersion(f), f.Versions.TransactionVersion())
 	for _, key := range toldKeys {
-		t.fact("%s: %s", key.Name(), f.versions.Describe(int16(key)))
+		t.Notef("%s: %s", key.Name(), f.Versions.Describe(int16(key)))
 	}
 	t.limits()
 }
@@ -38,30 +38,30 @@ var toldLimits = []string{
 }
 
 // limits records the settings of one broker, where it tells them.
-func (t *trial) limits() {
-	if len(t.features().brokers) == 0 || !t.features().has(kmsg.DescribeConfigs, 0) {
-		t.fact("the brokers do not tell their settings: no DescribeConfigs")
+func (t *T) limits() {
+	if len(t.Features().Brokers) == 0 || !t.Features().Supports(kmsg.DescribeConfigs, 0) {
+		t.Notef("the brokers do not tell their settings: no DescribeConfigs")
 		return
 	}
-	broker := t.features().brokers[0]
-	t.controller() // learns the addresses
+	broker := t.Features().Brokers[0]
+	t.Controller() // learns the addresses
 	req := kmsg.NewPtrDescribeConfigsRequest()
-	req.Version = t.version(kmsg.DescribeConfigs, anyVersion)
+	req.Version = t.APIVersion(kmsg.DescribeConfigs, AnyVersion)
 	resource := kmsg.NewDescribeConfigsRequestResource()
 	resource.ResourceType, resource.ResourceName = kmsg.ConfigResourceTypeBroker, fmt.Sprint(broker)
 	req.Resources = append(req.Resources, resource)
-	e := t.do(broker, "admin", req)
+	e := t.Do(broker, "admin", req)
 	if e.Err != nil {
-		t.fact("the brokers do not tell their settings: %v", e.Err)
+		t.Notef("the brokers do not tell their settings: %v", e.Err)
 		return
 	}
 	for _, r := range e.Response.(*kmsg.DescribeConfigsResponse).Resources {
 		if r.ErrorCode != 0 {
-			t.fact("the brokers do not tell their settings: %s", codeName(r.ErrorCode))
+			t.Notef("the brokers do not tell their settings: %s", ErrorName(r.ErrorCode))
 		}
 		for _, c := range r.Configs {
 			if slices.Contains(toldLimits, c.Name) && c.Value != nil {
-				t.fact("%s=%s", c.Name, *c.Value)
+				t.Notef("%s=%s", c.Name, *c.Value)
 			}
 		}
 	}
@@ -71,52 +71,52 @@ func (t *trial) limits() {
 const newestAsked = 4
 
 // versionFallback is P-16.
-func versionFallback(t *trial) {
-	conn, err := t.client.Conn(t.context(), wire.Bootstrap, "metadata")
+func versionFallback(t *T) {
+	conn, err := t.Client.Conn(t.Context(), wire.Bootstrap, "metadata")
 	if err != nil {
-		t.undecidedBy(causeOfError(err), "connecting: %v", err)
+		t.InconclusiveCausef(CauseOfError(err), "connecting: %v", err)
 	}
-	t.witness(true, "")
-	asked := min(conn.Versions().Asked, t.features().versions.Asked)
-	t.fact("ApiVersions v%d is answered", asked)
+	t.Precondition(true, "")
+	asked := min(conn.Versions().Asked, t.Features().Versions.Asked)
+	t.Notef("ApiVersions v%d is answered", asked)
 	if asked < newestAsked {
-		t.fact("above v%d it is not, up to v%d: the connection is cut, or nobody can read the answer", asked, newestAsked)
+		t.Notef("above v%d it is not, up to v%d: the connection is cut, or nobody can read the answer", asked, newestAsked)
 	}
 }
 
 // versionSweep is P-06.
-func versionSweep(t *trial) {
-	l := t.interleaved()
-	w := t.producer()
-	w.write(l.p, 1)
-	if !t.settleTo(l.p, 6) {
-		t.undecided("the last stable offset of %s is not at the open transaction", l.p)
+func versionSweep(t *T) {
+	l := t.WriteInterleavedLog()
+	w := t.NewProducer()
+	w.Write(l.Partition, 1)
+	if !t.TryWaitLSO(l.Partition, 6) {
+		t.Inconclusivef("the last stable offset of %s is not at the open transaction", l.Partition)
 	}
-	log := t.oracle(l.p)
-	for version := range t.sharedVersions(kmsg.Fetch, 4, t.fetchLimit(l.p)) {
+	log := t.ReadLog(l.Partition)
+	for version := range t.sharedVersions(kmsg.Fetch, 4, t.MaxFetchVersion(l.Partition)) {
 		t.sweepFetch(l, log, version)
 	}
-	for version := range t.sharedVersions(kmsg.ListOffsets, 2, anyVersion) {
-		t.sweepList(l.p, version)
+	for version := range t.sharedVersions(kmsg.ListOffsets, 2, AnyVersion) {
+		t.sweepList(l.Partition, version)
 	}
-	w.commit()
+	w.Commit()
 }
 
 // sweepList asks for the bounds of the log of P-06 in one version.
-func (t *trial) sweepList(p model.Partition, version int16) {
+func (t *T) sweepList(p model.Partition, version int16) {
 	for _, want := range []struct {
 		isolation       int8
 		timestamp, want int64
 	}{
-		{model.ReadUncommitted, latest, 7},
-		{model.ReadCommitted, latest, 6},
-		{model.ReadUncommitted, earliest, 0},
-		{model.ReadCommitted, earliest, 0},
+		{model.ReadUncommitted, LatestTimestamp, 7},
+		{model.ReadCommitted, LatestTimestamp, 6},
+		{model.ReadUncommitted, EarliestTimestamp, 0},
+		{model.ReadCommitted, EarliestTimestamp, 0},
 	} {
 		got := t.listedIfEver(p, want.isolation, want.timestamp, version)
-		ok := t.expect(got.ok() && got.offset == want.want, p, got.offset,
+		ok := t.Expect(got.OK() && got.Offset == want.want, p, got.Offset,
 			fmt.Sprintf("ListOffsets v%d, isolation level %d, timestamp %d: %d", version, want.isolation, want.timestamp, want.want), got.String())
-		if !ok && !got.ok() {
+		if !ok && !got.OK() {
 			return // the others would say the same, and take long
 		}
 	}
@@ -125,27 +125,27 @@ func (t *trial) sweepList(p model.Partition, version int16) {
 // listedIfEver is what a version of ListOffsets answers: an error only if the
 // newest version has an offset, again and again, and this one never does. An
 // error that came and went leaves the script undecided.
-func (t *trial) listedIfEver(p model.Partition, isolation int8, timestamp int64, version int16) (a listed) {
+func (t *T) listedIfEver(p model.Partition, isolation int8, timestamp int64, version int16) (a ListOffsetsResult) {
 	refused := ""
-	for range shownEnough {
-		if a = t.tryListAt(p, isolation, timestamp, version); a.ok() {
+	for range MaxLaggingFetches {
+		if a = t.TryListOffset(p, isolation, timestamp, version); a.OK() {
 			break
 		}
 		refused = a.String()
-		t.list(p, isolation, timestamp)
-		t.pause(retryPause, "an offset of "+p.String())
+		t.ListOffset(p, isolation, timestamp)
+		t.Sleep(RetryBackoff, "an offset of "+p.String())
 	}
-	if a.ok() && refused != "" {
-		t.undecided("list offsets of %s in v%d: %s, and then an offset", p, version, refused)
+	if a.OK() && refused != "" {
+		t.Inconclusivef("list offsets of %s in v%d: %s, and then an offset", p, version, refused)
 	}
 	return a
 }
 
 // sharedVersions are the versions of a request from least to limit that all
 // brokers and the checker have.
-func (t *trial) sharedVersions(key kmsg.Key, least, limit int16) func(func(int16) bool) {
-	from := max(least, t.features().versions.Keys[int16(key)].Min)
-	to := t.version(key, limit)
+func (t *T) sharedVersions(key kmsg.Key, least, limit int16) func(func(int16) bool) {
+	from := max(least, t.Features().Versions.Keys[int16(key)].Min)
+	to := t.APIVersion(key, limit)
 	return func(yield func(int16) bool) {
 		for v := from; v <= to && yield(v); v++ {
 		}
@@ -153,23 +153,23 @@ func (t *trial) sharedVersions(key kmsg.Key, least, limit int16) func(func(int16
 }
 
 // sweepFetch reads the log of P-06 in one version.
-func (t *trial) sweepFetch(l interleavedLog, log *model.Log, version int16) {
+func (t *T) sweepFetch(l InterleavedLog, log *model.Log, version int16) {
 	how := fmt.Sprintf("Fetch v%d", version)
-	all := t.answers(l.p, 0, 7, fetchSpec{isolation: model.ReadUncommitted, version: version})
-	t.wantBatches(log, 7, model.ReadUncommitted, how, batchesOf(all))
-	stable := t.answers(l.p, 0, 6, fetchSpec{isolation: model.ReadCommitted, version: version})
-	t.wantBatches(log, 6, model.ReadCommitted, how, batchesOf(stable))
+	all := t.FetchRange(l.Partition, 0, 7, FetchSpec{Isolation: model.ReadUncommitted, Version: version})
+	t.WantBatches(log, 7, model.ReadUncommitted, how, BatchesOf(all))
+	stable := t.FetchRange(l.Partition, 0, 6, FetchSpec{Isolation: model.ReadCommitted, Version: version})
+	t.WantBatches(log, 6, model.ReadCommitted, how, BatchesOf(stable))
 	for _, a := range stable {
-		t.wantLSO(a, 6)
-		t.wantHigh(a, 7)
+		t.WantLSO(a, 6)
+		t.WantHighWatermark(a, 7)
 		if version >= 5 { // older ones do not carry it
-			t.expect(a.LogStartOffset == 0, l.p, a.LogStartOffset, how+": log start offset 0", fmt.Sprint(a.LogStartOffset))
+			t.Expect(a.LogStartOffset == 0, l.Partition, a.LogStartOffset, how+": log start offset 0", fmt.Sprint(a.LogStartOffset))
 		}
 	}
-	want, got := []model.Entry{{ProducerID: l.aborted, FirstOffset: 2}}, entriesOf(stable)
-	if batchAt(batchesOf(stable), 2) == nil && len(got) == 0 {
+	want, got := []model.Entry{{ProducerID: l.AbortedProducerID, FirstOffset: 2}}, AbortedTxnsOf(stable)
+	if batchAt(BatchesOf(stable), 2) == nil && len(got) == 0 {
 		want = nil // the broker keeps aborted batches to itself
 	}
-	t.expect(slices.Equal(got, want), l.p, 2, how+": aborted "+model.ListString(want), "aborted "+model.ListString(got))
-	t.wantOffsets(l.p, how+" at read_committed: delivered", t.deliveredIn(stable), []int64{0, 1, 3})
+	t.Expect(slices.Equal(got, want), l.Partition, 2, how+": aborted "+model.ListString(want), "aborted "+model.ListString(got))
+	t.WantOffsets(l.Partition, how+" at read_committed: delivered", t.deliveredIn(stable), []int64{0, 1, 3})
 }

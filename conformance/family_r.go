@@ -14,7 +14,7 @@ var familyR = slices.SortedFunc(slices.Values(slices.Concat(movedLeaders, broker
 })
 
 // needMoves are what a scenario needs to move leaders of its own topics.
-var needMoves = []need{needBrokers(2), needAPI(kmsg.AlterPartitionAssignments, 0), needAPI(kmsg.ElectLeaders, 0), needAdmin}
+var needMoves = []Prerequisite{RequiresBrokers(2), RequiresAPI(kmsg.AlterPartitionAssignments, 0), RequiresAPI(kmsg.ElectLeaders, 0), RequiresAdmin}
 
 // movedLeaders need no hook: they move leaders as an administrator does.
 var movedLeaders = []*Scenario{
@@ -26,7 +26,7 @@ var movedLeaders = []*Scenario{
 		Log:         "two partitions, the leader of the first moves at each bar: plain, open | open | commit, then the same with an abort",
 		Known:       "Redpanda 21.10.1 lost writes of a transaction across a change of leaders; Redpanda 10671",
 		needs:       needMoves,
-		run: func(t *trial) {
+		run: func(t *T) {
 			for _, commit := range []bool{true, false} {
 				movedWhileOpen(t, commit)
 			}
@@ -48,7 +48,7 @@ var movedLeaders = []*Scenario{
 		Consequence: "readers near a follower get other records than those near the leader",
 		Witness:     "the leader named a follower for the reader's rack, and the follower answered with batches",
 		Log:         "0..1 committed | 2 commit | 3..4 aborted | 5 abort | 6 plain | 7 open | 8 plain",
-		needs:       []need{needBrokers(2), needAPI(kmsg.Fetch, 11)},
+		needs:       []Prerequisite{RequiresBrokers(2), RequiresAPI(kmsg.Fetch, 11)},
 		run:         followerRead,
 	},
 }
@@ -62,7 +62,7 @@ var brokersGone = []*Scenario{
 		Witness:     "ends were on their way while their coordinator stopped, and another broker coordinated them then",
 		Log:         "three partitions; ten transactions at a time over two of them end as their coordinator stops, and again as one is killed",
 		Known:       "Redpanda 21.10.1 lost transactional writes across changes of leaders",
-		needs:       []need{needHook, needBrokers(2)},
+		needs:       []Prerequisite{RequiresHook, RequiresBrokers(2)},
 		alone:       true, run: coordinatorMoves,
 	},
 	{
@@ -72,7 +72,7 @@ var brokersGone = []*Scenario{
 		Witness:     "each broker stopped answering and came back while the transactions were open",
 		Log:         "three partitions: plain | t1 open, t2 open | plain | every broker restarts | commit t1 | abort t2",
 		Known:       "Redpanda 7544 and 11130: the last stable offset jumps after a restart",
-		needs:       []need{needHook},
+		needs:       []Prerequisite{RequiresHook},
 		alone:       true, run: restartWhileOpen,
 	},
 	{
@@ -82,8 +82,8 @@ var brokersGone = []*Scenario{
 		Witness:     "the leader of one of the transaction's partitions stopped answering right after the acknowledgement, in each round",
 		Log:         "three partitions, in each round: a record in each | commit | a leader is killed",
 		Known:       "Redpanda 3003, where state was applied before it was agreed upon",
-		needs:       []need{needHook, needBrokers(3)},
-		levels:      anyLevel,
+		needs:       []Prerequisite{RequiresHook, RequiresBrokers(3)},
+		levels:      NewestTV,
 		alone:       true, run: killAfterAck,
 	},
 	{
@@ -93,18 +93,18 @@ var brokersGone = []*Scenario{
 		Witness:     "the leader did not answer while producers and readers were at work",
 		Log:         "three partitions: producers in transactions over two of them, readers of each; the leader of the first stands still",
 		Known:       "Bufstream 0.1.0: readers stuck, and producers, long after a short pause",
-		needs:       []need{needHook},
-		levels:      anyLevel,
+		needs:       []Prerequisite{RequiresHook},
+		levels:      NewestTV,
 		alone:       true, run: pausedLeader,
 	},
 	{
-		ID: "R-08", Name: "restart-with-empty-open", Class: Live, Profile: Destructive, Typical: 25 * time.Second, Limit: 8 * time.Minute, levels: onlyTV1,
+		ID: "R-08", Name: "restart-with-empty-open", Class: Live, Profile: Destructive, Typical: 25 * time.Second, Limit: 8 * time.Minute, levels: OnlyTV1,
 		Requirement: "transactions that had no records yet when brokers restarted can be ended, and then hold nothing back",
 		Consequence: "readers wait for ever for a transaction that has nothing for them",
 		Witness:     "the partition's leader and the coordinators stopped answering and came back after AddPartitionsToTxn",
 		Log:         "t1 and t2 registered | brokers restart | 0 t1 | commit t1 | t2 ends without a record",
 		Known:       "Redpanda 30003: a snapshot without such transactions left the last stable offset where it was",
-		needs:       []need{needHook},
+		needs:       []Prerequisite{RequiresHook},
 		alone:       true, run: restartEmptyOpen,
 	},
 }

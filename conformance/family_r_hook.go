@@ -21,19 +21,19 @@ const (
 
 // coordinatorMoves ends transactions while their coordinator is stopped, and
 // then while another one is killed.
-func coordinatorMoves(t *trial) {
-	t.expectOutages()
-	ps := t.partitions(3)
-	t.whole()
+func coordinatorMoves(t *T) {
+	t.TolerateBrokerFaults()
+	ps := t.NewPartitions(3)
+	t.WaitClusterHealthy()
 	var all []*deed
-	for _, action := range []string{actStop, actKill} {
+	for _, action := range []string{ActionStop, ActionKill} {
 		all = append(all, t.endsDuringMove(ps, action)...)
 	}
 	acked := 0
 	logs := map[model.Partition]*model.Log{}
 	for _, p := range ps {
-		t.rest(p)
-		logs[p] = t.wantCommitted(p, 0)
+		t.WaitStable(p)
+		logs[p] = t.WantCommitted(p, 0)
 	}
 	for _, d := range all {
 		if d.fate != model.Open {
@@ -41,12 +41,12 @@ func coordinatorMoves(t *trial) {
 		}
 		t.wantWholeDeed(d, logs)
 	}
-	t.fact("%d of %d ends were acknowledged", acked, len(all))
+	t.Notef("%d of %d ends were acknowledged", acked, len(all))
 }
 
 // endsDuringMove has several transactions of one coordinator end while that is
 // taken away.
-func (t *trial) endsDuringMove(ps []model.Partition, action string) []*deed {
+func (t *T) endsDuringMove(ps []model.Partition, action string) []*deed {
 	victim, crew := t.coordinated(movedEnds)
 	deeds := make([]*deed, len(crew))
 	for i, w := range crew {
@@ -55,59 +55,59 @@ func (t *trial) endsDuringMove(ps []model.Partition, action string) []*deed {
 		deeds[i].write(ps[(i+1)%3])
 	}
 	var begun, over time.Time
-	spans := make([]span, len(deeds))
+	spans := make([]Interval, len(deeds))
 	steps := []func(){func() {
 		begun = time.Now()
-		t.takeAway(action, victim)
+		t.DisableBroker(action, victim)
 		over = time.Now()
 	}}
 	for i, d := range deeds {
 		commit, late := i%3 > 0, time.Duration(0) // with the hook; others anywhere after it
 		if i%2 > 0 {
-			late = time.Duration(t.rand.Int64N(int64(movedWithin)))
+			late = time.Duration(t.Rand.Int64N(int64(movedWithin)))
 		}
 		steps = append(steps, func() {
-			t.pause(late, "a moment of the move")
-			spans[i].begin = time.Now()
+			t.Sleep(late, "a moment of the move")
+			spans[i].Start = time.Now()
 			d.end(commit)
-			spans[i].end = time.Now()
+			spans[i].End = time.Now()
 		})
 	}
-	t.together(steps...)
+	t.Concurrently(steps...)
 	during := 0
 	for _, s := range spans {
-		if s.begin.Before(over) && s.end.After(begun) {
+		if s.Start.Before(over) && s.End.After(begun) {
 			during++
 		}
 	}
-	t.witness(during > 0, "no end was on its way while broker %d went away", victim)
-	t.fact("%d ends were on their way while their coordinator went away by %s", during, action)
-	now := crew[0].coordinator()
-	t.witness(now != victim, "broker %d still coordinates %s", now, crew[0].name)
-	t.bringBack(victim)
+	t.Precondition(during > 0, "no end was on its way while broker %d went away", victim)
+	t.Notef("%d ends were on their way while their coordinator went away by %s", during, action)
+	now := crew[0].Coordinator()
+	t.Precondition(now != victim, "broker %d still coordinates %s", now, crew[0].TransactionalID)
+	t.RestoreBroker(victim)
 	for _, d := range deeds {
 		for _, p := range d.order {
-			t.awaitMarker(p, d.gen.id, 1)
+			t.WaitMarker(p, d.gen.ID, 1)
 		}
 	}
 	return deeds
 }
 
 // coordinated are n producers that one broker coordinates.
-func (t *trial) coordinated(n int) (broker int32, crew []*producer) {
+func (t *T) coordinated(n int) (broker int32, crew []*Producer) {
 	byBroker := map[int32][]string{}
 	for range movedTries {
-		name := t.newID()
-		broker := t.idle(name, longestTimeout).coordinator()
+		name := t.NewTransactionalID()
+		broker := t.NewUninitializedProducer(name, longestTimeout).Coordinator()
 		if byBroker[broker] = append(byBroker[broker], name); len(byBroker[broker]) < n {
 			continue
 		}
 		for _, name := range byBroker[broker] {
-			crew = append(crew, t.producerFor(name, longestTimeout))
+			crew = append(crew, t.NewProducerWithID(name, longestTimeout))
 		}
 		return broker, crew
 	}
-	t.undecided("no broker coordinates %d of %d new transactional IDs", n, movedTries)
+	t.Inconclusivef("no broker coordinates %d of %d new transactional IDs", n, movedTries)
 	return -1, nil
 }
 
@@ -115,45 +115,45 @@ func (t *trial) coordinated(n int) (broker int32, crew []*producer) {
 const killRounds = 10
 
 // killAfterAck kills a leader as soon as a commit is acknowledged.
-func killAfterAck(t *trial) {
-	t.expectOutages()
-	ps, name := t.partitions(3), t.newID()
+func killAfterAck(t *T) {
+	t.TolerateBrokerFaults()
+	ps, name := t.NewPartitions(3), t.NewTransactionalID()
 	for _, p := range ps {
 		if n := len(t.holders(p)); n < 3 {
-			t.fact("%s has %d replicas", p, n)
-			t.skip(ReasonFewBrokers, fmt.Sprintf("%s has %d replicas, it needs 3", p, n))
+			t.Notef("%s has %d replicas", p, n)
+			t.Skip(ReasonFewBrokers, fmt.Sprintf("%s has %d replicas, it needs 3", p, n))
 		}
 	}
-	t.whole()
+	t.WaitClusterHealthy()
 	var all []*deed
 	for n := range killRounds {
-		w := t.producerFor(name, longestTimeout) // a new epoch: late copies of older requests are refused
+		w := t.NewProducerWithID(name, longestTimeout) // a new epoch: late copies of older requests are refused
 		d := t.deed(w)
 		for _, p := range ps {
 			d.write(p)
 		}
-		victim := t.leader(ps[n%len(ps)])
+		victim := t.Leader(ps[n%len(ps)])
 		before := map[model.Partition]int{}
 		for _, p := range ps {
-			before[p] = t.markers(p, d.gen.id)
+			before[p] = t.CountMarkers(p, d.gen.ID)
 		}
 		d.end(true)
-		t.takeAway(actKill, victim)
+		t.DisableBroker(ActionKill, victim)
 		if d.fate != model.Committed {
-			t.undecided("the commit of round %d was not acknowledged", n)
+			t.Inconclusivef("the commit of round %d was not acknowledged", n)
 		}
 		// A coordinator without replicas writes its markers only when it is back.
-		early := t.until(t.bound(settled), "the markers of a commit", func() bool {
-			return !slices.ContainsFunc(ps, func(p model.Partition) bool { return t.markers(p, d.gen.id) <= before[p] })
+		early := t.WaitUntil(t.Scale(SettleTimeout), "the markers of a commit", func() bool {
+			return !slices.ContainsFunc(ps, func(p model.Partition) bool { return t.CountMarkers(p, d.gen.ID) <= before[p] })
 		})
 		if early {
 			t.wantDone(d)
 		} else {
-			t.fact("round %d: the markers did not come while broker %d was away", n, victim)
+			t.Notef("round %d: the markers did not come while broker %d was away", n, victim)
 		}
-		t.bringBack(victim)
+		t.RestoreBroker(victim)
 		for _, p := range ps {
-			t.awaitMarker(p, d.gen.id, before[p]+1)
+			t.WaitMarker(p, d.gen.ID, before[p]+1)
 		}
 		all = append(all, d)
 	}

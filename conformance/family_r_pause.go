@@ -13,23 +13,23 @@ const (
 )
 
 // pausedLeader has producers and readers at work while a leader stands still.
-func pausedLeader(t *trial) {
-	within := t.bound(goesOn)
-	t.expectOutages()
-	ps := t.partitions(3)
-	t.whole()
+func pausedLeader(t *T) {
+	within := t.Scale(goesOn)
+	t.TolerateBrokerFaults()
+	ps := t.NewPartitions(3)
+	t.WaitClusterHealthy()
 	load := t.newTraffic(ps)
 	var resumed time.Time
 	var stop atomic.Bool
 	steps := []func(){func() {
 		defer stop.Store(true)
-		victim := t.leader(ps[0])
-		t.pause(time.Second, "producers and readers at work")
-		t.takeAway(actPause, victim)
-		t.pause(standStill, "a leader that stands still")
-		t.witness(t.ping(victim) != nil, "broker %d answered while it was paused", victim)
-		t.fact("%d transactions ended before and while broker %d stood still", load.ended(), victim)
-		t.act(actResume, victim)
+		victim := t.Leader(ps[0])
+		t.Sleep(time.Second, "producers and readers at work")
+		t.DisableBroker(ActionPause, victim)
+		t.Sleep(standStill, "a leader that stands still")
+		t.Precondition(t.Ping(victim) != nil, "broker %d answered while it was paused", victim)
+		t.Notef("%d transactions ended before and while broker %d stood still", load.ended(), victim)
+		t.RunHook(ActionResume, victim)
 		resumed = time.Now()
 		load.awaitProgress(resumed, within)
 	}}
@@ -39,7 +39,7 @@ func pausedLeader(t *trial) {
 	for _, r := range load.readers {
 		steps = append(steps, func() { r.follow(&stop) })
 	}
-	t.together(steps...)
-	t.whole()
+	t.Concurrently(steps...)
+	t.WaitClusterHealthy()
 	load.wantSafe()
 }

@@ -11,7 +11,7 @@ import (
 
 // traffic is producers and readers at work while brokers come and go.
 type traffic struct {
-	t       *trial
+	t       *T
 	ps      []model.Partition
 	writers []*trafficWriter
 	readers []*trafficReader
@@ -20,10 +20,10 @@ type traffic struct {
 // trafficWriters is how many producers there are.
 const trafficWriters = 3
 
-func (t *trial) newTraffic(ps []model.Partition) *traffic {
+func (t *T) newTraffic(ps []model.Partition) *traffic {
 	l := &traffic{t: t, ps: ps}
 	for i := range trafficWriters {
-		l.writers = append(l.writers, &trafficWriter{traffic: l, name: t.newID(), first: i})
+		l.writers = append(l.writers, &trafficWriter{traffic: l, name: t.NewTransactionalID(), first: i})
 	}
 	for _, p := range ps {
 		l.readers = append(l.readers, &trafficReader{traffic: l, p: p})
@@ -52,7 +52,7 @@ func (w *trafficWriter) work(stop *atomic.Bool) {
 // transact is one transaction.
 func (w *trafficWriter) transact(n int) {
 	t, begun := w.traffic.t, time.Now()
-	p := t.producerFor(w.name, longestTimeout)
+	p := t.NewProducerWithID(w.name, longestTimeout)
 	d := t.deed(p)
 	defer func() { // what stops in between is known as far as it got
 		w.mu.Lock()
@@ -61,7 +61,7 @@ func (w *trafficWriter) transact(n int) {
 	}()
 	for k := range 2 {
 		to := w.traffic.ps[(w.first+n+k)%len(w.traffic.ps)]
-		if r := d.tryJoinAndWrite(to); !r.ok() {
+		if r := d.tryJoinAndWrite(to); !r.OK() {
 			d.cutShort("Produce to "+to.String(), r)
 			break
 		}
@@ -77,22 +77,22 @@ func (w *trafficWriter) transact(n int) {
 func (l *traffic) keepOn(stop *atomic.Bool, step func()) {
 	t := l.t
 	for !stop.Load() {
-		end := t.guarded(step)
+		end := t.Try(step)
 		if end == nil {
 			continue
 		}
-		if end.outcome != Inconclusive || end.cause == CauseChecker || t.context().Err() != nil {
-			end.resume()
+		if end.Outcome != Inconclusive || end.Cause == CauseChecker || t.Context().Err() != nil {
+			end.Propagate()
 		}
-		t.factOnce("producers or readers went on after a step without an answer")
-		t.pause(retryPause, "another attempt")
+		t.NoteOnce("producers or readers went on after a step without an answer")
+		t.Sleep(RetryBackoff, "another attempt")
 	}
 }
 
 // tryJoinAndWrite is write, for answers that a script wants to see.
-func (d *deed) tryJoinAndWrite(p model.Partition) reply {
-	if d.level < TV2 {
-		if r := d.tryAdd(p); !r.ok() {
+func (d *deed) tryJoinAndWrite(p model.Partition) Response {
+	if d.TxnVersion < TV2 {
+		if r := d.TryAddPartitions(p); !r.OK() {
 			return r
 		}
 	}
@@ -127,12 +127,12 @@ func (w *trafficWriter) committedSince(at time.Time) (d *deed, ok bool) {
 func (l *traffic) awaitProgress(since time.Time, within time.Duration) {
 	t := l.t
 	why := ""
-	went := t.until(within-time.Since(since), "producers and readers that go on", func() bool {
+	went := t.WaitUntil(within-time.Since(since), "producers and readers that go on", func() bool {
 		why = l.stuck(since)
 		return why == ""
 	})
-	t.expectAs(Live, went, l.ps[0], -1, fmt.Sprintf("every producer commits, and every reader gets it, within %v", within), why)
-	t.fact("everything went on %v after the leader did", time.Since(since).Round(100*time.Millisecond))
+	t.ExpectAs(Live, went, l.ps[0], -1, fmt.Sprintf("every producer commits, and every reader gets it, within %v", within), why)
+	t.Notef("everything went on %v after the leader did", time.Since(since).Round(100*time.Millisecond))
 }
 
 // stuck says who does not go on, "" for nobody.
@@ -158,22 +158,22 @@ type trafficReader struct {
 	traffic  *traffic
 	p        model.Partition
 	position atomic.Int64
-	seen     []glimpse
+	seen     []FetchSample
 }
 
 func (r *trafficReader) follow(stop *atomic.Bool) {
 	t := r.traffic.t
-	spec := fetchSpec{isolation: model.ReadCommitted, lane: "follower " + r.p.String(), maxWait: longWait}
+	spec := FetchSpec{Isolation: model.ReadCommitted, Lane: "follower " + r.p.String(), MaxWait: LongMaxWait}
 	r.traffic.keepOn(stop, func() {
 		from := r.position.Load()
-		a := t.fetch(r.p, from, spec)
-		t.wantReadable(a)
+		a := t.Fetch(r.p, from, spec)
+		t.RequireReadable(a)
 		got, err := model.Deliver(a.List, a.Batches, from)
 		if err != nil {
-			t.undecided("reading %s at %d: %v", r.p, from, err)
+			t.Inconclusivef("reading %s at %d: %v", r.p, from, err)
 		}
 		if a.End() > from {
-			r.seen = append(r.seen, glimpse{from: from, end: a.End(), got: got, at: a.Received})
+			r.seen = append(r.seen, FetchSample{From: from, End: a.End(), Offsets: got, Received: a.Received})
 			r.position.Store(a.End())
 		}
 	})
@@ -185,12 +185,12 @@ func (l *traffic) wantSafe() {
 	t := l.t
 	logs := map[model.Partition]*model.Log{}
 	for _, w := range l.writers {
-		t.idle(w.name, longestTimeout).init() // ends what is open
+		t.NewUninitializedProducer(w.name, longestTimeout).Init() // ends what is open
 	}
 	for _, p := range l.ps {
-		t.rest(p)
-		logs[p] = t.oracle(p)
-		end := glimpse{end: logs[p].End, got: t.delivered(p, 0)}
+		t.WaitStable(p)
+		logs[p] = t.ReadLog(p)
+		end := FetchSample{End: logs[p].End, Offsets: t.DeliveredOffsets(p, 0)}
 		l.wantSeen(logs[p], end)
 	}
 	for _, w := range l.writers {
@@ -206,10 +206,10 @@ func (l *traffic) wantSafe() {
 }
 
 // wantSeen asserts what a reader got.
-func (l *traffic) wantSeen(log *model.Log, g glimpse) {
-	want, err := log.Visible(g.from, g.end)
+func (l *traffic) wantSeen(log *model.Log, g FetchSample) {
+	want, err := log.Visible(g.From, g.End)
 	if err != nil {
-		l.t.undecided("reading the log of %s: %v", log.Partition, err)
+		l.t.Inconclusivef("reading the log of %s: %v", log.Partition, err)
 	}
-	l.t.wantOffsetsAs(Must, log.Partition, fmt.Sprintf("delivered from %d on up to %d, as the log says", g.from, g.end), g.got, want)
+	l.t.WantOffsetsAs(Must, log.Partition, fmt.Sprintf("delivered from %d on up to %d, as the log says", g.From, g.End), g.Offsets, want)
 }

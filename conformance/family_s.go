@@ -22,7 +22,7 @@ var storageSegments = []*Scenario{
 		Witness:     "the topic's segment.bytes, and an answer with data of the transaction that ends more than two segments before its marker",
 		Log:         "aborted | a segment and more, committed | aborted | a segment and more, aborted | aborted | a segment and more, committed | abort",
 		Known:       "lists that are read from the index of one segment only (Redpanda 3001, 3115, 5381 and 7819; AutoMQ 754)",
-		needs:       []need{needAPI(kmsg.DescribeConfigs, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeConfigs, 0)},
 		run:         markerInLaterSegment,
 	},
 	{
@@ -32,7 +32,7 @@ var storageSegments = []*Scenario{
 		Witness:     "the topic's segment.bytes, and a log of more than three of them",
 		Log:         "aborted | a segment and more, committed | aborted | a segment and more, aborted | aborted | a segment and more, committed | abort",
 		Known:       "lists that were put together wrongly from those of several segments (Redpanda 3001)",
-		needs:       []need{needAPI(kmsg.DescribeConfigs, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeConfigs, 0)},
 		run:         fetchSpansSegments,
 	},
 	{
@@ -41,7 +41,7 @@ var storageSegments = []*Scenario{
 		Consequence: "readers of old records hand out aborted ones",
 		Witness:     "the local log starts above 0 while the log still starts at 0",
 		Known:       "KAFKA-17801, where remote reads listed too few aborted transactions",
-		needs:       []need{notBuilt("tiered storage, which this checker does not judge yet")},
+		needs:       []Prerequisite{NotImplemented("tiered storage, which this checker does not judge yet")},
 	},
 }
 
@@ -55,7 +55,7 @@ var storageCleaned = []*Scenario{
 		Witness:     "the topic's settings, and committed records that are gone because newer ones were committed",
 		Log:         "k1..k50 committed | k1..k50 aborted, by five producers | k1..k25 committed | some aborted over the end of a segment | ...",
 		Known:       "KAFKA-8351 and KAFKA-13727, where the cleaner lost track of a transaction; KAFKA-14055, where it took one marker for another",
-		needs:       []need{needAPI(kmsg.DescribeConfigs, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeConfigs, 0)},
 		run:         compactionSafe,
 	},
 	{
@@ -64,7 +64,7 @@ var storageCleaned = []*Scenario{
 		Consequence: "aborted records become visible, or hold readers back for ever once a broker has restarted",
 		Witness:     "the topic's settings, and an abort marker that is gone",
 		Log:         "as in S-03, with delete.retention.ms 1, and then again",
-		needs:       []need{needAPI(kmsg.DescribeConfigs, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeConfigs, 0)},
 		run:         markersExpire,
 	},
 	{
@@ -73,7 +73,7 @@ var storageCleaned = []*Scenario{
 		Consequence: "a key loses its committed value to one that is aborted later",
 		Witness:     "the topic's settings, and committed records below the open transaction that are gone because newer ones were committed",
 		Log:         "k1..k20 committed twice | k1..k10 open | k11..k20 open, of another producer | k21..k40 committed twice",
-		needs:       []need{needAPI(kmsg.DescribeConfigs, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DescribeConfigs, 0)},
 		run:         compactWithOpen,
 	},
 }
@@ -87,7 +87,7 @@ var storageDeleted = []*Scenario{
 		Witness:     "the log starts inside the transaction, and an answer from there holds records of it",
 		Log:         "0..1 committed | 2 commit | 3..4 aborted | 5 committed | 6..8 aborted | 9 aborted | 10 commit | 11 abort | 12..13 committed | 14 commit; then deleted below 6, 7, 9 and 10",
 		Known:       "Tansu 0.6.0, which cuts the connection",
-		needs:       []need{needAPI(kmsg.DeleteRecords, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DeleteRecords, 0)},
 		run:         deleteInsideAborted,
 	},
 	{
@@ -97,8 +97,8 @@ var storageDeleted = []*Scenario{
 		Witness:     "the log starts inside the open transaction",
 		Log:         "0..1 open | 2 plain | 3..4 open | 5 plain; then deleted below 2, 3 and 4; then committed, or aborted",
 		Known:       "kfake of 2026-09, whose last stable offset stays below the log start",
-		needs:       []need{needAPI(kmsg.DeleteRecords, 0)},
-		run: func(t *trial) {
+		needs:       []Prerequisite{RequiresAPI(kmsg.DeleteRecords, 0)},
+		run: func(t *T) {
 			for _, commit := range []bool{true, false} {
 				deletePastOpen(t, commit)
 			}
@@ -110,7 +110,7 @@ var storageDeleted = []*Scenario{
 		Consequence: "readers start over, or see an error, in a partition that has nothing for them",
 		Witness:     "the log starts at its end",
 		Log:         "0..1 committed | 2 commit | 3..4 aborted | 5 abort; then deleted below 6; then 6..7 committed | 8 commit | 9 aborted | 10 abort",
-		needs:       []need{needAPI(kmsg.DeleteRecords, 0)},
+		needs:       []Prerequisite{RequiresAPI(kmsg.DeleteRecords, 0)},
 		run:         emptiedLog,
 	},
 	{
@@ -120,8 +120,8 @@ var storageDeleted = []*Scenario{
 		Witness:     "the transaction held the old topic back, and the new one has another ID or begins at 0",
 		Log:         "deleted: 0..1 open; new: 0 plain | 1 open, of another producer | the old transaction is ended",
 		ownTopics:   true,
-		needs:       []need{needAPI(kmsg.DeleteTopics, 0)},
-		run: func(t *trial) {
+		needs:       []Prerequisite{RequiresAPI(kmsg.DeleteTopics, 0)},
+		run: func(t *T) {
 			for _, commit := range []bool{true, false} {
 				recreateTopic(t, commit)
 			}

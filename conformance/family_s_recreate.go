@@ -10,95 +10,95 @@ import (
 )
 
 // recreateTopic is S-09 with one of the two ends of the old transaction.
-func recreateTopic(t *trial, commit bool) {
-	p, w := t.partition(), t.producer()
-	w.write(p, 2)
-	t.appears(p, 2)
-	held := t.committed(p, 0)
-	t.witness(held.LastStableOffset == 0 && held.HighW == 2, "%s: LSO %d, HW %d", held.about(), held.LastStableOffset, held.HighW)
+func recreateTopic(t *T, commit bool) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Write(p, 2)
+	t.WaitHighWatermark(p, 2)
+	held := t.FetchCommitted(p, 0)
+	t.Precondition(held.LastStableOffset == 0 && held.HighW == 2, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighW)
 	t.recreate(p)
-	t.plain(p, 1)
-	other := t.producer()
-	other.write(p, 1)
-	t.appears(p, 2)
-	if !t.wantStable(p, 1) {
+	t.WriteNonTransactional(p, 1)
+	other := t.NewProducer()
+	other.Write(p, 1)
+	t.WaitHighWatermark(p, 2)
+	if !t.WantEventualLSO(p, 1) {
 		return
 	}
-	id, r := w.id, reply{}
-	t.whileMarkerMayCome(p, id, func() { r = w.tryEnd(commit) })
-	if r.err != nil {
-		r.unusable(t, "EndTxn")
+	id, r := w.ID, Response{}
+	t.WithPossibleMarker(p, id, func() { r = w.TryEndTxn(commit) })
+	if r.Err != nil {
+		r.Stop(t, "EndTxn")
 	}
-	t.expectAs(Should, r.ok() || r.in(fencedEnd), p, -1, "EndTxn of a transaction whose topic was deleted: NONE, or that there is none", r.String())
-	t.fact("the end of a transaction whose topic was deleted is answered with %s, and %d markers of it are in the new topic", r, t.markers(p, id))
-	if !t.wantStable(p, 1) {
+	t.ExpectAs(Should, r.OK() || r.HasError(FencedEndTxnErrors), p, -1, "EndTxn of a transaction whose topic was deleted: NONE, or that there is none", r.String())
+	t.Notef("the end of a transaction whose topic was deleted is answered with %s, and %d markers of it are in the new topic", r, t.CountMarkers(p, id))
+	if !t.WantEventualLSO(p, 1) {
 		return
 	}
-	t.wantHeldBack(t.committed(p, 0))
-	other.commit()
-	w.init() // the partition knows nothing of the sequence so far
-	last := w.write(p, 1)
-	w.commit()
-	if !t.wantAllStable(p) {
+	t.WantOpenTxnsHidden(t.FetchCommitted(p, 0))
+	other.Commit()
+	w.Init() // the partition knows nothing of the sequence so far
+	last := w.Write(p, 1)
+	w.Commit()
+	if !t.WantLSOAtHighWatermark(p) {
 		return
 	}
-	t.wantEntries(t.shown(p, 0, 0))
-	t.wantDelivered(p, 0, 0, 1, last)
+	t.WantAbortedTxns(t.FetchVisible(p, 0, 0))
+	t.WantDelivered(p, 0, 0, 1, last)
 }
 
 // recreate deletes a partition's topic and makes it anew under the same name.
-func (t *trial) recreate(p model.Partition) {
-	before := t.topicID(p)
+func (t *T) recreate(p model.Partition) {
+	before := t.TopicID(p)
 	t.deleteTopic(p.Topic)
-	t.bury(p)
-	t.createAs(p.Topic, 1, nil, true)
-	t.refresh(p)
-	after := t.topicID(p)
-	t.witness(before == [16]byte{} || after != before, "topic %s has its ID of before", p.Topic)
-	if t.features().has(kmsg.Metadata, 10) {
+	t.MarkDeleted(p)
+	t.CreateTopic(p.Topic, 1, nil, true)
+	t.RefreshLeader(p)
+	after := t.TopicID(p)
+	t.Precondition(before == [16]byte{} || after != before, "topic %s has its ID of before", p.Topic)
+	if t.Features().Supports(kmsg.Metadata, 10) {
 		t.knownEverywhere(p.Topic, after)
 	}
-	high := t.highWatermark(p)
-	t.witness(high == 0, "the new topic %s ends at %d", p.Topic, high)
+	high := t.HighWatermark(p)
+	t.Precondition(high == 0, "the new topic %s ends at %d", p.Topic, high)
 }
 
 // deleteTopic deletes a topic and waits until its name is free.
-func (t *trial) deleteTopic(name string) {
-	req := t.features().deleteTopics(name)
-	t.version(kmsg.DeleteTopics, 5)
-	broker := t.controller()
-	r := t.retried("DeleteTopics", func() reply {
-		e := t.do(broker, "admin", req)
+func (t *T) deleteTopic(name string) {
+	req := t.Features().DeleteTopicsRequest(name)
+	t.APIVersion(kmsg.DeleteTopics, 5)
+	broker := t.Controller()
+	r := t.Retry("DeleteTopics", func() Response {
+		e := t.Do(broker, "admin", req)
 		if e.Err != nil {
-			return reply{exchange: e, err: e.Err}
+			return Response{Exchange: e, Err: e.Err}
 		}
 		resp := e.Response.(*kmsg.DeleteTopicsResponse)
 		if len(resp.Topics) != 1 {
-			t.undecided("delete topic: an answer with %d topics", len(resp.Topics))
+			t.Inconclusivef("delete topic: an answer with %d topics", len(resp.Topics))
 		}
 		switch code := resp.Topics[0].ErrorCode; code {
 		case kerr.UnknownTopicOrPartition.Code: // an attempt before was carried out
-			return reply{exchange: e}
+			return Response{Exchange: e}
 		case kerr.NotController.Code:
-			broker = t.controller()
-			return reply{exchange: e, code: kerr.RequestTimedOut.Code} // try again
+			broker = t.Controller()
+			return Response{Exchange: e, Code: kerr.RequestTimedOut.Code} // try again
 		default:
-			return reply{exchange: e, code: code}
+			return Response{Exchange: e, Code: code}
 		}
 	})
-	if !r.ok() {
-		r.declined(t, "DeleteTopics of "+name)
+	if !r.OK() {
+		r.SkipOrStop(t, "DeleteTopics of "+name)
 	}
-	if !t.until(t.bound(settled), "the end of topic "+name, func() bool {
-		return t.describe(name).ErrorCode == kerr.UnknownTopicOrPartition.Code
+	if !t.WaitUntil(t.Scale(SettleTimeout), "the end of topic "+name, func() bool {
+		return t.TopicMetadata(name).ErrorCode == kerr.UnknownTopicOrPartition.Code
 	}) {
-		t.undecided("topic %s is still there after it was deleted", name)
+		t.Inconclusivef("topic %s is still there after it was deleted", name)
 	}
 }
 
-// bury puts what is known of a partition aside: its topic is gone, and one of
+// MarkDeleted puts what is known of a partition aside: its topic is gone, and one of
 // the same name may come.
-func (t *trial) bury(p model.Partition) {
+func (t *T) MarkDeleted(p model.Partition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	grave := model.Partition{Topic: p.Topic + " (deleted)", Index: p.Index}
@@ -107,10 +107,10 @@ func (t *trial) bury(p model.Partition) {
 			t.order[i] = grave
 		}
 	}
-	t.places[grave] = t.places[p]
-	t.places[grave].gone = true
-	delete(t.places, p)
-	for _, v := range t.views {
+	t.partitionStates[grave] = t.partitionStates[p]
+	t.partitionStates[grave].gone = true
+	delete(t.partitionStates, p)
+	for _, v := range t.fetches {
 		if v.Partition == p {
 			v.Partition = grave
 		}
@@ -119,12 +119,12 @@ func (t *trial) bury(p model.Partition) {
 
 // knownEverywhere waits until every broker names a topic's ID: one that is late
 // would still take records for an older topic of that name.
-func (t *trial) knownEverywhere(topic string, id [16]byte) {
-	for _, broker := range t.features().brokers {
-		if !t.until(t.bound(settled), fmt.Sprintf("broker %d to know topic %s", broker, topic), func() bool {
-			return t.describeAt(broker, topic).TopicID == id
+func (t *T) knownEverywhere(topic string, id [16]byte) {
+	for _, broker := range t.Features().Brokers {
+		if !t.WaitUntil(t.Scale(SettleTimeout), fmt.Sprintf("broker %d to know topic %s", broker, topic), func() bool {
+			return t.TopicMetadataFrom(broker, topic).TopicID == id
 		}) {
-			t.undecided("broker %d does not name the new topic %s", broker, topic)
+			t.Inconclusivef("broker %d does not name the new topic %s", broker, topic)
 		}
 	}
 }

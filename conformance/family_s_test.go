@@ -21,7 +21,7 @@ func TestCompactedLogsAreRightOnGoodClusters(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Real(t, kafkatest.Config{})
 	report, err := Run(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: newRunID(t), Select: []string{"S-03", "S-04", "S-10"},
+		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: RunID(t), Select: []string{"S-03", "S-04", "S-10"},
 	})
 	require.NoError(t, err)
 	require.Empty(t, report.Left)
@@ -40,7 +40,7 @@ func TestScenariosThatAreNotBuiltAreListed(t *testing.T) {
 		require.Equal(t, ReasonNotBuilt, s.Skipped)
 	}
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: newRunID(t), Select: []string{"S-08"}})
+	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: RunID(t), Select: []string{"S-08"}})
 	require.NoError(t, err)
 	require.Equal(t, Skip, report.Results[0].Outcome)
 	require.True(t, excused(report.Results[0].Reason))
@@ -74,7 +74,7 @@ func TestFaultsOfACompactedLog(t *testing.T) {
 		keyed(5, "k1", "aborted").Txn(8), batchtest.Abort(6, 8),
 		keyed(7, "k1", "open").Txn(9),
 	)
-	c := &compacted{book: &book{p: p0}}
+	c := &compacted{ExpectedLog: &ExpectedLog{Partition: p0}}
 	v := c.latestValues(l)
 	all := map[int64]Delivered{}
 	for i, value := range map[int64]string{0: "k1 old", 2: "k1 new", 3: "k2 only", 5: "k1 aborted", 7: "k1 open"} {
@@ -106,7 +106,7 @@ func TestFaultsOfACompactedLog(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			var whats []string
 			for _, f := range v.faults(test.got) {
-				whats = append(whats, f.what)
+				whats = append(whats, f.Description)
 			}
 			require.ElementsMatch(t, test.faults, whats)
 			gone, left := v.superseded(test.got)
@@ -140,7 +140,7 @@ func TestAbortedBatchesWithoutTheirMarker(t *testing.T) {
 			faults, gone := unmarked(written, logOf(t, append(slices.Clone(test.left), end...)...), test.records)
 			var at []int64
 			for _, f := range faults {
-				at = append(at, f.offset)
+				at = append(at, f.Offset)
 			}
 			require.Equal(t, test.faults, at)
 			require.Equal(t, test.gone, gone)
@@ -152,22 +152,22 @@ func TestAbortedBatchesWithoutTheirMarker(t *testing.T) {
 // failure: a cleaner was at work.
 func TestFaultsThatPass(t *testing.T) {
 	t.Parallel()
-	fault := func(offset int64) []difference { return []difference{{offset: offset, what: "what"}} }
+	fault := func(offset int64) []Mismatch { return []Mismatch{{Offset: offset, Description: "what"}} }
 	for _, test := range []struct {
 		name  string
-		looks [][]difference
+		looks [][]Mismatch
 		want  []Outcome
 	}{
-		{"none", [][]difference{nil}, nil},
-		{"one that stays", [][]difference{fault(3), fault(3)}, []Outcome{Fail}},
-		{"one that passes", [][]difference{fault(3), nil}, []Outcome{Warn}},
-		{"one that passes while another comes", [][]difference{fault(3), fault(4)}, []Outcome{Warn}},
+		{"none", [][]Mismatch{nil}, nil},
+		{"one that stays", [][]Mismatch{fault(3), fault(3)}, []Outcome{Fail}},
+		{"one that passes", [][]Mismatch{fault(3), nil}, []Outcome{Warn}},
+		{"one that passes while another comes", [][]Mismatch{fault(3), fault(4)}, []Outcome{Warn}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			n := -1
-			r := playOnFake(t, TV1, func(tr *trial) {
-				c := &compacted{book: &book{t: tr, p: p0}}
-				c.wantNone(Must, "nothing", func() []difference {
+			r := RunOnce(t, TV1, func(tr *T) {
+				c := &compacted{ExpectedLog: &ExpectedLog{T: tr, Partition: p0}}
+				c.wantNone(Must, "nothing", func() []Mismatch {
 					n++
 					return test.looks[n]
 				})
@@ -187,12 +187,12 @@ func TestABuriedPartitionIsForgotten(t *testing.T) {
 	t.Parallel()
 	tr := bare()
 	w := tr.writer("x", 7)
-	w.pin(p0, 0, w.began)
-	tr.keep(&model.View{Partition: p0, HighW: 9})
-	tr.bury(p0)
+	w.pin(p0, 0, w.TxnStart)
+	tr.recordFetch(&model.View{Partition: p0, HighW: 9})
+	tr.MarkDeleted(p0)
 	require.Negative(t, tr.stable(p0), "nothing is open in the new topic")
-	require.Len(t, slices.Collect(maps.Keys(tr.places)), 2)
-	require.NotEqual(t, p0, tr.views[0].Partition)
+	require.Len(t, slices.Collect(maps.Keys(tr.partitionStates)), 2)
+	require.NotEqual(t, p0, tr.fetches[0].Partition)
 	require.Empty(t, tr.judgeable(), "the old topic cannot be read any more")
 }
 
@@ -212,9 +212,9 @@ func TestTopicsThatAreDeletedSlowly(t *testing.T) {
 			c.Response = resp
 		}
 	}}
-	s := scenario(func(tr *trial) {
-		p := tr.partition()
-		tr.plain(p, 2)
+	s := NewCase(func(tr *T) {
+		p := tr.NewPartition()
+		tr.WriteNonTransactional(p, 2)
 		tr.recreate(p)
 	})
 	r, _ := behind(t, lingers, nil, s)

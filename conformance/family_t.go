@@ -12,10 +12,10 @@ import (
 
 // How late a coordinator may abort a transaction whose timeout is over: Apache
 // Kafka looks every 10 s, unless it is told otherwise, and the markers take their
-// time; see [trial.untilTimeout].
+// time; see [T.WaitTxnTimeout].
 const (
-	shortTimeout = time.Second
-	abortSlack   = 20 * time.Second
+	ShortTxnTimeout = time.Second
+	abortSlack      = 20 * time.Second
 )
 
 // Family T: transaction timeouts.
@@ -62,79 +62,79 @@ var familyT = []*Scenario{
 	},
 }
 
-func timeoutAborts(t *trial) {
-	ps, w := t.silent(1, t.bound(shortTimeout))
+func timeoutAborts(t *T) {
+	ps, w := t.silent(1, t.Scale(ShortTxnTimeout))
 	p, first := ps[0], int64(0)
-	held := t.committed(p, 0)
-	t.witness(held.LastStableOffset == first && held.HighW > first, "%s: LSO %d, HW %d", held.about(), held.LastStableOffset, held.HighW)
-	var a answer
-	late := t.untilTimeout(w, w.began, func() bool {
-		a = t.fetch(p, first, fetchSpec{isolation: model.ReadCommitted, maxWait: time.Second})
+	held := t.FetchCommitted(p, 0)
+	t.Precondition(held.LastStableOffset == first && held.HighW > first, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighW)
+	var a FetchResult
+	late := t.WaitTxnTimeout(w, w.TxnStart, func() bool {
+		a = t.Fetch(p, first, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Second})
 		return a.End() > first
 	})
-	if !t.expect(late == "", p, first, "an abort marker by "+late,
-		fmt.Sprintf("LSO %d, HW %d after %v", a.LastStableOffset, a.HighW, time.Since(w.began).Round(time.Millisecond))) {
+	if !t.Expect(late == "", p, first, "an abort marker by "+late,
+		fmt.Sprintf("LSO %d, HW %d after %v", a.LastStableOffset, a.HighW, time.Since(w.TxnStart).Round(time.Millisecond))) {
 		return
 	}
-	t.fact("the last stable offset moved on %v after the transaction began, at a timeout of %v", time.Since(w.began).Round(100*time.Millisecond), w.timeout)
-	t.endingAll(w.name)
-	t.awaitMarker(p, w.id, 1)
-	t.wantSettled(p)
-	l := t.oracle(p)
-	t.wantFate(l, w.generation(), model.Aborted)
+	t.Notef("the last stable offset moved on %v after the transaction began, at a timeout of %v", time.Since(w.TxnStart).Round(100*time.Millisecond), w.TxnTimeout)
+	t.MarkTxnEnding(w.TransactionalID)
+	t.WaitMarker(p, w.ID, 1)
+	t.WantEventuallyStable(p)
+	l := t.ReadLog(p)
+	t.WantTxnOutcome(l, w.Identity(), model.Aborted)
 	for _, r := range l.Runs {
-		t.fact("the marker of the timeout has epoch %+d against its data", r.MarkerEpoch-r.Epoch)
+		t.Notef("the marker of the timeout has epoch %+d against its data", r.MarkerEpoch-r.Epoch)
 	}
-	t.wantEntries(t.committed(p, first), model.Entry{ProducerID: w.id, FirstOffset: first})
-	t.wantDelivered(p, 0)
+	t.WantAbortedTxns(t.FetchCommitted(p, first), model.Entry{ProducerID: w.ID, FirstOffset: first})
+	t.WantDelivered(p, 0)
 }
 
-func lateEnd(t *trial) {
-	ps, w := t.silent(1, t.bound(shortTimeout))
+func lateEnd(t *T) {
+	ps, w := t.silent(1, t.Scale(ShortTxnTimeout))
 	p := ps[0]
-	t.timedOut(w)
-	t.settle(p)
-	high, late := t.highWatermark(p), w.generation()
-	t.witness(high == 2, "the log of %s ends at %d", p, high)
-	if !t.wantRefused(p, "EndTxn of a transaction that timed out", w.tryEnd(true), fencedEnd) {
+	t.WaitTimeoutAbort(w)
+	t.TryWaitStable(p)
+	high, late := t.HighWatermark(p), w.Identity()
+	t.Precondition(high == 2, "the log of %s ends at %d", p, high)
+	if !t.WantRejected(p, "EndTxn of a transaction that timed out", w.TryEndTxn(true), FencedEndTxnErrors) {
 		return
 	}
-	t.wantRefused(p, "Produce of a transaction that timed out", w.tryWrite(p, 1), fencedProduce)
-	t.wantEndAt(p, high, "what the producer tried too late")
-	t.wantFate(t.oracle(p), late, model.Aborted)
-	if t.wantSettled(p) {
-		t.wantDelivered(p, 0)
+	t.WantRejected(p, "Produce of a transaction that timed out", w.TryWrite(p, 1), FencedProduceErrors)
+	t.WantLogEnd(p, high, "what the producer tried too late")
+	t.WantTxnOutcome(t.ReadLog(p), late, model.Aborted)
+	if t.WantEventuallyStable(p) {
+		t.WantDelivered(p, 0)
 	}
 }
 
-func oddTimeouts(t *trial) {
-	id := t.newID()
+func oddTimeouts(t *T) {
+	id := t.NewTransactionalID()
 	answered := true
-	ask := func(millis int64) reply {
-		w := t.idle(id, time.Duration(millis)*time.Millisecond)
-		w.exact = true
-		r := w.tryInit()
-		answered = answered && r.err == nil
+	ask := func(millis int64) Response {
+		w := t.NewUninitializedProducer(id, time.Duration(millis)*time.Millisecond)
+		w.ExactTimeout = true
+		r := w.TryInit()
+		answered = answered && r.Err == nil
 		return r
 	}
-	refused := func(millis int64, r reply) {
-		t.wantRefused(model.Partition{}, fmt.Sprintf("InitProducerId with a timeout of %d ms", millis), r, []*kerr.Error{kerr.InvalidTransactionTimeout})
+	refused := func(millis int64, r Response) {
+		t.WantRejected(model.Partition{}, fmt.Sprintf("InitProducerId with a timeout of %d ms", millis), r, []*kerr.Error{kerr.InvalidTransactionTimeout})
 	}
-	switch allowed, told, _ := t.brokerSetting(t.coordinator(id, ofTransaction), "transaction.max.timeout.ms"); {
+	switch allowed, told, _ := t.BrokerConfig(t.Coordinator(id, TxnCoordinator), "transaction.max.timeout.ms"); {
 	case told && allowed >= math.MaxInt32:
-		t.fact("transaction.max.timeout.ms is %d: no timeout is longer than the cluster allows", allowed)
+		t.Notef("transaction.max.timeout.ms is %d: no timeout is longer than the cluster allows", allowed)
 	case told:
-		t.fact("transaction.max.timeout.ms is %d", allowed)
+		t.Notef("transaction.max.timeout.ms is %d", allowed)
 		refused(allowed+1, ask(allowed+1))
 	default:
-		if r := ask(math.MaxInt32); r.ok() { // which the cluster may allow
-			t.fact("transaction.max.timeout.ms is not told, and a timeout of %d ms was accepted", math.MaxInt32)
+		if r := ask(math.MaxInt32); r.OK() { // which the cluster may allow
+			t.Notef("transaction.max.timeout.ms is not told, and a timeout of %d ms was accepted", math.MaxInt32)
 		} else {
 			refused(math.MaxInt32, r)
 		}
 	}
 	refused(0, ask(0))
-	t.witnessBy(CauseUnavailable, answered, "no answer")
+	t.PreconditionCause(CauseUnavailable, answered, "no answer")
 }
 
 // Of T-04: how long the transaction may last, and how long it does.
@@ -143,49 +143,49 @@ const (
 	heldOpen    = 8 * time.Second
 )
 
-func notTooEarly(t *trial) {
-	p, w := t.partition(), t.producerFor(t.newID(), t.bound(longTimeout))
-	first, gen := w.write(p, 1), w.generation()
-	for time.Since(w.began) < heldOpen {
-		t.pause(heldOpen/16, "the age of a transaction")
-		marked, age := t.markers(p, w.id) > 0, time.Since(w.began)
-		if !w.inTime(age) || !t.expect(!marked, p, first, fmt.Sprintf("no marker before the timeout of %v", w.timeout),
+func notTooEarly(t *T) {
+	p, w := t.NewPartition(), t.NewProducerWithID(t.NewTransactionalID(), t.Scale(longTimeout))
+	first, gen := w.Write(p, 1), w.Identity()
+	for time.Since(w.TxnStart) < heldOpen {
+		t.Sleep(heldOpen/16, "the age of a transaction")
+		marked, age := t.CountMarkers(p, w.ID) > 0, time.Since(w.TxnStart)
+		if !w.inTime(age) || !t.Expect(!marked, p, first, fmt.Sprintf("no marker before the timeout of %v", w.TxnTimeout),
 			fmt.Sprintf("one within %v", age.Round(time.Millisecond))) {
 			return
 		}
 	}
-	began := w.began
-	r := w.tryEnd(true)
+	began := w.TxnStart
+	r := w.TryEndTxn(true)
 	if !w.inTime(time.Since(began)) {
 		return
 	}
-	if !t.wantTaken(p, fmt.Sprintf("EndTxn after %v, at a timeout of %v", time.Since(began).Round(time.Millisecond), w.timeout), r, fencedEnd) {
+	if !t.WantAccepted(p, fmt.Sprintf("EndTxn after %v, at a timeout of %v", time.Since(began).Round(time.Millisecond), w.TxnTimeout), r, FencedEndTxnErrors) {
 		return
 	}
-	t.awaitMarker(p, gen.id, 1)
-	t.settle(p)
-	t.wantFate(t.oracle(p), gen, model.Committed)
-	t.wantDelivered(p, 0, first)
+	t.WaitMarker(p, gen.ID, 1)
+	t.TryWaitStable(p)
+	t.WantTxnOutcome(t.ReadLog(p), gen, model.Committed)
+	t.WantDelivered(p, 0, first)
 }
 
 // inTime is the witness of T-04: a machine so slow that the timeout is over
 // decides nothing.
-func (w *producer) inTime(age time.Duration) bool {
-	w.t.witness(age < w.timeout, "the transaction was %v old", age.Round(time.Millisecond))
-	return age < w.timeout
+func (w *Producer) inTime(age time.Duration) bool {
+	w.T.Precondition(age < w.TxnTimeout, "the transaction was %v old", age.Round(time.Millisecond))
+	return age < w.TxnTimeout
 }
 
-func timeoutEverywhere(t *trial) {
-	ps, w := t.silent(6, t.bound(2*shortTimeout))
-	gen := w.generation()
-	t.timedOut(w)
+func timeoutEverywhere(t *T) {
+	ps, w := t.silent(6, t.Scale(2*ShortTxnTimeout))
+	gen := w.Identity()
+	t.WaitTimeoutAbort(w)
 	for _, p := range ps {
-		t.wantFate(t.oracle(p), gen, model.Aborted)
+		t.WantTxnOutcome(t.ReadLog(p), gen, model.Aborted)
 	}
 	for _, p := range ps {
-		if !t.wantSettled(p) {
+		if !t.WantEventuallyStable(p) {
 			return // the others would say the same, and take long
 		}
-		t.wantDelivered(p, 0)
+		t.WantDelivered(p, 0)
 	}
 }

@@ -11,19 +11,19 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// playOnFake runs a script against a fake broker, once.
-func playOnFake(t *testing.T, level Level, script func(*trial)) Result {
+// RunOnce runs a script against a fake broker, once.
+func RunOnce(t *testing.T, level Level, script func(*T)) Result {
 	t.Helper()
-	r, err := newRun(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(kafkatest.Fake(t, kafkatest.Config{}).Addrs()...)}, RunID: newRunID(t),
+	r, err := NewRunner(t.Context(), Config{
+		Options: []kgo.Opt{kgo.SeedBrokers(kafkatest.Fake(t, kafkatest.Config{}).Addrs()...)}, RunID: RunID(t),
 	})
 	require.NoError(t, err)
-	defer r.close()
-	s := &Scenario{ID: "Z-00", Class: Must, run: func(t *trial) {
-		t.witness(true, "")
+	defer r.Close()
+	s := &Scenario{ID: "Z-00", Class: Must, run: func(t *T) {
+		t.Precondition(true, "")
 		script(t)
 	}}
-	return r.trial(t.Context(), s, level, 1)
+	return r.RunAttempt(t.Context(), s, level, 1)
 }
 
 // A broker counts from the first partition that a transaction has, and not from
@@ -31,21 +31,21 @@ func playOnFake(t *testing.T, level Level, script func(*trial)) Result {
 // the last stable offset.
 func TestATransactionExpiresByItsBeginning(t *testing.T) {
 	for _, level := range []Level{TV1, TV2} {
-		result := playOnFake(t, level, func(tr *trial) {
-			ps, w := tr.partitions(2), tr.producerFor(tr.newID(), time.Minute)
-			w.write(ps[0], 1)
+		result := RunOnce(t, level, func(tr *T) {
+			ps, w := tr.NewPartitions(2), tr.NewProducerWithID(tr.NewTransactionalID(), time.Minute)
+			w.Write(ps[0], 1)
 			began := time.Now()
-			tr.pause(100*time.Millisecond, "the next batch")
-			w.write(ps[1], 1)
+			tr.Sleep(100*time.Millisecond, "the next batch")
+			w.Write(ps[1], 1)
 			for _, p := range ps {
-				require.WithinRange(t, tr.places[p].pins[0].expires, began.Add(30*time.Second), began.Add(time.Minute))
+				require.WithinRange(t, tr.partitionStates[p].openTxns[0].expires, began.Add(30*time.Second), began.Add(time.Minute))
 			}
-			w.commit()
-			tr.pause(10*time.Millisecond, "the next transaction")
+			w.Commit()
+			tr.Sleep(10*time.Millisecond, "the next transaction")
 			began = time.Now()
-			w.write(ps[0], 1)
-			require.WithinRange(t, tr.places[ps[0]].pins[1].expires, began.Add(30*time.Second), time.Now().Add(time.Minute))
-			w.commit()
+			w.Write(ps[0], 1)
+			require.WithinRange(t, tr.partitionStates[ps[0]].openTxns[1].expires, began.Add(30*time.Second), time.Now().Add(time.Minute))
+			w.Commit()
 		})
 		require.Equal(t, Pass, result.Outcome, "%s %s", level, result.Reason)
 	}
@@ -54,18 +54,18 @@ func TestATransactionExpiresByItsBeginning(t *testing.T) {
 // Once the marker of a transaction that timed out was seen, the partition is
 // quiet again, so that its ends are judged.
 func TestAPartitionIsQuietAfterATimeout(t *testing.T) {
-	result := playOnFake(t, TV1, func(tr *trial) {
-		p, w := tr.partition(), tr.producerFor(tr.newID(), 200*time.Millisecond)
-		w.write(p, 1)
-		_, quiet := tr.quietNow(p)
+	result := RunOnce(t, TV1, func(tr *T) {
+		p, w := tr.NewPartition(), tr.NewProducerWithID(tr.NewTransactionalID(), 200*time.Millisecond)
+		w.Write(p, 1)
+		_, quiet := tr.idleState(p)
 		require.True(t, quiet, "before the timeout")
-		tr.pause(210*time.Millisecond, "the timeout")
-		_, quiet = tr.quietNow(p)
+		tr.Sleep(210*time.Millisecond, "the timeout")
+		_, quiet = tr.idleState(p)
 		require.False(t, quiet, "when the broker may abort")
-		tr.timedOut(w)
-		_, quiet = tr.quietNow(p)
+		tr.WaitTimeoutAbort(w)
+		_, quiet = tr.idleState(p)
 		require.True(t, quiet, "after the marker")
-		require.True(t, tr.settle(p))
+		require.True(t, tr.TryWaitStable(p))
 	})
 	require.Equal(t, Pass, result.Outcome, result.Reason)
 	require.Equal(t, 1, result.Judged["U12"])
@@ -75,9 +75,9 @@ func TestAPartitionIsQuietAfterATimeout(t *testing.T) {
 // has to be there.
 func TestNothingHasNoFate(t *testing.T) {
 	for want, outcome := range map[model.Fate]Outcome{model.Aborted: Inconclusive, model.Committed: Fail} {
-		result := playOnFake(t, TV1, func(tr *trial) {
-			p := tr.partition()
-			tr.wantFate(tr.oracle(p), generation{7, 0}, want)
+		result := RunOnce(t, TV1, func(tr *T) {
+			p := tr.NewPartition()
+			tr.WantTxnOutcome(tr.ReadLog(p), ProducerIdentity{7, 0}, want)
 		})
 		require.Equal(t, outcome, result.Outcome, "%s: %s", want, result.Reason)
 	}
@@ -86,23 +86,23 @@ func TestNothingHasNoFate(t *testing.T) {
 // Who gets nothing of what was aborted may not have got that far.
 func TestWhatAbortedMustNotHoldReadersBack(t *testing.T) {
 	t.Parallel()
-	for name, script := range map[string]func(*trial, model.Partition){
-		"settled":   func(t *trial, p model.Partition) { t.wantSettled(p) },
-		"committed": func(t *trial, p model.Partition) { t.wantCommitted(p, 1) },
+	for name, script := range map[string]func(*T, model.Partition){
+		"settled":   func(t *T, p model.Partition) { t.WantEventuallyStable(p) },
+		"committed": func(t *T, p model.Partition) { t.WantCommitted(p, 1) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			aborts := func(t *trial) {
-				p, w := t.partition(), t.producer()
-				t.plain(p, 1)
-				w.write(p, 2)
-				w.abort()
-				t.witness(true, "")
+			aborts := func(t *T) {
+				p, w := t.NewPartition(), t.NewProducer()
+				t.WriteNonTransactional(p, 1)
+				w.Write(p, 2)
+				w.Abort()
+				t.Precondition(true, "")
 				script(t, p)
 			}
-			r, _ := behind(t, lagging(time.Hour), quickly, scenario(aborts))
+			r, _ := behind(t, lagging(time.Hour), quickly, NewCase(aborts))
 			require.Equal(t, Fail, r.Outcome, r.Reason)
-			r, _ = behind(t, lagging(400*time.Millisecond), quickly, scenario(aborts))
+			r, _ = behind(t, lagging(400*time.Millisecond), quickly, NewCase(aborts))
 			require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 		})
 	}
@@ -110,6 +110,6 @@ func TestWhatAbortedMustNotHoldReadersBack(t *testing.T) {
 
 // The second attempt must not find what the first one left open.
 func TestASecondAttemptHasNamesOfItsOwn(t *testing.T) {
-	first, second := &trial{scenario: &Scenario{ID: "T-01"}, level: TV1}, &trial{scenario: &Scenario{ID: "T-01"}, level: TV1, attempt: 2}
+	first, second := &T{Case: &Scenario{ID: "T-01"}, TxnVersion: TV1}, &T{Case: &Scenario{ID: "T-01"}, TxnVersion: TV1, attempt: 2}
 	require.NotEqual(t, first.label(), second.label())
 }

@@ -17,7 +17,7 @@ var familyVLate = []*Scenario{
 		Witness:     "the producer's write was taken once the partition was part of the transaction",
 		Log:         "refused: before AddPartitionsToTxn | 0 committed | refused: in another partition | 1 commit",
 		Known:       "Apache Kafka before 3.6, and later ones with transaction.partition.verification.enable=false",
-		levels:      onlyTV1, run: unregisteredWrites,
+		levels:      OnlyTV1, run: unregisteredWrites,
 	},
 	{
 		ID: "V-02", Name: "late-produce-after-end", Class: Should, Profile: Standard, Typical: time.Second, Limit: 3 * time.Minute,
@@ -47,7 +47,7 @@ var familyVSecond = []*Scenario{
 		Witness:     "the log holds five transactions, each with its marker",
 		Log:         "0 committed | 1 commit | 2 aborted | 3 abort | and so on, five in all",
 		Known:       "KAFKA-19367, where an epoch went up by two",
-		levels:      onlyTV2, run: epochBump,
+		levels:      OnlyTV2, run: epochBump,
 	},
 	{
 		ID: "V-05", Name: "implicit-add", Class: Must, Profile: Standard, Typical: 2 * time.Second,
@@ -55,7 +55,7 @@ var familyVSecond = []*Scenario{
 		Consequence: "records are visible before their commit, or readers wait for ever",
 		Witness:     "each partition's log holds the data of both transactions",
 		Log:         "in 4 of 5 partitions: 0 aborted | 1 abort | 2 committed | 3 commit",
-		levels:      onlyTV2, run: implicitAdd,
+		levels:      OnlyTV2, run: implicitAdd,
 	},
 	{
 		ID: "V-06", Name: "empty-end", Class: Should, Profile: Standard, Typical: 2 * time.Second,
@@ -64,7 +64,7 @@ var familyVSecond = []*Scenario{
 		Witness:     "the cluster answered each empty EndTxn, and the log holds the transactions between them",
 		Log:         "end of nothing | 0 committed | 1 commit | end of nothing | 2 aborted | 3 abort | end of nothing | 4 committed | 5 commit",
 		Known:       "KAFKA-18464, where an abort of nothing fenced its own producer",
-		levels:      onlyTV2, run: emptyEnds,
+		levels:      OnlyTV2, run: emptyEnds,
 	},
 }
 
@@ -75,7 +75,7 @@ var familyVMixed = []*Scenario{
 		Consequence: "while applications are upgraded, the old instance writes into transactions of the new one",
 		Witness:     "each partition's log holds the three transactions of each round",
 		Log:         "two partitions, in each round: 0 committed | 1 commit | 2 left open | 3 abort by the takeover | 4 aborted | 5 abort",
-		levels:      onlyTV2, run: mixedClients,
+		levels:      OnlyTV2, run: mixedClients,
 	},
 	{
 		ID: "V-09", Name: "endtxn-v4-twice", Class: Must, Profile: Standard, Typical: time.Second,
@@ -84,6 +84,6 @@ var familyVMixed = []*Scenario{
 		Witness:     "the first transaction's marker was in the log before the second began",
 		Log:         "0 committed | 1 commit | 2 committed | 3 commit | 4 aborted | 5 abort | 6 committed | 7 commit",
 		Known:       "Krabka, which fences after the first EndTxn v4",
-		levels:      onlyTV1, run: sameEpoch,
+		levels:      OnlyTV1, run: sameEpoch,
 	},
 }

@@ -24,62 +24,62 @@ const epochsLeft = 8
 
 // exhaustEpochs takes a transactional ID over until its epochs are nearly used
 // up, and then runs transactions, each in a new epoch, past that.
-func exhaustEpochs(t *trial) {
-	p, w := t.partition(), t.producer()
-	for old := w.generation(); w.id == old.id && w.epoch < lastEpoch-epochsLeft; old = w.generation() {
+func exhaustEpochs(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	for old := w.Identity(); w.ID == old.ID && w.Epoch < lastEpoch-epochsLeft; old = w.Identity() {
 		if !w.wantNext(p, old) {
-			t.witness(true, "")
+			t.Precondition(true, "")
 			return
 		}
 	}
-	ids, offsets := []int64{w.id}, []int64{}
+	ids, offsets := []int64{w.ID}, []int64{}
 	for range 2 * epochsLeft {
 		base, ok := w.runsInNewEpoch(p)
 		if !ok {
-			t.witness(true, "")
+			t.Precondition(true, "")
 			return
 		}
 		offsets = append(offsets, base)
-		if w.id != ids[len(ids)-1] {
-			ids = append(ids, w.id)
+		if w.ID != ids[len(ids)-1] {
+			ids = append(ids, w.ID)
 		}
 	}
-	t.settle(p)
-	l := t.oracle(p)
-	t.fact("%s: producer IDs %v, the last epoch %d", t.level, ids, w.epoch)
-	t.witness(len(l.Runs) == 2*epochsLeft, "the log of %s is %s", p, l)
-	t.expect(len(ids) > 1, p, -1, fmt.Sprintf("another producer ID after epoch %d", lastEpoch), w.generation().String())
+	t.TryWaitStable(p)
+	l := t.ReadLog(p)
+	t.Notef("%s: producer IDs %v, the last epoch %d", t.TxnVersion, ids, w.Epoch)
+	t.Precondition(len(l.Runs) == 2*epochsLeft, "the log of %s is %s", p, l)
+	t.Expect(len(ids) > 1, p, -1, fmt.Sprintf("another producer ID after epoch %d", lastEpoch), w.Identity().String())
 	t.wantEpochsGrow(l)
-	t.wantDelivered(p, 0, offsets...)
+	t.WantDelivered(p, 0, offsets...)
 }
 
 // wantNext takes the transactional ID over, which has to give an epoch that
 // nobody had.
-func (w *producer) wantNext(p model.Partition, old generation) bool {
-	if !w.t.wantTaken(p, "InitProducerId after "+old.String(), w.tryInit(), fencedInit) {
+func (w *Producer) wantNext(p model.Partition, old ProducerIdentity) bool {
+	if !w.T.WantAccepted(p, "InitProducerId after "+old.String(), w.TryInit(), FencedInitErrors) {
 		return false
 	}
-	return w.t.expect(w.epoch >= 0 && (w.id != old.id || w.epoch > old.epoch), p, -1, "an epoch above "+old.String()+", or another producer ID", w.generation().String())
+	return w.T.Expect(w.Epoch >= 0 && (w.ID != old.ID || w.Epoch > old.Epoch), p, -1, "an epoch above "+old.String()+", or another producer ID", w.Identity().String())
 }
 
 // runsInNewEpoch commits a transaction of one record and begins a new epoch. ok
 // is false if the producer was fenced on the way.
-func (w *producer) runsInNewEpoch(p model.Partition) (base int64, ok bool) {
-	t, before, marked := w.t, w.generation(), w.t.markers(p, w.id)
-	if w.level < TV2 && !t.wantTaken(p, "AddPartitionsToTxn of "+before.String(), w.tryAdd(p), fencedEnd) {
+func (w *Producer) runsInNewEpoch(p model.Partition) (base int64, ok bool) {
+	t, before, marked := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
+	if w.TxnVersion < TV2 && !t.WantAccepted(p, "AddPartitionsToTxn of "+before.String(), w.TryAddPartitions(p), FencedEndTxnErrors) {
 		return 0, false
 	}
-	r := w.tryWrite(p, 1)
-	if !t.wantTaken(p, "Produce of "+before.String(), r, fencedProduce) {
+	r := w.TryWrite(p, 1)
+	if !t.WantAccepted(p, "Produce of "+before.String(), r, FencedProduceErrors) {
 		return 0, false
 	}
-	end := w.tryEnd(true)
-	if !t.wantTaken(p, "EndTxn of "+before.String(), end, fencedEnd) {
+	end := w.TryEndTxn(true)
+	if !t.WantAccepted(p, "EndTxn of "+before.String(), end, FencedEndTxnErrors) {
 		return 0, false
 	}
-	t.awaitMarker(p, before.id, marked+1)
-	if w.level < TV2 {
-		return r.base, w.wantNext(p, before)
+	t.WaitMarker(p, before.ID, marked+1)
+	if w.TxnVersion < TV2 {
+		return r.BaseOffset, w.wantNext(p, before)
 	}
-	return r.base, w.wantBump(p, before, end)
+	return r.BaseOffset, w.wantBump(p, before, end)
 }

@@ -15,23 +15,23 @@ import (
 func TestHangingTransactionsAreNoticedAndFreed(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Real(t, kafkatest.Config{Settings: kafkatest.HangSettings()})
-	r, err := newRun(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: newRunID(t),
+	r, err := NewRunner(t.Context(), Config{
+		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: RunID(t),
 		Slow: 0.3, // a hang is noticed by waiting in vain
 	})
 	require.NoError(t, err)
-	defer r.close()
-	defer func() { require.Empty(t, r.admin.cleanUp(t.Context())) }()
+	defer r.Close()
+	defer func() { require.Empty(t, r.Admin.CleanUp(t.Context())) }()
 	for range 2 { // a broker that has just begun may be slower than that allows
-		r.trial(t.Context(), Find("V-09"), TV1, 5)
+		r.RunAttempt(t.Context(), Find("V-09"), TV1, 5)
 	}
 
-	unregistered := r.trial(t.Context(), Find("V-01"), TV1, 1)
+	unregistered := r.RunAttempt(t.Context(), Find("V-01"), TV1, 1)
 	require.Equal(t, Warn, unregistered.Outcome, "%s\n%s", unregistered.Reason, findingsOf(unregistered))
 	require.Len(t, unregistered.Findings, 1, "and it was freed")
 	require.Contains(t, unregistered.Findings[0].Observed, "the transaction hangs")
 
-	late := r.trial(t.Context(), Find("V-02"), TV1, 1)
+	late := r.RunAttempt(t.Context(), Find("V-02"), TV1, 1)
 	require.Equal(t, Fail, late.Outcome, "%s\n%s", late.Reason, findingsOf(late))
 	require.Len(t, late.Findings, 2, "and it was freed")
 	require.Equal(t, "accepted", late.Findings[0].Observed)

@@ -8,32 +8,32 @@ import (
 
 // replace begins anew under the same ID.
 func (a *actor) replace() {
-	a.producer = a.x.begin(a.n)
+	a.Producer = a.x.begin(a.n)
 	a.incarnation++
 	a.x.replaced.Add(1)
 }
 
 // crash sends a batch from a connection that ends before the answer.
 func (a *actor) crash(tx *history.Transaction, w history.Write) {
-	t, p := a.t, a.x.ps[w.Partition]
-	if a.level < TV2 && !a.part[p] {
-		if r := a.tryAdd(p); !r.ok() {
+	t, p := a.T, a.x.ps[w.Partition]
+	if a.TxnVersion < TV2 && !a.Added[p] {
+		if r := a.TryAddPartitions(p); !r.OK() {
 			a.lost(r, "AddPartitionsToTxn")
 			return // without a write: it is gone all the same
 		}
 	}
-	raw, err := a.batch(p, tx.Values(w.Partition, w.Records, 0)).Encode()
+	raw, err := a.NextBatch(p, tx.Values(w.Partition, w.Records, 0)).Encode()
 	if err != nil {
-		t.undecided("encoding a batch: %v", err)
+		t.Inconclusivef("encoding a batch: %v", err)
 	}
-	a.starts()
-	if a.level >= TV2 {
-		a.joins(p)
+	a.MarkTxnStarted()
+	if a.TxnVersion >= TV2 {
+		a.MarkPartitionsAdded(p)
 	}
-	t.writing(p)
-	t.sendAndLeave(t.leader(p), a.produceRequest(p, raw))
-	t.unknown(p)
-	t.written(p, nil)
+	t.BeginWrite(p)
+	t.SendAndDisconnect(t.Leader(p), a.ProduceRequest(p, raw))
+	t.MarkWriteIndeterminate(p)
+	t.EndWrite(p, nil)
 }
 
 // writeOn is what a producer does that does not know that it was replaced. A
@@ -42,19 +42,19 @@ func (a *actor) writeOn(w history.Write, number int) {
 	p := a.x.ps[w.Partition]
 	tx := a.x.check.Begin(a.n, a.incarnation, number, history.Txn{Ending: history.Zombie, Writes: []history.Write{w}})
 	tx.Dead()
-	if r := a.trySend(p, a.batch(p, tx.Values(w.Partition, w.Records, 0))); r.ok() {
-		tx.Acknowledged(w.Partition, r.base)
+	if r := a.TrySend(p, a.NextBatch(p, tx.Values(w.Partition, w.Records, 0))); r.OK() {
+		tx.Acknowledged(w.Partition, r.BaseOffset)
 	}
 	if w.Records%2 == 0 {
-		a.sendEnd(a.endRequest(true))
+		a.TrySendEndTxn(a.EndTxnRequest(true))
 	}
 }
 
 // twin is a producer that knows the same and learns nothing of what the other
 // one does.
-func (w *producer) twin() *producer {
+func (w *Producer) twin() *Producer {
 	other := *w
-	other.sequence, other.part, other.wrote = maps.Clone(w.sequence), maps.Clone(w.part), maps.Clone(w.wrote)
-	other.side = " zombie"
+	other.Sequence, other.Added, other.Written = maps.Clone(w.Sequence), maps.Clone(w.Added), maps.Clone(w.Written)
+	other.LaneSuffix = " zombie"
 	return &other
 }

@@ -23,15 +23,15 @@ var faultKeys = map[history.Step]kmsg.Key{
 
 // arm has the plan's fault meet the next request of a step.
 func (a *actor) arm(plan history.Txn, step history.Step) {
-	if a.t.network != nil && plan.Fault != history.NoFault && plan.On == step {
-		a.t.network.Arm(int16(faultKeys[step]), a.name, netfault.Fault{Kind: faultKinds[plan.Fault], Wait: plan.Wait})
+	if a.T.Network != nil && plan.Fault != history.NoFault && plan.On == step {
+		a.T.Network.Arm(int16(faultKeys[step]), a.TransactionalID, netfault.Fault{Kind: faultKinds[plan.Fault], Wait: plan.Wait})
 	}
 }
 
 // disarm takes back a fault whose request was not sent.
 func (a *actor) disarm() {
-	if a.t.network != nil {
-		a.t.network.Disarm(a.name)
+	if a.T.Network != nil {
+		a.T.Network.Disarm(a.TransactionalID)
 	}
 }
 
@@ -51,7 +51,7 @@ func (x *randomRun) readerNetwork() *netfault.Network {
 	if !x.wild {
 		return nil
 	}
-	n := netfault.New(x.t.wireConfig().Dial)
+	n := netfault.New(x.t.WireConfig().Dial)
 	n.Every(int16(kmsg.Fetch), readerFaultOneIn, readerFaults...)
 	return n
 }

@@ -33,7 +33,7 @@ const (
 
 // randomRun is a plan that is carried out.
 type randomRun struct {
-	t     *trial
+	t     *T
 	plan  history.Plan
 	names []string // transactional IDs by actor, "" for those without
 	ps    []model.Partition
@@ -45,8 +45,8 @@ type randomRun struct {
 	clients       []*randomReading // of readers under judgement
 
 	producing sync.WaitGroup
-	settled   atomic.Bool // producers are through, and truths are known
-	truths    []truth     // by partition, from settled on
+	settled   atomic.Bool       // producers are through, and truths are known
+	truths    []ExpectedRecords // by partition, from settled on
 
 	committed, aborted, replaced, answers atomic.Int64
 
@@ -58,16 +58,16 @@ type randomRun struct {
 }
 
 // judgeHistory makes a plan of a shape, carries it out and judges it.
-func (t *trial) judgeHistory(s history.Shape) {
+func (t *T) judgeHistory(s history.Shape) {
 	s.Partitions, s.Producers, s.Plain = historyPartitions, historyProducers, historyPlain
 	s.Transactions, s.Pause = historyTransactions, cmp.Or(s.Pause, historyPause)
-	plan := history.NewPlan(t.rand.Uint64(), s)
-	t.fact("seed %d makes plan %016x: %d producers, %d transactions and batches without one in %d partitions",
-		t.options().Seed, plan.Hash(), len(plan.Actors), plan.Transactions(), plan.Partitions)
+	plan := history.NewPlan(t.Rand.Uint64(), s)
+	t.Notef("seed %d makes plan %016x: %d producers, %d transactions and batches without one in %d partitions",
+		t.Options().Seed, plan.Hash(), len(plan.Actors), plan.Transactions(), plan.Partitions)
 	x := t.history(plan)
-	if end := t.guarded(func() { x.carryOut(t.options().Clients) }); end != nil {
+	if end := t.Try(func() { x.carryOut(t.Options().Clients) }); end != nil {
 		x.tell(x.shown(planShown(plan)))
-		end.resume()
+		end.Propagate()
 	}
 	x.witness(s)
 	x.reread(rereadAnswers)
@@ -78,11 +78,11 @@ func (t *trial) judgeHistory(s history.Shape) {
 func (x *randomRun) goesOn() bool {
 	ran := time.Since(x.begun)
 	enough := x.committed.Load() >= leastCommitted && x.aborted.Load() >= leastAborted
-	atLeast := ran < x.t.bound(historyTime)
-	if x.t.isRough() {
+	atLeast := ran < x.t.Scale(historyTime)
+	if x.t.BrokerFaultsActive() {
 		atLeast = x.outages.Load() < x.outagesWanted()
 	}
-	return !x.broken() && (atLeast || ran < x.t.bound(historyAtMost) && !enough)
+	return !x.broken() && (atLeast || ran < x.t.Scale(historyAtMost) && !enough)
 }
 
 // done is the part of the plan that was carried out.
@@ -98,10 +98,10 @@ func (x *randomRun) done() history.Plan {
 // witness says what has to have happened. What is found needs no more to be so.
 func (x *randomRun) witness(s history.Shape) {
 	t, broken := x.t, x.broken()
-	t.fact("%d transactions were committed, %d aborted, %d producers replaced; %d answers had records meanwhile",
+	t.Notef("%d transactions were committed, %d aborted, %d producers replaced; %d answers had records meanwhile",
 		x.committed.Load(), x.aborted.Load(), x.replaced.Load(), x.answers.Load())
 	want := func(what string, n, least int64) {
-		t.witness(broken || n >= least, "%d %s, of at least %d", n, what, least)
+		t.Precondition(broken || n >= least, "%d %s, of at least %d", n, what, least)
 	}
 	want("transactions were committed", x.committed.Load(), leastCommitted)
 	want("transactions were aborted", x.aborted.Load(), leastAborted)
@@ -110,23 +110,23 @@ func (x *randomRun) witness(s history.Shape) {
 		want("producers were replaced", x.replaced.Load(), leastReplaced)
 	}
 	if s.Faults {
-		t.fact("%d requests of producers met a fault of the network", t.network.Done())
-		want("requests met a fault of the network", int64(t.network.Done()), leastFaults)
+		t.Notef("%d requests of producers met a fault of the network", t.Network.Done())
+		want("requests met a fault of the network", int64(t.Network.Done()), leastFaults)
 	}
-	if t.isRough() {
+	if t.BrokerFaultsActive() {
 		want("outages were over while producers were at work", x.outages.Load(), x.outagesWanted())
 	}
 	unjudged, hidden := x.check.Unjudged()
-	t.witness(broken || unjudged == 0, "%d records could not be judged: readers were too far behind", unjudged)
+	t.Precondition(broken || unjudged == 0, "%d records could not be judged: readers were too far behind", unjudged)
 	if hidden > 0 {
-		t.fact("%d records of aborted transactions are not shown at read_uncommitted", hidden)
+		t.Notef("%d records of aborted transactions are not shown at read_uncommitted", hidden)
 	}
 }
 
 // history is a plan that is about to be carried out, with partitions of its own.
-func (t *trial) history(plan history.Plan) *randomRun {
+func (t *T) history(plan history.Plan) *randomRun {
 	x := &randomRun{
-		t: t, plan: plan, wild: t.network != nil || t.isRough(), begun: time.Now(), ps: t.partitions(int32(plan.Partitions)),
+		t: t, plan: plan, wild: t.Network != nil || t.BrokerFaultsActive(), begun: time.Now(), ps: t.NewPartitions(int32(plan.Partitions)),
 		did: make([]atomic.Int64, len(plan.Actors)), evidence: map[int][]string{},
 	}
 	x.check = history.NewChecker(x.number(), plan.Partitions)
@@ -138,7 +138,7 @@ func (t *trial) history(plan history.Plan) *randomRun {
 func (x *randomRun) carryOut(clients []Client) {
 	x.openClients(clients)
 	defer x.closeClients()
-	x.t.together(slices.Concat(x.producers(), x.ownReaders(), x.clientReaders(), x.outage(), []func(){x.settle})...)
+	x.t.Concurrently(slices.Concat(x.producers(), x.ownReaders(), x.clientReaders(), x.outage(), []func(){x.settle})...)
 }
 
 // producers are what the actors of the plan do.
@@ -166,8 +166,8 @@ func (x *randomRun) number() uint64 {
 func (x *randomRun) settle() {
 	x.producing.Wait()
 	t := x.t
-	if t.network != nil {
-		t.network.Wait()
+	if t.Network != nil {
+		t.Network.Wait()
 	}
 	for n, name := range x.names {
 		if name != "" {
@@ -175,10 +175,10 @@ func (x *randomRun) settle() {
 		}
 	}
 	for i, p := range x.ps {
-		if !t.settle(p) {
+		if !t.TryWaitStable(p) {
 			x.stuck(i)
 		}
-		x.truths = append(x.truths, t.truth(p, model.ReadCommitted))
+		x.truths = append(x.truths, t.ExpectedRecords(p, model.ReadCommitted))
 	}
 	x.settled.Store(true)
 }
@@ -187,9 +187,9 @@ func (x *randomRun) settle() {
 // back all the same.
 func (x *randomRun) stuck(partition int) {
 	p := x.ps[partition]
-	high, lso := x.t.highWatermark(p), x.t.lso(p)
-	x.t.reportAs(Live, p, lso, fmt.Sprintf("LSO %d, the high watermark, within %s: no transaction is open", high, x.t.bound(settled)), fmt.Sprintf("LSO %d", lso))
-	x.t.stop(Inconclusive, "records of "+p.String()+" stay held back")
+	high, lso := x.t.HighWatermark(p), x.t.LSO(p)
+	x.t.ReportAs(Live, p, lso, fmt.Sprintf("LSO %d, the high watermark, within %s: no transaction is open", high, x.t.Scale(SettleTimeout)), fmt.Sprintf("LSO %d", lso))
+	x.t.Stop(Inconclusive, "records of "+p.String()+" stay held back")
 }
 
 // broken reports whether the cluster was seen to be wrong.
@@ -203,6 +203,6 @@ func (x *randomRun) notice(i int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.evidence[i] == nil {
-		x.evidence[i] = x.t.recentExchanges(x.ps[i])
+		x.evidence[i] = x.t.RecentExchanges(x.ps[i])
 	}
 }

@@ -21,24 +21,24 @@ const (
 
 // reread reads the partitions anew, in some answers from random offsets on.
 func (x *randomRun) reread(answers int) {
-	limit := time.Now().Add(x.t.bound(rereadTime))
+	limit := time.Now().Add(x.t.Scale(rereadTime))
 	var all []func()
 	for i, w := range x.truths {
-		random := rand.New(rand.NewPCG(x.t.rand.Uint64(), uint64(i)))
+		random := rand.New(rand.NewPCG(x.t.Rand.Uint64(), uint64(i)))
 		all = append(all, func() {
 			x.sameAsTruth(i, w)
-			for n := 0; n < answers/len(x.ps) && w.end > w.start && !x.broken() && time.Now().Before(limit); {
+			for n := 0; n < answers/len(x.ps) && w.End > w.Start && !x.broken() && time.Now().Before(limit); {
 				n += x.rereadFrom(i, w, random)
 			}
 		})
 	}
-	x.t.together(all...)
+	x.t.Concurrently(all...)
 }
 
 // shown is what each finding says of the history, with its plan as text.
 func (x *randomRun) shown(plan string) string {
 	_, all := x.check.Anomalies()
-	return fmt.Sprintf("%d anomalies in all, with seed %d, plan %016x: %s", all, x.t.options().Seed, x.plan.Hash(), plan)
+	return fmt.Sprintf("%d anomalies in all, with seed %d, plan %016x: %s", all, x.t.Options().Seed, x.plan.Hash(), plan)
 }
 
 // judge reports what was found.
@@ -47,7 +47,7 @@ func (x *randomRun) judge(shown string) {
 	found, _ := x.check.Anomalies()
 	for i := range x.ps {
 		x.judgeClients(i, found, shown)
-		x.t.compareFrom(x.truths[i])
+		x.t.CompareConsumersWith(x.truths[i])
 	}
 }
 
@@ -63,12 +63,12 @@ func (x *randomRun) tell(shown string) {
 
 // sameAsTruth holds what readers got while producers were at work against what
 // the log says at the end.
-func (x *randomRun) sameAsTruth(i int, w truth) {
+func (x *randomRun) sameAsTruth(i int, w ExpectedRecords) {
 	if x.broken() {
 		return // and so are the digests
 	}
 	want := history.Digests{}
-	for _, d := range w.records {
+	for _, d := range w.Records {
 		want.Add(d.Offset, d.Value)
 	}
 	for _, from := range x.fetching.Digests(i).Differ(want) {
@@ -81,33 +81,33 @@ func (x *randomRun) sameAsTruth(i int, w truth) {
 
 // rereadFrom reads a partition at rest from a random offset on, in answers of odd
 // sizes, and returns how many.
-func (x *randomRun) rereadFrom(i int, w truth, random *rand.Rand) (answers int) {
-	from := w.start + random.Int64N(w.end-w.start)
+func (x *randomRun) rereadFrom(i int, w ExpectedRecords, random *rand.Rand) (answers int) {
+	from := w.Start + random.Int64N(w.End-w.Start)
 	var got []Delivered
-	spec := fetchSpec{isolation: model.ReadCommitted, lane: laneOf("reread", i)}
-	for next := from; next < w.end; {
-		spec.partitionMaxBytes = 1 + random.Int32N(oddBytes)
-		a, ok := x.t.filled(x.ps[i], next, spec)
+	spec := FetchSpec{Isolation: model.ReadCommitted, Lane: laneOf("reread", i)}
+	for next := from; next < w.End; {
+		spec.PartitionMaxBytes = 1 + random.Int32N(oddBytes)
+		a, ok := x.t.FetchNonEmpty(x.ps[i], next, spec)
 		answers++
 		if !ok || a.End() <= next {
 			x.check.Tell(history.Anomaly{
 				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,
-				Expected: "records or markers below the last stable offset", Observed: a.nothing() + ", where ordinary fetches get some",
+				Expected: "records or markers below the last stable offset", Observed: a.DescribeEmpty() + ", where ordinary fetches get some",
 			})
 			return answers
 		}
-		records, err := believed(a.View)
+		records, err := VisibleRecords(a.View)
 		if err != nil {
-			x.t.undecided("reading %s at %d: %v", x.ps[i], next, err)
+			x.t.Inconclusivef("reading %s at %d: %v", x.ps[i], next, err)
 		}
 		got = append(got, records...)
 		next = a.End()
 	}
-	got = slices.DeleteFunc(got, func(d Delivered) bool { return d.Offset >= w.end })
-	if d := w.from(from).differs(got); d != nil {
+	got = slices.DeleteFunc(got, func(d Delivered) bool { return d.Offset >= w.End })
+	if d := w.From(from).Diff(got); d != nil {
 		x.check.Tell(history.Anomaly{
-			Kind: history.Changed, Reader: fetchReader, Partition: i, Offset: d.offset,
-			Expected: fmt.Sprintf("from offset %d on what the log says is committed", from), Observed: d.what,
+			Kind: history.Changed, Reader: fetchReader, Partition: i, Offset: d.Offset,
+			Expected: fmt.Sprintf("from offset %d on what the log says is committed", from), Observed: d.Description,
 		})
 	}
 	return answers
@@ -125,27 +125,27 @@ func clientOf(reader string) string {
 // judgeClients reports what clients got of a partition, if the cluster's own
 // answers do not explain it.
 func (x *randomRun) judgeClients(i int, found []history.Anomaly, shown string) {
-	j := judgement{t: x.t, truth: x.truths[i]}
+	j := ConsumerCheck{T: x.t, Expected: x.truths[i]}
 	for _, r := range x.clients {
 		if r.i == i {
-			j.all = append(j.all, r.reading)
+			j.Readers = append(j.Readers, r.Reader)
 		}
 	}
 	for _, a := range found {
 		name := clientOf(a.Reader)
 		switch {
 		case name == "" || a.Partition != i:
-		case x.broken() || j.clusterAtFault(otherwise):
-			x.t.factOnce(fmt.Sprintf("client %s: %s, by answers that are wrong", name, a.Kind))
+		case x.broken() || j.ClusterAtFault(OtherMismatch):
+			x.t.NoteOnce(fmt.Sprintf("client %s: %s, by answers that are wrong", name, a.Kind))
 		default:
 			x.report(OfClient(name), a, shown)
 		}
 	}
-	for _, r := range j.all {
-		if r.trouble != "" {
-			j.stopped(r)
+	for _, r := range j.Readers {
+		if r.Failure != "" {
+			j.CheckStopped(r)
 		}
-		j.audit(r)
+		j.CheckAnomalies(r)
 	}
 }
 
@@ -156,8 +156,8 @@ func (x *randomRun) report(subject Subject, a history.Anomaly, shown string) {
 		class = Live
 	}
 	p := x.ps[a.Partition]
-	x.t.weigh(class, Finding{
-		Subject: subject, Requirement: x.t.scenario.Requirement, Consequence: x.t.scenario.Consequence,
+	x.t.ReportFinding(class, Finding{
+		Subject: subject, Requirement: x.t.Case.Requirement, Consequence: x.t.Case.Consequence,
 		Topic: p.Topic, Partition: p.Index, Offset: a.Offset, Expected: a.Expected,
 		Observed: fmt.Sprintf("%s: %s; %s", a.Kind, a.Observed, shown), Exchanges: x.evidence[a.Partition],
 		unsafe: !stuck,

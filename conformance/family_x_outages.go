@@ -14,7 +14,7 @@ const (
 )
 
 // outageActions are what happens to one broker after the other.
-var outageActions = []string{actPause, actStop, actKill}
+var outageActions = []string{ActionPause, ActionStop, ActionKill}
 
 // gentle is what a transaction comes to while brokers come and go: there is
 // nobody whose connection could be left on purpose.
@@ -29,7 +29,7 @@ func gentle(t history.Txn) history.Txn {
 }
 
 func (x *randomRun) outagesWanted() int64 {
-	if !x.t.isRough() {
+	if !x.t.BrokerFaultsActive() {
 		return 0
 	}
 	return int64(len(outageActions))
@@ -37,7 +37,7 @@ func (x *randomRun) outagesWanted() int64 {
 
 // outage is what happens to brokers, nothing in other scenarios.
 func (x *randomRun) outage() []func() {
-	if !x.t.isRough() {
+	if !x.t.BrokerFaultsActive() {
 		return nil
 	}
 	return []func(){x.disturb}
@@ -47,14 +47,14 @@ func (x *randomRun) outage() []func() {
 // and brings it back.
 func (x *randomRun) disturb() {
 	t := x.t
-	brokers := t.features().brokers
-	first := t.rand.IntN(len(brokers))
+	brokers := t.Features().Brokers
+	first := t.Rand.IntN(len(brokers))
 	for i, action := range outageActions {
-		t.pause(outageCalm, "producers and readers at work")
+		t.Sleep(outageCalm, "producers and readers at work")
 		broker := brokers[(first+i)%len(brokers)]
-		t.takeAway(action, broker)
-		t.pause(outageTime, "a broker that is away")
-		t.bringBack(broker)
+		t.DisableBroker(action, broker)
+		t.Sleep(outageTime, "a broker that is away")
+		t.RestoreBroker(broker)
 		x.outages.Add(1)
 	}
 }

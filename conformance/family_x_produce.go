@@ -10,7 +10,7 @@ import (
 
 // actor is a producer of a plan as it acts.
 type actor struct {
-	*producer
+	*Producer
 	x           *randomRun
 	n           int // in the plan
 	incarnation int
@@ -22,25 +22,25 @@ func (x *randomRun) name(a history.Actor) string {
 	if len(a.Txns) == 0 || a.Txns[0].Ending == history.Plain {
 		return ""
 	}
-	return x.t.newID()
+	return x.t.NewTransactionalID()
 }
 
 // begins is how often a producer asks for its ID while the network fails.
 const begins = 5
 
 // begin is a new producer for an actor, which ends what an older one left open.
-func (x *randomRun) begin(n int) *producer {
-	w := x.t.idle(x.names[n], defaultTimeout)
+func (x *randomRun) begin(n int) *Producer {
+	w := x.t.NewUninitializedProducer(x.names[n], DefaultTxnTimeout)
 	if x.plan.Actors[n].Old {
-		w.level = TV1
+		w.TxnVersion = TV1
 	}
 	for range begins {
-		if !x.wild || w.tryInit().ok() {
+		if !x.wild || w.TryInit().OK() {
 			break
 		}
 	}
-	if w.id < 0 {
-		w.init()
+	if w.ID < 0 {
+		w.Init()
 	}
 	return w
 }
@@ -50,16 +50,16 @@ func (x *randomRun) produce(n int, plan history.Actor) {
 	if len(plan.Txns) == 0 {
 		return
 	}
-	a := &actor{producer: x.begin(n), x: x, n: n}
+	a := &actor{Producer: x.begin(n), x: x, n: n}
 	for _, txn := range plan.Txns {
 		if x.keepPace(); !x.goesOn() {
 			return
 		}
 		x.did[n].Add(1)
-		if x.t.isRough() {
+		if x.t.BrokerFaultsActive() {
 			txn = gentle(txn)
 		}
-		if a.carryOut(txn); x.t.isRough() && a.transactional() {
+		if a.carryOut(txn); x.t.BrokerFaultsActive() && a.Transactional() {
 			a.replace() // what was sent again may come late, and has an older epoch then
 		}
 	}
@@ -68,7 +68,7 @@ func (x *randomRun) produce(n int, plan history.Actor) {
 // keepPace waits while readers are far behind: what is remembered for them is
 // bounded.
 func (x *randomRun) keepPace() {
-	x.t.until(x.t.bound(stuck), "readers to follow", func() bool { return x.check.Lag() <= historyLag || x.broken() })
+	x.t.WaitUntil(x.t.Scale(LongStallTimeout), "readers to follow", func() bool { return x.check.Lag() <= historyLag || x.broken() })
 }
 
 // carryOut does one transaction of the plan.
@@ -92,7 +92,7 @@ func (a *actor) carryOut(plan history.Txn) {
 			return
 		}
 		if w.Pause > 0 {
-			a.t.pause(w.Pause, "the next step of a producer")
+			a.T.Sleep(w.Pause, "the next step of a producer")
 		}
 	}
 	a.arm(plan, history.OnEnd)
@@ -104,8 +104,8 @@ func (a *actor) carryOut(plan history.Txn) {
 // the network works.
 func (a *actor) writes(tx *history.Transaction, w history.Write, plain bool) bool {
 	p := a.x.ps[w.Partition]
-	if a.transactional() && a.level < TV2 && !a.part[p] {
-		if r := a.tryAdd(p); !r.ok() {
+	if a.Transactional() && a.TxnVersion < TV2 && !a.Added[p] {
+		if r := a.TryAddPartitions(p); !r.OK() {
 			return a.lost(r, "AddPartitionsToTxn")
 		}
 	}
@@ -113,11 +113,11 @@ func (a *actor) writes(tx *history.Transaction, w history.Write, plain bool) boo
 	if plain {
 		tx.Committing(time.Now())
 	}
-	switch r := a.trySend(p, a.batch(p, values)); {
-	case r.ok():
-		tx.Acknowledged(w.Partition, r.base)
-	case r.in([]*kerr.Error{kerr.DuplicateSequenceNumber}): // it is there, and nobody says where
-		a.sequence[p] += int32(w.Records)
+	switch r := a.TrySend(p, a.NextBatch(p, values)); {
+	case r.OK():
+		tx.Acknowledged(w.Partition, r.BaseOffset)
+	case r.HasError([]*kerr.Error{kerr.DuplicateSequenceNumber}): // it is there, and nobody says where
+		a.Sequence[p] += int32(w.Records)
 	default:
 		return a.lost(r, "Produce to "+p.String())
 	}
@@ -129,16 +129,16 @@ func (a *actor) writes(tx *history.Transaction, w history.Write, plain bool) boo
 
 // lost is what a request comes to that did not work: nobody knows, where the
 // network fails.
-func (a *actor) lost(r reply, what string) bool {
-	if !a.x.wild || !a.transactional() {
-		r.unusable(a.t, what)
+func (a *actor) lost(r Response, what string) bool {
+	if !a.x.wild || !a.Transactional() {
+		r.Stop(a.T, what)
 	}
 	return false
 }
 
 // ends ends the transaction, and reports whether that is known to have worked.
 func (a *actor) ends(commit bool) bool {
-	if r := a.tryEnd(commit); !r.ok() {
+	if r := a.TryEndTxn(commit); !r.OK() {
 		a.lost(r, "EndTxn")
 		a.replace()
 		return false
@@ -163,7 +163,7 @@ func (a *actor) finish(tx *history.Transaction, plan history.Txn) {
 		}
 	case history.Leave:
 		tx.Committing(time.Now())
-		a.leaveCommitting()
+		a.CommitAndDisconnect()
 		a.replace()
 	case history.Abandon, history.Crash:
 		tx.Dead()
@@ -171,7 +171,7 @@ func (a *actor) finish(tx *history.Transaction, plan history.Txn) {
 	case history.Zombie:
 		tx.Dead()
 		before := *a
-		before.producer = a.twin()
+		before.Producer = a.twin()
 		a.replace()
 		a.number++
 		before.writeOn(plan.Writes[0], a.number)

@@ -20,7 +20,7 @@ const (
 // ownReaders read every partition at both isolation levels.
 func (x *randomRun) ownReaders() (all []func()) {
 	for i := range x.ps {
-		random := rand.New(rand.NewPCG(x.t.rand.Uint64(), uint64(i)))
+		random := rand.New(rand.NewPCG(x.t.Rand.Uint64(), uint64(i)))
 		all = append(all, func() { x.readLog(i) }, func() { x.follow(i, random) })
 	}
 	return all
@@ -29,7 +29,7 @@ func (x *randomRun) ownReaders() (all []func()) {
 // readLog reads a partition at read_uncommitted.
 func (x *randomRun) readLog(i int) {
 	p := x.ps[i]
-	spec := fetchSpec{isolation: model.ReadUncommitted, lane: laneOf("log", i), maxWait: historyWait, partitionMaxBytes: historyBytes}
+	spec := FetchSpec{Isolation: model.ReadUncommitted, Lane: laneOf("log", i), MaxWait: historyWait, PartitionMaxBytes: historyBytes}
 	for next := int64(0); !x.reached(i, next); {
 		a := x.fetch(p, next, spec)
 		for k := range a.Batches {
@@ -38,7 +38,7 @@ func (x *randomRun) readLog(i int) {
 		x.notice(i)
 		next = a.End()
 	}
-	x.log.Finish(i, x.truths[i].log.End)
+	x.log.Finish(i, x.truths[i].Log.End)
 }
 
 func (x *randomRun) logged(i int, b *model.Batch) {
@@ -51,7 +51,7 @@ func (x *randomRun) logged(i int, b *model.Batch) {
 	default:
 		records, err := b.Records()
 		if err != nil {
-			x.t.undecided("reading the log of %s: batch at %d: %v", x.ps[i], b.Base, err)
+			x.t.Inconclusivef("reading the log of %s: batch at %d: %v", x.ps[i], b.Base, err)
 		}
 		all := make([]history.Record, len(records))
 		for k, r := range records {
@@ -63,17 +63,17 @@ func (x *randomRun) logged(i int, b *model.Batch) {
 
 // reached reports whether a reader has all of a partition behind it.
 func (x *randomRun) reached(i int, next int64) bool {
-	return x.settled.Load() && next >= x.truths[i].log.End
+	return x.settled.Load() && next >= x.truths[i].Log.End
 }
 
 // fetch is a Fetch that has to be answered.
-func (x *randomRun) fetch(p model.Partition, offset int64, spec fetchSpec) answer {
-	a := x.t.fetch(p, offset, spec)
+func (x *randomRun) fetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
+	a := x.t.Fetch(p, offset, spec)
 	switch {
 	case a.ErrorCode != 0:
-		x.t.undecided("reading %s at %d: %s", p, offset, codeName(a.ErrorCode))
+		x.t.Inconclusivef("reading %s at %d: %s", p, offset, ErrorName(a.ErrorCode))
 	case a.Problem != nil:
-		x.t.unreadable(p, a)
+		x.t.StopCorrupt(p, a)
 	}
 	return a
 }
@@ -84,33 +84,33 @@ func laneOf(what string, i int) string { return what + " " + string(rune('a'+i))
 // follows their lists as the Java client does.
 func (x *randomRun) follow(i int, random *rand.Rand) {
 	p := x.ps[i]
-	spec := fetchSpec{isolation: model.ReadCommitted, lane: laneOf("reader", i), maxWait: historyWait}
+	spec := FetchSpec{Isolation: model.ReadCommitted, Lane: laneOf("reader", i), MaxWait: historyWait}
 	var bounds model.History
 	deadline := time.Now()
 	for next := int64(0); !x.reached(i, next); {
-		spec.partitionMaxBytes = 1 + random.Int32N(oddBytes)
+		spec.PartitionMaxBytes = 1 + random.Int32N(oddBytes)
 		settled := x.settled.Load()
 		a := x.fetch(p, next, spec)
 		x.wantBounds(i, a, &bounds)
 		x.take(i, a)
 		x.notice(i)
 		if a.End() > next || !settled {
-			next, deadline = a.End(), time.Now().Add(x.t.bound(stuck))
+			next, deadline = a.End(), time.Now().Add(x.t.Scale(LongStallTimeout))
 		} else if time.Now().After(deadline) {
 			x.check.Tell(history.Anomaly{
 				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,
-				Expected: "records or markers: nothing is open", Observed: "none for " + stuck.String(),
+				Expected: "records or markers: nothing is open", Observed: "none for " + LongStallTimeout.String(),
 			})
 			return
 		}
 	}
-	x.fetching.Finish(i, x.truths[i].log.End)
+	x.fetching.Finish(i, x.truths[i].Log.End)
 }
 
-func (x *randomRun) take(i int, a answer) {
-	records, err := believed(a.View)
+func (x *randomRun) take(i int, a FetchResult) {
+	records, err := VisibleRecords(a.View)
 	if err != nil {
-		x.t.undecided("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
+		x.t.Inconclusivef("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
 	}
 	if len(records) > 0 && !x.settled.Load() {
 		x.answers.Add(1)
@@ -121,7 +121,7 @@ func (x *randomRun) take(i int, a answer) {
 
 // wantBounds holds the last stable offset of an answer against the transactions
 // that were open all the while, and against the answer before.
-func (x *randomRun) wantBounds(i int, a answer, bounds *model.History) {
+func (x *randomRun) wantBounds(i int, a FetchResult, bounds *model.History) {
 	breaches, _ := bounds.Next(a.View)
 	breaches = append(breaches, model.U2b(a.View)...)
 	for _, b := range breaches {
@@ -141,7 +141,7 @@ func historyRecords(records []Delivered) []history.Record {
 
 // randomReading is a reader under judgement that reads one partition.
 type randomReading struct {
-	*reading
+	*Reader
 	x    *randomRun
 	i    int
 	seen *history.Reader
@@ -158,8 +158,8 @@ func (x *randomRun) openClients(clients []Client) {
 			if network != nil {
 				a.Dial = network.Dial
 			}
-			if r := x.t.open(c, a); r != nil {
-				x.clients = append(x.clients, &randomReading{reading: r, x: x, i: i, seen: seen})
+			if r := x.t.OpenReader(c, a); r != nil {
+				x.clients = append(x.clients, &randomReading{Reader: r, x: x, i: i, seen: seen})
 			} else {
 				seen.Leave() // the scenario is not decided then
 			}
@@ -181,32 +181,32 @@ func (x *randomRun) clientReaders() (all []func()) {
 
 func (x *randomRun) closeClients() {
 	for _, r := range x.clients {
-		r.close()
+		r.Close()
 	}
 }
 
 // follow reads until the last record that there is to get.
 func (r *randomReading) follow() {
-	for !r.x.settled.Load() && r.trouble == "" {
-		r.pull(clientPull)
+	for !r.x.settled.Load() && r.Failure == "" {
+		r.Poll(clientPull)
 		r.feed()
 	}
 	w := r.x.truths
-	r.until(stuck, func() bool {
+	r.PollUntil(LongStallTimeout, func() bool {
 		r.feed()
-		return r.passed() > w[r.i].last()
+		return r.NextOffset() > w[r.i].LastOffset()
 	})
 	r.feed()
-	if r.trouble != "" {
+	if r.Failure != "" {
 		r.seen.Leave()
 		return
 	}
-	r.seen.Finish(r.i, w[r.i].log.End)
+	r.seen.Finish(r.i, w[r.i].Log.End)
 }
 
 // feed judges what was handed out since the last time.
 func (r *randomReading) feed() {
-	fresh := r.got[r.fed:]
-	r.fed = len(r.got)
+	fresh := r.Records[r.fed:]
+	r.fed = len(r.Records)
 	r.seen.Read(r.i, time.Now(), historyRecords(fresh))
 }

@@ -21,13 +21,13 @@ const (
 func (x *randomRun) shrunk() string {
 	found, _ := x.check.Anomalies()
 	found = slices.DeleteFunc(found, func(a history.Anomaly) bool { return clientOf(a.Reader) != "" })
-	if len(found) == 0 || x.t.options().noShrinking {
+	if len(found) == 0 || x.t.Options().noShrinking {
 		return planShown(x.plan)
 	}
-	deadline := time.Now().Add(x.t.bound(shrinkTime))
+	deadline := time.Now().Add(x.t.Scale(shrinkTime))
 	tried := 0
 	small := history.Shrink(x.done(), history.Often(1, shrinkTries, func(p history.Plan) bool {
-		if time.Now().After(deadline) || x.t.context().Err() != nil {
+		if time.Now().After(deadline) || x.t.Context().Err() != nil {
 			return false
 		}
 		tried++
@@ -39,9 +39,9 @@ func (x *randomRun) shrunk() string {
 
 // failsAs carries out a plan and reports whether an anomaly of a kind comes of
 // it.
-func (t *trial) failsAs(p history.Plan, kind history.Kind) bool {
+func (t *T) failsAs(p history.Plan, kind history.Kind) bool {
 	var x *randomRun
-	t.guarded(func() {
+	t.Try(func() {
 		x = t.history(p)
 		x.carryOut(nil)
 		if !x.broken() {

@@ -65,7 +65,7 @@ func TestPlansThatFailAreMadeSmaller(t *testing.T) {
 		require.NoError(t, err)
 		defer proxy.Close()
 		report, err := Run(t.Context(), Config{
-			Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: newRunID(t), Select: []string{"X-01"}, Seed: 77, Slow: 5, assertionsOnly: true,
+			Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: RunID(t), Select: []string{"X-01"}, Seed: 77, Slow: 5, assertionsOnly: true,
 		})
 		require.NoError(t, err)
 		require.Empty(t, report.Left)
@@ -97,14 +97,14 @@ func TestRandomHistoriesBlameBrokenReaders(t *testing.T) {
 func TestRandomHistoriesWhileBrokersComeAndGo(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-	h := newFakeHook(t, c)
+	h := NewFakeHook(t, c)
 	report := judgedBy(t.Context(), t, c, func(config *Config) {
-		h.use(config)
+		h.Install(config)
 		config.Seed = *historySeed
 	}, Find("X-04"))
 	r := report.Results[0]
 	t.Log(r.Duration, r.Facts)
 	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 	// What it made may stay: the controller of a fake cluster does not come back.
-	h.wantAllRunning(t)
+	h.RequireAllRunning(t)
 }

@@ -24,11 +24,11 @@ import (
 // behind runs a scenario on a fake cluster whose answers are changed on the way.
 func behind(t *testing.T, damage mutant.Damage, change func(*Config), s *Scenario) (Result, *Report) {
 	t.Helper()
-	return behindSeveral(t, 1, damage, change, s)
+	return RunWithFaultOnBrokers(t, 1, damage, change, s)
 }
 
-// behindSeveral is behind with some brokers.
-func behindSeveral(t *testing.T, brokers int, damage mutant.Damage, change func(*Config), s *Scenario) (Result, *Report) {
+// RunWithFaultOnBrokers is behind with some brokers.
+func RunWithFaultOnBrokers(t *testing.T, brokers int, damage mutant.Damage, change func(*Config), s *Scenario) (Result, *Report) {
 	t.Helper()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: brokers})
 	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
@@ -65,21 +65,21 @@ func produceCode(code int16) func(*mutant.Call) {
 }
 
 // writes one plain batch and one of a transaction.
-func writes(t *trial) {
-	p, w := t.partition(), t.producer()
-	t.plain(p, 1)
-	w.write(p, 2)
-	w.commit()
-	_, quiet := t.quietNow(p)
-	l := t.oracle(p)
-	t.witness(quiet && len(l.Batches) == 3, "quiet %v, %s", quiet, l)
+func writes(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	t.WriteNonTransactional(p, 1)
+	w.Write(p, 2)
+	w.Commit()
+	_, quiet := t.idleState(p)
+	l := t.ReadLog(p)
+	t.Precondition(quiet && len(l.Batches) == 3, "quiet %v, %s", quiet, l)
 }
 
 func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 	t.Parallel()
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend} {
 		t.Run("plain batch, "+code.Message, func(t *testing.T) {
-			r, _ := behind(t, once(kmsg.Produce, produceCode(code.Code)), nil, scenario(writes))
+			r, _ := behind(t, once(kmsg.Produce, produceCode(code.Code)), nil, NewCase(writes))
 			require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 		})
 		t.Run("plain batch that shows late, "+code.Message, func(t *testing.T) {
@@ -94,18 +94,18 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 					produceCode(code.Code)(c)
 				}
 			}}
-			r, _ := behind(t, d, nil, scenario(writes))
+			r, _ := behind(t, d, nil, NewCase(writes))
 			require.Equal(t, Inconclusive, r.Outcome, findingsOf(r))
 			require.Contains(t, r.Reason, "the batch is there twice")
 		})
 	}
 	t.Run("batch with a producer ID", func(t *testing.T) {
-		r, _ := behind(t, once(kmsg.Produce, produceCode(kerr.NotEnoughReplicasAfterAppend.Code)), nil, scenario(func(t *trial) {
-			p, w := t.partition(), t.producer()
-			w.write(p, 2)
-			w.commit()
-			l := t.oracle(p)
-			t.witness(len(l.Batches) == 2, "%s", l)
+		r, _ := behind(t, once(kmsg.Produce, produceCode(kerr.NotEnoughReplicasAfterAppend.Code)), nil, NewCase(func(t *T) {
+			p, w := t.NewPartition(), t.NewProducer()
+			w.Write(p, 2)
+			w.Commit()
+			l := t.ReadLog(p)
+			t.Precondition(len(l.Batches) == 2, "%s", l)
 		}))
 		require.Equal(t, Pass, r.Outcome, r.Reason)
 	})
@@ -125,12 +125,12 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 			topic.Partitions = append(topic.Partitions, p)
 			resp.Topics = append(resp.Topics, topic)
 			c.Response = resp
-		}}, nil, scenario(writes))
+		}}, nil, NewCase(writes))
 		require.Equal(t, Pass, r.Outcome, r.Reason)
 	})
 	t.Run("refused until time is over", func(t *testing.T) {
 		d := mutant.Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: produceCode(kerr.RequestTimedOut.Code)}
-		r, _ := behind(t, d, quickly, scenario(writes))
+		r, _ := behind(t, d, quickly, NewCase(writes))
 		require.Equal(t, Inconclusive, r.Outcome)
 		require.Contains(t, r.Reason, "still REQUEST_TIMED_OUT")
 		require.Equal(t, CauseUnavailable, r.Cause)
@@ -153,10 +153,10 @@ func TestThrottledAnswersAreNotJudged(t *testing.T) {
 			}
 		}
 	}}
-	r, _ := behind(t, d, nil, scenario(func(t *trial) {
+	r, _ := behind(t, d, nil, NewCase(func(t *T) {
 		writes(t)
 		p := t.order[0]
-		t.wantDelivered(p, 0, 0, 1, 2)
+		t.WantDelivered(p, 0, 0, 1, 2)
 	}))
 	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 	require.GreaterOrEqual(t, r.Throttled, 60*time.Millisecond)
@@ -188,42 +188,42 @@ func lagging(lags ...time.Duration) mutant.Damage {
 	}}
 }
 
-func settles(t *trial) {
-	p, w := t.partition(), t.producer()
-	t.plain(p, 1)
-	w.write(p, 2)
-	w.commit()
-	t.settle(p)
-	a := t.fetch(p, 0, fetchSpec{isolation: model.ReadCommitted})
-	t.wantLSO(a, 4)
-	t.witness(a.HighW == 4, "HW %d", a.HighW)
-	t.wantDelivered(p, 0, 0, 1, 2)
+func settles(t *T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	t.WriteNonTransactional(p, 1)
+	w.Write(p, 2)
+	w.Commit()
+	t.TryWaitStable(p)
+	a := t.Fetch(p, 0, FetchSpec{Isolation: model.ReadCommitted})
+	t.WantLSO(a, 4)
+	t.Precondition(a.HighW == 4, "HW %d", a.HighW)
+	t.WantDelivered(p, 0, 0, 1, 2)
 }
 
 func TestSlowMarkersAreNotUnsafe(t *testing.T) {
 	t.Parallel()
 	t.Run("in time", func(t *testing.T) {
-		r, _ := behind(t, lagging(400*time.Millisecond), quickly, scenario(settles))
+		r, _ := behind(t, lagging(400*time.Millisecond), quickly, NewCase(settles))
 		require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 	})
 	t.Run("in time, and nobody waits for it", func(t *testing.T) {
-		r, _ := behind(t, lagging(400*time.Millisecond), quickly, scenario(func(t *trial) {
-			p, w := t.partition(), t.producer()
-			t.plain(p, 1)
-			w.write(p, 2)
-			w.commit()
-			l := t.wantCommitted(p, 0)
-			t.witness(l.End == 4, "%s", l)
+		r, _ := behind(t, lagging(400*time.Millisecond), quickly, NewCase(func(t *T) {
+			p, w := t.NewPartition(), t.NewProducer()
+			t.WriteNonTransactional(p, 1)
+			w.Write(p, 2)
+			w.Commit()
+			l := t.WantCommitted(p, 0)
+			t.Precondition(l.End == 4, "%s", l)
 		}))
 		require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 	})
 	t.Run("late once", func(t *testing.T) {
-		r, _ := behind(t, lagging(time.Hour, 0), quickly, scenario(settles))
+		r, _ := behind(t, lagging(time.Hour, 0), quickly, NewCase(settles))
 		require.Equal(t, Warn, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 		require.Contains(t, r.Reason, "flaky")
 	})
 	t.Run("never", func(t *testing.T) {
-		r, _ := behind(t, lagging(time.Hour), quickly, scenario(settles))
+		r, _ := behind(t, lagging(time.Hour), quickly, NewCase(settles))
 		require.Equal(t, Fail, r.Outcome)
 	})
 }
@@ -238,7 +238,7 @@ func TestColdClustersMayTakeTheirTime(t *testing.T) {
 			c.Response.(*kmsg.FindCoordinatorResponse).ErrorCode = kerr.CoordinatorNotAvailable.Code
 		}
 	}}
-	r, _ := behind(t, d, quickly, scenario(writes))
+	r, _ := behind(t, d, quickly, NewCase(writes))
 	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 }
 
@@ -254,7 +254,7 @@ func TestColdClustersMayCutConnections(t *testing.T) {
 		}
 		return nil, errors.New("the broker is not ready"), true
 	})
-	r := judgedBy(t.Context(), t, c, quickly, scenario(writes)).Results[0]
+	r := judgedBy(t.Context(), t, c, quickly, NewCase(writes)).Results[0]
 	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 }
 
@@ -277,11 +277,11 @@ func TestErrorsOfANewLeaderPass(t *testing.T) {
 			}
 		}
 	}}
-	r, _ := behind(t, d, nil, scenario(func(t *trial) {
-		p := t.partition()
-		t.plain(p, 3)
-		t.witness(true, "")
-		t.wantDelivered(p, 0, 0, 1, 2)
+	r, _ := behind(t, d, nil, NewCase(func(t *T) {
+		p := t.NewPartition()
+		t.WriteNonTransactional(p, 3)
+		t.Precondition(true, "")
+		t.WantDelivered(p, 0, 0, 1, 2)
 	}))
 	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 }
@@ -293,11 +293,11 @@ func TestAnswersThatCannotBeJudgedAreNoPass(t *testing.T) {
 			c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode = kerr.UnknownServerError.Code
 		}
 	}}
-	r, _ := behind(t, d, nil, scenario(func(t *trial) {
-		p := t.partition()
-		t.plain(p, 1)
-		t.committed(p, 0)
-		t.witness(true, "")
+	r, _ := behind(t, d, nil, NewCase(func(t *T) {
+		p := t.NewPartition()
+		t.WriteNonTransactional(p, 1)
+		t.FetchCommitted(p, 0)
+		t.Precondition(true, "")
 	}))
 	require.Equal(t, Inconclusive, r.Outcome)
 	require.Contains(t, r.Reason, "its answers could not be judged")
@@ -305,12 +305,12 @@ func TestAnswersThatCannotBeJudgedAreNoPass(t *testing.T) {
 
 func TestTopicsOfSomebodyElseAreLeftAlone(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	id := newRunID(t)
+	id := RunID(t)
 	_, err := c.Admin().CreateTopic(t.Context(), 1, 1, nil, "rcconf-"+id+"-t-01-tv1-0")
 	require.NoError(t, err)
-	r := judgedBy(t.Context(), t, c, func(config *Config) { config.RunID = id }, scenario(func(t *trial) {
-		t.partition()
-		t.witness(true, "")
+	r := judgedBy(t.Context(), t, c, func(config *Config) { config.RunID = id }, NewCase(func(t *T) {
+		t.NewPartition()
+		t.Precondition(true, "")
 	})).Results[0]
 	require.Equal(t, Inconclusive, r.Outcome)
 	require.Contains(t, r.Reason, "TOPIC_ALREADY_EXISTS")
@@ -321,19 +321,19 @@ func TestTopicsOfSomebodyElseAreLeftAlone(t *testing.T) {
 
 func TestEverythingIsRemoved(t *testing.T) {
 	t.Parallel()
-	leaves := func(then func(*trial)) *Scenario {
-		return scenario(func(t *trial) {
-			p, w := t.partition(), t.producer()
-			w.write(p, 1)
-			t.witness(true, "")
+	leaves := func(then func(*T)) *Scenario {
+		return NewCase(func(t *T) {
+			p, w := t.NewPartition(), t.NewProducer()
+			w.Write(p, 1)
+			t.Precondition(true, "")
 			then(t)
 		})
 	}
-	for name, then := range map[string]func(*trial){
-		"at the end":     func(*trial) {},
-		"after a panic":  func(*trial) { panic("oh") },
-		"when it stops":  func(t *trial) { t.undecided("x") },
-		"after its time": func(t *trial) { t.pause(time.Hour, "the end") },
+	for name, then := range map[string]func(*T){
+		"at the end":     func(*T) {},
+		"after a panic":  func(*T) { panic("oh") },
+		"when it stops":  func(t *T) { t.Inconclusivef("x") },
+		"after its time": func(t *T) { t.Sleep(time.Hour, "the end") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := kafkatest.Fake(t, kafkatest.Config{})
@@ -347,14 +347,14 @@ func TestEverythingIsRemoved(t *testing.T) {
 	t.Run("after the run was interrupted", func(t *testing.T) {
 		c := kafkatest.Fake(t, kafkatest.Config{})
 		ctx, cancel := context.WithCancel(t.Context())
-		report := judgedBy(ctx, t, c, nil, leaves(func(t *trial) { cancel(); t.pause(time.Hour, "the end") }))
+		report := judgedBy(ctx, t, c, nil, leaves(func(t *T) { cancel(); t.Sleep(time.Hour, "the end") }))
 		require.Equal(t, Inconclusive, report.Results[0].Outcome)
 		require.Empty(t, report.Left)
 		nothingLeft(t, c)
 	})
 	t.Run("unless it is to be kept", func(t *testing.T) {
 		c := kafkatest.Fake(t, kafkatest.Config{})
-		judgedBy(t.Context(), t, c, func(c *Config) { c.Keep = true }, leaves(func(*trial) {}))
+		judgedBy(t.Context(), t, c, func(c *Config) { c.Keep = true }, leaves(func(*T) {}))
 		topics, err := c.Admin().ListTopics(t.Context())
 		require.NoError(t, err)
 		require.Len(t, topics.Names(), 1)
@@ -377,7 +377,7 @@ func nothingLeft(t *testing.T, c *kafkatest.Cluster) {
 func TestWhatCannotBeRemovedIsNamed(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
-	_, report := behind(t, without(kmsg.DeleteTopics), nil, scenario(writes))
+	_, report := behind(t, WithoutAPIs(kmsg.DeleteTopics), nil, NewCase(writes))
 	require.Len(t, report.Left, 1)
 	require.Contains(t, report.Left[0], "topic rcconf-")
 	require.Less(t, time.Since(begin), 8*time.Second)
@@ -418,11 +418,11 @@ func TestFollowersMayBeSlow(t *testing.T) {
 			d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 				test.damage(&c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0])
 			}}
-			r, _ := behind(t, d, func(c *Config) { c.Slow, c.assertionsOnly = 0.1, true }, scenario(func(t *trial) {
-				p := t.partition()
-				t.plain(p, 3)
-				t.witness(true, "")
-				t.caughtUp(p, fetchSpec{isolation: model.ReadCommitted, broker: t.leader(p) + 1}, 3)
+			r, _ := behind(t, d, func(c *Config) { c.Slow, c.assertionsOnly = 0.1, true }, NewCase(func(t *T) {
+				p := t.NewPartition()
+				t.WriteNonTransactional(p, 3)
+				t.Precondition(true, "")
+				t.caughtUp(p, FetchSpec{Isolation: model.ReadCommitted, Broker: t.Leader(p) + 1}, 3)
 			}))
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 			if test.want == Inconclusive {
@@ -436,12 +436,12 @@ func TestFollowersMayBeSlow(t *testing.T) {
 // log once, and the book knows where.
 func TestBooksKnowPlainBatchesThatWereRefused(t *testing.T) {
 	t.Parallel()
-	r, _ := behind(t, once(kmsg.Produce, produceCode(kerr.NotLeaderForPartition.Code)), nil, scenario(func(t *trial) {
-		b := t.book()
-		b.loose(2)
-		b.loose(1)
-		t.witness(t.highWatermark(b.p) == 3, "HW %d", t.highWatermark(b.p))
-		b.wantDelivered(0, fetchSpec{})
+	r, _ := behind(t, once(kmsg.Produce, produceCode(kerr.NotLeaderForPartition.Code)), nil, NewCase(func(t *T) {
+		b := t.NewExpectedLog()
+		b.WriteNonTransactional(2)
+		b.WriteNonTransactional(1)
+		t.Precondition(t.HighWatermark(b.Partition) == 3, "HW %d", t.HighWatermark(b.Partition))
+		b.WantDelivered(0, FetchSpec{})
 	}))
 	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 }
@@ -452,29 +452,29 @@ func TestMarkersMayComeTwice(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
-		more func(*trial, *producer, model.Partition)
+		more func(*T, *Producer, model.Partition)
 		want Outcome
 	}{
-		{"the marker again", func(t *trial, w *producer, p model.Partition) {
-			t.tryAbortMarker(p, adminMarker{producerID: w.id, epoch: w.epoch})
+		{"the marker again", func(t *T, w *Producer, p model.Partition) {
+			t.TryAbortMarker(p, AdminMarker{ProducerID: w.ID, Epoch: w.Epoch})
 		}, Pass},
-		{"a record", func(t *trial, _ *producer, p model.Partition) { t.plain(p, 1) }, Fail},
-		{"the end of another transaction", func(t *trial, w *producer, p model.Partition) {
-			w.write(p, 1)
-			w.abort()
+		{"a record", func(t *T, _ *Producer, p model.Partition) { t.WriteNonTransactional(p, 1) }, Fail},
+		{"the end of another transaction", func(t *T, w *Producer, p model.Partition) {
+			w.Write(p, 1)
+			w.Abort()
 		}, Fail},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			r, _ := behind(t, mutant.Damage{}, nil, scenario(func(t *trial) {
-				p, w := t.partition(), t.producer()
-				w.write(p, 1)
-				w.abort()
-				t.settle(p)
+			r, _ := behind(t, mutant.Damage{}, nil, NewCase(func(t *T) {
+				p, w := t.NewPartition(), t.NewProducer()
+				w.Write(p, 1)
+				w.Abort()
+				t.TryWaitStable(p)
 				test.more(t, w, p)
-				high := t.highWatermark(p)
-				t.witness(high > 2, "HW %d", high)
-				t.wantEndAt(p, 2, "what nobody wrote")
-				t.wantHigh(t.uncommitted(p, 0), 2)
+				high := t.HighWatermark(p)
+				t.Precondition(high > 2, "HW %d", high)
+				t.WantLogEnd(p, 2, "what nobody wrote")
+				t.WantHighWatermark(t.FetchUncommitted(p, 0), 2)
 			}))
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 		})

@@ -13,20 +13,24 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// features are what a probe of the cluster found. They decide what is skipped.
-type features struct {
-	versions  wire.Versions // the requests that every broker has, in the versions that every broker has
-	brokers   []int32
-	clusterID string
-	tv2       bool // transaction version 2 (KIP-890) is usable
+// Features are what a probe of the cluster found. They decide what is skipped.
+type Features struct {
+	Versions  wire.Versions // the requests that every broker has, in the versions that every broker has
+	Brokers   []int32
+	ClusterID string
+	TV2       bool // transaction version 2 (KIP-890) is usable
 }
 
-// max is the newest version of a request that all brokers share, up to limit;
+// MaxVersion is the newest version of a request that all brokers share, up to limit;
 // -1 without one.
-func (f *features) max(key kmsg.Key, limit int16) int16 { return f.versions.Max(int16(key), limit) }
+func (f *Features) MaxVersion(key kmsg.Key, limit int16) int16 {
+	return f.Versions.Max(int16(key), limit)
+}
 
-// has reports whether all brokers have a request in some version >= least.
-func (f *features) has(key kmsg.Key, least int16) bool { return f.max(key, math.MaxInt16) >= least }
+// Supports reports whether all brokers have a request in some version >= least.
+func (f *Features) Supports(key kmsg.Key, least int16) bool {
+	return f.MaxVersion(key, math.MaxInt16) >= least
+}
 
 // errNoTransactions says that there is nothing to judge.
 type missingAPIError struct{ what string }
@@ -48,14 +52,14 @@ func (e *BrokerError) Error() string {
 // Unwrap is for [errors.Is].
 func (e *BrokerError) Unwrap() error { return e.Err }
 
-// probe asks every broker what it can do.
-func probe(ctx context.Context, client *wire.Client) (*features, error) {
+// Probe asks every broker what it can do.
+func Probe(ctx context.Context, client *wire.Client) (*Features, error) {
 	conn, err := client.Conn(ctx, wire.Bootstrap, "probe")
 	if err != nil {
 		return nil, err
 	}
-	f := &features{versions: conn.Versions()}
-	req := f.askBrokers()
+	f := &Features{Versions: conn.Versions()}
+	req := f.BrokerMetadataRequest()
 	if req.Version < 1 {
 		return nil, &missingAPIError{"Metadata v1"}
 	}
@@ -66,27 +70,27 @@ func probe(ctx context.Context, client *wire.Client) (*features, error) {
 	resp := e.Response.(*kmsg.MetadataResponse)
 	client.Learn(resp)
 	if resp.ClusterID != nil {
-		f.clusterID = *resp.ClusterID
+		f.ClusterID = *resp.ClusterID
 	}
 	for _, b := range resp.Brokers {
-		f.brokers = append(f.brokers, b.NodeID)
+		f.Brokers = append(f.Brokers, b.NodeID)
 		conn, err := client.Conn(ctx, b.NodeID, "probe")
 		if err != nil {
 			return nil, &BrokerError{ID: b.NodeID, Address: net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), Err: err}
 		}
-		f.versions = intersect(f.versions, conn.Versions())
+		f.Versions = intersect(f.Versions, conn.Versions())
 	}
-	f.tv2 = f.versions.TransactionVersion() >= 2 && f.has(kmsg.EndTxn, 5) && f.has(kmsg.Produce, 12)
+	f.TV2 = f.Versions.TransactionVersion() >= 2 && f.Supports(kmsg.EndTxn, 5) && f.Supports(kmsg.Produce, 12)
 	return f, f.check()
 }
 
 // check refuses clusters about which nothing can be said.
-func (f *features) check() error {
+func (f *Features) check() error {
 	for _, n := range []struct {
 		key   kmsg.Key
 		least int16
 	}{{kmsg.Fetch, 4}, {kmsg.Produce, 3}, {kmsg.ListOffsets, 2}, {kmsg.InitProducerID, 0}, {kmsg.AddPartitionsToTxn, 0}, {kmsg.EndTxn, 0}, {kmsg.FindCoordinator, 1}} {
-		if !f.has(n.key, n.least) {
+		if !f.Supports(n.key, n.least) {
 			return &missingAPIError{fmt.Sprintf("%s v%d", n.key.Name(), n.least)}
 		}
 	}
@@ -108,13 +112,13 @@ func intersect(a, b wire.Versions) wire.Versions {
 	return out
 }
 
-// needAPI is the need of a request in a version.
-func needAPI(key kmsg.Key, least int16) need {
-	return need{
+// RequiresAPI is the need of a request in a version.
+func RequiresAPI(key kmsg.Key, least int16) Prerequisite {
+	return Prerequisite{
 		what: fmt.Sprintf("%s v%d", key.Name(), least),
 		api:  key.Name(),
-		missing: func(f *features, _ *Config) string {
-			if f.has(key, least) {
+		missing: func(f *Features, _ *Config) string {
+			if f.Supports(key, least) {
 				return ""
 			}
 			return ReasonAbsent
@@ -122,12 +126,12 @@ func needAPI(key kmsg.Key, least int16) need {
 	}
 }
 
-// needBrokers is the need of several brokers.
-func needBrokers(n int) need {
-	return need{
+// RequiresBrokers is the need of several brokers.
+func RequiresBrokers(n int) Prerequisite {
+	return Prerequisite{
 		what: fmt.Sprintf("%d brokers", n),
-		missing: func(f *features, _ *Config) string {
-			if len(f.brokers) >= n {
+		missing: func(f *Features, _ *Config) string {
+			if len(f.Brokers) >= n {
 				return ""
 			}
 			return ReasonFewBrokers
@@ -135,32 +139,32 @@ func needBrokers(n int) need {
 	}
 }
 
-// notBuilt is the need of something that this checker cannot bring about: the
+// NotImplemented is the need of something that this checker cannot bring about: the
 // scenario is listed, and never run.
-func notBuilt(what string) need {
-	return need{what: what, missing: func(*features, *Config) string { return ReasonNotBuilt }}
+func NotImplemented(what string) Prerequisite {
+	return Prerequisite{what: what, missing: func(*Features, *Config) string { return ReasonNotBuilt }}
 }
 
 var (
-	needTV2 = need{what: "transaction.version 2", missing: func(f *features, _ *Config) string {
-		if f.tv2 {
+	needTV2 = Prerequisite{what: "transaction.version 2", missing: func(f *Features, _ *Config) string {
+		if f.TV2 {
 			return ""
 		}
 		return ReasonNoLevel
 	}}
-	needHook = need{what: "a hook to the brokers", missing: func(_ *features, c *Config) string {
+	RequiresHook = Prerequisite{what: "a hook to the brokers", missing: func(_ *Features, c *Config) string {
 		if c.Hook != nil {
 			return ""
 		}
 		return ReasonNoHook
 	}}
-	needAdmin = need{what: "leave to use admin requests", missing: func(_ *features, c *Config) string {
+	RequiresAdmin = Prerequisite{what: "leave to use admin requests", missing: func(_ *Features, c *Config) string {
 		if c.AllowAdmin {
 			return ""
 		}
 		return ReasonNoAdmin
 	}}
-	needClient = need{what: "a client to judge", missing: func(_ *features, c *Config) string {
+	RequiresConsumer = Prerequisite{what: "a client to judge", missing: func(_ *Features, c *Config) string {
 		if len(c.Clients) > 0 {
 			return ""
 		}
@@ -169,7 +173,7 @@ var (
 )
 
 // refusal is the reason for a SKIP that an error code may stand for, "" for codes
-// that are none. Whether it does depends on what was asked, see [trial.refused].
+// that are none. Whether it does depends on what was asked, see [T.StopRejected].
 func refusal(code int16) string {
 	switch code {
 	case kerr.ClusterAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code, kerr.GroupAuthorizationFailed.Code,
@@ -184,46 +188,46 @@ func refusal(code int16) string {
 }
 
 // describeCluster is what reports say of the cluster.
-func describeCluster(r *run) Cluster {
-	f := r.features
+func describeCluster(r *Runner) Cluster {
+	f := r.Features
 	c := Cluster{
-		ID: f.clusterID, Brokers: f.brokers, Level: newestLevel(r.features).String(),
-		Versions: map[string]Span{}, Features: f.versions.Feature, ApiVersions: f.versions.Asked,
+		ID: f.ClusterID, Brokers: f.Brokers, Level: NewestTxnVersion(r.Features).String(),
+		Versions: map[string]Span{}, Features: f.Versions.Feature, ApiVersions: f.Versions.Asked,
 	}
-	for key, r := range f.versions.Keys {
+	for key, r := range f.Versions.Keys {
 		c.Versions[kmsg.NameForKey(key)] = Span{r.Min, r.Max}
 	}
 	return c
 }
 
-// findCoordinator asks who coordinates a transactional ID or a group.
-func (f *features) findCoordinator(key string, kind int8) *kmsg.FindCoordinatorRequest {
+// FindCoordinatorRequest asks who coordinates a transactional ID or a group.
+func (f *Features) FindCoordinatorRequest(key string, kind int8) *kmsg.FindCoordinatorRequest {
 	req := kmsg.NewPtrFindCoordinatorRequest()
-	req.Version = f.max(kmsg.FindCoordinator, 3) // one key in a request
+	req.Version = f.MaxVersion(kmsg.FindCoordinator, 3) // one key in a request
 	req.CoordinatorKey, req.CoordinatorType = key, kind
 	return req
 }
 
-// findCoordinators is findCoordinator for many, which takes version 4.
-func (f *features) findCoordinators(keys []string, kind int8) *kmsg.FindCoordinatorRequest {
+// findCoordinators is FindCoordinatorRequest for many, which takes version 4.
+func (f *Features) findCoordinators(keys []string, kind int8) *kmsg.FindCoordinatorRequest {
 	req := kmsg.NewPtrFindCoordinatorRequest()
-	req.Version = f.max(kmsg.FindCoordinator, 4)
+	req.Version = f.MaxVersion(kmsg.FindCoordinator, 4)
 	req.CoordinatorKeys, req.CoordinatorType = keys, kind
 	return req
 }
 
-// deleteTopics asks for the removal of topics.
-func (f *features) deleteTopics(names ...string) *kmsg.DeleteTopicsRequest {
+// DeleteTopicsRequest asks for the removal of topics.
+func (f *Features) DeleteTopicsRequest(names ...string) *kmsg.DeleteTopicsRequest {
 	req := kmsg.NewPtrDeleteTopicsRequest()
-	req.Version = f.max(kmsg.DeleteTopics, 5) // by name in one field
+	req.Version = f.MaxVersion(kmsg.DeleteTopics, 5) // by name in one field
 	req.TimeoutMillis, req.TopicNames = 10_000, names
 	return req
 }
 
-// askBrokers asks for the brokers and the controller, and for no topic.
-func (f *features) askBrokers() *kmsg.MetadataRequest {
+// BrokerMetadataRequest asks for the brokers and the controller, and for no topic.
+func (f *Features) BrokerMetadataRequest() *kmsg.MetadataRequest {
 	req := kmsg.NewPtrMetadataRequest()
-	req.Version = f.max(kmsg.Metadata, 12)
+	req.Version = f.MaxVersion(kmsg.Metadata, 12)
 	req.Topics = []kmsg.MetadataRequestTopic{} // none; null would be all
 	return req
 }

@@ -133,7 +133,7 @@ func (r *Result) unwitnessed() {
 // settle works out the outcome from what was found.
 func (r *Result) settle() {
 	for i := range r.Findings {
-		r.Outcome = worse(r.Outcome, r.Findings[i].Outcome)
+		r.Outcome = Worse(r.Outcome, r.Findings[i].Outcome)
 	}
 }
 

@@ -23,8 +23,8 @@ type Footprint struct {
 	Requests         []string `json:"requests,omitempty"`
 }
 
-// add counts another footprint in.
-func (f *Footprint) add(o Footprint) {
+// Add counts another footprint in.
+func (f *Footprint) Add(o Footprint) {
 	f.Topics += o.Topics
 	f.Partitions += o.Partitions
 	f.TransactionalIDs += o.TransactionalIDs
@@ -78,16 +78,16 @@ func (s *steps) watch(e *wire.Exchange) {
 	}
 }
 
-// brokerConfigs is a DescribeConfigs for a broker, which takes another right
+// DescribeBrokerConfigs is a DescribeConfigs for a broker, which takes another right
 // than one for a topic.
-const brokerConfigs = "DescribeConfigs:broker"
+const DescribeBrokerConfigs = "DescribeConfigs:broker"
 
 func requestName(req kmsg.Request) string {
 	name := kmsg.NameForKey(req.Key())
 	if configs, ok := req.(*kmsg.DescribeConfigsRequest); ok && slices.ContainsFunc(configs.Resources, func(r kmsg.DescribeConfigsRequestResource) bool {
 		return r.ResourceType == kmsg.ConfigResourceTypeBroker
 	}) {
-		return brokerConfigs
+		return DescribeBrokerConfigs
 	}
 	return name
 }
@@ -140,6 +140,6 @@ func (s *Scenario) Footprint() (f Footprint, ok bool) {
 		return f, true
 	}
 	f.Requests = []string{"AddPartitionsToTxn", "CreateTopics", "EndTxn", "Fetch", "InitProducerID", "ListOffsets", "Produce"}
-	f.Requests = append(f.Requests, s.requiredAPIs()...)
+	f.Requests = append(f.Requests, s.RequiredAPIs()...)
 	return f, false
 }

@@ -11,11 +11,11 @@ import (
 
 // What a hook does to a broker.
 const (
-	actKill   = "kill"
-	actStop   = "stop"
-	actStart  = "start"
-	actPause  = "pause"
-	actResume = "resume"
+	ActionKill   = "kill"
+	ActionStop   = "stop"
+	ActionStart  = "start"
+	ActionPause  = "pause"
+	ActionResume = "resume"
 )
 
 // hookLimit bounds one action of the hook.
@@ -23,25 +23,25 @@ const hookLimit = 2 * time.Minute
 
 // hook has something done to a broker. It is never cut short by the end of a
 // scenario or of the run: half of an action would leave nobody knows what.
-func (r *run) hook(ctx context.Context, action string, broker int32) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(float64(hookLimit)*max(r.config.Slow, 1)))
+func (r *Runner) hook(ctx context.Context, action string, broker int32) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(float64(hookLimit)*max(r.Options.Slow, 1)))
 	defer cancel()
-	if err := r.config.Hook(ctx, action, broker); err != nil {
+	if err := r.Options.Hook(ctx, action, broker); err != nil {
 		return fmt.Errorf("the hook could not %s broker %d: %w", action, broker, err)
 	}
 	return nil
 }
 
-// act does something to a broker. From the first time on, the scenario takes it
+// RunHook does something to a broker. From the first time on, the scenario takes it
 // for ordinary that brokers do not answer. If the hook fails, the script ends.
-func (t *trial) act(action string, broker int32) {
-	t.expectOutages()
-	undone := action == actStart || action == actResume
+func (t *T) RunHook(action string, broker int32) {
+	t.TolerateBrokerFaults()
+	undone := action == ActionStart || action == ActionResume
 	if !undone {
 		t.noteDown(broker, action) // whatever becomes of it
 	}
 	if err := t.run.hook(t.ctx, action, broker); err != nil {
-		t.undecided("%v", err)
+		t.Inconclusivef("%v", err)
 	}
 	if undone {
 		t.noteDown(broker, "")
@@ -49,7 +49,7 @@ func (t *trial) act(action string, broker int32) {
 }
 
 // noteDown remembers what was done to a broker; "" when it is undone.
-func (t *trial) noteDown(broker int32, action string) {
+func (t *T) noteDown(broker int32, action string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.down == nil {
@@ -58,14 +58,14 @@ func (t *trial) noteDown(broker int32, action string) {
 	switch {
 	case action == "":
 		delete(t.down, broker)
-	case action == actPause && t.down[broker] != "": // a stopped broker cannot be resumed
+	case action == ActionPause && t.down[broker] != "": // a stopped broker cannot be resumed
 	default:
 		t.down[broker] = action
 	}
 }
 
 // downNow are the brokers that a hook took away, and how.
-func (t *trial) downNow() map[int32]string {
+func (t *T) downNow() map[int32]string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.down)
@@ -74,21 +74,21 @@ func (t *trial) downNow() map[int32]string {
 // restore has every broker run again that the script left stopped or paused,
 // however the script ended, and waits until these answer. What did not work
 // stands in the report among the things left behind.
-func (t *trial) restore() {
+func (t *T) restore() {
 	left := t.downNow()
 	ctx := context.WithoutCancel(t.ctx)
 	for _, broker := range slices.Sorted(maps.Keys(left)) {
-		undo := actStart
-		if left[broker] == actPause {
-			undo = actResume
+		undo := ActionStart
+		if left[broker] == ActionPause {
+			undo = ActionResume
 		}
 		limit, err := hookLimit, t.run.hook(ctx, undo, broker)
 		if err != nil {
 			limit = glance // perhaps it had never been away
 		}
-		answers := t.run.answersAgain(ctx, broker, time.Duration(float64(limit)*max(t.run.config.Slow, 1)))
+		answers := t.run.answersAgain(ctx, broker, time.Duration(float64(limit)*max(t.run.Options.Slow, 1)))
 		if err = cmp.Or(err, answers); answers != nil {
-			t.run.reportBrokerDown(fmt.Sprintf("broker %d, after the %s of %s: %v", broker, left[broker], t.scenario.ID, err))
+			t.run.reportBrokerDown(fmt.Sprintf("broker %d, after the %s of %s: %v", broker, left[broker], t.Case.ID, err))
 			continue
 		}
 		t.noteDown(broker, "")
@@ -96,7 +96,7 @@ func (t *trial) restore() {
 }
 
 // answersAgain waits until a broker lets clients in.
-func (r *run) answersAgain(ctx context.Context, broker int32, limit time.Duration) error {
+func (r *Runner) answersAgain(ctx context.Context, broker int32, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for {
@@ -104,7 +104,7 @@ func (r *run) answersAgain(ctx context.Context, broker int32, limit time.Duratio
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		time.Sleep(retryPause)
+		time.Sleep(RetryBackoff)
 	}
 }
 
@@ -112,8 +112,8 @@ func (r *run) answersAgain(ctx context.Context, broker int32, limit time.Duratio
 const glance = 2 * time.Second
 
 // answersNow is nil if a broker answers a client that comes anew.
-func (r *run) answersNow(ctx context.Context, broker int32) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(glance)*max(r.config.Slow, 1)))
+func (r *Runner) answersNow(ctx context.Context, broker int32) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(glance)*max(r.Options.Slow, 1)))
 	defer cancel()
 	conn, err := r.client.Fresh(ctx, broker)
 	if err != nil {
@@ -123,11 +123,11 @@ func (r *run) answersNow(ctx context.Context, broker int32) error {
 	return nil
 }
 
-func (r *run) reportBrokerDown(message string) {
+func (r *Runner) reportBrokerDown(message string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.brokersDown = append(r.brokersDown, message)
 }
 
-// ping returns nil if the broker accepts a new connection.
-func (t *trial) ping(broker int32) error { return t.run.answersNow(t.ctx, broker) }
+// Ping returns nil if the broker accepts a new connection.
+func (t *T) Ping(broker int32) error { return t.run.answersNow(t.ctx, broker) }

@@ -18,22 +18,22 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// fakeHook takes brokers of a fake cluster away and brings them back, and keeps
+// FakeHook takes brokers of a fake cluster away and brings them back, and keeps
 // note of what it was asked for.
-type fakeHook struct {
+type FakeHook struct {
 	c     *kafkatest.Cluster
 	ports map[int32]int
 
-	mu    sync.Mutex
-	calls []string
-	fails string                 // an action and a broker that it cannot do
-	conns map[string][]*fakeConn // by address
-	still map[string]bool        // addresses of brokers that stand still
+	mu          sync.Mutex
+	Calls       []string
+	FailingCall string                 // an action and a broker that it cannot do
+	conns       map[string][]*fakeConn // by address
+	still       map[string]bool        // addresses of brokers that stand still
 }
 
-func newFakeHook(t *testing.T, c *kafkatest.Cluster) *fakeHook {
+func NewFakeHook(t *testing.T, c *kafkatest.Cluster) *FakeHook {
 	t.Helper()
-	h := &fakeHook{c: c, ports: map[int32]int{}, conns: map[string][]*fakeConn{}, still: map[string]bool{}}
+	h := &FakeHook{c: c, ports: map[int32]int{}, conns: map[string][]*fakeConn{}, still: map[string]bool{}}
 	brokers, err := c.Admin().ListBrokers(t.Context())
 	require.NoError(t, err)
 	for _, b := range brokers {
@@ -42,14 +42,14 @@ func newFakeHook(t *testing.T, c *kafkatest.Cluster) *fakeHook {
 	return h
 }
 
-// use has a run go through the hook. Brokers in this process keep their
+// Install has a run go through the hook. Brokers in this process keep their
 // connections when they go, so these are cut from here.
-func (h *fakeHook) use(c *Config) {
-	c.Hook, c.Options = h.do, append(c.Options, h.dialer())
+func (h *FakeHook) Install(c *Config) {
+	c.Hook, c.Options = h.Do, append(c.Options, h.Dialer())
 }
 
-// dialer returns an option that lets the hook close and pause the client's connections.
-func (h *fakeHook) dialer() kgo.Opt {
+// Dialer returns an option that lets the hook close and pause the client's connections.
+func (h *FakeHook) Dialer() kgo.Opt {
 	return kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 		inner, err := (&net.Dialer{}).DialContext(ctx, network, address)
 		if err != nil {
@@ -63,7 +63,7 @@ func (h *fakeHook) dialer() kgo.Opt {
 	})
 }
 
-func (h *fakeHook) remove(broker int32) error {
+func (h *FakeHook) remove(broker int32) error {
 	err := h.c.Fake().RemoveNode(broker)
 	address := h.address(broker)
 	h.mu.Lock()
@@ -75,12 +75,12 @@ func (h *fakeHook) remove(broker int32) error {
 	return err
 }
 
-func (h *fakeHook) address(broker int32) string {
+func (h *FakeHook) address(broker int32) string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(h.ports[broker]))
 }
 
 // stand has a broker stand still, or go on with what it was sent meanwhile.
-func (h *fakeHook) stand(broker int32, still bool) {
+func (h *FakeHook) stand(broker int32, still bool) {
 	address := h.address(broker)
 	h.mu.Lock()
 	h.still[address] = still
@@ -91,28 +91,28 @@ func (h *fakeHook) stand(broker int32, still bool) {
 	}
 }
 
-func (h *fakeHook) do(ctx context.Context, action string, broker int32) error {
+func (h *FakeHook) Do(ctx context.Context, action string, broker int32) error {
 	call := fmt.Sprintf("%s %d", action, broker)
 	h.mu.Lock()
-	h.calls = append(h.calls, call)
-	fails := h.fails == call
+	h.Calls = append(h.Calls, call)
+	fails := h.FailingCall == call
 	h.mu.Unlock()
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case fails:
 		return errors.New("exit status 1: no such machine")
-	case action == actKill, action == actStop:
+	case action == ActionKill, action == ActionStop:
 		return h.remove(broker)
-	case action == actStart:
+	case action == ActionStart:
 		_, _, err := h.c.Fake().AddNode(broker, h.ports[broker])
 		return err
 	}
-	h.stand(broker, action == actPause)
+	h.stand(broker, action == ActionPause)
 	return nil
 }
 
-func (h *fakeHook) wantAllRunning(t *testing.T) {
+func (h *FakeHook) RequireAllRunning(t *testing.T) {
 	t.Helper()
 	for broker, port := range h.ports {
 		conn, err := net.Dial("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
@@ -124,25 +124,25 @@ func (h *fakeHook) wantAllRunning(t *testing.T) {
 // Whatever ends a script, the brokers that it took away run again.
 func TestBrokersRunAgainHoweverAScriptEnds(t *testing.T) {
 	for name, k := range map[string]struct {
-		after func(*trial)
+		after func(*T)
 		want  Outcome
 	}{
-		"to its end":  {func(t *trial) { t.witness(true, "") }, Pass},
-		"undecided":   {func(t *trial) { t.undecided("no") }, Inconclusive},
-		"skipped":     {func(t *trial) { t.skip(ReasonRefused, "") }, Skip},
-		"by a panic":  {func(*trial) { panic("oh") }, Inconclusive},
-		"interrupted": {func(t *trial) { t.pause(time.Minute, "the end") }, Inconclusive},
-		"side by side": {func(t *trial) {
-			t.together(func() { t.takeAway(actStop, 2) }, func() { t.undecided("no") })
+		"to its end":  {func(t *T) { t.Precondition(true, "") }, Pass},
+		"undecided":   {func(t *T) { t.Inconclusivef("no") }, Inconclusive},
+		"skipped":     {func(t *T) { t.Skip(ReasonRefused, "") }, Skip},
+		"by a panic":  {func(*T) { panic("oh") }, Inconclusive},
+		"interrupted": {func(t *T) { t.Sleep(time.Minute, "the end") }, Inconclusive},
+		"side by side": {func(t *T) {
+			t.Concurrently(func() { t.DisableBroker(ActionStop, 2) }, func() { t.Inconclusivef("no") })
 		}, Inconclusive},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-			h := newFakeHook(t, c)
+			h := NewFakeHook(t, c)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			report := judgedBy(ctx, t, c, h.use, scenario(func(t *trial) {
-				t.takeAway(actKill, 1)
+			report := judgedBy(ctx, t, c, h.Install, NewCase(func(t *T) {
+				t.DisableBroker(ActionKill, 1)
 				if name == "interrupted" {
 					cancel()
 				}
@@ -150,8 +150,8 @@ func TestBrokersRunAgainHoweverAScriptEnds(t *testing.T) {
 			}))
 			require.Equal(t, k.want, report.Results[0].Outcome, report.Results[0].Reason)
 			require.Empty(t, report.Left)
-			require.Contains(t, h.calls, "start 1")
-			h.wantAllRunning(t)
+			require.Contains(t, h.Calls, "start 1")
+			h.RequireAllRunning(t)
 		})
 	}
 }
@@ -166,12 +166,12 @@ func TestScenariosWhoseHookFailsAreUndecided(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-			h := newFakeHook(t, c)
-			h.fails = k.fails
-			report := judgedBy(t.Context(), t, c, h.use, scenario(func(t *trial) {
-				t.takeAway(actKill, 1)
-				t.bringBack(1)
-				t.witness(true, "")
+			h := NewFakeHook(t, c)
+			h.FailingCall = k.fails
+			report := judgedBy(t.Context(), t, c, h.Install, NewCase(func(t *T) {
+				t.DisableBroker(ActionKill, 1)
+				t.RestoreBroker(1)
+				t.Precondition(true, "")
 			}))
 			require.Equal(t, Inconclusive, report.Results[0].Outcome)
 			require.Equal(t, k.reason, report.Results[0].Reason)
@@ -208,15 +208,15 @@ func TestScenariosWithAHookOnAFakeCluster(t *testing.T) {
 			}
 			t.Parallel()
 			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-			h := newFakeHook(t, c)
+			h := NewFakeHook(t, c)
 			once := *Find(id)
-			once.levels = onlyTV1 // the topic of a second one might need the controller
+			once.levels = OnlyTV1 // the topic of a second one might need the controller
 			r := judgedBy(t.Context(), t, c, func(c *Config) {
-				h.use(c)
+				h.Install(c)
 				c.Keep = true
 			}, &once).Results[0]
 			require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
-			h.wantAllRunning(t)
+			h.RequireAllRunning(t)
 		})
 	}
 }

@@ -10,15 +10,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// evidenceLines is how many exchanges stand below a finding.
-const evidenceLines = 12
+// MaxEvidenceLines is how many exchanges stand below a finding.
+const MaxEvidenceLines = 12
 
 // drawnAround is how many batches are drawn before and after the offending one.
 const drawnAround = 12
 
 // judge holds every answer of the trial against the invariants, and adds the
 // evidence to what was found.
-func (t *trial) judge() {
+func (t *T) judge() {
 	logs := map[model.Partition]*model.Log{}
 	unread, cause := "", ""
 	for _, p := range t.judgeable() {
@@ -26,29 +26,29 @@ func (t *trial) judge() {
 		if end == nil {
 			logs[p] = l
 		} else {
-			unread, cause = cmp.Or(unread, end.reason), cmp.Or(cause, end.cause)
-			t.guarded(func() { t.begins(p, t.list(p, model.ReadUncommitted, earliest)) })
+			unread, cause = cmp.Or(unread, end.Reason), cmp.Or(cause, end.Cause)
+			t.Try(func() { t.begins(p, t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)) })
 		}
 		t.kept(p)
 	}
-	if !t.run.config.assertionsOnly {
+	if !t.run.Options.assertionsOnly {
 		if unsure := t.judgeViews(logs); unread == "" {
 			unread = unsure
 		}
 	}
 	t.illustrate(logs)
-	if unread != "" && !t.run.config.assertionsOnly {
-		t.undecidedBy(cmp.Or(cause, CauseStepFailed), "its answers could not be judged: %s", unread)
+	if unread != "" && !t.run.Options.assertionsOnly {
+		t.InconclusiveCausef(cmp.Or(cause, CauseStepFailed), "its answers could not be judged: %s", unread)
 	}
 }
 
 // judgeable are the partitions that still exist.
-func (t *trial) judgeable() []model.Partition {
+func (t *T) judgeable() []model.Partition {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var out []model.Partition
 	for _, p := range t.order {
-		if !t.places[p].gone && t.places[p].leader >= 0 {
+		if !t.partitionStates[p].gone && t.partitionStates[p].leader >= 0 {
 			out = append(out, p)
 		}
 	}
@@ -57,21 +57,21 @@ func (t *trial) judgeable() []model.Partition {
 
 // finalLog reads a partition as it is at the end of the trial. If that does not
 // work, only rules that need no log are applied.
-func (t *trial) finalLog(p model.Partition) (l *model.Log, end *stopped) {
-	end = t.guarded(func() {
+func (t *T) finalLog(p model.Partition) (l *model.Log, end *Stop) {
+	end = t.Try(func() {
 		told := t.toldEnd(p)
-		t.until(t.bound(follow), "the high watermark of "+p.String(), func() bool { return t.highWatermark(p) >= told })
-		l = t.oracle(p)
+		t.WaitUntil(t.Scale(PropagationTimeout), "the high watermark of "+p.String(), func() bool { return t.HighWatermark(p) >= told })
+		l = t.ReadLog(p)
 	})
 	return l, end
 }
 
 // toldEnd is the highest end that an answer told of. The high watermark of a
 // new leader may be lower for a moment.
-func (t *trial) toldEnd(p model.Partition) (end int64) {
+func (t *T) toldEnd(p model.Partition) (end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, v := range t.views {
+	for _, v := range t.fetches {
 		if v.Partition == p && v.ErrorCode == 0 {
 			end = max(end, endTold(v))
 		}
@@ -88,9 +88,9 @@ func endTold(v *model.View) int64 {
 
 // judgeViews returns what cannot be judged for not knowing who led, "" for
 // nothing.
-func (t *trial) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
+func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
 	t.mu.Lock()
-	views := slices.Clone(t.views)
+	views := slices.Clone(t.fetches)
 	t.mu.Unlock()
 	views = inOrder(views)
 	var history model.History
@@ -100,7 +100,7 @@ func (t *trial) judgeViews(logs map[model.Partition]*model.Log) (unsure string) 
 		}
 		before := history.Before(v)
 		breaches, compared := history.Next(v)
-		if len(breaches) > 0 && !t.oneLeader(before, v) {
+		if len(breaches) > 0 && !t.SameLeaderEpoch(before, v) {
 			unsure = unsureOf(v.Partition, breaches[0])
 			breaches, compared = nil, false
 		}
@@ -108,13 +108,13 @@ func (t *trial) judgeViews(logs map[model.Partition]*model.Log) (unsure string) 
 			t.count("U10")
 		}
 		for _, b := range breaches {
-			t.breach(v.Partition, b, nil, before, v)
+			t.reportViolation(v.Partition, b, nil, before, v)
 		}
 		if v.ErrorCode != 0 || v.Shed {
 			continue
 		}
 		for _, b := range t.rules(v, logs[v.Partition]) {
-			t.breach(v.Partition, b, nil, v)
+			t.reportViolation(v.Partition, b, nil, v)
 		}
 	}
 	for p, l := range logs {
@@ -122,9 +122,9 @@ func (t *trial) judgeViews(logs map[model.Partition]*model.Log) (unsure string) 
 			t.count("U9")
 		}
 		for _, b := range model.U9(l) {
-			t.breach(p, b, nil)
+			t.reportViolation(p, b, nil)
 		}
-		t.guarded(func() {
+		t.Try(func() {
 			if why := t.judgeEnds(p); why != "" {
 				unsure = why
 			}
@@ -134,12 +134,12 @@ func (t *trial) judgeViews(logs map[model.Partition]*model.Log) (unsure string) 
 }
 
 // judgeAlone applies the rules over single answers that need no log.
-func (t *trial) judgeAlone(v *model.View) {
-	if t.run.config.assertionsOnly || v.Throttled || v.ErrorCode != 0 {
+func (t *T) judgeAlone(v *model.View) {
+	if t.run.Options.assertionsOnly || v.Throttled || v.ErrorCode != 0 {
 		return
 	}
 	for _, b := range t.rules(v, nil) {
-		t.breach(v.Partition, b, nil, v)
+		t.reportViolation(v.Partition, b, nil, v)
 	}
 }
 
@@ -151,21 +151,21 @@ func inOrder(views []*model.View) []*model.View {
 
 // judgeEnds holds ListOffsets against Fetch, if the partition is quiet. It
 // returns what cannot be judged for not knowing who led.
-func (t *trial) judgeEnds(p model.Partition) (unsure string) {
-	before, quietBefore := t.quietNow(p)
-	ends := model.Ends{Listed: t.highWatermark(p), ListedCommitted: t.list(p, model.ReadCommitted, latest)}
-	a := t.fetch(p, ends.Listed, fetchSpec{isolation: model.ReadCommitted, maxWait: time.Millisecond})
+func (t *T) judgeEnds(p model.Partition) (unsure string) {
+	before, quietBefore := t.idleState(p)
+	ends := model.Ends{Listed: t.HighWatermark(p), ListedCommitted: t.ListOffset(p, model.ReadCommitted, LatestTimestamp)}
+	a := t.Fetch(p, ends.Listed, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
 	ends.High, ends.Stable = a.HighW, a.LastStableOffset
-	if after, quiet := t.quietNow(p); !quietBefore || !quiet || before != after || a.ErrorCode != 0 {
+	if after, quiet := t.idleState(p); !quietBefore || !quiet || before != after || a.ErrorCode != 0 {
 		return ""
 	}
 	breaches := model.U12(ends)
-	if len(breaches) > 0 && !t.oneLeader(a.View, a.View) {
+	if len(breaches) > 0 && !t.SameLeaderEpoch(a.View, a.View) {
 		return unsureOf(p, breaches[0])
 	}
 	t.count("U12")
 	for _, b := range breaches {
-		t.breach(p, b, &ListedEnds{ends.Listed, ends.ListedCommitted}, a.View)
+		t.reportViolation(p, b, &ListedEnds{ends.Listed, ends.ListedCommitted}, a.View)
 	}
 	return ""
 }
@@ -177,7 +177,7 @@ func unsureOf(p model.Partition, b model.Breach) string {
 
 // rules applies the rules over single answers; only those that need no log, if
 // the log was cleaned since or does not reach as far as the answer.
-func (t *trial) rules(v *model.View, l *model.Log) []model.Breach {
+func (t *T) rules(v *model.View, l *model.Log) []model.Breach {
 	var out []model.Breach
 	for _, rule := range model.Rules {
 		if !rule.Applies(v) || rule.NeedsLog && (l == nil || t.cleaned || endTold(v) > l.End) {
@@ -189,7 +189,7 @@ func (t *trial) rules(v *model.View, l *model.Log) []model.Breach {
 	return out
 }
 
-func (t *trial) count(invariant string) {
+func (t *T) count(invariant string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.result.Judged == nil {
@@ -198,12 +198,12 @@ func (t *trial) count(invariant string) {
 	t.result.Judged[invariant]++
 }
 
-// breach turns a breach into a finding. views are the answers that it rests on,
+// reportViolation turns a breach into a finding. views are the answers that it rests on,
 // the one that is wrong last; none: the log alone is.
-func (t *trial) breach(p model.Partition, b model.Breach, ends *ListedEnds, views ...*model.View) {
-	outcome, bad := outcomeOf(b.Severity)
+func (t *T) reportViolation(p model.Partition, b model.Breach, ends *ListedEnds, views ...*model.View) {
+	outcome, bad := OutcomeOf(b.Severity)
 	if !bad {
-		t.factOnce(b.Invariant + ": " + b.Requirement + "; observed " + b.Observed)
+		t.NoteOnce(b.Invariant + ": " + b.Requirement + "; observed " + b.Observed)
 		return
 	}
 	f := Finding{
@@ -219,18 +219,18 @@ func (t *trial) breach(p model.Partition, b model.Breach, ends *ListedEnds, view
 
 // decidedBefore are lines of what decided over a partition before answers came,
 // and of the answers.
-func (t *trial) decidedBefore(p model.Partition, views []*model.View) []string {
+func (t *T) decidedBefore(p model.Partition, views []*model.View) []string {
 	t.mu.Lock()
-	out := t.trace.writesBefore(p, views[len(views)-1].Received)
+	out := t.trace.WritesBefore(p, views[len(views)-1].Received)
 	t.mu.Unlock()
 	for _, v := range views {
-		out = append(out, describeView(v))
+		out = append(out, FormatFetch(v))
 	}
 	return out
 }
 
-// factOnce records a fact that many answers may show.
-func (t *trial) factOnce(fact string) {
+// NoteOnce records a fact that many answers may show.
+func (t *T) NoteOnce(fact string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, known := range t.result.Facts {
@@ -242,7 +242,7 @@ func (t *trial) factOnce(fact string) {
 }
 
 // illustrate draws the log around each finding, and keeps what it rests on.
-func (t *trial) illustrate(logs map[model.Partition]*model.Log) {
+func (t *T) illustrate(logs map[model.Partition]*model.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := range t.result.Findings {
@@ -259,13 +259,13 @@ func (t *trial) illustrate(logs map[model.Partition]*model.Log) {
 	t.result.keepEvidence(logs)
 }
 
-// markCompacted disables the invariants that compare responses with the final log.
-func (t *trial) markCompacted() {
+// MarkCompacted disables the invariants that compare responses with the final log.
+func (t *T) MarkCompacted() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.cleaned = true
 }
 
-// allowLateRequests disables the checks that rely on knowing which transactions are
+// AllowLateRequests disables the checks that rely on knowing which transactions are
 // open, because a delayed request may end one. Call it before starting goroutines.
-func (t *trial) allowLateRequests() { t.unpinned = true }
+func (t *T) AllowLateRequests() { t.unpinned = true }

@@ -12,20 +12,20 @@ import (
 func TestTrafficKeepsOn(t *testing.T) {
 	for _, k := range []struct {
 		name  string
-		step  func(tr *trial)
+		step  func(tr *T)
 		tries int
-		end   *stopped
+		end   *Stop
 	}{
-		{"without an answer", func(tr *trial) { tr.undecided("no answer in time") }, 3, nil},
-		{"without a right", func(tr *trial) { tr.skip(ReasonNotAuthorized, "x") }, 1, &stopped{outcome: Skip, reason: ReasonNotAuthorized, detail: "x"}},
-		{"with a fault of the checker's own", func(*trial) { panic("oh") }, 1, &stopped{outcome: Inconclusive, reason: "the checker failed: oh", cause: CauseChecker}},
+		{"without an answer", func(tr *T) { tr.Inconclusivef("no answer in time") }, 3, nil},
+		{"without a right", func(tr *T) { tr.Skip(ReasonNotAuthorized, "x") }, 1, &Stop{Outcome: Skip, Reason: ReasonNotAuthorized, Detail: "x"}},
+		{"with a fault of the checker's own", func(*T) { panic("oh") }, 1, &Stop{Outcome: Inconclusive, Reason: "the checker failed: oh", Cause: CauseChecker}},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			var stop atomic.Bool
 			tries := 0
-			var end *stopped
-			playOnFake(t, TV1, func(tr *trial) {
-				end = tr.guarded(func() {
+			var end *Stop
+			RunOnce(t, TV1, func(tr *T) {
+				end = tr.Try(func() {
 					(&traffic{t: tr}).keepOn(&stop, func() {
 						tries++
 						stop.Store(tries == 3)

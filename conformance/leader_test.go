@@ -137,7 +137,7 @@ func TestNewLeadersMayLagBehind(t *testing.T) {
 				brokers = 1
 			}
 			m := test.m
-			r, _ := behindSeveral(t, brokers, m.damage(), func(c *Config) { c.Slow = 0.3 }, scenario(openPins))
+			r, _ := RunWithFaultOnBrokers(t, brokers, m.damage(), func(c *Config) { c.Slow = 0.3 }, NewCase(openPins))
 			require.True(t, m.moved)
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 			require.Contains(t, r.Reason, test.reason)
@@ -149,7 +149,7 @@ func TestNewLeadersMayLagBehind(t *testing.T) {
 // answers all the same, as a follower.
 func TestWhoLostItsOfficeIsNotTakenForTheLeader(t *testing.T) {
 	t.Parallel()
-	var tr *trial
+	var tr *T
 	moved := false
 	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if p := &c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0]; p.HighWatermark == 3 && !moved {
@@ -157,16 +157,16 @@ func TestWhoLostItsOfficeIsNotTakenForTheLeader(t *testing.T) {
 			p.HighWatermark, p.LastStableOffset, p.RecordBatches = 1, 1, nil
 			tr.mu.Lock()
 			defer tr.mu.Unlock()
-			at := tr.placeLocked(tr.order[0])
-			at.led((at.leader+1)%3, at.leaderEpoch, false)
+			at := tr.stateLocked(tr.order[0])
+			at.setLeader((at.leader+1)%3, at.leaderEpoch, false)
 		}
 	}}
-	r, _ := behindSeveral(t, 3, d, nil, scenario(func(t *trial) {
-		p := t.partition()
+	r, _ := RunWithFaultOnBrokers(t, 3, d, nil, NewCase(func(t *T) {
+		p := t.NewPartition()
 		tr = t
-		t.plain(p, 3)
-		t.wantHigh(t.uncommitted(p, 0), 3)
-		t.witness(moved, "nothing moved")
+		t.WriteNonTransactional(p, 3)
+		t.WantHighWatermark(t.FetchUncommitted(p, 0), 3)
+		t.Precondition(moved, "nothing moved")
 	}))
 	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 }

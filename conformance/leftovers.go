@@ -25,14 +25,14 @@ type Leftovers struct {
 	Younger []Leftover // that which runs left, or work with, that began later
 	Hints   []string   // what could not be looked for, and why
 
-	run *run
+	run *Runner
 }
 
 // FindLeftovers looks for what runs made that began longer ago than age. It
 // goes by whole names, so that only runs with an ID of [NewRunID] count. Close
 // them.
 func FindLeftovers(ctx context.Context, opts []kgo.Opt, age time.Duration) (*Leftovers, error) {
-	r, err := newRun(ctx, Config{Options: opts, RunID: NewRunID()})
+	r, err := NewRunner(ctx, Config{Options: opts, RunID: NewRunID()})
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func FindLeftovers(ctx context.Context, opts []kgo.Opt, age time.Duration) (*Lef
 	for _, kind := range []struct {
 		name string
 		list func(context.Context) ([]string, error)
-	}{{"transactional ID", r.admin.openTransactions}, {"group", r.admin.allGroups}, {"topic", r.admin.allTopics}} {
+	}{{"transactional ID", r.Admin.ListOpenTransactions}, {"group", r.Admin.ListGroups}, {"topic", r.Admin.ListTopics}} {
 		names, err := kind.list(ctx)
 		if err != nil {
 			if ctx.Err() != nil {
@@ -70,15 +70,15 @@ func (l *Leftovers) Remove(ctx context.Context) (left []string) {
 	for _, f := range l.Found {
 		switch f.Kind {
 		case "topic":
-			l.run.made.topic(f.Name)
+			l.run.Resources.AddTopic(f.Name)
 		case "group":
-			l.run.made.group(f.Name)
+			l.run.Resources.AddGroup(f.Name)
 		default:
-			l.run.made.transactionalID(f.Name)
+			l.run.Resources.AddTransactionalID(f.Name)
 		}
 	}
-	return l.run.admin.cleanUp(ctx)
+	return l.run.Admin.CleanUp(ctx)
 }
 
 // Close ends the connections.
-func (l *Leftovers) Close() { l.run.close() }
+func (l *Leftovers) Close() { l.run.Close() }

@@ -20,14 +20,14 @@ func throttling() mutant.Damage {
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Request: func(c *mutant.Call) {
 			if answers++; answers%3 == 0 {
-				c.Response = throttledFor(50, c.Request.(*kmsg.FetchRequest))
+				c.Response = ThrottledFetchResponse(50, c.Request.(*kmsg.FetchRequest))
 			}
 		},
 	}
 }
 
-// throttledFor is an answer with nothing, and a throttle of some milliseconds.
-func throttledFor(millis int32, req *kmsg.FetchRequest) *kmsg.FetchResponse {
+// ThrottledFetchResponse is an answer with nothing, and a throttle of some milliseconds.
+func ThrottledFetchResponse(millis int32, req *kmsg.FetchRequest) *kmsg.FetchResponse {
 	resp := kmsg.NewPtrFetchResponse()
 	resp.ThrottleMillis = millis
 	for _, topic := range req.Topics {
@@ -113,13 +113,13 @@ func TestThrottlesOfParkedFetchesEndWithTheScenario(t *testing.T) {
 	t.Parallel()
 	parkedIsThrottled := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Request: func(c *mutant.Call) {
 		if req := c.Request.(*kmsg.FetchRequest); req.MaxWaitMillis == int32(parkedWait.Milliseconds()) {
-			c.Response = throttledFor(math.MaxInt32, req)
+			c.Response = ThrottledFetchResponse(math.MaxInt32, req)
 		}
 	}}
-	for name, script := range map[string]func(*trial) bool{"L-07": longPollWokenByEnd, "L-08": longPollWokenByAbort} {
+	for name, script := range map[string]func(*T) bool{"L-07": longPollWokenByEnd, "L-08": longPollWokenByAbort} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := scenario(func(t *trial) { t.parkedInTime(script) })
+			s := NewCase(func(t *T) { t.parkedInTime(script) })
 			s.Limit = 10 * time.Second
 			r, _ := behind(t, parkedIsThrottled, nil, s)
 			require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))

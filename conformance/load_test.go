@@ -21,22 +21,22 @@ func TestNothingIsBlamedUnderLoad(t *testing.T) {
 func TestNothingIsBlamedWhileLeadersMove(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-	nothingIsBlamed(t, c, func(t *trial, ps []model.Partition, end time.Time) {
+	nothingIsBlamed(t, c, func(t *T, ps []model.Partition, end time.Time) {
 		for n := int32(0); time.Now().Before(end); n = (n + 1) % 3 {
 			for _, p := range ps {
 				_ = c.Fake().MoveTopicPartition(p.Topic, p.Index, n)
 			}
-			t.pause(100*time.Millisecond, "the next move")
+			t.Sleep(100*time.Millisecond, "the next move")
 		}
 	})
 }
 
 // nothingIsBlamed runs producers and readers, and something beside them if it
 // is not nil.
-func nothingIsBlamed(t *testing.T, c *kafkatest.Cluster, beside func(*trial, []model.Partition, time.Time)) {
+func nothingIsBlamed(t *testing.T, c *kafkatest.Cluster, beside func(*T, []model.Partition, time.Time)) {
 	t.Helper()
-	s := scenario(func(t *trial) {
-		ps := t.partitions(2)
+	s := NewCase(func(t *T) {
+		ps := t.NewPartitions(2)
 		end := time.Now().Add(2 * time.Second)
 		var all []func()
 		if beside != nil {
@@ -50,56 +50,56 @@ func nothingIsBlamed(t *testing.T, c *kafkatest.Cluster, beside func(*trial, []m
 		}
 		all = append(all, func() {
 			for time.Now().Before(end) {
-				t.plain(ps[0], 1)
-				t.pause(20*time.Millisecond, "the next batch")
+				t.WriteNonTransactional(ps[0], 1)
+				t.Sleep(20*time.Millisecond, "the next batch")
 			}
 		})
-		t.together(all...)
+		t.Concurrently(all...)
 		for _, p := range ps {
-			t.witness(len(t.oracle(p).Runs) > 0, "no transactions")
+			t.Precondition(len(t.ReadLog(p).Runs) > 0, "no transactions")
 		}
 	})
-	s.levels = eachLevel
-	r := resultOf(t, c, s)
+	s.levels = EachTV
+	r := RunCase(t, c, s)
 	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 	require.NotZero(t, r.Judged["U10"])
 	t.Log(r.Judged)
 }
 
-func (t *trial) writeAtRandom(ps []model.Partition, seed uint64, end time.Time) {
+func (t *T) writeAtRandom(ps []model.Partition, seed uint64, end time.Time) {
 	rnd := rand.New(rand.NewPCG(1, seed))
-	w := t.producer()
+	w := t.NewProducer()
 	for first := true; first || time.Now().Before(end); first = false {
-		if w.level < TV2 && rnd.IntN(3) == 0 {
-			w.add(ps...) // perhaps with nothing written to one of them
+		if w.TxnVersion < TV2 && rnd.IntN(3) == 0 {
+			w.AddPartitions(ps...) // perhaps with nothing written to one of them
 		}
 		for range 1 + rnd.IntN(3) {
-			w.write(ps[rnd.IntN(len(ps))], 1+rnd.IntN(3))
+			w.Write(ps[rnd.IntN(len(ps))], 1+rnd.IntN(3))
 		}
 		switch rnd.IntN(6) {
 		case 0:
-			w.end(true)
+			w.EndTxn(true)
 		case 1:
-			w.end(false)
+			w.EndTxn(false)
 		case 2:
-			w = t.producerFor(w.name, defaultTimeout)
+			w = t.NewProducerWithID(w.TransactionalID, DefaultTxnTimeout)
 		case 3:
-			w.abort()
+			w.Abort()
 		default:
-			w.commit()
+			w.Commit()
 		}
 		if rnd.IntN(8) == 0 {
-			short := t.producerFor(t.newID(), 500*time.Millisecond) // and the broker has to end it
-			short.write(ps[rnd.IntN(len(ps))], 1)
+			short := t.NewProducerWithID(t.NewTransactionalID(), 500*time.Millisecond) // and the broker has to end it
+			short.Write(ps[rnd.IntN(len(ps))], 1)
 		}
 	}
-	w.init()
+	w.Init()
 }
 
-func (t *trial) readAtRandom(ps []model.Partition, seed uint64, end time.Time) {
+func (t *T) readAtRandom(ps []model.Partition, seed uint64, end time.Time) {
 	rnd := rand.New(rand.NewPCG(2, seed))
 	for first := true; first || time.Now().Before(end); first = false {
 		p := ps[rnd.IntN(len(ps))]
-		t.fetch(p, rnd.Int64N(t.highWatermark(p)+1), fetchSpec{isolation: int8(rnd.IntN(2)), partitionMaxBytes: int32(1 + rnd.IntN(2000))})
+		t.Fetch(p, rnd.Int64N(t.HighWatermark(p)+1), FetchSpec{Isolation: int8(rnd.IntN(2)), PartitionMaxBytes: int32(1 + rnd.IntN(2000))})
 	}
 }

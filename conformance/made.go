@@ -15,9 +15,9 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// made is what a run has made on the cluster, or may have made: the answer never
-// came. See [made.watch].
-type made struct {
+// Resources is what a run has made on the cluster, or may have made: the answer never
+// came. See [Resources.Observe].
+type Resources struct {
 	prefix string // of the run's names
 
 	mu     sync.Mutex
@@ -26,28 +26,28 @@ type made struct {
 	groups []string
 }
 
-func newMade(prefix string) *made { return &made{prefix: prefix} }
+func NewResources(prefix string) *Resources { return &Resources{prefix: prefix} }
 
-func (m *made) topic(name string) {
+func (m *Resources) AddTopic(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.topics = append(m.topics, name)
 }
 
-func (m *made) transactionalID(id string) {
+func (m *Resources) AddTransactionalID(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.ids = append(m.ids, id)
 }
 
-func (m *made) group(name string) {
+func (m *Resources) AddGroup(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.groups = append(m.groups, name)
 }
 
 // all is everything that was made, each once.
-func (m *made) all() (ids, groups, topics []string) {
+func (m *Resources) all() (ids, groups, topics []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	once := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
@@ -61,15 +61,15 @@ const (
 )
 
 // cleaningLimit bounds the removal of so many things.
-func (a *admin) cleaningLimit(things int) time.Duration {
+func (a *Admin) cleaningLimit(things int) time.Duration {
 	limit := cleaning + time.Duration(things)*cleaningEach
 	return max(limit, a.bound(limit))
 }
 
-// cleanUp ends the transactions that are still open, by taking over every
+// CleanUp ends the transactions that are still open, by taking over every
 // transactional ID, and then deletes groups and topics. It returns what could
 // not be removed.
-func (a *admin) cleanUp(ctx context.Context) (left []string) {
+func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 	ids, groups, topics := a.made.all()
 	ctx, cancel := context.WithTimeout(ctx, a.cleaningLimit(len(ids)+len(groups)+len(topics)))
 	defer cancel()
@@ -110,7 +110,7 @@ func (a *admin) cleanUp(ctx context.Context) (left []string) {
 }
 
 // answers waits until the cluster answers at all.
-func (a *admin) answers(ctx context.Context) error {
+func (a *Admin) answers(ctx context.Context) error {
 	return a.untilTaken(ctx, a.bound(retryTimeout), func() (int16, error) {
 		_, err := a.controller(ctx)
 		return 0, err
@@ -118,25 +118,25 @@ func (a *admin) answers(ctx context.Context) error {
 }
 
 // takeOver re-initializes a transactional ID, which aborts what is open.
-func (a *admin) takeOver(ctx context.Context, id string) error {
+func (a *Admin) takeOver(ctx context.Context, id string) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.Version = a.features.max(kmsg.InitProducerID, 5)
+	req.Version = a.features.MaxVersion(kmsg.InitProducerID, 5)
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = &id, -1, -1
-	for timeout := modestTimeout; ; timeout /= 2 {
+	for timeout := FallbackTxnTimeout; ; timeout /= 2 {
 		req.TransactionTimeoutMillis = int32(timeout.Milliseconds())
-		err := a.askCoordinator(ctx, id, ofTransaction, req, func(resp kmsg.Response) int16 {
+		err := a.SendToCoordinator(ctx, id, TxnCoordinator, req, func(resp kmsg.Response) int16 {
 			return resp.(*kmsg.InitProducerIDResponse).ErrorCode
 		})
-		if !errors.Is(err, kerr.InvalidTransactionTimeout) || timeout < 2*leastTimeout {
+		if !errors.Is(err, kerr.InvalidTransactionTimeout) || timeout < 2*MinTxnTimeout {
 			return err
 		}
 	}
 }
 
-// askCoordinator sends a request to whoever coordinates a transactional ID or a
+// SendToCoordinator sends a request to whoever coordinates a transactional ID or a
 // group, until it is taken. code is the error code of an answer.
-func (a *admin) askCoordinator(ctx context.Context, key string, kind int8, req kmsg.Request, code func(kmsg.Response) int16) error {
-	find := a.features.findCoordinator(key, kind)
+func (a *Admin) SendToCoordinator(ctx context.Context, key string, kind int8, req kmsg.Request, code func(kmsg.Response) int16) error {
+	find := a.features.FindCoordinatorRequest(key, kind)
 	return a.untilTaken(ctx, a.bound(retryTimeout), func() (int16, error) {
 		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", find)
 		if e.Err != nil {
@@ -154,8 +154,8 @@ func (a *admin) askCoordinator(ctx context.Context, key string, kind int8, req k
 }
 
 // controller is the broker that deletes topics.
-func (a *admin) controller(ctx context.Context) (int32, error) {
-	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.askBrokers())
+func (a *Admin) controller(ctx context.Context) (int32, error) {
+	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.BrokerMetadataRequest())
 	if e.Err != nil {
 		return wire.Bootstrap, e.Err
 	}
@@ -165,21 +165,21 @@ func (a *admin) controller(ctx context.Context) (int32, error) {
 }
 
 // bound is a bound on time, scaled for slow clusters.
-func (a *admin) bound(d time.Duration) time.Duration {
+func (a *Admin) bound(d time.Duration) time.Duration {
 	return time.Duration(float64(d) * a.timeoutScale)
 }
 
 // untilTaken does something again, no longer than limit, while the error passes
 // with time; broken connections do too. What a cluster does not have, it will
 // not have later.
-func (a *admin) untilTaken(ctx context.Context, limit time.Duration, attempt func() (int16, error)) error {
+func (a *Admin) untilTaken(ctx context.Context, limit time.Duration, attempt func() (int16, error)) error {
 	deadline := time.Now().Add(limit)
 	for {
 		code, err := attempt()
 		switch {
 		case err == nil && code == 0:
 			return nil
-		case err == nil && !passes(code) && code != kerr.NotController.Code:
+		case err == nil && !IsRetriable(code) && code != kerr.NotController.Code:
 			return kerr.ErrorForCode(code)
 		case errors.Is(err, wire.ErrUnsupported), errors.Is(err, wire.ErrRefused):
 			return err
@@ -189,22 +189,22 @@ func (a *admin) untilTaken(ctx context.Context, limit time.Duration, attempt fun
 			}
 			return err
 		}
-		time.Sleep(retryPause)
+		time.Sleep(RetryBackoff)
 	}
 }
 
-// admin sends the requests that belong to a whole run rather than to one scenario.
-type admin struct {
+// Admin sends the requests that belong to a whole run rather than to one scenario.
+type Admin struct {
 	client       *wire.Client
-	features     *features
-	made         *made
+	features     *Features
+	made         *Resources
 	timeoutScale float64
 }
 
-// makeAdmin returns an Admin that cleans up the given resources. It multiplies its
+// NewAdmin returns an Admin that cleans up the given resources. It multiplies its
 // timeouts by timeoutScale.
-func makeAdmin(client *wire.Client, f *features, created *made, timeoutScale float64) *admin {
-	return &admin{client: client, features: f, made: created, timeoutScale: timeoutScale}
+func NewAdmin(client *wire.Client, f *Features, created *Resources, timeoutScale float64) *Admin {
+	return &Admin{client: client, features: f, made: created, timeoutScale: timeoutScale}
 }
 
 // retryTimeout limits the retries of one request, before scaling.

@@ -24,7 +24,7 @@ var errUntold = errors.New("the answer does not name it")
 
 // deleteAll deletes things, many with one request. It returns what is still there,
 // and why.
-func (a *admin) deleteAll(ctx context.Context, names []string, ask deletion) (left map[string]error) {
+func (a *Admin) deleteAll(ctx context.Context, names []string, ask deletion) (left map[string]error) {
 	left = map[string]error{}
 	for size := deletedAtOnce; len(names) > 0; {
 		some := names[:min(size, len(names))]
@@ -44,8 +44,8 @@ func tooMany(err error) bool {
 
 // deleteSome asks for the removal of things, again while that may help, and returns
 // those for which it may help later. All that is still there is in left.
-func (a *admin) deleteSome(ctx context.Context, names []string, ask deletion, left map[string]error) (waiting []string, err error) {
-	for deadline := time.Now().Add(a.bound(retryTimeout)); ; time.Sleep(retryPause) {
+func (a *Admin) deleteSome(ctx context.Context, names []string, ask deletion, left map[string]error) (waiting []string, err error) {
+	for deadline := time.Now().Add(a.bound(retryTimeout)); ; time.Sleep(RetryBackoff) {
 		codes, asking := ask(ctx, names)
 		before := len(names)
 		names, err = sift(names, codes, asking, left)
@@ -79,7 +79,7 @@ func sift(names []string, codes map[string]int16, asking error, left map[string]
 			left[name] = errUntold
 		}
 		// The session of a member that was cut off ends by itself.
-		if !told || passes(code) || code == kerr.NotController.Code || code == kerr.NonEmptyGroup.Code {
+		if !told || IsRetriable(code) || code == kerr.NotController.Code || code == kerr.NonEmptyGroup.Code {
 			waiting, err = append(waiting, name), left[name]
 		}
 	}
@@ -87,10 +87,10 @@ func sift(names []string, codes map[string]int16, asking error, left map[string]
 }
 
 // deleteTopics is a deletion.
-func (a *admin) deleteTopics() deletion {
+func (a *Admin) deleteTopics() deletion {
 	broker := wire.Bootstrap // brokers hand it on to the controller, and those that do not say so
 	return func(ctx context.Context, names []string) (map[string]int16, error) {
-		req := a.features.deleteTopics(names...)
+		req := a.features.DeleteTopicsRequest(names...)
 		e := a.client.Do(ctx, broker, "cleanup", req)
 		if e.Err != nil {
 			broker = wire.Bootstrap
@@ -117,7 +117,7 @@ func (a *admin) deleteTopics() deletion {
 }
 
 // deleteGroups is a deletion. It asks each coordinator for those that are its own.
-func (a *admin) deleteGroups(ctx context.Context, names []string) (map[string]int16, error) {
+func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]int16, error) {
 	codes := map[string]int16{}
 	at, err := a.coordinators(ctx, names, codes)
 	if err != nil {
@@ -125,7 +125,7 @@ func (a *admin) deleteGroups(ctx context.Context, names []string) (map[string]in
 	}
 	for broker, groups := range at {
 		req := kmsg.NewPtrDeleteGroupsRequest()
-		req.Version, req.Groups = a.features.max(kmsg.DeleteGroups, 2), groups
+		req.Version, req.Groups = a.features.MaxVersion(kmsg.DeleteGroups, 2), groups
 		e := a.client.Do(ctx, broker, "cleanup", req)
 		if e.Err != nil {
 			return codes, e.Err
@@ -141,7 +141,7 @@ func (a *admin) deleteGroups(ctx context.Context, names []string) (map[string]in
 
 // coordinators are groups by the broker that coordinates them. The error codes of
 // those of which that is not told are in codes.
-func (a *admin) coordinators(ctx context.Context, groups []string, codes map[string]int16) (map[int32][]string, error) {
+func (a *Admin) coordinators(ctx context.Context, groups []string, codes map[string]int16) (map[int32][]string, error) {
 	at := map[int32][]string{}
 	keep := func(name string, broker int32, code int16) {
 		if code != 0 {
@@ -150,8 +150,8 @@ func (a *admin) coordinators(ctx context.Context, groups []string, codes map[str
 		}
 		at[broker] = append(at[broker], name)
 	}
-	if a.features.has(kmsg.FindCoordinator, 4) {
-		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.findCoordinators(groups, ofGroup))
+	if a.features.Supports(kmsg.FindCoordinator, 4) {
+		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.findCoordinators(groups, GroupCoordinator))
 		if e.Err != nil {
 			return nil, e.Err
 		}
@@ -161,7 +161,7 @@ func (a *admin) coordinators(ctx context.Context, groups []string, codes map[str
 		return at, nil
 	}
 	for _, name := range groups {
-		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.findCoordinator(name, ofGroup))
+		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.FindCoordinatorRequest(name, GroupCoordinator))
 		if e.Err != nil {
 			return nil, e.Err
 		}

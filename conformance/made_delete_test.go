@@ -92,7 +92,7 @@ func TestManyAreDeletedWithOneRequest(t *testing.T) {
 			for i := range 120 {
 				d.there[fmt.Sprintf("n-%03d", i)] = true
 			}
-			r := &admin{timeoutScale: 0.02}
+			r := &Admin{timeoutScale: 0.02}
 			left := r.deleteAll(t.Context(), slices.Sorted(maps.Keys(d.there)), d.ask)
 			require.Equal(t, slices.Sorted(maps.Keys(d.there)), slices.Sorted(maps.Keys(left)), "what is told is what is there")
 			for name, want := range c.left {
@@ -110,15 +110,15 @@ func TestWhatTheCleanUpHadNoTimeForIsNamed(t *testing.T) {
 		cancel()
 		return nil, wire.ErrTimeout
 	}}
-	r := &admin{timeoutScale: 1}
+	r := &Admin{timeoutScale: 1}
 	require.Len(t, r.deleteAll(ctx, []string{"a", "b"}, d.ask), 2)
 	require.Len(t, d.requests, 1)
 }
 
 func TestCleanUpHasTheTimeThatItTakes(t *testing.T) {
-	slow := &admin{timeoutScale: 3}
+	slow := &Admin{timeoutScale: 3}
 	require.Equal(t, 3*(time.Minute+100*time.Second), slow.cleaningLimit(200))
-	fast := &admin{timeoutScale: 0.1}
+	fast := &Admin{timeoutScale: 0.1}
 	require.Equal(t, time.Minute, fast.cleaningLimit(0))
 }
 
@@ -132,16 +132,16 @@ func TestCleanUpTakesFewRequests(t *testing.T) {
 	})
 	require.NoError(t, err)
 	t.Cleanup(proxy.Close)
-	r, err := newRun(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: newRunID(t), AllowAdmin: true})
+	r, err := NewRunner(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: RunID(t), AllowAdmin: true})
 	require.NoError(t, err)
-	defer r.close()
-	report := r.judge(t.Context(), []*Scenario{scenario(func(t *trial) {
-		t.witness(true, "")
+	defer r.Close()
+	report := r.Run(t.Context(), []*Scenario{NewCase(func(t *T) {
+		t.Precondition(true, "")
 		for range 12 {
-			p := t.partition()
-			t.plain(p, 1)
-			g := t.group()
-			g.commit(p, 1)
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
+			g := t.NewGroup()
+			g.Commit(p, 1)
 		}
 	})})
 	require.Equal(t, Pass, report.Results[0].Outcome, report.Results[0].Reason)

@@ -23,9 +23,9 @@ var nothingMade = []int16{
 
 func nothingMadeBy(code int16) bool { return slices.Contains(nothingMade, code) }
 
-// watch is called with every exchange of a trial. What its request may have made
+// Observe is called with every exchange of a trial. What its request may have made
 // is noted, unless the answer says that nothing was made.
-func (m *made) watch(e *wire.Exchange) {
+func (m *Resources) Observe(e *wire.Exchange) {
 	if e.Sent.IsZero() {
 		return // nobody heard of it
 	}
@@ -39,28 +39,28 @@ func (m *made) watch(e *wire.Exchange) {
 	case *kmsg.InitProducerIDRequest:
 		resp, ok := e.Response.(*kmsg.InitProducerIDResponse)
 		if id := req.TransactionalID; id != nil && m.ours(*id) && (!ok || !nothingMadeBy(resp.ErrorCode)) {
-			m.transactionalID(*id)
+			m.AddTransactionalID(*id)
 		}
 	case *kmsg.JoinGroupRequest:
 		resp, ok := e.Response.(*kmsg.JoinGroupResponse)
 		if m.ours(req.Group) && (!ok || !nothingMadeBy(resp.ErrorCode)) {
-			m.group(req.Group)
+			m.AddGroup(req.Group)
 		}
 	case *kmsg.OffsetCommitRequest:
 		if m.ours(req.Group) && !noneCommitted(e.Response) {
-			m.group(req.Group)
+			m.AddGroup(req.Group)
 		}
 	case *kmsg.TxnOffsetCommitRequest:
 		if m.ours(req.Group) && !noneCommitted(e.Response) {
-			m.group(req.Group)
+			m.AddGroup(req.Group)
 		}
 	}
 }
 
-func (m *made) ours(name string) bool { return strings.HasPrefix(name, m.prefix) }
+func (m *Resources) ours(name string) bool { return strings.HasPrefix(name, m.prefix) }
 
 // created notes topics of a creation; resp is nil without an answer.
-func (m *made) created(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
+func (m *Resources) created(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 	codes := map[string]int16{}
 	if resp != nil {
 		for _, t := range resp.Topics {
@@ -69,13 +69,13 @@ func (m *made) created(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsRes
 	}
 	for _, t := range req.Topics {
 		if m.ours(t.Topic) && !nothingMadeBy(codes[t.Topic]) {
-			m.topic(t.Topic)
+			m.AddTopic(t.Topic)
 		}
 	}
 }
 
 // asked notes topics that brokers may make because somebody asks for them.
-func (m *made) asked(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+func (m *Resources) asked(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	if !req.AllowAutoTopicCreation {
 		return
 	}
@@ -89,7 +89,7 @@ func (m *made) asked(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	}
 	for _, t := range req.Topics {
 		if t.Topic != nil && m.ours(*t.Topic) && !nothingMadeBy(codes[*t.Topic]) {
-			m.topic(*t.Topic)
+			m.AddTopic(*t.Topic)
 		}
 	}
 }

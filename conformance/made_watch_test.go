@@ -67,12 +67,12 @@ func TestWhatMayHaveBeenMadeIsNoted(t *testing.T) {
 		"another's name":            {answered: true, prefix: "orders-"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMade("rcconf-x-")
+			m := NewResources("rcconf-x-")
 			for _, e := range creating(tt.prefix+"t", tt.prefix+"i", tt.prefix+"g", tt.code, tt.answered) {
 				if tt.unsent {
 					e.Sent = time.Time{}
 				}
-				m.watch(e)
+				m.Observe(e)
 			}
 			ids, groups, topics := m.all()
 			if !tt.made {
@@ -99,7 +99,7 @@ func TestWhatWasRefusedIsNotLeftBehind(t *testing.T) {
 		case *kmsg.DeleteTopicsRequest:
 			deletions++
 		}
-	}}, nil, scenario(func(t *trial) { t.newID(); t.group(); t.partition() }))
+	}}, nil, NewCase(func(t *T) { t.NewTransactionalID(); t.NewGroup(); t.NewPartition() }))
 	require.Equal(t, ReasonNotAuthorized, report.Results[0].Reason)
 	require.Empty(t, report.Left)
 	require.Zero(t, deletions)
@@ -114,13 +114,13 @@ func TestADeadClusterHasWhatItTook(t *testing.T) {
 	t.Cleanup(proxy.Close)
 	through := func(config *Config) { config.Options, config.Slow = []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, 0.1 }
 	var topic, id string
-	report := judgedBy(t.Context(), t, c, through, scenario(func(t *trial) {
-		t.newID()
-		t.group()
-		t.topicName()
-		p, w := t.partition(), t.producer()
-		w.write(p, 1)
-		topic, id = p.Topic, w.name
+	report := judgedBy(t.Context(), t, c, through, NewCase(func(t *T) {
+		t.NewTransactionalID()
+		t.NewGroup()
+		t.newTopicName()
+		p, w := t.NewPartition(), t.NewProducer()
+		w.Write(p, 1)
+		topic, id = p.Topic, w.TransactionalID
 		proxy.Close()
 	}))
 	require.Len(t, report.Left, 2, "%v", report.Left)

@@ -57,7 +57,7 @@ func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Confi
 // cluster than the checker.
 func runVia(t *testing.T, checker, readers []string, config Config) *Report {
 	t.Helper()
-	config.Options, config.RunID = []kgo.Opt{kgo.SeedBrokers(checker...)}, newRunID(t)
+	config.Options, config.RunID = []kgo.Opt{kgo.SeedBrokers(checker...)}, RunID(t)
 	config.Clients = []Client{&fakeReader{seeds: readers}}
 	config.assertionsOnly, config.noShrinking, config.AllowAdmin = true, true, true
 	report, err := Run(t.Context(), config)
@@ -65,7 +65,7 @@ func runVia(t *testing.T, checker, readers []string, config Config) *Report {
 	return report
 }
 
-func newRunID(t *testing.T) string {
+func RunID(t *testing.T) string {
 	t.Helper()
 	name := kafkatest.Name(t)
 	return "mutants" + strings.ToLower(name[len(name)-8:])
@@ -163,7 +163,7 @@ func TestNothingFailsBehindAProxyWithoutDamage(t *testing.T) {
 	require.NoError(t, err)
 	defer proxy.Close()
 	report, err := Run(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: newRunID(t),
+		Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: RunID(t),
 		Clients: []Client{&fakeReader{seeds: proxy.Addrs()}}, AllowAdmin: true,
 	})
 	require.NoError(t, err)

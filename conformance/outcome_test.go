@@ -19,29 +19,29 @@ import (
 // judgedBy runs scenarios of a test's own as a whole run.
 func judgedBy(ctx context.Context, t *testing.T, c *kafkatest.Cluster, change func(*Config), scenarios ...*Scenario) *Report {
 	t.Helper()
-	config := Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: newRunID(t)}
+	config := Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: RunID(t)}
 	if change != nil {
 		change(&config)
 	}
-	r, err := newRun(t.Context(), config)
+	r, err := NewRunner(t.Context(), config)
 	require.NoError(t, err)
-	defer r.close()
-	report := r.judge(ctx, scenarios)
+	defer r.Close()
+	report := r.Run(ctx, scenarios)
 	for _, result := range report.Results {
 		require.Equal(t, result.Outcome == Inconclusive, result.Cause != "", "%s is %s with cause %q", result.ID, result.Outcome, result.Cause)
 	}
 	return report
 }
 
-// scenario is a MUST scenario with a script, at one level.
-func scenario(script func(*trial)) *Scenario {
-	return &Scenario{ID: "T-01", Name: "test", Class: Must, Requirement: "r", Consequence: "c", levels: onlyTV1, run: script}
+// NewCase is a MUST scenario with a script, at one level.
+func NewCase(script func(*T)) *Scenario {
+	return &Scenario{ID: "T-01", Name: "test", Class: Must, Requirement: "r", Consequence: "c", levels: OnlyTV1, run: script}
 }
 
 func as(class Class, s *Scenario) *Scenario { s.Class = class; return s }
 
-// resultOf runs one scenario on a cluster and returns its result.
-func resultOf(t *testing.T, c *kafkatest.Cluster, s *Scenario) Result {
+// RunCase runs one scenario on a cluster and returns its result.
+func RunCase(t *testing.T, c *kafkatest.Cluster, s *Scenario) Result {
 	t.Helper()
 	report := judgedBy(t.Context(), t, c, nil, s)
 	require.Empty(t, report.Left)
@@ -52,9 +52,9 @@ var nowhere = model.Partition{}
 
 func TestOutcomesOfScripts(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	seen := func(t *trial) { t.witness(true, "") }
-	miss := func(class Class) func(*trial) {
-		return func(t *trial) { seen(t); t.expectAs(class, false, nowhere, -1, "e", "o") }
+	seen := func(t *T) { t.Precondition(true, "") }
+	miss := func(class Class) func(*T) {
+		return func(t *T) { seen(t); t.ExpectAs(class, false, nowhere, -1, "e", "o") }
 	}
 	for _, k := range []struct {
 		name   string
@@ -62,33 +62,33 @@ func TestOutcomesOfScripts(t *testing.T) {
 		want   Outcome
 		reason string
 	}{
-		{"nothing missed", scenario(seen), Pass, ""},
-		{"no witness called", scenario(func(*trial) {}), Inconclusive, "no witness"},
-		{"no witness seen", scenario(func(t *trial) { t.witness(false, "the log is %s", "empty") }), Inconclusive, "no witness: the log is empty"},
-		{"one of two witnesses not seen", scenario(func(t *trial) { t.witness(false, "x"); t.witness(true, "") }), Inconclusive, "no witness: x"},
-		{"a miss without a witness", scenario(func(t *trial) { t.expect(false, nowhere, -1, "e", "o"); t.witness(false, "x") }), Inconclusive, "no witness: x"},
-		{"MUST missed", scenario(miss(Must)), Fail, ""},
-		{"SHOULD missed", scenario(miss(Should)), Warn, ""},
-		{"INFO missed", scenario(miss(Info)), Pass, ""},
-		{"SHOULD missed by its class", as(Should, scenario(func(t *trial) { seen(t); t.expect(false, nowhere, -1, "e", "o") })), Warn, ""},
-		{"skipped", scenario(func(t *trial) { t.skip(ReasonRefused, "x") }), Skip, ReasonRefused},
-		{"skipped after a miss", scenario(func(t *trial) { miss(Must)(t); t.skip(ReasonRefused, "x") }), Fail, ReasonRefused},
-		{"undecided", scenario(func(t *trial) { t.undecided("it is %d", 7) }), Inconclusive, "it is 7"},
-		{"undecided after a miss", scenario(func(t *trial) { miss(Must)(t); t.undecided("x") }), Fail, "x"},
-		{"a reader that is not judged", scenario(func(t *trial) { seen(t); t.unread("client %s", "x") }), Inconclusive, "client x"},
-		{"a miss of the cluster, and a reader that is not judged", scenario(func(t *trial) { miss(Must)(t); t.unread("client x") }), Fail, "client x"},
-		{"undecided after a warning", scenario(func(t *trial) { miss(Should)(t); t.undecided("x") }), Inconclusive, "x"},
-		{"not allowed", scenario(func(t *trial) { t.refused("create topic", nil, kerr.TopicAuthorizationFailed.Code) }), Skip, ReasonNotAuthorized},
-		{"declined by a policy", scenario(func(t *trial) { t.declined("create topic", nil, kerr.PolicyViolation.Code) }), Skip, ReasonRefused},
-		{"declined without a right", scenario(func(t *trial) { t.declined("x", nil, kerr.ClusterAuthorizationFailed.Code) }), Skip, ReasonNotAuthorized},
-		{"declined for something else", scenario(func(t *trial) { t.declined("x", nil, kerr.UnknownServerError.Code) }), Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
-		{"refused by a policy", scenario(func(t *trial) { t.refused("create topic", nil, kerr.PolicyViolation.Code) }), Inconclusive, "create topic: POLICY_VIOLATION"},
-		{"refused although it is announced", scenario(func(t *trial) { t.refused("x", nil, kerr.UnsupportedVersion.Code) }), Inconclusive, "x: UNSUPPORTED_VERSION"},
-		{"refused for something else", scenario(func(t *trial) { t.refused("x", nil, kerr.UnknownServerError.Code) }), Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
-		{"a request that the cluster does not have", scenario(func(t *trial) { t.version(kmsg.Fetch, 0) }), Skip, ReasonAbsent},
+		{"nothing missed", NewCase(seen), Pass, ""},
+		{"no witness called", NewCase(func(*T) {}), Inconclusive, "no witness"},
+		{"no witness seen", NewCase(func(t *T) { t.Precondition(false, "the log is %s", "empty") }), Inconclusive, "no witness: the log is empty"},
+		{"one of two witnesses not seen", NewCase(func(t *T) { t.Precondition(false, "x"); t.Precondition(true, "") }), Inconclusive, "no witness: x"},
+		{"a miss without a witness", NewCase(func(t *T) { t.Expect(false, nowhere, -1, "e", "o"); t.Precondition(false, "x") }), Inconclusive, "no witness: x"},
+		{"MUST missed", NewCase(miss(Must)), Fail, ""},
+		{"SHOULD missed", NewCase(miss(Should)), Warn, ""},
+		{"INFO missed", NewCase(miss(Info)), Pass, ""},
+		{"SHOULD missed by its class", as(Should, NewCase(func(t *T) { seen(t); t.Expect(false, nowhere, -1, "e", "o") })), Warn, ""},
+		{"skipped", NewCase(func(t *T) { t.Skip(ReasonRefused, "x") }), Skip, ReasonRefused},
+		{"skipped after a miss", NewCase(func(t *T) { miss(Must)(t); t.Skip(ReasonRefused, "x") }), Fail, ReasonRefused},
+		{"undecided", NewCase(func(t *T) { t.Inconclusivef("it is %d", 7) }), Inconclusive, "it is 7"},
+		{"undecided after a miss", NewCase(func(t *T) { miss(Must)(t); t.Inconclusivef("x") }), Fail, "x"},
+		{"a reader that is not judged", NewCase(func(t *T) { seen(t); t.markConsumerUnchecked("client %s", "x") }), Inconclusive, "client x"},
+		{"a miss of the cluster, and a reader that is not judged", NewCase(func(t *T) { miss(Must)(t); t.markConsumerUnchecked("client x") }), Fail, "client x"},
+		{"undecided after a warning", NewCase(func(t *T) { miss(Should)(t); t.Inconclusivef("x") }), Inconclusive, "x"},
+		{"not allowed", NewCase(func(t *T) { t.StopRejected("create topic", nil, kerr.TopicAuthorizationFailed.Code) }), Skip, ReasonNotAuthorized},
+		{"declined by a policy", NewCase(func(t *T) { t.skipIfDeclined("create topic", nil, kerr.PolicyViolation.Code) }), Skip, ReasonRefused},
+		{"declined without a right", NewCase(func(t *T) { t.skipIfDeclined("x", nil, kerr.ClusterAuthorizationFailed.Code) }), Skip, ReasonNotAuthorized},
+		{"declined for something else", NewCase(func(t *T) { t.skipIfDeclined("x", nil, kerr.UnknownServerError.Code) }), Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
+		{"refused by a policy", NewCase(func(t *T) { t.StopRejected("create topic", nil, kerr.PolicyViolation.Code) }), Inconclusive, "create topic: POLICY_VIOLATION"},
+		{"refused although it is announced", NewCase(func(t *T) { t.StopRejected("x", nil, kerr.UnsupportedVersion.Code) }), Inconclusive, "x: UNSUPPORTED_VERSION"},
+		{"refused for something else", NewCase(func(t *T) { t.StopRejected("x", nil, kerr.UnknownServerError.Code) }), Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
+		{"a request that the cluster does not have", NewCase(func(t *T) { t.APIVersion(kmsg.Fetch, 0) }), Skip, ReasonAbsent},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			r := resultOf(t, c, k.s)
+			r := RunCase(t, c, k.s)
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 			require.Contains(t, r.Reason, k.reason)
 			require.Equal(t, k.reason == "", r.Reason == "")
@@ -98,13 +98,13 @@ func TestOutcomesOfScripts(t *testing.T) {
 
 func TestPanicsAreTheCheckersOwn(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	for name, script := range map[string]func(*trial){
-		"in the script":        func(*trial) { panic("oh") },
-		"in one of several":    func(t *trial) { t.together(func() { panic("oh") }, func() { t.pause(time.Minute, "the end") }) },
-		"after the assertions": func(t *trial) { t.witness(true, ""); t.views = append(t.views, nil, nil) },
+	for name, script := range map[string]func(*T){
+		"in the script":        func(*T) { panic("oh") },
+		"in one of several":    func(t *T) { t.Concurrently(func() { panic("oh") }, func() { t.Sleep(time.Minute, "the end") }) },
+		"after the assertions": func(t *T) { t.Precondition(true, ""); t.fetches = append(t.fetches, nil, nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := resultOf(t, c, scenario(script))
+			r := RunCase(t, c, NewCase(script))
 			require.Equal(t, Inconclusive, r.Outcome)
 			require.Len(t, r.Findings, 1)
 			require.Equal(t, OfChecker, r.Findings[0].Subject)
@@ -117,9 +117,9 @@ func TestPanicsAreTheCheckersOwn(t *testing.T) {
 func TestDeadlines(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	s := scenario(func(t *trial) { t.witness(true, ""); t.pause(time.Minute, "the end") })
+	s := NewCase(func(t *T) { t.Precondition(true, ""); t.Sleep(time.Minute, "the end") })
 	s.Limit = 100 * time.Millisecond
-	r := resultOf(t, c, s)
+	r := RunCase(t, c, s)
 	require.Equal(t, Inconclusive, r.Outcome)
 	require.Equal(t, CauseTimeLimit, r.Cause)
 	require.Contains(t, r.Reason, "out of time: waiting for the end")
@@ -127,11 +127,11 @@ func TestDeadlines(t *testing.T) {
 }
 
 func TestFindingsOfOneKindAreCounted(t *testing.T) {
-	r := resultOf(t, kafkatest.Fake(t, kafkatest.Config{}), scenario(func(t *trial) {
-		t.witness(true, "")
+	r := RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), NewCase(func(t *T) {
+		t.Precondition(true, "")
 		for range 10 {
-			t.expect(false, nowhere, -1, "e", "o")
-			t.expectAs(Should, false, nowhere, -1, "e", "o")
+			t.Expect(false, nowhere, -1, "e", "o")
+			t.ExpectAs(Should, false, nowhere, -1, "e", "o")
 		}
 	}))
 	require.Len(t, r.Findings, 6)
@@ -150,128 +150,128 @@ func TestSecondChances(t *testing.T) {
 	for _, k := range []struct {
 		name   string
 		class  Class
-		script func(t *trial, first bool)
+		script func(t *T, first bool)
 		runs   int
 		want   Outcome
 		reason string
 	}{
-		{"LIVE, in time the second time", Live, func(t *trial, first bool) { t.expect(!first, nowhere, -1, "e", "late") }, 2, Warn, "flaky"},
-		{"LIVE, late both times", Live, func(t *trial, _ bool) { t.expect(false, nowhere, -1, "e", "late") }, 2, Fail, ""},
-		{"LIVE, undecided the second time", Live, func(t *trial, first bool) {
-			t.expect(!first, nowhere, -1, "e", "late")
+		{"LIVE, in time the second time", Live, func(t *T, first bool) { t.Expect(!first, nowhere, -1, "e", "late") }, 2, Warn, "flaky"},
+		{"LIVE, late both times", Live, func(t *T, _ bool) { t.Expect(false, nowhere, -1, "e", "late") }, 2, Fail, ""},
+		{"LIVE, undecided the second time", Live, func(t *T, first bool) {
+			t.Expect(!first, nowhere, -1, "e", "late")
 			if !first {
-				t.undecided("x")
+				t.Inconclusivef("x")
 			}
 		}, 2, Inconclusive, "x"},
-		{"LIVE, skipped the second time", Live, func(t *trial, first bool) {
-			t.expect(!first, nowhere, -1, "e", "late")
+		{"LIVE, skipped the second time", Live, func(t *T, first bool) {
+			t.Expect(!first, nowhere, -1, "e", "late")
 			if !first {
-				t.skip(ReasonRefused, "x")
+				t.Skip(ReasonRefused, "x")
 			}
 		}, 2, Inconclusive, "could not be tried again: config-refused"},
-		{"LIVE, in time", Live, func(*trial, bool) {}, 1, Pass, ""},
-		{"LIVE, unsafe once", Live, func(t *trial, first bool) { t.expectAs(Must, !first, nowhere, -1, "e", "unsafe") }, 1, Fail, ""},
-		{"LIVE, something delivered once that was not to be", Live, func(t *trial, first bool) {
-			p := t.partition()
-			t.plain(p, 1)
+		{"LIVE, in time", Live, func(*T, bool) {}, 1, Pass, ""},
+		{"LIVE, unsafe once", Live, func(t *T, first bool) { t.ExpectAs(Must, !first, nowhere, -1, "e", "unsafe") }, 1, Fail, ""},
+		{"LIVE, something delivered once that was not to be", Live, func(t *T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
 			if first {
-				t.wantDelivered(p, 0)
+				t.WantDelivered(p, 0)
 			}
 		}, 1, Fail, ""},
-		{"LIVE, an entry missing once", Live, func(t *trial, first bool) {
-			p, w := t.partition(), t.producer()
-			w.write(p, 1)
-			w.commit()
+		{"LIVE, an entry missing once", Live, func(t *T, first bool) {
+			p, w := t.NewPartition(), t.NewProducer()
+			w.Write(p, 1)
+			w.Commit()
 			if first {
-				t.wantEntries(t.committed(p, 0), model.Entry{ProducerID: w.id})
+				t.WantAbortedTxns(t.FetchCommitted(p, 0), model.Entry{ProducerID: w.ID})
 			}
 		}, 1, Fail, ""},
-		{"LIVE, ended the other way once", Live, func(t *trial, first bool) {
-			p, w := t.partition(), t.producer()
-			w.write(p, 1)
-			gen := w.generation()
-			w.commit()
+		{"LIVE, ended the other way once", Live, func(t *T, first bool) {
+			p, w := t.NewPartition(), t.NewProducer()
+			w.Write(p, 1)
+			gen := w.Identity()
+			w.Commit()
 			if first {
-				t.wantFate(t.oracle(p), gen, model.Aborted)
+				t.WantTxnOutcome(t.ReadLog(p), gen, model.Aborted)
 			}
 		}, 1, Fail, ""},
-		{"LIVE, late and unsafe once", Live, func(t *trial, first bool) {
-			t.expect(!first, nowhere, -1, "e", "late")
-			t.expectAs(Must, !first, nowhere, -1, "e", "unsafe")
+		{"LIVE, late and unsafe once", Live, func(t *T, first bool) {
+			t.Expect(!first, nowhere, -1, "e", "late")
+			t.ExpectAs(Must, !first, nowhere, -1, "e", "unsafe")
 		}, 1, Fail, ""},
-		{"LIVE, an invariant broken once", Live, func(t *trial, first bool) {
-			t.expect(!first, nowhere, -1, "e", "late")
+		{"LIVE, an invariant broken once", Live, func(t *T, first bool) {
+			t.Expect(!first, nowhere, -1, "e", "late")
 			if first {
-				t.breach(nowhere, model.Breach{Invariant: "U3", Severity: model.Failure}, nil)
+				t.reportViolation(nowhere, model.Breach{Invariant: "U3", Severity: model.Failure}, nil)
 			}
 		}, 1, Fail, ""},
-		{"MUST, unsafe once", Must, func(t *trial, first bool) { t.expect(!first, nowhere, -1, "e", "unsafe") }, 1, Fail, ""},
-		{"MUST, a part about time late once", Must, func(t *trial, first bool) { t.expectAs(Live, !first, nowhere, -1, "e", "late") }, 2, Warn, "flaky"},
-		{"MUST, missed after a bound was over", Must, func(t *trial, first bool) {
+		{"MUST, unsafe once", Must, func(t *T, first bool) { t.Expect(!first, nowhere, -1, "e", "unsafe") }, 1, Fail, ""},
+		{"MUST, a part about time late once", Must, func(t *T, first bool) { t.ExpectAs(Live, !first, nowhere, -1, "e", "late") }, 2, Warn, "flaky"},
+		{"MUST, missed after a bound was over", Must, func(t *T, first bool) {
 			if first {
-				t.beLate()
+				t.markLate()
 			}
-			t.expect(!first, nowhere, -1, "e", "o")
+			t.Expect(!first, nowhere, -1, "e", "o")
 		}, 2, Inconclusive, "not again with its bounds doubled"},
-		{"MUST, missed after a bound was over, and skipped the second time", Must, func(t *trial, first bool) {
+		{"MUST, missed after a bound was over, and skipped the second time", Must, func(t *T, first bool) {
 			if !first {
-				t.skip(ReasonRefused, "x")
+				t.Skip(ReasonRefused, "x")
 			}
-			t.beLate()
-			t.expect(false, nowhere, -1, "e", "o")
+			t.markLate()
+			t.Expect(false, nowhere, -1, "e", "o")
 		}, 2, Inconclusive, "could not be tried again: config-refused"},
-		{"MUST, unsafe after a bound was over", Must, func(t *trial, first bool) {
-			t.beLate()
-			t.expectSafe(Must, !first, nowhere, -1, "e", "o")
+		{"MUST, unsafe after a bound was over", Must, func(t *T, first bool) {
+			t.markLate()
+			t.ExpectSafe(Must, !first, nowhere, -1, "e", "o")
 		}, 1, Fail, ""},
-		{"MUST, something given out after a bound was over that was not to be", Must, func(t *trial, first bool) {
-			p := t.partition()
-			t.plain(p, 1)
-			t.beLate()
+		{"MUST, something given out after a bound was over that was not to be", Must, func(t *T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
+			t.markLate()
 			if first {
-				t.wantDelivered(p, 0)
+				t.WantDelivered(p, 0)
 			}
 		}, 1, Fail, ""},
-		{"MUST, something not given out after a bound was over", Must, func(t *trial, first bool) {
-			p := t.partition()
-			t.plain(p, 2)
+		{"MUST, something not given out after a bound was over", Must, func(t *T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 2)
 			if first {
-				t.beLate()
-				t.wantOffsets(p, "delivered", []int64{1}, []int64{0, 1})
+				t.markLate()
+				t.WantOffsets(p, "delivered", []int64{1}, []int64{0, 1})
 			}
 		}, 2, Inconclusive, "not again with its bounds doubled"},
-		{"MUST, nothing more given out from an offset on after a bound was over", Must, func(t *trial, first bool) {
-			p := t.partition()
-			t.plain(p, 1)
+		{"MUST, nothing more given out from an offset on after a bound was over", Must, func(t *T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
 			if first {
-				t.beLate()
-				t.wantDelivered(p, 0, 0, 1)
+				t.markLate()
+				t.WantDelivered(p, 0, 0, 1)
 			}
 		}, 2, Warn, "flaky"},
-		{"MUST, the last stable offset too low after a bound was over", Must, func(t *trial, first bool) {
-			p := t.partition()
-			t.plain(p, 1)
+		{"MUST, the last stable offset too low after a bound was over", Must, func(t *T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
 			if first {
-				t.beLate()
-				t.wantLSO(t.committed(p, 0), 2)
+				t.markLate()
+				t.WantLSO(t.FetchCommitted(p, 0), 2)
 			}
 		}, 2, Warn, "flaky"},
-		{"MUST, the last stable offset too high after a bound was over", Must, func(t *trial, first bool) {
-			p := t.partition()
-			t.plain(p, 2)
+		{"MUST, the last stable offset too high after a bound was over", Must, func(t *T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 2)
 			if first {
-				t.beLate()
-				t.wantLSO(t.committed(p, 0), 1)
+				t.markLate()
+				t.WantLSO(t.FetchCommitted(p, 0), 1)
 			}
 		}, 2, Inconclusive, "not again with its bounds doubled"},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			runs := 0
 			var bounds []time.Duration
-			r := resultOf(t, c, as(k.class, scenario(func(t *trial) {
+			r := RunCase(t, c, as(k.class, NewCase(func(t *T) {
 				runs++
-				bounds = append(bounds, t.bound(time.Second))
-				t.witness(true, "")
+				bounds = append(bounds, t.Scale(time.Second))
+				t.Precondition(true, "")
 				k.script(t, runs == 1)
 			})))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
@@ -327,20 +327,20 @@ func TestLevelsAreMerged(t *testing.T) {
 
 func TestReasonsForWhichNothingRuns(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	never := func(*trial) { panic("it must not run") }
-	with := func(n need) *Scenario { s := scenario(never); s.needs = []need{n}; return s }
+	never := func(*T) { panic("it must not run") }
+	with := func(n Prerequisite) *Scenario { s := NewCase(never); s.needs = []Prerequisite{n}; return s }
 	for _, k := range []struct {
 		name   string
 		change func(*Config)
 		s      *Scenario
 		want   string
 	}{
-		{"no such request", nil, with(needAPI(kmsg.Fetch, 99)), ReasonAbsent},
-		{"too few brokers", nil, with(needBrokers(2)), ReasonFewBrokers},
-		{"no hook", nil, with(needHook), ReasonNoHook},
-		{"no leave", nil, with(needAdmin), ReasonNoAdmin},
-		{"no client", nil, with(needClient), ReasonNoClient},
-		{"no time left", func(c *Config) { c.MaxTime = time.Nanosecond }, scenario(never), ReasonMaxTime},
+		{"no such request", nil, with(RequiresAPI(kmsg.Fetch, 99)), ReasonAbsent},
+		{"too few brokers", nil, with(RequiresBrokers(2)), ReasonFewBrokers},
+		{"no hook", nil, with(RequiresHook), ReasonNoHook},
+		{"no leave", nil, with(RequiresAdmin), ReasonNoAdmin},
+		{"no client", nil, with(RequiresConsumer), ReasonNoClient},
+		{"no time left", func(c *Config) { c.MaxTime = time.Nanosecond }, NewCase(never), ReasonMaxTime},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			r := judgedBy(t.Context(), t, c, k.change, k.s).Results[0]
@@ -351,7 +351,7 @@ func TestReasonsForWhichNothingRuns(t *testing.T) {
 	t.Run("interrupted", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		r := judgedBy(ctx, t, c, nil, scenario(never)).Results[0]
+		r := judgedBy(ctx, t, c, nil, NewCase(never)).Results[0]
 		require.Equal(t, Inconclusive, r.Outcome)
 		require.Equal(t, "interrupted", r.Reason)
 		require.Equal(t, CauseInterrupted, r.Cause)
@@ -360,29 +360,29 @@ func TestReasonsForWhichNothingRuns(t *testing.T) {
 
 func TestInconclusiveResultsRecordCause(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	requestFails := func(err error) func(*trial) {
-		return func(t *trial) { t.broken("x", &wire.Exchange{Err: err}) }
+	requestFails := func(err error) func(*T) {
+		return func(t *T) { t.StopRequestFailed("x", &wire.Exchange{Err: err}) }
 	}
 	for name, test := range map[string]struct {
-		body func(*trial)
+		body func(*T)
 		want string
 	}{
 		"request timeout":       {requestFails(wire.ErrTimeout), CauseUnavailable},
 		"closed connection":     {requestFails(wire.ErrCut), CauseUnavailable},
 		"unreachable broker":    {requestFails(wire.ErrUnreachable), CauseUnavailable},
 		"failed authentication": {requestFails(wire.ErrRefused), CauseStepFailed},
-		"retriable error":       {func(t *trial) { t.refused("x", nil, kerr.NotCoordinator.Code) }, CauseUnavailable},
-		"non-retriable error":   {func(t *trial) { t.refused("x", nil, kerr.UnknownServerError.Code) }, CauseStepFailed},
-		"misleading reason":     {func(t *trial) { t.undecided("unreachable") }, CauseStepFailed},
-		"unmet precondition":    {func(t *trial) { t.witness(false, "unreachable") }, CausePrecondition},
-		"unchecked consumer":    {func(t *trial) { t.witness(true, ""); t.unread("x") }, CauseClient},
-		"panic":                 {func(*trial) { panic("x") }, CauseChecker},
-		"skip after a downgraded finding": {func(t *trial) {
-			t.expect(false, nowhere, -1, "e", "o")
-			t.witness(false, "x")
-			t.skip(ReasonRefused, "x")
+		"retriable error":       {func(t *T) { t.StopRejected("x", nil, kerr.NotCoordinator.Code) }, CauseUnavailable},
+		"non-retriable error":   {func(t *T) { t.StopRejected("x", nil, kerr.UnknownServerError.Code) }, CauseStepFailed},
+		"misleading reason":     {func(t *T) { t.Inconclusivef("unreachable") }, CauseStepFailed},
+		"unmet precondition":    {func(t *T) { t.Precondition(false, "unreachable") }, CausePrecondition},
+		"unchecked consumer":    {func(t *T) { t.Precondition(true, ""); t.markConsumerUnchecked("x") }, CauseClient},
+		"panic":                 {func(*T) { panic("x") }, CauseChecker},
+		"skip after a downgraded finding": {func(t *T) {
+			t.Expect(false, nowhere, -1, "e", "o")
+			t.Precondition(false, "x")
+			t.Skip(ReasonRefused, "x")
 		}, CausePrecondition},
 	} {
-		t.Run(name, func(t *testing.T) { require.Equal(t, test.want, resultOf(t, c, scenario(test.body)).Cause) })
+		t.Run(name, func(t *testing.T) { require.Equal(t, test.want, RunCase(t, c, NewCase(test.body)).Cause) })
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// place is what a trial knows of one partition while it runs. The trial's mutex
+// partitionState is what a trial knows of one partition while it runs. The trial's mutex
 // guards all of it.
-type place struct {
+type partitionState struct {
 	leader      int32
 	leaderEpoch int32 // -1: not known
 	firstEpoch  int32 // of a leader that was known
@@ -24,20 +24,20 @@ type place struct {
 	unended  int  // transactions asked to end whose markers were not seen
 	unknown  bool // a write ended without an answer: nothing is quiet any more
 
-	pins    []*pin
-	written map[int64]int64 // by producer ID, the base offset of its newest batch
+	openTxns []*openTxn
+	written  map[int64]int64 // by producer ID, the base offset of its newest batch
 
 	scanned []model.Batch // what was read at read_uncommitted so far, from offset 0 on
 	next    int64         // where that goes on
 
-	before  *model.Log // read before records were deleted, see [trial.keepLog]
+	before  *model.Log // read before records were deleted, see [T.keepLog]
 	deleted int64      // below which the script had records deleted
 	start   int64      // where the log began when it was read last
 }
 
-// pin is a transaction that holds the last stable offset of one partition, or
+// openTxn is a transaction that holds the last stable offset of one partition, or
 // may come to hold it.
-type pin struct {
+type openTxn struct {
 	producerID int64
 	name       string    // transactional ID
 	empty      bool      // part of the transaction, and nothing is acknowledged yet
@@ -51,32 +51,32 @@ type pin struct {
 
 // openDuring reports whether the transaction was open all the time between two
 // moments: nobody had begun to end it.
-func (p *pin) openDuring(from, to time.Time) bool {
+func (p *openTxn) openDuring(from, to time.Time) bool {
 	return !p.empty && p.acked.Before(from) && (p.ended.IsZero() || p.ended.After(to)) && p.expires.After(to)
 }
 
-func (t *trial) placeLocked(p model.Partition) *place {
-	at := t.places[p]
+func (t *T) stateLocked(p model.Partition) *partitionState {
+	at := t.partitionStates[p]
 	if at == nil {
-		at = &place{leader: -1, leaderEpoch: -1, firstEpoch: -1, written: map[int64]int64{}}
-		t.places[p] = at
+		at = &partitionState{leader: -1, leaderEpoch: -1, firstEpoch: -1, written: map[int64]int64{}}
+		t.partitionStates[p] = at
 		t.order = append(t.order, p)
 	}
 	return at
 }
 
-// quietNow reports whether nothing is happening to a partition, and a number
+// idleState reports whether nothing is happening to a partition, and a number
 // that is the same later only if nothing happened in between.
-func (t *trial) quietNow(p model.Partition) (changes int, quiet bool) {
+func (t *T) idleState(p model.Partition) (changes int, quiet bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := t.placeLocked(p)
+	at := t.stateLocked(p)
 	return at.changes, at.inFlight == 0 && at.unended == 0 && at.behind == 0 && !at.unknown && !at.expiringLocked(time.Now())
 }
 
 // expiringLocked reports whether the broker may end a transaction by itself.
-func (p *place) expiringLocked(now time.Time) bool {
-	for _, pin := range p.pins {
+func (p *partitionState) expiringLocked(now time.Time) bool {
+	for _, pin := range p.openTxns {
 		if !pin.marked && !pin.expires.After(now) {
 			return true
 		}
@@ -84,15 +84,15 @@ func (p *place) expiringLocked(now time.Time) bool {
 	return false
 }
 
-// pinnedDuring are the transactions that were open between two moments.
-func (t *trial) pinnedDuring(p model.Partition, from, to time.Time) []model.Pinned {
+// OpenTxnsDuring are the transactions that were open between two moments.
+func (t *T) OpenTxnsDuring(p model.Partition, from, to time.Time) []model.Pinned {
 	if t.unpinned {
 		return nil
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var out []model.Pinned
-	for _, pin := range t.placeLocked(p).pins {
+	for _, pin := range t.stateLocked(p).openTxns {
 		if pin.openDuring(from, to) {
 			out = append(out, model.Pinned{ProducerID: pin.producerID, First: pin.first})
 		}
@@ -102,11 +102,11 @@ func (t *trial) pinnedDuring(p model.Partition, from, to time.Time) []model.Pinn
 
 // stable is where the last stable offset has to be by what the trial knows: at
 // the oldest transaction without a marker, -1 if there is none.
-func (t *trial) stable(p model.Partition) int64 {
+func (t *T) stable(p model.Partition) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	lowest := int64(-1)
-	for _, pin := range t.placeLocked(p).pins {
+	for _, pin := range t.stateLocked(p).openTxns {
 		if !pin.marked && !pin.empty && (lowest < 0 || pin.first < lowest) {
 			lowest = pin.first
 		}
@@ -114,17 +114,17 @@ func (t *trial) stable(p model.Partition) int64 {
 	return lowest
 }
 
-// leaderEpoch is the newest that anybody named, -1 for none.
-func (t *trial) leaderEpoch(p model.Partition) int32 {
+// LeaderEpoch is the newest that anybody named, -1 for none.
+func (t *T) LeaderEpoch(p model.Partition) int32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.placeLocked(p).leaderEpoch
+	return t.stateLocked(p).leaderEpoch
 }
 
 // inside is the pin of a producer's transaction as it was at a moment: one that
 // nobody had begun to end by then.
-func (p *place) inside(producerID int64, at time.Time) *pin {
-	for _, pin := range p.pins {
+func (p *partitionState) inside(producerID int64, at time.Time) *openTxn {
+	for _, pin := range p.openTxns {
 		if pin.producerID == producerID && !pin.marked && (pin.ended.IsZero() || pin.ended.After(at)) {
 			return pin
 		}

@@ -10,25 +10,25 @@ import (
 )
 
 // bare is a trial without a cluster, for what it notes about partitions.
-func bare() *trial {
-	return &trial{
-		run: &run{}, scenario: &Scenario{ID: "T-01", Class: Must}, places: map[model.Partition]*place{},
+func bare() *T {
+	return &T{
+		run: &Runner{}, Case: &Scenario{ID: "T-01", Class: Must}, partitionStates: map[model.Partition]*partitionState{},
 	}
 }
 
 var p0 = model.Partition{Topic: "t", Index: 0}
 
 // writer is a producer in the midst of a transaction.
-func (t *trial) writer(name string, id int64) *producer {
-	w := t.idle(name, time.Minute)
+func (t *T) writer(name string, id int64) *Producer {
+	w := t.NewUninitializedProducer(name, time.Minute)
 	w.begin(id, 0)
-	w.starts()
+	w.MarkTxnStarted()
 	return w
 }
 
-func pinned(t *trial) (firsts []int64) {
+func pinned(t *T) (firsts []int64) {
 	now := time.Now()
-	for _, open := range t.pinnedDuring(p0, now, now) {
+	for _, open := range t.OpenTxnsDuring(p0, now, now) {
 		firsts = append(firsts, open.First)
 	}
 	return firsts
@@ -43,12 +43,12 @@ func TestOpenTransactionsPin(t *testing.T) {
 	require.Equal(t, []int64{3, 5}, pinned(tr), "each by its first batch")
 	require.EqualValues(t, 3, tr.stable(p0))
 
-	before, quiet := tr.quietNow(p0)
+	before, quiet := tr.idleState(p0)
 	require.True(t, quiet)
-	tr.endingAll("a")
+	tr.MarkTxnEnding("a")
 	require.Equal(t, []int64{5}, pinned(tr))
 	require.EqualValues(t, 3, tr.stable(p0), "until its marker is there")
-	after, quiet := tr.quietNow(p0)
+	after, quiet := tr.idleState(p0)
 	require.False(t, quiet, "a marker is on its way")
 	require.NotEqual(t, before, after)
 }
@@ -57,7 +57,7 @@ func TestOpenTransactionsPin(t *testing.T) {
 func TestOpenAllTheTime(t *testing.T) {
 	at := time.Now()
 	later := func(n int) time.Time { return at.Add(time.Duration(n) * time.Second) }
-	p := pin{acked: later(1), ended: later(5), expires: later(60)}
+	p := openTxn{acked: later(1), ended: later(5), expires: later(60)}
 	for _, c := range []struct {
 		from, to int
 		want     bool
@@ -75,10 +75,10 @@ func TestOpenAllTheTime(t *testing.T) {
 func TestExpiryCountsFromTheStart(t *testing.T) {
 	tr := bare()
 	w := tr.writer("a", 7)
-	w.began = time.Now().Add(-58 * time.Second)
+	w.TxnStart = time.Now().Add(-58 * time.Second)
 	w.pin(p0, 3, time.Now())
 	require.Empty(t, pinned(tr), "the minute is as good as over")
-	_, quiet := tr.quietNow(p0)
+	_, quiet := tr.idleState(p0)
 	require.False(t, quiet)
 }
 
@@ -87,9 +87,9 @@ func TestOldBatchesPinNothing(t *testing.T) {
 	w := tr.writer("a", 7)
 	w.pin(p0, 3, time.Now())
 	w.pin(p0, 4, time.Now())
-	tr.endingAll("a")
+	tr.MarkTxnEnding("a")
 	w.begin(7, 1)
-	w.starts()
+	w.MarkTxnStarted()
 	w.pin(p0, 3, time.Now())
 	w.pin(p0, 4, time.Now())
 	require.Empty(t, pinned(tr), "a repeated batch is where it was")
@@ -105,17 +105,17 @@ func TestWritesThatCrossTheEnd(t *testing.T) {
 	w := tr.writer("a", 7)
 	sent := time.Now()
 	time.Sleep(time.Millisecond)
-	tr.endingAll("a")
+	tr.MarkTxnEnding("a")
 	w.pin(p0, 3, sent)
 	require.Empty(t, pinned(tr))
-	_, quiet := tr.quietNow(p0)
+	_, quiet := tr.idleState(p0)
 	require.False(t, quiet)
 
 	w = tr.writer("b", 8)
-	w.joins(p0)
+	w.MarkPartitionsAdded(p0)
 	sent = time.Now()
 	time.Sleep(time.Millisecond)
-	tr.endingAll("b")
+	tr.MarkTxnEnding("b")
 	w.pin(p0, 5, sent)
 	require.Empty(t, pinned(tr))
 }
@@ -124,46 +124,46 @@ func TestWritesThatCrossTheEnd(t *testing.T) {
 func TestEmptyRegistrations(t *testing.T) {
 	tr := bare()
 	w := tr.writer("a", 7)
-	leave := w.joins(p0)
+	leave := w.MarkPartitionsAdded(p0)
 	require.Empty(t, pinned(tr))
 	require.EqualValues(t, -1, tr.stable(p0))
-	_, quiet := tr.quietNow(p0)
+	_, quiet := tr.idleState(p0)
 	require.True(t, quiet)
-	tr.endingAll("a")
-	_, quiet = tr.quietNow(p0)
+	tr.MarkTxnEnding("a")
+	_, quiet = tr.idleState(p0)
 	require.False(t, quiet, "the marker takes an offset")
 	leave()
-	_, quiet = tr.quietNow(p0)
+	_, quiet = tr.idleState(p0)
 	require.False(t, quiet, "too late to take it back")
 
 	other := model.Partition{Topic: "t", Index: 1}
 	w = tr.writer("b", 8)
-	w.joins(other)()
-	tr.endingAll("b")
-	_, quiet = tr.quietNow(other)
+	w.MarkPartitionsAdded(other)()
+	tr.MarkTxnEnding("b")
+	_, quiet = tr.idleState(other)
 	require.True(t, quiet, "the broker refused the registration")
 }
 
 func TestDataTakesTheRegistrationOver(t *testing.T) {
 	tr := bare()
 	w := tr.writer("a", 7)
-	w.joins(p0)
+	w.MarkPartitionsAdded(p0)
 	w.pin(p0, 3, time.Now())
-	w.joins(p0)
-	require.Len(t, tr.places[p0].pins, 1)
+	w.MarkPartitionsAdded(p0)
+	require.Len(t, tr.partitionStates[p0].openTxns, 1)
 	require.Equal(t, []int64{3}, pinned(tr))
 }
 
 func TestUnknownWritesAreNeverQuiet(t *testing.T) {
 	tr := bare()
-	tr.writing(p0)
-	_, quiet := tr.quietNow(p0)
+	tr.BeginWrite(p0)
+	_, quiet := tr.idleState(p0)
 	require.False(t, quiet)
-	tr.written(p0, nil)
-	_, quiet = tr.quietNow(p0)
+	tr.EndWrite(p0, nil)
+	_, quiet = tr.idleState(p0)
 	require.True(t, quiet)
-	tr.unknown(p0)
-	_, quiet = tr.quietNow(p0)
+	tr.MarkWriteIndeterminate(p0)
+	_, quiet = tr.idleState(p0)
 	require.False(t, quiet)
 }
 
@@ -172,7 +172,7 @@ func TestAnswersAreJudgedInTheirOrder(t *testing.T) {
 	tr := bare()
 	now := time.Now()
 	for _, n := range []int64{2, 1, 3} {
-		tr.keep(&model.View{Partition: p0, Version: 12, HighW: n, Received: now.Add(time.Duration(n))})
+		tr.recordFetch(&model.View{Partition: p0, Version: 12, HighW: n, Received: now.Add(time.Duration(n))})
 	}
 	tr.judgeViews(nil)
 	require.Empty(t, tr.result.Findings)
@@ -180,7 +180,7 @@ func TestAnswersAreJudgedInTheirOrder(t *testing.T) {
 
 	tr = bare()
 	for _, n := range []int64{2, 1, 3} {
-		tr.keep(&model.View{Partition: p0, Version: 12, HighW: n, Received: now.Add(time.Duration(-n))})
+		tr.recordFetch(&model.View{Partition: p0, Version: 12, HighW: n, Received: now.Add(time.Duration(-n))})
 	}
 	tr.judgeViews(nil)
 	require.Len(t, tr.result.Findings, 2)

@@ -14,149 +14,151 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// producer is a producer that does exactly as it is told: one request for each
+// Producer is a producer that does exactly as it is told: one request for each
 // batch, nothing repeated but what did not take effect, nothing in the
 // background. Its fields may be changed to make it lie.
-type producer struct {
-	t       *trial
-	name    string // transactional ID, "" for one that only has a producer ID
-	level   Level
-	timeout time.Duration
-	exact   bool // the timeout is what it is, whatever the cluster allows
-	cut     bool // the timeout is shorter than it was to be, as the cluster does not allow that
+type Producer struct {
+	T               *T
+	TransactionalID string // transactional ID, "" for one that only has a producer ID
+	TxnVersion      Level
+	TxnTimeout      time.Duration
+	ExactTimeout    bool // the timeout is what it is, whatever the cluster allows
+	cut             bool // the timeout is shorter than it was to be, as the cluster does not allow that
 
-	id       int64
-	epoch    int16
-	sequence map[model.Partition]int32 // of the next batch
-	part     map[model.Partition]bool  // of the open transaction
-	wrote    map[model.Partition]bool  // in the open transaction
-	groups   map[*group]bool           // whose offsets are part of the open transaction
+	ID       int64
+	Epoch    int16
+	Sequence map[model.Partition]int32 // of the next batch
+	Added    map[model.Partition]bool  // of the open transaction
+	Written  map[model.Partition]bool  // in the open transaction
+	groups   map[*Group]bool           // whose offsets are part of the open transaction
 
-	side string // keeps its requests apart from those of another producer of its name
+	LaneSuffix string // keeps its requests apart from those of another producer of its name
 
-	began       time.Time // the open transaction; zero: nothing of it was sent yet
+	TxnStart    time.Time // the open transaction; zero: nothing of it was sent yet
 	txn, values int       // numbers of the next transaction and the last value
-	codec       kgo.CompressionCodec
-	keys        [][]byte  // of the next batch; nil: none
-	padding     int       // bytes added to each value
-	timestamp   time.Time // of the next batches; zero: now
+	Codec       kgo.CompressionCodec
+	Keys        [][]byte  // of the next batch; nil: none
+	Padding     int       // bytes added to each value
+	Timestamp   time.Time // of the next batches; zero: now
 }
 
-// defaultTimeout is a transaction timeout that no scenario outlives.
-const defaultTimeout = 5 * time.Minute
+// DefaultTxnTimeout is a transaction timeout that no scenario outlives.
+const DefaultTxnTimeout = 5 * time.Minute
 
-// producer makes a transactional producer of the trial's level under a new
+// NewProducer makes a transactional producer of the trial's level under a new
 // transactional ID.
-func (t *trial) producer() *producer { return t.producerFor(t.newID(), defaultTimeout) }
+func (t *T) NewProducer() *Producer {
+	return t.NewProducerWithID(t.NewTransactionalID(), DefaultTxnTimeout)
+}
 
-// newID is a transactional ID that nobody has used.
-func (t *trial) newID() string {
+// NewTransactionalID is a transactional ID that nobody has used.
+func (t *T) NewTransactionalID() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.names++
-	return fmt.Sprintf("%s%d", t.idPrefix(), t.names)
+	return fmt.Sprintf("%s%d", t.TransactionalIDPrefix(), t.names)
 }
 
-// producerFor makes a producer under a transactional ID, which ends what an
+// NewProducerWithID makes a producer under a transactional ID, which ends what an
 // older one of that ID left open.
-func (t *trial) producerFor(name string, timeout time.Duration) *producer {
-	w := t.idle(name, timeout)
-	w.init()
+func (t *T) NewProducerWithID(name string, timeout time.Duration) *Producer {
+	w := t.NewUninitializedProducer(name, timeout)
+	w.Init()
 	return w
 }
 
-// idle is a producer that has not asked for its producer ID yet.
-func (t *trial) idle(name string, timeout time.Duration) *producer {
-	return &producer{
-		t: t, name: name, level: t.level, timeout: timeout, id: -1, epoch: -1,
-		sequence: map[model.Partition]int32{}, part: map[model.Partition]bool{}, wrote: map[model.Partition]bool{},
-		groups: map[*group]bool{},
+// NewUninitializedProducer is a producer that has not asked for its producer ID yet.
+func (t *T) NewUninitializedProducer(name string, timeout time.Duration) *Producer {
+	return &Producer{
+		T: t, TransactionalID: name, TxnVersion: t.TxnVersion, TxnTimeout: timeout, ID: -1, Epoch: -1,
+		Sequence: map[model.Partition]int32{}, Added: map[model.Partition]bool{}, Written: map[model.Partition]bool{},
+		groups: map[*Group]bool{},
 	}
 }
 
-// plain writes n records without a producer ID.
-func (t *trial) plain(p model.Partition, n int) {
-	w := &producer{t: t, level: t.level, id: -1, epoch: -1, sequence: map[model.Partition]int32{}}
-	w.write(p, n)
+// WriteNonTransactional writes n records without a producer ID.
+func (t *T) WriteNonTransactional(p model.Partition, n int) {
+	w := &Producer{T: t, TxnVersion: t.TxnVersion, ID: -1, Epoch: -1, Sequence: map[model.Partition]int32{}}
+	w.Write(p, n)
 }
 
-// transactional reports whether the producer writes in transactions.
-func (w *producer) transactional() bool { return w.name != "" }
+// Transactional reports whether the producer writes in transactions.
+func (w *Producer) Transactional() bool { return w.TransactionalID != "" }
 
-// coordinator is who ends the producer's transactions.
-func (w *producer) coordinator() int32 {
-	if !w.transactional() {
+// Coordinator is who ends the producer's transactions.
+func (w *Producer) Coordinator() int32 {
+	if !w.Transactional() {
 		return wire.Bootstrap
 	}
-	return w.t.coordinator(w.name, ofTransaction)
+	return w.T.Coordinator(w.TransactionalID, TxnCoordinator)
 }
 
 // lane keeps the producer's requests to coordinators on a connection of its own.
-func (w *producer) lane() string { return "txn " + w.name + w.side }
+func (w *Producer) lane() string { return "txn " + w.TransactionalID + w.LaneSuffix }
 
-// init asks for the producer ID and the epoch.
-func (w *producer) init() {
-	if r := w.tryInit(); !r.ok() {
-		r.unusable(w.t, "InitProducerId")
+// Init asks for the producer ID and the epoch.
+func (w *Producer) Init() {
+	if r := w.TryInit(); !r.OK() {
+		r.Stop(w.T, "InitProducerId")
 	}
 }
 
-// tryInit is init, for answers that a script wants to see.
-func (w *producer) tryInit() reply { return w.tryInitAs(-1, -1) }
+// TryInit is init, for answers that a script wants to see.
+func (w *Producer) TryInit() Response { return w.TryInitAs(-1, -1) }
 
-// tryInitAs is tryInit by a producer that says which producer ID and epoch it
+// TryInitAs is TryInit by a producer that says which producer ID and epoch it
 // has (KIP-360), -1 for none. Where the cluster does not allow its timeout, it
 // has a shorter one from then on.
-func (w *producer) tryInitAs(id int64, epoch int16) reply {
-	if w.exact {
+func (w *Producer) TryInitAs(id int64, epoch int16) Response {
+	if w.ExactTimeout {
 		return w.initOnce(id, epoch)
 	}
 	w.allowed()
 	r := w.initOnce(id, epoch)
-	for r.in(tooLong) && w.shorten() {
-		if r = w.initOnce(id, epoch); r.ok() {
-			w.t.run.longest.Store(int64(w.timeout))
+	for r.HasError(tooLong) && w.shorten() {
+		if r = w.initOnce(id, epoch); r.OK() {
+			w.T.run.longest.Store(int64(w.TxnTimeout))
 		}
 	}
 	return r
 }
 
-func (w *producer) initOnce(id int64, epoch int16) reply {
+func (w *Producer) initOnce(id int64, epoch int16) Response {
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.Version = w.t.version(kmsg.InitProducerID, w.initLimit())
-	req.TransactionTimeoutMillis = int32(w.timeout.Milliseconds())
-	if w.transactional() {
-		req.TransactionalID = &w.name
+	req.Version = w.T.APIVersion(kmsg.InitProducerID, w.initLimit())
+	req.TransactionTimeoutMillis = int32(w.TxnTimeout.Milliseconds())
+	if w.Transactional() {
+		req.TransactionalID = &w.TransactionalID
 	}
 	req.ProducerID, req.ProducerEpoch = id, epoch
-	w.t.endingAll(w.name)
-	r := w.t.retried("InitProducerId", func() reply {
-		return replyIn(w.t.do(w.coordinator(), w.lane(), req))
+	w.T.MarkTxnEnding(w.TransactionalID)
+	r := w.T.Retry("InitProducerId", func() Response {
+		return ResponseOf(w.T.Do(w.Coordinator(), w.lane(), req))
 	})
-	if r.ok() {
-		resp := r.exchange.Response.(*kmsg.InitProducerIDResponse)
+	if r.OK() {
+		resp := r.Exchange.Response.(*kmsg.InitProducerIDResponse)
 		w.begin(resp.ProducerID, resp.ProducerEpoch)
 	}
 	return r
 }
 
 // initLimit keeps a producer of TV1 below the version that is made for TV2.
-func (w *producer) initLimit() int16 { return 5 }
+func (w *Producer) initLimit() int16 { return 5 }
 
 // begin takes over a new epoch, in which sequences begin at 0.
-func (w *producer) begin(id int64, epoch int16) {
-	w.id, w.epoch, w.began = id, epoch, time.Time{}
-	clear(w.sequence)
-	clear(w.part)
-	clear(w.wrote)
+func (w *Producer) begin(id int64, epoch int16) {
+	w.ID, w.Epoch, w.TxnStart = id, epoch, time.Time{}
+	clear(w.Sequence)
+	clear(w.Added)
+	clear(w.Written)
 	clear(w.groups)
 }
 
-// partitionsInside are the partitions of the open transaction, in order.
-func (w *producer) partitionsInside() []model.Partition {
-	return slices.SortedFunc(maps.Keys(w.part), comparePartitions)
+// TxnPartitions are the partitions of the open transaction, in order.
+func (w *Producer) TxnPartitions() []model.Partition {
+	return slices.SortedFunc(maps.Keys(w.Added), ComparePartitions)
 }
 
-func comparePartitions(a, b model.Partition) int {
+func ComparePartitions(a, b model.Partition) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
 }

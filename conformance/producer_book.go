@@ -9,127 +9,127 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// book is what the producers of a scenario know of one partition: what they
+// ExpectedLog is what the producers of a scenario know of one partition: what they
 // wrote and how they ended it. It holds whatever the cluster says at either
 // isolation level. Several authors may write side by side.
-type book struct {
-	t *trial
-	p model.Partition
+type ExpectedLog struct {
+	T         *T
+	Partition model.Partition
 
 	mu    sync.Mutex
-	runs  []*told
+	Txns  []*ExpectedTxn
 	plain []int64 // offsets without a transaction
 }
 
-// told is one transaction as its producer told the cluster.
-type told struct {
+// ExpectedTxn is one transaction as its producer told the cluster.
+type ExpectedTxn struct {
 	producerID int64
-	offsets    []int64
-	fate       model.Fate // Open until its producer ends it
-	ended      time.Time  // just before the end was first sent
+	Offsets    []int64
+	Outcome    model.Fate // Open until its producer ends it
+	EndSent    time.Time  // just before the end was first sent
 }
 
-// author is a producer that keeps a book.
-type author struct {
-	*producer
-	book *book
-	open *told         // nil: no transaction
-	ends map[int64]int // transactions ended, by producer ID
+// RecordingProducer is a producer that keeps a book.
+type RecordingProducer struct {
+	*Producer
+	Log     *ExpectedLog
+	OpenTxn *ExpectedTxn  // nil: no transaction
+	ends    map[int64]int // transactions ended, by producer ID
 }
 
-// book begins a book about a new partition.
-func (t *trial) book() *book { return &book{t: t, p: t.partition()} }
+// NewExpectedLog begins a book about a new partition.
+func (t *T) NewExpectedLog() *ExpectedLog { return &ExpectedLog{T: t, Partition: t.NewPartition()} }
 
-// author is a new transactional producer.
-func (b *book) author() *author {
-	return &author{producer: b.t.producer(), book: b, ends: map[int64]int{}}
+// NewProducer is a new transactional producer.
+func (b *ExpectedLog) NewProducer() *RecordingProducer {
+	return &RecordingProducer{Producer: b.T.NewProducer(), Log: b, ends: map[int64]int{}}
 }
 
-func (b *book) authors(n int) []*author {
-	out := make([]*author, n)
+func (b *ExpectedLog) NewProducers(n int) []*RecordingProducer {
+	out := make([]*RecordingProducer, n)
 	for i := range out {
-		out[i] = b.author()
+		out[i] = b.NewProducer()
 	}
 	return out
 }
 
-// loose writes n records outside any transaction.
-func (b *book) loose(n int) {
-	w := b.t.idle("", defaultTimeout)
-	base := w.write(b.p, n)
+// WriteNonTransactional writes n records outside any transaction.
+func (b *ExpectedLog) WriteNonTransactional(n int) {
+	w := b.T.NewUninitializedProducer("", DefaultTxnTimeout)
+	base := w.Write(b.Partition, n)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.plain = append(b.plain, spanOf(base, base+int64(n))...)
+	b.plain = append(b.plain, OffsetRange(base, base+int64(n))...)
 }
 
-// write adds a batch of n records to the transaction and returns its base
+// Write adds a batch of n records to the transaction and returns its base
 // offset.
-func (a *author) write(n int) int64 {
-	base := a.producer.write(a.book.p, n)
-	a.book.mu.Lock()
-	defer a.book.mu.Unlock()
-	if a.open == nil {
-		a.open = &told{producerID: a.id, fate: model.Open}
-		a.book.runs = append(a.book.runs, a.open)
+func (a *RecordingProducer) Write(n int) int64 {
+	base := a.Producer.Write(a.Log.Partition, n)
+	a.Log.mu.Lock()
+	defer a.Log.mu.Unlock()
+	if a.OpenTxn == nil {
+		a.OpenTxn = &ExpectedTxn{producerID: a.ID, Outcome: model.Open}
+		a.Log.Txns = append(a.Log.Txns, a.OpenTxn)
 	}
-	a.open.offsets = append(a.open.offsets, spanOf(base, base+int64(n))...)
+	a.OpenTxn.Offsets = append(a.OpenTxn.Offsets, OffsetRange(base, base+int64(n))...)
 	return base
 }
 
-// commit ends the transaction and waits for the marker.
-func (a *author) commit() { a.finish(true) }
+// Commit ends the transaction and waits for the marker.
+func (a *RecordingProducer) Commit() { a.Finish(true) }
 
-// abort is commit's opposite.
-func (a *author) abort() { a.finish(false) }
+// Abort is commit's opposite.
+func (a *RecordingProducer) Abort() { a.Finish(false) }
 
-func (a *author) finish(commit bool) {
+func (a *RecordingProducer) Finish(commit bool) {
 	a.close(commit)
-	a.producer.finish(commit)
+	a.Producer.Finish(commit)
 }
 
-// leave ends the transaction without waiting for the marker; see [author.await].
-func (a *author) leave(commit bool) {
+// FinishNoWait ends the transaction without waiting for the marker; see [RecordingProducer.WaitMarkers].
+func (a *RecordingProducer) FinishNoWait(commit bool) {
 	a.close(commit)
-	a.end(commit)
+	a.EndTxn(commit)
 }
 
-// run is a whole transaction of batches with so many records each.
-func (a *author) run(commit bool, batches ...int) {
+// WriteTxn is a whole transaction of batches with so many records each.
+func (a *RecordingProducer) WriteTxn(commit bool, batches ...int) {
 	for _, n := range batches {
-		a.write(n)
+		a.Write(n)
 	}
-	a.finish(commit)
+	a.Finish(commit)
 }
 
-func (a *author) close(commit bool) {
-	a.ends[a.id]++
-	a.book.mu.Lock()
-	defer a.book.mu.Unlock()
-	a.open.fate, a.open.ended = model.Aborted, time.Now()
+func (a *RecordingProducer) close(commit bool) {
+	a.ends[a.ID]++
+	a.Log.mu.Lock()
+	defer a.Log.mu.Unlock()
+	a.OpenTxn.Outcome, a.OpenTxn.EndSent = model.Aborted, time.Now()
 	if commit {
-		a.open.fate = model.Committed
+		a.OpenTxn.Outcome = model.Committed
 	}
-	a.open = nil
+	a.OpenTxn = nil
 }
 
-// await waits for the markers of all transactions that authors ended, and until
+// WaitMarkers waits for the markers of all transactions that authors ended, and until
 // nothing is held back.
-func (b *book) await(authors ...*author) {
+func (b *ExpectedLog) WaitMarkers(authors ...*RecordingProducer) {
 	for _, w := range authors {
-		w.await()
+		w.WaitMarkers()
 	}
-	b.t.rest(b.p)
+	b.T.WaitStable(b.Partition)
 }
 
-// await waits for the markers of all transactions that the author ended.
-func (a *author) await() {
+// WaitMarkers waits for the markers of all transactions that the author ended.
+func (a *RecordingProducer) WaitMarkers() {
 	for id, n := range a.ends {
-		a.book.t.awaitMarker(a.book.p, id, n)
+		a.Log.T.WaitMarker(a.Log.Partition, id, n)
 	}
 }
 
-// visible are the offsets in [from, to) that are plain or committed.
-func (b *book) visible(from, to int64) []int64 {
+// Visible are the offsets in [from, to) that are plain or committed.
+func (b *ExpectedLog) Visible(from, to int64) []int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	inside := func(all []int64) (out []int64) {
@@ -141,46 +141,46 @@ func (b *book) visible(from, to int64) []int64 {
 		return out
 	}
 	out := inside(b.plain)
-	for _, r := range b.runs {
-		if r.fate == model.Committed {
-			out = append(out, inside(r.offsets)...)
+	for _, r := range b.Txns {
+		if r.Outcome == model.Committed {
+			out = append(out, inside(r.Offsets)...)
 		}
 	}
 	slices.Sort(out)
 	return out
 }
 
-// count is how many transactions came to a fate.
-func (b *book) count(fate model.Fate) int {
+// Count is how many transactions came to a fate.
+func (b *ExpectedLog) Count(fate model.Fate) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := 0
-	for _, r := range b.runs {
-		if r.fate == fate {
+	for _, r := range b.Txns {
+		if r.Outcome == fate {
 			n++
 		}
 	}
 	return n
 }
 
-// differs says where a log does not hold what the book says was written and
+// Diff says where a log does not hold what the book says was written and
 // ended, "" if it does. That something ended the other way is none of it, see
-// [book.otherwise].
-func (b *book) differs(l *model.Log) string {
+// [ExpectedLog.otherwise].
+func (b *ExpectedLog) Diff(l *model.Log) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(l.Runs) != len(b.runs) {
-		return fmt.Sprintf("%d transactions, not %d", len(l.Runs), len(b.runs))
+	if len(l.Runs) != len(b.Txns) {
+		return fmt.Sprintf("%d transactions, not %d", len(l.Runs), len(b.Txns))
 	}
 	logged := runsByEntry(l)
-	for _, r := range b.runs {
-		first, last := r.offsets[0], r.offsets[len(r.offsets)-1]
+	for _, r := range b.Txns {
+		first, last := r.Offsets[0], r.Offsets[len(r.Offsets)-1]
 		in := logged[model.Entry{ProducerID: r.producerID, FirstOffset: first}]
 		switch {
 		case in == nil:
 			return fmt.Sprintf("no transaction of pid %d that begins at %d", r.producerID, first)
-		case in.Last != last || (in.Fate == model.Open) != (r.fate == model.Open):
-			return fmt.Sprintf("pid %d %d..%d %s, not %d..%d %s", r.producerID, in.First, in.Last, in.Fate, first, last, r.fate)
+		case in.Last != last || (in.Fate == model.Open) != (r.Outcome == model.Open):
+			return fmt.Sprintf("pid %d %d..%d %s, not %d..%d %s", r.producerID, in.First, in.Last, in.Fate, first, last, r.Outcome)
 		}
 	}
 	return ""
@@ -196,13 +196,13 @@ func runsByEntry(l *model.Log) map[model.Entry]*model.Run {
 
 // otherwise are the transactions that ended the other way than the cluster
 // acknowledged.
-func (b *book) otherwise(l *model.Log) (out []*model.Run) {
+func (b *ExpectedLog) otherwise(l *model.Log) (out []*model.Run) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	logged := runsByEntry(l)
-	for _, r := range b.runs {
-		in := logged[model.Entry{ProducerID: r.producerID, FirstOffset: r.offsets[0]}]
-		if in != nil && in.Fate != model.Open && r.fate != model.Open && in.Fate != r.fate {
+	for _, r := range b.Txns {
+		in := logged[model.Entry{ProducerID: r.producerID, FirstOffset: r.Offsets[0]}]
+		if in != nil && in.Fate != model.Open && r.Outcome != model.Open && in.Fate != r.Outcome {
 			out = append(out, in)
 		}
 	}

@@ -12,11 +12,11 @@ import (
 func TestVerdictOnADeliveredRecord(t *testing.T) {
 	ended := time.Now()
 	before, after := ended.Add(-time.Millisecond), ended.Add(time.Millisecond)
-	committed := &told{fate: model.Committed, ended: ended}
-	aborted := &told{fate: model.Aborted, ended: ended}
+	committed := &ExpectedTxn{Outcome: model.Committed, EndSent: ended}
+	aborted := &ExpectedTxn{Outcome: model.Aborted, EndSent: ended}
 	tests := []struct {
 		name string
-		run  *told
+		run  *ExpectedTxn
 		at   time.Time
 		want string
 	}{
@@ -25,7 +25,7 @@ func TestVerdictOnADeliveredRecord(t *testing.T) {
 		{"early", committed, before, "1ms before its commit was sent"},
 		{"aborted", aborted, after, "of an aborted transaction"},
 		{"aborted later", aborted, before, "of a transaction that was aborted 1ms later"},
-		{"open", &told{fate: model.Open}, after, "of a transaction that nobody ended"},
+		{"open", &ExpectedTxn{Outcome: model.Open}, after, "of a transaction that nobody ended"},
 		{"unknown", nil, after, "which nobody wrote"},
 	}
 	for _, tt := range tests {
@@ -34,9 +34,9 @@ func TestVerdictOnADeliveredRecord(t *testing.T) {
 }
 
 func TestBookDiffersFromALogThatSaysOtherwise(t *testing.T) {
-	b := &book{runs: []*told{
-		{producerID: 7, offsets: []int64{0, 1, 3}, fate: model.Aborted},
-		{producerID: 8, offsets: []int64{2}, fate: model.Committed},
+	b := &ExpectedLog{Txns: []*ExpectedTxn{
+		{producerID: 7, Offsets: []int64{0, 1, 3}, Outcome: model.Aborted},
+		{producerID: 8, Offsets: []int64{2}, Outcome: model.Committed},
 	}}
 	runs := func() []model.Run {
 		return []model.Run{
@@ -59,20 +59,20 @@ func TestBookDiffersFromALogThatSaysOtherwise(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			l := &model.Log{Runs: runs()}
 			tt.change(l)
-			require.Equal(t, tt.want, b.differs(l))
+			require.Equal(t, tt.want, b.Diff(l))
 		})
 	}
 }
 
 func TestBookKnowsWhatIsVisible(t *testing.T) {
-	b := &book{plain: []int64{4}, runs: []*told{
-		{offsets: []int64{0, 1}, fate: model.Aborted},
-		{offsets: []int64{5, 2}, fate: model.Committed},
-		{offsets: []int64{6}, fate: model.Open},
+	b := &ExpectedLog{plain: []int64{4}, Txns: []*ExpectedTxn{
+		{Offsets: []int64{0, 1}, Outcome: model.Aborted},
+		{Offsets: []int64{5, 2}, Outcome: model.Committed},
+		{Offsets: []int64{6}, Outcome: model.Open},
 	}}
-	require.Equal(t, []int64{2, 4, 5}, b.visible(0, 10))
-	require.Equal(t, []int64{4}, b.visible(3, 5))
-	require.Equal(t, 1, b.count(model.Aborted))
+	require.Equal(t, []int64{2, 4, 5}, b.Visible(0, 10))
+	require.Equal(t, []int64{4}, b.Visible(3, 5))
+	require.Equal(t, 1, b.Count(model.Aborted))
 }
 
 func TestFaultsOfAList(t *testing.T) {

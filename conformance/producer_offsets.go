@@ -8,47 +8,47 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// commitOffset makes an offset of a group part of the transaction.
-func (w *producer) commitOffset(g *group, p model.Partition, offset int64) {
-	if r := w.tryCommitOffset(g, p, offset, nil); !r.ok() {
-		r.unusable(w.t, "TxnOffsetCommit of "+g.name)
+// CommitOffset makes an offset of a group part of the transaction.
+func (w *Producer) CommitOffset(g *Group, p model.Partition, offset int64) {
+	if r := w.TryCommitOffset(g, p, offset, nil); !r.OK() {
+		r.Stop(w.T, "TxnOffsetCommit of "+g.Name)
 	}
 }
 
-// tryCommitOffset is commitOffset, for answers that a script wants to see.
+// TryCommitOffset is CommitOffset, for answers that a script wants to see.
 // member is who commits; nil: nobody who is in the group.
-func (w *producer) tryCommitOffset(g *group, p model.Partition, offset int64, member *member) reply {
+func (w *Producer) TryCommitOffset(g *Group, p model.Partition, offset int64, member *Member) Response {
 	req := w.offsetRequest(g, p, offset)
 	if member != nil {
-		req.Generation, req.MemberID, req.InstanceID = member.generation, member.id, member.instance
+		req.Generation, req.MemberID, req.InstanceID = member.Generation, member.ID, member.InstanceID
 	}
 	if req.Version <= txnCommitLimit1 && !w.groups[g] {
 		w.addOffsets(g)
 	}
-	w.starts()
-	r := w.t.retried("TxnOffsetCommit", func() reply {
-		e := w.t.do(g.coordinator(), w.lane(), req)
+	w.MarkTxnStarted()
+	r := w.T.Retry("TxnOffsetCommit", func() Response {
+		e := w.T.Do(g.coordinator(), w.lane(), req)
 		if e.Err != nil {
-			return reply{exchange: e, err: e.Err}
+			return Response{Exchange: e, Err: e.Err}
 		}
 		resp := e.Response.(*kmsg.TxnOffsetCommitResponse)
 		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			w.t.undecided("commit an offset of %s in a transaction: an answer without the partition", p)
+			w.T.Inconclusivef("commit an offset of %s in a transaction: an answer without the partition", p)
 		}
-		return reply{exchange: e, code: resp.Topics[0].Partitions[0].ErrorCode}
+		return Response{Exchange: e, Code: resp.Topics[0].Partitions[0].ErrorCode}
 	})
-	w.groups[g] = w.groups[g] || r.ok()
+	w.groups[g] = w.groups[g] || r.OK()
 	return r
 }
 
-func (w *producer) offsetRequest(g *group, p model.Partition, offset int64) *kmsg.TxnOffsetCommitRequest {
+func (w *Producer) offsetRequest(g *Group, p model.Partition, offset int64) *kmsg.TxnOffsetCommitRequest {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.Version = w.t.version(kmsg.TxnOffsetCommit, txnCommitLimit1)
-	if w.level >= TV2 {
-		req.Version = w.t.version(kmsg.TxnOffsetCommit, txnCommitLimit2)
+	req.Version = w.T.APIVersion(kmsg.TxnOffsetCommit, txnCommitLimit1)
+	if w.TxnVersion >= TV2 {
+		req.Version = w.T.APIVersion(kmsg.TxnOffsetCommit, txnCommitLimit2)
 	}
-	req.TransactionalID, req.Group = w.name, g.name
-	req.ProducerID, req.ProducerEpoch = w.id, w.epoch
+	req.TransactionalID, req.Group = w.TransactionalID, g.Name
+	req.ProducerID, req.ProducerEpoch = w.ID, w.Epoch
 	partition := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	partition.Partition, partition.Offset = p.Index, offset
 	topic := kmsg.NewTxnOffsetCommitRequestTopic()
@@ -59,25 +59,25 @@ func (w *producer) offsetRequest(g *group, p model.Partition, offset int64) *kms
 }
 
 // addOffsets makes a group part of the transaction (TV1).
-func (w *producer) addOffsets(g *group) {
+func (w *Producer) addOffsets(g *Group) {
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
-	req.Version = w.t.version(kmsg.AddOffsetsToTxn, 4)
-	req.TransactionalID, req.Group = w.name, g.name
-	req.ProducerID, req.ProducerEpoch = w.id, w.epoch
-	w.starts()
-	r := w.t.retried("AddOffsetsToTxn", func() reply {
-		e := w.t.do(w.coordinator(), w.lane(), req)
+	req.Version = w.T.APIVersion(kmsg.AddOffsetsToTxn, 4)
+	req.TransactionalID, req.Group = w.TransactionalID, g.Name
+	req.ProducerID, req.ProducerEpoch = w.ID, w.Epoch
+	w.MarkTxnStarted()
+	r := w.T.Retry("AddOffsetsToTxn", func() Response {
+		e := w.T.Do(w.Coordinator(), w.lane(), req)
 		if e.Err != nil {
-			return reply{exchange: e, err: e.Err}
+			return Response{Exchange: e, Err: e.Err}
 		}
-		return reply{exchange: e, code: e.Response.(*kmsg.AddOffsetsToTxnResponse).ErrorCode}
+		return Response{Exchange: e, Code: e.Response.(*kmsg.AddOffsetsToTxnResponse).ErrorCode}
 	})
-	if !r.ok() {
-		r.unusable(w.t, "AddOffsetsToTxn of "+g.name)
+	if !r.OK() {
+		r.Stop(w.T, "AddOffsetsToTxn of "+g.Name)
 	}
 	w.groups[g] = true
 }
 
-// openStill reports whether the broker cannot have ended the open transaction by
+// WithinTxnTimeout reports whether the broker cannot have ended the open transaction by
 // itself yet.
-func (w *producer) openStill() bool { return w.expiry().After(time.Now()) }
+func (w *Producer) WithinTxnTimeout() bool { return w.expiry().After(time.Now()) }

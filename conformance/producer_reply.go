@@ -10,68 +10,68 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// reply is how the cluster took a request.
-type reply struct {
-	exchange *wire.Exchange
-	code     int16
-	base     int64 // of a Produce: the base offset
-	err      error // there was no answer
+// Response is how the cluster took a request.
+type Response struct {
+	Exchange   *wire.Exchange
+	Code       int16
+	BaseOffset int64 // of a Produce: the base offset
+	Err        error // there was no answer
 }
 
-func (r reply) ok() bool { return r.err == nil && r.code == 0 }
+func (r Response) OK() bool { return r.Err == nil && r.Code == 0 }
 
-// in reports whether the answer is one of some errors.
-func (r reply) in(set []*kerr.Error) bool {
-	return r.err == nil && slices.ContainsFunc(set, func(e *kerr.Error) bool { return e.Code == r.code })
+// HasError reports whether the answer is one of some errors.
+func (r Response) HasError(set []*kerr.Error) bool {
+	return r.Err == nil && slices.ContainsFunc(set, func(e *kerr.Error) bool { return e.Code == r.Code })
 }
 
-func (r reply) String() string {
+func (r Response) String() string {
 	switch {
-	case errors.Is(r.err, wire.ErrCut):
+	case errors.Is(r.Err, wire.ErrCut):
 		return "connection cut"
-	case errors.Is(r.err, wire.ErrTimeout):
+	case errors.Is(r.Err, wire.ErrTimeout):
 		return "no answer in time"
-	case r.err != nil:
-		return r.err.Error()
+	case r.Err != nil:
+		return r.Err.Error()
 	}
-	return codeName(r.code)
+	return ErrorName(r.Code)
 }
 
-// unusable ends the script, which needs another answer than this one.
-func (r reply) unusable(t *trial, what string) {
-	if r.err != nil {
-		t.broken(what, r.exchange)
+// Stop ends the script, which needs another answer than this one.
+func (r Response) Stop(t *T, what string) {
+	if r.Err != nil {
+		t.StopRequestFailed(what, r.Exchange)
 	}
-	t.refused(what, r.request(), r.code)
+	t.StopRejected(what, r.request(), r.Code)
 }
 
 // request is what was answered, nil if that is not known.
-func (r reply) request() kmsg.Request {
-	if r.exchange == nil {
+func (r Response) request() kmsg.Request {
+	if r.Exchange == nil {
 		return nil
 	}
-	return r.exchange.Request
+	return r.Exchange.Request
 }
 
-// declined is unusable for requests that a cluster may decline, see
-// [trial.declined].
-func (r reply) declined(t *trial, what string) {
-	if r.err != nil {
-		t.broken(what, r.exchange)
+// SkipOrStop is unusable for requests that a cluster may decline, see
+// [T.skipIfDeclined].
+func (r Response) SkipOrStop(t *T, what string) {
+	if r.Err != nil {
+		t.StopRequestFailed(what, r.Exchange)
 	}
-	t.declined(what, r.request(), r.code)
+	t.skipIfDeclined(what, r.request(), r.Code)
 }
 
 // Errors with which a cluster may refuse what a producer must not do. Any of a
 // set is accepted.
 var (
-	fencedProduce = []*kerr.Error{
+	FencedProduceErrors = []*kerr.Error{
 		kerr.InvalidProducerEpoch, kerr.ProducerFenced, kerr.InvalidTxnState, kerr.TransactionAbortable, kerr.OutOfOrderSequenceNumber,
 	}
-	fencedEnd = []*kerr.Error{
+	FencedEndTxnErrors = []*kerr.Error{
 		kerr.ProducerFenced, kerr.InvalidProducerEpoch, kerr.InvalidProducerIDMapping, kerr.InvalidTxnState,
 	}
-	unaddedWrite = []*kerr.Error{kerr.InvalidTxnState, kerr.TransactionAbortable, kerr.InvalidProducerEpoch}
+	PartitionNotAddedErrors = []*kerr.Error{kerr.InvalidTxnState, kerr.TransactionAbortable, kerr.InvalidProducerEpoch}
 )
 
 // perhapsWritten are the errors of a Produce whose batch may be in the log: a
@@ -83,62 +83,62 @@ var perhapsWritten = []*kerr.Error{
 // again sends a request once more whose connection was cut before the answer: a
 // network may do that, now and then. A cluster that cuts where it should refuse
 // does so again.
-func (t *trial) again(what string, r reply) reply {
-	if !errors.Is(r.err, wire.ErrCut) {
+func (t *T) again(what string, r Response) Response {
+	if !errors.Is(r.Err, wire.ErrCut) {
 		return r
 	}
-	return t.retried(what, func() reply {
-		return replyIn(t.do(r.exchange.Broker, "again", r.exchange.Request))
+	return t.Retry(what, func() Response {
+		return ResponseOf(t.Do(r.Exchange.Broker, "again", r.Exchange.Request))
 	})
 }
 
-// replyIn is what became of a producer's request about one partition, or about
+// ResponseOf is what became of a producer's request about one partition, or about
 // none.
-func replyIn(e *wire.Exchange) reply {
+func ResponseOf(e *wire.Exchange) Response {
 	if e.Err != nil {
-		return reply{exchange: e, err: e.Err}
+		return Response{Exchange: e, Err: e.Err}
 	}
-	r := reply{exchange: e, code: kerr.UnknownServerError.Code} // of an answer without the partition
+	r := Response{Exchange: e, Code: kerr.UnknownServerError.Code} // of an answer without the partition
 	switch resp := e.Response.(type) {
 	case *kmsg.InitProducerIDResponse:
-		r.code = resp.ErrorCode
+		r.Code = resp.ErrorCode
 	case *kmsg.EndTxnResponse:
-		r.code = resp.ErrorCode
+		r.Code = resp.ErrorCode
 	case *kmsg.ProduceResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				r.code, r.base = p.ErrorCode, p.BaseOffset
+				r.Code, r.BaseOffset = p.ErrorCode, p.BaseOffset
 			}
 		}
 	case *kmsg.AddPartitionsToTxnResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				r.code = p.ErrorCode
+				r.Code = p.ErrorCode
 			}
 		}
 	case *kmsg.TxnOffsetCommitResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				r.code = p.ErrorCode
+				r.Code = p.ErrorCode
 			}
 		}
 	}
 	return r
 }
 
-// retried sends something again while the cluster says that it will pass, or
+// Retry sends something again while the cluster says that it will pass, or
 // does not answer because brokers come and go. That it does not pass in time
 // decides nothing.
-func (t *trial) retried(what string, attempt func() reply) reply {
-	var r reply
-	if !t.until(t.bound(settled), what, func() bool {
+func (t *T) Retry(what string, attempt func() Response) Response {
+	var r Response
+	if !t.WaitUntil(t.Scale(SettleTimeout), what, func() bool {
 		r = attempt()
-		if r.err != nil {
-			return !t.outage(r.err)
+		if r.Err != nil {
+			return !t.outage(r.Err)
 		}
-		return !passes(r.code)
+		return !IsRetriable(r.Code)
 	}) {
-		t.undecidedBy(CauseUnavailable, "%s: still %s", what, r)
+		t.InconclusiveCausef(CauseUnavailable, "%s: still %s", what, r)
 	}
 	return r
 }

@@ -9,46 +9,46 @@ import (
 // Transaction timeouts for clusters that do not allow the usual one: the first
 // that is tried, and the least.
 const (
-	modestTimeout = time.Minute
-	leastTimeout  = time.Second
+	FallbackTxnTimeout = time.Minute
+	MinTxnTimeout      = time.Second
 )
 
 // tooLong are the errors that say that a cluster does not allow a timeout.
 var tooLong = []*kerr.Error{kerr.InvalidTransactionTimeout}
 
 // allowed cuts the timeout to what the cluster was found to allow.
-func (w *producer) allowed() {
-	if longest := time.Duration(w.t.run.longest.Load()); longest > 0 && w.timeout > longest {
-		w.timeout, w.cut = longest, true
+func (w *Producer) allowed() {
+	if longest := time.Duration(w.T.run.longest.Load()); longest > 0 && w.TxnTimeout > longest {
+		w.TxnTimeout, w.cut = longest, true
 	}
 }
 
 // shorten cuts a timeout that was refused to what the coordinator says that it
 // allows, or else to the next one to try, and reports whether there is one.
-func (w *producer) shorten() bool {
-	before := w.timeout
-	allowed, ok, _ := w.t.brokerSetting(w.coordinator(), "transaction.max.timeout.ms")
+func (w *Producer) shorten() bool {
+	before := w.TxnTimeout
+	allowed, ok, _ := w.T.BrokerConfig(w.Coordinator(), "transaction.max.timeout.ms")
 	switch limit := time.Duration(allowed) * time.Millisecond; {
 	case ok && limit > 0 && limit < before:
-		w.timeout = limit
-	case before > defaultTimeout:
-		w.timeout = defaultTimeout
-	case before > modestTimeout:
-		w.timeout = modestTimeout
+		w.TxnTimeout = limit
+	case before > DefaultTxnTimeout:
+		w.TxnTimeout = DefaultTxnTimeout
+	case before > FallbackTxnTimeout:
+		w.TxnTimeout = FallbackTxnTimeout
 	default:
-		w.timeout = max(before/2, leastTimeout)
+		w.TxnTimeout = max(before/2, MinTxnTimeout)
 	}
 	w.cut = true
-	return w.timeout < before
+	return w.TxnTimeout < before
 }
 
 // outlived is the witness of what a script missed where the cluster does not
 // allow transactions to last as long as it counts on: that none did.
-func (t *trial) outlived() {
+func (t *T) outlived() {
 	t.mu.Lock()
 	found, now, name := len(t.result.Findings) > 0, time.Now(), ""
-	for _, at := range t.places {
-		for _, pin := range at.pins {
+	for _, at := range t.partitionStates {
+		for _, pin := range at.openTxns {
 			if pin.cut && pin.expires.Before(now) && (pin.ended.IsZero() || pin.expires.Before(pin.ended)) {
 				name = pin.name
 			}
@@ -56,6 +56,6 @@ func (t *trial) outlived() {
 	}
 	t.mu.Unlock()
 	if found && name != "" {
-		t.witness(false, "a transaction of %s was open for longer than the cluster may allow, which is %v", name, time.Duration(t.run.longest.Load()))
+		t.Precondition(false, "a transaction of %s was open for longer than the cluster may allow, which is %v", name, time.Duration(t.run.longest.Load()))
 	}
 }

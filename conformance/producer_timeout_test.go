@@ -14,7 +14,7 @@ import (
 // allowing is a cluster that allows no longer transactions than that, and does
 // not tell it. asked are the timeouts of all requests.
 func allowing(longest time.Duration, asked *[]time.Duration) mutant.Damage {
-	damage := without(kmsg.DescribeConfigs)
+	damage := WithoutAPIs(kmsg.DescribeConfigs)
 	announced := damage.Response
 	damage.Keys = append(damage.Keys, kmsg.InitProducerID)
 	damage.Response = func(c *mutant.Call) {
@@ -45,14 +45,14 @@ func TestTimeoutsThatAClusterDoesNotAllow(t *testing.T) {
 	} {
 		t.Run(longest.String(), func(t *testing.T) {
 			var all []time.Duration
-			r, report := behind(t, allowing(longest, &all), nil, scenario(func(tr *trial) {
-				tr.witness(true, "")
-				w := tr.producer()
-				require.True(t, tr.idle(w.name, defaultTimeout).tryInit().ok(), "of who asks for the answer")
-				p := tr.partition()
-				w = tr.producerFor(w.name, defaultTimeout)
-				w.write(p, 1)
-				w.commit()
+			r, report := behind(t, allowing(longest, &all), nil, NewCase(func(tr *T) {
+				tr.Precondition(true, "")
+				w := tr.NewProducer()
+				require.True(t, tr.NewUninitializedProducer(w.TransactionalID, DefaultTxnTimeout).TryInit().OK(), "of who asks for the answer")
+				p := tr.NewPartition()
+				w = tr.NewProducerWithID(w.TransactionalID, DefaultTxnTimeout)
+				w.Write(p, 1)
+				w.Commit()
 			}))
 			require.Equal(t, Pass, r.Outcome, r.Reason)
 			require.Empty(t, report.Left)
@@ -70,19 +70,19 @@ func TestTransactionsThatOutliveWhatIsAllowed(t *testing.T) {
 		missed  bool
 		want    Outcome
 	}{
-		"something is missed":                   {defaultTimeout, true, Inconclusive},
-		"nothing is missed":                     {defaultTimeout, false, Pass},
-		"the script counted on no more than it": {leastTimeout, true, Fail},
+		"something is missed":                   {DefaultTxnTimeout, true, Inconclusive},
+		"nothing is missed":                     {DefaultTxnTimeout, false, Pass},
+		"the script counted on no more than it": {MinTxnTimeout, true, Fail},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var all []time.Duration
-			r, _ := behind(t, allowing(leastTimeout, &all), nil, scenario(func(tr *trial) {
-				tr.witness(true, "")
-				p, w := tr.partition(), tr.producerFor(tr.newID(), k.timeout)
-				w.write(p, 1)
-				tr.pause(leastTimeout, "the end of a timeout")
-				tr.expect(!k.missed, p, -1, "e", "o")
+			r, _ := behind(t, allowing(MinTxnTimeout, &all), nil, NewCase(func(tr *T) {
+				tr.Precondition(true, "")
+				p, w := tr.NewPartition(), tr.NewProducerWithID(tr.NewTransactionalID(), k.timeout)
+				w.Write(p, 1)
+				tr.Sleep(MinTxnTimeout, "the end of a timeout")
+				tr.Expect(!k.missed, p, -1, "e", "o")
 			}))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 		})

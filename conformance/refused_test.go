@@ -74,7 +74,7 @@ func TestSettingsOfAScenarioMayBeDeclined(t *testing.T) {
 		resp.Topics = append(resp.Topics, topic)
 		c.Response = resp
 	}}
-	r, _ := behind(t, declining, nil, scenario(func(t *trial) { t.partition("cleanup.policy=compact") }))
+	r, _ := behind(t, declining, nil, NewCase(func(t *T) { t.NewPartition("cleanup.policy=compact") }))
 	require.Equal(t, Skip, r.Outcome, r.Reason)
 	require.Equal(t, ReasonRefused, r.Reason)
 }

@@ -43,7 +43,7 @@ func (r *Report) Replay() []Replayed {
 				again.Outcome, again.Reason = Skip, err.Error()
 			}
 			for _, b := range breaches {
-				if outcome, bad := outcomeOf(b.Severity); bad && b.Invariant == f.Invariant && worse(again.Outcome, outcome) != again.Outcome {
+				if outcome, bad := OutcomeOf(b.Severity); bad && b.Invariant == f.Invariant && Worse(again.Outcome, outcome) != again.Outcome {
 					again.Outcome, again.Observed = outcome, b.Observed
 				}
 			}
@@ -132,8 +132,8 @@ func (r *Result) keptLog(f *Finding) (*model.Log, error) {
 	return l, nil
 }
 
-// outcomeOf is what a breach comes to; bad is false for one that is only a fact.
-func outcomeOf(s model.Severity) (outcome Outcome, bad bool) {
+// OutcomeOf is what a breach comes to; bad is false for one that is only a fact.
+func OutcomeOf(s model.Severity) (outcome Outcome, bad bool) {
 	switch s {
 	case model.Failure:
 		return Fail, true

@@ -45,7 +45,7 @@ func TestFindingsOfInvariantsAreFoundAgain(t *testing.T) {
 			require.NoError(t, err)
 			defer proxy.Close()
 			report, err := Run(t.Context(), Config{
-				Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: newRunID(t), Select: []string{"A-01", "L-05"}, Slow: 0.05,
+				Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: RunID(t), Select: []string{"A-01", "L-05"}, Slow: 0.05,
 			})
 			require.NoError(t, err)
 			for _, again := range saved(t, report).Replay() {

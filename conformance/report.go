@@ -51,10 +51,10 @@ type Span struct {
 	Max int16 `json:"max"`
 }
 
-func (r *run) newReport() *Report {
+func (r *Runner) newReport() *Report {
 	report := &Report{
-		Schema: ReportSchema, Suite: SuiteVersion, RunID: r.config.RunID, Profile: r.config.Profile,
-		Seed: r.config.Seed, Started: time.Now().UTC(), Under: r.config.conditions(),
+		Schema: ReportSchema, Suite: SuiteVersion, RunID: r.Options.RunID, Profile: r.Options.Profile,
+		Seed: r.Options.Seed, Started: time.Now().UTC(), Under: r.Options.conditions(),
 		Cluster: describeCluster(r),
 	}
 	return report

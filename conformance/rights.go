@@ -18,57 +18,57 @@ type Right struct {
 
 // The resources.
 const (
-	onTopic   = "topic"
-	onGroup   = "group"
-	onID      = "transactional-id"
-	onCluster = "cluster"
+	ResourceTopic           = "topic"
+	ResourceGroup           = "group"
+	ResourceTransactionalID = "transactional-id"
+	ResourceCluster         = "cluster"
 )
 
-// rightsFor are the rights that a request needs, without those that others of
+// RequiredACLs are the rights that a request needs, without those that others of
 // its resource contain: who may read, write, delete or alter something may
 // describe it.
-var rightsFor = map[string][]Right{
-	"CreateTopics":               {{onTopic, "Create"}},
-	"DeleteTopics":               {{onTopic, "Delete"}},
-	"DeleteRecords":              {{onTopic, "Delete"}},
-	"CreatePartitions":           {{onTopic, "Alter"}},
-	"Produce":                    {{onTopic, "Write"}},
-	"Fetch":                      {{onTopic, "Read"}},
-	"OffsetForLeaderEpoch":       {{onTopic, "Read"}},
-	"DescribeProducers":          {{onTopic, "Read"}},
-	"DescribeConfigs":            {{onTopic, "DescribeConfigs"}},
-	brokerConfigs:                {{onCluster, "DescribeConfigs"}},
-	"AlterConfigs":               {{onTopic, "AlterConfigs"}},
-	"IncrementalAlterConfigs":    {{onTopic, "AlterConfigs"}},
-	"InitProducerID":             {{onID, "Write"}},
-	"AddPartitionsToTxn":         {{onID, "Write"}, {onTopic, "Write"}},
-	"EndTxn":                     {{onID, "Write"}},
-	"AddOffsetsToTxn":            {{onID, "Write"}, {onGroup, "Read"}},
-	"TxnOffsetCommit":            {{onID, "Write"}, {onGroup, "Read"}, {onTopic, "Read"}},
-	"OffsetCommit":               {{onGroup, "Read"}, {onTopic, "Read"}},
-	"OffsetFetch":                {{onGroup, "Read"}},
-	"JoinGroup":                  {{onGroup, "Read"}},
-	"SyncGroup":                  {{onGroup, "Read"}},
-	"LeaveGroup":                 {{onGroup, "Read"}},
-	"DeleteGroups":               {{onGroup, "Delete"}},
-	"WriteTxnMarkers":            {{onCluster, "ClusterAction"}},
-	"ElectLeaders":               {{onCluster, "Alter"}},
-	"AlterPartitionAssignments":  {{onCluster, "Alter"}},
-	"ListPartitionReassignments": {{onCluster, "Describe"}},
+var RequiredACLs = map[string][]Right{
+	"CreateTopics":               {{ResourceTopic, "Create"}},
+	"DeleteTopics":               {{ResourceTopic, "Delete"}},
+	"DeleteRecords":              {{ResourceTopic, "Delete"}},
+	"CreatePartitions":           {{ResourceTopic, "Alter"}},
+	"Produce":                    {{ResourceTopic, "Write"}},
+	"Fetch":                      {{ResourceTopic, "Read"}},
+	"OffsetForLeaderEpoch":       {{ResourceTopic, "Read"}},
+	"DescribeProducers":          {{ResourceTopic, "Read"}},
+	"DescribeConfigs":            {{ResourceTopic, "DescribeConfigs"}},
+	DescribeBrokerConfigs:        {{ResourceCluster, "DescribeConfigs"}},
+	"AlterConfigs":               {{ResourceTopic, "AlterConfigs"}},
+	"IncrementalAlterConfigs":    {{ResourceTopic, "AlterConfigs"}},
+	"InitProducerID":             {{ResourceTransactionalID, "Write"}},
+	"AddPartitionsToTxn":         {{ResourceTransactionalID, "Write"}, {ResourceTopic, "Write"}},
+	"EndTxn":                     {{ResourceTransactionalID, "Write"}},
+	"AddOffsetsToTxn":            {{ResourceTransactionalID, "Write"}, {ResourceGroup, "Read"}},
+	"TxnOffsetCommit":            {{ResourceTransactionalID, "Write"}, {ResourceGroup, "Read"}, {ResourceTopic, "Read"}},
+	"OffsetCommit":               {{ResourceGroup, "Read"}, {ResourceTopic, "Read"}},
+	"OffsetFetch":                {{ResourceGroup, "Read"}},
+	"JoinGroup":                  {{ResourceGroup, "Read"}},
+	"SyncGroup":                  {{ResourceGroup, "Read"}},
+	"LeaveGroup":                 {{ResourceGroup, "Read"}},
+	"DeleteGroups":               {{ResourceGroup, "Delete"}},
+	"WriteTxnMarkers":            {{ResourceCluster, "ClusterAction"}},
+	"ElectLeaders":               {{ResourceCluster, "Alter"}},
+	"AlterPartitionAssignments":  {{ResourceCluster, "Alter"}},
+	"ListPartitionReassignments": {{ResourceCluster, "Describe"}},
 }
 
 // alternatives are the operations that newer brokers take in place of others:
 // Alter for WriteTxnMarkers, since Kafka 3.8 (KIP-1037).
-var alternatives = map[Right]string{{onCluster, "ClusterAction"}: "Alter"}
+var alternatives = map[Right]string{{ResourceCluster, "ClusterAction"}: "Alter"}
 
 // resourceOf are the resources that error codes speak of.
 var resourceOf = map[int16]string{
-	kerr.TopicAuthorizationFailed.Code: onTopic, kerr.GroupAuthorizationFailed.Code: onGroup,
-	kerr.TransactionalIDAuthorizationFailed.Code: onID, kerr.ClusterAuthorizationFailed.Code: onCluster,
+	kerr.TopicAuthorizationFailed.Code: ResourceTopic, kerr.GroupAuthorizationFailed.Code: ResourceGroup,
+	kerr.TransactionalIDAuthorizationFailed.Code: ResourceTransactionalID, kerr.ClusterAuthorizationFailed.Code: ResourceCluster,
 }
 
 // rightMissed says which right a refused request lacks, as far as that is known:
-// requests without an entry in rightsFor ask for a description.
+// requests without an entry in RequiredACLs ask for a description.
 func rightMissed(req kmsg.Request, code int16) string {
 	resource := resourceOf[code]
 	if resource == "" {
@@ -76,7 +76,7 @@ func rightMissed(req kmsg.Request, code int16) string {
 	}
 	operation := "a right"
 	if req != nil {
-		rights, known := rightsFor[requestName(req)]
+		rights, known := RequiredACLs[requestName(req)]
 		if !known {
 			operation = "Describe"
 		}
@@ -117,8 +117,8 @@ func (e *Examination) Rights() []RightNeeded {
 	for _, s := range e.Running() {
 		f, _ := s.Footprint()
 		for _, request := range f.Requests {
-			for _, r := range rightsFor[request] {
-				if request == brokerConfigs {
+			for _, r := range RequiredACLs[request] {
+				if request == DescribeBrokerConfigs {
 					add(r, "") // the scenario goes on without
 					continue
 				}
@@ -126,11 +126,11 @@ func (e *Examination) Rights() []RightNeeded {
 			}
 		}
 		if f.Groups > 0 {
-			add(Right{onGroup, "Delete"}, "") // to clean up
+			add(Right{ResourceGroup, "Delete"}, "") // to clean up
 		}
-		add(Right{onTopic, "Delete"}, "")
+		add(Right{ResourceTopic, "Delete"}, "")
 	}
-	order := []string{onTopic, onGroup, onID, onCluster}
+	order := []string{ResourceTopic, ResourceGroup, ResourceTransactionalID, ResourceCluster}
 	slices.SortStableFunc(out, func(a, b RightNeeded) int {
 		return cmp.Or(
 			cmp.Compare(slices.Index(order, a.Resource), slices.Index(order, b.Resource)),

@@ -17,17 +17,17 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// run is one run of the checker.
-type run struct {
-	config   Config
-	wire     wire.Config
-	client   *wire.Client // for the probe and for cleaning up
-	features *features
-	made     *made
-	admin    *admin
-	shared   shared
-	refused  refusedDefaults
-	longest  atomic.Int64 // transaction timeout that is allowed, in nanoseconds, if it is below one that was asked for
+// Runner is one run of the checker.
+type Runner struct {
+	Options   Config
+	wire      wire.Config
+	client    *wire.Client // for the probe and for cleaning up
+	Features  *Features
+	Resources *Resources
+	Admin     *Admin
+	shared    shared
+	refused   refusedDefaults
+	longest   atomic.Int64 // transaction timeout that is allowed, in nanoseconds, if it is below one that was asked for
 
 	mu          sync.Mutex
 	brokersDown []string // brokers that the hook failed to restore, with the error
@@ -38,23 +38,23 @@ type run struct {
 // without what a judgement needs. A context that ends stops the run; what it
 // made is removed all the same.
 func Run(ctx context.Context, config Config) (*Report, error) {
-	r, err := newRun(ctx, config)
+	r, err := NewRunner(ctx, config)
 	if err != nil {
 		return nil, err
 	}
-	defer r.close()
-	return r.judge(ctx, r.config.selected()), nil
+	defer r.Close()
+	return r.Run(ctx, r.Options.selected()), nil
 }
 
-// judge runs scenarios and removes what they made.
-func (r *run) judge(ctx context.Context, scenarios []*Scenario) *Report {
+// Run runs scenarios and removes what they made.
+func (r *Runner) Run(ctx context.Context, scenarios []*Scenario) *Report {
 	report := r.newReport()
-	if slices.ContainsFunc(scenarios, func(s *Scenario) bool { return r.missing(s) == "" }) {
-		r.admin.warmUp(ctx)
+	if slices.ContainsFunc(scenarios, func(s *Scenario) bool { return r.SkipReason(s) == "" }) {
+		r.Admin.WaitForCoordinators(ctx)
 	}
 	report.Results = r.all(ctx, scenarios)
-	if !r.config.Keep {
-		report.Left = r.admin.cleanUp(context.WithoutCancel(ctx))
+	if !r.Options.Keep {
+		report.Left = r.Admin.CleanUp(context.WithoutCancel(ctx))
 	}
 	report.Left = append(report.Left, r.brokersDown...)
 	report.finish()
@@ -64,7 +64,7 @@ func (r *run) judge(ctx context.Context, scenarios []*Scenario) *Report {
 // answerLimit bounds an exchange, beside what its request lets the broker wait.
 const answerLimit = 15 * time.Second
 
-func newRun(ctx context.Context, config Config) (*run, error) {
+func NewRunner(ctx context.Context, config Config) (*Runner, error) {
 	config = config.withDefaults()
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -74,26 +74,26 @@ func newRun(ctx context.Context, config Config) (*run, error) {
 		return nil, err
 	}
 	how.Timeout = time.Duration(float64(answerLimit) * max(config.Slow, 1))
-	r := &run{config: config, wire: how, made: newMade(config.Prefix())}
+	r := &Runner{Options: config, wire: how, Resources: NewResources(config.Prefix())}
 	r.client = wire.New(how, nil)
-	if r.features, err = probe(ctx, r.client); err != nil {
+	if r.Features, err = Probe(ctx, r.client); err != nil {
 		r.client.Close()
 		return nil, err
 	}
-	r.admin = makeAdmin(r.client, r.features, r.made, config.Slow)
+	r.Admin = NewAdmin(r.client, r.Features, r.Resources, config.Slow)
 	return r, nil
 }
 
 // all runs scenarios, several at a time, and those that measure time alone
 // after the others.
-func (r *run) all(ctx context.Context, scenarios []*Scenario) []Result {
+func (r *Runner) all(ctx context.Context, scenarios []*Scenario) []Result {
 	results := make([]Result, len(scenarios))
 	begin := time.Now()
 	var observing sync.Mutex
 	observe := func(e Event) {
 		observing.Lock()
 		defer observing.Unlock()
-		r.config.Observe(e)
+		r.Options.Observe(e)
 	}
 	one := func(i int) {
 		observe(Event{Scenario: scenarios[i]})
@@ -101,7 +101,7 @@ func (r *run) all(ctx context.Context, scenarios []*Scenario) []Result {
 		observe(Event{Scenario: scenarios[i], Result: &results[i]})
 	}
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, r.config.Parallel)
+	slots := make(chan struct{}, r.Options.Parallel)
 	for i, s := range scenarios {
 		if s.alone {
 			continue
@@ -126,8 +126,8 @@ const interrupted = "interrupted"
 
 // one decides a scenario: at each level that it has, and once more with double
 // bounds if only time was missed.
-func (r *run) one(ctx context.Context, s *Scenario, begin time.Time) Result {
-	result := Result{ID: s.ID, Name: s.Name, Class: s.Class, Seed: r.config.Seed}
+func (r *Runner) one(ctx context.Context, s *Scenario, begin time.Time) Result {
+	result := Result{ID: s.ID, Name: s.Name, Class: s.Class, Seed: r.Options.Seed}
 	switch reason, what := r.lacks(s); {
 	case reason != "":
 		result.Outcome, result.Reason, result.Detail = Skip, reason, what
@@ -135,12 +135,12 @@ func (r *run) one(ctx context.Context, s *Scenario, begin time.Time) Result {
 	case ctx.Err() != nil:
 		result.Outcome, result.Reason, result.Cause = Inconclusive, interrupted, CauseInterrupted
 		return result
-	case r.config.MaxTime > 0 && time.Since(begin) > r.config.MaxTime:
+	case r.Options.MaxTime > 0 && time.Since(begin) > r.Options.MaxTime:
 		result.Outcome, result.Reason = Skip, ReasonMaxTime
 		return result
 	}
-	for _, level := range s.levels.of(newestLevel(r.features)) {
-		result.merge(level, r.retried(ctx, s, level))
+	for _, level := range s.levels.of(NewestTxnVersion(r.Features)) {
+		result.merge(level, r.runWithRetry(ctx, s, level))
 	}
 	if ctx.Err() != nil && result.Outcome == Inconclusive {
 		result.Reason, result.Detail, result.Cause = interrupted, "", CauseInterrupted
@@ -148,19 +148,19 @@ func (r *run) one(ctx context.Context, s *Scenario, begin time.Time) Result {
 	return result
 }
 
-// retried gives a scenario that failed for its bounds on time alone a second
+// runWithRetry gives a scenario that failed for its bounds on time alone a second
 // chance, with the bounds doubled: a busy machine misses bounds too. What is
 // skipped then has not had it. What was missed after a bound was over, and was
 // no matter of time itself, is not made up for by it.
-func (r *run) retried(ctx context.Context, s *Scenario, level Level) Result {
-	first := r.trial(ctx, s, level, 1)
+func (r *Runner) runWithRetry(ctx context.Context, s *Scenario, level Level) Result {
+	first := r.RunAttempt(ctx, s, level, 1)
 	missed := first.missedInTime()
 	if missed == "" || ctx.Err() != nil {
 		return first
 	}
-	second := r.trial(ctx, s, level, 2)
+	second := r.RunAttempt(ctx, s, level, 2)
 	second.Duration += first.Duration
-	second.Made.add(*first.Made)
+	second.Made.Add(*first.Made)
 	second.Facts = append(second.Facts, "at first: "+missed)
 	second.Flaky = first.Of(OfCluster, Fail) && !second.Of(OfCluster, Fail)
 	doubtful := first.doubtful()
@@ -181,20 +181,20 @@ func (r *run) retried(ctx context.Context, s *Scenario, level Level) Result {
 	return second
 }
 
-// missing is the reason for which a scenario cannot run here, "" if it can.
-func (r *run) missing(s *Scenario) string {
+// SkipReason is the reason for which a scenario cannot run here, "" if it can.
+func (r *Runner) SkipReason(s *Scenario) string {
 	reason, _ := r.lacks(s)
 	return reason
 }
 
 // lacks is missing, with what it is that the cluster does not have; what the run
 // does not have, its reason says.
-func (r *run) lacks(s *Scenario) (reason, what string) {
-	if s.levels == onlyTV2 && !r.features.tv2 {
+func (r *Runner) lacks(s *Scenario) (reason, what string) {
+	if s.levels == OnlyTV2 && !r.Features.TV2 {
 		return ReasonNoLevel, ""
 	}
 	for _, n := range s.needs {
-		switch reason := n.missing(r.features, &r.config); {
+		switch reason := n.missing(r.Features, &r.Options); {
 		case isOfConfig(reason):
 			return reason, ""
 		case reason != "":
@@ -204,32 +204,32 @@ func (r *run) lacks(s *Scenario) (reason, what string) {
 	return "", ""
 }
 
-// trial runs a scenario once.
-func (r *run) trial(ctx context.Context, s *Scenario, level Level, attempt int) Result {
+// RunAttempt runs a scenario once.
+func (r *Runner) RunAttempt(ctx context.Context, s *Scenario, level Level, attempt int) Result {
 	limit := s.Limit
 	if limit == 0 {
 		limit = defaultLimit
 	}
-	patience := float64(attempt) * r.config.Slow
+	patience := float64(attempt) * r.Options.Slow
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(limit)*patience))
 	defer cancel()
-	t := &trial{
-		ctx: ctx, run: r, scenario: s, level: level, attempt: attempt, patience: patience,
-		rand:   rand.New(rand.NewPCG(r.config.Seed, seedOf(s.ID, level))),
-		places: map[model.Partition]*place{},
+	t := &T{
+		ctx: ctx, run: r, Case: s, TxnVersion: level, attempt: attempt, timeoutScale: patience,
+		Rand:            rand.New(rand.NewPCG(r.Options.Seed, seedOf(s.ID, level))),
+		partitionStates: map[model.Partition]*partitionState{},
 	}
 	steps := newSteps()
 	how := r.wire
 	if s.faulty {
-		t.network = netfault.New(how.Dial)
-		how.Dial = t.network.Dial
-		defer t.network.Wait()
+		t.Network = netfault.New(how.Dial)
+		how.Dial = t.Network.Dial
+		defer t.Network.Wait()
 	}
-	t.client = wire.New(how, func(e *wire.Exchange) {
+	t.Client = wire.New(how, func(e *wire.Exchange) {
 		steps.watch(e)
-		r.made.watch(e)
+		r.Resources.Observe(e)
 	})
-	defer t.client.Close()
+	defer t.Client.Close()
 	t.play()
 	footprint := steps.footprint()
 	t.result.Made = &footprint
@@ -246,7 +246,7 @@ func seedOf(id string, level Level) uint64 {
 // merge adds what became of one level.
 func (r *Result) merge(level Level, of Result) {
 	switch {
-	case len(r.Levels) == 0, r.Outcome != of.Outcome && worse(r.Outcome, of.Outcome) == of.Outcome:
+	case len(r.Levels) == 0, r.Outcome != of.Outcome && Worse(r.Outcome, of.Outcome) == of.Outcome:
 		r.skippedAt(r.Levels)
 		r.Outcome, r.Reason, r.Detail, r.Cause = of.Outcome, of.Reason, of.Detail, of.Cause
 	case r.Reason == "" && of.Outcome == r.Outcome:
@@ -262,7 +262,7 @@ func (r *Result) merge(level Level, of Result) {
 		if r.Made == nil {
 			r.Made = &Footprint{}
 		}
-		r.Made.add(*of.Made)
+		r.Made.Add(*of.Made)
 	}
 	for _, f := range of.Facts {
 		if !slices.Contains(r.Facts, f) {
@@ -296,5 +296,5 @@ func IsUnreachable(err error) bool {
 // Kafka broker.
 func IsUnreadable(err error) bool { return errors.Is(err, wire.ErrGarbage) }
 
-// close closes the connections to the cluster.
-func (r *run) close() { r.client.Close() }
+// Close closes the connections to the cluster.
+func (r *Runner) Close() { r.client.Close() }

@@ -21,8 +21,8 @@ type Scenario struct {
 	Typical time.Duration // on a local broker
 	Limit   time.Duration // after which it is inconclusive; 0: 60 s
 
-	needs  []need
-	levels levels
+	needs  []Prerequisite
+	levels TxnVersions
 	// alone: it measures time, so that nothing runs beside it.
 	alone bool
 	// ownTopics: it does something to whole topics, such as deleting one, so that
@@ -30,7 +30,7 @@ type Scenario struct {
 	ownTopics bool
 	// faulty: its connections are those of a network that fails when told to.
 	faulty bool
-	run    func(*trial)
+	run    func(*T)
 }
 
 // defaultLimit bounds a scenario that names no limit of its own.
@@ -42,7 +42,7 @@ func (s *Scenario) Family() string { return s.ID[:1] }
 // Needs are what the cluster or the run must have, in words.
 func (s *Scenario) Needs() []string {
 	var out []string
-	if s.levels == onlyTV2 {
+	if s.levels == OnlyTV2 {
 		out = append(out, needTV2.what)
 	}
 	for _, n := range s.needs {
@@ -54,37 +54,37 @@ func (s *Scenario) Needs() []string {
 // TakesBrokersAway reports whether the scenario stops, kills or pauses brokers,
 // for which it needs [Config.Hook].
 func (s *Scenario) TakesBrokersAway() bool {
-	return slices.ContainsFunc(s.needs, func(n need) bool { return n.what == needHook.what })
+	return slices.ContainsFunc(s.needs, func(n Prerequisite) bool { return n.what == RequiresHook.what })
 }
 
 // NeedsAdmin reports whether the scenario needs [Config.AllowAdmin].
 func (s *Scenario) NeedsAdmin() bool {
-	return slices.ContainsFunc(s.needs, func(n need) bool { return n.what == needAdmin.what })
+	return slices.ContainsFunc(s.needs, func(n Prerequisite) bool { return n.what == RequiresAdmin.what })
 }
 
 // Built reports whether the scenario can run anywhere, and is not only listed.
 func (s *Scenario) Built() bool {
-	return !slices.ContainsFunc(s.needs, func(n need) bool { return n.missing(&features{tv2: true}, &Config{}) == ReasonNotBuilt })
+	return !slices.ContainsFunc(s.needs, func(n Prerequisite) bool { return n.missing(&Features{TV2: true}, &Config{}) == ReasonNotBuilt })
 }
 
-// levels says for which versions of the protocol a scenario runs.
-type levels int8
+// TxnVersions says for which versions of the protocol a scenario runs.
+type TxnVersions int8
 
 const (
-	eachLevel levels = iota // once for each that the cluster has
-	onlyTV1
-	onlyTV2
-	anyLevel // once, with the newest: it has no transactions, or the protocol does not matter
+	EachTV TxnVersions = iota // once for each that the cluster has
+	OnlyTV1
+	OnlyTV2
+	NewestTV // once, with the newest: it has no transactions, or the protocol does not matter
 )
 
 // of are the levels to run, given the newest that the cluster has.
-func (l levels) of(newest Level) []Level {
+func (l TxnVersions) of(newest Level) []Level {
 	switch {
-	case l == onlyTV1:
+	case l == OnlyTV1:
 		return []Level{TV1}
-	case l == onlyTV2:
+	case l == OnlyTV2:
 		return []Level{TV2}
-	case l == anyLevel:
+	case l == NewestTV:
 		return []Level{newest}
 	case newest >= TV2:
 		return []Level{TV1, TV2}
@@ -92,11 +92,11 @@ func (l levels) of(newest Level) []Level {
 	return []Level{TV1}
 }
 
-// need is something that a scenario cannot do without.
-type need struct {
+// Prerequisite is something that a scenario cannot do without.
+type Prerequisite struct {
 	what    string
 	api     string                                   // name of the required API, if any
-	missing func(*features, *Config) (reason string) // "" if it is there
+	missing func(*Features, *Config) (reason string) // "" if it is there
 }
 
 // Reasons for which scenarios are skipped, as reports have them.
@@ -115,18 +115,18 @@ const (
 	ReasonNotBuilt      = "not-built" // the catalogue has it, this checker does not
 )
 
-// skippedBy returns the reason why the options alone rule the scenario out, or "".
-func (s *Scenario) skippedBy(options *Config) string {
+// SkipReason returns the reason why the options alone rule the scenario out, or "".
+func (s *Scenario) SkipReason(options *Config) string {
 	for _, n := range s.needs {
-		if reason := n.missing(&features{tv2: true}, options); isOfConfig(reason) {
+		if reason := n.missing(&Features{TV2: true}, options); isOfConfig(reason) {
 			return reason
 		}
 	}
 	return ""
 }
 
-// requiredAPIs returns the names of the APIs among the scenario's prerequisites.
-func (s *Scenario) requiredAPIs() (names []string) {
+// RequiredAPIs returns the names of the APIs among the scenario's prerequisites.
+func (s *Scenario) RequiredAPIs() (names []string) {
 	for _, n := range s.needs {
 		if n.api != "" {
 			names = append(names, n.api)
@@ -135,15 +135,15 @@ func (s *Scenario) requiredAPIs() (names []string) {
 	return names
 }
 
-// describedAs returns the same prerequisite with another description.
-func (n need) describedAs(description string) need {
+// DescribedAs returns the same prerequisite with another description.
+func (n Prerequisite) DescribedAs(description string) Prerequisite {
 	n.what = description
 	return n
 }
 
-// newestLevel returns the highest transaction version that the cluster supports.
-func newestLevel(f *features) Level {
-	if f.tv2 {
+// NewestTxnVersion returns the highest transaction version that the cluster supports.
+func NewestTxnVersion(f *Features) Level {
+	if f.TV2 {
 		return TV2
 	}
 	return TV1

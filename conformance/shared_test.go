@@ -17,7 +17,7 @@ import (
 // cluster does that; what cannot be removed is told.
 func TestTopicsThatAreMadeByAskingForThem(t *testing.T) {
 	t.Parallel()
-	damage := without(kmsg.CreateTopics, kmsg.DeleteTopics)
+	damage := WithoutAPIs(kmsg.CreateTopics, kmsg.DeleteTopics)
 	t.Run("made", func(t *testing.T) {
 		c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.AllowAutoTopicCreation(), kfake.DefaultNumPartitions(3)}})
 		report := runThrough(t, c, damage, "A-01", "M-02")
@@ -46,23 +46,23 @@ func TestSharedTopics(t *testing.T) {
 	t.Parallel()
 	topics := map[string]bool{}
 	partitions := map[string]int{}
-	use := func(configs ...string) func(*trial) {
-		return func(t *trial) {
-			t.witness(true, "")
+	use := func(configs ...string) func(*T) {
+		return func(t *T) {
+			t.Precondition(true, "")
 			for range 2 {
-				for _, p := range t.partitions(40, configs...) {
+				for _, p := range t.NewPartitions(40, configs...) {
 					topics[p.Topic] = true
 					partitions[p.String()]++
 				}
 			}
 		}
 	}
-	set := scenario(use("retention.ms=7777777"))
+	set := NewCase(use("retention.ms=7777777"))
 	set.ID = "T-03"
-	own := scenario(use())
+	own := NewCase(use())
 	own.ID, own.ownTopics = "T-02", true
 	report := judgedBy(t.Context(), t, kafkatest.Fake(t, kafkatest.Config{}), func(c *Config) { c.ReuseTopics, c.Parallel = true, 1 },
-		scenario(use()), set, own)
+		NewCase(use()), set, own)
 	for _, r := range report.Results {
 		require.Equal(t, Pass, r.Outcome, r.Reason)
 	}
@@ -95,10 +95,10 @@ func TestSharedTopicsHaveToBeWholeToo(t *testing.T) {
 		}
 	}}
 	missing := ""
-	r, _ := behind(t, short, func(c *Config) { c.ReuseTopics = true }, scenario(func(tr *trial) {
-		tr.plain(tr.partition(), 1)
-		missing = tr.partsMissing()
-		tr.witness(true, "")
+	r, _ := behind(t, short, func(c *Config) { c.ReuseTopics = true }, NewCase(func(tr *T) {
+		tr.WriteNonTransactional(tr.NewPartition(), 1)
+		missing = tr.clusterProblem()
+		tr.Precondition(true, "")
 	}))
 	require.Equal(t, Pass, r.Outcome, r.Reason)
 	require.Contains(t, missing, "-shared-")

@@ -25,8 +25,8 @@ func wide(t *testing.T, offset int64, size int) *model.View {
 }
 
 // bytesKept are those of all answers that a trial holds on to.
-func (t *trial) bytesKept() (n int) {
-	for _, v := range t.views {
+func (t *T) bytesKept() (n int) {
+	for _, v := range t.fetches {
 		n += len(v.Body)
 		for i := range v.Batches {
 			n += len(v.Batches[i].Raw)
@@ -41,13 +41,13 @@ func TestAnswersThatNoLogIsHeldAgainstAreNotKept(t *testing.T) {
 	cleaned, held := bare(), bare()
 	cleaned.cleaned = true
 	for offset := range int64(100) {
-		cleaned.keep(wide(t, offset, 1<<16))
-		held.keep(wide(t, offset, 1<<16))
+		cleaned.recordFetch(wide(t, offset, 1<<16))
+		held.recordFetch(wide(t, offset, 1<<16))
 	}
 	require.Zero(t, cleaned.bytesKept())
 	require.Greater(t, held.bytesKept(), 100<<16)
-	require.Len(t, cleaned.views, 100)
-	require.EqualValues(t, 100, cleaned.views[99].End())
+	require.Len(t, cleaned.fetches, 100)
+	require.EqualValues(t, 100, cleaned.fetches[99].End())
 	require.Equal(t, 100, cleaned.result.Judged["U7"])
 	require.Empty(t, cleaned.result.Findings)
 }
@@ -56,13 +56,13 @@ func TestAnswersThatNoLogIsHeldAgainstAreNotKept(t *testing.T) {
 func TestAnswersThatAreNotKeptAreJudged(t *testing.T) {
 	tr := bare()
 	tr.cleaned = true
-	tr.keep(wide(t, 5, 10))
+	tr.recordFetch(wide(t, 5, 10))
 	bad := wide(t, 6, 10)
 	bad.Batches[0].CRCValid = false
-	tr.keep(bad)
+	tr.recordFetch(bad)
 	failed := wide(t, 7, 10)
 	failed.ErrorCode, failed.Batches[0].CRCValid = 1, false
-	tr.keep(failed)
+	tr.recordFetch(failed)
 	tr.judgeViews(nil)
 	tr.illustrate(nil)
 	require.Equal(t, 2, tr.result.Judged["U7"])
@@ -75,8 +75,8 @@ func TestAnswersThatAreNotKeptAreJudged(t *testing.T) {
 
 	tr = bare()
 	tr.cleaned = true
-	tr.keep(wide(t, 5, 10))
-	tr.keep(wide(t, 3, 10))
+	tr.recordFetch(wide(t, 5, 10))
+	tr.recordFetch(wide(t, 3, 10))
 	tr.judgeViews(nil)
 	require.Equal(t, "U10", tr.result.Findings[0].Invariant)
 	require.Contains(t, tr.result.Findings[0].Exchanges[0], "HW 6; nothing else was kept")

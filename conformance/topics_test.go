@@ -31,7 +31,7 @@ func brokerAway(times int) mutant.Damage {
 
 // brokerAwayUnasked is brokerAway where no request makes topics.
 func brokerAwayUnasked() mutant.Damage {
-	damage := without(kmsg.CreateTopics)
+	damage := WithoutAPIs(kmsg.CreateTopics)
 	announced := damage.Response
 	damage.Keys = append(damage.Keys, kmsg.Metadata)
 	damage.Response = func(c *mutant.Call) {
@@ -62,7 +62,7 @@ func TestBrokersAwayAreNoReasonToSkip(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r, _ := behind(t, k.damage, quickly, scenario(writes))
+			r, _ := behind(t, k.damage, quickly, NewCase(writes))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 			require.Contains(t, r.Reason, k.reason)
 		})

@@ -19,15 +19,15 @@ const (
 	polledTogether = 8
 )
 
-// step is an exchange, or one partition of an answer to a Fetch.
-type step struct {
-	exchange *wire.Exchange
-	view     *model.View
+// Step is an exchange, or one partition of an answer to a Fetch.
+type Step struct {
+	Exchange *wire.Exchange
+	Fetch    *model.View
 }
 
-// seen is a step in words, with those after it that were the same: scripts that
+// Entry is a step in words, with those after it that were the same: scripts that
 // wait ask the same again and again.
-type seen struct {
+type Entry struct {
 	number      int // rises
 	first, last time.Time
 	times       int
@@ -48,22 +48,22 @@ var deciding = []kmsg.Key{
 // lastOfEach are those of which the last one stands in every evidence.
 var lastOfEach = []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.Produce, kmsg.EndTxn, kmsg.WriteTxnMarkers, kmsg.DeleteRecords}
 
-func (s step) seen() seen {
-	if s.view != nil {
-		return seen{first: s.view.Received, last: s.view.Received, times: 1, words: viewWords(s.view), about: []model.Partition{s.view.Partition}, decides: polls}
+func (s Step) Entry() Entry {
+	if s.Fetch != nil {
+		return Entry{first: s.Fetch.Received, last: s.Fetch.Received, times: 1, words: viewWords(s.Fetch), about: []model.Partition{s.Fetch.Partition}, decides: polls}
 	}
-	e, when := s.exchange, s.exchange.Sent
+	e, when := s.Exchange, s.Exchange.Sent
 	if when.IsZero() { // there was no connection
 		when = time.Now()
 	}
-	out := seen{first: when, last: when, times: 1, words: describe(e), about: partitionsIn(e.Request), decides: polls}
+	out := Entry{first: when, last: when, times: 1, words: describe(e), about: partitionsIn(e.Request), decides: polls}
 	if key := kmsg.Key(e.Request.Key()); slices.Contains(deciding, key) {
 		out.decides = key
 	}
 	return out
 }
 
-func (s *seen) String() string {
+func (s *Entry) String() string {
 	if s.times == 1 {
 		return at(s.last) + " " + s.words
 	}
@@ -73,15 +73,15 @@ func (s *seen) String() string {
 func at(t time.Time) string { return t.Format("15:04:05.000") }
 
 // tells reports whether a step says something of a partition, or may do so.
-func (s *seen) tells(p model.Partition) bool {
+func (s *Entry) tells(p model.Partition) bool {
 	return len(s.about) == 0 || p == (model.Partition{}) || slices.Contains(s.about, p)
 }
 
-// trace remembers a trial's last steps, and the last ones that decided anything.
-type trace struct {
-	steps  []seen
+// Trace remembers a trial's last steps, and the last ones that decided anything.
+type Trace struct {
+	steps  []Entry
 	number int
-	older  map[lasting]seen // what is not in steps any more
+	older  map[lasting]Entry // what is not in steps any more
 }
 
 // lasting is a kind of deciding step, of a partition if it names any.
@@ -90,7 +90,7 @@ type lasting struct {
 	partition model.Partition
 }
 
-func (t *trace) add(s seen) {
+func (t *Trace) Add(s Entry) {
 	t.number++
 	s.number = t.number
 	if i := t.same(&s); i >= 0 {
@@ -106,7 +106,7 @@ func (t *trace) add(s seen) {
 
 // same is the step that a new one repeats: one of the last few, with nothing
 // between that decides anything; -1 for none.
-func (t *trace) same(s *seen) int {
+func (t *Trace) same(s *Entry) int {
 	for i := len(t.steps) - 1; i >= max(0, len(t.steps)-polledTogether); i-- {
 		if before := &t.steps[i]; before.words == s.words {
 			return i
@@ -118,9 +118,9 @@ func (t *trace) same(s *seen) int {
 }
 
 // forget drops the oldest steps.
-func (t *trace) forget(n int) {
+func (t *Trace) forget(n int) {
 	if t.older == nil {
-		t.older = map[lasting]seen{}
+		t.older = map[lasting]Entry{}
 	}
 	for _, s := range t.steps[:n] {
 		if !slices.Contains(lastOfEach, s.decides) {
@@ -136,8 +136,8 @@ func (t *trace) forget(n int) {
 
 // decided is the last step of each kind in lastOfEach that tells of a partition, of
 // those up to a moment.
-func (t *trace) decided(p model.Partition, until time.Time) []seen {
-	var out []seen
+func (t *Trace) decided(p model.Partition, until time.Time) []Entry {
+	var out []Entry
 	for _, key := range lastOfEach {
 		found, ok := t.older[lasting{key, p}]
 		if !ok {
@@ -158,16 +158,18 @@ func (t *trace) decided(p model.Partition, until time.Time) []seen {
 }
 
 // inTurn are steps in the order in which they were last seen.
-func inTurn(steps []seen) []seen {
-	return slices.SortedFunc(slices.Values(steps), func(a, b seen) int { return cmp.Compare(a.number, b.number) })
+func inTurn(steps []Entry) []Entry {
+	return slices.SortedFunc(slices.Values(steps), func(a, b Entry) int { return cmp.Compare(a.number, b.number) })
 }
 
-// last are up to n of the newest steps that tell of a partition, as lines, the
+// Last are up to n of the newest steps that tell of a partition, as lines, the
 // newest last. Those that decided are among them, however long ago that was: most
 // of what was seen since is one who waits.
-func (t *trace) last(n int, p model.Partition) []string {
+func (t *Trace) Last(n int, p model.Partition) []string {
 	out := t.decided(p, time.Now())
-	has := func(s *seen) bool { return slices.ContainsFunc(out, func(o seen) bool { return o.number == s.number }) }
+	has := func(s *Entry) bool {
+		return slices.ContainsFunc(out, func(o Entry) bool { return o.number == s.number })
+	}
 	waits := n
 	if len(out) > 0 {
 		waits = n / 3
@@ -185,7 +187,7 @@ func (t *trace) last(n int, p model.Partition) []string {
 	return lines(inTurn(out))
 }
 
-func lines(steps []seen) []string {
+func lines(steps []Entry) []string {
 	out := make([]string, len(steps))
 	for i := range steps {
 		out[i] = steps[i].String()
@@ -193,8 +195,8 @@ func lines(steps []seen) []string {
 	return out
 }
 
-// writesBefore formats the last state-changing request of each kind that affected a
+// WritesBefore formats the last state-changing request of each kind that affected a
 // partition up to the given time.
-func (t *trace) writesBefore(p model.Partition, until time.Time) []string {
+func (t *Trace) WritesBefore(p model.Partition, until time.Time) []string {
 	return lines(t.decided(p, until))
 }

@@ -111,23 +111,23 @@ func describeAdminAnswer(resp kmsg.Response) string {
 	words := several{before: ": "}
 	switch resp := resp.(type) {
 	case *kmsg.FindCoordinatorResponse:
-		words.add("%s broker %d", codeName(resp.ErrorCode), resp.NodeID)
+		words.add("%s broker %d", ErrorName(resp.ErrorCode), resp.NodeID)
 	case *kmsg.MetadataResponse:
 		for _, topic := range resp.Topics {
-			words.add("%s %s%s", topicName(topic.Topic), codeName(topic.ErrorCode), leadersShown(topic.Partitions))
+			words.add("%s %s%s", topicName(topic.Topic), ErrorName(topic.ErrorCode), leadersShown(topic.Partitions))
 		}
 	case *kmsg.CreateTopicsResponse:
 		for _, topic := range resp.Topics {
-			words.add("%s %s", topic.Topic, codeName(topic.ErrorCode))
+			words.add("%s %s", topic.Topic, ErrorName(topic.ErrorCode))
 		}
 	case *kmsg.DeleteTopicsResponse:
 		for _, topic := range resp.Topics {
-			words.add("%s %s", topicName(topic.Topic), codeName(topic.ErrorCode))
+			words.add("%s %s", topicName(topic.Topic), ErrorName(topic.ErrorCode))
 		}
 	case *kmsg.DeleteRecordsResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				words.add("%s/%d %s log start offset %d", topic.Topic, p.Partition, codeName(p.ErrorCode), p.LowWatermark)
+				words.add("%s/%d %s log start offset %d", topic.Topic, p.Partition, ErrorName(p.ErrorCode), p.LowWatermark)
 			}
 		}
 	default:
@@ -142,7 +142,7 @@ func leadersShown(partitions []kmsg.MetadataResponseTopicPartition) string {
 	var words several
 	for _, p := range partitions {
 		if p.ErrorCode != 0 {
-			words.add("%d %s", p.Partition, codeName(p.ErrorCode))
+			words.add("%d %s", p.Partition, ErrorName(p.ErrorCode))
 			continue
 		}
 		words.add("%d led by %d in epoch %d", p.Partition, p.Leader, p.LeaderEpoch)
@@ -158,30 +158,30 @@ func describeDescription(resp kmsg.Response) string {
 	case *kmsg.DescribeProducersResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				words.add("%s/%d %s%s", topic.Topic, p.Partition, codeName(p.ErrorCode), producersShown(p.ActiveProducers))
+				words.add("%s/%d %s%s", topic.Topic, p.Partition, ErrorName(p.ErrorCode), producersShown(p.ActiveProducers))
 			}
 		}
 	case *kmsg.DescribeTransactionsResponse:
 		for _, s := range resp.TransactionStates {
-			word := fmt.Sprintf("%s %s %s pid %d/%d", s.TransactionalID, codeName(s.ErrorCode), s.State, s.ProducerID, s.ProducerEpoch)
+			word := fmt.Sprintf("%s %s %s pid %d/%d", s.TransactionalID, ErrorName(s.ErrorCode), s.State, s.ProducerID, s.ProducerEpoch)
 			for _, topic := range s.Topics {
 				word += fmt.Sprintf(" %s %v", topic.Topic, topic.Partitions)
 			}
 			words.add("%s", word)
 		}
 	case *kmsg.ListTransactionsResponse:
-		words.add("%s", codeName(resp.ErrorCode))
+		words.add("%s", ErrorName(resp.ErrorCode))
 		for _, s := range resp.TransactionStates {
 			words.add("%s %s pid %d", s.TransactionalID, s.TransactionState, s.ProducerID)
 		}
 	case *kmsg.DescribeConfigsResponse:
 		for _, r := range resp.Resources {
-			words.add("%s %s", r.ResourceName, codeName(r.ErrorCode))
+			words.add("%s %s", r.ResourceName, ErrorName(r.ErrorCode))
 		}
 	case *kmsg.ElectLeadersResponse:
-		words.add("%s", codeName(resp.ErrorCode))
+		words.add("%s", ErrorName(resp.ErrorCode))
 	case *kmsg.AlterPartitionAssignmentsResponse:
-		words.add("%s", codeName(resp.ErrorCode))
+		words.add("%s", ErrorName(resp.ErrorCode))
 	}
 	return words.String()
 }

@@ -119,26 +119,26 @@ func describeAnswer(req kmsg.Request, resp kmsg.Response) string {
 	words.before = ": "
 	switch resp := resp.(type) {
 	case *kmsg.EndTxnResponse:
-		words.add("%s pid %d/%d", codeName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
+		words.add("%s pid %d/%d", ErrorName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
 	case *kmsg.InitProducerIDResponse:
-		words.add("%s pid %d/%d", codeName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
+		words.add("%s pid %d/%d", ErrorName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
 	case *kmsg.ProduceResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				words.add("partition %d %s base offset %d", p.Partition, codeName(p.ErrorCode), p.BaseOffset)
+				words.add("partition %d %s base offset %d", p.Partition, ErrorName(p.ErrorCode), p.BaseOffset)
 			}
 		}
 	case *kmsg.AddPartitionsToTxnResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				words.add("%s/%d %s", topic.Topic, p.Partition, codeName(p.ErrorCode))
+				words.add("%s/%d %s", topic.Topic, p.Partition, ErrorName(p.ErrorCode))
 			}
 		}
 	case *kmsg.WriteTxnMarkersResponse:
 		for _, m := range resp.Markers {
 			for _, topic := range m.Topics {
 				for _, p := range topic.Partitions {
-					words.add("pid %d %s/%d %s", m.ProducerID, topic.Topic, p.Partition, codeName(p.ErrorCode))
+					words.add("pid %d %s/%d %s", m.ProducerID, topic.Topic, p.Partition, ErrorName(p.ErrorCode))
 				}
 			}
 		}
@@ -146,7 +146,7 @@ func describeAnswer(req kmsg.Request, resp kmsg.Response) string {
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
 				words.add("%s/%d isolation %d %s offset %d", topic.Topic, p.Partition,
-					req.(*kmsg.ListOffsetsRequest).IsolationLevel, codeName(p.ErrorCode), p.Offset)
+					req.(*kmsg.ListOffsetsRequest).IsolationLevel, ErrorName(p.ErrorCode), p.Offset)
 			}
 		}
 	default:
@@ -158,8 +158,8 @@ func describeAnswer(req kmsg.Request, resp kmsg.Response) string {
 	return words.String()
 }
 
-// codeName is an error code as people know it.
-func codeName(code int16) string {
+// ErrorName is an error code as people know it.
+func ErrorName(code int16) string {
 	if code == 0 {
 		return "NONE"
 	}

@@ -53,29 +53,29 @@ func describeOffsetAnswer(resp kmsg.Response) string {
 	var b strings.Builder
 	switch resp := resp.(type) {
 	case *kmsg.AddOffsetsToTxnResponse:
-		fmt.Fprintf(&b, ": %s", codeName(resp.ErrorCode))
+		fmt.Fprintf(&b, ": %s", ErrorName(resp.ErrorCode))
 	case *kmsg.TxnOffsetCommitResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				fmt.Fprintf(&b, ": %s/%d %s", topic.Topic, p.Partition, codeName(p.ErrorCode))
+				fmt.Fprintf(&b, ": %s/%d %s", topic.Topic, p.Partition, ErrorName(p.ErrorCode))
 			}
 		}
 	case *kmsg.OffsetCommitResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				fmt.Fprintf(&b, ": %s/%d %s", topic.Topic, p.Partition, codeName(p.ErrorCode))
+				fmt.Fprintf(&b, ": %s/%d %s", topic.Topic, p.Partition, ErrorName(p.ErrorCode))
 			}
 		}
 	case *kmsg.OffsetFetchResponse:
-		found := offsetsIn(resp)
-		if found.code != 0 {
-			fmt.Fprintf(&b, ": %s", codeName(found.code))
+		found := ParseOffsetFetch(resp)
+		if found.Code != 0 {
+			fmt.Fprintf(&b, ": %s", ErrorName(found.Code))
 		}
-		for _, p := range slices.SortedFunc(maps.Keys(found.partitions), comparePartitions) {
-			fmt.Fprintf(&b, ": %s %s", p, found.partitions[p])
+		for _, p := range slices.SortedFunc(maps.Keys(found.Partitions), ComparePartitions) {
+			fmt.Fprintf(&b, ": %s %s", p, found.Partitions[p])
 		}
 	case *kmsg.JoinGroupResponse:
-		fmt.Fprintf(&b, ": %s member %s in generation %d", codeName(resp.ErrorCode), resp.MemberID, resp.Generation)
+		fmt.Fprintf(&b, ": %s member %s in generation %d", ErrorName(resp.ErrorCode), resp.MemberID, resp.Generation)
 	}
 	return b.String()
 }

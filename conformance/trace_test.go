@@ -27,17 +27,17 @@ func (c *clock) tick() time.Time {
 	return c.now
 }
 
-func (c *clock) exchange(req kmsg.Request, answer func(kmsg.Response)) step {
+func (c *clock) exchange(req kmsg.Request, answer func(kmsg.Response)) Step {
 	resp := req.ResponseKind()
 	answer(resp)
-	return step{exchange: &wire.Exchange{Broker: 1, Sent: c.tick(), Request: req, Response: resp}}
+	return Step{Exchange: &wire.Exchange{Broker: 1, Sent: c.tick(), Request: req, Response: resp}}
 }
 
-func (c *clock) poll(p model.Partition, lso int64) step {
-	return step{view: &model.View{Partition: p, Version: 12, Isolation: model.ReadCommitted, Received: c.tick(), LastStableOffset: lso, HighW: 9}}
+func (c *clock) poll(p model.Partition, lso int64) Step {
+	return Step{Fetch: &model.View{Partition: p, Version: 12, Isolation: model.ReadCommitted, Received: c.tick(), LastStableOffset: lso, HighW: 9}}
 }
 
-func (c *clock) produce(t *testing.T, p model.Partition, sequence int32) step {
+func (c *clock) produce(t *testing.T, p model.Partition, sequence int32) Step {
 	raw, err := model.Write{ProducerID: 7, Epoch: 2, BaseSequence: sequence, Transactional: true, Values: [][]byte{{1}, {2}}}.Encode()
 	require.NoError(t, err)
 	req := kmsg.NewPtrProduceRequest()
@@ -56,7 +56,7 @@ func (c *clock) produce(t *testing.T, p model.Partition, sequence int32) step {
 	})
 }
 
-func (c *clock) add(p model.Partition, code int16) step {
+func (c *clock) add(p model.Partition, code int16) Step {
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
 	req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch = 3, "id", 7, 2
 	req.Topics = append(req.Topics, kmsg.AddPartitionsToTxnRequestTopic{Topic: p.Topic, Partitions: []int32{p.Index}})
@@ -67,7 +67,7 @@ func (c *clock) add(p model.Partition, code int16) step {
 	})
 }
 
-func (c *clock) init(named int64) step {
+func (c *clock) init(named int64) Step {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version, req.TransactionalID, req.TransactionTimeoutMillis = 4, kmsg.StringPtr("id"), 60_000
 	req.ProducerID, req.ProducerEpoch = named, int16(min(named, 1))
@@ -76,18 +76,18 @@ func (c *clock) init(named int64) step {
 	})
 }
 
-func (c *clock) end() step {
+func (c *clock) end() Step {
 	req := kmsg.NewPtrEndTxnRequest()
 	req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = 3, "id", 7, 2, false
 	return c.exchange(req, func(r kmsg.Response) { r.(*kmsg.EndTxnResponse).ErrorCode = kerr.ConcurrentTransactions.Code })
 }
 
-func evidenceFrom(steps ...step) []string {
-	var t trace
+func evidenceFrom(steps ...Step) []string {
+	var t Trace
 	for _, s := range steps {
-		t.add(s.seen())
+		t.Add(s.Entry())
 	}
-	return t.last(evidenceLines, p0)
+	return t.Last(MaxEvidenceLines, p0)
 }
 
 func TestExchangesSayWhatDecides(t *testing.T) {
@@ -174,7 +174,7 @@ func TestAdminExchangesSayWhatDecides(t *testing.T) {
 			"Metadata v0 to broker 1 t: t NONE 0 led by 2 in epoch 5 1 LEADER_NOT_AVAILABLE",
 		},
 	} {
-		require.Equal(t, k.want, describe(c.exchange(k.req, k.answer).exchange))
+		require.Equal(t, k.want, describe(c.exchange(k.req, k.answer).Exchange))
 	}
 }
 
@@ -191,7 +191,7 @@ func TestExchangesAboutManyAreShort(t *testing.T) {
 // does not push out what decided.
 func TestPollsAreOneLine(t *testing.T) {
 	var c clock
-	steps := []step{c.init(-1), c.add(p0, 0), c.produce(t, p0, 0), c.end()}
+	steps := []Step{c.init(-1), c.add(p0, 0), c.produce(t, p0, 0), c.end()}
 	for range 3 * traced {
 		steps = append(steps, c.poll(p0, 5), c.poll(model.Partition{Topic: "t", Index: 1}, 9))
 	}
@@ -210,7 +210,7 @@ func TestPollsAreOneLine(t *testing.T) {
 func TestWhatDecidedIsNotForgotten(t *testing.T) {
 	var c clock
 	other := model.Partition{Topic: "t", Index: 1}
-	steps := []step{c.init(-1), c.add(p0, 0), c.produce(t, p0, 0), c.end()}
+	steps := []Step{c.init(-1), c.add(p0, 0), c.produce(t, p0, 0), c.end()}
 	for i := range 3 * traced {
 		steps = append(steps, c.poll(p0, int64(i)), c.produce(t, other, int32(i)))
 	}
@@ -219,7 +219,7 @@ func TestWhatDecidedIsNotForgotten(t *testing.T) {
 		require.Contains(t, got[i], word)
 	}
 	require.Contains(t, got[len(got)-1], fmt.Sprintf("LSO %d", 3*traced-1))
-	require.LessOrEqual(t, len(got), evidenceLines)
+	require.LessOrEqual(t, len(got), MaxEvidenceLines)
 	require.NotContains(t, strings.Join(got, "\n"), "t/1")
 }
 
@@ -227,24 +227,24 @@ func TestWhatDecidedIsNotForgotten(t *testing.T) {
 // answer that an invariant found wrong.
 func TestFindingsShowWhatDecided(t *testing.T) {
 	t.Parallel()
-	r := resultOf(t, kafkatest.Fake(t, kafkatest.Config{}), scenario(func(t *trial) {
-		t.witness(true, "")
-		p, w := t.partition(), t.producer()
-		w.write(p, 2)
-		w.commit()
+	r := RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), NewCase(func(t *T) {
+		t.Precondition(true, "")
+		p, w := t.NewPartition(), t.NewProducer()
+		w.Write(p, 2)
+		w.Commit()
 		for range 40 {
-			t.committed(p, 0)
+			t.FetchCommitted(p, 0)
 		}
-		t.expect(false, p, 0, "a", "b")
-		v := *t.committed(p, 0).View
+		t.Expect(false, p, 0, "a", "b")
+		v := *t.FetchCommitted(p, 0).View
 		v.Batches = slices.Clone(v.Batches)
 		v.Batches[0].CRCValid = false
-		t.keep(&v)
+		t.recordFetch(&v)
 	}))
 	require.Len(t, r.Findings, 2, findingsOf(r))
 	for _, f := range r.Findings {
 		all := strings.Join(f.Exchanges, "\n")
-		require.LessOrEqual(t, len(f.Exchanges), evidenceLines)
+		require.LessOrEqual(t, len(f.Exchanges), MaxEvidenceLines)
 		for _, word := range []string{"InitProducerID", "AddPartitionsToTxn", "Produce", "EndTxn", "Fetch"} {
 			require.Contains(t, all, word, f.Invariant)
 		}

@@ -10,14 +10,14 @@ import (
 // batchesShown bounds the batches of one answer in its line.
 const batchesShown = 16
 
-// describeView is a partition of an answer to a Fetch in one line.
-func describeView(v *model.View) string { return at(v.Received) + " " + viewWords(v) }
+// FormatFetch is a partition of an answer to a Fetch in one line.
+func FormatFetch(v *model.View) string { return at(v.Received) + " " + viewWords(v) }
 
 func viewWords(v *model.View) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Fetch v%d isolation %d %s@%d: ", v.Version, v.Isolation, v.Partition, v.FetchOffset)
 	if v.ErrorCode != 0 {
-		b.WriteString(codeName(v.ErrorCode) + " ")
+		b.WriteString(ErrorName(v.ErrorCode) + " ")
 	}
 	fmt.Fprintf(&b, "start %d LSO %d HW %d", v.LogStartOffset, v.LastStableOffset, v.HighW)
 	if v.Shed {

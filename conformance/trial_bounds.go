@@ -9,91 +9,91 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// stableFollows bounds how long the last stable offset may take to follow a
+// LSOTimeout bounds how long the last stable offset may take to follow a
 // marker that is in the log already.
-const stableFollows = 3 * time.Second
+const LSOTimeout = 3 * time.Second
 
-// wantStable asserts that the last stable offset comes to stand at want. One
+// WantEventualLSO asserts that the last stable offset comes to stand at want. One
 // above it is a breach of safety at once; one below is a breach of progress,
 // and only if it stays.
-func (t *trial) wantStable(p model.Partition, want int64) bool {
+func (t *T) WantEventualLSO(p model.Partition, want int64) bool {
 	lso := int64(-1)
-	came := t.until(t.bound(stableFollows), "the last stable offset of "+p.String(), func() bool {
-		lso = t.bounds(p).LastStableOffset
+	came := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
+		lso = t.FetchEndOffsets(p).LastStableOffset
 		return lso >= want
 	})
 	expected, observed := fmt.Sprintf("LSO %d", want), fmt.Sprintf("LSO %d", lso)
 	if !came {
-		t.reportAs(Live, p, lso, fmt.Sprintf("%s within %s", expected, t.bound(stableFollows)), observed)
+		t.ReportAs(Live, p, lso, fmt.Sprintf("%s within %s", expected, t.Scale(LSOTimeout)), observed)
 		return false
 	}
-	return t.expectAs(Must, lso == want, p, lso, expected, observed)
+	return t.ExpectAs(Must, lso == want, p, lso, expected, observed)
 }
 
-// wantAllStable asserts that nothing of a partition is held back, as far as it
+// WantLSOAtHighWatermark asserts that nothing of a partition is held back, as far as it
 // goes at the moment: another marker may come at any time, as coordinators may
 // write one twice.
-func (t *trial) wantAllStable(p model.Partition) bool {
+func (t *T) WantLSOAtHighWatermark(p model.Partition) bool {
 	lso, high := int64(-1), int64(-1)
-	came := t.until(t.bound(stableFollows), "the last stable offset of "+p.String(), func() bool {
-		a := t.bounds(p)
+	came := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
+		a := t.FetchEndOffsets(p)
 		lso, high = a.LastStableOffset, a.HighW
 		return lso >= high
 	})
 	observed := fmt.Sprintf("LSO %d", lso)
 	if !came {
-		t.reportAs(Live, p, lso, fmt.Sprintf("LSO %d, the high watermark, within %s", high, t.bound(stableFollows)), observed)
+		t.ReportAs(Live, p, lso, fmt.Sprintf("LSO %d, the high watermark, within %s", high, t.Scale(LSOTimeout)), observed)
 		return false
 	}
-	high = t.bounds(p).HighW
-	return t.expectAs(Must, lso <= high, p, lso, fmt.Sprintf("an LSO not above HW %d", high), observed)
+	high = t.FetchEndOffsets(p).HighW
+	return t.ExpectAs(Must, lso <= high, p, lso, fmt.Sprintf("an LSO not above HW %d", high), observed)
 }
 
-// bounds asks for the bounds of a partition that has its first records, by a
+// FetchEndOffsets asks for the bounds of a partition that has its first records, by a
 // Fetch: ListOffsets is judged by it.
-func (t *trial) bounds(p model.Partition) answer {
-	a := t.fetch(p, 0, fetchSpec{isolation: model.ReadCommitted, maxWait: time.Millisecond, partitionMaxBytes: 1})
+func (t *T) FetchEndOffsets(p model.Partition) FetchResult {
+	a := t.Fetch(p, 0, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond, PartitionMaxBytes: 1})
 	if a.ErrorCode == kerr.OffsetOutOfRange.Code {
 		t.stillThere(p, 0)
 	}
 	return a
 }
 
-// appears waits until a partition shows what was acknowledged up to an offset:
+// WaitHighWatermark waits until a partition shows what was acknowledged up to an offset:
 // readers may learn of it later than the producer.
-func (t *trial) appears(p model.Partition, end int64) {
+func (t *T) WaitHighWatermark(p model.Partition, end int64) {
 	high := int64(-1)
-	if !t.until(t.bound(settled), "the acknowledged records of "+p.String(), func() bool {
-		high = t.bounds(p).HighW
+	if !t.WaitUntil(t.Scale(SettleTimeout), "the acknowledged records of "+p.String(), func() bool {
+		high = t.FetchEndOffsets(p).HighW
 		return high >= end
 	}) {
-		t.reportAs(Live, p, high, fmt.Sprintf("the acknowledged records up to %d, exclusive, below the high watermark within 10 s", end), fmt.Sprintf("HW %d", high))
-		t.stop(Inconclusive, "readers do not get what was acknowledged in "+p.String())
+		t.ReportAs(Live, p, high, fmt.Sprintf("the acknowledged records up to %d, exclusive, below the high watermark within 10 s", end), fmt.Sprintf("HW %d", high))
+		t.Stop(Inconclusive, "readers do not get what was acknowledged in "+p.String())
 	}
 }
 
-// wantNothing asserts that an answer holds no batch.
-func (t *trial) wantNothing(a answer) {
-	t.expectAs(Must, len(a.Batches) == 0, a.Partition, a.FetchOffset, a.about()+": no batch",
+// WantNoBatches asserts that an answer holds no batch.
+func (t *T) WantNoBatches(a FetchResult) {
+	t.ExpectAs(Must, len(a.Batches) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": no batch",
 		fmt.Sprintf("batches up to %d", a.End()))
 }
 
-// wantHeldBack asserts that an answer goes no further than the transactions
+// WantOpenTxnsHidden asserts that an answer goes no further than the transactions
 // that were open all the while.
-func (t *trial) wantHeldBack(a answer) {
+func (t *T) WantOpenTxnsHidden(a FetchResult) {
 	for _, b := range model.U2b(a.View) {
-		t.reportAs(Must, a.Partition, b.Offset, b.Expected, b.Observed)
+		t.ReportAs(Must, a.Partition, b.Offset, b.Expected, b.Observed)
 	}
 }
 
-// stopwatch measures from now on, without the time for which brokers asked the
+// Stopwatch measures from now on, without the time for which brokers asked the
 // client to wait.
-func (t *trial) stopwatch() func() time.Duration {
+func (t *T) Stopwatch() func() time.Duration {
 	begin, before := time.Now(), t.throttled()
 	return func() time.Duration { return time.Since(begin) - (t.throttled() - before) }
 }
 
-func (t *trial) throttled() time.Duration {
+func (t *T) throttled() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.result.Throttled

@@ -20,9 +20,9 @@ type outputOf struct {
 type copier struct {
 	*copying
 	index int
-	in    *book
+	in    *ExpectedLog
 	end   int64 // of its input: one past the last committed record
-	w     *producer
+	w     *Producer
 	rand  *rand.Rand
 
 	position int64 // where the next transaction begins
@@ -34,10 +34,10 @@ type copier struct {
 // comes of it to be seen in the output.
 const straying = 3
 
-func (c *copying) copier(index int, in *book) *copier {
+func (c *copying) copier(index int, in *ExpectedLog) *copier {
 	return &copier{
-		copying: c, index: index, in: in, w: c.t.producer(), done: noOffset,
-		rand: rand.New(rand.NewPCG(c.t.rand.Uint64(), uint64(index))),
+		copying: c, index: index, in: in, w: c.t.NewProducer(), done: NoOffset,
+		rand: rand.New(rand.NewPCG(c.t.Rand.Uint64(), uint64(index))),
 	}
 }
 
@@ -69,25 +69,25 @@ func (k *copier) copyAll() {
 func (k *copier) copySome(how course) {
 	next := k.write(k.read())
 	if how != crashEarly {
-		k.w.commitOffset(k.g, k.in.p, next)
+		k.w.CommitOffset(k.g, k.in.Partition, next)
 	}
 	switch how {
 	case thenCommit:
-		k.w.end(true)
+		k.w.EndTxn(true)
 		k.commits.Add(1)
 		k.position, k.done = next, next
 		return
 	case thenAbort:
-		k.w.end(false)
+		k.w.EndTxn(false)
 		k.aborts.Add(1)
 	case crashAfter:
-		k.w.end(true)
+		k.w.EndTxn(true)
 		k.commits.Add(1)
 		k.done = next
-		k.w = k.w.heir()
+		k.w = k.w.Fence()
 	case crashEarly, crashLate:
 		k.crashes.Add(1)
-		k.w = k.w.heir()
+		k.w = k.w.Fence()
 	}
 	if !k.wantPosition("after a transaction that " + how.String()) {
 		k.astray++
@@ -108,31 +108,31 @@ func (c course) String() string {
 // wantPosition asks for the group's offset, goes there, and asserts that it is
 // where the worker's committed transactions have left it.
 func (k *copier) wantPosition(when string) bool {
-	got := k.g.settledOffset(k.in.p)
-	if got.code != 0 && !got.is(noOffset) {
-		k.t.refused("OffsetFetch of "+k.g.name, kmsg.NewPtrOffsetFetchRequest(), got.code)
+	got := k.g.settledOffset(k.in.Partition)
+	if got.Code != 0 && !got.Is(NoOffset) {
+		k.t.StopRejected("OffsetFetch of "+k.g.Name, kmsg.NewPtrOffsetFetchRequest(), got.Code)
 	}
-	k.position = max(got.offset, 0)
-	return k.t.expect(got.is(k.done), k.in.p, -1,
-		fmt.Sprintf("%s, OffsetFetch: %s, as committed", when, groupOffset{offset: k.done}), got.String())
+	k.position = max(got.Offset, 0)
+	return k.t.Expect(got.Is(k.done), k.in.Partition, -1,
+		fmt.Sprintf("%s, OffsetFetch: %s, as committed", when, GroupOffset{Offset: k.done}), got.String())
 }
 
 // read returns the next few records of the input.
 func (k *copier) read() []Delivered {
-	spec := fetchSpec{isolation: model.ReadCommitted, lane: fmt.Sprintf("copier %d", k.index), partitionMaxBytes: copyBytes}
-	for deadline := time.Now().Add(k.t.bound(settled)); ; {
-		a := k.t.fetch(k.in.p, k.position, spec)
-		k.t.wantReadable(a)
-		records, err := believed(a.View)
+	spec := FetchSpec{Isolation: model.ReadCommitted, Lane: fmt.Sprintf("copier %d", k.index), PartitionMaxBytes: copyBytes}
+	for deadline := time.Now().Add(k.t.Scale(SettleTimeout)); ; {
+		a := k.t.Fetch(k.in.Partition, k.position, spec)
+		k.t.RequireReadable(a)
+		records, err := VisibleRecords(a.View)
 		switch {
 		case err != nil:
-			k.t.undecided("reading %s at %d: %v", k.in.p, k.position, err)
+			k.t.Inconclusivef("reading %s at %d: %v", k.in.Partition, k.position, err)
 		case len(records) > 0:
 			return records[:min(len(records), 1+k.rand.IntN(k.most))]
 		case a.End() > k.position:
 			k.position = a.End() // aborted records and markers
 		case time.Now().After(deadline):
-			k.t.undecided("reading %s: nothing at offset %d, below the last committed record", k.in.p, k.position)
+			k.t.Inconclusivef("reading %s: nothing at offset %d, below the last committed record", k.in.Partition, k.position)
 		}
 	}
 }
@@ -148,20 +148,20 @@ func (k *copier) write(records []Delivered) (next int64) {
 	}
 	for i, o := range k.out {
 		if len(values[i]) > 0 {
-			k.w.writeValues(o.p, values[i])
+			k.w.WriteValues(o.p, values[i])
 		}
 	}
 	return next
 }
 
 // copyOf is the copy of a record of the input.
-func (k *copier) copyOf(offset int64) string { return fmt.Sprintf("%s@%d", k.in.p, offset) }
+func (k *copier) copyOf(offset int64) string { return fmt.Sprintf("%s@%d", k.in.Partition, offset) }
 
 // wantedCopies are those of all records that the workers have behind them.
 func wantedCopies(workers []*copier) []string {
 	var want []string
 	for _, k := range workers {
-		for _, offset := range k.in.visible(0, k.done) {
+		for _, offset := range k.in.Visible(0, k.done) {
 			want = append(want, k.copyOf(offset))
 		}
 	}
@@ -170,27 +170,27 @@ func wantedCopies(workers []*copier) []string {
 
 // follow reads a partition at read_committed from its beginning, until
 // everything is written and everything that was is behind it.
-func (t *trial) follow(p model.Partition, written func() bool) (got []Delivered) {
-	spec := fetchSpec{isolation: model.ReadCommitted, lane: "follower of " + p.String(), maxWait: 100 * time.Millisecond}
+func (t *T) follow(p model.Partition, written func() bool) (got []Delivered) {
+	spec := FetchSpec{Isolation: model.ReadCommitted, Lane: "follower of " + p.String(), MaxWait: 100 * time.Millisecond}
 	idle := time.Now()
 	for from := int64(0); ; {
 		all := written() // before the look, so that it sees all
-		a := t.fetch(p, from, spec)
-		t.wantReadable(a)
-		records, err := believed(a.View)
+		a := t.Fetch(p, from, spec)
+		t.RequireReadable(a)
+		records, err := VisibleRecords(a.View)
 		if err != nil {
-			t.undecided("reading %s at %d: %v", p, from, err)
+			t.Inconclusivef("reading %s at %d: %v", p, from, err)
 		}
 		got = append(got, records...)
 		switch {
 		case a.End() > from:
 			from, idle = a.End(), time.Now()
-		case all && from >= t.highWatermark(p):
+		case all && from >= t.HighWatermark(p):
 			return got
 		case !all:
 			idle = time.Now()
-		case time.Since(idle) > t.bound(settled):
-			t.undecided("reading %s: nothing at offset %d, below the high watermark", p, from)
+		case time.Since(idle) > t.Scale(SettleTimeout):
+			t.Inconclusivef("reading %s: nothing at offset %d, below the high watermark", p, from)
 		}
 	}
 }

@@ -11,208 +11,208 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// fetchSpec is a Fetch for one partition, beyond partition and offset. The zero
+// FetchSpec is a Fetch for one partition, beyond partition and offset. The zero
 // value of a field means what its comment says.
-type fetchSpec struct {
-	isolation         int8          // model.ReadUncommitted
-	version           int16         // the newest that is shared
-	maxWait           time.Duration // 20 ms: some brokers answer a wait of 0 without looking
-	zeroWait          bool          // send a wait of 0 all the same
-	minBytes          int32         // 1
-	maxBytes          int32         // 50 MiB
-	partitionMaxBytes int32         // 8 MiB
-	lane              string        // "fetch"
-	broker            int32         // 0: the leader; else the node ID + 1
-	rack              string
+type FetchSpec struct {
+	Isolation         int8          // model.ReadUncommitted
+	Version           int16         // the newest that is shared
+	MaxWait           time.Duration // 20 ms: some brokers answer a wait of 0 without looking
+	ZeroWait          bool          // send a wait of 0 all the same
+	MinBytes          int32         // 1
+	MaxBytes          int32         // 50 MiB
+	PartitionMaxBytes int32         // 8 MiB
+	Lane              string        // "fetch"
+	Broker            int32         // 0: the leader; else the node ID + 1
+	Rack              string
 }
 
-// Defaults of a fetchSpec.
+// Defaults of a FetchSpec.
 const (
 	defaultMaxWait           = 20 * time.Millisecond
 	defaultMaxBytes          = 50 << 20
 	defaultPartitionMaxBytes = 8 << 20
 )
 
-// answer is one partition of an answer to a Fetch.
-type answer struct {
+// FetchResult is one partition of an answer to a Fetch.
+type FetchResult struct {
 	*model.View
-	took   time.Duration
-	absent bool // the partition is not in the answer, whose error code is that of the whole
+	Latency time.Duration
+	absent  bool // the partition is not in the answer, whose error code is that of the whole
 }
 
-// nothing says what came instead of a batch.
-func (a answer) nothing() string {
+// DescribeEmpty says what came instead of a batch.
+func (a FetchResult) DescribeEmpty() string {
 	switch {
 	case a.absent:
-		return fmt.Sprintf("an answer without the partition (error %s)", codeName(a.ErrorCode))
+		return fmt.Sprintf("an answer without the partition (error %s)", ErrorName(a.ErrorCode))
 	case a.ErrorCode != 0:
-		return codeName(a.ErrorCode)
+		return ErrorName(a.ErrorCode)
 	}
 	return fmt.Sprintf("no batch, %d bytes of one", a.Tail)
 }
 
-// committed fetches at read_committed.
-func (t *trial) committed(p model.Partition, offset int64) answer {
-	return t.fetch(p, offset, fetchSpec{isolation: model.ReadCommitted})
+// FetchCommitted fetches at read_committed.
+func (t *T) FetchCommitted(p model.Partition, offset int64) FetchResult {
+	return t.Fetch(p, offset, FetchSpec{Isolation: model.ReadCommitted})
 }
 
-// uncommitted fetches at read_uncommitted.
-func (t *trial) uncommitted(p model.Partition, offset int64) answer {
-	return t.fetch(p, offset, fetchSpec{isolation: model.ReadUncommitted})
+// FetchUncommitted fetches at read_uncommitted.
+func (t *T) FetchUncommitted(p model.Partition, offset int64) FetchResult {
+	return t.Fetch(p, offset, FetchSpec{Isolation: model.ReadUncommitted})
 }
 
-// fetch sends a Fetch, again if the broker throttles or does not lead, or leads
+// Fetch sends a Fetch, again if the broker throttles or does not lead, or leads
 // since a moment only, and keeps the answer to be judged. Errors of the partition that do not pass are
 // in the answer.
-func (t *trial) fetch(p model.Partition, offset int64, spec fetchSpec) answer {
+func (t *T) Fetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
 	a := t.tryFetch(p, offset, spec)
 	if a.absent {
-		t.undecidedBy(causeOfCode(a.ErrorCode), "fetch of %s: %s", p, a.nothing())
+		t.InconclusiveCausef(CauseOfCode(a.ErrorCode), "fetch of %s: %s", p, a.DescribeEmpty())
 	}
 	return a
 }
 
 // tryFetch is fetch for who has a use for an answer without the partition.
-func (t *trial) tryFetch(p model.Partition, offset int64, spec fetchSpec) answer {
-	deadline := time.Now().Add(t.bound(settled))
+func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
+	deadline := time.Now().Add(t.Scale(SettleTimeout))
 	for {
 		told := t.reached(p)
 		e, quiet := t.fetchOnce(p, offset, spec)
 		if t.outage(e.Err) && time.Now().Before(deadline) {
-			t.pause(retryPause, "a leader of "+p.String())
-			t.refresh(p)
+			t.Sleep(RetryBackoff, "a leader of "+p.String())
+			t.RefreshLeader(p)
 			continue
 		}
 		if e.Err != nil {
-			t.broken("fetch of "+p.String(), e)
+			t.StopRequestFailed("fetch of "+p.String(), e)
 		}
 		if e.Throttled() {
-			t.pause(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of a throttle")
+			t.Sleep(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of a throttle")
 			continue
 		}
-		v := t.viewOf(p, offset, spec, e, quiet)
+		v := t.ObserveFetch(p, offset, spec, e, quiet)
 		if v == nil {
-			return absentFrom(e, p, offset, spec)
+			return MissingPartitionResult(e, p, offset, spec)
 		}
-		if passes(v.ErrorCode) {
-			t.pause(retryPause, "a leader of "+p.String())
-			t.refresh(p)
+		if IsRetriable(v.ErrorCode) {
+			t.Sleep(RetryBackoff, "a leader of "+p.String())
+			t.RefreshLeader(p)
 			continue
 		}
 		if refusal(v.ErrorCode) == ReasonNotAuthorized {
-			t.refused("fetch of "+p.String(), kmsg.NewPtrFetchRequest(), v.ErrorCode)
+			t.StopRejected("fetch of "+p.String(), kmsg.NewPtrFetchRequest(), v.ErrorCode)
 		}
-		if spec.broker == 0 && v.Follower {
+		if spec.Broker == 0 && v.Follower {
 			continue // it lost its office meanwhile
 		}
-		if spec.broker == 0 && t.lags(v, told) && t.stillNew(p, deadline) {
+		if spec.Broker == 0 && t.lags(v, told) && t.stillNew(p, deadline) {
 			continue
 		}
-		return answer{View: v, took: e.Took()}
+		return FetchResult{View: v, Latency: e.Took()}
 	}
 }
 
-// absentFrom is an answer in which the partition asked for is not.
-func absentFrom(e *wire.Exchange, p model.Partition, offset int64, spec fetchSpec) answer {
+// MissingPartitionResult is an answer in which the partition asked for is not.
+func MissingPartitionResult(e *wire.Exchange, p model.Partition, offset int64, spec FetchSpec) FetchResult {
 	resp := e.Response.(*kmsg.FetchResponse)
-	v := &model.View{Partition: p, Isolation: spec.isolation, FetchOffset: offset, Version: resp.Version, ErrorCode: resp.ErrorCode}
-	return answer{View: v, took: e.Took(), absent: true}
+	v := &model.View{Partition: p, Isolation: spec.Isolation, FetchOffset: offset, Version: resp.Version, ErrorCode: resp.ErrorCode}
+	return FetchResult{View: v, Latency: e.Took(), absent: true}
 }
 
 // fetchOnce sends a Fetch. quiet says whether nothing was happening to the
 // partition all the while.
-func (t *trial) fetchOnce(p model.Partition, offset int64, spec fetchSpec) (e *wire.Exchange, quiet bool) {
-	req := t.fetchRequest(p, offset, spec)
-	broker := spec.broker - 1
-	if spec.broker == 0 {
-		broker = t.leader(p) // after the epoch: a newer leader refuses it, while followers answer too
+func (t *T) fetchOnce(p model.Partition, offset int64, spec FetchSpec) (e *wire.Exchange, quiet bool) {
+	req := t.FetchRequest(p, offset, spec)
+	broker := spec.Broker - 1
+	if spec.Broker == 0 {
+		broker = t.Leader(p) // after the epoch: a newer leader refuses it, while followers answer too
 	}
-	lane := spec.lane
+	lane := spec.Lane
 	if lane == "" {
 		lane = "fetch"
 	}
-	before, quietBefore := t.quietNow(p)
+	before, quietBefore := t.idleState(p)
 	e = t.exchange(broker, lane, time.Duration(req.MaxWaitMillis)*time.Millisecond, req)
-	after, quietAfter := t.quietNow(p)
+	after, quietAfter := t.idleState(p)
 	if e.Err != nil || e.Throttled() {
-		t.recordExchange(e)
+		t.RecordExchange(e)
 	}
 	return e, quietBefore && quietAfter && before == after
 }
 
-func (t *trial) fetchRequest(p model.Partition, offset int64, spec fetchSpec) *kmsg.FetchRequest {
-	t.leader(p) // so that its epoch is known
+func (t *T) FetchRequest(p model.Partition, offset int64, spec FetchSpec) *kmsg.FetchRequest {
+	t.Leader(p) // so that its epoch is known
 	req := kmsg.NewPtrFetchRequest()
-	req.Version = spec.version
-	if spec.version == 0 {
-		req.Version = t.version(kmsg.Fetch, t.fetchLimit(p))
+	req.Version = spec.Version
+	if spec.Version == 0 {
+		req.Version = t.APIVersion(kmsg.Fetch, t.MaxFetchVersion(p))
 	}
-	req.MaxWaitMillis = int32(cmp.Or(spec.maxWait, defaultMaxWait).Milliseconds())
-	if spec.zeroWait {
+	req.MaxWaitMillis = int32(cmp.Or(spec.MaxWait, defaultMaxWait).Milliseconds())
+	if spec.ZeroWait {
 		req.MaxWaitMillis = 0
 	}
-	req.MinBytes = cmp.Or(spec.minBytes, 1)
-	req.MaxBytes = cmp.Or(spec.maxBytes, defaultMaxBytes)
-	req.IsolationLevel = spec.isolation
+	req.MinBytes = cmp.Or(spec.MinBytes, 1)
+	req.MaxBytes = cmp.Or(spec.MaxBytes, defaultMaxBytes)
+	req.IsolationLevel = spec.Isolation
 	req.SessionEpoch = -1 // no fetch session
-	req.Rack = spec.rack
+	req.Rack = spec.Rack
 	partition := kmsg.NewFetchRequestTopicPartition()
 	partition.Partition, partition.FetchOffset = p.Index, offset
-	partition.CurrentLeaderEpoch, partition.LogStartOffset = t.leaderEpoch(p), -1
-	partition.PartitionMaxBytes = cmp.Or(spec.partitionMaxBytes, defaultPartitionMaxBytes)
+	partition.CurrentLeaderEpoch, partition.LogStartOffset = t.LeaderEpoch(p), -1
+	partition.PartitionMaxBytes = cmp.Or(spec.PartitionMaxBytes, defaultPartitionMaxBytes)
 	topic := kmsg.NewFetchRequestTopic()
-	topic.Topic, topic.TopicID = p.Topic, t.topicID(p)
+	topic.Topic, topic.TopicID = p.Topic, t.TopicID(p)
 	topic.Partitions = append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
 	return req
 }
 
-// fetchLimit is the newest version for a topic: from v13 on it needs an ID.
-func (t *trial) fetchLimit(p model.Partition) int16 {
-	if t.topicID(p) == ([16]byte{}) {
+// MaxFetchVersion is the newest version for a topic: from v13 on it needs an ID.
+func (t *T) MaxFetchVersion(p model.Partition) int16 {
+	if t.TopicID(p) == ([16]byte{}) {
 		return 12
 	}
-	return anyVersion
+	return AnyVersion
 }
 
-// topicID is the ID of a partition's topic, zero if the cluster has none.
-func (t *trial) topicID(p model.Partition) [16]byte {
+// TopicID is the ID of a partition's topic, zero if the cluster has none.
+func (t *T) TopicID(p model.Partition) [16]byte {
 	t.mu.Lock()
-	id := t.placeLocked(p).topicID
+	id := t.stateLocked(p).topicID
 	t.mu.Unlock()
-	if id != ([16]byte{}) || !t.features().has(kmsg.Metadata, 10) {
+	if id != ([16]byte{}) || !t.Features().Supports(kmsg.Metadata, 10) {
 		return id
 	}
-	id = t.describe(p.Topic).TopicID
+	id = t.TopicMetadata(p.Topic).TopicID
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.placeLocked(p).topicID = id
+	t.stateLocked(p).topicID = id
 	return id
 }
 
-// viewOf makes a view of the one partition asked for, and keeps it to be judged.
-func (t *trial) viewOf(p model.Partition, offset int64, spec fetchSpec, e *wire.Exchange, quiet bool) *model.View {
+// ObserveFetch makes a view of the one partition asked for, and keeps it to be judged.
+func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wire.Exchange, quiet bool) *model.View {
 	resp := e.Response.(*kmsg.FetchResponse)
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return nil
 	}
 	rp := &resp.Topics[0].Partitions[0]
-	v := newView(p, rp)
-	v.Isolation, v.FetchOffset, v.Version = spec.isolation, offset, resp.Version
+	v := NewFetchObservation(p, rp)
+	v.Isolation, v.FetchOffset, v.Version = spec.Isolation, offset, resp.Version
 	v.Conn, v.Sent, v.Received, v.Throttled, v.Quiet = e.Conn, e.Sent, e.Received, e.Throttled(), quiet
 	v.Broker, v.LeaderEpoch, v.Body = e.Broker, epochSent(e.Request.(*kmsg.FetchRequest), p.Index), e.Bytes
-	v.Open = t.pinnedDuring(p, e.Sent, e.Received)
-	v.Elected = t.elected(p, v.LeaderEpoch)
-	v.Follower = spec.broker != 0 || !t.leads(e.Broker, p)
-	t.keep(v)
+	v.Open = t.OpenTxnsDuring(p, e.Sent, e.Received)
+	v.Elected = t.IsNewLeaderEpoch(p, v.LeaderEpoch)
+	v.Follower = spec.Broker != 0 || !t.leads(e.Broker, p)
+	t.recordFetch(v)
 	if !v.Follower && v.ErrorCode == 0 && !v.Throttled {
 		t.tells(v)
 	}
 	return v
 }
 
-// newView takes over what the answer itself says.
-func newView(p model.Partition, rp *kmsg.FetchResponseTopicPartition) *model.View {
+// NewFetchObservation takes over what the answer itself says.
+func NewFetchObservation(p model.Partition, rp *kmsg.FetchResponseTopicPartition) *model.View {
 	v := &model.View{
 		Partition: p, ErrorCode: rp.ErrorCode,
 		LogStartOffset: rp.LogStartOffset, LastStableOffset: rp.LastStableOffset, HighW: rp.HighWatermark,
@@ -225,11 +225,11 @@ func newView(p model.Partition, rp *kmsg.FetchResponseTopicPartition) *model.Vie
 	return v
 }
 
-// keep remembers a view, to be judged when the script has ended. What is not held
+// recordFetch remembers a view, to be judged when the script has ended. What is not held
 // against the log is judged at once instead, so that its bytes need not be kept:
 // scripts that wait for a cleaner read the whole log again and again.
-func (t *trial) keep(v *model.View) {
-	t.remember(step{view: v})
+func (t *T) recordFetch(v *model.View) {
+	t.remember(Step{Fetch: v})
 	t.mu.Lock()
 	cleaned := t.cleaned
 	t.mu.Unlock()
@@ -239,5 +239,5 @@ func (t *trial) keep(v *model.View) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.views = append(t.views, v)
+	t.fetches = append(t.fetches, v)
 }

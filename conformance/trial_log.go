@@ -13,81 +13,81 @@ import (
 
 // Timestamps that ListOffsets takes for something else (KIP-79, KIP-734).
 const (
-	latest       int64 = -1
-	earliest     int64 = -2
-	maxTimestamp int64 = -3
+	LatestTimestamp   int64 = -1
+	EarliestTimestamp int64 = -2
+	MaxTimestamp      int64 = -3
 )
 
-// list asks for an offset by time. It answers -1 where no record qualifies.
-func (t *trial) list(p model.Partition, isolation int8, timestamp int64) int64 {
+// ListOffset asks for an offset by time. It answers -1 where no record qualifies.
+func (t *T) ListOffset(p model.Partition, isolation int8, timestamp int64) int64 {
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.Version = t.version(kmsg.ListOffsets, anyVersion)
+	req.Version = t.APIVersion(kmsg.ListOffsets, AnyVersion)
 	return t.listAt(p, isolation, timestamp, req.Version)
 }
 
 // listAt is list in a version.
-func (t *trial) listAt(p model.Partition, isolation int8, timestamp int64, version int16) int64 {
-	a := t.tryListAt(p, isolation, timestamp, version)
-	if !a.ok() {
-		t.undecided("list offsets of %s: %s", p, a)
+func (t *T) listAt(p model.Partition, isolation int8, timestamp int64, version int16) int64 {
+	a := t.TryListOffset(p, isolation, timestamp, version)
+	if !a.OK() {
+		t.Inconclusivef("list offsets of %s: %s", p, a)
 	}
-	return a.offset
+	return a.Offset
 }
 
-// listed is one partition of an answer to ListOffsets.
-type listed struct {
-	offset int64
+// ListOffsetsResult is one partition of an answer to ListOffsets.
+type ListOffsetsResult struct {
+	Offset int64
 	code   int16
 	absent bool // the partition is not in the answer
 }
 
-func (a listed) ok() bool { return a.code == 0 && !a.absent }
+func (a ListOffsetsResult) OK() bool { return a.code == 0 && !a.absent }
 
-func (a listed) String() string {
+func (a ListOffsetsResult) String() string {
 	switch {
 	case a.absent:
 		return "an answer without the partition"
 	case a.code != 0:
-		return codeName(a.code)
+		return ErrorName(a.code)
 	}
-	return fmt.Sprint(a.offset)
+	return fmt.Sprint(a.Offset)
 }
 
-// tryListAt is listAt for who has a use for errors that do not pass.
-func (t *trial) tryListAt(p model.Partition, isolation int8, timestamp int64, version int16) (a listed) {
+// TryListOffset is listAt for who has a use for errors that do not pass.
+func (t *T) TryListOffset(p model.Partition, isolation int8, timestamp int64, version int16) (a ListOffsetsResult) {
 	req := listRequest(p, isolation, timestamp, version)
-	if !t.until(t.bound(settled), "an answer to ListOffsets", func() bool {
-		leader := t.leader(p)
-		req.Topics[0].Partitions[0].CurrentLeaderEpoch = t.leaderEpoch(p)
-		e := t.do(leader, "list", req)
+	if !t.WaitUntil(t.Scale(SettleTimeout), "an answer to ListOffsets", func() bool {
+		leader := t.Leader(p)
+		req.Topics[0].Partitions[0].CurrentLeaderEpoch = t.LeaderEpoch(p)
+		e := t.Do(leader, "list", req)
 		if t.outage(e.Err) {
-			t.refresh(p)
+			t.RefreshLeader(p)
 			return false
 		}
 		if e.Err != nil {
-			t.broken("list offsets of "+p.String(), e)
+			t.StopRequestFailed("list offsets of "+p.String(), e)
 		}
 		a = listedIn(e.Response.(*kmsg.ListOffsetsResponse))
-		if passes(a.code) {
-			t.refresh(p)
+		if IsRetriable(a.code) {
+			t.RefreshLeader(p)
 			return false
 		}
 		if harmless(a.code) {
-			t.refused("list offsets of "+p.String(), kmsg.NewPtrListOffsetsRequest(), a.code)
+			t.StopRejected("list offsets of "+p.String(), kmsg.NewPtrListOffsetsRequest(), a.code)
 		}
 		return true
 	}) {
-		t.undecidedBy(CauseUnavailable, "list offsets of %s: no leader answers", p)
+		t.InconclusiveCausef(CauseUnavailable, "list offsets of %s: no leader answers", p)
 	}
 	return a
 }
 
-func listedIn(resp *kmsg.ListOffsetsResponse) listed {
+func listedIn(resp *kmsg.ListOffsetsResponse) ListOffsetsResult {
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return listed{offset: -1, absent: true}
+		return ListOffsetsResult{Offset: -1, absent: true}
 	}
 	rp := &resp.Topics[0].Partitions[0]
-	return listed{offset: rp.Offset, code: rp.ErrorCode}
+	return ListOffsetsResult{Offset: rp.Offset, code: rp.ErrorCode}
 }
 
 func listRequest(p model.Partition, isolation int8, timestamp int64, version int16) *kmsg.ListOffsetsRequest {
@@ -103,18 +103,18 @@ func listRequest(p model.Partition, isolation int8, timestamp int64, version int
 	return req
 }
 
-// highWatermark is the end of a partition.
-func (t *trial) highWatermark(p model.Partition) int64 {
-	return t.list(p, model.ReadUncommitted, latest)
+// HighWatermark is the end of a partition.
+func (t *T) HighWatermark(p model.Partition) int64 {
+	return t.ListOffset(p, model.ReadUncommitted, LatestTimestamp)
 }
 
-// lso is the last stable offset as an answer to a Fetch gives it, -1 if only an
+// LSO is the last stable offset as an answer to a Fetch gives it, -1 if only an
 // error comes. A new leader's high watermark may be lower for a moment.
-func (t *trial) lso(p model.Partition) int64 {
+func (t *T) LSO(p model.Partition) int64 {
 	lso := int64(-1)
-	t.until(t.bound(follow), "the last stable offset of "+p.String(), func() bool {
-		end := t.highWatermark(p)
-		a := t.fetch(p, end, fetchSpec{isolation: model.ReadCommitted, maxWait: time.Millisecond})
+	t.WaitUntil(t.Scale(PropagationTimeout), "the last stable offset of "+p.String(), func() bool {
+		end := t.HighWatermark(p)
+		a := t.Fetch(p, end, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
 		switch a.ErrorCode {
 		case 0:
 			lso = a.LastStableOffset
@@ -130,19 +130,19 @@ func (t *trial) lso(p model.Partition) int64 {
 // there is something: storage may need longer than a short wait.
 const patient = 500 * time.Millisecond
 
-// walk reads a partition at read_uncommitted from an offset up to another,
+// ReadBatches reads a partition at read_uncommitted from an offset up to another,
 // exclusive, and returns the batches.
-func (t *trial) walk(p model.Partition, from, to int64) []model.Batch {
+func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 	var out []model.Batch
-	spec := fetchSpec{isolation: model.ReadUncommitted}
-	deadline := time.Now().Add(t.bound(settled))
+	spec := FetchSpec{Isolation: model.ReadUncommitted}
+	deadline := time.Now().Add(t.Scale(SettleTimeout))
 	for from < to {
-		a := t.fetch(p, from, spec)
+		a := t.Fetch(p, from, spec)
 		if a.ErrorCode != 0 {
-			t.undecided("reading %s at %d: %s", p, from, codeName(a.ErrorCode))
+			t.Inconclusivef("reading %s at %d: %s", p, from, ErrorName(a.ErrorCode))
 		}
 		if a.Problem != nil {
-			t.unreadable(p, a)
+			t.StopCorrupt(p, a)
 		}
 		before := from
 		for _, b := range a.Batches {
@@ -151,60 +151,60 @@ func (t *trial) walk(p model.Partition, from, to int64) []model.Batch {
 				from = b.Last + 1
 			}
 		}
-		spec.maxWait = 0
+		spec.MaxWait = 0
 		if from > before {
-			deadline = time.Now().Add(t.bound(settled))
-		} else if spec.maxWait = patient; time.Now().After(deadline) {
-			t.undecided("reading %s: nothing at offset %d, below %d", p, from, to)
+			deadline = time.Now().Add(t.Scale(SettleTimeout))
+		} else if spec.MaxWait = patient; time.Now().After(deadline) {
+			t.Inconclusivef("reading %s: nothing at offset %d, below %d", p, from, to)
 		}
 	}
 	return out
 }
 
-// unreadable ends the script: bytes that do not parse are a finding, and
+// StopCorrupt ends the script: bytes that do not parse are a finding, and
 // nothing else can be said.
-func (t *trial) unreadable(p model.Partition, a answer) {
+func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 	t.report(Finding{
 		Outcome: Fail, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.Problem.Offset,
 		Requirement: "what a Fetch answers are batches of format v2",
 		Consequence: "no client can read the partition",
 		Expected:    "batches", Observed: a.Problem.Error(), views: []*model.View{a.View},
 	})
-	t.undecided("reading %s: %v", p, a.Problem)
+	t.Inconclusivef("reading %s: %v", p, a.Problem)
 }
 
-// oracle reads the whole partition anew at read_uncommitted, up to the high
+// ReadLog reads the whole partition anew at read_uncommitted, up to the high
 // watermark of this moment, and works out what became of each transaction.
-func (t *trial) oracle(p model.Partition) *model.Log {
-	start, end := t.list(p, model.ReadUncommitted, earliest), t.highWatermark(p)
+func (t *T) ReadLog(p model.Partition) *model.Log {
+	start, end := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp), t.HighWatermark(p)
 	t.begins(p, start)
-	l := model.NewLog(p, start, end, t.walk(p, start, end))
+	l := model.NewLog(p, start, end, t.ReadBatches(p, start, end))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return l.Over(t.placeLocked(p).before)
+	return l.Over(t.stateLocked(p).before)
 }
 
 // begins notes where the log of a partition begins by now.
-func (t *trial) begins(p model.Partition, start int64) {
+func (t *T) begins(p model.Partition, start int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.placeLocked(p).start = start
+	t.stateLocked(p).start = start
 }
 
 // keepLog remembers what the partition holds, before records of it go.
-func (t *trial) keepLog(p model.Partition) {
-	l := t.oracle(p)
+func (t *T) keepLog(p model.Partition) {
+	l := t.ReadLog(p)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.placeLocked(p).before = l
+	t.stateLocked(p).before = l
 }
 
-// onlyRepeats reports whether a partition has nothing between two offsets but
+// OnlyDuplicateMarkers reports whether a partition has nothing between two offsets but
 // markers of transactions that had ended before: a coordinator whose request was
 // written, and refused all the same, sends it again at any time.
-func (t *trial) onlyRepeats(p model.Partition, from, to int64) bool {
+func (t *T) OnlyDuplicateMarkers(p model.Partition, from, to int64) bool {
 	var l *model.Log
-	t.guarded(func() { l = t.oracle(p) })
+	t.Try(func() { l = t.ReadLog(p) })
 	if l == nil || from >= to || l.End < to {
 		return false
 	}
@@ -213,15 +213,15 @@ func (t *trial) onlyRepeats(p model.Partition, from, to int64) bool {
 		!slices.ContainsFunc(l.Batches, func(b model.Batch) bool { return inside(b.Last) && !b.Control() })
 }
 
-// scan reads what is new in a partition and returns all of it.
-func (t *trial) scan(p model.Partition) []model.Batch {
+// ScanBatches reads what is new in a partition and returns all of it.
+func (t *T) ScanBatches(p model.Partition) []model.Batch {
 	t.mu.Lock()
-	at := t.placeLocked(p)
+	at := t.stateLocked(p)
 	next := at.next
 	t.mu.Unlock()
-	start := t.list(p, model.ReadUncommitted, earliest)
+	start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)
 	t.begins(p, start)
-	fresh := t.walk(p, max(next, start), t.highWatermark(p))
+	fresh := t.ReadBatches(p, max(next, start), t.HighWatermark(p))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, b := range fresh {
@@ -233,10 +233,10 @@ func (t *trial) scan(p model.Partition) []model.Batch {
 	return at.scanned[:len(at.scanned):len(at.scanned)]
 }
 
-// markers counts the markers of a producer in a partition.
-func (t *trial) markers(p model.Partition, producerID int64) int {
+// CountMarkers counts the markers of a producer in a partition.
+func (t *T) CountMarkers(p model.Partition, producerID int64) int {
 	n := 0
-	for _, b := range t.scan(p) {
+	for _, b := range t.ScanBatches(p) {
 		if b.ProducerID == producerID && (b.Kind == model.CommitMarker || b.Kind == model.AbortMarker) {
 			n++
 		}
@@ -244,81 +244,81 @@ func (t *trial) markers(p model.Partition, producerID int64) int {
 	return n
 }
 
-// settle waits until nothing of a partition is held back, and reports whether
+// TryWaitStable waits until nothing of a partition is held back, and reports whether
 // that came. Only where nothing is open.
-func (t *trial) settle(p model.Partition) bool {
-	return t.inTime(settled, p, func() bool { return t.lso(p) == t.highWatermark(p) })
+func (t *T) TryWaitStable(p model.Partition) bool {
+	return t.WaitLSOCondition(SettleTimeout, p, func() bool { return t.LSO(p) == t.HighWatermark(p) })
 }
 
-// wantSettled asserts that nothing of a partition is held back once everything in
+// WantEventuallyStable asserts that nothing of a partition is held back once everything in
 // it has ended. Without it, a reader who gets nothing of what was aborted proves
 // nothing: it may not get that far.
-func (t *trial) wantSettled(p model.Partition) bool {
-	if t.settle(p) {
+func (t *T) WantEventuallyStable(p model.Partition) bool {
+	if t.TryWaitStable(p) {
 		return true
 	}
-	lso := t.lso(p)
-	t.reportAs(t.lateness(), p, lso, fmt.Sprintf("the last stable offset at the high watermark within %v: every transaction has ended", t.bound(settled)),
-		fmt.Sprintf("LSO %d, HW %d", lso, t.highWatermark(p)))
+	lso := t.LSO(p)
+	t.ReportAs(t.LivenessClass(), p, lso, fmt.Sprintf("the last stable offset at the high watermark within %v: every transaction has ended", t.Scale(SettleTimeout)),
+		fmt.Sprintf("LSO %d, HW %d", lso, t.HighWatermark(p)))
 	return false
 }
 
-// inTime waits for something about the last stable offset.
-func (t *trial) inTime(limit time.Duration, p model.Partition, condition func() bool) bool {
-	ok := t.until(t.bound(limit), "the last stable offset of "+p.String(), condition)
+// WaitLSOCondition waits for something about the last stable offset.
+func (t *T) WaitLSOCondition(limit time.Duration, p model.Partition, condition func() bool) bool {
+	ok := t.WaitUntil(t.Scale(limit), "the last stable offset of "+p.String(), condition)
 	if !ok {
-		t.beLate()
+		t.markLate()
 	}
 	return ok
 }
 
-// settleTo waits until the last stable offset is where it has to be.
-func (t *trial) settleTo(p model.Partition, lso int64) bool {
-	return t.inTime(settled, p, func() bool { return t.lso(p) == lso })
+// TryWaitLSO waits until the last stable offset is where it has to be.
+func (t *T) TryWaitLSO(p model.Partition, lso int64) bool {
+	return t.WaitLSOCondition(SettleTimeout, p, func() bool { return t.LSO(p) == lso })
 }
 
-// delivered is what a client that follows the lists gets at read_committed,
+// DeliveredOffsets is what a client that follows the lists gets at read_committed,
 // from an offset up to the last stable offset.
-func (t *trial) delivered(p model.Partition, from int64) []int64 {
-	return t.deliveredBy(p, from, fetchSpec{isolation: model.ReadCommitted})
+func (t *T) DeliveredOffsets(p model.Partition, from int64) []int64 {
+	return t.deliveredBy(p, from, FetchSpec{Isolation: model.ReadCommitted})
 }
 
 // deliveredBy is delivered with other limits of the Fetch.
-func (t *trial) deliveredBy(p model.Partition, from int64, spec fetchSpec) []int64 {
+func (t *T) deliveredBy(p model.Partition, from int64, spec FetchSpec) []int64 {
 	var out []int64
-	t.eachStable(p, from, spec, func(a answer) {
+	t.ForEachStableFetch(p, from, spec, func(a FetchResult) {
 		got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
 		if err != nil {
-			t.undecided("reading %s at %d: %v", p, a.FetchOffset, err)
+			t.Inconclusivef("reading %s at %d: %v", p, a.FetchOffset, err)
 		}
 		out = append(out, got...)
 	})
 	return out
 }
 
-// eachStable goes through the answers from an offset up to the last stable
+// ForEachStableFetch goes through the answers from an offset up to the last stable
 // offset.
-func (t *trial) eachStable(p model.Partition, from int64, spec fetchSpec, take func(answer)) {
-	end := t.lso(p)
+func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, take func(FetchResult)) {
+	end := t.LSO(p)
 	if end < 0 {
-		t.undecided("%s has no last stable offset", p)
+		t.Inconclusivef("%s has no last stable offset", p)
 	}
-	deadline := time.Now().Add(t.bound(settled))
+	deadline := time.Now().Add(t.Scale(SettleTimeout))
 	for from < end {
-		a := t.fetch(p, from, spec)
+		a := t.Fetch(p, from, spec)
 		if a.ErrorCode != 0 {
-			t.undecided("reading %s at %d: %s", p, from, codeName(a.ErrorCode))
+			t.Inconclusivef("reading %s at %d: %s", p, from, ErrorName(a.ErrorCode))
 		}
 		if a.Problem != nil {
-			t.unreadable(p, a)
+			t.StopCorrupt(p, a)
 		}
 		take(a)
 		if next := a.End(); next > from {
 			from = next
-			deadline = time.Now().Add(t.bound(settled))
-		} else if spec.maxWait = max(spec.maxWait, patient); time.Now().After(deadline) {
-			t.reportAs(Live, p, from, "data at every offset below the last stable offset", "nothing at an offset below it")
-			t.stop(Inconclusive, "the reader cannot get past an offset")
+			deadline = time.Now().Add(t.Scale(SettleTimeout))
+		} else if spec.MaxWait = max(spec.MaxWait, patient); time.Now().After(deadline) {
+			t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "nothing at an offset below it")
+			t.Stop(Inconclusive, "the reader cannot get past an offset")
 		}
 	}
 }

@@ -9,43 +9,43 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// member is a member of a group, in one generation of it.
-type member struct {
-	g          *group
-	id         string
-	generation int32
-	instance   *string // of a static member; nil: it is none
+// Member is a member of a group, in one generation of it.
+type Member struct {
+	G          *Group
+	ID         string
+	Generation int32
+	InstanceID *string // of a static member; nil: it is none
 }
 
 // sessionTimeout is for how long a member that says nothing stays in its group.
 // Brokers allow no shorter one by default.
 const sessionTimeout = 6 * time.Second
 
-// joinAs makes a static member join the group, which has no other members, for
+// JoinStatic makes a static member join the group, which has no other members, for
 // the partitions of a topic, and waits until the generation is complete. One
 // that joins as an instance that is there already replaces it.
-func (g *group) joinAs(instance string, p model.Partition) *member {
+func (g *Group) JoinStatic(instance string, p model.Partition) *Member {
 	req := g.joinRequest(instance, p)
-	r := g.t.retried("JoinGroup", func() reply {
-		e := g.t.do(g.coordinator(), g.lane(), req)
+	r := g.T.Retry("JoinGroup", func() Response {
+		e := g.T.Do(g.coordinator(), g.lane(), req)
 		if e.Err != nil {
-			return reply{exchange: e, err: e.Err}
+			return Response{Exchange: e, Err: e.Err}
 		}
-		return reply{exchange: e, code: e.Response.(*kmsg.JoinGroupResponse).ErrorCode}
+		return Response{Exchange: e, Code: e.Response.(*kmsg.JoinGroupResponse).ErrorCode}
 	})
-	if !r.ok() {
-		r.unusable(g.t, "JoinGroup of "+g.name)
+	if !r.OK() {
+		r.Stop(g.T, "JoinGroup of "+g.Name)
 	}
-	resp := r.exchange.Response.(*kmsg.JoinGroupResponse)
-	m := &member{g: g, id: resp.MemberID, generation: resp.Generation, instance: &instance}
+	resp := r.Exchange.Response.(*kmsg.JoinGroupResponse)
+	m := &Member{G: g, ID: resp.MemberID, Generation: resp.Generation, InstanceID: &instance}
 	m.sync(resp, p)
 	return m
 }
 
-func (g *group) joinRequest(instance string, p model.Partition) *kmsg.JoinGroupRequest {
+func (g *Group) joinRequest(instance string, p model.Partition) *kmsg.JoinGroupRequest {
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Version = g.t.version(kmsg.JoinGroup, 9)
-	req.Group, req.InstanceID, req.ProtocolType = g.name, &instance, "consumer"
+	req.Version = g.T.APIVersion(kmsg.JoinGroup, 9)
+	req.Group, req.InstanceID, req.ProtocolType = g.Name, &instance, "consumer"
 	req.SessionTimeoutMillis = int32(sessionTimeout.Milliseconds())
 	req.RebalanceTimeoutMillis = req.SessionTimeoutMillis
 	wants := kmsg.NewConsumerMemberMetadata()
@@ -57,49 +57,49 @@ func (g *group) joinRequest(instance string, p model.Partition) *kmsg.JoinGroupR
 }
 
 // sync takes the partition, as the only member and so the leader of the group.
-func (m *member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
+func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 	req := kmsg.NewPtrSyncGroupRequest()
-	req.Version = m.g.t.version(kmsg.SyncGroup, 5)
-	req.Group, req.Generation, req.MemberID, req.InstanceID = m.g.name, m.generation, m.id, m.instance
+	req.Version = m.G.T.APIVersion(kmsg.SyncGroup, 5)
+	req.Group, req.Generation, req.MemberID, req.InstanceID = m.G.Name, m.Generation, m.ID, m.InstanceID
 	kind := "consumer"
 	req.ProtocolType, req.Protocol = &kind, joined.Protocol
-	if joined.LeaderID == m.id {
+	if joined.LeaderID == m.ID {
 		gets := kmsg.NewConsumerMemberAssignment()
 		topic := kmsg.NewConsumerMemberAssignmentTopic()
 		topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
 		gets.Topics = append(gets.Topics, topic)
 		assigned := kmsg.NewSyncGroupRequestGroupAssignment()
-		assigned.MemberID, assigned.MemberAssignment = m.id, gets.AppendTo(nil)
+		assigned.MemberID, assigned.MemberAssignment = m.ID, gets.AppendTo(nil)
 		req.GroupAssignment = append(req.GroupAssignment, assigned)
 	}
-	r := m.g.t.retried("SyncGroup", func() reply {
-		e := m.g.t.do(m.g.coordinator(), m.g.lane(), req)
+	r := m.G.T.Retry("SyncGroup", func() Response {
+		e := m.G.T.Do(m.G.coordinator(), m.G.lane(), req)
 		if e.Err != nil {
-			return reply{exchange: e, err: e.Err}
+			return Response{Exchange: e, Err: e.Err}
 		}
-		return reply{exchange: e, code: e.Response.(*kmsg.SyncGroupResponse).ErrorCode}
+		return Response{Exchange: e, Code: e.Response.(*kmsg.SyncGroupResponse).ErrorCode}
 	})
-	if !r.ok() {
-		r.unusable(m.g.t, "SyncGroup of "+m.g.name)
+	if !r.OK() {
+		r.Stop(m.G.T, "SyncGroup of "+m.G.Name)
 	}
 }
 
-// leave takes the instance out of the group, so that the group can be deleted.
+// Leave takes the instance out of the group, so that the group can be deleted.
 // It may be deferred: it does what it can in a script that was stopped, too. If
 // that is nothing, the session of the member ends by itself.
-func (m *member) leave() {
-	t := m.g.t
+func (m *Member) Leave() {
+	t := m.G.T
 	req := kmsg.NewPtrLeaveGroupRequest()
-	if req.Version = t.features().max(kmsg.LeaveGroup, 5); req.Version < 0 {
+	if req.Version = t.Features().MaxVersion(kmsg.LeaveGroup, 5); req.Version < 0 {
 		return
 	}
-	req.Group, req.MemberID = m.g.name, m.id
+	req.Group, req.MemberID = m.G.Name, m.ID
 	leaving := kmsg.NewLeaveGroupRequestMember()
-	leaving.MemberID, leaving.InstanceID = m.id, m.instance
+	leaving.MemberID, leaving.InstanceID = m.ID, m.InstanceID
 	req.Members = append(req.Members, leaving)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.context()), sessionTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), sessionTimeout)
 	defer cancel()
-	_ = t.run.admin.askCoordinator(ctx, m.g.name, ofGroup, req, func(resp kmsg.Response) int16 {
+	_ = t.run.Admin.SendToCoordinator(ctx, m.G.Name, GroupCoordinator, req, func(resp kmsg.Response) int16 {
 		return resp.(*kmsg.LeaveGroupResponse).ErrorCode
 	})
 }

@@ -21,40 +21,40 @@ const roughPatience = 6
 // request lets the broker wait: one that is paused never answers.
 const roughAnswer = 5 * time.Second
 
-// expectOutages has the scenario take it for ordinary that brokers do not
+// TolerateBrokerFaults has the scenario take it for ordinary that brokers do not
 // answer.
-func (t *trial) expectOutages() {
-	if !t.isRough() {
-		t.controller() // so that every broker's address is known
-		t.rough.Store(true)
+func (t *T) TolerateBrokerFaults() {
+	if !t.BrokerFaultsActive() {
+		t.Controller() // so that every broker's address is known
+		t.brokerFaultsActive.Store(true)
 	}
 }
 
 // outage reports whether an exchange had no answer for a reason that passes
 // with time, because brokers come and go.
-func (t *trial) outage(err error) bool {
-	return t.isRough() && t.ctx.Err() == nil &&
+func (t *T) outage(err error) bool {
+	return t.BrokerFaultsActive() && t.ctx.Err() == nil &&
 		(errors.Is(err, wire.ErrCut) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrUnreachable))
 }
 
 // exchange sends one request on a lane of the trial.
-func (t *trial) exchange(broker int32, lane string, wait time.Duration, req kmsg.Request) *wire.Exchange {
-	if !t.isRough() {
-		return t.client.Do(t.ctx, broker, lane, req)
+func (t *T) exchange(broker int32, lane string, wait time.Duration, req kmsg.Request) *wire.Exchange {
+	if !t.BrokerFaultsActive() {
+		return t.Client.Do(t.ctx, broker, lane, req)
 	}
-	ctx, cancel := context.WithTimeout(t.ctx, wait+time.Duration(float64(roughAnswer)*t.patience))
+	ctx, cancel := context.WithTimeout(t.ctx, wait+time.Duration(float64(roughAnswer)*t.timeoutScale))
 	defer cancel()
 	if broker != wire.Bootstrap {
-		return t.client.Do(ctx, broker, lane, req)
+		return t.Client.Do(ctx, broker, lane, req)
 	}
-	return t.client.Do(ctx, t.somebody(), lane, req)
+	return t.Client.Do(ctx, t.somebody(), lane, req)
 }
 
 // somebody is a broker to ask what any broker knows: not one that a hook took
 // away, and another one each time that one did not answer.
-func (t *trial) somebody() int32 {
+func (t *T) somebody() int32 {
 	down := t.downNow()
-	up := slices.DeleteFunc(slices.Clone(t.features().brokers), func(b int32) bool { return down[b] != "" })
+	up := slices.DeleteFunc(slices.Clone(t.Features().Brokers), func(b int32) bool { return down[b] != "" })
 	if len(up) == 0 {
 		return wire.Bootstrap
 	}
@@ -62,9 +62,9 @@ func (t *trial) somebody() int32 {
 }
 
 // anybody sends a request that any broker answers, until one does.
-func (t *trial) anybody(lane string, req kmsg.Request) *wire.Exchange {
+func (t *T) anybody(lane string, req kmsg.Request) *wire.Exchange {
 	var e *wire.Exchange
-	t.until(t.bound(settled), "a broker that answers", func() bool {
+	t.WaitUntil(t.Scale(SettleTimeout), "a broker that answers", func() bool {
 		e = t.exchange(wire.Bootstrap, lane, 0, req)
 		if t.outage(e.Err) {
 			t.turns.Add(1)
@@ -75,51 +75,51 @@ func (t *trial) anybody(lane string, req kmsg.Request) *wire.Exchange {
 	return e
 }
 
-// takeAway stops a broker in some way, and ends the script if it answers all
+// DisableBroker stops a broker in some way, and ends the script if it answers all
 // the same.
-func (t *trial) takeAway(action string, broker int32) {
-	t.act(action, broker)
-	gone := t.until(t.bound(stableFollows), fmt.Sprintf("the end of broker %d", broker), func() bool {
-		return t.ping(broker) != nil
+func (t *T) DisableBroker(action string, broker int32) {
+	t.RunHook(action, broker)
+	gone := t.WaitUntil(t.Scale(LSOTimeout), fmt.Sprintf("the end of broker %d", broker), func() bool {
+		return t.Ping(broker) != nil
 	})
-	t.witness(gone, "broker %d answers after the %s of the hook", broker, action)
+	t.Precondition(gone, "broker %d answers after the %s of the hook", broker, action)
 	if !gone {
-		t.undecided("broker %d answers after the %s of the hook", broker, action)
+		t.Inconclusivef("broker %d answers after the %s of the hook", broker, action)
 	}
 }
 
-// bringBack undoes takeAway, and waits until the cluster is whole.
-func (t *trial) bringBack(broker int32) {
-	action := actStart
-	if t.downNow()[broker] == actPause {
-		action = actResume
+// RestoreBroker undoes DisableBroker, and waits until the cluster is whole.
+func (t *T) RestoreBroker(broker int32) {
+	action := ActionStart
+	if t.downNow()[broker] == ActionPause {
+		action = ActionResume
 	}
-	t.act(action, broker)
-	t.whole()
+	t.RunHook(action, broker)
+	t.WaitClusterHealthy()
 }
 
-// syncLimit bounds the time until replicas follow again, beside roughPatience.
-const syncLimit = 20 * time.Second
+// ReplicaSyncTimeout bounds the time until replicas follow again, beside roughPatience.
+const ReplicaSyncTimeout = 20 * time.Second
 
-// whole waits until every broker is there, and every partition of the trial has
+// WaitClusterHealthy waits until every broker is there, and every partition of the trial has
 // a leader and all of its replicas in sync. Transactions themselves lie in a
 // topic of the cluster's own, which is looked at if it may be.
-func (t *trial) whole() {
+func (t *T) WaitClusterHealthy() {
 	why := ""
-	if !t.until(t.bound(syncLimit), "a whole cluster", func() bool {
-		why = t.partsMissing()
+	if !t.WaitUntil(t.Scale(ReplicaSyncTimeout), "a whole cluster", func() bool {
+		why = t.clusterProblem()
 		return why == ""
 	}) {
-		t.undecidedBy(CauseUnavailable, "the cluster does not become whole again: %s", why)
+		t.InconclusiveCausef(CauseUnavailable, "the cluster does not become whole again: %s", why)
 	}
 }
 
 // transactionLog is the topic in which Apache Kafka keeps transactions.
 const transactionLog = "__transaction_state"
 
-func (t *trial) partsMissing() string {
-	for _, b := range t.features().brokers {
-		if err := t.ping(b); err != nil {
+func (t *T) clusterProblem() string {
+	for _, b := range t.Features().Brokers {
+		if err := t.Ping(b); err != nil {
 			return fmt.Sprintf("broker %d: %v", b, err)
 		}
 	}
@@ -131,7 +131,7 @@ func (t *trial) partsMissing() string {
 	t.mu.Unlock()
 	slices.Sort(topics)
 	for _, topic := range slices.Compact(topics) {
-		for _, p := range t.describe(topic).Partitions {
+		for _, p := range t.TopicMetadata(topic).Partitions {
 			if p.ErrorCode != 0 || p.Leader < 0 || len(p.ISR) < len(p.Replicas) {
 				return fmt.Sprintf("%s/%d: leader %d, replicas %v, in sync %v", topic, p.Partition, p.Leader, p.Replicas, p.ISR)
 			}
@@ -140,5 +140,5 @@ func (t *trial) partsMissing() string {
 	return ""
 }
 
-// isRough reports whether the scenario has begun to stop or pause brokers.
-func (t *trial) isRough() bool { return t.rough.Load() }
+// BrokerFaultsActive reports whether the scenario has begun to stop or pause brokers.
+func (t *T) BrokerFaultsActive() bool { return t.brokerFaultsActive.Load() }

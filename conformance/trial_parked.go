@@ -15,10 +15,10 @@ import (
 // parked is a Fetch that waits at the broker while the script goes on. The
 // script has to close it.
 type parked struct {
-	t      *trial
+	t      *T
 	p      model.Partition
 	offset int64
-	spec   fetchSpec
+	spec   FetchSpec
 	again  bool // after an empty answer
 
 	ctx     context.Context //nolint:containedctx // the life of the requests
@@ -31,31 +31,31 @@ type parked struct {
 }
 
 // park sends a Fetch on a connection of its own and does not wait.
-func (t *trial) park(p model.Partition, offset int64, spec fetchSpec) *parked {
+func (t *T) park(p model.Partition, offset int64, spec FetchSpec) *parked {
 	return t.parkFor(p, offset, spec, false)
 }
 
 // parkForData is park with a Fetch that is sent anew after each empty answer,
 // as readers do.
-func (t *trial) parkForData(p model.Partition, offset int64, spec fetchSpec) *parked {
+func (t *T) parkForData(p model.Partition, offset int64, spec FetchSpec) *parked {
 	return t.parkFor(p, offset, spec, true)
 }
 
-func (t *trial) parkFor(p model.Partition, offset int64, spec fetchSpec, again bool) *parked {
+func (t *T) parkFor(p model.Partition, offset int64, spec FetchSpec, again bool) *parked {
 	k := &parked{t: t, p: p, offset: offset, spec: spec, again: again, answers: make(chan *wire.Exchange, 1)}
-	k.ctx, k.cancel = context.WithCancel(t.context())
+	k.ctx, k.cancel = context.WithCancel(t.Context())
 	k.send()
 	return k
 }
 
 func (k *parked) send() {
-	req, broker := k.t.fetchRequest(k.p, k.offset, k.spec), k.t.leader(k.p)
-	if _, err := k.t.client.Conn(k.ctx, broker, "parked"); err != nil { // so that the request goes out at once
-		k.t.undecidedBy(causeOfError(err), "a connection to broker %d: %v", broker, err)
+	req, broker := k.t.FetchRequest(k.p, k.offset, k.spec), k.t.Leader(k.p)
+	if _, err := k.t.Client.Conn(k.ctx, broker, "parked"); err != nil { // so that the request goes out at once
+		k.t.InconclusiveCausef(CauseOfError(err), "a connection to broker %d: %v", broker, err)
 	}
 	k.running.Go(func() {
 		for {
-			e := k.t.client.Do(k.ctx, broker, "parked", req)
+			e := k.t.Client.Do(k.ctx, broker, "parked", req)
 			wait := k.idle(e)
 			if wait == 0 {
 				k.answers <- e
@@ -87,8 +87,8 @@ func (k *parked) rests(wait time.Duration) bool {
 // slowly.
 func (k *parked) settleIn() {
 	begin := time.Now()
-	k.t.lso(k.p)
-	k.t.pause(max(parkedFor, 2*time.Since(begin)), "the broker to park a fetch")
+	k.t.LSO(k.p)
+	k.t.Sleep(max(parkedFor, 2*time.Since(begin)), "the broker to park a fetch")
 }
 
 // parkedFor is how long a Fetch waits at least before anything happens.
@@ -99,14 +99,14 @@ const parkedFor = 300 * time.Millisecond
 func (k *parked) idle(e *wire.Exchange) time.Duration {
 	switch {
 	case e.Throttled():
-		k.t.recordExchange(e)
+		k.t.RecordExchange(e)
 		return time.Duration(e.ThrottleMillis()) * time.Millisecond
 	case k.again && isEmpty(e):
-		k.t.viewOf(k.p, k.offset, k.spec, e, false)
-		if e.Took() < early(k.spec.maxWait) {
+		k.t.ObserveFetch(k.p, k.offset, k.spec, e, false)
+		if e.Took() < early(k.spec.MaxWait) {
 			k.empty.Add(1)
 		}
-		return pollPause
+		return PollInterval
 	}
 	return 0
 }
@@ -129,43 +129,43 @@ func (k *parked) close() {
 
 // answer waits for the answer; false if none came in time. The time that a
 // change of leader takes does not count, nor do throttles, whenever they began.
-func (k *parked) answer(limit time.Duration) (answer, bool) {
-	for watch := k.t.stopwatch(); ; {
+func (k *parked) answer(limit time.Duration) (FetchResult, bool) {
+	for watch := k.t.Stopwatch(); ; {
 		select {
 		case e := <-k.answers:
 			if a, ok := k.take(e); ok {
 				return a, true
 			}
 			k.send()
-			watch = k.t.stopwatch()
-		case <-k.t.context().Done():
-			k.t.undecided("waiting for the answer to a fetch of %s: %v", k.p, k.t.context().Err())
-		case <-time.After(pollPause):
+			watch = k.t.Stopwatch()
+		case <-k.t.Context().Done():
+			k.t.Inconclusivef("waiting for the answer to a fetch of %s: %v", k.p, k.t.Context().Err())
+		case <-time.After(PollInterval):
 			switch {
 			case k.throttled.Load():
-				watch = k.t.stopwatch()
+				watch = k.t.Stopwatch()
 			case watch() > limit && len(k.answers) == 0:
-				return answer{}, false
+				return FetchResult{}, false
 			}
 		}
 	}
 }
 
 // take makes a view of an exchange, false if it has to be repeated.
-func (k *parked) take(e *wire.Exchange) (answer, bool) {
+func (k *parked) take(e *wire.Exchange) (FetchResult, bool) {
 	t := k.t
 	if e.Err != nil {
-		t.recordExchange(e)
-		t.broken("fetch of "+k.p.String(), e)
+		t.RecordExchange(e)
+		t.StopRequestFailed("fetch of "+k.p.String(), e)
 	}
-	v := t.viewOf(k.p, k.offset, k.spec, e, false)
+	v := t.ObserveFetch(k.p, k.offset, k.spec, e, false)
 	if v == nil {
-		a := absentFrom(e, k.p, k.offset, k.spec)
-		t.undecidedBy(causeOfCode(a.ErrorCode), "fetch of %s: %s", k.p, a.nothing())
+		a := MissingPartitionResult(e, k.p, k.offset, k.spec)
+		t.InconclusiveCausef(CauseOfCode(a.ErrorCode), "fetch of %s: %s", k.p, a.DescribeEmpty())
 	}
-	if passes(v.ErrorCode) {
-		t.refresh(k.p)
-		return answer{}, false
+	if IsRetriable(v.ErrorCode) {
+		t.RefreshLeader(k.p)
+		return FetchResult{}, false
 	}
-	return answer{View: v, took: e.Took()}, true
+	return FetchResult{View: v, Latency: e.Took()}, true
 }

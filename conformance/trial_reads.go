@@ -14,120 +14,120 @@ import (
 // asked: it passes with time, a right is missing, or the log holds what older
 // versions cannot carry (KIP-110).
 func harmless(code int16) bool {
-	return passes(code) || refusal(code) == ReasonNotAuthorized ||
+	return IsRetriable(code) || refusal(code) == ReasonNotAuthorized ||
 		code == kerr.UnsupportedCompressionType.Code || code == kerr.UnsupportedForMessageFormat.Code
 }
 
-// shownEnough is how often an ordinary fetch has to show data that another way
+// MaxLaggingFetches is how often an ordinary fetch has to show data that another way
 // to read does not, before that counts as never. Counting looks instead of
 // seconds is fair to clusters that are slow with both.
-const shownEnough = 20
+const MaxLaggingFetches = 20
 
-// longWait is how long a Fetch may wait after one that came back empty although
+// LongMaxWait is how long a Fetch may wait after one that came back empty although
 // there is something: storage may need longer than a short wait.
-const longWait = 500 * time.Millisecond
+const LongMaxWait = 500 * time.Millisecond
 
-// keepsUp calls advance until it gets past an offset, and reports whether it
+// KeepsUpWithFetch calls advance until it gets past an offset, and reports whether it
 // did before ordinary fetches had shown data at the offset often enough.
-func (t *trial) keepsUp(p model.Partition, offset int64, isolation int8, advance func() bool) bool {
-	deadline := time.Now().Add(t.bound(settled))
+func (t *T) KeepsUpWithFetch(p model.Partition, offset int64, isolation int8, advance func() bool) bool {
+	deadline := time.Now().Add(t.Scale(SettleTimeout))
 	for shown := 0; !advance(); {
-		switch wide := t.fetch(p, offset, fetchSpec{isolation: isolation, maxWait: longWait}); {
+		switch wide := t.Fetch(p, offset, FetchSpec{Isolation: isolation, MaxWait: LongMaxWait}); {
 		case len(wide.Batches) > 0:
-			if shown++; shown == shownEnough {
+			if shown++; shown == MaxLaggingFetches {
 				return false
 			}
 		case time.Now().After(deadline):
 			what := "nothing"
 			if wide.ErrorCode != 0 {
-				what = codeName(wide.ErrorCode)
+				what = ErrorName(wide.ErrorCode)
 			}
-			t.undecided("reading %s at isolation level %d: %s at offset %d", p, isolation, what, offset)
+			t.Inconclusivef("reading %s at isolation level %d: %s at offset %d", p, isolation, what, offset)
 		}
-		t.pause(retryPause, "data at an offset of "+p.String())
+		t.Sleep(RetryBackoff, "data at an offset of "+p.String())
 	}
 	return true
 }
 
-// filled is fetch, again until the answer holds batches. ok is false if
+// FetchNonEmpty is fetch, again until the answer holds batches. ok is false if
 // ordinary fetches do and this one never does.
-func (t *trial) filled(p model.Partition, offset int64, spec fetchSpec) (a answer, ok bool) {
+func (t *T) FetchNonEmpty(p model.Partition, offset int64, spec FetchSpec) (a FetchResult, ok bool) {
 	return t.filledInside(p, offset, offset, spec)
 }
 
 // filledInside is filled from inside a batch, where ordinary fetches from its
 // base offset show that there is something. An error in place of batches counts
 // as none; one that came and went leaves the script undecided.
-func (t *trial) filledInside(p model.Partition, base, offset int64, spec fetchSpec) (a answer, ok bool) {
+func (t *T) filledInside(p model.Partition, base, offset int64, spec FetchSpec) (a FetchResult, ok bool) {
 	refused := ""
-	ok = t.keepsUp(p, base, spec.isolation, func() bool {
+	ok = t.KeepsUpWithFetch(p, base, spec.Isolation, func() bool {
 		a = t.tryFetch(p, offset, spec)
 		if a.absent || a.ErrorCode != 0 {
-			refused = a.nothing()
+			refused = a.DescribeEmpty()
 			if harmless(a.ErrorCode) {
-				t.undecidedBy(causeOfCode(a.ErrorCode), "reading %s at %d: %s", p, offset, refused)
+				t.InconclusiveCausef(CauseOfCode(a.ErrorCode), "reading %s at %d: %s", p, offset, refused)
 			}
 		}
 		if a.Problem != nil {
-			t.unreadable(p, a)
+			t.StopCorrupt(p, a)
 		}
-		spec.maxWait = longWait
+		spec.MaxWait = LongMaxWait
 		return len(a.Batches) > 0
 	})
 	if ok && refused != "" {
-		t.undecided("reading %s at %d: %s, and then batches", p, offset, refused)
+		t.Inconclusivef("reading %s at %d: %s, and then batches", p, offset, refused)
 	}
 	return a, ok
 }
 
-// shown is committed, again until the answer holds batches where it has to: the
+// FetchVisible is committed, again until the answer holds batches where it has to: the
 // log has a record to give from the offset on, below the last stable offset that
 // the answer itself tells. Storage may need longer than a short wait, and what is
 // empty proves no list.
-func (t *trial) shown(p model.Partition, offset, record int64) answer {
-	a := t.committed(p, offset)
+func (t *T) FetchVisible(p model.Partition, offset, record int64) FetchResult {
+	a := t.FetchCommitted(p, offset)
 	if len(a.Batches) > 0 || a.ErrorCode != 0 || a.Problem != nil || a.LastStableOffset <= record {
 		return a
 	}
-	a, ok := t.filled(p, offset, fetchSpec{isolation: model.ReadCommitted, maxWait: longWait})
+	a, ok := t.FetchNonEmpty(p, offset, FetchSpec{Isolation: model.ReadCommitted, MaxWait: LongMaxWait})
 	if !ok {
-		t.undecided("reading %s at %d: %s", p, offset, a.nothing())
+		t.Inconclusivef("reading %s at %d: %s", p, offset, a.DescribeEmpty())
 	}
 	return a
 }
 
 // shownOf is shown of a log. Where that has no record to give, what comes after a
 // longer wait counts: brokers may keep markers to themselves.
-func (t *trial) shownOf(l *model.Log, offset int64) answer {
+func (t *T) shownOf(l *model.Log, offset int64) FetchResult {
 	for i := l.At(offset); i < len(l.Batches); i++ {
 		if fate := l.Fate(i); fate == model.Plain || fate == model.Committed {
-			return t.shown(l.Partition, offset, max(offset, l.Batches[i].Base))
+			return t.FetchVisible(l.Partition, offset, max(offset, l.Batches[i].Base))
 		}
 	}
-	a := t.committed(l.Partition, offset)
+	a := t.FetchCommitted(l.Partition, offset)
 	if len(a.Batches) == 0 && a.ErrorCode == 0 && offset < a.LastStableOffset {
-		a = t.fetch(l.Partition, offset, fetchSpec{isolation: model.ReadCommitted, maxWait: longWait})
+		a = t.Fetch(l.Partition, offset, FetchSpec{Isolation: model.ReadCommitted, MaxWait: LongMaxWait})
 	}
 	return a
 }
 
-// answers are those of a reader that fetches its way from an offset to
+// FetchRange are those of a reader that fetches its way from an offset to
 // another, exclusive; each holds batches. A reader who gets stuck is a finding
 // and ends the script.
-func (t *trial) answers(p model.Partition, from, to int64, spec fetchSpec) []answer {
-	return t.answersInside(p, from, from, to, spec)
+func (t *T) FetchRange(p model.Partition, from, to int64, spec FetchSpec) []FetchResult {
+	return t.FetchRangeMidBatch(p, from, from, to, spec)
 }
 
-// answersInside is answers of a reader that begins inside a batch with a base
+// FetchRangeMidBatch is answers of a reader that begins inside a batch with a base
 // offset.
-func (t *trial) answersInside(p model.Partition, base, from, to int64, spec fetchSpec) []answer {
-	var out []answer
+func (t *T) FetchRangeMidBatch(p model.Partition, base, from, to int64, spec FetchSpec) []FetchResult {
+	var out []FetchResult
 	for from < to {
 		a, ok := t.filledInside(p, base, from, spec)
 		if !ok || a.End() <= from {
-			t.expect(false, p, from, fmt.Sprintf("%s in v%d with a limit of %d bytes: a batch", a.about(), a.Version, cmp.Or(spec.partitionMaxBytes, defaultPartitionMaxBytes)),
-				a.nothing()+", where ordinary fetches get one")
-			t.stop(Inconclusive, "the reader cannot get past an offset")
+			t.Expect(false, p, from, fmt.Sprintf("%s in v%d with a limit of %d bytes: a batch", a.DescribeRequest(), a.Version, cmp.Or(spec.PartitionMaxBytes, defaultPartitionMaxBytes)),
+				a.DescribeEmpty()+", where ordinary fetches get one")
+			t.Stop(Inconclusive, "the reader cannot get past an offset")
 		}
 		out = append(out, a)
 		from = a.End()
@@ -136,8 +136,8 @@ func (t *trial) answersInside(p model.Partition, base, from, to int64, spec fetc
 	return out
 }
 
-// batchesOf are the batches of consecutive answers.
-func batchesOf(answers []answer) []model.Batch {
+// BatchesOf are the batches of consecutive answers.
+func BatchesOf(answers []FetchResult) []model.Batch {
 	var out []model.Batch
 	for _, a := range answers {
 		out = append(out, a.Batches...)
@@ -145,8 +145,8 @@ func batchesOf(answers []answer) []model.Batch {
 	return out
 }
 
-// entriesOf are the entries of consecutive answers, each once.
-func entriesOf(answers []answer) []model.Entry {
+// AbortedTxnsOf are the entries of consecutive answers, each once.
+func AbortedTxnsOf(answers []FetchResult) []model.Entry {
 	var out []model.Entry
 	seen := map[model.Entry]bool{}
 	for _, a := range answers {
@@ -162,30 +162,30 @@ func entriesOf(answers []answer) []model.Entry {
 
 // deliveredIn are the offsets that a client which follows the lists gets from
 // consecutive answers.
-func (t *trial) deliveredIn(answers []answer) []int64 {
+func (t *T) deliveredIn(answers []FetchResult) []int64 {
 	var out []int64
 	for _, a := range answers {
 		got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
 		if err != nil {
-			t.undecided("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
+			t.Inconclusivef("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
 		}
 		out = append(out, got...)
 	}
 	return out
 }
 
-// wantBatches asserts that batches read one way are those of the log up to an
+// WantBatches asserts that batches read one way are those of the log up to an
 // offset, exclusive: the same ranges, producers, epochs and kinds. A broker may
 // keep from readers at read_committed what no application gets: aborted batches
 // and markers.
-func (t *trial) wantBatches(l *model.Log, to int64, isolation int8, how string, got []model.Batch) {
+func (t *T) WantBatches(l *model.Log, to int64, isolation int8, how string, got []model.Batch) {
 	how = fmt.Sprintf("%s at isolation level %d", how, isolation)
 	for i := range l.Batches {
 		want := &l.Batches[i]
 		if want.Last >= to {
 			break
 		}
-		if len(got) > 0 && sameBatch(want, &got[0]) {
+		if len(got) > 0 && SameBatch(want, &got[0]) {
 			got = got[1:]
 			continue
 		}
@@ -194,24 +194,24 @@ func (t *trial) wantBatches(l *model.Log, to int64, isolation int8, how string, 
 		}
 		observed := "none"
 		if len(got) > 0 {
-			observed = batchLine(&got[0])
+			observed = FormatBatch(&got[0])
 		}
-		t.expect(false, l.Partition, want.Base, how+": "+batchLine(want), observed)
+		t.Expect(false, l.Partition, want.Base, how+": "+FormatBatch(want), observed)
 		return
 	}
 	if len(got) > 0 {
-		t.expect(false, l.Partition, got[0].Base, how+": no more batches", batchLine(&got[0]))
+		t.Expect(false, l.Partition, got[0].Base, how+": no more batches", FormatBatch(&got[0]))
 	}
 }
 
-// sameBatch compares what decides over a batch's visibility.
-func sameBatch(a, b *model.Batch) bool {
+// SameBatch compares what decides over a batch's visibility.
+func SameBatch(a, b *model.Batch) bool {
 	return a.Base == b.Base && a.Last == b.Last && a.ProducerID == b.ProducerID && a.Epoch == b.Epoch &&
 		a.Kind == b.Kind && a.Transactional() == b.Transactional()
 }
 
-// batchLine is a batch in a line of evidence.
-func batchLine(b *model.Batch) string {
+// FormatBatch is a batch in a line of evidence.
+func FormatBatch(b *model.Batch) string {
 	kind := b.Kind.String()
 	if !b.Control() && b.Transactional() {
 		kind = "transactional " + kind

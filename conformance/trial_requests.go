@@ -12,14 +12,14 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// pollPause is the initial interval at which a condition is polled.
-const pollPause = 10 * time.Millisecond
+// PollInterval is the initial interval at which a condition is polled.
+const PollInterval = 10 * time.Millisecond
 
-// retryPause is the delay before a request is retried.
-const retryPause = 50 * time.Millisecond
+// RetryBackoff is the delay before a request is retried.
+const RetryBackoff = 50 * time.Millisecond
 
-// passing are the error codes of things that pass with time.
-var passing = []int16{
+// retriableCodes are the error codes of things that pass with time.
+var retriableCodes = []int16{
 	kerr.UnknownTopicOrPartition.Code, kerr.LeaderNotAvailable.Code, kerr.NotLeaderForPartition.Code,
 	kerr.CoordinatorLoadInProgress.Code, kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code,
 	kerr.NotEnoughReplicas.Code, kerr.NotEnoughReplicasAfterAppend.Code, kerr.RequestTimedOut.Code,
@@ -28,91 +28,91 @@ var passing = []int16{
 	kerr.OffsetNotAvailable.Code, kerr.ReplicaNotAvailable.Code, kerr.KafkaStorageError.Code,
 }
 
-func passes(code int16) bool { return slices.Contains(passing, code) }
+func IsRetriable(code int16) bool { return slices.Contains(retriableCodes, code) }
 
-// do sends one request on a lane of the trial and remembers the exchange. What
+// Do sends one request on a lane of the trial and remembers the exchange. What
 // any broker may answer is asked again while brokers come and go.
-func (t *trial) do(broker int32, lane string, req kmsg.Request) *wire.Exchange {
+func (t *T) Do(broker int32, lane string, req kmsg.Request) *wire.Exchange {
 	var e *wire.Exchange
-	if broker == wire.Bootstrap && t.isRough() {
+	if broker == wire.Bootstrap && t.BrokerFaultsActive() {
 		e = t.anybody(lane, req)
 	} else {
 		e = t.exchange(broker, lane, 0, req)
 	}
-	t.recordExchange(e)
+	t.RecordExchange(e)
 	return e
 }
 
-func (t *trial) remember(s step) {
-	words := s.seen()
+func (t *T) remember(s Step) {
+	words := s.Entry()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.trace.add(words)
-	if s.exchange != nil {
-		t.result.Throttled += time.Duration(s.exchange.ThrottleMillis()) * time.Millisecond
+	t.trace.Add(words)
+	if s.Exchange != nil {
+		t.result.Throttled += time.Duration(s.Exchange.ThrottleMillis()) * time.Millisecond
 	}
 }
 
-// version is the newest version of a request that all brokers share, up to
+// APIVersion is the newest version of a request that all brokers share, up to
 // limit. Without one the scenario is skipped.
-func (t *trial) version(key kmsg.Key, limit int16) int16 {
-	v := t.features().max(key, limit)
+func (t *T) APIVersion(key kmsg.Key, limit int16) int16 {
+	v := t.Features().MaxVersion(key, limit)
 	if v < 0 {
-		t.skip(ReasonAbsent, "the cluster has no "+key.Name())
+		t.Skip(ReasonAbsent, "the cluster has no "+key.Name())
 	}
 	return v
 }
 
-// anyVersion is no limit to a version.
-const anyVersion = math.MaxInt16
+// AnyVersion is no limit to a version.
+const AnyVersion = math.MaxInt16
 
-// pause waits a moment, or stops the script when it is out of time.
-func (t *trial) pause(d time.Duration, waitsFor string) {
+// Sleep waits a moment, or stops the script when it is out of time.
+func (t *T) Sleep(d time.Duration, waitsFor string) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-t.ctx.Done():
-		t.undecided("waiting for %s: %v", waitsFor, t.ctx.Err())
+		t.Inconclusivef("waiting for %s: %v", waitsFor, t.ctx.Err())
 	case <-timer.C:
 	}
 }
 
-// until calls a condition again and again until it holds or limit is over, and
+// WaitUntil calls a condition again and again until it holds or limit is over, and
 // reports which.
-func (t *trial) until(limit time.Duration, what string, condition func() bool) bool {
+func (t *T) WaitUntil(limit time.Duration, what string, condition func() bool) bool {
 	deadline := time.Now().Add(limit)
-	for wait := pollPause; !condition(); wait = min(2*wait, 10*pollPause) {
+	for wait := PollInterval; !condition(); wait = min(2*wait, 10*PollInterval) {
 		if time.Now().After(deadline) {
 			return false
 		}
-		t.pause(wait, what)
+		t.Sleep(wait, what)
 	}
 	return true
 }
 
-// settled bounds how long anything may take that a broker does after its
+// SettleTimeout bounds how long anything may take that a broker does after its
 // answer, such as writing markers.
-const settled = 10 * time.Second
+const SettleTimeout = 10 * time.Second
 
-// leader is the broker that leads a partition.
-func (t *trial) leader(p model.Partition) int32 {
+// Leader is the broker that leads a partition.
+func (t *T) Leader(p model.Partition) int32 {
 	t.mu.Lock()
-	leader := t.placeLocked(p).leader
+	leader := t.stateLocked(p).leader
 	t.mu.Unlock()
 	if leader >= 0 {
 		return leader
 	}
-	return t.refresh(p)
+	return t.RefreshLeader(p)
 }
 
-// refresh asks anew who leads a partition, and waits until somebody does.
-func (t *trial) refresh(p model.Partition) int32 {
+// RefreshLeader asks anew who leads a partition, and waits until somebody does.
+func (t *T) RefreshLeader(p model.Partition) int32 {
 	leader, epoch := int32(-1), int32(-1)
 	var id [16]byte
-	if !t.until(t.bound(settled), "a leader of "+p.String(), func() bool {
-		topic := t.describe(p.Topic)
+	if !t.WaitUntil(t.Scale(SettleTimeout), "a leader of "+p.String(), func() bool {
+		topic := t.TopicMetadata(p.Topic)
 		if refusal(topic.ErrorCode) == ReasonNotAuthorized {
-			t.refused("metadata of "+p.Topic, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
+			t.StopRejected("metadata of "+p.Topic, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
 		}
 		for _, partition := range topic.Partitions {
 			if partition.Partition == p.Index && partition.ErrorCode == 0 {
@@ -121,82 +121,82 @@ func (t *trial) refresh(p model.Partition) int32 {
 		}
 		return leader >= 0
 	}) {
-		t.undecidedBy(CauseUnavailable, "%s has no leader", p)
+		t.InconclusiveCausef(CauseUnavailable, "%s has no leader", p)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := t.placeLocked(p)
-	at.led(leader, epoch, len(t.features().brokers) == 1)
+	at := t.stateLocked(p)
+	at.setLeader(leader, epoch, len(t.Features().Brokers) == 1)
 	at.topicID = id
 	return leader
 }
 
-// describe asks for the metadata of a topic.
-func (t *trial) describe(topic string) kmsg.MetadataResponseTopic {
-	return t.describeAt(wire.Bootstrap, topic)
+// TopicMetadata asks for the metadata of a topic.
+func (t *T) TopicMetadata(topic string) kmsg.MetadataResponseTopic {
+	return t.TopicMetadataFrom(wire.Bootstrap, topic)
 }
 
-// describeAt is describe by one broker.
-func (t *trial) describeAt(broker int32, topic string) kmsg.MetadataResponseTopic {
+// TopicMetadataFrom is describe by one broker.
+func (t *T) TopicMetadataFrom(broker int32, topic string) kmsg.MetadataResponseTopic {
 	return t.metadataOf(broker, topic, false)
 }
 
-// metadataOf is describeAt, and may have the broker make the topic.
-func (t *trial) metadataOf(broker int32, topic string, create bool) kmsg.MetadataResponseTopic {
+// metadataOf is TopicMetadataFrom, and may have the broker make the topic.
+func (t *T) metadataOf(broker int32, topic string, create bool) kmsg.MetadataResponseTopic {
 	req := kmsg.NewPtrMetadataRequest()
-	req.Version = t.version(kmsg.Metadata, 12)
+	req.Version = t.APIVersion(kmsg.Metadata, 12)
 	req.AllowAutoTopicCreation = create
 	wanted := kmsg.NewMetadataRequestTopic()
 	wanted.Topic = kmsg.StringPtr(topic)
 	req.Topics = append(req.Topics, wanted)
-	e := t.do(broker, "metadata", req)
+	e := t.Do(broker, "metadata", req)
 	if e.Err != nil {
-		t.broken("metadata", e)
+		t.StopRequestFailed("metadata", e)
 	}
 	resp := e.Response.(*kmsg.MetadataResponse)
-	t.client.Learn(resp)
+	t.Client.Learn(resp)
 	if len(resp.Topics) == 0 {
 		return kmsg.MetadataResponseTopic{ErrorCode: kerr.UnknownTopicOrPartition.Code}
 	}
 	return resp.Topics[0]
 }
 
-// coordinator is the broker that coordinates a transactional ID or a group.
-func (t *trial) coordinator(key string, kind int8) int32 {
-	req := t.features().findCoordinator(key, kind)
+// Coordinator is the broker that coordinates a transactional ID or a group.
+func (t *T) Coordinator(key string, kind int8) int32 {
+	req := t.Features().FindCoordinatorRequest(key, kind)
 	broker := int32(-1)
-	if !t.until(t.bound(settled), "the coordinator of "+key, func() bool {
-		e := t.do(wire.Bootstrap, "metadata", req)
+	if !t.WaitUntil(t.Scale(SettleTimeout), "the coordinator of "+key, func() bool {
+		e := t.Do(wire.Bootstrap, "metadata", req)
 		if e.Err != nil {
-			t.broken("find coordinator", e)
+			t.StopRequestFailed("find coordinator", e)
 		}
 		resp := e.Response.(*kmsg.FindCoordinatorResponse)
 		switch {
 		case resp.ErrorCode == 0:
 			broker = resp.NodeID
-			t.client.Learn(&kmsg.MetadataResponse{Brokers: []kmsg.MetadataResponseBroker{{NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port}}})
-		case !passes(resp.ErrorCode):
-			t.refused("find coordinator of "+key, req, resp.ErrorCode)
+			t.Client.Learn(&kmsg.MetadataResponse{Brokers: []kmsg.MetadataResponseBroker{{NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port}}})
+		case !IsRetriable(resp.ErrorCode):
+			t.StopRejected("find coordinator of "+key, req, resp.ErrorCode)
 		}
 		return broker >= 0
 	}) {
-		t.undecidedBy(CauseUnavailable, "%s has no coordinator", key)
+		t.InconclusiveCausef(CauseUnavailable, "%s has no coordinator", key)
 	}
 	return broker
 }
 
 // Kinds of coordinators.
 const (
-	ofGroup       int8 = 0
-	ofTransaction int8 = 1
+	GroupCoordinator int8 = 0
+	TxnCoordinator   int8 = 1
 )
 
-// recordExchange adds a request and its response to the trace.
-func (t *trial) recordExchange(e *wire.Exchange) { t.remember(step{exchange: e}) }
+// RecordExchange adds a request and its response to the trace.
+func (t *T) RecordExchange(e *wire.Exchange) { t.remember(Step{Exchange: e}) }
 
-// recentExchanges returns the latest trace lines about a partition.
-func (t *trial) recentExchanges(p model.Partition) []string {
+// RecentExchanges returns the latest trace lines about a partition.
+func (t *T) RecentExchanges(p model.Partition) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.trace.last(evidenceLines, p)
+	return t.trace.Last(MaxEvidenceLines, p)
 }

@@ -19,10 +19,10 @@ import (
 func TestRecordsThatAClusterDeletes(t *testing.T) {
 	t.Parallel()
 	anHour := map[string]string{"retention.ms": "3600000"}
-	stable := func(tr *trial, p model.Partition) { tr.wantStable(p, 3) }
+	stable := func(tr *T, p model.Partition) { tr.WantEventualLSO(p, 3) }
 	for name, k := range map[string]struct {
 		settings map[string]string
-		look     func(*trial, model.Partition)
+		look     func(*T, model.Partition)
 		want     Outcome
 		reason   string
 	}{
@@ -34,10 +34,10 @@ func TestRecordsThatAClusterDeletes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := kafkatest.Fake(t, kafkatest.Config{})
-			r := judgedBy(t.Context(), t, c, func(config *Config) { config.TopicConfig = k.settings }, scenario(func(tr *trial) {
-				p := tr.partition()
-				tr.plain(p, 3)
-				tr.witness(true, "")
+			r := judgedBy(t.Context(), t, c, func(config *Config) { config.TopicConfig = k.settings }, NewCase(func(tr *T) {
+				p := tr.NewPartition()
+				tr.WriteNonTransactional(p, 3)
+				tr.Precondition(true, "")
 				below := kadm.Offsets{}
 				below.AddOffset(p.Topic, p.Index, 2, -1)
 				_, err := c.Admin().DeleteRecords(t.Context(), below)
@@ -50,8 +50,8 @@ func TestRecordsThatAClusterDeletes(t *testing.T) {
 	}
 }
 
-func wantsAll(tr *trial, p model.Partition) {
-	tr.wantOffsets(p, "in the log", []int64{tr.list(p, model.ReadUncommitted, earliest)}, []int64{0})
+func wantsAll(tr *T, p model.Partition) {
+	tr.WantOffsets(p, "in the log", []int64{tr.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)}, []int64{0})
 }
 
 // What a script deletes by itself is no reason not to judge.
@@ -59,11 +59,11 @@ func TestRecordsThatAScriptDeletes(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	r := judgedBy(t.Context(), t, c, func(config *Config) {
 		config.TopicConfig = map[string]string{"retention.ms": "3600000"}
-	}, scenario(func(tr *trial) {
-		p := tr.partition()
-		tr.plain(p, 3)
+	}, NewCase(func(tr *T) {
+		p := tr.NewPartition()
+		tr.WriteNonTransactional(p, 3)
 		tr.deleteBelow(p, 2)
-		tr.wantOffsets(p, "in the log", []int64{tr.list(p, model.ReadUncommitted, earliest)}, []int64{0})
+		tr.WantOffsets(p, "in the log", []int64{tr.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)}, []int64{0})
 	})).Results[0]
 	require.Equal(t, Fail, r.Outcome, r.Reason)
 }
@@ -93,10 +93,10 @@ func refusingSettings(bad string, message *string, seen *[]map[string]string) mu
 // that does not take that gets topics without it.
 func TestTopicsHaveSettingsOfTheirOwn(t *testing.T) {
 	t.Parallel()
-	twice := func(tr *trial) {
-		tr.partition()
-		tr.partition("cleanup.policy=compact")
-		tr.witness(true, "")
+	twice := func(tr *T) {
+		tr.NewPartition()
+		tr.NewPartition("cleanup.policy=compact")
+		tr.Precondition(true, "")
 	}
 	for name, k := range map[string]struct {
 		bad     string
@@ -114,7 +114,7 @@ func TestTopicsHaveSettingsOfTheirOwn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var seen []map[string]string
-			r, _ := behind(t, refusingSettings(k.bad, k.message, &seen), func(c *Config) { c.TopicConfig = k.users }, scenario(twice))
+			r, _ := behind(t, refusingSettings(k.bad, k.message, &seen), func(c *Config) { c.TopicConfig = k.users }, NewCase(twice))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, findingsOf(r))
 			var sizes []int
 			for _, s := range seen {

@@ -15,11 +15,11 @@ import (
 // broker leads: after a first full request only what changed is said, and the
 // broker answers only with what changed.
 type session struct {
-	t          *trial
+	t          *T
 	isolation  int8
 	partitions []model.Partition
 	position   map[model.Partition]int64
-	answers    map[model.Partition][]answer // those that held batches
+	answers    map[model.Partition][]FetchResult // those that held batches
 
 	id, epoch int32 // epoch 0: the next request is a full one
 	told      map[model.Partition]int64
@@ -33,10 +33,10 @@ type session struct {
 // its cache is full.
 const sessionRestarts = 10
 
-func (t *trial) openSession(isolation int8, ps ...model.Partition) *session {
+func (t *T) openSession(isolation int8, ps ...model.Partition) *session {
 	s := &session{
 		t: t, isolation: isolation, partitions: slices.Clone(ps),
-		position: map[model.Partition]int64{}, answers: map[model.Partition][]answer{}, told: map[model.Partition]int64{},
+		position: map[model.Partition]int64{}, answers: map[model.Partition][]FetchResult{}, told: map[model.Partition]int64{},
 		epochs: map[model.Partition]int32{},
 	}
 	for _, p := range ps {
@@ -48,14 +48,14 @@ func (t *trial) openSession(isolation int8, ps ...model.Partition) *session {
 // request is full, or says what changed since the last one.
 func (s *session) request() *kmsg.FetchRequest {
 	base := s.partitions[0]
-	req := s.t.fetchRequest(base, 0, fetchSpec{isolation: s.isolation, maxWait: longWait})
+	req := s.t.FetchRequest(base, 0, FetchSpec{Isolation: s.isolation, MaxWait: LongMaxWait})
 	req.SessionID, req.SessionEpoch = s.id, s.epoch
 	topic := req.Topics[0]
 	blank := topic.Partitions[0]
 	topic.Partitions = nil
 	for _, p := range s.partitions {
 		told, ok := s.told[p]
-		if epoch := s.t.leaderEpoch(p); s.epoch == 0 || !ok || told != s.position[p] || epoch != s.epochs[p] {
+		if epoch := s.t.LeaderEpoch(p); s.epoch == 0 || !ok || told != s.position[p] || epoch != s.epochs[p] {
 			s.epochs[p] = epoch
 			blank.Partition, blank.FetchOffset, blank.CurrentLeaderEpoch = p.Index, s.position[p], epoch
 			topic.Partitions = append(topic.Partitions, blank)
@@ -66,7 +66,7 @@ func (s *session) request() *kmsg.FetchRequest {
 	}
 	if len(s.forgotten) > 0 && s.epoch > 0 {
 		gone := kmsg.NewFetchRequestForgottenTopic()
-		gone.Topic, gone.TopicID = base.Topic, s.t.topicID(base)
+		gone.Topic, gone.TopicID = base.Topic, s.t.TopicID(base)
 		for _, p := range s.forgotten {
 			gone.Partitions = append(gone.Partitions, p.Index)
 		}
@@ -80,10 +80,10 @@ func (s *session) request() *kmsg.FetchRequest {
 func (s *session) next() {
 	t := s.t
 	for {
-		quiet := t.watchQuiet(s.partitions)
-		e := t.do(t.leader(s.partitions[0]), "session", s.request())
+		quiet := t.WatchIdle(s.partitions)
+		e := t.Do(t.Leader(s.partitions[0]), "session", s.request())
 		if e.Err != nil {
-			t.broken("fetch in a session", e)
+			t.StopRequestFailed("fetch in a session", e)
 		}
 		resp := e.Response.(*kmsg.FetchResponse)
 		if resp.ErrorCode != 0 {
@@ -98,7 +98,7 @@ func (s *session) next() {
 			if full && s.id != 0 {
 				s.restart(s.id)
 			}
-			t.pause(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of a throttle")
+			t.Sleep(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of a throttle")
 			continue
 		}
 		for i := range resp.Topics {
@@ -129,18 +129,18 @@ func (s *session) failed(code int16) {
 	switch {
 	case code == kerr.FetchSessionIDNotFound.Code:
 		s.restart(0)
-	case code == kerr.InvalidFetchSessionEpoch.Code, passes(code), code == kerr.FetchSessionTopicIDError.Code:
+	case code == kerr.InvalidFetchSessionEpoch.Code, IsRetriable(code), code == kerr.FetchSessionTopicIDError.Code:
 		s.restart(s.id)
 	default:
-		s.t.refused("fetch in a session", kmsg.NewPtrFetchRequest(), code)
+		s.t.StopRejected("fetch in a session", kmsg.NewPtrFetchRequest(), code)
 	}
-	s.t.pause(retryPause, "a fetch session")
+	s.t.Sleep(RetryBackoff, "a fetch session")
 }
 
 func (s *session) restart(id int32) {
 	s.id, s.epoch = id, 0
 	if s.restarts++; s.restarts > sessionRestarts {
-		s.t.undecided("the broker ended the fetch session %d times", s.restarts)
+		s.t.Inconclusivef("the broker ended the fetch session %d times", s.restarts)
 	}
 }
 
@@ -150,23 +150,23 @@ func (s *session) take(e *wire.Exchange, rp *kmsg.FetchResponseTopicPartition, q
 	at := slices.IndexFunc(s.partitions, func(p model.Partition) bool { return p.Index == rp.Partition })
 	if at < 0 {
 		p := model.Partition{Topic: s.partitions[0].Topic, Index: rp.Partition}
-		t.expectAs(Should, false, p, -1, "an answer with partitions of the session only", "partition "+p.String())
+		t.ExpectAs(Should, false, p, -1, "an answer with partitions of the session only", "partition "+p.String())
 		return
 	}
 	p := s.partitions[at]
 	if rp.ErrorCode != 0 {
-		if !passes(rp.ErrorCode) {
-			t.refused("fetch of "+p.String()+" in a session", kmsg.NewPtrFetchRequest(), rp.ErrorCode)
+		if !IsRetriable(rp.ErrorCode) {
+			t.StopRejected("fetch of "+p.String()+" in a session", kmsg.NewPtrFetchRequest(), rp.ErrorCode)
 		}
-		t.refresh(p)
+		t.RefreshLeader(p)
 		s.restart(s.id)
 		return
 	}
-	a := t.take(p, s.position[p], rp, e, quiet(p))
+	a := t.ObservePartition(p, s.position[p], rp, e, quiet(p))
 	a.LeaderEpoch = s.epochs[p] // also where this request did not repeat it
-	a.Elected = t.elected(p, a.LeaderEpoch)
+	a.Elected = t.IsNewLeaderEpoch(p, a.LeaderEpoch)
 	if a.Problem != nil {
-		t.unreadable(p, a)
+		t.StopCorrupt(p, a)
 	}
 	if len(a.Batches) > 0 {
 		if e.Request.(*kmsg.FetchRequest).SessionEpoch > 0 {
@@ -182,7 +182,7 @@ func (s *session) take(e *wire.Exchange, rp *kmsg.FetchResponseTopicPartition, q
 func (s *session) readTo(p model.Partition, offset int64) bool {
 	for s.position[p] < offset {
 		at := s.position[p]
-		if !s.t.keepsUp(p, at, s.isolation, func() bool { s.next(); return s.position[p] > at }) {
+		if !s.t.KeepsUpWithFetch(p, at, s.isolation, func() bool { s.next(); return s.position[p] > at }) {
 			return false
 		}
 	}

@@ -32,7 +32,7 @@ func looking(every string) mutant.Damage {
 		resource.ResourceType, resource.ResourceName = req.Resources[0].ResourceType, req.Resources[0].ResourceName
 		if every != "" {
 			config := kmsg.NewDescribeConfigsResponseResourceConfig()
-			config.Name, config.Value = lookInterval, &every
+			config.Name, config.Value = AbortIntervalConfig, &every
 			resource.Configs = append(resource.Configs, config)
 		}
 		resp.Resources = append(resp.Resources, resource)
@@ -60,16 +60,16 @@ func TestCoordinatorsThatLookRarely(t *testing.T) {
 		"late":                                   {"10000", time.Hour, Fail, "200ms after the timeout of 10ms"},
 		"by the next look":                       {"12000", time.Second, Pass, ""},
 		"later than the next look":               {"10500", time.Hour, Fail, "700ms after the timeout of 10ms, at looks every 10.5s"},
-		"looks that the script does not outlive": {"600000", time.Hour, Inconclusive, "every 10m0s (" + lookInterval + ")"},
-		"nothing is told":                        {"", time.Hour, Fail, "(the cluster does not tell its " + lookInterval + ")"},
+		"looks that the script does not outlive": {"600000", time.Hour, Inconclusive, "every 10m0s (" + AbortIntervalConfig + ")"},
+		"nothing is told":                        {"", time.Hour, Fail, "(the cluster does not tell its " + AbortIntervalConfig + ")"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := scenario(func(tr *trial) {
-				tr.witness(true, "")
-				w, began := tr.idle(tr.newID(), timeout), time.Now()
-				late := tr.untilTimeout(w, began, func() bool { return time.Since(began) >= k.after })
-				tr.expect(late == "", nowhere, -1, "the end by "+late, "none")
+			s := NewCase(func(tr *T) {
+				tr.Precondition(true, "")
+				w, began := tr.NewUninitializedProducer(tr.NewTransactionalID(), timeout), time.Now()
+				late := tr.WaitTxnTimeout(w, began, func() bool { return time.Since(began) >= k.after })
+				tr.Expect(late == "", nowhere, -1, "the end by "+late, "none")
 			})
 			s.Limit = time.Hour
 			settings := looking(k.every)

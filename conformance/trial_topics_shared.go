@@ -28,12 +28,12 @@ type shared struct {
 
 // sharedPartitions are n partitions of one topic of the run that no trial had
 // before. The topic is made if there is none with so many left.
-func (t *trial) sharedPartitions(n int32) []model.Partition {
+func (t *T) sharedPartitions(n int32) []model.Partition {
 	s := &t.run.shared
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.next+n > s.size {
-		name := fmt.Sprintf("%sx-00-shared-%d", t.options().Prefix(), s.topics)
+		name := fmt.Sprintf("%sx-00-shared-%d", t.Options().Prefix(), s.topics)
 		s.topics++
 		s.size = 0 // if it cannot be made, the next one who asks tries again
 		t.create(name, max(n, SharedPartitions), nil)
@@ -49,15 +49,15 @@ func (t *trial) sharedPartitions(n int32) []model.Partition {
 
 // createByAsking makes a topic where no request does: brokers without
 // CreateTopics make one that somebody asks for, as they like it.
-func (t *trial) createByAsking(name string, partitions int32, configs []string) {
+func (t *T) createByAsking(name string, partitions int32, configs []string) {
 	if len(configs) > 0 {
-		t.skip(ReasonAbsent, "the cluster has no CreateTopics, for a topic with "+strings.Join(configs, " "))
+		t.Skip(ReasonAbsent, "the cluster has no CreateTopics, for a topic with "+strings.Join(configs, " "))
 	}
 	var topic kmsg.MetadataResponseTopic
-	t.until(t.bound(settled), "a topic that is made when it is asked for", func() bool {
+	t.WaitUntil(t.Scale(SettleTimeout), "a topic that is made when it is asked for", func() bool {
 		topic = t.metadataOf(wire.Bootstrap, name, true)
 		if topic.ErrorCode != 0 && !creationPasses(topic.ErrorCode) {
-			t.refused("metadata of "+name, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
+			t.StopRejected("metadata of "+name, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
 		}
 		return topic.ErrorCode == 0
 	})
@@ -65,6 +65,6 @@ func (t *trial) createByAsking(name string, partitions int32, configs []string) 
 	case topic.ErrorCode == kerr.InvalidReplicationFactor.Code:
 		t.notCreated(topic.ErrorCode)
 	case topic.ErrorCode != 0 || len(topic.Partitions) < int(partitions):
-		t.skip(ReasonAbsent, "the cluster has no CreateTopics, and makes no topic that is asked for as it has to be")
+		t.Skip(ReasonAbsent, "the cluster has no CreateTopics, and makes no topic that is asked for as it has to be")
 	}
 }

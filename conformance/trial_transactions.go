@@ -26,25 +26,25 @@ func (s transactionState) unfinished() bool {
 }
 
 // describeTransaction asks the coordinator what a transactional ID does.
-func (t *trial) describeTransaction(name string) transactionState {
+func (t *T) describeTransaction(name string) transactionState {
 	req := kmsg.NewPtrDescribeTransactionsRequest()
-	req.Version = t.version(kmsg.DescribeTransactions, 0)
+	req.Version = t.APIVersion(kmsg.DescribeTransactions, 0)
 	req.TransactionalIDs = []string{name}
 	var out transactionState
-	r := t.retried("DescribeTransactions", func() reply {
-		e := t.do(t.coordinator(name, ofTransaction), "admin", req)
+	r := t.Retry("DescribeTransactions", func() Response {
+		e := t.Do(t.Coordinator(name, TxnCoordinator), "admin", req)
 		if e.Err != nil {
-			return reply{exchange: e, err: e.Err}
+			return Response{Exchange: e, Err: e.Err}
 		}
 		resp := e.Response.(*kmsg.DescribeTransactionsResponse)
 		if len(resp.TransactionStates) != 1 {
-			t.undecided("describe transaction %s: an answer with %d", name, len(resp.TransactionStates))
+			t.Inconclusivef("describe transaction %s: an answer with %d", name, len(resp.TransactionStates))
 		}
 		out = transactionState{resp.TransactionStates[0]}
-		return reply{exchange: e, code: out.ErrorCode}
+		return Response{Exchange: e, Code: out.ErrorCode}
 	})
-	if !r.ok() {
-		r.declined(t, "DescribeTransactions of "+name)
+	if !r.OK() {
+		r.SkipOrStop(t, "DescribeTransactions of "+name)
 	}
 	return out
 }
@@ -73,12 +73,12 @@ func (f transactionFilter) request(version int16) *kmsg.ListTransactionsRequest 
 
 // listTransactions asks every broker for the transactional IDs that it
 // coordinates, and returns the states of the trial's own.
-func (t *trial) listTransactions(f transactionFilter) map[string]string {
-	req := f.request(t.version(kmsg.ListTransactions, anyVersion))
+func (t *T) listTransactions(f transactionFilter) map[string]string {
+	req := f.request(t.APIVersion(kmsg.ListTransactions, AnyVersion))
 	states := map[string]string{}
-	for _, broker := range t.features().brokers {
+	for _, broker := range t.Features().Brokers {
 		for _, s := range t.listTransactionsAt(broker, req) {
-			if strings.HasPrefix(s.TransactionalID, t.idPrefix()) {
+			if strings.HasPrefix(s.TransactionalID, t.TransactionalIDPrefix()) {
 				states[s.TransactionalID] = s.TransactionState
 			}
 		}
@@ -86,24 +86,24 @@ func (t *trial) listTransactions(f transactionFilter) map[string]string {
 	return states
 }
 
-func (t *trial) listTransactionsAt(broker int32, req *kmsg.ListTransactionsRequest) []kmsg.ListTransactionsResponseTransactionState {
+func (t *T) listTransactionsAt(broker int32, req *kmsg.ListTransactionsRequest) []kmsg.ListTransactionsResponseTransactionState {
 	var found []kmsg.ListTransactionsResponseTransactionState
-	r := t.retried("ListTransactions", func() reply {
-		e := t.do(broker, "admin", req)
+	r := t.Retry("ListTransactions", func() Response {
+		e := t.Do(broker, "admin", req)
 		if e.Err != nil {
-			return reply{exchange: e, err: e.Err}
+			return Response{Exchange: e, Err: e.Err}
 		}
 		resp := e.Response.(*kmsg.ListTransactionsResponse)
 		found = resp.TransactionStates
-		return reply{exchange: e, code: resp.ErrorCode}
+		return Response{Exchange: e, Code: resp.ErrorCode}
 	})
-	if !r.ok() {
-		r.declined(t, "ListTransactions")
+	if !r.OK() {
+		r.SkipOrStop(t, "ListTransactions")
 	}
 	return found
 }
 
-// idPrefix begins the names of the trial's transactional IDs.
-func (t *trial) idPrefix() string {
-	return t.options().Prefix() + t.label() + "-x"
+// TransactionalIDPrefix begins the names of the trial's transactional IDs.
+func (t *T) TransactionalIDPrefix() string {
+	return t.Options().Prefix() + t.label() + "-x"
 }

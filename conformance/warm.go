@@ -16,14 +16,14 @@ import (
 // first question for one makes it create its internal topics.
 const coldStart = time.Minute
 
-// warmUp waits until the cluster has coordinators, so that no scenario's time
+// WaitForCoordinators waits until the cluster has coordinators, so that no scenario's time
 // goes by with that. What else may be wrong with them is for scenarios to say.
-func (a *admin) warmUp(ctx context.Context) {
+func (a *Admin) WaitForCoordinators(ctx context.Context) {
 	limit := max(coldStart, a.bound(coldStart)) // starting takes its time for whoever is in a hurry too
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	for _, kind := range []int8{ofTransaction, ofGroup} {
-		find := a.features.findCoordinator(a.made.prefix+"first", kind)
+	for _, kind := range []int8{TxnCoordinator, GroupCoordinator} {
+		find := a.features.FindCoordinatorRequest(a.made.prefix+"first", kind)
 		_ = a.untilTaken(ctx, limit, func() (int16, error) {
 			e := a.client.Do(ctx, wire.Bootstrap, "metadata", find)
 			if e.Err != nil {
@@ -34,9 +34,9 @@ func (a *admin) warmUp(ctx context.Context) {
 	}
 }
 
-func (a *admin) allTopics(ctx context.Context) ([]string, error) {
+func (a *Admin) ListTopics(ctx context.Context) ([]string, error) {
 	req := kmsg.NewPtrMetadataRequest()
-	req.Version = a.features.max(kmsg.Metadata, 12) // no list of topics: all
+	req.Version = a.features.MaxVersion(kmsg.Metadata, 12) // no list of topics: all
 	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", req)
 	if e.Err != nil {
 		return nil, e.Err
@@ -50,10 +50,10 @@ func (a *admin) allTopics(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-// allGroups asks every broker: each knows those that it coordinates.
-func (a *admin) allGroups(ctx context.Context) ([]string, error) {
+// ListGroups asks every broker: each knows those that it coordinates.
+func (a *Admin) ListGroups(ctx context.Context) ([]string, error) {
 	req := kmsg.NewPtrListGroupsRequest()
-	req.Version = a.features.max(kmsg.ListGroups, 4)
+	req.Version = a.features.MaxVersion(kmsg.ListGroups, 4)
 	return a.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
 		groups := resp.(*kmsg.ListGroupsResponse)
 		for _, g := range groups.Groups {
@@ -63,10 +63,10 @@ func (a *admin) allGroups(ctx context.Context) ([]string, error) {
 	})
 }
 
-// openTransactions are the IDs that have one; others only wait to expire.
-func (a *admin) openTransactions(ctx context.Context) ([]string, error) {
+// ListOpenTransactions are the IDs that have one; others only wait to expire.
+func (a *Admin) ListOpenTransactions(ctx context.Context) ([]string, error) {
 	req := kmsg.NewPtrListTransactionsRequest()
-	req.Version = a.features.max(kmsg.ListTransactions, 0)
+	req.Version = a.features.MaxVersion(kmsg.ListTransactions, 0)
 	req.StateFilters = []string{"Ongoing"}
 	return a.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
 		list := resp.(*kmsg.ListTransactionsResponse)
@@ -77,13 +77,13 @@ func (a *admin) openTransactions(ctx context.Context) ([]string, error) {
 	})
 }
 
-func (a *admin) ofEveryBroker(ctx context.Context, req kmsg.Request, names func(kmsg.Response) ([]string, int16)) ([]string, error) {
+func (a *Admin) ofEveryBroker(ctx context.Context, req kmsg.Request, names func(kmsg.Response) ([]string, int16)) ([]string, error) {
 	if req.GetVersion() < 0 {
 		return nil, fmt.Errorf("the cluster has no %s", kmsg.NameForKey(req.Key()))
 	}
 	var out []string
 	var failed error
-	for _, broker := range a.features.brokers {
+	for _, broker := range a.features.Brokers {
 		e := a.client.Do(ctx, broker, "cleanup", req)
 		if e.Err != nil {
 			failed = cmp.Or(failed, e.Err)
