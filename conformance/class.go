@@ -2,8 +2,9 @@ package conformance
 
 import (
 	"fmt"
-	"slices"
 	"strings"
+
+	"example.com/readcommitted/conformance/internal/harness"
 )
 
 // Class is how much a scenario's requirement weighs.
@@ -18,7 +19,7 @@ const (
 )
 
 // Required reports whether a run has to decide scenarios of this class.
-func (c Class) Required() bool { return c == Must || c == Live }
+func (c Class) Required() bool { return harness.Class(c).Required() }
 
 // Outcome is what a scenario came to.
 type Outcome string
@@ -31,16 +32,6 @@ const (
 	Skip         Outcome = "SKIP"
 	Inconclusive Outcome = "INCONCLUSIVE" // nothing was decided; never a pass
 )
-
-// rank orders outcomes when one scenario has several: the last one counts.
-var rank = map[Outcome]int{Skip: 0, Pass: 1, Warn: 2, Inconclusive: 3, Fail: 4}
-
-func Worse(a, b Outcome) Outcome {
-	if rank[b] > rank[a] {
-		return b
-	}
-	return a
-}
 
 // Profile is a set of scenarios. Smoke, Standard and Extended each contain the
 // ones before. Destructive are those that need a hook to the brokers, and Soak
@@ -69,14 +60,6 @@ func ParseProfile(name string) (Profile, error) {
 	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive or soak", name)
 }
 
-// Includes reports whether a profile runs a scenario whose smallest one is of.
-func (p Profile) Includes(of Profile) bool {
-	if p == Destructive || p == Soak {
-		return of == p
-	}
-	return slices.Index(Profiles, of) <= slices.Index(Profiles, p)
-}
-
 // Level is the version of the transaction protocol that a scenario's producers
 // speak: 1 with AddPartitionsToTxn and EndTxn up to v4, 2 with Produce v12 and
 // EndTxn v5 (KIP-890).
@@ -88,7 +71,7 @@ const (
 	TV2 Level = 2
 )
 
-func (l Level) String() string { return fmt.Sprintf("TV%d", int16(l)) }
+func (l Level) String() string { return harness.TxnVersion(l).String() }
 
 // Subject is what a finding is about.
 type Subject string
@@ -100,4 +83,9 @@ const (
 )
 
 // OfClient is the subject of a finding about a reader under judgement.
-func OfClient(name string) Subject { return Subject("client " + name) }
+func OfClient(name string) Subject { return Subject(harness.SubjectConsumer(name)) }
+
+// includes reports whether p runs the scenarios whose smallest profile is other.
+func (p Profile) includes(other Profile) bool {
+	return harness.Profile(p).Includes(harness.Profile(other))
+}

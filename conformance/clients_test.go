@@ -1,230 +1,132 @@
 package conformance
 
 import (
-	"context"
-	"errors"
-	"fmt"
+	"testing"
+	"time"
 
+	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
-// flaw is what is wrong with a reader in tests.
-type flaw string
-
-const (
-	leaks    flaw = "hands out aborted records"
-	loses    flaw = "loses a committed record"
-	stops    flaw = "stops at a marker"
-	repeats  flaw = "hands out a record twice"
-	circles  flaw = "begins anew at the end"
-	alters   flaw = "alters a value"
-	crashes  flaw = "crashes at a marker"
-	panics   flaw = "panics at a marker"
-	misleads flaw = "tells the high watermark for its end"
-	accuses  flaw = "sees contradictions that are none"
-	absent   flaw = "cannot be opened"
-)
-
-// fakeReader is a reader for tests: the Java rule over raw answers, with a flaw
-// or none.
-type fakeReader struct {
-	seeds []string
-	flaw  flaw
+// judgeReader runs scenarios of family C with one reader.
+func judgeReader(t *testing.T, c *kafkatest.Cluster, f flaw, scenarios ...string) []Result {
+	t.Helper()
+	report, err := Run(t.Context(), Config{
+		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: scenarios,
+		Clients: []Client{&fakeReader{seeds: c.Addrs(), flaw: f}}, Slow: patienceWith(f),
+	})
+	require.NoError(t, err)
+	require.Empty(t, report.Left)
+	return report.Results
 }
 
-func (f *fakeReader) Name() string { return "fake" }
-
-func (f *fakeReader) Open(ctx context.Context, from Assignment) (Session, error) {
-	if f.flaw == absent {
-		return nil, errors.New("no such client")
+// patienceWith is short for a reader that keeps others waiting.
+func patienceWith(f flaw) float64 {
+	switch f {
+	case stops, misleads, crashes:
+		return 0.1
+	default:
+		return 3 // a busy machine starts brokers slowly
 	}
-	opts := []kgo.Opt{kgo.SeedBrokers(f.seeds...)}
-	if from.Dial != nil {
-		opts = append(opts, kgo.Dialer(from.Dial))
-	}
-	client, err := kgo.NewClient(opts...)
-	if err != nil {
-		return nil, err
-	}
-	s := &fakeSession{
-		flaw: f.flaw, client: client, from: from, life: ctx,
-		state: State{Position: from.Offset, End: -1, Lag: -1}, handedOut: map[int64]bool{},
-	}
-	if err := s.find(ctx); err != nil {
-		client.Close()
-		return nil, err
-	}
-	return s, nil
 }
 
-func (f *fakeReader) Replay(from Assignment, answer *kmsg.FetchResponseTopicPartition) ([]Delivered, error) {
-	s := &fakeSession{flaw: f.flaw, from: from, handedOut: map[int64]bool{}}
-	return s.take(answer)
-}
-
-type fakeSession struct {
-	life    context.Context //nolint:containedctx // a Fetch outlives the call that began it
-	flaw    flaw
-	client  *kgo.Client
-	from    Assignment
-	leader  int32
-	topicID [16]byte
-
-	state     State
-	stopped   bool
-	handed    int
-	handedOut map[int64]bool // producer IDs since their last marker
-}
-
-func (s *fakeSession) find(ctx context.Context) error {
-	req := kmsg.NewPtrMetadataRequest()
-	topic := kmsg.NewMetadataRequestTopic()
-	topic.Topic = &s.from.Topic
-	req.Topics = append(req.Topics, topic)
-	resp, err := req.RequestWith(ctx, s.client)
-	if err != nil {
-		return err
+// On real brokers, TestNothingFailsBehindAProxyWithoutDamage has one.
+func TestARightReaderPasses(t *testing.T) {
+	t.Parallel()
+	results := judgeReader(t, kafkatest.Fake(t, kafkatest.Config{}), "", "C")
+	for _, r := range results {
+		t.Log(r.ID, r.Outcome, r.Duration.Round(time.Millisecond), r.Reason, r.Facts)
 	}
-	s.topicID = resp.Topics[0].TopicID
-	for _, p := range resp.Topics[0].Partitions {
-		if p.Partition == s.from.Partition {
-			s.leader = p.Leader
-		}
+	for _, r := range results {
+		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 	}
-	return nil
 }
 
-func (s *fakeSession) Next(ctx context.Context) ([]Delivered, error) {
-	for ctx.Err() == nil {
-		if s.stopped {
-			<-ctx.Done()
-			break
-		}
-		resp, err := s.client.Broker(int(s.leader)).Request(s.life, s.request())
-		if err != nil {
-			return nil, err
-		}
-		topics := resp.(*kmsg.FetchResponse).Topics
-		if len(topics) == 0 {
+// What is wrong with a reader is said of the reader: nothing is found against
+// the cluster.
+func TestAWrongReaderIsAtFaultAndNotTheCluster(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	for _, test := range []struct {
+		flaw      flaw
+		scenarios []string
+		outcome   Outcome
+	}{
+		{leaks, []string{"C-01", "C-03", "C-05", "C-06"}, Fail},
+		{loses, []string{"C-01", "C-02", "C-03", "C-06"}, Fail},
+		{repeats, []string{"C-01", "C-02", "C-03", "C-05", "C-06"}, Fail},
+		{circles, []string{"C-01", "C-02", "C-05"}, Fail},
+		{alters, []string{"C-01", "C-02", "C-03"}, Fail},
+		{crashes, []string{"C-05"}, Fail},
+		{panics, []string{"C-02", "C-05"}, Fail},
+		{stops, []string{"C-05", "C-06"}, Fail},
+		{misleads, []string{"C-04"}, Warn},
+		{accuses, []string{"C-06", "C-08"}, Fail},
+	} {
+		t.Run(string(test.flaw), func(t *testing.T) {
+			t.Parallel()
+			for _, r := range judgeReader(t, c, test.flaw, test.scenarios...) {
+				require.Equal(t, test.outcome, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
+				require.True(t, r.Of("client fake", test.outcome), "%s\n%s", r.ID, formatFindings(r))
+				for _, f := range r.Findings {
+					require.Equal(t, OfClient("fake"), f.Subject, "%s\n%s", r.ID, formatFindings(r))
+				}
+			}
+		})
+	}
+}
+
+// Any family may have readers read what it wrote. What they do wrong does not
+// count against that scenario's own requirement.
+func TestReadersOfOtherFamiliesLogs(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	for _, f := range []flaw{"", leaks} {
+		r, err := connect(t.Context(), Config{
+			Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t),
+			Clients: []Client{&fakeReader{seeds: c.Addrs(), flaw: f}},
+		}.withDefaults())
+		require.NoError(t, err)
+		defer r.Close()
+		result := newResult(r.RunAttempt(t.Context(), &harness.Case{
+			ID: "M-99", Class: harness.Info, Requirement: "something else",
+			Run: func(t *harness.T) {
+				l := t.WriteInterleavedLog()
+				t.CompareConsumers(l.Partition, model.ReadCommitted)
+				t.CompareConsumers(l.Partition, model.ReadUncommitted)
+			},
+		}, harness.TV1, 1))
+		if f == "" {
+			require.Equal(t, Pass, result.Outcome, "%s\n%s", result.Reason, formatFindings(result))
 			continue
 		}
-		got, err := s.take(&topics[0].Partitions[0])
-		if len(got) > 0 || err != nil {
-			return got, err
-		}
-	}
-	return nil, nil
-}
-
-func (s *fakeSession) request() *kmsg.FetchRequest {
-	req := kmsg.NewPtrFetchRequest()
-	req.MaxWaitMillis, req.MinBytes, req.MaxBytes, req.SessionEpoch = 20, 1, 50<<20, -1
-	if s.from.Committed {
-		req.IsolationLevel = model.ReadCommitted
-	}
-	partition := kmsg.NewFetchRequestTopicPartition()
-	partition.Partition, partition.FetchOffset, partition.PartitionMaxBytes = s.from.Partition, s.state.Position, 1<<20
-	partition.CurrentLeaderEpoch, partition.LogStartOffset = -1, -1
-	topic := kmsg.NewFetchRequestTopic()
-	topic.Topic, topic.TopicID = s.from.Topic, s.topicID
-	topic.Partitions = append(topic.Partitions, partition)
-	req.Topics = append(req.Topics, topic)
-	return req
-}
-
-// take applies the rule to one answer, and the flaw to what comes of it.
-func (s *fakeSession) take(answer *kmsg.FetchResponseTopicPartition) ([]Delivered, error) {
-	v := NewFetchObservation(model.Partition{Topic: s.from.Topic, Index: s.from.Partition}, answer)
-	switch {
-	case v.ErrorCode != 0:
-		return nil, errors.New(ErrorName(v.ErrorCode))
-	case v.Problem != nil:
-		return nil, v.Problem
-	}
-	if !s.from.Committed || s.flaw == leaks {
-		v.List = nil
-	}
-	v.FetchOffset = s.state.Position
-	offsets, err := model.Deliver(v.List, v.Batches, v.FetchOffset)
-	if err != nil {
-		return nil, err
-	}
-	got, err := RecordsAt(v.Batches, offsets)
-	if err != nil {
-		return nil, err
-	}
-	s.tell(v)
-	s.audit(v, offsets)
-	return s.spoil(v, got)
-}
-
-func (s *fakeSession) tell(v *model.View) {
-	s.state.Position, s.state.End = v.End(), v.LastStableOffset
-	if !s.from.Committed || s.flaw == misleads {
-		s.state.End = v.HighW
-	}
-	s.state.Lag = s.state.End - s.state.Position
-}
-
-// audit compares what is handed out with the markers behind it.
-func (s *fakeSession) audit(v *model.View, offsets []int64) {
-	for i := range v.Batches {
-		b := &v.Batches[i]
-		switch {
-		case b.Kind == model.AbortMarker && s.handedOut[b.ProducerID] && s.from.Committed && s.flaw != leaks,
-			b.Kind == model.CommitMarker && s.flaw == accuses:
-			s.state.Anomalies = append(s.state.Anomalies, fmt.Sprintf("leaked %s@%d pid %d", v.Partition, b.Base, b.ProducerID))
-		}
-		if b.Control() {
-			delete(s.handedOut, b.ProducerID)
-		}
-		for _, o := range offsets {
-			if b.Transactional() && !b.Control() && b.Base <= o && o <= b.Last {
-				s.handedOut[b.ProducerID] = true
-			}
-		}
+		require.Equal(t, Fail, result.Outcome)
+		require.Len(t, result.Findings, 1)
+		require.Equal(t, OfClient("fake"), result.Findings[0].Subject)
+		require.Equal(t, harness.ConsumerRequirement, result.Findings[0].Requirement)
+		require.Equal(t, int64(2), result.Findings[0].Offset)
+		require.False(t, result.Of(OfCluster, Fail))
 	}
 }
 
-func (s *fakeSession) spoil(v *model.View, got []Delivered) ([]Delivered, error) {
-	marker := int64(-1)
-	for i := range v.Batches {
-		if marker < 0 && v.Batches[i].Control() {
-			marker = v.Batches[i].Base
-		}
+func TestAReaderThatCannotBeOpenedIsNotJudged(t *testing.T) {
+	for _, r := range judgeReader(t, kafkatest.Fake(t, kafkatest.Config{}), absent, "C-01", "C-03", "C-06") {
+		require.Equal(t, Inconclusive, r.Outcome, r.ID)
+		require.Contains(t, r.Reason, "client fake cannot be opened: no such client", r.ID)
+		require.Empty(t, r.Findings, r.ID)
 	}
-	before := s.handed
-	s.handed += len(got)
-	switch {
-	case s.flaw == loses && before == 0 && len(got) > 1:
-		return got[1:], nil
-	case s.flaw == repeats && before == 0 && len(got) > 0:
-		return append([]Delivered{got[0]}, got...), nil
-	case s.flaw == circles && v.End() == v.LastStableOffset:
-		s.state.Position = s.from.Offset
-	case s.flaw == alters && len(got) > 0 && len(got[0].Value) > 0:
-		got[0].Value = append([]byte("x"), got[0].Value[1:]...)
-	case s.flaw == crashes && marker >= 0:
-		return nil, errors.New("no records in batch")
-	case s.flaw == panics && marker >= 0:
-		panic("index out of range")
-	case s.flaw == stops && marker >= 0:
-		s.stopped = true
-		kept := got[:0]
-		for _, d := range got {
-			if d.Offset < marker {
-				kept = append(kept, d)
-			}
-		}
-		s.state.Position = marker
-		return kept, nil
-	}
-	return got, nil
 }
 
-func (s *fakeSession) State() State { return s.state }
-
-func (s *fakeSession) Close() { s.client.Close() }
+func TestReadersAreSkippedWithoutClients(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"C"}})
+	require.NoError(t, err)
+	for _, r := range report.Results {
+		require.Equal(t, Skip, r.Outcome, r.ID)
+		require.Equal(t, ReasonNoClient, r.Reason, r.ID)
+	}
+}

@@ -112,7 +112,7 @@ func (c Config) selected() []*Scenario {
 	var out []*Scenario
 	for _, s := range Scenarios() {
 		named := slices.ContainsFunc(c.Select, s.matches) || slices.ContainsFunc(c.Require, s.matches)
-		if named || len(c.Select) == 0 && c.Profile.Includes(s.Profile) {
+		if named || len(c.Select) == 0 && c.Profile.includes(s.Profile) {
 			out = append(out, s)
 		}
 	}
@@ -124,3 +124,10 @@ const NamePrefix = "rcconf-"
 
 // Prefix begins the names of everything that this run makes.
 func (c Config) Prefix() string { return NamePrefix + c.RunID + "-" }
+
+// DefaultParallel is how many scenarios run at once where nobody says.
+const DefaultParallel = 8
+
+// SharedPartitions is how many a topic has that scenarios share, see
+// [Config.ReuseTopics].
+const SharedPartitions = 100

@@ -57,12 +57,8 @@ type PartitionLog struct {
 	Batches   []byte `json:"batches_gzip,omitempty"` // nil if they are too many to be kept
 }
 
-const (
-	// keptBytes bounds one answer, or one log, in a report.
-	keptBytes = 1 << 20
-	// keptLogs bounds the logs of one scenario in a report.
-	keptLogs = 4
-)
+// keptBytes bounds one answer, or one log, in a report.
+const keptBytes = 1 << 20
 
 // evidenceOf is a view as reports keep it.
 func evidenceOf(v *model.View) Answer {
@@ -74,22 +70,6 @@ func evidenceOf(v *model.View) Answer {
 		a.Open = append(a.Open, OpenTransaction{o.ProducerID, o.First})
 	}
 	return a
-}
-
-// keepEvidence adds to each finding the answers that it rests on, and to the
-// result the logs of the findings' partitions.
-func (r *Result) keepEvidence(logs map[model.Partition]*model.Log) {
-	for i := range r.Findings {
-		f := &r.Findings[i]
-		for _, v := range f.views {
-			f.Answers = append(f.Answers, evidenceOf(v))
-		}
-		f.views = nil
-		p := model.Partition{Topic: f.Topic, Index: f.Partition}
-		if l := logs[p]; l != nil && len(r.Logs) < keptLogs && r.log(p) == nil {
-			r.Logs = append(r.Logs, evidenceLog(l))
-		}
-	}
 }
 
 func evidenceLog(l *model.Log) PartitionLog {
@@ -144,11 +124,11 @@ func (a *Answer) view(p model.Partition) (*model.View, error) {
 	if err := resp.ReadFrom(body); err != nil {
 		return nil, err
 	}
-	rp := FindPartition(resp, p.Index)
+	rp := model.FindPartition(resp, p.Index)
 	if rp == nil {
 		return nil, errNotThere
 	}
-	v := NewFetchObservation(p, rp)
+	v := model.NewFetchObservation(p, rp)
 	v.Isolation, v.FetchOffset, v.Version, v.Conn, v.Broker, v.LeaderEpoch = a.Isolation, a.FetchOffset, a.Version, a.Conn, a.Broker, a.LeaderEpoch
 	v.Sent, v.Received, v.Quiet, v.Body = a.Sent, a.Received, a.Quiet, body
 	for _, o := range a.Open {

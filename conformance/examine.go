@@ -2,8 +2,9 @@ package conformance
 
 import (
 	"context"
-	"slices"
 	"time"
+
+	"example.com/readcommitted/conformance/internal/harness"
 )
 
 // Examination says what a run would do.
@@ -27,30 +28,26 @@ func Outline(config Config) (*Examination, error) {
 	if err := config.validateChoice(); err != nil {
 		return nil, err
 	}
-	e := &Examination{config: config}
+	e, options := &Examination{config: config}, config.harnessOptions()
 	for _, s := range config.selected() {
-		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: s.SkipReason(&config)})
+		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: s.impl.SkipReason(&options)})
 	}
 	return e, nil
-}
-
-// isOfConfig reports whether a reason to skip lies in the configuration.
-func isOfConfig(reason string) bool {
-	return slices.Contains([]string{ReasonNoHook, ReasonNoAdmin, ReasonNoClient, ReasonProfile, ReasonNotBuilt}, reason)
 }
 
 // Examine asks a cluster what it can do, changes nothing, and says what a run
 // would do there. Its errors are those of [Run].
 func Examine(ctx context.Context, config Config) (*Examination, error) {
-	r, err := NewRunner(ctx, config)
+	config = config.withDefaults()
+	r, err := connect(ctx, config)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
-	cluster := describeCluster(r)
-	e := &Examination{Cluster: &cluster, config: r.Options}
-	for _, s := range r.Options.selected() {
-		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: r.SkipReason(s)})
+	cluster := describeCluster(r.Features)
+	e := &Examination{Cluster: &cluster, config: config}
+	for _, s := range config.selected() {
+		e.Scenarios = append(e.Scenarios, Examined{Scenario: s, Skipped: r.SkipReason(&s.impl)})
 	}
 	return e, nil
 }
@@ -71,7 +68,7 @@ func (e *Examination) Running() []*Scenario {
 func (e *Examination) Time() time.Duration {
 	var together, longest, alone time.Duration
 	for _, s := range e.Running() {
-		if s.alone {
+		if s.impl.Exclusive {
 			alone += s.Typical
 			continue
 		}
@@ -84,12 +81,13 @@ func (e *Examination) Time() time.Duration {
 // Makes is what the run would make, as far as that was measured; unmeasured
 // are the scenarios of which it is not known.
 func (e *Examination) Makes() (total Footprint, unmeasured []string) {
+	var sum harness.Footprint
 	for _, s := range e.Running() {
 		f, ok := s.Footprint()
 		if !ok {
 			unmeasured = append(unmeasured, s.ID)
 		}
-		total.Add(f)
+		sum.Add(harness.Footprint(f))
 	}
-	return total, unmeasured
+	return Footprint(sum), unmeasured
 }

@@ -1,8 +1,6 @@
 package conformance
 
 import (
-	"context"
-	"net"
 	"regexp"
 	"testing"
 	"time"
@@ -83,18 +81,6 @@ func TestRequiredScenariosAreSelected(t *testing.T) {
 	require.Len(t, outline.Scenarios, 2)
 }
 
-func TestProfilesContainOneAnotherButForTwo(t *testing.T) {
-	for _, p := range []Profile{Destructive, Soak} {
-		for _, of := range Profiles {
-			require.Equal(t, p == of, p.Includes(of), "%s of %s", p, of)
-		}
-	}
-	require.True(t, Extended.Includes(Smoke))
-	require.True(t, Standard.Includes(Standard))
-	require.False(t, Standard.Includes(Extended))
-	require.False(t, Extended.Includes(Destructive))
-}
-
 // Leftovers go by their whole names and their age; nothing else is touched.
 func TestLeftoversAreFoundByNameAndAge(t *testing.T) {
 	opts := newFake(t)
@@ -144,56 +130,10 @@ func TestLeftoversAreFoundByNameAndAge(t *testing.T) {
 	require.Empty(t, again.Found)
 }
 
-// A run on a cluster that goes away decides nothing more, ends, and passes
-// nothing that it did not see.
-func TestRunEndsWhenItsClusterDies(t *testing.T) {
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
-	require.NoError(t, err)
-	defer cluster.Close()
-	var ended int
-	report, err := Run(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)}, RunID: NewRunID(), Parallel: 1, Slow: 0.1,
-		Select: []string{"L-01", "L-02", "A-01", "A-02"},
-		Observe: func(e Event) {
-			if e.Result != nil {
-				if ended++; ended == 2 {
-					cluster.Close()
-				}
-			}
-		},
-	})
-	require.NoError(t, err)
-	require.NotEmpty(t, report.Left)
-	for _, r := range report.Results[2:] {
-		require.Contains(t, []Outcome{Inconclusive, Skip}, r.Outcome, r.ID)
-	}
-	require.False(t, report.Judge(Terms{}).Judged())
-}
-
-// A cluster that answers garbage, or never, is an error and no report.
-func TestBrokersThatSpeakNoKafkaAreNotJudged(t *testing.T) {
-	for name, answer := range map[string]string{"garbage": "HTTP/1.1 400 Bad Request\r\n\r\n", "silence": ""} {
-		t.Run(name, func(t *testing.T) {
-			listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
-			require.NoError(t, err)
-			defer listener.Close()
-			go func() {
-				for {
-					conn, err := listener.Accept()
-					if err != nil {
-						return
-					}
-					go func() {
-						_, _ = conn.Read(make([]byte, 1024))
-						_, _ = conn.Write([]byte(answer))
-					}()
-				}
-			}()
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			defer cancel()
-			report, err := Run(ctx, Config{Options: []kgo.Opt{kgo.SeedBrokers(listener.Addr().String())}, RunID: NewRunID()})
-			require.Error(t, err)
-			require.Nil(t, report)
-		})
-	}
+func TestWhatAScenarioNeedsToRun(t *testing.T) {
+	require.True(t, Find("R-04").TakesBrokersAway())
+	require.True(t, Find("M-07").NeedsAdmin())
+	require.False(t, Find("A-01").NeedsAdmin())
+	require.True(t, Find("R-04").Built())
+	require.False(t, Find("S-08").Built())
 }

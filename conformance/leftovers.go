@@ -2,11 +2,17 @@ package conformance
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/hex"
 	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/conformance/internal/harness"
 )
 
 // Leftover is something that an older run made and that is still there.
@@ -25,14 +31,14 @@ type Leftovers struct {
 	Younger []Leftover // that which runs left, or work with, that began later
 	Hints   []string   // what could not be looked for, and why
 
-	run *Runner
+	run *harness.Runner
 }
 
 // FindLeftovers looks for what runs made that began longer ago than age. It
 // goes by whole names, so that only runs with an ID of [NewRunID] count. Close
 // them.
 func FindLeftovers(ctx context.Context, opts []kgo.Opt, age time.Duration) (*Leftovers, error) {
-	r, err := NewRunner(ctx, Config{Options: opts, RunID: NewRunID()})
+	r, err := connect(ctx, Config{Options: opts, RunID: NewRunID()}.withDefaults())
 	if err != nil {
 		return nil, err
 	}
@@ -82,3 +88,29 @@ func (l *Leftovers) Remove(ctx context.Context) (left []string) {
 
 // Close ends the connections.
 func (l *Leftovers) Close() { l.run.Close() }
+
+// NewRunID is the ID of a run that begins at this moment: the Unix time in
+// seconds as eight hexadecimal digits, and four random ones. Whoever finds a
+// name of the run can tell its age from the name alone.
+func NewRunID() string { return runIDAt(time.Now()) }
+
+func runIDAt(at time.Time) string {
+	var random [2]byte
+	_, _ = rand.Read(random[:]) // never fails; see crypto/rand
+	return fmt.Sprintf("%08x%s", uint32(at.Unix()), hex.EncodeToString(random[:]))
+}
+
+// madeNames are names that runs with an ID of [NewRunID] give to topics, groups
+// and transactional IDs: prefix, run ID, scenario, and what the scenario adds.
+var madeNames = regexp.MustCompile(`^` + NamePrefix + `(([0-9a-f]{8})[0-9a-f]{4})-[A-Za-z]-[0-9]{2}(-[A-Za-z0-9._-]*)?$`)
+
+// began is when the run began that made a name. ok is false for names that no
+// run made.
+func began(name string) (at time.Time, ok bool) {
+	m := madeNames.FindStringSubmatch(name)
+	if m == nil {
+		return time.Time{}, false
+	}
+	seconds, err := strconv.ParseUint(m[2], 16, 32)
+	return time.Unix(int64(seconds), 0), err == nil
+}

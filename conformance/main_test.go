@@ -1,23 +1,115 @@
 package conformance
 
 import (
-	"flag"
-	"os"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
-// together is how many tests run at a time: they wait for brokers far more
-// than they compute, so that the number of processors is no measure.
-const together = "6"
+func TestMain(m *testing.M) { harnesstest.Main(m) }
 
-func TestMain(m *testing.M) {
-	flag.Parse()
-	given := false
-	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
-	if !given {
-		if err := flag.Set("test.parallel", together); err != nil {
-			panic(err)
+// runScenario runs one scenario of the catalogue. change, if not nil, edits the configuration.
+func runScenario(t *testing.T, seeds []string, change func(*Config), id string) *Report {
+	t.Helper()
+	config := Config{Options: []kgo.Opt{kgo.SeedBrokers(seeds...)}, RunID: harnesstest.RunID(t), Select: []string{id}}
+	if change != nil {
+		change(&config)
+	}
+	report, err := Run(t.Context(), config)
+	require.NoError(t, err)
+	return report
+}
+
+// runAttempt runs a single attempt of a scenario with transaction version 1.
+func runAttempt(t *testing.T, r *harness.Runner, id string, attempt int) Result {
+	t.Helper()
+	return newResult(r.RunAttempt(t.Context(), &Find(id).impl, harness.TV1, attempt))
+}
+
+// runWithFault runs a scenario on a fake cluster whose answers are changed on the way.
+func runWithFault(t *testing.T, damage mutant.Damage, change func(*Config), id string) (Result, *Report) {
+	t.Helper()
+	proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), damage)
+	require.NoError(t, err)
+	t.Cleanup(proxy.Close)
+	report := runScenario(t, proxy.Addrs(), change, id)
+	return report.Results[0], report
+}
+
+// shortTimeouts makes every bound on time a tenth of what it is.
+func shortTimeouts(c *Config) { c.Slow = 0.1 }
+
+func formatFindings(r Result) string {
+	var b strings.Builder
+	for _, f := range r.Findings {
+		fmt.Fprintf(&b, "%s %s %s/%d@%d\n  expected %s\n  observed %s\n  log %s\n  %s\n", f.Outcome, f.Invariant, f.Topic, f.Partition, f.Offset,
+			f.Expected, f.Observed, f.Log, strings.Join(f.Exchanges, "\n  "))
+	}
+	return b.String()
+}
+
+// runThrough runs scenarios against a cluster behind a damage. The invariants
+// are off: they would notice most damages in any scenario, and what is asked is
+// whether the scenario itself does.
+func runThrough(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, scenarios ...string) *Report {
+	t.Helper()
+	return runBehind(t, c, damage, Config{Select: scenarios})
+}
+
+// runBehind is runThrough with more settings than which scenarios to run.
+func runBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, config Config) *Report {
+	t.Helper()
+	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
+	require.NoError(t, err)
+	defer proxy.Close()
+	return runVia(t, proxy.Addrs(), proxy.Addrs(), config)
+}
+
+// runReadersBehind is runBehind where only the readers under judgement meet the
+// damage.
+func runReadersBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, config Config) *Report {
+	t.Helper()
+	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
+	require.NoError(t, err)
+	defer proxy.Close()
+	return runVia(t, c.Addrs(), proxy.Addrs(), config)
+}
+
+// runVia runs scenarios with a right reader that takes another way to the
+// cluster than the checker.
+func runVia(t *testing.T, checker, readers []string, config Config) *Report {
+	t.Helper()
+	config.Options, config.RunID = []kgo.Opt{kgo.SeedBrokers(checker...)}, harnesstest.RunID(t)
+	config.Clients = []Client{&fakeReader{seeds: readers}}
+	config.assertionsOnly, config.noShrinking, config.AllowAdmin = true, true, true
+	report, err := Run(t.Context(), config)
+	require.NoError(t, err)
+	return report
+}
+
+// damageOf is the damage of a mutant, by its number.
+func damageOf(t *testing.T, number int) mutant.Damage {
+	t.Helper()
+	for _, m := range mutant.All() {
+		if m.Number == number {
+			return m.Make()
 		}
 	}
-	os.Exit(m.Run())
+	require.Fail(t, "no such mutant", "%d", number)
+	return mutant.Damage{}
+}
+
+// in is the scenario's result in a report.
+func (s *Scenario) in(report *Report) *Result {
+	i := slices.IndexFunc(report.Results, func(r Result) bool { return r.ID == s.ID })
+	return &report.Results[i]
 }

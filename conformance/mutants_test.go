@@ -10,38 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
 var mutantNamed = flag.String("mutants.only", "", "comma-separated `numbers` of the mutants to run")
-
-// runThrough runs scenarios against a cluster behind a damage. The invariants
-// are off: they would notice most damages in any scenario, and what is asked is
-// whether the scenario itself does.
-func runThrough(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, scenarios ...string) *Report {
-	t.Helper()
-	return runBehind(t, c, damage, Config{Select: scenarios})
-}
-
-// runBehind is runThrough with more settings than which scenarios to run.
-func runBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, config Config) *Report {
-	t.Helper()
-	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
-	require.NoError(t, err)
-	defer proxy.Close()
-	return runVia(t, proxy.Addrs(), proxy.Addrs(), config)
-}
-
-// runReadersBehind is runBehind where only the readers under judgement meet the
-// damage.
-func runReadersBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, config Config) *Report {
-	t.Helper()
-	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
-	require.NoError(t, err)
-	defer proxy.Close()
-	return runVia(t, c.Addrs(), proxy.Addrs(), config)
-}
 
 // runMutant runs scenarios behind a mutant, for whoever is to meet it.
 func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Config) *Report {
@@ -51,24 +25,6 @@ func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Confi
 		return runReadersBehind(t, c, m.Make(), config)
 	}
 	return runBehind(t, c, m.Make(), config)
-}
-
-// runVia runs scenarios with a right reader that takes another way to the
-// cluster than the checker.
-func runVia(t *testing.T, checker, readers []string, config Config) *Report {
-	t.Helper()
-	config.Options, config.RunID = []kgo.Opt{kgo.SeedBrokers(checker...)}, RunID(t)
-	config.Clients = []Client{&fakeReader{seeds: readers}}
-	config.assertionsOnly, config.noShrinking, config.AllowAdmin = true, true, true
-	report, err := Run(t.Context(), config)
-	require.NoError(t, err)
-	return report
-}
-
-func RunID(t *testing.T) string {
-	t.Helper()
-	name := kafkatest.Name(t)
-	return "mutants" + strings.ToLower(name[len(name)-8:])
 }
 
 // A checker that passes a broken cluster is worth nothing: each damage has to
@@ -113,7 +69,7 @@ func requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
 		if slices.Contains(m.Warns, r.ID) {
 			noticed = r.Outcome == Warn
 		}
-		require.True(t, noticed, "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, findingsOf(r))
+		require.True(t, noticed, "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
 	}
 }
 
@@ -132,15 +88,6 @@ func chosen(number int) bool {
 		}
 	}
 	return false
-}
-
-func findingsOf(r Result) string {
-	var b strings.Builder
-	for _, f := range r.Findings {
-		fmt.Fprintf(&b, "%s %s %s\n  expected %s\n  observed %s\n  log %s\n  %s\n", f.Outcome, f.Invariant, f.place(),
-			f.Expected, f.Observed, f.Log, strings.Join(f.Exchanges, "\n  "))
-	}
-	return b.String()
 }
 
 // Every number from 1 on is taken once: mutants are known by it.
@@ -163,7 +110,7 @@ func TestNothingFailsBehindAProxyWithoutDamage(t *testing.T) {
 	require.NoError(t, err)
 	defer proxy.Close()
 	report, err := Run(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: RunID(t),
+		Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t),
 		Clients: []Client{&fakeReader{seeds: proxy.Addrs()}}, AllowAdmin: true,
 	})
 	require.NoError(t, err)
@@ -179,13 +126,52 @@ func TestNothingFailsBehindAProxyOfSeveralBrokers(t *testing.T) {
 func requireHarmless(t *testing.T, report *Report, legal ...Outcome) {
 	t.Helper()
 	for _, r := range report.Results {
-		require.Contains(t, legal, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, findingsOf(r))
+		require.Contains(t, legal, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 	}
 }
 
-func (f *Finding) place() string {
-	if f.Topic == "" {
-		return ""
+// A reader whose answers are damaged is a broken reader to the checker, which
+// sees right ones: each scenario notices, and says nothing against the cluster.
+func TestBrokenReadersAreNoticed(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	for _, m := range mutant.All() {
+		if !m.Readers {
+			continue
+		}
+		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
+			t.Parallel()
+			for _, r := range runReadersBehind(t, c, m.Make(), Config{Select: m.Kills}).Results {
+				require.True(t, killed(r), "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
+				require.True(t, r.Of(OfClient("fake"), r.Outcome), "%s\n%s", r.ID, formatFindings(r))
+				for _, f := range r.Findings {
+					if f.Subject == OfCluster { // kfake has no list where the limit of the whole request cuts an answer
+						require.Contains(t, f.Observed, "observed no list, with the aborted batch", "%s\n%s", r.ID, formatFindings(r))
+					}
+				}
+			}
+		})
 	}
-	return fmt.Sprintf("%s/%d@%d", f.Topic, f.Partition, f.Offset)
+}
+
+// Where the cluster's own answers are wrong, readers that believe them are not
+// at fault.
+func TestReadersAreNotBlamedForTheCluster(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	for _, m := range mutant.All() {
+		if m.Number != 1 && m.Number != 4 {
+			continue
+		}
+		t.Run(m.Name, func(t *testing.T) {
+			for _, r := range runThrough(t, c, m.Make(), "C-01", "C-03", "C-05", "C-06", "C-08").Results {
+				for _, f := range r.Findings {
+					require.Equal(t, OfCluster, f.Subject, "%s\n%s", r.ID, formatFindings(r))
+				}
+				if m.Number == 1 {
+					require.Equal(t, Fail, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
+				}
+			}
+		})
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/model"
 )
 
@@ -43,8 +44,9 @@ func (r *Report) Replay() []Replayed {
 				again.Outcome, again.Reason = Skip, err.Error()
 			}
 			for _, b := range breaches {
-				if outcome, bad := OutcomeOf(b.Severity); bad && b.Invariant == f.Invariant && Worse(again.Outcome, outcome) != again.Outcome {
-					again.Outcome, again.Observed = outcome, b.Observed
+				current := harness.Outcome(again.Outcome)
+				if outcome, bad := harness.OutcomeOf(b.Severity); bad && b.Invariant == f.Invariant && harness.Worse(current, outcome) != current {
+					again.Outcome, again.Observed = Outcome(outcome), b.Observed
 				}
 			}
 			out = append(out, again)
@@ -130,16 +132,4 @@ func (r *Result) keptLog(f *Finding) (*model.Log, error) {
 		return nil, fmt.Errorf("the log that was kept: %w", err)
 	}
 	return l, nil
-}
-
-// OutcomeOf is what a breach comes to; bad is false for one that is only a fact.
-func OutcomeOf(s model.Severity) (outcome Outcome, bad bool) {
-	switch s {
-	case model.Failure:
-		return Fail, true
-	case model.Warning:
-		return Warn, true
-	case model.Fact:
-	}
-	return Pass, false
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/internal/kafkatest"
@@ -45,7 +46,7 @@ func TestFindingsOfInvariantsAreFoundAgain(t *testing.T) {
 			require.NoError(t, err)
 			defer proxy.Close()
 			report, err := Run(t.Context(), Config{
-				Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: RunID(t), Select: []string{"A-01", "L-05"}, Slow: 0.05,
+				Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"A-01", "L-05"}, Slow: 0.05,
 			})
 			require.NoError(t, err)
 			for _, again := range saved(t, report).Replay() {

@@ -4,6 +4,11 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/cluster"
+	"example.com/readcommitted/conformance/internal/harness"
 )
 
 // ReportSchema names the JSON form of Report. Within a major version fields are
@@ -51,11 +56,11 @@ type Span struct {
 	Max int16 `json:"max"`
 }
 
-func (r *Runner) newReport() *Report {
+func newReport(config *Config, f *cluster.Features) *Report {
 	report := &Report{
-		Schema: ReportSchema, Suite: SuiteVersion, RunID: r.Options.RunID, Profile: r.Options.Profile,
-		Seed: r.Options.Seed, Started: time.Now().UTC(), Under: r.Options.conditions(),
-		Cluster: describeCluster(r),
+		Schema: ReportSchema, Suite: SuiteVersion, RunID: config.RunID, Profile: config.Profile,
+		Seed: config.Seed, Started: time.Now().UTC(), Under: config.conditions(),
+		Cluster: describeCluster(f),
 	}
 	return report
 }
@@ -83,3 +88,39 @@ func (r *Report) Count(outcome Outcome) int {
 
 // Invariants are the names of the invariants that were applied, in order.
 func (r *Report) Invariants() []string { return slices.Sorted(maps.Keys(r.Judged)) }
+
+// Conditions are what a report was made under: they decide what its verdicts are
+// worth.
+type Conditions struct {
+	Slow        float64           `json:"slow"` // scales every bound on time
+	Parallel    int               `json:"parallel"`
+	MaxTime     time.Duration     `json:"max_time_ns,omitempty"`
+	TopicConfig map[string]string `json:"topic_config,omitempty"`
+	ReuseTopics bool              `json:"reuse_topics"`
+	AllowAdmin  bool              `json:"allow_admin"`
+	Hook        bool              `json:"hook"`
+	Clients     []string          `json:"judged_clients,omitempty"` // by name
+}
+
+func (c *Config) conditions() Conditions {
+	out := Conditions{
+		Slow: c.Slow, Parallel: c.Parallel, MaxTime: c.MaxTime, TopicConfig: maps.Clone(c.TopicConfig),
+		ReuseTopics: c.ReuseTopics, AllowAdmin: c.AllowAdmin, Hook: c.Hook != nil,
+	}
+	for _, client := range c.Clients {
+		out.Clients = append(out.Clients, client.Name())
+	}
+	return out
+}
+
+// describeCluster is what reports say of the cluster.
+func describeCluster(f *cluster.Features) Cluster {
+	c := Cluster{
+		ID: f.ClusterID, Brokers: f.Brokers, Level: harness.NewestTxnVersion(f).String(),
+		Versions: map[string]Span{}, Features: f.Versions.Feature, ApiVersions: f.Versions.Asked,
+	}
+	for key, r := range f.Versions.Keys {
+		c.Versions[kmsg.NameForKey(key)] = Span{r.Min, r.Max}
+	}
+	return c
+}

@@ -1,8 +1,6 @@
 package conformance
 
-import (
-	"slices"
-)
+import "slices"
 
 // Terms say what a report is held against.
 type Terms struct {
@@ -63,9 +61,6 @@ func (r *Report) nothing() bool {
 		return result.Decided() && (result.Class.Required() || !weighs)
 	})
 }
-
-// Decided reports whether the scenario said something about the cluster.
-func (r *Result) Decided() bool { return r.Outcome != Skip && r.Outcome != Inconclusive }
 
 // failed reports whether the result speaks against the cluster. What was found
 // about clients and about the checker itself does not.

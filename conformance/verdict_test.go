@@ -149,3 +149,28 @@ func TestNothingDecidedIsNoPass(t *testing.T) {
 	require.False(t, verdict.Judged())
 	require.False(t, (&Report{}).Judge(Terms{}).Judged())
 }
+
+// The reasons are quoted from saved reports and must not be reworded.
+func TestUnansweredInReportsWithoutCause(t *testing.T) {
+	for reason, want := range map[string]bool{
+		"out of time: waiting for the coordinator of x": true, "EndTxn: NOT_COORDINATOR: This is not the correct coordinator.": true,
+		"x/0 has no leader": true, "metadata: no answer in time": true, "no witness: the log is empty": false, "interrupted": false,
+	} {
+		r := Result{Outcome: Inconclusive, Reason: reason}
+		require.Equal(t, want, r.Unanswered(), reason)
+		r.Outcome = Fail
+		require.False(t, r.Unanswered())
+	}
+}
+
+func TestUnansweredPrefersCauseToReason(t *testing.T) {
+	for cause, want := range map[string]bool{
+		CauseUnavailable: true, CauseTimeLimit: true, CauseInterrupted: false, CausePrecondition: false,
+		CauseUnconfirmed: false, CauseClient: false, CauseChecker: false, CauseStepFailed: false,
+	} {
+		for _, reason := range []string{"x", "unreachable"} {
+			report := saved(t, &Report{Results: []Result{{Outcome: Inconclusive, Cause: cause, Reason: reason}}})
+			require.Equal(t, want, report.Results[0].Unanswered(), "cause %s, reason %s", cause, reason)
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package conformance
+
+import (
+	"context"
+	"reflect"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+func TestConstantsMatchHarness(t *testing.T) {
+	require.EqualValues(t, Must, harness.Must)
+	require.EqualValues(t, Live, harness.Live)
+	require.EqualValues(t, Should, harness.Should)
+	require.EqualValues(t, Info, harness.Info)
+	require.EqualValues(t, Pass, harness.Pass)
+	require.EqualValues(t, Fail, harness.Fail)
+	require.EqualValues(t, Warn, harness.Warn)
+	require.EqualValues(t, Skip, harness.Skip)
+	require.EqualValues(t, Inconclusive, harness.Inconclusive)
+	require.EqualValues(t, Smoke, harness.Smoke)
+	require.EqualValues(t, Standard, harness.Standard)
+	require.EqualValues(t, Extended, harness.Extended)
+	require.EqualValues(t, Destructive, harness.Destructive)
+	require.EqualValues(t, Soak, harness.Soak)
+	require.EqualValues(t, TV1, harness.TV1)
+	require.EqualValues(t, TV2, harness.TV2)
+	require.EqualValues(t, OfCluster, harness.SubjectCluster)
+	require.EqualValues(t, OfChecker, harness.SubjectChecker)
+	require.Equal(t, ReasonAbsent, harness.ReasonUnsupportedAPI)
+	require.Equal(t, ReasonNotAuthorized, harness.ReasonNotAuthorized)
+	require.Equal(t, ReasonRefused, harness.ReasonConfigRejected)
+	require.Equal(t, ReasonFewBrokers, harness.ReasonFewBrokers)
+	require.Equal(t, ReasonNoFollower, harness.ReasonNoFollower)
+	require.Equal(t, ReasonNoHook, harness.ReasonNoHook)
+	require.Equal(t, ReasonNoAdmin, harness.ReasonNoAdmin)
+	require.Equal(t, ReasonNoLevel, harness.ReasonNoTV2)
+	require.Equal(t, ReasonProfile, harness.ReasonProfile)
+	require.Equal(t, ReasonNoClient, harness.ReasonNoClient)
+	require.Equal(t, ReasonMaxTime, harness.ReasonMaxTime)
+	require.Equal(t, ReasonNotBuilt, harness.ReasonNotImplemented)
+	require.Equal(t, CauseUnavailable, harness.CauseUnavailable)
+	require.Equal(t, CauseTimeLimit, harness.CauseTimeLimit)
+	require.Equal(t, CauseInterrupted, harness.CauseInterrupted)
+	require.Equal(t, CausePrecondition, harness.CausePrecondition)
+	require.Equal(t, CauseUnconfirmed, harness.CauseUnconfirmed)
+	require.Equal(t, CauseClient, harness.CauseClient)
+	require.Equal(t, CauseChecker, harness.CauseChecker)
+	require.Equal(t, CauseStepFailed, harness.CauseStepFailed)
+	require.Equal(t, SharedPartitions, harness.SharedPartitions)
+}
+
+func TestConversionsSetEveryField(t *testing.T) {
+	result := newResult(harness.Result{
+		ID: "x", Name: "x", Class: harness.Must, Outcome: harness.Fail, Reason: "x", Detail: "x", Cause: "x",
+		Duration: 1, TxnVersions: []string{"x"}, Notes: []string{"x"}, Flaky: true, Throttled: 1, Seed: 1,
+		Footprint: &harness.Footprint{}, Logs: []*model.Log{{}}, InvariantChecks: map[string]int{},
+		Findings: []harness.Finding{{
+			Subject: "x", Outcome: harness.Fail, Invariant: "x", TxnVersion: "x", Requirement: "x", Consequence: "x",
+			Expected: "x", Observed: "x", Topic: "x", Partition: 1, Offset: 1, Log: "x", Repeated: 1,
+			Exchanges: []string{"x"}, Bytes: []byte{1}, Fetches: []*model.View{{}}, Ends: &model.Ends{},
+		}},
+	})
+	options := Config{
+		Options: []kgo.Opt{}, Clients: []Client{stubClient{}}, Seed: 1, MaxTime: 1, TopicConfig: map[string]string{},
+		Keep: true, AllowAdmin: true, ReuseTopics: true, assertionsOnly: true, noShrinking: true,
+		Hook: func(context.Context, string, int32) error { return nil },
+	}.withDefaults().harnessOptions()
+	for _, v := range []reflect.Value{
+		reflect.ValueOf(result), reflect.ValueOf(result.Findings[0]), reflect.ValueOf(options), reflect.ValueOf(*Find("C-01")),
+	} {
+		for field, value := range v.Fields() {
+			require.False(t, value.IsZero(), "%s.%s is not set", v.Type(), field.Name)
+		}
+	}
+}
+
+type stubClient struct {
+	Client
+	session Session
+}
+
+func (c stubClient) Open(context.Context, Assignment) (Session, error) { return c.session, nil }
+
+type stubSeeker struct {
+	Session
+	offset int64
+}
+
+func (s *stubSeeker) SeekTo(offset int64) { s.offset = offset }
+
+func TestAdaptersPreserveOptionalInterfaces(t *testing.T) {
+	require.Implements(t, (*harness.Replayer)(nil), adaptClient(&fakeReader{}))
+	require.NotImplements(t, (*harness.Replayer)(nil), adaptClient(stubClient{}))
+
+	session, err := adaptClient(stubClient{session: &fakeSession{}}).Open(t.Context(), harness.Assignment{})
+	require.NoError(t, err)
+	require.NotImplements(t, (*harness.Seeker)(nil), session)
+
+	seeker := &stubSeeker{}
+	session, err = adaptClient(stubClient{session: seeker}).Open(t.Context(), harness.Assignment{})
+	require.NoError(t, err)
+	session.(harness.Seeker).SeekTo(7)
+	require.EqualValues(t, 7, seeker.offset)
+}

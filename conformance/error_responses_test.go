@@ -1,0 +1,136 @@
+package conformance
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// refusing answers a request that the cluster announces with an error.
+func refusing(key kmsg.Key, code int16) mutant.Damage {
+	return mutant.Damage{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
+		switch resp := c.Response.(type) {
+		case *kmsg.InitProducerIDResponse:
+			resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = code, -1, -1
+		case *kmsg.EndTxnResponse:
+			resp.ErrorCode = code
+		case *kmsg.AddPartitionsToTxnResponse:
+			for i := range resp.Topics {
+				for k := range resp.Topics[i].Partitions {
+					resp.Topics[i].Partitions[k].ErrorCode = code
+				}
+			}
+		case *kmsg.CreateTopicsResponse:
+			resp.Topics[0].ErrorCode = code
+		case *kmsg.ProduceResponse:
+			p := &resp.Topics[0].Partitions[0]
+			p.ErrorCode, p.BaseOffset = code, -1
+		case *kmsg.ListOffsetsResponse:
+			p := &resp.Topics[0].Partitions[0]
+			p.ErrorCode, p.Offset = code, -1
+		case *kmsg.FetchResponse:
+			p := &resp.Topics[0].Partitions[0]
+			p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.RecordBatches = code, -1, -1, nil
+		}
+	}}
+}
+
+// A cluster that announces transactions and then refuses them is not one that
+// has none: what it has to do with them stays open, which is no pass.
+func TestAnnouncedRequestsThatAreRefusedExcuseNothing(t *testing.T) {
+	t.Parallel()
+	for _, key := range []kmsg.Key{
+		kmsg.InitProducerID, kmsg.EndTxn, kmsg.AddPartitionsToTxn, kmsg.CreateTopics, kmsg.Produce, kmsg.ListOffsets, kmsg.Fetch,
+	} {
+		for _, code := range []*kerr.Error{kerr.UnsupportedVersion, kerr.PolicyViolation, kerr.InvalidConfig} {
+			t.Run(key.Name()+" "+code.Message, func(t *testing.T) {
+				t.Parallel()
+				r, report := runWithFault(t, refusing(key, code.Code), shortTimeouts, "A-01")
+				require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+				require.Contains(t, r.Reason, code.Message)
+				verdict := report.Judge(Terms{})
+				require.Equal(t, []string{"A-01"}, verdict.Undecided)
+				require.False(t, verdict.Judged())
+			})
+		}
+	}
+}
+
+// An EndTxn that is carried out and answered with an error shows neither that
+// what is acknowledged is committed nor that a takeover fences.
+func TestCommitsThatNobodyAcknowledgesAreNoWitness(t *testing.T) {
+	t.Parallel()
+	unknown := refusing(kmsg.EndTxn, kerr.UnknownServerError.Code)
+	r, _ := runWithFault(t, unknown, func(c *Config) { c.Slow = 0.03 }, "F-04")
+	require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+	require.Contains(t, r.Reason, "commits were acknowledged, the last was answered with UNKNOWN_SERVER_ERROR")
+}
+
+// Commits that are never carried out are whole, and show nothing.
+func TestCommitsThatAreLostAreNoWitness(t *testing.T) {
+	t.Parallel()
+	lost := mutant.Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) {
+		c.Response = c.Request.ResponseKind()
+	}}
+	r, _ := runWithFault(t, lost, shortTimeouts, "M-09")
+	require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+	require.Contains(t, r.Reason, "no witness: none of 3 commits whose clients left was carried out")
+}
+
+// A scenario that goes on where the cluster refuses one of several topics does
+// not do so for want of a right: then nothing is known of the others.
+func TestARightThatIsMissingForTopicsIsToldAsSuch(t *testing.T) {
+	t.Parallel()
+	for name, code := range map[string]int16{
+		ReasonNotAuthorized: kerr.TopicAuthorizationFailed.Code,
+		ReasonRefused:       kerr.InvalidConfig.Code,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := kafkatest.Fake(t, kafkatest.Config{})
+			gzip := mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Response: func(c *mutant.Call) {
+				for i, topic := range c.Request.(*kmsg.CreateTopicsRequest).Topics {
+					if slices.ContainsFunc(topic.Configs, func(c kmsg.CreateTopicsRequestTopicConfig) bool { return *c.Value == "gzip" }) {
+						c.Response.(*kmsg.CreateTopicsResponse).Topics[i].ErrorCode = code
+					}
+				}
+			}}
+			r := runThrough(t, c, gzip, "P-10").Results[0]
+			if name == ReasonRefused {
+				require.Equal(t, Pass, r.Outcome, r.Reason)
+				require.Contains(t, r.Facts, "compression.type=gzip: "+ReasonRefused)
+				return
+			}
+			require.Equal(t, Skip, r.Outcome, r.Reason)
+			require.Equal(t, ReasonNotAuthorized, r.Reason)
+		})
+	}
+}
+
+// Who may not ask what a cluster allows cannot hold against it that it does.
+func TestTheLongestTimeoutMayBeAllowed(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{
+		kfake.BrokerConfigs(map[string]string{"transaction.max.timeout.ms": "2147483647"}),
+	}})
+	secret := mutant.Damage{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Response: func(c *mutant.Call) {
+		resp := c.Response.(*kmsg.DescribeConfigsResponse)
+		for i := range resp.Resources {
+			resp.Resources[i].ErrorCode, resp.Resources[i].Configs = kerr.ClusterAuthorizationFailed.Code, nil
+		}
+	}}
+	for name, damage := range map[string]mutant.Damage{"told": {}, "not told": secret} {
+		t.Run(name, func(t *testing.T) {
+			r := runThrough(t, c, damage, "T-03").Results[0]
+			require.Equal(t, Pass, r.Outcome, formatFindings(r))
+			require.NotEmpty(t, r.Facts)
+		})
+	}
+}

@@ -1,0 +1,177 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// Admin sends the requests that belong to a whole run rather than to one scenario.
+type Admin struct {
+	client       *wire.Client
+	features     *Features
+	made         *Resources
+	timeoutScale float64
+}
+
+// NewAdmin returns an Admin that cleans up the given resources. It multiplies its
+// timeouts by timeoutScale.
+func NewAdmin(client *wire.Client, f *Features, created *Resources, timeoutScale float64) *Admin {
+	return &Admin{client: client, features: f, made: created, timeoutScale: timeoutScale}
+}
+
+// retryTimeout limits the retries of one request, before scaling.
+const retryTimeout = 10 * time.Second
+
+// SendToCoordinator sends a request to whoever coordinates a transactional ID or a
+// group, until it is taken. code is the error code of an answer.
+func (a *Admin) SendToCoordinator(ctx context.Context, key string, kind int8, req kmsg.Request, code func(kmsg.Response) int16) error {
+	find := a.features.FindCoordinatorRequest(key, kind)
+	return a.untilTaken(ctx, a.bound(retryTimeout), func() (int16, error) {
+		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", find)
+		if e.Err != nil {
+			return 0, e.Err
+		}
+		found := e.Response.(*kmsg.FindCoordinatorResponse)
+		if found.ErrorCode != 0 {
+			return found.ErrorCode, nil
+		}
+		if e = a.client.Do(ctx, found.NodeID, "cleanup", req); e.Err != nil {
+			return 0, e.Err
+		}
+		return code(e.Response), nil
+	})
+}
+
+// controller is the broker that deletes topics.
+func (a *Admin) controller(ctx context.Context) (int32, error) {
+	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.BrokerMetadataRequest())
+	if e.Err != nil {
+		return wire.Bootstrap, e.Err
+	}
+	resp := e.Response.(*kmsg.MetadataResponse)
+	a.client.Learn(resp)
+	return resp.ControllerID, nil
+}
+
+// bound is a bound on time, scaled for slow clusters.
+func (a *Admin) bound(d time.Duration) time.Duration {
+	return time.Duration(float64(d) * a.timeoutScale)
+}
+
+// untilTaken does something again, no longer than limit, while the error passes
+// with time; broken connections do too. What a cluster does not have, it will
+// not have later.
+func (a *Admin) untilTaken(ctx context.Context, limit time.Duration, attempt func() (int16, error)) error {
+	deadline := time.Now().Add(limit)
+	for {
+		code, err := attempt()
+		switch {
+		case err == nil && code == 0:
+			return nil
+		case err == nil && !wire.IsRetriable(code) && code != kerr.NotController.Code:
+			return kerr.ErrorForCode(code)
+		case errors.Is(err, wire.ErrUnsupported), errors.Is(err, wire.ErrRefused):
+			return err
+		case time.Now().After(deadline) || ctx.Err() != nil:
+			if err == nil {
+				err = kerr.ErrorForCode(code)
+			}
+			return err
+		}
+		time.Sleep(wire.RetryBackoff)
+	}
+}
+
+// coldStart bounds how long a cluster may take until it has coordinators: the
+// first question for one makes it create its internal topics.
+const coldStart = time.Minute
+
+// WaitForCoordinators waits until the cluster has coordinators, so that no scenario's time
+// goes by with that. What else may be wrong with them is for scenarios to say.
+func (a *Admin) WaitForCoordinators(ctx context.Context) {
+	limit := max(coldStart, a.bound(coldStart)) // starting takes its time for whoever is in a hurry too
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for _, kind := range []int8{wire.TxnCoordinator, wire.GroupCoordinator} {
+		find := a.features.FindCoordinatorRequest(a.made.prefix+"first", kind)
+		_ = a.untilTaken(ctx, limit, func() (int16, error) {
+			e := a.client.Do(ctx, wire.Bootstrap, "metadata", find)
+			if e.Err != nil {
+				return 0, e.Err
+			}
+			return e.Response.(*kmsg.FindCoordinatorResponse).ErrorCode, nil
+		})
+	}
+}
+
+func (a *Admin) ListTopics(ctx context.Context) ([]string, error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Version = a.features.MaxVersion(kmsg.Metadata, 12) // no list of topics: all
+	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", req)
+	if e.Err != nil {
+		return nil, e.Err
+	}
+	var names []string
+	for _, t := range e.Response.(*kmsg.MetadataResponse).Topics {
+		if t.Topic != nil {
+			names = append(names, *t.Topic)
+		}
+	}
+	return names, nil
+}
+
+// ListGroups asks every broker: each knows those that it coordinates.
+func (a *Admin) ListGroups(ctx context.Context) ([]string, error) {
+	req := kmsg.NewPtrListGroupsRequest()
+	req.Version = a.features.MaxVersion(kmsg.ListGroups, 4)
+	return a.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
+		groups := resp.(*kmsg.ListGroupsResponse)
+		for _, g := range groups.Groups {
+			names = append(names, g.Group)
+		}
+		return names, groups.ErrorCode
+	})
+}
+
+// ListOpenTransactions are the IDs that have one; others only wait to expire.
+func (a *Admin) ListOpenTransactions(ctx context.Context) ([]string, error) {
+	req := kmsg.NewPtrListTransactionsRequest()
+	req.Version = a.features.MaxVersion(kmsg.ListTransactions, 0)
+	req.StateFilters = []string{"Ongoing"}
+	return a.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
+		list := resp.(*kmsg.ListTransactionsResponse)
+		for _, t := range list.TransactionStates {
+			names = append(names, t.TransactionalID)
+		}
+		return names, list.ErrorCode
+	})
+}
+
+func (a *Admin) ofEveryBroker(ctx context.Context, req kmsg.Request, names func(kmsg.Response) ([]string, int16)) ([]string, error) {
+	if req.GetVersion() < 0 {
+		return nil, fmt.Errorf("the cluster has no %s", kmsg.NameForKey(req.Key()))
+	}
+	var out []string
+	var failed error
+	for _, broker := range a.features.Brokers {
+		e := a.client.Do(ctx, broker, "cleanup", req)
+		if e.Err != nil {
+			failed = cmp.Or(failed, e.Err)
+			continue
+		}
+		found, code := names(e.Response)
+		if err := kerr.ErrorForCode(code); err != nil {
+			failed = cmp.Or(failed, fmt.Errorf("broker %d: %w", broker, err))
+		}
+		out = append(out, found...)
+	}
+	return out, failed
+}

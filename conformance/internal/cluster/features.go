@@ -1,0 +1,146 @@
+// Package cluster probes the features of a cluster, and tracks and removes the
+// resources that a run creates on it.
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// Features are what a probe of the cluster found. They decide what is skipped.
+type Features struct {
+	Versions  wire.Versions // the requests that every broker has, in the versions that every broker has
+	Brokers   []int32
+	ClusterID string
+	TV2       bool // transaction version 2 (KIP-890) is usable
+}
+
+// MaxVersion is the newest version of a request that all brokers share, up to limit;
+// -1 without one.
+func (f *Features) MaxVersion(key kmsg.Key, limit int16) int16 {
+	return f.Versions.Max(int16(key), limit)
+}
+
+// Supports reports whether all brokers have a request in some version >= least.
+func (f *Features) Supports(key kmsg.Key, least int16) bool {
+	return f.MaxVersion(key, math.MaxInt16) >= least
+}
+
+// errNoTransactions says that there is nothing to judge.
+type missingAPIError struct{ what string }
+
+func (e *missingAPIError) Error() string { return "the cluster cannot be judged: it has no " + e.what }
+
+// BrokerError says that one broker of a cluster cannot be asked, while another
+// one names it in its metadata.
+type BrokerError struct {
+	ID      int32
+	Address string // host:port, as the cluster names it
+	Err     error
+}
+
+func (e *BrokerError) Error() string {
+	return fmt.Sprintf("the cluster names broker %d at %s: %v", e.ID, e.Address, e.Err)
+}
+
+// Unwrap is for [errors.Is].
+func (e *BrokerError) Unwrap() error { return e.Err }
+
+// Probe asks every broker what it can do.
+func Probe(ctx context.Context, client *wire.Client) (*Features, error) {
+	conn, err := client.Conn(ctx, wire.Bootstrap, "probe")
+	if err != nil {
+		return nil, err
+	}
+	f := &Features{Versions: conn.Versions()}
+	req := f.BrokerMetadataRequest()
+	if req.Version < 1 {
+		return nil, &missingAPIError{"Metadata v1"}
+	}
+	e := client.On(ctx, conn, req)
+	if e.Err != nil {
+		return nil, e.Err
+	}
+	resp := e.Response.(*kmsg.MetadataResponse)
+	client.Learn(resp)
+	if resp.ClusterID != nil {
+		f.ClusterID = *resp.ClusterID
+	}
+	for _, b := range resp.Brokers {
+		f.Brokers = append(f.Brokers, b.NodeID)
+		conn, err := client.Conn(ctx, b.NodeID, "probe")
+		if err != nil {
+			return nil, &BrokerError{ID: b.NodeID, Address: net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), Err: err}
+		}
+		f.Versions = intersect(f.Versions, conn.Versions())
+	}
+	f.TV2 = f.Versions.TransactionVersion() >= 2 && f.Supports(kmsg.EndTxn, 5) && f.Supports(kmsg.Produce, 12)
+	return f, f.check()
+}
+
+// check refuses clusters about which nothing can be said.
+func (f *Features) check() error {
+	for _, n := range []struct {
+		key   kmsg.Key
+		least int16
+	}{{kmsg.Fetch, 4}, {kmsg.Produce, 3}, {kmsg.ListOffsets, 2}, {kmsg.InitProducerID, 0}, {kmsg.AddPartitionsToTxn, 0}, {kmsg.EndTxn, 0}, {kmsg.FindCoordinator, 1}} {
+		if !f.Supports(n.key, n.least) {
+			return &missingAPIError{fmt.Sprintf("%s v%d", n.key.Name(), n.least)}
+		}
+	}
+	return nil
+}
+
+func intersect(a, b wire.Versions) wire.Versions {
+	out := wire.Versions{Asked: min(a.Asked, b.Asked), Keys: map[int16]wire.Range{}, Feature: map[string]int16{}}
+	for key, r := range a.Keys {
+		if s, ok := b.Keys[key]; ok && max(r.Min, s.Min) <= min(r.Max, s.Max) {
+			out.Keys[key] = wire.Range{Min: max(r.Min, s.Min), Max: min(r.Max, s.Max)}
+		}
+	}
+	for name, level := range a.Feature {
+		if other, ok := b.Feature[name]; ok {
+			out.Feature[name] = min(level, other)
+		}
+	}
+	return out
+}
+
+// FindCoordinatorRequest asks who coordinates a transactional ID or a group.
+func (f *Features) FindCoordinatorRequest(key string, kind int8) *kmsg.FindCoordinatorRequest {
+	req := kmsg.NewPtrFindCoordinatorRequest()
+	req.Version = f.MaxVersion(kmsg.FindCoordinator, 3) // one key in a request
+	req.CoordinatorKey, req.CoordinatorType = key, kind
+	return req
+}
+
+// findCoordinators is FindCoordinatorRequest for many, which takes version 4.
+func (f *Features) findCoordinators(keys []string, kind int8) *kmsg.FindCoordinatorRequest {
+	req := kmsg.NewPtrFindCoordinatorRequest()
+	req.Version = f.MaxVersion(kmsg.FindCoordinator, 4)
+	req.CoordinatorKeys, req.CoordinatorType = keys, kind
+	return req
+}
+
+// DeleteTopicsRequest asks for the removal of topics.
+func (f *Features) DeleteTopicsRequest(names ...string) *kmsg.DeleteTopicsRequest {
+	req := kmsg.NewPtrDeleteTopicsRequest()
+	req.Version = f.MaxVersion(kmsg.DeleteTopics, 5) // by name in one field
+	req.TimeoutMillis, req.TopicNames = 10_000, names
+	return req
+}
+
+// BrokerMetadataRequest asks for the brokers and the controller, and for no topic.
+func (f *Features) BrokerMetadataRequest() *kmsg.MetadataRequest {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Version = f.MaxVersion(kmsg.Metadata, 12)
+	req.Topics = []kmsg.MetadataRequestTopic{} // none; null would be all
+	return req
+}

@@ -1,0 +1,84 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// exchanges of every kind that makes something, the answer with a code.
+func creating(topic, id, group string, code int16, answered bool) []*wire.Exchange {
+	create, created := kmsg.NewPtrCreateTopicsRequest(), kmsg.NewPtrCreateTopicsResponse()
+	create.Topics = append(create.Topics, kmsg.CreateTopicsRequestTopic{Topic: topic})
+	created.Topics = append(created.Topics, kmsg.CreateTopicsResponseTopic{Topic: topic, ErrorCode: code})
+	ask, asked := kmsg.NewPtrMetadataRequest(), kmsg.NewPtrMetadataResponse()
+	ask.AllowAutoTopicCreation = true
+	ask.Topics = append(ask.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
+	asked.Topics = append(asked.Topics, kmsg.MetadataResponseTopic{Topic: &topic, ErrorCode: code})
+	init, inited := kmsg.NewPtrInitProducerIDRequest(), kmsg.NewPtrInitProducerIDResponse()
+	init.TransactionalID, inited.ErrorCode = &id, code
+	join, joined := kmsg.NewPtrJoinGroupRequest(), kmsg.NewPtrJoinGroupResponse()
+	join.Group, joined.ErrorCode = group+"-joined", code
+	commit, committed := kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse()
+	commit.Group = group
+	committed.Topics = append(committed.Topics, kmsg.OffsetCommitResponseTopic{Partitions: []kmsg.OffsetCommitResponseTopicPartition{{ErrorCode: code}}})
+	inTxn, doneInTxn := kmsg.NewPtrTxnOffsetCommitRequest(), kmsg.NewPtrTxnOffsetCommitResponse()
+	inTxn.Group = group + "-txn"
+	doneInTxn.Topics = append(doneInTxn.Topics, kmsg.TxnOffsetCommitResponseTopic{Partitions: []kmsg.TxnOffsetCommitResponseTopicPartition{{ErrorCode: code}}})
+	all := []*wire.Exchange{
+		{Request: create, Response: created},
+		{Request: ask, Response: asked},
+		{Request: init, Response: inited},
+		{Request: join, Response: joined},
+		{Request: commit, Response: committed},
+		{Request: inTxn, Response: doneInTxn},
+	}
+	for _, e := range all {
+		e.Sent = time.Now()
+		if !answered {
+			e.Response, e.Err = nil, wire.ErrTimeout
+		}
+	}
+	return all
+}
+
+// Only what was refused for certain was not made.
+func TestWhatMayHaveBeenMadeIsNoted(t *testing.T) {
+	for name, tt := range map[string]struct {
+		code     int16
+		answered bool
+		unsent   bool
+		prefix   string
+		made     bool
+	}{
+		"made":                      {answered: true, prefix: "rcconf-x-", made: true},
+		"no answer":                 {prefix: "rcconf-x-", made: true},
+		"an error that says little": {code: kerr.CoordinatorNotAvailable.Code, answered: true, prefix: "rcconf-x-", made: true},
+		"refused":                   {code: kerr.TopicAuthorizationFailed.Code, answered: true, prefix: "rcconf-x-"},
+		"never sent":                {unsent: true, prefix: "rcconf-x-"},
+		"another's name":            {answered: true, prefix: "orders-"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := NewResources("rcconf-x-")
+			for _, e := range creating(tt.prefix+"t", tt.prefix+"i", tt.prefix+"g", tt.code, tt.answered) {
+				if tt.unsent {
+					e.Sent = time.Time{}
+				}
+				m.Observe(e)
+			}
+			ids, groups, topics := m.all()
+			if !tt.made {
+				require.Empty(t, append(append(ids, groups...), topics...))
+				return
+			}
+			require.Equal(t, []string{tt.prefix + "t"}, topics)
+			require.Equal(t, []string{tt.prefix + "i"}, ids)
+			require.Equal(t, []string{tt.prefix + "g", tt.prefix + "g-joined", tt.prefix + "g-txn"}, groups)
+		})
+	}
+}

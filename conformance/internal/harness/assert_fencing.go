@@ -1,0 +1,106 @@
+package harness
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// ProducerIdentity is what one producer wrote under: the same transactional ID, taken
+// over, has another.
+type ProducerIdentity struct {
+	ID    int64
+	Epoch int16
+}
+
+func (g ProducerIdentity) String() string { return fmt.Sprintf("pid %d/%d", g.ID, g.Epoch) }
+
+func (w *Producer) Identity() ProducerIdentity { return ProducerIdentity{w.ID, w.Epoch} }
+
+// Fence takes over the producer's transactional ID, which fences it and aborts
+// what it left open.
+func (w *Producer) Fence() *Producer {
+	return w.T.NewProducerWithID(w.TransactionalID, DefaultTxnTimeout)
+}
+
+// DataBatches are the indexes of what a generation wrote.
+func DataBatches(l *model.Log, g ProducerIdentity) []int {
+	var out []int
+	for i := range l.Batches {
+		if b := &l.Batches[i]; !b.Control() && b.ProducerID == g.ID && b.Epoch == g.Epoch {
+			out = append(out, i)
+		}
+	}
+	return out
+}
+
+// WantRejected asserts that the cluster does not take what a producer must not
+// do. An error that is not one of set is odd, and no more.
+func (t *T) WantRejected(p model.Partition, what string, r Response, set []*kerr.Error) bool {
+	r = t.again(what, r)
+	switch {
+	case r.Err != nil && !errors.Is(r.Err, wire.ErrCut), r.Err == nil && wire.IsRetriable(r.Code), refusal(r.Code) != "":
+		r.Stop(t, what)
+	case r.OK():
+		at := int64(-1)
+		if _, wrote := r.Exchange.Request.(*kmsg.ProduceRequest); wrote {
+			at = r.BaseOffset
+		}
+		return t.ExpectSafe(t.Case.Class, false, p, at, what+": refused", "accepted")
+	case !r.HasError(set):
+		t.ExpectAs(Should, false, p, -1, what+": one of "+namesOf(set), r.String())
+	}
+	return true
+}
+
+// WantAccepted asserts that the cluster takes a request that others must not have
+// fenced. Errors of another kind decide nothing.
+func (t *T) WantAccepted(p model.Partition, what string, r Response, fences []*kerr.Error) bool {
+	if r.HasError(fences) {
+		return t.Expect(false, p, -1, what+": accepted", r.String())
+	}
+	if !r.OK() {
+		r.Stop(t, what)
+	}
+	return true
+}
+
+// WantLogEnd asserts that nothing was written to a partition.
+func (t *T) WantLogEnd(p model.Partition, want int64, after string) bool {
+	high := t.HighWatermark(p)
+	return t.Expect(high == want || t.OnlyDuplicateMarkers(p, want, high), p, want, fmt.Sprintf("HW %d after %s", want, after), fmt.Sprintf("HW %d", high))
+}
+
+// WantTxnOutcome asserts what became of every batch of a generation, which has written
+// some. Logs that do not show what was aborted leave that open.
+func (t *T) WantTxnOutcome(l *model.Log, g ProducerIdentity, want model.Fate) {
+	data := DataBatches(l, g)
+	switch {
+	case len(data) > 0:
+	case want == model.Committed:
+		t.ExpectAs(t.SafetyClass(), false, l.Partition, -1, "what "+g.String()+" committed", "nothing of it in "+l.String())
+	default:
+		t.Inconclusivef("the log of %s does not have what %s wrote: %s", l.Partition, g, l)
+	}
+	for _, i := range data {
+		if !t.ExpectAs(t.SafetyClass(), l.Fate(i) == want, l.Partition, l.Batches[i].Base, fmt.Sprintf("%s is %s", g, want), l.String()) {
+			return
+		}
+	}
+}
+
+func namesOf(set []*kerr.Error) string {
+	out := ""
+	for i, e := range set {
+		if i > 0 {
+			out += ", "
+		}
+		out += e.Message
+	}
+	return out
+}

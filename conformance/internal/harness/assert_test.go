@@ -1,0 +1,177 @@
+package harness
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/batchtest"
+)
+
+func TestProfilesContainOneAnotherButForTwo(t *testing.T) {
+	for _, p := range []Profile{Destructive, Soak} {
+		for _, of := range profiles {
+			require.Equal(t, p == of, p.Includes(of), "%s of %s", p, of)
+		}
+	}
+	require.True(t, Extended.Includes(Smoke))
+	require.True(t, Standard.Includes(Standard))
+	require.False(t, Standard.Includes(Extended))
+	require.False(t, Extended.Includes(Destructive))
+}
+
+func TestListsThatAreWanted(t *testing.T) {
+	log := batchtest.Log{
+		batchtest.Data(0, 1).Txn(7), batchtest.Data(2, 2).Txn(8), batchtest.Data(3, 3),
+		batchtest.Abort(4, 8), batchtest.Data(5, 5).Txn(8), batchtest.Commit(6, 8), batchtest.Abort(7, 7),
+	}
+	seven, eight := model.Entry{ProducerID: 7, FirstOffset: 0}, model.Entry{ProducerID: 8, FirstOffset: 2}
+	for _, c := range []struct {
+		name     string
+		from, to int // batches that the answer has
+		list     []model.Entry
+		want     []model.Entry
+		ok       bool
+	}{
+		{"exact", 0, 7, []model.Entry{seven, eight}, []model.Entry{seven, eight}, true},
+		{"another order", 0, 7, []model.Entry{eight, seven}, []model.Entry{seven, eight}, true},
+		{"one missing", 0, 7, []model.Entry{seven}, []model.Entry{seven, eight}, false},
+		{"all missing", 0, 7, nil, []model.Entry{seven, eight}, false},
+		{"one twice", 0, 7, []model.Entry{seven, eight, seven}, []model.Entry{seven, eight}, false},
+		{"one too many", 0, 7, []model.Entry{seven, eight}, []model.Entry{seven}, false},
+		{"one too many, of none", 5, 7, []model.Entry{eight}, nil, false},
+		{"none", 5, 7, nil, nil, true},
+		{"beyond the data, listed", 0, 1, []model.Entry{seven, eight}, []model.Entry{seven, eight}, true},
+		{"beyond the data, trimmed", 0, 1, []model.Entry{seven}, []model.Entry{seven, eight}, true},
+		{"only its marker in the answer, trimmed", 3, 7, nil, []model.Entry{eight}, true},
+		{"only its marker in the answer, listed", 3, 7, []model.Entry{eight}, []model.Entry{eight}, true},
+		{"shifted", 0, 7, []model.Entry{seven, {ProducerID: 8, FirstOffset: 3}}, []model.Entry{seven, eight}, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			batches, _, problem := model.Parse(log.Bytes())
+			require.Nil(t, problem)
+			tr := bare()
+			a := FetchResult{View: &model.View{Partition: p0, List: c.list, Batches: batches[c.from:c.to]}}
+			require.Equal(t, c.ok, tr.WantAbortedTxns(a, c.want...))
+			require.Equal(t, c.ok, len(tr.result.Findings) == 0)
+		})
+	}
+}
+
+func TestBookDiffersFromALogThatSaysOtherwise(t *testing.T) {
+	b := &ExpectedLog{Txns: []*ExpectedTxn{
+		{producerID: 7, Offsets: []int64{0, 1, 3}, Outcome: model.Aborted},
+		{producerID: 8, Offsets: []int64{2}, Outcome: model.Committed},
+	}}
+	runs := func() []model.Run {
+		return []model.Run{
+			{ProducerID: 7, First: 0, Last: 3, Fate: model.Aborted},
+			{ProducerID: 8, First: 2, Last: 2, Fate: model.Committed},
+		}
+	}
+	tests := []struct {
+		name   string
+		change func(*model.Log)
+		want   string
+	}{
+		{"the same", func(*model.Log) {}, ""},
+		{"one missing", func(l *model.Log) { l.Runs = l.Runs[:1] }, "1 transactions, not 2"},
+		{"another begin", func(l *model.Log) { l.Runs[1].First = 1 }, "no transaction of pid 8 that begins at 2"},
+		{"another end", func(l *model.Log) { l.Runs[0].Last = 1 }, "pid 7 0..1 aborted, not 0..3 aborted"},
+		{"another fate", func(l *model.Log) { l.Runs[1].Fate = model.Open }, "pid 8 2..2 open, not 2..2 committed"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			l := &model.Log{Runs: runs()}
+			tt.change(l)
+			require.Equal(t, tt.want, b.Diff(l))
+		})
+	}
+}
+
+func TestBookKnowsWhatIsVisible(t *testing.T) {
+	b := &ExpectedLog{plain: []int64{4}, Txns: []*ExpectedTxn{
+		{Offsets: []int64{0, 1}, Outcome: model.Aborted},
+		{Offsets: []int64{5, 2}, Outcome: model.Committed},
+		{Offsets: []int64{6}, Outcome: model.Open},
+	}}
+	require.Equal(t, []int64{2, 4, 5}, b.Visible(0, 10))
+	require.Equal(t, []int64{4}, b.Visible(3, 5))
+	require.Equal(t, 1, b.Count(model.Aborted))
+}
+
+func TestFaultsOfAList(t *testing.T) {
+	a, b, c := model.Entry{ProducerID: 1}, model.Entry{ProducerID: 2, FirstOffset: 5}, model.Entry{ProducerID: 1, FirstOffset: 9}
+	list := func(entries ...model.Entry) []model.Entry { return entries }
+	require.Equal(t, listFaults{}, faultsOf(list(b, a), list(a, b, c), list(a)))
+	require.Equal(t, listFaults{wrong: list(c)}, faultsOf(list(a, c), list(a, b), list(a)))
+	require.Equal(t, listFaults{twice: list(a, a)}, faultsOf(list(a, a, b, a), list(a, b), list(a, b)))
+	require.Equal(t, listFaults{missing: list(a, b)}, faultsOf(nil, list(a, b), list(a, b)))
+}
+
+// truthOf is 0 plain | 1 p7 aborted | 2 plain | 3 abort p7 | 4 plain, and open
+// data from 5 on.
+func truthOf(t *testing.T) ExpectedRecords {
+	t.Helper()
+	var batches []model.Batch
+	offset := int64(0)
+	for _, w := range []model.Write{
+		{ProducerID: -1}, {ProducerID: 7, Transactional: true}, {ProducerID: -1}, {}, {ProducerID: -1}, {ProducerID: 8, Transactional: true},
+	} {
+		w.Values = [][]byte{{byte('a' + offset)}}
+		raw, err := w.Encode()
+		require.NoError(t, err)
+		parsed, _, problem := model.Parse(raw)
+		require.Nil(t, problem)
+		b := parsed[0]
+		b.Base, b.Last = offset, offset
+		if offset == 3 {
+			b.ProducerID, b.Attributes, b.Kind = 7, 1<<4|1<<5, model.AbortMarker
+		}
+		batches = append(batches, b)
+		offset++
+	}
+	l := model.NewLog(model.Partition{Topic: "t"}, 0, offset, batches)
+	w := ExpectedRecords{Log: l, isolation: model.ReadCommitted, End: l.LSO()}
+	offsets, err := l.Visible(0, w.End)
+	require.NoError(t, err)
+	w.Records, err = RecordsAt(l.Batches, offsets)
+	require.NoError(t, err)
+	return w
+}
+
+func TestDifferencesFromTheTruth(t *testing.T) {
+	w := truthOf(t)
+	record := func(offset int64) Record { return Record{Offset: offset, Value: []byte{byte('a' + offset)}} }
+	for _, test := range []struct {
+		name   string
+		from   int64
+		got    []Record
+		offset int64
+		what   string
+		kind   MismatchKind
+		short  bool
+	}{
+		{"an aborted record", 0, []Record{record(0), record(1), record(2), record(4)}, 1, "offset 1, aborted, is handed out", ExtraRecord, false},
+		{"a marker", 0, []Record{record(0), record(2), record(3), record(4)}, 3, "offset 3, control, is handed out", ExtraRecord, false},
+		{"an open record", 0, []Record{record(0), record(2), record(4), record(5)}, 5, "offset 5, open and at or above the bound 5, is handed out", ExtraRecord, false},
+		{"an offset the log has not", 0, []Record{record(0), record(2), record(4), record(9)}, 9, "offset 9, where the log has nothing, is handed out", ExtraRecord, false},
+		{"a record before the start", 1, []Record{record(0), record(2), record(4)}, 0, "offset 0, before the offset asked for, is handed out", ExtraRecord, false},
+		{"a lost record", 0, []Record{record(0), record(4)}, 2, "offset 2, plain, is missing", MissingRecord, false},
+		{"an early end", 0, []Record{record(0), record(2)}, 4, "offset 4, plain, is missing", MissingRecord, true},
+		{"nothing", 0, nil, 0, "offset 0, plain, is missing", MissingRecord, true},
+		{"a record twice", 0, []Record{record(0), record(0), record(2), record(4)}, 0, "offset 0 comes after offset 0", OtherMismatch, false},
+		{"records out of order", 0, []Record{record(0), record(2), record(0)}, 0, "offset 0 comes after offset 2", OtherMismatch, false},
+		{"another value", 0, []Record{{Offset: 0, Value: []byte("z")}, record(2), record(4)}, 0, "offset 0 has another key or value", OtherMismatch, false},
+		{"no key for null", 0, []Record{{Offset: 0, Key: []byte{}, Value: []byte("a")}, record(2), record(4)}, 0, "offset 0 has another key or value", OtherMismatch, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			require.Equal(t, &Mismatch{test.offset, test.what, test.kind, test.short}, w.From(test.from).Diff(test.got))
+		})
+	}
+	require.Nil(t, w.Diff([]Record{record(0), record(2), record(4)}))
+	require.Nil(t, w.From(3).Diff([]Record{record(4)}))
+	require.Nil(t, w.From(5).Diff(nil))
+	require.False(t, w.closed())
+}

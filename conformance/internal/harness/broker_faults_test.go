@@ -1,0 +1,98 @@
+package harness_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// Whatever ends a script, the brokers that it took away run again.
+func TestBrokersRunAgainHoweverAScriptEnds(t *testing.T) {
+	for name, k := range map[string]struct {
+		after func(*harness.T)
+		want  harness.Outcome
+	}{
+		"to its end":  {func(t *harness.T) { t.Precondition(true, "") }, harness.Pass},
+		"undecided":   {func(t *harness.T) { t.Inconclusivef("no") }, harness.Inconclusive},
+		"skipped":     {func(t *harness.T) { t.Skip(harness.ReasonConfigRejected, "") }, harness.Skip},
+		"by a panic":  {func(*harness.T) { panic("oh") }, harness.Inconclusive},
+		"interrupted": {func(t *harness.T) { t.Sleep(time.Minute, "the end") }, harness.Inconclusive},
+		"side by side": {func(t *harness.T) {
+			t.Concurrently(func() { t.DisableBroker(harness.ActionStop, 2) }, func() { t.Inconclusivef("no") })
+		}, harness.Inconclusive},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
+			h := harnesstest.NewFakeHook(t, c)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			report := harnesstest.Run(ctx, t, c, h.Install, harnesstest.NewCase(func(t *harness.T) {
+				t.DisableBroker(harness.ActionKill, 1)
+				if name == "interrupted" {
+					cancel()
+				}
+				k.after(t)
+			}))
+			require.Equal(t, k.want, report.Results[0].Outcome, report.Results[0].Reason)
+			require.Empty(t, report.Left)
+			require.Contains(t, h.Calls, "start 1")
+			h.RequireAllRunning(t)
+		})
+	}
+}
+
+func TestScenariosWhoseHookFailsAreUndecided(t *testing.T) {
+	for name, k := range map[string]struct{ fails, reason, left string }{
+		"taking away": {fails: "kill 1", reason: "the hook could not kill broker 1: exit status 1: no such machine"}, // it never was away
+		"bringing back": {
+			fails: "start 1", reason: "the hook could not start broker 1: exit status 1: no such machine",
+			left: "broker 1, after the kill of T-01: the hook could not start broker 1: exit status 1: no such machine",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
+			h := harnesstest.NewFakeHook(t, c)
+			h.FailingCall = k.fails
+			report := harnesstest.Run(t.Context(), t, c, h.Install, harnesstest.NewCase(func(t *harness.T) {
+				t.DisableBroker(harness.ActionKill, 1)
+				t.RestoreBroker(1)
+				t.Precondition(true, "")
+			}))
+			require.Equal(t, harness.Inconclusive, report.Results[0].Outcome)
+			require.Equal(t, k.reason, report.Results[0].Reason)
+			require.Equal(t, k.left, strings.Join(report.Left, ", "))
+		})
+	}
+}
+
+// While one goroutine asks, another one learns of a new leader. The old one
+// answers all the same, as a follower.
+func TestWhoLostItsOfficeIsNotTakenForTheLeader(t *testing.T) {
+	t.Parallel()
+	var tr *harness.T
+	moved := false
+	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+		if p := &c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0]; p.HighWatermark == 3 && !moved {
+			moved = true
+			p.HighWatermark, p.LastStableOffset, p.RecordBatches = 1, 1, nil
+			tr.RotateLeader(tr.FirstPartition())
+		}
+	}}
+	r, _ := harnesstest.RunWithFaultOnBrokers(t, 3, d, nil, harnesstest.NewCase(func(t *harness.T) {
+		p := t.NewPartition()
+		tr = t
+		t.WriteNonTransactional(p, 3)
+		t.WantHighWatermark(t.FetchUncommitted(p, 0), 3)
+		t.Precondition(moved, "nothing moved")
+	}))
+	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+}

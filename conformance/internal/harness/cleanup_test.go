@@ -1,0 +1,190 @@
+package harness_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// Members that a stopped script leaves behind keep a group from being deleted
+// until their session is over.
+func TestGroupsAreRemoved(t *testing.T) {
+	t.Parallel()
+	for name, leave := range map[string]bool{"whose member left": true, "whose member was cut off": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := kafkatest.Fake(t, kafkatest.Config{})
+			r := harnesstest.RunCase(t, c, harnesstest.NewCase(func(t *harness.T) {
+				p, g, w := t.NewPartition(), t.NewGroup(), t.NewProducer()
+				m := g.JoinStatic("a", p)
+				if leave {
+					defer m.Leave()
+				}
+				w.CommitOffset(g, p, 1)
+				t.Inconclusivef("it is stopped")
+			}))
+			require.Equal(t, "it is stopped", r.Reason)
+			groups, err := c.Admin().ListGroups(t.Context())
+			require.NoError(t, err)
+			require.Empty(t, groups)
+			require.Equal(t, 1, r.Footprint.Groups)
+		})
+	}
+}
+
+func TestTopicsOfSomebodyElseAreLeftAlone(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	id := harnesstest.RunID(t)
+	_, err := c.Admin().CreateTopic(t.Context(), 1, 1, nil, "rcconf-"+id+"-t-01-tv1-0")
+	require.NoError(t, err)
+	r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) { config.Prefix = harnesstest.NamePrefix + id + "-" }, harnesstest.NewCase(func(t *harness.T) {
+		t.NewPartition()
+		t.Precondition(true, "")
+	})).Results[0]
+	require.Equal(t, harness.Inconclusive, r.Outcome)
+	require.Contains(t, r.Reason, "TOPIC_ALREADY_EXISTS")
+	topics, err := c.Admin().ListTopics(t.Context())
+	require.NoError(t, err)
+	require.Len(t, topics.Names(), 1)
+}
+
+func TestEverythingIsRemoved(t *testing.T) {
+	t.Parallel()
+	leaves := func(then func(*harness.T)) *harness.Case {
+		return harnesstest.NewCase(func(t *harness.T) {
+			p, w := t.NewPartition(), t.NewProducer()
+			w.Write(p, 1)
+			t.Precondition(true, "")
+			then(t)
+		})
+	}
+	for name, then := range map[string]func(*harness.T){
+		"at the end":     func(*harness.T) {},
+		"after a panic":  func(*harness.T) { panic("oh") },
+		"when it stops":  func(t *harness.T) { t.Inconclusivef("x") },
+		"after its time": func(t *harness.T) { t.Sleep(time.Hour, "the end") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := kafkatest.Fake(t, kafkatest.Config{})
+			s := leaves(then)
+			s.Limit = time.Second
+			report := harnesstest.Run(t.Context(), t, c, nil, s)
+			require.Empty(t, report.Left)
+			nothingLeft(t, c)
+		})
+	}
+	t.Run("after the run was interrupted", func(t *testing.T) {
+		c := kafkatest.Fake(t, kafkatest.Config{})
+		ctx, cancel := context.WithCancel(t.Context())
+		report := harnesstest.Run(ctx, t, c, nil, leaves(func(t *harness.T) { cancel(); t.Sleep(time.Hour, "the end") }))
+		require.Equal(t, harness.Inconclusive, report.Results[0].Outcome)
+		require.Empty(t, report.Left)
+		nothingLeft(t, c)
+	})
+	t.Run("unless it is to be kept", func(t *testing.T) {
+		c := kafkatest.Fake(t, kafkatest.Config{})
+		harnesstest.Run(t.Context(), t, c, func(c *harness.Options) { c.Keep = true }, leaves(func(*harness.T) {}))
+		topics, err := c.Admin().ListTopics(t.Context())
+		require.NoError(t, err)
+		require.Len(t, topics.Names(), 1)
+	})
+}
+
+func nothingLeft(t *testing.T, c *kafkatest.Cluster) {
+	t.Helper()
+	topics, err := c.Admin().ListTopics(t.Context())
+	require.NoError(t, err)
+	for _, name := range topics.Names() {
+		require.False(t, strings.HasPrefix(name, harnesstest.NamePrefix), name)
+	}
+	open, err := c.Admin().ListTransactions(t.Context(), nil, []string{"Ongoing"})
+	require.NoError(t, err)
+	require.Empty(t, open)
+}
+
+// A cluster that cannot delete topics is not asked again and again.
+func TestWhatCannotBeRemovedIsNamed(t *testing.T) {
+	t.Parallel()
+	begin := time.Now()
+	_, report := harnesstest.RunWithFault(t, harnesstest.WithoutAPIs(kmsg.DeleteTopics), nil, harnesstest.NewCase(writes))
+	require.Len(t, report.Left, 1)
+	require.Contains(t, report.Left[0], "topic rcconf-")
+	require.Less(t, time.Since(begin), 8*time.Second)
+}
+
+// Topics and groups go with few requests, and once each.
+func TestCleanUpTakesFewRequests(t *testing.T) {
+	t.Parallel()
+	requests := map[kmsg.Key]int{}
+	count := mutant.Damage{
+		Keys: []kmsg.Key{kmsg.DeleteTopics, kmsg.DeleteGroups, kmsg.FindCoordinator}, Request: func(c *mutant.Call) { requests[kmsg.Key(c.Request.Key())]++ },
+	}
+	_, report := harnesstest.RunWithFault(t, count, func(o *harness.Options) { o.AllowAdmin = true }, harnesstest.NewCase(func(t *harness.T) {
+		t.Precondition(true, "")
+		for range 12 {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
+			g := t.NewGroup()
+			g.Commit(p, 1)
+		}
+	}))
+	require.Equal(t, harness.Pass, report.Results[0].Outcome, report.Results[0].Reason)
+	require.Empty(t, report.Left)
+	require.Equal(t, 1, requests[kmsg.DeleteTopics])
+	require.Equal(t, 1, requests[kmsg.DeleteGroups])
+}
+
+// A creation that was refused leaves nothing behind, whatever a deletion would say.
+func TestWhatWasRefusedIsNotLeftBehind(t *testing.T) {
+	t.Parallel()
+	deletions := 0
+	_, report := harnesstest.RunWithFault(t, mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics, kmsg.DeleteTopics}, Request: func(c *mutant.Call) {
+		switch req := c.Request.(type) {
+		case *kmsg.CreateTopicsRequest:
+			resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
+			resp.Topics = append(resp.Topics, kmsg.CreateTopicsResponseTopic{Topic: req.Topics[0].Topic, ErrorCode: kerr.TopicAuthorizationFailed.Code})
+			c.Response = resp
+		case *kmsg.DeleteTopicsRequest:
+			deletions++
+		}
+	}}, nil, harnesstest.NewCase(func(t *harness.T) { t.NewTransactionalID(); t.NewGroup(); t.NewPartition() }))
+	require.Equal(t, harness.ReasonNotAuthorized, report.Results[0].Reason)
+	require.Empty(t, report.Left)
+	require.Zero(t, deletions)
+}
+
+// Of a cluster that went away only that is named which it may still have.
+func TestADeadClusterHasWhatItTook(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Damage{})
+	require.NoError(t, err)
+	t.Cleanup(proxy.Close)
+	through := func(config *harness.Options) {
+		config.ClientOpts, config.TimeoutScale = []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, 0.1
+	}
+	var topic, id string
+	report := harnesstest.Run(t.Context(), t, c, through, harnesstest.NewCase(func(t *harness.T) {
+		t.NewTransactionalID()
+		t.NewGroup()
+		t.NewTopicName()
+		p, w := t.NewPartition(), t.NewProducer()
+		w.Write(p, 1)
+		topic, id = p.Topic, w.TransactionalID
+		proxy.Close()
+	}))
+	require.Len(t, report.Left, 2, "%v", report.Left)
+	require.Contains(t, report.Left[0], "topic "+topic)
+	require.Contains(t, report.Left[1], "transactional ID "+id)
+}

@@ -1,0 +1,89 @@
+package harness
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// Footprint is what a scenario makes on a cluster and asks of it.
+type Footprint struct {
+	Topics           int
+	Partitions       int
+	TransactionalIDs int
+	Groups           int
+	Bytes            int64 // of record batches sent
+	Requests         []string
+}
+
+// Add counts another footprint in.
+func (f *Footprint) Add(o Footprint) {
+	f.Topics += o.Topics
+	f.Partitions += o.Partitions
+	f.TransactionalIDs += o.TransactionalIDs
+	f.Groups += o.Groups
+	f.Bytes += o.Bytes
+	f.Requests = slices.Compact(slices.Sorted(slices.Values(slices.Concat(f.Requests, o.Requests))))
+}
+
+// steps counts what the requests of a trial make.
+type steps struct {
+	mu       sync.Mutex
+	topics   map[string]int32 // partitions by name
+	ids      map[string]bool
+	groups   map[string]bool
+	bytes    int64
+	requests map[string]bool
+}
+
+func newSteps() *steps {
+	return &steps{topics: map[string]int32{}, ids: map[string]bool{}, groups: map[string]bool{}, requests: map[string]bool{}}
+}
+
+// watch is called with every exchange.
+func (s *steps) watch(e *wire.Exchange) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.requests[requestName(e.Request)] = true
+	switch req := e.Request.(type) {
+	case *kmsg.CreateTopicsRequest:
+		for _, t := range req.Topics {
+			s.topics[t.Topic] = t.NumPartitions
+		}
+	case *kmsg.InitProducerIDRequest:
+		if req.TransactionalID != nil {
+			s.ids[*req.TransactionalID] = true
+		}
+	case *kmsg.ProduceRequest:
+		for _, t := range req.Topics {
+			for _, p := range t.Partitions {
+				s.bytes += int64(len(p.Records))
+			}
+		}
+	case *kmsg.OffsetCommitRequest:
+		s.groups[req.Group] = true
+	case *kmsg.TxnOffsetCommitRequest:
+		s.groups[req.Group] = true
+	case *kmsg.AddOffsetsToTxnRequest:
+		s.groups[req.Group] = true
+	case *kmsg.JoinGroupRequest:
+		s.groups[req.Group] = true
+	}
+}
+
+func (s *steps) footprint() Footprint {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f := Footprint{
+		Topics: len(s.topics), TransactionalIDs: len(s.ids), Groups: len(s.groups),
+		Bytes: s.bytes, Requests: slices.Sorted(maps.Keys(s.requests)),
+	}
+	for _, partitions := range s.topics {
+		f.Partitions += int(partitions)
+	}
+	return f
+}

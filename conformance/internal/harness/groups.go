@@ -1,0 +1,304 @@
+package harness
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// Group is a consumer group of the trial's own. It has no members unless a
+// script lets one join: offsets need none.
+type Group struct {
+	T    *T
+	Name string
+}
+
+// NewGroup is a new consumer group. The cluster hears of it by its first request.
+func (t *T) NewGroup() *Group {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.names++
+	return &Group{T: t, Name: fmt.Sprintf("%s%s-g%d", t.Options().Prefix, t.label(), t.names)}
+}
+
+// coordinator is the broker that keeps the group's offsets.
+func (g *Group) coordinator() int32 { return g.T.Coordinator(g.Name, wire.GroupCoordinator) }
+
+// lane keeps the group's requests on a connection of its own.
+func (g *Group) lane() string { return "group " + g.Name }
+
+// Versions of requests about offsets: above these, a topic ID stands for the
+// name; below, offsets were not Kafka's own.
+const (
+	commitLimit           = 9
+	offsetsLimit          = 9
+	MinOffsetFetchVersion = 1
+	RequireStableVersion  = 7 // from here on, only stable offsets may be asked for (KIP-447)
+	txnCommitLimit1       = 4 // TV1; from the next one on, brokers add the group by themselves
+	txnCommitLimit2       = 5
+)
+
+// Commit commits an offset outside any transaction.
+func (g *Group) Commit(p model.Partition, offset int64) {
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Version = g.T.APIVersion(kmsg.OffsetCommit, commitLimit)
+	req.Group = g.Name
+	partition := kmsg.NewOffsetCommitRequestTopicPartition()
+	partition.Partition, partition.Offset = p.Index, offset
+	topic := kmsg.NewOffsetCommitRequestTopic()
+	topic.Topic = p.Topic
+	topic.Partitions = append(topic.Partitions, partition)
+	req.Topics = append(req.Topics, topic)
+	r := g.T.Retry("OffsetCommit", func() Response {
+		e := g.T.Do(g.coordinator(), g.lane(), req)
+		if e.Err != nil {
+			return Response{Exchange: e, Err: e.Err}
+		}
+		resp := e.Response.(*kmsg.OffsetCommitResponse)
+		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+			g.T.Inconclusivef("commit an offset of %s: an answer without the partition", p)
+		}
+		return Response{Exchange: e, Code: resp.Topics[0].Partitions[0].ErrorCode}
+	})
+	if !r.OK() {
+		r.Stop(g.T, "OffsetCommit of "+g.Name)
+	}
+}
+
+// SupportsRequireStable reports whether the cluster can be asked for stable offsets only.
+func (t *T) SupportsRequireStable() bool {
+	return t.Features().Supports(kmsg.OffsetFetch, RequireStableVersion)
+}
+
+// Offset asks for the group's offset in one partition.
+func (g *Group) Offset(p model.Partition, stable bool) wire.GroupOffset {
+	return g.Offsets(stable, p)[0]
+}
+
+// Offsets asks for the group's offsets in partitions of one topic, in one
+// request, again if the answer is throttled or passes. stable asks for none
+// that a transaction may change still.
+func (g *Group) Offsets(stable bool, ps ...model.Partition) []wire.GroupOffset {
+	t := g.T
+	req := g.offsetsRequest(stable, ps)
+	out := make([]wire.GroupOffset, len(ps))
+	if !t.WaitUntil(t.Scale(SettleTimeout), "an answer to OffsetFetch", func() bool {
+		e := t.DoUnthrottled(g.coordinator(), g.lane(), req)
+		found := wire.ParseOffsetFetch(e.Response.(*kmsg.OffsetFetchResponse))
+		for i, p := range ps {
+			o, ok := found.Lookup(p)
+			if !ok {
+				t.Inconclusivef("offset fetch of %s: an answer without %s", g.Name, p)
+			}
+			if refusal(o.Code) != "" {
+				t.StopRejected("OffsetFetch of "+g.Name, kmsg.NewPtrOffsetFetchRequest(), o.Code)
+			}
+			if wire.IsRetriable(o.Code) {
+				return false
+			}
+			out[i] = o
+		}
+		return true
+	}) {
+		t.InconclusiveCausef(CauseUnavailable, "offset fetch of %s: no coordinator answers", g.Name)
+	}
+	return out
+}
+
+func (g *Group) offsetsRequest(stable bool, ps []model.Partition) *kmsg.OffsetFetchRequest {
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Version = g.T.APIVersion(kmsg.OffsetFetch, offsetsLimit)
+	req.RequireStable = stable
+	var indexes []int32
+	for _, p := range ps {
+		indexes = append(indexes, p.Index)
+	}
+	if req.Version < 8 {
+		req.Group = g.Name
+		topic := kmsg.NewOffsetFetchRequestTopic()
+		topic.Topic, topic.Partitions = ps[0].Topic, indexes
+		req.Topics = append(req.Topics, topic)
+		return req
+	}
+	of := kmsg.NewOffsetFetchRequestGroup()
+	of.Group = g.Name
+	topic := kmsg.NewOffsetFetchRequestGroupTopic()
+	topic.Topic, topic.Partitions = ps[0].Topic, indexes
+	of.Topics = append(of.Topics, topic)
+	req.Groups = append(req.Groups, of)
+	return req
+}
+
+// CommitOffset makes an offset of a group part of the transaction.
+func (w *Producer) CommitOffset(g *Group, p model.Partition, offset int64) {
+	if r := w.TryCommitOffset(g, p, offset, nil); !r.OK() {
+		r.Stop(w.T, "TxnOffsetCommit of "+g.Name)
+	}
+}
+
+// TryCommitOffset is CommitOffset, for answers that a script wants to see.
+// member is who commits; nil: nobody who is in the group.
+func (w *Producer) TryCommitOffset(g *Group, p model.Partition, offset int64, member *Member) Response {
+	req := w.offsetRequest(g, p, offset)
+	if member != nil {
+		req.Generation, req.MemberID, req.InstanceID = member.Generation, member.ID, member.InstanceID
+	}
+	if req.Version <= txnCommitLimit1 && !w.groups[g] {
+		w.addOffsets(g)
+	}
+	w.MarkTxnStarted()
+	r := w.T.Retry("TxnOffsetCommit", func() Response {
+		e := w.T.Do(g.coordinator(), w.lane(), req)
+		if e.Err != nil {
+			return Response{Exchange: e, Err: e.Err}
+		}
+		resp := e.Response.(*kmsg.TxnOffsetCommitResponse)
+		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+			w.T.Inconclusivef("commit an offset of %s in a transaction: an answer without the partition", p)
+		}
+		return Response{Exchange: e, Code: resp.Topics[0].Partitions[0].ErrorCode}
+	})
+	w.groups[g] = w.groups[g] || r.OK()
+	return r
+}
+
+func (w *Producer) offsetRequest(g *Group, p model.Partition, offset int64) *kmsg.TxnOffsetCommitRequest {
+	req := kmsg.NewPtrTxnOffsetCommitRequest()
+	req.Version = w.T.APIVersion(kmsg.TxnOffsetCommit, txnCommitLimit1)
+	if w.TxnVersion >= TV2 {
+		req.Version = w.T.APIVersion(kmsg.TxnOffsetCommit, txnCommitLimit2)
+	}
+	req.TransactionalID, req.Group = w.TransactionalID, g.Name
+	req.ProducerID, req.ProducerEpoch = w.ID, w.Epoch
+	partition := kmsg.NewTxnOffsetCommitRequestTopicPartition()
+	partition.Partition, partition.Offset = p.Index, offset
+	topic := kmsg.NewTxnOffsetCommitRequestTopic()
+	topic.Topic = p.Topic
+	topic.Partitions = append(topic.Partitions, partition)
+	req.Topics = append(req.Topics, topic)
+	return req
+}
+
+// addOffsets makes a group part of the transaction (TV1).
+func (w *Producer) addOffsets(g *Group) {
+	req := kmsg.NewPtrAddOffsetsToTxnRequest()
+	req.Version = w.T.APIVersion(kmsg.AddOffsetsToTxn, 4)
+	req.TransactionalID, req.Group = w.TransactionalID, g.Name
+	req.ProducerID, req.ProducerEpoch = w.ID, w.Epoch
+	w.MarkTxnStarted()
+	r := w.T.Retry("AddOffsetsToTxn", func() Response {
+		e := w.T.Do(w.Coordinator(), w.lane(), req)
+		if e.Err != nil {
+			return Response{Exchange: e, Err: e.Err}
+		}
+		return Response{Exchange: e, Code: e.Response.(*kmsg.AddOffsetsToTxnResponse).ErrorCode}
+	})
+	if !r.OK() {
+		r.Stop(w.T, "AddOffsetsToTxn of "+g.Name)
+	}
+	w.groups[g] = true
+}
+
+// WithinTxnTimeout reports whether the broker cannot have ended the open transaction by
+// itself yet.
+func (w *Producer) WithinTxnTimeout() bool { return w.expiry().After(time.Now()) }
+
+// Member is a member of a group, in one generation of it.
+type Member struct {
+	G          *Group
+	ID         string
+	Generation int32
+	InstanceID *string // of a static member; nil: it is none
+}
+
+// sessionTimeout is for how long a member that says nothing stays in its group.
+// Brokers allow no shorter one by default.
+const sessionTimeout = 6 * time.Second
+
+// JoinStatic makes a static member join the group, which has no other members, for
+// the partitions of a topic, and waits until the generation is complete. One
+// that joins as an instance that is there already replaces it.
+func (g *Group) JoinStatic(instance string, p model.Partition) *Member {
+	req := g.joinRequest(instance, p)
+	r := g.T.Retry("JoinGroup", func() Response {
+		e := g.T.Do(g.coordinator(), g.lane(), req)
+		if e.Err != nil {
+			return Response{Exchange: e, Err: e.Err}
+		}
+		return Response{Exchange: e, Code: e.Response.(*kmsg.JoinGroupResponse).ErrorCode}
+	})
+	if !r.OK() {
+		r.Stop(g.T, "JoinGroup of "+g.Name)
+	}
+	resp := r.Exchange.Response.(*kmsg.JoinGroupResponse)
+	m := &Member{G: g, ID: resp.MemberID, Generation: resp.Generation, InstanceID: &instance}
+	m.sync(resp, p)
+	return m
+}
+
+func (g *Group) joinRequest(instance string, p model.Partition) *kmsg.JoinGroupRequest {
+	req := kmsg.NewPtrJoinGroupRequest()
+	req.Version = g.T.APIVersion(kmsg.JoinGroup, 9)
+	req.Group, req.InstanceID, req.ProtocolType = g.Name, &instance, "consumer"
+	req.SessionTimeoutMillis = int32(sessionTimeout.Milliseconds())
+	req.RebalanceTimeoutMillis = req.SessionTimeoutMillis
+	wants := kmsg.NewConsumerMemberMetadata()
+	wants.Topics = []string{p.Topic}
+	protocol := kmsg.NewJoinGroupRequestProtocol()
+	protocol.Name, protocol.Metadata = "range", wants.AppendTo(nil)
+	req.Protocols = append(req.Protocols, protocol)
+	return req
+}
+
+// sync takes the partition, as the only member and so the leader of the group.
+func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
+	req := kmsg.NewPtrSyncGroupRequest()
+	req.Version = m.G.T.APIVersion(kmsg.SyncGroup, 5)
+	req.Group, req.Generation, req.MemberID, req.InstanceID = m.G.Name, m.Generation, m.ID, m.InstanceID
+	kind := "consumer"
+	req.ProtocolType, req.Protocol = &kind, joined.Protocol
+	if joined.LeaderID == m.ID {
+		gets := kmsg.NewConsumerMemberAssignment()
+		topic := kmsg.NewConsumerMemberAssignmentTopic()
+		topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
+		gets.Topics = append(gets.Topics, topic)
+		assigned := kmsg.NewSyncGroupRequestGroupAssignment()
+		assigned.MemberID, assigned.MemberAssignment = m.ID, gets.AppendTo(nil)
+		req.GroupAssignment = append(req.GroupAssignment, assigned)
+	}
+	r := m.G.T.Retry("SyncGroup", func() Response {
+		e := m.G.T.Do(m.G.coordinator(), m.G.lane(), req)
+		if e.Err != nil {
+			return Response{Exchange: e, Err: e.Err}
+		}
+		return Response{Exchange: e, Code: e.Response.(*kmsg.SyncGroupResponse).ErrorCode}
+	})
+	if !r.OK() {
+		r.Stop(m.G.T, "SyncGroup of "+m.G.Name)
+	}
+}
+
+// Leave takes the instance out of the group, so that the group can be deleted.
+// It may be deferred: it does what it can in a script that was stopped, too. If
+// that is nothing, the session of the member ends by itself.
+func (m *Member) Leave() {
+	t := m.G.T
+	req := kmsg.NewPtrLeaveGroupRequest()
+	if req.Version = t.Features().MaxVersion(kmsg.LeaveGroup, 5); req.Version < 0 {
+		return
+	}
+	req.Group, req.MemberID = m.G.Name, m.ID
+	leaving := kmsg.NewLeaveGroupRequestMember()
+	leaving.MemberID, leaving.InstanceID = m.ID, m.InstanceID
+	req.Members = append(req.Members, leaving)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), sessionTimeout)
+	defer cancel()
+	_ = t.run.Admin.SendToCoordinator(ctx, m.G.Name, wire.GroupCoordinator, req, func(resp kmsg.Response) int16 {
+		return resp.(*kmsg.LeaveGroupResponse).ErrorCode
+	})
+}

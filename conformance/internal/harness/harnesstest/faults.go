@@ -1,0 +1,73 @@
+package harnesstest
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/mutant"
+)
+
+// WithoutAPIs is a cluster that does not announce some requests.
+func WithoutAPIs(keys ...kmsg.Key) mutant.Damage {
+	return mutant.Damage{Keys: []kmsg.Key{kmsg.ApiVersions}, Response: func(c *mutant.Call) {
+		resp := c.Response.(*kmsg.ApiVersionsResponse)
+		resp.ApiKeys = slices.DeleteFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+			return slices.Contains(keys, kmsg.Key(k.ApiKey))
+		})
+	}}
+}
+
+// DelayedOffsetCommits has the offsets of a transaction pending for some time after its
+// end was acknowledged.
+func DelayedOffsetCommits(by time.Duration) mutant.Damage {
+	return EditOffsetsAfterEndTxn(by, func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
+		if stable {
+			p.ErrorCode, p.Offset = kerr.UnstableOffsetCommit.Code, -1
+		}
+	})
+}
+
+// EditOffsetsAfterEndTxn changes answers about a group for some time after the end of a
+// transaction with its offsets.
+func EditOffsetsAfterEndTxn(by time.Duration, change func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition)) mutant.Damage {
+	groups, until := map[string]string{}, map[string]time.Time{} // by transactional ID; by group
+	return mutant.Damage{Keys: []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.OffsetFetch}, Response: func(c *mutant.Call) {
+		switch req := c.Request.(type) {
+		case *kmsg.TxnOffsetCommitRequest:
+			groups[req.TransactionalID] = req.Group
+		case *kmsg.EndTxnRequest:
+			until[groups[req.TransactionalID]] = time.Now().Add(by)
+		case *kmsg.OffsetFetchRequest:
+			resp := c.Response.(*kmsg.OffsetFetchResponse)
+			for g := range resp.Groups {
+				for i := range resp.Groups[g].Topics {
+					for k := range resp.Groups[g].Topics[i].Partitions {
+						if time.Now().Before(until[resp.Groups[g].Group]) {
+							change(req.RequireStable, &resp.Groups[g].Topics[i].Partitions[k])
+						}
+					}
+				}
+			}
+		}
+	}}
+}
+
+// ThrottledFetchResponse is an answer with nothing, and a throttle of some milliseconds.
+func ThrottledFetchResponse(millis int32, req *kmsg.FetchRequest) *kmsg.FetchResponse {
+	resp := kmsg.NewPtrFetchResponse()
+	resp.ThrottleMillis = millis
+	for _, topic := range req.Topics {
+		rt := kmsg.NewFetchResponseTopic()
+		rt.Topic, rt.TopicID = topic.Topic, topic.TopicID
+		for _, p := range topic.Partitions {
+			rp := kmsg.NewFetchResponseTopicPartition()
+			rp.Partition, rp.HighWatermark = p.Partition, -1
+			rt.Partitions = append(rt.Partitions, rp)
+		}
+		resp.Topics = append(resp.Topics, rt)
+	}
+	return resp
+}

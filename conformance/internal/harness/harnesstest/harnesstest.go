@@ -1,0 +1,151 @@
+// Package harnesstest runs scenarios against fake clusters in tests.
+package harnesstest
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// together is how many tests run at a time: they wait for brokers far more
+// than they compute, so that the number of processors is no measure.
+const together = "6"
+
+// Main runs the tests of a package with a higher default for -test.parallel.
+func Main(m *testing.M) {
+	flag.Parse()
+	given := false
+	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
+	if !given {
+		if err := flag.Set("test.parallel", together); err != nil {
+			panic(err)
+		}
+	}
+	os.Exit(m.Run())
+}
+
+// NamePrefix starts the names of the resources that [Run] creates.
+const NamePrefix = "rcconf-"
+
+// Report is the outcome of [Run].
+type Report struct {
+	Results []harness.Result
+	Left    []string // resources that could not be removed or restored
+}
+
+func options(t *testing.T, c *kafkatest.Cluster) harness.Options {
+	t.Helper()
+	return harness.Options{
+		ClientOpts: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, Prefix: NamePrefix + RunID(t) + "-",
+		Profile: harness.Standard, TimeoutScale: 1, Parallel: 8,
+	}
+}
+
+// Find returns a copy of the case with the given ID.
+func Find(t *testing.T, cases []*harness.Case, id string) *harness.Case {
+	t.Helper()
+	i := slices.IndexFunc(cases, func(c *harness.Case) bool { return c.ID == id })
+	require.GreaterOrEqual(t, i, 0, "no case %s", id)
+	return new(*cases[i])
+}
+
+// Run runs scenarios of a test's own as a whole run.
+func Run(ctx context.Context, t *testing.T, c *kafkatest.Cluster, change func(*harness.Options), scenarios ...*harness.Case) *Report {
+	t.Helper()
+	config := options(t, c)
+	if change != nil {
+		change(&config)
+	}
+	r, err := harness.NewRunner(t.Context(), config)
+	require.NoError(t, err)
+	defer r.Close()
+	report := &Report{Results: make([]harness.Result, len(scenarios))}
+	report.Left = r.Run(ctx, scenarios, func(i int, result *harness.Result) {
+		if result != nil {
+			report.Results[i] = *result
+		}
+	})
+	for _, result := range report.Results {
+		require.Equal(t, result.Outcome == harness.Inconclusive, result.Cause != "", "%s is %s with cause %q", result.ID, result.Outcome, result.Cause)
+	}
+	return report
+}
+
+// RunCase runs one scenario on a cluster and returns its result.
+func RunCase(t *testing.T, c *kafkatest.Cluster, s *harness.Case) harness.Result {
+	t.Helper()
+	report := Run(t.Context(), t, c, nil, s)
+	require.Empty(t, report.Left)
+	return report.Results[0]
+}
+
+// RunWithFault runs a scenario on a fake cluster whose answers are changed on the way.
+func RunWithFault(t *testing.T, damage mutant.Damage, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
+	t.Helper()
+	return RunWithFaultOnBrokers(t, 1, damage, change, s)
+}
+
+// RunWithFaultOnBrokers is behind with some brokers.
+func RunWithFaultOnBrokers(t *testing.T, brokers int, damage mutant.Damage, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
+	t.Helper()
+	c := kafkatest.Fake(t, kafkatest.Config{Nodes: brokers})
+	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
+	require.NoError(t, err)
+	t.Cleanup(proxy.Close)
+	report := Run(t.Context(), t, c, func(config *harness.Options) {
+		config.ClientOpts = []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}
+		if change != nil {
+			change(config)
+		}
+	}, s)
+	return report.Results[0], report
+}
+
+// RunOnce runs a script against a fake broker, once.
+func RunOnce(t *testing.T, level harness.TxnVersion, script func(*harness.T)) harness.Result {
+	t.Helper()
+	r, err := harness.NewRunner(t.Context(), options(t, kafkatest.Fake(t, kafkatest.Config{})))
+	require.NoError(t, err)
+	defer r.Close()
+	s := &harness.Case{ID: "Z-00", Class: harness.Must, Run: func(t *harness.T) {
+		t.Precondition(true, "")
+		script(t)
+	}}
+	return r.RunAttempt(t.Context(), s, level, 1)
+}
+
+// NewCase is a MUST scenario with a script, at one level.
+func NewCase(script func(*harness.T)) *harness.Case {
+	return &harness.Case{ID: "T-01", Name: "test", Class: harness.Must, Requirement: "r", Consequence: "c", TxnVersions: harness.OnlyTV1, Run: script}
+}
+
+// ShortTimeouts makes every bound on time a tenth of what it is.
+func ShortTimeouts(c *harness.Options) { c.TimeoutScale = 0.1 }
+
+// RunID returns a unique run ID.
+func RunID(t *testing.T) string {
+	t.Helper()
+	name := kafkatest.Name(t)
+	return "mutants" + strings.ToLower(name[len(name)-8:])
+}
+
+// FormatFindings formats the findings of a result for an assertion message.
+func FormatFindings(r harness.Result) string {
+	var b strings.Builder
+	for _, f := range r.Findings {
+		fmt.Fprintf(&b, "%s %s %s/%d@%d\n  expected %s\n  observed %s\n  log %s\n  %s\n", f.Outcome, f.Invariant, f.Topic, f.Partition, f.Offset,
+			f.Expected, f.Observed, f.Log, strings.Join(f.Exchanges, "\n  "))
+	}
+	return b.String()
+}

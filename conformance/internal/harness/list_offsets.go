@@ -1,0 +1,118 @@
+package harness
+
+import (
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// Timestamps that ListOffsets takes for something else (KIP-79, KIP-734).
+const (
+	LatestTimestamp   int64 = -1
+	EarliestTimestamp int64 = -2
+	MaxTimestamp      int64 = -3
+)
+
+// ListOffset asks for an offset by time. It answers -1 where no record qualifies.
+func (t *T) ListOffset(p model.Partition, isolation int8, timestamp int64) int64 {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Version = t.APIVersion(kmsg.ListOffsets, AnyVersion)
+	return t.listAt(p, isolation, timestamp, req.Version)
+}
+
+// listAt is list in a version.
+func (t *T) listAt(p model.Partition, isolation int8, timestamp int64, version int16) int64 {
+	a := t.TryListOffset(p, isolation, timestamp, version)
+	if !a.OK() {
+		t.Inconclusivef("list offsets of %s: %s", p, a)
+	}
+	return a.Offset
+}
+
+// ListOffsetsResult is one partition of an answer to ListOffsets.
+type ListOffsetsResult struct {
+	Offset int64
+	code   int16
+	absent bool // the partition is not in the answer
+}
+
+func (a ListOffsetsResult) OK() bool { return a.code == 0 && !a.absent }
+
+func (a ListOffsetsResult) String() string {
+	switch {
+	case a.absent:
+		return "an answer without the partition"
+	case a.code != 0:
+		return wire.ErrorName(a.code)
+	}
+	return fmt.Sprint(a.Offset)
+}
+
+// TryListOffset is listAt for who has a use for errors that do not pass.
+func (t *T) TryListOffset(p model.Partition, isolation int8, timestamp int64, version int16) (a ListOffsetsResult) {
+	req := listRequest(p, isolation, timestamp, version)
+	if !t.WaitUntil(t.Scale(SettleTimeout), "an answer to ListOffsets", func() bool {
+		leader := t.Leader(p)
+		req.Topics[0].Partitions[0].CurrentLeaderEpoch = t.LeaderEpoch(p)
+		e := t.Do(leader, "list", req)
+		if t.outage(e.Err) {
+			t.RefreshLeader(p)
+			return false
+		}
+		if e.Err != nil {
+			t.StopRequestFailed("list offsets of "+p.String(), e)
+		}
+		a = listedIn(e.Response.(*kmsg.ListOffsetsResponse))
+		if wire.IsRetriable(a.code) {
+			t.RefreshLeader(p)
+			return false
+		}
+		if harmless(a.code) {
+			t.StopRejected("list offsets of "+p.String(), kmsg.NewPtrListOffsetsRequest(), a.code)
+		}
+		return true
+	}) {
+		t.InconclusiveCausef(CauseUnavailable, "list offsets of %s: no leader answers", p)
+	}
+	return a
+}
+
+func listedIn(resp *kmsg.ListOffsetsResponse) ListOffsetsResult {
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return ListOffsetsResult{Offset: -1, absent: true}
+	}
+	rp := &resp.Topics[0].Partitions[0]
+	return ListOffsetsResult{Offset: rp.Offset, code: rp.ErrorCode}
+}
+
+func listRequest(p model.Partition, isolation int8, timestamp int64, version int16) *kmsg.ListOffsetsRequest {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Version, req.IsolationLevel, req.ReplicaID = version, isolation, -1
+	req.TimeoutMillis = 10_000
+	partition := kmsg.NewListOffsetsRequestTopicPartition()
+	partition.Partition, partition.Timestamp = p.Index, timestamp
+	topic := kmsg.NewListOffsetsRequestTopic()
+	topic.Topic = p.Topic
+	topic.Partitions = append(topic.Partitions, partition)
+	req.Topics = append(req.Topics, topic)
+	return req
+}
+
+// HighWatermark is the end of a partition.
+func (t *T) HighWatermark(p model.Partition) int64 {
+	return t.ListOffset(p, model.ReadUncommitted, LatestTimestamp)
+}
+
+// WantListOffset asserts an answer to ListOffsets. A broker may lag behind what it
+// acknowledged, so that it is asked again before it is judged.
+func (t *T) WantListOffset(p model.Partition, class Class, isolation int8, timestamp, want int64) {
+	got := int64(-1)
+	t.WaitUntil(t.Scale(LSOTimeout), "an offset of "+p.String(), func() bool {
+		got = t.ListOffset(p, isolation, timestamp)
+		return got >= want
+	})
+	t.ExpectAs(class, got == want, p, got, fmt.Sprintf("list(isolation %d, time %d): %d", isolation, timestamp, want), fmt.Sprint(got))
+}

@@ -1,0 +1,107 @@
+package harness_test
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// Producers that overlap in every way, and readers that share connections: no
+// invariant may blame a correct cluster for any of it.
+func TestNothingIsBlamedUnderLoad(t *testing.T) {
+	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { nothingIsBlamed(t, c, nil) })
+}
+
+// Leaders move all the while, and come back.
+func TestNothingIsBlamedWhileLeadersMove(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
+	nothingIsBlamed(t, c, func(t *harness.T, ps []model.Partition, end time.Time) {
+		for n := int32(0); time.Now().Before(end); n = (n + 1) % 3 {
+			for _, p := range ps {
+				_ = c.Fake().MoveTopicPartition(p.Topic, p.Index, n)
+			}
+			t.Sleep(100*time.Millisecond, "the next move")
+		}
+	})
+}
+
+// nothingIsBlamed runs producers and readers, and something beside them if it
+// is not nil.
+func nothingIsBlamed(t *testing.T, c *kafkatest.Cluster, beside func(*harness.T, []model.Partition, time.Time)) {
+	t.Helper()
+	s := harnesstest.NewCase(func(t *harness.T) {
+		ps := t.NewPartitions(2)
+		end := time.Now().Add(2 * time.Second)
+		var all []func()
+		if beside != nil {
+			all = append(all, func() { beside(t, ps, end) })
+		}
+		for i := range 4 {
+			all = append(all, func() { writeAtRandom(t, ps, uint64(i), end) })
+		}
+		for i := range 3 {
+			all = append(all, func() { readAtRandom(t, ps, uint64(i), end) })
+		}
+		all = append(all, func() {
+			for time.Now().Before(end) {
+				t.WriteNonTransactional(ps[0], 1)
+				t.Sleep(20*time.Millisecond, "the next batch")
+			}
+		})
+		t.Concurrently(all...)
+		for _, p := range ps {
+			t.Precondition(len(t.ReadLog(p).Runs) > 0, "no transactions")
+		}
+	})
+	s.TxnVersions = harness.EachTV
+	r := harnesstest.RunCase(t, c, s)
+	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+	require.NotZero(t, r.InvariantChecks["U10"])
+	t.Log(r.InvariantChecks)
+}
+
+func writeAtRandom(t *harness.T, ps []model.Partition, seed uint64, end time.Time) {
+	rnd := rand.New(rand.NewPCG(1, seed))
+	w := t.NewProducer()
+	for first := true; first || time.Now().Before(end); first = false {
+		if w.TxnVersion < harness.TV2 && rnd.IntN(3) == 0 {
+			w.AddPartitions(ps...) // perhaps with nothing written to one of them
+		}
+		for range 1 + rnd.IntN(3) {
+			w.Write(ps[rnd.IntN(len(ps))], 1+rnd.IntN(3))
+		}
+		switch rnd.IntN(6) {
+		case 0:
+			w.EndTxn(true)
+		case 1:
+			w.EndTxn(false)
+		case 2:
+			w = t.NewProducerWithID(w.TransactionalID, harness.DefaultTxnTimeout)
+		case 3:
+			w.Abort()
+		default:
+			w.Commit()
+		}
+		if rnd.IntN(8) == 0 {
+			short := t.NewProducerWithID(t.NewTransactionalID(), 500*time.Millisecond) // and the broker has to end it
+			short.Write(ps[rnd.IntN(len(ps))], 1)
+		}
+	}
+	w.Init()
+}
+
+func readAtRandom(t *harness.T, ps []model.Partition, seed uint64, end time.Time) {
+	rnd := rand.New(rand.NewPCG(2, seed))
+	for first := true; first || time.Now().Before(end); first = false {
+		p := ps[rnd.IntN(len(ps))]
+		t.Fetch(p, rnd.Int64N(t.HighWatermark(p)+1), harness.FetchSpec{Isolation: int8(rnd.IntN(2)), PartitionMaxBytes: int32(1 + rnd.IntN(2000))})
+	}
+}

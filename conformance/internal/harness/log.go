@@ -1,0 +1,193 @@
+package harness
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// LSO is the last stable offset as an answer to a Fetch gives it, -1 if only an
+// error comes. A new leader's high watermark may be lower for a moment.
+func (t *T) LSO(p model.Partition) int64 {
+	lso := int64(-1)
+	t.WaitUntil(t.Scale(PropagationTimeout), "the last stable offset of "+p.String(), func() bool {
+		end := t.HighWatermark(p)
+		a := t.Fetch(p, end, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
+		switch a.ErrorCode {
+		case 0:
+			lso = a.LastStableOffset
+		case kerr.OffsetOutOfRange.Code:
+			t.stillThere(p, end)
+		}
+		return a.ErrorCode != kerr.OffsetOutOfRange.Code
+	})
+	return lso
+}
+
+// patient is how long a Fetch may wait after one that came back empty although
+// there is something: storage may need longer than a short wait.
+const patient = 500 * time.Millisecond
+
+// ReadBatches reads a partition at read_uncommitted from an offset up to another,
+// exclusive, and returns the batches.
+func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
+	var out []model.Batch
+	spec := FetchSpec{Isolation: model.ReadUncommitted}
+	deadline := time.Now().Add(t.Scale(SettleTimeout))
+	for from < to {
+		a := t.Fetch(p, from, spec)
+		if a.ErrorCode != 0 {
+			t.Inconclusivef("reading %s at %d: %s", p, from, wire.ErrorName(a.ErrorCode))
+		}
+		if a.Problem != nil {
+			t.StopCorrupt(p, a)
+		}
+		before := from
+		for _, b := range a.Batches {
+			if b.Last >= from && b.Base < to {
+				out = append(out, b)
+				from = b.Last + 1
+			}
+		}
+		spec.MaxWait = 0
+		if from > before {
+			deadline = time.Now().Add(t.Scale(SettleTimeout))
+		} else if spec.MaxWait = patient; time.Now().After(deadline) {
+			t.Inconclusivef("reading %s: nothing at offset %d, below %d", p, from, to)
+		}
+	}
+	return out
+}
+
+// StopCorrupt ends the script: bytes that do not parse are a finding, and
+// nothing else can be said.
+func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
+	t.report(Finding{
+		Outcome: Fail, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.Problem.Offset,
+		Requirement: "what a Fetch answers are batches of format v2",
+		Consequence: "no client can read the partition",
+		Expected:    "batches", Observed: a.Problem.Error(), Fetches: []*model.View{a.View},
+	})
+	t.Inconclusivef("reading %s: %v", p, a.Problem)
+}
+
+// ReadLog reads the whole partition anew at read_uncommitted, up to the high
+// watermark of this moment, and works out what became of each transaction.
+func (t *T) ReadLog(p model.Partition) *model.Log {
+	start, end := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp), t.HighWatermark(p)
+	t.begins(p, start)
+	l := model.NewLog(p, start, end, t.ReadBatches(p, start, end))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return l.Over(t.stateLocked(p).before)
+}
+
+// begins notes where the log of a partition begins by now.
+func (t *T) begins(p model.Partition, start int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.stateLocked(p).start = start
+}
+
+// keepLog remembers what the partition holds, before records of it go.
+func (t *T) keepLog(p model.Partition) {
+	l := t.ReadLog(p)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.stateLocked(p).before = l
+}
+
+// OnlyDuplicateMarkers reports whether a partition has nothing between two offsets but
+// markers of transactions that had ended before: a coordinator whose request was
+// written, and refused all the same, sends it again at any time.
+func (t *T) OnlyDuplicateMarkers(p model.Partition, from, to int64) bool {
+	var l *model.Log
+	t.Try(func() { l = t.ReadLog(p) })
+	if l == nil || from >= to || l.End < to {
+		return false
+	}
+	inside := func(offset int64) bool { return from <= offset && offset < to }
+	return !slices.ContainsFunc(l.Runs, func(r model.Run) bool { return inside(r.Marker) }) &&
+		!slices.ContainsFunc(l.Batches, func(b model.Batch) bool { return inside(b.Last) && !b.Control() })
+}
+
+// ScanBatches reads what is new in a partition and returns all of it.
+func (t *T) ScanBatches(p model.Partition) []model.Batch {
+	t.mu.Lock()
+	at := t.stateLocked(p)
+	next := at.next
+	t.mu.Unlock()
+	start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)
+	t.begins(p, start)
+	fresh := t.ReadBatches(p, max(next, start), t.HighWatermark(p))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, b := range fresh {
+		if b.Base >= at.next {
+			at.scanned = append(at.scanned, b)
+			at.next = b.Last + 1
+		}
+	}
+	return at.scanned[:len(at.scanned):len(at.scanned)]
+}
+
+// CountMarkers counts the markers of a producer in a partition.
+func (t *T) CountMarkers(p model.Partition, producerID int64) int {
+	n := 0
+	for _, b := range t.ScanBatches(p) {
+		if b.ProducerID == producerID && (b.Kind == model.CommitMarker || b.Kind == model.AbortMarker) {
+			n++
+		}
+	}
+	return n
+}
+
+// DeliveredOffsets is what a client that follows the lists gets at read_committed,
+// from an offset up to the last stable offset.
+func (t *T) DeliveredOffsets(p model.Partition, from int64) []int64 {
+	return t.deliveredBy(p, from, FetchSpec{Isolation: model.ReadCommitted})
+}
+
+// deliveredBy is delivered with other limits of the Fetch.
+func (t *T) deliveredBy(p model.Partition, from int64, spec FetchSpec) []int64 {
+	var out []int64
+	t.ForEachStableFetch(p, from, spec, func(a FetchResult) {
+		got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
+		if err != nil {
+			t.Inconclusivef("reading %s at %d: %v", p, a.FetchOffset, err)
+		}
+		out = append(out, got...)
+	})
+	return out
+}
+
+// ForEachStableFetch goes through the answers from an offset up to the last stable
+// offset.
+func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, take func(FetchResult)) {
+	end := t.LSO(p)
+	if end < 0 {
+		t.Inconclusivef("%s has no last stable offset", p)
+	}
+	deadline := time.Now().Add(t.Scale(SettleTimeout))
+	for from < end {
+		a := t.Fetch(p, from, spec)
+		if a.ErrorCode != 0 {
+			t.Inconclusivef("reading %s at %d: %s", p, from, wire.ErrorName(a.ErrorCode))
+		}
+		if a.Problem != nil {
+			t.StopCorrupt(p, a)
+		}
+		take(a)
+		if next := a.End(); next > from {
+			from = next
+			deadline = time.Now().Add(t.Scale(SettleTimeout))
+		} else if spec.MaxWait = max(spec.MaxWait, patient); time.Now().After(deadline) {
+			t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "nothing at an offset below it")
+			t.Stop(Inconclusive, "the reader cannot get past an offset")
+		}
+	}
+}

@@ -1,0 +1,184 @@
+package harness
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// bare is a trial without a cluster, for what it notes about partitions.
+func bare() *T {
+	return &T{
+		run: &Runner{}, Case: &Case{ID: "T-01", Class: Must}, partitionStates: map[model.Partition]*partitionState{},
+	}
+}
+
+var p0 = model.Partition{Topic: "t", Index: 0}
+
+// writer is a producer in the midst of a transaction.
+func (t *T) writer(name string, id int64) *Producer {
+	w := t.NewUninitializedProducer(name, time.Minute)
+	w.begin(id, 0)
+	w.MarkTxnStarted()
+	return w
+}
+
+func pinned(t *T) (firsts []int64) {
+	now := time.Now()
+	for _, open := range t.OpenTxnsDuring(p0, now, now) {
+		firsts = append(firsts, open.First)
+	}
+	return firsts
+}
+
+func TestOpenTransactionsPin(t *testing.T) {
+	tr := bare()
+	a, b := tr.writer("a", 7), tr.writer("b", 8)
+	a.pin(p0, 3, time.Now())
+	b.pin(p0, 5, time.Now())
+	a.pin(p0, 6, time.Now())
+	require.Equal(t, []int64{3, 5}, pinned(tr), "each by its first batch")
+	require.EqualValues(t, 3, tr.stable(p0))
+
+	before, quiet := tr.idleState(p0)
+	require.True(t, quiet)
+	tr.MarkTxnEnding("a")
+	require.Equal(t, []int64{5}, pinned(tr))
+	require.EqualValues(t, 3, tr.stable(p0), "until its marker is there")
+	after, quiet := tr.idleState(p0)
+	require.False(t, quiet, "a marker is on its way")
+	require.NotEqual(t, before, after)
+}
+
+// What was open at some time of an exchange, but not all the time, says nothing.
+func TestOpenAllTheTime(t *testing.T) {
+	at := time.Now()
+	later := func(n int) time.Time { return at.Add(time.Duration(n) * time.Second) }
+	p := openTxn{acked: later(1), ended: later(5), expires: later(60)}
+	for _, c := range []struct {
+		from, to int
+		want     bool
+	}{{2, 4, true}, {0, 4, false}, {1, 4, false}, {2, 5, false}, {2, 6, false}} {
+		require.Equal(t, c.want, p.openDuring(later(c.from), later(c.to)), "%+v", c)
+	}
+	p.ended = time.Time{}
+	require.True(t, p.openDuring(later(2), later(59)))
+	require.False(t, p.openDuring(later(2), later(60)), "the broker may have ended it")
+	p.empty = true
+	require.False(t, p.openDuring(later(2), later(4)))
+}
+
+// The broker's clock for a transaction starts with the first request of it.
+func TestExpiryCountsFromTheStart(t *testing.T) {
+	tr := bare()
+	w := tr.writer("a", 7)
+	w.TxnStart = time.Now().Add(-58 * time.Second)
+	w.pin(p0, 3, time.Now())
+	require.Empty(t, pinned(tr), "the minute is as good as over")
+	_, quiet := tr.idleState(p0)
+	require.False(t, quiet)
+}
+
+func TestOldBatchesPinNothing(t *testing.T) {
+	tr := bare()
+	w := tr.writer("a", 7)
+	w.pin(p0, 3, time.Now())
+	w.pin(p0, 4, time.Now())
+	tr.MarkTxnEnding("a")
+	w.begin(7, 1)
+	w.MarkTxnStarted()
+	w.pin(p0, 3, time.Now())
+	w.pin(p0, 4, time.Now())
+	require.Empty(t, pinned(tr), "a repeated batch is where it was")
+	w.pin(p0, -1, time.Now())
+	require.Empty(t, pinned(tr), "the broker did not say where it is")
+	w.pin(p0, 9, time.Now())
+	require.Equal(t, []int64{9}, pinned(tr))
+}
+
+// A write that was under way when the end was sent may be part of what ended.
+func TestWritesThatCrossTheEnd(t *testing.T) {
+	tr := bare()
+	w := tr.writer("a", 7)
+	sent := time.Now()
+	time.Sleep(time.Millisecond)
+	tr.MarkTxnEnding("a")
+	w.pin(p0, 3, sent)
+	require.Empty(t, pinned(tr))
+	_, quiet := tr.idleState(p0)
+	require.False(t, quiet)
+
+	w = tr.writer("b", 8)
+	w.MarkPartitionsAdded(p0)
+	sent = time.Now()
+	time.Sleep(time.Millisecond)
+	tr.MarkTxnEnding("b")
+	w.pin(p0, 5, sent)
+	require.Empty(t, pinned(tr))
+}
+
+// A partition may get a marker although nothing was written to it.
+func TestEmptyRegistrations(t *testing.T) {
+	tr := bare()
+	w := tr.writer("a", 7)
+	leave := w.MarkPartitionsAdded(p0)
+	require.Empty(t, pinned(tr))
+	require.EqualValues(t, -1, tr.stable(p0))
+	_, quiet := tr.idleState(p0)
+	require.True(t, quiet)
+	tr.MarkTxnEnding("a")
+	_, quiet = tr.idleState(p0)
+	require.False(t, quiet, "the marker takes an offset")
+	leave()
+	_, quiet = tr.idleState(p0)
+	require.False(t, quiet, "too late to take it back")
+
+	other := model.Partition{Topic: "t", Index: 1}
+	w = tr.writer("b", 8)
+	w.MarkPartitionsAdded(other)()
+	tr.MarkTxnEnding("b")
+	_, quiet = tr.idleState(other)
+	require.True(t, quiet, "the broker refused the registration")
+}
+
+func TestDataTakesTheRegistrationOver(t *testing.T) {
+	tr := bare()
+	w := tr.writer("a", 7)
+	w.MarkPartitionsAdded(p0)
+	w.pin(p0, 3, time.Now())
+	w.MarkPartitionsAdded(p0)
+	require.Len(t, tr.partitionStates[p0].openTxns, 1)
+	require.Equal(t, []int64{3}, pinned(tr))
+}
+
+func TestUnknownWritesAreNeverQuiet(t *testing.T) {
+	tr := bare()
+	tr.BeginWrite(p0)
+	_, quiet := tr.idleState(p0)
+	require.False(t, quiet)
+	tr.EndWrite(p0, nil)
+	_, quiet = tr.idleState(p0)
+	require.True(t, quiet)
+	tr.MarkWriteIndeterminate(p0)
+	_, quiet = tr.idleState(p0)
+	require.False(t, quiet)
+}
+
+// A topic that is made anew begins anew for the checker too.
+func TestABuriedPartitionIsForgotten(t *testing.T) {
+	t.Parallel()
+	tr := bare()
+	w := tr.writer("x", 7)
+	w.pin(p0, 0, w.TxnStart)
+	tr.recordFetch(&model.View{Partition: p0, HighW: 9})
+	tr.MarkDeleted(p0)
+	require.Negative(t, tr.stable(p0), "nothing is open in the new topic")
+	require.Len(t, slices.Collect(maps.Keys(tr.partitionStates)), 2)
+	require.NotEqual(t, p0, tr.fetches[0].Partition)
+	require.Empty(t, tr.judgeable(), "the old topic cannot be read any more")
+}

@@ -1,0 +1,199 @@
+package harness
+
+import (
+	"errors"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/trace"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// PollInterval is the initial interval at which a condition is polled.
+const PollInterval = 10 * time.Millisecond
+
+// Do sends one request on a lane of the trial and remembers the exchange. What
+// any broker may answer is asked again while brokers come and go.
+func (t *T) Do(broker int32, lane string, req kmsg.Request) *wire.Exchange {
+	var e *wire.Exchange
+	if broker == wire.Bootstrap && t.BrokerFaultsActive() {
+		e = t.anybody(lane, req)
+	} else {
+		e = t.exchange(broker, lane, 0, req)
+	}
+	t.RecordExchange(e)
+	return e
+}
+
+func (t *T) remember(s trace.Step) {
+	words := s.Entry()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.trace.Add(words)
+	if s.Exchange != nil {
+		t.result.Throttled += time.Duration(s.Exchange.ThrottleMillis()) * time.Millisecond
+	}
+}
+
+// APIVersion is the newest version of a request that all brokers share, up to
+// limit. Without one the scenario is skipped.
+func (t *T) APIVersion(key kmsg.Key, limit int16) int16 {
+	v := t.Features().MaxVersion(key, limit)
+	if v < 0 {
+		t.Skip(ReasonUnsupportedAPI, "the cluster has no "+key.Name())
+	}
+	return v
+}
+
+// AnyVersion is no limit to a version.
+const AnyVersion = math.MaxInt16
+
+// Sleep waits a moment, or stops the script when it is out of time.
+func (t *T) Sleep(d time.Duration, waitsFor string) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-t.ctx.Done():
+		t.Inconclusivef("waiting for %s: %v", waitsFor, t.ctx.Err())
+	case <-timer.C:
+	}
+}
+
+// WaitUntil calls a condition again and again until it holds or limit is over, and
+// reports which.
+func (t *T) WaitUntil(limit time.Duration, what string, condition func() bool) bool {
+	deadline := time.Now().Add(limit)
+	for wait := PollInterval; !condition(); wait = min(2*wait, 10*PollInterval) {
+		if time.Now().After(deadline) {
+			return false
+		}
+		t.Sleep(wait, what)
+	}
+	return true
+}
+
+// SettleTimeout bounds how long anything may take that a broker does after its
+// answer, such as writing markers.
+const SettleTimeout = 10 * time.Second
+
+// Leader is the broker that leads a partition.
+func (t *T) Leader(p model.Partition) int32 {
+	t.mu.Lock()
+	leader := t.stateLocked(p).leader
+	t.mu.Unlock()
+	if leader >= 0 {
+		return leader
+	}
+	return t.RefreshLeader(p)
+}
+
+// RefreshLeader asks anew who leads a partition, and waits until somebody does.
+func (t *T) RefreshLeader(p model.Partition) int32 {
+	leader, epoch := int32(-1), int32(-1)
+	var id [16]byte
+	if !t.WaitUntil(t.Scale(SettleTimeout), "a leader of "+p.String(), func() bool {
+		topic := t.TopicMetadata(p.Topic)
+		if refusal(topic.ErrorCode) == ReasonNotAuthorized {
+			t.StopRejected("metadata of "+p.Topic, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
+		}
+		for _, partition := range topic.Partitions {
+			if partition.Partition == p.Index && partition.ErrorCode == 0 {
+				leader, epoch, id = partition.Leader, partition.LeaderEpoch, topic.TopicID
+			}
+		}
+		return leader >= 0
+	}) {
+		t.InconclusiveCausef(CauseUnavailable, "%s has no leader", p)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	at := t.stateLocked(p)
+	at.setLeader(leader, epoch, len(t.Features().Brokers) == 1)
+	at.topicID = id
+	return leader
+}
+
+// TopicMetadata asks for the metadata of a topic.
+func (t *T) TopicMetadata(topic string) kmsg.MetadataResponseTopic {
+	return t.TopicMetadataFrom(wire.Bootstrap, topic)
+}
+
+// TopicMetadataFrom is describe by one broker.
+func (t *T) TopicMetadataFrom(broker int32, topic string) kmsg.MetadataResponseTopic {
+	return t.metadataOf(broker, topic, false)
+}
+
+// metadataOf is TopicMetadataFrom, and may have the broker make the topic.
+func (t *T) metadataOf(broker int32, topic string, create bool) kmsg.MetadataResponseTopic {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Version = t.APIVersion(kmsg.Metadata, 12)
+	req.AllowAutoTopicCreation = create
+	wanted := kmsg.NewMetadataRequestTopic()
+	wanted.Topic = kmsg.StringPtr(topic)
+	req.Topics = append(req.Topics, wanted)
+	e := t.Do(broker, "metadata", req)
+	if e.Err != nil {
+		t.StopRequestFailed("metadata", e)
+	}
+	resp := e.Response.(*kmsg.MetadataResponse)
+	t.Client.Learn(resp)
+	if len(resp.Topics) == 0 {
+		return kmsg.MetadataResponseTopic{ErrorCode: kerr.UnknownTopicOrPartition.Code}
+	}
+	return resp.Topics[0]
+}
+
+// Coordinator is the broker that coordinates a transactional ID or a group.
+func (t *T) Coordinator(key string, kind int8) int32 {
+	req := t.Features().FindCoordinatorRequest(key, kind)
+	broker := int32(-1)
+	if !t.WaitUntil(t.Scale(SettleTimeout), "the coordinator of "+key, func() bool {
+		e := t.Do(wire.Bootstrap, "metadata", req)
+		if e.Err != nil {
+			t.StopRequestFailed("find coordinator", e)
+		}
+		resp := e.Response.(*kmsg.FindCoordinatorResponse)
+		switch {
+		case resp.ErrorCode == 0:
+			broker = resp.NodeID
+			t.Client.Learn(&kmsg.MetadataResponse{Brokers: []kmsg.MetadataResponseBroker{{NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port}}})
+		case !wire.IsRetriable(resp.ErrorCode):
+			t.StopRejected("find coordinator of "+key, req, resp.ErrorCode)
+		}
+		return broker >= 0
+	}) {
+		t.InconclusiveCausef(CauseUnavailable, "%s has no coordinator", key)
+	}
+	return broker
+}
+
+// RecordExchange adds a request and its response to the trace.
+func (t *T) RecordExchange(e *wire.Exchange) { t.remember(trace.Step{Exchange: e}) }
+
+// RecentExchanges returns the latest trace lines about a partition.
+func (t *T) RecentExchanges(p model.Partition) []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.trace.Last(trace.MaxEvidenceLines, p)
+}
+
+// SendAndDisconnect sends a request on a connection of its own, which it closes
+// without waiting for the answer.
+func (t *T) SendAndDisconnect(broker int32, req kmsg.Request) *wire.Exchange {
+	conn, err := t.Client.Fresh(t.Context(), broker)
+	if err != nil {
+		t.InconclusiveCausef(CauseOfError(err), "a connection to broker %d: %v", broker, err)
+	}
+	defer conn.Close()
+	e := conn.SendAndLeave(t.Context(), req)
+	t.run.Resources.Observe(e)
+	t.RecordExchange(e)
+	if !errors.Is(e.Err, wire.ErrCut) {
+		t.StopRequestFailed(kmsg.NameForKey(req.Key()), e)
+	}
+	return e
+}

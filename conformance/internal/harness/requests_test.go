@@ -1,0 +1,410 @@
+package harness_test
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// once is a damage of the first answer only.
+func once(key kmsg.Key, do func(*mutant.Call)) mutant.Damage {
+	done := false
+	return mutant.Damage{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
+		if !done {
+			done = true
+			do(c)
+		}
+	}}
+}
+
+func produceCode(code int16) func(*mutant.Call) {
+	return func(c *mutant.Call) {
+		p := &c.Response.(*kmsg.ProduceResponse).Topics[0].Partitions[0]
+		p.ErrorCode, p.BaseOffset = code, -1
+	}
+}
+
+// writes one plain batch and one of a transaction.
+func writes(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	t.WriteNonTransactional(p, 1)
+	w.Write(p, 2)
+	w.Commit()
+	_, quiet := t.IdleState(p)
+	l := t.ReadLog(p)
+	t.Precondition(quiet && len(l.Batches) == 3, "quiet %v, %s", quiet, l)
+}
+
+func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
+	t.Parallel()
+	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend} {
+		t.Run("plain batch, "+code.Message, func(t *testing.T) {
+			r, _ := harnesstest.RunWithFault(t, once(kmsg.Produce, produceCode(code.Code)), nil, harnesstest.NewCase(writes))
+			require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+		})
+		t.Run("plain batch that shows late, "+code.Message, func(t *testing.T) {
+			refused, looks := false, 0
+			d := mutant.Damage{Keys: []kmsg.Key{kmsg.Produce, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
+				if list, ok := c.Response.(*kmsg.ListOffsetsResponse); ok {
+					if looks++; looks <= 2 {
+						list.Topics[0].Partitions[0].Offset = 0
+					}
+				} else if !refused {
+					refused = true
+					produceCode(code.Code)(c)
+				}
+			}}
+			r, _ := harnesstest.RunWithFault(t, d, nil, harnesstest.NewCase(writes))
+			require.Equal(t, harness.Inconclusive, r.Outcome, harnesstest.FormatFindings(r))
+			require.Contains(t, r.Reason, "the batch is there twice")
+		})
+	}
+	t.Run("batch with a producer ID", func(t *testing.T) {
+		r, _ := harnesstest.RunWithFault(t, once(kmsg.Produce, produceCode(kerr.NotEnoughReplicasAfterAppend.Code)), nil, harnesstest.NewCase(func(t *harness.T) {
+			p, w := t.NewPartition(), t.NewProducer()
+			w.Write(p, 2)
+			w.Commit()
+			l := t.ReadLog(p)
+			t.Precondition(len(l.Batches) == 2, "%s", l)
+		}))
+		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
+	})
+	t.Run("refused, and not written", func(t *testing.T) {
+		refused := false
+		r, _ := harnesstest.RunWithFault(t, mutant.Damage{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *mutant.Call) {
+			if refused {
+				return
+			}
+			refused = true
+			req := c.Request.(*kmsg.ProduceRequest)
+			resp := req.ResponseKind().(*kmsg.ProduceResponse)
+			topic := kmsg.NewProduceResponseTopic()
+			topic.Topic = req.Topics[0].Topic
+			p := kmsg.NewProduceResponseTopicPartition()
+			p.ErrorCode, p.BaseOffset = kerr.NotLeaderForPartition.Code, -1
+			topic.Partitions = append(topic.Partitions, p)
+			resp.Topics = append(resp.Topics, topic)
+			c.Response = resp
+		}}, nil, harnesstest.NewCase(writes))
+		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
+	})
+	t.Run("refused until time is over", func(t *testing.T) {
+		d := mutant.Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: produceCode(kerr.RequestTimedOut.Code)}
+		r, _ := harnesstest.RunWithFault(t, d, harnesstest.ShortTimeouts, harnesstest.NewCase(writes))
+		require.Equal(t, harness.Inconclusive, r.Outcome)
+		require.Contains(t, r.Reason, "still REQUEST_TIMED_OUT")
+		require.Equal(t, harness.CauseUnavailable, r.Cause)
+	})
+}
+
+// A throttled Fetch is empty, whatever the partition holds.
+func TestThrottledAnswersAreNotJudged(t *testing.T) {
+	throttled := 0
+	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+		if throttled++; throttled%2 == 0 {
+			return
+		}
+		resp := c.Response.(*kmsg.FetchResponse)
+		resp.ThrottleMillis = 30
+		for i := range resp.Topics {
+			for k := range resp.Topics[i].Partitions {
+				p := &resp.Topics[i].Partitions[k]
+				p.RecordBatches, p.HighWatermark, p.LastStableOffset = nil, 0, 9
+			}
+		}
+	}}
+	r, _ := harnesstest.RunWithFault(t, d, nil, harnesstest.NewCase(func(t *harness.T) {
+		writes(t)
+		p := t.FirstPartition()
+		t.WantDelivered(p, 0, 0, 1, 2)
+	}))
+	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+	require.GreaterOrEqual(t, r.Throttled, 60*time.Millisecond)
+}
+
+// lagging has the last stable offset, and what it lets through, follow some
+// time after the marker: a time for each topic in turn, the last one for all
+// that come after.
+func lagging(lags ...time.Duration) mutant.Damage {
+	since, lagOf := map[string]time.Time{}, map[string]time.Duration{}
+	return mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+		resp := c.Response.(*kmsg.FetchResponse)
+		if c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadUncommitted {
+			return
+		}
+		for i := range resp.Topics {
+			for k := range resp.Topics[i].Partitions {
+				p := &resp.Topics[i].Partitions[k]
+				id := string(resp.Topics[i].TopicID[:])
+				if since[id].IsZero() && p.HighWatermark >= 4 {
+					since[id], lagOf[id] = time.Now(), lags[min(len(lagOf), len(lags)-1)]
+				}
+				if time.Since(since[id]) < lagOf[id] {
+					p.LastStableOffset = min(p.LastStableOffset, 1)
+					p.RecordBatches = nil
+				}
+			}
+		}
+	}}
+}
+
+func settles(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	t.WriteNonTransactional(p, 1)
+	w.Write(p, 2)
+	w.Commit()
+	t.TryWaitStable(p)
+	a := t.Fetch(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted})
+	t.WantLSO(a, 4)
+	t.Precondition(a.HighW == 4, "HW %d", a.HighW)
+	t.WantDelivered(p, 0, 0, 1, 2)
+}
+
+func TestSlowMarkersAreNotUnsafe(t *testing.T) {
+	t.Parallel()
+	t.Run("in time", func(t *testing.T) {
+		r, _ := harnesstest.RunWithFault(t, lagging(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(settles))
+		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+	})
+	t.Run("in time, and nobody waits for it", func(t *testing.T) {
+		r, _ := harnesstest.RunWithFault(t, lagging(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(func(t *harness.T) {
+			p, w := t.NewPartition(), t.NewProducer()
+			t.WriteNonTransactional(p, 1)
+			w.Write(p, 2)
+			w.Commit()
+			l := t.WantCommitted(p, 0)
+			t.Precondition(l.End == 4, "%s", l)
+		}))
+		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+	})
+	t.Run("late once", func(t *testing.T) {
+		r, _ := harnesstest.RunWithFault(t, lagging(time.Hour, 0), harnesstest.ShortTimeouts, harnesstest.NewCase(settles))
+		require.Equal(t, harness.Warn, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+		require.Contains(t, r.Reason, "flaky")
+	})
+	t.Run("never", func(t *testing.T) {
+		r, _ := harnesstest.RunWithFault(t, lagging(time.Hour), harnesstest.ShortTimeouts, harnesstest.NewCase(settles))
+		require.Equal(t, harness.Fail, r.Outcome)
+	})
+}
+
+// A cluster that has just started makes its internal topics first, which takes
+// longer than anything that a scenario waits for.
+func TestColdClustersMayTakeTheirTime(t *testing.T) {
+	t.Parallel()
+	begin := time.Now()
+	d := mutant.Damage{Keys: []kmsg.Key{kmsg.FindCoordinator}, Response: func(c *mutant.Call) {
+		if time.Since(begin) < 3*time.Second {
+			c.Response.(*kmsg.FindCoordinatorResponse).ErrorCode = kerr.CoordinatorNotAvailable.Code
+		}
+	}}
+	r, _ := harnesstest.RunWithFault(t, d, harnesstest.ShortTimeouts, harnesstest.NewCase(writes))
+	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+}
+
+// Who is asked too early may also leave.
+func TestColdClustersMayCutConnections(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	cuts := 0
+	c.Fake().ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
+		c.Fake().KeepControl()
+		if cuts++; cuts == 5 {
+			c.Fake().DropControl()
+		}
+		return nil, errors.New("the broker is not ready"), true
+	})
+	r := harnesstest.Run(t.Context(), t, c, harnesstest.ShortTimeouts, harnesstest.NewCase(writes)).Results[0]
+	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+}
+
+// A reader may be told that an offset is out of range while a new leader's high
+// watermark is behind.
+func TestErrorsOfANewLeaderPass(t *testing.T) {
+	t.Parallel()
+	left := 3
+	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
+		switch resp := c.Response.(type) {
+		case *kmsg.FetchResponse:
+			if p := &resp.Topics[0].Partitions[0]; left > 0 && c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadCommitted {
+				left--
+				p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.RecordBatches = kerr.OffsetOutOfRange.Code, -1, -1, nil
+			}
+		case *kmsg.ListOffsetsResponse:
+			if p := &resp.Topics[0].Partitions[0]; left == 2 {
+				left--
+				p.ErrorCode, p.Offset = kerr.OffsetNotAvailable.Code, -1
+			}
+		}
+	}}
+	r, _ := harnesstest.RunWithFault(t, d, nil, harnesstest.NewCase(func(t *harness.T) {
+		p := t.NewPartition()
+		t.WriteNonTransactional(p, 3)
+		t.Precondition(true, "")
+		t.WantDelivered(p, 0, 0, 1, 2)
+	}))
+	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+}
+
+// Without the log nothing is known of the answers.
+func TestAnswersThatCannotBeJudgedAreNoPass(t *testing.T) {
+	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+		if c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadUncommitted {
+			c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode = kerr.UnknownServerError.Code
+		}
+	}}
+	r, _ := harnesstest.RunWithFault(t, d, nil, harnesstest.NewCase(func(t *harness.T) {
+		p := t.NewPartition()
+		t.WriteNonTransactional(p, 1)
+		t.FetchCommitted(p, 0)
+		t.Precondition(true, "")
+	}))
+	require.Equal(t, harness.Inconclusive, r.Outcome)
+	require.Contains(t, r.Reason, "its answers could not be judged")
+}
+
+// A plain batch of a book that was refused and written all the same is in the
+// log once, and the book knows where.
+func TestBooksKnowPlainBatchesThatWereRefused(t *testing.T) {
+	t.Parallel()
+	r, _ := harnesstest.RunWithFault(t, once(kmsg.Produce, produceCode(kerr.NotLeaderForPartition.Code)), nil, harnesstest.NewCase(func(t *harness.T) {
+		b := t.NewExpectedLog()
+		b.WriteNonTransactional(2)
+		b.WriteNonTransactional(1)
+		t.Precondition(t.HighWatermark(b.Partition) == 3, "HW %d", t.HighWatermark(b.Partition))
+		b.WantDelivered(0, harness.FetchSpec{})
+	}))
+	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+}
+
+// Coordinators may write a marker again, at any time after. Nothing else may
+// come.
+func TestMarkersMayComeTwice(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name string
+		more func(*harness.T, *harness.Producer, model.Partition)
+		want harness.Outcome
+	}{
+		{"the marker again", func(t *harness.T, w *harness.Producer, p model.Partition) {
+			t.TryAbortMarker(p, harness.AdminMarker{ProducerID: w.ID, Epoch: w.Epoch})
+		}, harness.Pass},
+		{"a record", func(t *harness.T, _ *harness.Producer, p model.Partition) { t.WriteNonTransactional(p, 1) }, harness.Fail},
+		{"the end of another transaction", func(t *harness.T, w *harness.Producer, p model.Partition) {
+			w.Write(p, 1)
+			w.Abort()
+		}, harness.Fail},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			r, _ := harnesstest.RunWithFault(t, mutant.Damage{}, nil, harnesstest.NewCase(func(t *harness.T) {
+				p, w := t.NewPartition(), t.NewProducer()
+				w.Write(p, 1)
+				w.Abort()
+				t.TryWaitStable(p)
+				test.more(t, w, p)
+				high := t.HighWatermark(p)
+				t.Precondition(high > 2, "HW %d", high)
+				t.WantLogEnd(p, 2, "what nobody wrote")
+				t.WantHighWatermark(t.FetchUncommitted(p, 0), 2)
+			}))
+			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+		})
+	}
+}
+
+// cutting cuts connections on which a request with a key is sent, so often.
+type cutting struct {
+	net.Conn
+	key  kmsg.Key
+	left *atomic.Int64
+}
+
+func (c cutting) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if len(b) >= 6 && binary.BigEndian.Uint16(b[4:]) == uint16(c.key) && c.left.Add(-1) >= 0 { //nolint:gosec // keys are small
+		_ = c.Close()
+	}
+	return n, err
+}
+
+// cutter dials connections that are cut at a request with a key, so often.
+func cutter(key kmsg.Key, left *atomic.Int64) func(context.Context, string, string) (net.Conn, error) {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return cutting{conn, key, left}, nil
+	}
+}
+
+// cutOff runs a script over connections that it may have cut at an EndTxn, as
+// often as it says.
+func cutOff(t *testing.T, script func(t *harness.T, left *atomic.Int64)) harness.Result {
+	t.Helper()
+	var left atomic.Int64
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	return harnesstest.Run(t.Context(), t, c, func(config *harness.Options) {
+		config.ClientOpts = []kgo.Opt{kgo.SeedBrokers(c.Addrs()...), kgo.Dialer(cutter(kmsg.EndTxn, &left))}
+	}, harnesstest.NewCase(func(t *harness.T) { script(t, &left) })).Results[0]
+}
+
+// A connection that is cut now and then is not the cluster's answer.
+func TestRequestsWhoseConnectionIsCut(t *testing.T) {
+	t.Parallel()
+	for _, k := range []struct {
+		name string
+		cuts int64
+		want harness.Outcome
+	}{
+		{"never", 0, harness.Pass},
+		{"once", 1, harness.Pass},
+		{"always", 1000, harness.Warn},
+	} {
+		t.Run(k.name, func(t *testing.T) {
+			t.Parallel()
+			r := cutOff(t, func(t *harness.T, left *atomic.Int64) {
+				p, w := t.NewPartition(), t.NewProducer()
+				w.Write(p, 1)
+				w.Fence()
+				t.Precondition(true, "")
+				left.Store(k.cuts)
+				t.WantRejected(p, "EndTxn of a fenced producer", w.TryEndTxn(true), harness.FencedEndTxnErrors)
+				left.Store(0)
+			})
+			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+		})
+	}
+}
+
+// An end that is said again, and gets no answer, was not refused.
+func TestEndsWithoutAnAnswerDecideNothing(t *testing.T) {
+	t.Parallel()
+	r := cutOff(t, func(t *harness.T, left *atomic.Int64) {
+		p, w := t.NewPartition(), t.NewProducer()
+		w.Write(p, 1)
+		same := w.EndTxnRequest(true)
+		w.Commit()
+		t.Precondition(true, "")
+		left.Store(1000)
+		defer left.Store(0)
+		w.SendEndTxn(same)
+	})
+	require.Equal(t, harness.Inconclusive, r.Outcome, harnesstest.FormatFindings(r))
+	require.Contains(t, r.Reason, "EndTxn: ")
+}

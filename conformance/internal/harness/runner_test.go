@@ -1,0 +1,451 @@
+package harness_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/trace"
+	"example.com/readcommitted/conformance/internal/wire"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+func TestMain(m *testing.M) { harnesstest.Main(m) }
+
+func as(class harness.Class, s *harness.Case) *harness.Case { s.Class = class; return s }
+
+var nowhere = model.Partition{}
+
+func TestOutcomesOfScripts(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	seen := func(t *harness.T) { t.Precondition(true, "") }
+	miss := func(class harness.Class) func(*harness.T) {
+		return func(t *harness.T) { seen(t); t.ExpectAs(class, false, nowhere, -1, "e", "o") }
+	}
+	for _, k := range []struct {
+		name   string
+		s      *harness.Case
+		want   harness.Outcome
+		reason string
+	}{
+		{"nothing missed", harnesstest.NewCase(seen), harness.Pass, ""},
+		{"no witness called", harnesstest.NewCase(func(*harness.T) {}), harness.Inconclusive, "no witness"},
+		{"no witness seen", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "the log is %s", "empty") }), harness.Inconclusive, "no witness: the log is empty"},
+		{"one of two witnesses not seen", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "x"); t.Precondition(true, "") }), harness.Inconclusive, "no witness: x"},
+		{"a miss without a witness", harnesstest.NewCase(func(t *harness.T) { t.Expect(false, nowhere, -1, "e", "o"); t.Precondition(false, "x") }), harness.Inconclusive, "no witness: x"},
+		{"MUST missed", harnesstest.NewCase(miss(harness.Must)), harness.Fail, ""},
+		{"SHOULD missed", harnesstest.NewCase(miss(harness.Should)), harness.Warn, ""},
+		{"INFO missed", harnesstest.NewCase(miss(harness.Info)), harness.Pass, ""},
+		{"SHOULD missed by its class", as(harness.Should, harnesstest.NewCase(func(t *harness.T) { seen(t); t.Expect(false, nowhere, -1, "e", "o") })), harness.Warn, ""},
+		{"skipped", harnesstest.NewCase(func(t *harness.T) { t.Skip(harness.ReasonConfigRejected, "x") }), harness.Skip, harness.ReasonConfigRejected},
+		{"skipped after a miss", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.Skip(harness.ReasonConfigRejected, "x") }), harness.Fail, harness.ReasonConfigRejected},
+		{"undecided", harnesstest.NewCase(func(t *harness.T) { t.Inconclusivef("it is %d", 7) }), harness.Inconclusive, "it is 7"},
+		{"undecided after a miss", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.Inconclusivef("x") }), harness.Fail, "x"},
+		{"a reader that is not judged", harnesstest.NewCase(func(t *harness.T) { seen(t); t.MarkConsumerUnchecked("client x") }), harness.Inconclusive, "client x"},
+		{"a miss of the cluster, and a reader that is not judged", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.MarkConsumerUnchecked("client x") }), harness.Fail, "client x"},
+		{"undecided after a warning", harnesstest.NewCase(func(t *harness.T) { miss(harness.Should)(t); t.Inconclusivef("x") }), harness.Inconclusive, "x"},
+		{"not allowed", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("create topic", nil, kerr.TopicAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
+		{"declined by a policy", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("create topic", kerr.PolicyViolation.Code) }), harness.Skip, harness.ReasonConfigRejected},
+		{"declined without a right", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("x", kerr.ClusterAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
+		{"declined for something else", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("x", kerr.UnknownServerError.Code) }), harness.Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
+		{"refused by a policy", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("create topic", nil, kerr.PolicyViolation.Code) }), harness.Inconclusive, "create topic: POLICY_VIOLATION"},
+		{"refused although it is announced", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("x", nil, kerr.UnsupportedVersion.Code) }), harness.Inconclusive, "x: UNSUPPORTED_VERSION"},
+		{"refused for something else", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("x", nil, kerr.UnknownServerError.Code) }), harness.Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
+		{"a request that the cluster does not have", harnesstest.NewCase(func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }), harness.Skip, harness.ReasonUnsupportedAPI},
+	} {
+		t.Run(k.name, func(t *testing.T) {
+			r := harnesstest.RunCase(t, c, k.s)
+			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+			require.Contains(t, r.Reason, k.reason)
+			require.Equal(t, k.reason == "", r.Reason == "")
+		})
+	}
+}
+
+func TestPanicsAreTheCheckersOwn(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	for name, script := range map[string]func(*harness.T){
+		"in the script":        func(*harness.T) { panic("oh") },
+		"in one of several":    func(t *harness.T) { t.Concurrently(func() { panic("oh") }, func() { t.Sleep(time.Minute, "the end") }) },
+		"after the assertions": func(t *harness.T) { t.Precondition(true, ""); t.CorruptFetches() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := harnesstest.RunCase(t, c, harnesstest.NewCase(script))
+			require.Equal(t, harness.Inconclusive, r.Outcome)
+			require.Len(t, r.Findings, 1)
+			require.Equal(t, harness.SubjectChecker, r.Findings[0].Subject)
+			require.False(t, r.HasFinding(harness.SubjectCluster, harness.Fail))
+			require.Contains(t, r.Findings[0].Observed, "conformance/", "the stack says where")
+		})
+	}
+}
+
+func TestDeadlines(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	s := harnesstest.NewCase(func(t *harness.T) { t.Precondition(true, ""); t.Sleep(time.Minute, "the end") })
+	s.Limit = 100 * time.Millisecond
+	r := harnesstest.RunCase(t, c, s)
+	require.Equal(t, harness.Inconclusive, r.Outcome)
+	require.Equal(t, harness.CauseTimeLimit, r.Cause)
+	require.Contains(t, r.Reason, "out of time: waiting for the end")
+	require.Less(t, r.Duration, 30*time.Second)
+}
+
+func TestFindingsOfOneKindAreCounted(t *testing.T) {
+	r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(func(t *harness.T) {
+		t.Precondition(true, "")
+		for range 10 {
+			t.Expect(false, nowhere, -1, "e", "o")
+			t.ExpectAs(harness.Should, false, nowhere, -1, "e", "o")
+		}
+	}))
+	require.Len(t, r.Findings, 6)
+	count := map[harness.Outcome]int{}
+	for _, f := range r.Findings {
+		count[f.Outcome] += 1 + f.Repeated
+	}
+	require.Equal(t, map[harness.Outcome]int{harness.Fail: 10, harness.Warn: 10}, count)
+}
+
+// What only missed its bounds is tried again with the bounds doubled. What is
+// unsafe is not.
+func TestSecondChances(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	for _, k := range []struct {
+		name   string
+		class  harness.Class
+		script func(t *harness.T, first bool)
+		runs   int
+		want   harness.Outcome
+		reason string
+	}{
+		{"LIVE, in time the second time", harness.Live, func(t *harness.T, first bool) { t.Expect(!first, nowhere, -1, "e", "late") }, 2, harness.Warn, "flaky"},
+		{"LIVE, late both times", harness.Live, func(t *harness.T, _ bool) { t.Expect(false, nowhere, -1, "e", "late") }, 2, harness.Fail, ""},
+		{"LIVE, undecided the second time", harness.Live, func(t *harness.T, first bool) {
+			t.Expect(!first, nowhere, -1, "e", "late")
+			if !first {
+				t.Inconclusivef("x")
+			}
+		}, 2, harness.Inconclusive, "x"},
+		{"LIVE, skipped the second time", harness.Live, func(t *harness.T, first bool) {
+			t.Expect(!first, nowhere, -1, "e", "late")
+			if !first {
+				t.Skip(harness.ReasonConfigRejected, "x")
+			}
+		}, 2, harness.Inconclusive, "could not be tried again: config-refused"},
+		{"LIVE, in time", harness.Live, func(*harness.T, bool) {}, 1, harness.Pass, ""},
+		{"LIVE, unsafe once", harness.Live, func(t *harness.T, first bool) { t.ExpectAs(harness.Must, !first, nowhere, -1, "e", "unsafe") }, 1, harness.Fail, ""},
+		{"LIVE, something delivered once that was not to be", harness.Live, func(t *harness.T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
+			if first {
+				t.WantDelivered(p, 0)
+			}
+		}, 1, harness.Fail, ""},
+		{"LIVE, an entry missing once", harness.Live, func(t *harness.T, first bool) {
+			p, w := t.NewPartition(), t.NewProducer()
+			w.Write(p, 1)
+			w.Commit()
+			if first {
+				t.WantAbortedTxns(t.FetchCommitted(p, 0), model.Entry{ProducerID: w.ID})
+			}
+		}, 1, harness.Fail, ""},
+		{"LIVE, ended the other way once", harness.Live, func(t *harness.T, first bool) {
+			p, w := t.NewPartition(), t.NewProducer()
+			w.Write(p, 1)
+			gen := w.Identity()
+			w.Commit()
+			if first {
+				t.WantTxnOutcome(t.ReadLog(p), gen, model.Aborted)
+			}
+		}, 1, harness.Fail, ""},
+		{"LIVE, late and unsafe once", harness.Live, func(t *harness.T, first bool) {
+			t.Expect(!first, nowhere, -1, "e", "late")
+			t.ExpectAs(harness.Must, !first, nowhere, -1, "e", "unsafe")
+		}, 1, harness.Fail, ""},
+		{"LIVE, an invariant broken once", harness.Live, func(t *harness.T, first bool) {
+			t.Expect(!first, nowhere, -1, "e", "late")
+			if first {
+				t.ReportViolation(nowhere, model.Breach{Invariant: "U3", Severity: model.Failure})
+			}
+		}, 1, harness.Fail, ""},
+		{"MUST, unsafe once", harness.Must, func(t *harness.T, first bool) { t.Expect(!first, nowhere, -1, "e", "unsafe") }, 1, harness.Fail, ""},
+		{"MUST, a part about time late once", harness.Must, func(t *harness.T, first bool) { t.ExpectAs(harness.Live, !first, nowhere, -1, "e", "late") }, 2, harness.Warn, "flaky"},
+		{"MUST, missed after a bound was over", harness.Must, func(t *harness.T, first bool) {
+			if first {
+				t.MarkLate()
+			}
+			t.Expect(!first, nowhere, -1, "e", "o")
+		}, 2, harness.Inconclusive, "not again with its bounds doubled"},
+		{"MUST, missed after a bound was over, and skipped the second time", harness.Must, func(t *harness.T, first bool) {
+			if !first {
+				t.Skip(harness.ReasonConfigRejected, "x")
+			}
+			t.MarkLate()
+			t.Expect(false, nowhere, -1, "e", "o")
+		}, 2, harness.Inconclusive, "could not be tried again: config-refused"},
+		{"MUST, unsafe after a bound was over", harness.Must, func(t *harness.T, first bool) {
+			t.MarkLate()
+			t.ExpectSafe(harness.Must, !first, nowhere, -1, "e", "o")
+		}, 1, harness.Fail, ""},
+		{"MUST, something given out after a bound was over that was not to be", harness.Must, func(t *harness.T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
+			t.MarkLate()
+			if first {
+				t.WantDelivered(p, 0)
+			}
+		}, 1, harness.Fail, ""},
+		{"MUST, something not given out after a bound was over", harness.Must, func(t *harness.T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 2)
+			if first {
+				t.MarkLate()
+				t.WantOffsets(p, "delivered", []int64{1}, []int64{0, 1})
+			}
+		}, 2, harness.Inconclusive, "not again with its bounds doubled"},
+		{"MUST, nothing more given out from an offset on after a bound was over", harness.Must, func(t *harness.T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
+			if first {
+				t.MarkLate()
+				t.WantDelivered(p, 0, 0, 1)
+			}
+		}, 2, harness.Warn, "flaky"},
+		{"MUST, the last stable offset too low after a bound was over", harness.Must, func(t *harness.T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 1)
+			if first {
+				t.MarkLate()
+				t.WantLSO(t.FetchCommitted(p, 0), 2)
+			}
+		}, 2, harness.Warn, "flaky"},
+		{"MUST, the last stable offset too high after a bound was over", harness.Must, func(t *harness.T, first bool) {
+			p := t.NewPartition()
+			t.WriteNonTransactional(p, 2)
+			if first {
+				t.MarkLate()
+				t.WantLSO(t.FetchCommitted(p, 0), 1)
+			}
+		}, 2, harness.Inconclusive, "not again with its bounds doubled"},
+	} {
+		t.Run(k.name, func(t *testing.T) {
+			runs := 0
+			var bounds []time.Duration
+			r := harnesstest.RunCase(t, c, as(k.class, harnesstest.NewCase(func(t *harness.T) {
+				runs++
+				bounds = append(bounds, t.Scale(time.Second))
+				t.Precondition(true, "")
+				k.script(t, runs == 1)
+			})))
+			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+			require.Contains(t, r.Reason, k.reason)
+			require.Equal(t, []time.Duration{time.Second, 2 * time.Second}[:k.runs], bounds)
+			if k.want == harness.Warn {
+				require.Empty(t, r.Findings)
+				require.True(t, strings.HasPrefix(r.Notes[0], "at first: "), r.Notes)
+			}
+			require.Equal(t, k.runs == 2 && k.want != harness.Fail, r.Flaky)
+			if strings.Contains(k.name, "after a bound was over") && k.want == harness.Inconclusive {
+				require.Len(t, r.Findings, 1, "the evidence stays")
+				require.Equal(t, harness.Inconclusive, r.Findings[0].Outcome)
+			}
+		})
+	}
+}
+
+func TestReasonsForWhichNothingRuns(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	never := func(*harness.T) { panic("it must not run") }
+	with := func(n harness.Prerequisite) *harness.Case {
+		s := harnesstest.NewCase(never)
+		s.Requires = []harness.Prerequisite{n}
+		return s
+	}
+	for _, k := range []struct {
+		name   string
+		change func(*harness.Options)
+		s      *harness.Case
+		want   string
+	}{
+		{"no such request", nil, with(harness.RequiresAPI(kmsg.Fetch, 99)), harness.ReasonUnsupportedAPI},
+		{"too few brokers", nil, with(harness.RequiresBrokers(2)), harness.ReasonFewBrokers},
+		{"no hook", nil, with(harness.RequiresHook), harness.ReasonNoHook},
+		{"no leave", nil, with(harness.RequiresAdmin), harness.ReasonNoAdmin},
+		{"no client", nil, with(harness.RequiresConsumer), harness.ReasonNoClient},
+		{"no time left", func(c *harness.Options) { c.MaxTime = time.Nanosecond }, harnesstest.NewCase(never), harness.ReasonMaxTime},
+	} {
+		t.Run(k.name, func(t *testing.T) {
+			r := harnesstest.Run(t.Context(), t, c, k.change, k.s).Results[0]
+			require.Equal(t, harness.Skip, r.Outcome)
+			require.Equal(t, k.want, r.Reason)
+		})
+	}
+	t.Run("interrupted", func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		r := harnesstest.Run(ctx, t, c, nil, harnesstest.NewCase(never)).Results[0]
+		require.Equal(t, harness.Inconclusive, r.Outcome)
+		require.Equal(t, "interrupted", r.Reason)
+		require.Equal(t, harness.CauseInterrupted, r.Cause)
+	})
+}
+
+func TestInconclusiveResultsRecordCause(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	requestFails := func(err error) func(*harness.T) {
+		return func(t *harness.T) { t.StopRequestFailed("x", &wire.Exchange{Err: err}) }
+	}
+	for name, test := range map[string]struct {
+		body func(*harness.T)
+		want string
+	}{
+		"request timeout":       {requestFails(wire.ErrTimeout), harness.CauseUnavailable},
+		"closed connection":     {requestFails(wire.ErrCut), harness.CauseUnavailable},
+		"unreachable broker":    {requestFails(wire.ErrUnreachable), harness.CauseUnavailable},
+		"failed authentication": {requestFails(wire.ErrRefused), harness.CauseStepFailed},
+		"retriable error":       {func(t *harness.T) { t.StopRejected("x", nil, kerr.NotCoordinator.Code) }, harness.CauseUnavailable},
+		"non-retriable error":   {func(t *harness.T) { t.StopRejected("x", nil, kerr.UnknownServerError.Code) }, harness.CauseStepFailed},
+		"misleading reason":     {func(t *harness.T) { t.Inconclusivef("unreachable") }, harness.CauseStepFailed},
+		"unmet precondition":    {func(t *harness.T) { t.Precondition(false, "unreachable") }, harness.CausePrecondition},
+		"unchecked consumer":    {func(t *harness.T) { t.Precondition(true, ""); t.MarkConsumerUnchecked("x") }, harness.CauseClient},
+		"panic":                 {func(*harness.T) { panic("x") }, harness.CauseChecker},
+		"skip after a downgraded finding": {func(t *harness.T) {
+			t.Expect(false, nowhere, -1, "e", "o")
+			t.Precondition(false, "x")
+			t.Skip(harness.ReasonConfigRejected, "x")
+		}, harness.CausePrecondition},
+	} {
+		t.Run(name, func(t *testing.T) {
+			require.Equal(t, test.want, harnesstest.RunCase(t, c, harnesstest.NewCase(test.body)).Cause)
+		})
+	}
+}
+
+// twice runs a script as a MUST scenario and returns the names of the topics
+// that its attempts made.
+func twice(t *testing.T, script func(t *harness.T, p model.Partition, attempt int)) (r harness.Result, topics []string) {
+	t.Helper()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	s := &harness.Case{ID: "Z-01", Class: harness.Must, TxnVersions: harness.OnlyTV1, Run: func(t *harness.T) {
+		t.Precondition(true, "")
+		p := t.NewPartition()
+		topics = append(topics, p.Topic)
+		script(t, p, len(topics))
+	}}
+	r = harnesstest.RunCase(t, c, s)
+	return r, topics
+}
+
+func TestMissedBoundsGetASecondAttemptOnTopicsOfItsOwn(t *testing.T) {
+	r, topics := twice(t, func(t *harness.T, p model.Partition, attempt int) {
+		t.ExpectAs(harness.Live, attempt == 2, p, -1, "in time", "late")
+	})
+	require.Equal(t, harness.Warn, r.Outcome)
+	require.Len(t, topics, 2)
+	require.NotEqual(t, topics[0], topics[1])
+
+	r, topics = twice(t, func(t *harness.T, p model.Partition, _ int) {
+		t.ExpectAs(harness.Live, false, p, -1, "in time", "late")
+	})
+	require.Equal(t, harness.Fail, r.Outcome)
+	require.Len(t, topics, 2)
+}
+
+// What a slow machine does not explain counts at once, in a scenario about time
+// too.
+func TestOtherMissesGetNoSecondAttempt(t *testing.T) {
+	r, topics := twice(t, func(t *harness.T, p model.Partition, attempt int) {
+		t.ExpectAs(harness.Live, attempt == 2, p, -1, "in time", "late")
+		t.ExpectAs(harness.Must, attempt == 2, p, -1, "nothing", "an aborted record")
+	})
+	require.Equal(t, harness.Fail, r.Outcome)
+	require.Len(t, topics, 1)
+}
+
+// What decided stands below what a script missed after a wait, and before the
+// answer that an invariant found wrong.
+func TestFindingsShowWhatDecided(t *testing.T) {
+	t.Parallel()
+	r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(func(t *harness.T) {
+		t.Precondition(true, "")
+		p, w := t.NewPartition(), t.NewProducer()
+		w.Write(p, 2)
+		w.Commit()
+		for range 40 {
+			t.FetchCommitted(p, 0)
+		}
+		t.Expect(false, p, 0, "a", "b")
+		v := *t.FetchCommitted(p, 0).View
+		v.Batches = slices.Clone(v.Batches)
+		v.Batches[0].CRCValid = false
+		t.RecordFetch(&v)
+	}))
+	require.Len(t, r.Findings, 2, harnesstest.FormatFindings(r))
+	for _, f := range r.Findings {
+		all := strings.Join(f.Exchanges, "\n")
+		require.LessOrEqual(t, len(f.Exchanges), trace.MaxEvidenceLines)
+		for _, word := range []string{"InitProducerID", "AddPartitionsToTxn", "Produce", "EndTxn", "Fetch"} {
+			require.Contains(t, all, word, f.Invariant)
+		}
+	}
+	require.Contains(t, strings.Join(r.Findings[0].Exchanges, "\n"), " times since ")
+}
+
+// A reason is a code that files rely on; what was refused, and which right it
+// takes, stands beside it.
+func TestSkippedWithADetail(t *testing.T) {
+	for _, k := range []struct {
+		name           string
+		script         func(*harness.T)
+		reason, detail string
+	}{
+		{
+			"a right on a topic",
+			func(t *harness.T) {
+				t.StopRejected("Produce to x/0", kmsg.NewPtrProduceRequest(), kerr.TopicAuthorizationFailed.Code)
+			},
+			harness.ReasonNotAuthorized, "Produce to x/0: TOPIC_AUTHORIZATION_FAILED, needs Write on the topic",
+		},
+		{
+			"the other right of a request",
+			func(t *harness.T) {
+				t.StopRejected("AddOffsetsToTxn", kmsg.NewPtrAddOffsetsToTxnRequest(), kerr.GroupAuthorizationFailed.Code)
+			},
+			harness.ReasonNotAuthorized, "AddOffsetsToTxn: GROUP_AUTHORIZATION_FAILED, needs Read on the group",
+		},
+		{
+			"a request that only asks",
+			func(t *harness.T) {
+				t.StopRejected("metadata of x", kmsg.NewPtrMetadataRequest(), kerr.TopicAuthorizationFailed.Code)
+			},
+			harness.ReasonNotAuthorized, "metadata of x: TOPIC_AUTHORIZATION_FAILED, needs Describe on the topic",
+		},
+		{
+			"a request that is not known",
+			func(t *harness.T) { t.StopRejected("x", nil, kerr.ClusterAuthorizationFailed.Code) },
+			harness.ReasonNotAuthorized, "x: CLUSTER_AUTHORIZATION_FAILED, needs a right on the cluster",
+		},
+		{"no such request", func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }, harness.ReasonUnsupportedAPI, "the cluster has no Fetch"},
+		{"another setting", func(t *harness.T) { t.SkipConfigMismatch("a", "1", "2") }, harness.ReasonConfigRejected, "a of a new topic is 1 where 2 was asked for"},
+	} {
+		t.Run(k.name, func(t *testing.T) {
+			r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(k.script))
+			require.Equal(t, harness.Skip, r.Outcome)
+			require.Equal(t, k.reason, r.Reason)
+			require.Equal(t, k.detail, r.Detail)
+			require.Equal(t, k.reason+": "+k.detail, r.FullReason())
+		})
+	}
+}

@@ -1,0 +1,292 @@
+package harness_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// always is more often than anything is tried.
+const always = 1 << 30
+
+// brokerAway answers the first creations of topics as a cluster of which a
+// broker is dead or fenced.
+func brokerAway(times int) mutant.Damage {
+	return mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
+		if times--; times < 0 {
+			return
+		}
+		req := c.Request.(*kmsg.CreateTopicsRequest)
+		resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
+		topic := kmsg.NewCreateTopicsResponseTopic()
+		topic.Topic, topic.ErrorCode = req.Topics[0].Topic, kerr.InvalidReplicationFactor.Code
+		resp.Topics = append(resp.Topics, topic)
+		c.Response = resp
+	}}
+}
+
+// brokerAwayUnasked is brokerAway where no request makes topics.
+func brokerAwayUnasked() mutant.Damage {
+	damage := harnesstest.WithoutAPIs(kmsg.CreateTopics)
+	announced := damage.Response
+	damage.Keys = append(damage.Keys, kmsg.Metadata)
+	damage.Response = func(c *mutant.Call) {
+		resp, ok := c.Response.(*kmsg.MetadataResponse)
+		if !ok {
+			announced(c)
+			return
+		}
+		for i := range resp.Topics {
+			resp.Topics[i].ErrorCode = kerr.InvalidReplicationFactor.Code
+		}
+	}
+	return damage
+}
+
+// A broker that is away keeps topics from being made. That excuses no cluster
+// from being judged: it is waited for, and nothing is decided without it.
+func TestBrokersAwayAreNoReasonToSkip(t *testing.T) {
+	t.Parallel()
+	for name, k := range map[string]struct {
+		damage mutant.Damage
+		want   harness.Outcome
+		reason string
+	}{
+		"for a moment":              {brokerAway(1), harness.Pass, ""},
+		"always":                    {brokerAway(always), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
+		"where nobody makes topics": {brokerAwayUnasked(), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r, _ := harnesstest.RunWithFault(t, k.damage, harnesstest.ShortTimeouts, harnesstest.NewCase(writes))
+			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+			require.Contains(t, r.Reason, k.reason)
+		})
+	}
+}
+
+// Scenarios that share topics have partitions of their own, each once; those
+// that want settings, or do something to whole topics, have topics of their own.
+func TestSharedTopics(t *testing.T) {
+	t.Parallel()
+	topics := map[string]bool{}
+	partitions := map[string]int{}
+	use := func(configs ...string) func(*harness.T) {
+		return func(t *harness.T) {
+			t.Precondition(true, "")
+			for range 2 {
+				for _, p := range t.NewPartitions(40, configs...) {
+					topics[p.Topic] = true
+					partitions[p.String()]++
+				}
+			}
+		}
+	}
+	set := harnesstest.NewCase(use("retention.ms=7777777"))
+	set.ID = "T-03"
+	own := harnesstest.NewCase(use())
+	own.ID, own.DedicatedTopics = "T-02", true
+	report := harnesstest.Run(t.Context(), t, kafkatest.Fake(t, kafkatest.Config{}), func(c *harness.Options) { c.ReuseTopics, c.Parallel = true, 1 },
+		harnesstest.NewCase(use()), set, own)
+	for _, r := range report.Results {
+		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
+	}
+	shared := 0
+	for topic := range topics {
+		if strings.Contains(topic, "-shared-") {
+			shared++
+		}
+	}
+	levels := len(report.Results[0].TxnVersions)
+	require.Equal(t, levels, shared, "%v", topics) // 80 of 100 partitions at each level
+	require.Len(t, topics, shared+4*levels)
+	require.Len(t, partitions, 240*levels)
+	for p, n := range partitions {
+		require.Equal(t, 1, n, p)
+	}
+	require.Empty(t, report.Left)
+}
+
+// A cluster is not whole again before the topics are that scenarios share.
+func TestSharedTopicsHaveToBeWholeToo(t *testing.T) {
+	t.Parallel()
+	short := mutant.Damage{Keys: []kmsg.Key{kmsg.Metadata}, Response: func(c *mutant.Call) {
+		for _, topic := range c.Response.(*kmsg.MetadataResponse).Topics {
+			for i := range topic.Partitions {
+				if topic.Topic != nil && strings.Contains(*topic.Topic, "-shared-") {
+					topic.Partitions[i].ISR = nil
+				}
+			}
+		}
+	}}
+	missing := ""
+	r, _ := harnesstest.RunWithFault(t, short, func(c *harness.Options) { c.ReuseTopics = true }, harnesstest.NewCase(func(tr *harness.T) {
+		tr.WriteNonTransactional(tr.NewPartition(), 1)
+		missing = tr.ClusterProblem()
+		tr.Precondition(true, "")
+	}))
+	require.Equal(t, harness.Pass, r.Outcome, r.Reason)
+	require.Contains(t, missing, "-shared-")
+	require.Contains(t, missing, "in sync []")
+}
+
+// What a cluster deletes because a topic's settings say so, no scenario misses.
+// Where they do not say so, it is lost.
+func TestRecordsThatAClusterDeletes(t *testing.T) {
+	t.Parallel()
+	anHour := map[string]string{"retention.ms": "3600000"}
+	stable := func(tr *harness.T, p model.Partition) { tr.WantEventualLSO(p, 3) }
+	for name, k := range map[string]struct {
+		settings map[string]string
+		look     func(*harness.T, model.Partition)
+		want     harness.Outcome
+		reason   string
+	}{
+		"by its time":                {anHour, wantsAll, harness.Inconclusive, "begins at 2 by now: its retention.ms is 3600000"},
+		"by its size":                {map[string]string{"retention.bytes": "1000"}, wantsAll, harness.Inconclusive, "begins at 2 by now: its retention.bytes is 1000"},
+		"for no reason":              {nil, wantsAll, harness.Fail, ""},
+		"while its bounds are asked": {anHour, stable, harness.Inconclusive, "at 0: its log begins at 2 by now"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := kafkatest.Fake(t, kafkatest.Config{})
+			r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) { config.TopicConfig = k.settings }, harnesstest.NewCase(func(tr *harness.T) {
+				p := tr.NewPartition()
+				tr.WriteNonTransactional(p, 3)
+				tr.Precondition(true, "")
+				below := kadm.Offsets{}
+				below.AddOffset(p.Topic, p.Index, 2, -1)
+				_, err := c.Admin().DeleteRecords(t.Context(), below)
+				require.NoError(t, err)
+				k.look(tr, p)
+			})).Results[0]
+			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+			require.Contains(t, r.Reason, k.reason)
+		})
+	}
+}
+
+func wantsAll(tr *harness.T, p model.Partition) {
+	tr.WantOffsets(p, "in the log", []int64{tr.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)}, []int64{0})
+}
+
+// refusingSettings answers creations of topics with a setting that a cluster does not
+// take, and notes the settings of each attempt.
+func refusingSettings(bad string, message *string, seen *[]map[string]string) mutant.Damage {
+	return mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
+		req := c.Request.(*kmsg.CreateTopicsRequest)
+		settings := map[string]string{}
+		for _, s := range req.Topics[0].Configs {
+			settings[s.Name] = *s.Value
+		}
+		*seen = append(*seen, settings)
+		if _, ok := settings[bad]; !ok {
+			return
+		}
+		resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
+		topic := kmsg.NewCreateTopicsResponseTopic()
+		topic.Topic, topic.ErrorCode, topic.ErrorMessage = req.Topics[0].Topic, kerr.InvalidConfig.Code, message
+		resp.Topics = append(resp.Topics, topic)
+		c.Response = resp
+	}}
+}
+
+// Topics are asked to keep what scenarios write, as it was written. A cluster
+// that does not take that gets topics without it.
+func TestTopicsHaveSettingsOfTheirOwn(t *testing.T) {
+	t.Parallel()
+	twice := func(tr *harness.T) {
+		tr.NewPartition()
+		tr.NewPartition("cleanup.policy=compact")
+		tr.Precondition(true, "")
+	}
+	for name, k := range map[string]struct {
+		bad     string
+		message *string
+		users   map[string]string
+		want    harness.Outcome
+		sizes   []int // of the settings of each attempt
+	}{
+		"all are taken":         {"x", nil, nil, harness.Pass, []int{5, 7}},
+		"one is refused":        {"retention.ms", kmsg.StringPtr("Unknown topic config name: retention.ms"), nil, harness.Pass, []int{5, 4, 6}},
+		"something is refused":  {"retention.ms", nil, nil, harness.Pass, []int{5, 0, 3}},
+		"the user's wins":       {"x", nil, map[string]string{"retention.ms": "1", "segment.ms": "2"}, harness.Pass, []int{6, 8}},
+		"the user's is refused": {"segment.ms", nil, map[string]string{"segment.ms": "2"}, harness.Inconclusive, []int{6, 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var seen []map[string]string
+			r, _ := harnesstest.RunWithFault(t, refusingSettings(k.bad, k.message, &seen), func(c *harness.Options) { c.TopicConfig = k.users }, harnesstest.NewCase(twice))
+			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+			var sizes []int
+			for _, s := range seen {
+				sizes = append(sizes, len(s))
+				for name, value := range k.users {
+					require.Equal(t, value, s[name])
+				}
+			}
+			require.Equal(t, k.sizes, sizes, "%v", seen)
+			require.Less(t, r.Duration, 5*time.Second)
+		})
+	}
+}
+
+// A topic that the cluster does not make as it has to be: its settings and the
+// broker's words are told.
+func TestRefusedTopicIsTold(t *testing.T) {
+	for _, k := range []struct {
+		err    *kerr.Error
+		reason string
+		detail string
+	}{
+		{kerr.InvalidConfig, harness.ReasonConfigRejected, "-0 with segment.bytes=7: INVALID_CONFIG: segment.bytes is too small"},
+		{kerr.TopicAuthorizationFailed, harness.ReasonNotAuthorized, "-0: TOPIC_AUTHORIZATION_FAILED, needs Create on the topic"},
+	} {
+		c := kafkatest.Fake(t, kafkatest.Config{})
+		c.Fake().ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			c.Fake().KeepControl()
+			resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
+			topic := kmsg.NewCreateTopicsResponseTopic()
+			topic.Topic, topic.ErrorCode = req.(*kmsg.CreateTopicsRequest).Topics[0].Topic, k.err.Code
+			topic.ErrorMessage = kmsg.StringPtr("segment.bytes is too small")
+			resp.Topics = append(resp.Topics, topic)
+			return resp, nil, true
+		})
+		report := harnesstest.Run(t.Context(), t, c, nil, harnesstest.NewCase(func(t *harness.T) { t.NewPartition("segment.bytes=7") }))
+		r := report.Results[0]
+		require.Equal(t, harness.Skip, r.Outcome, r.Reason)
+		require.Equal(t, k.reason, r.Reason)
+		require.Contains(t, r.Detail, "create topic rcconf-")
+		require.Contains(t, r.Detail, k.detail)
+	}
+}
+
+// Settings are a cluster's own business, and so is what administrators may do.
+func TestSettingsOfAScenarioMayBeDeclined(t *testing.T) {
+	t.Parallel()
+	declining := mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
+		req := c.Request.(*kmsg.CreateTopicsRequest)
+		if len(req.Topics[0].Configs) == 0 {
+			return
+		}
+		resp := kmsg.NewPtrCreateTopicsResponse()
+		topic := kmsg.NewCreateTopicsResponseTopic()
+		topic.Topic, topic.ErrorCode = req.Topics[0].Topic, kerr.PolicyViolation.Code
+		resp.Topics = append(resp.Topics, topic)
+		c.Response = resp
+	}}
+	r, _ := harnesstest.RunWithFault(t, declining, nil, harnesstest.NewCase(func(t *harness.T) { t.NewPartition("cleanup.policy=compact") }))
+	require.Equal(t, harness.Skip, r.Outcome, r.Reason)
+	require.Equal(t, harness.ReasonConfigRejected, r.Reason)
+}

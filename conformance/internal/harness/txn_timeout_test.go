@@ -1,0 +1,248 @@
+package harness_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/cluster"
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/mutant"
+)
+
+// A broker counts from the first partition that a transaction has, and not from
+// the acknowledgement of a batch: from its timeout on, nothing may be said of
+// the last stable offset.
+func TestATransactionExpiresByItsBeginning(t *testing.T) {
+	for _, level := range []harness.TxnVersion{harness.TV1, harness.TV2} {
+		result := harnesstest.RunOnce(t, level, func(tr *harness.T) {
+			ps, w := tr.NewPartitions(2), tr.NewProducerWithID(tr.NewTransactionalID(), time.Minute)
+			w.Write(ps[0], 1)
+			began := time.Now()
+			tr.Sleep(100*time.Millisecond, "the next batch")
+			w.Write(ps[1], 1)
+			for _, p := range ps {
+				require.WithinRange(t, tr.TxnExpiry(p, 0), began.Add(30*time.Second), began.Add(time.Minute))
+			}
+			w.Commit()
+			tr.Sleep(10*time.Millisecond, "the next transaction")
+			began = time.Now()
+			w.Write(ps[0], 1)
+			require.WithinRange(t, tr.TxnExpiry(ps[0], 1), began.Add(30*time.Second), time.Now().Add(time.Minute))
+			w.Commit()
+		})
+		require.Equal(t, harness.Pass, result.Outcome, "%s %s", level, result.Reason)
+	}
+}
+
+// Once the marker of a transaction that timed out was seen, the partition is
+// quiet again, so that its ends are judged.
+func TestAPartitionIsQuietAfterATimeout(t *testing.T) {
+	result := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
+		p, w := tr.NewPartition(), tr.NewProducerWithID(tr.NewTransactionalID(), 200*time.Millisecond)
+		w.Write(p, 1)
+		_, quiet := tr.IdleState(p)
+		require.True(t, quiet, "before the timeout")
+		tr.Sleep(210*time.Millisecond, "the timeout")
+		_, quiet = tr.IdleState(p)
+		require.False(t, quiet, "when the broker may abort")
+		tr.WaitTimeoutAbort(w)
+		_, quiet = tr.IdleState(p)
+		require.True(t, quiet, "after the marker")
+		require.True(t, tr.TryWaitStable(p))
+	})
+	require.Equal(t, harness.Pass, result.Outcome, result.Reason)
+	require.Equal(t, 1, result.InvariantChecks["U12"])
+}
+
+// A log without what was written does not say how that ended. What was committed
+// has to be there.
+func TestNothingHasNoFate(t *testing.T) {
+	for want, outcome := range map[model.Fate]harness.Outcome{model.Aborted: harness.Inconclusive, model.Committed: harness.Fail} {
+		result := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
+			p := tr.NewPartition()
+			tr.WantTxnOutcome(tr.ReadLog(p), harness.ProducerIdentity{ID: 7, Epoch: 0}, want)
+		})
+		require.Equal(t, outcome, result.Outcome, "%s: %s", want, result.Reason)
+	}
+}
+
+// Who gets nothing of what was aborted may not have got that far.
+func TestWhatAbortedMustNotHoldReadersBack(t *testing.T) {
+	t.Parallel()
+	for name, script := range map[string]func(*harness.T, model.Partition){
+		"settled":   func(t *harness.T, p model.Partition) { t.WantEventuallyStable(p) },
+		"committed": func(t *harness.T, p model.Partition) { t.WantCommitted(p, 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			aborts := func(t *harness.T) {
+				p, w := t.NewPartition(), t.NewProducer()
+				t.WriteNonTransactional(p, 1)
+				w.Write(p, 2)
+				w.Abort()
+				t.Precondition(true, "")
+				script(t, p)
+			}
+			r, _ := harnesstest.RunWithFault(t, lagging(time.Hour), harnesstest.ShortTimeouts, harnesstest.NewCase(aborts))
+			require.Equal(t, harness.Fail, r.Outcome, r.Reason)
+			r, _ = harnesstest.RunWithFault(t, lagging(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(aborts))
+			require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+		})
+	}
+}
+
+// allowing is a cluster that allows no longer transactions than that, and does
+// not tell it. asked are the timeouts of all requests.
+func allowing(longest time.Duration, asked *[]time.Duration) mutant.Damage {
+	damage := harnesstest.WithoutAPIs(kmsg.DescribeConfigs)
+	announced := damage.Response
+	damage.Keys = append(damage.Keys, kmsg.InitProducerID)
+	damage.Response = func(c *mutant.Call) {
+		if _, ok := c.Response.(*kmsg.ApiVersionsResponse); ok {
+			announced(c)
+		}
+	}
+	damage.Request = func(c *mutant.Call) {
+		req, ok := c.Request.(*kmsg.InitProducerIDRequest)
+		if !ok {
+			return
+		}
+		timeout := time.Duration(req.TransactionTimeoutMillis) * time.Millisecond
+		*asked = append(*asked, timeout)
+		if timeout > longest {
+			resp := req.ResponseKind().(*kmsg.InitProducerIDResponse)
+			resp.ErrorCode = kerr.InvalidTransactionTimeout.Code
+			c.Response = resp
+		}
+	}
+	return damage
+}
+
+func TestTimeoutsThatAClusterDoesNotAllow(t *testing.T) {
+	for longest, asked := range map[time.Duration][]time.Duration{
+		time.Minute:      {5 * time.Minute, time.Minute, time.Minute, time.Minute, time.Minute},
+		20 * time.Second: {5 * time.Minute, time.Minute, 30 * time.Second, 15 * time.Second, 15 * time.Second, time.Minute, 30 * time.Second, 15 * time.Second},
+	} {
+		t.Run(longest.String(), func(t *testing.T) {
+			var all []time.Duration
+			r, report := harnesstest.RunWithFault(t, allowing(longest, &all), nil, harnesstest.NewCase(func(tr *harness.T) {
+				tr.Precondition(true, "")
+				w := tr.NewProducer()
+				require.True(t, tr.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout).TryInit().OK(), "of who asks for the answer")
+				p := tr.NewPartition()
+				w = tr.NewProducerWithID(w.TransactionalID, harness.DefaultTxnTimeout)
+				w.Write(p, 1)
+				w.Commit()
+			}))
+			require.Equal(t, harness.Pass, r.Outcome, r.Reason)
+			require.Empty(t, report.Left)
+			require.ElementsMatch(t, asked, all[:len(asked)], "%v", all)
+		})
+	}
+}
+
+// Where transactions may not last as long as scenarios count on, the cluster
+// may have ended one in between, and what is missed then says nothing.
+func TestTransactionsThatOutliveWhatIsAllowed(t *testing.T) {
+	t.Parallel()
+	for name, k := range map[string]struct {
+		timeout time.Duration // that the script counts on
+		missed  bool
+		want    harness.Outcome
+	}{
+		"something is missed":                   {harness.DefaultTxnTimeout, true, harness.Inconclusive},
+		"nothing is missed":                     {harness.DefaultTxnTimeout, false, harness.Pass},
+		"the script counted on no more than it": {cluster.MinTxnTimeout, true, harness.Fail},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var all []time.Duration
+			r, _ := harnesstest.RunWithFault(t, allowing(cluster.MinTxnTimeout, &all), nil, harnesstest.NewCase(func(tr *harness.T) {
+				tr.Precondition(true, "")
+				p, w := tr.NewPartition(), tr.NewProducerWithID(tr.NewTransactionalID(), k.timeout)
+				w.Write(p, 1)
+				tr.Sleep(cluster.MinTxnTimeout, "the end of a timeout")
+				tr.Expect(!k.missed, p, -1, "e", "o")
+			}))
+			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+		})
+	}
+}
+
+// notTelling is a cluster that keeps its settings from who asks.
+func notTelling() mutant.Damage {
+	return mutant.Damage{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
+		resp := c.Request.(*kmsg.DescribeConfigsRequest).ResponseKind().(*kmsg.DescribeConfigsResponse)
+		resource := kmsg.NewDescribeConfigsResponseResource()
+		resource.ErrorCode = kerr.ClusterAuthorizationFailed.Code
+		resp.Resources = append(resp.Resources, resource)
+		c.Response = resp
+	}}
+}
+
+// looking is a cluster that says how often it looks for transactions that timed
+// out; "": it does not say.
+func looking(every string) mutant.Damage {
+	return mutant.Damage{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
+		req := c.Request.(*kmsg.DescribeConfigsRequest)
+		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
+		resource := kmsg.NewDescribeConfigsResponseResource()
+		resource.ResourceType, resource.ResourceName = req.Resources[0].ResourceType, req.Resources[0].ResourceName
+		if every != "" {
+			config := kmsg.NewDescribeConfigsResponseResourceConfig()
+			config.Name, config.Value = harness.AbortIntervalConfig, &every
+			resource.Configs = append(resource.Configs, config)
+		}
+		resp.Resources = append(resp.Resources, resource)
+		c.Response = resp
+	}}
+}
+
+// notToYou stands for an interval that a right is needed to know.
+const notToYou = "withheld"
+
+// A coordinator is waited for as long as its settings let it take, if the
+// scenario has the time.
+func TestCoordinatorsThatLookRarely(t *testing.T) {
+	t.Parallel()
+	const timeout = 10 * time.Millisecond
+	for name, k := range map[string]struct {
+		every string        // or notToYou
+		after time.Duration // the sign comes
+		want  harness.Outcome
+		what  string
+	}{
+		"told to others only":                    {notToYou, time.Hour, harness.Inconclusive, "is told to those with DescribeConfigs"},
+		"told to others only, in time":           {notToYou, 100 * time.Millisecond, harness.Pass, ""},
+		"in time":                                {"10000", 100 * time.Millisecond, harness.Pass, ""},
+		"late":                                   {"10000", time.Hour, harness.Fail, "200ms after the timeout of 10ms"},
+		"by the next look":                       {"12000", time.Second, harness.Pass, ""},
+		"later than the next look":               {"10500", time.Hour, harness.Fail, "700ms after the timeout of 10ms, at looks every 10.5s"},
+		"looks that the script does not outlive": {"600000", time.Hour, harness.Inconclusive, "every 10m0s (" + harness.AbortIntervalConfig + ")"},
+		"nothing is told":                        {"", time.Hour, harness.Fail, "(the cluster does not tell its " + harness.AbortIntervalConfig + ")"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := harnesstest.NewCase(func(tr *harness.T) {
+				tr.Precondition(true, "")
+				w, began := tr.NewUninitializedProducer(tr.NewTransactionalID(), timeout), time.Now()
+				late := tr.WaitTxnTimeout(w, began, func() bool { return time.Since(began) >= k.after })
+				tr.Expect(late == "", nowhere, -1, "the end by "+late, "none")
+			})
+			s.Limit = time.Hour
+			settings := looking(k.every)
+			if k.every == notToYou {
+				settings = notTelling()
+			}
+			r, _ := harnesstest.RunWithFault(t, settings, func(c *harness.Options) { c.TimeoutScale = 0.01 }, s)
+			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+			require.Contains(t, r.Reason+harnesstest.FormatFindings(r), k.what)
+		})
+	}
+}

@@ -1,0 +1,38 @@
+package model
+
+import (
+	"cmp"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// NewFetchObservation takes over what the answer itself says.
+func NewFetchObservation(p Partition, rp *kmsg.FetchResponseTopicPartition) *View {
+	v := &View{
+		Partition: p, ErrorCode: rp.ErrorCode,
+		LogStartOffset: rp.LogStartOffset, LastStableOffset: rp.LastStableOffset, HighW: rp.HighWatermark,
+		ListNull: rp.AbortedTransactions == nil,
+	}
+	for _, a := range rp.AbortedTransactions {
+		v.List = append(v.List, Entry{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
+	}
+	v.Batches, v.Tail, v.Problem = Parse(rp.RecordBatches)
+	return v
+}
+
+// FindPartition is a partition in an answer about one topic, nil if it is not
+// there.
+func FindPartition(resp *kmsg.FetchResponse, index int32) *kmsg.FetchResponseTopicPartition {
+	for i := range resp.Topics {
+		for k := range resp.Topics[i].Partitions {
+			if rp := &resp.Topics[i].Partitions[k]; rp.Partition == index {
+				return rp
+			}
+		}
+	}
+	return nil
+}
+
+func ComparePartitions(a, b Partition) int {
+	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
+}

@@ -1,0 +1,35 @@
+package aborted
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+func TestVerdictOnADeliveredRecord(t *testing.T) {
+	ended := time.Now()
+	before, after := ended.Add(-time.Millisecond), ended.Add(time.Millisecond)
+	committed := &harness.ExpectedTxn{Outcome: model.Committed, EndSent: ended}
+	aborted := &harness.ExpectedTxn{Outcome: model.Aborted, EndSent: ended}
+	tests := []struct {
+		name string
+		run  *harness.ExpectedTxn
+		at   time.Time
+		want string
+	}{
+		{"committed", committed, after, ""},
+		{"at the moment of the commit", committed, ended, ""},
+		{"early", committed, before, "1ms before its commit was sent"},
+		{"aborted", aborted, after, "of an aborted transaction"},
+		{"aborted later", aborted, before, "of a transaction that was aborted 1ms later"},
+		{"open", &harness.ExpectedTxn{Outcome: model.Open}, after, "of a transaction that nobody ended"},
+		{"unknown", nil, after, "which nobody wrote"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) { require.Equal(t, tt.want, verdict(tt.run, tt.at)) })
+	}
+}

@@ -1,0 +1,120 @@
+package aborted
+
+import (
+	"slices"
+	"time"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// Sizes of A-07.
+const (
+	manyWriters  = 10
+	manyEach     = 200  // aborted transactions of each writer
+	manySoakEach = 6000 // the same in a soak
+	manyLeast    = 200  // of all, for a slow cluster
+	manyBytes    = 32 << 20
+)
+
+// manyAborts reads thousands of aborted transactions in one answer. A cluster
+// that is slow at ending them gets fewer.
+func manyAborts(t *harness.T) {
+	b := t.NewExpectedLog()
+	each, limit := manyEach, time.Minute
+	if t.Options().Profile == harness.Soak {
+		each, limit = manySoakEach, 10*time.Minute
+	}
+	deadline := time.Now().Add(t.Scale(limit))
+	var all []func()
+	for _, w := range b.NewProducers(manyWriters) {
+		all = append(all, func() {
+			for k := 0; k < each && time.Now().Before(deadline); k++ {
+				w.Write(1)
+				w.FinishNoWait(false)
+			}
+			w.WaitMarkers()
+		})
+	}
+	t.Concurrently(all...)
+	aborted := b.Count(model.Aborted)
+	t.Precondition(aborted >= manyLeast, "only %d transactions were aborted in %v", aborted, t.Scale(limit))
+	b.NewProducer().WriteTxn(true, 1)
+	t.WaitStable(b.Partition)
+	wide := harness.FetchSpec{PartitionMaxBytes: manyBytes}
+	b.WantDelivered(0, wide)
+	l := b.VerifyLog()
+	answers := b.WantAllFetches(l, 0, wide)
+	b.WantAllFetches(l, l.End/2, wide)
+	t.Notef("%d aborted transactions, %d of them in the first answer's list", aborted, len(answers[0].List))
+}
+
+// Sizes of the logs of.
+const (
+	farBatches  = 128
+	farDistance = 4 << 20 // bytes between the end of a response and the marker
+)
+
+// markerFarAhead reads a transaction in windows that end long before its
+// marker, because of the partition's limit or because of the whole answer's.
+func markerFarAhead(t *harness.T) {
+	b := t.NewExpectedLog()
+	w, other := b.NewProducer(), b.NewProducer()
+	other.Padding = harness.LargeRecordPadding
+	for i := range farBatches {
+		if i%16 == 0 {
+			w.Write(1 + i%3)
+		}
+		other.Write(harness.LargeBatchRecords)
+		if i%16 == 15 {
+			other.Finish(i%32 == 15)
+		}
+	}
+	w.Abort()
+	t.WaitStable(b.Partition)
+	b.WantDelivered(0, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes})
+	l := b.VerifyLog()
+	for _, limit := range []harness.FetchSpec{{PartitionMaxBytes: harness.LargeFetchBytes}, {MaxBytes: harness.LargeFetchBytes}} {
+		far := 0
+		for _, a := range b.WantAllFetches(l, 0, limit) {
+			if covers(l, a, &l.Runs[0]) && harness.BytesBetween(l, a.End(), l.Runs[0].Marker) > farDistance {
+				far++
+			}
+		}
+		t.Precondition(far > 0, "no answer over data of the transaction ended %d bytes before its marker", farDistance)
+	}
+}
+
+// covers reports whether the log has data of a transaction where an answer is.
+func covers(l *model.Log, a harness.FetchResult, r *model.Run) bool {
+	return slices.Contains(l.Needed(a.FetchOffset, a.End()), model.Entry{ProducerID: r.ProducerID, FirstOffset: r.First})
+}
+
+// windowInsideOnly reads between the only batch of an aborted transaction and
+// its marker.
+func windowInsideOnly(t *harness.T) {
+	b := t.NewExpectedLog()
+	w, other := b.NewProducer(), b.NewProducer()
+	other.Padding = harness.LargeRecordPadding
+	first := w.Write(1)
+	for i := range farBatches / 8 {
+		other.Write(harness.LargeBatchRecords)
+		if i%4 == 3 {
+			other.Commit()
+			b.WriteNonTransactional(3)
+		}
+	}
+	w.Abort()
+	t.WaitStable(b.Partition)
+	b.WantDelivered(first, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes})
+	l := b.VerifyLog()
+	inside, listed := 0, 0
+	for _, a := range b.WantAllFetches(l, first+1, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes}) {
+		if len(a.Batches) > 0 && a.End() <= l.Runs[0].Marker {
+			inside++
+			listed += len(a.List)
+		}
+	}
+	t.Precondition(inside > 0, "every answer from %d on reached the marker at %d", first+1, l.Runs[0].Marker)
+	t.Notef("of %d answers from inside an aborted transaction, without data of it, %d list it", inside, listed)
+}

@@ -1,0 +1,185 @@
+package clients
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// readerLog is one layout of a log that readers get wrong.
+type readerLog struct {
+	partitions int
+	// write writes the log. Where that leaves transactions open, or ends in
+	// aborted data, it returns what closes the log.
+	write func(t *harness.T, ps []model.Partition) (closing func())
+}
+
+// readerLogs are the layouts that readers are compared on.
+var readerLogs = []readerLog{
+	{1, interleavedRuns},
+	{1, oneProducerManyEnds},
+	{1, everyCodec},
+	{1, openTail},
+	{1, abortedTail},
+	{1, emptyRegistrations},
+	{3, severalPartitions},
+	{1, markersFarBehind},
+	{1, oddRecords},
+}
+
+// interleavedRuns is 0..1 p1 | 2 p2 | 3 plain | 4 p1 | 5 abort p2 | 6 commit p1.
+func interleavedRuns(t *harness.T, ps []model.Partition) func() {
+	w1, w2 := t.NewProducer(), t.NewProducer()
+	w1.Write(ps[0], 2)
+	w2.Write(ps[0], 1)
+	t.WriteNonTransactional(ps[0], 1)
+	w1.Write(ps[0], 1)
+	w2.Abort()
+	w1.Commit()
+	return nil
+}
+
+// oneProducerManyEnds commits and aborts under one producer ID, where an entry
+// that a reader keeps for too long takes committed records with it.
+func oneProducerManyEnds(t *harness.T, ps []model.Partition) func() {
+	w := t.NewProducer()
+	for i, commits := range []bool{true, false, false, true, false, true, true} {
+		w.Write(ps[0], 1+i%3)
+		w.Finish(commits)
+	}
+	return nil
+}
+
+// everyCodec has a committed and an aborted batch of each codec that the
+// cluster takes.
+func everyCodec(t *harness.T, ps []model.Partition) func() {
+	keep, drop := t.NewProducer(), t.NewProducer()
+	for _, codec := range []kgo.CompressionCodec{
+		kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(), kgo.NoCompression(),
+	} {
+		for _, w := range []*harness.Producer{keep, drop} {
+			w.Codec, w.Padding = codec, 200
+			if w.TxnVersion < harness.TV2 && !w.Added[ps[0]] {
+				w.AddPartitions(ps[0])
+			}
+			r := w.TryWrite(ps[0], 3)
+			switch {
+			case r.HasError([]*kerr.Error{kerr.UnsupportedCompressionType, kerr.UnsupportedForMessageFormat}):
+				t.Notef("the cluster refuses batches of a codec: %s", r)
+			case !r.OK():
+				r.Stop(t, "Produce to "+ps[0].String())
+			}
+		}
+	}
+	drop.Abort()
+	keep.Commit()
+	return nil
+}
+
+// openTail ends in two open transactions, with ended ones and plain records
+// above their first records.
+func openTail(t *harness.T, ps []model.Partition) func() {
+	w, commits, aborts := t.NewProducer(), t.NewProducer(), t.NewProducer()
+	w.Write(ps[0], 2)
+	w.Commit()
+	w.Write(ps[0], 1)
+	w.Abort()
+	commits.Write(ps[0], 2)
+	t.WriteNonTransactional(ps[0], 1)
+	aborts.Write(ps[0], 1)
+	w.Write(ps[0], 1)
+	w.Commit()
+	return func() {
+		aborts.Abort()
+		commits.Commit()
+	}
+}
+
+// abortedTail ends in aborted data and its marker.
+func abortedTail(t *harness.T, ps []model.Partition) func() {
+	t.WriteNonTransactional(ps[0], 2)
+	w := t.NewProducer()
+	w.Write(ps[0], 3)
+	w.Write(ps[0], 1)
+	w.Abort()
+	return func() {}
+}
+
+// emptyRegistrations has markers of transactions that wrote nothing.
+func emptyRegistrations(t *harness.T, ps []model.Partition) func() {
+	t.WriteNonTransactional(ps[0], 1)
+	for _, commits := range []bool{false, true} {
+		endUnwritten(t, ps[0], commits)
+		t.WriteNonTransactional(ps[0], 1)
+	}
+	return nil
+}
+
+// endUnwritten ends a transaction that a partition was added to and that wrote
+// nothing there. Whether that leaves a marker is another scenario's question.
+func endUnwritten(t *harness.T, p model.Partition, commits bool) {
+	w := t.NewProducer()
+	w.AddPartitions(p)
+	id, before := w.ID, t.CountMarkers(p, w.ID)
+	t.BeginWrite(p) // a marker may be on its way
+	defer t.EndWrite(p, nil)
+	w.EndTxn(commits)
+	t.WaitUntil(t.Scale(2*time.Second), "a marker", func() bool { return t.CountMarkers(p, id) > before })
+}
+
+// severalPartitions aborts one transaction and commits another, both over all
+// partitions.
+func severalPartitions(t *harness.T, ps []model.Partition) func() {
+	keep, drop := t.NewProducer(), t.NewProducer()
+	for i, p := range ps {
+		keep.Write(p, 1+i)
+		drop.Write(p, 1)
+		keep.Write(p, 1)
+	}
+	drop.Abort()
+	keep.Commit()
+	return nil
+}
+
+// farBytes is the size of one batch where markers come in a later answer than
+// the data: clients ask for about a megabyte of a partition at a time.
+const farBytes = 300_000
+
+// markersFarBehind has aborted data whose marker does not fit into the same
+// answer, with committed records between.
+func markersFarBehind(t *harness.T, ps []model.Partition) func() {
+	keep, drop := t.NewProducer(), t.NewProducer()
+	drop.Padding = farBytes
+	for range 5 {
+		drop.Write(ps[0], 1)
+		keep.Write(ps[0], 2)
+	}
+	keep.Commit()
+	drop.Abort()
+	drop.Padding = 0
+	drop.Write(ps[0], 1)
+	drop.Commit()
+	return nil
+}
+
+// oddRecords has null and empty keys and values.
+func oddRecords(t *harness.T, ps []model.Partition) func() {
+	for _, commits := range []bool{true, false, true} {
+		w := t.NewProducer()
+		if w.TxnVersion < harness.TV2 {
+			w.AddPartitions(ps[0])
+		}
+		w.Keys = [][]byte{nil, {}, []byte("k"), []byte("k")}
+		b := w.NextBatch(ps[0], [][]byte{[]byte("v"), []byte("v"), nil, {}})
+		if r := w.TrySend(ps[0], b); !r.OK() {
+			r.Stop(t, "Produce to "+ps[0].String())
+		}
+		w.Keys = nil
+		w.Finish(commits)
+	}
+	return nil
+}

@@ -1,0 +1,151 @@
+package clients
+
+import (
+	"fmt"
+	"time"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// seekedOffsets is how long the log is that readers begin at every offset of.
+const seekedOffsets = 300
+
+// seekEverywhere reads a log from each of its offsets.
+func seekEverywhere(t *harness.T) {
+	p := t.NewPartition()
+	randomLog(t, p, seekedOffsets)
+	w := t.ExpectedRecords(p, model.ReadCommitted)
+	fates := map[model.Fate]bool{}
+	for _, run := range w.Log.Runs {
+		fates[run.Fate] = true
+	}
+	t.Precondition(fates[model.Committed] && fates[model.Aborted] && w.Log.End > seekedOffsets, "the log of %s is %s", p, w.Log)
+	order := t.Rand.Perm(int(w.End - w.Start))
+	var functions []func()
+	for _, c := range t.Options().Consumers {
+		functions = append(functions, func() { seekWith(t, c, w, order) })
+	}
+	t.Concurrently(functions...)
+}
+
+const (
+	// mostDifferent is how many offsets may go wrong before a reader is given up.
+	mostDifferent = 3
+	// soon is a short wait at the broker: some readers take up a seek only when
+	// the answer has come that they wait for.
+	soon = 20 * time.Millisecond
+)
+
+// seekWith reads from every offset with one client, in one session if that can
+// seek. The order is none, so that most seeks go far.
+func seekWith(t *harness.T, c harness.Consumer, whole harness.ExpectedRecords, order []int) {
+	var r *harness.Reader
+	defer func() {
+		if r != nil {
+			r.Close()
+		}
+	}()
+	wrong := 0
+	for _, k := range order {
+		w := whole.From(whole.Start + int64(k))
+		if r = begin(t, r, c, w); r == nil {
+			return
+		}
+		r.ReadAll(w)
+		if w.Diff(r.Records) == nil && r.Failure == "" && len(r.State.Anomalies) == 0 {
+			continue
+		}
+		t.CheckReaders(w, harness.Readers{r})
+		r.Close()
+		r = nil
+		if wrong++; wrong == mostDifferent {
+			return
+		}
+	}
+}
+
+// begin makes a session begin at another offset: the one that is open, if it
+// can seek, else a new one. nil if the client cannot be opened.
+func begin(t *harness.T, r *harness.Reader, c harness.Consumer, w harness.ExpectedRecords) *harness.Reader {
+	if r != nil {
+		if s, ok := r.Session.(harness.Seeker); ok {
+			r.Records = nil
+			if err := harness.CallConsumer(func() error { s.SeekTo(w.Start); return nil }); err != nil {
+				r.Failure = fmt.Sprintf("seek to %d: %v", w.Start, err)
+			}
+			return r
+		}
+		r.Close()
+	}
+	a := w.Assignment()
+	a.MaxWait = soon
+	return t.OpenReader(c, a)
+}
+
+// randomLog writes at least n offsets of overlapping transactions and plain
+// records, ends them all, and closes the log with a plain record.
+func randomLog(t *harness.T, p model.Partition, n int) {
+	writers := []*harness.Producer{t.NewProducer(), t.NewProducer(), t.NewProducer()}
+	for written := 0; written < n; {
+		w := writers[t.Rand.IntN(len(writers))]
+		switch choice := t.Rand.IntN(10); {
+		case choice == 0:
+			t.WriteNonTransactional(p, 1+t.Rand.IntN(3))
+		case choice < 4 && w.Written[p]:
+			w.Finish(t.Rand.IntN(2) == 0)
+		default:
+			records := 1 + t.Rand.IntN(6)
+			w.Write(p, records)
+			written += records
+		}
+	}
+	for i, w := range writers {
+		if w.Written[p] {
+			w.Finish(i%2 == 0)
+		}
+	}
+	t.WriteNonTransactional(p, 1)
+}
+
+// startAtMarker begins at each marker of a log, and at the last one also while
+// there is nothing behind it.
+func startAtMarker(t *harness.T) {
+	p := t.NewPartition()
+	w1, w2 := t.NewProducer(), t.NewProducer()
+	w1.Write(p, 1)
+	w1.Commit()
+	w2.Write(p, 1)
+	w2.Abort()
+	endUnwritten(t, p, false)
+	t.WriteNonTransactional(p, 1)
+	w1.Write(p, 1)
+	w1.Commit()
+	waitAtMarker(t, p)
+	w := t.ExpectedRecords(p, model.ReadCommitted)
+	kinds := map[model.Kind]bool{}
+	for i := range w.Log.Batches {
+		b := &w.Log.Batches[i]
+		if b.Control() {
+			kinds[b.Kind] = true
+			t.CompareConsumersWith(w.From(b.Base))
+		}
+	}
+	t.Precondition(kinds[model.CommitMarker] && kinds[model.AbortMarker], "the log of %s is %s", p, w.Log)
+	if at, ok := w.Log.Find(4); !ok || !w.Log.Batches[at].Control() {
+		t.Notef("a transaction that wrote nothing to a partition leaves no marker there")
+	}
+}
+
+// waitAtMarker begins at the last marker, which nothing follows, and writes a
+// plain record when the readers have been there for a moment.
+func waitAtMarker(t *harness.T, p model.Partition) {
+	before := t.ExpectedRecords(p, model.ReadCommitted).From(t.HighWatermark(p) - 1)
+	rs := t.OpenReaders(before.Assignment())
+	defer rs.Close()
+	rs.Each(t, (*harness.Reader).Linger)
+	t.WriteNonTransactional(p, 1)
+	w := t.ExpectedRecords(p, model.ReadCommitted).From(before.Start)
+	rs.Each(t, func(r *harness.Reader) { r.ReadAll(w) })
+	t.CheckReaders(w, rs)
+}

@@ -1,0 +1,244 @@
+// Package describe contains scenario family D, which checks
+// the APIs that describe transactions (KIP-664).
+package describe
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// Cases are the scenarios of family D: what a cluster says of its transactions (KIP-664).
+var Cases = []*harness.Case{
+	{
+		ID: "D-01", Name: "describe-producers", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		Requirement:  "DescribeProducers gives an open transaction by its first offset, which is the last stable offset, and none after its end",
+		Consequence:  "what holds readers back cannot be found, or is looked for where it is not",
+		Precondition: "read_uncommitted shows the open transaction's records",
+		Log:          "0..6 plain | 7..8 committed | 9 commit",
+		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DescribeProducers, 0)},
+		Run:          describedProducers,
+	},
+	{
+		ID: "D-02", Name: "describe-transaction", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		Requirement:  "DescribeTransactions gives an open transaction as Ongoing, with its partitions and its start, and says afterwards how it ended or that there is none",
+		Consequence:  "nobody can tell who holds readers back, or since when",
+		Precondition: "all writes of the transaction were acknowledged",
+		Log:          "in 3 of 4 partitions: 0 committed | 1 commit | 2 aborted | 3 abort",
+		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DescribeTransactions, 0)},
+		Run:          describedTransactions,
+	},
+	{
+		ID: "D-03", Name: "list-transactions", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		Requirement:  "ListTransactions filters by state, producer ID, duration and pattern",
+		Consequence:  "tools that look for hanging transactions miss them, or accuse others",
+		Precondition: "all three transactional IDs are listed by their producer IDs",
+		Log:          "0 committed | 1 commit | 2 open",
+		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.ListTransactions, 0)},
+		Run:          listedTransactions,
+	},
+	{
+		ID: "D-04", Name: "pinned-implies-explained", Class: harness.Live, Profile: harness.Standard, Typical: time.Second, Limit: 5 * time.Minute,
+		Requirement:  "a last stable offset below the high watermark is explained by a transaction that the cluster names, or passes within 45 s",
+		Consequence:  "readers are held back for ever, and nobody is to blame (a hanging transaction)",
+		Precondition: "the last stable offset was below the high watermark",
+		Log:          "0 plain | 1 open, then committed | 2 open, then taken over",
+		KnownBugs:    "hanging transactions before KIP-890",
+		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DescribeProducers, 0), harness.RequiresAPI(kmsg.DescribeTransactions, 0)},
+		TxnVersions:  harness.NewestTV,
+		Run:          explainedPins,
+	},
+}
+
+// describedProducers looks at a transaction with DescribeProducers before and
+// after its end.
+func describedProducers(t *harness.T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 7)
+	w := t.NewProducer()
+	first, id := w.Write(p, 2), w.ID
+	lso := t.FetchCommitted(p, 0).LastStableOffset
+	all := t.FetchUncommitted(p, 0)
+	t.Precondition(all.End() == first+2, "read_uncommitted of %s ends at %d", p, all.End())
+	a := t.ActiveProducer(p, id)
+	if t.Expect(a != nil, p, first, fmt.Sprintf("pid %d in DescribeProducers", id), "no such") {
+		t.Expect(a.CurrentTxnStartOffset == first && lso == first, p, first,
+			fmt.Sprintf("the transaction from %d on, which is the last stable offset", first),
+			fmt.Sprintf("one from %d on, LSO %d", a.CurrentTxnStartOffset, lso))
+		t.Expect(a.ProducerEpoch == int32(w.Epoch), p, first, fmt.Sprintf("producer epoch %d", w.Epoch), fmt.Sprint(a.ProducerEpoch))
+		t.Notef("%s: of an open transaction of two records DescribeProducers gives last sequence %d, coordinator epoch %d", t.TxnVersion, a.LastSequence, a.CoordinatorEpoch)
+	}
+	w.Commit()
+	t.WantEventuallyStable(p)
+	if a = t.ActiveProducer(p, id); a != nil {
+		t.Expect(a.CurrentTxnStartOffset < 0, p, a.CurrentTxnStartOffset, "no transaction of the producer after its end",
+			fmt.Sprintf("one from %d on", a.CurrentTxnStartOffset))
+	}
+}
+
+// describedTransactions looks at two transactions with DescribeTransactions
+// before and after their ends.
+func describedTransactions(t *harness.T) {
+	ps, w := t.NewPartitions(4), t.NewProducer()
+	for _, commit := range []bool{true, false} {
+		for _, p := range ps[:3] {
+			w.Write(p, 1)
+		}
+		t.Precondition(true, "")
+		wantOngoing(w, ps[:3])
+		w.Finish(commit)
+		wantEnded(w, ps[0], commit)
+	}
+}
+
+// wantOngoing asserts what the coordinator says of an open transaction.
+func wantOngoing(w *harness.Producer, inside []model.Partition) {
+	t, at := w.T, inside[0]
+	s := describeTransaction(t, w.TransactionalID)
+	t.Expect(s.State == stateOngoing, at, -1, "state Ongoing", s.State)
+	t.Expect(s.ProducerID == w.ID && s.ProducerEpoch == w.Epoch, at, -1,
+		fmt.Sprintf("pid %d/%d", w.ID, w.Epoch), fmt.Sprintf("pid %d/%d", s.ProducerID, s.ProducerEpoch))
+	t.Expect(time.Duration(s.TimeoutMillis)*time.Millisecond == w.TxnTimeout, at, -1,
+		fmt.Sprintf("a timeout of %s", w.TxnTimeout), fmt.Sprintf("%d ms", s.TimeoutMillis))
+	t.Expect(s.StartTimestamp > 0, at, -1, "when it began", fmt.Sprint(s.StartTimestamp))
+	var got []int32
+	for _, topic := range s.Topics {
+		if topic.Topic == at.Topic {
+			got = append(got, topic.Partitions...)
+		}
+	}
+	slices.Sort(got)
+	var want []int32
+	for _, p := range inside {
+		want = append(want, p.Index)
+	}
+	t.Expect(slices.Equal(got, want) && len(s.Topics) == 1, at, -1, fmt.Sprintf("partitions %v", want),
+		fmt.Sprintf("%v, in %d topics", got, len(s.Topics)))
+}
+
+// wantEnded asserts that the coordinator says how a transaction ended, or that
+// there is none.
+func wantEnded(w *harness.Producer, p model.Partition, commit bool) {
+	complete := "CompleteAbort"
+	if commit {
+		complete = "CompleteCommit"
+	}
+	state := ""
+	ok := w.T.WaitUntil(w.T.Scale(harness.SettleTimeout), "the state of "+w.TransactionalID, func() bool {
+		state = describeTransaction(w.T, w.TransactionalID).State
+		return state == complete || state == stateEmpty
+	})
+	w.T.Expect(ok, p, -1, "state "+complete+" or Empty after the markers", state)
+	w.T.NoteOnce(fmt.Sprintf("%s: a transaction that ended is %s", w.T.TxnVersion, state))
+}
+
+// explained bounds how long a last stable offset may stay below the high
+// watermark without a reason: a marker may wait for replicas for 30 s.
+const explained = 45 * time.Second
+
+// explainedPins holds a last stable offset back and lets it go, by a commit and
+// by a takeover.
+func explainedPins(t *harness.T) {
+	p, name := t.NewPartition(), t.NewTransactionalID()
+	t.WriteNonTransactional(p, 1)
+	w := t.NewProducerWithID(name, harness.DefaultTxnTimeout)
+	for _, end := range []func(){w.Commit, func() { t.NewProducerWithID(name, harness.DefaultTxnTimeout) }} {
+		w.Write(p, 1)
+		lso, high := t.LSO(p), t.HighWatermark(p)
+		t.Precondition(lso < high, "the last stable offset of %s is at the high watermark %d", p, high)
+		wantExplained(t, p, name)
+		end()
+		t.WaitUntil(t.Scale(explained), "the last stable offset of "+p.String(), func() bool { return t.LSO(p) == t.HighWatermark(p) })
+		wantExplained(t, p, name)
+	}
+}
+
+// wantExplained asserts that the last stable offset is at the high watermark,
+// or where the cluster says that an open transaction of this ID begins, or
+// where one begins whose marker is in the log.
+func wantExplained(t *harness.T, p model.Partition, name string) {
+	observed := ""
+	ok := t.WaitUntil(t.Scale(explained), "a reason for the last stable offset of "+p.String(), func() bool {
+		lso, high := t.LSO(p), t.HighWatermark(p)
+		s := describeTransaction(t, name)
+		observed = fmt.Sprintf("LSO %d, HW %d, %s is %s with pid %d", lso, high, name, s.State, s.ProducerID)
+		return lso >= high || startsAt(t, p, lso, s.ProducerID) && s.unfinished() || markedFrom(t, p, lso)
+	})
+	if !t.Expect(ok, p, t.LSO(p), "a transaction that begins at the last stable offset", observed) {
+		t.Stop(harness.Fail, "the last stable offset stays and nobody says why")
+	}
+}
+
+// startsAt reports whether the leader knows an open transaction of a producer
+// that begins at an offset, or at the log's start if it began before.
+func startsAt(t *harness.T, p model.Partition, offset, id int64) bool {
+	a := t.ActiveProducer(p, id)
+	return a != nil && a.CurrentTxnStartOffset >= 0 && max(a.CurrentTxnStartOffset, t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)) == offset
+}
+
+// markedFrom reports whether the transaction that begins at an offset has its
+// marker in the log.
+func markedFrom(t *harness.T, p model.Partition, offset int64) bool {
+	for _, r := range t.ReadLog(p).Runs {
+		if r.First == offset && r.Marker >= 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// listedTransactions has three transactional IDs in three states and asks for
+// some of them at a time.
+func listedTransactions(t *harness.T) {
+	p := t.NewPartition()
+	ended, idle, open := t.NewProducer(), t.NewProducer(), t.NewProducer()
+	endedID := ended.ID
+	ended.Write(p, 1)
+	ended.Commit()
+	open.Write(p, 1)
+	t.Precondition(true, "")
+	list := func(what string, f transactionFilter, want ...*harness.Producer) {
+		wantInTransactionList(t, p, what, listTransactions(t, f), want...)
+	}
+	list("three producer IDs", transactionFilter{ids: []int64{endedID, idle.ID, open.ID}}, ended, idle, open)
+	list("one producer ID", transactionFilter{ids: []int64{open.ID}}, open)
+	list("state Ongoing", transactionFilter{states: []string{stateOngoing}}, open)
+	t.WaitUntil(t.Scale(harness.SettleTimeout), "the end of a transaction", func() bool { return !describedUnfinished(t, ended) })
+	list("states Empty and CompleteCommit", transactionFilter{states: []string{stateEmpty, stateCompleteCommit}}, ended, idle)
+	list("state and producer ID of different ones", transactionFilter{states: []string{stateOngoing}, ids: []int64{idle.ID}})
+	if t.Features().Supports(kmsg.ListTransactions, 1) {
+		t.Sleep(2*shortest, "a transaction of some duration")
+		list("Ongoing for longer than 20 ms", transactionFilter{states: []string{stateOngoing}, longer: shortest}, open)
+		list("Ongoing for longer than an hour", transactionFilter{states: []string{stateOngoing}, longer: time.Hour})
+	}
+	if t.Features().Supports(kmsg.ListTransactions, 2) {
+		list("the pattern of one name", transactionFilter{pattern: regexp.QuoteMeta(idle.TransactionalID)}, idle)
+		list("a pattern that begins all names", transactionFilter{pattern: regexp.QuoteMeta(t.TransactionalIDPrefix()) + ".*"}, ended, idle, open)
+	}
+	open.Abort()
+}
+
+// shortest is a duration that a transaction soon has.
+const shortest = 20 * time.Millisecond
+
+func describedUnfinished(t *harness.T, w *harness.Producer) bool {
+	return t.Features().Supports(kmsg.DescribeTransactions, 0) && describeTransaction(t, w.TransactionalID).unfinished()
+}
+
+// wantInTransactionList asserts which of the trial's transactional IDs are listed.
+func wantInTransactionList(t *harness.T, p model.Partition, what string, got map[string]string, want ...*harness.Producer) {
+	var names []string
+	for _, w := range want {
+		names = append(names, w.TransactionalID)
+	}
+	slices.Sort(names)
+	t.Expect(slices.Equal(slices.Sorted(maps.Keys(got)), names), p, -1,
+		fmt.Sprintf("ListTransactions by %s: %v", what, names), fmt.Sprint(got))
+}

@@ -1,0 +1,31 @@
+package describe
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/mutant"
+)
+
+// A second attempt does not meet the transactional IDs of the first.
+func TestAttemptsListTheirOwnTransactions(t *testing.T) {
+	t.Parallel()
+	first := true
+	s := harnesstest.NewCase(func(tr *harness.T) {
+		tr.Precondition(true, "")
+		w := tr.NewProducer()
+		names := listTransactions(tr, transactionFilter{})
+		tr.ExpectAs(harness.Must, len(names) == 1 && names[w.TransactionalID] != "", nowhere, -1, w.TransactionalID+" only", "others")
+		tr.ExpectAs(harness.Live, !first, nowhere, -1, "in time", "late")
+		first = false
+	})
+	r, _ := harnesstest.RunWithFault(t, mutant.Damage{}, nil, s)
+	require.Equal(t, harness.Warn, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+	require.True(t, r.Flaky)
+}
+
+var nowhere = model.Partition{}

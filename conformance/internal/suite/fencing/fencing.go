@@ -1,0 +1,162 @@
+// Package fencing contains scenario family F, which checks
+// producer fencing and idempotence.
+package fencing
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// Cases are the scenarios of family F: fencing and idempotence.
+var Cases = slices.Concat(familyFFencing, familyFInit, familyFSequences)
+
+var familyFFencing = []*harness.Case{
+	{
+		ID: "F-01", Name: "reinit-aborts-open", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		Requirement:  "who takes over a transactional ID finds the transaction of its predecessor aborted",
+		Consequence:  "records of a producer that crashed are committed by its successor, or hold readers back until a timeout",
+		Precondition: "the log holds a record of each generation",
+		Log:          "0 old generation | 1 abort | 2 new generation | 3 commit",
+		KnownBugs:    "the mock cluster of librdkafka, whose old transaction goes on; kfake until 2026, whose old records were committed with the new ones",
+		Run: func(t *harness.T) {
+			p, old := t.NewPartition(), t.NewProducer()
+			first := old.Write(p, 1)
+			heir := old.Fence()
+			written := heir.Write(p, 1)
+			heirs := heir.Identity()
+			heir.EndTxn(true)
+			l := awaitSuccession(t, p, old.Identity(), heirs)
+			t.Precondition(len(harness.DataBatches(l, old.Identity())) == 1 && len(harness.DataBatches(l, heirs)) == 1, "the log of %s is %s", p, l)
+			if !wantAbortedBefore(t, l, old.Identity(), heirs) {
+				return
+			}
+			t.TryWaitStable(p)
+			t.WantAbortedTxns(t.FetchVisible(p, 0, written), model.Entry{ProducerID: old.ID, FirstOffset: first})
+			t.WantDelivered(p, 0, written)
+		},
+	},
+	{
+		ID: "F-02", Name: "zombie-rejected", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		Requirement:  "a producer whose transactional ID was taken over can neither write nor add partitions nor end a transaction",
+		Consequence:  "two instances of one application write side by side, and either ends what the other has not finished",
+		Precondition: "the new generation's transaction was open while the old one tried",
+		Log:          "0 old generation | 1 abort | 2 new generation | 3 abort | 4 new generation | 5 commit",
+		KnownBugs:    "the mock cluster of librdkafka; Tansu 0.6.0 cuts the connection of a fenced EndTxn",
+		Run:          zombieRejected,
+	},
+	{
+		ID: "F-03", Name: "abort-marker-before-new-data", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		Requirement:  "in every partition the abort marker of the old generation precedes the first record of the new one",
+		Consequence:  "the late marker aborts records of the new generation, or its commit takes in the old ones",
+		Precondition: "each partition's log holds a record of each generation",
+		Log:          "six partitions: 0 old generation | 1 abort | 2 new generation | 3 commit",
+		KnownBugs:    "kfake until 2026",
+		Run: func(t *harness.T) {
+			ps, old := t.NewPartitions(6), t.NewProducer()
+			for _, p := range ps {
+				old.Write(p, 1)
+			}
+			heir := old.Fence()
+			written := make([]int64, len(ps))
+			for i, p := range ps {
+				written[i] = heir.Write(p, 1)
+			}
+			heirs := heir.Identity()
+			heir.EndTxn(true)
+			for i, p := range ps {
+				l := awaitSuccession(t, p, old.Identity(), heirs)
+				t.Precondition(len(harness.DataBatches(l, old.Identity())) == 1 && len(harness.DataBatches(l, heirs)) == 1, "the log of %s is %s", p, l)
+				if wantAbortedBefore(t, l, old.Identity(), heirs) {
+					t.TryWaitStable(p)
+					t.WantDelivered(p, 0, written[i])
+				}
+			}
+		},
+	},
+	{
+		ID: "F-09", Name: "independent-ids", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		Requirement:  "taking over one transactional ID does nothing to the transaction of another",
+		Consequence:  "the restart of one application aborts what another is doing",
+		Precondition: "the log holds both transactions, which overlap, and the takeover came between them",
+		Log:          "0 a | 1 b | 2 abort of a, by a takeover | 3 b | 4 commit of b",
+		Run:          independentIDs,
+	},
+}
+
+func zombieRejected(t *harness.T) {
+	p, zombie := t.NewPartition(), t.NewProducer()
+	zombie.Write(p, 1)
+	heir := zombie.Fence()
+	t.WaitMarker(p, zombie.ID, 1)
+	first := heir.Write(p, 1)
+	high := t.HighWatermark(p)
+	l := t.ReadLog(p)
+	t.Precondition(slices.ContainsFunc(harness.DataBatches(l, heir.Identity()), func(i int) bool { return l.Fate(i) == model.Open }),
+		"the log of %s is %s", p, l)
+	added := t.WantRejected(p, "AddPartitionsToTxn of a fenced producer", zombie.TryAddPartitions(p), harness.FencedEndTxnErrors)
+	written := t.WantRejected(p, "Produce of a fenced producer", zombie.TryWrite(p, 1), harness.FencedProduceErrors)
+	ended := t.WantRejected(p, "EndTxn of a fenced producer", zombie.TryEndTxn(true), harness.FencedEndTxnErrors)
+	still := t.WantLogEnd(p, high, "what a fenced producer tried")
+	if held := t.WantLSO(t.FetchCommitted(p, 0), first); !added || !written || !ended || !still || !held {
+		return // what comes now depends on what the zombie did
+	}
+	heir.Abort()
+	last := heir.Write(p, 1)
+	heir.Commit()
+	t.TryWaitStable(p)
+	t.WantDelivered(p, 0, last)
+}
+
+func independentIDs(t *harness.T) {
+	p, a, b := t.NewPartition(), t.NewProducer(), t.NewProducer()
+	a.Write(p, 1)
+	first := b.Write(p, 1)
+	a.Fence()
+	t.WaitMarker(p, a.ID, 1)
+	r := b.TryWrite(p, 1)
+	if !t.WantAccepted(p, "Produce of another transactional ID", r, harness.FencedProduceErrors) {
+		t.Precondition(true, "")
+		return
+	}
+	written := b.Identity()
+	end := b.TryEndTxn(true)
+	if !t.WantAccepted(p, "EndTxn of another transactional ID", end, harness.FencedEndTxnErrors) {
+		t.Precondition(true, "")
+		return
+	}
+	t.WaitMarker(p, written.ID, 1)
+	t.TryWaitStable(p)
+	l := t.ReadLog(p)
+	t.Precondition(len(harness.DataBatches(l, a.Identity())) == 1 && len(harness.DataBatches(l, written)) == 2 && l.Run(harness.DataBatches(l, a.Identity())[0]).Marker < r.BaseOffset,
+		"the log of %s is %s", p, l)
+	t.WantTxnOutcome(l, written, model.Committed)
+	t.WantDelivered(p, 0, first, r.BaseOffset)
+}
+
+// awaitSuccession waits until the markers that have to be in the log are, after
+// an heir has ended its transaction, and reads it.
+func awaitSuccession(t *harness.T, p model.Partition, old, heir harness.ProducerIdentity) *model.Log {
+	if old.ID == heir.ID {
+		t.WaitMarker(p, heir.ID, 2)
+	} else {
+		t.WaitMarker(p, heir.ID, 1) // the old one's may be missing: that is what is judged
+	}
+	return t.ReadLog(p)
+}
+
+// wantAbortedBefore asserts that what a generation left open was aborted before
+// its heir's first record.
+func wantAbortedBefore(t *harness.T, l *model.Log, old, heir harness.ProducerIdentity) bool {
+	left, written := harness.DataBatches(l, old), harness.DataBatches(l, heir)
+	if len(left) == 0 || len(written) == 0 {
+		t.Inconclusivef("the log of %s does not have what %s and %s wrote: %s", l.Partition, old, heir, l)
+	}
+	run, first := l.Run(left[0]), l.Batches[written[0]].Base
+	ok := run != nil && run.Fate == model.Aborted && run.Marker < first
+	return t.Expect(ok, l.Partition, l.Batches[left[0]].Base,
+		fmt.Sprintf("an abort marker for %s before %d, the first record of %s", old, first, heir), l.String())
+}

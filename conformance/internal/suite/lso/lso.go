@@ -1,0 +1,218 @@
+// Package lso contains scenario family L, which checks
+// the last stable offset.
+package lso
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// Cases are the scenarios of family L: the last stable offset.
+var Cases = slices.Concat(stableStands, stableWaits, stableMoves)
+
+// stableStands are the scenarios on where the last stable offset stands.
+var stableStands = []*harness.Case{
+	{
+		ID: "L-01", Name: "open-pins-lso", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		Requirement:  "the last stable offset stands at the first record of an open transaction, and readers at read_committed get nothing from there on",
+		Consequence:  "readers get records of a transaction that may still be aborted",
+		Precondition: "read_uncommitted shows the open transaction's records",
+		Log:          "0..2 plain | 3..4 open",
+		KnownBugs:    "Tansu 689, whose bound was the end of the log",
+		Run:          openPins,
+	},
+	{
+		ID: "L-02", Name: "min-of-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		Requirement:  "the last stable offset is the first offset of the oldest transaction that is still open",
+		Consequence:  "readers get undecided records, or wait for transactions that have ended",
+		Precondition: "each transaction's marker was in the log before the next look",
+		Log:          "0 t1 | 1 t2 | 2 t3 | then t2 commits, t1 aborts and t3 commits, in that order",
+		KnownBugs:    "Tansu 0.6.0 and Krabka 0.4.0 stay at the first of several that overlap",
+		Run:          oldestPins,
+	},
+	{
+		ID: "L-03", Name: "plain-behind-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
+		Requirement:  "records without a transaction that come after an open one are withheld with it, and delivered once it has ended",
+		Consequence:  "readers see records out of order, or lose those that were behind a transaction",
+		Precondition: "read_uncommitted shows the plain records while the transaction is open",
+		Log:          "0 open | 1..100 plain",
+		Run:          plainBehindOpen,
+	},
+	{
+		ID: "L-04", Name: "advance-after-end", Class: harness.Live, Profile: harness.Standard, Typical: time.Second,
+		Requirement:  "the last stable offset reaches the high watermark within 10 s after the only open transaction was ended",
+		Consequence:  "readers wait for records that are decided",
+		Precondition: "the log holds the marker of each transaction",
+		Log:          "0..1 t1 | 2 commit | 3..4 t2 | 5 abort",
+		Run:          advanceAfterEnd,
+	},
+	{
+		ID: "L-05", Name: "listoffsets-isolation", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
+		Requirement:  "ListOffsets at read_committed answers no offset at or above the last stable one: latest is that offset, and a search by time finds nothing beyond it",
+		Consequence:  "end offsets and lag are wrong, and a reader that reads to the end waits for a transaction to end",
+		Precondition: "read_uncommitted shows the open transaction's records",
+		Log:          "0 | 1 | 2 plain, each a second later | 3..4 open, later still",
+		KnownBugs:    "Krabka 0.4.0 answers the high watermark; Tansu 0.6.0 too low an offset, and undecided ones by time",
+		Run:          listedByIsolation,
+	},
+}
+
+func openPins(t *harness.T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 3)
+	w := t.NewProducer()
+	w.Write(p, 2)
+	t.WaitHighWatermark(p, 5)
+	if !t.WantEventualLSO(p, 3) {
+		return
+	}
+	a := t.FetchCommitted(p, 0)
+	t.WantNoError(a)
+	t.WantLSO(a, 3)
+	t.WantHighWatermark(a, 5)
+	t.WantBatchesUpTo(a, 3)
+	for _, inside := range []int64{3, 4} {
+		t.WantNoBatches(t.FetchCommitted(p, inside))
+	}
+	t.WantBatchesUpTo(t.FetchUncommitted(p, 0), 5)
+	all := t.ReadBatches(p, 0, 5)
+	t.Precondition(len(all) > 0 && all[len(all)-1].Last == 4, "read_uncommitted of %s does not show both batches", p)
+	w.Write(p, 1)
+	t.WaitHighWatermark(p, 6)
+	t.WantLSO(t.FetchCommitted(p, 0), 3)
+	w.Commit()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantDelivered(p, 0, harness.OffsetRange(0, 6)...)
+	}
+}
+
+func oldestPins(t *harness.T) {
+	p := t.NewPartition()
+	t1, t2, t3 := t.NewProducer(), t.NewProducer(), t.NewProducer()
+	for _, w := range []*harness.Producer{t1, t2, t3} {
+		w.Write(p, 1)
+	}
+	look := func(lso int64) {
+		a := t.FetchCommitted(p, 0)
+		t.WantLSO(a, lso)
+		t.Expect(a.End() <= lso, p, a.End(), "no batch from the last stable offset on", "batches up to "+model.Spans([]int64{a.End() - 1}))
+	}
+	t.WaitHighWatermark(p, 3)
+	look(0)
+	t2.Commit()
+	look(0)
+	t1.Abort()
+	if !t.WantEventualLSO(p, 2) {
+		return // what comes later would say the same, and take long
+	}
+	look(2)
+	t3.Commit()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantDelivered(p, 0, 1, 2)
+	}
+	l := t.ReadLog(p)
+	t.Precondition(len(l.Runs) == 3 && l.LSO() == l.End, "the log of %s is %s", p, l)
+}
+
+func plainBehindOpen(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Write(p, 1)
+	for range 20 {
+		t.WriteNonTransactional(p, 5)
+	}
+	t.WaitHighWatermark(p, 101)
+	for _, from := range []int64{0, 1, 50, 100} {
+		a := t.FetchCommitted(p, from)
+		t.WantLSO(a, 0)
+		t.WantNoBatches(a)
+	}
+	raw := t.ReadBatches(p, 0, 101)
+	t.Precondition(raw[len(raw)-1].Last == 100, "read_uncommitted of %s ends at %d", p, raw[len(raw)-1].Last)
+	w.Commit()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantDelivered(p, 0, harness.OffsetRange(0, 101)...)
+	}
+}
+
+func advanceAfterEnd(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	slowest := time.Duration(0)
+	for _, commit := range []bool{true, false} {
+		w.Write(p, 2)
+		id, before := w.ID, t.CountMarkers(p, w.ID)
+		w.EndTxn(commit)
+		took := t.Stopwatch()
+		if !t.TryWaitStable(p) {
+			t.Precondition(true, "")
+			t.Expect(false, p, t.LSO(p), "the last stable offset at the high watermark",
+				fmt.Sprintf("below it %v after EndTxn was answered, %d markers of it in the log", t.Scale(harness.SettleTimeout), t.CountMarkers(p, id)-before))
+			return
+		}
+		slowest = max(slowest, took())
+		t.WaitMarker(p, id, before+1)
+	}
+	t.Notef("the last stable offset reached the high watermark at most %s after the answer to EndTxn", slowest.Round(time.Millisecond))
+	l := t.ReadLog(p)
+	t.Precondition(len(l.Runs) == 2 && l.LSO() == l.End, "the log of %s is %s", p, l)
+}
+
+func listedByIsolation(t *harness.T) {
+	p := t.NewPartition()
+	begin := time.Now().Add(-time.Minute)
+	for n := range 3 {
+		old := &harness.Producer{T: t, TxnVersion: t.TxnVersion, ID: -1, Epoch: -1, Sequence: map[model.Partition]int32{}}
+		old.Timestamp = begin.Add(time.Duration(n) * time.Second)
+		old.Write(p, 1)
+	}
+	w := t.NewProducer()
+	w.Timestamp = begin.Add(10 * time.Second)
+	w.Write(p, 2)
+	t.WaitHighWatermark(p, 5)
+	t.Precondition(t.FetchUncommitted(p, 3).End() == 5, "read_uncommitted of %s has nothing at 3", p)
+	if !t.WantEventualLSO(p, 3) {
+		return
+	}
+	t.WantListOffset(p, harness.Must, model.ReadUncommitted, harness.LatestTimestamp, 5)
+	t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.LatestTimestamp, 3)
+	t.WantListOffset(p, harness.Must, model.ReadUncommitted, harness.EarliestTimestamp, 0)
+	t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.EarliestTimestamp, 0)
+	listedByTime(t, p)
+	w.Commit()
+	if t.WantLSOAtHighWatermark(p) {
+		t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.LatestTimestamp, t.FetchEndOffsets(p).HighW)
+	}
+}
+
+// listedByTime searches for the batches of a partition by their own timestamps,
+// which the broker may have set. The last one belongs to an open transaction.
+func listedByTime(t *harness.T, p model.Partition) {
+	raw := t.ReadBatches(p, 0, t.FetchEndOffsets(p).HighW)
+	if len(raw) < 2 {
+		t.Notef("the broker packed batches together: no search by time")
+		return
+	}
+	before, open := raw[len(raw)-2], raw[len(raw)-1]
+	at := before.MaxTimestamp + 1
+	if found := t.ListOffset(p, model.ReadUncommitted, at); at > open.MaxTimestamp || found != open.Base {
+		t.Notef("a search by time at read_uncommitted finds offset %d, not the open transaction at %d: none at read_committed", found, open.Base)
+		return
+	}
+	t.WantListOffset(p, harness.Should, model.ReadCommitted, before.MaxTimestamp, t.ListOffset(p, model.ReadUncommitted, before.MaxTimestamp))
+	wantDecided(t, p, at, open.Base, "a search by time")
+	if t.Features().Supports(kmsg.ListOffsets, 7) {
+		wantDecided(t, p, harness.MaxTimestamp, open.Base, "the search for the largest timestamp")
+	}
+}
+
+// wantDecided asserts that a search at read_committed does not find what is at
+// or above the last stable offset. Apache Kafka answers -1.
+func wantDecided(t *harness.T, p model.Partition, timestamp, lso int64, what string) {
+	got := t.ListOffset(p, model.ReadCommitted, timestamp)
+	t.ExpectAs(harness.Should, got < lso, p, got, fmt.Sprintf("%s at read_committed: -1, or an offset below %d", what, lso), fmt.Sprint(got))
+}

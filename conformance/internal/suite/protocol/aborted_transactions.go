@@ -1,0 +1,138 @@
+package protocol
+
+import (
+	"slices"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// Scripts of family P about lists in answers that hold little, or much.
+
+// listsOfPartitions is P-08.
+func listsOfPartitions(t *harness.T) {
+	ps, w := sameLeader(t, 3), t.NewProducer()
+	w.Write(ps[1], 1)
+	w.Commit()
+	t.WriteNonTransactional(ps[0], 7)
+	aborted := w.ID
+	w.Write(ps[0], 1)
+	w.Write(ps[2], 1)
+	w.Abort()
+	own := []*model.Entry{{ProducerID: aborted, FirstOffset: 7}, nil, {ProducerID: aborted, FirstOffset: 0}}
+	ends := []int64{9, 2, 2}
+	ok := true
+	for i, p := range ps {
+		t.TryWaitStable(p)
+		ok = ok && t.HighWatermark(p) == ends[i]
+	}
+	t.Precondition(ok, "the partitions do not end at %v", ends)
+	if ok {
+		readTogether(t, ps, ends, own)
+	}
+}
+
+// readTogether reads partitions to their ends with one request for all of them
+// and asserts that each answer lists the partition's own entry, and only that.
+func readTogether(t *harness.T, ps []model.Partition, ends []int64, own []*model.Entry) {
+	at := make([]int64, len(ps))
+	deadline := t.WaitUntil(t.Scale(harness.SettleTimeout), "answers with all partitions", func() bool {
+		for i, a := range t.FetchPartitions(ps, at, harness.FetchSpec{Isolation: model.ReadCommitted}) {
+			wantOwnEntry(t, a, own[i])
+			at[i] = a.End()
+		}
+		return slices.Equal(at, ends)
+	})
+	if !deadline {
+		t.Inconclusivef("reading several partitions at once got to %v, not to %v", at, ends)
+	}
+}
+
+// wantOwnEntry asserts that a list has the entry where its record is in view,
+// and nothing else.
+func wantOwnEntry(t *harness.T, a harness.FetchResult, own *model.Entry) {
+	var want []model.Entry
+	if own != nil && (batchAt(a.Batches, own.FirstOffset) != nil || slices.Contains(a.List, *own)) {
+		want = append(want, *own)
+	}
+	t.WantAbortedTxns(a, want...)
+}
+
+// Numbers of P-09.
+const (
+	walkedProducers    = 5
+	walkedTransactions = 50
+)
+
+// oneByteWalk is P-09.
+func oneByteWalk(t *harness.T) {
+	p := t.NewPartition()
+	interleaveMany(t, p)
+	t.TryWaitStable(p)
+	l := t.ReadLog(p)
+	outcomes := map[model.Fate]int{}
+	for _, r := range l.Runs {
+		outcomes[r.Fate]++
+	}
+	t.Precondition(len(l.Runs) == walkedTransactions && outcomes[model.Committed] > 0 && outcomes[model.Aborted] > 0,
+		"%d transactions, %d of them committed and %d aborted", len(l.Runs), outcomes[model.Committed], outcomes[model.Aborted])
+	answers := t.FetchRange(p, 0, l.LSO(), harness.FetchSpec{Isolation: model.ReadCommitted, PartitionMaxBytes: 1})
+	t.WantBatches(l, l.LSO(), model.ReadCommitted, "read with a limit of one byte", harness.BatchesOf(answers))
+	want, err := l.Visible(0, l.LSO())
+	if err != nil {
+		t.Inconclusivef("reading the log of %s: %v", p, err)
+	}
+	t.WantOffsets(p, "delivered with a limit of one byte", deliveredIn(t, answers), want)
+	t.Notef("%d answers for %d batches", len(answers), len(l.Batches))
+}
+
+// interleaveMany writes transactions that overlap: producers end their
+// transactions in turn, by chance with a commit or an abort, while others have
+// theirs open.
+func interleaveMany(t *harness.T, p model.Partition) {
+	ws := make([]*harness.Producer, walkedProducers)
+	for i := range ws {
+		ws[i] = t.NewProducer()
+	}
+	for k := range walkedTransactions {
+		for _, i := range t.Rand.Perm(walkedProducers)[:2] {
+			if last := walkedTransactions - walkedProducers + i; k < last { // it will end once more
+				ws[i].Write(p, 1+t.Rand.IntN(2))
+			}
+		}
+		if k%7 == 0 {
+			t.WriteNonTransactional(p, 1)
+		}
+		ending := ws[k%walkedProducers]
+		ending.Write(p, 1)
+		ending.Finish(t.Rand.IntN(2) == 0)
+	}
+}
+
+// sameLeader makes a topic and returns n of its partitions that one broker
+// leads, so that one request can ask for all of them.
+func sameLeader(t *harness.T, n int) []model.Partition {
+	led := map[int32][]model.Partition{}
+	for _, p := range t.NewPartitions(int32(n * len(t.Features().Brokers))) {
+		leader := t.Leader(p)
+		if led[leader] = append(led[leader], p); len(led[leader]) == n {
+			return led[leader]
+		}
+	}
+	t.Inconclusivef("no broker leads %d partitions of a new topic", n)
+	return nil
+}
+
+// deliveredIn are the offsets that a client which follows the lists gets from
+// consecutive answers.
+func deliveredIn(t *harness.T, answers []harness.FetchResult) []int64 {
+	var out []int64
+	for _, a := range answers {
+		got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
+		if err != nil {
+			t.Inconclusivef("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
+		}
+		out = append(out, got...)
+	}
+	return out
+}

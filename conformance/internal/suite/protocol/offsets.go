@@ -1,0 +1,223 @@
+package protocol
+
+import (
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// Scripts of family P about what an answer holds at an offset.
+
+// uncommittedHasNoList is P-02.
+func uncommittedHasNoList(t *harness.T) {
+	l := t.WriteInterleavedLog()
+	answers := t.FetchRange(l.Partition, 0, 6, harness.FetchSpec{Isolation: model.ReadUncommitted})
+	t.WantBatches(t.ReadLog(l.Partition), 6, model.ReadUncommitted, "read", harness.BatchesOf(answers))
+	for _, a := range answers {
+		t.WantHighWatermark(a, 6)
+		t.Expect(len(a.List) == 0, l.Partition, a.FetchOffset, a.DescribeRequest()+": no list", "aborted "+model.ListString(a.List))
+		if !a.ListNull && len(a.List) == 0 {
+			t.NoteOnce("the list at read_uncommitted is empty, not null")
+		}
+	}
+}
+
+// emptyList is P-03.
+func emptyList(t *harness.T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 3)
+	t.TryWaitStable(p)
+	a, _ := t.FetchNonEmpty(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted})
+	t.Precondition(a.End() == 3, "the answer ends at %d", a.End())
+	t.ExpectAs(harness.Must, len(a.List) == 0, p, 0, a.DescribeRequest()+": no entries", "aborted "+model.ListString(a.List))
+	t.Expect(!a.ListNull, p, 0, a.DescribeRequest()+": an empty list", "null")
+}
+
+// midBatchOffset is P-04.
+func midBatchOffset(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	for range 2 {
+		w.Write(p, 10)
+		w.Commit()
+	}
+	t.TryWaitStable(p)
+	l := t.ReadLog(p)
+	ok := l.End == 22 && len(l.Batches) == 4 && l.Batches[0].Last == 9
+	t.Precondition(ok, "the log of %s is %s", p, l)
+	if !ok {
+		t.Inconclusivef("the log of %s is not as it was written: %s", p, l)
+	}
+	for _, isolation := range []int8{model.ReadCommitted, model.ReadUncommitted} {
+		for from := range int64(10) {
+			spec := harness.FetchSpec{Isolation: isolation}
+			answers := t.FetchRangeMidBatch(p, 0, from, 22, spec)
+			a := answers[0]
+			first := &a.Batches[0]
+			expected := fmt.Sprintf("%s: begins with the batch that holds it", a.DescribeRequest())
+			t.Expect(first.Base <= from && from <= first.Last, p, from, expected, harness.FormatBatch(first))
+			whole := &l.Batches[l.At(from)]
+			t.ExpectAs(harness.Should, harness.SameBatch(first, whole), p, from, a.DescribeRequest()+": begins with "+harness.FormatBatch(whole), harness.FormatBatch(first))
+			want := append(harness.OffsetRange(from, 10), harness.OffsetRange(11, 21)...)
+			t.WantOffsets(p, fmt.Sprintf("delivered at isolation level %d from %d on", isolation, from), deliveredIn(t, answers), want)
+		}
+	}
+}
+
+// boundaryOffsets is P-05.
+func boundaryOffsets(t *harness.T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 1)
+	t.WriteNonTransactional(p, 1)
+	w := t.NewProducer()
+	w.Write(p, 3)
+	ok := wantNoData(t, t.FetchUncommitted(p, 5))
+	for offset := int64(2); offset <= 5; offset++ {
+		ok = wantNoData(t, t.FetchCommitted(p, offset)) && ok
+	}
+	if !ok {
+		t.Precondition(true, "") // the transaction is open; what follows would only take long
+		return
+	}
+	wantOutside(t, t.FetchCommitted(p, 6))
+	wantOutside(t, t.FetchUncommitted(p, 6))
+	t.DeleteRecords(p, 1)
+	start := t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)
+	t.Precondition(start == 1, "the earliest offset of %s is %d", p, start)
+	if start != 1 {
+		return
+	}
+	wantOutside(t, t.FetchCommitted(p, 0))
+	wantOutside(t, t.FetchUncommitted(p, 0))
+	for _, a := range t.FetchRange(p, 1, 2, harness.FetchSpec{Isolation: model.ReadCommitted}) {
+		t.WantBatchesUpTo(a, 2)
+	}
+	w.Commit()
+}
+
+// wantNoData asserts an answer without an error and without data.
+func wantNoData(t *harness.T, a harness.FetchResult) bool {
+	return t.WantNoError(a) && t.Expect(len(a.Batches) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": no data", fmt.Sprintf("data up to %d", a.End()))
+}
+
+// wantOutside asserts that an answer says that its offset is not in the log.
+func wantOutside(t *harness.T, a harness.FetchResult) {
+	class := t.Case.Class
+	if a.ErrorCode != 0 {
+		class = harness.Should // refused, if for another reason
+	}
+	t.ExpectAs(class, a.ErrorCode == kerr.OffsetOutOfRange.Code, a.Partition, a.FetchOffset,
+		a.DescribeRequest()+": "+kerr.OffsetOutOfRange.Message, wire.ErrorName(a.ErrorCode))
+}
+
+// uncommittedShowsAll is P-12. It must not wait for a marker: where
+// read_uncommitted hides things, none would come.
+func uncommittedShowsAll(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	t.WriteNonTransactional(p, 1)
+	w.Write(p, 2)
+	id := w.ID
+	w.EndTxn(false)
+	over := t.TryWaitStable(p)
+	high := t.HighWatermark(p)
+	t.Precondition(over && high > 3, "the last stable offset of %s followed: %v, and the high watermark is %d", p, over, high)
+	if !over || high < 3 {
+		return
+	}
+	records, markers := 0, 0
+	for from := int64(0); from < high; {
+		a := t.FetchUncommitted(p, from)
+		for i := range a.Batches {
+			switch b := &a.Batches[i]; {
+			case b.ProducerID == id && b.Control():
+				markers++
+			case b.ProducerID == id:
+				records += int(b.Count)
+			}
+		}
+		if a.End() <= from {
+			break
+		}
+		from = a.End()
+	}
+	t.Expect(records == 2, p, 1, "2 aborted records at read_uncommitted", fmt.Sprintf("%d: what aborted cannot be seen in the log", records))
+	t.Expect(markers == 1, p, 3, "a marker at read_uncommitted", fmt.Sprintf("%d: how transactions ended cannot be seen in the log", markers))
+}
+
+// smallLimit is P-13.
+func smallLimit(t *harness.T) {
+	p := t.NewPartition()
+	for range 3 {
+		t.WriteNonTransactional(p, 2)
+	}
+	t.TryWaitStable(p)
+	for _, isolation := range []int8{model.ReadCommitted, model.ReadUncommitted} {
+		for offset := range int64(6) {
+			wide, _ := t.FetchNonEmpty(p, offset, harness.FetchSpec{Isolation: isolation})
+			t.Precondition(len(wide.Batches) > 0, "nothing at offset %d of %s", offset, p)
+			a, ok := t.FetchNonEmpty(p, offset, harness.FetchSpec{Isolation: isolation, PartitionMaxBytes: 1})
+			expected := a.DescribeRequest() + " with a limit of one byte: begins with the batch that holds the offset, whole"
+			if !t.Expect(ok, p, offset, expected, a.DescribeEmpty()) {
+				return
+			}
+			first := &a.Batches[0]
+			t.Expect(first.Base <= offset && offset <= first.Last, p, offset, expected, harness.FormatBatch(first))
+		}
+	}
+}
+
+// controlBatchCRC is P-14.
+func controlBatchCRC(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	w.Write(p, 1)
+	w.Commit()
+	w.Write(p, 1)
+	w.Abort()
+	t.TryWaitStable(p)
+	seen := map[model.Kind]bool{}
+	for _, isolation := range []int8{model.ReadUncommitted, model.ReadCommitted} {
+		for _, b := range harness.BatchesOf(t.FetchRange(p, 0, 4, harness.FetchSpec{Isolation: isolation})) {
+			if !b.Control() {
+				continue
+			}
+			seen[b.Kind] = true
+			t.Expect(b.CRCValid, p, b.Base, "a valid CRC", fmt.Sprintf("that of the %s at %d is wrong, at isolation level %d", b.Kind, b.Base, isolation))
+		}
+	}
+	t.Precondition(seen[model.CommitMarker] && seen[model.AbortMarker], "the log of %s is %s", p, t.ReadLog(p))
+}
+
+// zeroWaits is how often P-15 asks without waiting.
+const zeroWaits = 5
+
+// zeroWait is P-15.
+func zeroWait(t *harness.T) {
+	p := t.NewPartition()
+	t.WriteNonTransactional(p, 3)
+	t.TryWaitStable(p)
+	a, _ := t.FetchNonEmpty(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted})
+	t.Precondition(a.End() == 3, "the answer ends at %d", a.End())
+	observed := ""
+	for tries := 0; tries < zeroWaits; {
+		req := t.FetchRequest(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted, ZeroWait: true})
+		resp := t.DoUnthrottled(t.Leader(p), "fetch", req).Response.(*kmsg.FetchResponse)
+		switch rp := model.FindPartition(resp, p.Index); {
+		case rp != nil && wire.IsRetriable(rp.ErrorCode):
+			t.RefreshLeader(p)
+			t.WaitHighWatermark(p, 3)
+			continue
+		case rp == nil:
+			observed = "an answer without the topic"
+		case len(rp.RecordBatches) > 0:
+			return
+		default:
+			observed = "no data, " + wire.ErrorName(rp.ErrorCode)
+		}
+		tries++
+	}
+	t.Expect(false, p, 0, "fetch with a MaxWait of 0: the records", observed)
+}

@@ -1,0 +1,176 @@
+package protocol
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// Scripts of family P about versions of requests.
+
+// toldKeys are the requests whose versions P-01 records: those that decide what
+// can be judged.
+var toldKeys = []kmsg.Key{
+	kmsg.Produce, kmsg.Fetch, kmsg.ListOffsets, kmsg.OffsetFetch, kmsg.InitProducerID, kmsg.AddPartitionsToTxn,
+	kmsg.AddOffsetsToTxn, kmsg.EndTxn, kmsg.WriteTxnMarkers, kmsg.TxnOffsetCommit, kmsg.DeleteRecords,
+	kmsg.DescribeProducers, kmsg.DescribeTransactions, kmsg.ListTransactions,
+}
+
+// capabilities is P-01.
+func capabilities(t *harness.T) {
+	f := t.Features()
+	t.Precondition(len(f.Brokers) > 0, "no broker")
+	t.Notef("%d brokers, transactions up to %s (transaction.version %d)", len(f.Brokers), harness.NewestTxnVersion(f), f.Versions.TransactionVersion())
+	for _, key := range toldKeys {
+		t.Notef("%s: %s", key.Name(), f.Versions.Describe(int16(key)))
+	}
+	limits(t)
+}
+
+// toldLimits are settings of a broker that bound what scenarios can do.
+var toldLimits = []string{
+	"transaction.max.timeout.ms", "transaction.abort.timed.out.transaction.cleanup.interval.ms", "transactional.id.expiration.ms",
+	"transaction.partition.verification.enable", "message.max.bytes", "log.segment.bytes", "replica.lag.time.max.ms",
+}
+
+// limits records the settings of one broker, where it tells them.
+func limits(t *harness.T) {
+	if len(t.Features().Brokers) == 0 || !t.Features().Supports(kmsg.DescribeConfigs, 0) {
+		t.Notef("the brokers do not tell their settings: no DescribeConfigs")
+		return
+	}
+	broker := t.Features().Brokers[0]
+	t.Controller() // learns the addresses
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.Version = t.APIVersion(kmsg.DescribeConfigs, harness.AnyVersion)
+	resource := kmsg.NewDescribeConfigsRequestResource()
+	resource.ResourceType, resource.ResourceName = kmsg.ConfigResourceTypeBroker, fmt.Sprint(broker)
+	req.Resources = append(req.Resources, resource)
+	e := t.Do(broker, "admin", req)
+	if e.Err != nil {
+		t.Notef("the brokers do not tell their settings: %v", e.Err)
+		return
+	}
+	for _, r := range e.Response.(*kmsg.DescribeConfigsResponse).Resources {
+		if r.ErrorCode != 0 {
+			t.Notef("the brokers do not tell their settings: %s", wire.ErrorName(r.ErrorCode))
+		}
+		for _, c := range r.Configs {
+			if slices.Contains(toldLimits, c.Name) && c.Value != nil {
+				t.Notef("%s=%s", c.Name, *c.Value)
+			}
+		}
+	}
+}
+
+// newestAsked is the version of ApiVersions that a connection asks in first.
+const newestAsked = 4
+
+// versionFallback is P-16.
+func versionFallback(t *harness.T) {
+	conn, err := t.Client.Conn(t.Context(), wire.Bootstrap, "metadata")
+	if err != nil {
+		t.InconclusiveCausef(harness.CauseOfError(err), "connecting: %v", err)
+	}
+	t.Precondition(true, "")
+	asked := min(conn.Versions().Asked, t.Features().Versions.Asked)
+	t.Notef("ApiVersions v%d is answered", asked)
+	if asked < newestAsked {
+		t.Notef("above v%d it is not, up to v%d: the connection is cut, or nobody can read the answer", asked, newestAsked)
+	}
+}
+
+// versionSweep is P-06.
+func versionSweep(t *harness.T) {
+	l := t.WriteInterleavedLog()
+	w := t.NewProducer()
+	w.Write(l.Partition, 1)
+	if !t.TryWaitLSO(l.Partition, 6) {
+		t.Inconclusivef("the last stable offset of %s is not at the open transaction", l.Partition)
+	}
+	log := t.ReadLog(l.Partition)
+	for version := range sharedVersions(t, kmsg.Fetch, 4, t.MaxFetchVersion(l.Partition)) {
+		sweepFetch(t, l, log, version)
+	}
+	for version := range sharedVersions(t, kmsg.ListOffsets, 2, harness.AnyVersion) {
+		sweepList(t, l.Partition, version)
+	}
+	w.Commit()
+}
+
+// sweepList asks for the bounds of the log of P-06 in one version.
+func sweepList(t *harness.T, p model.Partition, version int16) {
+	for _, want := range []struct {
+		isolation       int8
+		timestamp, want int64
+	}{
+		{model.ReadUncommitted, harness.LatestTimestamp, 7},
+		{model.ReadCommitted, harness.LatestTimestamp, 6},
+		{model.ReadUncommitted, harness.EarliestTimestamp, 0},
+		{model.ReadCommitted, harness.EarliestTimestamp, 0},
+	} {
+		got := listedIfEver(t, p, want.isolation, want.timestamp, version)
+		ok := t.Expect(got.OK() && got.Offset == want.want, p, got.Offset,
+			fmt.Sprintf("ListOffsets v%d, isolation level %d, timestamp %d: %d", version, want.isolation, want.timestamp, want.want), got.String())
+		if !ok && !got.OK() {
+			return // the others would say the same, and take long
+		}
+	}
+}
+
+// listedIfEver is what a version of ListOffsets answers: an error only if the
+// newest version has an offset, again and again, and this one never does. An
+// error that came and went leaves the script undecided.
+func listedIfEver(t *harness.T, p model.Partition, isolation int8, timestamp int64, version int16) (a harness.ListOffsetsResult) {
+	refused := ""
+	for range harness.MaxLaggingFetches {
+		if a = t.TryListOffset(p, isolation, timestamp, version); a.OK() {
+			break
+		}
+		refused = a.String()
+		t.ListOffset(p, isolation, timestamp)
+		t.Sleep(wire.RetryBackoff, "an offset of "+p.String())
+	}
+	if a.OK() && refused != "" {
+		t.Inconclusivef("list offsets of %s in v%d: %s, and then an offset", p, version, refused)
+	}
+	return a
+}
+
+// sharedVersions are the versions of a request from least to limit that all
+// brokers and the checker have.
+func sharedVersions(t *harness.T, key kmsg.Key, least, limit int16) func(func(int16) bool) {
+	from := max(least, t.Features().Versions.Keys[int16(key)].Min)
+	to := t.APIVersion(key, limit)
+	return func(yield func(int16) bool) {
+		for v := from; v <= to && yield(v); v++ {
+		}
+	}
+}
+
+// sweepFetch reads the log of P-06 in one version.
+func sweepFetch(t *harness.T, l harness.InterleavedLog, log *model.Log, version int16) {
+	how := fmt.Sprintf("Fetch v%d", version)
+	all := t.FetchRange(l.Partition, 0, 7, harness.FetchSpec{Isolation: model.ReadUncommitted, Version: version})
+	t.WantBatches(log, 7, model.ReadUncommitted, how, harness.BatchesOf(all))
+	stable := t.FetchRange(l.Partition, 0, 6, harness.FetchSpec{Isolation: model.ReadCommitted, Version: version})
+	t.WantBatches(log, 6, model.ReadCommitted, how, harness.BatchesOf(stable))
+	for _, a := range stable {
+		t.WantLSO(a, 6)
+		t.WantHighWatermark(a, 7)
+		if version >= 5 { // older ones do not carry it
+			t.Expect(a.LogStartOffset == 0, l.Partition, a.LogStartOffset, how+": log start offset 0", fmt.Sprint(a.LogStartOffset))
+		}
+	}
+	want, got := []model.Entry{{ProducerID: l.AbortedProducerID, FirstOffset: 2}}, harness.AbortedTxnsOf(stable)
+	if batchAt(harness.BatchesOf(stable), 2) == nil && len(got) == 0 {
+		want = nil // the broker keeps aborted batches to itself
+	}
+	t.Expect(slices.Equal(got, want), l.Partition, 2, how+": aborted "+model.ListString(want), "aborted "+model.ListString(got))
+	t.WantOffsets(l.Partition, how+" at read_committed: delivered", deliveredIn(t, stable), []int64{0, 1, 3})
+}

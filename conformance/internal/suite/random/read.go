@@ -1,0 +1,214 @@
+package random
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/history"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// Names and limits of the readers of a history.
+const (
+	fetchReader  = "fetch" // it follows the lists of raw answers
+	historyWait  = 50 * time.Millisecond
+	historyBytes = 64 << 10
+	oddBytes     = 3000 // no limit of the odd ones is above
+	clientPull   = 200 * time.Millisecond
+)
+
+// ownReaders read every partition at both isolation levels.
+func (x *randomRun) ownReaders() (all []func()) {
+	for i := range x.ps {
+		random := rand.New(rand.NewPCG(x.t.Rand.Uint64(), uint64(i)))
+		all = append(all, func() { x.readLog(i) }, func() { x.follow(i, random) })
+	}
+	return all
+}
+
+// readLog reads a partition at read_uncommitted.
+func (x *randomRun) readLog(i int) {
+	p := x.ps[i]
+	spec := harness.FetchSpec{Isolation: model.ReadUncommitted, Lane: laneOf("log", i), MaxWait: historyWait, PartitionMaxBytes: historyBytes}
+	for next := int64(0); !x.reached(i, next); {
+		a := x.fetch(p, next, spec)
+		for k := range a.Batches {
+			x.logged(i, &a.Batches[k])
+		}
+		x.notice(i)
+		next = a.End()
+	}
+	x.log.Finish(i, x.truths[i].Log.End)
+}
+
+func (x *randomRun) logged(i int, b *model.Batch) {
+	switch {
+	case b.Kind == model.CommitMarker:
+		x.log.Marked(i, b.ProducerID, b.Base, history.Committed)
+	case b.Kind == model.AbortMarker:
+		x.log.Marked(i, b.ProducerID, b.Base, history.Aborted)
+	case b.Control():
+	default:
+		records, err := b.Records()
+		if err != nil {
+			x.t.Inconclusivef("reading the log of %s: batch at %d: %v", x.ps[i], b.Base, err)
+		}
+		all := make([]history.Record, len(records))
+		for k, r := range records {
+			all[k] = history.Record{Offset: r.Offset, Value: r.Value}
+		}
+		x.log.Logged(i, b.ProducerID, all)
+	}
+}
+
+// reached reports whether a reader has all of a partition behind it.
+func (x *randomRun) reached(i int, next int64) bool {
+	return x.settled.Load() && next >= x.truths[i].Log.End
+}
+
+// fetch is a Fetch that has to be answered.
+func (x *randomRun) fetch(p model.Partition, offset int64, spec harness.FetchSpec) harness.FetchResult {
+	a := x.t.Fetch(p, offset, spec)
+	switch {
+	case a.ErrorCode != 0:
+		x.t.Inconclusivef("reading %s at %d: %s", p, offset, wire.ErrorName(a.ErrorCode))
+	case a.Problem != nil:
+		x.t.StopCorrupt(p, a)
+	}
+	return a
+}
+
+func laneOf(what string, i int) string { return what + " " + string(rune('a'+i)) }
+
+// follow reads a partition at read_committed in answers of odd sizes, and
+// follows their lists as the Java client does.
+func (x *randomRun) follow(i int, random *rand.Rand) {
+	p := x.ps[i]
+	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: laneOf("reader", i), MaxWait: historyWait}
+	var bounds model.History
+	deadline := time.Now()
+	for next := int64(0); !x.reached(i, next); {
+		spec.PartitionMaxBytes = 1 + random.Int32N(oddBytes)
+		settled := x.settled.Load()
+		a := x.fetch(p, next, spec)
+		x.wantBounds(i, a, &bounds)
+		x.take(i, a)
+		x.notice(i)
+		if a.End() > next || !settled {
+			next, deadline = a.End(), time.Now().Add(x.t.Scale(harness.LongStallTimeout))
+		} else if time.Now().After(deadline) {
+			x.check.Tell(history.Anomaly{
+				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,
+				Expected: "records or markers: nothing is open", Observed: "none for " + harness.LongStallTimeout.String(),
+			})
+			return
+		}
+	}
+	x.fetching.Finish(i, x.truths[i].Log.End)
+}
+
+func (x *randomRun) take(i int, a harness.FetchResult) {
+	records, err := harness.VisibleRecords(a.View)
+	if err != nil {
+		x.t.Inconclusivef("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
+	}
+	if len(records) > 0 && !x.settled.Load() {
+		x.answers.Add(1)
+	}
+	x.fetching.Read(i, a.Received, historyRecords(records))
+	x.fetching.Passed(i, a.End())
+}
+
+// wantBounds holds the last stable offset of an answer against the transactions
+// that were open all the while, and against the answer before.
+func (x *randomRun) wantBounds(i int, a harness.FetchResult, bounds *model.History) {
+	breaches, _ := bounds.Next(a.View)
+	breaches = append(breaches, model.U2b(a.View)...)
+	for _, b := range breaches {
+		x.check.Tell(history.Anomaly{
+			Kind: history.Bounds, Reader: fetchReader, Partition: i, Offset: b.Offset, Expected: b.Expected, Observed: b.Observed,
+		})
+	}
+}
+
+func historyRecords(records []harness.Record) []history.Record {
+	out := make([]history.Record, len(records))
+	for k, d := range records {
+		out[k] = history.Record{Offset: d.Offset, Value: d.Value}
+	}
+	return out
+}
+
+// randomReading is a reader under judgement that reads one partition.
+type randomReading struct {
+	*harness.Reader
+	x    *randomRun
+	i    int
+	seen *history.Reader
+	fed  int // records that were judged
+}
+
+// openClients begins to read every partition with every client.
+func (x *randomRun) openClients(clients []harness.Consumer) {
+	network := x.readerNetwork()
+	for _, c := range clients {
+		seen := x.check.Reader(clientReader(c))
+		for i, p := range x.ps {
+			a := harness.Assignment{Topic: p.Topic, Partition: p.Index, Committed: true}
+			if network != nil {
+				a.Dial = network.Dial
+			}
+			if r := x.t.OpenReader(c, a); r != nil {
+				x.clients = append(x.clients, &randomReading{Reader: r, x: x, i: i, seen: seen})
+			} else {
+				seen.Leave() // the scenario is not decided then
+			}
+		}
+	}
+}
+
+// clientPrefix begins the names of readers under judgement.
+const clientPrefix = "client "
+
+func clientReader(c harness.Consumer) string { return clientPrefix + c.Name() }
+
+func (x *randomRun) clientReaders() (all []func()) {
+	for _, r := range x.clients {
+		all = append(all, r.follow)
+	}
+	return all
+}
+
+func (x *randomRun) closeClients() {
+	for _, r := range x.clients {
+		r.Close()
+	}
+}
+
+// follow reads until the last record that there is to get.
+func (r *randomReading) follow() {
+	for !r.x.settled.Load() && r.Failure == "" {
+		r.Poll(clientPull)
+		r.feed()
+	}
+	w := r.x.truths
+	r.PollUntil(harness.LongStallTimeout, func() bool {
+		r.feed()
+		return r.NextOffset() > w[r.i].LastOffset()
+	})
+	r.feed()
+	if r.Failure != "" {
+		r.seen.Leave()
+		return
+	}
+	r.seen.Finish(r.i, w[r.i].Log.End)
+}
+
+// feed judges what was handed out since the last time.
+func (r *randomReading) feed() {
+	fresh := r.Records[r.fed:]
+	r.fed = len(r.Records)
+	r.seen.Read(r.i, time.Now(), historyRecords(fresh))
+}

@@ -1,0 +1,196 @@
+package storage
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// logOf is a log of hand-made batches, from offset 0 on.
+func logOf(t *testing.T, batches ...batchtest.Batch) *model.Log {
+	t.Helper()
+	var log batchtest.Log
+	for _, b := range batches {
+		log = append(log, b)
+	}
+	parsed, _, problem := model.Parse(log.Bytes())
+	require.Nil(t, problem)
+	return model.NewLog(p0, 0, parsed[len(parsed)-1].Last+1, parsed)
+}
+
+// keyed is a batch of one record.
+func keyed(offset int64, key, value string) batchtest.Batch {
+	return batchtest.Data(offset, offset).Each(func(r batchtest.Record) batchtest.Record {
+		r.Key, r.Value = []byte(key), []byte(value)
+		return r
+	})
+}
+
+func TestFaultsOfACompactedLog(t *testing.T) {
+	t.Parallel()
+	l := logOf(t,
+		keyed(0, "k1", "old").Txn(7), batchtest.Commit(1, 7),
+		keyed(2, "k1", "new").Txn(7), keyed(3, "k2", "only").Txn(7), batchtest.Commit(4, 7),
+		keyed(5, "k1", "aborted").Txn(8), batchtest.Abort(6, 8),
+		keyed(7, "k1", "open").Txn(9),
+	)
+	c := &compacted{ExpectedLog: &harness.ExpectedLog{Partition: p0}}
+	v := c.latestValues(l)
+	all := map[int64]harness.Record{}
+	for i, value := range map[int64]string{0: "k1 old", 2: "k1 new", 3: "k2 only", 5: "k1 aborted", 7: "k1 open"} {
+		all[i] = harness.Record{Offset: i, Key: []byte(value[:2]), Value: []byte(value[3:])}
+	}
+	got := func(offsets ...int64) map[int64]harness.Record {
+		out := map[int64]harness.Record{}
+		for _, o := range offsets {
+			out[o] = all[o]
+		}
+		return out
+	}
+	altered := got(2, 3)
+	altered[3] = harness.Record{Offset: 3, Key: []byte("k2"), Value: []byte("other")}
+	for _, test := range []struct {
+		name   string
+		got    map[int64]harness.Record
+		faults []string
+		gone   int
+		left   int
+	}{
+		{"not compacted", got(0, 2, 3), nil, 0, 1},
+		{"compacted", got(2, 3), nil, 1, 0},
+		{"an aborted value", got(2, 3, 5), []string{"offset 5 of key k1, aborted, is handed out"}, 1, 0},
+		{"an open value", got(2, 3, 7), []string{"offset 7 of key k1, open and at or above the bound 7, is handed out"}, 1, 0},
+		{"a value superseded by an aborted one", got(0, 3), []string{"offset 2, the last committed value of key k1, is missing"}, 0, 1},
+		{"another value", altered, []string{"offset 3 has another key or value"}, 1, 0},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			var whats []string
+			for _, f := range v.faults(test.got) {
+				whats = append(whats, f.Description)
+			}
+			require.ElementsMatch(t, test.faults, whats)
+			gone, left := v.superseded(test.got)
+			require.Equal(t, []int{test.gone, test.left}, []int{gone, left})
+		})
+	}
+}
+
+func TestAbortedBatchesWithoutTheirMarker(t *testing.T) {
+	t.Parallel()
+	data, abort := batchtest.Data(0, 1).Txn(7), batchtest.Abort(2, 7)
+	end := []batchtest.Batch{batchtest.Data(3, 3).Txn(7), batchtest.Commit(4, 7)}
+	written := logOf(t, append([]batchtest.Batch{data, abort}, end...)...)
+	for _, test := range []struct {
+		name    string
+		left    []batchtest.Batch
+		records bool
+		faults  []int64
+		gone    int
+	}{
+		{"nothing is gone", []batchtest.Batch{data, abort}, true, nil, 0},
+		{"the records are gone", []batchtest.Batch{abort}, true, nil, 0},
+		{"both are gone", nil, true, nil, 1},
+		{"the marker is gone", []batchtest.Batch{data}, true, []int64{0}, 1},
+		{"the marker is empty", []batchtest.Batch{data, batchtest.EmptyControl(2, 7)}, true, []int64{0}, 1},
+		{"some records are left", []batchtest.Batch{data.Keep(1)}, true, []int64{0}, 1},
+		{"no records are left, and none are asked for", []batchtest.Batch{batchtest.Empty(0, 1).Txn(7)}, true, nil, 1},
+		{"no records are left", []batchtest.Batch{batchtest.Empty(0, 1).Txn(7)}, false, []int64{0}, 1},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			faults, gone := unmarked(written, logOf(t, append(slices.Clone(test.left), end...)...), test.records)
+			var at []int64
+			for _, f := range faults {
+				at = append(at, f.Offset)
+			}
+			require.Equal(t, test.faults, at)
+			require.Equal(t, test.gone, gone)
+		})
+	}
+}
+
+// A fault that is not there any more at a second look is not the cluster's
+// failure: a cleaner was at work.
+func TestFaultsThatPass(t *testing.T) {
+	t.Parallel()
+	fault := func(offset int64) []harness.Mismatch {
+		return []harness.Mismatch{{Offset: offset, Description: "what"}}
+	}
+	for _, test := range []struct {
+		name  string
+		looks [][]harness.Mismatch
+		want  []harness.Outcome
+	}{
+		{"none", [][]harness.Mismatch{nil}, nil},
+		{"one that stays", [][]harness.Mismatch{fault(3), fault(3)}, []harness.Outcome{harness.Fail}},
+		{"one that passes", [][]harness.Mismatch{fault(3), nil}, []harness.Outcome{harness.Warn}},
+		{"one that passes while another comes", [][]harness.Mismatch{fault(3), fault(4)}, []harness.Outcome{harness.Warn}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			n := -1
+			r := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
+				c := &compacted{ExpectedLog: &harness.ExpectedLog{T: tr, Partition: p0}}
+				c.wantNone(harness.Must, "nothing", func() []harness.Mismatch {
+					n++
+					return test.looks[n]
+				})
+			})
+			var got []harness.Outcome
+			for _, f := range r.Findings {
+				got = append(got, f.Outcome)
+			}
+			require.Equal(t, test.want, got)
+			require.Equal(t, len(test.looks)-1, n)
+		})
+	}
+}
+
+// A topic that was deleted may stay for a moment where nobody sees it, and its
+// name is not free before.
+func TestTopicsThatAreDeletedSlowly(t *testing.T) {
+	t.Parallel()
+	seen := map[string]int{}
+	lingers := mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
+		req := c.Request.(*kmsg.CreateTopicsRequest)
+		name := req.Topics[0].Topic
+		if seen[name]++; seen[name] == 2 || seen[name] == 3 { // made anew
+			resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
+			topic := kmsg.NewCreateTopicsResponseTopic()
+			topic.Topic, topic.ErrorCode = name, kerr.TopicAlreadyExists.Code
+			resp.Topics = append(resp.Topics, topic)
+			c.Response = resp
+		}
+	}}
+	s := harnesstest.NewCase(func(tr *harness.T) {
+		p := tr.NewPartition()
+		tr.WriteNonTransactional(p, 2)
+		recreate(tr, p)
+	})
+	r, _ := harnesstest.RunWithFault(t, lingers, nil, s)
+	require.Equal(t, harness.Pass, r.Outcome, r.Reason)
+}
+
+// What a script deletes by itself is no reason not to judge.
+func TestRecordsThatAScriptDeletes(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) {
+		config.TopicConfig = map[string]string{"retention.ms": "3600000"}
+	}, harnesstest.NewCase(func(tr *harness.T) {
+		p := tr.NewPartition()
+		tr.WriteNonTransactional(p, 3)
+		deleteBelow(tr, p, 2)
+		tr.WantOffsets(p, "in the log", []int64{tr.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)}, []int64{0})
+	})).Results[0]
+	require.Equal(t, harness.Fail, r.Outcome, r.Reason)
+}
+
+var p0 = model.Partition{Topic: "t", Index: 0}

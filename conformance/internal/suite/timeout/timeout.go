@@ -1,0 +1,216 @@
+// Package timeout contains scenario family T, which checks
+// transaction timeouts.
+package timeout
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// Cases are the scenarios of family T: transaction timeouts.
+var Cases = []*harness.Case{
+	{
+		ID: "T-01", Name: "coordinator-timeout-abort", Class: harness.Live, Profile: harness.Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute,
+		Requirement:  "a transaction whose producer is silent is aborted within 20 s after its timeout, or as late as the coordinator says that it looks",
+		Consequence:  "one crashed producer holds every reader at read_committed back for ever",
+		Precondition: "the last stable offset stood at the transaction before its timeout was over",
+		Log:          "0 open | 1 abort, by the coordinator",
+		KnownBugs:    "Tansu 0.6.0, where a transaction never times out",
+		Exclusive:    true, Run: timeoutAborts,
+	},
+	{
+		ID: "T-02", Name: "late-end-rejected", Class: harness.Must, Profile: harness.Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute,
+		Requirement:  "the producer of a transaction that timed out and was aborted can neither commit it nor go on in it",
+		Consequence:  "an application believes that it committed what no reader will see",
+		Precondition: "the abort marker was in the log before the producer tried",
+		Log:          "0 written | 1 abort, by the coordinator | refused: EndTxn and Produce",
+		Exclusive:    true, Run: lateEnd,
+	},
+	{
+		ID: "T-03", Name: "timeout-validation", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
+		Requirement:  "a timeout that is not positive, or longer than the cluster allows, is refused",
+		Consequence:  "a transaction lives as long as one careless producer likes, and holds readers back",
+		Precondition: "the cluster answered both requests",
+		Run:          oddTimeouts,
+	},
+	{
+		ID: "T-04", Name: "not-too-early", Class: harness.Must, Profile: harness.Standard, Typical: 9 * time.Second, Limit: 2 * time.Minute,
+		Requirement:  "a transaction can be committed for as long as its timeout is not over",
+		Consequence:  "slow but correct producers lose their transactions",
+		Precondition: "the transaction was open for 8 s, and its commit was answered before its timeout of 30 s",
+		Log:          "0 open for 8 s | 1 commit",
+		Exclusive:    true, Run: notTooEarly,
+	},
+	{
+		ID: "T-05", Name: "timeout-multi-partition", Class: harness.Must, Profile: harness.Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute,
+		Requirement:  "a transaction that times out is aborted in every partition that it touched",
+		Consequence:  "half of a transaction is visible, or readers of one partition wait for ever",
+		Precondition: "the first abort marker came after the timeout was over",
+		Log:          "six partitions: 0 written | 1 abort, by the coordinator",
+		Exclusive:    true, Run: timeoutEverywhere,
+	},
+}
+
+func timeoutAborts(t *harness.T) {
+	ps, w := silent(t, 1, t.Scale(harness.ShortTxnTimeout))
+	p, first := ps[0], int64(0)
+	held := t.FetchCommitted(p, 0)
+	t.Precondition(held.LastStableOffset == first && held.HighW > first, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighW)
+	var a harness.FetchResult
+	late := t.WaitTxnTimeout(w, w.TxnStart, func() bool {
+		a = t.Fetch(p, first, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Second})
+		return a.End() > first
+	})
+	if !t.Expect(late == "", p, first, "an abort marker by "+late,
+		fmt.Sprintf("LSO %d, HW %d after %v", a.LastStableOffset, a.HighW, time.Since(w.TxnStart).Round(time.Millisecond))) {
+		return
+	}
+	t.Notef("the last stable offset moved on %v after the transaction began, at a timeout of %v", time.Since(w.TxnStart).Round(100*time.Millisecond), w.TxnTimeout)
+	t.MarkTxnEnding(w.TransactionalID)
+	t.WaitMarker(p, w.ID, 1)
+	t.WantEventuallyStable(p)
+	l := t.ReadLog(p)
+	t.WantTxnOutcome(l, w.Identity(), model.Aborted)
+	for _, r := range l.Runs {
+		t.Notef("the marker of the timeout has epoch %+d against its data", r.MarkerEpoch-r.Epoch)
+	}
+	t.WantAbortedTxns(t.FetchCommitted(p, first), model.Entry{ProducerID: w.ID, FirstOffset: first})
+	t.WantDelivered(p, 0)
+}
+
+func lateEnd(t *harness.T) {
+	ps, w := silent(t, 1, t.Scale(harness.ShortTxnTimeout))
+	p := ps[0]
+	t.WaitTimeoutAbort(w)
+	t.TryWaitStable(p)
+	high, late := t.HighWatermark(p), w.Identity()
+	t.Precondition(high == 2, "the log of %s ends at %d", p, high)
+	if !t.WantRejected(p, "EndTxn of a transaction that timed out", w.TryEndTxn(true), harness.FencedEndTxnErrors) {
+		return
+	}
+	t.WantRejected(p, "Produce of a transaction that timed out", w.TryWrite(p, 1), harness.FencedProduceErrors)
+	t.WantLogEnd(p, high, "what the producer tried too late")
+	t.WantTxnOutcome(t.ReadLog(p), late, model.Aborted)
+	if t.WantEventuallyStable(p) {
+		t.WantDelivered(p, 0)
+	}
+}
+
+func oddTimeouts(t *harness.T) {
+	id := t.NewTransactionalID()
+	answered := true
+	ask := func(millis int64) harness.Response {
+		w := t.NewUninitializedProducer(id, time.Duration(millis)*time.Millisecond)
+		w.ExactTimeout = true
+		r := w.TryInit()
+		answered = answered && r.Err == nil
+		return r
+	}
+	refused := func(millis int64, r harness.Response) {
+		t.WantRejected(model.Partition{}, fmt.Sprintf("InitProducerId with a timeout of %d ms", millis), r, []*kerr.Error{kerr.InvalidTransactionTimeout})
+	}
+	switch allowed, told, _ := t.BrokerConfig(t.Coordinator(id, wire.TxnCoordinator), "transaction.max.timeout.ms"); {
+	case told && allowed >= math.MaxInt32:
+		t.Notef("transaction.max.timeout.ms is %d: no timeout is longer than the cluster allows", allowed)
+	case told:
+		t.Notef("transaction.max.timeout.ms is %d", allowed)
+		refused(allowed+1, ask(allowed+1))
+	default:
+		if r := ask(math.MaxInt32); r.OK() { // which the cluster may allow
+			t.Notef("transaction.max.timeout.ms is not told, and a timeout of %d ms was accepted", math.MaxInt32)
+		} else {
+			refused(math.MaxInt32, r)
+		}
+	}
+	refused(0, ask(0))
+	t.PreconditionCause(harness.CauseUnavailable, answered, "no answer")
+}
+
+// Of T-04: how long the transaction may last, and how long it does.
+const (
+	longTimeout = 30 * time.Second
+	heldOpen    = 8 * time.Second
+)
+
+func notTooEarly(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducerWithID(t.NewTransactionalID(), t.Scale(longTimeout))
+	first, gen := w.Write(p, 1), w.Identity()
+	for time.Since(w.TxnStart) < heldOpen {
+		t.Sleep(heldOpen/16, "the age of a transaction")
+		marked, age := t.CountMarkers(p, w.ID) > 0, time.Since(w.TxnStart)
+		if !inTime(w, age) || !t.Expect(!marked, p, first, fmt.Sprintf("no marker before the timeout of %v", w.TxnTimeout),
+			fmt.Sprintf("one within %v", age.Round(time.Millisecond))) {
+			return
+		}
+	}
+	began := w.TxnStart
+	r := w.TryEndTxn(true)
+	if !inTime(w, time.Since(began)) {
+		return
+	}
+	if !t.WantAccepted(p, fmt.Sprintf("EndTxn after %v, at a timeout of %v", time.Since(began).Round(time.Millisecond), w.TxnTimeout), r, harness.FencedEndTxnErrors) {
+		return
+	}
+	t.WaitMarker(p, gen.ID, 1)
+	t.TryWaitStable(p)
+	t.WantTxnOutcome(t.ReadLog(p), gen, model.Committed)
+	t.WantDelivered(p, 0, first)
+}
+
+// inTime is the witness of T-04: a machine so slow that the timeout is over
+// decides nothing.
+func inTime(w *harness.Producer, age time.Duration) bool {
+	w.T.Precondition(age < w.TxnTimeout, "the transaction was %v old", age.Round(time.Millisecond))
+	return age < w.TxnTimeout
+}
+
+func timeoutEverywhere(t *harness.T) {
+	ps, w := silent(t, 6, t.Scale(2*harness.ShortTxnTimeout))
+	gen := w.Identity()
+	t.WaitTimeoutAbort(w)
+	for _, p := range ps {
+		t.WantTxnOutcome(t.ReadLog(p), gen, model.Aborted)
+	}
+	for _, p := range ps {
+		if !t.WantEventuallyStable(p) {
+			return // the others would say the same, and take long
+		}
+		t.WantDelivered(p, 0)
+	}
+}
+
+// silent opens a transaction in the partitions of a new topic, one record in
+// each, whose producer will be silent. Where a machine is so slow that the
+// timeout is over before all of it is written, it starts anew with a longer one.
+func silent(t *harness.T, partitions int32, timeout time.Duration) ([]model.Partition, *harness.Producer) {
+	for {
+		ps, w := t.NewPartitions(partitions), t.NewProducerWithID(t.NewTransactionalID(), timeout)
+		if fills(w, ps) {
+			return ps, w
+		}
+		timeout *= 4
+	}
+}
+
+// fills writes a record to each partition, and reports whether that came before
+// the timeout.
+func fills(w *harness.Producer, ps []model.Partition) bool {
+	for _, p := range ps {
+		if w.TxnVersion < harness.TV2 {
+			if r := w.TryAddPartitions(p); !r.OK() {
+				return w.RequireTimedOut("AddPartitionsToTxn", r)
+			}
+		}
+		if r := w.TryWrite(p, 1); !r.OK() {
+			return w.RequireTimedOut("Produce to "+p.String(), r)
+		}
+	}
+	return true
+}

@@ -1,0 +1,243 @@
+package txnv2
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// lastEpoch is the highest epoch that a producer is given; then it gets another
+// producer ID.
+const lastEpoch = math.MaxInt16 - 1
+
+// wantBump asserts what the answer to an EndTxn says of the next transaction.
+func wantBump(w *harness.Producer, p model.Partition, before harness.ProducerIdentity, r harness.Response) bool {
+	t, resp := w.T, r.Exchange.Response.(*kmsg.EndTxnResponse)
+	next := harness.ProducerIdentity{ID: resp.ProducerID, Epoch: resp.ProducerEpoch}
+	expected, observed := fmt.Sprintf("EndTxn of %s: pid %d/%d", before, before.ID, before.Epoch+1), next.String()
+	fresh := next.ID >= 0 && next.Epoch >= 0 && (next.ID != before.ID || next.Epoch > before.Epoch)
+	if !t.Expect(fresh, p, -1, expected, observed) {
+		return false
+	}
+	following := next == harness.ProducerIdentity{ID: before.ID, Epoch: before.Epoch + 1} || before.Epoch >= lastEpoch-1 && next.ID != before.ID
+	t.ExpectAs(harness.Should, following, p, -1, expected, observed)
+	return true
+}
+
+// epochBump runs transactions one after another, each with what the end of the
+// one before gave.
+func epochBump(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	var visible []int64
+	for i := range 5 {
+		before, marked, commit := w.Identity(), t.CountMarkers(p, w.ID), i%2 == 0
+		r := w.TryWrite(p, 1)
+		if !t.WantAccepted(p, fmt.Sprintf("Produce of %s, as the last EndTxn gave it", before), r, harness.FencedProduceErrors) {
+			t.Precondition(true, "")
+			return
+		}
+		if commit {
+			visible = append(visible, r.BaseOffset)
+		}
+		end := w.TryEndTxn(commit)
+		if !t.WantAccepted(p, "EndTxn of "+before.String(), end, harness.FencedEndTxnErrors) || !wantBump(w, p, before, end) {
+			t.Precondition(true, "")
+			return
+		}
+		t.WaitMarker(p, before.ID, marked+1)
+	}
+	t.TryWaitStable(p)
+	l := t.ReadLog(p)
+	t.Precondition(len(l.Runs) == 5, "the log of %s is %s", p, l)
+	wantEpochsGrow(t, l)
+	t.WantDelivered(p, 0, visible...)
+}
+
+// wantEpochsGrow asserts that each transaction in the log has a higher epoch
+// than the one of its producer before.
+func wantEpochsGrow(t *harness.T, l *model.Log) {
+	for i, r := range l.Runs {
+		if i > 0 && l.Runs[i-1].ProducerID == r.ProducerID && !t.Expect(r.Epoch > l.Runs[i-1].Epoch, l.Partition, r.First,
+			fmt.Sprintf("an epoch above %d", l.Runs[i-1].Epoch), l.String()) {
+			return
+		}
+	}
+}
+
+// implicitAdd runs an aborted transaction and a committed one over partitions
+// that nobody adds.
+func implicitAdd(t *harness.T) {
+	ps, w := t.NewPartitions(5), t.NewProducer()
+	inside, outside, id := ps[:4], ps[4], w.ID
+	bases := map[model.Partition][]int64{}
+	for _, commit := range []bool{false, true} {
+		for _, p := range inside {
+			r := w.TryWrite(p, 1)
+			if !t.WantAccepted(p, "Produce v12 to a partition that nobody added", r, harness.PartitionNotAddedErrors) {
+				t.Precondition(true, "")
+				return
+			}
+			bases[p] = append(bases[p], r.BaseOffset)
+		}
+		held := true
+		for _, p := range inside {
+			held = t.WantEventualLSO(p, bases[p][len(bases[p])-1]) && held
+		}
+		if !held {
+			t.Precondition(true, "")
+			return
+		}
+		w.Finish(commit)
+	}
+	for _, p := range inside {
+		t.TryWaitStable(p)
+		t.WantTxnOutcomes(p, id, model.Aborted, model.Committed)
+		t.WantDelivered(p, 0, bases[p][1])
+	}
+	l := t.ReadLog(outside)
+	t.Expect(len(l.Batches) == 0, outside, 0, "nothing in a partition that no transaction touched", l.String())
+}
+
+// emptyEnds ends transactions that have nothing: the first of a producer, one
+// after a commit and one after an abort.
+func emptyEnds(t *harness.T) {
+	for _, commit := range []bool{false, true} {
+		p, w := t.NewPartition(), t.NewProducer()
+		if !emptyEnd(w, p, commit, "its first") {
+			return
+		}
+		first, ok := goesOn(w, p, true)
+		if !ok || !emptyEnd(w, p, commit, "the one after a commit") {
+			return
+		}
+		if _, ok = goesOn(w, p, false); !ok || !emptyEnd(w, p, commit, "the one after an abort") {
+			return
+		}
+		last, ok := goesOn(w, p, true)
+		if !ok {
+			return
+		}
+		t.TryWaitStable(p)
+		l := t.ReadLog(p)
+		t.Precondition(len(l.Runs) == 3, "the log of %s is %s", p, l)
+		t.WantDelivered(p, 0, first, last)
+	}
+}
+
+// emptyEnd ends a transaction in which nothing was written.
+func emptyEnd(w *harness.Producer, p model.Partition, commit bool, which string) bool {
+	t, before := w.T, w.Identity()
+	r := w.TryEndTxn(commit)
+	what := fmt.Sprintf("EndTxn (commit %v) of an empty transaction, %s", commit, which)
+	switch {
+	case r.OK():
+		t.Precondition(true, "")
+		wantBump(w, p, before, r)
+		return true
+	case commit && r.HasError([]*kerr.Error{kerr.InvalidTxnState}):
+		t.Notef("%s: %s", what, r)
+		return true
+	case r.HasError(harness.FencedEndTxnErrors):
+		t.Precondition(true, "")
+		return t.Expect(false, p, -1, what+": NONE", r.String())
+	}
+	r.Stop(t, what)
+	return false
+}
+
+// goesOn runs a transaction of one record, which nothing may have fenced.
+func goesOn(w *harness.Producer, p model.Partition, commit bool) (base int64, ok bool) {
+	t, before, marked := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
+	r := w.TryWrite(p, 1)
+	if !t.WantAccepted(p, fmt.Sprintf("Produce of %s after an empty transaction", before), r, harness.FencedProduceErrors) {
+		return 0, false
+	}
+	if !t.WantAccepted(p, fmt.Sprintf("EndTxn of %s after an empty transaction", before), w.TryEndTxn(commit), harness.FencedEndTxnErrors) {
+		return 0, false
+	}
+	t.WaitMarker(p, before.ID, marked+1)
+	return r.BaseOffset, true
+}
+
+var familyVEpochs = []*harness.Case{
+	{
+		ID: "V-07", Name: "epoch-exhaustion", Class: harness.Must, Profile: harness.Soak, Typical: 4 * time.Minute, Limit: 30 * time.Minute,
+		Requirement:  "a producer whose epochs are used up gets another producer ID and goes on",
+		Consequence:  "a producer that has run for long enough fences itself, or its epochs begin anew and nobody can tell old requests from new ones",
+		Precondition: "the producer ID changed, and the log holds the transactions before and after that",
+		Log:          "epoch 32759: 0 committed | 1 commit | epoch 32760: 2 committed | 3 commit | and so on, beyond the last epoch",
+		KnownBugs:    "KAFKA-18660, where the epoch after the last one was not handled",
+		Run:          exhaustEpochs,
+	},
+}
+
+// epochsLeft is how many epochs before the last one the transactions begin.
+const epochsLeft = 8
+
+// exhaustEpochs takes a transactional ID over until its epochs are nearly used
+// up, and then runs transactions, each in a new epoch, past that.
+func exhaustEpochs(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	for old := w.Identity(); w.ID == old.ID && w.Epoch < lastEpoch-epochsLeft; old = w.Identity() {
+		if !wantNext(w, p, old) {
+			t.Precondition(true, "")
+			return
+		}
+	}
+	ids, offsets := []int64{w.ID}, []int64{}
+	for range 2 * epochsLeft {
+		base, ok := runsInNewEpoch(w, p)
+		if !ok {
+			t.Precondition(true, "")
+			return
+		}
+		offsets = append(offsets, base)
+		if w.ID != ids[len(ids)-1] {
+			ids = append(ids, w.ID)
+		}
+	}
+	t.TryWaitStable(p)
+	l := t.ReadLog(p)
+	t.Notef("%s: producer IDs %v, the last epoch %d", t.TxnVersion, ids, w.Epoch)
+	t.Precondition(len(l.Runs) == 2*epochsLeft, "the log of %s is %s", p, l)
+	t.Expect(len(ids) > 1, p, -1, fmt.Sprintf("another producer ID after epoch %d", lastEpoch), w.Identity().String())
+	wantEpochsGrow(t, l)
+	t.WantDelivered(p, 0, offsets...)
+}
+
+// wantNext takes the transactional ID over, which has to give an epoch that
+// nobody had.
+func wantNext(w *harness.Producer, p model.Partition, old harness.ProducerIdentity) bool {
+	if !w.T.WantAccepted(p, "InitProducerId after "+old.String(), w.TryInit(), harness.FencedInitErrors) {
+		return false
+	}
+	return w.T.Expect(w.Epoch >= 0 && (w.ID != old.ID || w.Epoch > old.Epoch), p, -1, "an epoch above "+old.String()+", or another producer ID", w.Identity().String())
+}
+
+// runsInNewEpoch commits a transaction of one record and begins a new epoch. ok
+// is false if the producer was fenced on the way.
+func runsInNewEpoch(w *harness.Producer, p model.Partition) (base int64, ok bool) {
+	t, before, marked := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
+	if w.TxnVersion < harness.TV2 && !t.WantAccepted(p, "AddPartitionsToTxn of "+before.String(), w.TryAddPartitions(p), harness.FencedEndTxnErrors) {
+		return 0, false
+	}
+	r := w.TryWrite(p, 1)
+	if !t.WantAccepted(p, "Produce of "+before.String(), r, harness.FencedProduceErrors) {
+		return 0, false
+	}
+	end := w.TryEndTxn(true)
+	if !t.WantAccepted(p, "EndTxn of "+before.String(), end, harness.FencedEndTxnErrors) {
+		return 0, false
+	}
+	t.WaitMarker(p, before.ID, marked+1)
+	if w.TxnVersion < harness.TV2 {
+		return r.BaseOffset, wantNext(w, p, before)
+	}
+	return r.BaseOffset, wantBump(w, p, before, end)
+}

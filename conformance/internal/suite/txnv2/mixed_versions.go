@@ -1,0 +1,115 @@
+package txnv2
+
+import (
+	"fmt"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/model"
+)
+
+// sameEpoch runs transactions of one producer one after another.
+func sameEpoch(t *harness.T) {
+	p, w := t.NewPartition(), t.NewProducer()
+	gen, visible := w.Identity(), []int64{w.Write(p, 1)}
+	w.Commit()
+	t.Precondition(t.CountMarkers(p, gen.ID) > 0, "no marker of the first transaction in %s", p)
+	for i, commit := range []bool{true, false, true} {
+		which := fmt.Sprintf("transaction %d of %s", i+2, gen)
+		if !t.WantAccepted(p, "AddPartitionsToTxn of "+which, w.TryAddPartitions(p), harness.FencedEndTxnErrors) {
+			return
+		}
+		r := w.TryWrite(p, 1)
+		if !t.WantAccepted(p, "Produce of "+which, r, harness.FencedProduceErrors) {
+			return
+		}
+		marked := t.CountMarkers(p, gen.ID)
+		if !t.WantAccepted(p, "EndTxn of "+which, w.TryEndTxn(commit), harness.FencedEndTxnErrors) {
+			return
+		}
+		t.WaitMarker(p, gen.ID, marked+1)
+		if commit {
+			visible = append(visible, r.BaseOffset)
+		}
+	}
+	t.TryWaitStable(p)
+	t.WantTxnOutcomes(p, gen.ID, model.Committed, model.Committed, model.Aborted, model.Committed)
+	t.WantDelivered(p, 0, visible...)
+}
+
+// takeovers is how often a transactional ID goes from one kind of producer to
+// the other.
+const takeovers = 4
+
+func mixedClients(t *harness.T) {
+	ps, old := t.NewPartitions(2), t.NewUninitializedProducer(t.NewTransactionalID(), harness.DefaultTxnTimeout)
+	old.TxnVersion = harness.TV1
+	old.Init()
+	visible := map[model.Partition][]int64{}
+	for range takeovers {
+		for _, p := range ps {
+			visible[p] = append(visible[p], old.Write(p, 1))
+		}
+		old.Commit()
+		heir, ok := succeeded(old, ps)
+		if !ok {
+			t.Precondition(true, "")
+			return
+		}
+		old = heir
+	}
+	for _, p := range ps {
+		t.WantEventuallyStable(p) // an abort comes last
+		l := t.ReadLog(p)
+		t.Precondition(len(l.Runs) == 3*takeovers, "the log of %s is %s", p, l)
+		t.WantDelivered(p, 0, visible[p]...)
+	}
+}
+
+// succeeded leaves a transaction open and has a producer of the other kind take
+// the ID over, which then aborts one of its own while the old one tries to
+// commit. ok is false if something was missed that decides what comes next.
+func succeeded(w *harness.Producer, ps []model.Partition) (heir *harness.Producer, ok bool) {
+	t, marked := w.T, markersIn(w, ps)
+	for _, p := range ps {
+		w.Write(p, 1)
+	}
+	heir = t.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout)
+	heir.TxnVersion = harness.TV1 + harness.TV2 - w.TxnVersion
+	heir.Init()
+	for i, p := range ps {
+		t.WaitMarker(p, w.ID, marked[i]+1)
+	}
+	marked = markersIn(heir, ps)
+	heir.Write(ps[0], 1)
+	who := fmt.Sprintf("of a producer of %s whose ID one of %s took over", w.TxnVersion, heir.TxnVersion)
+	written := t.WantRejected(ps[1], "Produce "+who, w.TryWrite(ps[1], 1), harness.FencedProduceErrors)
+	ended := t.WantRejected(ps[0], "EndTxn "+who, w.TryEndTxn(true), harness.FencedEndTxnErrors)
+	return heir, written && ended && abortsWhole(heir, ps, marked)
+}
+
+// markersIn counts the producer's markers in each partition.
+func markersIn(w *harness.Producer, ps []model.Partition) []int {
+	out := make([]int, len(ps))
+	for i, p := range ps {
+		out[i] = w.T.CountMarkers(p, w.ID)
+	}
+	return out
+}
+
+// abortsWhole writes the rest of a transaction and aborts it; nobody may have
+// ended it before.
+func abortsWhole(w *harness.Producer, ps []model.Partition, marked []int) bool {
+	t, before := w.T, w.Identity()
+	who := fmt.Sprintf(" of %s after its predecessor's attempts", before)
+	if w.TxnVersion < harness.TV2 && !t.WantAccepted(ps[1], "AddPartitionsToTxn"+who, w.TryAddPartitions(ps[1]), harness.FencedEndTxnErrors) {
+		return false
+	}
+	if !t.WantAccepted(ps[1], "Produce"+who, w.TryWrite(ps[1], 1), harness.FencedProduceErrors) ||
+		!t.WantAccepted(ps[0], "EndTxn(abort)"+who, w.TryEndTxn(false), harness.FencedEndTxnErrors) {
+		return false
+	}
+	for i, p := range ps {
+		t.WaitMarker(p, before.ID, marked[i]+1)
+	}
+	return true
+}

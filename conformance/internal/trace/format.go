@@ -1,0 +1,276 @@
+package trace
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/wire"
+)
+
+// describe is an exchange other than a Fetch in words, without its time.
+func describe(e *wire.Exchange) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s v%d to broker %d", kmsg.NameForKey(e.Request.Key()), e.Request.GetVersion(), e.Broker)
+	b.WriteString(describeRequest(e.Request))
+	if e.Err != nil {
+		fmt.Fprintf(&b, ": %v", e.Err)
+		return b.String()
+	}
+	b.WriteString(describeAnswer(e.Request, e.Response))
+	if e.Throttled() {
+		fmt.Fprintf(&b, " (throttled %d ms)", e.ThrottleMillis())
+	}
+	return b.String()
+}
+
+// describeRequest is what a request asks for, with a space before it.
+func describeRequest(req kmsg.Request) string {
+	switch req := req.(type) {
+	case *kmsg.EndTxnRequest:
+		return fmt.Sprintf(" %s pid %d/%d commit %v", req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit)
+	case *kmsg.AddPartitionsToTxnRequest:
+		return fmt.Sprintf(" %s pid %d/%d%s", req.TransactionalID, req.ProducerID, req.ProducerEpoch, spaced(partitionsIn(req)))
+	case *kmsg.InitProducerIDRequest:
+		return describeInit(req)
+	case *kmsg.ProduceRequest:
+		return describeProduce(req)
+	case *kmsg.WriteTxnMarkersRequest:
+		return describeMarkers(req)
+	}
+	if words := describeAdminRequest(req); words != "" {
+		return words
+	}
+	return describeOffsetRequest(req)
+}
+
+func describeInit(req *kmsg.InitProducerIDRequest) string {
+	words := ""
+	if req.TransactionalID != nil {
+		words = " " + *req.TransactionalID
+	}
+	if req.ProducerID >= 0 || req.ProducerEpoch >= 0 {
+		words += fmt.Sprintf(" pid %d/%d", req.ProducerID, req.ProducerEpoch)
+	}
+	if req.TransactionalID != nil {
+		words += fmt.Sprintf(" timeout %d ms", req.TransactionTimeoutMillis)
+	}
+	return words
+}
+
+func describeProduce(req *kmsg.ProduceRequest) string {
+	var words several
+	for _, topic := range req.Topics {
+		for _, p := range topic.Partitions {
+			word := fmt.Sprintf("%s/%d", topic.Topic, p.Partition)
+			batches, tail, problem := model.Parse(p.Records)
+			for i := range batches {
+				word += " " + batchSent(&batches[i])
+			}
+			if tail > 0 || problem != nil || len(batches) == 0 {
+				word += fmt.Sprintf(" %d bytes", len(p.Records))
+			}
+			words.add("%s", word)
+		}
+	}
+	if req.TransactionID != nil {
+		return " " + *req.TransactionID + words.String()
+	}
+	return words.String()
+}
+
+// batchSent is a batch on its way to the cluster.
+func batchSent(b *model.Batch) string {
+	kind := "plain"
+	switch {
+	case b.Control():
+		kind = b.Kind.String()
+	case b.Transactional():
+		kind = "transactional"
+	case b.ProducerID >= 0:
+		kind = "idempotent"
+	}
+	if b.ProducerID < 0 && b.BaseSequence < 0 {
+		return fmt.Sprintf("%s %d records", kind, b.Count)
+	}
+	return fmt.Sprintf("%s pid %d/%d sequence %d %d records", kind, b.ProducerID, b.Epoch, b.BaseSequence, b.Count)
+}
+
+func describeMarkers(req *kmsg.WriteTxnMarkersRequest) string {
+	var words several
+	for _, m := range req.Markers {
+		word := fmt.Sprintf("pid %d/%d commit %v coordinator epoch %d", m.ProducerID, m.ProducerEpoch, m.Committed, m.CoordinatorEpoch)
+		for _, topic := range m.Topics {
+			for _, p := range topic.Partitions {
+				word += fmt.Sprintf(" %s/%d", topic.Topic, p)
+			}
+		}
+		words.add("%s", word)
+	}
+	return words.String()
+}
+
+// describeAnswer is what an answer says, with a colon before it.
+func describeAnswer(req kmsg.Request, resp kmsg.Response) string {
+	var words several
+	words.before = ": "
+	switch resp := resp.(type) {
+	case *kmsg.EndTxnResponse:
+		words.add("%s pid %d/%d", wire.ErrorName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
+	case *kmsg.InitProducerIDResponse:
+		words.add("%s pid %d/%d", wire.ErrorName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
+	case *kmsg.ProduceResponse:
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				words.add("partition %d %s base offset %d", p.Partition, wire.ErrorName(p.ErrorCode), p.BaseOffset)
+			}
+		}
+	case *kmsg.AddPartitionsToTxnResponse:
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				words.add("%s/%d %s", topic.Topic, p.Partition, wire.ErrorName(p.ErrorCode))
+			}
+		}
+	case *kmsg.WriteTxnMarkersResponse:
+		for _, m := range resp.Markers {
+			for _, topic := range m.Topics {
+				for _, p := range topic.Partitions {
+					words.add("pid %d %s/%d %s", m.ProducerID, topic.Topic, p.Partition, wire.ErrorName(p.ErrorCode))
+				}
+			}
+		}
+	case *kmsg.ListOffsetsResponse:
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				words.add("%s/%d isolation %d %s offset %d", topic.Topic, p.Partition,
+					req.(*kmsg.ListOffsetsRequest).IsolationLevel, wire.ErrorName(p.ErrorCode), p.Offset)
+			}
+		}
+	default:
+		if admin := describeAdminAnswer(resp); admin != "" {
+			return admin
+		}
+		return describeOffsetAnswer(resp)
+	}
+	return words.String()
+}
+
+// batchesShown bounds the batches of one answer in its line.
+const batchesShown = 16
+
+// FormatFetch is a partition of an answer to a Fetch in one line.
+func FormatFetch(v *model.View) string { return at(v.Received) + " " + viewWords(v) }
+
+func viewWords(v *model.View) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "Fetch v%d isolation %d %s@%d: ", v.Version, v.Isolation, v.Partition, v.FetchOffset)
+	if v.ErrorCode != 0 {
+		b.WriteString(wire.ErrorName(v.ErrorCode) + " ")
+	}
+	fmt.Fprintf(&b, "start %d LSO %d HW %d", v.LogStartOffset, v.LastStableOffset, v.HighW)
+	if v.Shed {
+		b.WriteString("; nothing else was kept")
+		return b.String()
+	}
+	b.WriteString(" list ")
+	if v.ListNull {
+		b.WriteString("null")
+	} else {
+		b.WriteString(listShown(v.List))
+	}
+	l := model.NewLog(v.Partition, v.FetchOffset, v.End(), v.Batches[:min(len(v.Batches), batchesShown)])
+	b.WriteString(" batches ")
+	b.WriteString(strings.ReplaceAll(l.String(), "open ", "transactional "))
+	if more := len(v.Batches) - batchesShown; more > 0 {
+		fmt.Fprintf(&b, " and %d more", more)
+	}
+	if v.Tail > 0 {
+		fmt.Fprintf(&b, " and %d bytes of a cut one", v.Tail)
+	}
+	if v.Throttled {
+		b.WriteString(" (throttled)")
+	}
+	return b.String()
+}
+
+func listShown(list []model.Entry) string {
+	if len(list) <= batchesShown {
+		return model.ListString(list)
+	}
+	return fmt.Sprintf("%s and %d more", model.ListString(list[:batchesShown]), len(list)-batchesShown)
+}
+
+// describeOffsetRequest is what a request about a group asks for, "" for other
+// requests.
+func describeOffsetRequest(req kmsg.Request) string {
+	var b strings.Builder
+	switch req := req.(type) {
+	case *kmsg.AddOffsetsToTxnRequest:
+		fmt.Fprintf(&b, " %s pid %d/%d %s", req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group)
+	case *kmsg.TxnOffsetCommitRequest:
+		fmt.Fprintf(&b, " %s pid %d/%d %s", req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group)
+		if req.MemberID != "" {
+			fmt.Fprintf(&b, " member %s in generation %d", req.MemberID, req.Generation)
+		}
+		for _, topic := range req.Topics {
+			for _, p := range topic.Partitions {
+				fmt.Fprintf(&b, " %s/%d offset %d", topic.Topic, p.Partition, p.Offset)
+			}
+		}
+	case *kmsg.OffsetCommitRequest:
+		fmt.Fprintf(&b, " %s", req.Group)
+		for _, topic := range req.Topics {
+			for _, p := range topic.Partitions {
+				fmt.Fprintf(&b, " %s/%d offset %d", topic.Topic, p.Partition, p.Offset)
+			}
+		}
+	case *kmsg.OffsetFetchRequest:
+		fmt.Fprintf(&b, " %s", req.Group)
+		for _, g := range req.Groups {
+			b.WriteString(g.Group)
+		}
+		if req.RequireStable {
+			b.WriteString(", stable offsets only")
+		}
+	case *kmsg.JoinGroupRequest:
+		fmt.Fprintf(&b, " %s", req.Group)
+	}
+	return b.String()
+}
+
+// describeOffsetAnswer is the answer to a request about a group, "" for other
+// answers.
+func describeOffsetAnswer(resp kmsg.Response) string {
+	var b strings.Builder
+	switch resp := resp.(type) {
+	case *kmsg.AddOffsetsToTxnResponse:
+		fmt.Fprintf(&b, ": %s", wire.ErrorName(resp.ErrorCode))
+	case *kmsg.TxnOffsetCommitResponse:
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				fmt.Fprintf(&b, ": %s/%d %s", topic.Topic, p.Partition, wire.ErrorName(p.ErrorCode))
+			}
+		}
+	case *kmsg.OffsetCommitResponse:
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				fmt.Fprintf(&b, ": %s/%d %s", topic.Topic, p.Partition, wire.ErrorName(p.ErrorCode))
+			}
+		}
+	case *kmsg.OffsetFetchResponse:
+		found := wire.ParseOffsetFetch(resp)
+		if found.Code != 0 {
+			fmt.Fprintf(&b, ": %s", wire.ErrorName(found.Code))
+		}
+		for _, p := range slices.SortedFunc(maps.Keys(found.Partitions), model.ComparePartitions) {
+			fmt.Fprintf(&b, ": %s %s", p, found.Partitions[p])
+		}
+	case *kmsg.JoinGroupResponse:
+		fmt.Fprintf(&b, ": %s member %s in generation %d", wire.ErrorName(resp.ErrorCode), resp.MemberID, resp.Generation)
+	}
+	return b.String()
+}

@@ -1,0 +1,35 @@
+package wire
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// retriableCodes are the error codes of things that pass with time.
+var retriableCodes = []int16{
+	kerr.UnknownTopicOrPartition.Code, kerr.LeaderNotAvailable.Code, kerr.NotLeaderForPartition.Code,
+	kerr.CoordinatorLoadInProgress.Code, kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code,
+	kerr.NotEnoughReplicas.Code, kerr.NotEnoughReplicasAfterAppend.Code, kerr.RequestTimedOut.Code,
+	kerr.ConcurrentTransactions.Code, kerr.FencedLeaderEpoch.Code, kerr.UnknownLeaderEpoch.Code,
+	kerr.ThrottlingQuotaExceeded.Code, kerr.UnknownTopicID.Code, kerr.InconsistentTopicID.Code,
+	kerr.OffsetNotAvailable.Code, kerr.ReplicaNotAvailable.Code, kerr.KafkaStorageError.Code,
+}
+
+func IsRetriable(code int16) bool { return slices.Contains(retriableCodes, code) }
+
+// RetryBackoff is the delay before a request is retried.
+const RetryBackoff = 50 * time.Millisecond
+
+// ErrorName is an error code as people know it.
+func ErrorName(code int16) string {
+	if code == 0 {
+		return "NONE"
+	}
+	if err := kerr.TypedErrorForCode(code); err != nil {
+		return err.Message
+	}
+	return fmt.Sprintf("error %d", code)
+}

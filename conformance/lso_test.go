@@ -1,0 +1,118 @@
+package conformance
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// The answer of a broker that wakes no fetch comes after MaxWait: patience with a
+// slow cluster must not reach as far.
+func TestPollsThatAreNeverWokenAreNoticedWithMuchPatience(t *testing.T) {
+	t.Parallel()
+	for _, id := range []string{"L-07", "L-08"} {
+		t.Run(id, func(t *testing.T) {
+			t.Parallel()
+			proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), damageOf(t, 19))
+			require.NoError(t, err)
+			t.Cleanup(proxy.Close)
+			run, err := connect(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t), Slow: 5}.withDefaults())
+			require.NoError(t, err)
+			defer run.Close()
+			r := runAttempt(t, run, id, 1) // a second attempt would take twice as long
+			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+		})
+	}
+}
+
+// throttling answers every third Fetch with nothing, as a quota makes a broker do.
+func throttling() mutant.Damage {
+	answers := 0
+	return mutant.Damage{
+		Keys: []kmsg.Key{kmsg.Fetch},
+		Request: func(c *mutant.Call) {
+			if answers++; answers%3 == 0 {
+				c.Response = harnesstest.ThrottledFetchResponse(50, c.Request.(*kmsg.FetchRequest))
+			}
+		},
+	}
+}
+
+// slow lets every answer of some requests come late.
+func slow(by time.Duration, keys ...kmsg.Key) mutant.Damage {
+	return mutant.Damage{Keys: keys, Response: func(*mutant.Call) { time.Sleep(by) }}
+}
+
+// following lets the last stable offset come late, and with it the records.
+func following(by time.Duration) mutant.Damage {
+	type seen struct {
+		lso int64
+		at  time.Time
+	}
+	known := map[string][]seen{}
+	return mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+		if c.Request.(*kmsg.FetchRequest).IsolationLevel != model.ReadCommitted {
+			return
+		}
+		topics := c.Response.(*kmsg.FetchResponse).Topics
+		for i := range topics {
+			name := topics[i].Topic + string(topics[i].TopicID[:])
+			for k := range topics[i].Partitions {
+				p := &topics[i].Partitions[k]
+				known[name] = append(known[name], seen{p.LastStableOffset, time.Now()})
+				p.LastStableOffset = known[name][0].lso
+				for _, s := range known[name] {
+					if time.Since(s.at) >= by {
+						p.LastStableOffset = max(p.LastStableOffset, s.lso)
+					}
+				}
+				batches, _, _ := model.Parse(p.RecordBatches)
+				p.RecordBatches = nil
+				for _, b := range batches {
+					if b.Last < p.LastStableOffset {
+						p.RecordBatches = append(p.RecordBatches, b.Raw...)
+					}
+				}
+			}
+		}
+	}}
+}
+
+// What Apache Kafka may do under quotas or load, and what brokers may do whose
+// last stable offset follows by itself, is no breach.
+func TestSlowAndThrottlingClustersAreNotBlamed(t *testing.T) {
+	t.Parallel()
+	few := []string{"L-02", "L-07", "L-14"}
+	for _, c := range []struct {
+		name      string
+		damage    mutant.Damage
+		scenarios []string
+	}{
+		{"throttling", throttling(), []string{"L-01", "L-02", "L-04", "L-05", "L-06", "L-07", "L-08", "L-09", "L-10", "L-12", "L-14"}},
+		{"following", following(200 * time.Millisecond), []string{"L-01", "L-02", "L-03", "L-04", "L-05", "L-06", "L-07", "L-08", "L-10", "L-12", "L-14"}},
+		{"slow to answer", slow(20*time.Millisecond, kmsg.Fetch, kmsg.ListOffsets), few},
+		{"slow to end", slow(200*time.Millisecond, kmsg.EndTxn), few},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			report := runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), c.damage, Config{Select: c.scenarios})
+			for _, r := range report.Results {
+				require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
+			}
+		})
+	}
+}
+
+// An end that never comes is what L-04 is about.
+func TestAnEndThatNeverComesIsAFailure(t *testing.T) {
+	t.Parallel()
+	r, _ := runWithFault(t, damageOf(t, 37), func(c *Config) { c.Slow, c.assertionsOnly = 0.05, true }, "L-04")
+	require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+}

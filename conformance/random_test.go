@@ -1,0 +1,111 @@
+package conformance
+
+import (
+	"flag"
+	"fmt"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+var historySeed = flag.Uint64("histories.seed", 1, "`seed` of the random histories")
+
+// Random histories blame nobody on a correct cluster.
+func TestRandomHistoriesOnGoodClusters(t *testing.T) {
+	t.Parallel()
+	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		for _, id := range []string{"X-01", "X-02", "X-03"} {
+			t.Run(id, func(t *testing.T) {
+				t.Parallel()
+				report := runScenario(t, c.Addrs(), func(config *Config) {
+					config.Clients, config.Seed = []Client{&fakeReader{seeds: c.Addrs()}}, *historySeed
+				}, id)
+				r := report.Results[0]
+				t.Log(r.Duration, r.Facts, r.Judged)
+				require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+				require.Empty(t, report.Left)
+			})
+		}
+	})
+}
+
+// Faults that come now and then are found, in one history.
+func TestRareFaultsAreFound(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	for _, m := range mutant.All() {
+		if m.Number < 260 || m.Number > 262 {
+			continue
+		}
+		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
+			t.Parallel()
+			r := runBehind(t, c, m.Make(), Config{Select: m.Kills, Seed: *historySeed}).Results[0]
+			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+			require.True(t, r.Of(OfCluster, Fail), formatFindings(r))
+			t.Log(r.Duration)
+		})
+	}
+}
+
+// A fault that does not depend on chance comes down to a transaction or two,
+// and the finding says with which seed to have it again.
+func TestPlansThatFailAreMadeSmaller(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	for _, m := range mutant.All() {
+		if m.Number != 1 {
+			continue
+		}
+		proxy, err := mutant.New(t.Context(), c.Addrs(), m.Make())
+		require.NoError(t, err)
+		defer proxy.Close()
+		report, err := Run(t.Context(), Config{
+			Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"X-01"}, Seed: 77, Slow: 5, assertionsOnly: true,
+		})
+		require.NoError(t, err)
+		require.Empty(t, report.Left)
+		r := report.Results[0]
+		require.True(t, r.Of(OfCluster, Fail), "%s\n%s", r.Reason, formatFindings(r))
+		require.Regexp(t, regexp.MustCompile(`aborted read: .* with seed 77, plan [0-9a-f]{16}: producer \d.* abort \([1-4] of 960 transactions, after \d+ tries to do with fewer\)`), formatFindings(r))
+	}
+}
+
+// A reader that is broken is blamed, and the cluster is not.
+func TestRandomHistoriesBlameBrokenReaders(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	for _, f := range []flaw{leaks, loses, repeats, alters} {
+		t.Run(string(f), func(t *testing.T) {
+			t.Parallel()
+			report := runScenario(t, c.Addrs(), func(config *Config) {
+				config.Clients = []Client{&fakeReader{seeds: c.Addrs(), flaw: f}}
+			}, "X-01")
+			r := report.Results[0]
+			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+			require.True(t, r.Of(OfClient("fake"), Fail), formatFindings(r))
+			require.False(t, r.Of(OfCluster, Fail), formatFindings(r))
+		})
+	}
+}
+
+// Brokers that stand still, stop and are killed are no fault of the cluster.
+func TestRandomHistoriesWhileBrokersComeAndGo(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
+	h := harnesstest.NewFakeHook(t, c)
+	report := runScenario(t, c.Addrs(), func(config *Config) {
+		config.Hook, config.Options = h.Do, append(config.Options, h.Dialer())
+		config.Seed = *historySeed
+	}, "X-04")
+	r := report.Results[0]
+	t.Log(r.Duration, r.Facts)
+	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+	// What it made may stay: the controller of a fake cluster does not come back.
+	h.RequireAllRunning(t)
+}

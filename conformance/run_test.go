@@ -1,0 +1,155 @@
+package conformance
+
+import (
+	"context"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// Why a cluster cannot be judged at all is told apart.
+func TestClustersThatCannotBeJudged(t *testing.T) {
+	run := func(ctx context.Context, addrs ...string) error {
+		_, err := Run(ctx, Config{Options: []kgo.Opt{kgo.SeedBrokers(addrs...)}, RunID: harnesstest.RunID(t)})
+		return err
+	}
+	t.Run("nobody there", func(t *testing.T) {
+		require.True(t, IsUnreachable(run(t.Context(), "127.0.0.1:1")))
+	})
+	t.Run("interrupted", func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		err := run(ctx, kafkatest.Fake(t, kafkatest.Config{}).Addrs()...)
+		require.ErrorIs(t, err, context.Canceled)
+		require.False(t, IsUnreachable(err))
+	})
+	t.Run("without transactions", func(t *testing.T) {
+		c := kafkatest.Fake(t, kafkatest.Config{})
+		proxy, err := mutant.New(t.Context(), c.Addrs(), harnesstest.WithoutAPIs(kmsg.EndTxn))
+		require.NoError(t, err)
+		t.Cleanup(proxy.Close)
+		err = run(t.Context(), proxy.Addrs()...)
+		require.ErrorContains(t, err, "cannot be judged: it has no EndTxn v0")
+		require.False(t, IsUnreachable(err))
+	})
+	t.Run("a run ID that is none", func(t *testing.T) {
+		_, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers("127.0.0.1:1")}, RunID: "X"})
+		require.ErrorContains(t, err, "run ID")
+	})
+	t.Run("a scenario that is none", func(t *testing.T) {
+		_, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers("127.0.0.1:1")}, RunID: harnesstest.RunID(t), Select: []string{"Q-1"}})
+		require.ErrorContains(t, err, `"Q-1" is neither a scenario nor a family`)
+	})
+}
+
+func TestReportsSayWhatTheyWereMadeUnder(t *testing.T) {
+	t.Parallel()
+	config := map[string]string{"retention.ms": "-1"}
+	report := runScenario(t, kafkatest.Fake(t, kafkatest.Config{}).Addrs(), func(c *Config) {
+		c.Slow, c.Parallel, c.TopicConfig, c.ReuseTopics, c.MaxTime = 3, 2, config, true, time.Hour
+		c.Hook = func(context.Context, string, int32) error { return nil }
+	}, "P-01")
+	require.Equal(t, Conditions{Slow: 3, Parallel: 2, MaxTime: time.Hour, TopicConfig: config, ReuseTopics: true, Hook: true}, report.Under)
+	report = runScenario(t, kafkatest.Fake(t, kafkatest.Config{}).Addrs(), func(*Config) {}, "P-01")
+	require.Equal(t, Conditions{Slow: 1, Parallel: DefaultParallel}, report.Under)
+}
+
+// A run on a cluster that goes away decides nothing more, ends, and passes
+// nothing that it did not see.
+func TestRunEndsWhenItsClusterDies(t *testing.T) {
+	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
+	require.NoError(t, err)
+	defer cluster.Close()
+	var ended int
+	report, err := Run(t.Context(), Config{
+		Options: []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)}, RunID: NewRunID(), Parallel: 1, Slow: 0.1,
+		Select: []string{"L-01", "L-02", "A-01", "A-02"},
+		Observe: func(e Event) {
+			if e.Result != nil {
+				if ended++; ended == 2 {
+					cluster.Close()
+				}
+			}
+		},
+	})
+	require.NoError(t, err)
+	require.NotEmpty(t, report.Left)
+	for _, r := range report.Results[2:] {
+		require.Contains(t, []Outcome{Inconclusive, Skip}, r.Outcome, r.ID)
+	}
+	require.False(t, report.Judge(Terms{}).Judged())
+}
+
+// A cluster that answers garbage, or never, is an error and no report.
+func TestBrokersThatSpeakNoKafkaAreNotJudged(t *testing.T) {
+	for name, answer := range map[string]string{"garbage": "HTTP/1.1 400 Bad Request\r\n\r\n", "silence": ""} {
+		t.Run(name, func(t *testing.T) {
+			listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+			require.NoError(t, err)
+			defer listener.Close()
+			go func() {
+				for {
+					conn, err := listener.Accept()
+					if err != nil {
+						return
+					}
+					go func() {
+						_, _ = conn.Read(make([]byte, 1024))
+						_, _ = conn.Write([]byte(answer))
+					}()
+				}
+			}()
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			report, err := Run(ctx, Config{Options: []kgo.Opt{kgo.SeedBrokers(listener.Addr().String())}, RunID: NewRunID()})
+			require.Error(t, err)
+			require.Nil(t, report)
+		})
+	}
+}
+
+// What a cluster does not have is named; what the run does not have, its code
+// says.
+func TestNeedsAreNamed(t *testing.T) {
+	report, err := Run(t.Context(), Config{Options: newFake(t), RunID: NewRunID(), Select: []string{"R-04", "R-02"}, AllowAdmin: true})
+	require.NoError(t, err)
+	for _, r := range report.Results {
+		if r.Reason == ReasonNoHook {
+			require.Empty(t, r.Detail)
+		}
+		if r.Reason == ReasonFewBrokers {
+			require.Regexp(t, `^it needs \d brokers$`, r.Detail)
+		}
+		require.Equal(t, Skip, r.Outcome, r.ID)
+	}
+}
+
+// Where no request makes topics they are made by asking for them, if the
+// cluster does that; what cannot be removed is told.
+func TestTopicsThatAreMadeByAskingForThem(t *testing.T) {
+	t.Parallel()
+	damage := harnesstest.WithoutAPIs(kmsg.CreateTopics, kmsg.DeleteTopics)
+	t.Run("made", func(t *testing.T) {
+		c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.AllowAutoTopicCreation(), kfake.DefaultNumPartitions(3)}})
+		report := runThrough(t, c, damage, "A-01", "M-02")
+		require.Equal(t, Pass, Find("A-01").in(report).Outcome, Find("A-01").in(report).Reason)
+		require.NotEmpty(t, report.Left)
+		few := Find("M-02").in(report) // wants 12 partitions
+		require.Equal(t, Skip, few.Outcome)
+		require.Equal(t, ReasonAbsent, few.Reason)
+	})
+	t.Run("not made", func(t *testing.T) {
+		r, _ := runWithFault(t, damage, shortTimeouts, "A-01")
+		require.Equal(t, Skip, r.Outcome)
+		require.Equal(t, ReasonAbsent, r.Reason)
+	})
+}

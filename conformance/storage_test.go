@@ -1,0 +1,41 @@
+package conformance
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// Scenarios that wait for a cleaner are in no profile that other tests run.
+func TestCompactedLogsAreRightOnGoodClusters(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Real(t, kafkatest.Config{})
+	report, err := Run(t.Context(), Config{
+		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"S-03", "S-04", "S-10"},
+	})
+	require.NoError(t, err)
+	require.Empty(t, report.Left)
+	for _, r := range report.Results {
+		t.Log(r.ID, r.Outcome, r.Reason, r.Duration, r.Facts)
+		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
+	}
+}
+
+// What a checker cannot judge it lists, and never runs.
+func TestScenariosThatAreNotBuiltAreListed(t *testing.T) {
+	t.Parallel()
+	outline, err := Outline(Config{Select: []string{"S-08", "X-05"}})
+	require.NoError(t, err)
+	for _, s := range outline.Scenarios {
+		require.Equal(t, ReasonNotBuilt, s.Skipped)
+	}
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"S-08"}})
+	require.NoError(t, err)
+	require.Equal(t, Skip, report.Results[0].Outcome)
+	require.True(t, excused(report.Results[0].Reason))
+}

@@ -1,0 +1,130 @@
+package conformance
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/harness"
+	"example.com/readcommitted/conformance/internal/harness/harnesstest"
+	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/conformance/internal/wire"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// firstOffset is the first one of the groups of O-09.
+const firstOffset int64 = 7
+
+// What kfake does otherwise than Kafka, and nothing else.
+func TestOffsetsInTransactionsOnAFakeCluster(t *testing.T) {
+	t.Parallel()
+	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), mutant.Damage{}, "O").Results {
+		want := Pass
+		switch r.ID {
+		case "O-03": // no such group, while its first offset is pending
+			want = Warn
+		case "O-04": // one pending offset makes all of the group unstable
+			want = Warn
+		}
+		require.Equal(t, want, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
+	}
+}
+
+// A checker that passes a cluster which loses the offsets of transactions is
+// worth nothing to loops that rest on them.
+func TestLostOffsetsAreNoticed(t *testing.T) {
+	t.Parallel()
+	for _, m := range mutant.All() {
+		if m.Number != 219 && m.Number != 220 {
+			continue
+		}
+		for _, r := range runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), m.Make(), Config{Select: m.Kills, Slow: m.Slow}).Results {
+			require.Equal(t, Fail, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
+		}
+	}
+}
+
+// applyingUnseen is DelayedOffsetCommits by a cluster that does not say so: it gives
+// what it had before, in O-09 nothing or the offset of the transaction before.
+func applyingUnseen(by time.Duration) mutant.Damage {
+	return harnesstest.EditOffsetsAfterEndTxn(by, func(_ bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
+		if p.Offset--; p.Offset < firstOffset {
+			p.Offset = wire.NoOffset
+		}
+	})
+}
+
+// failingNow and then answers a request about offsets with an error that passes.
+func failingNow(code *kerr.Error) mutant.Damage {
+	n := 0
+	return mutant.Damage{
+		Keys: []kmsg.Key{kmsg.AddOffsetsToTxn, kmsg.OffsetFetch},
+		Request: func(c *mutant.Call) {
+			if n++; n%3 != 0 {
+				return
+			}
+			switch req := c.Request.(type) {
+			case *kmsg.AddOffsetsToTxnRequest:
+				resp := req.ResponseKind().(*kmsg.AddOffsetsToTxnResponse)
+				resp.ErrorCode = code.Code
+				c.Response = resp
+			case *kmsg.OffsetFetchRequest:
+				resp := req.ResponseKind().(*kmsg.OffsetFetchResponse)
+				for _, g := range req.Groups {
+					rg := kmsg.NewOffsetFetchResponseGroup()
+					rg.Group, rg.ErrorCode = g.Group, code.Code
+					resp.Groups = append(resp.Groups, rg)
+				}
+				c.Response = resp
+			}
+		},
+	}
+}
+
+// oldOffsetFetch is a cluster that cannot be asked for stable offsets only.
+func oldOffsetFetch() mutant.Damage {
+	return mutant.Damage{Keys: []kmsg.Key{kmsg.ApiVersions}, Response: func(c *mutant.Call) {
+		resp := c.Response.(*kmsg.ApiVersionsResponse)
+		for i := range resp.ApiKeys {
+			if resp.ApiKeys[i].ApiKey == int16(kmsg.OffsetFetch) {
+				resp.ApiKeys[i].MaxVersion = harness.RequireStableVersion - 1
+			}
+		}
+	}}
+}
+
+// What a right cluster may do, if not all of them do it.
+func TestOffsetsThatTakeTheirTimeAreRight(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name      string
+		damage    mutant.Damage
+		scenarios []string
+	}{
+		{"late, in a loop", harnesstest.DelayedOffsetCommits(20 * time.Millisecond), []string{"O-08"}},
+		{"late", harnesstest.DelayedOffsetCommits(200 * time.Millisecond), []string{"O-02", "O-06", "O-09"}},
+		{"late, and not said so", applyingUnseen(200 * time.Millisecond), []string{"O-09"}},
+		{"moving", failingNow(kerr.NotCoordinator), []string{"O-01", "O-02", "O-06", "O-07", "O-09"}},
+		{"busy", failingNow(kerr.CoordinatorLoadInProgress), []string{"O-01", "O-02", "O-09"}},
+		{"slow", slow(20*time.Millisecond, kmsg.OffsetFetch, kmsg.TxnOffsetCommit), []string{"O-01", "O-02", "O-05", "O-07", "O-09"}},
+		{"old", oldOffsetFetch(), []string{"O-01", "O-02", "O-09"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), c.damage, c.scenarios...).Results {
+				require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
+			}
+		})
+	}
+}
+
+func TestWhatNeedsStableOffsetsIsSkippedWithoutThem(t *testing.T) {
+	t.Parallel()
+	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), oldOffsetFetch(), "O-03", "O-04", "O-05", "O-06", "O-08").Results {
+		require.Equal(t, Skip, r.Outcome, r.ID)
+		require.Equal(t, ReasonAbsent, r.Reason, r.ID)
+	}
+}
