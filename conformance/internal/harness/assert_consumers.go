@@ -135,15 +135,15 @@ func (j *ConsumerCheck) weigh(subject Subject, class Class, offset int64, expect
 
 // The client's own audit of the broker: what it says is looked into.
 const (
-	AuditRequirement = "what a reader hands out agrees with the markers that come after it"
-	AuditConsequence = "the broker's lists told the reader something else than the log, or its filter is wrong"
+	AnomalyRequirement = "what a reader hands out agrees with the markers that come after it"
+	AnomalyConsequence = "the broker's lists told the reader something else than the log, or its filter is wrong"
 )
 
 // CheckAnomalies judges the contradictions that a reader noticed itself.
 func (j *ConsumerCheck) CheckAnomalies(r *Reader) {
 	for _, anomaly := range r.State.Anomalies {
 		f := Finding{
-			Subject: SubjectConsumer(r.Consumer.Name()), Outcome: Fail, Requirement: AuditRequirement, Consequence: AuditConsequence,
+			Subject: SubjectConsumer(r.Consumer.Name()), Outcome: Fail, Requirement: AnomalyRequirement, Consequence: AnomalyConsequence,
 			Topic: j.Expected.Log.Partition.Topic, Partition: j.Expected.Log.Partition.Index, Offset: j.Expected.Start,
 			Expected: "no contradiction: the checker sees none in the same partition", Observed: anomaly,
 		}

@@ -210,7 +210,7 @@ func (w *Producer) WithinTxnTimeout() bool { return w.expiry().After(time.Now())
 
 // Member is a member of a group, in one generation of it.
 type Member struct {
-	G          *Group
+	Group      *Group
 	ID         string
 	Generation int32
 	InstanceID *string // of a static member; nil: it is none
@@ -236,7 +236,7 @@ func (g *Group) JoinStatic(instance string, p model.Partition) *Member {
 		r.Stop(g.T, "JoinGroup of "+g.Name)
 	}
 	resp := r.Exchange.Response.(*kmsg.JoinGroupResponse)
-	m := &Member{G: g, ID: resp.MemberID, Generation: resp.Generation, InstanceID: &instance}
+	m := &Member{Group: g, ID: resp.MemberID, Generation: resp.Generation, InstanceID: &instance}
 	m.sync(resp, p)
 	return m
 }
@@ -258,8 +258,8 @@ func (g *Group) joinRequest(instance string, p model.Partition) *kmsg.JoinGroupR
 // sync takes the partition, as the only member and so the leader of the group.
 func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 	req := kmsg.NewPtrSyncGroupRequest()
-	req.Version = m.G.T.APIVersion(kmsg.SyncGroup, 5)
-	req.Group, req.Generation, req.MemberID, req.InstanceID = m.G.Name, m.Generation, m.ID, m.InstanceID
+	req.Version = m.Group.T.APIVersion(kmsg.SyncGroup, 5)
+	req.Group, req.Generation, req.MemberID, req.InstanceID = m.Group.Name, m.Generation, m.ID, m.InstanceID
 	kind := "consumer"
 	req.ProtocolType, req.Protocol = &kind, joined.Protocol
 	if joined.LeaderID == m.ID {
@@ -271,15 +271,15 @@ func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 		assigned.MemberID, assigned.MemberAssignment = m.ID, gets.AppendTo(nil)
 		req.GroupAssignment = append(req.GroupAssignment, assigned)
 	}
-	r := m.G.T.Retry("SyncGroup", func() Response {
-		e := m.G.T.Do(m.G.coordinator(), m.G.lane(), req)
+	r := m.Group.T.Retry("SyncGroup", func() Response {
+		e := m.Group.T.Do(m.Group.coordinator(), m.Group.lane(), req)
 		if e.Err != nil {
 			return Response{Exchange: e, Err: e.Err}
 		}
 		return Response{Exchange: e, Code: e.Response.(*kmsg.SyncGroupResponse).ErrorCode}
 	})
 	if !r.OK() {
-		r.Stop(m.G.T, "SyncGroup of "+m.G.Name)
+		r.Stop(m.Group.T, "SyncGroup of "+m.Group.Name)
 	}
 }
 
@@ -287,18 +287,18 @@ func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 // It may be deferred: it does what it can in a script that was stopped, too. If
 // that is nothing, the session of the member ends by itself.
 func (m *Member) Leave() {
-	t := m.G.T
+	t := m.Group.T
 	req := kmsg.NewPtrLeaveGroupRequest()
 	if req.Version = t.Features().MaxVersion(kmsg.LeaveGroup, 5); req.Version < 0 {
 		return
 	}
-	req.Group, req.MemberID = m.G.Name, m.ID
+	req.Group, req.MemberID = m.Group.Name, m.ID
 	leaving := kmsg.NewLeaveGroupRequestMember()
 	leaving.MemberID, leaving.InstanceID = m.ID, m.InstanceID
 	req.Members = append(req.Members, leaving)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), sessionTimeout)
 	defer cancel()
-	_ = t.run.Admin.SendToCoordinator(ctx, m.G.Name, wire.GroupCoordinator, req, func(resp kmsg.Response) int16 {
+	_ = t.run.Admin.SendToCoordinator(ctx, m.Group.Name, wire.GroupCoordinator, req, func(resp kmsg.Response) int16 {
 		return resp.(*kmsg.LeaveGroupResponse).ErrorCode
 	})
 }

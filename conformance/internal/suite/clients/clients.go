@@ -87,8 +87,8 @@ var Cases = []*harness.Case{
 	},
 	{
 		ID: "C-08", Name: "self-audit", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, Limit: 2 * time.Minute,
-		Requirement:  harness.AuditRequirement,
-		Consequence:  harness.AuditConsequence,
+		Requirement:  harness.AnomalyRequirement,
+		Consequence:  harness.AnomalyConsequence,
 		Precondition: "the markers of aborted transactions came after data of others, and after megabytes",
 		Log:          "one producer with 20 transactions, each ended otherwise than the one before, beside one that stays open for all of them; then markers in a later answer than their data",
 		Requires:     []harness.Prerequisite{harness.RequiresConsumer},

@@ -193,8 +193,8 @@ func staleMembers(t *harness.T) {
 	refused := func(what string, by *harness.Member) {
 		t.WantRejected(p, "TxnOffsetCommit of "+what, w.TryCommitOffset(g, p, pendingOffset+1, by), staleMember)
 	}
-	refused("another generation", &harness.Member{G: g, ID: m.ID, Generation: m.Generation + 1, InstanceID: m.InstanceID})
-	refused("a member that the group does not have", &harness.Member{G: g, ID: "nobody", Generation: m.Generation, InstanceID: nil})
+	refused("another generation", &harness.Member{Group: g, ID: m.ID, Generation: m.Generation + 1, InstanceID: m.InstanceID})
+	refused("a member that the group does not have", &harness.Member{Group: g, ID: "nobody", Generation: m.Generation, InstanceID: nil})
 	old := m
 	m = g.JoinStatic(instance, p)
 	if old.ID == m.ID {
