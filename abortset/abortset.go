@@ -1,40 +1,42 @@
-// Package abortset decides which batches of one fetched partition belong to
-// aborted transactions. It knows offsets and producer IDs, and no bytes.
+// Package abortset decides which record batches of a fetched partition belong to
+// aborted transactions. It works on offsets and producer IDs and does no
+// decoding.
 //
-// A broker answers a read_committed Fetch with everything that is in the log
-// below the last stable offset, aborted data and markers included, and adds a
-// list of aborted transactions. The reader has to drop the aborted batches
-// itself. An entry of that list says where a transaction begins, not where it
-// ends: its end is the next abort marker of its producer in the log.
+// The response to a read_committed Fetch contains all batches below the last
+// stable offset (LSO), including aborted data and transaction markers, plus a
+// list of aborted transactions. The consumer must drop the aborted batches
+// itself. Each list entry gives a producer ID and the first offset of the
+// transaction. The transaction ends at that producer's next abort marker.
 //
 //	offset    0-1    2        3         4         5         6         7
 //	batch     T(7)   T(8)     ABORT(7)  T(7)      COMMIT(8) COMMIT(7) plain
 //	list      producer 7, first offset 0
-//	active    7      7        -         -         -         -         -
+//	aborted   7      7        -         -         -         -         -
 //	verdict   drop   deliver  control   deliver   control   control   deliver
 //
-// T(7) is a transactional batch of producer 7. Reading from left to right, for
-// every batch:
+// T(7) is a transactional batch from producer 7, and "plain" is a
+// non-transactional batch. The consumer maintains a set of aborted producers and
+// applies three steps to each batch, in offset order:
 //
-//  1. Entries whose first offset is not above the batch's last offset make
-//     their producer active.
-//  2. An abort marker makes its producer inactive. A commit marker does not:
-//     the entry may be meant for a later transaction.
-//  3. A transactional data batch of an active producer is dropped.
+//   - Each entry whose first offset is at or below the batch's last offset
+//     is consumed, and its producer is added to the set.
+//   - An abort marker removes its producer from the set. A commit marker
+//     does not, because the entry may refer to a later transaction.
+//   - A transactional data batch is dropped if its producer is in the set.
 //
-// That is the Java client's rule, and [Set] is it. The list comes in any order,
-// often holds transactions that begin before the fetch offset or after the
-// data, and is complete for each response: nothing is carried from one response
-// to the next.
+// This is the Java client's algorithm, and [Set] implements it. The list is
+// unordered and often includes transactions that start before the fetch offset
+// or after the last batch. Every response carries a complete list, so no state
+// is kept between responses.
 //
-// The list is the broker's word, the markers are what happened. [Response]
-// judges a whole response at once, so it can look ahead: where the marker that
-// ends a transaction is in view and nothing was erased on the way to it, the
-// marker decides, and a list that says otherwise is reported as an [Anomaly].
-// On a correct broker both give the same verdicts. [Audit] watches one
-// partition across responses, for markers that arrive later than the data.
+// [Response] also verifies the list against the transaction markers. If a
+// transaction's marker is in the same response as its data, and compaction
+// cannot have removed an earlier marker, the marker overrides the list and any
+// mismatch is reported as an [Anomaly]. With a correct broker, Set and Response
+// return the same verdicts. [Audit] tracks a partition across responses and
+// checks markers that arrive in a later response than their data.
 //
-// No type here is safe for use by several goroutines at once.
+// The types in this package are not safe for concurrent use.
 //
 // Source: KIP-98; Kafka's CompletedFetch.java.
 package abortset
@@ -45,38 +47,38 @@ package abortset
 // Source: FetchResponse v4+, abortedTransactions.
 type AbortedTransaction struct {
 	ProducerID  int64
-	FirstOffset int64 // inclusive; of the first transactional batch in this partition
+	FirstOffset int64 // offset of the transaction's first batch in this partition
 }
 
-// Kind says what a batch means for transactions.
+// Kind classifies a batch by its role in a transaction.
 type Kind uint8
 
-// The kinds of batches. A control batch is named after its first record.
+// Batch kinds. The first record of a control batch determines its kind.
 const (
-	Plain         Kind = iota // data batch without the transactional bit, with a producer ID or not
-	Transactional             // data batch with the transactional bit, even if it holds no record
+	Plain         Kind = iota // non-transactional data batch, with or without a producer ID
+	Transactional             // transactional data batch, possibly empty
 	Commit                    // control batch that begins with a commit marker
 	Abort                     // control batch that begins with an abort marker
-	EmptyControl              // control batch without a record: what compaction can leave of a marker
+	EmptyControl              // control batch whose marker was removed by compaction
 	OtherControl              // control batch of any other type
 )
 
-// Batch is what the rule needs to know of a record batch.
+// Batch holds the record batch fields that filtering needs.
 type Batch struct {
 	BaseOffset int64 // inclusive
-	LastOffset int64 // inclusive; of the header, which compaction keeps
-	ProducerID int64 // below 0: none, such a batch belongs to no transaction
+	LastOffset int64 // inclusive; taken from the header, which compaction preserves
+	ProducerID int64 // negative if the batch has no producer and so belongs to no transaction
 	Kind       Kind
 }
 
-// Verdict says what a read_committed reader does with a batch.
+// Verdict is the action that a read_committed consumer takes on a batch.
 type Verdict uint8
 
-// The verdicts.
+// Possible verdicts.
 const (
-	Deliver Verdict = iota // data that is committed or in no transaction
-	Drop                   // data of an aborted transaction
-	Control                // control batch: never data, whatever became of its transaction
+	Deliver Verdict = iota // committed or non-transactional data
+	Drop                   // aborted data
+	Control                // control batch, which is never delivered as data
 )
 
 // String returns the verdict in lower case.
@@ -114,7 +116,7 @@ func (k Kind) String() string {
 // isControl reports whether a batch of this kind has the control bit.
 func (k Kind) isControl() bool { return k >= Commit }
 
-// retained bounds scratch memory, in elements per slice or map (at most 40
-// bytes each). What a longer list needed is given back: a partition must not
-// hold megabytes for ever because one response had a million entries.
+// retained is the largest scratch slice or map kept for reuse, in elements of at
+// most 40 bytes. Larger ones are released so that one response with a million
+// aborted transactions does not pin megabytes indefinitely.
 const retained = 1 << 12

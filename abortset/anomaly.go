@@ -1,31 +1,33 @@
 package abortset
 
-// AnomalyKind names a way in which a broker's list and the log disagree.
+// AnomalyKind classifies an inconsistency between a broker's list of aborted
+// transactions and the log.
 type AnomalyKind uint8
 
-// The kinds of anomalies. A correct broker causes none of them, compaction
-// included: Kafka's cleaner drops an index entry no later than its abort marker.
-// A broker that still lists a transaction whose marker is gone cannot be told
-// from one that invents entries, and the Java client loses committed data to
-// either.
+// Anomaly kinds. A correct broker causes none of them, even on compacted topics,
+// because Kafka's log cleaner removes a transaction index entry no later than
+// its abort marker. An entry that outlives its marker is indistinguishable from
+// a spurious entry, and both make the Java client lose committed data.
 //
 // Source: LogCleaner.scala, CleanedTransactionMetadata.
 const (
-	// Missing: an abort marker in view ends the transaction, and the list had
-	// nothing for it. Its data would have leaked.
+	// Missing means that the response contains a transaction's abort marker but
+	// does not list the transaction as aborted. Trusting the list would deliver
+	// aborted data.
 	Missing AnomalyKind = iota + 1
-	// Contradicted: a commit marker ends the transaction, and the list called
-	// it aborted. Its data would have been lost. The entry is stale, invented
-	// or shifted.
+	// Contradicted means that a transaction listed as aborted ends in a commit
+	// marker. The entry is stale, spurious or has the wrong first offset. Trusting
+	// the list loses committed data.
 	Contradicted
-	// Duplicate: the list holds the same entry more than once. Harmless here.
+	// Duplicate means that the list contains an entry more than once. Duplicates
+	// do not affect verdicts.
 	Duplicate
-	// Leaked: data was handed out, and the abort marker of its transaction
-	// came in a later response. Only [Audit] reports it.
+	// Leaked means that data was delivered and a later response contained the
+	// abort marker of its transaction. Only [Audit] reports it.
 	Leaked
 )
 
-// String returns the kind in lower case, "unknown" for none of the above.
+// String returns the kind in lower case, or "unknown" for an undefined value.
 func (k AnomalyKind) String() string {
 	switch k {
 	case Missing:
@@ -40,21 +42,21 @@ func (k AnomalyKind) String() string {
 	return "unknown"
 }
 
-// Anomaly is one disagreement, reported once for each transaction it concerns.
+// Anomaly describes an inconsistency between the list of aborted transactions
+// and the log. It is reported once per affected transaction.
 type Anomaly struct {
 	Kind       AnomalyKind
 	ProducerID int64
 
-	// Offset is where in the log: the base offset of the first batch whose
-	// verdict differs from the marker's word, or for [Duplicate] the first
-	// offset of the entry.
+	// Offset is the base offset of the first batch on which the list and the
+	// marker disagree. For [Duplicate] it is the entry's first offset.
 	Offset int64
 
-	// FirstOffset is that of the entry concerned, -1 if there is none or it
-	// is not known.
+	// FirstOffset is the first offset of the list entry, or -1 if the entry is
+	// missing or unknown.
 	FirstOffset int64
 
-	// Batch is the index in the judged batches of the batch at Offset, -1 if
-	// it is not one of them.
+	// Batch is the index of the affected batch in the slice passed to
+	// [Response.Judge], or -1 if not applicable.
 	Batch int
 }

@@ -1,39 +1,39 @@
 package abortset
 
-// audited bounds the producers that one Audit watches. A correct broker has as
-// many as there are transactions open at once in one partition.
+// audited is the maximum number of producers that an Audit tracks. With a
+// correct broker it tracks one per open transaction in the partition.
 const audited = 1 << 14
 
-// Audit watches one partition across responses: for each producer, whether
-// transactional data was handed out or dropped since its last marker. A marker
-// of the other kind then proves that the verdict was wrong, too late to repair
-// it. The zero value is ready.
+// Audit detects wrong verdicts across the responses for one partition. For each
+// producer, it records whether transactional data was delivered or dropped since
+// the producer's last marker, and checks that against the next marker. By then
+// it is too late to correct the verdict. The zero value is ready to use.
 //
-// It believes nothing across an offset hole, where compaction may have removed
-// a marker: it notices the hole and begins anew. The caller calls Clear for
-// what cannot be seen in the batches.
+// An Audit resets itself at an offset gap, because compaction may have removed a
+// marker there. Call [Audit.Clear] for discontinuities that the offsets do not
+// reveal.
 //
-// It watches at most 16384 producers and begins anew if there are more, which
-// can hide a wrong verdict and never invents one.
+// An Audit also resets itself rather than track more than 16384 producers. A
+// reset can hide a wrong verdict but never causes a false report.
 type Audit struct {
-	next    int64 // the offset that continues what was observed, 0 at first
+	next    int64 // expected base offset of the next batch
 	watched map[int64]watch
-	peak    int // most producers at once since watched was made
+	peak    int // largest size of open since it was allocated
 }
 
-// watch holds base offsets of a producer's first batches since its last marker,
-// -1 for none.
+// watch holds the base offsets of the first delivered and the first dropped
+// batch since a producer's last marker. Each is -1 if there is no such batch.
 type watch struct{ delivered, dropped int64 }
 
-// Observe takes the next batch with the verdict that was acted upon, and
-// reports whether it proves an earlier verdict wrong: [Leaked] for an abort
-// marker after data handed out, [Contradicted] for a commit marker after data
-// dropped. The anomaly's Offset is the base offset of the first such data; its
+// Observe records the next batch and the verdict applied to it, and reports
+// whether the batch proves an earlier verdict wrong. The anomaly is [Leaked] for
+// an abort marker after delivered data, and [Contradicted] for a commit marker
+// after dropped data. Its Offset is the base offset of the first affected batch;
 // FirstOffset and Batch are -1.
 //
-// Where a [Response] saw marker and data together there is nothing left for
-// Observe to find; of a transaction it reports what was handed out or dropped
-// before.
+// [Response] corrects the verdicts for data that arrives together with its
+// marker. When the two are combined, Observe therefore reports only data from
+// earlier responses.
 func (a *Audit) Observe(b Batch, v Verdict) (Anomaly, bool) {
 	if b.BaseOffset != a.next {
 		a.Clear()
@@ -51,23 +51,24 @@ func (a *Audit) Observe(b Batch, v Verdict) (Anomaly, bool) {
 		if watched {
 			return w.judge(b)
 		}
-	case EmptyControl: // may have been a marker of either kind
+	case EmptyControl: // may have been a commit or an abort marker
 		delete(a.watched, b.ProducerID)
-	case Plain, OtherControl: // say nothing about a transaction
+	case Plain, OtherControl: // not part of a transaction
 	}
 	return Anomaly{}, false
 }
 
-// Clear forgets everything observed. For a seek, a reset, a jump to the log
-// start, truncation, a new assignment and a new topic ID.
+// Clear discards all tracked state. Call it after a seek, an offset reset, a
+// skip to the log start offset, log truncation, a new assignment or a topic ID
+// change.
 func (a *Audit) Clear() {
 	if a.peak > retained {
-		a.watched, a.peak = nil, 0 // clearing a map leaves it as large as it was
+		a.watched, a.peak = nil, 0 // clear does not shrink a map
 	}
 	clear(a.watched)
 }
 
-// note remembers a data batch of an open transaction.
+// note records a data batch of an open transaction.
 func (a *Audit) note(b Batch, v Verdict) {
 	w, watched := a.watched[b.ProducerID]
 	if !watched {
@@ -91,7 +92,7 @@ func (a *Audit) note(b Batch, v Verdict) {
 	a.peak = max(a.peak, len(a.watched))
 }
 
-// judge holds what was done with a transaction's data against its marker.
+// judge checks the verdicts for a transaction's data against its marker.
 func (w watch) judge(marker Batch) (Anomaly, bool) {
 	kind, first := Leaked, w.delivered
 	if marker.Kind == Commit {

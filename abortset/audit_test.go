@@ -9,33 +9,33 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// TestAudit reads logs as TestSetAndResponseFollowTheRule does, with "!" behind
-// data that was dropped and "clear" for a call of Clear.
+// The logs use the notation of parseBatches. A "!" suffix marks a dropped batch,
+// and "clear" calls Clear.
 func TestAudit(t *testing.T) {
 	tests := []struct{ name, log, want string }{
-		{name: "committed data was handed out", log: "T1@0 C1@1"},
+		{name: "committed data was delivered", log: "T1@0 C1@1"},
 		{name: "aborted data was dropped", log: "T1@0! A1@1"},
-		{name: "aborted data was handed out", log: "T1@0 A1@1", want: "leaked 1@0"},
+		{name: "aborted data was delivered", log: "T1@0 A1@1", want: "leaked 1@0"},
 		{name: "committed data was dropped", log: "T1@0! C1@1", want: "contradicted 1@0"},
-		{name: "one leak for a transaction, at its first batch", log: "T1@3 T1@4-7 N@8 T1@9 A1@10", want: "leaked 1@3"},
+		{name: "leak is reported once, at the first batch", log: "T1@3 T1@4-7 N@8 T1@9 A1@10", want: "leaked 1@3"},
 		{name: "one leak for each transaction", log: "T1@0 A1@1 T1@2 A1@3", want: "leaked 1@0, leaked 1@2"},
-		{name: "part handed out, the rest dropped, then aborted", log: "T1@0 T1@1! A1@2", want: "leaked 1@0"},
-		{name: "part dropped, the rest handed out, then committed", log: "T1@0! T1@1 C1@2", want: "contradicted 1@0"},
+		{name: "delivered, dropped, then aborted", log: "T1@0 T1@1! A1@2", want: "leaked 1@0"},
+		{name: "dropped, delivered, then committed", log: "T1@0! T1@1 C1@2", want: "contradicted 1@0"},
 		{name: "marker without data", log: "A1@0 C1@1"},
 		{name: "second abort marker", log: "T1@0! A1@1 A1@2"},
-		{name: "commit marker ends what was handed out", log: "T1@0 C1@1 A1@2"},
+		{name: "commit marker ends tracking", log: "T1@0 C1@1 A1@2"},
 		{name: "marker of another producer", log: "T1@0 A2@1 C1@2"},
-		{name: "idempotent data is in no transaction", log: "N1@0 A1@1"},
-		{name: "no producer ID, no transaction", log: "T-1@0 A-1@1"},
-		{name: "control batch of another type says nothing", log: "T1@0 O1@1 A1@2", want: "leaked 1@0"},
+		{name: "idempotent data is non-transactional", log: "N1@0 A1@1"},
+		{name: "batch without producer ID is non-transactional", log: "T-1@0 A-1@1"},
+		{name: "other control type is ignored", log: "T1@0 O1@1 A1@2", want: "leaked 1@0"},
 		{name: "empty control batch may have been a marker", log: "T1@0 E1@1 A1@2"},
 		{name: "empty control batch of another producer", log: "T1@0 E2@1 A1@2", want: "leaked 1@0"},
-		{name: "hole may have been a marker", log: "T1@0 A1@2"},
-		{name: "hole among other batches", log: "T1@0 N@1 N@3 A1@4"},
-		{name: "hole before the data", log: "N@0 T1@5 A1@6", want: "leaked 1@5"},
-		{name: "offsets go back", log: "T1@5 N@3-5 A1@6"},
+		{name: "gap may have held a marker", log: "T1@0 A1@2"},
+		{name: "gap between other batches", log: "T1@0 N@1 N@3 A1@4"},
+		{name: "gap before the data", log: "N@0 T1@5 A1@6", want: "leaked 1@5"},
+		{name: "offsets decrease", log: "T1@5 N@3-5 A1@6"},
 		{name: "cleared after a seek", log: "T1@0 clear A1@1"},
-		{name: "used again after Clear", log: "clear T1@0 A1@1", want: "leaked 1@0"},
+		{name: "reused after Clear", log: "clear T1@0 A1@1", want: "leaked 1@0"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -61,10 +61,10 @@ func TestAudit(t *testing.T) {
 	}
 }
 
-// Every log of up to 5 batches, read in two responses cut at every position.
-// With correct lists nothing is found. Without a list, each aborted transaction
-// with data before the cut and its marker after it is leaked, no other.
-func TestAuditOfEverySmallLogInTwoResponses(t *testing.T) {
+// Each log of up to 5 batches is split into two responses at every position.
+// With correct lists, Audit reports nothing. Without lists, it reports a leak
+// for exactly the aborted transactions that span the split.
+func TestAuditAcrossTwoResponses(t *testing.T) {
 	var r abortset.Response
 	var list []abortset.AbortedTransaction
 	leaks := 0
@@ -77,7 +77,7 @@ func TestAuditOfEverySmallLogInTwoResponses(t *testing.T) {
 				list = w.list(list[:0], cut, length)
 				found = audit(&a, &r, found, w.batches[cut:w.stable], list)
 				if len(found) > 0 {
-					require.Fail(t, "correct lists", "%v cut at %d: %v", w.log, cut, found)
+					require.Fail(t, "anomaly despite correct lists", "%v split at %d: %v", w.log, cut, found)
 				}
 
 				a.Clear()
@@ -92,7 +92,7 @@ func TestAuditOfEverySmallLogInTwoResponses(t *testing.T) {
 					}
 				}
 				if len(found)+len(want) > 0 {
-					require.Equal(t, want, found, "%v cut at %d, no lists", w.log, cut)
+					require.Equal(t, want, found, "%v split at %d, no lists", w.log, cut)
 				}
 				leaks += len(want)
 			}
@@ -101,8 +101,7 @@ func TestAuditOfEverySmallLogInTwoResponses(t *testing.T) {
 	require.Positive(t, leaks)
 }
 
-// Compaction between the batches proves nothing against the broker.
-func TestAuditOfCompactedLogsFindsNothing(t *testing.T) {
+func TestAuditToleratesCompaction(t *testing.T) {
 	var r abortset.Response
 	for length := 1; length <= 4; length++ {
 		var c compactor
@@ -116,7 +115,7 @@ func TestAuditOfCompactedLogsFindsNothing(t *testing.T) {
 				c.listFrom(w, cut, exact)
 				found = audit(&a, &r, found, c.batches, c.list)
 				if len(found) > 0 {
-					require.Fail(t, "anomaly", "%v left %v cut at %d: %v", w.log, c.left, cut, found)
+					require.Fail(t, "anomaly", "%v compacted to %v, split at %d: %v", w.log, c.left, cut, found)
 				}
 			}
 		}
@@ -129,7 +128,8 @@ func TestAuditOfCompactedLogsFindsNothing(t *testing.T) {
 	}
 }
 
-// audit shows a response to a, judged by r, and appends what it finds.
+// audit filters one response with r, passes the verdicts to a, and appends the
+// anomalies that a reports to found.
 func audit(a *abortset.Audit, r *abortset.Response, found []abortset.Anomaly, batches []abortset.Batch, list []abortset.AbortedTransaction) []abortset.Anomaly {
 	verdicts, _ := r.Judge(batches, list)
 	for i, b := range batches {
@@ -140,8 +140,8 @@ func audit(a *abortset.Audit, r *abortset.Response, found []abortset.Anomaly, ba
 	return found
 }
 
-// A broker that opens transactions without end must not fill the memory.
-func TestAuditForgetsWhatItCannotHold(t *testing.T) {
+// Memory stays bounded even if transactions never end.
+func TestAuditLimitsTrackedProducers(t *testing.T) {
 	const producers = 20_000
 	var a abortset.Audit
 	observe := func(offset int, id int, kind abortset.Kind) bool {
@@ -151,11 +151,11 @@ func TestAuditForgetsWhatItCannotHold(t *testing.T) {
 	for i := range producers {
 		require.False(t, observe(i, i, abortset.Transactional))
 	}
-	require.False(t, observe(producers, 0, abortset.Abort), "the first producer is forgotten")
-	require.True(t, observe(producers+1, producers-1, abortset.Abort), "the last one is not")
+	require.False(t, observe(producers, 0, abortset.Abort), "the first producer must be evicted")
+	require.True(t, observe(producers+1, producers-1, abortset.Abort), "the last producer must still be tracked")
 }
 
-func TestNamesOfKindsAndVerdicts(t *testing.T) {
+func TestStringMethods(t *testing.T) {
 	var names []string
 	for k := abortset.AnomalyKind(0); k <= abortset.Leaked+1; k++ {
 		names = append(names, k.String())

@@ -8,8 +8,8 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// benchLog is a log of transactions of four data batches and a marker, the
-// producers taking turns.
+// benchLog returns interleaved transactions, each with four data batches and a
+// marker.
 func benchLog(batches, producers int, end abortset.Kind) []abortset.Batch {
 	log := make([]abortset.Batch, batches)
 	for i := range log {
@@ -23,7 +23,7 @@ func benchLog(batches, producers int, end abortset.Kind) []abortset.Batch {
 	return log
 }
 
-// benchList has entries that begin in span offsets from the given one on.
+// benchList returns entries with random first offsets in [from, from+span).
 func benchList(entries, producers, from, span int) []abortset.AbortedTransaction {
 	random := rand.New(rand.NewPCG(1, 2))
 	list := make([]abortset.AbortedTransaction, entries)
@@ -42,8 +42,8 @@ type benchCase struct {
 	list    []abortset.AbortedTransaction
 }
 
-// benchCases are usual responses, then extremes: long lists that begin before,
-// within and beyond a short view, and a long view.
+// benchCases returns typical responses and extreme ones: many batches, and long
+// lists whose transactions start before, within or after a few batches.
 func benchCases() []benchCase {
 	cases := []benchCase{
 		{"entries=0/batches=100/producers=1/end=commit", benchLog(100, 1, abortset.Commit), nil},

@@ -9,46 +9,47 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// What compaction can leave of an event.
+// Outcomes of compaction for one batch.
 const (
 	kept    = iota
-	removed // a hole
-	emptied // of a marker: an empty control batch
+	removed // leaves an offset gap
+	emptied // a marker becomes an empty control batch
 	outcomes
 )
 
-// index says which entries a list still has.
+// States of the transaction index after compaction.
 const (
-	exact  = iota // those whose marker is whole: what Kafka's cleaner keeps
-	pruned        // those that still have data: the least it keeps
-	stale         // all that ever were, even if the marker is gone: a broken index
+	exact  = iota // keeps entries whose marker is intact, as Kafka's cleaner does
+	pruned        // keeps only entries that still have data, the required minimum
+	stale         // keeps entries even after their marker is removed, a broker bug
 	indexes
 )
 
-// tally counts responses, and those with a verdict that differs from the fate
-// of the data in the log before compaction.
+// tally counts responses by outcome. The uncompacted log defines the correct
+// verdicts.
 type tally struct {
 	responses          int
 	setLost, setLeaked int // Set dropped committed data, or delivered aborted data
 	lost, leaked       int // the same for Response
 	anomalous          int // an anomaly was reported
-	unprovoked         int // though Set was right
+	unprovoked         int // an anomaly was reported although Set was correct
 }
 
-// Every log with every way to remove data, and markers without data, from it,
-// in every window. What the cleaner works on lies below the last stable offset.
+// The test enumerates every fetch window of every small log, under every
+// possible removal of data batches and of markers that have no data left. The
+// logs have no open transactions, because the cleaner stops at the LSO.
 //
-// Neither Set nor Response errs with an index that Kafka's cleaner leaves, and
-// there is no anomaly. If the index still has the entry of a marker already
-// gone, the Java client's rule drops committed data; markers in view save all
-// of it but what lies before a hole or has no marker in the window, and the
-// entries are reported as contradicted: they cannot be told from invented ones.
+// With an index that Kafka's cleaner can produce, Set and Response are always
+// correct and there are no anomalies. With a stale index, the Java client's
+// algorithm drops committed data. Response recovers that data unless a gap
+// separates it from its marker or the marker is outside the window, and reports
+// the stale entries as Contradicted.
 func TestCompactedLogs(t *testing.T) {
 	tests := []struct {
 		length  int
-		healthy tally // with the index exact or pruned
+		healthy tally // exact or pruned index
 		stale   tally
-		whole   tally // of stale, windows that reach to the end of the log
+		whole   tally // stale index, only windows that reach the log end
 	}{
 		{length: 1, healthy: tally{responses: 1}, stale: tally{responses: 1}, whole: tally{responses: 1}},
 		{length: 2, healthy: tally{responses: 117}, stale: tally{responses: 117}, whole: tally{responses: 78}},
@@ -87,19 +88,20 @@ func TestCompactedLogs(t *testing.T) {
 			require.Equal(t, test.healthy, c.tallies[exact], "exact")
 			require.Equal(t, test.healthy, c.tallies[pruned], "pruned")
 			require.Equal(t, test.stale, c.tallies[stale], "stale")
-			require.Equal(t, test.whole, c.whole, "stale, to the end of the log")
+			require.Equal(t, test.whole, c.whole, "stale, windows that reach the log end")
 		})
 	}
 }
 
-// compactor enumerates what compaction leaves of a world, and counts.
+// compactor enumerates the possible compactions of a log and counts wrong
+// verdicts.
 type compactor struct {
 	visit func(*world)
 
 	tallies [indexes]tally
 	whole   tally
 
-	left     []int // outcome for each position
+	left     []int // indexed by position
 	batches  []abortset.Batch
 	fates    []abortset.Verdict
 	list     []abortset.AbortedTransaction
@@ -107,8 +109,9 @@ type compactor struct {
 	response abortset.Response
 }
 
-// compact tries every outcome for the events from position i on. Data is kept
-// or removed, a marker without data can go, too. At least one data batch goes.
+// compact enumerates the outcomes for the batches from position i on. Data is
+// kept or removed. A marker with no data left may also be removed or emptied.
+// Only logs that lose at least one data batch are visited.
 func (c *compactor) compact(w *world, i, gone int) {
 	if i == len(w.log) {
 		if gone > 0 {
@@ -130,8 +133,8 @@ func (c *compactor) compact(w *world, i, gone int) {
 	}
 }
 
-// hasData reports whether a data batch survives of the transaction that the
-// marker at position i ends.
+// hasData reports whether the transaction ended by the marker at position i has
+// a data batch left.
 func (c *compactor) hasData(w *world, i int) bool {
 	for j := i - 1; j >= 0; j-- {
 		if w.log[j].producer() != w.log[i].producer() {
@@ -147,7 +150,7 @@ func (c *compactor) hasData(w *world, i int) bool {
 	return false
 }
 
-// read fetches what is left of a window, with each index.
+// read filters a window of the compacted log once per index state.
 func (c *compactor) read(w *world, from, to int) {
 	c.fetch(w, from, to)
 	for index := range c.tallies {
@@ -160,7 +163,7 @@ func (c *compactor) read(w *world, from, to int) {
 	}
 }
 
-// fetch puts what is left of a window into batches and fates.
+// fetch fills c.batches and c.want with a window of the compacted log.
 func (c *compactor) fetch(w *world, from, to int) {
 	c.batches, c.fates = c.batches[:0], c.fates[:0]
 	for i := from; i < to; i++ {
@@ -175,7 +178,7 @@ func (c *compactor) fetch(w *world, from, to int) {
 	}
 }
 
-// listFrom puts what the index has for a fetch from position from into list.
+// listFrom fills c.list with the index entries for a fetch at position from.
 func (c *compactor) listFrom(w *world, from, index int) {
 	c.list = c.list[:0]
 	for _, a := range w.aborted {
@@ -202,7 +205,7 @@ func (c *compactor) judge() tally {
 	one.anomalous = min(1, len(anomalies))
 
 	c.set.Reset(c.list)
-	for i, b := range c.batches { // those of Response were looked at
+	for i, b := range c.batches { // reuse the slice returned by Response
 		verdicts[i] = c.set.Judge(b)
 	}
 	one.setLost, one.setLeaked = differ(verdicts, c.fates)
@@ -222,7 +225,8 @@ func (y *tally) add(one tally) {
 	y.unprovoked += one.unprovoked
 }
 
-// differ returns 1 for each way in which verdicts are wrong.
+// differ reports, as 0 or 1, whether verdicts lose committed data and whether
+// they leak aborted data.
 func differ(verdicts, fates []abortset.Verdict) (lost, leaked int) {
 	for i, v := range verdicts {
 		if v == abortset.Drop && fates[i] == abortset.Deliver {

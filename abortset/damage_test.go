@@ -11,9 +11,9 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// eachDamage calls visit with every list that one mistake makes of a correct
-// one: an entry left out, sent twice, shifted by an offset, given to the other
-// producer, and any one entry too many, stale ones included.
+// eachDamage calls visit with every single-fault variant of list: one entry is
+// omitted, duplicated, shifted by one offset or assigned to the other producer,
+// or one spurious or stale entry is added.
 func eachDamage(list []abortset.AbortedTransaction, end int64, visit func([]abortset.AbortedTransaction)) {
 	var scratch []abortset.AbortedTransaction
 	for i, t := range list {
@@ -39,13 +39,13 @@ func eachDamage(list []abortset.AbortedTransaction, end int64, visit func([]abor
 	}
 }
 
-// With any one mistake in the list, data whose marker is in view is neither
-// lost nor leaked, other data is judged by the list, and an anomaly is reported
-// exactly if the list alone would have been wrong about the former.
-func TestMarkersInViewRepairEveryDamagedList(t *testing.T) {
+// With any single fault in the list, data whose marker is in the response gets
+// the correct verdict, and other data follows the list. An anomaly is reported
+// if and only if a marker overrides the list.
+func TestMarkersCorrectEveryListFault(t *testing.T) {
 	tests := []struct {
 		length          int
-		width           int64 // offsets in a batch
+		width           int64 // offsets per batch
 		lists, repaired int
 	}{
 		{length: 1, width: 1, lists: 15, repaired: 0},
@@ -74,12 +74,12 @@ func TestMarkersInViewRepairEveryDamagedList(t *testing.T) {
 				})
 			})
 			require.Equal(t, test.lists, d.lists, "lists")
-			require.Equal(t, test.repaired, d.repaired, "lists that alone would have lost or leaked data")
+			require.Equal(t, test.repaired, d.repaired, "lists that a marker had to override")
 		})
 	}
 }
 
-// damaged is what one enumeration of damaged lists reuses and counts.
+// damaged holds the reusable state and counters for checking faulty lists.
 type damaged struct {
 	list            []abortset.AbortedTransaction
 	response        abortset.Response
@@ -92,7 +92,7 @@ func (d *damaged) check(t *testing.T, w *world, from, to int, list []abortset.Ab
 	batches := w.batches[from:to]
 	verdicts, anomalies := d.response.Judge(batches, list)
 	d.set.Reset(list)
-	wrong := false // about data whose marker is in view
+	wrong := false // whether a marker in the response contradicts the list
 	for i, b := range batches {
 		want := d.set.Judge(b)
 		if b.Kind == abortset.Transactional && w.markerBefore(from+i, to) {
@@ -112,15 +112,15 @@ func (d *damaged) check(t *testing.T, w *world, from, to int, list []abortset.Ab
 	}
 }
 
-// markerBefore reports whether the next marker of batch i's producer stands
-// before position to.
+// markerBefore reports whether the producer of batch i has a marker in positions
+// [i, to).
 func (w *world) markerBefore(i, to int) bool {
 	return slices.ContainsFunc(w.log[i:to], func(e event) bool { return e.isMarker() && e.producer() == w.log[i].producer() })
 }
 
-// Random scripts of batches with holes, empty control batches, wide batches and
-// arbitrary lists, against the twins.
-func TestRandomScriptsMatchOracle(t *testing.T) {
+// The random inputs include offset gaps, empty control batches, multi-offset
+// batches and arbitrary lists.
+func TestRandomInputsMatchOracle(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var s abortset.Set
 	var r abortset.Response
@@ -142,6 +142,6 @@ func TestRandomScriptsMatchOracle(t *testing.T) {
 		}
 	}
 	for _, kind := range []abortset.AnomalyKind{abortset.Missing, abortset.Contradicted, abortset.Duplicate} {
-		require.Greater(t, seen[kind], 300, "%v: the scripts are too tame to show anything", kind)
+		require.Greater(t, seen[kind], 300, "the random inputs produced too few %v anomalies", kind)
 	}
 }

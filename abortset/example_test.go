@@ -6,8 +6,9 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// The log of the package comment: producer 7 aborts, then commits, while
-// producer 8 has a transaction open.
+// This example filters the log from the package documentation. Producer 7 aborts
+// one transaction and commits another, interleaved with a transaction from
+// producer 8.
 func ExampleResponse() {
 	batches := []abortset.Batch{
 		{BaseOffset: 0, LastOffset: 1, ProducerID: 7, Kind: abortset.Transactional},
@@ -27,7 +28,8 @@ func ExampleResponse() {
 	}
 	fmt.Println("anomalies:", len(anomalies))
 
-	// A broker that forgets the entry is found out: the abort marker is there.
+	// If the broker omits the entry, the abort marker still identifies the aborted
+	// data.
 	verdicts, anomalies = r.Judge(batches, nil)
 	fmt.Println("without the list:", verdicts[0], anomalies[0].Kind)
 
@@ -43,7 +45,7 @@ func ExampleResponse() {
 	// without the list: drop missing
 }
 
-// Set needs no look-ahead: it can judge batches as they are decoded.
+// A Set needs no lookahead, so it can filter batches as they are decoded.
 func ExampleSet() {
 	var s abortset.Set
 	s.Reset([]abortset.AbortedTransaction{{ProducerID: 7, FirstOffset: 0}})

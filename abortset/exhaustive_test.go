@@ -23,14 +23,14 @@ func longestLog() int {
 	return 6
 }
 
-// windows counts what the enumeration visits, by length of the log, so that it
-// cannot shrink unnoticed.
+// windows is the expected number of checks for each log length. It guards
+// against the enumeration shrinking by accident.
 var windows = map[int]int{1: 5, 2: 136, 3: 2085, 4: 25760, 5: 283717, 6: 2903880, 7: 28208693, 8: 263326912}
 
-// Every log of two producers, every window of it, with the narrowest and the
-// widest list a correct broker sends: Set and Response give what the markers
-// of the whole log say, and nothing is called an anomaly.
-func TestEveryWindowOfEverySmallLog(t *testing.T) {
+// The test enumerates every fetch window of every small two-producer log, with
+// the shortest and the longest list that a correct broker may send. Set and
+// Response must match the transaction outcomes and report no anomaly.
+func TestAllSmallLogs(t *testing.T) {
 	for length := 1; length <= longestLog(); length++ {
 		t.Run(fmt.Sprintf("length=%d", length), func(t *testing.T) {
 			var c comparison
@@ -47,7 +47,7 @@ func TestEveryWindowOfEverySmallLog(t *testing.T) {
 	}
 }
 
-// comparison is what one enumeration reuses and counts.
+// comparison holds the reusable state and the counter for checking windows.
 type comparison struct {
 	set      abortset.Set
 	response abortset.Response
@@ -55,7 +55,8 @@ type comparison struct {
 	windows  int
 }
 
-// compare judges a window with the list up to bound.
+// compare checks the window [from, to), listing the aborted transactions that
+// start below bound.
 func (c *comparison) compare(t *testing.T, w *world, from, to, bound int) {
 	c.windows++
 	c.list = w.list(c.list[:0], from, bound)

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// manyBatches alternates between producers: data, data, then their markers,
-// every second one an abort.
+// manyBatches returns interleaved transactions, each with two data batches and a
+// marker. Markers at odd offsets are aborts.
 func manyBatches(n, producers int) []Batch {
 	batches := make([]Batch, n)
 	for i := range batches {
@@ -20,7 +20,8 @@ func manyBatches(n, producers int) []Batch {
 	return batches
 }
 
-// manyEntries has one entry for each offset from first on, the highest first.
+// manyEntries returns one entry per offset in [first, first+n), in descending
+// order.
 func manyEntries(n, producers int, first int64) []AbortedTransaction {
 	list := make([]AbortedTransaction, n)
 	for i := range list {
@@ -29,7 +30,7 @@ func manyEntries(n, producers int, first int64) []AbortedTransaction {
 	return list
 }
 
-func TestWarmUseDoesNotAllocate(t *testing.T) {
+func TestReuseDoesNotAllocate(t *testing.T) {
 	tests := []struct {
 		name    string
 		batches []Batch
@@ -37,9 +38,9 @@ func TestWarmUseDoesNotAllocate(t *testing.T) {
 	}{
 		{name: "one producer, no list", batches: manyBatches(100, 1)},
 		{name: "many producers, no list", batches: manyBatches(1000, 50)},
-		{name: "many producers, entries in view", batches: manyBatches(1000, 50), list: manyEntries(500, 50, 0)},
-		{name: "entries beyond the view", batches: manyBatches(100, 3), list: manyEntries(4000, 3, 1000)},
-		{name: "more batches than entries are kept for", batches: manyBatches(10_000, 3), list: manyEntries(10, 3, 0)},
+		{name: "many producers, entries within the response", batches: manyBatches(1000, 50), list: manyEntries(500, 50, 0)},
+		{name: "entries after the last batch", batches: manyBatches(100, 3), list: manyEntries(4000, 3, 1000)},
+		{name: "more batches than maxRetained", batches: manyBatches(10_000, 3), list: manyEntries(10, 3, 0)},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -64,7 +65,7 @@ func TestWarmUseDoesNotAllocate(t *testing.T) {
 	}
 }
 
-func TestResponseGivesBackWhatALongListNeeded(t *testing.T) {
+func TestResponseReleasesLargeBuffers(t *testing.T) {
 	var r Response
 	r.Judge(manyBatches(10_000, 5000), manyEntries(100_000, 5000, 0))
 	require.LessOrEqual(t, cap(r.entries), retained)
@@ -77,7 +78,7 @@ func TestResponseGivesBackWhatALongListNeeded(t *testing.T) {
 	require.LessOrEqual(t, cap(r.anomalies), retained)
 }
 
-func TestSetGivesBackWhatALongListNeeded(t *testing.T) {
+func TestSetReleasesLargeBuffers(t *testing.T) {
 	data := Batch{ProducerID: 1, Kind: Transactional}
 
 	var reset Set
@@ -95,7 +96,7 @@ func TestSetGivesBackWhatALongListNeeded(t *testing.T) {
 	require.Equal(t, Deliver, drained.Judge(data))
 }
 
-func TestAuditGivesBackWhatManyProducersNeeded(t *testing.T) {
+func TestAuditReleasesLargeMap(t *testing.T) {
 	var a Audit
 	for i := range retained + 1 {
 		a.Observe(Batch{BaseOffset: int64(i), LastOffset: int64(i), ProducerID: int64(i), Kind: Transactional}, Deliver)

@@ -20,8 +20,9 @@ var kindLetters = map[string]abortset.Kind{
 	"O": abortset.OtherControl,
 }
 
-// parseBatches reads "T7@0-1 A7@2 N@3": a transactional batch of producer 7 at
-// offsets 0 to 1, its abort marker, a plain batch without a producer ID.
+// parseBatches parses a log such as "T7@0-1 A7@2 N@3": a transactional batch
+// from producer 7 at offsets 0 to 1, its abort marker, and a non-transactional
+// batch without a producer ID.
 func parseBatches(t testing.TB, text string) []abortset.Batch {
 	t.Helper()
 	var batches []abortset.Batch
@@ -44,7 +45,7 @@ func parseBatches(t testing.TB, text string) []abortset.Batch {
 	return batches
 }
 
-// parseList reads "7:0 8:2": producer ID and first offset of each entry.
+// parseList parses producerID:firstOffset pairs such as "7:0 8:2".
 func parseList(t testing.TB, text string) []abortset.AbortedTransaction {
 	t.Helper()
 	var list []abortset.AbortedTransaction
@@ -63,8 +64,8 @@ func number(t testing.TB, text string) int64 {
 	return n
 }
 
-// delivered lists the base offsets of delivered batches. It fails if control
-// batches and no others have the verdict Control.
+// delivered returns the base offsets of the delivered batches. It also checks
+// that exactly the control batches have the verdict Control.
 func delivered(t testing.TB, batches []abortset.Batch, verdicts []abortset.Verdict) string {
 	t.Helper()
 	require.Len(t, verdicts, len(batches))
@@ -79,8 +80,8 @@ func delivered(t testing.TB, batches []abortset.Batch, verdicts []abortset.Verdi
 	return strings.Join(offsets, " ")
 }
 
-// describe writes anomalies as "missing 7@0": kind, producer, offset, and the
-// entry's first offset where there is one, as in "contradicted 7@3 first=0".
+// describe formats each anomaly as "kind producer@offset", followed by the
+// entry's first offset if known: "missing 7@0, contradicted 7@3 first=0".
 func describe(anomalies []abortset.Anomaly) string {
 	var words []string
 	for _, a := range anomalies {

@@ -9,13 +9,13 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// The twins state the rules as definitions, one batch against all others. They
-// are as slow as they look.
+// The oracles are brute-force reference implementations that compare each batch
+// with all others.
 
-// obviousList is the list's word alone: a transactional batch is aborted if an
-// entry of its producer begins at or below the batch's last offset, and no
-// abort marker of the producer stands between, that is at or after the entry
-// and before the batch. It returns the lowest such entry's first offset.
+// obviousList reports whether the list marks batch i as aborted. A transactional
+// batch is aborted if an entry for its producer starts at or below its last
+// offset, and the producer has no abort marker between that entry (inclusive)
+// and the batch. first is the lowest first offset of those entries.
 func obviousList(batches []abortset.Batch, list []abortset.AbortedTransaction, i int) (first int64, aborted bool) {
 	b := batches[i]
 	if b.Kind != abortset.Transactional || b.ProducerID < 0 {
@@ -38,7 +38,8 @@ func obviousList(batches []abortset.Batch, list []abortset.AbortedTransaction, i
 	return first, aborted
 }
 
-// obviousMarker is the index of the marker that speaks for batch i, or -1.
+// obviousMarker returns the index of the marker that provably ends the
+// transaction of batch i, or -1.
 func obviousMarker(batches []abortset.Batch, i int) int {
 	b := batches[i]
 	if b.Kind != abortset.Transactional || b.ProducerID < 0 {
@@ -75,7 +76,7 @@ func obviousSet(batches []abortset.Batch, list []abortset.AbortedTransaction) []
 func obviousResponse(batches []abortset.Batch, list []abortset.AbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
 	verdicts := make([]abortset.Verdict, len(batches))
 	anomalies := obviousDuplicates(batches, list)
-	reported := map[int]bool{} // by marker: one marker, one transaction
+	reported := map[int]bool{} // keyed by marker index, which identifies the transaction
 	for i, b := range batches {
 		first, aborted := obviousList(batches, list, i)
 		if m := obviousMarker(batches, i); m >= 0 {
@@ -105,9 +106,9 @@ func obviousVerdict(b abortset.Batch, aborted bool) abortset.Verdict {
 	return abortset.Deliver
 }
 
-// obviousDuplicates reports entries listed again, if they begin in or before
-// the view and their producer has a batch of a transaction in it. Without an
-// abort marker or an entry there is nothing to find.
+// obviousDuplicates reports repeated entries that start at or below the last
+// offset of the response and whose producer has transactional data or a marker
+// in it.
 func obviousDuplicates(batches []abortset.Batch, list []abortset.AbortedTransaction) []abortset.Anomaly {
 	var anomalies []abortset.Anomaly
 	for i, t := range list {
@@ -124,8 +125,9 @@ func obviousDuplicates(batches []abortset.Batch, list []abortset.AbortedTransact
 	return anomalies
 }
 
-// script reads fuzz bytes as batches in offset order and a list: the number of
-// batches, two bytes for each, then two bytes for each entry.
+// script decodes fuzz input into batches in offset order and a list of aborted
+// transactions. The format is a batch count, two bytes per batch, then two bytes
+// per entry.
 func script(data []byte) ([]abortset.Batch, []abortset.AbortedTransaction) {
 	if len(data) == 0 {
 		return nil, nil
@@ -137,7 +139,7 @@ func script(data []byte) ([]abortset.Batch, []abortset.AbortedTransaction) {
 	for ; n > 0; n-- {
 		kind, shape := data[0], data[1]
 		data = data[2:]
-		base := next + int64(shape&3)*int64(shape>>2&1)*int64(shape>>5&1) // most without a hole
+		base := next + int64(shape&3)*int64(shape>>2&1)*int64(shape>>5&1) // usually no gap
 		b := abortset.Batch{
 			BaseOffset: base,
 			LastOffset: base + int64(shape>>3&3),
@@ -157,7 +159,7 @@ func script(data []byte) ([]abortset.Batch, []abortset.AbortedTransaction) {
 func addSeeds(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{2, 17, 8, 19, 0, 2, 4})                       // aborted
-	f.Add([]byte{3, 17, 0, 18, 0, 17, 5, 2, 4, 2, 4})          // committed, hole, duplicate entry
+	f.Add([]byte{3, 17, 0, 18, 0, 17, 5, 2, 4, 2, 4})          // committed, gap, duplicate entry
 	f.Add([]byte{4, 17, 0, 25, 16, 20, 0, 19, 0, 3, 5, 2, 12}) // empty control batch, two producers
 	f.Add(slices.Repeat([]byte{25}, 90))
 }
@@ -181,7 +183,7 @@ func FuzzResponseMatchesOracle(f *testing.F) {
 		batches, list := script(data)
 		wantVerdicts, wantAnomalies := obviousResponse(batches, list)
 		var r abortset.Response
-		for range 2 { // a used Response is as good as a new one
+		for range 2 { // the second iteration tests reuse
 			verdicts, anomalies := r.Judge(batches, list)
 			require.Len(t, verdicts, len(batches))
 			require.ElementsMatch(t, wantAnomalies, anomalies)
@@ -190,7 +192,7 @@ func FuzzResponseMatchesOracle(f *testing.F) {
 			}
 			slices.Reverse(list)
 			slices.Reverse(batches)
-			r.Judge(batches, list) // out of order: any verdict will do
+			r.Judge(batches, list) // out-of-order input must not panic
 			slices.Reverse(batches)
 		}
 	})

@@ -5,61 +5,64 @@ import (
 	"slices"
 )
 
-// Response judges all batches of one partition of one response, by the rule of
-// [Set] and by the markers in view. The zero value is ready; using it again
-// reuses its memory.
+// Response filters all batches of one partition in a Fetch response. It applies
+// the algorithm of [Set] and verifies the result against the transaction markers
+// in the response. The zero value is ready to use, and repeated calls reuse its
+// memory.
 //
-// Between calls it keeps memory for at most 4096 entries of the list and as
-// many producers. Memory for more than 4096 batches is given back by the first
-// response that needs less than a quarter of it.
+// Between calls it retains memory for at most 4096 aborted transactions and 4096
+// producers. Memory for more than 4096 batches is released by the first response
+// that needs less than a quarter of it.
 type Response struct {
 	verdicts  []Verdict
 	anomalies []Anomaly
-	places    []place         // for each batch
+	places    []place         // one per batch
 	index     map[int64]int32 // producer ID to its index in producers
-	producers []producer      // those in view
-	entries   []entry         // what of the list matters here
+	producers []producer      // producers that appear in the response
+	entries   []entry         // aborted transactions that can affect the response
 }
 
-// place ties a batch to its producer and to the marker that speaks for it: an
-// index in producers and one in the batches, none for nothing.
+// place links a batch to its producer (an index into producers) and to the
+// marker that ends its transaction (an index into the batches). Either may be
+// none.
 type place struct{ producer, marker int32 }
 
 const none = -1
 
-// producer is the state of one producer in view. Marker and stretch belong to
-// the backwards pass, what follows them to the forwards pass.
+// producer is the state of one producer in the response. findMarkers uses marker
+// and span, and decide uses the fields after them.
 type producer struct {
 	id       int64
-	marker   int32 // latest one met, an index in the batches
-	stretch  int32 // the stretch without holes that the marker lies in, or none
+	marker   int32 // batch index of the producer's next marker
+	stretch  int32 // gap-free span of batches that contains marker, or none
 	active   bool
-	first    int64 // of the entry that made it active
-	reported int32 // marker of the transaction last reported
+	first    int64 // first offset of the entry that set aborted
+	reported int32 // marker index of the last transaction reported as an anomaly
 }
 
-// entry is an AbortedTransaction with the producer's index for its ID.
+// entry is an AbortedTransaction with the producer ID replaced by an index into
+// producers.
 type entry struct {
 	first    int64
 	producer int32
 }
 
-// Judge returns a verdict for each batch, and what is wrong with the list:
-// duplicates first, by first offset, then the others in offset order. Both
-// slices are valid until the next call. The arguments are not kept or changed.
+// Judge returns a verdict for each batch and any anomalies in list. Duplicates
+// come first, sorted by first offset, followed by the other anomalies in offset
+// order. Both slices are valid until the next call. Judge does not retain or
+// modify its arguments.
 //
-// Batches come in offset order, every one of the response, those below the
-// fetch offset included. The list may be nil, in any order, and may hold
-// duplicates; of entries that begin after the last batch, or whose producer has
-// no batch here, nothing is reported.
+// batches must hold all of the partition's batches in the response, in offset
+// order, including those below the fetch offset. list may be nil or unordered
+// and may contain duplicates. Entries that start after the last batch, or whose
+// producer has no batch in the response, are ignored.
 //
-// A marker speaks for a data batch of its producer if it is the producer's next
-// marker, every batch on the way follows its predecessor without an offset
-// hole, and no empty control batch of the producer lies between: only then
-// it is certain that compaction has not removed another marker before it.
+// A producer's next marker overrides the list for a data batch unless an offset
+// gap or an empty control batch from that producer lies between them. In those
+// cases compaction may have removed the batch's actual marker.
 //
-// The cost is linear in the batches and in the list, and k log k in those k
-// entries that begin in or before the view and belong to a producer in it.
+// Judge runs in O(len(batches) + len(list) + k log k) time, where k is the
+// number of entries that are not ignored.
 func (r *Response) Judge(batches []Batch, list []AbortedTransaction) ([]Verdict, []Anomaly) {
 	if cap(r.anomalies) > retained {
 		r.anomalies = nil
@@ -69,7 +72,7 @@ func (r *Response) Judge(batches []Batch, list []AbortedTransaction) ([]Verdict,
 
 	last, aborts := r.classify(batches)
 	if !aborts && !anyBegins(list, last) {
-		return r.verdicts, r.anomalies // nothing here can drop a batch
+		return r.verdicts, r.anomalies // no batch can be aborted
 	}
 	r.findProducers(batches)
 	r.findMarkers(batches)
@@ -89,9 +92,9 @@ func anyBegins(list []AbortedTransaction, offset int64) bool {
 	return false
 }
 
-// classify tells control batches from data, which is all there is to know if
-// nothing was aborted. It returns the highest offset in view and whether there
-// is an abort marker.
+// classify sets each verdict to Control or Deliver, which is final if nothing
+// was aborted. It returns the highest offset and whether any batch is an abort
+// marker.
 func (r *Response) classify(batches []Batch) (last int64, aborts bool) {
 	last = -1
 	for i := range batches {
@@ -106,8 +109,8 @@ func (r *Response) classify(batches []Batch) (last int64, aborts bool) {
 	return last, aborts
 }
 
-// findProducers collects the producers in view and gives each batch its own.
-// Runs of one producer, the usual case, cost one look-up.
+// findProducers collects the producers and links each batch to its producer.
+// Consecutive batches from one producer, the common case, share a map lookup.
 func (r *Response) findProducers(batches []Batch) {
 	r.places = resized(r.places, len(batches))
 	r.producers = r.producers[:0]
@@ -139,9 +142,9 @@ func (r *Response) producerOf(id int64) int32 {
 	return p
 }
 
-// findMarkers finds, from the last batch to the first, the marker that speaks for
-// each data batch. A hole begins a new stretch, which silences all markers
-// behind it at once.
+// findMarkers scans backwards and links each data batch to the marker that ends
+// its transaction. An offset gap starts a new span, which invalidates all
+// markers after the gap in constant time.
 func (r *Response) findMarkers(batches []Batch) {
 	stretch := int32(0)
 	for i := len(batches) - 1; i >= 0; i-- {
@@ -156,24 +159,24 @@ func (r *Response) findMarkers(batches []Batch) {
 		switch batches[i].Kind {
 		case Commit, Abort:
 			p.marker, p.stretch = int32(i), stretch
-		case EmptyControl: // may have been a marker of either kind
+		case EmptyControl: // may have been a commit or an abort marker
 			p.stretch = none
 		case Transactional:
 			if p.stretch == stretch {
 				at.marker = p.marker
 			}
-		case Plain, OtherControl: // have no place
+		case Plain, OtherControl: // never linked to a producer
 		}
 	}
 }
 
-// follows reports whether next begins right after b, without a hole.
+// follows reports whether next starts immediately after b.
 func follows(b, next *Batch) bool {
 	return b.LastOffset < next.BaseOffset && b.LastOffset+1 == next.BaseOffset
 }
 
-// seed takes from the list what can matter up to the last offset in view, in
-// the order of first offsets, and reports duplicates.
+// seed fills r.entries with the aborted transactions that can affect offsets up
+// to last, sorted by first offset, and reports duplicates.
 func (r *Response) seed(list []AbortedTransaction, last int64) {
 	r.entries = r.entries[:0]
 	for _, t := range list {
@@ -198,8 +201,8 @@ func (r *Response) seed(list []AbortedTransaction, last int64) {
 	}
 }
 
-// decide goes through the batches in order: the rule of Set, then the word of
-// the marker, if one speaks.
+// decide applies the algorithm of Set to each batch in order. If a batch is
+// linked to a marker, the marker overrides the result.
 func (r *Response) decide(batches []Batch) {
 	ahead := r.entries
 	for i := range batches {
@@ -230,13 +233,13 @@ func (r *Response) decide(batches []Batch) {
 			if aborted {
 				r.verdicts[i] = Drop
 			}
-		case Plain, Commit, EmptyControl, OtherControl: // change nothing
+		case Plain, Commit, EmptyControl, OtherControl: // no effect
 		}
 	}
 }
 
-// report notes that the marker of a transaction contradicts the list, seen
-// first at batch i.
+// report records that a transaction's marker contradicts the list, starting at
+// batch i.
 func (r *Response) report(p *producer, offset int64, i int) {
 	a := Anomaly{Missing, p.id, offset, none, i}
 	if p.active {
@@ -245,18 +248,18 @@ func (r *Response) report(p *producer, offset int64, i int) {
 	r.anomalies = append(r.anomalies, a)
 }
 
-// release gives back what only a very long list, or very many producers, needed.
+// release frees scratch memory that grew beyond maxRetained.
 func (r *Response) release() {
 	if cap(r.entries) > retained {
 		r.entries = nil
 	}
 	if cap(r.producers) > retained {
-		r.producers, r.index = nil, nil // clearing a map leaves it as large as it was
+		r.producers, r.index = nil, nil // clear does not shrink a map
 	}
 }
 
-// resized returns a slice of length n, s if its memory will do: if it is large
-// enough, and not much too large.
+// resized returns a slice of length n. It reuses s unless s is too small or far
+// too large.
 func resized[T any](s []T, n int) []T {
 	if cap(s) < n || cap(s) > retained && n < cap(s)/4 {
 		return make([]T, n)

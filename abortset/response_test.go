@@ -9,31 +9,30 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// Lists that are wrong, and where the markers in view put them right.
-func TestMarkerInViewSpeaks(t *testing.T) {
+func TestMarkerOverridesWrongList(t *testing.T) {
 	tests := []struct {
 		name      string
 		batches   string
 		list      string
-		set       string // delivered by the list alone
+		set       string // base offsets that Set delivers
 		delivered string
 		anomalies string
 	}{
 		{
-			// AutoMQ/automq#754, KAFKA-17801: entries left out
+			// AutoMQ/automq#754, KAFKA-17801: the broker omits entries
 			name: "missing entry", batches: "T1@2 A1@3 N@4",
 			set: "2 4", delivered: "4", anomalies: "missing 1@2",
 		},
 		{
-			name: "one anomaly for a transaction of many batches", batches: "T1@0 T1@1-5 N@6 T1@7 A1@8 T1@9 A1@10",
+			name: "one anomaly per transaction", batches: "T1@0 T1@1-5 N@6 T1@7 A1@8 T1@9 A1@10",
 			set: "0 1 6 7 9", delivered: "6", anomalies: "missing 1@0, missing 1@9",
 		},
 		{
-			name: "entry shifted up leaves the first batch out", batches: "T1@0 T1@1 A1@2", list: "1:1",
+			name: "first offset too high misses the first batch", batches: "T1@0 T1@1 A1@2", list: "1:1",
 			set: "0", delivered: "", anomalies: "missing 1@0",
 		},
 		{
-			name: "entry shifted down covers a committed transaction", batches: "T1@0 C1@1 T1@2 A1@3", list: "1:0",
+			name: "first offset too low covers a committed transaction", batches: "T1@0 C1@1 T1@2 A1@3", list: "1:0",
 			set: "", delivered: "0", anomalies: "contradicted 1@0 first=0",
 		},
 		{
@@ -45,15 +44,15 @@ func TestMarkerInViewSpeaks(t *testing.T) {
 			set: "0", delivered: "1", anomalies: "missing 1@0, contradicted 2@1 first=0",
 		},
 		{
-			name: "no list at all", batches: "T1@0 T2@1 A2@2 C1@3",
+			name: "null list", batches: "T1@0 T2@1 A2@2 C1@3",
 			set: "0 1", delivered: "0", anomalies: "missing 2@1",
 		},
 		{
-			name: "invented entry inside a committed transaction", batches: "T1@0 T1@1 C1@2", list: "1:1",
+			name: "spurious entry inside a committed transaction", batches: "T1@0 T1@1 C1@2", list: "1:1",
 			set: "0", delivered: "0 1", anomalies: "contradicted 1@1 first=1",
 		},
 		{
-			name: "entry that survives a contradiction decides where no marker is in view", batches: "T1@0 C1@1 T1@2", list: "1:0",
+			name: "contradicted entry still applies to data without a marker", batches: "T1@0 C1@1 T1@2", list: "1:0",
 			set: "", delivered: "0", anomalies: "contradicted 1@0 first=0",
 		},
 	}
@@ -73,23 +72,23 @@ func TestMarkerInViewSpeaks(t *testing.T) {
 	}
 }
 
-// Where something was erased between data and marker, that marker may belong to
-// a later transaction, and the list decides.
-func TestMarkerIsSilent(t *testing.T) {
+// If compaction may have removed a marker after the data, the next visible
+// marker may belong to a later transaction, so the list decides.
+func TestListDecidesWithoutReliableMarker(t *testing.T) {
 	tests := []struct {
 		name      string
 		batches   string
 		list      string
 		delivered string
 	}{
-		{name: "hole before a commit marker", batches: "T1@0 C1@2", list: "1:0"},
-		{name: "hole before an abort marker", batches: "T1@0 A1@2", delivered: "0"},
-		{name: "hole among other batches on the way", batches: "T1@0 N@1 N@3 A1@4", delivered: "0 1 3"},
+		{name: "gap before a commit marker", batches: "T1@0 C1@2", list: "1:0"},
+		{name: "gap before an abort marker", batches: "T1@0 A1@2", delivered: "0"},
+		{name: "gap between intervening batches", batches: "T1@0 N@1 N@3 A1@4", delivered: "0 1 3"},
 		{name: "batches overlap", batches: "T1@0-5 N@3-6 A1@7", delivered: "0 3"},
-		{name: "empty control batch on the way", batches: "T1@0 E1@1 A1@2", delivered: "0"},
-		{name: "empty control batch hides a commit marker", batches: "T1@0 E1@1 C1@2", list: "1:0"},
-		{name: "no marker in view", batches: "T1@0 T2@1 C2@2", list: "1:0", delivered: "1"},
-		{name: "marker lies before the data", batches: "A1@0 T1@1", delivered: "1"},
+		{name: "empty control batch before an abort marker", batches: "T1@0 E1@1 A1@2", delivered: "0"},
+		{name: "empty control batch before a commit marker", batches: "T1@0 E1@1 C1@2", list: "1:0"},
+		{name: "no marker in the response", batches: "T1@0 T2@1 C2@2", list: "1:0", delivered: "1"},
+		{name: "marker before the data", batches: "A1@0 T1@1", delivered: "1"},
 	}
 	var r abortset.Response
 	for _, test := range tests {
@@ -102,15 +101,15 @@ func TestMarkerIsSilent(t *testing.T) {
 	}
 }
 
-func TestMarkerSpeaksDespite(t *testing.T) {
+func TestMarkerAppliesDespiteUnrelatedBatchesAndGaps(t *testing.T) {
 	tests := []struct{ name, batches string }{
 		{name: "empty control batch of another producer", batches: "T1@0 E2@1 A1@2"},
 		{name: "control batch of another type", batches: "T1@0 O1@1 A1@2"},
-		{name: "hole before the data", batches: "N@0 T1@5 A1@6"},
-		{name: "hole after the marker", batches: "T1@5 A1@6 T1@9 C1@10"},
+		{name: "gap before the data", batches: "N@0 T1@5 A1@6"},
+		{name: "gap after the marker", batches: "T1@5 A1@6 T1@9 C1@10"},
 		{name: "empty control batch before the data", batches: "E1@0 T1@1 A1@2"},
 		{name: "empty control batch after the marker", batches: "T1@0 A1@1 E1@2"},
-		{name: "empty transactional batch on the way", batches: "T1@0 T2@1-7 A1@8"},
+		{name: "intervening empty transactional batch", batches: "T1@0 T2@1-7 A1@8"},
 	}
 	var r abortset.Response
 	for _, test := range tests {
@@ -123,7 +122,7 @@ func TestMarkerSpeaksDespite(t *testing.T) {
 	}
 }
 
-func TestAnomaliesOfOneResponseEndWithIt(t *testing.T) {
+func TestAnomaliesDoNotCarryOver(t *testing.T) {
 	var r abortset.Response
 	_, anomalies := r.Judge(parseBatches(t, "T1@0 A1@1"), nil)
 	require.NotEmpty(t, anomalies)
@@ -132,8 +131,8 @@ func TestAnomaliesOfOneResponseEndWithIt(t *testing.T) {
 	require.Empty(t, anomalies)
 }
 
-// Offsets no broker sends. Nothing sensible can be said, but nothing may break.
-func TestAbsurdOffsetsAreHarmless(t *testing.T) {
+// Verdicts for invalid offsets are unspecified.
+func TestInvalidOffsetsDoNotPanic(t *testing.T) {
 	odd := []int64{math.MinInt64, -1, 0, 1, math.MaxInt64 - 1, math.MaxInt64}
 	var batches []abortset.Batch
 	var list []abortset.AbortedTransaction
@@ -155,7 +154,7 @@ func TestAbsurdOffsetsAreHarmless(t *testing.T) {
 	}
 }
 
-// The last offset of a batch at the end of all offsets has no successor.
+// A batch at MinInt64 is not contiguous with one that ends at MaxInt64.
 func TestOffsetsDoNotWrapAround(t *testing.T) {
 	batches := []abortset.Batch{
 		{BaseOffset: 0, LastOffset: math.MaxInt64, ProducerID: 1, Kind: abortset.Transactional},

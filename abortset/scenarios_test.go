@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/internal/codec"
 )
 
-// The readable logs of testdata, judged by both forms of the rule.
+// TestScenarios runs Response and Set on the files in testdata/scenarios.
 func TestScenarios(t *testing.T) {
 	all, err := batchtest.Load(os.DirFS("../testdata/scenarios"))
 	require.NoError(t, err)
@@ -32,13 +32,13 @@ func TestScenarios(t *testing.T) {
 			require.Equal(t, s.Visible, deliveredRecords(&s, wire, verdicts), s.Doc)
 			require.Equal(t, sortedAnomalies(s.Anomalies), namedAnomalies(anomalies), s.Doc)
 			if !slices.ContainsFunc(anomalies, func(a abortset.Anomaly) bool { return a.Kind != abortset.Duplicate }) {
-				require.Equal(t, slices.Clone(verdicts), judgeEach(&set, batches, list), "a list that the log does not contradict decides as well")
+				require.Equal(t, slices.Clone(verdicts), judgeEach(&set, batches, list), "Set must agree with Response unless a marker contradicts the list")
 			}
 		})
 	}
 }
 
-// readScenario reads the batches in front of the first cut or damaged one.
+// readScenario decodes batches up to the first truncated or corrupt one.
 func readScenario(s *batchtest.Scenario) (wire []batchdecode.Batch, batches []abortset.Batch) {
 	last := int64(-1)
 	for rest := s.Records; len(rest) > 0; {
@@ -79,8 +79,8 @@ func kindOf(b batchdecode.Batch) (abortset.Kind, error) {
 	}
 }
 
-// deliveredRecords are the offsets of the records in delivered batches, from
-// the fetch offset up to the first batch that cannot be decoded.
+// deliveredRecords returns the record offsets of the delivered batches, from the
+// fetch offset up to the first batch that fails to decode.
 func deliveredRecords(s *batchtest.Scenario, wire []batchdecode.Batch, verdicts []abortset.Verdict) (offsets []int64) {
 	next := s.Fetch
 	for i, b := range wire {
@@ -96,8 +96,8 @@ func deliveredRecords(s *batchtest.Scenario, wire []batchdecode.Batch, verdicts 
 	return offsets
 }
 
-// recordsOf are the offsets of a batch's records at or above from. Those of an
-// old message set are taken from the scenario.
+// recordsOf returns the record offsets in b that are at or above from. For a
+// legacy message set it takes them from the scenario.
 func recordsOf(s *batchtest.Scenario, b batchdecode.Batch, from int64) (offsets []int64, ok bool) {
 	if b.Magic() < 2 {
 		for o := from; o <= b.LastOffset(); o++ {

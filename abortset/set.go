@@ -1,23 +1,24 @@
 package abortset
 
-// Set is the Java client's rule, one batch at a time. The zero value aborts
-// nothing. A Set serves one partition of one response; call Reset for the next.
+// Set implements the Java client's filtering algorithm, one batch at a time. It
+// covers one partition of one response; call [Set.Reset] before the next. The
+// zero value has no aborted transactions.
 //
-// Between responses it keeps memory for at most 4096 entries.
+// Between responses it retains memory for at most 4096 aborted transactions.
 type Set struct {
-	// pending holds the entries not reached yet. It is a min-heap by first
-	// offset once ordered is set; the first batch does that, since it often
-	// passes many entries at once and their order does not matter.
+	// pending holds the entries that no batch has reached yet. Once ordered is
+	// set, it is a min-heap by first offset. The heap is built after the first
+	// batch, which often consumes many entries that need no ordering.
 	pending []AbortedTransaction
 	ordered bool
 
 	active map[int64]struct{} // producer IDs
-	peak   int                // most active at once since active was made
+	peak   int                // largest size of aborted since it was allocated
 }
 
-// Reset starts a new response with its list of aborted transactions. The list
-// may be nil, in any order, and may hold duplicates; it is copied. The cost is
-// linear in its length.
+// Reset prepares s for a new response by copying its list of aborted
+// transactions, in linear time. list may be nil or unordered and may contain
+// duplicates.
 func (s *Set) Reset(list []AbortedTransaction) {
 	if cap(s.pending) > retained && len(list) <= retained {
 		s.pending = nil
@@ -25,22 +26,23 @@ func (s *Set) Reset(list []AbortedTransaction) {
 	s.pending = append(s.pending[:0], list...)
 	s.ordered = false
 	if s.peak > retained {
-		s.active, s.peak = nil, 0 // clearing a map leaves it as large as it was
+		s.active, s.peak = nil, 0 // clear does not shrink a map
 	}
 	clear(s.active)
 }
 
-// Judge says what to do with the next batch. Batches come in offset order,
-// every one of the response, those below the fetch offset included.
+// Judge returns the verdict for the next batch. Call it for all of the
+// partition's batches in the response, in offset order, including those below
+// the fetch offset.
 //
-// The cost does not depend on the length of the list: each entry is paid for
-// once, by the batch that reaches it, in the logarithm of those still ahead.
+// Judge does not search the list for each batch. Each entry is consumed once, in
+// O(log n) time for n remaining entries.
 //
-// Source: CompletedFetch.java, nextFetchedRecord, consumeAbortedTransactionsUpTo,
-// containsAbortMarker, isBatchAborted.
+// Source: CompletedFetch.java, nextFetchedRecord,
+// consumeAbortedTransactionsUpTo, containsAbortMarker, isBatchAborted.
 func (s *Set) Judge(b Batch) Verdict {
-	// The last offset, not the base: an abort marker must reach its own entry
-	// even if all data of the transaction is gone.
+	// Consume entries up to the last offset before handling the batch, so that an
+	// abort marker ends its transaction even if all of the data was removed.
 	if len(s.pending) > 0 && (!s.ordered || s.pending[0].FirstOffset <= b.LastOffset) {
 		s.activateUpTo(b.LastOffset)
 	}
@@ -58,8 +60,8 @@ func (s *Set) Judge(b Batch) Verdict {
 	return Deliver
 }
 
-// activateUpTo activates the producers of all entries that begin at or below
-// offset.
+// activateUpTo consumes the entries that start at or below offset and marks
+// their producers as aborted.
 func (s *Set) activateUpTo(offset int64) {
 	if !s.ordered {
 		ahead := s.pending[:0]

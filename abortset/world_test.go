@@ -2,7 +2,7 @@ package abortset_test
 
 import "example.com/readcommitted/abortset"
 
-// event is one thing in a small log. Its place in the log is its position.
+// event is one batch of a model log. Its index in the log is called its position.
 type event uint8
 
 const (
@@ -13,10 +13,10 @@ const (
 	commit2
 	abort1
 	abort2
-	events // how many there are
+	events
 )
 
-// producer is 1 or 2, and 0 for a plain batch.
+// producer returns 1 or 2, or 0 for a non-transactional batch.
 func (e event) producer() int64 {
 	if e == plain {
 		return 0
@@ -40,24 +40,25 @@ func (e event) kind() abortset.Kind {
 	}
 }
 
-// aborted is an aborted transaction of a small log, by positions.
+// aborted is an aborted transaction in a model log. first and marker are
+// positions.
 type aborted struct {
 	producer      int64
 	first, marker int
 }
 
-// world is a small log and all that is true of it. Every batch has the same
-// number of offsets.
+// world is a small log with its expected verdicts. Every batch spans width
+// offsets.
 type world struct {
 	log     []event
 	width   int64
-	batches []abortset.Batch   // one for each event
-	fate    []abortset.Verdict // what each event's own next marker says
-	aborted []aborted          // in the order of their markers, as a broker lists them
-	stable  int                // position of the last stable offset, exclusive
+	batches []abortset.Batch   // one per event
+	fate    []abortset.Verdict // correct verdict for each event
+	aborted []aborted          // in marker order, as a broker lists them
+	stable  int                // position of the LSO, exclusive
 }
 
-// newWorld works out what is true of a log. It keeps log.
+// newWorld computes the batches, verdicts and LSO of log, which it retains.
 func newWorld(log []event, width int64) *world {
 	w := &world{
 		log: log, width: width, stable: len(log),
@@ -78,7 +79,7 @@ func newWorld(log []event, width int64) *world {
 			w.fate[i] = abortset.Control
 			w.end(e, i, open[p])
 			open[p] = -1
-		default: // in no transaction
+		default: // non-transactional
 		}
 	}
 	for _, first := range open[1:] {
@@ -89,8 +90,8 @@ func newWorld(log []event, width int64) *world {
 	return w
 }
 
-// end closes the transaction that began at position first, -1 for none, with
-// the marker at position i.
+// end applies the marker at position i to the transaction that started at
+// position first, which is -1 if none is open.
 func (w *world) end(marker event, i, first int) {
 	if first < 0 || marker.kind() != abortset.Abort {
 		return
@@ -103,9 +104,8 @@ func (w *world) end(marker event, i, first int) {
 	}
 }
 
-// list is what a correct broker sends for a fetch from position from, with an
-// upper bound exclusive: transactions that end in or after the fetch and begin
-// below the bound. It appends to into.
+// list appends the aborted transactions that a correct broker returns for a
+// fetch at position from: those that end at or after from and start below bound.
 func (w *world) list(into []abortset.AbortedTransaction, from, bound int) []abortset.AbortedTransaction {
 	for _, t := range w.aborted {
 		if t.marker >= from && t.first < bound {
@@ -115,7 +115,7 @@ func (w *world) list(into []abortset.AbortedTransaction, from, bound int) []abor
 	return into
 }
 
-// eachWorld calls visit with every log of the given length over two producers.
+// eachWorld calls visit with every two-producer log of the given length.
 func eachWorld(length int, width int64, visit func(*world)) {
 	log := make([]event, length)
 	for {
@@ -133,8 +133,7 @@ func eachWorld(length int, width int64, visit func(*world)) {
 	}
 }
 
-// eachWindow calls visit with every range of positions a fetch could return:
-// from inclusive, to exclusive, below the last stable offset.
+// eachWindow calls visit with every range of positions [from, to) below the LSO.
 func (w *world) eachWindow(visit func(from, to int)) {
 	for from := range w.stable {
 		for to := from + 1; to <= w.stable; to++ {

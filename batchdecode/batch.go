@@ -7,11 +7,11 @@ import (
 	"math"
 )
 
-// HeaderLen is the size of a version 2 batch header in bytes, offset and
-// length fields included; also the size of the smallest batch.
+// HeaderLen is the size in bytes of a v2 batch header, including the offset and
+// length fields. It is also the minimum size of a batch.
 const HeaderLen = 61
 
-// Places in the header and sizes: part of the format.
+// Field positions and sizes in the wire format.
 const (
 	batchLengthAt          = 8
 	partitionLeaderEpochAt = 12
@@ -29,14 +29,14 @@ const (
 	baseSequenceAt         = 53
 	recordCountAt          = 57
 
-	logOverhead  = 12 // offset and length fields, which the batch length leaves out
+	logOverhead  = 12 // offset and length fields, which the batch length excludes
 	minLengthV0  = 14
 	minLengthV1  = 22
 	minLengthV2  = HeaderLen - logOverhead
 	currentMagic = 2
 )
 
-// Attribute bits of a version 2 batch.
+// Attribute bits of a v2 batch.
 const (
 	logAppendTimeBit = 1 << 3
 	transactionalBit = 1 << 4
@@ -46,35 +46,34 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Batch is a complete record batch, or a message of format 0 or 1. It is a
-// small value that aliases the bytes it was read from, and is valid as long as
-// they are unchanged.
+// Batch is a complete v2 record batch or a legacy (v0 or v1) message. It is a
+// small value that aliases the input and is valid while the input is unchanged.
 //
-// On a message of format 0 or 1 the methods answer what such a message can
-// say: no producer, not transactional, no control records. The zero Batch
-// holds nothing: its Bytes are nil, its offsets -1.
+// A legacy message has no producer and is neither transactional nor a control
+// batch. For the zero Batch, Bytes returns nil and the offsets are -1.
 type Batch struct {
-	data []byte // complete, checked by next; without spare capacity
+	data []byte // validated by next; has no spare capacity
 }
 
-// Next returns the batch at the front of b and the bytes that follow it. The
-// batch is complete, its header plausible and its CRC-32C right. The CRC of a
-// message of format 0 or 1 is not checked; [Batch.CheckCRC] does that.
+// Next returns the first batch in b and the remaining bytes. It verifies that
+// the batch is complete, that its CRC-32C matches, that its offsets and record
+// count are non-negative, and that LastOffset()+1 does not overflow. It does not
+// verify the CRC of a legacy message; use [Batch.CheckCRC] for that.
 //
-// An error is an [*Error] of one of three classes: [ErrTruncated] if b ends
-// inside the batch, also if b is empty; [ErrCorrupt]; [ErrUnsupported] for a
-// magic byte other than 0, 1 or 2. Offsets are not negative, and LastOffset()+1
-// does not overflow. A length that contradicts the format and an
-// unknown magic byte are reported for a cut batch too, as soon as their bytes
-// are there. On error rest is b, unchanged.
+// On failure, rest is b and err is an [*Error] that wraps one of:
+//
+//   - [ErrTruncated] if b is empty or ends inside the batch
+//   - [ErrCorrupt] if the length, the CRC or a header field is invalid
+//   - [ErrUnsupported] if the magic byte is not 0, 1 or 2
+//
+// An invalid length or magic byte is reported even if the batch is truncated.
 //
 // Source: ByteBufferLogInputStream and DefaultRecordBatch.ensureValid.
 func Next(b []byte) (batch Batch, rest []byte, err error) {
 	return next(b, true)
 }
 
-// NextUnchecked is [Next] without the CRC, for readers that switched its
-// checking off.
+// NextUnchecked is like [Next] but does not verify the CRC.
 func NextUnchecked(b []byte) (batch Batch, rest []byte, err error) {
 	return next(b, false)
 }
@@ -96,7 +95,8 @@ func next(b []byte, checkCRC bool) (Batch, []byte, error) {
 	return batch, b[size:], nil
 }
 
-// frame returns the size of the batch at the front of b, which is all there.
+// frame returns the size of the first batch in b. It fails unless b contains the
+// whole batch.
 func frame(b []byte) (int, error) {
 	if len(b) < logOverhead {
 		return 0, frameError(b, len(b), "batch", ErrTruncated)
@@ -120,18 +120,18 @@ func frame(b []byte) (int, error) {
 	}
 	if length < minLength {
 		return 0, frameError(b, batchLengthAt, "batch length",
-			corruptf("%d, with magic %d at least %d", length, b[magicAt], minLength))
+			corruptf("%d is too small for magic %d (minimum %d)", length, b[magicAt], minLength))
 	}
-	// The bytes left are compared, not a sum that could overflow.
+	// Subtract, because length+logOverhead could overflow.
 	if length > len(b)-logOverhead {
 		return 0, frameError(b, len(b), "batch",
-			fmt.Errorf("%w: %d bytes after the length, %d present", ErrTruncated, length, len(b)-logOverhead))
+			fmt.Errorf("%w: length is %d, but only %d bytes follow", ErrTruncated, length, len(b)-logOverhead))
 	}
 	return logOverhead + length, nil
 }
 
-// frameError is an error about bytes that are not a batch yet. What is known
-// of the offsets is given.
+// frameError returns an Error for bytes that could not be framed as a batch. It
+// includes the base offset if available.
 func frameError(b []byte, position int, field string, err error) *Error {
 	e := &Error{BaseOffset: -1, LastOffset: -1, Position: position, Field: field, Err: err}
 	if len(b) >= logOverhead {
@@ -140,8 +140,8 @@ func frameError(b []byte, position int, field string, err error) *Error {
 	return e
 }
 
-// checkHeader checks the fields that later arithmetic rests on. The offset
-// behind the batch must be one too.
+// checkHeader validates the fields used in later arithmetic, and checks that the
+// offset after the batch does not overflow.
 func (b Batch) checkHeader() error {
 	base, delta := b.BaseOffset(), b.LastOffsetDelta()
 	switch {
@@ -157,8 +157,8 @@ func (b Batch) checkHeader() error {
 	return nil
 }
 
-// errorAt returns an error about this batch. The last offset is given if it is
-// one, whether the CRC was right or not: it lets a caller step over the batch.
+// errorAt returns an Error for b. It includes a plausible last offset even after
+// a CRC mismatch, so that the caller can skip the batch.
 func (b Batch) errorAt(position int, field string, err error) *Error {
 	last := b.LastOffset()
 	if b.BaseOffset() < 0 || last < b.BaseOffset() {
@@ -167,9 +167,9 @@ func (b Batch) errorAt(position int, field string, err error) *Error {
 	return &Error{BaseOffset: b.BaseOffset(), LastOffset: last, Position: position, Field: field, Err: err}
 }
 
-// CheckCRC compares the stored CRC with the bytes: CRC-32C, or CRC-32 (IEEE)
-// for a message of format 0 or 1. The error is an [*Error] of class
-// [ErrCorrupt] with the field "crc". [Next] has done this for version 2.
+// CheckCRC verifies the batch's checksum: CRC-32C for v2, or CRC-32 (IEEE) for a
+// legacy message. On a mismatch it returns an [*Error] that wraps [ErrCorrupt]
+// and has Field "crc". [Next] already performs this check for v2 batches.
 func (b Batch) CheckCRC() error {
 	at, table := crcAt, castagnoli
 	switch b.Magic() {
@@ -189,11 +189,11 @@ func (b Batch) CheckCRC() error {
 	return nil
 }
 
-// Bytes returns the whole batch, exactly. It aliases the input.
+// Bytes returns the encoded batch. The result aliases the input.
 func (b Batch) Bytes() []byte { return b.data }
 
-// Payload returns the record section as it is on the wire, compressed or not.
-// It aliases the input; nil for a message of format 0 or 1.
+// Payload returns the encoded, possibly compressed, records that follow the
+// header, or nil for a legacy message. The result aliases the input.
 func (b Batch) Payload() []byte {
 	if !b.isCurrent() {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// requireError checks class, batch and field of an error.
+// requireError checks the class, offsets and field of err.
 func requireError(t *testing.T, err, class error, base, last int64, field string) {
 	t.Helper()
 	require.ErrorIs(t, err, class)
@@ -20,7 +20,7 @@ func requireError(t *testing.T, err, class error, base, last int64, field string
 		batchdecode.ErrTruncated, batchdecode.ErrCorrupt, batchdecode.ErrUnsupported, batchdecode.ErrTooLarge,
 	} {
 		if !errors.Is(class, other) {
-			require.NotErrorIs(t, err, other, "an error has one class")
+			require.NotErrorIs(t, err, other, "an error must have exactly one class")
 		}
 	}
 	var e *batchdecode.Error
@@ -30,7 +30,7 @@ func requireError(t *testing.T, err, class error, base, last int64, field string
 	require.Equal(t, field, e.Field, "field in %v", err)
 }
 
-// next decodes the one batch that b holds.
+// next decodes b, which must hold exactly one batch.
 func next(t *testing.T, b []byte) batchdecode.Batch {
 	t.Helper()
 	batch, rest, err := batchdecode.Next(b)
@@ -39,7 +39,7 @@ func next(t *testing.T, b []byte) batchdecode.Batch {
 	return batch
 }
 
-func TestNextGivesEveryHeaderField(t *testing.T) {
+func TestHeaderFields(t *testing.T) {
 	raw := batchtest.Data(100, 109).Txn(7).Epoch(3).Sequence(40).LeaderEpoch(12).Bytes()
 	b := next(t, raw)
 	require.Equal(t, raw, b.Bytes())
@@ -87,7 +87,7 @@ func TestAttributeBitsAreIndependent(t *testing.T) {
 	}
 }
 
-func TestCodecIsTheLowThreeAttributeBits(t *testing.T) {
+func TestCodecAttributeBits(t *testing.T) {
 	names := []string{"none", "gzip", "snappy", "lz4", "zstd", "5", "6", "7"}
 	for number, name := range names {
 		b := next(t, batchtest.Data(3, 4).Txn(1).Set(22, byte(0x10|number)).FixCRC().Bytes())
@@ -103,10 +103,10 @@ func TestCodecIsTheLowThreeAttributeBits(t *testing.T) {
 	}
 }
 
-// Hostile and damaged lengths: twmb/franz-go commit a8fa6534. A length that is
-// merely longer than the bytes is how a cut batch looks, and the padding
-// pseudo-batch of old brokers: IBM/sarama commits 8d1bd4c0 and 682468dc.
-func TestNextBoundsTheBatchLength(t *testing.T) {
+// For malicious and corrupt lengths, see twmb/franz-go commit a8fa6534. A length
+// that only exceeds the available bytes indicates a truncated batch, or the
+// padding that old brokers send (IBM/sarama commits 8d1bd4c0 and 682468dc).
+func TestNextValidatesBatchLength(t *testing.T) {
 	good := batchtest.Data(0, 9).Bytes()
 	for _, tt := range []struct {
 		name   string
@@ -118,11 +118,11 @@ func TestNextBoundsTheBatchLength(t *testing.T) {
 		{"minus thirteen", -13, batchdecode.ErrCorrupt, "batch length"},
 		{"smallest", math.MinInt32, batchdecode.ErrCorrupt, "batch length"},
 		{"zero", 0, batchdecode.ErrCorrupt, "batch length"},
-		{"below any message", 13, batchdecode.ErrCorrupt, "batch length"},
-		{"below a batch", 48, batchdecode.ErrCorrupt, "batch length"},
+		{"below the v0 minimum", 13, batchdecode.ErrCorrupt, "batch length"},
+		{"below the v2 minimum", 48, batchdecode.ErrCorrupt, "batch length"},
 		{"largest", math.MaxInt32, batchdecode.ErrTruncated, "batch"},
-		{"overflows with its own field", 0x7FFFFFF4, batchdecode.ErrTruncated, "batch"},
-		{"one too many", int32(len(batchtest.Data(10, 19).Bytes()) - 12 + 1), batchdecode.ErrTruncated, "batch"},
+		{"overflows with the log overhead", 0x7FFFFFF4, batchdecode.ErrTruncated, "batch"},
+		{"one byte too long", int32(len(batchtest.Data(10, 19).Bytes()) - 12 + 1), batchdecode.ErrTruncated, "batch"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			bad := batchtest.Data(10, 19).ClaimLength(tt.length).Bytes()
@@ -133,7 +133,7 @@ func TestNextBoundsTheBatchLength(t *testing.T) {
 			for _, next := range nexts {
 				batch, left, err := next.f(rest)
 				requireError(t, err, tt.class, 10, -1, tt.field)
-				require.Equal(t, bad, left, "rest is the input")
+				require.Equal(t, bad, left, "rest must equal the input")
 				require.Nil(t, batch.Bytes())
 			}
 		})
@@ -145,16 +145,16 @@ var nexts = []struct {
 	f    func([]byte) (batchdecode.Batch, []byte, error)
 }{{"Next", batchdecode.Next}, {"NextUnchecked", batchdecode.NextUnchecked}}
 
-// The partition's bytes are the bound, whatever else follows in the response:
-// thomhurst/Dekaf#645, CallistoLabsNYC/samsa#76.
-func TestNextStopsAtTheEndOfThePartition(t *testing.T) {
+// Next must not read past the partition's bytes into the rest of the response
+// (thomhurst/Dekaf#645, CallistoLabsNYC/samsa#76).
+func TestNextStopsAtPartitionEnd(t *testing.T) {
 	response := append(batchtest.Data(0, 99).Bytes(), batchtest.Data(500, 509).Bytes()...)
 	_, rest, err := batchdecode.Next(response[:500])
 	requireError(t, err, batchdecode.ErrTruncated, 0, -1, "batch")
 	require.Len(t, rest, 500)
 }
 
-func TestNextReportsDamageInACutBatch(t *testing.T) {
+func TestNextValidatesTruncatedBatch(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		bytes []byte
@@ -176,7 +176,7 @@ func TestNextReportsDamageInACutBatch(t *testing.T) {
 	}
 }
 
-func TestNextOfNothingIsTruncated(t *testing.T) {
+func TestEmptyInputIsTruncated(t *testing.T) {
 	for _, b := range [][]byte{nil, {}} {
 		_, rest, err := batchdecode.Next(b)
 		requireError(t, err, batchdecode.ErrTruncated, -1, -1, "batch")
@@ -184,7 +184,7 @@ func TestNextOfNothingIsTruncated(t *testing.T) {
 	}
 }
 
-func TestNextChecksTheHeader(t *testing.T) {
+func TestNextValidatesHeader(t *testing.T) {
 	maxOffset := binary.BigEndian.AppendUint64(nil, math.MaxInt64-1)
 	for _, tt := range []struct {
 		name       string
@@ -206,7 +206,7 @@ func TestNextChecksTheHeader(t *testing.T) {
 			}
 		})
 	}
-	t.Run("next offset is the largest", func(t *testing.T) {
+	t.Run("next offset is MaxInt64", func(t *testing.T) {
 		b := next(t, batchtest.Data(0, 0).Set(0, maxOffset...).Bytes())
 		require.EqualValues(t, math.MaxInt64-1, b.LastOffset())
 	})
@@ -222,10 +222,11 @@ func TestNextChecksTheHeader(t *testing.T) {
 	}
 }
 
-// A bad CRC is an error with the batch's range, and says so each time: readers
-// went past it or had no way past it in KAFKA-5211, KAFKA-5630, KAFKA-9206,
-// aio-libs/aiokafka#321, twmb/franz-go#1164 and confluentinc/librdkafka#5581.
-func TestNextRefusesABadCRC(t *testing.T) {
+// Every attempt reports the CRC mismatch, with the batch's offset range. Other
+// consumers skipped such a batch silently or could not skip it at all:
+// KAFKA-5211, KAFKA-5630, KAFKA-9206, aio-libs/aiokafka#321, twmb/franz-go#1164
+// and confluentinc/librdkafka#5581.
+func TestNextRejectsBadCRC(t *testing.T) {
 	good, after := batchtest.Data(0, 9).Bytes(), batchtest.Data(20, 29).Bytes()
 	bad := batchtest.Data(10, 19).Flip(-1).Bytes()
 	log := append(append(append([]byte{}, good...), bad...), after...)
@@ -243,7 +244,7 @@ func TestNextRefusesABadCRC(t *testing.T) {
 	require.Equal(t, after, next(t, rest).Bytes())
 }
 
-func TestEveryByteButOffsetAndLeaderEpochIsGuarded(t *testing.T) {
+func TestNextDetectsBitFlipsExceptInOffsetAndLeaderEpoch(t *testing.T) {
 	raw := batchtest.Data(3, 5).Txn(1).Bytes()
 	for i := range raw {
 		damaged := batchtest.Flip(raw, i)
@@ -257,14 +258,14 @@ func TestEveryByteButOffsetAndLeaderEpochIsGuarded(t *testing.T) {
 }
 
 // DefaultRecordBatchTest testSetPartitionLeaderEpoch.
-func TestLeaderEpochIsOutsideTheCRC(t *testing.T) {
+func TestCRCExcludesLeaderEpoch(t *testing.T) {
 	b := next(t, batchtest.Data(3, 5).Set(12, 0, 0, 1, 2).Bytes())
 	require.EqualValues(t, 0x102, b.PartitionLeaderEpoch())
 	require.NoError(t, b.CheckCRC())
 }
 
-// Each entry has its own format: twmb/franz-go commit 0cdc2b67.
-func TestNextGoesByEachEntrysMagic(t *testing.T) {
+// The magic byte can differ between batches (twmb/franz-go commit 0cdc2b67).
+func TestNextHandlesMixedFormats(t *testing.T) {
 	log := batchtest.Log{
 		batchtest.MessageV1(4, 4),
 		batchtest.Data(5, 6).Txn(7),
@@ -308,7 +309,7 @@ func requireLegacy(t *testing.T, b batchdecode.Batch) {
 	requireError(t, err, batchdecode.ErrUnsupported, b.BaseOffset(), b.LastOffset(), "magic")
 }
 
-func TestLegacyCRCIsLeftToCheckCRC(t *testing.T) {
+func TestOnlyCheckCRCVerifiesLegacyCRC(t *testing.T) {
 	b := next(t, batchtest.MessageV1(4, 4).Flip(-1).Bytes())
 	requireError(t, b.CheckCRC(), batchdecode.ErrCorrupt, 4, 4, "crc")
 }
@@ -336,7 +337,7 @@ func TestNextAdvancesByWholeBatches(t *testing.T) {
 	require.Equal(t, []int64{11, 12}, offsets(t, next(t, rest)))
 }
 
-func TestZeroBatchHoldsNothing(t *testing.T) {
+func TestZeroBatch(t *testing.T) {
 	var b batchdecode.Batch
 	require.Nil(t, b.Bytes())
 	require.Nil(t, b.Payload())
@@ -353,9 +354,7 @@ func TestZeroBatchHoldsNothing(t *testing.T) {
 	require.False(t, ok)
 }
 
-// Every cut of a good batch is truncated, costs next to nothing and gives the
-// input back.
-func TestNextOfEveryPrefixIsTruncated(t *testing.T) {
+func TestEveryBatchPrefixIsTruncated(t *testing.T) {
 	for name, raw := range map[string][]byte{
 		"data":    batchtest.Data(3, 9).Txn(7).Bytes(),
 		"zstd":    batchtest.Data(3, 9).Codec(batchtest.Zstd).Bytes(),

@@ -2,7 +2,7 @@ package batchdecode
 
 import "strconv"
 
-// Codec is the compression of a batch's records, as in attribute bits 0-2.
+// Codec is a batch's compression type, stored in attribute bits 0-2.
 type Codec uint8
 
 // The codecs that Kafka defines.
@@ -16,7 +16,7 @@ const (
 
 const codecMask = 0x07
 
-// String returns Kafka's name of the codec, or its number if it has none.
+// String returns Kafka's name for the codec, or its number if it is unknown.
 func (c Codec) String() string {
 	switch c {
 	case CodecNone:
@@ -36,16 +36,16 @@ func (c Codec) String() string {
 
 // A Decompressor decompresses the records of a batch.
 type Decompressor interface {
-	// Decompress returns src decompressed, in a slice that nobody else will
-	// write to: records alias it. An implementation returns an error wrapping
-	// [ErrTooLarge] rather than more than limit bytes, and does not allocate
-	// for a size that src merely claims.
+	// Decompress returns the decompressed contents of src. Records alias the
+	// result, so the implementation must not reuse it. Decompress must not modify
+	// src or trust a size declared in src when allocating. If the output would
+	// exceed limit bytes, it must return an error that wraps [ErrTooLarge].
 	//
-	// An error of another class than those of this package counts as
-	// [ErrCorrupt]. An implementation never writes to src.
+	// Errors that wrap neither ErrTooLarge nor [ErrUnsupported] are reported as
+	// [ErrCorrupt].
 	Decompress(c Codec, src []byte, limit int) ([]byte, error)
 }
 
-// DefaultDecompressLimit bounds the decompressed records of one batch, in
-// bytes, where the caller gives no limit: 1 GiB.
+// DefaultDecompressLimit is the default maximum size in bytes of a batch's
+// decompressed records (1 GiB).
 const DefaultDecompressLimit = 1 << 30

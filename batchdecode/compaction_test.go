@@ -10,8 +10,8 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// MemoryRecordsTest testFilterTo: the ranges of batches outlive their records.
-func TestCompactedBatchesKeepTheirRange(t *testing.T) {
+// MemoryRecordsTest testFilterTo.
+func TestCompactedBatchKeepsOffsetRange(t *testing.T) {
 	log := batchtest.Log{
 		batchtest.Data(1, 2).Keep(1),
 		batchtest.Data(3, 5).Keep(4, 5),
@@ -31,7 +31,7 @@ func TestCompactedBatchesKeepTheirRange(t *testing.T) {
 }
 
 // MemoryRecordsTest testFilterToPreservesProducerInfo.
-func TestCompactedBatchKeepsItsProducer(t *testing.T) {
+func TestCompactedBatchKeepsProducer(t *testing.T) {
 	b := next(t, batchtest.Data(3, 5).Txn(7).Epoch(2).Sequence(10).Keep(4, 5).Bytes())
 	require.EqualValues(t, 7, b.ProducerID())
 	require.EqualValues(t, 2, b.ProducerEpoch())
@@ -43,7 +43,7 @@ func TestCompactedBatchKeepsItsProducer(t *testing.T) {
 
 // MemoryRecordsTest testEmptyBatchRetention, DefaultRecordBatchTest
 // testWriteEmptyHeader.
-func TestEmptyBatchKeepsItsHeader(t *testing.T) {
+func TestEmptyBatchKeepsHeader(t *testing.T) {
 	for name, batch := range map[string]batchtest.Batch{
 		"data":    batchtest.Empty(3, 5).Txn(7).Epoch(2).Sequence(10),
 		"control": batchtest.Empty(3, 5).Txn(7).Epoch(2).Control(),
@@ -64,9 +64,9 @@ func TestEmptyBatchKeepsItsHeader(t *testing.T) {
 	}
 }
 
-// The end of a whole batch tells it from a cut one, whatever records are left
-// in it: segmentio/kafka-go#621.
-func TestMissingTailIsNotACutBatch(t *testing.T) {
+// Truncation is determined by the batch length, not by the offset of the last
+// record (segmentio/kafka-go#621).
+func TestCompactedTailIsNotTruncation(t *testing.T) {
 	compacted := batchtest.Data(0, 9).Keep(0, 1, 2, 3, 4, 5, 6, 7)
 	b := next(t, compacted.Bytes())
 	require.Equal(t, []int64{0, 1, 2, 3, 4, 5, 6, 7}, offsets(t, b))
@@ -77,7 +77,7 @@ func TestMissingTailIsNotACutBatch(t *testing.T) {
 }
 
 // MemoryRecordsTest testBaseTimestampToDeleteHorizonConversion.
-func TestDeleteHorizonLeavesTimestamps(t *testing.T) {
+func TestDeleteHorizonPreservesTimestamps(t *testing.T) {
 	stamps := []int64{5, 10, 15}
 	plain := batchtest.Data(0, 2).Each(func(r batchtest.Record) batchtest.Record {
 		r.Timestamp = stamps[r.Offset]
@@ -92,7 +92,7 @@ func TestDeleteHorizonLeavesTimestamps(t *testing.T) {
 			}
 		})
 	}
-	t.Run("marker grows", func(t *testing.T) {
+	t.Run("marker longer than 78 bytes", func(t *testing.T) {
 		raw := batchtest.Abort(9, 7).DeleteHorizon(batchtest.BaseTime + 86_400_000).Bytes()
 		require.Greater(t, len(raw), 78)
 		b := next(t, raw)
@@ -106,7 +106,7 @@ func TestDeleteHorizonLeavesTimestamps(t *testing.T) {
 }
 
 // DefaultRecordBatchTest buildDefaultRecordBatchWithSequenceWrapAround.
-func TestBaseSequenceNearItsEndIsRead(t *testing.T) {
+func TestBaseSequenceNearWraparound(t *testing.T) {
 	b := next(t, batchtest.Data(0, 2).Txn(7).Sequence(math.MaxInt32-1).Bytes())
 	require.EqualValues(t, math.MaxInt32-1, b.BaseSequence())
 	require.Equal(t, []int64{0, 1, 2}, offsets(t, b))

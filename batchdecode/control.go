@@ -5,11 +5,11 @@ import (
 	"strconv"
 )
 
-// ControlType is the type of a control record, from its key.
+// ControlType is the type stored in a control record's key.
 type ControlType int16
 
-// The types that end a transaction. Others occur in the metadata log and may
-// be added to any; readers ignore them.
+// Transaction marker types. The metadata log uses other types, and Kafka may add
+// more to any log. Consumers should ignore them.
 const (
 	ControlAbort  ControlType = 0
 	ControlCommit ControlType = 1
@@ -27,17 +27,17 @@ func (t ControlType) String() string {
 	}
 }
 
-// ControlRecord is what a control record says.
+// ControlRecord is a decoded control record.
 type ControlRecord struct {
-	// Version is the version of the key's layout, 0 so far. Higher versions
-	// are read as version 0, like Kafka does.
+	// Version is the key's schema version, currently 0. As in Kafka, higher
+	// versions are parsed as version 0.
 	Version int16
 
 	Type ControlType
 
-	// CoordinatorEpoch is the epoch of the transaction coordinator that wrote
-	// an abort or commit marker. -1 for other types, and if the value is
-	// absent or too short for it.
+	// CoordinatorEpoch is the epoch of the transaction coordinator that wrote an
+	// abort or commit marker. It is -1 for other types, and if the record's value
+	// is null or malformed.
 	CoordinatorEpoch int32
 }
 
@@ -47,9 +47,9 @@ const (
 	coordinatorEpoch = 2 // position in the value
 )
 
-// ParseControlKey reads the key of a control record; CoordinatorEpoch is left
-// at -1. A key may be longer than its 4 bytes. The error is of class
-// [ErrCorrupt]: a key that is null or too short, or a negative version.
+// ParseControlKey parses the key of a control record and sets CoordinatorEpoch
+// to -1. It ignores any bytes after the first four. It returns an error that
+// wraps [ErrCorrupt] if the key is null or too short, or has a negative version.
 //
 // Source: ControlRecordType.parse.
 func ParseControlKey(key []byte) (ControlRecord, error) {
@@ -64,9 +64,9 @@ func ParseControlKey(key []byte) (ControlRecord, error) {
 	return ControlRecord{Version: version, Type: t, CoordinatorEpoch: -1}, nil
 }
 
-// ParseControlRecord is [ParseControlKey] with the coordinator epoch from the
-// record's value. The value is never an error: no reader needs it, and some
-// brokers write null or bytes of their own.
+// ParseControlRecord is like [ParseControlKey] but also reads the coordinator
+// epoch from the record's value. A malformed value is not an error, because
+// consumers do not need it and some brokers write null or a custom format.
 func ParseControlRecord(key, value []byte) (ControlRecord, error) {
 	c, err := ParseControlKey(key)
 	if err != nil {
@@ -79,13 +79,13 @@ func ParseControlRecord(key, value []byte) (ControlRecord, error) {
 	return c, nil
 }
 
-// Control returns the first record of a control batch, the one that decides
-// what the batch means. ok is false without an error if this is no control
-// batch, or an empty one as compaction leaves it: that is neither an abort nor
-// a commit marker.
+// Control returns the first record of a control batch, which determines the
+// batch's type. For a data batch, or a control batch emptied by compaction, ok
+// is false and err is nil. An empty control batch is neither an abort nor a
+// commit marker.
 //
-// The arguments and errors are those of [Batch.Records]; [ErrCorrupt] also for
-// a bad record or control key.
+// The arguments and errors are the same as for [Batch.Records]. In addition, the
+// error wraps [ErrCorrupt] if the record or its key is invalid.
 //
 // Source: CompletedFetch.containsAbortMarker.
 func (b Batch) Control(d Decompressor, limit int) (c ControlRecord, ok bool, err error) {

@@ -28,10 +28,10 @@ func TestMarkerIsOneRecordOf78Bytes(t *testing.T) {
 	require.Equal(t, batchdecode.ControlRecord{Type: batchdecode.ControlCommit, CoordinatorEpoch: 21}, c)
 }
 
-// Only the key's version and type decide; the value is opaque and may be null
-// or short: redpanda-data/connect#953, redpanda#3189, sarama commit 3e66a3d6.
-// Versions: EndTransactionMarkerTest, ControlRecordTypeTest.
-func TestControlReadsTheKeyAlone(t *testing.T) {
+// The value is opaque and may be null or short (redpanda-data/connect#953,
+// redpanda#3189, sarama commit 3e66a3d6). The version cases come from
+// EndTransactionMarkerTest and ControlRecordTypeTest.
+func TestControlTypeDependsOnlyOnKey(t *testing.T) {
 	marker := batchtest.EndMarker(5)
 	for _, tt := range []struct {
 		name       string
@@ -85,7 +85,7 @@ func TestBadControlKeyIsCorrupt(t *testing.T) {
 	}
 }
 
-func TestControlOfOtherBatches(t *testing.T) {
+func TestControlEdgeCases(t *testing.T) {
 	for name, b := range map[string]batchtest.Batch{
 		"data":          batchtest.Data(9, 9).Txn(7),
 		"empty control": batchtest.EmptyControl(9, 7),
@@ -112,9 +112,8 @@ func TestControlOfOtherBatches(t *testing.T) {
 	})
 }
 
-// The first record of a control batch decides, like in
-// CompletedFetch.containsAbortMarker.
-func TestFirstControlRecordDecides(t *testing.T) {
+// This matches CompletedFetch.containsAbortMarker.
+func TestControlUsesFirstRecord(t *testing.T) {
 	abort, commit := batchtest.At(9), batchtest.At(10)
 	abort.Key, commit.Key = batchtest.ControlKey(0), batchtest.ControlKey(1)
 	c, ok, err := next(t, batchtest.Data(9, 10).Control().Txn(7).With(abort, commit).Bytes()).Control(nil, 0)
@@ -123,8 +122,8 @@ func TestFirstControlRecordDecides(t *testing.T) {
 	require.Equal(t, batchdecode.ControlAbort, c.Type)
 }
 
-// An abort marker byte by byte, in the layout of KIP-98.
-func TestControlOfLiteralBytes(t *testing.T) {
+// The input is an abort marker in the KIP-98 format.
+func TestControlDecodesLiteralMarker(t *testing.T) {
 	raw, err := hex.DecodeString("" +
 		"0000000000000005" + // base offset
 		"00000042" + // batch length: 66

@@ -2,22 +2,21 @@ package batchdecode
 
 import "encoding/binary"
 
-// cursor reads a byte slice from front to back. It does every bounds check of
-// the records, and remembers the first failure: after it, all reads return
-// zeros and change nothing, so that decoders read straight down in wire order
-// and ask once.
+// cursor is a bounds-checked reader over a byte slice. Its error is sticky:
+// after the first failure all reads return zero values, so a decoder can read
+// every field and check err once.
 type cursor struct {
 	b  []byte
 	at int
 
 	failedAt int
-	field    string // what failed, "" if nothing did
+	field    string // name of the field that failed, if any
 	err      error
 }
 
 func (c *cursor) left() int { return len(c.b) - c.at }
 
-// fail notes a failure at position at, if it is the first, and ends reading.
+// fail records the first error and its position, and skips the remaining input.
 func (c *cursor) fail(at int, field string, err error) {
 	if c.err == nil {
 		c.failedAt, c.field, c.err = at, field, err
@@ -35,8 +34,8 @@ func (c *cursor) int8(field string) int8 {
 	return v
 }
 
-// varint reads a zigzag-coded number of 32 bits. Most of them take one byte or
-// two, which are read here.
+// varint reads a zigzag-encoded int32, with fast paths for the common one- and
+// two-byte encodings.
 func (c *cursor) varint(field string) int32 {
 	var u uint32
 	switch b := c.b[c.at:]; {
@@ -52,14 +51,14 @@ func (c *cursor) varint(field string) int32 {
 	return int32(u>>1) ^ -int32(u&1)
 }
 
-// varlong reads a zigzag-coded number of 64 bits.
+// varlong reads a zigzag-encoded int64.
 func (c *cursor) varlong(field string) int64 {
 	u := c.uvarint(field, 1<<64-1)
 	return int64(u>>1) ^ -int64(u&1)
 }
 
-// uvarint reads a base-128 number that must not be above limit. Padding within
-// the longest encoding that limit needs is accepted, as by Kafka.
+// uvarint reads an unsigned varint no greater than limit. Like Kafka, it accepts
+// padding up to the type's maximum encoded length.
 func (c *cursor) uvarint(field string, limit uint64) uint64 {
 	u, n := binary.Uvarint(c.b[c.at:])
 	switch {
@@ -74,8 +73,8 @@ func (c *cursor) uvarint(field string, limit uint64) uint64 {
 	return u
 }
 
-// bytes reads a length and as many bytes; nil if the length is negative.
-// Kafka writes -1 for null and reads every negative length as null.
+// bytes reads a length-prefixed byte slice. It returns nil for any negative
+// length, as Kafka does, although Kafka writes only -1 for null.
 func (c *cursor) bytes(lengthField string) []byte {
 	from := c.at
 	n := int(c.varint(lengthField))

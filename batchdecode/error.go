@@ -6,19 +6,19 @@ import (
 	"strings"
 )
 
-// The classes of error, for [errors.Is].
+// Error classes. Test for them with [errors.Is].
 var (
-	// ErrTruncated means that the bytes end inside a batch. That is normal at
-	// the end of a fetch response, which the broker cuts at a byte limit, and
-	// says nothing against the bytes present.
+	// ErrTruncated means that the input ends inside a batch. This is normal at the
+	// end of a Fetch response, which the broker truncates at a byte limit, and
+	// does not indicate corruption.
 	ErrTruncated = errors.New("truncated batch")
 
-	// ErrCorrupt means that the bytes contradict the format. Nothing behind
-	// the place can be trusted.
+	// ErrCorrupt means that the input violates the format. Data after the error
+	// position cannot be trusted.
 	ErrCorrupt = errors.New("corrupt data")
 
-	// ErrUnsupported means a magic byte or a codec that is not known here, or
-	// content that this package leaves to others.
+	// ErrUnsupported means that the magic byte or codec is unknown, that the
+	// records are in a legacy format, or that a required [Decompressor] is nil.
 	ErrUnsupported = errors.New("unsupported format")
 
 	// ErrTooLarge means that records would decompress to more bytes than the
@@ -26,30 +26,29 @@ var (
 	ErrTooLarge = errors.New("decompressed records exceed the limit")
 )
 
-// Error is an error of this package with the place it was found at.
+// Error describes a decoding failure and its location.
 type Error struct {
-	// BaseOffset is the base offset of the batch, -1 if the bytes end before
-	// the batch length, which is needed to believe in a batch.
+	// BaseOffset is the base offset of the batch, or -1 if the input is too short
+	// to hold the offset and length fields.
 	BaseOffset int64
 
-	// LastOffset is the last offset of the batch, inclusive, -1 if it is not
-	// known. It is not verified when the CRC was wrong or not checked.
+	// LastOffset is the last offset of the batch, inclusive, or -1 if unknown. It
+	// is unreliable if the CRC did not match or was not checked.
 	LastOffset int64
 
-	// Position is the byte position within the batch. Within compressed
-	// records it counts as if the batch were not compressed: [HeaderLen] plus
-	// the position in the decompressed bytes.
+	// Position is the byte position within the batch. Inside compressed records,
+	// it is [HeaderLen] plus the position in the decompressed bytes.
 	Position int
 
-	// Field names what was being read, for example "record 3: key length".
-	// Records and headers are counted from 0.
+	// Field names the field that failed to decode, for example "record 3: key
+	// length". Records and headers are numbered from 0.
 	Field string
 
-	// Err holds the class and, where there is one, the cause.
+	// Err wraps the error class and the underlying cause, if any.
 	Err error
 }
 
-// Error names batch, field, position, class and reason.
+// Error returns a message with the batch offsets, field, position and cause.
 func (e *Error) Error() string {
 	var s strings.Builder
 	switch {
@@ -64,10 +63,10 @@ func (e *Error) Error() string {
 	return s.String()
 }
 
-// Unwrap returns the class and cause.
+// Unwrap returns e.Err.
 func (e *Error) Unwrap() error { return e.Err }
 
-// corruptf returns an error of class ErrCorrupt with a reason.
+// corruptf returns a formatted error that wraps ErrCorrupt.
 func corruptf(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{ErrCorrupt}, args...)...)
 }

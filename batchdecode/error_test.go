@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 )
 
-func TestErrorSaysWhatIsKnown(t *testing.T) {
+func TestErrorMessage(t *testing.T) {
 	cause := errors.New("cause")
 	err := fmt.Errorf("%w: %w", batchdecode.ErrCorrupt, cause)
 	for _, tt := range []struct {

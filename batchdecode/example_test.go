@@ -8,7 +8,8 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// The records field of a fetch response, whose last batch is cut off.
+// This example decodes the records field of a Fetch response whose last batch is
+// truncated.
 func Example() {
 	fetched := batchtest.Log{
 		batchtest.Data(40, 41).Txn(7),
@@ -19,7 +20,7 @@ func Example() {
 	for {
 		batch, rest, err := batchdecode.Next(fetched)
 		if errors.Is(err, batchdecode.ErrTruncated) {
-			return // the broker sends the rest next time
+			return // the next fetch returns this batch in full
 		}
 		if err != nil {
 			fmt.Println(err)
@@ -53,8 +54,8 @@ func Example() {
 	// 42: commit by producer 7, error <nil>
 }
 
-// An error names the batch, the field and the byte, so that a caller can show
-// what is wrong and step over it.
+// An Error identifies the batch, field and byte position, so the caller can
+// report the problem and skip the batch.
 func ExampleError() {
 	damaged := batchtest.Data(40, 49).Set(124, 0x7f).FixCRC().Bytes()
 	batch, _, err := batchdecode.Next(damaged)
@@ -72,10 +73,10 @@ func ExampleError() {
 	var e *batchdecode.Error
 	if errors.As(records.Err(), &e) {
 		fmt.Println(e)
-		fmt.Println("go on at", e.LastOffset+1)
+		fmt.Println("resume at", e.LastOffset+1)
 	}
 
 	// Output:
 	// batch 40-49: record 3: length at byte 124: corrupt data: -64 with 146 bytes left
-	// go on at 50
+	// resume at 50
 }

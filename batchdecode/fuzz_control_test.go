@@ -12,9 +12,10 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// FuzzControl decodes any key and value as a control record and holds it
-// against kmsg, then any bytes as the record section of a control batch, which
-// must say what its first record says.
+// FuzzControl parses an arbitrary key and value as a control record and compares
+// the result with kmsg. If section is not empty, it instead decodes section as
+// the records of a control batch and checks that Control matches the first
+// record.
 func FuzzControl(f *testing.F) {
 	marker := batchtest.EndMarker(5)
 	for _, key := range [][]byte{
@@ -47,11 +48,12 @@ func FuzzControl(f *testing.F) {
 		require.NoError(t, err)
 		requireCheap(t, len(raw), func() { _, _, _ = b.Control(nil, 0) })
 		requireFirstRecordDecides(t, b)
-		require.Equal(t, before, raw, "decoding never writes")
+		require.Equal(t, before, raw, "decoding must not modify the input")
 	})
 }
 
-// requireControlLikeKmsg decodes a control record alone and in a batch.
+// requireControlLikeKmsg compares a control record with kmsg's decoding, both
+// standalone and inside a batch.
 func requireControlLikeKmsg(t *testing.T, key, value []byte) {
 	c, err := batchdecode.ParseControlRecord(key, value)
 	alone, keyErr := batchdecode.ParseControlKey(key)

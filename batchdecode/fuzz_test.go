@@ -35,8 +35,8 @@ func seeds() [][]byte {
 	}
 }
 
-// FuzzNext walks any bytes as a fetched partition. What is accepted must agree
-// with kmsg, and must be accepted again on its own.
+// FuzzNext decodes arbitrary bytes as a fetched partition. Every accepted batch
+// must match kmsg's decoding and must also decode in isolation.
 func FuzzNext(f *testing.F) {
 	for _, s := range seeds() {
 		f.Add(s)
@@ -46,7 +46,7 @@ func FuzzNext(f *testing.F) {
 		requireCheap(t, len(in), func() { _, _, _ = batchdecode.Next(in) })
 		walk(t, in, batchdecode.Next)
 		walk(t, in, batchdecode.NextUnchecked)
-		require.Equal(t, before, in, "decoding never writes")
+		require.Equal(t, before, in, "decoding must not modify the input")
 	})
 }
 
@@ -74,7 +74,8 @@ func walk(t *testing.T, in []byte, next func([]byte) (batchdecode.Batch, []byte,
 	}
 }
 
-// requirePlace checks that an error has a class and a place within the input.
+// requirePlace checks that err has a class, a field and a position within the
+// input.
 func requirePlace(t *testing.T, err error, size int) {
 	var e *batchdecode.Error
 	require.ErrorAs(t, err, &e)
@@ -84,7 +85,7 @@ func requirePlace(t *testing.T, err error, size int) {
 		errors.Is(err, batchdecode.ErrUnsupported), "class of %v", err)
 }
 
-// requireLikeKmsg compares a batch's header with kmsg's reading of it.
+// requireLikeKmsg compares a batch header with kmsg's decoding.
 func requireLikeKmsg(t *testing.T, b batchdecode.Batch) {
 	var twin kmsg.RecordBatch
 	require.NoError(t, twin.ReadFrom(b.Bytes()))
@@ -106,9 +107,8 @@ func requireLikeKmsg(t *testing.T, b batchdecode.Batch) {
 	})
 }
 
-// FuzzRecords decodes any bytes as the record section of a plausible batch.
-// The records accepted must be those that kmsg reads, one by one; where the
-// section is refused, so must it be by kmsg or by a rule that kmsg leaves out.
+// FuzzRecords decodes arbitrary bytes as the records of a batch with a valid
+// header. The decoder must accept and reject the same records as oracleRecords.
 func FuzzRecords(f *testing.F) {
 	for _, s := range seeds() {
 		if b, _, err := batchdecode.Next(s); err == nil && b.Magic() == 2 {
@@ -135,7 +135,7 @@ func FuzzRecords(f *testing.F) {
 		} else {
 			require.NoError(t, err)
 		}
-		// A wrong count is known before the first record.
+		// An impossible record count is rejected before any record is returned.
 		require.True(t, len(got) == len(want) || len(got) == 0 && err != nil, "%d records, kmsg %d", len(got), len(want))
 		for i := range got {
 			requireLikeTwin(t, want[i], got[i], b)
@@ -143,10 +143,10 @@ func FuzzRecords(f *testing.F) {
 	})
 }
 
-// requireCheap checks that f allocates no more than a small multiple of the
-// size of its input: a record of 120 bytes can come from 7. The runtime counts
-// what all goroutines allocate, the fuzzing engine's too, so the least of a few
-// tries counts.
+// requireCheap checks that f allocates at most a small multiple of the input
+// size; 7 input bytes can yield a 120-byte Record. The runtime metric includes
+// other goroutines, such as the fuzzing engine, so the check uses the minimum of
+// several runs.
 func requireCheap(t *testing.T, size int, f func()) {
 	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	limit, least := uint64(32*size+1<<20), uint64(math.MaxUint64)
@@ -160,12 +160,12 @@ func requireCheap(t *testing.T, size int, f func()) {
 	require.Less(t, least, limit)
 }
 
-var errTwin = errors.New("refused")
+var errTwin = errors.New("invalid record")
 
-// twinRecords reads the records of an uncompressed batch by kmsg, and applies
-// the rules that kmsg does not have: increasing offsets within the batch,
-// header counts and keys, nothing behind the last record. A record that fails
-// ends it; one that is followed by too much is not in the result.
+// twinRecords decodes an uncompressed batch with kmsg and adds the checks that
+// kmsg lacks: increasing offsets within the batch's range, valid header counts
+// and keys, and no trailing bytes. It returns the records before the first
+// invalid one. Trailing bytes make the last record invalid.
 func twinRecords(b batchdecode.Batch) (all []kmsg.Record, err error) {
 	section, previous := b.Payload(), int32(-1)
 	for i := range b.RecordCount() {
@@ -195,10 +195,9 @@ func twinRecords(b batchdecode.Batch) (all []kmsg.Record, err error) {
 	return all, nil
 }
 
-// consumes reports whether kmsg's reader gets through the fields of a record
-// body and stands at its very end. A negative header count, which kmsg takes
-// for 0, and a null header key, which it takes for an empty one, are refused:
-// Kafka does so (DefaultRecord.readFrom).
+// consumes reports whether the record's fields fill body exactly. Like Kafka's
+// DefaultRecord.readFrom, and unlike kmsg, it rejects a negative header count
+// and a null header key.
 func consumes(body []byte) bool {
 	reader := kbin.Reader{Src: body}
 	reader.Int8()
@@ -236,8 +235,8 @@ func requireLikeTwin(t *testing.T, want kmsg.Record, got batchdecode.Record, b b
 	}
 }
 
-// Claimed counts size nothing: twmb/franz-go commit 3f3d1b44.
-func TestClaimsDoNotAllocate(t *testing.T) {
+// See twmb/franz-go commit 3f3d1b44.
+func TestDeclaredSizesDoNotDriveAllocation(t *testing.T) {
 	for name, raw := range map[string][]byte{
 		"count":        batchtest.Data(0, 9).ClaimCount(math.MaxInt32).Bytes(),
 		"length":       batchtest.Data(0, 9).ClaimLength(math.MaxInt32).Bytes(),

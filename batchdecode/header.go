@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// Magic returns the message format: 2 for a record batch, 0 or 1 for a
-// message of an old format, -1 for the zero Batch.
+// Magic returns the message format version: 2 for a record batch, 0 or 1 for a
+// legacy message, and -1 for the zero Batch.
 func (b Batch) Magic() int8 {
 	if len(b.data) <= magicAt {
 		return -1
@@ -14,11 +14,11 @@ func (b Batch) Magic() int8 {
 	return int8(b.data[magicAt])
 }
 
-// BaseOffset returns the offset of the batch's first record slot, inclusive.
-// Compaction keeps it, so the first record present may lie above it.
+// BaseOffset returns the first offset in the batch's range. Compaction preserves
+// it, so the first remaining record may have a higher offset.
 //
-// Of a message of format 0 or 1 it is the offset field; for a compressed one
-// that is the offset of the last message inside.
+// For a legacy message it returns the offset field, which in a compressed
+// wrapper is the offset of the last inner message.
 func (b Batch) BaseOffset() int64 {
 	if len(b.data) < logOverhead {
 		return -1
@@ -26,19 +26,19 @@ func (b Batch) BaseOffset() int64 {
 	return int64(binary.BigEndian.Uint64(b.data))
 }
 
-// LastOffset returns the offset of the batch's last record slot, inclusive.
-// Compaction keeps it, so the last record present may lie below it; the next
-// batch lies above it. Equal to BaseOffset for a message of format 0 or 1.
+// LastOffset returns the last offset in the batch's range, inclusive. Compaction
+// preserves it, so the last remaining record may have a lower offset. The next
+// batch starts above it. For a legacy message it equals BaseOffset.
 func (b Batch) LastOffset() int64 { return b.BaseOffset() + int64(b.LastOffsetDelta()) }
 
 // LastOffsetDelta returns LastOffset minus BaseOffset.
 func (b Batch) LastOffsetDelta() int32 { return b.int32At(lastOffsetDeltaAt, 0) }
 
-// PartitionLeaderEpoch returns the epoch of the leader that appended the
-// batch, -1 if unknown. The CRC does not cover it.
+// PartitionLeaderEpoch returns the epoch of the leader that appended the batch,
+// or -1 if unknown. The CRC does not cover this field.
 func (b Batch) PartitionLeaderEpoch() int32 { return b.int32At(partitionLeaderEpochAt, -1) }
 
-// Attributes returns the attribute bits as they are on the wire.
+// Attributes returns the raw attribute bits.
 func (b Batch) Attributes() int16 {
 	switch {
 	case b.isCurrent():
@@ -50,9 +50,8 @@ func (b Batch) Attributes() int16 {
 	}
 }
 
-// Codec returns the compression of the records. The error is an [*Error] of
-// class [ErrUnsupported] for the codec numbers 5 to 7, which Kafka does not
-// define; the number is returned all the same.
+// Codec returns the batch's compression type. For the undefined values 5 to 7,
+// it returns the value and an [*Error] that wraps [ErrUnsupported].
 func (b Batch) Codec() (Codec, error) {
 	c := Codec(b.Attributes() & codecMask)
 	if c > CodecZstd {
@@ -64,32 +63,31 @@ func (b Batch) Codec() (Codec, error) {
 // IsTransactional reports whether the batch belongs to a transaction.
 func (b Batch) IsTransactional() bool { return b.hasBit(transactionalBit) }
 
-// IsControl reports whether this is a control batch, whose records are for
-// clients and not for applications. See [Batch.Control].
+// IsControl reports whether b is a control batch. Clients process control
+// records and do not return them to the application. See [Batch.Control].
 func (b Batch) IsControl() bool { return b.hasBit(controlBit) }
 
-// HasDeleteHorizon reports whether compaction put the time after which
-// tombstones and markers may be removed into the base timestamp. Timestamps of
-// records are right all the same (KIP-534).
+// HasDeleteHorizon reports whether the base timestamp holds the delete horizon,
+// the time after which compaction may remove tombstones and markers (KIP-534).
+// Record timestamps are unaffected.
 func (b Batch) HasDeleteHorizon() bool { return b.hasBit(deleteHorizonBit) }
 
-// IsLogAppendTime reports whether the broker stamped the batch, so that
-// MaxTimestamp is the timestamp of all its records.
+// IsLogAppendTime reports whether the timestamp type is LogAppendTime, in which
+// case MaxTimestamp is the timestamp of every record.
 func (b Batch) IsLogAppendTime() bool {
 	return b.Magic() > 0 && b.Attributes()&logAppendTimeBit != 0
 }
 
-// BaseTimestamp returns what record timestamps are relative to, in
-// milliseconds since the epoch; -1 for an empty batch. It is no timestamp of a
-// record if HasDeleteHorizon is set.
+// BaseTimestamp returns the base for the records' timestamp deltas in Unix
+// milliseconds, or -1 for an empty batch. If HasDeleteHorizon is true, it is the
+// delete horizon rather than a record timestamp.
 func (b Batch) BaseTimestamp() int64 { return b.timestampAt(baseTimestampAt) }
 
-// MaxTimestamp returns the largest timestamp of the batch's records, in
-// milliseconds since the epoch, -1 if there is none. Compaction may have
-// removed the record that had it.
+// MaxTimestamp returns the largest record timestamp in Unix milliseconds, or -1
+// if there is none. Compaction may have removed that record.
 func (b Batch) MaxTimestamp() int64 { return b.timestampAt(maxTimestampAt) }
 
-// ProducerID returns the producer ID, -1 if there is none.
+// ProducerID returns the producer ID, or -1 if there is none.
 func (b Batch) ProducerID() int64 {
 	if !b.isCurrent() {
 		return -1
@@ -97,7 +95,7 @@ func (b Batch) ProducerID() int64 {
 	return int64(binary.BigEndian.Uint64(b.data[producerIDAt:]))
 }
 
-// ProducerEpoch returns the producer epoch, -1 if there is none.
+// ProducerEpoch returns the producer epoch, or -1 if there is none.
 func (b Batch) ProducerEpoch() int16 {
 	if !b.isCurrent() {
 		return -1
@@ -105,15 +103,14 @@ func (b Batch) ProducerEpoch() int16 {
 	return int16(binary.BigEndian.Uint16(b.data[producerEpochAt:]))
 }
 
-// BaseSequence returns the sequence number of the batch's first record slot,
-// -1 if there is none, as in every control batch. Sequence numbers go on at 0
-// after 2147483647.
+// BaseSequence returns the sequence number at the base offset, or -1 if there is
+// none, as in control batches. Sequence numbers wrap to 0 after 2147483647.
 func (b Batch) BaseSequence() int32 { return b.int32At(baseSequenceAt, -1) }
 
-// RecordCount returns how many records the header claims; compaction lowers
-// it, to 0 even. It is not negative but otherwise not to be trusted before
-// [Batch.Records] compared it with the bytes. -1 for a message of format 0 or
-// 1, which does not say.
+// RecordCount returns the record count declared in the header, or -1 for a
+// legacy message. Compaction can reduce it to 0. [Next] checks only that it is
+// non-negative, so do not trust it until [Batch.Records] has checked it against
+// the payload.
 func (b Batch) RecordCount() int32 { return b.int32At(recordCountAt, -1) }
 
 func (b Batch) hasBit(bit int16) bool { return b.isCurrent() && b.Attributes()&bit != 0 }
@@ -125,8 +122,8 @@ func (b Batch) int32At(at int, otherwise int32) int32 {
 	return int32(binary.BigEndian.Uint32(b.data[at:]))
 }
 
-// timestampAt reads a timestamp of a batch. A message of format 1 has but one,
-// format 0 none.
+// timestampAt reads the timestamp field at the given position. A v1 message has
+// a single timestamp, and a v0 message has none.
 func (b Batch) timestampAt(at int) int64 {
 	switch {
 	case b.isCurrent():

@@ -1,11 +1,12 @@
 package batchdecode
 
-// quick decodes the next record if it has the usual shape: no headers, and no
-// number of more than 28 bits. It reports false for any other, also for every
-// kind of damage, and has then changed nothing but r; careful goes on from there.
+// quick decodes the next record in the common case of no headers and no varint
+// wider than 28 bits. For any other record, including a corrupt one, it returns
+// false without advancing, and the caller falls back to nextSlow. It may modify
+// r either way.
 //
-// It halves the cost of a record, since it keeps the position in a register and
-// carries no field names.
+// It halves the cost per record by keeping the position in a register and not
+// tracking field names.
 func (it *Records) quick(r *Record) bool {
 	length, at := quickVarint(it.section, it.at)
 	if at < 0 || length < 0 || length > len(it.section)-at {
@@ -21,7 +22,7 @@ func (it *Records) quick(r *Record) bool {
 	r.Key, at = quickBytes(b, at)
 	r.Value, at = quickBytes(b, at)
 	switch {
-	case at < 0 || at != len(b)-1 || b[at] != 0: // the header count is last
+	case at < 0 || at != len(b)-1 || b[at] != 0: // the last byte must be a header count of 0
 		return false
 	case delta <= int(it.previousDelta) || delta > int(it.lastDelta):
 		return false
@@ -40,8 +41,8 @@ func (it *Records) quick(r *Record) bool {
 	return true
 }
 
-// quickVarint reads a zigzag-coded number of at most 28 bits and returns the
-// position behind it, or -1 if there is none; at may be -1 already.
+// quickVarint reads a zigzag-encoded varint of at most 28 bits. next is the
+// position after it, or -1 on failure or if at is -1.
 func quickVarint(b []byte, at int) (value, next int) {
 	u := uint(0)
 	for shift := 0; shift < 28; shift += 7 {
@@ -58,8 +59,8 @@ func quickVarint(b []byte, at int) (value, next int) {
 	return 0, -1
 }
 
-// quickBytes reads a length and as many bytes, nil if the length is negative,
-// and returns the position behind them, or -1; at may be -1 already.
+// quickBytes reads a length-prefixed byte slice, which is nil if the length is
+// negative. next is the position after it, or -1 on failure or if at is -1.
 func quickBytes(b []byte, at int) (value []byte, next int) {
 	n, at := quickVarint(b, at)
 	switch {

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// sectionOf makes a record section in which now and then something is wrong or
-// out of the ordinary.
+// sectionOf returns count encoded records with occasional invalid or unusual
+// fields.
 func sectionOf(random *rand.Rand, count int) []byte {
 	var section []byte
 	rare := func() bool { return random.IntN(60) == 0 }
@@ -48,9 +48,8 @@ func sectionOf(random *rand.Rand, count int) []byte {
 	return section
 }
 
-// A record that is decoded the quick way is what the careful way makes of it,
-// and the iterator goes on alike.
-func TestQuickAgreesWithCareful(t *testing.T) {
+// Both paths must produce the same record and the same iterator state.
+func TestFastPathMatchesSlowPath(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	quick, failed := 0, 0
 	for range 20_000 {
@@ -65,7 +64,7 @@ func TestQuickAgreesWithCareful(t *testing.T) {
 			before := one
 			ok := one.read < one.count && one.quick(&r)
 			if !ok {
-				require.Equal(t, before, one, "it changes nothing")
+				require.Equal(t, before, one, "a failed fast path must not change the iterator")
 				if one.read >= one.count || !one.careful(&r) {
 					break
 				}

@@ -5,11 +5,11 @@ import (
 	"fmt"
 )
 
-// minRecordLen is the size in bytes of the smallest record: its length and six
-// fields of one byte.
+// minRecordLen is the minimum size of a record: one byte each for the length and
+// six fields.
 const minRecordLen = 7
 
-// minHeaderLen is the size in bytes of the smallest header: two lengths.
+// minHeaderLen is the minimum size of a record header: two one-byte lengths.
 const minHeaderLen = 2
 
 // Record is one record of a batch. Key and Value alias the batch, or the
@@ -18,21 +18,22 @@ type Record struct {
 	// Offset is the record's absolute offset.
 	Offset int64
 
-	// Timestamp is in milliseconds since the epoch: the producer's, or the
-	// time of appending for a batch with [Batch.IsLogAppendTime].
+	// Timestamp is in Unix milliseconds. It is the producer's create time, or the
+	// broker's append time if [Batch.IsLogAppendTime] is true.
 	Timestamp int64
 
 	// Attributes are unused by Kafka.
 	Attributes int8
 
-	// Key and Value are nil if null, which is not the same as empty.
+	// Key and Value are nil if null, and non-nil if empty.
 	Key, Value []byte
 
 	headers     []byte // validated by Records.Next
 	headerCount int
 }
 
-// Header is a record header. Keys may repeat and may be empty; order counts.
+// Header is a record header. Headers are ordered, and keys may be empty or
+// repeated.
 type Header struct {
 	Key   []byte // never nil
 	Value []byte // nil if null
@@ -66,7 +67,7 @@ func (r *Record) AppendHeaders(dst []Header) []Header {
 //		...
 //	}
 //
-// It does not allocate. The zero Records is at its end.
+// Iteration does not allocate. The zero value is an empty iterator.
 type Records struct {
 	batch         Batch
 	section       []byte // decompressed
@@ -75,23 +76,27 @@ type Records struct {
 	previousDelta int32
 	err           error
 
-	// Of the header, for the arithmetic of each record.
+	// Batch header fields, cached for decoding each record.
 	baseOffset, baseTimestamp int64
 	lastDelta                 int32
-	appended                  bool  // log append time
-	appendTime                int64 // if appended
+	appended                  bool
+	appendTime                int64 // used if logAppendTime is set
 }
 
-// Records opens the record section, through d if it is compressed. limit
-// bounds the decompressed bytes; 0 or less means [DefaultDecompressLimit].
+// Records returns an iterator over the batch's records, using d to decompress
+// them if necessary. limit is the maximum decompressed size in bytes; if it is 0
+// or less, [DefaultDecompressLimit] applies.
 //
-// The error is an [*Error] of class [ErrUnsupported] for a message of format 0
-// or 1, for an unknown codec, and for a compressed batch without a
-// Decompressor; [ErrTooLarge] above limit; [ErrCorrupt] if decompression fails
-// or if the bytes cannot hold the records that the header claims.
+// Any error is an [*Error] that wraps one of:
+//
+//   - [ErrUnsupported] for a legacy message, an unknown codec, or a
+//     compressed batch when d is nil
+//   - [ErrTooLarge] if the decompressed size exceeds limit
+//   - [ErrCorrupt] if decompression fails or the record count is impossible
+//     for the payload size
 func (b Batch) Records(d Decompressor, limit int) (Records, error) {
 	if !b.isCurrent() {
-		return Records{}, b.errorAt(magicAt, "magic", fmt.Errorf("%w: records of magic %d", ErrUnsupported, b.Magic()))
+		return Records{}, b.errorAt(magicAt, "magic", fmt.Errorf("%w: cannot decode records with magic %d", ErrUnsupported, b.Magic()))
 	}
 	section, err := b.section(d, limit)
 	if err != nil {
@@ -99,7 +104,7 @@ func (b Batch) Records(d Decompressor, limit int) (Records, error) {
 	}
 	count := int(b.RecordCount())
 	if count < 0 || count > len(section)/minRecordLen {
-		return Records{}, b.errorAt(recordCountAt, "records count", corruptf("%d in %d bytes", count, len(section)))
+		return Records{}, b.errorAt(recordCountAt, "records count", corruptf("%d records cannot fit in %d bytes", count, len(section)))
 	}
 	if count == 0 && len(section) > 0 {
 		return Records{}, b.errorAt(HeaderLen, "records", corruptf("%d bytes after the last record", len(section)))
@@ -111,15 +116,14 @@ func (b Batch) Records(d Decompressor, limit int) (Records, error) {
 	}, nil
 }
 
-// section returns the record section decompressed.
+// section returns the decompressed record section.
 func (b Batch) section(d Decompressor, limit int) ([]byte, error) {
 	codec, err := b.Codec()
 	if err != nil {
 		return nil, err
 	}
 	payload := b.Payload()
-	// An empty batch that compaction left has no bytes to decompress,
-	// whatever its attributes say.
+	// A batch emptied by compaction has no payload, even if it declares a codec.
 	if codec == CodecNone || len(payload) == 0 {
 		return payload, nil
 	}
@@ -139,13 +143,13 @@ func (b Batch) section(d Decompressor, limit int) ([]byte, error) {
 	return section, nil
 }
 
-// classify makes an error of a decompressor corrupt unless it has a class. It
-// is never truncated: the batch is complete, and a caller who took it for the
-// cut end of a fetch would lose its records.
+// classify wraps an unclassified decompressor error in ErrCorrupt. It also
+// converts ErrTruncated to ErrCorrupt: the batch is complete, and a caller that
+// treated it as the truncated end of a response would lose its records.
 func classify(err error) error {
 	switch {
 	case errors.Is(err, ErrTruncated):
-		return corruptf("%v", err) // hides the class
+		return corruptf("%v", err) // %v, so that errors.Is does not match ErrTruncated
 	case errors.Is(err, ErrTooLarge), errors.Is(err, ErrUnsupported), errors.Is(err, ErrCorrupt):
 		return err
 	default:
@@ -153,9 +157,9 @@ func classify(err error) error {
 	}
 }
 
-// Remaining returns how many records are still to come as far as the bytes
-// left allow it: an upper bound that is safe to size slices by. 0 after an
-// error.
+// Remaining returns an upper bound on the number of unread records, or 0 after
+// an error. The bound is limited by the remaining bytes, so it is safe to use as
+// a slice capacity.
 func (it *Records) Remaining() int {
 	if it.err != nil {
 		return 0
@@ -163,16 +167,15 @@ func (it *Records) Remaining() int {
 	return min(it.count-it.read, (len(it.section)-it.at)/minRecordLen)
 }
 
-// Err returns what ended the iteration early: an [*Error] of class
-// [ErrCorrupt], or nil.
+// Err returns the error that stopped the iteration, if any. It is an [*Error]
+// that wraps [ErrCorrupt].
 func (it *Records) Err() error { return it.err }
 
-// Next reads the next record into r and reports whether there was one. Every
-// field of r is set, none is kept. After the last record, or at an error, it
-// returns false and leaves r in an unspecified state.
+// Next decodes the next record into r, overwriting every field. At the end of
+// the batch or on error, it returns false and leaves r in an unspecified state.
 //
-// Offsets must increase and lie within the batch. The last record is not
-// returned if bytes follow it.
+// Record offsets must increase and lie within the batch's range. If trailing
+// bytes follow the last record, Next fails without returning that record.
 func (it *Records) Next(r *Record) bool {
 	if it.err != nil || it.read >= it.count {
 		return false
@@ -180,7 +183,7 @@ func (it *Records) Next(r *Record) bool {
 	return it.quick(r) || it.careful(r)
 }
 
-// careful decodes any record, or says what is wrong with it.
+// careful decodes any valid record. For an invalid one it sets it.err.
 func (it *Records) careful(r *Record) bool {
 	c := cursor{b: it.section, at: it.at}
 	length := int(c.varint("length"))
@@ -204,7 +207,7 @@ func (it *Records) careful(r *Record) bool {
 	return true
 }
 
-// decode reads the body of a record, which is all that c holds.
+// decode reads a record body, which must end exactly at the end of c.
 func (it *Records) decode(r *Record, c *cursor) {
 	r.Attributes = c.int8("attributes")
 	timestampDelta := c.varlong("timestamp delta")
@@ -220,7 +223,7 @@ func (it *Records) decode(r *Record, c *cursor) {
 		c.fail(c.at, "end", corruptf("%d bytes left in the record", c.left()))
 		return
 	case delta <= it.previousDelta || delta > it.lastDelta:
-		c.fail(deltaAt, "offset delta", corruptf("%d after %d, last %d", delta, it.previousDelta, it.lastDelta))
+		c.fail(deltaAt, "offset delta", corruptf("%d after %d, last offset delta is %d", delta, it.previousDelta, it.lastDelta))
 		return
 	}
 	it.previousDelta = delta
@@ -231,8 +234,7 @@ func (it *Records) decode(r *Record, c *cursor) {
 	}
 }
 
-// decodeHeaders walks over the headers once, so that AppendHeaders cannot
-// fail later.
+// decodeHeaders validates the headers so that AppendHeaders cannot fail.
 func (it *Records) decodeHeaders(r *Record, c *cursor) {
 	countAt := c.at
 	count := int(c.varint("header count"))

@@ -16,7 +16,7 @@ import (
 
 var codecs = codec.New()
 
-// records reads all records of a batch. It copies what a Record points to.
+// records returns all records of b and fails the test on error.
 func records(t *testing.T, b batchdecode.Batch) []batchdecode.Record {
 	t.Helper()
 	got, err := readRecords(b)
@@ -46,7 +46,7 @@ func offsets(t *testing.T, b batchdecode.Batch) []int64 {
 	return got
 }
 
-func TestRecordsOfEveryCodec(t *testing.T) {
+func TestRecordsWithEveryCodec(t *testing.T) {
 	for _, c := range batchtest.Codecs() {
 		t.Run(c.String(), func(t *testing.T) {
 			got := records(t, next(t, batchtest.Data(5, 24).Codec(c).Bytes()))
@@ -64,7 +64,7 @@ func TestRecordsOfEveryCodec(t *testing.T) {
 	}
 }
 
-func TestNullAndEmptyAreKeptApart(t *testing.T) {
+func TestNullDiffersFromEmpty(t *testing.T) {
 	got := records(t, next(t, batchtest.Data(0, 0).With(
 		batchtest.Record{Offset: 0, Key: nil, Value: []byte{}},
 		batchtest.Record{Offset: 0, Key: []byte{}, Value: nil},
@@ -100,9 +100,9 @@ func TestHeadersKeepOrderDuplicatesAndNulls(t *testing.T) {
 	}
 }
 
-// Base plus delta was used on topics with log append time in ruby-kafka#706,
-// kafka_protocol#60, kafkajs#838, KAFKA-5353 and redpanda#27674. Deltas held in
-// 32 bits overflow after 24 days: twmb/franz-go commit a0f2e5bc.
+// Several clients wrongly applied timestamp deltas to LogAppendTime batches:
+// ruby-kafka#706, kafka_protocol#60, kafkajs#838, KAFKA-5353 and redpanda#27674.
+// A 32-bit delta overflows after 24 days (twmb/franz-go commit a0f2e5bc).
 func TestRecordTimestamps(t *testing.T) {
 	const day, at = int64(86_400_000), batchtest.BaseTime
 	ten := at + 3650*day
@@ -115,9 +115,9 @@ func TestRecordTimestamps(t *testing.T) {
 		{"create time", batchtest.Data(0, 1), at, []int64{at, ten}},
 		{"older than the base", batchtest.Data(0, 1), at + day, []int64{at + day, ten}},
 		{"log append time", batchtest.Data(0, 1).LogAppendTime(77), at, []int64{77, 77}},
-		{"log append time, base none", batchtest.Data(0, 1).LogAppendTime(77).Set(27, 255, 255, 255, 255, 255, 255, 255, 255).FixCRC(), at, []int64{77, 77}},
-		{"delete horizon above", batchtest.Data(0, 1).DeleteHorizon(ten + 30*day), at, []int64{at, ten}},
-		{"delete horizon below", batchtest.Data(0, 1).DeleteHorizon(at - 30*day), at, []int64{at, ten}},
+		{"log append time, no base timestamp", batchtest.Data(0, 1).LogAppendTime(77).Set(27, 255, 255, 255, 255, 255, 255, 255, 255).FixCRC(), at, []int64{77, 77}},
+		{"delete horizon after the records", batchtest.Data(0, 1).DeleteHorizon(ten + 30*day), at, []int64{at, ten}},
+		{"delete horizon before the records", batchtest.Data(0, 1).DeleteHorizon(at - 30*day), at, []int64{at, ten}},
 		{"no timestamp", batchtest.Data(0, 1), -1, []int64{-1, ten}},
 		{"wraps", batchtest.Data(0, 1).DeleteHorizon(math.MinInt64), at, []int64{at, ten}},
 	} {
@@ -136,13 +136,13 @@ func TestRecordTimestamps(t *testing.T) {
 	}
 }
 
-// wire encodes a record with its length.
+// wire encodes r with its length prefix.
 func wire(r kmsg.Record) []byte {
 	body := r.AppendTo(nil)[1:]
 	return append(kbin.AppendVarint(nil, int32(len(body))), body...)
 }
 
-// body puts a length before a hand-made record body.
+// body prepends the length to a raw record body.
 func body(b ...byte) []byte { return append(kbin.AppendVarint(nil, int32(len(b))), b...) }
 
 func join(parts ...[]byte) (all []byte) {
@@ -152,9 +152,10 @@ func join(parts ...[]byte) (all []byte) {
 	return all
 }
 
-// Damage inside a whole batch is an error that names the batch, never an early
-// end: thomhurst/Dekaf#2065. Header counts and keys: vertx-kafka-client#313.
-func TestDamagedRecordsAreNamed(t *testing.T) {
+// Corruption inside a complete batch must return an error instead of ending the
+// iteration silently (thomhurst/Dekaf#2065). For header counts and keys, see
+// vertx-kafka-client#313.
+func TestCorruptRecordErrors(t *testing.T) {
 	good := body(0, 0, 0, 1, 1, 0)
 	huge := []byte{0xff, 0xff, 0xff, 0xff, 0x0f}
 	for _, tt := range []struct {
@@ -170,12 +171,12 @@ func TestDamagedRecordsAreNamed(t *testing.T) {
 		{"length overflows", join(huge, good), "record 1: length", 0, "-2147483648"},
 		{"length too long", join([]byte{0x80, 0x80, 0x80, 0x80, 0x80, 0}, good), "record 1: length", 0, "varint"},
 		{"length above 32 bits", join([]byte{0xff, 0xff, 0xff, 0xff, 0x1f}, good), "record 1: length", 0, "varint"},
-		{"length cut", []byte{0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80}, "record 1: length", 0, "no bytes left"},
-		{"timestamp cut", join(body(0, 0x80), make([]byte, 6)), "record 1: timestamp delta", 2, "no bytes left"},
+		{"length truncated", []byte{0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80}, "record 1: length", 0, "no bytes left"},
+		{"timestamp truncated", join(body(0, 0x80), make([]byte, 6)), "record 1: timestamp delta", 2, "no bytes left"},
 		{"timestamp too long", body(join([]byte{0}, []byte{255, 255, 255, 255, 255, 255, 255, 255, 255, 2}, []byte{2, 1, 1, 0})...), "record 1: timestamp delta", 2, "varint"},
 		{"offset repeated", body(0, 0, 0, 1, 1, 0), "record 1: offset delta", 3, "0 after 0"},
 		{"offset negative", body(0, 0, 1, 1, 1, 0), "record 1: offset delta", 3, "-1 after 0"},
-		{"offset behind the last", body(0, 0, 6, 1, 1, 0), "record 1: offset delta", 3, "3 after 0, last 2"},
+		{"offset above the last offset", body(0, 0, 6, 1, 1, 0), "record 1: offset delta", 3, "3 after 0, last offset delta is 2"},
 		{"key beyond the body", body(0, 0, 2, 8, 1, 0), "record 1: key length", 4, "4 with 2 bytes left"},
 		{"key huge", body(join([]byte{0, 0, 2}, []byte{0xfe, 0xff, 0xff, 0xff, 0x0f}, []byte{1, 0})...), "record 1: key length", 4, "2147483647 with 2 bytes left"},
 		{"value beyond the body", body(0, 0, 2, 1, 4, 0), "record 1: value length", 5, "2 with 1 bytes left"},
@@ -185,13 +186,13 @@ func TestDamagedRecordsAreNamed(t *testing.T) {
 		{"negative header key", body(0, 0, 2, 1, 1, 4, 0, 0, 1, 0), "record 1: header 1: header key length", 9, "negative"},
 		{"header value beyond the body", body(0, 0, 2, 1, 1, 2, 0, 2), "record 1: header 0: header value length", 8, "1 with 0 bytes left"},
 		{"bytes left in the body", body(0, 0, 2, 1, 1, 0, 0), "record 1: end", 7, "1 bytes left in the record"},
-		{"bytes left behind it", join(body(0, 0, 2, 1, 1, 0), []byte{9, 9}), "record 1: end", 7, "2 bytes after the last record"},
+		{"bytes after the last record", join(body(0, 0, 2, 1, 1, 0), []byte{9, 9}), "record 1: end", 7, "2 bytes after the last record"},
 	} {
 		for _, c := range batchtest.Codecs() {
 			t.Run(tt.name+"/"+c.String(), func(t *testing.T) {
 				raw := batchtest.Data(10, 12).Codec(c).Payload(c.Compress(join(good, tt.payload))).ClaimCount(2).Bytes()
 				got, err := readRecords(next(t, raw))
-				require.Len(t, got, 1, "records before the damage")
+				require.Len(t, got, 1, "records before the corrupt one")
 				requireError(t, err, batchdecode.ErrCorrupt, 10, 12, tt.field)
 				var e *batchdecode.Error
 				require.ErrorAs(t, err, &e)
@@ -202,14 +203,14 @@ func TestDamagedRecordsAreNamed(t *testing.T) {
 	}
 }
 
-func TestFirstOffsetDeltaIsNotNegative(t *testing.T) {
+func TestNegativeFirstOffsetDeltaIsCorrupt(t *testing.T) {
 	b := next(t, batchtest.Data(10, 12).Payload(body(0, 0, 1, 1, 1, 0)).ClaimCount(1).Bytes())
 	_, err := readRecords(b)
 	requireError(t, err, batchdecode.ErrCorrupt, 10, 12, "record 0: offset delta")
 }
 
-func TestErrorEndsTheIteration(t *testing.T) {
-	at := len(batchtest.Data(0, 5).Bytes()) // the length of record 6
+func TestErrorStopsIteration(t *testing.T) {
+	at := len(batchtest.Data(0, 5).Bytes()) // position of record 6's length field
 	it, err := next(t, batchtest.Data(0, 9).Set(at, 0x7f).FixCRC().Bytes()).Records(nil, 0)
 	require.NoError(t, err)
 	var r batchdecode.Record
@@ -227,9 +228,9 @@ func TestErrorEndsTheIteration(t *testing.T) {
 	require.Zero(t, it.Remaining())
 }
 
-// DefaultRecordBatchTest testInvalidRecordCount, compressed and not; counts
-// that lie big sized a slice in twmb/franz-go commit 3f3d1b44.
-func TestRecordCountMustBeRight(t *testing.T) {
+// DefaultRecordBatchTest testInvalidRecordCount, for every codec. For an
+// inflated count used as a slice size, see twmb/franz-go commit 3f3d1b44.
+func TestWrongRecordCountIsCorrupt(t *testing.T) {
 	section := next(t, batchtest.Data(0, 2).Bytes()).Payload()
 	for _, c := range batchtest.Codecs() {
 		for _, tt := range []struct {
@@ -254,9 +255,9 @@ func TestRecordCountMustBeRight(t *testing.T) {
 	}
 }
 
-// A varint padded to its longest form is read, as by Kafka and kbin: producers
-// that reserve room for a length write such.
-func TestPaddedVarintsAreRead(t *testing.T) {
+// Producers that reserve space for a length write padded varints. Kafka and kbin
+// accept them.
+func TestPaddedVarintsAreAccepted(t *testing.T) {
 	b := batchtest.Data(0, 0).Payload([]byte{0x8e, 0x80, 0x00, 0, 0, 0x80, 0x00, 1, 1, 0}).ClaimCount(1)
 	require.Equal(t, []int64{0}, offsets(t, next(t, b.Bytes())))
 }
@@ -270,7 +271,7 @@ func TestNegativeKeyAndValueLengthsAreNull(t *testing.T) {
 	require.Nil(t, r.AppendHeaders(nil)[0].Value)
 }
 
-func TestAppendingToASliceLeavesItsNeighbours(t *testing.T) {
+func TestAppendDoesNotOverwriteInput(t *testing.T) {
 	r := batchtest.At(0)
 	r.Headers = []kmsg.Header{{Key: "h", Value: []byte("v")}}
 	raw := append(batchtest.Data(0, 0).With(r).Bytes(), batchtest.Data(1, 1).Bytes()...)
@@ -303,9 +304,9 @@ func TestOverwrittenHeadersDoNotPanic(t *testing.T) {
 	require.Empty(t, got.AppendHeaders(nil))
 }
 
-// Every cut of a record section under a right header is corrupt, never a short
-// result, and costs no more than its bytes.
-func TestEveryPrefixOfARecordSectionIsCorrupt(t *testing.T) {
+// Truncated records under a valid header must return an error, never a short
+// result.
+func TestTruncatedRecordSectionIsCorrupt(t *testing.T) {
 	r := batchtest.At(4)
 	r.Headers = []kmsg.Header{{Key: "h", Value: []byte("v")}, {Key: "n"}}
 	for _, c := range batchtest.Codecs() {

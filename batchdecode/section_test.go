@@ -11,7 +11,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// decompress is a Decompressor made of a function.
+// decompress adapts a function to the Decompressor interface.
 type decompress func(c batchdecode.Codec, src []byte, limit int) ([]byte, error)
 
 func (f decompress) Decompress(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
@@ -19,7 +19,7 @@ func (f decompress) Decompress(c batchdecode.Codec, src []byte, limit int) ([]by
 }
 
 // A decompression error is never swallowed: twmb/franz-go#883.
-func TestDecompressorErrorsGetAClass(t *testing.T) {
+func TestDecompressorErrorsAreClassified(t *testing.T) {
 	cause := errors.New("cause")
 	for _, tt := range []struct {
 		name  string
@@ -40,7 +40,7 @@ func TestDecompressorErrorsGetAClass(t *testing.T) {
 			require.ErrorIs(t, err, cause)
 		})
 	}
-	t.Run("truncated counts as corrupt", func(t *testing.T) {
+	t.Run("truncated becomes corrupt", func(t *testing.T) {
 		b := next(t, batchtest.Data(3, 4).Codec(batchtest.Zstd).Bytes())
 		_, err := b.Records(decompress(func(batchdecode.Codec, []byte, int) ([]byte, error) {
 			return nil, batchdecode.ErrTruncated
@@ -49,7 +49,7 @@ func TestDecompressorErrorsGetAClass(t *testing.T) {
 	})
 }
 
-func TestRecordsHandsTheLimitOnAndHoldsIt(t *testing.T) {
+func TestRecordsForwardsAndEnforcesLimit(t *testing.T) {
 	raw := batchtest.Data(3, 4).Codec(batchtest.Gzip).Bytes()
 	for _, tt := range []struct{ limit, want int }{
 		{5, 5}, {0, batchdecode.DefaultDecompressLimit}, {-1, batchdecode.DefaultDecompressLimit},
@@ -66,7 +66,7 @@ func TestRecordsHandsTheLimitOnAndHoldsIt(t *testing.T) {
 	}
 }
 
-func TestLimitOfEveryCodec(t *testing.T) {
+func TestLimitWithEveryCodec(t *testing.T) {
 	for _, c := range batchtest.Codecs()[1:] {
 		t.Run(c.String(), func(t *testing.T) {
 			size := len(batchtest.Data(0, 99).Bytes()) - batchdecode.HeaderLen

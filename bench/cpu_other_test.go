@@ -4,5 +4,5 @@ package bench
 
 import "time"
 
-// cpuTime is not known here.
+// cpuTime returns 0, because this platform has no getrusage.
 func cpuTime() time.Duration { return 0 }

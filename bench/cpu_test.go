@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// cpuTime is what this process has used so far, of user and system time on all
-// cores, garbage collection included.
+// cpuTime returns the user and system CPU time of the process, including garbage
+// collection.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

@@ -1,6 +1,6 @@
-// Package bench compares the filtering pass of this module with that of kgo, on
-// the same bytes. It is a module of its own, so that what it compares with
-// never becomes a dependency of the library.
+// Package bench compares this library's read_committed filtering with kgo's on
+// identical input. It is a separate module so that the clients it compares
+// against do not become dependencies of the library.
 //
-// README.md says what is measured, how to run it and what came out.
+// See docs/performance.md in the repository for the method and results.
 package bench

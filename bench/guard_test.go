@@ -10,12 +10,11 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// TestRatiosHaveNotCollapsed notices when the large factors are lost. Its
-// bounds are far below what is measured, since it runs on any machine, beside
-// anything.
-func TestRatiosHaveNotCollapsed(t *testing.T) {
+// TestSpeedupOverKgo detects large performance regressions. Its thresholds are
+// far below the measured ratios so that it passes on slow or busy machines.
+func TestSpeedupOverKgo(t *testing.T) {
 	if raceDetector {
-		t.Skip("the race detector slows down what is measured, not evenly")
+		t.Skip("the race detector distorts timings")
 	}
 	for _, tt := range []struct {
 		cell
@@ -30,24 +29,26 @@ func TestRatiosHaveNotCollapsed(t *testing.T) {
 		{cell{batchtest.Zstd, 100, 100}, 10},
 	} {
 		t.Run(tt.String(), func(t *testing.T) {
-			require.Greater(t, ratio(tt.response()), tt.least, "kgo's time in times of ours")
+			require.Greater(t, ratio(tt.response()), tt.least, "speedup over kgo")
 		})
 	}
 }
 
-// A list of a million entries costs its reading, not a search per batch.
-func TestLongListsAreRead(t *testing.T) {
+// A list of a million aborted transactions must cost a linear scan, not a search
+// per batch.
+func TestSpeedupWithLongAbortedList(t *testing.T) {
 	if raceDetector {
-		t.Skip("the race detector slows down what is measured, not evenly")
+		t.Skip("the race detector distorts timings")
 	}
 	for _, kind := range []string{ahead, foreign} {
 		t.Run(kind, func(t *testing.T) {
-			require.Greater(t, ratio(listCell{1_000_000, kind}.response()), 3.0, "kgo's time in times of ours")
+			require.Greater(t, ratio(listCell{1_000_000, kind}.response()), 3.0, "speedup over kgo")
 		})
 	}
 }
 
-// ratio compares the least times of some runs, taken in turn.
+// ratio returns kgo's best time divided by this library's best time, over
+// alternating runs.
 func ratio(rp *kmsg.FetchResponseTopicPartition) float64 {
 	both := impls()
 	least := make([]time.Duration, len(both))

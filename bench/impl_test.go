@@ -7,9 +7,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// impl is a filtering pass: bytes and list of one partition to records and the
-// next fetch offset. Both check every CRC and keep no state between calls but
-// pooled memory of their decompressors.
+// impl is an implementation that turns a fetched partition into records and the
+// next fetch offset. Both implementations verify every CRC and keep no state
+// between calls except pooled decompressor memory.
 type impl struct {
 	name string
 	pass func(*kmsg.FetchResponseTopicPartition) (kgo.FetchPartition, int64)

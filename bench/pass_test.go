@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// BenchmarkPass compares by codec, batch size and share of aborted
+// BenchmarkPass varies the codec, batch size and percentage of aborted
 // transactions.
 func BenchmarkPass(b *testing.B) {
 	for _, c := range cells() {
@@ -17,14 +17,14 @@ func BenchmarkPass(b *testing.B) {
 	}
 }
 
-// BenchmarkList compares by the length of the list of aborted transactions.
+// BenchmarkList varies the length of the list of aborted transactions.
 func BenchmarkList(b *testing.B) {
 	for _, c := range listCells() {
 		b.Run(c.String(), func(b *testing.B) { compare(b, c.response()) })
 	}
 }
 
-// sink is the sum over what was delivered, so that nothing is optimized away.
+// sink keeps the compiler from optimizing the results away.
 var sink int64
 
 func compare(b *testing.B, rp *kmsg.FetchResponseTopicPartition) {
@@ -42,7 +42,7 @@ func compare(b *testing.B, rp *kmsg.FetchResponseTopicPartition) {
 	}
 }
 
-// sum looks at every record, as a consumer would.
+// sum reads every record, as an application would.
 func sum(records []*kgo.Record) (n int64) {
 	for _, r := range records {
 		n += r.Offset + int64(len(r.Value))
@@ -50,9 +50,9 @@ func sum(records []*kgo.Record) (n int64) {
 	return n
 }
 
-func TestBothDeliverTheSame(t *testing.T) {
+func TestOutputMatchesKgo(t *testing.T) {
 	if raceDetector {
-		t.Skip("takes minutes with the race detector, and nothing here runs at the same time")
+		t.Skip("single-threaded test that takes minutes under the race detector")
 	}
 	for _, c := range cells() {
 		t.Run(c.String(), func(t *testing.T) {
@@ -65,8 +65,8 @@ func TestBothDeliverTheSame(t *testing.T) {
 	}
 }
 
-// requireSame compares what both make of a response and returns the number of
-// records.
+// requireSame checks that both implementations return the same records and next
+// offset. It returns the record count.
 func requireSame(t *testing.T, rp *kmsg.FetchResponseTopicPartition) int {
 	t.Helper()
 	both := impls()

@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	responseBytes = 1 << 20 // about, of each response
-	valueBytes    = 100     // of each record
-	batchesATxn   = 4       // data batches of one transaction, a marker behind them
-	txnsARound    = 10      // transactions are added in rounds, so that the shares are exact
+	responseBytes = 1 << 20 // approximate response size
+	valueBytes    = 100     // record value size
+	batchesATxn   = 4       // data batches before each marker
+	txnsARound    = 10      // adding whole rounds keeps the aborted percentage exact
 )
 
-// cell is one combination of what is varied.
+// cell is one combination of benchmark parameters.
 type cell struct {
 	codec   batchtest.Codec
-	records int // of one batch
+	records int // per batch
 	aborted int // percentage of transactions
 }
 
@@ -27,8 +27,8 @@ func (c cell) String() string {
 	return fmt.Sprintf("codec=%s/records=%d/aborted=%d", c.codec, c.records, c.aborted)
 }
 
-// cells are the responses in which a broker's list has what is needed and no
-// more.
+// cells returns the workloads whose responses list only the aborted transactions
+// that they contain.
 func cells() []cell {
 	var all []cell
 	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.LZ4, batchtest.Zstd, batchtest.ZstdStream} {
@@ -41,9 +41,8 @@ func cells() []cell {
 	return all
 }
 
-// response is about 1 MiB of a log: transactions one behind the other, each of
-// four batches and a marker, by ten producers in turn. Aborted ones are spread
-// evenly.
+// response returns about 1 MiB of sequential transactions from ten producers in
+// rotation. Each has four batches and a marker, and aborts are evenly spaced.
 func (c cell) response() *kmsg.FetchResponseTopicPartition {
 	var (
 		log    batchtest.Log
@@ -79,8 +78,8 @@ func (c cell) response() *kmsg.FetchResponseTopicPartition {
 	return log.Partition(batchtest.Aborted(list...))
 }
 
-// values makes record values that compress like small JSON documents: fixed
-// field names and words, and in about 40 of 100 bytes digits without a pattern.
+// values generates record values that compress like small JSON documents: fixed
+// field names and words, with about 40% random digits.
 type values struct{ random *rand.Rand }
 
 func newValues() *values { return &values{rand.New(rand.NewPCG(1, 2))} }
@@ -97,7 +96,7 @@ func (v *values) next(offset int64) []byte {
 	return []byte(s[:valueBytes-1] + "}")
 }
 
-// batch has n records from an offset on, with a key of eight bytes each.
+// batch returns n records with 8-byte keys, starting at offset.
 func (v *values) batch(offset int64, n int) batchtest.Batch {
 	records := make([]batchtest.Record, n)
 	for i := range records {
@@ -112,15 +111,16 @@ func (v *values) batch(offset int64, n int) batchtest.Batch {
 	return batchtest.Data(offset, offset+int64(n)-1).With(records...)
 }
 
-// listCell is a response whose data stays the same while the list grows.
+// listCell is a workload with fixed data and a variable number of listed aborted
+// transactions.
 type listCell struct {
 	entries int
-	kind    string // what the entries beyond the first are about
+	kind    string // kind of the extra entries: ahead or foreign
 }
 
 const (
-	ahead   = "ahead"   // producers in view, transactions behind the data
-	foreign = "foreign" // producers that are not in view
+	ahead   = "ahead"   // same producers, transactions that start after the last batch
+	foreign = "foreign" // producers with no batch in the response
 )
 
 func (c listCell) String() string {
@@ -137,9 +137,9 @@ func listCells() []listCell {
 	return all
 }
 
-// response has two transactions whose batches alternate; the first is aborted
-// and needs the only entry. Brokers list transactions up to the end of the
-// segment, so that long lists come with little data.
+// response returns two interleaved transactions. The first is aborted and is the
+// only list entry that affects the data. Brokers list aborted transactions up to
+// the end of the segment, so a small response can carry a long list.
 func (c listCell) response() *kmsg.FetchResponseTopicPartition {
 	const aborted, committed = 1000, 1001
 	var (

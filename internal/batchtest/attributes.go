@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// attribute applies the text behind the equals sign to a batch.
+// attribute applies the value of a name=value attribute to a batch.
 type attribute func(Batch, string) (Batch, error)
 
-// number makes an attribute out of a setter that takes a number.
+// number returns an attribute that passes an integer to set.
 func number[T int8 | int16 | int32 | int64 | int](bits int, set func(Batch, T) Batch) attribute {
 	return func(b Batch, s string) (Batch, error) {
 		n, err := parseInt[T](s, bits)
@@ -16,13 +16,12 @@ func number[T int8 | int16 | int32 | int64 | int](bits int, set func(Batch, T) B
 	}
 }
 
-// bounded makes an attribute out of a setter that takes a number of bytes, from
-// 0 to a bound.
+// bounded returns an attribute that passes a byte count in [0, bound] to set.
 func bounded(bound int, set func(Batch, int) Batch) attribute {
 	return func(b Batch, s string) (Batch, error) {
 		n, err := parseInt[int](s, 32)
 		if err == nil && (n < 0 || n > bound) {
-			err = fmt.Errorf("%d is not within 0 and %d bytes", n, bound)
+			err = fmt.Errorf("%d is not between 0 and %d bytes", n, bound)
 		}
 		if err != nil {
 			return b, err
@@ -31,7 +30,7 @@ func bounded(bound int, set func(Batch, int) Batch) attribute {
 	}
 }
 
-// flag makes an attribute out of a setter that takes no value.
+// flag returns an attribute that takes no value.
 func flag(set func(Batch) Batch) attribute {
 	return func(b Batch, s string) (Batch, error) {
 		if s != "" {
@@ -41,7 +40,7 @@ func flag(set func(Batch) Batch) attribute {
 	}
 }
 
-// batchAttributes are those of every line that makes a v2 batch.
+// batchAttributes apply to every line that describes a v2 batch.
 var batchAttributes = map[string]attribute{
 	"producer":     number(64, Batch.Idempotent),
 	"epoch":        number(16, Batch.Epoch),
@@ -53,13 +52,13 @@ var batchAttributes = map[string]attribute{
 	"magic":        number(8, Batch.ClaimMagic),
 }
 
-// emptyAttributes are those of an empty line.
+// emptyAttributes apply to "empty" lines.
 var emptyAttributes = map[string]attribute{
 	"txn":     flag(func(b Batch) Batch { return b.Txn(b.producerID) }),
 	"control": flag(Batch.Control),
 }
 
-// dataAttributes are those of a batch line.
+// dataAttributes apply to "batch" lines.
 var dataAttributes = map[string]attribute{
 	"txn":         flag(func(b Batch) Batch { return b.Txn(b.producerID) }),
 	"append-time": number(64, Batch.LogAppendTime),
@@ -90,7 +89,7 @@ var dataAttributes = map[string]attribute{
 	"spoil":      parseSpoil,
 }
 
-// controlAttributes are those of abort, commit and control lines.
+// controlAttributes apply to "abort", "commit" and "control" lines.
 var controlAttributes = map[string]attribute{
 	"coordinator-epoch": number(32, func(b Batch, n int32) Batch {
 		return b.Each(func(r Record) Record { r.Value = EndMarker(n); return r })

@@ -15,12 +15,12 @@ const (
 	attrDeleteHorizon int16 = 1 << 6
 )
 
-// headerLen is the size of a batch without records, offset and length
-// included.
+// headerLen is the size of a batch header, including the offset and length
+// fields.
 const headerLen = 61
 
-// Batch describes one record batch of format v2. The methods return a changed
-// copy, so a description can be shared.
+// Batch builds a v2 record batch. Its methods return modified copies, so a Batch
+// can be shared.
 type Batch struct {
 	base, last  int64
 	leaderEpoch int32
@@ -40,8 +40,8 @@ type Batch struct {
 	damage      []func([]byte) []byte
 }
 
-// Data is a batch with one record for every offset from base to last, both
-// inclusive, without a producer ID.
+// Data returns a batch with no producer ID and one record per offset in [base,
+// last].
 func Data(base, last int64) Batch {
 	b := Batch{base: base, last: last, producerID: -1, epoch: -1, sequence: -1, emptyMax: Timestamp(last)}
 	for o := base; o <= last; o++ {
@@ -50,12 +50,12 @@ func Data(base, last int64) Batch {
 	return b
 }
 
-// Empty is what the log cleaner leaves of a batch whose records are all gone:
-// a header that still covers base to last. Source: MemoryRecords.filterTo.
+// Empty returns a batch whose records were all removed by compaction. Its header
+// still covers [base, last]. Source: MemoryRecords.filterTo.
 func Empty(base, last int64) Batch { return Data(base, last).With() }
 
-// Idempotent gives the batch a producer ID, and epoch 0 and sequence 0 unless
-// they are set. Control batches never have a sequence.
+// Idempotent sets the producer ID. The epoch defaults to 0, as does the sequence
+// except in control batches.
 func (b Batch) Idempotent(producerID int64) Batch {
 	b.producerID = producerID
 	if b.epoch == -1 {
@@ -67,15 +67,15 @@ func (b Batch) Idempotent(producerID int64) Batch {
 	return b
 }
 
-// Txn makes the batch part of a transaction of a producer.
+// Txn is like [Batch.Idempotent] but also sets the transactional bit.
 func (b Batch) Txn(producerID int64) Batch {
 	b = b.Idempotent(producerID)
 	b.attributes |= attrTransactional
 	return b
 }
 
-// Control sets the control bit and takes the sequence away. [Marker] and
-// [ControlBatch] have it already.
+// Control sets the control bit and clears the sequence. [Marker] and
+// [ControlBatch] already do this.
 func (b Batch) Control() Batch {
 	b.attributes |= attrControl
 	b.sequence = -1
@@ -88,14 +88,15 @@ func (b Batch) Epoch(epoch int16) Batch { b.epoch = epoch; return b }
 // Sequence sets the base sequence.
 func (b Batch) Sequence(sequence int32) Batch { b.sequence = sequence; return b }
 
-// LeaderEpoch sets the partition leader epoch; the default is 0, -1 is unknown.
+// LeaderEpoch sets the partition leader epoch. The default is 0, and -1 means
+// unknown.
 func (b Batch) LeaderEpoch(epoch int32) Batch { b.leaderEpoch = epoch; return b }
 
 // Codec compresses the records.
 func (b Batch) Codec(c Codec) Batch { b.codec = c; return b }
 
-// Keep removes all records but those at the offsets, as compaction does: base
-// offset and last offset stay.
+// Keep simulates compaction by keeping only the records at the given offsets.
+// The base and last offsets are unchanged.
 func (b Batch) Keep(offsets ...int64) Batch {
 	left := make(map[int64]bool, len(offsets))
 	for _, o := range offsets {
@@ -113,7 +114,7 @@ func (b Batch) Keep(offsets ...int64) Batch {
 // With replaces the records.
 func (b Batch) With(records ...Record) Batch { b.records = records; return b }
 
-// Each replaces every record by what change makes of it.
+// Each replaces every record r with change(r).
 func (b Batch) Each(change func(Record) Record) Batch {
 	records := make([]Record, len(b.records))
 	for i, r := range b.records {
@@ -122,8 +123,8 @@ func (b Batch) Each(change func(Record) Record) Batch {
 	return b.With(records...)
 }
 
-// Size gives every record a value of n bytes: the default one over and over, so
-// that it compresses well.
+// Size sets every value to n highly compressible bytes by repeating the default
+// value.
 func (b Batch) Size(n int) Batch {
 	return b.Each(func(r Record) Record {
 		v := append(Value(r.Offset), ' ')
@@ -132,23 +133,23 @@ func (b Batch) Size(n int) Batch {
 	})
 }
 
-// LogAppendTime stamps the batch with the broker's time in milliseconds: a
-// reader has to see it on every record, whatever the deltas say.
+// LogAppendTime sets the broker's append time in milliseconds. A consumer must
+// report it for every record, regardless of the timestamp deltas.
 func (b Batch) LogAppendTime(ms int64) Batch {
 	b.attributes |= attrLogAppendTime
 	b.appendTime = ms
 	return b
 }
 
-// DeleteHorizon puts the time in milliseconds at which markers and tombstones
-// may go into the place of the base timestamp; the records' timestamps stay.
+// DeleteHorizon stores a delete horizon, in milliseconds, in the base timestamp
+// field. Record timestamps are unchanged.
 func (b Batch) DeleteHorizon(ms int64) Batch {
 	b.attributes |= attrDeleteHorizon
 	b.horizon = ms
 	return b
 }
 
-// Payload replaces the record section by bytes; the CRC covers them.
+// Payload replaces the record section with p. The CRC remains valid.
 func (b Batch) Payload(p []byte) Batch { b.payload = p; return b }
 
 // Bytes encodes the batch.
@@ -177,7 +178,7 @@ func (b Batch) Bytes() []byte {
 	return raw
 }
 
-// times are the base and max timestamps of the header.
+// times returns the header's base and max timestamps.
 func (b Batch) times() (base, maximum int64) {
 	base, maximum = -1, b.emptyMax
 	for i, r := range b.records {
@@ -195,7 +196,7 @@ func (b Batch) times() (base, maximum int64) {
 	return base, maximum
 }
 
-// section is the record section as it stands on the wire.
+// section returns the encoded and compressed records.
 func (b Batch) section(baseTimestamp int64) []byte {
 	if b.payload != nil {
 		return b.payload
@@ -211,7 +212,7 @@ func (b Batch) section(baseTimestamp int64) []byte {
 	return b.codec.Compress(plain)
 }
 
-// sent lists the records as a reader has to see them.
+// sent returns the records as a consumer must decode them.
 func (b Batch) sent() []Record {
 	if b.attributes&attrControl != 0 {
 		return nil

@@ -18,7 +18,7 @@ func decode(t *testing.T, raw []byte) kmsg.RecordBatch {
 	return rb
 }
 
-func TestBatchHeaderSaysWhatWasAskedFor(t *testing.T) {
+func TestBatchHeaderFields(t *testing.T) {
 	b := Data(10, 14).Txn(7).Epoch(3).Sequence(math.MaxInt32).LeaderEpoch(9).Codec(LZ4).Keep(11, 13)
 	rb := decode(t, b.Bytes())
 	want := kmsg.RecordBatch{
@@ -37,9 +37,9 @@ func TestPlainBatchHasNoProducer(t *testing.T) {
 	require.Zero(t, rb.Attributes)
 }
 
-// Sizes as MemoryRecords.writeEndTransactionalMarker and
-// DefaultRecordBatch.writeEmptyHeader give them.
-func TestMarkersAndEmptyBatchesHaveKafkasSizes(t *testing.T) {
+// The sizes match MemoryRecords.writeEndTransactionalMarker and
+// DefaultRecordBatch.writeEmptyHeader.
+func TestMarkerAndEmptyBatchSizes(t *testing.T) {
 	require.Len(t, Commit(5, 7).Bytes(), 78)
 	require.Len(t, Abort(5, 7).Bytes(), 78)
 	require.Len(t, Empty(0, 9).Txn(7).Bytes(), 61)
@@ -63,7 +63,7 @@ func TestMarkerHoldsTypeAndCoordinatorEpoch(t *testing.T) {
 	}
 }
 
-func TestEmptyControlBatchKeepsItsBits(t *testing.T) {
+func TestEmptyControlBatchHeader(t *testing.T) {
 	rb := decode(t, EmptyControl(5, 7).Epoch(2).Bytes())
 	require.Equal(t, int16(1<<4|1<<5), rb.Attributes)
 	require.Equal(t, int64(7), rb.ProducerID)
@@ -72,12 +72,12 @@ func TestEmptyControlBatchKeepsItsBits(t *testing.T) {
 	require.Equal(t, int32(0), rb.NumRecords)
 }
 
-func TestCRCDoesNotCoverTheLeaderEpoch(t *testing.T) {
+func TestCRCExcludesLeaderEpoch(t *testing.T) {
 	require.Equal(t, decode(t, Data(0, 1).Bytes()).CRC, decode(t, Data(0, 1).LeaderEpoch(9).Bytes()).CRC)
 	require.NotEqual(t, decode(t, Data(0, 1).Bytes()).CRC, decode(t, Data(0, 1).Txn(9).Bytes()).CRC)
 }
 
-func TestDeleteHorizonLeavesTimestampsAlone(t *testing.T) {
+func TestDeleteHorizonPreservesTimestamps(t *testing.T) {
 	rb := decode(t, Data(0, 0).DeleteHorizon(BaseTime+1e11).Bytes())
 	require.Equal(t, int16(1<<6), rb.Attributes)
 	require.Equal(t, BaseTime+int64(1e11), rb.FirstTimestamp)
@@ -86,8 +86,7 @@ func TestDeleteHorizonLeavesTimestampsAlone(t *testing.T) {
 	require.Equal(t, Timestamp(0), rb.FirstTimestamp+r.TimestampDelta64)
 }
 
-// A description that is shared must not change when another is made of it.
-func TestMethodsLeaveTheirReceiverAlone(t *testing.T) {
+func TestMethodsDoNotModifyReceiver(t *testing.T) {
 	b := Data(0, 3).Txn(1).Flip(-1).Spoil(FaultLength, 0)
 	before := b.Bytes()
 	_ = b.Cut(1).Bytes()
@@ -122,7 +121,7 @@ func TestXerialIsFramedAndSnappyIsNot(t *testing.T) {
 	require.NotEqual(t, framed[:2], Snappy.Compress(src)[:2])
 }
 
-func TestMessagesAreThoseOfTheirFormat(t *testing.T) {
+func TestLegacyMessageEncoding(t *testing.T) {
 	var v0 kmsg.MessageV0
 	require.NoError(t, v0.ReadFrom(MessageV0(3, 3).Bytes()))
 	require.Equal(t, int8(0), v0.Magic)
@@ -138,7 +137,7 @@ func TestMessagesAreThoseOfTheirFormat(t *testing.T) {
 	require.Equal(t, Timestamp(3), inner.Timestamp)
 }
 
-func TestLogPartitionEndsBehindItsLastEntry(t *testing.T) {
+func TestLogPartition(t *testing.T) {
 	log := Log{Data(0, 1).Txn(7), MessageV1(2, 2), Abort(3, 7), Data(4, 9).Cut(1)}
 	p := log.Partition(Aborted(7, 0))
 	require.Equal(t, int64(10), p.HighWatermark)

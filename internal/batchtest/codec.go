@@ -13,31 +13,27 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// Codec is how records are compressed. Its low three bits are the compression
-// bits of the attributes; numbers 5 to 7 name no codec, and a batch that
-// carries one holds its records as they are.
+// Codec is a compression type and framing. Its low three bits are the batch's
+// compression attribute. The values 5 to 7 are undefined in Kafka and leave the
+// records uncompressed.
 type Codec uint8
 
-// The codecs. Snappy is one raw block, as librdkafka and others send it;
-// Xerial is the chunked framing of the Java client. The others of one number
-// are frames that not every decoder takes: Zstd without content size or as two
-// frames, LZ4 with content size, without content checksum, or as two blocks of
-// which the second refers to the first (of at most 128 KiB together).
+// Codecs, including framing variants that some decoders mishandle.
 const (
 	None       Codec = 0
 	Gzip       Codec = 1
-	Snappy     Codec = 2
+	Snappy     Codec = 2 // one raw block, as librdkafka and others write it
 	LZ4        Codec = 3
 	Zstd       Codec = 4
-	Xerial     Codec = 1<<3 | Snappy
-	LZ4Size    Codec = 1<<3 | LZ4
-	LZ4Bare    Codec = 2<<3 | LZ4
-	LZ4Linked  Codec = 3<<3 | LZ4
-	ZstdStream Codec = 1<<3 | Zstd
-	ZstdFrames Codec = 2<<3 | Zstd
+	Xerial     Codec = 1<<3 | Snappy // the Java client's chunked framing
+	LZ4Size    Codec = 1<<3 | LZ4    // with a content size
+	LZ4Bare    Codec = 2<<3 | LZ4    // without a content checksum
+	LZ4Linked  Codec = 3<<3 | LZ4    // two linked blocks, at most 128 KiB in total
+	ZstdStream Codec = 1<<3 | Zstd   // without a content size
+	ZstdFrames Codec = 2<<3 | Zstd   // two frames
 )
 
-// Codecs lists every codec that a decoder has to know.
+// Codecs returns every codec that a decoder must support.
 func Codecs() []Codec {
 	return []Codec{None, Gzip, Snappy, Xerial, LZ4, LZ4Size, LZ4Bare, LZ4Linked, Zstd, ZstdStream, ZstdFrames}
 }
@@ -48,7 +44,7 @@ var codecNames = map[Codec]string{
 	Zstd: "zstd", ZstdStream: "zstd-stream", ZstdFrames: "zstd-frames",
 }
 
-// String is the codec's name in scenario files.
+// String returns the codec's name in scenario files.
 func (c Codec) String() string {
 	if name, ok := codecNames[c]; ok {
 		return name
@@ -56,13 +52,13 @@ func (c Codec) String() string {
 	return fmt.Sprintf("%d", uint8(c))
 }
 
-// known reports whether the number in the attributes names a codec.
+// known reports whether Kafka defines the compression type.
 func (c Codec) known() bool { return c.bits() <= int16(Zstd) }
 
 func (c Codec) bits() int16 { return int16(c & 7) }
 
-// Compress compresses src. It panics if a compressor fails, which none does
-// when it writes to memory.
+// Compress compresses src. It panics if the compressor fails, which should not
+// happen when writing to memory.
 func (c Codec) Compress(src []byte) []byte {
 	switch c {
 	case Gzip:
@@ -93,7 +89,7 @@ func (c Codec) Compress(src []byte) []byte {
 	}
 }
 
-// write compresses everything and ends the stream.
+// write writes src to w and closes it.
 func write(w io.WriteCloser, src []byte) {
 	_, err := w.Write(src)
 	must(err)
@@ -114,8 +110,8 @@ func lz4Frame(src []byte, options ...lz4.Option) []byte {
 	return out.Bytes()
 }
 
-// zstdWhole is shared: an encoder is expensive to make, and EncodeAll may run
-// in several goroutines.
+// zstdWhole returns a shared encoder. Encoders are expensive to create, and
+// EncodeAll is safe for concurrent use.
 var zstdWhole = sync.OnceValue(func() *zstd.Encoder { return zstdEncoder(nil) })
 
 func zstdEncoder(w io.Writer) *zstd.Encoder {
@@ -124,12 +120,11 @@ func zstdEncoder(w io.Writer) *zstd.Encoder {
 	return enc
 }
 
-// zstdWindow is small, since a large one costs every test that makes an
-// encoder.
+// zstdWindow is small to keep encoders cheap to create.
 const zstdWindow = 128 << 10
 
-// zstdStream flushes half way, so that the size is not known when the frame's
-// header is written.
+// zstdStream flushes halfway through, so that the frame header has no content
+// size.
 func zstdStream(src []byte) []byte {
 	var out bytes.Buffer
 	enc := zstdEncoder(&out)
@@ -140,12 +135,12 @@ func zstdStream(src []byte) []byte {
 	return out.Bytes()
 }
 
-// xerialChunk is how many bytes the Java client puts into one chunk.
+// xerialChunk is the Java client's uncompressed chunk size.
 const xerialChunk = 32 << 10
 
-// xerial frames raw snappy blocks as snappy-java's stream does: eight bytes of
-// magic, version and lowest compatible version, then blocks behind their
-// length. All numbers are big endian.
+// xerial compresses src in snappy-java's stream format: an 8-byte magic, the
+// version, the minimum compatible version, then length-prefixed blocks. Integers
+// are big-endian.
 func xerial(src []byte) []byte {
 	out := []byte("\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01")
 	for len(src) > 0 {

@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// claims are header fields that say something else than the bytes; nil leaves
-// the truth.
+// claims holds replacements for header fields. A nil field keeps the correct
+// value.
 type claims struct {
 	count, lastDelta *int32
 	magic            *int8
@@ -29,34 +29,34 @@ func (c claims) apply(rb *kmsg.RecordBatch) {
 	}
 }
 
-// ClaimLength makes the length field lie. The CRC does not cover it.
+// ClaimLength overrides the length field, which the CRC does not cover.
 func (b Batch) ClaimLength(n int32) Batch {
 	return b.then(func(raw []byte) []byte { return setLength(raw, n) })
 }
 
-// ClaimCount makes the records count lie, under a right CRC.
+// ClaimCount overrides the record count. The CRC remains valid.
 func (b Batch) ClaimCount(n int32) Batch { b.claims.count = &n; return b }
 
-// ClaimLastOffsetDelta makes the last offset delta lie, under a right CRC.
+// ClaimLastOffsetDelta overrides the last offset delta. The CRC remains valid.
 func (b Batch) ClaimLastOffsetDelta(n int32) Batch { b.claims.lastDelta = &n; return b }
 
-// ClaimMagic sets the magic byte.
+// ClaimMagic overrides the magic byte.
 func (b Batch) ClaimMagic(n int8) Batch { b.claims.magic = &n; return b }
 
 // Cut drops the last n bytes, as a broker does at the end of a response.
 func (b Batch) Cut(n int) Batch { return b.then(func(raw []byte) []byte { return Cut(raw, n) }) }
 
-// Flip changes the lowest bit of the byte at a position, counted from the end
-// if negative. The CRC stays as it was.
+// Flip inverts the lowest bit of the byte at pos without updating the CRC. A
+// negative pos is relative to the end.
 func (b Batch) Flip(pos int) Batch { return b.then(func(raw []byte) []byte { return Flip(raw, pos) }) }
 
-// Set overwrites the bytes at a position, counted from the end if negative. The
-// CRC stays as it was.
+// Set overwrites the bytes at pos without updating the CRC. A negative pos is
+// relative to the end.
 func (b Batch) Set(pos int, with ...byte) Batch {
 	return b.then(func(raw []byte) []byte { return Set(raw, pos, with...) })
 }
 
-// FixCRC makes the CRC right again after [Batch.Flip] or [Batch.Set].
+// FixCRC recomputes the CRC after [Batch.Flip] or [Batch.Set].
 func (b Batch) FixCRC() Batch { return b.then(FixCRC) }
 
 func (b Batch) then(damage func([]byte) []byte) Batch {
@@ -64,16 +64,16 @@ func (b Batch) then(damage func([]byte) []byte) Batch {
 	return b
 }
 
-// Fault names a fault inside one record, under a right CRC.
+// Fault is a way to corrupt one record.
 type Fault string
 
-// The faults. In each the batch's own fields are right.
+// Record faults. The batch header and CRC remain valid.
 const (
-	FaultLength      Fault = "record-length" // claims 1,000 bytes more than the record has
-	FaultBody        Fault = "record-body"   // one byte more than its fields use
-	FaultOffset      Fault = "offset-delta"  // lies behind the batch's last offset
-	FaultHeaderCount Fault = "header-count"  // is -1; the record must have no headers
-	FaultHeaderKey   Fault = "header-key"    // has length -1; the record must have no headers
+	FaultLength      Fault = "record-length" // record length is 1,000 bytes too high
+	FaultBody        Fault = "record-body"   // record has one unused trailing byte
+	FaultOffset      Fault = "offset-delta"  // record offset is above the batch's last offset
+	FaultHeaderCount Fault = "header-count"  // header count is -1; requires a record without headers
+	FaultHeaderKey   Fault = "header-key"    // header key length is -1; requires a record without headers
 )
 
 type spoil struct {
@@ -81,14 +81,14 @@ type spoil struct {
 	index int
 }
 
-// Spoil puts a fault into the record with an index, counted from 0 within the
-// batch, before compression.
+// Spoil injects a fault into the record at the zero-based index, before
+// compression.
 func (b Batch) Spoil(kind Fault, index int) Batch {
 	b.faults = append(slices.Clone(b.faults), spoil{kind, index})
 	return b
 }
 
-// Trailing appends n zero bytes behind the last record, before compression.
+// Trailing appends n zero bytes after the last record, before compression.
 func (b Batch) Trailing(n int) Batch { b.trailing = n; return b }
 
 func (b Batch) spoil(index int, wire []byte) []byte {
@@ -121,18 +121,20 @@ func (s Fault) apply(wire []byte, r Record, lastDelta int64) []byte {
 	return prefixed(int32(len(body)), body)
 }
 
-// Cut drops the last n bytes, or all there are; none if n is negative.
+// Cut returns a copy of raw without its last n bytes. n is clamped to [0,
+// len(raw)].
 func Cut(raw []byte, n int) []byte { return slices.Clone(raw[:max(0, len(raw)-max(0, n))]) }
 
-// Flip changes the lowest bit of one byte; a negative position counts from the
-// end.
+// Flip returns a copy of raw with the lowest bit of the byte at pos inverted. A
+// negative pos is relative to the end.
 func Flip(raw []byte, pos int) []byte {
 	raw = slices.Clone(raw)
 	raw[at(raw, pos)] ^= 1
 	return raw
 }
 
-// Set overwrites bytes; a negative position counts from the end.
+// Set returns a copy of raw with the bytes at pos overwritten. A negative pos is
+// relative to the end.
 func Set(raw []byte, pos int, with ...byte) []byte {
 	raw = slices.Clone(raw)
 	copy(raw[at(raw, pos):], with)
@@ -150,9 +152,9 @@ func setLength(raw []byte, n int32) []byte {
 	return Set(raw, 8, binary.BigEndian.AppendUint32(nil, uint32(n))...)
 }
 
-// FixCRC writes the right CRC into one whole batch or message: CRC-32C from the
-// attributes on for v2, CRC-32 from the magic byte on before. It panics on
-// less than a header.
+// FixCRC returns a copy of one batch or message with its CRC recomputed. For v2
+// this is a CRC-32C starting at the attributes, and for v0 and v1 a CRC-32
+// starting at the magic byte. FixCRC panics if the header is too short.
 func FixCRC(raw []byte) []byte {
 	raw = slices.Clone(raw)
 	if raw[16] < 2 {

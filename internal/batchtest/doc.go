@@ -1,11 +1,10 @@
-// Package batchtest turns readable descriptions of a Kafka log into the bytes
-// that a Fetch response carries for one partition. It is for tests only.
+// Package batchtest builds the record batches of a Fetch response for tests.
 //
-// Everything is encoded by kmsg and by the compressors' own packages, never by
-// this module's decoders: a fixture made by the code under test would share
-// its mistakes.
+// It encodes with kmsg and the compression libraries and uses none of this
+// module's decoding code, so fixtures cannot share a bug with the code under
+// test.
 //
-// There are two layers. The builder is for tests in Go:
+// Tests can build a log in Go:
 //
 //	log := batchtest.Log{
 //		batchtest.Data(0, 1).Txn(7),
@@ -15,8 +14,8 @@
 //	}
 //	records := log.Bytes()
 //
-// [Load] reads the same logs from text files together with the expected
-// result; testdata/README.md has the grammar. A test that drives all of them:
+// They can also use [Load] to read logs and expected results from scenario
+// files, whose format is described in testdata/README.md:
 //
 //	scenarios, err := batchtest.Load(os.DirFS("../testdata/scenarios"))
 //	require.NoError(t, err)
@@ -28,7 +27,6 @@
 //		})
 //	}
 //
-// Keys, values and timestamps follow from the offset ([Key], [Value],
-// [Timestamp]), so that a reader that mislabels a record is caught by the
-// record itself.
+// Default keys, values and timestamps are derived from the offset (see [Key],
+// [Value] and [Timestamp]), so tests can detect a record with the wrong offset.
 package batchtest

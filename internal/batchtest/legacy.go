@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Message describes a message of format v0 or v1. With a codec it is a wrapper
-// around several, whose own offset is that of the last one.
+// Message builds a v0 or v1 message. With a codec it builds a compressed
+// wrapper, which carries the offset of its last inner message.
 type Message struct {
 	magic   int8
 	codec   Codec
@@ -17,12 +17,12 @@ type Message struct {
 	appendTime *int64 // nil for CreateTime
 }
 
-// MessageV0 is a message of format v0, which has no timestamp. Several offsets
-// need [Message.Codec]: inner offsets are absolute.
+// MessageV0 returns a v0 message, which has no timestamp. A range of offsets
+// requires [Message.Codec]. Inner offsets are absolute.
 func MessageV0(base, last int64) Message { return message(0, base, last) }
 
-// MessageV1 is a message of format v1. Several offsets need [Message.Codec]:
-// inner offsets are relative.
+// MessageV1 returns a v1 message. A range of offsets requires [Message.Codec].
+// Inner offsets are relative.
 func MessageV1(base, last int64) Message { return message(1, base, last) }
 
 func message(magic int8, base, last int64) Message {
@@ -39,8 +39,8 @@ func (m Message) LogAppendTime(ms int64) Message { m.appendTime = &ms; return m 
 // With replaces the records.
 func (m Message) With(records ...Record) Message { m.records = records; return m }
 
-// Keep removes all records but those at the offsets, as compaction does. One
-// must be left.
+// Keep simulates compaction by keeping only the records at the given offsets. At
+// least one must remain.
 func (m Message) Keep(offsets ...int64) Message {
 	m.records = Batch{records: m.records}.Keep(offsets...).records
 	return m
@@ -49,7 +49,7 @@ func (m Message) Keep(offsets ...int64) Message {
 // Cut drops the last n bytes.
 func (m Message) Cut(n int) Message { return m.then(func(b []byte) []byte { return Cut(b, n) }) }
 
-// Flip is [Batch.Flip].
+// Flip is like [Batch.Flip].
 func (m Message) Flip(pos int) Message { return m.then(func(b []byte) []byte { return Flip(b, pos) }) }
 
 func (m Message) then(damage func([]byte) []byte) Message {

@@ -2,15 +2,15 @@ package batchtest
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// Entry is one piece of a log: a [Batch], a [Message] or [Raw] bytes.
+// Entry is an element of a log: a [Batch], a [Message] or [Raw] bytes.
 type Entry interface {
 	Bytes() []byte
-	sent() []Record // records with the data that a reader has to see
-	end() int64     // the offset behind it, -1 if it has none
+	sent() []Record // records as a consumer must decode them
+	end() int64     // offset after the entry, or -1 if unknown
 	damaged() bool
 }
 
-// Raw is bytes as they are.
+// Raw is an Entry of literal bytes.
 type Raw []byte
 
 // Bytes returns r.
@@ -23,7 +23,7 @@ func (r Raw) damaged() bool  { return true }
 // Log is the part of a partition that one Fetch response carries.
 type Log []Entry
 
-// Bytes is the records field of the response.
+// Bytes encodes l as the records field of a Fetch response.
 func (l Log) Bytes() []byte {
 	var raw []byte
 	for _, e := range l {
@@ -32,7 +32,7 @@ func (l Log) Bytes() []byte {
 	return raw
 }
 
-// End is the offset behind the last entry, 0 if there is none.
+// End returns the log end offset, or 0 for an empty log.
 func (l Log) End() int64 {
 	var end int64
 	for _, e := range l {
@@ -41,8 +41,9 @@ func (l Log) End() int64 {
 	return end
 }
 
-// Partition is a healthy answer with the log: high watermark and last stable
-// offset are its end. The list is in wire order, nil is null.
+// Partition returns a successful Fetch response partition that contains l, with
+// the high watermark and LSO at the log end. list holds the aborted transactions
+// in wire order; nil means null.
 func (l Log) Partition(
 	list []kmsg.FetchResponseTopicPartitionAbortedTransaction,
 ) *kmsg.FetchResponseTopicPartition {
@@ -55,8 +56,8 @@ func (l Log) Partition(
 	return &p
 }
 
-// Aborted builds an aborted-transactions list from pairs of producer ID and
-// first offset, in wire order. Without a pair it is empty, not null.
+// Aborted builds a list of aborted transactions from pairs of producer ID and
+// first offset, in wire order. With no arguments the list is empty, not null.
 func Aborted(pairs ...int64) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
 	list := make([]kmsg.FetchResponseTopicPartitionAbortedTransaction, 0, len(pairs)/2)
 	for i := 0; i+1 < len(pairs); i += 2 {

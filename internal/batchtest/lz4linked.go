@@ -2,9 +2,9 @@ package batchtest
 
 import "encoding/binary"
 
-// lz4Linked is an lz4 frame of two blocks of which the second refers to the
-// first, as LZ4F writes by default and the Java client never does: the first
-// block is stored, the second is one match into it and literals.
+// lz4Linked returns an lz4 frame with two linked blocks. The first is
+// uncompressed, and the second is one match into the first, followed by
+// literals. LZ4F links blocks by default; the Java client never does.
 //
 // Source: LZ4 frame format and block format descriptions.
 func lz4Linked(src []byte) []byte {
@@ -19,8 +19,8 @@ func lz4Linked(src []byte) []byte {
 	return binary.LittleEndian.AppendUint32(frame, 0) // end mark
 }
 
-// lz4Block appends a block behind its size, whose highest bit says that the
-// block is stored.
+// lz4Block appends a size-prefixed block. The size's high bit marks an
+// uncompressed block.
 func lz4Block(frame, block []byte, stored bool) []byte {
 	size := uint32(len(block))
 	if stored {
@@ -29,10 +29,9 @@ func lz4Block(frame, block []byte, stored bool) []byte {
 	return append(binary.LittleEndian.AppendUint32(frame, size), block...)
 }
 
-// lz4Second encodes a block of at least 13 bytes as a match with what stands
-// before it, and literals; a shorter one, or one without a match, as literals.
-// The format wants the last 12 bytes not to begin a match and the last 5 to be
-// literals.
+// lz4Second encodes block as one match into before, followed by literals. If
+// there is no match of at least 4 bytes, it uses only literals. The format
+// forbids a match from starting in the last 12 bytes or covering the last 5.
 func lz4Second(before, block []byte) []byte {
 	offset, length := lz4Match(before, block)
 	if length < 4 {
@@ -44,8 +43,7 @@ func lz4Second(before, block []byte) []byte {
 	return lz4Literals(out, block[length:])
 }
 
-// lz4Match finds the longest match of the block's beginning with what stands
-// before it.
+// lz4Match finds the longest prefix of block that occurs in before.
 func lz4Match(before, block []byte) (offset, length int) {
 	for o := min(len(before), 1<<16-1); o > length; o-- {
 		from, n := before[len(before)-o:], 0
@@ -64,7 +62,8 @@ func lz4Literals(out, literals []byte) []byte {
 	return append(lz4Length(out, len(literals)), literals...)
 }
 
-// lz4Length appends what of a length does not fit into the 4 bits of a token.
+// lz4Length appends the extension bytes for a length that overflows its 4-bit
+// token field.
 func lz4Length(out []byte, n int) []byte {
 	if n < 15 {
 		return out

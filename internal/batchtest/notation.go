@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// parseEntry turns one line of the log part into an entry: a kind, offsets and
-// attributes, which are applied from left to right.
+// parseEntry parses a log line, which has a kind, offsets and attributes.
+// Attributes apply from left to right.
 func parseEntry(kind string, words []string) (Entry, error) {
 	if len(words) == 0 {
 		return nil, fmt.Errorf("%s needs an offset or a range", kind)
@@ -94,12 +94,12 @@ func parseMessage(base, last int64, words []string) (Entry, error) {
 		}
 	}
 	if len(m.records) == 0 || len(m.records) > 1 && m.codec == None {
-		return nil, fmt.Errorf("a message holds one record, or several in a codec")
+		return nil, fmt.Errorf("needs exactly one record, or codec= for several")
 	}
 	return m, nil
 }
 
-// keep leaves the records at the offsets.
+// keep returns the records at the offsets listed in s.
 func keep(records []Record, s string) ([]Record, error) {
 	offsets, err := parseOffsets(s)
 	return Batch{records: records}.Keep(offsets...).records, err
@@ -120,7 +120,7 @@ func parseHeaders(b Batch, s string) (Batch, error) {
 	return b.Each(func(r Record) Record { r.Headers = headers; return r }), nil
 }
 
-// parseTimestamps parses one time in milliseconds for every record.
+// parseTimestamps parses one millisecond timestamp per record.
 func parseTimestamps(b Batch, s string) (Batch, error) {
 	times := strings.Split(s, ",")
 	if len(times) != len(b.records) {

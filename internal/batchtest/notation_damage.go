@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// parseDamage parses the attributes that change bytes after encoding, which
-// batches and messages share. It returns nil if the name is none of them.
+// parseDamage parses an attribute that modifies the encoded bytes of a batch or
+// message. It returns nil for any other attribute.
 func parseDamage(name, value string) (func([]byte) []byte, error) {
 	switch name {
 	case "fix-crc":
@@ -30,15 +30,15 @@ func parseDamage(name, value string) (func([]byte) []byte, error) {
 	return nil, nil
 }
 
-// fixCRC is [FixCRC] for what may have been cut before.
+// fixCRC is like [FixCRC] but tolerates truncated input.
 func fixCRC(raw []byte) []byte {
-	if len(raw) < 21 { // ends before the CRC does
+	if len(raw) < 21 { // the CRC field is incomplete
 		return raw
 	}
 	return FixCRC(raw)
 }
 
-// damageBy is a change by a number.
+// damageBy parses value and returns a mutation that passes it to change.
 func damageBy(value string, change func([]byte, int32) []byte) (func([]byte) []byte, error) {
 	n, err := parseInt[int32](value, 32)
 	if err != nil {
@@ -47,8 +47,8 @@ func damageBy(value string, change func([]byte, int32) []byte) (func([]byte) []b
 	return func(raw []byte) []byte { return change(raw, n) }, nil
 }
 
-// damageAt is a change at a position; a position outside the bytes changes
-// nothing.
+// damageAt parses pos and returns a mutation that applies change there. An
+// out-of-range position has no effect.
 func damageAt(pos string, change func([]byte, int) []byte) (func([]byte) []byte, error) {
 	n, err := parseInt[int](pos, 32)
 	if err != nil {

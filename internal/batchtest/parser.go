@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// parser reads a scenario line by line: the comment, the log, a line of four
-// dashes, the expected result.
+// parser reads a scenario line by line. A scenario has a description, the
+// response, a "----" separator and the expected result.
 type parser struct {
 	Scenario
-	seen    map[string]bool // directives that may come once
-	results bool            // behind the dashes
+	seen    map[string]bool // non-repeatable directives seen so far
+	results bool            // whether the separator has been read
 }
 
 func (p *parser) line(line string) error {
@@ -24,7 +24,7 @@ func (p *parser) line(line string) error {
 		return nil
 	case line == "----":
 		if p.results {
-			return errors.New("second line of dashes")
+			return errors.New("duplicate separator")
 		}
 		p.results = true
 		return nil
@@ -45,27 +45,27 @@ func (p *parser) line(line string) error {
 	return nil
 }
 
-// comment collects the lines above the log.
+// comment appends a leading comment line to the description.
 func (p *parser) comment(text string) {
 	if len(p.seen) == 0 && len(p.log) == 0 && !p.results {
 		p.Doc = strings.TrimSpace(p.Doc + " " + text)
 	}
 }
 
-// once refuses a second line of a directive that stands for one value.
+// once rejects a repetition of a non-repeatable directive.
 func (p *parser) once(key string) error {
 	switch key {
 	case "aborted", "anomaly", "kgo", "batch", "empty", "message", "raw", "abort", "commit", "control":
 		return nil
 	}
 	if p.seen[key] {
-		return fmt.Errorf("second %s line", key)
+		return fmt.Errorf("duplicate %s line", key)
 	}
 	p.seen[key] = true
 	return nil
 }
 
-// input reads a line above the dashes.
+// input parses a directive in the response section.
 func (p *parser) input(key string, words []string) error {
 	switch key {
 	case "batch", "empty", "message", "raw", "abort", "commit", "control":
@@ -79,10 +79,10 @@ func (p *parser) input(key string, words []string) error {
 	case "fetch", "limit", "log-start", "lso", "hw":
 		return p.numberLine(key, words)
 	}
-	return errors.New("unknown line")
+	return errors.New("unknown directive")
 }
 
-// numberLine reads a line that stands for one number.
+// numberLine parses a directive that takes one integer.
 func (p *parser) numberLine(key string, words []string) (err error) {
 	if len(words) != 1 {
 		return errors.New("takes one number")
@@ -102,7 +102,7 @@ func (p *parser) numberLine(key string, words []string) (err error) {
 	return err
 }
 
-// abortedLine reads one entry of the list, or null.
+// abortedLine parses one aborted transaction, or "null".
 func (p *parser) abortedLine(words []string) error {
 	if len(words) == 1 && words[0] == "null" {
 		if len(p.Aborted) > 0 {
@@ -122,10 +122,10 @@ func (p *parser) abortedLine(words []string) error {
 	return nil
 }
 
-// finish fills in what follows from the rest.
+// finish validates the scenario and computes its derived fields.
 func (p *parser) finish() error {
 	if p.Doc == "" {
-		return errors.New("first line must be a comment that says what the file catches")
+		return errors.New("first line must be a comment that describes the scenario")
 	}
 	for _, key := range []string{"visible", "next", "uncommitted"} {
 		if !p.seen[key] {

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestLineIsTheBuildersEntry(t *testing.T) {
+func TestNotationMatchesBuilder(t *testing.T) {
 	headers := []kmsg.Header{{Key: "a", Value: []byte("x")}, {Key: "b", Value: []byte{}}, {Key: "c"}}
 	tests := []struct {
 		line string
@@ -51,8 +51,8 @@ func TestLineIsTheBuildersEntry(t *testing.T) {
 	}
 }
 
-const good = `# what it catches
-# and where that is known from
+const good = `# a description
+# and its source
 fetch      1
 limit      500
 log-start  1
@@ -62,7 +62,7 @@ aborted    producer=7 first=0
 aborted    producer=8 first=-1
 
 batch      0-3  producer=7 txn
-# a remark in the log
+# a comment in the log
 abort      4    producer=7
 batch      5    producer=8 txn
 ----
@@ -79,13 +79,13 @@ anomaly            duplicate producer=8
 kgo                differs committed "a # reason"
 `
 
-func TestParseReadsEveryLine(t *testing.T) {
+func TestParseAllDirectives(t *testing.T) {
 	s, err := Parse("dir/a-name.txt", good)
 	require.NoError(t, err)
 	log := Log{Data(0, 3).Txn(7), Abort(4, 7), Data(5, 5).Txn(8)}
 	s.log, s.sent = nil, nil
 	require.Equal(t, Scenario{
-		Name: "a-name", Doc: "what it catches and where that is known from",
+		Name: "a-name", Doc: "a description and its source",
 		Fetch: 1, Limit: 500, Records: log.Bytes(), Aborted: Aborted(7, 0, 8, -1),
 		LogStartOffset: 1, LastStableOffset: 6, HighWatermark: 9,
 		Visible: []int64{5}, Next: 6, ErrClass: Corrupt, ErrBase: 6,
@@ -109,39 +109,39 @@ func TestParseFillsInDefaults(t *testing.T) {
 	require.Equal(t, s.Records, s.Partition().RecordBatches)
 }
 
-func TestParseNamesFileAndLine(t *testing.T) {
+func TestParseErrors(t *testing.T) {
 	head, result := "# x\n", "----\nvisible none\nnext 0\nuncommitted none\n"
 	tests := []struct {
 		name, text, want string
 	}{
-		{"unknown line above", head + "fetsch 1\n" + result, "f.txt:2: fetsch: unknown line"},
+		{"unknown response directive", head + "fetsch 1\n" + result, "f.txt:2: fetsch: unknown directive"},
 		{"fetch without a number", head + "fetch\n" + result, "f.txt:2: fetch: takes one number"},
-		{"unknown line below", head + result + "visibel 1\n", "f.txt:6: visibel: unknown line"},
+		{"unknown result directive", head + result + "visibel 1\n", "f.txt:6: visibel: unknown directive"},
 		{"unknown attribute", head + "batch 0 txm\n" + result, `f.txt:2: batch: unknown attribute "txm"`},
 		{"attribute of another kind", head + "abort 0 producer=1 codec=lz4\n" + result, "f.txt:2: abort: unknown attribute"},
 		{"marker without producer", head + "abort 0\n" + result, "f.txt:2: abort: abort needs producer="},
 		{"empty range", head + "batch 3-2\n" + result, "f.txt:2: batch: range"},
-		{"endless range", head + "batch 0-9223372036854775806\n" + result, "f.txt:2: batch: range"},
-		{"last offset of all", head + "batch 9223372036854775807\n" + result, "f.txt:2: batch: range"},
-		{"number too wide", head + "batch 0 epoch=32768\n" + result, "f.txt:2: batch: epoch:"},
+		{"range too long", head + "batch 0-9223372036854775806\n" + result, "f.txt:2: batch: range"},
+		{"offset MaxInt64", head + "batch 9223372036854775807\n" + result, "f.txt:2: batch: range"},
+		{"integer out of range", head + "batch 0 epoch=32768\n" + result, "f.txt:2: batch: epoch:"},
 		{"unknown codec", head + "batch 0 codec=lzo\n" + result, "f.txt:2: batch: codec: unknown codec"},
 		{"too many bytes", head + "batch 0-1000 size=1000000\n" + result, "f.txt:2: batch: size:"},
 		{"negative trailing", head + "batch 0 trailing=-1\n" + result, "f.txt:2: batch: trailing:"},
-		{"faults record out of range", head + "batch 0 spoil=record-body:1\n" + result, "f.txt:2: batch: spoil: no record 1"},
-		{"types and offsets", head + "control 0-1 producer=1 type=2\n" + result, "f.txt:2: control: type: 1 types for 2"},
-		{"messages without codec", head + "message 0-1 magic=1\n" + result, "f.txt:2: message: a message holds"},
+		{"fault index out of range", head + "batch 0 spoil=record-body:1\n" + result, "f.txt:2: batch: spoil: no record 1"},
+		{"fewer types than offsets", head + "control 0-1 producer=1 type=2\n" + result, "f.txt:2: control: type: 1 types for 2"},
+		{"messages without codec", head + "message 0-1 magic=1\n" + result, "f.txt:2: message: needs exactly one record"},
 		{"flag with a value", head + "batch 0 txn=1\n" + result, "f.txt:2: batch: txn: takes no value"},
-		{"second fetch", head + "fetch 1\nfetch 1\n" + result, "f.txt:3: second fetch line"},
-		{"second visible", head + result + "visible 1\n", "f.txt:6: second visible line"},
-		{"second dashes", head + result + "----\n", "f.txt:6: second line of dashes"},
+		{"duplicate fetch", head + "fetch 1\nfetch 1\n" + result, "f.txt:3: duplicate fetch line"},
+		{"duplicate visible", head + result + "visible 1\n", "f.txt:6: duplicate visible line"},
+		{"duplicate separator", head + result + "----\n", "f.txt:6: duplicate separator"},
 		{"entry after null", head + "aborted null\naborted producer=1 first=0\n" + result, "f.txt:3: aborted: entries after null"},
-		{"half an entry", head + "aborted producer=1\n" + result, "f.txt:2: aborted: needs producer= and first="},
-		{"unknown class", head + result + "error damaged base=1\n", "f.txt:6: error: unknown class"},
+		{"entry without first offset", head + "aborted producer=1\n" + result, "f.txt:2: aborted: needs producer= and first="},
+		{"unknown class", head + result + "error bogus base=1\n", "f.txt:6: error: unknown class"},
 		{"unknown anomaly", head + result + "anomaly odd producer=1\n", "f.txt:6: anomaly: unknown kind"},
-		{"difference without reason", head + result + "kgo differs\n", "f.txt:6: kgo: needs a reason"},
+		{"kgo differs without a reason", head + result + "kgo differs\n", "f.txt:6: kgo: needs a reason"},
 		{"no comment", "batch 0\n" + result, "f.txt: first line"},
 		{"no result", head + "batch 0\n", "f.txt: no visible line"},
-		{"timestamps of nothing", head + result + "timestamps 5\n", "f.txt: 1 timestamps for 0"},
+		{"timestamps without visible records", head + result + "timestamps 5\n", "f.txt: 1 timestamps for 0"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -8,23 +8,22 @@ import (
 	"strings"
 )
 
-// What one range of a scenario file may stand for, and what the values of one
-// batch may add up to.
+// Limits on the length of an offset range and on the total value size of a batch.
 const (
 	maxOffsets = 1 << 20
 	maxBytes   = 1 << 26
 )
 
-// parseInt parses a whole decimal number of a size in bits.
+// parseInt parses a decimal integer of the given bit size.
 func parseInt[T int8 | int16 | int32 | int64 | int](s string, bits int) (T, error) {
 	n, err := strconv.ParseInt(s, 10, bits)
 	if err != nil {
-		return 0, fmt.Errorf("%q is not a whole number of %d bits", s, bits)
+		return 0, fmt.Errorf("%q is not a valid int%d", s, bits)
 	}
 	return T(n), nil
 }
 
-// parseSpan parses A-B or A, both inclusive.
+// parseSpan parses the inclusive range A-B or the single offset A.
 func parseSpan(s string) (first, last int64, err error) {
 	from, to, both := strings.Cut(s, "-")
 	if !both {
@@ -42,7 +41,8 @@ func parseSpan(s string) (first, last int64, err error) {
 	return first, last, nil
 }
 
-// parseOffsets parses ranges separated by commas or blanks; "none" is nil.
+// parseOffsets parses ranges separated by commas or whitespace. It returns nil
+// for "none".
 func parseOffsets(s string) ([]int64, error) {
 	if s == "none" {
 		return nil, nil
@@ -58,12 +58,12 @@ func parseOffsets(s string) ([]int64, error) {
 		}
 	}
 	if len(offsets) == 0 {
-		return nil, fmt.Errorf("no offsets; say none")
+		return nil, fmt.Errorf(`expected offsets or "none"`)
 	}
 	return offsets, nil
 }
 
-// parseText parses a key or value: null, empty or the text itself.
+// parseText parses a key or value: "null", "empty" or literal text.
 func parseText(s string) []byte {
 	switch s {
 	case "null":
@@ -74,7 +74,7 @@ func parseText(s string) []byte {
 	return []byte(s)
 }
 
-// parseHex is parseText for bytes in hexadecimal.
+// parseHex is like parseText but decodes hexadecimal.
 func parseHex(s string) ([]byte, error) {
 	switch s {
 	case "null":

@@ -11,26 +11,26 @@ import (
 // epoch.
 const BaseTime int64 = 1_700_000_000_000
 
-// Record is one record as it is put into a batch or message.
+// Record is a record to encode in a batch or message.
 type Record struct {
 	Offset    int64
-	Timestamp int64  // milliseconds since the epoch, as a reader has to see it; -1 in format v0, which has none
-	Key       []byte // nil is null
-	Value     []byte // nil is null
+	Timestamp int64  // Unix milliseconds; -1 for a v0 message, which has no timestamp
+	Key       []byte // nil means null
+	Value     []byte // nil means null
 	Headers   []kmsg.Header
 }
 
-// Key is the default key of the record at an offset.
+// Key returns the default key for offset.
 func Key(offset int64) []byte { return fmt.Appendf(nil, "k%d", offset) }
 
-// Value is the default value of the record at an offset.
+// Value returns the default value for offset.
 func Value(offset int64) []byte { return fmt.Appendf(nil, "value of %d", offset) }
 
-// Timestamp is the default timestamp of the record at an offset: one
-// millisecond an offset, from [BaseTime].
+// Timestamp returns the default timestamp for offset, which is [BaseTime] plus
+// one millisecond per offset.
 func Timestamp(offset int64) int64 { return BaseTime + offset }
 
-// At is the default record at an offset.
+// At returns the default record for offset.
 func At(offset int64) Record {
 	return Record{Offset: offset, Timestamp: Timestamp(offset), Key: Key(offset), Value: Value(offset)}
 }
@@ -44,12 +44,12 @@ func (r Record) wire(baseOffset, baseTimestamp int64) []byte {
 		Value:            r.Value,
 		Headers:          r.Headers,
 	}
-	// A zero length takes one byte, so what follows it is the body.
+	// Strip the zero length prefix, which takes one byte.
 	body := rec.AppendTo(nil)[1:]
 	return prefixed(int32(len(body)), body)
 }
 
-// prefixed puts a claimed length before a record's body.
+// prefixed prepends length, which may be wrong, to a record body.
 func prefixed(length int32, body []byte) []byte {
 	return append(kbin.AppendVarint(nil, length), body...)
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// result reads a line below the dashes.
+// result parses a directive in the expected result section.
 func (p *parser) result(key string, words []string, rest string) (err error) {
 	switch key {
 	case "visible":
@@ -33,7 +33,7 @@ func (p *parser) result(key string, words []string, rest string) (err error) {
 	case "kgo":
 		return p.kgoLine(rest)
 	default:
-		err = errors.New("unknown line")
+		err = errors.New("unknown directive")
 	}
 	return err
 }
@@ -54,8 +54,8 @@ func (p *parser) anomalyLine(words []string) error {
 	return err
 }
 
-// kgoLine reads: differs [committed|uncommitted] "reason". Without a level
-// both differ.
+// kgoLine parses `differs [committed|uncommitted] "reason"`. Without an
+// isolation level, the reason applies to both.
 func (p *parser) kgoLine(rest string) error {
 	before, quoted, _ := strings.Cut(rest, `"`)
 	reason, after, closed := strings.Cut(quoted, `"`)
@@ -75,7 +75,7 @@ func (p *parser) kgoLine(rest string) error {
 	return nil
 }
 
-// parseError reads: CLASS base=N, or none.
+// parseError parses "CLASS base=N" or "none".
 func parseError(words []string) (ErrorClass, int64, error) {
 	if len(words) == 1 && words[0] == "none" {
 		return NoError, 0, nil
@@ -95,7 +95,7 @@ func parseError(words []string) (ErrorClass, int64, error) {
 	}
 }
 
-// fields reads name=number words, all names once and in order.
+// fields parses name=number words, which must match names in order.
 func fields(words []string, names ...string) ([]int64, error) {
 	if len(words) != len(names) {
 		return nil, fmt.Errorf("needs %s=", strings.Join(names, "= and "))
@@ -104,7 +104,7 @@ func fields(words []string, names ...string) ([]int64, error) {
 	for i, w := range words {
 		name, value, _ := strings.Cut(w, "=")
 		if name != names[i] {
-			return nil, fmt.Errorf("%q where %s= belongs", w, names[i])
+			return nil, fmt.Errorf("got %q, want %s=", w, names[i])
 		}
 		var err error
 		if values[i], err = parseInt[int64](value, 64); err != nil {

@@ -10,63 +10,64 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ErrorClass is how a reader has to call what stopped it.
+// ErrorClass is the kind of error that a consumer must report.
 type ErrorClass string
 
-// The classes. A batch that is cut off at the end of a response is no error.
+// Error classes. A truncated batch at the end of a response is not an error.
 const (
 	NoError     ErrorClass = ""
-	Corrupt     ErrorClass = "corrupt"     // damaged bytes
-	Unsupported ErrorClass = "unsupported" // a magic or codec that nobody knows
+	Corrupt     ErrorClass = "corrupt"     // invalid data
+	Unsupported ErrorClass = "unsupported" // unknown magic byte or codec
 	TooLarge    ErrorClass = "toolarge"    // decompresses to more than Limit
 )
 
-// Anomaly is a contradiction between the aborted-transactions list and the
-// log: missing, contradicted or duplicate.
+// Anomaly is an expected inconsistency between the list of aborted transactions
+// and the log. Kind is "missing", "contradicted" or "duplicate".
 type Anomaly struct {
 	Kind       string
 	ProducerID int64
 }
 
-// EpochUnstated is the Epoch of a scenario that says nothing of it.
+// EpochUnstated is the Epoch of a scenario without an epoch directive.
 const EpochUnstated int32 = -2
 
-// Scenario is one fetched partition and what a reader has to make of it. Its
-// slices are shared by all users and must not be changed. Offset slices are nil
-// if there is nothing to deliver.
+// Scenario is one fetched partition and the expected result of consuming it. Its
+// slices are shared and must not be modified. Offset slices are nil if no
+// records are delivered.
 type Scenario struct {
 	Name string // file name without .txt
-	Doc  string // which mistake it catches, with the public source
+	Doc  string // description, with a public source
 
 	Fetch   int64                                                // fetch offset
-	Limit   int32                                                // decompressed bytes that one batch may have; 0 is no limit
-	Records []byte                                               // of the Fetch response; empty if it carries none
-	Aborted []kmsg.FetchResponseTopicPartitionAbortedTransaction // wire order; nil is null
+	Limit   int32                                                // maximum decompressed batch size, or 0 for no limit
+	Records []byte                                               // records field of the response
+	Aborted []kmsg.FetchResponseTopicPartitionAbortedTransaction // in wire order; nil means null
 
 	LogStartOffset, LastStableOffset, HighWatermark int64
 
-	Visible    []int64    // delivered at read_committed
-	Next       int64      // fetch offset afterwards
-	ErrClass   ErrorClass // what stops it after Visible
-	ErrBase    int64      // base offset of the batch that stops it
-	Anomalies  []Anomaly  // in no particular order; none at read_uncommitted
-	Epoch      int32      // leader epoch of the last batch passed, -1 unknown, or EpochUnstated
-	Timestamps []int64    // of Visible, in milliseconds; nil if the file does not state them
+	Visible    []int64    // offsets delivered under read_committed
+	Next       int64      // next fetch offset
+	ErrClass   ErrorClass // error reported after Visible
+	ErrBase    int64      // base offset of the failing batch
+	Anomalies  []Anomaly  // unordered; read_committed only
+	Epoch      int32      // leader epoch of the last consumed batch, -1 if unknown, or EpochUnstated
+	Timestamps []int64    // timestamps of Visible in milliseconds, or nil if unspecified
 
-	Uncommitted         []int64 // the same at read_uncommitted
+	Uncommitted         []int64 // offsets delivered under read_uncommitted
 	UncommittedNext     int64
 	UncommittedErrClass ErrorClass
 	UncommittedErrBase  int64
 
-	// Why kgo.ProcessFetchPartition gives something else; empty if it does not.
+	// The reason why kgo.ProcessFetchPartition returns a different result at each
+	// isolation level, or empty if it agrees.
 	KgoDiffers, KgoDiffersUncommitted string
 
 	log  Log
 	sent map[int64]Record
 }
 
-// Load reads every .txt file at the root of fsys, in order of names. An error
-// names file and line.
+// Load parses every .txt file in the root of fsys, sorted by name. Errors
+// include the file and line.
 func Load(fsys fs.FS) ([]Scenario, error) {
 	names, err := fs.Glob(fsys, "*.txt")
 	if err != nil {
@@ -87,7 +88,7 @@ func Load(fsys fs.FS) ([]Scenario, error) {
 	return scenarios, errors.Join(errs...)
 }
 
-// Parse reads one scenario; the name is that of its file.
+// Parse parses one scenario and names it after file.
 func Parse(file, text string) (Scenario, error) {
 	p := parser{
 		Scenario: Scenario{
@@ -108,7 +109,7 @@ func Parse(file, text string) (Scenario, error) {
 	return p.Scenario, nil
 }
 
-// Partition is the scenario as a partition of a Fetch response.
+// Partition returns the scenario as a Fetch response partition.
 func (s *Scenario) Partition() *kmsg.FetchResponseTopicPartition {
 	p := s.log.Partition(s.Aborted)
 	p.HighWatermark = s.HighWatermark
@@ -117,8 +118,8 @@ func (s *Scenario) Partition() *kmsg.FetchResponseTopicPartition {
 	return p
 }
 
-// Sent returns the record that the log has at an offset, as a reader has to
-// see it, and whether there is one. Of two at one offset it is the first.
+// Sent returns the record at offset as a consumer must decode it, and whether it
+// exists. If several records share the offset, it returns the first.
 func (s *Scenario) Sent(offset int64) (Record, bool) {
 	r, ok := s.sent[offset]
 	return r, ok

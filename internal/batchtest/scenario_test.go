@@ -24,16 +24,16 @@ func load(t *testing.T) []Scenario {
 	return scenarios
 }
 
-// outcome is what a reader made of a scenario.
+// outcome is the result of consuming a scenario.
 type outcome struct {
 	offsets []int64
 	next    int64
 	failed  bool
 }
 
-// TestScenariosAgreeWithKgo is the second opinion on every expected result: an
-// independent reader gives the same, or the file says why not. A file that
-// claims a difference without one fails too.
+// TestScenariosAgreeWithKgo checks the expected results against an independent
+// implementation. kgo must disagree exactly where a scenario declares "kgo
+// differs".
 func TestScenariosAgreeWithKgo(t *testing.T) {
 	for _, s := range load(t) {
 		t.Run(s.Name, func(t *testing.T) {
@@ -50,7 +50,7 @@ func compare(t *testing.T, s *Scenario, level kgo.IsolationLevel, want outcome, 
 	got, records := readWithKgo(t, s, level)
 	where := fmt.Sprintf("kgo at isolation %v: %s", level, s.Doc)
 	if differs != "" {
-		require.NotEqual(t, want, got, "%s\nagrees, although the file says: %s", where, differs)
+		require.NotEqual(t, want, got, "%s\nkgo agrees, but the scenario declares a difference: %s", where, differs)
 		return
 	}
 	require.Equal(t, want, got, where)
@@ -77,8 +77,8 @@ func readWithKgo(t *testing.T, s *Scenario, level kgo.IsolationLevel) (outcome, 
 	if limit == 0 {
 		limit = math.MaxInt32
 	}
-	// Only a client makes a decompressor with a limit. It is never used to
-	// connect.
+	// kgo exposes a size-limited decompressor only through a client. The client
+	// never connects.
 	cl, err := kgo.NewClient(kgo.MaxDecompressBatchBytes(int(limit)))
 	require.NoError(t, err)
 	defer cl.Close()
@@ -93,9 +93,7 @@ func readWithKgo(t *testing.T, s *Scenario, level kgo.IsolationLevel) (outcome, 
 	return outcome{offsets, next, fp.Err != nil}, fp.Records
 }
 
-// TestScenariosHealthyBatchesDecode reads with kmsg every batch that no
-// attribute damaged.
-func TestScenariosHealthyBatchesDecode(t *testing.T) {
+func TestValidScenarioBatchesDecodeWithKmsg(t *testing.T) {
 	for _, s := range load(t) {
 		t.Run(s.Name, func(t *testing.T) {
 			for i, e := range s.log {
@@ -113,7 +111,7 @@ func TestScenariosHealthyBatchesDecode(t *testing.T) {
 	}
 }
 
-func TestScenariosTimestampsAreThoseSent(t *testing.T) {
+func TestScenarioTimestampsMatchLog(t *testing.T) {
 	for _, s := range load(t) {
 		for i, want := range s.Timestamps {
 			sent, ok := s.Sent(s.Visible[i])
@@ -123,9 +121,9 @@ func TestScenariosTimestampsAreThoseSent(t *testing.T) {
 	}
 }
 
-// Every file says in its name what holds and in its comment where that is known
-// from: an issue, a change, a proposal, a test or a piece of source.
-func TestScenariosNameBehaviourAndSource(t *testing.T) {
+// Every scenario has a descriptive name and cites an issue, commit, KIP, test or
+// source file.
+func TestScenariosHaveNameAndSource(t *testing.T) {
 	name := regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)+$`)
 	source := regexp.MustCompile(`#\d+|KAFKA-\d+|KIP-\d+|RFC \d+|v\d+\.\d+|[0-9a-f]{7}|[a-z][A-Z]`)
 	for _, s := range load(t) {
@@ -134,7 +132,7 @@ func TestScenariosNameBehaviourAndSource(t *testing.T) {
 	}
 }
 
-// A raw snappy block can begin like the framing; the scenario for it has to.
+// The scenario is useful only if its raw block starts like the xerial magic.
 func TestSnappyScenarioLooksFramed(t *testing.T) {
 	for _, s := range load(t) {
 		if s.Name == "snappy-raw-block-that-looks-framed" {
@@ -145,7 +143,7 @@ func TestSnappyScenarioLooksFramed(t *testing.T) {
 	require.Fail(t, "no such scenario")
 }
 
-func TestReadmeNamesEveryAttribute(t *testing.T) {
+func TestReadmeListsEveryAttribute(t *testing.T) {
 	readme, err := os.ReadFile("../../testdata/README.md")
 	require.NoError(t, err)
 	for _, known := range []map[string]attribute{batchAttributes, emptyAttributes, dataAttributes, controlAttributes} {

@@ -9,18 +9,17 @@ import (
 
 const (
 	minScratch = 64 << 10
-	maxScratch = 4 << 20 // larger buffers are not kept
-	maxEmpty   = 100     // reads without bytes or error before giving up
+	maxScratch = 4 << 20 // larger buffers are not pooled
+	maxEmpty   = 100     // consecutive empty reads before io.ErrNoProgress
 
-	// maxSinglePass is the most output that is buffered before its size is
-	// known. Larger output is decoded twice: once to count it, then into a
-	// buffer of that size. Growing a buffer would take a multiple of the size,
-	// and the whole limit before an oversized batch could be refused.
+	// maxSinglePass limits how much output of unknown size is buffered. Larger
+	// output is decoded twice: once to measure it, then into a buffer of that
+	// size. Growing a buffer instead would allocate a multiple of the size, and
+	// would allocate the full limit before rejecting an oversized batch.
 	maxSinglePass = 32 << 20
 )
 
-// pool is a sync.Pool of one type. The zero value is ready, Get returns a zero
-// value if nothing is kept.
+// pool is a typed sync.Pool. The zero value is ready to use.
 type pool[T any] struct{ p sync.Pool }
 
 func (p *pool[T]) get() *T {
@@ -32,8 +31,8 @@ func (p *pool[T]) get() *T {
 
 func (p *pool[T]) put(v *T) { p.p.Put(v) }
 
-// putScratch keeps a buffer unless it is large: one large batch should not
-// hold memory for ever.
+// putScratch returns b to the pool unless it exceeds maxScratch, so that one
+// large batch does not pin memory indefinitely.
 func (d *Decompressor) putScratch(slot *[]byte, b []byte) {
 	if cap(b) > maxScratch {
 		b = nil
@@ -51,7 +50,7 @@ func reserve(dst []byte, size int) []byte {
 	return make([]byte, 0, size)
 }
 
-// stream is a decompressing reader that can restart at the start of its source.
+// stream is a decompressing reader that can be rewound.
 type stream interface {
 	io.Reader
 	rewind() error

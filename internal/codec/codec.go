@@ -1,14 +1,13 @@
-// Package codec decompresses record sections with the codecs that Kafka
-// defines, over klauspost/compress and pierrec/lz4.
+// Package codec decompresses the records of a Kafka batch, using
+// klauspost/compress and pierrec/lz4.
 //
-// [New] gives a decompressor with reused state, [FromKgo] adapts one that was
-// written for kgo. Both fulfil [batchdecode.Decompressor].
+// [New] returns the built-in decompressor, and [FromKgo] adapts a kgo
+// decompressor. Both implement [batchdecode.Decompressor].
 //
-// A source must be exactly one compressed section: an empty one, a cut one and
-// one with other bytes behind it are corrupt. Several gzip members, zstd or lz4
-// frames or xerial streams back to back are one section, as for Kafka.
-// Kafka's own gzip reader ignores bytes behind the last member; no producer is
-// known to write any.
+// Input that is empty, truncated or followed by other bytes is corrupt. As in
+// Kafka, concatenated gzip members, zstd or lz4 frames, and xerial streams are
+// accepted. Kafka's gzip reader also ignores bytes after the last member, but no
+// producer is known to write any.
 package codec
 
 import (
@@ -22,15 +21,14 @@ import (
 	"example.com/readcommitted/batchdecode"
 )
 
-// maxHintRatio bounds what is allocated at once for a size that the source
-// only claims: so many times the source. Beyond it the output grows as it
-// comes.
+// maxHintRatio is the highest compression ratio for which a declared size is
+// preallocated. Above it, buffers are allocated as output is produced.
 const maxHintRatio = 32
 
-var errEmpty = errors.New("no compressed bytes")
+var errEmpty = errors.New("compressed data is empty")
 
-// Decompressor decompresses with all of Kafka's codecs and keeps their state
-// for reuse. Its methods may be called concurrently.
+// Decompressor supports all of Kafka's codecs and pools their state. It is safe
+// for concurrent use.
 type Decompressor struct {
 	gzip    pool[gzipReader]
 	zstd    *zstd.Decoder
@@ -39,10 +37,10 @@ type Decompressor struct {
 
 var _ batchdecode.Decompressor = (*Decompressor)(nil)
 
-// New returns a decompressor. It needs no closing.
+// New returns a Decompressor. It does not need to be closed.
 func New() *Decompressor {
-	// Errors come from options alone, and these are constants. The output is
-	// limited by the capacity it is given, since limits differ by call.
+	// NewReader fails only on invalid options. Limits differ per call, so they are
+	// enforced through the capacity of the output buffer.
 	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(0), zstd.WithDecodeAllCapLimit(true))
 	if err != nil {
 		panic(err)
@@ -50,14 +48,14 @@ func New() *Decompressor {
 	return &Decompressor{zstd: z}
 }
 
-// Decompress returns src decompressed in fresh memory that belongs to the
-// caller, or src itself for [batchdecode.CodecNone]. limit bounds the result in
-// bytes; 0 or less means [batchdecode.DefaultDecompressLimit].
+// Decompress returns the decompressed contents of src in a new slice, or src
+// itself for [batchdecode.CodecNone]. limit is the maximum output size in bytes;
+// if it is 0 or less, [batchdecode.DefaultDecompressLimit] applies.
 //
-// The error wraps [batchdecode.ErrTooLarge] above limit, found from a claimed
-// size before anything is allocated where the format has one;
-// [batchdecode.ErrUnsupported] for a codec that is none of Kafka's; and
-// otherwise [batchdecode.ErrCorrupt] with the cause.
+// The error wraps [batchdecode.ErrTooLarge] if the output exceeds limit,
+// [batchdecode.ErrUnsupported] for an unknown codec, and
+// [batchdecode.ErrCorrupt] otherwise. If the format declares the total size, it
+// is checked against limit before allocating.
 //
 // Source: org.apache.kafka.common.compress.
 func (d *Decompressor) Decompress(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
@@ -65,9 +63,9 @@ func (d *Decompressor) Decompress(c batchdecode.Codec, src []byte, limit int) ([
 	return slices.Clip(out), err
 }
 
-// DecompressInto is like [Decompressor.Decompress], but if the output fits the
-// capacity of dst it is written there, from index 0, and keeps that capacity.
-// All of that capacity may be overwritten in any case.
+// DecompressInto is like [Decompressor.Decompress], but if the output fits in
+// cap(dst) it returns dst[:n] with its capacity intact. It may overwrite all of
+// dst's capacity even if the output does not fit.
 func (d *Decompressor) DecompressInto(dst []byte, c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
 	if c == batchdecode.CodecNone {
 		return src, nil
@@ -75,7 +73,7 @@ func (d *Decompressor) DecompressInto(dst []byte, c batchdecode.Codec, src []byt
 	if limit <= 0 {
 		limit = batchdecode.DefaultDecompressLimit
 	}
-	limit = min(limit, math.MaxInt-zstdMaxBlock-zstdSlack) // room for sums with small sizes
+	limit = min(limit, math.MaxInt-zstdMaxBlock-zstdSlack) // keep later additions from overflowing
 	out, err := d.decompress(dst[:0], c, src, limit)
 	if err == nil {
 		return out, nil
@@ -104,12 +102,12 @@ func (d *Decompressor) decompress(dst []byte, c batchdecode.Codec, src []byte, l
 	}
 }
 
-// tooLarge is the error for an output above limit.
+// tooLarge returns the error for output that exceeds limit.
 func tooLarge(limit int) error {
 	return fmt.Errorf("%w of %d bytes", batchdecode.ErrTooLarge, limit)
 }
 
-// hint returns a claimed size if it may be allocated at once, otherwise 0.
+// hint returns the declared size if it is safe to preallocate, and 0 otherwise.
 func hint(claimed uint64, src []byte, limit int) int {
 	if claimed > uint64(min(limit, maxSinglePass)) || claimed > uint64(len(src))*maxHintRatio {
 		return 0

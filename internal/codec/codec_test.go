@@ -20,7 +20,7 @@ import (
 
 var d = codec.New()
 
-// plain is the text that the files in testdata hold.
+// plain is the uncompressed content of the files in testdata.
 var plain = func() []byte {
 	var b bytes.Buffer
 	for i := range 4500 {
@@ -55,10 +55,10 @@ func compressedFiles(t testing.TB) map[string][]byte {
 	return files
 }
 
-// Linked blocks, content sizes and 4 MiB blocks of lz4: KAFKA-20528. Zstd
-// without content size: confluentinc/librdkafka#2943, #2951, rust-rdkafka#201.
-// Snappy in more than one chunk: xerial/snappy-java#142.
-func TestFilesOfOtherProgramsDecompress(t *testing.T) {
+// The files cover lz4 linked blocks, content sizes and 4 MiB blocks
+// (KAFKA-20528), zstd without a content size (confluentinc/librdkafka#2943,
+// #2951, rust-rdkafka#201), and multi-chunk snappy (xerial/snappy-java#142).
+func TestDecompressReferenceFiles(t *testing.T) {
 	for name, src := range compressedFiles(t) {
 		t.Run(name, func(t *testing.T) {
 			before := bytes.Clone(src)
@@ -82,19 +82,19 @@ func TestFilesOfOtherProgramsDecompress(t *testing.T) {
 	}
 }
 
-// inputs are plain bytes of different sizes and kinds.
+// inputs returns data of varying size and compressibility.
 func inputs() map[string][]byte {
 	noise := make([]byte, 300_000)
 	random := rand.NewChaCha8([32]byte{1})
 	_, _ = random.Read(noise)
 	return map[string][]byte{
 		"one byte": {7}, "short": []byte("short"), "text": plain, "noise": noise,
-		"zeros": make([]byte, 3<<20), "64 KiB": noise[:64<<10], "64 KiB and one": noise[:64<<10+1], "128 KiB": noise[:128<<10],
+		"zeros": make([]byte, 3<<20), "64 KiB": noise[:64<<10], "64 KiB plus one": noise[:64<<10+1], "128 KiB": noise[:128<<10],
 	}
 }
 
-// formats are the codecs and framings that batchtest writes at any size. Linked
-// lz4 blocks are among the files.
+// formats returns the codecs and framings that batchtest can write at any size.
+// The files in testdata cover linked lz4 blocks.
 func formats() []batchtest.Codec {
 	return []batchtest.Codec{
 		batchtest.Gzip, batchtest.Snappy, batchtest.Xerial,
@@ -105,7 +105,7 @@ func formats() []batchtest.Codec {
 
 func number(c batchtest.Codec) batchdecode.Codec { return batchdecode.Codec(c & 7) }
 
-func TestEveryCodecGivesBackWhatWasCompressed(t *testing.T) {
+func TestRoundTrip(t *testing.T) {
 	for name, in := range inputs() {
 		for _, c := range formats() {
 			t.Run(name+"/"+c.String(), func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestEveryCodecGivesBackWhatWasCompressed(t *testing.T) {
 				require.NoError(t, err)
 				require.True(t, bytes.Equal(in, out))
 				_, err = d.Decompress(number(c), src, len(in)-1)
-				if len(in) == 1 { // 0 is the default limit
+				if len(in) == 1 { // 0 selects the default limit
 					require.NoError(t, err)
 				} else {
 					require.ErrorIs(t, err, batchdecode.ErrTooLarge)
@@ -124,7 +124,7 @@ func TestEveryCodecGivesBackWhatWasCompressed(t *testing.T) {
 	}
 }
 
-func TestNothingCompressedIsNothing(t *testing.T) {
+func TestEmptyRoundTrip(t *testing.T) {
 	for _, c := range []batchtest.Codec{batchtest.Gzip, batchtest.Snappy, batchtest.LZ4} {
 		out, err := d.Decompress(number(c), c.Compress(nil), 0)
 		require.NoError(t, err)
@@ -132,8 +132,7 @@ func TestNothingCompressedIsNothing(t *testing.T) {
 	}
 }
 
-// The output is the caller's: another call must not touch it, and neither may
-// an append to one of its parts.
+// The caller owns the output, so later calls must not overwrite it.
 func TestOutputIsNeverReused(t *testing.T) {
 	for _, c := range formats() {
 		t.Run(c.String(), func(t *testing.T) {
@@ -149,7 +148,7 @@ func TestOutputIsNeverReused(t *testing.T) {
 	}
 }
 
-func TestConcurrentCallsDoNotMix(t *testing.T) {
+func TestConcurrentUse(t *testing.T) {
 	var wg sync.WaitGroup
 	errs := make(chan error, 64)
 	for worker := range 8 {
@@ -171,7 +170,7 @@ func TestConcurrentCallsDoNotMix(t *testing.T) {
 	}
 }
 
-func TestCodecNoneIsTheSourceItself(t *testing.T) {
+func TestCodecNoneReturnsInput(t *testing.T) {
 	out, err := d.Decompress(batchdecode.CodecNone, plain, 0)
 	require.NoError(t, err)
 	require.True(t, &plain[0] == &out[0])
@@ -183,7 +182,7 @@ func TestUnknownCodecIsUnsupported(t *testing.T) {
 	require.NotErrorIs(t, err, batchdecode.ErrCorrupt)
 }
 
-func TestDecompressIntoUsesTheBufferIfTheOutputFits(t *testing.T) {
+func TestDecompressIntoReusesBuffer(t *testing.T) {
 	for _, c := range formats() {
 		t.Run(c.String(), func(t *testing.T) {
 			src := c.Compress(plain)
@@ -191,13 +190,13 @@ func TestDecompressIntoUsesTheBufferIfTheOutputFits(t *testing.T) {
 				dst := bytes.Repeat([]byte{0xff}, room)[:1:room]
 				out, err := d.DecompressInto(dst, number(c), src, 0)
 				require.NoError(t, err)
-				require.True(t, bytes.Equal(plain, out), "room %d", room)
+				require.True(t, bytes.Equal(plain, out), "capacity %d", room)
 				if room >= len(plain) {
-					require.Same(t, &dst[0], &out[0], "room %d", room)
+					require.Same(t, &dst[0], &out[0], "capacity %d", room)
 					require.Equal(t, room, cap(out))
 				}
 				_, err = d.DecompressInto(dst, number(c), src, len(plain)-1)
-				require.ErrorIs(t, err, batchdecode.ErrTooLarge, "room %d", room)
+				require.ErrorIs(t, err, batchdecode.ErrTooLarge, "capacity %d", room)
 			}
 		})
 	}

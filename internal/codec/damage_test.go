@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// allocated runs f and returns the bytes that were allocated meanwhile.
+// allocated returns the number of bytes allocated while f runs.
 func allocated(f func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -28,32 +28,32 @@ func allocated(f func()) uint64 {
 
 const xerial = "\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01"
 
-// chunk is a chunk of xerial framing.
+// chunk frames a snappy block as a xerial chunk.
 func chunk(block []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(block))), block...)
 }
 
-// Both framings of snappy: kafka-protocol-rs#79, kafka_ex#38, segmentio/kafka-go
-// commit 1248320.
+// Producers send both raw and xerial-framed snappy: kafka-protocol-rs#79,
+// kafka_ex#38, segmentio/kafka-go commit 1248320.
 func TestSnappyFramings(t *testing.T) {
 	part := func(i int) []byte { return s2.EncodeSnappy(nil, plain[i*32<<10:(i+1)*32<<10]) }
 	var five []byte
 	for i := range 5 {
 		five = append(five, chunk(part(i))...)
 	}
-	// 338 bytes have the varint 0xd2 0x02; 0x82 begins that of 0x82 0x01.
+	// The length 130 encodes as 0x82 0x01, which starts like the xerial magic.
 	first82 := s2.EncodeSnappy(nil, plain[:130])
 	require.EqualValues(t, 0x82, first82[0])
 	for name, tt := range map[string]struct{ src, want []byte }{
-		"raw":                   {s2.EncodeSnappy(nil, plain), plain},
-		"raw beginning as 0x82": {first82, plain[:130]},
-		"raw empty":             {[]byte{0}, []byte{}},
-		"one chunk":             {append([]byte(xerial), chunk(part(0))...), plain[:32<<10]},
-		"five chunks":           {append([]byte(xerial), five...), plain[:5*32<<10]},
-		"no chunk":              {[]byte(xerial), []byte{}},
-		"empty chunk":           {append([]byte(xerial), chunk([]byte{0})...), []byte{}},
-		"joined streams":        {slices.Concat([]byte(xerial), chunk(part(0)), []byte(xerial), chunk(part(1))), plain[:2*32<<10]},
-		"other versions":        {slices.Concat([]byte(xerial)[:8], []byte{0, 0, 0, 9, 0, 0, 0, 9}, chunk(part(0))), plain[:32<<10]},
+		"raw":                    {s2.EncodeSnappy(nil, plain), plain},
+		"raw starting with 0x82": {first82, plain[:130]},
+		"raw empty":              {[]byte{0}, []byte{}},
+		"one chunk":              {append([]byte(xerial), chunk(part(0))...), plain[:32<<10]},
+		"five chunks":            {append([]byte(xerial), five...), plain[:5*32<<10]},
+		"no chunk":               {[]byte(xerial), []byte{}},
+		"empty chunk":            {append([]byte(xerial), chunk([]byte{0})...), []byte{}},
+		"concatenated streams":   {slices.Concat([]byte(xerial), chunk(part(0)), []byte(xerial), chunk(part(1))), plain[:2*32<<10]},
+		"other versions":         {slices.Concat([]byte(xerial)[:8], []byte{0, 0, 0, 9, 0, 0, 0, 9}, chunk(part(0))), plain[:32<<10]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out, err := d.Decompress(batchdecode.CodecSnappy, tt.src, 0)
@@ -64,18 +64,18 @@ func TestSnappyFramings(t *testing.T) {
 	}
 }
 
-func TestSnappyDamage(t *testing.T) {
+func TestCorruptSnappy(t *testing.T) {
 	block := s2.EncodeSnappy(nil, []byte("hello hello hello hello"))
 	for name, src := range map[string][]byte{
-		"header cut":            []byte(xerial)[:15],
-		"length cut":            append([]byte(xerial), 0, 0, 0),
-		"length negative":       append([]byte(xerial), 0xff, 0xff, 0xff, 0xff),
-		"length beyond the end": append([]byte(xerial), 0, 0, 0, 1),
-		"chunk of nothing":      append([]byte(xerial), 0, 0, 0, 0),
-		"trailing byte":         slices.Concat([]byte(xerial), chunk(block), []byte{0}),
-		"second header cut":     slices.Concat([]byte(xerial), chunk(block), []byte(xerial)[:12]),
-		"raw and more":          append(bytes.Clone(block), 0, 'x'),
-		"claims too much":       {0xff, 0x7f, 0, 'x'},
+		"header truncated":        []byte(xerial)[:15],
+		"length truncated":        append([]byte(xerial), 0, 0, 0),
+		"length negative":         append([]byte(xerial), 0xff, 0xff, 0xff, 0xff),
+		"length beyond the end":   append([]byte(xerial), 0, 0, 0, 1),
+		"zero-length chunk":       append([]byte(xerial), 0, 0, 0, 0),
+		"trailing byte":           slices.Concat([]byte(xerial), chunk(block), []byte{0}),
+		"second header truncated": slices.Concat([]byte(xerial), chunk(block), []byte(xerial)[:12]),
+		"raw with trailing bytes": append(bytes.Clone(block), 0, 'x'),
+		"declared size too large": {0xff, 0x7f, 0, 'x'},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := d.Decompress(batchdecode.CodecSnappy, src, 0)
@@ -84,12 +84,13 @@ func TestSnappyDamage(t *testing.T) {
 	}
 }
 
-// zstdHeader is a frame header with a content size of 8 bytes.
+// zstdHeader returns a frame header with an 8-byte content size field.
 func zstdHeader(contentSize uint64) []byte {
 	return binary.LittleEndian.AppendUint64([]byte{0x28, 0xb5, 0x2f, 0xfd, 0xe0}, contentSize)
 }
 
-// rleBlocks are last-marked zstd blocks of 128 KiB zeros, 4 bytes each.
+// rleBlocks returns the n blocks of a zstd frame. Each encodes 128 KiB of zeros
+// in 4 bytes.
 func rleBlocks(n int) (b []byte) {
 	for i := range n {
 		header := uint32(128<<10)<<3 | 1<<1
@@ -101,8 +102,8 @@ func rleBlocks(n int) (b []byte) {
 	return b
 }
 
-// A few kilobytes that stand for gigabytes: twmb/franz-go commit 19b10ce2.
-func TestBombsAreBoundedBeforeTheyAllocate(t *testing.T) {
+// A few kilobytes can expand to gigabytes (twmb/franz-go commit 19b10ce2).
+func TestDecompressionBombsAreRejected(t *testing.T) {
 	zeros := make([]byte, 64<<20)
 	member := batchtest.Gzip.Compress(zeros)
 	members := bytes.Repeat(member, 8)
@@ -118,31 +119,32 @@ func TestBombsAreBoundedBeforeTheyAllocate(t *testing.T) {
 		c    batchdecode.Codec
 		src  []byte
 	}{
-		{"zstd claims 8 GiB", batchdecode.CodecZstd, append(zstdHeader(8<<30), rleBlocks(1)...)},
-		{"zstd claims everything", batchdecode.CodecZstd, append(zstdHeader(math.MaxUint64), rleBlocks(1)...)},
+		{"zstd declares 8 GiB", batchdecode.CodecZstd, append(zstdHeader(8<<30), rleBlocks(1)...)},
+		{"zstd declares MaxUint64", batchdecode.CodecZstd, append(zstdHeader(math.MaxUint64), rleBlocks(1)...)},
 		{"zstd is 8 GiB", batchdecode.CodecZstd, append(zstdHeader(8<<30), rleBlocks(8<<30>>17)...)},
-		{"zstd is 8 GiB, size not stated", batchdecode.CodecZstd, append(stream, rleBlocks(8<<30>>17)...)},
-		{"zstd frames add up", batchdecode.CodecZstd, bytes.Repeat(append(zstdHeader(128<<10), rleBlocks(1)...), 10_000)},
+		{"zstd is 8 GiB, size not declared", batchdecode.CodecZstd, append(stream, rleBlocks(8<<30>>17)...)},
+		{"many zstd frames", batchdecode.CodecZstd, bytes.Repeat(append(zstdHeader(128<<10), rleBlocks(1)...), 10_000)},
 		{"gzip of zeros", batchdecode.CodecGzip, member},
-		{"gzip members add up", batchdecode.CodecGzip, members},
-		{"snappy claims 4 GiB", batchdecode.CodecSnappy, []byte{0xff, 0xff, 0xff, 0xff, 0x0f, 0, 'x'}},
-		{"xerial chunk claims 4 GiB", batchdecode.CodecSnappy, append([]byte(xerial), chunk([]byte{0xff, 0xff, 0xff, 0xff, 0x0f, 0, 'x'})...)},
-		{"xerial chunks add up", batchdecode.CodecSnappy, append([]byte(xerial), chunks...)},
+		{"many gzip members", batchdecode.CodecGzip, members},
+		{"snappy declares 4 GiB", batchdecode.CodecSnappy, []byte{0xff, 0xff, 0xff, 0xff, 0x0f, 0, 'x'}},
+		{"xerial chunk declares 4 GiB", batchdecode.CodecSnappy, append([]byte(xerial), chunk([]byte{0xff, 0xff, 0xff, 0xff, 0x0f, 0, 'x'})...)},
+		{"many xerial chunks", batchdecode.CodecSnappy, append([]byte(xerial), chunks...)},
 		{"lz4 of zeros", batchdecode.CodecLZ4, batchtest.LZ4.Compress(zeros)},
-		{"lz4 claims 1 TiB", batchdecode.CodecLZ4, lz4Size},
+		{"lz4 declares 1 TiB", batchdecode.CodecLZ4, lz4Size},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			const limit = 1 << 20
 			var err error
 			used := allocated(func() { _, err = d.Decompress(tt.c, tt.src, limit) })
 			require.ErrorIs(t, err, batchdecode.ErrTooLarge)
-			require.Less(t, used, uint64(24<<20), "buffers of two 8 MiB blocks at most")
+			require.Less(t, used, uint64(24<<20), "want at most two 8 MiB block buffers plus overhead")
 		})
 	}
 }
 
-// A size within the limit is not allocated either if the source cannot hold it.
-func TestClaimsBeyondTheSourceAllocateNothing(t *testing.T) {
+// The declared sizes are within the limit, but the input is too short to produce
+// them.
+func TestImpossibleSizeIsNotAllocated(t *testing.T) {
 	gzipped := batchtest.Gzip.Compress([]byte("hello"))
 	copy(gzipped[len(gzipped)-4:], []byte{0, 0, 0, 0x30}) // 768 MiB
 	for _, tt := range []struct {
@@ -165,8 +167,8 @@ func TestClaimsBeyondTheSourceAllocateNothing(t *testing.T) {
 	}
 }
 
-// Frames back to back are one section: confluentinc/librdkafka#2951.
-func TestFramesBackToBack(t *testing.T) {
+// See confluentinc/librdkafka#2951.
+func TestConcatenatedFrames(t *testing.T) {
 	half := len(plain) / 2
 	skippable := []byte{0x50, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, 'a', 'b', 'c'}
 	for _, one := range formats() {
@@ -200,12 +202,12 @@ func TestChecksumsAreVerified(t *testing.T) {
 	for name, src := range compressedFiles(t) {
 		switch name {
 		case "kafka.snappy", "kafka.lz4", "kafka.zstd", "block-checksum.lz4", "sized.zstd":
-			continue // have no checksum at the end
+			continue // no trailing checksum
 		}
 		t.Run(name, func(t *testing.T) {
 			at := len(src) - 1
 			if byExtension(t, name) == batchdecode.CodecGzip {
-				at = len(src) - 5 // before the size
+				at = len(src) - 5 // the CRC precedes the size field
 			}
 			src[at] ^= 1
 			_, err := d.Decompress(byExtension(t, name), src, 0)
@@ -214,22 +216,21 @@ func TestChecksumsAreVerified(t *testing.T) {
 	}
 }
 
-// A bomb of linked blocks, or a damaged frame, must not show what an earlier
-// frame held: the first block here copies from before its beginning.
-func TestEarlierDataIsOutOfReach(t *testing.T) {
+// A malicious or corrupt frame must not expose data from an earlier frame. Here
+// the first block refers to bytes before its own start.
+func TestLZ4CannotReadEarlierFrame(t *testing.T) {
 	linked := compressedFiles(t)["linked.lz4"]
 	out, err := d.Decompress(batchdecode.CodecLZ4, linked, 0)
 	require.NoError(t, err)
 	require.True(t, bytes.Equal(plain, out))
-	// The frame header of the file, which has a right checksum, then a block
-	// of one literal and a copy of 4 bytes from 100 bytes before.
+	// The file's valid frame header, then a block with one literal and a 4-byte
+	// match at distance 100.
 	frame := slices.Concat(linked[:7], []byte{6, 0, 0, 0}, []byte{0x10, 'x', 100, 0, 0x10, 'y'}, make([]byte, 8))
 	_, err = d.Decompress(batchdecode.CodecLZ4, frame, 0)
 	require.ErrorIs(t, err, batchdecode.ErrCorrupt)
 }
 
-// Every cut of a section is corrupt, as are other bytes behind it.
-func TestEveryPrefixAndEveryTailIsCorrupt(t *testing.T) {
+func TestTruncationAndTrailingBytesAreCorrupt(t *testing.T) {
 	in := append(bytes.Clone(plain[:700]), bytes.Repeat([]byte("ab"), 300)...)
 	for _, c := range formats() {
 		t.Run(c.String(), func(t *testing.T) {
@@ -242,7 +243,7 @@ func TestEveryPrefixAndEveryTailIsCorrupt(t *testing.T) {
 				}
 				require.ErrorIs(t, err, batchdecode.ErrCorrupt, "%d of %d bytes", n, len(src))
 			}
-			for _, tail := range [][]byte{{0}, {1, 2, 3}, []byte("garbage behind it, longer than a header")} {
+			for _, tail := range [][]byte{{0}, {1, 2, 3}, []byte("trailing garbage, longer than a header.")} {
 				_, err := d.Decompress(number(c), append(bytes.Clone(src), tail...), 0)
 				require.ErrorIs(t, err, batchdecode.ErrCorrupt, "tail %q", tail)
 			}
@@ -250,7 +251,7 @@ func TestEveryPrefixAndEveryTailIsCorrupt(t *testing.T) {
 	}
 }
 
-// isWhole reports whether a cut falls between two frames or chunks.
+// isWhole reports whether position n lies between two frames or chunks.
 func isWhole(c batchtest.Codec, in []byte, n int) bool {
 	switch c {
 	case batchtest.Xerial:
@@ -262,15 +263,15 @@ func isWhole(c batchtest.Codec, in []byte, n int) bool {
 	}
 }
 
-func TestDictionaryIsRefused(t *testing.T) {
+func TestZstdDictionaryIsRejected(t *testing.T) {
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderDictRaw(7, plain[:1000]))
 	require.NoError(t, err)
 	_, err = d.Decompress(batchdecode.CodecZstd, enc.EncodeAll(plain[:2000], nil), 0)
 	require.ErrorIs(t, err, batchdecode.ErrCorrupt)
 }
 
-// The window is no memory here, so a small limit does not refuse a large one.
-func TestWindowMayBeLargerThanTheLimit(t *testing.T) {
+// The output buffer serves as the window, so a large window is not allocated.
+func TestZstdWindowMayExceedLimit(t *testing.T) {
 	src := compressedFiles(t)["window.zstd"]
 	var err error
 	used := allocated(func() { _, err = d.Decompress(batchdecode.CodecZstd, src, len(plain)) })
@@ -278,8 +279,8 @@ func TestWindowMayBeLargerThanTheLimit(t *testing.T) {
 	require.Less(t, used, uint64(4<<20))
 }
 
-// Decompress takes any bytes of any codec: no panic, no more than the limit,
-// a class for every error, the same result twice.
+// FuzzDecompress checks that arbitrary input never panics, never exceeds the
+// limit, and gives either a classified error or a repeatable result.
 func FuzzDecompress(f *testing.F) {
 	small := plain[:2000]
 	for _, c := range formats() {

@@ -8,8 +8,8 @@ import (
 	"github.com/klauspost/compress/gzip"
 )
 
-// minGzip is the size of a member without data: header 10, an empty block 2,
-// trailer 8.
+// minGzip is the size of an empty gzip member: a 10-byte header, a 2-byte block
+// and an 8-byte trailer.
 const minGzip = 20
 
 type gzipReader struct {
@@ -34,8 +34,8 @@ func (d *Decompressor) decompressGzip(dst, src []byte, limit int) ([]byte, error
 	defer d.gzip.put(r)
 	r.src.Reset(src)
 	defer r.src.Reset(nil)
-	// The trailer has the size of the last member modulo 2^32. That is the
-	// whole output when there is one member, as there nearly always is.
+	// The trailer holds the size of the last member modulo 2^32. There is almost
+	// always only one member, so this is usually the output size.
 	size := binary.LittleEndian.Uint32(src[len(src)-4:])
 	return d.readAll(dst, r, hint(uint64(size), src, limit), limit)
 }

@@ -9,14 +9,13 @@ import (
 	"example.com/readcommitted/batchdecode"
 )
 
-// FromKgo adapts a decompressor that was written for kgo, so that one given to
-// a client by kgo.WithDecompressor is honoured. [kgo.ErrMaxDecompress], and an
-// output above the limit, become [batchdecode.ErrTooLarge]; other errors are
-// passed on. The limit is checked after the call: how much d allocates is its
-// own affair.
+// FromKgo adapts a kgo decompressor, such as one set with kgo.WithDecompressor.
+// It reports [kgo.ErrMaxDecompress] and output above the limit as
+// [batchdecode.ErrTooLarge], and wraps other errors. The limit is checked after
+// d returns, so it does not bound d's allocations.
 //
-// If d takes its output from a pool, that memory must stay untouched as long
-// as the records are used. FromKgo(nil) is nil.
+// If d returns pooled memory, that memory must not be reused while the records
+// are in use. FromKgo(nil) returns nil.
 func FromKgo(d kgo.Decompressor) batchdecode.Decompressor {
 	if d == nil {
 		return nil

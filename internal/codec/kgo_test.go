@@ -15,8 +15,7 @@ import (
 
 func is(err, target error) bool { return errors.Is(err, target) }
 
-// kgo's own decompressor is a second opinion on every codec.
-func TestFromKgoAgrees(t *testing.T) {
+func TestFromKgoRoundTrip(t *testing.T) {
 	theirs := codec.FromKgo(kgo.DefaultDecompressor())
 	for name, in := range inputs() {
 		for _, c := range formats() {
@@ -58,6 +57,6 @@ func TestFromKgoMapsCodecsAndErrors(t *testing.T) {
 	require.ErrorIs(t, err, cause)
 }
 
-func TestFromKgoOfNothingIsNothing(t *testing.T) {
+func TestFromKgoNil(t *testing.T) {
 	require.Nil(t, codec.FromKgo(nil))
 }

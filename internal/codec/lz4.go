@@ -13,7 +13,7 @@ const (
 	lz4Magic         = 0x184D2204
 	lz4FlagsAt       = 4
 	lz4ContentSizeAt = 6
-	lz4ContentSize   = 1 << 3 // flag: the content size is there
+	lz4ContentSize   = 1 << 3 // flag bit set if the content size is present
 )
 
 type lz4Reader struct {
@@ -29,9 +29,9 @@ func (r *lz4Reader) rewind() error {
 	return err
 }
 
-// decompressLZ4 makes a reader for each source. Its large buffers are kept by
-// the lz4 package; the reader itself is small, and a reused one would let
-// linked blocks of a damaged frame refer to the data of an earlier batch.
+// decompressLZ4 creates a reader per call, because a reused reader would let
+// linked blocks in a corrupt frame reference data from an earlier batch. The
+// reader is small, and the lz4 package pools its buffers.
 func (d *Decompressor) decompressLZ4(dst, src []byte, limit int) ([]byte, error) {
 	claimed := lz4Claims(src)
 	if claimed > uint64(limit) {
@@ -39,12 +39,12 @@ func (d *Decompressor) decompressLZ4(dst, src []byte, limit int) ([]byte, error)
 	}
 	r := &lz4Reader{inner: lz4.NewReader(nil)}
 	r.src.Reset(src)
-	defer r.inner.Reset(nil) // gives the buffers back
+	defer r.inner.Reset(nil) // returns the buffers to the pool
 	return d.readAll(dst, r, hint(claimed, src, limit), limit)
 }
 
-// lz4Claims returns the content size of the first frame, 0 if it has none. The
-// reader verifies it.
+// lz4Claims returns the content size that the first frame declares, or 0 if it
+// is absent. The reader verifies it.
 func lz4Claims(src []byte) uint64 {
 	if len(src) < lz4ContentSizeAt+8 || binary.LittleEndian.Uint32(src) != lz4Magic || src[lz4FlagsAt]&lz4ContentSize == 0 {
 		return 0

@@ -11,9 +11,10 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// A source is a slice of a fetch response, so any reference to it pins the whole
-// response. One collection must free it: a second would also empty sync.Pools.
-func TestDecoderStateRetainsNeitherSourceNorOutput(t *testing.T) {
+// The input is a slice of a Fetch response, so any reference to it pins the
+// whole response. The test collects only once, because a second collection would
+// empty the sync.Pools and hide a reference.
+func TestInputAndOutputAreNotRetained(t *testing.T) {
 	for name, file := range compressedFiles(t) {
 		t.Run(name, func(t *testing.T) {
 			for i, variant := range [][]byte{file, file[:len(file)/2], batchtest.Flip(file, 20), batchtest.Flip(file, -20)} {

@@ -9,17 +9,18 @@ import (
 	"github.com/klauspost/compress/s2"
 )
 
-// xerialMagic begins the framing of the Java client: after it two int32
-// versions, then chunks of a big-endian int32 length and a raw block. A raw
-// block cannot begin so: it would have to begin with a copy of earlier bytes.
+// xerialMagic starts the Java client's snappy framing. It is followed by two
+// int32 versions and then by chunks, each a big-endian int32 length and a raw
+// block. No valid raw block starts with these bytes, because its first element
+// would be a back-reference.
 const xerialMagic = "\x82SNAPPY\x00"
 
 const (
 	xerialHeaderLen = len(xerialMagic) + 8
 	xerialLengthLen = 4
 
-	// maxSnappyRatio is how many bytes one byte of a raw block can stand for:
-	// a copy of 64 bytes takes 3.
+	// maxSnappyRatio is snappy's maximum compression ratio: 3 bytes encode a
+	// 64-byte copy.
 	maxSnappyRatio = 22
 )
 
@@ -36,8 +37,8 @@ func decompressSnappy(dst, src []byte, limit int) ([]byte, error) {
 	return s2.Decode(reserve(dst, size), src)
 }
 
-// snappySize returns the size that a raw block claims to have decompressed. Of
-// the limit, room is left.
+// snappySize returns the decompressed size that a raw block declares. remaining
+// is the unused part of limit.
 func snappySize(block []byte, room, limit int) (int, error) {
 	size, err := s2.DecodedLen(block)
 	switch {
@@ -46,12 +47,13 @@ func snappySize(block []byte, room, limit int) (int, error) {
 	case err != nil:
 		return 0, err
 	case size > len(block)*maxSnappyRatio:
-		return 0, fmt.Errorf("%d bytes claim to hold %d", len(block), size)
+		return 0, fmt.Errorf("block of %d bytes cannot decompress to the declared %d", len(block), size)
 	}
 	return size, nil
 }
 
-// decompressXerial adds up what the chunks claim before it allocates.
+// decompressXerial sums the declared chunk sizes first, so that it allocates
+// once.
 func decompressXerial(dst, src []byte, limit int) ([]byte, error) {
 	total := 0
 	for rest := src; len(rest) > 0; {
@@ -75,7 +77,7 @@ func decompressXerial(dst, src []byte, limit int) ([]byte, error) {
 			return nil, err
 		}
 		if block != nil {
-			// Decodes in place, as the chunk's size is within the capacity.
+			// out has enough capacity, so Decode writes directly into it.
 			chunk, err := s2.Decode(out[len(out):], block)
 			if err != nil {
 				return nil, err
@@ -87,8 +89,8 @@ func decompressXerial(dst, src []byte, limit int) ([]byte, error) {
 	return out, nil
 }
 
-// nextXerial returns the chunk at the front of b and what follows it, or a nil
-// chunk for a header. A header may come again where streams were joined.
+// nextXerial returns the first block in b and the remaining bytes. If b starts
+// with a stream header, which can repeat in concatenated streams, block is nil.
 func nextXerial(b []byte) (block, rest []byte, err error) {
 	if bytes.HasPrefix(b, []byte(xerialMagic)) {
 		if len(b) < xerialHeaderLen {

@@ -9,7 +9,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Part of the zstd format (RFC 8878).
+// Constants of the zstd format (RFC 8878).
 const (
 	zstdMaxBlock       = 128 << 10
 	zstdBlockHeaderLen = 3
@@ -19,33 +19,33 @@ const (
 	zstdBlockReserved  = 3
 )
 
-// minZstdRoom is the smallest output to begin with where its size is not known.
+// minZstdRoom is the minimum initial buffer size for output of unknown size.
 const minZstdRoom = 1 << 20
 
-// maxZstdTrial is the largest buffer that is tried for a source that may exceed
-// maxSinglePass. A failed attempt costs up to three times the buffer, because
-// the decoder reallocates a full buffer before it reports the overflow.
+// maxZstdTrial is the largest buffer tried for output that may exceed
+// maxSinglePass. A failed attempt costs up to three times the buffer size,
+// because the decoder reallocates a full buffer before it reports the overflow.
 const maxZstdTrial = 8 << 20
 
-// maxZstdCountWindow is the largest window that is allocated to count output:
-// that of compression level 22, and libzstd's default limit for streams.
+// maxZstdCountWindow is the largest window that countZstd allocates. It matches
+// compression level 22 and libzstd's default limit for streams.
 const maxZstdCountWindow = 128 << 20
 
 var errZstdOverflow = errors.New("zstd output does not fit the buffer")
 
-// zstdSlack is capacity behind the output, with which the decoder is faster.
+// zstdSlack is extra output capacity that lets the decoder use its fast path.
 const zstdSlack = 64
 
-// zstdSize is what the frames of a source can come to.
+// zstdSize holds the size information in the frame and block headers.
 type zstdSize struct {
-	bound  uint64 // upper bound of the decompressed bytes
-	exact  bool   // every frame states its content size
-	window uint64 // largest window of a frame
+	bound  uint64 // upper bound on the decompressed size
+	exact  bool   // every frame declares its content size
+	window uint64 // largest window of any frame
 }
 
-// decompressZstd decodes straight into the result if the frames state their
-// content size. The Java producer's do not: those are decoded into a scratch
-// buffer and copied, or counted first if they are large.
+// decompressZstd decodes directly into the result if the frames declare their
+// content size. Other frames, such as the Java producer's, are decoded into a
+// scratch buffer and copied, or measured first if they are large.
 func (d *Decompressor) decompressZstd(dst, src []byte, limit int) ([]byte, error) {
 	size, err := measureZstd(src, uint64(limit))
 	switch {
@@ -90,10 +90,12 @@ func (d *Decompressor) decodeZstd(dst, src []byte, size int) ([]byte, error) {
 }
 
 // growZstd decodes into scratch buffers of increasing size and copies the
-// output, to dst if it fits. It returns errZstdOverflow above most bytes.
+// output, to dst if it fits. It returns errZstdOverflow if the output exceeds
+// maxSize.
 //
-// The decoder has no distinct error for a full buffer, so every error except a
-// checksum mismatch counts as an overflow if the blocks could hold more.
+// The decoder has no distinct error for a full buffer, so if the blocks could
+// hold more data, every error except a checksum mismatch is treated as an
+// overflow.
 func (d *Decompressor) growZstd(dst, src []byte, bound uint64, most int) ([]byte, error) {
 	slot := d.scratch.get()
 	buf := *slot
@@ -139,9 +141,9 @@ func countZstd(src []byte, size zstdSize, limit int) (int, error) {
 	return r.total, err
 }
 
-// measureZstd walks over frames and block headers without decoding. A content
-// size above limit is too large, and one that the blocks cannot hold is an
-// error, so that it is never allocated.
+// measureZstd reads the frame and block headers without decoding. It rejects a
+// declared content size that exceeds limit or the capacity of the frame's
+// blocks, so that such a size is never allocated.
 func measureZstd(src []byte, limit uint64) (zstdSize, error) {
 	size := zstdSize{exact: true}
 	for len(src) > 0 {
@@ -168,7 +170,7 @@ func measureZstd(src []byte, limit uint64) (zstdSize, error) {
 		case !h.HasFCS:
 			size.exact = false
 		case h.FrameContentSize > blocks:
-			return size, fmt.Errorf("a frame claims %d bytes, its blocks hold at most %d", h.FrameContentSize, blocks)
+			return size, fmt.Errorf("frame declares %d bytes, but its blocks hold at most %d", h.FrameContentSize, blocks)
 		default:
 			blocks = h.FrameContentSize
 		}
@@ -181,8 +183,8 @@ func measureZstd(src []byte, limit uint64) (zstdSize, error) {
 	return size, nil
 }
 
-// measureZstdBlocks returns an upper bound of what the blocks of a frame hold,
-// and the bytes behind the frame.
+// measureZstdBlocks returns an upper bound on a frame's decompressed size, and
+// the bytes after the frame.
 func measureZstdBlocks(b []byte, h *zstd.Header) (bound uint64, rest []byte, err error) {
 	for last := false; !last; {
 		if len(b) < zstdBlockHeaderLen {

@@ -10,15 +10,15 @@ import (
 	"example.com/readcommitted/internal/codec"
 )
 
-// sharedCodec decompresses everything that no user-supplied decompressor
-// takes over. It keeps no state between calls that callers could see.
+// sharedCodec is the default decompressor. It is safe for concurrent use.
 var sharedCodec = codec.New()
 
-// DefaultMaxBatchBytes is kgo's default for MaxDecompressBatchBytes, in bytes.
+// DefaultMaxBatchBytes matches kgo's default for MaxDecompressBatchBytes.
 const DefaultMaxBatchBytes = 1 << 30
 
-// Decoder makes Kafka records of kept batches. The zero value decodes with the
-// built-in codecs and [DefaultMaxBatchBytes]. It must not be used concurrently.
+// Decoder decodes the batches that a scan kept into kgo records. The zero value
+// uses the built-in codecs and [DefaultMaxBatchBytes]. A Decoder is not safe for
+// concurrent use.
 type Decoder struct {
 	Topic     string
 	Partition int32
@@ -28,28 +28,27 @@ type Decoder struct {
 	// MaxBatchBytes caps the decompressed size of one batch, in bytes;
 	// <= 0 means DefaultMaxBatchBytes. As in kgo, it does not apply to Custom.
 	MaxBatchBytes int
-	// Pools, if not empty, give the memory of records, so that
-	// kgo.Record.Recycle works as it does in kgo.
+	// Pools, if set, supply the memory for records, so that kgo.Record.Recycle
+	// works as it does in kgo.
 	Pools []kgo.Pool
-	// Read, if not nil, is told of every batch that was decoded.
+	// Read, if not nil, is called for every decoded batch.
 	Read func(kgo.FetchBatchMetrics)
 
 	iter    batchdecode.Records
 	tee     teeDecompressor
-	headers []batchdecode.Header // scratch of one record
+	headers []batchdecode.Header // reused for each record
 }
 
-// slabRecords is the largest number of records allocated at once: the count in
-// a batch header is a claim, and a claim must not size an allocation.
+// slabRecords is the maximum number of records per allocation. The record count
+// in a batch header is untrusted and must not size an allocation by itself.
 const slabRecords = 1024
 
 // Append decodes the records of k and appends those at or above k.From to dst.
-// On error dst is returned as it was: a batch is delivered whole or not at all.
+// On error it returns dst unchanged, so a corrupt batch is never partially
+// delivered. Errors wrap one of the batchdecode error classes.
 //
-// Keys, values and header values alias the batch's bytes (or its decompressed
-// form) as slices without spare capacity.
-//
-// Errors are of the classes of package batchdecode.
+// Keys, values and header values alias the batch or its decompressed form, and
+// have no spare capacity.
 func (d *Decoder) Append(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
 	if k.Batch.Magic() < 2 {
 		return d.appendLegacy(dst, k)
@@ -63,7 +62,7 @@ func (d *Decoder) Append(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
 	if d.iter, err = k.Batch.Records(tee, d.maxBytes()); err != nil {
 		return dst, err
 	}
-	defer func() { d.iter, d.tee = batchdecode.Records{}, teeDecompressor{} }() // do not hold on to the batch
+	defer func() { d.iter, d.tee = batchdecode.Records{}, teeDecompressor{} }() // do not retain the batch
 
 	kept, left := dst, d.iter.Remaining()
 	proto := d.prototype(k)
@@ -89,8 +88,8 @@ func (d *Decoder) Append(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
 	return kept, nil
 }
 
-// tell reports a decoded batch as kgo's hook expects it: sizes of the record
-// section, the header not counted.
+// tell calls d.Read for a decoded batch. As in kgo, the sizes exclude the batch
+// header.
 func (d *Decoder) tell(k Kept, decompressed []byte) {
 	if d.Read == nil {
 		return
@@ -123,7 +122,7 @@ func (d *Decoder) maxBytes() int {
 	return DefaultMaxBatchBytes
 }
 
-// prototype is what all records of the batch have in common.
+// prototype returns a record with the fields shared by all records of the batch.
 func (d *Decoder) prototype(k Kept) kgo.Record {
 	b := k.Batch
 	opts := kgo.RecordAttrsOpts{Transactional: b.IsTransactional(), Control: b.IsControl()}
@@ -151,8 +150,8 @@ var kgoCodecs = map[batchdecode.Codec]kgo.CompressionCodecType{
 	batchdecode.CodecZstd:   kgo.CodecZstd,
 }
 
-// fill sets what differs from the zero record. Field by field, since a copy of
-// the whole goes through the garbage collector's bulk barrier.
+// fill populates the zeroed record rec. It assigns fields individually because
+// copying the struct would trigger the garbage collector's bulk write barrier.
 func (d *Decoder) fill(rec, proto *kgo.Record, r *batchdecode.Record) {
 	rec.Topic, rec.Partition, rec.Attrs = proto.Topic, proto.Partition, proto.Attrs
 	rec.ProducerID, rec.ProducerEpoch, rec.LeaderEpoch = proto.ProducerID, proto.ProducerEpoch, proto.LeaderEpoch
@@ -173,9 +172,9 @@ func (d *Decoder) fill(rec, proto *kgo.Record, r *batchdecode.Record) {
 // minRecordBytes is the size of the smallest record.
 const minRecordBytes = 7
 
-// SizeHint is about how many records the batch may hold, to size a slice: what
-// the header claims, as far as its bytes can make up for it. Of compressed
-// bytes not even that is known, so that each counts for one record.
+// SizeHint estimates the number of records in the batch, for use as a slice
+// capacity. It caps the declared count at slabRecords and at the number that
+// fits in the payload, assuming one record per byte if the payload is compressed.
 func (k Kept) SizeHint() int {
 	if k.Batch.Magic() < 2 {
 		return 1

@@ -56,7 +56,7 @@ func TestDecodeLogAppendTime(t *testing.T) {
 	}
 }
 
-func TestDecodeDropsRecordsBelowTheFetchOffset(t *testing.T) {
+func TestDecodeDropsRecordsBelowFetchOffset(t *testing.T) {
 	for _, c := range []batchtest.Codec{batchtest.None, batchtest.Zstd} {
 		res := scan(pass.Options{Offset: 3}, batchtest.Log{batchtest.Data(0, 5).Codec(c), batchtest.Data(6, 6)})
 		got, err := decode(&pass.Decoder{}, res)
@@ -70,7 +70,7 @@ func TestDecodeDropsRecordsBelowTheFetchOffset(t *testing.T) {
 	require.EqualValues(t, 6, res.Next)
 }
 
-// More records than one slab holds.
+// The batch needs more than one slab.
 func TestDecodeLargeBatch(t *testing.T) {
 	const n = 5_000
 	res := scan(pass.Options{Offset: 1_500}, batchtest.Log{batchtest.Data(0, n-1)})
@@ -83,18 +83,17 @@ func TestDecodeLargeBatch(t *testing.T) {
 	}
 }
 
-// A batch is delivered whole or not at all, and what was decoded before stays.
-func TestDecodeDamageLeavesTheDestination(t *testing.T) {
+func TestDecodeErrorLeavesDestinationUnchanged(t *testing.T) {
 	good, last := batchtest.Data(0, 1), batchtest.Data(2, 4)
 	for name, bad := range map[string]batchtest.Batch{
-		"last record":     last.Spoil(batchtest.FaultBody, 2),
-		"too many":        last.ClaimCount(1 << 30),
-		"one too many":    last.ClaimCount(4),
-		"one too few":     last.ClaimCount(2),
-		"trailing bytes":  last.Trailing(1),
-		"payload":         last.Codec(batchtest.Zstd).Payload([]byte("no zstd")),
-		"codec":           last.Codec(5),
-		"payload missing": last.Codec(batchtest.Gzip).Payload([]byte{}),
+		"last record":        last.Spoil(batchtest.FaultBody, 2),
+		"count far too high": last.ClaimCount(1 << 30),
+		"count one too high": last.ClaimCount(4),
+		"count one too low":  last.ClaimCount(2),
+		"trailing bytes":     last.Trailing(1),
+		"payload":            last.Codec(batchtest.Zstd).Payload([]byte("no zstd")),
+		"codec":              last.Codec(5),
+		"payload missing":    last.Codec(batchtest.Gzip).Payload([]byte{}),
 	} {
 		for _, pools := range [][]kgo.Pool{nil, {&recordPool{}}} {
 			t.Run(name, func(t *testing.T) {
@@ -112,7 +111,7 @@ func TestDecodeDamageLeavesTheDestination(t *testing.T) {
 				require.False(t, pass.IsTooLarge(err))
 				require.Equal(t, []int64{0, 1}, offsets(after))
 				for _, r := range after[:cap(after)][2:] {
-					require.Nil(t, r, "nothing of the damaged batch is left behind")
+					require.Nil(t, r, "spare capacity must not hold records of the corrupt batch")
 				}
 				if name == "codec" {
 					require.ErrorIs(t, err, batchdecode.ErrUnsupported)
@@ -124,15 +123,15 @@ func TestDecodeDamageLeavesTheDestination(t *testing.T) {
 	}
 }
 
-// A count is only a claim, also where kgo decodes: it would make a record of
-// 160 bytes for each byte.
-func TestDecodeClaimedCountAllocatesNothing(t *testing.T) {
+// This also covers the pooled path, where kgo's decoder would otherwise allocate
+// a 160-byte record per payload byte.
+func TestInflatedCountDoesNotDriveAllocation(t *testing.T) {
 	b := batchtest.Data(0, 0).Size(1 << 20)
 	for name, bad := range map[string]batchtest.Batch{
-		"more than the bytes hold": b.ClaimCount(1<<31 - 1).ClaimLastOffsetDelta(1<<31 - 1),
-		"as many as bytes":         b.ClaimCount(1 << 20).ClaimLastOffsetDelta(1 << 20),
-		"as many as would fit":     b.ClaimCount(1 << 20 / 8).ClaimLastOffsetDelta(1 << 20),
-		"compressed":               b.Codec(batchtest.Zstd).ClaimCount(1 << 17).ClaimLastOffsetDelta(1 << 20),
+		"count exceeds the payload size": b.ClaimCount(1<<31 - 1).ClaimLastOffsetDelta(1<<31 - 1),
+		"count equals the payload size":  b.ClaimCount(1 << 20).ClaimLastOffsetDelta(1 << 20),
+		"count fits the payload size":    b.ClaimCount(1 << 20 / 8).ClaimLastOffsetDelta(1 << 20),
+		"compressed":                     b.Codec(batchtest.Zstd).ClaimCount(1 << 17).ClaimLastOffsetDelta(1 << 20),
 	} {
 		for _, pools := range [][]kgo.Pool{nil, {&recordPool{}}} {
 			t.Run(name, func(t *testing.T) {
@@ -148,20 +147,19 @@ func TestDecodeClaimedCountAllocatesNothing(t *testing.T) {
 	}
 }
 
-// The same for the slice that is made for all records of an answer.
-func TestSizeHintIsBoundedByTheBytes(t *testing.T) {
+func TestSizeHintIsBoundedByPayload(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		e    batchtest.Entry
 		want int
 	}{
-		{"as claimed", batchtest.Data(0, 9), 10},
-		{"as claimed, compressed", batchtest.Data(0, 9).Codec(batchtest.LZ4), 10},
-		{"no bytes", batchtest.Data(0, 9).Payload([]byte{}).ClaimCount(1 << 30), 0},
-		{"some bytes", batchtest.Data(0, 9).Payload(make([]byte, 70)).ClaimCount(1 << 30), 10},
-		{"some compressed bytes", batchtest.Data(0, 9).Codec(batchtest.LZ4).Payload(make([]byte, 70)).ClaimCount(1 << 30), 70},
-		{"many bytes", batchtest.Data(0, 9).Payload(make([]byte, 1<<20)).ClaimCount(1 << 30), 1024},
-		{"old message", batchtest.MessageV1(0, 9).Codec(batchtest.Gzip), 1},
+		{"correct count", batchtest.Data(0, 9), 10},
+		{"correct count, compressed", batchtest.Data(0, 9).Codec(batchtest.LZ4), 10},
+		{"empty payload", batchtest.Data(0, 9).Payload([]byte{}).ClaimCount(1 << 30), 0},
+		{"small payload", batchtest.Data(0, 9).Payload(make([]byte, 70)).ClaimCount(1 << 30), 10},
+		{"small compressed payload", batchtest.Data(0, 9).Codec(batchtest.LZ4).Payload(make([]byte, 70)).ClaimCount(1 << 30), 70},
+		{"large payload", batchtest.Data(0, 9).Payload(make([]byte, 1<<20)).ClaimCount(1 << 30), 1024},
+		{"legacy message", batchtest.MessageV1(0, 9).Codec(batchtest.Gzip), 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			res := scan(pass.Options{}, batchtest.Log{tt.e})
@@ -184,7 +182,7 @@ func TestDecodeLimit(t *testing.T) {
 			d.MaxBatchBytes--
 			_, err = decode(d, res)
 			if c == batchtest.None {
-				require.NoError(t, err, "nothing is decompressed")
+				require.NoError(t, err, "the limit does not apply to uncompressed batches")
 				continue
 			}
 			require.ErrorIs(t, err, batchdecode.ErrTooLarge, "%s", c)
@@ -193,7 +191,6 @@ func TestDecodeLimit(t *testing.T) {
 	}
 }
 
-// noting is a decompressor of the user.
 type noting struct {
 	kgo.Decompressor
 	calls int
@@ -204,8 +201,8 @@ func (n *noting) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, err
 	return n.Decompressor.Decompress(src, c)
 }
 
-// Aborted batches never reach a decompressor, and no batch reaches it twice.
-func TestDecodeUsesTheGivenDecompressorOncePerKeptBatch(t *testing.T) {
+// Aborted batches are never decompressed.
+func TestCustomDecompressorRunsOncePerKeptBatch(t *testing.T) {
 	l := batchtest.Log{
 		batchtest.Data(0, 1).Codec(batchtest.Zstd),
 		batchtest.Data(2, 3).Codec(batchtest.Zstd).Txn(7),
@@ -223,7 +220,7 @@ func TestDecodeUsesTheGivenDecompressorOncePerKeptBatch(t *testing.T) {
 	}
 }
 
-func TestDecodeOldMessages(t *testing.T) {
+func TestDecodeLegacyMessages(t *testing.T) {
 	l := batchtest.Log{
 		batchtest.MessageV0(0, 0), batchtest.MessageV0(1, 3).Codec(batchtest.Gzip),
 		batchtest.MessageV1(4, 4), batchtest.MessageV1(5, 9).Codec(batchtest.LZ4).Keep(5, 7, 9),
@@ -237,10 +234,10 @@ func TestDecodeOldMessages(t *testing.T) {
 	}
 	res := scan(pass.Options{}, batchtest.Log{batchtest.MessageV1(4, 4).Flip(-1)})
 	_, err = decode(&pass.Decoder{}, res)
-	require.ErrorIs(t, err, batchdecode.ErrCorrupt, "its CRC is checked when it is decoded")
+	require.ErrorIs(t, err, batchdecode.ErrCorrupt, "decoding must verify a legacy CRC")
 }
 
-// An append to a key or value must not reach what lies behind it.
+// Appending to a key or value must not overwrite the bytes that follow it.
 func TestDecodeSlicesHaveNoSpareCapacity(t *testing.T) {
 	for _, c := range batchtest.Codecs() {
 		b := batchtest.Data(0, 3).Codec(c).Each(func(r batchtest.Record) batchtest.Record {

@@ -6,8 +6,8 @@ import (
 	"example.com/readcommitted/batchdecode"
 )
 
-// BatchOf returns the offsets, inclusive, of the batch that err is about; -1
-// where they are not known.
+// BatchOf returns the base and last offsets of the batch that caused err. Each
+// is -1 if unknown.
 func BatchOf(err error) (base, last int64) {
 	var e *batchdecode.Error
 	if errors.As(err, &e) {
@@ -16,5 +16,6 @@ func BatchOf(err error) (base, last int64) {
 	return -1, -1
 }
 
-// IsTooLarge reports whether a batch decompresses to more than its limit.
+// IsTooLarge reports whether err means that a batch exceeded the decompression
+// limit.
 func IsTooLarge(err error) bool { return errors.Is(err, batchdecode.ErrTooLarge) }

@@ -20,13 +20,14 @@ func scenarios(t testing.TB) []batchtest.Scenario {
 	return all
 }
 
-// scan is one scan of a log by a new scanner.
+// scan scans l with a new Scanner. list holds pairs of producer ID and first
+// offset.
 func scan(o pass.Options, l batchtest.Log, list ...int64) pass.Result {
 	var s pass.Scanner
 	return s.Scan(o, l.Bytes(), batchtest.Aborted(list...))
 }
 
-// bases are the base offsets of the kept batches.
+// bases returns the base offsets of the kept batches.
 func bases(res pass.Result) []int64 {
 	var out []int64
 	for _, k := range res.Kept {
@@ -35,7 +36,7 @@ func bases(res pass.Result) []int64 {
 	return out
 }
 
-// decode decodes all kept batches of a scan up to the first damaged one.
+// decode decodes the kept batches up to the first error.
 func decode(d *pass.Decoder, res pass.Result) ([]*kgo.Record, error) {
 	var out []*kgo.Record
 	for _, k := range res.Kept {
@@ -55,7 +56,7 @@ func offsets(records []*kgo.Record) []int64 {
 	return out
 }
 
-// allocated runs f and returns the bytes that were allocated meanwhile.
+// allocated returns the number of bytes allocated while f runs.
 func allocated(f func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -53,7 +53,7 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.D
 	b := k.Batch
 	opts := kgo.ProcessFetchPartitionOpts{
 		KeepControlRecords:   k.Control,
-		DisableCRCValidation: b.Magic() == 2 || k.skipCRC, // v2 is checked by the scan; message CRCs are kgo's to check
+		DisableCRCValidation: b.Magic() == 2 || k.skipCRC, // the scan verifies v2 CRCs; kgo verifies legacy ones
 		Offset:               k.From,
 		IsolationLevel:       kgo.ReadUncommitted(),
 		Topic:                d.Topic,
@@ -70,11 +70,11 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.D
 	}
 	if next <= b.LastOffset() && b.LastOffset() >= k.From {
 		recycle(fp.Records)
-		return dst, throughKgoError(b, fmt.Errorf("%w: fewer records than claimed", batchdecode.ErrCorrupt))
+		return dst, throughKgoError(b, fmt.Errorf("%w: fewer records than declared", batchdecode.ErrCorrupt))
 	}
 	if n := len(fp.Records); n > 0 && fp.Records[n-1].Offset > b.LastOffset() {
-		// The scan has told the caller to go on at the wrapper's end: kept, the
-		// rest would come twice.
+		// The next fetch starts after the wrapper's offset, so records above it
+		// would be delivered twice.
 		last := fp.Records[n-1].Offset
 		recycle(fp.Records)
 		return dst, throughKgoError(b, fmt.Errorf("%w: offset %d in a message set that ends at %d", batchdecode.ErrCorrupt, last, b.LastOffset()))
@@ -82,8 +82,9 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.D
 	return append(dst, fp.Records...), nil
 }
 
-// verify decodes all records without keeping any. kgo would allocate as many
-// records as the header claims and return the readable part of a corrupt batch.
+// verify decodes all records without keeping any. Without this check, kgo would
+// allocate as many records as the header declares and return the readable part
+// of a corrupt batch.
 func (d *Decoder) verify(b batchdecode.Batch, decompressor batchdecode.Decompressor) error {
 	records, err := b.Records(decompressor, d.maxBytes())
 	if err != nil {
@@ -95,7 +96,7 @@ func (d *Decoder) verify(b batchdecode.Batch, decompressor batchdecode.Decompres
 	return records.Err()
 }
 
-// teeDecompressor notes what was decompressed.
+// teeDecompressor saves the last output of inner.
 type teeDecompressor struct {
 	inner batchdecode.Decompressor
 	out   []byte
@@ -107,10 +108,11 @@ func (t *teeDecompressor) Decompress(c batchdecode.Codec, src []byte, limit int)
 	return out, err
 }
 
-// decompressed gives kgo's decoder the section of the batch at hand.
+// decompressed is a kgo.Decompressor that returns an already decompressed record
+// section.
 type decompressed struct {
 	section []byte
-	taken   bool // kgo is now responsible for returning section to the pool
+	taken   bool // kgo owns section and will return it to the pool
 }
 
 func (d *decompressed) Decompress([]byte, kgo.CompressionCodecType) ([]byte, error) {
@@ -195,7 +197,7 @@ func throughKgoError(b batchdecode.Batch, err error) error {
 	return &batchdecode.Error{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), Field: "records", Err: err}
 }
 
-// boundedKgo offers the built-in codecs to kgo's decoder.
+// boundedKgo adapts the built-in codecs to kgo.Decompressor, with a size limit.
 type boundedKgo struct{ limit int }
 
 func (d boundedKgo) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, error) {

@@ -6,10 +6,10 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// shorten fills s.list with the entries that can matter here, and a few more:
-// those that begin in or before the view, of producers that seem to be in it. A
-// broker lists transactions up to the end of a segment, which can be very many
-// beside a megabyte of data, and so none of the others is copied.
+// shorten copies into s.list the aborted transactions that may affect the
+// scanned batches: those that start at or below the last offset and pass the
+// producer filter. Brokers list transactions up to the end of a segment, so the
+// full list can be very long relative to the data.
 func (s *scratch) shorten(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
 	s.list = s.list[:0]
 	if len(list) == 0 || len(s.judged) == 0 {
@@ -27,8 +27,8 @@ func (s *scratch) shorten(list []kmsg.FetchResponseTopicPartitionAbortedTransact
 	}
 }
 
-// producerFilter is a set of producer IDs that may err on the side of having
-// one.
+// producerFilter is a Bloom filter of producer IDs with one hash function. It
+// has false positives but no false negatives.
 type producerFilter [1 << (producerFilterBits - 6)]uint64
 
 const producerFilterBits = 12
@@ -37,7 +37,7 @@ func (f *producerFilter) add(id int64) { i := f.index(id); f[i>>6] |= 1 << (i & 
 
 func (f *producerFilter) has(id int64) bool { i := f.index(id); return f[i>>6]&(1<<(i&63)) != 0 }
 
-// index spreads IDs that follow one another, as those of producers do.
+// index uses Fibonacci hashing to spread consecutive producer IDs.
 func (*producerFilter) index(id int64) uint64 {
 	return uint64(id) * 0x9e3779b97f4a7c15 >> (64 - producerFilterBits)
 }

@@ -9,9 +9,9 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
-// As many producers in view as one likes, each with an entry that must count
-// although no marker is in view.
-func TestScanFindsEveryEntryOfManyProducers(t *testing.T) {
+// The response has no markers, so any entry lost by the producer filter would
+// leak aborted data.
+func TestScanWithManyProducers(t *testing.T) {
 	for _, step := range []int64{1, 1000, 1<<40 + 1} {
 		var l batchtest.Log
 		var list []int64
@@ -30,14 +30,14 @@ func TestScanFindsEveryEntryOfManyProducers(t *testing.T) {
 	}
 }
 
-// Entries of other producers, or that begin behind the view, are neither
-// copied nor do they drop anything.
-func TestScanOfALongListAllocatesNothing(t *testing.T) {
+// Entries for other producers, or that start after the last batch, are not
+// copied and drop no data.
+func TestScanDoesNotAllocateForLongList(t *testing.T) {
 	records := batchtest.Log{batchtest.Data(0, 1).Txn(7), batchtest.Data(2, 3).Txn(8), batchtest.Abort(4, 7)}.Bytes()
 	const n = 200_000
 	for name, tt := range map[string]func(i int64) (producer, first int64){
-		"behind the view":        func(i int64) (int64, int64) { return 7 + i%2, 5 + i },
-		"of producers elsewhere": func(i int64) (int64, int64) { return 1_000_000 + i/1_000, i % 4 },
+		"after the last batch": func(i int64) (int64, int64) { return 7 + i%2, 5 + i },
+		"other producers":      func(i int64) (int64, int64) { return 1_000_000 + i/1_000, i % 4 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			list := []int64{7, 0}
@@ -47,7 +47,7 @@ func TestScanOfALongListAllocatesNothing(t *testing.T) {
 			}
 			aborted := batchtest.Aborted(list...)
 			var s pass.Scanner
-			o := pass.Options{Offset: 4} // nothing is kept, which would be allocated
+			o := pass.Options{Offset: 4} // keep no batch, since Result.Kept allocates
 			require.Zero(t, testing.AllocsPerRun(5, func() { s.Scan(o, records, aborted) }))
 			res := s.Scan(pass.Options{}, records, aborted)
 			require.Equal(t, []int64{2}, bases(res))

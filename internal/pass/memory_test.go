@@ -43,7 +43,7 @@ func TestIdleScannerStaysSmall(t *testing.T) {
 	}
 }
 
-// The tests of internal/codec cover the codecs; this covers the paths to them.
+// The internal/codec tests cover each codec. This test covers each Decoder path.
 func TestLargeBatchIsAllocatedOnce(t *testing.T) {
 	const size, overhead = 48 << 20, 40 << 20
 	r := batchtest.Record{Value: make([]byte, size)}

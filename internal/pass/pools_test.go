@@ -12,13 +12,13 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
-// recordPool lends slices of records, and knows how many are out.
+// recordPool counts the record slices that are taken and returned.
 type recordPool struct{ lent, back int }
 
 func (p *recordPool) GetRecords(n int) []kgo.Record { p.lent++; return make([]kgo.Record, n) }
 func (p *recordPool) PutRecords([]kgo.Record)       { p.back++ }
 
-// bytesPool is given decompressed bytes when their records are recycled.
+// bytesPool also counts the decompression buffers that are returned.
 type bytesPool struct {
 	recordPool
 	put int
@@ -27,7 +27,7 @@ type bytesPool struct {
 func (*bytesPool) GetDecompressBytes([]byte, kgo.CompressionCodecType) []byte { return nil }
 func (p *bytesPool) PutDecompressBytes([]byte)                                { p.put++ }
 
-func TestPoolsGiveTheSameRecords(t *testing.T) {
+func TestPooledDecodeMatchesUnpooled(t *testing.T) {
 	l := batchtest.Log{
 		batchtest.Data(0, 2).Codec(batchtest.Snappy), batchtest.Data(3, 4).Txn(7), batchtest.Abort(5, 7),
 		batchtest.Data(6, 9).Txn(7).LogAppendTime(1234).Keep(6, 8), batchtest.Commit(10, 7),
@@ -39,15 +39,15 @@ func TestPoolsGiveTheSameRecords(t *testing.T) {
 		got, err := decode(&pass.Decoder{Topic: "t", Partition: 2, Pools: []kgo.Pool{&recordPool{}}}, res)
 		require.NoError(t, err)
 		for _, r := range got {
-			r.Context = nil // leads back to the pool
+			r.Context = nil // references the pool
 		}
 		require.Equal(t, want, got)
 	}
 }
 
-// Of each kept batch the last Recycle gives everything back, and nothing is
-// lent for dropped batches.
-func TestPoolsGetBackWhatTheyLent(t *testing.T) {
+// Recycling the last record of a batch returns the batch's memory. Dropped
+// batches take no memory from the pools.
+func TestRecycleReturnsMemoryToPools(t *testing.T) {
 	l := batchtest.Log{
 		batchtest.Data(0, 2).Codec(batchtest.LZ4), batchtest.Data(3, 4).Txn(7).Codec(batchtest.LZ4), batchtest.Abort(5, 7),
 		batchtest.Data(6, 6),
@@ -68,7 +68,7 @@ func TestPoolsGetBackWhatTheyLent(t *testing.T) {
 	require.Equal(t, 1, p.put, "the last batch was not compressed")
 }
 
-func TestPoolsLendNothingToDamage(t *testing.T) {
+func TestCorruptBatchTakesNoPooledRecords(t *testing.T) {
 	for name, bad := range map[string]batchtest.Batch{
 		"count":   batchtest.Data(0, 3).ClaimCount(5),
 		"record":  batchtest.Data(0, 3).Spoil(batchtest.FaultLength, 3),
@@ -83,7 +83,6 @@ func TestPoolsLendNothingToDamage(t *testing.T) {
 	}
 }
 
-// Without pools a record can be recycled all the same.
 func TestRecycleWithoutPoolsDoesNothing(t *testing.T) {
 	got, err := decode(&pass.Decoder{Topic: "t"}, scan(pass.Options{}, batchtest.Log{batchtest.Data(0, 1)}))
 	require.NoError(t, err)

@@ -1,13 +1,12 @@
-// Package pass turns the fetched bytes of one partition and the broker's list
-// of aborted transactions into verdicts, Kafka records and counts.
+// Package pass filters and decodes one partition of a Fetch response.
 //
-// The pass has two steps. [Scanner.Scan] reads every batch header in order and
-// decides which batches are kept; nothing is decompressed and no record is
-// decoded, so aborted data costs one CRC. [Decoder.Append] then decodes one
-// kept batch. Between the two the next fetch offset is already known, so a
-// caller can ask for more before it decodes.
+// It works in two steps. [Scanner.Scan] reads the batch headers and markers and
+// decides which batches to keep. It does not decompress or decode data, so an
+// aborted batch costs only a CRC check. [Decoder.Append] then decodes each kept
+// batch. The next fetch offset is known after the scan, so the caller can send
+// the next Fetch before decoding.
 //
-// Nothing here has a network, a clock or a goroutine.
+// The package does no I/O, reads no clock and starts no goroutines.
 package pass
 
 import (
@@ -22,53 +21,56 @@ import (
 	"example.com/readcommitted/batchdecode"
 )
 
-// What callers see of the filtering rule, so that they need not import it.
+// These aliases spare callers from importing abortset and batchdecode.
 type (
-	// Audit checks markers against what earlier answers delivered.
+	// Audit checks transaction markers against the verdicts from earlier responses.
 	Audit = abortset.Audit
-	// Anomaly is a contradiction between the broker's list and the log.
+	// Anomaly is an inconsistency between the list of aborted transactions and the
+	// log.
 	Anomaly = abortset.Anomaly
-	// Batch is a batch as it lies in the fetched bytes.
+	// Batch is an encoded record batch.
 	Batch = batchdecode.Batch
 )
 
-// Options says how the bytes of one partition are judged.
+// Options configures a scan.
 type Options struct {
-	Offset          int64 // fetch offset: records below it are dropped, inclusive lower bound
-	ReadUncommitted bool  // keep aborted data, ignore the broker's list
+	Offset          int64 // fetch offset; records below it are dropped
+	ReadUncommitted bool  // keep aborted data and ignore the list of aborted transactions
 	KeepControl     bool  // keep control batches as well
 	SkipCRC         bool  // do not verify CRCs
 
-	Audit   *abortset.Audit // checks markers against what earlier responses delivered; nil for none
-	Aborted bool            // list every dropped batch in Result.Aborted
+	Audit   *abortset.Audit // if not nil, checks markers against earlier responses
+	Aborted bool            // collect the aborted batches in Result.Aborted
 }
 
-// Kept is a batch whose records are to be delivered. It aliases the bytes that
-// were scanned.
+// Kept is a batch whose records are to be delivered. It aliases the scanned
+// bytes.
 type Kept struct {
 	Batch   batchdecode.Batch
-	From    int64 // records below this offset are dropped: the fetch offset or the end of the batch before; inclusive
+	From    int64 // lowest offset to deliver: the fetch offset, or the offset after the previous batch
 	Control bool  // a control batch, kept because Options.KeepControl was set
 	skipCRC bool  // Options.SkipCRC; v0 and v1 CRCs are checked during decoding
 
-	// EpochBefore is the partition leader epoch of the batch scanned just
-	// before; -1 if unknown or none.
+	// EpochBefore is the partition leader epoch of the previous batch. It is -1 if
+	// unknown, or if no earlier batch reaches the fetch offset.
 	EpochBefore int32
 }
 
-// First is a lower bound, inclusive, of the offsets of the records to deliver:
-// nothing between the batch before and First is lost by whoever goes on there.
+// First returns an inclusive lower bound on the offsets to deliver. A consumer
+// that resumes at this offset skips no records.
 func (k Kept) First() int64 {
 	if k.Batch.Magic() < 2 {
-		// A message set has the offset of its last message, and whether it is
-		// one is not sure either: its CRC has not been checked.
+		// A compressed wrapper carries the offset of its last message. The CRC is
+		// still unverified, so even a message that appears uncompressed may be a
+		// wrapper.
 		return k.From
 	}
 	return max(k.From, k.Batch.BaseOffset())
 }
 
-// Counts are what one scan met, in batches, claimed records and wire bytes.
-// Batches that end below the fetch offset are not counted.
+// Counts holds the statistics of one scan. Record counts come from batch
+// headers, and sizes are wire sizes. Batches that end below the fetch offset are
+// excluded.
 type Counts struct {
 	AbortedBatches, AbortedRecords, AbortedBytes int64
 	ControlBatches                               int64
@@ -78,23 +80,23 @@ type Counts struct {
 // Result is the outcome of one scan.
 type Result struct {
 	Kept      []Kept
-	Aborted   []batchdecode.Batch // dropped batches, if Options.Aborted
-	Anomalies []abortset.Anomaly  // where the broker's list and the log contradict each other; valid until the next Scan
+	Aborted   []batchdecode.Batch // aborted batches, if Options.Aborted is set
+	Anomalies []abortset.Anomaly  // valid until the next Scan
 
-	Complete  int   // complete batches seen
-	Next      int64 // fetch offset after the scan: never below Options.Offset
+	Complete  int   // number of complete batches
+	Next      int64 // next fetch offset, never below Options.Offset
 	NextEpoch int32 // partition leader epoch of the last complete batch; -1 if unknown or none
 	Counts    Counts
 
-	// Err is why the scan ended before the bytes did: a *batchdecode.Error of
-	// class ErrCorrupt or ErrUnsupported. A batch cut off at the end of the
-	// bytes is normal and leaves Err nil. Nothing after the place of the error
-	// was believed; Next stays in front of it.
+	// Err is the *batchdecode.Error that stopped the scan early, if any. The
+	// failing batch and all later ones are ignored, and Next does not advance past
+	// them. A truncated final batch is normal and leaves Err nil.
 	Err error
 }
 
-// Scanner holds the scratch memory of scans, and none of the bytes that were
-// scanned. The zero value is ready. It must not be used concurrently.
+// Scanner scans fetched partitions. It reuses scratch memory between scans but
+// does not retain the scanned bytes. The zero value is ready to use. A Scanner
+// is not safe for concurrent use.
 type Scanner struct {
 	scratch *scratch
 
@@ -121,11 +123,11 @@ type scratch struct {
 	response abortset.Response
 }
 
-// Scan judges every batch of records, the bytes of one partition as fetched at
-// o.Offset, with the list that came with them.
+// Scan decides which batches to keep. records and list are the record batches
+// and aborted transactions of one partition, fetched at o.Offset.
 //
-// This is the rule of the Java client (CompletedFetch.java), applied to the
-// whole response so that markers in view are believed over the list.
+// Scan follows the Java client (CompletedFetch.java), except that markers in the
+// response override the list. See [abortset.Response].
 func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) Result {
 	work := s.scratch
 	if work == nil {
@@ -170,8 +172,8 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	return res
 }
 
-// readHeaders fills s.batches and s.judged with all complete batches in front
-// of the first cut or damaged one.
+// readHeaders fills s.batches and s.headers, stopping at the first truncated or
+// invalid batch.
 func (s *scratch) readHeaders(o Options, records []byte) error {
 	next := batchdecode.Next
 	if o.SkipCRC {
@@ -210,13 +212,12 @@ func notAbove(b batchdecode.Batch, last int64) error {
 		BaseOffset: b.BaseOffset(),
 		LastOffset: b.LastOffset(),
 		Field:      "base offset",
-		Err:        fmt.Errorf("%w: not above %d, the last offset of the batch before", batchdecode.ErrCorrupt, last),
+		Err:        fmt.Errorf("%w: not above the previous batch's last offset %d", batchdecode.ErrCorrupt, last),
 	}
 }
 
-// kindOf translates a batch into what the filtering rule needs to know. At
-// read_uncommitted that is no more than the header, as in the Java client:
-// nobody asks what a control batch says.
+// kindOf classifies b for abortset. Like the Java client, it does not decode
+// control records under read_uncommitted.
 func kindOf(b batchdecode.Batch, readUncommitted bool) (abortset.Kind, error) {
 	switch {
 	case b.Magic() < 2:
@@ -232,8 +233,8 @@ func kindOf(b batchdecode.Batch, readUncommitted bool) (abortset.Kind, error) {
 	}
 }
 
-// maxControlBytes bounds the decompressed size of a control batch. A marker is
-// 78 bytes; nothing that writes control batches compresses them.
+// maxControlBytes limits the decompressed size of a control batch. A marker is
+// 78 bytes, and brokers do not compress control batches.
 const maxControlBytes = 1 << 20
 
 func controlKind(b batchdecode.Batch) (abortset.Kind, error) {
@@ -252,16 +253,17 @@ func controlKind(b batchdecode.Batch) (abortset.Kind, error) {
 	}
 }
 
-// judge returns a verdict per batch, or nil if every data batch is delivered.
+// judge returns a verdict per batch, or nil under read_uncommitted.
 func (s *scratch) judge(o Options, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
 	if o.ReadUncommitted {
-		return nil, nil // the list is not ours to apply: twmb/franz-go#758
+		return nil, nil // ignore the list even if the broker sent one (twmb/franz-go#758)
 	}
 	s.shorten(list)
 	return s.response.Judge(s.judged, s.list)
 }
 
-// verdict is what happens to batch i; without verdicts nothing is dropped.
+// verdict returns the verdict for batch i. If verdicts is nil, all data is
+// delivered.
 func verdict(verdicts []abortset.Verdict, judged []abortset.Batch, i int) abortset.Verdict {
 	if verdicts != nil {
 		return verdicts[i]
@@ -292,7 +294,7 @@ func keeps(o Options, b batchdecode.Batch, v abortset.Verdict) bool {
 	return v == abortset.Deliver || v == abortset.Control && o.KeepControl
 }
 
-// add books a batch that reaches to or above the fetch offset.
+// add records a batch that ends at or above the fetch offset.
 func (r *Result) add(o Options, b batchdecode.Batch, kind abortset.Kind, v abortset.Verdict) {
 	size := int64(len(b.Bytes()))
 	r.Counts.ScannedBytes += size
@@ -314,14 +316,14 @@ func (r *Result) add(o Options, b batchdecode.Batch, kind abortset.Kind, v abort
 	}
 }
 
-// audit compares abort markers with what earlier responses delivered.
+// audit passes the batches to o.Audit and appends the anomalies that it reports.
 func (s *scratch) audit(o Options, verdicts []abortset.Verdict, anomalies []abortset.Anomaly) []abortset.Anomaly {
 	if o.Audit == nil || o.ReadUncommitted {
 		return anomalies
 	}
 	for i, b := range s.judged {
 		if b.LastOffset < o.Offset {
-			continue // seen by an earlier response, or below where this reader began
+			continue // already observed, or below the consumer's start offset
 		}
 		if a, leaked := o.Audit.Observe(b, verdict(verdicts, s.judged, i)); leaked {
 			a.Batch = i
@@ -331,8 +333,9 @@ func (s *scratch) audit(o Options, verdicts []abortset.Verdict, anomalies []abor
 	return anomalies
 }
 
-// OffsetOf returns the base offset of the batch at which an anomaly of the last
-// scan shows, or the first scanned offset if it is about the list alone.
+// OffsetOf returns the base offset of the batch at which the last scan detected
+// the anomaly. For an anomaly without a batch, such as a duplicate entry, it
+// returns the first scanned offset.
 func (s *Scanner) OffsetOf(a abortset.Anomaly) int64 {
 	if offset, ok := s.anomalyOffsets[a.Batch]; ok {
 		return offset
@@ -340,7 +343,8 @@ func (s *Scanner) OffsetOf(a abortset.Anomaly) int64 {
 	return a.Offset
 }
 
-// offsetsOf extracts what [Scanner.OffsetOf] needs, so that s can be released.
+// offsetsOf copies the offsets that [Scanner.OffsetOf] needs, so that s can be
+// released.
 func (s *scratch) offsetsOf(anomalies []abortset.Anomaly) map[int]int64 {
 	if len(anomalies) == 0 || len(s.judged) == 0 {
 		return nil
@@ -352,5 +356,5 @@ func (s *scratch) offsetsOf(anomalies []abortset.Anomaly) map[int]int64 {
 	return offsets
 }
 
-// Harmless reports whether an anomaly could not have changed what is delivered.
+// Harmless reports whether the anomaly cannot affect which records are delivered.
 func Harmless(a Anomaly) bool { return a.Kind == abortset.Duplicate }

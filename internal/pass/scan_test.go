@@ -29,12 +29,12 @@ func TestScanPositionsAndCounts(t *testing.T) {
 		counts   pass.Counts
 	}{
 		{
-			name: "no bytes move nothing",
+			name: "empty response keeps the position",
 			o:    pass.Options{Offset: 5},
 			next: 5, epoch: -1,
 		},
 		{
-			name: "delivered, dropped and markers",
+			name: "delivered, aborted and control batches",
 			log:  batchtest.Log{plain(0, 1), txn(2, 4), batchtest.Abort(5, 7), txn(6, 6), batchtest.Commit(7, 7)},
 			list: []int64{7, 2},
 			kept: []int64{0, 6}, next: 8, complete: 5,
@@ -44,7 +44,7 @@ func TestScanPositionsAndCounts(t *testing.T) {
 			},
 		},
 		{
-			name: "read_uncommitted drops nothing and counts nothing as aborted",
+			name: "read_uncommitted keeps aborted data",
 			log:  batchtest.Log{txn(0, 1), batchtest.Abort(2, 7)},
 			list: []int64{7, 0},
 			o:    pass.Options{ReadUncommitted: true},
@@ -52,7 +52,7 @@ func TestScanPositionsAndCounts(t *testing.T) {
 			counts: pass.Counts{ControlBatches: 1, ScannedBytes: size(txn(0, 1), batchtest.Abort(2, 7))},
 		},
 		{
-			name: "control batches are kept if asked for",
+			name: "KeepControl keeps control batches",
 			log:  batchtest.Log{txn(0, 1), batchtest.Abort(2, 7)},
 			list: []int64{7, 0},
 			o:    pass.Options{KeepControl: true},
@@ -63,14 +63,14 @@ func TestScanPositionsAndCounts(t *testing.T) {
 			},
 		},
 		{
-			name: "control batches are kept at read_uncommitted too",
+			name: "KeepControl with read_uncommitted",
 			log:  batchtest.Log{txn(0, 1), batchtest.Commit(2, 7)},
 			o:    pass.Options{KeepControl: true, ReadUncommitted: true},
 			kept: []int64{0, 2}, next: 3, complete: 2,
 			counts: pass.Counts{ControlBatches: 1, ScannedBytes: size(txn(0, 1), batchtest.Commit(2, 7))},
 		},
 		{
-			name: "batches below the fetch offset are judged, not counted",
+			name: "batches below the fetch offset are filtered but not counted",
 			log:  batchtest.Log{txn(0, 1), batchtest.Abort(2, 7), txn(3, 3), batchtest.Commit(4, 7)},
 			list: []int64{7, 0},
 			o:    pass.Options{Offset: 3},
@@ -78,37 +78,37 @@ func TestScanPositionsAndCounts(t *testing.T) {
 			counts: pass.Counts{ControlBatches: 1, ScannedBytes: size(txn(3, 3), batchtest.Commit(4, 7))},
 		},
 		{
-			name: "a batch that holds the fetch offset counts whole",
+			name: "batch containing the fetch offset is counted in full",
 			log:  batchtest.Log{plain(0, 9)},
 			o:    pass.Options{Offset: 9},
 			kept: []int64{0}, next: 10, complete: 1,
 			counts: pass.Counts{ScannedBytes: size(plain(0, 9))},
 		},
 		{
-			name: "a fetch offset behind everything stays",
+			name: "fetch offset after all batches is unchanged",
 			log:  batchtest.Log{plain(0, 9)},
 			o:    pass.Options{Offset: 10},
 			next: 10, epoch: -1, complete: 1,
 		},
 		{
-			name: "a cut batch ends the scan",
+			name: "truncated batch ends the scan",
 			log:  batchtest.Log{plain(0, 1).LeaderEpoch(3), plain(2, 3).LeaderEpoch(4).Cut(1)},
 			kept: []int64{0}, next: 2, epoch: 3, complete: 1,
 			counts: pass.Counts{ScannedBytes: size(plain(0, 1))},
 		},
 		{
-			name: "a cut batch alone moves nothing",
+			name: "single truncated batch keeps the position",
 			log:  batchtest.Log{plain(0, 1).Cut(1)},
 			next: 0, epoch: -1,
 		},
 		{
-			name: "empty batches are passed, not kept",
+			name: "empty batches advance the position but are not kept",
 			log:  batchtest.Log{batchtest.Empty(0, 4).LeaderEpoch(1), plain(5, 5).LeaderEpoch(2), batchtest.Empty(6, 9).LeaderEpoch(5)},
 			kept: []int64{5}, next: 10, epoch: 5, complete: 3,
 			counts: pass.Counts{ScannedBytes: size(batchtest.Empty(0, 4), plain(5, 5), batchtest.Empty(6, 9))},
 		},
 		{
-			name: "an empty batch of an aborted transaction is dropped",
+			name: "empty aborted batch is dropped",
 			log:  batchtest.Log{batchtest.Empty(0, 4).Txn(7), batchtest.Abort(5, 7)},
 			list: []int64{7, 0},
 			next: 6, complete: 2,
@@ -118,21 +118,21 @@ func TestScanPositionsAndCounts(t *testing.T) {
 			},
 		},
 		{
-			name: "an emptied marker moves the offset and is no message",
+			name: "empty control batch advances the position but is not kept",
 			log:  batchtest.Log{plain(0, 0), batchtest.EmptyControl(1, 7)},
 			o:    pass.Options{KeepControl: true},
 			kept: []int64{0}, next: 2, complete: 2,
 			counts: pass.Counts{ControlBatches: 1, ScannedBytes: size(plain(0, 0), batchtest.EmptyControl(1, 7))},
 		},
 		{
-			name: "holes are stepped over",
+			name: "offset gaps are skipped",
 			log:  batchtest.Log{plain(3, 4), plain(10, 12).Keep(11)},
 			o:    pass.Options{Offset: 1},
 			kept: []int64{3, 10}, next: 13, complete: 2,
 			counts: pass.Counts{ScannedBytes: size(plain(3, 4), plain(10, 12).Keep(11))},
 		},
 		{
-			name: "old messages are kept",
+			name: "legacy messages are kept",
 			log:  batchtest.Log{batchtest.MessageV0(0, 0), batchtest.MessageV1(1, 3).Codec(batchtest.Gzip)},
 			kept: []int64{0, 3}, next: 4, epoch: -1, complete: 2,
 			counts: pass.Counts{AbortedRecords: 0, ScannedBytes: size(batchtest.MessageV0(0, 0), batchtest.MessageV1(1, 3).Codec(batchtest.Gzip))},
@@ -156,9 +156,7 @@ func TestScanPositionsAndCounts(t *testing.T) {
 	}
 }
 
-// What comes before damage counts, what comes after it does not, be it data or
-// a marker that would have spoken for the data before.
-func TestScanEndsAtDamage(t *testing.T) {
+func TestScanStopsAtInvalidBatch(t *testing.T) {
 	first := batchtest.Data(0, 1).LeaderEpoch(4)
 	behind := batchtest.Data(4, 5)
 	for _, tt := range []struct {
@@ -172,8 +170,8 @@ func TestScanEndsAtDamage(t *testing.T) {
 		{"magic", batchtest.Data(2, 3).ClaimMagic(3), batchdecode.ErrUnsupported, 2, -1},
 		{"length", batchtest.Data(2, 3).ClaimLength(5), batchdecode.ErrCorrupt, 2, -1},
 		{"last offset below base offset", batchtest.Data(2, 3).ClaimLastOffsetDelta(-1), batchdecode.ErrCorrupt, 2, -1},
-		{"base offset below the batch before", batchtest.Data(0, 3), batchdecode.ErrCorrupt, 0, 3},
-		{"base offset inside the batch before", batchtest.Data(1, 3), batchdecode.ErrCorrupt, 1, 3},
+		{"base offset repeats the previous batch's", batchtest.Data(0, 3), batchdecode.ErrCorrupt, 0, 3},
+		{"base offset inside the previous batch", batchtest.Data(1, 3), batchdecode.ErrCorrupt, 1, 3},
 		{"control key", batchtest.ControlBatch(2, 7, []byte{0, 0, 0}, nil), batchdecode.ErrCorrupt, 2, 2},
 		{"control records", batchtest.Abort(2, 7).ClaimCount(9), batchdecode.ErrCorrupt, 2, 2},
 	} {
@@ -192,16 +190,16 @@ func TestScanEndsAtDamage(t *testing.T) {
 	}
 }
 
-func TestScanMarkerBehindDamageIsNotBelieved(t *testing.T) {
+func TestScanIgnoresMarkerAfterCorruptBatch(t *testing.T) {
 	data, broken, marker := batchtest.Data(0, 1).Txn(7), batchtest.Data(2, 2).Flip(-1), batchtest.Abort(3, 7)
 	res := scan(pass.Options{}, batchtest.Log{data, broken, marker})
 	require.Equal(t, []int64{0}, bases(res))
 	require.Empty(t, res.Anomalies)
 	res = scan(pass.Options{}, batchtest.Log{data, batchtest.Data(2, 2), marker})
-	require.Equal(t, []int64{2}, bases(res), "without damage it is")
+	require.Equal(t, []int64{2}, bases(res), "without corruption the marker must apply")
 }
 
-func TestScanSkipsCRCOnlyIfAsked(t *testing.T) {
+func TestScanSkipCRC(t *testing.T) {
 	l := batchtest.Log{batchtest.Data(0, 1).Set(17, 1, 2, 3, 4)}
 	require.ErrorIs(t, scan(pass.Options{}, l).Err, batchdecode.ErrCorrupt)
 	res := scan(pass.Options{SkipCRC: true}, l)
@@ -209,7 +207,7 @@ func TestScanSkipsCRCOnlyIfAsked(t *testing.T) {
 	require.EqualValues(t, 2, res.Next)
 }
 
-// KIP-320: the epoch that goes with a position is that of the batch before it.
+// The leader epoch of a position comes from the preceding batch (KIP-320).
 func TestScanEpochBefore(t *testing.T) {
 	l := batchtest.Log{
 		batchtest.Data(0, 0).LeaderEpoch(1),
@@ -231,27 +229,27 @@ func TestScanEpochBefore(t *testing.T) {
 	require.EqualValues(t, 6, res.NextEpoch)
 
 	res = scan(pass.Options{Offset: 1}, l, 7, 2)
-	require.Equal(t, []int32{-1, 4, -1}, epochs(res), "a batch below the fetch offset says nothing")
+	require.Equal(t, []int32{-1, 4, -1}, epochs(res), "batches below the fetch offset must be ignored")
 }
 
-func TestScanListsAbortedBatchesIfAsked(t *testing.T) {
+func TestScanCollectsAbortedBatches(t *testing.T) {
 	l := batchtest.Log{
 		batchtest.Data(0, 1).Txn(7), batchtest.Data(2, 2), batchtest.Data(3, 4).Txn(7), batchtest.Abort(5, 7),
 	}
 	require.Nil(t, scan(pass.Options{}, l, 7, 0).Aborted)
 	res := scan(pass.Options{Aborted: true, Offset: 2}, l, 7, 0)
-	require.Len(t, res.Aborted, 1, "not the one below the fetch offset")
+	require.Len(t, res.Aborted, 1, "the batch below the fetch offset must be excluded")
 	require.EqualValues(t, 3, res.Aborted[0].BaseOffset())
 }
 
-func TestScanAnomaliesSayWhere(t *testing.T) {
+func TestScanAnomalyOffsets(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		log  batchtest.Log
 		list []int64
 		kept []int64
 		want []pass.Anomaly
-		at   []int64 // base offset of the batch, by OffsetOf
+		at   []int64 // expected results of OffsetOf
 	}{
 		{
 			name: "missing",
@@ -285,13 +283,13 @@ func TestScanAnomaliesSayWhere(t *testing.T) {
 				require.Equal(t, tt.at[i], s.OffsetOf(a))
 			}
 			res = s.Scan(pass.Options{ReadUncommitted: true}, tt.log.Bytes(), batchtest.Aborted(tt.list...))
-			require.Empty(t, res.Anomalies, "at read_uncommitted the list means nothing")
+			require.Empty(t, res.Anomalies, "read_uncommitted must ignore the list")
 		})
 	}
 }
 
-// An abort marker that comes after its data was delivered is found across
-// responses, unless something in between may have been erased.
+// The audit detects an abort marker for data delivered from an earlier response,
+// unless compaction may have removed a marker in between.
 func TestScanAuditSpansResponses(t *testing.T) {
 	data := batchtest.Log{batchtest.Data(0, 1).Txn(7)}
 	marker := batchtest.Log{batchtest.Abort(2, 7)}
@@ -309,10 +307,10 @@ func TestScanAuditSpansResponses(t *testing.T) {
 	res := run(2, nil, pass.Options{}, marker)
 	require.Equal(t, []pass.Anomaly{{Kind: leaked, ProducerID: 7, Offset: 0, FirstOffset: -1, Batch: 0}}, res.Anomalies)
 
-	require.Empty(t, run(2, (*pass.Audit).Clear, pass.Options{}, marker).Anomalies, "forgotten")
+	require.Empty(t, run(2, (*pass.Audit).Clear, pass.Options{}, marker).Anomalies, "after Clear")
 	require.Empty(t, run(2, nil, pass.Options{ReadUncommitted: true}, marker).Anomalies, "read_uncommitted")
-	require.Empty(t, run(2, nil, pass.Options{}, batchtest.Log{batchtest.Commit(2, 7)}).Anomalies, "committed after all")
-	require.Empty(t, run(2, nil, pass.Options{}, batchtest.Log{batchtest.Abort(3, 7)}).Anomalies, "a hole")
+	require.Empty(t, run(2, nil, pass.Options{}, batchtest.Log{batchtest.Commit(2, 7)}).Anomalies, "commit marker")
+	require.Empty(t, run(2, nil, pass.Options{}, batchtest.Log{batchtest.Abort(3, 7)}).Anomalies, "offset gap")
 	require.Empty(t, run(2, nil, pass.Options{}, batchtest.Log{batchtest.Abort(2, 8)}).Anomalies, "another producer")
 
 	again := batchtest.Log{data[0], marker[0]}
@@ -320,11 +318,11 @@ func TestScanAuditSpansResponses(t *testing.T) {
 	require.Equal(t, []pass.Anomaly{
 		{Kind: missing, ProducerID: 7, Offset: 0, FirstOffset: -1, Batch: 0},
 		{Kind: leaked, ProducerID: 7, Offset: 0, FirstOffset: -1, Batch: 1},
-	}, res.Anomalies, "dropped now, but delivered before: what lies below the fetch offset is not observed again")
+	}, res.Anomalies, "a batch repeated below the fetch offset must not be audited twice")
 }
 
-// One scanner serves many partitions: nothing of one scan may show in the next.
-func TestScannerKeepsNothingBetweenScans(t *testing.T) {
+// One Scanner serves many partitions, so scans must be independent.
+func TestReusedScannerMatchesNewScanner(t *testing.T) {
 	var reused pass.Scanner
 	for _, s := range scenarios(t) {
 		p := s.Partition()
@@ -340,9 +338,9 @@ func TestScannerKeepsNothingBetweenScans(t *testing.T) {
 	}
 }
 
-// A cut tail's producer, a list of any length and the number of aborted
-// batches cost no memory in a scanner that has seen as much before.
-func TestScanOfAbortedDataAllocatesNothing(t *testing.T) {
+// Once its scratch memory has grown, a Scanner does not allocate for aborted
+// batches or list entries.
+func TestScanDoesNotAllocateForAbortedData(t *testing.T) {
 	var l batchtest.Log
 	list := []int64{7, 0}
 	for i := range int64(200) {
@@ -353,14 +351,14 @@ func TestScanOfAbortedDataAllocatesNothing(t *testing.T) {
 	var s pass.Scanner
 	require.Zero(t, testing.AllocsPerRun(20, func() {
 		if res := s.Scan(pass.Options{}, records, aborted); res.Counts.AbortedBatches != 200 {
-			t.Error("not all are aborted")
+			t.Error("want 200 aborted batches")
 		}
 	}))
 }
 
-// The Java client looks at a control key only at read_committed
-// (CompletedFetch containsAbortMarker).
-func TestScanReadUncommittedPassesOverControlBatches(t *testing.T) {
+// The Java client parses control keys only under read_committed
+// (CompletedFetch.containsAbortMarker).
+func TestReadUncommittedSkipsControlRecords(t *testing.T) {
 	l := batchtest.Log{batchtest.ControlBatch(0, 7, []byte{0, 0, 0}, nil), batchtest.Abort(1, 7).ClaimCount(9), batchtest.Data(2, 2)}
 	require.ErrorIs(t, scan(pass.Options{}, l).Err, batchdecode.ErrCorrupt)
 	res := scan(pass.Options{ReadUncommitted: true}, l)
@@ -369,8 +367,8 @@ func TestScanReadUncommittedPassesOverControlBatches(t *testing.T) {
 	require.EqualValues(t, 2, res.Counts.ControlBatches)
 }
 
-// A scanner lives as long as its consumer, an answer does not.
-func TestScannerDoesNotHoldOnToTheBytes(t *testing.T) {
+// A Scanner lives as long as its consumer and must not pin a response.
+func TestScannerDoesNotRetainInput(t *testing.T) {
 	var s pass.Scanner
 	bytes := scanPart(&s)
 	runtime.GC()
@@ -378,7 +376,7 @@ func TestScannerDoesNotHoldOnToTheBytes(t *testing.T) {
 	s.Scan(pass.Options{}, nil, nil)
 }
 
-// scanPart scans bytes that nobody else refers to.
+// scanPart scans a new buffer and returns only a weak pointer to it.
 func scanPart(s *pass.Scanner) weak.Pointer[[4096]byte] {
 	part := new([4096]byte)
 	n := copy(part[:], batchtest.Log{batchtest.Data(0, 1).Txn(7), batchtest.Abort(2, 7)}.Bytes())

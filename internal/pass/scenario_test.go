@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
-func TestScenariosAnomaliesAndEpoch(t *testing.T) {
+func TestScenarioAnomaliesAndEpoch(t *testing.T) {
 	for _, s := range scenarios(t) {
 		t.Run(s.Name, func(t *testing.T) {
 			p := s.Partition()
@@ -42,12 +42,13 @@ func sortAnomalies(a []batchtest.Anomaly) {
 	})
 }
 
-// decoderOf is a decoder with a scenario's limit.
+// decoderOf returns a Decoder with the scenario's decompression limit.
 func decoderOf(s *batchtest.Scenario) *pass.Decoder {
 	return &pass.Decoder{Topic: "t", MaxBatchBytes: int(s.Limit)}
 }
 
-// read is the whole pass: scan, decode, and where it ends.
+// read scans and decodes records. It returns the delivered offsets and the next
+// fetch offset.
 func read(d *pass.Decoder, o pass.Options, s *batchtest.Scenario, records []byte) (got []int64, next int64, err error) {
 	var scanner pass.Scanner
 	res := scanner.Scan(o, records, s.Aborted)
@@ -61,8 +62,8 @@ func read(d *pass.Decoder, o pass.Options, s *batchtest.Scenario, records []byte
 	return got, res.Next, res.Err
 }
 
-// A response may be cut anywhere: what is there is read as in the whole.
-func TestScenariosEveryPrefix(t *testing.T) {
+// A response truncated at any byte must yield a prefix of the full result.
+func TestTruncatedScenarios(t *testing.T) {
 	for _, s := range scenarios(t) {
 		t.Run(s.Name, func(t *testing.T) {
 			for _, uncommitted := range []bool{false, true} {
@@ -76,14 +77,14 @@ func TestScenariosEveryPrefix(t *testing.T) {
 				for n := 0; n <= len(s.Records); n += step {
 					got, next, err := read(decoderOf(&s), o, &s, s.Records[:n:n])
 					if err != nil {
-						require.NotErrorIs(t, err, batchdecode.ErrTruncated, "%d bytes: a cut is no error", n)
+						require.NotErrorIs(t, err, batchdecode.ErrTruncated, "%d bytes: truncation must not be an error", n)
 						requireClass(t, err)
 					}
 					require.GreaterOrEqual(t, next, last, "%d bytes", n)
 					require.LessOrEqual(t, next, max(wantNext, s.Fetch), "%d bytes", n)
 					last = next
 					if len(s.Anomalies) > 0 && !uncommitted {
-						continue // the marker that speaks against the list may be cut off
+						continue // truncation may remove the marker that overrides the list
 					}
 					require.LessOrEqual(t, len(got), len(want), "%d bytes", n)
 					require.True(t, slices.Equal(want[:len(got)], got), "%d bytes: got %v, want %v", n, got, want)
@@ -101,7 +102,7 @@ func requireClass(t testing.TB, err error) {
 	require.ErrorAs(t, err, &e)
 }
 
-func TestScenariosThroughPools(t *testing.T) {
+func TestScenariosWithPools(t *testing.T) {
 	for _, s := range scenarios(t) {
 		t.Run(s.Name, func(t *testing.T) {
 			p := &recordPool{}
@@ -119,8 +120,8 @@ func TestScenariosThroughPools(t *testing.T) {
 	}
 }
 
-// What real brokers sent. Captures are read at the level they were asked for,
-// and those of read_committed at the other level too.
+// TestCaptures decodes responses from real brokers, at the isolation level of
+// the original request and again under read_uncommitted.
 func TestCaptures(t *testing.T) {
 	captures, err := capture.Load(os.DirFS("../../testdata/captures"))
 	require.NoError(t, err)
