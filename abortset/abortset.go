@@ -116,7 +116,7 @@ func (k Kind) String() string {
 // isControl reports whether a batch of this kind has the control bit.
 func (k Kind) isControl() bool { return k >= Commit }
 
-// retained is the largest scratch slice or map kept for reuse, in elements of at
+// maxRetained is the largest scratch slice or map kept for reuse, in elements of at
 // most 40 bytes. Larger ones are released so that one response with a million
 // aborted transactions does not pin megabytes indefinitely.
-const retained = 1 << 12
+const maxRetained = 1 << 12

@@ -1,8 +1,8 @@
 package abortset
 
-// audited is the maximum number of producers that an Audit tracks. With a
+// maxAuditedProducers is the maximum number of producers that an Audit tracks. With a
 // correct broker it tracks one per open transaction in the partition.
-const audited = 1 << 14
+const maxAuditedProducers = 1 << 14
 
 // Audit detects wrong verdicts across the responses for one partition. For each
 // producer, it records whether transactional data was delivered or dropped since
@@ -16,14 +16,14 @@ const audited = 1 << 14
 // An Audit also resets itself rather than track more than 16384 producers. A
 // reset can hide a wrong verdict but never causes a false report.
 type Audit struct {
-	next    int64 // expected base offset of the next batch
-	watched map[int64]watch
-	peak    int // largest size of open since it was allocated
+	next int64 // expected base offset of the next batch
+	open map[int64]openTxn
+	peak int // largest size of open since it was allocated
 }
 
-// watch holds the base offsets of the first delivered and the first dropped
+// openTxn holds the base offsets of the first delivered and the first dropped
 // batch since a producer's last marker. Each is -1 if there is no such batch.
-type watch struct{ delivered, dropped int64 }
+type openTxn struct{ delivered, dropped int64 }
 
 // Observe records the next batch and the verdict applied to it, and reports
 // whether the batch proves an earlier verdict wrong. The anomaly is [Leaked] for
@@ -44,15 +44,15 @@ func (a *Audit) Observe(b Batch, v Verdict) (Anomaly, bool) {
 	}
 	switch b.Kind {
 	case Transactional:
-		a.note(b, v)
+		a.track(b, v)
 	case Commit, Abort:
-		w, watched := a.watched[b.ProducerID]
-		delete(a.watched, b.ProducerID)
-		if watched {
-			return w.judge(b)
+		txn, tracked := a.open[b.ProducerID]
+		delete(a.open, b.ProducerID)
+		if tracked {
+			return txn.check(b)
 		}
 	case EmptyControl: // may have been a commit or an abort marker
-		delete(a.watched, b.ProducerID)
+		delete(a.open, b.ProducerID)
 	case Plain, OtherControl: // not part of a transaction
 	}
 	return Anomaly{}, false
@@ -62,41 +62,41 @@ func (a *Audit) Observe(b Batch, v Verdict) (Anomaly, bool) {
 // skip to the log start offset, log truncation, a new assignment or a topic ID
 // change.
 func (a *Audit) Clear() {
-	if a.peak > retained {
-		a.watched, a.peak = nil, 0 // clear does not shrink a map
+	if a.peak > maxRetained {
+		a.open, a.peak = nil, 0 // clear does not shrink a map
 	}
-	clear(a.watched)
+	clear(a.open)
 }
 
-// note records a data batch of an open transaction.
-func (a *Audit) note(b Batch, v Verdict) {
-	w, watched := a.watched[b.ProducerID]
-	if !watched {
-		if len(a.watched) >= audited {
+// track records a data batch of an open transaction.
+func (a *Audit) track(b Batch, v Verdict) {
+	txn, tracked := a.open[b.ProducerID]
+	if !tracked {
+		if len(a.open) >= maxAuditedProducers {
 			a.Clear()
 		}
-		if a.watched == nil {
-			a.watched = make(map[int64]watch)
+		if a.open == nil {
+			a.open = make(map[int64]openTxn)
 		}
-		w = watch{delivered: -1, dropped: -1}
+		txn = openTxn{delivered: -1, dropped: -1}
 	}
-	first := &w.delivered
+	first := &txn.delivered
 	if v != Deliver {
-		first = &w.dropped
+		first = &txn.dropped
 	}
 	if *first >= 0 {
 		return
 	}
 	*first = b.BaseOffset
-	a.watched[b.ProducerID] = w
-	a.peak = max(a.peak, len(a.watched))
+	a.open[b.ProducerID] = txn
+	a.peak = max(a.peak, len(a.open))
 }
 
-// judge checks the verdicts for a transaction's data against its marker.
-func (w watch) judge(marker Batch) (Anomaly, bool) {
-	kind, first := Leaked, w.delivered
+// check checks the verdicts for a transaction's data against its marker.
+func (txn openTxn) check(marker Batch) (Anomaly, bool) {
+	kind, first := Leaked, txn.delivered
 	if marker.Kind == Commit {
-		kind, first = Contradicted, w.dropped
+		kind, first = Contradicted, txn.dropped
 	}
 	if first < 0 {
 		return Anomaly{}, false

@@ -56,7 +56,7 @@ func TestAudit(t *testing.T) {
 					found = append(found, anomaly)
 				}
 			}
-			require.Equal(t, test.want, describe(found))
+			require.Equal(t, test.want, formatAnomalies(found))
 		})
 	}
 }
@@ -69,30 +69,30 @@ func TestAuditAcrossTwoResponses(t *testing.T) {
 	var list []abortset.AbortedTransaction
 	leaks := 0
 	for length := 1; length <= min(longestLog(), 5); length++ {
-		eachWorld(length, 1, func(w *world) {
-			for cut := range w.stable {
+		eachLog(length, 1, func(m *modelLog) {
+			for split := range m.lso {
 				var a abortset.Audit
-				list = w.list(list[:0], 0, length)
-				found := audit(&a, &r, nil, w.batches[:cut], list)
-				list = w.list(list[:0], cut, length)
-				found = audit(&a, &r, found, w.batches[cut:w.stable], list)
+				list = m.list(list[:0], 0, length)
+				found := audit(&a, &r, nil, m.batches[:split], list)
+				list = m.list(list[:0], split, length)
+				found = audit(&a, &r, found, m.batches[split:m.lso], list)
 				if len(found) > 0 {
-					require.Fail(t, "anomaly despite correct lists", "%v split at %d: %v", w.log, cut, found)
+					require.Fail(t, "anomaly despite correct lists", "%v split at %d: %v", m.log, split, found)
 				}
 
 				a.Clear()
-				found = audit(&a, &r, nil, w.batches[:cut], nil)
-				found = audit(&a, &r, found, w.batches[cut:w.stable], nil)
+				found = audit(&a, &r, nil, m.batches[:split], nil)
+				found = audit(&a, &r, found, m.batches[split:m.lso], nil)
 				var want []abortset.Anomaly
-				for _, x := range w.aborted {
-					if x.first < cut && x.marker >= cut && x.marker < w.stable {
+				for _, x := range m.aborted {
+					if x.first < split && x.marker >= split && x.marker < m.lso {
 						want = append(want, abortset.Anomaly{
 							Kind: abortset.Leaked, ProducerID: x.producer, Offset: int64(x.first), FirstOffset: -1, Batch: -1,
 						})
 					}
 				}
 				if len(found)+len(want) > 0 {
-					require.Equal(t, want, found, "%v split at %d, no lists", w.log, cut)
+					require.Equal(t, want, found, "%v split at %d, no lists", m.log, split)
 				}
 				leaks += len(want)
 			}
@@ -105,24 +105,24 @@ func TestAuditToleratesCompaction(t *testing.T) {
 	var r abortset.Response
 	for length := 1; length <= 4; length++ {
 		var c compactor
-		c.visit = func(w *world) {
-			for cut := range length {
+		c.visit = func(m *modelLog) {
+			for split := range length {
 				var a abortset.Audit
-				c.fetch(w, 0, cut)
-				c.listFrom(w, 0, exact)
+				c.fetch(m, 0, split)
+				c.listFrom(m, 0, exact)
 				found := audit(&a, &r, nil, c.batches, c.list)
-				c.fetch(w, cut, length)
-				c.listFrom(w, cut, exact)
+				c.fetch(m, split, length)
+				c.listFrom(m, split, exact)
 				found = audit(&a, &r, found, c.batches, c.list)
 				if len(found) > 0 {
-					require.Fail(t, "anomaly", "%v compacted to %v, split at %d: %v", w.log, c.left, cut, found)
+					require.Fail(t, "anomaly", "%v compacted to %v, split at %d: %v", m.log, c.outcome, split, found)
 				}
 			}
 		}
-		eachWorld(length, 1, func(w *world) {
-			if w.stable == length {
-				c.left = make([]int, length)
-				c.compact(w, 0, 0)
+		eachLog(length, 1, func(m *modelLog) {
+			if m.lso == length {
+				c.outcome = make([]int, length)
+				c.compact(m, 0, 0)
 			}
 		})
 	}

@@ -11,10 +11,10 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// eachDamage calls visit with every single-fault variant of list: one entry is
+// eachFaultyList calls visit with every single-fault variant of list: one entry is
 // omitted, duplicated, shifted by one offset or assigned to the other producer,
 // or one spurious or stale entry is added.
-func eachDamage(list []abortset.AbortedTransaction, end int64, visit func([]abortset.AbortedTransaction)) {
+func eachFaultyList(list []abortset.AbortedTransaction, end int64, visit func([]abortset.AbortedTransaction)) {
 	var scratch []abortset.AbortedTransaction
 	for i, t := range list {
 		scratch = append(append(scratch[:0], list[:i]...), list[i+1:]...)
@@ -64,12 +64,12 @@ func TestMarkersCorrectEveryListFault(t *testing.T) {
 			if test.length > longestLog() {
 				t.Skip("takes long; -exhaustive", test.length, "runs it")
 			}
-			var d damaged
-			eachWorld(test.length, test.width, func(w *world) {
-				w.eachWindow(func(from, to int) {
-					d.list = w.list(d.list[:0], from, to)
-					eachDamage(d.list, int64(test.length)*test.width, func(list []abortset.AbortedTransaction) {
-						d.check(t, w, from, to, list)
+			var d faultChecker
+			eachLog(test.length, test.width, func(m *modelLog) {
+				m.eachWindow(func(from, to int) {
+					d.list = m.list(d.list[:0], from, to)
+					eachFaultyList(d.list, int64(test.length)*test.width, func(list []abortset.AbortedTransaction) {
+						d.check(t, m, from, to, list)
 					})
 				})
 			})
@@ -79,33 +79,33 @@ func TestMarkersCorrectEveryListFault(t *testing.T) {
 	}
 }
 
-// damaged holds the reusable state and counters for checking faulty lists.
-type damaged struct {
+// faultChecker holds the reusable state and counters for checking faulty lists.
+type faultChecker struct {
 	list            []abortset.AbortedTransaction
 	response        abortset.Response
 	set             abortset.Set
 	lists, repaired int
 }
 
-func (d *damaged) check(t *testing.T, w *world, from, to int, list []abortset.AbortedTransaction) {
+func (d *faultChecker) check(t *testing.T, m *modelLog, from, to int, list []abortset.AbortedTransaction) {
 	d.lists++
-	batches := w.batches[from:to]
+	batches := m.batches[from:to]
 	verdicts, anomalies := d.response.Judge(batches, list)
 	d.set.Reset(list)
 	wrong := false // whether a marker in the response contradicts the list
 	for i, b := range batches {
 		want := d.set.Judge(b)
-		if b.Kind == abortset.Transactional && w.markerBefore(from+i, to) {
-			wrong = wrong || want != w.fate[from+i]
-			want = w.fate[from+i]
+		if b.Kind == abortset.Transactional && m.markerBefore(from+i, to) {
+			wrong = wrong || want != m.want[from+i]
+			want = m.want[from+i]
 		}
 		if verdicts[i] != want {
-			require.Fail(t, "verdict", "%v from %d to %d, list %v, batch %d: %v, want %v", w.log, from, to, list, i, verdicts[i], want)
+			require.Fail(t, "verdict", "%v from %d to %d, list %v, batch %d: %v, want %v", m.log, from, to, list, i, verdicts[i], want)
 		}
 	}
 	reported := slices.ContainsFunc(anomalies, func(a abortset.Anomaly) bool { return a.Kind != abortset.Duplicate })
 	if reported != wrong {
-		require.Fail(t, "anomalies", "%v from %d to %d, list %v: %v", w.log, from, to, list, anomalies)
+		require.Fail(t, "anomalies", "%v from %d to %d, list %v: %v", m.log, from, to, list, anomalies)
 	}
 	if wrong {
 		d.repaired++
@@ -114,8 +114,8 @@ func (d *damaged) check(t *testing.T, w *world, from, to int, list []abortset.Ab
 
 // markerBefore reports whether the producer of batch i has a marker in positions
 // [i, to).
-func (w *world) markerBefore(i, to int) bool {
-	return slices.ContainsFunc(w.log[i:to], func(e event) bool { return e.isMarker() && e.producer() == w.log[i].producer() })
+func (m *modelLog) markerBefore(i, to int) bool {
+	return slices.ContainsFunc(m.log[i:to], func(e event) bool { return e.isMarker() && e.producer() == m.log[i].producer() })
 }
 
 // The random inputs include offset gaps, empty control batches, multi-offset
@@ -131,12 +131,12 @@ func TestRandomInputsMatchOracle(t *testing.T) {
 			data[i] = byte(random.Uint32())
 		}
 		data[0] %= 30
-		batches, list := script(data)
-		wantVerdicts, wantAnomalies := obviousResponse(batches, list)
+		batches, list := decodeFuzzInput(data)
+		wantVerdicts, wantAnomalies := oracleResponse(batches, list)
 		verdicts, anomalies := r.Judge(batches, list)
 		require.Equal(t, wantVerdicts, append([]abortset.Verdict{}, verdicts...), "%v %v", batches, list)
 		require.ElementsMatch(t, wantAnomalies, anomalies, "%v %v", batches, list)
-		require.Equal(t, obviousSet(batches, list), judgeEach(&s, batches, list), "%v %v", batches, list)
+		require.Equal(t, oracleSet(batches, list), setVerdicts(&s, batches, list), "%v %v", batches, list)
 		for _, a := range anomalies {
 			seen[a.Kind]++
 		}

@@ -23,9 +23,9 @@ func longestLog() int {
 	return 6
 }
 
-// windows is the expected number of checks for each log length. It guards
+// wantWindows is the expected number of checks for each log length. It guards
 // against the enumeration shrinking by accident.
-var windows = map[int]int{1: 5, 2: 136, 3: 2085, 4: 25760, 5: 283717, 6: 2903880, 7: 28208693, 8: 263326912}
+var wantWindows = map[int]int{1: 5, 2: 136, 3: 2085, 4: 25760, 5: 283717, 6: 2903880, 7: 28208693, 8: 263326912}
 
 // The test enumerates every fetch window of every small two-producer log, with
 // the shortest and the longest list that a correct broker may send. Set and
@@ -33,42 +33,42 @@ var windows = map[int]int{1: 5, 2: 136, 3: 2085, 4: 25760, 5: 283717, 6: 2903880
 func TestAllSmallLogs(t *testing.T) {
 	for length := 1; length <= longestLog(); length++ {
 		t.Run(fmt.Sprintf("length=%d", length), func(t *testing.T) {
-			var c comparison
-			eachWorld(length, 1, func(w *world) {
-				w.eachWindow(func(from, to int) {
-					c.compare(t, w, from, to, to)
+			var c windowChecker
+			eachLog(length, 1, func(m *modelLog) {
+				m.eachWindow(func(from, to int) {
+					c.check(t, m, from, to, to)
 					if to < length {
-						c.compare(t, w, from, to, length)
+						c.check(t, m, from, to, length)
 					}
 				})
 			})
-			require.Equal(t, windows[length], c.windows)
+			require.Equal(t, wantWindows[length], c.windows)
 		})
 	}
 }
 
-// comparison holds the reusable state and the counter for checking windows.
-type comparison struct {
+// windowChecker holds the reusable state and the counter for checking windows.
+type windowChecker struct {
 	set      abortset.Set
 	response abortset.Response
 	list     []abortset.AbortedTransaction
 	windows  int
 }
 
-// compare checks the window [from, to), listing the aborted transactions that
+// check checks the window [from, to), listing the aborted transactions that
 // start below bound.
-func (c *comparison) compare(t *testing.T, w *world, from, to, bound int) {
+func (c *windowChecker) check(t *testing.T, m *modelLog, from, to, bound int) {
 	c.windows++
-	c.list = w.list(c.list[:0], from, bound)
-	batches, want := w.batches[from:to], w.fate[from:to]
+	c.list = m.list(c.list[:0], from, bound)
+	batches, want := m.batches[from:to], m.want[from:to]
 	verdicts, anomalies := c.response.Judge(batches, c.list)
 	if len(anomalies) > 0 || !slices.Equal(want, verdicts) {
-		require.Fail(t, "Response", "%v from %d to %d, list %v: %v, want %v, anomalies %v", w.log, from, to, c.list, verdicts, want, anomalies)
+		require.Fail(t, "Response", "%v from %d to %d, list %v: %v, want %v, anomalies %v", m.log, from, to, c.list, verdicts, want, anomalies)
 	}
 	c.set.Reset(c.list)
 	for i, b := range batches {
 		if v := c.set.Judge(b); v != want[i] {
-			require.Fail(t, "Set", "%v from %d to %d, list %v, batch %d: %v, want %v", w.log, from, to, c.list, i, v, want[i])
+			require.Fail(t, "Set", "%v from %d to %d, list %v, batch %d: %v, want %v", m.log, from, to, c.list, i, v, want[i])
 		}
 	}
 }

@@ -68,14 +68,14 @@ func TestReuseDoesNotAllocate(t *testing.T) {
 func TestResponseReleasesLargeBuffers(t *testing.T) {
 	var r Response
 	r.Judge(manyBatches(10_000, 5000), manyEntries(100_000, 5000, 0))
-	require.LessOrEqual(t, cap(r.entries), retained)
-	require.LessOrEqual(t, cap(r.producers), retained)
-	require.LessOrEqual(t, len(r.index), retained)
+	require.LessOrEqual(t, cap(r.entries), maxRetained)
+	require.LessOrEqual(t, cap(r.producers), maxRetained)
+	require.LessOrEqual(t, len(r.index), maxRetained)
 
 	r.Judge(manyBatches(10, 1), manyEntries(1, 1, 0))
-	require.LessOrEqual(t, cap(r.places), retained)
-	require.LessOrEqual(t, cap(r.verdicts), retained)
-	require.LessOrEqual(t, cap(r.anomalies), retained)
+	require.LessOrEqual(t, cap(r.links), maxRetained)
+	require.LessOrEqual(t, cap(r.verdicts), maxRetained)
+	require.LessOrEqual(t, cap(r.anomalies), maxRetained)
 }
 
 func TestSetReleasesLargeBuffers(t *testing.T) {
@@ -85,23 +85,23 @@ func TestSetReleasesLargeBuffers(t *testing.T) {
 	reset.Reset(manyEntries(100_000, 50_000, 0))
 	reset.Judge(data)
 	reset.Reset(nil)
-	require.LessOrEqual(t, cap(reset.pending), retained)
+	require.LessOrEqual(t, cap(reset.pending), maxRetained)
 
 	var drained Set
 	drained.Reset(manyEntries(100_000, 50_000, -200_000))
 	require.Equal(t, Drop, drained.Judge(data))
-	require.LessOrEqual(t, cap(drained.pending), retained)
+	require.LessOrEqual(t, cap(drained.pending), maxRetained)
 	drained.Reset(nil)
-	require.Nil(t, drained.active)
+	require.Nil(t, drained.aborted)
 	require.Equal(t, Deliver, drained.Judge(data))
 }
 
 func TestAuditReleasesLargeMap(t *testing.T) {
 	var a Audit
-	for i := range retained + 1 {
+	for i := range maxRetained + 1 {
 		a.Observe(Batch{BaseOffset: int64(i), LastOffset: int64(i), ProducerID: int64(i), Kind: Transactional}, Deliver)
 	}
-	require.Len(t, a.watched, retained+1)
+	require.Len(t, a.open, maxRetained+1)
 	a.Clear()
-	require.Nil(t, a.watched)
+	require.Nil(t, a.open)
 }

@@ -27,19 +27,19 @@ func parseBatches(t testing.TB, text string) []abortset.Batch {
 	t.Helper()
 	var batches []abortset.Batch
 	for word := range strings.FieldsSeq(text) {
-		who, where, ok := strings.Cut(word, "@")
+		prefix, offsets, ok := strings.Cut(word, "@")
 		require.True(t, ok, word)
-		kind, ok := kindLetters[who[:1]]
+		kind, ok := kindLetters[prefix[:1]]
 		require.True(t, ok, word)
 		b := abortset.Batch{Kind: kind, ProducerID: -1}
-		if len(who) > 1 {
-			b.ProducerID = number(t, who[1:])
+		if len(prefix) > 1 {
+			b.ProducerID = parseInt(t, prefix[1:])
 		}
-		from, to, ok := strings.Cut(where, "-")
+		from, to, ok := strings.Cut(offsets, "-")
 		if !ok {
 			to = from
 		}
-		b.BaseOffset, b.LastOffset = number(t, from), number(t, to)
+		b.BaseOffset, b.LastOffset = parseInt(t, from), parseInt(t, to)
 		batches = append(batches, b)
 	}
 	return batches
@@ -52,12 +52,12 @@ func parseList(t testing.TB, text string) []abortset.AbortedTransaction {
 	for word := range strings.FieldsSeq(text) {
 		id, first, ok := strings.Cut(word, ":")
 		require.True(t, ok, word)
-		list = append(list, abortset.AbortedTransaction{ProducerID: number(t, id), FirstOffset: number(t, first)})
+		list = append(list, abortset.AbortedTransaction{ProducerID: parseInt(t, id), FirstOffset: parseInt(t, first)})
 	}
 	return list
 }
 
-func number(t testing.TB, text string) int64 {
+func parseInt(t testing.TB, text string) int64 {
 	t.Helper()
 	n, err := strconv.ParseInt(text, 10, 64)
 	require.NoError(t, err)
@@ -80,9 +80,9 @@ func delivered(t testing.TB, batches []abortset.Batch, verdicts []abortset.Verdi
 	return strings.Join(offsets, " ")
 }
 
-// describe formats each anomaly as "kind producer@offset", followed by the
+// formatAnomalies formats each anomaly as "kind producer@offset", followed by the
 // entry's first offset if known: "missing 7@0, contradicted 7@3 first=0".
-func describe(anomalies []abortset.Anomaly) string {
+func formatAnomalies(anomalies []abortset.Anomaly) string {
 	var words []string
 	for _, a := range anomalies {
 		word := fmt.Sprintf("%v %d@%d", a.Kind, a.ProducerID, a.Offset)
@@ -94,8 +94,8 @@ func describe(anomalies []abortset.Anomaly) string {
 	return strings.Join(words, ", ")
 }
 
-// judgeEach runs a Set over all batches.
-func judgeEach(s *abortset.Set, batches []abortset.Batch, list []abortset.AbortedTransaction) []abortset.Verdict {
+// setVerdicts runs a Set over all batches.
+func setVerdicts(s *abortset.Set, batches []abortset.Batch, list []abortset.AbortedTransaction) []abortset.Verdict {
 	s.Reset(list)
 	verdicts := make([]abortset.Verdict, len(batches))
 	for i, b := range batches {

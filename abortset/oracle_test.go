@@ -12,11 +12,11 @@ import (
 // The oracles are brute-force reference implementations that compare each batch
 // with all others.
 
-// obviousList reports whether the list marks batch i as aborted. A transactional
+// oracleAborted reports whether the list marks batch i as aborted. A transactional
 // batch is aborted if an entry for its producer starts at or below its last
 // offset, and the producer has no abort marker between that entry (inclusive)
 // and the batch. first is the lowest first offset of those entries.
-func obviousList(batches []abortset.Batch, list []abortset.AbortedTransaction, i int) (first int64, aborted bool) {
+func oracleAborted(batches []abortset.Batch, list []abortset.AbortedTransaction, i int) (first int64, aborted bool) {
 	b := batches[i]
 	if b.Kind != abortset.Transactional || b.ProducerID < 0 {
 		return -1, false
@@ -38,9 +38,9 @@ func obviousList(batches []abortset.Batch, list []abortset.AbortedTransaction, i
 	return first, aborted
 }
 
-// obviousMarker returns the index of the marker that provably ends the
+// oracleMarker returns the index of the marker that provably ends the
 // transaction of batch i, or -1.
-func obviousMarker(batches []abortset.Batch, i int) int {
+func oracleMarker(batches []abortset.Batch, i int) int {
 	b := batches[i]
 	if b.Kind != abortset.Transactional || b.ProducerID < 0 {
 		return -1
@@ -64,22 +64,22 @@ func obviousMarker(batches []abortset.Batch, i int) int {
 	return -1
 }
 
-func obviousSet(batches []abortset.Batch, list []abortset.AbortedTransaction) []abortset.Verdict {
+func oracleSet(batches []abortset.Batch, list []abortset.AbortedTransaction) []abortset.Verdict {
 	verdicts := make([]abortset.Verdict, len(batches))
 	for i, b := range batches {
-		_, aborted := obviousList(batches, list, i)
-		verdicts[i] = obviousVerdict(b, aborted)
+		_, aborted := oracleAborted(batches, list, i)
+		verdicts[i] = oracleVerdict(b, aborted)
 	}
 	return verdicts
 }
 
-func obviousResponse(batches []abortset.Batch, list []abortset.AbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
+func oracleResponse(batches []abortset.Batch, list []abortset.AbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
 	verdicts := make([]abortset.Verdict, len(batches))
-	anomalies := obviousDuplicates(batches, list)
+	anomalies := oracleDuplicates(batches, list)
 	reported := map[int]bool{} // keyed by marker index, which identifies the transaction
 	for i, b := range batches {
-		first, aborted := obviousList(batches, list, i)
-		if m := obviousMarker(batches, i); m >= 0 {
+		first, aborted := oracleAborted(batches, list, i)
+		if m := oracleMarker(batches, i); m >= 0 {
 			byMarker := batches[m].Kind == abortset.Abort
 			if byMarker != aborted && !reported[m] {
 				reported[m] = true
@@ -91,12 +91,12 @@ func obviousResponse(batches []abortset.Batch, list []abortset.AbortedTransactio
 			}
 			aborted = byMarker
 		}
-		verdicts[i] = obviousVerdict(b, aborted)
+		verdicts[i] = oracleVerdict(b, aborted)
 	}
 	return verdicts, anomalies
 }
 
-func obviousVerdict(b abortset.Batch, aborted bool) abortset.Verdict {
+func oracleVerdict(b abortset.Batch, aborted bool) abortset.Verdict {
 	switch {
 	case b.Kind != abortset.Plain && b.Kind != abortset.Transactional:
 		return abortset.Control
@@ -106,29 +106,29 @@ func obviousVerdict(b abortset.Batch, aborted bool) abortset.Verdict {
 	return abortset.Deliver
 }
 
-// obviousDuplicates reports repeated entries that start at or below the last
+// oracleDuplicates reports repeated entries that start at or below the last
 // offset of the response and whose producer has transactional data or a marker
 // in it.
-func obviousDuplicates(batches []abortset.Batch, list []abortset.AbortedTransaction) []abortset.Anomaly {
+func oracleDuplicates(batches []abortset.Batch, list []abortset.AbortedTransaction) []abortset.Anomaly {
 	var anomalies []abortset.Anomaly
 	for i, t := range list {
-		again := slices.Contains(list[:i], t)
-		inView := slices.ContainsFunc(batches, func(b abortset.Batch) bool {
+		repeated := slices.Contains(list[:i], t)
+		hasProducer := slices.ContainsFunc(batches, func(b abortset.Batch) bool {
 			return b.ProducerID == t.ProducerID && b.ProducerID >= 0 && b.Kind != abortset.Plain && b.Kind != abortset.OtherControl
 		})
 		reached := slices.ContainsFunc(batches, func(b abortset.Batch) bool { return t.FirstOffset <= b.LastOffset })
 		a := abortset.Anomaly{Kind: abortset.Duplicate, ProducerID: t.ProducerID, Offset: t.FirstOffset, FirstOffset: t.FirstOffset, Batch: -1}
-		if again && inView && reached && !slices.Contains(anomalies, a) {
+		if repeated && hasProducer && reached && !slices.Contains(anomalies, a) {
 			anomalies = append(anomalies, a)
 		}
 	}
 	return anomalies
 }
 
-// script decodes fuzz input into batches in offset order and a list of aborted
+// decodeFuzzInput decodes fuzz input into batches in offset order and a list of aborted
 // transactions. The format is a batch count, two bytes per batch, then two bytes
 // per entry.
-func script(data []byte) ([]abortset.Batch, []abortset.AbortedTransaction) {
+func decodeFuzzInput(data []byte) ([]abortset.Batch, []abortset.AbortedTransaction) {
 	if len(data) == 0 {
 		return nil, nil
 	}
@@ -167,21 +167,21 @@ func addSeeds(f *testing.F) {
 func FuzzSetMatchesOracle(f *testing.F) {
 	addSeeds(f)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		batches, list := script(data)
+		batches, list := decodeFuzzInput(data)
 		var s abortset.Set
-		want := obviousSet(batches, list)
-		require.Equal(t, want, judgeEach(&s, batches, list))
-		require.Equal(t, want, judgeEach(&s, batches, list), "second use")
+		want := oracleSet(batches, list)
+		require.Equal(t, want, setVerdicts(&s, batches, list))
+		require.Equal(t, want, setVerdicts(&s, batches, list), "second use")
 		slices.Reverse(list)
-		require.Equal(t, want, judgeEach(&s, batches, list), "list reversed")
+		require.Equal(t, want, setVerdicts(&s, batches, list), "list reversed")
 	})
 }
 
 func FuzzResponseMatchesOracle(f *testing.F) {
 	addSeeds(f)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		batches, list := script(data)
-		wantVerdicts, wantAnomalies := obviousResponse(batches, list)
+		batches, list := decodeFuzzInput(data)
+		wantVerdicts, wantAnomalies := oracleResponse(batches, list)
 		var r abortset.Response
 		for range 2 { // the second iteration tests reuse
 			verdicts, anomalies := r.Judge(batches, list)

@@ -16,16 +16,16 @@ import (
 type Response struct {
 	verdicts  []Verdict
 	anomalies []Anomaly
-	places    []place         // one per batch
+	links     []batchLink     // one per batch
 	index     map[int64]int32 // producer ID to its index in producers
 	producers []producer      // producers that appear in the response
 	entries   []entry         // aborted transactions that can affect the response
 }
 
-// place links a batch to its producer (an index into producers) and to the
+// batchLink links a batch to its producer (an index into producers) and to the
 // marker that ends its transaction (an index into the batches). Either may be
 // none.
-type place struct{ producer, marker int32 }
+type batchLink struct{ producer, marker int32 }
 
 const none = -1
 
@@ -34,8 +34,8 @@ const none = -1
 type producer struct {
 	id       int64
 	marker   int32 // batch index of the producer's next marker
-	stretch  int32 // gap-free span of batches that contains marker, or none
-	active   bool
+	span     int32 // gap-free span of batches that contains marker, or none
+	aborted  bool
 	first    int64 // first offset of the entry that set aborted
 	reported int32 // marker index of the last transaction reported as an anomaly
 }
@@ -64,7 +64,7 @@ type entry struct {
 // Judge runs in O(len(batches) + len(list) + k log k) time, where k is the
 // number of entries that are not ignored.
 func (r *Response) Judge(batches []Batch, list []AbortedTransaction) ([]Verdict, []Anomaly) {
-	if cap(r.anomalies) > retained {
+	if cap(r.anomalies) > maxRetained {
 		r.anomalies = nil
 	}
 	r.anomalies = r.anomalies[:0]
@@ -76,7 +76,7 @@ func (r *Response) Judge(batches []Batch, list []AbortedTransaction) ([]Verdict,
 	}
 	r.findProducers(batches)
 	r.findMarkers(batches)
-	r.seed(list, last)
+	r.loadEntries(list, last)
 	r.decide(batches)
 	r.release()
 	return r.verdicts, r.anomalies
@@ -112,7 +112,7 @@ func (r *Response) classify(batches []Batch) (last int64, aborts bool) {
 // findProducers collects the producers and links each batch to its producer.
 // Consecutive batches from one producer, the common case, share a map lookup.
 func (r *Response) findProducers(batches []Batch) {
-	r.places = resized(r.places, len(batches))
+	r.links = resized(r.links, len(batches))
 	r.producers = r.producers[:0]
 	if r.index == nil {
 		r.index = make(map[int64]int32)
@@ -121,23 +121,23 @@ func (r *Response) findProducers(batches []Batch) {
 	latest, latestID := int32(none), int64(none)
 	for i := range batches {
 		b := &batches[i]
-		r.places[i] = place{none, none}
+		r.links[i] = batchLink{none, none}
 		if b.ProducerID < 0 || b.Kind == Plain || b.Kind == OtherControl {
 			continue
 		}
 		if b.ProducerID != latestID {
-			latest, latestID = r.producerOf(b.ProducerID), b.ProducerID
+			latest, latestID = r.producerIndex(b.ProducerID), b.ProducerID
 		}
-		r.places[i].producer = latest
+		r.links[i].producer = latest
 	}
 }
 
-func (r *Response) producerOf(id int64) int32 {
+func (r *Response) producerIndex(id int64) int32 {
 	p, known := r.index[id]
 	if !known {
 		p = int32(len(r.producers))
 		r.index[id] = p
-		r.producers = append(r.producers, producer{id: id, stretch: none, reported: none})
+		r.producers = append(r.producers, producer{id: id, span: none, reported: none})
 	}
 	return p
 }
@@ -146,44 +146,44 @@ func (r *Response) producerOf(id int64) int32 {
 // its transaction. An offset gap starts a new span, which invalidates all
 // markers after the gap in constant time.
 func (r *Response) findMarkers(batches []Batch) {
-	stretch := int32(0)
+	span := int32(0)
 	for i := len(batches) - 1; i >= 0; i-- {
-		if i+1 < len(batches) && !follows(&batches[i], &batches[i+1]) {
-			stretch++
+		if i+1 < len(batches) && !contiguous(&batches[i], &batches[i+1]) {
+			span++
 		}
-		at := &r.places[i]
-		if at.producer == none {
+		link := &r.links[i]
+		if link.producer == none {
 			continue
 		}
-		p := &r.producers[at.producer]
+		p := &r.producers[link.producer]
 		switch batches[i].Kind {
 		case Commit, Abort:
-			p.marker, p.stretch = int32(i), stretch
+			p.marker, p.span = int32(i), span
 		case EmptyControl: // may have been a commit or an abort marker
-			p.stretch = none
+			p.span = none
 		case Transactional:
-			if p.stretch == stretch {
-				at.marker = p.marker
+			if p.span == span {
+				link.marker = p.marker
 			}
 		case Plain, OtherControl: // never linked to a producer
 		}
 	}
 }
 
-// follows reports whether next starts immediately after b.
-func follows(b, next *Batch) bool {
+// contiguous reports whether next starts immediately after b.
+func contiguous(b, next *Batch) bool {
 	return b.LastOffset < next.BaseOffset && b.LastOffset+1 == next.BaseOffset
 }
 
-// seed fills r.entries with the aborted transactions that can affect offsets up
+// loadEntries fills r.entries with the aborted transactions that can affect offsets up
 // to last, sorted by first offset, and reports duplicates.
-func (r *Response) seed(list []AbortedTransaction, last int64) {
+func (r *Response) loadEntries(list []AbortedTransaction, last int64) {
 	r.entries = r.entries[:0]
 	for _, t := range list {
 		if t.FirstOffset > last {
 			continue
 		}
-		if p, inView := r.index[t.ProducerID]; inView {
+		if p, ok := r.index[t.ProducerID]; ok {
 			r.entries = append(r.entries, entry{t.FirstOffset, p})
 		}
 	}
@@ -204,29 +204,29 @@ func (r *Response) seed(list []AbortedTransaction, last int64) {
 // decide applies the algorithm of Set to each batch in order. If a batch is
 // linked to a marker, the marker overrides the result.
 func (r *Response) decide(batches []Batch) {
-	ahead := r.entries
+	pending := r.entries
 	for i := range batches {
 		b := &batches[i]
-		for len(ahead) > 0 && ahead[0].first <= b.LastOffset {
-			if p := &r.producers[ahead[0].producer]; !p.active {
-				p.active, p.first = true, ahead[0].first
+		for len(pending) > 0 && pending[0].first <= b.LastOffset {
+			if p := &r.producers[pending[0].producer]; !p.aborted {
+				p.aborted, p.first = true, pending[0].first
 			}
-			ahead = ahead[1:]
+			pending = pending[1:]
 		}
-		at := r.places[i]
-		if at.producer == none {
+		link := r.links[i]
+		if link.producer == none {
 			continue
 		}
-		p := &r.producers[at.producer]
+		p := &r.producers[link.producer]
 		switch b.Kind {
 		case Abort:
-			p.active = false
+			p.aborted = false
 		case Transactional:
-			aborted := p.active
-			if at.marker != none {
-				aborted = batches[at.marker].Kind == Abort
-				if aborted != p.active && p.reported != at.marker {
-					p.reported = at.marker
+			aborted := p.aborted
+			if link.marker != none {
+				aborted = batches[link.marker].Kind == Abort
+				if aborted != p.aborted && p.reported != link.marker {
+					p.reported = link.marker
 					r.report(p, b.BaseOffset, i)
 				}
 			}
@@ -242,7 +242,7 @@ func (r *Response) decide(batches []Batch) {
 // batch i.
 func (r *Response) report(p *producer, offset int64, i int) {
 	a := Anomaly{Missing, p.id, offset, none, i}
-	if p.active {
+	if p.aborted {
 		a.Kind, a.FirstOffset = Contradicted, p.first
 	}
 	r.anomalies = append(r.anomalies, a)
@@ -250,10 +250,10 @@ func (r *Response) report(p *producer, offset int64, i int) {
 
 // release frees scratch memory that grew beyond maxRetained.
 func (r *Response) release() {
-	if cap(r.entries) > retained {
+	if cap(r.entries) > maxRetained {
 		r.entries = nil
 	}
-	if cap(r.producers) > retained {
+	if cap(r.producers) > maxRetained {
 		r.producers, r.index = nil, nil // clear does not shrink a map
 	}
 }
@@ -261,7 +261,7 @@ func (r *Response) release() {
 // resized returns a slice of length n. It reuses s unless s is too small or far
 // too large.
 func resized[T any](s []T, n int) []T {
-	if cap(s) < n || cap(s) > retained && n < cap(s)/4 {
+	if cap(s) < n || cap(s) > maxRetained && n < cap(s)/4 {
 		return make([]T, n)
 	}
 	return s[:n]

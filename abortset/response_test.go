@@ -61,10 +61,10 @@ func TestMarkerOverridesWrongList(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			batches, list := parseBatches(t, test.batches), parseList(t, test.list)
-			require.Equal(t, test.set, delivered(t, batches, judgeEach(&s, batches, list)), "Set")
+			require.Equal(t, test.set, delivered(t, batches, setVerdicts(&s, batches, list)), "Set")
 			verdicts, anomalies := r.Judge(batches, list)
 			require.Equal(t, test.delivered, delivered(t, batches, verdicts), "Response")
-			require.Equal(t, test.anomalies, describe(anomalies))
+			require.Equal(t, test.anomalies, formatAnomalies(anomalies))
 			for _, a := range anomalies {
 				require.Equal(t, a.Offset, batches[a.Batch].BaseOffset)
 			}
@@ -133,11 +133,11 @@ func TestAnomaliesDoNotCarryOver(t *testing.T) {
 
 // Verdicts for invalid offsets are unspecified.
 func TestInvalidOffsetsDoNotPanic(t *testing.T) {
-	odd := []int64{math.MinInt64, -1, 0, 1, math.MaxInt64 - 1, math.MaxInt64}
+	extremes := []int64{math.MinInt64, -1, 0, 1, math.MaxInt64 - 1, math.MaxInt64}
 	var batches []abortset.Batch
 	var list []abortset.AbortedTransaction
-	for _, base := range odd {
-		for _, last := range odd {
+	for _, base := range extremes {
+		for _, last := range extremes {
 			for kind := abortset.Plain; kind <= abortset.OtherControl+1; kind++ {
 				batches = append(batches, abortset.Batch{BaseOffset: base, LastOffset: last, ProducerID: last, Kind: kind})
 			}
@@ -149,7 +149,7 @@ func TestInvalidOffsetsDoNotPanic(t *testing.T) {
 	var a abortset.Audit
 	verdicts, _ := r.Judge(batches, list)
 	require.Len(t, verdicts, len(batches))
-	for i, v := range judgeEach(&s, batches, list) {
+	for i, v := range setVerdicts(&s, batches, list) {
 		a.Observe(batches[i], v)
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// rules are cases in which no marker overrides the list, so Set and Response
+// filterTests are cases in which no marker overrides the list, so Set and Response
 // return the same verdicts.
-var rules = []struct {
+var filterTests = []struct {
 	name      string
 	batches   string
 	list      string
@@ -106,19 +106,19 @@ var rules = []struct {
 func TestFiltering(t *testing.T) {
 	var s abortset.Set
 	var r abortset.Response
-	for _, test := range rules {
+	for _, test := range filterTests {
 		t.Run(test.name, func(t *testing.T) {
 			batches, list := parseBatches(t, test.batches), parseList(t, test.list)
-			require.Equal(t, test.delivered, delivered(t, batches, judgeEach(&s, batches, list)), "Set")
+			require.Equal(t, test.delivered, delivered(t, batches, setVerdicts(&s, batches, list)), "Set")
 			verdicts, anomalies := r.Judge(batches, list)
 			require.Equal(t, test.delivered, delivered(t, batches, verdicts), "Response")
-			require.Equal(t, test.anomalies, describe(anomalies))
+			require.Equal(t, test.anomalies, formatAnomalies(anomalies))
 
 			slices.Reverse(list)
-			require.Equal(t, test.delivered, delivered(t, batches, judgeEach(&s, batches, list)), "Set, list reversed")
+			require.Equal(t, test.delivered, delivered(t, batches, setVerdicts(&s, batches, list)), "Set, list reversed")
 			verdicts, anomalies = r.Judge(batches, list)
 			require.Equal(t, test.delivered, delivered(t, batches, verdicts), "Response, list reversed")
-			require.Equal(t, test.anomalies, describe(anomalies))
+			require.Equal(t, test.anomalies, formatAnomalies(anomalies))
 		})
 	}
 }

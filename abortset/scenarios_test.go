@@ -32,7 +32,7 @@ func TestScenarios(t *testing.T) {
 			require.Equal(t, s.Visible, deliveredRecords(&s, wire, verdicts), s.Doc)
 			require.Equal(t, sortedAnomalies(s.Anomalies), namedAnomalies(anomalies), s.Doc)
 			if !slices.ContainsFunc(anomalies, func(a abortset.Anomaly) bool { return a.Kind != abortset.Duplicate }) {
-				require.Equal(t, slices.Clone(verdicts), judgeEach(&set, batches, list), "Set must agree with Response unless a marker contradicts the list")
+				require.Equal(t, slices.Clone(verdicts), setVerdicts(&set, batches, list), "Set must agree with Response unless a marker contradicts the list")
 			}
 		})
 	}
@@ -85,20 +85,20 @@ func deliveredRecords(s *batchtest.Scenario, wire []batchdecode.Batch, verdicts 
 	next := s.Fetch
 	for i, b := range wire {
 		if verdicts[i] == abortset.Deliver && b.LastOffset() >= s.Fetch {
-			of, ok := recordsOf(s, b, next)
+			batchOffsets, ok := recordOffsets(s, b, next)
 			if !ok {
 				return offsets
 			}
-			offsets = append(offsets, of...)
+			offsets = append(offsets, batchOffsets...)
 		}
 		next = max(next, b.LastOffset()+1)
 	}
 	return offsets
 }
 
-// recordsOf returns the record offsets in b that are at or above from. For a
+// recordOffsets returns the record offsets in b that are at or above from. For a
 // legacy message set it takes them from the scenario.
-func recordsOf(s *batchtest.Scenario, b batchdecode.Batch, from int64) (offsets []int64, ok bool) {
+func recordOffsets(s *batchtest.Scenario, b batchdecode.Batch, from int64) (offsets []int64, ok bool) {
 	if b.Magic() < 2 {
 		for o := from; o <= b.LastOffset(); o++ {
 			if _, sent := s.Sent(o); sent {

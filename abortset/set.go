@@ -12,23 +12,23 @@ type Set struct {
 	pending []AbortedTransaction
 	ordered bool
 
-	active map[int64]struct{} // producer IDs
-	peak   int                // largest size of aborted since it was allocated
+	aborted map[int64]struct{} // producer IDs
+	peak    int                // largest size of aborted since it was allocated
 }
 
 // Reset prepares s for a new response by copying its list of aborted
 // transactions, in linear time. list may be nil or unordered and may contain
 // duplicates.
 func (s *Set) Reset(list []AbortedTransaction) {
-	if cap(s.pending) > retained && len(list) <= retained {
+	if cap(s.pending) > maxRetained && len(list) <= maxRetained {
 		s.pending = nil
 	}
 	s.pending = append(s.pending[:0], list...)
 	s.ordered = false
-	if s.peak > retained {
-		s.active, s.peak = nil, 0 // clear does not shrink a map
+	if s.peak > maxRetained {
+		s.aborted, s.peak = nil, 0 // clear does not shrink a map
 	}
-	clear(s.active)
+	clear(s.aborted)
 }
 
 // Judge returns the verdict for the next batch. Call it for all of the
@@ -44,57 +44,57 @@ func (s *Set) Judge(b Batch) Verdict {
 	// Consume entries up to the last offset before handling the batch, so that an
 	// abort marker ends its transaction even if all of the data was removed.
 	if len(s.pending) > 0 && (!s.ordered || s.pending[0].FirstOffset <= b.LastOffset) {
-		s.activateUpTo(b.LastOffset)
+		s.consumeUpTo(b.LastOffset)
 	}
 	if b.Kind == Abort {
-		delete(s.active, b.ProducerID)
+		delete(s.aborted, b.ProducerID)
 	}
 	if b.Kind.isControl() {
 		return Control
 	}
-	if b.Kind == Transactional && b.ProducerID >= 0 && len(s.active) > 0 {
-		if _, aborted := s.active[b.ProducerID]; aborted {
+	if b.Kind == Transactional && b.ProducerID >= 0 && len(s.aborted) > 0 {
+		if _, aborted := s.aborted[b.ProducerID]; aborted {
 			return Drop
 		}
 	}
 	return Deliver
 }
 
-// activateUpTo consumes the entries that start at or below offset and marks
+// consumeUpTo consumes the entries that start at or below offset and marks
 // their producers as aborted.
-func (s *Set) activateUpTo(offset int64) {
+func (s *Set) consumeUpTo(offset int64) {
 	if !s.ordered {
-		ahead := s.pending[:0]
+		pending := s.pending[:0]
 		for _, t := range s.pending {
 			if t.FirstOffset <= offset {
-				s.activate(t.ProducerID)
+				s.markAborted(t.ProducerID)
 			} else {
-				ahead = append(ahead, t)
+				pending = append(pending, t)
 			}
 		}
-		s.pending, s.ordered = ahead, true
-		for i := len(ahead)/2 - 1; i >= 0; i-- {
-			siftDown(ahead, i)
+		s.pending, s.ordered = pending, true
+		for i := len(pending)/2 - 1; i >= 0; i-- {
+			siftDown(pending, i)
 		}
 	}
 	for len(s.pending) > 0 && s.pending[0].FirstOffset <= offset {
-		s.activate(s.pending[0].ProducerID)
+		s.markAborted(s.pending[0].ProducerID)
 		end := len(s.pending) - 1
 		s.pending[0] = s.pending[end]
 		s.pending = s.pending[:end]
 		siftDown(s.pending, 0)
 	}
-	if len(s.pending) == 0 && cap(s.pending) > retained {
+	if len(s.pending) == 0 && cap(s.pending) > maxRetained {
 		s.pending = nil
 	}
 }
 
-func (s *Set) activate(producerID int64) {
-	if s.active == nil {
-		s.active = make(map[int64]struct{})
+func (s *Set) markAborted(producerID int64) {
+	if s.aborted == nil {
+		s.aborted = make(map[int64]struct{})
 	}
-	s.active[producerID] = struct{}{}
-	s.peak = max(s.peak, len(s.active))
+	s.aborted[producerID] = struct{}{}
+	s.peak = max(s.peak, len(s.aborted))
 }
 
 // siftDown restores the heap below i. container/heap would box every entry.

@@ -13,7 +13,7 @@ const (
 	commit2
 	abort1
 	abort2
-	events
+	numEvents
 )
 
 // producer returns 1 or 2, or 0 for a non-transactional batch.
@@ -40,35 +40,35 @@ func (e event) kind() abortset.Kind {
 	}
 }
 
-// aborted is an aborted transaction in a model log. first and marker are
+// abortedTxn is an aborted transaction in a model log. first and marker are
 // positions.
-type aborted struct {
+type abortedTxn struct {
 	producer      int64
 	first, marker int
 }
 
-// world is a small log with its expected verdicts. Every batch spans width
+// modelLog is a small log with its expected verdicts. Every batch spans width
 // offsets.
-type world struct {
+type modelLog struct {
 	log     []event
 	width   int64
 	batches []abortset.Batch   // one per event
-	fate    []abortset.Verdict // correct verdict for each event
-	aborted []aborted          // in marker order, as a broker lists them
-	stable  int                // position of the LSO, exclusive
+	want    []abortset.Verdict // correct verdict for each event
+	aborted []abortedTxn       // in marker order, as a broker lists them
+	lso     int                // position of the LSO, exclusive
 }
 
-// newWorld computes the batches, verdicts and LSO of log, which it retains.
-func newWorld(log []event, width int64) *world {
-	w := &world{
-		log: log, width: width, stable: len(log),
+// newModelLog computes the batches, verdicts and LSO of log, which it retains.
+func newModelLog(log []event, width int64) *modelLog {
+	m := &modelLog{
+		log: log, width: width, lso: len(log),
 		batches: make([]abortset.Batch, len(log)),
-		fate:    make([]abortset.Verdict, len(log)),
+		want:    make([]abortset.Verdict, len(log)),
 	}
 	open := [3]int{-1, -1, -1} // position of the first data batch, by producer
 	for i, e := range log {
 		base := int64(i) * width
-		w.batches[i] = abortset.Batch{BaseOffset: base, LastOffset: base + width - 1, ProducerID: e.producer(), Kind: e.kind()}
+		m.batches[i] = abortset.Batch{BaseOffset: base, LastOffset: base + width - 1, ProducerID: e.producer(), Kind: e.kind()}
 		p := e.producer()
 		switch e.kind() {
 		case abortset.Transactional:
@@ -76,53 +76,53 @@ func newWorld(log []event, width int64) *world {
 				open[p] = i
 			}
 		case abortset.Commit, abortset.Abort:
-			w.fate[i] = abortset.Control
-			w.end(e, i, open[p])
+			m.want[i] = abortset.Control
+			m.end(e, i, open[p])
 			open[p] = -1
 		default: // non-transactional
 		}
 	}
 	for _, first := range open[1:] {
 		if first >= 0 {
-			w.stable = min(w.stable, first)
+			m.lso = min(m.lso, first)
 		}
 	}
-	return w
+	return m
 }
 
 // end applies the marker at position i to the transaction that started at
 // position first, which is -1 if none is open.
-func (w *world) end(marker event, i, first int) {
+func (m *modelLog) end(marker event, i, first int) {
 	if first < 0 || marker.kind() != abortset.Abort {
 		return
 	}
-	w.aborted = append(w.aborted, aborted{marker.producer(), first, i})
+	m.aborted = append(m.aborted, abortedTxn{marker.producer(), first, i})
 	for j := first; j < i; j++ {
-		if w.log[j].isData() && w.log[j].producer() == marker.producer() {
-			w.fate[j] = abortset.Drop
+		if m.log[j].isData() && m.log[j].producer() == marker.producer() {
+			m.want[j] = abortset.Drop
 		}
 	}
 }
 
 // list appends the aborted transactions that a correct broker returns for a
 // fetch at position from: those that end at or after from and start below bound.
-func (w *world) list(into []abortset.AbortedTransaction, from, bound int) []abortset.AbortedTransaction {
-	for _, t := range w.aborted {
+func (m *modelLog) list(dst []abortset.AbortedTransaction, from, bound int) []abortset.AbortedTransaction {
+	for _, t := range m.aborted {
 		if t.marker >= from && t.first < bound {
-			into = append(into, abortset.AbortedTransaction{ProducerID: t.producer, FirstOffset: int64(t.first) * w.width})
+			dst = append(dst, abortset.AbortedTransaction{ProducerID: t.producer, FirstOffset: int64(t.first) * m.width})
 		}
 	}
-	return into
+	return dst
 }
 
-// eachWorld calls visit with every two-producer log of the given length.
-func eachWorld(length int, width int64, visit func(*world)) {
+// eachLog calls visit with every two-producer log of the given length.
+func eachLog(length int, width int64, visit func(*modelLog)) {
 	log := make([]event, length)
 	for {
-		visit(newWorld(log, width))
+		visit(newModelLog(log, width))
 		i := 0
 		for ; i < length; i++ {
-			if log[i]++; log[i] < events {
+			if log[i]++; log[i] < numEvents {
 				break
 			}
 			log[i] = 0
@@ -134,9 +134,9 @@ func eachWorld(length int, width int64, visit func(*world)) {
 }
 
 // eachWindow calls visit with every range of positions [from, to) below the LSO.
-func (w *world) eachWindow(visit func(from, to int)) {
-	for from := range w.stable {
-		for to := from + 1; to <= w.stable; to++ {
+func (m *modelLog) eachWindow(visit func(from, to int)) {
+	for from := range m.lso {
+		for to := from + 1; to <= m.lso; to++ {
 			visit(from, to)
 		}
 	}

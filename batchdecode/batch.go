@@ -84,7 +84,7 @@ func next(b []byte, checkCRC bool) (Batch, []byte, error) {
 		return Batch{}, b, err
 	}
 	batch := Batch{data: b[:size:size]}
-	if checkCRC && batch.isCurrent() {
+	if checkCRC && batch.isV2() {
 		if err := batch.CheckCRC(); err != nil {
 			return Batch{}, b, err
 		}
@@ -151,7 +151,7 @@ func (b Batch) checkHeader() error {
 		return b.errorAt(lastOffsetDeltaAt, "last offset delta", corruptf("%d", delta))
 	case base >= math.MaxInt64-int64(delta):
 		return b.errorAt(lastOffsetDeltaAt, "last offset delta", corruptf("%d overflows the offset", delta))
-	case b.isCurrent() && b.RecordCount() < 0:
+	case b.isV2() && b.RecordCount() < 0:
 		return b.errorAt(recordCountAt, "records count", corruptf("%d", b.RecordCount()))
 	}
 	return nil
@@ -195,10 +195,10 @@ func (b Batch) Bytes() []byte { return b.data }
 // Payload returns the encoded, possibly compressed, records that follow the
 // header, or nil for a legacy message. The result aliases the input.
 func (b Batch) Payload() []byte {
-	if !b.isCurrent() {
+	if !b.isV2() {
 		return nil
 	}
 	return b.data[HeaderLen:]
 }
 
-func (b Batch) isCurrent() bool { return len(b.data) >= HeaderLen && b.data[magicAt] == currentMagic }
+func (b Batch) isV2() bool { return len(b.data) >= HeaderLen && b.data[magicAt] == currentMagic }

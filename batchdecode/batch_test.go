@@ -130,7 +130,7 @@ func TestNextValidatesBatchLength(t *testing.T) {
 			first, rest, err := batchdecode.Next(log)
 			require.NoError(t, err)
 			require.Equal(t, good, first.Bytes())
-			for _, next := range nexts {
+			for _, next := range nextFuncs {
 				batch, left, err := next.f(rest)
 				requireError(t, err, tt.class, 10, -1, tt.field)
 				require.Equal(t, bad, left, "rest must equal the input")
@@ -140,7 +140,7 @@ func TestNextValidatesBatchLength(t *testing.T) {
 	}
 }
 
-var nexts = []struct {
+var nextFuncs = []struct {
 	name string
 	f    func([]byte) (batchdecode.Batch, []byte, error)
 }{{"Next", batchdecode.Next}, {"NextUnchecked", batchdecode.NextUnchecked}}
@@ -200,7 +200,7 @@ func TestNextValidatesHeader(t *testing.T) {
 		{"smallest count", batchtest.Data(5, 9).ClaimCount(math.MinInt32), 5, 9, "records count"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			for _, next := range nexts {
+			for _, next := range nextFuncs {
 				_, _, err := next.f(tt.batch.Bytes())
 				requireError(t, err, batchdecode.ErrCorrupt, tt.base, tt.last, tt.field)
 			}
@@ -247,8 +247,8 @@ func TestNextRejectsBadCRC(t *testing.T) {
 func TestNextDetectsBitFlipsExceptInOffsetAndLeaderEpoch(t *testing.T) {
 	raw := batchtest.Data(3, 5).Txn(1).Bytes()
 	for i := range raw {
-		damaged := batchtest.Flip(raw, i)
-		_, _, err := batchdecode.Next(damaged)
+		corrupt := batchtest.Flip(raw, i)
+		_, _, err := batchdecode.Next(corrupt)
 		if i < 8 || i >= 12 && i < 16 {
 			require.NoError(t, err, "byte %d", i)
 		} else {

@@ -8,7 +8,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-func sized(records, size int, c batchtest.Codec) []byte {
+func sizedBatch(records, size int, c batchtest.Codec) []byte {
 	return batchtest.Data(0, int64(records-1)).Txn(7).Codec(c).Each(func(r batchtest.Record) batchtest.Record {
 		r.Value = make([]byte, size)
 		for i := range r.Value {
@@ -20,8 +20,8 @@ func sized(records, size int, c batchtest.Codec) []byte {
 
 func BenchmarkNext(b *testing.B) {
 	for _, records := range []int{1, 100, 10_000} {
-		raw := sized(records, 100, batchtest.None)
-		for _, next := range nexts {
+		raw := sizedBatch(records, 100, batchtest.None)
+		for _, next := range nextFuncs {
 			b.Run(fmt.Sprintf("func=%s/records=%d", next.name, records), func(b *testing.B) {
 				b.SetBytes(int64(len(raw)))
 				b.ReportAllocs()
@@ -37,7 +37,7 @@ func BenchmarkNext(b *testing.B) {
 
 func BenchmarkRecords(b *testing.B) {
 	for _, size := range []int{10, 100, 1000} {
-		batch, _, err := batchdecode.Next(sized(1000, size, batchtest.None))
+		batch, _, err := batchdecode.Next(sizedBatch(1000, size, batchtest.None))
 		if err != nil {
 			b.Fatal(err)
 		}

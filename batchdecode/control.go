@@ -42,9 +42,9 @@ type ControlRecord struct {
 }
 
 const (
-	controlKeyLen    = 4 // version and type, int16 each
-	endTxnMarkerLen  = 6 // version int16 and coordinator epoch int32
-	coordinatorEpoch = 2 // position in the value
+	controlKeyLen      = 4 // version and type, int16 each
+	endTxnMarkerLen    = 6 // version int16 and coordinator epoch int32
+	coordinatorEpochAt = 2 // position in the value
 )
 
 // ParseControlKey parses the key of a control record and sets CoordinatorEpoch
@@ -74,7 +74,7 @@ func ParseControlRecord(key, value []byte) (ControlRecord, error) {
 	}
 	isMarker := c.Type == ControlAbort || c.Type == ControlCommit
 	if isMarker && len(value) >= endTxnMarkerLen && int16(binary.BigEndian.Uint16(value)) >= 0 {
-		c.CoordinatorEpoch = int32(binary.BigEndian.Uint32(value[coordinatorEpoch:]))
+		c.CoordinatorEpoch = int32(binary.BigEndian.Uint32(value[coordinatorEpochAt:]))
 	}
 	return c, nil
 }

@@ -57,8 +57,8 @@ func Example() {
 // An Error identifies the batch, field and byte position, so the caller can
 // report the problem and skip the batch.
 func ExampleError() {
-	damaged := batchtest.Data(40, 49).Set(124, 0x7f).FixCRC().Bytes()
-	batch, _, err := batchdecode.Next(damaged)
+	corrupt := batchtest.Data(40, 49).Set(124, 0x7f).FixCRC().Bytes()
+	batch, _, err := batchdecode.Next(corrupt)
 	if err != nil {
 		fmt.Println(err)
 		return

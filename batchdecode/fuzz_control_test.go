@@ -39,24 +39,24 @@ func FuzzControl(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, key, value, section []byte, count int32) {
 		if len(section) == 0 {
-			requireControlLikeKmsg(t, key, value)
+			requireControlMatchesKmsg(t, key, value)
 			return
 		}
 		raw := batchtest.Data(100, 109).Control().Txn(7).Payload(section).ClaimCount(count & math.MaxInt32).Bytes()
 		before := bytes.Clone(raw)
 		b, _, err := batchdecode.Next(raw)
 		require.NoError(t, err)
-		requireCheap(t, len(raw), func() { _, _, _ = b.Control(nil, 0) })
-		requireFirstRecordDecides(t, b)
+		requireBoundedAlloc(t, len(raw), func() { _, _, _ = b.Control(nil, 0) })
+		requireControlMatchesFirstRecord(t, b)
 		require.Equal(t, before, raw, "decoding must not modify the input")
 	})
 }
 
-// requireControlLikeKmsg compares a control record with kmsg's decoding, both
+// requireControlMatchesKmsg compares a control record with kmsg's decoding, both
 // standalone and inside a batch.
-func requireControlLikeKmsg(t *testing.T, key, value []byte) {
+func requireControlMatchesKmsg(t *testing.T, key, value []byte) {
 	c, err := batchdecode.ParseControlRecord(key, value)
-	alone, keyErr := batchdecode.ParseControlKey(key)
+	keyOnly, keyErr := batchdecode.ParseControlKey(key)
 	var want kmsg.ControlRecordKey
 	if want.ReadFrom(key) != nil || want.Version < 0 {
 		require.ErrorIs(t, err, batchdecode.ErrCorrupt)
@@ -64,10 +64,10 @@ func requireControlLikeKmsg(t *testing.T, key, value []byte) {
 	} else {
 		require.NoError(t, err)
 		require.NoError(t, keyErr)
-		require.Equal(t, batchdecode.ControlRecord{Version: want.Version, Type: batchdecode.ControlType(want.Type), CoordinatorEpoch: -1}, alone)
-		require.Equal(t, coordinatorEpochLikeKmsg(alone.Type, value), c.CoordinatorEpoch)
-		alone.CoordinatorEpoch = c.CoordinatorEpoch
-		require.Equal(t, alone, c)
+		require.Equal(t, batchdecode.ControlRecord{Version: want.Version, Type: batchdecode.ControlType(want.Type), CoordinatorEpoch: -1}, keyOnly)
+		require.Equal(t, kmsgCoordinatorEpoch(keyOnly.Type, value), c.CoordinatorEpoch)
+		keyOnly.CoordinatorEpoch = c.CoordinatorEpoch
+		require.Equal(t, keyOnly, c)
 	}
 	b, _, nextErr := batchdecode.Next(batchtest.ControlBatch(9, 7, key, value).Bytes())
 	require.NoError(t, nextErr)
@@ -77,11 +77,11 @@ func requireControlLikeKmsg(t *testing.T, key, value []byte) {
 	if ok {
 		require.Equal(t, c, inBatch)
 	} else {
-		requirePlace(t, batchErr, len(b.Bytes()))
+		requireErrorLocation(t, batchErr, len(b.Bytes()))
 	}
 }
 
-func coordinatorEpochLikeKmsg(kind batchdecode.ControlType, value []byte) int32 {
+func kmsgCoordinatorEpoch(kind batchdecode.ControlType, value []byte) int32 {
 	var marker kmsg.EndTxnMarker
 	if kind != batchdecode.ControlAbort && kind != batchdecode.ControlCommit || marker.ReadFrom(value) != nil || marker.Version < 0 {
 		return -1
@@ -89,8 +89,8 @@ func coordinatorEpochLikeKmsg(kind batchdecode.ControlType, value []byte) int32 
 	return marker.CoordinatorEpoch
 }
 
-// requireFirstRecordDecides compares Control with the batch's first record.
-func requireFirstRecordDecides(t *testing.T, b batchdecode.Batch) {
+// requireControlMatchesFirstRecord compares Control with the batch's first record.
+func requireControlMatchesFirstRecord(t *testing.T, b batchdecode.Batch) {
 	c, ok, err := b.Control(nil, 0)
 	records, openErr := b.Records(nil, 0)
 	var r batchdecode.Record
@@ -108,6 +108,6 @@ func requireFirstRecordDecides(t *testing.T, b batchdecode.Batch) {
 	}
 	require.False(t, ok)
 	if err != nil {
-		requirePlace(t, err, len(b.Bytes()))
+		requireErrorLocation(t, err, len(b.Bytes()))
 	}
 }

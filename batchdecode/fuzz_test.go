@@ -43,7 +43,7 @@ func FuzzNext(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
 		before := bytes.Clone(in)
-		requireCheap(t, len(in), func() { _, _, _ = batchdecode.Next(in) })
+		requireBoundedAlloc(t, len(in), func() { _, _, _ = batchdecode.Next(in) })
 		walk(t, in, batchdecode.Next)
 		walk(t, in, batchdecode.NextUnchecked)
 		require.Equal(t, before, in, "decoding must not modify the input")
@@ -54,7 +54,7 @@ func walk(t *testing.T, in []byte, next func([]byte) (batchdecode.Batch, []byte,
 	for rest := in; ; {
 		b, after, err := next(rest)
 		if err != nil {
-			requirePlace(t, err, len(rest))
+			requireErrorLocation(t, err, len(rest))
 			require.Equal(t, rest, after)
 			return
 		}
@@ -68,15 +68,15 @@ func walk(t *testing.T, in []byte, next func([]byte) (batchdecode.Batch, []byte,
 		_, _, err = next(rest[: size-1 : size-1])
 		require.ErrorIs(t, err, batchdecode.ErrTruncated)
 		if b.Magic() == 2 {
-			requireLikeKmsg(t, b)
+			requireHeaderMatchesKmsg(t, b)
 		}
 		rest = after
 	}
 }
 
-// requirePlace checks that err has a class, a field and a position within the
+// requireErrorLocation checks that err has a class, a field and a position within the
 // input.
-func requirePlace(t *testing.T, err error, size int) {
+func requireErrorLocation(t *testing.T, err error, size int) {
 	var e *batchdecode.Error
 	require.ErrorAs(t, err, &e)
 	require.NotEmpty(t, e.Field)
@@ -85,16 +85,16 @@ func requirePlace(t *testing.T, err error, size int) {
 		errors.Is(err, batchdecode.ErrUnsupported), "class of %v", err)
 }
 
-// requireLikeKmsg compares a batch header with kmsg's decoding.
-func requireLikeKmsg(t *testing.T, b batchdecode.Batch) {
-	var twin kmsg.RecordBatch
-	require.NoError(t, twin.ReadFrom(b.Bytes()))
-	require.Equal(t, twin, kmsg.RecordBatch{
+// requireHeaderMatchesKmsg compares a batch header with kmsg's decoding.
+func requireHeaderMatchesKmsg(t *testing.T, b batchdecode.Batch) {
+	var want kmsg.RecordBatch
+	require.NoError(t, want.ReadFrom(b.Bytes()))
+	require.Equal(t, want, kmsg.RecordBatch{
 		FirstOffset:          b.BaseOffset(),
 		Length:               int32(len(b.Bytes()) - 12),
 		PartitionLeaderEpoch: b.PartitionLeaderEpoch(),
 		Magic:                b.Magic(),
-		CRC:                  twin.CRC,
+		CRC:                  want.CRC,
 		Attributes:           b.Attributes(),
 		LastOffsetDelta:      b.LastOffsetDelta(),
 		FirstTimestamp:       b.BaseTimestamp(),
@@ -127,27 +127,27 @@ func FuzzRecords(f *testing.F) {
 		require.Empty(t, rest)
 
 		var got []batchdecode.Record
-		requireCheap(t, len(raw), func() { got, err = readRecords(b) })
-		want, wantErr := twinRecords(b)
+		requireBoundedAlloc(t, len(raw), func() { got, err = readRecords(b) })
+		want, wantErr := oracleRecords(b)
 		if wantErr != nil {
 			require.ErrorIs(t, err, batchdecode.ErrCorrupt, "kmsg: %v", wantErr)
-			requirePlace(t, err, len(raw))
+			requireErrorLocation(t, err, len(raw))
 		} else {
 			require.NoError(t, err)
 		}
 		// An impossible record count is rejected before any record is returned.
 		require.True(t, len(got) == len(want) || len(got) == 0 && err != nil, "%d records, kmsg %d", len(got), len(want))
 		for i := range got {
-			requireLikeTwin(t, want[i], got[i], b)
+			requireRecordMatches(t, want[i], got[i], b)
 		}
 	})
 }
 
-// requireCheap checks that f allocates at most a small multiple of the input
+// requireBoundedAlloc checks that f allocates at most a small multiple of the input
 // size; 7 input bytes can yield a 120-byte Record. The runtime metric includes
 // other goroutines, such as the fuzzing engine, so the check uses the minimum of
 // several runs.
-func requireCheap(t *testing.T, size int, f func()) {
+func requireBoundedAlloc(t *testing.T, size int, f func()) {
 	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	limit, least := uint64(32*size+1<<20), uint64(math.MaxUint64)
 	for try := 0; try < 5 && least >= limit; try++ {
@@ -160,45 +160,45 @@ func requireCheap(t *testing.T, size int, f func()) {
 	require.Less(t, least, limit)
 }
 
-var errTwin = errors.New("invalid record")
+var errInvalidRecord = errors.New("invalid record")
 
-// twinRecords decodes an uncompressed batch with kmsg and adds the checks that
+// oracleRecords decodes an uncompressed batch with kmsg and adds the checks that
 // kmsg lacks: increasing offsets within the batch's range, valid header counts
 // and keys, and no trailing bytes. It returns the records before the first
 // invalid one. Trailing bytes make the last record invalid.
-func twinRecords(b batchdecode.Batch) (all []kmsg.Record, err error) {
+func oracleRecords(b batchdecode.Batch) (all []kmsg.Record, err error) {
 	section, previous := b.Payload(), int32(-1)
 	for i := range b.RecordCount() {
 		length, n := kbin.Varint(section)
 		if n <= 0 || length < 0 || int(length) > len(section)-n {
-			return all, errTwin
+			return all, errInvalidRecord
 		}
 		var r kmsg.Record
 		if err := r.ReadFrom(section[:n+int(length)]); err != nil {
 			return all, err
 		}
-		if !consumes(section[n : n+int(length)]) {
-			return all, errTwin
+		if !isValidBody(section[n : n+int(length)]) {
+			return all, errInvalidRecord
 		}
 		if r.OffsetDelta <= previous || r.OffsetDelta > b.LastOffsetDelta() {
-			return all, errTwin
+			return all, errInvalidRecord
 		}
 		section, previous = section[n+int(length):], r.OffsetDelta
 		if i == b.RecordCount()-1 && len(section) > 0 {
-			return all, errTwin
+			return all, errInvalidRecord
 		}
 		all = append(all, r)
 	}
 	if len(section) > 0 {
-		return all, errTwin
+		return all, errInvalidRecord
 	}
 	return all, nil
 }
 
-// consumes reports whether the record's fields fill body exactly. Like Kafka's
+// isValidBody reports whether the record's fields fill body exactly. Like Kafka's
 // DefaultRecord.readFrom, and unlike kmsg, it rejects a negative header count
 // and a null header key.
-func consumes(body []byte) bool {
+func isValidBody(body []byte) bool {
 	reader := kbin.Reader{Src: body}
 	reader.Int8()
 	reader.Varlong()
@@ -218,7 +218,7 @@ func consumes(body []byte) bool {
 	return reader.Ok() && len(reader.Src) == 0
 }
 
-func requireLikeTwin(t *testing.T, want kmsg.Record, got batchdecode.Record, b batchdecode.Batch) {
+func requireRecordMatches(t *testing.T, want kmsg.Record, got batchdecode.Record, b batchdecode.Batch) {
 	require.Equal(t, b.BaseOffset()+int64(want.OffsetDelta), got.Offset)
 	require.Equal(t, want.Attributes, got.Attributes)
 	require.Equal(t, want.Key, got.Key)

@@ -41,7 +41,7 @@ func (b Batch) PartitionLeaderEpoch() int32 { return b.int32At(partitionLeaderEp
 // Attributes returns the raw attribute bits.
 func (b Batch) Attributes() int16 {
 	switch {
-	case b.isCurrent():
+	case b.isV2():
 		return int16(binary.BigEndian.Uint16(b.data[attributesAt:]))
 	case len(b.data) > legacyAttributesAt:
 		return int16(b.data[legacyAttributesAt])
@@ -89,7 +89,7 @@ func (b Batch) MaxTimestamp() int64 { return b.timestampAt(maxTimestampAt) }
 
 // ProducerID returns the producer ID, or -1 if there is none.
 func (b Batch) ProducerID() int64 {
-	if !b.isCurrent() {
+	if !b.isV2() {
 		return -1
 	}
 	return int64(binary.BigEndian.Uint64(b.data[producerIDAt:]))
@@ -97,7 +97,7 @@ func (b Batch) ProducerID() int64 {
 
 // ProducerEpoch returns the producer epoch, or -1 if there is none.
 func (b Batch) ProducerEpoch() int16 {
-	if !b.isCurrent() {
+	if !b.isV2() {
 		return -1
 	}
 	return int16(binary.BigEndian.Uint16(b.data[producerEpochAt:]))
@@ -113,11 +113,11 @@ func (b Batch) BaseSequence() int32 { return b.int32At(baseSequenceAt, -1) }
 // the payload.
 func (b Batch) RecordCount() int32 { return b.int32At(recordCountAt, -1) }
 
-func (b Batch) hasBit(bit int16) bool { return b.isCurrent() && b.Attributes()&bit != 0 }
+func (b Batch) hasBit(bit int16) bool { return b.isV2() && b.Attributes()&bit != 0 }
 
-func (b Batch) int32At(at int, otherwise int32) int32 {
-	if !b.isCurrent() {
-		return otherwise
+func (b Batch) int32At(at int, fallback int32) int32 {
+	if !b.isV2() {
+		return fallback
 	}
 	return int32(binary.BigEndian.Uint32(b.data[at:]))
 }
@@ -126,7 +126,7 @@ func (b Batch) int32At(at int, otherwise int32) int32 {
 // a single timestamp, and a v0 message has none.
 func (b Batch) timestampAt(at int) int64 {
 	switch {
-	case b.isCurrent():
+	case b.isV2():
 	case b.Magic() == 1:
 		at = legacyTimestampAt
 	default:

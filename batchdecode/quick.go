@@ -1,14 +1,14 @@
 package batchdecode
 
-// quick decodes the next record in the common case of no headers and no varint
+// nextFast decodes the next record in the common case of no headers and no varint
 // wider than 28 bits. For any other record, including a corrupt one, it returns
 // false without advancing, and the caller falls back to nextSlow. It may modify
 // r either way.
 //
 // It halves the cost per record by keeping the position in a register and not
 // tracking field names.
-func (it *Records) quick(r *Record) bool {
-	length, at := quickVarint(it.section, it.at)
+func (it *Records) nextFast(r *Record) bool {
+	length, at := fastVarint(it.section, it.at)
 	if at < 0 || length < 0 || length > len(it.section)-at {
 		return false
 	}
@@ -17,10 +17,10 @@ func (it *Records) quick(r *Record) bool {
 		return false
 	}
 	r.Attributes = int8(b[at])
-	timestampDelta, at := quickVarint(b, at+1)
-	delta, at := quickVarint(b, at)
-	r.Key, at = quickBytes(b, at)
-	r.Value, at = quickBytes(b, at)
+	timestampDelta, at := fastVarint(b, at+1)
+	delta, at := fastVarint(b, at)
+	r.Key, at = fastBytes(b, at)
+	r.Value, at = fastBytes(b, at)
 	switch {
 	case at < 0 || at != len(b)-1 || b[at] != 0: // the last byte must be a header count of 0
 		return false
@@ -32,7 +32,7 @@ func (it *Records) quick(r *Record) bool {
 	r.headers, r.headerCount = nil, 0
 	r.Offset = it.baseOffset + int64(delta)
 	r.Timestamp = it.baseTimestamp + int64(timestampDelta)
-	if it.appended {
+	if it.logAppendTime {
 		r.Timestamp = it.appendTime
 	}
 	it.previousDelta = int32(delta)
@@ -41,9 +41,9 @@ func (it *Records) quick(r *Record) bool {
 	return true
 }
 
-// quickVarint reads a zigzag-encoded varint of at most 28 bits. next is the
+// fastVarint reads a zigzag-encoded varint of at most 28 bits. next is the
 // position after it, or -1 on failure or if at is -1.
-func quickVarint(b []byte, at int) (value, next int) {
+func fastVarint(b []byte, at int) (value, next int) {
 	u := uint(0)
 	for shift := 0; shift < 28; shift += 7 {
 		if uint(at) >= uint(len(b)) {
@@ -59,10 +59,10 @@ func quickVarint(b []byte, at int) (value, next int) {
 	return 0, -1
 }
 
-// quickBytes reads a length-prefixed byte slice, which is nil if the length is
+// fastBytes reads a length-prefixed byte slice, which is nil if the length is
 // negative. next is the position after it, or -1 on failure or if at is -1.
-func quickBytes(b []byte, at int) (value []byte, next int) {
-	n, at := quickVarint(b, at)
+func fastBytes(b []byte, at int) (value []byte, next int) {
+	n, at := fastVarint(b, at)
 	switch {
 	case at < 0 || n > len(b)-at:
 		return nil, -1

@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// sectionOf returns count encoded records with occasional invalid or unusual
+// randomSection returns count encoded records with occasional invalid or unusual
 // fields.
-func sectionOf(random *rand.Rand, count int) []byte {
+func randomSection(random *rand.Rand, count int) []byte {
 	var section []byte
 	rare := func() bool { return random.IntN(60) == 0 }
 	number := func(b []byte, n int64) []byte {
@@ -51,39 +51,39 @@ func sectionOf(random *rand.Rand, count int) []byte {
 // Both paths must produce the same record and the same iterator state.
 func TestFastPathMatchesSlowPath(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
-	quick, failed := 0, 0
+	fastCount, failed := 0, 0
 	for range 20_000 {
 		count := 1 + random.IntN(6)
-		one := Records{
-			section: sectionOf(random, count), count: count, previousDelta: -1,
-			baseOffset: 100, baseTimestamp: 1000, lastDelta: int32(count - 1), appended: random.IntN(4) == 0, appendTime: 7,
+		fast := Records{
+			section: randomSection(random, count), count: count, previousDelta: -1,
+			baseOffset: 100, baseTimestamp: 1000, lastDelta: int32(count - 1), logAppendTime: random.IntN(4) == 0, appendTime: 7,
 		}
-		other := one
+		slow := fast
 		for {
 			var r, want Record
-			before := one
-			ok := one.read < one.count && one.quick(&r)
+			before := fast
+			ok := fast.read < fast.count && fast.nextFast(&r)
 			if !ok {
-				require.Equal(t, before, one, "a failed fast path must not change the iterator")
-				if one.read >= one.count || !one.careful(&r) {
+				require.Equal(t, before, fast, "a failed fast path must not change the iterator")
+				if fast.read >= fast.count || !fast.nextSlow(&r) {
 					break
 				}
 			} else {
-				quick++
+				fastCount++
 			}
-			require.True(t, other.careful(&want))
+			require.True(t, slow.nextSlow(&want))
 			want.headers = want.headers[:len(want.headers):len(want.headers)]
 			if want.headerCount == 0 {
 				require.Empty(t, want.headers)
 				want.headers, r.headers = nil, nil
 			}
 			require.Equal(t, want, r)
-			require.Equal(t, other, one)
+			require.Equal(t, slow, fast)
 		}
-		if one.err != nil {
+		if fast.err != nil {
 			failed++
 		}
 	}
-	require.Greater(t, quick, 20_000)
+	require.Greater(t, fastCount, 20_000)
 	require.Greater(t, failed, 1_000)
 }

@@ -79,7 +79,7 @@ type Records struct {
 	// Batch header fields, cached for decoding each record.
 	baseOffset, baseTimestamp int64
 	lastDelta                 int32
-	appended                  bool
+	logAppendTime             bool
 	appendTime                int64 // used if logAppendTime is set
 }
 
@@ -95,7 +95,7 @@ type Records struct {
 //   - [ErrCorrupt] if decompression fails or the record count is impossible
 //     for the payload size
 func (b Batch) Records(d Decompressor, limit int) (Records, error) {
-	if !b.isCurrent() {
+	if !b.isV2() {
 		return Records{}, b.errorAt(magicAt, "magic", fmt.Errorf("%w: cannot decode records with magic %d", ErrUnsupported, b.Magic()))
 	}
 	section, err := b.section(d, limit)
@@ -112,7 +112,7 @@ func (b Batch) Records(d Decompressor, limit int) (Records, error) {
 	return Records{
 		batch: b, section: section, count: count, previousDelta: -1,
 		baseOffset: b.BaseOffset(), baseTimestamp: b.BaseTimestamp(), lastDelta: b.LastOffsetDelta(),
-		appended: b.IsLogAppendTime(), appendTime: b.MaxTimestamp(),
+		logAppendTime: b.IsLogAppendTime(), appendTime: b.MaxTimestamp(),
 	}, nil
 }
 
@@ -180,11 +180,11 @@ func (it *Records) Next(r *Record) bool {
 	if it.err != nil || it.read >= it.count {
 		return false
 	}
-	return it.quick(r) || it.careful(r)
+	return it.nextFast(r) || it.nextSlow(r)
 }
 
-// careful decodes any valid record. For an invalid one it sets it.err.
-func (it *Records) careful(r *Record) bool {
+// nextSlow decodes any valid record. For an invalid one it sets it.err.
+func (it *Records) nextSlow(r *Record) bool {
 	c := cursor{b: it.section, at: it.at}
 	length := int(c.varint("length"))
 	if length < 0 || length > c.left() {
@@ -229,7 +229,7 @@ func (it *Records) decode(r *Record, c *cursor) {
 	it.previousDelta = delta
 	r.Offset = it.baseOffset + int64(delta)
 	r.Timestamp = it.baseTimestamp + timestampDelta
-	if it.appended {
+	if it.logAppendTime {
 		r.Timestamp = it.appendTime
 	}
 }

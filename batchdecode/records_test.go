@@ -69,8 +69,8 @@ func TestNullDiffersFromEmpty(t *testing.T) {
 		batchtest.Record{Offset: 0, Key: nil, Value: []byte{}},
 		batchtest.Record{Offset: 0, Key: []byte{}, Value: nil},
 	).Set(26, 1).Payload(append(
-		wire(kmsg.Record{Key: nil, Value: []byte{}}),
-		wire(kmsg.Record{OffsetDelta: 1, Key: []byte{}, Value: nil})...,
+		encodeRecord(kmsg.Record{Key: nil, Value: []byte{}}),
+		encodeRecord(kmsg.Record{OffsetDelta: 1, Key: []byte{}, Value: nil})...,
 	)).ClaimLastOffsetDelta(1).Bytes()))
 	require.Len(t, got, 2)
 	require.Nil(t, got[0].Key)
@@ -136,8 +136,8 @@ func TestRecordTimestamps(t *testing.T) {
 	}
 }
 
-// wire encodes r with its length prefix.
-func wire(r kmsg.Record) []byte {
+// encodeRecord encodes r with its length prefix.
+func encodeRecord(r kmsg.Record) []byte {
 	body := r.AppendTo(nil)[1:]
 	return append(kbin.AppendVarint(nil, int32(len(body))), body...)
 }

@@ -11,10 +11,10 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// decompress adapts a function to the Decompressor interface.
-type decompress func(c batchdecode.Codec, src []byte, limit int) ([]byte, error)
+// decompressorFunc adapts a function to the Decompressor interface.
+type decompressorFunc func(c batchdecode.Codec, src []byte, limit int) ([]byte, error)
 
-func (f decompress) Decompress(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
+func (f decompressorFunc) Decompress(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
 	return f(c, src, limit)
 }
 
@@ -33,7 +33,7 @@ func TestDecompressorErrorsAreClassified(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			b := next(t, batchtest.Data(3, 4).Codec(batchtest.Zstd).Bytes())
-			_, err := b.Records(decompress(func(batchdecode.Codec, []byte, int) ([]byte, error) {
+			_, err := b.Records(decompressorFunc(func(batchdecode.Codec, []byte, int) ([]byte, error) {
 				return nil, tt.err
 			}), 0)
 			requireError(t, err, tt.class, 3, 4, "zstd records")
@@ -42,7 +42,7 @@ func TestDecompressorErrorsAreClassified(t *testing.T) {
 	}
 	t.Run("truncated becomes corrupt", func(t *testing.T) {
 		b := next(t, batchtest.Data(3, 4).Codec(batchtest.Zstd).Bytes())
-		_, err := b.Records(decompress(func(batchdecode.Codec, []byte, int) ([]byte, error) {
+		_, err := b.Records(decompressorFunc(func(batchdecode.Codec, []byte, int) ([]byte, error) {
 			return nil, batchdecode.ErrTruncated
 		}), 0)
 		requireError(t, err, batchdecode.ErrCorrupt, 3, 4, "zstd records")
@@ -54,7 +54,7 @@ func TestRecordsForwardsAndEnforcesLimit(t *testing.T) {
 	for _, tt := range []struct{ limit, want int }{
 		{5, 5}, {0, batchdecode.DefaultDecompressLimit}, {-1, batchdecode.DefaultDecompressLimit},
 	} {
-		_, err := next(t, raw).Records(decompress(func(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
+		_, err := next(t, raw).Records(decompressorFunc(func(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
 			require.Equal(t, batchdecode.CodecGzip, c)
 			require.Equal(t, raw[batchdecode.HeaderLen:], src)
 			require.Equal(t, tt.want, limit)

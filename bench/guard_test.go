@@ -17,19 +17,19 @@ func TestSpeedupOverKgo(t *testing.T) {
 		t.Skip("the race detector distorts timings")
 	}
 	for _, tt := range []struct {
-		cell
-		least float64
+		workload
+		minSpeedup float64
 	}{
-		{cell{batchtest.None, 100, 0}, 0.6},
-		{cell{batchtest.None, 100, 90}, 3},
-		{cell{batchtest.LZ4, 100, 90}, 3},
-		{cell{batchtest.Zstd, 100, 0}, 0.6},
-		{cell{batchtest.Zstd, 100, 50}, 1.3},
-		{cell{batchtest.Zstd, 100, 90}, 3},
-		{cell{batchtest.Zstd, 100, 100}, 10},
+		{workload{batchtest.None, 100, 0}, 0.6},
+		{workload{batchtest.None, 100, 90}, 3},
+		{workload{batchtest.LZ4, 100, 90}, 3},
+		{workload{batchtest.Zstd, 100, 0}, 0.6},
+		{workload{batchtest.Zstd, 100, 50}, 1.3},
+		{workload{batchtest.Zstd, 100, 90}, 3},
+		{workload{batchtest.Zstd, 100, 100}, 10},
 	} {
 		t.Run(tt.String(), func(t *testing.T) {
-			require.Greater(t, ratio(tt.response()), tt.least, "speedup over kgo")
+			require.Greater(t, speedup(tt.response()), tt.minSpeedup, "speedup over kgo")
 		})
 	}
 }
@@ -42,25 +42,25 @@ func TestSpeedupWithLongAbortedList(t *testing.T) {
 	}
 	for _, kind := range []string{ahead, foreign} {
 		t.Run(kind, func(t *testing.T) {
-			require.Greater(t, ratio(listCell{1_000_000, kind}.response()), 3.0, "speedup over kgo")
+			require.Greater(t, speedup(listWorkload{1_000_000, kind}.response()), 3.0, "speedup over kgo")
 		})
 	}
 }
 
-// ratio returns kgo's best time divided by this library's best time, over
+// speedup returns kgo's best time divided by this library's best time, over
 // alternating runs.
-func ratio(rp *kmsg.FetchResponseTopicPartition) float64 {
+func speedup(rp *kmsg.FetchResponseTopicPartition) float64 {
 	both := impls()
-	least := make([]time.Duration, len(both))
+	best := make([]time.Duration, len(both))
 	for range 15 {
 		for i, im := range both {
-			began := time.Now()
+			start := time.Now()
 			fp, next := im.pass(rp)
 			sink += sum(fp.Records) + next
-			if took := time.Since(began); least[i] == 0 || took < least[i] {
-				least[i] = took
+			if elapsed := time.Since(start); best[i] == 0 || elapsed < best[i] {
+				best[i] = elapsed
 			}
 		}
 	}
-	return float64(least[0]) / float64(least[1])
+	return float64(best[0]) / float64(best[1])
 }

@@ -12,14 +12,14 @@ import (
 // BenchmarkPass varies the codec, batch size and percentage of aborted
 // transactions.
 func BenchmarkPass(b *testing.B) {
-	for _, c := range cells() {
+	for _, c := range workloads() {
 		b.Run(c.String(), func(b *testing.B) { compare(b, c.response()) })
 	}
 }
 
 // BenchmarkList varies the length of the list of aborted transactions.
 func BenchmarkList(b *testing.B) {
-	for _, c := range listCells() {
+	for _, c := range listWorkloads() {
 		b.Run(c.String(), func(b *testing.B) { compare(b, c.response()) })
 	}
 }
@@ -54,13 +54,13 @@ func TestOutputMatchesKgo(t *testing.T) {
 	if raceDetector {
 		t.Skip("single-threaded test that takes minutes under the race detector")
 	}
-	for _, c := range cells() {
+	for _, c := range workloads() {
 		t.Run(c.String(), func(t *testing.T) {
 			delivered := requireSame(t, c.response())
 			require.Equal(t, c.aborted == 100, delivered == 0)
 		})
 	}
-	for _, c := range listCells() {
+	for _, c := range listWorkloads() {
 		t.Run(c.String(), func(t *testing.T) { require.NotZero(t, requireSame(t, c.response())) })
 	}
 }

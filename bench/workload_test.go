@@ -12,29 +12,29 @@ import (
 const (
 	responseBytes = 1 << 20 // approximate response size
 	valueBytes    = 100     // record value size
-	batchesATxn   = 4       // data batches before each marker
-	txnsARound    = 10      // adding whole rounds keeps the aborted percentage exact
+	batchesPerTxn = 4       // data batches before each marker
+	txnsPerRound  = 10      // adding whole rounds keeps the aborted percentage exact
 )
 
-// cell is one combination of benchmark parameters.
-type cell struct {
+// workload is one combination of benchmark parameters.
+type workload struct {
 	codec   batchtest.Codec
 	records int // per batch
 	aborted int // percentage of transactions
 }
 
-func (c cell) String() string {
+func (c workload) String() string {
 	return fmt.Sprintf("codec=%s/records=%d/aborted=%d", c.codec, c.records, c.aborted)
 }
 
-// cells returns the workloads whose responses list only the aborted transactions
+// workloads returns the workloads whose responses list only the aborted transactions
 // that they contain.
-func cells() []cell {
-	var all []cell
+func workloads() []workload {
+	var all []workload
 	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.LZ4, batchtest.Zstd, batchtest.ZstdStream} {
 		for _, records := range []int{1, 100} {
 			for _, aborted := range []int{0, 50, 90, 100} {
-				all = append(all, cell{codec, records, aborted})
+				all = append(all, workload{codec, records, aborted})
 			}
 		}
 	}
@@ -43,7 +43,7 @@ func cells() []cell {
 
 // response returns about 1 MiB of sequential transactions from ten producers in
 // rotation. Each has four batches and a marker, and aborts are evenly spaced.
-func (c cell) response() *kmsg.FetchResponseTopicPartition {
+func (c workload) response() *kmsg.FetchResponseTopicPartition {
 	var (
 		log    batchtest.Log
 		list   []int64
@@ -53,13 +53,13 @@ func (c cell) response() *kmsg.FetchResponseTopicPartition {
 	)
 	for size < responseBytes {
 		round := 0
-		for txn := range txnsARound {
+		for txn := range txnsPerRound {
 			producer := int64(1000 + txn)
 			aborted := (txn+1)*c.aborted/100 > txn*c.aborted/100
 			if aborted {
 				list = append(list, producer, offset)
 			}
-			for range batchesATxn {
+			for range batchesPerTxn {
 				b := values.batch(offset, c.records).Txn(producer).Codec(c.codec)
 				raw := batchtest.Raw(b.Bytes())
 				log, offset, round = append(log, raw), offset+int64(c.records), round+len(raw)
@@ -111,9 +111,9 @@ func (v *values) batch(offset int64, n int) batchtest.Batch {
 	return batchtest.Data(offset, offset+int64(n)-1).With(records...)
 }
 
-// listCell is a workload with fixed data and a variable number of listed aborted
+// listWorkload is a workload with fixed data and a variable number of listed aborted
 // transactions.
-type listCell struct {
+type listWorkload struct {
 	entries int
 	kind    string // kind of the extra entries: ahead or foreign
 }
@@ -123,15 +123,15 @@ const (
 	foreign = "foreign" // producers with no batch in the response
 )
 
-func (c listCell) String() string {
+func (c listWorkload) String() string {
 	return fmt.Sprintf("codec=none/records=100/aborted=50/list=%d/others=%s", c.entries, c.kind)
 }
 
-func listCells() []listCell {
-	var all []listCell
+func listWorkloads() []listWorkload {
+	var all []listWorkload
 	for _, kind := range []string{ahead, foreign} {
 		for entries := 1; entries <= 1_000_000; entries *= 10 {
-			all = append(all, listCell{entries, kind})
+			all = append(all, listWorkload{entries, kind})
 		}
 	}
 	return all
@@ -140,7 +140,7 @@ func listCells() []listCell {
 // response returns two interleaved transactions. The first is aborted and is the
 // only list entry that affects the data. Brokers list aborted transactions up to
 // the end of the segment, so a small response can carry a long list.
-func (c listCell) response() *kmsg.FetchResponseTopicPartition {
+func (c listWorkload) response() *kmsg.FetchResponseTopicPartition {
 	const aborted, committed = 1000, 1001
 	var (
 		log    batchtest.Log

@@ -8,16 +8,16 @@ import (
 // attribute applies the value of a name=value attribute to a batch.
 type attribute func(Batch, string) (Batch, error)
 
-// number returns an attribute that passes an integer to set.
-func number[T int8 | int16 | int32 | int64 | int](bits int, set func(Batch, T) Batch) attribute {
+// intAttribute returns an attribute that passes an integer to set.
+func intAttribute[T int8 | int16 | int32 | int64 | int](bits int, set func(Batch, T) Batch) attribute {
 	return func(b Batch, s string) (Batch, error) {
 		n, err := parseInt[T](s, bits)
 		return set(b, n), err
 	}
 }
 
-// bounded returns an attribute that passes a byte count in [0, bound] to set.
-func bounded(bound int, set func(Batch, int) Batch) attribute {
+// sizeAttribute returns an attribute that passes a byte count in [0, bound] to set.
+func sizeAttribute(bound int, set func(Batch, int) Batch) attribute {
 	return func(b Batch, s string) (Batch, error) {
 		n, err := parseInt[int](s, 32)
 		if err == nil && (n < 0 || n > bound) {
@@ -30,8 +30,8 @@ func bounded(bound int, set func(Batch, int) Batch) attribute {
 	}
 }
 
-// flag returns an attribute that takes no value.
-func flag(set func(Batch) Batch) attribute {
+// flagAttribute returns an attribute that takes no value.
+func flagAttribute(set func(Batch) Batch) attribute {
 	return func(b Batch, s string) (Batch, error) {
 		if s != "" {
 			return b, fmt.Errorf("takes no value")
@@ -42,27 +42,27 @@ func flag(set func(Batch) Batch) attribute {
 
 // batchAttributes apply to every line that describes a v2 batch.
 var batchAttributes = map[string]attribute{
-	"producer":     number(64, Batch.Idempotent),
-	"epoch":        number(16, Batch.Epoch),
-	"sequence":     number(32, Batch.Sequence),
-	"leader-epoch": number(32, Batch.LeaderEpoch),
-	"horizon":      number(64, Batch.DeleteHorizon),
-	"count":        number(32, Batch.ClaimCount),
-	"last-delta":   number(32, Batch.ClaimLastOffsetDelta),
-	"magic":        number(8, Batch.ClaimMagic),
+	"producer":     intAttribute(64, Batch.Idempotent),
+	"epoch":        intAttribute(16, Batch.Epoch),
+	"sequence":     intAttribute(32, Batch.Sequence),
+	"leader-epoch": intAttribute(32, Batch.LeaderEpoch),
+	"horizon":      intAttribute(64, Batch.DeleteHorizon),
+	"count":        intAttribute(32, Batch.ClaimCount),
+	"last-delta":   intAttribute(32, Batch.ClaimLastOffsetDelta),
+	"magic":        intAttribute(8, Batch.ClaimMagic),
 }
 
 // emptyAttributes apply to "empty" lines.
 var emptyAttributes = map[string]attribute{
-	"txn":     flag(func(b Batch) Batch { return b.Txn(b.producerID) }),
-	"control": flag(Batch.Control),
+	"txn":     flagAttribute(func(b Batch) Batch { return b.Txn(b.producerID) }),
+	"control": flagAttribute(Batch.Control),
 }
 
 // dataAttributes apply to "batch" lines.
 var dataAttributes = map[string]attribute{
-	"txn":         flag(func(b Batch) Batch { return b.Txn(b.producerID) }),
-	"append-time": number(64, Batch.LogAppendTime),
-	"trailing":    bounded(maxBytes, Batch.Trailing),
+	"txn":         flagAttribute(func(b Batch) Batch { return b.Txn(b.producerID) }),
+	"append-time": intAttribute(64, Batch.LogAppendTime),
+	"trailing":    sizeAttribute(maxBytes, Batch.Trailing),
 	"codec": func(b Batch, s string) (Batch, error) {
 		c, err := parseCodec(s)
 		return b.Codec(c), err
@@ -76,7 +76,7 @@ var dataAttributes = map[string]attribute{
 		return b.With(records...), err
 	},
 	"size": func(b Batch, s string) (Batch, error) {
-		return bounded(maxBytes/(len(b.records)+1), Batch.Size)(b, s)
+		return sizeAttribute(maxBytes/(len(b.records)+1), Batch.Size)(b, s)
 	},
 	"key": func(b Batch, s string) (Batch, error) {
 		return b.Each(func(r Record) Record { r.Key = parseText(s); return r }), nil
@@ -91,7 +91,7 @@ var dataAttributes = map[string]attribute{
 
 // controlAttributes apply to "abort", "commit" and "control" lines.
 var controlAttributes = map[string]attribute{
-	"coordinator-epoch": number(32, func(b Batch, n int32) Batch {
+	"coordinator-epoch": intAttribute(32, func(b Batch, n int32) Batch {
 		return b.Each(func(r Record) Record { r.Value = EndMarker(n); return r })
 	}),
 	"type": func(b Batch, s string) (Batch, error) {
@@ -101,9 +101,9 @@ var controlAttributes = map[string]attribute{
 		}
 		var err error
 		return b.Each(func(r Record) Record {
-			n, bad := parseInt[int16](types[r.Offset-b.base], 16)
-			if bad != nil {
-				err = bad
+			n, parseErr := parseInt[int16](types[r.Offset-b.base], 16)
+			if parseErr != nil {
+				err = parseErr
 			}
 			r.Key = ControlKey(n)
 			return r

@@ -34,10 +34,10 @@ type Batch struct {
 	appendTime  int64
 	horizon     int64
 	payload     []byte // replaces the record section if not nil
-	faults      []spoil
+	faults      []recordFault
 	trailing    int
-	claims      claims
-	damage      []func([]byte) []byte
+	overrides   headerOverrides
+	mutations   []func([]byte) []byte
 }
 
 // Data returns a batch with no producer ID and one record per offset in [base,
@@ -98,13 +98,13 @@ func (b Batch) Codec(c Codec) Batch { b.codec = c; return b }
 // Keep simulates compaction by keeping only the records at the given offsets.
 // The base and last offsets are unchanged.
 func (b Batch) Keep(offsets ...int64) Batch {
-	left := make(map[int64]bool, len(offsets))
+	kept := make(map[int64]bool, len(offsets))
 	for _, o := range offsets {
-		left[o] = true
+		kept[o] = true
 	}
 	var records []Record
 	for _, r := range b.records {
-		if left[r.Offset] {
+		if kept[r.Offset] {
 			records = append(records, r)
 		}
 	}
@@ -154,7 +154,7 @@ func (b Batch) Payload(p []byte) Batch { b.payload = p; return b }
 
 // Bytes encodes the batch.
 func (b Batch) Bytes() []byte {
-	baseTimestamp, maxTimestamp := b.times()
+	baseTimestamp, maxTimestamp := b.timestamps()
 	rb := kmsg.RecordBatch{
 		FirstOffset:          b.base,
 		PartitionLeaderEpoch: b.leaderEpoch,
@@ -169,17 +169,17 @@ func (b Batch) Bytes() []byte {
 		NumRecords:           int32(len(b.records)),
 		Records:              b.section(baseTimestamp),
 	}
-	b.claims.apply(&rb)
+	b.overrides.apply(&rb)
 	rb.Length = int32(len(rb.Records) + headerLen - 12)
 	raw := FixCRC(rb.AppendTo(nil))
-	for _, damage := range b.damage {
-		raw = damage(raw)
+	for _, mutate := range b.mutations {
+		raw = mutate(raw)
 	}
 	return raw
 }
 
-// times returns the header's base and max timestamps.
-func (b Batch) times() (base, maximum int64) {
+// timestamps returns the header's base and max timestamps.
+func (b Batch) timestamps() (base, maximum int64) {
 	base, maximum = -1, b.emptyMax
 	for i, r := range b.records {
 		if i == 0 {
@@ -203,7 +203,7 @@ func (b Batch) section(baseTimestamp int64) []byte {
 	}
 	var plain []byte
 	for i, r := range b.records {
-		plain = append(plain, b.spoil(i, r.wire(b.base, baseTimestamp))...)
+		plain = append(plain, b.applyFaults(i, r.encode(b.base, baseTimestamp))...)
 	}
 	plain = append(plain, make([]byte, b.trailing)...)
 	if len(plain) == 0 {
@@ -225,9 +225,9 @@ func (b Batch) sent() []Record {
 
 func (b Batch) end() int64 { return b.last + 1 }
 
-func (b Batch) damaged() bool {
-	return len(b.damage) > 0 || len(b.faults) > 0 || b.trailing > 0 || b.payload != nil ||
-		b.claims != claims{} || !b.codec.known()
+func (b Batch) isCorrupt() bool {
+	return len(b.mutations) > 0 || len(b.faults) > 0 || b.trailing > 0 || b.payload != nil ||
+		b.overrides != headerOverrides{} || !b.codec.known()
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -78,12 +78,12 @@ func (c Codec) Compress(src []byte) []byte {
 	case LZ4Linked:
 		return lz4Linked(src)
 	case Zstd:
-		return zstdWhole().EncodeAll(src, nil)
+		return sharedZstdEncoder().EncodeAll(src, nil)
 	case ZstdStream:
 		return zstdStream(src)
 	case ZstdFrames:
 		half := len(src) / 2
-		return zstdWhole().EncodeAll(src[half:], zstdWhole().EncodeAll(src[:half], nil))
+		return sharedZstdEncoder().EncodeAll(src[half:], sharedZstdEncoder().EncodeAll(src[:half], nil))
 	default:
 		return src
 	}
@@ -110,9 +110,9 @@ func lz4Frame(src []byte, options ...lz4.Option) []byte {
 	return out.Bytes()
 }
 
-// zstdWhole returns a shared encoder. Encoders are expensive to create, and
+// sharedZstdEncoder returns a shared encoder. Encoders are expensive to create, and
 // EncodeAll is safe for concurrent use.
-var zstdWhole = sync.OnceValue(func() *zstd.Encoder { return zstdEncoder(nil) })
+var sharedZstdEncoder = sync.OnceValue(func() *zstd.Encoder { return zstdEncoder(nil) })
 
 func zstdEncoder(w io.Writer) *zstd.Encoder {
 	enc, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(zstdWindow))

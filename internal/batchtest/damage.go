@@ -10,14 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// claims holds replacements for header fields. A nil field keeps the correct
+// headerOverrides holds replacements for header fields. A nil field keeps the correct
 // value.
-type claims struct {
+type headerOverrides struct {
 	count, lastDelta *int32
 	magic            *int8
 }
 
-func (c claims) apply(rb *kmsg.RecordBatch) {
+func (c headerOverrides) apply(rb *kmsg.RecordBatch) {
 	if c.count != nil {
 		rb.NumRecords = *c.count
 	}
@@ -31,36 +31,40 @@ func (c claims) apply(rb *kmsg.RecordBatch) {
 
 // ClaimLength overrides the length field, which the CRC does not cover.
 func (b Batch) ClaimLength(n int32) Batch {
-	return b.then(func(raw []byte) []byte { return setLength(raw, n) })
+	return b.withMutation(func(raw []byte) []byte { return setLength(raw, n) })
 }
 
 // ClaimCount overrides the record count. The CRC remains valid.
-func (b Batch) ClaimCount(n int32) Batch { b.claims.count = &n; return b }
+func (b Batch) ClaimCount(n int32) Batch { b.overrides.count = &n; return b }
 
 // ClaimLastOffsetDelta overrides the last offset delta. The CRC remains valid.
-func (b Batch) ClaimLastOffsetDelta(n int32) Batch { b.claims.lastDelta = &n; return b }
+func (b Batch) ClaimLastOffsetDelta(n int32) Batch { b.overrides.lastDelta = &n; return b }
 
 // ClaimMagic overrides the magic byte.
-func (b Batch) ClaimMagic(n int8) Batch { b.claims.magic = &n; return b }
+func (b Batch) ClaimMagic(n int8) Batch { b.overrides.magic = &n; return b }
 
 // Cut drops the last n bytes, as a broker does at the end of a response.
-func (b Batch) Cut(n int) Batch { return b.then(func(raw []byte) []byte { return Cut(raw, n) }) }
+func (b Batch) Cut(n int) Batch {
+	return b.withMutation(func(raw []byte) []byte { return Cut(raw, n) })
+}
 
 // Flip inverts the lowest bit of the byte at pos without updating the CRC. A
 // negative pos is relative to the end.
-func (b Batch) Flip(pos int) Batch { return b.then(func(raw []byte) []byte { return Flip(raw, pos) }) }
+func (b Batch) Flip(pos int) Batch {
+	return b.withMutation(func(raw []byte) []byte { return Flip(raw, pos) })
+}
 
 // Set overwrites the bytes at pos without updating the CRC. A negative pos is
 // relative to the end.
-func (b Batch) Set(pos int, with ...byte) Batch {
-	return b.then(func(raw []byte) []byte { return Set(raw, pos, with...) })
+func (b Batch) Set(pos int, data ...byte) Batch {
+	return b.withMutation(func(raw []byte) []byte { return Set(raw, pos, data...) })
 }
 
 // FixCRC recomputes the CRC after [Batch.Flip] or [Batch.Set].
-func (b Batch) FixCRC() Batch { return b.then(FixCRC) }
+func (b Batch) FixCRC() Batch { return b.withMutation(FixCRC) }
 
-func (b Batch) then(damage func([]byte) []byte) Batch {
-	b.damage = append(slices.Clone(b.damage), damage)
+func (b Batch) withMutation(mutate func([]byte) []byte) Batch {
+	b.mutations = append(slices.Clone(b.mutations), mutate)
 	return b
 }
 
@@ -76,7 +80,7 @@ const (
 	FaultHeaderKey   Fault = "header-key"    // header key length is -1; requires a record without headers
 )
 
-type spoil struct {
+type recordFault struct {
 	kind  Fault
 	index int
 }
@@ -84,14 +88,14 @@ type spoil struct {
 // Spoil injects a fault into the record at the zero-based index, before
 // compression.
 func (b Batch) Spoil(kind Fault, index int) Batch {
-	b.faults = append(slices.Clone(b.faults), spoil{kind, index})
+	b.faults = append(slices.Clone(b.faults), recordFault{kind, index})
 	return b
 }
 
 // Trailing appends n zero bytes after the last record, before compression.
 func (b Batch) Trailing(n int) Batch { b.trailing = n; return b }
 
-func (b Batch) spoil(index int, wire []byte) []byte {
+func (b Batch) applyFaults(index int, wire []byte) []byte {
 	for _, s := range b.faults {
 		if s.index == index {
 			wire = s.kind.apply(wire, b.records[index], b.last-b.base)
@@ -109,7 +113,7 @@ func (s Fault) apply(wire []byte, r Record, lastDelta int64) []byte {
 	case FaultBody:
 		return prefixed(int32(len(body)+1), append(slices.Clone(body), 0))
 	case FaultOffset:
-		return Record{Offset: lastDelta + 1, Key: r.Key, Value: r.Value}.wire(0, 0)
+		return Record{Offset: lastDelta + 1, Key: r.Key, Value: r.Value}.encode(0, 0)
 	case FaultHeaderCount:
 		body = kbin.AppendVarint(slices.Clone(body[:len(body)-1]), -1)
 	case FaultHeaderKey:
@@ -129,19 +133,19 @@ func Cut(raw []byte, n int) []byte { return slices.Clone(raw[:max(0, len(raw)-ma
 // negative pos is relative to the end.
 func Flip(raw []byte, pos int) []byte {
 	raw = slices.Clone(raw)
-	raw[at(raw, pos)] ^= 1
+	raw[resolvePos(raw, pos)] ^= 1
 	return raw
 }
 
 // Set returns a copy of raw with the bytes at pos overwritten. A negative pos is
 // relative to the end.
-func Set(raw []byte, pos int, with ...byte) []byte {
+func Set(raw []byte, pos int, data ...byte) []byte {
 	raw = slices.Clone(raw)
-	copy(raw[at(raw, pos):], with)
+	copy(raw[resolvePos(raw, pos):], data)
 	return raw
 }
 
-func at(raw []byte, pos int) int {
+func resolvePos(raw []byte, pos int) int {
 	if pos < 0 {
 		return len(raw) + pos
 	}

@@ -8,14 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func crcHolds(raw []byte) bool {
+func crcValid(raw []byte) bool {
 	var rb kmsg.RecordBatch
 	return rb.ReadFrom(raw) == nil && uint32(rb.CRC) == crc32.Checksum(raw[21:], crc32.MakeTable(crc32.Castagnoli))
 }
 
 func TestMalformedBatchesHaveValidCRC(t *testing.T) {
 	b := Data(0, 3)
-	lies := map[string]Batch{
+	malformed := map[string]Batch{
 		"count":            b.ClaimCount(-1),
 		"last delta":       b.ClaimLastOffsetDelta(-1),
 		"magic":            b.ClaimMagic(3),
@@ -24,27 +24,27 @@ func TestMalformedBatchesHaveValidCRC(t *testing.T) {
 		"flip with FixCRC": b.Flip(-1).FixCRC(),
 	}
 	for _, s := range []Fault{FaultLength, FaultBody, FaultOffset, FaultHeaderCount, FaultHeaderKey} {
-		lies[string(s)] = b.Spoil(s, 2)
+		malformed[string(s)] = b.Spoil(s, 2)
 	}
-	for name, lie := range lies {
-		require.NotEqual(t, b.Bytes(), lie.Bytes(), name)
-		require.True(t, crcHolds(lie.Bytes()), name)
-		require.True(t, lie.damaged(), name)
+	for name, batch := range malformed {
+		require.NotEqual(t, b.Bytes(), batch.Bytes(), name)
+		require.True(t, crcValid(batch.Bytes()), name)
+		require.True(t, batch.isCorrupt(), name)
 	}
-	require.False(t, b.damaged())
+	require.False(t, b.isCorrupt())
 }
 
 func TestFlipAndSetInvalidateCRC(t *testing.T) {
-	require.True(t, crcHolds(Data(0, 3).Bytes()))
-	require.False(t, crcHolds(Data(0, 3).Flip(-1).Bytes()))
-	require.False(t, crcHolds(Data(0, 3).Set(40, 0xff, 0xfe).Bytes()))
-	require.False(t, crcHolds(Abort(3, 1).Flip(22).Bytes()))
+	require.True(t, crcValid(Data(0, 3).Bytes()))
+	require.False(t, crcValid(Data(0, 3).Flip(-1).Bytes()))
+	require.False(t, crcValid(Data(0, 3).Set(40, 0xff, 0xfe).Bytes()))
+	require.False(t, crcValid(Abort(3, 1).Flip(22).Bytes()))
 }
 
 func TestFaultAffectsOnlyOneRecord(t *testing.T) {
 	records := decode(t, Data(0, 2).Spoil(FaultHeaderKey, 1).Bytes()).Records
 	good := decode(t, Data(0, 2).Bytes()).Records
-	size := len(At(0).wire(0, Timestamp(0)))
+	size := len(At(0).encode(0, Timestamp(0)))
 	require.Equal(t, good[:size], records[:size])
 	require.Equal(t, good[2*size:], records[len(records)-size:])
 }

@@ -9,10 +9,10 @@ import (
 // Message builds a v0 or v1 message. With a codec it builds a compressed
 // wrapper, which carries the offset of its last inner message.
 type Message struct {
-	magic   int8
-	codec   Codec
-	records []Record
-	damage  []func([]byte) []byte
+	magic     int8
+	codec     Codec
+	records   []Record
+	mutations []func([]byte) []byte
 
 	appendTime *int64 // nil for CreateTime
 }
@@ -47,13 +47,17 @@ func (m Message) Keep(offsets ...int64) Message {
 }
 
 // Cut drops the last n bytes.
-func (m Message) Cut(n int) Message { return m.then(func(b []byte) []byte { return Cut(b, n) }) }
+func (m Message) Cut(n int) Message {
+	return m.withMutation(func(b []byte) []byte { return Cut(b, n) })
+}
 
 // Flip is like [Batch.Flip].
-func (m Message) Flip(pos int) Message { return m.then(func(b []byte) []byte { return Flip(b, pos) }) }
+func (m Message) Flip(pos int) Message {
+	return m.withMutation(func(b []byte) []byte { return Flip(b, pos) })
+}
 
-func (m Message) then(damage func([]byte) []byte) Message {
-	m.damage = append(slices.Clone(m.damage), damage)
+func (m Message) withMutation(mutate func([]byte) []byte) Message {
+	m.mutations = append(slices.Clone(m.mutations), mutate)
 	return m
 }
 
@@ -74,23 +78,23 @@ func (m Message) Bytes() []byte {
 			if m.magic == 1 {
 				r.Offset -= m.records[0].Offset
 			}
-			inner = append(inner, legacy(m.magic, 0, r)...)
+			inner = append(inner, encodeLegacy(m.magic, 0, r)...)
 		}
-		raw = legacy(m.magic, attributes, Record{
+		raw = encodeLegacy(m.magic, attributes, Record{
 			Offset: last.Offset, Timestamp: last.Timestamp, Value: m.codec.Compress(inner),
 		})
 	case len(m.records) == 1:
-		raw = legacy(m.magic, attributes, last)
+		raw = encodeLegacy(m.magic, attributes, last)
 	default:
 		panic("several messages need a codec")
 	}
-	for _, damage := range m.damage {
-		raw = damage(raw)
+	for _, mutate := range m.mutations {
+		raw = mutate(raw)
 	}
 	return raw
 }
 
-func legacy(magic, attributes int8, r Record) []byte {
+func encodeLegacy(magic, attributes int8, r Record) []byte {
 	var raw []byte
 	if magic == 0 {
 		m := kmsg.MessageV0{Offset: r.Offset, Attributes: attributes, Key: r.Key, Value: r.Value}
@@ -119,4 +123,4 @@ func (m Message) sent() []Record {
 
 func (m Message) end() int64 { return m.records[len(m.records)-1].Offset + 1 }
 
-func (m Message) damaged() bool { return len(m.damage) > 0 }
+func (m Message) isCorrupt() bool { return len(m.mutations) > 0 }

@@ -7,7 +7,7 @@ type Entry interface {
 	Bytes() []byte
 	sent() []Record // records as a consumer must decode them
 	end() int64     // offset after the entry, or -1 if unknown
-	damaged() bool
+	isCorrupt() bool
 }
 
 // Raw is an Entry of literal bytes.
@@ -16,9 +16,9 @@ type Raw []byte
 // Bytes returns r.
 func (r Raw) Bytes() []byte { return r }
 
-func (r Raw) sent() []Record { return nil }
-func (r Raw) end() int64     { return -1 }
-func (r Raw) damaged() bool  { return true }
+func (r Raw) sent() []Record  { return nil }
+func (r Raw) end() int64      { return -1 }
+func (r Raw) isCorrupt() bool { return true }
 
 // Log is the part of a partition that one Fetch response carries.
 type Log []Entry

@@ -14,7 +14,7 @@ func lz4Linked(src []byte) []byte {
 	frame := []byte{0x04, 0x22, 0x4d, 0x18, 0x40, 0x40, 0xc0}
 	frame = lz4Block(frame, src[:half], true)
 	if half < len(src) {
-		frame = lz4Block(frame, lz4Second(src[:half], src[half:]), false)
+		frame = lz4Block(frame, lz4LinkedBlock(src[:half], src[half:]), false)
 	}
 	return binary.LittleEndian.AppendUint32(frame, 0) // end mark
 }
@@ -29,10 +29,10 @@ func lz4Block(frame, block []byte, stored bool) []byte {
 	return append(binary.LittleEndian.AppendUint32(frame, size), block...)
 }
 
-// lz4Second encodes block as one match into before, followed by literals. If
+// lz4LinkedBlock encodes block as one match into before, followed by literals. If
 // there is no match of at least 4 bytes, it uses only literals. The format
 // forbids a match from starting in the last 12 bytes or covering the last 5.
-func lz4Second(before, block []byte) []byte {
+func lz4LinkedBlock(before, block []byte) []byte {
 	offset, length := lz4Match(before, block)
 	if length < 4 {
 		return lz4Literals(nil, block)

@@ -55,10 +55,10 @@ func parseBatch(b Batch, known map[string]attribute, words []string) (Batch, err
 		if apply == nil {
 			apply = batchAttributes[name]
 		}
-		if damage, err := parseDamage(name, value); err != nil {
+		if mutate, err := parseMutation(name, value); err != nil {
 			return b, err
-		} else if damage != nil {
-			apply = func(b Batch, _ string) (Batch, error) { return b.then(damage), nil }
+		} else if mutate != nil {
+			apply = func(b Batch, _ string) (Batch, error) { return b.withMutation(mutate), nil }
 		}
 		if apply == nil {
 			return b, fmt.Errorf("unknown attribute %q", name)
@@ -75,11 +75,11 @@ func parseMessage(base, last int64, words []string) (Entry, error) {
 	m := MessageV1(base, last)
 	for _, w := range words {
 		name, value, _ := strings.Cut(w, "=")
-		damage, err := parseDamage(name, value)
+		mutate, err := parseMutation(name, value)
 		switch {
 		case err != nil:
-		case damage != nil:
-			m = m.then(damage)
+		case mutate != nil:
+			m = m.withMutation(mutate)
 		case name == "magic" && (value == "0" || value == "1"):
 			m.magic = int8(value[0] - '0')
 		case name == "codec":
@@ -110,9 +110,9 @@ func keep(records []Record, s string) ([]Record, error) {
 func parseHeaders(b Batch, s string) (Batch, error) {
 	var headers []kmsg.Header
 	for pair := range strings.SplitSeq(s, ",") {
-		name, value, some := strings.Cut(pair, ":")
+		name, value, hasValue := strings.Cut(pair, ":")
 		h := kmsg.Header{Key: name}
-		if some {
+		if hasValue {
 			h.Value = []byte(value)
 		}
 		headers = append(headers, h)

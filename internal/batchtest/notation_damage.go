@@ -5,27 +5,27 @@ import (
 	"strings"
 )
 
-// parseDamage parses an attribute that modifies the encoded bytes of a batch or
+// parseMutation parses an attribute that modifies the encoded bytes of a batch or
 // message. It returns nil for any other attribute.
-func parseDamage(name, value string) (func([]byte) []byte, error) {
+func parseMutation(name, value string) (func([]byte) []byte, error) {
 	switch name {
 	case "fix-crc":
 		return fixCRC, nil
 	case "flip":
-		return damageAt(value, Flip)
+		return mutationAt(value, Flip)
 	case "set":
 		pos, text, _ := strings.Cut(value, ":")
-		with, err := parseHex(text)
+		data, err := parseHex(text)
 		if err != nil {
 			return nil, fmt.Errorf("set: %w", err)
 		}
-		return damageAt(pos, func(raw []byte, n int) []byte { return Set(raw, n, with...) })
+		return mutationAt(pos, func(raw []byte, n int) []byte { return Set(raw, n, data...) })
 	case "cut":
-		return damageBy(value, func(raw []byte, n int32) []byte { return Cut(raw, int(n)) })
+		return mutationWithInt(value, func(raw []byte, n int32) []byte { return Cut(raw, int(n)) })
 	case "keep":
-		return damageBy(value, func(raw []byte, n int32) []byte { return Cut(raw, len(raw)-int(n)) })
+		return mutationWithInt(value, func(raw []byte, n int32) []byte { return Cut(raw, len(raw)-int(n)) })
 	case "length":
-		return damageBy(value, setLength)
+		return mutationWithInt(value, setLength)
 	}
 	return nil, nil
 }
@@ -38,8 +38,8 @@ func fixCRC(raw []byte) []byte {
 	return FixCRC(raw)
 }
 
-// damageBy parses value and returns a mutation that passes it to change.
-func damageBy(value string, change func([]byte, int32) []byte) (func([]byte) []byte, error) {
+// mutationWithInt parses value and returns a mutation that passes it to change.
+func mutationWithInt(value string, change func([]byte, int32) []byte) (func([]byte) []byte, error) {
 	n, err := parseInt[int32](value, 32)
 	if err != nil {
 		return nil, err
@@ -47,15 +47,15 @@ func damageBy(value string, change func([]byte, int32) []byte) (func([]byte) []b
 	return func(raw []byte) []byte { return change(raw, n) }, nil
 }
 
-// damageAt parses pos and returns a mutation that applies change there. An
+// mutationAt parses pos and returns a mutation that applies change there. An
 // out-of-range position has no effect.
-func damageAt(pos string, change func([]byte, int) []byte) (func([]byte) []byte, error) {
+func mutationAt(pos string, change func([]byte, int) []byte) (func([]byte) []byte, error) {
 	n, err := parseInt[int](pos, 32)
 	if err != nil {
 		return nil, err
 	}
 	return func(raw []byte) []byte {
-		if i := at(raw, n); i < 0 || i >= len(raw) {
+		if i := resolvePos(raw, n); i < 0 || i >= len(raw) {
 			return raw
 		}
 		return change(raw, n)

@@ -10,8 +10,8 @@ import (
 // response, a "----" separator and the expected result.
 type parser struct {
 	Scenario
-	seen    map[string]bool // non-repeatable directives seen so far
-	results bool            // whether the separator has been read
+	seen      map[string]bool // non-repeatable directives seen so far
+	inResults bool            // whether the separator has been read
 }
 
 func (p *parser) line(line string) error {
@@ -23,18 +23,18 @@ func (p *parser) line(line string) error {
 		p.comment(strings.TrimSpace(strings.TrimLeft(line, "#")))
 		return nil
 	case line == "----":
-		if p.results {
+		if p.inResults {
 			return errors.New("duplicate separator")
 		}
-		p.results = true
+		p.inResults = true
 		return nil
 	}
 	key, rest := words[0], words[1:]
-	if err := p.once(key); err != nil {
+	if err := p.checkDuplicate(key); err != nil {
 		return err
 	}
 	var err error
-	if p.results {
+	if p.inResults {
 		err = p.result(key, rest, strings.TrimSpace(strings.TrimPrefix(line, key)))
 	} else {
 		err = p.input(key, rest)
@@ -47,13 +47,13 @@ func (p *parser) line(line string) error {
 
 // comment appends a leading comment line to the description.
 func (p *parser) comment(text string) {
-	if len(p.seen) == 0 && len(p.log) == 0 && !p.results {
+	if len(p.seen) == 0 && len(p.log) == 0 && !p.inResults {
 		p.Doc = strings.TrimSpace(p.Doc + " " + text)
 	}
 }
 
-// once rejects a repetition of a non-repeatable directive.
-func (p *parser) once(key string) error {
+// checkDuplicate rejects a repetition of a non-repeatable directive.
+func (p *parser) checkDuplicate(key string) error {
 	switch key {
 	case "aborted", "anomaly", "kgo", "batch", "empty", "message", "raw", "abort", "commit", "control":
 		return nil
@@ -140,7 +140,7 @@ func (p *parser) finish() error {
 	p.sent = map[int64]Record{}
 	for _, e := range p.log {
 		for _, r := range e.sent() {
-			if _, twice := p.sent[r.Offset]; !twice {
+			if _, exists := p.sent[r.Offset]; !exists {
 				p.sent[r.Offset] = r
 			}
 		}

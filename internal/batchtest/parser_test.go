@@ -51,7 +51,7 @@ func TestNotationMatchesBuilder(t *testing.T) {
 	}
 }
 
-const good = `# a description
+const fullScenario = `# a description
 # and its source
 fetch      1
 limit      500
@@ -80,7 +80,7 @@ kgo                differs committed "a # reason"
 `
 
 func TestParseAllDirectives(t *testing.T) {
-	s, err := Parse("dir/a-name.txt", good)
+	s, err := Parse("dir/a-name.txt", fullScenario)
 	require.NoError(t, err)
 	log := Log{Data(0, 3).Txn(7), Abort(4, 7), Data(5, 5).Txn(8)}
 	s.log, s.sent = nil, nil
@@ -160,7 +160,7 @@ func TestLoadReportsEveryFile(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add(good)
+	f.Add(fullScenario)
 	for _, line := range []string{
 		"batch 0-3 codec=zstd spoil=header-key:2 trailing=3 flip=70 set=-1:00 fix-crc cut=3 length=-1",
 		"batch 0-1 timestamps=5,-1 append-time=3 headers=a:x,: records=none payload=00 keep=30 fix-crc",

@@ -25,8 +25,8 @@ func parseInt[T int8 | int16 | int32 | int64 | int](s string, bits int) (T, erro
 
 // parseSpan parses the inclusive range A-B or the single offset A.
 func parseSpan(s string) (first, last int64, err error) {
-	from, to, both := strings.Cut(s, "-")
-	if !both {
+	from, to, isRange := strings.Cut(s, "-")
+	if !isRange {
 		to = from
 	}
 	if first, err = parseInt[int64](from, 64); err != nil {

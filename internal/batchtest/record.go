@@ -35,8 +35,8 @@ func At(offset int64) Record {
 	return Record{Offset: offset, Timestamp: Timestamp(offset), Key: Key(offset), Value: Value(offset)}
 }
 
-// wire encodes r relative to a batch's base offset and base timestamp.
-func (r Record) wire(baseOffset, baseTimestamp int64) []byte {
+// encode encodes r relative to a batch's base offset and base timestamp.
+func (r Record) encode(baseOffset, baseTimestamp int64) []byte {
 	rec := kmsg.Record{
 		TimestampDelta64: r.Timestamp - baseTimestamp,
 		OffsetDelta:      int32(r.Offset - baseOffset),

@@ -21,8 +21,8 @@ func (p *parser) result(key string, words []string, rest string) (err error) {
 		p.Epoch, err = parseInt[int32](rest, 32)
 	case "timestamps":
 		for _, w := range words {
-			t, bad := parseInt[int64](w, 64)
-			p.Timestamps, err = append(p.Timestamps, t), errors.Join(err, bad)
+			t, parseErr := parseInt[int64](w, 64)
+			p.Timestamps, err = append(p.Timestamps, t), errors.Join(err, parseErr)
 		}
 	case "error":
 		p.ErrClass, p.ErrBase, err = parseError(words)

@@ -15,11 +15,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-var all = sync.OnceValues(func() ([]Scenario, error) { return Load(os.DirFS("../../testdata/scenarios")) })
+var loadOnce = sync.OnceValues(func() ([]Scenario, error) { return Load(os.DirFS("../../testdata/scenarios")) })
 
 func load(t *testing.T) []Scenario {
 	t.Helper()
-	scenarios, err := all()
+	scenarios, err := loadOnce()
 	require.NoError(t, err)
 	return scenarios
 }
@@ -98,7 +98,7 @@ func TestValidScenarioBatchesDecodeWithKmsg(t *testing.T) {
 		t.Run(s.Name, func(t *testing.T) {
 			for i, e := range s.log {
 				b, ok := e.(Batch)
-				if !ok || b.damaged() {
+				if !ok || b.isCorrupt() {
 					continue
 				}
 				var rb kmsg.RecordBatch

@@ -10,7 +10,7 @@ import (
 )
 
 func BenchmarkDecompress(b *testing.B) {
-	for name, by := range map[string]batchdecode.Decompressor{
+	for name, impl := range map[string]batchdecode.Decompressor{
 		"this": codec.New(), "kgo": codec.FromKgo(kgo.DefaultDecompressor()),
 	} {
 		for file, src := range compressedFiles(b) {
@@ -18,7 +18,7 @@ func BenchmarkDecompress(b *testing.B) {
 				b.SetBytes(int64(len(plain)))
 				b.ReportAllocs()
 				for b.Loop() {
-					if _, err := by.Decompress(byExtension(b, file), src, 0); err != nil {
+					if _, err := impl.Decompress(byExtension(b, file), src, 0); err != nil {
 						b.Fatal(err)
 					}
 				}

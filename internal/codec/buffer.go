@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	minScratch = 64 << 10
-	maxScratch = 4 << 20 // larger buffers are not pooled
-	maxEmpty   = 100     // consecutive empty reads before io.ErrNoProgress
+	minScratch    = 64 << 10
+	maxScratch    = 4 << 20 // larger buffers are not pooled
+	maxEmptyReads = 100     // consecutive empty reads before io.ErrNoProgress
 
 	// maxSinglePass limits how much output of unknown size is buffered. Larger
 	// output is decoded twice: once to measure it, then into a buffer of that
@@ -136,7 +136,7 @@ func (l *limitedReader) fill(buf []byte) ([]byte, error) {
 			return nil, err
 		case n > 0:
 			empty = 0
-		case empty == maxEmpty:
+		case empty == maxEmptyReads:
 			return nil, io.ErrNoProgress
 		default:
 			empty++

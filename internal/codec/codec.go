@@ -107,10 +107,10 @@ func tooLarge(limit int) error {
 	return fmt.Errorf("%w of %d bytes", batchdecode.ErrTooLarge, limit)
 }
 
-// hint returns the declared size if it is safe to preallocate, and 0 otherwise.
-func hint(claimed uint64, src []byte, limit int) int {
-	if claimed > uint64(min(limit, maxSinglePass)) || claimed > uint64(len(src))*maxHintRatio {
+// sizeHint returns the declared size if it is safe to preallocate, and 0 otherwise.
+func sizeHint(declared uint64, src []byte, limit int) int {
+	if declared > uint64(min(limit, maxSinglePass)) || declared > uint64(len(src))*maxHintRatio {
 		return 0
 	}
-	return int(claimed)
+	return int(declared)
 }

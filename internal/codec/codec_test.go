@@ -103,17 +103,17 @@ func formats() []batchtest.Codec {
 	}
 }
 
-func number(c batchtest.Codec) batchdecode.Codec { return batchdecode.Codec(c & 7) }
+func wireCodec(c batchtest.Codec) batchdecode.Codec { return batchdecode.Codec(c & 7) }
 
 func TestRoundTrip(t *testing.T) {
 	for name, in := range inputs() {
 		for _, c := range formats() {
 			t.Run(name+"/"+c.String(), func(t *testing.T) {
 				src := c.Compress(in)
-				out, err := d.Decompress(number(c), src, len(in))
+				out, err := d.Decompress(wireCodec(c), src, len(in))
 				require.NoError(t, err)
 				require.True(t, bytes.Equal(in, out))
-				_, err = d.Decompress(number(c), src, len(in)-1)
+				_, err = d.Decompress(wireCodec(c), src, len(in)-1)
 				if len(in) == 1 { // 0 selects the default limit
 					require.NoError(t, err)
 				} else {
@@ -126,7 +126,7 @@ func TestRoundTrip(t *testing.T) {
 
 func TestEmptyRoundTrip(t *testing.T) {
 	for _, c := range []batchtest.Codec{batchtest.Gzip, batchtest.Snappy, batchtest.LZ4} {
-		out, err := d.Decompress(number(c), c.Compress(nil), 0)
+		out, err := d.Decompress(wireCodec(c), c.Compress(nil), 0)
 		require.NoError(t, err)
 		require.Equal(t, []byte{}, out, "%s", c)
 	}
@@ -137,10 +137,10 @@ func TestOutputIsNeverReused(t *testing.T) {
 	for _, c := range formats() {
 		t.Run(c.String(), func(t *testing.T) {
 			one, other := bytes.Repeat([]byte("one "), 30_000), bytes.Repeat([]byte("other "), 20_000)
-			out, err := d.Decompress(number(c), c.Compress(one), 0)
+			out, err := d.Decompress(wireCodec(c), c.Compress(one), 0)
 			require.NoError(t, err)
 			for range 4 {
-				_, err = d.Decompress(number(c), c.Compress(other), 0)
+				_, err = d.Decompress(wireCodec(c), c.Compress(other), 0)
 				require.NoError(t, err)
 			}
 			require.True(t, bytes.Equal(one, out))
@@ -155,7 +155,7 @@ func TestConcurrentUse(t *testing.T) {
 		wg.Go(func() {
 			for i, c := range slices.Repeat(formats(), 2) {
 				in := bytes.Repeat(fmt.Appendf(nil, "worker %d turn %d ", worker, i), 5_000)
-				out, err := d.Decompress(number(c), c.Compress(in), len(in))
+				out, err := d.Decompress(wireCodec(c), c.Compress(in), len(in))
 				if err != nil || !bytes.Equal(in, out) {
 					errs <- fmt.Errorf("%s: %d bytes, %w", c, len(out), err)
 					return
@@ -186,17 +186,17 @@ func TestDecompressIntoReusesBuffer(t *testing.T) {
 	for _, c := range formats() {
 		t.Run(c.String(), func(t *testing.T) {
 			src := c.Compress(plain)
-			for _, room := range []int{1, len(plain) - 1, len(plain), len(plain) + 1, 1 << 20} {
-				dst := bytes.Repeat([]byte{0xff}, room)[:1:room]
-				out, err := d.DecompressInto(dst, number(c), src, 0)
+			for _, capacity := range []int{1, len(plain) - 1, len(plain), len(plain) + 1, 1 << 20} {
+				dst := bytes.Repeat([]byte{0xff}, capacity)[:1:capacity]
+				out, err := d.DecompressInto(dst, wireCodec(c), src, 0)
 				require.NoError(t, err)
-				require.True(t, bytes.Equal(plain, out), "capacity %d", room)
-				if room >= len(plain) {
-					require.Same(t, &dst[0], &out[0], "capacity %d", room)
-					require.Equal(t, room, cap(out))
+				require.True(t, bytes.Equal(plain, out), "capacity %d", capacity)
+				if capacity >= len(plain) {
+					require.Same(t, &dst[0], &out[0], "capacity %d", capacity)
+					require.Equal(t, capacity, cap(out))
 				}
-				_, err = d.DecompressInto(dst, number(c), src, len(plain)-1)
-				require.ErrorIs(t, err, batchdecode.ErrTooLarge, "capacity %d", room)
+				_, err = d.DecompressInto(dst, wireCodec(c), src, len(plain)-1)
+				require.ErrorIs(t, err, batchdecode.ErrTooLarge, "capacity %d", capacity)
 			}
 		})
 	}

@@ -173,25 +173,25 @@ func TestConcatenatedFrames(t *testing.T) {
 	skippable := []byte{0x50, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, 'a', 'b', 'c'}
 	for _, one := range formats() {
 		for _, other := range formats() {
-			if number(one) != number(other) || number(one) == batchdecode.CodecSnappy {
+			if wireCodec(one) != wireCodec(other) || wireCodec(one) == batchdecode.CodecSnappy {
 				continue
 			}
 			t.Run(one.String()+"/"+other.String(), func(t *testing.T) {
 				src := append(one.Compress(plain[:half]), other.Compress(plain[half:])...)
-				out, err := d.Decompress(number(one), src, 0)
+				out, err := d.Decompress(wireCodec(one), src, 0)
 				require.NoError(t, err)
 				require.True(t, bytes.Equal(plain, out))
-				_, err = d.Decompress(number(one), src, len(plain)-1)
+				_, err = d.Decompress(wireCodec(one), src, len(plain)-1)
 				require.ErrorIs(t, err, batchdecode.ErrTooLarge)
 			})
 		}
 	}
 	for _, c := range []batchtest.Codec{batchtest.Zstd, batchtest.ZstdStream, batchtest.LZ4} {
 		t.Run("skippable/"+c.String(), func(t *testing.T) {
-			out, err := d.Decompress(number(c), slices.Concat(skippable, c.Compress(plain), skippable), 0)
+			out, err := d.Decompress(wireCodec(c), slices.Concat(skippable, c.Compress(plain), skippable), 0)
 			require.NoError(t, err)
 			require.True(t, bytes.Equal(plain, out))
-			_, err = d.Decompress(number(c), append(c.Compress(plain), skippable[:10]...), 0)
+			_, err = d.Decompress(wireCodec(c), append(c.Compress(plain), skippable[:10]...), 0)
 			require.ErrorIs(t, err, batchdecode.ErrCorrupt)
 		})
 	}
@@ -236,23 +236,23 @@ func TestTruncationAndTrailingBytesAreCorrupt(t *testing.T) {
 		t.Run(c.String(), func(t *testing.T) {
 			src := c.Compress(in)
 			for n := range src {
-				out, err := d.Decompress(number(c), src[:n:n], 0)
-				if n > 0 && err == nil && isWhole(c, in, n) {
+				out, err := d.Decompress(wireCodec(c), src[:n:n], 0)
+				if n > 0 && err == nil && isFrameBoundary(c, in, n) {
 					require.True(t, bytes.HasPrefix(in, out))
 					continue
 				}
 				require.ErrorIs(t, err, batchdecode.ErrCorrupt, "%d of %d bytes", n, len(src))
 			}
 			for _, tail := range [][]byte{{0}, {1, 2, 3}, []byte("trailing garbage, longer than a header.")} {
-				_, err := d.Decompress(number(c), append(bytes.Clone(src), tail...), 0)
+				_, err := d.Decompress(wireCodec(c), append(bytes.Clone(src), tail...), 0)
 				require.ErrorIs(t, err, batchdecode.ErrCorrupt, "tail %q", tail)
 			}
 		})
 	}
 }
 
-// isWhole reports whether position n lies between two frames or chunks.
-func isWhole(c batchtest.Codec, in []byte, n int) bool {
+// isFrameBoundary reports whether position n lies between two frames or chunks.
+func isFrameBoundary(c batchtest.Codec, in []byte, n int) bool {
 	switch c {
 	case batchtest.Xerial:
 		return n == len(xerial)
@@ -284,9 +284,9 @@ func TestZstdWindowMayExceedLimit(t *testing.T) {
 func FuzzDecompress(f *testing.F) {
 	small := plain[:2000]
 	for _, c := range formats() {
-		f.Add(uint8(number(c)), c.Compress(small), 3000)
-		f.Add(uint8(number(c)), c.Compress(small), 100)
-		f.Add(uint8(number(c)), c.Compress(make([]byte, 300_000)), 1<<20)
+		f.Add(uint8(wireCodec(c)), c.Compress(small), 3000)
+		f.Add(uint8(wireCodec(c)), c.Compress(small), 100)
+		f.Add(uint8(wireCodec(c)), c.Compress(make([]byte, 300_000)), 1<<20)
 	}
 	f.Add(uint8(4), append(zstdHeader(8<<30), rleBlocks(3)...), 1<<20)
 	f.Fuzz(func(t *testing.T, number uint8, src []byte, limit int) {

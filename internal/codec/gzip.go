@@ -37,5 +37,5 @@ func (d *Decompressor) decompressGzip(dst, src []byte, limit int) ([]byte, error
 	// The trailer holds the size of the last member modulo 2^32. There is almost
 	// always only one member, so this is usually the output size.
 	size := binary.LittleEndian.Uint32(src[len(src)-4:])
-	return d.readAll(dst, r, hint(uint64(size), src, limit), limit)
+	return d.readAll(dst, r, sizeHint(uint64(size), src, limit), limit)
 }

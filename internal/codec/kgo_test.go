@@ -16,15 +16,15 @@ import (
 func is(err, target error) bool { return errors.Is(err, target) }
 
 func TestFromKgoRoundTrip(t *testing.T) {
-	theirs := codec.FromKgo(kgo.DefaultDecompressor())
+	adapted := codec.FromKgo(kgo.DefaultDecompressor())
 	for name, in := range inputs() {
 		for _, c := range formats() {
 			t.Run(name+"/"+c.String(), func(t *testing.T) {
-				out, err := theirs.Decompress(number(c), c.Compress(in), len(in))
+				out, err := adapted.Decompress(wireCodec(c), c.Compress(in), len(in))
 				require.NoError(t, err)
 				require.True(t, bytes.Equal(in, out))
 				if len(in) > 1 {
-					_, err = theirs.Decompress(number(c), c.Compress(in), len(in)-1)
+					_, err = adapted.Decompress(wireCodec(c), c.Compress(in), len(in)-1)
 					require.ErrorIs(t, err, batchdecode.ErrTooLarge)
 				}
 			})

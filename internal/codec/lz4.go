@@ -33,19 +33,19 @@ func (r *lz4Reader) rewind() error {
 // linked blocks in a corrupt frame reference data from an earlier batch. The
 // reader is small, and the lz4 package pools its buffers.
 func (d *Decompressor) decompressLZ4(dst, src []byte, limit int) ([]byte, error) {
-	claimed := lz4Claims(src)
-	if claimed > uint64(limit) {
+	declared := lz4DeclaredSize(src)
+	if declared > uint64(limit) {
 		return nil, tooLarge(limit)
 	}
 	r := &lz4Reader{inner: lz4.NewReader(nil)}
 	r.src.Reset(src)
 	defer r.inner.Reset(nil) // returns the buffers to the pool
-	return d.readAll(dst, r, hint(claimed, src, limit), limit)
+	return d.readAll(dst, r, sizeHint(declared, src, limit), limit)
 }
 
-// lz4Claims returns the content size that the first frame declares, or 0 if it
+// lz4DeclaredSize returns the content size that the first frame declares, or 0 if it
 // is absent. The reader verifies it.
-func lz4Claims(src []byte) uint64 {
+func lz4DeclaredSize(src []byte) uint64 {
 	if len(src) < lz4ContentSizeAt+8 || binary.LittleEndian.Uint32(src) != lz4Magic || src[lz4FlagsAt]&lz4ContentSize == 0 {
 		return 0
 	}

@@ -24,7 +24,7 @@ func TestLargeOutputIsAllocatedOnce(t *testing.T) {
 			src := bytes.Repeat(c.Compress(part), frames)
 			var out []byte
 			var err error
-			used := allocated(func() { out, err = d.Decompress(number(c), src, size) })
+			used := allocated(func() { out, err = d.Decompress(wireCodec(c), src, size) })
 			require.NoError(t, err)
 			require.Less(t, used, uint64(size+overhead))
 			require.Equal(t, size, len(out))
@@ -32,7 +32,7 @@ func TestLargeOutputIsAllocatedOnce(t *testing.T) {
 				require.True(t, bytes.Equal(part, got))
 			}
 
-			used = allocated(func() { _, err = d.Decompress(number(c), src, size-1) })
+			used = allocated(func() { _, err = d.Decompress(wireCodec(c), src, size-1) })
 			require.ErrorIs(t, err, batchdecode.ErrTooLarge)
 			require.Less(t, used, uint64(overhead))
 		})

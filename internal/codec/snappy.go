@@ -39,10 +39,10 @@ func decompressSnappy(dst, src []byte, limit int) ([]byte, error) {
 
 // snappySize returns the decompressed size that a raw block declares. remaining
 // is the unused part of limit.
-func snappySize(block []byte, room, limit int) (int, error) {
+func snappySize(block []byte, remaining, limit int) (int, error) {
 	size, err := s2.DecodedLen(block)
 	switch {
-	case errors.Is(err, s2.ErrTooLarge), err == nil && size > room:
+	case errors.Is(err, s2.ErrTooLarge), err == nil && size > remaining:
 		return 0, tooLarge(limit)
 	case err != nil:
 		return 0, err

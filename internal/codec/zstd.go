@@ -19,8 +19,8 @@ const (
 	zstdBlockReserved  = 3
 )
 
-// minZstdRoom is the minimum initial buffer size for output of unknown size.
-const minZstdRoom = 1 << 20
+// minZstdBuffer is the minimum initial buffer size for output of unknown size.
+const minZstdBuffer = 1 << 20
 
 // maxZstdTrial is the largest buffer tried for output that may exceed
 // maxSinglePass. A failed attempt costs up to three times the buffer size,
@@ -56,12 +56,12 @@ func (d *Decompressor) decompressZstd(dst, src []byte, limit int) ([]byte, error
 	case size.exact, size.bound <= uint64(min(cap(dst), limit)):
 		return d.decodeZstd(dst, src, int(size.bound))
 	}
-	most := int(min(size.bound, uint64(limit)))
-	large := most > maxSinglePass
+	maxSize := int(min(size.bound, uint64(limit)))
+	large := maxSize > maxSinglePass
 	if large {
-		most = maxZstdTrial
+		maxSize = maxZstdTrial
 	}
-	out, err := d.growZstd(dst, src, size.bound, most)
+	out, err := d.growZstd(dst, src, size.bound, maxSize)
 	switch {
 	case !errors.Is(err, errZstdOverflow):
 		return out, err
@@ -96,19 +96,19 @@ func (d *Decompressor) decodeZstd(dst, src []byte, size int) ([]byte, error) {
 // The decoder has no distinct error for a full buffer, so if the blocks could
 // hold more data, every error except a checksum mismatch is treated as an
 // overflow.
-func (d *Decompressor) growZstd(dst, src []byte, bound uint64, most int) ([]byte, error) {
+func (d *Decompressor) growZstd(dst, src []byte, bound uint64, maxSize int) ([]byte, error) {
 	slot := d.scratch.get()
 	buf := *slot
 	defer func() { d.putScratch(slot, buf) }()
-	for room := max(minZstdRoom, min(len(src), most)*8); ; room *= 8 {
-		room = min(room, most)
-		buf = reserve(buf, room+zstdSlack)
-		out, err := d.zstd.DecodeAll(src, buf[:0:room+zstdSlack])
+	for bufSize := max(minZstdBuffer, min(len(src), maxSize)*8); ; bufSize *= 8 {
+		bufSize = min(bufSize, maxSize)
+		buf = reserve(buf, bufSize+zstdSlack)
+		out, err := d.zstd.DecodeAll(src, buf[:0:bufSize+zstdSlack])
 		full := err != nil && !errors.Is(err, zstd.ErrCRCMismatch)
 		switch {
-		case full && room < most:
+		case full && bufSize < maxSize:
 			continue
-		case full && bound > uint64(most), len(out) > most:
+		case full && bound > uint64(maxSize), len(out) > maxSize:
 			return nil, errZstdOverflow
 		case err != nil:
 			return nil, err
@@ -192,7 +192,7 @@ func measureZstdBlocks(b []byte, h *zstd.Header) (bound uint64, rest []byte, err
 		}
 		header := int(b[0]) | int(b[1])<<8 | int(b[2])<<16
 		last = header&1 == 1
-		size, held := header>>3, uint64(header>>3)
+		size, decoded := header>>3, uint64(header>>3)
 		switch header >> 1 & 3 {
 		case zstdBlockRaw:
 		case zstdBlockRLE:
@@ -200,13 +200,13 @@ func measureZstdBlocks(b []byte, h *zstd.Header) (bound uint64, rest []byte, err
 		case zstdBlockReserved:
 			return 0, nil, errors.New("reserved zstd block type")
 		default:
-			held = zstdMaxBlock
+			decoded = zstdMaxBlock
 		}
 		b = b[zstdBlockHeaderLen:]
 		if size > len(b) {
 			return 0, nil, io.ErrUnexpectedEOF
 		}
-		b, bound = b[size:], bound+min(held, zstdMaxBlock)
+		b, bound = b[size:], bound+min(decoded, zstdMaxBlock)
 	}
 	if h.HasCheckSum {
 		if len(b) < zstdChecksumLen {

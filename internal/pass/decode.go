@@ -84,13 +84,13 @@ func (d *Decoder) Append(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
 		clear(kept[len(dst):])
 		return dst, err
 	}
-	d.tell(k, tee.out)
+	d.reportMetrics(k, tee.out)
 	return kept, nil
 }
 
-// tell calls d.Read for a decoded batch. As in kgo, the sizes exclude the batch
+// reportMetrics calls d.Read for a decoded batch. As in kgo, the sizes exclude the batch
 // header.
-func (d *Decoder) tell(k Kept, decompressed []byte) {
+func (d *Decoder) reportMetrics(k Kept, decompressed []byte) {
 	if d.Read == nil {
 		return
 	}
@@ -179,9 +179,9 @@ func (k Kept) SizeHint() int {
 	if k.Batch.Magic() < 2 {
 		return 1
 	}
-	room := len(k.Batch.Payload())
+	maxRecords := len(k.Batch.Payload())
 	if c, err := k.Batch.Codec(); err == nil && c == batchdecode.CodecNone {
-		room /= minRecordBytes
+		maxRecords /= minRecordBytes
 	}
-	return min(int(k.Batch.RecordCount()), slabRecords, room)
+	return min(int(k.Batch.RecordCount()), slabRecords, maxRecords)
 }

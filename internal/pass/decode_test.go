@@ -191,12 +191,12 @@ func TestDecodeLimit(t *testing.T) {
 	}
 }
 
-type noting struct {
+type countingDecompressor struct {
 	kgo.Decompressor
 	calls int
 }
 
-func (n *noting) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, error) {
+func (n *countingDecompressor) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, error) {
 	n.calls++
 	return n.Decompressor.Decompress(src, c)
 }
@@ -210,7 +210,7 @@ func TestCustomDecompressorRunsOncePerKeptBatch(t *testing.T) {
 		batchtest.MessageV1(5, 6).Codec(batchtest.Gzip),
 	}
 	for _, pools := range [][]kgo.Pool{nil, {&recordPool{}}} {
-		n := &noting{Decompressor: kgo.DefaultDecompressor()}
+		n := &countingDecompressor{Decompressor: kgo.DefaultDecompressor()}
 		res := scan(pass.Options{}, l, 7, 2)
 		require.Zero(t, n.calls)
 		got, err := decode(&pass.Decoder{Custom: n, Pools: pools}, res)

@@ -66,18 +66,18 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.D
 	fp, next := kgo.ProcessFetchPartition(opts, &rp, decompressor, d.Read)
 	if fp.Err != nil {
 		recycle(fp.Records)
-		return dst, throughKgoError(b, fp.Err)
+		return dst, wrapKgoError(b, fp.Err)
 	}
 	if next <= b.LastOffset() && b.LastOffset() >= k.From {
 		recycle(fp.Records)
-		return dst, throughKgoError(b, fmt.Errorf("%w: fewer records than declared", batchdecode.ErrCorrupt))
+		return dst, wrapKgoError(b, fmt.Errorf("%w: fewer records than declared", batchdecode.ErrCorrupt))
 	}
 	if n := len(fp.Records); n > 0 && fp.Records[n-1].Offset > b.LastOffset() {
 		// The next fetch starts after the wrapper's offset, so records above it
 		// would be delivered twice.
 		last := fp.Records[n-1].Offset
 		recycle(fp.Records)
-		return dst, throughKgoError(b, fmt.Errorf("%w: offset %d in a message set that ends at %d", batchdecode.ErrCorrupt, last, b.LastOffset()))
+		return dst, wrapKgoError(b, fmt.Errorf("%w: offset %d in a message set that ends at %d", batchdecode.ErrCorrupt, last, b.LastOffset()))
 	}
 	return append(dst, fp.Records...), nil
 }
@@ -153,7 +153,7 @@ func (p pooledCodec) Decompress(c batchdecode.Codec, src []byte, limit int) ([]b
 
 func (d *Decoder) legacyDecompressor() kgo.Decompressor {
 	if d.Custom == nil {
-		return boundedKgo{d.maxBytes()}
+		return builtinDecompressor{d.maxBytes()}
 	}
 	if pool := d.bytesPool(); pool != nil {
 		return copyingDecompressor{d.Custom, pool}
@@ -183,7 +183,7 @@ func recycle(records []*kgo.Record) {
 	}
 }
 
-func throughKgoError(b batchdecode.Batch, err error) error {
+func wrapKgoError(b batchdecode.Batch, err error) error {
 	class := batchdecode.ErrCorrupt
 	switch {
 	case errors.Is(err, batchdecode.ErrTooLarge), errors.Is(err, kgo.ErrMaxDecompress):
@@ -197,13 +197,13 @@ func throughKgoError(b batchdecode.Batch, err error) error {
 	return &batchdecode.Error{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), Field: "records", Err: err}
 }
 
-// boundedKgo adapts the built-in codecs to kgo.Decompressor, with a size limit.
-type boundedKgo struct{ limit int }
+// builtinDecompressor adapts the built-in codecs to kgo.Decompressor, with a size limit.
+type builtinDecompressor struct{ limit int }
 
-func (d boundedKgo) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, error) {
-	for ours, theirs := range kgoCodecs {
-		if theirs == c {
-			return sharedCodec.Decompress(ours, src, d.limit)
+func (d builtinDecompressor) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, error) {
+	for batchCodec, kgoCodec := range kgoCodecs {
+		if kgoCodec == c {
+			return sharedCodec.Decompress(batchCodec, src, d.limit)
 		}
 	}
 	return nil, fmt.Errorf("%w: compression codec %d", batchdecode.ErrUnsupported, c)

@@ -6,22 +6,22 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-// shorten copies into s.list the aborted transactions that may affect the
+// filterAborted copies into s.list the aborted transactions that may affect the
 // scanned batches: those that start at or below the last offset and pass the
 // producer filter. Brokers list transactions up to the end of a segment, so the
 // full list can be very long relative to the data.
-func (s *scratch) shorten(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
+func (s *scratch) filterAborted(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
 	s.list = s.list[:0]
-	if len(list) == 0 || len(s.judged) == 0 {
+	if len(list) == 0 || len(s.headers) == 0 {
 		return
 	}
-	var inView producerFilter
-	for i := range s.judged {
-		inView.add(s.judged[i].ProducerID)
+	var producers producerFilter
+	for i := range s.headers {
+		producers.add(s.headers[i].ProducerID)
 	}
-	last := s.judged[len(s.judged)-1].LastOffset
+	last := s.headers[len(s.headers)-1].LastOffset
 	for i := range list {
-		if a := &list[i]; a.FirstOffset <= last && inView.has(a.ProducerID) {
+		if a := &list[i]; a.FirstOffset <= last && producers.has(a.ProducerID) {
 			s.list = append(s.list, abortset.AbortedTransaction{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
 		}
 	}

@@ -13,19 +13,19 @@ import (
 )
 
 // recordPool counts the record slices that are taken and returned.
-type recordPool struct{ lent, back int }
+type recordPool struct{ recordGets, recordPuts int }
 
-func (p *recordPool) GetRecords(n int) []kgo.Record { p.lent++; return make([]kgo.Record, n) }
-func (p *recordPool) PutRecords([]kgo.Record)       { p.back++ }
+func (p *recordPool) GetRecords(n int) []kgo.Record { p.recordGets++; return make([]kgo.Record, n) }
+func (p *recordPool) PutRecords([]kgo.Record)       { p.recordPuts++ }
 
 // bytesPool also counts the decompression buffers that are returned.
 type bytesPool struct {
 	recordPool
-	put int
+	bytesPuts int
 }
 
 func (*bytesPool) GetDecompressBytes([]byte, kgo.CompressionCodecType) []byte { return nil }
-func (p *bytesPool) PutDecompressBytes([]byte)                                { p.put++ }
+func (p *bytesPool) PutDecompressBytes([]byte)                                { p.bytesPuts++ }
 
 func TestPooledDecodeMatchesUnpooled(t *testing.T) {
 	l := batchtest.Log{
@@ -56,16 +56,16 @@ func TestRecycleReturnsMemoryToPools(t *testing.T) {
 	got, err := decode(&pass.Decoder{Pools: []kgo.Pool{p}}, scan(pass.Options{Offset: 1}, l, 7, 3))
 	require.NoError(t, err)
 	require.Equal(t, []int64{1, 2, 6}, offsets(got))
-	require.Equal(t, 2, p.lent)
+	require.Equal(t, 2, p.recordGets)
 
 	got[0].Recycle()
-	require.Zero(t, p.back, "one record of the batch is still in use")
+	require.Zero(t, p.recordPuts, "one record of the batch is still in use")
 	got[1].Recycle()
-	require.Equal(t, 1, p.back)
-	require.Equal(t, 1, p.put)
+	require.Equal(t, 1, p.recordPuts)
+	require.Equal(t, 1, p.bytesPuts)
 	got[2].Recycle()
-	require.Equal(t, 2, p.back)
-	require.Equal(t, 1, p.put, "the last batch was not compressed")
+	require.Equal(t, 2, p.recordPuts)
+	require.Equal(t, 1, p.bytesPuts, "the last batch was not compressed")
 }
 
 func TestCorruptBatchTakesNoPooledRecords(t *testing.T) {
@@ -78,7 +78,7 @@ func TestCorruptBatchTakesNoPooledRecords(t *testing.T) {
 			p := &recordPool{}
 			_, err := decode(&pass.Decoder{Pools: []kgo.Pool{p}}, scan(pass.Options{}, batchtest.Log{bad}))
 			require.Error(t, err)
-			require.Zero(t, p.lent)
+			require.Zero(t, p.recordGets)
 		})
 	}
 }
@@ -159,8 +159,8 @@ func TestPoolsAreBalancedOnEveryPath(t *testing.T) {
 						r.Recycle()
 					}
 					require.Equal(t, p.gets, p.puts)
-					require.Equal(t, p.lent, p.back)
-					require.Zero(t, second.gets+second.puts+second.lent+second.back)
+					require.Equal(t, p.recordGets, p.recordPuts)
+					require.Zero(t, second.gets+second.puts+second.recordGets+second.recordPuts)
 					if tt.records > 0 {
 						rp := batchtest.Log{batchtest.Raw(k.Batch.Bytes())}.Partition(nil)
 						kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{}, rp, kgo.DefaultDecompressor(), func(m kgo.FetchBatchMetrics) { want = m })

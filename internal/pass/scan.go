@@ -118,7 +118,7 @@ var largeScratch sync.Pool
 // scratch is the working memory of one scan.
 type scratch struct {
 	batches  []batchdecode.Batch
-	judged   []abortset.Batch
+	headers  []abortset.Batch
 	list     []abortset.AbortedTransaction
 	response abortset.Response
 }
@@ -152,18 +152,18 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 
 func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) Result {
 	res := Result{Next: o.Offset, NextEpoch: -1}
-	s.batches, s.judged = s.batches[:0], s.judged[:0]
+	s.batches, s.headers = s.batches[:0], s.headers[:0]
 	res.Err = s.readHeaders(o, records)
 	res.Complete = len(s.batches)
 
-	verdicts, anomalies := s.judge(o, list)
+	verdicts, anomalies := s.verdicts(o, list)
 	res.Anomalies = anomalies
 	res.Kept = make([]Kept, 0, s.countKept(o, verdicts))
 	for i, b := range s.batches {
 		if b.LastOffset() < o.Offset {
 			continue
 		}
-		res.add(o, b, s.judged[i].Kind, verdict(verdicts, s.judged, i))
+		res.add(o, b, s.headers[i].Kind, verdict(verdicts, s.headers, i))
 		res.Next = b.LastOffset() + 1
 		res.NextEpoch = b.PartitionLeaderEpoch()
 	}
@@ -189,14 +189,14 @@ func (s *scratch) readHeaders(o Options, records []byte) error {
 			return err
 		}
 		if b.BaseOffset() <= last {
-			return notAbove(b, last)
+			return offsetOrderError(b, last)
 		}
 		kind, err := kindOf(b, o.ReadUncommitted)
 		if err != nil {
 			return err
 		}
 		s.batches = append(s.batches, b)
-		s.judged = append(s.judged, abortset.Batch{
+		s.headers = append(s.headers, abortset.Batch{
 			BaseOffset: b.BaseOffset(),
 			LastOffset: b.LastOffset(),
 			ProducerID: b.ProducerID(),
@@ -207,7 +207,7 @@ func (s *scratch) readHeaders(o Options, records []byte) error {
 	return nil
 }
 
-func notAbove(b batchdecode.Batch, last int64) error {
+func offsetOrderError(b batchdecode.Batch, last int64) error {
 	return &batchdecode.Error{
 		BaseOffset: b.BaseOffset(),
 		LastOffset: b.LastOffset(),
@@ -253,22 +253,22 @@ func controlKind(b batchdecode.Batch) (abortset.Kind, error) {
 	}
 }
 
-// judge returns a verdict per batch, or nil under read_uncommitted.
-func (s *scratch) judge(o Options, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
+// verdicts returns a verdict per batch, or nil under read_uncommitted.
+func (s *scratch) verdicts(o Options, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) ([]abortset.Verdict, []abortset.Anomaly) {
 	if o.ReadUncommitted {
 		return nil, nil // ignore the list even if the broker sent one (twmb/franz-go#758)
 	}
-	s.shorten(list)
-	return s.response.Judge(s.judged, s.list)
+	s.filterAborted(list)
+	return s.response.Judge(s.headers, s.list)
 }
 
 // verdict returns the verdict for batch i. If verdicts is nil, all data is
 // delivered.
-func verdict(verdicts []abortset.Verdict, judged []abortset.Batch, i int) abortset.Verdict {
+func verdict(verdicts []abortset.Verdict, headers []abortset.Batch, i int) abortset.Verdict {
 	if verdicts != nil {
 		return verdicts[i]
 	}
-	switch judged[i].Kind {
+	switch headers[i].Kind {
 	case abortset.Plain, abortset.Transactional:
 		return abortset.Deliver
 	default:
@@ -279,15 +279,15 @@ func verdict(verdicts []abortset.Verdict, judged []abortset.Batch, i int) aborts
 func (s *scratch) countKept(o Options, verdicts []abortset.Verdict) int {
 	n := 0
 	for i := range s.batches {
-		if keeps(o, s.batches[i], verdict(verdicts, s.judged, i)) {
+		if shouldKeep(o, s.batches[i], verdict(verdicts, s.headers, i)) {
 			n++
 		}
 	}
 	return n
 }
 
-// keeps reports whether the batch may hold records to deliver.
-func keeps(o Options, b batchdecode.Batch, v abortset.Verdict) bool {
+// shouldKeep reports whether the batch may hold records to deliver.
+func shouldKeep(o Options, b batchdecode.Batch, v abortset.Verdict) bool {
 	if b.LastOffset() < o.Offset || b.Magic() == 2 && b.RecordCount() == 0 {
 		return false
 	}
@@ -310,7 +310,7 @@ func (r *Result) add(o Options, b batchdecode.Batch, kind abortset.Kind, v abort
 		r.Counts.ControlBatches++
 	case abortset.Deliver:
 	}
-	if keeps(o, b, v) {
+	if shouldKeep(o, b, v) {
 		control := kind != abortset.Plain && kind != abortset.Transactional
 		r.Kept = append(r.Kept, Kept{Batch: b, From: r.Next, Control: control, skipCRC: o.SkipCRC, EpochBefore: r.NextEpoch})
 	}
@@ -321,11 +321,11 @@ func (s *scratch) audit(o Options, verdicts []abortset.Verdict, anomalies []abor
 	if o.Audit == nil || o.ReadUncommitted {
 		return anomalies
 	}
-	for i, b := range s.judged {
+	for i, b := range s.headers {
 		if b.LastOffset < o.Offset {
 			continue // already observed, or below the consumer's start offset
 		}
-		if a, leaked := o.Audit.Observe(b, verdict(verdicts, s.judged, i)); leaked {
+		if a, found := o.Audit.Observe(b, verdict(verdicts, s.headers, i)); found {
 			a.Batch = i
 			anomalies = append(anomalies, a)
 		}
@@ -346,12 +346,12 @@ func (s *Scanner) OffsetOf(a abortset.Anomaly) int64 {
 // offsetsOf copies the offsets that [Scanner.OffsetOf] needs, so that s can be
 // released.
 func (s *scratch) offsetsOf(anomalies []abortset.Anomaly) map[int]int64 {
-	if len(anomalies) == 0 || len(s.judged) == 0 {
+	if len(anomalies) == 0 || len(s.headers) == 0 {
 		return nil
 	}
 	offsets := make(map[int]int64)
 	for _, a := range anomalies {
-		offsets[a.Batch] = s.judged[max(a.Batch, 0)].BaseOffset
+		offsets[a.Batch] = s.headers[max(a.Batch, 0)].BaseOffset
 	}
 	return offsets
 }

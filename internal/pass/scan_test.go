@@ -158,7 +158,7 @@ func TestScanPositionsAndCounts(t *testing.T) {
 
 func TestScanStopsAtInvalidBatch(t *testing.T) {
 	first := batchtest.Data(0, 1).LeaderEpoch(4)
-	behind := batchtest.Data(4, 5)
+	third := batchtest.Data(4, 5)
 	for _, tt := range []struct {
 		name   string
 		second batchtest.Entry
@@ -176,7 +176,7 @@ func TestScanStopsAtInvalidBatch(t *testing.T) {
 		{"control records", batchtest.Abort(2, 7).ClaimCount(9), batchdecode.ErrCorrupt, 2, 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			res := scan(pass.Options{}, batchtest.Log{first, tt.second, behind})
+			res := scan(pass.Options{}, batchtest.Log{first, tt.second, third})
 			require.ErrorIs(t, res.Err, tt.class)
 			base, last := pass.BatchOf(res.Err)
 			require.Equal(t, tt.base, base)
@@ -313,8 +313,8 @@ func TestScanAuditSpansResponses(t *testing.T) {
 	require.Empty(t, run(2, nil, pass.Options{}, batchtest.Log{batchtest.Abort(3, 7)}).Anomalies, "offset gap")
 	require.Empty(t, run(2, nil, pass.Options{}, batchtest.Log{batchtest.Abort(2, 8)}).Anomalies, "another producer")
 
-	again := batchtest.Log{data[0], marker[0]}
-	res = run(2, nil, pass.Options{}, again)
+	repeated := batchtest.Log{data[0], marker[0]}
+	res = run(2, nil, pass.Options{}, repeated)
 	require.Equal(t, []pass.Anomaly{
 		{Kind: missing, ProducerID: 7, Offset: 0, FirstOffset: -1, Batch: 0},
 		{Kind: leaked, ProducerID: 7, Offset: 0, FirstOffset: -1, Batch: 1},
@@ -370,14 +370,14 @@ func TestReadUncommittedSkipsControlRecords(t *testing.T) {
 // A Scanner lives as long as its consumer and must not pin a response.
 func TestScannerDoesNotRetainInput(t *testing.T) {
 	var s pass.Scanner
-	bytes := scanPart(&s)
+	bytes := scanTempBuffer(&s)
 	runtime.GC()
 	require.Nil(t, bytes.Value())
 	s.Scan(pass.Options{}, nil, nil)
 }
 
-// scanPart scans a new buffer and returns only a weak pointer to it.
-func scanPart(s *pass.Scanner) weak.Pointer[[4096]byte] {
+// scanTempBuffer scans a new buffer and returns only a weak pointer to it.
+func scanTempBuffer(s *pass.Scanner) weak.Pointer[[4096]byte] {
 	part := new([4096]byte)
 	n := copy(part[:], batchtest.Log{batchtest.Data(0, 1).Txn(7), batchtest.Abort(2, 7)}.Bytes())
 	s.Scan(pass.Options{Aborted: true}, part[:n], batchtest.Aborted(7, 0))

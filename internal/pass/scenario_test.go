@@ -42,8 +42,8 @@ func sortAnomalies(a []batchtest.Anomaly) {
 	})
 }
 
-// decoderOf returns a Decoder with the scenario's decompression limit.
-func decoderOf(s *batchtest.Scenario) *pass.Decoder {
+// newDecoder returns a Decoder with the scenario's decompression limit.
+func newDecoder(s *batchtest.Scenario) *pass.Decoder {
 	return &pass.Decoder{Topic: "t", MaxBatchBytes: int(s.Limit)}
 }
 
@@ -75,7 +75,7 @@ func TestTruncatedScenarios(t *testing.T) {
 				step := 1 + len(s.Records)/1_000
 				last := s.Fetch
 				for n := 0; n <= len(s.Records); n += step {
-					got, next, err := read(decoderOf(&s), o, &s, s.Records[:n:n])
+					got, next, err := read(newDecoder(&s), o, &s, s.Records[:n:n])
 					if err != nil {
 						require.NotErrorIs(t, err, batchdecode.ErrTruncated, "%d bytes: truncation must not be an error", n)
 						requireClass(t, err)
@@ -108,8 +108,8 @@ func TestScenariosWithPools(t *testing.T) {
 			p := &recordPool{}
 			for _, uncommitted := range []bool{false, true} {
 				o := pass.Options{Offset: s.Fetch, ReadUncommitted: uncommitted}
-				want, wantNext, wantErr := read(decoderOf(&s), o, &s, s.Records)
-				d := decoderOf(&s)
+				want, wantNext, wantErr := read(newDecoder(&s), o, &s, s.Records)
+				d := newDecoder(&s)
 				d.Pools = append(d.Pools, p)
 				got, next, err := read(d, o, &s, s.Records)
 				require.Equal(t, want, got)
