@@ -1,6 +1,7 @@
 package abortset_test
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 
@@ -196,4 +197,32 @@ func FuzzResponseMatchesOracle(f *testing.F) {
 			slices.Reverse(batches)
 		}
 	})
+}
+
+// The random inputs include offset gaps, empty control batches, multi-offset
+// batches and arbitrary lists.
+func TestRandomInputsMatchOracle(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	var s abortset.Set
+	var r abortset.Response
+	seen := map[abortset.AnomalyKind]int{}
+	for range 20_000 {
+		data := make([]byte, 1+random.IntN(60))
+		for i := range data {
+			data[i] = byte(random.Uint32())
+		}
+		data[0] %= 30
+		batches, list := decodeFuzzInput(data)
+		wantVerdicts, wantAnomalies := oracleResponse(batches, list)
+		verdicts, anomalies := r.Judge(batches, list)
+		require.Equal(t, wantVerdicts, append([]abortset.Verdict{}, verdicts...), "%v %v", batches, list)
+		require.ElementsMatch(t, wantAnomalies, anomalies, "%v %v", batches, list)
+		require.Equal(t, oracleSet(batches, list), setVerdicts(&s, batches, list), "%v %v", batches, list)
+		for _, a := range anomalies {
+			seen[a.Kind]++
+		}
+	}
+	for _, kind := range []abortset.AnomalyKind{abortset.Missing, abortset.Contradicted, abortset.Duplicate} {
+		require.Greater(t, seen[kind], 300, "the random inputs produced too few %v anomalies", kind)
+	}
 }

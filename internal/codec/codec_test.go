@@ -6,12 +6,15 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"weak"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/batchtest"
@@ -199,5 +202,44 @@ func TestDecompressIntoReusesBuffer(t *testing.T) {
 				require.ErrorIs(t, err, batchdecode.ErrTooLarge, "capacity %d", capacity)
 			}
 		})
+	}
+}
+
+// The input is a slice of a Fetch response, so any reference to it pins the
+// whole response. The test collects only once, because a second collection would
+// empty the sync.Pools and hide a reference.
+func TestInputAndOutputAreNotRetained(t *testing.T) {
+	for name, file := range compressedFiles(t) {
+		t.Run(name, func(t *testing.T) {
+			for i, variant := range [][]byte{file, file[:len(file)/2], batchtest.Flip(file, 20), batchtest.Flip(file, -20)} {
+				src := bytes.Clone(variant)
+				source := weak.Make(&src[0])
+				var output weak.Pointer[byte]
+				if out, err := d.Decompress(byExtension(t, name), src, 0); err == nil {
+					output = weak.Make(&out[0])
+				}
+				runtime.GC()
+				require.Nil(t, source.Value(), "source of variant %d", i)
+				require.Nil(t, output.Value(), "output of variant %d", i)
+			}
+		})
+	}
+}
+
+func BenchmarkDecompress(b *testing.B) {
+	for name, impl := range map[string]batchdecode.Decompressor{
+		"this": codec.New(), "kgo": codec.FromKgo(kgo.DefaultDecompressor()),
+	} {
+		for file, src := range compressedFiles(b) {
+			b.Run("file="+file+"/by="+name, func(b *testing.B) {
+				b.SetBytes(int64(len(plain)))
+				b.ReportAllocs()
+				for b.Loop() {
+					if _, err := impl.Decompress(byExtension(b, file), src, 0); err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
+		}
 	}
 }

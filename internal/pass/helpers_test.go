@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/pass"
 )
@@ -64,3 +65,10 @@ func allocated(f func()) uint64 {
 	runtime.ReadMemStats(&after)
 	return after.TotalAlloc - before.TotalAlloc
 }
+
+const (
+	missing      = abortset.Missing
+	contradicted = abortset.Contradicted
+	duplicate    = abortset.Duplicate
+	leaked       = abortset.Leaked
+)
