@@ -68,7 +68,7 @@ func TestAuditAcrossTwoResponses(t *testing.T) {
 	var r abortset.Response
 	var list []abortset.AbortedTransaction
 	leaks := 0
-	for length := 1; length <= min(longestLog(), 5); length++ {
+	for length := 1; length <= min(maxLogLength(6), 5); length++ {
 		eachLog(length, 1, func(m *modelLog) {
 			for split := range m.lso {
 				var a abortset.Audit

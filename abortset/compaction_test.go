@@ -72,8 +72,8 @@ func TestCompactedLogs(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(fmt.Sprintf("length=%d", test.length), func(t *testing.T) {
-			if test.length > longestLog() || test.length == 6 && *exhaustive < 6 {
-				t.Skip("takes long; -exhaustive", test.length, "runs it")
+			if test.length > maxLogLength(5) {
+				t.Skipf("slow; run with -exhaustive=%d", test.length)
 			}
 			var c compactor
 			c.visit = func(m *modelLog) {

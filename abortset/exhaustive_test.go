@@ -3,6 +3,7 @@ package abortset_test
 import (
 	"flag"
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 
@@ -11,16 +12,21 @@ import (
 	"example.com/readcommitted/abortset"
 )
 
-var exhaustive = flag.Int("exhaustive", 0, "longest small log to enumerate; 0: 6, or 4 under the race detector")
+var exhaustive = flag.Int("exhaustive", 0, "maximum number of batches in the enumerated logs (0 uses each test's default)")
 
-func longestLog() int {
+// maxLogLength returns the longest log that a test enumerates. Each extra batch
+// multiplies the run time by 10 or more, so only KAFKA_TEST=local runs use the
+// test's full length.
+func maxLogLength(full int) int {
 	switch {
 	case *exhaustive > 0:
 		return *exhaustive
 	case raceDetector:
 		return 4
+	case os.Getenv("KAFKA_TEST") == "local":
+		return full
 	}
-	return 6
+	return full - 1
 }
 
 // wantWindows is the expected number of checks for each log length. It guards
@@ -31,7 +37,7 @@ var wantWindows = map[int]int{1: 5, 2: 136, 3: 2085, 4: 25760, 5: 283717, 6: 290
 // the shortest and the longest list that a correct broker may send. Set and
 // Response must match the transaction outcomes and report no anomaly.
 func TestAllSmallLogs(t *testing.T) {
-	for length := 1; length <= longestLog(); length++ {
+	for length := 1; length <= maxLogLength(6); length++ {
 		t.Run(fmt.Sprintf("length=%d", length), func(t *testing.T) {
 			var c windowChecker
 			eachLog(length, 1, func(m *modelLog) {

@@ -60,8 +60,8 @@ func TestMarkersCorrectEveryListFault(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(fmt.Sprintf("length=%d/width=%d", test.length, test.width), func(t *testing.T) {
-			if test.length > longestLog() {
-				t.Skip("takes long; -exhaustive", test.length, "runs it")
+			if test.length > maxLogLength(5) {
+				t.Skipf("slow; run with -exhaustive=%d", test.length)
 			}
 			var d faultChecker
 			eachLog(test.length, test.width, func(m *modelLog) {

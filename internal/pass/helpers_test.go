@@ -3,6 +3,7 @@ package pass_test
 import (
 	"os"
 	"runtime"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -13,9 +14,13 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
+var loadScenarios = sync.OnceValues(func() ([]batchtest.Scenario, error) {
+	return batchtest.Load(os.DirFS("../../testdata/scenarios"))
+})
+
 func scenarios(t testing.TB) []batchtest.Scenario {
 	t.Helper()
-	all, err := batchtest.Load(os.DirFS("../../testdata/scenarios"))
+	all, err := loadScenarios()
 	require.NoError(t, err)
 	require.NotEmpty(t, all)
 	return all

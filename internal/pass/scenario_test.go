@@ -72,7 +72,7 @@ func TestTruncatedScenarios(t *testing.T) {
 				if uncommitted {
 					want, wantNext = s.Uncommitted, s.UncommittedNext
 				}
-				step := 1 + len(s.Records)/1_000
+				step := truncationStep(len(s.Records))
 				last := s.Fetch
 				for n := 0; n <= len(s.Records); n += step {
 					got, next, err := read(newDecoder(&s), o, &s, s.Records[:n:n])
@@ -80,18 +80,31 @@ func TestTruncatedScenarios(t *testing.T) {
 						require.NotErrorIs(t, err, batchdecode.ErrTruncated, "%d bytes: truncation must not be an error", n)
 						requireClass(t, err)
 					}
-					require.GreaterOrEqual(t, next, last, "%d bytes", n)
-					require.LessOrEqual(t, next, max(wantNext, s.Fetch), "%d bytes", n)
+					// Plain comparisons, because require would dominate the run time.
+					if limit := max(wantNext, s.Fetch); next < last || next > limit {
+						t.Fatalf("%d bytes: next offset is %d, want %d to %d", n, next, last, limit)
+					}
 					last = next
 					if len(s.Anomalies) > 0 && !uncommitted {
 						continue // truncation may remove the marker that overrides the list
 					}
-					require.LessOrEqual(t, len(got), len(want), "%d bytes", n)
-					require.True(t, slices.Equal(want[:len(got)], got), "%d bytes: got %v, want %v", n, got, want)
+					if len(got) > len(want) || !slices.Equal(want[:len(got)], got) {
+						t.Fatalf("%d bytes: got %v, want a prefix of %v", n, got, want)
+					}
 				}
 			}
 		})
 	}
+}
+
+// truncationStep returns the distance between the tested truncation points.
+// Small responses are tested at every byte. Large ones are sampled at about 100
+// points, or up to 1,000 with KAFKA_TEST=local.
+func truncationStep(size int) int {
+	if size < 1_000 || os.Getenv("KAFKA_TEST") == "local" {
+		return 1 + size/1_000
+	}
+	return size / 100
 }
 
 func requireClass(t testing.TB, err error) {
