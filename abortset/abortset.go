@@ -2,7 +2,7 @@
 // aborted transactions. It works on offsets and producer IDs and does no
 // decoding.
 //
-// The response to a read_committed Fetch contains all batches below the last
+// The response to a read_committed Fetch contains raw batches below the last
 // stable offset (LSO), including aborted data and transaction markers, plus a
 // list of aborted transactions. The consumer must drop the aborted batches
 // itself. Each list entry gives a producer ID and the first offset of the
@@ -18,11 +18,11 @@
 // non-transactional batch. The consumer maintains a set of aborted producers and
 // applies three steps to each batch, in offset order:
 //
-//   - Each entry whose first offset is at or below the batch's last offset
+//  1. Each entry whose first offset is at or below the batch's last offset
 //     is consumed, and its producer is added to the set.
-//   - An abort marker removes its producer from the set. A commit marker
+//  2. An abort marker removes its producer from the set. A commit marker
 //     does not, because the entry may refer to a later transaction.
-//   - A transactional data batch is dropped if its producer is in the set.
+//  3. A transactional data batch is dropped if its producer is in the set.
 //
 // This is the Java client's algorithm, and [Set] implements it. The list is
 // unordered and often includes transactions that start before the fetch offset
