@@ -32,8 +32,8 @@ type openTxn struct{ delivered, dropped int64 }
 // FirstOffset and Batch are -1.
 //
 // [Response] corrects the verdicts for data that arrives together with its
-// marker. When the two are combined, Observe therefore reports only data from
-// earlier responses.
+// marker. If the verdicts come from a Response, Observe therefore reports only
+// data from earlier responses.
 func (a *Audit) Observe(b Batch, v Verdict) (Anomaly, bool) {
 	if b.BaseOffset != a.next {
 		a.Clear()
@@ -92,7 +92,7 @@ func (a *Audit) track(b Batch, v Verdict) {
 	a.peak = max(a.peak, len(a.open))
 }
 
-// check checks the verdicts for a transaction's data against its marker.
+// check compares the verdicts for a transaction's data with its marker.
 func (txn openTxn) check(marker Batch) (Anomaly, bool) {
 	kind, first := Leaked, txn.delivered
 	if marker.Kind == Commit {

@@ -8,8 +8,8 @@ import (
 // ControlType is the type stored in a control record's key.
 type ControlType int16
 
-// Transaction marker types. The metadata log uses other types, and Kafka may add
-// more to any log. Consumers should ignore them.
+// Transaction marker types. Consumers should ignore all other types, which occur
+// in the metadata log and may be added to any log in the future.
 const (
 	ControlAbort  ControlType = 0
 	ControlCommit ControlType = 1
