@@ -112,10 +112,13 @@ func lz4Frame(src []byte, options ...lz4.Option) []byte {
 
 // sharedZstdEncoder returns a shared encoder. Encoders are expensive to create, and
 // EncodeAll is safe for concurrent use.
-var sharedZstdEncoder = sync.OnceValue(func() *zstd.Encoder { return zstdEncoder(nil) })
+var sharedZstdEncoder = sync.OnceValue(newZstdEncoder)
 
-func zstdEncoder(w io.Writer) *zstd.Encoder {
-	enc, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(zstdWindow))
+// zstdStreamEncoders pools encoders for streams, which cannot share one.
+var zstdStreamEncoders sync.Pool
+
+func newZstdEncoder() *zstd.Encoder {
+	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(zstdWindow))
 	must(err)
 	return enc
 }
@@ -127,7 +130,12 @@ const zstdWindow = 128 << 10
 // size.
 func zstdStream(src []byte) []byte {
 	var out bytes.Buffer
-	enc := zstdEncoder(&out)
+	enc, ok := zstdStreamEncoders.Get().(*zstd.Encoder)
+	if !ok {
+		enc = newZstdEncoder()
+	}
+	defer zstdStreamEncoders.Put(enc)
+	enc.Reset(&out)
 	_, err := enc.Write(src[:len(src)/2])
 	must(err)
 	must(enc.Flush())
