@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 )
 
-// authorities are the certificates that brokers' ones must lead to; nil means
-// the system's.
+// rootCAs returns the CAs that verify broker certificates, or nil to use the
+// system trust store.
 func (l *loader) authorities() *x509.CertPool {
 	s, ok := l.first(caLocation, caPEM, truststoreLocation, truststoreCertificates)
 	if !ok {
@@ -20,7 +20,7 @@ func (l *loader) authorities() *x509.CertPool {
 	var problem *storeError
 	switch _, name, _ := classify(s.key); name {
 	case caLocation:
-		if s.value == "probe" { // librdkafka's word for the system's
+		if s.value == "probe" { // librdkafka's value for the system trust store
 			return nil
 		}
 		certificates, problem = l.authoritiesAt(s.value)
@@ -42,8 +42,8 @@ func (l *loader) authorities() *x509.CertPool {
 	return pool
 }
 
-// authoritiesAt reads a file, or all files of a directory that hold
-// certificates.
+// readCALocation reads CA certificates from a PEM file or a directory of PEM
+// files.
 func (l *loader) authoritiesAt(path string) ([]*x509.Certificate, *storeError) {
 	if checkFileName(path) == nil {
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
@@ -69,14 +69,14 @@ func (l *loader) authoritiesIn(directory string) ([]*x509.Certificate, *storeErr
 	for _, entry := range entries {
 		text, mode, err := l.read(filepath.Join(directory, entry.Name()))
 		if err != nil || !mode.IsRegular() {
-			continue // other files may be there
+			continue // the directory may contain unrelated entries
 		}
 		if certificates, problem := pemCertificates(text); problem == nil {
 			all = append(all, certificates...)
 		}
 	}
 	if len(all) == 0 {
-		return nil, &storeError{text: directory + ": no file in this directory holds certificates in PEM form"}
+		return nil, &storeError{text: directory + ": directory contains no PEM certificates"}
 	}
 	return all, nil
 }
@@ -96,15 +96,15 @@ func (l *loader) truststore(path string) ([]*x509.Certificate, *storeError) {
 	}
 }
 
-// checkType looks at the type of a store. The store's own first bytes decide.
+// checkStoreType validates a store type property. The value is otherwise unused,
+// because the format is detected from the store's content.
 func (l *loader) checkType(name string) {
 	if s, ok := l.get(name); ok {
 		l.word(s, "PEM", "PKCS12", "JKS")
 	}
 }
 
-// pemCertificates reads all certificates of a text in PEM form. Text between
-// them is skipped.
+// pemCertificates parses all certificates in PEM data and skips other content.
 func pemCertificates(text []byte) ([]*x509.Certificate, *storeError) {
 	var certificates []*x509.Certificate
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -113,12 +113,12 @@ func pemCertificates(text []byte) ([]*x509.Certificate, *storeError) {
 		}
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return nil, &storeError{text: "a certificate is damaged"}
+			return nil, &storeError{text: "malformed certificate"}
 		}
 		certificates = append(certificates, c)
 	}
 	if len(certificates) == 0 {
-		return nil, &storeError{text: "no certificate in PEM form"}
+		return nil, &storeError{text: "no PEM certificate found"}
 	}
 	return certificates, nil
 }

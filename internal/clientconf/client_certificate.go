@@ -6,8 +6,8 @@ import (
 	"crypto/x509"
 )
 
-// clientCertificate is what the client shows to brokers that ask for a
-// certificate.
+// clientCertificate loads the certificate and key for mutual TLS. It reports
+// false if they are unset or invalid.
 func (l *loader) clientCertificate() (tls.Certificate, bool) {
 	l.checkType(keystoreType)
 	at, ok := l.first(keystoreLocation, keystoreChain, keystoreKey, certificateLocation, certificatePEM, keyLocation, keyPEM)
@@ -26,12 +26,12 @@ func (l *loader) clientCertificate() (tls.Certificate, bool) {
 	}
 	certificate, ok := match(key, certificates)
 	if !ok {
-		l.add(at, "", "the client's key does not belong to the client's certificate")
+		l.add(at, "", "the private key does not match the client certificate")
 	}
 	return certificate, ok
 }
 
-// keystore reads key and certificates from one file.
+// keystore reads the key and certificate chain from a PEM or PKCS#12 file.
 func (l *loader) keystore(at setting) (key any, certificates []*x509.Certificate, ok bool) {
 	text, problem := l.open(at.value)
 	if problem != nil {
@@ -54,16 +54,16 @@ func (l *loader) keystore(at setting) (key any, certificates []*x509.Certificate
 	return key, certificates, problem == nil
 }
 
-// pair reads key and certificates that are given one by one.
+// keyPair reads the key and certificate chain from separate properties.
 func (l *loader) pair() (key any, certificates []*x509.Certificate, ok bool) {
 	keyAt, hasKey := l.first(keystoreKey, keyLocation, keyPEM)
 	certificateAt, hasCertificate := l.first(keystoreChain, certificateLocation, certificatePEM)
 	switch {
 	case !hasKey:
-		l.add(certificateAt, "set ssl.key.location, ssl.key.pem or ssl.keystore.key", "needs the key that belongs to it")
+		l.add(certificateAt, "set ssl.key.location, ssl.key.pem or ssl.keystore.key", "requires a private key")
 		return nil, nil, false
 	case !hasCertificate:
-		l.add(keyAt, "set ssl.certificate.location, ssl.certificate.pem or ssl.keystore.certificate.chain", "needs the certificate that belongs to it")
+		l.add(keyAt, "set ssl.certificate.location, ssl.certificate.pem or ssl.keystore.certificate.chain", "requires a client certificate")
 		return nil, nil, false
 	}
 	keyText, keyOK := l.pemText(keyAt, keyLocation)
@@ -83,8 +83,8 @@ func (l *loader) pair() (key any, certificates []*x509.Certificate, ok bool) {
 	return key, certificates, keyOK && certificateOK
 }
 
-// pemText is the text of a setting, or of the file that it names if its name is
-// location.
+// pemText returns the PEM data of s. The value is a file path if the key equals
+// location, and inline PEM otherwise.
 func (l *loader) pemText(s setting, location string) ([]byte, bool) {
 	if s.key != location {
 		return inlinePEM(s.value), true
@@ -100,8 +100,8 @@ func (l *loader) pemText(s setting, location string) ([]byte, bool) {
 	return text, true
 }
 
-// match puts the certificate that the key belongs to in front of the others,
-// which lead from it to an authority.
+// buildChain returns a TLS certificate whose chain starts with the leaf that
+// matches key. It reports false if no certificate matches.
 func match(key any, certificates []*x509.Certificate) (tls.Certificate, bool) {
 	signer, ok := key.(crypto.Signer)
 	if !ok {

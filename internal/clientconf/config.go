@@ -11,41 +11,40 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Config is what the properties come to.
+// Config is a validated client configuration.
 type Config struct {
-	Brokers   []string // bootstrap addresses, none if no property gives them
-	Isolation string   // read_committed, read_uncommitted, or "" if no property says it
+	Brokers   []string // bootstrap addresses; empty if unset
+	Isolation string   // read_committed, read_uncommitted, or "" if unset
 
 	Protocol  string // PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
-	Mechanism string // of SASL, "" without
-	User      string // of SASL, "" without
+	Mechanism string // empty without SASL
+	User      string // empty without SASL
 
-	Authorities       string // the property that gives them, "" if the system's count
-	ClientCertificate bool   // whether the client has one to show
+	Authorities       string // property that supplied the CAs; "" for the system trust store
+	ClientCertificate bool   // whether a client certificate is configured
 
-	// DialTimeout bounds one connection attempt; 0 if no property says it.
+	// DialTimeout limits one connection attempt. It is 0 if unset.
 	DialTimeout time.Duration
 
-	Warnings []string  // what makes the connection less safe than it looks
-	Ignored  []Ignored // what has no effect, by file
+	Warnings []string  // insecure or suspicious settings
+	Ignored  []Ignored // properties that have no effect, by file
 
 	options []kgo.Opt
 }
 
-// Ignored are properties of a file that mean nothing here.
+// Ignored lists the properties in a file that have no effect.
 type Ignored struct {
 	File string
 	Keys []string // sorted
 }
 
-// Options are kgo's options for everything but the brokers and the isolation
-// level.
+// Options returns the kgo options for all settings except Brokers and Isolation.
 func (c *Config) Options() []kgo.Opt { return slices.Clone(c.options) }
 
 // TLS reports whether connections are encrypted.
 func (c *Config) TLS() bool { return c.Protocol == "SSL" || c.Protocol == "SASL_SSL" }
 
-// SASL reports whether the client logs in.
+// SASL reports whether the client authenticates with SASL.
 func (c *Config) SASL() bool { return strings.HasPrefix(c.Protocol, "SASL_") }
 
 func (c *Config) warn(format string, args ...any) {
@@ -54,7 +53,7 @@ func (c *Config) warn(format string, args ...any) {
 
 func (c *Config) use(opts ...kgo.Opt) { c.options = append(c.options, opts...) }
 
-// build turns the settings that count into the configuration.
+// build converts the merged settings into l.config.
 func (l *loader) build() {
 	l.brokers()
 	l.identity()
@@ -82,25 +81,24 @@ func (l *loader) brokers() {
 	}
 }
 
-// CheckAddress says what is wrong with the address of a bootstrap broker, and
-// what to do instead if that is known; problem is "" for a good one. The address
-// is not shown: where other programs take URLs there may be a password in it.
+// CheckAddress validates a bootstrap address. It returns an error message and an
+// optional hint, or empty strings if the address is valid. Neither result quotes
+// the address, which could be a URL that contains a password.
 func CheckAddress(address string) (problem, hint string) {
 	switch {
 	case strings.Contains(address, "://"):
-		hint = "leave out what is in front of ://; security.protocol says it"
+		hint = "remove the URL scheme and set security.protocol instead"
 	case strings.Contains(address, "@"):
-		hint = "leave out what is in front of @; sasl.username and sasl.password say it"
+		hint = "remove the credentials and set sasl.username and sasl.password instead"
 	case strings.Contains(address, ";"):
-		hint = "put commas between addresses"
+		hint = "separate addresses with commas"
 	case validAddress(address):
 		return "", ""
 	}
 	return "want HOST:PORT,...", hint
 }
 
-// validAddress reports whether kgo would take an address: with a port, or with
-// Kafka's default one.
+// validAddress reports whether kgo accepts the address. The port is optional.
 func validAddress(address string) bool {
 	if address == "" || strings.ContainsAny(address, " \t/@") || kgo.ValidateOpts(kgo.SeedBrokers(address)) != nil {
 		return false
@@ -113,7 +111,7 @@ func validAddress(address string) bool {
 	return err == nil && n > 0
 }
 
-// Limits of kgo, in bytes.
+// kgo's length limits, in bytes.
 const (
 	maxClientID = 256
 	maxRack     = 512
@@ -142,8 +140,8 @@ func (l *loader) isolation() {
 	l.config.Isolation = l.word(s, "read_committed", "read_uncommitted")
 }
 
-// word returns a value that must be one of a few words, however it is spelled.
-// Otherwise it reports a problem and returns "".
+// oneOf returns the choice that equals the value of s, ignoring case. If there
+// is none, it records a problem and returns "".
 func (l *loader) word(s setting, words ...string) string {
 	for _, word := range words {
 		if strings.EqualFold(s.value, word) {

@@ -30,7 +30,7 @@ func pemBytes(t *testing.T, text string) []byte {
 	return block.Bytes
 }
 
-// ping starts a broker and asks it something with properties.
+// ping starts a fake broker and pings it with a client built from properties.
 func ping(t *testing.T, broker []kfake.Opt, properties ...string) error {
 	t.Helper()
 	cluster, err := kfake.NewCluster(append(broker, kfake.NumBrokers(1))...)
@@ -46,7 +46,7 @@ func ping(t *testing.T, broker []kfake.Opt, properties ...string) error {
 	return client.Ping(ctx)
 }
 
-func TestLoginsWork(t *testing.T) {
+func TestSASLAuthentication(t *testing.T) {
 	ca := tlstest.NewAuthority(t, "ca")
 	server := &tls.Config{Certificates: []tls.Certificate{ca.Issue(t, "broker", "127.0.0.1").Certificate}}
 	caFile, _ := ca.Write(t)
@@ -72,7 +72,7 @@ func TestLoginsWork(t *testing.T) {
 	}
 }
 
-func TestCertificatesAreChecked(t *testing.T) {
+func TestBrokerCertificateVerification(t *testing.T) {
 	ca, unknown := tlstest.NewAuthority(t, "ca"), tlstest.NewAuthority(t, "unknown")
 	caFile, _ := ca.Write(t)
 	unknownFile, _ := unknown.Write(t)
@@ -82,7 +82,7 @@ func TestCertificatesAreChecked(t *testing.T) {
 	here, elsewhere := serverOf("127.0.0.1"), serverOf("elsewhere.example")
 
 	require.NoError(t, ping(t, here, "security.protocol=SSL", "ssl.ca.location="+caFile))
-	require.ErrorContains(t, ping(t, here, "security.protocol=SSL"), "unknown authority", "the system's authorities count")
+	require.ErrorContains(t, ping(t, here, "security.protocol=SSL"), "unknown authority", "the default is the system trust store")
 	require.ErrorContains(t, ping(t, here, "security.protocol=SSL", "ssl.ca.location="+unknownFile), "unknown authority")
 	require.ErrorContains(t, ping(t, elsewhere, "security.protocol=SSL", "ssl.ca.location="+caFile), "127.0.0.1")
 
@@ -98,9 +98,7 @@ func TestCertificatesAreChecked(t *testing.T) {
 	require.ErrorContains(t, ping(t, old, "security.protocol=SSL", "ssl.ca.location="+caFile, "ssl.enabled.protocols=TLSv1.3"), "protocol version")
 }
 
-// A client certificate is shown to a broker that asks for one, whatever it was
-// read from.
-func TestClientCertificatesAreShown(t *testing.T) {
+func TestMutualTLS(t *testing.T) {
 	ca := tlstest.NewAuthority(t, "ca")
 	broker := []kfake.Opt{kfake.TLS(&tls.Config{
 		Certificates: []tls.Certificate{ca.Issue(t, "broker", "127.0.0.1").Certificate},

@@ -1,23 +1,22 @@
-// Package clientconf turns client properties, by the names that kcat, librdkafka
-// and the Java client know, into options of kgo.
+// Package clientconf converts kcat, librdkafka and Java client properties into
+// kgo options.
 //
-// Properties come from files and from arguments of the form key=value. Files
-// are of the form that kcat and Java share:
+// Properties come from files and from key=value arguments. Files use the syntax
+// common to kcat and Java:
 //
-//   - a line holds key=value, key: value or key value; space around both is
-//     dropped;
-//   - lines that begin with # or ! are comments; a line that ends in a backslash
-//     goes on in the next one;
-//   - \t \n \r \f \uXXXX, and a backslash in front of \ = : # ! " ' or space
-//     are escapes, as in Java; every other backslash is kept, as in kcat.
+//   - A line has the form "key=value", "key: value" or "key value".
+//     Whitespace around the key and the value is trimmed.
+//   - A line that starts with # or ! is a comment. A trailing backslash
+//     continues a line.
+//   - As in Java, the escapes are \t \n \r \f \uXXXX, and a backslash before
+//     \ = : # ! " ' or a space. As in kcat, any other backslash is literal.
 //
-// In arguments a value is taken as it stands. An empty value takes a property
-// back; of one that is given more than once the last counts, and arguments count
-// over files.
+// Argument values are literal. An empty value unsets a property. If a property
+// is repeated, the last value wins, and arguments override files.
 //
 // # Secrets
 //
-// No error and no warning holds a value, except the names of files. A key is
-// shown if it is known, or looks like the name of a property: what follows a
-// line end that was forgotten may be part of a secret.
+// Errors and warnings never quote property values, except file paths. They quote
+// a key only if it is known or looks like a property name, because a multi-line
+// secret that lacks a continuation backslash is parsed as keys.
 package clientconf

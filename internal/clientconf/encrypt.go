@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// encrypt sets up TLS.
 func (l *loader) encrypt() {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	config.RootCAs = l.authorities()
@@ -21,7 +20,7 @@ func (l *loader) encrypt() {
 	l.config.use(kgo.DialTLSConfig(config))
 }
 
-// versions reads ssl.enabled.protocols.
+// configureTLSVersions applies ssl.enabled.protocols.
 func (l *loader) versions(config *tls.Config) {
 	s, ok := l.get(enabledProtocols)
 	if !ok {
@@ -34,7 +33,7 @@ func (l *loader) versions(config *tls.Config) {
 		case "TLSv1.2":
 		case "TLSv1.3":
 			version = tls.VersionTLS13
-		case "TLSv1", "TLSv1.1": // too old: more is offered by the others
+		case "TLSv1", "TLSv1.1": // obsolete; skipped in favour of the other listed versions
 			continue
 		default:
 			l.add(s, "", "want TLSv1.2, TLSv1.3 or both")
@@ -52,20 +51,20 @@ func (l *loader) versions(config *tls.Config) {
 	config.MinVersion, config.MaxVersion = low, high
 }
 
-// verify switches checks of the brokers' certificates off, where that is asked
-// for.
+// configureVerification disables certificate or hostname verification if the
+// properties request it.
 func (l *loader) verify(config *tls.Config) {
 	if s, ok := l.get(verification); ok {
 		switch l.word(s, "true", "false") {
 		case "false":
 			config.InsecureSkipVerify = true
-			l.config.warn("the brokers' certificates are not checked: %s is false", verification)
+			l.config.warn("broker certificates are not verified: %s is false", verification)
 			return
 		case "":
 			return
 		}
 	}
-	s, ok := l.given[nameCheck] // empty is Java's word for none
+	s, ok := l.given[nameCheck] // not l.get: as in Java, an empty value means "none"
 	if !ok {
 		return
 	}
@@ -77,10 +76,11 @@ func (l *loader) verify(config *tls.Config) {
 	}
 	config.InsecureSkipVerify = true
 	config.VerifyConnection = verifyChain(config.RootCAs)
-	l.config.warn("the brokers' host names are not checked: %s is none or empty", nameCheck)
+	l.config.warn("broker hostnames are not verified: %s is none or empty", nameCheck)
 }
 
-// verifyChain checks all of a certificate but its names.
+// verifyChain returns a callback that verifies the certificate chain but not the
+// hostname.
 func verifyChain(roots *x509.CertPool) func(tls.ConnectionState) error {
 	return func(state tls.ConnectionState) error {
 		options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}

@@ -8,15 +8,14 @@ import (
 
 const badEscape = `\u needs four hexadecimal digits`
 
-// plainEscapes are the characters that stand for themselves, or for another
-// one, behind a backslash.
+// simpleEscapes maps the character after a backslash to its unescaped value.
 var plainEscapes = map[byte]byte{
 	't': '\t', 'n': '\n', 'r': '\r', 'f': '\f',
 	'\\': '\\', '=': '=', ':': ':', '#': '#', '!': '!', '"': '"', '\'': '\'', ' ': ' ',
 }
 
-// unescape replaces escapes. A backslash in front of anything else is kept. It
-// reports false for a \u that is none.
+// unescape decodes escape sequences and keeps all other backslashes. It reports
+// false for a malformed \u escape.
 func unescape(s string) (string, bool) {
 	if !strings.Contains(s, `\`) {
 		return s, true
@@ -47,8 +46,7 @@ func unescape(s string) (string, bool) {
 	return b.String(), true
 }
 
-// unicodeEscape reads the \uXXXX at the front of s, or two of them that make up
-// one character.
+// unicodeEscape decodes the \uXXXX escape or surrogate pair at the start of s.
 func unicodeEscape(s string) (r rune, size int, ok bool) {
 	r, ok = codeUnit(s)
 	if !ok {
@@ -61,7 +59,7 @@ func unicodeEscape(s string) (r rune, size int, ok bool) {
 			}
 		}
 	}
-	return r, 6, true // half a pair becomes U+FFFD when it is written
+	return r, 6, true // WriteRune encodes an unpaired surrogate as U+FFFD
 }
 
 func codeUnit(s string) (rune, bool) {

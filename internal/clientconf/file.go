@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// maxFileBytes bounds a file that is read: every CA bundle and key store is far
-// below.
+// maxFileBytes limits the size of an input file. Real CA bundles and key stores
+// are much smaller.
 const maxFileBytes = 8 << 20
 
-// readFile reads a whole file, which may be a pipe. Its errors do not name it.
+// readFile reads a file or pipe to the end. Its errors omit the path.
 func readFile(name string) ([]byte, fs.FileMode, error) {
 	if err := checkFileName(name); err != nil {
 		return nil, 0, err
@@ -22,7 +22,7 @@ func readFile(name string) ([]byte, fs.FileMode, error) {
 	if err != nil {
 		return nil, 0, withoutPath(err)
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // opened read-only
 	info, err := f.Stat()
 	if err != nil {
 		return nil, 0, withoutPath(err)
@@ -37,16 +37,17 @@ func readFile(name string) ([]byte, fs.FileMode, error) {
 	return text, info.Mode(), nil
 }
 
-// checkFileName finds values that are no name of a file but, by mistake, what
-// should be in it. An error of the operating system would show them.
+// checkFileName rejects a value that looks like file content rather than a path.
+// An error that quoted such a path could leak a private key.
 func checkFileName(name string) error {
 	if strings.Contains(name, "-----BEGIN") || strings.ContainsAny(name, "\n\r\x00") || len(name) > 4096 {
-		return errors.New("not the name of a file; the text itself belongs into the property that ends in .pem, or in .certificates, .certificate.chain or .key")
+		return errors.New("not a file path; for inline PEM, use the property that ends in .pem, .certificates, .certificate.chain or .key")
 	}
 	return nil
 }
 
-// withoutPath is the reason alone.
+// withoutPath returns the cause of an [fs.PathError], and any other error
+// unchanged.
 func withoutPath(err error) error {
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		return path.Err
@@ -54,8 +55,8 @@ func withoutPath(err error) error {
 	return err
 }
 
-// open reads a file that a property names. Errors name it, unless what should be
-// a name cannot be one.
+// readStoreFile reads a certificate or key file. The error includes the path
+// unless checkFileName rejects it.
 func (l *loader) open(path string) ([]byte, *storeError) {
 	text, _, err := l.read(path)
 	switch {

@@ -10,11 +10,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fuzzSecret stands for a password wherever the fuzzer puts it.
+// fuzzSecret is the password that the fuzz targets embed in their input.
 const fuzzSecret = "hUnter2-SeCret"
 
-// Whatever stands in a file, and wherever in it a secret stands, no error and no
-// warning shows it.
+// FuzzFile checks that no error or warning leaks a secret from any position in a
+// properties file.
 func FuzzFile(f *testing.F) {
 	for _, seed := range [][2]string{
 		{"sasl.password=", ""},
@@ -43,7 +43,7 @@ func FuzzFile(f *testing.F) {
 		if err != nil {
 			require.Nil(t, config)
 			for _, p := range err.(*Error).Problems { //nolint:errorlint // never wrapped
-				if !strings.HasSuffix(p.Key, ".location") { // the name of a file is no secret
+				if !strings.HasSuffix(p.Key, ".location") { // file paths may be quoted
 					require.NotContains(t, p.String()+p.Hint, fuzzSecret)
 				}
 				require.LessOrEqual(t, p.Line, strings.Count(text, "\n")+strings.Count(text, "\r")+1)
@@ -58,7 +58,8 @@ func FuzzFile(f *testing.F) {
 	})
 }
 
-// A login module is read whole or refused, and what is refused is not shown.
+// FuzzJaas checks that parseJaas returns either complete credentials or an error
+// that does not leak the secret.
 func FuzzJaas(f *testing.F) {
 	for _, seed := range [][2]string{
 		{"org.apache.kafka.common.security.plain.PlainLoginModule required username=\"a\" password=\"", "\";"},
@@ -84,7 +85,8 @@ func FuzzJaas(f *testing.F) {
 	})
 }
 
-// A key that nobody vouches for is decrypted or refused, in bounded time.
+// FuzzEncryptedKey checks that arbitrary input is decrypted or rejected in
+// bounded time.
 func FuzzEncryptedKey(f *testing.F) {
 	for _, name := range []string{"aes256.pem", "aes128-sha512.pem", "des3-sha1.pem", "scrypt.pem", "pbes1.pem"} {
 		text, err := os.ReadFile(storePath(name))
@@ -94,7 +96,7 @@ func FuzzEncryptedKey(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, der []byte) {
 		if s, ok := parseScheme(der); ok && s.iterations > 10_000 {
-			t.Skip("takes its time, as it asks for")
+			t.Skip("iteration count is too high for fuzzing")
 		}
 		plain, problem := decryptKey(der, storePassword)
 		require.Equal(t, problem == nil, plain != nil)

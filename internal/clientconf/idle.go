@@ -2,19 +2,19 @@ package clientconf
 
 import "strings"
 
-// What to do instead of setting a property that means nothing here.
+// Hints for properties that have no effect.
 const (
-	useGroup     = "give the group with -g GROUP"
-	useFrom      = "--from says where to begin: start, end, OFFSET, -N or @TIME"
-	noCommits    = "with -g what was printed is committed, without it nothing is"
-	noProducing  = "it is a setting of producers"
-	noSerializer = "records are printed as they are; -f or --output chooses the form"
-	noLogging    = "there is no client log; -q makes less of stderr"
-	noEffect     = "leave it out: it has no effect here"
+	useGroup     = "set the consumer group with -g GROUP"
+	useFrom      = "set the start position with --from start, end, OFFSET, -N or @TIME"
+	noCommits    = "offsets of printed records are committed only with -g"
+	noProducing  = "remove this producer setting"
+	noSerializer = "records are not deserialized; set the output format with -f or --output"
+	noLogging    = "client logging is not configurable; use -q to reduce stderr output"
+	noEffect     = "remove the property"
 )
 
-// idleNames are the properties of librdkafka and of the Java client that have
-// nothing to change here, with what to do instead.
+// ignoredProperties maps each librdkafka or Java client property that has no
+// effect here to a hint.
 var idleNames = func() map[string]string {
 	names := make(map[string]string)
 	for advice, list := range map[string]string{
@@ -48,7 +48,7 @@ var idleNames = func() map[string]string {
 	return names
 }()
 
-// idlePrefixes are those of whole families of such properties.
+// ignoredPrefixes lists the prefixes of further properties that have no effect.
 var idlePrefixes = []struct{ prefix, advice string }{
 	{"queue.buffering.", noProducing},
 	{"partitioner.", noProducing},
@@ -66,7 +66,7 @@ var idlePrefixes = []struct{ prefix, advice string }{
 	{"metadata.recovery.", noEffect},
 	{"confluent.", noEffect},
 	{"config.providers.", noEffect},
-	{"sasl.kerberos.", noEffect}, // the mechanism decides, and it is refused
+	{"sasl.kerberos.", noEffect}, // safe to ignore: sasl.mechanism=GSSAPI is rejected
 	{"sasl.oauthbearer.", noEffect},
 	{"sasl.login.refresh.", noEffect},
 	{"sasl.login.retry.", noEffect},
@@ -74,18 +74,18 @@ var idlePrefixes = []struct{ prefix, advice string }{
 	{"sasl.login.read.", noEffect},
 }
 
-// refusals are properties that would secure a connection in a way that is not
-// at hand, or take credentials from somewhere else.
+// unsupportedProperties maps each unsupported security or credential property to
+// a hint.
 var refusals = map[string]string{
-	"sasl.client.callback.handler.class": "classes cannot be loaded; PLAIN and SCRAM work without",
-	"sasl.login.callback.handler.class":  "classes cannot be loaded; PLAIN and SCRAM work without",
-	"sasl.login.class":                   "classes cannot be loaded; PLAIN and SCRAM work without",
-	"ssl.engine.factory.class":           "classes cannot be loaded",
-	"ssl.cipher.suites":                  "Go chooses the cipher suites; ssl.enabled.protocols can ask for TLSv1.3",
-	"ssl.curves.list":                    "Go chooses the curves",
-	"ssl.sigalgs.list":                   "Go chooses the signature algorithms",
-	"ssl.crl.location":                   "revocation lists are not looked at",
+	"sasl.client.callback.handler.class": "Java classes cannot be loaded; PLAIN and SCRAM are built in",
+	"sasl.login.callback.handler.class":  "Java classes cannot be loaded; PLAIN and SCRAM are built in",
+	"sasl.login.class":                   "Java classes cannot be loaded; PLAIN and SCRAM are built in",
+	"ssl.engine.factory.class":           "Java classes cannot be loaded",
+	"ssl.cipher.suites":                  "Go's default cipher suites are used; set ssl.enabled.protocols to require TLSv1.3",
+	"ssl.curves.list":                    "Go's default curves are used",
+	"ssl.sigalgs.list":                   "Go's default signature algorithms are used",
+	"ssl.crl.location":                   "certificate revocation lists are not checked",
 	"ssl.engine.id":                      "keys in OpenSSL engines cannot be used",
 	"ssl.providers":                      "keys in OpenSSL providers cannot be used",
-	"ssl.ca.certificate.stores":          "without ssl.ca.location the system's authorities count",
+	"ssl.ca.certificate.stores":          "the system trust store is used unless ssl.ca.location is set",
 }

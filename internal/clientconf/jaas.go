@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// parseJaas reads the one entry of a sasl.jaas.config: a login module, a flag,
-// and options that end with a semicolon. What is wrong is said without a word
-// of the text.
+// parseJaas parses a sasl.jaas.config value with a single entry: a login module,
+// a control flag, options and a semicolon. The problem message never quotes the
+// input, except for a well-known module name.
 func parseJaas(text, mechanism string) (c credentials, problem string) {
 	t := tokens{rest: text}
 	module, flag := t.next(), t.next()
@@ -15,7 +15,7 @@ func parseJaas(text, mechanism string) (c credentials, problem string) {
 		return c, problem
 	}
 	if !isFlag(flag) {
-		return c, "want a flag such as required behind the login module"
+		return c, "want a control flag, such as required, after the login module"
 	}
 	options := make(map[string]string)
 	for {
@@ -30,7 +30,7 @@ func parseJaas(text, mechanism string) (c credentials, problem string) {
 		options[name.text] = value.text
 	}
 	if t.next().kind != end {
-		return c, "want one login module, and nothing behind its semicolon"
+		return c, "unexpected text after the semicolon; only one login module is supported"
 	}
 	c = credentials{user: options["username"], password: options["password"], token: strings.EqualFold(options["tokenauth"], "true")}
 	switch {
@@ -42,8 +42,8 @@ func parseJaas(text, mechanism string) (c credentials, problem string) {
 	return c, ""
 }
 
-// checkModule compares the login module, however it was repackaged, with the
-// mechanism.
+// checkModule returns an error message unless the login module matches the
+// mechanism. It ignores the Java package, so that shaded classes are accepted.
 func checkModule(module token, mechanism string) string {
 	if module.kind != word {
 		return "want a login module, such as org.apache.kafka.common.security.plain.PlainLoginModule"
@@ -57,7 +57,7 @@ func checkModule(module token, mechanism string) string {
 	case want:
 		return ""
 	case "PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule", "Krb5LoginModule", "IAMLoginModule":
-		return fmt.Sprintf("%s does not go with sasl.mechanism %s", name, mechanism)
+		return fmt.Sprintf("%s does not match sasl.mechanism %s", name, mechanism)
 	}
 	return fmt.Sprintf("want %s for sasl.mechanism %s", want, mechanism)
 }
@@ -78,7 +78,7 @@ const (
 	quoted
 	equalsSign
 	semicolon
-	broken // a quote that is never closed
+	broken // missing closing quote
 )
 
 type token struct {
@@ -86,7 +86,7 @@ type token struct {
 	text string
 }
 
-// tokens cuts a JAAS entry into words.
+// jaasLexer splits a JAAS entry into tokens.
 type tokens struct{ rest string }
 
 func (t *tokens) next() token {
@@ -113,8 +113,8 @@ func (t *tokens) next() token {
 	return token{word, text}
 }
 
-// quote reads up to the closing quote. A backslash makes the next character an
-// ordinary one.
+// quotedString reads a string up to its closing quote and decodes backslash
+// escapes.
 func (t *tokens) quote(mark byte) token {
 	var b strings.Builder
 	for i := 1; i < len(t.rest); i++ {

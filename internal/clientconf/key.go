@@ -15,13 +15,13 @@ import (
 	"hash"
 )
 
-// convertKey is the advice for a key in a form that is not read.
+// hintConvertKey is the hint for an unsupported key format.
 const convertKey = "convert it: openssl pkcs8 -topk8 -v2 aes256 -in KEY -out KEY.pem"
 
 // parseKey reads a private key from its PEM block.
 func parseKey(block *pem.Block, password string) (any, *storeError) {
 	if block.Headers["Proc-Type"] != "" {
-		return nil, &storeError{text: "the key is encrypted in OpenSSL's old way, which does not protect it", hint: convertKey}
+		return nil, &storeError{text: "the key uses insecure legacy PEM encryption", hint: convertKey}
 	}
 	der := block.Bytes
 	if block.Type == "ENCRYPTED PRIVATE KEY" {
@@ -45,14 +45,15 @@ func parseKey(block *pem.Block, password string) (any, *storeError) {
 	if block.Type == "ENCRYPTED PRIVATE KEY" {
 		return nil, wrongKeyPassword()
 	}
-	return nil, &storeError{text: "the key is damaged, or of a type that is not known"}
+	return nil, &storeError{text: "the key is corrupt or has an unsupported type"}
 }
 
 func wrongKeyPassword() *storeError {
 	return &storeError{text: keyPassword + " does not decrypt the key"}
 }
 
-// The parts of PKCS#8's EncryptedPrivateKeyInfo under PBES2 (RFC 5958, RFC 8018).
+// ASN.1 structures of a PKCS#8 EncryptedPrivateKeyInfo that uses PBES2 (RFC
+// 5958, RFC 8018).
 type (
 	encryptedKey struct {
 		Algorithm pkix.AlgorithmIdentifier
@@ -69,10 +70,10 @@ type (
 	}
 )
 
-// maxIterations bounds the work that a key file may ask for: a few seconds.
+// maxIterations limits PBKDF2 key derivation to a few seconds.
 const maxIterations = 10_000_000
 
-// Object identifiers as RFC 8018 has them.
+// Object identifiers from RFC 8018.
 const (
 	oidPBES2  = "1.2.840.113549.1.5.13"
 	oidPBKDF2 = "1.2.840.113549.1.5.12"
@@ -99,7 +100,7 @@ var keyCiphers = map[string]keyCipher{
 	"1.2.840.113549.3.7":      {24, des.NewTripleDESCipher},
 }
 
-// keyScheme is how a key is encrypted.
+// keyScheme holds the encryption parameters and ciphertext of a private key.
 type keyScheme struct {
 	hash       func() hash.Hash
 	salt       []byte
@@ -108,8 +109,8 @@ type keyScheme struct {
 	iv, data   []byte
 }
 
-// parseScheme reads what OpenSSL and Java write: PBES2 with PBKDF2 and AES or
-// triple DES. It reports false for anything else.
+// parseScheme parses the format that OpenSSL and Java write: PBES2 with PBKDF2
+// and AES or triple DES. It reports false for any other format.
 func parseScheme(der []byte) (s keyScheme, ok bool) {
 	var info encryptedKey
 	var scheme pbes2Parameters
@@ -125,8 +126,8 @@ func parseScheme(der []byte) (s keyScheme, ok bool) {
 	return s, s.hash != nil && s.cipher.block != nil && s.iterations >= 1 && s.iterations <= maxIterations
 }
 
-// decryptKey decrypts a key. The result may still be none: a wrong password can
-// give padding that looks right.
+// decryptKey decrypts a PKCS#8 key. A wrong password can yield valid padding, so
+// success does not guarantee that the result parses.
 func decryptKey(der []byte, password string) ([]byte, *storeError) {
 	s, ok := parseScheme(der)
 	if !ok {
@@ -138,7 +139,7 @@ func decryptKey(der []byte, password string) ([]byte, *storeError) {
 	}
 	block, err := s.cipher.block(derived)
 	if err != nil || len(s.iv) != block.BlockSize() || len(s.data) == 0 || len(s.data)%block.BlockSize() != 0 {
-		return nil, &storeError{text: "the key is damaged"}
+		return nil, &storeError{text: "the key is corrupt"}
 	}
 	plain := make([]byte, len(s.data))
 	cipher.NewCBCDecrypter(block, s.iv).CryptBlocks(plain, s.data)
@@ -150,10 +151,10 @@ func decryptKey(der []byte, password string) ([]byte, *storeError) {
 }
 
 func unsupportedKey() *storeError {
-	return &storeError{text: "the key is encrypted in a way that is not supported", hint: convertKey}
+	return &storeError{text: "unsupported key encryption scheme", hint: convertKey}
 }
 
-// decodeAll decodes ASN.1 that nothing follows.
+// decodeAll reports whether der decodes as ASN.1 without trailing bytes.
 func decodeAll(der []byte, into any) bool {
 	rest, err := asn1.Unmarshal(der, into)
 	return err == nil && len(rest) == 0

@@ -6,19 +6,19 @@ import (
 	"slices"
 )
 
-// Sources are where properties come from, the weakest first.
+// Sources lists the inputs of [Load] in increasing order of precedence.
 type Sources struct {
-	Files     []string // names of files
+	Files     []string // paths of properties files
 	Arguments []string // key=value
-	// Suggest returns the word that is closest to one that is not known, ""
-	// if none is close. Without it nothing is suggested.
+	// Suggest returns the known name closest to a misspelled word, or "" if none
+	// is close. If Suggest is nil, errors carry no suggestions.
 	Suggest func(word string, known []string) string
 
-	read func(name string) ([]byte, fs.FileMode, error) // nil: from the file system
+	read func(name string) ([]byte, fs.FileMode, error) // nil means readFile
 }
 
-// Load reads the properties and the files that they name. Everything that is
-// wrong with them is one *[Error].
+// Load reads the properties and the files they refer to. It reports all problems
+// in a single *[Error].
 func Load(from Sources) (*Config, error) {
 	l := &loader{Sources: from, config: &Config{}}
 	if l.read == nil {
@@ -35,15 +35,16 @@ func Load(from Sources) (*Config, error) {
 	return l.config, nil
 }
 
-// loader is one run of Load.
+// loader holds the state of one call to Load.
 type loader struct {
 	Sources
 	report
 	config *Config
-	given  map[string]setting // by the name that it is looked up by: the setting that counts
+	given  map[string]setting // effective settings by canonical name
 }
 
-// file reads one file of properties. What is not used of it is noted.
+// loadFile returns the supported settings of a properties file and records the
+// ignored ones in l.config.
 func (l *loader) file(name string, rank int) []setting {
 	text, mode, err := l.read(name)
 	if err != nil {
@@ -58,7 +59,7 @@ func (l *loader) file(name string, rank int) []setting {
 			kept = append(kept, s)
 		case k == idle:
 			ignored = append(ignored, s.key)
-		case k == unknown || s.value != "": // templates list names without a value
+		case k == unknown || s.value != "": // config templates often list unsupported properties with empty values
 			l.reject(s, k, advice)
 		}
 	}
@@ -67,12 +68,13 @@ func (l *loader) file(name string, rank int) []setting {
 		l.config.Ignored = append(l.config.Ignored, Ignored{File: name, Keys: slices.Compact(ignored)})
 	}
 	if readableByOthers(mode) && slices.ContainsFunc(kept, holdsSecret) {
-		l.config.warn("%s holds secrets, and other users can read it (mode %04o); mode 0600 keeps it to you", name, mode.Perm())
+		l.config.warn("%s contains secrets and is readable by other users (mode %04o); restrict it with chmod 600", name, mode.Perm())
 	}
 	return kept
 }
 
-// arguments reads the arguments. In them nothing is ignored: somebody typed it.
+// loadArguments returns the supported settings of the arguments. A property that
+// has no effect is an error here, because the user passed it explicitly.
 func (l *loader) arguments(rank int) []setting {
 	var kept []setting
 	for i, argument := range l.Arguments {
@@ -85,7 +87,7 @@ func (l *loader) arguments(rank int) []setting {
 		case effective:
 			kept = append(kept, s)
 		case idle:
-			l.add(s, advice, "means nothing to this command")
+			l.add(s, advice, "has no effect on this command")
 		default:
 			l.reject(s, k, advice)
 		}
@@ -93,7 +95,7 @@ func (l *loader) arguments(rank int) []setting {
 	return kept
 }
 
-// reject reports a property that is refused or unknown.
+// reject reports an unsupported or unknown property.
 func (l *loader) reject(s setting, k kind, advice string) {
 	if k == refused {
 		l.add(s, advice, "not supported")
@@ -110,26 +112,26 @@ func (l *loader) reject(s setting, k kind, advice string) {
 	l.add(s, near, "unknown property")
 }
 
-// alternatives are properties of which only one form can count: the files with
-// the authorities may be given in four ways. A form in a later source replaces
-// those of earlier ones.
+// alternatives lists the mutually exclusive ways to configure one item. CA
+// certificates, for example, have four forms. A form in a later source replaces
+// the other forms from earlier sources.
 var alternatives = []struct {
 	what  string
 	forms [][]string
 }{
 	{"the credentials", [][]string{{saslUsername, saslPassword}, {saslJaasConfig}}},
-	{"the authorities", [][]string{{caLocation}, {caPEM}, {truststoreLocation}, {truststoreCertificates}}},
-	{"the client's certificate and key", [][]string{
+	{"the CA certificates", [][]string{{caLocation}, {caPEM}, {truststoreLocation}, {truststoreCertificates}}},
+	{"the client certificate and key", [][]string{
 		{certificateLocation, certificatePEM, keyLocation, keyPEM},
 		{keystoreLocation},
 		{keystoreChain, keystoreKey},
 	}},
-	{"the client's certificate", [][]string{{certificateLocation}, {certificatePEM}}},
-	{"the client's key", [][]string{{keyLocation}, {keyPEM}}},
+	{"the client certificate", [][]string{{certificateLocation}, {certificatePEM}}},
+	{"the client key", [][]string{{keyLocation}, {keyPEM}}},
 }
 
-// count takes over the settings of one source. Of settings with the same name
-// the last counts.
+// merge applies the settings of one source over those of earlier sources. If a
+// name is repeated, the last value wins.
 func (l *loader) count(settings []setting) {
 	if l.given == nil {
 		l.given = make(map[string]setting)
@@ -162,16 +164,16 @@ func (l *loader) forget(names []string) {
 	}
 }
 
-// get returns the setting of a name, if it has a value.
+// get returns the named setting and reports whether its value is non-empty.
 func (l *loader) get(name string) (setting, bool) {
 	s, ok := l.given[name]
 	return s, ok && s.value != ""
 }
 
-// value is the value of a name, "" if there is none.
+// value returns the value of the named setting, or "" if it is unset.
 func (l *loader) value(name string) string { return l.given[name].value }
 
-// first returns the first setting with a value, of the names in their order.
+// first returns the first of the named settings that has a value.
 func (l *loader) first(names ...string) (setting, bool) {
 	for _, name := range names {
 		if s, ok := l.get(name); ok {
@@ -181,7 +183,7 @@ func (l *loader) first(names ...string) (setting, bool) {
 	return setting{}, false
 }
 
-// exclude reports forms of the same thing that were given side by side.
+// checkConflicts reports mutually exclusive properties that are set together.
 func (l *loader) exclude() {
 	for _, a := range alternatives {
 		var before setting
@@ -192,7 +194,7 @@ func (l *loader) exclude() {
 			case before.key == "":
 				before = s
 			default:
-				l.add(s, "", "excludes %s: both give %s", before.key, a.what)
+				l.add(s, "", "conflicts with %s: both set %s", before.key, a.what)
 			}
 		}
 	}
@@ -203,8 +205,8 @@ func holdsSecret(s setting) bool {
 	return slices.Contains(secrets, name) && s.value != ""
 }
 
-// readableByOthers reports whether others than the owner may read a file.
-// Windows has other means, and its mode bits say nothing.
+// readableByOthers reports whether a regular file is group- or world-readable.
+// It returns false on Windows, where mode bits do not reflect access control.
 func readableByOthers(mode fs.FileMode) bool {
 	return runtime.GOOS != "windows" && mode.IsRegular() && mode.Perm()&0o044 != 0
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// memory reads files from a map.
+// mapReader returns a Sources.read function that serves files from a map.
 func memory(files map[string]string) func(string) ([]byte, fs.FileMode, error) {
 	return func(name string) ([]byte, fs.FileMode, error) {
 		text, ok := files[name]
@@ -24,12 +24,13 @@ func memory(files map[string]string) func(string) ([]byte, fs.FileMode, error) {
 	}
 }
 
-// load loads one file f and arguments.
+// load loads a properties file named "f" with the given content, then the
+// arguments.
 func load(file string, arguments ...string) (*Config, error) {
 	return Load(Sources{Files: []string{"f"}, Arguments: arguments, read: memory(map[string]string{"f": file})})
 }
 
-// option reads back what a client was told.
+// optValue returns the value of opt in a kgo client built from c.
 func option(t *testing.T, c *Config, opt any) any {
 	t.Helper()
 	client, err := kgo.NewClient(c.Options()...)
@@ -38,7 +39,7 @@ func option(t *testing.T, c *Config, opt any) any {
 	return client.OptValue(opt)
 }
 
-func TestSettingsReachTheClient(t *testing.T) {
+func TestPropertiesBecomeOptions(t *testing.T) {
 	c, err := load(`
 		bootstrap.servers = a:9092, b ,[::1]:9093
 		client.id=me
@@ -75,7 +76,7 @@ func TestSettingsReachTheClient(t *testing.T) {
 	}
 }
 
-func TestLaterSourcesCount(t *testing.T) {
+func TestSourcePrecedence(t *testing.T) {
 	files := memory(map[string]string{
 		"1": "client.rack=first\nisolation.level=read_committed\nbootstrap.servers=a:1\nclient.rack=first again",
 		"2": "client.rack=second\nbootstrap.servers=b:1",
@@ -92,12 +93,10 @@ func TestLaterSourcesCount(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "fourth", option(t, c, kgo.Rack))
 	require.Equal(t, []string{"c:1"}, c.Brokers)
-	require.Empty(t, c.Isolation, "an empty value takes a property back")
+	require.Empty(t, c.Isolation, "an empty value unsets the property")
 }
 
-// Of things that can be given in several forms, a later source replaces the
-// form, too.
-func TestLaterSourcesReplaceOtherForms(t *testing.T) {
+func TestLaterSourceReplacesAlternativeForm(t *testing.T) {
 	jaas := `sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="bob" password="b";`
 	c, err := load("security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n"+jaas, "sasl.username=alice", "sasl.password=a")
 	require.NoError(t, err)
@@ -111,7 +110,7 @@ func TestLaterSourcesReplaceOtherForms(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestProblems(t *testing.T) {
+func TestInvalidProperties(t *testing.T) {
 	for _, tt := range []struct {
 		name, file string
 		arguments  []string
@@ -120,25 +119,25 @@ func TestProblems(t *testing.T) {
 		{"unknown", "clientid=a\nclient.ide=b", nil, "f:1: unknown property; did you mean client.id?\nf:2: client.ide: unknown property; did you mean client.id?"},
 		{"unknown argument", "", []string{"client.ide=b"}, "-X client.ide: unknown property; did you mean client.id?"},
 		{
-			"what may be part of a secret is not shown", "MIIEvQIBADANBg=\nuser name\nx.Y=1", nil,
+			"possible secrets are not quoted", "MIIEvQIBADANBg=\nuser name\nx.Y=1", nil,
 			"f:1: unknown property\nf:2: unknown property\nf:3: unknown property",
 		},
-		{"refused", "ssl.cipher.suites=a", nil, "f:1: ssl.cipher.suites: not supported; Go chooses the cipher suites; ssl.enabled.protocols can ask for TLSv1.3"},
-		{"group", "", []string{"group.id=g"}, "-X group.id: means nothing to this command; give the group with -g GROUP"},
-		{"start", "", []string{"auto.offset.reset=earliest"}, "-X auto.offset.reset: means nothing to this command; --from says where to begin: start, end, OFFSET, -N or @TIME"},
+		{"refused", "ssl.cipher.suites=a", nil, "f:1: ssl.cipher.suites: not supported; Go's default cipher suites are used; set ssl.enabled.protocols to require TLSv1.3"},
+		{"group", "", []string{"group.id=g"}, "-X group.id: has no effect on this command; set the consumer group with -g GROUP"},
+		{"start", "", []string{"auto.offset.reset=earliest"}, "-X auto.offset.reset: has no effect on this command; set the start position with --from start, end, OFFSET, -N or @TIME"},
 		{"number", "fetch.min.bytes=0\nfetch.max.wait.ms=many", nil, "f:1: fetch.min.bytes: want a number from 1 to 2147483647\nf:2: fetch.max.wait.ms: want a number from 10 to 300000"},
-		{"receive", "fetch.max.bytes=2000\nreceive.message.max.bytes=1999", nil, "f:2: receive.message.max.bytes: less than fetch.max.bytes, which is 2000"},
+		{"receive", "fetch.max.bytes=2000\nreceive.message.max.bytes=1999", nil, "f:2: receive.message.max.bytes: must be at least fetch.max.bytes (2000)"},
 		{"brokers", "bootstrap.servers=a:b", nil, "f:1: bootstrap.servers: want HOST:PORT,..."},
-		{"brokers with a scheme", "bootstrap.servers=SSL://a:1", nil, "f:1: bootstrap.servers: want HOST:PORT,...; leave out what is in front of ://; security.protocol says it"},
+		{"brokers with a scheme", "bootstrap.servers=SSL://a:1", nil, "f:1: bootstrap.servers: want HOST:PORT,...; remove the URL scheme and set security.protocol instead"},
 		{"isolation", "isolation.level=commited", nil, "f:1: isolation.level: want read_committed, read_uncommitted"},
 		{"client.id", "client.id=" + strings.Repeat("a", 257), nil, "f:1: client.id: longer than 256 bytes"},
 		{"protocol", "security.protocol=TLS", nil, "f:1: security.protocol: want PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"},
 		{
-			"files first, then arguments, by line", "security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI\nfetch.min.bytes=x",
+			"ordered by source and line", "security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI\nfetch.min.bytes=x",
 			[]string{"linger.ms=1", "fetch.max.bytes=x"},
 			"f:2: sasl.mechanism: GSSAPI is not supported; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or a client certificate (security.protocol SSL)\n" +
 				"f:3: fetch.min.bytes: want a number from 1 to 2147483647\n" +
-				"-X linger.ms: means nothing to this command; it is a setting of producers\n" +
+				"-X linger.ms: has no effect on this command; remove this producer setting\n" +
 				"-X fetch.max.bytes: want a number from 1 to 536870912",
 		},
 	} {
@@ -157,7 +156,7 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-// withHints is an error with its hints.
+// withHints formats the problems in err, each followed by its hint.
 func withHints(err error) string {
 	e, ok := err.(*Error) //nolint:errorlint // never wrapped
 	if !ok {
@@ -174,7 +173,7 @@ func withHints(err error) string {
 	return strings.Join(lines, "\n")
 }
 
-func TestSharedFilesAreReadAsFarAsTheyMeanSomething(t *testing.T) {
+func TestInapplicableFilePropertiesAreIgnored(t *testing.T) {
 	c, err := load("group.id=g\nlinger.ms=5\nclient.id=me\nlog.thread.name=true\nlinger.ms=6\nschema.registry.basic.auth.user.info=u:p\nsasl.kerberos.service.name=kafka")
 	require.NoError(t, err)
 	require.Equal(t, []Ignored{{File: "f", Keys: []string{
@@ -182,13 +181,12 @@ func TestSharedFilesAreReadAsFarAsTheyMeanSomething(t *testing.T) {
 	}}}, c.Ignored)
 }
 
-// Suggestions come from names that are known, and every known name has a
-// meaning of one kind.
-func TestEveryNameHasOneMeaning(t *testing.T) {
+// Every name that can be suggested belongs to exactly one category.
+func TestKnownNamesAreClassified(t *testing.T) {
 	for _, name := range knownNames() {
 		k, _, advice := classify(name)
 		require.NotEqual(t, unknown, k, name)
-		require.Equal(t, k != effective, advice != "", "%s: advice %q", name, advice)
+		require.Equal(t, k != effective, advice != "", "%s: hint %q", name, advice)
 		require.Regexp(t, `^[a-z0-9._]+$`, name)
 	}
 	for name := range idleNames {
@@ -197,7 +195,7 @@ func TestEveryNameHasOneMeaning(t *testing.T) {
 	}
 }
 
-func TestFilesThatCannotBeRead(t *testing.T) {
+func TestUnreadableFiles(t *testing.T) {
 	dir := t.TempDir()
 	missing := filepath.Join(dir, "missing")
 	_, err := Load(Sources{Files: []string{missing, dir}})
@@ -210,9 +208,9 @@ func TestFilesThatCannotBeRead(t *testing.T) {
 	require.ErrorContains(t, err, "larger than 8 MiB")
 }
 
-func TestFilesWithSecretsAreOthersBusiness(t *testing.T) {
+func TestWorldReadableSecretsWarn(t *testing.T) {
 	if runtime.GOOS == "windows" {
-		t.Skip("file modes say nothing on Windows")
+		t.Skip("mode bits do not control access on Windows")
 	}
 	path := filepath.Join(t.TempDir(), "client.properties")
 	text := "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.username=alice\nsasl.password=hunter2\n"
@@ -225,10 +223,10 @@ func TestFilesWithSecretsAreOthersBusiness(t *testing.T) {
 	require.NoError(t, os.Chmod(path, 0o644))
 	c, err = Load(Sources{Files: []string{path}})
 	require.NoError(t, err)
-	require.Equal(t, []string{path + " holds secrets, and other users can read it (mode 0644); mode 0600 keeps it to you"}, c.Warnings)
+	require.Equal(t, []string{path + " contains secrets and is readable by other users (mode 0644); restrict it with chmod 600"}, c.Warnings)
 
 	require.NoError(t, os.WriteFile(path, []byte("client.id=me\n"), 0o644))
 	c, err = Load(Sources{Files: []string{path}})
 	require.NoError(t, err)
-	require.Empty(t, c.Warnings, "there is no secret in it")
+	require.Empty(t, c.Warnings, "the file contains no secret")
 }

@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// The names that settings are looked up by. Others that mean the same are in
-// synonyms.
+// Canonical property names. See aliases for other spellings.
 const (
 	bootstrapServers = "bootstrap.servers"
 	clientID         = "client.id"
@@ -44,7 +43,7 @@ const (
 	enabledProtocols = "ssl.enabled.protocols"
 )
 
-// used are the names that have an effect, with those of tunings.
+// supportedProperties is the set of canonical names that have an effect.
 var used = func() map[string]bool {
 	names := make(map[string]bool)
 	for _, name := range []string{
@@ -63,7 +62,7 @@ var used = func() map[string]bool {
 	return names
 }()
 
-// synonyms are other names of used ones: librdkafka's and Java's differ.
+// aliases maps librdkafka property names to their canonical Java equivalents.
 var synonyms = map[string]string{
 	"metadata.broker.list":    bootstrapServers,
 	"sasl.mechanisms":         saslMechanism,
@@ -72,21 +71,21 @@ var synonyms = map[string]string{
 	"socket.timeout.ms":       "request.timeout.ms",
 }
 
-// secrets are the names whose values nobody else may read.
+// secretProperties lists the properties whose values are confidential.
 var secrets = []string{saslPassword, saslJaasConfig, keyPEM, keyPassword, keystoreKey, keystorePassword, truststorePassword}
 
-// kind is what becomes of a property.
+// category determines how Load treats a property.
 type kind int
 
 const (
 	unknown kind = iota
 	effective
-	idle    // nothing that it could change; harmless in a file that others read too
-	refused // to leave it out would change what the user relies on
+	idle    // has no effect; allowed in files, which other clients may share
+	refused // rejected, because ignoring it would drop behaviour that the user relies on
 )
 
-// classify says what becomes of a property: the name that it is looked up by if
-// it is effective, else what to do instead.
+// classify returns the category of a property. It also returns the canonical
+// name of a supported property, or the hint for an ignored or unsupported one.
 func classify(key string) (k kind, name, advice string) {
 	if name, ok := synonyms[key]; ok {
 		key = name
@@ -108,11 +107,11 @@ func classify(key string) (k kind, name, advice string) {
 	return unknown, "", ""
 }
 
-// likeAName matches what may be shown of a key that is not known. Base64 and
-// most of what makes a password good do not look like this.
+// propertyNamePattern matches unknown keys that are safe to quote. Base64 data
+// and most strong passwords do not match.
 var likeAName = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,30}(\.[a-z][a-z0-9_-]{0,30}){1,7}$`)
 
-// knownKey is a key that is known, "" for another one.
+// knownKey returns key if it is a known property, and "" otherwise.
 func knownKey(key string) string {
 	if k, _, _ := classify(key); k != unknown {
 		return key
@@ -120,7 +119,7 @@ func knownKey(key string) string {
 	return ""
 }
 
-// shownKey is a key as an error may show it, "" if it may not.
+// quotableKey returns key if it is safe to quote in an error, and "" otherwise.
 func shownKey(key string) string {
 	if likeAName.MatchString(key) {
 		return key
@@ -128,7 +127,7 @@ func shownKey(key string) string {
 	return knownKey(key)
 }
 
-// knownNames are all names that are not unknown, for suggestions.
+// knownNames returns the sorted candidates for spelling suggestions.
 func knownNames() []string {
 	names := slices.Collect(maps.Keys(used))
 	for _, more := range []map[string]string{synonyms, refusals, idleNames} {

@@ -6,19 +6,19 @@ import (
 	"unicode/utf8"
 )
 
-// setting is one property as it was given.
+// setting is a property with its source location.
 type setting struct {
 	key, value string
 	file       string // "" for an argument
-	line       int    // of the key, from 1
-	rank       int    // of the source, see [Problem]
+	line       int    // 1-based line number of the key
+	rank       int    // position of the source; see [Problem]
 }
 
-// space is what separates a key from its value and is dropped around both.
+// space lists the whitespace characters of the properties syntax.
 const space = " \t\f"
 
-// parseFile reads the lines of a file into settings. What is wrong with a line
-// goes to r, without the line's text: it may be part of a secret.
+// parseFile parses a properties file. It reports malformed lines to r without
+// quoting them, because they may contain secrets.
 func parseFile(file string, rank int, text []byte, r *report) []setting {
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	var settings []setting
@@ -42,8 +42,8 @@ func parseFile(file string, rank int, text []byte, r *report) []setting {
 	return settings
 }
 
-// splitLines cuts at \n, \r\n and \r. What follows the last one is no line if
-// it is empty.
+// splitLines splits text at \n, \r\n and \r. A final line terminator does not
+// add an empty line.
 func splitLines(text string) []string {
 	text = strings.ReplaceAll(strings.ReplaceAll(text, "\r\n", "\n"), "\r", "\n")
 	return strings.Split(strings.TrimSuffix(text, "\n"), "\n")
@@ -56,13 +56,14 @@ func trailingBackslashes(s string) int {
 	return len(s) - len(strings.TrimRight(s, `\`))
 }
 
-// parse fills in key and value, or says what is wrong with the line.
+// parse sets the key and value from line. It returns an error message, or "" on
+// success.
 func (s *setting) parse(line string) string {
 	switch {
 	case !utf8.ValidString(line) || strings.ContainsRune(line, 0):
-		return "not text in UTF-8"
+		return "not valid UTF-8 text"
 	case continued(line):
-		return `ends in a backslash, and no line follows; write \\ for a backslash`
+		return `line continuation at end of file; write \\ for a literal backslash`
 	}
 	key, value, separated := cutKey(line)
 	key, ok := unescape(key)
@@ -101,7 +102,7 @@ func cutKey(line string) (key, value string, separated bool) {
 	return line, "", false
 }
 
-// trimRight drops space behind a value, but not one that is escaped.
+// trimRight removes unescaped trailing whitespace.
 func trimRight(value string) string {
 	trimmed := strings.TrimRight(value, space)
 	if trimmed != value && continued(trimmed) {
@@ -110,8 +111,8 @@ func trimRight(value string) string {
 	return trimmed
 }
 
-// parseArgument reads a key=value from a command line, where no escapes are
-// needed: the value is taken as it stands.
+// parseArgument parses a key=value argument. The value is neither unescaped nor
+// trimmed.
 func parseArgument(argument string, rank int, r *report) (setting, bool) {
 	key, value, separated := strings.Cut(argument, "=")
 	s := setting{key: strings.Trim(key, space), value: value, rank: rank}

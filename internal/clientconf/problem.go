@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// Problem is one thing that is wrong with the properties. It never holds a
-// value, except the name of a file.
+// Problem describes one configuration error. It never contains a property value,
+// except a file path.
 type Problem struct {
 	File string // "" for an argument
-	Line int    // of the key, from 1; 0 if the whole file is meant
-	Key  string // "" if there is none, or none that may be shown
+	Line int    // 1-based line number of the key; 0 for the whole file
+	Key  string // "" if missing or unsafe to quote
 	Text string
-	Hint string // what to do instead, "" if that is not known
+	Hint string // suggested fix; may be empty
 
-	rank int // of the source: files in the order given, then arguments in theirs
+	rank int // position of the source: files in order, then arguments in order
 }
 
 func (p Problem) String() string {
@@ -35,8 +35,7 @@ func (p Problem) String() string {
 	return fmt.Sprintf("%s:%d: %s", p.File, p.Line, text)
 }
 
-// Error is everything that is wrong with the properties, by file and line, then
-// by argument. It holds at least one problem.
+// Error holds one or more problems, ordered by file and line, then by argument.
 type Error struct{ Problems []Problem }
 
 func (e *Error) Error() string {
@@ -47,10 +46,9 @@ func (e *Error) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// report collects problems.
 type report struct{ problems []Problem }
 
-// add notes a problem of a setting.
+// add records a problem at the location of s.
 func (r *report) add(s setting, hint, format string, args ...any) {
 	r.problems = append(r.problems, Problem{
 		File: s.file, Line: s.line, Key: s.key, Text: fmt.Sprintf(format, args...), Hint: hint, rank: s.rank,

@@ -9,12 +9,12 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// secure sets up encryption and login, as security.protocol says.
+// configureSecurity sets up TLS and SASL according to security.protocol.
 func (l *loader) secure() {
 	protocol := "PLAINTEXT"
 	if s, ok := l.get(securityProtocol); ok {
 		if protocol = l.word(s, "PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"); protocol == "" {
-			return // everything else depends on it
+			return // the remaining checks need a valid protocol
 		}
 	}
 	l.config.Protocol = protocol
@@ -27,8 +27,9 @@ func (l *loader) secure() {
 	}
 }
 
-// contradict reports what the protocol in force would leave unused: whoever
-// gave it counts on it.
+// checkUnusedSecurity reports TLS and SASL properties that security.protocol
+// leaves unused. Ignoring them would make the connection less secure than the
+// user expects.
 func (l *loader) contradict() {
 	protocol := l.config.Protocol
 	if !l.config.SASL() {
@@ -50,13 +51,12 @@ func (l *loader) contradict() {
 	}
 }
 
-// credentials are what a client logs in with.
+// credentials holds a SASL username and password.
 type credentials struct {
 	user, password string
-	token          bool // a delegation token's
+	token          bool // whether user and password are a delegation token
 }
 
-// login sets up SASL.
 func (l *loader) login() {
 	mechanism, ok := l.mechanism()
 	if !ok {
@@ -69,7 +69,7 @@ func (l *loader) login() {
 	l.config.Mechanism, l.config.User = mechanism, c.user
 	l.config.use(kgo.SASL(c.as(mechanism)))
 	if mechanism == "PLAIN" && !l.config.TLS() {
-		l.config.warn("the password goes to the brokers unencrypted: %s is SASL_PLAINTEXT and %s is PLAIN", securityProtocol, saslMechanism)
+		l.config.warn("the password is sent unencrypted: %s is SASL_PLAINTEXT and %s is PLAIN", securityProtocol, saslMechanism)
 	}
 }
 
@@ -83,7 +83,6 @@ func (c credentials) as(mechanism string) sasl.Mechanism {
 	return plain.Auth{User: c.user, Pass: c.password}.AsMechanism()
 }
 
-// otherMechanisms are those that Kafka has, and this package does not.
 var otherMechanisms = []string{"GSSAPI", "OAUTHBEARER", "AWS_MSK_IAM"}
 
 func (l *loader) mechanism() (string, bool) {
@@ -102,13 +101,14 @@ func (l *loader) mechanism() (string, bool) {
 	return mechanism, mechanism != ""
 }
 
-// protocolSetting is where to point at when something is missing.
+// protocolSetting returns the security.protocol setting. Missing SASL properties
+// are reported at its location.
 func (l *loader) protocolSetting() setting {
 	s, _ := l.get(securityProtocol)
 	return s
 }
 
-// credentials come as two properties or in the form of Java's login modules.
+// credentials reads sasl.jaas.config, or else sasl.username and sasl.password.
 func (l *loader) credentials(mechanism string) (credentials, bool) {
 	if s, ok := l.get(saslJaasConfig); ok {
 		c, problem := parseJaas(s.value, mechanism)
@@ -132,14 +132,14 @@ func (l *loader) credentials(mechanism string) (credentials, bool) {
 	return credentials{user: user.value, password: password.value}, hasUser && hasPassword
 }
 
-// doubt warns of what stands around a value in other kinds of files, where it
-// would not be part of it.
+// warnLiteralSyntax warns about surrounding quotes or an inline comment. Other
+// config formats strip these, but here they are part of the value.
 func (l *loader) doubt(s setting) {
 	v := s.value
 	switch {
 	case len(v) > 1 && v[0] == v[len(v)-1] && strings.ContainsAny(v[:1], `"'`):
-		l.config.warn("the quotes around the value of %s are part of it", s.key)
+		l.config.warn("the quotes around the value of %s are treated as part of the value", s.key)
 	case s.file != "" && (strings.Contains(v, " #") || strings.Contains(v, "\t#")):
-		l.config.warn("the # in the value of %s begins no comment: it and what follows are part of the value", s.key)
+		l.config.warn("the # in the value of %s does not start a comment; the value extends to the end of the line", s.key)
 	}
 }

@@ -61,7 +61,7 @@ func TestStoresThatUsersHave(t *testing.T) {
 	})
 }
 
-func TestStoresThatCannotBeRead(t *testing.T) {
+func TestInvalidStores(t *testing.T) {
 	certificate := "ssl.certificate.location=" + storePath("cert.pem")
 	key := func(name string) string { return "ssl.key.location=" + storePath(name) }
 	for _, tt := range []struct {
@@ -69,28 +69,28 @@ func TestStoresThatCannotBeRead(t *testing.T) {
 		arguments []string
 		want      string
 	}{
-		{"JKS", []string{"ssl.truststore.location=" + storePath("truststore.jks")}, "-X ssl.truststore.location: testdata/stores/truststore.jks: a Java key store (JKS), which only Java can read; convert it: keytool -importkeystore -srckeystore testdata/stores/truststore.jks -destkeystore testdata/stores/truststore.jks.p12 -deststoretype PKCS12"},
-		{"JKS as keystore", []string{"ssl.keystore.location=" + storePath("truststore.jks")}, "-X ssl.keystore.location: testdata/stores/truststore.jks: a Java key store (JKS), which only Java can read; convert it: keytool -importkeystore -srckeystore testdata/stores/truststore.jks -destkeystore testdata/stores/truststore.jks.p12 -deststoretype PKCS12"},
-		{"no store", []string{"ssl.truststore.location=" + storePath("README.md")}, "-X ssl.truststore.location: testdata/stores/README.md: neither PEM nor PKCS#12"},
-		{"truststore password", []string{"ssl.truststore.location=" + storePath("truststore.p12"), "ssl.truststore.password=hunter2"}, "-X ssl.truststore.location: testdata/stores/truststore.p12: ssl.truststore.password does not open the store"},
+		{"JKS", []string{"ssl.truststore.location=" + storePath("truststore.jks")}, "-X ssl.truststore.location: testdata/stores/truststore.jks: the JKS format is not supported; convert it: keytool -importkeystore -srckeystore testdata/stores/truststore.jks -destkeystore testdata/stores/truststore.jks.p12 -deststoretype PKCS12"},
+		{"JKS as keystore", []string{"ssl.keystore.location=" + storePath("truststore.jks")}, "-X ssl.keystore.location: testdata/stores/truststore.jks: the JKS format is not supported; convert it: keytool -importkeystore -srckeystore testdata/stores/truststore.jks -destkeystore testdata/stores/truststore.jks.p12 -deststoretype PKCS12"},
+		{"unknown format", []string{"ssl.truststore.location=" + storePath("README.md")}, "-X ssl.truststore.location: testdata/stores/README.md: neither PEM nor PKCS#12"},
+		{"wrong truststore password", []string{"ssl.truststore.location=" + storePath("truststore.p12"), "ssl.truststore.password=hunter2"}, "-X ssl.truststore.location: testdata/stores/truststore.p12: ssl.truststore.password does not decrypt the store"},
 		{"no truststore password", []string{"ssl.truststore.location=" + storePath("truststore.p12")}, "-X ssl.truststore.location: testdata/stores/truststore.p12: the store is encrypted; set ssl.truststore.password"},
-		{"not for trust", []string{"ssl.truststore.location=" + storePath("untrusted.p12"), "ssl.truststore.password=" + storePassword}, "-X ssl.truststore.location: testdata/stores/untrusted.p12: not a PKCS#12 store that can be read: pkcs12: trust store contains a certificate that is not marked as trusted; convert it to PEM: openssl pkcs12 -in testdata/stores/untrusted.p12 -out testdata/stores/untrusted.p12.pem, and give that with type PEM"},
-		{"DER", []string{"ssl.ca.location=" + storePath("cert.der")}, "-X ssl.ca.location: testdata/stores/cert.der: a certificate in DER form, want PEM; convert it: openssl x509 -inform DER -in testdata/stores/cert.der -out testdata/stores/cert.der.pem"},
-		{"PKCS#12 as ca", []string{"ssl.ca.location=" + storePath("truststore.p12")}, "-X ssl.ca.location: testdata/stores/truststore.p12: not in PEM form; a PKCS#12 store is given as ssl.keystore.location or ssl.truststore.location"},
-		{"a key as ca", []string{"ssl.ca.location=" + storePath("ec.pem")}, "-X ssl.ca.location: no certificate in PEM form"},
+		{"certificate not marked as trusted", []string{"ssl.truststore.location=" + storePath("untrusted.p12"), "ssl.truststore.password=" + storePassword}, "-X ssl.truststore.location: testdata/stores/untrusted.p12: cannot read PKCS#12 store: pkcs12: trust store contains a certificate that is not marked as trusted; convert it to PEM: openssl pkcs12 -in testdata/stores/untrusted.p12 -out testdata/stores/untrusted.p12.pem, then use that file with store type PEM"},
+		{"DER", []string{"ssl.ca.location=" + storePath("cert.der")}, "-X ssl.ca.location: testdata/stores/cert.der: the certificate is in DER format, want PEM; convert it: openssl x509 -inform DER -in testdata/stores/cert.der -out testdata/stores/cert.der.pem"},
+		{"PKCS#12 as ca", []string{"ssl.ca.location=" + storePath("truststore.p12")}, "-X ssl.ca.location: testdata/stores/truststore.p12: not in PEM format; for a PKCS#12 store, use ssl.keystore.location or ssl.truststore.location"},
+		{"a key as ca", []string{"ssl.ca.location=" + storePath("ec.pem")}, "-X ssl.ca.location: no PEM certificate found"},
 		{"missing", []string{"ssl.ca.location=/missing"}, "-X ssl.ca.location: /missing: no such file or directory"},
-		{"text for a file", []string{"ssl.key.location=-----BEGIN hunter2", certificate}, "-X ssl.key.location: not the name of a file; the text itself belongs into the property that ends in .pem, or in .certificates, .certificate.chain or .key"},
-		{"directory without certificates", []string{"ssl.ca.location=testdata"}, "-X ssl.ca.location: testdata: no file in this directory holds certificates in PEM form"},
-		{"certificate alone", []string{certificate}, "-X ssl.certificate.location: needs the key that belongs to it; set ssl.key.location, ssl.key.pem or ssl.keystore.key"},
-		{"key alone", []string{key("ec.pem")}, "-X ssl.key.location: needs the certificate that belongs to it; set ssl.certificate.location, ssl.certificate.pem or ssl.keystore.certificate.chain"},
-		{"key password", []string{certificate, key("aes256.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: ssl.key.password does not decrypt the key"},
+		{"PEM data as a path", []string{"ssl.key.location=-----BEGIN hunter2", certificate}, "-X ssl.key.location: not a file path; for inline PEM, use the property that ends in .pem, .certificates, .certificate.chain or .key"},
+		{"directory without certificates", []string{"ssl.ca.location=testdata"}, "-X ssl.ca.location: testdata: directory contains no PEM certificates"},
+		{"certificate alone", []string{certificate}, "-X ssl.certificate.location: requires a private key; set ssl.key.location, ssl.key.pem or ssl.keystore.key"},
+		{"key alone", []string{key("ec.pem")}, "-X ssl.key.location: requires a client certificate; set ssl.certificate.location, ssl.certificate.pem or ssl.keystore.certificate.chain"},
+		{"wrong key password", []string{certificate, key("aes256.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: ssl.key.password does not decrypt the key"},
 		{"no key password", []string{certificate, key("aes256.pem")}, "-X ssl.key.location: the key is encrypted; set ssl.key.password"},
-		{"scrypt", []string{certificate, key("scrypt.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: the key is encrypted in a way that is not supported; " + convertKey},
-		{"PBES1", []string{certificate, key("pbes1.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: the key is encrypted in a way that is not supported; " + convertKey},
-		{"old encryption", []string{certificate, key("old.pem"), "ssl.key.password=" + storePassword}, "-X ssl.key.location: the key is encrypted in OpenSSL's old way, which does not protect it; " + convertKey},
-		{"no key", []string{certificate, key("cert.pem")}, "-X ssl.key.location: no private key in PEM form"},
-		{"keystore password", []string{"ssl.keystore.location=" + storePath("keystore.p12"), "ssl.keystore.password=hunter2"}, "-X ssl.keystore.location: testdata/stores/keystore.p12: ssl.keystore.password does not open the store"},
-		{"keystore without a key", []string{"ssl.keystore.location=" + storePath("truststore.p12"), "ssl.keystore.password=" + storePassword}, "-X ssl.keystore.location: testdata/stores/truststore.p12: not a PKCS#12 store that can be read: pkcs12: private key missing; convert it to PEM: openssl pkcs12 -in testdata/stores/truststore.p12 -out testdata/stores/truststore.p12.pem, and give that with type PEM"},
+		{"scrypt", []string{certificate, key("scrypt.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: unsupported key encryption scheme; " + convertKey},
+		{"PBES1", []string{certificate, key("pbes1.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: unsupported key encryption scheme; " + convertKey},
+		{"legacy encryption", []string{certificate, key("old.pem"), "ssl.key.password=" + storePassword}, "-X ssl.key.location: the key uses insecure legacy PEM encryption; " + convertKey},
+		{"no key", []string{certificate, key("cert.pem")}, "-X ssl.key.location: no PEM private key found"},
+		{"wrong keystore password", []string{"ssl.keystore.location=" + storePath("keystore.p12"), "ssl.keystore.password=hunter2"}, "-X ssl.keystore.location: testdata/stores/keystore.p12: ssl.keystore.password does not decrypt the store"},
+		{"keystore without a key", []string{"ssl.keystore.location=" + storePath("truststore.p12"), "ssl.keystore.password=" + storePassword}, "-X ssl.keystore.location: testdata/stores/truststore.p12: cannot read PKCS#12 store: pkcs12: private key missing; convert it to PEM: openssl pkcs12 -in testdata/stores/truststore.p12 -out testdata/stores/truststore.p12.pem, then use that file with store type PEM"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := loadTLS(tt.arguments...)
@@ -103,13 +103,13 @@ func TestStoresThatCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestKeyOfAnotherCertificate(t *testing.T) {
+func TestKeyCertificateMismatch(t *testing.T) {
 	_, err := loadTLS("ssl.certificate.location="+storePath("cert.pem"), "ssl.key.pem="+otherKey(t))
-	require.EqualError(t, err, "-X ssl.certificate.location: the client's key does not belong to the client's certificate")
+	require.EqualError(t, err, "-X ssl.certificate.location: the private key does not match the client certificate")
 }
 
-// A store that is cut anywhere is an error, never a panic.
-func TestCutStores(t *testing.T) {
+// Truncation at any byte causes an error, not a panic.
+func TestTruncatedStores(t *testing.T) {
 	for _, name := range []string{"openssl.p12", "keystore.p12", "truststore.p12"} {
 		whole := []byte(readStore(t, name))
 		for n := range whole {
@@ -128,9 +128,9 @@ func TestCutStores(t *testing.T) {
 	}
 }
 
-// A broken byte in an encrypted key is an error, never a panic, and never costs
-// more than the key may ask for.
-func TestDamagedKeys(t *testing.T) {
+// A corrupt byte in an encrypted key must not cause a panic or unbounded work,
+// or leak the password.
+func TestCorruptKeys(t *testing.T) {
 	for _, name := range []string{"aes256.pem", "des3-sha1.pem"} {
 		whole := pemBytes(t, readStore(t, name))
 		for i := range whole {

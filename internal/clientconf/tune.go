@@ -13,12 +13,12 @@ const (
 	receiveMaxBytes = "receive.message.max.bytes"
 	setupTimeout    = "socket.connection.setup.timeout.ms"
 
-	// kgo refuses an answer of more bytes, unless told otherwise.
+	// defaultReceiveMax is the default of kgo.BrokerMaxReadBytes.
 	defaultReceiveMax = 100 << 20
 )
 
-// tunings are the numbers that kgo has an option for. Their bounds, inclusive,
-// are kgo's.
+// numericProperties lists the numeric properties that map to kgo options. The
+// inclusive bounds are kgo's.
 var tunings = []struct {
 	name     string
 	min, max int64
@@ -35,16 +35,18 @@ var tunings = []struct {
 	{setupTimeout, 10, 600_000, func(n int64) []kgo.Opt { return []kgo.Opt{kgo.DialTimeout(milliseconds(n))} }},
 }
 
-// fetchBytes asks for answers of a size, and lets them in.
+// fetchBytesOptions sets the fetch size and, if necessary, raises the response
+// size limit.
 func fetchBytes(n int64) []kgo.Opt {
 	opts := []kgo.Opt{kgo.FetchMaxBytes(int32(n))}
-	if 2*n > defaultReceiveMax { // one batch may go beyond
+	if 2*n > defaultReceiveMax { // a response can exceed fetch.max.bytes by one batch
 		opts = append(opts, kgo.BrokerMaxReadBytes(int32(2*n)))
 	}
 	return opts
 }
 
-// metadataAge keeps kgo's lower bound below the upper one.
+// metadataAgeOptions sets MetadataMaxAge and, if necessary, lowers
+// MetadataMinAge to match.
 func metadataAge(n int64) []kgo.Opt {
 	age := milliseconds(n)
 	opts := []kgo.Opt{kgo.MetadataMaxAge(age)}
@@ -56,7 +58,6 @@ func metadataAge(n int64) []kgo.Opt {
 
 func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// tune reads the numbers.
 func (l *loader) tune() {
 	for _, t := range tunings {
 		s, ok := l.get(t.name)
@@ -76,7 +77,8 @@ func (l *loader) tune() {
 	l.checkReceive()
 }
 
-// checkReceive compares what may come with what is asked for.
+// checkReceiveLimit checks that receive.message.max.bytes is at least
+// fetch.max.bytes.
 func (l *loader) checkReceive() {
 	s, ok := l.get(receiveMaxBytes)
 	if !ok {
@@ -88,6 +90,6 @@ func (l *loader) checkReceive() {
 		asked, err = strconv.ParseInt(v, 10, 64)
 	}
 	if err == nil && received < asked {
-		l.add(s, "", "less than %s, which is %d", fetchMaxBytes, asked)
+		l.add(s, "", "must be at least %s (%d)", fetchMaxBytes, asked)
 	}
 }

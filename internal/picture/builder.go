@@ -2,9 +2,8 @@ package picture
 
 import "strconv"
 
-// Builder collects the records and markers of one partition into a
-// [Timeline]. They must come in offset order. The zero value is not usable;
-// see [NewBuilder].
+// Builder builds a [Timeline] from the records and markers of one partition,
+// which must be added in offset order. Use [NewBuilder] to create one.
 type Builder struct {
 	timeline Timeline
 	names    map[int64]string
@@ -12,12 +11,12 @@ type Builder struct {
 	open     map[int64]int // producer ID to index of its open bar
 }
 
-// plainRow is the key of the row that all plain records share. A producer ID
-// of an idempotent producer gives no row of its own: such records are visible
-// at once, like those without any ID.
+// plainRow is the key of the row for non-transactional records. Idempotent
+// producers share this row although they have producer IDs, because their
+// records need no marker.
 const plainRow = -1
 
-// NewBuilder begins a timeline whose first offset is start.
+// NewBuilder returns a builder for a timeline that starts at offset start.
 func NewBuilder(topic string, partition int32, start int64) *Builder {
 	return &Builder{
 		timeline: Timeline{
@@ -30,8 +29,8 @@ func NewBuilder(topic string, partition int32, start int64) *Builder {
 	}
 }
 
-// Name gives a producer's row a better name than its ID, such as its
-// transactional ID. It applies to rows that exist and rows to come.
+// Name sets the label of a producer's row, for example to its transactional ID.
+// It may be called before or after the producer's records are added.
 func (b *Builder) Name(producerID int64, name string) {
 	b.names[producerID] = name
 	if i, ok := b.rows[producerID]; ok {
@@ -60,8 +59,8 @@ func (b *Builder) Record(offset, producerID int64, transactional bool) {
 	row.Bars[i].add(offset)
 }
 
-// Marker adds one control record. Type 0 aborts and type 1 commits the
-// producer's open transaction; every other type ends nothing.
+// Marker adds one control record. Type 0 aborts the producer's open transaction
+// and type 1 commits it. Other types leave it open.
 func (b *Builder) Marker(offset, producerID int64, controlType int16) {
 	b.advance(offset)
 	row := b.row(producerID)
@@ -81,8 +80,8 @@ func (b *Builder) Marker(offset, producerID int64, controlType int16) {
 	delete(b.open, producerID)
 }
 
-// Timeline returns what was collected, with the given marks, drawn at least
-// up to end (exclusive). The builder must not be used afterwards.
+// Timeline returns the timeline with the given marks, extended to at least
+// offset end (exclusive). The builder must not be used afterwards.
 func (b *Builder) Timeline(end int64, marks ...Mark) Timeline {
 	if end > b.timeline.EndOffset {
 		b.timeline.EndOffset = end

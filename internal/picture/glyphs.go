@@ -5,8 +5,7 @@ import (
 	"unicode/utf8"
 )
 
-// The glyphs. Each state has its own, so that colour never carries a meaning
-// alone.
+// Each state has a distinct glyph, so the output is readable without colour.
 const (
 	glyphNone      = ' '
 	glyphPlain     = '#'
@@ -20,7 +19,7 @@ const (
 	glyphSeveral   = '*'
 )
 
-// glyph describes one glyph: its words in the legend and its ANSI colour.
+// glyph is a character with its legend label and ANSI colour.
 type glyph struct {
 	char  byte
 	words string
@@ -35,12 +34,11 @@ var glyphs = []glyph{
 	{glyphCommit, "commit marker", "1;32"},
 	{glyphAbort, "abort marker", "1;31"},
 	{glyphOther, "other control record", "35"},
-	{glyphBetween, "records of others", "2"},
-	{glyphSeveral, "several outcomes", "1"},
+	{glyphBetween, "other producers", "2"},
+	{glyphSeveral, "mixed outcomes", "1"},
 }
 
-// dataGlyph and markerGlyph are what a bar shows at its records and at its
-// control record.
+// dataGlyph returns the glyph for the data records of a bar in state s.
 func dataGlyph(s State) byte {
 	switch s {
 	case Committed:
@@ -68,8 +66,8 @@ func markerGlyph(s State) byte {
 	return glyphOther
 }
 
-// cells draws one row, a glyph per column. Where two bars of different states
-// share a column it shows that, rather than the one that came last.
+// cells draws one row with a glyph per column. A column that holds bars in
+// different states gets glyphMixed.
 func (p page) cells(row Row) []byte {
 	cells := []byte(strings.Repeat(" ", p.cols))
 	owner := make([]State, p.cols)
@@ -99,7 +97,7 @@ func (p page) cells(row Row) []byte {
 	return cells
 }
 
-// between joins the parts of one transaction over the records of others.
+// fillGaps connects the parts of a transaction across other producers' records.
 func (p page) between(cells []byte, bar Bar) {
 	if len(bar.Data) == 0 {
 		return
@@ -141,8 +139,7 @@ func colored(s string, char byte) string {
 	return s
 }
 
-// legend explains the glyphs that the drawing uses, in as many lines as the
-// width asks for.
+// legend writes the legend for the used glyphs, wrapped to the page width.
 func (p page) legend(b *strings.Builder, used map[byte]bool) {
 	var line string
 	width := 0

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// marks draws carets under the offsets that are pointed at. Marks in one
-// column share a caret; a label goes to the right of its caret, to the left
-// where the page ends, and to a line of its own where neither has room.
+// marks draws a labelled caret under each marked offset. Marks in the same
+// column share a caret. A label goes to the right of its caret, or to the left
+// near the right margin. Overlapping labels go on separate lines.
 func (p page) marks(marks []Mark) []string {
 	sorted := slices.Clone(marks)
 	slices.SortStableFunc(sorted, func(a, b Mark) int { return p.column(a.Offset) - p.column(b.Offset) })
@@ -29,14 +29,14 @@ func (p page) marks(marks []Mark) []string {
 	return out
 }
 
-// place writes one caret with its label on the first line that has room.
+// placeLabel writes a caret and its label on the first line that has room.
 func (p page) place(lines [][]rune, col int, label string) [][]rune {
 	room := p.width - p.names - gap
-	right := room - col // columns that a text to the right may take
+	right := room - col // columns from the caret to the right margin
 	left := col + 1
 	runes := []rune(label)
 	if most := max(left, right) - 2; len(runes) > most {
-		runes = runes[:most] // a label may be a group's name, of any length
+		runes = runes[:most] // labels such as group IDs can be arbitrarily long
 	}
 	size := len(runes) + 2
 	at, text := col, "^ "+string(runes)

@@ -6,11 +6,11 @@ import (
 	"unicode/utf8"
 )
 
-// AppendPrintable appends s to dst so that a terminal shows it and does
-// nothing else: control characters, C1 controls, bidirectional overrides and
-// other unprintable runes become Go escapes, bytes that are no UTF-8 become
-// \xNN. Runes in keep stay as they are. Printable text, backslashes too, is
-// not changed, so the result is for eyes and cannot be read back.
+// AppendPrintable appends s to dst, escaped for safe display in a terminal.
+// Control characters (including C1), bidirectional overrides and other
+// unprintable runes become Go escapes, unless they are in keep. Invalid UTF-8
+// bytes become \xNN. Backslashes are not escaped, so the encoding is not
+// reversible.
 func AppendPrintable(dst, s []byte, keep string) []byte {
 	for len(s) > 0 {
 		r, size := utf8.DecodeRune(s)
@@ -27,7 +27,7 @@ func AppendPrintable(dst, s []byte, keep string) []byte {
 	return dst
 }
 
-// Printable is [AppendPrintable] for strings, keeping nothing.
+// Printable returns s with all unprintable runes escaped. See [AppendPrintable].
 func Printable(s string) string {
 	return string(AppendPrintable(nil, []byte(s), ""))
 }

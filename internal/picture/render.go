@@ -8,27 +8,27 @@ import (
 	"unicode/utf8"
 )
 
-// Options tells [Render] about the page.
+// Options configures [Render].
 type Options struct {
-	// Width is the number of columns to fit into; 0 means 80. Below 40 it
-	// counts as 40.
+	// Width is the output width in columns. The default is 80, and smaller values
+	// than 40 are raised to 40.
 	Width int
-	// Color adds ANSI colours. Every state has a glyph of its own, so
-	// nothing is lost without them.
+	// Color enables ANSI colours. The glyphs carry the same information without
+	// them.
 	Color bool
-	// NoLegend leaves the explanation of the glyphs out.
+	// NoLegend omits the legend.
 	NoLegend bool
 }
 
 const (
 	minWidth = 40
-	maxName  = 24 // columns for a row's name; longer ones are cut
+	maxName  = 24 // longer row names are truncated
 	gap      = 2  // columns between names and drawing
 )
 
-// Render writes the timeline as text: a title, an axis of offsets, one line
-// per row, the marks, and a legend of the glyphs in use. If there are more
-// offsets than columns, a column stands for several and the title says so.
+// Render writes the timeline as text: a title, an offset axis, one line per row,
+// the marks and a legend. If the offsets do not fit, each column covers several
+// offsets and the title states the scale.
 func Render(w io.Writer, t Timeline, opts Options) error {
 	p := newPage(t, opts)
 	var b strings.Builder
@@ -57,7 +57,7 @@ type page struct {
 	start, end int64 // offsets; start is a multiple of scale
 	scale      int64 // offsets per column
 	names      int   // columns for names
-	cols       int   // columns for offsets, one more for a mark at the end
+	cols       int   // columns for offsets, excluding the extra column for a mark at end
 	width      int
 	color      bool
 }
@@ -81,8 +81,8 @@ func newPage(t Timeline, opts Options) page {
 	return p
 }
 
-// columns counts the columns from start to end, with start moved down to a
-// multiple of scale.
+// columns returns the number of columns from start, rounded down to a multiple
+// of scale, to end.
 func columns(start, end, scale int64) int64 {
 	if end <= start {
 		return 0
@@ -90,8 +90,8 @@ func columns(start, end, scale int64) int64 {
 	return (end-1)/scale - start/scale + 1
 }
 
-// nextScale walks 1, 2, 5, 10, 20, 50 and so on: steps that keep the axis
-// easy to read.
+// nextScale returns the next scale in the series 1, 2, 5, 10, 20, 50 and so on,
+// which keeps axis labels round.
 func nextScale(scale int64, step int) int64 {
 	if step%3 == 1 {
 		return scale / 2 * 5
@@ -99,8 +99,8 @@ func nextScale(scale int64, step int) int64 {
 	return scale * 2
 }
 
-// column tells where an offset is drawn. Offsets outside the page go to its
-// nearest border; the column after the last one stands for the end.
+// column returns the column of an offset. Offsets before the page map to 0, and
+// offsets at or past its end map to p.cols.
 func (p page) column(offset int64) int {
 	switch {
 	case offset < p.start:
@@ -120,14 +120,14 @@ func (p page) title(t Timeline) string {
 	}
 	fmt.Fprintf(&b, "   offsets %d to %d", t.StartOffset, t.EndOffset-1)
 	if p.scale > 1 {
-		fmt.Fprintf(&b, "   one column is %d offsets", p.scale)
+		fmt.Fprintf(&b, "   %d offsets per column", p.scale)
 	}
 	b.WriteByte('\n')
 	return b.String()
 }
 
-// line writes one line: the name, cut or padded, and the drawing, without
-// blanks at the end.
+// line writes the name, truncated or padded, followed by the drawing. It trims
+// trailing spaces.
 func (p page) line(b *strings.Builder, name, drawing string) {
 	if drawing == "" && name == "" {
 		return
@@ -141,8 +141,8 @@ func (p page) line(b *strings.Builder, name, drawing string) {
 	b.WriteByte('\n')
 }
 
-// axis labels every tenth column, or fewer where the numbers are long. A
-// label's first digit stands over the column of its offset.
+// axis labels every tenth column, or fewer if the numbers are long. Each label
+// starts in the column of its offset.
 func (p page) axis() string {
 	if p.cols == 0 {
 		return ""

@@ -16,9 +16,9 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
-// logs are partitions described as a test reader would: one call per record.
+// logs holds the test timelines by golden file name.
 var logs = map[string]func() picture.Timeline{
 	"every-state": func() picture.Timeline {
 		b := picture.NewBuilder("orders", 3, 0)
@@ -93,7 +93,7 @@ func TestRenderMatchesGolden(t *testing.T) {
 	}
 }
 
-func TestTimelineSurvivesJSON(t *testing.T) {
+func TestTimelineJSONRoundTrip(t *testing.T) {
 	for name, log := range logs {
 		t.Run(name, func(t *testing.T) {
 			want := log()
@@ -110,7 +110,7 @@ func TestTimelineSurvivesJSON(t *testing.T) {
 	}
 }
 
-func TestBuilderKeepsTransactionsApart(t *testing.T) {
+func TestBuilderSeparatesTransactions(t *testing.T) {
 	b := picture.NewBuilder("orders", 0, 0)
 	data(b, 7, 0, 1)
 	data(b, 8, 2)
@@ -130,9 +130,9 @@ func TestBuilderKeepsTransactionsApart(t *testing.T) {
 	}, got)
 }
 
-// Whatever the log, a drawing fits its width, holds no control character but
-// line ends, and never panics.
-func TestRenderFitsItsWidth(t *testing.T) {
+// For any log, the output fits the width and contains no control characters
+// except newlines.
+func TestRenderFitsWidth(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		offset := rapid.Int64Range(0, 1<<50).Draw(t, "start")
 		b := picture.NewBuilder(rapid.StringN(0, 6, -1).Draw(t, "topic"), 0, offset)
@@ -152,7 +152,7 @@ func TestRenderFitsItsWidth(t *testing.T) {
 		var out bytes.Buffer
 		require.NoError(t, picture.Render(&out, b.Timeline(offset, mark), picture.Options{Width: width}))
 		for i, line := range strings.Split(out.String(), "\n") {
-			if i > 0 { // the title is never folded: a topic's name is worth more than the width
+			if i > 0 { // the title may overflow, to keep the topic name intact
 				require.LessOrEqual(t, utf8.RuneCountInString(line), width, line)
 			}
 			require.Equal(t, picture.Printable(line), line)
@@ -160,12 +160,12 @@ func TestRenderFitsItsWidth(t *testing.T) {
 	})
 }
 
-func TestPrintableStopsTerminalControl(t *testing.T) {
+func TestPrintableEscapesControlCharacters(t *testing.T) {
 	for name, tt := range map[string]struct{ in, want string }{
 		"plain":          {"order 7: ü 日本", "order 7: ü 日本"},
 		"escape":         {"\x1b[31mred", `\x1b[31mred`},
 		"bell and del":   {"\a\x7f", `\x07\x7f`},
-		"line ends":      {"a\r\nb\tc", `a\r\nb\tc`},
+		"line endings":   {"a\r\nb\tc", `a\r\nb\tc`},
 		"C1 control":     {"\u009b2J", `\u009b2J`},
 		"bidi override":  {"\u202eabc", `\u202eabc`},
 		"not UTF-8":      {"\xff\xc2", `\xff\xc2`},

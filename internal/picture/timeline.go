@@ -1,20 +1,21 @@
-// Package picture draws what happened in a partition.
+// Package picture draws the transactions in a partition as a text timeline.
 //
-// [Timeline] is the drawing as plain data: rows, bars and marks, with a JSON
-// form. [Builder] makes one from records and markers in offset order.
-// [Render] turns one into text. Nothing here reads a clock, a terminal or a
-// broker, so the same log gives the same picture everywhere.
+// A [Builder] collects records and markers into a [Timeline], which can be
+// encoded as JSON or drawn with [Render]. The package does not access the clock,
+// the terminal or a broker, so its output is deterministic.
 package picture
 
-// TimelineSchema names the JSON form of [Timeline]. Within a major version
-// fields are only added.
+// TimelineSchema identifies the JSON schema of [Timeline]. Within a major
+// version, fields are only added.
 const TimelineSchema = "readcommitted.timeline/1"
 
-// State says how a bar's records ended. Its values are words of the JSON form.
+// State is the transaction outcome of a [Bar]. Its values are part of the JSON
+// schema.
 type State string
 
-// The states of a bar. Other is for control records that are neither commit
-// nor abort markers: they end no transaction.
+// Bar states. Plain denotes non-transactional records. Other denotes a control
+// record that is neither a commit nor an abort marker and does not end a
+// transaction.
 const (
 	Plain     State = "plain"
 	Committed State = "committed"
@@ -23,31 +24,33 @@ const (
 	Other     State = "other"
 )
 
-// Span is a run of offsets, both bounds inclusive.
+// Span is an inclusive range of offsets.
 type Span struct {
 	First int64 `json:"first_offset"`
 	Last  int64 `json:"last_offset"`
 }
 
-// Bar is one transaction, or the plain records of one producer.
+// Bar is one transaction, or all non-transactional records.
 type Bar struct {
 	State State `json:"state"`
-	// Data holds the offsets of the bar's own records, ascending and apart.
-	// Offsets between two spans belong to others, or to nobody.
+	// Data holds the offsets of the bar's records as ascending, non-adjacent
+	// spans. Offsets between spans belong to other bars or are gaps in the log.
 	Data []Span `json:"data,omitempty"`
-	// MarkerOffset is where the control record stands, -1 without one.
+	// MarkerOffset is the offset of the control record, or -1 if there is none.
 	MarkerOffset int64 `json:"marker_offset"`
 }
 
-// Row is one line of a timeline: a producer, or all plain records.
+// Row is one line of a timeline: a transactional producer, or all
+// non-transactional records.
 type Row struct {
 	Name string `json:"name"`
-	// ProducerID is -1 for the row of plain records.
+	// ProducerID is -1 for the row of non-transactional records.
 	ProducerID int64 `json:"producer_id"`
 	Bars       []Bar `json:"bars"`
 }
 
-// Mark is a position to point at: a stable offset, a reader, a group.
+// Mark is a labelled offset, such as the LSO, a consumer position or a committed
+// offset.
 type Mark struct {
 	Name   string `json:"name"`
 	Offset int64  `json:"offset"`
@@ -58,7 +61,7 @@ type Timeline struct {
 	Schema    string `json:"schema"`
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	// StartOffset (inclusive) and EndOffset (exclusive) bound what is drawn.
+	// StartOffset (inclusive) and EndOffset (exclusive) delimit the range to draw.
 	StartOffset int64  `json:"start_offset"`
 	EndOffset   int64  `json:"end_offset"`
 	Rows        []Row  `json:"rows"`

@@ -1,5 +1,4 @@
-// Package tlstest makes certificates for tests: a certificate authority, and
-// what it signs for brokers on loopback and for their clients.
+// Package tlstest generates CA, broker and client certificates for tests.
 package tlstest
 
 import (
@@ -26,7 +25,7 @@ type Certificate struct {
 	key *ecdsa.PrivateKey
 }
 
-// NewAuthority makes a certificate authority, which signs itself.
+// NewAuthority creates a self-signed CA certificate.
 func NewAuthority(t testing.TB, name string) *Certificate {
 	t.Helper()
 	template := newTemplate(name)
@@ -35,7 +34,8 @@ func NewAuthority(t testing.TB, name string) *Certificate {
 	return sign(t, template, nil)
 }
 
-// Issue signs a certificate, for the hosts if it is a broker's.
+// Issue returns a new certificate signed by c. For a broker certificate, hosts
+// lists its IP addresses and DNS names.
 func (c *Certificate) Issue(t testing.TB, name string, hosts ...string) *Certificate {
 	t.Helper()
 	template := newTemplate(name)
@@ -51,7 +51,8 @@ func (c *Certificate) Issue(t testing.TB, name string, hosts ...string) *Certifi
 	return sign(t, template, c)
 }
 
-// Expire signs a certificate that was valid until an hour ago.
+// Expire returns a certificate signed by c that expired an hour ago. The host
+// must be an IP address.
 func (c *Certificate) Expire(t testing.TB, name string, host string) *Certificate {
 	t.Helper()
 	template := newTemplate(name)
@@ -60,14 +61,14 @@ func (c *Certificate) Expire(t testing.TB, name string, host string) *Certificat
 	return sign(t, template, c)
 }
 
-// Pool holds the certificate as an authority.
+// Pool returns a certificate pool that contains only c.
 func (c *Certificate) Pool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(c.Leaf)
 	return pool
 }
 
-// PEM is the certificate, and its key as PKCS#8.
+// PEM returns the certificate and its PKCS#8 key in PEM format.
 func (c *Certificate) PEM(t testing.TB) (certificate, key string) {
 	t.Helper()
 	der, err := x509.MarshalPKCS8PrivateKey(c.key)
@@ -76,7 +77,8 @@ func (c *Certificate) PEM(t testing.TB) (certificate, key string) {
 		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
-// Write writes both to files that end with the test.
+// Write writes the certificate and key to temporary PEM files and returns their
+// paths.
 func (c *Certificate) Write(t testing.TB) (certificate, key string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -97,7 +99,8 @@ func newTemplate(name string) *x509.Certificate {
 	}
 }
 
-// sign gives a template a key and a signature: its own if there is no other.
+// sign generates a key and a certificate for template. The certificate is
+// self-signed if issuer is nil.
 func sign(t testing.TB, template *x509.Certificate, by *Certificate) *Certificate {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
