@@ -9,60 +9,61 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// Client is the consumer in place of kgo.Client. It has every method of it.
+// Client replaces [kgo.Client] and has all of its methods.
 type Client = rcconsumer.Consumer
 
-// NewClient is kgo.NewClient for a [Client]: see [rcconsumer.New].
+// NewClient is like [kgo.NewClient] but returns a [Client]. See [rcconsumer.New].
 func NewClient(opts ...kgo.Opt) (*Client, error) { return rcconsumer.New(opts...) }
 
-// ValidateOpts is kgo.ValidateOpts for a [Client]: it says what [NewClient] would,
-// options that the consumer cannot honour included.
+// ValidateOpts returns the error that [NewClient] would return for opts. Unlike
+// [kgo.ValidateOpts], it also rejects options that the consumer does not support.
 func ValidateOpts(opts ...kgo.Opt) error { return rcconsumer.ValidateOpts(opts...) }
 
-// AbortingFirstErrPromise is kgo.AbortingFirstErrPromise for a [Client].
+// AbortingFirstErrPromise is like [kgo.AbortingFirstErrPromise] but takes a
+// [Client].
 func AbortingFirstErrPromise(cl *Client) *kgo.FirstErrPromise {
 	return kgo.AbortingFirstErrPromise(cl.Kgo())
 }
 
-// OnPartitionsAssigned is kgo.OnPartitionsAssigned for a [Client]: see
-// [rcconsumer.OnPartitionsAssigned].
+// OnPartitionsAssigned is like [kgo.OnPartitionsAssigned], but the callback
+// receives a [Client]. See [rcconsumer.OnPartitionsAssigned].
 func OnPartitionsAssigned(onAssigned func(context.Context, *Client, map[string][]int32)) kgo.GroupOpt {
 	return rcconsumer.OnPartitionsAssigned(onAssigned)
 }
 
-// OnPartitionsRevoked is kgo.OnPartitionsRevoked for a [Client]: see
-// [rcconsumer.OnPartitionsRevoked].
+// OnPartitionsRevoked is like [kgo.OnPartitionsRevoked], but the callback
+// receives a [Client]. See [rcconsumer.OnPartitionsRevoked].
 func OnPartitionsRevoked(onRevoked func(context.Context, *Client, map[string][]int32)) kgo.GroupOpt {
 	return rcconsumer.OnPartitionsRevoked(onRevoked)
 }
 
-// OnPartitionsLost is kgo.OnPartitionsLost for a [Client]: see
-// [rcconsumer.OnPartitionsLost].
+// OnPartitionsLost is like [kgo.OnPartitionsLost], but the callback receives a
+// [Client]. See [rcconsumer.OnPartitionsLost].
 func OnPartitionsLost(onLost func(context.Context, *Client, map[string][]int32)) kgo.GroupOpt {
 	return rcconsumer.OnPartitionsLost(onLost)
 }
 
-// OnPartitionsCallbackBlocked is kgo.OnPartitionsCallbackBlocked for a
-// [Client]: see [rcconsumer.OnPartitionsCallbackBlocked].
+// OnPartitionsCallbackBlocked is like [kgo.OnPartitionsCallbackBlocked], but the
+// callback receives a [Client]. See [rcconsumer.OnPartitionsCallbackBlocked].
 func OnPartitionsCallbackBlocked(fn func(context.Context, *Client)) kgo.GroupOpt {
 	return rcconsumer.OnPartitionsCallbackBlocked(fn)
 }
 
-// OnOffsetsFetched is kgo.OnOffsetsFetched for a [Client]: see
-// [rcconsumer.OnOffsetsFetched].
+// OnOffsetsFetched is like [kgo.OnOffsetsFetched], but the callback receives a
+// [Client]. See [rcconsumer.OnOffsetsFetched].
 func OnOffsetsFetched(onFetched func(context.Context, *Client, *kmsg.OffsetFetchResponse) error) kgo.GroupOpt {
 	return rcconsumer.OnOffsetsFetched(onFetched)
 }
 
-// AutoCommitCallback is kgo.AutoCommitCallback for a [Client]: see
-// [rcconsumer.AutoCommitCallback].
+// AutoCommitCallback is like [kgo.AutoCommitCallback], but the callback receives
+// a [Client]. See [rcconsumer.AutoCommitCallback].
 func AutoCommitCallback(fn func(*Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)) kgo.GroupOpt {
 	return rcconsumer.AutoCommitCallback(fn)
 }
 
-// ShareAckCallback is kgo.ShareAckCallback for a [Client], so that a program
-// compiles: [NewClient] refuses share groups, and this option by name. fn is
-// never called.
+// ShareAckCallback exists so that code that uses [kgo.ShareAckCallback]
+// compiles. Share groups are not supported: [NewClient] rejects this option
+// unless fn is nil, and fn is never called.
 func ShareAckCallback(fn func(*Client, kgo.ShareAckResults)) kgo.GroupOpt {
 	if fn == nil {
 		return kgo.ShareAckCallback(nil)

@@ -14,7 +14,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, kafkatest.LeakOptions()...)
 }
 
-// goroutinesOfOurs counts the goroutines that the consumer has started.
+// consumerGoroutines returns the number of live goroutines started by package
+// rcconsumer.
 func goroutinesOfOurs() int {
 	stacks := make([]byte, 1<<20)
 	stacks = stacks[:runtime.Stack(stacks, true)]

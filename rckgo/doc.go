@@ -1,38 +1,41 @@
-// Package rckgo is kgo with a consumer whose unset isolation level is
-// read_committed, where kgo's is read_uncommitted.
+// Package rckgo is a drop-in replacement for franz-go's kgo package that
+// consumes with [rcconsumer.Consumer]. Its default isolation level is
+// read_committed, whereas kgo's is read_uncommitted.
 //
-// A program that imports
+// To migrate a program, replace
 //
 //	import "github.com/twmb/franz-go/pkg/kgo"
 //
-// and changes that to
+// with
 //
 //	import kgo "example.com/readcommitted/rckgo"
 //
-// reads with a [rcconsumer.Consumer] and changes nothing else. Every exported
-// name of kgo is here. Types are aliases, so records, fetches, options, hooks,
-// balancers and plug-ins for kgo are the same types, and options of kgo and of
-// package rcconsumer may stand in one list. What kgo declares with *kgo.Client
-// is declared here with [Client] instead: the constructor, the callbacks of a
-// group, two hooks.
+// The package declares every exported name of kgo. Its types are aliases, so
+// existing records, fetches, options, hooks, balancers and plugins remain
+// compatible, and kgo and rcconsumer options can be mixed. The constructor, the
+// group callbacks and two hooks use [Client] in place of [kgo.Client].
 //
-// # What is different
+// # Differences from kgo
 //
-//   - The isolation level is read_committed unless [FetchIsolationLevel] says
-//     otherwise, and [FetchMaxWait] is half a second unless set.
-//   - The offsets that a group commits pass markers and aborted data, so that
-//     its lag reaches zero; see [rcconsumer.CommitThroughMarkers].
-//   - Options that the consumer cannot honour are refused by [NewClient], with
-//     their name and what to use instead: share groups above all.
-//   - Functions of other packages that take a *kgo.Client, such as
-//     kadm.NewClient, want [rcconsumer.Consumer.Kgo]. Hooks of other packages
-//     work unchanged; where kgo hands them a client, it is the one underneath.
-//   - [GroupTransactSession] is kgo's own, with kgo's consumer in it; only its
-//     unset isolation level is read_committed too, and the options that it
-//     would ignore are refused by [NewGroupTransactSession].
+//   - [FetchIsolationLevel] defaults to read_committed, and [FetchMaxWait]
+//     defaults to 500 ms.
+//   - Committed offsets advance past transaction markers and aborted
+//     records, so a group's lag reaches zero. See
+//     [rcconsumer.CommitThroughMarkers].
+//   - [NewClient] rejects unsupported options, notably share groups. The
+//     error names the option and an alternative.
+//   - Functions that take a *kgo.Client, such as kadm.NewClient, need the
+//     result of [rcconsumer.Consumer.Kgo].
+//   - Third-party hooks work unchanged. Hooks that take a *kgo.Client
+//     receive the underlying kgo client.
+//   - [GroupTransactSession] still uses kgo's consumer.
+//     [NewGroupTransactSession] defaults to read_committed and rejects options
+//     that kgo would ignore.
 //
-// A client without topics, partitions and group starts no consumer: no goroutine
-// and no request that kgo would not have.
+// A client with no topics, partitions or group does not start the consumer, and
+// adds no goroutines or requests to kgo's.
+//
+// See docs/migrating-from-kgo.md in the repository for the full migration guide.
 package rckgo
 
 //go:generate go run ./internal/generate -o generated.go

@@ -8,9 +8,10 @@ import (
 	kgo "example.com/readcommitted/rckgo"
 )
 
-// Auto-commit commits, every five seconds and on Close, what was returned by all
-// polls but the latest one: a record that is lost in a crash is read again. What
-// is committed here is past the last marker, so the group has no lag.
+// Auto-commit runs every five seconds and on Close. It commits the records of
+// every poll except the latest, so unprocessed records are redelivered after a
+// crash. Here the committed offset is past the last marker, so the group has no
+// lag.
 func Example_autoCommit() {
 	brokers, stop := startCluster()
 	defer stop()
@@ -28,13 +29,13 @@ func Example_autoCommit() {
 	for {
 		fetches := client.PollFetches(ctx)
 		if ctx.Err() != nil {
-			break // this poll counts: what came before it is done
+			break // even a cancelled poll makes the previous poll's records committable
 		}
 		fetches.EachError(func(topic string, partition int32, err error) { log.Println(topic, partition, err) })
 		fetches.EachRecord(func(r *kgo.Record) {
 			fmt.Println(r.Offset, string(r.Value))
 			if string(r.Value) == "shipped" {
-				cancel() // as a signal would
+				cancel() // simulate a shutdown signal
 			}
 		})
 	}
@@ -47,8 +48,8 @@ func Example_autoCommit() {
 	// committed 6
 }
 
-// Greedy auto-commit commits what the latest poll returned as well. A crash
-// loses what was not worked on by then.
+// Greedy auto-commit also commits the records of the latest poll, so a crash can
+// lose unprocessed records.
 func Example_greedyAutoCommit() {
 	brokers, stop := startCluster()
 	defer stop()
@@ -79,8 +80,8 @@ func Example_greedyAutoCommit() {
 	// committed 6
 }
 
-// With marks auto-commit commits what the program says it has done. A mark
-// covers all earlier records of its partition.
+// With AutoCommitMarks, auto-commit commits only marked records. Marking a
+// record also marks all earlier records in its partition.
 func Example_marks() {
 	brokers, stop := startCluster()
 	defer stop()

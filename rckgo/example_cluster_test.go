@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// startCluster starts a cluster in this process with three transactions of one
-// record each in the topic "orders": committed, aborted, committed. Offsets 1, 3
-// and 5 are their markers; the next record will have offset 6.
+// startCluster starts an in-process cluster. Its topic "orders" holds three
+// single-record transactions: committed, aborted, committed. The markers are at
+// offsets 1, 3 and 5, and the end offset is 6.
 func startCluster() (brokers []string, stop func()) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
 	check(err)
@@ -30,7 +30,8 @@ func startCluster() (brokers []string, stop func()) {
 	return cluster.ListenAddrs(), cluster.Close
 }
 
-// committed is what the group "billing" has committed of the topic.
+// committed returns the committed offset of group "billing" for topic "orders",
+// or -1 if there is none.
 func committed(brokers []string) int64 {
 	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...))
 	check(err)

@@ -10,8 +10,8 @@ import (
 	kgo "example.com/readcommitted/rckgo"
 )
 
-// Everything that polls have returned is committed when it is done. With
-// BlockRebalanceOnPoll no partition goes to another member meanwhile.
+// This example commits after processing each poll. BlockRebalanceOnPoll prevents
+// a rebalance between the poll and the commit.
 func Example_commitUncommittedOffsets() {
 	brokers, stop := startCluster()
 	defer stop()
@@ -36,7 +36,7 @@ func Example_commitUncommittedOffsets() {
 			left--
 		})
 		if err := client.CommitUncommittedOffsets(ctx); err != nil {
-			log.Println(err) // what is not committed is read again
+			log.Println(err) // uncommitted records are redelivered after a restart or rebalance
 		}
 		client.AllowRebalance()
 	}
@@ -48,7 +48,7 @@ func Example_commitUncommittedOffsets() {
 	// committed 6
 }
 
-// Single records are committed, with all that lie in front of them.
+// CommitRecords commits a record and all earlier records in its partition.
 func Example_commitRecords() {
 	brokers, stop := startCluster()
 	defer stop()
@@ -80,8 +80,8 @@ func Example_commitRecords() {
 	// 4 shipped committed 6
 }
 
-// An offset that the program names is committed as it is. The one after a record
-// may be a marker's: a group that stops there has a lag of one.
+// Explicit offsets are committed unchanged. The offset after a record may hold a
+// transaction marker, which leaves the group with a lag of one.
 func Example_commitOffsets() {
 	brokers, stop := startCluster()
 	defer stop()
@@ -116,9 +116,9 @@ func Example_commitOffsets() {
 	// committed 5
 }
 
-// Partitions are read without being a member of a group. Offsets may be kept
-// anywhere: here a group's name holds them, through kadm, which wants the client
-// underneath.
+// This example consumes a partition without joining a group. Offsets can be
+// stored anywhere. Here kadm commits them under a group ID, using the underlying
+// kgo client.
 func Example_directPartitions() {
 	brokers, stop := startCluster()
 	defer stop()

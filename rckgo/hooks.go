@@ -7,17 +7,17 @@ import (
 )
 
 type (
-	// HookNewClient is kgo.HookNewClient for a [Client]: see
-	// [rcconsumer.HookNewClient]. Hooks of other packages that implement kgo's
-	// are called as well, with the client underneath.
+	// HookNewClient is like [kgo.HookNewClient] but receives a [Client]. Hooks
+	// that implement kgo's interface are also called, with the underlying kgo
+	// client. See [rcconsumer.HookNewClient].
 	HookNewClient = rcconsumer.HookNewClient
 
-	// HookClientClosed is kgo.HookClientClosed for a [Client]: see
-	// [rcconsumer.HookClientClosed]. Hooks of other packages that implement
-	// kgo's are called as well, with the client underneath.
+	// HookClientClosed is like [kgo.HookClientClosed] but receives a [Client].
+	// Hooks that implement kgo's interface are also called, with the underlying
+	// kgo client. See [rcconsumer.HookClientClosed].
 	HookClientClosed = rcconsumer.HookClientClosed
 )
 
-// WithHooks is kgo.WithHooks for hooks of kgo and of package rcconsumer in any
-// mixture: see [rcconsumer.WithHooks].
+// WithHooks is like [kgo.WithHooks] but accepts both kgo and rcconsumer hooks.
+// See [rcconsumer.WithHooks].
 func WithHooks(hooks ...kgo.Hook) kgo.Opt { return rcconsumer.WithHooks(hooks...) }

@@ -11,8 +11,9 @@ import (
 	kgo "example.com/readcommitted/rckgo"
 )
 
-// One client first writes and asks, and reads later.
-func TestClientThatReadsNothingRunsNoGoroutineOfOurs(t *testing.T) {
+// Producing and sending requests start no consumer goroutines. Adding a topic
+// does.
+func TestConsumerStartsLazily(t *testing.T) {
 	cluster := kafkatest.Fake(t, kafkatest.Config{})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{})
 	cl, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addrs()...), kgo.DefaultProduceTopic(topic), kgo.TransactionalID(topic))
@@ -37,13 +38,13 @@ func TestClientThatReadsNothingRunsNoGoroutineOfOurs(t *testing.T) {
 		require.NoError(t, fetches.Err())
 		fetches.EachRecord(func(r *kgo.Record) { values = append(values, string(r.Value)) })
 	}
-	require.Equal(t, []string{"true", "true"}, values, "what was aborted is not delivered")
+	require.Equal(t, []string{"true", "true"}, values, "aborted records are not returned")
 	require.NotZero(t, goroutinesOfOurs())
 	cl.Close()
-	require.Zero(t, goroutinesOfOurs(), "Close has waited for them")
+	require.Zero(t, goroutinesOfOurs(), "Close waits for the consumer's goroutines")
 }
 
-func TestAbortingPromiseAbortsWhatIsBuffered(t *testing.T) {
+func TestAbortingPromiseAbortsBufferedRecords(t *testing.T) {
 	cluster := kafkatest.Fake(t, kafkatest.Config{})
 	cl, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addrs()...), kgo.MaxBufferedRecords(1), kgo.ManualFlushing(),
 		kgo.DefaultProduceTopic(cluster.Topic(t, kafkatest.TopicConfig{})))
@@ -51,7 +52,7 @@ func TestAbortingPromiseAbortsWhatIsBuffered(t *testing.T) {
 	defer cl.Close()
 	promise, waits := kgo.AbortingFirstErrPromise(cl), make(chan error, 1)
 	cl.TryProduce(t.Context(), kgo.StringRecord("waits for Flush"), func(_ *kgo.Record, err error) { waits <- err })
-	cl.TryProduce(t.Context(), kgo.StringRecord("has no room"), promise.Promise())
+	cl.TryProduce(t.Context(), kgo.StringRecord("overflows the buffer"), promise.Promise())
 	require.ErrorIs(t, promise.Err(), kgo.ErrMaxBuffered)
 	require.ErrorIs(t, <-waits, kgo.ErrAborting)
 }

@@ -12,10 +12,10 @@ import (
 
 // methods classifies every method of *kgo.Client.
 //
-// What polls, pauses, seeks, marks, commits, joins or knows of positions must be
-// mirrored: the client underneath reads nothing, and would answer without any
-// error for a consumer that is not there. Methods for share groups are mirrored
-// too, by what they do without one.
+// Methods that poll, pause, seek, mark, commit, join or report positions must be
+// reimplemented. The underlying kgo client does not fetch, so it would silently
+// return wrong results. Share group methods are reimplemented to behave as kgo
+// does without a share group.
 var methods = map[string]class{
 	"AbortBufferedRecords":          forwarded,
 	"AddConsumePartitions":          mirrored,
@@ -82,32 +82,33 @@ var methods = map[string]class{
 	"UpdateSeedBrokers":             forwarded,
 }
 
-// class is how a method of *kgo.Client is reached.
+// methodClass describes how the consumer provides a method of *kgo.Client.
 type class string
 
 const (
-	mirrored   class = "the consumer has its own"
-	forwarded  class = "the consumer calls the client underneath"
-	throughKgo class = "only by Kgo()" // none: a program needs no more than the import
+	mirrored   class = "implemented by the consumer"
+	forwarded  class = "forwarded to the underlying kgo client"
+	throughKgo class = "available only through Kgo()" // no such method, so changing the import is enough
 )
 
-func TestEveryMethodOfTheClientIsClassified(t *testing.T) {
+func TestEveryClientMethodIsClassified(t *testing.T) {
 	theirs, ours := reflect.TypeFor[*kgo.Client](), reflect.TypeFor[*rckgo.Client]()
 	seen := 0
 	for m := range theirs.Methods() {
 		seen++
 		how, known := methods[m.Name]
-		require.True(t, known, "%s is new in kgo: decide how it is reached", m.Name)
+		require.True(t, known, "%s is new in kgo; add it to methods", m.Name)
 		own, has := ours.MethodByName(m.Name)
 		require.Equal(t, how != throughKgo, has, "%s: %s", m.Name, how)
 		if has {
-			require.True(t, same(m.Type, own.Type), "%s: kgo has %v, the consumer %v", m.Name, m.Type, own.Type)
+			require.True(t, same(m.Type, own.Type), "%s: kgo has %v, rckgo has %v", m.Name, m.Type, own.Type)
 		}
 	}
-	require.Len(t, methods, seen, "a method that is classified is gone")
+	require.Len(t, methods, seen, "kgo has removed a classified method")
 }
 
-// same reports whether two types are the same but for the client in them.
+// sameType reports whether two types are identical after replacing *kgo.Client
+// with *rckgo.Client.
 func same(theirs, ours reflect.Type) bool {
 	switch {
 	case theirs == reflect.TypeFor[*kgo.Client]():
@@ -132,7 +133,7 @@ func allSame(n, m int, theirs, ours func(int) reflect.Type) bool {
 	return true
 }
 
-func TestComparingSignaturesSeesDifferences(t *testing.T) {
+func TestSameType(t *testing.T) {
 	for _, test := range []struct {
 		theirs, ours any
 		same         bool
@@ -150,8 +151,7 @@ func TestComparingSignaturesSeesDifferences(t *testing.T) {
 	}
 }
 
-// The functions declared by hand are kgo's but for the client.
-func TestFunctionsByHandHaveTheSignaturesOfKgo(t *testing.T) {
+func TestOverridesMatchKgoSignatures(t *testing.T) {
 	for name, pair := range map[string][2]any{
 		"NewClient":                   {kgo.NewClient, rckgo.NewClient},
 		"AbortingFirstErrPromise":     {kgo.AbortingFirstErrPromise, rckgo.AbortingFirstErrPromise},
@@ -180,8 +180,9 @@ func TestFunctionsByHandHaveTheSignaturesOfKgo(t *testing.T) {
 	}
 }
 
-// kgo.Client.OptValue takes the function that makes an option: any of the two.
-func TestGeneratedFunctionsAreKgosOwn(t *testing.T) {
+// OptValue identifies an option by its constructor, so both packages must export
+// the same function.
+func TestReexportsAreIdentical(t *testing.T) {
 	require.Equal(t, reflect.ValueOf(kgo.FetchMaxWait).Pointer(), reflect.ValueOf(rckgo.FetchMaxWait).Pointer())
 	require.Same(t, kgo.ErrClientClosed, rckgo.ErrClientClosed)
 	require.IsType(t, kgo.AckAccept, rckgo.AckAccept)

@@ -25,7 +25,7 @@ var clientOptions = map[string]option{
 	"WithLogger":                       {honoured, kgo.WithLogger(kgo.BasicLogger(nil, kgo.LogLevelNone, nil)), nil, "", nil},
 	"WithPools":                        {honoured, kgo.WithPools(noPool{}), nil, "", nil},
 	"WithHooks":                        {honoured, rckgo.WithHooks(noHook{}), nil, "", nil},
-	"TransactionalID":                  {honoured, kgo.TransactionalID("x"), nil, "", nil}, // a member commits nothing by itself
+	"TransactionalID":                  {honoured, kgo.TransactionalID("x"), nil, "", nil}, // disables auto-commit
 
 	"AlwaysRetryEOF":                {leftToKgo, kgo.AlwaysRetryEOF(), nil, "", nil},
 	"BrokerMaxReadBytes":            {leftToKgo, kgo.BrokerMaxReadBytes(333 << 20), nil, "", nil},

@@ -10,28 +10,28 @@ import (
 	"example.com/readcommitted/rckgo"
 )
 
-// fate is what becomes of an option of kgo.
+// handling describes how the consumer treats a kgo option.
 type fate string
 
 const (
-	honoured  fate = "the consumer reads it"
-	leftToKgo fate = "the client underneath has it"
-	refused   fate = "New refuses it, by name"
-	replaced  fate = "there is one of ours, and New refuses kgo's by name"
+	honoured  fate = "read by the consumer"
+	leftToKgo fate = "passed to the underlying kgo client"
+	refused   fate = "rejected by New"
+	replaced  fate = "rejected by New in favour of an rcconsumer option"
 )
 
-// option is an option of kgo with a value that is not its default.
+// option is a test case for a kgo option with a non-default value.
 type option struct {
 	fate
 	opt kgo.Opt
 
-	with    []kgo.Opt // what it needs
-	instead string    // of one that is refused: what New says to use
-	ours    kgo.Opt   // of one that is replaced
+	with    []kgo.Opt // options that opt depends on
+	instead string    // alternative that the error must suggest, if opt is rejected
+	ours    kgo.Opt   // rckgo equivalent, if opt is replaced
 }
 
-// consumerOptions classifies the options for consumers and groups. One of which
-// only some values are refused stands here twice.
+// consumerOptions classifies the consumer and group options. If only some values
+// of an option are rejected, they need a second entry keyed "Name(value)".
 var consumerOptions = map[string]option{
 	"ConsumeTopics":                   {honoured, kgo.ConsumeTopics("t"), nil, "", nil},
 	"ConsumeRegex":                    {honoured, kgo.ConsumeRegex(), nil, "", nil},
@@ -100,7 +100,7 @@ func blocked[C any](context.Context, C)                                         
 func fetched[C any](context.Context, C, *kmsg.OffsetFetchResponse) error                   { return nil }
 func autoCommitted[C any](C, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}
 
-// noDecompressor is a decompressor of a user's.
+// nopDecompressor is a custom decompressor that returns its input.
 type noDecompressor struct{}
 
 func (noDecompressor) Decompress(src []byte, _ kgo.CompressionCodecType) ([]byte, error) {

@@ -20,21 +20,20 @@ import (
 	"example.com/readcommitted/rckgo"
 )
 
-// options are all of kgo's.
+// options returns the test cases for all kgo options.
 func options() map[string]option {
 	all := maps.Clone(consumerOptions)
 	maps.Copy(all, clientOptions)
 	return all
 }
 
-// function is the name of an option's function: one value of it may have a fate
-// of its own.
+// constructorName strips the "(value)" suffix from an option table key.
 func function(name string) string {
 	name, _, _ = strings.Cut(name, "(")
 	return name
 }
 
-// list is an option with what it needs.
+// opts returns a seed broker, the options that o depends on, and more.
 func (o option) list(more ...kgo.Opt) []kgo.Opt {
 	return append(append([]kgo.Opt{kgo.SeedBrokers("127.0.0.1:1")}, o.with...), more...)
 }
@@ -47,12 +46,12 @@ func TestEveryOptionIsClassified(t *testing.T) {
 		got[function(name)] = true
 	}
 	for name := range want {
-		require.True(t, got[name], "%s is new in kgo: decide what becomes of it", name)
+		require.True(t, got[name], "%s is new in kgo; add it to the option tables", name)
 	}
-	require.Equal(t, want, got, "an option that is classified is gone")
+	require.Equal(t, want, got, "kgo has removed a classified option")
 }
 
-// optionFunctions are the functions of kgo that return an option.
+// optionFunctions returns the names of kgo's option constructors.
 func optionFunctions(t *testing.T) map[string]bool {
 	dir, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Dir}}", "github.com/twmb/franz-go/pkg/kgo").Output()
 	require.NoError(t, err)
@@ -87,9 +86,9 @@ func eachFile(t *testing.T, dir string, fn func(*ast.File)) {
 	}
 }
 
-// An option is honoured if the consumer reads it, and read if it is honoured,
-// refused or replaced.
-func TestHonouredIsWhatTheConsumerReads(t *testing.T) {
+// The consumer's source must read exactly the options that are not classified as
+// leftToKgo.
+func TestOptionTablesMatchConsumerSource(t *testing.T) {
 	want := make(map[string]bool)
 	for name, o := range options() {
 		if o.fate != leftToKgo {
@@ -108,8 +107,8 @@ func TestHonouredIsWhatTheConsumerReads(t *testing.T) {
 	require.Equal(t, slices.Sorted(maps.Keys(want)), slices.Sorted(maps.Keys(got)))
 }
 
-// readOption is the name of the option of kgo that is read by a call of
-// rcconsumer's value[T](client, kgo.Name).
+// readOption returns Name if n is a call of the form value[T](client, kgo.Name),
+// and "" otherwise.
 func readOption(n ast.Node) string {
 	call, ok := n.(*ast.CallExpr)
 	if !ok || len(call.Args) != 2 {
@@ -130,7 +129,7 @@ func readOption(n ast.Node) string {
 	return option.Sel.Name
 }
 
-func TestOptionsReachTheConsumerAndTheClientUnderneath(t *testing.T) {
+func TestSupportedOptionsAreApplied(t *testing.T) {
 	for name, o := range options() {
 		if o.fate != honoured && o.fate != leftToKgo {
 			continue
@@ -144,7 +143,7 @@ func TestOptionsReachTheConsumerAndTheClientUnderneath(t *testing.T) {
 			defer c.Close()
 			want := plain.OptValues(name)
 			require.NotEmpty(t, want)
-			if name == "WithContext" { // each makes one of its own
+			if name == "WithContext" { // each client derives a separate context
 				require.Equal(t, 3, c.Context().Value(noPool{}))
 				return
 			}
@@ -152,17 +151,17 @@ func TestOptionsReachTheConsumerAndTheClientUnderneath(t *testing.T) {
 			if o.fate == leftToKgo {
 				requireSame(t, want, c.Kgo().OptValues(name))
 			}
-			if name != "RequireStableFetchOffsets" && name != "FetchIsolationLevel" { // always on, and kgo's default
+			if name != "RequireStableFetchOffsets" && name != "FetchIsolationLevel" { // these two test values equal kgo's defaults
 				unset, err := kgo.NewClient(o.list()...)
 				require.NoError(t, err)
 				defer unset.Close()
-				require.NotEqual(t, fmt.Sprint(unset.OptValues(name)), fmt.Sprint(want), "the value here is no default")
+				require.NotEqual(t, fmt.Sprint(unset.OptValues(name)), fmt.Sprint(want), "the test value must differ from the default")
 			}
 		})
 	}
 }
 
-// requireSame compares values of options; functions by where they are.
+// requireSame compares option values. It compares functions by address.
 func requireSame(t *testing.T, want, got []any) {
 	t.Helper()
 	require.Len(t, got, len(want))
@@ -174,11 +173,11 @@ func requireSame(t *testing.T, want, got []any) {
 			continue
 		}
 		require.IsType(t, want[i], got[i])
-		require.Equal(t, fmt.Sprintf("%#v", want[i]), fmt.Sprintf("%#v", got[i])) // some have functions inside
+		require.Equal(t, fmt.Sprintf("%#v", want[i]), fmt.Sprintf("%#v", got[i])) // some values contain functions, which are never deeply equal
 	}
 }
 
-func TestRefusedOptionsAreNamedWithWhatToUseInstead(t *testing.T) {
+func TestRejectedOptionsSuggestAlternative(t *testing.T) {
 	for name, o := range options() {
 		if o.fate != refused && o.fate != replaced {
 			continue
@@ -201,8 +200,8 @@ func TestRefusedOptionsAreNamedWithWhatToUseInstead(t *testing.T) {
 	}
 }
 
-// kgo itself says what the options of share groups are for.
-func TestOptionsOfShareGroupsAreRefusedWithoutOneToo(t *testing.T) {
+// These errors come from kgo's validation.
+func TestShareOptionsRejectedWithoutShareGroup(t *testing.T) {
 	for name, opt := range map[string]kgo.Opt{
 		"ShareMaxRecords": kgo.ShareMaxRecords(3), "ShareMaxRecordsStrict": kgo.ShareMaxRecordsStrict(),
 		"ShareAckCallback": rckgo.ShareAckCallback(func(*rckgo.Client, kgo.ShareAckResults) {}),
@@ -211,12 +210,11 @@ func TestOptionsOfShareGroupsAreRefusedWithoutOneToo(t *testing.T) {
 		require.ErrorContains(t, err, name)
 	}
 	c, err := rckgo.NewClient(rckgo.ShareAckCallback(nil))
-	require.NoError(t, err, "none is none, as with kgo")
+	require.NoError(t, err, "a nil callback is accepted, as in kgo")
 	c.Close()
 }
 
-// A program may ask before it makes a client.
-func TestOptionsAreValidAsTheClientTakesThem(t *testing.T) {
+func TestValidateOptsMatchesNewClient(t *testing.T) {
 	for name, o := range options() {
 		err := rckgo.ValidateOpts(o.list(o.opt)...)
 		if o.fate == honoured || o.fate == leftToKgo {
@@ -226,7 +224,7 @@ func TestOptionsAreValidAsTheClientTakesThem(t *testing.T) {
 		require.ErrorContains(t, err, name+":")
 	}
 	for name, opts := range map[string][]kgo.Opt{
-		"kgo's own":          {rckgo.FetchMaxBytes(-1), rckgo.BrokerMaxReadBytes(1)},
+		"kgo option":         {rckgo.FetchMaxBytes(-1), rckgo.BrokerMaxReadBytes(1)},
 		"ours":               {rcconsumer.BufferBytes(0)},
 		"callback, no group": {rckgo.OnPartitionsRevoked(partitions[*rckgo.Client])},
 	} {

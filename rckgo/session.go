@@ -8,21 +8,20 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// GroupTransactSession is kgo's own, and so are the client in it and what it
-// reads with: it drops aborted data as kgo does, and its Client method returns a
-// *kgo.Client.
+// GroupTransactSession is an alias for [kgo.GroupTransactSession]. It uses kgo's
+// consumer and kgo's filtering of aborted records, and its Client method returns
+// a *kgo.Client.
 type GroupTransactSession = kgo.GroupTransactSession
 
-// NewGroupTransactSession is kgo.NewGroupTransactSession, with an isolation level
-// of read_committed unless an option sets another one.
+// NewGroupTransactSession is like [kgo.NewGroupTransactSession], but the
+// isolation level defaults to read_committed.
 //
-// The session reads with kgo's own client. Options that mean something to a
-// [Client] alone are refused by name: the callbacks of this package, the hooks
-// of package rcconsumer and its other options. Hooks of kgo's are passed on, and
-// callbacks may be given with kgo's own functions.
+// Because the session uses a kgo client, it rejects options that apply only to a
+// [Client]: this package's callbacks, and rcconsumer's hooks and options. The
+// error names them. Hooks and callbacks from package kgo are supported.
 func NewGroupTransactSession(opts ...kgo.Opt) (*GroupTransactSession, error) {
 	if err := rcconsumer.CheckKgoOptions(opts...); err != nil {
-		return nil, fmt.Errorf("a GroupTransactSession has kgo's own client, so give callbacks of kgo's own package and leave out the rest: %w", err)
+		return nil, fmt.Errorf("GroupTransactSession uses a kgo client; use callbacks from package kgo and remove rcconsumer options: %w", err)
 	}
 	committed := kgo.FetchIsolationLevel(kgo.ReadCommitted())
 	return kgo.NewGroupTransactSession(append([]kgo.Opt{committed}, opts...)...)

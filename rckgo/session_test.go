@@ -12,7 +12,7 @@ import (
 	"example.com/readcommitted/rckgo"
 )
 
-func TestSessionRefusesWhatItsClientWouldIgnore(t *testing.T) {
+func TestSessionRejectsConsumerOptions(t *testing.T) {
 	inSession := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.TransactionalID("x"), kgo.SeedBrokers("127.0.0.1:1")}
 	for name, opt := range map[string]kgo.Opt{
 		"OnPartitionsAssigned":        rckgo.OnPartitionsAssigned(nil),
@@ -32,20 +32,19 @@ func TestSessionRefusesWhatItsClientWouldIgnore(t *testing.T) {
 			s.Close()
 		}
 		require.ErrorContains(t, err, name)
-		require.ErrorContains(t, err, "kgo's own client")
+		require.ErrorContains(t, err, "GroupTransactSession uses a kgo client")
 	}
 	_, err := rckgo.NewGroupTransactSession(kgo.TransactionalID("x"))
-	require.EqualError(t, err, "missing required group", "kgo's own errors pass")
+	require.EqualError(t, err, "missing required group", "kgo errors are returned unchanged")
 }
 
-// both is a hook of kgo's and of ours.
+// mixedHook implements both a kgo hook and an rcconsumer hook.
 type both struct{ noHook }
 
 func (*both) OnNewClient(*rckgo.Client) {}
 
-// The session reads at read_committed too, calls hooks and callbacks of kgo's,
-// and does what it is for.
-func TestSessionIsKgosOwnAtReadCommitted(t *testing.T) {
+// The session copies only committed records, and calls kgo hooks and callbacks.
+func TestSessionDefaultsToReadCommitted(t *testing.T) {
 	cluster := kafkatest.Fake(t, kafkatest.Config{})
 	in, out := cluster.Topic(t, kafkatest.TopicConfig{}), cluster.Topic(t, kafkatest.TopicConfig{})
 	write(t, cluster, in, []string{"a"}, []string{"dropped"}, []string{"b"})
@@ -79,15 +78,15 @@ func TestSessionIsKgosOwnAtReadCommitted(t *testing.T) {
 		rckgo.FetchIsolationLevel(rckgo.ReadUncommitted()))
 	require.NoError(t, err)
 	defer plain.Close()
-	require.Equal(t, int8(0), plain.Client().OptValue(kgo.FetchIsolationLevel), "what is given wins")
+	require.Equal(t, int8(0), plain.Client().OptValue(kgo.FetchIsolationLevel), "an explicit isolation level overrides the default")
 }
 
-// pollCounter is a hook of kgo's.
+// pollCounter is a kgo.HookPollStart.
 type pollCounter struct{ polls int }
 
 func (h *pollCounter) OnPollStart(context.Context) { h.polls++ }
 
-// write writes transactions of records; every second one is aborted.
+// write produces the transactions and aborts every second one.
 func write(t *testing.T, cluster *kafkatest.Cluster, topic string, transactions ...[]string) {
 	t.Helper()
 	cl := cluster.Client(t, kgo.TransactionalID("write"), kgo.DefaultProduceTopic(topic))

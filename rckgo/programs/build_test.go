@@ -15,7 +15,7 @@ import (
 	_ "example.com/readcommitted/rckgo" // what programs are built with: cached results go with it
 )
 
-// form is how a program is built: as it stands, or with the drop-in.
+// variant selects the package that a program is built against.
 type form string
 
 const (
@@ -23,10 +23,10 @@ const (
 	formRckgo form = "rckgo"
 )
 
-// binaries are programs that were built in both forms.
+// binaries holds programs built in both variants.
 type binaries struct {
 	dirs   map[form]string
-	edited map[string]changes // what was changed in each program, by its folder
+	edited map[string]changes // changed lines by program directory
 }
 
 func (b binaries) path(f form, program string) string {
@@ -54,7 +54,7 @@ func build(t testing.TB, programs ...program) binaries {
 func goBuild(t testing.TB, folders []string, flags ...string) string {
 	t.Helper()
 	dir := t.TempDir()
-	// Without symbols for debuggers the linker has half the work.
+	// Omitting debug symbols halves the link time.
 	args := append([]string{"build", "-ldflags=-s -w", "-o", dir + string(filepath.Separator)}, flags...)
 	if raceDetector {
 		args = append(args, "-race")
@@ -64,8 +64,8 @@ func goBuild(t testing.TB, folders []string, flags ...string) string {
 	return dir
 }
 
-// overlay writes the edited files and returns the name of the file that tells
-// the go command of them.
+// overlay writes the edited sources and returns the path of the file for "go
+// build -overlay".
 func (b binaries) overlay(t testing.TB, programs []program) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -97,7 +97,7 @@ func (b binaries) overlay(t testing.TB, programs []program) string {
 	return name
 }
 
-// sources are the files of all programs, by their paths in this module.
+// sources returns the relative paths of the module's non-test Go files.
 func sources(t testing.TB) (files []string) {
 	t.Helper()
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
@@ -110,7 +110,7 @@ func sources(t testing.TB) (files []string) {
 	return files
 }
 
-// folder is the program that a file belongs to.
+// programDir returns the top-level directory of file.
 func folder(file string) string {
 	first, _, _ := strings.Cut(filepath.ToSlash(file), "/")
 	return first

@@ -1,7 +1,9 @@
-// Package programs holds programs written for kgo, one a folder, and the test
-// that runs each of them twice: as it stands, and with its import of kgo
-// replaced by this project's rckgo. Both must work on the same records.
+// Package programs tests that rckgo is a drop-in replacement for kgo.
 //
-// It is a module of its own, so that what the programs use besides kgo never
-// becomes a dependency of the library.
+// Each subdirectory holds a program written for kgo. The tests run every program
+// twice, unchanged and with its kgo import replaced by rckgo, and check that
+// both variants process the same records.
+//
+// The package is a separate module so that the programs' dependencies do not
+// become dependencies of the library.
 package programs

@@ -7,9 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The form for rckgo differs in its import line and the listed edits, and in
-// nothing else.
-func TestDropInChangesWhatIsListed(t *testing.T) {
+func TestDropInChangesOnlyImportAndListedEdits(t *testing.T) {
 	const source = `package main
 
 import (

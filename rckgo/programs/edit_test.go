@@ -17,17 +17,18 @@ const (
 	rccPath   = "example.com/readcommitted/rcconsumer"
 )
 
-// edit is a change of one line of a program, beside its import of kgo.
+// edit is a single-line change that a program needs in addition to the new
+// import.
 type edit struct{ file, old, new string }
 
-// changes are how many lines of a program were changed.
+// changes holds the number of changed lines in a program.
 type changes struct{ imports, others int }
 
 func (c changes) add(more changes) changes {
 	return changes{c.imports + more.imports, c.others + more.others}
 }
 
-// importLine is the number of the line that imports kgo, counted from 0, or -1.
+// importLine returns the 0-based index of the line that imports kgo, or -1.
 func importLine(source string) (int, error) {
 	files := token.NewFileSet()
 	parsed, err := parser.ParseFile(files, "", source, parser.ImportsOnly)
@@ -42,7 +43,7 @@ func importLine(source string) (int, error) {
 	return -1, nil
 }
 
-// requireKgoOnly fails if a program knows of more than kgo as it stands.
+// requireKgoOnly fails if the unedited source imports rckgo or rcconsumer.
 func requireKgoOnly(t testing.TB, file, source string) {
 	t.Helper()
 	for _, path := range []string{rckgoPath, rccPath} {
@@ -50,8 +51,8 @@ func requireKgoOnly(t testing.TB, file, source string) {
 	}
 }
 
-// dropIn returns a file of a program with its import of kgo replaced and the
-// edits done, each of which must fit exactly one place.
+// dropIn replaces the kgo import in source and applies the edits. Each edit must
+// match exactly once.
 func dropIn(source string, edits []edit) (string, error) {
 	at, err := importLine(source)
 	if err != nil || at < 0 {
@@ -69,11 +70,12 @@ func dropIn(source string, edits []edit) (string, error) {
 	return source, nil
 }
 
-// changedLines returns the lines of before that are others in after.
+// changedLines returns the original text of each line that differs between the
+// two sources.
 func changedLines(t testing.TB, before, after string) (changed []string) {
 	t.Helper()
 	old, edited := strings.Split(before, "\n"), strings.Split(after, "\n")
-	require.Len(t, edited, len(old), "lines of a file")
+	require.Len(t, edited, len(old), "line count")
 	for i := range old {
 		if old[i] != edited[i] {
 			changed = append(changed, old[i])
@@ -82,8 +84,8 @@ func changedLines(t testing.TB, before, after string) (changed []string) {
 	return changed
 }
 
-// requireOnlyListed fails if a line was changed that is neither the import of
-// kgo nor the place of a listed edit.
+// requireOnlyListed fails if a changed line is neither the kgo import nor a
+// listed edit.
 func requireOnlyListed(t testing.TB, file string, changed []string, edits []edit) {
 	t.Helper()
 	imports := 0
@@ -96,7 +98,7 @@ func requireOnlyListed(t testing.TB, file string, changed []string, edits []edit
 		for _, e := range edits {
 			listed = listed || strings.Contains(line, e.old)
 		}
-		require.True(t, listed, "%s: this line was changed: %s", file, line)
+		require.True(t, listed, "%s: unexpected change to line: %s", file, line)
 	}
 	require.Equal(t, 1, imports, "%s: changed imports", file)
 	require.Len(t, changed, 1+len(edits), file)

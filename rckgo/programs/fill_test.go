@@ -15,17 +15,18 @@ const (
 	rounds         = 4
 )
 
-// filled are topics that hold plain records and records of transactions,
-// committed and aborted, one inside another.
+// fixture is a set of topics with interleaved committed, aborted and
+// non-transactional records.
 type filled struct {
 	cluster *kafkatest.Cluster
 	topics  []string
-	ends    map[string]map[int32]int64    // end offsets
+	ends    map[string]map[int32]int64
 	visible map[string]map[int32][]string // lines that a read_committed program prints
 }
 
-// fill makes the topics. Partition 0 ends in an aborted transaction, partition
-// 1 in a commit marker, partition 2 in a plain record.
+// newFixture creates and fills the topics. Partition 0 ends with an aborted
+// transaction, partition 1 with a commit marker, and partition 2 with a
+// non-transactional record.
 func fill(t testing.TB, cluster *kafkatest.Cluster) *filled {
 	t.Helper()
 	f := &filled{cluster: cluster, ends: map[string]map[int32]int64{}, visible: map[string]map[int32][]string{}}
@@ -48,8 +49,9 @@ func fill(t testing.TB, cluster *kafkatest.Cluster) *filled {
 	return f
 }
 
-// round writes two transactions into each other, with plain records around. The
-// one that is aborted ends first, then last.
+// writeRound writes two interleaved transactions between non-transactional
+// records. The abort precedes the commit in even rounds and follows it in odd
+// rounds.
 func (f *filled) round(t testing.TB, round int, commits, aborts *kafkatest.Producer) {
 	codecs := []kgo.CompressionCodec{kgo.NoCompression(), kgo.ZstdCompression(), kgo.Lz4Compression(), kgo.GzipCompression(), kgo.SnappyCompression()}
 	codec := codecs[round%len(codecs)]
@@ -134,8 +136,8 @@ func (f *filled) show(topic string, partition int32, base int64, b kafkatest.Bat
 	}
 }
 
-// lines are the lines that a program prints which reads all of it, as
-// [output.once] returns them.
+// lines returns the expected result of [output.deduplicated] for a program that
+// consumes all topics.
 func (f *filled) lines() map[string][]string {
 	lines := map[string][]string{}
 	f.each(func(topic string, partition int32) {
@@ -144,7 +146,7 @@ func (f *filled) lines() map[string][]string {
 	return lines
 }
 
-// count is how many records can be seen.
+// count returns the number of records visible at read_committed.
 func (f *filled) count() (n int) {
 	for _, lines := range f.lines() {
 		n += len(lines)
@@ -152,7 +154,7 @@ func (f *filled) count() (n int) {
 	return n
 }
 
-// lag is how far a group's commits are from the ends, over all partitions.
+// lag returns the group's total lag across all partitions.
 func (f *filled) lag(t testing.TB, group string) (lag int64) {
 	t.Helper()
 	committed, err := f.cluster.Admin().FetchOffsets(t.Context(), group)

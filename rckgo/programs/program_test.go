@@ -1,18 +1,18 @@
 package programs
 
-// program is one of the programs, with what the test has to know of it.
+// program describes a test program and its expected behaviour.
 type program struct {
-	name  string // its folder
-	style string // a value of its flag -style
-	group bool   // it commits offsets of a group
-	some  bool   // it reads not all of the records
-	sees  bool   // it is given markers, so that kgo's commits pass them too
-	keeps bool   // what it commits stays one past a record, as with kgo
+	name  string // directory
+	style string // value of the -style flag
+	group bool   // commits group offsets
+	some  bool   // consumes only a subset of the records
+	sees  bool   // keeps control records, so kgo also commits past markers
+	keeps bool   // commits the last record's offset plus one in both variants
 
-	output     bool // it writes records to a topic of its own
-	writesOnly bool // and reads none
+	output     bool // produces to an output topic
+	writesOnly bool // does not consume
 
-	// edits are the changes that it needs beside its import lines.
+	// edits lists the changes needed in addition to the import.
 	edits []edit
 }
 
@@ -23,7 +23,6 @@ func (p program) String() string {
 	return p.name + "-" + p.style
 }
 
-// programs are all of them.
 func programs() []program {
 	return []program{
 		{name: "polling"},
@@ -53,8 +52,8 @@ func programs() []program {
 	}
 }
 
-// commits is the program that asks an admin client for the lag, which takes
-// kgo's client.
+// commitStyle returns a commitstyles program. It needs one edit, because
+// kadm.NewClient takes a *kgo.Client.
 func commits(style string) program {
 	return program{
 		name: "commitstyles", style: style, group: true,
@@ -62,7 +61,8 @@ func commits(style string) program {
 	}
 }
 
-// keeping is a program that names the offsets that it commits, or has kgo do it.
+// withExactOffsets flags a program that commits explicit offsets or commits
+// through kgo's consumer.
 func keeping(p program) program {
 	p.keeps = true
 	return p

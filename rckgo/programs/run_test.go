@@ -10,24 +10,25 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// output is what a program printed, in three kinds of lines.
+// output is the parsed result of one program run.
 type output struct {
-	// records are the lines "topic partition offset key value ...", in the
-	// order in which they were printed, by topic and partition.
+	// records holds the "topic partition offset key value ..." lines in print
+	// order, keyed by "topic/partition".
 	records map[string][]string
 
-	// notes are the lines that begin with "#", which both forms must print
-	// alike, in any order.
+	// notes holds the sorted lines that start with "#". They must be equal in both
+	// variants.
 	notes []string
 
-	// remarks are the lines that begin with "~", which may differ. They are logged.
+	// diagnostics holds the lines that start with "~". They are logged but not
+	// compared.
 	remarks []string
 
-	// written are the records of the topic that it wrote to.
+	// written holds the records of the output topic.
 	written []string
 }
 
-// run runs a program to its end and returns what it printed.
+// run runs a program to completion and returns its output.
 func run(t testing.TB, binary string, args ...string) output {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), binary, args...)
@@ -57,7 +58,7 @@ func parse(text string) output {
 	return o
 }
 
-// count is how many records were printed.
+// count returns the number of printed records.
 func (o output) count() (n int) {
 	for _, lines := range o.records {
 		n += len(lines)
@@ -65,8 +66,8 @@ func (o output) count() (n int) {
 	return n
 }
 
-// once returns the records printed, each once and without what a program added
-// to its line, in order of their offsets.
+// deduplicated returns the record lines in print order, without duplicates or
+// program-specific extra fields.
 func (o output) once() map[string][]string {
 	records := map[string][]string{}
 	for key, lines := range o.records {

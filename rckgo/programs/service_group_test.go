@@ -15,21 +15,21 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// serviceGroup are the processes of one form, which share a consumer group.
+// serviceGroup is a consumer group of ingest processes of one variant.
 type serviceGroup struct {
 	x         *swap
 	form      form
 	binary    string
-	name      string // of the group
-	dir       string // of the processes' files
+	name      string // group ID
+	dir       string // directory for output and log files
 	instances []*instance
-	started   []*instance // all that ever ran
+	started   []*instance // includes killed processes
 	log       *groupLog
-	events    map[string]int // lines in the processes' logs, by message
-	pauses    int            // of partitions, in processes that ended in an orderly way
+	events    map[string]int // number of log lines by message
+	pauses    int            // partition pauses, as logged on graceful shutdown
 }
 
-// start starts a process in the n-th place.
+// start starts a process and stores it in instances[n].
 func (g *serviceGroup) start(n int) {
 	g.x.t.Helper()
 	i := startInstance(g.x.t, g.binary, fmt.Sprintf("%s-%d", g.form, len(g.started)), g.dir,
@@ -52,11 +52,12 @@ type event struct {
 	Pauses    int    `json:"pauses"`
 }
 
-// look reads what the processes wrote since it was last done.
+// collect reads new output from all processes and fails if one has exited
+// unexpectedly.
 func (g *serviceGroup) look() {
 	g.x.t.Helper()
 	for _, i := range g.started {
-		require.True(g.x.t, !i.ended() || i.killed, "%s has ended by itself: %s", i.name, i.lastWords())
+		require.True(g.x.t, !i.ended() || i.killed, "%s exited unexpectedly: %s", i.name, i.lastWords())
 		g.take(i)
 	}
 }
@@ -96,7 +97,7 @@ func decoded[T any](t *testing.T, f *tail) (all []T) {
 	return all
 }
 
-// untilAll waits until everything was ingested.
+// waitIngested waits until the group has ingested every expected record.
 func (g *serviceGroup) untilAll(wanted map[int32][]committed) {
 	g.x.t.Helper()
 	kafkatest.Wait(g.x.t, fmt.Sprintf("%s to ingest everything", g.form), func(context.Context) (string, bool) {
@@ -112,7 +113,7 @@ func (g *serviceGroup) untilAll(wanted map[int32][]committed) {
 	})
 }
 
-// untilNoLag waits until the group has committed to the ends.
+// waitZeroLag waits until the group has committed the end offsets.
 func (g *serviceGroup) untilNoLag(ends map[int32]int64) {
 	g.x.t.Helper()
 	kafkatest.Wait(g.x.t, fmt.Sprintf("%s's group to have no lag", g.form), func(context.Context) (string, bool) {
@@ -121,21 +122,22 @@ func (g *serviceGroup) untilNoLag(ends map[int32]int64) {
 	})
 }
 
-// lag is how far the group's commits are from the ends, over all partitions.
+// lag returns the group's total lag across all partitions.
 func (g *serviceGroup) lag(ends map[int32]int64) (lag int64) {
 	g.x.t.Helper()
 	commits, err := g.x.cluster.Admin().FetchOffsets(g.x.t.Context(), g.name)
 	require.NoError(g.x.t, err)
 	for p, end := range ends {
 		o, found := commits.Lookup(g.x.topic, p)
-		require.True(g.x.t, found, "%s's group has no commit of partition %d", g.form, p)
+		require.True(g.x.t, found, "%s's group has no committed offset for partition %d", g.form, p)
 		require.NoError(g.x.t, o.Err)
 		lag += end - o.At
 	}
 	return lag
 }
 
-// terminate ends the processes in an orderly way.
+// terminate shuts the processes down gracefully and collects their remaining
+// output.
 func (g *serviceGroup) terminate() {
 	g.x.t.Helper()
 	g.look()
@@ -147,8 +149,8 @@ func (g *serviceGroup) terminate() {
 	}
 }
 
-// readCommitted reads a topic with a plain kgo client at read_committed, and
-// fails unless it gets what the log's markers say.
+// readCommitted consumes a topic with kgo at read_committed and returns the
+// records. It fails if they disagree with the transaction markers in logs.
 func readCommitted(t *testing.T, c *kafkatest.Cluster, topic string, logs map[int32]*kafkatest.PartitionLog) map[int32][]committed {
 	t.Helper()
 	visible, total := map[int32][]int64{}, 0
@@ -175,6 +177,6 @@ func readCommitted(t *testing.T, c *kafkatest.Cluster, topic string, logs map[in
 			n++
 		})
 	}
-	require.Equal(t, visible, offsets, "what kgo reads at read_committed, against the log's markers")
+	require.Equal(t, visible, offsets, "kgo's read_committed offsets must agree with the markers")
 	return wanted
 }

@@ -17,23 +17,23 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// instance is a process of the service ingest.
+// instance is one ingest process.
 type instance struct {
 	name     string
 	out, log tail
 	cmd      *exec.Cmd
 	watchdog *exec.Cmd
-	line     io.Closer     // to the watchdog
-	done     chan struct{} // closed when the process has ended
-	err      error         // how it ended
+	line     io.Closer
+	done     chan struct{} // closed when the process exits
+	err      error         // result of cmd.Wait
 	killed   bool
 }
 
-// watch kills a process when its standard input ends, as it does when this test
-// binary does.
+// watchdogScript kills process $1 when the script's standard input closes, which
+// happens when the test binary exits.
 const watch = `read -r _; kill -9 "$1" 2>/dev/null`
 
-// startInstance starts a process of the service that writes to files of its own.
+// startInstance starts an ingest process that writes its output and log to dir.
 func startInstance(t *testing.T, binary, name, dir string, args ...string) *instance {
 	t.Helper()
 	i := &instance{name: name, done: make(chan struct{})}
@@ -54,19 +54,19 @@ func startInstance(t *testing.T, binary, name, dir string, args ...string) *inst
 	}()
 	t.Cleanup(func() {
 		if i.kill(); t.Failed() {
-			t.Logf("the last that %s has logged:\n%s", name, i.lastWords())
+			t.Logf("log tail of %s:\n%s", name, i.lastWords())
 		}
 	})
 	return i
 }
 
-// kill ends the process at once, if it runs, and its watchdog.
+// kill sends SIGKILL to the process and its watchdog, and waits for both.
 func (i *instance) kill() {
 	i.killed = i.killed || !i.ended()
-	_ = i.cmd.Process.Kill() // an error means that it has ended
+	_ = i.cmd.Process.Kill() // fails if the process has already exited
 	<-i.done
 	_ = i.watchdog.Process.Kill()
-	_ = i.watchdog.Wait() // it was killed
+	_ = i.watchdog.Wait() // always reports the kill
 	_ = i.line.Close()
 }
 
@@ -79,16 +79,16 @@ func (i *instance) ended() bool {
 	}
 }
 
-// terminate ends the process by SIGTERM and fails unless it ends well.
+// terminate sends SIGTERM and requires exit code 0.
 func (i *instance) terminate(t *testing.T) {
 	t.Helper()
-	require.False(t, i.ended(), "%s has ended by itself: %v", i.name, i.err)
+	require.False(t, i.ended(), "%s exited unexpectedly: %v", i.name, i.err)
 	require.NoError(t, i.cmd.Process.Signal(syscall.SIGTERM))
-	kafkatest.Wait(t, i.name+" to end after SIGTERM", func(context.Context) (string, bool) { return i.lastWords(), i.ended() })
+	kafkatest.Wait(t, i.name+" to exit after SIGTERM", func(context.Context) (string, bool) { return i.lastWords(), i.ended() })
 	require.NoError(t, i.err, "%s: %s", i.name, i.lastWords())
 }
 
-// lastWords are the end of the process's log.
+// logTail returns the last 20 lines of the process's log.
 func (i *instance) lastWords() string {
 	b, err := os.ReadFile(i.log.name)
 	if err != nil {
@@ -98,14 +98,14 @@ func (i *instance) lastWords() string {
 	return strings.Join(lines[max(0, len(lines)-20):], "\n")
 }
 
-// tail reads what a file grows by.
+// tail follows a growing file.
 type tail struct {
 	name string
 	at   int64
-	rest string // of a line that is not complete
+	rest string // incomplete last line
 }
 
-// lines returns the lines that were completed since it was last asked.
+// lines returns the lines completed since the previous call.
 func (f *tail) lines() ([]string, error) {
 	file, err := os.Open(f.name)
 	if os.IsNotExist(err) {

@@ -24,37 +24,37 @@ type ingested struct {
 	At        time.Time `json:"at"`
 }
 
-// sessionKey names a partition's assignment to a process.
+// sessionKey identifies one assignment of a partition to a process.
 type sessionKey struct {
 	instance string
 	session  int64
 }
 
-// begun is where an assignment began.
+// sessionStart is the position at which a session started.
 type begun struct {
 	partition int32
-	offset    int64 // the group's commit, or the log's start
+	offset    int64 // committed offset, or -2 for the log start offset
 }
 
-// committed is a record that a reader at read_committed has to get.
+// expectedRecord is a record that a read_committed consumer must return.
 type committed struct {
 	offset     int64
-	key, value string // the value's hash
+	key, value string // value is a SHA-256 hash
 }
 
-// groupLog is what the processes of a group wrote.
+// groupLog is the combined output of a group's processes.
 type groupLog struct {
 	begins  map[sessionKey]begun
 	lines   map[sessionKey][]ingested
-	count   int                      // of lines
-	offsets map[int32]map[int64]bool // that are in lines
+	count   int                      // total number of lines
+	offsets map[int32]map[int64]bool // ingested offsets by partition
 }
 
 func newGroupLog() *groupLog {
 	return &groupLog{begins: map[sessionKey]begun{}, lines: map[sessionKey][]ingested{}, offsets: map[int32]map[int64]bool{}}
 }
 
-// judgement is what is wrong with what a group ingested, and how much it was.
+// verification holds the record totals and the violations found by verify.
 type judgement struct {
 	records, repeats                             int
 	strangers, altered, lost, misplaced, doubled int
@@ -68,10 +68,10 @@ func (j *judgement) wrong(count *int, format string, args ...any) {
 	}
 }
 
-// judge holds a group's lines against what it had to ingest. In a session the
-// n-th record is the n-th that can be seen from the session's start on; all
-// sessions together have all records. A record that is in two sessions was read
-// again from a commit on.
+// verify compares a group's output with the expected records. Record n of a
+// session must be the nth visible record from the session's start offset, and
+// the sessions together must cover every record. A record that appears in two
+// sessions is a legitimate redelivery.
 func judge(log *groupLog, wanted map[int32][]committed) *judgement {
 	j := &judgement{}
 	seen := map[int32][]int{}
@@ -95,7 +95,7 @@ func judge(log *groupLog, wanted map[int32][]committed) *judgement {
 func (j *judgement) session(key sessionKey, begins map[sessionKey]begun, lines []ingested, wanted map[int32][]committed, seen map[int32][]int) {
 	begin, found := begins[key]
 	if !found {
-		j.wrong(&j.misplaced, "misplaced: %v has %d lines and never began", key, len(lines))
+		j.wrong(&j.misplaced, "misplaced: %v has %d lines but no start offset", key, len(lines))
 	}
 	records := wanted[begin.partition]
 	first := place(records, begin.offset)
@@ -114,19 +114,19 @@ func (j *judgement) session(key sessionKey, begins map[sessionKey]begun, lines [
 			j.wrong(&j.misplaced, "misplaced: partition %d offset %d is number %d of %v, which began at %+v", l.Partition, l.Offset, l.Seq, key, begin)
 		}
 		if taken[l.Offset] {
-			j.wrong(&j.doubled, "doubled: partition %d offset %d, by %v", l.Partition, l.Offset, key)
+			j.wrong(&j.doubled, "duplicated: partition %d offset %d, by %v", l.Partition, l.Offset, key)
 		}
 		taken[l.Offset] = true
 		seen[l.Partition][i]++
 	}
 }
 
-// place is the index of the first record at an offset or after it.
+// searchOffset returns the index of the first record at or after offset.
 func place(records []committed, offset int64) int {
 	return sort.Search(len(records), func(i int) bool { return records[i].offset >= offset })
 }
 
-func TestServiceJudgeSeesEveryKindOfMistake(t *testing.T) {
+func TestVerifyDetectsViolations(t *testing.T) {
 	wanted := map[int32][]committed{0: {{0, "k", "v"}, {1, "k", "v"}, {4, "k", "v"}, {5, "k", "v"}}}
 	key := func(session int64) sessionKey { return sessionKey{"a", session} }
 	pick := func(log *groupLog, session, start int64, offsets ...int64) {
@@ -142,7 +142,7 @@ func TestServiceJudgeSeesEveryKindOfMistake(t *testing.T) {
 		want judgement
 	}{
 		{"all", func(l *groupLog) { pick(l, 1, 0, 0, 1, 4, 5) }, judgement{records: 4}},
-		{"lanes that overtake each other", func(l *groupLog) {
+		{"reordered across lanes", func(l *groupLog) {
 			pick(l, 1, -2, 0, 1, 4, 5)
 			slices.Reverse(l.lines[key(1)])
 		}, judgement{records: 4}},
@@ -155,9 +155,9 @@ func TestServiceJudgeSeesEveryKindOfMistake(t *testing.T) {
 		{"end missing", func(l *groupLog) { pick(l, 1, 0, 0, 1) }, judgement{records: 2, lost: 2}},
 		{"hole", func(l *groupLog) { pick(l, 1, 0, 0, 4, 5); pick(l, 2, 1, 1) }, judgement{records: 4, misplaced: 2}},
 		{"twice", func(l *groupLog) { pick(l, 1, 0, 0, 1, 4, 5, 5) }, judgement{records: 5, repeats: 1, misplaced: 1, doubled: 1}},
-		{"committed beyond what was ingested", func(l *groupLog) { pick(l, 1, 0, 0); pick(l, 2, 4, 4, 5) }, judgement{records: 3, lost: 1}},
-		{"below the commit", func(l *groupLog) { pick(l, 1, 0, 0, 1); pick(l, 2, 4, 1, 4, 5) }, judgement{records: 5, repeats: 1, misplaced: 3}},
-		{"other value", func(l *groupLog) { pick(l, 1, 0, 0, 1, 4, 5); l.lines[key(1)][2].Value = []byte("w") }, judgement{records: 4, altered: 1}},
+		{"commit skips a record", func(l *groupLog) { pick(l, 1, 0, 0); pick(l, 2, 4, 4, 5) }, judgement{records: 3, lost: 1}},
+		{"record before the committed offset", func(l *groupLog) { pick(l, 1, 0, 0, 1); pick(l, 2, 4, 1, 4, 5) }, judgement{records: 5, repeats: 1, misplaced: 3}},
+		{"altered value", func(l *groupLog) { pick(l, 1, 0, 0, 1, 4, 5); l.lines[key(1)][2].Value = []byte("w") }, judgement{records: 4, altered: 1}},
 		{"no start", func(l *groupLog) { pick(l, 1, 0, 0, 1, 4, 5); delete(l.begins, key(1)) }, judgement{records: 4, misplaced: 1}},
 	}
 	for _, test := range tests {

@@ -11,34 +11,34 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// account tells what was written, and what the cluster went through.
+// summary describes the cluster, the broker restarts and the produced load.
 func (x *swap) account(a *kafkatest.Account, ran time.Duration) string {
 	version := "kfake"
 	if local := x.cluster.Local(); local != nil {
 		version = fmt.Sprintf("Apache Kafka %s, %d brokers", local.Version(), len(local.Nodes()))
 	}
-	return fmt.Sprintf(`%s, %d partitions, seed %d, %v under load, %d clean restarts of a broker
-  written  %d records, %d of them outside of transactions, and %d markers; %d transactions committed, %d aborted; of %d the writer did not know: %d were committed; %d producers replaced`,
+	return fmt.Sprintf(`%s, %d partitions, seed %d, %v under load, %d clean broker restarts
+  written  %d records (%d non-transactional), %d markers; %d transactions committed, %d aborted; %d commits unconfirmed (%d succeeded); %d producers replaced`,
 		version, servicePartitions, x.seed, ran.Truncate(time.Second), x.restarts,
 		a.Records, a.Plain, a.Markers, a.Committed, a.Aborted, a.Unknown, a.UnknownCommitted, x.load.Replaced())
 }
 
-// report is what a form did.
+// report summarizes the results of one variant.
 func (g *serviceGroup) report(j *judgement, lag int64, ledger *kafkatest.Ledger) string {
 	var events []string
 	for _, message := range slices.Sorted(maps.Keys(g.events)) {
 		events = append(events, fmt.Sprintf("%d %q", g.events[message], message))
 	}
-	return fmt.Sprintf(`  %-6s %d processes, %d sessions, %d lines, %d records of them once more from a commit on; lag at the end %d
-    %d not committed, %d altered, %d lost, %d misplaced, %d doubled
-    from the acknowledged commit to the line: %v
-    %d pauses of partitions that were full; logged: %s`,
+	return fmt.Sprintf(`  %-6s %d processes, %d sessions, %d lines, %d redelivered; final lag %d
+    %d not committed, %d altered, %d lost, %d misplaced, %d duplicated
+    latency from commit to output: %v
+    %d partition pauses; logged: %s`,
 		g.form, len(g.started), len(g.log.begins), j.records, j.repeats, lag,
 		j.strangers, j.altered, j.lost, j.misplaced, j.doubled, g.waits(ledger), g.pauses, strings.Join(events, ", "))
 }
 
-// waits are how long records took from the moment when their writer knew that
-// they can be read until the service had written their line for the first time.
+// latencies holds, for each record, the time from the producer's acknowledged
+// commit or non-transactional write to the first output line.
 type waits struct {
 	all     []time.Duration // sorted
 	longest ingested
@@ -60,7 +60,7 @@ func (g *serviceGroup) waits(ledger *kafkatest.Ledger) waits {
 	longest := time.Duration(-1)
 	for p, lines := range first {
 		for offset, since := range ledger.Confirmed(p) {
-			took := max(0, lines[offset].At.Sub(since)) // a confirmation may come late
+			took := max(0, lines[offset].At.Sub(since)) // the acknowledgement can arrive after the output
 			w.all = append(w.all, took)
 			if took > longest {
 				longest, w.longest = took, lines[offset]
@@ -74,9 +74,9 @@ func (g *serviceGroup) waits(ledger *kafkatest.Ledger) waits {
 func (w waits) String() string {
 	n := len(w.all)
 	if n == 0 {
-		return "nothing to compare"
+		return "no samples"
 	}
 	at := func(share int) time.Duration { return w.all[(n-1)*share/1000].Round(time.Millisecond) }
-	return fmt.Sprintf("half within %v, 99 of 100 within %v, 999 of 1000 within %v, the longest %v (partition %d, offset %d, at %s)",
+	return fmt.Sprintf("p50 %v, p99 %v, p99.9 %v, max %v (partition %d, offset %d, at %s)",
 		at(500), at(990), at(999), w.all[n-1].Round(time.Millisecond), w.longest.Partition, w.longest.Offset, w.longest.At.Format(time.TimeOnly))
 }

@@ -16,17 +16,17 @@ import (
 )
 
 var (
-	serviceFor  = flag.Duration("service-for", 25*time.Second, "how long the service runs in both forms while brokers are restarted one after another, two at least")
-	serviceSeed = flag.Uint64("service-seed", 0, "seed of the service's load; 0 takes one from the clock")
+	serviceFor  = flag.Duration("service-for", 25*time.Second, "minimum duration of the rolling restart; at least two brokers are restarted")
+	serviceSeed = flag.Uint64("service-seed", 0, "random seed for the load; 0 uses the current time")
 )
 
 const (
 	servicePartitions = 6
-	serviceInstances  = 2 // of each form
+	serviceInstances  = 2 // per variant
 	serviceNodes      = 3
 )
 
-// swap is a run of the service in both forms beside each other.
+// swapTest runs both variants of the ingest service side by side.
 type swap struct {
 	t        *testing.T
 	session  time.Duration // the groups' session timeout
@@ -36,13 +36,13 @@ type swap struct {
 	began    time.Time
 	load     *kafkatest.Load
 	groups   []*serviceGroup
-	restarts int // of brokers
+	restarts int // broker restarts so far
 }
 
-// TestRealServiceSwap runs a service in both forms, two processes of each,
-// under a load of transactions, while brokers are restarted one after another
-// and a process of each form is killed and started again. Both have to ingest
-// exactly what the log holds committed, and rckgo's group has no lag at the end.
+// TestRealServiceSwap runs two ingest processes per variant under transactional
+// load during a rolling broker restart. It also kills and restarts one process
+// per variant. Both variants must ingest exactly the committed records, and the
+// rckgo group must end with zero lag.
 func TestRealServiceSwap(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: serviceNodes, Control: true, Private: true})
 	x := newSwap(t, cluster)
@@ -59,8 +59,8 @@ func TestRealServiceSwap(t *testing.T) {
 	x.finish()
 }
 
-// TestServiceSwap is the same for a few seconds on a fake broker, which is not
-// restarted.
+// TestServiceSwap is a short version of TestRealServiceSwap on kfake, without
+// broker restarts.
 func TestServiceSwap(t *testing.T) {
 	x := newSwap(t, kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.GroupMinSessionTimeout(time.Second)}}))
 	x.ingested("some records", 500)
@@ -75,7 +75,7 @@ func newSwap(t *testing.T, cluster *kafkatest.Cluster) *swap {
 	x := &swap{t: t, session: 2 * time.Second, cluster: cluster, seed: cmp.Or(*serviceSeed, uint64(time.Now().UnixNano()))}
 	replicas, settings := int16(1), map[string]string{}
 	if cluster.Local() != nil {
-		x.session = 6 * time.Second // the least that Kafka allows
+		x.session = 6 * time.Second // Kafka's default group.min.session.timeout.ms
 		replicas, settings["min.insync.replicas"] = serviceNodes, "2"
 	}
 	x.topic = cluster.Topic(t, kafkatest.TopicConfig{Partitions: servicePartitions, Replication: replicas, Config: settings})
@@ -95,14 +95,14 @@ func newSwap(t *testing.T, cluster *kafkatest.Cluster) *swap {
 	return x
 }
 
-// kill ends a process of each form at once.
+// kill sends SIGKILL to instance n of each variant.
 func (x *swap) kill(n int) {
 	for _, g := range x.groups {
 		g.instances[n].kill()
 	}
 }
 
-// startKilled starts new processes in the place of those that were killed.
+// startKilled replaces the killed processes.
 func (x *swap) startKilled() {
 	for _, g := range x.groups {
 		for n, i := range g.instances {
@@ -113,7 +113,7 @@ func (x *swap) startKilled() {
 	}
 }
 
-// look reads what was written, and fails if a process has ended by itself.
+// collect reads new output from both groups.
 func (x *swap) look() {
 	x.t.Helper()
 	for _, g := range x.groups {
@@ -121,7 +121,7 @@ func (x *swap) look() {
 	}
 }
 
-// ingested waits until all groups have ingested some records.
+// waitIngested waits until each group has ingested at least n records.
 func (x *swap) ingested(what string, n int) {
 	x.t.Helper()
 	kafkatest.Wait(x.t, what, func(context.Context) (string, bool) {
@@ -136,15 +136,15 @@ func (x *swap) ingested(what string, n int) {
 	})
 }
 
-// finish ends the load, lets the groups ingest the rest, ends their processes,
-// and judges them.
+// finish stops the load, waits for the groups to catch up, shuts them down and
+// verifies their output.
 func (x *swap) finish() {
 	ran := time.Since(x.began)
 	x.load.Stop(x.t)
 	ends := x.cluster.WaitEnds(x.t, x.topic, servicePartitions)
 	logs := x.cluster.ReadLog(x.t, x.topic, ends)
 	account := x.load.Ledger().Compare(logs, func(int32, int64) string { return "in the run" })
-	require.Empty(x.t, account.Lines, "the writers' ledger against the log")
+	require.Empty(x.t, account.Lines, "the producers' ledger must agree with the log")
 	wanted := readCommitted(x.t, x.cluster, x.topic, logs)
 	for _, g := range x.groups {
 		g.untilAll(wanted)
@@ -162,5 +162,5 @@ func (x *swap) finish() {
 	x.t.Logf("\n%s\n%s", x.account(account, ran), strings.Join(lines, "\n"))
 	require.Empty(x.t, findings, "-service-seed %d", x.seed)
 	require.Zero(x.t, x.groups[1].lag(ends), "lag of rckgo's group, -service-seed %d", x.seed)
-	require.Equal(x.t, x.groups[0].log.offsets, x.groups[1].log.offsets, "what rckgo ingested, against kgo")
+	require.Equal(x.t, x.groups[0].log.offsets, x.groups[1].log.offsets, "kgo and rckgo must ingest the same offsets")
 }

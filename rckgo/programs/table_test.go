@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// row is what came of one program.
+// result holds the outcome of running one program in both variants.
 type row struct {
 	program program
 	edited  changes
@@ -23,12 +23,12 @@ type row struct {
 	equal   bool
 }
 
-// TestProgramsRunUnchanged builds every program for kgo and, with its import
-// lines replaced, for rckgo, and has both work on the same topics. It logs a
-// table of what came of it.
+// TestProgramsRunUnchanged runs both variants of every program on the same
+// topics, compares them and logs a summary table.
 func TestProgramsRunUnchanged(t *testing.T) {
 	built := build(t, programs()...)
-	// Members of a KIP-848 group hear of each other as often as the broker says.
+	// With KIP-848 the broker sets the heartbeat interval, which determines how
+	// quickly a rebalance completes.
 	fake := kfake.BrokerConfigs(map[string]string{"group.consumer.heartbeat.interval.ms": "200"})
 	kafkatest.Each(t, kafkatest.Config{Fake: []kfake.Opt{fake}}, func(t *testing.T, cluster *kafkatest.Cluster) {
 		log := fill(t, cluster)
@@ -47,8 +47,8 @@ func TestProgramsRunUnchanged(t *testing.T) {
 	})
 }
 
-// fill runs both forms, each with a group and an output topic of its own, and
-// fails unless both did the same.
+// run runs both variants with separate groups and output topics, and requires
+// equal results.
 func (r *row) fill(t *testing.T, log *filled, built binaries) {
 	r.got, r.lag = map[form]output{}, map[form]int64{}
 	for _, f := range []form{formKgo, formRckgo} {
@@ -71,16 +71,16 @@ func (r *row) fill(t *testing.T, log *filled, built binaries) {
 		}
 	}
 	kgo, rckgo := r.got[formKgo], r.got[formRckgo]
-	require.Equal(t, kgo.records, rckgo.records, "records that rckgo printed, against kgo's")
-	require.Equal(t, kgo.notes, rckgo.notes, "notes that rckgo printed, against kgo's")
-	require.Equal(t, kgo.written, rckgo.written, "records that rckgo wrote, against kgo's")
+	require.Equal(t, kgo.records, rckgo.records, "printed records differ between kgo and rckgo")
+	require.Equal(t, kgo.notes, rckgo.notes, "notes differ between kgo and rckgo")
+	require.Equal(t, kgo.written, rckgo.written, "produced records differ between kgo and rckgo")
 	r.requireCommitted(t, log)
 	r.requireLag(t)
 	r.equal = true
 }
 
-// requireCommitted compares what was read with what was written: every record
-// that can be seen, and no aborted one.
+// requireCommitted checks that both variants printed the visible records and no
+// aborted ones.
 func (r *row) requireCommitted(t *testing.T, log *filled) {
 	t.Helper()
 	if r.program.writesOnly {
@@ -89,31 +89,31 @@ func (r *row) requireCommitted(t *testing.T, log *filled) {
 	for f, out := range r.got {
 		if r.program.some {
 			for key, lines := range out.once() {
-				require.Subset(t, log.lines()[key], lines, "records that %s printed, against what was committed", f)
+				require.Subset(t, log.lines()[key], lines, "records printed by %s", f)
 			}
 			continue
 		}
-		require.Equal(t, log.lines(), out.once(), "records that %s printed, against what was committed", f)
+		require.Equal(t, log.lines(), out.once(), "records printed by %s", f)
 	}
 }
 
-// requireLag holds that rckgo's commits pass what no reader sees, where kgo's
-// stay one past a record.
+// requireLag checks that rckgo commits past markers and aborted records, whereas
+// kgo commits the last record's offset plus one.
 func (r *row) requireLag(t *testing.T) {
 	t.Helper()
 	if !r.program.group {
 		return
 	}
-	require.Equal(t, r.program.sees, r.lag[formKgo] == 0, "no lag of kgo's group, it is %d", r.lag[formKgo])
+	require.Equal(t, r.program.sees, r.lag[formKgo] == 0, "kgo's lag is %d; it must be zero only with KeepControlRecords", r.lag[formKgo])
 	if r.program.keeps {
-		require.Equal(t, r.lag[formKgo], r.lag[formRckgo], "lag of rckgo's group, of a program that names its offsets")
+		require.Equal(t, r.lag[formKgo], r.lag[formRckgo], "exact offsets must leave the same lag in both variants")
 		return
 	}
 	require.Zero(t, r.lag[formRckgo], "lag of rckgo's group")
 }
 
-// worked is how many records a form worked on: those that it read, or wrote if
-// it only writes.
+// processed returns the number of records that a variant consumed, or produced
+// if the program does not consume.
 func (r *row) worked(f form) int {
 	if r.program.writesOnly {
 		return len(r.got[f].written)
@@ -121,7 +121,7 @@ func (r *row) worked(f form) int {
 	return r.got[f].count()
 }
 
-// args are a program's command line.
+// args returns the program's command-line arguments.
 func (p program) args(log *filled, group, target string) []string {
 	return []string{
 		"-brokers", strings.Join(log.cluster.Addrs(), ","),
@@ -140,7 +140,7 @@ func table(rows []row) string {
 	fmt.Fprintln(w, "|---\t|---\t|---\t|---\t|---\t|---\t|---\t|---\t|")
 	for _, r := range rows {
 		if r.program.name == "" {
-			continue // not chosen by -run
+			continue // filtered out by -run
 		}
 		lags := "\t|\t|"
 		if r.program.group {
@@ -150,6 +150,6 @@ func table(rows []row) string {
 		fmt.Fprintf(w, "| %s\t| %d\t| %d\t| %d\t| %d\t| %s\t|%s\n",
 			r.program, r.edited.imports, r.edited.others, r.worked(formKgo), r.worked(formRckgo), equal, lags)
 	}
-	_ = w.Flush() // a strings.Builder takes everything
+	_ = w.Flush() // writes to a strings.Builder cannot fail
 	return text.String()
 }

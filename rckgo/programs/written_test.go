@@ -12,12 +12,12 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// written returns the committed records of a topic that a program wrote, without
-// their offsets and in a stable order. The topic must not end in an aborted
-// transaction, of which a reader would see nothing.
+// readOutputTopic returns the committed records of a topic, sorted and without
+// offsets. The topic must not end with an aborted transaction, which a consumer
+// would not see.
 func written(t testing.TB, cluster *kafkatest.Cluster, topic string) (records []string) {
 	t.Helper()
-	left := map[int32]int64{} // ends of partitions that are not read yet
+	left := map[int32]int64{} // end offsets not yet reached
 	for partition := range int32(partitionCount) {
 		end, err := cluster.LSO(t.Context(), topic, partition)
 		require.NoError(t, err)
@@ -31,7 +31,7 @@ func written(t testing.TB, cluster *kafkatest.Cluster, topic string) (records []
 	defer cancel()
 	for len(left) > 0 {
 		fetches := client.PollFetches(ctx)
-		require.NoError(t, fetches.Err(), "%s: these ends were not reached: %v", topic, left)
+		require.NoError(t, fetches.Err(), "%s: end offsets not reached: %v", topic, left)
 		fetches.EachRecord(func(r *kgo.Record) {
 			if r.Offset+1 >= left[r.Partition] {
 				delete(left, r.Partition)

@@ -21,8 +21,8 @@ func TestGeneratedFileIsUpToDate(t *testing.T) {
 	require.Equal(t, string(want), string(got), "run go generate ./rckgo")
 }
 
-// What is written by hand is there, and nothing of kgo's is missing.
-func TestEveryNameOfKgoIsDeclared(t *testing.T) {
+// The generated names and the overrides together equal kgo's exported names.
+func TestAllKgoNamesAreDeclared(t *testing.T) {
 	kgo, err := load("github.com/twmb/franz-go/pkg/kgo")
 	require.NoError(t, err)
 	var want []string
@@ -35,7 +35,7 @@ func TestEveryNameOfKgoIsDeclared(t *testing.T) {
 	require.Equal(t, want, slices.Sorted(maps.Keys(declared(t, "../.."))))
 }
 
-// declared returns the exported names of a package.
+// exportedNames returns the exported names of package rckgo in dir.
 func declared(t *testing.T, dir string) map[string]bool {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	require.NoError(t, err)

@@ -17,20 +17,20 @@ import (
 	"strings"
 )
 
-// api is what a package exports.
+// api holds a package's type information and deprecated names.
 type api struct {
 	pkg        *types.Package
 	deprecated map[string]bool
 }
 
-// listed is what the go command says of one package.
+// listedPackage is one package in the output of "go list -json".
 type listed struct {
 	ImportPath, Dir, Export string
 	GoFiles                 []string
 }
 
-// load reads a package's types from the go command's export data, and from its
-// source what is deprecated.
+// load reads a package's types from export data and its deprecation notices from
+// source.
 func load(path string) (api, error) {
 	packages, err := list(path)
 	if err != nil {
@@ -39,7 +39,7 @@ func load(path string) (api, error) {
 	imports := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
 		p, ok := packages[path]
 		if !ok {
-			return nil, fmt.Errorf("the go command does not list %s", path)
+			return nil, fmt.Errorf("package %s is missing from the go list output", path)
 		}
 		return os.Open(p.Export)
 	})
@@ -51,7 +51,7 @@ func load(path string) (api, error) {
 	return api{pkg, deprecated}, err
 }
 
-// list returns a package and all that it imports, by import path.
+// goList returns a package and its dependencies by import path.
 func list(path string) (map[string]listed, error) {
 	cmd := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles", path)
 	var stderr bytes.Buffer
@@ -72,7 +72,7 @@ func list(path string) (map[string]listed, error) {
 	}
 }
 
-// deprecatedIn names what a package marks as deprecated at its top level.
+// deprecatedIn returns the deprecated top-level names of a package.
 func deprecatedIn(p listed) (map[string]bool, error) {
 	names := make(map[string]bool)
 	for _, name := range p.GoFiles {
@@ -111,8 +111,7 @@ func noteDeprecated(names map[string]bool, decl ast.Decl) {
 	}
 }
 
-// deprecates reports whether a paragraph of a doc comment begins as godoc wants
-// it for that.
+// isDeprecated reports whether any of docs has a deprecation paragraph.
 func deprecates(docs ...*ast.CommentGroup) bool {
 	for _, doc := range docs {
 		if text := "\n\n" + doc.Text(); strings.Contains(text, "\n\nDeprecated: ") {

@@ -1,13 +1,15 @@
-// Command generate writes the part of package rckgo that is kgo's own: every
-// exported name of kgo, but for those that the package declares by hand.
+// Command generate writes the file that re-exports kgo from package rckgo. It
+// covers every exported name that rckgo does not override.
 //
-//	generate -o FILE   writes the file
-//	generate -check    only says whether it could be written
+//	generate -o FILE   write the file
+//	generate -check    check that generation succeeds
 //
-// It fails, with their names, on names of kgo that mention *kgo.Client and are
-// not declared by hand: re-exported, they would hand out a client that knows
-// nothing of what a consumer has read. Which release of kgo it reads is what
-// the module says; GOFLAGS=-modfile=FILE makes it another one.
+// It fails if a kgo declaration refers to *kgo.Client and has no override.
+// Re-exporting that declaration would expose a client that lacks the consumer's
+// state.
+//
+// The kgo version comes from go.mod. Set GOFLAGS=-modfile=FILE to use another
+// version.
 package main
 
 import (
@@ -18,7 +20,7 @@ import (
 
 func main() {
 	out := flag.String("o", "", "file to write")
-	check := flag.Bool("check", false, "write nothing, only say whether it could be done")
+	check := flag.Bool("check", false, "check that generation succeeds, without writing a file")
 	flag.Parse()
 	if flag.NArg() > 0 || (*out == "") != *check {
 		fmt.Fprintln(os.Stderr, "usage: generate -o FILE | generate -check")
@@ -30,7 +32,7 @@ func main() {
 	}
 }
 
-// run generates, and writes the file unless its name is empty.
+// run generates the source and writes it to file, unless file is empty.
 func run(file string) error {
 	source, err := generate()
 	if err != nil || file == "" {
@@ -39,7 +41,7 @@ func run(file string) error {
 	return os.WriteFile(file, source, 0o644)
 }
 
-// generate returns the source of the file.
+// generate returns the source of generated.go.
 func generate() ([]byte, error) {
 	api, err := load("github.com/twmb/franz-go/pkg/kgo")
 	if err != nil {

@@ -5,9 +5,9 @@ import (
 	"go/types"
 )
 
-// clientIn says where a caller meets the package's Client in what an exported
-// name declares; "" if nowhere. What other exported names declare is theirs to
-// answer for.
+// findClientRef returns the location at which the public API of obj refers to
+// its package's Client type, or "" if it does not. It does not descend into
+// other exported types, which are checked separately.
 func clientIn(obj types.Object) string {
 	m := mention{pkg: obj.Pkg(), seen: make(map[types.Type]bool)}
 	if t, ok := obj.(*types.TypeName); ok {
@@ -21,7 +21,7 @@ type mention struct {
 	seen map[types.Type]bool
 }
 
-// declared looks through a type's methods and what it is made of.
+// inDeclaration searches the methods and underlying type of a declared type.
 func (m mention) declared(t *types.TypeName) string {
 	named, ok := t.Type().(*types.Named)
 	if !ok { // an alias
@@ -74,8 +74,8 @@ func (m mention) in(t types.Type, at string) string {
 	return ""
 }
 
-// named is a type that is mentioned. One that is exported is looked at when its
-// own name is; one that is not can be reached only from here.
+// inNamed searches a referenced named type. It descends only into unexported
+// types of the same package, because they are not checked separately.
 func (m mention) named(t *types.Named, at string) string {
 	obj := t.Obj()
 	if obj.Pkg() == m.pkg && obj.Name() == "Client" {

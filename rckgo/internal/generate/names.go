@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// byHand names what package rckgo declares itself. All but WithHooks and
-// ValidateOpts are here because kgo's names *kgo.Client.
+// overrides is the set of names that package rckgo declares manually. All except
+// WithHooks and ValidateOpts refer to *kgo.Client in kgo.
 var byHand = map[string]bool{
 	"Client":       true,
 	"NewClient":    true,
-	"ValidateOpts": true, // of what NewClient takes
+	"ValidateOpts": true, // must agree with NewClient
 
 	"OnPartitionsAssigned":        true,
 	"OnPartitionsRevoked":         true,
@@ -24,23 +24,23 @@ var byHand = map[string]bool{
 
 	"HookNewClient":    true,
 	"HookClientClosed": true,
-	"WithHooks":        true, // takes those two besides kgo's
+	"WithHooks":        true, // also accepts the two hooks above
 
 	"AbortingFirstErrPromise": true,
 	"GroupTransactSession":    true,
 	"NewGroupTransactSession": true,
 }
 
-// name is one exported name and how to write it.
+// export describes one name to re-export.
 type name struct {
 	id         string
 	kind       kind
-	params     string // type parameters as declared, "" if none
-	args       string // and as used
+	params     string // type parameter list, such as "[K comparable]"; "" if not generic
+	args       string // matching type argument list, such as "[K]"
 	deprecated bool
 }
 
-// kind is what a name declares, in the order in which kinds are written.
+// kind is the kind of a declaration. The output is grouped by kind in this order.
 type kind int
 
 const (
@@ -51,8 +51,8 @@ const (
 	kinds
 )
 
-// reexported returns the names that are kgo's, sorted. All that cannot be is
-// named in one error.
+// reexported returns the names to re-export, sorted. The error lists every name
+// that cannot be re-exported.
 func (a api) reexported() (names []name, err error) {
 	var bad []error
 	scope := a.pkg.Scope()
@@ -71,7 +71,7 @@ func (a api) reexported() (names []name, err error) {
 	}
 	for id := range byHand {
 		if scope.Lookup(id) == nil {
-			bad = append(bad, fmt.Errorf("%s: declared by hand, but kgo has no such name", id))
+			bad = append(bad, fmt.Errorf("%s: overridden, but not declared by kgo", id))
 		}
 	}
 	return names, errors.Join(bad...)
@@ -80,7 +80,7 @@ func (a api) reexported() (names []name, err error) {
 func nameOf(obj types.Object) (name, error) {
 	n := name{id: obj.Name()}
 	if at := clientIn(obj); at != "" {
-		return n, fmt.Errorf("mentions *kgo.Client in %s: declare it by hand", at)
+		return n, fmt.Errorf("refers to *kgo.Client in %s; add an override", at)
 	}
 	switch obj := obj.(type) {
 	case *types.TypeName:
@@ -90,19 +90,19 @@ func nameOf(obj types.Object) (name, error) {
 		n.kind = aConst
 	case *types.Var:
 		if !types.Identical(obj.Type(), types.Universe.Lookup("error").Type()) {
-			return n, errors.New("a variable that is no error would be a copy: declare it by hand")
+			return n, errors.New("re-exporting a non-error variable would copy it; add an override")
 		}
 		n.kind = anError
 	case *types.Func:
 		if obj.Signature().TypeParams().Len() > 0 {
-			return n, errors.New("a variable cannot hold a generic function: declare it by hand")
+			return n, errors.New("a variable cannot hold a generic function; add an override")
 		}
 		n.kind = aFunc
 	}
 	return n, nil
 }
 
-// parametrize notes the type parameters of a generic type.
+// setTypeParams sets params and args if obj is a generic type.
 func (n *name) parametrize(obj *types.TypeName) error {
 	generic, ok := obj.Type().(interface{ TypeParams() *types.TypeParamList })
 	if !ok || generic.TypeParams().Len() == 0 {
@@ -112,7 +112,7 @@ func (n *name) parametrize(obj *types.TypeName) error {
 	var foreign error
 	qualify := func(p *types.Package) string {
 		if p != obj.Pkg() {
-			foreign = fmt.Errorf("its type parameters are constrained by package %s: declare it by hand", p.Path())
+			foreign = fmt.Errorf("a type constraint refers to package %s; add an override", p.Path())
 		}
 		return p.Name()
 	}

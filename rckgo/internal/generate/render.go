@@ -13,9 +13,10 @@ package rckgo
 import "github.com/twmb/franz-go/pkg/kgo"
 `
 
-// keywords declare each kind. Functions are variables that hold kgo's own, since
-// kgo.Client.OptValue takes the function that makes an option for its name. What
-// kgo looks at for that may change, the same function stays the same.
+// keywords holds the declaration keyword of each kind. Functions are re-exported
+// as variables, not wrappers, because kgo.Client.OptValue identifies an option
+// by its constructor. Passing the identical function works however kgo
+// implements that lookup.
 var keywords = [kinds]string{aType: "type", aConst: "const", anError: "var", aFunc: "var"}
 
 func render(names []name) ([]byte, error) {
@@ -33,9 +34,9 @@ func render(names []name) ([]byte, error) {
 }
 
 func (n name) write(b *bytes.Buffer) {
-	fmt.Fprintf(b, "// %s is kgo's own: see [kgo.%[1]s].\n", n.id)
+	fmt.Fprintf(b, "// %s re-exports [kgo.%[1]s].\n", n.id)
 	if n.deprecated {
-		fmt.Fprintf(b, "//\n// Deprecated: kgo says so and why, see [kgo.%s].\n", n.id)
+		fmt.Fprintf(b, "//\n// Deprecated: See the notice on [kgo.%s].\n", n.id)
 	}
 	fmt.Fprintf(b, "%s%s = kgo.%[1]s%[3]s\n\n", n.id, n.params, n.args)
 }

@@ -1,5 +1,5 @@
-// Program callbacks consumes in a group with every callback that is given the
-// client, and commits through calls whose callback is given it.
+// Command callbacks exercises every group and commit callback that receives the
+// client.
 package main
 
 import (
@@ -50,7 +50,7 @@ func main() {
 	wait, stop := context.WithTimeout(ctx, job.Quiet)
 	defer stop()
 	if fetches := client.PollFetches(wait); fetches.NumRecords() > 0 {
-		log.Fatalf("%d records more than there should be", fetches.NumRecords())
+		log.Fatalf("%d unexpected records", fetches.NumRecords())
 	}
 	client.AllowRebalance()
 	await(ctx, w.automatic, "an auto-commit")
@@ -67,6 +67,6 @@ func await(ctx context.Context, done <-chan struct{}, what string) {
 	select {
 	case <-done:
 	case <-ctx.Done():
-		log.Fatalf("waited for %s", what)
+		log.Fatalf("timed out waiting for %s", what)
 	}
 }

@@ -11,10 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// watcher has a callback for everything that a group does, and keeps what each
-// of them saw.
+// watcher implements the group callbacks and tallies their events.
 type watcher struct {
-	automatic chan struct{} // closed with the first auto-commit
+	automatic chan struct{} // closed on the first auto-commit
 
 	mu     sync.Mutex
 	counts map[string]int
@@ -45,7 +44,7 @@ func (w *watcher) revoked(ctx context.Context, client *kgo.Client, partitions ma
 		w.add("revoked", len(ps))
 	}
 	if err := client.CommitUncommittedOffsets(ctx); err != nil {
-		log.Fatalf("commit of what is revoked: %v", err)
+		log.Fatalf("commit on revoke: %v", err)
 	}
 }
 
@@ -57,7 +56,7 @@ func (w *watcher) blocked(_ context.Context, client *kgo.Client) { client.AllowR
 
 func (w *watcher) fetched(_ context.Context, client *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
 	if len(client.GetConsumeTopics()) == 0 {
-		return fmt.Errorf("nothing is consumed")
+		return fmt.Errorf("no topics are subscribed")
 	}
 	for _, group := range resp.Groups {
 		for _, topic := range group.Topics {
@@ -72,14 +71,14 @@ func (w *watcher) committed(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, resp *km
 	w.first.Do(func() { close(w.automatic) })
 }
 
-// named is the callback of one commit.
+// onManualCommit returns a commit callback that checks the result and calls done.
 func (w *watcher) named(done func()) func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {
 	return func(client *kgo.Client, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		w.check(resp, err)
 		if len(client.CommittedOffsets()) == 0 {
-			log.Fatal("nothing counts as committed after a commit")
+			log.Fatal("CommittedOffsets is empty after a commit")
 		}
-		w.add("named commits", 1)
+		w.add("manual commits", 1)
 		done()
 	}
 }

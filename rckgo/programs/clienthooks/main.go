@@ -1,5 +1,5 @@
-// Program clienthooks has hooks that are given the client when it begins and
-// when it ends, beside hooks that are not.
+// Command clienthooks combines lifecycle hooks, which receive the client, with
+// record and poll hooks.
 package main
 
 import (
@@ -13,7 +13,7 @@ import (
 	"example.com/readcommitted/rckgo/programs/internal/task"
 )
 
-// lifetime follows a client from its beginning to its end, with its records.
+// lifecycleHook tallies client lifecycle and record events.
 type lifetime struct {
 	client           atomic.Pointer[kgo.Client]
 	opened, closed   atomic.Int32
@@ -34,7 +34,7 @@ func (l *lifetime) OnNewClient(client *kgo.Client) {
 
 func (l *lifetime) OnClientClosed(client *kgo.Client) {
 	if client != l.client.Load() {
-		log.Fatal("another client was closed than was opened")
+		log.Fatal("OnClientClosed and OnNewClient received different clients")
 	}
 	l.closed.Add(1)
 }
@@ -47,7 +47,6 @@ func (l *lifetime) OnFetchRecordUnbuffered(_ *kgo.Record, polled bool) {
 	}
 }
 
-// polls counts what is asked of a client.
 type polls struct{ atomic.Int32 }
 
 func (p *polls) OnPollStart(context.Context) { p.Add(1) }
@@ -67,7 +66,7 @@ func main() {
 	if _, err := kgo.NewClient(opts...); err != nil {
 		log.Fatal(err)
 	}
-	client := life.client.Load() // as the hook got it
+	client := life.client.Load() // use the client that the hook received
 	for total := 0; total < job.Records; {
 		fetches := client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {

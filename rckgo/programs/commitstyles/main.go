@@ -1,6 +1,5 @@
-// Program commitstyles consumes in a group and commits in the way that its flag
-// names. At the end it asks an admin client, made from the same client, for the
-// group's lag.
+// Command commitstyles consumes with the commit style selected by -style. It
+// then prints the group's lag, using an admin client that wraps the same client.
 package main
 
 import (
@@ -20,7 +19,7 @@ func main() {
 	defer cancel()
 	style, ok := styles[job.Style]
 	if !ok {
-		log.Fatalf("no such style of committing: %q", job.Style)
+		log.Fatalf("unknown commit style %q", job.Style)
 	}
 	client, err := kgo.NewClient(append(style.options(job),
 		kgo.SeedBrokers(job.Brokers...),
@@ -60,8 +59,8 @@ func main() {
 	fmt.Printf("~ lag %d\n", lags[job.Group].Lag.Total())
 }
 
-// poll returns what comes next. With last it returns nothing if nothing comes
-// for a while.
+// poll returns the next fetches. If last is set, it returns nil after job.Quiet
+// without records.
 func poll(ctx context.Context, client *kgo.Client, job task.Task, last bool) kgo.Fetches {
 	wait := ctx
 	if last {

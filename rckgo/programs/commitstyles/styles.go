@@ -12,13 +12,13 @@ import (
 	"example.com/readcommitted/rckgo/programs/internal/task"
 )
 
-// style is a way to commit.
+// style is an offset commit strategy.
 type style struct {
 	options func(task.Task) []kgo.Opt
 	prepare func(context.Context, *kgo.Client, *kadm.Client, task.Task)
 
-	// commit is called with what a poll returned once that is worked on, and
-	// with nothing at the end.
+	// commit is called after each poll is processed, and with nil fetches before
+	// exit.
 	commit func(context.Context, *kgo.Client, *kadm.Client, task.Task, kgo.Fetches) error
 }
 
@@ -53,7 +53,7 @@ var styles = map[string]style{
 	},
 }
 
-// member makes the client a member of the group.
+// groupOptions returns a style.options function that joins the consumer group.
 func member(more ...kgo.Opt) func(task.Task) []kgo.Opt {
 	return func(job task.Task) []kgo.Opt {
 		return append([]kgo.Opt{
@@ -66,14 +66,15 @@ func member(more ...kgo.Opt) func(task.Task) []kgo.Opt {
 
 func leaveIt(context.Context, *kgo.Client, *kadm.Client, task.Task, kgo.Fetches) error { return nil }
 
-// resume has a client without a group read on from the group's commits.
+// resume assigns all partitions at the group's committed offsets, without
+// joining the group.
 func resume(ctx context.Context, client *kgo.Client, admin *kadm.Client, job task.Task) {
 	starts, err := admin.ListStartOffsets(ctx, job.Topics...)
 	if err != nil {
 		log.Fatal(err)
 	}
 	committed, err := admin.FetchOffsets(ctx, job.Group)
-	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // there is none before its first commit
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // the group does not exist before its first commit
 		log.Fatal(err)
 	}
 	offsets := starts.KOffsets()

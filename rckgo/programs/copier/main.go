@@ -1,5 +1,5 @@
-// Program copier copies topics to another one, exactly once: what it writes and
-// what it has read end in the same transaction.
+// Command copier copies topics to an output topic exactly once. It commits the
+// output records and the consumed offsets in the same transaction.
 package main
 
 import (
@@ -50,7 +50,7 @@ func main() {
 	}
 }
 
-// copyAll copies what a poll returned in one transaction.
+// copyAll copies the records of one poll in one transaction.
 func copyAll(ctx context.Context, session *kgo.GroupTransactSession, fetches kgo.Fetches) error {
 	if err := session.Begin(); err != nil {
 		return err

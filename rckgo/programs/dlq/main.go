@@ -1,5 +1,5 @@
-// Program dlq consumes in a group and writes what it cannot work on to another
-// topic, with the client that it reads with, before it commits.
+// Command dlq consumes in a group and produces failed records to a dead letter
+// topic before committing. It uses one client for both.
 package main
 
 import (
@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rckgo/programs/internal/task"
 )
 
-var errPoison = errors.New("not to be worked on")
+var errPoison = errors.New("poison record")
 
 func main() {
 	job := task.Parse()
@@ -45,8 +45,8 @@ func main() {
 	}
 }
 
-// step works on what one poll returns, and returns how many records it was. The
-// last one waits only a short while for more.
+// step processes one poll and returns the number of records. If last is set, it
+// waits at most job.Quiet.
 func step(ctx context.Context, client *kgo.Client, job task.Task, last bool) (int, error) {
 	wait := ctx
 	if last {
@@ -84,7 +84,8 @@ func work(r *kgo.Record) error {
 	return nil
 }
 
-// letter is a record for the other topic that says where it comes from.
+// deadLetter returns a copy of r for topic, with the reason and origin in
+// headers.
 func letter(r *kgo.Record, reason error, topic string) *kgo.Record {
 	return &kgo.Record{
 		Topic: topic,

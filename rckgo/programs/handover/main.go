@@ -1,7 +1,7 @@
-// Program handover has two members of one group read side by side: the second
-// one comes when a third of the records is read, the first one goes when two
-// thirds are. Every poll is committed before its partitions may move, so that
-// each record is worked on once. Its flag -style names the balancer.
+// Command handover rebalances partitions between two members of a group. The
+// second member joins after a third of the records, and the first leaves after
+// two thirds. Each poll is committed before a rebalance is allowed, so every
+// record is processed once. The -style flag selects the balancer.
 package main
 
 import (
@@ -49,6 +49,6 @@ func await(ctx context.Context, done <-chan struct{}) {
 	select {
 	case <-done:
 	case <-ctx.Done():
-		log.Fatal("the second member got no partition")
+		log.Fatal("the second member was not assigned any partitions")
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"example.com/readcommitted/rckgo/programs/internal/task"
 )
 
-// tally counts the records of both members.
+// tally is the number of records consumed by both members.
 type tally struct{ atomic.Int64 }
 
 // member is one member of the group.
 type member struct {
 	job    task.Task
 	client *kgo.Client
-	has    chan struct{} // closed when it has partitions
+	has    chan struct{} // closed on the first non-empty assignment
 	once   sync.Once
 }
 
@@ -35,13 +35,13 @@ func (m *member) open() {
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.DisableAutoCommit(),
-		kgo.HeartbeatInterval(250 * time.Millisecond), // how soon a member hears that another came
+		kgo.HeartbeatInterval(250 * time.Millisecond), // detect rebalances quickly
 		kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(m.assigned),
 	}
 	balancer, ok := balancers[m.job.Style]
 	if !ok {
-		log.Fatalf("no such balancer: %q", m.job.Style)
+		log.Fatalf("unknown balancer %q", m.job.Style)
 	}
 	for _, opt := range balancer {
 		opts = append(opts, opt)
@@ -60,7 +60,7 @@ func (m *member) assigned(_ context.Context, _ *kgo.Client, partitions map[strin
 	}
 }
 
-// read reads until both members have read so many records, or ctx ends.
+// read polls until the shared tally reaches the target or ctx times out.
 func (m *member) read(ctx context.Context, read *tally, until int) {
 	for read.Load() < int64(until) {
 		m.step(ctx, read)
@@ -70,8 +70,8 @@ func (m *member) read(ctx context.Context, read *tally, until int) {
 	}
 }
 
-// step works on one poll, which ends after a while: the other member may have
-// read the rest.
+// step processes one poll. The poll has a timeout, because the other member may
+// consume the remaining records.
 func (m *member) step(ctx context.Context, read *tally) {
 	wait, stop := context.WithTimeout(ctx, m.job.Quiet)
 	defer stop()

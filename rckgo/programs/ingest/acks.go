@@ -6,14 +6,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// acks turns acknowledgements that come in any order into marks that come in
-// the order of the records: a mark covers all records before it, so none of
-// these may still be on its way.
+// acks converts out-of-order acknowledgements into in-order commit marks. A mark
+// covers all earlier records, so none of them may still be in flight.
 type acks struct {
 	mark func(*kgo.Record)
 
 	mu      sync.Mutex
-	first   int64 // number of pending[0]
+	first   int64 // sequence number of pending[0]
 	pending []pendingAck
 	closed  bool
 }
@@ -23,7 +22,8 @@ type pendingAck struct {
 	acked  bool
 }
 
-// expect numbers a record. Records are expected in the order of their offsets.
+// track registers a record and returns its sequence number. Records must be
+// tracked in offset order.
 func (a *acks) expect(r *kgo.Record) (number int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -31,8 +31,7 @@ func (a *acks) expect(r *kgo.Record) (number int64) {
 	return a.first + int64(len(a.pending)) - 1
 }
 
-// ack acknowledges a record, and marks the last one before which nothing is
-// pending.
+// ack acknowledges a record and marks the end of the fully acknowledged prefix.
 func (a *acks) ack(number int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,7 +47,7 @@ func (a *acks) ack(number int64) {
 	}
 }
 
-// close ends the marking.
+// close disables further marks.
 func (a *acks) close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

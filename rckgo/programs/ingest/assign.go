@@ -9,7 +9,7 @@ import (
 
 // assigned starts a worker for each new partition.
 func (s *service) assigned(_ context.Context, cl *kgo.Client, added map[string][]int32) {
-	cl.ResumeFetchPartitions(added) // a pause outlives an assignment
+	cl.ResumeFetchPartitions(added) // the partition may still be paused from an earlier assignment
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for topic, partitions := range added {
@@ -17,12 +17,13 @@ func (s *service) assigned(_ context.Context, cl *kgo.Client, added map[string][
 			tp := topicPartition{topic, p}
 			w := newWorker(tp, cl, s.sink, s.queue)
 			s.workers[tp] = w
-			go w.run() // stopped and waited for by revoked and lost
+			go w.run() // stopped by revoked or lost
 		}
 	}
 }
 
-// begins notes where partitions begin: at the group's commits, if there are any.
+// beginSessions starts a session for each newly assigned partition and logs its
+// start offset, which is the committed offset if there is one.
 func (s *service) begins(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -38,22 +39,23 @@ func (s *service) begins(_ context.Context, offsets map[string]map[int32]kgo.Off
 	return offsets, nil
 }
 
-// revoked lets the workers finish what is on its way, and commits it.
+// revoked waits for in-flight records and commits them.
 func (s *service) revoked(ctx context.Context, cl *kgo.Client, gone map[string][]int32) {
 	s.stop(gone, (*worker).finish)
 	if err := cl.CommitMarkedOffsets(ctx); err != nil {
-		s.log.Warn("commit before partitions go", "error", err)
+		s.log.Warn("commit on revoke failed", "error", err)
 	}
 	s.log.Info("revoked", "partitions", gone)
 }
 
-// lost gives partitions up that others may be reading by now.
+// lost stops the workers without committing, because other members may already
+// own the partitions.
 func (s *service) lost(_ context.Context, _ *kgo.Client, gone map[string][]int32) {
 	s.stop(gone, (*worker).abandon)
 	s.log.Warn("lost", "partitions", gone)
 }
 
-// stop ends the workers of partitions, all at the same time.
+// stop stops the partitions' workers concurrently and waits for them.
 func (s *service) stop(gone map[string][]int32, end func(*worker)) {
 	s.mu.Lock()
 	var ending sync.WaitGroup

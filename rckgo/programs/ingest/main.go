@@ -1,15 +1,15 @@
-// Command ingest copies the records of topics to a file, one JSON line for each,
-// as a member of a consumer group.
+// Command ingest consumes topics in a group and writes one JSON line per record
+// to a file.
 //
-// It is built like the consumers of data pipelines: the poll loop only hands
-// records out, every partition has a worker with a bounded queue, a partition
-// whose queue is full is paused, and records are marked for the next commit in
-// their order, though the destination confirms them in any order. What a line
-// tells was written before its record is marked: a record is ingested at least
-// once.
+// It is structured like a typical pipeline consumer. The poll loop dispatches
+// records to one worker per partition, and pauses a partition when its queue is
+// full. The sink acknowledges records in any order, and the workers mark them
+// for commit in offset order. A record is marked only after it is written, so
+// delivery is at least once.
 //
-// SIGTERM and SIGINT end it in an orderly way with exit code 0; a second signal
-// ends it at once. The exit code is 1 after an error, 2 for wrong usage.
+// SIGTERM or SIGINT starts a graceful shutdown with exit code 0. A second signal
+// terminates the process immediately. The exit code is 1 on failure and 2 on a
+// usage error.
 package main
 
 import (
@@ -25,40 +25,40 @@ import (
 	"time"
 )
 
-// config is what the command line says.
+// config holds the command-line flags, which register describes.
 type config struct {
 	brokers, topics, group, out string
-	session                     time.Duration // the group's session timeout
-	rebalance                   time.Duration // the most that members may take to give partitions up
-	interval                    time.Duration // between commits
-	poll                        int           // most records of one poll
-	queue                       int           // records waiting for a partition's worker at which the partition is paused
-	lanes                       int           // writers to the file
-	delay                       time.Duration // longest time a write is held back
+	session                     time.Duration
+	rebalance                   time.Duration
+	interval                    time.Duration
+	poll                        int
+	queue                       int
+	lanes                       int
+	delay                       time.Duration
 }
 
 func (c *config) register(f *flag.FlagSet) {
-	f.StringVar(&c.brokers, "brokers", "127.0.0.1:9092", "`addresses` of brokers, with commas between")
-	f.StringVar(&c.topics, "topics", "", "`names` of topics, with commas between")
+	f.StringVar(&c.brokers, "brokers", "127.0.0.1:9092", "bootstrap `addresses`, comma-separated")
+	f.StringVar(&c.topics, "topics", "", "topic `names`, comma-separated")
 	f.StringVar(&c.group, "group", "", "consumer group")
-	f.StringVar(&c.out, "out", "-", "`file` that lines are appended to, - for standard output")
-	f.DurationVar(&c.session, "session-timeout", 45*time.Second, "after which the group takes a silent member's partitions away")
-	f.DurationVar(&c.rebalance, "rebalance-timeout", time.Minute, "the most that a member may take to finish the work on partitions that it loses")
+	f.StringVar(&c.out, "out", "-", "`file` to append to, or - for standard output")
+	f.DurationVar(&c.session, "session-timeout", 45*time.Second, "group session timeout")
+	f.DurationVar(&c.rebalance, "rebalance-timeout", time.Minute, "maximum time to finish processing revoked partitions")
 	f.DurationVar(&c.interval, "commit-interval", time.Second, "time between commits")
-	f.IntVar(&c.poll, "poll", 500, "most records of one poll")
-	f.IntVar(&c.queue, "queue", 1000, "records that may wait in a partition before it is paused")
-	f.IntVar(&c.lanes, "lanes", 3, "writers to the file; records of one key take the same")
-	f.DurationVar(&c.delay, "delay", 0, "longest time that a write is held back, at random, as slow destinations do")
+	f.IntVar(&c.poll, "poll", 500, "maximum records per poll")
+	f.IntVar(&c.queue, "queue", 1000, "queue length at which a partition is paused")
+	f.IntVar(&c.lanes, "lanes", 3, "number of concurrent writers; records with the same key use the same writer")
+	f.DurationVar(&c.delay, "delay", 0, "maximum random delay per write, to simulate a slow destination")
 }
 
 func (c *config) validate() error {
 	switch {
 	case c.topics == "" || c.group == "":
-		return errors.New("-topics and -group have to be given")
+		return errors.New("-topics and -group are required")
 	case c.poll < 1 || c.queue < 1 || c.lanes < 1:
-		return errors.New("-poll, -queue and -lanes have to be 1 or more")
+		return errors.New("-poll, -queue and -lanes must be at least 1")
 	case c.delay < 0 || c.interval <= 0 || c.session <= 0 || c.rebalance <= 0:
-		return errors.New("durations have to be positive")
+		return errors.New("durations must be positive")
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ func main() {
 func run(c config, log *slog.Logger) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // the next signal is not caught any more
+	context.AfterFunc(ctx, stop) // let a second signal kill the process
 	out := os.Stdout
 	if c.out != "-" {
 		if out, err = os.OpenFile(c.out, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600); err != nil {
@@ -96,5 +96,4 @@ func run(c config, log *slog.Logger) (err error) {
 	return s.run(ctx)
 }
 
-// list splits a flag's value.
 func list(value string) []string { return strings.Split(value, ",") }

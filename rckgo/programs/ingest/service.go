@@ -12,14 +12,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// service is the consumer: one client, and a worker for each of its partitions.
+// service runs one client and a worker per assigned partition.
 type service struct {
 	config
 	log    *slog.Logger
 	client *kgo.Client
 	sink   *sink
 
-	sessions atomic.Int64 // numbers the times that a partition was begun
+	sessions atomic.Int64 // last session ID; each assignment of a partition is one session
 	pauses   atomic.Int64
 
 	mu      sync.Mutex
@@ -50,7 +50,7 @@ func newService(c config, out io.Writer, log *slog.Logger) (*service, error) {
 		kgo.HeartbeatInterval(min(3*time.Second, c.session/5)),
 		kgo.AutoCommitMarks(),
 		kgo.AutoCommitInterval(c.interval),
-		// Between a poll and the hand-out of its records no worker may go.
+		// A rebalance must not stop a worker between a poll and its dispatch.
 		kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(s.assigned),
 		kgo.OnPartitionsRevoked(s.revoked),
@@ -60,14 +60,14 @@ func newService(c config, out io.Writer, log *slog.Logger) (*service, error) {
 	return s, err
 }
 
-// run ingests until the context ends, or the destination fails.
+// run ingests records until ctx is done or the sink fails.
 func (s *service) run(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	s.sink.start(fail)
 	total := s.pollUntil(ctx)
-	// Leaving the group revokes all partitions: what is on its way is written,
-	// marked and committed.
+	// Leaving the group revokes all partitions, which writes, marks and commits
+	// the in-flight records.
 	s.client.CloseAllowingRebalance()
 	s.sink.close()
 	if err := s.sink.failure(); err != nil {
@@ -77,13 +77,13 @@ func (s *service) run(ctx context.Context) error {
 	return nil
 }
 
-// pollUntil hands records out until the context ends, and returns how many.
+// pollUntil dispatches records until ctx is done and returns their number.
 func (s *service) pollUntil(ctx context.Context) (total int) {
 	wait := backoff{least: 100 * time.Millisecond, most: 5 * time.Second}
 	for {
 		fetches := s.client.PollRecords(ctx, s.poll)
 		if ctx.Err() != nil || fetches.IsClientClosed() {
-			return total // what this poll gave is not marked: another member reads it
+			return total // this poll's records are unmarked, so the next owner consumes them
 		}
 		failed := s.report(fetches)
 		fetches.EachPartition(s.dispatch)
@@ -98,7 +98,7 @@ func (s *service) pollUntil(ctx context.Context) (total int) {
 	}
 }
 
-// report logs a poll's errors. The client goes on trying by itself.
+// logErrors logs the errors of a poll. The client retries automatically.
 func (s *service) report(fetches kgo.Fetches) (failed bool) {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		failed = true
@@ -108,7 +108,7 @@ func (s *service) report(fetches kgo.Fetches) (failed bool) {
 		case errors.As(err, &loss):
 			s.log.Error("records were lost", "topic", topic, "partition", partition, "error", err)
 		case errors.As(err, &session):
-			s.log.Warn("out of the group for a while", "error", err)
+			s.log.Warn("group session failed; rejoining", "error", err)
 		default:
 			s.log.Error("fetch", "topic", topic, "partition", partition, "error", err)
 		}
@@ -116,7 +116,7 @@ func (s *service) report(fetches kgo.Fetches) (failed bool) {
 	return failed
 }
 
-// dispatch gives a partition's records to its worker. It does not wait for it.
+// dispatch queues a partition's records for its worker without blocking.
 func (s *service) dispatch(p kgo.FetchTopicPartition) {
 	if len(p.Records) == 0 {
 		return
@@ -125,7 +125,7 @@ func (s *service) dispatch(p kgo.FetchTopicPartition) {
 	s.mu.Lock()
 	w := s.workers[tp]
 	s.mu.Unlock()
-	if w == nil { // not marked, so nothing is lost
+	if w == nil { // the records stay unmarked, so they are not lost
 		s.log.Error("records without an assignment", "topic", tp.topic, "partition", tp.partition, "offset", p.Records[0].Offset)
 		return
 	}
@@ -134,7 +134,7 @@ func (s *service) dispatch(p kgo.FetchTopicPartition) {
 	}
 }
 
-// backoff spaces out polls that give nothing but errors.
+// backoff delays the next poll after a poll that returned only errors.
 type backoff struct{ least, most, next time.Duration }
 
 func (b *backoff) reset() { b.next = 0 }

@@ -13,16 +13,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// line is what the file holds of a record.
+// line is the JSON output for one record.
 type line struct {
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"`
 	Offset    int64     `json:"offset"`
-	Session   int64     `json:"session"` // counts the times that a partition was begun
-	Seq       int64     `json:"seq"`     // the record's place in its session, from 1 on
+	Session   int64     `json:"session"` // identifies one assignment of the partition
+	Seq       int64     `json:"seq"`     // 1-based position in the session
 	Key       []byte    `json:"key"`     // in base64; null if the record has none
 	Value     []byte    `json:"value_sha256"`
-	At        time.Time `json:"at"` // when it was written
+	At        time.Time `json:"at"` // write time
 }
 
 func lineOf(r *kgo.Record, session, seq int64) line {
@@ -32,7 +32,7 @@ func lineOf(r *kgo.Record, session, seq int64) line {
 	}
 }
 
-// laneOf keeps records of one key in one lane; the others take turns.
+// laneOf selects a lane by key hash, or round-robin for a record without a key.
 func laneOf(r *kgo.Record) uint64 {
 	if r.Key == nil {
 		return uint64(r.Offset)
@@ -42,18 +42,18 @@ func laneOf(r *kgo.Record) uint64 {
 	return h.Sum64()
 }
 
-// delivery is a line on its way; done is called once, when it was written or
-// cannot be.
+// delivery is an in-flight line. The sink calls done once, when the write
+// succeeds or fails.
 type delivery struct {
 	line line
 	done func(written bool)
 }
 
-// mostLines is how many lines a lane writes at once.
+// maxBatchLines is the maximum number of lines per write.
 const mostLines = 64
 
-// sink writes lines in several lanes, each of them in order. Lanes overtake each
-// other. Nothing is buffered: what was written outlives the process.
+// sink writes lines through concurrent lanes and preserves order only within a
+// lane. Writes are unbuffered, so acknowledged lines survive a process crash.
 type sink struct {
 	lanes []chan delivery
 	delay time.Duration
@@ -72,7 +72,7 @@ func newSink(out io.Writer, lanes int, delay time.Duration) *sink {
 	return s
 }
 
-// start starts the lanes; fail is told of failures.
+// start starts a goroutine per lane. Write errors are passed to fail.
 func (s *sink) start(fail func(error)) {
 	for _, lane := range s.lanes {
 		s.wg.Go(func() {
@@ -83,7 +83,7 @@ func (s *sink) start(fail func(error)) {
 	}
 }
 
-// ready takes what a lane holds, without waiting for more.
+// drain returns the rest of a batch from lane without blocking.
 func ready(lane chan delivery) (all []delivery) {
 	for len(all) < mostLines-1 && len(lane) > 0 {
 		all = append(all, <-lane)
@@ -91,7 +91,8 @@ func ready(lane chan delivery) (all []delivery) {
 	return all
 }
 
-// put waits for room in a lane until the context ends.
+// put queues d, blocking while the lane is full. It reports false if ctx is done
+// first.
 func (s *sink) put(ctx context.Context, lane uint64, d delivery) bool {
 	select {
 	case s.lanes[lane%uint64(len(s.lanes))] <- d:
@@ -114,7 +115,7 @@ func (s *sink) deliver(all []delivery, fail func(error)) {
 	}
 }
 
-// write writes all lines in one go.
+// write writes the lines with a single Write call.
 func (s *sink) write(all []delivery) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,7 +127,7 @@ func (s *sink) write(all []delivery) error {
 		d.line.At = time.Now()
 		text, err := json.Marshal(d.line)
 		if err != nil {
-			panic(err) // no type in it that JSON does not have
+			panic(err) // every field of line is encodable
 		}
 		b = append(append(b, text...), '\n')
 	}
@@ -134,14 +135,14 @@ func (s *sink) write(all []delivery) error {
 	return s.err
 }
 
-// failure is the error that ended the writing.
+// failure returns the first write error.
 func (s *sink) failure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
 }
 
-// close ends the lanes. No put may follow.
+// close waits for the lanes to drain. The caller must not call put afterwards.
 func (s *sink) close() {
 	for _, lane := range s.lanes {
 		close(lane)

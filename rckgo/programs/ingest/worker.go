@@ -7,25 +7,25 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// fetchControl is what a worker needs of the client.
+// fetchControl is the subset of the client that a worker uses.
 type fetchControl interface {
 	PauseFetchPartitions(map[string][]int32) map[string][]int32
 	ResumeFetchPartitions(map[string][]int32)
 	MarkCommitRecords(...*kgo.Record)
 }
 
-// worker takes the records of one partition from its queue to the sink, in
-// their order.
+// worker moves one partition's records from its queue to the sink in offset
+// order.
 type worker struct {
 	tp     topicPartition
 	client fetchControl
 	sink   *sink
-	limit  int           // records in the queue at which the partition is paused
-	wake   chan struct{} // the queue may hold records
+	limit  int           // queue length at which the partition is paused
+	wake   chan struct{} // signalled by enqueue
 	ctx    context.Context
 	cancel context.CancelFunc
-	done   chan struct{}  // run has returned
-	onWay  sync.WaitGroup // records that the sink has
+	done   chan struct{}  // closed when run returns
+	onWay  sync.WaitGroup // records submitted to the sink
 	acks   acks
 
 	mu      sync.Mutex
@@ -45,15 +45,15 @@ func newWorker(tp topicPartition, client fetchControl, to *sink, limit int) *wor
 	return w
 }
 
-// begin starts a new session; see service.begins.
+// begin starts a new session; see service.beginSessions.
 func (w *worker) begin(session int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.session, w.seq = session, 0
 }
 
-// enqueue adds records and pauses the partition if they are too many: the queue
-// holds at most its limit and the records of one poll. It never waits.
+// enqueue adds records without blocking and pauses the partition if the queue is
+// full. The queue can exceed its limit by one poll.
 func (w *worker) enqueue(records []*kgo.Record) (paused bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -69,8 +69,8 @@ func (w *worker) enqueue(records []*kgo.Record) (paused bool) {
 	return paused
 }
 
-// take returns the next record, nil if there is none. Half a queue is enough to
-// fetch again.
+// dequeue returns the next record, or nil if the queue is empty. It resumes the
+// partition once the queue is half empty.
 func (w *worker) take() (r *kgo.Record, session, seq int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -86,7 +86,7 @@ func (w *worker) take() (r *kgo.Record, session, seq int64) {
 	return r, w.session, w.seq
 }
 
-// run works until the worker is ended.
+// run processes the queue until the worker is stopped.
 func (w *worker) run() {
 	defer close(w.done)
 	for w.ctx.Err() == nil {
@@ -102,7 +102,7 @@ func (w *worker) run() {
 	}
 }
 
-// submit waits until the sink takes a record, or the worker is ended.
+// submit blocks until the sink accepts r or the worker is stopped.
 func (w *worker) submit(r *kgo.Record, session, seq int64) {
 	number := w.acks.expect(r)
 	w.onWay.Add(1)
@@ -112,20 +112,20 @@ func (w *worker) submit(r *kgo.Record, session, seq int64) {
 		}
 		w.onWay.Done()
 	}})
-	if !taken { // it stays unacknowledged, and is the last one
+	if !taken { // the worker is stopping, and r stays unacknowledged
 		w.onWay.Done()
 	}
 }
 
-// finish ends the worker when what the sink has is written and marked. What
-// waits in the queue is given up: the partition's next owner reads it.
+// finish stops the worker and waits until in-flight records are written and
+// marked. Queued records are dropped; the partition's next owner consumes them.
 func (w *worker) finish() {
 	w.cancel()
 	<-w.done
 	w.onWay.Wait()
 }
 
-// abandon ends the worker; nothing is marked any more.
+// abandon stops the worker without marking further records.
 func (w *worker) abandon() {
 	w.acks.close()
 	w.finish()

@@ -15,13 +15,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// control notes what a worker asks of its client.
+// fakeClient is a fetchControl that records its calls.
 type control struct {
 	mu     sync.Mutex
 	paused bool
 	pauses int
-	marked int64 // the last mark
-	going  bool  // marks went back
+	marked int64 // last marked offset
+	going  bool  // whether a mark failed to advance
 }
 
 func (c *control) PauseFetchPartitions(map[string][]int32) map[string][]int32 {
@@ -64,7 +64,7 @@ func recordsFrom(offset int64, n int) (records []*kgo.Record) {
 	return records
 }
 
-func TestAcksMarkNoRecordBeforeTheOnesAheadOfIt(t *testing.T) {
+func TestAcksMarkInOffsetOrder(t *testing.T) {
 	var marked []int64
 	a := acks{mark: func(r *kgo.Record) { marked = append(marked, r.Offset) }}
 	var numbers []int64
@@ -81,17 +81,17 @@ func TestAcksMarkNoRecordBeforeTheOnesAheadOfIt(t *testing.T) {
 	next := a.expect(recordsFrom(15, 1)[0])
 	a.close()
 	a.ack(next)
-	require.Equal(t, []int64{11, 14}, marked, "nothing is marked of what was given up")
+	require.Equal(t, []int64{11, 14}, marked, "no marks after close")
 }
 
-func TestAcksMarkEverythingInEveryOrder(t *testing.T) {
+func TestAcksInRandomOrder(t *testing.T) {
 	for seed := range uint64(50) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		last := int64(-1)
 		acked := map[int64]bool{}
 		a := acks{mark: func(r *kgo.Record) {
 			for o := last + 1; o <= r.Offset; o++ {
-				require.True(t, acked[o], "seed %d: %d is marked, and %d is not acknowledged", seed, r.Offset, o)
+				require.True(t, acked[o], "seed %d: %d was marked before %d was acknowledged", seed, r.Offset, o)
 			}
 			last = r.Offset
 		}}
@@ -106,7 +106,7 @@ func TestAcksMarkEverythingInEveryOrder(t *testing.T) {
 	}
 }
 
-// linesOf reads back what a sink wrote.
+// linesOf parses a sink's output.
 func linesOf(t *testing.T, text []byte) (lines []line) {
 	t.Helper()
 	decoder := json.NewDecoder(bytes.NewReader(text))
@@ -118,7 +118,7 @@ func linesOf(t *testing.T, text []byte) (lines []line) {
 	return lines
 }
 
-func TestWorkerPausesItsPartitionAndFinishesWhatItBegan(t *testing.T) {
+func TestWorkerPausesAndDrains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		to := newSink(&out, 3, 10*time.Millisecond)
@@ -127,7 +127,7 @@ func TestWorkerPausesItsPartitionAndFinishesWhatItBegan(t *testing.T) {
 		w := newWorker(topicPartition{"t", 3}, c, to, 100)
 		w.begin(7)
 		require.True(t, w.enqueue(recordsFrom(0, 500)))
-		require.False(t, w.enqueue(recordsFrom(500, 50)), "paused once")
+		require.False(t, w.enqueue(recordsFrom(500, 50)), "already paused")
 		go w.run()
 		synctest.Wait()
 		paused, _, _ := c.state()
@@ -137,7 +137,7 @@ func TestWorkerPausesItsPartitionAndFinishesWhatItBegan(t *testing.T) {
 		require.False(t, paused)
 		require.Equal(t, 1, pauses)
 		require.EqualValues(t, 549, marked)
-		require.False(t, c.going, "marks went back")
+		require.False(t, c.going, "marks must advance")
 
 		w.enqueue(recordsFrom(550, 2000))
 		synctest.Wait()
@@ -145,7 +145,7 @@ func TestWorkerPausesItsPartitionAndFinishesWhatItBegan(t *testing.T) {
 		to.close()
 		lines := linesOf(t, out.Bytes())
 		_, _, marked = c.state()
-		require.EqualValues(t, len(lines)-1, marked, "what was written is marked, and nothing else")
+		require.EqualValues(t, len(lines)-1, marked, "exactly the written records are marked")
 		require.Less(t, len(lines), 2550)
 		for _, l := range lines {
 			require.Equal(t, l.Offset+1, l.Seq)
@@ -154,7 +154,7 @@ func TestWorkerPausesItsPartitionAndFinishesWhatItBegan(t *testing.T) {
 	})
 }
 
-func TestWorkerMarksNothingOfALostPartition(t *testing.T) {
+func TestAbandonedWorkerStopsMarking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		to := newSink(&out, 2, 10*time.Millisecond)
@@ -171,13 +171,13 @@ func TestWorkerMarksNothingOfALostPartition(t *testing.T) {
 	})
 }
 
-// limited takes some writes and refuses the rest.
+// failingWriter fails after a fixed number of writes.
 type limited struct {
 	bytes.Buffer
 	writes int
 }
 
-var errFull = errors.New("no room left")
+var errFull = errors.New("disk full")
 
 func (l *limited) Write(b []byte) (int, error) {
 	if l.writes--; l.writes < 0 {
@@ -186,7 +186,7 @@ func (l *limited) Write(b []byte) (int, error) {
 	return l.Buffer.Write(b)
 }
 
-func TestSinkFailureMarksNothingThatWasNotWritten(t *testing.T) {
+func TestFailedWritesAreNotMarked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := &limited{writes: 2}
 		to := newSink(out, 2, 10*time.Millisecond)
@@ -206,24 +206,24 @@ func TestSinkFailureMarksNothingThatWasNotWritten(t *testing.T) {
 		}
 		_, _, marked := c.state()
 		for o := range marked + 1 {
-			require.True(t, written[o], "%d is marked, and %d was not written", marked, o)
+			require.True(t, written[o], "%d is marked, but %d was not written", marked, o)
 		}
 	})
 }
 
-func TestConfigIsRefusedForMissingAndAbsurdValues(t *testing.T) {
+func TestConfigValidation(t *testing.T) {
 	sound := config{topics: "t", group: "g", session: time.Second, rebalance: time.Second, interval: time.Second, poll: 1, queue: 1, lanes: 1}
 	require.NoError(t, sound.validate())
 	for name, change := range map[string]func(*config){
-		"no topic":    func(c *config) { c.topics = "" },
-		"no group":    func(c *config) { c.group = "" },
-		"no records":  func(c *config) { c.poll = 0 },
-		"no queue":    func(c *config) { c.queue = 0 },
-		"no lane":     func(c *config) { c.lanes = -1 },
-		"no interval": func(c *config) { c.interval = 0 },
-		"no time":     func(c *config) { c.rebalance = 0 },
-		"no session":  func(c *config) { c.session = 0 },
-		"wrong delay": func(c *config) { c.delay = -1 },
+		"no topic":               func(c *config) { c.topics = "" },
+		"no group":               func(c *config) { c.group = "" },
+		"zero poll size":         func(c *config) { c.poll = 0 },
+		"zero queue size":        func(c *config) { c.queue = 0 },
+		"negative lanes":         func(c *config) { c.lanes = -1 },
+		"zero commit interval":   func(c *config) { c.interval = 0 },
+		"zero rebalance timeout": func(c *config) { c.rebalance = 0 },
+		"zero session timeout":   func(c *config) { c.session = 0 },
+		"negative delay":         func(c *config) { c.delay = -1 },
 	} {
 		wrong := sound
 		change(&wrong)

@@ -1,5 +1,5 @@
-// Program kotelhooks has franz-go's plug-in for OpenTelemetry measure and trace
-// a client, and prints what came of that.
+// Command kotelhooks instruments a client with franz-go's OpenTelemetry plugin
+// and prints a summary of the metrics and spans.
 package main
 
 import (
@@ -47,7 +47,7 @@ func main() {
 	client.Close()
 }
 
-// read works on every record within a span of its own.
+// read processes each record in a separate span.
 func read(ctx context.Context, client *kgo.Client, job task.Task, tracer *kotel.Tracer) {
 	for total := 0; total < job.Records; {
 		fetches := client.PollFetches(ctx)
@@ -64,12 +64,12 @@ func read(ctx context.Context, client *kgo.Client, job task.Task, tracer *kotel.
 	wait, stop := context.WithTimeout(ctx, job.Quiet)
 	defer stop()
 	if more := client.PollFetches(wait).NumRecords(); more > 0 {
-		log.Fatalf("%d records more than there should be", more)
+		log.Fatalf("%d unexpected records", more)
 	}
 }
 
-// report prints which instruments counted something, and how many spans of
-// which kind ended.
+// report prints the total of each instrument and the number of ended spans by
+// name.
 func report(ctx context.Context, metrics metric.Reader, spans *tracetest.SpanRecorder) error {
 	var collected metricdata.ResourceMetrics
 	if err := metrics.Collect(ctx, &collected); err != nil {
@@ -86,8 +86,8 @@ func report(ctx context.Context, metrics metric.Reader, spans *tracetest.SpanRec
 				total += point.Value
 			}
 			fmt.Printf("~ instrument %s: %d\n", m.Name, total)
-			if !strings.Contains(m.Name, "errors") && !strings.Contains(m.Name, "disconnects") { // not two runs are alike in these
-				fmt.Printf("# instrument %s counted: %v\n", m.Name, total > 0)
+			if !strings.Contains(m.Name, "errors") && !strings.Contains(m.Name, "disconnects") { // these two vary between runs
+				fmt.Printf("# instrument %s is non-zero: %v\n", m.Name, total > 0)
 			}
 		}
 	}

@@ -1,5 +1,5 @@
-// Program offsets reads each partition from another kind of offset, and prints
-// what there is from there on.
+// Command offsets starts each partition at a different kind of kgo.Offset and
+// prints the records.
 package main
 
 import (
@@ -13,7 +13,8 @@ import (
 	"example.com/readcommitted/rckgo/programs/internal/task"
 )
 
-// offsets are dealt out to the partitions of the topics in turn.
+// offsets returns the start offsets, which main assigns to partitions
+// round-robin.
 func offsets() []kgo.Offset {
 	o := kgo.NewOffset()
 	return []kgo.Offset{
@@ -59,7 +60,7 @@ func main() {
 			return
 		}
 		for _, e := range fetches.Errors() {
-			fmt.Printf("# error of a partition: %v\n", e.Err)
+			fmt.Printf("# partition error: %v\n", e.Err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			fmt.Printf("%s %d %d %s %s\n", r.Topic, r.Partition, r.Offset, r.Key, r.Value)

@@ -1,5 +1,5 @@
-// Program patterns consumes the topics that a pattern matches, as a static
-// member of a group, with control records, from the time that records bear.
+// Command patterns subscribes by regular expression as a static group member. It
+// starts at a timestamp and keeps control records.
 package main
 
 import (

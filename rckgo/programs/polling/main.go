@@ -1,5 +1,5 @@
-// Program polling reads whole topics without a group and goes through what
-// polls return in every way that Fetches offers.
+// Command polling consumes topics without a group and exercises every iteration
+// method of Fetches.
 package main
 
 import (
@@ -41,7 +41,7 @@ func main() {
 	}
 }
 
-// poll returns what comes next, and false once everything has come.
+// poll returns the next fetches, or false once all records have been consumed.
 func poll(ctx context.Context, client *kgo.Client, job task.Task, total int) (kgo.Fetches, bool) {
 	last := total >= job.Records
 	if last {
@@ -62,7 +62,8 @@ func poll(ctx context.Context, client *kgo.Client, job task.Task, total int) (kg
 	return fetches, true
 }
 
-// show prints every record once, by another helper each time.
+// printFetches prints the records, using a different iteration method for each
+// poll.
 func show(fetches kgo.Fetches, polls int) {
 	switch polls % 6 {
 	case 0:

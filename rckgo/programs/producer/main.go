@@ -1,5 +1,5 @@
-// Program producer only writes: a transaction that it commits, one that it
-// aborts, and another that it commits.
+// Command producer writes three transactions (commit, abort, commit) and does
+// not consume.
 package main
 
 import (
@@ -36,10 +36,10 @@ func main() {
 		}
 	}
 	id, _, err := client.ProducerID(ctx)
-	fmt.Printf("# a producer ID: %v, error %v; still buffered: %d records\n", id >= 0, err, client.BufferedProduceRecords())
+	fmt.Printf("# has producer ID: %v, error %v; still buffered: %d records\n", id >= 0, err, client.BufferedProduceRecords())
 }
 
-// transact writes some records with promises, one and some more at once.
+// transact writes one transaction with Produce, ProduceSync and TryProduce.
 func transact(ctx context.Context, client *kgo.Client, number int, outcome kgo.TransactionEndTry) error {
 	if err := client.BeginTransaction(); err != nil {
 		return err

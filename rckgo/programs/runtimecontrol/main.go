@@ -1,6 +1,6 @@
-// Program runtimecontrol changes what a client consumes while it runs: topics
-// and partitions come and go, rest and are read again. Of each of its three
-// topics it reads every record at least once.
+// Command runtimecontrol adds, removes, pauses, resumes and rewinds topics and
+// partitions on a running client. It consumes every record of its three topics
+// at least once.
 package main
 
 import (
@@ -24,7 +24,7 @@ func main() {
 		kgo.ConsumeTopics(first),
 		kgo.ConsumeResetOffset(start),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.FetchMaxWait(250*time.Millisecond), // changes wait for the fetch on its way
+		kgo.FetchMaxWait(250*time.Millisecond), // changes take effect after the in-flight fetch
 	)
 	if err != nil {
 		log.Fatal(err)
@@ -44,7 +44,7 @@ func main() {
 	r.read(each)
 
 	client.RemoveConsumePartitions(map[string][]int32{third: {0}})
-	r.rewind(third, 0) // not consumed any more: stays where it is
+	r.rewind(third, 0) // no effect on a removed partition
 	r.rewind(third, 1)
 	r.read(r.seen[third][1])
 
@@ -63,7 +63,7 @@ func main() {
 	note("consumed", client.GetConsumeTopics())
 }
 
-// note prints what a call returned: topics in any order, or partitions.
+// note prints the result of a call. Topic lists are sorted first.
 func note(what string, value any) {
 	if topics, ok := value.([]string); ok {
 		slices.Sort(topics)

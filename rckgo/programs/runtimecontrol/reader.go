@@ -11,15 +11,15 @@ import (
 	"example.com/readcommitted/rckgo/programs/internal/task"
 )
 
-// reader reads on from wherever its client is.
+// reader consumes from the client's current positions.
 type reader struct {
 	client *kgo.Client
 	job    task.Task
-	seen   map[string]map[int32]int // records, by topic and partition, without repetitions
+	seen   map[string]map[int32]int // number of distinct records by topic and partition
 	repeat map[string]map[int32]bool
 }
 
-// rewind has a partition read again from its first offset.
+// rewind seeks a partition to offset 0.
 func (r *reader) rewind(topic string, partition int32) {
 	r.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {partition: {Epoch: -1, Offset: 0}}})
 	if r.repeat == nil {
@@ -31,7 +31,7 @@ func (r *reader) rewind(topic string, partition int32) {
 	r.repeat[topic][partition] = true
 }
 
-// read prints so many records, and fails if there are more.
+// read prints the given number of records and fails if more arrive.
 func (r *reader) read(records int) {
 	ctx, cancel := r.job.Context()
 	defer cancel()
@@ -48,7 +48,7 @@ func (r *reader) read(records int) {
 	fetches := r.client.PollFetches(ctx)
 	fetches.EachRecord(r.print)
 	if !errors.Is(fetches.Err0(), context.DeadlineExceeded) {
-		log.Fatalf("more than %d records, or another error: %d, %v", records, fetches.NumRecords(), fetches.Err())
+		log.Fatalf("want a timeout after %d records, got %d more records and error %v", records, fetches.NumRecords(), fetches.Err())
 	}
 }
 

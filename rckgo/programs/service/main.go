@@ -1,5 +1,5 @@
-// Program service keeps its client in a struct, behind an interface that its
-// author declared for tests.
+// Command service stores its client in a struct and uses it through an
+// interface, as applications do for testability.
 package main
 
 import (
@@ -27,7 +27,7 @@ func main() {
 	}
 }
 
-// rehearse runs the service on records that come from no broker.
+// runWithStub runs the service without a broker.
 func rehearse(ctx context.Context) {
 	s := &service{source: &canned{fetches: kgo.Fetches{{Topics: []kgo.FetchTopic{{
 		Topic: "canned",
@@ -41,7 +41,7 @@ func rehearse(ctx context.Context) {
 	}
 }
 
-// canned is a source that returns the same fetches once, and nothing after.
+// canned is a stub source that returns its fetches once and then times out.
 type canned struct{ fetches kgo.Fetches }
 
 func (c *canned) PollRecords(ctx context.Context, _ int) kgo.Fetches {

@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/rckgo/programs/internal/task"
 )
 
-// source is what the service needs of a client.
+// source is the subset of the client that the service uses.
 type source interface {
 	PollRecords(ctx context.Context, max int) kgo.Fetches
 	AllowRebalance()
@@ -21,7 +21,7 @@ type source interface {
 var _ source = (*kgo.Client)(nil)
 
 type service struct {
-	client *kgo.Client // nil in a rehearsal
+	client *kgo.Client // nil if source is a stub
 	source source
 	prefix string
 }
@@ -55,18 +55,19 @@ func (s *service) run(ctx context.Context, job task.Task) error {
 	}
 }
 
-// finish commits what is left, and prints of how many partitions that is known.
+// finish commits the remaining offsets and prints the number of committed
+// partitions per topic.
 func (s *service) finish(ctx context.Context) error {
 	err := s.source.CommitUncommittedOffsets(ctx)
 	if s.client != nil {
 		for _, partitions := range s.client.CommittedOffsets() {
-			fmt.Printf("# committed partitions of a topic: %d\n", len(partitions))
+			fmt.Printf("# committed partitions in topic: %d\n", len(partitions))
 		}
 	}
 	return err
 }
 
-// step works on one poll, and commits it.
+// step processes and commits one poll.
 func (s *service) step(ctx context.Context, job task.Task, last bool) (int, error) {
 	defer s.source.AllowRebalance()
 	wait := ctx

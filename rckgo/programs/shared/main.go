@@ -1,4 +1,4 @@
-// Program shared gives its client to a package of its own, which reads with it.
+// Command shared passes its client to another package that also imports kgo.
 package main
 
 import (

@@ -1,6 +1,6 @@
-// Program workers consumes in a group with a goroutine for each partition,
-// started and stopped by the group's callbacks. Its flag -style says how it
-// commits: auto, marks or manual.
+// Command workers consumes in a group with one goroutine per partition, which
+// the rebalance callbacks start and stop. The -style flag selects the commit
+// style: auto, marks or manual.
 package main
 
 import (
@@ -25,7 +25,7 @@ func main() {
 	defer cancel()
 	style, ok := options[job.Style]
 	if !ok {
-		log.Fatalf("no such style of committing: %q", job.Style)
+		log.Fatalf("unknown commit style %q", job.Style)
 	}
 	s := &splitter{style: job.Style, workers: map[place]*worker{}}
 	client, err := kgo.NewClient(append([]kgo.Opt{

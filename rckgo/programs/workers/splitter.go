@@ -13,7 +13,7 @@ type place struct {
 	partition int32
 }
 
-// splitter has a worker for every partition that is assigned.
+// splitter routes records to one worker per assigned partition.
 type splitter struct {
 	style   string
 	mu      sync.Mutex
@@ -32,7 +32,7 @@ func (s *splitter) assigned(_ context.Context, client *kgo.Client, partitions ma
 	}
 }
 
-// revoked waits until the workers are done with what they have, and commits it.
+// revoked waits for the workers to drain and commits their offsets.
 func (s *splitter) revoked(ctx context.Context, client *kgo.Client, partitions map[string][]int32) {
 	s.stop(partitions)
 	var err error
@@ -43,7 +43,7 @@ func (s *splitter) revoked(ctx context.Context, client *kgo.Client, partitions m
 		err = client.CommitMarkedOffsets(ctx)
 	}
 	if err != nil {
-		log.Fatalf("commit of what is revoked: %v", err)
+		log.Fatalf("commit on revoke: %v", err)
 	}
 }
 
@@ -64,8 +64,8 @@ func (s *splitter) stop(partitions map[string][]int32) {
 	}
 }
 
-// dispatch gives a partition's records to its worker, and waits if that one is
-// behind. Errors come as partitions too, without records.
+// dispatch sends a partition's records to its worker, blocking while the queue
+// is full. It skips empty partitions, which polls use to carry errors.
 func (s *splitter) dispatch(p kgo.FetchTopicPartition) {
 	if len(p.Records) == 0 {
 		return

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// worker works on the records of one partition, in order.
+// worker processes the records of one partition in order.
 type worker struct {
 	client  *kgo.Client
 	style   string
@@ -20,7 +20,7 @@ func newWorker(client *kgo.Client, style string) *worker {
 	return &worker{client: client, style: style, records: make(chan []*kgo.Record, 2), done: make(chan struct{})}
 }
 
-// run works until there is nothing more to come.
+// run processes records until the channel is closed.
 func (w *worker) run() {
 	defer close(w.done)
 	for records := range w.records {

@@ -1,4 +1,4 @@
-// Package reader reads with a client that others make, and close.
+// Package reader consumes with a client that the caller creates and closes.
 package reader
 
 import (
@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Options are what a client needs to be read with.
+// Options returns the client options that [Read] requires.
 func Options(group string, topics []string) []kgo.Opt {
 	return []kgo.Opt{
 		kgo.ConsumerGroup(group),
@@ -21,7 +21,8 @@ func Options(group string, topics []string) []kgo.Opt {
 	}
 }
 
-// Read calls fn for so many records, and for more if they come within quiet.
+// Read calls fn for the given number of records. It then polls once more, for up
+// to quiet, and calls fn for any extra records.
 func Read(ctx context.Context, client *kgo.Client, records int, quiet time.Duration, fn func(*kgo.Record)) error {
 	for got := 0; got < records; {
 		fetches := client.PollFetches(ctx)
