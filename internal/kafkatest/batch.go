@@ -14,28 +14,28 @@ import (
 // transactionalBit marks a batch as part of a transaction (KIP-98).
 const transactionalBit = 1 << 4
 
-// crcStart is where a batch's CRC begins to count: after the CRC itself.
+// crcStart is the position of the first byte that a batch's CRC covers.
 const crcStart = 21
 
 // Record is one record to produce.
 type Record struct {
-	Key, Value []byte // nil is null
+	Key, Value []byte // nil is encoded as null
 	Headers    []kmsg.Header
 }
 
-// Batch is one record batch to produce. It is sent as one batch, always.
+// Batch is a record batch to produce. It is never split or merged.
 type Batch struct {
 	Records []Record
 	Codec   kgo.CompressionCodec // default: none
 
-	// Timestamp is the first record's time in milliseconds since the epoch; the
-	// others follow by a millisecond each. The default is the current time.
-	// Markers carry the broker's clock, and a record much younger than the
-	// first of its segment begins a new one (segment.ms).
+	// Timestamp is the first record's timestamp in Unix milliseconds. Each later
+	// record adds one millisecond. The default is the current time. Markers use
+	// the broker's clock, and a timestamp more than segment.ms after a segment's
+	// first record rolls the segment.
 	Timestamp int64
 }
 
-// Values is an uncompressed batch of records with these values and no keys.
+// Values returns an uncompressed batch with the given values and null keys.
 func Values(values ...string) Batch {
 	var b Batch
 	for _, v := range values {
@@ -44,13 +44,13 @@ func Values(values ...string) Batch {
 	return b
 }
 
-// With returns the batch with another codec.
+// With returns a copy of the batch that uses codec.
 func (b Batch) With(codec kgo.CompressionCodec) Batch {
 	b.Codec = codec
 	return b
 }
 
-// identity is the part of a batch that its producer decides.
+// producerFields holds the batch header fields that depend on the producer.
 type identity struct {
 	id            int64
 	epoch         int16
@@ -58,8 +58,7 @@ type identity struct {
 	transactional bool
 }
 
-// encode returns the batch's bytes. kmsg writes them, not the decoder under
-// test.
+// encode serializes the batch with kmsg, independently of the code under test.
 func (b Batch) encode(producer identity) ([]byte, error) {
 	records := b.encodeRecords()
 	rb := kmsg.NewRecordBatch()
@@ -86,7 +85,7 @@ func (b Batch) encode(producer identity) ([]byte, error) {
 	return seal(rb), nil
 }
 
-// seal fills in the length and the CRC, which count the bytes as written.
+// seal serializes rb and fills in its length and CRC.
 func seal(rb kmsg.RecordBatch) []byte {
 	raw := rb.AppendTo(nil)
 	binary.BigEndian.PutUint32(raw[8:], uint32(len(raw)-12)) // bytes after the length field
@@ -102,8 +101,8 @@ func (b Batch) encodeRecords() []byte {
 		kr.TimestampDelta64 = int64(i)
 		kr.OffsetDelta = int32(i)
 		kr.Key, kr.Value, kr.Headers = r.Key, r.Value, r.Headers
-		// The length counts what follows it: write once to know it (a length of
-		// 0 takes one byte), then write again.
+		// Encode once to measure the record, excluding the one-byte zero length,
+		// then again with the real length.
 		kr.Length = int32(len(kr.AppendTo(nil)) - 1)
 		out = kr.AppendTo(out)
 	}

@@ -16,9 +16,9 @@ import (
 	"example.com/readcommitted/internal/kafkatest/capture"
 )
 
-var captureDir = flag.String("capture", "", "write what real brokers send to this directory (see testdata/captures)")
+var captureDir = flag.String("capture", "", "write captured Fetch responses to this directory (see testdata/captures)")
 
-// TestCapture writes testdata/captures anew.
+// TestCapture regenerates testdata/captures.
 func TestCapture(t *testing.T) {
 	if *captureDir == "" {
 		t.Skip("writes files: run with -capture ../../testdata/captures and KAFKA_TEST=local")
@@ -35,11 +35,11 @@ func TestCapture(t *testing.T) {
 	}
 }
 
-// shape is a log, written, and a fetch of it.
+// captureCase describes a log to write and the Fetch request to capture.
 type shape struct {
 	name    string
 	doc     string
-	only    string // the one version it is for
+	only    string // Kafka version to capture; "" for all
 	topic   map[string]string
 	write   func(t *testing.T, c *kafkatest.Cluster, topic string)
 	fetch   kafkatest.FetchSpec
@@ -70,7 +70,7 @@ func (s shape) capture(t *testing.T, c *kafkatest.Cluster, version string) {
 		Tail:             tail,
 		Visible:          s.visible,
 	}
-	require.Equal(t, s.visible, delivered(t, spec, got), "what kgo delivers")
+	require.Equal(t, s.visible, delivered(t, spec, got), "offsets returned by kgo")
 	file := filepath.Join(*captureDir, s.name+"-"+version+".hex")
 	require.NoError(t, os.WriteFile(file, made.Format(), 0o644))
 }
@@ -107,7 +107,7 @@ func abortedList(got kmsg.FetchResponseTopicPartition) []capture.AbortedTransact
 	return list
 }
 
-// delivered are the offsets that kgo's own filter lets through.
+// kgoOffsets returns the offsets that pass kgo's filter.
 func delivered(t *testing.T, spec kafkatest.FetchSpec, got kmsg.FetchResponseTopicPartition) []int64 {
 	level := kgo.ReadUncommitted()
 	if spec.Isolation == kafkatest.ReadCommitted {

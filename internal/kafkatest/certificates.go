@@ -8,21 +8,20 @@ import (
 	"example.com/readcommitted/internal/tlstest"
 )
 
-// ClientName is the common name of the client certificate that the brokers
-// trust, and by that the user of a client that shows it: "User:client".
+// ClientName is the common name of the trusted client certificate. It maps to
+// the principal "User:client".
 const ClientName = "client"
 
-// Certificates are what the brokers of [Secured] and their clients show and
-// trust: one authority with a certificate for the brokers (127.0.0.1 and
-// localhost) and one for clients, and another authority that the brokers do not
-// know, with a client certificate of its own.
+// Certificates holds the TLS certificates of a [Secured] cluster. CA signs
+// Broker (for 127.0.0.1 and localhost) and Client. UnknownCA, which the brokers
+// do not trust, signs UnknownClient.
 type Certificates struct {
 	CA, Broker, Client       *tlstest.Certificate
 	UnknownCA, UnknownClient *tlstest.Certificate
 }
 
-// ClientTLS is the configuration of a client that trusts an authority alone and
-// shows certificates, none if there are none.
+// ClientTLS returns a client configuration that trusts only ca and presents the
+// given client certificates, if any.
 func ClientTLS(trusted *tlstest.Certificate, shown ...*tlstest.Certificate) *tls.Config {
 	config := &tls.Config{RootCAs: trusted.Pool(), MinVersion: tls.VersionTLS12}
 	for _, s := range shown {
@@ -31,8 +30,8 @@ func ClientTLS(trusted *tlstest.Certificate, shown ...*tlstest.Certificate) *tls
 	return config
 }
 
-// made are the certificates of this test binary: tests that share brokers have
-// to share them.
+// sharedCerts caches the certificates, because tests that share brokers must use
+// the same CA.
 var made struct {
 	mu  sync.Mutex
 	all *Certificates

@@ -17,30 +17,29 @@ const (
 	ReadCommitted   int8 = 1
 )
 
-// FetchSpec is a Fetch request for one partition. The zero value of a field
-// that Kafka takes no zero for means a default.
+// FetchSpec describes a Fetch request for one partition.
 type FetchSpec struct {
 	Topic     string
 	Partition int32
 	Offset    int64
 	Isolation int8 // [ReadUncommitted] or [ReadCommitted]
 
-	// Version is the request's version; the default is the highest that client
-	// and broker share.
+	// Version is the request version. The default is the highest that both client
+	// and broker support.
 	Version int16
 
-	// Broker is who is asked; the default 0 is the partition's leader. Kafka's
-	// broker IDs here begin with 1.
+	// Broker is the ID of the target broker, or 0 for the partition leader. Local
+	// Kafka broker IDs start at 1.
 	Broker int32
 
-	MaxWait           time.Duration // default: answer at once
+	MaxWait           time.Duration // default: respond immediately
 	MaxBytes          int32         // default 50 MiB
 	PartitionMaxBytes int32         // default 1 MiB
 	Rack              string
 }
 
-// Fetch sends one Fetch request as told and returns the answer as it came,
-// errors inside included.
+// Fetch sends one Fetch request and returns the raw response without checking
+// its error codes.
 func (c *Cluster) Fetch(t testing.TB, spec FetchSpec) *kmsg.FetchResponse {
 	t.Helper()
 	var opts []kgo.Opt
@@ -63,12 +62,13 @@ func (c *Cluster) Fetch(t testing.TB, spec FetchSpec) *kmsg.FetchResponse {
 	require.NoError(t, err, "fetch %+v", spec)
 	answer := resp.(*kmsg.FetchResponse)
 	if spec.Version != 0 {
-		require.Equal(t, spec.Version, answer.Version, "version of the fetch answer")
+		require.Equal(t, spec.Version, answer.Version, "Fetch response version")
 	}
 	return answer
 }
 
-// FetchPartition is [Cluster.Fetch] for the answer's one partition.
+// FetchPartition is like [Cluster.Fetch] but returns the response's only
+// partition.
 func (c *Cluster) FetchPartition(t testing.TB, spec FetchSpec) kmsg.FetchResponseTopicPartition {
 	t.Helper()
 	answer := c.Fetch(t, spec)
@@ -83,7 +83,7 @@ func (s FetchSpec) request(topicID [16]byte) *kmsg.FetchRequest {
 	partition.FetchOffset = s.Offset
 	partition.PartitionMaxBytes = orDefault(s.PartitionMaxBytes, 1<<20)
 	topic := kmsg.NewFetchRequestTopic()
-	topic.Topic, topic.TopicID = s.Topic, topicID // by name up to v12, by ID above
+	topic.Topic, topic.TopicID = s.Topic, topicID // name up to v12, ID from v13
 	topic.Partitions = append(topic.Partitions, partition)
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis = int32(s.MaxWait.Milliseconds())

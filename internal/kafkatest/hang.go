@@ -8,16 +8,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// HangSettings are the broker settings that let [Cluster.Hang] work: without
-// them the broker asks the coordinator first (KIP-890).
+// HangSettings returns the broker settings that [Cluster.Hang] requires. They
+// disable partition verification with the coordinator (KIP-890).
 func HangSettings() map[string]string {
 	return map[string]string{"transaction.partition.verification.enable": "false"}
 }
 
-// Hang leaves a hanging transaction in a partition: its records are there, but
-// the coordinator knows nothing of them, so that no timeout ends it and the
-// last stable offset stays at base. The brokers need [HangSettings]; kfake
-// cannot do it. [Cluster.WriteMarker] frees the partition.
+// Hang creates a hanging transaction by producing without AddPartitionsToTxn.
+// The coordinator never times it out, so the LSO stays at base until
+// [Cluster.WriteMarker] ends it. Hang requires real brokers with [HangSettings].
 func (c *Cluster) Hang(t testing.TB, topic string, partition int32, b Batch) (producerID int64, epoch int16, base int64) {
 	t.Helper()
 	p := c.Producer(t, ProducerConfig{TransactionalID: Name(t), TransactionVersion: 1})
@@ -28,8 +27,8 @@ func (c *Cluster) Hang(t testing.TB, topic string, partition int32, b Batch) (pr
 	return p.id, p.epoch, base
 }
 
-// WriteMarker has the leader write a commit or abort marker, as the
-// coordinator would, whether or not a transaction is open.
+// WriteMarker sends WriteTxnMarkers to the leader, as a coordinator would. It
+// writes a marker even if no transaction is open.
 func (c *Cluster) WriteMarker(t testing.TB, topic string, partition int32, producerID int64, epoch int16, commit bool) {
 	t.Helper()
 	reqTopic := kmsg.NewWriteTxnMarkersRequestMarkerTopic()

@@ -1,21 +1,22 @@
-// Package kafkatest gives tests a Kafka cluster, real or fake, and what they
-// do with it over and over: topics, transactions with a chosen outcome, waits.
+// Package kafkatest provides real and fake Kafka clusters for tests, with
+// helpers to create topics, write transactions and wait for cluster state.
 //
-// [Fake] starts kfake in this process. [Real] follows the environment:
+// [Fake] starts kfake in-process. [Real] depends on the environment:
 //
-//   - KAFKA_TEST=local starts real Apache Kafka brokers on loopback, shared by
-//     the tests of one test binary that ask for the same configuration. They
-//     end with the test binary, however it ends. KAFKA_VERSION chooses the
+//   - KAFKA_TEST=local starts Apache Kafka brokers on loopback. Tests in one
+//     binary share brokers if their configurations are equal. The brokers stop
+//     when the binary exits, even if it is killed. KAFKA_VERSION selects the
 //     version.
-//   - KAFKA_BROKERS=host:port,... takes a cluster that runs already, for tests
-//     that need an address only. They use topics of their own and delete them.
-//   - With neither, the test is skipped.
+//   - KAFKA_BROKERS=host:port,... selects an external cluster for tests that
+//     need only an address. These tests create unique topics and delete them
+//     afterwards.
+//   - If neither is set, the test is skipped.
 //
 // # Goroutines
 //
-// A cluster's client ends in a cleanup of the test it was made for; shared
-// brokers stay. A leak check belongs into a cleanup that is registered before
-// [Real] or [Fake], with [LeakOptions].
+// Clients are closed during test cleanup, but shared brokers keep running. To
+// check for leaks, register a cleanup that uses [LeakOptions] before calling
+// [Real] or [Fake].
 package kafkatest
 
 import (
@@ -35,48 +36,49 @@ import (
 	"example.com/readcommitted/internal/localkafka"
 )
 
-// Config says what a test needs of its cluster. The zero value is one broker.
+// Config describes the cluster that a test needs. The zero value is one broker.
 type Config struct {
-	// Nodes is how many brokers; a given cluster (KAFKA_BROKERS) may have more.
-	// The default is 1.
+	// Nodes is the number of brokers. The default is 1. An external cluster
+	// (KAFKA_BROKERS) may have more.
 	Nodes int
 
-	// Settings are broker settings of a real cluster. A test that has some
-	// never runs on a given cluster, and does not share brokers with tests
-	// that have others.
+	// Settings holds broker configs for a real cluster. A test with Settings never
+	// uses an external cluster, and shares brokers only with tests that have equal
+	// Settings.
 	Settings map[string]string
 
-	// Racks are the racks of a real cluster's nodes, treated like Settings.
+	// Racks holds the broker.rack of each real broker. It restricts sharing as
+	// Settings does.
 	Racks []string
 
-	// Version is Apache Kafka's version, treated like Settings. The default is
-	// KAFKA_VERSION, else [localkafka.DefaultVersion].
+	// Version is the Apache Kafka version. It restricts sharing as Settings does.
+	// The default is KAFKA_VERSION or, if that is unset,
+	// [localkafka.DefaultVersion].
 	Version string
 
-	// Control is for tests that kill, pause or restart brokers, through
-	// [Cluster.Local]. They never run on a given cluster, and must not run in
-	// parallel with others. Shared brokers are running again when the next
-	// test gets them.
+	// Control must be set by tests that kill, pause or restart brokers through
+	// [Cluster.Local]. Such tests never use an external cluster and must not run
+	// in parallel. Shared brokers are resumed or restarted during cleanup.
 	Control bool
 
-	// Private gives the test brokers that no other test uses, ended with it.
+	// Private starts dedicated brokers that stop when the test ends.
 	Private bool
 
-	// Fake are more options for [Fake].
+	// Fake holds additional kfake options for [Fake].
 	Fake []kfake.Opt
 
-	listeners map[string]string // of [Secured]
+	listeners map[string]string // set by [Secured]
 	tiered    bool              // set by [Tiered]
 }
 
-// Cluster is a cluster as one test sees it.
+// Cluster is one test's handle to a cluster.
 type Cluster struct {
 	addrs   []string
 	local   *localkafka.Cluster
-	private bool // local is this test's alone
+	private bool // local is not shared with other tests
 	fake    *kfake.Cluster
 	opts    []kgo.Opt   // applied to every client
-	client  *kgo.Client // for set-up, waits and plain producing
+	client  *kgo.Client // for setup, waits and non-transactional writes
 	admin   *kadm.Client
 }
 
@@ -93,14 +95,14 @@ func Real(t testing.TB, config Config) *Cluster {
 	case mode != "":
 		t.Fatalf("KAFKA_TEST=%s, want local", mode)
 	case given != "":
-		t.Skip("needs brokers of its own (settings, restarts): run with KAFKA_TEST=local")
+		t.Skip("needs local brokers for custom settings or restarts: run with KAFKA_TEST=local")
 	}
 	t.Skip("needs a real Kafka: run with KAFKA_TEST=local (Java 17, Maven), or with KAFKA_BROKERS=host:port,...")
 	return nil
 }
 
-// Fake returns a kfake cluster that is closed when the test ends. Of config,
-// Nodes and Fake count.
+// Fake returns a kfake cluster that is closed when the test ends. It uses only
+// config.Nodes and config.Fake.
 func Fake(t testing.TB, config Config) *Cluster {
 	t.Helper()
 	opts := append([]kfake.Opt{kfake.NumBrokers(max(config.Nodes, 1))}, config.Fake...)
@@ -119,25 +121,24 @@ func Attach(t testing.TB, fake *kfake.Cluster, opts ...kgo.Opt) *Cluster {
 	return c
 }
 
-// Each runs a test twice, as subtests "kfake" and "kafka"; the latter as [Real]
-// rules.
+// Each runs test as two subtests: "kfake" with [Fake] and "kafka" with [Real].
 func Each(t *testing.T, config Config, test func(*testing.T, *Cluster)) {
 	t.Helper()
 	t.Run("kfake", func(t *testing.T) { test(t, Fake(t, config)) })
 	t.Run("kafka", func(t *testing.T) { test(t, Real(t, config)) })
 }
 
-// Addrs are the brokers' addresses, host:port.
+// Addrs returns the brokers' host:port addresses.
 func (c *Cluster) Addrs() []string { return c.addrs }
 
-// Local is the handle on the brokers' processes, nil if this package did not
-// start real ones. Ask for [Config.Control] before stopping any.
+// Local returns the local broker processes, or nil for a fake or external
+// cluster. Set [Config.Control] before stopping a broker.
 func (c *Cluster) Local() *localkafka.Cluster { return c.local }
 
-// Fake is the kfake cluster, nil if the cluster is real.
+// Fake returns the kfake cluster, or nil for a real cluster.
 func (c *Cluster) Fake() *kfake.Cluster { return c.fake }
 
-// Client returns a plain kgo client of the cluster, closed when the test ends.
+// Client returns a new kgo client that is closed when the test ends.
 func (c *Cluster) Client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	client, err := kgo.NewClient(slices.Concat([]kgo.Opt{kgo.SeedBrokers(c.addrs...)}, c.opts, opts)...)
@@ -146,10 +147,11 @@ func (c *Cluster) Client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-// Admin is the cluster's admin client. It is closed with the cluster.
+// Admin returns the cluster's admin client, which is closed when the test ends.
 func (c *Cluster) Admin() *kadm.Client { return c.admin }
 
-// LeakOptions make goleak pass over the goroutines that keep shared brokers.
+// LeakOptions returns goleak options that ignore the goroutines supervising
+// shared brokers.
 func LeakOptions() []goleak.Option {
 	const keeper = "example.com/readcommitted/internal/localkafka.(*keeper)."
 	return []goleak.Option{
@@ -158,7 +160,7 @@ func LeakOptions() []goleak.Option {
 	}
 }
 
-// connect gives the cluster its client, for set-up, waits and plain producing.
+// connect creates c.client and c.admin.
 func (c *Cluster) connect(t testing.TB) {
 	t.Helper()
 	c.client = c.Client(t, kgo.MetadataMinAge(10*time.Millisecond), kgo.MaxVersions(producerVersions(2)))
@@ -179,7 +181,7 @@ func newGiven(t testing.TB, config Config, addrs []string) *Cluster {
 	return c
 }
 
-// needsOwn reports whether a cluster that runs already will not do.
+// needsLocal reports whether the configuration rules out an external cluster.
 func (c Config) needsOwn() bool {
 	return c.Control || c.Private || len(c.Settings) > 0 || len(c.Racks) > 0 || c.Version != ""
 }

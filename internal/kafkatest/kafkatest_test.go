@@ -15,9 +15,9 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-func TestProducerTransactionsEndAsChosen(t *testing.T) {
+func TestProducerCommitsAndAborts(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-		for _, version := range []int16{1, 0} { // 0: what the cluster has
+		for _, version := range []int16{1, 0} { // 0 selects the cluster's version
 			topic := c.Topic(t, kafkatest.TopicConfig{})
 			p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t), TransactionVersion: version})
 
@@ -40,7 +40,7 @@ func TestProducerTransactionsEndAsChosen(t *testing.T) {
 	})
 }
 
-func TestFenceAbortsTheOpenTransaction(t *testing.T) {
+func TestFenceAbortsOpenTransaction(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		topic := c.Topic(t, kafkatest.TopicConfig{})
 		id := kafkatest.Name(t)
@@ -51,20 +51,20 @@ func TestFenceAbortsTheOpenTransaction(t *testing.T) {
 		require.Equal(t, p.ID(), producerID)
 		require.Greater(t, epoch, p.Epoch())
 		_, err := p.TryProduce(t.Context(), topic, 0, kafkatest.Values("b"))
-		require.Error(t, err, "produce of a fenced producer")
+		require.Error(t, err, "a fenced producer must be rejected")
 	})
 }
 
-func TestTransactionTimeoutIsTheChosenOne(t *testing.T) {
+func TestTransactionTimeout(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		topic := c.Topic(t, kafkatest.TopicConfig{})
 		p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t), Timeout: time.Second})
 		p.Produce(t, topic, 0, kafkatest.Values("a"))
-		c.WaitLSO(t, topic, 0, 2) // the coordinator aborts it
+		c.WaitLSO(t, topic, 0, 2) // the coordinator aborts the transaction
 	})
 }
 
-func TestProduceWritesOneBatchInTheCodec(t *testing.T) {
+func TestProduceUsesCodec(t *testing.T) {
 	codecs := []kgo.CompressionCodec{
 		kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
 	}
@@ -84,7 +84,7 @@ func TestProduceWritesOneBatchInTheCodec(t *testing.T) {
 	})
 }
 
-func TestDeleteRecordsMovesTheLogStart(t *testing.T) {
+func TestDeleteRecordsAdvancesLogStart(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		topic := c.Topic(t, kafkatest.TopicConfig{})
 		c.Produce(t, topic, 0, kafkatest.Values("a", "b", "c"))
@@ -107,7 +107,7 @@ func TestHangingTransactionStaysUntilMarker(t *testing.T) {
 	require.Equal(t, []string{"a", "c"}, read(t, c, topic, 2))
 }
 
-func TestFetchAnswersAtTheChosenIsolationAndVersion(t *testing.T) {
+func TestFetchUsesIsolationLevelAndVersion(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		topic := c.Topic(t, kafkatest.TopicConfig{})
 		p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
@@ -125,7 +125,7 @@ func TestFetchAnswersAtTheChosenIsolationAndVersion(t *testing.T) {
 	})
 }
 
-func TestControlledBrokersComeBackForTheNextTest(t *testing.T) {
+func TestSharedBrokersAreRestored(t *testing.T) {
 	config := kafkatest.Config{Control: true}
 	var topic string
 	t.Run("kill", func(t *testing.T) {
@@ -142,7 +142,7 @@ func TestControlledBrokersComeBackForTheNextTest(t *testing.T) {
 		p := c.Admin()
 		topics, err := p.ListTopics(t.Context(), topic)
 		require.NoError(t, err)
-		require.ErrorIs(t, topics[topic].Err, kerr.UnknownTopicOrPartition, "a test's topic is deleted when it ends")
+		require.ErrorIs(t, topics[topic].Err, kerr.UnknownTopicOrPartition, "cleanup deletes the topic")
 	})
 }
 
@@ -153,8 +153,8 @@ func TestClustersLeaveNoGoroutines(t *testing.T) {
 	})
 }
 
-// read returns the values of the first n records that kgo's own consumer
-// delivers at read_committed.
+// read consumes at least n records with kgo at read_committed and returns their
+// values.
 func read(t *testing.T, c *kafkatest.Cluster, topic string, n int) []string {
 	t.Helper()
 	client := c.Client(t, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))

@@ -11,24 +11,24 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// LoadConfig says who writes how to a topic.
+// LoadConfig configures a [Load].
 type LoadConfig struct {
 	Topic      string
 	Partitions int32
 
-	// Transactional and Plain are how many producers write in transactions and
-	// how many without.
+	// Transactional and Plain are the numbers of transactional and
+	// non-transactional producers.
 	Transactional, Plain int
 
-	// Seed decides the sizes of records and transactions, the partitions, and
-	// which transactions are to be committed.
+	// Seed determines record sizes, transaction sizes, partitions and which
+	// transactions commit.
 	Seed uint64
 
-	// Padding is the most bytes that are added to a value. The default is 200.
+	// Padding is the maximum number of bytes added to a value. The default is 200.
 	Padding int
 
-	// Pause is the most time between the transactions of a producer, beside
-	// 30 ms. The default is 200 ms.
+	// Pause is the maximum random delay between a producer's transactions, in
+	// addition to a fixed 30 ms. The default is 200 ms.
 	Pause time.Duration
 }
 
@@ -42,8 +42,9 @@ func (c LoadConfig) withDefaults() LoadConfig {
 	return c
 }
 
-// Load writes to a topic with kgo producers, which outlive restarts and the
-// death of brokers, and keeps their ledger. Values are stamped, see [Stamp].
+// Load writes random records to a topic with kgo producers that tolerate broker
+// restarts and crashes. It tracks acknowledgements in a [Ledger]. Every value
+// carries a [Stamp].
 type Load struct {
 	cluster *Cluster
 	config  LoadConfig
@@ -56,8 +57,8 @@ type Load struct {
 	writers []*loadWriter
 }
 
-// StartLoad starts to write. The test ends the load with [Load.Stop], or its
-// own end does.
+// StartLoad starts the producers. They run until [Load.Stop] or the end of the
+// test.
 func (c *Cluster) StartLoad(t testing.TB, config LoadConfig) *Load {
 	t.Helper()
 	l := &Load{cluster: c, config: config.withDefaults(), ledger: newLedger(), say: t.Logf}
@@ -67,7 +68,7 @@ func (c *Cluster) StartLoad(t testing.TB, config LoadConfig) *Load {
 		w := &loadWriter{load: l, id: uint16(i), r: rand.New(rand.NewPCG(config.Seed, uint64(i)))}
 		if i < config.Transactional {
 			w.txnID = fmt.Sprintf("%s-%d", config.Topic, i)
-			// Some end by their timeout when the cluster is away for long.
+			// The short timeout lets some transactions expire during a long outage.
 			w.timeout = []time.Duration{10 * time.Second, 40 * time.Second}[i%2]
 		}
 		require.NoError(t, w.connect())
@@ -79,8 +80,8 @@ func (c *Cluster) StartLoad(t testing.TB, config LoadConfig) *Load {
 	return l
 }
 
-// Stop ends the writing; then every transactional ID is taken over, which ends
-// what was left open.
+// Stop stops the producers, then fences each transactional ID to abort any open
+// transaction.
 func (l *Load) Stop(t testing.TB) {
 	t.Helper()
 	l.end()
@@ -97,7 +98,8 @@ func (l *Load) Stop(t testing.TB) {
 	}
 }
 
-// end ends the writing, and leaves open what is open.
+// stopWriters stops the producers without ending transactions that they left
+// open.
 func (l *Load) end() {
 	l.cancel()
 	l.wg.Wait()
@@ -106,14 +108,14 @@ func (l *Load) end() {
 	}
 }
 
-// Ledger is the writers' account. It is complete after [Load.Stop].
+// Ledger returns the producers' ledger. It is complete after [Load.Stop].
 func (l *Load) Ledger() *Ledger { return l.ledger }
 
-// TransactionalID is that of the n-th transactional producer, from 0 on.
+// TransactionalID returns the transactional ID of the producer at index n.
 func (l *Load) TransactionalID(n int) string { return l.writers[n].txnID }
 
-// Replaced is how often producers went on with a new client, after errors that
-// end one. Ask after [Load.Stop].
+// Replaced returns the number of clients recreated after fatal errors. Call it
+// after [Load.Stop].
 func (l *Load) Replaced() (n int) {
 	for _, w := range l.writers {
 		n += w.replaced

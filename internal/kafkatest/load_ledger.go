@@ -6,20 +6,19 @@ import (
 	"time"
 )
 
-// TransactionKey names a transaction of a [Load].
+// txnKey identifies a transaction of a [Load].
 type TransactionKey struct {
 	Writer uint16
 	Txn    uint32
 }
 
-// TransactionNote is what a writer knows of one of its transactions.
+// txnState is a producer's view of one transaction.
 type TransactionNote struct {
-	Asked     bool      // a commit was asked for; without that nothing can have committed it
-	Confirmed time.Time // when the commit was confirmed; zero if it was not
+	Asked     bool      // if false, the transaction cannot have committed
+	Confirmed time.Time // time of the commit acknowledgement; zero if there was none
 }
 
-// Ledger is the writers' own account: what was acknowledged where, and what
-// they know of their transactions.
+// Ledger tracks the acknowledged records and commits of a [Load].
 type Ledger struct {
 	mu    sync.Mutex
 	acked map[int32][]acknowledged
@@ -42,7 +41,8 @@ func (l *Ledger) note(partition int32, e Entry, plain bool) {
 	l.acked[partition] = append(l.acked[partition], acknowledged{e, plain, time.Now()})
 }
 
-// change changes what is known of a transaction.
+// updateTxn applies update to a transaction's state, creating the state if
+// necessary.
 func (l *Ledger) change(k TransactionKey, change func(*TransactionNote)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -52,8 +52,9 @@ func (l *Ledger) change(k TransactionKey, change func(*TransactionNote)) {
 	change(l.txns[k])
 }
 
-// Confirmed tells since when writers know that a partition's records can be
-// read, by offset. What they are not certain of is missing.
+// Confirmed returns, by offset, the time at which each record's commit or
+// non-transactional write was acknowledged. It omits aborted and unconfirmed
+// records.
 func (l *Ledger) Confirmed(partition int32) map[int64]time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -68,18 +69,19 @@ func (l *Ledger) Confirmed(partition int32) map[int64]time.Time {
 	return since
 }
 
-// Account is a ledger beside the log.
+// Account is the result of [Ledger.Compare].
 type Account struct {
 	Records, Plain, Markers                int
 	Committed, Aborted                     int      // transactions with records in the log
-	Unknown, UnknownCommitted              int      // of these: asked to commit, not confirmed
-	Lines                                  []string // what is wrong, the first of each kind
+	Unknown, UnknownCommitted              int      // transactions with an unconfirmed commit, and those that did commit
+	Lines                                  []string // descriptions of the first MaxFindings violations
 	Contradictions, LostAcknowledged, Torn int
 
 	when func(partition int32, offset int64) string
 }
 
-// MaxFindings bounds the lines about what is wrong; the counts go on.
+// MaxFindings limits the number of violation messages. Further violations are
+// only counted.
 const MaxFindings = 20
 
 func (a *Account) wrong(count *int, format string, args ...any) {
@@ -89,9 +91,10 @@ func (a *Account) wrong(count *int, format string, args ...any) {
 	}
 }
 
-// Compare holds the ledger against the log. Where the writers are certain both
-// have to tell the same; of the rest the log decides, alike in all partitions.
-// when tells what happened as a record was written, for the lines.
+// Compare checks the ledger against the log. Every acknowledged record and known
+// outcome must match the log, and each transaction must have the same outcome in
+// all partitions. Violation messages call when to describe the time at which a
+// record was written.
 func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32, offset int64) string) *Account {
 	a, fates := &Account{when: when}, map[TransactionKey]Fate{}
 	for p, log := range logs {
@@ -104,7 +107,7 @@ func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32
 			}
 			k := TransactionKey{e.Writer, e.Txn}
 			if before, ok := fates[k]; ok && before != e.Fate {
-				a.wrong(&a.Torn, "torn: partition %d offset %d (%v) is %q, elsewhere the transaction is %q; written %s",
+				a.wrong(&a.Torn, "torn transaction: partition %d offset %d (%v) is %q, but another record is %q; written %s",
 					p, e.Offset, e.Stamp, e.Fate, before, a.when(p, e.Offset))
 			}
 			fates[k] = e.Fate
@@ -123,7 +126,7 @@ func (l *Ledger) compareAcknowledged(a *Account, logs map[int32]*PartitionLog) {
 	for p, entries := range l.acked {
 		for _, e := range entries {
 			if i, found := Find(logs[p].Records, e.Offset); !found || logs[p].Records[i].Stamp != e.Stamp {
-				a.wrong(&a.LostAcknowledged, "partition %d offset %d (%v) was acknowledged and is not in the log; written %s",
+				a.wrong(&a.LostAcknowledged, "partition %d offset %d (%v) was acknowledged but is not in the log; written %s",
 					p, e.Offset, e.Stamp, a.when(p, e.Offset))
 			}
 		}
@@ -133,9 +136,9 @@ func (l *Ledger) compareAcknowledged(a *Account, logs map[int32]*PartitionLog) {
 func (a *Account) count(k TransactionKey, note *TransactionNote, ends Fate) {
 	switch {
 	case note == nil || ends == Open:
-		a.wrong(&a.Contradictions, "writer %d, transaction %d is %q in the log, the writer's note: %+v", k.Writer, k.Txn, ends, note)
+		a.wrong(&a.Contradictions, "writer %d, transaction %d is open or not in the ledger: log has %q, ledger has %+v", k.Writer, k.Txn, ends, note)
 	case !note.Confirmed.IsZero() && ends != Committed, !note.Asked && ends != Aborted:
-		a.wrong(&a.Contradictions, "writer %d, transaction %d is %q in the log, the writer knows otherwise: %+v", k.Writer, k.Txn, ends, *note)
+		a.wrong(&a.Contradictions, "writer %d, transaction %d has conflicting outcomes: log has %q, ledger has %+v", k.Writer, k.Txn, ends, *note)
 	case note.Asked && note.Confirmed.IsZero():
 		a.Unknown++
 		if ends == Committed {

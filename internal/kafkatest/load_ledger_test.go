@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLedgerSeesWhatTheLogContradicts(t *testing.T) {
+func TestLedgerCompare(t *testing.T) {
 	logs := map[int32]*PartitionLog{
 		0: {Records: []Logged{{Entry{0, Stamp{1, 0, 1}}, 7, Committed}, {Entry{1, Stamp{2, 0, 1}}, 8, Aborted}}},
 		1: {Records: []Logged{{Entry{0, Stamp{1, 1, 1}}, 7, Committed}}},
@@ -32,10 +32,10 @@ func TestLedgerSeesWhatTheLogContradicts(t *testing.T) {
 	l.txns[first].Confirmed = time.Time{}
 	require.Equal(t, &Account{Records: 3, Committed: 1, Aborted: 1, Unknown: 1, UnknownCommitted: 1}, compare(l))
 	l.txns[first].Asked = false
-	require.Equal(t, 1, compare(l).Contradictions, "committed, though nobody asked")
+	require.Equal(t, 1, compare(l).Contradictions, "committed without a commit request")
 	l = sound()
 	*l.txns[second] = TransactionNote{Asked: true, Confirmed: time.Unix(100, 0)}
-	require.Equal(t, 1, compare(l).Contradictions, "aborted, though the commit was confirmed")
+	require.Equal(t, 1, compare(l).Contradictions, "aborted despite a confirmed commit")
 	l = sound()
 	l.note(0, Entry{2, Stamp{1, 2, 1}}, false)
 	require.Equal(t, 1, compare(l).LostAcknowledged)
@@ -43,7 +43,7 @@ func TestLedgerSeesWhatTheLogContradicts(t *testing.T) {
 	require.Equal(t, 1, compare(sound()).Torn)
 }
 
-func TestLedgerConfirmsWhatWritersAreCertainOf(t *testing.T) {
+func TestLedgerConfirmed(t *testing.T) {
 	l := newLedger()
 	l.note(0, Entry{3, Stamp{Writer: 5}}, true)
 	l.note(0, Entry{4, Stamp{Writer: 1, Txn: 1}}, false)

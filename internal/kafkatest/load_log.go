@@ -11,18 +11,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// PartitionLog is a partition as the log itself tells it: every record, and
-// what the markers made of it.
+// PartitionLog holds every data record of a partition, with outcomes derived
+// from the transaction markers.
 type PartitionLog struct {
 	Records []Logged
 	Markers int
 
-	open map[int64][]int // indexes of records by producer ID
+	open map[int64][]int // indexes into Records of each producer's open transaction
 	end  int64           // one past the last record or marker
 }
 
-// ReadLog reads a topic that a [Load] wrote with plain kgo at read_uncommitted,
-// markers included, up to the given ends, exclusive.
+// ReadLog reads a topic written by a [Load] up to the given end offsets
+// (exclusive). It uses kgo at read_uncommitted and keeps control records.
 func (c *Cluster) ReadLog(t testing.TB, topic string, ends map[int32]int64) map[int32]*PartitionLog {
 	t.Helper()
 	logs, start := map[int32]*PartitionLog{}, map[int32]kgo.Offset{}

@@ -9,23 +9,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// writeLimit is how long a writer waits for the cluster before it gives a
-// transaction up.
+// writeTimeout is how long a writer waits for the cluster before abandoning a
+// transaction.
 const writeLimit = 90 * time.Second
 
-// loadWriter is one producer of a [Load]. Only its own goroutine uses it,
-// besides kgo's promises.
+// loadWriter is one producer of a [Load]. Only its goroutine and its produce
+// callbacks access it while it runs.
 type loadWriter struct {
 	load    *Load
 	id      uint16
-	txnID   string // empty: no transactions
+	txnID   string // empty for a non-transactional producer
 	timeout time.Duration
 	r       *rand.Rand
 	client  *kgo.Client
 	txn     uint32
 	index   uint16
 
-	replaced int // how often it went on with a new client
+	replaced int // number of times the client was recreated
 }
 
 var loadCodecs = []kgo.CompressionCodec{
@@ -46,11 +46,11 @@ func (w *loadWriter) connect() (err error) {
 	return err
 }
 
-// replace goes on with a new client, as a service that was started again.
+// replaceClient recreates the client, as a restarted application would.
 func (w *loadWriter) replace() {
 	w.client.Close()
 	if err := w.connect(); err != nil {
-		panic(err) // the options are the same as before
+		panic(err) // the same options were accepted before
 	}
 	w.replaced++
 }
@@ -69,12 +69,12 @@ func (w *loadWriter) run() {
 	}
 }
 
-// plain writes a few records outside of transactions.
+// writeNonTransactional produces and flushes a few records.
 func (w *loadWriter) plain() {
 	ctx, cancel := context.WithTimeout(context.Background(), writeLimit)
 	defer cancel()
 	w.index = 0
-	w.txn++ // numbers only; the records are not transactional
+	w.txn++ // keeps stamps unique
 	w.produce(1+w.r.IntN(10), nil)
 	if err := w.client.Flush(ctx); err != nil {
 		w.load.say("writer %d: flush: %v", w.id, err)
@@ -82,7 +82,8 @@ func (w *loadWriter) plain() {
 	}
 }
 
-// produce writes records to partitions at random.
+// produce writes n records to random partitions. For non-transactional writes,
+// failed is nil.
 func (w *loadWriter) produce(n int, failed *atomic.Bool) {
 	for range n {
 		s := Stamp{Writer: w.id, Txn: w.txn, Index: w.index}
@@ -102,7 +103,7 @@ func (w *loadWriter) produce(n int, failed *atomic.Bool) {
 	}
 }
 
-// transaction writes one transaction and ends it at random.
+// writeTransaction writes one transaction and randomly commits or aborts it.
 func (w *loadWriter) transaction() {
 	ctx, cancel := context.WithTimeout(context.Background(), writeLimit)
 	defer cancel()
@@ -129,7 +130,7 @@ func (w *loadWriter) transaction() {
 	w.abort(ctx)
 }
 
-// writeBatches writes in a few portions; in between the transaction rests.
+// writeBatches produces a few groups of records, with random flushes in between.
 func (w *loadWriter) writeBatches(ctx context.Context, failed *atomic.Bool) {
 	for range 1 + w.r.IntN(4) {
 		w.produce(1+w.r.IntN(12), failed)

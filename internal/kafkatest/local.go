@@ -14,11 +14,11 @@ import (
 	"example.com/readcommitted/internal/localkafka"
 )
 
-// startTimeout bounds the start of brokers, with a download of their jars.
+// startTimeout limits broker startup, including the jar download.
 const startTimeout = 5 * time.Minute
 
-// shared holds one cluster for each configuration that was asked for. They
-// stay until the test binary ends; localkafka then ends them.
+// shared caches one cluster per configuration. Package localkafka stops the
+// clusters when the test binary exits.
 var shared = struct {
 	mu       sync.Mutex
 	clusters map[string]*sharedCluster
@@ -39,7 +39,7 @@ func newLocal(t testing.TB, config Config) *Cluster {
 		cluster, err = sharedFor(local).start()
 	}
 	if errors.Is(err, localkafka.ErrNotInstalled) {
-		t.Fatal(err) // one line, without require's frame
+		t.Fatal(err) // print one line, without require's stack trace
 	}
 	require.NoError(t, err)
 	if config.Private {
@@ -74,13 +74,13 @@ func sharedFor(config localkafka.Config) *sharedCluster {
 	return s
 }
 
-// restore has every broker of a shared cluster running for the next test.
+// restore resumes or restarts the brokers of a shared cluster for the next test.
 func restore(t testing.TB, cluster *localkafka.Cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	for _, n := range cluster.Nodes() {
 		if err := n.Continue(); err != nil {
-			t.Errorf("continue broker %d: %v", n.ID(), err)
+			t.Errorf("resume broker %d: %v", n.ID(), err)
 		}
 	}
 	for _, n := range cluster.Nodes() {
@@ -88,7 +88,7 @@ func restore(t testing.TB, cluster *localkafka.Cluster) {
 			continue
 		}
 		if err := n.Start(ctx); err != nil {
-			t.Errorf("start broker %d again: %v", n.ID(), err)
+			t.Errorf("restart broker %d: %v", n.ID(), err)
 		}
 	}
 }

@@ -12,27 +12,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// ProducerConfig says what a producer is. The zero value is a plain one,
-// neither idempotent nor transactional.
+// ProducerConfig configures a [Producer]. The zero value is neither idempotent
+// nor transactional.
 type ProducerConfig struct {
 	// TransactionalID makes the producer transactional; see [Name].
 	TransactionalID string
 
-	// Idempotent gives a producer without TransactionalID a producer ID.
+	// Idempotent requests a producer ID even if TransactionalID is empty.
 	Idempotent bool
 
 	// Timeout is the transaction timeout. The default is 1 minute.
 	Timeout time.Duration
 
-	// TransactionVersion is the protocol of KIP-890: 1 with AddPartitionsToTxn
-	// and EndTxn v4, 2 with Produce v12 and EndTxn v5, where each transaction
-	// has an epoch of its own. The default is what the cluster has.
+	// TransactionVersion selects the KIP-890 protocol. Version 1 uses
+	// AddPartitionsToTxn and EndTxn v4. Version 2 uses Produce v12 and EndTxn v5,
+	// and bumps the epoch after each transaction. The default is the cluster's
+	// transaction.version.
 	TransactionVersion int16
 }
 
-// Producer writes batches as told, one request each, and ends transactions as
-// told; nothing is repeated, merged or done in the background. A transaction
-// begins with its first batch. One that is not ended stays open.
+// Producer is a synchronous producer that sends one request per batch. It does
+// not merge batches or work in the background. A transaction begins with its
+// first batch and stays open until it is committed or aborted.
 type Producer struct {
 	cluster *Cluster
 	config  ProducerConfig
@@ -41,7 +42,7 @@ type Producer struct {
 	id       int64
 	epoch    int16
 	sequence map[topicPartition]int32
-	added    map[topicPartition]bool // part of the open transaction
+	added    map[topicPartition]bool // partitions in the open transaction
 }
 
 type topicPartition struct {
@@ -49,8 +50,8 @@ type topicPartition struct {
 	partition int32
 }
 
-// Producer makes a producer. A transactional one fences earlier ones of its
-// transactional ID and aborts their open transaction, if there is one.
+// Producer creates a producer. A transactional producer fences earlier producers
+// with the same transactional ID and aborts their open transaction.
 func (c *Cluster) Producer(t testing.TB, config ProducerConfig) *Producer {
 	t.Helper()
 	if config.Timeout == 0 {
@@ -67,13 +68,13 @@ func (c *Cluster) Producer(t testing.TB, config ProducerConfig) *Producer {
 	return p
 }
 
-// Produce writes a batch without producer ID and returns its base offset.
+// Produce writes a non-idempotent batch and returns its base offset.
 func (c *Cluster) Produce(t testing.TB, topic string, partition int32, b Batch) int64 {
 	t.Helper()
 	return c.newProducer(ProducerConfig{}).Produce(t, topic, partition, b)
 }
 
-// newProducer is a producer without producer ID on the cluster's own client.
+// newProducer returns a producer that has no producer ID and uses c.client.
 func (c *Cluster) newProducer(config ProducerConfig) *Producer {
 	return &Producer{
 		cluster:  c,
@@ -86,11 +87,12 @@ func (c *Cluster) newProducer(config ProducerConfig) *Producer {
 	}
 }
 
-// producerVersions are the highest request versions of a transaction version.
+// producerVersions returns the maximum request versions for a transaction
+// version.
 func producerVersions(transactionVersion int16) *kversion.Versions {
 	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(int16(kmsg.AddPartitionsToTxn), 3) // above are for brokers
-	versions.SetMaxKeyVersion(int16(kmsg.Produce), 12)           // above need a topic ID
+	versions.SetMaxKeyVersion(int16(kmsg.AddPartitionsToTxn), 3) // later versions are broker-only
+	versions.SetMaxKeyVersion(int16(kmsg.Produce), 12)           // later versions need a topic ID
 	if transactionVersion < 2 {
 		versions.SetMaxKeyVersion(int16(kmsg.Produce), 11)
 		versions.SetMaxKeyVersion(int16(kmsg.EndTxn), 4)
@@ -98,24 +100,24 @@ func producerVersions(transactionVersion int16) *kversion.Versions {
 	return versions
 }
 
-// Fence takes over a transactional ID as a new instance of its producer would:
-// an open transaction is aborted, the old producer is refused from then on. It
-// returns when the abort marker is on its way; wait for the last stable offset.
+// Fence sends InitProducerId for transactionalID, which fences the current
+// producer and aborts its open transaction. The abort marker may still be in
+// flight when Fence returns; use [Cluster.WaitLSO] to wait for it.
 func (c *Cluster) Fence(t testing.TB, transactionalID string) (producerID int64, epoch int16) {
 	t.Helper()
 	p := c.Producer(t, ProducerConfig{TransactionalID: transactionalID})
 	return p.id, p.epoch
 }
 
-// ID is the producer ID, -1 for a plain producer.
+// ID returns the producer ID, or -1 for a non-idempotent producer.
 func (p *Producer) ID() int64 { return p.id }
 
-// Epoch is the epoch of the next batch, -1 for a plain producer.
+// Epoch returns the producer epoch of the next batch, or -1 for a non-idempotent
+// producer.
 func (p *Producer) Epoch() int16 { return p.epoch }
 
-// Produce writes a batch with acks=all and returns its base offset. For a
-// transactional producer it is part of the transaction, which it begins if
-// none is open.
+// Produce writes a batch with acks=all and returns its base offset. A
+// transactional producer begins a transaction if none is open.
 func (p *Producer) Produce(t testing.TB, topic string, partition int32, b Batch) int64 {
 	t.Helper()
 	tp := topicPartition{topic, partition}
@@ -126,15 +128,15 @@ func (p *Producer) Produce(t testing.TB, topic string, partition int32, b Batch)
 	retry(t, "produce", func(ctx context.Context) (err error) {
 		base, err = p.TryProduce(ctx, topic, partition, b)
 		if isTransport(err) && !neverSent(err) && p.id < 0 {
-			t.Fatalf("produce without producer ID cannot be repeated: %v", err)
+			t.Fatalf("cannot safely retry a non-idempotent produce: %v", err)
 		}
 		return err
 	})
 	return base
 }
 
-// TryProduce is one attempt of [Producer.Produce], for errors that a test
-// wants to see. It does not send AddPartitionsToTxn.
+// TryProduce is like [Producer.Produce] but makes one attempt and returns the
+// error. It does not send AddPartitionsToTxn.
 func (p *Producer) TryProduce(ctx context.Context, topic string, partition int32, b Batch) (base int64, err error) {
 	tp := topicPartition{topic, partition}
 	producer := identity{id: p.id, epoch: p.epoch, sequence: -1, transactional: p.transactional()}
@@ -183,9 +185,9 @@ func (p *Producer) send(ctx context.Context, tp topicPartition, raw []byte) (bas
 	return 0, kerr.UnknownTopicOrPartition
 }
 
-// replication is how long a broker may wait for its replicas before it answers
-// REQUEST_TIMED_OUT. With a producer ID a batch can be sent again without being
-// written twice, so that a leader that lost its replicas need not be waited for.
+// produceTimeout returns how long the leader may wait for replication before it
+// returns REQUEST_TIMED_OUT. An idempotent producer can retry safely, so it
+// gives up sooner on a leader that has lost its followers.
 func (p *Producer) replication() time.Duration {
 	if p.id >= 0 {
 		return Limit / 6
@@ -193,8 +195,8 @@ func (p *Producer) replication() time.Duration {
 	return Limit
 }
 
-// Add makes a partition part of the transaction without writing to it. It gets
-// a marker all the same.
+// Add adds a partition to the transaction. The partition receives a marker even
+// if no records are written to it.
 func (p *Producer) Add(t testing.TB, topic string, partition int32) {
 	t.Helper()
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
@@ -217,21 +219,21 @@ func (p *Producer) Add(t testing.TB, topic string, partition int32) {
 	p.added[topicPartition{topic, partition}] = true
 }
 
-// Commit commits the open transaction. The markers may not be visible when it
-// returns: wait for the last stable offset.
+// Commit commits the open transaction. The markers may still be in flight when
+// it returns; use [Cluster.WaitLSO] to wait for them.
 func (p *Producer) Commit(t testing.TB) { t.Helper(); p.end(t, true) }
 
-// Abort aborts the open transaction, like [Producer.Commit].
+// Abort aborts the open transaction. Like [Producer.Commit], it does not wait
+// for the markers.
 func (p *Producer) Abort(t testing.TB) { t.Helper(); p.end(t, false) }
 
 func (p *Producer) end(t testing.TB, commit bool) {
 	t.Helper()
-	require.True(t, p.transactional(), "a producer without transactional ID has no transaction to end")
+	require.True(t, p.transactional(), "Commit and Abort require a transactional producer")
 	retry(t, "end transaction", func(ctx context.Context) error { return p.TryEnd(ctx, commit) })
 }
 
-// TryEnd is one attempt to end the transaction, for errors that a test wants
-// to see.
+// TryEnd sends one EndTxn request and returns its error.
 func (p *Producer) TryEnd(ctx context.Context, commit bool) error {
 	req := kmsg.NewPtrEndTxnRequest()
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = p.config.TransactionalID, p.id, p.epoch
@@ -271,8 +273,8 @@ func (p *Producer) init(t testing.TB) (id int64, epoch int16) {
 	return id, epoch
 }
 
-// transactionVersion is the finalized level of the feature "transaction.version",
-// 1 where the cluster has no such feature.
+// transactionVersion returns the finalized level of the transaction.version
+// feature, or 1 if the cluster lacks it.
 func (c *Cluster) transactionVersion(t testing.TB) int16 {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Limit)

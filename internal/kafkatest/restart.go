@@ -14,10 +14,10 @@ import (
 	"example.com/readcommitted/internal/localkafka"
 )
 
-// syncLimit is how long replicas may take to be in sync again.
+// syncTimeout is how long replicas may take to rejoin the ISR.
 const syncLimit = 3 * time.Minute
 
-// Restart ends a broker in an orderly way and starts it again.
+// Restart shuts a broker down cleanly and starts it again.
 func (c *Cluster) Restart(t testing.TB, node *localkafka.Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -26,17 +26,17 @@ func (c *Cluster) Restart(t testing.TB, node *localkafka.Node) {
 	require.NoError(t, node.Start(t.Context()))
 }
 
-// WaitInSync waits until every broker says that all brokers are there and that
-// all replicas of all topics, Kafka's own included, are in sync. Topics have to
-// have a replica on every broker.
+// WaitInSync waits until every broker's metadata lists all brokers and a full
+// ISR for every partition, including internal topics. Every topic must have a
+// replica on every broker.
 func (c *Cluster) WaitInSync(t testing.TB) {
 	t.Helper()
 	nodes := c.local.Nodes()
 	for _, n := range nodes {
-		Within(t, syncLimit, fmt.Sprintf("all replicas in sync, as broker %d says", n.ID()), func(ctx context.Context) (string, bool) {
+		Within(t, syncLimit, fmt.Sprintf("broker %d to report all replicas in sync", n.ID()), func(ctx context.Context) (string, bool) {
 			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 			defer cancel()
-			req := kmsg.NewPtrMetadataRequest() // no topics named: all
+			req := kmsg.NewPtrMetadataRequest() // null Topics requests all topics
 			resp, err := c.client.Broker(int(n.ID())).Request(ctx, req)
 			if err != nil {
 				return err.Error(), false

@@ -13,13 +13,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// patience is how long an exchange is done again. A coordinator that died, or was
-// stopped, may need more than a minute to end what it had begun.
+// retryTimeout limits the retries of one request. After a crash or pause, a
+// coordinator can take over a minute to complete pending transactions.
 const patience = 3 * Limit
 
-// retry does an exchange again for as long as the error is one that passes
-// with time. Any other error fails the test. The exchange has to stand being
-// done twice.
+// retry calls request, which must be idempotent, until it succeeds. A
+// non-retriable error fails the test.
 func retry(t testing.TB, what string, exchange func(context.Context) error) {
 	t.Helper()
 	Within(t, patience, what, func(ctx context.Context) (string, bool) {
@@ -31,27 +30,27 @@ func retry(t testing.TB, what string, exchange func(context.Context) error) {
 	})
 }
 
-// passes reports whether an error passes with time: an election, a coordinator
-// that loads, a transaction whose markers are still being written, a broker
-// that comes back.
+// isRetriable reports whether err is transient, as during a leader election,
+// coordinator load, marker write or broker restart.
 func passes(err error) bool {
 	if isTransport(err) || kgo.IsRetryableBrokerErr(err) || strings.HasSuffix(err.Error(), "unknown broker") {
-		return true // the last is kgo's, of a broker that metadata does not name just then
+		return true // kgo reports "unknown broker" while a broker is missing from metadata
 	}
 	var broker *kerr.Error
-	// kerr does not count this one: kgo has retries of its own for it.
+	// kerr does not mark CONCURRENT_TRANSACTIONS as retriable, because kgo retries
+	// it separately.
 	return errors.As(err, &broker) && (broker.Retriable || broker.Code == kerr.ConcurrentTransactions.Code)
 }
 
-// isTransport reports whether an exchange broke off, so that nobody knows
-// whether the broker carried it out.
+// isTransport reports whether err is a connection failure. The broker may or may
+// not have processed the request.
 func isTransport(err error) bool {
 	var netErr net.Error
 	return errors.Is(err, io.EOF) || errors.As(err, &netErr) && !errors.Is(err, context.DeadlineExceeded)
 }
 
-// neverSent reports whether the broker cannot have carried an exchange out,
-// because there was no connection to it.
+// neverSent reports whether err is a dial failure, so the request cannot have
+// reached the broker.
 func neverSent(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"

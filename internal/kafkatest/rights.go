@@ -15,19 +15,19 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// User is somebody who can authenticate by SCRAM.
+// User holds SCRAM credentials.
 type User struct{ Name, Password string }
 
-// SHA256 and SHA512 are the user's ways to authenticate.
+// SHA256 returns the user's SCRAM-SHA-256 mechanism.
 func (u User) SHA256() sasl.Mechanism { return u.auth().AsSha256Mechanism() }
 
-// SHA512 see [User.SHA256].
+// SHA512 returns the user's SCRAM-SHA-512 mechanism.
 func (u User) SHA512() sasl.Mechanism { return u.auth().AsSha512Mechanism() }
 
 func (u User) auth() scram.Auth { return scram.Auth{User: u.Name, Pass: u.Password} }
 
-// User makes a user that no other test has, for both variants of SCRAM, without
-// any right. Both name and password are unlike anything else.
+// User creates a user with a unique name and password, both SCRAM mechanisms,
+// and no ACLs.
 func (c *SecuredCluster) User(t testing.TB) User {
 	t.Helper()
 	u := User{Name: Name(t), Password: "Secret-of-" + Name(t)}
@@ -37,8 +37,8 @@ func (c *SecuredCluster) User(t testing.TB) User {
 
 var scramMechanisms = []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512}
 
-// SetPassword makes the user, or gives it another password, and waits until the
-// broker applies that.
+// SetPassword creates the user or changes its password, and waits until the
+// broker accepts the credentials.
 func (c *SecuredCluster) SetPassword(t testing.TB, u User) {
 	t.Helper()
 	for _, m := range scramMechanisms {
@@ -47,8 +47,8 @@ func (c *SecuredCluster) SetPassword(t testing.TB, u User) {
 	c.waitLogin(t, u, func(err error) bool { return err == nil })
 }
 
-// DeleteUser deletes the user, and waits until the broker lets it in no more.
-// Sessions that are open stay.
+// DeleteUser deletes the user and waits until the broker rejects its
+// credentials. Existing sessions stay open.
 func (c *SecuredCluster) DeleteUser(t testing.TB, u User) {
 	t.Helper()
 	for _, m := range scramMechanisms {
@@ -57,7 +57,8 @@ func (c *SecuredCluster) DeleteUser(t testing.TB, u User) {
 	c.waitLogin(t, u, func(err error) bool { return errors.Is(err, kerr.SaslAuthenticationFailed) })
 }
 
-// alterUser names a user once only: brokers refuse more in one request.
+// alterUser sends AlterUserScramCredentials. Brokers reject a request that lists
+// a user more than once.
 func (c *SecuredCluster) alterUser(t testing.TB, del []kadm.DeleteSCRAM, upsert []kadm.UpsertSCRAM) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Limit)
@@ -67,7 +68,8 @@ func (c *SecuredCluster) alterUser(t testing.TB, del []kadm.DeleteSCRAM, upsert 
 	require.NoError(t, altered.Error(), "alter user")
 }
 
-// waitLogin logs in by both mechanisms until the outcome is as it should be.
+// waitLogin authenticates with each SCRAM mechanism until done accepts the
+// result.
 func (c *SecuredCluster) waitLogin(t testing.TB, u User, done func(error) bool) {
 	t.Helper()
 	for _, mechanism := range []sasl.Mechanism{u.SHA256(), u.SHA512()} {
@@ -81,27 +83,28 @@ func (c *SecuredCluster) waitLogin(t testing.TB, u User, done func(error) bool) 
 	}
 }
 
-// Right is something that a user may do with a topic or a group.
+// Right is a permitted operation on a topic or group.
 type Right struct {
 	resource kmsg.ACLResourceType
 	name     string
 	op       kadm.ACLOperation
 }
 
-// OnTopic is a right on a topic.
+// OnTopic returns the ACL that allows op on a topic.
 func OnTopic(op kadm.ACLOperation, topic string) Right {
 	return Right{kmsg.ACLResourceTypeTopic, topic, op}
 }
 
-// OnGroup is a right on a consumer group.
+// OnGroup returns the ACL that allows op on a consumer group.
 func OnGroup(op kadm.ACLOperation, group string) Right {
 	return Right{kmsg.ACLResourceTypeGroup, group, op}
 }
 
-// String names the right as Kafka's tools do.
+// String formats the ACL as Kafka's tools do.
 func (r Right) String() string { return fmt.Sprintf("%v %v:%s", r.op, r.resource, r.name) }
 
-// acl is the right of a user, as a filter that matches nothing else too.
+// builder binds the ACL to a user. The result also serves as an exact-match
+// filter.
 func (r Right) acl(user string) *kadm.ACLBuilder {
 	b := kadm.NewACLs().Allow("User:" + user).AllowHosts("*").Operations(r.op).ResourcePatternType(kadm.ACLPatternLiteral)
 	if r.resource == kmsg.ACLResourceTypeGroup {
@@ -110,7 +113,7 @@ func (r Right) acl(user string) *kadm.ACLBuilder {
 	return b.Topics(r.name)
 }
 
-// Grant gives rights to a user, and waits until the broker knows them.
+// Grant creates ACLs for a user and waits until the broker applies them.
 func (c *SecuredCluster) Grant(t testing.TB, user string, rights ...Right) {
 	t.Helper()
 	for _, r := range rights {
@@ -118,7 +121,7 @@ func (c *SecuredCluster) Grant(t testing.TB, user string, rights ...Right) {
 	}
 }
 
-// Revoke takes rights from a user, and waits until the broker knows that.
+// Revoke deletes a user's ACLs and waits until the broker applies the change.
 func (c *SecuredCluster) Revoke(t testing.TB, user string, rights ...Right) {
 	t.Helper()
 	for _, r := range rights {
@@ -136,15 +139,15 @@ func (c *SecuredCluster) alterRight(t testing.TB, user string, r Right, want boo
 	} else {
 		_, err = c.admin.DeleteACLs(ctx, r.acl(user))
 	}
-	require.NoError(t, err, "%v of %s", r, user)
+	require.NoError(t, err, "ACL %v for %s", r, user)
 	c.waitRight(t, user, r, want)
 }
 
-// waitRight asks the broker's own authorizer, which hears of a right only after
-// the controller has taken it down.
+// waitACL polls DescribeAcls, because the broker's authorizer sees a change only
+// after the controller commits it.
 func (c *SecuredCluster) waitRight(t testing.TB, user string, r Right, want bool) {
 	t.Helper()
-	Wait(t, fmt.Sprintf("%v of %s to be %v", r, user, want), func(ctx context.Context) (string, bool) {
+	Wait(t, fmt.Sprintf("ACL %v for %s to have present=%v", r, user, want), func(ctx context.Context) (string, bool) {
 		results, err := c.admin.DescribeACLs(ctx, r.acl(user))
 		if err != nil || len(results) != 1 || results[0].Err != nil {
 			return fmt.Sprint(err, results), false

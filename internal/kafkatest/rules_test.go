@@ -12,7 +12,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// ending notes how a test ends instead of ending it.
+// recordingTB records a skip or fatal error without ending the real test.
 type ending struct {
 	testing.TB
 	skipped, failed string
@@ -31,7 +31,7 @@ func (e *ending) Fatal(args ...any) {
 func (e *ending) Skipf(format string, args ...any)  { e.Skip(fmt.Sprintf(format, args...)) }
 func (e *ending) Fatalf(format string, args ...any) { e.Fatal(fmt.Sprintf(format, args...)) }
 
-// end is how a call of Real ends.
+// callReal calls Real and records whether it skipped or failed.
 func end(t *testing.T, config kafkatest.Config) *ending {
 	e := &ending{TB: t}
 	done := make(chan struct{})
@@ -51,9 +51,9 @@ func TestRealSkipsOrFailsWithAReason(t *testing.T) {
 	}{
 		{name: "nothing set", skipped: "KAFKA_TEST=local"},
 		{name: "unknown mode", mode: "docker", failed: "KAFKA_TEST=docker, want local"},
-		{name: "given, control", brokers: "127.0.0.1:1", config: kafkatest.Config{Control: true}, skipped: "KAFKA_TEST=local"},
-		{name: "given, settings", brokers: "127.0.0.1:1", config: kafkatest.Config{Settings: kafkatest.HangSettings()}, skipped: "KAFKA_TEST=local"},
-		{name: "given, version", brokers: "127.0.0.1:1", config: kafkatest.Config{Version: "3.9.2"}, skipped: "KAFKA_TEST=local"},
+		{name: "external, control", brokers: "127.0.0.1:1", config: kafkatest.Config{Control: true}, skipped: "KAFKA_TEST=local"},
+		{name: "external, settings", brokers: "127.0.0.1:1", config: kafkatest.Config{Settings: kafkatest.HangSettings()}, skipped: "KAFKA_TEST=local"},
+		{name: "external, version", brokers: "127.0.0.1:1", config: kafkatest.Config{Version: "3.9.2"}, skipped: "KAFKA_TEST=local"},
 		{name: "local, no Java", mode: "local", config: kafkatest.Config{Private: true}, failed: "install Java 17"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestRealSkipsOrFailsWithAReason(t *testing.T) {
 	}
 }
 
-func TestGivenBrokersAreUsedAndLeftClean(t *testing.T) {
+func TestExternalClusterIsUsedAndCleanedUp(t *testing.T) {
 	own := kafkatest.Real(t, kafkatest.Config{})
 	t.Setenv("KAFKA_BROKERS", strings.Join(own.Addrs(), ","))
 	t.Setenv("KAFKA_TEST", "")

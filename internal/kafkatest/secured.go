@@ -8,26 +8,24 @@ import (
 	"time"
 )
 
-// Listener is one of the ways into the brokers of [Secured].
+// Listener names a listener of a [Secured] cluster.
 type Listener string
 
-// The listeners besides the plaintext one of [Cluster.Addrs], whose clients may
-// do everything. Those of TLS have no name of their own: they are the same user
-// as plaintext ones.
+// Listeners in addition to the plaintext listener at [Cluster.Addrs]. Clients of
+// the plaintext and TLS listeners are the super user User:ANONYMOUS.
 const (
-	TLS         Listener = "TLS"          // no client certificate asked for
-	MutualTLS   Listener = "MTLS"         // the client has to show a certificate
+	TLS         Listener = "TLS"          // no client authentication
+	MutualTLS   Listener = "MTLS"         // requires a client certificate
 	SASL        Listener = "SASL"         // PLAIN, SCRAM-SHA-256 and -512, not encrypted
-	SASLOverTLS Listener = "SASLTLS"      // the same over TLS
-	Expiring    Listener = "SASLEXPIRING" // SASL whose sessions last for [SessionLife]
+	SASLOverTLS Listener = "SASLTLS"      // the same mechanisms over TLS
+	Expiring    Listener = "SASLEXPIRING" // SASL with sessions that expire after [SessionLife]
 )
 
-// SessionLife is how long a client of [Expiring] may stay before it has to
-// authenticate again (connections.max.reauth.ms). Clients do so a second before.
+// SessionLife is the connections.max.reauth.ms of the [Expiring] listener.
+// Clients reauthenticate one second early.
 const SessionLife = 2 * time.Second
 
-// PlainUser can authenticate by PLAIN, with PlainPassword. Users of SCRAM are
-// made by [SecuredCluster.User].
+// Credentials for SASL/PLAIN. Use [SecuredCluster.User] to create SCRAM users.
 const (
 	PlainUser     = "plain-user"
 	PlainPassword = "plain-Secret-0"
@@ -37,17 +35,17 @@ var protocols = map[Listener]string{
 	TLS: "SSL", MutualTLS: "SSL", SASL: "SASL_PLAINTEXT", SASLOverTLS: "SASL_SSL", Expiring: "SASL_PLAINTEXT",
 }
 
-// SecuredCluster is a real cluster with listeners of every security protocol
-// and rights by ACLs.
+// SecuredCluster is a real cluster with an authorizer and a listener for every
+// security protocol.
 type SecuredCluster struct {
 	*Cluster
 	Certificates *Certificates
 }
 
-// Secured returns a real cluster of one broker with TLS, SASL and ACLs, or skips
-// the test as [Real] does. The tests of a binary share it, unless config says
-// otherwise. Settings of config win. What a test does through [Cluster] itself
-// goes through the plaintext listener, where everything is allowed.
+// Secured returns a real cluster with TLS, SASL and ACLs. It shares brokers and
+// skips tests as [Real] does. Entries in config.Settings override the security
+// settings. The methods of the embedded [Cluster] connect as a super user
+// through the plaintext listener.
 func Secured(t testing.TB, config Config) *SecuredCluster {
 	t.Helper()
 	certs := certificates(t)
@@ -60,13 +58,13 @@ func Secured(t testing.TB, config Config) *SecuredCluster {
 	return &SecuredCluster{Cluster: Real(t, config), Certificates: certs}
 }
 
-// ListenerAddrs are the brokers' addresses at a listener.
+// ListenerAddrs returns the brokers' addresses for a listener.
 func (c *SecuredCluster) ListenerAddrs(l Listener) []string {
 	return c.local.ListenerAddrs(string(l))
 }
 
-// securitySettings are the brokers' settings. Certificates and keys are part of
-// them, so that no file has to outlive a test.
+// securitySettings returns the broker configs. Certificates and keys are inline,
+// because shared brokers outlive a test's temporary files.
 func securitySettings(t testing.TB, certs *Certificates) map[string]string {
 	t.Helper()
 	broker, key := certs.Broker.PEM(t)
@@ -74,7 +72,7 @@ func securitySettings(t testing.TB, certs *Certificates) map[string]string {
 	s := map[string]string{
 		"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"super.users":           "User:ANONYMOUS",
-		// Refused clients are answered a little later, for which tests need not wait.
+		// Shorten the delay before the broker reports an authentication failure.
 		"connection.failed.authentication.delay.ms": "20",
 
 		"ssl.keystore.type":              "PEM",
@@ -108,7 +106,7 @@ func (l Listener) saslSettings() map[string]string {
 	}
 }
 
-// setting is the name of a broker setting for this listener alone.
+// setting returns the listener-specific name of a broker config.
 func (l Listener) setting(name string) string {
 	return "listener.name." + strings.ToLower(string(l)) + "." + name
 }

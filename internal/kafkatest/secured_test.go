@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-func TestSecuredListenersLetInWhoTheyShould(t *testing.T) {
+func TestSecuredListenersAuthenticate(t *testing.T) {
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	certs, user := c.Certificates, c.User(t)
 	known, wrong := plain.Auth{User: kafkatest.PlainUser, Pass: kafkatest.PlainPassword}, user
@@ -31,10 +31,10 @@ func TestSecuredListenersLetInWhoTheyShould(t *testing.T) {
 		ok       bool
 	}{
 		{"TLS", kafkatest.TLS, inside, nil, true},
-		{"TLS, broker of an unknown authority", kafkatest.TLS, kafkatest.ClientTLS(certs.UnknownCA), nil, false},
+		{"TLS, untrusted broker certificate", kafkatest.TLS, kafkatest.ClientTLS(certs.UnknownCA), nil, false},
 		{"mutual TLS", kafkatest.MutualTLS, kafkatest.ClientTLS(certs.CA, certs.Client), nil, true},
 		{"mutual TLS without a certificate", kafkatest.MutualTLS, inside, nil, false},
-		{"mutual TLS, client of an unknown authority", kafkatest.MutualTLS, kafkatest.ClientTLS(certs.CA, certs.UnknownClient), nil, false},
+		{"mutual TLS, untrusted client certificate", kafkatest.MutualTLS, kafkatest.ClientTLS(certs.CA, certs.UnknownClient), nil, false},
 		{"PLAIN", kafkatest.SASL, nil, known.AsMechanism(), true},
 		{"PLAIN over TLS", kafkatest.SASLOverTLS, inside, known.AsMechanism(), true},
 		{"SCRAM-SHA-256 over TLS", kafkatest.SASLOverTLS, inside, user.SHA256(), true},
@@ -59,7 +59,7 @@ func TestSecuredListenersLetInWhoTheyShould(t *testing.T) {
 	}
 }
 
-func TestSecuredRightsComeAndGo(t *testing.T) {
+func TestGrantAndRevoke(t *testing.T) {
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	topic := c.Topic(t, kafkatest.TopicConfig{})
 	user := c.User(t)

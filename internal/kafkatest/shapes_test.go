@@ -15,11 +15,12 @@ import (
 	"example.com/readcommitted/internal/kafkatest/capture"
 )
 
-// fixedTime makes what is captured depend less on the clock.
+// fixedTime makes the captures more reproducible.
 const fixedTime = 1_700_000_000_000
 
-// rollingTopic is compacted only when told, see clean. A record more than a
-// minute younger than the first of its segment begins the next one.
+// rollingTopic configures a topic that is compacted only on demand; see
+// compactUntil. A timestamp more than a minute after a segment's first record
+// rolls the segment.
 var rollingTopic = map[string]string{
 	"cleanup.policy":            "compact",
 	"min.cleanable.dirty.ratio": "1.0",
@@ -117,8 +118,9 @@ func writeIdempotent(t *testing.T, c *kafkatest.Cluster, topic string) {
 	p.Produce(t, topic, 0, kafkatest.Values("c"))
 }
 
-// writeTransactions: A commits 0-1, B aborts 3, plain 5, A commits 6, B aborts
-// 7 with its marker before A's.
+// writeTransactions returns a function that writes this log: producer A commits
+// offsets 0-1, B aborts 3, 5 is non-transactional, A commits 6, and B aborts 7.
+// B's last marker precedes A's.
 func writeTransactions(version int16) func(*testing.T, *kafkatest.Cluster, string) {
 	return func(t *testing.T, c *kafkatest.Cluster, topic string) {
 		a := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t), TransactionVersion: version})
@@ -152,12 +154,17 @@ func writeDeleted(t *testing.T, c *kafkatest.Cluster, topic string) {
 	c.DeleteRecords(t, topic, 0, 2)
 }
 
-// writeCompacted: A commits k1, k2 at 0-1 (marker 2), B writes k3 at 3 and is
-// fenced (marker 4, next epoch), an idempotent producer writes k4 at 5, a
-// tombstone for k5 at 6; then k1, k2, k4 again at 7-9 in the second segment
-// and, in a third that is not compacted because it is the last, k9 at 10.
-// Then the log is compacted, up to three times. Before the second time k1 is
-// written at 11, before the third k2 at 12, each in a new last segment.
+// writeCompacted returns a function that writes this log and compacts it up to
+// three times:
+//
+//	0-2  A commits k1 and k2
+//	3-4  B writes k3 and is fenced; the marker has the next epoch
+//	5    an idempotent producer writes k4
+//	6    tombstone for k5
+//	7-9  k1, k2 and k4, in a second segment
+//	10   k9, in the active segment, which is not compacted
+//	11   k1, in a new segment before the second compaction
+//	12   k2, in a new segment before the third compaction
 func writeCompacted(times int) func(*testing.T, *kafkatest.Cluster, string) {
 	return func(t *testing.T, c *kafkatest.Cluster, topic string) {
 		bID := kafkatest.Name(t)
@@ -188,8 +195,8 @@ func writeCompacted(times int) func(*testing.T, *kafkatest.Cluster, string) {
 	}
 }
 
-// keyed is a batch with one record a key, from the current time on plus ahead
-// (brokers refuse more than an hour).
+// keyed returns a batch with one record per key, timestamped ahead of the
+// current time. Brokers reject timestamps more than an hour ahead.
 func keyed(ahead time.Duration, keys ...string) kafkatest.Batch {
 	b := kafkatest.Batch{Timestamp: time.Now().Add(ahead).UnixMilli()}
 	for _, k := range keys {
@@ -198,8 +205,8 @@ func keyed(ahead time.Duration, keys ...string) kafkatest.Batch {
 	return b
 }
 
-// clean lets the log cleaner at the topic until the log holds a batch as
-// wanted.
+// compactUntil enables compaction until the log contains a batch that satisfies
+// want.
 func clean(t *testing.T, c *kafkatest.Cluster, topic, what string, want func(capture.Batch) bool) {
 	setRatio(t, c, topic, "0.001")
 	kafkatest.Wait(t, what, func(context.Context) (string, bool) {

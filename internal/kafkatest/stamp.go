@@ -7,23 +7,22 @@ import (
 	"strings"
 )
 
-// Stamp is what the value of every record of a [Load] says: who wrote it.
+// Stamp identifies a record of a [Load]. It is encoded in the record's value.
 type Stamp struct {
 	Writer, Index uint16
-	Txn           uint32 // outside of transactions: counts the times that the writer wrote
+	Txn           uint32 // transaction number, or flush number for a non-transactional writer
 }
 
 func (s Stamp) String() string {
 	return fmt.Sprintf("writer %d, transaction %d, record %d", s.Writer, s.Txn, s.Index)
 }
 
-// Value makes a record's value; padding follows a blank.
+// Value encodes the stamp as a record value, followed by a space and padding.
 func (s Stamp) Value(padding int) []byte {
 	return fmt.Appendf(nil, "%d/%d/%d %s", s.Writer, s.Txn, s.Index, strings.Repeat("x", padding))
 }
 
-// key makes a record's key: a few for each writer, and none for every third
-// record.
+// key returns one of five keys per writer, or nil for every third record.
 func (s Stamp) key() []byte {
 	if s.Index%3 == 0 {
 		return nil
@@ -31,12 +30,12 @@ func (s Stamp) key() []byte {
 	return fmt.Appendf(nil, "%d-%d", s.Writer, s.Index%5)
 }
 
-// StampOf is the opposite of [Stamp.Value].
+// StampOf parses a value created by [Stamp.Value].
 func StampOf(value []byte) (s Stamp, err error) {
 	text, _, _ := strings.Cut(string(value), " ")
 	parts := strings.Split(text, "/")
 	if len(parts) != 3 {
-		return s, fmt.Errorf("value %.40q bears no stamp", value)
+		return s, fmt.Errorf("value %.40q has no stamp", value)
 	}
 	var n [3]uint64
 	for i, bits := range []int{16, 32, 16} {
@@ -47,35 +46,35 @@ func StampOf(value []byte) (s Stamp, err error) {
 	return Stamp{Writer: uint16(n[0]), Txn: uint32(n[1]), Index: uint16(n[2])}, nil
 }
 
-// Entry is a record of one partition.
+// Entry is the offset and stamp of a record.
 type Entry struct {
 	Offset int64
 	Stamp
 }
 
-// Fate is what became of a record.
+// Fate is the outcome of a record's transaction.
 type Fate string
 
-// What can become of a record.
+// Transaction outcomes. Plain denotes a non-transactional record.
 const (
-	Open      Fate = "" // its transaction has not ended
+	Open      Fate = "" // no marker yet
 	Plain     Fate = "plain"
 	Committed Fate = "commit"
 	Aborted   Fate = "abort"
 )
 
-// Logged is a record in the log, and what became of it.
+// Logged is a record read from the log, with its transaction outcome.
 type Logged struct {
 	Entry
 	ProducerID int64
 	Fate       Fate
 }
 
-// Visible reports whether a reader at read_committed gets the record.
+// Visible reports whether a read_committed consumer returns the record.
 func (l Logged) Visible() bool { return l.Fate == Plain || l.Fate == Committed }
 
-// Find returns the index of the record at an offset, or else where it would be.
-// Records are in the order of their offsets.
+// Find searches records, which must be sorted by offset. It returns the index or
+// insertion point of offset, and whether it was found.
 func Find(records []Logged, offset int64) (int, bool) {
 	return slices.BinarySearchFunc(records, offset, func(l Logged, o int64) int {
 		switch {

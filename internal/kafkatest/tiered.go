@@ -56,7 +56,7 @@ func (c *Cluster) TieredTopic(t testing.TB, partitions int32, transactions int) 
 	for p, end := range c.WaitEnds(t, topic, partitions) {
 		Wait(t, fmt.Sprintf("local log start %d of %s/%d", end, topic, p), func(ctx context.Context) (string, bool) {
 			start, err := one(topic, p)(c.admin.ListLocalLogStartOffsets(ctx, topic))
-			return fmt.Sprintf("it is %d, error %v", start, err), err == nil && start >= end
+			return fmt.Sprintf("got %d, error %v", start, err), err == nil && start >= end
 		})
 	}
 	return topic, committed

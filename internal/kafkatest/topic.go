@@ -13,16 +13,16 @@ import (
 
 var notInTopicName = regexp.MustCompile(`[^a-zA-Z0-9._-]+`)
 
-// TopicConfig says what a topic is created with. The zero value is one
-// partition with one replica.
+// TopicConfig configures a new topic. The zero value is one partition with one
+// replica.
 type TopicConfig struct {
 	Partitions  int32
 	Replication int16
-	Config      map[string]string // topic settings by their Kafka names
+	Config      map[string]string // topic configs, such as cleanup.policy
 }
 
-// Name makes a name that no other test uses, for topics, groups and
-// transactional IDs. It begins with "kafkatest-" and holds the test's name.
+// Name returns a unique name for a topic, group or transactional ID. It consists
+// of "kafkatest-", the test name and a random suffix.
 func Name(t testing.TB) string {
 	var b [4]byte
 	_, _ = rand.Read(b[:]) // never fails, see crypto/rand
@@ -30,13 +30,13 @@ func Name(t testing.TB) string {
 	return "kafkatest-" + name[:min(len(name), 100)] + "-" + hex.EncodeToString(b[:])
 }
 
-// Topic creates a topic under a name of its own, waits until every partition
-// has a leader, and has it deleted when the test ends.
+// Topic creates a uniquely named topic and waits until every partition has a
+// leader. The topic is deleted when the test ends.
 func (c *Cluster) Topic(t testing.TB, config TopicConfig) string {
 	t.Helper()
 	topic := Name(t)
-	// Batches are dated by the test, most often years ago: retention would
-	// delete them as soon as it looks.
+	// Tests often use timestamps that are years old, and the first retention check
+	// would delete those records.
 	configs := map[string]*string{"retention.ms": kadm.StringPtr("-1")}
 	for k, v := range config.Config {
 		configs[k] = &v
@@ -53,11 +53,11 @@ func (c *Cluster) Topic(t testing.TB, config TopicConfig) string {
 	return topic
 }
 
-// deleteTopic leaves a topic behind rather than fail a test that has ended: a
-// test may delete its topic itself.
+// deleteTopic deletes a topic. It only logs errors, because the test may have
+// deleted the topic already.
 func (c *Cluster) deleteTopic(t testing.TB, topic string) {
 	if c.fake != nil || c.private {
-		return // it goes with the cluster
+		return // the whole cluster is discarded
 	}
 	if c.local != nil {
 		restore(t, c.local)
@@ -69,8 +69,7 @@ func (c *Cluster) deleteTopic(t testing.TB, topic string) {
 	}
 }
 
-// DeleteRecords moves a partition's log start offset to before, exclusive: the
-// records below it are gone for readers.
+// DeleteRecords advances a partition's log start offset to the given offset.
 func (c *Cluster) DeleteRecords(t testing.TB, topic string, partition int32, before int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Limit)

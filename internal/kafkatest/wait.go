@@ -13,24 +13,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Limit is how long helpers wait for a request or a condition before the test
-// fails. It is far above what any of them needs on a busy machine.
+// Limit is how long helpers wait for a response or condition before failing the
+// test. It leaves a wide margin for busy machines.
 const Limit = time.Minute
 
-// AnyLeader makes WaitLeader wait for some leader.
+// AnyLeader makes [Cluster.WaitLeader] accept any broker.
 const AnyLeader int32 = -1
 
-// pollInterval is how often a condition is looked at.
 const pollInterval = 20 * time.Millisecond
 
-// Wait waits until condition reports true, asking it again and again. state
-// says what it saw; the last state is in the failure message: "what: state".
+// Wait polls condition until it reports true. On timeout it fails the test with
+// the description and the last state that condition returned.
 func Wait(t testing.TB, what string, condition func(context.Context) (state string, ok bool)) {
 	t.Helper()
 	Within(t, Limit, what, condition)
 }
 
-// Within is [Wait] with another limit.
+// Within is like [Wait] with a custom timeout.
 func Within(t testing.TB, limit time.Duration, what string, condition func(context.Context) (state string, ok bool)) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -48,15 +47,14 @@ func Within(t testing.TB, limit time.Duration, what string, condition func(conte
 	}
 }
 
-// WaitLSO waits until a partition's last stable offset is want. It fails at
-// once when the last stable offset is past want.
+// WaitLSO waits until a partition's LSO equals want. It fails immediately if the
+// LSO exceeds want.
 func (c *Cluster) WaitLSO(t testing.TB, topic string, partition int32, want int64) {
 	t.Helper()
 	c.waitOffset(t, "last stable offset", topic, partition, want, c.LSO)
 }
 
-// WaitHW waits until a partition's high watermark is want, like
-// [Cluster.WaitLSO].
+// WaitHW is like [Cluster.WaitLSO] for the high watermark.
 func (c *Cluster) WaitHW(t testing.TB, topic string, partition int32, want int64) {
 	t.Helper()
 	c.waitOffset(t, "high watermark", topic, partition, want, c.HW)
@@ -73,18 +71,18 @@ func (c *Cluster) waitOffset(t testing.TB, name, topic string, partition int32, 
 			return err.Error(), false
 		}
 		if got > want {
-			t.Fatalf("%s: it is past that, at %d", what, got)
+			t.Fatalf("waiting for %s: already at %d", what, got)
 		}
-		return fmt.Sprintf("it is %d", got), got == want
+		return fmt.Sprintf("got %d", got), got == want
 	})
 }
 
-// LSO asks the leader for a partition's last stable offset, exclusive.
+// LSO returns a partition's last stable offset from its leader.
 func (c *Cluster) LSO(ctx context.Context, topic string, partition int32) (int64, error) {
 	return one(topic, partition)(c.admin.ListCommittedOffsets(ctx, topic))
 }
 
-// HW asks the leader for a partition's high watermark, exclusive.
+// HW returns a partition's high watermark from its leader.
 func (c *Cluster) HW(ctx context.Context, topic string, partition int32) (int64, error) {
 	return one(topic, partition)(c.admin.ListEndOffsets(ctx, topic))
 }
@@ -96,19 +94,18 @@ func one(topic string, partition int32) func(kadm.ListedOffsets, error) (int64, 
 		}
 		o, ok := listed.Lookup(topic, partition)
 		if !ok {
-			return 0, fmt.Errorf("%s/%d is not in the answer", topic, partition)
+			return 0, fmt.Errorf("%s/%d is missing from the ListOffsets response", topic, partition)
 		}
 		return o.Offset, o.Err
 	}
 }
 
-// endLimit is how long transactions that nobody ends may take to end by their
-// timeouts, on brokers that have just come back.
+// txnExpiryTimeout is how long abandoned transactions may take to expire after a
+// broker restart.
 const endLimit = 4 * time.Minute
 
-// WaitEnds waits until no transaction is open in a topic's partitions, which
-// nobody may write to any more, and returns their ends: the last stable offset
-// and the high watermark alike.
+// WaitEnds waits until the LSO equals the high watermark in every partition, and
+// returns these end offsets. All producers must have stopped.
 func (c *Cluster) WaitEnds(t testing.TB, topic string, partitions int32) map[int32]int64 {
 	t.Helper()
 	ends := map[int32]int64{}
@@ -128,7 +125,7 @@ func (c *Cluster) WaitEnds(t testing.TB, topic string, partitions int32) map[int
 	return ends
 }
 
-// openProducers says who holds a partition back.
+// openProducers describes the open transactions that hold back a partition's LSO.
 func (c *Cluster) openProducers(ctx context.Context, topic string, partition int32) string {
 	var s kadm.TopicsSet
 	s.Add(topic, partition)
@@ -156,13 +153,12 @@ func (c *Cluster) WaitLeader(t testing.TB, topic string, partition, want int32) 
 			return err.Error(), false
 		}
 		leader = p.Leader
-		return fmt.Sprintf("it is %d", leader), leader >= 0 && (want == AnyLeader || leader == want)
+		return fmt.Sprintf("got %d", leader), leader >= 0 && (want == AnyLeader || leader == want)
 	})
 	return leader
 }
 
-// WaitISR waits until exactly these brokers are in sync for a partition, in
-// any order.
+// WaitISR waits until a partition's ISR equals want, in any order.
 func (c *Cluster) WaitISR(t testing.TB, topic string, partition int32, want ...int32) {
 	t.Helper()
 	want = slices.Sorted(slices.Values(want))
@@ -172,24 +168,24 @@ func (c *Cluster) WaitISR(t testing.TB, topic string, partition int32, want ...i
 			return err.Error(), false
 		}
 		isr := slices.Sorted(slices.Values(p.ISR))
-		return fmt.Sprintf("they are %v", isr), slices.Equal(isr, want)
+		return fmt.Sprintf("got %v", isr), slices.Equal(isr, want)
 	})
 }
 
-// Partition is what the cluster says about a partition now.
+// Partition returns a partition's current metadata.
 func (c *Cluster) Partition(t testing.TB, topic string, partition int32) kmsg.MetadataResponseTopicPartition {
 	t.Helper()
 	return c.described(t, topic, partition).MetadataResponseTopicPartition
 }
 
-// TopicID is a topic's ID.
+// TopicID returns a topic's ID.
 func (c *Cluster) TopicID(t testing.TB, topic string) [16]byte {
 	t.Helper()
 	return c.described(t, topic, 0).topicID
 }
 
-// described asks until an answer knows the topic: of several brokers the one
-// asked may hear of it last.
+// waitMetadata retries until the partition appears in metadata, because brokers
+// learn of a new topic at different times.
 func (c *Cluster) described(t testing.TB, topic string, partition int32) (p partitionMetadata) {
 	t.Helper()
 	retry(t, fmt.Sprintf("metadata of %s/%d", topic, partition), func(ctx context.Context) (err error) {
@@ -204,7 +200,8 @@ type partitionMetadata struct {
 	topicID [16]byte
 }
 
-// partition asks afresh: the client's cache would hide a change.
+// fetchMetadata sends a Metadata request, bypassing the client's possibly stale
+// cache.
 func (c *Cluster) partition(ctx context.Context, topic string, partition int32) (partitionMetadata, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	reqTopic := kmsg.NewMetadataRequestTopic()

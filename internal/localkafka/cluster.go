@@ -1,15 +1,15 @@
-// Package localkafka starts real Apache Kafka brokers (KRaft) on loopback, for
-// tests and for the command line tool.
+// Package localkafka runs Apache Kafka brokers in KRaft mode on loopback, for
+// tests and the rcc command.
 //
-// Java and, the first time, Maven have to be installed; the jars of a Kafka
-// version are fetched once into the user's cache directory. A cluster lives in
-// a temporary directory of its own, and neither a broker nor that directory
-// outlives the process that started it, however that process ends.
+// It requires Java. The first use of a Kafka version also requires Maven, which
+// downloads the jars into the user's cache directory. Each cluster has a
+// temporary directory. The brokers are killed and the directory is removed when
+// the parent process exits, even if it is killed.
 //
 // # Concurrency
 //
-// Methods of a Cluster and of different nodes may overlap. Calls that change
-// one node (Start, Stop, Kill, Pause, Continue) take turns.
+// Cluster and Node methods are safe for concurrent use. Start, Stop, Kill, Pause
+// and Continue are serialized per node.
 package localkafka
 
 import (
@@ -24,38 +24,37 @@ import (
 	"time"
 )
 
-// DefaultVersion is the Kafka version that an empty [Config.Version] means.
+// DefaultVersion is the Kafka version used if [Config.Version] is empty.
 const DefaultVersion = "4.4.0"
 
-// startLimit bounds Start and Node.Start where the caller's context has no
-// deadline. Three brokers on two busy cores need about 15 s.
+// startTimeout limits Start and Node.Start if the context has no deadline. Three
+// brokers need about 15 s on two busy cores.
 const startLimit = 2 * time.Minute
 
-// ErrNotInstalled is in the chain of errors that say which program is missing
-// and how to install it.
+// ErrNotInstalled indicates that Java or Maven is missing. The wrapping error
+// explains how to install it.
 var ErrNotInstalled = errors.New("not installed")
 
-// Config says which brokers to start. The zero value is one broker of
-// [DefaultVersion].
+// Config configures a cluster. The zero value is one broker of [DefaultVersion].
 type Config struct {
-	// Version is Apache Kafka's version, such as "3.9.2".
+	// Version is the Apache Kafka version, such as "3.9.2".
 	Version string
 
-	// Nodes is how many brokers to start, each of them a controller too. The
-	// default is 1; odd numbers make sense.
+	// Nodes is the number of combined broker and controller nodes. The default is
+	// 1. Use an odd number for the quorum.
 	Nodes int
 
-	// Racks are the broker.rack of each node, in order; missing ones have none.
+	// Racks holds the broker.rack of each node, in order. Remaining nodes have no
+	// rack.
 	Racks []string
 
-	// Settings are broker settings by their Kafka names. They go to all nodes
-	// and win over the ones this package chooses.
+	// Settings holds broker configs for all nodes. They override this package's
+	// defaults.
 	Settings map[string]string
 
-	// Listeners are listeners besides the plaintext one: name to security
-	// protocol ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"). Each gets a
-	// loopback port of its own, see [Cluster.ListenerAddrs]; their security
-	// settings belong into Settings.
+	// Listeners maps the names of additional listeners to their security protocols
+	// (PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL). Each listener gets a loopback
+	// port; see [Cluster.ListenerAddrs]. Configure TLS and SASL in Settings.
 	Listeners map[string]string
 
 	// TieredStorage enables remote storage (KIP-405) in a directory that all
@@ -63,12 +62,12 @@ type Config struct {
 	// because the storage plugin is compiled at start.
 	TieredStorage bool
 
-	// FormatArgs are more arguments for StorageTool's format command, such as
-	// "--add-scram" and its value.
+	// FormatArgs holds additional arguments for StorageTool's format command, such
+	// as "--add-scram" and its value.
 	FormatArgs []string
 
-	// Log takes a line for each slow step (fetch, format, start); nil drops
-	// them. It does not take the brokers' own logs.
+	// Log, if not nil, receives a progress line for each slow step (download,
+	// format, start). It does not receive broker logs.
 	Log io.Writer
 }
 
@@ -93,18 +92,18 @@ func (c Config) validate() error {
 		return fmt.Errorf("localkafka: %d racks for %d nodes", len(c.Racks), c.Nodes)
 	}
 	if !versionPattern.MatchString(c.Version) {
-		return fmt.Errorf("localkafka: %q is no Kafka version, want one like %s", c.Version, DefaultVersion)
+		return fmt.Errorf("localkafka: invalid Kafka version %q, want a version such as %s", c.Version, DefaultVersion)
 	}
 	return nil
 }
 
-// Cluster is a set of running brokers. Close it to end them and to remove
-// their data.
+// Cluster is a set of running brokers. Call Close to stop them and remove their
+// data.
 type Cluster struct {
 	config Config
 	java   string // path of the java program
 	jars   string // directory of the version's jars
-	dir    string // everything the brokers write
+	dir    string // temporary directory for all broker files
 	nodes  []*Node
 	ports  *reservation
 	keeper *keeper
@@ -113,12 +112,12 @@ type Cluster struct {
 	closeErr  error
 }
 
-// Start starts the brokers and returns once every one of them answers requests
-// and knows all the others. If a broker ends before that, the error holds the
-// last lines of its log. A missing Java or Maven is an [ErrNotInstalled].
+// Start starts the brokers and waits until each one lists all brokers in its
+// metadata. If a broker exits during startup, the error includes the end of its
+// log. If Java or Maven is missing, the error wraps [ErrNotInstalled].
 //
-// The context bounds the start only; without a deadline the limit is 2 minutes
-// (not counting the download of the jars).
+// The context applies only to startup. If it has no deadline, startup times out
+// after 2 minutes, excluding the jar download.
 func Start(ctx context.Context, config Config) (*Cluster, error) {
 	config = config.withDefaults()
 	if err := config.validate(); err != nil {
@@ -131,7 +130,7 @@ func Start(ctx context.Context, config Config) (*Cluster, error) {
 	return c, nil
 }
 
-// open does the steps of Start. Whatever it leaves half done, Close ends.
+// open implements Start. If it fails, the caller must call Close.
 func (c *Cluster) open(ctx context.Context) (err error) {
 	if c.java, err = findJava(); err != nil {
 		return err
@@ -148,7 +147,7 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 	if c.keeper, err = startKeeper(c.dir); err != nil {
 		return err
 	}
-	listeners := 2 + len(c.config.Listeners) // clients, controllers, more
+	listeners := 2 + len(c.config.Listeners) // client, controller and additional listeners
 	if c.ports, err = reservePorts(c.config.Nodes * listeners); err != nil {
 		return err
 	}
@@ -177,8 +176,8 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// layOut creates the nodes with their ports and directories, then writes the
-// files each of them starts from.
+// createNodes assigns ports to the nodes and writes their directories and config
+// files.
 func (c *Cluster) layOut(listeners int) error {
 	names := sortedKeys(c.config.Listeners)
 	for i := range c.config.Nodes {
@@ -197,8 +196,8 @@ func (c *Cluster) layOut(listeners int) error {
 	return nil
 }
 
-// Addrs are the brokers' plaintext addresses (host:port), in the order of the
-// nodes. They stay the same when a node is started again.
+// Addrs returns the brokers' plaintext host:port addresses in node order. They
+// do not change on restart.
 func (c *Cluster) Addrs() []string {
 	addrs := make([]string, len(c.nodes))
 	for i, n := range c.nodes {
@@ -207,8 +206,8 @@ func (c *Cluster) Addrs() []string {
 	return addrs
 }
 
-// ListenerAddrs are the brokers' addresses at one of [Config.Listeners], empty
-// for a name that is not among them.
+// ListenerAddrs returns the brokers' addresses for one of [Config.Listeners], or
+// nil for an unknown name.
 func (c *Cluster) ListenerAddrs(name string) []string {
 	var addrs []string
 	for _, n := range c.nodes {
@@ -219,21 +218,21 @@ func (c *Cluster) ListenerAddrs(name string) []string {
 	return addrs
 }
 
-// Nodes are the brokers, in order. Do not modify the slice.
+// Nodes returns the brokers in order. The caller must not modify the slice.
 func (c *Cluster) Nodes() []*Node { return c.nodes }
 
-// Node is the broker at index i, from 0; its broker ID is i+1. It panics if
-// there is no such node.
+// Node returns the broker at index i, which has broker ID i+1. It panics if i is
+// out of range.
 func (c *Cluster) Node(i int) *Node { return c.nodes[i] }
 
-// Dir is the temporary directory with everything the brokers write.
+// Dir returns the temporary directory that holds all broker files.
 func (c *Cluster) Dir() string { return c.dir }
 
-// Version is the Kafka version that runs.
+// Version returns the brokers' Kafka version.
 func (c *Cluster) Version() string { return c.config.Version }
 
-// Close kills all brokers and tools, removes their data, and returns when that
-// is done. It is idempotent.
+// Close kills all brokers and tools, waits for them to exit and removes their
+// data. It is idempotent.
 func (c *Cluster) Close() error {
 	c.closeOnce.Do(func() {
 		for _, n := range c.nodes {
@@ -257,8 +256,7 @@ func withStartLimit(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, startLimit)
 }
 
-// say writes a line of progress. A log that cannot be written is no reason to
-// fail.
+// logf writes a progress line and ignores write errors.
 func say(log io.Writer, format string, args ...any) {
 	_, _ = fmt.Fprintf(log, format+"\n", args...)
 }

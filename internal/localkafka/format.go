@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// format writes each node's empty storage with StorageTool, all at once.
+// format runs StorageTool's format command for all nodes concurrently.
 func (c *Cluster) format(ctx context.Context) error {
 	say(c.config.Log, "formatting storage")
 	id := newClusterID()
@@ -30,8 +30,8 @@ func (c *Cluster) format(ctx context.Context) error {
 	return nil
 }
 
-// newClusterID makes a cluster ID in Kafka's form: 16 bytes in URL-safe base64.
-// Tools take one that begins with a dash for an option, so none does.
+// newClusterID returns 16 random bytes in URL-safe base64. The ID never starts
+// with a dash, which Kafka's tools would parse as an option.
 func newClusterID() string {
 	for {
 		var b [16]byte

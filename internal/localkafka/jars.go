@@ -18,16 +18,16 @@ import (
 
 var versionPattern = regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+$`)
 
-// pomText pins what is fetched: Kafka's jars of one version with what they
-// depend on, and a logger.
+// pomText is the Maven POM template for one Kafka version, its dependencies and
+// a logging backend.
 //
 //go:embed pom.xml.tmpl
 var pomText string
 
 var pomTemplate = template.Must(template.New("pom").Parse(pomText))
 
-// Logger configurations: warnings to standard error, so that a tool's output
-// holds its output alone. Kafka 4 logs with Log4j 2, Kafka 3 with reload4j.
+// These configurations log warnings to standard error, which keeps a tool's
+// standard output clean. Kafka 4 uses Log4j 2, and Kafka 3 uses reload4j.
 const (
 	log4j2Config = `rootLogger.level=warn
 rootLogger.appenderRef.stderr.ref=stderr
@@ -45,9 +45,9 @@ log4j.appender.stderr.layout.ConversionPattern=[%d] %p %m (%c)%n
 `
 )
 
-// fetchJars returns the directory with the jars of a version. They are fetched
-// with Maven if they are not in the cache; processes that start together wait
-// for the first of them.
+// fetchJars returns the directory with a version's jars, downloading them with
+// Maven on a cache miss. A file lock makes concurrent processes share one
+// download.
 func fetchJars(ctx context.Context, version string, log io.Writer) (string, error) {
 	cache, err := cacheDir()
 	if err != nil {
@@ -57,7 +57,8 @@ func fetchJars(ctx context.Context, version string, log io.Writer) (string, erro
 	if err != nil {
 		return "", err
 	}
-	// The pom is part of the name: an older set of jars is not taken for this one.
+	// The directory name includes the POM's hash, so a changed POM invalidates the
+	// cache.
 	sum := sha256.Sum256(pom)
 	dir := filepath.Join(cache, version+"-"+hex.EncodeToString(sum[:4]))
 	if isDir(dir) {
@@ -75,18 +76,18 @@ func fetchJars(ctx context.Context, version string, log io.Writer) (string, erro
 	return dir, download(ctx, version, pom, cache, dir)
 }
 
-// download fills a directory beside dir and renames it, so that dir is either
-// absent or whole.
+// download fetches the jars into a temporary directory and atomically renames it
+// to dir.
 func download(ctx context.Context, version string, pom []byte, cache, dir string) error {
 	mvn, err := exec.LookPath("mvn")
 	if err != nil {
-		return fmt.Errorf("localkafka: mvn (Apache Maven) is %w: it fetches Kafka's jars once, install it (Debian: apt-get install maven)", ErrNotInstalled)
+		return fmt.Errorf("localkafka: mvn (Apache Maven) is %w: install it to download Kafka's jars (Debian: apt-get install maven)", ErrNotInstalled)
 	}
 	tmp, err := os.MkdirTemp(cache, "fetch-")
 	if err != nil {
 		return fmt.Errorf("localkafka: %w", err)
 	}
-	defer func() { _ = os.RemoveAll(tmp) }() // empty but for the pom if all went well
+	defer func() { _ = os.RemoveAll(tmp) }() // on success only the POM is left
 	jars := filepath.Join(tmp, "jars")
 	files := map[string][]byte{
 		filepath.Join(tmp, "pom.xml"):            pom,
@@ -124,8 +125,8 @@ func runMaven(ctx context.Context, mvn, dir, jars string) error {
 	return fmt.Errorf("mvn: %w: %s", err, mavenReason(output))
 }
 
-// mavenReason picks the line that says what went wrong: the first with the
-// error mark. Colour codes come even in batch mode.
+// mavenReason returns the first error line of Maven's output. It strips colour
+// codes, which Maven emits even in batch mode.
 func mavenReason(output []byte) string {
 	text := regexp.MustCompile(`\x1b\[[0-9;]*m`).ReplaceAllString(string(output), "")
 	for line := range strings.Lines(text) {
@@ -148,7 +149,8 @@ func renderPom(version string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// cacheDir is where jars and port locks are kept; it is created if needed.
+// cacheDir returns the directory for jars and port locks, creating it if
+// necessary.
 func cacheDir() (string, error) {
 	base, err := os.UserCacheDir()
 	if err != nil {

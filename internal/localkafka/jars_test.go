@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMissingProgramIsNamedWithItsInstall(t *testing.T) {
+func TestMissingProgramSuggestsInstall(t *testing.T) {
 	t.Run("java", func(t *testing.T) {
 		t.Setenv("PATH", t.TempDir())
 		t.Setenv("JAVA_HOME", "")
@@ -30,7 +30,7 @@ func TestMissingProgramIsNamedWithItsInstall(t *testing.T) {
 	})
 }
 
-func TestVersionThatMavenLacksSaysSoInOneLine(t *testing.T) {
+func TestUnknownVersionErrorIsOneLine(t *testing.T) {
 	ownCache(t)
 	fakeMaven(t, `printf '\033[0m[ERROR] Could not find artifact kafka:9.9.9 -> [Help 1]\n[ERROR] more\n'; exit 1`)
 	_, err := fetchJars(t.Context(), "9.9.9", io.Discard)
@@ -38,7 +38,7 @@ func TestVersionThatMavenLacksSaysSoInOneLine(t *testing.T) {
 		"localkafka: fetch Apache Kafka 9.9.9: mvn: exit status 1: Could not find artifact kafka:9.9.9")
 }
 
-func TestConfigOutOfBoundsIsRefused(t *testing.T) {
+func TestInvalidConfig(t *testing.T) {
 	for _, config := range []Config{
 		{Nodes: -1},
 		{Nodes: 10},
@@ -51,9 +51,9 @@ func TestConfigOutOfBoundsIsRefused(t *testing.T) {
 	}
 }
 
-func TestJarsAreFetchedOnceByAllWhoStartTogether(t *testing.T) {
+func TestConcurrentFetchesDownloadOnce(t *testing.T) {
 	cache := ownCache(t)
-	// The jar lands in the last argument's directory; each run leaves a line.
+	// The fake creates a jar in the output directory and logs one line per run.
 	fakeMaven(t, `for a in "$@"; do case $a in -DoutputDirectory=*) d=${a#*=};; esac; done
 echo run >> `+filepath.Join(cache, "runs")+`; : > "$d/kafka.jar"`)
 	var wg sync.WaitGroup
@@ -75,7 +75,7 @@ echo run >> `+filepath.Join(cache, "runs")+`; : > "$d/kafka.jar"`)
 	require.Equal(t, 1, strings.Count(string(runs), "run"))
 }
 
-func TestFetchThatFailedLeavesNothing(t *testing.T) {
+func TestFailedDownloadIsCleanedUp(t *testing.T) {
 	ownCache(t)
 	fakeMaven(t, `exit 1`)
 	_, err := fetchJars(t.Context(), "4.4.0", io.Discard)
@@ -87,16 +87,16 @@ func TestFetchThatFailedLeavesNothing(t *testing.T) {
 	require.Equal(t, []string{filepath.Join(dir, "4.4.0.lock")}, entries)
 }
 
-// ownCache gives the test a cache directory of its own.
+// tempCache points the user cache directory at a temporary directory.
 func ownCache(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", dir)
-	t.Setenv("HOME", dir) // where macOS looks
+	t.Setenv("HOME", dir) // for macOS
 	return dir
 }
 
-// fakeMaven puts a shell script in Maven's place.
+// fakeMaven installs a shell script as mvn on the PATH.
 func fakeMaven(t *testing.T, script string) {
 	t.Helper()
 	dir := t.TempDir()

@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// keeperScript runs in a shell beside us. It learns the processes we start
-// over its standard input, whose other end only we hold: when that closes, by
-// Close or because this process ended in any way at all, it kills what is left
-// and removes the cluster's directory. It ignores the signals a terminal sends.
-// A killed broker may still finish a write, hence the repeated removal.
+// watchdogScript runs in a separate shell and reads "add PID" and "del PID"
+// lines from a pipe. The pipe closes on Cluster.Close or when this process exits
+// for any reason. The script then kills the registered processes and removes the
+// cluster directory. It ignores terminal signals, and retries the removal
+// because a killed broker may still complete a write.
 const keeperScript = `
 trap '' HUP INT TERM
 pids=
@@ -44,16 +44,16 @@ exit 1
 
 var errKeeperClosed = errors.New("localkafka: cluster is closed")
 
-// keeper starts processes that must not outlive this one.
+// supervisor starts child processes that must not outlive this process.
 //
-// Besides the shell there is, on Linux, the kernel's parent death signal. It
-// leaves no moment between a start and the shell's knowledge of it. The signal
-// is sent when the starting *thread* ends, so one thread starts everything and
-// stays until the keeper is closed.
+// It registers each child with a watchdog shell. On Linux it also sets a parent
+// death signal, which covers the window before registration. The kernel sends
+// that signal when the parent thread exits, so all children are started from one
+// thread that lives until close.
 type keeper struct {
 	shell   *exec.Cmd
 	work    chan func()
-	stopped chan struct{} // closed when the starting thread has ended
+	stopped chan struct{} // closed when serve returns
 
 	mu     sync.Mutex
 	pipe   io.WriteCloser
@@ -71,14 +71,14 @@ func startKeeper(dir string) (*keeper, error) {
 	}
 	k.pipe = pipe
 	if err := k.shell.Start(); err != nil {
-		return nil, fmt.Errorf("localkafka: start the shell that ends brokers: %w", err)
+		return nil, fmt.Errorf("localkafka: start watchdog shell: %w", err)
 	}
 	go k.serve()
 	return k, nil
 }
 
-// serve runs the starts on one thread. The thread is not unlocked: it ends
-// with the goroutine.
+// serve starts the children on a locked OS thread, which exits when serve
+// returns.
 func (k *keeper) serve() {
 	defer close(k.stopped)
 	runtime.LockOSThread()
@@ -87,8 +87,7 @@ func (k *keeper) serve() {
 	}
 }
 
-// start starts cmd, which must not have been started, in a process group of
-// its own.
+// start starts cmd in a new process group.
 func (k *keeper) start(cmd *exec.Cmd) (*process, error) {
 	cmd.SysProcAttr = dieWithParent()
 	cmd.WaitDelay = 5 * time.Second
@@ -106,26 +105,25 @@ func (k *keeper) start(cmd *exec.Cmd) (*process, error) {
 	k.procs[p] = struct{}{}
 	go k.wait(p)
 	if _, err := fmt.Fprintf(k.pipe, "add %d\n", cmd.Process.Pid); err != nil {
-		return nil, errors.Join(fmt.Errorf("localkafka: the shell that ends brokers is gone: %w", err), cmd.Process.Kill())
+		return nil, errors.Join(fmt.Errorf("localkafka: watchdog shell has exited: %w", err), cmd.Process.Kill())
 	}
 	return p, nil
 }
 
-// wait reaps the process and makes the shell forget its ID, which may be used
-// again from then on.
+// wait reaps the process and unregisters its PID, which the OS may then reuse.
 func (k *keeper) wait(p *process) {
 	err := p.cmd.Wait()
 	k.mu.Lock()
 	delete(k.procs, p)
 	if !k.closed {
-		_, _ = fmt.Fprintf(k.pipe, "del %d\n", p.cmd.Process.Pid) // if the shell is gone it needs no telling
+		_, _ = fmt.Fprintf(k.pipe, "del %d\n", p.cmd.Process.Pid) // fails only if the watchdog has exited
 	}
 	k.mu.Unlock()
 	p.err = err
 	close(p.gone)
 }
 
-// close ends all processes, then the shell, which removes the directory.
+// close kills all children and waits for the watchdog to remove the directory.
 func (k *keeper) close() error {
 	k.mu.Lock()
 	k.closed = true

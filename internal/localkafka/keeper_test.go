@@ -11,8 +11,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// The shell alone, as it works where there is no parent death signal.
-func TestKeeperShellKillsWhatItKnowsAtEndOfInput(t *testing.T) {
+// The watchdog must work alone on platforms without a parent death signal.
+func TestWatchdogKillsRegisteredProcessesOnEOF(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a cluster's directory")
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "data"), 0o700))
 	known, forgotten := sleeper(t), sleeper(t)
@@ -22,7 +22,7 @@ func TestKeeperShellKillsWhatItKnowsAtEndOfInput(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, shell.Start())
 	fmt.Fprintf(input, "add %d\nadd %d\ndel %d\n", known.Process.Pid, forgotten.Process.Pid, forgotten.Process.Pid)
-	require.NoError(t, known.Process.Signal(sigPause)) // a stopped process ends too
+	require.NoError(t, known.Process.Signal(sigPause)) // paused processes must be killed too
 	require.NoError(t, input.Close())
 	require.NoError(t, shell.Wait())
 
@@ -32,7 +32,7 @@ func TestKeeperShellKillsWhatItKnowsAtEndOfInput(t *testing.T) {
 	require.EqualError(t, forgotten.Wait(), "signal: terminated")
 }
 
-func TestKeeperCloseEndsProcessesAndGoroutines(t *testing.T) {
+func TestSupervisorCloseStopsProcessesAndGoroutines(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	dir := filepath.Join(t.TempDir(), "cluster")
 	require.NoError(t, os.Mkdir(dir, 0o700))
@@ -54,7 +54,7 @@ func TestKeeperCloseEndsProcessesAndGoroutines(t *testing.T) {
 	require.ErrorIs(t, err, errKeeperClosed)
 }
 
-func TestReservedPortsAreNotGivenTwice(t *testing.T) {
+func TestPortReservationsDoNotOverlap(t *testing.T) {
 	ownCache(t)
 	a, err := reservePorts(20)
 	require.NoError(t, err)

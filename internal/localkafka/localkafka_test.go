@@ -40,14 +40,14 @@ func TestKillKeepsDataAndAddress(t *testing.T) {
 
 	require.NoError(t, node.Kill())
 	require.False(t, node.Running())
-	require.NoError(t, node.Kill(), "a second kill")
+	require.NoError(t, node.Kill(), "Kill is idempotent")
 	require.NoError(t, node.Start(t.Context()))
 	require.Equal(t, addr, node.Addr())
 	c.WaitHW(t, topic, 0, 2)
-	require.Error(t, node.Start(t.Context()), "start of a running node")
+	require.Error(t, node.Start(t.Context()), "Start fails on a running node")
 }
 
-func TestStopEndsInOrder(t *testing.T) {
+func TestStopShutsDownCleanly(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{Control: true})
 	topic := c.Topic(t, kafkatest.TopicConfig{})
 	c.Produce(t, topic, 0, kafkatest.Values("a"))
@@ -59,7 +59,7 @@ func TestStopEndsInOrder(t *testing.T) {
 	c.WaitHW(t, topic, 0, 1)
 }
 
-func TestPausedBrokerDoesNotAnswer(t *testing.T) {
+func TestPausedBrokerDoesNotRespond(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{Control: true})
 	node := c.Local().Node(0)
 	topic := c.Topic(t, kafkatest.TopicConfig{})
@@ -90,8 +90,9 @@ func TestToolOutput(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
-// What a broker unpacks goes with its cluster, also if it is killed.
-func TestBrokersLeaveNothingInTheTemporaryDirectory(t *testing.T) {
+// Native libraries must be unpacked into the cluster directory, so that they are
+// removed even if the broker is killed.
+func TestBrokerTempFilesStayInClusterDir(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{Control: true})
 	topic := c.Topic(t, kafkatest.TopicConfig{})
 	c.Produce(t, topic, 0, kafkatest.Values("a").With(kgo.Lz4Compression()))
@@ -100,7 +101,7 @@ func TestBrokersLeaveNothingInTheTemporaryDirectory(t *testing.T) {
 	require.NotEmpty(t, unpacked)
 }
 
-func TestLeaderMovesWhenItsBrokerDies(t *testing.T) {
+func TestLeaderFailover(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}, Private: true})
 	topic := c.Topic(t, kafkatest.TopicConfig{Replication: 3})
 	c.Produce(t, topic, 0, kafkatest.Values("a"))
@@ -118,18 +119,18 @@ func TestLeaderMovesWhenItsBrokerDies(t *testing.T) {
 	c.WaitISR(t, topic, 0, 1, 2, 3)
 }
 
-func TestStartErrorHoldsTheBrokersLastWords(t *testing.T) {
-	kafkatest.Real(t, kafkatest.Config{}) // skips where no broker can be started
+func TestStartErrorIncludesBrokerLog(t *testing.T) {
+	kafkatest.Real(t, kafkatest.Config{}) // skip unless real brokers are enabled
 	_, err := localkafka.Start(t.Context(), localkafka.Config{
 		Version:  os.Getenv("KAFKA_VERSION"),
 		Settings: map[string]string{"authorizer.class.name": "no.such.Authorizer"},
 	})
-	require.ErrorContains(t, err, "ended while it started")
+	require.ErrorContains(t, err, "exited during startup")
 	require.ErrorContains(t, err, "no.such.Authorizer")
 }
 
-func TestSecondListenerHasItsOwnAddress(t *testing.T) {
-	kafkatest.Real(t, kafkatest.Config{}) // skips where no broker can be started
+func TestAdditionalListener(t *testing.T) {
+	kafkatest.Real(t, kafkatest.Config{}) // skip unless real brokers are enabled
 	c, err := localkafka.Start(t.Context(), localkafka.Config{
 		Version:   os.Getenv("KAFKA_VERSION"),
 		Listeners: map[string]string{"SCRAM": "SASL_PLAINTEXT"},
@@ -147,8 +148,8 @@ func TestSecondListenerHasItsOwnAddress(t *testing.T) {
 	requireSCRAM(t, c.ListenerAddrs("SCRAM")[0], "alice", "secret")
 }
 
-func TestBrokerAndDataEndWithAKilledProcess(t *testing.T) {
-	kafkatest.Real(t, kafkatest.Config{}) // skips where no broker can be started
+func TestParentDeathRemovesBrokerAndData(t *testing.T) {
+	kafkatest.Real(t, kafkatest.Config{}) // skip unless real brokers are enabled
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	cmd.Stderr = os.Stderr
@@ -162,10 +163,10 @@ func TestBrokerAndDataEndWithAKilledProcess(t *testing.T) {
 
 	require.NoError(t, cmd.Process.Kill())
 	require.Error(t, cmd.Wait(), "killed")
-	kafkatest.Wait(t, "end of the broker", func(context.Context) (string, bool) {
-		return "it still exists", syscall.Kill(said.PID, 0) != nil
+	kafkatest.Wait(t, "the broker to exit", func(context.Context) (string, bool) {
+		return "still running", syscall.Kill(said.PID, 0) != nil
 	})
-	kafkatest.Wait(t, "removal of its data", func(context.Context) (string, bool) {
+	kafkatest.Wait(t, "removal of the cluster directory", func(context.Context) (string, bool) {
 		_, err := os.Stat(said.Dir)
 		return said.Dir + " still exists", os.IsNotExist(err)
 	})
@@ -176,8 +177,8 @@ type childReport struct {
 	Dir string
 }
 
-// child starts a broker, pauses it (the harder one to end), says where it is
-// and sleeps.
+// child starts a broker, pauses it to make cleanup harder, prints a childReport
+// and waits to be killed.
 func child() {
 	c, err := localkafka.Start(context.Background(), localkafka.Config{Version: os.Getenv("KAFKA_VERSION")})
 	if err == nil {
@@ -190,6 +191,6 @@ func child() {
 		_, _ = os.Stderr.WriteString(err.Error() + "\n")
 		os.Exit(1)
 	}
-	time.Sleep(10 * time.Minute) // killed long before
+	time.Sleep(10 * time.Minute)
 	os.Exit(1)
 }

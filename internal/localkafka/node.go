@@ -11,10 +11,9 @@ import (
 	"sync"
 )
 
-// errNodeRunning is returned by Start of a node that runs already.
-var errNodeRunning = errors.New("localkafka: node is running")
+var errNodeRunning = errors.New("localkafka: node is already running")
 
-// Node is one broker, which is a controller too.
+// Node is a combined broker and controller.
 type Node struct {
 	cluster        *Cluster
 	index          int
@@ -23,7 +22,7 @@ type Node struct {
 	extra          map[string]string // listener name to host:port
 	dir            string            // settings, log and data of this node
 
-	change sync.Mutex // held over a whole change, so that changes take turns
+	change sync.Mutex // serializes Start, Stop, Kill, Pause and Continue
 
 	mu     sync.Mutex
 	proc   *process // nil before the first start
@@ -41,22 +40,23 @@ func newNode(c *Cluster, index, port, controllerPort int) *Node {
 	}
 }
 
-// ID is the broker ID: 1 for node 0.
+// ID returns the broker ID, which is the node's index plus one.
 func (n *Node) ID() int32 { return int32(n.index + 1) }
 
-// Addr is the plaintext address, host:port.
+// Addr returns the plaintext host:port address.
 func (n *Node) Addr() string { return loopback(n.port) }
 
-// PartitionDir is the directory with the segments of a partition on this node.
-// It exists once the node holds a replica.
+// PartitionDir returns the node's log directory for a partition. The directory
+// exists once the node hosts a replica.
 func (n *Node) PartitionDir(topic string, partition int32) string {
 	return filepath.Join(n.dataDir(), topic+"-"+strconv.Itoa(int(partition)))
 }
 
-// LogTail are up to the last lines lines the broker wrote to its log.
+// LogTail returns up to the given number of lines from the end of the broker's
+// log file.
 func (n *Node) LogTail(lines int) string { return tail(n.logFile(), lines) }
 
-// PID is the process ID of the broker, 0 if it was never started.
+// PID returns the broker's process ID, or 0 if it was never started.
 func (n *Node) PID() int {
 	if proc := n.current(); proc != nil {
 		return proc.cmd.Process.Pid
@@ -71,11 +71,11 @@ func (n *Node) Running() bool {
 	return n.proc.running()
 }
 
-// Start starts the broker again on the data and ports it had, and returns when
-// it answers requests and is registered. It is an error if it runs.
+// Start restarts a stopped broker with the same data and ports, and waits until
+// it is registered and serves requests. It fails if the broker is running.
 //
-// After [Node.Kill] that can take the whole broker.session.timeout.ms (6 s by
-// default): until then the controller holds the old registration for alive.
+// After [Node.Kill], the controller keeps the old registration until
+// broker.session.timeout.ms expires (6 s unless overridden), which delays Start.
 func (n *Node) Start(ctx context.Context) error {
 	n.change.Lock()
 	defer n.change.Unlock()
@@ -90,9 +90,9 @@ func (n *Node) Start(ctx context.Context) error {
 	return n.waitReady(ctx, []*Node{n})
 }
 
-// Stop ends the broker in an orderly way (SIGTERM): it hands its partitions
-// over and flushes. If the context ends first the broker is killed and the
-// context's error returned. It does nothing if the broker does not run.
+// Stop sends SIGTERM and waits for a controlled shutdown, which transfers
+// leadership and flushes the logs. If ctx is done first, Stop kills the broker
+// and returns the context's error. It does nothing if the broker is not running.
 func (n *Node) Stop(ctx context.Context) error {
 	if err := n.Continue(); err != nil {
 		return err
@@ -112,8 +112,8 @@ func (n *Node) Stop(ctx context.Context) error {
 	}
 }
 
-// Kill ends the broker at once (SIGKILL), paused or not, and returns when it is
-// gone. It does nothing if the broker does not run.
+// Kill sends SIGKILL and waits for the broker to exit, even if it is paused. It
+// does nothing if the broker is not running.
 func (n *Node) Kill() error {
 	n.change.Lock()
 	defer n.change.Unlock()
@@ -121,8 +121,8 @@ func (n *Node) Kill() error {
 	return n.current().kill()
 }
 
-// Pause stops the broker from running (SIGSTOP): connections stay open and
-// nothing answers.
+// Pause suspends the broker with SIGSTOP. Connections stay open, but requests
+// get no response.
 func (n *Node) Pause() error {
 	n.change.Lock()
 	defer n.change.Unlock()
@@ -130,8 +130,8 @@ func (n *Node) Pause() error {
 	return n.current().signal(sigPause)
 }
 
-// Continue lets a paused broker run again (SIGCONT). It does nothing if the
-// broker is not paused.
+// Continue resumes the broker with SIGCONT. It does nothing if the broker is not
+// paused.
 func (n *Node) Continue() error {
 	n.change.Lock()
 	defer n.change.Unlock()
@@ -142,7 +142,7 @@ func (n *Node) Continue() error {
 	return n.current().signal(sigContinue)
 }
 
-// Paused reports whether the broker was paused and not continued since.
+// Paused reports whether the broker is paused.
 func (n *Node) Paused() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -2,6 +2,6 @@ package localkafka
 
 import "syscall"
 
-// dieWithParent leaves it to the keeper's shell: macOS has no parent death
-// signal.
+// dieWithParent only sets the process group. macOS has no parent death signal,
+// so cleanup relies on the watchdog shell.
 func dieWithParent() *syscall.SysProcAttr { return ownGroup() }

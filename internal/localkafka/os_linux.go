@@ -2,8 +2,8 @@ package localkafka
 
 import "syscall"
 
-// dieWithParent has the kernel kill the process when the thread that started
-// it ends, stopped or not.
+// dieWithParent returns attributes that make the kernel kill the child, even if
+// it is paused, when the parent thread exits.
 func dieWithParent() *syscall.SysProcAttr {
 	attr := ownGroup()
 	attr.Pdeathsig = syscall.SIGKILL

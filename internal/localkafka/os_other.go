@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// Here the package only compiles: every start ends in errUnsupported, because
-// the jar cache and the ports cannot be locked.
+// These stubs only let the package compile. Start always fails, because the jar
+// cache and the ports cannot be locked.
 
 var sigTerminate, sigPause, sigContinue = os.Interrupt, os.Interrupt, os.Interrupt
 

@@ -16,11 +16,12 @@ const (
 	sigContinue  = syscall.SIGCONT
 )
 
-// ownGroup keeps a terminal's Ctrl-C away from a process: it is for us to end.
+// newProcessGroup returns attributes that shield a child from the terminal's
+// Ctrl-C, so that this package controls its shutdown.
 func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-// lockFile waits for an exclusive lock on a file, which it creates. The lock
-// ends with unlock or with this process.
+// lockFile creates a file if necessary and waits for an exclusive lock on it.
+// The lock is released by unlock or on process exit.
 func lockFile(ctx context.Context, path string) (unlock func(), err error) {
 	for {
 		unlock, err := flock(path)
@@ -35,7 +36,7 @@ func lockFile(ctx context.Context, path string) (unlock func(), err error) {
 	}
 }
 
-// tryLockFile is lockFile without waiting.
+// tryLockFile is like lockFile but does not block.
 func tryLockFile(path string) (unlock func(), ok bool) {
 	unlock, err := flock(path)
 	return unlock, err == nil

@@ -10,10 +10,10 @@ import (
 	"strconv"
 )
 
-// Ports are taken from below the ranges that Linux (32768) and macOS (49152)
-// give to outgoing connections. A port from those ranges could be taken while
-// its broker is down, or a client that dials the dead broker could even be
-// connected to itself.
+// Broker ports lie below the ephemeral ranges of Linux (from 32768) and macOS
+// (from 49152). While a broker is down, an outgoing connection could take an
+// ephemeral port, and a client that dials the broker could even connect to
+// itself.
 const (
 	firstPort = 20000 // inclusive
 	lastPort  = 32000 // exclusive
@@ -21,8 +21,9 @@ const (
 
 var errNoPorts = errors.New("localkafka: no free loopback ports")
 
-// reservation holds ports for the life of a cluster, against other processes
-// of this package too: they would find a port free while its broker is down.
+// reservation holds a file lock per port for the lifetime of a cluster. The
+// locks stop other localkafka processes from taking a port while its broker is
+// down.
 type reservation struct {
 	ports   []int
 	unlocks []func()
@@ -60,7 +61,7 @@ func reservePorts(n int) (*reservation, error) {
 	return r, nil
 }
 
-// release gives the ports back. A nil reservation holds none.
+// release unlocks the ports. It does nothing on a nil reservation.
 func (r *reservation) release() {
 	if r == nil {
 		return

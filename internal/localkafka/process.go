@@ -7,11 +7,11 @@ import (
 	"os/exec"
 )
 
-// process is one started program. A nil process is one that does not run.
+// process is a started child process. A nil *process behaves as if it had exited.
 type process struct {
 	cmd  *exec.Cmd
 	gone chan struct{} // closed once the process has been reaped
-	err  error         // how it ended; read it after gone is closed
+	err  error         // result of cmd.Wait; valid once exited is closed
 }
 
 func (p *process) running() bool {
@@ -26,7 +26,7 @@ func (p *process) running() bool {
 	}
 }
 
-// done is closed when the process is gone; for a nil process it is closed.
+// done returns a channel that is closed when the process has exited.
 func (p *process) done() <-chan struct{} {
 	if p == nil {
 		closed := make(chan struct{})
@@ -36,7 +36,8 @@ func (p *process) done() <-chan struct{} {
 	return p.gone
 }
 
-// signal sends a signal; a process that is gone already is no error.
+// signal sends s to the process. It returns nil if the process has already
+// exited.
 func (p *process) signal(s os.Signal) error {
 	if !p.running() {
 		return nil
@@ -47,7 +48,7 @@ func (p *process) signal(s os.Signal) error {
 	return nil
 }
 
-// kill ends the process at once and waits until it is reaped.
+// kill sends SIGKILL and waits until the process is reaped.
 func (p *process) kill() error {
 	err := p.signal(os.Kill)
 	<-p.done()

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// waitReady waits until the node answers requests and names all of want as
-// live brokers. It ends early if the broker's process ends.
+// waitReady waits until the node's metadata lists every broker in want. It fails
+// early if the process exits.
 func (n *Node) waitReady(ctx context.Context, want []*Node) error {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(n.Addr()),
@@ -29,7 +29,7 @@ func (n *Node) waitReady(ctx context.Context, want []*Node) error {
 		}
 		select {
 		case <-gone:
-			return fmt.Errorf("localkafka: node %d ended while it started; its log ends with:\n%s", n.ID(), n.LogTail(20))
+			return fmt.Errorf("localkafka: node %d exited during startup; its log ends with:\n%s", n.ID(), n.LogTail(20))
 		case <-ctx.Done():
 			return fmt.Errorf("localkafka: node %d is not ready: %w (%w); its log ends with:\n%s", n.ID(), ctx.Err(), reason, n.LogTail(20))
 		case <-time.After(50 * time.Millisecond):
@@ -37,7 +37,8 @@ func (n *Node) waitReady(ctx context.Context, want []*Node) error {
 	}
 }
 
-// ready asks the node itself, once. A fenced broker is not in the answer.
+// checkReady sends one Metadata request to the node and checks that it lists
+// every broker in want. Metadata omits fenced brokers.
 func (n *Node) ready(ctx context.Context, client *kgo.Client, want []*Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

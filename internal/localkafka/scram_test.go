@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// requireSCRAM requires that the user gets in and, with another password, does
-// not.
+// requireSCRAM checks that the broker accepts the password and rejects a wrong
+// one.
 func requireSCRAM(t *testing.T, addr, user, password string) {
 	t.Helper()
 	ping := func(password string) error {

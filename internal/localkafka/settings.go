@@ -13,8 +13,8 @@ const (
 	controllerListener = "CONTROLLER"
 )
 
-// settings are the broker's settings: small and quick where Kafka's defaults
-// are made for production, then the caller's, which win.
+// settings returns the broker configs: defaults tuned for small, fast test
+// clusters, overridden by Config.Settings.
 func (n *Node) settings() map[string]string {
 	nodes := len(n.cluster.nodes)
 	count := strconv.Itoa(nodes)
@@ -26,11 +26,11 @@ func (n *Node) settings() map[string]string {
 		"default.replication.factor":       count,
 		"group.initial.rebalance.delay.ms": "0",
 		"log.cleaner.backoff.ms":           "200",
-		"log.cleaner.dedupe.buffer.size":   "4194304", // 128 MiB by default, taken at once
+		"log.cleaner.dedupe.buffer.size":   "4194304", // the default allocates 128 MiB at startup
 		"offsets.topic.num.partitions":     count,
 		"offsets.topic.replication.factor": count,
-		// How long a broker waits for a controller that is stopped but not dead:
-		// half a minute by default, and producer IDs come from there.
+		// Limits the wait for a paused controller, which blocks producer ID
+		// allocation. The default is 30 s.
 		"request.timeout.ms":                           "10000",
 		"replica.selector.class":                       "org.apache.kafka.common.replica.RackAwareReplicaSelector",
 		"transaction.state.log.min.isr":                minISR,
@@ -51,7 +51,8 @@ func (n *Node) settings() map[string]string {
 	return s
 }
 
-// identity are the settings that make this node a member of its cluster.
+// membershipSettings returns the node's ID, listener, quorum, storage and rack
+// configs.
 func (n *Node) identity() map[string]string {
 	var voters []string
 	for _, v := range n.cluster.nodes {
@@ -93,8 +94,7 @@ func (n *Node) writeFiles() error {
 	return os.WriteFile(n.settingsFile(), []byte(b.String()), 0o600)
 }
 
-// escapeProperty writes a value the way java.util.Properties reads it back:
-// a backslash escapes, a line break would end the value.
+// escapeProperty escapes backslashes and line breaks for java.util.Properties.
 func escapeProperty(value string) string {
 	return strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`).Replace(value)
 }

@@ -38,7 +38,8 @@ func (c *Cluster) installRemoteStorage(ctx context.Context) error {
 	return nil
 }
 
-// tieredSettings make segments move to remote storage within about a second.
+// tieredSettings returns configs that move segments to remote storage within
+// about a second.
 func (c *Cluster) tieredSettings() map[string]string {
 	return map[string]string{
 		"log.initial.task.delay.ms":                 "200",

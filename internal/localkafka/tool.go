@@ -13,17 +13,16 @@ import (
 )
 
 // Tool runs a Java class from Kafka's jars, such as
-// "org.apache.kafka.tools.consumer.ConsoleConsumer", and returns what it wrote
-// to standard output. A non-zero exit is an error with the last lines of
-// standard error. The tool is killed when the context ends.
+// "org.apache.kafka.tools.consumer.ConsoleConsumer", and returns its standard
+// output. On a non-zero exit, the error includes the end of standard error. The
+// tool is killed when ctx is done.
 func (c *Cluster) Tool(ctx context.Context, class string, args ...string) (string, error) {
 	var stdout bytes.Buffer
 	err := c.RunTool(ctx, nil, &stdout, class, args...)
 	return stdout.String(), err
 }
 
-// RunTool is [Cluster.Tool] for a program that runs long: it reads stdin (nil
-// for none) and writes to stdout as it goes.
+// RunTool is like [Cluster.Tool] but streams stdin, which may be nil, and stdout.
 func (c *Cluster) RunTool(ctx context.Context, stdin io.Reader, stdout io.Writer, class string, args ...string) error {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, c.java, append(append(c.javaArgs(), "-Xmx256m", class), args...)...)
@@ -43,19 +42,19 @@ func (c *Cluster) RunTool(ctx context.Context, stdin io.Reader, stdout io.Writer
 	return fmt.Errorf("localkafka: %s: %w: %s", class, err, lastLines(stderr.Bytes(), 10))
 }
 
-// javaArgs are what every Java program here is started with.
+// javaArgs returns the JVM arguments common to brokers and tools.
 func (c *Cluster) javaArgs() []string {
 	return []string{
 		"-cp", filepath.Join(c.jars, "*") + string(os.PathListSeparator) + c.path(pluginDir),
-		"-Djava.io.tmpdir=" + c.dir, // where lz4's library is unpacked; nobody else would remove it after a kill
+		"-Djava.io.tmpdir=" + c.dir, // so that lz4's unpacked native library is removed even after a kill
 		"-XX:+UseSerialGC",
-		"-XX:TieredStopAtLevel=1", // short runs: start-up counts, peak speed does not
+		"-XX:TieredStopAtLevel=1", // favour startup time over peak speed
 		"-Dlog4j2.configurationFile=" + filepath.Join(c.jars, "log4j2.properties"),
 		"-Dlog4j.configuration=file:" + filepath.Join(c.jars, "log4j.properties"),
 	}
 }
 
-// findJava finds the java program: JAVA_HOME's, else the one on the PATH.
+// findJava returns the java executable from JAVA_HOME, or else from the PATH.
 func findJava() (string, error) {
 	if home := os.Getenv("JAVA_HOME"); home != "" {
 		java := filepath.Join(home, "bin", "java")
@@ -70,7 +69,8 @@ func findJava() (string, error) {
 	return java, nil
 }
 
-// tail returns up to the last n lines of a file, or why it cannot.
+// tail returns up to the last n lines of a file, or a description of the read
+// error.
 func tail(path string, n int) string {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {

@@ -1,6 +1,6 @@
-// Package capture holds what a real broker once sent for one partition, with
-// what the bytes say: fixtures that no code of this module has made.
-// testdata/captures has the files and their format.
+// Package capture reads and writes Fetch responses recorded from real brokers.
+// The fixtures are independent of this module's encoders and decoders. See
+// testdata/captures for the files and their format.
 package capture
 
 import (
@@ -13,33 +13,34 @@ import (
 // Capture is one partition of one Fetch response.
 type Capture struct {
 	Name string // file name without extension
-	Doc  string // what it is, which broker, how it was made
+	Doc  string // description, broker version and capture command
 
-	// Bytes is the records field as it came: whole batches, then maybe a tail.
+	// Bytes is the raw records field: complete batches, possibly followed by a
+	// partial batch.
 	Bytes []byte
 
-	FetchOffset      int64 // of the request, inclusive
-	IsolationLevel   int8  // of the request: 0 read_uncommitted, 1 read_committed
+	FetchOffset      int64 // requested offset
+	IsolationLevel   int8  // 0 for read_uncommitted, 1 for read_committed
 	LogStartOffset   int64 // inclusive
 	LastStableOffset int64 // exclusive
 	HighWatermark    int64 // exclusive
 
-	// Aborted is the list of aborted transactions in wire order; nil is null,
-	// as at read_uncommitted.
+	// Aborted lists the aborted transactions in wire order. It is nil if the field
+	// was null, as at read_uncommitted.
 	Aborted []AbortedTransaction
 
-	Batches []Batch // the whole batches in Bytes, in order
-	Tail    int     // bytes at the end of Bytes that are part of a batch
+	Batches []Batch // complete batches in Bytes, in order
+	Tail    int     // size of the trailing partial batch in Bytes
 
-	// Visible are the offsets that a reader at IsolationLevel is given, from
-	// FetchOffset on, known from how the log was written.
+	// Visible lists the offsets from FetchOffset that a consumer must return at
+	// IsolationLevel. It is derived from how the log was written.
 	Visible []int64
 }
 
-// AbortedTransaction is an entry of the list; the first offset is inclusive.
+// AbortedTransaction is an aborted transaction in a Fetch response.
 type AbortedTransaction struct{ ProducerID, FirstOffset int64 }
 
-// Batch is a record batch as kmsg reads it. Offsets are inclusive.
+// Batch is a record batch decoded by kmsg. Offsets are inclusive.
 type Batch struct {
 	BaseOffset, LastOffset int64
 	PartitionLeaderEpoch   int32
@@ -57,10 +58,10 @@ type Batch struct {
 	Records                []Record
 }
 
-// Record is a record of a batch, a control record too.
+// Record is a data or control record.
 type Record struct {
 	Offset         int64
-	TimestampDelta int64 // as on the wire, also where the batch has an append time
+	TimestampDelta int64 // wire value, even if the batch uses LogAppendTime
 	Key, Value     []byte
 	Headers        []Header
 }
@@ -71,7 +72,7 @@ type Header struct {
 	Value []byte
 }
 
-// Load reads every capture of a directory, in the order of their names.
+// Load reads all captures in dir, sorted by name.
 func Load(dir fs.FS) ([]Capture, error) {
 	names, err := fs.Glob(dir, "*.hex")
 	if err != nil {

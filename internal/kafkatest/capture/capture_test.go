@@ -12,9 +12,9 @@ import (
 
 const dir = "../../../testdata/captures"
 
-// What stands below the dashes is what kmsg reads from the bytes above them,
-// and the files are as Format writes them.
-func TestFilesSayWhatTheirBytesHold(t *testing.T) {
+// In every file, the section after the separator matches kmsg's decoding of the
+// hex section, and Format reproduces the file.
+func TestFilesRoundTrip(t *testing.T) {
 	captures, err := capture.Load(os.DirFS(dir))
 	require.NoError(t, err)
 	for _, c := range captures {
@@ -31,11 +31,11 @@ func TestFilesSayWhatTheirBytesHold(t *testing.T) {
 	}
 }
 
-func TestParseNamesTheLineThatIsWrong(t *testing.T) {
+func TestParseErrorsIncludeLine(t *testing.T) {
 	for _, test := range []struct{ name, text, want string }{
-		{"no dashes", "00\n", "no ---- line"},
+		{"no separator", "00\n", "no ---- line"},
 		{"bad hex", "# doc\n0g\n----\n", "line 2"},
-		{"unknown word", "00\n----\nfetched 0\n", `line 3: unknown word "fetched"`},
+		{"unknown keyword", "00\n----\nfetched 0\n", `line 3: unknown keyword "fetched"`},
 		{"bad number", "00\n----\nhw x\n", "line 3"},
 		{"no number", "00\n----\nhw\n", "line 3"},
 		{"record without batch", "----\nrecord 0\n", "line 2"},
@@ -48,7 +48,7 @@ func TestParseNamesTheLineThatIsWrong(t *testing.T) {
 	}
 }
 
-func TestDecodeStopsAtWhatIsNotWhole(t *testing.T) {
+func TestDecodeStopsAtPartialBatch(t *testing.T) {
 	captures, err := capture.Load(os.DirFS(dir))
 	require.NoError(t, err)
 	whole := captures[0].Bytes
@@ -59,6 +59,6 @@ func TestDecodeStopsAtWhatIsNotWhole(t *testing.T) {
 		for _, b := range batches {
 			size += b.Size
 		}
-		require.Equal(t, n, size, "of the first %d bytes", n)
+		require.Equal(t, n, size, "input truncated to %d bytes", n)
 	}
 }

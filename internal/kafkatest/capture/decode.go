@@ -20,8 +20,8 @@ const (
 	deleteHorizonBit = 0x40
 )
 
-// Decode reads record batches with kmsg and kgo's decompressor. tail is how
-// many bytes at the end belong to a batch that is not whole.
+// Decode decodes record batches with kmsg and kgo's decompressor. It also
+// returns the size of a trailing partial batch.
 func Decode(b []byte) (batches []Batch, tail int, err error) {
 	for len(b) > 0 {
 		size := 12
@@ -48,7 +48,7 @@ func decodeBatch(b []byte) (Batch, error) {
 	}
 	codec := int(rb.Attributes & codecBits)
 	if codec >= len(codecNames) {
-		return Batch{}, fmt.Errorf("codec %d", codec)
+		return Batch{}, fmt.Errorf("unknown codec %d", codec)
 	}
 	batch := Batch{
 		BaseOffset:           rb.FirstOffset,
@@ -78,7 +78,7 @@ func decodeRecords(b []byte, base int64, count int) (records []Record, err error
 	for range count {
 		length, n := kbin.Varint(b)
 		if n == 0 || length < 0 || int(length) > len(b)-n {
-			return records, fmt.Errorf("record %d of %d: length %d of %d bytes", len(records), count, length, len(b))
+			return records, fmt.Errorf("record %d of %d: invalid length %d with %d bytes left", len(records), count, length, len(b))
 		}
 		var r kmsg.Record
 		if err := r.ReadFrom(b[:n+int(length)]); err != nil {
@@ -97,7 +97,7 @@ func decodeRecords(b []byte, base int64, count int) (records []Record, err error
 		records = append(records, record)
 	}
 	if len(b) > 0 {
-		return records, fmt.Errorf("%d bytes behind the last of %d records", len(b), count)
+		return records, fmt.Errorf("%d trailing bytes after %d records", len(b), count)
 	}
 	return records, nil
 }

@@ -9,10 +9,10 @@ import (
 
 const separator = "----"
 
-// hexWidth is how many bytes a line of hex holds.
+// hexWidth is the number of bytes per hex line.
 const hexWidth = 32
 
-// Format writes the capture in the form that [Parse] reads.
+// Format encodes the capture in the format that [Parse] reads.
 func (c Capture) Format() []byte {
 	var b strings.Builder
 	for line := range strings.Lines(c.Doc) {
@@ -83,7 +83,7 @@ type flag struct {
 	set  *bool
 }
 
-// flags are the batch's yes-or-no attributes under their names in the file.
+// flags returns the batch's boolean attributes with their names in the file.
 func (b *Batch) flags() []flag {
 	return []flag{
 		{"txn", &b.Transactional},
@@ -93,8 +93,8 @@ func (b *Batch) flags() []flag {
 	}
 }
 
-// quote writes bytes as a Go string without spaces or colons, so that a line
-// can be split at them.
+// quote returns b as a Go string literal. It escapes spaces and colons, which
+// are field separators.
 func quote(b []byte) string {
 	if b == nil {
 		return "null"

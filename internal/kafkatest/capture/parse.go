@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-var errUnknownWord = errors.New("unknown word")
+var errUnknownWord = errors.New("unknown keyword")
 
-// Parse reads a capture file. The errors name file and line.
+// Parse parses a capture file. Errors include the name and line number.
 func Parse(name string, text []byte) (Capture, error) {
 	c := Capture{Name: name}
 	var doc []string
@@ -128,10 +128,10 @@ func parseRecord(args attributes, r *reader) Record {
 	return record
 }
 
-// attributes are the words of a line after the first.
+// attributes holds the fields of a line after its keyword.
 type attributes []string
 
-// at is the word at index i, empty if there is none.
+// at returns field i, or "" if there is none.
 func (a attributes) at(i int) string {
 	if i >= len(a) {
 		return ""
@@ -139,7 +139,7 @@ func (a attributes) at(i int) string {
 	return a[i]
 }
 
-// get is the value of name=value, empty if there is none.
+// get returns the value of the field name=value, or "" if there is none.
 func (a attributes) get(name string) string {
 	for _, word := range a {
 		if value, ok := strings.CutPrefix(word, name+"="); ok {
@@ -149,7 +149,8 @@ func (a attributes) get(name string) string {
 	return ""
 }
 
-// reader keeps the first error, so that a line is read straight down.
+// fieldParser parses field values and keeps the first error, so callers check
+// once per line.
 type reader struct{ err error }
 
 func (r *reader) number(s string) int64 {
