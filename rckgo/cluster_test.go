@@ -16,7 +16,7 @@ func TestMain(m *testing.M) {
 
 // consumerGoroutines returns the number of live goroutines started by package
 // rcconsumer.
-func goroutinesOfOurs() int {
+func consumerGoroutines() int {
 	stacks := make([]byte, 1<<20)
 	stacks = stacks[:runtime.Stack(stacks, true)]
 	return strings.Count(string(stacks), "\ncreated by example.com/readcommitted/rcconsumer")

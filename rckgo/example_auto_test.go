@@ -108,9 +108,9 @@ func Example_marks() {
 	}
 	client.Close()
 
-	fmt.Println("committed", committed(brokers), "which is the next record")
+	fmt.Println("committed", committed(brokers), "(the next record)")
 	// Output:
 	// 0 paid
 	// 4 shipped
-	// committed 4 which is the next record
+	// committed 4 (the next record)
 }

@@ -5,786 +5,786 @@ package rckgo
 import "github.com/twmb/franz-go/pkg/kgo"
 
 type (
-	// AckStatus is kgo's own: see [kgo.AckStatus].
+	// AckStatus re-exports [kgo.AckStatus].
 	AckStatus = kgo.AckStatus
 
-	// Acks is kgo's own: see [kgo.Acks].
+	// Acks re-exports [kgo.Acks].
 	Acks = kgo.Acks
 
-	// BalanceInfo is kgo's own: see [kgo.BalanceInfo].
+	// BalanceInfo re-exports [kgo.BalanceInfo].
 	BalanceInfo = kgo.BalanceInfo
 
-	// BalancePlan is kgo's own: see [kgo.BalancePlan].
+	// BalancePlan re-exports [kgo.BalancePlan].
 	BalancePlan = kgo.BalancePlan
 
-	// Broker is kgo's own: see [kgo.Broker].
+	// Broker re-exports [kgo.Broker].
 	Broker = kgo.Broker
 
-	// BrokerE2E is kgo's own: see [kgo.BrokerE2E].
+	// BrokerE2E re-exports [kgo.BrokerE2E].
 	BrokerE2E = kgo.BrokerE2E
 
-	// BrokerMetadata is kgo's own: see [kgo.BrokerMetadata].
+	// BrokerMetadata re-exports [kgo.BrokerMetadata].
 	BrokerMetadata = kgo.BrokerMetadata
 
-	// CompressFlag is kgo's own: see [kgo.CompressFlag].
+	// CompressFlag re-exports [kgo.CompressFlag].
 	CompressFlag = kgo.CompressFlag
 
-	// CompressionCodec is kgo's own: see [kgo.CompressionCodec].
+	// CompressionCodec re-exports [kgo.CompressionCodec].
 	CompressionCodec = kgo.CompressionCodec
 
-	// CompressionCodecType is kgo's own: see [kgo.CompressionCodecType].
+	// CompressionCodecType re-exports [kgo.CompressionCodecType].
 	CompressionCodecType = kgo.CompressionCodecType
 
-	// Compressor is kgo's own: see [kgo.Compressor].
+	// Compressor re-exports [kgo.Compressor].
 	Compressor = kgo.Compressor
 
-	// ConsumerBalancer is kgo's own: see [kgo.ConsumerBalancer].
+	// ConsumerBalancer re-exports [kgo.ConsumerBalancer].
 	ConsumerBalancer = kgo.ConsumerBalancer
 
-	// ConsumerBalancerBalance is kgo's own: see [kgo.ConsumerBalancerBalance].
+	// ConsumerBalancerBalance re-exports [kgo.ConsumerBalancerBalance].
 	ConsumerBalancerBalance = kgo.ConsumerBalancerBalance
 
-	// ConsumerOpt is kgo's own: see [kgo.ConsumerOpt].
+	// ConsumerOpt re-exports [kgo.ConsumerOpt].
 	ConsumerOpt = kgo.ConsumerOpt
 
-	// Decompressor is kgo's own: see [kgo.Decompressor].
+	// Decompressor re-exports [kgo.Decompressor].
 	Decompressor = kgo.Decompressor
 
-	// EndBeginTxnHow is kgo's own: see [kgo.EndBeginTxnHow].
+	// EndBeginTxnHow re-exports [kgo.EndBeginTxnHow].
 	EndBeginTxnHow = kgo.EndBeginTxnHow
 
-	// EpochOffset is kgo's own: see [kgo.EpochOffset].
+	// EpochOffset re-exports [kgo.EpochOffset].
 	EpochOffset = kgo.EpochOffset
 
-	// ErrDataLoss is kgo's own: see [kgo.ErrDataLoss].
+	// ErrDataLoss re-exports [kgo.ErrDataLoss].
 	ErrDataLoss = kgo.ErrDataLoss
 
-	// ErrDecompressTooLarge is kgo's own: see [kgo.ErrDecompressTooLarge].
+	// ErrDecompressTooLarge re-exports [kgo.ErrDecompressTooLarge].
 	ErrDecompressTooLarge = kgo.ErrDecompressTooLarge
 
-	// ErrFirstReadEOF is kgo's own: see [kgo.ErrFirstReadEOF].
+	// ErrFirstReadEOF re-exports [kgo.ErrFirstReadEOF].
 	ErrFirstReadEOF = kgo.ErrFirstReadEOF
 
-	// ErrGroupSession is kgo's own: see [kgo.ErrGroupSession].
+	// ErrGroupSession re-exports [kgo.ErrGroupSession].
 	ErrGroupSession = kgo.ErrGroupSession
 
-	// Fetch is kgo's own: see [kgo.Fetch].
+	// Fetch re-exports [kgo.Fetch].
 	Fetch = kgo.Fetch
 
-	// FetchBatchMetrics is kgo's own: see [kgo.FetchBatchMetrics].
+	// FetchBatchMetrics re-exports [kgo.FetchBatchMetrics].
 	FetchBatchMetrics = kgo.FetchBatchMetrics
 
-	// FetchError is kgo's own: see [kgo.FetchError].
+	// FetchError re-exports [kgo.FetchError].
 	FetchError = kgo.FetchError
 
-	// FetchPartition is kgo's own: see [kgo.FetchPartition].
+	// FetchPartition re-exports [kgo.FetchPartition].
 	FetchPartition = kgo.FetchPartition
 
-	// FetchTopic is kgo's own: see [kgo.FetchTopic].
+	// FetchTopic re-exports [kgo.FetchTopic].
 	FetchTopic = kgo.FetchTopic
 
-	// FetchTopicPartition is kgo's own: see [kgo.FetchTopicPartition].
+	// FetchTopicPartition re-exports [kgo.FetchTopicPartition].
 	FetchTopicPartition = kgo.FetchTopicPartition
 
-	// Fetches is kgo's own: see [kgo.Fetches].
+	// Fetches re-exports [kgo.Fetches].
 	Fetches = kgo.Fetches
 
-	// FetchesRecordIter is kgo's own: see [kgo.FetchesRecordIter].
+	// FetchesRecordIter re-exports [kgo.FetchesRecordIter].
 	FetchesRecordIter = kgo.FetchesRecordIter
 
-	// FirstErrPromise is kgo's own: see [kgo.FirstErrPromise].
+	// FirstErrPromise re-exports [kgo.FirstErrPromise].
 	FirstErrPromise = kgo.FirstErrPromise
 
-	// GroupBalancer is kgo's own: see [kgo.GroupBalancer].
+	// GroupBalancer re-exports [kgo.GroupBalancer].
 	GroupBalancer = kgo.GroupBalancer
 
-	// GroupMemberBalancer is kgo's own: see [kgo.GroupMemberBalancer].
+	// GroupMemberBalancer re-exports [kgo.GroupMemberBalancer].
 	GroupMemberBalancer = kgo.GroupMemberBalancer
 
-	// GroupMemberBalancerInfo is kgo's own: see [kgo.GroupMemberBalancerInfo].
+	// GroupMemberBalancerInfo re-exports [kgo.GroupMemberBalancerInfo].
 	GroupMemberBalancerInfo = kgo.GroupMemberBalancerInfo
 
-	// GroupMemberBalancerOrError is kgo's own: see [kgo.GroupMemberBalancerOrError].
+	// GroupMemberBalancerOrError re-exports [kgo.GroupMemberBalancerOrError].
 	GroupMemberBalancerOrError = kgo.GroupMemberBalancerOrError
 
-	// GroupOpt is kgo's own: see [kgo.GroupOpt].
+	// GroupOpt re-exports [kgo.GroupOpt].
 	GroupOpt = kgo.GroupOpt
 
-	// Hook is kgo's own: see [kgo.Hook].
+	// Hook re-exports [kgo.Hook].
 	Hook = kgo.Hook
 
-	// HookBrokerConnect is kgo's own: see [kgo.HookBrokerConnect].
+	// HookBrokerConnect re-exports [kgo.HookBrokerConnect].
 	HookBrokerConnect = kgo.HookBrokerConnect
 
-	// HookBrokerDisconnect is kgo's own: see [kgo.HookBrokerDisconnect].
+	// HookBrokerDisconnect re-exports [kgo.HookBrokerDisconnect].
 	HookBrokerDisconnect = kgo.HookBrokerDisconnect
 
-	// HookBrokerE2E is kgo's own: see [kgo.HookBrokerE2E].
+	// HookBrokerE2E re-exports [kgo.HookBrokerE2E].
 	HookBrokerE2E = kgo.HookBrokerE2E
 
-	// HookBrokerRead is kgo's own: see [kgo.HookBrokerRead].
+	// HookBrokerRead re-exports [kgo.HookBrokerRead].
 	HookBrokerRead = kgo.HookBrokerRead
 
-	// HookBrokerThrottle is kgo's own: see [kgo.HookBrokerThrottle].
+	// HookBrokerThrottle re-exports [kgo.HookBrokerThrottle].
 	HookBrokerThrottle = kgo.HookBrokerThrottle
 
-	// HookBrokerWrite is kgo's own: see [kgo.HookBrokerWrite].
+	// HookBrokerWrite re-exports [kgo.HookBrokerWrite].
 	HookBrokerWrite = kgo.HookBrokerWrite
 
-	// HookFetchBatchRead is kgo's own: see [kgo.HookFetchBatchRead].
+	// HookFetchBatchRead re-exports [kgo.HookFetchBatchRead].
 	HookFetchBatchRead = kgo.HookFetchBatchRead
 
-	// HookFetchRecordBuffered is kgo's own: see [kgo.HookFetchRecordBuffered].
+	// HookFetchRecordBuffered re-exports [kgo.HookFetchRecordBuffered].
 	HookFetchRecordBuffered = kgo.HookFetchRecordBuffered
 
-	// HookFetchRecordUnbuffered is kgo's own: see [kgo.HookFetchRecordUnbuffered].
+	// HookFetchRecordUnbuffered re-exports [kgo.HookFetchRecordUnbuffered].
 	HookFetchRecordUnbuffered = kgo.HookFetchRecordUnbuffered
 
-	// HookGroupManageError is kgo's own: see [kgo.HookGroupManageError].
+	// HookGroupManageError re-exports [kgo.HookGroupManageError].
 	HookGroupManageError = kgo.HookGroupManageError
 
-	// HookPollStart is kgo's own: see [kgo.HookPollStart].
+	// HookPollStart re-exports [kgo.HookPollStart].
 	HookPollStart = kgo.HookPollStart
 
-	// HookProduceBatchWritten is kgo's own: see [kgo.HookProduceBatchWritten].
+	// HookProduceBatchWritten re-exports [kgo.HookProduceBatchWritten].
 	HookProduceBatchWritten = kgo.HookProduceBatchWritten
 
-	// HookProduceRecordBuffered is kgo's own: see [kgo.HookProduceRecordBuffered].
+	// HookProduceRecordBuffered re-exports [kgo.HookProduceRecordBuffered].
 	HookProduceRecordBuffered = kgo.HookProduceRecordBuffered
 
-	// HookProduceRecordPartitioned is kgo's own: see [kgo.HookProduceRecordPartitioned].
+	// HookProduceRecordPartitioned re-exports [kgo.HookProduceRecordPartitioned].
 	HookProduceRecordPartitioned = kgo.HookProduceRecordPartitioned
 
-	// HookProduceRecordUnbuffered is kgo's own: see [kgo.HookProduceRecordUnbuffered].
+	// HookProduceRecordUnbuffered re-exports [kgo.HookProduceRecordUnbuffered].
 	HookProduceRecordUnbuffered = kgo.HookProduceRecordUnbuffered
 
-	// IntoSyncAssignment is kgo's own: see [kgo.IntoSyncAssignment].
+	// IntoSyncAssignment re-exports [kgo.IntoSyncAssignment].
 	IntoSyncAssignment = kgo.IntoSyncAssignment
 
-	// IsolationLevel is kgo's own: see [kgo.IsolationLevel].
+	// IsolationLevel re-exports [kgo.IsolationLevel].
 	IsolationLevel = kgo.IsolationLevel
 
-	// LogLevel is kgo's own: see [kgo.LogLevel].
+	// LogLevel re-exports [kgo.LogLevel].
 	LogLevel = kgo.LogLevel
 
-	// Logger is kgo's own: see [kgo.Logger].
+	// Logger re-exports [kgo.Logger].
 	Logger = kgo.Logger
 
-	// Metric is kgo's own: see [kgo.Metric].
+	// Metric re-exports [kgo.Metric].
 	Metric = kgo.Metric
 
-	// MetricType is kgo's own: see [kgo.MetricType].
+	// MetricType re-exports [kgo.MetricType].
 	MetricType = kgo.MetricType
 
-	// Offset is kgo's own: see [kgo.Offset].
+	// Offset re-exports [kgo.Offset].
 	Offset = kgo.Offset
 
-	// Opt is kgo's own: see [kgo.Opt].
+	// Opt re-exports [kgo.Opt].
 	Opt = kgo.Opt
 
-	// PartitionMetadata is kgo's own: see [kgo.PartitionMetadata].
+	// PartitionMetadata re-exports [kgo.PartitionMetadata].
 	PartitionMetadata = kgo.PartitionMetadata
 
-	// Partitioner is kgo's own: see [kgo.Partitioner].
+	// Partitioner re-exports [kgo.Partitioner].
 	Partitioner = kgo.Partitioner
 
-	// PartitionerHasher is kgo's own: see [kgo.PartitionerHasher].
+	// PartitionerHasher re-exports [kgo.PartitionerHasher].
 	PartitionerHasher = kgo.PartitionerHasher
 
-	// Pool is kgo's own: see [kgo.Pool].
+	// Pool re-exports [kgo.Pool].
 	Pool = kgo.Pool
 
-	// PoolDecompressBytes is kgo's own: see [kgo.PoolDecompressBytes].
+	// PoolDecompressBytes re-exports [kgo.PoolDecompressBytes].
 	PoolDecompressBytes = kgo.PoolDecompressBytes
 
-	// PoolKRecords is kgo's own: see [kgo.PoolKRecords].
+	// PoolKRecords re-exports [kgo.PoolKRecords].
 	//
-	// Deprecated: kgo says so and why, see [kgo.PoolKRecords].
+	// Deprecated: See the notice on [kgo.PoolKRecords].
 	PoolKRecords = kgo.PoolKRecords
 
-	// PoolRecords is kgo's own: see [kgo.PoolRecords].
+	// PoolRecords re-exports [kgo.PoolRecords].
 	PoolRecords = kgo.PoolRecords
 
-	// PreferLagFn is kgo's own: see [kgo.PreferLagFn].
+	// PreferLagFn re-exports [kgo.PreferLagFn].
 	PreferLagFn = kgo.PreferLagFn
 
-	// ProcessFetchPartitionOpts is kgo's own: see [kgo.ProcessFetchPartitionOpts].
+	// ProcessFetchPartitionOpts re-exports [kgo.ProcessFetchPartitionOpts].
 	ProcessFetchPartitionOpts = kgo.ProcessFetchPartitionOpts
 
-	// ProduceBatchMetrics is kgo's own: see [kgo.ProduceBatchMetrics].
+	// ProduceBatchMetrics re-exports [kgo.ProduceBatchMetrics].
 	ProduceBatchMetrics = kgo.ProduceBatchMetrics
 
-	// ProduceResult is kgo's own: see [kgo.ProduceResult].
+	// ProduceResult re-exports [kgo.ProduceResult].
 	ProduceResult = kgo.ProduceResult
 
-	// ProduceResults is kgo's own: see [kgo.ProduceResults].
+	// ProduceResults re-exports [kgo.ProduceResults].
 	ProduceResults = kgo.ProduceResults
 
-	// ProducerOpt is kgo's own: see [kgo.ProducerOpt].
+	// ProducerOpt re-exports [kgo.ProducerOpt].
 	ProducerOpt = kgo.ProducerOpt
 
-	// Record is kgo's own: see [kgo.Record].
+	// Record re-exports [kgo.Record].
 	Record = kgo.Record
 
-	// RecordAttrs is kgo's own: see [kgo.RecordAttrs].
+	// RecordAttrs re-exports [kgo.RecordAttrs].
 	RecordAttrs = kgo.RecordAttrs
 
-	// RecordAttrsOpts is kgo's own: see [kgo.RecordAttrsOpts].
+	// RecordAttrsOpts re-exports [kgo.RecordAttrsOpts].
 	RecordAttrsOpts = kgo.RecordAttrsOpts
 
-	// RecordFormatter is kgo's own: see [kgo.RecordFormatter].
+	// RecordFormatter re-exports [kgo.RecordFormatter].
 	RecordFormatter = kgo.RecordFormatter
 
-	// RecordHeader is kgo's own: see [kgo.RecordHeader].
+	// RecordHeader re-exports [kgo.RecordHeader].
 	RecordHeader = kgo.RecordHeader
 
-	// RecordReader is kgo's own: see [kgo.RecordReader].
+	// RecordReader re-exports [kgo.RecordReader].
 	RecordReader = kgo.RecordReader
 
-	// ResponseShard is kgo's own: see [kgo.ResponseShard].
+	// ResponseShard re-exports [kgo.ResponseShard].
 	ResponseShard = kgo.ResponseShard
 
-	// ShareAckResult is kgo's own: see [kgo.ShareAckResult].
+	// ShareAckResult re-exports [kgo.ShareAckResult].
 	ShareAckResult = kgo.ShareAckResult
 
-	// ShareAckResults is kgo's own: see [kgo.ShareAckResults].
+	// ShareAckResults re-exports [kgo.ShareAckResults].
 	ShareAckResults = kgo.ShareAckResults
 
-	// TopicBackupIter is kgo's own: see [kgo.TopicBackupIter].
+	// TopicBackupIter re-exports [kgo.TopicBackupIter].
 	TopicBackupIter = kgo.TopicBackupIter
 
-	// TopicBackupPartitioner is kgo's own: see [kgo.TopicBackupPartitioner].
+	// TopicBackupPartitioner re-exports [kgo.TopicBackupPartitioner].
 	TopicBackupPartitioner = kgo.TopicBackupPartitioner
 
-	// TopicMetadata is kgo's own: see [kgo.TopicMetadata].
+	// TopicMetadata re-exports [kgo.TopicMetadata].
 	TopicMetadata = kgo.TopicMetadata
 
-	// TopicPartitioner is kgo's own: see [kgo.TopicPartitioner].
+	// TopicPartitioner re-exports [kgo.TopicPartitioner].
 	TopicPartitioner = kgo.TopicPartitioner
 
-	// TopicPartitionerOnNewBatch is kgo's own: see [kgo.TopicPartitionerOnNewBatch].
+	// TopicPartitionerOnNewBatch re-exports [kgo.TopicPartitionerOnNewBatch].
 	TopicPartitionerOnNewBatch = kgo.TopicPartitionerOnNewBatch
 
-	// TransactionEndTry is kgo's own: see [kgo.TransactionEndTry].
+	// TransactionEndTry re-exports [kgo.TransactionEndTry].
 	TransactionEndTry = kgo.TransactionEndTry
 )
 
 const (
-	// AckAccept is kgo's own: see [kgo.AckAccept].
+	// AckAccept re-exports [kgo.AckAccept].
 	AckAccept = kgo.AckAccept
 
-	// AckReject is kgo's own: see [kgo.AckReject].
+	// AckReject re-exports [kgo.AckReject].
 	AckReject = kgo.AckReject
 
-	// AckRelease is kgo's own: see [kgo.AckRelease].
+	// AckRelease re-exports [kgo.AckRelease].
 	AckRelease = kgo.AckRelease
 
-	// AckRenew is kgo's own: see [kgo.AckRenew].
+	// AckRenew re-exports [kgo.AckRenew].
 	AckRenew = kgo.AckRenew
 
-	// CodecError is kgo's own: see [kgo.CodecError].
+	// CodecError re-exports [kgo.CodecError].
 	CodecError = kgo.CodecError
 
-	// CodecGzip is kgo's own: see [kgo.CodecGzip].
+	// CodecGzip re-exports [kgo.CodecGzip].
 	CodecGzip = kgo.CodecGzip
 
-	// CodecLz4 is kgo's own: see [kgo.CodecLz4].
+	// CodecLz4 re-exports [kgo.CodecLz4].
 	CodecLz4 = kgo.CodecLz4
 
-	// CodecNone is kgo's own: see [kgo.CodecNone].
+	// CodecNone re-exports [kgo.CodecNone].
 	CodecNone = kgo.CodecNone
 
-	// CodecSnappy is kgo's own: see [kgo.CodecSnappy].
+	// CodecSnappy re-exports [kgo.CodecSnappy].
 	CodecSnappy = kgo.CodecSnappy
 
-	// CodecZstd is kgo's own: see [kgo.CodecZstd].
+	// CodecZstd re-exports [kgo.CodecZstd].
 	CodecZstd = kgo.CodecZstd
 
-	// CompressDisableZstd is kgo's own: see [kgo.CompressDisableZstd].
+	// CompressDisableZstd re-exports [kgo.CompressDisableZstd].
 	CompressDisableZstd = kgo.CompressDisableZstd
 
-	// EndBeginTxnSafe is kgo's own: see [kgo.EndBeginTxnSafe].
+	// EndBeginTxnSafe re-exports [kgo.EndBeginTxnSafe].
 	EndBeginTxnSafe = kgo.EndBeginTxnSafe
 
-	// EndBeginTxnUnsafe is kgo's own: see [kgo.EndBeginTxnUnsafe].
+	// EndBeginTxnUnsafe re-exports [kgo.EndBeginTxnUnsafe].
 	//
-	// Deprecated: kgo says so and why, see [kgo.EndBeginTxnUnsafe].
+	// Deprecated: See the notice on [kgo.EndBeginTxnUnsafe].
 	EndBeginTxnUnsafe = kgo.EndBeginTxnUnsafe
 
-	// LogLevelDebug is kgo's own: see [kgo.LogLevelDebug].
+	// LogLevelDebug re-exports [kgo.LogLevelDebug].
 	LogLevelDebug = kgo.LogLevelDebug
 
-	// LogLevelError is kgo's own: see [kgo.LogLevelError].
+	// LogLevelError re-exports [kgo.LogLevelError].
 	LogLevelError = kgo.LogLevelError
 
-	// LogLevelInfo is kgo's own: see [kgo.LogLevelInfo].
+	// LogLevelInfo re-exports [kgo.LogLevelInfo].
 	LogLevelInfo = kgo.LogLevelInfo
 
-	// LogLevelNone is kgo's own: see [kgo.LogLevelNone].
+	// LogLevelNone re-exports [kgo.LogLevelNone].
 	LogLevelNone = kgo.LogLevelNone
 
-	// LogLevelWarn is kgo's own: see [kgo.LogLevelWarn].
+	// LogLevelWarn re-exports [kgo.LogLevelWarn].
 	LogLevelWarn = kgo.LogLevelWarn
 
-	// MetricTypeGauge is kgo's own: see [kgo.MetricTypeGauge].
+	// MetricTypeGauge re-exports [kgo.MetricTypeGauge].
 	MetricTypeGauge = kgo.MetricTypeGauge
 
-	// MetricTypeSum is kgo's own: see [kgo.MetricTypeSum].
+	// MetricTypeSum re-exports [kgo.MetricTypeSum].
 	MetricTypeSum = kgo.MetricTypeSum
 
-	// TryAbort is kgo's own: see [kgo.TryAbort].
+	// TryAbort re-exports [kgo.TryAbort].
 	TryAbort = kgo.TryAbort
 
-	// TryCommit is kgo's own: see [kgo.TryCommit].
+	// TryCommit re-exports [kgo.TryCommit].
 	TryCommit = kgo.TryCommit
 )
 
 var (
-	// ErrAborting is kgo's own: see [kgo.ErrAborting].
+	// ErrAborting re-exports [kgo.ErrAborting].
 	ErrAborting = kgo.ErrAborting
 
-	// ErrClientClosed is kgo's own: see [kgo.ErrClientClosed].
+	// ErrClientClosed re-exports [kgo.ErrClientClosed].
 	ErrClientClosed = kgo.ErrClientClosed
 
-	// ErrMaxBuffered is kgo's own: see [kgo.ErrMaxBuffered].
+	// ErrMaxBuffered re-exports [kgo.ErrMaxBuffered].
 	ErrMaxBuffered = kgo.ErrMaxBuffered
 
-	// ErrMaxDecompress is kgo's own: see [kgo.ErrMaxDecompress].
+	// ErrMaxDecompress re-exports [kgo.ErrMaxDecompress].
 	ErrMaxDecompress = kgo.ErrMaxDecompress
 
-	// ErrRecordRetries is kgo's own: see [kgo.ErrRecordRetries].
+	// ErrRecordRetries re-exports [kgo.ErrRecordRetries].
 	ErrRecordRetries = kgo.ErrRecordRetries
 
-	// ErrRecordTimeout is kgo's own: see [kgo.ErrRecordTimeout].
+	// ErrRecordTimeout re-exports [kgo.ErrRecordTimeout].
 	ErrRecordTimeout = kgo.ErrRecordTimeout
 )
 
 var (
-	// AdjustFetchOffsetsFn is kgo's own: see [kgo.AdjustFetchOffsetsFn].
+	// AdjustFetchOffsetsFn re-exports [kgo.AdjustFetchOffsetsFn].
 	AdjustFetchOffsetsFn = kgo.AdjustFetchOffsetsFn
 
-	// AllISRAcks is kgo's own: see [kgo.AllISRAcks].
+	// AllISRAcks re-exports [kgo.AllISRAcks].
 	AllISRAcks = kgo.AllISRAcks
 
-	// AllowAutoTopicCreation is kgo's own: see [kgo.AllowAutoTopicCreation].
+	// AllowAutoTopicCreation re-exports [kgo.AllowAutoTopicCreation].
 	AllowAutoTopicCreation = kgo.AllowAutoTopicCreation
 
-	// AllowIdempotentProduceCancellation is kgo's own: see [kgo.AllowIdempotentProduceCancellation].
+	// AllowIdempotentProduceCancellation re-exports [kgo.AllowIdempotentProduceCancellation].
 	AllowIdempotentProduceCancellation = kgo.AllowIdempotentProduceCancellation
 
-	// AlwaysRetryEOF is kgo's own: see [kgo.AlwaysRetryEOF].
+	// AlwaysRetryEOF re-exports [kgo.AlwaysRetryEOF].
 	AlwaysRetryEOF = kgo.AlwaysRetryEOF
 
-	// AutoCommitInterval is kgo's own: see [kgo.AutoCommitInterval].
+	// AutoCommitInterval re-exports [kgo.AutoCommitInterval].
 	AutoCommitInterval = kgo.AutoCommitInterval
 
-	// AutoCommitMarks is kgo's own: see [kgo.AutoCommitMarks].
+	// AutoCommitMarks re-exports [kgo.AutoCommitMarks].
 	AutoCommitMarks = kgo.AutoCommitMarks
 
-	// BalanceRacks is kgo's own: see [kgo.BalanceRacks].
+	// BalanceRacks re-exports [kgo.BalanceRacks].
 	BalanceRacks = kgo.BalanceRacks
 
-	// Balancers is kgo's own: see [kgo.Balancers].
+	// Balancers re-exports [kgo.Balancers].
 	Balancers = kgo.Balancers
 
-	// BasicConsistentPartitioner is kgo's own: see [kgo.BasicConsistentPartitioner].
+	// BasicConsistentPartitioner re-exports [kgo.BasicConsistentPartitioner].
 	BasicConsistentPartitioner = kgo.BasicConsistentPartitioner
 
-	// BasicLogger is kgo's own: see [kgo.BasicLogger].
+	// BasicLogger re-exports [kgo.BasicLogger].
 	BasicLogger = kgo.BasicLogger
 
-	// BlockRebalanceOnPoll is kgo's own: see [kgo.BlockRebalanceOnPoll].
+	// BlockRebalanceOnPoll re-exports [kgo.BlockRebalanceOnPoll].
 	BlockRebalanceOnPoll = kgo.BlockRebalanceOnPoll
 
-	// BrokerMaxReadBytes is kgo's own: see [kgo.BrokerMaxReadBytes].
+	// BrokerMaxReadBytes re-exports [kgo.BrokerMaxReadBytes].
 	BrokerMaxReadBytes = kgo.BrokerMaxReadBytes
 
-	// BrokerMaxWriteBytes is kgo's own: see [kgo.BrokerMaxWriteBytes].
+	// BrokerMaxWriteBytes re-exports [kgo.BrokerMaxWriteBytes].
 	BrokerMaxWriteBytes = kgo.BrokerMaxWriteBytes
 
-	// ClientID is kgo's own: see [kgo.ClientID].
+	// ClientID re-exports [kgo.ClientID].
 	ClientID = kgo.ClientID
 
-	// ConcurrentTransactionsBackoff is kgo's own: see [kgo.ConcurrentTransactionsBackoff].
+	// ConcurrentTransactionsBackoff re-exports [kgo.ConcurrentTransactionsBackoff].
 	ConcurrentTransactionsBackoff = kgo.ConcurrentTransactionsBackoff
 
-	// ConnIdleTimeout is kgo's own: see [kgo.ConnIdleTimeout].
+	// ConnIdleTimeout re-exports [kgo.ConnIdleTimeout].
 	ConnIdleTimeout = kgo.ConnIdleTimeout
 
-	// ConsiderMissingTopicDeletedAfter is kgo's own: see [kgo.ConsiderMissingTopicDeletedAfter].
+	// ConsiderMissingTopicDeletedAfter re-exports [kgo.ConsiderMissingTopicDeletedAfter].
 	ConsiderMissingTopicDeletedAfter = kgo.ConsiderMissingTopicDeletedAfter
 
-	// ConsumeExcludeTopics is kgo's own: see [kgo.ConsumeExcludeTopics].
+	// ConsumeExcludeTopics re-exports [kgo.ConsumeExcludeTopics].
 	ConsumeExcludeTopics = kgo.ConsumeExcludeTopics
 
-	// ConsumePartitions is kgo's own: see [kgo.ConsumePartitions].
+	// ConsumePartitions re-exports [kgo.ConsumePartitions].
 	ConsumePartitions = kgo.ConsumePartitions
 
-	// ConsumePreferringLagFn is kgo's own: see [kgo.ConsumePreferringLagFn].
+	// ConsumePreferringLagFn re-exports [kgo.ConsumePreferringLagFn].
 	ConsumePreferringLagFn = kgo.ConsumePreferringLagFn
 
-	// ConsumeRegex is kgo's own: see [kgo.ConsumeRegex].
+	// ConsumeRegex re-exports [kgo.ConsumeRegex].
 	ConsumeRegex = kgo.ConsumeRegex
 
-	// ConsumeResetOffset is kgo's own: see [kgo.ConsumeResetOffset].
+	// ConsumeResetOffset re-exports [kgo.ConsumeResetOffset].
 	ConsumeResetOffset = kgo.ConsumeResetOffset
 
-	// ConsumeStartOffset is kgo's own: see [kgo.ConsumeStartOffset].
+	// ConsumeStartOffset re-exports [kgo.ConsumeStartOffset].
 	ConsumeStartOffset = kgo.ConsumeStartOffset
 
-	// ConsumeTopics is kgo's own: see [kgo.ConsumeTopics].
+	// ConsumeTopics re-exports [kgo.ConsumeTopics].
 	ConsumeTopics = kgo.ConsumeTopics
 
-	// ConsumerGroup is kgo's own: see [kgo.ConsumerGroup].
+	// ConsumerGroup re-exports [kgo.ConsumerGroup].
 	ConsumerGroup = kgo.ConsumerGroup
 
-	// CooperativeStickyBalancer is kgo's own: see [kgo.CooperativeStickyBalancer].
+	// CooperativeStickyBalancer re-exports [kgo.CooperativeStickyBalancer].
 	CooperativeStickyBalancer = kgo.CooperativeStickyBalancer
 
-	// DefaultCompressor is kgo's own: see [kgo.DefaultCompressor].
+	// DefaultCompressor re-exports [kgo.DefaultCompressor].
 	DefaultCompressor = kgo.DefaultCompressor
 
-	// DefaultDecompressor is kgo's own: see [kgo.DefaultDecompressor].
+	// DefaultDecompressor re-exports [kgo.DefaultDecompressor].
 	DefaultDecompressor = kgo.DefaultDecompressor
 
-	// DefaultProduceTopic is kgo's own: see [kgo.DefaultProduceTopic].
+	// DefaultProduceTopic re-exports [kgo.DefaultProduceTopic].
 	DefaultProduceTopic = kgo.DefaultProduceTopic
 
-	// DefaultProduceTopicAlways is kgo's own: see [kgo.DefaultProduceTopicAlways].
+	// DefaultProduceTopicAlways re-exports [kgo.DefaultProduceTopicAlways].
 	DefaultProduceTopicAlways = kgo.DefaultProduceTopicAlways
 
-	// DialTLS is kgo's own: see [kgo.DialTLS].
+	// DialTLS re-exports [kgo.DialTLS].
 	DialTLS = kgo.DialTLS
 
-	// DialTLSConfig is kgo's own: see [kgo.DialTLSConfig].
+	// DialTLSConfig re-exports [kgo.DialTLSConfig].
 	DialTLSConfig = kgo.DialTLSConfig
 
-	// DialTimeout is kgo's own: see [kgo.DialTimeout].
+	// DialTimeout re-exports [kgo.DialTimeout].
 	DialTimeout = kgo.DialTimeout
 
-	// Dialer is kgo's own: see [kgo.Dialer].
+	// Dialer re-exports [kgo.Dialer].
 	Dialer = kgo.Dialer
 
-	// DisableAutoCommit is kgo's own: see [kgo.DisableAutoCommit].
+	// DisableAutoCommit re-exports [kgo.DisableAutoCommit].
 	DisableAutoCommit = kgo.DisableAutoCommit
 
-	// DisableClientMetrics is kgo's own: see [kgo.DisableClientMetrics].
+	// DisableClientMetrics re-exports [kgo.DisableClientMetrics].
 	DisableClientMetrics = kgo.DisableClientMetrics
 
-	// DisableFetchCRCValidation is kgo's own: see [kgo.DisableFetchCRCValidation].
+	// DisableFetchCRCValidation re-exports [kgo.DisableFetchCRCValidation].
 	DisableFetchCRCValidation = kgo.DisableFetchCRCValidation
 
-	// DisableFetchSessions is kgo's own: see [kgo.DisableFetchSessions].
+	// DisableFetchSessions re-exports [kgo.DisableFetchSessions].
 	DisableFetchSessions = kgo.DisableFetchSessions
 
-	// DisableIdempotentWrite is kgo's own: see [kgo.DisableIdempotentWrite].
+	// DisableIdempotentWrite re-exports [kgo.DisableIdempotentWrite].
 	DisableIdempotentWrite = kgo.DisableIdempotentWrite
 
-	// FetchIsolationLevel is kgo's own: see [kgo.FetchIsolationLevel].
+	// FetchIsolationLevel re-exports [kgo.FetchIsolationLevel].
 	FetchIsolationLevel = kgo.FetchIsolationLevel
 
-	// FetchMaxBytes is kgo's own: see [kgo.FetchMaxBytes].
+	// FetchMaxBytes re-exports [kgo.FetchMaxBytes].
 	FetchMaxBytes = kgo.FetchMaxBytes
 
-	// FetchMaxPartitionBytes is kgo's own: see [kgo.FetchMaxPartitionBytes].
+	// FetchMaxPartitionBytes re-exports [kgo.FetchMaxPartitionBytes].
 	FetchMaxPartitionBytes = kgo.FetchMaxPartitionBytes
 
-	// FetchMaxWait is kgo's own: see [kgo.FetchMaxWait].
+	// FetchMaxWait re-exports [kgo.FetchMaxWait].
 	FetchMaxWait = kgo.FetchMaxWait
 
-	// FetchMinBytes is kgo's own: see [kgo.FetchMinBytes].
+	// FetchMinBytes re-exports [kgo.FetchMinBytes].
 	FetchMinBytes = kgo.FetchMinBytes
 
-	// GreedyAutoCommit is kgo's own: see [kgo.GreedyAutoCommit].
+	// GreedyAutoCommit re-exports [kgo.GreedyAutoCommit].
 	GreedyAutoCommit = kgo.GreedyAutoCommit
 
-	// GroupProtocol is kgo's own: see [kgo.GroupProtocol].
+	// GroupProtocol re-exports [kgo.GroupProtocol].
 	GroupProtocol = kgo.GroupProtocol
 
-	// GzipCompression is kgo's own: see [kgo.GzipCompression].
+	// GzipCompression re-exports [kgo.GzipCompression].
 	GzipCompression = kgo.GzipCompression
 
-	// HeartbeatInterval is kgo's own: see [kgo.HeartbeatInterval].
+	// HeartbeatInterval re-exports [kgo.HeartbeatInterval].
 	HeartbeatInterval = kgo.HeartbeatInterval
 
-	// InstanceID is kgo's own: see [kgo.InstanceID].
+	// InstanceID re-exports [kgo.InstanceID].
 	InstanceID = kgo.InstanceID
 
-	// IsRetryableBrokerErr is kgo's own: see [kgo.IsRetryableBrokerErr].
+	// IsRetryableBrokerErr re-exports [kgo.IsRetryableBrokerErr].
 	IsRetryableBrokerErr = kgo.IsRetryableBrokerErr
 
-	// KafkaHasher is kgo's own: see [kgo.KafkaHasher].
+	// KafkaHasher re-exports [kgo.KafkaHasher].
 	KafkaHasher = kgo.KafkaHasher
 
-	// KeepControlRecords is kgo's own: see [kgo.KeepControlRecords].
+	// KeepControlRecords re-exports [kgo.KeepControlRecords].
 	KeepControlRecords = kgo.KeepControlRecords
 
-	// KeepRetryableFetchErrors is kgo's own: see [kgo.KeepRetryableFetchErrors].
+	// KeepRetryableFetchErrors re-exports [kgo.KeepRetryableFetchErrors].
 	KeepRetryableFetchErrors = kgo.KeepRetryableFetchErrors
 
-	// KeySliceRecord is kgo's own: see [kgo.KeySliceRecord].
+	// KeySliceRecord re-exports [kgo.KeySliceRecord].
 	KeySliceRecord = kgo.KeySliceRecord
 
-	// KeyStringRecord is kgo's own: see [kgo.KeyStringRecord].
+	// KeyStringRecord re-exports [kgo.KeyStringRecord].
 	KeyStringRecord = kgo.KeyStringRecord
 
-	// LeaderAck is kgo's own: see [kgo.LeaderAck].
+	// LeaderAck re-exports [kgo.LeaderAck].
 	LeaderAck = kgo.LeaderAck
 
-	// LeastBackupPartitioner is kgo's own: see [kgo.LeastBackupPartitioner].
+	// LeastBackupPartitioner re-exports [kgo.LeastBackupPartitioner].
 	LeastBackupPartitioner = kgo.LeastBackupPartitioner
 
-	// LookbackOffset is kgo's own: see [kgo.LookbackOffset].
+	// LookbackOffset re-exports [kgo.LookbackOffset].
 	LookbackOffset = kgo.LookbackOffset
 
-	// Lz4Compression is kgo's own: see [kgo.Lz4Compression].
+	// Lz4Compression re-exports [kgo.Lz4Compression].
 	Lz4Compression = kgo.Lz4Compression
 
-	// ManualFlushing is kgo's own: see [kgo.ManualFlushing].
+	// ManualFlushing re-exports [kgo.ManualFlushing].
 	ManualFlushing = kgo.ManualFlushing
 
-	// ManualPartitioner is kgo's own: see [kgo.ManualPartitioner].
+	// ManualPartitioner re-exports [kgo.ManualPartitioner].
 	ManualPartitioner = kgo.ManualPartitioner
 
-	// MaxBufferedBytes is kgo's own: see [kgo.MaxBufferedBytes].
+	// MaxBufferedBytes re-exports [kgo.MaxBufferedBytes].
 	MaxBufferedBytes = kgo.MaxBufferedBytes
 
-	// MaxBufferedRecords is kgo's own: see [kgo.MaxBufferedRecords].
+	// MaxBufferedRecords re-exports [kgo.MaxBufferedRecords].
 	MaxBufferedRecords = kgo.MaxBufferedRecords
 
-	// MaxConcurrentFetches is kgo's own: see [kgo.MaxConcurrentFetches].
+	// MaxConcurrentFetches re-exports [kgo.MaxConcurrentFetches].
 	MaxConcurrentFetches = kgo.MaxConcurrentFetches
 
-	// MaxDecompressBatchBytes is kgo's own: see [kgo.MaxDecompressBatchBytes].
+	// MaxDecompressBatchBytes re-exports [kgo.MaxDecompressBatchBytes].
 	MaxDecompressBatchBytes = kgo.MaxDecompressBatchBytes
 
-	// MaxProduceRequestsInflightPerBroker is kgo's own: see [kgo.MaxProduceRequestsInflightPerBroker].
+	// MaxProduceRequestsInflightPerBroker re-exports [kgo.MaxProduceRequestsInflightPerBroker].
 	MaxProduceRequestsInflightPerBroker = kgo.MaxProduceRequestsInflightPerBroker
 
-	// MaxVersions is kgo's own: see [kgo.MaxVersions].
+	// MaxVersions re-exports [kgo.MaxVersions].
 	MaxVersions = kgo.MaxVersions
 
-	// MetadataMaxAge is kgo's own: see [kgo.MetadataMaxAge].
+	// MetadataMaxAge re-exports [kgo.MetadataMaxAge].
 	MetadataMaxAge = kgo.MetadataMaxAge
 
-	// MetadataMinAge is kgo's own: see [kgo.MetadataMinAge].
+	// MetadataMinAge re-exports [kgo.MetadataMinAge].
 	MetadataMinAge = kgo.MetadataMinAge
 
-	// MinVersions is kgo's own: see [kgo.MinVersions].
+	// MinVersions re-exports [kgo.MinVersions].
 	MinVersions = kgo.MinVersions
 
-	// NewConsumerBalancer is kgo's own: see [kgo.NewConsumerBalancer].
+	// NewConsumerBalancer re-exports [kgo.NewConsumerBalancer].
 	NewConsumerBalancer = kgo.NewConsumerBalancer
 
-	// NewErrFetch is kgo's own: see [kgo.NewErrFetch].
+	// NewErrFetch re-exports [kgo.NewErrFetch].
 	NewErrFetch = kgo.NewErrFetch
 
-	// NewOffset is kgo's own: see [kgo.NewOffset].
+	// NewOffset re-exports [kgo.NewOffset].
 	NewOffset = kgo.NewOffset
 
-	// NewRecordAttrs is kgo's own: see [kgo.NewRecordAttrs].
+	// NewRecordAttrs re-exports [kgo.NewRecordAttrs].
 	NewRecordAttrs = kgo.NewRecordAttrs
 
-	// NewRecordFormatter is kgo's own: see [kgo.NewRecordFormatter].
+	// NewRecordFormatter re-exports [kgo.NewRecordFormatter].
 	NewRecordFormatter = kgo.NewRecordFormatter
 
-	// NewRecordReader is kgo's own: see [kgo.NewRecordReader].
+	// NewRecordReader re-exports [kgo.NewRecordReader].
 	NewRecordReader = kgo.NewRecordReader
 
-	// NoAck is kgo's own: see [kgo.NoAck].
+	// NoAck re-exports [kgo.NoAck].
 	NoAck = kgo.NoAck
 
-	// NoCompression is kgo's own: see [kgo.NoCompression].
+	// NoCompression re-exports [kgo.NoCompression].
 	NoCompression = kgo.NoCompression
 
-	// NoResetOffset is kgo's own: see [kgo.NoResetOffset].
+	// NoResetOffset re-exports [kgo.NoResetOffset].
 	NoResetOffset = kgo.NoResetOffset
 
-	// NodeName is kgo's own: see [kgo.NodeName].
+	// NodeName re-exports [kgo.NodeName].
 	NodeName = kgo.NodeName
 
-	// OnRebootstrapRequired is kgo's own: see [kgo.OnRebootstrapRequired].
+	// OnRebootstrapRequired re-exports [kgo.OnRebootstrapRequired].
 	OnRebootstrapRequired = kgo.OnRebootstrapRequired
 
-	// ParseConsumerSyncAssignment is kgo's own: see [kgo.ParseConsumerSyncAssignment].
+	// ParseConsumerSyncAssignment re-exports [kgo.ParseConsumerSyncAssignment].
 	ParseConsumerSyncAssignment = kgo.ParseConsumerSyncAssignment
 
-	// PreCommitFnContext is kgo's own: see [kgo.PreCommitFnContext].
+	// PreCommitFnContext re-exports [kgo.PreCommitFnContext].
 	PreCommitFnContext = kgo.PreCommitFnContext
 
-	// PreTxnCommitFnContext is kgo's own: see [kgo.PreTxnCommitFnContext].
+	// PreTxnCommitFnContext re-exports [kgo.PreTxnCommitFnContext].
 	PreTxnCommitFnContext = kgo.PreTxnCommitFnContext
 
-	// PreferLagAt is kgo's own: see [kgo.PreferLagAt].
+	// PreferLagAt re-exports [kgo.PreferLagAt].
 	PreferLagAt = kgo.PreferLagAt
 
-	// ProcessFetchPartition is kgo's own: see [kgo.ProcessFetchPartition].
+	// ProcessFetchPartition re-exports [kgo.ProcessFetchPartition].
 	ProcessFetchPartition = kgo.ProcessFetchPartition
 
-	// ProduceRequestTimeout is kgo's own: see [kgo.ProduceRequestTimeout].
+	// ProduceRequestTimeout re-exports [kgo.ProduceRequestTimeout].
 	ProduceRequestTimeout = kgo.ProduceRequestTimeout
 
-	// ProducerBatchCompression is kgo's own: see [kgo.ProducerBatchCompression].
+	// ProducerBatchCompression re-exports [kgo.ProducerBatchCompression].
 	ProducerBatchCompression = kgo.ProducerBatchCompression
 
-	// ProducerBatchMaxBytes is kgo's own: see [kgo.ProducerBatchMaxBytes].
+	// ProducerBatchMaxBytes re-exports [kgo.ProducerBatchMaxBytes].
 	ProducerBatchMaxBytes = kgo.ProducerBatchMaxBytes
 
-	// ProducerBatchMaxBytesFn is kgo's own: see [kgo.ProducerBatchMaxBytesFn].
+	// ProducerBatchMaxBytesFn re-exports [kgo.ProducerBatchMaxBytesFn].
 	ProducerBatchMaxBytesFn = kgo.ProducerBatchMaxBytesFn
 
-	// ProducerLinger is kgo's own: see [kgo.ProducerLinger].
+	// ProducerLinger re-exports [kgo.ProducerLinger].
 	ProducerLinger = kgo.ProducerLinger
 
-	// ProducerOnDataLossDetected is kgo's own: see [kgo.ProducerOnDataLossDetected].
+	// ProducerOnDataLossDetected re-exports [kgo.ProducerOnDataLossDetected].
 	ProducerOnDataLossDetected = kgo.ProducerOnDataLossDetected
 
-	// Rack is kgo's own: see [kgo.Rack].
+	// Rack re-exports [kgo.Rack].
 	Rack = kgo.Rack
 
-	// RackAwarePartitioning is kgo's own: see [kgo.RackAwarePartitioning].
+	// RackAwarePartitioning re-exports [kgo.RackAwarePartitioning].
 	RackAwarePartitioning = kgo.RackAwarePartitioning
 
-	// RangeBalancer is kgo's own: see [kgo.RangeBalancer].
+	// RangeBalancer re-exports [kgo.RangeBalancer].
 	RangeBalancer = kgo.RangeBalancer
 
-	// ReadCommitted is kgo's own: see [kgo.ReadCommitted].
+	// ReadCommitted re-exports [kgo.ReadCommitted].
 	ReadCommitted = kgo.ReadCommitted
 
-	// ReadUncommitted is kgo's own: see [kgo.ReadUncommitted].
+	// ReadUncommitted re-exports [kgo.ReadUncommitted].
 	ReadUncommitted = kgo.ReadUncommitted
 
-	// RebalanceTimeout is kgo's own: see [kgo.RebalanceTimeout].
+	// RebalanceTimeout re-exports [kgo.RebalanceTimeout].
 	RebalanceTimeout = kgo.RebalanceTimeout
 
-	// RecheckPreferredReplicaInterval is kgo's own: see [kgo.RecheckPreferredReplicaInterval].
+	// RecheckPreferredReplicaInterval re-exports [kgo.RecheckPreferredReplicaInterval].
 	RecheckPreferredReplicaInterval = kgo.RecheckPreferredReplicaInterval
 
-	// RecordDeliveryTimeout is kgo's own: see [kgo.RecordDeliveryTimeout].
+	// RecordDeliveryTimeout re-exports [kgo.RecordDeliveryTimeout].
 	RecordDeliveryTimeout = kgo.RecordDeliveryTimeout
 
-	// RecordPartitioner is kgo's own: see [kgo.RecordPartitioner].
+	// RecordPartitioner re-exports [kgo.RecordPartitioner].
 	RecordPartitioner = kgo.RecordPartitioner
 
-	// RecordRetries is kgo's own: see [kgo.RecordRetries].
+	// RecordRetries re-exports [kgo.RecordRetries].
 	RecordRetries = kgo.RecordRetries
 
-	// RequestRetries is kgo's own: see [kgo.RequestRetries].
+	// RequestRetries re-exports [kgo.RequestRetries].
 	RequestRetries = kgo.RequestRetries
 
-	// RequestTimeoutOverhead is kgo's own: see [kgo.RequestTimeoutOverhead].
+	// RequestTimeoutOverhead re-exports [kgo.RequestTimeoutOverhead].
 	RequestTimeoutOverhead = kgo.RequestTimeoutOverhead
 
-	// RequireStableFetchOffsets is kgo's own: see [kgo.RequireStableFetchOffsets].
+	// RequireStableFetchOffsets re-exports [kgo.RequireStableFetchOffsets].
 	//
-	// Deprecated: kgo says so and why, see [kgo.RequireStableFetchOffsets].
+	// Deprecated: See the notice on [kgo.RequireStableFetchOffsets].
 	RequireStableFetchOffsets = kgo.RequireStableFetchOffsets
 
-	// RequiredAcks is kgo's own: see [kgo.RequiredAcks].
+	// RequiredAcks re-exports [kgo.RequiredAcks].
 	RequiredAcks = kgo.RequiredAcks
 
-	// RetryBackoffFn is kgo's own: see [kgo.RetryBackoffFn].
+	// RetryBackoffFn re-exports [kgo.RetryBackoffFn].
 	RetryBackoffFn = kgo.RetryBackoffFn
 
-	// RetryTimeout is kgo's own: see [kgo.RetryTimeout].
+	// RetryTimeout re-exports [kgo.RetryTimeout].
 	RetryTimeout = kgo.RetryTimeout
 
-	// RetryTimeoutFn is kgo's own: see [kgo.RetryTimeoutFn].
+	// RetryTimeoutFn re-exports [kgo.RetryTimeoutFn].
 	RetryTimeoutFn = kgo.RetryTimeoutFn
 
-	// RewindOffset is kgo's own: see [kgo.RewindOffset].
+	// RewindOffset re-exports [kgo.RewindOffset].
 	RewindOffset = kgo.RewindOffset
 
-	// RoundRobinBalancer is kgo's own: see [kgo.RoundRobinBalancer].
+	// RoundRobinBalancer re-exports [kgo.RoundRobinBalancer].
 	RoundRobinBalancer = kgo.RoundRobinBalancer
 
-	// RoundRobinPartitioner is kgo's own: see [kgo.RoundRobinPartitioner].
+	// RoundRobinPartitioner re-exports [kgo.RoundRobinPartitioner].
 	RoundRobinPartitioner = kgo.RoundRobinPartitioner
 
-	// SASL is kgo's own: see [kgo.SASL].
+	// SASL re-exports [kgo.SASL].
 	SASL = kgo.SASL
 
-	// SaramaCompatHasher is kgo's own: see [kgo.SaramaCompatHasher].
+	// SaramaCompatHasher re-exports [kgo.SaramaCompatHasher].
 	SaramaCompatHasher = kgo.SaramaCompatHasher
 
-	// SaramaHasher is kgo's own: see [kgo.SaramaHasher].
+	// SaramaHasher re-exports [kgo.SaramaHasher].
 	SaramaHasher = kgo.SaramaHasher
 
-	// SeedBrokers is kgo's own: see [kgo.SeedBrokers].
+	// SeedBrokers re-exports [kgo.SeedBrokers].
 	SeedBrokers = kgo.SeedBrokers
 
-	// ServerSideBalancer is kgo's own: see [kgo.ServerSideBalancer].
+	// ServerSideBalancer re-exports [kgo.ServerSideBalancer].
 	ServerSideBalancer = kgo.ServerSideBalancer
 
-	// SessionTimeout is kgo's own: see [kgo.SessionTimeout].
+	// SessionTimeout re-exports [kgo.SessionTimeout].
 	SessionTimeout = kgo.SessionTimeout
 
-	// ShareGroup is kgo's own: see [kgo.ShareGroup].
+	// ShareGroup re-exports [kgo.ShareGroup].
 	ShareGroup = kgo.ShareGroup
 
-	// ShareMaxRecords is kgo's own: see [kgo.ShareMaxRecords].
+	// ShareMaxRecords re-exports [kgo.ShareMaxRecords].
 	ShareMaxRecords = kgo.ShareMaxRecords
 
-	// ShareMaxRecordsStrict is kgo's own: see [kgo.ShareMaxRecordsStrict].
+	// ShareMaxRecordsStrict re-exports [kgo.ShareMaxRecordsStrict].
 	ShareMaxRecordsStrict = kgo.ShareMaxRecordsStrict
 
-	// SliceRecord is kgo's own: see [kgo.SliceRecord].
+	// SliceRecord re-exports [kgo.SliceRecord].
 	SliceRecord = kgo.SliceRecord
 
-	// SnappyCompression is kgo's own: see [kgo.SnappyCompression].
+	// SnappyCompression re-exports [kgo.SnappyCompression].
 	SnappyCompression = kgo.SnappyCompression
 
-	// SoftwareNameAndVersion is kgo's own: see [kgo.SoftwareNameAndVersion].
+	// SoftwareNameAndVersion re-exports [kgo.SoftwareNameAndVersion].
 	SoftwareNameAndVersion = kgo.SoftwareNameAndVersion
 
-	// StickyBalancer is kgo's own: see [kgo.StickyBalancer].
+	// StickyBalancer re-exports [kgo.StickyBalancer].
 	StickyBalancer = kgo.StickyBalancer
 
-	// StickyKeyPartitioner is kgo's own: see [kgo.StickyKeyPartitioner].
+	// StickyKeyPartitioner re-exports [kgo.StickyKeyPartitioner].
 	StickyKeyPartitioner = kgo.StickyKeyPartitioner
 
-	// StickyPartitioner is kgo's own: see [kgo.StickyPartitioner].
+	// StickyPartitioner re-exports [kgo.StickyPartitioner].
 	StickyPartitioner = kgo.StickyPartitioner
 
-	// StopProducerOnDataLossDetected is kgo's own: see [kgo.StopProducerOnDataLossDetected].
+	// StopProducerOnDataLossDetected re-exports [kgo.StopProducerOnDataLossDetected].
 	StopProducerOnDataLossDetected = kgo.StopProducerOnDataLossDetected
 
-	// StreamingCompression is kgo's own: see [kgo.StreamingCompression].
+	// StreamingCompression re-exports [kgo.StreamingCompression].
 	StreamingCompression = kgo.StreamingCompression
 
-	// StringRecord is kgo's own: see [kgo.StringRecord].
+	// StringRecord re-exports [kgo.StringRecord].
 	StringRecord = kgo.StringRecord
 
-	// TransactionTimeout is kgo's own: see [kgo.TransactionTimeout].
+	// TransactionTimeout re-exports [kgo.TransactionTimeout].
 	TransactionTimeout = kgo.TransactionTimeout
 
-	// TransactionalID is kgo's own: see [kgo.TransactionalID].
+	// TransactionalID re-exports [kgo.TransactionalID].
 	TransactionalID = kgo.TransactionalID
 
-	// UniformBytesPartitioner is kgo's own: see [kgo.UniformBytesPartitioner].
+	// UniformBytesPartitioner re-exports [kgo.UniformBytesPartitioner].
 	UniformBytesPartitioner = kgo.UniformBytesPartitioner
 
-	// UnknownTopicRetries is kgo's own: see [kgo.UnknownTopicRetries].
+	// UnknownTopicRetries re-exports [kgo.UnknownTopicRetries].
 	UnknownTopicRetries = kgo.UnknownTopicRetries
 
-	// UserMetricsFn is kgo's own: see [kgo.UserMetricsFn].
+	// UserMetricsFn re-exports [kgo.UserMetricsFn].
 	UserMetricsFn = kgo.UserMetricsFn
 
-	// WithCompressor is kgo's own: see [kgo.WithCompressor].
+	// WithCompressor re-exports [kgo.WithCompressor].
 	WithCompressor = kgo.WithCompressor
 
-	// WithContext is kgo's own: see [kgo.WithContext].
+	// WithContext re-exports [kgo.WithContext].
 	WithContext = kgo.WithContext
 
-	// WithDecompressor is kgo's own: see [kgo.WithDecompressor].
+	// WithDecompressor re-exports [kgo.WithDecompressor].
 	WithDecompressor = kgo.WithDecompressor
 
-	// WithLogger is kgo's own: see [kgo.WithLogger].
+	// WithLogger re-exports [kgo.WithLogger].
 	WithLogger = kgo.WithLogger
 
-	// WithPools is kgo's own: see [kgo.WithPools].
+	// WithPools re-exports [kgo.WithPools].
 	WithPools = kgo.WithPools
 
-	// ZstdCompression is kgo's own: see [kgo.ZstdCompression].
+	// ZstdCompression re-exports [kgo.ZstdCompression].
 	ZstdCompression = kgo.ZstdCompression
 )

@@ -29,7 +29,7 @@ func TestConsumerStartsLazily(t *testing.T) {
 	resp, err := cl.Request(t.Context(), kmsg.NewPtrMetadataRequest())
 	require.NoError(t, err)
 	require.NotEmpty(t, resp.(*kmsg.MetadataResponse).Topics)
-	require.Zero(t, goroutinesOfOurs())
+	require.Zero(t, consumerGoroutines())
 
 	cl.AddConsumeTopics(topic)
 	var values []string
@@ -39,9 +39,9 @@ func TestConsumerStartsLazily(t *testing.T) {
 		fetches.EachRecord(func(r *kgo.Record) { values = append(values, string(r.Value)) })
 	}
 	require.Equal(t, []string{"true", "true"}, values, "aborted records are not returned")
-	require.NotZero(t, goroutinesOfOurs())
+	require.NotZero(t, consumerGoroutines())
 	cl.Close()
-	require.Zero(t, goroutinesOfOurs(), "Close waits for the consumer's goroutines")
+	require.Zero(t, consumerGoroutines(), "Close waits for the consumer's goroutines")
 }
 
 func TestAbortingPromiseAbortsBufferedRecords(t *testing.T) {
@@ -50,9 +50,9 @@ func TestAbortingPromiseAbortsBufferedRecords(t *testing.T) {
 		kgo.DefaultProduceTopic(cluster.Topic(t, kafkatest.TopicConfig{})))
 	require.NoError(t, err)
 	defer cl.Close()
-	promise, waits := kgo.AbortingFirstErrPromise(cl), make(chan error, 1)
-	cl.TryProduce(t.Context(), kgo.StringRecord("waits for Flush"), func(_ *kgo.Record, err error) { waits <- err })
+	promise, bufferedErr := kgo.AbortingFirstErrPromise(cl), make(chan error, 1)
+	cl.TryProduce(t.Context(), kgo.StringRecord("waits for Flush"), func(_ *kgo.Record, err error) { bufferedErr <- err })
 	cl.TryProduce(t.Context(), kgo.StringRecord("overflows the buffer"), promise.Promise())
 	require.ErrorIs(t, promise.Err(), kgo.ErrMaxBuffered)
-	require.ErrorIs(t, <-waits, kgo.ErrAborting)
+	require.ErrorIs(t, <-bufferedErr, kgo.ErrAborting)
 }

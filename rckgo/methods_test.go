@@ -16,92 +16,92 @@ import (
 // reimplemented. The underlying kgo client does not fetch, so it would silently
 // return wrong results. Share group methods are reimplemented to behave as kgo
 // does without a share group.
-var methods = map[string]class{
+var methods = map[string]methodClass{
 	"AbortBufferedRecords":          forwarded,
-	"AddConsumePartitions":          mirrored,
-	"AddConsumeTopics":              mirrored,
-	"AllowRebalance":                mirrored,
+	"AddConsumePartitions":          reimplemented,
+	"AddConsumeTopics":              reimplemented,
+	"AllowRebalance":                reimplemented,
 	"BeginTransaction":              forwarded,
 	"Broker":                        forwarded,
-	"BufferedFetchBytes":            mirrored,
-	"BufferedFetchRecords":          mirrored,
+	"BufferedFetchBytes":            reimplemented,
+	"BufferedFetchRecords":          reimplemented,
 	"BufferedProduceBytes":          forwarded,
 	"BufferedProduceRecords":        forwarded,
-	"Close":                         mirrored,
-	"CloseAllowingRebalance":        mirrored,
-	"CommitMarkedOffsets":           mirrored,
-	"CommitOffsets":                 mirrored,
-	"CommitOffsetsSync":             mirrored,
-	"CommitRecords":                 mirrored,
-	"CommitUncommittedOffsets":      mirrored,
-	"CommittedOffsets":              mirrored,
+	"Close":                         reimplemented,
+	"CloseAllowingRebalance":        reimplemented,
+	"CommitMarkedOffsets":           reimplemented,
+	"CommitOffsets":                 reimplemented,
+	"CommitOffsetsSync":             reimplemented,
+	"CommitRecords":                 reimplemented,
+	"CommitUncommittedOffsets":      reimplemented,
+	"CommittedOffsets":              reimplemented,
 	"Context":                       forwarded,
 	"DiscoveredBrokers":             forwarded,
 	"EndAndBeginTransaction":        forwarded,
 	"EndTransaction":                forwarded,
 	"EnsureProduceConnectionIsOpen": forwarded,
 	"Flush":                         forwarded,
-	"FlushAcks":                     mirrored,
-	"ForceMetadataRefresh":          mirrored,
-	"ForceRebalance":                mirrored,
-	"GetConsumeTopics":              mirrored,
-	"GroupMetadata":                 mirrored,
-	"LeaveGroup":                    mirrored,
-	"LeaveGroupContext":             mirrored,
-	"MarkAcks":                      mirrored,
-	"MarkCommitOffsets":             mirrored,
-	"MarkCommitRecords":             mirrored,
-	"MarkedOffsets":                 mirrored,
-	"OptValue":                      mirrored,
-	"OptValues":                     mirrored,
-	"Opts":                          mirrored,
-	"PartitionLeader":               mirrored,
-	"PauseFetchPartitions":          mirrored,
-	"PauseFetchTopics":              mirrored,
-	"Ping":                          mirrored,
-	"PollFetches":                   mirrored,
-	"PollRecords":                   mirrored,
+	"FlushAcks":                     reimplemented,
+	"ForceMetadataRefresh":          reimplemented,
+	"ForceRebalance":                reimplemented,
+	"GetConsumeTopics":              reimplemented,
+	"GroupMetadata":                 reimplemented,
+	"LeaveGroup":                    reimplemented,
+	"LeaveGroupContext":             reimplemented,
+	"MarkAcks":                      reimplemented,
+	"MarkCommitOffsets":             reimplemented,
+	"MarkCommitRecords":             reimplemented,
+	"MarkedOffsets":                 reimplemented,
+	"OptValue":                      reimplemented,
+	"OptValues":                     reimplemented,
+	"Opts":                          reimplemented,
+	"PartitionLeader":               reimplemented,
+	"PauseFetchPartitions":          reimplemented,
+	"PauseFetchTopics":              reimplemented,
+	"Ping":                          reimplemented,
+	"PollFetches":                   reimplemented,
+	"PollRecords":                   reimplemented,
 	"Produce":                       forwarded,
 	"ProduceSync":                   forwarded,
 	"ProducerID":                    forwarded,
-	"PurgeTopicsFromClient":         mirrored,
-	"PurgeTopicsFromConsuming":      mirrored,
+	"PurgeTopicsFromClient":         reimplemented,
+	"PurgeTopicsFromConsuming":      reimplemented,
 	"PurgeTopicsFromProducing":      forwarded,
-	"RemoveConsumePartitions":       mirrored,
+	"RemoveConsumePartitions":       reimplemented,
 	"Request":                       forwarded,
 	"RequestCachedMetadata":         forwarded,
 	"RequestSharded":                forwarded,
-	"ResumeFetchPartitions":         mirrored,
-	"ResumeFetchTopics":             mirrored,
+	"ResumeFetchPartitions":         reimplemented,
+	"ResumeFetchTopics":             reimplemented,
 	"SeedBrokers":                   forwarded,
-	"SetOffsets":                    mirrored,
+	"SetOffsets":                    reimplemented,
 	"TryProduce":                    forwarded,
-	"UncommittedOffsets":            mirrored,
+	"UncommittedOffsets":            reimplemented,
 	"UnsafeAbortBufferedRecords":    forwarded,
-	"UpdateFetchMaxBytes":           mirrored,
+	"UpdateFetchMaxBytes":           reimplemented,
 	"UpdateSeedBrokers":             forwarded,
 }
 
 // methodClass describes how the consumer provides a method of *kgo.Client.
-type class string
+type methodClass string
 
 const (
-	mirrored   class = "implemented by the consumer"
-	forwarded  class = "forwarded to the underlying kgo client"
-	throughKgo class = "available only through Kgo()" // no such method, so changing the import is enough
+	reimplemented methodClass = "implemented by the consumer"
+	forwarded     methodClass = "forwarded to the underlying kgo client"
+	throughKgo    methodClass = "available only through Kgo()" // no such method, so changing the import is enough
 )
 
 func TestEveryClientMethodIsClassified(t *testing.T) {
-	theirs, ours := reflect.TypeFor[*kgo.Client](), reflect.TypeFor[*rckgo.Client]()
+	upstream, dropIn := reflect.TypeFor[*kgo.Client](), reflect.TypeFor[*rckgo.Client]()
 	seen := 0
-	for m := range theirs.Methods() {
+	for m := range upstream.Methods() {
 		seen++
-		how, known := methods[m.Name]
+		class, known := methods[m.Name]
 		require.True(t, known, "%s is new in kgo; add it to methods", m.Name)
-		own, has := ours.MethodByName(m.Name)
-		require.Equal(t, how != throughKgo, has, "%s: %s", m.Name, how)
+		method, has := dropIn.MethodByName(m.Name)
+		require.Equal(t, class != throughKgo, has, "%s: %s", m.Name, class)
 		if has {
-			require.True(t, same(m.Type, own.Type), "%s: kgo has %v, rckgo has %v", m.Name, m.Type, own.Type)
+			require.True(t, sameType(m.Type, method.Type), "%s: kgo has %v, rckgo has %v", m.Name, m.Type, method.Type)
 		}
 	}
 	require.Len(t, methods, seen, "kgo has removed a classified method")
@@ -109,24 +109,24 @@ func TestEveryClientMethodIsClassified(t *testing.T) {
 
 // sameType reports whether two types are identical after replacing *kgo.Client
 // with *rckgo.Client.
-func same(theirs, ours reflect.Type) bool {
+func sameType(upstream, dropIn reflect.Type) bool {
 	switch {
-	case theirs == reflect.TypeFor[*kgo.Client]():
-		return ours == reflect.TypeFor[*rckgo.Client]()
-	case theirs.Kind() != reflect.Func || ours.Kind() != reflect.Func:
-		return theirs == ours
-	case theirs.IsVariadic() != ours.IsVariadic():
+	case upstream == reflect.TypeFor[*kgo.Client]():
+		return dropIn == reflect.TypeFor[*rckgo.Client]()
+	case upstream.Kind() != reflect.Func || dropIn.Kind() != reflect.Func:
+		return upstream == dropIn
+	case upstream.IsVariadic() != dropIn.IsVariadic():
 		return false
 	}
-	return allSame(theirs.NumIn(), ours.NumIn(), theirs.In, ours.In) && allSame(theirs.NumOut(), ours.NumOut(), theirs.Out, ours.Out)
+	return sameTypes(upstream.NumIn(), dropIn.NumIn(), upstream.In, dropIn.In) && sameTypes(upstream.NumOut(), dropIn.NumOut(), upstream.Out, dropIn.Out)
 }
 
-func allSame(n, m int, theirs, ours func(int) reflect.Type) bool {
+func sameTypes(n, m int, upstream, dropIn func(int) reflect.Type) bool {
 	if n != m {
 		return false
 	}
 	for i := range n {
-		if !same(theirs(i), ours(i)) {
+		if !sameType(upstream(i), dropIn(i)) {
 			return false
 		}
 	}
@@ -135,8 +135,8 @@ func allSame(n, m int, theirs, ours func(int) reflect.Type) bool {
 
 func TestSameType(t *testing.T) {
 	for _, test := range []struct {
-		theirs, ours any
-		same         bool
+		upstream, dropIn any
+		same             bool
 	}{
 		{func(*kgo.Client) {}, func(*rckgo.Client) {}, true},
 		{func(func(int, *kgo.Client) error) {}, func(func(int, *rckgo.Client) error) {}, true},
@@ -147,7 +147,7 @@ func TestSameType(t *testing.T) {
 		{func([]int) {}, func(...int) {}, false},
 		{func() error { return nil }, func() {}, false},
 	} {
-		require.Equal(t, test.same, same(reflect.TypeOf(test.theirs), reflect.TypeOf(test.ours)), "%T and %T", test.theirs, test.ours)
+		require.Equal(t, test.same, sameType(reflect.TypeOf(test.upstream), reflect.TypeOf(test.dropIn)), "%T and %T", test.upstream, test.dropIn)
 	}
 }
 
@@ -166,7 +166,7 @@ func TestOverridesMatchKgoSignatures(t *testing.T) {
 		"ValidateOpts":                {kgo.ValidateOpts, rckgo.ValidateOpts},
 		"NewGroupTransactSession":     {kgo.NewGroupTransactSession, rckgo.NewGroupTransactSession},
 	} {
-		require.True(t, same(reflect.TypeOf(pair[0]), reflect.TypeOf(pair[1])), name)
+		require.True(t, sameType(reflect.TypeOf(pair[0]), reflect.TypeOf(pair[1])), name)
 	}
 	for name, pair := range map[string][2]reflect.Type{
 		"HookNewClient":    {reflect.TypeFor[kgo.HookNewClient](), reflect.TypeFor[rckgo.HookNewClient]()},
@@ -175,7 +175,7 @@ func TestOverridesMatchKgoSignatures(t *testing.T) {
 		require.Equal(t, pair[0].NumMethod(), pair[1].NumMethod(), name)
 		for i := range pair[0].NumMethod() {
 			require.Equal(t, pair[0].Method(i).Name, pair[1].Method(i).Name)
-			require.True(t, same(pair[0].Method(i).Type, pair[1].Method(i).Type), name)
+			require.True(t, sameType(pair[0].Method(i).Type, pair[1].Method(i).Type), name)
 		}
 	}
 }

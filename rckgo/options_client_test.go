@@ -23,8 +23,8 @@ var clientOptions = map[string]option{
 	"RequestTimeoutOverhead":           {honoured, kgo.RequestTimeoutOverhead(3 * time.Second), nil, "", nil},
 	"RetryBackoffFn":                   {honoured, kgo.RetryBackoffFn(func(int) time.Duration { return 3 }), nil, "", nil},
 	"WithLogger":                       {honoured, kgo.WithLogger(kgo.BasicLogger(nil, kgo.LogLevelNone, nil)), nil, "", nil},
-	"WithPools":                        {honoured, kgo.WithPools(noPool{}), nil, "", nil},
-	"WithHooks":                        {honoured, rckgo.WithHooks(noHook{}), nil, "", nil},
+	"WithPools":                        {honoured, kgo.WithPools(nopPool{}), nil, "", nil},
+	"WithHooks":                        {honoured, rckgo.WithHooks(nopHook{}), nil, "", nil},
 	"TransactionalID":                  {honoured, kgo.TransactionalID("x"), nil, "", nil}, // disables auto-commit
 
 	"AlwaysRetryEOF":                {leftToKgo, kgo.AlwaysRetryEOF(), nil, "", nil},
@@ -49,7 +49,7 @@ var clientOptions = map[string]option{
 	"SeedBrokers":                   {leftToKgo, kgo.SeedBrokers("127.0.0.1:2"), nil, "", nil},
 	"SoftwareNameAndVersion":        {leftToKgo, kgo.SoftwareNameAndVersion("n", "1"), nil, "", nil},
 	"UserMetricsFn":                 {leftToKgo, kgo.UserMetricsFn(func() iter.Seq[kgo.Metric] { return nil }), nil, "", nil},
-	"WithContext":                   {leftToKgo, kgo.WithContext(context.WithValue(context.Background(), noPool{}, 3)), nil, "", nil},
+	"WithContext":                   {leftToKgo, kgo.WithContext(context.WithValue(context.Background(), nopPool{}, 3)), nil, "", nil},
 
 	"AllowIdempotentProduceCancellation":  {leftToKgo, kgo.AllowIdempotentProduceCancellation(), nil, "", nil},
 	"DefaultProduceTopic":                 {leftToKgo, kgo.DefaultProduceTopic("t"), nil, "", nil},
@@ -74,18 +74,18 @@ var clientOptions = map[string]option{
 	"StreamingCompression":                {leftToKgo, kgo.StreamingCompression(), nil, "", nil},
 	"TransactionTimeout":                  {leftToKgo, kgo.TransactionTimeout(3 * time.Second), nil, "", nil},
 	"UnknownTopicRetries":                 {leftToKgo, kgo.UnknownTopicRetries(3), nil, "", nil},
-	"WithCompressor":                      {leftToKgo, kgo.WithCompressor(noCompressor{}), nil, "", nil},
+	"WithCompressor":                      {leftToKgo, kgo.WithCompressor(nopCompressor{}), nil, "", nil},
 }
 
 func dial(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 
-type noPool struct{}
+type nopPool struct{}
 
-func (noPool) GetRecords(int) []kgo.Record { return nil }
-func (noPool) PutRecords([]kgo.Record)     {}
+func (nopPool) GetRecords(int) []kgo.Record { return nil }
+func (nopPool) PutRecords([]kgo.Record)     {}
 
-type noHook struct{}
+type nopHook struct{}
 
-func (noHook) OnPollStart(context.Context) {}
+func (nopHook) OnPollStart(context.Context) {}
 
-type noCompressor struct{ kgo.Compressor }
+type nopCompressor struct{ kgo.Compressor }

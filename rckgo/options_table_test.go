@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/rckgo"
 )
 
-// handling describes how the consumer treats a kgo option.
+// fate describes how the consumer treats a kgo option.
 type fate string
 
 const (
@@ -25,9 +25,9 @@ type option struct {
 	fate
 	opt kgo.Opt
 
-	with    []kgo.Opt // options that opt depends on
-	instead string    // alternative that the error must suggest, if opt is rejected
-	ours    kgo.Opt   // rckgo equivalent, if opt is replaced
+	requires    []kgo.Opt // options that opt depends on
+	hint        string    // alternative that the error must suggest, if opt is rejected
+	replacement kgo.Opt   // rckgo equivalent, if opt is replaced
 }
 
 // consumerOptions classifies the consumer and group options. If only some values
@@ -51,7 +51,7 @@ var consumerOptions = map[string]option{
 	"MaxConcurrentFetches":            {honoured, kgo.MaxConcurrentFetches(3), nil, "", nil},
 	"Rack":                            {honoured, kgo.Rack("r"), nil, "", nil},
 	"RecheckPreferredReplicaInterval": {honoured, kgo.RecheckPreferredReplicaInterval(3 * time.Minute), nil, "", nil},
-	"WithDecompressor":                {honoured, kgo.WithDecompressor(noDecompressor{}), nil, "", nil},
+	"WithDecompressor":                {honoured, kgo.WithDecompressor(nopDecompressor{}), nil, "", nil},
 	"BalanceRacks":                    {leftToKgo, kgo.BalanceRacks(), []kgo.Opt{kgo.Rack("r")}, "", nil},
 	"ConsumePreferringLagFn":          {honoured, kgo.ConsumePreferringLagFn(kgo.PreferLagAt(3)), nil, "", nil},
 
@@ -71,12 +71,12 @@ var consumerOptions = map[string]option{
 	"ServerSideBalancer":        {leftToKgo, kgo.ServerSideBalancer(), inGroup, "", nil},
 	"SessionTimeout":            {honoured, kgo.SessionTimeout(33 * time.Second), inGroup, "", nil},
 
-	"OnPartitionsAssigned":        {replaced, kgo.OnPartitionsAssigned(partitions[*kgo.Client]), inGroup, useOurs, rckgo.OnPartitionsAssigned(partitions[*rckgo.Client])},
-	"OnPartitionsRevoked":         {replaced, kgo.OnPartitionsRevoked(partitions[*kgo.Client]), inGroup, useOurs, rckgo.OnPartitionsRevoked(partitions[*rckgo.Client])},
-	"OnPartitionsLost":            {replaced, kgo.OnPartitionsLost(partitions[*kgo.Client]), inGroup, useOurs, rckgo.OnPartitionsLost(partitions[*rckgo.Client])},
-	"OnPartitionsCallbackBlocked": {replaced, kgo.OnPartitionsCallbackBlocked(blocked[*kgo.Client]), inGroup, useOurs, rckgo.OnPartitionsCallbackBlocked(blocked[*rckgo.Client])},
-	"OnOffsetsFetched":            {replaced, kgo.OnOffsetsFetched(fetched[*kgo.Client]), inGroup, useOurs, rckgo.OnOffsetsFetched(fetched[*rckgo.Client])},
-	"AutoCommitCallback":          {replaced, kgo.AutoCommitCallback(autoCommitted[*kgo.Client]), inGroup, useOurs, rckgo.AutoCommitCallback(autoCommitted[*rckgo.Client])},
+	"OnPartitionsAssigned":        {replaced, kgo.OnPartitionsAssigned(partitions[*kgo.Client]), inGroup, useRcconsumer, rckgo.OnPartitionsAssigned(partitions[*rckgo.Client])},
+	"OnPartitionsRevoked":         {replaced, kgo.OnPartitionsRevoked(partitions[*kgo.Client]), inGroup, useRcconsumer, rckgo.OnPartitionsRevoked(partitions[*rckgo.Client])},
+	"OnPartitionsLost":            {replaced, kgo.OnPartitionsLost(partitions[*kgo.Client]), inGroup, useRcconsumer, rckgo.OnPartitionsLost(partitions[*rckgo.Client])},
+	"OnPartitionsCallbackBlocked": {replaced, kgo.OnPartitionsCallbackBlocked(blocked[*kgo.Client]), inGroup, useRcconsumer, rckgo.OnPartitionsCallbackBlocked(blocked[*rckgo.Client])},
+	"OnOffsetsFetched":            {replaced, kgo.OnOffsetsFetched(fetched[*kgo.Client]), inGroup, useRcconsumer, rckgo.OnOffsetsFetched(fetched[*rckgo.Client])},
+	"AutoCommitCallback":          {replaced, kgo.AutoCommitCallback(autoCommitted[*kgo.Client]), inGroup, useRcconsumer, rckgo.AutoCommitCallback(autoCommitted[*rckgo.Client])},
 
 	"ShareGroup":            {refused, kgo.ShareGroup("g"), nil, "use kgo itself", nil},
 	"ShareMaxRecords":       {refused, kgo.ShareMaxRecords(3), inShareGroup, "use kgo itself", nil},
@@ -89,7 +89,7 @@ var (
 	inShareGroup = []kgo.Opt{kgo.ShareGroup("g")}
 )
 
-const useOurs = "use rcconsumer."
+const useRcconsumer = "use rcconsumer."
 
 func adjust(_ context.Context, o map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	return o, nil
@@ -101,8 +101,8 @@ func fetched[C any](context.Context, C, *kmsg.OffsetFetchResponse) error        
 func autoCommitted[C any](C, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}
 
 // nopDecompressor is a custom decompressor that returns its input.
-type noDecompressor struct{}
+type nopDecompressor struct{}
 
-func (noDecompressor) Decompress(src []byte, _ kgo.CompressionCodecType) ([]byte, error) {
+func (nopDecompressor) Decompress(src []byte, _ kgo.CompressionCodecType) ([]byte, error) {
 	return src, nil
 }

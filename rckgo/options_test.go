@@ -28,14 +28,14 @@ func options() map[string]option {
 }
 
 // constructorName strips the "(value)" suffix from an option table key.
-func function(name string) string {
+func constructorName(name string) string {
 	name, _, _ = strings.Cut(name, "(")
 	return name
 }
 
 // opts returns a seed broker, the options that o depends on, and more.
-func (o option) list(more ...kgo.Opt) []kgo.Opt {
-	return append(append([]kgo.Opt{kgo.SeedBrokers("127.0.0.1:1")}, o.with...), more...)
+func (o option) opts(more ...kgo.Opt) []kgo.Opt {
+	return append(append([]kgo.Opt{kgo.SeedBrokers("127.0.0.1:1")}, o.requires...), more...)
 }
 
 func TestEveryOptionIsClassified(t *testing.T) {
@@ -43,7 +43,7 @@ func TestEveryOptionIsClassified(t *testing.T) {
 	require.Greater(t, len(want), 90)
 	got := make(map[string]bool)
 	for name := range options() {
-		got[function(name)] = true
+		got[constructorName(name)] = true
 	}
 	for name := range want {
 		require.True(t, got[name], "%s is new in kgo; add it to the option tables", name)
@@ -92,7 +92,7 @@ func TestOptionTablesMatchConsumerSource(t *testing.T) {
 	want := make(map[string]bool)
 	for name, o := range options() {
 		if o.fate != leftToKgo {
-			want[function(name)] = true
+			want[constructorName(name)] = true
 		}
 	}
 	got := make(map[string]bool)
@@ -135,16 +135,16 @@ func TestSupportedOptionsAreApplied(t *testing.T) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
-			plain, err := kgo.NewClient(o.list(o.opt)...)
+			plain, err := kgo.NewClient(o.opts(o.opt)...)
 			require.NoError(t, err)
 			defer plain.Close()
-			c, err := rckgo.NewClient(o.list(o.opt)...)
+			c, err := rckgo.NewClient(o.opts(o.opt)...)
 			require.NoError(t, err)
 			defer c.Close()
 			want := plain.OptValues(name)
 			require.NotEmpty(t, want)
 			if name == "WithContext" { // each client derives a separate context
-				require.Equal(t, 3, c.Context().Value(noPool{}))
+				require.Equal(t, 3, c.Context().Value(nopPool{}))
 				return
 			}
 			requireSame(t, want, c.OptValues(name))
@@ -152,7 +152,7 @@ func TestSupportedOptionsAreApplied(t *testing.T) {
 				requireSame(t, want, c.Kgo().OptValues(name))
 			}
 			if name != "RequireStableFetchOffsets" && name != "FetchIsolationLevel" { // these two test values equal kgo's defaults
-				unset, err := kgo.NewClient(o.list()...)
+				unset, err := kgo.NewClient(o.opts()...)
 				require.NoError(t, err)
 				defer unset.Close()
 				require.NotEqual(t, fmt.Sprint(unset.OptValues(name)), fmt.Sprint(want), "the test value must differ from the default")
@@ -183,16 +183,16 @@ func TestRejectedOptionsSuggestAlternative(t *testing.T) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
-			c, err := rckgo.NewClient(o.list(o.opt)...)
+			c, err := rckgo.NewClient(o.opts(o.opt)...)
 			if c != nil {
 				c.Close()
 			}
 			require.ErrorContains(t, err, name+":")
-			require.NotEmpty(t, o.instead)
-			require.ErrorContains(t, err, o.instead)
+			require.NotEmpty(t, o.hint)
+			require.ErrorContains(t, err, o.hint)
 			if o.fate == replaced {
-				require.ErrorContains(t, err, o.instead+name)
-				c, err := rckgo.NewClient(o.list(o.ours)...)
+				require.ErrorContains(t, err, o.hint+name)
+				c, err := rckgo.NewClient(o.opts(o.replacement)...)
 				require.NoError(t, err)
 				c.Close()
 			}
@@ -216,7 +216,7 @@ func TestShareOptionsRejectedWithoutShareGroup(t *testing.T) {
 
 func TestValidateOptsMatchesNewClient(t *testing.T) {
 	for name, o := range options() {
-		err := rckgo.ValidateOpts(o.list(o.opt)...)
+		err := rckgo.ValidateOpts(o.opts(o.opt)...)
 		if o.fate == honoured || o.fate == leftToKgo {
 			require.NoError(t, err, name)
 			continue
@@ -225,7 +225,7 @@ func TestValidateOptsMatchesNewClient(t *testing.T) {
 	}
 	for name, opts := range map[string][]kgo.Opt{
 		"kgo option":         {rckgo.FetchMaxBytes(-1), rckgo.BrokerMaxReadBytes(1)},
-		"ours":               {rcconsumer.BufferBytes(0)},
+		"rcconsumer option":  {rcconsumer.BufferBytes(0)},
 		"callback, no group": {rckgo.OnPartitionsRevoked(partitions[*rckgo.Client])},
 	} {
 		_, err := rckgo.NewClient(opts...)

@@ -24,8 +24,8 @@ func TestSessionRejectsConsumerOptions(t *testing.T) {
 		"BufferBytes":                 rcconsumer.BufferBytes(1),
 		"ReturnOnProgress":            rcconsumer.ReturnOnProgress(),
 		"CommitThroughMarkers":        rcconsumer.CommitThroughMarkers(true),
-		"WithHooks(*rckgo_test.both)": rckgo.WithHooks(noHook{}, &both{}),
-		"int implements no hook":      rckgo.WithHooks(noHook{}, 7),
+		"WithHooks(*rckgo_test.both)": rckgo.WithHooks(nopHook{}, &mixedHook{}),
+		"int implements no hook":      rckgo.WithHooks(nopHook{}, 7),
 	} {
 		s, err := rckgo.NewGroupTransactSession(append(inSession, opt)...)
 		if s != nil {
@@ -39,9 +39,9 @@ func TestSessionRejectsConsumerOptions(t *testing.T) {
 }
 
 // mixedHook implements both a kgo hook and an rcconsumer hook.
-type both struct{ noHook }
+type mixedHook struct{ nopHook }
 
-func (*both) OnNewClient(*rckgo.Client) {}
+func (*mixedHook) OnNewClient(*rckgo.Client) {}
 
 // The session copies only committed records, and calls kgo hooks and callbacks.
 func TestSessionDefaultsToReadCommitted(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 
 // rootCAs returns the CAs that verify broker certificates, or nil to use the
 // system trust store.
-func (l *loader) authorities() *x509.CertPool {
+func (l *loader) rootCAs() *x509.CertPool {
 	s, ok := l.first(caLocation, caPEM, truststoreLocation, truststoreCertificates)
 	if !ok {
-		l.checkType(truststoreType)
+		l.checkStoreType(truststoreType)
 		return nil
 	}
 	var certificates []*x509.Certificate
@@ -23,15 +23,15 @@ func (l *loader) authorities() *x509.CertPool {
 		if s.value == "probe" { // librdkafka's value for the system trust store
 			return nil
 		}
-		certificates, problem = l.authoritiesAt(s.value)
+		certificates, problem = l.readCALocation(s.value)
 	case truststoreLocation:
-		l.checkType(truststoreType)
+		l.checkStoreType(truststoreType)
 		certificates, problem = l.truststore(s.value)
 	default:
 		certificates, problem = pemCertificates(inlinePEM(s.value))
 	}
 	if problem != nil {
-		l.add(s, problem.hint, "%s", problem.text)
+		l.addProblem(s, problem.hint, "%s", problem.text)
 		return nil
 	}
 	l.config.Authorities = s.key
@@ -44,23 +44,23 @@ func (l *loader) authorities() *x509.CertPool {
 
 // readCALocation reads CA certificates from a PEM file or a directory of PEM
 // files.
-func (l *loader) authoritiesAt(path string) ([]*x509.Certificate, *storeError) {
+func (l *loader) readCALocation(path string) ([]*x509.Certificate, *storeError) {
 	if checkFileName(path) == nil {
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
-			return l.authoritiesIn(path)
+			return l.readCADirectory(path)
 		}
 	}
-	text, problem := l.open(path)
+	text, problem := l.readStoreFile(path)
 	if problem != nil {
 		return nil, problem
 	}
-	if problem := wantPEM(path, text); problem != nil {
+	if problem := checkPEM(path, text); problem != nil {
 		return nil, problem
 	}
 	return pemCertificates(text)
 }
 
-func (l *loader) authoritiesIn(directory string) ([]*x509.Certificate, *storeError) {
+func (l *loader) readCADirectory(directory string) ([]*x509.Certificate, *storeError) {
 	entries, err := os.ReadDir(directory)
 	if err != nil {
 		return nil, &storeError{text: fmt.Sprintf("%s: %v", directory, withoutPath(err))}
@@ -82,25 +82,25 @@ func (l *loader) authoritiesIn(directory string) ([]*x509.Certificate, *storeErr
 }
 
 func (l *loader) truststore(path string) ([]*x509.Certificate, *storeError) {
-	text, problem := l.open(path)
+	text, problem := l.readStoreFile(path)
 	if problem != nil {
 		return nil, problem
 	}
-	switch kindOf(text) {
+	switch detectFormat(text) {
 	case storePEM:
 		return pemCertificates(text)
 	case storePKCS12:
 		return decodeTruststore(path, text, l.value(truststorePassword), truststorePassword)
 	default:
-		return nil, unreadable(path, text)
+		return nil, unsupportedFormat(path, text)
 	}
 }
 
 // checkStoreType validates a store type property. The value is otherwise unused,
 // because the format is detected from the store's content.
-func (l *loader) checkType(name string) {
+func (l *loader) checkStoreType(name string) {
 	if s, ok := l.get(name); ok {
-		l.word(s, "PEM", "PKCS12", "JKS")
+		l.oneOf(s, "PEM", "PKCS12", "JKS")
 	}
 }
 

@@ -51,19 +51,19 @@ func (c *Config) warn(format string, args ...any) {
 	c.Warnings = append(c.Warnings, fmt.Sprintf(format, args...))
 }
 
-func (c *Config) use(opts ...kgo.Opt) { c.options = append(c.options, opts...) }
+func (c *Config) addOptions(opts ...kgo.Opt) { c.options = append(c.options, opts...) }
 
 // build converts the merged settings into l.config.
 func (l *loader) build() {
-	l.brokers()
-	l.identity()
-	l.isolation()
-	l.tune()
-	l.exclude()
-	l.secure()
+	l.configureBrokers()
+	l.configureIdentity()
+	l.configureIsolation()
+	l.configureNumeric()
+	l.checkConflicts()
+	l.configureSecurity()
 }
 
-func (l *loader) brokers() {
+func (l *loader) configureBrokers() {
 	s, ok := l.get(bootstrapServers)
 	if !ok {
 		return
@@ -74,7 +74,7 @@ func (l *loader) brokers() {
 			continue
 		}
 		if problem, hint := CheckAddress(address); problem != "" {
-			l.add(s, hint, "%s", problem)
+			l.addProblem(s, hint, "%s", problem)
 			return
 		}
 		l.config.Brokers = append(l.config.Brokers, address)
@@ -117,37 +117,37 @@ const (
 	maxRack     = 512
 )
 
-func (l *loader) identity() {
+func (l *loader) configureIdentity() {
 	if s, ok := l.get(clientID); ok {
 		if len(s.value) > maxClientID {
-			l.add(s, "", "longer than %d bytes", maxClientID)
+			l.addProblem(s, "", "longer than %d bytes", maxClientID)
 		}
-		l.config.use(kgo.ClientID(s.value))
+		l.config.addOptions(kgo.ClientID(s.value))
 	}
 	if s, ok := l.get(clientRack); ok {
 		if len(s.value) > maxRack {
-			l.add(s, "", "longer than %d bytes", maxRack)
+			l.addProblem(s, "", "longer than %d bytes", maxRack)
 		}
-		l.config.use(kgo.Rack(s.value))
+		l.config.addOptions(kgo.Rack(s.value))
 	}
 }
 
-func (l *loader) isolation() {
+func (l *loader) configureIsolation() {
 	s, ok := l.get(isolationLevel)
 	if !ok {
 		return
 	}
-	l.config.Isolation = l.word(s, "read_committed", "read_uncommitted")
+	l.config.Isolation = l.oneOf(s, "read_committed", "read_uncommitted")
 }
 
 // oneOf returns the choice that equals the value of s, ignoring case. If there
 // is none, it records a problem and returns "".
-func (l *loader) word(s setting, words ...string) string {
-	for _, word := range words {
-		if strings.EqualFold(s.value, word) {
-			return word
+func (l *loader) oneOf(s setting, choices ...string) string {
+	for _, choice := range choices {
+		if strings.EqualFold(s.value, choice) {
+			return choice
 		}
 	}
-	l.add(s, "", "want %s", strings.Join(words, ", "))
+	l.addProblem(s, "", "want %s", strings.Join(choices, ", "))
 	return ""
 }

@@ -79,19 +79,19 @@ func TestBrokerCertificateVerification(t *testing.T) {
 	serverOf := func(host string) []kfake.Opt {
 		return []kfake.Opt{kfake.TLS(&tls.Config{Certificates: []tls.Certificate{ca.Issue(t, "broker", host).Certificate}})}
 	}
-	here, elsewhere := serverOf("127.0.0.1"), serverOf("elsewhere.example")
+	matchingHost, wrongHost := serverOf("127.0.0.1"), serverOf("elsewhere.example")
 
-	require.NoError(t, ping(t, here, "security.protocol=SSL", "ssl.ca.location="+caFile))
-	require.ErrorContains(t, ping(t, here, "security.protocol=SSL"), "unknown authority", "the default is the system trust store")
-	require.ErrorContains(t, ping(t, here, "security.protocol=SSL", "ssl.ca.location="+unknownFile), "unknown authority")
-	require.ErrorContains(t, ping(t, elsewhere, "security.protocol=SSL", "ssl.ca.location="+caFile), "127.0.0.1")
+	require.NoError(t, ping(t, matchingHost, "security.protocol=SSL", "ssl.ca.location="+caFile))
+	require.ErrorContains(t, ping(t, matchingHost, "security.protocol=SSL"), "unknown authority", "the default is the system trust store")
+	require.ErrorContains(t, ping(t, matchingHost, "security.protocol=SSL", "ssl.ca.location="+unknownFile), "unknown authority")
+	require.ErrorContains(t, ping(t, wrongHost, "security.protocol=SSL", "ssl.ca.location="+caFile), "127.0.0.1")
 
-	noName := "ssl.endpoint.identification.algorithm="
-	require.NoError(t, ping(t, elsewhere, "security.protocol=SSL", "ssl.ca.location="+caFile, noName))
-	require.ErrorContains(t, ping(t, elsewhere, "security.protocol=SSL", "ssl.ca.location="+unknownFile, noName), "unknown authority")
+	noHostnameCheck := "ssl.endpoint.identification.algorithm="
+	require.NoError(t, ping(t, wrongHost, "security.protocol=SSL", "ssl.ca.location="+caFile, noHostnameCheck))
+	require.ErrorContains(t, ping(t, wrongHost, "security.protocol=SSL", "ssl.ca.location="+unknownFile, noHostnameCheck), "unknown authority")
 	var verification *tls.CertificateVerificationError
-	require.ErrorAs(t, ping(t, elsewhere, "security.protocol=SSL", "ssl.ca.location="+unknownFile, noName), &verification)
-	require.NoError(t, ping(t, elsewhere, "security.protocol=SSL", "ssl.ca.location="+unknownFile, "enable.ssl.certificate.verification=false"))
+	require.ErrorAs(t, ping(t, wrongHost, "security.protocol=SSL", "ssl.ca.location="+unknownFile, noHostnameCheck), &verification)
+	require.NoError(t, ping(t, wrongHost, "security.protocol=SSL", "ssl.ca.location="+unknownFile, "enable.ssl.certificate.verification=false"))
 
 	old := []kfake.Opt{kfake.TLS(&tls.Config{MaxVersion: tls.VersionTLS12, Certificates: []tls.Certificate{ca.Issue(t, "broker", "127.0.0.1").Certificate}})}
 	require.NoError(t, ping(t, old, "security.protocol=SSL", "ssl.ca.location="+caFile, "ssl.enabled.protocols=TLSv1.2,TLSv1.3"))

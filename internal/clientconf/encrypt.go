@@ -8,20 +8,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func (l *loader) encrypt() {
+func (l *loader) configureTLS() {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
-	config.RootCAs = l.authorities()
+	config.RootCAs = l.rootCAs()
 	if certificate, ok := l.clientCertificate(); ok {
 		config.Certificates = []tls.Certificate{certificate}
 		l.config.ClientCertificate = true
 	}
-	l.versions(config)
-	l.verify(config)
-	l.config.use(kgo.DialTLSConfig(config))
+	l.configureTLSVersions(config)
+	l.configureVerification(config)
+	l.config.addOptions(kgo.DialTLSConfig(config))
 }
 
 // configureTLSVersions applies ssl.enabled.protocols.
-func (l *loader) versions(config *tls.Config) {
+func (l *loader) configureTLSVersions(config *tls.Config) {
 	s, ok := l.get(enabledProtocols)
 	if !ok {
 		return
@@ -36,7 +36,7 @@ func (l *loader) versions(config *tls.Config) {
 		case "TLSv1", "TLSv1.1": // obsolete; skipped in favour of the other listed versions
 			continue
 		default:
-			l.add(s, "", "want TLSv1.2, TLSv1.3 or both")
+			l.addProblem(s, "", "want TLSv1.2, TLSv1.3 or both")
 			return
 		}
 		if low == 0 || version < low {
@@ -45,7 +45,7 @@ func (l *loader) versions(config *tls.Config) {
 		high = max(high, version)
 	}
 	if low == 0 {
-		l.add(s, "", "want TLSv1.2, TLSv1.3 or both; older versions are not supported")
+		l.addProblem(s, "", "want TLSv1.2, TLSv1.3 or both; older versions are not supported")
 		return
 	}
 	config.MinVersion, config.MaxVersion = low, high
@@ -53,30 +53,30 @@ func (l *loader) versions(config *tls.Config) {
 
 // configureVerification disables certificate or hostname verification if the
 // properties request it.
-func (l *loader) verify(config *tls.Config) {
-	if s, ok := l.get(verification); ok {
-		switch l.word(s, "true", "false") {
+func (l *loader) configureVerification(config *tls.Config) {
+	if s, ok := l.get(certificateVerification); ok {
+		switch l.oneOf(s, "true", "false") {
 		case "false":
 			config.InsecureSkipVerify = true
-			l.config.warn("broker certificates are not verified: %s is false", verification)
+			l.config.warn("broker certificates are not verified: %s is false", certificateVerification)
 			return
 		case "":
 			return
 		}
 	}
-	s, ok := l.given[nameCheck] // not l.get: as in Java, an empty value means "none"
+	s, ok := l.settings[endpointIdentification] // not l.get: as in Java, an empty value means "none"
 	if !ok {
 		return
 	}
 	if s.value != "" {
-		switch l.word(s, "https", "none") {
+		switch l.oneOf(s, "https", "none") {
 		case "https", "":
 			return
 		}
 	}
 	config.InsecureSkipVerify = true
 	config.VerifyConnection = verifyChain(config.RootCAs)
-	l.config.warn("broker hostnames are not verified: %s is none or empty", nameCheck)
+	l.config.warn("broker hostnames are not verified: %s is none or empty", endpointIdentification)
 }
 
 // verifyChain returns a callback that verifies the certificate chain but not the

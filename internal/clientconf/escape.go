@@ -9,7 +9,7 @@ import (
 const badEscape = `\u needs four hexadecimal digits`
 
 // simpleEscapes maps the character after a backslash to its unescaped value.
-var plainEscapes = map[byte]byte{
+var simpleEscapes = map[byte]byte{
 	't': '\t', 'n': '\n', 'r': '\r', 'f': '\f',
 	'\\': '\\', '=': '=', ':': ':', '#': '#', '!': '!', '"': '"', '\'': '\'', ' ': ' ',
 }
@@ -36,7 +36,7 @@ func unescape(s string) (string, bool) {
 			i += size - 1
 			continue
 		}
-		if c, known := plainEscapes[next]; known {
+		if c, known := simpleEscapes[next]; known {
 			b.WriteByte(c)
 			i++
 			continue

@@ -57,7 +57,7 @@ func withoutPath(err error) error {
 
 // readStoreFile reads a certificate or key file. The error includes the path
 // unless checkFileName rejects it.
-func (l *loader) open(path string) ([]byte, *storeError) {
+func (l *loader) readStoreFile(path string) ([]byte, *storeError) {
 	text, _, err := l.read(path)
 	switch {
 	case err == nil:

@@ -4,32 +4,32 @@ import "strings"
 
 // Hints for properties that have no effect.
 const (
-	useGroup     = "set the consumer group with -g GROUP"
-	useFrom      = "set the start position with --from start, end, OFFSET, -N or @TIME"
-	noCommits    = "offsets of printed records are committed only with -g"
-	noProducing  = "remove this producer setting"
-	noSerializer = "records are not deserialized; set the output format with -f or --output"
-	noLogging    = "client logging is not configurable; use -q to reduce stderr output"
-	noEffect     = "remove the property"
+	hintGroup       = "set the consumer group with -g GROUP"
+	hintOffsetReset = "set the start position with --from start, end, OFFSET, -N or @TIME"
+	hintCommit      = "offsets of printed records are committed only with -g"
+	hintProducer    = "remove this producer setting"
+	hintSerializer  = "records are not deserialized; set the output format with -f or --output"
+	hintLogging     = "client logging is not configurable; use -q to reduce stderr output"
+	hintRemove      = "remove the property"
 )
 
 // ignoredProperties maps each librdkafka or Java client property that has no
 // effect here to a hint.
-var idleNames = func() map[string]string {
+var ignoredProperties = func() map[string]string {
 	names := make(map[string]string)
-	for advice, list := range map[string]string{
-		useGroup: `group.id`,
-		useFrom:  `auto.offset.reset`,
-		noCommits: `enable.auto.commit auto.commit.enable auto.commit.interval.ms enable.auto.offset.store
+	for hint, list := range map[string]string{
+		hintGroup:       `group.id`,
+		hintOffsetReset: `auto.offset.reset`,
+		hintCommit: `enable.auto.commit auto.commit.enable auto.commit.interval.ms enable.auto.offset.store
 			offset.store.method offset.store.path offset.store.sync.interval.ms`,
-		noProducing: `acks request.required.acks batch.size batch.num.messages linger.ms compression.type compression.codec
+		hintProducer: `acks request.required.acks batch.size batch.num.messages linger.ms compression.type compression.codec
 			compression.level buffer.memory retries message.send.max.retries max.in.flight.requests.per.connection
 			max.in.flight enable.idempotence enable.gapless.guarantee transactional.id transaction.timeout.ms
 			delivery.timeout.ms message.timeout.ms max.block.ms max.request.size message.max.bytes message.copy.max.bytes
 			partitioner sticky.partitioning.linger.ms delivery.report.only.error dr_cb dr_msg_cb`,
-		noSerializer: `key.serializer value.serializer key.deserializer value.deserializer specific.avro.reader`,
-		noLogging:    `debug log_level log_cb error_cb stats_cb enabled_events`,
-		noEffect: `group.instance.id group.protocol group.protocol.type group.remote.assignor
+		hintSerializer: `key.serializer value.serializer key.deserializer value.deserializer specific.avro.reader`,
+		hintLogging:    `debug log_level log_cb error_cb stats_cb enabled_events`,
+		hintRemove: `group.instance.id group.protocol group.protocol.type group.remote.assignor
 			session.timeout.ms heartbeat.interval.ms coordinator.query.interval.ms max.poll.interval.ms max.poll.records
 			partition.assignment.strategy default.api.timeout.ms exclude.internal.topics allow.auto.create.topics
 			check.crcs enable.partition.eof consume.callback.max.messages client.dns.lookup client.software.name
@@ -42,41 +42,41 @@ var idleNames = func() map[string]string {
 			ssl.engine.location security.providers enable.sasl.oauthbearer.unsecure.jwt`,
 	} {
 		for name := range strings.FieldsSeq(list) {
-			names[name] = advice
+			names[name] = hint
 		}
 	}
 	return names
 }()
 
 // ignoredPrefixes lists the prefixes of further properties that have no effect.
-var idlePrefixes = []struct{ prefix, advice string }{
-	{"queue.buffering.", noProducing},
-	{"partitioner.", noProducing},
-	{"schema.registry.", noSerializer},
-	{"basic.auth.", noSerializer},
-	{"log.", noLogging},
-	{"statistics.", noLogging},
-	{"metrics.", noLogging},
-	{"topic.", noEffect},
-	{"queued.", noEffect},
-	{"fetch.queue.", noEffect},
-	{"fetch.error.", noEffect},
-	{"socket.", noEffect},
-	{"api.version.", noEffect},
-	{"metadata.recovery.", noEffect},
-	{"confluent.", noEffect},
-	{"config.providers.", noEffect},
-	{"sasl.kerberos.", noEffect}, // safe to ignore: sasl.mechanism=GSSAPI is rejected
-	{"sasl.oauthbearer.", noEffect},
-	{"sasl.login.refresh.", noEffect},
-	{"sasl.login.retry.", noEffect},
-	{"sasl.login.connect.", noEffect},
-	{"sasl.login.read.", noEffect},
+var ignoredPrefixes = []struct{ prefix, hint string }{
+	{"queue.buffering.", hintProducer},
+	{"partitioner.", hintProducer},
+	{"schema.registry.", hintSerializer},
+	{"basic.auth.", hintSerializer},
+	{"log.", hintLogging},
+	{"statistics.", hintLogging},
+	{"metrics.", hintLogging},
+	{"topic.", hintRemove},
+	{"queued.", hintRemove},
+	{"fetch.queue.", hintRemove},
+	{"fetch.error.", hintRemove},
+	{"socket.", hintRemove},
+	{"api.version.", hintRemove},
+	{"metadata.recovery.", hintRemove},
+	{"confluent.", hintRemove},
+	{"config.providers.", hintRemove},
+	{"sasl.kerberos.", hintRemove}, // safe to ignore: sasl.mechanism=GSSAPI is rejected
+	{"sasl.oauthbearer.", hintRemove},
+	{"sasl.login.refresh.", hintRemove},
+	{"sasl.login.retry.", hintRemove},
+	{"sasl.login.connect.", hintRemove},
+	{"sasl.login.read.", hintRemove},
 }
 
 // unsupportedProperties maps each unsupported security or credential property to
 // a hint.
-var refusals = map[string]string{
+var unsupportedProperties = map[string]string{
 	"sasl.client.callback.handler.class": "Java classes cannot be loaded; PLAIN and SCRAM are built in",
 	"sasl.login.callback.handler.class":  "Java classes cannot be loaded; PLAIN and SCRAM are built in",
 	"sasl.login.class":                   "Java classes cannot be loaded; PLAIN and SCRAM are built in",

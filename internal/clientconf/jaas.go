@@ -9,7 +9,7 @@ import (
 // a control flag, options and a semicolon. The problem message never quotes the
 // input, except for a well-known module name.
 func parseJaas(text, mechanism string) (c credentials, problem string) {
-	t := tokens{rest: text}
+	t := jaasLexer{rest: text}
 	module, flag := t.next(), t.next()
 	if problem := checkModule(module, mechanism); problem != "" {
 		return c, problem
@@ -20,16 +20,16 @@ func parseJaas(text, mechanism string) (c credentials, problem string) {
 	options := make(map[string]string)
 	for {
 		name := t.next()
-		if name.kind == semicolon {
+		if name.kind == tokenSemicolon {
 			break
 		}
 		equals, value := t.next(), t.next()
-		if name.kind != word || equals.kind != equalsSign || value.kind != word && value.kind != quoted {
+		if name.kind != tokenWord || equals.kind != tokenEquals || value.kind != tokenWord && value.kind != tokenString {
 			return c, `want options such as username="..." password="..." and a semicolon at the end`
 		}
 		options[name.text] = value.text
 	}
-	if t.next().kind != end {
+	if t.next().kind != tokenEOF {
 		return c, "unexpected text after the semicolon; only one login module is supported"
 	}
 	c = credentials{user: options["username"], password: options["password"], token: strings.EqualFold(options["tokenauth"], "true")}
@@ -45,7 +45,7 @@ func parseJaas(text, mechanism string) (c credentials, problem string) {
 // checkModule returns an error message unless the login module matches the
 // mechanism. It ignores the Java package, so that shaded classes are accepted.
 func checkModule(module token, mechanism string) string {
-	if module.kind != word {
+	if module.kind != tokenWord {
 		return "want a login module, such as org.apache.kafka.common.security.plain.PlainLoginModule"
 	}
 	want := "ScramLoginModule"
@@ -65,7 +65,7 @@ func checkModule(module token, mechanism string) string {
 func isFlag(t token) bool {
 	switch strings.ToLower(t.text) {
 	case "required", "requisite", "sufficient", "optional":
-		return t.kind == word
+		return t.kind == tokenWord
 	}
 	return false
 }
@@ -73,12 +73,12 @@ func isFlag(t token) bool {
 type tokenKind int
 
 const (
-	end tokenKind = iota
-	word
-	quoted
-	equalsSign
-	semicolon
-	broken // missing closing quote
+	tokenEOF tokenKind = iota
+	tokenWord
+	tokenString
+	tokenEquals
+	tokenSemicolon
+	tokenUnterminated // missing closing quote
 )
 
 type token struct {
@@ -87,22 +87,22 @@ type token struct {
 }
 
 // jaasLexer splits a JAAS entry into tokens.
-type tokens struct{ rest string }
+type jaasLexer struct{ rest string }
 
-func (t *tokens) next() token {
+func (t *jaasLexer) next() token {
 	t.rest = strings.TrimLeft(t.rest, " \t\r\n\f")
 	if t.rest == "" {
-		return token{kind: end}
+		return token{kind: tokenEOF}
 	}
 	switch c := t.rest[0]; c {
 	case '=':
 		t.rest = t.rest[1:]
-		return token{kind: equalsSign}
+		return token{kind: tokenEquals}
 	case ';':
 		t.rest = t.rest[1:]
-		return token{kind: semicolon}
+		return token{kind: tokenSemicolon}
 	case '"', '\'':
-		return t.quote(c)
+		return t.quotedString(c)
 	}
 	n := strings.IndexAny(t.rest, " \t\r\n\f=;\"'")
 	if n < 0 {
@@ -110,18 +110,18 @@ func (t *tokens) next() token {
 	}
 	text := t.rest[:n]
 	t.rest = t.rest[n:]
-	return token{word, text}
+	return token{tokenWord, text}
 }
 
 // quotedString reads a string up to its closing quote and decodes backslash
 // escapes.
-func (t *tokens) quote(mark byte) token {
+func (t *jaasLexer) quotedString(mark byte) token {
 	var b strings.Builder
 	for i := 1; i < len(t.rest); i++ {
 		switch c := t.rest[i]; c {
 		case mark:
 			t.rest = t.rest[i+1:]
-			return token{quoted, b.String()}
+			return token{tokenString, b.String()}
 		case '\\':
 			if i++; i < len(t.rest) {
 				b.WriteByte(escaped(t.rest[i]))
@@ -131,7 +131,7 @@ func (t *tokens) quote(mark byte) token {
 		}
 	}
 	t.rest = ""
-	return token{kind: broken}
+	return token{kind: tokenUnterminated}
 }
 
 func escaped(c byte) byte {

@@ -16,12 +16,12 @@ import (
 )
 
 // hintConvertKey is the hint for an unsupported key format.
-const convertKey = "convert it: openssl pkcs8 -topk8 -v2 aes256 -in KEY -out KEY.pem"
+const hintConvertKey = "convert it: openssl pkcs8 -topk8 -v2 aes256 -in KEY -out KEY.pem"
 
 // parseKey reads a private key from its PEM block.
 func parseKey(block *pem.Block, password string) (any, *storeError) {
 	if block.Headers["Proc-Type"] != "" {
-		return nil, &storeError{text: "the key uses insecure legacy PEM encryption", hint: convertKey}
+		return nil, &storeError{text: "the key uses insecure legacy PEM encryption", hint: hintConvertKey}
 	}
 	der := block.Bytes
 	if block.Type == "ENCRYPTED PRIVATE KEY" {
@@ -151,7 +151,7 @@ func decryptKey(der []byte, password string) ([]byte, *storeError) {
 }
 
 func unsupportedKey() *storeError {
-	return &storeError{text: "unsupported key encryption scheme", hint: convertKey}
+	return &storeError{text: "unsupported key encryption scheme", hint: hintConvertKey}
 }
 
 // decodeAll reports whether der decodes as ASN.1 without trailing bytes.

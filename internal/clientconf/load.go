@@ -19,15 +19,15 @@ type Sources struct {
 
 // Load reads the properties and the files they refer to. It reports all problems
 // in a single *[Error].
-func Load(from Sources) (*Config, error) {
-	l := &loader{Sources: from, config: &Config{}}
+func Load(sources Sources) (*Config, error) {
+	l := &loader{Sources: sources, config: &Config{}}
 	if l.read == nil {
 		l.read = readFile
 	}
-	for i, file := range from.Files {
-		l.count(l.file(file, i))
+	for i, file := range sources.Files {
+		l.merge(l.loadFile(file, i))
 	}
-	l.count(l.arguments(len(from.Files)))
+	l.merge(l.loadArguments(len(sources.Files)))
 	l.build()
 	if err := l.err(); err != nil {
 		return nil, err
@@ -38,29 +38,29 @@ func Load(from Sources) (*Config, error) {
 // loader holds the state of one call to Load.
 type loader struct {
 	Sources
-	report
-	config *Config
-	given  map[string]setting // effective settings by canonical name
+	problemList
+	config   *Config
+	settings map[string]setting // effective settings by canonical name
 }
 
 // loadFile returns the supported settings of a properties file and records the
 // ignored ones in l.config.
-func (l *loader) file(name string, rank int) []setting {
+func (l *loader) loadFile(name string, rank int) []setting {
 	text, mode, err := l.read(name)
 	if err != nil {
-		l.add(setting{file: name, rank: rank}, "", "%v", err)
+		l.addProblem(setting{file: name, rank: rank}, "", "%v", err)
 		return nil
 	}
 	var kept []setting
 	var ignored []string
-	for _, s := range parseFile(name, rank, text, &l.report) {
-		switch k, _, advice := classify(s.key); {
-		case k == effective:
+	for _, s := range parseFile(name, rank, text, &l.problemList) {
+		switch k, _, hint := classify(s.key); {
+		case k == categorySupported:
 			kept = append(kept, s)
-		case k == idle:
+		case k == categoryIgnored:
 			ignored = append(ignored, s.key)
-		case k == unknown || s.value != "": // config templates often list unsupported properties with empty values
-			l.reject(s, k, advice)
+		case k == categoryUnknown || s.value != "": // config templates often list unsupported properties with empty values
+			l.reject(s, k, hint)
 		}
 	}
 	if len(ignored) > 0 {
@@ -75,48 +75,48 @@ func (l *loader) file(name string, rank int) []setting {
 
 // loadArguments returns the supported settings of the arguments. A property that
 // has no effect is an error here, because the user passed it explicitly.
-func (l *loader) arguments(rank int) []setting {
+func (l *loader) loadArguments(rank int) []setting {
 	var kept []setting
 	for i, argument := range l.Arguments {
-		s, ok := parseArgument(argument, rank+i, &l.report)
+		s, ok := parseArgument(argument, rank+i, &l.problemList)
 		if !ok {
 			continue
 		}
-		k, _, advice := classify(s.key)
+		k, _, hint := classify(s.key)
 		switch k {
-		case effective:
+		case categorySupported:
 			kept = append(kept, s)
-		case idle:
-			l.add(s, advice, "has no effect on this command")
+		case categoryIgnored:
+			l.addProblem(s, hint, "has no effect on this command")
 		default:
-			l.reject(s, k, advice)
+			l.reject(s, k, hint)
 		}
 	}
 	return kept
 }
 
 // reject reports an unsupported or unknown property.
-func (l *loader) reject(s setting, k kind, advice string) {
-	if k == refused {
-		l.add(s, advice, "not supported")
+func (l *loader) reject(s setting, k category, hint string) {
+	if k == categoryUnsupported {
+		l.addProblem(s, hint, "not supported")
 		return
 	}
-	near := ""
+	suggestion := ""
 	if l.Suggest != nil && s.key != "" {
-		near = l.Suggest(s.key, knownNames())
+		suggestion = l.Suggest(s.key, knownNames())
 	}
-	if near != "" {
-		near = "did you mean " + near + "?"
+	if suggestion != "" {
+		suggestion = "did you mean " + suggestion + "?"
 	}
-	s.key = shownKey(s.key)
-	l.add(s, near, "unknown property")
+	s.key = quotableKey(s.key)
+	l.addProblem(s, suggestion, "unknown property")
 }
 
 // alternatives lists the mutually exclusive ways to configure one item. CA
 // certificates, for example, have four forms. A form in a later source replaces
 // the other forms from earlier sources.
 var alternatives = []struct {
-	what  string
+	item  string
 	forms [][]string
 }{
 	{"the credentials", [][]string{{saslUsername, saslPassword}, {saslJaasConfig}}},
@@ -132,9 +132,9 @@ var alternatives = []struct {
 
 // merge applies the settings of one source over those of earlier sources. If a
 // name is repeated, the last value wins.
-func (l *loader) count(settings []setting) {
-	if l.given == nil {
-		l.given = make(map[string]setting)
+func (l *loader) merge(settings []setting) {
+	if l.settings == nil {
+		l.settings = make(map[string]setting)
 	}
 	source := make(map[string]setting)
 	for _, s := range settings {
@@ -148,30 +148,30 @@ func (l *loader) count(settings []setting) {
 			}
 			for j, other := range a.forms {
 				if j != i {
-					l.forget(other)
+					l.unset(other)
 				}
 			}
 		}
 	}
 	for name, s := range source {
-		l.given[name] = s
+		l.settings[name] = s
 	}
 }
 
-func (l *loader) forget(names []string) {
+func (l *loader) unset(names []string) {
 	for _, name := range names {
-		delete(l.given, name)
+		delete(l.settings, name)
 	}
 }
 
 // get returns the named setting and reports whether its value is non-empty.
 func (l *loader) get(name string) (setting, bool) {
-	s, ok := l.given[name]
+	s, ok := l.settings[name]
 	return s, ok && s.value != ""
 }
 
 // value returns the value of the named setting, or "" if it is unset.
-func (l *loader) value(name string) string { return l.given[name].value }
+func (l *loader) value(name string) string { return l.settings[name].value }
 
 // first returns the first of the named settings that has a value.
 func (l *loader) first(names ...string) (setting, bool) {
@@ -184,17 +184,17 @@ func (l *loader) first(names ...string) (setting, bool) {
 }
 
 // checkConflicts reports mutually exclusive properties that are set together.
-func (l *loader) exclude() {
+func (l *loader) checkConflicts() {
 	for _, a := range alternatives {
-		var before setting
+		var previous setting
 		for _, form := range a.forms {
 			s, ok := l.first(form...)
 			switch {
 			case !ok:
-			case before.key == "":
-				before = s
+			case previous.key == "":
+				previous = s
 			default:
-				l.add(s, "", "conflicts with %s: both set %s", before.key, a.what)
+				l.addProblem(s, "", "conflicts with %s: both set %s", previous.key, a.item)
 			}
 		}
 	}
@@ -202,7 +202,7 @@ func (l *loader) exclude() {
 
 func holdsSecret(s setting) bool {
 	_, name, _ := classify(s.key)
-	return slices.Contains(secrets, name) && s.value != ""
+	return slices.Contains(secretProperties, name) && s.value != ""
 }
 
 // readableByOthers reports whether a regular file is group- or world-readable.

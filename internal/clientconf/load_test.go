@@ -14,7 +14,7 @@ import (
 )
 
 // mapReader returns a Sources.read function that serves files from a map.
-func memory(files map[string]string) func(string) ([]byte, fs.FileMode, error) {
+func mapReader(files map[string]string) func(string) ([]byte, fs.FileMode, error) {
 	return func(name string) ([]byte, fs.FileMode, error) {
 		text, ok := files[name]
 		if !ok {
@@ -27,11 +27,11 @@ func memory(files map[string]string) func(string) ([]byte, fs.FileMode, error) {
 // load loads a properties file named "f" with the given content, then the
 // arguments.
 func load(file string, arguments ...string) (*Config, error) {
-	return Load(Sources{Files: []string{"f"}, Arguments: arguments, read: memory(map[string]string{"f": file})})
+	return Load(Sources{Files: []string{"f"}, Arguments: arguments, read: mapReader(map[string]string{"f": file})})
 }
 
 // optValue returns the value of opt in a kgo client built from c.
-func option(t *testing.T, c *Config, opt any) any {
+func optValue(t *testing.T, c *Config, opt any) any {
 	t.Helper()
 	client, err := kgo.NewClient(c.Options()...)
 	require.NoError(t, err)
@@ -72,18 +72,18 @@ func TestPropertiesBecomeOptions(t *testing.T) {
 		{kgo.MetadataMaxAge, 900 * time.Millisecond},
 		{kgo.ConnIdleTimeout, 10 * time.Second},
 	} {
-		require.Equal(t, want.value, option(t, c, want.opt))
+		require.Equal(t, want.value, optValue(t, c, want.opt))
 	}
 }
 
 func TestSourcePrecedence(t *testing.T) {
-	files := memory(map[string]string{
+	files := mapReader(map[string]string{
 		"1": "client.rack=first\nisolation.level=read_committed\nbootstrap.servers=a:1\nclient.rack=first again",
 		"2": "client.rack=second\nbootstrap.servers=b:1",
 	})
 	c, err := Load(Sources{Files: []string{"1", "2"}, read: files})
 	require.NoError(t, err)
-	require.Equal(t, "second", option(t, c, kgo.Rack))
+	require.Equal(t, "second", optValue(t, c, kgo.Rack))
 	require.Equal(t, []string{"b:1"}, c.Brokers)
 	require.Equal(t, "read_committed", c.Isolation)
 
@@ -91,7 +91,7 @@ func TestSourcePrecedence(t *testing.T) {
 		"client.rack=third", "client.rack=fourth", "metadata.broker.list=c:1", "isolation.level=",
 	}})
 	require.NoError(t, err)
-	require.Equal(t, "fourth", option(t, c, kgo.Rack))
+	require.Equal(t, "fourth", optValue(t, c, kgo.Rack))
 	require.Equal(t, []string{"c:1"}, c.Brokers)
 	require.Empty(t, c.Isolation, "an empty value unsets the property")
 }
@@ -143,7 +143,7 @@ func TestInvalidProperties(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := Load(Sources{
-				Files: []string{"f"}, Arguments: tt.arguments, read: memory(map[string]string{"f": tt.file}),
+				Files: []string{"f"}, Arguments: tt.arguments, read: mapReader(map[string]string{"f": tt.file}),
 				Suggest: func(word string, _ []string) string {
 					if strings.HasPrefix(word, "client") {
 						return "client.id"
@@ -184,14 +184,14 @@ func TestInapplicableFilePropertiesAreIgnored(t *testing.T) {
 // Every name that can be suggested belongs to exactly one category.
 func TestKnownNamesAreClassified(t *testing.T) {
 	for _, name := range knownNames() {
-		k, _, advice := classify(name)
-		require.NotEqual(t, unknown, k, name)
-		require.Equal(t, k != effective, advice != "", "%s: hint %q", name, advice)
+		k, _, hint := classify(name)
+		require.NotEqual(t, categoryUnknown, k, name)
+		require.Equal(t, k != categorySupported, hint != "", "%s: hint %q", name, hint)
 		require.Regexp(t, `^[a-z0-9._]+$`, name)
 	}
-	for name := range idleNames {
-		require.False(t, used[name], name)
-		require.NotContains(t, synonyms, name)
+	for name := range ignoredProperties {
+		require.False(t, supportedProperties[name], name)
+		require.NotContains(t, aliases, name)
 	}
 }
 

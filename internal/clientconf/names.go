@@ -38,13 +38,13 @@ const (
 	keystoreType        = "ssl.keystore.type"
 	keystorePassword    = "ssl.keystore.password"
 
-	verification     = "enable.ssl.certificate.verification"
-	nameCheck        = "ssl.endpoint.identification.algorithm"
-	enabledProtocols = "ssl.enabled.protocols"
+	certificateVerification = "enable.ssl.certificate.verification"
+	endpointIdentification  = "ssl.endpoint.identification.algorithm"
+	enabledProtocols        = "ssl.enabled.protocols"
 )
 
 // supportedProperties is the set of canonical names that have an effect.
-var used = func() map[string]bool {
+var supportedProperties = func() map[string]bool {
 	names := make(map[string]bool)
 	for _, name := range []string{
 		bootstrapServers, clientID, clientRack, isolationLevel,
@@ -52,18 +52,18 @@ var used = func() map[string]bool {
 		caLocation, caPEM, truststoreLocation, truststoreCertificates, truststoreType, truststorePassword,
 		certificateLocation, certificatePEM, keyLocation, keyPEM, keyPassword,
 		keystoreLocation, keystoreChain, keystoreKey, keystoreType, keystorePassword,
-		verification, nameCheck, enabledProtocols,
+		certificateVerification, endpointIdentification, enabledProtocols,
 	} {
 		names[name] = true
 	}
-	for _, t := range tunings {
+	for _, t := range numericProperties {
 		names[t.name] = true
 	}
 	return names
 }()
 
 // aliases maps librdkafka property names to their canonical Java equivalents.
-var synonyms = map[string]string{
+var aliases = map[string]string{
 	"metadata.broker.list":    bootstrapServers,
 	"sasl.mechanisms":         saslMechanism,
 	"fetch.wait.max.ms":       "fetch.max.wait.ms",
@@ -72,56 +72,56 @@ var synonyms = map[string]string{
 }
 
 // secretProperties lists the properties whose values are confidential.
-var secrets = []string{saslPassword, saslJaasConfig, keyPEM, keyPassword, keystoreKey, keystorePassword, truststorePassword}
+var secretProperties = []string{saslPassword, saslJaasConfig, keyPEM, keyPassword, keystoreKey, keystorePassword, truststorePassword}
 
 // category determines how Load treats a property.
-type kind int
+type category int
 
 const (
-	unknown kind = iota
-	effective
-	idle    // has no effect; allowed in files, which other clients may share
-	refused // rejected, because ignoring it would drop behaviour that the user relies on
+	categoryUnknown category = iota
+	categorySupported
+	categoryIgnored     // has no effect; allowed in files, which other clients may share
+	categoryUnsupported // rejected, because ignoring it would drop behaviour that the user relies on
 )
 
 // classify returns the category of a property. It also returns the canonical
 // name of a supported property, or the hint for an ignored or unsupported one.
-func classify(key string) (k kind, name, advice string) {
-	if name, ok := synonyms[key]; ok {
+func classify(key string) (k category, name, hint string) {
+	if name, ok := aliases[key]; ok {
 		key = name
 	}
-	if used[key] {
-		return effective, key, ""
+	if supportedProperties[key] {
+		return categorySupported, key, ""
 	}
-	if advice, ok := refusals[key]; ok {
-		return refused, "", advice
+	if hint, ok := unsupportedProperties[key]; ok {
+		return categoryUnsupported, "", hint
 	}
-	if advice, ok := idleNames[key]; ok {
-		return idle, "", advice
+	if hint, ok := ignoredProperties[key]; ok {
+		return categoryIgnored, "", hint
 	}
-	for _, p := range idlePrefixes {
-		if strings.HasPrefix(key, p.prefix) && likeAName.MatchString(key) {
-			return idle, "", p.advice
+	for _, p := range ignoredPrefixes {
+		if strings.HasPrefix(key, p.prefix) && propertyNamePattern.MatchString(key) {
+			return categoryIgnored, "", p.hint
 		}
 	}
-	return unknown, "", ""
+	return categoryUnknown, "", ""
 }
 
 // propertyNamePattern matches unknown keys that are safe to quote. Base64 data
 // and most strong passwords do not match.
-var likeAName = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,30}(\.[a-z][a-z0-9_-]{0,30}){1,7}$`)
+var propertyNamePattern = regexp.MustCompile(`^[a-z][a-z0-9_-]{0,30}(\.[a-z][a-z0-9_-]{0,30}){1,7}$`)
 
 // knownKey returns key if it is a known property, and "" otherwise.
 func knownKey(key string) string {
-	if k, _, _ := classify(key); k != unknown {
+	if k, _, _ := classify(key); k != categoryUnknown {
 		return key
 	}
 	return ""
 }
 
 // quotableKey returns key if it is safe to quote in an error, and "" otherwise.
-func shownKey(key string) string {
-	if likeAName.MatchString(key) {
+func quotableKey(key string) string {
+	if propertyNamePattern.MatchString(key) {
 		return key
 	}
 	return knownKey(key)
@@ -129,8 +129,8 @@ func shownKey(key string) string {
 
 // knownNames returns the sorted candidates for spelling suggestions.
 func knownNames() []string {
-	names := slices.Collect(maps.Keys(used))
-	for _, more := range []map[string]string{synonyms, refusals, idleNames} {
+	names := slices.Collect(maps.Keys(supportedProperties))
+	for _, more := range []map[string]string{aliases, unsupportedProperties, ignoredProperties} {
 		names = slices.AppendSeq(names, maps.Keys(more))
 	}
 	slices.Sort(names)

@@ -19,7 +19,7 @@ const space = " \t\f"
 
 // parseFile parses a properties file. It reports malformed lines to r without
 // quoting them, because they may contain secrets.
-func parseFile(file string, rank int, text []byte, r *report) []setting {
+func parseFile(file string, rank int, text []byte, r *problemList) []setting {
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	var settings []setting
 	lines := splitLines(string(text))
@@ -34,7 +34,7 @@ func parseFile(file string, rank int, text []byte, r *report) []setting {
 			line = line[:len(line)-1] + strings.TrimLeft(lines[i], space)
 		}
 		if problem := s.parse(line); problem != "" {
-			r.add(s, "", "%s", problem)
+			r.addProblem(s, "", "%s", problem)
 			continue
 		}
 		settings = append(settings, s)
@@ -77,7 +77,7 @@ func (s *setting) parse(line string) string {
 	if key == "" {
 		return "no key, want key=value"
 	}
-	s.key = shownKey(key)
+	s.key = quotableKey(key)
 	if s.value, ok = unescape(trimRight(value)); !ok {
 		return badEscape
 	}
@@ -113,16 +113,16 @@ func trimRight(value string) string {
 
 // parseArgument parses a key=value argument. The value is neither unescaped nor
 // trimmed.
-func parseArgument(argument string, rank int, r *report) (setting, bool) {
+func parseArgument(argument string, rank int, r *problemList) (setting, bool) {
 	key, value, separated := strings.Cut(argument, "=")
 	s := setting{key: strings.Trim(key, space), value: value, rank: rank}
 	switch {
 	case !separated:
 		s.key = knownKey(s.key)
-		r.add(s, "", "no value, want key=value")
+		r.addProblem(s, "", "no value, want key=value")
 		return s, false
 	case s.key == "":
-		r.add(s, "", "no key, want key=value")
+		r.addProblem(s, "", "no key, want key=value")
 		return s, false
 	}
 	return s, true

@@ -38,7 +38,7 @@ func TestParseFile(t *testing.T) {
 		{"utf-8", "a=pässwörd", []setting{{key: "a", value: "pässwörd", line: 1}}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			var r report
+			var r problemList
 			got := parseFile("f", 0, []byte(tt.text), &r)
 			for i := range tt.want {
 				tt.want[i].file = "f"
@@ -66,7 +66,7 @@ func TestMalformedLines(t *testing.T) {
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			var r report
+			var r problemList
 			parseFile("f", 0, []byte(tt.text), &r)
 			require.EqualError(t, r.err(), tt.want)
 		})
@@ -74,7 +74,7 @@ func TestMalformedLines(t *testing.T) {
 }
 
 func TestParseArgument(t *testing.T) {
-	var r report
+	var r problemList
 	s, ok := parseArgument(` sasl.password =a\tb=c `, 0, &r)
 	require.True(t, ok)
 	require.Equal(t, "sasl.password", s.key)

@@ -46,16 +46,16 @@ func (e *Error) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-type report struct{ problems []Problem }
+type problemList struct{ problems []Problem }
 
-// add records a problem at the location of s.
-func (r *report) add(s setting, hint, format string, args ...any) {
+// addProblem records a problem at the location of s.
+func (r *problemList) addProblem(s setting, hint, format string, args ...any) {
 	r.problems = append(r.problems, Problem{
 		File: s.file, Line: s.line, Key: s.key, Text: fmt.Sprintf(format, args...), Hint: hint, rank: s.rank,
 	})
 }
 
-func (r *report) err() error {
+func (r *problemList) err() error {
 	if len(r.problems) == 0 {
 		return nil
 	}

@@ -10,32 +10,32 @@ import (
 )
 
 // configureSecurity sets up TLS and SASL according to security.protocol.
-func (l *loader) secure() {
+func (l *loader) configureSecurity() {
 	protocol := "PLAINTEXT"
 	if s, ok := l.get(securityProtocol); ok {
-		if protocol = l.word(s, "PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"); protocol == "" {
+		if protocol = l.oneOf(s, "PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"); protocol == "" {
 			return // the remaining checks need a valid protocol
 		}
 	}
 	l.config.Protocol = protocol
-	l.contradict()
+	l.checkUnusedSecurity()
 	if l.config.TLS() {
-		l.encrypt()
+		l.configureTLS()
 	}
 	if l.config.SASL() {
-		l.login()
+		l.configureSASL()
 	}
 }
 
 // checkUnusedSecurity reports TLS and SASL properties that security.protocol
 // leaves unused. Ignoring them would make the connection less secure than the
 // user expects.
-func (l *loader) contradict() {
+func (l *loader) checkUnusedSecurity() {
 	protocol := l.config.Protocol
 	if !l.config.SASL() {
 		for _, name := range []string{saslMechanism, saslUsername, saslPassword, saslJaasConfig} {
 			if s, ok := l.get(name); ok {
-				l.add(s, "set security.protocol to SASL_SSL or SASL_PLAINTEXT", "has no effect with security.protocol %s", protocol)
+				l.addProblem(s, "set security.protocol to SASL_SSL or SASL_PLAINTEXT", "has no effect with security.protocol %s", protocol)
 			}
 		}
 	}
@@ -45,7 +45,7 @@ func (l *loader) contradict() {
 			keyLocation, keyPEM, keystoreLocation, keystoreChain, keystoreKey,
 		} {
 			if s, ok := l.get(name); ok {
-				l.add(s, "set security.protocol to SSL or SASL_SSL", "has no effect with security.protocol %s", protocol)
+				l.addProblem(s, "set security.protocol to SSL or SASL_SSL", "has no effect with security.protocol %s", protocol)
 			}
 		}
 	}
@@ -57,7 +57,7 @@ type credentials struct {
 	token          bool // whether user and password are a delegation token
 }
 
-func (l *loader) login() {
+func (l *loader) configureSASL() {
 	mechanism, ok := l.mechanism()
 	if !ok {
 		return
@@ -67,13 +67,13 @@ func (l *loader) login() {
 		return
 	}
 	l.config.Mechanism, l.config.User = mechanism, c.user
-	l.config.use(kgo.SASL(c.as(mechanism)))
+	l.config.addOptions(kgo.SASL(c.toMechanism(mechanism)))
 	if mechanism == "PLAIN" && !l.config.TLS() {
 		l.config.warn("the password is sent unencrypted: %s is SASL_PLAINTEXT and %s is PLAIN", securityProtocol, saslMechanism)
 	}
 }
 
-func (c credentials) as(mechanism string) sasl.Mechanism {
+func (c credentials) toMechanism(mechanism string) sasl.Mechanism {
 	switch mechanism {
 	case "SCRAM-SHA-256":
 		return scram.Auth{User: c.user, Pass: c.password, IsToken: c.token}.AsSha256Mechanism()
@@ -83,21 +83,21 @@ func (c credentials) as(mechanism string) sasl.Mechanism {
 	return plain.Auth{User: c.user, Pass: c.password}.AsMechanism()
 }
 
-var otherMechanisms = []string{"GSSAPI", "OAUTHBEARER", "AWS_MSK_IAM"}
+var unsupportedMechanisms = []string{"GSSAPI", "OAUTHBEARER", "AWS_MSK_IAM"}
 
 func (l *loader) mechanism() (string, bool) {
 	s, ok := l.get(saslMechanism)
 	if !ok {
-		l.add(l.protocolSetting(), "set sasl.mechanism", "%s needs sasl.mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512", l.config.Protocol)
+		l.addProblem(l.protocolSetting(), "set sasl.mechanism", "%s needs sasl.mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512", l.config.Protocol)
 		return "", false
 	}
-	for _, other := range otherMechanisms {
+	for _, other := range unsupportedMechanisms {
 		if strings.EqualFold(s.value, other) {
-			l.add(s, "use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or a client certificate (security.protocol SSL)", "%s is not supported", other)
+			l.addProblem(s, "use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or a client certificate (security.protocol SSL)", "%s is not supported", other)
 			return "", false
 		}
 	}
-	mechanism := l.word(s, "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
+	mechanism := l.oneOf(s, "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 	return mechanism, mechanism != ""
 }
 
@@ -113,7 +113,7 @@ func (l *loader) credentials(mechanism string) (credentials, bool) {
 	if s, ok := l.get(saslJaasConfig); ok {
 		c, problem := parseJaas(s.value, mechanism)
 		if problem != "" {
-			l.add(s, "", "%s", problem)
+			l.addProblem(s, "", "%s", problem)
 		}
 		return c, problem == ""
 	}
@@ -121,20 +121,20 @@ func (l *loader) credentials(mechanism string) (credentials, bool) {
 	password, hasPassword := l.get(saslPassword)
 	switch {
 	case !hasUser && !hasPassword:
-		l.add(l.protocolSetting(), "", "%s needs sasl.username and sasl.password, or sasl.jaas.config", l.config.Protocol)
+		l.addProblem(l.protocolSetting(), "", "%s needs sasl.username and sasl.password, or sasl.jaas.config", l.config.Protocol)
 	case !hasUser:
-		l.add(password, "", "needs sasl.username")
+		l.addProblem(password, "", "needs sasl.username")
 	case !hasPassword:
-		l.add(user, "", "needs sasl.password")
+		l.addProblem(user, "", "needs sasl.password")
 	}
-	l.doubt(user)
-	l.doubt(password)
+	l.warnLiteralSyntax(user)
+	l.warnLiteralSyntax(password)
 	return credentials{user: user.value, password: password.value}, hasUser && hasPassword
 }
 
 // warnLiteralSyntax warns about surrounding quotes or an inline comment. Other
 // config formats strip these, but here they are part of the value.
-func (l *loader) doubt(s setting) {
+func (l *loader) warnLiteralSyntax(s setting) {
 	v := s.value
 	switch {
 	case len(v) > 1 && v[0] == v[len(v)-1] && strings.ContainsAny(v[:1], `"'`):

@@ -19,10 +19,10 @@ type storeError struct {
 }
 
 // storeFormat is the file format of a key store or trust store.
-type storeKind int
+type storeFormat int
 
 const (
-	storeUnknown storeKind = iota
+	storeUnknown storeFormat = iota
 	storePEM
 	storePKCS12 // also matches a single DER certificate or key
 	storeJKS    // JKS or JCEKS
@@ -30,7 +30,7 @@ const (
 
 // detectFormat detects a store's format from its content. Java does the same: it
 // reads PKCS#12 even when the configured type is the default, JKS.
-func kindOf(text []byte) storeKind {
+func detectFormat(text []byte) storeFormat {
 	switch {
 	case bytes.HasPrefix(text, []byte{0xfe, 0xed, 0xfe, 0xed}), bytes.HasPrefix(text, []byte{0xce, 0xce, 0xce, 0xce}):
 		return storeJKS
@@ -44,8 +44,8 @@ func kindOf(text []byte) storeKind {
 
 // unsupportedFormat returns the error for a store that is neither PEM nor
 // PKCS#12.
-func unreadable(path string, text []byte) *storeError {
-	if kindOf(text) == storeJKS {
+func unsupportedFormat(path string, text []byte) *storeError {
+	if detectFormat(text) == storeJKS {
 		return &storeError{
 			text: path + ": the JKS format is not supported",
 			hint: fmt.Sprintf("convert it: keytool -importkeystore -srckeystore %s -destkeystore %s.p12 -deststoretype PKCS12", path, path),
@@ -55,8 +55,8 @@ func unreadable(path string, text []byte) *storeError {
 }
 
 // checkPEM returns an error unless the file is in PEM format.
-func wantPEM(path string, text []byte) *storeError {
-	switch kindOf(text) {
+func checkPEM(path string, text []byte) *storeError {
+	switch detectFormat(text) {
 	case storePEM:
 		return nil
 	case storePKCS12:
@@ -71,7 +71,7 @@ func wantPEM(path string, text []byte) *storeError {
 			hint: "for a PKCS#12 store, use " + keystoreLocation + " or " + truststoreLocation,
 		}
 	case storeJKS:
-		return unreadable(path, text)
+		return unsupportedFormat(path, text)
 	default:
 		return &storeError{text: path + ": not in PEM format"}
 	}
@@ -79,7 +79,7 @@ func wantPEM(path string, text []byte) *storeError {
 
 // decodeTruststore reads the certificates of a PKCS#12 store.
 func decodeTruststore(path string, text []byte, password, passwordName string) (certificates []*x509.Certificate, problem *storeError) {
-	defer guard(path, &problem)
+	defer recoverDecodePanic(path, &problem)
 	certificates, err := pkcs12.DecodeTrustStore(text, password)
 	if err != nil {
 		return nil, pkcs12Error(path, err, password, passwordName)
@@ -93,7 +93,7 @@ func decodeTruststore(path string, text []byte, password, passwordName string) (
 // decodeKeystore reads the key and certificate chain of a single-key PKCS#12
 // store.
 func decodeKeystore(path string, text []byte, password, passwordName string) (key any, certificates []*x509.Certificate, problem *storeError) {
-	defer guard(path, &problem)
+	defer recoverDecodePanic(path, &problem)
 	key, first, more, err := pkcs12.DecodeChain(text, password)
 	if err != nil {
 		return nil, nil, pkcs12Error(path, err, password, passwordName)
@@ -102,7 +102,7 @@ func decodeKeystore(path string, text []byte, password, passwordName string) (ke
 }
 
 // recoverDecodePanic converts a decoder panic on a malformed file into an error.
-func guard(path string, problem **storeError) {
+func recoverDecodePanic(path string, problem **storeError) {
 	if recover() != nil {
 		*problem = &storeError{text: path + ": corrupt PKCS#12 store"}
 	}

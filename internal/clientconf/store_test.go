@@ -85,9 +85,9 @@ func TestInvalidStores(t *testing.T) {
 		{"key alone", []string{key("ec.pem")}, "-X ssl.key.location: requires a client certificate; set ssl.certificate.location, ssl.certificate.pem or ssl.keystore.certificate.chain"},
 		{"wrong key password", []string{certificate, key("aes256.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: ssl.key.password does not decrypt the key"},
 		{"no key password", []string{certificate, key("aes256.pem")}, "-X ssl.key.location: the key is encrypted; set ssl.key.password"},
-		{"scrypt", []string{certificate, key("scrypt.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: unsupported key encryption scheme; " + convertKey},
-		{"PBES1", []string{certificate, key("pbes1.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: unsupported key encryption scheme; " + convertKey},
-		{"legacy encryption", []string{certificate, key("old.pem"), "ssl.key.password=" + storePassword}, "-X ssl.key.location: the key uses insecure legacy PEM encryption; " + convertKey},
+		{"scrypt", []string{certificate, key("scrypt.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: unsupported key encryption scheme; " + hintConvertKey},
+		{"PBES1", []string{certificate, key("pbes1.pem"), "ssl.key.password=hunter2"}, "-X ssl.key.location: unsupported key encryption scheme; " + hintConvertKey},
+		{"legacy encryption", []string{certificate, key("old.pem"), "ssl.key.password=" + storePassword}, "-X ssl.key.location: the key uses insecure legacy PEM encryption; " + hintConvertKey},
 		{"no key", []string{certificate, key("cert.pem")}, "-X ssl.key.location: no PEM private key found"},
 		{"wrong keystore password", []string{"ssl.keystore.location=" + storePath("keystore.p12"), "ssl.keystore.password=hunter2"}, "-X ssl.keystore.location: testdata/stores/keystore.p12: ssl.keystore.password does not decrypt the store"},
 		{"keystore without a key", []string{"ssl.keystore.location=" + storePath("truststore.p12"), "ssl.keystore.password=" + storePassword}, "-X ssl.keystore.location: testdata/stores/truststore.p12: cannot read PKCS#12 store: pkcs12: private key missing; convert it to PEM: openssl pkcs12 -in testdata/stores/truststore.p12 -out testdata/stores/truststore.p12.pem, then use that file with store type PEM"},
@@ -134,9 +134,9 @@ func TestCorruptKeys(t *testing.T) {
 	for _, name := range []string{"aes256.pem", "des3-sha1.pem"} {
 		whole := pemBytes(t, readStore(t, name))
 		for i := range whole {
-			damaged := append([]byte(nil), whole...)
-			damaged[i] ^= 0x10
-			plain, problem := decryptKey(damaged, storePassword)
+			corrupt := append([]byte(nil), whole...)
+			corrupt[i] ^= 0x10
+			plain, problem := decryptKey(corrupt, storePassword)
 			if problem != nil {
 				require.False(t, strings.Contains(problem.text, storePassword))
 				require.Nil(t, plain)

@@ -51,7 +51,7 @@ func (b Batch) With(codec kgo.CompressionCodec) Batch {
 }
 
 // producerFields holds the batch header fields that depend on the producer.
-type identity struct {
+type producerFields struct {
 	id            int64
 	epoch         int16
 	sequence      int32
@@ -59,7 +59,7 @@ type identity struct {
 }
 
 // encode serializes the batch with kmsg, independently of the code under test.
-func (b Batch) encode(producer identity) ([]byte, error) {
+func (b Batch) encode(producer producerFields) ([]byte, error) {
 	records := b.encodeRecords()
 	rb := kmsg.NewRecordBatch()
 	rb.PartitionLeaderEpoch = -1

@@ -26,8 +26,8 @@ func TestCapture(t *testing.T) {
 	for _, version := range []string{"3.9.2", "4.4.0"} {
 		t.Run(version, func(t *testing.T) {
 			c := kafkatest.Real(t, kafkatest.Config{Version: version, Private: true})
-			for _, s := range shapes() {
-				if s.only == "" || s.only == version {
+			for _, s := range captureCases() {
+				if s.onlyVersion == "" || s.onlyVersion == version {
 					t.Run(s.name, func(t *testing.T) { s.capture(t, c, version) })
 				}
 			}
@@ -36,46 +36,46 @@ func TestCapture(t *testing.T) {
 }
 
 // captureCase describes a log to write and the Fetch request to capture.
-type shape struct {
-	name    string
-	doc     string
-	only    string // Kafka version to capture; "" for all
-	topic   map[string]string
-	write   func(t *testing.T, c *kafkatest.Cluster, topic string)
-	fetch   kafkatest.FetchSpec
-	visible []int64
+type captureCase struct {
+	name        string
+	doc         string
+	onlyVersion string // Kafka version to capture; "" for all
+	topic       map[string]string
+	write       func(t *testing.T, c *kafkatest.Cluster, topic string)
+	fetch       kafkatest.FetchSpec
+	visible     []int64
 }
 
-func (s shape) capture(t *testing.T, c *kafkatest.Cluster, version string) {
+func (s captureCase) capture(t *testing.T, c *kafkatest.Cluster, version string) {
 	topic := c.Topic(t, kafkatest.TopicConfig{Config: s.topic})
 	s.write(t, c, topic)
 	spec := s.fetch
 	spec.Topic = topic
-	answer := c.Fetch(t, spec)
-	got := answer.Topics[0].Partitions[0]
+	resp := c.Fetch(t, spec)
+	got := resp.Topics[0].Partitions[0]
 	require.Zero(t, got.ErrorCode)
 
 	batches, tail, err := capture.Decode(got.RecordBatches)
 	require.NoError(t, err)
-	made := capture.Capture{
-		Doc:              s.provenance(version, answer.Version),
+	captured := capture.Capture{
+		Doc:              s.provenance(version, resp.Version),
 		Bytes:            got.RecordBatches,
 		FetchOffset:      spec.Offset,
 		IsolationLevel:   spec.Isolation,
 		LogStartOffset:   got.LogStartOffset,
 		LastStableOffset: got.LastStableOffset,
 		HighWatermark:    got.HighWatermark,
-		Aborted:          abortedList(got),
+		Aborted:          abortedTransactions(got),
 		Batches:          batches,
 		Tail:             tail,
 		Visible:          s.visible,
 	}
-	require.Equal(t, s.visible, delivered(t, spec, got), "offsets returned by kgo")
+	require.Equal(t, s.visible, kgoOffsets(t, spec, got), "offsets returned by kgo")
 	file := filepath.Join(*captureDir, s.name+"-"+version+".hex")
-	require.NoError(t, os.WriteFile(file, made.Format(), 0o644))
+	require.NoError(t, os.WriteFile(file, captured.Format(), 0o644))
 }
 
-func (s shape) provenance(version string, fetchVersion int16) string {
+func (s captureCase) provenance(version string, fetchVersion int16) string {
 	var settings []string
 	for k, v := range s.topic {
 		settings = append(settings, k+"="+v)
@@ -96,7 +96,7 @@ func (s shape) provenance(version string, fetchVersion int16) string {
 	}, "\n")
 }
 
-func abortedList(got kmsg.FetchResponseTopicPartition) []capture.AbortedTransaction {
+func abortedTransactions(got kmsg.FetchResponseTopicPartition) []capture.AbortedTransaction {
 	if got.AbortedTransactions == nil {
 		return nil
 	}
@@ -108,7 +108,7 @@ func abortedList(got kmsg.FetchResponseTopicPartition) []capture.AbortedTransact
 }
 
 // kgoOffsets returns the offsets that pass kgo's filter.
-func delivered(t *testing.T, spec kafkatest.FetchSpec, got kmsg.FetchResponseTopicPartition) []int64 {
+func kgoOffsets(t *testing.T, spec kafkatest.FetchSpec, got kmsg.FetchResponseTopicPartition) []int64 {
 	level := kgo.ReadUncommitted()
 	if spec.Isolation == kafkatest.ReadCommitted {
 		level = kgo.ReadCommitted()

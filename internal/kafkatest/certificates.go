@@ -22,9 +22,9 @@ type Certificates struct {
 
 // ClientTLS returns a client configuration that trusts only ca and presents the
 // given client certificates, if any.
-func ClientTLS(trusted *tlstest.Certificate, shown ...*tlstest.Certificate) *tls.Config {
-	config := &tls.Config{RootCAs: trusted.Pool(), MinVersion: tls.VersionTLS12}
-	for _, s := range shown {
+func ClientTLS(ca *tlstest.Certificate, certs ...*tlstest.Certificate) *tls.Config {
+	config := &tls.Config{RootCAs: ca.Pool(), MinVersion: tls.VersionTLS12}
+	for _, s := range certs {
 		config.Certificates = append(config.Certificates, s.Certificate)
 	}
 	return config
@@ -32,21 +32,21 @@ func ClientTLS(trusted *tlstest.Certificate, shown ...*tlstest.Certificate) *tls
 
 // sharedCerts caches the certificates, because tests that share brokers must use
 // the same CA.
-var made struct {
+var sharedCerts struct {
 	mu  sync.Mutex
 	all *Certificates
 }
 
 func certificates(t testing.TB) *Certificates {
 	t.Helper()
-	made.mu.Lock()
-	defer made.mu.Unlock()
-	if made.all == nil {
+	sharedCerts.mu.Lock()
+	defer sharedCerts.mu.Unlock()
+	if sharedCerts.all == nil {
 		ca, unknown := tlstest.NewAuthority(t, "kafkatest CA"), tlstest.NewAuthority(t, "unknown CA")
-		made.all = &Certificates{
+		sharedCerts.all = &Certificates{
 			CA: ca, Broker: ca.Issue(t, "broker", "127.0.0.1", "localhost"), Client: ca.Issue(t, ClientName),
 			UnknownCA: unknown, UnknownClient: unknown.Issue(t, ClientName),
 		}
 	}
-	return made.all
+	return sharedCerts.all
 }

@@ -52,7 +52,7 @@ func (c *Cluster) Fetch(t testing.TB, spec FetchSpec) *kmsg.FetchResponse {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), Limit+spec.MaxWait)
 	defer cancel()
-	p, err := c.partition(ctx, spec.Topic, spec.Partition)
+	p, err := c.fetchMetadata(ctx, spec.Topic, spec.Partition)
 	require.NoError(t, err)
 	broker := p.Leader
 	if spec.Broker != 0 {
@@ -60,21 +60,21 @@ func (c *Cluster) Fetch(t testing.TB, spec FetchSpec) *kmsg.FetchResponse {
 	}
 	resp, err := client.Broker(int(broker)).Request(ctx, spec.request(p.topicID))
 	require.NoError(t, err, "fetch %+v", spec)
-	answer := resp.(*kmsg.FetchResponse)
+	fetchResp := resp.(*kmsg.FetchResponse)
 	if spec.Version != 0 {
-		require.Equal(t, spec.Version, answer.Version, "Fetch response version")
+		require.Equal(t, spec.Version, fetchResp.Version, "Fetch response version")
 	}
-	return answer
+	return fetchResp
 }
 
 // FetchPartition is like [Cluster.Fetch] but returns the response's only
 // partition.
 func (c *Cluster) FetchPartition(t testing.TB, spec FetchSpec) kmsg.FetchResponseTopicPartition {
 	t.Helper()
-	answer := c.Fetch(t, spec)
-	require.Len(t, answer.Topics, 1)
-	require.Len(t, answer.Topics[0].Partitions, 1)
-	return answer.Topics[0].Partitions[0]
+	fetchResp := c.Fetch(t, spec)
+	require.Len(t, fetchResp.Topics, 1)
+	require.Len(t, fetchResp.Topics[0].Partitions, 1)
+	return fetchResp.Topics[0].Partitions[0]
 }
 
 func (s FetchSpec) request(topicID [16]byte) *kmsg.FetchRequest {

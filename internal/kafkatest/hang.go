@@ -39,7 +39,7 @@ func (c *Cluster) WriteMarker(t testing.TB, topic string, partition int32, produ
 	req := kmsg.NewPtrWriteTxnMarkersRequest()
 	req.Markers = append(req.Markers, marker)
 	retry(t, "write marker", func(ctx context.Context) error {
-		p, err := c.partition(ctx, topic, partition)
+		p, err := c.fetchMetadata(ctx, topic, partition)
 		if err != nil {
 			return err
 		}

@@ -86,15 +86,15 @@ type Cluster struct {
 // With KAFKA_TEST=local and no Java or Maven the test fails.
 func Real(t testing.TB, config Config) *Cluster {
 	t.Helper()
-	given := os.Getenv("KAFKA_BROKERS")
+	external := os.Getenv("KAFKA_BROKERS")
 	switch mode := os.Getenv("KAFKA_TEST"); {
-	case given != "" && !config.needsOwn():
-		return newGiven(t, config, strings.Split(given, ","))
+	case external != "" && !config.needsLocal():
+		return newExternal(t, config, strings.Split(external, ","))
 	case mode == "local":
 		return newLocal(t, config)
 	case mode != "":
 		t.Fatalf("KAFKA_TEST=%s, want local", mode)
-	case given != "":
+	case external != "":
 		t.Skip("needs local brokers for custom settings or restarts: run with KAFKA_TEST=local")
 	}
 	t.Skip("needs a real Kafka: run with KAFKA_TEST=local (Java 17, Maven), or with KAFKA_BROKERS=host:port,...")
@@ -153,10 +153,10 @@ func (c *Cluster) Admin() *kadm.Client { return c.admin }
 // LeakOptions returns goleak options that ignore the goroutines supervising
 // shared brokers.
 func LeakOptions() []goleak.Option {
-	const keeper = "example.com/readcommitted/internal/localkafka.(*keeper)."
+	const supervisor = "example.com/readcommitted/internal/localkafka.(*supervisor)."
 	return []goleak.Option{
-		goleak.IgnoreAnyFunction(keeper + "serve"),
-		goleak.IgnoreAnyFunction(keeper + "wait"),
+		goleak.IgnoreAnyFunction(supervisor + "serve"),
+		goleak.IgnoreAnyFunction(supervisor + "wait"),
 	}
 }
 
@@ -167,7 +167,7 @@ func (c *Cluster) connect(t testing.TB) {
 	c.admin = kadm.NewClient(c.client)
 }
 
-func newGiven(t testing.TB, config Config, addrs []string) *Cluster {
+func newExternal(t testing.TB, config Config, addrs []string) *Cluster {
 	t.Helper()
 	c := &Cluster{addrs: addrs}
 	c.connect(t)
@@ -182,6 +182,6 @@ func newGiven(t testing.TB, config Config, addrs []string) *Cluster {
 }
 
 // needsLocal reports whether the configuration rules out an external cluster.
-func (c Config) needsOwn() bool {
+func (c Config) needsLocal() bool {
 	return c.Control || c.Private || len(c.Settings) > 0 || len(c.Racks) > 0 || c.Version != ""
 }

@@ -49,7 +49,7 @@ type Load struct {
 	cluster *Cluster
 	config  LoadConfig
 	ledger  *Ledger
-	say     func(format string, args ...any)
+	logf    func(format string, args ...any)
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -61,9 +61,9 @@ type Load struct {
 // test.
 func (c *Cluster) StartLoad(t testing.TB, config LoadConfig) *Load {
 	t.Helper()
-	l := &Load{cluster: c, config: config.withDefaults(), ledger: newLedger(), say: t.Logf}
+	l := &Load{cluster: c, config: config.withDefaults(), ledger: newLedger(), logf: t.Logf}
 	l.ctx, l.cancel = context.WithCancel(t.Context())
-	t.Cleanup(l.end)
+	t.Cleanup(l.stopWriters)
 	for i := range config.Transactional + config.Plain {
 		w := &loadWriter{load: l, id: uint16(i), r: rand.New(rand.NewPCG(config.Seed, uint64(i)))}
 		if i < config.Transactional {
@@ -84,7 +84,7 @@ func (c *Cluster) StartLoad(t testing.TB, config LoadConfig) *Load {
 // transaction.
 func (l *Load) Stop(t testing.TB) {
 	t.Helper()
-	l.end()
+	l.stopWriters()
 	for _, w := range l.writers {
 		if w.txnID == "" {
 			continue
@@ -100,7 +100,7 @@ func (l *Load) Stop(t testing.TB) {
 
 // stopWriters stops the producers without ending transactions that they left
 // open.
-func (l *Load) end() {
+func (l *Load) stopWriters() {
 	l.cancel()
 	l.wg.Wait()
 	for _, w := range l.writers {

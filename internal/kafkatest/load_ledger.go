@@ -7,49 +7,49 @@ import (
 )
 
 // txnKey identifies a transaction of a [Load].
-type TransactionKey struct {
+type txnKey struct {
 	Writer uint16
 	Txn    uint32
 }
 
 // txnState is a producer's view of one transaction.
-type TransactionNote struct {
-	Asked     bool      // if false, the transaction cannot have committed
-	Confirmed time.Time // time of the commit acknowledgement; zero if there was none
+type txnState struct {
+	commitRequested bool      // if false, the transaction cannot have committed
+	confirmedAt     time.Time // time of the commit acknowledgement; zero if there was none
 }
 
 // Ledger tracks the acknowledged records and commits of a [Load].
 type Ledger struct {
 	mu    sync.Mutex
-	acked map[int32][]acknowledged
-	txns  map[TransactionKey]*TransactionNote
+	acked map[int32][]ackedRecord
+	txns  map[txnKey]*txnState
 }
 
-type acknowledged struct {
+type ackedRecord struct {
 	Entry
 	plain bool
 	at    time.Time
 }
 
 func newLedger() *Ledger {
-	return &Ledger{acked: map[int32][]acknowledged{}, txns: map[TransactionKey]*TransactionNote{}}
+	return &Ledger{acked: map[int32][]ackedRecord{}, txns: map[txnKey]*txnState{}}
 }
 
-func (l *Ledger) note(partition int32, e Entry, plain bool) {
+func (l *Ledger) recordAck(partition int32, e Entry, plain bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.acked[partition] = append(l.acked[partition], acknowledged{e, plain, time.Now()})
+	l.acked[partition] = append(l.acked[partition], ackedRecord{e, plain, time.Now()})
 }
 
 // updateTxn applies update to a transaction's state, creating the state if
 // necessary.
-func (l *Ledger) change(k TransactionKey, change func(*TransactionNote)) {
+func (l *Ledger) updateTxn(k txnKey, update func(*txnState)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.txns[k] == nil {
-		l.txns[k] = &TransactionNote{}
+		l.txns[k] = &txnState{}
 	}
-	change(l.txns[k])
+	update(l.txns[k])
 }
 
 // Confirmed returns, by offset, the time at which each record's commit or
@@ -58,15 +58,15 @@ func (l *Ledger) change(k TransactionKey, change func(*TransactionNote)) {
 func (l *Ledger) Confirmed(partition int32) map[int64]time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	since := map[int64]time.Time{}
+	confirmedAt := map[int64]time.Time{}
 	for _, e := range l.acked[partition] {
 		if e.plain {
-			since[e.Offset] = e.at
-		} else if note := l.txns[TransactionKey{e.Writer, e.Txn}]; !note.Confirmed.IsZero() {
-			since[e.Offset] = note.Confirmed
+			confirmedAt[e.Offset] = e.at
+		} else if state := l.txns[txnKey{e.Writer, e.Txn}]; !state.confirmedAt.IsZero() {
+			confirmedAt[e.Offset] = state.confirmedAt
 		}
 	}
-	return since
+	return confirmedAt
 }
 
 // Account is the result of [Ledger.Compare].
@@ -84,7 +84,7 @@ type Account struct {
 // only counted.
 const MaxFindings = 20
 
-func (a *Account) wrong(count *int, format string, args ...any) {
+func (a *Account) addViolation(count *int, format string, args ...any) {
 	*count++
 	if len(a.Lines) < MaxFindings {
 		a.Lines = append(a.Lines, fmt.Sprintf(format, args...))
@@ -96,7 +96,7 @@ func (a *Account) wrong(count *int, format string, args ...any) {
 // all partitions. Violation messages call when to describe the time at which a
 // record was written.
 func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32, offset int64) string) *Account {
-	a, fates := &Account{when: when}, map[TransactionKey]Fate{}
+	a, outcomes := &Account{when: when}, map[txnKey]Fate{}
 	for p, log := range logs {
 		a.Markers += log.Markers
 		for _, e := range log.Records {
@@ -105,19 +105,19 @@ func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32
 				a.Plain++
 				continue
 			}
-			k := TransactionKey{e.Writer, e.Txn}
-			if before, ok := fates[k]; ok && before != e.Fate {
-				a.wrong(&a.Torn, "torn transaction: partition %d offset %d (%v) is %q, but another record is %q; written %s",
+			k := txnKey{e.Writer, e.Txn}
+			if before, ok := outcomes[k]; ok && before != e.Fate {
+				a.addViolation(&a.Torn, "torn transaction: partition %d offset %d (%v) is %q, but another record is %q; written %s",
 					p, e.Offset, e.Stamp, e.Fate, before, a.when(p, e.Offset))
 			}
-			fates[k] = e.Fate
+			outcomes[k] = e.Fate
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.compareAcknowledged(a, logs)
-	for k, ends := range fates {
-		a.count(k, l.txns[k], ends)
+	for k, outcome := range outcomes {
+		a.checkTxn(k, l.txns[k], outcome)
 	}
 	return a
 }
@@ -126,26 +126,26 @@ func (l *Ledger) compareAcknowledged(a *Account, logs map[int32]*PartitionLog) {
 	for p, entries := range l.acked {
 		for _, e := range entries {
 			if i, found := Find(logs[p].Records, e.Offset); !found || logs[p].Records[i].Stamp != e.Stamp {
-				a.wrong(&a.LostAcknowledged, "partition %d offset %d (%v) was acknowledged but is not in the log; written %s",
+				a.addViolation(&a.LostAcknowledged, "partition %d offset %d (%v) was acknowledged but is not in the log; written %s",
 					p, e.Offset, e.Stamp, a.when(p, e.Offset))
 			}
 		}
 	}
 }
 
-func (a *Account) count(k TransactionKey, note *TransactionNote, ends Fate) {
+func (a *Account) checkTxn(k txnKey, state *txnState, outcome Fate) {
 	switch {
-	case note == nil || ends == Open:
-		a.wrong(&a.Contradictions, "writer %d, transaction %d is open or not in the ledger: log has %q, ledger has %+v", k.Writer, k.Txn, ends, note)
-	case !note.Confirmed.IsZero() && ends != Committed, !note.Asked && ends != Aborted:
-		a.wrong(&a.Contradictions, "writer %d, transaction %d has conflicting outcomes: log has %q, ledger has %+v", k.Writer, k.Txn, ends, *note)
-	case note.Asked && note.Confirmed.IsZero():
+	case state == nil || outcome == Open:
+		a.addViolation(&a.Contradictions, "writer %d, transaction %d is open or not in the ledger: log has %q, ledger has %+v", k.Writer, k.Txn, outcome, state)
+	case !state.confirmedAt.IsZero() && outcome != Committed, !state.commitRequested && outcome != Aborted:
+		a.addViolation(&a.Contradictions, "writer %d, transaction %d has conflicting outcomes: log has %q, ledger has %+v", k.Writer, k.Txn, outcome, *state)
+	case state.commitRequested && state.confirmedAt.IsZero():
 		a.Unknown++
-		if ends == Committed {
+		if outcome == Committed {
 			a.UnknownCommitted++
 		}
 	}
-	if ends == Committed {
+	if outcome == Committed {
 		a.Committed++
 	} else {
 		a.Aborted++

@@ -12,13 +12,13 @@ func TestLedgerCompare(t *testing.T) {
 		0: {Records: []Logged{{Entry{0, Stamp{1, 0, 1}}, 7, Committed}, {Entry{1, Stamp{2, 0, 1}}, 8, Aborted}}},
 		1: {Records: []Logged{{Entry{0, Stamp{1, 1, 1}}, 7, Committed}}},
 	}
-	first, second := TransactionKey{1, 1}, TransactionKey{2, 1}
-	sound := func() *Ledger {
+	first, second := txnKey{1, 1}, txnKey{2, 1}
+	consistent := func() *Ledger {
 		l := newLedger()
-		l.note(0, Entry{0, Stamp{1, 0, 1}}, false)
-		l.note(1, Entry{0, Stamp{1, 1, 1}}, false)
-		l.change(first, func(n *TransactionNote) { n.Asked, n.Confirmed = true, time.Unix(100, 0) })
-		l.change(second, func(*TransactionNote) {})
+		l.recordAck(0, Entry{0, Stamp{1, 0, 1}}, false)
+		l.recordAck(1, Entry{0, Stamp{1, 1, 1}}, false)
+		l.updateTxn(first, func(n *txnState) { n.commitRequested, n.confirmedAt = true, time.Unix(100, 0) })
+		l.updateTxn(second, func(*txnState) {})
 		return l
 	}
 	compare := func(l *Ledger) *Account {
@@ -26,33 +26,33 @@ func TestLedgerCompare(t *testing.T) {
 		a.when = nil
 		return a
 	}
-	require.Equal(t, &Account{Records: 3, Committed: 1, Aborted: 1}, compare(sound()))
+	require.Equal(t, &Account{Records: 3, Committed: 1, Aborted: 1}, compare(consistent()))
 
-	l := sound()
-	l.txns[first].Confirmed = time.Time{}
+	l := consistent()
+	l.txns[first].confirmedAt = time.Time{}
 	require.Equal(t, &Account{Records: 3, Committed: 1, Aborted: 1, Unknown: 1, UnknownCommitted: 1}, compare(l))
-	l.txns[first].Asked = false
+	l.txns[first].commitRequested = false
 	require.Equal(t, 1, compare(l).Contradictions, "committed without a commit request")
-	l = sound()
-	*l.txns[second] = TransactionNote{Asked: true, Confirmed: time.Unix(100, 0)}
+	l = consistent()
+	*l.txns[second] = txnState{commitRequested: true, confirmedAt: time.Unix(100, 0)}
 	require.Equal(t, 1, compare(l).Contradictions, "aborted despite a confirmed commit")
-	l = sound()
-	l.note(0, Entry{2, Stamp{1, 2, 1}}, false)
+	l = consistent()
+	l.recordAck(0, Entry{2, Stamp{1, 2, 1}}, false)
 	require.Equal(t, 1, compare(l).LostAcknowledged)
 	logs[1].Records[0].Fate = Aborted
-	require.Equal(t, 1, compare(sound()).Torn)
+	require.Equal(t, 1, compare(consistent()).Torn)
 }
 
 func TestLedgerConfirmed(t *testing.T) {
 	l := newLedger()
-	l.note(0, Entry{3, Stamp{Writer: 5}}, true)
-	l.note(0, Entry{4, Stamp{Writer: 1, Txn: 1}}, false)
-	l.note(0, Entry{6, Stamp{Writer: 1, Txn: 2}}, false)
-	l.change(TransactionKey{1, 1}, func(n *TransactionNote) { n.Asked, n.Confirmed = true, time.Unix(100, 0) })
-	l.change(TransactionKey{1, 2}, func(n *TransactionNote) { n.Asked = true })
-	since := l.Confirmed(0)
-	require.Len(t, since, 2)
-	require.Equal(t, time.Unix(100, 0), since[4])
-	require.Contains(t, since, int64(3))
+	l.recordAck(0, Entry{3, Stamp{Writer: 5}}, true)
+	l.recordAck(0, Entry{4, Stamp{Writer: 1, Txn: 1}}, false)
+	l.recordAck(0, Entry{6, Stamp{Writer: 1, Txn: 2}}, false)
+	l.updateTxn(txnKey{1, 1}, func(n *txnState) { n.commitRequested, n.confirmedAt = true, time.Unix(100, 0) })
+	l.updateTxn(txnKey{1, 2}, func(n *txnState) { n.commitRequested = true })
+	confirmedAt := l.Confirmed(0)
+	require.Len(t, confirmedAt, 2)
+	require.Equal(t, time.Unix(100, 0), confirmedAt[4])
+	require.Contains(t, confirmedAt, int64(3))
 	require.Empty(t, l.Confirmed(1))
 }

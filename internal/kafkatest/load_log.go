@@ -34,7 +34,7 @@ func (c *Cluster) ReadLog(t testing.TB, topic string, ends map[int32]int64) map[
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	for behind(logs, ends) {
+	for hasUnread(logs, ends) {
 		fetches := client.PollFetches(ctx)
 		require.NoError(t, fetches.Err(), "read the log")
 		fetches.EachRecord(func(r *kgo.Record) {
@@ -44,7 +44,7 @@ func (c *Cluster) ReadLog(t testing.TB, topic string, ends map[int32]int64) map[
 	return logs
 }
 
-func behind(logs map[int32]*PartitionLog, ends map[int32]int64) bool {
+func hasUnread(logs map[int32]*PartitionLog, ends map[int32]int64) bool {
 	for p, end := range ends {
 		if logs[p].end < end {
 			return true
@@ -59,7 +59,7 @@ func (l *PartitionLog) add(r *kgo.Record) error {
 	}
 	l.end = r.Offset + 1
 	if r.Attrs.IsControl() {
-		return l.marker(r)
+		return l.addMarker(r)
 	}
 	s, err := StampOf(r.Value)
 	if err != nil {
@@ -77,21 +77,21 @@ func (l *PartitionLog) add(r *kgo.Record) error {
 	return nil
 }
 
-func (l *PartitionLog) marker(r *kgo.Record) error {
+func (l *PartitionLog) addMarker(r *kgo.Record) error {
 	var key kmsg.ControlRecordKey
 	if err := key.ReadFrom(r.Key); err != nil {
 		return fmt.Errorf("offset %d: control record: %w", r.Offset, err)
 	}
-	ends := Aborted
+	outcome := Aborted
 	switch key.Type {
 	case kmsg.ControlRecordKeyTypeAbort:
 	case kmsg.ControlRecordKeyTypeCommit:
-		ends = Committed
+		outcome = Committed
 	default:
 		return fmt.Errorf("offset %d: control record of type %v", r.Offset, key.Type)
 	}
 	for _, i := range l.open[r.ProducerID] {
-		l.Records[i].Fate = ends
+		l.Records[i].Fate = outcome
 	}
 	delete(l.open, r.ProducerID)
 	l.Markers++

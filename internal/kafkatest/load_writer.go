@@ -11,7 +11,7 @@ import (
 
 // writeTimeout is how long a writer waits for the cluster before abandoning a
 // transaction.
-const writeLimit = 90 * time.Second
+const writeTimeout = 90 * time.Second
 
 // loadWriter is one producer of a [Load]. Only its goroutine and its produce
 // callbacks access it while it runs.
@@ -47,7 +47,7 @@ func (w *loadWriter) connect() (err error) {
 }
 
 // replaceClient recreates the client, as a restarted application would.
-func (w *loadWriter) replace() {
+func (w *loadWriter) replaceClient() {
 	w.client.Close()
 	if err := w.connect(); err != nil {
 		panic(err) // the same options were accepted before
@@ -58,9 +58,9 @@ func (w *loadWriter) replace() {
 func (w *loadWriter) run() {
 	for w.load.ctx.Err() == nil {
 		if w.txnID == "" {
-			w.plain()
+			w.writeNonTransactional()
 		} else {
-			w.transaction()
+			w.writeTransaction()
 		}
 		select {
 		case <-w.load.ctx.Done():
@@ -70,15 +70,15 @@ func (w *loadWriter) run() {
 }
 
 // writeNonTransactional produces and flushes a few records.
-func (w *loadWriter) plain() {
-	ctx, cancel := context.WithTimeout(context.Background(), writeLimit)
+func (w *loadWriter) writeNonTransactional() {
+	ctx, cancel := context.WithTimeout(context.Background(), writeTimeout)
 	defer cancel()
 	w.index = 0
 	w.txn++ // keeps stamps unique
 	w.produce(1+w.r.IntN(10), nil)
 	if err := w.client.Flush(ctx); err != nil {
-		w.load.say("writer %d: flush: %v", w.id, err)
-		w.replace()
+		w.load.logf("writer %d: flush: %v", w.id, err)
+		w.replaceClient()
 	}
 }
 
@@ -95,7 +95,7 @@ func (w *loadWriter) produce(n int, failed *atomic.Bool) {
 		w.client.Produce(context.Background(), rec, func(r *kgo.Record, err error) {
 			switch {
 			case err == nil:
-				w.load.ledger.note(r.Partition, Entry{r.Offset, s}, failed == nil)
+				w.load.ledger.recordAck(r.Partition, Entry{r.Offset, s}, failed == nil)
 			case failed != nil:
 				failed.Store(true)
 			}
@@ -104,27 +104,27 @@ func (w *loadWriter) produce(n int, failed *atomic.Bool) {
 }
 
 // writeTransaction writes one transaction and randomly commits or aborts it.
-func (w *loadWriter) transaction() {
-	ctx, cancel := context.WithTimeout(context.Background(), writeLimit)
+func (w *loadWriter) writeTransaction() {
+	ctx, cancel := context.WithTimeout(context.Background(), writeTimeout)
 	defer cancel()
 	if err := w.client.BeginTransaction(); err != nil {
-		w.load.say("writer %d: begin: %v", w.id, err)
-		w.replace()
+		w.load.logf("writer %d: begin: %v", w.id, err)
+		w.replaceClient()
 		return
 	}
 	w.index = 0
 	w.txn++
-	key := TransactionKey{w.id, w.txn}
-	w.load.ledger.change(key, func(*TransactionNote) {})
+	key := txnKey{w.id, w.txn}
+	w.load.ledger.updateTxn(key, func(*txnState) {})
 	var failed atomic.Bool
-	wanted := w.r.IntN(100) < 65
+	shouldCommit := w.r.IntN(100) < 65
 	w.writeBatches(ctx, &failed)
-	if wanted || w.r.IntN(2) == 0 {
+	if shouldCommit || w.r.IntN(2) == 0 {
 		if err := w.client.Flush(ctx); err != nil {
 			failed.Store(true)
 		}
 	}
-	if wanted && !failed.Load() && w.commit(ctx, key) {
+	if shouldCommit && !failed.Load() && w.commit(ctx, key) {
 		return
 	}
 	w.abort(ctx)
@@ -142,13 +142,13 @@ func (w *loadWriter) writeBatches(ctx context.Context, failed *atomic.Bool) {
 	}
 }
 
-func (w *loadWriter) commit(ctx context.Context, key TransactionKey) bool {
-	w.load.ledger.change(key, func(n *TransactionNote) { n.Asked = true })
+func (w *loadWriter) commit(ctx context.Context, key txnKey) bool {
+	w.load.ledger.updateTxn(key, func(n *txnState) { n.commitRequested = true })
 	if err := w.client.EndTransaction(ctx, kgo.TryCommit); err != nil {
-		w.load.say("writer %d, transaction %d: commit: %v", w.id, w.txn, err)
+		w.load.logf("writer %d, transaction %d: commit: %v", w.id, w.txn, err)
 		return false
 	}
-	w.load.ledger.change(key, func(n *TransactionNote) { n.Confirmed = time.Now() })
+	w.load.ledger.updateTxn(key, func(n *txnState) { n.confirmedAt = time.Now() })
 	return true
 }
 
@@ -158,7 +158,7 @@ func (w *loadWriter) abort(ctx context.Context) {
 		err = w.client.EndTransaction(ctx, kgo.TryAbort)
 	}
 	if err != nil {
-		w.load.say("writer %d, transaction %d: abort: %v", w.id, w.txn, err)
-		w.replace()
+		w.load.logf("writer %d, transaction %d: abort: %v", w.id, w.txn, err)
+		w.replaceClient()
 	}
 }

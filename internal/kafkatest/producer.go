@@ -139,7 +139,7 @@ func (p *Producer) Produce(t testing.TB, topic string, partition int32, b Batch)
 // error. It does not send AddPartitionsToTxn.
 func (p *Producer) TryProduce(ctx context.Context, topic string, partition int32, b Batch) (base int64, err error) {
 	tp := topicPartition{topic, partition}
-	producer := identity{id: p.id, epoch: p.epoch, sequence: -1, transactional: p.transactional()}
+	producer := producerFields{id: p.id, epoch: p.epoch, sequence: -1, transactional: p.transactional()}
 	if p.id >= 0 {
 		producer.sequence = p.sequence[tp]
 	}
@@ -157,13 +157,13 @@ func (p *Producer) TryProduce(ctx context.Context, topic string, partition int32
 }
 
 func (p *Producer) send(ctx context.Context, tp topicPartition, raw []byte) (base int64, err error) {
-	metadata, err := p.cluster.partition(ctx, tp.topic, tp.partition)
+	metadata, err := p.cluster.fetchMetadata(ctx, tp.topic, tp.partition)
 	if err != nil {
 		return 0, err
 	}
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks = -1
-	req.TimeoutMillis = int32(p.replication().Milliseconds())
+	req.TimeoutMillis = int32(p.produceTimeout().Milliseconds())
 	if p.transactional() {
 		req.TransactionID = &p.config.TransactionalID
 	}
@@ -188,7 +188,7 @@ func (p *Producer) send(ctx context.Context, tp topicPartition, raw []byte) (bas
 // produceTimeout returns how long the leader may wait for replication before it
 // returns REQUEST_TIMED_OUT. An idempotent producer can retry safely, so it
 // gives up sooner on a leader that has lost its followers.
-func (p *Producer) replication() time.Duration {
+func (p *Producer) produceTimeout() time.Duration {
 	if p.id >= 0 {
 		return Limit / 6
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // syncTimeout is how long replicas may take to rejoin the ISR.
-const syncLimit = 3 * time.Minute
+const syncTimeout = 3 * time.Minute
 
 // Restart shuts a broker down cleanly and starts it again.
 func (c *Cluster) Restart(t testing.TB, node *localkafka.Node) {
@@ -33,7 +33,7 @@ func (c *Cluster) WaitInSync(t testing.TB) {
 	t.Helper()
 	nodes := c.local.Nodes()
 	for _, n := range nodes {
-		Within(t, syncLimit, fmt.Sprintf("broker %d to report all replicas in sync", n.ID()), func(ctx context.Context) (string, bool) {
+		Within(t, syncTimeout, fmt.Sprintf("broker %d to report all replicas in sync", n.ID()), func(ctx context.Context) (string, bool) {
 			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 			defer cancel()
 			req := kmsg.NewPtrMetadataRequest() // null Topics requests all topics

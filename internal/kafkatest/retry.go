@@ -15,16 +15,16 @@ import (
 
 // retryTimeout limits the retries of one request. After a crash or pause, a
 // coordinator can take over a minute to complete pending transactions.
-const patience = 3 * Limit
+const retryTimeout = 3 * Limit
 
 // retry calls request, which must be idempotent, until it succeeds. A
 // non-retriable error fails the test.
-func retry(t testing.TB, what string, exchange func(context.Context) error) {
+func retry(t testing.TB, description string, request func(context.Context) error) {
 	t.Helper()
-	Within(t, patience, what, func(ctx context.Context) (string, bool) {
-		err := exchange(ctx)
-		if err != nil && !passes(err) {
-			t.Fatalf("%s: %v", what, err)
+	Within(t, retryTimeout, description, func(ctx context.Context) (string, bool) {
+		err := request(ctx)
+		if err != nil && !isRetriable(err) {
+			t.Fatalf("%s: %v", description, err)
 		}
 		return fmt.Sprint(err), err == nil
 	})
@@ -32,7 +32,7 @@ func retry(t testing.TB, what string, exchange func(context.Context) error) {
 
 // isRetriable reports whether err is transient, as during a leader election,
 // coordinator load, marker write or broker restart.
-func passes(err error) bool {
+func isRetriable(err error) bool {
 	if isTransport(err) || kgo.IsRetryableBrokerErr(err) || strings.HasSuffix(err.Error(), "unknown broker") {
 		return true // kgo reports "unknown broker" while a broker is missing from metadata
 	}

@@ -101,57 +101,57 @@ func OnGroup(op kadm.ACLOperation, group string) Right {
 }
 
 // String formats the ACL as Kafka's tools do.
-func (r Right) String() string { return fmt.Sprintf("%v %v:%s", r.op, r.resource, r.name) }
+func (acl Right) String() string { return fmt.Sprintf("%v %v:%s", acl.op, acl.resource, acl.name) }
 
 // builder binds the ACL to a user. The result also serves as an exact-match
 // filter.
-func (r Right) acl(user string) *kadm.ACLBuilder {
-	b := kadm.NewACLs().Allow("User:" + user).AllowHosts("*").Operations(r.op).ResourcePatternType(kadm.ACLPatternLiteral)
-	if r.resource == kmsg.ACLResourceTypeGroup {
-		return b.Groups(r.name)
+func (acl Right) builder(user string) *kadm.ACLBuilder {
+	b := kadm.NewACLs().Allow("User:" + user).AllowHosts("*").Operations(acl.op).ResourcePatternType(kadm.ACLPatternLiteral)
+	if acl.resource == kmsg.ACLResourceTypeGroup {
+		return b.Groups(acl.name)
 	}
-	return b.Topics(r.name)
+	return b.Topics(acl.name)
 }
 
 // Grant creates ACLs for a user and waits until the broker applies them.
-func (c *SecuredCluster) Grant(t testing.TB, user string, rights ...Right) {
+func (c *SecuredCluster) Grant(t testing.TB, user string, acls ...Right) {
 	t.Helper()
-	for _, r := range rights {
-		c.alterRight(t, user, r, true)
+	for _, acl := range acls {
+		c.alterACL(t, user, acl, true)
 	}
 }
 
 // Revoke deletes a user's ACLs and waits until the broker applies the change.
-func (c *SecuredCluster) Revoke(t testing.TB, user string, rights ...Right) {
+func (c *SecuredCluster) Revoke(t testing.TB, user string, acls ...Right) {
 	t.Helper()
-	for _, r := range rights {
-		c.alterRight(t, user, r, false)
+	for _, acl := range acls {
+		c.alterACL(t, user, acl, false)
 	}
 }
 
-func (c *SecuredCluster) alterRight(t testing.TB, user string, r Right, want bool) {
+func (c *SecuredCluster) alterACL(t testing.TB, user string, acl Right, present bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Limit)
 	defer cancel()
 	var err error
-	if want {
-		_, err = c.admin.CreateACLs(ctx, r.acl(user))
+	if present {
+		_, err = c.admin.CreateACLs(ctx, acl.builder(user))
 	} else {
-		_, err = c.admin.DeleteACLs(ctx, r.acl(user))
+		_, err = c.admin.DeleteACLs(ctx, acl.builder(user))
 	}
-	require.NoError(t, err, "ACL %v for %s", r, user)
-	c.waitRight(t, user, r, want)
+	require.NoError(t, err, "ACL %v for %s", acl, user)
+	c.waitACL(t, user, acl, present)
 }
 
 // waitACL polls DescribeAcls, because the broker's authorizer sees a change only
 // after the controller commits it.
-func (c *SecuredCluster) waitRight(t testing.TB, user string, r Right, want bool) {
+func (c *SecuredCluster) waitACL(t testing.TB, user string, acl Right, present bool) {
 	t.Helper()
-	Wait(t, fmt.Sprintf("ACL %v for %s to have present=%v", r, user, want), func(ctx context.Context) (string, bool) {
-		results, err := c.admin.DescribeACLs(ctx, r.acl(user))
+	Wait(t, fmt.Sprintf("ACL %v for %s to have present=%v", acl, user, present), func(ctx context.Context) (string, bool) {
+		results, err := c.admin.DescribeACLs(ctx, acl.builder(user))
 		if err != nil || len(results) != 1 || results[0].Err != nil {
 			return fmt.Sprint(err, results), false
 		}
-		return fmt.Sprint(results[0].Described), len(results[0].Described) > 0 == want
+		return fmt.Sprint(results[0].Described), len(results[0].Described) > 0 == present
 	})
 }

@@ -13,27 +13,27 @@ import (
 )
 
 // recordingTB records a skip or fatal error without ending the real test.
-type ending struct {
+type recordingTB struct {
 	testing.TB
 	skipped, failed string
 }
 
-func (e *ending) Skip(args ...any) {
+func (e *recordingTB) Skip(args ...any) {
 	e.skipped = fmt.Sprint(args...)
 	runtime.Goexit()
 }
 
-func (e *ending) Fatal(args ...any) {
+func (e *recordingTB) Fatal(args ...any) {
 	e.failed = fmt.Sprint(args...)
 	runtime.Goexit()
 }
 
-func (e *ending) Skipf(format string, args ...any)  { e.Skip(fmt.Sprintf(format, args...)) }
-func (e *ending) Fatalf(format string, args ...any) { e.Fatal(fmt.Sprintf(format, args...)) }
+func (e *recordingTB) Skipf(format string, args ...any)  { e.Skip(fmt.Sprintf(format, args...)) }
+func (e *recordingTB) Fatalf(format string, args ...any) { e.Fatal(fmt.Sprintf(format, args...)) }
 
 // callReal calls Real and records whether it skipped or failed.
-func end(t *testing.T, config kafkatest.Config) *ending {
-	e := &ending{TB: t}
+func callReal(t *testing.T, config kafkatest.Config) *recordingTB {
+	e := &recordingTB{TB: t}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -61,7 +61,7 @@ func TestRealSkipsOrFailsWithAReason(t *testing.T) {
 			t.Setenv("KAFKA_BROKERS", test.brokers)
 			t.Setenv("JAVA_HOME", "")
 			t.Setenv("PATH", t.TempDir())
-			got := end(t, test.config)
+			got := callReal(t, test.config)
 			require.Contains(t, got.skipped, test.skipped)
 			require.Contains(t, got.failed, test.failed)
 			require.Equal(t, test.skipped == "", got.skipped == "")
@@ -86,5 +86,5 @@ func TestExternalClusterIsUsedAndCleanedUp(t *testing.T) {
 	topics, err := own.Admin().ListTopics(t.Context(), topic)
 	require.NoError(t, err)
 	require.ErrorIs(t, topics[topic].Err, kerr.UnknownTopicOrPartition)
-	require.Contains(t, end(t, kafkatest.Config{Nodes: 2}).skipped, "needs 2 brokers")
+	require.Contains(t, callReal(t, kafkatest.Config{Nodes: 2}).skipped, "needs 2 brokers")
 }

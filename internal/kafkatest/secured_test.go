@@ -22,7 +22,7 @@ func TestSecuredListenersAuthenticate(t *testing.T) {
 	certs, user := c.Certificates, c.User(t)
 	known, wrong := plain.Auth{User: kafkatest.PlainUser, Pass: kafkatest.PlainPassword}, user
 	wrong.Password += "x"
-	inside := kafkatest.ClientTLS(certs.CA)
+	trustCA := kafkatest.ClientTLS(certs.CA)
 	for _, ping := range []struct {
 		name     string
 		listener kafkatest.Listener
@@ -30,16 +30,16 @@ func TestSecuredListenersAuthenticate(t *testing.T) {
 		sasl     sasl.Mechanism
 		ok       bool
 	}{
-		{"TLS", kafkatest.TLS, inside, nil, true},
+		{"TLS", kafkatest.TLS, trustCA, nil, true},
 		{"TLS, untrusted broker certificate", kafkatest.TLS, kafkatest.ClientTLS(certs.UnknownCA), nil, false},
 		{"mutual TLS", kafkatest.MutualTLS, kafkatest.ClientTLS(certs.CA, certs.Client), nil, true},
-		{"mutual TLS without a certificate", kafkatest.MutualTLS, inside, nil, false},
+		{"mutual TLS without a certificate", kafkatest.MutualTLS, trustCA, nil, false},
 		{"mutual TLS, untrusted client certificate", kafkatest.MutualTLS, kafkatest.ClientTLS(certs.CA, certs.UnknownClient), nil, false},
 		{"PLAIN", kafkatest.SASL, nil, known.AsMechanism(), true},
-		{"PLAIN over TLS", kafkatest.SASLOverTLS, inside, known.AsMechanism(), true},
-		{"SCRAM-SHA-256 over TLS", kafkatest.SASLOverTLS, inside, user.SHA256(), true},
+		{"PLAIN over TLS", kafkatest.SASLOverTLS, trustCA, known.AsMechanism(), true},
+		{"SCRAM-SHA-256 over TLS", kafkatest.SASLOverTLS, trustCA, user.SHA256(), true},
 		{"SCRAM-SHA-512", kafkatest.Expiring, nil, user.SHA512(), true},
-		{"wrong password", kafkatest.SASLOverTLS, inside, wrong.SHA512(), false},
+		{"wrong password", kafkatest.SASLOverTLS, trustCA, wrong.SHA512(), false},
 	} {
 		t.Run(ping.name, func(t *testing.T) {
 			opts := []kgo.Opt{kgo.SeedBrokers(c.ListenerAddrs(ping.listener)...), kgo.RequestRetries(0)}

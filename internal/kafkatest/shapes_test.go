@@ -28,9 +28,9 @@ var rollingTopic = map[string]string{
 	"delete.retention.ms":       "0",
 }
 
-func shapes() []shape {
+func captureCases() []captureCase {
 	committed, uncommitted := kafkatest.ReadCommitted, kafkatest.ReadUncommitted
-	list := []shape{
+	list := []captureCase{
 		{
 			name: "idempotent", doc: "two batches of an idempotent producer, sequences 0 and 2",
 			write: writeIdempotent, fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{0, 1, 2},
@@ -45,7 +45,7 @@ func shapes() []shape {
 			write: writeTransactions(1), fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{0, 1, 5, 6},
 		},
 		{
-			name: "transactions-v2", doc: "commit and abort markers, producer epoch one above the data's (transaction.version 2)", only: "4.4.0",
+			name: "transactions-v2", doc: "commit and abort markers, producer epoch one above the data's (transaction.version 2)", onlyVersion: "4.4.0",
 			write: writeTransactions(2), fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{0, 1, 5, 6},
 		},
 		{
@@ -85,7 +85,7 @@ func shapes() []shape {
 		},
 	}
 	for _, codec := range []string{"uncompressed", "gzip", "snappy", "lz4", "zstd"} {
-		list = append(list, shape{
+		list = append(list, captureCase{
 			name: "codec-" + codec, doc: "compressed by the broker with the Java client's codec; null and empty keys, values and headers",
 			topic: map[string]string{"compression.type": codec},
 			write: writeVaried, fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{0, 1, 2, 3},
@@ -183,14 +183,14 @@ func writeCompacted(times int) func(*testing.T, *kafkatest.Cluster, string) {
 		c.Produce(t, topic, 0, tombstone)
 		c.Produce(t, topic, 0, keyed(20*time.Minute, "k1", "k2", "k4"))
 		c.Produce(t, topic, 0, keyed(30*time.Minute, "k9"))
-		clean(t, c, topic, "a delete horizon", func(b capture.Batch) bool { return b.DeleteHorizon })
+		compactUntil(t, c, topic, "a delete horizon", func(b capture.Batch) bool { return b.DeleteHorizon })
 		if times > 1 {
 			c.Produce(t, topic, 0, keyed(40*time.Minute, "k1"))
-			clean(t, c, topic, "a marker's delete horizon", func(b capture.Batch) bool { return b.Control && b.DeleteHorizon })
+			compactUntil(t, c, topic, "a marker's delete horizon", func(b capture.Batch) bool { return b.Control && b.DeleteHorizon })
 		}
 		if times > 2 {
 			c.Produce(t, topic, 0, keyed(50*time.Minute, "k2"))
-			clean(t, c, topic, "a marker without a record", func(b capture.Batch) bool { return b.Control && len(b.Records) == 0 })
+			compactUntil(t, c, topic, "a marker without a record", func(b capture.Batch) bool { return b.Control && len(b.Records) == 0 })
 		}
 	}
 }
@@ -207,18 +207,18 @@ func keyed(ahead time.Duration, keys ...string) kafkatest.Batch {
 
 // compactUntil enables compaction until the log contains a batch that satisfies
 // want.
-func clean(t *testing.T, c *kafkatest.Cluster, topic, what string, want func(capture.Batch) bool) {
-	setRatio(t, c, topic, "0.001")
-	kafkatest.Wait(t, what, func(context.Context) (string, bool) {
+func compactUntil(t *testing.T, c *kafkatest.Cluster, topic, description string, want func(capture.Batch) bool) {
+	setDirtyRatio(t, c, topic, "0.001")
+	kafkatest.Wait(t, description, func(context.Context) (string, bool) {
 		got := c.FetchPartition(t, kafkatest.FetchSpec{Topic: topic})
 		batches, _, err := capture.Decode(got.RecordBatches)
 		require.NoError(t, err)
 		return fmt.Sprintf("%+v", batches), slices.ContainsFunc(batches, want)
 	})
-	setRatio(t, c, topic, "1.0")
+	setDirtyRatio(t, c, topic, "1.0")
 }
 
-func setRatio(t *testing.T, c *kafkatest.Cluster, topic, ratio string) {
+func setDirtyRatio(t *testing.T, c *kafkatest.Cluster, topic, ratio string) {
 	responses, err := c.Admin().AlterTopicConfigs(t.Context(), []kadm.AlterConfig{
 		{Op: kadm.SetConfig, Name: "min.cleanable.dirty.ratio", Value: &ratio},
 	}, topic)

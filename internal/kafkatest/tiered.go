@@ -55,7 +55,7 @@ func (c *Cluster) TieredTopic(t testing.TB, partitions int32, transactions int) 
 	}
 	for p, end := range c.WaitEnds(t, topic, partitions) {
 		Wait(t, fmt.Sprintf("local log start %d of %s/%d", end, topic, p), func(ctx context.Context) (string, bool) {
-			start, err := one(topic, p)(c.admin.ListLocalLogStartOffsets(ctx, topic))
+			start, err := partitionOffset(topic, p)(c.admin.ListLocalLogStartOffsets(ctx, topic))
 			return fmt.Sprintf("got %d, error %v", start, err), err == nil && start >= end
 		})
 	}

@@ -70,12 +70,12 @@ func (c *Cluster) deleteTopic(t testing.TB, topic string) {
 }
 
 // DeleteRecords advances a partition's log start offset to the given offset.
-func (c *Cluster) DeleteRecords(t testing.TB, topic string, partition int32, before int64) {
+func (c *Cluster) DeleteRecords(t testing.TB, topic string, partition int32, offset int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Limit)
 	defer cancel()
 	var offsets kadm.Offsets
-	offsets.AddOffset(topic, partition, before, -1)
+	offsets.AddOffset(topic, partition, offset, -1)
 	_, err := c.admin.DeleteRecords(ctx, offsets)
-	require.NoError(t, err, "delete records of %s/%d before %d", topic, partition, before)
+	require.NoError(t, err, "delete records of %s/%d before %d", topic, partition, offset)
 }

@@ -24,15 +24,15 @@ const pollInterval = 20 * time.Millisecond
 
 // Wait polls condition until it reports true. On timeout it fails the test with
 // the description and the last state that condition returned.
-func Wait(t testing.TB, what string, condition func(context.Context) (state string, ok bool)) {
+func Wait(t testing.TB, description string, condition func(context.Context) (state string, ok bool)) {
 	t.Helper()
-	Within(t, Limit, what, condition)
+	Within(t, Limit, description, condition)
 }
 
 // Within is like [Wait] with a custom timeout.
-func Within(t testing.TB, limit time.Duration, what string, condition func(context.Context) (state string, ok bool)) {
+func Within(t testing.TB, timeout time.Duration, description string, condition func(context.Context) (state string, ok bool)) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	for {
 		state, ok := condition(ctx)
@@ -41,7 +41,7 @@ func Within(t testing.TB, limit time.Duration, what string, condition func(conte
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("waited %v for %s: %s", limit, what, state)
+			t.Fatalf("waited %v for %s: %s", timeout, description, state)
 		case <-time.After(pollInterval):
 		}
 	}
@@ -61,17 +61,17 @@ func (c *Cluster) WaitHW(t testing.TB, topic string, partition int32, want int64
 }
 
 func (c *Cluster) waitOffset(t testing.TB, name, topic string, partition int32, want int64,
-	ask func(context.Context, string, int32) (int64, error),
+	lookup func(context.Context, string, int32) (int64, error),
 ) {
 	t.Helper()
-	what := fmt.Sprintf("%s %d of %s/%d", name, want, topic, partition)
-	Wait(t, what, func(ctx context.Context) (string, bool) {
-		got, err := ask(ctx, topic, partition)
+	description := fmt.Sprintf("%s %d of %s/%d", name, want, topic, partition)
+	Wait(t, description, func(ctx context.Context) (string, bool) {
+		got, err := lookup(ctx, topic, partition)
 		if err != nil {
 			return err.Error(), false
 		}
 		if got > want {
-			t.Fatalf("waiting for %s: already at %d", what, got)
+			t.Fatalf("waiting for %s: already at %d", description, got)
 		}
 		return fmt.Sprintf("got %d", got), got == want
 	})
@@ -79,15 +79,15 @@ func (c *Cluster) waitOffset(t testing.TB, name, topic string, partition int32, 
 
 // LSO returns a partition's last stable offset from its leader.
 func (c *Cluster) LSO(ctx context.Context, topic string, partition int32) (int64, error) {
-	return one(topic, partition)(c.admin.ListCommittedOffsets(ctx, topic))
+	return partitionOffset(topic, partition)(c.admin.ListCommittedOffsets(ctx, topic))
 }
 
 // HW returns a partition's high watermark from its leader.
 func (c *Cluster) HW(ctx context.Context, topic string, partition int32) (int64, error) {
-	return one(topic, partition)(c.admin.ListEndOffsets(ctx, topic))
+	return partitionOffset(topic, partition)(c.admin.ListEndOffsets(ctx, topic))
 }
 
-func one(topic string, partition int32) func(kadm.ListedOffsets, error) (int64, error) {
+func partitionOffset(topic string, partition int32) func(kadm.ListedOffsets, error) (int64, error) {
 	return func(listed kadm.ListedOffsets, err error) (int64, error) {
 		if err != nil {
 			return 0, err
@@ -102,7 +102,7 @@ func one(topic string, partition int32) func(kadm.ListedOffsets, error) (int64, 
 
 // txnExpiryTimeout is how long abandoned transactions may take to expire after a
 // broker restart.
-const endLimit = 4 * time.Minute
+const txnExpiryTimeout = 4 * time.Minute
 
 // WaitEnds waits until the LSO equals the high watermark in every partition, and
 // returns these end offsets. All producers must have stopped.
@@ -110,7 +110,7 @@ func (c *Cluster) WaitEnds(t testing.TB, topic string, partitions int32) map[int
 	t.Helper()
 	ends := map[int32]int64{}
 	for p := range partitions {
-		Within(t, endLimit, fmt.Sprintf("the end of all transactions in %s/%d", topic, p), func(ctx context.Context) (string, bool) {
+		Within(t, txnExpiryTimeout, fmt.Sprintf("the end of all transactions in %s/%d", topic, p), func(ctx context.Context) (string, bool) {
 			lso, err := c.LSO(ctx, topic, p)
 			if err != nil {
 				return err.Error(), false
@@ -148,7 +148,7 @@ func (c *Cluster) WaitLeader(t testing.TB, topic string, partition, want int32) 
 	t.Helper()
 	var leader int32
 	Wait(t, fmt.Sprintf("leader %d of %s/%d", want, topic, partition), func(ctx context.Context) (string, bool) {
-		p, err := c.partition(ctx, topic, partition)
+		p, err := c.fetchMetadata(ctx, topic, partition)
 		if err != nil {
 			return err.Error(), false
 		}
@@ -163,7 +163,7 @@ func (c *Cluster) WaitISR(t testing.TB, topic string, partition int32, want ...i
 	t.Helper()
 	want = slices.Sorted(slices.Values(want))
 	Wait(t, fmt.Sprintf("in-sync replicas %v of %s/%d", want, topic, partition), func(ctx context.Context) (string, bool) {
-		p, err := c.partition(ctx, topic, partition)
+		p, err := c.fetchMetadata(ctx, topic, partition)
 		if err != nil {
 			return err.Error(), false
 		}
@@ -175,21 +175,21 @@ func (c *Cluster) WaitISR(t testing.TB, topic string, partition int32, want ...i
 // Partition returns a partition's current metadata.
 func (c *Cluster) Partition(t testing.TB, topic string, partition int32) kmsg.MetadataResponseTopicPartition {
 	t.Helper()
-	return c.described(t, topic, partition).MetadataResponseTopicPartition
+	return c.waitMetadata(t, topic, partition).MetadataResponseTopicPartition
 }
 
 // TopicID returns a topic's ID.
 func (c *Cluster) TopicID(t testing.TB, topic string) [16]byte {
 	t.Helper()
-	return c.described(t, topic, 0).topicID
+	return c.waitMetadata(t, topic, 0).topicID
 }
 
 // waitMetadata retries until the partition appears in metadata, because brokers
 // learn of a new topic at different times.
-func (c *Cluster) described(t testing.TB, topic string, partition int32) (p partitionMetadata) {
+func (c *Cluster) waitMetadata(t testing.TB, topic string, partition int32) (p partitionMetadata) {
 	t.Helper()
 	retry(t, fmt.Sprintf("metadata of %s/%d", topic, partition), func(ctx context.Context) (err error) {
-		p, err = c.partition(ctx, topic, partition)
+		p, err = c.fetchMetadata(ctx, topic, partition)
 		return err
 	})
 	return p
@@ -202,7 +202,7 @@ type partitionMetadata struct {
 
 // fetchMetadata sends a Metadata request, bypassing the client's possibly stale
 // cache.
-func (c *Cluster) partition(ctx context.Context, topic string, partition int32) (partitionMetadata, error) {
+func (c *Cluster) fetchMetadata(ctx context.Context, topic string, partition int32) (partitionMetadata, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	reqTopic := kmsg.NewMetadataRequestTopic()
 	reqTopic.Topic = kmsg.StringPtr(topic)

@@ -29,7 +29,7 @@ const DefaultVersion = "4.4.0"
 
 // startTimeout limits Start and Node.Start if the context has no deadline. Three
 // brokers need about 15 s on two busy cores.
-const startLimit = 2 * time.Minute
+const startTimeout = 2 * time.Minute
 
 // ErrNotInstalled indicates that Java or Maven is missing. The wrapping error
 // explains how to install it.
@@ -100,13 +100,13 @@ func (c Config) validate() error {
 // Cluster is a set of running brokers. Call Close to stop them and remove their
 // data.
 type Cluster struct {
-	config Config
-	java   string // path of the java program
-	jars   string // directory of the version's jars
-	dir    string // temporary directory for all broker files
-	nodes  []*Node
-	ports  *reservation
-	keeper *keeper
+	config     Config
+	java       string // path of the java program
+	jars       string // directory of the version's jars
+	dir        string // temporary directory for all broker files
+	nodes      []*Node
+	ports      *reservation
+	supervisor *supervisor
 
 	closeOnce sync.Once
 	closeErr  error
@@ -138,20 +138,20 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 	if c.jars, err = fetchJars(ctx, c.config.Version, c.config.Log); err != nil {
 		return err
 	}
-	ctx, cancel := withStartLimit(ctx)
+	ctx, cancel := withStartTimeout(ctx)
 	defer cancel()
 
 	if c.dir, err = os.MkdirTemp("", "localkafka-"); err != nil {
 		return fmt.Errorf("localkafka: %w", err)
 	}
-	if c.keeper, err = startKeeper(c.dir); err != nil {
+	if c.supervisor, err = startSupervisor(c.dir); err != nil {
 		return err
 	}
 	listeners := 2 + len(c.config.Listeners) // client, controller and additional listeners
 	if c.ports, err = reservePorts(c.config.Nodes * listeners); err != nil {
 		return err
 	}
-	if err := c.layOut(listeners); err != nil {
+	if err := c.createNodes(listeners); err != nil {
 		return err
 	}
 	if c.config.TieredStorage {
@@ -162,7 +162,7 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 	if err := c.format(ctx); err != nil {
 		return err
 	}
-	say(c.config.Log, "starting %d broker(s) of Apache Kafka %s", len(c.nodes), c.config.Version)
+	logf(c.config.Log, "starting %d broker(s) of Apache Kafka %s", len(c.nodes), c.config.Version)
 	for _, n := range c.nodes {
 		if err := n.launch(); err != nil {
 			return err
@@ -178,13 +178,13 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 
 // createNodes assigns ports to the nodes and writes their directories and config
 // files.
-func (c *Cluster) layOut(listeners int) error {
+func (c *Cluster) createNodes(listeners int) error {
 	names := sortedKeys(c.config.Listeners)
 	for i := range c.config.Nodes {
 		ports := c.ports.ports[i*listeners : (i+1)*listeners]
 		n := newNode(c, i, ports[0], ports[1])
 		for j, name := range names {
-			n.extra[name] = loopback(ports[2+j])
+			n.listenerAddrs[name] = loopback(ports[2+j])
 		}
 		c.nodes = append(c.nodes, n)
 	}
@@ -211,7 +211,7 @@ func (c *Cluster) Addrs() []string {
 func (c *Cluster) ListenerAddrs(name string) []string {
 	var addrs []string
 	for _, n := range c.nodes {
-		if addr, ok := n.extra[name]; ok {
+		if addr, ok := n.listenerAddrs[name]; ok {
 			addrs = append(addrs, addr)
 		}
 	}
@@ -239,8 +239,8 @@ func (c *Cluster) Close() error {
 			c.closeErr = errors.Join(c.closeErr, n.Kill())
 		}
 		switch {
-		case c.keeper != nil:
-			c.closeErr = errors.Join(c.closeErr, c.keeper.close())
+		case c.supervisor != nil:
+			c.closeErr = errors.Join(c.closeErr, c.supervisor.close())
 		case c.dir != "":
 			c.closeErr = errors.Join(c.closeErr, os.RemoveAll(c.dir))
 		}
@@ -249,15 +249,15 @@ func (c *Cluster) Close() error {
 	return c.closeErr
 }
 
-func withStartLimit(ctx context.Context) (context.Context, context.CancelFunc) {
+func withStartTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, startLimit)
+	return context.WithTimeout(ctx, startTimeout)
 }
 
 // logf writes a progress line and ignores write errors.
-func say(log io.Writer, format string, args ...any) {
+func logf(log io.Writer, format string, args ...any) {
 	_, _ = fmt.Fprintf(log, format+"\n", args...)
 }
 

@@ -11,7 +11,7 @@ import (
 
 // format runs StorageTool's format command for all nodes concurrently.
 func (c *Cluster) format(ctx context.Context) error {
-	say(c.config.Log, "formatting storage")
+	logf(c.config.Log, "formatting storage")
 	id := newClusterID()
 	errs := make([]error, len(c.nodes))
 	var wg sync.WaitGroup

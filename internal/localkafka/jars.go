@@ -72,7 +72,7 @@ func fetchJars(ctx context.Context, version string, log io.Writer) (string, erro
 	if isDir(dir) { // fetched by another process while this one waited
 		return dir, nil
 	}
-	say(log, "fetching Apache Kafka %s with Maven (about 54 MB, once)", version)
+	logf(log, "fetching Apache Kafka %s with Maven (about 54 MB, once)", version)
 	return dir, download(ctx, version, pom, cache, dir)
 }
 

@@ -21,7 +21,7 @@ func TestMissingProgramSuggestsInstall(t *testing.T) {
 		require.NotContains(t, err.Error(), "\n")
 	})
 	t.Run("maven", func(t *testing.T) {
-		ownCache(t)
+		tempCache(t)
 		t.Setenv("PATH", t.TempDir())
 		_, err := fetchJars(t.Context(), "4.4.0", io.Discard)
 		require.ErrorIs(t, err, ErrNotInstalled)
@@ -31,7 +31,7 @@ func TestMissingProgramSuggestsInstall(t *testing.T) {
 }
 
 func TestUnknownVersionErrorIsOneLine(t *testing.T) {
-	ownCache(t)
+	tempCache(t)
 	fakeMaven(t, `printf '\033[0m[ERROR] Could not find artifact kafka:9.9.9 -> [Help 1]\n[ERROR] more\n'; exit 1`)
 	_, err := fetchJars(t.Context(), "9.9.9", io.Discard)
 	require.EqualError(t, err,
@@ -52,7 +52,7 @@ func TestInvalidConfig(t *testing.T) {
 }
 
 func TestConcurrentFetchesDownloadOnce(t *testing.T) {
-	cache := ownCache(t)
+	cache := tempCache(t)
 	// The fake creates a jar in the output directory and logs one line per run.
 	fakeMaven(t, `for a in "$@"; do case $a in -DoutputDirectory=*) d=${a#*=};; esac; done
 echo run >> `+filepath.Join(cache, "runs")+`; : > "$d/kafka.jar"`)
@@ -76,7 +76,7 @@ echo run >> `+filepath.Join(cache, "runs")+`; : > "$d/kafka.jar"`)
 }
 
 func TestFailedDownloadIsCleanedUp(t *testing.T) {
-	ownCache(t)
+	tempCache(t)
 	fakeMaven(t, `exit 1`)
 	_, err := fetchJars(t.Context(), "4.4.0", io.Discard)
 	require.Error(t, err)
@@ -88,7 +88,7 @@ func TestFailedDownloadIsCleanedUp(t *testing.T) {
 }
 
 // tempCache points the user cache directory at a temporary directory.
-func ownCache(t *testing.T) string {
+func tempCache(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", dir)

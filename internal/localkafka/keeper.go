@@ -15,7 +15,7 @@ import (
 // for any reason. The script then kills the registered processes and removes the
 // cluster directory. It ignores terminal signals, and retries the removal
 // because a killed broker may still complete a write.
-const keeperScript = `
+const watchdogScript = `
 trap '' HUP INT TERM
 pids=
 while read -r op pid; do
@@ -42,7 +42,7 @@ done
 exit 1
 `
 
-var errKeeperClosed = errors.New("localkafka: cluster is closed")
+var errClusterClosed = errors.New("localkafka: cluster is closed")
 
 // supervisor starts child processes that must not outlive this process.
 //
@@ -50,10 +50,10 @@ var errKeeperClosed = errors.New("localkafka: cluster is closed")
 // death signal, which covers the window before registration. The kernel sends
 // that signal when the parent thread exits, so all children are started from one
 // thread that lives until close.
-type keeper struct {
-	shell   *exec.Cmd
-	work    chan func()
-	stopped chan struct{} // closed when serve returns
+type supervisor struct {
+	watchdog *exec.Cmd
+	work     chan func()
+	stopped  chan struct{} // closed when serve returns
 
 	mu     sync.Mutex
 	pipe   io.WriteCloser
@@ -61,84 +61,84 @@ type keeper struct {
 	procs  map[*process]struct{}
 }
 
-func startKeeper(dir string) (*keeper, error) {
-	k := &keeper{work: make(chan func()), stopped: make(chan struct{}), procs: map[*process]struct{}{}}
-	k.shell = exec.Command("/bin/sh", "-c", keeperScript, "sh", dir)
-	k.shell.SysProcAttr = ownGroup()
-	pipe, err := k.shell.StdinPipe()
+func startSupervisor(dir string) (*supervisor, error) {
+	s := &supervisor{work: make(chan func()), stopped: make(chan struct{}), procs: map[*process]struct{}{}}
+	s.watchdog = exec.Command("/bin/sh", "-c", watchdogScript, "sh", dir)
+	s.watchdog.SysProcAttr = newProcessGroup()
+	pipe, err := s.watchdog.StdinPipe()
 	if err != nil {
 		return nil, fmt.Errorf("localkafka: %w", err)
 	}
-	k.pipe = pipe
-	if err := k.shell.Start(); err != nil {
+	s.pipe = pipe
+	if err := s.watchdog.Start(); err != nil {
 		return nil, fmt.Errorf("localkafka: start watchdog shell: %w", err)
 	}
-	go k.serve()
-	return k, nil
+	go s.serve()
+	return s, nil
 }
 
 // serve starts the children on a locked OS thread, which exits when serve
 // returns.
-func (k *keeper) serve() {
-	defer close(k.stopped)
+func (s *supervisor) serve() {
+	defer close(s.stopped)
 	runtime.LockOSThread()
-	for f := range k.work {
+	for f := range s.work {
 		f()
 	}
 }
 
 // start starts cmd in a new process group.
-func (k *keeper) start(cmd *exec.Cmd) (*process, error) {
+func (s *supervisor) start(cmd *exec.Cmd) (*process, error) {
 	cmd.SysProcAttr = dieWithParent()
 	cmd.WaitDelay = 5 * time.Second
-	p := &process{cmd: cmd, gone: make(chan struct{})}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.closed {
-		return nil, errKeeperClosed
+	p := &process{cmd: cmd, exited: make(chan struct{})}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return nil, errClusterClosed
 	}
 	result := make(chan error)
-	k.work <- func() { result <- cmd.Start() }
+	s.work <- func() { result <- cmd.Start() }
 	if err := <-result; err != nil {
 		return nil, err
 	}
-	k.procs[p] = struct{}{}
-	go k.wait(p)
-	if _, err := fmt.Fprintf(k.pipe, "add %d\n", cmd.Process.Pid); err != nil {
+	s.procs[p] = struct{}{}
+	go s.wait(p)
+	if _, err := fmt.Fprintf(s.pipe, "add %d\n", cmd.Process.Pid); err != nil {
 		return nil, errors.Join(fmt.Errorf("localkafka: watchdog shell has exited: %w", err), cmd.Process.Kill())
 	}
 	return p, nil
 }
 
 // wait reaps the process and unregisters its PID, which the OS may then reuse.
-func (k *keeper) wait(p *process) {
+func (s *supervisor) wait(p *process) {
 	err := p.cmd.Wait()
-	k.mu.Lock()
-	delete(k.procs, p)
-	if !k.closed {
-		_, _ = fmt.Fprintf(k.pipe, "del %d\n", p.cmd.Process.Pid) // fails only if the watchdog has exited
+	s.mu.Lock()
+	delete(s.procs, p)
+	if !s.closed {
+		_, _ = fmt.Fprintf(s.pipe, "del %d\n", p.cmd.Process.Pid) // fails only if the watchdog has exited
 	}
-	k.mu.Unlock()
+	s.mu.Unlock()
 	p.err = err
-	close(p.gone)
+	close(p.exited)
 }
 
 // close kills all children and waits for the watchdog to remove the directory.
-func (k *keeper) close() error {
-	k.mu.Lock()
-	k.closed = true
-	left := k.procs
-	k.procs = map[*process]struct{}{}
-	k.mu.Unlock()
+func (s *supervisor) close() error {
+	s.mu.Lock()
+	s.closed = true
+	running := s.procs
+	s.procs = map[*process]struct{}{}
+	s.mu.Unlock()
 
 	var errs []error
-	for p := range left {
+	for p := range running {
 		errs = append(errs, p.kill())
 	}
-	close(k.work)
-	<-k.stopped
-	errs = append(errs, k.pipe.Close())
-	if err := k.shell.Wait(); err != nil {
+	close(s.work)
+	<-s.stopped
+	errs = append(errs, s.pipe.Close())
+	if err := s.watchdog.Wait(); err != nil {
 		errs = append(errs, fmt.Errorf("localkafka: remove the cluster's directory: %w", err))
 	}
 	return errors.Join(errs...)

@@ -15,47 +15,47 @@ import (
 func TestWatchdogKillsRegisteredProcessesOnEOF(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a cluster's directory")
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "data"), 0o700))
-	known, forgotten := sleeper(t), sleeper(t)
+	registered, unregistered := sleeper(t), sleeper(t)
 
-	shell := exec.Command("/bin/sh", "-c", keeperScript, "sh", dir)
+	shell := exec.Command("/bin/sh", "-c", watchdogScript, "sh", dir)
 	input, err := shell.StdinPipe()
 	require.NoError(t, err)
 	require.NoError(t, shell.Start())
-	fmt.Fprintf(input, "add %d\nadd %d\ndel %d\n", known.Process.Pid, forgotten.Process.Pid, forgotten.Process.Pid)
-	require.NoError(t, known.Process.Signal(sigPause)) // paused processes must be killed too
+	fmt.Fprintf(input, "add %d\nadd %d\ndel %d\n", registered.Process.Pid, unregistered.Process.Pid, unregistered.Process.Pid)
+	require.NoError(t, registered.Process.Signal(sigPause)) // paused processes must be killed too
 	require.NoError(t, input.Close())
 	require.NoError(t, shell.Wait())
 
-	require.EqualError(t, known.Wait(), "signal: killed")
+	require.EqualError(t, registered.Wait(), "signal: killed")
 	require.NoDirExists(t, dir)
-	require.NoError(t, forgotten.Process.Signal(sigTerminate))
-	require.EqualError(t, forgotten.Wait(), "signal: terminated")
+	require.NoError(t, unregistered.Process.Signal(sigTerminate))
+	require.EqualError(t, unregistered.Wait(), "signal: terminated")
 }
 
 func TestSupervisorCloseStopsProcessesAndGoroutines(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	dir := filepath.Join(t.TempDir(), "cluster")
 	require.NoError(t, os.Mkdir(dir, 0o700))
-	k, err := startKeeper(dir)
+	s, err := startSupervisor(dir)
 	require.NoError(t, err)
-	left, err := k.start(exec.Command("sleep", "600"))
+	running, err := s.start(exec.Command("sleep", "600"))
 	require.NoError(t, err)
-	short, err := k.start(exec.Command("true"))
+	short, err := s.start(exec.Command("true"))
 	require.NoError(t, err)
 	<-short.done()
 	require.NoError(t, short.err)
-	require.True(t, left.running())
+	require.True(t, running.running())
 
-	require.NoError(t, k.close())
-	<-left.done()
-	require.EqualError(t, left.err, "signal: killed")
+	require.NoError(t, s.close())
+	<-running.done()
+	require.EqualError(t, running.err, "signal: killed")
 	require.NoDirExists(t, dir)
-	_, err = k.start(exec.Command("true"))
-	require.ErrorIs(t, err, errKeeperClosed)
+	_, err = s.start(exec.Command("true"))
+	require.ErrorIs(t, err, errClusterClosed)
 }
 
 func TestPortReservationsDoNotOverlap(t *testing.T) {
-	ownCache(t)
+	tempCache(t)
 	a, err := reservePorts(20)
 	require.NoError(t, err)
 	defer a.release()

@@ -156,19 +156,19 @@ func TestParentDeathRemovesBrokerAndData(t *testing.T) {
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
-	var said childReport
-	require.NoError(t, json.NewDecoder(stdout).Decode(&said))
-	require.DirExists(t, said.Dir)
-	require.NoError(t, syscall.Kill(said.PID, 0), "the broker exists")
+	var report childReport
+	require.NoError(t, json.NewDecoder(stdout).Decode(&report))
+	require.DirExists(t, report.Dir)
+	require.NoError(t, syscall.Kill(report.PID, 0), "the broker exists")
 
 	require.NoError(t, cmd.Process.Kill())
 	require.Error(t, cmd.Wait(), "killed")
 	kafkatest.Wait(t, "the broker to exit", func(context.Context) (string, bool) {
-		return "still running", syscall.Kill(said.PID, 0) != nil
+		return "still running", syscall.Kill(report.PID, 0) != nil
 	})
 	kafkatest.Wait(t, "removal of the cluster directory", func(context.Context) (string, bool) {
-		_, err := os.Stat(said.Dir)
-		return said.Dir + " still exists", os.IsNotExist(err)
+		_, err := os.Stat(report.Dir)
+		return report.Dir + " still exists", os.IsNotExist(err)
 	})
 }
 

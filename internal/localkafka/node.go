@@ -19,10 +19,10 @@ type Node struct {
 	index          int
 	port           int
 	controllerPort int
-	extra          map[string]string // listener name to host:port
+	listenerAddrs  map[string]string // listener name to host:port
 	dir            string            // settings, log and data of this node
 
-	change sync.Mutex // serializes Start, Stop, Kill, Pause and Continue
+	lifecycleMu sync.Mutex // serializes Start, Stop, Kill, Pause and Continue
 
 	mu     sync.Mutex
 	proc   *process // nil before the first start
@@ -35,7 +35,7 @@ func newNode(c *Cluster, index, port, controllerPort int) *Node {
 		index:          index,
 		port:           port,
 		controllerPort: controllerPort,
-		extra:          map[string]string{},
+		listenerAddrs:  map[string]string{},
 		dir:            c.path("node-" + strconv.Itoa(index+1)),
 	}
 }
@@ -77,12 +77,12 @@ func (n *Node) Running() bool {
 // After [Node.Kill], the controller keeps the old registration until
 // broker.session.timeout.ms expires (6 s unless overridden), which delays Start.
 func (n *Node) Start(ctx context.Context) error {
-	n.change.Lock()
-	defer n.change.Unlock()
+	n.lifecycleMu.Lock()
+	defer n.lifecycleMu.Unlock()
 	if n.Running() {
 		return errNodeRunning
 	}
-	ctx, cancel := withStartLimit(ctx)
+	ctx, cancel := withStartTimeout(ctx)
 	defer cancel()
 	if err := n.launch(); err != nil {
 		return err
@@ -97,8 +97,8 @@ func (n *Node) Stop(ctx context.Context) error {
 	if err := n.Continue(); err != nil {
 		return err
 	}
-	n.change.Lock()
-	defer n.change.Unlock()
+	n.lifecycleMu.Lock()
+	defer n.lifecycleMu.Unlock()
 	proc := n.current()
 	if err := proc.signal(sigTerminate); err != nil {
 		return err
@@ -115,8 +115,8 @@ func (n *Node) Stop(ctx context.Context) error {
 // Kill sends SIGKILL and waits for the broker to exit, even if it is paused. It
 // does nothing if the broker is not running.
 func (n *Node) Kill() error {
-	n.change.Lock()
-	defer n.change.Unlock()
+	n.lifecycleMu.Lock()
+	defer n.lifecycleMu.Unlock()
 	n.setPaused(false)
 	return n.current().kill()
 }
@@ -124,8 +124,8 @@ func (n *Node) Kill() error {
 // Pause suspends the broker with SIGSTOP. Connections stay open, but requests
 // get no response.
 func (n *Node) Pause() error {
-	n.change.Lock()
-	defer n.change.Unlock()
+	n.lifecycleMu.Lock()
+	defer n.lifecycleMu.Unlock()
 	n.setPaused(true)
 	return n.current().signal(sigPause)
 }
@@ -133,8 +133,8 @@ func (n *Node) Pause() error {
 // Continue resumes the broker with SIGCONT. It does nothing if the broker is not
 // paused.
 func (n *Node) Continue() error {
-	n.change.Lock()
-	defer n.change.Unlock()
+	n.lifecycleMu.Lock()
+	defer n.lifecycleMu.Unlock()
 	if !n.Paused() {
 		return nil
 	}
@@ -172,7 +172,7 @@ func (n *Node) launch() error {
 	cmd := exec.Command(n.cluster.java, args...)
 	cmd.Dir = n.dir
 	cmd.Stdout, cmd.Stderr = log, log
-	proc, err := n.cluster.keeper.start(cmd)
+	proc, err := n.cluster.supervisor.start(cmd)
 	if err != nil {
 		return fmt.Errorf("localkafka: node %d: %w", n.ID(), err)
 	}

@@ -4,4 +4,4 @@ import "syscall"
 
 // dieWithParent only sets the process group. macOS has no parent death signal,
 // so cleanup relies on the watchdog shell.
-func dieWithParent() *syscall.SysProcAttr { return ownGroup() }
+func dieWithParent() *syscall.SysProcAttr { return newProcessGroup() }

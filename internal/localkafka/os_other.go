@@ -16,7 +16,7 @@ var sigTerminate, sigPause, sigContinue = os.Interrupt, os.Interrupt, os.Interru
 
 var errUnsupported = errors.New("local brokers need Linux or macOS")
 
-func ownGroup() *syscall.SysProcAttr { return nil }
+func newProcessGroup() *syscall.SysProcAttr { return nil }
 
 func dieWithParent() *syscall.SysProcAttr { return nil }
 

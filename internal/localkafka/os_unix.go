@@ -18,7 +18,7 @@ const (
 
 // newProcessGroup returns attributes that shield a child from the terminal's
 // Ctrl-C, so that this package controls its shutdown.
-func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+func newProcessGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
 // lockFile creates a file if necessary and waits for an exclusive lock on it.
 // The lock is released by unlock or on process exit.

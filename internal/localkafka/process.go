@@ -9,9 +9,9 @@ import (
 
 // process is a started child process. A nil *process behaves as if it had exited.
 type process struct {
-	cmd  *exec.Cmd
-	gone chan struct{} // closed once the process has been reaped
-	err  error         // result of cmd.Wait; valid once exited is closed
+	cmd    *exec.Cmd
+	exited chan struct{} // closed once the process has been reaped
+	err    error         // result of cmd.Wait; valid once exited is closed
 }
 
 func (p *process) running() bool {
@@ -19,7 +19,7 @@ func (p *process) running() bool {
 		return false
 	}
 	select {
-	case <-p.gone:
+	case <-p.exited:
 		return false
 	default:
 		return true
@@ -33,7 +33,7 @@ func (p *process) done() <-chan struct{} {
 		close(closed)
 		return closed
 	}
-	return p.gone
+	return p.exited
 }
 
 // signal sends s to the process. It returns nil if the process has already

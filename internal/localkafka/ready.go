@@ -21,14 +21,14 @@ func (n *Node) waitReady(ctx context.Context, want []*Node) error {
 		return fmt.Errorf("localkafka: %w", err)
 	}
 	defer client.Close()
-	gone := n.current().done()
+	exited := n.current().done()
 	for {
-		reason := n.ready(ctx, client, want)
+		reason := n.checkReady(ctx, client, want)
 		if reason == nil {
 			return nil
 		}
 		select {
-		case <-gone:
+		case <-exited:
 			return fmt.Errorf("localkafka: node %d exited during startup; its log ends with:\n%s", n.ID(), n.LogTail(20))
 		case <-ctx.Done():
 			return fmt.Errorf("localkafka: node %d is not ready: %w (%w); its log ends with:\n%s", n.ID(), ctx.Err(), reason, n.LogTail(20))
@@ -39,7 +39,7 @@ func (n *Node) waitReady(ctx context.Context, want []*Node) error {
 
 // checkReady sends one Metadata request to the node and checks that it lists
 // every broker in want. Metadata omits fenced brokers.
-func (n *Node) ready(ctx context.Context, client *kgo.Client, want []*Node) error {
+func (n *Node) checkReady(ctx context.Context, client *kgo.Client, want []*Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	req := kmsg.NewPtrMetadataRequest()

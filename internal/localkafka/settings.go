@@ -46,14 +46,14 @@ func (n *Node) settings() map[string]string {
 	if n.cluster.config.TieredStorage {
 		maps.Copy(s, n.cluster.tieredSettings())
 	}
-	maps.Copy(s, n.identity())
+	maps.Copy(s, n.membershipSettings())
 	maps.Copy(s, n.cluster.config.Settings)
 	return s
 }
 
 // membershipSettings returns the node's ID, listener, quorum, storage and rack
 // configs.
-func (n *Node) identity() map[string]string {
+func (n *Node) membershipSettings() map[string]string {
 	var voters []string
 	for _, v := range n.cluster.nodes {
 		voters = append(voters, fmt.Sprintf("%d@%s", v.ID(), loopback(v.controllerPort)))
@@ -61,7 +61,7 @@ func (n *Node) identity() map[string]string {
 	advertised := []string{clientListener + "://" + n.Addr()}
 	protocols := []string{clientListener + ":PLAINTEXT", controllerListener + ":PLAINTEXT"}
 	for _, name := range sortedKeys(n.cluster.config.Listeners) {
-		advertised = append(advertised, name+"://"+n.extra[name])
+		advertised = append(advertised, name+"://"+n.listenerAddrs[name])
 		protocols = append(protocols, name+":"+n.cluster.config.Listeners[name])
 	}
 	controller := controllerListener + "://" + loopback(n.controllerPort)

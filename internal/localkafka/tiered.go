@@ -30,7 +30,7 @@ func (c *Cluster) installRemoteStorage(ctx context.Context) error {
 	); err != nil {
 		return fmt.Errorf("localkafka: %w", err)
 	}
-	say(c.config.Log, "compiling the remote storage plugin")
+	logf(c.config.Log, "compiling the remote storage plugin")
 	// The javac on the PATH could be newer than the JVM that runs the brokers.
 	if _, err := c.Tool(ctx, "com.sun.tools.javac.Main", "-proc:none", source); err != nil {
 		return fmt.Errorf("compile the remote storage plugin (needs a JDK; Debian: apt-get install default-jdk-headless): %w", err)

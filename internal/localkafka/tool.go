@@ -28,7 +28,7 @@ func (c *Cluster) RunTool(ctx context.Context, stdin io.Reader, stdout io.Writer
 	cmd := exec.CommandContext(ctx, c.java, append(append(c.javaArgs(), "-Xmx256m", class), args...)...)
 	cmd.Dir = c.dir
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, &stderr
-	proc, err := c.keeper.start(cmd)
+	proc, err := c.supervisor.start(cmd)
 	if err == nil {
 		<-proc.done()
 		err = proc.err

@@ -12,17 +12,17 @@ const (
 	glyphCommitted = '='
 	glyphAborted   = 'x'
 	glyphOpen      = '.'
-	glyphBetween   = '-'
+	glyphGap       = '-'
 	glyphCommit    = 'C'
 	glyphAbort     = 'A'
 	glyphOther     = '?'
-	glyphSeveral   = '*'
+	glyphMixed     = '*'
 )
 
 // glyph is a character with its legend label and ANSI colour.
 type glyph struct {
 	char  byte
-	words string
+	label string
 	color string
 }
 
@@ -34,8 +34,8 @@ var glyphs = []glyph{
 	{glyphCommit, "commit marker", "1;32"},
 	{glyphAbort, "abort marker", "1;31"},
 	{glyphOther, "other control record", "35"},
-	{glyphBetween, "other producers", "2"},
-	{glyphSeveral, "mixed outcomes", "1"},
+	{glyphGap, "other producers", "2"},
+	{glyphMixed, "mixed outcomes", "1"},
 }
 
 // dataGlyph returns the glyph for the data records of a bar in state s.
@@ -77,13 +77,13 @@ func (p page) cells(row Row) []byte {
 				return
 			}
 			if owner[col] != "" && owner[col] != bar.State {
-				glyph = glyphSeveral
+				glyph = glyphMixed
 			}
 			owner[col] = bar.State
 			cells[col] = glyph
 		}
 		if bar.State != Plain {
-			p.between(cells, bar)
+			p.fillGaps(cells, bar)
 		}
 		for _, span := range bar.Data {
 			for col := p.column(span.First); col <= p.column(span.Last) && col < p.cols; col++ {
@@ -98,7 +98,7 @@ func (p page) cells(row Row) []byte {
 }
 
 // fillGaps connects the parts of a transaction across other producers' records.
-func (p page) between(cells []byte, bar Bar) {
+func (p page) fillGaps(cells []byte, bar Bar) {
 	if len(bar.Data) == 0 {
 		return
 	}
@@ -108,7 +108,7 @@ func (p page) between(cells []byte, bar Bar) {
 	}
 	for col := p.column(bar.Data[0].First); col < p.column(last); col++ {
 		if cells[col] == glyphNone {
-			cells[col] = glyphBetween
+			cells[col] = glyphGap
 		}
 	}
 }
@@ -153,8 +153,8 @@ func (p page) legend(b *strings.Builder, used map[byte]bool) {
 		if !used[g.char] {
 			continue
 		}
-		plain := string(g.char) + " " + g.words
-		if width > 0 && p.names+gap+width+3+utf8.RuneCountInString(plain) > p.width {
+		plain := string(g.char) + " " + g.label
+		if width > 0 && p.nameWidth+gap+width+3+utf8.RuneCountInString(plain) > p.width {
 			flush()
 		}
 		if width > 0 {
@@ -162,7 +162,7 @@ func (p page) legend(b *strings.Builder, used map[byte]bool) {
 			width += 3
 		}
 		if p.color {
-			line += colored(string(g.char), g.char) + " " + g.words
+			line += colored(string(g.char), g.char) + " " + g.label
 		} else {
 			line += plain
 		}

@@ -20,7 +20,7 @@ func (p page) marks(marks []Mark) []string {
 			labels = append(labels, fmt.Sprintf("%s %d", Printable(sorted[0].Name), sorted[0].Offset))
 			sorted = sorted[1:]
 		}
-		lines = p.place(lines, col, strings.Join(labels, ", "))
+		lines = p.placeLabel(lines, col, strings.Join(labels, ", "))
 	}
 	out := make([]string, len(lines))
 	for i, line := range lines {
@@ -30,13 +30,13 @@ func (p page) marks(marks []Mark) []string {
 }
 
 // placeLabel writes a caret and its label on the first line that has room.
-func (p page) place(lines [][]rune, col int, label string) [][]rune {
-	room := p.width - p.names - gap
+func (p page) placeLabel(lines [][]rune, col int, label string) [][]rune {
+	room := p.width - p.nameWidth - gap
 	right := room - col // columns from the caret to the right margin
 	left := col + 1
 	runes := []rune(label)
-	if most := max(left, right) - 2; len(runes) > most {
-		runes = runes[:most] // labels such as group IDs can be arbitrarily long
+	if maxLen := max(left, right) - 2; len(runes) > maxLen {
+		runes = runes[:maxLen] // labels such as group IDs can be arbitrarily long
 	}
 	size := len(runes) + 2
 	at, text := col, "^ "+string(runes)
@@ -44,7 +44,7 @@ func (p page) place(lines [][]rune, col int, label string) [][]rune {
 		at, text = col+1-size, string(runes)+" ^"
 	}
 	for _, line := range lines {
-		if free(line, at-2, at+size+2) {
+		if isBlank(line, at-2, at+size+2) {
 			copy(line[at:], []rune(text))
 			return lines
 		}
@@ -54,7 +54,7 @@ func (p page) place(lines [][]rune, col int, label string) [][]rune {
 	return append(lines, line)
 }
 
-func free(line []rune, from, to int) bool {
+func isBlank(line []rune, from, to int) bool {
 	if to > len(line) {
 		to = len(line)
 	}

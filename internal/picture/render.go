@@ -56,7 +56,7 @@ func Render(w io.Writer, t Timeline, opts Options) error {
 type page struct {
 	start, end int64 // offsets; start is a multiple of scale
 	scale      int64 // offsets per column
-	names      int   // columns for names
+	nameWidth  int   // columns for names
 	cols       int   // columns for offsets, excluding the extra column for a mark at end
 	width      int
 	color      bool
@@ -69,9 +69,9 @@ func newPage(t Timeline, opts Options) page {
 	}
 	p.width = max(p.width, minWidth)
 	for _, row := range t.Rows {
-		p.names = max(p.names, min(maxName, p.width/3, utf8.RuneCountInString(Printable(row.Name))))
+		p.nameWidth = max(p.nameWidth, min(maxName, p.width/3, utf8.RuneCountInString(Printable(row.Name))))
 	}
-	room := int64(p.width - p.names - gap - 1)
+	room := int64(p.width - p.nameWidth - gap - 1)
 	p.scale = 1
 	for i := 0; columns(p.start, p.end, p.scale) > room; i++ {
 		p.scale = nextScale(p.scale, i)
@@ -133,10 +133,10 @@ func (p page) line(b *strings.Builder, name, drawing string) {
 		return
 	}
 	name = Printable(name)
-	if runes := []rune(name); len(runes) > p.names {
-		name = string(runes[:p.names-1]) + "~"
+	if runes := []rune(name); len(runes) > p.nameWidth {
+		name = string(runes[:p.nameWidth-1]) + "~"
 	}
-	pad := p.names + gap - utf8.RuneCountInString(name)
+	pad := p.nameWidth + gap - utf8.RuneCountInString(name)
 	b.WriteString(strings.TrimRight(name+strings.Repeat(" ", pad)+drawing, " "))
 	b.WriteByte('\n')
 }
@@ -152,7 +152,7 @@ func (p page) axis() string {
 		step += 10
 	}
 	step *= p.scale
-	line := []byte(strings.Repeat(" ", p.width-p.names-gap))
+	line := []byte(strings.Repeat(" ", p.width-p.nameWidth-gap))
 	for offset := (p.start + step - 1) / step * step; offset < p.end; offset += step {
 		label := strconv.FormatInt(offset, 10)
 		if col := p.column(offset); col+len(label) <= len(line) {

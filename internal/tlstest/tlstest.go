@@ -101,13 +101,13 @@ func newTemplate(name string) *x509.Certificate {
 
 // sign generates a key and a certificate for template. The certificate is
 // self-signed if issuer is nil.
-func sign(t testing.TB, template *x509.Certificate, by *Certificate) *Certificate {
+func sign(t testing.TB, template *x509.Certificate, issuer *Certificate) *Certificate {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
 	parent, signer := template, key
-	if by != nil {
-		parent, signer = by.Leaf, by.key
+	if issuer != nil {
+		parent, signer = issuer.Leaf, issuer.key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
 	require.NoError(t, err)

@@ -16,21 +16,21 @@ import (
 )
 
 // variant selects the package that a program is built against.
-type form string
+type variant string
 
 const (
-	formKgo   form = "kgo"
-	formRckgo form = "rckgo"
+	variantKgo   variant = "kgo"
+	variantRckgo variant = "rckgo"
 )
 
 // binaries holds programs built in both variants.
 type binaries struct {
-	dirs   map[form]string
+	dirs   map[variant]string
 	edited map[string]changes // changed lines by program directory
 }
 
-func (b binaries) path(f form, program string) string {
-	return filepath.Join(b.dirs[f], program)
+func (b binaries) path(v variant, program string) string {
+	return filepath.Join(b.dirs[v], program)
 }
 
 // build builds the programs in both forms, with one call of the go command for
@@ -39,19 +39,19 @@ func (b binaries) path(f form, program string) string {
 // the test has. Nothing is left behind.
 func build(t testing.TB, programs ...program) binaries {
 	t.Helper()
-	var folders []string
+	var packages []string
 	for _, p := range programs {
-		folders = append(folders, "./"+p.name)
+		packages = append(packages, "./"+p.name)
 	}
-	slices.Sort(folders)
-	folders = slices.Compact(folders)
-	b := binaries{dirs: map[form]string{}, edited: map[string]changes{}}
-	b.dirs[formKgo] = goBuild(t, folders)
-	b.dirs[formRckgo] = goBuild(t, folders, "-overlay", b.overlay(t, programs))
+	slices.Sort(packages)
+	packages = slices.Compact(packages)
+	b := binaries{dirs: map[variant]string{}, edited: map[string]changes{}}
+	b.dirs[variantKgo] = goBuild(t, packages)
+	b.dirs[variantRckgo] = goBuild(t, packages, "-overlay", b.overlay(t, programs))
 	return b
 }
 
-func goBuild(t testing.TB, folders []string, flags ...string) string {
+func goBuild(t testing.TB, packages []string, flags ...string) string {
 	t.Helper()
 	dir := t.TempDir()
 	// Omitting debug symbols halves the link time.
@@ -59,7 +59,7 @@ func goBuild(t testing.TB, folders []string, flags ...string) string {
 	if raceDetector {
 		args = append(args, "-race")
 	}
-	out, err := exec.CommandContext(t.Context(), "go", append(args, folders...)...).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "go", append(args, packages...)...).CombinedOutput()
 	require.NoError(t, err, "go %s:\n%s", strings.Join(args, " "), out)
 	return dir
 }
@@ -83,7 +83,7 @@ func (b binaries) overlay(t testing.TB, programs []program) string {
 			continue
 		}
 		requireOnlyListed(t, file, changed, edits)
-		b.edited[folder(file)] = b.edited[folder(file)].add(changes{imports: 1, others: len(changed) - 1})
+		b.edited[programDir(file)] = b.edited[programDir(file)].add(changes{imports: 1, others: len(changed) - 1})
 		edited := filepath.Join(dir, strings.ReplaceAll(file, string(filepath.Separator), "-"))
 		require.NoError(t, os.WriteFile(edited, []byte(after), 0o600))
 		original, err := filepath.Abs(file)
@@ -111,7 +111,7 @@ func sources(t testing.TB) (files []string) {
 }
 
 // programDir returns the top-level directory of file.
-func folder(file string) string {
+func programDir(file string) string {
 	first, _, _ := strings.Cut(filepath.ToSlash(file), "/")
 	return first
 }

@@ -34,11 +34,11 @@ func main() { fmt.Println(kgo.NoResetOffset()); use(nil) }
 	require.NoError(t, err)
 	require.Equal(t, without, same, "a file that does not import kgo")
 
-	for _, misfit := range []edit{
+	for _, invalid := range []edit{
 		{file: "main.go", old: "used(nil)"},
 		{file: "main.go", old: "fmt"},
 	} {
-		_, err := dropIn(source, []edit{misfit})
-		require.ErrorContains(t, err, misfit.old+"\" occurs")
+		_, err := dropIn(source, []edit{invalid})
+		require.ErrorContains(t, err, invalid.old+"\" occurs")
 	}
 }

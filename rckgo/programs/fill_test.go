@@ -17,31 +17,31 @@ const (
 
 // fixture is a set of topics with interleaved committed, aborted and
 // non-transactional records.
-type filled struct {
-	cluster *kafkatest.Cluster
-	topics  []string
-	ends    map[string]map[int32]int64
-	visible map[string]map[int32][]string // lines that a read_committed program prints
+type fixture struct {
+	cluster    *kafkatest.Cluster
+	topics     []string
+	endOffsets map[string]map[int32]int64
+	visible    map[string]map[int32][]string // lines that a read_committed program prints
 }
 
 // newFixture creates and fills the topics. Partition 0 ends with an aborted
 // transaction, partition 1 with a commit marker, and partition 2 with a
 // non-transactional record.
-func fill(t testing.TB, cluster *kafkatest.Cluster) *filled {
+func newFixture(t testing.TB, cluster *kafkatest.Cluster) *fixture {
 	t.Helper()
-	f := &filled{cluster: cluster, ends: map[string]map[int32]int64{}, visible: map[string]map[int32][]string{}}
+	f := &fixture{cluster: cluster, endOffsets: map[string]map[int32]int64{}, visible: map[string]map[int32][]string{}}
 	for range topicCount {
 		topic := cluster.Topic(t, kafkatest.TopicConfig{Partitions: partitionCount})
 		f.topics = append(f.topics, topic)
-		f.ends[topic], f.visible[topic] = map[int32]int64{}, map[int32][]string{}
+		f.endOffsets[topic], f.visible[topic] = map[int32]int64{}, map[int32][]string{}
 	}
 	commits := cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
 	aborts := cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
 	for round := range rounds {
-		f.round(t, round, commits, aborts)
+		f.writeRound(t, round, commits, aborts)
 	}
-	f.tails(t, commits, aborts)
-	for topic, ends := range f.ends {
+	f.writeTails(t, commits, aborts)
+	for topic, ends := range f.endOffsets {
 		for partition, end := range ends {
 			cluster.WaitLSO(t, topic, partition, end)
 		}
@@ -52,24 +52,24 @@ func fill(t testing.TB, cluster *kafkatest.Cluster) *filled {
 // writeRound writes two interleaved transactions between non-transactional
 // records. The abort precedes the commit in even rounds and follows it in odd
 // rounds.
-func (f *filled) round(t testing.TB, round int, commits, aborts *kafkatest.Producer) {
+func (f *fixture) writeRound(t testing.TB, round int, commits, aborts *kafkatest.Producer) {
 	codecs := []kgo.CompressionCodec{kgo.NoCompression(), kgo.ZstdCompression(), kgo.Lz4Compression(), kgo.GzipCompression(), kgo.SnappyCompression()}
 	codec := codecs[round%len(codecs)]
-	f.each(func(topic string, partition int32) {
-		f.plain(t, topic, partition, 2, codec)
-		f.committed(t, commits, topic, partition, 3, codec)
-		f.aborted(t, aborts, topic, partition, 2, codec)
-		f.committed(t, commits, topic, partition, 2, codec)
-		f.plain(t, topic, partition, 1, codec)
+	f.eachPartition(func(topic string, partition int32) {
+		f.writePlain(t, topic, partition, 2, codec)
+		f.writeCommitted(t, commits, topic, partition, 3, codec)
+		f.writeAborted(t, aborts, topic, partition, 2, codec)
+		f.writeCommitted(t, commits, topic, partition, 2, codec)
+		f.writePlain(t, topic, partition, 1, codec)
 	})
 	if round%2 == 0 {
 		f.abort(t, aborts)
 	}
 	commits.Commit(t)
-	f.each(func(topic string, partition int32) {
-		f.ends[topic][partition]++ // the marker
+	f.eachPartition(func(topic string, partition int32) {
+		f.endOffsets[topic][partition]++ // the marker
 		if round%2 == 1 {
-			f.aborted(t, aborts, topic, partition, 3, codec)
+			f.writeAborted(t, aborts, topic, partition, 3, codec)
 		}
 	})
 	if round%2 == 1 {
@@ -77,19 +77,19 @@ func (f *filled) round(t testing.TB, round int, commits, aborts *kafkatest.Produ
 	}
 }
 
-func (f *filled) tails(t testing.TB, commits, aborts *kafkatest.Producer) {
+func (f *fixture) writeTails(t testing.TB, commits, aborts *kafkatest.Producer) {
 	for _, topic := range f.topics {
-		f.aborted(t, aborts, topic, 0, 3, kgo.NoCompression())
-		f.committed(t, commits, topic, 1, 3, kgo.NoCompression())
-		f.plain(t, topic, 2, 1, kgo.NoCompression())
-		f.ends[topic][0]++
-		f.ends[topic][1]++
+		f.writeAborted(t, aborts, topic, 0, 3, kgo.NoCompression())
+		f.writeCommitted(t, commits, topic, 1, 3, kgo.NoCompression())
+		f.writePlain(t, topic, 2, 1, kgo.NoCompression())
+		f.endOffsets[topic][0]++
+		f.endOffsets[topic][1]++
 	}
 	aborts.Abort(t)
 	commits.Commit(t)
 }
 
-func (f *filled) each(fn func(topic string, partition int32)) {
+func (f *fixture) eachPartition(fn func(topic string, partition int32)) {
 	for _, topic := range f.topics {
 		for partition := range int32(partitionCount) {
 			fn(topic, partition)
@@ -97,39 +97,39 @@ func (f *filled) each(fn func(topic string, partition int32)) {
 	}
 }
 
-func (f *filled) plain(t testing.TB, topic string, partition int32, n int, codec kgo.CompressionCodec) {
+func (f *fixture) writePlain(t testing.TB, topic string, partition int32, n int, codec kgo.CompressionCodec) {
 	b := f.batch("plain", topic, partition, n, codec)
-	f.show(topic, partition, f.cluster.Produce(t, topic, partition, b), b)
+	f.expectVisible(topic, partition, f.cluster.Produce(t, topic, partition, b), b)
 }
 
-func (f *filled) committed(t testing.TB, p *kafkatest.Producer, topic string, partition int32, n int, codec kgo.CompressionCodec) {
+func (f *fixture) writeCommitted(t testing.TB, p *kafkatest.Producer, topic string, partition int32, n int, codec kgo.CompressionCodec) {
 	b := f.batch("committed", topic, partition, n, codec)
-	f.show(topic, partition, p.Produce(t, topic, partition, b), b)
+	f.expectVisible(topic, partition, p.Produce(t, topic, partition, b), b)
 }
 
-func (f *filled) aborted(t testing.TB, p *kafkatest.Producer, topic string, partition int32, n int, codec kgo.CompressionCodec) {
+func (f *fixture) writeAborted(t testing.TB, p *kafkatest.Producer, topic string, partition int32, n int, codec kgo.CompressionCodec) {
 	p.Produce(t, topic, partition, f.batch("aborted", topic, partition, n, codec))
 }
 
-func (f *filled) abort(t testing.TB, p *kafkatest.Producer) {
+func (f *fixture) abort(t testing.TB, p *kafkatest.Producer) {
 	p.Abort(t)
-	f.each(func(topic string, partition int32) { f.ends[topic][partition]++ })
+	f.eachPartition(func(topic string, partition int32) { f.endOffsets[topic][partition]++ })
 }
 
-func (f *filled) batch(kind, topic string, partition int32, n int, codec kgo.CompressionCodec) kafkatest.Batch {
+func (f *fixture) batch(kind, topic string, partition int32, n int, codec kgo.CompressionCodec) kafkatest.Batch {
 	var b kafkatest.Batch
 	for i := range n {
-		number := f.ends[topic][partition] + int64(i)
+		number := f.endOffsets[topic][partition] + int64(i)
 		b.Records = append(b.Records, kafkatest.Record{
 			Key:   fmt.Appendf(nil, "key%d", number%7),
 			Value: fmt.Appendf(nil, "%s-%d", kind, number),
 		})
 	}
-	f.ends[topic][partition] += int64(n)
+	f.endOffsets[topic][partition] += int64(n)
 	return b.With(codec)
 }
 
-func (f *filled) show(topic string, partition int32, base int64, b kafkatest.Batch) {
+func (f *fixture) expectVisible(topic string, partition int32, base int64, b kafkatest.Batch) {
 	for i, r := range b.Records {
 		f.visible[topic][partition] = append(f.visible[topic][partition],
 			fmt.Sprintf("%s %d %d %s %s", topic, partition, base+int64(i), r.Key, r.Value))
@@ -138,16 +138,16 @@ func (f *filled) show(topic string, partition int32, base int64, b kafkatest.Bat
 
 // lines returns the expected result of [output.deduplicated] for a program that
 // consumes all topics.
-func (f *filled) lines() map[string][]string {
+func (f *fixture) lines() map[string][]string {
 	lines := map[string][]string{}
-	f.each(func(topic string, partition int32) {
+	f.eachPartition(func(topic string, partition int32) {
 		lines[fmt.Sprintf("%s/%d", topic, partition)] = f.visible[topic][partition]
 	})
 	return lines
 }
 
 // count returns the number of records visible at read_committed.
-func (f *filled) count() (n int) {
+func (f *fixture) count() (n int) {
 	for _, lines := range f.lines() {
 		n += len(lines)
 	}
@@ -155,13 +155,13 @@ func (f *filled) count() (n int) {
 }
 
 // lag returns the group's total lag across all partitions.
-func (f *filled) lag(t testing.TB, group string) (lag int64) {
+func (f *fixture) lag(t testing.TB, group string) (lag int64) {
 	t.Helper()
 	committed, err := f.cluster.Admin().FetchOffsets(t.Context(), group)
 	if err != nil {
 		t.Fatalf("offsets of %s: %v", group, err)
 	}
-	for topic, ends := range f.ends {
+	for topic, ends := range f.endOffsets {
 		for partition, end := range ends {
 			o, _ := committed.Lookup(topic, partition)
 			lag += end - max(o.At, 0)

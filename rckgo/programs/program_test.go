@@ -2,12 +2,12 @@ package programs
 
 // program describes a test program and its expected behaviour.
 type program struct {
-	name  string // directory
-	style string // value of the -style flag
-	group bool   // commits group offsets
-	some  bool   // consumes only a subset of the records
-	sees  bool   // keeps control records, so kgo also commits past markers
-	keeps bool   // commits the last record's offset plus one in both variants
+	name         string // directory
+	style        string // value of the -style flag
+	group        bool   // commits group offsets
+	partial      bool   // consumes only a subset of the records
+	keepsMarkers bool   // keeps control records, so kgo also commits past markers
+	exactOffsets bool   // commits the last record's offset plus one in both variants
 
 	output     bool // produces to an output topic
 	writesOnly bool // does not consume
@@ -28,8 +28,8 @@ func programs() []program {
 		{name: "polling"},
 		{name: "runtimecontrol"},
 		{name: "clienthooks"},
-		{name: "offsets", some: true},
-		{name: "patterns", group: true, sees: true},
+		{name: "offsets", partial: true},
+		{name: "patterns", group: true, keepsMarkers: true},
 		{name: "service", group: true},
 		{name: "shared", group: true},
 		{name: "dlq", group: true, output: true},
@@ -41,20 +41,20 @@ func programs() []program {
 		{name: "handover", style: "server", group: true},
 		{name: "callbacks", group: true},
 		{name: "kotelhooks", group: true},
-		commits("auto"),
-		commits("greedy"),
-		commits("marks"),
-		commits("records"),
-		commits("uncommitted"),
-		keeping(commits("kadm")),
+		commitStyle("auto"),
+		commitStyle("greedy"),
+		commitStyle("marks"),
+		commitStyle("records"),
+		commitStyle("uncommitted"),
+		withExactOffsets(commitStyle("kadm")),
 		{name: "producer", output: true, writesOnly: true},
-		keeping(program{name: "copier", group: true, output: true}),
+		withExactOffsets(program{name: "copier", group: true, output: true}),
 	}
 }
 
 // commitStyle returns a commitstyles program. It needs one edit, because
 // kadm.NewClient takes a *kgo.Client.
-func commits(style string) program {
+func commitStyle(style string) program {
 	return program{
 		name: "commitstyles", style: style, group: true,
 		edits: []edit{{"main.go", "kadm.NewClient(client)", "kadm.NewClient(client.Kgo())"}},
@@ -63,7 +63,7 @@ func commits(style string) program {
 
 // withExactOffsets flags a program that commits explicit offsets or commits
 // through kgo's consumer.
-func keeping(p program) program {
-	p.keeps = true
+func withExactOffsets(p program) program {
+	p.exactOffsets = true
 	return p
 }

@@ -22,7 +22,7 @@ type output struct {
 
 	// diagnostics holds the lines that start with "~". They are logged but not
 	// compared.
-	remarks []string
+	diagnostics []string
 
 	// written holds the records of the output topic.
 	written []string
@@ -47,7 +47,7 @@ func parse(text string) output {
 		case strings.HasPrefix(line, "#"):
 			o.notes = append(o.notes, line)
 		case strings.HasPrefix(line, "~"):
-			o.remarks = append(o.remarks, line)
+			o.diagnostics = append(o.diagnostics, line)
 		default:
 			fields := strings.SplitN(line, " ", 3)
 			key := strings.Join(fields[:min(len(fields), 2)], "/")
@@ -68,7 +68,7 @@ func (o output) count() (n int) {
 
 // deduplicated returns the record lines in print order, without duplicates or
 // program-specific extra fields.
-func (o output) once() map[string][]string {
+func (o output) deduplicated() map[string][]string {
 	records := map[string][]string{}
 	for key, lines := range o.records {
 		seen := map[string]bool{}

@@ -17,8 +17,8 @@ import (
 
 // serviceGroup is a consumer group of ingest processes of one variant.
 type serviceGroup struct {
-	x         *swap
-	form      form
+	test      *swapTest
+	variant   variant
 	binary    string
 	name      string // group ID
 	dir       string // directory for output and log files
@@ -31,10 +31,10 @@ type serviceGroup struct {
 
 // start starts a process and stores it in instances[n].
 func (g *serviceGroup) start(n int) {
-	g.x.t.Helper()
-	i := startInstance(g.x.t, g.binary, fmt.Sprintf("%s-%d", g.form, len(g.started)), g.dir,
-		"-brokers", strings.Join(g.x.cluster.Addrs(), ","), "-topics", g.x.topic, "-group", g.name,
-		"-session-timeout", g.x.session.String(), "-rebalance-timeout", "10s", "-commit-interval", "200ms", "-queue", "50", "-poll", "50", "-delay", "250ms")
+	g.test.t.Helper()
+	i := startInstance(g.test.t, g.binary, fmt.Sprintf("%s-%d", g.variant, len(g.started)), g.dir,
+		"-brokers", strings.Join(g.test.cluster.Addrs(), ","), "-topics", g.test.topic, "-group", g.name,
+		"-session-timeout", g.test.sessionTimeout.String(), "-rebalance-timeout", "10s", "-commit-interval", "200ms", "-queue", "50", "-poll", "50", "-delay", "250ms")
 	g.started = append(g.started, i)
 	if n == len(g.instances) {
 		g.instances = append(g.instances, i)
@@ -54,27 +54,27 @@ type event struct {
 
 // collect reads new output from all processes and fails if one has exited
 // unexpectedly.
-func (g *serviceGroup) look() {
-	g.x.t.Helper()
+func (g *serviceGroup) collect() {
+	g.test.t.Helper()
 	for _, i := range g.started {
-		require.True(g.x.t, !i.ended() || i.killed, "%s exited unexpectedly: %s", i.name, i.lastWords())
-		g.take(i)
+		require.True(g.test.t, !i.exited() || i.killed, "%s exited unexpectedly: %s", i.name, i.logTail())
+		g.collectFrom(i)
 	}
 }
 
-func (g *serviceGroup) take(i *instance) {
-	g.x.t.Helper()
-	for _, e := range decoded[event](g.x.t, &i.log) {
+func (g *serviceGroup) collectFrom(i *instance) {
+	g.test.t.Helper()
+	for _, e := range decodeLines[event](g.test.t, &i.log) {
 		if g.events == nil {
 			g.events = map[string]int{}
 		}
 		g.events[e.Message]++
 		g.pauses += e.Pauses
 		if e.Message == "begin" {
-			g.log.begins[sessionKey{i.name, e.Session}] = begun{e.Partition, e.Offset}
+			g.log.starts[sessionKey{i.name, e.Session}] = sessionStart{e.Partition, e.Offset}
 		}
 	}
-	for _, l := range decoded[ingested](g.x.t, &i.out) {
+	for _, l := range decodeLines[outputLine](g.test.t, &i.out) {
 		key := sessionKey{i.name, l.Session}
 		g.log.lines[key] = append(g.log.lines[key], l)
 		g.log.count++
@@ -85,7 +85,7 @@ func (g *serviceGroup) take(i *instance) {
 	}
 }
 
-func decoded[T any](t *testing.T, f *tail) (all []T) {
+func decodeLines[T any](t *testing.T, f *tail) (all []T) {
 	t.Helper()
 	lines, err := f.lines()
 	require.NoError(t, err)
@@ -98,11 +98,11 @@ func decoded[T any](t *testing.T, f *tail) (all []T) {
 }
 
 // waitIngested waits until the group has ingested every expected record.
-func (g *serviceGroup) untilAll(wanted map[int32][]committed) {
-	g.x.t.Helper()
-	kafkatest.Wait(g.x.t, fmt.Sprintf("%s to ingest everything", g.form), func(context.Context) (string, bool) {
-		g.look()
-		for p, records := range wanted {
+func (g *serviceGroup) waitIngested(expected map[int32][]expectedRecord) {
+	g.test.t.Helper()
+	kafkatest.Wait(g.test.t, fmt.Sprintf("%s to ingest everything", g.variant), func(context.Context) (string, bool) {
+		g.collect()
+		for p, records := range expected {
 			for _, r := range records {
 				if !g.log.offsets[p][r.offset] {
 					return fmt.Sprintf("partition %d offset %d is missing", p, r.offset), false
@@ -114,9 +114,9 @@ func (g *serviceGroup) untilAll(wanted map[int32][]committed) {
 }
 
 // waitZeroLag waits until the group has committed the end offsets.
-func (g *serviceGroup) untilNoLag(ends map[int32]int64) {
-	g.x.t.Helper()
-	kafkatest.Wait(g.x.t, fmt.Sprintf("%s's group to have no lag", g.form), func(context.Context) (string, bool) {
+func (g *serviceGroup) waitZeroLag(ends map[int32]int64) {
+	g.test.t.Helper()
+	kafkatest.Wait(g.test.t, fmt.Sprintf("%s's group to have no lag", g.variant), func(context.Context) (string, bool) {
 		lag := g.lag(ends)
 		return fmt.Sprint(lag), lag == 0
 	})
@@ -124,13 +124,13 @@ func (g *serviceGroup) untilNoLag(ends map[int32]int64) {
 
 // lag returns the group's total lag across all partitions.
 func (g *serviceGroup) lag(ends map[int32]int64) (lag int64) {
-	g.x.t.Helper()
-	commits, err := g.x.cluster.Admin().FetchOffsets(g.x.t.Context(), g.name)
-	require.NoError(g.x.t, err)
+	g.test.t.Helper()
+	commits, err := g.test.cluster.Admin().FetchOffsets(g.test.t.Context(), g.name)
+	require.NoError(g.test.t, err)
 	for p, end := range ends {
-		o, found := commits.Lookup(g.x.topic, p)
-		require.True(g.x.t, found, "%s's group has no committed offset for partition %d", g.form, p)
-		require.NoError(g.x.t, o.Err)
+		o, found := commits.Lookup(g.test.topic, p)
+		require.True(g.test.t, found, "%s's group has no committed offset for partition %d", g.variant, p)
+		require.NoError(g.test.t, o.Err)
 		lag += end - o.At
 	}
 	return lag
@@ -139,19 +139,19 @@ func (g *serviceGroup) lag(ends map[int32]int64) (lag int64) {
 // terminate shuts the processes down gracefully and collects their remaining
 // output.
 func (g *serviceGroup) terminate() {
-	g.x.t.Helper()
-	g.look()
+	g.test.t.Helper()
+	g.collect()
 	for _, i := range g.instances {
-		i.terminate(g.x.t)
+		i.terminate(g.test.t)
 	}
 	for _, i := range g.instances {
-		g.take(i)
+		g.collectFrom(i)
 	}
 }
 
 // readCommitted consumes a topic with kgo at read_committed and returns the
 // records. It fails if they disagree with the transaction markers in logs.
-func readCommitted(t *testing.T, c *kafkatest.Cluster, topic string, logs map[int32]*kafkatest.PartitionLog) map[int32][]committed {
+func readCommitted(t *testing.T, c *kafkatest.Cluster, topic string, logs map[int32]*kafkatest.PartitionLog) map[int32][]expectedRecord {
 	t.Helper()
 	visible, total := map[int32][]int64{}, 0
 	for p, log := range logs {
@@ -166,17 +166,17 @@ func readCommitted(t *testing.T, c *kafkatest.Cluster, topic string, logs map[in
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	wanted, offsets := map[int32][]committed{}, map[int32][]int64{}
+	expected, offsets := map[int32][]expectedRecord{}, map[int32][]int64{}
 	for n := 0; n < total; {
 		fetches := client.PollFetches(ctx)
 		require.NoError(t, fetches.Err(), "read at read_committed")
 		fetches.EachRecord(func(r *kgo.Record) {
 			sum := sha256.Sum256(r.Value)
-			wanted[r.Partition] = append(wanted[r.Partition], committed{r.Offset, string(r.Key), string(sum[:])})
+			expected[r.Partition] = append(expected[r.Partition], expectedRecord{r.Offset, string(r.Key), string(sum[:])})
 			offsets[r.Partition] = append(offsets[r.Partition], r.Offset)
 			n++
 		})
 	}
 	require.Equal(t, visible, offsets, "kgo's read_committed offsets must agree with the markers")
-	return wanted
+	return expected
 }

@@ -19,19 +19,19 @@ import (
 
 // instance is one ingest process.
 type instance struct {
-	name     string
-	out, log tail
-	cmd      *exec.Cmd
-	watchdog *exec.Cmd
-	line     io.Closer
-	done     chan struct{} // closed when the process exits
-	err      error         // result of cmd.Wait
-	killed   bool
+	name          string
+	out, log      tail
+	cmd           *exec.Cmd
+	watchdog      *exec.Cmd
+	watchdogStdin io.Closer
+	done          chan struct{} // closed when the process exits
+	err           error         // result of cmd.Wait
+	killed        bool
 }
 
 // watchdogScript kills process $1 when the script's standard input closes, which
 // happens when the test binary exits.
-const watch = `read -r _; kill -9 "$1" 2>/dev/null`
+const watchdogScript = `read -r _; kill -9 "$1" 2>/dev/null`
 
 // startInstance starts an ingest process that writes its output and log to dir.
 func startInstance(t *testing.T, binary, name, dir string, args ...string) *instance {
@@ -44,8 +44,8 @@ func startInstance(t *testing.T, binary, name, dir string, args ...string) *inst
 	i.cmd = exec.Command(binary, append([]string{"-out", i.out.name}, args...)...)
 	i.cmd.Stderr = log
 	require.NoError(t, i.cmd.Start())
-	i.watchdog = exec.Command("/bin/sh", "-c", watch, "sh", strconv.Itoa(i.cmd.Process.Pid))
-	i.line, err = i.watchdog.StdinPipe()
+	i.watchdog = exec.Command("/bin/sh", "-c", watchdogScript, "sh", strconv.Itoa(i.cmd.Process.Pid))
+	i.watchdogStdin, err = i.watchdog.StdinPipe()
 	require.NoError(t, err)
 	require.NoError(t, i.watchdog.Start())
 	go func() {
@@ -54,7 +54,7 @@ func startInstance(t *testing.T, binary, name, dir string, args ...string) *inst
 	}()
 	t.Cleanup(func() {
 		if i.kill(); t.Failed() {
-			t.Logf("log tail of %s:\n%s", name, i.lastWords())
+			t.Logf("log tail of %s:\n%s", name, i.logTail())
 		}
 	})
 	return i
@@ -62,15 +62,15 @@ func startInstance(t *testing.T, binary, name, dir string, args ...string) *inst
 
 // kill sends SIGKILL to the process and its watchdog, and waits for both.
 func (i *instance) kill() {
-	i.killed = i.killed || !i.ended()
+	i.killed = i.killed || !i.exited()
 	_ = i.cmd.Process.Kill() // fails if the process has already exited
 	<-i.done
 	_ = i.watchdog.Process.Kill()
 	_ = i.watchdog.Wait() // always reports the kill
-	_ = i.line.Close()
+	_ = i.watchdogStdin.Close()
 }
 
-func (i *instance) ended() bool {
+func (i *instance) exited() bool {
 	select {
 	case <-i.done:
 		return true
@@ -82,14 +82,14 @@ func (i *instance) ended() bool {
 // terminate sends SIGTERM and requires exit code 0.
 func (i *instance) terminate(t *testing.T) {
 	t.Helper()
-	require.False(t, i.ended(), "%s exited unexpectedly: %v", i.name, i.err)
+	require.False(t, i.exited(), "%s exited unexpectedly: %v", i.name, i.err)
 	require.NoError(t, i.cmd.Process.Signal(syscall.SIGTERM))
-	kafkatest.Wait(t, i.name+" to exit after SIGTERM", func(context.Context) (string, bool) { return i.lastWords(), i.ended() })
-	require.NoError(t, i.err, "%s: %s", i.name, i.lastWords())
+	kafkatest.Wait(t, i.name+" to exit after SIGTERM", func(context.Context) (string, bool) { return i.logTail(), i.exited() })
+	require.NoError(t, i.err, "%s: %s", i.name, i.logTail())
 }
 
 // logTail returns the last 20 lines of the process's log.
-func (i *instance) lastWords() string {
+func (i *instance) logTail() string {
 	b, err := os.ReadFile(i.log.name)
 	if err != nil {
 		return err.Error()
@@ -100,9 +100,9 @@ func (i *instance) lastWords() string {
 
 // tail follows a growing file.
 type tail struct {
-	name string
-	at   int64
-	rest string // incomplete last line
+	name    string
+	offset  int64
+	partial string // incomplete last line
 }
 
 // lines returns the lines completed since the previous call.
@@ -115,12 +115,12 @@ func (f *tail) lines() ([]string, error) {
 		return nil, err
 	}
 	defer file.Close()
-	b, err := io.ReadAll(io.NewSectionReader(file, f.at, 1<<62))
+	b, err := io.ReadAll(io.NewSectionReader(file, f.offset, 1<<62))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.name, err)
 	}
-	f.at += int64(len(b))
-	all := strings.Split(f.rest+string(b), "\n")
-	f.rest = all[len(all)-1]
+	f.offset += int64(len(b))
+	all := strings.Split(f.partial+string(b), "\n")
+	f.partial = all[len(all)-1]
 	return all[:len(all)-1], nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // summary describes the cluster, the broker restarts and the produced load.
-func (x *swap) account(a *kafkatest.Account, ran time.Duration) string {
+func (x *swapTest) summary(a *kafkatest.Account, ran time.Duration) string {
 	version := "kfake"
 	if local := x.cluster.Local(); local != nil {
 		version = fmt.Sprintf("Apache Kafka %s, %d brokers", local.Version(), len(local.Nodes()))
@@ -24,7 +24,7 @@ func (x *swap) account(a *kafkatest.Account, ran time.Duration) string {
 }
 
 // report summarizes the results of one variant.
-func (g *serviceGroup) report(j *judgement, lag int64, ledger *kafkatest.Ledger) string {
+func (g *serviceGroup) report(v *verification, lag int64, ledger *kafkatest.Ledger) string {
 	var events []string
 	for _, message := range slices.Sorted(maps.Keys(g.events)) {
 		events = append(events, fmt.Sprintf("%d %q", g.events[message], message))
@@ -33,30 +33,30 @@ func (g *serviceGroup) report(j *judgement, lag int64, ledger *kafkatest.Ledger)
     %d not committed, %d altered, %d lost, %d misplaced, %d duplicated
     latency from commit to output: %v
     %d partition pauses; logged: %s`,
-		g.form, len(g.started), len(g.log.begins), j.records, j.repeats, lag,
-		j.strangers, j.altered, j.lost, j.misplaced, j.doubled, g.waits(ledger), g.pauses, strings.Join(events, ", "))
+		g.variant, len(g.started), len(g.log.starts), v.records, v.redelivered, lag,
+		v.uncommitted, v.altered, v.lost, v.misplaced, v.duplicated, g.latencies(ledger), g.pauses, strings.Join(events, ", "))
 }
 
 // latencies holds, for each record, the time from the producer's acknowledged
 // commit or non-transactional write to the first output line.
-type waits struct {
+type latencies struct {
 	all     []time.Duration // sorted
-	longest ingested
+	longest outputLine
 }
 
-func (g *serviceGroup) waits(ledger *kafkatest.Ledger) waits {
-	first := map[int32]map[int64]ingested{}
+func (g *serviceGroup) latencies(ledger *kafkatest.Ledger) latencies {
+	first := map[int32]map[int64]outputLine{}
 	for _, lines := range g.log.lines {
 		for _, l := range lines {
 			if first[l.Partition] == nil {
-				first[l.Partition] = map[int64]ingested{}
+				first[l.Partition] = map[int64]outputLine{}
 			}
 			if before, seen := first[l.Partition][l.Offset]; !seen || l.At.Before(before.At) {
 				first[l.Partition][l.Offset] = l
 			}
 		}
 	}
-	var w waits
+	var w latencies
 	longest := time.Duration(-1)
 	for p, lines := range first {
 		for offset, since := range ledger.Confirmed(p) {
@@ -71,7 +71,7 @@ func (g *serviceGroup) waits(ledger *kafkatest.Ledger) waits {
 	return w
 }
 
-func (w waits) String() string {
+func (w latencies) String() string {
 	n := len(w.all)
 	if n == 0 {
 		return "no samples"

@@ -16,27 +16,27 @@ func TestGroupSwitchesBackAndForth(t *testing.T) {
 	service := program{name: "service", group: true}
 	built := build(t, service)
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
-		log := fill(t, cluster)
+		data := newFixture(t, cluster)
 		group := kafkatest.Name(t)
-		turn := func(f form, records int, quiet string) output {
-			args := append(service.args(log, group, ""), "-records", strconv.Itoa(records), "-quiet", quiet)
-			return run(t, built.path(f, service.name), args...)
+		consume := func(v variant, records int, quiet string) output {
+			args := append(service.args(data, group, ""), "-records", strconv.Itoa(records), "-quiet", quiet)
+			return run(t, built.path(v, service.name), args...)
 		}
 		whole := output{records: map[string][]string{}}
-		for _, f := range []form{formKgo, formRckgo, formKgo, formRckgo} {
-			part := turn(f, 30, "0s")
-			t.Logf("%s consumed %d records", f, part.count())
+		for _, v := range []variant{variantKgo, variantRckgo, variantKgo, variantRckgo} {
+			part := consume(v, 30, "0s")
+			t.Logf("%s consumed %d records", v, part.count())
 			require.GreaterOrEqual(t, part.count(), 30)
 			whole.add(part)
 		}
-		whole.add(turn(formKgo, log.count()-whole.count(), "400ms"))
-		require.Equal(t, log.lines(), whole.records, "combined records of all runs")
-		require.Positive(t, log.lag(t, group), "lag after kgo read the rest")
+		whole.add(consume(variantKgo, data.count()-whole.count(), "400ms"))
+		require.Equal(t, data.lines(), whole.records, "combined records of all runs")
+		require.Positive(t, data.lag(t, group), "lag after kgo read the rest")
 
-		require.Zero(t, turn(formRckgo, 0, "400ms").count(), "records left to consume")
-		require.Zero(t, log.lag(t, group), "lag after switching to rckgo")
-		require.Zero(t, turn(formKgo, 0, "400ms").count(), "records left to consume")
-		require.Zero(t, log.lag(t, group), "lag after switching back to kgo")
+		require.Zero(t, consume(variantRckgo, 0, "400ms").count(), "records left to consume")
+		require.Zero(t, data.lag(t, group), "lag after switching to rckgo")
+		require.Zero(t, consume(variantKgo, 0, "400ms").count(), "records left to consume")
+		require.Zero(t, data.lag(t, group), "lag after switching back to kgo")
 	})
 }
 

@@ -15,7 +15,7 @@ import (
 // readOutputTopic returns the committed records of a topic, sorted and without
 // offsets. The topic must not end with an aborted transaction, which a consumer
 // would not see.
-func written(t testing.TB, cluster *kafkatest.Cluster, topic string) (records []string) {
+func readOutputTopic(t testing.TB, cluster *kafkatest.Cluster, topic string) (records []string) {
 	t.Helper()
 	left := map[int32]int64{} // end offsets not yet reached
 	for partition := range int32(partitionCount) {

@@ -8,21 +8,21 @@ import (
 	"strings"
 )
 
-var errUnknownWord = errors.New("unknown keyword")
+var errUnknownKeyword = errors.New("unknown keyword")
 
 // Parse parses a capture file. Errors include the name and line number.
 func Parse(name string, text []byte) (Capture, error) {
 	c := Capture{Name: name}
 	var doc []string
-	number, below := 0, false
+	number, afterSeparator := 0, false
 	for line := range strings.Lines(string(text)) {
 		number++
 		line = strings.TrimSpace(line)
 		var err error
 		switch {
 		case line == separator:
-			below, c.Aborted = true, []AbortedTransaction{}
-		case below:
+			afterSeparator, c.Aborted = true, []AbortedTransaction{}
+		case afterSeparator:
 			err = c.parseResult(strings.Fields(line))
 		case strings.HasPrefix(line, "#"):
 			if len(c.Bytes) == 0 && !strings.HasPrefix(line, "# batch ") {
@@ -37,7 +37,7 @@ func Parse(name string, text []byte) (Capture, error) {
 			return c, fmt.Errorf("capture %s, line %d: %w", name, number, err)
 		}
 	}
-	if !below {
+	if !afterSeparator {
 		return c, fmt.Errorf("capture %s: no %s line", name, separator)
 	}
 	c.Doc = strings.Join(doc, "\n")
@@ -49,7 +49,7 @@ func (c *Capture) parseResult(words []string) error {
 		return nil
 	}
 	args := attributes(words[1:])
-	var r reader
+	var r fieldParser
 	switch words[0] {
 	case "fetch":
 		c.FetchOffset = r.number(args.at(0))
@@ -77,12 +77,12 @@ func (c *Capture) parseResult(words []string) error {
 		b := &c.Batches[len(c.Batches)-1]
 		b.Records = append(b.Records, parseRecord(args, &r))
 	default:
-		return fmt.Errorf("%w %q", errUnknownWord, words[0])
+		return fmt.Errorf("%w %q", errUnknownKeyword, words[0])
 	}
 	return r.err
 }
 
-func (c *Capture) parseAborted(args attributes, r *reader) {
+func (c *Capture) parseAborted(args attributes, r *fieldParser) {
 	if args.at(0) == "null" {
 		c.Aborted = nil
 		return
@@ -90,7 +90,7 @@ func (c *Capture) parseAborted(args attributes, r *reader) {
 	c.Aborted = append(c.Aborted, AbortedTransaction{r.number(args.get("producer")), r.number(args.get("first"))})
 }
 
-func parseBatch(args attributes, r *reader) Batch {
+func parseBatch(args attributes, r *fieldParser) Batch {
 	base, last, _ := strings.Cut(args.at(0), "-")
 	b := Batch{
 		BaseOffset:           r.number(base),
@@ -112,7 +112,7 @@ func parseBatch(args attributes, r *reader) Batch {
 	return b
 }
 
-func parseRecord(args attributes, r *reader) Record {
+func parseRecord(args attributes, r *fieldParser) Record {
 	record := Record{
 		Offset:         r.number(args.at(0)),
 		TimestampDelta: r.number(args.get("time-delta")),
@@ -151,21 +151,21 @@ func (a attributes) get(name string) string {
 
 // fieldParser parses field values and keeps the first error, so callers check
 // once per line.
-type reader struct{ err error }
+type fieldParser struct{ err error }
 
-func (r *reader) number(s string) int64 {
+func (r *fieldParser) number(s string) int64 {
 	n, err := strconv.ParseInt(s, 10, 64)
-	r.keep(s, err)
+	r.setError(s, err)
 	return n
 }
 
-func (r *reader) bytes(s string) []byte {
+func (r *fieldParser) bytes(s string) []byte {
 	b, err := unquote(s)
-	r.keep(s, err)
+	r.setError(s, err)
 	return b
 }
 
-func (r *reader) keep(s string, err error) {
+func (r *fieldParser) setError(s string, err error) {
 	if err != nil && r.err == nil {
 		r.err = fmt.Errorf("%q: %w", s, err)
 	}

@@ -32,11 +32,11 @@ func TestAllKgoNamesAreDeclared(t *testing.T) {
 		}
 	}
 	require.Greater(t, len(want), 200)
-	require.Equal(t, want, slices.Sorted(maps.Keys(declared(t, "../.."))))
+	require.Equal(t, want, slices.Sorted(maps.Keys(exportedNames(t, "../.."))))
 }
 
 // exportedNames returns the exported names of package rckgo in dir.
-func declared(t *testing.T, dir string) map[string]bool {
+func exportedNames(t *testing.T, dir string) map[string]bool {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	require.NoError(t, err)
 	names := make(map[string]bool)

@@ -24,7 +24,7 @@ type api struct {
 }
 
 // listedPackage is one package in the output of "go list -json".
-type listed struct {
+type listedPackage struct {
 	ImportPath, Dir, Export string
 	GoFiles                 []string
 }
@@ -32,7 +32,7 @@ type listed struct {
 // load reads a package's types from export data and its deprecation notices from
 // source.
 func load(path string) (api, error) {
-	packages, err := list(path)
+	packages, err := goList(path)
 	if err != nil {
 		return api{}, err
 	}
@@ -52,7 +52,7 @@ func load(path string) (api, error) {
 }
 
 // goList returns a package and its dependencies by import path.
-func list(path string) (map[string]listed, error) {
+func goList(path string) (map[string]listedPackage, error) {
 	cmd := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles", path)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
@@ -60,9 +60,9 @@ func list(path string) (map[string]listed, error) {
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w: %s", err, bytes.TrimSpace(stderr.Bytes()))
 	}
-	packages := make(map[string]listed)
+	packages := make(map[string]listedPackage)
 	for dec := json.NewDecoder(bytes.NewReader(out)); ; {
-		var p listed
+		var p listedPackage
 		if err := dec.Decode(&p); errors.Is(err, io.EOF) {
 			return packages, nil
 		} else if err != nil {
@@ -73,7 +73,7 @@ func list(path string) (map[string]listed, error) {
 }
 
 // deprecatedIn returns the deprecated top-level names of a package.
-func deprecatedIn(p listed) (map[string]bool, error) {
+func deprecatedIn(p listedPackage) (map[string]bool, error) {
 	names := make(map[string]bool)
 	for _, name := range p.GoFiles {
 		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.ParseComments|parser.SkipObjectResolution)
@@ -81,28 +81,28 @@ func deprecatedIn(p listed) (map[string]bool, error) {
 			return nil, err
 		}
 		for _, decl := range file.Decls {
-			noteDeprecated(names, decl)
+			collectDeprecated(names, decl)
 		}
 	}
 	return names, nil
 }
 
-func noteDeprecated(names map[string]bool, decl ast.Decl) {
+func collectDeprecated(names map[string]bool, decl ast.Decl) {
 	switch d := decl.(type) {
 	case *ast.FuncDecl:
-		if d.Recv == nil && deprecates(d.Doc) {
+		if d.Recv == nil && isDeprecated(d.Doc) {
 			names[d.Name.Name] = true
 		}
 	case *ast.GenDecl:
 		for _, spec := range d.Specs {
 			switch s := spec.(type) {
 			case *ast.TypeSpec:
-				if deprecates(d.Doc, s.Doc) {
+				if isDeprecated(d.Doc, s.Doc) {
 					names[s.Name.Name] = true
 				}
 			case *ast.ValueSpec:
 				for _, id := range s.Names {
-					if deprecates(d.Doc, s.Doc) {
+					if isDeprecated(d.Doc, s.Doc) {
 						names[id.Name] = true
 					}
 				}
@@ -112,7 +112,7 @@ func noteDeprecated(names map[string]bool, decl ast.Decl) {
 }
 
 // isDeprecated reports whether any of docs has a deprecation paragraph.
-func deprecates(docs ...*ast.CommentGroup) bool {
+func isDeprecated(docs ...*ast.CommentGroup) bool {
 	for _, doc := range docs {
 		if text := "\n\n" + doc.Text(); strings.Contains(text, "\n\nDeprecated: ") {
 			return true

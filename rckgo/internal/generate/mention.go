@@ -8,52 +8,52 @@ import (
 // findClientRef returns the location at which the public API of obj refers to
 // its package's Client type, or "" if it does not. It does not descend into
 // other exported types, which are checked separately.
-func clientIn(obj types.Object) string {
-	m := mention{pkg: obj.Pkg(), seen: make(map[types.Type]bool)}
+func findClientRef(obj types.Object) string {
+	r := refFinder{pkg: obj.Pkg(), seen: make(map[types.Type]bool)}
 	if t, ok := obj.(*types.TypeName); ok {
-		return m.declared(t)
+		return r.inDeclaration(t)
 	}
-	return m.in(obj.Type(), obj.Name())
+	return r.inType(obj.Type(), obj.Name())
 }
 
-type mention struct {
+type refFinder struct {
 	pkg  *types.Package
 	seen map[types.Type]bool
 }
 
 // inDeclaration searches the methods and underlying type of a declared type.
-func (m mention) declared(t *types.TypeName) string {
+func (r refFinder) inDeclaration(t *types.TypeName) string {
 	named, ok := t.Type().(*types.Named)
 	if !ok { // an alias
-		return m.in(types.Unalias(t.Type()), t.Name())
+		return r.inType(types.Unalias(t.Type()), t.Name())
 	}
-	m.seen[named] = true
-	return m.body(named, t.Name())
+	r.seen[named] = true
+	return r.inBody(named, t.Name())
 }
 
-func (m mention) body(named *types.Named, at string) string {
+func (r refFinder) inBody(named *types.Named, location string) string {
 	for method := range named.Methods() {
 		if method.Exported() {
-			if found := m.in(method.Type(), at+"."+method.Name()); found != "" {
+			if found := r.inType(method.Type(), location+"."+method.Name()); found != "" {
 				return found
 			}
 		}
 	}
-	return m.in(named.Underlying(), at)
+	return r.inType(named.Underlying(), location)
 }
 
-func (m mention) in(t types.Type, at string) string {
+func (r refFinder) inType(t types.Type, location string) string {
 	switch t := types.Unalias(t).(type) {
 	case *types.Named:
-		return m.named(t, at)
+		return r.inNamed(t, location)
 	case *types.Signature:
-		return m.first(at, t.Params(), t.Results())
+		return r.inTuples(location, t.Params(), t.Results())
 	case *types.Struct:
 		for f := range t.Fields() {
 			if !f.Exported() {
 				continue
 			}
-			if found := m.in(f.Type(), at+"."+f.Name()); found != "" {
+			if found := r.inType(f.Type(), location+"."+f.Name()); found != "" {
 				return found
 			}
 		}
@@ -62,41 +62,41 @@ func (m mention) in(t types.Type, at string) string {
 			if !method.Exported() {
 				continue
 			}
-			if found := m.in(method.Type(), at+"."+method.Name()); found != "" {
+			if found := r.inType(method.Type(), location+"."+method.Name()); found != "" {
 				return found
 			}
 		}
 	case *types.Map:
-		return m.first(at, types.NewTuple(variable(t.Key()), variable(t.Elem())))
+		return r.inTuples(location, types.NewTuple(variable(t.Key()), variable(t.Elem())))
 	case interface{ Elem() types.Type }: // pointer, slice, array, channel
-		return m.in(t.Elem(), at)
+		return r.inType(t.Elem(), location)
 	}
 	return ""
 }
 
 // inNamed searches a referenced named type. It descends only into unexported
 // types of the same package, because they are not checked separately.
-func (m mention) named(t *types.Named, at string) string {
+func (r refFinder) inNamed(t *types.Named, location string) string {
 	obj := t.Obj()
-	if obj.Pkg() == m.pkg && obj.Name() == "Client" {
-		return at
+	if obj.Pkg() == r.pkg && obj.Name() == "Client" {
+		return location
 	}
 	for arg := range t.TypeArgs().Types() {
-		if found := m.in(arg, at); found != "" {
+		if found := r.inType(arg, location); found != "" {
 			return found
 		}
 	}
-	if obj.Pkg() != m.pkg || obj.Exported() || m.seen[t] {
+	if obj.Pkg() != r.pkg || obj.Exported() || r.seen[t] {
 		return ""
 	}
-	m.seen[t] = true
-	return m.body(t, fmt.Sprintf("%s (%s)", at, obj.Name()))
+	r.seen[t] = true
+	return r.inBody(t, fmt.Sprintf("%s (%s)", location, obj.Name()))
 }
 
-func (m mention) first(at string, tuples ...*types.Tuple) string {
+func (r refFinder) inTuples(location string, tuples ...*types.Tuple) string {
 	for _, tuple := range tuples {
 		for v := range tuple.Variables() {
-			if found := m.in(v.Type(), at); found != "" {
+			if found := r.inType(v.Type(), location); found != "" {
 				return found
 			}
 		}

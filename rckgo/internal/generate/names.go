@@ -9,7 +9,7 @@ import (
 
 // overrides is the set of names that package rckgo declares manually. All except
 // WithHooks and ValidateOpts refer to *kgo.Client in kgo.
-var byHand = map[string]bool{
+var overrides = map[string]bool{
 	"Client":       true,
 	"NewClient":    true,
 	"ValidateOpts": true, // must agree with NewClient
@@ -32,7 +32,7 @@ var byHand = map[string]bool{
 }
 
 // export describes one name to re-export.
-type name struct {
+type export struct {
 	id         string
 	kind       kind
 	params     string // type parameter list, such as "[K comparable]"; "" if not generic
@@ -44,66 +44,66 @@ type name struct {
 type kind int
 
 const (
-	aType kind = iota
-	aConst
-	anError
-	aFunc
-	kinds
+	kindType kind = iota
+	kindConst
+	kindError
+	kindFunc
+	numKinds
 )
 
 // reexported returns the names to re-export, sorted. The error lists every name
 // that cannot be re-exported.
-func (a api) reexported() (names []name, err error) {
-	var bad []error
+func (a api) reexported() (names []export, err error) {
+	var errs []error
 	scope := a.pkg.Scope()
 	for _, id := range scope.Names() { // sorted
 		obj := scope.Lookup(id)
-		if !obj.Exported() || byHand[id] {
+		if !obj.Exported() || overrides[id] {
 			continue
 		}
-		n, err := nameOf(obj)
+		n, err := exportOf(obj)
 		if err != nil {
-			bad = append(bad, fmt.Errorf("%s: %w", id, err))
+			errs = append(errs, fmt.Errorf("%s: %w", id, err))
 			continue
 		}
 		n.deprecated = a.deprecated[id]
 		names = append(names, n)
 	}
-	for id := range byHand {
+	for id := range overrides {
 		if scope.Lookup(id) == nil {
-			bad = append(bad, fmt.Errorf("%s: overridden, but not declared by kgo", id))
+			errs = append(errs, fmt.Errorf("%s: overridden, but not declared by kgo", id))
 		}
 	}
-	return names, errors.Join(bad...)
+	return names, errors.Join(errs...)
 }
 
-func nameOf(obj types.Object) (name, error) {
-	n := name{id: obj.Name()}
-	if at := clientIn(obj); at != "" {
-		return n, fmt.Errorf("refers to *kgo.Client in %s; add an override", at)
+func exportOf(obj types.Object) (export, error) {
+	n := export{id: obj.Name()}
+	if location := findClientRef(obj); location != "" {
+		return n, fmt.Errorf("refers to *kgo.Client in %s; add an override", location)
 	}
 	switch obj := obj.(type) {
 	case *types.TypeName:
-		n.kind = aType
-		return n, n.parametrize(obj)
+		n.kind = kindType
+		return n, n.setTypeParams(obj)
 	case *types.Const:
-		n.kind = aConst
+		n.kind = kindConst
 	case *types.Var:
 		if !types.Identical(obj.Type(), types.Universe.Lookup("error").Type()) {
 			return n, errors.New("re-exporting a non-error variable would copy it; add an override")
 		}
-		n.kind = anError
+		n.kind = kindError
 	case *types.Func:
 		if obj.Signature().TypeParams().Len() > 0 {
 			return n, errors.New("a variable cannot hold a generic function; add an override")
 		}
-		n.kind = aFunc
+		n.kind = kindFunc
 	}
 	return n, nil
 }
 
 // setTypeParams sets params and args if obj is a generic type.
-func (n *name) parametrize(obj *types.TypeName) error {
+func (n *export) setTypeParams(obj *types.TypeName) error {
 	generic, ok := obj.Type().(interface{ TypeParams() *types.TypeParamList })
 	if !ok || generic.TypeParams().Len() == 0 {
 		return nil

@@ -56,7 +56,7 @@ func TestClientReferencesAreRejected(t *testing.T) {
 	for name, source := range tests {
 		t.Run(name, func(t *testing.T) {
 			a := apiOf(t, client+source)
-			require.NotEmpty(t, clientIn(a.pkg.Scope().Lookup("X")))
+			require.NotEmpty(t, findClientRef(a.pkg.Scope().Lookup("X")))
 			_, err := a.reexported()
 			require.ErrorContains(t, err, "X: refers to *kgo.Client")
 		})
@@ -75,7 +75,7 @@ func TestHiddenClientReferencesAreAllowed(t *testing.T) {
 	}
 	for name, source := range tests {
 		t.Run(name, func(t *testing.T) {
-			require.Empty(t, clientIn(apiOf(t, client+source).pkg.Scope().Lookup("X")))
+			require.Empty(t, findClientRef(apiOf(t, client+source).pkg.Scope().Lookup("X")))
 		})
 	}
 }
@@ -100,14 +100,14 @@ func TestEachKindIsRendered(t *testing.T) {
 		const C A = 1
 		var D error
 		func E() {}`)
-	byHand := []name{}
+	exports := []export{}
 	for _, id := range []string{"A", "B", "C", "D", "E"} {
-		n, err := nameOf(a.pkg.Scope().Lookup(id))
+		n, err := exportOf(a.pkg.Scope().Lookup(id))
 		require.NoError(t, err)
 		n.deprecated = id == "E"
-		byHand = append(byHand, n)
+		exports = append(exports, n)
 	}
-	source, err := render(byHand)
+	source, err := render(exports)
 	require.NoError(t, err)
 	for _, want := range []string{
 		"\tA = kgo.A\n", "\tB[K comparable, V any] = kgo.B[K, V]\n", "const (\n\t// C re-exports [kgo.C].\n\tC = kgo.C\n", "\tD = kgo.D\n",

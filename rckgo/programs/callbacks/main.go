@@ -53,20 +53,20 @@ func main() {
 		log.Fatalf("%d unexpected records", fetches.NumRecords())
 	}
 	client.AllowRebalance()
-	await(ctx, w.automatic, "an auto-commit")
+	await(ctx, w.autoCommitted, "an auto-commit")
 
 	done := make(chan struct{})
-	client.CommitOffsets(ctx, client.UncommittedOffsets(), w.named(func() { close(done) }))
+	client.CommitOffsets(ctx, client.UncommittedOffsets(), w.onManualCommit(func() { close(done) }))
 	await(ctx, done, "a commit")
-	client.CommitOffsetsSync(ctx, client.UncommittedOffsets(), w.named(func() {}))
+	client.CommitOffsetsSync(ctx, client.UncommittedOffsets(), w.onManualCommit(func() {}))
 	client.CloseAllowingRebalance()
 	w.report()
 }
 
-func await(ctx context.Context, done <-chan struct{}, what string) {
+func await(ctx context.Context, done <-chan struct{}, event string) {
 	select {
 	case <-done:
 	case <-ctx.Done():
-		log.Fatalf("timed out waiting for %s", what)
+		log.Fatalf("timed out waiting for %s", event)
 	}
 }

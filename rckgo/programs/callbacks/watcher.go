@@ -13,7 +13,7 @@ import (
 
 // watcher implements the group callbacks and tallies their events.
 type watcher struct {
-	automatic chan struct{} // closed on the first auto-commit
+	autoCommitted chan struct{} // closed on the first auto-commit
 
 	mu     sync.Mutex
 	counts map[string]int
@@ -21,13 +21,13 @@ type watcher struct {
 }
 
 func newWatcher() *watcher {
-	return &watcher{automatic: make(chan struct{}), counts: map[string]int{}}
+	return &watcher{autoCommitted: make(chan struct{}), counts: map[string]int{}}
 }
 
-func (w *watcher) add(what string, n int) {
+func (w *watcher) add(event string, n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.counts[what] += n
+	w.counts[event] += n
 }
 
 func (w *watcher) assigned(_ context.Context, client *kgo.Client, partitions map[string][]int32) {
@@ -68,11 +68,11 @@ func (w *watcher) fetched(_ context.Context, client *kgo.Client, resp *kmsg.Offs
 
 func (w *watcher) committed(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 	w.check(resp, err)
-	w.first.Do(func() { close(w.automatic) })
+	w.first.Do(func() { close(w.autoCommitted) })
 }
 
 // onManualCommit returns a commit callback that checks the result and calls done.
-func (w *watcher) named(done func()) func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {
+func (w *watcher) onManualCommit(done func()) func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {
 	return func(client *kgo.Client, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		w.check(resp, err)
 		if len(client.CommittedOffsets()) == 0 {
@@ -99,7 +99,7 @@ func (w *watcher) check(resp *kmsg.OffsetCommitResponse, err error) {
 func (w *watcher) report() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for what, n := range w.counts {
-		fmt.Printf("# %s: %d\n", what, n)
+	for event, n := range w.counts {
+		fmt.Printf("# %s: %d\n", event, n)
 	}
 }

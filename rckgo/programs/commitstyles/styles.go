@@ -23,23 +23,23 @@ type style struct {
 }
 
 var styles = map[string]style{
-	"auto":   {options: member(), commit: leaveIt},
-	"greedy": {options: member(kgo.GreedyAutoCommit()), commit: leaveIt},
+	"auto":   {options: groupOptions(), commit: noManualCommit},
+	"greedy": {options: groupOptions(kgo.GreedyAutoCommit()), commit: noManualCommit},
 	"marks": {
-		options: member(kgo.AutoCommitMarks()),
+		options: groupOptions(kgo.AutoCommitMarks()),
 		commit: func(_ context.Context, client *kgo.Client, _ *kadm.Client, _ task.Task, fetches kgo.Fetches) error {
 			client.MarkCommitRecords(fetches.Records()...)
 			return nil
 		},
 	},
 	"records": {
-		options: member(kgo.DisableAutoCommit()),
+		options: groupOptions(kgo.DisableAutoCommit()),
 		commit: func(ctx context.Context, client *kgo.Client, _ *kadm.Client, _ task.Task, fetches kgo.Fetches) error {
 			return client.CommitRecords(ctx, fetches.Records()...)
 		},
 	},
 	"uncommitted": {
-		options: member(kgo.DisableAutoCommit()),
+		options: groupOptions(kgo.DisableAutoCommit()),
 		commit: func(ctx context.Context, client *kgo.Client, _ *kadm.Client, _ task.Task, _ kgo.Fetches) error {
 			return client.CommitUncommittedOffsets(ctx)
 		},
@@ -54,7 +54,7 @@ var styles = map[string]style{
 }
 
 // groupOptions returns a style.options function that joins the consumer group.
-func member(more ...kgo.Opt) func(task.Task) []kgo.Opt {
+func groupOptions(more ...kgo.Opt) func(task.Task) []kgo.Opt {
 	return func(job task.Task) []kgo.Opt {
 		return append([]kgo.Opt{
 			kgo.ConsumerGroup(job.Group),
@@ -64,7 +64,9 @@ func member(more ...kgo.Opt) func(task.Task) []kgo.Opt {
 	}
 }
 
-func leaveIt(context.Context, *kgo.Client, *kadm.Client, task.Task, kgo.Fetches) error { return nil }
+func noManualCommit(context.Context, *kgo.Client, *kadm.Client, task.Task, kgo.Fetches) error {
+	return nil
+}
 
 // resume assigns all partitions at the group's committed offsets, without
 // joining the group.

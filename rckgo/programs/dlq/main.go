@@ -63,9 +63,9 @@ func step(ctx context.Context, client *kgo.Client, job task.Task, last bool) (in
 	for iter := fetches.RecordIter(); !iter.Done(); {
 		r := iter.Next()
 		outcome := "done"
-		if err := work(r); err != nil {
+		if err := process(r); err != nil {
 			outcome = "dead"
-			dead = append(dead, letter(r, err, job.Output))
+			dead = append(dead, deadLetter(r, err, job.Output))
 		}
 		fmt.Printf("%s %d %d %s %s %s\n", r.Topic, r.Partition, r.Offset, r.Key, r.Value, outcome)
 	}
@@ -77,7 +77,7 @@ func step(ctx context.Context, client *kgo.Client, job task.Task, last bool) (in
 	return fetches.NumRecords(), client.CommitUncommittedOffsets(ctx)
 }
 
-func work(r *kgo.Record) error {
+func process(r *kgo.Record) error {
 	if string(r.Key) == "key3" {
 		return errPoison
 	}
@@ -86,7 +86,7 @@ func work(r *kgo.Record) error {
 
 // deadLetter returns a copy of r for topic, with the reason and origin in
 // headers.
-func letter(r *kgo.Record, reason error, topic string) *kgo.Record {
+func deadLetter(r *kgo.Record, reason error, topic string) *kgo.Record {
 	return &kgo.Record{
 		Topic: topic,
 		Key:   r.Key,

@@ -29,7 +29,7 @@ func main() {
 	first.open()
 	first.read(ctx, &read, job.Records/3)
 	second.open()
-	await(ctx, second.has)
+	await(ctx, second.hasPartitions)
 
 	var reading sync.WaitGroup
 	reading.Go(func() {

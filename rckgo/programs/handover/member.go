@@ -19,13 +19,13 @@ type tally struct{ atomic.Int64 }
 
 // member is one member of the group.
 type member struct {
-	job    task.Task
-	client *kgo.Client
-	has    chan struct{} // closed on the first non-empty assignment
-	once   sync.Once
+	job           task.Task
+	client        *kgo.Client
+	hasPartitions chan struct{} // closed on the first non-empty assignment
+	once          sync.Once
 }
 
-func newMember(job task.Task) *member { return &member{job: job, has: make(chan struct{})} }
+func newMember(job task.Task) *member { return &member{job: job, hasPartitions: make(chan struct{})} }
 
 func (m *member) open() {
 	opts := []kgo.Opt{
@@ -55,14 +55,14 @@ func (m *member) open() {
 func (m *member) assigned(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
 	for _, ids := range partitions {
 		if len(ids) > 0 {
-			m.once.Do(func() { close(m.has) })
+			m.once.Do(func() { close(m.hasPartitions) })
 		}
 	}
 }
 
 // read polls until the shared tally reaches the target or ctx times out.
-func (m *member) read(ctx context.Context, read *tally, until int) {
-	for read.Load() < int64(until) {
+func (m *member) read(ctx context.Context, read *tally, target int) {
+	for read.Load() < int64(target) {
 		m.step(ctx, read)
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return

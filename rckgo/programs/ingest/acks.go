@@ -24,7 +24,7 @@ type pendingAck struct {
 
 // track registers a record and returns its sequence number. Records must be
 // tracked in offset order.
-func (a *acks) expect(r *kgo.Record) (number int64) {
+func (a *acks) track(r *kgo.Record) (number int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.pending = append(a.pending, pendingAck{record: r})

@@ -15,7 +15,7 @@ func (s *service) assigned(_ context.Context, cl *kgo.Client, added map[string][
 	for topic, partitions := range added {
 		for _, p := range partitions {
 			tp := topicPartition{topic, p}
-			w := newWorker(tp, cl, s.sink, s.queue)
+			w := newWorker(tp, cl, s.sink, s.queueLimit)
 			s.workers[tp] = w
 			go w.run() // stopped by revoked or lost
 		}
@@ -24,7 +24,7 @@ func (s *service) assigned(_ context.Context, cl *kgo.Client, added map[string][
 
 // beginSessions starts a session for each newly assigned partition and logs its
 // start offset, which is the committed offset if there is one.
-func (s *service) begins(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+func (s *service) beginSessions(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for topic, partitions := range offsets {
@@ -40,34 +40,34 @@ func (s *service) begins(_ context.Context, offsets map[string]map[int32]kgo.Off
 }
 
 // revoked waits for in-flight records and commits them.
-func (s *service) revoked(ctx context.Context, cl *kgo.Client, gone map[string][]int32) {
-	s.stop(gone, (*worker).finish)
+func (s *service) revoked(ctx context.Context, cl *kgo.Client, removed map[string][]int32) {
+	s.stop(removed, (*worker).finish)
 	if err := cl.CommitMarkedOffsets(ctx); err != nil {
 		s.log.Warn("commit on revoke failed", "error", err)
 	}
-	s.log.Info("revoked", "partitions", gone)
+	s.log.Info("revoked", "partitions", removed)
 }
 
 // lost stops the workers without committing, because other members may already
 // own the partitions.
-func (s *service) lost(_ context.Context, _ *kgo.Client, gone map[string][]int32) {
-	s.stop(gone, (*worker).abandon)
-	s.log.Warn("lost", "partitions", gone)
+func (s *service) lost(_ context.Context, _ *kgo.Client, removed map[string][]int32) {
+	s.stop(removed, (*worker).abandon)
+	s.log.Warn("lost", "partitions", removed)
 }
 
 // stop stops the partitions' workers concurrently and waits for them.
-func (s *service) stop(gone map[string][]int32, end func(*worker)) {
+func (s *service) stop(removed map[string][]int32, end func(*worker)) {
 	s.mu.Lock()
-	var ending sync.WaitGroup
-	for topic, partitions := range gone {
+	var wg sync.WaitGroup
+	for topic, partitions := range removed {
 		for _, p := range partitions {
 			tp := topicPartition{topic, p}
 			if w := s.workers[tp]; w != nil {
 				delete(s.workers, tp)
-				ending.Go(func() { end(w) })
+				wg.Go(func() { end(w) })
 			}
 		}
 	}
 	s.mu.Unlock()
-	ending.Wait()
+	wg.Wait()
 }

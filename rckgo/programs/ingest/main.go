@@ -28,11 +28,11 @@ import (
 // config holds the command-line flags, which register describes.
 type config struct {
 	brokers, topics, group, out string
-	session                     time.Duration
-	rebalance                   time.Duration
-	interval                    time.Duration
-	poll                        int
-	queue                       int
+	sessionTimeout              time.Duration
+	rebalanceTimeout            time.Duration
+	commitInterval              time.Duration
+	maxPollRecords              int
+	queueLimit                  int
 	lanes                       int
 	delay                       time.Duration
 }
@@ -42,11 +42,11 @@ func (c *config) register(f *flag.FlagSet) {
 	f.StringVar(&c.topics, "topics", "", "topic `names`, comma-separated")
 	f.StringVar(&c.group, "group", "", "consumer group")
 	f.StringVar(&c.out, "out", "-", "`file` to append to, or - for standard output")
-	f.DurationVar(&c.session, "session-timeout", 45*time.Second, "group session timeout")
-	f.DurationVar(&c.rebalance, "rebalance-timeout", time.Minute, "maximum time to finish processing revoked partitions")
-	f.DurationVar(&c.interval, "commit-interval", time.Second, "time between commits")
-	f.IntVar(&c.poll, "poll", 500, "maximum records per poll")
-	f.IntVar(&c.queue, "queue", 1000, "queue length at which a partition is paused")
+	f.DurationVar(&c.sessionTimeout, "session-timeout", 45*time.Second, "group session timeout")
+	f.DurationVar(&c.rebalanceTimeout, "rebalance-timeout", time.Minute, "maximum time to finish processing revoked partitions")
+	f.DurationVar(&c.commitInterval, "commit-interval", time.Second, "time between commits")
+	f.IntVar(&c.maxPollRecords, "poll", 500, "maximum records per poll")
+	f.IntVar(&c.queueLimit, "queue", 1000, "queue length at which a partition is paused")
 	f.IntVar(&c.lanes, "lanes", 3, "number of concurrent writers; records with the same key use the same writer")
 	f.DurationVar(&c.delay, "delay", 0, "maximum random delay per write, to simulate a slow destination")
 }
@@ -55,9 +55,9 @@ func (c *config) validate() error {
 	switch {
 	case c.topics == "" || c.group == "":
 		return errors.New("-topics and -group are required")
-	case c.poll < 1 || c.queue < 1 || c.lanes < 1:
+	case c.maxPollRecords < 1 || c.queueLimit < 1 || c.lanes < 1:
 		return errors.New("-poll, -queue and -lanes must be at least 1")
-	case c.delay < 0 || c.interval <= 0 || c.session <= 0 || c.rebalance <= 0:
+	case c.delay < 0 || c.commitInterval <= 0 || c.sessionTimeout <= 0 || c.rebalanceTimeout <= 0:
 		return errors.New("durations must be positive")
 	}
 	return nil
@@ -96,4 +96,4 @@ func run(c config, log *slog.Logger) (err error) {
 	return s.run(ctx)
 }
 
-func list(value string) []string { return strings.Split(value, ",") }
+func splitList(value string) []string { return strings.Split(value, ",") }

@@ -39,23 +39,23 @@ func newService(c config, out io.Writer, log *slog.Logger) (*service, error) {
 	s := &service{config: c, log: log, workers: map[topicPartition]*worker{}, sink: newSink(out, c.lanes, c.delay)}
 	var err error
 	s.client, err = kgo.NewClient(
-		kgo.SeedBrokers(list(c.brokers)...),
+		kgo.SeedBrokers(splitList(c.brokers)...),
 		kgo.ClientID("ingest"),
-		kgo.ConsumeTopics(list(c.topics)...),
+		kgo.ConsumeTopics(splitList(c.topics)...),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.ConsumerGroup(c.group),
-		kgo.SessionTimeout(c.session),
-		kgo.RebalanceTimeout(c.rebalance),
-		kgo.HeartbeatInterval(min(3*time.Second, c.session/5)),
+		kgo.SessionTimeout(c.sessionTimeout),
+		kgo.RebalanceTimeout(c.rebalanceTimeout),
+		kgo.HeartbeatInterval(min(3*time.Second, c.sessionTimeout/5)),
 		kgo.AutoCommitMarks(),
-		kgo.AutoCommitInterval(c.interval),
+		kgo.AutoCommitInterval(c.commitInterval),
 		// A rebalance must not stop a worker between a poll and its dispatch.
 		kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(s.assigned),
 		kgo.OnPartitionsRevoked(s.revoked),
 		kgo.OnPartitionsLost(s.lost),
-		kgo.AdjustFetchOffsetsFn(s.begins),
+		kgo.AdjustFetchOffsetsFn(s.beginSessions),
 	)
 	return s, err
 }
@@ -79,13 +79,13 @@ func (s *service) run(ctx context.Context) error {
 
 // pollUntil dispatches records until ctx is done and returns their number.
 func (s *service) pollUntil(ctx context.Context) (total int) {
-	wait := backoff{least: 100 * time.Millisecond, most: 5 * time.Second}
+	wait := backoff{initial: 100 * time.Millisecond, limit: 5 * time.Second}
 	for {
-		fetches := s.client.PollRecords(ctx, s.poll)
+		fetches := s.client.PollRecords(ctx, s.maxPollRecords)
 		if ctx.Err() != nil || fetches.IsClientClosed() {
 			return total // this poll's records are unmarked, so the next owner consumes them
 		}
-		failed := s.report(fetches)
+		failed := s.logErrors(fetches)
 		fetches.EachPartition(s.dispatch)
 		total += fetches.NumRecords()
 		s.client.AllowRebalance()
@@ -99,7 +99,7 @@ func (s *service) pollUntil(ctx context.Context) (total int) {
 }
 
 // logErrors logs the errors of a poll. The client retries automatically.
-func (s *service) report(fetches kgo.Fetches) (failed bool) {
+func (s *service) logErrors(fetches kgo.Fetches) (failed bool) {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		failed = true
 		var loss *kgo.ErrDataLoss
@@ -135,12 +135,12 @@ func (s *service) dispatch(p kgo.FetchTopicPartition) {
 }
 
 // backoff delays the next poll after a poll that returned only errors.
-type backoff struct{ least, most, next time.Duration }
+type backoff struct{ initial, limit, next time.Duration }
 
 func (b *backoff) reset() { b.next = 0 }
 
 func (b *backoff) sleep(ctx context.Context) {
-	b.next = min(max(2*b.next, b.least), b.most)
+	b.next = min(max(2*b.next, b.initial), b.limit)
 	select {
 	case <-ctx.Done():
 	case <-time.After(b.next):

@@ -50,7 +50,7 @@ type delivery struct {
 }
 
 // maxBatchLines is the maximum number of lines per write.
-const mostLines = 64
+const maxBatchLines = 64
 
 // sink writes lines through concurrent lanes and preserves order only within a
 // lane. Writes are unbuffered, so acknowledged lines survive a process crash.
@@ -67,7 +67,7 @@ type sink struct {
 func newSink(out io.Writer, lanes int, delay time.Duration) *sink {
 	s := &sink{out: out, delay: delay}
 	for range lanes {
-		s.lanes = append(s.lanes, make(chan delivery, mostLines))
+		s.lanes = append(s.lanes, make(chan delivery, maxBatchLines))
 	}
 	return s
 }
@@ -77,15 +77,15 @@ func (s *sink) start(fail func(error)) {
 	for _, lane := range s.lanes {
 		s.wg.Go(func() {
 			for first := range lane {
-				s.deliver(append([]delivery{first}, ready(lane)...), fail)
+				s.deliver(append([]delivery{first}, drain(lane)...), fail)
 			}
 		})
 	}
 }
 
 // drain returns the rest of a batch from lane without blocking.
-func ready(lane chan delivery) (all []delivery) {
-	for len(all) < mostLines-1 && len(lane) > 0 {
+func drain(lane chan delivery) (all []delivery) {
+	for len(all) < maxBatchLines-1 && len(lane) > 0 {
 		all = append(all, <-lane)
 	}
 	return all

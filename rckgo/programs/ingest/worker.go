@@ -17,16 +17,16 @@ type fetchControl interface {
 // worker moves one partition's records from its queue to the sink in offset
 // order.
 type worker struct {
-	tp     topicPartition
-	client fetchControl
-	sink   *sink
-	limit  int           // queue length at which the partition is paused
-	wake   chan struct{} // signalled by enqueue
-	ctx    context.Context
-	cancel context.CancelFunc
-	done   chan struct{}  // closed when run returns
-	onWay  sync.WaitGroup // records submitted to the sink
-	acks   acks
+	tp       topicPartition
+	client   fetchControl
+	sink     *sink
+	limit    int           // queue length at which the partition is paused
+	wake     chan struct{} // signalled by enqueue
+	ctx      context.Context
+	cancel   context.CancelFunc
+	done     chan struct{}  // closed when run returns
+	inFlight sync.WaitGroup // records submitted to the sink
+	acks     acks
 
 	mu      sync.Mutex
 	queue   []*kgo.Record
@@ -35,9 +35,9 @@ type worker struct {
 	seq     int64 // records taken from the queue in this session
 }
 
-func newWorker(tp topicPartition, client fetchControl, to *sink, limit int) *worker {
+func newWorker(tp topicPartition, client fetchControl, dest *sink, limit int) *worker {
 	w := &worker{
-		tp: tp, client: client, sink: to, limit: limit,
+		tp: tp, client: client, sink: dest, limit: limit,
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
 		acks: acks{mark: func(r *kgo.Record) { client.MarkCommitRecords(r) }},
 	}
@@ -71,7 +71,7 @@ func (w *worker) enqueue(records []*kgo.Record) (paused bool) {
 
 // dequeue returns the next record, or nil if the queue is empty. It resumes the
 // partition once the queue is half empty.
-func (w *worker) take() (r *kgo.Record, session, seq int64) {
+func (w *worker) dequeue() (r *kgo.Record, session, seq int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.queue) == 0 {
@@ -90,7 +90,7 @@ func (w *worker) take() (r *kgo.Record, session, seq int64) {
 func (w *worker) run() {
 	defer close(w.done)
 	for w.ctx.Err() == nil {
-		r, session, seq := w.take()
+		r, session, seq := w.dequeue()
 		if r == nil {
 			select {
 			case <-w.wake:
@@ -104,16 +104,16 @@ func (w *worker) run() {
 
 // submit blocks until the sink accepts r or the worker is stopped.
 func (w *worker) submit(r *kgo.Record, session, seq int64) {
-	number := w.acks.expect(r)
-	w.onWay.Add(1)
+	number := w.acks.track(r)
+	w.inFlight.Add(1)
 	taken := w.sink.put(w.ctx, laneOf(r), delivery{lineOf(r, session, seq), func(written bool) {
 		if written {
 			w.acks.ack(number)
 		}
-		w.onWay.Done()
+		w.inFlight.Done()
 	}})
 	if !taken { // the worker is stopping, and r stays unacknowledged
-		w.onWay.Done()
+		w.inFlight.Done()
 	}
 }
 
@@ -122,7 +122,7 @@ func (w *worker) submit(r *kgo.Record, session, seq int64) {
 func (w *worker) finish() {
 	w.cancel()
 	<-w.done
-	w.onWay.Wait()
+	w.inFlight.Wait()
 }
 
 // abandon stops the worker without marking further records.

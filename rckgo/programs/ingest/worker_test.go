@@ -16,15 +16,15 @@ import (
 )
 
 // fakeClient is a fetchControl that records its calls.
-type control struct {
-	mu     sync.Mutex
-	paused bool
-	pauses int
-	marked int64 // last marked offset
-	going  bool  // whether a mark failed to advance
+type fakeClient struct {
+	mu        sync.Mutex
+	paused    bool
+	pauses    int
+	marked    int64 // last marked offset
+	regressed bool  // whether a mark failed to advance
 }
 
-func (c *control) PauseFetchPartitions(map[string][]int32) map[string][]int32 {
+func (c *fakeClient) PauseFetchPartitions(map[string][]int32) map[string][]int32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.paused = true
@@ -32,22 +32,22 @@ func (c *control) PauseFetchPartitions(map[string][]int32) map[string][]int32 {
 	return nil
 }
 
-func (c *control) ResumeFetchPartitions(map[string][]int32) {
+func (c *fakeClient) ResumeFetchPartitions(map[string][]int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.paused = false
 }
 
-func (c *control) MarkCommitRecords(records ...*kgo.Record) {
+func (c *fakeClient) MarkCommitRecords(records ...*kgo.Record) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range records {
-		c.going = c.going || r.Offset <= c.marked
+		c.regressed = c.regressed || r.Offset <= c.marked
 		c.marked = r.Offset
 	}
 }
 
-func (c *control) state() (paused bool, pauses int, marked int64) {
+func (c *fakeClient) state() (paused bool, pauses int, marked int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.paused, c.pauses, c.marked
@@ -69,7 +69,7 @@ func TestAcksMarkInOffsetOrder(t *testing.T) {
 	a := acks{mark: func(r *kgo.Record) { marked = append(marked, r.Offset) }}
 	var numbers []int64
 	for _, r := range recordsFrom(10, 5) {
-		numbers = append(numbers, a.expect(r))
+		numbers = append(numbers, a.track(r))
 	}
 	for _, step := range []struct {
 		ack  int
@@ -78,7 +78,7 @@ func TestAcksMarkInOffsetOrder(t *testing.T) {
 		a.ack(numbers[step.ack])
 		require.Equal(t, step.want, marked, "after record %d was acknowledged", step.ack)
 	}
-	next := a.expect(recordsFrom(15, 1)[0])
+	next := a.track(recordsFrom(15, 1)[0])
 	a.close()
 	a.ack(next)
 	require.Equal(t, []int64{11, 14}, marked, "no marks after close")
@@ -96,7 +96,7 @@ func TestAcksInRandomOrder(t *testing.T) {
 			last = r.Offset
 		}}
 		for _, rec := range recordsFrom(0, 40) {
-			require.Equal(t, rec.Offset, a.expect(rec))
+			require.Equal(t, rec.Offset, a.track(rec))
 		}
 		for _, n := range r.Perm(40) {
 			acked[int64(n)] = true
@@ -121,10 +121,10 @@ func linesOf(t *testing.T, text []byte) (lines []line) {
 func TestWorkerPausesAndDrains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		to := newSink(&out, 3, 10*time.Millisecond)
-		to.start(func(err error) { t.Error(err) })
-		c := &control{marked: -1}
-		w := newWorker(topicPartition{"t", 3}, c, to, 100)
+		dest := newSink(&out, 3, 10*time.Millisecond)
+		dest.start(func(err error) { t.Error(err) })
+		c := &fakeClient{marked: -1}
+		w := newWorker(topicPartition{"t", 3}, c, dest, 100)
 		w.begin(7)
 		require.True(t, w.enqueue(recordsFrom(0, 500)))
 		require.False(t, w.enqueue(recordsFrom(500, 50)), "already paused")
@@ -137,12 +137,12 @@ func TestWorkerPausesAndDrains(t *testing.T) {
 		require.False(t, paused)
 		require.Equal(t, 1, pauses)
 		require.EqualValues(t, 549, marked)
-		require.False(t, c.going, "marks must advance")
+		require.False(t, c.regressed, "marks must advance")
 
 		w.enqueue(recordsFrom(550, 2000))
 		synctest.Wait()
 		w.finish()
-		to.close()
+		dest.close()
 		lines := linesOf(t, out.Bytes())
 		_, _, marked = c.state()
 		require.EqualValues(t, len(lines)-1, marked, "exactly the written records are marked")
@@ -157,29 +157,29 @@ func TestWorkerPausesAndDrains(t *testing.T) {
 func TestAbandonedWorkerStopsMarking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		to := newSink(&out, 2, 10*time.Millisecond)
-		to.start(func(err error) { t.Error(err) })
-		c := &control{marked: -1}
-		w := newWorker(topicPartition{"t", 3}, c, to, 100)
+		dest := newSink(&out, 2, 10*time.Millisecond)
+		dest.start(func(err error) { t.Error(err) })
+		c := &fakeClient{marked: -1}
+		w := newWorker(topicPartition{"t", 3}, c, dest, 100)
 		w.enqueue(recordsFrom(0, 50))
 		go w.run()
 		synctest.Wait()
 		w.abandon()
-		to.close()
+		dest.close()
 		_, _, marked := c.state()
 		require.EqualValues(t, -1, marked)
 	})
 }
 
 // failingWriter fails after a fixed number of writes.
-type limited struct {
+type failingWriter struct {
 	bytes.Buffer
 	writes int
 }
 
 var errFull = errors.New("disk full")
 
-func (l *limited) Write(b []byte) (int, error) {
+func (l *failingWriter) Write(b []byte) (int, error) {
 	if l.writes--; l.writes < 0 {
 		return 0, errFull
 	}
@@ -188,18 +188,18 @@ func (l *limited) Write(b []byte) (int, error) {
 
 func TestFailedWritesAreNotMarked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		out := &limited{writes: 2}
-		to := newSink(out, 2, 10*time.Millisecond)
+		out := &failingWriter{writes: 2}
+		dest := newSink(out, 2, 10*time.Millisecond)
 		failed := make(chan error, 1000)
-		to.start(func(err error) { failed <- err })
-		c := &control{marked: -1}
-		w := newWorker(topicPartition{"t", 3}, c, to, 100)
+		dest.start(func(err error) { failed <- err })
+		c := &fakeClient{marked: -1}
+		w := newWorker(topicPartition{"t", 3}, c, dest, 100)
 		w.enqueue(recordsFrom(0, 1000))
 		go w.run()
 		require.ErrorIs(t, <-failed, errFull)
 		w.finish()
-		to.close()
-		require.ErrorIs(t, to.failure(), errFull)
+		dest.close()
+		require.ErrorIs(t, dest.failure(), errFull)
 		written := map[int64]bool{}
 		for _, l := range linesOf(t, out.Bytes()) {
 			written[l.Offset] = true
@@ -212,21 +212,21 @@ func TestFailedWritesAreNotMarked(t *testing.T) {
 }
 
 func TestConfigValidation(t *testing.T) {
-	sound := config{topics: "t", group: "g", session: time.Second, rebalance: time.Second, interval: time.Second, poll: 1, queue: 1, lanes: 1}
-	require.NoError(t, sound.validate())
+	valid := config{topics: "t", group: "g", sessionTimeout: time.Second, rebalanceTimeout: time.Second, commitInterval: time.Second, maxPollRecords: 1, queueLimit: 1, lanes: 1}
+	require.NoError(t, valid.validate())
 	for name, change := range map[string]func(*config){
 		"no topic":               func(c *config) { c.topics = "" },
 		"no group":               func(c *config) { c.group = "" },
-		"zero poll size":         func(c *config) { c.poll = 0 },
-		"zero queue size":        func(c *config) { c.queue = 0 },
+		"zero poll size":         func(c *config) { c.maxPollRecords = 0 },
+		"zero queue size":        func(c *config) { c.queueLimit = 0 },
 		"negative lanes":         func(c *config) { c.lanes = -1 },
-		"zero commit interval":   func(c *config) { c.interval = 0 },
-		"zero rebalance timeout": func(c *config) { c.rebalance = 0 },
-		"zero session timeout":   func(c *config) { c.session = 0 },
+		"zero commit interval":   func(c *config) { c.commitInterval = 0 },
+		"zero rebalance timeout": func(c *config) { c.rebalanceTimeout = 0 },
+		"zero session timeout":   func(c *config) { c.sessionTimeout = 0 },
 		"negative delay":         func(c *config) { c.delay = -1 },
 	} {
-		wrong := sound
-		change(&wrong)
-		require.Error(t, wrong.validate(), name)
+		invalid := valid
+		change(&invalid)
+		require.Error(t, invalid.validate(), name)
 	}
 }

@@ -34,17 +34,17 @@ func main() {
 	job := task.Parse()
 	ctx, cancel := job.Context()
 	defer cancel()
-	dealt, all := map[string]map[int32]kgo.Offset{}, offsets()
+	assignment, all := map[string]map[int32]kgo.Offset{}, offsets()
 	for i, offset := range all {
 		topic := job.Topics[i%len(job.Topics)]
-		if dealt[topic] == nil {
-			dealt[topic] = map[int32]kgo.Offset{}
+		if assignment[topic] == nil {
+			assignment[topic] = map[int32]kgo.Offset{}
 		}
-		dealt[topic][int32(i/len(job.Topics))] = offset
+		assignment[topic][int32(i/len(job.Topics))] = offset
 	}
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(job.Brokers...),
-		kgo.ConsumePartitions(dealt),
+		kgo.ConsumePartitions(assignment),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.FetchMaxWait(job.Quiet/2),
 	)

@@ -32,7 +32,7 @@ func main() {
 		if !more {
 			break
 		}
-		show(fetches, polls)
+		printFetches(fetches, polls)
 		total += fetches.NumRecords()
 	}
 	client.Close()
@@ -64,36 +64,36 @@ func poll(ctx context.Context, client *kgo.Client, job task.Task, total int) (kg
 
 // printFetches prints the records, using a different iteration method for each
 // poll.
-func show(fetches kgo.Fetches, polls int) {
+func printFetches(fetches kgo.Fetches, polls int) {
 	switch polls % 6 {
 	case 0:
-		fetches.EachRecord(print1)
+		fetches.EachRecord(printRecord)
 	case 1:
 		for iter := fetches.RecordIter(); !iter.Done(); {
-			print1(iter.Next())
+			printRecord(iter.Next())
 		}
 	case 2:
 		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 			if p.HighWatermark < p.LastStableOffset {
 				log.Fatalf("%s/%d: high watermark %d, last stable offset %d", p.Topic, p.Partition, p.HighWatermark, p.LastStableOffset)
 			}
-			p.EachRecord(print1)
+			p.EachRecord(printRecord)
 		})
 	case 3:
 		fetches.EachTopic(func(t kgo.FetchTopic) {
-			t.EachPartition(func(p kgo.FetchPartition) { p.EachRecord(print1) })
+			t.EachPartition(func(p kgo.FetchPartition) { p.EachRecord(printRecord) })
 		})
 	case 4:
 		for _, r := range fetches.Records() {
-			print1(r)
+			printRecord(r)
 		}
 	case 5:
 		for r := range fetches.RecordsAll() {
-			print1(r)
+			printRecord(r)
 		}
 	}
 }
 
-func print1(r *kgo.Record) {
+func printRecord(r *kgo.Record) {
 	fmt.Printf("%s %d %d %s %s\n", r.Topic, r.Partition, r.Offset, r.Key, r.Value)
 }

@@ -64,9 +64,9 @@ func main() {
 }
 
 // note prints the result of a call. Topic lists are sorted first.
-func note(what string, value any) {
+func note(label string, value any) {
 	if topics, ok := value.([]string); ok {
 		slices.Sort(topics)
 	}
-	fmt.Printf("# %s: %v\n", what, value)
+	fmt.Printf("# %s: %v\n", label, value)
 }

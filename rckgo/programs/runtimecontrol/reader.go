@@ -13,22 +13,22 @@ import (
 
 // reader consumes from the client's current positions.
 type reader struct {
-	client *kgo.Client
-	job    task.Task
-	seen   map[string]map[int32]int // number of distinct records by topic and partition
-	repeat map[string]map[int32]bool
+	client  *kgo.Client
+	job     task.Task
+	seen    map[string]map[int32]int // number of distinct records by topic and partition
+	rewound map[string]map[int32]bool
 }
 
 // rewind seeks a partition to offset 0.
 func (r *reader) rewind(topic string, partition int32) {
 	r.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {partition: {Epoch: -1, Offset: 0}}})
-	if r.repeat == nil {
-		r.repeat = map[string]map[int32]bool{}
+	if r.rewound == nil {
+		r.rewound = map[string]map[int32]bool{}
 	}
-	if r.repeat[topic] == nil {
-		r.repeat[topic] = map[int32]bool{}
+	if r.rewound[topic] == nil {
+		r.rewound[topic] = map[int32]bool{}
 	}
-	r.repeat[topic][partition] = true
+	r.rewound[topic][partition] = true
 }
 
 // read prints the given number of records and fails if more arrive.
@@ -54,7 +54,7 @@ func (r *reader) read(records int) {
 
 func (r *reader) print(record *kgo.Record) {
 	fmt.Printf("%s %d %d %s %s\n", record.Topic, record.Partition, record.Offset, record.Key, record.Value)
-	if r.repeat[record.Topic][record.Partition] {
+	if r.rewound[record.Topic][record.Partition] {
 		return
 	}
 	if r.seen[record.Topic] == nil {

@@ -16,7 +16,7 @@ func main() {
 	job := task.Parse()
 	ctx, cancel := job.Context()
 	defer cancel()
-	rehearse(ctx)
+	runWithStub(ctx)
 	s, err := newService(job)
 	if err != nil {
 		log.Fatal(err)
@@ -28,7 +28,7 @@ func main() {
 }
 
 // runWithStub runs the service without a broker.
-func rehearse(ctx context.Context) {
+func runWithStub(ctx context.Context) {
 	s := &service{source: &canned{fetches: kgo.Fetches{{Topics: []kgo.FetchTopic{{
 		Topic: "canned",
 		Partitions: []kgo.FetchPartition{{

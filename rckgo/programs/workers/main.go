@@ -27,7 +27,7 @@ func main() {
 	if !ok {
 		log.Fatalf("unknown commit style %q", job.Style)
 	}
-	s := &splitter{style: job.Style, workers: map[place]*worker{}}
+	s := &splitter{style: job.Style, workers: map[topicPartition]*worker{}}
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(job.Brokers...),
 		kgo.ConsumerGroup(job.Group),

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-type place struct {
+type topicPartition struct {
 	topic     string
 	partition int32
 }
@@ -17,7 +17,7 @@ type place struct {
 type splitter struct {
 	style   string
 	mu      sync.Mutex
-	workers map[place]*worker
+	workers map[topicPartition]*worker
 }
 
 func (s *splitter) assigned(_ context.Context, client *kgo.Client, partitions map[string][]int32) {
@@ -26,7 +26,7 @@ func (s *splitter) assigned(_ context.Context, client *kgo.Client, partitions ma
 	for topic, ids := range partitions {
 		for _, id := range ids {
 			w := newWorker(client, s.style)
-			s.workers[place{topic, id}] = w
+			s.workers[topicPartition{topic, id}] = w
 			go w.run()
 		}
 	}
@@ -56,8 +56,8 @@ func (s *splitter) stop(partitions map[string][]int32) {
 	defer s.mu.Unlock()
 	for topic, ids := range partitions {
 		for _, id := range ids {
-			w := s.workers[place{topic, id}]
-			delete(s.workers, place{topic, id})
+			w := s.workers[topicPartition{topic, id}]
+			delete(s.workers, topicPartition{topic, id})
 			close(w.records)
 			<-w.done
 		}
@@ -71,7 +71,7 @@ func (s *splitter) dispatch(p kgo.FetchTopicPartition) {
 		return
 	}
 	s.mu.Lock()
-	w := s.workers[place{p.Topic, p.Partition}]
+	w := s.workers[topicPartition{p.Topic, p.Partition}]
 	s.mu.Unlock()
 	w.records <- p.Records
 }
