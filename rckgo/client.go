@@ -70,3 +70,19 @@ func ShareAckCallback(fn func(*Client, kgo.ShareAckResults)) kgo.GroupOpt {
 	}
 	return kgo.ShareAckCallback(func(*kgo.Client, kgo.ShareAckResults) {})
 }
+
+type (
+	// HookNewClient is like [kgo.HookNewClient] but receives a [Client]. Hooks
+	// that implement kgo's interface are also called, with the underlying kgo
+	// client. See [rcconsumer.HookNewClient].
+	HookNewClient = rcconsumer.HookNewClient
+
+	// HookClientClosed is like [kgo.HookClientClosed] but receives a [Client].
+	// Hooks that implement kgo's interface are also called, with the underlying
+	// kgo client. See [rcconsumer.HookClientClosed].
+	HookClientClosed = rcconsumer.HookClientClosed
+)
+
+// WithHooks is like [kgo.WithHooks] but accepts both kgo and rcconsumer hooks.
+// See [rcconsumer.WithHooks].
+func WithHooks(hooks ...kgo.Hook) kgo.Opt { return rcconsumer.WithHooks(hooks...) }

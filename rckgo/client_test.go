@@ -2,10 +2,13 @@ package rckgo_test
 
 import (
 	"fmt"
+	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.uber.org/goleak"
 
 	"example.com/readcommitted/internal/kafkatest"
 	kgo "example.com/readcommitted/rckgo"
@@ -55,4 +58,16 @@ func TestAbortingPromiseAbortsBufferedRecords(t *testing.T) {
 	cl.TryProduce(t.Context(), kgo.StringRecord("overflows the buffer"), promise.Promise())
 	require.ErrorIs(t, promise.Err(), kgo.ErrMaxBuffered)
 	require.ErrorIs(t, <-bufferedErr, kgo.ErrAborting)
+}
+
+func TestMain(m *testing.M) {
+	goleak.VerifyTestMain(m, kafkatest.LeakOptions()...)
+}
+
+// consumerGoroutines returns the number of live goroutines started by package
+// rcconsumer.
+func consumerGoroutines() int {
+	stacks := make([]byte, 1<<20)
+	stacks = stacks[:runtime.Stack(stacks, true)]
+	return strings.Count(string(stacks), "\ncreated by example.com/readcommitted/rcconsumer")
 }

@@ -14,6 +14,74 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
+// program describes a test program and its expected behaviour.
+type program struct {
+	name         string // directory
+	style        string // value of the -style flag
+	group        bool   // commits group offsets
+	partial      bool   // consumes only a subset of the records
+	keepsMarkers bool   // keeps control records, so kgo also commits past markers
+	exactOffsets bool   // commits the last record's offset plus one in both variants
+
+	output     bool // produces to an output topic
+	writesOnly bool // does not consume
+
+	// edits lists the changes needed in addition to the import.
+	edits []edit
+}
+
+func (p program) String() string {
+	if p.style == "" {
+		return p.name
+	}
+	return p.name + "-" + p.style
+}
+
+func programs() []program {
+	return []program{
+		{name: "polling"},
+		{name: "runtimecontrol"},
+		{name: "clienthooks"},
+		{name: "offsets", partial: true},
+		{name: "patterns", group: true, keepsMarkers: true},
+		{name: "service", group: true},
+		{name: "shared", group: true},
+		{name: "dlq", group: true, output: true},
+		{name: "workers", style: "auto", group: true},
+		{name: "workers", style: "marks", group: true},
+		{name: "workers", style: "manual", group: true},
+		{name: "handover", style: "cooperative", group: true},
+		{name: "handover", style: "eager", group: true},
+		{name: "handover", style: "server", group: true},
+		{name: "callbacks", group: true},
+		{name: "kotelhooks", group: true},
+		commitStyle("auto"),
+		commitStyle("greedy"),
+		commitStyle("marks"),
+		commitStyle("records"),
+		commitStyle("uncommitted"),
+		withExactOffsets(commitStyle("kadm")),
+		{name: "producer", output: true, writesOnly: true},
+		withExactOffsets(program{name: "copier", group: true, output: true}),
+	}
+}
+
+// commitStyle returns a commitstyles program. It needs one edit, because
+// kadm.NewClient takes a *kgo.Client.
+func commitStyle(style string) program {
+	return program{
+		name: "commitstyles", style: style, group: true,
+		edits: []edit{{"main.go", "kadm.NewClient(client)", "kadm.NewClient(client.Kgo())"}},
+	}
+}
+
+// withExactOffsets flags a program that commits explicit offsets or commits
+// through kgo's consumer.
+func withExactOffsets(p program) program {
+	p.exactOffsets = true
+	return p
+}
+
 // result holds the outcome of running one program in both variants.
 type result struct {
 	program program
@@ -152,4 +220,42 @@ func table(rows []result) string {
 	}
 	_ = w.Flush() // writes to a strings.Builder cannot fail
 	return text.String()
+}
+
+// A group can switch between kgo and rckgo at any time. Each resumes at the
+// other's committed offsets, and kgo does not rewind offsets that rckgo
+// committed past markers and aborted records.
+func TestGroupSwitchesBackAndForth(t *testing.T) {
+	service := program{name: "service", group: true}
+	built := build(t, service)
+	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
+		data := newFixture(t, cluster)
+		group := kafkatest.Name(t)
+		consume := func(v variant, records int, quiet string) output {
+			args := append(service.args(data, group, ""), "-records", strconv.Itoa(records), "-quiet", quiet)
+			return run(t, built.path(v, service.name), args...)
+		}
+		whole := output{records: map[string][]string{}}
+		for _, v := range []variant{variantKgo, variantRckgo, variantKgo, variantRckgo} {
+			part := consume(v, 30, "0s")
+			t.Logf("%s consumed %d records", v, part.count())
+			require.GreaterOrEqual(t, part.count(), 30)
+			whole.add(part)
+		}
+		whole.add(consume(variantKgo, data.count()-whole.count(), "400ms"))
+		require.Equal(t, data.lines(), whole.records, "combined records of all runs")
+		require.Positive(t, data.lag(t, group), "lag after kgo read the rest")
+
+		require.Zero(t, consume(variantRckgo, 0, "400ms").count(), "records left to consume")
+		require.Zero(t, data.lag(t, group), "lag after switching to rckgo")
+		require.Zero(t, consume(variantKgo, 0, "400ms").count(), "records left to consume")
+		require.Zero(t, data.lag(t, group), "lag after switching back to kgo")
+	})
+}
+
+// add appends the records of a later run.
+func (o output) add(later output) {
+	for key, lines := range later.records {
+		o.records[key] = append(o.records[key], lines...)
+	}
 }
