@@ -1,12 +1,16 @@
 package clientconf
 
 import (
+	"crypto/ecdsa"
+	"crypto/tls"
+	"crypto/x509"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const storePassword = "fixture-password"
@@ -25,40 +29,67 @@ func loadTLS(arguments ...string) (*Config, error) {
 	return Load(Sources{Arguments: append([]string{"security.protocol=SSL"}, arguments...)})
 }
 
-func TestStoresThatUsersHave(t *testing.T) {
+// dialTLSConfig loads the arguments and returns the TLS configuration that kgo
+// receives.
+func dialTLSConfig(t *testing.T, arguments ...string) *tls.Config {
+	t.Helper()
+	c, err := loadTLS(arguments...)
+	require.NoError(t, err)
+	config, _ := optValue(t, c, kgo.DialTLSConfig).(*tls.Config)
+	require.NotNil(t, config)
+	return config
+}
+
+func TestTrustStoreFormats(t *testing.T) {
+	want := x509.NewCertPool()
+	require.True(t, want.AppendCertsFromPEM([]byte(readStore(t, "cert.pem"))))
+	for name, arguments := range map[string][]string{
+		"ca":                 {"ssl.ca.location=" + storePath("cert.pem")},
+		"ca directory":       {"ssl.ca.location=testdata/stores"},
+		"inline ca":          {"ssl.ca.pem=" + readStore(t, "cert.pem")},
+		"keytool truststore": {"ssl.truststore.location=" + storePath("truststore.p12"), "ssl.truststore.password=" + storePassword, "ssl.truststore.type=JKS"},
+		"truststore as PEM":  {"ssl.truststore.location=" + storePath("cert.pem"), "ssl.truststore.type=PEM"},
+		"inline truststore":  {"ssl.truststore.certificates=" + readStore(t, "cert.pem"), "ssl.truststore.type=PEM"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			config := dialTLSConfig(t, arguments...)
+			require.True(t, want.Equal(config.RootCAs), "RootCAs must contain exactly cert.pem")
+			require.Empty(t, config.Certificates)
+		})
+	}
+}
+
+func TestKeyStoreFormats(t *testing.T) {
+	want, err := tls.LoadX509KeyPair(storePath("cert.pem"), storePath("ec.pem"))
+	require.NoError(t, err)
+	combined := filepath.Join(t.TempDir(), "combined.pem")
+	require.NoError(t, os.WriteFile(combined, []byte(readStore(t, "aes256.pem")+readStore(t, "cert.pem")), 0o600))
 	password := func(name string) string { return name + "=" + storePassword }
 	for name, arguments := range map[string][]string{
-		"ca":                      {"ssl.ca.location=" + storePath("cert.pem")},
-		"ca directory":            {"ssl.ca.location=testdata/stores"},
-		"ca text":                 {"ssl.ca.pem=" + readStore(t, "cert.pem")},
-		"truststore of keytool":   {"ssl.truststore.location=" + storePath("truststore.p12"), password(truststorePassword), "ssl.truststore.type=JKS"},
-		"truststore as PEM":       {"ssl.truststore.location=" + storePath("cert.pem"), "ssl.truststore.type=PEM"},
-		"truststore text":         {"ssl.truststore.certificates=" + readStore(t, "cert.pem"), "ssl.truststore.type=PEM"},
-		"certificate and key":     {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("ec.pem")},
-		"text of both":            {"ssl.certificate.pem=" + readStore(t, "cert.pem"), "ssl.key.pem=" + readStore(t, "ec.pem")},
-		"a file and a text":       {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.pem=" + readStore(t, "sec1.pem")},
-		"AES key":                 {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("aes256.pem"), password(keyPassword)},
-		"AES key with SHA-512":    {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("aes128-sha512.pem"), password(keyPassword)},
-		"triple DES key":          {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("des3-sha1.pem"), password(keyPassword)},
-		"keystore of OpenSSL":     {"ssl.keystore.location=" + storePath("openssl.p12"), password(keystorePassword)},
-		"keystore of old OpenSSL": {"ssl.keystore.location=" + storePath("openssl-legacy.p12"), password(keystorePassword)},
-		"keystore of keytool":     {"ssl.keystore.location=" + storePath("keystore.p12"), password(keystorePassword), password(keyPassword), "ssl.keystore.type=PKCS12"},
-		"keystore text": {
+		"PEM keystore":               {"ssl.keystore.location=" + combined, password(keyPassword)},
+		"certificate and key":        {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("ec.pem")},
+		"inline certificate and key": {"ssl.certificate.pem=" + readStore(t, "cert.pem"), "ssl.key.pem=" + readStore(t, "ec.pem")},
+		"inline SEC 1 key":           {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.pem=" + readStore(t, "sec1.pem")},
+		"AES key":                    {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("aes256.pem"), password(keyPassword)},
+		"AES key with SHA-512":       {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("aes128-sha512.pem"), password(keyPassword)},
+		"triple DES key":             {"ssl.certificate.location=" + storePath("cert.pem"), "ssl.key.location=" + storePath("des3-sha1.pem"), password(keyPassword)},
+		"OpenSSL keystore":           {"ssl.keystore.location=" + storePath("openssl.p12"), password(keystorePassword)},
+		"legacy OpenSSL keystore":    {"ssl.keystore.location=" + storePath("openssl-legacy.p12"), password(keystorePassword)},
+		"keytool keystore":           {"ssl.keystore.location=" + storePath("keystore.p12"), password(keystorePassword), password(keyPassword), "ssl.keystore.type=PKCS12"},
+		"inline keystore": {
 			"ssl.keystore.type=PEM", "ssl.keystore.certificate.chain=" + readStore(t, "cert.pem"),
 			"ssl.keystore.key=" + readStore(t, "aes256.pem"), password(keyPassword),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := loadTLS(arguments...)
-			require.NoError(t, err)
+			config := dialTLSConfig(t, arguments...)
+			require.Len(t, config.Certificates, 1)
+			got := config.Certificates[0]
+			require.Equal(t, want.Certificate, got.Certificate)
+			require.True(t, want.PrivateKey.(*ecdsa.PrivateKey).Equal(got.PrivateKey), "the private key must equal ec.pem")
+			require.Nil(t, config.RootCAs, "a key store must not replace the system trust store")
 		})
 	}
-	t.Run("keystore as PEM", func(t *testing.T) {
-		both := filepath.Join(t.TempDir(), "both.pem")
-		require.NoError(t, os.WriteFile(both, []byte(readStore(t, "aes256.pem")+readStore(t, "cert.pem")), 0o600))
-		_, err := loadTLS("ssl.keystore.location="+both, password(keyPassword))
-		require.NoError(t, err)
-	})
 }
 
 func TestInvalidStores(t *testing.T) {
