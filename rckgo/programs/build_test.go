@@ -3,6 +3,7 @@ package programs
 import (
 	"encoding/json"
 	"io/fs"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	_ "example.com/readcommitted/rckgo" // what programs are built with: cached results go with it
+	_ "example.com/readcommitted/rckgo" // invalidates cached test results when rckgo changes
 )
 
 // variant selects the package that a program is built against.
@@ -25,18 +26,36 @@ const (
 
 // binaries holds programs built in both variants.
 type binaries struct {
-	dirs   map[variant]string
 	edited map[string]changes // changed lines by program directory
 }
 
 func (b binaries) path(v variant, program string) string {
-	return filepath.Join(b.dirs[v], program)
+	return filepath.Join(binDir, string(v), program)
 }
 
-// build builds the programs in both forms, with one call of the go command for
-// each. The folders' files are compiled as they are for kgo; for rckgo an
-// overlay replaces those that import kgo. They have the race detector in them if
-// the test has. Nothing is left behind.
+// binDir holds the binaries of all tests, in one subdirectory per variant.
+// Sharing it lets the go command skip linking a program that is up to date.
+var binDir string
+
+func TestMain(m *testing.M) {
+	// By default, a program built with -race sleeps for a second before it exits.
+	// The tests run over a hundred programs, and each closes its client first.
+	if err := os.Setenv("GORACE", "atexit_sleep_ms=0 "+os.Getenv("GORACE")); err != nil {
+		log.Fatal(err)
+	}
+	var err error
+	if binDir, err = os.MkdirTemp("", "rckgo-programs-"); err != nil {
+		log.Fatal(err)
+	}
+	m.Run()
+	if err := os.RemoveAll(binDir); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// build builds both variants of the programs into binDir. The kgo variant uses
+// the sources unchanged, and the rckgo variant overlays the files that import
+// kgo. The programs use the race detector if the test does.
 func build(t testing.TB, programs ...program) binaries {
 	t.Helper()
 	var packages []string
@@ -45,15 +64,15 @@ func build(t testing.TB, programs ...program) binaries {
 	}
 	slices.Sort(packages)
 	packages = slices.Compact(packages)
-	b := binaries{dirs: map[variant]string{}, edited: map[string]changes{}}
-	b.dirs[variantKgo] = goBuild(t, packages)
-	b.dirs[variantRckgo] = goBuild(t, packages, "-overlay", b.overlay(t, programs))
+	b := binaries{edited: map[string]changes{}}
+	goBuild(t, variantKgo, packages)
+	goBuild(t, variantRckgo, packages, "-overlay", b.overlay(t, programs))
 	return b
 }
 
-func goBuild(t testing.TB, packages []string, flags ...string) string {
+func goBuild(t testing.TB, v variant, packages []string, flags ...string) {
 	t.Helper()
-	dir := t.TempDir()
+	dir := filepath.Join(binDir, string(v))
 	// Omitting debug symbols halves the link time.
 	args := append([]string{"build", "-ldflags=-s -w", "-o", dir + string(filepath.Separator)}, flags...)
 	if raceDetector {
@@ -61,7 +80,6 @@ func goBuild(t testing.TB, packages []string, flags ...string) string {
 	}
 	out, err := exec.CommandContext(t.Context(), "go", append(args, packages...)...).CombinedOutput()
 	require.NoError(t, err, "go %s:\n%s", strings.Join(args, " "), out)
-	return dir
 }
 
 // overlay writes the edited sources and returns the path of the file for "go

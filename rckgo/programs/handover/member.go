@@ -36,6 +36,7 @@ func (m *member) open() {
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.DisableAutoCommit(),
 		kgo.HeartbeatInterval(250 * time.Millisecond), // detect rebalances quickly
+		kgo.FetchMaxWait(500 * time.Millisecond),      // new partitions wait for the in-flight fetch
 		kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(m.assigned),
 	}
