@@ -28,7 +28,7 @@
 //     result of [rcconsumer.Consumer.Kgo].
 //   - Third-party hooks work unchanged. Hooks that take a *kgo.Client
 //     receive the underlying kgo client.
-//   - [GroupTransactSession] still uses kgo's consumer.
+//   - [GroupTransactSession] uses kgo's consumer.
 //     [NewGroupTransactSession] defaults to read_committed and rejects options
 //     that kgo would ignore.
 //

@@ -72,7 +72,7 @@ var consumerOptions = map[string]option{
 	"GroupProtocol":             {leftToKgo, kgo.GroupProtocol("p"), inGroup, "", nil},
 	"HeartbeatInterval":         {honoured, kgo.HeartbeatInterval(time.Second), inGroup, "", nil},
 	"InstanceID":                {leftToKgo, kgo.InstanceID("i"), inGroup, "", nil},
-	"RequireStableFetchOffsets": {leftToKgo, kgo.RequireStableFetchOffsets(), inGroup, "", nil}, //nolint:staticcheck // deprecated, and still kgo's
+	"RequireStableFetchOffsets": {leftToKgo, kgo.RequireStableFetchOffsets(), inGroup, "", nil}, //nolint:staticcheck // deprecated options must be classified too
 	"ServerSideBalancer":        {leftToKgo, kgo.ServerSideBalancer(), inGroup, "", nil},
 	"SessionTimeout":            {honoured, kgo.SessionTimeout(33 * time.Second), inGroup, "", nil},
 

@@ -15,17 +15,17 @@ import (
 func TestSessionRejectsConsumerOptions(t *testing.T) {
 	inSession := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.TransactionalID("x"), kgo.SeedBrokers("127.0.0.1:1")}
 	for name, opt := range map[string]kgo.Opt{
-		"OnPartitionsAssigned":        rckgo.OnPartitionsAssigned(nil),
-		"OnPartitionsRevoked":         rckgo.OnPartitionsRevoked(nil),
-		"OnPartitionsLost":            rckgo.OnPartitionsLost(nil),
-		"OnPartitionsCallbackBlocked": rckgo.OnPartitionsCallbackBlocked(nil),
-		"OnOffsetsFetched":            rckgo.OnOffsetsFetched(nil),
-		"AutoCommitCallback":          rckgo.AutoCommitCallback(nil),
-		"BufferBytes":                 rcconsumer.BufferBytes(1),
-		"ReturnOnProgress":            rcconsumer.ReturnOnProgress(),
-		"CommitThroughMarkers":        rcconsumer.CommitThroughMarkers(true),
-		"WithHooks(*rckgo_test.both)": rckgo.WithHooks(nopHook{}, &mixedHook{}),
-		"int implements no hook":      rckgo.WithHooks(nopHook{}, 7),
+		"OnPartitionsAssigned":             rckgo.OnPartitionsAssigned(nil),
+		"OnPartitionsRevoked":              rckgo.OnPartitionsRevoked(nil),
+		"OnPartitionsLost":                 rckgo.OnPartitionsLost(nil),
+		"OnPartitionsCallbackBlocked":      rckgo.OnPartitionsCallbackBlocked(nil),
+		"OnOffsetsFetched":                 rckgo.OnOffsetsFetched(nil),
+		"AutoCommitCallback":               rckgo.AutoCommitCallback(nil),
+		"BufferBytes":                      rcconsumer.BufferBytes(1),
+		"ReturnOnProgress":                 rcconsumer.ReturnOnProgress(),
+		"CommitThroughMarkers":             rcconsumer.CommitThroughMarkers(true),
+		"WithHooks(*rckgo_test.mixedHook)": rckgo.WithHooks(nopHook{}, &mixedHook{}),
+		"int implements no hook":           rckgo.WithHooks(nopHook{}, 7),
 	} {
 		s, err := rckgo.NewGroupTransactSession(append(inSession, opt)...)
 		if s != nil {

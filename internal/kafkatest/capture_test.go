@@ -149,50 +149,50 @@ func captureCases() []captureCase {
 			write: writeIdempotent, fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{0, 1, 2},
 		},
 		{
-			name: "append-time", doc: "the broker stamps the batch: base and max timestamp are its append time",
+			name: "append-time", doc: "LogAppendTime batch whose base and max timestamps are the broker's append time",
 			topic: map[string]string{"message.timestamp.type": "LogAppendTime"},
 			write: writeVaried, fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{0, 1, 2, 3},
 		},
 		{
-			name: "transactions-v1", doc: "commit and abort markers, producer epoch as in the data (transaction.version 1)",
+			name: "transactions-v1", doc: "commit and abort markers with the same producer epoch as the data (transaction.version 1)",
 			write: writeTransactions(1), fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{0, 1, 5, 6},
 		},
 		{
-			name: "transactions-v2", doc: "commit and abort markers, producer epoch one above the data's (transaction.version 2)", onlyVersion: "4.4.0",
+			name: "transactions-v2", doc: "commit and abort markers with a bumped producer epoch (transaction.version 2)", onlyVersion: "4.4.0",
 			write: writeTransactions(2), fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{0, 1, 5, 6},
 		},
 		{
-			name: "transactions-read-uncommitted", doc: "the log of transactions-v1 at read_uncommitted: the list is null",
+			name: "transactions-read-uncommitted", doc: "the transactions-v1 log under read_uncommitted, with a null list of aborted transactions",
 			write: writeTransactions(1), fetch: kafkatest.FetchSpec{Isolation: uncommitted}, visible: []int64{0, 1, 3, 5, 6, 7},
 		},
 		{
-			name: "one-batch-long-list", doc: "PartitionMaxBytes 1: one whole batch, while the list reaches far beyond the bytes",
+			name: "one-batch-long-list", doc: "PartitionMaxBytes 1 returns one complete batch but also lists later aborted transactions",
 			write: writeTransactions(1), fetch: kafkatest.FetchSpec{Isolation: committed, PartitionMaxBytes: 1}, visible: []int64{0, 1},
 		},
 		{
-			name: "open-transaction", doc: "bytes end at the last stable offset: a transaction is open",
+			name: "open-transaction", doc: "the response ends at the LSO because a transaction is open",
 			write: writeOpen, fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{0},
 		},
 		{
-			name: "cut-tail", doc: "PartitionMaxBytes 200: the last batch is cut",
+			name: "cut-tail", doc: "PartitionMaxBytes 200 truncates the last batch",
 			write: writePlain(5), fetch: kafkatest.FetchSpec{Isolation: committed, PartitionMaxBytes: 200}, visible: []int64{0, 1},
 		},
 		{
-			name: "log-start-inside-a-batch", doc: "records below 2 were deleted: the batch comes whole",
+			name: "log-start-inside-a-batch", doc: "the broker returns the whole batch although the log start offset (2) is inside it",
 			write: writeDeleted, fetch: kafkatest.FetchSpec{Isolation: committed, Offset: 2}, visible: []int64{2, 3},
 		},
 		{
-			name: "compacted-once", doc: "compacted: batches without records that keep a producer's last sequence, a tombstone with a delete horizon",
+			name: "compacted-once", doc: "after one compaction, empty batches preserve a producer's last sequence and a tombstone has a delete horizon",
 			topic: rollingTopic,
 			write: writeCompacted(1), fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{6, 7, 8, 9},
 		},
 		{
-			name: "compacted-twice", doc: "compacted again, the transactions' data being gone: markers with a delete horizon",
+			name: "compacted-twice", doc: "after a second compaction, markers whose data was removed have a delete horizon",
 			topic: rollingTopic,
 			write: writeCompacted(2), fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{7, 8, 9, 10},
 		},
 		{
-			name: "compacted-thrice", doc: "compacted past the markers' delete horizon: a control batch without records is left where it keeps a producer's epoch",
+			name: "compacted-thrice", doc: "after compaction past the markers' delete horizon, an empty control batch preserves a producer's epoch",
 			topic: rollingTopic,
 			write: writeCompacted(3), fetch: kafkatest.FetchSpec{Isolation: committed}, visible: []int64{8, 9, 10, 11},
 		},

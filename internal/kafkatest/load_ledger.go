@@ -14,8 +14,8 @@ type txnKey struct {
 
 // txnState is a producer's view of one transaction.
 type txnState struct {
-	commitRequested bool      // if false, the transaction cannot have committed
-	confirmedAt     time.Time // time of the commit acknowledgement; zero if there was none
+	CommitRequested bool      // if false, the transaction cannot have committed
+	ConfirmedAt     time.Time // time of the commit acknowledgement; zero if there was none
 }
 
 // Ledger tracks the acknowledged records and commits of a [Load].
@@ -62,8 +62,8 @@ func (l *Ledger) Confirmed(partition int32) map[int64]time.Time {
 	for _, e := range l.acked[partition] {
 		if e.plain {
 			confirmedAt[e.Offset] = e.at
-		} else if state := l.txns[txnKey{e.Writer, e.Txn}]; !state.confirmedAt.IsZero() {
-			confirmedAt[e.Offset] = state.confirmedAt
+		} else if state := l.txns[txnKey{e.Writer, e.Txn}]; !state.ConfirmedAt.IsZero() {
+			confirmedAt[e.Offset] = state.ConfirmedAt
 		}
 	}
 	return confirmedAt
@@ -93,8 +93,8 @@ func (a *Account) addViolation(count *int, format string, args ...any) {
 
 // Compare checks the ledger against the log. Every acknowledged record and known
 // outcome must match the log, and each transaction must have the same outcome in
-// all partitions. Violation messages call when to describe the time at which a
-// record was written.
+// all partitions. The callback formats a record's write time for violation
+// messages.
 func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32, offset int64) string) *Account {
 	a, outcomes := &Account{when: when}, map[txnKey]Fate{}
 	for p, log := range logs {
@@ -137,9 +137,9 @@ func (a *Account) checkTxn(k txnKey, state *txnState, outcome Fate) {
 	switch {
 	case state == nil || outcome == Open:
 		a.addViolation(&a.Contradictions, "writer %d, transaction %d is open or not in the ledger: log has %q, ledger has %+v", k.Writer, k.Txn, outcome, state)
-	case !state.confirmedAt.IsZero() && outcome != Committed, !state.commitRequested && outcome != Aborted:
+	case !state.ConfirmedAt.IsZero() && outcome != Committed, !state.CommitRequested && outcome != Aborted:
 		a.addViolation(&a.Contradictions, "writer %d, transaction %d has conflicting outcomes: log has %q, ledger has %+v", k.Writer, k.Txn, outcome, *state)
-	case state.commitRequested && state.confirmedAt.IsZero():
+	case state.CommitRequested && state.ConfirmedAt.IsZero():
 		a.Unknown++
 		if outcome == Committed {
 			a.UnknownCommitted++

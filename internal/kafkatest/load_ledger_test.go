@@ -17,7 +17,7 @@ func TestLedgerCompare(t *testing.T) {
 		l := newLedger()
 		l.recordAck(0, Entry{0, Stamp{1, 0, 1}}, false)
 		l.recordAck(1, Entry{0, Stamp{1, 1, 1}}, false)
-		l.updateTxn(first, func(n *txnState) { n.commitRequested, n.confirmedAt = true, time.Unix(100, 0) })
+		l.updateTxn(first, func(n *txnState) { n.CommitRequested, n.ConfirmedAt = true, time.Unix(100, 0) })
 		l.updateTxn(second, func(*txnState) {})
 		return l
 	}
@@ -29,12 +29,12 @@ func TestLedgerCompare(t *testing.T) {
 	require.Equal(t, &Account{Records: 3, Committed: 1, Aborted: 1}, compare(consistent()))
 
 	l := consistent()
-	l.txns[first].confirmedAt = time.Time{}
+	l.txns[first].ConfirmedAt = time.Time{}
 	require.Equal(t, &Account{Records: 3, Committed: 1, Aborted: 1, Unknown: 1, UnknownCommitted: 1}, compare(l))
-	l.txns[first].commitRequested = false
+	l.txns[first].CommitRequested = false
 	require.Equal(t, 1, compare(l).Contradictions, "committed without a commit request")
 	l = consistent()
-	*l.txns[second] = txnState{commitRequested: true, confirmedAt: time.Unix(100, 0)}
+	*l.txns[second] = txnState{CommitRequested: true, ConfirmedAt: time.Unix(100, 0)}
 	require.Equal(t, 1, compare(l).Contradictions, "aborted despite a confirmed commit")
 	l = consistent()
 	l.recordAck(0, Entry{2, Stamp{1, 2, 1}}, false)
@@ -48,8 +48,8 @@ func TestLedgerConfirmed(t *testing.T) {
 	l.recordAck(0, Entry{3, Stamp{Writer: 5}}, true)
 	l.recordAck(0, Entry{4, Stamp{Writer: 1, Txn: 1}}, false)
 	l.recordAck(0, Entry{6, Stamp{Writer: 1, Txn: 2}}, false)
-	l.updateTxn(txnKey{1, 1}, func(n *txnState) { n.commitRequested, n.confirmedAt = true, time.Unix(100, 0) })
-	l.updateTxn(txnKey{1, 2}, func(n *txnState) { n.commitRequested = true })
+	l.updateTxn(txnKey{1, 1}, func(n *txnState) { n.CommitRequested, n.ConfirmedAt = true, time.Unix(100, 0) })
+	l.updateTxn(txnKey{1, 2}, func(n *txnState) { n.CommitRequested = true })
 	confirmedAt := l.Confirmed(0)
 	require.Len(t, confirmedAt, 2)
 	require.Equal(t, time.Unix(100, 0), confirmedAt[4])

@@ -143,12 +143,12 @@ func (w *loadWriter) writeBatches(ctx context.Context, failed *atomic.Bool) {
 }
 
 func (w *loadWriter) commit(ctx context.Context, key txnKey) bool {
-	w.load.ledger.updateTxn(key, func(n *txnState) { n.commitRequested = true })
+	w.load.ledger.updateTxn(key, func(n *txnState) { n.CommitRequested = true })
 	if err := w.client.EndTransaction(ctx, kgo.TryCommit); err != nil {
 		w.load.logf("writer %d, transaction %d: commit: %v", w.id, w.txn, err)
 		return false
 	}
-	w.load.ledger.updateTxn(key, func(n *txnState) { n.confirmedAt = time.Now() })
+	w.load.ledger.updateTxn(key, func(n *txnState) { n.ConfirmedAt = time.Now() })
 	return true
 }
 

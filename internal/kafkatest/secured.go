@@ -22,7 +22,7 @@ const (
 	MutualTLS   Listener = "MTLS"         // requires a client certificate
 	SASL        Listener = "SASL"         // PLAIN, SCRAM-SHA-256 and -512, not encrypted
 	SASLOverTLS Listener = "SASLTLS"      // the same mechanisms over TLS
-	Expiring    Listener = "SASLEXPIRING" // SASL with sessions that expire after [SessionLife]
+	Expiring    Listener = "SASLEXPIRING" // SASL with sessions that expire after [SessionLifetime]
 )
 
 // SessionLife is the connections.max.reauth.ms of the [Expiring] listener.
