@@ -94,9 +94,8 @@ func (o output) deduplicated() map[string][]string {
 func readOutputTopic(t testing.TB, cluster *kafkatest.Cluster, topic string) (records []string) {
 	t.Helper()
 	left := map[int32]int64{} // end offsets not yet reached
-	for partition := range int32(partitionCount) {
-		end, err := cluster.LSO(t.Context(), topic, partition)
-		require.NoError(t, err)
+	// The last commit marker may still be in flight when the program exits.
+	for partition, end := range cluster.WaitEnds(t, topic, partitionCount) {
 		if end > 0 {
 			left[partition] = end
 		}
