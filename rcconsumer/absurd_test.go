@@ -14,9 +14,10 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// A broker that names another replica to read from sends no bytes and no list
-// (KIP-392). Nobody asked for one here, and nothing follows about the log.
-func TestAnswerThatNamesAnotherReplicaIsNotTheEndOfTheLog(t *testing.T) {
+// A response with a preferred read replica has no records and no aborted
+// transactions (KIP-392). The consumer must not infer the end of the log from
+// it, even if it sent no rack.
+func TestPreferredReplicaResponseIsNotEndOfLog(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 9))
 		f.script = func(ask) *kmsg.FetchResponseTopicPartition {
@@ -36,7 +37,7 @@ func TestAnswerThatNamesAnotherReplicaIsNotTheEndOfTheLog(t *testing.T) {
 }
 
 // Sources: Kafka's FetcherTest testReadCommittedLagMetric, KAFKA-7535.
-func TestReadableLagEndsAtTheLastStableOffset(t *testing.T) {
+func TestReadableLagEndsAtLSO(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		f.hw = 9
@@ -49,7 +50,7 @@ func TestReadableLagEndsAtTheLastStableOffset(t *testing.T) {
 			w.change(func() { f.log, f.lso, f.hw = batchtest.Log{batchtest.Data(0, 3)}, 4, 9 })
 			require.Equal(t, span(0, 3), readOffsets(t, c, 4))
 			w.change(func() { f.lso = 7 })
-			eventually(t, "the new end", func() bool { return position(c).LastStableOffset == 7 })
+			eventually(t, "the new end offset", func() bool { return position(c).LastStableOffset == 7 })
 			p := position(c)
 			want := []int64{3, 2}
 			if uncommitted {
@@ -60,9 +61,9 @@ func TestReadableLagEndsAtTheLastStableOffset(t *testing.T) {
 	})
 }
 
-// KIP-219 has no upper bound, and kgo honours any throttle: a broker that says a
-// month is left alone for a month, and holds up nobody else.
-func TestThrottleOfAMonthHoldsUpOnlyItsBroker(t *testing.T) {
+// KIP-219 sets no upper bound on the throttle time, and kgo honours any value. A
+// throttle of several weeks must affect only the broker that sent it.
+func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
 	inWorld(t, 2, 2, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 9)).batches = 1
 		f := w.forge(1, batchtest.Data(0, 9))
@@ -94,9 +95,9 @@ func TestThrottleOfAMonthHoldsUpOnlyItsBroker(t *testing.T) {
 	})
 }
 
-// Source: IBM/sarama commit c50148e0, a fetch size that doubled until it was
-// negative.
-func TestBatchThatIsNeverWholeDoesNotGrowTheRequest(t *testing.T) {
+// Source: IBM/sarama commit c50148e0, where the fetch size doubled until it
+// overflowed.
+func TestIncompleteBatchDoesNotGrowFetchSize(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 9))
 		f.script = func(ask) *kmsg.FetchResponseTopicPartition {
@@ -116,17 +117,18 @@ func TestBatchThatIsNeverWholeDoesNotGrowTheRequest(t *testing.T) {
 	})
 }
 
-// Ends that contradict each other, and offsets near the last there is.
-func TestAbsurdEndsOfALogNeitherPanicNorSkip(t *testing.T) {
+// Inconsistent or extreme log offsets in a response cause no panic and no
+// skipped records.
+func TestInvalidEndOffsetsAreTolerated(t *testing.T) {
 	tests := []struct {
 		name           string
 		start, lso, hw int64
 	}{
 		{"negative", -5, -5, -5},
-		{"all the same and far", math.MaxInt64, math.MaxInt64, math.MaxInt64},
-		{"stable offset above the high watermark", 0, 1 << 40, 10},
-		{"high watermark below zero", 0, 10, math.MinInt64},
-		{"log starts behind what is sent", 1 << 40, 10, 10},
+		{"all MaxInt64", math.MaxInt64, math.MaxInt64, math.MaxInt64},
+		{"LSO above the high watermark", 0, 1 << 40, 10},
+		{"negative high watermark", 0, 10, math.MinInt64},
+		{"log start offset after the records", 1 << 40, 10, 10},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -152,8 +154,9 @@ func TestAbsurdEndsOfALogNeitherPanicNorSkip(t *testing.T) {
 	}
 }
 
-// The offset behind the last batch must be one as well.
-func TestLogIsReadUpToTheLastOffsetThereIs(t *testing.T) {
+// The highest usable offset is MaxInt64-1, because the position after it must
+// also fit in an int64.
+func TestReadsUpToMaxOffset(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		const last = math.MaxInt64 - 1
 		f := w.forge(0, batchtest.Data(last-3, last-1).Txn(1), batchtest.Commit(last, 1))
@@ -167,9 +170,9 @@ func TestLogIsReadUpToTheLastOffsetThereIs(t *testing.T) {
 	})
 }
 
-// Source: Kafka's FetcherTest testParseCorruptedRecord, with messages 1 and 3 of
-// five damaged: a seek leads on, nothing else does.
-func TestSeekLeadsPastDamagedMessages(t *testing.T) {
+// Messages 1 and 3 of five are corrupt, and only a seek moves past them. Source:
+// Kafka's FetcherTest testParseCorruptedRecord.
+func TestSeekSkipsCorruptMessages(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.MessageV1(0, 0), batchtest.MessageV1(1, 1).Flip(-1), batchtest.MessageV1(2, 2),
 			batchtest.Raw(batchtest.MessageV1(3, 3).Flip(-1).Bytes()), batchtest.MessageV1(4, 4))
@@ -186,18 +189,18 @@ func TestSeekLeadsPastDamagedMessages(t *testing.T) {
 	})
 }
 
-func TestRelativeOffsetDoesNotWrapAround(t *testing.T) {
+func TestRelativeOffsetDoesNotOverflow(t *testing.T) {
 	tests := []struct {
 		name   string
 		offset kgo.Offset
-		end    int64 // as the broker lists it
+		end    int64 // returned by ListOffsets
 		want   int64
 	}{
 		{"exact", kgo.NewOffset().At(math.MaxInt64 - 1).Relative(math.MaxInt64), 40, 40},
-		{"behind an end that is the last offset", kgo.NewOffset().AtEnd().Relative(5), math.MaxInt64, math.MaxInt64},
+		{"after an end offset of MaxInt64", kgo.NewOffset().AtEnd().Relative(5), math.MaxInt64, math.MaxInt64},
 		{"before the start", kgo.NewOffset().AtStart().Relative(math.MinInt64), 40, 10},
 		{"before the end", kgo.NewOffset().AtEnd().Relative(math.MinInt64), 40, 10},
-		{"an end before the start", kgo.NewOffset().AtEnd(), 3, 10},
+		{"end offset below the log start offset", kgo.NewOffset().AtEnd(), 3, 10},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -209,7 +212,7 @@ func TestRelativeOffsetDoesNotWrapAround(t *testing.T) {
 					}
 				}
 				c := w.consumer(startFrom(test.offset))
-				eventually(t, "a start", func() bool { return position(c).Next == test.want })
+				eventually(t, "the start offset", func() bool { return position(c).Next == test.want })
 			})
 		})
 	}

@@ -16,7 +16,7 @@ import (
 // Sources: Kafka's FetcherTest testFetchedRecordsAfterSeek and
 // testFetchDiscardedAfterPausedPartitionResumedAndSoughtToNewOffset,
 // confluentinc/librdkafka#3471.
-func TestAnswerToAnEarlierPositionIsDropped(t *testing.T) {
+func TestSeekDiscardsInFlightResponse(t *testing.T) {
 	pause := func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) }
 	resume := func(c *rcconsumer.Consumer) { c.ResumeFetchTopics(topic) }
 	forward := func(c *rcconsumer.Consumer) { seek(c, 5) }
@@ -53,7 +53,7 @@ func TestAnswerToAnEarlierPositionIsDropped(t *testing.T) {
 }
 
 // Source: Kafka's FetcherTest testStaleOutOfRangeError.
-func TestErrorForAnEarlierPositionIsDropped(t *testing.T) {
+func TestSeekDiscardsInFlightError(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.OffsetOutOfRange, kerr.TopicAuthorizationFailed, kerr.CorruptMessage} {
 		t.Run(code.Message, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -77,8 +77,8 @@ func TestErrorForAnEarlierPositionIsDropped(t *testing.T) {
 	}
 }
 
-// Source: twmb/franz-go source_sweep_test.go, a partition twice in one answer.
-func TestPartitionTwiceInAnAnswerCountsOnce(t *testing.T) {
+// Source: twmb/franz-go source_sweep_test.go.
+func TestDuplicatePartitionInResponseIsIgnored(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
 		f.batches = 1
@@ -97,7 +97,7 @@ func TestPartitionTwiceInAnAnswerCountsOnce(t *testing.T) {
 }
 
 // Source: platformatic/kafka#321.
-func TestPartitionThatWasNotAskedForChangesNothing(t *testing.T) {
+func TestUnrequestedPartitionIsIgnored(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		w.edit = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
@@ -120,8 +120,8 @@ func TestPartitionThatWasNotAskedForChangesNothing(t *testing.T) {
 	})
 }
 
-// Without fetch sessions a partition that is left out has no news.
-func TestPartitionLeftOutOfAnAnswerIsAskedForAgain(t *testing.T) {
+// Outside a fetch session, an omitted partition implies nothing about its log.
+func TestOmittedPartitionIsFetchedAgain(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		left := 3
@@ -135,9 +135,10 @@ func TestPartitionLeftOutOfAnAnswerIsAskedForAgain(t *testing.T) {
 	})
 }
 
-// A partition that might be at a compacted end is asked for alone. A broker
-// that leaves it out even then must not keep the others from being read.
-func TestPartitionAlwaysLeftOutDoesNotStopOthers(t *testing.T) {
+// The consumer probes a possible compacted tail with a single-partition Fetch. A
+// broker that omits the partition from that response must not starve the other
+// partitions.
+func TestOmittedPartitionDoesNotBlockOthers(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.script(0, func(ask) *kmsg.FetchResponseTopicPartition { return nothing(5, 5) })
 		w.forge(1)
@@ -155,8 +156,8 @@ func TestPartitionAlwaysLeftOutDoesNotStopOthers(t *testing.T) {
 	})
 }
 
-// versions answers ApiVersions with the ranges of the keys, and of others with
-// what kfake has.
+// stubAPIVersions makes ApiVersions advertise the given version ranges. The
+// other APIs that a consumer needs keep ranges that kfake supports.
 func (w *world) versions(ranges map[kmsg.Key][2]int16) {
 	known := map[kmsg.Key][2]int16{
 		kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {0, 10}, kmsg.Metadata: {0, 12}, kmsg.ApiVersions: {0, 4},
@@ -177,9 +178,9 @@ func (w *world) versions(ranges map[kmsg.Key][2]int16) {
 	})
 }
 
-// Below these versions a request has no isolation level, and a broker would
-// answer with data of open and aborted transactions (KIP-98).
-func TestVersionsWithoutIsolationLevelAreRefused(t *testing.T) {
+// Older request versions have no isolation level, so a broker would return
+// records of open and aborted transactions (KIP-98).
+func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 	tests := []struct {
 		name  string
 		key   kmsg.Key
@@ -210,8 +211,8 @@ func TestVersionsWithoutIsolationLevelAreRefused(t *testing.T) {
 	}
 }
 
-// From Fetch version 13 on topics have only IDs (KIP-516), which Metadata
-// carries from version 10 on.
+// Fetch v13 and later identify topics only by ID (KIP-516). Metadata returns
+// topic IDs from v10.
 func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
@@ -226,9 +227,8 @@ func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
 	})
 }
 
-// Fetch sessions are not used, so that an answer without news is still news of
-// the last stable offset (KIP-227).
-func TestEveryFetchCarriesItsIsolationLevelAndNoSession(t *testing.T) {
+// Without a fetch session (KIP-227), even an empty response carries the LSO.
+func TestFetchRequestDefaults(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9)).batches = 1
 		c := w.consumer(startAt(0))

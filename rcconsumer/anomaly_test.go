@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// anomalyHook notes anomalies and dropped batches.
+// anomalyHook records anomalies and aborted batches.
 type anomalyHook struct {
 	mu      sync.Mutex
 	all     []rcconsumer.Anomaly
@@ -47,11 +47,12 @@ type contradiction struct {
 	want    []int64
 	next    int64
 	anomaly rcconsumer.Anomaly
-	before  []int64 // handed out in front of the anomaly under AnomalyFail
+	before  []int64 // offsets returned before the error under AnomalyFail
 }
 
-// Sources: AutoMQ/automq#754 and nisshi-io/nisshi#689 (entries that are
-// missing), KAFKA-7866 and linkedin/kafka#267 (stale and doubled ones).
+// anomalyCases returns logs that contradict the aborted transactions in the
+// response. Sources: AutoMQ/automq#754 and nisshi-io/nisshi#689 (missing
+// transactions), KAFKA-7866 and linkedin/kafka#267 (stale and duplicate ones).
 func contradictions() []contradiction {
 	entry := func(kind string) rcconsumer.Anomaly {
 		return rcconsumer.Anomaly{Kind: kind, Topic: topic, Offset: 2, ProducerID: 1}
@@ -92,7 +93,7 @@ func contradictions() []contradiction {
 	}
 }
 
-func TestLogIsBelievedOverTheListAndTheDifferenceTold(t *testing.T) {
+func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {
 	for _, test := range contradictions() {
 		t.Run(test.name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -113,10 +114,10 @@ func TestLogIsBelievedOverTheListAndTheDifferenceTold(t *testing.T) {
 	}
 }
 
-func TestAnomalyStopsThePartitionIfThePolicySaysSo(t *testing.T) {
+func TestAnomalyFailStopsPartition(t *testing.T) {
 	for _, test := range contradictions() {
 		if test.before == nil {
-			continue // harmless, see below
+			continue // see TestAnomalyFailIgnoresDuplicateAbortedTxn
 		}
 		t.Run(test.name, func(t *testing.T) {
 			if test.name == "duplicate" { // harmless
@@ -148,7 +149,7 @@ func TestAnomalyStopsThePartitionIfThePolicySaysSo(t *testing.T) {
 				next := position(c).Next
 				silent(t, c, 10*time.Second)
 				require.Equal(t, next, position(c).Next)
-				require.LessOrEqual(t, next, int64(4), "the position stays in front")
+				require.LessOrEqual(t, next, int64(4), "the position must not pass the anomaly")
 				seek(c, 5)
 				require.Equal(t, []int64{5}, readOffsets(t, c, 1))
 			})
@@ -156,7 +157,7 @@ func TestAnomalyStopsThePartitionIfThePolicySaysSo(t *testing.T) {
 	}
 }
 
-func TestDuplicateEntryStopsNothing(t *testing.T) {
+func TestAnomalyFailIgnoresDuplicateAbortedTxn(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5)).aborted = batchtest.Aborted(1, 2, 1, 2)
 		c := w.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
@@ -165,11 +166,11 @@ func TestDuplicateEntryStopsNothing(t *testing.T) {
 	})
 }
 
-// Sources: twmb/franz-go#758, redpanda#18852: a reader at read_uncommitted must
-// not apply the list.
-func TestReadUncommittedDeliversAllUpToTheHighWatermark(t *testing.T) {
+// A read_uncommitted consumer must ignore the aborted transactions in a
+// response. Sources: twmb/franz-go#758, redpanda#18852.
+func TestReadUncommittedReadsToHighWatermark(t *testing.T) {
 	for name, opt := range map[string]kgo.Opt{
-		"ours": rcconsumer.ReadUncommitted(), "kgo's": kgo.FetchIsolationLevel(kgo.ReadUncommitted()),
+		"rcconsumer option": rcconsumer.ReadUncommitted(), "kgo option": kgo.FetchIsolationLevel(kgo.ReadUncommitted()),
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -188,7 +189,7 @@ func TestReadUncommittedDeliversAllUpToTheHighWatermark(t *testing.T) {
 	}
 }
 
-func TestControlRecordsAreDeliveredOnlyIfAsked(t *testing.T) {
+func TestKeepControlRecords(t *testing.T) {
 	log := []batchtest.Entry{
 		batchtest.Data(0, 1).Txn(1), batchtest.Commit(2, 1), batchtest.Data(3, 3).Txn(1), batchtest.Abort(4, 1),
 		batchtest.EmptyControl(5, 1), batchtest.Data(6, 6),
@@ -213,13 +214,13 @@ func TestControlRecordsAreDeliveredOnlyIfAsked(t *testing.T) {
 				require.Equal(t, want, got)
 				require.Equal(t, []int64{2, 4}, control)
 				stats := c.Stats()[topic][0]
-				require.Equal(t, int64(len(want)-2), stats.DeliveredRecords, "control records are no deliveries")
+				require.Equal(t, int64(len(want)-2), stats.DeliveredRecords, "DeliveredRecords excludes control records")
 			})
 		})
 	}
 }
 
-func TestDroppedBatchesAreToldByTheirHeaders(t *testing.T) {
+func TestAbortedBatchHookReceivesHeaderFields(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		dropped := batchtest.Data(1, 3).Txn(7).Epoch(4)
 		w.forge(0, batchtest.Data(0, 0), dropped, batchtest.Abort(4, 7)).aborted = batchtest.Aborted(7, 1)
@@ -234,7 +235,7 @@ func TestDroppedBatchesAreToldByTheirHeaders(t *testing.T) {
 	})
 }
 
-// untilNextAfter reads everything up to an offset.
+// pollToPosition polls and discards records until the position reaches next.
 func untilNextAfter(t *testing.T, c *rcconsumer.Consumer, next int64) {
 	t.Helper()
 	for position(c).Next < next {

@@ -16,7 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// brokerLoops counts the goroutines of this bubble that fetch from a broker.
+// fetcherCount returns the number of fetcher goroutines in the current synctest
+// bubble.
 func brokerLoops() (n int) {
 	synctest.Wait()
 	own := make([]byte, 200)
@@ -35,7 +36,8 @@ func brokerLoops() (n int) {
 	return n
 }
 
-// cluster answers all metadata: who leads partition 0, and which broker is gone.
+// topology controls Metadata responses. It holds the leader and leader epoch of
+// partition 0, and the ID of a broker to omit.
 type cluster struct{ leader, epoch, gone atomic.Int32 }
 
 func (w *world) answerCluster() *cluster {
@@ -60,7 +62,7 @@ func (c *cluster) move(leader int32) {
 	c.leader.Store(leader)
 }
 
-func TestLoopOfABrokerThatIsGoneEnds(t *testing.T) {
+func TestFetcherStopsWhenBrokerIsRemoved(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		said := w.answerCluster()
 		f := w.forge(0, singles(0, 4)...)
@@ -70,24 +72,24 @@ func TestLoopOfABrokerThatIsGoneEnds(t *testing.T) {
 
 		said.move(1)
 		eventually(t, "the new leader", func() bool { return len(w.asksOf(f, 1)) > 0 })
-		require.Equal(t, 2, brokerLoops(), "the old leader may lead again")
+		require.Equal(t, 2, brokerLoops(), "the old leader keeps its fetcher while it is in the cluster")
 		said.gone.Store(0)
-		within(t, patience, "the end of the old leader's loop", func() bool { return brokerLoops() == 1 })
+		within(t, patience, "the old leader's fetcher to stop", func() bool { return brokerLoops() == 1 })
 		w.grow(f, singles(5, 9)...)
 		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
 
 		before := len(w.asksOf(f, 0))
 		said.gone.Store(-1)
 		said.move(0)
-		eventually(t, "the old leader again", func() bool { return len(w.asksOf(f, 0)) > before })
+		eventually(t, "a fetch from the old leader", func() bool { return len(w.asksOf(f, 0)) > before })
 		require.Equal(t, 2, brokerLoops())
 		w.grow(f, singles(10, 14)...)
 		require.Equal(t, span(10, 14), readOffsets(t, c, 5))
 	})
 }
 
-// A broker may be missing from the metadata of another that is behind.
-func TestBrokerThatIsGoneButStillLeadsIsAsked(t *testing.T) {
+// Stale metadata can omit a live broker.
+func TestFetcherSurvivesLeaderMissingFromMetadata(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		said := w.answerCluster()
 		f := w.forge(0, singles(0, 4)...)
@@ -102,7 +104,7 @@ func TestBrokerThatIsGoneButStillLeadsIsAsked(t *testing.T) {
 	})
 }
 
-func TestLoopsEndAndBeginWhilePartitionsMove(t *testing.T) {
+func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		said := w.answerCluster()
 		f := w.forge(0)
@@ -122,7 +124,7 @@ func TestLoopsEndAndBeginWhilePartitionsMove(t *testing.T) {
 	})
 }
 
-func TestAnswerOfABrokerThatIsGoneChangesNothing(t *testing.T) {
+func TestResponseFromRemovedBrokerIsIgnored(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		said := w.answerCluster()
 		f := w.forge(0, singles(0, 4)...)
@@ -130,20 +132,20 @@ func TestAnswerOfABrokerThatIsGoneChangesNothing(t *testing.T) {
 		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
 		w.change(func() { w.mute[0] = true })
 		w.grow(f, singles(5, 9)...)
-		eventually(t, "a fetch that hangs", w.hangs)
+		eventually(t, "a hanging fetch", w.hangs)
 		said.move(1)
 		said.gone.Store(0)
 		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
-		within(t, patience, "the end of the old leader's loop", func() bool { return brokerLoops() == 1 })
+		within(t, patience, "the old leader's fetcher to stop", func() bool { return brokerLoops() == 1 })
 		w.change(func() { w.mute[0] = false })
 		silent(t, c, 20*time.Second)
 		require.Equal(t, int64(10), position(c).Next)
 	})
 }
 
-// A stopped process keeps its connections and answers nothing.
-func TestLeaderThatStoppedIsReadElsewhereSoon(t *testing.T) {
-	for name, deaf := range map[string]bool{"its fetches hang": false, "all its requests hang": true} {
+// A suspended broker process keeps its connections open but never responds.
+func TestFailoverFromUnresponsiveLeader(t *testing.T) {
+	for name, deaf := range map[string]bool{"Fetch hangs": false, "Fetch and Metadata hang": true} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 3, 1, func(t *testing.T, w *world) {
 				var stopped atomic.Bool
@@ -153,7 +155,7 @@ func TestLeaderThatStoppedIsReadElsewhereSoon(t *testing.T) {
 						return nil, nil, false
 					}
 					w.SleepControl(func() { <-w.over })
-					return nil, errors.New("the test is over"), true
+					return nil, errors.New("test finished"), true
 				})
 				f := w.forge(0, singles(0, 4)...)
 				c := w.consumer(startAt(0))
@@ -165,7 +167,7 @@ func TestLeaderThatStoppedIsReadElsewhereSoon(t *testing.T) {
 				began := time.Now()
 				require.Equal(t, span(5, 9), readOffsets(t, c, 5))
 				limit := 2 * time.Second
-				if deaf { // the broker asked for metadata may be the stopped one
+				if deaf { // the Metadata request may go to the suspended broker
 					limit += 2100 * time.Millisecond
 				}
 				require.LessOrEqual(t, time.Since(began), limit)
@@ -174,8 +176,8 @@ func TestLeaderThatStoppedIsReadElsewhereSoon(t *testing.T) {
 	}
 }
 
-// throttle forges one partition that is answered a batch at a time, and
-// throttles.
+// stubThrottled stubs partition 0 to return one batch per response, with the
+// given throttle time.
 func throttle(w *world, millis int32) {
 	f := w.forge(0, singles(0, 9)...)
 	w.change(func() {
@@ -185,7 +187,7 @@ func throttle(w *world, millis int32) {
 }
 
 // Source: KIP-219.
-func TestThrottleIsWaitedOutOnce(t *testing.T) {
+func TestThrottleTimeIsAppliedOnce(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		throttle(w, 2000)
 		c := w.consumer(startAt(0))
@@ -198,7 +200,7 @@ func TestThrottleIsWaitedOutOnce(t *testing.T) {
 	})
 }
 
-func TestNegativeThrottleIsNone(t *testing.T) {
+func TestNegativeThrottleIsIgnored(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		throttle(w, math.MinInt32)
 		c := w.consumer(startAt(0))
@@ -208,9 +210,9 @@ func TestNegativeThrottleIsNone(t *testing.T) {
 	})
 }
 
-// A throttle of weeks is kept to, as kgo would on the connection; heartbeats
-// must not wait behind our Fetch, and a close must not wait at all.
-func TestLongThrottleHoldsUpNeitherOtherRequestsNorClose(t *testing.T) {
+// Like kgo, the consumer honours a throttle of weeks. It must not queue a Fetch
+// that blocks heartbeats, and Close must not wait for the throttle.
+func TestLongThrottleDoesNotBlockHeartbeatsOrClose(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		throttle(w, math.MaxInt32)
 		c := w.consumer(startAt(0))
@@ -226,7 +228,7 @@ func TestLongThrottleHoldsUpNeitherOtherRequestsNorClose(t *testing.T) {
 	})
 }
 
-func TestFollowerThatThrottlesForLongIsLeft(t *testing.T) {
+func TestThrottledFollowerFallsBackToLeader(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(0, 4), nil)
 		w.change(func() {

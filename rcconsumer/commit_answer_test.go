@@ -16,7 +16,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// beforeCommit calls fn with every commit in front of kgo's sending it.
+// beforeCommit returns a context that makes kgo call fn before it sends an
+// OffsetCommit.
 func beforeCommit(ctx context.Context, fn func(*kmsg.OffsetCommitRequest)) context.Context {
 	return kgo.PreCommitFnContext(ctx, func(req *kmsg.OffsetCommitRequest) error {
 		fn(req)
@@ -24,61 +25,60 @@ func beforeCommit(ctx context.Context, fn func(*kmsg.OffsetCommitRequest)) conte
 	})
 }
 
-// refuseCommits makes the cluster answer OffsetCommits of partitions of [topic] with an
-// error, until the returned function is called.
+// failCommits fails OffsetCommit for the given partitions of [topic] until end
+// is called.
 func (w *world) refuseCommits(err *kerr.Error, partitions ...int32) (end func()) {
 	return w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Topic: topic, Partitions: partitions, Err: err, Count: -1}).Remove
 }
 
-// What the caller is told of commits is what kgo tells.
-func TestAnswersToCommitsAreThoseOfKgo(t *testing.T) {
+func TestCommitResultsMatchKgo(t *testing.T) {
 	tests := []struct {
 		name    string
 		filled  int32 // partitions with records
 		opts    []kgo.Opt
 		program func(*twin)
 	}{
-		{"a partition is refused", 2, []kgo.Opt{manually}, func(d *twin) {
+		{"one partition is rejected", 2, []kgo.Opt{manually}, func(d *twin) {
 			d.poll(100)
 			end := d.w.refuseCommits(kerr.TopicAuthorizationFailed, 1)
 			d.commitUncommitted()
-			d.state("one of two")
+			d.state("one of two committed")
 			d.commitSync(d.t.Context(), eachAt(1, 2, 2), d.answered("sync"))
 			d.commitRecords(d.seen...)
 			end()
 			d.commitUncommitted()
 			d.state("both")
 		}},
-		{"auto-commit is refused", 2, []kgo.Opt{noteCommits()}, func(d *twin) {
+		{"auto-commit is rejected", 2, []kgo.Opt{noteCommits()}, func(d *twin) {
 			d.poll(100)
 			d.poll(100)
 			end := d.w.refuseCommits(kerr.GroupAuthorizationFailed, 0, 1)
 			d.tick()
-			d.state("refused")
+			d.state("rejected")
 			end()
 			d.tick()
-			d.state("tried again")
+			d.state("retried")
 		}},
-		{"the group rebalances", 2, []kgo.Opt{manually}, func(d *twin) {
+		{"rebalance in progress", 2, []kgo.Opt{manually}, func(d *twin) {
 			d.poll(100)
 			end := d.w.refuseCommits(kerr.RebalanceInProgress, 0, 1)
 			d.commitUncommitted()
 			end()
-			d.state("refused")
+			d.state("rejected")
 		}},
-		{"commits that do not wait are sent in order", 2, []kgo.Opt{manually}, func(d *twin) {
+		{"async commits are sent in order", 2, []kgo.Opt{manually}, func(d *twin) {
 			d.poll(100)
 			d.commitAsync(d.t.Context(), eachAt(1, 2), d.answered("first"))
 			d.commitAsync(d.t.Context(), eachAt(1, 5), d.answered("second"))
 			d.commitAsync(d.t.Context(), eachAt(1, 4), d.answered("third"))
 			d.commitSync(d.t.Context(), eachAt(-1, 4, 1), d.answered("last"))
 			d.commitAsync(d.t.Context(), nil, d.answered("nothing"))
-			d.note("the group holds %v", d.held())
+			d.note("broker offsets %v", d.held())
 		}},
-		{"the caller's own look at the request", 2, []kgo.Opt{manually}, func(d *twin) {
+		{"pre-commit function edits the request", 2, []kgo.Opt{manually}, func(d *twin) {
 			d.poll(100)
 			d.note("%v", d.CommitUncommittedOffsets(beforeCommit(d.t.Context(), func(req *kmsg.OffsetCommitRequest) {
-				d.note("asked %v", asked(req))
+				d.note("request %v", asked(req))
 				ps := req.Topics[0].Partitions
 				for i := range ps {
 					if ps[i].Partition == 0 {
@@ -99,7 +99,7 @@ func TestAnswersToCommitsAreThoseOfKgo(t *testing.T) {
 			d.commitSync(beforeCommit(d.t.Context(), func(req *kmsg.OffsetCommitRequest) { req.Topics = nil }), eachAt(1, 1), d.answered("emptied"))
 			d.state("none sent")
 		}},
-		{"a commit in flight across a seek", 1, nil, func(d *twin) {
+		{"seek with a commit in flight", 1, nil, func(d *twin) {
 			d.poll(8)
 			hold, done := make(chan struct{}), make(chan struct{})
 			go func() {
@@ -108,54 +108,54 @@ func TestAnswersToCommitsAreThoseOfKgo(t *testing.T) {
 			}()
 			time.Sleep(beat)
 			d.SetOffsets(eachAt(-1, 2))
-			d.state("sought")
+			d.state("after seek")
 			close(hold)
 			<-done
-			d.state("answered")
+			d.state("commit completed")
 			d.tick()
-			d.state("the place of the seek is committed")
+			d.state("seek target committed")
 		}},
-		{"auto-commit beside a commit in flight", 1, []kgo.Opt{noteCommits()}, func(d *twin) {
+		{"auto-commit with a commit in flight", 1, []kgo.Opt{noteCommits()}, func(d *twin) {
 			d.poll(4)
 			hold := make(chan struct{})
-			d.commitAsync(beforeCommit(d.t.Context(), func(*kmsg.OffsetCommitRequest) { <-hold }), eachAt(1, 2), d.answered("held up"))
+			d.commitAsync(beforeCommit(d.t.Context(), func(*kmsg.OffsetCommitRequest) { <-hold }), eachAt(1, 2), d.answered("blocked"))
 			d.poll(4)
 			d.tick()
 			d.state("nothing is sent")
 			close(hold)
 			time.Sleep(beat / 2)
-			d.state("nothing but that commit")
+			d.state("only the blocked commit is sent")
 			d.tick()
-			d.state("auto-commit goes on")
+			d.state("auto-commit resumes")
 		}},
-		{"an ended context", 1, []kgo.Opt{manually}, func(d *twin) {
+		{"cancelled context", 1, []kgo.Opt{manually}, func(d *twin) {
 			d.poll(4)
 			d.note("%v", d.CommitUncommittedOffsets(ended()))
 			d.commitSync(ended(), eachAt(1, 2), d.answered("sync"))
 			d.state("nothing is sent")
 		}},
-		{"in the callback of the last revoke", 1, []kgo.Opt{calls(onPartitions{
+		{"commit in the final revoke callback", 1, []kgo.Opt{calls(onPartitions{
 			revoked: func(d *twin, gone map[string][]int32) {
 				d.note("revoked %v", gone)
-				d.state("in it")
+				d.state("in the callback")
 				d.commitSync(d.t.Context(), d.UncommittedOffsets(), d.answered("sync"))
 				d.state("committed")
 			},
 		})}, func(d *twin) {
 			d.poll(4)
 			d.Close()
-			d.note("the group holds %v", d.held())
+			d.note("broker offsets %v", d.held())
 		}},
-		{"a seek in the callback of the last revoke", 1, []kgo.Opt{calls(onPartitions{
+		{"seek in the final revoke callback", 1, []kgo.Opt{calls(onPartitions{
 			revoked: func(d *twin, _ map[string][]int32) {
 				d.SetOffsets(eachAt(-1, 2))
-				d.state("sought")
+				d.state("after seek")
 				d.commitUncommitted()
 			},
 		})}, func(d *twin) {
 			d.poll(4)
 			d.Close()
-			d.note("the group holds %v", d.held())
+			d.note("broker offsets %v", d.held())
 		}},
 		{"after close", 1, []kgo.Opt{kgo.AutoCommitMarks()}, func(d *twin) {
 			d.poll(100)
@@ -168,7 +168,7 @@ func TestAnswersToCommitsAreThoseOfKgo(t *testing.T) {
 			d.commitMarked()
 			d.commitRecords(d.seen[0])
 			d.commitSync(d.t.Context(), eachAt(1, 2), d.answered("sync"))
-			d.state("still")
+			d.state("after calls on the closed client")
 		}},
 	}
 	for _, test := range tests {
@@ -183,7 +183,7 @@ func TestAnswersToCommitsAreThoseOfKgo(t *testing.T) {
 	}
 }
 
-func TestWithoutAGroupCommitsFailAsInKgo(t *testing.T) {
+func TestCommitWithoutGroupMatchesKgo(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, "a")
 		opts := append(w.opts(), kgo.ConsumeTopics(topic))
@@ -208,8 +208,8 @@ func TestWithoutAGroupCommitsFailAsInKgo(t *testing.T) {
 	})
 }
 
-// Source: kgo's CommitOffsets waits for no answer.
-func TestAutoCommitKeepsACommitThatDoesNotWaitFromWaiting(t *testing.T) {
+// As in kgo, CommitOffsets returns without waiting for a response.
+func TestAsyncCommitDoesNotWaitForAutoCommit(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(9)...)
 		hold := make(chan struct{})
@@ -227,6 +227,6 @@ func TestAutoCommitKeepsACommitThatDoesNotWaitFromWaiting(t *testing.T) {
 		require.Zero(t, time.Since(began))
 		close(hold)
 		require.NoError(t, <-done)
-		require.EqualValues(t, 7, w.committed(0), "the later one is sent later")
+		require.EqualValues(t, 7, w.committed(0), "commits must be sent in order")
 	})
 }

@@ -13,8 +13,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// rules is a group member that does things at random, and what the rules allow
-// to be committed of them.
+// commitModel drives a group member with random actions and tracks which offsets
+// it may commit.
 type rules struct {
 	t    *testing.T
 	w    *world
@@ -22,21 +22,21 @@ type rules struct {
 	r    *rand.Rand
 	mode string
 
-	end     int64   // of the log
-	records []int64 // committed records, in order
+	end     int64   // log end offset
+	records []int64 // offsets of visible records, ascending
 
-	start   int64 // where reading began or was moved to
-	handed  int64 // one past the last record handed out; start if there is none
-	done    int64 // records from here on are not worked on
-	asked   bool  // something was committed by hand since the start
-	rewound bool  // reading was moved since the group's commit changed
-	held    int64 // what the group holds
+	start   int64 // start offset or latest seek target
+	handed  int64 // offset after the last returned record, or start
+	done    int64 // offset after the last processed record
+	asked   bool  // whether the application committed since start was set
+	rewound bool  // whether a seek followed the last change of committed
+	held    int64 // the group's committed offset
 	seen    []*kgo.Record
 	log     []string
 }
 
-// bound is the lowest record from an offset on, or the end of the log: no commit
-// may pass it.
+// commitLimit returns the first visible offset at or after from, or the log end
+// offset. No commit may exceed it.
 func (m *rules) bound(from int64) int64 {
 	i, _ := slices.BinarySearch(m.records, from)
 	if i < len(m.records) {
@@ -45,7 +45,7 @@ func (m *rules) bound(from int64) int64 {
 	return max(m.end, from)
 }
 
-// write appends a batch and returns what it was.
+// write appends a random batch and returns its description.
 func (m *rules) write() string {
 	n := 1 + m.r.IntN(4)
 	kind := m.r.IntN(3)
@@ -58,7 +58,7 @@ func (m *rules) write() string {
 	switch kind {
 	case 0:
 		m.w.produce(topic, 0, values(n)...)
-		return fmt.Sprintf("plain %d", n)
+		return fmt.Sprintf("%d non-transactional", n)
 	default:
 		m.end++ // the marker
 		m.w.begin(topic, 0, values(n)...)(kind == 1)
@@ -67,7 +67,7 @@ func (m *rules) write() string {
 }
 
 func (m *rules) poll() string {
-	if m.mode == "plain" {
+	if m.mode == "auto" {
 		m.done = max(m.done, m.handed)
 	}
 	time.Sleep(beat)
@@ -83,7 +83,7 @@ func (m *rules) poll() string {
 	return fmt.Sprintf("polled %d", len(rs))
 }
 
-// pick is a record of those handed out since reading began here.
+// pick returns a random record polled since the last seek, or nil.
 func (m *rules) pick() *kgo.Record {
 	if len(m.seen) == 0 {
 		return nil
@@ -126,7 +126,7 @@ func (m *rules) seek() string {
 	seek(m.c, to)
 	m.start, m.handed, m.done, m.seen = to, to, to, nil
 	m.rewound, m.asked = true, false
-	return fmt.Sprintf("sought %d", to)
+	return fmt.Sprintf("seek to %d", to)
 }
 
 func (m *rules) step() {
@@ -156,26 +156,26 @@ func (m *rules) step() {
 	m.check()
 }
 
-// check compares what the group holds with what the rules allow.
+// check verifies the group's committed offset against the model.
 func (m *rules) check() {
 	now := m.w.committed(0)
 	if now == m.held {
 		return
 	}
-	m.log = append(m.log, fmt.Sprintf("the group holds %d", now))
-	require.LessOrEqual(m.t, now, m.bound(m.done), "a record that is not worked on: %s", m.log)
-	require.LessOrEqual(m.t, now, m.bound(m.handed), "a record that was not handed out: %s", m.log)
+	m.log = append(m.log, fmt.Sprintf("committed offset is %d", now))
+	require.LessOrEqual(m.t, now, m.bound(m.done), "committed an unprocessed record: %s", m.log)
+	require.LessOrEqual(m.t, now, m.bound(m.handed), "committed a record that no poll returned: %s", m.log)
 	if now < m.held {
-		require.True(m.t, m.rewound, "back without a seek: %s", m.log)
+		require.True(m.t, m.rewound, "committed offset decreased without a seek: %s", m.log)
 	}
 	if m.mode == "manual" && now > m.bound(m.start) {
-		require.True(m.t, m.asked, "nobody asked since reading began there: %s", m.log)
+		require.True(m.t, m.asked, "committed a record without a manual commit: %s", m.log)
 	}
 	require.Equal(m.t, now, position(m.c).Committed)
 	m.held, m.rewound = now, false
 }
 
-// finish reads and commits all there is: no lag is left.
+// finish consumes and commits the whole log, and requires a lag of zero.
 func (m *rules) finish() {
 	for len(m.records) > 0 && m.handed <= m.records[len(m.records)-1] {
 		m.poll()
@@ -192,9 +192,9 @@ func (m *rules) finish() {
 	require.True(m.t, position(m.c).CaughtUp())
 }
 
-func TestRandomCommitsKeepTheRules(t *testing.T) {
+func TestRandomCommitsMatchModel(t *testing.T) {
 	modes := map[string][]kgo.Opt{
-		"plain": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {manually},
+		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {manually},
 	}
 	for mode, opts := range modes {
 		for i := range 5 {

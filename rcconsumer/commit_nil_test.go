@@ -11,9 +11,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// kgo waits forever for a commit with a nil context, and meanwhile lets the
-// member neither join nor leave.
-func TestACommitWithANilContextIsACommit(t *testing.T) {
+// In kgo, a commit with a nil context blocks forever and prevents the member
+// from joining or leaving.
+func TestCommitAcceptsNilContext(t *testing.T) {
 	for name, commit := range map[string]func(*rcconsumer.Consumer, []*kgo.Record) error{
 		"CommitUncommittedOffsets": func(c *rcconsumer.Consumer, _ []*kgo.Record) error { return c.CommitUncommittedOffsets(noWait) },
 		"CommitRecords":            func(c *rcconsumer.Consumer, rs []*kgo.Record) error { return c.CommitRecords(noWait, rs...) },
@@ -44,7 +44,7 @@ func TestACommitWithANilContextIsACommit(t *testing.T) {
 				case err := <-done:
 					require.NoError(t, err)
 				case <-time.After(10 * time.Second):
-					require.FailNow(t, "the commit does not return")
+					require.FailNow(t, "the commit did not return")
 				}
 				require.EqualValues(t, 3, w.committed(0))
 			})

@@ -15,13 +15,14 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// told is what a commit was answered.
+// commitResult holds the arguments of a commit callback.
 type told struct {
 	asked, answers []string
 	err            error
 }
 
-// heldUp begins to commit offsets and holds the commit up before it is sent.
+// startBlockedCommit starts a commit and blocks it just before it is sent.
+// release unblocks it and returns the result.
 func heldUp(c *rcconsumer.Consumer, offsets map[string]map[int32]kgo.EpochOffset) (release func() told) {
 	hold, done := make(chan struct{}), make(chan told, 1)
 	ctx := beforeCommit(context.Background(), func(*kmsg.OffsetCommitRequest) { <-hold })
@@ -35,8 +36,8 @@ func heldUp(c *rcconsumer.Consumer, offsets map[string]map[int32]kgo.EpochOffset
 	}
 }
 
-// owned waits until a member reads one of the two partitions alone, and returns
-// it.
+// waitForSinglePartition waits until c is assigned exactly one partition, and
+// returns it.
 func owned(t *testing.T, c *rcconsumer.Consumer) (id int32) {
 	t.Helper()
 	eventually(t, "one partition", func() bool {
@@ -48,9 +49,9 @@ func owned(t *testing.T, c *rcconsumer.Consumer) (id int32) {
 	return id
 }
 
-// With the classic protocol a rebalance waits for commits in flight, with
-// KIP-848 it does not.
-func TestACommitHeldUpIsNotSentForAPartitionThatIsAnothersByThen(t *testing.T) {
+// A classic rebalance waits for in-flight commits, but a KIP-848 rebalance does
+// not.
+func TestDelayedCommitSkipsRevokedPartition(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(9)...)
 		w.produce(topic, 1, values(9)...)
@@ -70,12 +71,12 @@ func TestACommitHeldUpIsNotSentForAPartitionThatIsAnothersByThen(t *testing.T) {
 		want := []string{"t/0 <nil>", "t/1 <nil>"}
 		want[gone] = want[gone][:len("t/0 ")] + kerr.RebalanceInProgress.Error()
 		require.Equal(t, want, got.answers)
-		require.EqualValues(t, 9, w.committed(gone), "what the other one committed")
-		require.EqualValues(t, 3+1-gone, w.committed(1-gone), "what was still owned")
+		require.EqualValues(t, 9, w.committed(gone), "the new owner's commit must survive")
+		require.EqualValues(t, 3+1-gone, w.committed(1-gone), "the retained partition must be committed")
 
 		for _, r := range rs {
 			if r.Partition == gone {
-				require.ErrorIs(t, one.CommitRecords(t.Context(), r), kerr.RebalanceInProgress, "nor is what is committed after that")
+				require.ErrorIs(t, one.CommitRecords(t.Context(), r), kerr.RebalanceInProgress, "later commits of the revoked partition must also fail")
 				break
 			}
 		}
@@ -83,7 +84,7 @@ func TestACommitHeldUpIsNotSentForAPartitionThatIsAnothersByThen(t *testing.T) {
 	})
 }
 
-func TestACommitHeldUpIsNotSentForAPartitionThatCameBack(t *testing.T) {
+func TestDelayedCommitSkipsReassignedPartition(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(9)...)
 		w.produce(topic, 1, values(9)...)
@@ -97,12 +98,12 @@ func TestACommitHeldUpIsNotSentForAPartitionThatCameBack(t *testing.T) {
 		two.Close()
 		eventually(t, "both partitions", func() bool { return len(one.Positions()[topic]) == 2 })
 		release()
-		require.EqualValues(t, 9, w.committed(gone), "another one has read on since")
+		require.EqualValues(t, 9, w.committed(gone), "the interim owner's commit must survive")
 		require.EqualValues(t, 3, w.committed(1-gone))
 	})
 }
 
-func TestCommitsOfLostPartitionsAreRefused(t *testing.T) {
+func TestCommitOfLostPartitionFails(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(9)...)
 		lost := make(chan error, 1)
@@ -115,13 +116,13 @@ func TestCommitsOfLostPartitionsAreRefused(t *testing.T) {
 		w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: kerr.UnknownMemberID, TopLevel: true})
 		require.ErrorIs(t, <-lost, kerr.RebalanceInProgress)
 		require.EqualValues(t, -1, w.committed(0))
-		require.Equal(t, span(0, 8), readPast(t, c, 9), "read again, past the error of the session")
+		require.Equal(t, span(0, 8), readPast(t, c, 9), "records must be redelivered after the session error")
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 		require.EqualValues(t, 9, w.committed(0))
 	})
 }
 
-func TestOffsetsOfTopicsThatAreNotConsumedAreTheCallersAffair(t *testing.T) {
+func TestCommitOfUnconsumedTopicIsAllowed(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		require.NoError(t, w.CreateTopic("other", 1, nil))
 		c := w.member(manually)
@@ -137,7 +138,7 @@ func TestOffsetsOfTopicsThatAreNotConsumedAreTheCallersAffair(t *testing.T) {
 	})
 }
 
-func TestACommitGoesBackWhereDataWasLost(t *testing.T) {
+func TestCommitRewindsAfterDataLoss(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 49), batchtest.Data(50, 99))
 		c := w.member(kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))

@@ -9,15 +9,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// On topics without transactions there is nothing invisible, and what is
-// committed is what kgo commits.
-func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
+// A non-transactional topic has no markers or aborted records to commit past, so
+// commits must equal kgo's.
+func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
 	tests := []struct {
 		name    string
 		opts    []kgo.Opt
 		program func(*twin)
 	}{
-		{"auto-commit commits what earlier polls returned", []kgo.Opt{noteCommits()}, func(d *twin) {
+		{"auto-commit covers earlier polls", []kgo.Opt{noteCommits()}, func(d *twin) {
 			d.tick()
 			d.state("before any poll")
 			d.poll(4)
@@ -25,47 +25,47 @@ func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
 			d.state("the latest poll is not committed")
 			d.poll(4)
 			d.tick()
-			d.state("the one before it is")
+			d.state("the previous poll is committed")
 			d.poll(4)
 			d.poll(4)
 			d.tick()
-			d.state("a poll without records counts as one")
+			d.state("an empty poll acknowledges the previous one")
 			d.note("leave: %v", d.LeaveGroupContext(d.t.Context()))
 			d.state("left")
 		}},
-		{"the last commit on close leaves out the latest poll", []kgo.Opt{noteCommits()}, func(d *twin) {
+		{"commit on close excludes the latest poll", []kgo.Opt{noteCommits()}, func(d *twin) {
 			d.poll(3)
 			d.poll(3)
 			d.Close()
 			d.state("closed")
 		}},
-		{"a poll whose context has ended counts as one", nil, func(d *twin) {
+		{"cancelled poll acknowledges the previous one", nil, func(d *twin) {
 			d.poll(3)
 			d.PollRecords(ended(), 1)
 			d.tick()
-			d.state("after it")
+			d.state("after the cancelled poll")
 		}},
 		{"greedy auto-commit commits the latest poll", []kgo.Opt{kgo.GreedyAutoCommit(), noteCommits()}, func(d *twin) {
 			d.poll(4)
 			d.tick()
-			d.state("a poll")
+			d.state("after one poll")
 			d.poll(2)
 			d.Close()
 			d.state("closed")
 		}},
-		{"a commit of the caller's goes ahead of auto-commit", nil, func(d *twin) {
+		{"manual commit ahead of auto-commit", nil, func(d *twin) {
 			d.poll(5)
 			d.state("polled")
 			d.commitUncommitted()
 			d.state("committed")
 			d.tick()
-			d.state("auto-commit does not set it back")
+			d.state("auto-commit does not rewind")
 			d.commitUncommitted()
 			d.poll(2)
 			d.tick()
 			d.state("another poll")
 		}},
-		{"nothing is committed unless asked for", []kgo.Opt{manually}, func(d *twin) {
+		{"auto-commit disabled", []kgo.Opt{manually}, func(d *twin) {
 			d.poll(3)
 			d.poll(3)
 			d.tick()
@@ -84,8 +84,8 @@ func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
 			d.commitUncommitted()
 			d.state("everything")
 			d.commitMarked()
-			d.commitSync(d.t.Context(), nil, d.answered("sync of nothing"))
-			d.commitSync(d.t.Context(), map[string]map[int32]kgo.EpochOffset{topic: {}}, d.answered("sync of no partition"))
+			d.commitSync(d.t.Context(), nil, d.answered("sync with nil offsets"))
+			d.commitSync(d.t.Context(), map[string]map[int32]kgo.EpochOffset{topic: {}}, d.answered("sync with no partitions"))
 		}},
 		{"records of several partitions", []kgo.Opt{manually}, func(d *twin) {
 			d.poll(100)
@@ -100,7 +100,7 @@ func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
 			d.commitUncommitted()
 			d.state("all")
 		}},
-		{"another epoch of the same offset is committed", []kgo.Opt{manually}, func(d *twin) {
+		{"same offset with a different epoch", []kgo.Opt{manually}, func(d *twin) {
 			d.poll(3)
 			d.commitSync(d.t.Context(), eachAt(-1, 3), d.answered("sync"))
 			d.state("without an epoch")
@@ -109,30 +109,30 @@ func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
 		}},
 		{"marks", []kgo.Opt{kgo.AutoCommitMarks(), noteCommits()}, func(d *twin) {
 			d.MarkCommitOffsets(eachAt(1, 3))
-			d.state("nothing polled, nothing committed: nothing to mark")
+			d.state("mark before the first poll is ignored")
 			d.poll(8)
 			d.tick()
 			d.state("nothing marked")
 			d.MarkCommitRecords(d.seen[1], d.seen[4], d.seen[3])
-			d.state("marked: the highest counts")
+			d.state("the highest mark wins")
 			d.MarkCommitRecords(d.seen[2])
-			d.state("marks do not go back")
+			d.state("marks do not rewind")
 			d.tick()
 			d.state("committed")
 			d.MarkCommitRecords(d.seen[5])
 			d.commitMarked()
-			d.state("committed at once")
+			d.state("marks committed manually")
 			d.MarkCommitOffsets(eachAt(1, 7))
 			d.MarkCommitOffsets(eachAt(1, 1))
 			d.state("offsets")
 			d.MarkCommitOffsets(eachAt(1, 11))
-			d.state("ahead of what was polled")
+			d.state("marked beyond the position")
 			d.tick()
 			d.note("committed ahead: %v", d.held())
 			d.Close()
 			d.state("closed")
 		}},
-		{"the start may be marked", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *twin) {
+		{"mark at the start offset", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *twin) {
 			d.poll(3)
 			d.MarkCommitOffsets(eachAt(1, 0))
 			d.state("marked")
@@ -145,16 +145,16 @@ func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
 			d.tick()
 			d.state("marked")
 			d.SetOffsets(eachAt(-1, 3))
-			d.state("sought")
+			d.state("after seek")
 			d.tick()
-			d.state("the place of the seek is committed")
+			d.state("seek target committed")
 			d.poll(2)
 			d.MarkCommitRecords(d.seen[8])
 			d.state("marked again")
 			d.commitMarked()
 			d.state("committed")
 		}},
-		{"nothing is committed unless asked for by a transactional member", []kgo.Opt{kgo.TransactionalID("p"), noteCommits()}, func(d *twin) {
+		{"transactional member does not auto-commit", []kgo.Opt{kgo.TransactionalID("p"), noteCommits()}, func(d *twin) {
 			d.poll(3)
 			d.poll(3)
 			d.tick()
@@ -162,89 +162,89 @@ func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
 			d.commitUncommitted()
 			d.poll(3)
 			d.tick()
-			d.state("committed by hand")
+			d.state("committed manually")
 			d.Close()
 			d.state("closed")
 		}},
-		{"nor greedily", []kgo.Opt{kgo.TransactionalID("g"), kgo.GreedyAutoCommit(), noteCommits()}, func(d *twin) {
+		{"transactional member ignores GreedyAutoCommit", []kgo.Opt{kgo.TransactionalID("g"), kgo.GreedyAutoCommit(), noteCommits()}, func(d *twin) {
 			d.poll(3)
 			d.tick()
 			d.state("polled")
 			d.Close()
 			d.state("closed")
 		}},
-		{"a commit of everything goes ahead of marks", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *twin) {
+		{"CommitUncommittedOffsets ahead of marks", []kgo.Opt{kgo.AutoCommitMarks()}, func(d *twin) {
 			d.poll(5)
 			d.MarkCommitRecords(d.seen[1])
 			d.commitUncommitted()
 			d.state("everything")
 			d.MarkCommitRecords(d.seen[3])
 			d.tick()
-			d.state("the mark does not set it back")
+			d.state("the mark does not rewind the commit")
 		}},
-		{"a seek without a commit", nil, func(d *twin) {
+		{"seek before any commit", nil, func(d *twin) {
 			d.SetOffsets(eachAt(-1, 5))
-			d.state("sought")
+			d.state("after seek")
 			d.tick()
-			d.state("the place of the seek is committed")
+			d.state("seek target committed")
 			d.poll(2)
 			d.poll(2)
 			d.tick()
-			d.state("read on")
+			d.state("polled after the seek")
 		}},
-		{"a seek to the start that was never committed", []kgo.Opt{manually}, func(d *twin) {
+		{"seek to an uncommitted start offset", []kgo.Opt{manually}, func(d *twin) {
 			d.poll(4)
 			d.SetOffsets(eachAt(-1, 0))
-			d.state("sought")
+			d.state("after seek")
 			d.commitUncommitted()
 			d.state("committed")
 		}},
-		{"a seek back", nil, func(d *twin) {
+		{"backward seek", nil, func(d *twin) {
 			d.poll(8)
 			d.commitUncommitted()
 			d.SetOffsets(eachAt(-1, 2))
-			d.state("sought")
+			d.state("after seek")
 			d.poll(3)
 			d.tick()
-			d.state("the place of the seek is committed")
+			d.state("seek target committed")
 			d.poll(1)
 			d.tick()
-			d.state("read on")
+			d.state("polled after the seek")
 		}},
-		{"a seek to what is committed", []kgo.Opt{manually}, func(d *twin) {
+		{"seek to the committed offset", []kgo.Opt{manually}, func(d *twin) {
 			d.poll(4)
 			d.commitUncommitted()
 			d.poll(4)
 			d.SetOffsets(d.CommittedOffsets())
-			d.state("sought")
+			d.state("after seek")
 		}},
-		{"records that are committed already, after a seek", nil, func(d *twin) {
+		{"recommit records after a seek", nil, func(d *twin) {
 			d.poll(8)
 			d.commitUncommitted()
 			d.SetOffsets(eachAt(-1, d.seen[len(d.seen)-1].Offset))
 			d.commitRecords(d.poll(1)...)
 			d.state("polled again")
 			d.tick()
-			d.state("auto-commit does not set it back")
+			d.state("auto-commit does not rewind")
 		}},
-		{"a commit set back by the caller", []kgo.Opt{noteCommits()}, func(d *twin) {
+		{"manual commit of a lower offset", []kgo.Opt{noteCommits()}, func(d *twin) {
 			d.poll(5)
 			d.commitUncommitted()
 			d.commitSync(d.t.Context(), eachAt(1, 2), d.answered("sync"))
-			d.state("set back")
+			d.state("rewound")
 			d.tick()
-			d.state("auto-commit goes on where it was")
+			d.state("auto-commit restores its offset")
 		}},
-		{"a commit set back behind marks", []kgo.Opt{kgo.AutoCommitMarks(), noteCommits()}, func(d *twin) {
+		{"manual commit of a lower offset with marks", []kgo.Opt{kgo.AutoCommitMarks(), noteCommits()}, func(d *twin) {
 			d.poll(5)
 			d.MarkCommitRecords(d.seen[0])
 			d.commitUncommitted()
 			d.commitSync(d.t.Context(), eachAt(1, 2), d.answered("sync"))
-			d.state("set back")
+			d.state("rewound")
 			d.tick()
-			d.state("auto-commit goes on where it was")
+			d.state("auto-commit restores its offset")
 		}},
-		{"a pause", nil, func(d *twin) {
+		{"pause", nil, func(d *twin) {
 			d.poll(3)
 			d.PauseFetchPartitions(map[string][]int32{topic: {0, 1}})
 			d.poll(3)
@@ -255,7 +255,7 @@ func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
 			d.tick()
 			d.state("resumed")
 		}},
-		{"seeks to nowhere", []kgo.Opt{manually}, func(d *twin) {
+		{"invalid seeks", []kgo.Opt{manually}, func(d *twin) {
 			d.poll(3)
 			d.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Offset: -2}, 7: {Offset: 1}}, "other": {0: {Offset: 1}}})
 			d.state("no such partition")
@@ -270,7 +270,7 @@ func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
 				}
 				alike(t, w, test.program, test.opts...)
 				w.produce(topic, 0, values(12)...)
-				alike(t, w, func(d *twin) { // the same groups go on
+				alike(t, w, func(d *twin) { // reuses the groups and their commits
 					d.state("again")
 					test.program(d)
 				}, test.opts...)
@@ -279,10 +279,10 @@ func TestCommitsOfPlainTopicsAreThoseOfKgo(t *testing.T) {
 	}
 }
 
-// random is a program of random steps.
+// randomProgram returns a program of random polls, marks, commits and seeks.
 func random(seed uint64, steps int) func(*twin) {
 	return func(d *twin) {
-		r := rand.New(rand.NewPCG(seed, 0)) // the same for both
+		r := rand.New(rand.NewPCG(seed, 0)) // same sequence for both clients
 		for range steps {
 			switch r.IntN(9) {
 			case 0, 1, 2:
@@ -310,9 +310,9 @@ func random(seed uint64, steps int) func(*twin) {
 	}
 }
 
-func TestCommitsOfPlainTopicsAreThoseOfKgoAtRandom(t *testing.T) {
+func TestRandomNonTransactionalCommitsMatchKgo(t *testing.T) {
 	modes := map[string][]kgo.Opt{
-		"plain": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {manually},
+		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {manually},
 	}
 	for name, opts := range modes {
 		t.Run(name, func(t *testing.T) {
@@ -328,9 +328,10 @@ func TestCommitsOfPlainTopicsAreThoseOfKgoAtRandom(t *testing.T) {
 	}
 }
 
-// Offsets may be on their way in a transaction, and a commit beside it would
-// count for more: not even the markers behind a commit are passed.
-func TestTransactionalMemberPassesNoMarkersByItself(t *testing.T) {
+// An OffsetCommit would override offsets that are pending in a transaction. A
+// transactional member therefore never commits in the background, even past
+// markers.
+func TestTransactionalMemberDoesNotAutoCommitMarkers(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.begin(topic, 0, "a", "b")(true)
 		before := w.client(inGroup(kgo.DisableAutoCommit())...)
@@ -342,17 +343,18 @@ func TestTransactionalMemberPassesNoMarkersByItself(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		require.Equal(t, int64(2), w.committed(0))
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
-		require.Equal(t, int64(3), w.committed(0), "but on request")
+		require.Equal(t, int64(3), w.committed(0), "a manual commit passes the marker")
 		w.begin(topic, 0, "c")(false)
-		eventually(t, "what was aborted", func() bool { return position(c).Next == 5 })
+		eventually(t, "the position to pass the aborted transaction", func() bool { return position(c).Next == 5 })
 		time.Sleep(10 * time.Second)
 		c.Close()
 		require.Equal(t, int64(3), w.committed(0))
 	})
 }
 
-// kgo takes everything that was polled for marked then, and commits it.
-func TestTransactionalMemberCommitsItsMarksOnRequestAlone(t *testing.T) {
+// In this configuration, kgo instead treats every polled record as marked and
+// commits it.
+func TestTransactionalMemberCommitsMarksOnlyManually(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, numbers(1, 6)...)
 		c := w.consumer(inGroup(kgo.TransactionalID("m"), kgo.AutoCommitMarks(), kgo.AutoCommitInterval(time.Second))...)

@@ -9,7 +9,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// mixed writes batches at random: plain, committed, aborted.
+// produceMixed produces a random mix of non-transactional, committed and aborted
+// batches.
 func (w *world) mixed(r *rand.Rand, batches int) {
 	w.t.Helper()
 	for range batches {
@@ -24,9 +25,9 @@ func (w *world) mixed(r *rand.Rand, batches int) {
 	}
 }
 
-func TestCommitsOfRecordsOnlyAreThoseOfKgo(t *testing.T) {
+func TestCommitThroughMarkersFalseMatchesKgo(t *testing.T) {
 	modes := map[string][]kgo.Opt{
-		"plain": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {manually},
+		"auto": nil, "greedy": {kgo.GreedyAutoCommit()}, "marks": {kgo.AutoCommitMarks()}, "manual": {manually},
 	}
 	for name, opts := range modes {
 		t.Run(name, func(t *testing.T) {
@@ -44,9 +45,9 @@ func TestCommitsOfRecordsOnlyAreThoseOfKgo(t *testing.T) {
 	}
 }
 
-// Where the log ends before the commit reading begins elsewhere, and kgo commits
-// nothing until something has been read there.
-func TestAResetIsNoReasonToCommitRecords(t *testing.T) {
+// A committed offset beyond the log end causes a reset. kgo then commits nothing
+// until a poll returns records.
+func TestResetAloneDoesNotCommit(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(10)...)
 		commit := func(offset int64) func(*twin) {

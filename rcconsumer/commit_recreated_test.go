@@ -12,8 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// sent are the commits of [topic] that the cluster was asked for since it was
-// recreated.
+// commitRecorder records the offsets and topic IDs of OffsetCommit requests.
 type sent struct {
 	mu      sync.Mutex
 	offsets []int64
@@ -42,9 +41,10 @@ func (w *world) recreate() {
 	require.NoError(w.t, w.CreateTopic(topic, 1, nil))
 }
 
-// Offsets of the old topic mean nothing in the new one. With version 10 of
-// OffsetCommit the broker sees the difference, below it nobody does but us.
-func TestOffsetsOfADeletedTopicAreNotCommittedInItsSuccessor(t *testing.T) {
+// Offsets of a deleted topic are invalid in a new topic with the same name. From
+// OffsetCommit v10 the broker checks the topic ID. With older versions, only the
+// consumer can.
+func TestOldOffsetsAreNotCommittedToRecreatedTopic(t *testing.T) {
 	byName := kversion.Stable()
 	byName.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
 	clusters := map[string][]kfake.Opt{"by ID": nil, "by name": {kfake.MaxVersions(byName)}}
@@ -57,7 +57,7 @@ func TestOffsetsOfADeletedTopicAreNotCommittedInItsSuccessor(t *testing.T) {
 			for subscription, topics := range subscriptions {
 				t.Run(cluster+" "+protocol+" "+subscription, func(t *testing.T) {
 					inWorld(t, 1, 1, func(t *testing.T, w *world) {
-						// With the classic protocol a rebalance waits for commits in flight.
+						// A blocked commit would also block a classic rebalance.
 						recreated(t, w, protocol == "KIP-848", append(append([]kgo.Opt{kgo.MetadataMaxAge(2 * interval)}, opts...), topics...))
 					}, fakes...)
 				})
@@ -82,7 +82,7 @@ func recreated(t *testing.T, w *world, hold bool, opts []kgo.Opt) {
 	seen := w.watchCommits()
 	id := w.TopicInfo(topic).TopicID
 	time.Sleep(10 * interval)
-	require.NotContains(t, release().answers, "t/0 <nil>", "of the old topic")
+	require.NotContains(t, release().answers, "t/0 <nil>", "the commit for the old topic must fail")
 	require.Equal(t, []int64{0, 1, 2}, readPast(t, c, 3))
 	eventually(t, "the commit in the new topic", func() bool { return w.committed(0) == 3 })
 	time.Sleep(5 * interval)

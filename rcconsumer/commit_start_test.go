@@ -13,13 +13,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// refuseFetch makes the cluster answer OffsetFetches of partitions of [topic]
-// with an error, count times or, with -1, for ever.
+// failOffsetFetch fails the next count OffsetFetch requests for the given
+// partitions of [topic]. A count of -1 fails all of them.
 func (w *world) refuseFetch(err *kerr.Error, count int, partitions ...int32) {
 	w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: topic, Partitions: partitions, Err: err, Count: count})
 }
 
-// slowFetch makes every OffsetFetch take some time.
+// delayOffsetFetch delays every OffsetFetch response by d.
 func (w *world) slowFetch(d time.Duration) {
 	w.ControlKey(int16(kmsg.OffsetFetch), func(kmsg.Request) (kmsg.Response, error, bool) {
 		w.KeepControl()
@@ -33,12 +33,13 @@ func (w *world) slowFetch(d time.Duration) {
 	})
 }
 
-// commits is a program that commits offsets of partitions 0, 1, ...
+// commitProgram returns a program that commits offsets[i] for partition i.
 func commits(offsets ...int64) func(*twin) {
 	return func(d *twin) { d.commitSync(d.t.Context(), eachAt(-1, offsets...), d.answered("before")) }
 }
 
-// readOn polls and commits like a careful program.
+// pollAndCommit is a program that polls to the end of the log and waits for
+// auto-commit.
 func readOn(d *twin) {
 	d.state("begun")
 	d.poll(3)
@@ -57,49 +58,48 @@ func adjust(fn func(map[string]map[int32]kgo.Offset)) kgo.Opt {
 	})
 }
 
-// Where reading begins, and what is committed then, is as in kgo.
-func TestReadingBeginsWhereItDoesInKgo(t *testing.T) {
+func TestGroupStartOffsetMatchesKgo(t *testing.T) {
 	tests := []struct {
 		name    string
 		before  []int64
 		opts    []kgo.Opt
 		program func(*twin)
 	}{
-		{"at the commit", []int64{4}, nil, readOn},
+		{"committed offset", []int64{4}, nil, readOn},
 		{"at the end without a commit", nil, []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())}, readOn},
-		{"at the commit whatever the start", []int64{4}, []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())}, readOn},
+		{"committed offset overrides ConsumeStartOffset", []int64{4}, []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())}, readOn},
 		{"at an offset without a commit", nil, []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().At(5))}, readOn},
-		{"behind a commit beyond the end", []int64{100}, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), manually}, func(d *twin) {
+		{"out-of-range commit resets to the start", []int64{100}, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), manually}, func(d *twin) {
 			d.poll(3)
 			d.state("from the start")
 			d.commitUncommitted()
-			d.state("a commit goes back")
+			d.state("the commit rewinds")
 		}},
-		{"at the end behind a commit beyond the end", []int64{100}, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())}, func(d *twin) {
+		{"out-of-range commit resets to the end", []int64{100}, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())}, func(d *twin) {
 			d.poll(3)
 		}},
-		{"moved by the caller", []int64{4}, []kgo.Opt{adjust(func(all map[string]map[int32]kgo.Offset) {
+		{"adjusted to an exact offset", []int64{4}, []kgo.Opt{adjust(func(all map[string]map[int32]kgo.Offset) {
 			all[topic][0] = kgo.NewOffset().At(2)
 		})}, readOn},
-		{"moved by the caller, relative to the commit", []int64{4}, []kgo.Opt{adjust(func(all map[string]map[int32]kgo.Offset) {
+		{"adjusted relative to the commit", []int64{4}, []kgo.Opt{adjust(func(all map[string]map[int32]kgo.Offset) {
 			all[topic][0] = all[topic][0].Relative(-3)
 		})}, readOn},
-		{"moved by the caller, to the start", []int64{4}, []kgo.Opt{adjust(func(all map[string]map[int32]kgo.Offset) {
+		{"adjusted to the start", []int64{4}, []kgo.Opt{adjust(func(all map[string]map[int32]kgo.Offset) {
 			all[topic][0] = kgo.NewOffset().AtStart()
 		})}, readOn},
-		{"the epoch removed by the caller", []int64{4}, []kgo.Opt{adjust(func(all map[string]map[int32]kgo.Offset) {
+		{"adjusted to have no epoch", []int64{4}, []kgo.Opt{adjust(func(all map[string]map[int32]kgo.Offset) {
 			all[topic][0] = all[topic][0].WithEpoch(-1)
 		})}, readOn},
-		{"a seek when assigned", []int64{4}, []kgo.Opt{calls(onPartitions{assigned: func(d *twin, _ map[string][]int32) {
+		{"seek on assignment", []int64{4}, []kgo.Opt{calls(onPartitions{assigned: func(d *twin, _ map[string][]int32) {
 			d.SetOffsets(eachAt(-1, 6))
 		}})}, readOn},
-		{"a seek when assigned without a commit", nil, []kgo.Opt{calls(onPartitions{assigned: func(d *twin, _ map[string][]int32) {
+		{"seek on assignment without a commit", nil, []kgo.Opt{calls(onPartitions{assigned: func(d *twin, _ map[string][]int32) {
 			d.SetOffsets(eachAt(-1, 6))
 		}})}, readOn},
-		{"a seek to the commit when assigned", []int64{4}, []kgo.Opt{calls(onPartitions{assigned: func(d *twin, _ map[string][]int32) {
+		{"seek on assignment to the committed offset", []int64{4}, []kgo.Opt{calls(onPartitions{assigned: func(d *twin, _ map[string][]int32) {
 			d.SetOffsets(eachAt(-1, 4))
 		}})}, readOn},
-		{"a seek wins over the caller's own start", []int64{4}, []kgo.Opt{
+		{"seek overrides AdjustFetchOffsetsFn", []int64{4}, []kgo.Opt{
 			calls(onPartitions{assigned: func(d *twin, _ map[string][]int32) { d.SetOffsets(eachAt(-1, 6)) }}),
 			adjust(func(all map[string]map[int32]kgo.Offset) { all[topic][0] = kgo.NewOffset().At(1) }),
 		}, readOn},
@@ -117,8 +117,8 @@ func TestReadingBeginsWhereItDoesInKgo(t *testing.T) {
 	}
 }
 
-// kgo reads nothing of such a partition, and commits the place of the seek.
-func TestAPartitionWithoutAStartIsReadAfterASeek(t *testing.T) {
+// kgo differs: it commits the seek target but never consumes the partition.
+func TestSeekStartsPartitionWithoutStartOffset(t *testing.T) {
 	refused := func(w *world) []kgo.Opt {
 		w.refuseFetch(kerr.TopicAuthorizationFailed, -1, 1)
 		return nil
@@ -126,13 +126,13 @@ func TestAPartitionWithoutAStartIsReadAfterASeek(t *testing.T) {
 	leftOut := func(*world) []kgo.Opt {
 		return []kgo.Opt{adjust(func(all map[string]map[int32]kgo.Offset) { delete(all[topic], 1) })}
 	}
-	for name, without := range map[string]func(*world) []kgo.Opt{"refused by the coordinator": refused, "left out by the caller": leftOut} {
+	for name, without := range map[string]func(*world) []kgo.Opt{"OffsetFetch fails": refused, "removed by AdjustFetchOffsetsFn": leftOut} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 2, func(t *testing.T, w *world) {
 				w.produce(topic, 0, values(3)...)
 				w.produce(topic, 1, values(9)...)
 				c := w.member(without(w)...)
-				if name == "refused by the coordinator" {
+				if name == "OffsetFetch fails" {
 					err := failed(t, c)
 					require.EqualValues(t, 1, err.Partition)
 					require.ErrorIs(t, err.Err, kerr.TopicAuthorizationFailed)
@@ -149,7 +149,7 @@ func TestAPartitionWithoutAStartIsReadAfterASeek(t *testing.T) {
 	}
 }
 
-func TestASeekWhileTheCommitIsFetchedWins(t *testing.T) {
+func TestSeekOverridesInFlightOffsetFetch(t *testing.T) {
 	for name, before := range map[string][]int64{"with a commit": {4}, "without": nil} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -168,8 +168,9 @@ func TestASeekWhileTheCommitIsFetchedWins(t *testing.T) {
 	}
 }
 
-// Sources: redpanda#6423, librdkafka#3265: never taken for "no commit".
-func TestAnUnstableCommitIsWaitedFor(t *testing.T) {
+// UNSTABLE_OFFSET_COMMIT must not be treated as a missing commit. Sources:
+// redpanda#6423, librdkafka#3265.
+func TestUnstableOffsetCommitIsRetried(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(50)...)
 		alike(t, w, commits(42), manually)
@@ -188,7 +189,7 @@ func TestAnUnstableCommitIsWaitedFor(t *testing.T) {
 	})
 }
 
-func TestWithoutACommitAtCommittedIsAnErrorUntilASeek(t *testing.T) {
+func TestAtCommittedWithoutCommitFailsUntilSeek(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(3)...)
 		c := w.member(kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted()))
@@ -199,7 +200,7 @@ func TestWithoutACommitAtCommittedIsAnErrorUntilASeek(t *testing.T) {
 	})
 }
 
-func TestTheCallersStartIsSeenAndMayFail(t *testing.T) {
+func TestAdjustFetchOffsetsErrorIsReturnedAndRetried(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(9)...)
 		start := kgo.NewOffset().At(3)

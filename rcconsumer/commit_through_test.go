@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// style is a way to commit all that was polled.
+// commitMethod is one way for an application to commit the records it polled.
 type style struct {
 	name   string
 	opts   []kgo.Opt
@@ -18,8 +18,8 @@ type style struct {
 }
 
 var styles = []style{
-	{"plain", nil, func(_ *testing.T, c *rcconsumer.Consumer, _ []*kgo.Record) {
-		c.PollFetches(ended()) // takes nothing, and what was polled before counts as worked on
+	{"auto", nil, func(_ *testing.T, c *rcconsumer.Consumer, _ []*kgo.Record) {
+		c.PollFetches(ended()) // returns no records, but acknowledges the previous poll
 		time.Sleep(interval + beat)
 	}},
 	{"greedy", []kgo.Opt{kgo.GreedyAutoCommit()}, func(*testing.T, *rcconsumer.Consumer, []*kgo.Record) {
@@ -29,19 +29,19 @@ var styles = []style{
 		c.MarkCommitRecords(rs...)
 		time.Sleep(interval + beat)
 	}},
-	{"marks committed at once", []kgo.Opt{kgo.AutoCommitMarks()}, func(t *testing.T, c *rcconsumer.Consumer, rs []*kgo.Record) {
+	{"CommitMarkedOffsets", []kgo.Opt{kgo.AutoCommitMarks()}, func(t *testing.T, c *rcconsumer.Consumer, rs []*kgo.Record) {
 		c.MarkCommitRecords(rs...)
 		require.NoError(t, c.CommitMarkedOffsets(t.Context()))
 	}},
-	{"everything by hand", []kgo.Opt{manually}, func(t *testing.T, c *rcconsumer.Consumer, _ []*kgo.Record) {
+	{"CommitUncommittedOffsets", []kgo.Opt{manually}, func(t *testing.T, c *rcconsumer.Consumer, _ []*kgo.Record) {
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 	}},
-	{"records by hand", []kgo.Opt{manually}, func(t *testing.T, c *rcconsumer.Consumer, rs []*kgo.Record) {
+	{"CommitRecords", []kgo.Opt{manually}, func(t *testing.T, c *rcconsumer.Consumer, rs []*kgo.Record) {
 		require.NoError(t, c.CommitRecords(t.Context(), rs...))
 	}},
 }
 
-// inStyles runs a test for every way to commit.
+// forEachCommitMethod runs test as a subtest for each of commitMethods.
 func inStyles(t *testing.T, test func(*testing.T, *world, style)) {
 	for _, s := range styles {
 		t.Run(s.name, func(t *testing.T) {
@@ -50,7 +50,8 @@ func inStyles(t *testing.T, test func(*testing.T, *world, style)) {
 	}
 }
 
-// member is a member of the group of these tests that has fetched all there is.
+// joinedConsumer returns a consumer that has joined the test group and buffered
+// the available records.
 func (w *world) member(opts ...kgo.Opt) *rcconsumer.Consumer {
 	w.t.Helper()
 	c := w.consumer(append(inGroup(kgo.AutoCommitInterval(interval), kgo.FetchMaxWait(100*time.Millisecond)), opts...)...)
@@ -58,7 +59,7 @@ func (w *world) member(opts ...kgo.Opt) *rcconsumer.Consumer {
 	return c
 }
 
-// take takes at most n of the records that are buffered.
+// pollBuffered returns up to n buffered records, or all of them if n is 0.
 func take(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
 	t.Helper()
 	time.Sleep(beat)
@@ -67,13 +68,13 @@ func take(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
 	return fs.Records()
 }
 
-// abort writes an aborted batch.
+// produceAborted writes an aborted transaction to partition 0.
 func (w *world) abort(values ...string) { w.begin(topic, 0, values...)(false) }
 
-// commit writes a committed batch.
+// produceCommitted writes a committed transaction to partition 0.
 func (w *world) commit(values ...string) { w.begin(topic, 0, values...)(true) }
 
-// Source: confluentinc/librdkafka#2539, #3917: a lag of 1 for ever.
+// Sources: confluentinc/librdkafka#2539 and #3917, where the lag stayed at 1.
 func TestCommitsPassTrailingMarkers(t *testing.T) {
 	inStyles(t, func(t *testing.T, w *world, s style) {
 		w.commit("a", "b", "c", "d", "e")
@@ -90,7 +91,7 @@ func TestCommitsPassTrailingMarkers(t *testing.T) {
 	})
 }
 
-func TestAnAbortedTailThatArrivesLaterIsPassedAtTheInterval(t *testing.T) {
+func TestLateAbortedTailIsCommittedInBackground(t *testing.T) {
 	inStyles(t, func(t *testing.T, w *world, s style) {
 		w.commit("a", "b")
 		c := w.member(s.opts...)
@@ -108,8 +109,8 @@ func TestAnAbortedTailThatArrivesLaterIsPassedAtTheInterval(t *testing.T) {
 }
 
 // Sources: KAFKA-6607, spring-kafka#1587, zio/zio-kafka#1778, reactor-kafka#278,
-// KAFKA-17600: one record per poll.
-func TestCommitsOfOneRecordPerPollPassNoRecord(t *testing.T) {
+// KAFKA-17600.
+func TestSingleRecordPollsCommitUpToNextRecord(t *testing.T) {
 	inStyles(t, func(t *testing.T, w *world, s style) {
 		w.commit("a", "b", "c")  // 0-2, marker 3
 		w.abort("d")             // 4, marker 5
@@ -125,17 +126,18 @@ func TestCommitsOfOneRecordPerPollPassNoRecord(t *testing.T) {
 	})
 }
 
-// Source: confluentinc/librdkafka#3400: stored when fetched, not when taken.
-func TestCommitsDoNotPassRecordsNobodyTook(t *testing.T) {
+// Source: confluentinc/librdkafka#3400, where offsets were stored on fetch
+// instead of on delivery.
+func TestCommitsDoNotPassBufferedRecords(t *testing.T) {
 	inStyles(t, func(t *testing.T, w *world, s style) {
 		w.commit("a", "b", "c", "d") // 0-3, marker 4
 		w.commit("e", "f")           // 5-6, marker 7
 		w.commit("g")                // 8, marker 9
 		c := w.member(s.opts...)
 		s.commit(t, c, take(t, c, 2))
-		require.EqualValues(t, 2, w.committed(0), "the rest of the batch is decoded")
+		require.EqualValues(t, 2, w.committed(0), "must not pass decoded records that no poll returned")
 		s.commit(t, c, take(t, c, 2))
-		require.EqualValues(t, 5, w.committed(0), "more is buffered")
+		require.EqualValues(t, 5, w.committed(0), "must not pass buffered batches")
 		c.PauseFetchTopics(topic)
 		time.Sleep(2 * interval)
 		s.commit(t, c, take(t, c, 0))
@@ -148,7 +150,7 @@ func TestCommitsDoNotPassRecordsNobodyTook(t *testing.T) {
 	})
 }
 
-func TestClosingCommitsWhatEarlierPollsReturned(t *testing.T) {
+func TestCloseCommitsEarlierPolls(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.commit("a", "b") // marker 2
 		w.abort("c")       // 3, marker 4
@@ -161,7 +163,7 @@ func TestClosingCommitsWhatEarlierPollsReturned(t *testing.T) {
 	})
 }
 
-func TestAGroupThatNeverCommittedIsNotMadeTo(t *testing.T) {
+func TestNoBackgroundCommitBeforeFirstCommit(t *testing.T) {
 	for name, opt := range map[string]kgo.Opt{"manual": manually, "marks": kgo.AutoCommitMarks()} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -179,8 +181,9 @@ func TestAGroupThatNeverCommittedIsNotMadeTo(t *testing.T) {
 	}
 }
 
-// What was committed before a seek says nothing of records handed out after it.
-func TestAManualCommitDoesNotMoveByItselfAfterASeek(t *testing.T) {
+// A commit made before a seek does not acknowledge records that are redelivered
+// after it.
+func TestManualCommitDoesNotAdvanceAfterSeek(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, "a", "b")
 		c := w.member(manually)
@@ -191,23 +194,23 @@ func TestAManualCommitDoesNotMoveByItselfAfterASeek(t *testing.T) {
 		w.abort("c", "d") // 2-3, marker 4
 		time.Sleep(2 * interval)
 		require.EqualValues(t, 5, position(c).Next)
-		require.EqualValues(t, 2, w.committed(0), "record 1 was handed out again and may not be done")
+		require.EqualValues(t, 2, w.committed(0), "record 1 was redelivered and may be unprocessed")
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 		require.EqualValues(t, 5, w.committed(0))
 		seek(c, 5)
 		w.abort("e") // 5, marker 6
 		time.Sleep(interval + beat)
-		require.EqualValues(t, 7, w.committed(0), "nothing was handed out since")
+		require.EqualValues(t, 7, w.committed(0), "no record was returned since the seek")
 		seek(c, 0)
 		require.Len(t, take(t, c, 0), 2)
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 		w.abort("f") // 7, marker 8
 		time.Sleep(interval + beat)
-		require.EqualValues(t, 9, w.committed(0), "committed again, though there was nothing to send")
+		require.EqualValues(t, 9, w.committed(0), "a commit of an unchanged offset still acknowledges the records")
 	})
 }
 
-func TestAMarkCoversEarlierRecordsAndPassesWhatFollowsIt(t *testing.T) {
+func TestMarkAdvancesToNextVisibleRecord(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.commit("a", "b")       // 0-1, marker 2
 		w.produce(topic, 0, "c") // 3
@@ -224,19 +227,19 @@ func TestAMarkCoversEarlierRecordsAndPassesWhatFollowsIt(t *testing.T) {
 		c.MarkCommitRecords(rs[0])
 		require.EqualValues(t, 9, c.MarkedOffsets()[topic][0].Offset)
 		c.MarkCommitOffsets(eachAt(-1, 20))
-		require.EqualValues(t, 20, c.MarkedOffsets()[topic][0].Offset, "ahead of the position")
+		require.EqualValues(t, 20, c.MarkedOffsets()[topic][0].Offset, "a mark may exceed the position")
 		time.Sleep(interval + beat)
 		require.EqualValues(t, 20, w.committed(0))
 		w.produce(topic, 0, "g")
 		c.MarkCommitRecords(take(t, c, 0)...)
 		time.Sleep(interval + beat)
-		require.EqualValues(t, 20, w.committed(0), "and it does not go back")
+		require.EqualValues(t, 20, w.committed(0), "a lower mark must not rewind the commit")
 	})
 }
 
-// Source: notes of franz-go 1.20.6: Azure Event Hubs has epoch -1 everywhere,
-// also where a commit has none.
-func TestMarksGoByOffsetWhateverTheEpoch(t *testing.T) {
+// Azure Event Hubs reports leader epoch -1 everywhere, the same value as a
+// commit without an epoch. Source: franz-go 1.20.6 release notes.
+func TestMarksCompareOffsetsNotEpochs(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(4)...)
 		c := w.member(kgo.AutoCommitMarks())
@@ -249,7 +252,7 @@ func TestMarksGoByOffsetWhateverTheEpoch(t *testing.T) {
 	})
 }
 
-func TestCommitRecordsDoesNotGoBackUnlessReadingDid(t *testing.T) {
+func TestCommitRecordsRewindsOnlyAfterSeek(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(6)...)
 		c := w.member(manually)
@@ -260,15 +263,15 @@ func TestCommitRecordsDoesNotGoBackUnlessReadingDid(t *testing.T) {
 		seek(c, 0)
 		rs = take(t, c, 0)
 		require.NoError(t, c.CommitRecords(t.Context(), rs[1]))
-		require.EqualValues(t, 2, w.committed(0), "after a seek it does")
+		require.EqualValues(t, 2, w.committed(0), "CommitRecords may rewind after a seek")
 		c.CommitOffsetsSync(t.Context(), eachAt(-1, 1), nil)
-		require.EqualValues(t, 1, w.committed(0), "an offset that the caller names is committed as it is")
+		require.EqualValues(t, 1, w.committed(0), "an explicit offset is committed unchanged")
 	})
 }
 
-// The epoch committed is the marker's, which is not that of the data when the
-// leader changed in between: twmb/franz-go#1530.
-func TestTheCommittedEpochIsThatOfTheLastBatchPassed(t *testing.T) {
+// If the leader changes between a transaction's records and its marker, the
+// commit must carry the marker's leader epoch. Source: twmb/franz-go#1530.
+func TestCommitUsesEpochOfLastBatch(t *testing.T) {
 	inStyles(t, func(t *testing.T, w *world, s style) {
 		end := w.begin(topic, 0, "a", "b")
 		epoch := w.PartitionInfo(topic, 0).Epoch
@@ -285,7 +288,7 @@ func TestTheCommittedEpochIsThatOfTheLastBatchPassed(t *testing.T) {
 	})
 }
 
-func TestCommitThroughMarkersFalseStopsBehindTheRecord(t *testing.T) {
+func TestCommitThroughMarkersFalseStopsAfterRecord(t *testing.T) {
 	inStyles(t, func(t *testing.T, w *world, s style) {
 		w.commit("a", "b")
 		c := w.member(append([]kgo.Opt{rcconsumer.CommitThroughMarkers(false)}, s.opts...)...)
@@ -298,7 +301,7 @@ func TestCommitThroughMarkersFalseStopsBehindTheRecord(t *testing.T) {
 	})
 }
 
-func TestControlRecordsHandedOutAreNothingToCommit(t *testing.T) {
+func TestCommitsPassReturnedControlRecords(t *testing.T) {
 	inStyles(t, func(t *testing.T, w *world, s style) {
 		w.commit("a", "b") // marker 2
 		w.abort("c")       // 3, marker 4
@@ -306,12 +309,12 @@ func TestControlRecordsHandedOutAreNothingToCommit(t *testing.T) {
 		c := w.member(append([]kgo.Opt{kgo.KeepControlRecords()}, s.opts...)...)
 		rs := take(t, c, 2)
 		s.commit(t, c, rs)
-		require.EqualValues(t, 2, w.committed(0), "the marker is not handed out yet")
+		require.EqualValues(t, 2, w.committed(0), "no poll has returned the marker yet")
 		rs = take(t, c, 0)
 		require.Equal(t, []int64{2, 4, 5, 6}, offsetsIn(rs))
 		s.commit(t, c, rs[:1])
-		if s.name == "marks" || s.name == "marks committed at once" || s.name == "records by hand" {
-			require.EqualValues(t, 5, w.committed(0), "markers behind it are passed, handed out or not")
+		if s.name == "marks" || s.name == "CommitMarkedOffsets" || s.name == "CommitRecords" {
+			require.EqualValues(t, 5, w.committed(0), "the commit must pass the following markers")
 			s.commit(t, c, rs[2:3])
 		}
 		require.EqualValues(t, 7, w.committed(0))
@@ -322,7 +325,7 @@ func TestControlRecordsHandedOutAreNothingToCommit(t *testing.T) {
 	})
 }
 
-func TestAMarkerIsMarkedLikeARecord(t *testing.T) {
+func TestControlRecordCanBeMarked(t *testing.T) {
 	inStyles(t, func(t *testing.T, w *world, s style) {
 		w.commit("a", "b") // marker 2
 		c := w.member(append([]kgo.Opt{kgo.KeepControlRecords()}, s.opts...)...)

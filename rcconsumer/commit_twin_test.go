@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// groupClient is what kgo's client and our consumer have in common.
+// groupClient is the commit API shared by kgo.Client and Consumer.
 type groupClient interface {
 	PollRecords(context.Context, int) kgo.Fetches
 	SetOffsets(map[string]map[int32]kgo.EpochOffset)
@@ -35,18 +35,20 @@ type groupClient interface {
 	Close()
 }
 
-// doneFunc is what a commit calls, without the client that the two disagree on.
+// doneFunc is a commit callback without the client parameter, whose type differs
+// between kgo.Client and Consumer.
 type doneFunc = func(*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)
 
-// twin is a member of a group of its own: kgo's or ours. What it sees is noted,
-// to be compared with what the other one sees.
+// driver runs a test program on a kgo.Client or a Consumer, as the only member
+// of a group. It logs each result to a transcript so that the two clients can be
+// compared.
 type twin struct {
 	groupClient
 	t     *testing.T
 	w     *world
 	group string
 	ours  bool
-	seen  []*kgo.Record // everything polled
+	seen  []*kgo.Record
 	*journal
 }
 
@@ -55,20 +57,22 @@ type journal struct {
 	notes []string
 }
 
-// with is the twin as a callback sees it.
+// withClient returns a driver for use in a callback. It calls cl and shares the
+// transcript of d.
 func (d *twin) with(cl groupClient) *twin {
 	return &twin{groupClient: cl, t: d.t, w: d.w, group: d.group, ours: d.ours, journal: d.journal}
 }
 
-// interval is between two auto-commits of a twin.
+// commitInterval is the auto-commit interval of the commit tests.
 const interval = time.Second
 
-// beat is how long things take that a twin waits for. No sum of some of them is
-// a multiple of the interval: what runs at both times would run in any order.
+// settleTime is long enough for background work to finish. Its small multiples
+// never coincide with an auto-commit, because simultaneous timers fire in an
+// unspecified order.
 const beat = interval/5 + time.Millisecond + time.Nanosecond
 
-// alike runs a program on kgo and on ours, and requires that they see the same.
-// opts are for both.
+// requireSameAsKgo runs program on a kgo.Client and a Consumer with the same
+// options, and requires identical transcripts.
 func alike(t *testing.T, w *world, program func(*twin), opts ...kgo.Opt) {
 	t.Helper()
 	theirs := w.twin("kgo", false, program, opts...)
@@ -77,8 +81,8 @@ func alike(t *testing.T, w *world, program func(*twin), opts ...kgo.Opt) {
 	require.Empty(t, parted(theirs, ours))
 }
 
-// twin runs a program on one of the two and returns what it noted. A group may
-// have been used before: the program then goes on from its commits.
+// runDriver runs program on one client and returns the transcript. If the group
+// already exists, the program starts from its committed offsets.
 func (w *world) twin(group string, ours bool, program func(*twin), opts ...kgo.Opt) []string {
 	w.t.Helper()
 	d := &twin{t: w.t, w: w, group: group, ours: ours, journal: new(journal)}
@@ -94,12 +98,13 @@ func (w *world) twin(group string, ours bool, program func(*twin), opts ...kgo.O
 		d.groupClient = cl
 	}
 	defer d.Close()
-	time.Sleep(5*interval + beat) // both have joined and fetched all there is
+	time.Sleep(5*interval + beat) // let the client join and fetch
 	program(d)
 	return d.notes
 }
 
-// callback options of a program, for both.
+// Placeholder options that driver.options converts to the callbacks of either
+// client.
 type (
 	onCommitted  struct{ kgo.Opt }
 	onPartitions struct {
@@ -111,10 +116,10 @@ type (
 	}
 )
 
-// noteCommits notes what the callback of auto-commits is told.
+// logAutoCommits logs each auto-commit result to the transcript.
 func noteCommits() kgo.Opt { return onCommitted{kgo.WithHooks()} }
 
-// calls sets the functions that a group calls.
+// withCallbacks sets the rebalance callbacks of either client.
 func calls(fns onPartitions) kgo.Opt { return partitionsOpt{kgo.WithHooks(), fns} }
 
 func (d *twin) options(opts []kgo.Opt) []kgo.Opt {
@@ -164,7 +169,6 @@ func (d *twin) partitionOptions(fns onPartitions) (all []kgo.Opt) {
 	return all
 }
 
-// manually switches auto-commit off.
 var manually = kgo.DisableAutoCommit()
 
 func (d *journal) note(format string, args ...any) {
@@ -173,13 +177,15 @@ func (d *journal) note(format string, args ...any) {
 	d.notes = append(d.notes, fmt.Sprintf(format, args...))
 }
 
-// state notes everything that can be asked of commits.
+// logState logs the client's uncommitted, marked and committed offsets, and the
+// offsets on the broker.
 func (d *twin) state(when string) {
-	d.note("%s: uncommitted %v marked %v committed %v, the group holds %v",
+	d.note("%s: uncommitted %v marked %v committed %v, broker offsets %v",
 		when, d.UncommittedOffsets(), d.MarkedOffsets(), d.CommittedOffsets(), d.held())
 }
 
-// held is what the cluster holds for the group.
+// brokerOffsets returns the group's committed offsets as stored by the
+// coordinator.
 func (d *twin) held() map[string]map[int32]kgo.EpochOffset {
 	all := make(map[string]map[int32]kgo.EpochOffset)
 	if g := d.w.GroupInfo(d.group); g != nil {
@@ -193,22 +199,21 @@ func (d *twin) held() map[string]map[int32]kgo.EpochOffset {
 	return all
 }
 
-// poll takes at most n records of what is buffered.
+// poll logs and returns up to n buffered records.
 func (d *twin) poll(n int) []*kgo.Record {
-	time.Sleep(beat) // what was asked for last has arrived
+	time.Sleep(beat) // let the in-flight Fetch complete
 	fs := d.PollRecords(noWait, n)
 	var got []int64
 	rs := fs.Records()
 	for _, r := range rs {
 		got = append(got, r.Offset)
 	}
-	slices.Sort(got) // the order of partitions is nobody's promise
+	slices.Sort(got) // partition order is unspecified
 	d.note("polled %v, errors %v", got, fs.Errors())
 	d.seen = append(d.seen, rs...)
 	return rs
 }
 
-// tick lets auto-commit have its turn.
 func (d *twin) tick() { time.Sleep(interval + beat) }
 
 func (d *twin) commitUncommitted() {
@@ -221,10 +226,10 @@ func (d *twin) commitRecords(rs ...*kgo.Record) {
 	d.note("commit records: %v", d.CommitRecords(d.t.Context(), rs...))
 }
 
-// answered notes what a commit calls back with.
+// logResult returns a commit callback that logs its arguments.
 func (d *twin) answered(what string) doneFunc {
 	return func(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		d.note("%s: asked %v answered %v error %v", what, asked(req), answers(resp), err)
+		d.note("%s: request %v response %v error %v", what, asked(req), answers(resp), err)
 	}
 }
 
@@ -252,7 +257,8 @@ func (d *twin) commitAsync(ctx context.Context, offsets map[string]map[int32]kgo
 	})
 }
 
-// asked is a request as topic, partition and offset.
+// formatCommitRequest returns the offset and leader epoch of each partition, as
+// sorted strings.
 func asked(req *kmsg.OffsetCommitRequest) (all []string) {
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
@@ -263,7 +269,7 @@ func asked(req *kmsg.OffsetCommitRequest) (all []string) {
 	return all
 }
 
-// answers is a response as topic, partition and error.
+// formatCommitResponse returns the error of each partition, as sorted strings.
 func answers(resp *kmsg.OffsetCommitResponse) (all []string) {
 	if resp == nil {
 		return []string{"none"}
@@ -277,7 +283,7 @@ func answers(resp *kmsg.OffsetCommitResponse) (all []string) {
 	return all
 }
 
-// eachAt names offsets of partitions 0, 1, ... of [topic].
+// epochOffsets maps partition i of [topic] to all[i] with the given leader epoch.
 func eachAt(epoch int32, all ...int64) map[string]map[int32]kgo.EpochOffset {
 	ps := make(map[int32]kgo.EpochOffset)
 	for id, o := range all {
@@ -286,14 +292,13 @@ func eachAt(epoch int32, all ...int64) map[string]map[int32]kgo.EpochOffset {
 	return map[string]map[int32]kgo.EpochOffset{topic: ps}
 }
 
-// ended is a context that has ended.
 func ended() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }
 
-// values are n values of records.
+// values returns n record values, numbered from 0.
 func values(n int) (all []string) {
 	for i := range n {
 		all = append(all, fmt.Sprint(i))
@@ -301,7 +306,8 @@ func values(n int) (all []string) {
 	return all
 }
 
-// parted is what two twins noted, up to the first place where they differ.
+// firstDifference describes where two transcripts diverge. It returns "" if they
+// are equal.
 func parted(theirs, ours []string) string {
 	for i := range max(len(theirs), len(ours)) {
 		a, b := "nothing", "nothing"

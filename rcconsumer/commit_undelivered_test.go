@@ -18,7 +18,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// commitAs stores an offset for the test group without joining it.
+// storeCommit commits an offset for the test group without joining it.
 func (w *world) commitAs(at int64, metadata string) {
 	w.t.Helper()
 	var all kadm.Offsets
@@ -44,7 +44,7 @@ func collectRecords(t *testing.T, c poller, n int) (rs []*kgo.Record) {
 	return rs
 }
 
-func TestStoredOffsetBeyondTheEndResetsToTheLogStart(t *testing.T) {
+func TestStoredOffsetBeyondEndResetsToLogStart(t *testing.T) {
 	all := sorted(places(topic, 0, 0), places(topic, 1, 0), places(topic, 2, 0))
 	for name, opts := range map[string][]kgo.Opt{
 		"committed":           nil,
@@ -58,7 +58,7 @@ func TestStoredOffsetBeyondTheEndResetsToTheLogStart(t *testing.T) {
 			})
 		})
 	}
-	t.Run("sought", func(t *testing.T) {
+	t.Run("after seek", func(t *testing.T) {
 		beside(t, func(t *testing.T, _ *world, start func(...kgo.Opt) mover) {
 			c := start(startAt(0))
 			settled(c)
@@ -77,7 +77,7 @@ func TestStoredOffsetBeyondTheEndResetsToTheLogStart(t *testing.T) {
 	})
 }
 
-// acknowledge commits one record.
+// ackFunc commits one record.
 type acknowledge func(*rcconsumer.Consumer, *kgo.Record) error
 
 // withAcks runs a test with CommitRecords and with marks.
@@ -98,7 +98,7 @@ func withAcks(t *testing.T, test func(t *testing.T, w *world, opts []kgo.Opt, ac
 	})
 }
 
-func TestRecordFromBeforeASeekCommitsItsOwnOffset(t *testing.T) {
+func TestRecordPolledBeforeSeekCommitsOnlyItself(t *testing.T) {
 	withAcks(t, func(t *testing.T, w *world, opts []kgo.Opt, ack acknowledge) {
 		w.produce(topic, 0, values(100)...)
 		c := w.consumer(opts...)
@@ -110,7 +110,7 @@ func TestRecordFromBeforeASeekCommitsItsOwnOffset(t *testing.T) {
 	})
 }
 
-func TestRecordFromBeforeAResetCommitsItsOwnOffset(t *testing.T) {
+func TestRecordPolledBeforeResetCommitsOnlyItself(t *testing.T) {
 	withAcks(t, func(t *testing.T, w *world, opts []kgo.Opt, ack acknowledge) {
 		f := w.forge(0, batchtest.Data(0, 19))
 		c := w.consumer(opts...)
@@ -122,7 +122,7 @@ func TestRecordFromBeforeAResetCommitsItsOwnOffset(t *testing.T) {
 	})
 }
 
-func TestRecordFromAnEarlierAssignmentCommitsItsOwnOffset(t *testing.T) {
+func TestRecordPolledBeforeRebalanceCommitsOnlyItself(t *testing.T) {
 	withAcks(t, func(t *testing.T, w *world, opts []kgo.Opt, ack acknowledge) {
 		w.produce(topic, 0, values(100)...)
 		var from atomic.Int64
@@ -161,13 +161,13 @@ func TestRecordOfADeletedTopicCommitsNothing(t *testing.T) {
 	withAcks(t, func(t *testing.T, w *world, opts []kgo.Opt, ack acknowledge) {
 		w.produce(topic, 0, values(10)...)
 		c := w.consumer(opts...)
-		old := *read(t, c, 10)[9] // a copy keeps its origin
+		old := *read(t, c, 10)[9] // a copy still identifies the old topic
 		w.recreate()
 		w.produce(topic, 0, values(15)...)
 		require.Error(t, c.CommitRecords(t.Context(), &old))
 		current := collectRecords(t, c, 15)
 		require.ErrorIs(t, c.CommitRecords(t.Context(), &old), kerr.UnknownTopicID)
-		_ = ack(c, &old) // a mark has no error to return
+		_ = ack(c, &old) // MarkCommitRecords cannot report the error
 		require.EqualValues(t, -1, w.committed(0))
 		require.NoError(t, ack(c, current[2]))
 		require.EqualValues(t, 3, w.committed(0))
@@ -199,7 +199,7 @@ func TestCommitOverAbortedDataKeepsTheMetadata(t *testing.T) {
 	}
 }
 
-func TestEmptyResponsesEndAPartitionOnlyWithEvidence(t *testing.T) {
+func TestEmptyResponsesAloneDoNotImplyCaughtUp(t *testing.T) {
 	for name, test := range map[string]struct {
 		compacted, denied bool
 		localStart        int64
@@ -253,14 +253,14 @@ func TestPositionOutsideTheLogIsNotCaughtUp(t *testing.T) {
 	})
 }
 
-// capVersion limits one request to an older version.
+// capVersion sets kfake's maximum version of one API.
 func capVersion(key kmsg.Key, version int16) kfake.Opt {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(key), version)
 	return kfake.MaxVersions(versions)
 }
 
-func TestCommitByNameChecksATopicThatTheLeaderRejects(t *testing.T) {
+func TestCommitByNameDetectsRecreatedTopic(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(10)...)
 		c := w.consumer(inGroup(manually)...)
@@ -273,7 +273,7 @@ func TestCommitByNameChecksATopicThatTheLeaderRejects(t *testing.T) {
 	}, capVersion(kmsg.OffsetCommit, 9))
 }
 
-func TestFetchByNameWaitsWhileTheTopicIDIsInDoubt(t *testing.T) {
+func TestFetchByNameWaitsForTopicIDConfirmation(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(10)...)
 		c := w.consumer(startAt(0))

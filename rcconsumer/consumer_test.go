@@ -10,8 +10,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// The same cluster read by kgo itself is the reference.
-func TestTransactionsAreReadAsByKgo(t *testing.T) {
+func TestTransactionalReadsMatchKgo(t *testing.T) {
 	inWorld(t, 2, 3, func(t *testing.T, w *world) {
 		for i := range 12 {
 			end := w.begin(topic, int32(i%3), fmt.Sprintf("%d-0", i), fmt.Sprintf("%d-1", i))
@@ -35,8 +34,8 @@ func TestTransactionsAreReadAsByKgo(t *testing.T) {
 		require.Equal(t, theirs, values(c))
 		for p := range int32(3) {
 			var pos rcconsumer.Position
-			eventually(t, "the end", func() bool { pos, _ = c.Position(topic, p); return pos.CaughtUp() })
-			require.Equal(t, int64(16), pos.Next, "markers are passed")
+			eventually(t, "the consumer to catch up", func() bool { pos, _ = c.Position(topic, p); return pos.CaughtUp() })
+			require.Equal(t, int64(16), pos.Next, "the position must pass the markers")
 			stats := c.Stats()[topic][p]
 			require.Equal(t, []int64{8, 2, 4, 4, 0}, []int64{
 				stats.DeliveredRecords, stats.AbortedBatches, stats.AbortedRecords, stats.ControlBatches, stats.Anomalies,

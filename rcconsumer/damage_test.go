@@ -15,12 +15,13 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// damaged is three batches of which the second one is as the test wants it.
+// logWithMiddleBatch returns a log with second between valid batches at offsets
+// 0-9 and 20-29.
 func damaged(second batchtest.Batch) []batchtest.Entry {
 	return []batchtest.Entry{batchtest.Data(0, 9), second, batchtest.Data(20, 29)}
 }
 
-// badRecords is a batch whose headers and CRC are right and whose records
+// undecodableBatch returns a batch with a valid header and CRC whose records
 // cannot be decompressed.
 func badRecords() batchtest.Batch {
 	return batchtest.Data(10, 19).Codec(batchtest.Zstd).Payload([]byte("these are not zstd frames"))
@@ -31,13 +32,13 @@ func requireDamage(t *testing.T, err error) {
 	var e *rcconsumer.BatchError
 	require.ErrorAs(t, err, &e)
 	require.Equal(t, []any{topic, int32(0), int64(10)}, []any{e.Topic, e.Partition, e.BaseOffset})
-	if !errors.Is(err, batchdecode.ErrUnsupported) { // of an unknown format nothing more is known
+	if !errors.Is(err, batchdecode.ErrUnsupported) { // an unknown format has no readable last offset
 		require.Equal(t, int64(19), e.LastOffset)
 	}
 }
 
 // Sources: KAFKA-5211, KAFKA-5630, twmb/franz-go#1164, twmb/franz-go#883.
-func TestDamagedBatchIsNeverSkipped(t *testing.T) {
+func TestCorruptBatchIsNeverSkipped(t *testing.T) {
 	tests := []struct {
 		name   string
 		second batchtest.Batch
@@ -46,10 +47,10 @@ func TestDamagedBatchIsNeverSkipped(t *testing.T) {
 	}{
 		{"bit flip", batchtest.Data(10, 19).Flip(-3), batchdecode.ErrCorrupt, "crc"},
 		{"bit flip in an aborted batch", batchtest.Data(10, 19).Txn(1).Flip(-3), batchdecode.ErrCorrupt, "crc"},
-		{"records that do not decompress", badRecords(), batchdecode.ErrCorrupt, ""},
-		{"a magic from the future", batchtest.Data(10, 19).ClaimMagic(3), batchdecode.ErrUnsupported, "magic"},
-		{"an unknown codec", batchtest.Data(10, 19).Codec(7), batchdecode.ErrUnsupported, ""},
-		{"more records than present", batchtest.Data(10, 19).ClaimCount(11), batchdecode.ErrCorrupt, ""},
+		{"invalid compressed data", badRecords(), batchdecode.ErrCorrupt, ""},
+		{"unknown magic", batchtest.Data(10, 19).ClaimMagic(3), batchdecode.ErrUnsupported, "magic"},
+		{"unknown codec", batchtest.Data(10, 19).Codec(7), batchdecode.ErrUnsupported, ""},
+		{"record count too high", batchtest.Data(10, 19).ClaimCount(11), batchdecode.ErrCorrupt, ""},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -77,7 +78,7 @@ func TestDamagedBatchIsNeverSkipped(t *testing.T) {
 	}
 }
 
-func TestDamagedBatchIsAskedForEverMoreSeldom(t *testing.T) {
+func TestCorruptBatchIsRefetchedWithBackoff(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, damaged(batchtest.Data(10, 19).Flip(-3))...)
 		c := w.consumer(startAt(10))
@@ -94,7 +95,7 @@ func TestDamagedBatchIsAskedForEverMoreSeldom(t *testing.T) {
 	})
 }
 
-func TestDamagedBatchNobodyPollsForHoldsLittle(t *testing.T) {
+func TestCorruptBatchErrorsDoNotAccumulate(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, damaged(batchtest.Data(10, 19).Flip(-3))...)
 		c := w.consumer(startAt(0))
@@ -103,11 +104,11 @@ func TestDamagedBatchNobodyPollsForHoldsLittle(t *testing.T) {
 		requireDamage(t, failed(t, c).Err)
 		before := w.count()
 		requireDamage(t, failed(t, c).Err)
-		require.LessOrEqual(t, w.count(), before+1, "old errors must not have piled up")
+		require.LessOrEqual(t, w.count(), before+1, "errors must not accumulate between polls")
 	})
 }
 
-func TestDamagedBatchThatBecomesWholeIsReadWithoutSeek(t *testing.T) {
+func TestRepairedBatchIsReadWithoutSeek(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, damaged(batchtest.Data(10, 19).Flip(-3))...)
 		c := w.consumer(startAt(0))
@@ -118,14 +119,14 @@ func TestDamagedBatchThatBecomesWholeIsReadWithoutSeek(t *testing.T) {
 	})
 }
 
-// The pass over headers is ahead of the decoding of records, so more may have
-// been fetched when a batch turns out to be damaged.
-func TestNothingBehindADamagedBatchIsHandedOut(t *testing.T) {
+// Records are decoded only when polled, so later batches may already be buffered
+// when the corruption is detected.
+func TestNoRecordsAreReturnedAfterCorruptBatch(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, damaged(badRecords())...)
 		f.batches = 1
 		c := w.consumer(startAt(0))
-		eventually(t, "fetches to run ahead", func() bool {
+		eventually(t, "the log to be prefetched", func() bool {
 			asks := w.asks(f)
 			return len(asks) > 0 && asks[len(asks)-1].offset == 30
 		})
@@ -136,14 +137,14 @@ func TestNothingBehindADamagedBatchIsHandedOut(t *testing.T) {
 		}
 		asks := w.asks(f)
 		again := slices.IndexFunc(asks, func(a ask) bool { return a.offset == 30 })
-		require.True(t, slices.ContainsFunc(asks[again:], func(a ask) bool { return a.offset == 10 }), "the damaged batch is asked for again")
+		require.True(t, slices.ContainsFunc(asks[again:], func(a ask) bool { return a.offset == 10 }), "the corrupt batch must be refetched")
 		seek(c, 20)
 		require.Equal(t, span(20, 29), readOffsets(t, c, 10))
 	})
 }
 
-// Source: twmb/franz-go commit 19b10ce2, few bytes that decompress to many.
-func TestBatchAboveTheDecompressionLimitRests(t *testing.T) {
+// Source: twmb/franz-go commit 19b10ce2 (decompression bomb).
+func TestOversizedBatchStopsPartition(t *testing.T) {
 	for _, codec := range []batchtest.Codec{batchtest.Gzip, batchtest.Snappy, batchtest.LZ4, batchtest.Zstd} {
 		t.Run(codec.String(), func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -158,7 +159,7 @@ func TestBatchAboveTheDecompressionLimitRests(t *testing.T) {
 				require.Equal(t, []int64{10, 20}, []int64{theirs.Offset, theirs.NextOffset})
 				require.Contains(t, e.Error(), "MaxDecompressBatchBytes")
 				silent(t, c, 10*time.Second)
-				require.Zero(t, w.during(time.Minute), "it would be as large again")
+				require.Zero(t, w.during(time.Minute), "an oversized batch must not be refetched")
 				seek(c, 20)
 				require.Equal(t, span(20, 29), readOffsets(t, c, 10))
 			})
@@ -166,16 +167,16 @@ func TestBatchAboveTheDecompressionLimitRests(t *testing.T) {
 	}
 }
 
-func TestCRCIsNotCheckedIfTheOptionSaysSo(t *testing.T) {
+func TestDisableFetchCRCValidation(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, damaged(batchtest.Data(10, 19).Flip(17))...) // of the CRC itself
+		w.forge(0, damaged(batchtest.Data(10, 19).Flip(17))...) // byte 17 is in the CRC field
 		c := w.consumer(startAt(0), kgo.DisableFetchCRCValidation())
 		require.Equal(t, span(0, 29), readOffsets(t, c, 30))
 	})
 }
 
-// Source: twmb/franz-go#883; a broker cuts the last batch of an answer.
-func TestCutBatchBehindAGoodOneIsNoError(t *testing.T) {
+// A broker may truncate the last batch of a response. Source: twmb/franz-go#883.
+func TestTruncatedLastBatchIsNotAnError(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Codec(batchtest.Zstd))
 		f.script = func(a ask) *kmsg.FetchResponseTopicPartition {
@@ -202,7 +203,7 @@ func TestUnknownControlTypeIsSkippedAndCounted(t *testing.T) {
 	})
 }
 
-func TestDamageInOnePartitionDoesNotStopAnother(t *testing.T) {
+func TestCorruptPartitionDoesNotBlockOthers(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 9).Flip(-3))
 		w.forge(1, batchtest.Data(0, 9), batchtest.Data(10, 19)).batches = 1

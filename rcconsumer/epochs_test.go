@@ -12,22 +12,23 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// epochAsk is one partition of an OffsetForLeaderEpoch request.
+// epochQuery is one partition of an OffsetForLeaderEpoch request.
 type epochAsk struct {
 	partition, node int32
-	current, epoch  int32 // of the leader, and asked about
+	current, epoch  int32 // CurrentLeaderEpoch and LeaderEpoch
 	replica         int32
 	version         int16
-	nth             int // how many asks came before
+	nth             int // number of earlier queries
 }
 
-// epochs is what brokers say of leader epochs. Guarded by the world's lock.
+// epochStub controls and records OffsetForLeaderEpoch requests. It is guarded by
+// testEnv.mu.
 type epochs struct {
-	// end overrides the answer that nothing was truncated; nil is returned for
-	// what it does not want to answer.
+	// handler overrides the response. If it is nil or returns nil, the response
+	// reports no truncation.
 	end  func(epochAsk) *kmsg.OffsetForLeaderEpochResponseTopicPartition
-	hold map[int32]chan struct{} // answers of a node wait until it is closed
-	// leaveOut is how many asks are left out of their answers.
+	hold map[int32]chan struct{} // by broker; responses wait until the channel is closed
+	// omit is the number of initial queries to omit from the responses.
 	leaveOut int
 	asks     []epochAsk
 	reqs     int
@@ -52,7 +53,7 @@ func (w *world) onEpochs(kreq kmsg.Request) (kmsg.Response, error, bool) {
 			}
 		})
 		if over {
-			return nil, errors.New("the test is over"), true
+			return nil, errors.New("test finished"), true
 		}
 		w.KeepControl()
 	}
@@ -87,21 +88,23 @@ func (w *world) epochEnds(req *kmsg.OffsetForLeaderEpochRequest, node int32) *km
 	return resp
 }
 
-// endOf is the answer that an epoch ends at an offset.
+// epochEnd returns an OffsetForLeaderEpoch result with the given epoch and end
+// offset.
 func endOf(epoch int32, end int64) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
 	p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 	p.LeaderEpoch, p.EndOffset = epoch, end
 	return &p
 }
 
-// endFailure is the answer of a broker that does not say where an epoch ends.
+// epochError returns a failed OffsetForLeaderEpoch result.
 func endFailure(err *kerr.Error) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
 	p := endOf(-1, -1)
 	p.ErrorCode = err.Code
 	return p
 }
 
-// ends answers by epoch; an epoch that it does not have is not known.
+// stubEpochEnds sets the result for each requested epoch. Other epochs are
+// reported as unknown.
 func (w *world) ends(byEpoch map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition) {
 	w.change(func() {
 		w.epochs.end = func(a epochAsk) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
@@ -113,14 +116,15 @@ func (w *world) ends(byEpoch map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPa
 	})
 }
 
-// epochAsks is what was asked about leader epochs.
+// epochQueries returns the OffsetForLeaderEpoch queries received so far.
 func (w *world) epochAsks() []epochAsk {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.epochs.asks)
 }
 
-// holdEpochs keeps a node from answering about epochs until let go.
+// blockEpochResponses delays a broker's OffsetForLeaderEpoch responses until
+// release is called.
 func (w *world) holdEpochs(node int32) (letGo func()) {
 	ch := make(chan struct{})
 	w.change(func() {
@@ -135,8 +139,8 @@ func (w *world) holdEpochs(node int32) (letGo func()) {
 	}
 }
 
-// leads has metadata name the leaders and leader epochs of partitions 0 and up,
-// and returns how to change them.
+// stubLeaders makes Metadata return one {leader, leader epoch} pair per
+// partition. The returned function replaces the pairs.
 func (w *world) leads(first ...[2]int32) (change func(...[2]int32)) {
 	var now atomic.Pointer[[][2]int32]
 	now.Store(&first)
@@ -146,7 +150,8 @@ func (w *world) leads(first ...[2]int32) (change func(...[2]int32)) {
 	return func(leaders ...[2]int32) { now.Store(&leaders) }
 }
 
-// written is a log with one batch an offset, all of one leader epoch.
+// epochLog returns single-record batches from first to last with the given
+// leader epoch.
 func written(epoch int32, first, last int64) batchtest.Log {
 	var log batchtest.Log
 	for o := first; o <= last; o++ {
@@ -155,8 +160,8 @@ func written(epoch int32, first, last int64) batchtest.Log {
 	return log
 }
 
-// becomes replaces the log of a forged partition. Its leader is of the given
-// epoch from then on, and answers nobody who knows an older one.
+// replaceLog replaces a stub partition's log and sets its leader epoch. A Fetch
+// with an older epoch then fails with NOT_LEADER_OR_FOLLOWER.
 func (w *world) becomes(f *forged, leader int32, logs ...batchtest.Log) {
 	w.change(func() {
 		f.log = slices.Concat(logs...)

@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// errorHook notes errors that are retried.
+// errorHook records the errors passed to OnFetchError.
 type errorHook struct {
 	mu  sync.Mutex
 	all []error
@@ -35,8 +35,8 @@ func (h *errorHook) saw(target error) bool {
 	return slices.ContainsFunc(h.all, func(err error) bool { return errors.Is(err, target) })
 }
 
-// refuse forges a partition that answers with an error n times, then with data.
-// metadata gets how many Metadata requests there had been at the first refusal.
+// failFetches stubs partition 0 to fail n fetches and then return records. The
+// first failure stores the Metadata request count in *metadata.
 func (w *world) refuse(code *kerr.Error, n int) (f *forged, metadata *int) {
 	metadata = new(int)
 	f = w.forge(0, batchtest.Data(0, 4))
@@ -54,10 +54,10 @@ func (w *world) refuse(code *kerr.Error, n int) (f *forged, metadata *int) {
 
 // Sources: Kafka's FetchCollector, handleInitializeErrors; FetcherTest
 // testHandleFetchResponseError.
-func TestRetriableErrorsAreRetriedInSilence(t *testing.T) {
+func TestRetriableFetchErrorsAreNotReturned(t *testing.T) {
 	tests := []struct {
 		code    *kerr.Error
-		refresh bool // metadata is asked for
+		refresh bool // whether the error triggers a metadata refresh
 	}{
 		{kerr.NotLeaderForPartition, true},
 		{kerr.ReplicaNotAvailable, true},
@@ -87,7 +87,7 @@ func TestRetriableErrorsAreRetriedInSilence(t *testing.T) {
 	}
 }
 
-func TestSameErrorIsToldOnceASecond(t *testing.T) {
+func TestRepeatedErrorIsReportedOncePerSecond(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.script(0, always(failure(kerr.KafkaStorageError)))
 		var hook errorHook
@@ -100,7 +100,7 @@ func TestSameErrorIsToldOnceASecond(t *testing.T) {
 	})
 }
 
-func TestErrorsThatStayAreHandedOutAndAskedForAgain(t *testing.T) {
+func TestNonRetriableFetchErrorsAreReturnedAndRetried(t *testing.T) {
 	for _, code := range []*kerr.Error{
 		kerr.TopicAuthorizationFailed, kerr.CorruptMessage, kerr.UnsupportedVersion, kerr.UnsupportedCompressionType,
 		kerr.UnknownServerError,
@@ -127,7 +127,7 @@ func TestErrorsThatStayAreHandedOutAndAskedForAgain(t *testing.T) {
 	}
 }
 
-func TestRetriableErrorsAreHandedOutIfKept(t *testing.T) {
+func TestKeepRetryableFetchErrors(t *testing.T) {
 	for code, kept := range map[*kerr.Error]bool{
 		kerr.NotLeaderForPartition: true, kerr.KafkaStorageError: true, kerr.UnknownLeaderEpoch: true,
 		kerr.FencedLeaderEpoch: false, // as in kgo
@@ -155,8 +155,8 @@ func TestRetriableErrorsAreHandedOutIfKept(t *testing.T) {
 	}
 }
 
-// A new topic is unknown to some brokers for a moment, a deleted one for ever.
-func TestUnknownTopicIDIsHandedOutFromTheSixthInARow(t *testing.T) {
+// UNKNOWN_TOPIC_ID is transient for a new topic, but permanent for a deleted one.
+func TestSixthConsecutiveUnknownTopicIDIsReturned(t *testing.T) {
 	for n, fails := range map[int]bool{5: false, 6: true} {
 		t.Run(map[bool]string{false: "five", true: "six"}[fails], func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -174,7 +174,7 @@ func TestUnknownTopicIDIsHandedOutFromTheSixthInARow(t *testing.T) {
 
 // Sources: KIP-951; Kafka's FetcherTest
 // testWhenFetchResponseReturnsALeaderShipChangeError.
-func TestLeaderHintIsFollowedIfItIsNewer(t *testing.T) {
+func TestLeaderHintRequiresNewerEpoch(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.FencedLeaderEpoch} {
 		for _, newer := range []bool{true, false} {
 			t.Run(code.Message+map[bool]string{true: " newer", false: " stale"}[newer], func(t *testing.T) {
@@ -206,10 +206,10 @@ func TestLeaderHintIsFollowedIfItIsNewer(t *testing.T) {
 					asks := w.asks(f)
 					require.Equal(t, want, asks[1].node)
 					if newer {
-						require.Zero(t, between, "a hint needs no metadata")
+						require.Zero(t, between, "following a hint needs no Metadata request")
 					}
 					require.Equal(t, newer, asks[1].epoch > asks[0].epoch)
-					time.Sleep(5 * time.Second) // metadata that knows less must not undo it
+					time.Sleep(5 * time.Second) // stale metadata must not override the hint
 					asks = w.asks(f)
 					require.Equal(t, want, asks[len(asks)-1].node)
 				})
@@ -218,9 +218,9 @@ func TestLeaderHintIsFollowedIfItIsNewer(t *testing.T) {
 	}
 }
 
-// Sources: KAFKA-8052 (session errors); Kafka's FetcherTest
-// testHandleFetchResponseError: metadata is asked for as well.
-func TestErrorOfAWholeAnswerIsRetried(t *testing.T) {
+// A top-level error also triggers a metadata refresh. Sources: KAFKA-8052
+// (session errors), Kafka's FetcherTest testHandleFetchResponseError.
+func TestTopLevelFetchErrorIsRetried(t *testing.T) {
 	for _, code := range []*kerr.Error{
 		kerr.FetchSessionIDNotFound, kerr.InvalidFetchSessionEpoch, kerr.FetchSessionTopicIDError, kerr.UnknownServerError,
 	} {
@@ -247,7 +247,7 @@ func TestErrorOfAWholeAnswerIsRetried(t *testing.T) {
 	}
 }
 
-func TestReadingFollowsALeaderThatMoves(t *testing.T) {
+func TestConsumerFollowsLeaderChanges(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		c := w.consumer(kgo.ConsumeTopics(topic))
 		next := int64(0)
@@ -263,8 +263,9 @@ func TestReadingFollowsALeaderThatMoves(t *testing.T) {
 	})
 }
 
-// A broker that is gone answers nothing, and waiting for it would be a stall.
-func TestNewLeaderIsNotHeldUpByTheOldOne(t *testing.T) {
+// A dead leader never responds, so waiting for its in-flight Fetch would stall
+// the partition.
+func TestLeaderChangeDoesNotWaitForInFlightFetch(t *testing.T) {
 	inWorld(t, 2, 1, func(t *testing.T, w *world) {
 		old := w.LeaderFor(topic, 0)
 		f := w.forge(0)
@@ -274,22 +275,22 @@ func TestNewLeaderIsNotHeldUpByTheOldOne(t *testing.T) {
 		require.NoError(t, w.MoveTopicPartition(topic, 0, 1-old))
 		eventually(t, "a fetch from the new leader", func() bool { return w.count() == 2 })
 		require.Less(t, time.Since(w.began), 5*time.Second)
-		w.change(func() { f.log, f.lso = batchtest.Log{batchtest.Data(0, 4)}, 5 }) // both answer
+		w.change(func() { f.log, f.lso = batchtest.Log{batchtest.Data(0, 4)}, 5 }) // both brokers respond
 		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
 		silent(t, c, 10*time.Second)
 		require.Equal(t, 1-old, w.asks(f)[1].node)
 	})
 }
 
-// A successor is elected some time after a broker died, most often while the
-// consumer backs off from the dead one.
-func TestNewLeaderIsFoundWhileTheOldOneIsBackedOffFrom(t *testing.T) {
+// A leader election takes time, so it usually completes while the consumer is
+// backing off from the dead broker.
+func TestNewLeaderIsFoundDuringBackoff(t *testing.T) {
 	inWorld(t, 2, 1, func(t *testing.T, w *world) {
 		old := w.LeaderFor(topic, 0)
 		w.forge(0, batchtest.Data(0, 4))
 		w.change(func() { w.broken[old] = true })
 		c := w.consumer(startAt(0), kgo.RetryBackoffFn(func(int) time.Duration { return patience / 2 }))
-		eventually(t, "a fetch that fails", func() bool { return w.count() == 1 })
+		eventually(t, "a failed fetch", func() bool { return w.count() == 1 })
 		silent(t, c, 6*time.Second)
 		require.NoError(t, w.MoveTopicPartition(topic, 0, 1-old))
 		moved := time.Now()
@@ -298,9 +299,9 @@ func TestNewLeaderIsFoundWhileTheOldOneIsBackedOffFrom(t *testing.T) {
 	})
 }
 
-// Sources: KAFKA-12257, twmb/franz-go#908 and #1364: offsets of the old topic
-// mean nothing in the new one.
-func TestRecreatedTopicIsReadAnew(t *testing.T) {
+// Offsets of the old topic are invalid in the new one. Sources: KAFKA-12257,
+// twmb/franz-go#908 and #1364.
+func TestRecreatedTopicFollowsResetPolicy(t *testing.T) {
 	tests := []struct {
 		name string
 		opts []kgo.Opt
@@ -344,7 +345,7 @@ func TestRecreatedTopicIsReadAnew(t *testing.T) {
 	}
 }
 
-func TestPartitionsAddedLaterAreRead(t *testing.T) {
+func TestNewPartitionsAreConsumed(t *testing.T) {
 	inWorld(t, 2, 1, func(t *testing.T, w *world) {
 		c := w.consumer(kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(time.Second))
 		w.produce(topic, 0, "a")
@@ -358,7 +359,7 @@ func TestPartitionsAddedLaterAreRead(t *testing.T) {
 	})
 }
 
-func TestPartitionNamedBeforeItExistsIsReadOnceItDoes(t *testing.T) {
+func TestAssignedPartitionIsConsumedOnceCreated(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		c := w.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {2: kgo.NewOffset().AtStart()}}))
 		silent(t, c, 10*time.Second)
@@ -370,7 +371,7 @@ func TestPartitionNamedBeforeItExistsIsReadOnceItDoes(t *testing.T) {
 	})
 }
 
-func TestPatternsIncludeLaterTopicsAndExclude(t *testing.T) {
+func TestRegexMatchesNewTopicsAndHonoursExclusions(t *testing.T) {
 	inWorld(t, 1, 0, func(t *testing.T, w *world) {
 		for _, name := range []string{"a-1", "a-x", "b-1"} {
 			require.NoError(t, w.CreateTopic(name, 1, nil))
@@ -388,21 +389,21 @@ func TestPatternsIncludeLaterTopicsAndExclude(t *testing.T) {
 		require.Equal(t, []string{"a-1", "a-2"}, got)
 		silent(t, c, 5*time.Second)
 		require.NoError(t, w.DeleteTopic("a-1"))
-		eventually(t, "the deleted topic to go", func() bool { return len(c.Positions()) == 1 })
+		eventually(t, "the deleted topic to be unassigned", func() bool { return len(c.Positions()) == 1 })
 		require.NoError(t, w.CreateTopic("a-1", 1, nil))
 		w.produce("a-1", 0, "again")
 		require.Equal(t, "again", string(read(t, c, 1)[0].Value))
 	})
 }
 
-func TestTopicThatDoesNotExistYetIsWaitedForInSilence(t *testing.T) {
+func TestMissingTopicIsAwaitedWithoutPollError(t *testing.T) {
 	inWorld(t, 1, 0, func(t *testing.T, w *world) {
 		var hook errorHook
 		c := w.consumer(kgo.ConsumeTopics(topic), rcconsumer.WithHooks(&hook))
 		silent(t, c, 20*time.Second)
 		require.True(t, hook.saw(kerr.UnknownTopicOrPartition))
 		w.see(func() { require.LessOrEqual(t, w.metadata, 20) })
-		require.Nil(t, w.TopicInfo(topic), "it must not be created by asking")
+		require.Nil(t, w.TopicInfo(topic), "Metadata requests must not create the topic")
 		require.NoError(t, w.CreateTopic(topic, 1, nil))
 		w.produce(topic, 0, "a")
 		require.Equal(t, []int64{0}, readOffsets(t, c, 1))

@@ -10,8 +10,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// Read as a member of a group: poll, work, commit. What is committed passes the
-// markers and aborted records behind the last record, so the lag gets to zero.
+// This example polls, processes and commits as a group member. Each commit
+// advances past trailing transaction markers and aborted records, so the group's
+// lag reaches zero.
 func Example_group() {
 	ctx := context.Background()
 	brokers, stop := sampleCluster(ctx)
@@ -30,7 +31,7 @@ func Example_group() {
 		fetches.EachError(func(topic string, partition int32, err error) { log.Print(topic, partition, err) })
 		fetches.EachRecord(func(r *kgo.Record) { fmt.Printf("%d %s\n", r.Offset, r.Value) })
 		if err := consumer.CommitUncommittedOffsets(ctx); err != nil {
-			log.Print(err) // what is not committed is read again
+			log.Print(err) // uncommitted records are redelivered after a restart or rebalance
 		}
 		consumer.AllowRebalance()
 		p, assigned := consumer.Position("orders", 0)
@@ -44,8 +45,8 @@ func Example_group() {
 	// committed 6 of 6
 }
 
-// Three numbers are called lag. Here a transaction is open behind what has been
-// read.
+// This example compares three measures of lag for a consumer that has caught up
+// to an open transaction.
 func ExamplePosition() {
 	ctx := context.Background()
 	brokers, stop := sampleCluster(ctx)
@@ -72,14 +73,14 @@ func ExamplePosition() {
 	}
 	fmt.Println("left to read:", p.ReadableLag())
 	fmt.Println("held back by open transactions:", p.HeldBack())
-	fmt.Println("lag by Kafka's tools:", p.HighWatermark-p.Committed)
+	fmt.Println("lag in Kafka's tools:", p.HighWatermark-p.Committed)
 	// Output:
 	// left to read: 0
 	// held back by open transactions: 1
-	// lag by Kafka's tools: 1
+	// lag in Kafka's tools: 1
 }
 
-// openTransaction writes one record in a transaction that does not end.
+// openTransaction produces one record in a transaction and leaves it open.
 func openTransaction(ctx context.Context, brokers []string) *kgo.Client {
 	producer, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.TransactionalID("open"), kgo.DefaultProduceTopic("orders"))
 	if err != nil {

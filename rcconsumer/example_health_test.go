@@ -13,7 +13,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// Give Kubernetes something to probe: readiness at /healthz, liveness at
+// This example serves Kubernetes probes: readiness at /healthz and liveness at
 // /healthz?live=1.
 func ExampleConsumer_Healthz() {
 	brokers, stop := sampleCluster(context.Background())

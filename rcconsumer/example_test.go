@@ -11,7 +11,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// Read a topic to its last stable offset and stop there.
+// This example reads a topic up to its last stable offset and stops.
 func Example() {
 	ctx := context.Background()
 	brokers, stop := sampleCluster(ctx)
@@ -39,8 +39,8 @@ func Example() {
 	// next 6 of 6, 0 held back
 }
 
-// sampleCluster holds one committed, one aborted and another committed
-// transaction: offsets 1, 3 and 5 are markers.
+// sampleCluster starts a fake cluster with three transactions: committed,
+// aborted and committed. Offsets 1, 3 and 5 are their markers.
 func sampleCluster(ctx context.Context) (brokers []string, stop func()) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
 	if err != nil {
@@ -68,7 +68,8 @@ func sampleCluster(ctx context.Context) (brokers []string, stop func()) {
 	return cluster.ListenAddrs(), cluster.Close
 }
 
-// Print records until the context ends, as a service would.
+// This example prints records until the context is cancelled, like the poll loop
+// of a service.
 func ExampleConsumer_PollFetches() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

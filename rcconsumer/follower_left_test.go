@@ -19,7 +19,7 @@ import (
 // Source: Kafka's FetcherTest, testPreferredReadReplicaOffsetError,
 // testFetchErrorShouldClearPreferredReadReplica; IBM/sarama commits cbcd734b and
 // 2441dcb4; KAFKA-14372, KAFKA-14379.
-func TestErrorOfAFollowerSendsBackToTheLeader(t *testing.T) {
+func TestFollowerErrorFallsBackToLeader(t *testing.T) {
 	for _, code := range []*kerr.Error{
 		kerr.OffsetOutOfRange, kerr.NotLeaderForPartition, kerr.ReplicaNotAvailable, kerr.KafkaStorageError,
 		kerr.OffsetNotAvailable, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, kerr.InconsistentTopicID,
@@ -32,15 +32,15 @@ func TestErrorOfAFollowerSendsBackToTheLeader(t *testing.T) {
 				var told errorsTold
 				c := w.consumer(startAt(0), kgo.Rack(rack), rcconsumer.WithHooks(&moves, &told))
 				began := time.Now()
-				require.Equal(t, span(0, 4), readOffsets(t, c, 5), "no error is handed out")
+				require.Equal(t, span(0, 4), readOffsets(t, c, 5), "polls must not return the follower's error")
 				require.Less(t, time.Since(began), time.Second)
 				require.ErrorIs(t, told.first(), code)
 				before := w.asksOf(f, follower)
 				silent(t, c, 10*time.Minute)
 				require.Empty(t, moves.all())
 				again := len(w.asksOf(f, follower)) - len(before)
-				require.Positive(t, again, "it is tried again")
-				require.LessOrEqual(t, again, 5*16, "ever more seldom")
+				require.Positive(t, again, "the follower must be retried")
+				require.LessOrEqual(t, again, 5*16, "follower retries must back off")
 				require.LessOrEqual(t, w.during(time.Minute), 130)
 				w.mu.Lock()
 				defer w.mu.Unlock()
@@ -50,7 +50,7 @@ func TestErrorOfAFollowerSendsBackToTheLeader(t *testing.T) {
 	}
 }
 
-func TestRetriableErrorOfAFollowerIsHandedOutIfAskedFor(t *testing.T) {
+func TestKeepRetryableFetchErrorsFromFollower(t *testing.T) {
 	for code, handed := range map[*kerr.Error]bool{kerr.KafkaStorageError: true, kerr.OffsetOutOfRange: false, kerr.FencedLeaderEpoch: false} {
 		t.Run(code.Message, func(t *testing.T) {
 			inWorld(t, 3, 1, func(t *testing.T, w *world) {
@@ -65,7 +65,7 @@ func TestRetriableErrorOfAFollowerIsHandedOutIfAskedFor(t *testing.T) {
 	}
 }
 
-func TestFollowerThatHearsOfTheEpochALittleLaterIsRead(t *testing.T) {
+func TestFollowerIsRetriedOnUnknownLeaderEpoch(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		var late atomic.Int32
 		late.Store(3)
@@ -83,9 +83,9 @@ func TestFollowerThatHearsOfTheEpochALittleLaterIsRead(t *testing.T) {
 	})
 }
 
-// What is out of range at the leader too is reset, by offsets that the leader
-// lists.
-func TestOutOfRangeAtTheFollowerAndAtTheLeaderIsReset(t *testing.T) {
+// The consumer resets only if the leader also returns OFFSET_OUT_OF_RANGE, and
+// sends ListOffsets only to the leader.
+func TestFollowerOutOfRangeIsConfirmedByLeader(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(10, 14), always(failure(kerr.OffsetOutOfRange)))
 		plain := f.script
@@ -99,7 +99,7 @@ func TestOutOfRangeAtTheFollowerAndAtTheLeaderIsReset(t *testing.T) {
 			}
 			w.editList = func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse) {
 				if node := w.CurrentNode(); node != leader {
-					t.Errorf("broker %d was asked for offsets", node)
+					t.Errorf("ListOffsets was sent to broker %d, want the leader", node)
 				}
 			}
 		})
@@ -110,7 +110,7 @@ func TestOutOfRangeAtTheFollowerAndAtTheLeaderIsReset(t *testing.T) {
 	})
 }
 
-func TestFollowerWhoseConnectionsBreakIsLeft(t *testing.T) {
+func TestFollowerDisconnectFallsBackToLeader(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(0, 4), nil)
 		c := w.consumer(startAt(0), kgo.Rack(rack))
@@ -123,7 +123,7 @@ func TestFollowerWhoseConnectionsBreakIsLeft(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		require.LessOrEqual(t, w.during(time.Minute), 130)
 		w.change(func() { w.broken[follower] = false })
-		within(t, 3*time.Minute, "the follower again", func() bool {
+		within(t, 3*time.Minute, "fetches to return to the follower", func() bool {
 			all := w.asks(f)
 			return all[len(all)-1].node == follower
 		})
@@ -133,7 +133,7 @@ func TestFollowerWhoseConnectionsBreakIsLeft(t *testing.T) {
 	})
 }
 
-func TestFollowerThatDoesNotAnswerIsLeft(t *testing.T) {
+func TestFollowerTimeoutFallsBackToLeader(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(0, 4), nil)
 		c := w.consumer(startAt(0), kgo.Rack(rack))
@@ -142,12 +142,12 @@ func TestFollowerThatDoesNotAnswerIsLeft(t *testing.T) {
 		w.grow(f, singles(5, 9)...)
 		began := time.Now()
 		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
-		require.Less(t, time.Since(began), 12*time.Second, "kgo's read timeout, 10 s and the wait")
+		require.Less(t, time.Since(began), 12*time.Second, "kgo's read timeout is 10 s plus FetchMaxWait")
 	})
 }
 
-func TestReplicaThatIsUnknownIsNotFollowed(t *testing.T) {
-	for name, replica := range map[string]int32{"no broker": 77, "the leader itself": leader} {
+func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
+	for name, replica := range map[string]int32{"unknown broker": 77, "the leader itself": leader} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 3, 1, func(t *testing.T, w *world) {
 				f := preferring(w, replica, singles(0, 4), nil)
@@ -162,14 +162,15 @@ func TestReplicaThatIsUnknownIsNotFollowed(t *testing.T) {
 				require.LessOrEqual(t, w.during(time.Minute), 130)
 				w.mu.Lock()
 				defer w.mu.Unlock()
-				require.LessOrEqual(t, w.metadata, 40, "in 11 minutes")
+				require.LessOrEqual(t, w.metadata, 40, "Metadata requests in 11 minutes")
 			})
 		})
 	}
 }
 
-// Source: KAFKA-14379: after a follower had left and returned, readers hung.
-func TestFollowerThatLeavesTheClusterIsLeftAndTakenUpAgain(t *testing.T) {
+// Source: KAFKA-14379, where consumers hung after a follower left and rejoined
+// the cluster.
+func TestFollowerIsReusedAfterRejoiningCluster(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		var gone atomic.Bool
 		w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
@@ -185,12 +186,12 @@ func TestFollowerThatLeavesTheClusterIsLeftAndTakenUpAgain(t *testing.T) {
 		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
 		require.Equal(t, sentBy(follower, 5), hook.take())
 		gone.Store(true)
-		eventually(t, "the leader to be asked", func() bool { return len(w.asksOf(f, leader)) > 1 })
+		eventually(t, "a fetch from the leader", func() bool { return len(w.asksOf(f, leader)) > 1 })
 		w.grow(f, singles(5, 9)...)
 		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
 		require.Equal(t, sentBy(leader, 5), hook.take())
 		gone.Store(false)
-		within(t, 3*time.Minute, "the follower again", func() bool {
+		within(t, 3*time.Minute, "fetches to return to the follower", func() bool {
 			all := w.asks(f)
 			return all[len(all)-1].node == follower
 		})
@@ -200,7 +201,7 @@ func TestFollowerThatLeavesTheClusterIsLeftAndTakenUpAgain(t *testing.T) {
 	}, kfake.Ports(9092, 9093, 9094))
 }
 
-func TestFollowerThatLeavesTheClusterWhileItIsNotAskedIsLeft(t *testing.T) {
+func TestFollowerRemovedWhileThrottledFallsBackToLeader(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		said := w.answerCluster()
 		f := preferring(w, follower, singles(0, 4), nil)
@@ -215,14 +216,14 @@ func TestFollowerThatLeavesTheClusterWhileItIsNotAskedIsLeft(t *testing.T) {
 	})
 }
 
-// A leader that answers nothing but a name, and a follower that cannot be read.
-func TestNothingLoopsBetweenLeaderAndFollower(t *testing.T) {
+// The leader always redirects to a follower that cannot serve the partition.
+func TestReplicaRedirectsDoNotBusyLoop(t *testing.T) {
 	for name, at := range map[string]func(ask) *kmsg.FetchResponseTopicPartition{
-		"error":        always(failure(kerr.NotLeaderForPartition)),
-		"out of range": always(failure(kerr.OffsetOutOfRange)),
-		"names itself": always(prefers(follower, 5)),
-		"names leader": always(prefers(leader, 5)),
-		"lags":         always(nothing(0, 0)),
+		"error":                   always(failure(kerr.NotLeaderForPartition)),
+		"out of range":            always(failure(kerr.OffsetOutOfRange)),
+		"redirects to itself":     always(prefers(follower, 5)),
+		"redirects to the leader": always(prefers(leader, 5)),
+		"lags":                    always(nothing(0, 0)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 3, 1, func(t *testing.T, w *world) {
@@ -230,19 +231,19 @@ func TestNothingLoopsBetweenLeaderAndFollower(t *testing.T) {
 					if a.node == follower {
 						return at(a)
 					}
-					return prefers(follower, 5) // rack or not
+					return prefers(follower, 5) // even without a rack
 				})
 				w.consumer(startAt(3), kgo.Rack(rack))
 				for range 20 {
 					require.LessOrEqual(t, w.during(10*time.Second), 50)
 				}
-				require.Positive(t, w.during(time.Minute), "but it goes on asking")
+				require.Positive(t, w.during(time.Minute), "the consumer must keep fetching")
 			})
 		})
 	}
 }
 
-func TestFollowerThatLagsIsWaitedFor(t *testing.T) {
+func TestConsumerWaitsForLaggingFollower(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		var lags atomic.Bool
 		lags.Store(true)
@@ -255,12 +256,12 @@ func TestFollowerThatLagsIsWaitedFor(t *testing.T) {
 		var moves resetHook
 		var hook senders
 		c := w.consumer(startAt(6), kgo.Rack(rack), rcconsumer.WithHooks(&moves), kgo.WithHooks(&hook))
-		eventually(t, "the follower", func() bool { return len(w.asksOf(f, follower)) > 2 })
-		for range 2 { // not as long as a follower may bring nothing
+		eventually(t, "fetches from the follower", func() bool { return len(w.asksOf(f, follower)) > 2 })
+		for range 2 { // shorter than the timeout for an idle follower
 			require.LessOrEqual(t, w.during(10*time.Second), 25)
 		}
 		pos := position(c)
-		require.Equal(t, []int64{10, 10}, []int64{pos.LastStableOffset, pos.HighWatermark}, "as the leader said")
+		require.Equal(t, []int64{10, 10}, []int64{pos.LastStableOffset, pos.HighWatermark}, "end offsets must be the leader's")
 		require.False(t, pos.CaughtUp())
 		lags.Store(false)
 		require.Equal(t, span(6, 9), readOffsets(t, c, 4))
@@ -270,33 +271,33 @@ func TestFollowerThatLagsIsWaitedFor(t *testing.T) {
 	})
 }
 
-func TestBatchThatIsDamagedAtTheFollowerIsReadAtTheLeader(t *testing.T) {
+func TestCorruptFollowerBatchFallsBackToLeader(t *testing.T) {
 	whole := batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5), batchtest.Data(6, 8)}
 	for name, log := range map[string]batchtest.Log{
-		"damaged":   {batchtest.Data(0, 2), batchtest.Data(3, 5).Flip(30), batchtest.Data(6, 8)},
-		"never all": {batchtest.Data(0, 2).Cut(1)},
+		"corrupt":   {batchtest.Data(0, 2), batchtest.Data(3, 5).Flip(30), batchtest.Data(6, 8)},
+		"truncated": {batchtest.Data(0, 2).Cut(1)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 3, 1, func(t *testing.T, w *world) {
 				preferring(w, follower, whole, always(log.Partition(nil)))
 				c := w.consumer(startAt(0), kgo.Rack(rack))
 				began := time.Now()
-				require.Equal(t, span(0, 8), readOffsets(t, c, 9), "no error is handed out")
+				require.Equal(t, span(0, 8), readOffsets(t, c, 9), "polls must not return the follower's error")
 				require.Less(t, time.Since(began), time.Second)
 			})
 		})
 	}
 }
 
-// A late answer of a follower must not bring its records a second time.
-func TestAnswerOfAFollowerThatWasLeftChangesNothing(t *testing.T) {
+// A late response from the former follower must not cause duplicates.
+func TestLateFollowerResponseIsIgnored(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(0, 4), nil)
 		c := w.consumer(append(quick, startAt(0), kgo.Rack(rack))...)
 		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
 		w.change(func() { w.mute[follower] = true })
 		w.grow(f, singles(5, 9)...)
-		eventually(t, "a fetch that hangs", w.hangs)
+		eventually(t, "a hanging fetch", w.hangs)
 		require.NoError(t, w.MoveTopicPartition(topic, 0, 2))
 		w.change(func() {
 			f.script = func(a ask) *kmsg.FetchResponseTopicPartition {
@@ -315,7 +316,7 @@ func TestAnswerOfAFollowerThatWasLeftChangesNothing(t *testing.T) {
 	})
 }
 
-func TestSeekStaysWithTheFollower(t *testing.T) {
+func TestSeekKeepsPreferredReplica(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(0, 9), nil)
 		c := w.consumer(startAt(5), kgo.Rack(rack))
@@ -326,9 +327,9 @@ func TestSeekStaysWithTheFollower(t *testing.T) {
 	})
 }
 
-// The rack is a matter of whole requests: partitions whose followers fail for
-// good must not keep others from theirs.
-func TestPartitionsWhoseFollowersFailLeaveOthersTheirRack(t *testing.T) {
+// The rack ID applies to a whole Fetch request. Partitions that omit it to avoid
+// a failing follower must not keep other partitions on the leader.
+func TestFailingFollowersDoNotDisableRackForOthers(t *testing.T) {
 	const partitions, fails = 30, 20 * time.Minute
 	inWorld(t, 3, partitions, func(t *testing.T, w *world) {
 		from := map[int32]kgo.Offset{0: kgo.NewOffset().At(0)}
@@ -348,7 +349,7 @@ func TestPartitionsWhoseFollowersFailLeaveOthersTheirRack(t *testing.T) {
 				switch {
 				case a.node == leader && a.rack != "":
 					return prefers(follower, 0)
-				case a.node == follower && a.at > time.Duration(p)*20*time.Second: // each at other times
+				case a.node == follower && a.at > time.Duration(p)*20*time.Second: // staggered failures
 					return failure(kerr.KafkaStorageError)
 				}
 				return nil
@@ -357,6 +358,6 @@ func TestPartitionsWhoseFollowersFailLeaveOthersTheirRack(t *testing.T) {
 		w.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: from}), kgo.Rack(rack))
 		within(t, fails+time.Minute, "the failure", failed.Load)
 		before := len(w.asksOf(good, follower))
-		within(t, 70*time.Second, "the follower again", func() bool { return len(w.asksOf(good, follower)) > before })
+		within(t, 70*time.Second, "fetches to return to the follower", func() bool { return len(w.asksOf(good, follower)) > before })
 	})
 }

@@ -14,23 +14,24 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// In these tests broker 0 leads partition 0 and broker 1 is its follower in the
-// readers' rack, where broker 0 sends them.
+// In the read replica tests, broker 0 leads partition 0 and redirects to broker
+// 1, a follower in the consumer's rack.
 const (
 	leader, follower = int32(0), int32(1)
 	rack             = "near"
 )
 
-// prefers is the answer of a leader with the log up to end that names a replica.
+// redirectTo returns a leader's empty response with the given preferred read
+// replica and end offset.
 func prefers(replica int32, end int64) *kmsg.FetchResponseTopicPartition {
 	p := nothing(end, end)
 	p.PreferredReadReplica = replica
 	return p
 }
 
-// preferring forges partition 0 with a log. The leader names a replica to those
-// who send a rack. The follower answers by at, or as the log is where that is
-// nil.
+// stubPreferredReplica stubs partition 0 so that the leader redirects fetches
+// with a rack ID to replica. The follower responds through handler, or from the
+// log if handler is nil.
 func preferring(w *world, replica int32, log batchtest.Log, at func(ask) *kmsg.FetchResponseTopicPartition) *forged {
 	f := w.forge(0, log...)
 	w.change(func() {
@@ -47,7 +48,7 @@ func preferring(w *world, replica int32, log batchtest.Log, at func(ask) *kmsg.F
 	return f
 }
 
-// grow appends to a forged log.
+// appendLog appends to a stub partition and advances its LSO and high watermark.
 func (w *world) grow(f *forged, entries ...batchtest.Entry) {
 	w.change(func() {
 		f.log = append(slices.Clone(f.log), entries...)
@@ -55,12 +56,12 @@ func (w *world) grow(f *forged, entries ...batchtest.Entry) {
 	})
 }
 
-// asksOf are the fetches of a forged partition that one broker had.
+// fetchesAt returns the fetches of a stub partition that one broker received.
 func (w *world) asksOf(f *forged, node int32) []ask {
 	return slices.DeleteFunc(w.asks(f), func(a ask) bool { return a.node != node })
 }
 
-// senders notes which broker sent the batches that were read, by their records.
+// sourceHook records the source broker of each record.
 type senders struct {
 	mu  sync.Mutex
 	all []int32
@@ -101,7 +102,7 @@ func (h *errorsTold) first() error {
 	return h.all[0]
 }
 
-// hangs reports whether a fetch waits at a broker that does not answer.
+// fetchInFlight reports whether a stubbed Fetch is awaiting its response.
 func (w *world) hangs() bool {
 	synctest.Wait()
 	w.mu.Lock()
@@ -109,19 +110,19 @@ func (w *world) hangs() bool {
 	return w.flying > 0
 }
 
-// sentBy is what senders notes of n records.
+// sentBy returns the expected sourceHook entries for n records from one broker.
 func sentBy(node int32, n int) []int32 { return slices.Repeat([]int32{node}, n) }
 
-// within is eventually for what may take long.
+// eventuallyWithin is like eventually, with a custom timeout.
 func within(t *testing.T, limit time.Duration, what string, condition func() bool) {
 	t.Helper()
 	for until := time.Now().Add(limit); !condition(); time.Sleep(10 * time.Millisecond) {
-		require.True(t, time.Now().Before(until), "waited %v for %s", limit, what)
+		require.True(t, time.Now().Before(until), "timed out after %v waiting for %s", limit, what)
 	}
 }
 
 // Source: KIP-392; Kafka's FetcherTest, testPreferredReadReplica.
-func TestFollowerThatTheLeaderPrefersIsRead(t *testing.T) {
+func TestFetchFromPreferredReplica(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(0, 4), nil)
 		f.batches = 1
@@ -136,7 +137,7 @@ func TestFollowerThatTheLeaderPrefersIsRead(t *testing.T) {
 		}
 		require.Equal(t, sentBy(follower, 15), hook.take())
 		asked := w.asksOf(f, leader)
-		require.Len(t, asked, 1, "a follower that brings records is not doubted")
+		require.Len(t, asked, 1, "the leader is not rechecked while the follower returns records")
 		require.GreaterOrEqual(t, asked[0].version, int16(11))
 		require.Less(t, w.asksOf(f, follower)[0].at-asked[0].at, 10*time.Millisecond)
 		for _, a := range w.asksOf(f, follower) {
@@ -146,7 +147,7 @@ func TestFollowerThatTheLeaderPrefersIsRead(t *testing.T) {
 	})
 }
 
-func TestWithoutARackTheLeaderIsRead(t *testing.T) {
+func TestFetchFromLeaderWithoutRack(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(0, 4), nil)
 		c := w.consumer(startAt(0))
@@ -155,8 +156,8 @@ func TestWithoutARackTheLeaderIsRead(t *testing.T) {
 	})
 }
 
-// A broker may be set up to choose replicas by other means than racks.
-func TestReplicaIsFollowedThoughNoRackWasSent(t *testing.T) {
+// A broker's replica selector need not depend on the rack ID.
+func TestPreferredReplicaIsUsedWithoutRack(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := w.script(0, func(a ask) *kmsg.FetchResponseTopicPartition {
 			if a.node == leader {
@@ -170,7 +171,7 @@ func TestReplicaIsFollowedThoughNoRackWasSent(t *testing.T) {
 	})
 }
 
-func TestRecordsBesideAPreferredReplicaAreUsed(t *testing.T) {
+func TestRecordsInRedirectResponseAreDelivered(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		log := singles(0, 9)
 		f := preferring(w, follower, log, nil)
@@ -191,8 +192,7 @@ func TestRecordsBesideAPreferredReplicaAreUsed(t *testing.T) {
 	})
 }
 
-// The lease of a replica: kgo.RecheckPreferredReplicaInterval.
-func TestLeaderIsAskedAgainWhenTheTimeOfAFollowerIsOver(t *testing.T) {
+func TestRecheckPreferredReplicaInterval(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(0, 4), nil)
 		c := w.consumer(startAt(0), kgo.Rack(rack), kgo.RecheckPreferredReplicaInterval(10*time.Second))
@@ -207,8 +207,9 @@ func TestLeaderIsAskedAgainWhenTheTimeOfAFollowerIsOver(t *testing.T) {
 	})
 }
 
-// A follower that is cut off from its leader looks like an idle partition.
-func TestLeaderIsAskedWhenAFollowerBringsNothingForLong(t *testing.T) {
+// A follower that has stopped replicating is indistinguishable from an idle
+// partition.
+func TestIdleFollowerFallsBackToLeader(t *testing.T) {
 	for name, wait := range map[string]time.Duration{"short polls": 500 * time.Millisecond, "long polls": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 3, 1, func(t *testing.T, w *world) { cutOff(t, w, kgo.FetchMaxWait(wait)) })
@@ -221,23 +222,23 @@ func cutOff(t *testing.T, w *world, opts ...kgo.Opt) {
 	c := w.consumer(append(opts, startAt(0), kgo.Rack(rack))...)
 	require.Equal(t, span(0, 4), readOffsets(t, c, 5))
 	w.change(func() {
-		f.script = nil // not in sync, so not preferred
+		f.script = nil // the leader does not redirect to an out-of-sync replica
 		f.behind = map[int32]int64{follower: 5}
 	})
 	w.grow(f, singles(5, 9)...)
 	silent(t, c, 5*time.Second)
-	require.EqualValues(t, 10, position(c).LastStableOffset, "the leader is asked for the ends meanwhile")
+	require.EqualValues(t, 10, position(c).LastStableOffset, "end offsets must still be refreshed from the leader")
 	require.Equal(t, span(5, 9), offsets(poll(c, 122*time.Second)))
 }
 
-func TestNewLeaderIsAskedForItsOwnPreference(t *testing.T) {
+func TestLeaderChangeClearsPreferredReplica(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		f := preferring(w, follower, singles(0, 4), nil)
 		c := w.consumer(append(quick, startAt(0), kgo.Rack(rack))...)
 		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
 		old := w.asksOf(f, follower)[0].epoch
 		require.NoError(t, w.MoveTopicPartition(topic, 0, 2))
-		eventually(t, "the follower again, with the new epoch", func() bool {
+		eventually(t, "a follower fetch with the new epoch", func() bool {
 			all := w.asksOf(f, follower)
 			return all[len(all)-1].epoch > old
 		})

@@ -9,7 +9,7 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// ask is one partition of a Fetch.
+// partitionFetch is one partition of a Fetch request.
 type ask struct {
 	partition int32
 	offset    int64
@@ -18,36 +18,38 @@ type ask struct {
 	version   int16
 	wait      int32 // milliseconds
 	isolation int8
-	nth       int  // how many asks for the partition came before
-	alone     bool // nothing else was asked for
+	nth       int  // number of earlier fetches of this partition
+	alone     bool // whether the request has no other partition
 	rack      string
-	at        time.Duration // since the world began, the first time it was looked at
+	at        time.Duration // time since the testEnv was created
 }
 
-// forged is a partition whose broker is the test.
+// stubPartition is a partition whose Fetch and ListOffsets responses the test
+// controls.
 type forged struct {
 	log            batchtest.Log
 	aborted        []kmsg.FetchResponseTopicPartitionAbortedTransaction
 	start, lso, hw int64
-	batches        int             // in one answer; 0 is all
-	behind         map[int32]int64 // where the log ends at followers that are cut off
+	batches        int             // per response; 0 means unlimited
+	behind         map[int32]int64 // log end offsets of lagging followers
 
-	// script overrides all of this; nil is returned for what it does not want
-	// to answer. What it answers is answered at once.
+	// handler overrides the fields above. A non-nil result is sent immediately,
+	// and a nil result falls back to the log.
 	script func(ask) *kmsg.FetchResponseTopicPartition
 
 	asks []ask
-	wire []encoded // log; nil when it may have changed
+	wire []encoded // cached encoding of log; nil after an update
 }
 
-// encoded is an entry of a log.
+// encodedEntry is a log entry in wire format, with its end offset.
 type encoded struct {
 	raw []byte
 	end int64
 }
 
-// answer is one partition's part of an answer: whole batches within room, in
-// bytes, but at least one if the answer has none yet.
+// fetch builds the partition's response and reports whether it can be sent
+// immediately. It includes whole batches up to remaining bytes. If first is set,
+// it includes one batch regardless of size.
 func (f *forged) answer(a ask, room int, first bool) (sp *kmsg.FetchResponseTopicPartition, now bool) {
 	if f.script != nil {
 		if sp := f.script(a); sp != nil {
@@ -87,8 +89,8 @@ func (f *forged) answer(a ask, room int, first bool) (sp *kmsg.FetchResponseTopi
 	return sp, taken > 0
 }
 
-// list answers as a broker would for the default timestamps of batchtest: one
-// millisecond an offset.
+// listOffset returns the ListOffsets result. It assumes batchtest's default
+// timestamps, which increase by one millisecond per offset.
 func (f *forged) list(timestamp int64, isolation int8) (offset, ts int64) {
 	end := f.hw
 	if isolation == 1 {
@@ -118,14 +120,15 @@ func recordBytes(resp *kmsg.FetchResponse) (n int) {
 	return n
 }
 
-// failure is a partition's error, with the fields as a broker fills them.
+// errorPartition returns a failed partition response. As on a real broker, its
+// offsets are -1.
 func failure(err *kerr.Error) *kmsg.FetchResponseTopicPartition {
 	p := kmsg.NewFetchResponseTopicPartition()
 	p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.LogStartOffset = err.Code, -1, -1, -1
 	return &p
 }
 
-// nothing is an answer without bytes.
+// emptyPartition returns a partition response without records.
 func nothing(lso, hw int64) *kmsg.FetchResponseTopicPartition {
 	p := batchtest.Log{}.Partition(nil)
 	p.LastStableOffset, p.HighWatermark = lso, hw

@@ -8,8 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A program may write and ask with the client that it reads with.
-func TestOneClientReadsAndWrites(t *testing.T) {
+func TestConsumerCanProduceAndSendRequests(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		c := w.consumer(kgo.ConsumeTopics(topic), kgo.DefaultProduceTopic(topic))
 		require.NoError(t, c.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
@@ -24,7 +23,7 @@ func TestOneClientReadsAndWrites(t *testing.T) {
 	})
 }
 
-func TestLeadersOfWhatIsReadAreKnown(t *testing.T) {
+func TestPartitionLeader(t *testing.T) {
 	inWorld(t, 2, 2, func(t *testing.T, w *world) {
 		c := w.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {1: kgo.NewOffset().AtStart()}}), kgo.DefaultProduceTopic(topic))
 		w.produce(topic, 1, "a")
@@ -40,10 +39,10 @@ func TestLeadersOfWhatIsReadAreKnown(t *testing.T) {
 		})
 		leader, epoch, err = c.PartitionLeader(topic, 0)
 		require.NoError(t, err)
-		require.Equal(t, []int32{-1, -1}, []int32{leader, epoch}, "nobody reads it")
+		require.Equal(t, []int32{-1, -1}, []int32{leader, epoch}, "the leader of an unused partition is unknown")
 		require.NoError(t, c.ProduceSync(t.Context(), kgo.StringRecord("b")).FirstErr())
 		leader, _, err = c.PartitionLeader(topic, 0)
 		require.NoError(t, err)
-		require.Zero(t, leader, "known from producing")
+		require.Zero(t, leader, "producing makes the leader known")
 	})
 }

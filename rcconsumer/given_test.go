@@ -18,14 +18,14 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// type of the functions over partitions.
+// partitionsFunc is the type of the rebalance callbacks.
 type partitionsFunc = func(context.Context, *rcconsumer.Consumer, map[string][]int32)
 
-// What the client underneath is told otherwise, since it reads nothing, reads
-// back as it was given.
-func TestOptionsReadBackAsGiven(t *testing.T) {
+// The consumer overrides some options of the underlying kgo client. OptValue
+// must still return the caller's values.
+func TestOptValueReturnsCallerValues(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		var assigned atomic.Int64 // kgo calls back too, as the member joins
+		var assigned atomic.Int64 // also incremented when the member joins
 		hook := &counter{written: make(map[int16]int)}
 		ours := &resetHook{}
 		logger := slog.New(slog.DiscardHandler)
@@ -69,11 +69,11 @@ func TestOptionsReadBackAsGiven(t *testing.T) {
 			require.Equal(t, test.want, c.OptValue(test.option), "%T %[1]v", test.option)
 		}
 		require.Equal(t, []any{"kgo", true}, c.OptValues(kgo.ClientID))
-		require.Nil(t, c.OptValues("none such"))
+		require.Nil(t, c.OptValues("no such option"))
 		for _, option := range []any{kgo.OnPartitionsAssigned, rcconsumer.OnPartitionsAssigned, "OnPartitionsAssigned"} {
 			before := assigned.Load()
 			c.OptValue(option).(partitionsFunc)(t.Context(), c, nil)
-			require.Greater(t, assigned.Load(), before, "it is the function that was given")
+			require.Greater(t, assigned.Load(), before, "OptValue must return the caller's function")
 		}
 		require.Len(t, c.Opts(), len(w.opts())+len(opts))
 		again, err := rcconsumer.New(append(c.Opts(), kgo.ConsumeTopics())...)
@@ -83,8 +83,8 @@ func TestOptionsReadBackAsGiven(t *testing.T) {
 	})
 }
 
-// kgo reads back what is in force.
-func TestLimitsReadBackAsUpdated(t *testing.T) {
+// As in kgo, OptValue returns the effective fetch limits.
+func TestOptValueReflectsUpdatedFetchLimits(t *testing.T) {
 	type client interface {
 		OptValue(any) any
 		UpdateFetchMaxBytes(maxBytes, maxPartBytes int32)
@@ -97,14 +97,14 @@ func TestLimitsReadBackAsUpdated(t *testing.T) {
 	defer theirs.Close()
 	for _, c := range []client{theirs, ours} {
 		require.Equal(t, int32(3333), c.OptValue(kgo.FetchMaxBytes), "%T", c)
-		require.Equal(t, int32(3333), c.OptValue(kgo.FetchMaxPartitionBytes), "%T: no more than a whole answer", c)
+		require.Equal(t, int32(3333), c.OptValue(kgo.FetchMaxPartitionBytes), "%T: the partition limit is capped at FetchMaxBytes", c)
 		c.UpdateFetchMaxBytes(77, 55)
 		require.Equal(t, int32(77), c.OptValue("FetchMaxBytes"), "%T", c)
 		require.Equal(t, int32(55), c.OptValue(kgo.FetchMaxPartitionBytes), "%T", c)
 	}
 }
 
-func TestUnsetCallbacksReadAsNilFunctionsOverConsumers(t *testing.T) {
+func TestOptValueOfUnsetCallbackIsTypedNil(t *testing.T) {
 	c, err := rcconsumer.New(kgo.SeedBrokers("127.0.0.1:1"))
 	require.NoError(t, err)
 	defer c.Close()
@@ -119,7 +119,7 @@ func TestUnsetCallbacksReadAsNilFunctionsOverConsumers(t *testing.T) {
 	}
 }
 
-func TestOptionsThatKgoWouldIgnoreAreNamed(t *testing.T) {
+func TestCheckKgoOptionsListsIgnoredOptions(t *testing.T) {
 	require.NoError(t, rcconsumer.CheckKgoOptions())
 	require.NoError(t, rcconsumer.CheckKgoOptions(
 		kgo.ConsumerGroup("g"), rcconsumer.ReadUncommitted(), rcconsumer.WithHooks(), rcconsumer.WithHooks(&counter{}, []kgo.Hook{&counter{}}),
@@ -135,11 +135,11 @@ func TestOptionsThatKgoWouldIgnoreAreNamed(t *testing.T) {
 		"BufferBytes, ReturnOnProgress, WithHooks(*rcconsumer_test.resetHook), WithHooks(*rcconsumer_test.bothHooks), "+
 		"WithSlog, OnAnomalyDo, CommitThroughMarkers, StableOffsetInterval, MaxPollInterval, BlockedAfter, "+
 		"OnPartitionsAssigned, OnPartitionsRevoked, OnPartitionsLost, OnPartitionsCallbackBlocked, OnOffsetsFetched, AutoCommitCallback")
-	require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.BufferBytes(0)), "at least 1", "a wrong value is told first")
+	require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.BufferBytes(0)), "at least 1", "an invalid value is reported first")
 }
 
-// Whoever adds an option says how it reads back.
-func TestEveryOptionOfOursReadsBack(t *testing.T) {
+// This test fails if an option is added without OptValues support.
+func TestOptValuesCoversEveryOption(t *testing.T) {
 	c, err := rcconsumer.New(kgo.SeedBrokers("127.0.0.1:1"))
 	require.NoError(t, err)
 	defer c.Close()

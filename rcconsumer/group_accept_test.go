@@ -15,7 +15,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// commits writes offsets for the group, by partition, before it has members.
+// storeCommits commits offsets[i] for partition i. The test group must have no
+// members.
 func (w *world) commits(offsets ...int64) {
 	w.t.Helper()
 	req := kmsg.NewPtrOffsetCommitRequest()
@@ -36,7 +37,7 @@ func (w *world) commits(offsets ...int64) {
 }
 
 // Source: Kafka's FetcherTest testStaleOutOfRangeError, in a group.
-func TestErrorForAnEarlierPositionOfAMemberIsDropped(t *testing.T) {
+func TestGroupSeekDiscardsInFlightError(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.commits(10)
 		f := w.forge(0, batchtest.Data(0, 9))
@@ -58,7 +59,7 @@ func TestErrorForAnEarlierPositionOfAMemberIsDropped(t *testing.T) {
 }
 
 // Source: Kafka's FetcherTest testFetchOffsetOutOfRange, in a group.
-func TestCommitThatIsOutOfRangeFollowsTheResetPolicy(t *testing.T) {
+func TestOutOfRangeCommitFollowsResetPolicy(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.commits(100)
 		w.forge(0, batchtest.Data(0, 9))
@@ -81,7 +82,7 @@ func TestCommitThatIsOutOfRangeFollowsTheResetPolicy(t *testing.T) {
 }
 
 // Source: Kafka's FetcherTest testFetchPositionAfterException, in a group.
-func TestErrorOfOnePartitionOfAMemberTakesNothingFromAnother(t *testing.T) {
+func TestGroupPartitionErrorKeepsOtherRecords(t *testing.T) {
 	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.commits(1, 1)
 		w.script(0, func(ask) *kmsg.FetchResponseTopicPartition { return failure(kerr.TopicAuthorizationFailed) })
@@ -106,7 +107,7 @@ func TestErrorOfOnePartitionOfAMemberTakesNothingFromAnother(t *testing.T) {
 
 // Source: Kafka's FetcherTest
 // testFetchDiscardedAfterPausedPartitionResumedAndSoughtToNewOffset, in a group.
-func TestAnswerOnItsWayIsDroppedWhenAMemberSeeks(t *testing.T) {
+func TestGroupSeekDiscardsInFlightResponse(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		f := w.forge(0)
 		f.hw = 10
@@ -123,30 +124,30 @@ func TestAnswerOnItsWayIsDroppedWhenAMemberSeeks(t *testing.T) {
 }
 
 // Source: Kafka's FetcherTest testFetchMaxPollRecords, in a group.
-func TestPollRecordsOfAMemberCommitsWhatItReturned(t *testing.T) {
+func TestGroupPollRecordsCommitsOnlyReturnedRecords(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.forge(0, batchtest.Data(0, 2))
 		c := w.consumer(inGroup(opts...)...)
 		require.Equal(t, []int64{0, 1}, offsets(c.PollRecords(t.Context(), 2)))
 		time.Sleep(6 * time.Second)
-		require.EqualValues(t, -1, w.committed(0), "what the latest poll returned may still be worked on")
+		require.EqualValues(t, -1, w.committed(0), "records of the latest poll may be unprocessed")
 		require.Equal(t, []int64{2}, offsets(c.PollRecords(t.Context(), 2)))
 		time.Sleep(6 * time.Second)
 		require.EqualValues(t, 2, w.committed(0))
 	}, "range", "KIP-848")
 }
 
-func TestPollsOfAMemberEndAsKgosDo(t *testing.T) {
-	for name, more := range map[string][]kgo.Opt{"open": nil, "gated": {kgo.BlockRebalanceOnPoll()}} {
+func TestGroupPollCancellationMatchesKgo(t *testing.T) {
+	for name, more := range map[string][]kgo.Opt{"default": nil, "BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll()}} {
 		t.Run(name, func(t *testing.T) {
 			inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 				opts = append(append(opts, kgo.ConsumeTopics(topic)), more...)
-				ours := w.consumer(append(opts, kgo.ConsumerGroup("ours"))...)
-				theirs := w.client(append(opts, kgo.ConsumerGroup("theirs"))...)
+				ours := w.consumer(append(opts, kgo.ConsumerGroup("rcconsumer"))...)
+				theirs := w.client(append(opts, kgo.ConsumerGroup("kgo"))...)
 				ended, cancel := context.WithCancel(t.Context())
 				cancel()
 				for _, c := range []api{ours, theirs} {
-					for range 2 { // before the assignment and after it
+					for range 2 { // before and after the assignment
 						began := time.Now()
 						require.Empty(t, c.PollFetches(noWait))
 						require.Equal(t, []string{" context canceled"}, errorsOf(c.PollFetches(ended)))
@@ -159,7 +160,7 @@ func TestPollsOfAMemberEndAsKgosDo(t *testing.T) {
 					}
 					c.CloseAllowingRebalance()
 					require.True(t, c.PollFetches(t.Context()).IsClientClosed())
-					c.AllowRebalance() // kgo's gate is held even by that poll
+					c.AllowRebalance() // in kgo, even a poll after Close blocks rebalances
 				}
 				require.True(t, ours.PollFetches(noWait).IsClientClosed())
 			}, "range", "KIP-848")
@@ -167,8 +168,9 @@ func TestPollsOfAMemberEndAsKgosDo(t *testing.T) {
 	}
 }
 
-// A member that cannot join says so, again and again, and reads once it can.
-func TestMemberThatCannotJoinSaysSo(t *testing.T) {
+// Polls return the join error repeatedly, and the member consumes once it can
+// join.
+func TestJoinErrorIsReturnedUntilResolved(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		refuse := w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup, kmsg.ConsumerGroupHeartbeat}, Err: kerr.GroupAuthorizationFailed, TopLevel: true, Count: -1})
 		c := w.consumer(inGroup(append(opts, kgo.BlockRebalanceOnPoll())...)...)
@@ -184,7 +186,7 @@ func TestMemberThatCannotJoinSaysSo(t *testing.T) {
 }
 
 // Source: Kafka's FetcherTest testCompletedFetchRemoval, in a group.
-func TestErrorsOfAMembersPartitionsLeaveTheOthersToRead(t *testing.T) {
+func TestGroupPartitionErrorsDoNotBlockOthers(t *testing.T) {
 	inGroups(t, 4, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.commits(7, 0, 0, 0)
 		w.forge(0, batchtest.Data(0, 2)) // the commit is out of range

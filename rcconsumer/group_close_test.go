@@ -19,7 +19,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// logLines is a slog handler that keeps messages.
+// logLines is a slog handler that records messages.
 type logLines struct {
 	slog.Handler
 	mu    sync.Mutex
@@ -41,7 +41,7 @@ func (l *logLines) have(part string) bool {
 	return slices.ContainsFunc(l.lines, func(s string) bool { return strings.Contains(s, part) })
 }
 
-func TestCloseWithoutAllowRebalanceEndsAfterTheRebalanceTimeout(t *testing.T) {
+func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		lines := &logLines{}
 		w.produce(topic, 0, "a")
@@ -52,7 +52,7 @@ func TestCloseWithoutAllowRebalanceEndsAfterTheRebalanceTimeout(t *testing.T) {
 		c.Close()
 		require.InDelta(t, 7, time.Since(began).Seconds(), 0.5)
 		require.True(t, lines.have("closing waited for AllowRebalance"))
-		require.EqualValues(t, -1, w.committed(0), "nobody said that it was worked on")
+		require.EqualValues(t, -1, w.committed(0), "the record was never acknowledged")
 
 		d := w.consumer(inGroup(opts...)...)
 		require.Len(t, d.PollFetches(t.Context()).Records(), 1)
@@ -63,7 +63,7 @@ func TestCloseWithoutAllowRebalanceEndsAfterTheRebalanceTimeout(t *testing.T) {
 	}, "range", "KIP-848")
 }
 
-func TestCloseOfAMemberEndsWhateverIsGoingOn(t *testing.T) {
+func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	slow := func(context.Context, *rcconsumer.Consumer, map[string][]int32) { time.Sleep(5 * time.Second) }
 	joining := func(*testing.T, *world, *rcconsumer.Consumer, *cutNet) {}
 	for name, tt := range map[string]struct {
@@ -79,13 +79,13 @@ func TestCloseOfAMemberEndsWhateverIsGoingOn(t *testing.T) {
 			w.joins(nil)
 			time.Sleep(4 * time.Second)
 		}},
-		"cluster gone": {limit: time.Minute, before: func(t *testing.T, _ *world, c *rcconsumer.Consumer, net *cutNet) {
+		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *world, c *rcconsumer.Consumer, net *cutNet) {
 			readOffsets(t, c, 1)
 			net.cut()
 			time.Sleep(time.Second)
 		}},
-		"cluster never there": {limit: 10 * time.Second, opts: []kgo.Opt{kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused") })}, before: joining},
-		"left before":         {limit: time.Second, before: func(t *testing.T, _ *world, c *rcconsumer.Consumer, _ *cutNet) { readOffsets(t, c, 1); c.LeaveGroup() }},
+		"never connected": {limit: 10 * time.Second, opts: []kgo.Opt{kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused") })}, before: joining},
+		"already left":    {limit: time.Second, before: func(t *testing.T, _ *world, c *rcconsumer.Consumer, _ *cutNet) { readOffsets(t, c, 1); c.LeaveGroup() }},
 		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *world, c *rcconsumer.Consumer, _ *cutNet) {
 			readOffsets(t, c, 1)
 			require.NoError(t, c.LeaveGroupContext(noWait))
@@ -124,7 +124,7 @@ func assigning(t *testing.T, _ *world, c *rcconsumer.Consumer, _ *cutNet) {
 	eventually(t, "the assignment", func() bool { return len(reads(c)) == 1 })
 }
 
-func TestParentContextThatEndsEndsAMember(t *testing.T) {
+func TestParentContextCancellationClosesMember(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.produce(topic, 0, "a")
 		ctx, cancel := context.WithCancel(t.Context())
@@ -138,7 +138,7 @@ func TestParentContextThatEndsEndsAMember(t *testing.T) {
 	}, "range", "cooperative", "KIP-848")
 }
 
-func TestCloseDoesNotWaitForEverForAllowRebalanceAfterItsContextHasEnded(t *testing.T) {
+func TestCloseAfterCancelWithoutAllowRebalanceTimesOut(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.produce(topic, 0, "a")
 		ctx, cancel := context.WithCancel(t.Context())
@@ -152,35 +152,35 @@ func TestCloseDoesNotWaitForEverForAllowRebalanceAfterItsContextHasEnded(t *test
 		case <-closed:
 		case <-time.After(time.Minute):
 			c.AllowRebalance()
-			require.FailNow(t, "Close hangs")
+			require.FailNow(t, "Close did not return")
 		}
 		require.InDelta(t, 20*time.Second, time.Since(began), float64(time.Second))
 	}, "range", "cooperative", "KIP-848")
 }
 
-func TestLeavingAGroup(t *testing.T) {
+func TestLeaveGroup(t *testing.T) {
 	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
 		var log callbackLog
 		w.produce(topic, 0, "a")
 		c := w.consumer(inGroup(append(append(opts, log.options()...), kgo.DisableAutoCommit())...)...)
 		readOffsets(t, c, 1)
 		require.NoError(t, c.LeaveGroupContext(noWait))
-		eventually(t, "the end", func() bool { return len(w.GroupInfo("g").Members) == 0 })
+		eventually(t, "the member to leave", func() bool { return len(w.GroupInfo("g").Members) == 0 })
 		c.LeaveGroup()
 		require.NoError(t, c.LeaveGroupContext(t.Context()))
 		require.Equal(t, []string{"assigned", "revoked"}, log.whats())
 		require.Empty(t, reads(c))
 		w.produce(topic, 0, "b")
-		silent(t, c, 10*time.Second) // polls go on waiting
+		silent(t, c, 10*time.Second) // polls still block after leaving
 		c.ForceRebalance()
 		silent(t, c, 10*time.Second)
 		require.Empty(t, w.GroupInfo("g").Members)
 	})
 }
 
-// A coordinator that hangs need not hold up a process that ends.
-func TestCloseIsQuickAfterLeavingWithAContextThatHasEnded(t *testing.T) {
-	for name, between := range map[string]time.Duration{"at once": 0, "later": 5 * time.Second} {
+// An unresponsive coordinator must not delay shutdown.
+func TestCloseIsFastAfterCancelledLeave(t *testing.T) {
+	for name, between := range map[string]time.Duration{"immediately": 0, "later": 5 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 				w.produce(topic, 0, "a")
@@ -199,20 +199,20 @@ func TestCloseIsQuickAfterLeavingWithAContextThatHasEnded(t *testing.T) {
 	}
 }
 
-// silence makes requests of some kinds wait for an answer that does not come.
+// hangRequests makes the brokers never respond to the given APIs.
 func (w *world) silence(keys ...kmsg.Key) {
 	for _, key := range keys {
 		w.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
 			w.KeepControl()
 			w.SleepControl(func() { <-w.over })
-			return nil, errors.New("the test is over"), true
+			return nil, errors.New("test finished"), true
 		})
 	}
 }
 
-// A member that leaves while the group takes a partition back is told of the
-// rest only. Nothing may be read on all the same.
-func TestNothingIsReadAfterLeavingInTheMiddleOfARebalance(t *testing.T) {
+// If a member leaves during a revocation, the final callback lists only the
+// remaining partitions. The member must still stop consuming all of them.
+func TestLeaveDuringRebalanceStopsConsuming(t *testing.T) {
 	inGroups(t, 4, func(t *testing.T, w *world, opts []kgo.Opt) {
 		var busy atomic.Bool
 		c := w.consumer(inGroup(append(opts, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
@@ -223,7 +223,7 @@ func TestNothingIsReadAfterLeavingInTheMiddleOfARebalance(t *testing.T) {
 		other := w.joins(nil, opts...)
 		eventually(t, "the callback", busy.Load)
 		require.NoError(t, c.LeaveGroupContext(t.Context()))
-		eventually(t, "the end", func() bool { return len(reads(c)) == 0 })
+		eventually(t, "the member to leave", func() bool { return len(reads(c)) == 0 })
 		shared(t, 4, other.Consumer)
 		w.producesNumbers(4, 1, 8)
 		silent(t, c, 5*time.Second)
@@ -231,7 +231,8 @@ func TestNothingIsReadAfterLeavingInTheMiddleOfARebalance(t *testing.T) {
 	})
 }
 
-// answersOf calls everything that answers without waiting for long.
+// nonBlockingResults calls the group methods that return promptly, and collects
+// their results.
 func answersOf(c api) []any {
 	id, gen := c.GroupMetadata()
 	c.AllowRebalance()
@@ -247,7 +248,7 @@ func answersOf(c api) []any {
 	}
 }
 
-// api is what a consumer and a client have in common here.
+// memberAPI is the group API shared by kgo.Client and Consumer.
 type api interface {
 	poller
 	GroupMetadata() (string, int32)
@@ -270,7 +271,7 @@ type api interface {
 	LeaveGroupContext(context.Context) error
 }
 
-func TestMethodsAnswerAsKgosBeforeTheAssignmentAndAfterClose(t *testing.T) {
+func TestGroupMethodsMatchKgoBeforeJoinAndAfterClose(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{
 		"auto": nil, "marks": {kgo.AutoCommitMarks()}, "manual": {kgo.DisableAutoCommit()},
 	} {
@@ -278,7 +279,7 @@ func TestMethodsAnswerAsKgosBeforeTheAssignmentAndAfterClose(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
 				w.ControlKey(int16(kmsg.JoinGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
 					w.KeepControl()
-					return nil, errors.New("not now"), true
+					return nil, errors.New("injected failure"), true
 				})
 				opts := inGroup(opts...)
 				ours, theirs := w.consumer(opts...), w.client(opts...)

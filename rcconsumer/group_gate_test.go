@@ -15,14 +15,14 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// gated are the options of a member under kgo.BlockRebalanceOnPoll that notes
-// its callbacks.
+// blockRebalanceOpts returns options for a member that uses
+// kgo.BlockRebalanceOnPoll and records its callbacks in log.
 func gated(log *callbackLog, opts ...kgo.Opt) []kgo.Opt {
 	return inGroup(append(append(opts, log.options()...), kgo.BlockRebalanceOnPoll(),
 		rcconsumer.OnPartitionsCallbackBlocked(func(context.Context, *rcconsumer.Consumer) { log.add("blocked", map[string][]int32{"": {0}}) }))...)
 }
 
-// whats are the kinds of the calls that named partitions.
+// kinds returns the kind of each call that had partitions.
 func (l *callbackLog) whats() (whats []string) {
 	for _, c := range l.all() {
 		whats = append(whats, c.what)
@@ -30,7 +30,7 @@ func (l *callbackLog) whats() (whats []string) {
 	return whats
 }
 
-func TestNoCallbackBetweenAPollWithRecordsAndAllowRebalance(t *testing.T) {
+func TestCallbacksWaitForAllowRebalance(t *testing.T) {
 	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
 		var log callbackLog
 		w.produce(topic, 0, "a")
@@ -39,7 +39,7 @@ func TestNoCallbackBetweenAPollWithRecordsAndAllowRebalance(t *testing.T) {
 		require.Equal(t, []string{"assigned"}, log.whats())
 		other := w.joins(nil, opts...)
 		time.Sleep(20 * time.Second)
-		require.Equal(t, []string{"assigned", "blocked"}, log.whats(), "the other has been waiting")
+		require.Equal(t, []string{"assigned", "blocked"}, log.whats(), "the rebalance must be blocked")
 		require.Empty(t, other.readings())
 		c.AllowRebalance()
 		eventually(t, "the rebalance", func() bool { return len(log.named("revoked")) > 0 })
@@ -52,23 +52,23 @@ func TestNoCallbackBetweenAPollWithRecordsAndAllowRebalance(t *testing.T) {
 	})
 }
 
-func TestPollsWithoutRecordsHoldNothingUp(t *testing.T) {
+func TestEmptyPollsDoNotBlockRebalance(t *testing.T) {
 	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
 		var log callbackLog
 		c := w.consumer(gated(&log, opts...)...)
 		eventually(t, "the assignment", func() bool { return len(reads(c)) == 2 })
-		silent(t, c, time.Second)               // ended by its context
-		require.Empty(t, c.PollFetches(noWait)) // empty
-		w.produce(topic, 0, "a")                // and one that looks at records, and returns none
+		silent(t, c, time.Second)               // a poll that times out
+		require.Empty(t, c.PollFetches(noWait)) // a non-blocking poll
+		w.produce(topic, 0, "a")                // for a poll that finds only paused records
 		c.PauseFetchPartitions(map[string][]int32{topic: {0}})
 		silent(t, c, time.Second)
 		other := w.joins(nil, opts...)
-		shared(t, 2, c, other.Consumer) // nobody polls, nobody allows
+		shared(t, 2, c, other.Consumer) // without a poll or AllowRebalance
 		require.NotContains(t, log.whats(), "blocked")
 	})
 }
 
-func TestRebalancesGoOnAfterAGroupError(t *testing.T) {
+func TestGroupErrorDoesNotBlockRebalance(t *testing.T) {
 	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
 		var log callbackLog
 		c := w.consumer(gated(&log, opts...)...)
@@ -80,15 +80,14 @@ func TestRebalancesGoOnAfterAGroupError(t *testing.T) {
 		require.ErrorIs(t, e.Err, kerr.GroupAuthorizationFailed)
 		require.Equal(t, []any{"", int32(0)}, []any{e.Topic, e.Partition})
 		require.Equal(t, []int32{0, 1}, log.named("lost"))
-		silent(t, c, 20*time.Second) // told once
+		silent(t, c, 20*time.Second) // the error is returned only once
 		other := w.joins(nil, opts...)
 		shared(t, 2, c, other.Consumer)
 		require.NotContains(t, log.whats(), "blocked")
 	})
 }
 
-// What is buffered when a callback begins is never returned afterwards.
-func TestRevokedRecordsAreNotReturnedOnceTheCallbackHasBegun(t *testing.T) {
+func TestRevokeDiscardsBufferedRecords(t *testing.T) {
 	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
 		var revoking atomic.Bool
 		late := make(chan int, 1)
@@ -116,6 +115,6 @@ func TestRevokedRecordsAreNotReturnedOnceTheCallbackHasBegun(t *testing.T) {
 		})
 		other := w.joins(nil, opts...)
 		require.Zero(t, <-late)
-		eventually(t, "the other to read", func() bool { return len(other.readings()) > 0 })
+		eventually(t, "the other member to consume", func() bool { return len(other.readings()) > 0 })
 	})
 }

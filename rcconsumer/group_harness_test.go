@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// balancings are the ways in which a group deals partitions.
+// balancerOpts maps each partition assignment strategy to its options.
 var balancings = map[string][]kgo.Opt{
 	"range":       {kgo.Balancers(kgo.RangeBalancer())},
 	"round-robin": {kgo.Balancers(kgo.RoundRobinBalancer())},
@@ -23,8 +23,8 @@ var balancings = map[string][]kgo.Opt{
 	"KIP-848":     {kgo.ServerSideBalancer()},
 }
 
-// inGroups runs a test once for each of the balancings named; for all without
-// names.
+// forEachBalancer runs test for the named entries of balancerOpts, or for all
+// entries if names is empty.
 func inGroups(t *testing.T, partitions int32, test func(*testing.T, *world, []kgo.Opt), names ...string) {
 	t.Helper()
 	t.Parallel()
@@ -38,9 +38,10 @@ func inGroups(t *testing.T, partitions int32, test func(*testing.T, *world, []kg
 	}
 }
 
-// inCommittingGroups is inGroups for members that commit at any time. During a
-// cooperative join kgo makes commits wait on a mutex, which stops the clock of a
-// bubble: there real time has to pass.
+// forEachBalancerWithCommits is like forEachBalancer, for members that may
+// commit during a rebalance. The cooperative case uses the real clock, because
+// kgo blocks commits on a mutex during a cooperative join, which stops a
+// synctest clock.
 func inCommittingGroups(t *testing.T, partitions int32, test func(*testing.T, *world, []kgo.Opt)) {
 	t.Helper()
 	inGroups(t, partitions, test, "range", "round-robin", "sticky", "KIP-848")
@@ -52,17 +53,16 @@ func inCommittingGroups(t *testing.T, partitions int32, test func(*testing.T, *w
 	})
 }
 
-// pause lets time pass: less of it where it is real.
+// sleep waits for d on the fake clock, or d/speedup on the real clock.
 func (w *world) pause(d time.Duration) { time.Sleep(d / max(1, w.hurry)) }
 
-// reading is one record as a member read it.
 type reading struct {
 	key    string // topic and partition
 	offset int64
 	value  string
 }
 
-// member is a consumer in a group with a goroutine that polls.
+// member is a group consumer with a background poll loop.
 type member struct {
 	*rcconsumer.Consumer
 	name   string
@@ -75,7 +75,7 @@ type member struct {
 	errs []error
 }
 
-// joins makes a member that polls, and calls work for each poll with records.
+// join starts a member. If work is not nil, the member calls it after each poll.
 func (w *world) joins(work func(*member, kgo.Fetches), opts ...kgo.Opt) *member {
 	w.t.Helper()
 	return w.joinsAs("", work, opts...)
@@ -114,19 +114,19 @@ func (m *member) note(fs kgo.Fetches) {
 	fs.EachError(func(_ string, _ int32, err error) { m.errs = append(m.errs, err) })
 }
 
-// stops ends the polls; the member stays in the group.
+// stopPolling stops the poll loop. The member stays in the group.
 func (m *member) stops() {
 	m.cancel()
 	<-m.done
 }
 
-// leaves ends the polls and closes the consumer.
+// leave stops the poll loop and closes the consumer.
 func (m *member) leaves() {
 	m.stops()
 	m.Close()
 }
 
-// readings are what the member has read.
+// consumed returns the records polled so far.
 func (m *member) readings() []reading {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -139,7 +139,7 @@ func (m *member) failures() []error {
 	return slices.Clone(m.errs)
 }
 
-// reads are the partitions that a member reads, sorted.
+// assignment returns the partitions of c as sorted "topic/partition" strings.
 func reads(c *rcconsumer.Consumer) (all []string) {
 	for topic, ps := range c.Positions() {
 		for id := range ps {
@@ -150,7 +150,7 @@ func reads(c *rcconsumer.Consumer) (all []string) {
 	return all
 }
 
-// numbers are the values "first" to "last", both inclusive.
+// numbers returns the integers from first to last, inclusive, as strings.
 func numbers(first, last int) (all []string) {
 	for n := first; n <= last; n++ {
 		all = append(all, fmt.Sprint(n))
@@ -158,11 +158,11 @@ func numbers(first, last int) (all []string) {
 	return all
 }
 
-// shared waits until the members read all n partitions, each at least one and
-// none two.
+// waitForBalance waits until each of n partitions has exactly one owner and
+// every member owns at least one.
 func shared(t *testing.T, n int, members ...*rcconsumer.Consumer) {
 	t.Helper()
-	eventually(t, "all partitions to be shared", func() bool {
+	eventually(t, "a balanced assignment", func() bool {
 		seen := make(map[string]bool)
 		for _, m := range members {
 			own := reads(m)
@@ -180,8 +180,8 @@ func shared(t *testing.T, n int, members ...*rcconsumer.Consumer) {
 	})
 }
 
-// readBy is what the members have read, each value once, sorted as numbers are
-// compared by length first.
+// consumedValues returns the distinct values that the members consumed, in
+// numeric order.
 func readBy(members ...*member) []string {
 	seen := make(map[string]bool)
 	for _, m := range members {
@@ -202,7 +202,8 @@ func readBy(members ...*member) []string {
 	return all
 }
 
-// got waits until the members together have read what is expected.
+// requireConsumed waits until the members together have consumed exactly the
+// values in want.
 func got(t *testing.T, want []string, members ...*member) {
 	t.Helper()
 	for until := time.Now().Add(patience); len(readBy(members...)) < len(want) && time.Now().Before(until); {

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// pollHook notes the contexts of polls, and is other hooks of kgo's besides.
+// pollHook is a countingHook that also records the context of each poll.
 type pollHook struct {
 	counter
 	mu    sync.Mutex
@@ -30,14 +30,14 @@ func (h *pollHook) seen() []context.Context {
 	return h.polls
 }
 
-func TestPollStartHookFiresOncePerPollOfAGroupMember(t *testing.T) {
-	for name, opts := range map[string][]kgo.Opt{"open": nil, "gated": {kgo.BlockRebalanceOnPoll()}} {
+func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
+	for name, opts := range map[string][]kgo.Opt{"default": nil, "BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll()}} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
 				first, second := &pollHook{counter: counter{written: map[int16]int{}}}, &pollHook{counter: counter{written: map[int16]int{}}}
 				plain := &counter{written: map[int16]int{}}
 				c := w.consumer(inGroup(append(opts, kgo.WithHooks(first, plain), kgo.ClientID("x"), kgo.WithHooks(second))...)...)
-				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // many looks for errors
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // spans many internal polls of kgo for group errors
 				defer cancel()
 				c.PollFetches(ctx)
 				w.produce(topic, 0, "a")
@@ -52,7 +52,7 @@ func TestPollStartHookFiresOncePerPollOfAGroupMember(t *testing.T) {
 				inner := c.Kgo()
 				for _, h := range []*counter{&first.counter, plain, &second.counter} {
 					h.locked(func() {
-						require.Equal(t, []*kgo.Client{inner}, h.created, "other hooks go on to fire, once")
+						require.Equal(t, []*kgo.Client{inner}, h.created, "other hooks must still fire once")
 						require.Equal(t, []*kgo.Client{inner}, h.closed)
 						require.Equal(t, 1, h.in)
 						require.NotZero(t, h.written[int16(kmsg.Fetch)])

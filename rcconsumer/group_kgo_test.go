@@ -15,8 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// callsOfKgo are the options for kgo's client that those of callbackLog are for
-// a consumer.
+// kgoOptions is the equivalent of options for a kgo.Client.
 func (l *callbackLog) optionsOfKgo() []kgo.Opt {
 	note := func(what string) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, ids map[string][]int32) { l.add(what, ids) }
@@ -26,8 +25,8 @@ func (l *callbackLog) optionsOfKgo() []kgo.Opt {
 	}
 }
 
-// shape is what was called with how many partitions, in order. Which partitions
-// they are depends on random member IDs.
+// summary lists the kind and partition count of each call. It omits the
+// partition IDs, which depend on random member IDs.
 func (l *callbackLog) shape() string {
 	var b strings.Builder
 	for _, c := range l.all() {
@@ -36,20 +35,20 @@ func (l *callbackLog) shape() string {
 	return b.String()
 }
 
-func TestCallbacksComeAsKgosDo(t *testing.T) {
+func TestRebalanceCallbacksMatchKgo(t *testing.T) {
 	inGroups(t, 4, func(t *testing.T, w *world, opts []kgo.Opt) {
 		opts = append(opts, kgo.DisableAutoCommit(), kgo.ConsumeTopics(topic))
 		var ours, theirs callbackLog
-		c := w.consumer(append(append(opts, ours.options()...), kgo.ConsumerGroup("ours"))...)
-		cl := w.client(append(append(opts, theirs.optionsOfKgo()...), kgo.ConsumerGroup("theirs"))...)
+		c := w.consumer(append(append(opts, ours.options()...), kgo.ConsumerGroup("rcconsumer"))...)
+		cl := w.client(append(append(opts, theirs.optionsOfKgo()...), kgo.ConsumerGroup("kgo"))...)
 		same := func(calls int) {
-			eventually(t, "the calls", func() bool { return len(ours.all()) >= calls && len(theirs.all()) >= calls })
+			eventually(t, "the callbacks", func() bool { return len(ours.all()) >= calls && len(theirs.all()) >= calls })
 			time.Sleep(10 * time.Second)
 			require.Equal(t, theirs.shape(), ours.shape())
 		}
 		same(1)
 		others := make([]*kgo.Client, 0, 2)
-		for _, g := range []string{"ours", "theirs"} {
+		for _, g := range []string{"rcconsumer", "kgo"} {
 			others = append(others, w.client(append(opts, kgo.ConsumerGroup(g))...))
 		}
 		same(2)
@@ -63,15 +62,15 @@ func TestCallbacksComeAsKgosDo(t *testing.T) {
 	})
 }
 
-// walker is one member, of ours or of kgo's, that walks about at random: it
-// pauses, seeks back and commits.
+// randomMember is a kgo.Client or Consumer that pauses, seeks backward and
+// commits at random.
 type walker struct {
 	api
 	cancel context.CancelFunc
 	done   chan struct{}
 }
 
-// walk is a group of walkers and what they have read.
+// randomGroup is a group of randomMembers and the values they consumed.
 type walk struct {
 	mu   sync.Mutex
 	seen map[string]bool
@@ -89,7 +88,7 @@ func (k *walk) joins(c api, seed uint64) {
 func (k *walk) run(ctx context.Context, m *walker, rng *rand.Rand) {
 	defer close(m.done)
 	for ctx.Err() == nil {
-		waiting, done := context.WithTimeout(ctx, 300*time.Millisecond) // all that is assigned may be paused
+		waiting, done := context.WithTimeout(ctx, 300*time.Millisecond) // all assigned partitions may be paused
 		fs := m.PollRecords(waiting, 1+rng.IntN(5))
 		done()
 		fs.EachRecord(func(r *kgo.Record) {
@@ -111,7 +110,7 @@ func (k *walk) run(ctx context.Context, m *walker, rng *rand.Rand) {
 				}
 			})
 		}
-		time.Sleep(time.Millisecond) // kgo's polls may return nothing at once, again and again
+		time.Sleep(time.Millisecond) // avoids a busy loop when kgo's polls return empty immediately
 		_ = m.CommitUncommittedOffsets(context.WithoutCancel(ctx))
 		m.AllowRebalance()
 	}
@@ -124,7 +123,7 @@ func (m *walker) leaves() {
 	m.CloseAllowingRebalance()
 }
 
-// values are what has been read.
+// values returns the consumed values, sorted.
 func (k *walk) values() (all []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -135,12 +134,12 @@ func (k *walk) values() (all []string) {
 	return all
 }
 
-func TestGroupOfRandomWalkersReadsWhatAGroupOfKgosReads(t *testing.T) {
+func TestRandomGroupActivityMatchesKgo(t *testing.T) {
 	inCommittingGroups(t, 3, func(t *testing.T, w *world, opts []kgo.Opt) {
 		opts = append(opts, kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
 		kinds := map[string]func(...kgo.Opt) api{
-			"ours":   func(o ...kgo.Opt) api { return w.consumer(o...) },
-			"theirs": func(o ...kgo.Opt) api { return w.client(append(o, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...) },
+			"rcconsumer":   func(o ...kgo.Opt) api { return w.consumer(o...) },
+			"kgo": func(o ...kgo.Opt) api { return w.client(append(o, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...) },
 		}
 		walks := newWalks(kinds)
 		for round := range 10 {
@@ -159,7 +158,7 @@ func TestGroupOfRandomWalkersReadsWhatAGroupOfKgosReads(t *testing.T) {
 		}
 		want := numbers(1, 80)
 		slices.Sort(want)
-		for until := time.Now().Add(patience); len(walks["ours"].values())+len(walks["theirs"].values()) < 160 && time.Now().Before(until); {
+		for until := time.Now().Add(patience); len(walks["rcconsumer"].values())+len(walks["kgo"].values()) < 160 && time.Now().Before(until); {
 			time.Sleep(10 * time.Millisecond)
 		}
 		for group, k := range walks {
@@ -179,9 +178,9 @@ func newWalks(kinds map[string]func(...kgo.Opt) api) map[string]*walk {
 	return walks
 }
 
-// kgo's own consuming has sessions, asks for offsets of its cursors, and fetches
-// at once beside ours. Of a member there is none of it, across rebalances.
-func TestKgoItselfFetchesAndListsNothingInAGroup(t *testing.T) {
+// If the underlying kgo client consumed, it would open fetch sessions and send
+// extra ListOffsets requests. Neither may happen, even across rebalances.
+func TestUnderlyingClientDoesNotFetchInGroup(t *testing.T) {
 	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
 		hook := &counter{written: make(map[int16]int)}
 		c := w.consumer(inGroup(append(opts, kgo.WithHooks(hook), kgo.ClientID("member"))...)...)
@@ -189,21 +188,21 @@ func TestKgoItselfFetchesAndListsNothingInAGroup(t *testing.T) {
 		require.Len(t, read(t, c, 8), 8)
 		other := w.client(inGroup(append(opts, kgo.DisableAutoCommit())...)...)
 		shared := func() bool { return len(reads(c)) == 1 }
-		eventually(t, "the other to join", func() bool { poll(c, 100*time.Millisecond); return shared() })
+		eventually(t, "the other member to join", func() bool { poll(c, 100*time.Millisecond); return shared() })
 		other.Close()
-		eventually(t, "the other to leave", func() bool { poll(c, 100*time.Millisecond); return len(reads(c)) == 2 })
+		eventually(t, "the other member to leave", func() bool { poll(c, 100*time.Millisecond); return len(reads(c)) == 2 })
 		time.Sleep(10 * time.Second)
 		asked := c.Stats()
 		require.NotEmpty(t, asked)
 		hook.locked(func() {
-			require.LessOrEqual(t, hook.written[int16(kmsg.OffsetForLeaderEpoch)], 4, "where a commit's epoch ends, once for each assignment")
-			require.LessOrEqual(t, hook.written[int16(kmsg.ListOffsets)], 4, "start and end of two partitions, once")
+			require.LessOrEqual(t, hook.written[int16(kmsg.OffsetForLeaderEpoch)], 4, "at most one offset validation per assigned partition")
+			require.LessOrEqual(t, hook.written[int16(kmsg.ListOffsets)], 4, "at most one start and end lookup per partition")
 		})
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		require.NotZero(t, hook.written[int16(kmsg.Fetch)])
 		for _, f := range w.fetches {
-			if f.req.IsolationLevel == 1 { // ours; the other reads uncommitted
+			if f.req.IsolationLevel == 1 { // excludes the other member, which is read_uncommitted
 				require.Equal(t, []int32{0, -1}, []int32{f.req.SessionID, f.req.SessionEpoch})
 			}
 		}

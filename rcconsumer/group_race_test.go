@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// everything is one call of each method that a program may make at any time.
+// memberCalls returns a call of each method that is safe to use at any time.
 func everything(ctx context.Context, c *rcconsumer.Consumer) []func() {
 	at := map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1, Offset: 1}, 9: {Offset: 1}}}
 	ids := map[string][]int32{topic: {0, 1}}
@@ -56,11 +56,11 @@ func everything(ctx context.Context, c *rcconsumer.Consumer) []func() {
 	}
 }
 
-// For the race detector; and nothing hangs.
-func TestEverythingAtOnceWhileMembersComeAndGo(t *testing.T) {
+// This test looks for data races and deadlocks.
+func TestConcurrentCallsDuringRebalances(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{
 		"auto":  {kgo.ServerSideBalancer()},
-		"gated": {kgo.BlockRebalanceOnPoll(), rcconsumer.MaxPollInterval(time.Second)},
+		"BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll(), rcconsumer.MaxPollInterval(time.Second)},
 		"marks": {kgo.AutoCommitMarks(), kgo.Balancers(kgo.RangeBalancer())},
 	} {
 		t.Run(name, func(t *testing.T) {

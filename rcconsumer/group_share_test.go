@@ -16,8 +16,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// producesNumbers writes the values first to last to n partitions in turn, one
-// by one, every fourth in a transaction; the values "x..." are aborted.
+// produceNumbers produces the values first to last round-robin to n partitions.
+// Every fourth value is transactional. It also produces aborted records,
+// prefixed with "x".
 func (w *world) producesNumbers(n int32, first, last int) {
 	for i := first; i <= last; i++ {
 		p, v := int32(i)%n, fmt.Sprint(i)
@@ -33,11 +34,11 @@ func (w *world) producesNumbers(n int32, first, last int) {
 	}
 }
 
-// commitsAll commitsAll what a poll returned, as a loop with manual commitsAll does.
+// commitPolled commits the polled records, like a poll loop with manual commits.
 func commitsAll(m *member, _ kgo.Fetches) { _ = m.CommitUncommittedOffsets(m.t.Context()) }
 
-// readInTurn checks that nothing is read twice by members that commit before
-// they let a rebalance happen.
+// requireNoDuplicates requires that no record was consumed twice. This holds for
+// members that commit before they allow a rebalance.
 func readInTurn(t *testing.T, members ...*member) {
 	t.Helper()
 	seen := make(map[string]bool)
@@ -50,7 +51,7 @@ func readInTurn(t *testing.T, members ...*member) {
 	}
 }
 
-func TestMembersThatComeAndGoReadEachRecordOnce(t *testing.T) {
+func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
 	inCommittingGroups(t, 4, func(t *testing.T, w *world, opts []kgo.Opt) {
 		opts = append(opts, kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
 		a := w.joins(commitsAll, opts...)
@@ -72,7 +73,7 @@ func TestMembersThatComeAndGoReadEachRecordOnce(t *testing.T) {
 		got(t, numbers(1, 110), a, b, c)
 		readInTurn(t, a, b, c)
 		for p := range int32(4) {
-			eventually(t, "the commitsAll", func() bool { return w.committed(p) == w.PartitionInfo(topic, p).HighWatermark })
+			eventually(t, "the commits", func() bool { return w.committed(p) == w.PartitionInfo(topic, p).HighWatermark })
 		}
 		for _, m := range []*member{a, b, c} {
 			require.Empty(t, m.failures())
@@ -80,9 +81,9 @@ func TestMembersThatComeAndGoReadEachRecordOnce(t *testing.T) {
 	})
 }
 
-// Without BlockRebalanceOnPoll and with auto-commit nothing is lost either; what
-// comes twice was not committed.
-func TestMemberThatCrashesLeavesOnlyWhatWasNotCommitted(t *testing.T) {
+// With auto-commit and without BlockRebalanceOnPoll, a crash still loses no
+// records.
+func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
 	inGroups(t, 3, func(t *testing.T, w *world, opts []kgo.Opt) {
 		opts = append(opts, kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(3*time.Second))
 		w.SetGroupConfigs("g", map[string]string{"consumer.session.timeout.ms": "6000"})
@@ -90,7 +91,7 @@ func TestMemberThatCrashesLeavesOnlyWhatWasNotCommitted(t *testing.T) {
 		a := w.joins(nil, append(opts, kgo.Dialer(net.DialContext), kgo.RetryTimeout(time.Second))...)
 		w.producesNumbers(3, 1, 30)
 		got(t, numbers(1, 30), a)
-		time.Sleep(11 * time.Second) // two auto-commitsAll
+		time.Sleep(11 * time.Second) // two auto-commits
 		at := make(map[string]int64)
 		for p := range int32(3) {
 			at[fmt.Sprintf("%s/%d", topic, p)] = w.committed(p)
@@ -108,7 +109,7 @@ func TestMemberThatCrashesLeavesOnlyWhatWasNotCommitted(t *testing.T) {
 	}, "range", "sticky", "KIP-848")
 }
 
-// cutNet is a network that can be cut.
+// killableNet is a dialer whose connections can be permanently closed.
 type cutNet struct {
 	dial func(context.Context, string, string) (net.Conn, error)
 
@@ -139,7 +140,7 @@ func (n *cutNet) cut() {
 	}
 }
 
-func TestTopicThatMatchesLaterIsReadByTheGroup(t *testing.T) {
+func TestRegexGroupConsumesNewTopic(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t.*"), kgo.ConsumeExcludeTopics("^t-no"), kgo.MetadataMaxAge(2*time.Second))
 		a, b := w.joins(nil, opts...), w.joins(nil, opts...)
@@ -156,22 +157,22 @@ func TestTopicThatMatchesLaterIsReadByTheGroup(t *testing.T) {
 }
 
 // Source: KIP-345.
-func TestStaticMemberComesBackWithoutARebalance(t *testing.T) {
+func TestStaticMemberRejoinsWithoutRebalance(t *testing.T) {
 	inGroups(t, 4, func(t *testing.T, w *world, opts []kgo.Opt) {
 		var log callbackLog
 		stays := w.joins(nil, append(append(opts, log.options()...), kgo.InstanceID("stays"))...)
 		shared(t, 4, stays.Consumer)
-		returns := append(opts, kgo.InstanceID("returns")) // joins once: what it says of itself is what it will say again
+		returns := append(opts, kgo.InstanceID("returns")) // joins only once, so its metadata is the same after the restart
 		before := w.joins(nil, returns...)
 		shared(t, 4, stays.Consumer, before.Consumer)
 		w.producesNumbers(4, 1, 20)
 		got(t, numbers(1, 20), stays, before)
 		own := reads(before.Consumer)
-		time.Sleep(11 * time.Second) // all is committed
+		time.Sleep(11 * time.Second) // wait for auto-commit
 		calls := len(log.all())
 		before.leaves()
 		after := w.joins(nil, returns...)
-		eventually(t, "it to be back", func() bool { return len(reads(after.Consumer)) > 0 })
+		eventually(t, "the static member to rejoin", func() bool { return len(reads(after.Consumer)) > 0 })
 		require.Equal(t, own, reads(after.Consumer))
 		w.producesNumbers(4, 21, 40)
 		got(t, numbers(1, 40), stays, before, after)
@@ -180,8 +181,8 @@ func TestStaticMemberComesBackWithoutARebalance(t *testing.T) {
 	})
 }
 
-// claims notes which consumer reads a partition, from the assignment to the end
-// of the revocation.
+// ownershipTracker tracks the owner of each partition from its assignment to the
+// end of its revocation.
 type claimBook struct {
 	mu      sync.Mutex
 	holders map[string]string
@@ -208,7 +209,7 @@ func (b *claimBook) change(who string, take bool) func(context.Context, *rcconsu
 				k := fmt.Sprintf("%s/%d", topic, p)
 				switch holder := b.holders[k]; {
 				case take && holder != "":
-					b.faults = append(b.faults, fmt.Sprintf("%s got %s from %s, who holds it", who, k, holder))
+					b.faults = append(b.faults, fmt.Sprintf("%s was assigned %s, which %s still owns", who, k, holder))
 				case take:
 					b.holders[k] = who
 				case holder == who:
@@ -219,18 +220,19 @@ func (b *claimBook) change(who string, take bool) func(context.Context, *rcconsu
 	}
 }
 
-func TestPartitionIsHeldByOneMemberAtATime(t *testing.T) {
+func TestPartitionHasOneOwnerAtATime(t *testing.T) {
 	inCommittingGroups(t, 5, func(t *testing.T, w *world, opts []kgo.Opt) {
 		book := &claimBook{holders: make(map[string]string)}
 		opts = append(opts, kgo.DisableAutoCommit())
 		rng := rand.New(rand.NewPCG(7, 7))
 		work := func(m *member, fs kgo.Fetches) {
 			fs.EachRecord(func(r *kgo.Record) {
-				// What is returned is held: kgo.BlockRebalanceOnPoll.
+				// With kgo.BlockRebalanceOnPoll, the member still owns every polled
+				// partition.
 				book.mu.Lock()
 				defer book.mu.Unlock()
 				if k := fmt.Sprintf("%s/%d", r.Topic, r.Partition); book.holders[k] != m.name {
-					book.faults = append(book.faults, fmt.Sprintf("%s reads %s of %q", m.name, k, book.holders[k]))
+					book.faults = append(book.faults, fmt.Sprintf("%s consumed %s, which %q owns", m.name, k, book.holders[k]))
 				}
 			})
 		}

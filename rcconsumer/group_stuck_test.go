@@ -16,7 +16,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// callbackLog notes what a group calls.
+// callbackLog records rebalance callbacks.
 type callbackLog struct {
 	mu    sync.Mutex
 	calls []call
@@ -40,7 +40,7 @@ func (l *callbackLog) add(what string, ids map[string][]int32) {
 	l.calls = append(l.calls, call{what, ids})
 }
 
-// all are the calls that named partitions.
+// all returns the calls that had partitions.
 func (l *callbackLog) all() (named []call) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -52,7 +52,7 @@ func (l *callbackLog) all() (named []call) {
 	return named
 }
 
-// named are the partitions that calls of one kind named.
+// partitions returns the partitions passed to callbacks of one kind.
 func (l *callbackLog) named(what string) (ids []int32) {
 	for _, c := range l.all() {
 		if c.what == what {
@@ -72,7 +72,8 @@ func (l *callbackLog) options() []kgo.Opt {
 	}
 }
 
-// commitError is the first error of a commit of offset 1 of partition 0.
+// commitError commits an offset for partition 0 and returns the request or
+// partition error.
 func commitError(c *rcconsumer.Consumer, offset int64) (err error) {
 	c.CommitOffsetsSync(context.Background(), map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1, Offset: offset}}},
 		func(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, failed error) {
@@ -83,8 +84,9 @@ func commitError(c *rcconsumer.Consumer, offset int64) (err error) {
 	return err
 }
 
-// Source: KIP-62, max.poll.interval.ms; kgo beats without polls.
-func TestStuckMemberLosesItsPartitionsUntilItPolls(t *testing.T) {
+// kgo keeps heartbeating when the application stops polling. Source: KIP-62
+// (max.poll.interval.ms).
+func TestMaxPollIntervalReleasesPartitionsUntilNextPoll(t *testing.T) {
 	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
 		for p := range int32(2) {
 			w.produce(topic, p, "a", "b", "c", "d")
@@ -100,15 +102,15 @@ func TestStuckMemberLosesItsPartitionsUntilItPolls(t *testing.T) {
 
 		other := w.joins(nil, opts...)
 		time.Sleep(9 * time.Second)
-		require.Empty(t, other.readings(), "nobody else reads what may still be worked on")
+		require.Empty(t, other.readings(), "partitions must not move before MaxPollInterval expires")
 		got(t, []string{"a", "b", "c", "d"}, other)
-		eventually(t, "all of it", func() bool { return len(other.readings()) >= 5 })
-		require.Len(t, other.readings(), 8-3, "from the commit on")
+		eventually(t, "the whole log to be consumed", func() bool { return len(other.readings()) >= 5 })
+		require.Len(t, other.readings(), 8-3, "the new owner must start at the committed offset")
 		require.Less(t, time.Since(hung), 30*time.Second)
 		require.Empty(t, reads(stuck))
 		require.ElementsMatch(t, []int32{0, 1}, log.named("lost"))
 		require.Empty(t, log.named("revoked"))
-		require.ErrorIs(t, commitError(stuck, 1), kerr.RebalanceInProgress, "it would set the other back")
+		require.ErrorIs(t, commitError(stuck, 1), kerr.RebalanceInProgress, "a stale commit must not rewind the new owner's offset")
 		time.Sleep(time.Minute)
 		require.Empty(t, reads(stuck))
 
@@ -123,7 +125,7 @@ func TestStuckMemberLosesItsPartitionsUntilItPolls(t *testing.T) {
 	})
 }
 
-func TestStuckMemberThatPollsWhileItsPartitionsGoComesBack(t *testing.T) {
+func TestPollDuringLostCallbackRejoins(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.produce(topic, 0, "a")
 		var losing atomic.Bool
@@ -133,18 +135,18 @@ func TestStuckMemberThatPollsWhileItsPartitionsGoComesBack(t *testing.T) {
 				time.Sleep(5 * time.Second)
 			}))...)...)
 		readOffsets(t, c, 1)
-		eventually(t, "the loss", losing.Load)
+		eventually(t, "the loss to be detected", losing.Load)
 		var late *rcconsumer.PollIntervalError
 		require.ErrorAs(t, failed(t, c).Err, &late)
-		require.Equal(t, []int64{0}, readOffsets(t, c, 1), "not committed")
+		require.Equal(t, []int64{0}, readOffsets(t, c, 1), "the uncommitted record must be redelivered")
 	})
 }
 
-func TestMemberThatPollsSeldomButInTimeKeepsItsPartitions(t *testing.T) {
+func TestPollsWithinMaxPollIntervalKeepPartitions(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		var log callbackLog
 		c := w.consumer(inGroup(append(append(opts, log.options()...), rcconsumer.MaxPollInterval(2*time.Second))...)...)
-		silent(t, c, 10*time.Second) // a poll that waits is not late
+		silent(t, c, 10*time.Second) // time spent inside a poll is excluded
 		for range 5 {
 			time.Sleep(1900 * time.Millisecond)
 			require.NoError(t, c.PollFetches(noWait).Err())
@@ -153,7 +155,7 @@ func TestMemberThatPollsSeldomButInTimeKeepsItsPartitions(t *testing.T) {
 	}, "cooperative", "KIP-848")
 }
 
-func TestStuckMemberOfAPatternLeavesForGood(t *testing.T) {
+func TestMaxPollIntervalIsFatalForRegexMember(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.produce(topic, 0, "a", "b")
 		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"))
@@ -172,7 +174,7 @@ func TestStuckMemberOfAPatternLeavesForGood(t *testing.T) {
 	}, "range", "cooperative", "KIP-848")
 }
 
-func TestMaxPollIntervalIsRefusedWhereItMeansNothing(t *testing.T) {
+func TestMaxPollIntervalValidation(t *testing.T) {
 	_, err := rcconsumer.New(kgo.SeedBrokers("127.0.0.1:1"), rcconsumer.MaxPollInterval(time.Second))
 	require.ErrorContains(t, err, "MaxPollInterval")
 	_, err = rcconsumer.New(kgo.SeedBrokers("127.0.0.1:1"), kgo.ConsumerGroup("g"), rcconsumer.MaxPollInterval(time.Second-1))

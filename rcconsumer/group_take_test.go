@@ -11,10 +11,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// What a poll has taken counts as handed out, so that OnPartitionsRevoked may
-// commit it. By then the caller must have it: a poll that decodes for long must
-// not return it after that.
-func TestRevokeWaitsForPollsThatTakeRecords(t *testing.T) {
+// OnPartitionsRevoked may commit the records that a poll has collected. The
+// callback must therefore wait until a slowly decoding poll has returned them.
+func TestRevokeWaitsForActivePoll(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		var revoked time.Time
 		c := w.consumer(inGroup(kgo.Balancers(kgo.RangeBalancer()), kgo.DisableAutoCommit(), kgo.WithDecompressor(slowCodec{}),
@@ -35,6 +34,6 @@ func TestRevokeWaitsForPollsThatTakeRecords(t *testing.T) {
 		returned := time.Now()
 		require.NotEmpty(t, fs.Records())
 		eventually(t, "the rebalance", func() bool { return w.committed(0) >= 0 })
-		require.False(t, revoked.Before(returned), "revoked %v before", returned.Sub(revoked))
+		require.False(t, revoked.Before(returned), "the callback ran %v before the poll returned", returned.Sub(revoked))
 	})
 }

@@ -12,12 +12,13 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// inGroup are the options of a member of the group of these tests.
+// inGroup returns the options to consume [topic] in the test group, followed by
+// opts.
 func inGroup(opts ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic)}, opts...)
 }
 
-// committed is what the cluster holds for the group, -1 if it holds nothing.
+// committed returns the test group's committed offset, or -1 if there is none.
 func (w *world) committed(partition int32) int64 {
 	if g := w.GroupInfo("g"); g != nil {
 		if c, ok := g.Commits[topic][partition]; ok {
@@ -38,22 +39,22 @@ func TestGroupCommitsThroughMarkers(t *testing.T) {
 	})
 }
 
-// Each step of a loop over Records is a poll: the record yielded last counts as
-// worked on from the next step or poll on.
-func TestRecordsOfAGroupAreWorkedOnOneByOne(t *testing.T) {
+// Each iteration of Records acts as a poll. A record becomes committable at the
+// next iteration or poll.
+func TestRecordsAutoCommitsPerRecord(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, "a", "b", "c", "d")
 		c := w.consumer(inGroup(kgo.AutoCommitInterval(time.Second))...)
 		for r, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			time.Sleep(2 * time.Second)
-			require.Equal(t, r.Offset, max(w.committed(0), 0), "the record in hand is not worked on yet")
+			require.Equal(t, r.Offset, max(w.committed(0), 0), "the current record must not be committed")
 			if r.Offset == 2 {
 				break
 			}
 		}
 		time.Sleep(2 * time.Second)
-		require.EqualValues(t, 2, w.committed(0), "nor is the one the loop was left with")
+		require.EqualValues(t, 2, w.committed(0), "breaking out of the loop must not commit the last record")
 		require.Equal(t, []int64{3}, offsets(c.PollFetches(t.Context())))
 		time.Sleep(2 * time.Second)
 		require.EqualValues(t, 3, w.committed(0))
@@ -62,9 +63,9 @@ func TestRecordsOfAGroupAreWorkedOnOneByOne(t *testing.T) {
 	})
 }
 
-// Under BlockRebalanceOnPoll a loop over Records holds rebalances back from the
-// first record on until AllowRebalance, and again from the next record on.
-func TestRecordsHoldBackRebalances(t *testing.T) {
+// With BlockRebalanceOnPoll, each record that Records yields blocks rebalances
+// until the next AllowRebalance.
+func TestRecordsBlocksRebalance(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.produce(topic, 0, "a", "b", "c")
 		w.produce(topic, 1, "a", "b", "c")
@@ -75,7 +76,7 @@ func TestRecordsHoldBackRebalances(t *testing.T) {
 		for _, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			if n++; n == 1 {
-				w.consumer(inGroup()...) // wants a rebalance
+				w.consumer(inGroup()...) // triggers a rebalance
 				time.Sleep(10 * time.Second)
 				require.Zero(t, revoked.Load())
 				c.AllowRebalance()
@@ -85,7 +86,7 @@ func TestRecordsHoldBackRebalances(t *testing.T) {
 			before := revoked.Load()
 			c.ForceRebalance()
 			time.Sleep(10 * time.Second)
-			require.Equal(t, before, revoked.Load(), "the second record is in hand")
+			require.Equal(t, before, revoked.Load(), "the second record must block the rebalance")
 			break
 		}
 		c.AllowRebalance()

@@ -22,42 +22,43 @@ func TestMain(m *testing.M) {
 	if runKilledApp() {
 		return
 	}
-	// The encoder is shared and makes its channels when first used: in a bubble
-	// they would belong to that bubble. For the same reason no decompressor of
-	// kgo's may meet zstd in a bubble: a finalizer closes it from outside.
+	// The shared zstd encoder creates its channels on first use, which must happen
+	// outside any synctest bubble. Likewise, kgo's decompressor must not decode
+	// zstd in a bubble, because a finalizer closes it from outside.
 	batchtest.Zstd.Compress([]byte("warm up"))
 	goleak.VerifyTestMain(m, kafkatest.LeakOptions()...)
 }
 
-// topic is what most tests read.
+// topic is the default test topic.
 const topic = "t"
 
-// patience is how long a test waits for what has to happen. In a bubble the
-// clock is fake, so patience costs nothing and a busy machine changes nothing.
+// testTimeout limits waits for an expected event. In a synctest bubble it takes
+// no real time and is unaffected by machine load.
 const patience = time.Minute
 
-// count is how many fetches have been asked.
+// fetchCount returns the number of Fetch requests received so far.
 func (w *world) count() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.fetches)
 }
 
-// asks is what a forged partition was asked.
+// fetchesOf returns the fetches of a stub partition so far.
 func (w *world) asks(f *forged) []ask {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(f.asks)
 }
 
-// during counts the fetches asked while d passes.
+// fetchesDuring waits for d and returns the number of Fetch requests received in
+// that time.
 func (w *world) during(d time.Duration) int {
 	before := w.count()
 	time.Sleep(d)
 	return w.count() - before
 }
 
-// client returns a plain kgo client of the cluster.
+// kgoClient returns a kgo.Client that is closed when the test ends.
 func (w *world) client(opts ...kgo.Opt) *kgo.Client {
 	w.t.Helper()
 	cl, err := kgo.NewClient(append(w.opts(), opts...)...)
@@ -69,11 +70,11 @@ func (w *world) client(opts ...kgo.Opt) *kgo.Client {
 func (w *world) opts() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.SeedBrokers(w.ListenAddrs()...), kgo.Dialer(w.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond),
-		kgo.DisableClientMetrics(), // KIP-714: its compressors cost more than most tests
+		kgo.DisableClientMetrics(), // the KIP-714 compressors take longer to create than most tests take to run
 	}
 }
 
-// consumer returns a consumer of the cluster, closed with the test.
+// consumer returns a Consumer that is closed when the test ends.
 func (w *world) consumer(opts ...kgo.Opt) *rcconsumer.Consumer {
 	w.t.Helper()
 	c, err := rcconsumer.New(append(w.opts(), opts...)...)
@@ -82,7 +83,7 @@ func (w *world) consumer(opts ...kgo.Opt) *rcconsumer.Consumer {
 	return c
 }
 
-// produce writes a plain batch.
+// produce writes a non-transactional batch.
 func (w *world) produce(to string, partition int32, values ...string) {
 	w.t.Helper()
 	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
@@ -98,7 +99,8 @@ func records(to string, partition int32, values []string) []*kgo.Record {
 	return rs
 }
 
-// begin writes a batch in a transaction and returns how to end it.
+// beginTxn writes a batch in a new transaction and returns a function that
+// commits or aborts it.
 func (w *world) begin(to string, partition int32, values ...string) (end func(commit bool)) {
 	w.t.Helper()
 	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(values[0]))
@@ -109,20 +111,20 @@ func (w *world) begin(to string, partition int32, values ...string) (end func(co
 	}
 }
 
-// startFrom names where to start in partition 0 of [topic].
+// startFrom assigns partition 0 of [topic], starting at o.
 func startFrom(o kgo.Offset) kgo.Opt {
 	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: o}})
 }
 
-// startAt starts at an offset of partition 0 of [topic].
+// startAt is startFrom with an exact offset.
 func startAt(offset int64) kgo.Opt { return startFrom(kgo.NewOffset().At(offset)) }
 
-// seek moves partition 0 of [topic].
+// seek sets the position of partition 0 of [topic].
 func seek(c *rcconsumer.Consumer, offset int64) {
 	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1, Offset: offset}}})
 }
 
-// position is that of partition 0 of [topic].
+// position returns the position of partition 0 of [topic].
 func position(c *rcconsumer.Consumer) rcconsumer.Position {
 	p, _ := c.Position(topic, 0)
 	return p
@@ -135,19 +137,19 @@ func poll(c poller, d time.Duration) kgo.Fetches {
 	return c.PollFetches(ctx)
 }
 
-// timedOut reports whether a poll ended with its context and nothing else.
+// timedOut reports whether a poll returned only context.DeadlineExceeded.
 func timedOut(fs kgo.Fetches) bool {
 	return len(fs.Records()) == 0 && len(fs.Errors()) == 1 && errors.Is(fs.Err0(), context.DeadlineExceeded)
 }
 
-// offsets are those of the records of a poll, in order.
+// offsets returns the offsets of the polled records, in order.
 func offsets(fs kgo.Fetches) []int64 {
 	var all []int64
 	fs.EachRecord(func(r *kgo.Record) { all = append(all, r.Offset) })
 	return all
 }
 
-// span is the offsets from first to last, both inclusive.
+// offsetRange returns the offsets from first to last, inclusive.
 func span(first, last int64) []int64 {
 	var all []int64
 	for o := first; o <= last; o++ {
@@ -169,7 +171,7 @@ func read(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
 	return all
 }
 
-// readPast is readOffsets, past errors that are left from before.
+// readIgnoringErrors is like readOffsets, but ignores poll errors.
 func readPast(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 	t.Helper()
 	for until := time.Now().Add(10 * patience); len(got) < n; {
@@ -179,7 +181,7 @@ func readPast(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 	return got
 }
 
-// readOffsets is read for the records' offsets.
+// readOffsets is like read, but returns the offsets.
 func readOffsets(t *testing.T, c *rcconsumer.Consumer, n int) []int64 {
 	t.Helper()
 	var all []int64
@@ -189,14 +191,16 @@ func readOffsets(t *testing.T, c *rcconsumer.Consumer, n int) []int64 {
 	return all
 }
 
-// silent checks that polls return nothing while d passes.
+// requireEmptyPoll requires that a poll times out after d without records or
+// other errors.
 func silent(t *testing.T, c *rcconsumer.Consumer, d time.Duration) {
 	t.Helper()
 	fs := poll(c, d)
 	require.True(t, timedOut(fs), "offsets %v, errors %v", offsets(fs), fs.Errors())
 }
 
-// failed polls until an error comes, which has to be the next thing to come.
+// pollError requires that the next poll returns one error and no records, and
+// returns the error.
 func failed(t *testing.T, c *rcconsumer.Consumer) kgo.FetchError {
 	t.Helper()
 	fs := poll(c, patience)
@@ -209,11 +213,11 @@ func failed(t *testing.T, c *rcconsumer.Consumer) kgo.FetchError {
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for until := time.Now().Add(patience); !condition(); time.Sleep(time.Millisecond) {
-		require.True(t, time.Now().Before(until), "waited %v for %s", patience, what)
+		require.True(t, time.Now().Before(until), "timed out after %v waiting for %s", patience, what)
 	}
 }
 
-// resetHook notes where partitions were moved that nobody asked to move.
+// resetHook records offset resets as {from, to} pairs.
 type resetHook struct {
 	mu    sync.Mutex
 	moves [][2]int64
@@ -231,7 +235,7 @@ func (h *resetHook) all() [][2]int64 {
 	return slices.Clone(h.moves)
 }
 
-// noWait is the nil context, with which polls take what is there.
+// noWait is the nil context, which makes a poll non-blocking.
 var noWait context.Context
 
 // enableCompaction sets the cleanup policy of [topic].

@@ -15,8 +15,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// A loop over Records that takes its time is alive, whenever somebody looks.
-func TestSlowLoopIsNoCallerWhoDoesNotPoll(t *testing.T) {
+// A slow loop over Records is healthy, no matter how rarely Health is called.
+func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 99))
 		c := w.consumer(startAt(0))
@@ -24,10 +24,10 @@ func TestSlowLoopIsNoCallerWhoDoesNotPoll(t *testing.T) {
 		for _, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			time.Sleep(20 * time.Second)
-			if n++; n%30 == 0 { // the first look after ten minutes
+			if n++; n%30 == 0 { // every ten minutes
 				require.Empty(t, c.Health().Reasons)
 			}
-			if n == 95 { // five more since the last look
+			if n == 95 { // five records after the last Health call
 				break
 			}
 		}
@@ -36,12 +36,12 @@ func TestSlowLoopIsNoCallerWhoDoesNotPoll(t *testing.T) {
 		h := c.Health()
 		r, ok := reason(h, rcconsumer.CauseNotPolled)
 		require.True(t, ok, "%q", h.Reasons)
-		require.WithinDuration(t, left, r.Since, 31*time.Second, "noted every ten seconds, of a record that took twenty")
+		require.WithinDuration(t, left, r.Since, 31*time.Second, "activity is sampled every 10 s, and the last record took 20 s")
 	})
 }
 
-// The age is that of what waits, if that is younger than the last poll.
-func TestRecordsThatHaveJustComeDoNotWait(t *testing.T) {
+// If records arrive after the last poll, the age is measured from their arrival.
+func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		c := w.consumer(startAt(0))
@@ -58,8 +58,9 @@ func TestRecordsThatHaveJustComeDoNotWait(t *testing.T) {
 	})
 }
 
-// Transactions that overlap hold something back all the time, but nothing for long.
-func TestStableOffsetThatMovesBlocksNobody(t *testing.T) {
+// Overlapping transactions keep the LSO below the high watermark, but no record
+// waits long.
+func TestAdvancingLSOIsNotBlocked(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4))
 		p := w.patient(kgo.ConsumeTopics(topic))
@@ -81,8 +82,8 @@ func manualCommits(w *world) *patient {
 
 func commitNow(p *patient) { _ = p.CommitUncommittedOffsets(context.Background()) }
 
-// A commit that succeeds is the end of it, whoever made it.
-func TestCommitThatSucceedsEndsItsStreak(t *testing.T) {
+// Any successful commit, manual or automatic, clears the failure.
+func TestSuccessfulCommitClearsCommitFailure(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		p := manualCommits(w)
 		w.produce(topic, 0, "x")
@@ -100,22 +101,23 @@ func TestCommitThatSucceedsEndsItsStreak(t *testing.T) {
 	})
 }
 
-// What cannot be committed any more is nobody's trouble.
-func TestCommitsThatFailedEndWithTheAssignment(t *testing.T) {
+// A commit failure is irrelevant once the member no longer owns the partition.
+func TestUnassignmentClearsCommitFailure(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		p := w.patient(inGroup(kgo.AutoCommitInterval(time.Second), kgo.Balancers(kgo.RangeBalancer()))...)
 		w.produce(topic, 0, "x")
 		refused := w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
 		p.ails(t, rcconsumer.CauseCommit)
 		p.PurgeTopicsFromConsuming(topic)
-		eventually(t, "the end of the assignment", func() bool { return len(reads(p.Consumer)) == 0 })
+		eventually(t, "an empty assignment", func() bool { return len(reads(p.Consumer)) == 0 })
 		p.well(t)
 		refused.Remove()
 	})
 }
 
-// A client that has nothing to do forgets a failure that nobody tried again.
-func TestOldFailureOfAnIdleClientIsForgotten(t *testing.T) {
+// An idle client sends no request that could clear a failure, so the failure
+// expires.
+func TestIdleClientFailureExpires(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		l := &cable{w: w}
 		c := w.consumer(kgo.Dialer(l.dial))

@@ -16,14 +16,15 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// refused is an ailment of requests that are answered with an error.
+// requestFault returns a healthFault that fails requests as f specifies.
 func refused(name string, cause rcconsumer.Cause, text string, f kfake.Fault) ailment {
 	a := ailment{name: name, cause: cause, text: text}
 	a.begin, a.end = faulty(f)
 	return a
 }
 
-// produces has something to commit when an ailment begins.
+// thenProduce also produces a record on injection, so that the member has an
+// offset to commit.
 func (a ailment) produces() ailment {
 	begin := a.begin
 	a.begin = func(w *world, p *patient) {
@@ -33,7 +34,7 @@ func (a ailment) produces() ailment {
 	return a
 }
 
-// joinsAgain puts the member out of its group when an ailment begins.
+// thenRejoin also fences the member on injection, so that it must rejoin.
 func (a ailment) joinsAgain() ailment {
 	begin := a.begin
 	a.begin = func(w *world, p *patient) {
@@ -47,20 +48,20 @@ var membershipKeys = []kmsg.Key{kmsg.JoinGroup, kmsg.ConsumerGroupHeartbeat}
 
 func groupAilments() []ailment {
 	return []ailment{
-		refused("joining fails", rcconsumer.CauseGroup, "the group does not work: group g (GROUP_MAX_SIZE_REACHED)",
+		refused("join fails", rcconsumer.CauseGroup, "the group does not work: group g (GROUP_MAX_SIZE_REACHED)",
 			kfake.Fault{Keys: membershipKeys, Err: kerr.GroupMaxSizeReached, TopLevel: true}).joinsAgain(),
-		refused("no right to the group", rcconsumer.CauseMissingRight, "a right is missing: group g (GROUP_AUTHORIZATION_FAILED)",
+		refused("missing group ACL", rcconsumer.CauseMissingRight, "a right is missing: group g (GROUP_AUTHORIZATION_FAILED)",
 			kfake.Fault{Keys: membershipKeys, Err: kerr.GroupAuthorizationFailed, TopLevel: true}).joinsAgain(),
 		refused("commits fail", rcconsumer.CauseCommit, "commits fail: group g (OFFSET_METADATA_TOO_LARGE)",
 			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge}).produces(),
-		refused("no right to commit", rcconsumer.CauseMissingRight, "a right is missing: group g (TOPIC_AUTHORIZATION_FAILED)",
+		refused("missing topic ACL on commit", rcconsumer.CauseMissingRight, "a right is missing: group g (TOPIC_AUTHORIZATION_FAILED)",
 			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.TopicAuthorizationFailed}).produces(),
-		refused("offsets cannot be fetched", rcconsumer.CauseGroupOffsets, "the group's offsets cannot be had: t/0",
+		refused("OffsetFetch fails", rcconsumer.CauseGroupOffsets, "the group's offsets cannot be had: t/0",
 			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.UnstableOffsetCommit}).joinsAgain(),
 	}
 }
 
-func TestHealthTellsWhatGoesWrongInAGroup(t *testing.T) {
+func TestHealthReportsGroupFaults(t *testing.T) {
 	t.Parallel()
 	for name, opts := range map[string][]kgo.Opt{"classic": balancings["range"], "KIP-848": balancings["KIP-848"]} {
 		for _, a := range groupAilments() {
@@ -75,8 +76,9 @@ func TestHealthTellsWhatGoesWrongInAGroup(t *testing.T) {
 	}
 }
 
-// kgo tells nobody of a coordinator that does not answer until it gives up.
-func TestHealthTellsOfACoordinatorThatIsSilent(t *testing.T) {
+// kgo does not report an unresponsive coordinator until its retries are
+// exhausted.
+func TestHealthReportsUnresponsiveCoordinator(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		p := w.patient(inGroup(opts...)...)
 		eventually(t, "a partition", func() bool { return len(reads(p.Consumer)) == 1 })
@@ -94,7 +96,7 @@ func TestHealthTellsOfACoordinatorThatIsSilent(t *testing.T) {
 				case <-w.over:
 				}
 			})
-			return nil, errors.New("nothing"), true
+			return nil, errors.New("injected disconnect"), true
 		})
 		h, r := p.ails(t, rcconsumer.CauseGroup)
 		require.Contains(t, r.Text, "group g (no answer to a heartbeat)")
@@ -112,7 +114,7 @@ func beatKey(opts []kgo.Opt) kmsg.Key {
 	return kmsg.Heartbeat
 }
 
-func TestHealthOfAMemberWithoutAnAssignment(t *testing.T) {
+func TestMemberWithEmptyAssignmentIsHealthy(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		first, second := w.patient(inGroup(opts...)...), w.patient(inGroup(opts...)...)
 		require.False(t, second.Health().Ready)
@@ -125,7 +127,7 @@ func TestHealthOfAMemberWithoutAnAssignment(t *testing.T) {
 	}, "range", "KIP-848")
 }
 
-func TestMemberIsNotReadyBeforeItHasJoined(t *testing.T) {
+func TestMemberIsNotReadyBeforeJoin(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		refuse := w.Fault(kfake.Fault{Keys: membershipKeys, Err: kerr.GroupAuthorizationFailed, TopLevel: true, Count: -1})
 		p := w.patient(inGroup(opts...)...)
@@ -143,14 +145,15 @@ func TestMemberIsNotReadyBeforeItHasJoined(t *testing.T) {
 	}, "range", "KIP-848")
 }
 
-// A coordinator may be looked for on somebody else's behalf.
-func TestMemberWithNothingToJoinForIsReadyWhateverElseTheClientIsUsedFor(t *testing.T) {
+// The transactional producer also sends FindCoordinator, which must not be
+// mistaken for a pending join.
+func TestTransactionalMemberWithoutTopicsIsReady(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		p := w.patient(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("later"), kgo.TransactionalID("x"))
 		require.NoError(t, p.BeginTransaction())
 		require.NoError(t, p.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr())
 		require.NoError(t, p.EndTransaction(t.Context(), kgo.TryCommit))
-		eventually(t, "a member with nothing to join for", func() bool { return p.Health().Ready })
+		eventually(t, "the member to be ready without joining", func() bool { return p.Health().Ready })
 		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseTopic}, causes(p.Health()))
 		p.AddConsumeTopics(topic)
 		p.PurgeTopicsFromConsuming("later")
@@ -169,7 +172,7 @@ func TestMemberWithNothingToJoinForIsReadyWhateverElseTheClientIsUsedFor(t *test
 	})
 }
 
-func TestMemberThatFindsNoCoordinatorIsNotReady(t *testing.T) {
+func TestMemberWithoutCoordinatorIsNotReady(t *testing.T) {
 	pattern := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$")}
 	for name, opts := range map[string][]kgo.Opt{
 		"classic": inGroup(), "KIP-848": inGroup(balancings["KIP-848"]...), "pattern": pattern, "pattern, KIP-848": append(pattern, balancings["KIP-848"]...),
@@ -201,20 +204,21 @@ func memberFindsNoCoordinator(t *testing.T, opts []kgo.Opt) {
 	})
 }
 
-func TestHealthOfAMemberThatHasLeft(t *testing.T) {
+func TestHealthAfterLeaveGroup(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		p := w.patient(inGroup(opts...)...)
 		p.well(t)
 		p.LeaveGroup()
-		eventually(t, "the end of the membership", func() bool { return !p.Health().Live })
+		eventually(t, "the member to leave the group", func() bool { return !p.Health().Live })
 		h := p.Health()
 		require.False(t, h.Ready)
 		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseLeftGroup}, causes(h))
 	}, "range", "KIP-848")
 }
 
-// A caller that hangs is told of. It may come back; with patterns it cannot.
-func TestHealthOfAMemberThatDoesNotPoll(t *testing.T) {
+// A member that exceeds MaxPollInterval recovers at its next poll, unless it
+// subscribes by regex.
+func TestHealthReportsMaxPollInterval(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		p := w.patient(inGroup(append(opts, rcconsumer.MaxPollInterval(30*time.Second))...)...)
 		eventually(t, "a partition", func() bool { return len(reads(p.Consumer)) == 1 })
@@ -237,16 +241,15 @@ func TestHealthOfAMemberThatDoesNotPoll(t *testing.T) {
 		h, r = gone.ails(t, rcconsumer.CauseLeftGroup)
 		require.Contains(t, r.Text, "the member has left its group: group r (no poll for 30s)")
 		require.False(t, h.Ready)
-		eventually(t, "the end of the membership", func() bool { return !gone.Health().Live })
+		eventually(t, "the member to leave the group", func() bool { return !gone.Health().Live })
 		gone.polls()
 		time.Sleep(time.Hour)
 		require.False(t, gone.Health().Ready || gone.Health().Live)
 	}, "range", "KIP-848")
 }
 
-// What the caller's own functions take their time for is no trouble of the
-// group's.
-func TestHealthIsSilentOnCallbacksThatTakeLong(t *testing.T) {
+// Time spent in application callbacks is not a group failure.
+func TestHealthIgnoresSlowCallbacks(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		calls := 0
 		rest := func() { calls++; time.Sleep(30 * time.Second) }
@@ -267,9 +270,9 @@ func TestHealthIsSilentOnCallbacksThatTakeLong(t *testing.T) {
 	}, "range", "KIP-848")
 }
 
-// A partition that the caller's own function leaves out is no trouble; one that
-// the coordinator refused is.
-func TestHealthOfAPartitionWithoutAnOffset(t *testing.T) {
+// Health reports a partition whose OffsetFetch failed, but not one that
+// AdjustFetchOffsetsFn removed.
+func TestHealthOfPartitionWithoutStartOffset(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		leaveOut := func(_ context.Context, m map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 			delete(m[topic], 1)
@@ -290,9 +293,9 @@ func TestHealthOfAPartitionWithoutAnOffset(t *testing.T) {
 	})
 }
 
-// Until its topic is there a member has nothing to join for; when it appears at
-// once, as at a start, the member is not called ready in between.
-func TestMemberIsNotReadyBetweenTheFirstAnswerAndItsJoin(t *testing.T) {
+// A member does not join until its topic exists. If the topic appears shortly
+// after startup, the member must not be ready before it joins.
+func TestMemberIsNotReadyBetweenMetadataAndJoin(t *testing.T) {
 	inGroups(t, 0, func(t *testing.T, w *world, opts []kgo.Opt) {
 		p := w.patient(inGroup(append(opts, kgo.MetadataMinAge(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)...)
 		for range 20 {
@@ -306,9 +309,9 @@ func TestMemberIsNotReadyBetweenTheFirstAnswerAndItsJoin(t *testing.T) {
 	}, "range", "KIP-848")
 }
 
-// A member that waits for others in a rebalance is not waiting for a coordinator
-// that is away.
-func TestHealthWhileOthersHoldUpARebalance(t *testing.T) {
+// Waiting for other members to rejoin must not be reported as an unresponsive
+// coordinator.
+func TestHealthIgnoresSlowRebalance(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		eager := kgo.Balancers(kgo.RangeBalancer())
 		held := make(chan struct{})
@@ -329,9 +332,9 @@ func TestHealthWhileOthersHoldUpARebalance(t *testing.T) {
 	})
 }
 
-// A member that has lost its partitions asks nobody but its coordinator, which
-// is away. That is no outage of the cluster.
-func TestCoordinatorThatIsAwayIsNoOutage(t *testing.T) {
+// A member that has lost its partitions contacts only its coordinator. If that
+// broker is down, every request fails although the cluster is up.
+func TestUnreachableCoordinatorIsNotClusterOutage(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		_, _, err := w.AddNode(-1, 9093)
 		require.NoError(t, err)
@@ -353,9 +356,8 @@ func TestCoordinatorThatIsAwayIsNoOutage(t *testing.T) {
 	}, "range", "KIP-848")
 }
 
-// A session of the group that has worked is the end of what failed before, however
-// short it was.
-func TestGroupThatWorkedForAMomentHasANewAge(t *testing.T) {
+// Even a short successful session clears earlier group failures.
+func TestGroupRecoveryResetsFailureAge(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		p := w.patient(inGroup(opts...)...)
 		eventually(t, "a partition", func() bool { return len(reads(p.Consumer)) == 1 })
@@ -365,15 +367,15 @@ func TestGroupThatWorkedForAMomentHasANewAge(t *testing.T) {
 			began := time.Now()
 			p.l.cut(refusal())
 			_, r := p.ails(t, rcconsumer.CauseGroup)
-			require.WithinDuration(t, began, r.Since, 6*time.Second, "the latest heartbeat may have been the last")
+			require.WithinDuration(t, began, r.Since, 6*time.Second, "the failure may date from the last successful heartbeat")
 			p.l.mend()
 		}
 	}, "range", "cooperative", "KIP-848")
 }
 
-// A member that was killed stays in its group until its session ends. The one
-// that takes over has to wait so long, and says for what.
-func TestMemberThatWaitsForOneThatIsGoneSaysSo(t *testing.T) {
+// A killed member stays in the group until its session times out. Health must
+// explain why its replacement cannot join yet.
+func TestHealthReportsWaitForDeadMember(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		killed := w.patient(inGroup(opts...)...)
 		killed.well(t)

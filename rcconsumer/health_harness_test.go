@@ -16,13 +16,13 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// cable dials the world's brokers, until it is cut.
+// faultyDialer dials the test brokers and can simulate a network outage.
 type cable struct {
 	w *world
 
 	mu    sync.Mutex
-	err   error  // of every dial
-	only  string // or of those of one address, if it is set
+	err   error  // if set, dials fail with this error
+	only  string // if set, err applies only to this address
 	conns []net.Conn
 }
 
@@ -39,7 +39,7 @@ func (l *cable) dial(ctx context.Context, network, addr string) (net.Conn, error
 	return conn, err
 }
 
-// cut ends all connections, and new ones fail with err.
+// disconnect closes all connections and makes new dials fail with err.
 func (l *cable) cut(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -56,7 +56,7 @@ func (l *cable) mend() {
 	l.err = nil
 }
 
-// refusal is what a dial of a port says that nobody listens on.
+// connRefused returns an error like that of dialling a closed port.
 func refusal() error {
 	return &net.OpError{Op: "dial", Net: "tcp", Addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 9092}, Err: refusedError{}}
 }
@@ -67,18 +67,17 @@ func (refusedError) Error() string   { return "refused" }
 func (refusedError) Timeout() bool   { return false }
 func (refusedError) Temporary() bool { return false }
 
-// patient is a world's consumer whose health is looked at.
+// healthConsumer is a consumer with a background poll loop and a faultyDialer.
 type patient struct {
 	*rcconsumer.Consumer
 	w *world
 	l *cable
 
 	mu   sync.Mutex
-	stop func()  // ends the polls
-	errs []error // that polls returned
+	stop func()  // stops the poll loop
+	errs []error // returned by polls
 }
 
-// told are the errors that polls returned.
 func (p *patient) told() []error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,7 +93,7 @@ func (w *world) patient(opts ...kgo.Opt) *patient {
 	return p
 }
 
-// polls polls all the time.
+// startPolling polls in the background until stopPolling is called.
 func (p *patient) polls() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -106,7 +105,7 @@ func (p *patient) polls() {
 				return
 			}
 			if errors.As(fs.Err(), new(*rcconsumer.PollIntervalError)) {
-				time.Sleep(100 * time.Millisecond) // it may come at once
+				time.Sleep(100 * time.Millisecond) // avoids a busy loop, as this error may repeat immediately
 			}
 			p.note(fs)
 			p.AllowRebalance()
@@ -123,7 +122,6 @@ func (p *patient) note(fs kgo.Fetches) {
 	fs.EachError(func(_ string, _ int32, err error) { p.errs = append(p.errs, err) })
 }
 
-// rests polls no more.
 func (p *patient) rests() {
 	p.mu.Lock()
 	stop := p.stop
@@ -131,7 +129,7 @@ func (p *patient) rests() {
 	stop()
 }
 
-// reason is that of a cause, if there is one.
+// findReason returns the first reason with the given cause.
 func reason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reason, ok bool) {
 	i := slices.IndexFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == cause })
 	if i < 0 {
@@ -140,7 +138,8 @@ func reason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reason, o
 	return h.Details[i], true
 }
 
-// ails waits until there is a reason of a cause, with a text if one is given.
+// waitForCause waits until Health reports a reason that has the given cause and
+// contains the optional text.
 func (p *patient) ails(t *testing.T, cause rcconsumer.Cause, text ...string) (h rcconsumer.Health, r rcconsumer.Reason) {
 	t.Helper()
 	for until := time.Now().Add(5 * patience); ; time.Sleep(10 * time.Millisecond) {
@@ -149,11 +148,11 @@ func (p *patient) ails(t *testing.T, cause rcconsumer.Cause, text ...string) (h 
 		if found, ok := reason(h, cause); ok && strings.Contains(found.Text, strings.Join(text, "")) {
 			return h, found
 		}
-		require.True(t, time.Now().Before(until), "waited for %s: %q", cause, h.Reasons)
+		require.True(t, time.Now().Before(until), "timed out waiting for cause %s: %q", cause, h.Reasons)
 	}
 }
 
-// well waits until the consumer is ready and there is nothing to tell.
+// waitHealthy waits until the consumer is ready and reports no reasons.
 func (p *patient) well(t *testing.T) {
 	t.Helper()
 	var h rcconsumer.Health
@@ -162,16 +161,16 @@ func (p *patient) well(t *testing.T) {
 			require.True(t, h.Live)
 			return
 		}
-		require.True(t, time.Now().Before(until), "waited for health: %+v", h)
+		require.True(t, time.Now().Before(until), "timed out waiting for a healthy consumer: %+v", h)
 	}
 }
 
-// checkHealth checks what holds for every health.
+// checkHealth verifies the invariants of a Health value.
 func checkHealth(t *testing.T, h rcconsumer.Health) {
 	t.Helper()
 	require.Len(t, h.Reasons, len(h.Details))
-	require.True(t, h.Live || !h.Ready, "what is dead is not ready")
-	require.True(t, h.Ready || len(h.Reasons) > 0, "who is not ready says why")
+	require.True(t, h.Live || !h.Ready, "Ready implies Live")
+	require.True(t, h.Ready || len(h.Reasons) > 0, "an unready consumer must give a reason")
 	for i, d := range h.Details {
 		require.Equal(t, h.Reasons[i], d.Text)
 		require.GreaterOrEqual(t, d.Age, time.Duration(0))

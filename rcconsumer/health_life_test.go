@@ -17,7 +17,6 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// causes are those of a health.
 func causes(h rcconsumer.Health) (all []rcconsumer.Cause) {
 	for _, d := range h.Details {
 		all = append(all, d.Cause)
@@ -25,29 +24,29 @@ func causes(h rcconsumer.Health) (all []rcconsumer.Cause) {
 	return all
 }
 
-func TestHealthWithNothingToRead(t *testing.T) {
+func TestHealthOfIdleConsumer(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		c := w.consumer()
-		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health(), "there is nothing to wait for")
+		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health(), "a consumer without a subscription is healthy")
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health())
 		c.AddConsumeTopics("missing")
-		eventually(t, "a reason", func() bool { return len(c.Health().Reasons) == 1 })
+		eventually(t, "Health to report a reason", func() bool { return len(c.Health().Reasons) == 1 })
 		c.PurgeTopicsFromConsuming("missing")
-		eventually(t, "no reason", func() bool { return len(c.Health().Reasons) == 0 })
+		eventually(t, "the reason to clear", func() bool { return len(c.Health().Reasons) == 0 })
 		c.AddConsumeTopics(topic)
 		eventually(t, "a partition", func() bool { return len(reads(c)) == 1 })
 		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health())
 		c.PauseFetchTopics(topic)
 		time.Sleep(10 * time.Minute)
-		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health(), "a pause is no trouble")
+		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health(), "a paused consumer is healthy")
 	})
 }
 
-// It starts unready, is told what fails, and is ready as soon as somebody
-// answers. A restart would change nothing.
-func TestHealthOfAConsumerThatFindsNoCluster(t *testing.T) {
+// The consumer is unready until a broker responds. It stays live, because a
+// restart would not help.
+func TestHealthWithUnreachableCluster(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0)
 		l := &cable{w: w, err: refusal()}
@@ -59,21 +58,21 @@ func TestHealthOfAConsumerThatFindsNoCluster(t *testing.T) {
 		time.Sleep(time.Hour)
 		h = c.Health()
 		require.False(t, h.Ready)
-		require.True(t, h.Live, "a restart would not help")
+		require.True(t, h.Live, "an outage must not fail liveness")
 		require.Equal(t, []rcconsumer.Cause{
 			rcconsumer.CauseUnreachable, rcconsumer.CauseStarting, rcconsumer.CauseBroker, rcconsumer.CauseMetadata,
 		}, causes(h))
 		require.InDelta(t, time.Hour, h.Details[0].Age, float64(time.Second))
 		l.mend()
-		eventually(t, "an answer", func() bool { h := c.Health(); return h.Ready && len(h.Reasons) == 0 })
+		eventually(t, "a response", func() bool { h := c.Health(); return h.Ready && len(h.Reasons) == 0 })
 	})
 }
 
-func TestHealthOfAConsumerThatIsClosed(t *testing.T) {
+func TestHealthAfterClose(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0)
 		c := w.consumer(kgo.ConsumeTopics(topic))
-		eventually(t, "the first answer", func() bool { return c.Health().Ready })
+		eventually(t, "the first response", func() bool { return c.Health().Ready })
 		c.Close()
 		for range 2 {
 			h := c.Health()
@@ -85,7 +84,7 @@ func TestHealthOfAConsumerThatIsClosed(t *testing.T) {
 
 		ctx, cancel := context.WithCancel(t.Context())
 		c = w.consumer(kgo.ConsumeTopics(topic), kgo.WithContext(ctx))
-		eventually(t, "the first answer", func() bool { return c.Health().Ready })
+		eventually(t, "the first response", func() bool { return c.Health().Ready })
 		cancel()
 		time.Sleep(time.Minute)
 		h := c.Health()
@@ -95,7 +94,7 @@ func TestHealthOfAConsumerThatIsClosed(t *testing.T) {
 	})
 }
 
-// A Close that takes its time must not get the process killed meanwhile.
+// A slow Close must not fail the liveness probe, which would kill the process.
 func TestHealthWhileClosing(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0)
@@ -115,8 +114,8 @@ func TestHealthWhileClosing(t *testing.T) {
 	})
 }
 
-// An answer that is late is told before its request fails.
-func TestHealthTellsOfAnAnswerThatIsLate(t *testing.T) {
+// Health reports an overdue response before the request times out.
+func TestHealthReportsLateResponse(t *testing.T) {
 	inWorld(t, 2, 2, func(t *testing.T, w *world) {
 		w.forge(0)
 		w.forge(1)
@@ -127,15 +126,15 @@ func TestHealthTellsOfAnAnswerThatIsLate(t *testing.T) {
 		require.Contains(t, r.Text, "answers are late: broker 1 (Fetch)")
 		require.Less(t, r.Age, 7*time.Second)
 		h, _ := p.ails(t, rcconsumer.CauseBroker)
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseBroker}, causes(h), "it is told once")
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseBroker}, causes(h), "the failure must be reported under one cause")
 		require.True(t, h.Ready)
 		w.change(func() { w.mute[1] = false })
 		p.well(t)
 	})
 }
 
-// The transaction is younger than the offset it holds back.
-func TestBlockedIsAsOldAsTheTransaction(t *testing.T) {
+// The LSO may have been constant long before the transaction began.
+func TestBlockedAgeStartsWithTransaction(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4))
 		p := w.patient(kgo.ConsumeTopics(topic))
@@ -150,13 +149,13 @@ func TestBlockedIsAsOldAsTheTransaction(t *testing.T) {
 		require.WithinDuration(t, opened.Add(rcconsumer.DefaultBlockedAfter), time.Now(), 2*time.Second)
 
 		p.PauseFetchTopics(topic)
-		require.Empty(t, p.Health().Reasons, "who is paused waits for nothing")
+		require.Empty(t, p.Health().Reasons, "a paused partition is not blocked")
 		p.ResumeFetchTopics(topic)
 		p.ails(t, rcconsumer.CauseBlocked)
 	})
 }
 
-func TestNobodyIsBlockedWhoReadsUncommitted(t *testing.T) {
+func TestReadUncommittedIsNeverBlocked(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4))
 		w.change(func() { f.lso = 2 })
@@ -167,8 +166,8 @@ func TestNobodyIsBlockedWhoReadsUncommitted(t *testing.T) {
 	})
 }
 
-// A wrong password is told as what it is, with neither it nor the name.
-func TestHealthTellsOfARefusedLogIn(t *testing.T) {
+// The reason must not contain the user name or the password.
+func TestHealthReportsAuthenticationFailure(t *testing.T) {
 	for _, group := range [][]kgo.Opt{nil, {kgo.ConsumerGroup("g")}} {
 		makeWorld(t, 1, 1, func(t *testing.T, w *world) {
 			w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.SASLAuthenticate}, Err: kerr.SaslAuthenticationFailed, TopLevel: true, Count: -1})
@@ -189,8 +188,8 @@ func TestHealthTellsOfARefusedLogIn(t *testing.T) {
 	}
 }
 
-// The brokers that took over are fine, and the one that is gone is forgotten.
-func TestHealthForgetsABrokerThatNobodyNeeds(t *testing.T) {
+// A broker failure clears once its partitions have moved to healthy brokers.
+func TestHealthIgnoresUnusedBroker(t *testing.T) {
 	inWorld(t, 2, 2, func(t *testing.T, w *world) {
 		w.forge(0)
 		w.forge(1)
@@ -207,8 +206,8 @@ func TestHealthForgetsABrokerThatNobodyNeeds(t *testing.T) {
 	})
 }
 
-// A pause of what fails ends the attempts, so that nothing is known any more.
-func TestHealthIsSilentOnFailuresOfWhatIsPaused(t *testing.T) {
+// A paused partition is not fetched, so its last failure may be out of date.
+func TestHealthIgnoresPausedPartitions(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0)
 		p := w.patient(kgo.ConsumeTopics(topic))
@@ -220,7 +219,7 @@ func TestHealthIsSilentOnFailuresOfWhatIsPaused(t *testing.T) {
 		time.Sleep(time.Minute)
 		p.ResumeFetchTopics(topic)
 		_, r := p.ails(t, rcconsumer.CauseFetch)
-		require.Equal(t, first.Since, r.Since, "no success came in between")
+		require.Equal(t, first.Since, r.Since, "pausing must not reset the age of the failure")
 		recovers(w, p)
 		p.well(t)
 		w.change(func() { w.broken[0] = true })
@@ -230,26 +229,26 @@ func TestHealthIsSilentOnFailuresOfWhatIsPaused(t *testing.T) {
 	})
 }
 
-func TestBlockedAfterIsChecked(t *testing.T) {
+func TestBlockedAfterValidation(t *testing.T) {
 	_, err := rcconsumer.New(rcconsumer.BlockedAfter(-1))
 	require.EqualError(t, err, "BlockedAfter(-1ns): must not be negative")
 }
 
-// Metadata names what a group subscribes to as well, although no partition of it
-// is read.
-func TestHealthOfAGroupTellsOfItsTopics(t *testing.T) {
+// Metadata requests include the subscribed topics even when no partition is
+// assigned.
+func TestHealthReportsGroupTopicErrors(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		remove := w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: topic, Err: kerr.TopicAuthorizationFailed, Count: -1}).Remove
 		p := w.patient(kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic))
 		_, r := p.ails(t, rcconsumer.CauseMissingRight)
 		require.Contains(t, r.Text, "a right is missing: t (TOPIC_AUTHORIZATION_FAILED)")
-		eventually(t, "a member with nothing to join for", func() bool { return p.Health().Ready })
+		eventually(t, "the member to be ready without joining", func() bool { return p.Health().Ready })
 		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseMissingRight}, causes(p.Health()))
 		remove()
 		p.well(t)
 		require.Equal(t, []string{"t/0"}, reads(p.Consumer))
 		for _, err := range p.told() {
-			require.NotContains(t, err.Error(), "metadata: TOPIC_AUTHORIZATION_FAILED", "kgo hands it out already")
+			require.NotContains(t, err.Error(), "metadata: TOPIC_AUTHORIZATION_FAILED", "must not duplicate the error that kgo returns")
 		}
 		p.AddConsumeTopics("later")
 		p.ails(t, rcconsumer.CauseTopic)
@@ -258,9 +257,9 @@ func TestHealthOfAGroupTellsOfItsTopics(t *testing.T) {
 	})
 }
 
-// Answers that are errors do not make the ends of a partition late: there is one
-// cause, and one reason.
-func TestAnswersThatAreErrorsAreNotLate(t *testing.T) {
+// A failing partition has one reason. Its stale end offsets must not also be
+// reported as a late response.
+func TestErrorResponsesAreNotReportedAsLate(t *testing.T) {
 	t.Parallel()
 	for _, err := range []*kerr.Error{kerr.TopicAuthorizationFailed, kerr.UnknownTopicOrPartition, kerr.KafkaStorageError} {
 		t.Run(err.Message, func(t *testing.T) {

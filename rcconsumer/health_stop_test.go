@@ -13,8 +13,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// Where reading stops at an offset a seek is what goes on, and health says where.
-func TestHealthTellsWhereReadingStops(t *testing.T) {
+// Health gives the offset of the batch, so that an operator can seek past it.
+func TestHealthReportsUnreadableBatch(t *testing.T) {
 	t.Parallel()
 	stopped, unreadable := rcconsumer.CauseStopped, rcconsumer.CauseUnreadable
 	for _, test := range []struct {
@@ -24,7 +24,7 @@ func TestHealthTellsWhereReadingStops(t *testing.T) {
 		log   []batchtest.Entry
 		opts  []kgo.Opt
 	}{
-		{"damaged", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", damaged(batchtest.Data(10, 19).Flip(-3)), nil},
+		{"corrupt", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", damaged(batchtest.Data(10, 19).Flip(-3)), nil},
 		{"undecodable", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", damaged(badRecords()), nil},
 		{
 			"too large", stopped, "t/0 (batch at offset 10 is too large)",
@@ -42,14 +42,14 @@ func TestHealthTellsWhereReadingStops(t *testing.T) {
 				for range 200 {
 					time.Sleep(300 * time.Millisecond)
 					_, r := p.ails(t, test.cause)
-					require.Equal(t, first.Since, r.Since, "it is fetched again and again, which is no success")
+					require.Equal(t, first.Since, r.Since, "refetching the batch must not reset the age of the failure")
 				}
 				seek(p.Consumer, 20)
 				p.well(t)
 				w.change(func() { f.log = batchtest.Log{batchtest.Data(0, 29)} })
 				seek(p.Consumer, 0)
 				for range 1000 {
-					require.Empty(t, p.Health().Reasons, "it is another reading")
+					require.Empty(t, p.Health().Reasons, "the failure must not reappear after a seek")
 					time.Sleep(time.Millisecond)
 				}
 			})
@@ -57,7 +57,7 @@ func TestHealthTellsWhereReadingStops(t *testing.T) {
 	}
 }
 
-func TestHealthTellsOfAnAnomalyThatStops(t *testing.T) {
+func TestHealthReportsAnomalyStop(t *testing.T) {
 	test := contradictions()[0]
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, test.log...)
@@ -70,7 +70,7 @@ func TestHealthTellsOfAnAnomalyThatStops(t *testing.T) {
 	})
 }
 
-func TestHealthTellsOfATopicThatIsAnotherAndMayNotBeReadAnew(t *testing.T) {
+func TestHealthReportsRecreatedTopicWithoutReset(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		p := w.patient(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))
 		p.well(t)
@@ -82,7 +82,7 @@ func TestHealthTellsOfATopicThatIsAnotherAndMayNotBeReadAnew(t *testing.T) {
 	})
 }
 
-func TestHealthTellsOfAStartThatTheGroupDoesNotHave(t *testing.T) {
+func TestHealthReportsMissingCommittedOffset(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, values(3)...)
 		committed := kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted())
@@ -95,7 +95,7 @@ func TestHealthTellsOfAStartThatTheGroupDoesNotHave(t *testing.T) {
 	})
 }
 
-func TestHealthTellsOfEpochsThatCannotBeAskedFor(t *testing.T) {
+func TestHealthReportsValidationFailure(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		w.refuseEnds(kerr.KafkaStorageError, 5)
@@ -105,18 +105,18 @@ func TestHealthTellsOfEpochsThatCannotBeAskedFor(t *testing.T) {
 	})
 }
 
-// An answer that brings nothing usable, and one that contradicts ListOffsets.
-func TestHealthTellsOfAnswersThatMakeNoSense(t *testing.T) {
+// One response has no usable batch, and the other contradicts ListOffsets.
+func TestHealthReportsInvalidResponses(t *testing.T) {
 	for name, test := range map[string]struct {
 		cause  rcconsumer.Cause
 		text   string
 		script func(ask) *kmsg.FetchResponseTopicPartition
 	}{
-		"bytes below the fetch offset": {
+		"batches below the fetch offset": {
 			rcconsumer.CauseUnreadable, "t/0 (no complete batch at offset 5)",
 			func(ask) *kmsg.FetchResponseTopicPartition { return batchtest.Log{batchtest.Data(0, 4)}.Partition(nil) },
 		},
-		"out of a range that it is in": {
+		"spurious OFFSET_OUT_OF_RANGE": {
 			rcconsumer.CauseFetch, "t/0 (OFFSET_OUT_OF_RANGE)",
 			func(ask) *kmsg.FetchResponseTopicPartition { return failure(kerr.OffsetOutOfRange) },
 		},
@@ -138,8 +138,8 @@ func TestHealthTellsOfAnswersThatMakeNoSense(t *testing.T) {
 	}
 }
 
-// Data is a success like an answer without any.
-func TestDataEndsAStreak(t *testing.T) {
+// A response with records clears a failure, just as an empty response does.
+func TestFetchedRecordsClearFetchFailure(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		p := w.patient(startAt(0))
@@ -156,8 +156,7 @@ func TestDataEndsAStreak(t *testing.T) {
 	})
 }
 
-// A seek ends the search for an offset, and what was amiss with it.
-func TestSeekEndsWhatWasAmissWithTheSearchForAnOffset(t *testing.T) {
+func TestSeekClearsListOffsetsFailure(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		refuseListing := func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {

@@ -14,18 +14,20 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// ailment is something that goes wrong, and right again.
+// healthFault is a reversible fault and the reason that Health must report for
+// it.
 type ailment struct {
 	name    string
 	cause   rcconsumer.Cause
-	text    string // what the reason contains
+	text    string // substring of the reason
 	unready bool
 	opts    []kgo.Opt
 	begin   func(*world, *patient)
 	end     func(*world, *patient)
 }
 
-// fails scripts partition 0 to answer Fetch with an error.
+// injectFetchError returns a function that makes fetches of partition 0 fail
+// with err.
 func fails(err *kerr.Error) func(*world, *patient) {
 	return func(w *world, _ *patient) {
 		w.change(func() {
@@ -36,7 +38,7 @@ func fails(err *kerr.Error) func(*world, *patient) {
 
 func recovers(w *world, _ *patient) { w.change(func() { w.forged[0].script = nil }) }
 
-// faulty has a fault until the end.
+// persistentFault returns functions that install and remove f.
 func faulty(f kfake.Fault) (begin, end func(*world, *patient)) {
 	f.Count = -1
 	var remove func()
@@ -45,43 +47,43 @@ func faulty(f kfake.Fault) (begin, end func(*world, *patient)) {
 
 var readingAilments = []ailment{
 	{
-		name: "no broker can be dialled", cause: rcconsumer.CauseUnreachable, text: "dial 127.0.0.1:9092", unready: true,
+		name: "all brokers unreachable", cause: rcconsumer.CauseUnreachable, text: "dial 127.0.0.1:9092", unready: true,
 		begin: func(_ *world, p *patient) { p.l.cut(refusal()) }, end: func(_ *world, p *patient) { p.l.mend() },
 	},
 	{
-		name: "one broker cannot be reached", cause: rcconsumer.CauseBroker, text: "broker 1 (closed at once",
+		name: "one broker disconnects", cause: rcconsumer.CauseBroker, text: "broker 1 (closed at once",
 		begin: func(w *world, _ *patient) { w.change(func() { w.broken[1] = true }) },
 		end:   func(w *world, _ *patient) { w.change(func() { w.broken[1] = false }) },
 	},
 	{
-		name: "one broker does not answer", cause: rcconsumer.CauseBroker, text: "broker 1 (timeout)",
+		name: "one broker times out", cause: rcconsumer.CauseBroker, text: "broker 1 (timeout)",
 		begin: func(w *world, _ *patient) { w.change(func() { w.mute[1] = true }) },
 		end:   func(w *world, _ *patient) { w.change(func() { w.mute[1] = false }) },
 	},
 	{
-		name: "metadata cannot be had", cause: rcconsumer.CauseMetadata, text: "metadata cannot be had",
+		name: "Metadata fails", cause: rcconsumer.CauseMetadata, text: "metadata cannot be had",
 		begin: func(w *world, p *patient) { w.see(func() { w.deaf = true }); p.AddConsumeTopics("new") },
 		end:   func(w *world, p *patient) { w.see(func() { w.deaf = false }); p.PurgeTopicsFromConsuming("new") },
 	},
 	{
-		name: "a topic does not exist", cause: rcconsumer.CauseTopic, text: "later (UNKNOWN_TOPIC_OR_PARTITION)",
+		name: "unknown topic", cause: rcconsumer.CauseTopic, text: "later (UNKNOWN_TOPIC_OR_PARTITION)",
 		begin: func(_ *world, p *patient) { p.AddConsumeTopics("later") },
 		end:   func(_ *world, p *patient) { p.PurgeTopicsFromConsuming("later") },
 	},
 	{
-		name: "leaders are not known", cause: rcconsumer.CauseLeader, text: "t/0 (NOT_LEADER_FOR_PARTITION)",
+		name: "unknown leader", cause: rcconsumer.CauseLeader, text: "t/0 (NOT_LEADER_FOR_PARTITION)",
 		begin: fails(kerr.NotLeaderForPartition), end: recovers,
 	},
 	{
-		name: "no right to read a topic", cause: rcconsumer.CauseMissingRight, text: "t/0 (TOPIC_AUTHORIZATION_FAILED)",
+		name: "missing topic ACL", cause: rcconsumer.CauseMissingRight, text: "t/0 (TOPIC_AUTHORIZATION_FAILED)",
 		begin: fails(kerr.TopicAuthorizationFailed), end: recovers,
 	},
 	{
-		name: "Fetch fails otherwise", cause: rcconsumer.CauseFetch, text: "t/0 (KAFKA_STORAGE_ERROR)",
+		name: "storage error", cause: rcconsumer.CauseFetch, text: "t/0 (KAFKA_STORAGE_ERROR)",
 		begin: fails(kerr.KafkaStorageError), end: recovers,
 	},
 	{
-		name: "a broker cannot read its log", cause: rcconsumer.CauseUnreadable, text: "t/0 (CORRUPT_MESSAGE)",
+		name: "corrupt log on the broker", cause: rcconsumer.CauseUnreadable, text: "t/0 (CORRUPT_MESSAGE)",
 		begin: fails(kerr.CorruptMessage), end: recovers,
 	},
 	{
@@ -96,7 +98,7 @@ var readingAilments = []ailment{
 		end: func(w *world, _ *patient) { w.change(func() { w.forged[0].lso = w.forged[0].hw }) },
 	},
 	{
-		name: "offsets cannot be listed", cause: rcconsumer.CauseListOffsets, text: "t/2 (UNKNOWN_SERVER_ERROR)",
+		name: "ListOffsets fails", cause: rcconsumer.CauseListOffsets, text: "t/2 (UNKNOWN_SERVER_ERROR)",
 		begin: func(w *world, p *patient) {
 			w.see(func() {
 				w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
@@ -114,21 +116,21 @@ var readingAilments = []ailment{
 		end: func(w *world, _ *patient) { w.see(func() { w.editList = nil }) },
 	},
 	{
-		name: "an offset is gone and nobody may move", cause: rcconsumer.CauseStopped, text: "t/0 (OFFSET_OUT_OF_RANGE)",
+		name: "out of range without a reset policy", cause: rcconsumer.CauseStopped, text: "t/0 (OFFSET_OUT_OF_RANGE)",
 		opts:  []kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())},
 		begin: func(_ *world, p *patient) { seek(p.Consumer, 99) },
 		end:   func(_ *world, p *patient) { seek(p.Consumer, 5) },
 	},
 	{
-		name: "nobody polls", cause: rcconsumer.CauseNotPolled, text: "records wait for a poll: t/0",
+		name: "the application is not polling", cause: rcconsumer.CauseNotPolled, text: "records wait for a poll: t/0",
 		begin: func(_ *world, p *patient) { p.rests(); seek(p.Consumer, 0) },
 		end:   func(_ *world, p *patient) { p.polls() },
 	},
 }
 
-// Each thing that would be retried without a word is told with its age, which
-// grows, ends with the first success, and begins anew the next time.
-func TestHealthTellsWhatGoesWrongAndForHowLong(t *testing.T) {
+// Health reports each failure that the consumer retries in the background. Its
+// age grows until the first success, and restarts if the failure recurs.
+func TestHealthReportsFaultsWithAge(t *testing.T) {
 	t.Parallel()
 	for _, a := range readingAilments {
 		t.Run(a.name, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// probed is what a probe gets.
+// probeHealthz sends a request to the Healthz handler and returns the response.
 func probed(c *rcconsumer.Consumer, method, target string) *http.Response {
 	mux := http.NewServeMux()
 	mux.Handle("/some/where/", c.Healthz())
@@ -30,7 +30,7 @@ func bodyOf(t *testing.T, r *http.Response) string {
 	return string(body)
 }
 
-func TestHealthzAnswersProbes(t *testing.T) {
+func TestHealthzProbes(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0)
 		l := &cable{w: w}
@@ -46,7 +46,7 @@ func TestHealthzAnswersProbes(t *testing.T) {
 		l.cut(refusal())
 		eventually(t, "status 503", func() bool { return probed(c, http.MethodGet, "").StatusCode == http.StatusServiceUnavailable })
 		require.Equal(t, http.StatusServiceUnavailable, probed(c, http.MethodGet, "?live=0").StatusCode)
-		require.Equal(t, http.StatusOK, probed(c, http.MethodGet, "?live=1").StatusCode, "a restart would not help")
+		require.Equal(t, http.StatusOK, probed(c, http.MethodGet, "?live=1").StatusCode, "an outage must not fail liveness")
 		var got struct {
 			Schema      string
 			Ready, Live bool
@@ -77,7 +77,7 @@ func TestHealthzAnswersProbes(t *testing.T) {
 	})
 }
 
-func TestHealthzRefusesWhatItDoesNotUnderstand(t *testing.T) {
+func TestHealthzRejectsInvalidRequests(t *testing.T) {
 	c, err := rcconsumer.New(kgo.SeedBrokers("127.0.0.1:1"))
 	require.NoError(t, err)
 	defer c.Close()

@@ -13,17 +13,19 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// These tests weigh the heap of the process, so none of them is parallel.
+// The tests in this file measure the process heap, so they must not run in
+// parallel.
 
 const mib = 1 << 20
 
-// heapScale measures the live heap that a client adds to a world.
+// heapMeter measures the live heap that a client adds to a testEnv.
 type heapScale struct {
 	cable cable
 	base  int64
 }
 
-// forgeEach gives each partition a log, and returns a scale that excludes the logs.
+// stubAll stubs each partition with a log, and returns a heapMeter that excludes
+// the logs.
 func (w *world) forgeEach(partitions int32, log func(partition int32) batchtest.Log) *heapScale {
 	for p := range partitions {
 		w.forge(p, log(p)...)
@@ -42,8 +44,8 @@ func (s *heapScale) opts(more ...kgo.Opt) []kgo.Opt {
 	return append(more, kgo.ConsumeTopics(topic), kgo.Dialer(s.cable.dial))
 }
 
-// live lets the client fill its buffer, and returns the live bytes. It cuts the
-// connections meanwhile, because kfake keeps a write buffer for each.
+// live lets the client fill its buffer and returns the live bytes. It
+// disconnects while measuring, because kfake keeps a write buffer per connection.
 func (s *heapScale) live() int64 {
 	s.cable.w.pause(10 * time.Second)
 	s.cable.cut(refusal())
@@ -56,7 +58,8 @@ func (s *heapScale) live() int64 {
 	return int64(m.HeapAlloc) - s.base
 }
 
-// batchesOf returns a log of n batches with the given records of size bytes.
+// batchesOf returns a log of n batches with the given record count and value
+// size.
 func batchesOf(n, records int64, size int, codec batchtest.Codec) (log batchtest.Log) {
 	value := make([]byte, size)
 	for i := range n {
@@ -163,7 +166,7 @@ func TestFetchLimitsBoundTheLiveHeapAsInKgo(t *testing.T) {
 				theirs, ours := weigh(w.client(opts...)), weigh(w.consumer(opts...))
 				t.Logf("kgo %.1f MiB, ours %.1f MiB", float64(theirs)/mib, float64(ours)/mib)
 				if concurrent < 0 {
-					theirs += mib // we prefetch one more response
+					theirs += mib // the Consumer prefetches one more response
 				}
 				require.Less(t, ours, theirs+mib/2)
 			})

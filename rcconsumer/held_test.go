@@ -11,24 +11,24 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// Source: KAFKA-20716: after an unclean election the marker of a transaction is
-// gone and nobody writes it again. The reader stops in front of it for good, and
-// says so.
-func TestStableOffsetThatStandsStillIsToldWithItsAge(t *testing.T) {
+// An unclean election can lose a transaction marker, which is never rewritten.
+// The consumer then stays at the LSO and reports how long it has been stuck.
+// Source: KAFKA-20716.
+func TestStuckLSOIsReportedWithAge(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(1), batchtest.Data(2, 2))
 		w.change(func() { f.lso = 1 })
 		c := w.consumer(startAt(0), rcconsumer.ReturnOnProgress())
 		require.Equal(t, []int64{0}, readOffsets(t, c, 1))
-		eventually(t, "the end", func() bool { return position(c).CaughtUp() })
-		for poll(c, time.Second) == nil { // progress that was made before
+		eventually(t, "the consumer to catch up", func() bool { return position(c).CaughtUp() })
+		for poll(c, time.Second) == nil { // drain pending progress notifications
 			continue
 		}
 		silent(t, c, time.Hour)
 		l := lagOf(c)
 		require.Equal(t, []int64{1, 1, 3}, []int64{l.Next, l.LastStableOffset, l.HighWatermark})
 		require.Zero(t, l.ReadableLag())
-		require.Zero(t, l.OldestUnread, "nothing readable is old")
+		require.Zero(t, l.OldestUnread, "no readable record is pending")
 		require.Equal(t, int64(2), l.HeldBack())
 		require.InDelta(t, time.Hour.Seconds(), time.Since(l.StableSince).Seconds(), 5)
 		require.Less(t, time.Since(l.UpdatedAt), 5*time.Second)
@@ -39,9 +39,9 @@ func TestStableOffsetThatStandsStillIsToldWithItsAge(t *testing.T) {
 	})
 }
 
-// Sources: KAFKA-14884, KAFKA-18957: a late write opens a transaction that
-// nobody ends, until an admin does.
-func TestHangingTransactionHoldsBackUntilItIsAborted(t *testing.T) {
+// A delayed Produce request can open a transaction that only an administrator
+// can abort. Sources: KAFKA-14884, KAFKA-18957.
+func TestHangingTransactionBlocksUntilAborted(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 0).Txn(1), batchtest.Abort(1, 1), batchtest.Data(2, 2).Txn(1), batchtest.Data(3, 99), batchtest.Abort(100, 1))
 		w.change(func() { f.lso, f.hw, f.aborted = 2, 100, batchtest.Aborted(1, 0) })

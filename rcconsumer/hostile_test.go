@@ -17,20 +17,21 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// liar answers a Fetch with anything but a wrong log: parts of it from anywhere,
-// damaged, cut, with absurd ends, errors of every kind.
+// faultyBroker generates random faulty Fetch responses: repeated, corrupt or
+// truncated batches, extreme offsets and arbitrary error codes. Every intact
+// batch of the requested partition comes from log.
 type liar struct {
 	*rand.Rand
 	log  []batchtest.Entry
 	list []kmsg.FetchResponseTopicPartitionAbortedTransaction
 }
 
-// absurd are ends of a log that no broker has.
+// extremeOffsets are boundary values for the offset fields of a response.
 var absurd = []int64{math.MinInt64, -2, -1, 0, 1, 30, 1 << 40, math.MaxInt64 - 1, math.MaxInt64}
 
 func (l *liar) end() int64 { return absurd[l.IntN(len(absurd))] }
 
-// after is the index of the first entry that ends above an offset.
+// indexAfter returns the index of the first log entry that ends after offset.
 func (l *liar) after(offset int64) int {
 	for i, e := range l.log {
 		if (batchtest.Log{e}).End() > offset {
@@ -40,8 +41,9 @@ func (l *liar) after(offset int64) int {
 	return len(l.log)
 }
 
-// listed is the list for bytes that begin with an entry of the log: a broker
-// leaves out what ended before. The marker is 5 offsets behind its first offset.
+// abortedFor returns the aborted transactions for a response that starts at
+// log[first]. Like a broker, it omits transactions that ended earlier. In
+// variedLog, each abort marker is 5 offsets after the transaction's first offset.
 func (l *liar) listed(offset int64, first int) (list []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
 	from := min(offset, batchtest.Log(l.log[:first]).End())
 	for _, a := range l.list {
@@ -55,7 +57,7 @@ func (l *liar) listed(offset int64, first int) (list []kmsg.FetchResponseTopicPa
 func (l *liar) part(a ask) *kmsg.FetchResponseTopicPartition {
 	first := l.after(a.offset)
 	if l.IntN(8) == 0 {
-		first = l.IntN(first + 1) // batches that were read already
+		first = l.IntN(first + 1) // resend consumed batches
 	}
 	some := batchtest.Log(l.log[first:min(first+l.IntN(5), len(l.log))])
 	sp := some.Partition(l.listed(a.offset, first))
@@ -73,7 +75,7 @@ func (l *liar) part(a ask) *kmsg.FetchResponseTopicPartition {
 			sp.RecordBatches = sp.RecordBatches[:l.IntN(n)]
 		}
 	case 3:
-		if len(some) > 0 { // the first 16 bytes of a batch are under no CRC
+		if len(some) > 0 { // the CRC does not cover the first 16 bytes of a batch
 			last := len(some[len(some)-1].Bytes())
 			sp.RecordBatches[len(sp.RecordBatches)-last+16+l.IntN(last-16)] ^= 1 << l.IntN(8)
 		}
@@ -84,7 +86,7 @@ func (l *liar) part(a ask) *kmsg.FetchResponseTopicPartition {
 	case 6:
 		sp.PreferredReadReplica = int32(l.IntN(4))
 	case 7:
-		if end := l.end(); end < 0 || end >= a.offset { // below it says that the log was truncated
+		if end := l.end(); end < 0 || end >= a.offset { // a lower end offset would signal a real truncation
 			sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = int32(l.IntN(9)), end
 		}
 		sp.SnapshotID.EndOffset = l.end()
@@ -95,7 +97,8 @@ func (l *liar) part(a ask) *kmsg.FetchResponseTopicPartition {
 	return sp
 }
 
-// response spoils what is around the partitions.
+// mutateResponse randomizes the top-level fields, and adds or removes topics and
+// partitions.
 func (l *liar) response(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	resp.ThrottleMillis = []int32{math.MinInt32, -1, 0, 0, 0, 300}[l.IntN(6)]
 	resp.SessionID = int32(l.Uint32())
@@ -108,7 +111,7 @@ func (l *liar) response(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	t := &resp.Topics[0]
 	switch l.IntN(8) {
 	case 0:
-		resp.Topics = append(resp.Topics, *t) // twice
+		resp.Topics = append(resp.Topics, *t) // duplicate topic
 	case 1:
 		stranger := *t
 		stranger.Topic, stranger.TopicID = "", [16]byte{1, 2, 3}
@@ -128,7 +131,8 @@ func (l *liar) response(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	}
 }
 
-// variedLog is 100 batches of all kinds, and what is to be delivered of them.
+// variedLog returns 100 batches of all kinds, their aborted transactions, and
+// the offsets that the consumer must deliver.
 func variedLog(uncommitted bool) (log []batchtest.Entry, list []int64, visible []int64) {
 	deliver := func(first, last int64) { visible = append(visible, span(first, last)...) }
 	for base := int64(0); base < 400; base += 40 {
@@ -142,7 +146,7 @@ func variedLog(uncommitted bool) (log []batchtest.Entry, list []int64, visible [
 			batchtest.Empty(base+23, base+24),
 			batchtest.Data(base+25, base+29).Codec(batchtest.LZ4).Keep(base+25, base+27),
 			batchtest.Data(base+30, base+30).Txn(2),
-			batchtest.Commit(base+31, 2), // and a hole up to base+39
+			batchtest.Commit(base+31, 2), // followed by a gap up to base+39
 		)
 		list = append(list, 2, base+10)
 		deliver(base, base+9)
@@ -155,9 +159,9 @@ func variedLog(uncommitted bool) (log []batchtest.Entry, list []int64, visible [
 	return log, list, visible
 }
 
-// Whatever a broker answers, as long as what is whole comes from the log: each
-// record is delivered once, in order, and positions never go back.
-func TestNoAnswerMakesRecordsGetLostOrComeTwice(t *testing.T) {
+// As long as intact batches come from the log, the consumer delivers each record
+// once and in order, and its position never decreases.
+func TestFaultyResponsesCauseNoLossOrDuplicates(t *testing.T) {
 	seeds := uint64(20)
 	if raceDetector {
 		seeds = 5
@@ -181,7 +185,7 @@ func readFromLiar(t *testing.T, w *world, seed uint64, uncommitted bool, opts ..
 	w.change(func() { w.edit = l.response })
 	c := w.consumer(append(opts, startAt(0))...)
 	defer c.Close()
-	users := rand.New(rand.NewPCG(seed, 2)) // its own, since fetches come at their own times
+	users := rand.New(rand.NewPCG(seed, 2)) // separate from the broker's generator, which is used concurrently
 	var got []int64
 	next := int64(0)
 	for until := time.Now().Add(time.Hour); len(got) < len(visible) && time.Now().Before(until); {
@@ -207,10 +211,9 @@ func readFromLiar(t *testing.T, w *world, seed uint64, uncommitted bool, opts ..
 		}
 	}
 	require.Equal(t, visible, got)
-	require.Zero(t, c.Stats()[topic][0].Anomalies, "its lists were right")
+	require.Zero(t, c.Stats()[topic][0].Anomalies, "the aborted transactions were always correct")
 }
 
-// shortly is a context that lets a poll wait for a second.
 func shortly(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	t.Cleanup(cancel)

@@ -14,7 +14,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// plainWriter is what a program uses that only writes or administers.
+// producerAPI is the API used by a program that only produces and sends admin
+// requests.
 type plainWriter interface {
 	ProduceSync(context.Context, ...*kgo.Record) kgo.ProduceResults
 	Request(context.Context, kmsg.Request) (kmsg.Response, error)
@@ -23,7 +24,8 @@ type plainWriter interface {
 	Close()
 }
 
-// writesForAnHour writes in and out of transactions, asks, and waits for an hour.
+// produceThenIdle commits three transactions, requests metadata, idles for an
+// hour and closes cl.
 func writesForAnHour(t *testing.T, cl plainWriter) {
 	for range 3 {
 		require.NoError(t, cl.BeginTransaction())
@@ -37,9 +39,9 @@ func writesForAnHour(t *testing.T, cl plainWriter) {
 	cl.Close()
 }
 
-// A consumer that reads nothing sends what a client of kgo's sends, request for
-// request.
-func TestConsumerThatReadsNothingSendsNothingOfItsOwn(t *testing.T) {
+// Without a subscription, a Consumer sends exactly the same requests as a
+// kgo.Client.
+func TestUnsubscribedConsumerSendsNoExtraRequests(t *testing.T) {
 	t.Parallel()
 	var theirs, ours map[int16]int
 	opts := func(h *counter) []kgo.Opt {
@@ -83,7 +85,7 @@ func TestPollsWaitForTheFirstSubscription(t *testing.T) {
 				require.Zero(t, w.count()+w.asked())
 				got := make(chan []int64)
 				go func() { got <- offsets(poll(c, patience)) }()
-				synctest.Wait() // it waits
+				synctest.Wait() // until the poll blocks
 				add(c)
 				require.Equal(t, []int64{0}, <-got)
 				require.NotZero(t, w.count())
@@ -92,7 +94,7 @@ func TestPollsWaitForTheFirstSubscription(t *testing.T) {
 	}
 }
 
-func TestConsumerMayStartAndCloseAtAnyTime(t *testing.T) {
+func TestConcurrentSubscribeAndClose(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, "a")
 		for range 50 {

@@ -50,7 +50,7 @@ func TestBufferedRecordsAreDownloadedOnce(t *testing.T) {
 	}
 }
 
-func TestPausedDataMakesRoomForOtherPartitions(t *testing.T) {
+func TestPausedDataIsEvictedForOtherPartitions(t *testing.T) {
 	for name, limit := range map[string]kgo.Opt{
 		"BufferBytes": rcconsumer.BufferBytes(1), "FetchMaxBytes": kgo.FetchMaxBytes(mib),
 		"one fetch": kgo.MaxConcurrentFetches(1), "on demand": kgo.MaxConcurrentFetches(0),
@@ -75,7 +75,7 @@ func TestPausedDataMakesRoomForOtherPartitions(t *testing.T) {
 	}
 }
 
-// The times are those of the bubble's fake clock.
+// Durations are measured on the synctest clock.
 func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
 	first := map[string][]int32{topic: {0}}
 	for name, change := range map[string]func(*world, *rcconsumer.Consumer){
@@ -105,7 +105,7 @@ func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
 				}
 				require.Empty(t, c.Health().Reasons)
 				silent(t, c, 2*time.Second)
-				require.LessOrEqual(t, w.during(10*time.Second), 5, "long polls again")
+				require.LessOrEqual(t, w.during(10*time.Second), 5, "long polling must resume")
 				l.mu.Lock()
 				defer l.mu.Unlock()
 				require.LessOrEqual(t, len(l.conns), 7)
@@ -158,7 +158,7 @@ func TestZeroConcurrentFetchesFetchOnlyForAPoll(t *testing.T) {
 			require.Equal(t, i, w.count())
 			read(t, c, 1)
 		}
-		eventually(t, "a poll that does not wait", func() bool { return c.PollFetches(noWait).NumRecords() == 1 })
+		eventually(t, "a non-blocking poll to return a record", func() bool { return c.PollFetches(noWait).NumRecords() == 1 })
 		for r, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			if r.Offset == 6 {
@@ -228,7 +228,7 @@ func TestDiscardedRecordsReturnToTheirPool(t *testing.T) {
 	})
 }
 
-func TestPausedDataStaysWhileNoPollNeedsItsRoom(t *testing.T) {
+func TestPausedDataIsEvictedOnlyWhenNeeded(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.forge(0, batchesOf(10, 100, 100, batchtest.None)...)
 		w.forge(1)

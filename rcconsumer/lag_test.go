@@ -13,8 +13,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// aged stamps the records of a batch: the one at its first offset is so old,
-// each following one a second younger.
+// withAge sets the timestamps of a batch. The first record has the given age,
+// and each later record is one second newer.
 func aged(b batchtest.Batch, age time.Duration) batchtest.Batch {
 	first := time.Now().Add(-age).UnixMilli()
 	i := int64(0)
@@ -25,7 +25,7 @@ func aged(b batchtest.Batch, age time.Duration) batchtest.Batch {
 	})
 }
 
-// lagOf is the lag of partition 0 of [topic].
+// lagOf returns the lag of the first assigned partition.
 func lagOf(c *rcconsumer.Consumer) rcconsumer.PartitionLag { return c.Lag()[0] }
 
 func TestLagListsAllPartitionsInOrder(t *testing.T) {
@@ -35,9 +35,9 @@ func TestLagListsAllPartitionsInOrder(t *testing.T) {
 			f := w.forge(p, batchtest.Data(0, 9))
 			w.change(func() { f.lso, f.hw = 10, 12+int64(p) })
 		}
-		require.Empty(t, w.consumer().Lag(), "nothing is read")
+		require.Empty(t, w.consumer().Lag(), "no partition is assigned")
 		c := w.consumer(kgo.ConsumeTopics(topic, "s"))
-		eventually(t, "the ends", func() bool {
+		eventually(t, "the end offsets", func() bool {
 			for _, l := range c.Lag() {
 				if l.LastStableOffset < 0 && l.Topic == topic {
 					return false
@@ -53,15 +53,15 @@ func TestLagListsAllPartitionsInOrder(t *testing.T) {
 			require.EqualValues(t, i, l.Partition)
 			p, _ := c.Position(topic, l.Partition)
 			require.Equal(t, p, l.Position)
-			require.Equal(t, int64(10), l.ReadableLag(), "what this reader is behind")
-			require.EqualValues(t, 2+i, l.HeldBack(), "what others hold back")
+			require.Equal(t, int64(10), l.ReadableLag(), "LSO minus position")
+			require.EqualValues(t, 2+i, l.HeldBack(), "high watermark minus LSO")
 		}
 	})
 }
 
-// Source: KAFKA-7535: lag is to the last stable offset, and what is undecided is
-// told apart.
-func TestOldestUnreadIsTheAgeOfTheNextRecord(t *testing.T) {
+// Lag is measured to the LSO, and offsets beyond the LSO are reported
+// separately. Source: KAFKA-7535.
+func TestOldestUnreadIsAgeOfNextRecord(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, aged(batchtest.Data(0, 3), time.Hour), aged(batchtest.Data(4, 4).Txn(1), 50*time.Minute), batchtest.Abort(5, 1),
 			aged(batchtest.Data(6, 7), 40*time.Minute))
@@ -69,36 +69,36 @@ func TestOldestUnreadIsTheAgeOfTheNextRecord(t *testing.T) {
 		c := w.consumer(startAt(0))
 		eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 8 })
 		age := func() float64 { return lagOf(c).OldestUnread.Minutes() }
-		require.InDelta(t, 60, age(), 0.1, "by the batch's header")
+		require.InDelta(t, 60, age(), 0.1, "age from the batch header")
 		require.Len(t, offsets(c.PollRecords(t.Context(), 3)), 3)
-		require.InDelta(t, 60, age(), 0.1, "by the record: three seconds younger")
+		require.InDelta(t, 60, age(), 0.1, "age from the next record, which is 3 s newer")
 		require.Less(t, age(), 60-3.0/60+0.001)
 		time.Sleep(10 * time.Minute)
-		require.InDelta(t, 70, age(), 0.1, "it grows")
+		require.InDelta(t, 70, age(), 0.1, "the age must grow over time")
 		require.Equal(t, int64(5), lagOf(c).ReadableLag())
 		require.Len(t, offsets(c.PollRecords(t.Context(), 1)), 1)
-		require.InDelta(t, 50, age(), 0.1, "aborted records are nobody's lag")
+		require.InDelta(t, 50, age(), 0.1, "aborted records must be ignored")
 		require.Len(t, offsets(poll(c, patience)), 2)
-		require.Zero(t, lagOf(c).OldestUnread, "nothing readable is left")
+		require.Zero(t, lagOf(c).OldestUnread, "all readable records are consumed")
 		require.Equal(t, int64(4), lagOf(c).HeldBack())
 	})
 }
 
-func TestOldestUnreadSaysWhereItIsNotKnown(t *testing.T) {
+func TestOldestUnreadEdgeCases(t *testing.T) {
 	const unknown, tiny = time.Duration(-1), time.Duration(1)
-	future := batchtest.Data(0, 3) // the bubble's clock is behind
+	future := batchtest.Data(0, 3) // default timestamps are ahead of the synctest clock
 	tests := []struct {
 		name string
 		log  batchtest.Log
 		then func(*rcconsumer.Consumer)
 		want time.Duration
 	}{
-		{"a producer whose clock is ahead", batchtest.Log{future}, nil, tiny},
+		{"future timestamp", batchtest.Log{future}, nil, tiny},
 		{"no timestamp", batchtest.Log{future.Each(func(r batchtest.Record) batchtest.Record { r.Timestamp = -1; return r })}, nil, unknown},
-		{"a message without timestamp", batchtest.Log{batchtest.MessageV0(0, 3).Codec(batchtest.Gzip)}, nil, unknown},
-		{"a message", batchtest.Log{batchtest.MessageV1(0, 3).Codec(batchtest.Gzip)}, nil, tiny},
+		{"v0 message", batchtest.Log{batchtest.MessageV0(0, 3).Codec(batchtest.Gzip)}, nil, unknown},
+		{"v1 message", batchtest.Log{batchtest.MessageV1(0, 3).Codec(batchtest.Gzip)}, nil, tiny},
 		{"paused", batchtest.Log{future}, func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) }, tiny},
-		{"stamped by the broker", batchtest.Log{future.LogAppendTime(1)}, nil, 0},
+		{"LogAppendTime", batchtest.Log{future.LogAppendTime(1)}, nil, 0},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -127,12 +127,12 @@ func TestOldestUnreadSaysWhereItIsNotKnown(t *testing.T) {
 			require.Equal(t, unknown, lagOf(c).OldestUnread)
 		})
 	})
-	t.Run("read to a compacted end", func(t *testing.T) {
+	t.Run("compacted tail", func(t *testing.T) {
 		inWorld(t, 1, 1, func(t *testing.T, w *world) {
 			w.enableCompaction()
 			w.script(0, func(ask) *kmsg.FetchResponseTopicPartition { return nothing(4, 4) })
 			c := w.consumer(startAt(0))
-			eventually(t, "the end", func() bool { return len(c.Lag()) == 1 && lagOf(c).CaughtUp() })
+			eventually(t, "the consumer to catch up", func() bool { return len(c.Lag()) == 1 && lagOf(c).CaughtUp() })
 			require.Zero(t, lagOf(c).OldestUnread)
 		})
 	})

@@ -14,7 +14,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// hold holds back the first answer to a kind of request that kfake answers.
+// blockFirst delays kfake's first response for an API until release is called.
+// The channel is closed when the request arrives.
 func (w *world) hold(key kmsg.Key) (asked <-chan struct{}, release func()) {
 	began, held := make(chan struct{}), make(chan struct{})
 	var nth atomic.Int32
@@ -36,27 +37,28 @@ func (w *world) hold(key kmsg.Key) (asked <-chan struct{}, release func()) {
 	return began, func() { close(held) }
 }
 
-// happens waits for something that a channel tells of.
+// waitForSignal waits up to testTimeout to receive from signal.
 func happens(t *testing.T, what string, told <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-told:
 	case <-time.After(patience):
-		require.Fail(t, "waited in vain", what)
+		require.Fail(t, "timed out", what)
 	}
 }
 
-// Source: KAFKA-7703, an earlier look-up that wins over a later one.
-func TestLastOfTwoLookUpsWins(t *testing.T) {
-	for name, inOrder := range map[string]bool{"the earlier is answered first": true, "the later is answered first": false} {
+// Source: KAFKA-7703, where a stale ListOffsets response overwrote a newer
+// position.
+func TestLatestOffsetLookupWins(t *testing.T) {
+	for name, inOrder := range map[string]bool{"responses in order": true, "responses out of order": false} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 2, 1, func(t *testing.T, w *world) {
 				w.fill(topic, 0, 0, 4)
 				asked, release := w.hold(kmsg.ListOffsets)
 				c := w.consumer(startFrom(kgo.NewOffset().AtStart()), kgo.MetadataMaxAge(time.Second))
-				happens(t, "the first look-up", asked)
-				// A broker answers one look-up after the other, so the later
-				// one has to go to another leader.
+				happens(t, "the first ListOffsets request", asked)
+				// A broker handles these requests in order, so the second must go to a
+				// different leader.
 				require.NoError(t, w.MoveTopicPartition(topic, 0, 1))
 				remove(c)
 				c.AddConsumePartitions(at0(kgo.NewOffset().AtEnd().Relative(-2)))
@@ -74,15 +76,15 @@ func TestLastOfTwoLookUpsWins(t *testing.T) {
 	}
 }
 
-// What is found out for a partition that is removed meanwhile moves nothing and
-// is told nobody.
-func TestLookUpOfARemovedPartitionTellsNothing(t *testing.T) {
+// A late ListOffsets response must neither change the position nor fire
+// OnOffsetReset.
+func TestOffsetLookupForRemovedPartitionIsIgnored(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.fill(topic, 0, 0, 4)
 		asked, release := w.hold(kmsg.ListOffsets)
 		var resets resetHook
 		c := w.consumer(startAt(7), rcconsumer.WithHooks(&resets))
-		happens(t, "the look-up for an offset out of range", asked)
+		happens(t, "the ListOffsets request for the reset", asked)
 		purge(c)
 		c.AddConsumePartitions(at0(exactly(1)))
 		require.Equal(t, span(1, 3), readOffsets(t, c, 3))
@@ -93,10 +95,8 @@ func TestLookUpOfARemovedPartitionTellsNothing(t *testing.T) {
 	})
 }
 
-// What a Metadata answer on its way says of a topic that is purged meanwhile
-// does not begin it again.
-func TestMetadataOnItsWayDoesNotBeginAPurgedTopic(t *testing.T) {
-	for name, code := range map[string]int16{"its partitions": 0, "an error": kerr.TopicAuthorizationFailed.Code} {
+func TestInFlightMetadataDoesNotRestorePurgedTopic(t *testing.T) {
+	for name, code := range map[string]int16{"success": 0, "error": kerr.TopicAuthorizationFailed.Code} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
 				asked, hold := make(chan struct{}), make(chan struct{})
@@ -120,19 +120,19 @@ func TestMetadataOnItsWayDoesNotBeginAPurgedTopic(t *testing.T) {
 					return resp, nil, true
 				})
 				c := w.consumer(kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(time.Second))
-				happens(t, "the question", asked)
+				happens(t, "the request", asked)
 				purge(c)
 				close(hold)
 				w.unread(t, c)
-				require.Equal(t, int32(1), named.Load(), "it is not asked for again")
+				require.Equal(t, int32(1), named.Load(), "the purged topic must not be requested again")
 			})
 		})
 	}
 }
 
-// A topic that may not be read is not an empty one: polls say so as long as it
-// lasts, at kgo's pace, and no longer.
-func TestErrorOfATopicThatStaysIsToldEveryFewSeconds(t *testing.T) {
+// An unauthorized topic must not look empty. Polls return the error at the same
+// rate as kgo until access is granted.
+func TestPersistentTopicErrorIsReturnedPeriodically(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		var allowed atomic.Bool
@@ -158,8 +158,8 @@ func TestErrorOfATopicThatStaysIsToldEveryFewSeconds(t *testing.T) {
 	})
 }
 
-// Who adds a topic anew has not heard of its old trouble.
-func TestErrorOfATopicIsToldAgainOnceItIsAddedAnew(t *testing.T) {
+// Purging a topic clears its pending error and the rate limit on its errors.
+func TestTopicErrorIsReturnedAgainAfterReAdd(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		var asked atomic.Int32
 		w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
@@ -183,7 +183,7 @@ func TestErrorOfATopicIsToldAgainOnceItIsAddedAnew(t *testing.T) {
 		c.AddConsumeTopics(topic)
 		eventually(t, "the error", func() bool { return asked.Load() > before })
 		time.Sleep(time.Second)
-		purge(c) // with an error that nobody polled for
+		purge(c) // discards the pending error
 		silent(t, c, time.Minute)
 	})
 }

@@ -12,11 +12,12 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// A compressed message set of formats v0 and v1 carries the offset of its last
-// message, so where it begins is not known before it is decompressed
-// (AbstractLegacyRecordBatch). Nobody may go on reading at that last offset.
+// A compressed v0 or v1 message set carries the offset of its last message, so
+// its first offset is unknown until it is decompressed
+// (AbstractLegacyRecordBatch). The position must not jump to the wrapper's
+// offset.
 
-func TestPositionDoesNotCoverAMessageSetBeforeItIsHandedOut(t *testing.T) {
+func TestPositionStaysBeforeUnreturnedMessageSet(t *testing.T) {
 	for name, set := range map[string]batchtest.Message{
 		"v0": batchtest.MessageV0(0, 9).Codec(batchtest.Gzip), "v1": batchtest.MessageV1(0, 9).Codec(batchtest.Gzip),
 	} {
@@ -24,17 +25,17 @@ func TestPositionDoesNotCoverAMessageSetBeforeItIsHandedOut(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
 				w.forge(0, set, batchtest.Data(10, 19))
 				c := w.consumer(startAt(0))
-				eventually(t, "an answer", func() bool { return position(c).LastStableOffset == 20 })
+				eventually(t, "a response", func() bool { return position(c).LastStableOffset == 20 })
 				require.Zero(t, position(c).Next)
 				c.PauseFetchTopics(topic)
 				c.ResumeFetchTopics(topic)
-				require.Equal(t, span(0, 19), readOffsets(t, c, 20), "nothing is lost to the pause")
+				require.Equal(t, span(0, 19), readOffsets(t, c, 20), "pausing must not lose records")
 			})
 		})
 	}
 }
 
-func TestDamagedMessageSetIsNotPassed(t *testing.T) {
+func TestCorruptMessageSetIsNotSkipped(t *testing.T) {
 	const attributes = 17
 	for name, damaged := range map[string]batchtest.Message{
 		"payload": batchtest.MessageV1(10, 19).Codec(batchtest.Gzip).Flip(-1),
@@ -54,17 +55,18 @@ func TestDamagedMessageSetIsNotPassed(t *testing.T) {
 	}
 }
 
-func TestProcessFetchPartitionStaysInFrontOfADamagedMessageSet(t *testing.T) {
+func TestProcessFetchPartitionStopsAtCorruptMessageSet(t *testing.T) {
 	rp := batchtest.Log{batchtest.MessageV1(0, 9).Codec(batchtest.Gzip).Flip(-1)}.Partition(nil)
 	fp, next, _ := rcconsumer.ProcessFetchPartition(rcconsumer.PassOptions{Offset: 3}, rp)
 	require.ErrorIs(t, fp.Err, batchdecode.ErrCorrupt)
 	require.EqualValues(t, 3, next)
 }
 
-// Some producers sent sets whose offset is 0, whatever is inside
-// (AbstractLegacyRecordBatch DeepRecordsIterator). No broker stores them so; if
-// one did, what is inside would come again with the batches behind it.
-func TestMessageSetDoesNotReachBeyondItsOwnOffset(t *testing.T) {
+// Some producers sent message sets with a wrapper offset of 0
+// (AbstractLegacyRecordBatch DeepRecordsIterator). Brokers do not store them
+// that way. Accepting one could deliver its offsets again with the following
+// batches.
+func TestInnerOffsetBeyondWrapperIsCorrupt(t *testing.T) {
 	set := batchtest.MessageV1(0, 4).Codec(batchtest.Gzip).Bytes()
 	clear(set[:8])
 	rp := batchtest.Log{batchtest.Raw(set), batchtest.Data(5, 9)}.Partition(nil)
@@ -85,7 +87,7 @@ func TestV1WrapperAppendTimeAppliesToInnerMessages(t *testing.T) {
 		require.NoError(t, fp.Err)
 		require.Len(t, fp.Records, 6)
 
-		// kgo returns the inner timestamps, and agrees in everything else.
+		// kgo returns the inner timestamps, but all other fields must match.
 		want, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{}, rp, kgo.DefaultDecompressor(), nil)
 		for _, r := range want.Records[3:] {
 			require.Equal(t, batchtest.Timestamp(r.Offset), r.Timestamp.UnixMilli())

@@ -11,10 +11,10 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// A partition above the last stable offset, as after an unclean election, is
-// answered at once and not waited for; FetchMaxWait says nothing about it.
-func TestLongFetchMaxWaitDelaysNoPartitionThatIsNotWaitedFor(t *testing.T) {
-	for name, partitions := range map[string]int32{"alone": 1, "beside an idle one": 2} {
+// If the fetch offset is above the LSO, as after an unclean election, the broker
+// responds immediately. The retry delay must not grow with FetchMaxWait.
+func TestLongFetchMaxWaitDoesNotDelayRetryAboveLSO(t *testing.T) {
+	for name, partitions := range map[string]int32{"alone": 1, "with an idle partition": 2} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, partitions, func(t *testing.T, w *world) {
 				stable := int64(3)

@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// mover is what kgo's client and ours have in common for changing what is read.
+// directClient is the direct assignment API shared by kgo.Client and Consumer.
 type mover interface {
 	poller
 	AddConsumeTopics(topics ...string)
@@ -40,13 +40,13 @@ var (
 	_ mover = (*rcconsumer.Consumer)(nil)
 )
 
-// beside runs the same script for kgo's client and for ours: what it expects of
-// one it expects of the other. The world has [topic] with 3 partitions and
-// "other" with 2, each with 4 records "topic/partition/offset".
+// forBothClients runs script once with a kgo.Client and once with a Consumer.
+// The cluster has [topic] with 3 partitions and "other" with 2. Each partition
+// has 4 records with values "topic/partition/offset".
 func beside(t *testing.T, script func(t *testing.T, w *world, start func(...kgo.Opt) mover)) {
 	t.Helper()
 	t.Parallel()
-	for _, kind := range []string{"kgo", "ours"} {
+	for _, kind := range []string{"kgo", "rcconsumer"} {
 		t.Run(kind, func(t *testing.T) {
 			inWorld(t, 2, 3, func(t *testing.T, w *world) {
 				require.NoError(t, w.CreateTopic("other", 2, nil))
@@ -58,7 +58,7 @@ func beside(t *testing.T, script func(t *testing.T, w *world, start func(...kgo.
 				}
 				script(t, w, func(opts ...kgo.Opt) mover {
 					opts = append([]kgo.Opt{kgo.MetadataMaxAge(time.Second)}, opts...)
-					if kind == "ours" {
+					if kind == "rcconsumer" {
 						return w.consumer(opts...)
 					}
 					return w.client(append([]kgo.Opt{
@@ -70,7 +70,8 @@ func beside(t *testing.T, script func(t *testing.T, w *world, start func(...kgo.
 	}
 }
 
-// fill writes records named by their place at offsets [from, to) of a partition.
+// produceLabelled produces the values "topic/partition/offset" for offsets in
+// [from, end).
 func (w *world) fill(to string, partition int32, from, end int) {
 	w.t.Helper()
 	var values []string
@@ -80,7 +81,7 @@ func (w *world) fill(to string, partition int32, from, end int) {
 	w.produce(to, partition, values...)
 }
 
-// addPartitions gives a topic more partitions, count in all.
+// addPartitions increases a topic's partition count to count.
 func (w *world) addPartitions(of string, count int) {
 	w.t.Helper()
 	cl := w.client()
@@ -89,7 +90,8 @@ func (w *world) addPartitions(of string, count int) {
 	require.NoError(w.t, err)
 }
 
-// places are where records from offset first on are in a partition of 4.
+// labels returns the values of a forBothClients partition, starting at offset
+// first.
 func places(in string, partition int32, first int) (all []string) {
 	for o := first; o < 4; o++ {
 		all = append(all, fmt.Sprintf("%s/%d/%d", in, partition, o))
@@ -97,8 +99,8 @@ func places(in string, partition int32, first int) (all []string) {
 	return all
 }
 
-// settled polls until nothing comes for a while, and returns what came, sorted:
-// the records' values, and errors by their text.
+// drain polls until a poll times out. It returns the record values and error
+// messages, sorted.
 func settled(c poller) []string {
 	var got []string
 	for {

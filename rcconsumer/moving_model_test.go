@@ -13,19 +13,19 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// place is a partition of the model.
 type place struct {
 	topic string
 	id    int32
 }
 
-// cursor is how far a partition has been read since it was begun last.
+// cursor is the expected position of a partition in its current assignment.
 type cursor struct {
 	next  int64
 	begun bool // seen in Positions
 }
 
-// movingModel says what a consumer may and must hand out.
+// assignmentModel changes a consumer's assignment at random and predicts the
+// records that polls return.
 type movingModel struct {
 	t   *testing.T
 	w   *world
@@ -33,9 +33,9 @@ type movingModel struct {
 	rnd *rand.Rand
 	txn int
 
-	counts  map[string]int32           // partitions that exist
+	counts  map[string]int32           // by topic
 	visible map[place][]line           // committed records
-	pinned  map[string]map[int32]int64 // as subscribed: where partitions begin, none for a whole topic
+	pinned  map[string]map[int32]int64 // by subscribed topic; empty for a whole-topic subscription
 	reading map[place]*cursor
 
 	pausedTopics map[string]bool
@@ -66,7 +66,7 @@ func newMovingModel(t *testing.T, w *world, seed uint64) *movingModel {
 
 func (m *movingModel) anyTopic() string { return modelTopics[m.rnd.IntN(len(modelTopics))] }
 
-// anyPlace may be a partition that does not exist yet.
+// randomPartition may return a partition that does not exist yet.
 func (m *movingModel) anyPlace() place {
 	topic := m.anyTopic()
 	return place{topic, m.rnd.Int32N(m.counts[topic] + 1)}
@@ -74,7 +74,7 @@ func (m *movingModel) anyPlace() place {
 
 func (m *movingModel) exists(p place) bool { return p.id < m.counts[p.topic] }
 
-// end is just behind the last visible record.
+// end returns the offset after the last visible record.
 func (m *movingModel) end(p place) int64 {
 	lines := m.visible[p]
 	if len(lines) == 0 {
@@ -83,7 +83,7 @@ func (m *movingModel) end(p place) int64 {
 	return lines[len(lines)-1].Offset + 1
 }
 
-// write appends a few records, plain or in a transaction.
+// write appends a few records, in a transaction half of the time.
 func (m *movingModel) write(p place) {
 	if !m.exists(p) {
 		return
@@ -108,7 +108,7 @@ func (m *movingModel) write(p place) {
 	}
 }
 
-// write writes plain records and notes their offsets in them.
+// produceRecords produces rs without a transaction and sets their offsets.
 func (w *world) write(rs []*kgo.Record) {
 	w.t.Helper()
 	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
@@ -116,7 +116,7 @@ func (w *world) write(rs []*kgo.Record) {
 	require.NoError(w.t, cl.ProduceSync(w.t.Context(), rs...).FirstErr())
 }
 
-// transact writes records in a transaction of their own.
+// produceTxn produces rs in one transaction, and commits or aborts it.
 func (w *world) transact(id string, commit bool, rs []*kgo.Record) {
 	w.t.Helper()
 	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(id))
@@ -126,7 +126,8 @@ func (w *world) transact(id string, commit bool, rs []*kgo.Record) {
 	require.NoError(w.t, cl.EndTransaction(w.t.Context(), kgo.TransactionEndTry(commit)))
 }
 
-// begin lets everything begin that is subscribed, exists and is not read.
+// assign creates a cursor for each existing, subscribed partition of topic that
+// has none.
 func (m *movingModel) begin(topic string) {
 	starts := m.pinned[topic]
 	if starts == nil {
@@ -144,7 +145,8 @@ func (m *movingModel) begin(topic string) {
 	}
 }
 
-// settle waits until all that is to be read of a topic has begun.
+// waitAssigned waits until the consumer has a position for every expected
+// partition of topic.
 func (m *movingModel) settle(topic string) {
 	for p, cur := range m.reading {
 		if p.topic == topic && !cur.begun {
@@ -163,7 +165,7 @@ func (m *movingModel) addTopic(topic string) {
 }
 
 func (m *movingModel) addPartition(p place) {
-	m.settle(p.topic) // who comes first decides
+	m.settle(p.topic) // otherwise the two start offsets would race
 	start := m.rnd.Int64N(m.end(p) + 1)
 	m.c.AddConsumePartitions(map[string]map[int32]kgo.Offset{p.topic: {p.id: exactly(start)}})
 	if m.pinned[p.topic] == nil {
@@ -175,7 +177,7 @@ func (m *movingModel) addPartition(p place) {
 
 func (m *movingModel) removePartition(p place) {
 	if starts := m.pinned[p.topic]; starts != nil && len(starts) == 0 {
-		m.settle(p.topic) // of a whole topic only those that have begun are read on
+		m.settle(p.topic) // only partitions that have started outlive a whole-topic subscription
 	}
 	m.c.RemoveConsumePartitions(map[string][]int32{p.topic: {p.id}})
 	delete(m.pinned[p.topic], p.id)
@@ -237,8 +239,8 @@ func (m *movingModel) grow(topic string) {
 	m.begin(topic)
 }
 
-// poll polls once and checks every record: it must be the next visible one of a
-// partition that is read and not paused.
+// poll polls once and requires each record to be the next visible record of an
+// assigned, unpaused partition.
 func (m *movingModel) poll(d time.Duration) (n int) {
 	fs := poll(m.c, d)
 	fs.EachError(func(topic string, partition int32, err error) {
@@ -250,7 +252,7 @@ func (m *movingModel) poll(d time.Duration) (n int) {
 		require.NotNil(m.t, cur, "%v is not subscribed, offset %d", p, r.Offset)
 		require.False(m.t, m.paused[p] || m.pausedTopics[p.topic], "%v is paused", p)
 		want, ok := m.following(p, cur.next)
-		require.True(m.t, ok, "%v: nothing follows %d, got %d %s", p, cur.next, r.Offset, r.Value)
+		require.True(m.t, ok, "%v: want no record from offset %d, got %d %s", p, cur.next, r.Offset, r.Value)
 		require.Equal(m.t, want, line{r.Offset, string(r.Value)}, "%v", p)
 		cur.next, cur.begun = r.Offset+1, true
 		n++
@@ -258,7 +260,7 @@ func (m *movingModel) poll(d time.Duration) (n int) {
 	return n
 }
 
-// following is the first visible record at or behind an offset.
+// nextVisible returns the first visible record at or after offset.
 func (m *movingModel) following(p place, offset int64) (line, bool) {
 	i := slices.IndexFunc(m.visible[p], func(l line) bool { return l.Offset >= offset })
 	if i < 0 {
@@ -267,7 +269,7 @@ func (m *movingModel) following(p place, offset int64) (line, bool) {
 	return m.visible[p][i], true
 }
 
-// step does one thing at random.
+// step performs one random action.
 func (m *movingModel) step() {
 	switch n := m.rnd.IntN(20); n {
 	case 0:
@@ -292,8 +294,8 @@ func (m *movingModel) step() {
 	case 13, 14:
 		m.write(m.anyPlace())
 	case 15:
-		// kfake forgets its list of aborted transactions where an answer as
-		// a whole is full, so that only partitions may be cut short.
+		// kfake omits aborted transactions when a response reaches MaxBytes, so
+		// lower only the partition limit.
 		m.c.UpdateFetchMaxBytes(1<<20, m.rnd.Int32N(600))
 	case 16:
 		time.Sleep(time.Duration(m.rnd.IntN(200)) * time.Millisecond)
@@ -302,7 +304,7 @@ func (m *movingModel) step() {
 	}
 }
 
-// finish ends all pauses and reads everything to its end.
+// finish resumes all partitions and consumes them to the end.
 func (m *movingModel) finish() {
 	m.c.ResumeFetchTopics(modelTopics...)
 	clear(m.pausedTopics)
@@ -314,7 +316,7 @@ func (m *movingModel) finish() {
 		left := ""
 		for p, cur := range m.reading {
 			if want, more := m.following(p, cur.next); more {
-				left = fmt.Sprintf("%v waits for %v", p, want)
+				left = fmt.Sprintf("%v has not returned %v", p, want)
 			}
 		}
 		if left == "" {
@@ -323,7 +325,7 @@ func (m *movingModel) finish() {
 		require.True(m.t, time.Now().Before(until), "%s: %+v", left, m.c.Positions())
 		m.poll(time.Second)
 	}
-	require.Zero(m.t, m.poll(10*time.Second), "that was all")
+	require.Zero(m.t, m.poll(10*time.Second), "unexpected extra records")
 	for p := range m.reading {
 		_, ok := m.c.Position(p.topic, p.id)
 		require.True(m.t, ok, "%v", p)
@@ -336,10 +338,10 @@ func (m *movingModel) finish() {
 	require.Zero(m.t, m.c.BufferedFetchRecords())
 }
 
-// Whatever is added, removed, purged, moved, paused and resumed: nothing comes
-// of what is not subscribed or paused, the rest comes in order, each record
-// once, and to its end.
-func TestChangesAtRandomAgreeWithAModel(t *testing.T) {
+// After any sequence of adds, removals, purges, seeks, pauses and resumes, polls
+// return records only from assigned, unpaused partitions. They return every such
+// record once and in order.
+func TestRandomAssignmentChangesMatchModel(t *testing.T) {
 	seeds := uint64(30)
 	if raceDetector {
 		seeds = 6

@@ -14,8 +14,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// kgo sorts and thins out what it is given; a caller's list may be a constant.
-func TestArgumentsAreNotChanged(t *testing.T) {
+// kgo sorts and filters its arguments in place, but callers may reuse them.
+func TestArgumentsAreNotModified(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		c := w.consumer()
 		topics := []string{"z", "t", "a"}
@@ -32,7 +32,7 @@ func TestArgumentsAreNotChanged(t *testing.T) {
 	})
 }
 
-func TestFetchSizesBelowOneStillReadBatchByBatch(t *testing.T) {
+func TestNonPositiveFetchSizesAreClampedToOne(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
 		c := w.consumer()
@@ -48,18 +48,18 @@ func TestFetchSizesBelowOneStillReadBatchByBatch(t *testing.T) {
 	})
 }
 
-func TestRoomThatAnUpdateGivesIsUsedAtOnce(t *testing.T) {
+func TestRaisedFetchLimitsApplyImmediately(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, singles(0, 99)...).batches = 1
 		c := w.consumer(startAt(0), kgo.FetchMaxPartitionBytes(1))
 		time.Sleep(time.Minute)
-		require.Less(t, c.BufferedFetchRecords(), int64(5), "nobody polls")
+		require.Less(t, c.BufferedFetchRecords(), int64(5), "the application is not polling")
 		c.UpdateFetchMaxBytes(1<<20, 1<<20)
-		eventually(t, "the rest", func() bool { return c.BufferedFetchRecords() == 100 })
+		eventually(t, "the remaining records", func() bool { return c.BufferedFetchRecords() == 100 })
 	})
 }
 
-func TestBufferedMessagesOfOldFormatsCount(t *testing.T) {
+func TestBufferedFetchRecordsIncludesLegacyMessages(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.MessageV1(0, 0), batchtest.MessageV1(1, 1), batchtest.Data(2, 4))
 		c := w.consumer(startAt(0))
@@ -67,7 +67,7 @@ func TestBufferedMessagesOfOldFormatsCount(t *testing.T) {
 		require.Equal(t, span(0, 0), offsets(c.PollRecords(t.Context(), 1)))
 		require.Equal(t, int64(4), c.BufferedFetchRecords())
 		require.Equal(t, span(1, 2), offsets(c.PollRecords(t.Context(), 2)))
-		require.Equal(t, int64(2), c.BufferedFetchRecords(), "of a decoded batch what is left")
+		require.Equal(t, int64(2), c.BufferedFetchRecords(), "the remainder of the decoded batch")
 		held := c.BufferedFetchBytes()
 		require.Positive(t, held)
 		require.Equal(t, span(3, 4), readOffsets(t, c, 2))
@@ -75,7 +75,7 @@ func TestBufferedMessagesOfOldFormatsCount(t *testing.T) {
 	})
 }
 
-func TestAbortedDataDoesNotCountAsBuffered(t *testing.T) {
+func TestBufferedFetchRecordsExcludesAbortedData(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4).Txn(1), batchtest.Abort(5, 1)).aborted = batchtest.Aborted(1, 0)
 		c := w.consumer(startAt(0))
@@ -85,8 +85,7 @@ func TestAbortedDataDoesNotCountAsBuffered(t *testing.T) {
 	})
 }
 
-// An error that waits for a poll goes with the partition it is about.
-func TestErrorOfARemovedPartitionIsNotHandedOut(t *testing.T) {
+func TestRemovePartitionDiscardsPendingError(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			return w.metadataOf(req, w.id, [2]int32{-1, 0}, [2]int32{-1, 0})
@@ -109,9 +108,9 @@ func (h *errorHook) count() int {
 	return len(h.all)
 }
 
-// A broker that has just started knows few partitions: one it does not mention
-// is read on, and told.
-func TestPartitionThatMetadataDoesNotMentionIsReadOn(t *testing.T) {
+// A broker that has just started may have incomplete metadata. The consumer
+// reports the missing partition to hooks and keeps fetching it.
+func TestPartitionMissingFromMetadataIsStillFetched(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		f := w.forge(1, batchtest.Data(0, 4))
 		w.forge(0)

@@ -13,7 +13,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// busyHook is called for everything, and asks back.
+// reentrantHook calls back into the consumer from each of its hook methods.
 type busyHook struct{ c *rcconsumer.Consumer }
 
 func (h *busyHook) ask() {
@@ -29,7 +29,7 @@ func (h *busyHook) OnOffsetReset(string, int32, int64, int64)          { h.ask()
 func (h *busyHook) OnFetchRecordBuffered(*kgo.Record)                  { h.ask() }
 func (h *busyHook) OnFetchRecordUnbuffered(*kgo.Record, bool)          { h.ask() }
 
-// anything calls one method that changes or looks at what is read.
+// callRandomMethod calls a random method that changes or inspects the assignment.
 func anything(c *rcconsumer.Consumer, rnd *rand.Rand) {
 	name := modelTopics[rnd.IntN(len(modelTopics))]
 	id := rnd.Int32N(4)
@@ -62,10 +62,10 @@ func anything(c *rcconsumer.Consumer, rnd *rand.Rand) {
 	calls[rnd.IntN(len(calls))]()
 }
 
-// Every method is called from everywhere at once while leaders move and logs
-// grow, and the consumer is closed in the middle of it. What it holds is given
-// back, and nothing of it goes on: a goroutine that is left fails the bubble.
-func TestEverythingAtOnceWithCloseInTheMiddle(t *testing.T) {
+// Several goroutines call random methods while leaders change and the consumer
+// closes. Close must release all buffers and stop all goroutines; synctest fails
+// the test on a leak.
+func TestCloseDuringConcurrentCalls(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inWorld(t, 2, 1, func(t *testing.T, w *world) {

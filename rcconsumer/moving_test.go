@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-func TestConsumerOfNothingReadsWhatIsAdded(t *testing.T) {
+func TestAddToEmptyAssignment(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.MetadataMaxAge(time.Hour))
 		require.Empty(t, c.GetConsumeTopics())
@@ -24,7 +24,7 @@ func TestConsumerOfNothingReadsWhatIsAdded(t *testing.T) {
 	})
 }
 
-func TestAddingNothingChangesNothing(t *testing.T) {
+func TestEmptyAssignmentChangesAreNoOps(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumeTopics(topic))
 		require.Len(t, settled(c), 12)
@@ -42,39 +42,39 @@ func TestAddingNothingChangesNothing(t *testing.T) {
 	})
 }
 
-func TestPartitionThatIsReadIsNotAddedAgain(t *testing.T) {
+func TestAddingAssignedPartitionIsNoOp(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumePartitions(at0(exactly(2))))
 		require.Equal(t, places(topic, 0, 2), settled(c))
 		c.AddConsumePartitions(at0(exactly(0)))
-		c.AddConsumeTopics(topic) // not the other partitions either
+		c.AddConsumeTopics(topic) // does not add the topic's other partitions
 		require.Empty(t, settled(c))
 		require.Equal(t, []string{topic}, c.GetConsumeTopics())
 	})
 }
 
-func TestRemovedPartitionAddedAgainStartsAtTheOffsetGiven(t *testing.T) {
+func TestReAddedPartitionStartsAtGivenOffset(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: exactly(0), 1: exactly(3)}}))
 		require.Equal(t, sorted(places(topic, 0, 0), places(topic, 1, 3)), settled(c))
 		c.RemoveConsumePartitions(map[string][]int32{topic: {0, 1, 7}})
 		w.fill(topic, 0, 4, 6)
 		require.Empty(t, settled(c))
-		require.Equal(t, []string{topic}, c.GetConsumeTopics(), "it stays known")
+		require.Equal(t, []string{topic}, c.GetConsumeTopics(), "the topic must remain listed")
 		c.AddConsumePartitions(at0(exactly(5)))
 		require.Equal(t, []string{"t/0/5"}, settled(c))
 		c.RemoveConsumePartitions(map[string][]int32{topic: {0}})
 		c.AddConsumePartitions(at0(exactly(4)))
 		require.Equal(t, []string{"t/0/4", "t/0/5"}, settled(c))
 		c.RemoveConsumePartitions(map[string][]int32{topic: {0}})
-		c.AddConsumeTopics(topic) // now it is read whole
+		c.AddConsumeTopics(topic) // subscribes to the whole topic
 		require.Len(t, settled(c), 14)
 	})
 }
 
-// Of a topic that is read whole the others are read on, and later ones are not
-// taken up.
-func TestRemovedPartitionOfAWholeTopicIsNotTakenUpAgain(t *testing.T) {
+// The topic's other partitions are still consumed, but new partitions are not
+// added.
+func TestRemovedPartitionIsNotRediscovered(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumeTopics(topic))
 		require.Len(t, settled(c), 12)
@@ -85,13 +85,13 @@ func TestRemovedPartitionOfAWholeTopicIsNotTakenUpAgain(t *testing.T) {
 			w.fill(topic, p, 4, 5)
 		}
 		require.Equal(t, []string{"t/0/4", "t/2/4"}, settled(c))
-		c.AddConsumeTopics(topic) // whole again
+		c.AddConsumeTopics(topic) // restores the whole-topic subscription
 		require.Equal(t, sorted(places(topic, 1, 0), []string{"t/1/4", "t/3/4"}), settled(c))
 	})
 }
 
-// Whatever partition is removed: the topic is not read whole any more.
-func TestRemovalOfAnyPartitionEndsThatATopicIsReadWhole(t *testing.T) {
+// This holds even if the removed partition does not exist.
+func TestRemovePartitionStopsPartitionDiscovery(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumeTopics(topic))
 		require.Len(t, settled(c), 12)
@@ -103,7 +103,7 @@ func TestRemovalOfAnyPartitionEndsThatATopicIsReadWhole(t *testing.T) {
 	})
 }
 
-func TestPinnedPartitionsOfAWholeTopicExcludeLaterOnes(t *testing.T) {
+func TestAddPartitionStopsPartitionDiscovery(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumeTopics(topic))
 		require.Len(t, settled(c), 12)
@@ -118,7 +118,7 @@ func TestPinnedPartitionsOfAWholeTopicExcludeLaterOnes(t *testing.T) {
 	})
 }
 
-func TestPurgedTopicAddedAgainIsReadFromTheStartOption(t *testing.T) {
+func TestReAddedTopicUsesConsumeStartOffset(t *testing.T) {
 	for name, purge := range map[string]func(mover, ...string){
 		"consuming": mover.PurgeTopicsFromConsuming, "client": mover.PurgeTopicsFromClient,
 	} {
@@ -140,7 +140,7 @@ func TestPurgedTopicAddedAgainIsReadFromTheStartOption(t *testing.T) {
 	}
 }
 
-func TestPurgedTopicOfAPatternIsFoundAgain(t *testing.T) {
+func TestPurgedRegexTopicIsRediscovered(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"))
 		require.Len(t, settled(c), 12)
@@ -152,11 +152,11 @@ func TestPurgedTopicOfAPatternIsFoundAgain(t *testing.T) {
 		w.fill(topic, 1, 4, 5)
 		require.Equal(t, []string{"t/1/4"}, settled(c))
 		c.PurgeTopicsFromConsuming(topic)
-		require.Len(t, settled(c), 13, "it is there and matches")
+		require.Len(t, settled(c), 13, "the topic still exists and matches the regex")
 	})
 }
 
-func TestPauseOutlivesRemoval(t *testing.T) {
+func TestPauseSurvivesRemoval(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumePartitions(at0(exactly(0))))
 		require.Len(t, settled(c), 4)
@@ -169,7 +169,7 @@ func TestPauseOutlivesRemoval(t *testing.T) {
 	})
 }
 
-func TestTopicsAndPartitionsThatDoNotExistYetAreReadOnceTheyDo(t *testing.T) {
+func TestAddedTopicsAndPartitionsAreConsumedOnceCreated(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start()
 		c.AddConsumeTopics("later")
@@ -190,7 +190,7 @@ func TestTopicsAndPartitionsThatDoNotExistYetAreReadOnceTheyDo(t *testing.T) {
 	})
 }
 
-func TestNothingIsReadOfWhatIsRemovedBeforeItExists(t *testing.T) {
+func TestRemovalBeforeCreationIsHonoured(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumePartitions(at0(exactly(0))))
 		c.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: {3: exactly(0)}})
@@ -220,7 +220,7 @@ func TestCallsAfterCloseHaveNoEffect(t *testing.T) {
 		c.UpdateFetchMaxBytes(1, 1)
 		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {1: {Offset: 0, Epoch: -1}}})
 		topics := c.GetConsumeTopics()
-		if _, ours := c.(*rcconsumer.Consumer); ours { // kgo's list changes, with no effect
+		if _, ours := c.(*rcconsumer.Consumer); ours { // kgo still updates its topic list after Close
 			require.Equal(t, []string{topic}, topics)
 		}
 		require.Zero(t, c.BufferedFetchBytes())
@@ -231,7 +231,7 @@ func TestCallsAfterCloseHaveNoEffect(t *testing.T) {
 	})
 }
 
-func TestUpdatedFetchSizesAreAskedFor(t *testing.T) {
+func TestUpdateFetchMaxBytes(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumePartitions(at0(exactly(4))), kgo.FetchMaxBytes(5000), kgo.FetchMaxPartitionBytes(4000), kgo.DisableFetchSessions())
 		sizes := func() [2]int32 {
@@ -243,7 +243,7 @@ func TestUpdatedFetchSizesAreAskedFor(t *testing.T) {
 			req := w.fetches[len(w.fetches)-1].req
 			return [2]int32{req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes}
 		}
-		eventually(t, "the sizes given", func() bool { return sizes() == [2]int32{5000, 4000} })
+		eventually(t, "the configured sizes", func() bool { return sizes() == [2]int32{5000, 4000} })
 		c.UpdateFetchMaxBytes(700, 600)
 		w.fill(topic, 0, 4, 6)
 		require.Equal(t, []string{"t/0/4", "t/0/5"}, settled(c))
@@ -251,20 +251,20 @@ func TestUpdatedFetchSizesAreAskedFor(t *testing.T) {
 	})
 }
 
-func TestBufferedRecordsAreCounted(t *testing.T) {
+func TestBufferedFetchRecordsAndBytes(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumeTopics(topic))
-		// kgo buffers one answer: what comes later waits until that is polled.
+		// kgo buffers one response and fetches no more until it is polled.
 		eventually(t, "some records", func() bool { return c.BufferedFetchRecords() > 0 && c.BufferedFetchBytes() > 0 })
 		c.RemoveConsumePartitions(map[string][]int32{topic: {1}})
-		eventually(t, "none of the removed", func() bool { n := c.BufferedFetchRecords(); return n == 0 || n == 4 || n == 8 })
+		eventually(t, "the removed partition's records to be dropped", func() bool { n := c.BufferedFetchRecords(); return n == 0 || n == 4 || n == 8 })
 		require.Len(t, settled(c), 8)
 		require.Zero(t, c.BufferedFetchRecords())
 		require.Zero(t, c.BufferedFetchBytes())
 	})
 }
 
-func TestCommittedOffsetWithoutAGroupIsAnError(t *testing.T) {
+func TestAtCommittedWithoutGroupFails(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start()
 		c.AddConsumePartitions(at0(kgo.NewOffset().AtCommitted()))

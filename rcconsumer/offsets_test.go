@@ -15,7 +15,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// singles is a log with one batch an offset, so that a fetch can begin anywhere.
+// singleRecordBatches returns a log with one batch per offset, so that a
+// response can start at any offset.
 func singles(first, last int64) batchtest.Log {
 	var log batchtest.Log
 	for o := first; o <= last; o++ {
@@ -24,16 +25,16 @@ func singles(first, last int64) batchtest.Log {
 	return log
 }
 
-// forgeRange forges a log from 10 to the last stable offset 40, with a high
-// watermark of 50.
+// stubDefaultLog stubs partition 0 with log start offset 10, LSO 40 and high
+// watermark 50.
 func forgeRange(w *world) *forged {
 	f := w.forge(0, singles(10, 39)...)
 	w.change(func() { f.start, f.lso, f.hw = 10, 40, 50 })
 	return f
 }
 
-// firstAsk is where the first successful fetch of a client begins: ours, or
-// that of kgo itself.
+// firstFetchOffset returns the first in-range fetch offset of a Consumer, or of
+// a kgo.Client if useKgo is set.
 func firstAsk(t *testing.T, plain bool, opts ...kgo.Opt) (offset int64) {
 	t.Helper()
 	makeWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -62,7 +63,7 @@ func TestStartOffsets(t *testing.T) {
 		name    string
 		offset  kgo.Offset
 		want    int64
-		differs string // why kgo itself starts elsewhere
+		differs string // how kgo differs, if it does
 	}{
 		{"start", o().AtStart(), 10, ""},
 		{"end is the last stable offset", o().AtEnd(), 40, ""}, // confluentinc/librdkafka#3423
@@ -70,7 +71,7 @@ func TestStartOffsets(t *testing.T) {
 		{"exact between last stable offset and high watermark", o().At(45), 45, ""},
 		{"exact and relative", o().At(20).Relative(5), 25, ""},
 		{"exact below the start", o().At(5), 10, ""},
-		{"exact beyond the end", o().At(60), 40, "kgo goes to the log start, its documentation says the nearest bound"},
+		{"exact beyond the end", o().At(60), 40, "kgo resets to the log start offset, although it documents the nearest bound"},
 		{"exact and relative below zero", o().At(5).Relative(-20), 10, ""},
 		{"start and relative", o().AtStart().Relative(3), 13, ""},
 		{"start and relative beyond the end", o().AtStart().Relative(100), 40, ""},
@@ -90,7 +91,7 @@ func TestStartOffsets(t *testing.T) {
 			require.Equal(t, test.want, firstAsk(t, false, startFrom(test.offset)))
 			theirs := firstAsk(t, true, startFrom(test.offset))
 			if test.differs != "" {
-				require.NotEqual(t, test.want, theirs, "no longer: %s", test.differs)
+				require.NotEqual(t, test.want, theirs, "this difference from kgo no longer exists: %s", test.differs)
 				return
 			}
 			require.Equal(t, test.want, theirs, "kgo")
@@ -98,8 +99,7 @@ func TestStartOffsets(t *testing.T) {
 	}
 }
 
-// Which option decides where whole topics start is kgo's to say.
-func TestStartOfWholeTopicsFollowsTheOptions(t *testing.T) {
+func TestStartOptionPrecedenceMatchesKgo(t *testing.T) {
 	tests := []struct {
 		name string
 		opts []kgo.Opt
@@ -123,20 +123,20 @@ func TestStartOfWholeTopicsFollowsTheOptions(t *testing.T) {
 	}
 }
 
-// loss is what a client does when the log shrinks or grows away under it.
+// resetResult describes how a client handled OFFSET_OUT_OF_RANGE.
 type loss struct {
-	asked  int64 // where it goes on
+	asked  int64 // first in-range fetch offset
 	lost   *kgo.ErrDataLoss
-	failed bool // OFFSET_OUT_OF_RANGE was handed out
+	failed bool // whether a poll returned OFFSET_OUT_OF_RANGE
 }
 
-// poller is what our consumer and kgo's client have in common.
+// poller is implemented by kgo.Client and Consumer.
 type poller interface {
 	PollFetches(context.Context) kgo.Fetches
 }
 
-// lose reads the log up to its end at 40, then replaces its bounds and sees
-// what a client does at its next fetch.
+// runOutOfRange consumes up to offset 40, changes the log's range to [start,
+// end), and returns the client's reaction.
 func lose(t *testing.T, plain bool, start, end int64, opts ...kgo.Opt) (l loss, moves [][2]int64) {
 	t.Helper()
 	makeWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -177,7 +177,7 @@ func lose(t *testing.T, plain bool, start, end int64, opts ...kgo.Opt) (l loss, 
 		}
 		moves = hook.all()
 		if c, ok := c.(*rcconsumer.Consumer); ok && l.asked >= 0 {
-			eventually(t, "the new ends", func() bool {
+			eventually(t, "the new end offsets", func() bool {
 				return position(c).HighWatermark == end && position(c).LastStableOffset == end
 			})
 		}
@@ -185,9 +185,9 @@ func lose(t *testing.T, plain bool, start, end int64, opts ...kgo.Opt) (l loss, 
 	return l, moves
 }
 
-// Sources: twmb/franz-go#621, #628 and #1428 (loss at the end),
-// tulios/kafkajs#1144 (retention passed the reader).
-func TestOffsetOutOfRangeFollowsTheResetPolicyOfKgo(t *testing.T) {
+// Sources: twmb/franz-go#621, #628 and #1428 (truncation), tulios/kafkajs#1144
+// (retention passed the position).
+func TestOutOfRangeResetMatchesKgo(t *testing.T) {
 	policies := []struct {
 		name string
 		opts []kgo.Opt
@@ -196,7 +196,7 @@ func TestOffsetOutOfRangeFollowsTheResetPolicyOfKgo(t *testing.T) {
 		{"start", []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}},
 		{"end", []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())}},
 		{"exact", []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().At(15))}},
-		{"rewind of nearly nothing", []kgo.Opt{kgo.ConsumeResetOffset(kgo.RewindOffset(20 * time.Millisecond))}},
+		{"short rewind", []kgo.Opt{kgo.ConsumeResetOffset(kgo.RewindOffset(20 * time.Millisecond))}},
 		{"after a time", []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AfterMilli(batchtest.Timestamp(18)))}},
 	}
 	bounds := []struct {
@@ -204,9 +204,9 @@ func TestOffsetOutOfRangeFollowsTheResetPolicyOfKgo(t *testing.T) {
 		start, end int64
 		lost       bool
 	}{
-		{"the log lost its end", 10, 30, true},
-		{"the log lost all but its beginning", 10, 12, true},
-		{"the log starts behind", 45, 50, false},
+		{"tail truncated", 10, 30, true},
+		{"most of the log truncated", 10, 12, true},
+		{"log start offset above the position", 45, 50, false},
 	}
 	for _, policy := range policies {
 		for _, b := range bounds {
@@ -227,7 +227,7 @@ func TestOffsetOutOfRangeFollowsTheResetPolicyOfKgo(t *testing.T) {
 	}
 }
 
-func TestNoResetOffsetFailsOnceAndRests(t *testing.T) {
+func TestNoResetOffsetFailsOnceAndStops(t *testing.T) {
 	for _, test := range []struct {
 		name       string
 		start, end int64
@@ -260,9 +260,9 @@ func TestNoResetOffsetFailsOnceAndRests(t *testing.T) {
 	}
 }
 
-// Source: redpanda#1574, a range check against the last stable offset; a reset
-// would skip or repeat data.
-func TestOffsetThatIsInTheLogIsNeverReset(t *testing.T) {
+// A reset would skip or repeat records. Source: redpanda#1574, where the broker
+// checked the range against the LSO.
+func TestSpuriousOutOfRangeDoesNotReset(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := forgeRange(w)
 		var hook resetHook
@@ -286,7 +286,7 @@ func TestOffsetThatIsInTheLogIsNeverReset(t *testing.T) {
 	})
 }
 
-func TestOffsetRefusedForEverIsAskedForSeldom(t *testing.T) {
+func TestSpuriousOutOfRangeBacksOff(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := forgeRange(w)
 		f.script = func(ask) *kmsg.FetchResponseTopicPartition { return failure(kerr.OffsetOutOfRange) }
@@ -299,7 +299,7 @@ func TestOffsetRefusedForEverIsAskedForSeldom(t *testing.T) {
 
 // Sources: KAFKA-2334 and redpanda#11130, OFFSET_NOT_AVAILABLE right after an
 // election; Kafka's OffsetFetcherTest testListOffsetSendsReadCommitted.
-func TestOffsetsAreListedAtTheIsolationLevelUntilTheyAreKnown(t *testing.T) {
+func TestListOffsetsRetriesWithIsolationLevel(t *testing.T) {
 	for _, uncommitted := range []bool{false, true} {
 		t.Run(map[bool]string{false: "read_committed", true: "read_uncommitted"}[uncommitted], func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -327,7 +327,7 @@ func TestOffsetsAreListedAtTheIsolationLevelUntilTheyAreKnown(t *testing.T) {
 	}
 }
 
-func TestErrorOfListOffsetsThatStaysIsHandedOut(t *testing.T) {
+func TestNonRetriableListOffsetsErrorIsReturned(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		forgeRange(w)
 		denied := true
@@ -339,21 +339,22 @@ func TestErrorOfListOffsetsThatStaysIsHandedOut(t *testing.T) {
 		c := w.consumer(startFrom(kgo.NewOffset().AtEnd().Relative(-5)))
 		for range 2 {
 			require.ErrorIs(t, failed(t, c).Err, kerr.TopicAuthorizationFailed)
-			require.Equal(t, int64(-1), position(c).Next, "nothing is known yet")
+			require.Equal(t, int64(-1), position(c).Next, "the position is still unknown")
 		}
 		before := 0
 		w.see(func() { before = len(w.lists) })
 		time.Sleep(20 * time.Second)
 		w.see(func() {
-			require.LessOrEqual(t, len(w.lists)-before, 12+8, "the look-up's and the sampler's")
+			require.LessOrEqual(t, len(w.lists)-before, 12+8, "requests for the start offset plus end offset refreshes")
 			denied = false
 		})
 		require.Equal(t, span(35, 39), readPast(t, c, 5))
 	})
 }
 
-// Source: KAFKA-7703, an earlier look-up that wins over a later one.
-func TestSetOffsetsWinsOverALookUpOnItsWay(t *testing.T) {
+// Source: KAFKA-7703, where a stale ListOffsets response overwrote a newer
+// position.
+func TestSeekOverridesInFlightListOffsets(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		forgeRange(w)
 		var c *rcconsumer.Consumer
@@ -363,7 +364,7 @@ func TestSetOffsetsWinsOverALookUpOnItsWay(t *testing.T) {
 				c = nil
 			}
 		}
-		w.mu.Lock() // holds the answer back until the consumer is known
+		w.mu.Lock() // blocks the response until c is set
 		cons := w.consumer(startFrom(kgo.NewOffset().AtStart()))
 		c = cons
 		w.mu.Unlock()
@@ -372,7 +373,7 @@ func TestSetOffsetsWinsOverALookUpOnItsWay(t *testing.T) {
 	})
 }
 
-func TestSetOffsetsSkipsWhatItCannotMove(t *testing.T) {
+func TestSetOffsetsIgnoresInvalidTargets(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		forgeRange(w)
 		c := w.consumer(startAt(20))

@@ -16,12 +16,11 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// group are the options of a group's member.
 func group(opts ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics("x")}, opts...)
 }
 
-func TestNewRefusesWhatItCannotHonourByName(t *testing.T) {
+func TestNewRejectsUnsupportedOptions(t *testing.T) {
 	tests := []struct {
 		name string
 		opts []kgo.Opt
@@ -44,8 +43,8 @@ func TestNewRefusesWhatItCannotHonourByName(t *testing.T) {
 		{"BufferBytes", []kgo.Opt{rcconsumer.BufferBytes(0)}},
 		{"OnAnomalyDo", []kgo.Opt{rcconsumer.OnAnomalyDo(7)}},
 		{"WithHooks", []kgo.Opt{rcconsumer.WithHooks(struct{}{})}},
-		{"hook", []kgo.Opt{kgo.WithHooks(struct{}{})}},                // kgo's own check
-		{"max fetch wait", []kgo.Opt{kgo.FetchMaxWait(-time.Second)}}, // kgo's own check
+		{"hook", []kgo.Opt{kgo.WithHooks(struct{}{})}},                // validated by kgo
+		{"max fetch wait", []kgo.Opt{kgo.FetchMaxWait(-time.Second)}}, // validated by kgo
 		{"regular expression", []kgo.Opt{kgo.ConsumeTopics("("), kgo.ConsumeRegex()}},
 	}
 	for _, test := range tests {
@@ -60,10 +59,10 @@ func TestNewRefusesWhatItCannotHonourByName(t *testing.T) {
 	}
 	_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(topic), kgo.ShareMaxRecords(5))
 	require.ErrorContains(t, err, "ShareGroup")
-	require.ErrorContains(t, err, "ShareMaxRecords", "all are named at once")
+	require.ErrorContains(t, err, "ShareMaxRecords", "the error must list every unsupported option")
 }
 
-func TestOptionsOfOursChangeNothingForKgo(t *testing.T) {
+func TestConsumerOptionsAreNoOpsForKgo(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		plain := w.client()
@@ -78,7 +77,7 @@ func TestOptionsOfOursChangeNothingForKgo(t *testing.T) {
 	})
 }
 
-func TestGivenValuesWinOverDefaults(t *testing.T) {
+func TestFetchOptionsOverrideDefaults(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4))
 		c := w.consumer(startAt(0), kgo.FetchMaxWait(1700*time.Millisecond), kgo.FetchMinBytes(3),
@@ -92,8 +91,8 @@ func TestGivenValuesWinOverDefaults(t *testing.T) {
 	})
 }
 
-// The options are read from a client that never starts.
-func TestReadingOptionsLeavesNothingBehind(t *testing.T) {
+// New reads the option values from a temporary kgo client that never starts.
+func TestOptionParsingLeaksNoGoroutines(t *testing.T) {
 	before := goleak.IgnoreCurrent()
 	for range 3 {
 		_, err := rcconsumer.New(kgo.ShareGroup("s"), kgo.ConsumeTopics(topic), kgo.SeedBrokers("127.0.0.1:1"))
@@ -102,7 +101,7 @@ func TestReadingOptionsLeavesNothingBehind(t *testing.T) {
 	require.NoError(t, goleak.Find(before))
 }
 
-func TestHooksOfKgoFireOnceAndForTheClientUnderneath(t *testing.T) {
+func TestKgoHooksFireOnceForUnderlyingClient(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		hook := counter{written: make(map[int16]int)}
@@ -118,17 +117,17 @@ func TestHooksOfKgoFireOnceAndForTheClientUnderneath(t *testing.T) {
 		require.Equal(t, []*kgo.Client{inner}, hook.closed)
 		require.Equal(t, 5, hook.in)
 		written := hook.written[int16(kmsg.Fetch)]
-		require.Contains(t, []int{w.count(), w.count() + 1}, written, "Close may end one before it arrives")
+		require.Contains(t, []int{w.count(), w.count() + 1}, written, "Close may cancel one Fetch before the broker receives it")
 	})
 }
 
-// bothHooks is one of kgo's hooks and one of ours.
+// bothHooks implements hooks of both kgo and rcconsumer.
 type bothHooks struct {
 	counter
 	resetHook
 }
 
-func TestKgoHookThatIsAlsoOursIsCalledForBoth(t *testing.T) {
+func TestKgoWithHooksRegistersConsumerHooks(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := forgeRange(w)
 		hook := bothHooks{counter: counter{written: make(map[int16]int)}}
@@ -139,10 +138,9 @@ func TestKgoHookThatIsAlsoOursIsCalledForBoth(t *testing.T) {
 	})
 }
 
-// kgo's own loop fetches with sessions and lists offsets for its cursors. Of
-// neither is there a trace: no Fetch has a session, there is never more than one
-// in flight, and offsets are listed as often as we ask.
-func TestKgoItselfFetchesAndListsNothing(t *testing.T) {
+// If the underlying kgo client consumed, the broker would see fetch sessions,
+// concurrent Fetch requests and extra ListOffsets requests.
+func TestUnderlyingClientDoesNotFetch(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		forgeRange(w)
 		w.forge(1, batchtest.Data(0, 4))
@@ -151,7 +149,7 @@ func TestKgoItselfFetchesAndListsNothing(t *testing.T) {
 		require.Len(t, read(t, c, 35), 35)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		fs := c.Kgo().PollFetches(ctx) // even if somebody polls it
+		fs := c.Kgo().PollFetches(ctx) // polling the client directly must not start a fetch
 		require.Zero(t, fs.NumRecords())
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -160,7 +158,7 @@ func TestKgoItselfFetchesAndListsNothing(t *testing.T) {
 			require.Equal(t, []int32{0, -1}, []int32{f.req.SessionID, f.req.SessionEpoch})
 			require.Equal(t, int8(1), f.req.IsolationLevel)
 		}
-		require.LessOrEqual(t, len(w.lists), 4, "start and end, for two partitions")
+		require.LessOrEqual(t, len(w.lists), 4, "at most one start and end lookup per partition")
 		hook.locked(func() {
 			require.Equal(t, len(w.lists), hook.written[int16(kmsg.ListOffsets)])
 			require.Zero(t, hook.written[int16(kmsg.OffsetForLeaderEpoch)])
@@ -168,7 +166,7 @@ func TestKgoItselfFetchesAndListsNothing(t *testing.T) {
 	})
 }
 
-func TestLogLinesGoToSlogOrToTheLoggerOfKgo(t *testing.T) {
+func TestLogsGoToSlogOrKgoLogger(t *testing.T) {
 	for _, name := range []string{"slog", "kgo"} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -188,7 +186,7 @@ func TestLogLinesGoToSlogOrToTheLoggerOfKgo(t *testing.T) {
 	}
 }
 
-func TestDecompressorOfTheUserIsUsed(t *testing.T) {
+func TestCustomDecompressor(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4).Codec(batchtest.Gzip))
 		d := &countingDecompressor{inner: kgo.DefaultDecompressor()}
@@ -198,7 +196,6 @@ func TestDecompressorOfTheUserIsUsed(t *testing.T) {
 	})
 }
 
-// countingDecompressor counts batches.
 type countingDecompressor struct {
 	inner kgo.Decompressor
 	calls int
@@ -209,7 +206,7 @@ func (d *countingDecompressor) Decompress(src []byte, codec kgo.CompressionCodec
 	return d.inner.Decompress(src, codec)
 }
 
-// lockedBuilder is a strings.Builder for several writers.
+// lockedBuilder is a strings.Builder that is safe for concurrent use.
 type lockedBuilder struct {
 	counter
 	b strings.Builder

@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// always is what a broker answers at once, whatever was asked.
+// always returns a handler that responds to every fetch with a copy of sp.
 func always(sp *kmsg.FetchResponseTopicPartition) func(ask) *kmsg.FetchResponseTopicPartition {
 	return func(ask) *kmsg.FetchResponseTopicPartition {
 		again := *sp
@@ -25,9 +25,9 @@ func always(sp *kmsg.FetchResponseTopicPartition) func(ask) *kmsg.FetchResponseT
 	}
 }
 
-// In every lasting state a consumer asks a broker a few times a second at most,
-// FetchMaxWait being half a second.
-func TestNothingSpins(t *testing.T) {
+// With the default FetchMaxWait of 500 ms, no steady state causes more than a
+// few requests per second.
+func TestSteadyStatesDoNotBusyLoop(t *testing.T) {
 	tests := []struct {
 		name   string
 		start  int64
@@ -36,19 +36,19 @@ func TestNothingSpins(t *testing.T) {
 	}{
 		{"idle at the end", 40, nil, 21},
 		{"blocked by an open transaction", 40, nil, 21},
-		{"above the last stable offset, answered at once", 45, always(nothing(40, 50)), 25},
-		{"empty at once, at the end", 40, always(nothing(40, 40)), 25},
-		{"empty at once, below the end", 20, always(nothing(40, 40)), 25},
-		{"empty at once, with no ends", 20, always(nothing(-1, -1)), 25},
+		{"immediate empty response above the LSO", 45, always(nothing(40, 50)), 25},
+		{"immediate empty response at the end", 40, always(nothing(40, 40)), 25},
+		{"immediate empty response below the end", 20, always(nothing(40, 40)), 25},
+		{"immediate empty response without end offsets", 20, always(nothing(-1, -1)), 25},
 		{"out of range", 20, always(failure(kerr.OffsetOutOfRange)), 10},
 		{"not the leader", 20, always(failure(kerr.NotLeaderForPartition)), 10},
-		{"leader epoch not known yet", 20, always(failure(kerr.UnknownLeaderEpoch)), 10},
-		{"topic ID not known", 20, always(failure(kerr.UnknownTopicID)), 10},
+		{"unknown leader epoch", 20, always(failure(kerr.UnknownLeaderEpoch)), 10},
+		{"unknown topic ID", 20, always(failure(kerr.UnknownTopicID)), 10},
 		{"storage error", 20, always(failure(kerr.KafkaStorageError)), 10},
 		{"not authorized", 20, always(failure(kerr.TopicAuthorizationFailed)), 10},
 		{"corrupt", 20, always(failure(kerr.CorruptMessage)), 10},
-		{"nothing but a cut batch", 20, always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), 10},
-		{"nothing but old batches", 20, always(batchtest.Log{batchtest.Data(0, 9)}.Partition(nil)), 10},
+		{"only a truncated batch", 20, always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), 10},
+		{"only batches below the fetch offset", 20, always(batchtest.Log{batchtest.Data(0, 9)}.Partition(nil)), 10},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -58,17 +58,17 @@ func TestNothingSpins(t *testing.T) {
 				w.consumer(startAt(test.start))
 				time.Sleep(10 * time.Second)
 				require.LessOrEqual(t, w.during(10*time.Second), test.most)
-				require.Positive(t, w.during(20*time.Second), "but it goes on asking")
+				require.Positive(t, w.during(20*time.Second), "the consumer must keep fetching")
 				w.mu.Lock()
 				defer w.mu.Unlock()
-				require.LessOrEqual(t, w.metadata, 60, "in 40 s")
-				require.LessOrEqual(t, len(w.lists), 90+20, "in 40 s, three questions a time and the sampler's")
+				require.LessOrEqual(t, w.metadata, 60, "Metadata requests in 40 s")
+				require.LessOrEqual(t, len(w.lists), 90+20, "ListOffsets requests in 40 s: three per reset attempt, plus end offset refreshes")
 			})
 		})
 	}
 }
 
-func TestBrokerThatCannotBeReachedIsDialledSeldom(t *testing.T) {
+func TestDialFailuresBackOff(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		forgeRange(w)
 		var refuse atomic.Bool
@@ -96,7 +96,7 @@ func TestBrokerThatCannotBeReachedIsDialledSeldom(t *testing.T) {
 	})
 }
 
-// mortal is a connection that fails once dead is set.
+// killableConn is a connection that fails while dead is set.
 type mortal struct {
 	net.Conn
 	dead *atomic.Bool
@@ -117,9 +117,9 @@ func (m *mortal) Write(b []byte) (int, error) {
 	return m.Conn.Write(b)
 }
 
-// Source: KIP-219; a Fetch sent earlier would wait in kgo and hold up every
-// other request to that broker.
-func TestThrottledBrokerIsLeftAlone(t *testing.T) {
+// A Fetch sent during the throttle time would wait inside kgo and block all
+// other requests to that broker. Source: KIP-219.
+func TestFetchHonoursThrottleTime(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, singles(0, 9)...).batches = 1
 		w.edit = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.ThrottleMillis = 2000 }
@@ -139,7 +139,7 @@ func TestThrottledBrokerIsLeftAlone(t *testing.T) {
 	})
 }
 
-func TestFullPartitionDoesNotMakeIdleOnesSpin(t *testing.T) {
+func TestFullPartitionBufferDoesNotBusyLoop(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000), batchtest.Data(20, 29).Size(1000)).batches = 1
 		w.forge(1)
@@ -150,7 +150,7 @@ func TestFullPartitionDoesNotMakeIdleOnesSpin(t *testing.T) {
 	})
 }
 
-func TestPartitionInErrorDoesNotSlowDownAnother(t *testing.T) {
+func TestFailingPartitionDoesNotSlowOthers(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.script(0, always(failure(kerr.KafkaStorageError)))
 		w.forge(1, singles(0, 199)...).batches = 1
@@ -163,9 +163,9 @@ func TestPartitionInErrorDoesNotSlowDownAnother(t *testing.T) {
 	})
 }
 
-func TestIdlePartitionDoesNotSlowDownABusyOne(t *testing.T) {
+func TestIdlePartitionDoesNotSlowOthers(t *testing.T) {
 	for name, idle := range map[string]*kmsg.FetchResponseTopicPartition{
-		"idle": nil, "above the last stable offset": nothing(-1, 5), "at a compacted end": nothing(10, 10),
+		"idle": nil, "above the last stable offset": nothing(-1, 5), "at a compacted tail": nothing(10, 10),
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 2, func(t *testing.T, w *world) {
@@ -178,13 +178,13 @@ func TestIdlePartitionDoesNotSlowDownABusyOne(t *testing.T) {
 					0: kgo.NewOffset().At(0), 1: kgo.NewOffset().At(0),
 				}}), kgo.FetchMaxPartitionBytes(300))
 				began := time.Now()
-				for next := int64(0); next < 500; { // one batch a poll: room is short
+				for next := int64(0); next < 500; { // one batch per poll keeps the buffer nearly full
 					fs := c.PollRecords(t.Context(), 1)
 					require.NoError(t, fs.Err())
 					require.Equal(t, []int64{next}, offsets(fs))
 					next++
 				}
-				require.Less(t, time.Since(began), 3*time.Second, "alone it takes no time at all")
+				require.Less(t, time.Since(began), 3*time.Second, "the idle partition delayed the busy one")
 			})
 		})
 	}
@@ -201,9 +201,9 @@ func TestNoPartitionStarves(t *testing.T) {
 			w.forge(p, log...)
 		}
 		c := w.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxBytes(4000))
-		// Those whose start was found first have a lead, but not for ever: their
-		// room is used up, and nobody polls.
-		eventually(t, "bytes of every partition", func() bool {
+		// Partitions whose start offset resolves first get a head start. Without
+		// polls their buffers fill, and the others are fetched.
+		eventually(t, "every partition to be fetched", func() bool {
 			n := 0
 			for _, s := range c.Stats()[topic] {
 				if s.FetchedBytes > 0 {
@@ -227,7 +227,7 @@ func TestNoPartitionStarves(t *testing.T) {
 	})
 }
 
-// One batch always passes.
+// The buffer always admits one batch, regardless of BufferBytes.
 func TestTinyBufferReadsEverything(t *testing.T) {
 	for _, brokers := range []int{1, 3} {
 		t.Run(map[int]string{1: "one broker", 3: "three brokers"}[brokers], func(t *testing.T) {
@@ -243,7 +243,7 @@ func TestTinyBufferReadsEverything(t *testing.T) {
 	}
 }
 
-func TestBufferIsBoundedWhileNobodyPolls(t *testing.T) {
+func TestBufferIsBoundedBetweenPolls(t *testing.T) {
 	const limit, perFetch = 100_000, 20_000
 	inWorld(t, 2, 8, func(t *testing.T, w *world) {
 		for p := range int32(8) {
@@ -274,12 +274,12 @@ func TestBufferIsBoundedWhileNobodyPolls(t *testing.T) {
 	})
 }
 
-func TestConcurrentFetchesAreLimited(t *testing.T) {
+func TestMaxConcurrentFetches(t *testing.T) {
 	for name, test := range map[string]struct {
 		opts []kgo.Opt
 		most int
 	}{
-		"one a broker": {nil, 3}, "two": {[]kgo.Opt{kgo.MaxConcurrentFetches(2)}, 2}, "one": {[]kgo.Opt{kgo.MaxConcurrentFetches(1)}, 1},
+		"one per broker": {nil, 3}, "two": {[]kgo.Opt{kgo.MaxConcurrentFetches(2)}, 2}, "one": {[]kgo.Opt{kgo.MaxConcurrentFetches(1)}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 3, 6, func(t *testing.T, w *world) {
@@ -297,8 +297,8 @@ func TestConcurrentFetchesAreLimited(t *testing.T) {
 	}
 }
 
-// A Fetch in flight cannot be cancelled, and a broker serves one at a time: a
-// seek must not wait for hours behind one that waits for data.
+// A broker serves one request at a time per connection. A seek must not wait out
+// the FetchMaxWait of an idle in-flight Fetch.
 func TestSeekDoesNotWaitForALongPoll(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 9))

@@ -10,8 +10,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// What calls return of what is paused is what kgo returns, step by step.
-func TestPausedListsAreKgos(t *testing.T) {
+func TestPauseResultsMatchKgo(t *testing.T) {
 	type pauser interface {
 		PauseFetchTopics(topics ...string) []string
 		PauseFetchPartitions(partitions map[string][]int32) map[string][]int32
@@ -29,12 +28,12 @@ func TestPausedListsAreKgos(t *testing.T) {
 		do   func(pauser)
 	}{
 		{"nothing is paused", func(pauser) {}},
-		{"a topic", func(p pauser) { p.PauseFetchTopics("whole") }},
-		{"partitions of another", func(p pauser) { p.PauseFetchPartitions(map[string][]int32{"some": {2, 1}}) }},
-		{"a partition of the topic", func(p pauser) { p.PauseFetchPartitions(map[string][]int32{"whole": {7}}) }},
-		{"the topic again goes on", func(p pauser) { p.ResumeFetchTopics("whole") }},
-		{"a partition goes on", func(p pauser) { p.ResumeFetchPartitions(map[string][]int32{"some": {1}, "never": {0}}) }},
-		{"all partitions go on", func(p pauser) { p.ResumeFetchPartitions(map[string][]int32{"some": {2}, "whole": {7}}) }},
+		{"pause a topic", func(p pauser) { p.PauseFetchTopics("whole") }},
+		{"pause partitions of another topic", func(p pauser) { p.PauseFetchPartitions(map[string][]int32{"some": {2, 1}}) }},
+		{"pause a partition of the paused topic", func(p pauser) { p.PauseFetchPartitions(map[string][]int32{"whole": {7}}) }},
+		{"resume the topic", func(p pauser) { p.ResumeFetchTopics("whole") }},
+		{"resume one partition", func(p pauser) { p.ResumeFetchPartitions(map[string][]int32{"some": {1}, "never": {0}}) }},
+		{"resume all partitions", func(p pauser) { p.ResumeFetchPartitions(map[string][]int32{"some": {2}, "whole": {7}}) }},
 	} {
 		lists := func(p pauser) ([]string, map[string][]int32) {
 			step.do(p)

@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-func TestPollEndsAsKgosDoes(t *testing.T) {
+func TestPollCancellationMatchesKgo(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0)
 		ended, cancel := context.WithCancel(t.Context())
@@ -45,7 +45,7 @@ func TestPollEndsAsKgosDoes(t *testing.T) {
 	})
 }
 
-func TestRecordsSurviveAPollThatWasCancelled(t *testing.T) {
+func TestCancelledPollKeepsRecords(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		c := w.consumer(startAt(0))
@@ -57,7 +57,7 @@ func TestRecordsSurviveAPollThatWasCancelled(t *testing.T) {
 	})
 }
 
-func TestCloseIsPromptAndMayBeRepeated(t *testing.T) {
+func TestCloseIsPromptAndIdempotent(t *testing.T) {
 	inWorld(t, 2, 4, func(t *testing.T, w *world) {
 		for p := range int32(4) {
 			w.forge(p)
@@ -89,7 +89,7 @@ func TestCloseIsPromptAndMayBeRepeated(t *testing.T) {
 	})
 }
 
-func TestCloseDropsWhatIsBuffered(t *testing.T) {
+func TestCloseDiscardsBufferedRecords(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 9))
 		c := w.consumer(startAt(0))
@@ -100,20 +100,20 @@ func TestCloseDropsWhatIsBuffered(t *testing.T) {
 	})
 }
 
-func TestContextGivenAsOptionEndsTheConsumer(t *testing.T) {
+func TestParentContextCancellationClosesConsumer(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0)
 		ctx, cancel := context.WithCancel(t.Context())
 		c := w.consumer(startAt(0), kgo.WithContext(ctx))
 		silent(t, c, 5*time.Second)
-		require.NoError(t, ctx.Err(), "reading the options must not end it")
+		require.NoError(t, ctx.Err(), "New must not cancel the parent context")
 		cancel()
 		require.True(t, c.PollFetches(t.Context()).IsClientClosed())
 		require.LessOrEqual(t, w.during(10*time.Second), 1)
 	})
 }
 
-func TestPollsAtOnceReturnDifferentRecords(t *testing.T) {
+func TestConcurrentPollsReturnDistinctRecords(t *testing.T) {
 	const partitions, each = 4, 200
 	inWorld(t, 1, partitions, func(t *testing.T, w *world) {
 		for p := range int32(partitions) {
@@ -145,7 +145,7 @@ func TestPollsAtOnceReturnDifferentRecords(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		for p := range int32(partitions) { // the polls that ended with ctx have another
+		for p := range int32(partitions) { // skips partition -1, which cancelled polls add
 			slices.Sort(got[p])
 			require.True(t, slices.Equal(span(0, each-1), got[p]), "partition %d: %v", p, got[p])
 		}
@@ -160,7 +160,7 @@ func inOrder(rs []*kgo.Record) []int64 {
 	return all
 }
 
-func TestPollRecordsIsBoundedAndKeepsTheOrder(t *testing.T) {
+func TestPollRecordsHonoursLimitAndOrder(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		for p := range int32(3) {
 			w.forge(p, batchtest.Data(0, 9), batchtest.Data(10, 19))
@@ -187,12 +187,12 @@ func TestPollRecordsIsBoundedAndKeepsTheOrder(t *testing.T) {
 }
 
 // Source: Kafka's FetcherTest testFetchPositionAfterException.
-func TestErrorComesAfterTheRecordsInFrontOfIt(t *testing.T) {
+func TestErrorIsReturnedAfterPrecedingRecords(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 2), batchtest.Data(3, 5).Flip(-1))
 		w.forge(1, batchtest.Data(0, 2))
 		c := w.consumer(kgo.ConsumeTopics(topic))
-		eventually(t, "both", func() bool {
+		eventually(t, "both partitions", func() bool {
 			one, _ := c.Position(topic, 1)
 			return position(c).LastStableOffset == 6 && one.LastStableOffset == 3
 		})
@@ -206,7 +206,7 @@ func TestErrorComesAfterTheRecordsInFrontOfIt(t *testing.T) {
 	})
 }
 
-func TestPausedPartitionsReturnNothingAndGoOnAfterwards(t *testing.T) {
+func TestPauseAndResume(t *testing.T) {
 	pauses := map[string][2]func(*rcconsumer.Consumer){
 		"topic": {
 			func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) },
@@ -239,7 +239,7 @@ func TestPausedPartitionsReturnNothingAndGoOnAfterwards(t *testing.T) {
 	}
 }
 
-func TestPausesAreListedAndIndependent(t *testing.T) {
+func TestTopicAndPartitionPausesAreIndependent(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 9))
 		w.forge(1, batchtest.Data(0, 4))
@@ -259,13 +259,13 @@ func TestPausesAreListedAndIndependent(t *testing.T) {
 	})
 }
 
-func TestErrorOfAPausedPartitionComesAfterThePause(t *testing.T) {
+func TestPausedPartitionErrorIsReturnedAfterResume(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, singles(0, 9)...)
 		c := w.consumer(startAt(0), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
 		readOffsets(t, c, 10)
 		w.change(func() { f.lso, f.hw, f.log = 5, 5, f.log[:5] })
-		eventually(t, "the loss", func() bool { return position(c).HighWatermark == 5 })
+		eventually(t, "the loss to be detected", func() bool { return position(c).HighWatermark == 5 })
 		c.PauseFetchTopics(topic)
 		silent(t, c, 5*time.Second)
 		c.ResumeFetchTopics(topic)
@@ -273,7 +273,7 @@ func TestErrorOfAPausedPartitionComesAfterThePause(t *testing.T) {
 	})
 }
 
-// counter counts records through kgo's hooks.
+// countingHook tallies calls of kgo's hooks.
 type counter struct {
 	mu                       sync.Mutex
 	in, out, polled, started int
@@ -308,22 +308,22 @@ func (h *counter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ tim
 	h.locked(func() { h.written[key]++ })
 }
 
-func TestHooksOfKgoCountRecordsInAndOut(t *testing.T) {
+func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Txn(1), batchtest.Abort(20, 1), batchtest.Data(21, 29)).aborted = batchtest.Aborted(1, 10)
 		hook := counter{written: make(map[int16]int)}
 		c := w.consumer(startAt(0), kgo.WithHooks(&hook))
 		require.Len(t, offsets(c.PollRecords(t.Context(), 3)), 3)
-		seek(c, 0) // seven are given up
+		seek(c, 0) // discards seven decoded records
 		require.Len(t, read(t, c, 19), 19)
 		require.Len(t, offsets(poll(c, time.Second)), 0)
 		seek(c, 0)
 		require.Len(t, offsets(c.PollRecords(t.Context(), 4)), 4)
-		c.PauseFetchTopics(topic) // the decoded records stay
+		c.PauseFetchTopics(topic) // keeps the decoded records
 		c.ResumeFetchTopics(topic)
 		require.Len(t, offsets(c.PollRecords(t.Context(), 1)), 1)
 		c.Close()
-		eventually(t, "the balance", func() bool {
+		eventually(t, "every buffered record to be unbuffered", func() bool {
 			hook.mu.Lock()
 			defer hook.mu.Unlock()
 			return hook.in == hook.out
@@ -335,7 +335,7 @@ func TestHooksOfKgoCountRecordsInAndOut(t *testing.T) {
 	})
 }
 
-func TestInjectedErrorsDoNotPileUp(t *testing.T) {
+func TestTopicErrorsDoNotAccumulate(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		denied := kmsg.NewMetadataResponseTopic()
 		denied.Topic, denied.ErrorCode = kmsg.StringPtr(topic), kerr.TopicAuthorizationFailed.Code
@@ -355,7 +355,7 @@ func TestInjectedErrorsDoNotPileUp(t *testing.T) {
 		c := w.consumer(kgo.ConsumeTopics(topic))
 		time.Sleep(time.Minute)
 		fs := poll(c, patience)
-		require.Len(t, fs.Errors(), 1, "it was told often, and is handed out once")
+		require.Len(t, fs.Errors(), 1, "a repeated error must be returned once")
 		require.True(t, errors.Is(fs.Err(), kerr.TopicAuthorizationFailed))
 		require.Equal(t, topic, fs.Errors()[0].Topic)
 		require.Equal(t, int32(-1), fs.Errors()[0].Partition)
@@ -363,7 +363,7 @@ func TestInjectedErrorsDoNotPileUp(t *testing.T) {
 	})
 }
 
-func TestPollDoesNotDecodeAllOfALargeBacklogAtOnce(t *testing.T) {
+func TestPollLimitsDecodedBytes(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		const large = 9 << 20
 		w.forge(0, batchtest.Data(0, 0).Size(large), batchtest.Data(1, 1).Size(large), batchtest.Data(2, 2).Size(large), batchtest.Data(3, 3).Size(large))

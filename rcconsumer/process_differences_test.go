@@ -18,23 +18,24 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// passed is what a pass made of a response.
+// processResult holds the return values of ProcessFetchPartition.
 type passed struct {
 	fp    kgo.FetchPartition
 	next  int64
 	stats rcconsumer.PartitionStats
 }
 
-// twins is one response, read by this package and by kgo.
+// comparison holds the results of processing one response with this package and
+// with kgo.
 type twins struct {
 	o         rcconsumer.PassOptions
-	list      []kmsg.FetchResponseTopicPartitionAbortedTransaction // as kgo gets it
-	batches   []batchdecode.Batch                                  // those that both see
-	cut       bool                                                 // what follows them is not a whole batch
+	list      []kmsg.FetchResponseTopicPartitionAbortedTransaction // as passed to kgo
+	batches   []batchdecode.Batch                                  // the leading batches that parse
+	cut       bool                                                 // whether a partial batch follows them
 	ours, kgo passed
 }
 
-const fuzzLimit = 64 << 10 // decompressed bytes of a batch
+const fuzzLimit = 64 << 10 // maximum decompressed size of a batch
 
 var (
 	sharedCodec = codec.New()
@@ -65,7 +66,7 @@ func readBoth(o rcconsumer.PassOptions, rp *kmsg.FetchResponseTopicPartition) *t
 	return w
 }
 
-// boundedKgo is kgo's decompressor with the limit of the tests.
+// boundedKgo is kgo's decompressor, limited to fuzzLimit.
 type boundedKgo struct{ kgo.Decompressor }
 
 func (d boundedKgo) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, error) {
@@ -76,8 +77,8 @@ func (d boundedKgo) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, 
 	return out, err
 }
 
-// distinct takes out duplicate entries: kgo has the second one drop the
-// producer's next committed batch.
+// distinct removes duplicate aborted transactions. A duplicate makes kgo drop
+// the producer's next committed batch.
 func distinct(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) (out []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
 	type entry struct{ id, first int64 }
 	seen := map[entry]bool{}
@@ -90,8 +91,9 @@ func distinct(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) (out []
 	return out
 }
 
-// moved moves entries that begin inside a batch to its base offset: kgo
-// delivers that batch, this package and the Java client drop it.
+// alignToBatches moves a first offset that lies inside a batch to the batch's
+// base offset. Otherwise kgo would deliver the batch, while this package and the
+// Java client drop it.
 func moved(batches []batchdecode.Batch, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
 	out := slices.Clone(list)
 	for i := range out {
@@ -104,36 +106,38 @@ func moved(batches []batchdecode.Batch, list []kmsg.FetchResponseTopicPartitionA
 	return out
 }
 
-// difference is a reason why the two may disagree about a sound response.
+// difference is a known case in which this package and kgo disagree on a
+// well-formed response.
 type difference struct {
 	name    string
 	applies func(w *twins) bool
 }
 
-// differences are all that are allowed. Two more are taken out of the list
-// before kgo gets it (distinct, moved), and two of records before they are
-// compared: bits 6 and 7 of the attributes (masked) and far timestamps (asKgo).
+// differences lists the permitted disagreements with kgo. Four more are
+// normalized away: distinct and alignToBatches adjust kgo's input, masked clears
+// attribute bits 6 and 7, and asKgo adjusts extreme timestamps.
 var differences = []difference{
-	// List and log contradict each other: markers in view are believed.
+	// If the aborted transactions contradict the markers in the response, this
+	// package trusts the markers.
 	{"anomaly", func(w *twins) bool { return w.ours.stats.Anomalies > 0 }},
-	// Of two entries that are active at once kgo wants to see two markers.
-	{"two entries before one marker", (*twins).hasStackedEntries},
-	// kgo does not look at batches below the fetch offset, nor at the abort
-	// markers among them that end an entry.
+	// kgo needs two markers to end two overlapping aborted transactions of one
+	// producer.
+	{"two aborted transactions share a marker", (*twins).hasStackedEntries},
+	// kgo ignores batches below the fetch offset, including abort markers.
 	{"marker below the fetch offset", (*twins).hasMarkerBelowFetchOffset},
-	// kgo looks at every record of a control batch, and only if the batch is
+	// kgo inspects every record of a control batch, and only if the batch is
 	// transactional.
 	{"unusual control batch", func(w *twins) bool { return slices.ContainsFunc(w.batches, unusualControl) }},
-	// An aborted batch is not decoded here, so that damage inside it is no
-	// error and does not hold up the offset. Nor is an empty one.
-	{"damage that nobody needs to see", (*twins).hasUnreadDamage},
-	// Formats v0 and v1: kgo moves its offset by records, not by wrappers, and
+	// This package does not decode aborted or empty batches, so corrupt records in
+	// them cause no error and do not stop the position.
+	{"corruption in a skipped batch", (*twins).hasUnreadDamage},
+	// In formats v0 and v1, kgo advances by record instead of by wrapper, and
 	// decodes wrappers below the fetch offset.
-	{"old messages", func(w *twins) bool {
+	{"legacy messages", func(w *twins) bool {
 		return slices.ContainsFunc(w.batches, func(b batchdecode.Batch) bool { return b.Magic() < 2 })
 	}},
-	// Producer ID -1 is none, whatever the list says.
-	{"entry without a producer", func(w *twins) bool {
+	// This package ignores an aborted transaction with producer ID -1.
+	{"aborted transaction without a producer ID", func(w *twins) bool {
 		return slices.ContainsFunc(w.list, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool { return a.ProducerID < 0 })
 	}},
 }
@@ -147,14 +151,14 @@ func (w *twins) allowed() (names []string) {
 	return names
 }
 
-// isAbort reports whether a batch is a sound abort marker.
+// isAbort reports whether b is a valid abort marker.
 func isAbort(b batchdecode.Batch) bool {
 	c, ok, err := b.Control(sharedCodec, fuzzLimit)
 	return ok && err == nil && c.Type == batchdecode.ControlAbort
 }
 
-// markerAfter returns the index of the first abort marker of the producer at or
-// behind an offset, or the number of batches.
+// markerAfter returns the index of the producer's first abort marker at or after
+// offset first, or the number of batches if there is none.
 func (w *twins) markerAfter(id, first int64) int {
 	for i, b := range w.batches {
 		if b.LastOffset() >= first && b.ProducerID() == id && isAbort(b) {
@@ -193,7 +197,7 @@ func unusualControl(b batchdecode.Batch) bool {
 	return b.IsControl() && (!b.IsTransactional() || b.RecordCount() != 1 || !sound(b))
 }
 
-// sound reports whether all records of a batch can be decoded.
+// decodable reports whether all records of b can be decoded.
 func sound(b batchdecode.Batch) bool {
 	if b.Magic() < 2 {
 		return true
@@ -213,18 +217,19 @@ func (w *twins) hasUnreadDamage() bool {
 		if b.Magic() < 2 || b.IsControl() {
 			return false
 		}
-		empty := b.RecordCount() == 0 && b.Attributes()&7 != 0 // kgo decompresses no bytes at all
+		empty := b.RecordCount() == 0 && b.Attributes()&7 != 0 // kgo tries to decompress the empty payload
 		return empty || b.IsTransactional() && w.ours.stats.AbortedBatches > 0 && !sound(b)
 	})
 }
 
-// strictness are the errors of this package, by the beginning of the field, at
-// which kgo may return none: it hands out what it could read of a batch, stops
-// at a cut one before it looks at its fields, does not compare offsets of
-// batches, and swallows a decompression error behind a record.
+// stricterFields are prefixes of batchdecode.Error.Field for errors that kgo may
+// not report. kgo returns the readable part of a batch, does not validate a
+// truncated batch, does not compare batch offsets, and ignores a decompression
+// error after the first record.
 var strictness = []string{"record", "gzip records", "snappy records", "lz4 records", "zstd records", "attributes", "base offset", "last offset delta", "batch length"}
 
-// requireAgreement compares the two, as far as no allowed difference applies.
+// requireAgreement requires equal results, except where a permitted difference
+// applies.
 func requireAgreement(t testing.TB, w *twins) {
 	t.Helper()
 	ours, theirs := w.ours.fp.Records, w.kgo.fp.Records
@@ -244,14 +249,14 @@ func requireAgreement(t testing.TB, w *twins) {
 	var e *batchdecode.Error
 	if errors.As(w.ours.fp.Err, &e) && w.kgo.fp.Err == nil {
 		lenient := slices.ContainsFunc(strictness, func(f string) bool { return strings.HasPrefix(e.Field, f) })
-		require.True(t, lenient || e.Field == "magic" && w.cut, "kgo sees no error, ours: %v", w.ours.fp.Err)
+		require.True(t, lenient || e.Field == "magic" && w.cut, "kgo returned no error, but ProcessFetchPartition returned %v", w.ours.fp.Err)
 	}
 }
 
-// requireCommonRecordsAgree holds what was delivered against what kgo has at
-// read_uncommitted, where the list means nothing. Batch by batch, those without
-// damage: kgo believes any offset in a record, so that one of a damaged batch,
-// which is dropped here unread, could stand in the place of another.
+// requireCommonRecordsAgree compares each delivered record with kgo's record at
+// the same offset under read_uncommitted. It gives kgo one decodable batch at a
+// time, because kgo trusts record offsets and a record from a corrupt batch
+// could shadow a valid one.
 func requireCommonRecordsAgree(t testing.TB, w *twins) {
 	t.Helper()
 	all := map[int64]*kgo.Record{}
@@ -264,7 +269,7 @@ func requireCommonRecordsAgree(t testing.TB, w *twins) {
 			Topic: w.o.Topic, Offset: w.o.Offset, KeepControlRecords: w.o.KeepControlRecords,
 		}, &rp, sharedKgo, nil)
 		for _, r := range fp.Records {
-			if all[r.Offset] == nil { // of old messages that overlap the first counts
+			if all[r.Offset] == nil { // if legacy messages overlap, the first wins
 				all[r.Offset] = r
 			}
 		}
@@ -276,7 +281,8 @@ func requireCommonRecordsAgree(t testing.TB, w *twins) {
 	}
 }
 
-// masked is a record without the attribute bits that no option of kgo sets.
+// masked returns r without the attribute bits that kgo.RecordAttrsOpts cannot
+// set.
 func masked(r *kgo.Record) kgo.Record {
 	m := *r
 	codecs := []kgo.CompressionCodecType{kgo.CodecNone, kgo.CodecGzip, kgo.CodecSnappy, kgo.CodecLz4, kgo.CodecZstd}
@@ -290,8 +296,8 @@ func masked(r *kgo.Record) kgo.Record {
 	return m
 }
 
-// masked is a record of kgo as it would be without bit 7 in the attributes of
-// its batch, which means nothing, and which kgo takes for a timestamp type.
+// masked returns kgo's record as if bit 7 of the batch attributes were clear.
+// The bit is unused, but kgo reads it as a timestamp type.
 func (w *twins) masked(theirs, ours *kgo.Record) kgo.Record {
 	r := *theirs
 	for _, b := range w.batches {
@@ -302,44 +308,45 @@ func (w *twins) masked(theirs, ours *kgo.Record) kgo.Record {
 	return masked(&r)
 }
 
-// asKgo is a record of ours as kgo has it: nanoseconds in an int64, so that
-// timestamps more than 292 years away from 1970 are others there.
+// asKgo converts r to kgo's representation. kgo computes timestamps as int64
+// nanoseconds, which overflow more than 292 years from 1970.
 func asKgo(r *kgo.Record) kgo.Record {
 	m := masked(r)
-	whole := r.Timestamp.Nanosecond()%1e6 == 0 // if not, it is kgo's own already, of format v1
-	if !r.Timestamp.IsZero() && whole {        // zero as in format v0
+	whole := r.Timestamp.Nanosecond()%1e6 == 0 // otherwise kgo already converted it (format v1)
+	if !r.Timestamp.IsZero() && whole {        // format v0 has no timestamp
 		m.Timestamp = time.Unix(0, r.Timestamp.UnixMilli()*1e6)
 	}
 	return m
 }
 
-// Each allowed difference is one, or it would hide mistakes for nothing.
-func TestProcessFetchPartitionDifferencesFromKgoAreReal(t *testing.T) {
+// An obsolete entry in differences could hide bugs, so each needs an example
+// that really differs.
+func TestKnownDifferencesFromKgoExist(t *testing.T) {
 	txn := func(base, last int64) batchtest.Batch { return batchtest.Data(base, last).Txn(7) }
 	for name, tt := range map[string]struct {
 		log    batchtest.Log
 		list   []int64
 		offset int64
 	}{
-		"anomaly":                       {batchtest.Log{txn(0, 1), batchtest.Abort(2, 7)}, nil, 0},
-		"two entries before one marker": {batchtest.Log{txn(2, 3), batchtest.Abort(4, 7), txn(5, 6)}, []int64{7, 1, 7, 2}, 0},
-		"marker below the fetch offset": {batchtest.Log{txn(0, 1), batchtest.Abort(2, 7), txn(3, 4)}, []int64{7, 0}, 3},
+		"anomaly": {batchtest.Log{txn(0, 1), batchtest.Abort(2, 7)}, nil, 0},
+		"two aborted transactions share a marker": {batchtest.Log{txn(2, 3), batchtest.Abort(4, 7), txn(5, 6)}, []int64{7, 1, 7, 2}, 0},
+		"marker below the fetch offset":           {batchtest.Log{txn(0, 1), batchtest.Abort(2, 7), txn(3, 4)}, []int64{7, 0}, 3},
 		"unusual control batch": {batchtest.Log{
 			txn(0, 1), batchtest.Data(2, 3).Txn(7).Control().With(
 				batchtest.Record{Offset: 2, Key: batchtest.ControlKey(5)}, batchtest.Record{Offset: 3, Key: batchtest.ControlKey(0)},
 			), txn(4, 5),
 		}, []int64{7, 0}, 0},
-		"damage that nobody needs to see": {batchtest.Log{txn(0, 1).Codec(batchtest.Zstd).Payload([]byte("no zstd")), batchtest.Abort(2, 7)}, []int64{7, 0}, 0},
-		"old messages":                    {batchtest.Log{batchtest.MessageV1(0, 1).Codec(batchtest.Gzip).Flip(-1), batchtest.Data(2, 2)}, nil, 2},
-		"entry without a producer":        {batchtest.Log{batchtest.Data(0, 1).Txn(-1)}, []int64{-1, 0}, 0},
+		"corruption in a skipped batch":             {batchtest.Log{txn(0, 1).Codec(batchtest.Zstd).Payload([]byte("no zstd")), batchtest.Abort(2, 7)}, []int64{7, 0}, 0},
+		"legacy messages":                           {batchtest.Log{batchtest.MessageV1(0, 1).Codec(batchtest.Gzip).Flip(-1), batchtest.Data(2, 2)}, nil, 2},
+		"aborted transaction without a producer ID": {batchtest.Log{batchtest.Data(0, 1).Txn(-1)}, []int64{-1, 0}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rp := tt.log.Partition(batchtest.Aborted(tt.list...))
 			w := readBoth(rcconsumer.PassOptions{Topic: "t", Offset: tt.offset, MaxDecompressBatchBytes: fuzzLimit}, rp)
 			require.Equal(t, []string{name}, w.allowed())
 			same := slices.Equal(offsetsOf(w.ours.fp.Records), offsetsOf(w.kgo.fp.Records)) && w.ours.next == w.kgo.next
-			require.False(t, same, "ours %v, next %d", offsetsOf(w.ours.fp.Records), w.ours.next)
+			require.False(t, same, "both returned offsets %v, next %d", offsetsOf(w.ours.fp.Records), w.ours.next)
 		})
 	}
-	require.Len(t, differences, 7, "each has an example above")
+	require.Len(t, differences, 7, "every difference needs an example")
 }

@@ -23,14 +23,14 @@ const (
 	fuzzFixCRC
 )
 
-// FuzzProcessFetchPartition reads whole responses and compares with
-// kgo.ProcessFetchPartition, apart from the differences that are listed by name.
-// With instructions the response is built by them, otherwise records and list
-// are taken as they are.
+// FuzzProcessFetchPartition compares ProcessFetchPartition with kgo's, apart
+// from the cases in differences. Non-empty instructions drive a
+// responseGenerator. Otherwise records and list are the raw batches and aborted
+// transactions.
 func FuzzProcessFetchPartition(f *testing.F) {
 	for i, s := range loadScenarios(f) {
 		if len(s.Records) > 4_000 {
-			continue // slow to mutate, and nothing else in them
+			continue // large seeds are slow to mutate and add no coverage
 		}
 		for _, flags := range []uint8{0, uint8(i) % (fuzzFixCRC << 1)} {
 			f.Add(flags, uint16(min(s.Fetch, 1<<16-1)), []byte(nil), listBytes(s.Aborted), s.Records)
@@ -57,8 +57,8 @@ func FuzzProcessFetchPartition(f *testing.F) {
 	})
 }
 
-// requirePass reads a response with both and checks everything. It overwrites
-// the response.
+// checkResponse processes rp with both implementations and verifies the results.
+// It overwrites rp.
 func requirePass(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchResponseTopicPartition) {
 	t.Helper()
 	w := readBoth(o, rp)
@@ -67,9 +67,9 @@ func requirePass(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchResponseT
 	requireAliases(t, rp, w.ours.fp.Records)
 }
 
-// TestProcessFetchPartitionAgreesWithKgoOnRandomLogs is the same without a
-// fuzzing engine: logs of some batches, most without a fault.
-func TestProcessFetchPartitionAgreesWithKgoOnRandomLogs(t *testing.T) {
+// This test runs the comparison of FuzzProcessFetchPartition on short, mostly
+// valid logs, without the fuzzing engine.
+func TestProcessFetchPartitionMatchesKgoOnRandomLogs(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
 	randomLogs := 3_000
 	if raceDetector {
@@ -92,18 +92,19 @@ func TestProcessFetchPartitionAgreesWithKgoOnRandomLogs(t *testing.T) {
 			different++
 		}
 		if !t.Run("", func(t *testing.T) { requirePass(t, o, rp) }) {
-			require.FailNow(t, "see above", "instructions %v, options %+v", instructions, o)
+			require.FailNow(t, "subtest failed", "instructions %v, options %+v", instructions, o)
 		}
 	}
-	require.Greater(t, same, randomLogs/3, "most are compared in full; not so %d", different)
+	require.Greater(t, same, randomLogs/3, "too few logs were compared in full; %d had a known difference", different)
 }
 
-// requireBounded reads once and holds what was allocated against the bytes
-// present: all that a batch may decompress to, in records of the least size.
+// requireBounded requires that allocation is bounded by the input size. The
+// bound assumes that every batch decompresses to fuzzLimit bytes of minimal
+// records.
 func requireBounded(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchResponseTopicPartition) {
 	t.Helper()
-	const once = 64 << 20                                 // decompressors, made by the first call
-	const perBatch = fuzzLimit/7*200 + 4*fuzzLimit + 1000 // decompressed, and as records
+	const once = 64 << 20                                 // decompressors created by the first call
+	const perBatch = fuzzLimit/7*200 + 4*fuzzLimit + 1000 // record structs and decompressed bytes
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	rcconsumer.ProcessFetchPartition(o, rp)
@@ -112,33 +113,33 @@ func requireBounded(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchRespon
 	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(once+(size/26+1)*perBatch+200*size))
 }
 
-// requireOwnRules checks what holds whatever kgo says.
+// requireInvariants checks the properties that do not depend on kgo.
 func requireOwnRules(t *testing.T, w *twins) {
 	t.Helper()
 	fp, next := w.ours.fp, w.ours.next
-	require.GreaterOrEqual(t, next, w.o.Offset, "the fetch offset never goes back")
+	require.GreaterOrEqual(t, next, w.o.Offset, "the fetch offset must not decrease")
 	if fp.Err == nil && len(w.batches) > 0 {
 		require.Equal(t, max(w.o.Offset, w.batches[len(w.batches)-1].LastOffset()+1), next)
 	}
 	last := w.o.Offset - 1
 	for _, r := range fp.Records {
-		require.True(t, r.Offset > last, "offsets increase from the fetch offset on")
+		require.True(t, r.Offset > last, "offsets must increase from the fetch offset")
 		last = r.Offset
 		require.True(t, w.o.KeepControlRecords || !r.Attrs.IsControl())
 	}
-	require.Greater(t, next, last, "nothing comes again")
+	require.Greater(t, next, last, "the next offset must follow the last record")
 	if fp.Err == nil {
 		return
 	}
 	require.NotErrorIs(t, fp.Err, batchdecode.ErrTruncated)
 	require.True(t, errors.Is(fp.Err, batchdecode.ErrCorrupt) || errors.Is(fp.Err, batchdecode.ErrUnsupported) ||
-		errors.Is(fp.Err, batchdecode.ErrTooLarge), "%v has no class", fp.Err)
+		errors.Is(fp.Err, batchdecode.ErrTooLarge), "%v wraps no batchdecode sentinel error", fp.Err)
 	var e *rcconsumer.BatchError
 	require.ErrorAs(t, fp.Err, &e)
 }
 
-// requireAliases overwrites the input: keys and values of batches that are not
-// compressed change with it, and nothing else does.
+// requireAliases overwrites the input and requires that only the keys and values
+// of uncompressed batches change.
 func requireAliases(t *testing.T, rp *kmsg.FetchResponseTopicPartition, records []*kgo.Record) {
 	t.Helper()
 	want := make([]kgo.Record, len(records))

@@ -8,7 +8,8 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// script reads fuzz bytes as instructions; behind its end all are zero.
+// responseGenerator derives a Fetch response from fuzz input. Once the input is
+// exhausted, it reads zeros.
 type script struct{ b []byte }
 
 func (s *script) next(n int) int {
@@ -20,11 +21,12 @@ func (s *script) next(n int) int {
 	return v
 }
 
-// rare is true for one value of 16, and never behind the end.
+// rare returns true for one input byte in 16, and false once the input is
+// exhausted.
 func (s *script) rare() bool { return s.next(16) == 15 }
 
-// response builds a response from the script: a log of a few producers and the
-// list that belongs to it, now and then with damage to either.
+// response builds a log from several producers and its aborted transactions, and
+// occasionally corrupts either.
 func (s *script) response() *kmsg.FetchResponseTopicPartition {
 	var (
 		log    batchtest.Log
@@ -34,7 +36,7 @@ func (s *script) response() *kmsg.FetchResponseTopicPartition {
 	)
 	for len(s.b) > 0 && len(log) < 24 {
 		if s.rare() {
-			offset += int64(s.next(5)) // a hole
+			offset += int64(s.next(5)) // offset gap
 		}
 		producer := int64(1 + s.next(3))
 		last := offset + int64(s.next(4))
@@ -70,7 +72,7 @@ func (s *script) response() *kmsg.FetchResponseTopicPartition {
 		}
 		log, offset = append(log, e), last+1
 	}
-	for p, first := range map[int64]int64{1: 0, 2: 1} { // transactions that end behind the view
+	for p, first := range map[int64]int64{1: 0, 2: 1} { // transactions whose marker is beyond the response
 		if at, open := began[p]; open && s.rare() {
 			list = append(list, p, at+first)
 		}
@@ -78,7 +80,8 @@ func (s *script) response() *kmsg.FetchResponseTopicPartition {
 	return log.Partition(batchtest.Aborted(list...))
 }
 
-// entries is the entry of an aborted transaction, now and then a wrong one.
+// abortedTxns returns the (producer ID, first offset) pair of an aborted
+// transaction. Occasionally the pair is missing, duplicated or shifted.
 func (s *script) entries(producer, first int64) []int64 {
 	if !s.rare() {
 		return []int64{producer, first}
@@ -144,7 +147,7 @@ func (s *script) old(base, last int64) batchtest.Message {
 	return m
 }
 
-// damaged is the batch, in one case of 16 with a fault.
+// maybeCorrupt returns b, corrupted in one case out of 16.
 func (s *script) damaged(b batchtest.Batch) batchtest.Entry {
 	if !s.rare() {
 		return b
@@ -174,7 +177,7 @@ func (s *script) damaged(b batchtest.Batch) batchtest.Entry {
 	}
 }
 
-// listOf reads bytes as a list of aborted transactions, in varints.
+// decodeAborted decodes pairs of varints as aborted transactions.
 func listOf(b []byte) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
 	var numbers []int64
 	for len(b) > 0 {
@@ -187,7 +190,7 @@ func listOf(b []byte) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
 	return batchtest.Aborted(numbers[:len(numbers)&^1]...)
 }
 
-// listBytes is the inverse of listOf.
+// encodeAborted is the inverse of decodeAborted.
 func listBytes(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) []byte {
 	var b []byte
 	for _, a := range list {
@@ -196,8 +199,8 @@ func listBytes(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) []byte
 	return b
 }
 
-// fixedCRCs makes every CRC right, as far as batches can be told apart, so that
-// changed bytes are looked at.
+// fixedCRCs recomputes the CRC of each batch that it can delimit, so that
+// mutated bytes reach the decoder.
 func fixedCRCs(records []byte) []byte {
 	out := append([]byte(nil), records...)
 	for rest := out; len(rest) >= 61; {

@@ -31,7 +31,7 @@ func offsetsOf(records []*kgo.Record) []int64 {
 	return out
 }
 
-// The public pass over every scenario, at both isolation levels.
+// Each scenario file runs at both isolation levels.
 func TestProcessFetchPartitionScenarios(t *testing.T) {
 	for _, s := range loadScenarios(t) {
 		t.Run(s.Name, func(t *testing.T) {
@@ -87,13 +87,13 @@ func requireBatchError(t *testing.T, err error, class batchtest.ErrorClass, base
 	require.Equal(t, base, e.BaseOffset)
 	var tooLarge *kgo.ErrDecompressTooLarge
 	if class == batchtest.TooLarge {
-		require.ErrorAs(t, err, &tooLarge, "as kgo reports it")
+		require.ErrorAs(t, err, &tooLarge, "the error must match kgo's type")
 		require.Equal(t, base, tooLarge.Offset)
 		require.Equal(t, e.LastOffset+1, tooLarge.NextOffset)
 	}
 }
 
-// requireSent holds a record against what the log has at its offset.
+// requireMatchesLog compares r with the scenario's record at the same offset.
 func requireSent(t *testing.T, s *batchtest.Scenario, r *kgo.Record) {
 	t.Helper()
 	sent, ok := s.Sent(r.Offset)
@@ -122,7 +122,7 @@ func TestProcessFetchPartitionErrorCode(t *testing.T) {
 	require.Empty(t, fp.Records)
 }
 
-func TestProcessFetchPartitionKeepsControlRecordsIfAsked(t *testing.T) {
+func TestProcessFetchPartitionKeepControlRecords(t *testing.T) {
 	rp := batchtest.Log{
 		batchtest.Data(0, 1).Txn(7), batchtest.Abort(2, 7), batchtest.Data(3, 3).Txn(7), batchtest.Commit(4, 7),
 	}.Partition(batchtest.Aborted(7, 0))
@@ -134,11 +134,11 @@ func TestProcessFetchPartitionKeepsControlRecordsIfAsked(t *testing.T) {
 		DeliveredBatches: 1, DeliveredRecords: 1, DeliveredBytes: int64(len(batchtest.Data(3, 3).Txn(7).Bytes())),
 		AbortedBatches: 1, AbortedRecords: 2, AbortedBytes: int64(len(batchtest.Data(0, 1).Txn(7).Bytes())),
 		ControlBatches: 2, FetchedBytes: int64(len(rp.RecordBatches)),
-	}, stats, "control records are no messages")
+	}, stats, "control records are not counted as delivered")
 }
 
-// Headers alone claim records that would take gigabytes.
-func TestProcessFetchPartitionClaimsAllocateNothing(t *testing.T) {
+// The batch headers declare enough records to fill gigabytes.
+func TestProcessFetchPartitionDoesNotTrustRecordCount(t *testing.T) {
 	var l batchtest.Log
 	for i := range int64(10_000) {
 		l = append(l, batchtest.Data(i, i).Codec(batchtest.Zstd).Payload([]byte{1}).ClaimCount(1<<31-1))

@@ -12,17 +12,18 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// untilNext waits until the position is at an offset.
+// waitForPosition waits, without polling, until the position equals next.
 func untilNext(t *testing.T, c *rcconsumer.Consumer, next int64) {
 	t.Helper()
 	eventually(t, "the position", func() bool { return position(c).Next == next })
 }
 
-// Sources: tulios/kafkajs#403 (marker alone), confluentinc/librdkafka#2993
-// (aborted with a cut tail), Kafka's FetcherTest testUpdatePositionOnEmptyBatch
-// and testUpdatePositionWithLastRecordMissingFromBatch, KAFKA-5443,
-// IBM/sarama commit 807de26b (markers alone).
-func TestPositionPassesWhatIsInvisible(t *testing.T) {
+// Sources: tulios/kafkajs#403 (single marker), confluentinc/librdkafka#2993
+// (aborted data with a truncated tail), Kafka's FetcherTest
+// testUpdatePositionOnEmptyBatch and
+// testUpdatePositionWithLastRecordMissingFromBatch, KAFKA-5443, IBM/sarama
+// commit 807de26b (only markers).
+func TestPositionSkipsInvisibleOffsets(t *testing.T) {
 	tests := []struct {
 		name  string
 		start int64
@@ -31,13 +32,13 @@ func TestPositionPassesWhatIsInvisible(t *testing.T) {
 		want  []int64
 		next  int64
 	}{
-		{"a marker alone", 5, batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Commit(5, 1)}, nil, nil, 6},
-		{"markers alone", 3, batchtest.Log{batchtest.Commit(3, 1), batchtest.Abort(4, 2), batchtest.Commit(5, 3)}, nil, nil, 6},
+		{"single marker", 5, batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Commit(5, 1)}, nil, nil, 6},
+		{"only markers", 3, batchtest.Log{batchtest.Commit(3, 1), batchtest.Abort(4, 2), batchtest.Commit(5, 3)}, nil, nil, 6},
 		{"aborted data", 0, batchtest.Log{batchtest.Data(0, 9).Txn(1), batchtest.Abort(10, 1)}, batchtest.Aborted(1, 0), nil, 11},
 		{"an empty batch", 0, batchtest.Log{batchtest.Empty(37, 54)}, nil, nil, 55},
 		{"the last records of a batch compacted away", 0, batchtest.Log{batchtest.Data(0, 3).Keep(0, 1)}, nil, []int64{0, 1}, 4},
 		{"only compacted records left to read", 144, batchtest.Log{batchtest.Data(143, 145).Keep(143)}, nil, nil, 146},
-		{"data behind holes", 0, batchtest.Log{batchtest.Data(10, 11), batchtest.Data(90, 91)}, nil, []int64{10, 11, 90, 91}, 92},
+		{"records after offset gaps", 0, batchtest.Log{batchtest.Data(10, 11), batchtest.Data(90, 91)}, nil, []int64{10, 11, 90, 91}, 92},
 		{"empty batches of a transaction", 0, batchtest.Log{
 			batchtest.Empty(0, 9).Txn(1), batchtest.EmptyControl(10, 1), batchtest.Data(11, 11).Txn(1), batchtest.Commit(12, 1),
 		}, nil, []int64{11}, 13},
@@ -50,7 +51,7 @@ func TestPositionPassesWhatIsInvisible(t *testing.T) {
 				if len(test.want) > 0 {
 					require.Equal(t, test.want, readOffsets(t, c, len(test.want)))
 				}
-				eventually(t, "the position", func() bool { // whether a kept batch is empty shows when it is decoded
+				eventually(t, "the position", func() bool { // only decoding reveals that a batch has no records left
 					require.Empty(t, c.PollFetches(noWait))
 					return position(c).Next == test.next
 				})
@@ -62,13 +63,13 @@ func TestPositionPassesWhatIsInvisible(t *testing.T) {
 	}
 }
 
-// Source: tulios/kafkajs#1257, an aborted transaction over several answers.
-func TestEveryStepThroughAbortedDataIsVisible(t *testing.T) {
+// The aborted transaction spans several responses. Source: tulios/kafkajs#1257.
+func TestProgressThroughAbortedDataIsReported(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 1).Txn(1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1))
 		f.batches, f.aborted = 1, batchtest.Aborted(1, 0)
 		c := w.consumer(startAt(0), rcconsumer.ReturnOnProgress())
-		eventually(t, "all of it", func() bool {
+		eventually(t, "the whole log to be consumed", func() bool {
 			require.Empty(t, poll(c, patience))
 			return position(c).Next == 5
 		})
@@ -81,7 +82,7 @@ func TestEveryStepThroughAbortedDataIsVisible(t *testing.T) {
 }
 
 // Sources: confluentinc/librdkafka#2993 and #2460.
-func TestAnswerFullOfAbortedBatchesWithACutTailIsNoError(t *testing.T) {
+func TestAbortedBatchesWithTruncatedTailAreNotAnError(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4).Txn(1), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1), batchtest.Data(11, 11))
 		f.aborted = batchtest.Aborted(1, 0)
@@ -96,12 +97,12 @@ func TestAnswerFullOfAbortedBatchesWithACutTailIsNoError(t *testing.T) {
 		c := w.consumer(startAt(0))
 		require.Equal(t, []int64{11}, readOffsets(t, c, 1))
 		require.Equal(t, int64(5), w.asks(f)[1].offset)
-		require.Equal(t, time.Duration(0), w.fetches[1].at-w.fetches[0].at, "no pause between the two")
+		require.Equal(t, time.Duration(0), w.fetches[1].at-w.fetches[0].at, "the second fetch must not back off")
 	})
 }
 
 // Source: kafka4beam/brod#326.
-func TestAnswerWithoutBytesNeverMovesThePosition(t *testing.T) {
+func TestEmptyResponseDoesNotMovePosition(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 49), batchtest.Data(50, 79).Txn(4), batchtest.Commit(80, 4))
 		f.lso, f.hw = 50, 80
@@ -117,16 +118,16 @@ func TestAnswerWithoutBytesNeverMovesThePosition(t *testing.T) {
 	})
 }
 
-// Source: kafka4beam/brod#263 and LocalLog.read: everything between the fetch
-// offset and the end was compacted away.
-func TestCompactedTailCountsAsReadButIsNotPassed(t *testing.T) {
+// Compaction removed every record between the fetch offset and the end offset.
+// Sources: kafka4beam/brod#263, Kafka's LocalLog.read.
+func TestCompactedTailIsCaughtUpWithoutMovingPosition(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.enableCompaction()
 		f := w.forge(0, batchtest.Data(0, 9))
 		f.lso, f.hw = 20, 20
 		c := w.consumer(startAt(0))
 		require.Equal(t, span(0, 9), readOffsets(t, c, 10))
-		eventually(t, "the end", func() bool { return position(c).CaughtUp() })
+		eventually(t, "the consumer to catch up", func() bool { return position(c).CaughtUp() })
 		p := position(c)
 		require.Equal(t, []int64{10, 20, 0}, []int64{p.Next, p.LastStableOffset, p.ReadableLag()})
 		alone := 0
@@ -144,8 +145,9 @@ func TestCompactedTailCountsAsReadButIsNotPassed(t *testing.T) {
 	})
 }
 
-// The other reason for an empty answer: other partitions used up its size.
-func TestPartitionCrowdedOutIsNotTakenForCompacted(t *testing.T) {
+// A partition's response can also be empty because other partitions exhausted
+// MaxBytes.
+func TestFullResponseIsNotMistakenForCompactedTail(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.enableCompaction()
 		f := w.script(0, func(a ask) *kmsg.FetchResponseTopicPartition {
@@ -169,13 +171,13 @@ func TestPartitionCrowdedOutIsNotTakenForCompacted(t *testing.T) {
 // Sources: twmb/franz-go commit 6b11a2bb (batches that end below the fetch
 // offset), IBM/sarama commits 8d1bd4c0 and 682468dc (nothing but a padding
 // batch), Kafka's FetcherTest testFetchRequestInternalError.
-func TestBytesThatBringNothingAreAnErrorNotALoop(t *testing.T) {
+func TestUnusableBytesReturnNoProgressError(t *testing.T) {
 	tests := []struct {
 		name string
 		log  batchtest.Log
 	}{
 		{"batches below the fetch offset", batchtest.Log{batchtest.Data(50, 60)}},
-		{"a batch cut short", batchtest.Log{batchtest.Data(100, 109).Cut(1)}},
+		{"a truncated batch", batchtest.Log{batchtest.Data(100, 109).Cut(1)}},
 		{"less than a batch header", batchtest.Log{batchtest.Raw("less")}},
 		{"a padding batch", batchtest.Log{batchtest.Data(100, 109).ClaimLength(1 << 30)}},
 	}
@@ -203,7 +205,7 @@ func TestBytesThatBringNothingAreAnErrorNotALoop(t *testing.T) {
 	}
 }
 
-func TestPollReturnsOnProgressOnlyIfAsked(t *testing.T) {
+func TestReturnOnProgress(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4))
 		grow := func(entries ...batchtest.Entry) {
@@ -213,7 +215,7 @@ func TestPollReturnsOnProgressOnlyIfAsked(t *testing.T) {
 		plain := w.consumer(startAt(0))
 		for _, c := range []*rcconsumer.Consumer{c, plain} {
 			require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-			silent(t, c, 5*time.Second) // records are no progress besides
+			silent(t, c, 5*time.Second) // returned records cause no extra empty poll
 		}
 		grow(batchtest.Data(5, 5).Txn(1), batchtest.Abort(6, 1))
 		fs := poll(c, patience)
@@ -225,11 +227,11 @@ func TestPollReturnsOnProgressOnlyIfAsked(t *testing.T) {
 		grow(batchtest.Data(7, 7))
 		require.Equal(t, []int64{7}, readOffsets(t, c, 1))
 		require.Equal(t, []int64{7}, readOffsets(t, plain, 1))
-		grow(batchtest.Data(8, 9).Keep()) // shows in its header
+		grow(batchtest.Data(8, 9).Keep()) // the header shows that the batch is empty
 		require.Empty(t, poll(c, patience))
 		require.Equal(t, int64(10), position(c).Next)
 		seek(c, 12)
-		grow(batchtest.Data(10, 14).Keep(10)) // shows when it is decoded
+		grow(batchtest.Data(10, 14).Keep(10)) // only decoding shows that no record is left
 		require.Empty(t, poll(c, patience))
 		require.Equal(t, int64(15), position(c).Next)
 	})
@@ -237,7 +239,7 @@ func TestPollReturnsOnProgressOnlyIfAsked(t *testing.T) {
 
 // Sources: KAFKA-6607, spring-kafka#1587, zio/zio-kafka#1778,
 // confluentinc/librdkafka#3400.
-func TestPositionNeverCoversWhatWasNotHandedOut(t *testing.T) {
+func TestPositionDoesNotPassUnreturnedRecords(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 2).Txn(1), batchtest.Commit(3, 1), batchtest.Abort(4, 2), batchtest.Data(5, 5),
 			batchtest.Data(6, 6).Txn(3), batchtest.Commit(7, 3))
@@ -252,13 +254,13 @@ func TestPositionNeverCoversWhatWasNotHandedOut(t *testing.T) {
 	})
 }
 
-func TestPositionTellsEndsAndEpochs(t *testing.T) {
+func TestPositionReportsEndOffsetsAndEpoch(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(3, 4).LeaderEpoch(2), batchtest.Data(5, 6).Txn(1).LeaderEpoch(3), batchtest.Abort(7, 1).LeaderEpoch(4))
 		f.start, f.hw, f.aborted = 3, 12, batchtest.Aborted(1, 5)
 		c := w.consumer(startAt(3))
 		_, ok := c.Position(topic, 1)
-		require.False(t, ok, "a partition that is not read")
+		require.False(t, ok, "an unassigned partition has no position")
 		readOffsets(t, c, 2)
 		p := position(c)
 		require.Equal(t, []int64{8, 4, 3, 8, 12, -1},
@@ -269,14 +271,14 @@ func TestPositionTellsEndsAndEpochs(t *testing.T) {
 		require.Equal(t, since, p.StableSince)
 		require.Less(t, time.Since(p.UpdatedAt), time.Second)
 		w.change(func() { f.lso = 12 })
-		eventually(t, "the new end", func() bool { return position(c).LastStableOffset == 12 })
+		eventually(t, "the new end offset", func() bool { return position(c).LastStableOffset == 12 })
 		require.True(t, position(c).StableSince.After(since))
 		require.Equal(t, c.Positions()[topic][0].Next, position(c).Next)
 	})
 }
 
 // Sources: redpanda#7544, redpanda#11130, KAFKA-2334 (KIP-207).
-func TestReportedEndsNeverGoBackWithinAnEpoch(t *testing.T) {
+func TestEndOffsetsAreMonotonicWithinEpoch(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		ends := [][2]int64{{100, 110}, {0, 0}, {90, 120}, {120, 90}}
 		want := [][2]int64{{100, 110}, {100, 110}, {100, 120}, {120, 120}}
@@ -293,7 +295,7 @@ func TestReportedEndsNeverGoBackWithinAnEpoch(t *testing.T) {
 	})
 }
 
-func TestStatsCountWhatWasMetAndHandedOut(t *testing.T) {
+func TestPartitionStats(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		kept := []batchtest.Batch{batchtest.Data(0, 2), batchtest.Data(8, 9).Codec(batchtest.Zstd)}
 		aborted := []batchtest.Batch{batchtest.Data(3, 3).Txn(1), batchtest.Data(4, 6).Txn(1)}
@@ -330,7 +332,7 @@ func TestStatsCountWhatWasMetAndHandedOut(t *testing.T) {
 }
 
 // Sources: zendesk/ruby-kafka#635, thomhurst/Dekaf#2074.
-func TestRecordsBelowTheStartAreDropped(t *testing.T) {
+func TestRecordsBelowFetchOffsetAreDropped(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 9).Txn(1), batchtest.Commit(10, 1))
 		c := w.consumer(startAt(3))

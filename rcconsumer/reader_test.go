@@ -13,8 +13,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// readTo reads up to an end that was found out before, one record a poll, as
-// bounded jobs do, and returns the offsets.
+// readTo polls one record at a time until the position reaches end, like a batch
+// job, and returns the offsets.
 func readTo(t *testing.T, c *rcconsumer.Consumer, end int64) (got []int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -27,11 +27,11 @@ func readTo(t *testing.T, c *rcconsumer.Consumer, end int64) (got []int64) {
 	return got
 }
 
-// Sources: FLINK-34470 and apache/seatunnel#11471 (the end behind a marker, or
-// inside an aborted run), SPARK-24720, apache/hudi#8258, apache/druid#5404 (a
-// range whose last offset is a marker), KAFKA-12980 (a topic that ends with an
+// Sources: FLINK-34470 and apache/seatunnel#11471 (end offset after a marker or
+// inside an aborted transaction), SPARK-24720, apache/hudi#8258,
+// apache/druid#5404 (last offset is a marker), KAFKA-12980 (topic ends with an
 // aborted transaction).
-func TestBoundedReadEndsWhereNoRecordIs(t *testing.T) {
+func TestBoundedReadEndsAtInvisibleOffset(t *testing.T) {
 	tests := []struct {
 		name string
 		log  batchtest.Log
@@ -40,15 +40,15 @@ func TestBoundedReadEndsWhereNoRecordIs(t *testing.T) {
 		want []int64
 		next int64
 	}{
-		{"behind a commit marker", batchtest.Log{batchtest.Data(0, 99).Txn(1), batchtest.Commit(100, 1)}, nil, 101, span(0, 99), 101},
+		{"after a commit marker", batchtest.Log{batchtest.Data(0, 99).Txn(1), batchtest.Commit(100, 1)}, nil, 101, span(0, 99), 101},
 		{"a short range", batchtest.Log{batchtest.Data(0, 4).Txn(1), batchtest.Commit(5, 1)}, nil, 6, span(0, 4), 6},
-		{"inside an aborted run", batchtest.Log{
+		{"inside an aborted transaction", batchtest.Log{
 			batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Data(10, 14).Txn(1), batchtest.Abort(15, 1), batchtest.Data(16, 16),
 		}, batchtest.Aborted(1, 5), 12, span(0, 4), 16},
-		{"behind an aborted transaction", batchtest.Log{
+		{"after an aborted transaction", batchtest.Log{
 			batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1),
 		}, batchtest.Aborted(1, 5), 11, span(0, 4), 11},
-		{"nothing but markers", batchtest.Log{batchtest.Commit(0, 1), batchtest.Abort(1, 2)}, nil, 2, nil, 2},
+		{"only markers", batchtest.Log{batchtest.Commit(0, 1), batchtest.Abort(1, 2)}, nil, 2, nil, 2},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -64,10 +64,10 @@ func TestBoundedReadEndsWhereNoRecordIs(t *testing.T) {
 	}
 }
 
-// Sources: apache/pinot#12318 and #18337: a caller that goes back to its last
-// record + 1 after each empty poll never gets through. The position is what it
-// can go on from instead, also with no record.
-func TestCallerThatSeeksToThePositionGetsThroughALongAbortedStretch(t *testing.T) {
+// An application that seeks to its last record + 1 after each empty poll never
+// gets past a long aborted range. Seeking to Position works, because it advances
+// without records. Sources: apache/pinot#12318 and #18337.
+func TestSeekToPositionProgressesThroughAbortedRange(t *testing.T) {
 	const transactions = 5000
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		log := make(batchtest.Log, 0, 2*transactions+1)
@@ -77,7 +77,7 @@ func TestCallerThatSeeksToThePositionGetsThroughALongAbortedStretch(t *testing.T
 		f := w.forge(0, append(log, batchtest.Data(2*transactions, 2*transactions))...)
 		w.change(func() {
 			f.batches = 500
-			f.aborted = nil // the markers in view say the same
+			f.aborted = nil // each response contains the abort markers
 		})
 		c := w.consumer(startAt(0), rcconsumer.ReturnOnProgress(), kgo.FetchMaxPartitionBytes(50_000))
 		var got []int64
@@ -87,16 +87,16 @@ func TestCallerThatSeeksToThePositionGetsThroughALongAbortedStretch(t *testing.T
 			require.NoError(t, fs.Err())
 			got = offsets(fs)
 			require.GreaterOrEqual(t, position(c).Next, before)
-			require.Less(t, calls, 200, "the position shows progress, call by call")
+			require.Less(t, calls, 200, "the position must advance between polls")
 			seek(c, position(c).Next)
 		}
 		require.Equal(t, []int64{2 * transactions}, got)
 	})
 }
 
-// Source: apache/pinot#19161: a first record behind the offset asked for is a
-// loss only if that offset lies below the log start.
-func TestMarkerAtTheStartIsNoLoss(t *testing.T) {
+// A gap before the first record means data loss only if the requested offset is
+// below the log start offset. Source: apache/pinot#19161.
+func TestMarkerAtStartOffsetIsNotDataLoss(t *testing.T) {
 	for name, start := range map[string]int64{"a marker": 0, "deleted": 7} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -116,9 +116,9 @@ func TestMarkerAtTheStartIsNoLoss(t *testing.T) {
 	}
 }
 
-// Sources: quixio/quix-streams#1017, redpanda#8698: the marker at the end was
-// counted in the end and is compacted away.
-func TestReaderIsDoneWhereTheLastMarkerWasCompactedAway(t *testing.T) {
+// The end offset includes a trailing marker that compaction has removed.
+// Sources: quixio/quix-streams#1017, redpanda#8698.
+func TestCaughtUpWhenLastMarkerIsCompacted(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.enableCompaction()
 		f := w.forge(0, batchtest.Data(0, 90))
@@ -138,9 +138,10 @@ func TestReaderIsDoneWhereTheLastMarkerWasCompactedAway(t *testing.T) {
 	})
 }
 
-// Source: confluentinc/librdkafka#3171: after retention a reader that only knows
-// its last record cannot tell a loss from a marker. The position can.
-func TestPositionBehindAMarkerOutlivesRetention(t *testing.T) {
+// Once retention deletes a trailing marker, resuming from the last record + 1
+// looks like data loss. Resuming from Position does not. Source:
+// confluentinc/librdkafka#3171.
+func TestPositionAfterMarkerSurvivesRetention(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 100).Txn(1), batchtest.Commit(101, 1))
 		c := w.consumer(startAt(0))
@@ -153,13 +154,13 @@ func TestPositionBehindAMarkerOutlivesRetention(t *testing.T) {
 		require.Equal(t, span(102, 104), readOffsets(t, w.consumer(startAt(next), rcconsumer.WithHooks(&hook)), 3))
 		require.Empty(t, hook.all())
 		require.Equal(t, span(102, 104), readOffsets(t, w.consumer(startAt(101), rcconsumer.WithHooks(&hook)), 3))
-		require.Equal(t, [][2]int64{{101, 102}}, hook.all(), "from the last record + 1 it looks like a loss")
+		require.Equal(t, [][2]int64{{101, 102}}, hook.all(), "resuming from the last record + 1 causes a reset")
 	})
 }
 
-// Source: confluentinc/librdkafka commit c157bd388: control messages kept a
-// client from closing on one of its poll APIs.
-func TestEveryWayToReadClosesAndHidesMarkers(t *testing.T) {
+// Source: confluentinc/librdkafka commit c157bd388, where control messages made
+// close hang with one of the poll APIs.
+func TestEveryPollAPIHidesMarkersAndCloses(t *testing.T) {
 	ways := map[string]func(*testing.T, *rcconsumer.Consumer) []int64{
 		"PollFetches": func(_ *testing.T, c *rcconsumer.Consumer) []int64 { return offsets(poll(c, patience)) },
 		"PollRecords": func(t *testing.T, c *rcconsumer.Consumer) []int64 { return offsets(c.PollRecords(t.Context(), 10)) },
@@ -185,9 +186,9 @@ func TestEveryWayToReadClosesAndHidesMarkers(t *testing.T) {
 	}
 }
 
-// Source: KAFKA-16780: a broker that has to look through many segments for
-// aborted transactions answers late; that is no error and no reason to ask again.
-func TestSlowAnswerIsWaitedFor(t *testing.T) {
+// A broker responds slowly if it must scan many segments for aborted
+// transactions. The consumer must not fail or retry. Source: KAFKA-16780.
+func TestSlowResponseIsNotRetried(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		w.change(func() { w.slow = 9 * time.Second })

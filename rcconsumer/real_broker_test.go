@@ -11,14 +11,14 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// noLeaks fails a test that leaves goroutines behind. Call it first.
+// checkGoroutineLeaks fails the test if it leaks goroutines. Call it first.
 func noLeaks(t *testing.T) {
 	t.Helper()
 	current := goleak.IgnoreCurrent()
 	t.Cleanup(func() { goleak.VerifyNone(t, append(kafkatest.LeakOptions(), current)...) })
 }
 
-func TestRealKilledBrokerIsReadOnWhenItIsBack(t *testing.T) {
+func TestRealConsumerResumesAfterBrokerRestart(t *testing.T) {
 	noLeaks(t)
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{Control: true}), kafkatest.TopicConfig{})
 	node := l.c.Local().Node(0)
@@ -29,7 +29,7 @@ func TestRealKilledBrokerIsReadOnWhenItIsBack(t *testing.T) {
 		c.batch(t, 0, 2)
 	}
 	l.settle(t, 0)
-	w.begin(commit).batch(t, 0, 3) // open over the restart
+	w.begin(commit).batch(t, 0, 3) // stays open across the restart
 
 	consumer := newConsumer(t, l.c, from(l.topic, 0, at(0)))
 	h := newHarvest(consumer)
@@ -38,7 +38,7 @@ func TestRealKilledBrokerIsReadOnWhenItIsBack(t *testing.T) {
 	}
 	require.NoError(t, node.Kill())
 	for range 3 {
-		require.NoError(t, h.poll(t.Context(), t, 4), "what is buffered is still handed out")
+		require.NoError(t, h.poll(t.Context(), t, 4), "buffered records must still be returned")
 	}
 	require.NoError(t, node.Start(t.Context()))
 
@@ -49,7 +49,7 @@ func TestRealKilledBrokerIsReadOnWhenItIsBack(t *testing.T) {
 	end := l.settle(t, 0)
 	require.Equal(t, l.visible(0, false, 0, end), h.untilNext(t, l.topic, 0, end))
 
-	// Once more, with a reader that waits at the end.
+	// Restart again while the consumer is idle at the end of the log.
 	require.NoError(t, node.Kill())
 	require.NoError(t, node.Start(t.Context()))
 	c.batch(t, 0, 3)
@@ -58,8 +58,8 @@ func TestRealKilledBrokerIsReadOnWhenItIsBack(t *testing.T) {
 	l.agree(t, 0, 0, end)
 }
 
-func TestRealHangingTransactionIsVisibleInThePosition(t *testing.T) {
-	t.Parallel() // KAFKA-14884, KIP-890: nobody will end it
+func TestRealPositionShowsHangingTransaction(t *testing.T) {
+	t.Parallel() // KAFKA-14884, KIP-890: the coordinator never ends this transaction
 	cluster := kafkatest.Real(t, kafkatest.Config{Settings: kafkatest.HangSettings(), Private: true})
 	l := newLedger(t, cluster, kafkatest.TopicConfig{})
 	c := l.plainWriter(t, "plain")
@@ -74,17 +74,17 @@ func TestRealHangingTransactionIsVisibleInThePosition(t *testing.T) {
 	consumer := newConsumer(t, cluster, from(l.topic, 0, at(0)))
 	h := newHarvest(consumer)
 	h.untilNext(t, l.topic, 0, 5)
-	h.until(t, "the ends", func() bool { pos, _ := consumer.Position(l.topic, 0); return pos.HighWatermark == 10 })
+	h.until(t, "the end offsets", func() bool { pos, _ := consumer.Position(l.topic, 0); return pos.HighWatermark == 10 })
 	first, _ := consumer.Position(l.topic, 0)
 	h.quiet(t, time.Second)
 	var pos rcconsumer.Position
-	h.until(t, "another answer", func() bool {
+	h.until(t, "another response", func() bool {
 		pos, _ = consumer.Position(l.topic, 0)
 		return pos.UpdatedAt.After(first.UpdatedAt)
 	})
 	require.EqualValues(t, 5, pos.Next)
 	require.EqualValues(t, 5, pos.HeldBack())
-	require.Equal(t, first.StableSince, pos.StableSince, "nothing has moved since")
+	require.Equal(t, first.StableSince, pos.StableSince, "the LSO has not moved")
 
 	cluster.WriteMarker(t, l.topic, 0, producerID, epoch, false)
 	l.noteMarker(0)

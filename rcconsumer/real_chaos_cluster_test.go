@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// moveReplicas takes the leader's replica of a partition away, which ends its
-// leadership, and has it copied anew.
+// moveReplicas removes the leader from a partition's replica set, which forces
+// an election, and then adds it back.
 func (x *chaos) moveReplicas(f fault) {
 	old := x.cluster.Partition(x.t, x.topic, f.partition)
 	rest := slices.DeleteFunc(slices.Clone(old.Replicas), func(id int32) bool { return id == old.Leader })
@@ -21,8 +21,8 @@ func (x *chaos) moveReplicas(f fault) {
 	x.assign(f.partition, append(rest, old.Leader))
 }
 
-// electLeaders makes another replica the preferred one of every partition, and
-// elects it.
+// electLeaders rotates the preferred replica of every partition and runs a
+// preferred leader election.
 func (x *chaos) electLeaders(fault) {
 	var all kadm.TopicsSet
 	for p := range int32(chaosPartitions) {
@@ -36,12 +36,12 @@ func (x *chaos) electLeaders(fault) {
 	})
 }
 
-// assign gives a partition other replicas and waits until it has them.
+// assign reassigns a partition and waits until all new replicas are in sync.
 func (x *chaos) assign(partition int32, replicas []int32) {
 	var to kadm.AlterPartitionAssignmentsReq
 	to.Assign(x.topic, partition, replicas)
 	what := fmt.Sprintf("replicas %v of partition %d", replicas, partition)
-	x.until(what+" to be ordered", time.Minute, func(ctx context.Context) (string, bool) {
+	x.until(what+" to be accepted", time.Minute, func(ctx context.Context) (string, bool) {
 		moved, err := x.admin.AlterPartitionAssignments(ctx, to)
 		if err == nil {
 			err = moved.Error()
@@ -56,8 +56,8 @@ func (x *chaos) assign(partition int32, replicas []int32) {
 	})
 }
 
-// adminClient is a client for waits and samples: it does not hang on to a
-// broker that is silent.
+// adminClient returns a client with short timeouts, so that an unresponsive
+// broker does not stall the harness.
 func adminClient(t *testing.T, addrs []string) *kgo.Client {
 	t.Helper()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(addrs...), kgo.RequestTimeoutOverhead(2*time.Second), kgo.RetryTimeout(5*time.Second),

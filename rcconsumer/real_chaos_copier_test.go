@@ -16,18 +16,18 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// copier is the program of Kafka's own exactly-once system test
-// (TransactionalMessageCopier): it copies a partition in transactions, of which
-// it aborts about a third and does again.
+// copier runs TransactionalMessageCopier from Kafka's exactly-once system test.
+// It copies a partition in transactions, and aborts and retries about a third of
+// them.
 type copier struct {
 	c       *kafkatest.Cluster
 	in, out string
 	id      string // transactional ID and group
-	size    int    // records of a transaction
+	size    int    // records per transaction
 }
 
-// run copies until all is copied, or until the program has reported kill times
-// and is then killed. It tells which of the two ended it.
+// run runs the copier to completion. If kill is positive, it kills the copier
+// after that many lines of output and reports whether it did.
 func (c *copier) run(ctx context.Context, kill int) (killed bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -38,7 +38,7 @@ func (c *copier) run(ctx context.Context, kill int) (killed bool, err error) {
 	err = c.c.Local().RunTool(ctx, nil, reports, "org.apache.kafka.tools.TransactionalMessageCopier",
 		"--input-topic", c.in, "--input-partition", "0", "--output-topic", c.out, "--broker-list", c.c.Addrs()[0],
 		"--transactional-id", c.id, "--consumer-group", c.id, "--transaction-size", strconv.Itoa(c.size),
-		"--transaction-timeout", "5000", // a successor waits for offsets of the transaction that was left open
+		"--transaction-timeout", "5000", // the next run waits for the open transaction's offsets
 		"--enable-random-aborts", "--use-group-metadata")
 	if errors.Is(err, context.Canceled) {
 		return true, nil
@@ -60,8 +60,8 @@ func (l *lineCounter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// copyAll runs the copier until it has copied everything, and kills it kills
-// times before.
+// copyAll kills and restarts the copier the given number of times, and then runs
+// it to completion.
 func (c *copier) copyAll(ctx context.Context, r *rand.Rand, kills int) error {
 	for done := 0; ; {
 		kill := 0
@@ -73,7 +73,7 @@ func (c *copier) copyAll(ctx context.Context, r *rand.Rand, kills int) error {
 		case err != nil:
 			return fmt.Errorf("run %d of the copier: %w", done+1, err)
 		case !killed && done < kills:
-			return fmt.Errorf("the copier was through after %d kills, want %d", done, kills)
+			return fmt.Errorf("the copier finished after %d kills, want %d", done, kills)
 		case !killed:
 			return nil
 		}
@@ -92,7 +92,7 @@ func TestRealChaosCopierOutputIsReadExactlyOnce(t *testing.T) {
 		seed = uint64(time.Now().UnixNano())
 	}
 	t.Logf("-chaos-seed %d", seed)
-	cluster := kafkatest.Real(t, kafkatest.Config{Control: true}) // runs a program beside the brokers
+	cluster := kafkatest.Real(t, kafkatest.Config{Control: true}) // Control is needed to run a Kafka tool
 	c := &copier{
 		c: cluster, size: size, id: kafkatest.Name(t),
 		in: cluster.Topic(t, kafkatest.TopicConfig{}), out: cluster.Topic(t, kafkatest.TopicConfig{}),
@@ -107,7 +107,7 @@ func TestRealChaosCopierOutputIsReadExactlyOnce(t *testing.T) {
 	require.NoError(t, readBeside(t, live, done))
 	l := ledgerOf(cluster, c.out)
 	end := l.settleDisturbed(t, 0)
-	require.Equal(t, want, valuesOf(live.untilNext(t, c.out, 0, end)), "beside the copier")
+	require.Equal(t, want, valuesOf(live.untilNext(t, c.out, 0, end)), "while the copier runs")
 	require.Equal(t, want, valuesOf(l.read(t, 0, 0, end)), "afterwards")
 	s := live.c.Stats()[c.out][0]
 	require.Zero(t, s.Anomalies)
@@ -116,7 +116,7 @@ func TestRealChaosCopierOutputIsReadExactlyOnce(t *testing.T) {
 		records, size, kills, s.DeliveredRecords, s.AbortedRecords, s.ControlBatches, seed)
 }
 
-// fillInput writes numbers from 0 on.
+// fillInput produces n values, numbered from 0, and returns them.
 func fillInput(t *testing.T, cluster *kafkatest.Cluster, topic string, n int) (values []string) {
 	t.Helper()
 	for from := 0; from < n; from += 500 {
@@ -130,7 +130,7 @@ func fillInput(t *testing.T, cluster *kafkatest.Cluster, topic string, n int) (v
 	return values
 }
 
-// readBeside polls until the program beside it is done.
+// pollUntilDone polls until it receives from done, and returns that error.
 func readBeside(t *testing.T, h *harvest, done <-chan error) error {
 	t.Helper()
 	for {

@@ -13,20 +13,20 @@ import (
 	"example.com/readcommitted/internal/localkafka"
 )
 
-// fault is one step of a schedule. What the seed decides is here; which broker
-// leads the partition is the cluster's affair.
+// fault is one step of a schedule. The seed determines its fields, but not which
+// broker leads the partition.
 type fault struct {
 	kind      string
 	partition int32
 	node      int
-	pause     time.Duration // how long the broker is away
-	rest      time.Duration // how long the cluster is left alone afterwards
+	pause     time.Duration // how long the broker is down
+	rest      time.Duration // delay before the next fault
 }
 
 func (f fault) details() string {
 	switch {
 	case f.pause > 0:
-		return fmt.Sprintf("(partition %d, broker away %v)", f.partition, f.pause)
+		return fmt.Sprintf("(partition %d, broker down %v)", f.partition, f.pause)
 	case f.kind == restartOne:
 		return fmt.Sprintf("(broker %d)", f.node+1)
 	default:
@@ -36,18 +36,18 @@ func (f fault) details() string {
 
 const (
 	restartOne      = "clean restart of one broker"
-	restartAll      = "clean restart of all brokers in turn"
+	restartAll      = "rolling restart"
 	killLeader      = "kill -9 of a leader"
 	killCoordinator = "kill -9 of a transaction coordinator"
 	pauseLeader     = "SIGSTOP of a leader"
-	moveReplicas    = "replica taken from the leader and given back"
-	electLeaders    = "other leaders elected"
+	moveReplicas    = "leader replica removed and re-added"
+	electLeaders    = "preferred leader election"
 	killGroup       = "kill -9 of a group coordinator"
-	comeAndGo       = "member joined and another left"
+	comeAndGo       = "group member replaced"
 )
 
-// injectors carry faults out. They return when nothing is wrong any more but
-// replicas that catch up.
+// injectors implement the faults. Each returns once the fault is over, although
+// replicas may still be catching up.
 var injectors = map[string]func(*chaos, fault){
 	restartOne: func(x *chaos, f fault) { x.cluster.Restart(x.t, x.local().Node(f.node)) },
 	restartAll: func(x *chaos, _ fault) {
@@ -74,8 +74,8 @@ var injectors = map[string]func(*chaos, fault){
 	},
 }
 
-// schedule makes the faults of a long run: every kind once in each round, in
-// random order.
+// schedule generates the faults of a long run. Each round has every kind once,
+// in random order.
 type schedule struct {
 	r          *rand.Rand
 	kinds      []string
@@ -100,13 +100,13 @@ func (s *schedule) next() fault {
 		f.pause = 20 * time.Second
 	case killLeader, killCoordinator, killGroup:
 	default:
-		f.pause = 0 // as long as it takes
+		f.pause = 0 // no extra downtime
 	}
 	f.rest = time.Duration(s.r.IntN(5000)) * time.Millisecond
 	return f
 }
 
-// short is a fault of a kind whose broker is away for less than most.
+// short returns a fault of the given kind with a downtime below limit.
 func (s *schedule) short(kind string, most time.Duration) fault {
 	return fault{
 		kind: kind, partition: s.r.Int32N(s.partitions), node: s.r.IntN(chaosNodes),
@@ -114,7 +114,7 @@ func (s *schedule) short(kind string, most time.Duration) fault {
 	}
 }
 
-func TestChaosScheduleFollowsItsSeed(t *testing.T) {
+func TestChaosScheduleIsDeterministic(t *testing.T) {
 	take := func(seed uint64) (faults []fault, kinds []string) {
 		s := newSchedule(seed, 6, restartOne, killLeader, pauseLeader)
 		for range 9 {
@@ -135,7 +135,7 @@ func TestChaosScheduleFollowsItsSeed(t *testing.T) {
 
 func (x *chaos) local() *localkafka.Cluster { return x.cluster.Local() }
 
-// pass lets time pass, in which brokers are away or nothing happens.
+// sleep waits for d or until the test ends.
 func (x *chaos) pass(d time.Duration) {
 	select {
 	case <-time.After(d):

@@ -15,8 +15,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// groupReader is a group of consumers that come and go. Every member commits in
-// a way of its own.
+// groupReader is a consumer group with changing membership. Its members use
+// different commit styles.
 type groupReader struct {
 	lastWords
 	x     *chaos
@@ -45,7 +45,7 @@ type groupMember struct {
 type commitStyle int
 
 const (
-	commitAfterPolls commitStyle = iota // CommitUncommittedOffsets, also when partitions are taken away
+	commitAfterPolls commitStyle = iota // CommitUncommittedOffsets after polls and on revocation
 	commitAutomatic
 	commitMarked
 	commitStyles
@@ -53,7 +53,6 @@ const (
 
 const groupMembers = 3
 
-// groupOf starts a group.
 func (x *chaos) groupOf(label string, opts ...kgo.Opt) *groupReader {
 	g := &groupReader{
 		x: x, group: x.topic + "-" + label, opts: opts, read: map[int32][]*session{},
@@ -137,7 +136,7 @@ func (g *groupReader) sessions(partition int32) (all []session) {
 	return all
 }
 
-// comeAndGo has a member join, and one leave.
+// replaceMember adds a member and removes a random one.
 func (g *groupReader) comeAndGo() {
 	g.join()
 	g.mu.Lock()
@@ -148,17 +147,17 @@ func (g *groupReader) comeAndGo() {
 	m.leave()
 }
 
-// committedToTheEnd waits until the group has committed over everything,
-// markers and aborted records included.
+// waitForCommits waits until the group has committed the end offsets, past any
+// markers and aborted records.
 func (g *groupReader) committedToTheEnd(ends map[int32]int64) {
-	g.x.until("commits of "+g.group+" at the end", stallLimit, func(ctx context.Context) (string, bool) {
+	g.x.until("commits of "+g.group+" to reach the end offsets", stallLimit, func(ctx context.Context) (string, bool) {
 		offsets, err := g.x.admin.FetchOffsets(ctx, g.group)
 		if err != nil {
 			return err.Error(), false
 		}
 		for p, end := range ends {
 			if o, ok := offsets.Lookup(g.x.topic, p); !ok || o.Err != nil || o.At != end {
-				return fmt.Sprintf("partition %d: %d committed, the end is %d, %v", p, o.At, end, o.Err), false
+				return fmt.Sprintf("partition %d: committed %d, end offset %d, %v", p, o.At, end, o.Err), false
 			}
 		}
 		return "", true
@@ -186,8 +185,8 @@ func (x *chaos) groupCoordinator(f fault) *localkafka.Node {
 	return x.local().Node(int(node) - 1)
 }
 
-// groupHooks also count what the members dropped; what is read again counts
-// again.
+// groupHooks extends chaosHooks to count aborted records. Refetched records are
+// counted again.
 type groupHooks struct {
 	chaosHooks
 	g *groupReader

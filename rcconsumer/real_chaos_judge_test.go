@@ -9,23 +9,23 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// session is what a reader got of one partition from an assignment on. A reader
-// without a group has one for each partition.
+// assignmentRun holds the records that a consumer received during one assignment
+// of a partition. A direct consumer has one run per partition.
 type session struct {
 	member string
-	start  int64 // where it had to begin, inclusive
+	start  int64 // expected start offset
 	got    []kafkatest.Entry
 }
 
-// verdict is what a reader did wrong, and how much it did.
+// deliveryResult tallies a reader's deliveries and violations.
 type verdict struct {
 	delivered, leaks, losses, gaps, breaks, duplicates int
-	repeats                                            int // delivered again in a later session
+	repeats                                            int // delivered again in a later assignment
 	lines                                              []string
 	when                                               when
 }
 
-// when tells at which time of a run a partition had grown to an offset.
+// offsetDescriber describes when, relative to the faults, an offset was written.
 type when func(partition int32, offset int64) string
 
 func (w when) at(partition int32, offset int64) string {
@@ -37,18 +37,18 @@ func (w when) at(partition int32, offset int64) string {
 
 func (v *verdict) wrong() int { return v.leaks + v.losses + v.gaps + v.breaks + v.duplicates }
 
-// partitionJudge compares what one reader got of one partition with the log.
+// partitionChecker compares one reader's records from one partition with the log.
 type partitionJudge struct {
 	*verdict
 	partition int32
 	log       []kafkatest.Logged
-	wanted    []kafkatest.Logged // the part of the log that the reader has to see
-	seen      []int              // how often it saw each
+	wanted    []kafkatest.Logged // records that the reader must receive
+	seen      []int              // delivery count of each expected record
 }
 
-// judge adds to v what a reader did with a partition. Each session has to hold
-// all that is visible from its start on, without a gap, up to its own end; all
-// sessions together have to hold everything.
+// check verifies one partition and adds the findings to v. Each run must contain
+// consecutive visible records from its start offset, and the runs together must
+// cover the log.
 func (v *verdict) judge(partition int32, log []kafkatest.Logged, uncommitted bool, sessions []session) {
 	j := partitionJudge{verdict: v, partition: partition, log: log}
 	for _, l := range log {
@@ -67,7 +67,7 @@ func (v *verdict) judge(partition int32, log []kafkatest.Logged, uncommitted boo
 	}
 }
 
-// add counts n records and says what is wrong with them, the first being e.
+// add records a violation that affects n records, starting at e.
 func (j *partitionJudge) add(count *int, n int, kind string, e kafkatest.Entry, format string, args ...any) {
 	*count += n
 	if len(j.lines) < kafkatest.MaxFindings {
@@ -87,12 +87,12 @@ func (j *partitionJudge) session(s session) {
 			j.add(&j.leaks, 1, "leaked", e, "delivered to %s; %s", s.member, j.inLog(e))
 			continue
 		case e.Offset <= last && i < next && j.seen[i] > 0:
-			j.add(&j.duplicates, 1, "duplicate", e, "delivered to %s after offset %d; the session began at %d", s.member, last, s.start)
+			j.add(&j.duplicates, 1, "duplicate", e, "delivered to %s after offset %d; the assignment started at %d", s.member, last, s.start)
 			continue
 		case e.Offset <= last:
-			j.add(&j.breaks, 1, "out of order", e, "delivered to %s after offset %d; the session began at %d", s.member, last, s.start)
+			j.add(&j.breaks, 1, "out of order", e, "delivered to %s after offset %d; the assignment started at %d", s.member, last, s.start)
 		case i > next:
-			j.add(&j.gaps, i-next, "gap", j.wanted[next].Entry, "the first of %d missing in front of offset %d, delivered to %s; the session began at %d",
+			j.add(&j.gaps, i-next, "gap", j.wanted[next].Entry, "first of %d missing before offset %d, which was delivered to %s; the assignment started at %d",
 				i-next, e.Offset, s.member, s.start)
 		}
 		if j.seen[i]++; j.seen[i] > 1 {
@@ -102,26 +102,27 @@ func (j *partitionJudge) session(s session) {
 	}
 }
 
-// inLog says what the log has at an offset that should not have been delivered.
+// inLog describes the log's content at the offset of a leaked record.
 func (j *partitionJudge) inLog(e kafkatest.Entry) string {
 	i, found := kafkatest.Find(j.log, e.Offset)
 	if !found {
 		return "the log has no record there"
 	}
 	if l := j.log[i]; l.Stamp == e.Stamp {
-		return fmt.Sprintf("in the log it is %q, producer ID %d", l.Fate, l.ProducerID)
+		return fmt.Sprintf("its outcome in the log is %q, producer ID %d", l.Fate, l.ProducerID)
 	}
-	return fmt.Sprintf("the log has another record there (%v)", j.log[i].Stamp)
+	return fmt.Sprintf("the log has a different record there (%v)", j.log[i].Stamp)
 }
 
-// record is one of the logs that the judge is tried with.
+// loggedRecord builds a log entry for testing the checker.
 func record(offset int64, writer, index uint16, txn uint32, fate kafkatest.Fate) kafkatest.Logged {
 	stamp := kafkatest.Stamp{Writer: writer, Index: index, Txn: txn}
 	return kafkatest.Logged{Entry: kafkatest.Entry{Offset: offset, Stamp: stamp}, ProducerID: int64(writer) + 6, Fate: fate}
 }
 
-func TestChaosJudgeSeesEveryKindOfMistake(t *testing.T) {
-	// Offsets 0, 1 committed, 2 aborted, 4 plain, 5 committed; 3 and 6 are markers.
+func TestChaosCheckerDetectsEachViolation(t *testing.T) {
+	// Offsets 0, 1 and 5 are committed, 2 is aborted, 4 is non-transactional, and
+	// 3 and 6 are markers.
 	log := []kafkatest.Logged{
 		record(0, 1, 0, 1, kafkatest.Committed),
 		record(1, 1, 1, 1, kafkatest.Committed),
@@ -147,18 +148,18 @@ func TestChaosJudgeSeesEveryKindOfMistake(t *testing.T) {
 		sessions []session
 		want     verdict
 	}{
-		{"all", []session{pick(0, 0, 1, 4, 5)}, verdict{delivered: 4}},
+		{"correct", []session{pick(0, 0, 1, 4, 5)}, verdict{delivered: 4}},
 		{"aborted record", []session{pick(0, 0, 1, 2, 4, 5)}, verdict{delivered: 5, leaks: 1}},
 		{"no record in the log", []session{pick(0, 0, 1, 3, 4, 5)}, verdict{delivered: 5, leaks: 1}},
-		{"another record", []session{wrongStamp}, verdict{delivered: 4, leaks: 1, losses: 1, gaps: 1}},
-		{"hole", []session{pick(0, 0, 4, 5)}, verdict{delivered: 3, losses: 1, gaps: 1}},
+		{"wrong record", []session{wrongStamp}, verdict{delivered: 4, leaks: 1, losses: 1, gaps: 1}},
+		{"gap", []session{pick(0, 0, 4, 5)}, verdict{delivered: 3, losses: 1, gaps: 1}},
 		{"end missing", []session{pick(0, 0, 1)}, verdict{delivered: 2, losses: 2}},
-		{"twice", []session{pick(0, 0, 1, 1, 4, 5)}, verdict{delivered: 5, duplicates: 1}},
-		{"back", []session{pick(0, 0, 4, 1, 5)}, verdict{delivered: 4, breaks: 1, gaps: 2}},
+		{"duplicate", []session{pick(0, 0, 1, 1, 4, 5)}, verdict{delivered: 5, duplicates: 1}},
+		{"reordered", []session{pick(0, 0, 4, 1, 5)}, verdict{delivered: 4, breaks: 1, gaps: 2}},
 		{"below the start", []session{pick(0, 0, 1), pick(4, 1, 4, 5)}, verdict{delivered: 5, duplicates: 1}},
-		{"again from the commit", []session{pick(0, 0, 1), pick(1, 1, 4, 5)}, verdict{delivered: 5, repeats: 1}},
-		{"commit beyond what was delivered", []session{pick(0, 0), pick(3, 4, 5)}, verdict{delivered: 3, losses: 1}},
-		{"hole that another session fills", []session{pick(0, 0, 4), pick(1, 1, 4, 5)}, verdict{delivered: 5, gaps: 1, repeats: 1}},
+		{"redelivery from the committed offset", []session{pick(0, 0, 1), pick(1, 1, 4, 5)}, verdict{delivered: 5, repeats: 1}},
+		{"commit beyond the delivered records", []session{pick(0, 0), pick(3, 4, 5)}, verdict{delivered: 3, losses: 1}},
+		{"gap filled by another assignment", []session{pick(0, 0, 4), pick(1, 1, 4, 5)}, verdict{delivered: 5, gaps: 1, repeats: 1}},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

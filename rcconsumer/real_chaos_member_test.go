@@ -10,12 +10,12 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// assigned begins a session for each partition, at the committed offset.
+// assigned starts an assignmentRun for each partition at its committed offset.
 func (m *groupMember) assigned(_ context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	m.g.mu.Lock()
 	defer m.g.mu.Unlock()
 	for p, o := range offsets[m.g.x.topic] {
-		s := &session{member: m.name, start: max(o.EpochOffset().Offset, 0)} // without a commit: the start
+		s := &session{member: m.name, start: max(o.EpochOffset().Offset, 0)} // 0 if there is no commit
 		m.current[p] = s
 		m.g.read[p] = append(m.g.read[p], s)
 	}
@@ -30,7 +30,7 @@ func (m *groupMember) revoked(ctx context.Context, c *rcconsumer.Consumer, gone 
 		if err := c.CommitMarkedOffsets(ctx); err != nil {
 			m.g.x.t.Logf("%s: commit marks: %v", m.name, err)
 		}
-	default: // the consumer commits on its own
+	default: // auto-commit
 	}
 	m.lost(ctx, c, gone)
 }
@@ -49,7 +49,8 @@ func (m *groupMember) commit(ctx context.Context, c *rcconsumer.Consumer) {
 	}
 }
 
-// run polls, and lets the group rebalance when it has booked what a poll gave.
+// run is the poll loop. It allows a rebalance only after recording the polled
+// records.
 func (m *groupMember) run(ctx context.Context) {
 	for polls := 1; ctx.Err() == nil; polls++ {
 		soon, cancel := context.WithTimeout(ctx, time.Second)
@@ -71,8 +72,8 @@ func (m *groupMember) take(ctx context.Context, fetches kgo.Fetches) {
 	fetches.EachError(func(_ string, partition int32, err error) {
 		var session *kgo.ErrGroupSession
 		switch {
-		case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded) && partition < 0: // the poll's own end
-		case errors.As(err, &session): // the coordinator is away
+		case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded) && partition < 0: // poll cancelled or timed out
+		case errors.As(err, &session): // coordinator unavailable
 			m.g.x.t.Logf("%s: %v", m.name, err)
 		default:
 			m.g.x.problem("%s: partition %d: %v", m.name, partition, err)

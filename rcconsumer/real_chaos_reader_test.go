@@ -14,24 +14,25 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// chaosReader is what reads while the cluster is disturbed: one consumer, or a
-// group of them.
+// chaosReader is a consumer or consumer group that runs during the faults.
 type chaosReader interface {
 	name() string
 	uncommitted() bool
-	// next is the offset a partition is read at, -1 if nobody reads it now.
+	// next returns the position of a partition, or -1 if it is unassigned.
 	next(partition int32) int64
-	// stop ends the reading and waits for it. The methods below come after it.
+	// stop stops consuming and waits for the poll loops. Call it before runs and
+	// dropped.
 	stop()
-	// sessions are what was read, in the order of the sessions' starts.
+	// runs returns the consumed records of each assignment, oldest first.
 	sessions(partition int32) []session
-	// dropped is how many aborted records were dropped, as headers claim.
+	// dropped returns the number of aborted records, according to the batch
+	// headers.
 	dropped() int64
-	// words are the last lines that its consumers logged.
+	// recentLog returns the consumers' latest log lines.
 	words() string
 }
 
-// lastWords keeps the last lines of a consumer's log.
+// logTail keeps the last 100 lines of a consumer's log.
 type lastWords struct {
 	mu    sync.Mutex
 	lines []string
@@ -50,7 +51,7 @@ func (w *lastWords) words() string {
 	return strings.Join(w.lines, "")
 }
 
-// logger is the option that has a consumer log to w.
+// logger returns an option that sends a consumer's log to w.
 func (w *lastWords) logger() kgo.Opt {
 	return rcconsumer.WithSlog(slog.New(slog.NewTextHandler(w, nil)))
 }
@@ -60,7 +61,7 @@ type directReader struct {
 	lastWords
 	x      *chaos
 	label  string
-	dirty  bool // reads at read_uncommitted
+	dirty  bool
 	c      *rcconsumer.Consumer
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -68,7 +69,7 @@ type directReader struct {
 	stats  map[int32]rcconsumer.PartitionStats
 }
 
-// direct starts to read the topic from its start with a consumer of its own.
+// startDirect starts a direct consumer at the beginning of the topic.
 func (x *chaos) direct(label string, maxRecords int, opts ...kgo.Opt) *directReader {
 	d := &directReader{x: x, label: label, got: map[int32]*session{}}
 	base := []kgo.Opt{
@@ -104,7 +105,6 @@ func (d *directReader) take(ctx context.Context, fetches kgo.Fetches) {
 	})
 }
 
-// append notes a record that was delivered.
 func (x *chaos) append(s *session, r *kgo.Record) {
 	st, err := kafkatest.StampOf(r.Value)
 	if err != nil {
@@ -142,8 +142,8 @@ func (d *directReader) dropped() (n int64) {
 	return n
 }
 
-// chaosHooks tell of what must not happen: brokers that lose nothing give no
-// reason to move a partition, nor to contradict the log.
+// chaosHooks fails the test on an anomaly or offset reset. No fault loses data,
+// so neither may occur.
 type chaosHooks struct {
 	x     *chaos
 	label string
@@ -152,5 +152,5 @@ type chaosHooks struct {
 func (h *chaosHooks) OnAnomaly(a rcconsumer.Anomaly) { h.x.problem("%s: anomaly %+v", h.label, a) }
 
 func (h *chaosHooks) OnOffsetReset(_ string, partition int32, from, to int64) {
-	h.x.problem("%s: partition %d was moved from %d to %d", h.label, partition, from, to)
+	h.x.problem("%s: partition %d was reset from %d to %d", h.label, partition, from, to)
 }

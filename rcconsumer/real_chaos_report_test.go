@@ -11,12 +11,12 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// account is the first part of a run's report: what was written.
+// loadSummary formats the producer section of the report.
 func (x *chaos) account(a *kafkatest.Account) string {
 	return fmt.Sprintf(`Apache Kafka %s, %d brokers, %d partitions, seed %d, %v
-  written     %d records, %d of them outside of transactions, and %d markers
-  ended       %d transactions committed, %d aborted; of %d the writer did not know: %d were committed; %d producers replaced
-  the ledger  %d contradictions with the log, %d acknowledged records lost, %d torn transactions`,
+  written     %d records, %d of them non-transactional, and %d markers
+  ended       %d transactions committed, %d aborted; %d with an unknown outcome, of which %d committed; %d producers replaced
+  log check   %d mismatches, %d acknowledged records lost, %d torn transactions`,
 		x.local().Version(), chaosNodes, chaosPartitions, x.seed, time.Since(x.began).Truncate(time.Second),
 		a.Records, a.Plain, a.Markers, a.Committed, a.Aborted, a.Unknown, a.UnknownCommitted, x.load.Replaced(),
 		a.Contradictions, a.LostAcknowledged, a.Torn)
@@ -36,36 +36,37 @@ func (x *chaos) faultCounts() string {
 	return fmt.Sprintf("  faults      %d: %s", len(x.faults), strings.Join(kinds, ", "))
 }
 
-// report is what a reader did.
+// readerSummary formats one reader's section of the report.
 func (x *chaos) report(r chaosReader, v *verdict) string {
 	x.watch.mu.Lock()
 	defer x.watch.mu.Unlock()
 	again := ""
 	if v.repeats > 0 {
-		again = fmt.Sprintf(", %d delivered again from a commit on", v.repeats)
+		again = fmt.Sprintf(", %d redelivered from a committed offset", v.repeats)
 	}
 	return fmt.Sprintf(`  %s: %d records delivered, %d dropped%s
-    %d leaks, %d losses, %d gaps, %d order breaks, %d duplicates
-    longest stall %v; with the cluster whole %v`,
+    %d leaks, %d losses, %d gaps, %d out of order, %d duplicates
+    longest stall %v; on a healthy cluster %v`,
 		r.name(), v.delivered, r.dropped(), again, v.leaks, v.losses, v.gaps, v.breaks, v.duplicates,
 		x.watch.longest[r], x.watch.calm[r])
 }
 
-// explain shows what the last readers logged if it took long until they had
-// caught up.
+// logSlowReaders prints the logs of the slowest readers if catching up took 2 s
+// or more.
 func (x *chaos) explain(took time.Duration, last map[chaosReader]string) {
 	if took < 2*time.Second {
 		return
 	}
 	for r, where := range last {
-		x.t.Logf("%v, %.1f s after all replicas were in sync, among the last: %sit has logged:\n%s", time.Now().Format(time.TimeOnly), took.Seconds(), where, r.words())
+		x.t.Logf("%v, caught up %.1f s after all replicas were in sync; %srecent log:\n%s", time.Now().Format(time.TimeOnly), took.Seconds(), where, r.words())
 	}
 }
 
-// maxProblems bounds the lines about what readers told while they read.
+// maxProblems limits the number of failures that errorf prints.
 const maxProblems = 50
 
-// problem notes what must not happen. The run goes on.
+// errorf reports a failure with the current fault and the seed. The run
+// continues.
 func (x *chaos) problem(format string, args ...any) {
 	during := x.during()
 	x.mu.Lock()
@@ -75,7 +76,7 @@ func (x *chaos) problem(format string, args ...any) {
 	}
 }
 
-// during names the fault that is being done, or the one before.
+// faultContext describes the current or most recent fault.
 func (x *chaos) during() string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -97,8 +98,7 @@ func (x *chaos) disturbed() bool {
 	return n > 0 && x.faults[n-1].ongoing
 }
 
-// faultAt names the last fault that began before the log was stable up to an
-// offset.
+// faultAt describes the last fault that started before the LSO passed offset.
 func (x *chaos) faultAt(partition int32, offset int64) string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -110,12 +110,12 @@ func (x *chaos) faultAt(partition int32, offset int64) string {
 	return "before the first fault"
 }
 
-// stableOffsets asks for the last stable offsets; those of silent brokers are
-// missing.
+// listLSOs requests the LSO of each partition. It omits partitions whose leader
+// does not respond.
 func (x *chaos) stableOffsets(ctx context.Context) map[int32]int64 {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	listed, _ := x.admin.ListCommittedOffsets(ctx, x.topic) // what came is there in spite of an error
+	listed, _ := x.admin.ListCommittedOffsets(ctx, x.topic) // partial results are valid despite an error
 	ends := map[int32]int64{}
 	for p := range int32(chaosPartitions) {
 		if o, ok := listed.Lookup(x.topic, p); ok && o.Err == nil {
@@ -125,8 +125,8 @@ func (x *chaos) stableOffsets(ctx context.Context) map[int32]int64 {
 	return ends
 }
 
-// sample keeps the last stable offsets known. Every broker that is silent costs
-// a look two seconds at most.
+// trackLSOs refreshes x.lsos until ctx is cancelled. An unresponsive broker
+// delays a refresh by at most 2 s.
 func (x *chaos) sample(ctx context.Context) {
 	for ctx.Err() == nil {
 		ends := x.stableOffsets(ctx)
@@ -146,7 +146,7 @@ func (x *chaos) ends() map[int32]int64 {
 	return maps.Clone(x.stable)
 }
 
-// reached reports whether every partition is stable up to offset.
+// reached reports whether the LSO of every partition is at least offset.
 func (x *chaos) reached(offset int64) bool {
 	ends := x.ends()
 	for p := range int32(chaosPartitions) {
@@ -157,7 +157,7 @@ func (x *chaos) reached(offset int64) bool {
 	return true
 }
 
-// until is kafkatest.Wait with a limit of its own.
+// waitFor is like kafkatest.Wait, with a custom timeout.
 func (x *chaos) until(what string, limit time.Duration, condition func(context.Context) (state string, ok bool)) {
 	x.t.Helper()
 	ctx, cancel := context.WithTimeout(x.t.Context(), limit)
@@ -169,7 +169,7 @@ func (x *chaos) until(what string, limit time.Duration, condition func(context.C
 		}
 		select {
 		case <-ctx.Done():
-			x.t.Fatalf("waited %v for %s: %s (%s, seed %d)", limit, what, state, x.during(), x.seed)
+			x.t.Fatalf("timed out after %v waiting for %s: %s (%s, seed %d)", limit, what, state, x.during(), x.seed)
 		case <-time.After(50 * time.Millisecond):
 		}
 	}

@@ -20,8 +20,8 @@ import (
 )
 
 var (
-	chaosFor  = flag.Duration("chaos", 0, "how long brokers are disturbed, with faults of all kinds; 0 is three faults")
-	chaosSeed = flag.Uint64("chaos-seed", 0, "seed of the faults and the load of the chaos run; 0 takes one from the clock")
+	chaosFor  = flag.Duration("chaos", 0, "how long to inject faults of all kinds; 0 runs four short faults")
+	chaosSeed = flag.Uint64("chaos-seed", 0, "seed for the chaos test's faults and load; 0 uses the clock")
 )
 
 const (
@@ -31,7 +31,7 @@ const (
 	chaosPlain         = 2
 )
 
-// chaos is one run: a cluster, a load, readers and faults.
+// chaos holds the cluster, load, readers and fault history of one chaos run.
 type chaos struct {
 	t       *testing.T
 	fail    func(format string, args ...any) // t.Errorf
@@ -44,18 +44,18 @@ type chaos struct {
 	load    *kafkatest.Load
 	readers []chaosReader
 	watch   *watcher
-	unwatch func() // ends the watching; may be called twice
+	unwatch func() // idempotent
 
 	mu       sync.Mutex
 	faults   []faultNote
-	stable   map[int32]int64 // last stable offsets as last seen
+	stable   map[int32]int64 // latest known LSOs
 	problems int
 }
 
-// faultNote is a fault that was done or is being done.
+// faultRecord is a past or ongoing fault.
 type faultNote struct {
 	fault
-	at      map[int32]int64 // last stable offsets when it began
+	at      map[int32]int64 // LSOs when the fault started
 	ongoing bool
 }
 
@@ -76,7 +76,7 @@ func newChaos(t *testing.T) *chaos {
 	return x
 }
 
-func TestRealChaosReadersGetWhatTheLogHolds(t *testing.T) {
+func TestRealChaosConsumedRecordsMatchLog(t *testing.T) {
 	noLeaks(t)
 	x := newChaos(t)
 	x.begin()
@@ -95,7 +95,7 @@ func TestRealChaosReadersGetWhatTheLogHolds(t *testing.T) {
 	x.finish()
 }
 
-// begin starts readers and writers.
+// start starts the readers, the producers and the stall watcher.
 func (x *chaos) begin() {
 	x.readers = x.startReaders()
 	x.load = x.cluster.StartLoad(x.t, kafkatest.LoadConfig{
@@ -107,7 +107,7 @@ func (x *chaos) begin() {
 	wg.Go(func() { x.sample(ctx) })
 	wg.Go(func() { x.watch.run(ctx) })
 	x.unwatch = func() { cancel(); wg.Wait() }
-	x.t.Cleanup(func() { // also when the test fails
+	x.t.Cleanup(func() { // in case the test fails early
 		x.unwatch()
 		for _, r := range x.readers {
 			r.stop()
@@ -133,7 +133,7 @@ func (x *chaos) startReaders() []chaosReader {
 	return readers
 }
 
-// disturb injects a fault and waits until nothing of it is left.
+// inject injects a fault and waits for the replicas and readers to recover.
 func (x *chaos) disturb(f fault) {
 	began := time.Now()
 	x.mu.Lock()
@@ -147,12 +147,12 @@ func (x *chaos) disturb(f fault) {
 	x.mu.Unlock()
 	ended := time.Now()
 	x.catchUp(what)
-	x.t.Logf("%v %s %s: over after %.1f s, readers had what was readable then %.1f s later",
+	x.t.Logf("%v %s %s: lasted %.1f s, readers caught up %.1f s later",
 		began.Format(time.TimeOnly), what, f.details(), ended.Sub(began).Seconds(), time.Since(ended).Seconds())
 	x.pass(f.rest)
 }
 
-// catchUp samples the last stable offsets and waits until all readers are there.
+// catchUp waits until every reader reaches the current LSOs.
 func (x *chaos) catchUp(what string) {
 	var ends map[int32]int64
 	x.until("last stable offsets after "+what, time.Minute, func(ctx context.Context) (string, bool) {
@@ -170,31 +170,32 @@ func (x *chaos) catchUp(what string) {
 	})
 }
 
-// behind says of readers that have not read up to ends where they are.
+// laggingReaders describes the position of each reader that has not reached ends.
 func (x *chaos) behind(ends map[int32]int64) map[chaosReader]string {
 	all := map[chaosReader]string{}
 	for _, r := range x.readers {
 		for p, end := range ends {
 			if next := r.next(p); next < end {
-				all[r] += fmt.Sprintf("%s: partition %d at %d, not at %d; ", r.name(), p, next, end)
+				all[r] += fmt.Sprintf("%s: partition %d at %d, want %d; ", r.name(), p, next, end)
 			}
 		}
 	}
 	return all
 }
 
-// finish ends the load, waits for the end of all transactions, and compares.
+// finish stops the load, waits for all transactions to end, and verifies the
+// consumed records.
 func (x *chaos) finish() {
 	x.load.Stop(x.t)
 	ends := x.cluster.WaitEnds(x.t, x.topic, chaosPartitions)
 	x.catchUp("the end of the load")
-	fresh := x.direct("fresh at the end", 0)
+	fresh := x.direct("started after the load", 0)
 	x.readers = append(x.readers, fresh)
 	x.catchUp("a new reader's start")
 	for _, g := range x.groups() {
 		g.committedToTheEnd(ends)
 	}
-	x.unwatch() // a reader that has stopped stands nowhere
+	x.unwatch() // a stopped reader would look stalled
 	for _, r := range x.readers {
 		r.stop()
 	}

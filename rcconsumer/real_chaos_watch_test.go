@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// stall is how long a reader took to reach what was readable.
+// stall is the time that a reader took to reach an LSO.
 type stall struct {
 	took      time.Duration
 	partition int32
@@ -26,29 +26,29 @@ func (s stall) String() string {
 	return fmt.Sprintf("%.1f s (partition %d, offset %d, seen %s)", s.took.Seconds(), s.partition, s.target, s.during)
 }
 
-// wait is what a reader has not reached yet in one partition.
+// catchUpTarget is an LSO that a reader has not reached yet.
 type wait struct {
-	target int64 // a last stable offset, exclusive; 0 if there is none
+	target int64 // 0 if the reader is caught up
 	seen   time.Time
 	during string
-	calm   time.Time // since when the target is known and nothing is wrong with the cluster
+	calm   time.Time // start of the fault-free part of the wait
 	told   bool
 }
 
-// watcher measures how long readers take from the moment at which a last stable
-// offset can be seen until they have read up to it.
+// stallWatcher measures the time from observing an LSO until each reader reaches
+// it.
 type watcher struct {
 	x       *chaos
 	readers []chaosReader
 
 	mu      sync.Mutex
 	waits   map[chaosReader]map[int32]*wait
-	longest map[chaosReader]stall // of all
-	calm    map[chaosReader]stall // from the end of the last fault on
+	longest map[chaosReader]stall // including time during faults
+	calm    map[chaosReader]stall // excluding time before the last fault ended
 }
 
-// stallLimit is how long a reader may take to reach a last stable offset when
-// nothing is wrong with the cluster.
+// stallLimit is the longest time that a reader may take to reach an LSO on a
+// healthy cluster.
 const stallLimit = 30 * time.Second
 
 func newWatcher(x *chaos, readers []chaosReader) *watcher {
@@ -62,7 +62,7 @@ func newWatcher(x *chaos, readers []chaosReader) *watcher {
 	return w
 }
 
-// run looks until the context ends.
+// run samples the readers' positions until ctx is cancelled.
 func (w *watcher) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		ends := w.x.ends()
@@ -95,7 +95,8 @@ func (w *watcher) look(r chaosReader, partition int32, next, stable int64) {
 	}
 }
 
-// waiting books how long a target has been waited for so far.
+// recordWait updates the longest stalls and reports a stall that exceeds
+// stallLimit.
 func (w *watcher) waiting(r chaosReader, partition int32, next int64, now time.Time, at *wait) {
 	if w.x.disturbed() {
 		at.calm = time.Time{}
@@ -108,7 +109,7 @@ func (w *watcher) waiting(r chaosReader, partition int32, next int64, now time.T
 		longer(w.calm, r, stall{calm, partition, at.target, at.during})
 		if calm > stallLimit && !at.told {
 			at.told = true
-			w.x.problem("%s: partition %d stands at %d and has not reached %d, readable since %v (%s)",
+			w.x.problem("%s: partition %d is stalled at %d below LSO %d, readable for %v (%s)",
 				r.name(), partition, next, at.target, now.Sub(at.seen), at.during)
 		}
 	}
@@ -123,16 +124,16 @@ func longer(of map[chaosReader]stall, r chaosReader, s stall) {
 	}
 }
 
-// placed is a reader that stands where it is told to.
+// fixedReader is a chaosReader whose position the test sets.
 type placed struct {
 	chaosReader
 	at int64
 }
 
-func (p *placed) name() string     { return "placed" }
+func (p *placed) name() string     { return "fixed" }
 func (p *placed) next(int32) int64 { return p.at }
 
-func TestChaosWatcherTellsOfAStall(t *testing.T) {
+func TestChaosWatcherReportsStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var told []string
 		x := &chaos{t: t, fail: func(format string, args ...any) { told = append(told, fmt.Sprintf(format, args...)) }}
@@ -151,14 +152,14 @@ func TestChaosWatcherTellsOfAStall(t *testing.T) {
 		look()
 		time.Sleep(time.Minute)
 		look()
-		require.Empty(t, told, "while brokers are away anything may take its time")
+		require.Empty(t, told, "stalls during a fault are allowed")
 		x.faults[0].ongoing = false
 		for range 32 {
 			look()
 			time.Sleep(time.Second)
 		}
 		require.Len(t, told, 1)
-		require.Contains(t, told[0], "placed: partition 3 stands at 9 and has not reached 10")
+		require.Contains(t, told[0], "fixed: partition 3 is stalled at 9 below LSO 10")
 		require.Contains(t, told[0], killLeader)
 		require.Equal(t, 31*time.Second, w.calm[r].took)
 	})

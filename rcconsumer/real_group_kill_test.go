@@ -18,9 +18,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// killedApp makes the test binary the application that
-// TestRealGroupLosesNothingWhenItsApplicationIsKilled kills: it works on
-// records, one after the other, and prints each when it is done.
+// killedAppEnv is the environment variable that makes the test binary run as the
+// application of TestRealKilledApplicationLosesNoRecords. The application prints
+// each record's offset after processing it.
 const killedApp = "RCCONSUMER_TEST_KILLED_APP"
 
 // runKilledApp is that application's main function. It reports false if the
@@ -33,7 +33,7 @@ func runKilledApp() bool {
 	way := committings[must(strconv.Atoi(config[3]))]
 	c := must(rcconsumer.New(append([]kgo.Opt{
 		kgo.SeedBrokers(config[0]), kgo.ConsumeTopics(config[1]), kgo.ConsumerGroup(config[2]),
-		kgo.InstanceID("the application"), // its successor need not wait for the session to end
+		kgo.InstanceID("the application"), // a restart need not wait for the session timeout
 		kgo.AutoCommitInterval(100 * time.Millisecond),
 	}, way.opts...)...))
 	ctx := context.Background()
@@ -41,8 +41,8 @@ func runKilledApp() bool {
 		fs := c.PollRecords(ctx, 20)
 		must(0, fs.Err())
 		fs.EachRecord(func(r *kgo.Record) {
-			time.Sleep(time.Millisecond) // work
-			fmt.Println("worked", r.Offset)
+			time.Sleep(time.Millisecond) // simulated processing
+			fmt.Println("processed", r.Offset)
 		})
 		if way.ours != nil {
 			must(0, way.ours(ctx, c, fs))
@@ -57,14 +57,14 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// An application that is killed loses no record, and repeats none that its
-// group has committed before it was started.
-func TestRealGroupLosesNothingWhenItsApplicationIsKilled(t *testing.T) {
+// After a kill, the application misses no record and reprocesses only
+// uncommitted ones.
+func TestRealKilledApplicationLosesNoRecords(t *testing.T) {
 	noLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	for i, way := range committings {
 		if way.name == "greedy" {
-			continue // commits what is not worked on yet: loses records by design
+			continue // commits before processing, so it loses records by design
 		}
 		t.Run(way.name, func(t *testing.T) {
 			l := newLedger(t, cluster, kafkatest.TopicConfig{Partitions: 1})
@@ -76,20 +76,20 @@ func TestRealGroupLosesNothingWhenItsApplicationIsKilled(t *testing.T) {
 			end := l.settle(t, 0)
 			app := killable{l: l, group: kafkatest.Name(t), way: i, worked: map[int64]int{}}
 			for _, lines := range []int{30, 77, 150} {
-				app.run(t, func(total int) bool { return total >= lines }) // and then it is killed
+				app.run(t, func(total int) bool { return total >= lines })
 			}
 			app.run(t, func(int) bool { return app.committed(t) == end })
 			for _, want := range l.visible(0, false, 0, end) {
-				require.Positive(t, app.worked[want.Offset], "offset %d was never worked on", want.Offset)
+				require.Positive(t, app.worked[want.Offset], "offset %d was never processed", want.Offset)
 				delete(app.worked, want.Offset)
 			}
-			require.Empty(t, app.worked, "aborted records were worked on")
-			t.Logf("400 records, killed 3 times: %d worked on again", app.again)
+			require.Empty(t, app.worked, "aborted records were processed")
+			t.Logf("400 records, killed 3 times: %d reprocessed", app.again)
 		})
 	}
 }
 
-// killable runs the application as a process.
+// appProcess runs the application as a child process.
 type killable struct {
 	l      *ledger
 	group  string
@@ -111,8 +111,8 @@ func (a *killable) committed(t *testing.T) int64 {
 	return offset
 }
 
-// run starts the application and kills it once enough says so of how often
-// records have been worked on.
+// run starts the application and kills it when enough returns true. total is the
+// number of processed records over all runs, including repeats.
 func (a *killable) run(t *testing.T, enough func(total int) bool) {
 	t.Helper()
 	from := a.committed(t)
@@ -127,7 +127,7 @@ func (a *killable) run(t *testing.T, enough func(total int) bool) {
 	go func() {
 		defer close(lines)
 		for s := bufio.NewScanner(out); s.Scan(); {
-			if f := strings.Fields(s.Text()); len(f) == 2 && f[0] == "worked" {
+			if f := strings.Fields(s.Text()); len(f) == 2 && f[0] == "processed" {
 				lines <- must(strconv.ParseInt(f[1], 10, 64))
 			}
 		}
@@ -137,7 +137,7 @@ func (a *killable) run(t *testing.T, enough func(total int) bool) {
 	for done := false; !done; {
 		select {
 		case o, ok := <-lines:
-			require.True(t, ok, "the application ended by itself")
+			require.True(t, ok, "the application exited unexpectedly")
 			a.note(t, o, from)
 			done = enough(a.total())
 		case <-look.C:
@@ -145,7 +145,7 @@ func (a *killable) run(t *testing.T, enough func(total int) bool) {
 		}
 	}
 	cancel()
-	for o := range lines { // what it did before it died
+	for o := range lines { // output written before the kill
 		a.note(t, o, from)
 	}
 	_ = cmd.Wait()
@@ -153,7 +153,7 @@ func (a *killable) run(t *testing.T, enough func(total int) bool) {
 
 func (a *killable) note(t *testing.T, offset, from int64) {
 	t.Helper()
-	require.GreaterOrEqual(t, offset, from, "a record that had been committed before the start")
+	require.GreaterOrEqual(t, offset, from, "a committed record was reprocessed")
 	if a.worked[offset]++; a.worked[offset] > 1 {
 		a.again++
 	}

@@ -16,7 +16,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// committing is one way to commit, and how a loop does it after each poll.
+// commitStrategy is a commit mode with the function that each client calls after
+// a poll.
 type committing struct {
 	name string
 	opts []kgo.Opt
@@ -56,7 +57,8 @@ var committings = []committing{
 	},
 }
 
-// protocols are the group protocols that the cluster speaks.
+// protocols returns the options for each group protocol that the cluster
+// supports.
 func protocols(c *kafkatest.Cluster) map[string][]kgo.Opt {
 	all := map[string][]kgo.Opt{"classic": nil}
 	if !strings.HasPrefix(c.Local().Version(), "3.") {
@@ -65,7 +67,8 @@ func protocols(c *kafkatest.Cluster) map[string][]kgo.Opt {
 	return all
 }
 
-// groupLags asks Kafka's own tool for the lag of groups on a topic.
+// groupLags returns each group's lag on topic, according to Kafka's
+// ConsumerGroupCommand.
 func groupLags(t *testing.T, c *kafkatest.Cluster, topic string, groups []string) map[string]int64 {
 	t.Helper()
 	args := []string{"--bootstrap-server", c.Addrs()[0], "--describe"}
@@ -128,10 +131,11 @@ func TestRealGroupsReachLagZero(t *testing.T) {
 	for group, lag := range behind {
 		require.Greater(t, lag, int64(5000), group)
 	}
-	t.Logf("log end %d; lag by ConsumerGroupCommand: %d groups of ours 0; plain kgo %v", end, len(ours), behind)
+	t.Logf("log end offset %d; ConsumerGroupCommand lag: 0 for %d rcconsumer groups, %v for kgo", end, len(ours), behind)
 }
 
-// untilCommitted waits until the groups hold an offset.
+// waitForGroupCommits waits until every group has committed offset for partition
+// 0.
 func untilCommitted(t *testing.T, l *ledger, groups []string, offset int64) {
 	t.Helper()
 	kafkatest.Wait(t, fmt.Sprintf("commits at %d", offset), func(ctx context.Context) (string, bool) {
@@ -147,7 +151,7 @@ func untilCommitted(t *testing.T, l *ledger, groups []string, offset int64) {
 	})
 }
 
-// work reads and commits until the test ends.
+// startWorker starts a Consumer that polls and commits until the test ends.
 func work(t *testing.T, way committing, opts []kgo.Opt) {
 	t.Helper()
 	c, err := rcconsumer.New(opts...)
@@ -160,7 +164,7 @@ func work(t *testing.T, way committing, opts []kgo.Opt) {
 	})
 }
 
-// workByKgo is work with plain kgo.
+// startKgoWorker is like startWorker, with a kgo.Client.
 func workByKgo(t *testing.T, way committing, opts []kgo.Opt) {
 	t.Helper()
 	c, err := kgo.NewClient(opts...)

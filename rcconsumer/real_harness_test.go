@@ -14,8 +14,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// newConsumer makes a consumer of the engine under test; polls return also when
-// only the position moved.
+// newConsumer returns a Consumer with ReturnOnProgress that is closed when the
+// test ends.
 func newConsumer(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *rcconsumer.Consumer {
 	t.Helper()
 	base := []kgo.Opt{kgo.SeedBrokers(c.Addrs()...), rcconsumer.ReturnOnProgress(), kgo.MetadataMinAge(50 * time.Millisecond)}
@@ -25,14 +25,14 @@ func newConsumer(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *rcconsume
 	return consumer
 }
 
-// from makes a consumer start at an exact offset of one partition.
+// consumeFrom assigns one partition, starting at o.
 func from(topic string, partition int32, o kgo.Offset) kgo.Opt {
 	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: o}})
 }
 
 func at(offset int64) kgo.Offset { return kgo.NewOffset().At(offset) }
 
-// harvest is what a consumer handed out so far.
+// collector accumulates the records and errors that a consumer returns.
 type harvest struct {
 	c     *rcconsumer.Consumer
 	lines map[string]map[int32][]line
@@ -44,8 +44,8 @@ func newHarvest(c *rcconsumer.Consumer) *harvest {
 	return &harvest{c: c, lines: map[string]map[int32][]line{}, limit: kafkatest.Limit}
 }
 
-// poll polls once, and checks on the way that offsets ascend. An error of the
-// context is returned, those of partitions are kept in errs.
+// poll polls once and requires increasing offsets. It returns a context error
+// and stores other errors in errs.
 func (h *harvest) poll(ctx context.Context, t *testing.T, maxRecords int) error {
 	t.Helper()
 	fetches := h.c.PollRecords(ctx, maxRecords)
@@ -63,20 +63,20 @@ func (h *harvest) poll(ctx context.Context, t *testing.T, maxRecords int) error 
 		}
 		seen := h.lines[r.Topic][r.Partition]
 		if n := len(seen); n > 0 {
-			require.Greater(t, r.Offset, seen[n-1].Offset, "%s/%d: offsets handed out ascend", r.Topic, r.Partition)
+			require.Greater(t, r.Offset, seen[n-1].Offset, "%s/%d: offsets must increase", r.Topic, r.Partition)
 		}
 		h.lines[r.Topic][r.Partition] = append(seen, line{r.Offset, string(r.Value)})
 	})
 	return ended
 }
 
-// until polls until done says so.
+// pollUntil polls until done returns true.
 func (h *harvest) until(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), h.limit)
 	defer cancel()
 	for !done() {
-		look, stop := context.WithTimeout(ctx, time.Second) // what is waited for may come without progress of the reader
+		look, stop := context.WithTimeout(ctx, time.Second) // done may become true while the poll blocks
 		err := h.poll(look, t, 0)
 		stop()
 		if ctx.Err() != nil {
@@ -85,8 +85,8 @@ func (h *harvest) until(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// untilNext polls until the position of a partition reaches end; no error may
-// come on the way.
+// pollTo polls until a partition's position reaches end, and returns its
+// records. Poll errors fail the test.
 func (h *harvest) untilNext(t *testing.T, topic string, partition int32, end int64) []line {
 	t.Helper()
 	h.until(t, fmt.Sprintf("%s/%d: position %d", topic, partition, end), func() bool {
@@ -97,7 +97,7 @@ func (h *harvest) untilNext(t *testing.T, topic string, partition int32, end int
 	return h.lines[topic][partition]
 }
 
-// quiet polls for d, in which nothing may come but progress.
+// requireNoRecords polls for d and requires that no records or errors arrive.
 func (h *harvest) quiet(t *testing.T, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -105,7 +105,7 @@ func (h *harvest) quiet(t *testing.T, d time.Duration) {
 	before := h.total()
 	for h.poll(ctx, t, 0) == nil {
 		require.Empty(t, h.errs)
-		require.Equal(t, before, h.total(), "records came where none can be read")
+		require.Equal(t, before, h.total(), "unexpected records")
 	}
 }
 
@@ -119,7 +119,7 @@ func (h *harvest) total() int {
 	return n
 }
 
-// read reads [from, end) of a partition with the consumer under test.
+// read reads [start, end) of a partition with a new Consumer.
 func (l *ledger) read(t *testing.T, partition int32, start, end int64, opts ...kgo.Opt) []line {
 	t.Helper()
 	c := newConsumer(t, l.c, append([]kgo.Opt{from(l.topic, partition, at(start))}, opts...)...)
@@ -127,11 +127,11 @@ func (l *ledger) read(t *testing.T, partition int32, start, end int64, opts ...k
 	got := newHarvest(c).untilNext(t, l.topic, partition, end)
 	pos, _ := c.Position(l.topic, partition)
 	require.Equal(t, end, pos.Next, "position at the end")
-	require.Zero(t, c.Stats()[l.topic][partition].Anomalies, "a correct broker contradicts itself nowhere")
+	require.Zero(t, c.Stats()[l.topic][partition].Anomalies, "a correct broker causes no anomalies")
 	return got
 }
 
-// kgoRead reads a partition with plain kgo until it has seen offset last.
+// kgoRead reads a partition with a kgo.Client, from start through last.
 func (l *ledger) kgoRead(t *testing.T, partition int32, start, last int64, isolation kgo.IsolationLevel) []line {
 	t.Helper()
 	cl := l.c.Client(t, from(l.topic, partition, at(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond))
@@ -141,14 +141,14 @@ func (l *ledger) kgoRead(t *testing.T, partition int32, start, last int64, isola
 	var got []line
 	for len(got) == 0 || got[len(got)-1].Offset < last {
 		fetches := cl.PollFetches(ctx)
-		require.NoError(t, fetches.Err(), "plain kgo, so far %v", got)
+		require.NoError(t, fetches.Err(), "kgo, after %v", got)
 		fetches.EachRecord(func(r *kgo.Record) { got = append(got, line{r.Offset, string(r.Value)}) })
 	}
 	return got
 }
 
-// agree reads [start, end) at both isolation levels: the consumer under test,
-// the writers' account and plain kgo have to tell the same.
+// verify reads [start, end) at both isolation levels, and requires that the
+// Consumer matches the expected log and kgo.
 func (l *ledger) agree(t *testing.T, partition int32, start, end int64) {
 	t.Helper()
 	for _, level := range []struct {
@@ -158,10 +158,10 @@ func (l *ledger) agree(t *testing.T, partition int32, start, end int64) {
 	}{{"read_committed", false, kgo.ReadCommitted()}, {"read_uncommitted", true, kgo.ReadUncommitted()}} {
 		want := l.visible(partition, level.uncommitted, start, end)
 		got := l.read(t, partition, start, end, kgo.FetchIsolationLevel(level.isolation))
-		require.Equal(t, want, got, "%s from %d: the consumer and the writers' account", level.name, start)
+		require.Equal(t, want, got, "%s from %d: records differ from the expected log", level.name, start)
 		if len(want) > 0 {
 			theirs := l.kgoRead(t, partition, start, want[len(want)-1].Offset, level.isolation)
-			require.Equal(t, theirs, got, "%s from %d: the consumer and plain kgo", level.name, start)
+			require.Equal(t, theirs, got, "%s from %d: records differ from kgo's", level.name, start)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// polledConsumer is a consumer that is polled all the time.
+// polledConsumer returns a consumer with a background poll loop.
 func polledConsumer(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *rcconsumer.Consumer {
 	t.Helper()
 	consumer := newConsumer(t, c, opts...)
@@ -30,7 +30,7 @@ func polledConsumer(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *rccons
 	return consumer
 }
 
-// becomes waits until a consumer's health is as wanted.
+// waitForHealth waits until the consumer's Health satisfies wanted.
 func becomes(t *testing.T, c *rcconsumer.Consumer, what string, wanted func(rcconsumer.Health) bool) (h rcconsumer.Health) {
 	t.Helper()
 	kafkatest.Wait(t, what, func(context.Context) (string, bool) {
@@ -43,15 +43,15 @@ func becomes(t *testing.T, c *rcconsumer.Consumer, what string, wanted func(rcco
 
 func isWell(h rcconsumer.Health) bool { return h.Ready && h.Live && len(h.Reasons) == 0 }
 
-// show logs what a probe gets.
+// logHealthz logs the response to a readiness probe.
 func show(t *testing.T, c *rcconsumer.Consumer, what string) {
 	t.Helper()
 	r := probed(c, http.MethodGet, "")
 	t.Logf("%s: %d %s", what, r.StatusCode, bodyOf(t, r))
 }
 
-// A cluster that is away makes its readers unready, and must not restart them.
-func TestRealHealthWhileTheClusterIsAway(t *testing.T) {
+// A cluster outage fails readiness but not liveness.
+func TestRealHealthDuringClusterOutage(t *testing.T) {
 	noLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
 	l := newLedger(t, cluster, kafkatest.TopicConfig{Partitions: 2})
@@ -71,7 +71,7 @@ func TestRealHealthWhileTheClusterIsAway(t *testing.T) {
 		{"paused", node.Pause, node.Continue},
 	} {
 		becomes(t, direct, "health", isWell)
-		becomes(t, member, "health of the member", isWell)
+		becomes(t, member, "a healthy group member", isWell)
 		require.NoError(t, way.leave())
 		for _, c := range []*rcconsumer.Consumer{direct, member} {
 			h := becomes(t, c, "an outage", away)
@@ -80,11 +80,11 @@ func TestRealHealthWhileTheClusterIsAway(t *testing.T) {
 		}
 		require.NoError(t, way.back())
 		becomes(t, direct, "health", isWell)
-		becomes(t, member, "health of the member", isWell)
+		becomes(t, member, "a healthy group member", isWell)
 	}
 }
 
-func TestRealHealthWhileATransactionIsOpen(t *testing.T) {
+func TestRealHealthWithOpenTransaction(t *testing.T) {
 	noLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{Partitions: 1})
@@ -108,9 +108,8 @@ func TestRealHealthWhileATransactionIsOpen(t *testing.T) {
 	becomes(t, c, "health", isWell)
 }
 
-// A coordinator that dies is told of, and is no reason to restart anybody or to
-// send no more work.
-func TestRealHealthWhileTheCoordinatorIsAway(t *testing.T) {
+// Health reports a dead coordinator, but the consumer stays ready and live.
+func TestRealHealthDuringCoordinatorOutage(t *testing.T) {
 	noLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Control: true, Private: true})
 	l := newLedger(t, cluster, kafkatest.TopicConfig{Partitions: 6, Replication: 3})
@@ -122,7 +121,7 @@ func TestRealHealthWhileTheCoordinatorIsAway(t *testing.T) {
 	id := coordinators[group].NodeID
 	node := cluster.Local().Node(int(id) - 1)
 	require.NoError(t, node.Kill())
-	h := becomes(t, c, "a reason", func(h rcconsumer.Health) bool {
+	h := becomes(t, c, "Health to report a reason", func(h rcconsumer.Health) bool {
 		require.True(t, h.Ready && h.Live, "%q", h.Reasons)
 		r, ok := reason(h, rcconsumer.CauseBroker)
 		return ok && r.Age > time.Second
@@ -130,7 +129,7 @@ func TestRealHealthWhileTheCoordinatorIsAway(t *testing.T) {
 	r, _ := reason(h, rcconsumer.CauseBroker)
 	require.Contains(t, r.Text, fmt.Sprintf("broker %d", id))
 	show(t, c, "the coordinator was killed")
-	becomes(t, c, "partitions with the other brokers", func(h rcconsumer.Health) bool {
+	becomes(t, c, "failover to the other brokers", func(h rcconsumer.Health) bool {
 		require.True(t, h.Ready && h.Live, "%q", h.Reasons)
 		return len(h.Reasons) == 0
 	})

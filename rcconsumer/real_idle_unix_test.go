@@ -18,9 +18,9 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-var idleFor = flag.Duration("idle-for", 5*time.Second, "how long an idle group is watched on a real cluster; from a minute on its CPU time is judged too")
+var idleFor = flag.Duration("idle-for", 5*time.Second, "how long to measure an idle group on a real cluster; 1m or more also checks CPU usage")
 
-// writes counts the requests a client sends, by kind.
+// writeCounter tallies a client's requests by API.
 type writes struct {
 	all, fetches, lists atomic.Int64
 }
@@ -50,9 +50,9 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// A group with nothing to read costs next to nothing, also where an open
-// transaction withholds data.
-func TestRealIdleGroupCostsNextToNothing(t *testing.T) {
+// An idle group uses few requests and little CPU and memory, even when an open
+// transaction blocks some partitions.
+func TestRealIdleGroupResourceUsage(t *testing.T) {
 	noLeaks(t)
 	const partitions = 200
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
@@ -61,7 +61,7 @@ func TestRealIdleGroupCostsNextToNothing(t *testing.T) {
 	plain := l.plainWriter(t, "plain")
 	for p := int32(0); p < partitions; p += 10 {
 		open.batch(t, p, 1)
-		plain.batch(t, p, 5) // withheld
+		plain.batch(t, p, 5) // beyond the LSO
 	}
 	var w writes
 	c := newConsumer(t, l.c, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.WithHooks(&w))
@@ -98,14 +98,14 @@ func TestRealIdleGroupCostsNextToNothing(t *testing.T) {
 	took := time.Since(began)
 	perSecond := func(n int64) float64 { return float64(n) / took.Seconds() }
 	share := (cpuTime(t) - cpu).Seconds() / took.Seconds()
-	t.Logf("%v: CPU %.2f %% of a core; requests per second %.1f, of these Fetch %.1f and ListOffsets %.1f; heap %+d KiB; oldest end %v",
+	t.Logf("%v: CPU %.2f %% of a core; %.1f requests/s (Fetch %.1f, ListOffsets %.1f); heap %+d KiB; max end offset age %v",
 		took.Round(time.Second), 100*share, perSecond(w.all.Load()-all), perSecond(w.fetches.Load()-fetches), perSecond(w.lists.Load()-lists),
 		(heap()-before)/1024, oldest.Round(time.Millisecond))
 	require.Less(t, perSecond(w.all.Load()-all), 5.0, "requests per second")
-	require.Less(t, oldest, 5*time.Second+time.Second, "ends are at most 5 s old, as seen once a second")
-	require.Less(t, heap()-before, int64(2<<20), "memory stays flat")
+	require.Less(t, oldest, 5*time.Second+time.Second, "end offsets must be at most 5 s old, plus the 1 s sampling interval")
+	require.Less(t, heap()-before, int64(2<<20), "heap growth")
 	if *idleFor >= time.Minute {
-		require.Less(t, share, 0.01, "share of a core")
+		require.Less(t, share, 0.01, "CPU usage as a fraction of one core")
 	}
 	pos, _ := c.Position(l.topic, 0)
 	require.EqualValues(t, 6, pos.HeldBack())

@@ -14,12 +14,12 @@ import (
 	"example.com/readcommitted/internal/localkafka"
 )
 
-// loaded is how many partitions the load of whileReading writes to. There is
-// one more.
+// loadedPartitions is the number of partitions that receive load. The topic has
+// one additional, idle partition.
 const loaded = 3
 
-// whileReading writes and reads at once, has the cluster disturbed meanwhile,
-// and compares all that was read with all that was written.
+// consumeDuringFault calls disturb while producers and a consumer are running,
+// and then compares the consumed records with the produced ones.
 func whileReading(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testing.T, *ledger, *harvest), opts ...kgo.Opt) {
 	t.Helper()
 	l := newLedger(t, cluster, kafkatest.TopicConfig{
@@ -27,13 +27,13 @@ func whileReading(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testin
 	})
 	d := load{l: l, partitions: loaded, disturbed: true}
 	d.run(t, 1, 4, 0)
-	t.Cleanup(d.stop) // also when the test fails
+	t.Cleanup(d.stop) // in case the test fails early
 	h := newHarvest(newConsumer(t, cluster, append(opts, kgo.ConsumeTopics(l.topic))...))
-	h.limit = 3 * time.Minute // a coordinator may need more than one to end what a dead broker left
-	h.until(t, "the load", func() bool { return h.total() > 300 })
+	h.limit = 3 * time.Minute // ending a dead broker's transactions can take over a minute
+	h.until(t, "records before the fault", func() bool { return h.total() > 300 })
 	disturb(t, l, h)
 	seen := h.total()
-	h.until(t, "more of the load", func() bool { return h.total() > seen+300 })
+	h.until(t, "records after the fault", func() bool { return h.total() > seen+300 })
 	d.stop()
 	for p := range int32(loaded + 1) {
 		l.settleDisturbed(t, p)
@@ -46,7 +46,7 @@ func whileReading(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testin
 		if len(want) == 0 {
 			continue
 		}
-		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, plain kgo", p)
+		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, kgo", p)
 		require.Zero(t, h.c.Stats()[l.topic][p].Anomalies)
 	}
 	t.Logf("%d records delivered", h.total())
@@ -57,7 +57,7 @@ func leaderNode(t *testing.T, l *ledger, partition int32) *localkafka.Node {
 	return l.c.Local().Node(int(l.c.WaitLeader(t, l.topic, partition, kafkatest.AnyLeader)) - 1)
 }
 
-func TestRealLeadersMoveWhileReading(t *testing.T) {
+func TestRealLeaderChanges(t *testing.T) {
 	noLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Control: true, Private: true})
 	t.Run("leaders elected and replicas moved", func(t *testing.T) {
@@ -69,21 +69,21 @@ func TestRealLeadersMoveWhileReading(t *testing.T) {
 			require.NoError(t, node.Kill())
 			killed, seen := time.Now(), len(h.lines[l.topic][0])
 			led := func() bool { return len(h.lines[l.topic][0]) > seen+100 }
-			// A transaction of a dead coordinator holds its partitions back
-			// for as long as the cluster takes; that is no matter of reading.
+			// A dead coordinator's transactions block the LSO until the cluster
+			// recovers them. That delay is not a consumer failure.
 			h.until(t, "the new leader", func() bool { return led() || time.Since(killed) > 30*time.Second })
-			t.Logf("read from the new leader before the old one was back: %v, %v after it died", led(), time.Since(killed))
+			t.Logf("consumed from the new leader before the restart: %v, %v after the kill", led(), time.Since(killed))
 			require.NoError(t, node.Start(t.Context()))
 		})
 	})
-	t.Run("leader stopped, its fetch hanging", func(t *testing.T) {
+	t.Run("leader suspended with a fetch in flight", func(t *testing.T) {
 		aroundAStop(t, cluster)
 	})
-	t.Run("new reader beside a stopped broker", func(t *testing.T) { besideStopped(t, cluster) })
+	t.Run("consumer starts while a broker is suspended", func(t *testing.T) { besideStopped(t, cluster) })
 }
 
-// moveLeaders has the next replica of every partition elected, and takes the
-// leader's replica away from the last one.
+// moveLeaders elects the next replica of each loaded partition. For the last
+// partition it also removes the old leader's replica.
 func moveLeaders(t *testing.T, l *ledger, _ *harvest) {
 	for p := range int32(loaded) {
 		old := l.c.Partition(t, l.topic, p)
@@ -106,9 +106,9 @@ func moveLeaders(t *testing.T, l *ledger, _ *harvest) {
 	}
 }
 
-// aroundAStop reads before, while and after a leader is stopped. Nothing is
-// written in transactions meanwhile: what becomes of one whose coordinator is
-// stopped is the chaos test's matter.
+// testSuspendedLeader consumes before, during and after a leader's suspension.
+// No transaction is open during the suspension; the chaos test covers suspended
+// coordinators.
 func aroundAStop(t *testing.T, cluster *kafkatest.Cluster) {
 	l := newLedger(t, cluster, kafkatest.TopicConfig{
 		Partitions: loaded + 1, Replication: 3, Config: map[string]string{"min.insync.replicas": "2"},
@@ -136,9 +136,9 @@ func aroundAStop(t *testing.T, cluster *kafkatest.Cluster) {
 	}
 }
 
-// stopLeader stops a leader of a partition without load, where no transaction
-// holds readers back, and reads what its successor takes while the old leader's
-// connections are still open and silent.
+// suspendLeader sends SIGSTOP to the leader of the idle partition, which has no
+// open transactions. The consumer must read from the new leader while its
+// connections to the old one are still open.
 func stopLeader(t *testing.T, l *ledger, h *harvest) {
 	node := leaderNode(t, l, loaded)
 	var others []string
@@ -170,16 +170,16 @@ func stopLeader(t *testing.T, l *ledger, h *harvest) {
 		return !written.IsZero() && len(h.lines[l.topic][loaded]) > 0
 	})
 	require.True(t, node.Paused())
-	t.Logf("the new leader took a record %v after the stop, it was read %v later", written.Sub(stopped), time.Since(written))
+	t.Logf("the new leader accepted a record %v after SIGSTOP; it was consumed %v later", written.Sub(stopped), time.Since(written))
 	require.Less(t, time.Since(written), 5*time.Second)
-	h.until(t, "12 s since the stop", func() bool { return time.Since(stopped) > 12*time.Second })
+	h.until(t, "12 s after SIGSTOP", func() bool { return time.Since(stopped) > 12*time.Second })
 	require.NoError(t, node.Continue())
 }
 
-// besideStopped starts to read while one broker is silent: what the others lead
-// does not wait for it.
+// testStartWithSuspendedBroker checks that a suspended broker does not delay a
+// new consumer's partitions on other brokers.
 func besideStopped(t *testing.T, cluster *kafkatest.Cluster) {
-	l := newLedger(t, cluster, kafkatest.TopicConfig{Partitions: 3}) // no replicas: every broker leads one
+	l := newLedger(t, cluster, kafkatest.TopicConfig{Partitions: 3}) // unreplicated, one partition per broker
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	for p := range int32(3) {
 		w.whole(t, p, abort, 2)
@@ -197,8 +197,8 @@ func besideStopped(t *testing.T, cluster *kafkatest.Cluster) {
 	}
 	require.True(t, node.Paused())
 	took := time.Since(stopped)
-	t.Logf("read %v after the stop", took)
-	require.Less(t, took, 10*time.Second, "kgo waits as long for an answer")
+	t.Logf("consumed %v after SIGSTOP", took)
+	require.Less(t, took, 10*time.Second, "must not wait for kgo's request timeout")
 	require.NoError(t, node.Continue())
 	require.Equal(t, l.visible(0, false, 0, l.end(0)), h.untilNext(t, l.topic, 0, l.end(0)))
 }

@@ -16,20 +16,20 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// fate is what becomes of a value, told by the value itself.
+// txnOutcome is the intended outcome of a record's transaction. It is part of
+// the record value.
 type fate string
 
 const (
-	plain   fate = "plain" // outside of any transaction
+	plain   fate = "plain"
 	commit  fate = "commit"
 	abort   fate = "abort"
 	exhaust fate = "timeout" // aborted by the coordinator
 )
 
-// line is one record of a log.
 type line struct {
 	Offset int64
-	Value  string // producer/transaction/index/fate
+	Value  string // producer/transaction/index/outcome
 }
 
 func (l line) committed() bool {
@@ -41,8 +41,8 @@ func (l line) transaction() string {
 	return parts[0] + "/" + parts[1]
 }
 
-// ledger is the writers' own account of one topic: what they wrote, where, and
-// how many offsets the log has by now, markers included.
+// expectedLog tracks the records that the writers produced to one topic, and
+// each partition's end offset including markers.
 type ledger struct {
 	c     *kafkatest.Cluster
 	topic string
@@ -50,7 +50,7 @@ type ledger struct {
 	mu    sync.Mutex
 	lines map[int32][]line
 	ends  map[int32]int64
-	void  map[string]bool // transactions ended otherwise than their values say, as producer/transaction
+	void  map[string]bool // "producer/transaction" keys aborted regardless of their intended outcome
 }
 
 func newLedger(t *testing.T, c *kafkatest.Cluster, config kafkatest.TopicConfig) *ledger {
@@ -77,15 +77,15 @@ func (l *ledger) noteMarker(partition int32) {
 	l.ends[partition]++
 }
 
-// end is where the partition's log ends, exclusive.
+// end returns the partition's expected log end offset.
 func (l *ledger) end(partition int32) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.ends[partition]
 }
 
-// settle waits until every transaction of the partition has ended, and returns
-// the end of the log.
+// waitStable waits until the partition's LSO reaches the expected end offset,
+// and returns that offset.
 func (l *ledger) settle(t *testing.T, partition int32) int64 {
 	t.Helper()
 	end := l.end(partition)
@@ -93,11 +93,12 @@ func (l *ledger) settle(t *testing.T, partition int32) int64 {
 	return end
 }
 
-// settleDisturbed is settle after brokers failed or leaders moved: a coordinator
-// that does not know whether its marker was written writes it again.
+// waitStableAfterFaults is like waitStable, but takes the end offset from the
+// broker. After a failure or leader change, a coordinator may write a marker
+// twice.
 func (l *ledger) settleDisturbed(t *testing.T, partition int32) int64 {
 	t.Helper()
-	kafkatest.Wait(t, "the end of all transactions", func(ctx context.Context) (string, bool) {
+	kafkatest.Wait(t, "all transactions to end", func(ctx context.Context) (string, bool) {
 		lso, err := l.c.LSO(ctx, l.topic, partition)
 		if err != nil {
 			return err.Error(), false
@@ -114,7 +115,7 @@ func (l *ledger) settleDisturbed(t *testing.T, partition int32) int64 {
 	return l.end(partition)
 }
 
-// visible is what a reader may see of [from, end).
+// visible returns the records in [from, end) that a consumer must receive.
 func (l *ledger) visible(partition int32, uncommitted bool, from, end int64) []line {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -140,12 +141,11 @@ type writer struct {
 
 	codec     kgo.CompressionCodec
 	bulk      []byte   // key of every record, to make batches large
-	keys      []string // keys of the records, in turn
+	keys      []string // record keys, used round-robin
 	timestamp int64
 }
 
-// writer makes a transactional writer, or a plain one if it only writes batches
-// of fate plain.
+// writer returns a transactional writer.
 func (l *ledger) writer(t *testing.T, name string, config kafkatest.ProducerConfig) *writer {
 	t.Helper()
 	if config.TransactionalID == "" {
@@ -154,14 +154,14 @@ func (l *ledger) writer(t *testing.T, name string, config kafkatest.ProducerConf
 	return &writer{l: l, p: l.c.Producer(t, config), name: name, parts: map[int32]bool{}}
 }
 
-// plainWriter makes a writer without transactions.
+// nonTxnWriter returns an idempotent, non-transactional writer.
 func (l *ledger) plainWriter(t *testing.T, name string) *writer {
 	t.Helper()
 	p := l.c.Producer(t, kafkatest.ProducerConfig{Idempotent: true})
 	return &writer{l: l, p: p, name: name, fate: plain, parts: map[int32]bool{}}
 }
 
-// begin names the transaction that the next batches belong to.
+// begin starts a transaction with the given intended outcome.
 func (w *writer) begin(f fate) *writer {
 	w.txn++
 	w.fate, w.index = f, 0
@@ -177,8 +177,8 @@ func (w *writer) batch(t *testing.T, partition int32, n int) {
 	w.parts[partition] = true
 }
 
-// tryBatch is batch while brokers fail: an error that does not pass is returned,
-// after which nobody knows whether the batch is in the log.
+// tryBatch is like batch, but tolerates broker failures. It returns a
+// non-retriable error, after which the batch may or may not be in the log.
 func (w *writer) tryBatch(t *testing.T, partition int32, n int) (err error) {
 	t.Helper()
 	if !w.parts[partition] && strings.HasPrefix(w.l.c.Local().Version(), "3.") {
@@ -186,7 +186,7 @@ func (w *writer) tryBatch(t *testing.T, partition int32, n int) (err error) {
 	}
 	values, b := w.next(n)
 	w.parts[partition] = true
-	kafkatest.Within(t, 3*kafkatest.Limit, "a batch to be taken", func(ctx context.Context) (string, bool) {
+	kafkatest.Within(t, 3*kafkatest.Limit, "a batch to be acknowledged", func(ctx context.Context) (string, bool) {
 		var base int64
 		if base, err = w.p.TryProduce(ctx, w.l.topic, partition, b); err == nil {
 			w.l.note(partition, base, values)
@@ -199,8 +199,8 @@ func (w *writer) tryBatch(t *testing.T, partition int32, n int) (err error) {
 	return err
 }
 
-// abandon has another producer take over, which aborts the transaction whatever
-// its values say.
+// abandon fences the producer with a new one, which aborts the open transaction
+// regardless of its intended outcome.
 func (w *writer) abandon(t *testing.T, id string) {
 	t.Helper()
 	w.l.mu.Lock()
@@ -210,7 +210,7 @@ func (w *writer) abandon(t *testing.T, id string) {
 	w.ended()
 }
 
-// next makes the next n values, and their batch.
+// next returns the next n values and their batch.
 func (w *writer) next(n int) ([]string, kafkatest.Batch) {
 	values := make([]string, n)
 	for i := range values {
@@ -228,7 +228,7 @@ func (w *writer) next(n int) ([]string, kafkatest.Batch) {
 	return values, b
 }
 
-// end ends the transaction as its fate says.
+// end commits or aborts the transaction according to its intended outcome.
 func (w *writer) end(t *testing.T) {
 	t.Helper()
 	if w.fate == commit {
@@ -239,7 +239,7 @@ func (w *writer) end(t *testing.T) {
 	w.ended()
 }
 
-// ended notes the markers of a transaction that is over.
+// recordMarkers adds the finished transaction's markers to the expected log.
 func (w *writer) ended() {
 	for p := range w.parts {
 		w.l.noteMarker(p)
@@ -247,7 +247,8 @@ func (w *writer) ended() {
 	clear(w.parts)
 }
 
-// whole writes a transaction of the given batches to one partition and ends it.
+// writeTxn writes a complete transaction to one partition, with batches of the
+// given sizes.
 func (w *writer) whole(t *testing.T, partition int32, f fate, sizes ...int) {
 	t.Helper()
 	w.begin(f)

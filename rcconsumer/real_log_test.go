@@ -17,9 +17,9 @@ import (
 )
 
 func TestRealTransactionsSpanSegments(t *testing.T) {
-	t.Parallel() // AutoMQ/automq#754: the list was cut at the end of a segment
+	t.Parallel() // AutoMQ/automq#754: aborted transactions beyond a segment's end were omitted
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{
-		Config: map[string]string{"segment.bytes": "1048576"}, // the least that 4.x takes
+		Config: map[string]string{"segment.bytes": "1048576"}, // the minimum in Kafka 4.x
 	})
 	a, b, c := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{}), l.plainWriter(t, "c")
 	for _, w := range []*writer{a, b, c} {
@@ -48,8 +48,8 @@ func TestRealTransactionsSpanSegments(t *testing.T) {
 	}
 }
 
-func TestRealDeleteRecordsIntoAnAbortedRun(t *testing.T) {
-	t.Parallel() // KAFKA-8306: the log starts within a batch of a transaction that began before
+func TestRealDeleteRecordsInsideAbortedTransaction(t *testing.T) {
+	t.Parallel() // KAFKA-8306: the log start offset is inside a transaction's batch
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	w.whole(t, 0, commit, 3)
@@ -69,7 +69,7 @@ func TestRealDeleteRecordsIntoAnAbortedRun(t *testing.T) {
 	l.agree(t, 0, end-4, end)
 }
 
-func TestRealDeleteRecordsWhileReadingGoesOnAtTheLogStart(t *testing.T) {
+func TestRealDeleteRecordsResetsToLogStart(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
@@ -91,11 +91,11 @@ func TestRealDeleteRecordsWhileReadingGoesOnAtTheLogStart(t *testing.T) {
 	require.Len(t, jumps, 1)
 	require.EqualValues(t, logStart, jumps[0][1])
 	want := append(l.visible(0, false, 0, jumps[0][0]), l.visible(0, false, logStart, end)...)
-	require.Equal(t, want, got, "everything in front of the jump, then everything from the log start")
+	require.Equal(t, want, got, "want the records before the reset, then those from the log start offset")
 	require.Less(t, jumps[0][0], int64(logStart))
 }
 
-func TestRealNoResetOffsetReportsDeletedRecordsOnceAndRests(t *testing.T) {
+func TestRealNoResetOffsetFailsOnceAndStops(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.plainWriter(t, "w")
@@ -111,7 +111,7 @@ func TestRealNoResetOffsetReportsDeletedRecordsOnceAndRests(t *testing.T) {
 	for h.poll(ctx, t, 0) == nil {
 		continue
 	}
-	require.Len(t, h.errs, 1, "one error for one change of state")
+	require.Len(t, h.errs, 1, "the error must be returned once")
 	var outOfRange *rcconsumer.OffsetOutOfRangeError
 	require.ErrorAs(t, h.errs[0], &outOfRange)
 	require.ErrorIs(t, h.errs[0], kerr.OffsetOutOfRange)
@@ -124,7 +124,7 @@ func TestRealNoResetOffsetReportsDeletedRecordsOnceAndRests(t *testing.T) {
 }
 
 func TestRealCompactedTopicWithAbortedValues(t *testing.T) {
-	t.Parallel() // KAFKA-5443: the last records of a batch may be gone
+	t.Parallel() // KAFKA-5443: compaction may remove the last records of a batch
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Config: map[string]string{
 		"cleanup.policy": "compact", "segment.bytes": "1048576", "min.cleanable.dirty.ratio": "0.001",
 		"max.compaction.lag.ms": "1000", "delete.retention.ms": "100",
@@ -138,7 +138,7 @@ func TestRealCompactedTopicWithAbortedValues(t *testing.T) {
 		w.whole(t, 0, commit, 1)
 	}
 	w.keys, w.bulk = nil, bytes.Repeat([]byte{'r'}, 700_000)
-	w.whole(t, 0, commit, 1) // fills the segment, so that the cleaner may have it
+	w.whole(t, 0, commit, 1) // rolls the segment so that it can be compacted
 	w.whole(t, 0, commit, 1)
 	w.whole(t, 0, abort, 1)
 	end := l.settle(t, 0)
@@ -146,17 +146,17 @@ func TestRealCompactedTopicWithAbortedValues(t *testing.T) {
 	all := l.visible(0, true, 0, end)
 	last := l.visible(0, false, 0, end)
 	lastOffset := last[len(last)-1].Offset
-	kafkatest.Wait(t, "the cleaner", func(context.Context) (string, bool) {
+	kafkatest.Wait(t, "the log cleaner", func(context.Context) (string, bool) {
 		left := l.read(t, 0, 0, end, rcconsumer.ReadUncommitted())
 		return fmt.Sprintf("%d of %d records are left", len(left), len(all)), len(left) < len(all)/3
 	})
-	// The cleaner may run again between two readers: they must agree some time.
-	kafkatest.Wait(t, "both readers to agree", func(context.Context) (string, bool) {
+	// The log cleaner may run between the two reads, so retry until they match.
+	kafkatest.Wait(t, "the consumer to match kgo", func(context.Context) (string, bool) {
 		ours := l.read(t, 0, 0, end)
 		theirs := l.kgoRead(t, 0, 0, lastOffset, kgo.ReadCommitted())
-		require.Subset(t, last, ours, "nothing but committed values")
+		require.Subset(t, last, ours, "only committed values may be returned")
 		require.Contains(t, ours, last[len(last)-1])
-		return fmt.Sprintf("ours %v, theirs %v", ours, theirs), fmt.Sprint(ours) == fmt.Sprint(theirs)
+		return fmt.Sprintf("rcconsumer %v, kgo %v", ours, theirs), fmt.Sprint(ours) == fmt.Sprint(theirs)
 	})
 	for start := range lastOffset + 1 {
 		got := l.read(t, 0, start, end, kgo.FetchMaxWait(10*time.Millisecond))
@@ -165,7 +165,7 @@ func TestRealCompactedTopicWithAbortedValues(t *testing.T) {
 	}
 }
 
-func TestRealBatchAboveTheDecompressionLimitStopsThePartition(t *testing.T) {
+func TestRealOversizedBatchStopsPartition(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	for name, codec := range map[string]kgo.CompressionCodec{"gzip": kgo.GzipCompression(), "zstd": kgo.ZstdCompression()} {
@@ -191,7 +191,7 @@ func TestRealBatchAboveTheDecompressionLimitStopsThePartition(t *testing.T) {
 		var tooLarge *kgo.ErrDecompressTooLarge
 		require.True(t, errors.As(h.errs[0], &tooLarge))
 		pos, _ := c.Position(l.topic, 0)
-		require.Equal(t, big, pos.Next, "the position stays in front of it")
+		require.Equal(t, big, pos.Next, "the position must not pass the batch")
 
 		h.errs = nil
 		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{l.topic: {0: {Offset: batch.LastOffset + 1, Epoch: -1}}})

@@ -12,9 +12,10 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// Source: Kafka's ReplicaManagerTest testReadCommittedFetchLimitedAtLSO. The end
-// of the transaction is seen by who fetches, who is paused and who only waits.
-func TestRealOpenTransactionIsSeenByReadersOfAllKinds(t *testing.T) {
+// A fetching consumer, a paused consumer and one that only calls WaitStable all
+// observe the end of the transaction. Source: Kafka's ReplicaManagerTest
+// testReadCommittedFetchLimitedAtLSO.
+func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
@@ -48,20 +49,20 @@ func TestRealOpenTransactionIsSeenByReadersOfAllKinds(t *testing.T) {
 		require.NoError(t, <-done)
 	}
 	require.Equal(t, l.visible(0, false, 0, 4), newHarvest(reader).untilNext(t, l.topic, 0, 4))
-	kafkatest.Wait(t, "the paused reader", func(context.Context) (string, bool) {
+	kafkatest.Wait(t, "the paused consumer", func(context.Context) (string, bool) {
 		p, _ := paused.Position(l.topic, 0)
-		return "the transaction's end is not seen", p.ReadableLag() == 4 && p.HeldBack() == 0
+		return "the LSO has not advanced", p.ReadableLag() == 4 && p.HeldBack() == 0
 	})
 }
 
 // Sources: Kafka's TransactionsTest testDelayedFetchIncludesAbortedTransaction,
-// KAFKA-5376: a fetch that has waited has its list all the same.
-func TestRealFetchThatWaitedHasItsListOfAbortedTransactions(t *testing.T) {
+// KAFKA-5376.
+func TestRealDelayedFetchIncludesAbortedTransactions(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	c := newConsumer(t, l.c, from(l.topic, 0, at(0)), kgo.FetchMinBytes(1<<20), kgo.FetchMaxWait(3*time.Second))
 	h := newHarvest(c)
-	h.quiet(t, 500*time.Millisecond) // the fetch is on its way
+	h.quiet(t, 500*time.Millisecond) // a Fetch is in flight
 	a, b := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{})
 	a.begin(commit).batch(t, 0, 1)
 	b.begin(abort).batch(t, 0, 1)
@@ -79,7 +80,7 @@ func TestRealFetchThatWaitedHasItsListOfAbortedTransactions(t *testing.T) {
 }
 
 // Source: Kafka's PartitionTest testListOffsetIsolationLevels.
-func TestRealStartAtTheEndDependsOnTheIsolationLevel(t *testing.T) {
+func TestRealAtEndDependsOnIsolationLevel(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
@@ -98,15 +99,14 @@ func TestRealStartAtTheEndDependsOnTheIsolationLevel(t *testing.T) {
 		c := newConsumer(t, l.c, from(l.topic, 0, test.start), kgo.FetchIsolationLevel(test.level))
 		kafkatest.Wait(t, name, func(context.Context) (string, bool) {
 			p, _ := c.Position(l.topic, 0)
-			return "the start is not known", p.Next >= 0
+			return "the start offset is unknown", p.Next >= 0
 		})
 		p, _ := c.Position(l.topic, 0)
 		require.Equal(t, test.next, p.Next, name)
 	}
 }
 
-// Records in a loop, against the writers' account.
-func TestRealLoopReadsWhatPollsRead(t *testing.T) {
+func TestRealRecordsIterator(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	end := mixed(t, l)

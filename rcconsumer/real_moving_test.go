@@ -10,7 +10,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// rounds writes aborted and committed transactions to partitions of a ledger.
+// writeTxnPairs writes n pairs of an aborted and a committed transaction to each
+// partition.
 func rounds(t *testing.T, w *writer, n int, partitions ...int32) {
 	t.Helper()
 	for range n {
@@ -39,7 +40,7 @@ func TestRealPartitionsAreAddedAndRemoved(t *testing.T) {
 	c.RemoveConsumePartitions(map[string][]int32{l.topic: {0}})
 	rounds(t, w, 2, 0, 1, 2)
 	ends := []int64{l.settle(t, 0), l.settle(t, 1), l.settle(t, 2)}
-	require.Equal(t, l.visible(1, false, 0, ends[1]), h.untilNext(t, l.topic, 1, ends[1]), "the other is read on")
+	require.Equal(t, l.visible(1, false, 0, ends[1]), h.untilNext(t, l.topic, 1, ends[1]), "the remaining partition must still be consumed")
 	h.quiet(t, time.Second)
 	_, read := c.Position(l.topic, 0)
 	require.False(t, read)
@@ -51,7 +52,7 @@ func TestRealPartitionsAreAddedAndRemoved(t *testing.T) {
 	again.quiet(t, time.Second)
 }
 
-func TestRealTopicsAreAddedBeforeTheyExistAndPurged(t *testing.T) {
+func TestRealAddAndPurgeTopics(t *testing.T) {
 	t.Parallel()
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	first := newLedger(t, cluster, kafkatest.TopicConfig{})
@@ -92,9 +93,9 @@ func TestRealTopicsAreAddedBeforeTheyExistAndPurged(t *testing.T) {
 	require.Len(t, anew.lines, 1)
 }
 
-// Source: KAFKA-12257, twmb/franz-go#908: purging and adding is how users of kgo
-// take up a topic that was deleted and created again.
-func TestRealRecreatedTopicIsTakenUpByPurgeAndAdd(t *testing.T) {
+// kgo users purge and re-add a topic to consume it after recreation. Sources:
+// KAFKA-12257, twmb/franz-go#908.
+func TestRealPurgeAndAddConsumesRecreatedTopic(t *testing.T) {
 	t.Parallel()
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	topic := kafkatest.Name(t)

@@ -16,24 +16,24 @@ import (
 )
 
 var (
-	randomFor  = flag.Duration("random-for", 15*time.Second, "how long the randomized run writes to a real cluster")
-	randomSeed = flag.Uint64("random-seed", 0, "seed of the randomized run; 0 takes one from the clock")
+	randomFor  = flag.Duration("random-for", 15*time.Second, "how long the randomized test produces to a real cluster")
+	randomSeed = flag.Uint64("random-seed", 0, "seed for the randomized test; 0 uses the clock")
 )
 
-// load writes at random until stop is called, which waits for all transactions
-// to end.
+// randomLoad produces random batches and transactions until stop is called. stop
+// waits for open transactions to end.
 type load struct {
 	l          *ledger
 	partitions int32
-	fences     bool // now and then a producer is replaced in the middle of a transaction
-	disturbed  bool // brokers fail meanwhile
+	fences     bool // occasionally fence a producer mid-transaction
+	disturbed  bool // tolerate broker failures
 
 	stopped chan struct{}
 	once    sync.Once
 	wg      sync.WaitGroup
 }
 
-// run starts writers, each with a random sequence of its own.
+// run starts the writers, each with an independent random source.
 func (d *load) run(t *testing.T, seed uint64, transactional, plainOnes int) {
 	t.Helper()
 	d.stopped = make(chan struct{})
@@ -41,7 +41,7 @@ func (d *load) run(t *testing.T, seed uint64, transactional, plainOnes int) {
 		id := kafkatest.Name(t)
 		config := kafkatest.ProducerConfig{TransactionalID: id}
 		if d.disturbed {
-			config.Timeout = 5 * kafkatest.Limit // a batch may wait for minutes; that must not abort what is to be committed
+			config.Timeout = 5 * kafkatest.Limit // a batch may be retried for minutes, and the transaction must not time out
 		}
 		w := d.l.writer(t, fmt.Sprintf("t%d", i), config)
 		d.spawn(func(r *rand.Rand) { d.transaction(t, r, w, id) }, rand.New(rand.NewPCG(seed, uint64(i))))
@@ -80,7 +80,7 @@ func (d *load) transaction(t *testing.T, r *rand.Rand, w *writer, id string) {
 		if !d.disturbed {
 			d.batch(t, r, w)
 		} else if err := w.tryBatch(t, r.Int32N(d.partitions), 1+r.IntN(20)); err != nil {
-			t.Logf("%s gives up transaction %d: %v", w.name, w.txn, err)
+			t.Logf("%s abandons transaction %d: %v", w.name, w.txn, err)
 			w.abandon(t, id)
 			return
 		}
@@ -101,7 +101,7 @@ var randomCodecs = []kgo.CompressionCodec{
 	kgo.NoCompression(), kgo.NoCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(), kgo.SnappyCompression(), kgo.GzipCompression(),
 }
 
-// drained polls until every partition is read to the end of the ledger.
+// drain polls until every partition reaches its expected end offset.
 func (h *harvest) drained(t *testing.T, l *ledger, partitions int32) {
 	t.Helper()
 	for p := range partitions {
@@ -109,7 +109,7 @@ func (h *harvest) drained(t *testing.T, l *ledger, partitions int32) {
 	}
 }
 
-func TestRealRandomizedWritersAndReadersTellTheSame(t *testing.T) {
+func TestRealRandomLoadMatchesExpectedLog(t *testing.T) {
 	const partitions, transactional, plainOnes = 4, 12, 2
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
 	seed := *randomSeed
@@ -119,7 +119,7 @@ func TestRealRandomizedWritersAndReadersTellTheSame(t *testing.T) {
 	t.Logf("-random-seed=%d", seed)
 	d := load{l: l, partitions: partitions, fences: true}
 	d.run(t, seed, transactional, plainOnes)
-	t.Cleanup(d.stop) // also when the test fails
+	t.Cleanup(d.stop) // in case the test fails early
 
 	live := newHarvest(newConsumer(t, l.c, kgo.ConsumeTopics(l.topic)))
 	small := newHarvest(newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxPartitionBytes(20_000), rcconsumer.BufferBytes(100_000)))
@@ -142,9 +142,9 @@ func TestRealRandomizedWritersAndReadersTellTheSame(t *testing.T) {
 	for p := range int32(partitions) {
 		end := l.end(p)
 		want := l.visible(p, false, 0, end)
-		require.Equal(t, want, live.lines[l.topic][p], "partition %d, live reader", p)
-		require.Equal(t, want, small.lines[l.topic][p], "partition %d, reader with a small buffer", p)
-		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, plain kgo", p)
+		require.Equal(t, want, live.lines[l.topic][p], "partition %d, live consumer", p)
+		require.Equal(t, want, small.lines[l.topic][p], "partition %d, consumer with a small buffer", p)
+		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, kgo", p)
 		everything := l.visible(p, true, 0, end)
 		require.Equal(t, everything, l.read(t, p, 0, end, rcconsumer.ReadUncommitted()), "partition %d at read_uncommitted", p)
 		s := live.c.Stats()[l.topic][p]

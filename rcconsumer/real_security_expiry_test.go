@@ -17,7 +17,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// look polls for a moment, whatever comes.
+// pollFor polls once for up to d. A timeout is not a failure.
 func (h *harvest) look(t *testing.T, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -25,7 +25,7 @@ func (h *harvest) look(t *testing.T, d time.Duration) {
 	_ = h.poll(ctx, t, 0)
 }
 
-// rebalances counts what a group tells a member.
+// rebalances tallies the rebalance callbacks that had partitions.
 type rebalances struct{ assigned, revoked, lost atomic.Int32 }
 
 func (r *rebalances) opts() []kgo.Opt {
@@ -42,9 +42,9 @@ func (r *rebalances) opts() []kgo.Opt {
 	}
 }
 
-const renewed = "sasl expiry limit reached" // kgo, when it authenticates again
+const renewed = "sasl expiry limit reached" // logged by kgo when it re-authenticates
 
-func TestRealSessionsAreRenewedWhileReading(t *testing.T) {
+func TestRealSASLReauthentication(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	l := newLedger(t, c.Cluster, kafkatest.TopicConfig{})
@@ -67,19 +67,20 @@ func TestRealSessionsAreRenewedWhileReading(t *testing.T) {
 	want := l.visible(0, false, 0, end)
 	require.Equal(t, want, alone.untilNext(t, l.topic, 0, end))
 	require.Equal(t, want, inGroup.untilNext(t, l.topic, 0, end))
-	inGroup.look(t, 100*time.Millisecond) // what the last poll returned counts from the next one on
+	inGroup.look(t, 100*time.Millisecond) // makes the previous poll's records committable
 	untilCommitted(t, l, []string{group}, end)
 
-	require.EqualValues(t, []int32{1, 0, 0}, []int32{told.assigned.Load(), told.revoked.Load(), told.lost.Load()}, "no rebalance")
+	require.EqualValues(t, []int32{1, 0, 0}, []int32{told.assigned.Load(), told.revoked.Load(), told.lost.Load()}, "re-authentication must not cause a rebalance")
 	for name, seen := range map[string]*watch{"alone": directSeen, "in a group": memberSeen} {
-		require.GreaterOrEqual(t, seen.said(renewed), 5, "%s: sessions renewed", name)
-		require.LessOrEqual(t, seen.connections(), 6, "%s: connections outlive their sessions", name)
+		require.GreaterOrEqual(t, seen.said(renewed), 5, "%s: re-authentications", name)
+		require.LessOrEqual(t, seen.connections(), 6, "%s: re-authentication must reuse connections", name)
 		seen.keeps(t, []string{user.Password})
-		t.Logf("%s: %d records, %d sessions renewed, %d connections, %s", name, len(want), seen.said(renewed), seen.connections(), seen.kinds())
+		t.Logf("%s: %d records, %d re-authentications, %d connections, %s", name, len(want), seen.said(renewed), seen.connections(), seen.kinds())
 	}
 }
 
-// denials are what may happen to a user who is connected, with what undoes it.
+// lockouts returns ways to invalidate a connected user's credentials.
+// SetPassword reverses each of them.
 func denials(c *kafkatest.SecuredCluster) map[string]func(*testing.T, kafkatest.User) {
 	return map[string]func(*testing.T, kafkatest.User){
 		"user removed": func(t *testing.T, u kafkatest.User) { c.DeleteUser(t, u) },
@@ -90,7 +91,7 @@ func denials(c *kafkatest.SecuredCluster) map[string]func(*testing.T, kafkatest.
 	}
 }
 
-func TestRealUserWhoIsDeniedReadsOnOnceLetInAgain(t *testing.T) {
+func TestRealConsumerResumesAfterLockout(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	tests := make(map[string]func(*testing.T))
@@ -110,7 +111,7 @@ func deniedAlone(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing.T
 	h.untilNext(t, l.topic, 0, l.settle(t, 0))
 
 	deny(t, user)
-	for until := time.Now().Add(2 * kafkatest.SessionLife); time.Now().Before(until); { // the old session is over
+	for until := time.Now().Add(2 * kafkatest.SessionLife); time.Now().Before(until); { // until the SASL session has expired
 		rounds(t, w, 1, 0)
 		h.look(t, 100*time.Millisecond)
 	}
@@ -124,8 +125,8 @@ func deniedAlone(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing.T
 	c.SetPassword(t, user)
 	rounds(t, w, 1, 0)
 	end := l.settle(t, 0)
-	h.until(t, "the rest", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
-	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0], "nothing lost, nothing twice")
+	h.until(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0], "no record may be lost or duplicated")
 	require.NotEmpty(t, h.errs)
 	for _, err := range h.errs {
 		require.ErrorIs(t, err, kerr.SaslAuthenticationFailed)
@@ -146,19 +147,19 @@ func deniedInGroup(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing
 
 	deny(t, user)
 	var session *kgo.ErrGroupSession
-	h.until(t, "the end of the session", func() bool { return errors.As(errors.Join(h.errs...), &session) })
+	h.until(t, "a group session error", func() bool { return errors.As(errors.Join(h.errs...), &session) })
 	require.ErrorIs(t, session, kerr.SaslAuthenticationFailed)
 	rounds(t, w, 1, 0)
 	before := seen.connections()
 	h.look(t, 3*time.Second)
 	t.Logf("denied: %d connections in 3 s, errors %v", seen.connections()-before, h.errs)
 	require.LessOrEqual(t, seen.connections()-before, 12)
-	require.Empty(t, consumer.Positions(), "nothing is read without a group")
+	require.Empty(t, consumer.Positions(), "the member must lose its partitions")
 
 	c.SetPassword(t, user)
 	rounds(t, w, 1, 0)
 	end := l.settle(t, 0)
-	h.until(t, "the rest", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
-	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0], "nothing lost, and nothing twice that was committed")
+	h.until(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0], "no record may be lost, and no committed record redelivered")
 	seen.keeps(t, []string{user.Password})
 }

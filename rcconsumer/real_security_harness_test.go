@@ -23,19 +23,19 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// watch sees what a client does and says: connections, requests, errors, and
-// every line of its log.
+// clientRecorder records a client's connections, requests, errors and log output.
 type watch struct {
 	mu       sync.Mutex
-	dials    []error // of every connection, also of those that were refused
+	dials    []error // result of each connection attempt
 	requests map[int16]int
-	errs     []error // that are retried
+	errs     []error // passed to OnFetchError
 	log      bytes.Buffer
 }
 
 func newWatch() *watch { return &watch{requests: map[int16]int{}} }
 
-// opts make a client be watched. The inner pace of metadata is kgo's default.
+// opts returns options that attach the recorder and restore kgo's default
+// MetadataMinAge.
 func (w *watch) opts() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.WithHooks(w), kgo.WithLogger(kgo.BasicLogger(w, kgo.LogLevelDebug, nil)), kgo.MetadataMinAge(5 * time.Second),
@@ -66,14 +66,14 @@ func (w *watch) OnFetchError(_ string, _ int32, err error) {
 	w.errs = append(w.errs, err)
 }
 
-// connections is how often a connection was tried.
+// connections returns the number of connection attempts.
 func (w *watch) connections() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.dials)
 }
 
-// sent is how many requests were sent, with those of authentication.
+// sent returns the number of requests, including SASL requests.
 func (w *watch) sent() (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -83,14 +83,14 @@ func (w *watch) sent() (n int) {
 	return n
 }
 
-// fetches is how many of them were Fetch.
+// fetches returns the number of Fetch requests.
 func (w *watch) fetches() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.requests[int16(kmsg.Fetch)]
 }
 
-// kinds are the numbers of requests by name, for a log line.
+// requestSummary formats the number of requests per API.
 func (w *watch) kinds() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -101,33 +101,34 @@ func (w *watch) kinds() string {
 	return strings.Join(all, " ")
 }
 
-// told reports whether such an error was told to hooks.
+// sawError reports whether OnFetchError received a matching error.
 func (w *watch) told(is func(error) bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.ContainsFunc(w.errs, is)
 }
 
-// failures are the errors that were told to hooks.
+// failures formats the errors that OnFetchError received.
 func (w *watch) failures() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return fmt.Sprint(w.errs)
 }
 
-// said is how often a text is in the log.
+// logCount returns the number of occurrences of text in the log.
 func (w *watch) said(text string) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return strings.Count(w.log.String(), text)
 }
 
-// keeps requires that no secret is in a log line, an error or a text.
+// requireNoSecrets requires that no secret appears, raw or encoded, in the log,
+// the errors or the extra strings.
 func (w *watch) keeps(t *testing.T, secrets []string, more ...string) {
 	t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	require.NotEmpty(t, w.log.String(), "the log is captured")
+	require.NotEmpty(t, w.log.String(), "no log output was captured")
 	all := append(slices.Clone(more), w.log.String())
 	for _, err := range slices.Concat(w.dials, w.errs) {
 		all = append(all, fmt.Sprint(err))
@@ -136,17 +137,17 @@ func (w *watch) keeps(t *testing.T, secrets []string, more ...string) {
 		b := []byte(secret)
 		for _, form := range []string{secret, base64.StdEncoding.EncodeToString(b), hex.EncodeToString(b), fmt.Sprintf("%d", b)} {
 			for _, text := range all {
-				require.False(t, strings.Contains(text, form), "a secret is told:\n%s", text)
+				require.False(t, strings.Contains(text, form), "leaked a secret:\n%s", text)
 			}
 		}
 	}
 }
 
-// entrance is a way into a secured cluster.
+// authMethod is a listener and the credentials to connect to it.
 type entrance struct {
 	name      string
 	opts      []kgo.Opt
-	principal string // "" may do everything
+	principal string // empty if no ACLs are needed
 	secrets   []string
 }
 
@@ -158,7 +159,7 @@ func byPlain(user, password string) kgo.Opt {
 	return kgo.SASL(saslplain.Auth{User: user, Pass: password}.AsMechanism())
 }
 
-// entrances are all ways in, each by somebody else.
+// authMethods returns the TLS and SASL configurations of the secured cluster.
 func entrances(t *testing.T, c *kafkatest.SecuredCluster) []entrance {
 	t.Helper()
 	certs, first, second := c.Certificates, c.User(t), c.User(t)
@@ -185,8 +186,8 @@ func entrances(t *testing.T, c *kafkatest.SecuredCluster) []entrance {
 	}
 }
 
-// together runs tests at the same time, however few processors there are: they
-// wait most of the time.
+// runConcurrently runs subtests concurrently regardless of -parallel, because
+// they mostly wait.
 func together(t *testing.T, tests map[string]func(*testing.T)) {
 	t.Helper()
 	var all sync.WaitGroup
@@ -196,8 +197,8 @@ func together(t *testing.T, tests map[string]func(*testing.T)) {
 	all.Wait()
 }
 
-// addReader adds the test of a reader: of one without a group, or of a member by
-// each group protocol.
+// addConsumerTests adds check to tests, once for a direct consumer or, if
+// grouped is set, once per group protocol.
 func addReader(
 	tests map[string]func(*testing.T), c *kafkatest.SecuredCluster, name string, grouped bool,
 	check func(*testing.T, *kafkatest.SecuredCluster, []kgo.Opt),
@@ -211,7 +212,7 @@ func addReader(
 	}
 }
 
-// secured makes a consumer that comes in by opts and is watched.
+// newRecordedConsumer returns a consumer with a clientRecorder attached.
 func secured(t *testing.T, c *kafkatest.SecuredCluster, opts ...kgo.Opt) (*rcconsumer.Consumer, *watch) {
 	t.Helper()
 	w := newWatch()

@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-func TestRealSecuredTopicIsReadByEveryWayIn(t *testing.T) {
+func TestRealConsumeWithEachAuthMethod(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	l := newLedger(t, c.Cluster, kafkatest.TopicConfig{})

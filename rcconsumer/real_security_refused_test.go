@@ -17,12 +17,12 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// badLogin is a way in that leads nowhere.
+// badLogin is a client configuration that fails to connect or authenticate.
 type badLogin struct {
 	name   string
 	opts   []kgo.Opt
-	is     func(error) bool // how a caller knows the error
-	polled bool             // polls return it; a closed connection alone may be a restart
+	is     func(error) bool // matches the expected error
+	polled bool             // whether polls return the error; a bare disconnect could be a broker restart
 }
 
 func isA(target error) func(error) bool {
@@ -34,7 +34,8 @@ func isUnknownAuthority(err error) bool {
 	return errors.As(err, &unknown)
 }
 
-// badLogins are ways in with something wrong, and the passwords they know.
+// badLogins returns the failing configurations and the passwords that must not
+// leak.
 func badLogins(t *testing.T, c *kafkatest.SecuredCluster) (all []badLogin, secrets []string) {
 	t.Helper()
 	certs, user := c.Certificates, c.User(t)
@@ -56,23 +57,24 @@ func badLogins(t *testing.T, c *kafkatest.SecuredCluster) (all []badLogin, secre
 	}, []string{wrong.Password, nobody.Password, user.Password}
 }
 
-// isAlert: the broker refused the certificate, or the lack of one, and said so.
+// isTLSAlert reports whether the broker sent a TLS alert, as it does for a
+// missing or untrusted certificate.
 func isAlert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
 }
 
-// isHangUp: the broker hung up at once, on this request or on another one that
-// was on its way over the same connection.
+// isDisconnect reports whether the broker closed the connection, during this
+// request or another one in flight.
 func isHangUp(err error) bool {
 	var first *kgo.ErrFirstReadEOF
 	return errors.As(err, &first) || kgo.IsRetryableBrokerErr(err)
 }
 
-// isForeign: what came is no answer of a broker that speaks plaintext.
+// isUnexpectedTLS reports whether a plaintext client received a TLS response.
 func isForeign(err error) bool { return err != nil && strings.Contains(err.Error(), "tls alert") }
 
-func TestRealRefusedClientIsToldAndKeepsCalm(t *testing.T) {
+func TestRealLoginFailureIsReportedWithBackoff(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	topic := c.Topic(t, kafkatest.TopicConfig{})
@@ -87,16 +89,17 @@ func TestRealRefusedClientIsToldAndKeepsCalm(t *testing.T) {
 
 const (
 	refusedFor = 4 * time.Second
-	maxDials   = 8 // in that time
+	maxDials   = 8 // per deniedWindow
 )
 
-// direct: the consumer keeps trying. Polls, Ping and the hook report the error.
+// direct checks that a direct consumer keeps retrying, and that polls, Ping and
+// OnFetchError report the error.
 func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
 	consumer, w := secured(t, c, append(r.opts, from(topic, 0, at(0)))...)
 	said := listen(consumer, topic)
 	require.LessOrEqual(t, w.connections(), maxDials)
 	r.checkPolls(t, consumer, said)
-	kafkatest.Wait(t, "the hook to be told", func(context.Context) (string, bool) { return w.failures(), w.told(r.is) })
+	kafkatest.Wait(t, "OnFetchError to report the error", func(context.Context) (string, bool) { return w.failures(), w.told(r.is) })
 
 	ping, end := context.WithTimeout(t.Context(), 10*time.Second)
 	defer end()
@@ -106,7 +109,8 @@ func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string
 	t.Logf("%d connections in %v; %v", w.connections(), refusedFor, err)
 }
 
-// inGroup: kgo does not join without metadata. Our Metadata request reports the error.
+// inGroup checks a group member. kgo does not join without metadata, so the
+// error must come from the consumer's Metadata request.
 func (r badLogin) inGroup(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
 	join := append(r.opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(topic))
 	consumer, w := secured(t, c, join...)
@@ -115,8 +119,8 @@ func (r badLogin) inGroup(t *testing.T, c *kafkatest.SecuredCluster, topic strin
 	kgoSays := make(chan map[string]int)
 	go func() { kgoSays <- listen(client, topic) }()
 	said := listen(consumer, topic)
-	require.Empty(t, <-kgoSays, "kgo stays silent")
-	kafkatest.Wait(t, "the hook to be told", func(context.Context) (string, bool) { return w.failures(), w.told(r.is) })
+	require.Empty(t, <-kgoSays, "kgo's polls return no error")
+	kafkatest.Wait(t, "OnFetchError to report the error", func(context.Context) (string, bool) { return w.failures(), w.told(r.is) })
 	t.Logf("%d connections in %v, kgo made %d", w.connections(), refusedFor, theirs.connections())
 	require.LessOrEqual(t, w.connections(), maxDials)
 	r.checkPolls(t, consumer, said)

@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// revocation is a right that a reader loses while it reads.
+// revocation is an ACL that is revoked while the consumer is running.
 type revocation struct {
 	name    string
 	right   func(topic, group string) kafkatest.Right
@@ -31,7 +31,7 @@ var revocations = []revocation{
 	{"group READ", groupRead, true, kerr.GroupAuthorizationFailed},
 }
 
-func TestRealRightTakenWhileReadingAndGivenBackLosesNothing(t *testing.T) {
+func TestRealRevokedAndRestoredACLLosesNoRecords(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	tests := make(map[string]func(*testing.T))
@@ -60,7 +60,7 @@ func (r revocation) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.
 
 	c.Revoke(t, user.Name, r.right(l.topic, group))
 	h.until(t, "the error", func() bool { return len(h.errs) > 0 })
-	rounds(t, w, 5, 0) // not before: what a member is handed after its last commit comes again, as in kgo
+	rounds(t, w, 5, 0) // only after the error, because uncommitted records would be redelivered, as in kgo
 	before := seen.sent()
 	h.look(t, time.Second)
 	h.look(t, 2*time.Second)
@@ -69,13 +69,13 @@ func (r revocation) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.
 		var session *kgo.ErrGroupSession
 		require.Equal(t, errors.Is(r.class, kerr.GroupAuthorizationFailed), errors.As(err, &session))
 	}
-	t.Logf("%d requests in 3 s without the right: %s; %d errors, the first: %v", seen.sent()-before, seen.kinds(), len(h.errs), h.errs[0])
+	t.Logf("%d requests in 3 s without the ACL: %s; %d errors, the first: %v", seen.sent()-before, seen.kinds(), len(h.errs), h.errs[0])
 	require.LessOrEqual(t, seen.sent()-before, 3*refusedRequests)
 
 	c.Grant(t, user.Name, r.right(l.topic, group))
 	rounds(t, w, 1, 0)
 	end := l.settle(t, 0)
-	h.until(t, "the rest", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
-	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0], "nothing lost, nothing twice")
+	h.until(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0], "no record may be lost or duplicated")
 	seen.keeps(t, []string{user.Password}, fmt.Sprint(h.errs))
 }

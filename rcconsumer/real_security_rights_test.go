@@ -18,12 +18,13 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// lack is one right that a reader lacks. READ includes DESCRIBE.
+// missingACL is a test case in which the consumer lacks one ACL. READ implies
+// DESCRIBE.
 type lack struct {
 	name         string
-	topic, group kadm.ACLOperation // what there is of rights; OpUnknown is none
+	topic, group kadm.ACLOperation // granted operations; OpUnknown means none
 	grouped      bool
-	want         string // what polls say, as sayings makes it
+	want         string // poll error, as formatted by formatPollErrors
 }
 
 const (
@@ -32,7 +33,7 @@ const (
 	allPartitions   = " topic/-1"
 	firstPartition  = " topic/0"
 	noTopicSession  = " /0 session"
-	refusedRequests = 15 // a second at most, of one consumer that is refused, logins included; kgo alone sends more than 800
+	refusedRequests = 15 // requests per second, including SASL; kgo sends more than 800
 )
 
 var lacks = []lack{
@@ -44,8 +45,8 @@ var lacks = []lack{
 	{name: "group READ", topic: kadm.OpRead, group: kadm.OpDescribe, grouped: true, want: groupDenied + noTopicSession},
 }
 
-// sayings are what the errors of a poll say, in a form that is the same for kgo and
-// for us: class, topic and partition.
+// formatPollErrors formats each error as its Kafka error name, topic and
+// partition, so that kgo.Client and Consumer can be compared.
 func sayings(fs kgo.Fetches, topic string) (all []string) {
 	fs.EachError(func(at string, partition int32, err error) {
 		if errors.Is(err, context.DeadlineExceeded) {
@@ -66,7 +67,7 @@ func sayings(fs kgo.Fetches, topic string) (all []string) {
 	return all
 }
 
-// listen polls for refusedFor and counts what polls say.
+// countPollErrors polls for deniedWindow and tallies the formatted errors.
 func listen(p poller, topic string) map[string]int {
 	said := make(map[string]int)
 	for until := time.Now().Add(refusedFor); time.Now().Before(until); {
@@ -77,7 +78,7 @@ func listen(p poller, topic string) map[string]int {
 	return said
 }
 
-func TestRealMissingRightIsToldAndReadingGoesOnOnceGiven(t *testing.T) {
+func TestRealMissingACLIsReportedUntilGranted(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	tests := make(map[string]func(*testing.T))
@@ -87,7 +88,8 @@ func TestRealMissingRightIsToldAndReadingGoesOnOnceGiven(t *testing.T) {
 	together(t, tests)
 }
 
-// check has kgo and us read side by side without a right, then with it.
+// check compares a Consumer with a kgo.Client while the ACL is missing, and then
+// grants it.
 func (k lack) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.Opt) {
 	l, user, group := newLedger(t, c.Cluster, kafkatest.TopicConfig{}), c.User(t), kafkatest.Name(t)
 	rounds(t, l.writer(t, "w", kafkatest.ProducerConfig{}), 3, 0)
@@ -102,22 +104,22 @@ func (k lack) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.Opt) {
 	kgoSays := make(chan map[string]int)
 	go func() { kgoSays <- listen(client, l.topic) }()
 	says, plainly := listen(consumer, l.topic), <-kgoSays
-	t.Logf("ours %v in %v: %s; hook %v", says, refusedFor, seen.kinds(), seen.failures())
+	t.Logf("rcconsumer %v in %v: %s; hook %v", says, refusedFor, seen.kinds(), seen.failures())
 	t.Logf("kgo %v in %v: %s", plainly, refusedFor, kgoSeen.kinds())
 	require.Equal(t, []string{k.want}, slices.Collect(maps.Keys(says)))
-	require.Contains(t, plainly, k.want, "kgo says the same") // of a partition that is named it says it twice
+	require.Contains(t, plainly, k.want, "kgo must return the same error") // kgo reports it twice for a directly assigned partition
 	require.LessOrEqual(t, seen.sent(), refusedRequests*int(refusedFor.Seconds()))
-	require.LessOrEqual(t, seen.fetches(), 8, "after 0, 0.25, 0.75, 1.75 and 3.75 s")
+	require.LessOrEqual(t, seen.fetches(), 8, "expected fetches at 0, 0.25, 0.75, 1.75 and 3.75 s")
 	require.LessOrEqual(t, seen.connections(), 8)
 
 	k.grant(t, c, user, l.topic, group, kadm.OpRead, kadm.OpRead)
 	h := newHarvest(consumer)
-	h.until(t, "the log, with the right", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	h.until(t, "the records after the grant", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
 	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0])
 	seen.keeps(t, []string{user.Password}, fmt.Sprint(says))
 }
 
-// grant gives rights to the reader; of the group and of that of kgo's reader.
+// grant creates ACLs on the topic and on the groups of both clients.
 func (k lack) grant(t *testing.T, c *kafkatest.SecuredCluster, u kafkatest.User, topic, group string, onTopic, onGroup kadm.ACLOperation) {
 	t.Helper()
 	if onTopic != kadm.OpUnknown {

@@ -11,8 +11,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// mixed writes about 300 offsets: interleaved transactions of two producers,
-// committed and aborted, with plain batches between.
+// writeMixedLog writes 300 offsets of interleaved committed and aborted
+// transactions from two producers, mixed with non-transactional batches.
 func mixed(t *testing.T, l *ledger) (end int64) {
 	t.Helper()
 	a, b, c := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{}), l.plainWriter(t, "c")
@@ -33,7 +33,7 @@ func mixed(t *testing.T, l *ledger) (end int64) {
 	return l.settle(t, 0)
 }
 
-func TestRealEveryStartOffsetGivesTheRestOfTheLog(t *testing.T) {
+func TestRealConsumeFromEveryOffset(t *testing.T) {
 	t.Parallel() // zendesk/ruby-kafka#635: a batch that begins before the start offset is delivered in part
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	end := mixed(t, l)
@@ -59,22 +59,23 @@ func TestRealEveryStartOffsetGivesTheRestOfTheLog(t *testing.T) {
 				c.SetOffsets(map[string]map[int32]kgo.EpochOffset{l.topic: {0: {Offset: start, Epoch: -1}}})
 				require.Equal(t, l.visible(0, test.uncommitted, start, end), newHarvest(c).untilNext(t, l.topic, 0, end), "from %d", start)
 			}
-			for start := int64(0); start <= end; start += 50 { // the same without a seek
+			for start := int64(0); start <= end; start += 50 { // with a new consumer instead of a seek
 				require.Equal(t, l.visible(0, test.uncommitted, start, end), l.read(t, 0, start, end, test.opts...), "from %d", start)
 			}
 		})
 	}
 }
 
-// Times of the three batches that blocked writes, in milliseconds.
+// Timestamps of the three batches of writeOpenTxnLog, in milliseconds.
 const (
 	early  = 1_700_000_000_000
 	middle = early + 60_000
 	late   = early + 120_000
 )
 
-// blocked writes plain 0-4 (early), an open transaction 5-8 (middle) and plain
-// 9-11 (late): the last stable offset is 5, the high watermark 12.
+// writeOpenTxnLog writes non-transactional offsets 0-4 (early), an open
+// transaction at 5-8 (middle) and non-transactional offsets 9-11 (late). The LSO
+// is 5 and the high watermark 12.
 func blocked(t *testing.T, l *ledger, f fate) *writer {
 	t.Helper()
 	w, c := l.writer(t, "w", kafkatest.ProducerConfig{}), l.plainWriter(t, "plain")
@@ -88,22 +89,22 @@ func blocked(t *testing.T, l *ledger, f fate) *writer {
 	return w
 }
 
-func TestRealStartOffsetsAreWithinWhatMayBeRead(t *testing.T) {
+func TestRealStartOffsetsAreBoundedByLSO(t *testing.T) {
 	t.Parallel()
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	tests := []struct {
 		name  string
 		start kgo.Offset
-		next  int64 // where it starts at read_committed, while the transaction is open
+		next  int64 // expected start offset while the transaction is open
 	}{
 		{"end is the last stable offset", kgo.NewOffset().AtEnd(), 5}, // confluentinc/librdkafka#3423
 		{"before the end", kgo.NewOffset().AtEnd().Relative(-2), 3},
 		{"after the end", kgo.NewOffset().AtEnd().Relative(5), 5},
 		{"start", kgo.NewOffset().AtStart(), 0},
 		{"after the start", kgo.NewOffset().AtStart().Relative(3), 3},
-		{"time of the second plain record", kgo.NewOffset().AfterMilli(early + 1), 1},
-		{"time of undecided data", kgo.NewOffset().AfterMilli(middle), 5},
-		{"time past everything", kgo.NewOffset().AfterMilli(late + time.Hour.Milliseconds()), 5},
+		{"timestamp of the second record", kgo.NewOffset().AfterMilli(early + 1), 1},
+		{"timestamp in the open transaction", kgo.NewOffset().AfterMilli(middle), 5},
+		{"timestamp after the last record", kgo.NewOffset().AfterMilli(late + time.Hour.Milliseconds()), 5},
 		{"exactly the last stable offset", at(5), 5},
 	}
 	for _, test := range tests {
@@ -130,7 +131,7 @@ func TestRealStartOffsetsAreWithinWhatMayBeRead(t *testing.T) {
 }
 
 func TestRealReadUncommittedReachesTheHighWatermark(t *testing.T) {
-	t.Parallel() // twmb/franz-go#758: the list of aborted transactions is not for this reader
+	t.Parallel() // twmb/franz-go#758: read_uncommitted must not filter aborted transactions
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := blocked(t, l, abort)
 	c := newConsumer(t, l.c, from(l.topic, 0, at(0)), rcconsumer.ReadUncommitted())
@@ -144,17 +145,17 @@ func TestRealReadUncommittedReachesTheHighWatermark(t *testing.T) {
 	require.Equal(t, l.visible(0, true, 0, end), h.untilNext(t, l.topic, 0, end))
 
 	late := newConsumer(t, l.c, from(l.topic, 0, kgo.NewOffset().AtEnd()), rcconsumer.ReadUncommitted())
-	newHarvest(late).until(t, "the end", func() bool { pos, _ := late.Position(l.topic, 0); return pos.Next == end })
+	newHarvest(late).until(t, "the consumer to catch up", func() bool { pos, _ := late.Position(l.topic, 0); return pos.Next == end })
 }
 
-func TestRealStartAboveTheLastStableOffsetWaitsWithoutSpinning(t *testing.T) {
-	t.Parallel() // the broker answers empty at once there, whatever wait was asked for
+func TestRealStartAboveLSODoesNotBusyLoop(t *testing.T) {
+	t.Parallel() // above the LSO, the broker ignores MaxWait and responds immediately
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := blocked(t, l, commit)
 	var sent requests
 	c := newConsumer(t, l.c, from(l.topic, 0, at(7)), kgo.WithHooks(&sent))
 	h := newHarvest(c)
-	h.until(t, "the ends", func() bool {
+	h.until(t, "the end offsets", func() bool {
 		pos, ok := c.Position(l.topic, 0)
 		return ok && pos.LastStableOffset >= 0
 	})
@@ -170,13 +171,13 @@ func TestRealStartAboveTheLastStableOffsetWaitsWithoutSpinning(t *testing.T) {
 	require.Equal(t, l.visible(0, false, 7, end), h.untilNext(t, l.topic, 0, end))
 }
 
-func TestRealIdleTopicIsAskedOncePerMaxWait(t *testing.T) {
+func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: 10})
 	var sent requests
 	c := newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxWait(400*time.Millisecond), kgo.WithHooks(&sent))
 	h := newHarvest(c)
-	h.until(t, "the ends of all partitions", func() bool {
+	h.until(t, "all partitions to catch up", func() bool {
 		caught := 0
 		for _, pos := range c.Positions()[l.topic] {
 			if pos.CaughtUp() {

@@ -16,7 +16,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// createTopic creates a topic of a given name, as soon as the cluster lets it.
+// createTopic creates a topic, retrying until the cluster accepts it, and waits
+// for its leaders.
 func createTopic(t *testing.T, c *kafkatest.Cluster, topic string, partitions int32) {
 	t.Helper()
 	config := map[string]*string{"retention.ms": kadm.StringPtr("-1")}
@@ -30,8 +31,9 @@ func createTopic(t *testing.T, c *kafkatest.Cluster, topic string, partitions in
 	}
 }
 
-// deleteTopic returns when the broker knows of the deletion: told of it together
-// with a new topic of that name it may go on with the old log (seen on 4.4.0).
+// deleteTopic deletes a topic and waits until the broker has applied the
+// deletion. A broker that learns of a deletion and a recreation together may
+// keep the old log (seen on 4.4.0).
 func deleteTopic(t *testing.T, c *kafkatest.Cluster, topic string) {
 	t.Helper()
 	_, err := c.Admin().DeleteTopic(t.Context(), topic)
@@ -43,7 +45,7 @@ func deleteTopic(t *testing.T, c *kafkatest.Cluster, topic string) {
 }
 
 func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
-	t.Parallel() // KAFKA-12257, twmb/franz-go#908: old offsets mean nothing in the new topic
+	t.Parallel() // KAFKA-12257, twmb/franz-go#908: old offsets are invalid in the new topic
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	topic := kafkatest.Name(t)
 	createTopic(t, cluster, topic, 1)
@@ -62,7 +64,7 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 	w.whole(t, 0, commit, 3) // the new log is shorter than the position in the old one
 	end := after.settle(t, 0)
 
-	fresh := newHarvest(c) // offsets begin anew
+	fresh := newHarvest(c) // offsets restart at 0
 	fresh.until(t, "the new topic's records", func() bool {
 		for _, err := range fresh.errs { // between deletion and creation
 			require.True(t, errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.UnknownTopicOrPartition), "%v", err)
@@ -75,7 +77,7 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 	after.agree(t, 0, 0, end)
 }
 
-func TestRealPartitionsAddedLaterAreReadFromTheirStart(t *testing.T) {
+func TestRealNewPartitionsAreConsumed(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
@@ -97,7 +99,7 @@ func TestRealPartitionsAddedLaterAreReadFromTheirStart(t *testing.T) {
 	}
 }
 
-func TestRealPatternFindsTopicsNowAndLater(t *testing.T) {
+func TestRealRegexMatchesExistingAndNewTopics(t *testing.T) {
 	t.Parallel()
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	prefix := kafkatest.Name(t)
@@ -128,7 +130,7 @@ func TestRealPatternFindsTopicsNowAndLater(t *testing.T) {
 	require.False(t, read)
 }
 
-func TestRealFiftyPartitionsTakeTurns(t *testing.T) {
+func TestRealPartitionsAreFetchedFairly(t *testing.T) {
 	t.Parallel()
 	const partitions = 50
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
@@ -159,7 +161,7 @@ func TestRealFiftyPartitionsTakeTurns(t *testing.T) {
 		}
 		if done > 0 && !started {
 			started = true
-			require.Len(t, h.lines[l.topic], partitions, "all have begun when the first one is done")
+			require.Len(t, h.lines[l.topic], partitions, "every partition must start before any finishes")
 		}
 		return done == partitions
 	})
@@ -180,7 +182,7 @@ func TestRealFetchVersionsGiveTheSameRecords(t *testing.T) {
 			require.NotEmpty(t, w.seen(t))
 			for _, req := range w.seen(t) {
 				require.LessOrEqual(t, req.Version, version)
-				if version <= 17 { // what 3.9 has
+				if version <= 17 { // the highest version in Kafka 3.9
 					require.Equal(t, version, req.Version)
 				}
 				require.EqualValues(t, 1, req.IsolationLevel)

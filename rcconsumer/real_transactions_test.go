@@ -22,7 +22,8 @@ func TestRealTransactionsAreDeliveredOnlyIfCommitted(t *testing.T) {
 	a.whole(t, 0, commit, 1) // an abort between two commits of one producer: kafka4beam/brod#659
 	l.settle(t, 0)
 
-	// Interleaved, so that the list is not in the order of first offsets.
+	// Interleave the transactions so that the aborted ones are not ordered by
+	// first offset.
 	a.begin(abort).batch(t, 0, 2)
 	b.begin(commit).batch(t, 0, 2)
 	c.batch(t, 0, 1)
@@ -34,7 +35,7 @@ func TestRealTransactionsAreDeliveredOnlyIfCommitted(t *testing.T) {
 	a.end(t)
 	l.settle(t, 0)
 
-	a.begin(abort) // a transaction that wrote nothing here but has a marker
+	a.begin(abort) // a marker without records
 	a.p.Add(t, l.topic, 0)
 	a.parts[0] = true
 	a.end(t)
@@ -42,7 +43,7 @@ func TestRealTransactionsAreDeliveredOnlyIfCommitted(t *testing.T) {
 	l.agree(t, 0, 0, l.settle(t, 0))
 }
 
-func TestRealOpenTransactionHoldsBackUntilItEnds(t *testing.T) {
+func TestRealOpenTransactionBlocksUntilItEnds(t *testing.T) {
 	t.Parallel()
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	tests := []struct {
@@ -80,13 +81,13 @@ func TestRealOpenTransactionHoldsBackUntilItEnds(t *testing.T) {
 			})
 			if test.timeout == 0 {
 				before := sent.fetches()
-				h.quiet(t, time.Second) // no bytes is no reason to move: kafka4beam/brod#326
-				require.LessOrEqual(t, sent.fetches()-before, 4, "the broker waits at the last stable offset, so does the reader")
+				h.quiet(t, time.Second) // an empty response must not move the position (kafka4beam/brod#326)
+				require.LessOrEqual(t, sent.fetches()-before, 4, "the consumer must long-poll at the LSO")
 				pos, _ := consumer.Position(l.topic, 0)
 				require.EqualValues(t, 5, pos.Next)
 				require.EqualValues(t, 5, pos.LastStableOffset)
 				require.EqualValues(t, 7, pos.HeldBack())
-				require.True(t, pos.CaughtUp(), "nothing readable is left")
+				require.True(t, pos.CaughtUp(), "all readable records are consumed")
 				require.Zero(t, pos.ReadableLag())
 			}
 			require.Equal(t, l.visible(0, false, 0, 5), h.lines[l.topic][0])
@@ -102,7 +103,7 @@ func TestRealOpenTransactionHoldsBackUntilItEnds(t *testing.T) {
 	}
 }
 
-func TestRealFencedProducerIsDroppedAndItsSuccessorRead(t *testing.T) {
+func TestRealFencedProducerRecordsAreDropped(t *testing.T) {
 	t.Parallel()
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	id := kafkatest.Name(t)
@@ -120,7 +121,7 @@ func TestRealFencedProducerIsDroppedAndItsSuccessorRead(t *testing.T) {
 }
 
 func TestRealAbortedDataOfEveryCodecIsDropped(t *testing.T) {
-	t.Parallel() // confluentinc/librdkafka#3020: compressed batches went round the filter
+	t.Parallel() // confluentinc/librdkafka#3020: compressed batches bypassed the filter
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	codecs := map[string]kgo.CompressionCodec{
 		"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
@@ -138,7 +139,7 @@ func TestRealAbortedDataOfEveryCodecIsDropped(t *testing.T) {
 	}
 }
 
-func TestRealPositionPassesATailOfMarkers(t *testing.T) {
+func TestRealPositionPassesTrailingMarkers(t *testing.T) {
 	t.Parallel() // confluentinc/librdkafka#2539, KAFKA-12980
 	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})

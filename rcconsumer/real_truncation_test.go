@@ -13,9 +13,9 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// A replica that was down while the last records were written and read is made
-// the leader: they are gone, and others have their offsets.
-func TestRealUncleanElectionIsALossForWhoHasReadBeyondIt(t *testing.T) {
+// An out-of-sync replica becomes leader. Records that were already consumed are
+// lost, and new records reuse their offsets.
+func TestRealUncleanElectionReportsDataLoss(t *testing.T) {
 	noLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Control: true, Private: true})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{Replication: 2, Config: map[string]string{
@@ -45,7 +45,7 @@ func TestRealUncleanElectionIsALossForWhoHasReadBeyondIt(t *testing.T) {
 	require.NoError(t, node(leader).Kill())
 	require.NoError(t, node(stale).Start(t.Context()))
 	cluster.WaitLeader(t, topic, 0, stale)
-	require.EqualValues(t, 10, write("new", 15), "the stale replica has none of it")
+	require.EqualValues(t, 10, write("new", 15), "the new leader must lack offsets 10-19")
 
 	lost := readOverLoss(t, c, "new", 10, 15)
 	require.Equal(t, &kgo.ErrDataLoss{
@@ -55,11 +55,12 @@ func TestRealUncleanElectionIsALossForWhoHasReadBeyondIt(t *testing.T) {
 	require.Equal(t, lost, readOverLoss(t, kgos, "new", 10, 15))
 	require.Equal(t, [][2]int64{{20, 10}}, hook.all())
 
-	// Who remembers the epoch of what is gone hears of it when it starts there.
+	// A consumer that starts at a lost offset with its leader epoch also detects
+	// the loss.
 	late := newConsumer(t, cluster, from(topic, 0, at(20).WithEpoch(last.LeaderEpoch)))
 	require.Equal(t, lost, readOverLoss(t, late, "new", 10, 15))
 
-	// The old leader gives up what it alone had.
+	// The old leader rejoins and truncates its divergent records.
 	require.NoError(t, node(leader).Start(t.Context()))
 	cluster.WaitISR(t, topic, 0, leader, stale)
 	require.EqualValues(t, 25, write("more", 5))
@@ -75,7 +76,7 @@ func other(replicas []int32, leader int32) int32 {
 	return leader
 }
 
-// named are n values that say who they are.
+// namedValues returns n values, each consisting of name and an index.
 func named(name string, n int) []string {
 	values := make([]string, n)
 	for i := range values {
@@ -84,7 +85,7 @@ func named(name string, n int) []string {
 	return values
 }
 
-// readNamed reads the n values of a name, which begin at an offset, and returns
+// readNamed requires namedValues(name, n) starting at offset first, and returns
 // the last record.
 func readNamed(t *testing.T, c poller, name string, first int64, n int) *kgo.Record {
 	t.Helper()
@@ -93,8 +94,8 @@ func readNamed(t *testing.T, c poller, name string, first int64, n int) *kgo.Rec
 	return last
 }
 
-// readOverLoss is readNamed behind a loss, which is told no later than the first
-// record.
+// readAfterDataLoss is like readNamed, but requires and returns an ErrDataLoss
+// that arrives no later than the first record.
 func readOverLoss(t *testing.T, c poller, name string, first int64, n int) *kgo.ErrDataLoss {
 	t.Helper()
 	_, lost := readAll(t, c, name, first, n)
@@ -109,9 +110,9 @@ func readAll(t *testing.T, c poller, name string, first int64, n int) (last *kgo
 		require.True(t, time.Now().Before(until), "%d of %d %s", len(got), n, name)
 		fetches := c.PollFetches(shortly(t))
 		for _, e := range fetches.Errors() {
-			if e.Partition >= 0 { // else the end of the poll's time
+			if e.Partition >= 0 { // -1 is the poll timeout
 				require.Empty(t, got)
-				require.Nil(t, lost, "told twice")
+				require.Nil(t, lost, "data loss was reported twice")
 				require.ErrorAs(t, e.Err, &lost)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 
 const keyFetch = int16(kmsg.Fetch)
 
-// requests counts what a client sends, by request key. It is a kgo hook.
+// requestCounter is a kgo hook that tallies requests by API key.
 type requests struct {
 	mu    sync.Mutex
 	byKey map[int16]int
@@ -52,14 +52,15 @@ func (r *requests) total() int {
 	return n
 }
 
-// wire sees the Fetch requests of a client as they leave it.
+// fetchSniffer decodes the Fetch requests that a client writes to its
+// connections.
 type wire struct {
 	mu      sync.Mutex
 	fetches []*kmsg.FetchRequest
 	broken  error
 }
 
-// dialer is the option that makes a client's connections visible.
+// dialer returns an option that attaches the sniffer to a client.
 func (w *wire) dialer() kgo.Opt {
 	return kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
 		var d net.Dialer
@@ -100,8 +101,8 @@ func (c *watchedConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// frame reads a request: key, version, correlation ID, client ID, tags from the
-// first flexible version on, body.
+// parseFrame records a Fetch request. A frame holds the API key, version,
+// correlation ID, client ID, tagged fields (flexible versions only) and body.
 func (w *wire) frame(b []byte) {
 	if int16(binary.BigEndian.Uint16(b)) != keyFetch {
 		return

@@ -16,7 +16,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// loop takes n records in a loop over Records; errors fail the test.
+// iterate ranges over Records and returns the first n offsets. An error fails
+// the test.
 func loop(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -34,7 +35,7 @@ func loop(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 }
 
 // Sources: KAFKA-6607, confluentinc/librdkafka#3400.
-func TestRecordsCountAsHandedOutOneByOne(t *testing.T) {
+func TestRecordsAdvancesPositionPerRecord(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 2).Txn(1), batchtest.Commit(3, 1), batchtest.Abort(4, 2), batchtest.Data(5, 5),
 			batchtest.Data(6, 7).Txn(3), batchtest.Commit(8, 3))
@@ -45,7 +46,7 @@ func TestRecordsCountAsHandedOutOneByOne(t *testing.T) {
 		for r, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			delivered++
-			require.Equal(t, next[r.Offset], position(c).Next, "in the body, at record %d", r.Offset)
+			require.Equal(t, next[r.Offset], position(c).Next, "position while processing record %d", r.Offset)
 			require.Equal(t, delivered, c.Stats()[topic][0].DeliveredRecords)
 			if r.Offset == 7 {
 				break
@@ -56,27 +57,27 @@ func TestRecordsCountAsHandedOutOneByOne(t *testing.T) {
 	})
 }
 
-func TestLoopThatEndsEarlyKeepsTheRest(t *testing.T) {
+func TestRecordsBreakKeepsRemainingRecords(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9), batchtest.Data(10, 14))
 		c := w.consumer(startAt(0))
 		require.Equal(t, span(0, 1), loop(t, c, 2))
-		require.Equal(t, []int64{2}, offsets(c.PollRecords(t.Context(), 1)), "a poll goes on")
+		require.Equal(t, []int64{2}, offsets(c.PollRecords(t.Context(), 1)), "a poll continues after the loop")
 		require.Equal(t, span(3, 4), loop(t, c, 2), "to the end of a batch")
-		require.Equal(t, span(5, 6), loop(t, c, 2), "another loop goes on")
+		require.Equal(t, span(5, 6), loop(t, c, 2), "a new loop continues after the previous one")
 		func() {
 			defer func() { _ = recover() }()
 			for r, err := range c.Records(t.Context()) {
 				require.NoError(t, err)
 				require.Equal(t, int64(7), r.Offset)
-				panic("the body failed")
+				panic("injected panic")
 			}
 		}()
 		require.Equal(t, span(8, 14), offsets(c.PollFetches(noWait)))
 	})
 }
 
-func TestLoopGoesOnAfterAnError(t *testing.T) {
+func TestRecordsContinuesAfterError(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9).Flip(-1), batchtest.Data(10, 14))
 		c := w.consumer(startAt(0))
@@ -86,7 +87,7 @@ func TestLoopGoesOnAfterAnError(t *testing.T) {
 			if err != nil {
 				require.Nil(t, r)
 				require.ErrorAs(t, err, &failure)
-				require.Equal(t, span(0, 4), got, "records in front of it come first")
+				require.Equal(t, span(0, 4), got, "preceding records must come before the error")
 				w.change(func() { f.log[1] = batchtest.Data(5, 9) })
 				continue
 			}
@@ -99,7 +100,7 @@ func TestLoopGoesOnAfterAnError(t *testing.T) {
 	})
 }
 
-func TestLoopHearsErrorsOfTopics(t *testing.T) {
+func TestRecordsYieldsTopicErrors(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			resp := w.metadataOf(req, w.id, [2]int32{0, 0})
@@ -117,11 +118,11 @@ func TestLoopHearsErrorsOfTopics(t *testing.T) {
 				require.ErrorContains(t, err, "topic t")
 			}
 		}
-		require.InDelta(t, 10, heard, 4, "told every few seconds, as by polls")
+		require.InDelta(t, 10, heard, 4, "the error must repeat every few seconds, as with polls")
 	})
 }
 
-func TestLoopEndsAsPollsDo(t *testing.T) {
+func TestRecordsStopsOnCancelAndClose(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		c := w.consumer(startAt(0))
@@ -140,7 +141,7 @@ func TestLoopEndsAsPollsDo(t *testing.T) {
 		over, cancel := context.WithCancel(t.Context())
 		cancel()
 		n, errs := last(over)
-		require.Zero(t, n, "an ended context takes nothing")
+		require.Zero(t, n, "a cancelled context yields no records")
 		require.Equal(t, []error{context.Canceled}, errs)
 
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -154,7 +155,7 @@ func TestLoopEndsAsPollsDo(t *testing.T) {
 		require.Empty(t, errs)
 		seek(c, 2)
 		eventually(t, "the fetch", func() bool { n, errs = last(noWait); return n > 0 })
-		require.Equal(t, 3, n, "without a context it takes what is there")
+		require.Equal(t, 3, n, "a nil context yields the buffered records")
 		require.Empty(t, errs)
 
 		time.AfterFunc(time.Second, c.Close)
@@ -166,7 +167,7 @@ func TestLoopEndsAsPollsDo(t *testing.T) {
 	})
 }
 
-func TestContextThatEndsInTheBodyKeepsTheRest(t *testing.T) {
+func TestRecordsCancelKeepsRemainingRecords(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		c := w.consumer(startAt(0))
@@ -187,7 +188,7 @@ func TestContextThatEndsInTheBodyKeepsTheRest(t *testing.T) {
 	})
 }
 
-func TestBodyMayPauseSeekAndClose(t *testing.T) {
+func TestRecordsBodyCanPauseSeekAndClose(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 9), batchtest.Data(10, 19))
 		c := w.consumer(startAt(0))
@@ -207,7 +208,7 @@ func TestBodyMayPauseSeekAndClose(t *testing.T) {
 				c.PauseFetchTopics(topic)
 				time.AfterFunc(time.Minute, func() { c.ResumeFetchTopics(topic) })
 			case 4:
-				require.Equal(t, []int64{9}, offsets(c.PollRecords(t.Context(), 1)), "polls beside it take the next one")
+				require.Equal(t, []int64{9}, offsets(c.PollRecords(t.Context(), 1)), "a nested poll returns the next record")
 			case 6:
 				c.Close()
 			}
@@ -217,7 +218,7 @@ func TestBodyMayPauseSeekAndClose(t *testing.T) {
 	})
 }
 
-func TestLoopYieldsControlRecordsOnlyIfAsked(t *testing.T) {
+func TestRecordsKeepControlRecords(t *testing.T) {
 	for keep, want := range map[bool][]int64{false: {0, 4}, true: {0, 1, 3, 4}} {
 		inWorldOf(t, keep, func(t *testing.T, w *world) {
 			f := w.forge(0, batchtest.Data(0, 0).Txn(1), batchtest.Commit(1, 1), batchtest.Data(2, 2).Txn(1), batchtest.Abort(3, 1), batchtest.Data(4, 4))
@@ -232,11 +233,12 @@ func TestLoopYieldsControlRecordsOnlyIfAsked(t *testing.T) {
 }
 
 func inWorldOf(t *testing.T, keep bool, test func(*testing.T, *world)) {
-	t.Run(map[bool]string{false: "left out", true: "kept"}[keep], func(t *testing.T) { inWorld(t, 1, 1, test) })
+	t.Run(map[bool]string{false: "dropped", true: "kept"}[keep], func(t *testing.T) { inWorld(t, 1, 1, test) })
 }
 
-// Loops and polls at once hand out every record once, also with little memory.
-func TestLoopsAndPollsShareTheRecords(t *testing.T) {
+// Concurrent iterators and polls return each record once, even with a small
+// buffer.
+func TestConcurrentRecordsAndPolls(t *testing.T) {
 	const partitions, each = 4, 500
 	inWorld(t, 2, partitions, func(t *testing.T, w *world) {
 		for p := range int32(partitions) {
@@ -285,7 +287,7 @@ func TestLoopsAndPollsShareTheRecords(t *testing.T) {
 	})
 }
 
-func TestPartitionsTakeTurnsInALoop(t *testing.T) {
+func TestRecordsAlternatesPartitions(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		for p := range int32(2) {
 			var log batchtest.Log
@@ -295,7 +297,7 @@ func TestPartitionsTakeTurnsInALoop(t *testing.T) {
 			w.forge(p, log...)
 		}
 		c := w.consumer(startsAt(2), kgo.FetchMaxPartitionBytes(20<<20))
-		eventually(t, "both", func() bool {
+		eventually(t, "both partitions", func() bool {
 			other, _ := c.Position(topic, 1)
 			return position(c).LastStableOffset == 100 && other.LastStableOffset == 100
 		})
@@ -315,8 +317,9 @@ func TestPartitionsTakeTurnsInALoop(t *testing.T) {
 	})
 }
 
-// What the body has not taken is there for others while it rests.
-func TestLoopThatRestsInItsBodyStrandsNothing(t *testing.T) {
+// While the loop body runs, polls can return the records that have not been
+// yielded.
+func TestRecordsDoesNotReserveRecords(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
 		c := w.consumer(startAt(0))

@@ -13,18 +13,19 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// remove ends the reading of partition 0 of [topic].
+// remove unassigns partition 0 of [topic].
 func remove(c mover) { c.RemoveConsumePartitions(map[string][]int32{topic: {0}}) }
 
-// purge ends the reading of [topic].
+// purge stops consuming [topic].
 func purge(c mover) { c.PurgeTopicsFromConsuming(topic) }
 
-// addAt reads partition 0 of [topic] from an offset on.
+// addAt returns a function that assigns partition 0 of [topic] at offset.
 func addAt(offset int64) func(mover) {
 	return func(c mover) { c.AddConsumePartitions(at0(exactly(offset))) }
 }
 
-// unread checks that nothing is left of what was read, and nothing is asked for.
+// requireUnassigned requires that c has no partitions or buffered data, and
+// sends no fetches.
 func (w *world) unread(t *testing.T, c *rcconsumer.Consumer) {
 	t.Helper()
 	silent(t, c, 5*time.Second)
@@ -33,7 +34,7 @@ func (w *world) unread(t *testing.T, c *rcconsumer.Consumer) {
 	require.Zero(t, c.BufferedFetchBytes())
 }
 
-func TestAnswerToARemovedPartitionIsDropped(t *testing.T) {
+func TestRemovePartitionDiscardsInFlightResponse(t *testing.T) {
 	tests := []struct {
 		name string
 		do   []func(mover)
@@ -57,7 +58,7 @@ func TestAnswerToARemovedPartitionIsDropped(t *testing.T) {
 				}
 				w.change(func() { f.log, f.lso = singles(0, 9), 10 })
 				if test.want == nil {
-					time.Sleep(time.Second) // the answer
+					time.Sleep(time.Second) // let the response arrive
 					w.unread(t, c)
 					return
 				}
@@ -68,7 +69,7 @@ func TestAnswerToARemovedPartitionIsDropped(t *testing.T) {
 	}
 }
 
-func TestWhatIsBufferedOfARemovedPartitionIsDropped(t *testing.T) {
+func TestRemovePartitionDiscardsBufferedData(t *testing.T) {
 	tests := map[string]batchtest.Entry{
 		"records": batchtest.Data(5, 9),
 		"error":   batchtest.Data(5, 9).Flip(70),
@@ -79,27 +80,27 @@ func TestWhatIsBufferedOfARemovedPartitionIsDropped(t *testing.T) {
 				f := w.forge(0, batchtest.Data(0, 4), last)
 				c := w.consumer(startAt(0))
 				eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 10 })
-				require.Equal(t, span(0, 1), offsets(c.PollRecords(t.Context(), 2)), "a batch is decoded and open")
+				require.Equal(t, span(0, 1), offsets(c.PollRecords(t.Context(), 2)), "the first batch is partly consumed")
 				remove(c)
 				require.Empty(t, c.PollFetches(noWait))
 				w.unread(t, c)
 				w.change(func() { f.log = batchtest.Log{batchtest.Data(0, 9)} })
 				c.AddConsumePartitions(at0(exactly(1)))
 				require.Equal(t, span(1, 9), readOffsets(t, c, 9))
-				require.Equal(t, int64(9), c.Stats()[topic][0].DeliveredRecords, "counts begin anew")
+				require.Equal(t, int64(9), c.Stats()[topic][0].DeliveredRecords, "statistics must restart at zero")
 			})
 		})
 	}
 }
 
-func TestRemovalLeavesTheOthersToRead(t *testing.T) {
+func TestRemovePartitionKeepsFetchingOthers(t *testing.T) {
 	inWorld(t, 2, 4, func(t *testing.T, w *world) {
 		for p := range int32(4) {
 			w.forge(p, batchtest.Data(0, 9))
 		}
 		c := w.consumer(startsAt(4), kgo.FetchMaxWait(time.Second))
 		require.Len(t, read(t, c, 40), 40)
-		c.RemoveConsumePartitions(map[string][]int32{topic: {0, 2}}) // all of the first broker
+		c.RemoveConsumePartitions(map[string][]int32{topic: {0, 2}}) // all partitions of broker 0
 		time.Sleep(5 * time.Second)
 		before := w.count()
 		time.Sleep(10 * time.Second)
@@ -115,9 +116,8 @@ func TestRemovalLeavesTheOthersToRead(t *testing.T) {
 	})
 }
 
-// Source: twmb/franz-go README, a topic that was deleted and created again is
-// taken up by purging and adding it.
-func TestRecreatedTopicIsTakenUpByPurgeAndAdd(t *testing.T) {
+// The twmb/franz-go README recommends purging and re-adding a recreated topic.
+func TestPurgeAndAddConsumesRecreatedTopic(t *testing.T) {
 	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
 		c := start(kgo.ConsumeTopics("other"))
 		require.Len(t, settled(c), 8)
@@ -130,9 +130,9 @@ func TestRecreatedTopicIsTakenUpByPurgeAndAdd(t *testing.T) {
 	})
 }
 
-// A partition that a hook moves or removes while it is told of it must neither
-// block nor hand out what was dropped.
-func TestHooksMayChangeWhatIsRead(t *testing.T) {
+// A hook that seeks or removes its partition must not cause a deadlock or the
+// delivery of discarded records.
+func TestHooksCanChangeAssignment(t *testing.T) {
 	changes := map[string]func(*rcconsumer.Consumer){
 		"seek":   func(c *rcconsumer.Consumer) { seek(c, 2) },
 		"pause":  func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic); c.ResumeFetchTopics(topic) },
@@ -155,7 +155,7 @@ func TestHooksMayChangeWhatIsRead(t *testing.T) {
 	}
 }
 
-// meddler changes what is read the first time each of its methods is called.
+// mutatingHook calls change on the first call of each hook method.
 type meddler struct {
 	consumer atomic.Pointer[rcconsumer.Consumer]
 	change   func(*rcconsumer.Consumer)

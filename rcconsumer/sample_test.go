@@ -14,7 +14,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// staysFresh looks at a partition's ends while d passes.
+// requireFreshEndOffsets requires, for the duration d, that a partition's end
+// offsets are never older than limit.
 func staysFresh(t *testing.T, c *rcconsumer.Consumer, partition int32, d, most time.Duration) {
 	t.Helper()
 	for until := time.Now().Add(d); time.Now().Before(until); time.Sleep(50 * time.Millisecond) {
@@ -23,15 +24,15 @@ func staysFresh(t *testing.T, c *rcconsumer.Consumer, partition int32, d, most t
 	}
 }
 
-// asked is how many ListOffsets came.
+// listOffsetsCount returns the number of ListOffsets requests received so far.
 func (w *world) asked() (n int) {
 	w.see(func() { n = len(w.lists) })
 	return n
 }
 
-// Sources: KAFKA-7535 and Karafka's page of stable offsets; a reader that does
-// not fetch must still be able to say how far it is behind and who holds it back.
-func TestEndsStayFreshWhereNoFetchBringsThem(t *testing.T) {
+// A consumer that is not fetching must still report its lag and LSO. Sources:
+// KAFKA-7535, Karafka's page on stable offsets.
+func TestEndOffsetsStayFreshWithoutFetches(t *testing.T) {
 	hour := kgo.FetchMaxWait(time.Hour)
 	pause := func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) }
 	tests := []struct {
@@ -43,14 +44,14 @@ func TestEndsStayFreshWhereNoFetchBringsThem(t *testing.T) {
 	}{
 		{"paused", 20, nil, nil, pause},
 		{"paused at the end", 40, nil, nil, pause},
-		{"idle at the end under a long wait", 40, []kgo.Opt{hour}, nil, nil},
-		{"blocked under a long wait", 40, []kgo.Opt{hour}, nil, nil},
-		{"in error", 20, nil, always(failure(kerr.KafkaStorageError)), nil},
+		{"idle with a long FetchMaxWait", 40, []kgo.Opt{hour}, nil, nil},
+		{"blocked with a long FetchMaxWait", 40, []kgo.Opt{hour}, nil, nil},
+		{"storage error", 20, nil, always(failure(kerr.KafkaStorageError)), nil},
 		{"denied", 20, nil, always(failure(kerr.TopicAuthorizationFailed)), nil},
-		{"damaged", 20, nil, always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), nil},
-		{"resting", 70, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())}, nil, nil},
-		{"waiting for room", 20, []kgo.Opt{rcconsumer.BufferBytes(100)}, nil, nil},
-		{"waiting for room of its own", 20, []kgo.Opt{kgo.FetchMaxPartitionBytes(100)}, nil, nil},
+		{"truncated batch", 20, nil, always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), nil},
+		{"stopped", 70, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())}, nil, nil},
+		{"consumer buffer full", 20, []kgo.Opt{rcconsumer.BufferBytes(100)}, nil, nil},
+		{"partition buffer full", 20, []kgo.Opt{kgo.FetchMaxPartitionBytes(100)}, nil, nil},
 		{"never fetched", 20, nil, nil, pause},
 	}
 	for _, test := range tests {
@@ -59,7 +60,7 @@ func TestEndsStayFreshWhereNoFetchBringsThem(t *testing.T) {
 				f := forgeRange(w)
 				f.script = test.script
 				from := kgo.NewOffset().At(test.start)
-				if test.name == "resting" {
+				if test.name == "stopped" {
 					from = kgo.NoResetOffset().At(test.start)
 				}
 				c := w.consumer(append(test.opts, startFrom(from))...)
@@ -69,7 +70,7 @@ func TestEndsStayFreshWhereNoFetchBringsThem(t *testing.T) {
 				if test.then != nil {
 					test.then(c)
 				}
-				eventually(t, "the ends", func() bool { return position(c).LastStableOffset == 40 })
+				eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
 				staysFresh(t, c, 0, time.Minute, 5*time.Second)
 				w.change(func() { f.hw = 60 })
 				staysFresh(t, c, 0, 5*time.Second, 5*time.Second)
@@ -80,7 +81,7 @@ func TestEndsStayFreshWhereNoFetchBringsThem(t *testing.T) {
 	}
 }
 
-func TestEndsThatFetchKeepsFreshAreNotAskedFor(t *testing.T) {
+func TestNoEndOffsetRefreshWhileFetching(t *testing.T) {
 	for name, start := range map[string]int64{"idle": 50, "blocked": 40, "reading": 10} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 2, func(t *testing.T, w *world) {
@@ -98,9 +99,9 @@ func TestEndsThatFetchKeepsFreshAreNotAskedFor(t *testing.T) {
 	}
 }
 
-// What the sampler costs: two requests a leader every four seconds, however
-// many partitions.
-func TestSamplingCostsTwoRequestsALeader(t *testing.T) {
+// Refreshing takes two requests per leader every four seconds, regardless of the
+// partition count.
+func TestEndOffsetRefreshRequestRate(t *testing.T) {
 	const partitions, brokers = 200, 3
 	inWorld(t, brokers, partitions, func(t *testing.T, w *world) {
 		for p := range int32(partitions) {
@@ -137,7 +138,7 @@ func TestSamplingCostsTwoRequestsALeader(t *testing.T) {
 	})
 }
 
-func TestSilentBrokerDoesNotAgeTheEndsOfOthers(t *testing.T) {
+func TestUnresponsiveBrokerDoesNotDelayOtherEndOffsets(t *testing.T) {
 	inWorld(t, 2, 2, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		w.forge(1, batchtest.Data(0, 4))
@@ -147,24 +148,24 @@ func TestSilentBrokerDoesNotAgeTheEndsOfOthers(t *testing.T) {
 		c.PauseFetchTopics(topic)
 		staysFresh(t, c, 1, time.Minute, 5*time.Second)
 		p, _ := c.Position(topic, 0)
-		require.Greater(t, time.Since(p.UpdatedAt), 50*time.Second, "its age says so")
+		require.Greater(t, time.Since(p.UpdatedAt), 50*time.Second, "UpdatedAt must show that the offsets are stale")
 		w.change(func() { w.muteList = nil })
-		eventually(t, "the broker's answer", func() bool { return time.Since(position(c).UpdatedAt) < time.Second })
+		eventually(t, "the broker's response", func() bool { return time.Since(position(c).UpdatedAt) < time.Second })
 		staysFresh(t, c, 0, time.Minute, 5*time.Second)
 	})
 }
 
 // Sources: redpanda#7458 (OFFSET_NOT_AVAILABLE from ListOffsets), KAFKA-2334.
-func TestErrorOfTheSamplerIsRetriedAndNotHandedOut(t *testing.T) {
+func TestEndOffsetRefreshErrorIsRetriedSilently(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.OffsetNotAvailable, kerr.KafkaStorageError, kerr.TopicAuthorizationFailed} {
 		t.Run(code.Message, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
 				f := forgeRange(w)
 				var hook errorHook
 				c := w.consumer(startAt(40), rcconsumer.WithHooks(&hook))
-				eventually(t, "the ends", func() bool { return position(c).LastStableOffset == 40 })
+				eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
 				c.PauseFetchTopics(topic)
-				silent(t, c, time.Second) // the Fetch in flight ends
+				silent(t, c, time.Second) // let the in-flight Fetch complete
 				w.change(func() {
 					f.lso = 45
 					w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
@@ -174,7 +175,7 @@ func TestErrorOfTheSamplerIsRetriedAndNotHandedOut(t *testing.T) {
 				})
 				silent(t, c, time.Minute)
 				require.Equal(t, int64(40), position(c).LastStableOffset)
-				require.False(t, hook.saw(code), "nothing depends on it")
+				require.False(t, hook.saw(code), "a refresh failure must not reach OnFetchError")
 				require.LessOrEqual(t, w.asked(), 2*60/4+6)
 				w.change(func() { w.editList = nil })
 				time.Sleep(5 * time.Second)
@@ -184,7 +185,7 @@ func TestErrorOfTheSamplerIsRetriedAndNotHandedOut(t *testing.T) {
 	}
 }
 
-func TestPartitionThatCannotBeSampledDoesNotAgeAnother(t *testing.T) {
+func TestFailingPartitionDoesNotDelayOtherEndOffsets(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		for p := range int32(3) {
 			w.forge(p, batchtest.Data(0, 4))
@@ -212,8 +213,9 @@ func TestPartitionThatCannotBeSampledDoesNotAgeAnother(t *testing.T) {
 	})
 }
 
-// One failed question does not make the ends older than the interval.
-func TestSamplerTriesASecondTimeWithinTheInterval(t *testing.T) {
+// One failed request must not make the end offsets older than
+// StableOffsetInterval.
+func TestEndOffsetRefreshRetriesWithinInterval(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		forgeRange(w)
 		fail := false
@@ -224,11 +226,11 @@ func TestSamplerTriesASecondTimeWithinTheInterval(t *testing.T) {
 			fail = false
 		}
 		c := w.consumer(startAt(40))
-		eventually(t, "the ends", func() bool { return position(c).LastStableOffset == 40 })
+		eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
 		c.PauseFetchTopics(topic)
 		for range 10 {
 			before := position(c).UpdatedAt
-			eventually(t, "a sample", func() bool { return position(c).UpdatedAt.After(before) })
+			eventually(t, "an end offset refresh", func() bool { return position(c).UpdatedAt.After(before) })
 			w.see(func() { fail = true })
 			staysFresh(t, c, 0, 5*time.Second+100*time.Millisecond, 5*time.Second+50*time.Millisecond)
 			w.see(func() { require.False(t, fail) })
@@ -236,9 +238,9 @@ func TestSamplerTriesASecondTimeWithinTheInterval(t *testing.T) {
 	})
 }
 
-// Source: KIP-219: a request that is sent to a throttled broker waits in kgo and
-// holds up all others, fetches too.
-func TestSamplerLeavesAThrottledBrokerAlone(t *testing.T) {
+// A request to a throttled broker waits inside kgo and blocks all others,
+// including fetches. Source: KIP-219.
+func TestEndOffsetRefreshHonoursThrottleTime(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		forgeRange(w)
 		f := w.forge(1)
@@ -258,9 +260,9 @@ func TestSamplerLeavesAThrottledBrokerAlone(t *testing.T) {
 	})
 }
 
-// The same for the questions of a reset: the other partitions of the broker are
-// read on meanwhile.
-func TestResetLeavesAThrottledBrokerAlone(t *testing.T) {
+// The broker's other partitions are still fetched while the reset waits for the
+// throttle time.
+func TestOffsetResetHonoursThrottleTime(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		forgeRange(w)
 		f := w.forge(1)
@@ -284,12 +286,12 @@ func TestResetLeavesAThrottledBrokerAlone(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		require.Len(t, reset, 30)
-		require.Equal(t, int64(10), reset[0], "the start of the log")
+		require.Equal(t, int64(10), reset[0], "the log start offset")
 		require.LessOrEqual(t, w.asked(), 7)
 	})
 }
 
-func TestStableOffsetIntervalIsTheGreatestAge(t *testing.T) {
+func TestStableOffsetIntervalBoundsAge(t *testing.T) {
 	for _, bad := range []time.Duration{-1, 0, 99 * time.Millisecond} {
 		_, err := rcconsumer.New(rcconsumer.StableOffsetInterval(bad))
 		require.ErrorContains(t, err, "StableOffsetInterval", "%v", bad)
@@ -300,7 +302,7 @@ func TestStableOffsetIntervalIsTheGreatestAge(t *testing.T) {
 				forgeRange(w)
 				c := w.consumer(startAt(40), rcconsumer.StableOffsetInterval(d))
 				c.PauseFetchTopics(topic)
-				eventually(t, "a sample", func() bool { return position(c).LastStableOffset == 40 })
+				eventually(t, "an end offset refresh", func() bool { return position(c).LastStableOffset == 40 })
 				before := w.asked()
 				staysFresh(t, c, 0, 10*d, d)
 				require.LessOrEqual(t, w.asked()-before, 2*14)
@@ -309,8 +311,9 @@ func TestStableOffsetIntervalIsTheGreatestAge(t *testing.T) {
 	}
 }
 
-// A partition that is paused turns out to be read to its end.
-func TestPollsHearWhatTheSamplerFound(t *testing.T) {
+// A refresh shows that a paused partition is caught up, which is progress for
+// ReturnOnProgress.
+func TestEndOffsetRefreshWakesPoll(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		forgeRange(w)
 		c := w.consumer(rcconsumer.ReturnOnProgress())
@@ -318,19 +321,19 @@ func TestPollsHearWhatTheSamplerFound(t *testing.T) {
 		c.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(40)}})
 		require.False(t, position(c).CaughtUp())
 		fs := poll(c, patience)
-		require.Empty(t, fs, "progress, and no fetch")
+		require.Empty(t, fs, "want an empty poll that signals progress")
 		require.True(t, position(c).CaughtUp())
 		require.Zero(t, w.count())
 	})
 }
 
-// How long the last stable offset has stood still is told from when it was
-// first seen where it is, whoever saw it.
-func TestStableSinceStandsWhileTheStableOffsetDoes(t *testing.T) {
+// StableSince is the time at which Fetch or ListOffsets first returned the
+// current LSO.
+func TestStableSinceChangesOnlyWithLSO(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := forgeRange(w)
 		c := w.consumer(startAt(40))
-		eventually(t, "the ends", func() bool { return position(c).LastStableOffset == 40 })
+		eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
 		since := position(c).StableSince
 		require.WithinDuration(t, time.Now(), since, time.Second)
 		time.Sleep(time.Minute)
@@ -343,14 +346,15 @@ func TestStableSinceStandsWhileTheStableOffsetDoes(t *testing.T) {
 		require.Equal(t, int64(59), position(c).HeldBack())
 		moved := time.Now()
 		w.change(func() { f.lso = 60 })
-		eventually(t, "the new end", func() bool { return position(c).LastStableOffset == 60 })
+		eventually(t, "the new end offset", func() bool { return position(c).LastStableOffset == 60 })
 		require.WithinDuration(t, moved, position(c).StableSince, 5*time.Second)
 		require.False(t, position(c).StableSince.Before(moved))
 	})
 }
 
-// A paused partition follows its leader: nobody else would find out.
-func TestSamplerFollowsALeaderThatMoved(t *testing.T) {
+// A paused partition is not fetched, so only the refresh can detect a leader
+// change.
+func TestEndOffsetRefreshFollowsLeaderChange(t *testing.T) {
 	inWorld(t, 2, 1, func(t *testing.T, w *world) {
 		w.produce(topic, 0, "a", "b")
 		c := w.consumer(startAt(0), kgo.MetadataMaxAge(time.Hour))

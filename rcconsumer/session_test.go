@@ -13,10 +13,11 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// many is enough partitions for a fetch session.
+// sessionPartitions is a partition count at which the consumer uses a fetch
+// session.
 const many = 120
 
-// partitionsIn counts the partitions that a Fetch names.
+// partitionsIn returns the number of partitions in req.
 func partitionsIn(req *kmsg.FetchRequest) (n int) {
 	for _, t := range req.Topics {
 		n += len(t.Partitions)
@@ -24,14 +25,15 @@ func partitionsIn(req *kmsg.FetchRequest) (n int) {
 	return n
 }
 
-// since are the fetches from the nth on.
+// fetchesSince returns the Fetch requests after the first n.
 func (w *world) since(n int) []*fetched {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.fetches[n:])
 }
 
-// begun are the fetches from the nth on that begin a session.
+// sessionStarts is like fetchesSince, but returns only requests that open a
+// session.
 func (w *world) begun(n int) (all []*fetched) {
 	for _, f := range w.since(n) {
 		if f.req.SessionEpoch == 0 {
@@ -41,7 +43,7 @@ func (w *world) begun(n int) (all []*fetched) {
 	return all
 }
 
-func TestManyPartitionsAreAskedForWithinASession(t *testing.T) {
+func TestManyPartitionsUseFetchSession(t *testing.T) {
 	inWorld(t, 1, many, func(t *testing.T, w *world) {
 		c := w.consumer(kgo.ConsumeTopics(topic))
 		silent(t, c, 5*time.Second)
@@ -50,7 +52,7 @@ func TestManyPartitionsAreAskedForWithinASession(t *testing.T) {
 		for _, f := range w.since(idle) {
 			require.NotZero(t, f.req.SessionID)
 			require.Positive(t, f.req.SessionEpoch)
-			require.Zero(t, partitionsIn(&f.req), "nothing has changed")
+			require.Zero(t, partitionsIn(&f.req), "an idle incremental fetch lists no partitions")
 		}
 		w.produce(topic, 7, "a", "b")
 		require.Equal(t, []int64{0, 1}, readOffsets(t, c, 2))
@@ -63,11 +65,11 @@ func TestManyPartitionsAreAskedForWithinASession(t *testing.T) {
 		for _, f := range w.since(before) {
 			total += partitionsIn(&f.req)
 		}
-		require.Equal(t, 1, total, "only the partition whose offset moved is named, once")
+		require.Equal(t, 1, total, "only the changed partition is listed, once")
 		stats := c.Stats()[topic][7]
-		require.Equal(t, stats.DeliveredBytes, stats.FetchedBytes, "nothing is sent twice")
+		require.Equal(t, stats.DeliveredBytes, stats.FetchedBytes, "no batch is fetched twice")
 		pos, _ := c.Position(topic, 100)
-		require.Less(t, time.Since(pos.UpdatedAt), time.Second, "an answer that leaves a partition out says that its ends have not moved")
+		require.Less(t, time.Since(pos.UpdatedAt), time.Second, "an incremental response confirms the end offsets of omitted partitions")
 		require.True(t, pos.CaughtUp())
 	})
 }
@@ -93,8 +95,8 @@ func noSession(t *testing.T, partitions int32, opts ...kgo.Opt) {
 	})
 }
 
-// A partition that is not wanted any more is forgotten by the broker too, and a
-// seek reaches the session (platformatic/kafka#321, dpkp/kafka-python#2575).
+// A pause removes the partition from the session, and a seek updates its fetch
+// offset. Sources: platformatic/kafka#321, dpkp/kafka-python#2575.
 func TestSessionFollowsPausesAndSeeks(t *testing.T) {
 	inWorld(t, 1, many, func(t *testing.T, w *world) {
 		w.produce(topic, 0, "a", "b", "c")
@@ -119,8 +121,8 @@ func TestSessionFollowsPausesAndSeeks(t *testing.T) {
 	})
 }
 
-// failSession answers the next request within a session with an error of the
-// whole, or breaks the connection if err is nil.
+// failSession fails the next incremental Fetch with a top-level error, or closes
+// the connection if err is nil.
 func (w *world) failSession(err *kerr.Error) {
 	done := false
 	w.ControlKey(int16(kmsg.Fetch), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
@@ -139,9 +141,9 @@ func (w *world) failSession(err *kerr.Error) {
 	})
 }
 
-// Sessions that a broker has lost are begun anew, once and not in a storm, and
-// nobody hears of it (KAFKA-8052).
-func TestLostSessionIsBegunAnew(t *testing.T) {
+// The consumer opens exactly one new session and reports no error. Source:
+// KAFKA-8052.
+func TestLostSessionIsReopened(t *testing.T) {
 	for _, lost := range []*kerr.Error{kerr.FetchSessionIDNotFound, kerr.InvalidFetchSessionEpoch, kerr.FetchSessionTopicIDError} {
 		t.Run(lost.Message, func(t *testing.T) {
 			inWorld(t, 1, many, func(t *testing.T, w *world) {
@@ -155,15 +157,15 @@ func TestLostSessionIsBegunAnew(t *testing.T) {
 				silent(t, c, 5*time.Second)
 				begun := w.begun(before)
 				require.Len(t, begun, 1)
-				require.Equal(t, many, partitionsIn(&begun[0].req), "the first request of a session names everything")
-				require.Equal(t, lost == kerr.FetchSessionIDNotFound, begun[0].req.SessionID == 0, "a session that may still be there is closed")
+				require.Equal(t, many, partitionsIn(&begun[0].req), "a full fetch lists every partition")
+				require.Equal(t, lost == kerr.FetchSessionIDNotFound, begun[0].req.SessionID == 0, "the old session must be closed if it may still exist")
 				require.False(t, told.saw(lost))
 			})
 		})
 	}
 }
 
-func TestSessionIsBegunAnewAfterABrokenConnection(t *testing.T) {
+func TestSessionIsReopenedAfterDisconnect(t *testing.T) {
 	inWorld(t, 1, many, func(t *testing.T, w *world) {
 		c := w.consumer(kgo.ConsumeTopics(topic))
 		silent(t, c, 2*time.Second)
@@ -176,11 +178,12 @@ func TestSessionIsBegunAnewAfterABrokenConnection(t *testing.T) {
 	})
 }
 
-// A broker without room for sessions is not asked for one with every request.
-func TestBrokerWithoutRoomForSessions(t *testing.T) {
+// If the broker's session cache is full, the consumer does not request a session
+// on every Fetch.
+func TestDeclinedSessionBacksOff(t *testing.T) {
 	inWorld(t, 1, many, func(t *testing.T, w *world) {
 		for p := range int32(many) {
-			w.forge(p) // forged answers carry no session
+			w.forge(p) // stub responses have no session ID
 		}
 		c := w.consumer(kgo.ConsumeTopics(topic))
 		silent(t, c, 30*time.Second)
@@ -190,9 +193,9 @@ func TestBrokerWithoutRoomForSessions(t *testing.T) {
 	})
 }
 
-// The first answer of a session has every partition; one that leaves some out
-// is not taken for "unchanged".
-func TestFirstAnswerOfASessionThatLeavesOutPartitions(t *testing.T) {
+// The first response of a session must list every partition, so an omitted
+// partition does not mean "unchanged".
+func TestIncompleteFullFetchResponse(t *testing.T) {
 	inWorld(t, 1, many, func(t *testing.T, w *world) {
 		cut := 2
 		w.ControlKey(int16(kmsg.Fetch), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
@@ -208,7 +211,7 @@ func TestFirstAnswerOfASessionThatLeavesOutPartitions(t *testing.T) {
 		})
 		w.produce(topic, 9, "a")
 		c := w.consumer(kgo.ConsumeTopics(topic))
-		require.Equal(t, []int64{0}, readOffsets(t, c, 1)) // perhaps while few partitions are known, without a session
+		require.Equal(t, []int64{0}, readOffsets(t, c, 1)) // may arrive before a session is opened
 		silent(t, c, 2*time.Second)
 		require.NotEmpty(t, w.begun(0))
 		w.produce(topic, 9, "b")

@@ -36,7 +36,7 @@ func TestFailingListOffsetsDelaysNoOtherPartition(t *testing.T) {
 	})
 }
 
-// slowConn delays the requests that match.
+// slowConn delays each response by a duration that depends on the request.
 type slowConn struct {
 	net.Conn
 	delay func(request []byte) time.Duration
@@ -57,7 +57,7 @@ func (c *slowConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-func TestSlowSearchByTimestampStartsAndDelaysNoOtherPartition(t *testing.T) {
+func TestSlowTimestampLookupDoesNotDelayOthers(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.forge(0, singles(0, 9)...)
 		w.forge(1, singles(0, 2)...)
@@ -95,7 +95,7 @@ func TestStaleTopicIDDoesNotMoveThePartition(t *testing.T) {
 				})
 				c := w.consumer(opts...)
 				read(t, c, 5)
-				stale.Store(2) // for our request and for kgo's
+				stale.Store(2) // one response for the consumer and one for kgo
 				c.ForceMetadataRefresh()
 				silent(t, c, 10*time.Second)
 				w.change(func() { f.log, f.lso, f.hw = append(f.log, batchtest.Data(5, 6)), 7, 7 })
@@ -167,7 +167,7 @@ func TestWrongPasswordReachesPolls(t *testing.T) {
 
 func TestPartitionMissingFromFetchResponsesIsReported(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.forge(0) // the broker omits partitions that are not forged
+		w.forge(0) // the response omits partitions without a stub
 		w.patient(startsAt(2)).ails(t, rcconsumer.CauseFetch, "t/1")
 	})
 }
@@ -220,8 +220,9 @@ func TestRegexGroupFindsATopicThatWasBrieflyMissing(t *testing.T) {
 	})
 }
 
-// A recreation with more partitions looks like this to a leader that reads none.
-func TestIdleGroupLeaderLearnsThePartitionCountAtARebalance(t *testing.T) {
+// To a group leader without an assignment, a topic recreated with more
+// partitions looks like added partitions.
+func TestIdleGroupLeaderSeesNewPartitionsOnRebalance(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		var members []*member
 		for _, id := range []string{"z", "a"} { // z leads, a gets the only partition

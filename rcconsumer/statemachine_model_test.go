@@ -27,7 +27,7 @@ const (
 // smEntry is the model of one offset.
 type smEntry struct {
 	visibility smVisibility
-	producer   int // of an undecided record
+	producer   int // set for undecided records
 
 	delivered, acknowledged, skipped bool
 }

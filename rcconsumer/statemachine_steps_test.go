@@ -100,12 +100,12 @@ func (m *smMachine) poll(s smStep) { m.pollMember(m.member(s), s.n%6) }
 // auto-commits continue.
 func (m *smMachine) idle(s smStep) {
 	d := []time.Duration{2100 * time.Millisecond, 50 * time.Millisecond, 5100 * time.Millisecond}[s.n%3]
-	m.note(fmt.Sprintf("%v pass", d))
+	m.note(fmt.Sprintf("wait %v", d))
 	m.w.pause(d)
 }
 
-// pickHeld acknowledges one of a member's records, of whatever age, in the model.
-// An even n counts from the oldest record, an odd n from the newest.
+// pickHeld picks any record that the member has polled and acknowledges it in
+// the model. An even n indexes from the oldest record, an odd n from the newest.
 // It returns nil if there is nothing to commit.
 func (m *smMachine) pickHeld(s smStep) *kgo.Record {
 	held := m.member(s).held

@@ -84,7 +84,7 @@ func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) {
 	})
 }
 
-// smRunInWorld runs a sequence on a new cluster. It returns nil if the harness
+// smRunInEnv runs a sequence on a new cluster. It returns nil if the harness
 // itself failed the test.
 func smRunInWorld(t *testing.T, config smConfig, steps []smStep) (m *smMachine) {
 	if !config.realClock {
@@ -106,7 +106,7 @@ func smSetFlag(t *testing.T, name, value string) {
 	t.Cleanup(func() { require.NoError(t, flag.Set(name, previous)) })
 }
 
-// Group kinds that need special handling; the others are keys of balancings.
+// Group kinds that need special handling; the others are keys of balancerOpts.
 const (
 	smNoGroup = "none"
 	smKIP848  = "KIP-848"

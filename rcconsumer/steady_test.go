@@ -19,7 +19,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// metadataOf is a whole answer about the topic; without it if leader is absent.
+// metadataResponse builds a response for [topic] with one {leader, leader epoch}
+// pair per partition. It omits the topic if leaders is empty.
 func (w *world) metadataOf(kreq kmsg.Request, id [16]byte, leaders ...[2]int32) *kmsg.MetadataResponse {
 	resp := kreq.ResponseKind().(*kmsg.MetadataResponse)
 	resp.ClusterID = kmsg.StringPtr("kfake")
@@ -47,7 +48,8 @@ func (w *world) metadataOf(kreq kmsg.Request, id [16]byte, leaders ...[2]int32) 
 	return resp
 }
 
-// answerMetadata makes every Metadata answer, given its number from 0.
+// stubMetadata handles all Metadata requests with fn. nth is the number of
+// earlier requests.
 func (w *world) answerMetadata(fn func(kreq *kmsg.MetadataRequest, nth int) *kmsg.MetadataResponse) {
 	var nth atomic.Int32
 	w.ControlKey(int16(kmsg.Metadata), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
@@ -56,7 +58,7 @@ func (w *world) answerMetadata(fn func(kreq *kmsg.MetadataRequest, nth int) *kms
 	})
 }
 
-// startsAt reads partitions 0 up to n of the topic from offset 0.
+// firstPartitions assigns the first n partitions of [topic] at offset 0.
 func startsAt(n int32) kgo.Opt {
 	from := make(map[int32]kgo.Offset)
 	for i := range n {
@@ -67,9 +69,9 @@ func startsAt(n int32) kgo.Opt {
 
 var quick = []kgo.Opt{kgo.MetadataMaxAge(2 * time.Second), kgo.MetadataMinAge(time.Second)}
 
-// A broker that has just started may not know a topic for a moment. Source:
+// A broker that has just started may briefly omit a topic. Source:
 // kgo.ConsiderMissingTopicDeletedAfter.
-func TestTopicOfAPatternThatIsMissingOnceIsReadOn(t *testing.T) {
+func TestBrieflyMissingRegexTopicKeepsPosition(t *testing.T) {
 	for name, start := range map[string]kgo.Offset{"start": kgo.NewOffset().AtStart(), "end": kgo.NewOffset().AtEnd()} {
 		t.Run(name, func(t *testing.T) { missOnce(t, start) })
 	}
@@ -89,17 +91,17 @@ func missOnce(t *testing.T, start kgo.Offset) {
 		if start == kgo.NewOffset().AtStart() {
 			require.Equal(t, span(0, 2), readOffsets(t, c, 3))
 		} else {
-			eventually(t, "start at the end", func() bool { return position(c).Next == 3 })
+			eventually(t, "the start offset", func() bool { return position(c).Next == 3 })
 		}
 		drop.Store(2)
-		eventually(t, "an answer without the topic", func() bool { return drop.Load() < 0 })
+		eventually(t, "a response without the topic", func() bool { return drop.Load() < 0 })
 		w.change(func() { f.log, f.lso, f.hw = batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5)}, 6, 6 })
 		require.Equal(t, span(3, 5), readOffsets(t, c, 3))
 		silent(t, c, 10*time.Second)
 	})
 }
 
-func TestTopicOfAPatternThatStaysMissingIsForgotten(t *testing.T) {
+func TestMissingRegexTopicIsEventuallyRemoved(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 2))
 		var gone atomic.Bool
@@ -112,11 +114,11 @@ func TestTopicOfAPatternThatStaysMissingIsForgotten(t *testing.T) {
 		c := w.consumer(append(quick, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), kgo.ConsiderMissingTopicDeletedAfter(10*time.Second))...)
 		require.Equal(t, span(0, 2), readOffsets(t, c, 3))
 		gone.Store(true)
-		eventually(t, "the topic to be forgotten", func() bool { return len(c.Positions()) == 0 })
+		eventually(t, "the topic to be removed", func() bool { return len(c.Positions()) == 0 })
 	})
 }
 
-func TestBrokerThatIsBehindDoesNotRecreateATopic(t *testing.T) {
+func TestPreviousTopicIDIsNotTreatedAsRecreation(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 2))
 		old := w.id
@@ -139,7 +141,7 @@ func TestBrokerThatIsBehindDoesNotRecreateATopic(t *testing.T) {
 		require.Equal(t, span(0, 2), readOffsets(t, c, 3))
 		require.Len(t, hook.all(), 1)
 		state.Store(2)
-		eventually(t, "answers of a broker that is behind", func() bool { return stale.Load() >= 2 })
+		eventually(t, "stale Metadata responses", func() bool { return stale.Load() >= 2 })
 		state.Store(1)
 		silent(t, c, 20*time.Second)
 		require.Len(t, hook.all(), 1)
@@ -147,8 +149,8 @@ func TestBrokerThatIsBehindDoesNotRecreateATopic(t *testing.T) {
 	})
 }
 
-// Source: twmb/franz-go#119: a cluster can lose its epochs for good.
-func TestLeaderEpochThatGoesBackForGoodIsBelieved(t *testing.T) {
+// A cluster can permanently lose its leader epochs. Source: twmb/franz-go#119.
+func TestPersistentlyLowerLeaderEpochIsAccepted(t *testing.T) {
 	inWorld(t, 2, 1, func(t *testing.T, w *world) {
 		var back atomic.Bool
 		w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
@@ -177,7 +179,7 @@ func TestLeaderEpochThatGoesBackForGoodIsBelieved(t *testing.T) {
 	}, kfake.Ports(9092, 9093))
 }
 
-func TestSilentBrokerHoldsUpNoOtherStart(t *testing.T) {
+func TestHangingListOffsetsDoesNotDelayOtherBrokers(t *testing.T) {
 	inWorld(t, 2, 2, func(t *testing.T, w *world) {
 		require.NoError(t, w.MoveTopicPartition(topic, 0, 0))
 		require.NoError(t, w.MoveTopicPartition(topic, 1, 1))
@@ -189,7 +191,7 @@ func TestSilentBrokerHoldsUpNoOtherStart(t *testing.T) {
 			if w.CurrentNode() != 1 {
 				return nil, nil, false
 			}
-			w.SleepControl(func() { <-silence }) // as behind a cut network
+			w.SleepControl(func() { <-silence }) // simulates a network partition
 			w.KeepControl()
 			return nil, errors.New("gone"), true
 		})
@@ -200,9 +202,9 @@ func TestSilentBrokerHoldsUpNoOtherStart(t *testing.T) {
 	}, kfake.Ports(9092, 9093))
 }
 
-// A broker that was stopped, not killed, takes requests and answers none; kgo may
-// well ask it several times in a row.
-func TestBrokersThatKeepSilentAboutMetadataCostASecondEach(t *testing.T) {
+// A suspended broker accepts requests but never responds, and kgo may pick it
+// several times in a row. Each such broker may add about a second.
+func TestMetadataRefreshSkipsUnresponsiveBrokers(t *testing.T) {
 	inWorld(t, 3, 1, func(t *testing.T, w *world) {
 		old := w.LeaderFor(topic, 0)
 		next := (old + 1) % 3
@@ -213,7 +215,7 @@ func TestBrokersThatKeepSilentAboutMetadataCostASecondEach(t *testing.T) {
 				return nil, nil, false
 			}
 			w.SleepControl(func() { <-w.over })
-			return nil, errors.New("the test is over"), true
+			return nil, errors.New("test finished"), true
 		})
 		f := w.script(0, func(a ask) *kmsg.FetchResponseTopicPartition {
 			if a.node == old && silent.Load() {
@@ -226,7 +228,7 @@ func TestBrokersThatKeepSilentAboutMetadataCostASecondEach(t *testing.T) {
 		for i := range readers {
 			readers[i] = w.consumer(startAt(0))
 			require.Equal(t, span(0, 4), readOffsets(t, readers[i], 5))
-			for range i { // kgo asks brokers in turn, seeds between them
+			for range i { // varies the position in kgo's rotation of brokers and seeds
 				require.NoError(t, readers[i].Ping(t.Context()))
 			}
 		}
@@ -241,7 +243,7 @@ func TestBrokersThatKeepSilentAboutMetadataCostASecondEach(t *testing.T) {
 	})
 }
 
-func TestPauseKeepsALossThatNobodyHeardOf(t *testing.T) {
+func TestPauseKeepsPendingDataLossError(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 9))
 		var hook resetHook
@@ -259,13 +261,13 @@ func TestPauseKeepsALossThatNobodyHeardOf(t *testing.T) {
 	})
 }
 
-func TestPartitionThatIsAskedForAloneStopsWhenItWaits(t *testing.T) {
+func TestTailProbeStopsAtEndOffset(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.script(0, func(a ask) *kmsg.FetchResponseTopicPartition {
 			if a.nth == 0 {
 				return nothing(5, 5)
 			}
-			return nothing(0, 0) // its end went back: at it there is nothing to find out
+			return nothing(0, 0) // the end offset drops to the position, so there is no tail to probe
 		})
 		f := w.forge(1, batchtest.Data(0, 4))
 		c := w.consumer(startsAt(2))
@@ -275,7 +277,7 @@ func TestPartitionThatIsAskedForAloneStopsWhenItWaits(t *testing.T) {
 	})
 }
 
-func TestCompactedTailIsFoundBesideIdleAndBusyPartitions(t *testing.T) {
+func TestCompactedTailIsDetectedAmongOtherPartitions(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		w.enableCompaction()
 		w.script(0, func(ask) *kmsg.FetchResponseTopicPartition { return nothing(0, 0) })
@@ -285,9 +287,9 @@ func TestCompactedTailIsFoundBesideIdleAndBusyPartitions(t *testing.T) {
 			p.HighWatermark, p.LastStableOffset = a.offset+1, a.offset+1
 			return p
 		})
-		w.change(func() { w.slow = 50 * time.Millisecond }) // busy, in the bubble's time
+		w.change(func() { w.slow = 50 * time.Millisecond }) // lets the fake clock advance between fetches
 		c := w.consumer(startsAt(3))
-		eventually(t, "the tail", func() bool {
+		eventually(t, "the compacted tail to be detected", func() bool {
 			poll(c, 100*time.Millisecond)
 			p, known := c.Position(topic, 1)
 			return known && p.CaughtUp()
@@ -295,22 +297,22 @@ func TestCompactedTailIsFoundBesideIdleAndBusyPartitions(t *testing.T) {
 	})
 }
 
-func TestRewindBeforeAnythingWasPolledGoesByWhatIsBuffered(t *testing.T) {
+func TestRewindBeforeFirstPollUsesBufferedRecords(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 49), batchtest.Data(50, 99), batchtest.Data(100, 104))
 		var hook resetHook
 		c := w.consumer(startAt(100), kgo.ConsumeResetOffset(kgo.RewindOffset(0)), rcconsumer.WithHooks(&hook))
-		eventually(t, "the first answer", func() bool { return position(c).HighWatermark == 105 })
+		eventually(t, "the first response", func() bool { return position(c).HighWatermark == 105 })
 		w.change(func() { f.log, f.lso, f.hw = f.log[:2], 100, 100 })
 		eventually(t, "the reset", func() bool { return len(hook.all()) > 0 })
 		require.Equal(t, span(100, 104), readOffsets(t, c, 5))
 		var lost *kgo.ErrDataLoss
 		require.ErrorAs(t, failed(t, c).Err, &lost)
-		require.Equal(t, int64(100), lost.ResetTo, "not the log start: records up to 104 were read")
+		require.Equal(t, int64(100), lost.ResetTo, "must rewind from the buffered records, not to the log start offset")
 	})
 }
 
-func TestPausedPartitionThatRestsHoldsNoMemory(t *testing.T) {
+func TestPausedStoppedPartitionReleasesBuffer(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		w.script(0, func(a ask) *kmsg.FetchResponseTopicPartition {
 			if a.offset > 0 {
@@ -322,7 +324,7 @@ func TestPausedPartitionThatRestsHoldsNoMemory(t *testing.T) {
 		})
 		f := w.forge(1)
 		c := w.consumer(startsAt(2), rcconsumer.BufferBytes(6600), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
-		eventually(t, "the first answer", func() bool { return position(c).HighWatermark == 3 })
+		eventually(t, "the first response", func() bool { return position(c).HighWatermark == 3 })
 		c.PauseFetchPartitions(map[string][]int32{topic: {0}})
 		w.change(func() { f.log, f.hw, f.lso = batchtest.Log{batchtest.Data(0, 4)}, 5, 5 })
 		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
@@ -333,7 +335,7 @@ func TestPausedPartitionThatRestsHoldsNoMemory(t *testing.T) {
 	})
 }
 
-// partitionErrors notes which partitions an error was told of.
+// partitionErrors records the latest OnFetchError error of each partition.
 type partitionErrors struct {
 	mu  sync.Mutex
 	all map[int32]error
@@ -351,7 +353,7 @@ func (h *partitionErrors) of(partition int32) error {
 	return h.all[partition]
 }
 
-func TestPartitionsWithoutALeaderAreTold(t *testing.T) {
+func TestLeaderlessPartitionsAreReported(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 			return w.metadataOf(req, w.id, [2]int32{-1, 4})
@@ -360,22 +362,22 @@ func TestPartitionsWithoutALeaderAreTold(t *testing.T) {
 		c := w.consumer(rcconsumer.WithHooks(told), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
 			topic: {0: kgo.NewOffset().At(0), 77: kgo.NewOffset().At(0)},
 		}))
-		eventually(t, "both", func() bool { return told.of(0) != nil && told.of(77) != nil })
+		eventually(t, "both partitions", func() bool { return told.of(0) != nil && told.of(77) != nil })
 		require.ErrorIs(t, told.of(0), kerr.LeaderNotAvailable)
 		require.ErrorIs(t, told.of(77), kerr.UnknownTopicOrPartition)
 		silent(t, c, 10*time.Second)
 	})
 }
 
-// slowCodec takes its time, so that answers arrive while a poll decodes.
+// slowCodec delays decompression, so that responses arrive while a poll decodes.
 type slowCodec struct{}
 
 func (slowCodec) Decompress(b []byte, c kgo.CompressionCodecType) ([]byte, error) {
-	time.Sleep(2 * time.Second) // in the bubble's time
+	time.Sleep(2 * time.Second) // fake clock
 	return kgo.DefaultDecompressor().Decompress(b, c)
 }
 
-func TestErrorDoesNotCatchUpWithRecordsOfItsPartitionInOnePoll(t *testing.T) {
+func TestPollDoesNotMixPartitionRecordsAndError(t *testing.T) {
 	inWorld(t, 1, 2, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 2).Codec(batchtest.Gzip), batchtest.Data(3, 5).Flip(30))
 		f.batches = 1
@@ -399,7 +401,7 @@ func TestErrorDoesNotCatchUpWithRecordsOfItsPartitionInOnePoll(t *testing.T) {
 	})
 }
 
-// batchReads notes what kgo's hook is told.
+// batchReads records the metrics passed to OnFetchBatchRead.
 type batchReads struct {
 	mu  sync.Mutex
 	all []kgo.FetchBatchMetrics
@@ -411,7 +413,7 @@ func (h *batchReads) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m
 	h.all = append(h.all, m)
 }
 
-func TestBatchReadHookIsToldOfKeptBatchesAsKgoDoes(t *testing.T) {
+func TestBatchReadHookMatchesKgo(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1), batchtest.Data(11, 19).Codec(batchtest.Gzip))
 		f.aborted = batchtest.Aborted(1, 5)

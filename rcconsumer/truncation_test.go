@@ -16,17 +16,17 @@ import (
 
 type epochEnds = map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition
 
-// truncated is what a client makes of a log that was cut.
+// truncationResult describes how a client handled a log truncation.
 type truncated struct {
 	lost   *kgo.ErrDataLoss
-	failed error // another error
-	asked  int64 // first offset that was fetched under the new leader epoch
+	failed error // any other poll error
+	asked  int64 // first fetch offset in the new leader epoch
 	got    []int64
 }
 
-// cut reads offsets 0 to 99, written in leader epoch 7, and has the log end at
-// 60 then. Epoch 8 writes 60 to 109, so that 100 is in the log once more.
-// Metadata has no leader and no epoch in between, several times.
+// runTruncation consumes offsets 0-99 of leader epoch 7 and then truncates the
+// log to 60. Epoch 8 writes 60-109, so offset 100 is in range again. In between,
+// several Metadata responses have no leader or epoch.
 func cut(t *testing.T, plain bool, end *kmsg.OffsetForLeaderEpochResponseTopicPartition, opts ...kgo.Opt) (r truncated, moves [][2]int64, asks []epochAsk) {
 	t.Helper()
 	makeWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -44,7 +44,7 @@ func cut(t *testing.T, plain bool, end *kmsg.OffsetForLeaderEpochResponseTopicPa
 		before := 0
 		w.see(func() { before = w.metadata })
 		lead([2]int32{-1, -1})
-		eventually(t, "six answers without a leader", func() (done bool) {
+		eventually(t, "six Metadata responses without a leader", func() (done bool) {
 			w.see(func() { done = w.metadata >= before+7 })
 			return done
 		})
@@ -62,7 +62,7 @@ func cut(t *testing.T, plain bool, end *kmsg.OffsetForLeaderEpochResponseTopicPa
 	return r, moves, asks
 }
 
-// either is our consumer, or kgo's own client.
+// newPoller returns a Consumer, or a kgo.Client if useKgo is set.
 func (w *world) either(plain bool, opts []kgo.Opt, hook *resetHook) poller {
 	if plain {
 		return w.client(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
@@ -70,7 +70,7 @@ func (w *world) either(plain bool, opts []kgo.Opt, hook *resetHook) poller {
 	return w.consumer(append(opts, rcconsumer.WithHooks(hook))...)
 }
 
-// read polls for d and keeps what comes.
+// read polls for d and stores the offsets and errors.
 func (r *truncated) read(t *testing.T, c poller, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
@@ -96,9 +96,9 @@ func resets() map[string][]kgo.Opt {
 	}
 }
 
-// Sources: twmb/franz-go#1331, the truncation missed after metadata without
-// epochs; Kafka's FetcherTest testTruncationDetected.
-func TestTruncationBehindTheReaderIsALossWhateverThePolicy(t *testing.T) {
+// Sources: twmb/franz-go#1331 (truncation missed after metadata without epochs),
+// Kafka's FetcherTest testTruncationDetected.
+func TestTruncationBelowPositionIsDataLoss(t *testing.T) {
 	for name, opts := range resets() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -108,7 +108,7 @@ func TestTruncationBehindTheReaderIsALossWhateverThePolicy(t *testing.T) {
 			}, ours.lost)
 			require.NoError(t, ours.failed)
 			require.Equal(t, span(60, 109), ours.got)
-			require.Equal(t, int64(60), ours.asked, "nothing is fetched before the leader has spoken")
+			require.Equal(t, int64(60), ours.asked, "no Fetch may precede the validation")
 			require.Equal(t, [][2]int64{{100, 60}}, moves)
 			require.Len(t, asks, 1)
 			require.Equal(t, epochAsk{current: 8, epoch: 7, replica: -1, version: 4}, asks[0])
@@ -120,11 +120,11 @@ func TestTruncationBehindTheReaderIsALossWhateverThePolicy(t *testing.T) {
 	}
 }
 
-// Kafka's OffsetFetcherTest, testOffsetValidation: a leader that knows an end at
-// or behind the position has it all.
-func TestPositionThatTheLeaderHasIsReadOn(t *testing.T) {
+// The position is valid if its epoch ends at or after it. Source: Kafka's
+// OffsetFetcherTest testOffsetValidation.
+func TestValidPositionIsKept(t *testing.T) {
 	for name, end := range map[string]*kmsg.OffsetForLeaderEpochResponseTopicPartition{
-		"at the end": endOf(7, 100), "in front of the end": endOf(7, 105), "an earlier epoch": endOf(5, 103),
+		"at the end": endOf(7, 100), "before the end": endOf(7, 105), "an earlier epoch": endOf(5, 103),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -138,13 +138,12 @@ func TestPositionThatTheLeaderHasIsReadOn(t *testing.T) {
 	}
 }
 
-// An epoch that the leader knows nothing of is handled by the reset policy.
-func TestEpochThatTheLeaderDoesNotKnowIsTreatedAsOutOfRange(t *testing.T) {
+func TestUnknownEpochFollowsResetPolicy(t *testing.T) {
 	for name, opts := range resets() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			ours, moves, _ := cut(t, false, endOf(-1, -1), opts...)
-			if name == "none" { // kgo reads on, from a log that is not the one it has read
+			if name == "none" { // kgo instead keeps consuming the diverged log
 				require.Nil(t, ours.lost)
 				var e *rcconsumer.LogTruncationError
 				require.ErrorAs(t, ours.failed, &e)
@@ -162,7 +161,8 @@ func TestEpochThatTheLeaderDoesNotKnowIsTreatedAsOutOfRange(t *testing.T) {
 	}
 }
 
-// startWithEpoch starts at 100 after epoch 4; the leader is of epoch 5.
+// startWithEpoch starts a client at offset 100 with leader epoch 4. The current
+// leader epoch is 5.
 func startWithEpoch(t *testing.T, plain bool, end *kmsg.OffsetForLeaderEpochResponseTopicPartition, opts ...kgo.Opt) (r truncated, moves [][2]int64, asks []epochAsk) {
 	t.Helper()
 	makeWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -179,8 +179,8 @@ func startWithEpoch(t *testing.T, plain bool, end *kmsg.OffsetForLeaderEpochResp
 	return r, moves, asks
 }
 
-// Sources: librdkafka#5158, KAFKA-20507, KAFKA-19902, mirus#61: a start that is
-// no longer in the log reset everything.
+// Sources: librdkafka#5158, KAFKA-20507, KAFKA-19902 and mirus#61, where a
+// truncated start offset caused a full reset.
 func TestStartWithAnEpochIsValidated(t *testing.T) {
 	for name, opts := range resets() {
 		t.Run(name, func(t *testing.T) {
@@ -196,7 +196,7 @@ func TestStartWithAnEpochIsValidated(t *testing.T) {
 	}
 }
 
-func TestStartWithAnEpochThatTheLeaderDoesNotKnowIsKept(t *testing.T) {
+func TestStartWithUnknownEpochIsKept(t *testing.T) {
 	for name, opts := range resets() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -218,7 +218,7 @@ func TestSetOffsetsWithAnEpochIsValidated(t *testing.T) {
 		w.ends(epochEnds{4: endOf(4, 80)})
 		c := w.consumer(startAt(0))
 		require.Equal(t, span(0, 119), readOffsets(t, c, 120))
-		seek(c, 90) // without an epoch there is nothing to ask
+		seek(c, 90) // a seek without an epoch is not validated
 		require.Equal(t, span(90, 119), readOffsets(t, c, 30))
 		require.Empty(t, w.epochAsks())
 		before := len(w.asks(f))
@@ -229,7 +229,7 @@ func TestSetOffsetsWithAnEpochIsValidated(t *testing.T) {
 		require.Equal(t, [2]int64{80, 4}, [2]int64{position(c).Next, int64(position(c).NextEpoch)})
 		require.Equal(t, span(80, 119), readOffsets(t, c, 40))
 		for _, a := range w.asks(f)[before:] {
-			require.NotEqual(t, int64(90), a.offset, "nothing is fetched before the leader has spoken")
+			require.NotEqual(t, int64(90), a.offset, "no Fetch may precede the validation")
 		}
 		require.Len(t, w.epochAsks(), 1)
 		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: 4, Offset: 80}}})
@@ -238,8 +238,8 @@ func TestSetOffsetsWithAnEpochIsValidated(t *testing.T) {
 	})
 }
 
-// What the leader itself has named needs no second word.
-func TestListedStartIsNotValidatedBeforeTheLeaderChanges(t *testing.T) {
+// An offset from the current leader's ListOffsets response needs no validation.
+func TestListedOffsetIsValidatedOnlyAfterLeaderChange(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 4, written(4, 0, 9))
@@ -253,7 +253,7 @@ func TestListedStartIsNotValidatedBeforeTheLeaderChanges(t *testing.T) {
 		require.Equal(t, int32(4), position(c).NextEpoch)
 		silent(t, c, 5*time.Second)
 		require.Empty(t, w.epochAsks())
-		w.becomes(f, 5, written(4, 0, 5), written(5, 6, 14)) // 10 is in the log, but another one
+		w.becomes(f, 5, written(4, 0, 5), written(5, 6, 14)) // offset 10 is in range, but the log has diverged
 		lead([2]int32{0, 5})
 		var lost *kgo.ErrDataLoss
 		require.ErrorAs(t, failed(t, c).Err, &lost)
@@ -261,8 +261,8 @@ func TestListedStartIsNotValidatedBeforeTheLeaderChanges(t *testing.T) {
 	})
 }
 
-// Only what was handed out can be lost: what is buffered is fetched anew.
-func TestBufferedRecordsBeyondTheEndAreFetchedAnewWithoutAnError(t *testing.T) {
+// Truncation is data loss only if a poll has returned the truncated records.
+func TestTruncatedBufferIsRefetchedWithoutError(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 7, written(7, 0, 99))
@@ -273,8 +273,8 @@ func TestBufferedRecordsBeyondTheEndAreFetchedAnewWithoutAnError(t *testing.T) {
 		require.Equal(t, span(0, 9), offsets(c.PollRecords(t.Context(), 10)))
 		w.becomes(f, 8, written(7, 0, 59), written(8, 60, 109))
 		lead([2]int32{0, 8})
-		eventually(t, "both questions", func() bool { return len(w.epochAsks()) == 2 })
-		eventually(t, "the new end", func() bool { return position(c).HighWatermark == 110 })
+		eventually(t, "both OffsetForLeaderEpoch requests", func() bool { return len(w.epochAsks()) == 2 })
+		eventually(t, "the new end offset", func() bool { return position(c).HighWatermark == 110 })
 		for i, r := range read(t, c, 100) {
 			require.Equal(t, int64(10+i), r.Offset)
 			require.Equal(t, r.Offset >= 60, r.LeaderEpoch == 8, "offset %d", r.Offset)
@@ -285,8 +285,8 @@ func TestBufferedRecordsBeyondTheEndAreFetchedAnewWithoutAnError(t *testing.T) {
 	})
 }
 
-// The epoch of what was handed out may be another than that of what is buffered.
-func TestWhatWasHandedOutIsValidatedByItsOwnEpoch(t *testing.T) {
+// Returned records and buffered records may have different leader epochs.
+func TestPositionIsValidatedWithItsEpoch(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 7, written(3, 0, 49), written(7, 50, 99))
@@ -296,7 +296,7 @@ func TestWhatWasHandedOutIsValidatedByItsOwnEpoch(t *testing.T) {
 		require.Equal(t, span(0, 29), offsets(c.PollRecords(t.Context(), 30)))
 		w.becomes(f, 8, written(3, 0, 19), written(5, 20, 39), written(8, 40, 59))
 		lead([2]int32{0, 8})
-		eventually(t, "both questions", func() bool { return len(w.epochAsks()) == 2 })
+		eventually(t, "both OffsetForLeaderEpoch requests", func() bool { return len(w.epochAsks()) == 2 })
 		var lost *kgo.ErrDataLoss
 		require.ErrorAs(t, failed(t, c).Err, &lost)
 		require.Equal(t, kgo.ErrDataLoss{Topic: topic, ConsumedTo: 30, ConsumedToEpoch: 3, ResetTo: 20, ResetToEpoch: 3}, *lost)
@@ -305,8 +305,7 @@ func TestWhatWasHandedOutIsValidatedByItsOwnEpoch(t *testing.T) {
 	})
 }
 
-// Of an epoch that the leader does not know nothing is handed out any more.
-func TestBufferedRecordsOfAnUnknownEpochAreFetchedAnew(t *testing.T) {
+func TestBufferedRecordsWithUnknownEpochAreRefetched(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 7, written(3, 0, 49), written(7, 50, 99))
@@ -316,8 +315,8 @@ func TestBufferedRecordsOfAnUnknownEpochAreFetchedAnew(t *testing.T) {
 		require.Equal(t, span(0, 29), offsets(c.PollRecords(t.Context(), 30)))
 		w.becomes(f, 8, written(3, 0, 49), written(8, 50, 69))
 		lead([2]int32{0, 8})
-		eventually(t, "both questions", func() bool { return len(w.epochAsks()) == 2 })
-		eventually(t, "the new end", func() bool { return position(c).HighWatermark == 70 })
+		eventually(t, "both OffsetForLeaderEpoch requests", func() bool { return len(w.epochAsks()) == 2 })
+		eventually(t, "the new end offset", func() bool { return position(c).HighWatermark == 70 })
 		for i, r := range read(t, c, 40) {
 			require.Equal(t, int64(30+i), r.Offset)
 			require.Equal(t, r.Offset >= 50, r.LeaderEpoch == 8)
@@ -325,7 +324,7 @@ func TestBufferedRecordsOfAnUnknownEpochAreFetchedAnew(t *testing.T) {
 	})
 }
 
-func TestBufferedRecordsAreHandedOutUntilTheLeaderHasSpoken(t *testing.T) {
+func TestBufferedRecordsAreReturnedDuringValidation(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 7, written(7, 0, 99))
@@ -337,20 +336,20 @@ func TestBufferedRecordsAreHandedOutUntilTheLeaderHasSpoken(t *testing.T) {
 		require.Equal(t, span(0, 9), offsets(c.PollRecords(t.Context(), 10)))
 		w.becomes(f, 8, written(7, 0, 59), written(8, 60, 109))
 		lead([2]int32{0, 8})
-		eventually(t, "the question", func() bool { return len(w.epochAsks()) == 1 })
+		eventually(t, "the request", func() bool { return len(w.epochAsks()) == 1 })
 		fetches := len(w.asks(f))
-		require.Equal(t, span(10, 79), offsets(c.PollRecords(t.Context(), 70)), "they were fetched from the leader of their time")
+		require.Equal(t, span(10, 79), offsets(c.PollRecords(t.Context(), 70)), "records from the previous leader stay available")
 		letGo()
-		eventually(t, "the loss", func() bool { return len(hook.all()) == 1 })
+		eventually(t, "the loss to be detected", func() bool { return len(hook.all()) == 1 })
 		var lost *kgo.ErrDataLoss
 		require.ErrorAs(t, failed(t, c).Err, &lost)
 		require.Equal(t, [2]int64{80, 60}, [2]int64{lost.ConsumedTo, lost.ResetTo})
 		require.Equal(t, span(60, 109), readOffsets(t, c, 50))
-		require.Equal(t, int64(60), w.asks(f)[fetches].offset, "nothing was fetched meanwhile")
+		require.Equal(t, int64(60), w.asks(f)[fetches].offset, "no Fetch may be sent during the validation")
 	})
 }
 
-func TestReportedEndsGoBackAfterATruncation(t *testing.T) {
+func TestEndOffsetsDecreaseAfterTruncation(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 4, written(4, 0, 99))
@@ -361,16 +360,16 @@ func TestReportedEndsGoBackAfterATruncation(t *testing.T) {
 		w.becomes(f, 5, written(4, 0, 59))
 		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: 4, Offset: 100}}})
 		failed(t, c)
-		eventually(t, "the new ends", func() bool {
+		eventually(t, "the new end offsets", func() bool {
 			p := position(c)
 			return p.HighWatermark == 60 && p.LastStableOffset == 60 && p.CaughtUp()
 		})
 	})
 }
 
-// A follower's log may be another than its leader's for a moment.
-func TestDivergingEpochOfAFollowerIsALossOnlyIfTheLeaderSaysSo(t *testing.T) {
-	for name, end := range map[string]int64{"says no": 10, "says so": 3} {
+// A follower's log may briefly diverge from the leader's.
+func TestFollowerDivergingEpochIsConfirmedByLeader(t *testing.T) {
+	for name, end := range map[string]int64{"not confirmed": 10, "confirmed": 3} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 3, 1, func(t *testing.T, w *world) {
 				f := preferring(w, follower, written(0, 0, 4), func(a ask) *kmsg.FetchResponseTopicPartition {
@@ -398,9 +397,9 @@ func TestDivergingEpochOfAFollowerIsALossOnlyIfTheLeaderSaysSo(t *testing.T) {
 	}
 }
 
-// Only replicas ask for a diverging epoch; a broker that sends one all the same
-// has another log.
-func TestDivergingEpochInAFetchAnswerIsATruncation(t *testing.T) {
+// Brokers normally send DivergingEpoch only to replicas. If a consumer receives
+// one, the log has diverged.
+func TestDivergingEpochIsTruncation(t *testing.T) {
 	diverging := func(epoch int32, end int64) *kmsg.FetchResponseTopicPartition {
 		sp := batchtest.Log{batchtest.Data(100, 104)}.Partition(nil)
 		sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = epoch, end
@@ -415,8 +414,8 @@ func TestDivergingEpochInAFetchAnswerIsATruncation(t *testing.T) {
 			})
 		})
 	}
-	// from makes the log's end say that it diverges, from now on. The log changes
-	// with it: a fetch between the two would be beyond its end.
+	// diverge replaces the log and returns sp for fetches at offset 100. Both
+	// change atomically, because a fetch in between would be out of range.
 	from := func(w *world, f *forged, sp *kmsg.FetchResponseTopicPartition, first, last int64) {
 		w.change(func() {
 			f.log = written(0, first, last)
@@ -429,7 +428,7 @@ func TestDivergingEpochInAFetchAnswerIsATruncation(t *testing.T) {
 			}
 		})
 	}
-	run("handed out", func(t *testing.T, w *world, c *rcconsumer.Consumer, f *forged) {
+	run("already returned", func(t *testing.T, w *world, c *rcconsumer.Consumer, f *forged) {
 		require.Equal(t, span(0, 99), readOffsets(t, c, 100))
 		from(w, f, diverging(0, 60), 0, 59)
 		var lost *kgo.ErrDataLoss
@@ -439,20 +438,20 @@ func TestDivergingEpochInAFetchAnswerIsATruncation(t *testing.T) {
 		require.Equal(t, int64(60), position(c).Next)
 	})
 	run("only buffered", func(t *testing.T, w *world, c *rcconsumer.Consumer, f *forged) {
-		eventually(t, "all of the log", func() bool { return len(w.asks(f)) == 2 })
+		eventually(t, "the whole log to be fetched", func() bool { return len(w.asks(f)) == 2 })
 		require.Equal(t, span(0, 9), offsets(c.PollRecords(t.Context(), 10)))
 		from(w, f, diverging(0, 60), 0, 69)
-		eventually(t, "a question about what was handed out", func() bool { return len(w.epochAsks()) == 1 })
+		eventually(t, "validation of the position", func() bool { return len(w.epochAsks()) == 1 })
 		require.Equal(t, span(10, 69), readOffsets(t, c, 60))
 	})
-	run("nonsense", func(t *testing.T, w *world, c *rcconsumer.Consumer, f *forged) {
+	run("end offset above the position", func(t *testing.T, w *world, c *rcconsumer.Consumer, f *forged) {
 		from(w, f, diverging(0, 150), 0, 99)
 		require.Equal(t, span(0, 99), readOffsets(t, c, 100))
 		silent(t, c, 10*time.Second)
 		require.LessOrEqual(t, w.during(10*time.Second), 6)
 		require.Equal(t, int64(100), position(c).Next)
 	})
-	run("half", func(t *testing.T, w *world, c *rcconsumer.Consumer, f *forged) {
+	run("epoch without an end offset", func(t *testing.T, w *world, c *rcconsumer.Consumer, f *forged) {
 		from(w, f, diverging(3, -1), 0, 99)
 		require.Equal(t, span(0, 99), readOffsets(t, c, 100))
 		silent(t, c, 10*time.Second)
@@ -460,14 +459,14 @@ func TestDivergingEpochInAFetchAnswerIsATruncation(t *testing.T) {
 	})
 }
 
-func TestBufferedRecordsThatAreDroppedLeaveTheirRoom(t *testing.T) {
+func TestTruncationReleasesBuffer(t *testing.T) {
 	big := func(epoch int32, first, last int64) (log batchtest.Log) {
 		for o := first; o <= last; o++ {
 			log = append(log, batchtest.Data(o, o).Size(2000).LeaderEpoch(epoch))
 		}
 		return log
 	}
-	for name, opt := range map[string]kgo.Opt{"of the consumer": rcconsumer.BufferBytes(15000), "of the partition": kgo.FetchMaxPartitionBytes(12000)} {
+	for name, opt := range map[string]kgo.Opt{"consumer limit": rcconsumer.BufferBytes(15000), "partition limit": kgo.FetchMaxPartitionBytes(12000)} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
 				f := w.forge(0)
@@ -491,14 +490,14 @@ func TestBufferedRecordsThatAreDroppedLeaveTheirRoom(t *testing.T) {
 				require.Greater(t, full, int64(4))
 				w.becomes(f, 8, big(7, 0, 0), big(8, 1, 19))
 				lead([2]int32{0, 8})
-				c.PollRecords(shortly(t), 1) // makes room for one more fetch, which finds the new leader
+				c.PollRecords(shortly(t), 1) // frees space for one more fetch, which detects the leader change
 				eventually(t, "a full buffer again", func() bool { return furthest(8) >= full })
 			})
 		})
 	}
 }
 
-func TestBatchThatIsBeingDecodedWhenTheLeaderSpeaksIsNotHandedOut(t *testing.T) {
+func TestTruncationDiscardsBatchBeingDecoded(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 7, written(7, 0, 9), batchtest.Log{batchtest.Data(10, 19).LeaderEpoch(7).Codec(batchtest.Gzip)})
@@ -510,8 +509,8 @@ func TestBatchThatIsBeingDecodedWhenTheLeaderSpeaksIsNotHandedOut(t *testing.T) 
 		letGo := w.holdEpochs(0)
 		w.becomes(f, 8, written(7, 0, 9), written(8, 10, 14))
 		lead([2]int32{0, 8})
-		eventually(t, "the question", func() bool { return len(w.epochAsks()) == 1 })
-		time.AfterFunc(time.Second, letGo) // half way through the decoding
+		eventually(t, "the request", func() bool { return len(w.epochAsks()) == 1 })
+		time.AfterFunc(time.Second, letGo) // halfway through decoding
 		for _, r := range read(t, c, 5) {
 			require.Equal(t, int32(8), r.LeaderEpoch, "offset %d", r.Offset)
 		}

@@ -17,12 +17,13 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// atEpoch starts at an offset of partition 0, after a leader epoch.
+// atEpoch assigns partition 0 at an offset with a leader epoch.
 func atEpoch(offset int64, epoch int32) kgo.Opt {
 	return startFrom(kgo.NewOffset().At(offset).WithEpoch(epoch))
 }
 
-// refuseEnds answers n times with an error, then that nothing was truncated.
+// failEpochQueries fails the first n OffsetForLeaderEpoch queries. Later ones
+// report no truncation.
 func (w *world) refuseEnds(code *kerr.Error, n int) {
 	w.change(func() {
 		w.epochs.end = func(a epochAsk) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
@@ -35,7 +36,7 @@ func (w *world) refuseEnds(code *kerr.Error, n int) {
 }
 
 // Source: Kafka's OffsetsForLeaderEpochUtils, handleResponse.
-func TestErrorsOfAValidationAreRetriedInSilence(t *testing.T) {
+func TestRetriableValidationErrorsAreNotReturned(t *testing.T) {
 	for _, code := range []*kerr.Error{
 		kerr.NotLeaderForPartition, kerr.FencedLeaderEpoch, kerr.UnknownLeaderEpoch, kerr.OffsetNotAvailable,
 		kerr.ReplicaNotAvailable, kerr.KafkaStorageError, kerr.LeaderNotAvailable, kerr.UnknownTopicOrPartition,
@@ -46,7 +47,7 @@ func TestErrorsOfAValidationAreRetriedInSilence(t *testing.T) {
 				w.refuseEnds(code, 4)
 				var hook errorHook
 				c := w.consumer(atEpoch(0, 0), rcconsumer.WithHooks(&hook))
-				eventually(t, "the first refusal", func() bool { return hook.saw(code) })
+				eventually(t, "the first error", func() bool { return hook.saw(code) })
 				before := 0
 				w.see(func() { before = w.metadata })
 				require.Empty(t, w.asks(f))
@@ -58,7 +59,7 @@ func TestErrorsOfAValidationAreRetriedInSilence(t *testing.T) {
 	}
 }
 
-func TestErrorOfAValidationThatStaysIsHandedOut(t *testing.T) {
+func TestNonRetriableValidationErrorIsReturned(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4))
 		w.refuseEnds(kerr.TopicAuthorizationFailed, 3)
@@ -78,7 +79,7 @@ func TestErrorOfAValidationThatStaysIsHandedOut(t *testing.T) {
 	})
 }
 
-func TestValidationThatAlwaysFailsIsAskedForSeldom(t *testing.T) {
+func TestValidationFailuresBackOff(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.UnknownLeaderEpoch, kerr.TopicAuthorizationFailed} {
 		t.Run(code.Message, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -94,7 +95,7 @@ func TestValidationThatAlwaysFailsIsAskedForSeldom(t *testing.T) {
 	}
 }
 
-func TestPartitionLeftOutOfAValidationIsAskedForAgain(t *testing.T) {
+func TestValidationRetriesOmittedPartition(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		w.change(func() { w.epochs.leaveOut = 2 })
@@ -108,15 +109,15 @@ func TestPartitionLeftOutOfAValidationIsAskedForAgain(t *testing.T) {
 	})
 }
 
-// Below version 3 a consumer needs a right on the whole cluster. The Java client
-// does not validate then.
-func TestBrokerThatIsTooOldIsNotAskedAboutEpochs(t *testing.T) {
+// Before v3, OffsetForLeaderEpoch requires a cluster ACL. The Java client also
+// skips validation in that case.
+func TestValidationIsSkippedForOldVersions(t *testing.T) {
 	versions := func(epochs int16) kgo.Opt {
 		v := kversion.Stable()
 		v.SetMaxKeyVersion(int16(kmsg.OffsetForLeaderEpoch), epochs)
 		return kgo.MaxVersions(v)
 	}
-	for name, opt := range map[string]kgo.Opt{"version 2": versions(2), "not at all": versions(-1)} {
+	for name, opt := range map[string]kgo.Opt{"client limited to v2": versions(2), "API disabled": versions(-1)} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
 				w.forge(0, batchtest.Data(0, 4))
@@ -128,7 +129,7 @@ func TestBrokerThatIsTooOldIsNotAskedAboutEpochs(t *testing.T) {
 			})
 		})
 	}
-	t.Run("the broker's version 2", func(t *testing.T) {
+	t.Run("broker limited to v2", func(t *testing.T) {
 		inWorld(t, 1, 1, func(t *testing.T, w *world) {
 			w.forge(0, batchtest.Data(0, 4))
 			w.capVersion(t, int16(kmsg.OffsetForLeaderEpoch), 2)
@@ -141,7 +142,7 @@ func TestBrokerThatIsTooOldIsNotAskedAboutEpochs(t *testing.T) {
 	})
 }
 
-// capVersion has brokers claim an older version of a request.
+// capVersion makes the brokers advertise a lower maximum version of an API.
 func (w *world) capVersion(t *testing.T, key, most int16) {
 	t.Helper()
 	cl := w.client()
@@ -162,7 +163,7 @@ func (w *world) capVersion(t *testing.T, key, most int16) {
 	})
 }
 
-func TestClusterWithoutLeaderEpochsIsNotAskedAboutThem(t *testing.T) {
+func TestValidationIsSkippedWithoutLeaderEpochs(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		w.leads([2]int32{0, -1})
@@ -189,7 +190,7 @@ func TestBatchesWithoutALeaderEpochAreNotValidated(t *testing.T) {
 	})
 }
 
-func TestLeaderWithoutAnEpochUndoesNoneThatIsKnown(t *testing.T) {
+func TestMetadataWithoutEpochKeepsKnownEpoch(t *testing.T) {
 	inWorld(t, 2, 1, func(t *testing.T, w *world) {
 		f := w.forge(0, batchtest.Data(0, 4))
 		lead := w.leads([2]int32{0, 7})
@@ -206,8 +207,8 @@ func TestLeaderWithoutAnEpochUndoesNoneThatIsKnown(t *testing.T) {
 	})
 }
 
-// KAFKA-7703 in kind: what comes late is about a position that nobody has.
-func TestSeekWinsOverAValidationOnItsWay(t *testing.T) {
+// As in KAFKA-7703, the late response refers to an obsolete position.
+func TestSeekOverridesInFlightValidation(t *testing.T) {
 	for name, epoch := range map[string]int32{"without an epoch": -1, "with an epoch": 3} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -218,14 +219,14 @@ func TestSeekWinsOverAValidationOnItsWay(t *testing.T) {
 				letGo := w.holdEpochs(0)
 				var hook resetHook
 				c := w.consumer(atEpoch(30, 4), rcconsumer.WithHooks(&hook))
-				eventually(t, "the question", func() bool { return len(w.epochAsks()) == 1 })
+				eventually(t, "the request", func() bool { return len(w.epochAsks()) == 1 })
 				c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: epoch, Offset: 35}}})
 				if epoch < 0 {
 					require.Equal(t, span(35, 49), readOffsets(t, c, 15))
 				} else {
 					silent(t, c, 2*time.Second)
 					require.Empty(t, w.asks(f))
-					require.Len(t, w.epochAsks(), 1, "one question at a time")
+					require.Len(t, w.epochAsks(), 1, "only one validation may be in flight")
 				}
 				letGo()
 				if epoch >= 0 {
@@ -240,7 +241,7 @@ func TestSeekWinsOverAValidationOnItsWay(t *testing.T) {
 	}
 }
 
-func TestNewLeaderIsAskedWhileTheOldOneIsSilent(t *testing.T) {
+func TestValidationDoesNotWaitForOldLeader(t *testing.T) {
 	inWorld(t, 2, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 0, written(4, 0, 99))
@@ -255,7 +256,7 @@ func TestNewLeaderIsAskedWhileTheOldOneIsSilent(t *testing.T) {
 		letGo := w.holdEpochs(0)
 		w.becomes(f, 5, written(4, 0, 59))
 		lead([2]int32{0, 5})
-		eventually(t, "the question to the old leader", func() bool { return len(w.epochAsks()) == 1 })
+		eventually(t, "the request to the old leader", func() bool { return len(w.epochAsks()) == 1 })
 		asked := time.Now()
 		w.becomes(f, 6, written(4, 0, 79), written(6, 80, 89))
 		lead([2]int32{1, 6})
@@ -270,7 +271,7 @@ func TestNewLeaderIsAskedWhileTheOldOneIsSilent(t *testing.T) {
 	})
 }
 
-func TestLateAnswerOfAnOldLeaderBringsNoSecondQuestionToTheNewOne(t *testing.T) {
+func TestLateValidationResponseCausesNoExtraRequest(t *testing.T) {
 	inWorld(t, 2, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 0, written(4, 0, 99))
@@ -280,9 +281,9 @@ func TestLateAnswerOfAnOldLeaderBringsNoSecondQuestionToTheNewOne(t *testing.T) 
 		answerOld, answerNew := w.holdEpochs(0), w.holdEpochs(1)
 		w.becomes(f, 6, written(4, 0, 99), written(6, 100, 109))
 		lead([2]int32{0, 5})
-		eventually(t, "the question to the old leader", func() bool { return len(w.epochAsks()) == 1 })
+		eventually(t, "the request to the old leader", func() bool { return len(w.epochAsks()) == 1 })
 		lead([2]int32{1, 6})
-		eventually(t, "the question to the new leader", func() bool { return len(w.epochAsks()) == 2 })
+		eventually(t, "the request to the new leader", func() bool { return len(w.epochAsks()) == 2 })
 		answerOld()
 		silent(t, c, 2*time.Second)
 		require.Len(t, w.epochAsks(), 2)
@@ -292,7 +293,7 @@ func TestLateAnswerOfAnOldLeaderBringsNoSecondQuestionToTheNewOne(t *testing.T) 
 	})
 }
 
-func TestPausedPartitionIsValidatedBeforeItIsReadOn(t *testing.T) {
+func TestPausedPartitionIsValidatedBeforeResuming(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 0, written(4, 0, 99))
@@ -303,7 +304,7 @@ func TestPausedPartitionIsValidatedBeforeItIsReadOn(t *testing.T) {
 		letGo := w.holdEpochs(0)
 		w.becomes(f, 5, written(4, 0, 59), written(5, 60, 119))
 		lead([2]int32{0, 5})
-		eventually(t, "the question", func() bool { return len(w.epochAsks()) == 1 })
+		eventually(t, "the request", func() bool { return len(w.epochAsks()) == 1 })
 		c.PauseFetchTopics(topic)
 		letGo()
 		silent(t, c, 5*time.Second)
@@ -315,9 +316,9 @@ func TestPausedPartitionIsValidatedBeforeItIsReadOn(t *testing.T) {
 	})
 }
 
-// The fetch offset goes back to where the application is, and what is asked
-// about must go with it: the leader may have another end for that epoch.
-func TestFetchOffsetThatGoesBackIsValidatedByTheEpochThere(t *testing.T) {
+// When the fetch offset rewinds to the application's position, validation must
+// use the epoch at that position, which may have a different end offset.
+func TestRewoundFetchOffsetIsValidatedWithItsEpoch(t *testing.T) {
 	run := func(name string, log batchtest.Log, goBack func(*testing.T, *rcconsumer.Consumer)) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -325,7 +326,7 @@ func TestFetchOffsetThatGoesBackIsValidatedByTheEpochThere(t *testing.T) {
 				w.becomes(f, 0, log)
 				lead := w.leads([2]int32{0, 7})
 				c := w.consumer(append(quick, startAt(0))...)
-				eventually(t, "all of the log", func() bool { return position(c).HighWatermark == 30 })
+				eventually(t, "the whole log to be fetched", func() bool { return position(c).HighWatermark == 30 })
 				require.Equal(t, span(0, 9), offsets(c.PollRecords(t.Context(), 10)))
 				w.becomes(f, 8, written(3, 0, 19), written(8, 20, 39))
 				goBack(t, c)
@@ -337,19 +338,19 @@ func TestFetchOffsetThatGoesBackIsValidatedByTheEpochThere(t *testing.T) {
 			})
 		})
 	}
-	run("by an eviction", slices.Concat(written(3, 0, 19), written(7, 20, 29)), func(_ *testing.T, c *rcconsumer.Consumer) {
+	run("eviction", slices.Concat(written(3, 0, 19), written(7, 20, 29)), func(_ *testing.T, c *rcconsumer.Consumer) {
 		c.PauseFetchTopics(topic)
 		rcconsumer.Evict(c, topic, 0)
 		c.ResumeFetchTopics(topic)
 	})
 	bad := batchtest.Log{badRecords().LeaderEpoch(3)}
-	run("by a damaged batch", slices.Concat(written(3, 0, 9), bad, written(7, 20, 29)), func(t *testing.T, c *rcconsumer.Consumer) {
+	run("corrupt batch", slices.Concat(written(3, 0, 9), bad, written(7, 20, 29)), func(t *testing.T, c *rcconsumer.Consumer) {
 		var damaged *rcconsumer.BatchError
 		require.ErrorAs(t, failed(t, c).Err, &damaged)
 	})
 }
 
-func TestEvictionAfterALossGoesBackToTheEpochOfItsEnd(t *testing.T) {
+func TestEvictionAfterTruncationRestoresEpoch(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 0, written(4, 0, 99))
@@ -360,14 +361,14 @@ func TestEvictionAfterALossGoesBackToTheEpochOfItsEnd(t *testing.T) {
 		require.Equal(t, span(0, 99), readOffsets(t, c, 100))
 		w.becomes(f, 5, written(4, 0, 59), written(5, 60, 79))
 		lead([2]int32{0, 5})
-		eventually(t, "the loss, and records behind it", func() bool {
+		eventually(t, "the truncation and the following records", func() bool {
 			return len(hook.all()) == 1 && position(c).HighWatermark == 80
 		})
 		w.becomes(f, 6, written(4, 0, 59), written(5, 60, 69), written(6, 70, 89))
 		c.PauseFetchTopics(topic)
 		rcconsumer.Evict(c, topic, 0)
 		lead([2]int32{0, 6})
-		eventually(t, "the question", func() bool { return len(w.epochAsks()) == 2 })
+		eventually(t, "the request", func() bool { return len(w.epochAsks()) == 2 })
 		require.Equal(t, int32(4), w.epochAsks()[1].epoch)
 		c.ResumeFetchTopics(topic)
 		var lost *kgo.ErrDataLoss
@@ -376,7 +377,7 @@ func TestEvictionAfterALossGoesBackToTheEpochOfItsEnd(t *testing.T) {
 	})
 }
 
-func TestEpochOfThePositionStaysOverAHole(t *testing.T) {
+func TestPositionKeepsEpochAcrossOffsetGap(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 0, written(3, 0, 4))
@@ -384,13 +385,12 @@ func TestEpochOfThePositionStaysOverAHole(t *testing.T) {
 		c := w.consumer(startAt(0))
 		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
 		w.becomes(f, 0, written(3, 0, 4), written(3, 10, 14))
-		eventually(t, "the hole to be passed", func() bool { return position(c).Next == 10 })
+		eventually(t, "the position to pass the gap", func() bool { return position(c).Next == 10 })
 		require.Equal(t, int32(3), position(c).NextEpoch)
 	})
 }
 
-// A loss that waits for a poll is kept when the log is cut once more.
-func TestSecondTruncationKeepsTheLossThatNobodyHeardOf(t *testing.T) {
+func TestSecondTruncationKeepsPendingDataLossError(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 0, written(4, 0, 99))
@@ -401,12 +401,12 @@ func TestSecondTruncationKeepsTheLossThatNobodyHeardOf(t *testing.T) {
 		require.Equal(t, span(0, 99), readOffsets(t, c, 100))
 		w.becomes(f, 5, written(4, 0, 59), written(5, 60, 79))
 		lead([2]int32{0, 5})
-		eventually(t, "the first loss, and records behind it", func() bool {
+		eventually(t, "the first truncation and the following records", func() bool {
 			return len(hook.all()) == 1 && position(c).HighWatermark == 80
 		})
 		w.becomes(f, 6, written(4, 0, 59), written(5, 60, 69), written(6, 70, 89))
 		lead([2]int32{0, 6})
-		eventually(t, "the new end", func() bool { return position(c).HighWatermark == 90 })
+		eventually(t, "the new end offset", func() bool { return position(c).HighWatermark == 90 })
 		var lost *kgo.ErrDataLoss
 		require.ErrorAs(t, failed(t, c).Err, &lost)
 		require.Equal(t, [2]int64{100, 60}, [2]int64{lost.ConsumedTo, lost.ResetTo})
@@ -414,11 +414,11 @@ func TestSecondTruncationKeepsTheLossThatNobodyHeardOf(t *testing.T) {
 			require.Equal(t, int64(60+i), r.Offset)
 			require.Equal(t, r.Offset >= 70, r.LeaderEpoch == 6)
 		}
-		require.Len(t, hook.all(), 1, "of the second truncation nothing had been handed out")
+		require.Len(t, hook.all(), 1, "the second truncation affected no returned record")
 	})
 }
 
-func TestLeaderThatIsSilentAboutEpochsHoldsUpNoOther(t *testing.T) {
+func TestHangingValidationDoesNotDelayOtherBrokers(t *testing.T) {
 	inWorld(t, 2, 4, func(t *testing.T, w *world) {
 		var hook errorHook
 		from := make(map[int32]kgo.Offset)
@@ -437,8 +437,8 @@ func TestLeaderThatIsSilentAboutEpochsHoldsUpNoOther(t *testing.T) {
 		w.see(func() { before = w.metadata })
 		silent(t, c, 40*time.Second)
 		w.see(func() {
-			require.Greater(t, w.metadata, before+10, "it may have moved")
-			require.LessOrEqual(t, w.epochs.reqs, 6, "one request for each leader, all its partitions in it")
+			require.Greater(t, w.metadata, before+10, "metadata must be refreshed in case the leader changed")
+			require.LessOrEqual(t, w.epochs.reqs, 6, "partitions must be batched into one request per leader")
 			require.GreaterOrEqual(t, w.epochs.reqs, 3)
 		})
 		hook.mu.Lock()
@@ -452,14 +452,14 @@ func TestLeaderThatIsSilentAboutEpochsHoldsUpNoOther(t *testing.T) {
 	})
 }
 
-// A hint brings a newer epoch as well (KIP-951).
-func TestLeaderHintIsFollowedOnlyAfterValidation(t *testing.T) {
+// A leader hint also carries a newer leader epoch (KIP-951).
+func TestLeaderHintTriggersValidation(t *testing.T) {
 	inWorld(t, 2, 1, func(t *testing.T, w *world) {
 		f := w.forge(0)
 		w.becomes(f, 0, written(4, 0, 99))
 		lead := w.leads([2]int32{0, 4})
 		w.ends(epochEnds{4: endOf(4, 60)})
-		c := w.consumer(startAt(0)) // metadata is asked for seldom
+		c := w.consumer(startAt(0)) // no periodic metadata refresh during the test
 		require.Equal(t, span(0, 99), readOffsets(t, c, 100))
 		lead([2]int32{1, 5})
 		w.becomes(f, 5, written(4, 0, 59), written(5, 60, 109))

@@ -16,41 +16,42 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// targets names one target in partition 0 of [topic].
+// targets returns a WaitStable target for partition 0 of [topic].
 func targets(target int64) map[string]map[int32]int64 {
 	return map[string]map[int32]int64{topic: {0: target}}
 }
 
-// waiting waits on a goroutine of its own.
-func waiting(c *rcconsumer.Consumer, ctx context.Context, want map[string]map[int32]int64) <-chan error { //nolint:revive // the consumer is what the test is about
+// startWaitStable calls WaitStable in a goroutine and returns a channel for the
+// result.
+func waiting(c *rcconsumer.Consumer, ctx context.Context, want map[string]map[int32]int64) <-chan error { //nolint:revive // mirrors c.WaitStable(ctx, ...)
 	done := make(chan error, 1)
 	go func() { done <- c.WaitStable(ctx, want) }()
 	return done
 }
 
-// open checks that a wait goes on while d passes.
+// requireStillWaiting requires that WaitStable does not return within d.
 func open(t *testing.T, done <-chan error, d time.Duration) {
 	t.Helper()
 	select {
 	case err := <-done:
-		require.Fail(t, "the wait ended", "%v", err)
+		require.Fail(t, "WaitStable returned early", "%v", err)
 	case <-time.After(d):
 	}
 }
 
-// waitEnded waits for the end of a wait and returns its error.
+// waitResult waits for WaitStable to return, and returns its error.
 func waitEnded(t *testing.T, done <-chan error, within time.Duration) error {
 	t.Helper()
 	select {
 	case err := <-done:
 		return err
 	case <-time.After(within):
-		require.Fail(t, "the wait goes on")
+		require.Fail(t, "WaitStable did not return")
 		return nil
 	}
 }
 
-func TestWaitStableReturnsWhenTheTargetIsReached(t *testing.T) {
+func TestWaitStableReturnsAtTarget(t *testing.T) {
 	tests := []struct {
 		name  string
 		opts  []kgo.Opt
@@ -59,11 +60,11 @@ func TestWaitStableReturnsWhenTheTargetIsReached(t *testing.T) {
 		after time.Duration
 	}{
 		{"fetched", []kgo.Opt{startAt(40)}, nil, false, 10 * time.Millisecond},
-		{"fetched from behind", []kgo.Opt{startAt(10)}, nil, false, time.Second},
+		{"fetched with lag", []kgo.Opt{startAt(10)}, nil, false, time.Second},
 		{"fetched at read_uncommitted", []kgo.Opt{startAt(50), rcconsumer.ReadUncommitted()}, nil, false, time.Second},
-		{"not read", nil, nil, true, time.Second},
+		{"unassigned", nil, nil, true, time.Second},
 		{"paused", []kgo.Opt{startAt(40)}, func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) }, true, 1100 * time.Millisecond},
-		{"idle under a long wait", []kgo.Opt{startAt(50), kgo.FetchMaxWait(time.Hour)}, nil, true, 1100 * time.Millisecond},
+		{"idle with a long FetchMaxWait", []kgo.Opt{startAt(50), kgo.FetchMaxWait(time.Hour)}, nil, true, 1100 * time.Millisecond},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -71,19 +72,19 @@ func TestWaitStableReturnsWhenTheTargetIsReached(t *testing.T) {
 				f := forgeRange(w)
 				c := w.consumer(test.opts...)
 				if len(test.opts) > 0 {
-					eventually(t, "the ends", func() bool { return position(c).LastStableOffset == 40 })
+					eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
 				}
 				if test.then != nil {
 					test.then(c)
 				}
-				require.NoError(t, c.WaitStable(t.Context(), targets(40)), "reached already")
+				require.NoError(t, c.WaitStable(t.Context(), targets(40)), "the target is already reached")
 				done := waiting(c, t.Context(), targets(45))
 				open(t, done, 20*time.Second)
 				w.change(func() { f.log, f.lso = append(f.log, batchtest.Data(40, 43)), 44 })
 				open(t, done, 20*time.Second)
 				before := w.asked()
 				open(t, done, 20*time.Second)
-				require.LessOrEqual(t, w.asked()-before, 20+2*6, "once a second, and the sampler")
+				require.LessOrEqual(t, w.asked()-before, 20+2*6, "one request per second, plus end offset refreshes")
 				w.change(func() { f.log, f.lso = append(f.log, batchtest.Data(44, 44)), 45 })
 				require.NoError(t, waitEnded(t, done, test.after))
 				require.Equal(t, test.lists, w.asked() > 0)
@@ -92,7 +93,7 @@ func TestWaitStableReturnsWhenTheTargetIsReached(t *testing.T) {
 	}
 }
 
-func TestWaitStableNeedsNoTimeWithoutTargets(t *testing.T) {
+func TestWaitStableWithoutTargetsReturnsImmediately(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		c := w.consumer()
 		over, cancel := context.WithCancel(t.Context())
@@ -104,7 +105,7 @@ func TestWaitStableNeedsNoTimeWithoutTargets(t *testing.T) {
 	})
 }
 
-func TestWaitStableThatEndsEarlyNamesWhatIsLeft(t *testing.T) {
+func TestWaitStableTimeoutListsPendingPartitions(t *testing.T) {
 	inWorld(t, 2, 3, func(t *testing.T, w *world) {
 		for p := range int32(3) {
 			f := w.forge(p, batchtest.Data(0, 9))
@@ -117,14 +118,14 @@ func TestWaitStableThatEndsEarlyNamesWhatIsLeft(t *testing.T) {
 		err := c.WaitStable(ctx, map[string]map[int32]int64{topic: {0: 5, 1: 1, 2: 9}})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NotContains(t, err.Error(), "partition 0", "reached")
-		require.ErrorContains(t, err, "topic t partition 1: last stable offset -1, target 1", "a silent broker")
+		require.ErrorContains(t, err, "topic t partition 1: last stable offset -1, target 1", "unresponsive broker")
 		require.ErrorContains(t, err, "topic t partition 2: last stable offset 7, target 9")
 		w.change(func() { w.muteList = nil })
 		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{topic: {0: 5, 1: 1}}))
 	})
 }
 
-func TestWaitStableNamesTwentyPartitionsAtMost(t *testing.T) {
+func TestWaitStableErrorListsAtMostTwentyPartitions(t *testing.T) {
 	inWorld(t, 1, 30, func(t *testing.T, w *world) {
 		want := make(map[int32]int64)
 		for p := range int32(30) {
@@ -139,7 +140,7 @@ func TestWaitStableNamesTwentyPartitionsAtMost(t *testing.T) {
 	})
 }
 
-func TestWaitStableEndsWithTheConsumer(t *testing.T) {
+func TestWaitStableReturnsOnClose(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		forgeRange(w)
 		for name, c := range map[string]*rcconsumer.Consumer{"reading": w.consumer(startAt(40)), "not reading": w.consumer()} {
@@ -152,7 +153,7 @@ func TestWaitStableEndsWithTheConsumer(t *testing.T) {
 	})
 }
 
-func TestWaitStableTellsErrorsThatStay(t *testing.T) {
+func TestWaitStableReturnsPermanentErrors(t *testing.T) {
 	t.Run("denied", func(t *testing.T) {
 		inWorld(t, 1, 1, func(t *testing.T, w *world) {
 			forgeRange(w)
@@ -173,14 +174,14 @@ func TestWaitStableTellsErrorsThatStay(t *testing.T) {
 				err := w.consumer().WaitStable(t.Context(), want)
 				require.ErrorIs(t, err, kerr.UnknownTopicOrPartition)
 				require.ErrorContains(t, err, "partition 3")
-				require.InDelta(t, 3.5, time.Since(began).Seconds(), 0.6, "a new topic is unknown for a moment")
-				require.Nil(t, w.TopicInfo("nowhere"), "asking does not create it")
+				require.InDelta(t, 3.5, time.Since(began).Seconds(), 0.6, "must retry briefly in case the topic is new")
+				require.Nil(t, w.TopicInfo("nowhere"), "WaitStable must not create the topic")
 			})
 		})
 	}
 }
 
-func TestWaitStableOutlastsWhatGoesAway(t *testing.T) {
+func TestWaitStableRetriesTransientErrors(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.OffsetNotAvailable, kerr.UnknownTopicOrPartition, kerr.KafkaStorageError} {
 		t.Run(code.Message, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
@@ -196,7 +197,7 @@ func TestWaitStableOutlastsWhatGoesAway(t *testing.T) {
 			})
 		})
 	}
-	t.Run("unknown now and then", func(t *testing.T) {
+	t.Run("intermittently unknown topic", func(t *testing.T) {
 		inWorld(t, 1, 1, func(t *testing.T, w *world) {
 			f := forgeRange(w)
 			n := 0
@@ -211,7 +212,7 @@ func TestWaitStableOutlastsWhatGoesAway(t *testing.T) {
 			require.NoError(t, waitEnded(t, done, 4*time.Second))
 		})
 	})
-	t.Run("a topic to come", func(t *testing.T) {
+	t.Run("topic created later", func(t *testing.T) {
 		inWorld(t, 1, 1, func(t *testing.T, w *world) {
 			done := waiting(w.consumer(), t.Context(), map[string]map[int32]int64{"late": {0: 1}})
 			open(t, done, time.Second)
@@ -231,8 +232,8 @@ func newTopic(name string) *kmsg.CreateTopicsRequest {
 	return req
 }
 
-// A transaction of another client, on kfake itself.
-func TestWaitStableWaitsForTheEndOfATransaction(t *testing.T) {
+// This test uses a real kfake transaction instead of a stub partition.
+func TestWaitStableWaitsForOpenTransaction(t *testing.T) {
 	inWorld(t, 3, 2, func(t *testing.T, w *world) {
 		c := w.consumer(startAt(0))
 		w.produce(topic, 1, "a", "b")
@@ -248,7 +249,7 @@ func TestWaitStableWaitsForTheEndOfATransaction(t *testing.T) {
 	}, kfake.DefaultNumPartitions(1))
 }
 
-func TestManyMayWaitAtOnce(t *testing.T) {
+func TestConcurrentWaitStable(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		f := forgeRange(w)
 		c := w.consumer(startAt(40))
@@ -261,6 +262,6 @@ func TestManyMayWaitAtOnce(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		wg.Wait()
-		require.Equal(t, span(40, 89), readOffsets(t, c, 50), "waiting takes nothing from polls")
+		require.Equal(t, span(40, 89), readOffsets(t, c, 50), "WaitStable must not consume records")
 	})
 }

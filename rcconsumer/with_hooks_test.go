@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// diary notes what happens, in order.
+// eventLog records events in order.
 type diary struct {
 	mu    sync.Mutex
 	lines []string
@@ -33,7 +33,8 @@ func (d *diary) read() []string {
 	return slices.Clone(d.lines)
 }
 
-// Hooks that write a diary: kgo's, ours, and one that is both.
+// These hooks log their calls. They implement kgo's interfaces, rcconsumer's, or
+// both.
 type (
 	author struct {
 		*diary
@@ -53,7 +54,7 @@ func (a ourAuthor) OnOffsetReset(string, int32, int64, int64) {
 }
 func (a bothAuthor) OnFetchRecordBuffered(*kgo.Record) { a.note("%s buffered", a.name) }
 
-func TestHooksOfAnyKindGoInOneListAndFireOnceInTheOrderGiven(t *testing.T) {
+func TestHooksFireOnceInOrder(t *testing.T) {
 	for name, inOne := range map[string]func(...rcconsumer.Hook) []kgo.Opt{
 		"one option":   func(hooks ...rcconsumer.Hook) []kgo.Opt { return []kgo.Opt{rcconsumer.WithHooks(hooks...)} },
 		"nested lists": func(hooks ...rcconsumer.Hook) []kgo.Opt { return []kgo.Opt{rcconsumer.WithHooks(hooks[0], hooks[1:])} },
@@ -63,13 +64,13 @@ func TestHooksOfAnyKindGoInOneListAndFireOnceInTheOrderGiven(t *testing.T) {
 			}
 			return opts
 		},
-		"kgo's option for kgo's": func(hooks ...rcconsumer.Hook) []kgo.Opt {
+		"mixed with kgo.WithHooks": func(hooks ...rcconsumer.Hook) []kgo.Opt {
 			return []kgo.Opt{kgo.WithHooks(hooks[0]), rcconsumer.WithHooks(hooks[1]), kgo.WithHooks(hooks[2], hooks[3]), rcconsumer.WithHooks(hooks[4])}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := forgeRange(w) // asked for what is gone, it resets
+				f := forgeRange(w) // starting below its log start offset causes a reset
 				var d diary
 				c := w.consumer(append(inOne(
 					kgoAuthor{author{&d, "kgo 1"}}, ourAuthor{author{&d, "our 1"}}, bothAuthor{ourAuthor{author{&d, "both"}}},
@@ -81,10 +82,10 @@ func TestHooksOfAnyKindGoInOneListAndFireOnceInTheOrderGiven(t *testing.T) {
 				lines := slices.DeleteFunc(d.read(), func(line string) bool { return line == "both buffered" })
 				require.Equal(t, 30, len(d.read())-len(lines))
 				require.Equal(t, []string{
-					"kgo 1 new", "kgo 2 new", // the client underneath comes first
+					"kgo 1 new", "kgo 2 new", // the underlying client is created first
 					"our 1 new", "both new", "our 2 new",
 					"our 1 reset", "both reset", "our 2 reset",
-					"kgo 1 closed", "kgo 2 closed", // and ends first
+					"kgo 1 closed", "kgo 2 closed", // the underlying client is closed first
 					"our 1 closed", "both closed", "our 2 closed",
 				}, lines)
 			})
@@ -92,7 +93,7 @@ func TestHooksOfAnyKindGoInOneListAndFireOnceInTheOrderGiven(t *testing.T) {
 	}
 }
 
-func TestValueThatIsNoHookIsRefusedByItsType(t *testing.T) {
+func TestWithHooksRejectsNonHook(t *testing.T) {
 	type mistake struct{ OnNewClient func(*rcconsumer.Consumer) }
 	for _, hooks := range [][]rcconsumer.Hook{
 		{mistake{}}, {ourAuthor{}, mistake{}}, {kgoAuthor{}, mistake{}}, {[]rcconsumer.Hook{kgoAuthor{}, mistake{}}},
@@ -107,7 +108,7 @@ func TestValueThatIsNoHookIsRefusedByItsType(t *testing.T) {
 	require.ErrorContains(t, err, "option 1 of 1 is nil")
 }
 
-// hookFuncs are the client hooks as functions.
+// hookFuncs adapts functions to OnNewClient and OnClientClosed.
 type hookFuncs struct{ made, closed func(*rcconsumer.Consumer) }
 
 func (h hookFuncs) OnNewClient(c *rcconsumer.Consumer)    { h.made(c) }
@@ -115,7 +116,7 @@ func (h hookFuncs) OnClientClosed(c *rcconsumer.Consumer) { h.closed(c) }
 
 func noHook(*rcconsumer.Consumer) {}
 
-func TestNewClientHookMayUseTheConsumerAndNothingIsFetchedBefore(t *testing.T) {
+func TestNewClientHookRunsBeforeFirstFetch(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		w.forge(0, batchtest.Data(0, 4))
 		var given *rcconsumer.Consumer
@@ -126,7 +127,7 @@ func TestNewClientHookMayUseTheConsumerAndNothingIsFetchedBefore(t *testing.T) {
 			require.Empty(t, c.PollFetches(noWait))
 			time.Sleep(10 * time.Second)
 			require.Zero(t, w.count())
-			require.Zero(t, w.metadata-1, "but for that of Ping")
+			require.Zero(t, w.metadata-1, "only Ping may send a Metadata request")
 		}, noHook}))
 		require.Same(t, c, given)
 		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
@@ -139,30 +140,30 @@ func TestGroupCallbacksWaitForTheNewClientHook(t *testing.T) {
 		var d diary
 		c := w.consumer(inGroup(append(opts, notePartitions(&d), rcconsumer.WithHooks(hookFuncs{func(*rcconsumer.Consumer) {
 			time.Sleep(30 * time.Second)
-			d.note("made")
+			d.note("created")
 		}, func(c *rcconsumer.Consumer) {
 			d.note("closed: %v", c.PollFetches(noWait).IsClientClosed())
 		}}))...)...)
 		readOffsets(t, c, 5)
 		c.Close()
-		require.Equal(t, []string{"made", "assigned", "closed: true"}, d.read())
+		require.Equal(t, []string{"created", "assigned", "closed: true"}, d.read())
 	}, "range", "KIP-848")
 }
 
 // Callbacks wait for the hook, and with kgo.BlockRebalanceOnPoll polls wait for
-// callbacks.
-func TestPollsOfTheNewClientHookEndWithTheirContext(t *testing.T) {
+// callbacks. A poll inside the hook could therefore deadlock.
+func TestPollInNewClientHookDoesNotDeadlock(t *testing.T) {
 	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
 		w.forge(0, batchtest.Data(0, 4))
 		asked := make(chan struct{})
 		made := make(chan *rcconsumer.Consumer, 1)
 		go func() {
 			made <- w.consumer(inGroup(append(opts, kgo.BlockRebalanceOnPoll(), rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
-				time.Sleep(20 * time.Second) // by then the group has assigned something
+				time.Sleep(20 * time.Second) // wait for the assignment
 				c.PollFetches(noWait)
 				poll(c, 5*time.Second)
 				for _, err := range c.Records(noWait) {
-					_ = err // there is nothing, or an end that is told
+					_ = err // only termination matters
 				}
 				close(asked)
 			}, noHook}))...)...)
@@ -170,13 +171,12 @@ func TestPollsOfTheNewClientHookEndWithTheirContext(t *testing.T) {
 		select {
 		case <-asked:
 		case <-time.After(time.Hour):
-			require.FailNow(t, "a poll hangs, and so does New")
+			require.FailNow(t, "a poll in the hook blocked New")
 		}
 		require.Equal(t, span(0, 4), readOffsets(t, <-made, 5))
 	}, "range", "KIP-848")
 }
 
-// notePartitions writes down the first assignment.
 func notePartitions(d *diary) kgo.Opt {
 	var once sync.Once
 	return rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
@@ -184,7 +184,7 @@ func notePartitions(d *diary) kgo.Opt {
 	})
 }
 
-func TestClosedHookFiresOnceHoweverManyClose(t *testing.T) {
+func TestClosedHookFiresOnceForConcurrentClose(t *testing.T) {
 	inWorld(t, 1, 1, func(t *testing.T, w *world) {
 		var d diary
 		c := w.consumer(startAt(0), rcconsumer.WithHooks(hookFuncs{noHook, func(*rcconsumer.Consumer) {
@@ -195,7 +195,7 @@ func TestClosedHookFiresOnceHoweverManyClose(t *testing.T) {
 		for range 3 {
 			wg.Go(func() {
 				c.Close()
-				require.Equal(t, []string{"closed"}, d.read(), "Close has waited for the hook")
+				require.Equal(t, []string{"closed"}, d.read(), "Close must wait for the hook")
 			})
 		}
 		wg.Wait()

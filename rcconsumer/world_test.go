@@ -15,56 +15,56 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// world is a kfake cluster in a synctest bubble. Partitions of [topic] that are
-// forged have their Fetch and ListOffsets answers from the test, and all have
-// those about leader epochs: kfake knows of none without data. All else is
-// kfake's. Everything asked is noted.
+// testEnv is a kfake cluster, usually in a synctest bubble, that records the
+// consumer's requests. Once a partition of [topic] is stubbed, the stubs serve
+// Fetch and ListOffsets. OffsetForLeaderEpoch is always stubbed, because kfake
+// knows only epochs that have data. kfake handles all other requests.
 type world struct {
 	*kfake.Cluster
 	t     *testing.T
 	net   kfake.VirtualNetwork
 	began time.Time
 	id    [16]byte
-	over  chan struct{} // closed when the test is over
-	hurry time.Duration // how much faster than a bubble's the clock has to be
+	over  chan struct{} // closed when the test ends
+	hurry time.Duration // divisor for waits on the real clock
 
 	mu       sync.Mutex
 	forged   map[int32]*forged
-	edit     func(*kmsg.FetchRequest, *kmsg.FetchResponse) // has the last say on a forged answer
+	edit     func(*kmsg.FetchRequest, *kmsg.FetchResponse) // modifies a stubbed response before it is sent
 	editList func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse)
-	broken   map[int32]bool  // brokers that close the connection at a forged Fetch
-	mute     map[int32]bool  // brokers that do not answer one
+	broken   map[int32]bool  // brokers that close the connection on a stubbed Fetch
+	mute     map[int32]bool  // brokers that do not respond to a stubbed Fetch
 	throttle map[int32]int32 // milliseconds, by broker
 	changed  chan struct{}
 	fetches  []*fetched
 	lists    []kmsg.ListOffsetsRequest
 	epochs   epochs
-	listers  []int32        // the brokers that were asked, one for each of lists
-	muteList map[int32]bool // brokers that do not answer ListOffsets
-	slow     time.Duration  // what a forged answer to Fetch takes besides its wait
+	listers  []int32        // receiving broker of each request in listOffsets
+	muteList map[int32]bool // brokers that do not respond to ListOffsets
+	slow     time.Duration  // extra latency of a stubbed Fetch
 	metadata int
-	deaf     bool // Metadata is answered by closing the connection
-	flying   int  // forged fetches being answered
-	most     int  // of flying, ever
+	deaf     bool // close the connection on a Metadata request
+	flying   int  // stubbed fetches in flight
+	most     int
 }
 
-// fetched is one Fetch as a broker saw it.
+// recordedFetch is a Fetch request that a broker received.
 type fetched struct {
 	req   kmsg.FetchRequest
 	node  int32
-	at    time.Duration // since the world began
-	bytes int           // record bytes of a forged answer
+	at    time.Duration // time since the testEnv was created
+	bytes int           // record bytes in the stubbed response
 }
 
-// inWorld runs a test in a world of its own, in parallel with others.
+// withEnv is like withSerialEnv, but marks the test as parallel.
 func inWorld(t *testing.T, brokers int, partitions int32, test func(*testing.T, *world), opts ...kfake.Opt) {
 	t.Helper()
 	t.Parallel()
 	makeWorld(t, brokers, partitions, test, opts...)
 }
 
-// makeWorld runs a function with a cluster of its own in a bubble. The cluster
-// has [topic] with the partitions.
+// withSerialEnv runs test in a synctest bubble with a new cluster. It creates
+// [topic] unless partitions is 0.
 func makeWorld(t *testing.T, brokers int, partitions int32, test func(*testing.T, *world), opts ...kfake.Opt) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -72,7 +72,8 @@ func makeWorld(t *testing.T, brokers int, partitions int32, test func(*testing.T
 	})
 }
 
-// newWorld makes the cluster. settle waits until it is at rest.
+// newTestEnv starts a cluster. During cleanup, it calls settle to wait for
+// blocked request handlers.
 func newWorld(t *testing.T, brokers int, partitions int32, settle func(), opts ...kfake.Opt) *world {
 	t.Helper()
 	w := &world{
@@ -86,7 +87,7 @@ func newWorld(t *testing.T, brokers int, partitions int32, settle func(), opts .
 	}
 	all := []kfake.Opt{
 		kfake.NumBrokers(brokers), kfake.Ports(ports...), kfake.ListenFn(w.net.Listen),
-		kfake.SleepOutOfOrder(), // in order, kfake has a data race between two sleeps of one connection
+		kfake.SleepOutOfOrder(), // otherwise kfake has a data race between two sleeps on one connection
 	}
 	if partitions > 0 {
 		all = append(all, kfake.SeedTopics(partitions, topic))
@@ -94,12 +95,12 @@ func newWorld(t *testing.T, brokers int, partitions int32, settle func(), opts .
 	cluster, err := kfake.NewCluster(append(all, opts...)...)
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		close(w.over) // kfake must not be closed while an answer of ours sleeps in it
+		close(w.over) // sleeping handlers must return before kfake closes
 		settle()
 		cluster.Close()
 	})
 	w.Cluster = cluster
-	for p := range partitions { // kfake deals leaders at random
+	for p := range partitions { // kfake picks leaders at random
 		require.NoError(t, cluster.MoveTopicPartition(topic, p, p%int32(brokers)))
 	}
 	if info := cluster.TopicInfo(topic); info != nil {
@@ -112,7 +113,8 @@ func newWorld(t *testing.T, brokers int, partitions int32, settle func(), opts .
 	return w
 }
 
-// forge puts a log into a partition: both of its ends are the log's end.
+// stub serves a partition from the given log. The LSO and high watermark start
+// at the log end offset.
 func (w *world) forge(partition int32, entries ...batchtest.Entry) *forged {
 	f := &forged{log: entries}
 	f.lso = f.log.End()
@@ -121,14 +123,15 @@ func (w *world) forge(partition int32, entries ...batchtest.Entry) *forged {
 	return f
 }
 
-// script forges a partition that a function answers for.
+// stubFunc serves a partition from a handler function.
 func (w *world) script(partition int32, fn func(ask) *kmsg.FetchResponseTopicPartition) *forged {
 	f := w.forge(partition)
 	w.change(func() { f.script = fn })
 	return f
 }
 
-// change changes what is forged and wakes waiting fetches.
+// update runs fn under the lock and wakes waiting fetches. Use it to modify
+// stubs.
 func (w *world) change(fn func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -140,7 +143,7 @@ func (w *world) change(fn func()) {
 	w.changed = make(chan struct{})
 }
 
-// see looks at what was asked. A test that fails meanwhile lets go of the lock.
+// locked runs fn under the lock, and releases the lock even if fn fails the test.
 func (w *world) see(fn func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -153,7 +156,7 @@ func (w *world) onMetadata(kmsg.Request) (kmsg.Response, error, bool) {
 	defer w.mu.Unlock()
 	w.metadata++
 	if w.deaf {
-		return nil, errors.New("deaf"), true
+		return nil, errors.New("injected disconnect"), true
 	}
 	return nil, nil, false
 }
@@ -177,7 +180,8 @@ func (w *world) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	until := time.Now().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
 	held := w.look(req, seen, until, true)
 	if held.resp == nil && held.err == nil || held.slow > 0 {
-		// Once for each request: kfake has a data race where one sleeps twice.
+		// Sleep only once per request, because a second sleep causes a data race in
+		// kfake.
 		w.SleepControl(func() { held = w.keepWaiting(held, req, seen, until) })
 		w.KeepControl()
 	}
@@ -187,13 +191,13 @@ func (w *world) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	return held.resp, nil, true
 }
 
-// held is what there is to answer to a Fetch, if anything is yet.
+// pendingFetch is the state of a stubbed Fetch before its response is sent.
 type held struct {
-	resp    *kmsg.FetchResponse // nil: nothing yet
+	resp    *kmsg.FetchResponse // nil until the response is ready
 	err     error
-	slow    time.Duration // what sending it takes
+	slow    time.Duration // latency to add before sending
 	changed chan struct{}
-	wait    time.Duration // what is left of the request's
+	wait    time.Duration // remaining MaxWait
 }
 
 func (w *world) look(req *kmsg.FetchRequest, seen *fetched, until time.Time, first bool) held {
@@ -203,7 +207,7 @@ func (w *world) look(req *kmsg.FetchRequest, seen *fetched, until time.Time, fir
 	h := held{changed: w.changed, wait: time.Until(until)}
 	switch {
 	case w.broken[seen.node]:
-		h.err = errors.New("broken")
+		h.err = errors.New("injected disconnect")
 	case w.mute[seen.node]:
 		h.wait = time.Hour
 	case now || h.wait <= 0:
@@ -213,14 +217,14 @@ func (w *world) look(req *kmsg.FetchRequest, seen *fetched, until time.Time, fir
 	return h
 }
 
-// keepWaiting waits until there is something to answer, or the test is over.
+// awaitFetch waits until the response is ready or the test ends.
 func (w *world) keepWaiting(h held, req *kmsg.FetchRequest, seen *fetched, until time.Time) held {
 	for h.resp == nil && h.err == nil {
 		select {
 		case <-h.changed:
 		case <-time.After(h.wait):
 		case <-w.over:
-			return held{err: errors.New("the test is over")}
+			return held{err: errors.New("test finished")}
 		}
 		h = w.look(req, seen, until, false)
 	}
@@ -239,7 +243,8 @@ func (w *world) landed() {
 	w.flying--
 }
 
-// answer makes a whole answer, and says whether it is to be sent at once.
+// fetchResponse builds a response from the stubs and reports whether it can be
+// sent immediately.
 func (w *world) answer(req *kmsg.FetchRequest, node int32, first bool) (*kmsg.FetchResponse, bool) {
 	resp := req.ResponseKind().(*kmsg.FetchResponse)
 	resp.ThrottleMillis = w.throttle[node]
@@ -287,7 +292,7 @@ func (w *world) onList(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	w.mu.Unlock()
 	if mute {
 		w.SleepControl(func() { <-w.over })
-		return nil, errors.New("the test is over"), true
+		return nil, errors.New("test finished"), true
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
