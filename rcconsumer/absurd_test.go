@@ -18,38 +18,38 @@ import (
 // transactions (KIP-392). The consumer must not infer the end of the log from
 // it, even if it sent no rack.
 func TestPreferredReplicaResponseIsNotEndOfLog(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 9))
-		f.script = func(ask) *kmsg.FetchResponseTopicPartition {
-			sp := nothing(10, 10)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 9))
+		stub.handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition {
+			sp := emptyPartition(10, 10)
 			sp.AbortedTransactions, sp.PreferredReadReplica = nil, 2
 			return sp
 		}
-		c := w.consumer(startAt(0))
+		c := env.consumer(startAt(0))
 		time.Sleep(10 * time.Second)
-		require.LessOrEqual(t, w.during(10*time.Second), 25)
+		require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 25)
 		p := position(c)
 		require.False(t, p.CaughtUp())
 		require.Equal(t, []int64{0, 10}, []int64{p.Next, p.ReadableLag()})
-		w.change(func() { f.script = nil })
-		require.Equal(t, span(0, 9), readOffsets(t, c, 10))
+		env.update(func() { stub.handler = nil })
+		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
 	})
 }
 
 // Sources: Kafka's FetcherTest testReadCommittedLagMetric, KAFKA-7535.
 func TestReadableLagEndsAtLSO(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0)
-		f.hw = 9
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0)
+		stub.hw = 9
 		for _, uncommitted := range []bool{false, true} {
 			opts := []kgo.Opt{startAt(0)}
 			if uncommitted {
 				opts = append(opts, rcconsumer.ReadUncommitted())
 			}
-			c := w.consumer(opts...)
-			w.change(func() { f.log, f.lso, f.hw = batchtest.Log{batchtest.Data(0, 3)}, 4, 9 })
-			require.Equal(t, span(0, 3), readOffsets(t, c, 4))
-			w.change(func() { f.lso = 7 })
+			c := env.consumer(opts...)
+			env.update(func() { stub.log, stub.lso, stub.hw = batchtest.Log{batchtest.Data(0, 3)}, 4, 9 })
+			require.Equal(t, offsetRange(0, 3), readOffsets(t, c, 4))
+			env.update(func() { stub.lso = 7 })
 			eventually(t, "the new end offset", func() bool { return position(c).LastStableOffset == 7 })
 			p := position(c)
 			want := []int64{3, 2}
@@ -64,10 +64,10 @@ func TestReadableLagEndsAtLSO(t *testing.T) {
 // KIP-219 sets no upper bound on the throttle time, and kgo honours any value. A
 // throttle of several weeks must affect only the broker that sent it.
 func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
-	inWorld(t, 2, 2, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 9)).batches = 1
-		f := w.forge(1, batchtest.Data(0, 9))
-		w.edit = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+	withEnv(t, 2, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9)).maxBatches = 1
+		stub := env.stub(1, batchtest.Data(0, 9))
+		env.editFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			resp.ThrottleMillis = math.MinInt32
 			for _, topic := range resp.Topics {
 				for _, p := range topic.Partitions {
@@ -77,15 +77,15 @@ func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
 				}
 			}
 		}
-		c, err := rcconsumer.New(append(w.opts(), kgo.ConsumeTopics(topic))...)
+		c, err := rcconsumer.New(append(env.opts(), kgo.ConsumeTopics(topic))...)
 		require.NoError(t, err)
 		read(t, c, 20)
-		before := w.count()
-		w.change(func() { f.log, f.lso, f.hw = append(f.log, batchtest.Data(10, 19)), 20, 20 })
-		require.Equal(t, span(10, 19), readOffsets(t, c, 10))
+		before := env.fetchCount()
+		env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(10, 19)), 20, 20 })
+		require.Equal(t, offsetRange(10, 19), readOffsets(t, c, 10))
 		time.Sleep(time.Hour)
-		w.see(func() {
-			for _, fetched := range w.fetches[before:] {
+		env.locked(func() {
+			for _, fetched := range env.fetches[before:] {
 				require.EqualValues(t, 1, fetched.node)
 			}
 		})
@@ -98,18 +98,18 @@ func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
 // Source: IBM/sarama commit c50148e0, where the fetch size doubled until it
 // overflowed.
 func TestIncompleteBatchDoesNotGrowFetchSize(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 9))
-		f.script = func(ask) *kmsg.FetchResponseTopicPartition {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 9))
+		stub.handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition {
 			return batchtest.Log{batchtest.Data(0, 9).ClaimLength(3 << 29)}.Partition(nil)
 		}
-		c := w.consumer(startAt(0), kgo.FetchMaxPartitionBytes(1000), kgo.FetchMaxBytes(5000))
+		c := env.consumer(startAt(0), kgo.FetchMaxPartitionBytes(1000), kgo.FetchMaxBytes(5000))
 		for range 16 {
-			var none *rcconsumer.NoProgressError
-			require.ErrorAs(t, failed(t, c).Err, &none)
+			var noProgress *rcconsumer.NoProgressError
+			require.ErrorAs(t, pollError(t, c).Err, &noProgress)
 		}
-		w.see(func() {
-			for _, fetched := range w.fetches {
+		env.locked(func() {
+			for _, fetched := range env.fetches {
 				require.EqualValues(t, 5000, fetched.req.MaxBytes)
 				require.EqualValues(t, 1000, fetched.req.Topics[0].Partitions[0].PartitionMaxBytes)
 			}
@@ -132,21 +132,21 @@ func TestInvalidEndOffsetsAreTolerated(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
-				f.script = func(a ask) *kmsg.FetchResponseTopicPartition {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
+				stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
 					var log batchtest.Log
-					if a.nth%3 != 2 && a.offset < 10 {
-						log = batchtest.Log{f.log[a.offset/5]}
+					if pf.nth%3 != 2 && pf.offset < 10 {
+						log = batchtest.Log{stub.log[pf.offset/5]}
 					}
 					sp := log.Partition(nil)
 					sp.LogStartOffset, sp.LastStableOffset, sp.HighWatermark = test.start, test.lso, test.hw
 					return sp
 				}
-				c := w.consumer(startAt(0))
-				require.Equal(t, span(0, 9), readOffsets(t, c, 10))
+				c := env.consumer(startAt(0))
+				require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
 				require.EqualValues(t, 10, position(c).Next)
-				require.LessOrEqual(t, w.during(10*time.Second), 30)
+				require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 30)
 				require.GreaterOrEqual(t, position(c).ReadableLag(), int64(0))
 				require.GreaterOrEqual(t, position(c).HeldBack(), int64(0))
 			})
@@ -157,34 +157,34 @@ func TestInvalidEndOffsetsAreTolerated(t *testing.T) {
 // The highest usable offset is MaxInt64-1, because the position after it must
 // also fit in an int64.
 func TestReadsUpToMaxOffset(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		const last = math.MaxInt64 - 1
-		f := w.forge(0, batchtest.Data(last-3, last-1).Txn(1), batchtest.Commit(last, 1))
-		f.start, f.lso, f.hw = last-3, math.MaxInt64, math.MaxInt64
-		c := w.consumer(startAt(last - 3))
-		require.Equal(t, span(last-3, last-1), readOffsets(t, c, 3))
-		untilNext(t, c, math.MaxInt64)
-		require.LessOrEqual(t, w.during(10*time.Second), 30)
+		stub := env.stub(0, batchtest.Data(last-3, last-1).Txn(1), batchtest.Commit(last, 1))
+		stub.start, stub.lso, stub.hw = last-3, math.MaxInt64, math.MaxInt64
+		c := env.consumer(startAt(last - 3))
+		require.Equal(t, offsetRange(last-3, last-1), readOffsets(t, c, 3))
+		waitForPosition(t, c, math.MaxInt64)
+		require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 30)
 		seek(c, math.MaxInt64)
-		silent(t, c, 10*time.Second)
+		requireEmptyPoll(t, c, 10*time.Second)
 	})
 }
 
 // Messages 1 and 3 of five are corrupt, and only a seek moves past them. Source:
 // Kafka's FetcherTest testParseCorruptedRecord.
 func TestSeekSkipsCorruptMessages(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.MessageV1(0, 0), batchtest.MessageV1(1, 1).Flip(-1), batchtest.MessageV1(2, 2),
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.MessageV1(0, 0), batchtest.MessageV1(1, 1).Flip(-1), batchtest.MessageV1(2, 2),
 			batchtest.Raw(batchtest.MessageV1(3, 3).Flip(-1).Bytes()), batchtest.MessageV1(4, 4))
-		c := w.consumer(startAt(0))
+		c := env.consumer(startAt(0))
 		require.Equal(t, []int64{0}, readOffsets(t, c, 1))
 		for range 3 {
-			require.ErrorIs(t, failed(t, c).Err, batchdecode.ErrCorrupt)
+			require.ErrorIs(t, pollError(t, c).Err, batchdecode.ErrCorrupt)
 			require.EqualValues(t, 1, position(c).Next)
 		}
 		seek(c, 2)
 		require.Equal(t, []int64{2}, readOffsets(t, c, 1))
-		require.ErrorIs(t, failed(t, c).Err, batchdecode.ErrCorrupt)
+		require.ErrorIs(t, pollError(t, c).Err, batchdecode.ErrCorrupt)
 		require.EqualValues(t, 3, position(c).Next)
 	})
 }
@@ -204,14 +204,14 @@ func TestRelativeOffsetDoesNotOverflow(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				forgeRange(w)
-				w.editList = func(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stubDefaultLog(env)
+				env.editListOffsets = func(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 					if req.Topics[0].Partitions[0].Timestamp == -1 {
 						resp.Topics[0].Partitions[0].Offset = test.end
 					}
 				}
-				c := w.consumer(startFrom(test.offset))
+				c := env.consumer(startFrom(test.offset))
 				eventually(t, "the start offset", func() bool { return position(c).Next == test.want })
 			})
 		})

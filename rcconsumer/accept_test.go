@@ -26,26 +26,26 @@ func TestSeekDiscardsInFlightResponse(t *testing.T) {
 		do    []func(*rcconsumer.Consumer)
 		want  []int64
 	}{
-		{"seek back", 5, []func(*rcconsumer.Consumer){func(c *rcconsumer.Consumer) { seek(c, 0) }}, span(0, 9)},
-		{"seek", 0, []func(*rcconsumer.Consumer){forward}, span(5, 9)},
-		{"pause, seek, resume", 0, []func(*rcconsumer.Consumer){pause, forward, resume}, span(5, 9)},
-		{"seek, pause, resume", 0, []func(*rcconsumer.Consumer){forward, pause, resume}, span(5, 9)},
-		{"pause, resume", 0, []func(*rcconsumer.Consumer){pause, resume}, span(0, 9)},
-		{"back and forth", 0, []func(*rcconsumer.Consumer){forward, func(c *rcconsumer.Consumer) { seek(c, 0) }}, span(0, 9)},
+		{"seek back", 5, []func(*rcconsumer.Consumer){func(c *rcconsumer.Consumer) { seek(c, 0) }}, offsetRange(0, 9)},
+		{"seek", 0, []func(*rcconsumer.Consumer){forward}, offsetRange(5, 9)},
+		{"pause, seek, resume", 0, []func(*rcconsumer.Consumer){pause, forward, resume}, offsetRange(5, 9)},
+		{"seek, pause, resume", 0, []func(*rcconsumer.Consumer){forward, pause, resume}, offsetRange(5, 9)},
+		{"pause, resume", 0, []func(*rcconsumer.Consumer){pause, resume}, offsetRange(0, 9)},
+		{"back and forth", 0, []func(*rcconsumer.Consumer){forward, func(c *rcconsumer.Consumer) { seek(c, 0) }}, offsetRange(0, 9)},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0)
-				f.hw = 10
-				c := w.consumer(startAt(test.start))
-				eventually(t, "a fetch in flight", func() bool { return w.count() == 1 })
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0)
+				stub.hw = 10
+				c := env.consumer(startAt(test.start))
+				eventually(t, "a fetch in flight", func() bool { return env.fetchCount() == 1 })
 				for _, do := range test.do {
 					do(c)
 				}
-				w.change(func() { f.log, f.lso = singles(0, 9), 10 })
+				env.update(func() { stub.log, stub.lso = singleRecordBatches(0, 9), 10 })
 				require.Equal(t, test.want, readOffsets(t, c, len(test.want)))
-				silent(t, c, 5*time.Second)
+				requireEmptyPoll(t, c, 5*time.Second)
 				require.Equal(t, int64(10), position(c).Next)
 			})
 		})
@@ -56,21 +56,21 @@ func TestSeekDiscardsInFlightResponse(t *testing.T) {
 func TestSeekDiscardsInFlightError(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.OffsetOutOfRange, kerr.TopicAuthorizationFailed, kerr.CorruptMessage} {
 		t.Run(code.Message, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, batchtest.Data(0, 9))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, batchtest.Data(0, 9))
 				var resets resetHook
-				c := w.consumer(startAt(10), rcconsumer.WithHooks(&resets))
-				eventually(t, "a fetch in flight", func() bool { return w.count() == 1 })
+				c := env.consumer(startAt(10), rcconsumer.WithHooks(&resets))
+				eventually(t, "a fetch in flight", func() bool { return env.fetchCount() == 1 })
 				seek(c, 5)
-				w.change(func() {
-					f.script = func(a ask) *kmsg.FetchResponseTopicPartition {
-						if a.offset == 10 && a.nth == 0 {
-							return failure(code)
+				env.update(func() {
+					stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+						if pf.offset == 10 && pf.nth == 0 {
+							return errorPartition(code)
 						}
 						return nil
 					}
 				})
-				require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+				require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 				require.Empty(t, resets.all())
 			})
 		})
@@ -79,41 +79,41 @@ func TestSeekDiscardsInFlightError(t *testing.T) {
 
 // Source: twmb/franz-go source_sweep_test.go.
 func TestDuplicatePartitionInResponseIsIgnored(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
-		f.batches = 1
-		w.edit = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
+		stub.maxBatches = 1
+		env.editFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			ps := &resp.Topics[0].Partitions
 			again := (*ps)[0]
 			again.RecordBatches = append(again.RecordBatches, batchtest.Data(5, 9).Bytes()...)
 			*ps = append(*ps, (*ps)[0], again)
 			resp.Topics = append(resp.Topics, resp.Topics[0])
 		}
-		c := w.consumer(startAt(0))
-		require.Equal(t, span(0, 9), readOffsets(t, c, 10))
-		silent(t, c, 5*time.Second)
+		c := env.consumer(startAt(0))
+		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
+		requireEmptyPoll(t, c, 5*time.Second)
 		require.Equal(t, int64(10), c.Stats()[topic][0].DeliveredRecords)
 	})
 }
 
 // Source: platformatic/kafka#321.
 func TestUnrequestedPartitionIsIgnored(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		w.edit = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		env.editFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			st := &resp.Topics[0]
-			foreign := *batchtest.Log{batchtest.Data(0, 99)}.Partition(nil)
-			foreign.Partition = 1
-			st.Partitions = append(st.Partitions, foreign)
-			foreign.Partition = -5
-			st.Partitions = append(st.Partitions, foreign)
+			unrequested := *batchtest.Log{batchtest.Data(0, 99)}.Partition(nil)
+			unrequested.Partition = 1
+			st.Partitions = append(st.Partitions, unrequested)
+			unrequested.Partition = -5
+			st.Partitions = append(st.Partitions, unrequested)
 			other := *st
 			other.TopicID[0] ^= 1
 			resp.Topics = append([]kmsg.FetchResponseTopic{other}, resp.Topics...)
 		}
-		c := w.consumer(startAt(0))
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-		silent(t, c, 5*time.Second)
+		c := env.consumer(startAt(0))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		requireEmptyPoll(t, c, 5*time.Second)
 		_, ok := c.Position(topic, 1)
 		require.False(t, ok)
 		require.Len(t, c.Stats()[topic], 1)
@@ -122,16 +122,16 @@ func TestUnrequestedPartitionIsIgnored(t *testing.T) {
 
 // Outside a fetch session, an omitted partition implies nothing about its log.
 func TestOmittedPartitionIsFetchedAgain(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
 		left := 3
-		w.edit = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+		env.editFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			if left--; left >= 0 {
 				resp.Topics = nil
 			}
 		}
-		c := w.consumer(startAt(0))
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
+		c := env.consumer(startAt(0))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 	})
 }
 
@@ -139,36 +139,36 @@ func TestOmittedPartitionIsFetchedAgain(t *testing.T) {
 // broker that omits the partition from that response must not starve the other
 // partitions.
 func TestOmittedPartitionDoesNotBlockOthers(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.script(0, func(ask) *kmsg.FetchResponseTopicPartition { return nothing(5, 5) })
-		w.forge(1)
-		w.edit = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stubFunc(0, func(partitionFetch) *kmsg.FetchResponseTopicPartition { return emptyPartition(5, 5) })
+		env.stub(1)
+		env.editFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			if len(req.Topics[0].Partitions) == 1 && req.Topics[0].Partitions[0].Partition == 0 {
 				resp.Topics = nil
 			}
 		}
-		c := w.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {
+		c := env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {
 			0: kgo.NewOffset().At(0), 1: kgo.NewOffset().At(0),
 		}}))
 		time.Sleep(10 * time.Second)
-		w.forge(1, batchtest.Data(0, 4))
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
+		env.stub(1, batchtest.Data(0, 4))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 	})
 }
 
 // stubAPIVersions makes ApiVersions advertise the given version ranges. The
 // other APIs that a consumer needs keep ranges that kfake supports.
-func (w *world) versions(ranges map[kmsg.Key][2]int16) {
+func (env *testEnv) stubAPIVersions(ranges map[kmsg.Key][2]int16) {
 	known := map[kmsg.Key][2]int16{
 		kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {0, 10}, kmsg.Metadata: {0, 12}, kmsg.ApiVersions: {0, 4},
 		kmsg.OffsetForLeaderEpoch: {3, 4},
 	}
-	w.ControlKey(int16(kmsg.ApiVersions), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
-		w.KeepControl()
+	env.ControlKey(int16(kmsg.ApiVersions), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
+		env.KeepControl()
 		resp := kreq.ResponseKind().(*kmsg.ApiVersionsResponse)
 		for k, r := range known {
-			if mine, ok := ranges[k]; ok {
-				r = mine
+			if override, ok := ranges[k]; ok {
+				r = override
 			}
 			key := kmsg.NewApiVersionsResponseApiKey()
 			key.ApiKey, key.MinVersion, key.MaxVersion = int16(k), r[0], r[1]
@@ -193,18 +193,18 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.forge(0, batchtest.Data(0, 4))
-				w.versions(map[kmsg.Key][2]int16{test.key: {0, test.max}})
-				c := w.consumer(startFrom(test.start))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.stub(0, batchtest.Data(0, 4))
+				env.stubAPIVersions(map[kmsg.Key][2]int16{test.key: {0, test.max}})
+				c := env.consumer(startFrom(test.start))
 				for range 3 {
-					e := failed(t, c)
+					e := pollError(t, c)
 					var version *rcconsumer.VersionError
 					require.ErrorAs(t, e.Err, &version)
 					require.Equal(t, rcconsumer.VersionError{Request: test.name, Got: test.max, Need: test.need}, *version)
 					require.Equal(t, topic, e.Topic)
 				}
-				require.Less(t, w.during(10*time.Second), 10)
+				require.Less(t, env.fetchesDuring(10*time.Second), 10)
 				require.LessOrEqual(t, position(c).Next, int64(0))
 			})
 		})
@@ -214,14 +214,14 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 // Fetch v13 and later identify topics only by ID (KIP-516). Metadata returns
 // topic IDs from v10.
 func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		w.versions(map[kmsg.Key][2]int16{kmsg.Metadata: {0, 9}})
-		c := w.consumer(startAt(0))
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		for _, f := range w.fetches {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		env.stubAPIVersions(map[kmsg.Key][2]int16{kmsg.Metadata: {0, 9}})
+		c := env.consumer(startAt(0))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		env.mu.Lock()
+		defer env.mu.Unlock()
+		for _, f := range env.fetches {
 			require.Equal(t, int16(12), f.req.Version)
 		}
 	})
@@ -229,14 +229,14 @@ func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
 
 // Without a fetch session (KIP-227), even an empty response carries the LSO.
 func TestFetchRequestDefaults(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9)).batches = 1
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9)).maxBatches = 1
+		c := env.consumer(startAt(0))
 		readOffsets(t, c, 10)
-		eventually(t, "the next fetch", func() bool { return w.count() > 2 })
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		for _, f := range w.fetches {
+		eventually(t, "the next fetch", func() bool { return env.fetchCount() > 2 })
+		env.mu.Lock()
+		defer env.mu.Unlock()
+		for _, f := range env.fetches {
 			require.Equal(t, int8(1), f.req.IsolationLevel)
 			require.Equal(t, int32(-1), f.req.SessionEpoch)
 			require.Equal(t, int32(-1), f.req.ReplicaID)

@@ -39,47 +39,47 @@ func (h *anomalyHook) seen() []rcconsumer.Anomaly {
 	return slices.Clone(h.all)
 }
 
-type contradiction struct {
-	name    string
-	log     batchtest.Log
-	list    []kmsg.FetchResponseTopicPartitionAbortedTransaction
-	batches int
-	want    []int64
-	next    int64
-	anomaly rcconsumer.Anomaly
-	before  []int64 // offsets returned before the error under AnomalyFail
+type anomalyCase struct {
+	name              string
+	log               batchtest.Log
+	aborted           []kmsg.FetchResponseTopicPartitionAbortedTransaction
+	maxBatches        int
+	want              []int64
+	next              int64
+	anomaly           rcconsumer.Anomaly
+	wantBeforeFailure []int64 // offsets returned before the error under AnomalyFail
 }
 
 // anomalyCases returns logs that contradict the aborted transactions in the
 // response. Sources: AutoMQ/automq#754 and nisshi-io/nisshi#689 (missing
 // transactions), KAFKA-7866 and linkedin/kafka#267 (stale and duplicate ones).
-func contradictions() []contradiction {
+func anomalyCases() []anomalyCase {
 	entry := func(kind string) rcconsumer.Anomaly {
 		return rcconsumer.Anomaly{Kind: kind, Topic: topic, Offset: 2, ProducerID: 1}
 	}
-	return []contradiction{
+	return []anomalyCase{
 		{
 			name: "missing",
 			log: batchtest.Log{
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
 			},
-			list: batchtest.Aborted(), want: []int64{0, 1, 5}, next: 6,
-			anomaly: entry("missing"), before: []int64{0, 1},
+			aborted: batchtest.Aborted(), want: []int64{0, 1, 5}, next: 6,
+			anomaly: entry("missing"), wantBeforeFailure: []int64{0, 1},
 		},
 		{
 			name: "contradicted",
 			log: batchtest.Log{
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Commit(4, 1), batchtest.Data(5, 5),
 			},
-			list: batchtest.Aborted(1, 2), want: []int64{0, 1, 2, 3, 5}, next: 6,
-			anomaly: entry("contradicted"), before: []int64{0, 1},
+			aborted: batchtest.Aborted(1, 2), want: []int64{0, 1, 2, 3, 5}, next: 6,
+			anomaly: entry("contradicted"), wantBeforeFailure: []int64{0, 1},
 		},
 		{
 			name: "duplicate",
 			log: batchtest.Log{
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
 			},
-			list: batchtest.Aborted(1, 2, 1, 2), want: []int64{0, 1, 5}, next: 6,
+			aborted: batchtest.Aborted(1, 2, 1, 2), want: []int64{0, 1, 5}, next: 6,
 			anomaly: entry("duplicate"),
 		},
 		{
@@ -87,22 +87,22 @@ func contradictions() []contradiction {
 			log: batchtest.Log{
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
 			},
-			list: batchtest.Aborted(), batches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
-			anomaly: entry("leaked"), before: []int64{0, 1, 2, 3},
+			aborted: batchtest.Aborted(), maxBatches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
+			anomaly: entry("leaked"), wantBeforeFailure: []int64{0, 1, 2, 3},
 		},
 	}
 }
 
 func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {
-	for _, test := range contradictions() {
+	for _, test := range anomalyCases() {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, test.log...)
-				f.aborted, f.batches = test.list, test.batches
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, test.log...)
+				stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
 				var hook anomalyHook
-				c := w.consumer(startAt(0), rcconsumer.WithHooks(&hook))
+				c := env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
 				require.Equal(t, test.want, readOffsets(t, c, len(test.want)))
-				untilNext(t, c, test.next)
+				waitForPosition(t, c, test.next)
 				all := hook.seen()
 				require.Len(t, all, 1)
 				require.NotEmpty(t, all[0].Detail)
@@ -115,39 +115,39 @@ func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {
 }
 
 func TestAnomalyFailStopsPartition(t *testing.T) {
-	for _, test := range contradictions() {
-		if test.before == nil {
+	for _, test := range anomalyCases() {
+		if test.wantBeforeFailure == nil {
 			continue // see TestAnomalyFailIgnoresDuplicateAbortedTxn
 		}
 		t.Run(test.name, func(t *testing.T) {
 			if test.name == "duplicate" { // harmless
-				inWorld(t, 1, 1, func(t *testing.T, w *world) {
-					f := w.forge(0, test.log...)
-					f.aborted, f.batches = test.list, test.batches
-					c := w.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+				withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+					stub := env.stub(0, test.log...)
+					stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
+					c := env.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 					require.Equal(t, test.want, readOffsets(t, c, len(test.want)))
-					silent(t, c, 10*time.Second)
+					requireEmptyPoll(t, c, 10*time.Second)
 				})
 				return
 			}
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, test.log...)
-				f.aborted, f.batches = test.list, test.batches
-				c := w.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, test.log...)
+				stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
+				c := env.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 				var got []int64
 				var e *rcconsumer.AnomalyError
 				for e == nil {
-					fs := poll(c, patience)
+					fs := poll(c, testTimeout)
 					require.False(t, timedOut(fs))
 					got = append(got, offsets(fs)...)
 					if err := fs.Err(); err != nil {
 						require.ErrorAs(t, err, &e)
 					}
 				}
-				require.Equal(t, test.before, got)
+				require.Equal(t, test.wantBeforeFailure, got)
 				require.Equal(t, test.anomaly.Kind, e.Anomaly.Kind)
 				next := position(c).Next
-				silent(t, c, 10*time.Second)
+				requireEmptyPoll(t, c, 10*time.Second)
 				require.Equal(t, next, position(c).Next)
 				require.LessOrEqual(t, next, int64(4), "the position must not pass the anomaly")
 				seek(c, 5)
@@ -158,9 +158,9 @@ func TestAnomalyFailStopsPartition(t *testing.T) {
 }
 
 func TestAnomalyFailIgnoresDuplicateAbortedTxn(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5)).aborted = batchtest.Aborted(1, 2, 1, 2)
-		c := w.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5)).aborted = batchtest.Aborted(1, 2, 1, 2)
+		c := env.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 		require.Equal(t, []int64{0, 1, 5}, readOffsets(t, c, 3))
 		require.Equal(t, int64(1), c.Stats()[topic][0].Anomalies)
 	})
@@ -173,13 +173,13 @@ func TestReadUncommittedReadsToHighWatermark(t *testing.T) {
 		"rcconsumer option": rcconsumer.ReadUncommitted(), "kgo option": kgo.FetchIsolationLevel(kgo.ReadUncommitted()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, batchtest.Data(0, 1).Txn(1), batchtest.Abort(2, 1), batchtest.Data(3, 4).Txn(2))
-				f.aborted, f.lso = batchtest.Aborted(1, 0, 1, 0, 2, 3), 3
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, batchtest.Data(0, 1).Txn(1), batchtest.Abort(2, 1), batchtest.Data(3, 4).Txn(2))
+				stub.aborted, stub.lso = batchtest.Aborted(1, 0, 1, 0, 2, 3), 3
 				var hook anomalyHook
-				c := w.consumer(startAt(0), opt, rcconsumer.WithHooks(&hook))
+				c := env.consumer(startAt(0), opt, rcconsumer.WithHooks(&hook))
 				require.Equal(t, []int64{0, 1, 3, 4}, readOffsets(t, c, 4))
-				require.Equal(t, int8(0), w.asks(f)[0].isolation)
+				require.Equal(t, int8(0), env.fetchesOf(stub)[0].isolation)
 				require.Empty(t, hook.seen())
 				p := position(c)
 				require.Equal(t, []int64{5, 3, 5, 0}, []int64{p.Next, p.LastStableOffset, p.HighWatermark, p.ReadableLag()})
@@ -196,14 +196,14 @@ func TestKeepControlRecords(t *testing.T) {
 	}
 	for _, uncommitted := range []bool{false, true} {
 		t.Run(map[bool]string{false: "read_committed", true: "read_uncommitted"}[uncommitted], func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.forge(0, log...).aborted = batchtest.Aborted(1, 3)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.stub(0, log...).aborted = batchtest.Aborted(1, 3)
 				opts := []kgo.Opt{startAt(0)}
 				want := []int64{0, 1, 2, 4, 6}
 				if uncommitted {
 					opts, want = append(opts, rcconsumer.ReadUncommitted()), []int64{0, 1, 2, 3, 4, 6}
 				}
-				c := w.consumer(append(opts, kgo.KeepControlRecords())...)
+				c := env.consumer(append(opts, kgo.KeepControlRecords())...)
 				var got, control []int64
 				for _, r := range read(t, c, len(want)) {
 					got = append(got, r.Offset)
@@ -221,12 +221,12 @@ func TestKeepControlRecords(t *testing.T) {
 }
 
 func TestAbortedBatchHookReceivesHeaderFields(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		dropped := batchtest.Data(1, 3).Txn(7).Epoch(4)
-		w.forge(0, batchtest.Data(0, 0), dropped, batchtest.Abort(4, 7)).aborted = batchtest.Aborted(7, 1)
+		env.stub(0, batchtest.Data(0, 0), dropped, batchtest.Abort(4, 7)).aborted = batchtest.Aborted(7, 1)
 		var hook anomalyHook
-		c := w.consumer(startAt(0), rcconsumer.WithHooks(&hook))
-		untilNextAfter(t, c, 5)
+		c := env.consumer(startAt(0), rcconsumer.WithHooks(&hook))
+		pollToPosition(t, c, 5)
 		hook.mu.Lock()
 		defer hook.mu.Unlock()
 		require.Equal(t, []rcconsumer.BatchInfo{{
@@ -236,9 +236,9 @@ func TestAbortedBatchHookReceivesHeaderFields(t *testing.T) {
 }
 
 // pollToPosition polls and discards records until the position reaches next.
-func untilNextAfter(t *testing.T, c *rcconsumer.Consumer, next int64) {
+func pollToPosition(t *testing.T, c *rcconsumer.Consumer, next int64) {
 	t.Helper()
 	for position(c).Next < next {
-		require.NoError(t, poll(c, patience).Err())
+		require.NoError(t, poll(c, testTimeout).Err())
 	}
 }

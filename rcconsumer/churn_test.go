@@ -18,7 +18,7 @@ import (
 
 // fetcherCount returns the number of fetcher goroutines in the current synctest
 // bubble.
-func brokerLoops() (n int) {
+func fetcherCount() (n int) {
 	synctest.Wait()
 	own := make([]byte, 200)
 	own = own[:runtime.Stack(own, false)]
@@ -38,16 +38,16 @@ func brokerLoops() (n int) {
 
 // topology controls Metadata responses. It holds the leader and leader epoch of
 // partition 0, and the ID of a broker to omit.
-type cluster struct{ leader, epoch, gone atomic.Int32 }
+type topology struct{ leader, epoch, removed atomic.Int32 }
 
-func (w *world) answerCluster() *cluster {
-	var c cluster
+func (env *testEnv) stubTopology() *topology {
+	var c topology
 	c.epoch.Store(3)
-	c.gone.Store(-1)
-	w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-		resp := w.metadataOf(req, w.id, [2]int32{c.leader.Load(), c.epoch.Load()})
+	c.removed.Store(-1)
+	env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+		resp := env.metadataResponse(req, env.topicID, [2]int32{c.leader.Load(), c.epoch.Load()})
 		for i, b := range resp.Brokers {
-			if b.NodeID == c.gone.Load() {
+			if b.NodeID == c.removed.Load() {
 				resp.Brokers = append(resp.Brokers[:i], resp.Brokers[i+1:]...)
 				break
 			}
@@ -57,117 +57,117 @@ func (w *world) answerCluster() *cluster {
 	return &c
 }
 
-func (c *cluster) move(leader int32) {
+func (c *topology) moveLeader(leader int32) {
 	c.epoch.Add(1)
 	c.leader.Store(leader)
 }
 
 func TestFetcherStopsWhenBrokerIsRemoved(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		said := w.answerCluster()
-		f := w.forge(0, singles(0, 4)...)
-		c := w.consumer(append(quick, startAt(0))...)
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-		require.Equal(t, 1, brokerLoops())
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		topo := env.stubTopology()
+		stub := env.stub(0, singleRecordBatches(0, 4)...)
+		c := env.consumer(append(fastMetadata, startAt(0))...)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		require.Equal(t, 1, fetcherCount())
 
-		said.move(1)
-		eventually(t, "the new leader", func() bool { return len(w.asksOf(f, 1)) > 0 })
-		require.Equal(t, 2, brokerLoops(), "the old leader keeps its fetcher while it is in the cluster")
-		said.gone.Store(0)
-		within(t, patience, "the old leader's fetcher to stop", func() bool { return brokerLoops() == 1 })
-		w.grow(f, singles(5, 9)...)
-		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+		topo.moveLeader(1)
+		eventually(t, "the new leader", func() bool { return len(env.fetchesAt(stub, 1)) > 0 })
+		require.Equal(t, 2, fetcherCount(), "the old leader keeps its fetcher while it is in the cluster")
+		topo.removed.Store(0)
+		eventuallyWithin(t, testTimeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 
-		before := len(w.asksOf(f, 0))
-		said.gone.Store(-1)
-		said.move(0)
-		eventually(t, "a fetch from the old leader", func() bool { return len(w.asksOf(f, 0)) > before })
-		require.Equal(t, 2, brokerLoops())
-		w.grow(f, singles(10, 14)...)
-		require.Equal(t, span(10, 14), readOffsets(t, c, 5))
+		before := len(env.fetchesAt(stub, 0))
+		topo.removed.Store(-1)
+		topo.moveLeader(0)
+		eventually(t, "a fetch from the old leader", func() bool { return len(env.fetchesAt(stub, 0)) > before })
+		require.Equal(t, 2, fetcherCount())
+		env.appendLog(stub, singleRecordBatches(10, 14)...)
+		require.Equal(t, offsetRange(10, 14), readOffsets(t, c, 5))
 	})
 }
 
 // Stale metadata can omit a live broker.
 func TestFetcherSurvivesLeaderMissingFromMetadata(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		said := w.answerCluster()
-		f := w.forge(0, singles(0, 4)...)
-		c := w.consumer(append(quick, startAt(0))...)
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-		said.gone.Store(0)
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		topo := env.stubTopology()
+		stub := env.stub(0, singleRecordBatches(0, 4)...)
+		c := env.consumer(append(fastMetadata, startAt(0))...)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		topo.removed.Store(0)
 		time.Sleep(10 * time.Second)
-		require.Equal(t, 1, brokerLoops())
-		said.gone.Store(-1)
-		w.grow(f, singles(5, 9)...)
-		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+		require.Equal(t, 1, fetcherCount())
+		topo.removed.Store(-1)
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 	})
 }
 
 func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		said := w.answerCluster()
-		f := w.forge(0)
-		c := w.consumer(append(quick, startAt(0))...)
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		topo := env.stubTopology()
+		stub := env.stub(0)
+		c := env.consumer(append(fastMetadata, startAt(0))...)
 		for o := range int64(60) {
-			switch said.gone.Store(int32(o+1) % 3); {
+			switch topo.removed.Store(int32(o+1) % 3); {
 			case o%2 == 0:
-				said.move(int32(o) % 3)
+				topo.moveLeader(int32(o) % 3)
 			case o%5 == 0:
-				said.gone.Store(-1)
+				topo.removed.Store(-1)
 			}
-			w.grow(f, singles(o, o)...)
-			require.Equal(t, span(o, o), readPast(t, c, 1))
+			env.appendLog(stub, singleRecordBatches(o, o)...)
+			require.Equal(t, offsetRange(o, o), readIgnoringErrors(t, c, 1))
 			time.Sleep(time.Duration(o) * 50 * time.Millisecond)
-			require.LessOrEqual(t, brokerLoops(), 3)
+			require.LessOrEqual(t, fetcherCount(), 3)
 		}
 	})
 }
 
 func TestResponseFromRemovedBrokerIsIgnored(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		said := w.answerCluster()
-		f := w.forge(0, singles(0, 4)...)
-		c := w.consumer(append(quick, startAt(0))...)
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-		w.change(func() { w.mute[0] = true })
-		w.grow(f, singles(5, 9)...)
-		eventually(t, "a hanging fetch", w.hangs)
-		said.move(1)
-		said.gone.Store(0)
-		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
-		within(t, patience, "the old leader's fetcher to stop", func() bool { return brokerLoops() == 1 })
-		w.change(func() { w.mute[0] = false })
-		silent(t, c, 20*time.Second)
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		topo := env.stubTopology()
+		stub := env.stub(0, singleRecordBatches(0, 4)...)
+		c := env.consumer(append(fastMetadata, startAt(0))...)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		env.update(func() { env.hangFetch[0] = true })
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
+		eventually(t, "a hanging fetch", env.fetchInFlight)
+		topo.moveLeader(1)
+		topo.removed.Store(0)
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+		eventuallyWithin(t, testTimeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })
+		env.update(func() { env.hangFetch[0] = false })
+		requireEmptyPoll(t, c, 20*time.Second)
 		require.Equal(t, int64(10), position(c).Next)
 	})
 }
 
 // A suspended broker process keeps its connections open but never responds.
 func TestFailoverFromUnresponsiveLeader(t *testing.T) {
-	for name, deaf := range map[string]bool{"Fetch hangs": false, "Fetch and Metadata hang": true} {
+	for name, hangMetadata := range map[string]bool{"Fetch hangs": false, "Fetch and Metadata hang": true} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 3, 1, func(t *testing.T, w *world) {
+			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
 				var stopped atomic.Bool
-				w.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
-					w.KeepControl()
-					if !deaf || !stopped.Load() || w.CurrentNode() != 0 {
+				env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
+					env.KeepControl()
+					if !hangMetadata || !stopped.Load() || env.CurrentNode() != 0 {
 						return nil, nil, false
 					}
-					w.SleepControl(func() { <-w.over })
+					env.SleepControl(func() { <-env.done })
 					return nil, errors.New("test finished"), true
 				})
-				f := w.forge(0, singles(0, 4)...)
-				c := w.consumer(startAt(0))
-				require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-				w.change(func() { w.mute[0] = true })
+				f := env.stub(0, singleRecordBatches(0, 4)...)
+				c := env.consumer(startAt(0))
+				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+				env.update(func() { env.hangFetch[0] = true })
 				stopped.Store(true)
-				require.NoError(t, w.MoveTopicPartition(topic, 0, 1))
-				w.grow(f, singles(5, 9)...)
+				require.NoError(t, env.MoveTopicPartition(topic, 0, 1))
+				env.appendLog(f, singleRecordBatches(5, 9)...)
 				began := time.Now()
-				require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+				require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 				limit := 2 * time.Second
-				if deaf { // the Metadata request may go to the suspended broker
+				if hangMetadata { // the Metadata request may go to the suspended broker
 					limit += 2100 * time.Millisecond
 				}
 				require.LessOrEqual(t, time.Since(began), limit)
@@ -178,34 +178,34 @@ func TestFailoverFromUnresponsiveLeader(t *testing.T) {
 
 // stubThrottled stubs partition 0 to return one batch per response, with the
 // given throttle time.
-func throttle(w *world, millis int32) {
-	f := w.forge(0, singles(0, 9)...)
-	w.change(func() {
-		f.batches = 1
-		w.throttle[0] = millis
+func stubThrottled(env *testEnv, millis int32) {
+	stub := env.stub(0, singleRecordBatches(0, 9)...)
+	env.update(func() {
+		stub.maxBatches = 1
+		env.throttle[0] = millis
 	})
 }
 
 // Source: KIP-219.
 func TestThrottleTimeIsAppliedOnce(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		throttle(w, 2000)
-		c := w.consumer(startAt(0))
-		require.Equal(t, span(0, 9), readOffsets(t, c, 10))
-		w.mu.Lock()
-		defer w.mu.Unlock()
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubThrottled(env, 2000)
+		c := env.consumer(startAt(0))
+		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
+		env.mu.Lock()
+		defer env.mu.Unlock()
 		for i := 1; i < 10; i++ {
-			require.InDelta(t, 2, (w.fetches[i].at - w.fetches[i-1].at).Seconds(), 0.1)
+			require.InDelta(t, 2, (env.fetches[i].at - env.fetches[i-1].at).Seconds(), 0.1)
 		}
 	})
 }
 
 func TestNegativeThrottleIsIgnored(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		throttle(w, math.MinInt32)
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubThrottled(env, math.MinInt32)
+		c := env.consumer(startAt(0))
 		began := time.Now()
-		require.Equal(t, span(0, 9), readOffsets(t, c, 10))
+		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
 		require.Less(t, time.Since(began), time.Second)
 	})
 }
@@ -213,11 +213,11 @@ func TestNegativeThrottleIsIgnored(t *testing.T) {
 // Like kgo, the consumer honours a throttle of weeks. It must not queue a Fetch
 // that blocks heartbeats, and Close must not wait for the throttle.
 func TestLongThrottleDoesNotBlockHeartbeatsOrClose(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		throttle(w, math.MaxInt32)
-		c := w.consumer(startAt(0))
-		require.Equal(t, span(0, 0), readOffsets(t, c, 1))
-		require.Zero(t, w.during(time.Hour))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubThrottled(env, math.MaxInt32)
+		c := env.consumer(startAt(0))
+		require.Equal(t, offsetRange(0, 0), readOffsets(t, c, 1))
+		require.Zero(t, env.fetchesDuring(time.Hour))
 		began := time.Now()
 		for range 10 {
 			_, err := kmsg.NewPtrHeartbeatRequest().RequestWith(t.Context(), c.Kgo().Broker(0))
@@ -229,16 +229,16 @@ func TestLongThrottleDoesNotBlockHeartbeatsOrClose(t *testing.T) {
 }
 
 func TestThrottledFollowerFallsBackToLeader(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		f := preferring(w, follower, singles(0, 4), nil)
-		w.change(func() {
-			f.batches = 1
-			w.throttle[follower] = 3_600_000
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
+		env.update(func() {
+			stub.maxBatches = 1
+			env.throttle[follower] = 3_600_000
 		})
-		var hook senders
-		c := w.consumer(startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))
+		var hook sourceHook
+		c := env.consumer(startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))
 		began := time.Now()
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 		require.Less(t, time.Since(began), time.Second)
 		require.Equal(t, append(sentBy(follower, 1), sentBy(leader, 4)...), hook.take())
 	})

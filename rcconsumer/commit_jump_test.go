@@ -14,22 +14,22 @@ import (
 // offset. The application may still be processing earlier records, so a commit
 // of the new position would lose them in a crash.
 func TestResetDoesNotCommitUnprocessedRecords(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 9))
-		c := w.consumer(inGroup(kgo.AutoCommitInterval(time.Second))...)
-		for _, o := range [][]int64{span(0, 4), span(5, 9)} {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 9))
+		c := env.consumer(inGroup(kgo.AutoCommitInterval(time.Second))...)
+		for _, o := range [][]int64{offsetRange(0, 4), offsetRange(5, 9)} {
 			require.Equal(t, o, offsets(c.PollRecords(t.Context(), 5)))
 		}
 		time.Sleep(2 * time.Second)
-		w.change(func() {
-			f.log = batchtest.Log{batchtest.Data(20, 24)}
-			f.start, f.lso, f.hw = 20, 25, 25
+		env.update(func() {
+			stub.log = batchtest.Log{batchtest.Data(20, 24)}
+			stub.start, stub.lso, stub.hw = 20, 25, 25
 		})
 		eventually(t, "the reset to the log start offset", func() bool { return position(c).Next == 20 })
 		time.Sleep(5 * time.Second)
-		require.EqualValues(t, 5, w.committed(0))
-		require.Equal(t, span(20, 24), offsets(poll(c, patience)))
+		require.EqualValues(t, 5, env.committed(0))
+		require.Equal(t, offsetRange(20, 24), offsets(poll(c, testTimeout)))
 		time.Sleep(5 * time.Second)
-		require.EqualValues(t, 20, w.committed(0), "the next poll makes the reset offset committable")
+		require.EqualValues(t, 20, env.committed(0), "the next poll makes the reset offset committable")
 	})
 }

@@ -22,22 +22,22 @@ func TestCommitAcceptsNilContext(t *testing.T) {
 			return c.CommitMarkedOffsets(noWait)
 		},
 		"CommitOffsetsSync": func(c *rcconsumer.Consumer, _ []*kgo.Record) error {
-			c.CommitOffsetsSync(noWait, eachAt(-1, 3), nil)
+			c.CommitOffsetsSync(noWait, epochOffsets(-1, 3), nil)
 			return nil
 		},
 		"CommitOffsets": func(c *rcconsumer.Consumer, _ []*kgo.Record) error {
-			answered := make(chan error, 1)
-			c.CommitOffsets(noWait, eachAt(-1, 3), func(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
-				answered <- err
+			result := make(chan error, 1)
+			c.CommitOffsets(noWait, epochOffsets(-1, 3), func(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
+				result <- err
 			})
-			return <-answered
+			return <-result
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.produce(topic, 0, values(3)...)
-				c := w.member(kgo.AutoCommitMarks(), kgo.AutoCommitInterval(time.Hour))
-				rs := take(t, c, 3)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.produce(topic, 0, values(3)...)
+				c := env.joinedConsumer(kgo.AutoCommitMarks(), kgo.AutoCommitInterval(time.Hour))
+				rs := pollBuffered(t, c, 3)
 				done := make(chan error, 1)
 				go func() { done <- commit(c, rs) }()
 				select {
@@ -46,7 +46,7 @@ func TestCommitAcceptsNilContext(t *testing.T) {
 				case <-time.After(10 * time.Second):
 					require.FailNow(t, "the commit did not return")
 				}
-				require.EqualValues(t, 3, w.committed(0))
+				require.EqualValues(t, 3, env.committed(0))
 			})
 		})
 	}

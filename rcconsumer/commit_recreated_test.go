@@ -13,16 +13,16 @@ import (
 )
 
 // commitRecorder records the offsets and topic IDs of OffsetCommit requests.
-type sent struct {
+type commitRecorder struct {
 	mu      sync.Mutex
 	offsets []int64
 	ids     [][16]byte
 }
 
-func (w *world) watchCommits() *sent {
-	s := new(sent)
-	w.ControlKey(int16(kmsg.OffsetCommit), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
-		w.KeepControl()
+func (env *testEnv) recordCommits() *commitRecorder {
+	s := new(commitRecorder)
+	env.ControlKey(int16(kmsg.OffsetCommit), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
+		env.KeepControl()
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, rt := range kreq.(*kmsg.OffsetCommitRequest).Topics {
@@ -35,10 +35,10 @@ func (w *world) watchCommits() *sent {
 	return s
 }
 
-func (w *world) recreate() {
-	w.t.Helper()
-	require.NoError(w.t, w.DeleteTopic(topic))
-	require.NoError(w.t, w.CreateTopic(topic, 1, nil))
+func (env *testEnv) recreateTopic() {
+	env.t.Helper()
+	require.NoError(env.t, env.DeleteTopic(topic))
+	require.NoError(env.t, env.CreateTopic(topic, 1, nil))
 }
 
 // Offsets of a deleted topic are invalid in a new topic with the same name. From
@@ -56,9 +56,9 @@ func TestOldOffsetsAreNotCommittedToRecreatedTopic(t *testing.T) {
 		for protocol, opts := range protocols {
 			for subscription, topics := range subscriptions {
 				t.Run(cluster+" "+protocol+" "+subscription, func(t *testing.T) {
-					inWorld(t, 1, 1, func(t *testing.T, w *world) {
+					withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 						// A blocked commit would also block a classic rebalance.
-						recreated(t, w, protocol == "KIP-848", append(append([]kgo.Opt{kgo.MetadataMaxAge(2 * interval)}, opts...), topics...))
+						testCommitAfterRecreation(t, env, protocol == "KIP-848", append(append([]kgo.Opt{kgo.MetadataMaxAge(2 * commitInterval)}, opts...), topics...))
 					}, fakes...)
 				})
 			}
@@ -66,27 +66,27 @@ func TestOldOffsetsAreNotCommittedToRecreatedTopic(t *testing.T) {
 	}
 }
 
-func recreated(t *testing.T, w *world, hold bool, opts []kgo.Opt) {
-	w.produce(topic, 0, values(9)...)
-	all := append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.AutoCommitInterval(interval), kgo.GreedyAutoCommit()}, opts...)
-	c := w.consumer(all...)
+func testCommitAfterRecreation(t *testing.T, env *testEnv, hold bool, opts []kgo.Opt) {
+	env.produce(topic, 0, values(9)...)
+	all := append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.AutoCommitInterval(commitInterval), kgo.GreedyAutoCommit()}, opts...)
+	c := env.consumer(all...)
 	readOffsets(t, c, 9)
-	eventually(t, "the first commit", func() bool { return w.committed(0) == 9 })
+	eventually(t, "the first commit", func() bool { return env.committed(0) == 9 })
 
-	release := func() told { return told{} }
+	release := func() commitResult { return commitResult{} }
 	if hold {
-		release = heldUp(c, eachAt(1, 8))
+		release = startBlockedCommit(c, epochOffsets(1, 8))
 	}
-	w.recreate()
-	w.produce(topic, 0, values(3)...)
-	seen := w.watchCommits()
-	id := w.TopicInfo(topic).TopicID
-	time.Sleep(10 * interval)
-	require.NotContains(t, release().answers, "t/0 <nil>", "the commit for the old topic must fail")
-	require.Equal(t, []int64{0, 1, 2}, readPast(t, c, 3))
-	eventually(t, "the commit in the new topic", func() bool { return w.committed(0) == 3 })
-	time.Sleep(5 * interval)
-	require.EqualValues(t, 3, w.committed(0))
+	env.recreateTopic()
+	env.produce(topic, 0, values(3)...)
+	seen := env.recordCommits()
+	id := env.TopicInfo(topic).TopicID
+	time.Sleep(10 * commitInterval)
+	require.NotContains(t, release().results, "t/0 <nil>", "the commit for the old topic must fail")
+	require.Equal(t, []int64{0, 1, 2}, readIgnoringErrors(t, c, 3))
+	eventually(t, "the commit in the new topic", func() bool { return env.committed(0) == 3 })
+	time.Sleep(5 * commitInterval)
+	require.EqualValues(t, 3, env.committed(0))
 	seen.mu.Lock()
 	defer seen.mu.Unlock()
 	for i := range seen.offsets {

@@ -42,102 +42,102 @@ type doneFunc = func(*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, erro
 // driver runs a test program on a kgo.Client or a Consumer, as the only member
 // of a group. It logs each result to a transcript so that the two clients can be
 // compared.
-type twin struct {
+type driver struct {
 	groupClient
-	t     *testing.T
-	w     *world
-	group string
-	ours  bool
-	seen  []*kgo.Record
-	*journal
+	t          *testing.T
+	env        *testEnv
+	group      string
+	isConsumer bool
+	polled     []*kgo.Record
+	*transcript
 }
 
-type journal struct {
+type transcript struct {
 	mu    sync.Mutex
-	notes []string
+	lines []string
 }
 
 // withClient returns a driver for use in a callback. It calls cl and shares the
 // transcript of d.
-func (d *twin) with(cl groupClient) *twin {
-	return &twin{groupClient: cl, t: d.t, w: d.w, group: d.group, ours: d.ours, journal: d.journal}
+func (d *driver) withClient(cl groupClient) *driver {
+	return &driver{groupClient: cl, t: d.t, env: d.env, group: d.group, isConsumer: d.isConsumer, transcript: d.transcript}
 }
 
 // commitInterval is the auto-commit interval of the commit tests.
-const interval = time.Second
+const commitInterval = time.Second
 
 // settleTime is long enough for background work to finish. Its small multiples
 // never coincide with an auto-commit, because simultaneous timers fire in an
 // unspecified order.
-const beat = interval/5 + time.Millisecond + time.Nanosecond
+const settleTime = commitInterval/5 + time.Millisecond + time.Nanosecond
 
 // requireSameAsKgo runs program on a kgo.Client and a Consumer with the same
 // options, and requires identical transcripts.
-func alike(t *testing.T, w *world, program func(*twin), opts ...kgo.Opt) {
+func requireSameAsKgo(t *testing.T, env *testEnv, program func(*driver), opts ...kgo.Opt) {
 	t.Helper()
-	theirs := w.twin("kgo", false, program, opts...)
-	ours := w.twin("ours", true, program, opts...)
-	require.NotEmpty(t, theirs)
-	require.Empty(t, parted(theirs, ours))
+	ref := env.runDriver("kgo", false, program, opts...)
+	ours := env.runDriver("ours", true, program, opts...)
+	require.NotEmpty(t, ref)
+	require.Empty(t, firstDifference(ref, ours))
 }
 
 // runDriver runs program on one client and returns the transcript. If the group
 // already exists, the program starts from its committed offsets.
-func (w *world) twin(group string, ours bool, program func(*twin), opts ...kgo.Opt) []string {
-	w.t.Helper()
-	d := &twin{t: w.t, w: w, group: group, ours: ours, journal: new(journal)}
-	all := append(w.opts(), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond))
+func (env *testEnv) runDriver(group string, ours bool, program func(*driver), opts ...kgo.Opt) []string {
+	env.t.Helper()
+	d := &driver{t: env.t, env: env, group: group, isConsumer: ours, transcript: new(transcript)}
+	all := append(env.opts(), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond))
 	all = append(all, d.options(opts)...)
 	if ours {
 		c, err := rcconsumer.New(all...)
-		require.NoError(w.t, err)
+		require.NoError(env.t, err)
 		d.groupClient = c
 	} else {
 		cl, err := kgo.NewClient(all...)
-		require.NoError(w.t, err)
+		require.NoError(env.t, err)
 		d.groupClient = cl
 	}
 	defer d.Close()
-	time.Sleep(5*interval + beat) // let the client join and fetch
+	time.Sleep(5*commitInterval + settleTime) // let the client join and fetch
 	program(d)
-	return d.notes
+	return d.lines
 }
 
 // Placeholder options that driver.options converts to the callbacks of either
 // client.
 type (
-	onCommitted  struct{ kgo.Opt }
-	onPartitions struct {
-		assigned, revoked, lost func(*twin, map[string][]int32)
+	logAutoCommitsOpt  struct{ kgo.Opt }
+	rebalanceCallbacks struct {
+		assigned, revoked, lost func(*driver, map[string][]int32)
 	}
-	partitionsOpt struct {
+	callbacksOpt struct {
 		kgo.Opt
-		onPartitions
+		rebalanceCallbacks
 	}
 )
 
 // logAutoCommits logs each auto-commit result to the transcript.
-func noteCommits() kgo.Opt { return onCommitted{kgo.WithHooks()} }
+func logAutoCommits() kgo.Opt { return logAutoCommitsOpt{kgo.WithHooks()} }
 
 // withCallbacks sets the rebalance callbacks of either client.
-func calls(fns onPartitions) kgo.Opt { return partitionsOpt{kgo.WithHooks(), fns} }
+func withCallbacks(fns rebalanceCallbacks) kgo.Opt { return callbacksOpt{kgo.WithHooks(), fns} }
 
-func (d *twin) options(opts []kgo.Opt) []kgo.Opt {
-	all := []kgo.Opt{kgo.AutoCommitInterval(interval)}
+func (d *driver) options(opts []kgo.Opt) []kgo.Opt {
+	all := []kgo.Opt{kgo.AutoCommitInterval(commitInterval)}
 	for _, o := range opts {
 		switch o := o.(type) {
-		case onCommitted:
-			if d.ours {
+		case logAutoCommitsOpt:
+			if d.isConsumer {
 				all = append(all, rcconsumer.AutoCommitCallback(func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-					d.answered("auto")(req, resp, err)
+					d.logResult("auto")(req, resp, err)
 				}))
 			} else {
 				all = append(all, kgo.AutoCommitCallback(func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-					d.answered("auto")(req, resp, err)
+					d.logResult("auto")(req, resp, err)
 				}))
 			}
-		case partitionsOpt:
-			all = append(all, d.partitionOptions(o.onPartitions)...)
+		case callbacksOpt:
+			all = append(all, d.partitionOptions(o.rebalanceCallbacks)...)
 		default:
 			all = append(all, o)
 		}
@@ -145,21 +145,21 @@ func (d *twin) options(opts []kgo.Opt) []kgo.Opt {
 	return all
 }
 
-func (d *twin) partitionOptions(fns onPartitions) (all []kgo.Opt) {
+func (d *driver) partitionOptions(fns rebalanceCallbacks) (all []kgo.Opt) {
 	add := func(
-		fn func(*twin, map[string][]int32),
-		theirs func(func(context.Context, *kgo.Client, map[string][]int32)) kgo.GroupOpt,
+		fn func(*driver, map[string][]int32),
+		ref func(func(context.Context, *kgo.Client, map[string][]int32)) kgo.GroupOpt,
 		ours func(func(context.Context, *rcconsumer.Consumer, map[string][]int32)) kgo.GroupOpt,
 	) {
 		switch {
 		case fn == nil:
-		case d.ours:
+		case d.isConsumer:
 			all = append(all, ours(func(_ context.Context, c *rcconsumer.Consumer, ps map[string][]int32) {
-				fn(d.with(c), ps)
+				fn(d.withClient(c), ps)
 			}))
 		default:
-			all = append(all, theirs(func(_ context.Context, cl *kgo.Client, ps map[string][]int32) {
-				fn(d.with(cl), ps)
+			all = append(all, ref(func(_ context.Context, cl *kgo.Client, ps map[string][]int32) {
+				fn(d.withClient(cl), ps)
 			}))
 		}
 	}
@@ -169,26 +169,26 @@ func (d *twin) partitionOptions(fns onPartitions) (all []kgo.Opt) {
 	return all
 }
 
-var manually = kgo.DisableAutoCommit()
+var manualCommit = kgo.DisableAutoCommit()
 
-func (d *journal) note(format string, args ...any) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.notes = append(d.notes, fmt.Sprintf(format, args...))
+func (tr *transcript) logf(format string, args ...any) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.lines = append(tr.lines, fmt.Sprintf(format, args...))
 }
 
 // logState logs the client's uncommitted, marked and committed offsets, and the
 // offsets on the broker.
-func (d *twin) state(when string) {
-	d.note("%s: uncommitted %v marked %v committed %v, broker offsets %v",
-		when, d.UncommittedOffsets(), d.MarkedOffsets(), d.CommittedOffsets(), d.held())
+func (d *driver) logState(when string) {
+	d.logf("%s: uncommitted %v marked %v committed %v, broker offsets %v",
+		when, d.UncommittedOffsets(), d.MarkedOffsets(), d.CommittedOffsets(), d.brokerOffsets())
 }
 
 // brokerOffsets returns the group's committed offsets as stored by the
 // coordinator.
-func (d *twin) held() map[string]map[int32]kgo.EpochOffset {
+func (d *driver) brokerOffsets() map[string]map[int32]kgo.EpochOffset {
 	all := make(map[string]map[int32]kgo.EpochOffset)
-	if g := d.w.GroupInfo(d.group); g != nil {
+	if g := d.env.GroupInfo(d.group); g != nil {
 		for topic, ps := range g.Commits {
 			all[topic] = make(map[int32]kgo.EpochOffset)
 			for id, c := range ps {
@@ -200,8 +200,8 @@ func (d *twin) held() map[string]map[int32]kgo.EpochOffset {
 }
 
 // poll logs and returns up to n buffered records.
-func (d *twin) poll(n int) []*kgo.Record {
-	time.Sleep(beat) // let the in-flight Fetch complete
+func (d *driver) poll(n int) []*kgo.Record {
+	time.Sleep(settleTime) // let the in-flight Fetch complete
 	fs := d.PollRecords(noWait, n)
 	var got []int64
 	rs := fs.Records()
@@ -209,32 +209,32 @@ func (d *twin) poll(n int) []*kgo.Record {
 		got = append(got, r.Offset)
 	}
 	slices.Sort(got) // partition order is unspecified
-	d.note("polled %v, errors %v", got, fs.Errors())
-	d.seen = append(d.seen, rs...)
+	d.logf("polled %v, errors %v", got, fs.Errors())
+	d.polled = append(d.polled, rs...)
 	return rs
 }
 
-func (d *twin) tick() { time.Sleep(interval + beat) }
+func (d *driver) awaitAutoCommit() { time.Sleep(commitInterval + settleTime) }
 
-func (d *twin) commitUncommitted() {
-	d.note("commit uncommitted: %v", d.CommitUncommittedOffsets(d.t.Context()))
+func (d *driver) commitUncommitted() {
+	d.logf("commit uncommitted: %v", d.CommitUncommittedOffsets(d.t.Context()))
 }
 
-func (d *twin) commitMarked() { d.note("commit marked: %v", d.CommitMarkedOffsets(d.t.Context())) }
+func (d *driver) commitMarked() { d.logf("commit marked: %v", d.CommitMarkedOffsets(d.t.Context())) }
 
-func (d *twin) commitRecords(rs ...*kgo.Record) {
-	d.note("commit records: %v", d.CommitRecords(d.t.Context(), rs...))
+func (d *driver) commitRecords(rs ...*kgo.Record) {
+	d.logf("commit records: %v", d.CommitRecords(d.t.Context(), rs...))
 }
 
 // logResult returns a commit callback that logs its arguments.
-func (d *twin) answered(what string) doneFunc {
+func (d *driver) logResult(desc string) doneFunc {
 	return func(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		d.note("%s: request %v response %v error %v", what, asked(req), answers(resp), err)
+		d.logf("%s: request %v response %v error %v", desc, formatCommitRequest(req), formatCommitResponse(resp), err)
 	}
 }
 
-func (d *twin) commitSync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done doneFunc) {
-	if d.ours {
+func (d *driver) commitSync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done doneFunc) {
+	if d.isConsumer {
 		d.groupClient.(*rcconsumer.Consumer).CommitOffsetsSync(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 			done(req, resp, err)
 		})
@@ -245,8 +245,8 @@ func (d *twin) commitSync(ctx context.Context, offsets map[string]map[int32]kgo.
 	})
 }
 
-func (d *twin) commitAsync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done doneFunc) {
-	if d.ours {
+func (d *driver) commitAsync(ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset, done doneFunc) {
+	if d.isConsumer {
 		d.groupClient.(*rcconsumer.Consumer).CommitOffsets(ctx, offsets, func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 			done(req, resp, err)
 		})
@@ -259,7 +259,7 @@ func (d *twin) commitAsync(ctx context.Context, offsets map[string]map[int32]kgo
 
 // formatCommitRequest returns the offset and leader epoch of each partition, as
 // sorted strings.
-func asked(req *kmsg.OffsetCommitRequest) (all []string) {
+func formatCommitRequest(req *kmsg.OffsetCommitRequest) (all []string) {
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
 			all = append(all, fmt.Sprintf("%s/%d@%d e%d", t.Topic, p.Partition, p.Offset, p.LeaderEpoch))
@@ -270,7 +270,7 @@ func asked(req *kmsg.OffsetCommitRequest) (all []string) {
 }
 
 // formatCommitResponse returns the error of each partition, as sorted strings.
-func answers(resp *kmsg.OffsetCommitResponse) (all []string) {
+func formatCommitResponse(resp *kmsg.OffsetCommitResponse) (all []string) {
 	if resp == nil {
 		return []string{"none"}
 	}
@@ -284,7 +284,7 @@ func answers(resp *kmsg.OffsetCommitResponse) (all []string) {
 }
 
 // epochOffsets maps partition i of [topic] to all[i] with the given leader epoch.
-func eachAt(epoch int32, all ...int64) map[string]map[int32]kgo.EpochOffset {
+func epochOffsets(epoch int32, all ...int64) map[string]map[int32]kgo.EpochOffset {
 	ps := make(map[int32]kgo.EpochOffset)
 	for id, o := range all {
 		ps[int32(id)] = kgo.EpochOffset{Epoch: epoch, Offset: o}
@@ -292,7 +292,7 @@ func eachAt(epoch int32, all ...int64) map[string]map[int32]kgo.EpochOffset {
 	return map[string]map[int32]kgo.EpochOffset{topic: ps}
 }
 
-func ended() context.Context {
+func cancelledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
@@ -308,17 +308,17 @@ func values(n int) (all []string) {
 
 // firstDifference describes where two transcripts diverge. It returns "" if they
 // are equal.
-func parted(theirs, ours []string) string {
-	for i := range max(len(theirs), len(ours)) {
+func firstDifference(ref, ours []string) string {
+	for i := range max(len(ref), len(ours)) {
 		a, b := "nothing", "nothing"
-		if i < len(theirs) {
-			a = theirs[i]
+		if i < len(ref) {
+			a = ref[i]
 		}
 		if i < len(ours) {
 			b = ours[i]
 		}
 		if a != b {
-			return fmt.Sprintf("after\n  %s\nkgo\n  %s\nours\n  %s", strings.Join(theirs[:min(i, len(theirs))], "\n  "), a, b)
+			return fmt.Sprintf("after\n  %s\nkgo\n  %s\nours\n  %s", strings.Join(ref[:min(i, len(ref))], "\n  "), a, b)
 		}
 	}
 	return ""

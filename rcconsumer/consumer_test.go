@@ -11,10 +11,10 @@ import (
 )
 
 func TestTransactionalReadsMatchKgo(t *testing.T) {
-	inWorld(t, 2, 3, func(t *testing.T, w *world) {
+	withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
 		for i := range 12 {
-			end := w.begin(topic, int32(i%3), fmt.Sprintf("%d-0", i), fmt.Sprintf("%d-1", i))
-			w.produce(topic, int32(i%3), fmt.Sprintf("%d-plain", i))
+			end := env.beginTxn(topic, int32(i%3), fmt.Sprintf("%d-0", i), fmt.Sprintf("%d-1", i))
+			env.produce(topic, int32(i%3), fmt.Sprintf("%d-plain", i))
 			end(i%2 == 0)
 		}
 		values := func(c poller) map[int32][]string {
@@ -29,9 +29,9 @@ func TestTransactionalReadsMatchKgo(t *testing.T) {
 			}
 			return got
 		}
-		theirs := values(w.client(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())))
-		c := w.consumer(kgo.ConsumeTopics(topic))
-		require.Equal(t, theirs, values(c))
+		ref := values(env.kgoClient(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())))
+		c := env.consumer(kgo.ConsumeTopics(topic))
+		require.Equal(t, ref, values(c))
 		for p := range int32(3) {
 			var pos rcconsumer.Position
 			eventually(t, "the consumer to catch up", func() bool { pos, _ = c.Position(topic, p); return pos.CaughtUp() })

@@ -13,7 +13,7 @@ import (
 )
 
 // epochQuery is one partition of an OffsetForLeaderEpoch request.
-type epochAsk struct {
+type epochQuery struct {
 	partition, node int32
 	current, epoch  int32 // CurrentLeaderEpoch and LeaderEpoch
 	replica         int32
@@ -23,60 +23,60 @@ type epochAsk struct {
 
 // epochStub controls and records OffsetForLeaderEpoch requests. It is guarded by
 // testEnv.mu.
-type epochs struct {
+type epochStub struct {
 	// handler overrides the response. If it is nil or returns nil, the response
 	// reports no truncation.
-	end  func(epochAsk) *kmsg.OffsetForLeaderEpochResponseTopicPartition
-	hold map[int32]chan struct{} // by broker; responses wait until the channel is closed
+	handler func(epochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition
+	blocked map[int32]chan struct{} // by broker; responses wait until the channel is closed
 	// omit is the number of initial queries to omit from the responses.
-	leaveOut int
-	asks     []epochAsk
-	reqs     int
+	omit     int
+	queries  []epochQuery
+	requests int
 }
 
-func (w *world) onEpochs(kreq kmsg.Request) (kmsg.Response, error, bool) {
-	w.KeepControl()
+func (env *testEnv) onOffsetForLeaderEpoch(kreq kmsg.Request) (kmsg.Response, error, bool) {
+	env.KeepControl()
 	req := kreq.(*kmsg.OffsetForLeaderEpochRequest)
-	node := w.CurrentNode()
-	w.mu.Lock()
-	w.epochs.reqs++
-	hold := w.epochs.hold[node]
-	resp := w.epochEnds(req, node)
-	w.mu.Unlock()
+	node := env.CurrentNode()
+	env.mu.Lock()
+	env.epochs.requests++
+	hold := env.epochs.blocked[node]
+	resp := env.epochResponse(req, node)
+	env.mu.Unlock()
 	if hold != nil {
-		over := false
-		w.SleepControl(func() {
+		done := false
+		env.SleepControl(func() {
 			select {
 			case <-hold:
-			case <-w.over:
-				over = true
+			case <-env.done:
+				done = true
 			}
 		})
-		if over {
+		if done {
 			return nil, errors.New("test finished"), true
 		}
-		w.KeepControl()
+		env.KeepControl()
 	}
 	return resp, nil, true
 }
 
-func (w *world) epochEnds(req *kmsg.OffsetForLeaderEpochRequest, node int32) *kmsg.OffsetForLeaderEpochResponse {
+func (env *testEnv) epochResponse(req *kmsg.OffsetForLeaderEpochRequest, node int32) *kmsg.OffsetForLeaderEpochResponse {
 	resp := req.ResponseKind().(*kmsg.OffsetForLeaderEpochResponse)
 	for _, rt := range req.Topics {
 		st := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		st.Topic = rt.Topic
 		for _, rp := range rt.Partitions {
-			a := epochAsk{
+			q := epochQuery{
 				partition: rp.Partition, node: node, current: rp.CurrentLeaderEpoch, epoch: rp.LeaderEpoch,
-				replica: req.ReplicaID, version: req.Version, nth: len(w.epochs.asks),
+				replica: req.ReplicaID, version: req.Version, nth: len(env.epochs.queries),
 			}
-			w.epochs.asks = append(w.epochs.asks, a)
-			if a.nth < w.epochs.leaveOut {
+			env.epochs.queries = append(env.epochs.queries, q)
+			if q.nth < env.epochs.omit {
 				continue
 			}
-			sp := endOf(rp.LeaderEpoch, math.MaxInt64)
-			if w.epochs.end != nil {
-				if own := w.epochs.end(a); own != nil {
+			sp := epochEnd(rp.LeaderEpoch, math.MaxInt64)
+			if env.epochs.handler != nil {
+				if own := env.epochs.handler(q); own != nil {
 					sp = own
 				}
 			}
@@ -90,69 +90,69 @@ func (w *world) epochEnds(req *kmsg.OffsetForLeaderEpochRequest, node int32) *km
 
 // epochEnd returns an OffsetForLeaderEpoch result with the given epoch and end
 // offset.
-func endOf(epoch int32, end int64) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
+func epochEnd(epoch int32, end int64) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
 	p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 	p.LeaderEpoch, p.EndOffset = epoch, end
 	return &p
 }
 
 // epochError returns a failed OffsetForLeaderEpoch result.
-func endFailure(err *kerr.Error) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
-	p := endOf(-1, -1)
+func epochError(err *kerr.Error) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
+	p := epochEnd(-1, -1)
 	p.ErrorCode = err.Code
 	return p
 }
 
 // stubEpochEnds sets the result for each requested epoch. Other epochs are
 // reported as unknown.
-func (w *world) ends(byEpoch map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition) {
-	w.change(func() {
-		w.epochs.end = func(a epochAsk) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
-			if p := byEpoch[a.epoch]; p != nil {
+func (env *testEnv) stubEpochEnds(byEpoch map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition) {
+	env.update(func() {
+		env.epochs.handler = func(q epochQuery) *kmsg.OffsetForLeaderEpochResponseTopicPartition {
+			if p := byEpoch[q.epoch]; p != nil {
 				return p
 			}
-			return endOf(-1, -1)
+			return epochEnd(-1, -1)
 		}
 	})
 }
 
 // epochQueries returns the OffsetForLeaderEpoch queries received so far.
-func (w *world) epochAsks() []epochAsk {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.Clone(w.epochs.asks)
+func (env *testEnv) epochQueries() []epochQuery {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	return slices.Clone(env.epochs.queries)
 }
 
 // blockEpochResponses delays a broker's OffsetForLeaderEpoch responses until
 // release is called.
-func (w *world) holdEpochs(node int32) (letGo func()) {
+func (env *testEnv) blockEpochResponses(node int32) (release func()) {
 	ch := make(chan struct{})
-	w.change(func() {
-		if w.epochs.hold == nil {
-			w.epochs.hold = make(map[int32]chan struct{})
+	env.update(func() {
+		if env.epochs.blocked == nil {
+			env.epochs.blocked = make(map[int32]chan struct{})
 		}
-		w.epochs.hold[node] = ch
+		env.epochs.blocked[node] = ch
 	})
 	return func() {
-		w.change(func() { delete(w.epochs.hold, node) })
+		env.update(func() { delete(env.epochs.blocked, node) })
 		close(ch)
 	}
 }
 
 // stubLeaders makes Metadata return one {leader, leader epoch} pair per
 // partition. The returned function replaces the pairs.
-func (w *world) leads(first ...[2]int32) (change func(...[2]int32)) {
+func (env *testEnv) stubLeaders(first ...[2]int32) (change func(...[2]int32)) {
 	var now atomic.Pointer[[][2]int32]
 	now.Store(&first)
-	w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-		return w.metadataOf(req, w.id, *now.Load()...)
+	env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+		return env.metadataResponse(req, env.topicID, *now.Load()...)
 	})
 	return func(leaders ...[2]int32) { now.Store(&leaders) }
 }
 
 // epochLog returns single-record batches from first to last with the given
 // leader epoch.
-func written(epoch int32, first, last int64) batchtest.Log {
+func epochLog(epoch int32, first, last int64) batchtest.Log {
 	var log batchtest.Log
 	for o := first; o <= last; o++ {
 		log = append(log, batchtest.Data(o, o).LeaderEpoch(epoch))
@@ -162,13 +162,13 @@ func written(epoch int32, first, last int64) batchtest.Log {
 
 // replaceLog replaces a stub partition's log and sets its leader epoch. A Fetch
 // with an older epoch then fails with NOT_LEADER_OR_FOLLOWER.
-func (w *world) becomes(f *forged, leader int32, logs ...batchtest.Log) {
-	w.change(func() {
-		f.log = slices.Concat(logs...)
-		f.lso, f.hw = f.log.End(), f.log.End()
-		f.script = func(a ask) *kmsg.FetchResponseTopicPartition {
-			if a.epoch >= 0 && a.epoch < leader {
-				return failure(kerr.NotLeaderForPartition)
+func (env *testEnv) replaceLog(stub *stubPartition, leaderEpoch int32, logs ...batchtest.Log) {
+	env.update(func() {
+		stub.log = slices.Concat(logs...)
+		stub.lso, stub.hw = stub.log.End(), stub.log.End()
+		stub.handler = func(q partitionFetch) *kmsg.FetchResponseTopicPartition {
+			if q.epoch >= 0 && q.epoch < leaderEpoch {
+				return errorPartition(kerr.NotLeaderForPartition)
 			}
 			return nil
 		}

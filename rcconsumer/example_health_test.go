@@ -30,9 +30,9 @@ func ExampleConsumer_Healthz() {
 		time.Sleep(time.Millisecond)
 	}
 	probe := func(target string) *httptest.ResponseRecorder {
-		answer := httptest.NewRecorder()
-		mux.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, target, nil))
-		return answer
+		rec := httptest.NewRecorder()
+		mux.ServeHTTP(rec, httptest.NewRequest(http.MethodGet, target, nil))
+		return rec
 	}
 	fmt.Print(probe("/healthz").Body)
 	fmt.Println("ready", probe("/healthz").Code, "live", probe("/healthz?live=1").Code)

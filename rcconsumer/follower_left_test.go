@@ -26,122 +26,122 @@ func TestFollowerErrorFallsBackToLeader(t *testing.T) {
 		kerr.FencedLeaderEpoch, kerr.UnknownLeaderEpoch, kerr.UnknownServerError, kerr.CorruptMessage, kerr.TopicAuthorizationFailed,
 	} {
 		t.Run(code.Message, func(t *testing.T) {
-			inWorld(t, 3, 1, func(t *testing.T, w *world) {
-				f := preferring(w, follower, singles(0, 4), always(failure(code)))
-				var moves resetHook
-				var told errorsTold
-				c := w.consumer(startAt(0), kgo.Rack(rack), rcconsumer.WithHooks(&moves, &told))
+			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+				stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), always(errorPartition(code)))
+				var resets resetHook
+				var errHook errorsTold
+				c := env.consumer(startAt(0), kgo.Rack(rack), rcconsumer.WithHooks(&resets, &errHook))
 				began := time.Now()
-				require.Equal(t, span(0, 4), readOffsets(t, c, 5), "polls must not return the follower's error")
+				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5), "polls must not return the follower's error")
 				require.Less(t, time.Since(began), time.Second)
-				require.ErrorIs(t, told.first(), code)
-				before := w.asksOf(f, follower)
-				silent(t, c, 10*time.Minute)
-				require.Empty(t, moves.all())
-				again := len(w.asksOf(f, follower)) - len(before)
+				require.ErrorIs(t, errHook.first(), code)
+				before := env.fetchesAt(stub, follower)
+				requireEmptyPoll(t, c, 10*time.Minute)
+				require.Empty(t, resets.all())
+				again := len(env.fetchesAt(stub, follower)) - len(before)
 				require.Positive(t, again, "the follower must be retried")
 				require.LessOrEqual(t, again, 5*16, "follower retries must back off")
-				require.LessOrEqual(t, w.during(time.Minute), 130)
-				w.mu.Lock()
-				defer w.mu.Unlock()
-				require.Empty(t, w.lists)
+				require.LessOrEqual(t, env.fetchesDuring(time.Minute), 130)
+				env.mu.Lock()
+				defer env.mu.Unlock()
+				require.Empty(t, env.listOffsets)
 			})
 		})
 	}
 }
 
 func TestKeepRetryableFetchErrorsFromFollower(t *testing.T) {
-	for code, handed := range map[*kerr.Error]bool{kerr.KafkaStorageError: true, kerr.OffsetOutOfRange: false, kerr.FencedLeaderEpoch: false} {
+	for code, returned := range map[*kerr.Error]bool{kerr.KafkaStorageError: true, kerr.OffsetOutOfRange: false, kerr.FencedLeaderEpoch: false} {
 		t.Run(code.Message, func(t *testing.T) {
-			inWorld(t, 3, 1, func(t *testing.T, w *world) {
-				preferring(w, follower, singles(0, 4), always(failure(code)))
-				c := w.consumer(startAt(0), kgo.Rack(rack), kgo.KeepRetryableFetchErrors())
-				if handed {
-					require.ErrorIs(t, failed(t, c).Err, code)
+			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+				stubPreferredReplica(env, follower, singleRecordBatches(0, 4), always(errorPartition(code)))
+				c := env.consumer(startAt(0), kgo.Rack(rack), kgo.KeepRetryableFetchErrors())
+				if returned {
+					require.ErrorIs(t, pollError(t, c).Err, code)
 				}
-				require.Equal(t, span(0, 4), readOffsets(t, c, 5))
+				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 			})
 		})
 	}
 }
 
 func TestFollowerIsRetriedOnUnknownLeaderEpoch(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
 		var late atomic.Int32
 		late.Store(3)
-		f := preferring(w, follower, singles(0, 4), func(ask) *kmsg.FetchResponseTopicPartition {
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), func(partitionFetch) *kmsg.FetchResponseTopicPartition {
 			if late.Add(-1) >= 0 {
-				return failure(kerr.UnknownLeaderEpoch)
+				return errorPartition(kerr.UnknownLeaderEpoch)
 			}
 			return nil
 		})
-		var hook senders
-		c := w.consumer(startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
+		var hook sourceHook
+		c := env.consumer(startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 		require.Equal(t, sentBy(follower, 5), hook.take())
-		require.Len(t, w.asksOf(f, leader), 1)
+		require.Len(t, env.fetchesAt(stub, leader), 1)
 	})
 }
 
 // The consumer resets only if the leader also returns OFFSET_OUT_OF_RANGE, and
 // sends ListOffsets only to the leader.
 func TestFollowerOutOfRangeIsConfirmedByLeader(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		f := preferring(w, follower, singles(10, 14), always(failure(kerr.OffsetOutOfRange)))
-		plain := f.script
-		w.change(func() {
-			f.start = 10
-			f.script = func(a ask) *kmsg.FetchResponseTopicPartition {
-				if a.node == leader && a.offset < 10 && a.rack == "" {
-					return failure(kerr.OffsetOutOfRange)
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(10, 14), always(errorPartition(kerr.OffsetOutOfRange)))
+		base := stub.handler
+		env.update(func() {
+			stub.start = 10
+			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+				if pf.node == leader && pf.offset < 10 && pf.rack == "" {
+					return errorPartition(kerr.OffsetOutOfRange)
 				}
-				return plain(a)
+				return base(pf)
 			}
-			w.editList = func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse) {
-				if node := w.CurrentNode(); node != leader {
+			env.editListOffsets = func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse) {
+				if node := env.CurrentNode(); node != leader {
 					t.Errorf("ListOffsets was sent to broker %d, want the leader", node)
 				}
 			}
 		})
-		var moves resetHook
-		c := w.consumer(startAt(3), kgo.Rack(rack), rcconsumer.WithHooks(&moves))
-		require.Equal(t, span(10, 14), readOffsets(t, c, 5))
-		require.Equal(t, [][2]int64{{3, 10}}, moves.all())
+		var resets resetHook
+		c := env.consumer(startAt(3), kgo.Rack(rack), rcconsumer.WithHooks(&resets))
+		require.Equal(t, offsetRange(10, 14), readOffsets(t, c, 5))
+		require.Equal(t, [][2]int64{{3, 10}}, resets.all())
 	})
 }
 
 func TestFollowerDisconnectFallsBackToLeader(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		f := preferring(w, follower, singles(0, 4), nil)
-		c := w.consumer(startAt(0), kgo.Rack(rack))
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-		w.change(func() { w.broken[follower] = true })
-		w.grow(f, singles(5, 9)...)
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
+		c := env.consumer(startAt(0), kgo.Rack(rack))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		env.update(func() { env.disconnectFetch[follower] = true })
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
 		began := time.Now()
-		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 		require.Less(t, time.Since(began), time.Second)
 		time.Sleep(10 * time.Minute)
-		require.LessOrEqual(t, w.during(time.Minute), 130)
-		w.change(func() { w.broken[follower] = false })
-		within(t, 3*time.Minute, "fetches to return to the follower", func() bool {
-			all := w.asks(f)
+		require.LessOrEqual(t, env.fetchesDuring(time.Minute), 130)
+		env.update(func() { env.disconnectFetch[follower] = false })
+		eventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
+			all := env.fetchesOf(stub)
 			return all[len(all)-1].node == follower
 		})
-		before := len(w.asksOf(f, leader))
+		before := len(env.fetchesAt(stub, leader))
 		time.Sleep(20 * time.Second)
-		require.Len(t, w.asksOf(f, leader), before)
+		require.Len(t, env.fetchesAt(stub, leader), before)
 	})
 }
 
 func TestFollowerTimeoutFallsBackToLeader(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		f := preferring(w, follower, singles(0, 4), nil)
-		c := w.consumer(startAt(0), kgo.Rack(rack))
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-		w.change(func() { w.mute[follower] = true })
-		w.grow(f, singles(5, 9)...)
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
+		c := env.consumer(startAt(0), kgo.Rack(rack))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		env.update(func() { env.hangFetch[follower] = true })
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
 		began := time.Now()
-		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 		require.Less(t, time.Since(began), 12*time.Second, "kgo's read timeout is 10 s plus FetchMaxWait")
 	})
 }
@@ -149,20 +149,20 @@ func TestFollowerTimeoutFallsBackToLeader(t *testing.T) {
 func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
 	for name, replica := range map[string]int32{"unknown broker": 77, "the leader itself": leader} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 3, 1, func(t *testing.T, w *world) {
-				f := preferring(w, replica, singles(0, 4), nil)
-				var told errorsTold
-				c := w.consumer(startAt(0), kgo.Rack(rack), rcconsumer.WithHooks(&told))
+			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+				stub := stubPreferredReplica(env, replica, singleRecordBatches(0, 4), nil)
+				var errHook errorsTold
+				c := env.consumer(startAt(0), kgo.Rack(rack), rcconsumer.WithHooks(&errHook))
 				began := time.Now()
-				require.Equal(t, span(0, 4), readOffsets(t, c, 5))
+				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 				require.Less(t, time.Since(began), time.Second)
-				require.ErrorContains(t, told.first(), "prefers replica")
-				require.Empty(t, w.asksOf(f, follower))
+				require.ErrorContains(t, errHook.first(), "prefers replica")
+				require.Empty(t, env.fetchesAt(stub, follower))
 				time.Sleep(10 * time.Minute)
-				require.LessOrEqual(t, w.during(time.Minute), 130)
-				w.mu.Lock()
-				defer w.mu.Unlock()
-				require.LessOrEqual(t, w.metadata, 40, "Metadata requests in 11 minutes")
+				require.LessOrEqual(t, env.fetchesDuring(time.Minute), 130)
+				env.mu.Lock()
+				defer env.mu.Unlock()
+				require.LessOrEqual(t, env.metadataRequests, 40, "Metadata requests in 11 minutes")
 			})
 		})
 	}
@@ -171,118 +171,118 @@ func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
 // Source: KAFKA-14379, where consumers hung after a follower left and rejoined
 // the cluster.
 func TestFollowerIsReusedAfterRejoiningCluster(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		var gone atomic.Bool
-		w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-			resp := w.metadataOf(req, w.id, [2]int32{leader, 3})
-			if gone.Load() {
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		var removed atomic.Bool
+		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+			resp := env.metadataResponse(req, env.topicID, [2]int32{leader, 3})
+			if removed.Load() {
 				resp.Brokers = slices.DeleteFunc(resp.Brokers, func(b kmsg.MetadataResponseBroker) bool { return b.NodeID == follower })
 			}
 			return resp
 		})
-		f := preferring(w, follower, singles(0, 4), nil)
-		var hook senders
-		c := w.consumer(append(quick, startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))...)
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
+		var hook sourceHook
+		c := env.consumer(append(fastMetadata, startAt(0), kgo.Rack(rack), kgo.WithHooks(&hook))...)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 		require.Equal(t, sentBy(follower, 5), hook.take())
-		gone.Store(true)
-		eventually(t, "a fetch from the leader", func() bool { return len(w.asksOf(f, leader)) > 1 })
-		w.grow(f, singles(5, 9)...)
-		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+		removed.Store(true)
+		eventually(t, "a fetch from the leader", func() bool { return len(env.fetchesAt(stub, leader)) > 1 })
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 		require.Equal(t, sentBy(leader, 5), hook.take())
-		gone.Store(false)
-		within(t, 3*time.Minute, "fetches to return to the follower", func() bool {
-			all := w.asks(f)
+		removed.Store(false)
+		eventuallyWithin(t, 3*time.Minute, "fetches to return to the follower", func() bool {
+			all := env.fetchesOf(stub)
 			return all[len(all)-1].node == follower
 		})
-		w.grow(f, singles(10, 14)...)
-		require.Equal(t, span(10, 14), readOffsets(t, c, 5))
+		env.appendLog(stub, singleRecordBatches(10, 14)...)
+		require.Equal(t, offsetRange(10, 14), readOffsets(t, c, 5))
 		require.Equal(t, sentBy(follower, 5), hook.take())
 	}, kfake.Ports(9092, 9093, 9094))
 }
 
 func TestFollowerRemovedWhileThrottledFallsBackToLeader(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		said := w.answerCluster()
-		f := preferring(w, follower, singles(0, 4), nil)
-		w.change(func() { w.throttle[follower] = 30_000 })
-		c := w.consumer(append(quick, startAt(0), kgo.Rack(rack))...)
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-		said.gone.Store(follower)
-		w.grow(f, singles(5, 9)...)
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		topo := env.stubTopology()
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
+		env.update(func() { env.throttle[follower] = 30_000 })
+		c := env.consumer(append(fastMetadata, startAt(0), kgo.Rack(rack))...)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		topo.removed.Store(follower)
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
 		began := time.Now()
-		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 		require.Less(t, time.Since(began), 3*time.Second)
 	})
 }
 
 // The leader always redirects to a follower that cannot serve the partition.
 func TestReplicaRedirectsDoNotBusyLoop(t *testing.T) {
-	for name, at := range map[string]func(ask) *kmsg.FetchResponseTopicPartition{
-		"error":                   always(failure(kerr.NotLeaderForPartition)),
-		"out of range":            always(failure(kerr.OffsetOutOfRange)),
-		"redirects to itself":     always(prefers(follower, 5)),
-		"redirects to the leader": always(prefers(leader, 5)),
-		"lags":                    always(nothing(0, 0)),
+	for name, handler := range map[string]func(partitionFetch) *kmsg.FetchResponseTopicPartition{
+		"error":                   always(errorPartition(kerr.NotLeaderForPartition)),
+		"out of range":            always(errorPartition(kerr.OffsetOutOfRange)),
+		"redirects to itself":     always(redirectTo(follower, 5)),
+		"redirects to the leader": always(redirectTo(leader, 5)),
+		"lags":                    always(emptyPartition(0, 0)),
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 3, 1, func(t *testing.T, w *world) {
-				w.script(0, func(a ask) *kmsg.FetchResponseTopicPartition {
-					if a.node == follower {
-						return at(a)
+			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+				env.stubFunc(0, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+					if pf.node == follower {
+						return handler(pf)
 					}
-					return prefers(follower, 5) // even without a rack
+					return redirectTo(follower, 5) // even without a rack
 				})
-				w.consumer(startAt(3), kgo.Rack(rack))
+				env.consumer(startAt(3), kgo.Rack(rack))
 				for range 20 {
-					require.LessOrEqual(t, w.during(10*time.Second), 50)
+					require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 50)
 				}
-				require.Positive(t, w.during(time.Minute), "the consumer must keep fetching")
+				require.Positive(t, env.fetchesDuring(time.Minute), "the consumer must keep fetching")
 			})
 		})
 	}
 }
 
 func TestConsumerWaitsForLaggingFollower(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
 		var lags atomic.Bool
 		lags.Store(true)
-		f := preferring(w, follower, singles(0, 9), func(a ask) *kmsg.FetchResponseTopicPartition {
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 9), func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
 			if !lags.Load() {
 				return nil
 			}
-			return nothing(4, 6)
+			return emptyPartition(4, 6)
 		})
-		var moves resetHook
-		var hook senders
-		c := w.consumer(startAt(6), kgo.Rack(rack), rcconsumer.WithHooks(&moves), kgo.WithHooks(&hook))
-		eventually(t, "fetches from the follower", func() bool { return len(w.asksOf(f, follower)) > 2 })
+		var resets resetHook
+		var hook sourceHook
+		c := env.consumer(startAt(6), kgo.Rack(rack), rcconsumer.WithHooks(&resets), kgo.WithHooks(&hook))
+		eventually(t, "fetches from the follower", func() bool { return len(env.fetchesAt(stub, follower)) > 2 })
 		for range 2 { // shorter than the timeout for an idle follower
-			require.LessOrEqual(t, w.during(10*time.Second), 25)
+			require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 25)
 		}
 		pos := position(c)
 		require.Equal(t, []int64{10, 10}, []int64{pos.LastStableOffset, pos.HighWatermark}, "end offsets must be the leader's")
 		require.False(t, pos.CaughtUp())
 		lags.Store(false)
-		require.Equal(t, span(6, 9), readOffsets(t, c, 4))
+		require.Equal(t, offsetRange(6, 9), readOffsets(t, c, 4))
 		require.Equal(t, sentBy(follower, 4), hook.take())
-		require.Len(t, w.asksOf(f, leader), 1)
-		require.Empty(t, moves.all())
+		require.Len(t, env.fetchesAt(stub, leader), 1)
+		require.Empty(t, resets.all())
 	})
 }
 
 func TestCorruptFollowerBatchFallsBackToLeader(t *testing.T) {
-	whole := batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5), batchtest.Data(6, 8)}
+	intact := batchtest.Log{batchtest.Data(0, 2), batchtest.Data(3, 5), batchtest.Data(6, 8)}
 	for name, log := range map[string]batchtest.Log{
 		"corrupt":   {batchtest.Data(0, 2), batchtest.Data(3, 5).Flip(30), batchtest.Data(6, 8)},
 		"truncated": {batchtest.Data(0, 2).Cut(1)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 3, 1, func(t *testing.T, w *world) {
-				preferring(w, follower, whole, always(log.Partition(nil)))
-				c := w.consumer(startAt(0), kgo.Rack(rack))
+			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+				stubPreferredReplica(env, follower, intact, always(log.Partition(nil)))
+				c := env.consumer(startAt(0), kgo.Rack(rack))
 				began := time.Now()
-				require.Equal(t, span(0, 8), readOffsets(t, c, 9), "polls must not return the follower's error")
+				require.Equal(t, offsetRange(0, 8), readOffsets(t, c, 9), "polls must not return the follower's error")
 				require.Less(t, time.Since(began), time.Second)
 			})
 		})
@@ -291,39 +291,39 @@ func TestCorruptFollowerBatchFallsBackToLeader(t *testing.T) {
 
 // A late response from the former follower must not cause duplicates.
 func TestLateFollowerResponseIsIgnored(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		f := preferring(w, follower, singles(0, 4), nil)
-		c := w.consumer(append(quick, startAt(0), kgo.Rack(rack))...)
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
-		w.change(func() { w.mute[follower] = true })
-		w.grow(f, singles(5, 9)...)
-		eventually(t, "a hanging fetch", w.hangs)
-		require.NoError(t, w.MoveTopicPartition(topic, 0, 2))
-		w.change(func() {
-			f.script = func(a ask) *kmsg.FetchResponseTopicPartition {
-				if a.node == follower {
-					return failure(kerr.OffsetOutOfRange)
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), nil)
+		c := env.consumer(append(fastMetadata, startAt(0), kgo.Rack(rack))...)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		env.update(func() { env.hangFetch[follower] = true })
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
+		eventually(t, "a hanging fetch", env.fetchInFlight)
+		require.NoError(t, env.MoveTopicPartition(topic, 0, 2))
+		env.update(func() {
+			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+				if pf.node == follower {
+					return errorPartition(kerr.OffsetOutOfRange)
 				}
 				return nil
 			}
 		})
-		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
-		w.change(func() { w.mute[follower] = false })
-		silent(t, c, 20*time.Second)
-		w.see(func() { require.Empty(t, w.lists) })
-		w.grow(f, singles(10, 14)...)
-		require.Equal(t, span(10, 14), readOffsets(t, c, 5))
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+		env.update(func() { env.hangFetch[follower] = false })
+		requireEmptyPoll(t, c, 20*time.Second)
+		env.locked(func() { require.Empty(t, env.listOffsets) })
+		env.appendLog(stub, singleRecordBatches(10, 14)...)
+		require.Equal(t, offsetRange(10, 14), readOffsets(t, c, 5))
 	})
 }
 
 func TestSeekKeepsPreferredReplica(t *testing.T) {
-	inWorld(t, 3, 1, func(t *testing.T, w *world) {
-		f := preferring(w, follower, singles(0, 9), nil)
-		c := w.consumer(startAt(5), kgo.Rack(rack))
-		require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 9), nil)
+		c := env.consumer(startAt(5), kgo.Rack(rack))
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 		seek(c, 0)
-		require.Equal(t, span(0, 9), readOffsets(t, c, 10))
-		require.Len(t, w.asksOf(f, leader), 1)
+		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
+		require.Len(t, env.fetchesAt(stub, leader), 1)
 	})
 }
 
@@ -331,33 +331,33 @@ func TestSeekKeepsPreferredReplica(t *testing.T) {
 // a failing follower must not keep other partitions on the leader.
 func TestFailingFollowersDoNotDisableRackForOthers(t *testing.T) {
 	const partitions, fails = 30, 20 * time.Minute
-	inWorld(t, 3, partitions, func(t *testing.T, w *world) {
+	withEnv(t, 3, partitions, func(t *testing.T, env *testEnv) {
 		from := map[int32]kgo.Offset{0: kgo.NewOffset().At(0)}
 		var failed atomic.Bool
-		good := w.script(0, func(a ask) *kmsg.FetchResponseTopicPartition {
+		good := env.stubFunc(0, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
 			switch {
-			case a.node == leader && a.rack != "":
-				return prefers(follower, 0)
-			case a.node == follower && a.at > fails && failed.CompareAndSwap(false, true):
-				return failure(kerr.KafkaStorageError)
+			case pf.node == leader && pf.rack != "":
+				return redirectTo(follower, 0)
+			case pf.node == follower && pf.at > fails && failed.CompareAndSwap(false, true):
+				return errorPartition(kerr.KafkaStorageError)
 			}
 			return nil
 		})
 		for p := int32(3); p < partitions; p += 3 { // led by the same broker
 			from[p] = kgo.NewOffset().At(0)
-			w.script(p, func(a ask) *kmsg.FetchResponseTopicPartition {
+			env.stubFunc(p, func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
 				switch {
-				case a.node == leader && a.rack != "":
-					return prefers(follower, 0)
-				case a.node == follower && a.at > time.Duration(p)*20*time.Second: // staggered failures
-					return failure(kerr.KafkaStorageError)
+				case pf.node == leader && pf.rack != "":
+					return redirectTo(follower, 0)
+				case pf.node == follower && pf.at > time.Duration(p)*20*time.Second: // staggered failures
+					return errorPartition(kerr.KafkaStorageError)
 				}
 				return nil
 			})
 		}
-		w.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: from}), kgo.Rack(rack))
-		within(t, fails+time.Minute, "the failure", failed.Load)
-		before := len(w.asksOf(good, follower))
-		within(t, 70*time.Second, "fetches to return to the follower", func() bool { return len(w.asksOf(good, follower)) > before })
+		env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: from}), kgo.Rack(rack))
+		eventuallyWithin(t, fails+time.Minute, "the failure", failed.Load)
+		before := len(env.fetchesAt(good, follower))
+		eventuallyWithin(t, 70*time.Second, "fetches to return to the follower", func() bool { return len(env.fetchesAt(good, follower)) > before })
 	})
 }

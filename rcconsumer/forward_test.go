@@ -9,8 +9,8 @@ import (
 )
 
 func TestConsumerCanProduceAndSendRequests(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		c := w.consumer(kgo.ConsumeTopics(topic), kgo.DefaultProduceTopic(topic))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.DefaultProduceTopic(topic))
 		require.NoError(t, c.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
 		failed := make(chan error, 1)
 		c.Produce(t.Context(), kgo.StringRecord("b"), func(_ *kgo.Record, err error) { failed <- err })
@@ -24,18 +24,18 @@ func TestConsumerCanProduceAndSendRequests(t *testing.T) {
 }
 
 func TestPartitionLeader(t *testing.T) {
-	inWorld(t, 2, 2, func(t *testing.T, w *world) {
-		c := w.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {1: kgo.NewOffset().AtStart()}}), kgo.DefaultProduceTopic(topic))
-		w.produce(topic, 1, "a")
+	withEnv(t, 2, 2, func(t *testing.T, env *testEnv) {
+		c := env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {1: kgo.NewOffset().AtStart()}}), kgo.DefaultProduceTopic(topic))
+		env.produce(topic, 1, "a")
 		read(t, c, 1)
 		leader, epoch, err := c.PartitionLeader(topic, 1)
 		require.NoError(t, err)
 		require.Equal(t, int32(1), leader)
-		require.NoError(t, w.MoveTopicPartition(topic, 1, 0))
+		require.NoError(t, env.MoveTopicPartition(topic, 1, 0))
 		c.ForceMetadataRefresh()
 		eventually(t, "the new leader", func() bool {
-			moved, newer, err := c.PartitionLeader(topic, 1)
-			return err == nil && moved == 0 && newer > epoch
+			newLeader, newer, err := c.PartitionLeader(topic, 1)
+			return err == nil && newLeader == 0 && newer > epoch
 		})
 		leader, epoch, err = c.PartitionLeader(topic, 0)
 		require.NoError(t, err)

@@ -24,9 +24,9 @@ type partitionsFunc = func(context.Context, *rcconsumer.Consumer, map[string][]i
 // The consumer overrides some options of the underlying kgo client. OptValue
 // must still return the caller's values.
 func TestOptValueReturnsCallerValues(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		var assigned atomic.Int64 // also incremented when the member joins
-		hook := &counter{written: make(map[int16]int)}
+		hook := &countingHook{written: make(map[int16]int)}
 		ours := &resetHook{}
 		logger := slog.New(slog.DiscardHandler)
 		opts := inGroup(
@@ -35,7 +35,7 @@ func TestOptValueReturnsCallerValues(t *testing.T) {
 			rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { assigned.Add(1) }),
 			rcconsumer.MaxPollInterval(time.Minute),
 		)
-		c := w.consumer(opts...)
+		c := env.consumer(opts...)
 		for _, test := range []struct {
 			option any
 			want   any
@@ -75,7 +75,7 @@ func TestOptValueReturnsCallerValues(t *testing.T) {
 			c.OptValue(option).(partitionsFunc)(t.Context(), c, nil)
 			require.Greater(t, assigned.Load(), before, "OptValue must return the caller's function")
 		}
-		require.Len(t, c.Opts(), len(w.opts())+len(opts))
+		require.Len(t, c.Opts(), len(env.opts())+len(opts))
 		again, err := rcconsumer.New(append(c.Opts(), kgo.ConsumeTopics())...)
 		require.NoError(t, err)
 		defer again.Close()
@@ -92,10 +92,10 @@ func TestOptValueReflectsUpdatedFetchLimits(t *testing.T) {
 	ours, err := rcconsumer.New(kgo.FetchMaxBytes(3333), kgo.FetchMaxPartitionBytes(4444))
 	require.NoError(t, err)
 	defer ours.Close()
-	theirs, err := kgo.NewClient(kgo.FetchMaxBytes(3333), kgo.FetchMaxPartitionBytes(4444))
+	ref, err := kgo.NewClient(kgo.FetchMaxBytes(3333), kgo.FetchMaxPartitionBytes(4444))
 	require.NoError(t, err)
-	defer theirs.Close()
-	for _, c := range []client{theirs, ours} {
+	defer ref.Close()
+	for _, c := range []client{ref, ours} {
 		require.Equal(t, int32(3333), c.OptValue(kgo.FetchMaxBytes), "%T", c)
 		require.Equal(t, int32(3333), c.OptValue(kgo.FetchMaxPartitionBytes), "%T: the partition limit is capped at FetchMaxBytes", c)
 		c.UpdateFetchMaxBytes(77, 55)
@@ -122,10 +122,10 @@ func TestOptValueOfUnsetCallbackIsTypedNil(t *testing.T) {
 func TestCheckKgoOptionsListsIgnoredOptions(t *testing.T) {
 	require.NoError(t, rcconsumer.CheckKgoOptions())
 	require.NoError(t, rcconsumer.CheckKgoOptions(
-		kgo.ConsumerGroup("g"), rcconsumer.ReadUncommitted(), rcconsumer.WithHooks(), rcconsumer.WithHooks(&counter{}, []kgo.Hook{&counter{}}),
+		kgo.ConsumerGroup("g"), rcconsumer.ReadUncommitted(), rcconsumer.WithHooks(), rcconsumer.WithHooks(&countingHook{}, []kgo.Hook{&countingHook{}}),
 	))
 	err := rcconsumer.CheckKgoOptions(
-		kgo.ConsumerGroup("g"), rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&counter{}, &resetHook{}, &bothHooks{}),
+		kgo.ConsumerGroup("g"), rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&countingHook{}, &resetHook{}, &bothHooks{}),
 		rcconsumer.WithSlog(nil), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.CommitThroughMarkers(false),
 		rcconsumer.StableOffsetInterval(time.Second), rcconsumer.MaxPollInterval(time.Minute), rcconsumer.BlockedAfter(time.Minute),
 		rcconsumer.OnPartitionsAssigned(nil), rcconsumer.OnPartitionsRevoked(nil), rcconsumer.OnPartitionsLost(nil),
@@ -146,11 +146,11 @@ func TestOptValuesCoversEveryOption(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	seen := 0
-	made := regexp.MustCompile(`new(?:Group)?Option\("(\w+)"`)
+	constructor := regexp.MustCompile(`new(?:Group)?Option\("(\w+)"`)
 	for _, file := range files {
 		source, err := os.ReadFile(file)
 		require.NoError(t, err)
-		for _, match := range made.FindAllStringSubmatch(string(source), -1) {
+		for _, match := range constructor.FindAllStringSubmatch(string(source), -1) {
 			seen++
 			require.NotNil(t, c.OptValues(match[1]), match[1])
 		}

@@ -35,68 +35,71 @@ func (l *logLines) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-func (l *logLines) have(part string) bool {
+func (l *logLines) contains(part string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.lines, func(s string) bool { return strings.Contains(s, part) })
 }
 
 func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		lines := &logLines{}
-		w.produce(topic, 0, "a")
+		env.produce(topic, 0, "a")
 		opts = append(opts, kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(7*time.Second))
-		c := w.consumer(inGroup(append(opts, rcconsumer.WithSlog(slog.New(lines)))...)...)
+		c := env.consumer(inGroup(append(opts, rcconsumer.WithSlog(slog.New(lines)))...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		began := time.Now()
 		c.Close()
 		require.InDelta(t, 7, time.Since(began).Seconds(), 0.5)
-		require.True(t, lines.have("closing waited for AllowRebalance"))
-		require.EqualValues(t, -1, w.committed(0), "the record was never acknowledged")
+		require.True(t, lines.contains("closing waited for AllowRebalance"))
+		require.EqualValues(t, -1, env.committed(0), "the record was never acknowledged")
 
-		d := w.consumer(inGroup(opts...)...)
+		d := env.consumer(inGroup(opts...)...)
 		require.Len(t, d.PollFetches(t.Context()).Records(), 1)
 		began = time.Now()
 		d.CloseAllowingRebalance()
 		require.Less(t, time.Since(began), time.Second)
-		require.Empty(t, w.GroupInfo("g").Members)
+		require.Empty(t, env.GroupInfo("g").Members)
 	}, "range", "KIP-848")
 }
 
 func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	slow := func(context.Context, *rcconsumer.Consumer, map[string][]int32) { time.Sleep(5 * time.Second) }
-	joining := func(*testing.T, *world, *rcconsumer.Consumer, *cutNet) {}
+	joining := func(*testing.T, *testEnv, *rcconsumer.Consumer, *killableNet) {}
 	for name, tt := range map[string]struct {
 		opts   []kgo.Opt
-		before func(*testing.T, *world, *rcconsumer.Consumer, *cutNet)
+		before func(*testing.T, *testEnv, *rcconsumer.Consumer, *killableNet)
 		limit  time.Duration
 	}{
-		"reading":              {before: func(t *testing.T, _ *world, c *rcconsumer.Consumer, _ *cutNet) { readOffsets(t, c, 1) }, limit: time.Second},
+		"reading":              {before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *killableNet) { readOffsets(t, c, 1) }, limit: time.Second},
 		"during the join":      {before: joining, limit: 10 * time.Second},
-		"during an assignment": {opts: []kgo.Opt{rcconsumer.OnPartitionsAssigned(slow)}, before: assigning, limit: 10 * time.Second},
-		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, w *world, c *rcconsumer.Consumer, _ *cutNet) {
+		"during an assignment": {opts: []kgo.Opt{rcconsumer.OnPartitionsAssigned(slow)}, before: waitForAssignment, limit: 10 * time.Second},
+		"during a revocation": {opts: []kgo.Opt{rcconsumer.OnPartitionsRevoked(slow)}, limit: 15 * time.Second, before: func(t *testing.T, env *testEnv, c *rcconsumer.Consumer, _ *killableNet) {
 			readOffsets(t, c, 1)
-			w.joins(nil)
+			env.join(nil)
 			time.Sleep(4 * time.Second)
 		}},
-		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *world, c *rcconsumer.Consumer, net *cutNet) {
+		"connection lost": {limit: time.Minute, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, net *killableNet) {
 			readOffsets(t, c, 1)
-			net.cut()
+			net.kill()
 			time.Sleep(time.Second)
 		}},
 		"never connected": {limit: 10 * time.Second, opts: []kgo.Opt{kgo.Dialer(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused") })}, before: joining},
-		"already left":    {limit: time.Second, before: func(t *testing.T, _ *world, c *rcconsumer.Consumer, _ *cutNet) { readOffsets(t, c, 1); c.LeaveGroup() }},
-		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *world, c *rcconsumer.Consumer, _ *cutNet) {
+		"already left": {limit: time.Second, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *killableNet) {
+			readOffsets(t, c, 1)
+			c.LeaveGroup()
+		}},
+		"leaving": {limit: 5 * time.Second, before: func(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *killableNet) {
 			readOffsets(t, c, 1)
 			require.NoError(t, c.LeaveGroupContext(noWait))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-				w.produce(topic, 0, "a")
-				net := &cutNet{dial: w.net.DialContext}
-				c := w.consumer(inGroup(append(append(opts, kgo.Dialer(net.DialContext), kgo.RetryTimeout(20*time.Second)), tt.opts...)...)...)
-				tt.before(t, w, c, net)
+			forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+				env.produce(topic, 0, "a")
+				net := &killableNet{dial: env.net.DialContext}
+				c := env.consumer(inGroup(append(append(opts, kgo.Dialer(net.DialContext), kgo.RetryTimeout(20*time.Second)), tt.opts...)...)...)
+				tt.before(t, env, c, net)
 				poll := make(chan kgo.Fetches)
 				go func() {
 					for {
@@ -120,15 +123,15 @@ func TestGroupCloseReturnsInEveryState(t *testing.T) {
 	}
 }
 
-func assigning(t *testing.T, _ *world, c *rcconsumer.Consumer, _ *cutNet) {
-	eventually(t, "the assignment", func() bool { return len(reads(c)) == 1 })
+func waitForAssignment(t *testing.T, _ *testEnv, c *rcconsumer.Consumer, _ *killableNet) {
+	eventually(t, "the assignment", func() bool { return len(assignment(c)) == 1 })
 }
 
 func TestParentContextCancellationClosesMember(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		w.produce(topic, 0, "a")
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		env.produce(topic, 0, "a")
 		ctx, cancel := context.WithCancel(t.Context())
-		c := w.consumer(inGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll())...)...)
+		c := env.consumer(inGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll())...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		cancel()
 		require.True(t, c.PollFetches(t.Context()).IsClientClosed())
@@ -139,10 +142,10 @@ func TestParentContextCancellationClosesMember(t *testing.T) {
 }
 
 func TestCloseAfterCancelWithoutAllowRebalanceTimesOut(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		w.produce(topic, 0, "a")
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		env.produce(topic, 0, "a")
 		ctx, cancel := context.WithCancel(t.Context())
-		c := w.consumer(inGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(20*time.Second))...)...)
+		c := env.consumer(inGroup(append(opts, kgo.WithContext(ctx), kgo.BlockRebalanceOnPoll(), kgo.RebalanceTimeout(20*time.Second))...)...)
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		cancel()
 		began := time.Now()
@@ -159,22 +162,22 @@ func TestCloseAfterCancelWithoutAllowRebalanceTimesOut(t *testing.T) {
 }
 
 func TestLeaveGroup(t *testing.T) {
-	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 2, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		var log callbackLog
-		w.produce(topic, 0, "a")
-		c := w.consumer(inGroup(append(append(opts, log.options()...), kgo.DisableAutoCommit())...)...)
+		env.produce(topic, 0, "a")
+		c := env.consumer(inGroup(append(append(opts, log.options()...), kgo.DisableAutoCommit())...)...)
 		readOffsets(t, c, 1)
 		require.NoError(t, c.LeaveGroupContext(noWait))
-		eventually(t, "the member to leave", func() bool { return len(w.GroupInfo("g").Members) == 0 })
+		eventually(t, "the member to leave", func() bool { return len(env.GroupInfo("g").Members) == 0 })
 		c.LeaveGroup()
 		require.NoError(t, c.LeaveGroupContext(t.Context()))
-		require.Equal(t, []string{"assigned", "revoked"}, log.whats())
-		require.Empty(t, reads(c))
-		w.produce(topic, 0, "b")
-		silent(t, c, 10*time.Second) // polls still block after leaving
+		require.Equal(t, []string{"assigned", "revoked"}, log.kinds())
+		require.Empty(t, assignment(c))
+		env.produce(topic, 0, "b")
+		requireEmptyPoll(t, c, 10*time.Second) // polls still block after leaving
 		c.ForceRebalance()
-		silent(t, c, 10*time.Second)
-		require.Empty(t, w.GroupInfo("g").Members)
+		requireEmptyPoll(t, c, 10*time.Second)
+		require.Empty(t, env.GroupInfo("g").Members)
 	})
 }
 
@@ -182,11 +185,11 @@ func TestLeaveGroup(t *testing.T) {
 func TestCloseIsFastAfterCancelledLeave(t *testing.T) {
 	for name, between := range map[string]time.Duration{"immediately": 0, "later": 5 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-				w.produce(topic, 0, "a")
-				c := w.consumer(inGroup(opts...)...)
+			forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+				env.produce(topic, 0, "a")
+				c := env.consumer(inGroup(opts...)...)
 				readOffsets(t, c, 1)
-				w.silence(kmsg.LeaveGroup, kmsg.ConsumerGroupHeartbeat)
+				env.hangRequests(kmsg.LeaveGroup, kmsg.ConsumerGroupHeartbeat)
 				ctx, cancel := context.WithCancel(t.Context())
 				cancel()
 				require.ErrorIs(t, c.LeaveGroupContext(ctx), context.Canceled)
@@ -200,11 +203,11 @@ func TestCloseIsFastAfterCancelledLeave(t *testing.T) {
 }
 
 // hangRequests makes the brokers never respond to the given APIs.
-func (w *world) silence(keys ...kmsg.Key) {
+func (env *testEnv) hangRequests(keys ...kmsg.Key) {
 	for _, key := range keys {
-		w.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
-			w.KeepControl()
-			w.SleepControl(func() { <-w.over })
+		env.ControlKey(int16(key), func(kmsg.Request) (kmsg.Response, error, bool) {
+			env.KeepControl()
+			env.SleepControl(func() { <-env.done })
 			return nil, errors.New("test finished"), true
 		})
 	}
@@ -213,27 +216,27 @@ func (w *world) silence(keys ...kmsg.Key) {
 // If a member leaves during a revocation, the final callback lists only the
 // remaining partitions. The member must still stop consuming all of them.
 func TestLeaveDuringRebalanceStopsConsuming(t *testing.T) {
-	inGroups(t, 4, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		var busy atomic.Bool
-		c := w.consumer(inGroup(append(opts, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+		c := env.consumer(inGroup(append(opts, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
 			busy.Store(true)
 			time.Sleep(3 * time.Second)
 		}))...)...)
-		eventually(t, "the assignment", func() bool { return len(reads(c)) == 4 })
-		other := w.joins(nil, opts...)
+		eventually(t, "the assignment", func() bool { return len(assignment(c)) == 4 })
+		other := env.join(nil, opts...)
 		eventually(t, "the callback", busy.Load)
 		require.NoError(t, c.LeaveGroupContext(t.Context()))
-		eventually(t, "the member to leave", func() bool { return len(reads(c)) == 0 })
-		shared(t, 4, other.Consumer)
-		w.producesNumbers(4, 1, 8)
-		silent(t, c, 5*time.Second)
-		got(t, numbers(1, 8), other)
+		eventually(t, "the member to leave", func() bool { return len(assignment(c)) == 0 })
+		waitForBalance(t, 4, other.Consumer)
+		env.produceNumbers(4, 1, 8)
+		requireEmptyPoll(t, c, 5*time.Second)
+		requireConsumed(t, numbers(1, 8), other)
 	})
 }
 
 // nonBlockingResults calls the group methods that return promptly, and collects
 // their results.
-func answersOf(c api) []any {
+func nonBlockingResults(c memberAPI) []any {
 	id, gen := c.GroupMetadata()
 	c.AllowRebalance()
 	c.ForceRebalance()
@@ -249,7 +252,7 @@ func answersOf(c api) []any {
 }
 
 // memberAPI is the group API shared by kgo.Client and Consumer.
-type api interface {
+type memberAPI interface {
 	poller
 	GroupMetadata() (string, int32)
 	AllowRebalance()
@@ -276,22 +279,22 @@ func TestGroupMethodsMatchKgoBeforeJoinAndAfterClose(t *testing.T) {
 		"auto": nil, "marks": {kgo.AutoCommitMarks()}, "manual": {kgo.DisableAutoCommit()},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.ControlKey(int16(kmsg.JoinGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
-					w.KeepControl()
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.ControlKey(int16(kmsg.JoinGroup), func(kmsg.Request) (kmsg.Response, error, bool) {
+					env.KeepControl()
 					return nil, errors.New("injected failure"), true
 				})
 				opts := inGroup(opts...)
-				ours, theirs := w.consumer(opts...), w.client(opts...)
+				ours, ref := env.consumer(opts...), env.kgoClient(opts...)
 				for range 2 {
-					require.Equal(t, answersOf(theirs), answersOf(ours))
+					require.Equal(t, nonBlockingResults(ref), nonBlockingResults(ours))
 					require.Empty(t, ours.PollFetches(noWait).Records())
 					time.Sleep(time.Second)
 				}
 				ours.Close()
-				theirs.Close()
-				require.Equal(t, answersOf(theirs), answersOf(ours))
-				require.Equal(t, errorsOf(theirs.PollFetches(t.Context())), errorsOf(ours.PollFetches(t.Context())))
+				ref.Close()
+				require.Equal(t, nonBlockingResults(ref), nonBlockingResults(ours))
+				require.Equal(t, errorsOf(ref.PollFetches(t.Context())), errorsOf(ours.PollFetches(t.Context())))
 			})
 		})
 	}

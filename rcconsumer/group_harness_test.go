@@ -15,7 +15,7 @@ import (
 )
 
 // balancerOpts maps each partition assignment strategy to its options.
-var balancings = map[string][]kgo.Opt{
+var balancerOpts = map[string][]kgo.Opt{
 	"range":       {kgo.Balancers(kgo.RangeBalancer())},
 	"round-robin": {kgo.Balancers(kgo.RoundRobinBalancer())},
 	"sticky":      {kgo.Balancers(kgo.StickyBalancer())},
@@ -25,15 +25,15 @@ var balancings = map[string][]kgo.Opt{
 
 // forEachBalancer runs test for the named entries of balancerOpts, or for all
 // entries if names is empty.
-func inGroups(t *testing.T, partitions int32, test func(*testing.T, *world, []kgo.Opt), names ...string) {
+func forEachBalancer(t *testing.T, partitions int32, test func(*testing.T, *testEnv, []kgo.Opt), names ...string) {
 	t.Helper()
 	t.Parallel()
-	for name, opts := range balancings {
+	for name, opts := range balancerOpts {
 		if len(names) > 0 && !slices.Contains(names, name) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, partitions, func(t *testing.T, w *world) { test(t, w, opts) })
+			withEnv(t, 1, partitions, func(t *testing.T, env *testEnv) { test(t, env, opts) })
 		})
 	}
 }
@@ -42,21 +42,21 @@ func inGroups(t *testing.T, partitions int32, test func(*testing.T, *world, []kg
 // commit during a rebalance. The cooperative case uses the real clock, because
 // kgo blocks commits on a mutex during a cooperative join, which stops a
 // synctest clock.
-func inCommittingGroups(t *testing.T, partitions int32, test func(*testing.T, *world, []kgo.Opt)) {
+func forEachBalancerWithCommits(t *testing.T, partitions int32, test func(*testing.T, *testEnv, []kgo.Opt)) {
 	t.Helper()
-	inGroups(t, partitions, test, "range", "round-robin", "sticky", "KIP-848")
+	forEachBalancer(t, partitions, test, "range", "round-robin", "sticky", "KIP-848")
 	t.Run("cooperative", func(t *testing.T) {
 		t.Parallel()
-		w := newWorld(t, 1, partitions, func() {})
-		w.hurry = 10
-		test(t, w, append(balancings["cooperative"], kgo.HeartbeatInterval(100*time.Millisecond), kgo.AutoCommitInterval(500*time.Millisecond)))
+		env := newTestEnv(t, 1, partitions, func() {})
+		env.speedup = 10
+		test(t, env, append(balancerOpts["cooperative"], kgo.HeartbeatInterval(100*time.Millisecond), kgo.AutoCommitInterval(500*time.Millisecond)))
 	})
 }
 
 // sleep waits for d on the fake clock, or d/speedup on the real clock.
-func (w *world) pause(d time.Duration) { time.Sleep(d / max(1, w.hurry)) }
+func (env *testEnv) sleep(d time.Duration) { time.Sleep(d / max(1, env.speedup)) }
 
-type reading struct {
+type consumedRecord struct {
 	key    string // topic and partition
 	offset int64
 	value  string
@@ -71,22 +71,22 @@ type member struct {
 	done   chan struct{}
 
 	mu   sync.Mutex
-	got  []reading
+	got  []consumedRecord
 	errs []error
 }
 
 // join starts a member. If work is not nil, the member calls it after each poll.
-func (w *world) joins(work func(*member, kgo.Fetches), opts ...kgo.Opt) *member {
-	w.t.Helper()
-	return w.joinsAs("", work, opts...)
+func (env *testEnv) join(work func(*member, kgo.Fetches), opts ...kgo.Opt) *member {
+	env.t.Helper()
+	return env.joinAs("", work, opts...)
 }
 
-func (w *world) joinsAs(name string, work func(*member, kgo.Fetches), opts ...kgo.Opt) *member {
-	w.t.Helper()
-	ctx, cancel := context.WithCancel(w.t.Context())
-	m := &member{name: name, Consumer: w.consumer(inGroup(opts...)...), t: w.t, cancel: cancel, done: make(chan struct{})}
+func (env *testEnv) joinAs(name string, work func(*member, kgo.Fetches), opts ...kgo.Opt) *member {
+	env.t.Helper()
+	ctx, cancel := context.WithCancel(env.t.Context())
+	m := &member{name: name, Consumer: env.consumer(inGroup(opts...)...), t: env.t, cancel: cancel, done: make(chan struct{})}
 	go m.run(ctx, work)
-	w.t.Cleanup(m.stops)
+	env.t.Cleanup(m.stopPolling)
 	return m
 }
 
@@ -97,7 +97,7 @@ func (m *member) run(ctx context.Context, work func(*member, kgo.Fetches)) {
 		if ctx.Err() != nil || fs.IsClientClosed() {
 			return
 		}
-		m.note(fs)
+		m.record(fs)
 		if work != nil {
 			work(m, fs)
 		}
@@ -105,42 +105,42 @@ func (m *member) run(ctx context.Context, work func(*member, kgo.Fetches)) {
 	}
 }
 
-func (m *member) note(fs kgo.Fetches) {
+func (m *member) record(fs kgo.Fetches) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	fs.EachRecord(func(r *kgo.Record) {
-		m.got = append(m.got, reading{fmt.Sprintf("%s/%d", r.Topic, r.Partition), r.Offset, string(r.Value)})
+		m.got = append(m.got, consumedRecord{fmt.Sprintf("%s/%d", r.Topic, r.Partition), r.Offset, string(r.Value)})
 	})
 	fs.EachError(func(_ string, _ int32, err error) { m.errs = append(m.errs, err) })
 }
 
 // stopPolling stops the poll loop. The member stays in the group.
-func (m *member) stops() {
+func (m *member) stopPolling() {
 	m.cancel()
 	<-m.done
 }
 
 // leave stops the poll loop and closes the consumer.
-func (m *member) leaves() {
-	m.stops()
+func (m *member) leave() {
+	m.stopPolling()
 	m.Close()
 }
 
 // consumed returns the records polled so far.
-func (m *member) readings() []reading {
+func (m *member) consumed() []consumedRecord {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.got)
 }
 
-func (m *member) failures() []error {
+func (m *member) pollErrors() []error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.errs)
 }
 
 // assignment returns the partitions of c as sorted "topic/partition" strings.
-func reads(c *rcconsumer.Consumer) (all []string) {
+func assignment(c *rcconsumer.Consumer) (all []string) {
 	for topic, ps := range c.Positions() {
 		for id := range ps {
 			all = append(all, fmt.Sprintf("%s/%d", topic, id))
@@ -160,12 +160,12 @@ func numbers(first, last int) (all []string) {
 
 // waitForBalance waits until each of n partitions has exactly one owner and
 // every member owns at least one.
-func shared(t *testing.T, n int, members ...*rcconsumer.Consumer) {
+func waitForBalance(t *testing.T, n int, members ...*rcconsumer.Consumer) {
 	t.Helper()
 	eventually(t, "a balanced assignment", func() bool {
 		seen := make(map[string]bool)
 		for _, m := range members {
-			own := reads(m)
+			own := assignment(m)
 			for _, p := range own {
 				if seen[p] {
 					return false
@@ -182,10 +182,10 @@ func shared(t *testing.T, n int, members ...*rcconsumer.Consumer) {
 
 // consumedValues returns the distinct values that the members consumed, in
 // numeric order.
-func readBy(members ...*member) []string {
+func consumedValues(members ...*member) []string {
 	seen := make(map[string]bool)
 	for _, m := range members {
-		for _, r := range m.readings() {
+		for _, r := range m.consumed() {
 			seen[r.value] = true
 		}
 	}
@@ -204,10 +204,10 @@ func readBy(members ...*member) []string {
 
 // requireConsumed waits until the members together have consumed exactly the
 // values in want.
-func got(t *testing.T, want []string, members ...*member) {
+func requireConsumed(t *testing.T, want []string, members ...*member) {
 	t.Helper()
-	for until := time.Now().Add(patience); len(readBy(members...)) < len(want) && time.Now().Before(until); {
+	for deadline := time.Now().Add(testTimeout); len(consumedValues(members...)) < len(want) && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
 	}
-	require.Equal(t, want, readBy(members...))
+	require.Equal(t, want, consumedValues(members...))
 }

@@ -13,7 +13,7 @@ import (
 
 // pollHook is a countingHook that also records the context of each poll.
 type pollHook struct {
-	counter
+	countingHook
 	mu    sync.Mutex
 	polls []context.Context
 }
@@ -33,14 +33,14 @@ func (h *pollHook) seen() []context.Context {
 func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{"default": nil, "BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll()}} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				first, second := &pollHook{counter: counter{written: map[int16]int{}}}, &pollHook{counter: counter{written: map[int16]int{}}}
-				plain := &counter{written: map[int16]int{}}
-				c := w.consumer(inGroup(append(opts, kgo.WithHooks(first, plain), kgo.ClientID("x"), kgo.WithHooks(second))...)...)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				first, second := &pollHook{countingHook: countingHook{written: map[int16]int{}}}, &pollHook{countingHook: countingHook{written: map[int16]int{}}}
+				plain := &countingHook{written: map[int16]int{}}
+				c := env.consumer(inGroup(append(opts, kgo.WithHooks(first, plain), kgo.ClientID("x"), kgo.WithHooks(second))...)...)
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // spans many internal polls of kgo for group errors
 				defer cancel()
 				c.PollFetches(ctx)
-				w.produce(topic, 0, "a")
+				env.produce(topic, 0, "a")
 				c.PollFetches(t.Context())
 				c.PollFetches(noWait)
 				c.AllowRebalance()
@@ -50,11 +50,11 @@ func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
 				plain.locked(func() { require.Equal(t, len(want), plain.started) })
 				c.Close()
 				inner := c.Kgo()
-				for _, h := range []*counter{&first.counter, plain, &second.counter} {
+				for _, h := range []*countingHook{&first.countingHook, plain, &second.countingHook} {
 					h.locked(func() {
 						require.Equal(t, []*kgo.Client{inner}, h.created, "other hooks must still fire once")
 						require.Equal(t, []*kgo.Client{inner}, h.closed)
-						require.Equal(t, 1, h.in)
+						require.Equal(t, 1, h.buffered)
 						require.NotZero(t, h.written[int16(kmsg.Fetch)])
 						require.NotZero(t, h.written[int16(kmsg.OffsetCommit)])
 						require.Equal(t, plain.written[int16(kmsg.Fetch)], h.written[int16(kmsg.Fetch)])

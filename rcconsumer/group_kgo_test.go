@@ -16,9 +16,9 @@ import (
 )
 
 // kgoOptions is the equivalent of options for a kgo.Client.
-func (l *callbackLog) optionsOfKgo() []kgo.Opt {
-	note := func(what string) func(context.Context, *kgo.Client, map[string][]int32) {
-		return func(_ context.Context, _ *kgo.Client, ids map[string][]int32) { l.add(what, ids) }
+func (l *callbackLog) kgoOptions() []kgo.Opt {
+	note := func(kind string) func(context.Context, *kgo.Client, map[string][]int32) {
+		return func(_ context.Context, _ *kgo.Client, ids map[string][]int32) { l.add(kind, ids) }
 	}
 	return []kgo.Opt{
 		kgo.OnPartitionsAssigned(note("assigned")), kgo.OnPartitionsRevoked(note("revoked")), kgo.OnPartitionsLost(note("lost")),
@@ -27,29 +27,29 @@ func (l *callbackLog) optionsOfKgo() []kgo.Opt {
 
 // summary lists the kind and partition count of each call. It omits the
 // partition IDs, which depend on random member IDs.
-func (l *callbackLog) shape() string {
+func (l *callbackLog) summary() string {
 	var b strings.Builder
 	for _, c := range l.all() {
-		fmt.Fprintf(&b, "%s %d; ", c.what, len(c.ids[topic]))
+		fmt.Fprintf(&b, "%s %d; ", c.kind, len(c.ids[topic]))
 	}
 	return b.String()
 }
 
 func TestRebalanceCallbacksMatchKgo(t *testing.T) {
-	inGroups(t, 4, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		opts = append(opts, kgo.DisableAutoCommit(), kgo.ConsumeTopics(topic))
-		var ours, theirs callbackLog
-		c := w.consumer(append(append(opts, ours.options()...), kgo.ConsumerGroup("rcconsumer"))...)
-		cl := w.client(append(append(opts, theirs.optionsOfKgo()...), kgo.ConsumerGroup("kgo"))...)
+		var ours, ref callbackLog
+		c := env.consumer(append(append(opts, ours.options()...), kgo.ConsumerGroup("rcconsumer"))...)
+		cl := env.kgoClient(append(append(opts, ref.kgoOptions()...), kgo.ConsumerGroup("kgo"))...)
 		same := func(calls int) {
-			eventually(t, "the callbacks", func() bool { return len(ours.all()) >= calls && len(theirs.all()) >= calls })
+			eventually(t, "the callbacks", func() bool { return len(ours.all()) >= calls && len(ref.all()) >= calls })
 			time.Sleep(10 * time.Second)
-			require.Equal(t, theirs.shape(), ours.shape())
+			require.Equal(t, ref.summary(), ours.summary())
 		}
 		same(1)
 		others := make([]*kgo.Client, 0, 2)
 		for _, g := range []string{"rcconsumer", "kgo"} {
-			others = append(others, w.client(append(opts, kgo.ConsumerGroup(g))...))
+			others = append(others, env.kgoClient(append(opts, kgo.ConsumerGroup(g))...))
 		}
 		same(2)
 		for _, o := range others {
@@ -64,37 +64,37 @@ func TestRebalanceCallbacksMatchKgo(t *testing.T) {
 
 // randomMember is a kgo.Client or Consumer that pauses, seeks backward and
 // commits at random.
-type walker struct {
-	api
+type randomMember struct {
+	memberAPI
 	cancel context.CancelFunc
 	done   chan struct{}
 }
 
 // randomGroup is a group of randomMembers and the values they consumed.
-type walk struct {
-	mu   sync.Mutex
-	seen map[string]bool
-	now  []*walker
-	rng  *rand.Rand
+type randomGroup struct {
+	mu      sync.Mutex
+	seen    map[string]bool
+	members []*randomMember
+	rng     *rand.Rand
 }
 
-func (k *walk) joins(c api, seed uint64) {
+func (g *randomGroup) join(c memberAPI, seed uint64) {
 	ctx, cancel := context.WithCancel(context.Background())
-	m := &walker{api: c, cancel: cancel, done: make(chan struct{})}
-	k.now = append(k.now, m)
-	go k.run(ctx, m, rand.New(rand.NewPCG(seed, 1)))
+	m := &randomMember{memberAPI: c, cancel: cancel, done: make(chan struct{})}
+	g.members = append(g.members, m)
+	go g.run(ctx, m, rand.New(rand.NewPCG(seed, 1)))
 }
 
-func (k *walk) run(ctx context.Context, m *walker, rng *rand.Rand) {
+func (g *randomGroup) run(ctx context.Context, m *randomMember, rng *rand.Rand) {
 	defer close(m.done)
 	for ctx.Err() == nil {
 		waiting, done := context.WithTimeout(ctx, 300*time.Millisecond) // all assigned partitions may be paused
 		fs := m.PollRecords(waiting, 1+rng.IntN(5))
 		done()
 		fs.EachRecord(func(r *kgo.Record) {
-			k.mu.Lock()
-			defer k.mu.Unlock()
-			k.seen[string(r.Value)] = true
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			g.seen[string(r.Value)] = true
 		})
 		at := map[string][]int32{topic: {int32(rng.IntN(3))}}
 		switch rng.IntN(6) {
@@ -117,17 +117,17 @@ func (k *walk) run(ctx context.Context, m *walker, rng *rand.Rand) {
 	m.ResumeFetchPartitions(map[string][]int32{topic: {0, 1, 2}})
 }
 
-func (m *walker) leaves() {
+func (m *randomMember) leave() {
 	m.cancel()
 	<-m.done
 	m.CloseAllowingRebalance()
 }
 
 // values returns the consumed values, sorted.
-func (k *walk) values() (all []string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for v := range k.seen {
+func (g *randomGroup) values() (all []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for v := range g.seen {
 		all = append(all, v)
 	}
 	slices.Sort(all)
@@ -135,73 +135,75 @@ func (k *walk) values() (all []string) {
 }
 
 func TestRandomGroupActivityMatchesKgo(t *testing.T) {
-	inCommittingGroups(t, 3, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancerWithCommits(t, 3, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		opts = append(opts, kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
-		kinds := map[string]func(...kgo.Opt) api{
-			"rcconsumer":   func(o ...kgo.Opt) api { return w.consumer(o...) },
-			"kgo": func(o ...kgo.Opt) api { return w.client(append(o, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...) },
+		kinds := map[string]func(...kgo.Opt) memberAPI{
+			"rcconsumer": func(o ...kgo.Opt) memberAPI { return env.consumer(o...) },
+			"kgo": func(o ...kgo.Opt) memberAPI {
+				return env.kgoClient(append(o, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
+			},
 		}
-		walks := newWalks(kinds)
+		groups := newRandomGroups(kinds)
 		for round := range 10 {
-			for group, k := range walks {
+			for group, g := range groups {
 				switch {
-				case len(k.now) > 1 && k.rng.IntN(2) == 0:
-					i := k.rng.IntN(len(k.now))
-					k.now[i].leaves()
-					k.now = slices.Delete(k.now, i, i+1)
-				case len(k.now) < 3:
-					k.joins(kinds[group](append(opts, kgo.ConsumerGroup(group))...), uint64(round))
+				case len(g.members) > 1 && g.rng.IntN(2) == 0:
+					i := g.rng.IntN(len(g.members))
+					g.members[i].leave()
+					g.members = slices.Delete(g.members, i, i+1)
+				case len(g.members) < 3:
+					g.join(kinds[group](append(opts, kgo.ConsumerGroup(group))...), uint64(round))
 				}
 			}
-			w.producesNumbers(3, 8*round+1, 8*round+8)
-			w.pause(2 * time.Second)
+			env.produceNumbers(3, 8*round+1, 8*round+8)
+			env.sleep(2 * time.Second)
 		}
 		want := numbers(1, 80)
 		slices.Sort(want)
-		for until := time.Now().Add(patience); len(walks["rcconsumer"].values())+len(walks["kgo"].values()) < 160 && time.Now().Before(until); {
+		for deadline := time.Now().Add(testTimeout); len(groups["rcconsumer"].values())+len(groups["kgo"].values()) < 160 && time.Now().Before(deadline); {
 			time.Sleep(10 * time.Millisecond)
 		}
-		for group, k := range walks {
-			require.Equal(t, want, k.values(), group)
-			for _, m := range k.now {
-				m.leaves()
+		for group, g := range groups {
+			require.Equal(t, want, g.values(), group)
+			for _, m := range g.members {
+				m.leave()
 			}
 		}
 	})
 }
 
-func newWalks(kinds map[string]func(...kgo.Opt) api) map[string]*walk {
-	walks := make(map[string]*walk)
+func newRandomGroups(kinds map[string]func(...kgo.Opt) memberAPI) map[string]*randomGroup {
+	groups := make(map[string]*randomGroup)
 	for group := range kinds {
-		walks[group] = &walk{seen: make(map[string]bool), rng: rand.New(rand.NewPCG(3, 5))}
+		groups[group] = &randomGroup{seen: make(map[string]bool), rng: rand.New(rand.NewPCG(3, 5))}
 	}
-	return walks
+	return groups
 }
 
 // If the underlying kgo client consumed, it would open fetch sessions and send
 // extra ListOffsets requests. Neither may happen, even across rebalances.
 func TestUnderlyingClientDoesNotFetchInGroup(t *testing.T) {
-	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
-		hook := &counter{written: make(map[int16]int)}
-		c := w.consumer(inGroup(append(opts, kgo.WithHooks(hook), kgo.ClientID("member"))...)...)
-		w.producesNumbers(2, 1, 8)
+	forEachBalancer(t, 2, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		hook := &countingHook{written: make(map[int16]int)}
+		c := env.consumer(inGroup(append(opts, kgo.WithHooks(hook), kgo.ClientID("member"))...)...)
+		env.produceNumbers(2, 1, 8)
 		require.Len(t, read(t, c, 8), 8)
-		other := w.client(inGroup(append(opts, kgo.DisableAutoCommit())...)...)
-		shared := func() bool { return len(reads(c)) == 1 }
+		other := env.kgoClient(inGroup(append(opts, kgo.DisableAutoCommit())...)...)
+		shared := func() bool { return len(assignment(c)) == 1 }
 		eventually(t, "the other member to join", func() bool { poll(c, 100*time.Millisecond); return shared() })
 		other.Close()
-		eventually(t, "the other member to leave", func() bool { poll(c, 100*time.Millisecond); return len(reads(c)) == 2 })
+		eventually(t, "the other member to leave", func() bool { poll(c, 100*time.Millisecond); return len(assignment(c)) == 2 })
 		time.Sleep(10 * time.Second)
-		asked := c.Stats()
-		require.NotEmpty(t, asked)
+		stats := c.Stats()
+		require.NotEmpty(t, stats)
 		hook.locked(func() {
 			require.LessOrEqual(t, hook.written[int16(kmsg.OffsetForLeaderEpoch)], 4, "at most one offset validation per assigned partition")
 			require.LessOrEqual(t, hook.written[int16(kmsg.ListOffsets)], 4, "at most one start and end lookup per partition")
 		})
-		w.mu.Lock()
-		defer w.mu.Unlock()
+		env.mu.Lock()
+		defer env.mu.Unlock()
 		require.NotZero(t, hook.written[int16(kmsg.Fetch)])
-		for _, f := range w.fetches {
+		for _, f := range env.fetches {
 			if f.req.IsolationLevel == 1 { // excludes the other member, which is read_uncommitted
 				require.Equal(t, []int32{0, -1}, []int32{f.req.SessionID, f.req.SessionEpoch})
 			}

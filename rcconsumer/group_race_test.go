@@ -15,7 +15,7 @@ import (
 )
 
 // memberCalls returns a call of each method that is safe to use at any time.
-func everything(ctx context.Context, c *rcconsumer.Consumer) []func() {
+func memberCalls(ctx context.Context, c *rcconsumer.Consumer) []func() {
 	at := map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1, Offset: 1}, 9: {Offset: 1}}}
 	ids := map[string][]int32{topic: {0, 1}}
 	ignore := func(*rcconsumer.Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}
@@ -59,19 +59,19 @@ func everything(ctx context.Context, c *rcconsumer.Consumer) []func() {
 // This test looks for data races and deadlocks.
 func TestConcurrentCallsDuringRebalances(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{
-		"auto":  {kgo.ServerSideBalancer()},
+		"auto":                 {kgo.ServerSideBalancer()},
 		"BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll(), rcconsumer.MaxPollInterval(time.Second)},
-		"marks": {kgo.AutoCommitMarks(), kgo.Balancers(kgo.RangeBalancer())},
+		"marks":                {kgo.AutoCommitMarks(), kgo.Balancers(kgo.RangeBalancer())},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, 1, 3, func() {})
+			env := newTestEnv(t, 1, 3, func() {})
 			opts := append(opts, kgo.HeartbeatInterval(50*time.Millisecond), kgo.AutoCommitInterval(100*time.Millisecond), kgo.RebalanceTimeout(2*time.Second))
-			w.producesNumbers(3, 1, 20)
-			c := w.consumer(inGroup(opts...)...)
+			env.produceNumbers(3, 1, 20)
+			c := env.consumer(inGroup(opts...)...)
 			ctx, cancel := context.WithCancel(t.Context())
 			var busy sync.WaitGroup
-			for _, fn := range everything(ctx, c) {
+			for _, fn := range memberCalls(ctx, c) {
 				busy.Go(func() {
 					for ctx.Err() == nil {
 						fn()
@@ -80,10 +80,10 @@ func TestConcurrentCallsDuringRebalances(t *testing.T) {
 				})
 			}
 			for i := range 4 {
-				m := w.joins(nil, opts...)
-				w.producesNumbers(3, 21+i, 21+i)
+				m := env.join(nil, opts...)
+				env.produceNumbers(3, 21+i, 21+i)
 				time.Sleep(200 * time.Millisecond)
-				m.leaves()
+				m.leave()
 			}
 			c.CloseAllowingRebalance()
 			time.Sleep(100 * time.Millisecond)

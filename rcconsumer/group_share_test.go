@@ -19,31 +19,31 @@ import (
 // produceNumbers produces the values first to last round-robin to n partitions.
 // Every fourth value is transactional. It also produces aborted records,
 // prefixed with "x".
-func (w *world) producesNumbers(n int32, first, last int) {
+func (env *testEnv) produceNumbers(n int32, first, last int) {
 	for i := first; i <= last; i++ {
 		p, v := int32(i)%n, fmt.Sprint(i)
 		switch i % 4 {
 		case 0:
-			w.begin(topic, p, v)(true)
+			env.beginTxn(topic, p, v)(true)
 		case 1:
-			w.begin(topic, p, "x"+v)(false)
-			w.produce(topic, p, v)
+			env.beginTxn(topic, p, "x"+v)(false)
+			env.produce(topic, p, v)
 		default:
-			w.produce(topic, p, v)
+			env.produce(topic, p, v)
 		}
 	}
 }
 
 // commitPolled commits the polled records, like a poll loop with manual commits.
-func commitsAll(m *member, _ kgo.Fetches) { _ = m.CommitUncommittedOffsets(m.t.Context()) }
+func commitPolled(m *member, _ kgo.Fetches) { _ = m.CommitUncommittedOffsets(m.t.Context()) }
 
 // requireNoDuplicates requires that no record was consumed twice. This holds for
 // members that commit before they allow a rebalance.
-func readInTurn(t *testing.T, members ...*member) {
+func requireNoDuplicates(t *testing.T, members ...*member) {
 	t.Helper()
 	seen := make(map[string]bool)
 	for i, m := range members {
-		for _, r := range m.readings() {
+		for _, r := range m.consumed() {
 			at := fmt.Sprintf("%s@%d", r.key, r.offset)
 			require.False(t, seen[at], "member %d read %s again", i, at)
 			seen[at] = true
@@ -52,31 +52,31 @@ func readInTurn(t *testing.T, members ...*member) {
 }
 
 func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
-	inCommittingGroups(t, 4, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancerWithCommits(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		opts = append(opts, kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
-		a := w.joins(commitsAll, opts...)
-		w.producesNumbers(4, 1, 40)
-		got(t, numbers(1, 40), a)
-		b := w.joins(commitsAll, opts...)
-		shared(t, 4, a.Consumer, b.Consumer)
-		w.producesNumbers(4, 41, 60)
-		c := w.joins(commitsAll, opts...)
-		w.producesNumbers(4, 61, 80)
-		got(t, numbers(1, 80), a, b, c)
-		shared(t, 4, a.Consumer, b.Consumer, c.Consumer)
-		a.leaves()
-		w.producesNumbers(4, 81, 100)
-		got(t, numbers(1, 100), a, b, c)
-		shared(t, 4, b.Consumer, c.Consumer)
-		b.leaves()
-		w.producesNumbers(4, 101, 110)
-		got(t, numbers(1, 110), a, b, c)
-		readInTurn(t, a, b, c)
+		a := env.join(commitPolled, opts...)
+		env.produceNumbers(4, 1, 40)
+		requireConsumed(t, numbers(1, 40), a)
+		b := env.join(commitPolled, opts...)
+		waitForBalance(t, 4, a.Consumer, b.Consumer)
+		env.produceNumbers(4, 41, 60)
+		c := env.join(commitPolled, opts...)
+		env.produceNumbers(4, 61, 80)
+		requireConsumed(t, numbers(1, 80), a, b, c)
+		waitForBalance(t, 4, a.Consumer, b.Consumer, c.Consumer)
+		a.leave()
+		env.produceNumbers(4, 81, 100)
+		requireConsumed(t, numbers(1, 100), a, b, c)
+		waitForBalance(t, 4, b.Consumer, c.Consumer)
+		b.leave()
+		env.produceNumbers(4, 101, 110)
+		requireConsumed(t, numbers(1, 110), a, b, c)
+		requireNoDuplicates(t, a, b, c)
 		for p := range int32(4) {
-			eventually(t, "the commits", func() bool { return w.committed(p) == w.PartitionInfo(topic, p).HighWatermark })
+			eventually(t, "the commits", func() bool { return env.committed(p) == env.PartitionInfo(topic, p).HighWatermark })
 		}
 		for _, m := range []*member{a, b, c} {
-			require.Empty(t, m.failures())
+			require.Empty(t, m.pollErrors())
 		}
 	})
 }
@@ -84,33 +84,33 @@ func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
 // With auto-commit and without BlockRebalanceOnPoll, a crash still loses no
 // records.
 func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
-	inGroups(t, 3, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 3, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		opts = append(opts, kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(3*time.Second))
-		w.SetGroupConfigs("g", map[string]string{"consumer.session.timeout.ms": "6000"})
-		net := &cutNet{dial: w.net.DialContext}
-		a := w.joins(nil, append(opts, kgo.Dialer(net.DialContext), kgo.RetryTimeout(time.Second))...)
-		w.producesNumbers(3, 1, 30)
-		got(t, numbers(1, 30), a)
+		env.SetGroupConfigs("g", map[string]string{"consumer.session.timeout.ms": "6000"})
+		net := &killableNet{dial: env.net.DialContext}
+		a := env.join(nil, append(opts, kgo.Dialer(net.DialContext), kgo.RetryTimeout(time.Second))...)
+		env.produceNumbers(3, 1, 30)
+		requireConsumed(t, numbers(1, 30), a)
 		time.Sleep(11 * time.Second) // two auto-commits
 		at := make(map[string]int64)
 		for p := range int32(3) {
-			at[fmt.Sprintf("%s/%d", topic, p)] = w.committed(p)
-			require.Equal(t, w.PartitionInfo(topic, p).HighWatermark, w.committed(p))
+			at[fmt.Sprintf("%s/%d", topic, p)] = env.committed(p)
+			require.Equal(t, env.PartitionInfo(topic, p).HighWatermark, env.committed(p))
 		}
-		w.producesNumbers(3, 31, 45)
-		got(t, numbers(1, 45), a)
-		net.cut()
-		a.stops()
-		b := w.joins(nil, opts...)
-		got(t, numbers(31, 45), b)
-		for _, r := range b.readings() {
+		env.produceNumbers(3, 31, 45)
+		requireConsumed(t, numbers(1, 45), a)
+		net.kill()
+		a.stopPolling()
+		b := env.join(nil, opts...)
+		requireConsumed(t, numbers(31, 45), b)
+		for _, r := range b.consumed() {
 			require.GreaterOrEqual(t, r.offset, at[r.key])
 		}
 	}, "range", "sticky", "KIP-848")
 }
 
 // killableNet is a dialer whose connections can be permanently closed.
-type cutNet struct {
+type killableNet struct {
 	dial func(context.Context, string, string) (net.Conn, error)
 
 	mu    sync.Mutex
@@ -118,7 +118,7 @@ type cutNet struct {
 	conns []net.Conn
 }
 
-func (n *cutNet) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+func (n *killableNet) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.dead {
@@ -131,7 +131,7 @@ func (n *cutNet) DialContext(ctx context.Context, network, addr string) (net.Con
 	return conn, err
 }
 
-func (n *cutNet) cut() {
+func (n *killableNet) kill() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.dead = true
@@ -141,79 +141,79 @@ func (n *cutNet) cut() {
 }
 
 func TestRegexGroupConsumesNewTopic(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t.*"), kgo.ConsumeExcludeTopics("^t-no"), kgo.MetadataMaxAge(2*time.Second))
-		a, b := w.joins(nil, opts...), w.joins(nil, opts...)
-		w.produce(topic, 0, "1")
-		got(t, []string{"1"}, a, b)
-		require.NoError(t, w.CreateTopic("t-later", 2, nil))
-		require.NoError(t, w.CreateTopic("t-no", 1, nil))
-		w.produce("t-no", 0, "never")
-		w.begin("t-later", 0, "2")(true)
-		w.produce("t-later", 1, "3")
-		got(t, numbers(1, 3), a, b)
-		shared(t, 3, a.Consumer, b.Consumer)
+		a, b := env.join(nil, opts...), env.join(nil, opts...)
+		env.produce(topic, 0, "1")
+		requireConsumed(t, []string{"1"}, a, b)
+		require.NoError(t, env.CreateTopic("t-later", 2, nil))
+		require.NoError(t, env.CreateTopic("t-no", 1, nil))
+		env.produce("t-no", 0, "never")
+		env.beginTxn("t-later", 0, "2")(true)
+		env.produce("t-later", 1, "3")
+		requireConsumed(t, numbers(1, 3), a, b)
+		waitForBalance(t, 3, a.Consumer, b.Consumer)
 	})
 }
 
 // Source: KIP-345.
 func TestStaticMemberRejoinsWithoutRebalance(t *testing.T) {
-	inGroups(t, 4, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		var log callbackLog
-		stays := w.joins(nil, append(append(opts, log.options()...), kgo.InstanceID("stays"))...)
-		shared(t, 4, stays.Consumer)
-		returns := append(opts, kgo.InstanceID("returns")) // joins only once, so its metadata is the same after the restart
-		before := w.joins(nil, returns...)
-		shared(t, 4, stays.Consumer, before.Consumer)
-		w.producesNumbers(4, 1, 20)
-		got(t, numbers(1, 20), stays, before)
-		own := reads(before.Consumer)
+		other := env.join(nil, append(append(opts, log.options()...), kgo.InstanceID("stays"))...)
+		waitForBalance(t, 4, other.Consumer)
+		restartOpts := append(opts, kgo.InstanceID("returns")) // joins only once, so its metadata is the same after the restart
+		before := env.join(nil, restartOpts...)
+		waitForBalance(t, 4, other.Consumer, before.Consumer)
+		env.produceNumbers(4, 1, 20)
+		requireConsumed(t, numbers(1, 20), other, before)
+		own := assignment(before.Consumer)
 		time.Sleep(11 * time.Second) // wait for auto-commit
 		calls := len(log.all())
-		before.leaves()
-		after := w.joins(nil, returns...)
-		eventually(t, "the static member to rejoin", func() bool { return len(reads(after.Consumer)) > 0 })
-		require.Equal(t, own, reads(after.Consumer))
-		w.producesNumbers(4, 21, 40)
-		got(t, numbers(1, 40), stays, before, after)
-		readInTurn(t, stays, before, after)
+		before.leave()
+		after := env.join(nil, restartOpts...)
+		eventually(t, "the static member to rejoin", func() bool { return len(assignment(after.Consumer)) > 0 })
+		require.Equal(t, own, assignment(after.Consumer))
+		env.produceNumbers(4, 21, 40)
+		requireConsumed(t, numbers(1, 40), other, before, after)
+		requireNoDuplicates(t, other, before, after)
 		require.Len(t, log.all(), calls)
 	})
 }
 
 // ownershipTracker tracks the owner of each partition from its assignment to the
 // end of its revocation.
-type claimBook struct {
-	mu      sync.Mutex
-	holders map[string]string
-	faults  []string
+type ownershipTracker struct {
+	mu         sync.Mutex
+	owners     map[string]string
+	violations []string
 }
 
-func (b *claimBook) options(who string) []kgo.Opt {
+func (o *ownershipTracker) options(name string) []kgo.Opt {
 	return []kgo.Opt{
-		rcconsumer.OnPartitionsAssigned(b.change(who, true)),
-		rcconsumer.OnPartitionsRevoked(b.change(who, false)),
+		rcconsumer.OnPartitionsAssigned(o.callback(name, true)),
+		rcconsumer.OnPartitionsRevoked(o.callback(name, false)),
 	}
 }
 
-func (b *claimBook) change(who string, take bool) func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+func (o *ownershipTracker) callback(name string, assigned bool) func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
 	return func(ctx context.Context, c *rcconsumer.Consumer, ids map[string][]int32) {
-		if !take {
+		if !assigned {
 			_ = c.CommitUncommittedOffsets(ctx)
 			time.Sleep(50 * time.Millisecond)
 		}
-		b.mu.Lock()
-		defer b.mu.Unlock()
+		o.mu.Lock()
+		defer o.mu.Unlock()
 		for topic, ps := range ids {
 			for _, p := range ps {
 				k := fmt.Sprintf("%s/%d", topic, p)
-				switch holder := b.holders[k]; {
-				case take && holder != "":
-					b.faults = append(b.faults, fmt.Sprintf("%s was assigned %s, which %s still owns", who, k, holder))
-				case take:
-					b.holders[k] = who
-				case holder == who:
-					delete(b.holders, k)
+				switch owner := o.owners[k]; {
+				case assigned && owner != "":
+					o.violations = append(o.violations, fmt.Sprintf("%s was assigned %s, which %s still owns", name, k, owner))
+				case assigned:
+					o.owners[k] = name
+				case owner == name:
+					delete(o.owners, k)
 				}
 			}
 		}
@@ -221,42 +221,42 @@ func (b *claimBook) change(who string, take bool) func(context.Context, *rcconsu
 }
 
 func TestPartitionHasOneOwnerAtATime(t *testing.T) {
-	inCommittingGroups(t, 5, func(t *testing.T, w *world, opts []kgo.Opt) {
-		book := &claimBook{holders: make(map[string]string)}
+	forEachBalancerWithCommits(t, 5, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		tracker := &ownershipTracker{owners: make(map[string]string)}
 		opts = append(opts, kgo.DisableAutoCommit())
 		rng := rand.New(rand.NewPCG(7, 7))
 		work := func(m *member, fs kgo.Fetches) {
 			fs.EachRecord(func(r *kgo.Record) {
 				// With kgo.BlockRebalanceOnPoll, the member still owns every polled
 				// partition.
-				book.mu.Lock()
-				defer book.mu.Unlock()
-				if k := fmt.Sprintf("%s/%d", r.Topic, r.Partition); book.holders[k] != m.name {
-					book.faults = append(book.faults, fmt.Sprintf("%s consumed %s, which %q owns", m.name, k, book.holders[k]))
+				tracker.mu.Lock()
+				defer tracker.mu.Unlock()
+				if k := fmt.Sprintf("%s/%d", r.Topic, r.Partition); tracker.owners[k] != m.name {
+					tracker.violations = append(tracker.violations, fmt.Sprintf("%s consumed %s, which %q owns", m.name, k, tracker.owners[k]))
 				}
 			})
 		}
-		var all, now []*member
+		var all, active []*member
 		join := func(i int) {
 			name := fmt.Sprint("m", i)
-			m := w.joinsAs(name, work, append(append(opts, kgo.BlockRebalanceOnPoll()), book.options(name)...)...)
-			all, now = append(all, m), append(now, m)
+			m := env.joinAs(name, work, append(append(opts, kgo.BlockRebalanceOnPoll()), tracker.options(name)...)...)
+			all, active = append(all, m), append(active, m)
 		}
 		join(0)
 		for i := 1; i <= 8; i++ {
-			if len(now) > 1 && rng.IntN(2) == 0 {
-				k := rng.IntN(len(now))
-				now[k].leaves()
-				now = append(now[:k], now[k+1:]...)
+			if len(active) > 1 && rng.IntN(2) == 0 {
+				k := rng.IntN(len(active))
+				active[k].leave()
+				active = append(active[:k], active[k+1:]...)
 			} else {
 				join(i)
 			}
-			w.producesNumbers(5, 5*i-4, 5*i)
-			w.pause(time.Duration(rng.IntN(3000)) * time.Millisecond)
+			env.produceNumbers(5, 5*i-4, 5*i)
+			env.sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
 		}
-		got(t, numbers(1, 40), all...)
-		book.mu.Lock()
-		defer book.mu.Unlock()
-		require.Empty(t, book.faults)
+		requireConsumed(t, numbers(1, 40), all...)
+		tracker.mu.Lock()
+		defer tracker.mu.Unlock()
+		require.Empty(t, tracker.violations)
 	})
 }

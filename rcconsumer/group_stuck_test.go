@@ -19,29 +19,29 @@ import (
 // callbackLog records rebalance callbacks.
 type callbackLog struct {
 	mu    sync.Mutex
-	calls []call
+	calls []callbackCall
 }
 
-type call struct {
-	what string
+type callbackCall struct {
+	kind string
 	ids  map[string][]int32
 }
 
-func (l *callbackLog) note(what string) func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
-	return func(_ context.Context, _ *rcconsumer.Consumer, ids map[string][]int32) { l.add(what, ids) }
+func (l *callbackLog) callback(kind string) func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+	return func(_ context.Context, _ *rcconsumer.Consumer, ids map[string][]int32) { l.add(kind, ids) }
 }
 
-func (l *callbackLog) add(what string, ids map[string][]int32) {
+func (l *callbackLog) add(kind string, ids map[string][]int32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, ps := range ids {
 		slices.Sort(ps)
 	}
-	l.calls = append(l.calls, call{what, ids})
+	l.calls = append(l.calls, callbackCall{kind, ids})
 }
 
 // all returns the calls that had partitions.
-func (l *callbackLog) all() (named []call) {
+func (l *callbackLog) all() (named []callbackCall) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.calls {
@@ -53,9 +53,9 @@ func (l *callbackLog) all() (named []call) {
 }
 
 // partitions returns the partitions passed to callbacks of one kind.
-func (l *callbackLog) named(what string) (ids []int32) {
+func (l *callbackLog) partitions(kind string) (ids []int32) {
 	for _, c := range l.all() {
-		if c.what == what {
+		if c.kind == kind {
 			for _, ps := range c.ids {
 				ids = append(ids, ps...)
 			}
@@ -66,9 +66,9 @@ func (l *callbackLog) named(what string) (ids []int32) {
 
 func (l *callbackLog) options() []kgo.Opt {
 	return []kgo.Opt{
-		rcconsumer.OnPartitionsAssigned(l.note("assigned")),
-		rcconsumer.OnPartitionsRevoked(l.note("revoked")),
-		rcconsumer.OnPartitionsLost(l.note("lost")),
+		rcconsumer.OnPartitionsAssigned(l.callback("assigned")),
+		rcconsumer.OnPartitionsRevoked(l.callback("revoked")),
+		rcconsumer.OnPartitionsLost(l.callback("lost")),
 	}
 }
 
@@ -87,12 +87,12 @@ func commitError(c *rcconsumer.Consumer, offset int64) (err error) {
 // kgo keeps heartbeating when the application stops polling. Source: KIP-62
 // (max.poll.interval.ms).
 func TestMaxPollIntervalReleasesPartitionsUntilNextPoll(t *testing.T) {
-	inGroups(t, 2, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 2, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		for p := range int32(2) {
-			w.produce(topic, p, "a", "b", "c", "d")
+			env.produce(topic, p, "a", "b", "c", "d")
 		}
 		var log callbackLog
-		stuck := w.consumer(inGroup(append(append(opts, log.options()...),
+		stuck := env.consumer(inGroup(append(append(opts, log.options()...),
 			rcconsumer.MaxPollInterval(10*time.Second), kgo.BlockRebalanceOnPoll())...)...)
 		require.Len(t, stuck.PollRecords(t.Context(), 3).Records(), 3)
 		require.NoError(t, stuck.CommitUncommittedOffsets(t.Context()))
@@ -100,36 +100,36 @@ func TestMaxPollIntervalReleasesPartitionsUntilNextPoll(t *testing.T) {
 		require.Len(t, stuck.PollRecords(t.Context(), 1).Records(), 1) // not committed, and no AllowRebalance
 		hung := time.Now()
 
-		other := w.joins(nil, opts...)
+		other := env.join(nil, opts...)
 		time.Sleep(9 * time.Second)
-		require.Empty(t, other.readings(), "partitions must not move before MaxPollInterval expires")
-		got(t, []string{"a", "b", "c", "d"}, other)
-		eventually(t, "the whole log to be consumed", func() bool { return len(other.readings()) >= 5 })
-		require.Len(t, other.readings(), 8-3, "the new owner must start at the committed offset")
+		require.Empty(t, other.consumed(), "partitions must not move before MaxPollInterval expires")
+		requireConsumed(t, []string{"a", "b", "c", "d"}, other)
+		eventually(t, "the whole log to be consumed", func() bool { return len(other.consumed()) >= 5 })
+		require.Len(t, other.consumed(), 8-3, "the new owner must start at the committed offset")
 		require.Less(t, time.Since(hung), 30*time.Second)
-		require.Empty(t, reads(stuck))
-		require.ElementsMatch(t, []int32{0, 1}, log.named("lost"))
-		require.Empty(t, log.named("revoked"))
+		require.Empty(t, assignment(stuck))
+		require.ElementsMatch(t, []int32{0, 1}, log.partitions("lost"))
+		require.Empty(t, log.partitions("revoked"))
 		require.ErrorIs(t, commitError(stuck, 1), kerr.RebalanceInProgress, "a stale commit must not rewind the new owner's offset")
 		time.Sleep(time.Minute)
-		require.Empty(t, reads(stuck))
+		require.Empty(t, assignment(stuck))
 
 		var late *rcconsumer.PollIntervalError
-		e := failed(t, stuck)
+		e := pollError(t, stuck)
 		require.ErrorAs(t, e.Err, &late)
 		require.Equal(t, []any{"", int32(-1)}, []any{e.Topic, e.Partition})
 		require.Equal(t, rcconsumer.PollIntervalError{Interval: 10 * time.Second, Since: hung}, *late)
-		go poll(stuck, patience)
-		shared(t, 2, stuck, other.Consumer)
-		require.Empty(t, other.failures())
+		go poll(stuck, testTimeout)
+		waitForBalance(t, 2, stuck, other.Consumer)
+		require.Empty(t, other.pollErrors())
 	})
 }
 
 func TestPollDuringLostCallbackRejoins(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		w.produce(topic, 0, "a")
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		env.produce(topic, 0, "a")
 		var losing atomic.Bool
-		c := w.consumer(inGroup(append(opts, rcconsumer.MaxPollInterval(2*time.Second),
+		c := env.consumer(inGroup(append(opts, rcconsumer.MaxPollInterval(2*time.Second),
 			rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
 				losing.Store(true)
 				time.Sleep(5 * time.Second)
@@ -137,40 +137,40 @@ func TestPollDuringLostCallbackRejoins(t *testing.T) {
 		readOffsets(t, c, 1)
 		eventually(t, "the loss to be detected", losing.Load)
 		var late *rcconsumer.PollIntervalError
-		require.ErrorAs(t, failed(t, c).Err, &late)
+		require.ErrorAs(t, pollError(t, c).Err, &late)
 		require.Equal(t, []int64{0}, readOffsets(t, c, 1), "the uncommitted record must be redelivered")
 	})
 }
 
 func TestPollsWithinMaxPollIntervalKeepPartitions(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		var log callbackLog
-		c := w.consumer(inGroup(append(append(opts, log.options()...), rcconsumer.MaxPollInterval(2*time.Second))...)...)
-		silent(t, c, 10*time.Second) // time spent inside a poll is excluded
+		c := env.consumer(inGroup(append(append(opts, log.options()...), rcconsumer.MaxPollInterval(2*time.Second))...)...)
+		requireEmptyPoll(t, c, 10*time.Second) // time spent inside a poll is excluded
 		for range 5 {
 			time.Sleep(1900 * time.Millisecond)
 			require.NoError(t, c.PollFetches(noWait).Err())
 		}
-		require.Equal(t, []call{{"assigned", map[string][]int32{topic: {0}}}}, log.all())
+		require.Equal(t, []callbackCall{{"assigned", map[string][]int32{topic: {0}}}}, log.all())
 	}, "cooperative", "KIP-848")
 }
 
 func TestMaxPollIntervalIsFatalForRegexMember(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		w.produce(topic, 0, "a", "b")
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		env.produce(topic, 0, "a", "b")
 		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"))
-		stuck := w.consumer(inGroup(append(opts, rcconsumer.MaxPollInterval(2*time.Second))...)...)
+		stuck := env.consumer(inGroup(append(opts, rcconsumer.MaxPollInterval(2*time.Second))...)...)
 		readOffsets(t, stuck, 2)
-		other := w.joins(nil, opts...)
-		got(t, []string{"a", "b"}, other)
+		other := env.join(nil, opts...)
+		requireConsumed(t, []string{"a", "b"}, other)
 		for range 2 {
 			var late *rcconsumer.PollIntervalError
-			require.ErrorAs(t, failed(t, stuck).Err, &late)
+			require.ErrorAs(t, pollError(t, stuck).Err, &late)
 			require.True(t, late.Left)
 			require.ErrorContains(t, late, "does not come back")
 		}
 		require.Error(t, commitError(stuck, 1))
-		require.EqualValues(t, 1, len(w.GroupInfo("g").Members))
+		require.EqualValues(t, 1, len(env.GroupInfo("g").Members))
 	}, "range", "cooperative", "KIP-848")
 }
 

@@ -14,9 +14,9 @@ import (
 // OnPartitionsRevoked may commit the records that a poll has collected. The
 // callback must therefore wait until a slowly decoding poll has returned them.
 func TestRevokeWaitsForActivePoll(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
 		var revoked time.Time
-		c := w.consumer(inGroup(kgo.Balancers(kgo.RangeBalancer()), kgo.DisableAutoCommit(), kgo.WithDecompressor(slowCodec{}),
+		c := env.consumer(inGroup(kgo.Balancers(kgo.RangeBalancer()), kgo.DisableAutoCommit(), kgo.WithDecompressor(slowCodec{}),
 			rcconsumer.OnPartitionsRevoked(func(ctx context.Context, c *rcconsumer.Consumer, _ map[string][]int32) {
 				revoked = time.Now()
 				_ = c.CommitUncommittedOffsets(ctx)
@@ -26,14 +26,14 @@ func TestRevokeWaitsForActivePoll(t *testing.T) {
 			values[i] = "the same again and again"
 		}
 		for p := range int32(2) {
-			w.produce(topic, p, values...)
+			env.produce(topic, p, values...)
 			eventually(t, "the records", func() bool { return c.BufferedFetchRecords() == int64(p+1)*100 })
 		}
 		time.AfterFunc(3*time.Second, c.ForceRebalance) // while the second batch is decoded
 		fs := c.PollFetches(t.Context())
 		returned := time.Now()
 		require.NotEmpty(t, fs.Records())
-		eventually(t, "the rebalance", func() bool { return w.committed(0) >= 0 })
+		eventually(t, "the rebalance", func() bool { return env.committed(0) >= 0 })
 		require.False(t, revoked.Before(returned), "the callback ran %v before the poll returned", returned.Sub(revoked))
 	})
 }

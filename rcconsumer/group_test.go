@@ -19,8 +19,8 @@ func inGroup(opts ...kgo.Opt) []kgo.Opt {
 }
 
 // committed returns the test group's committed offset, or -1 if there is none.
-func (w *world) committed(partition int32) int64 {
-	if g := w.GroupInfo("g"); g != nil {
+func (env *testEnv) committed(partition int32) int64 {
+	if g := env.GroupInfo("g"); g != nil {
 		if c, ok := g.Commits[topic][partition]; ok {
 			return c.Offset
 		}
@@ -29,54 +29,54 @@ func (w *world) committed(partition int32) int64 {
 }
 
 func TestGroupCommitsThroughMarkers(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.begin(topic, 0, "a", "b")(true)
-		c := w.consumer(inGroup()...)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.beginTxn(topic, 0, "a", "b")(true)
+		c := env.consumer(inGroup()...)
 		require.Equal(t, []int64{0, 1}, readOffsets(t, c, 2))
-		silent(t, c, 10*time.Second)
+		requireEmptyPoll(t, c, 10*time.Second)
 		require.EqualValues(t, 3, position(c).Committed)
-		require.EqualValues(t, 3, w.committed(0))
+		require.EqualValues(t, 3, env.committed(0))
 	})
 }
 
 // Each iteration of Records acts as a poll. A record becomes committable at the
 // next iteration or poll.
 func TestRecordsAutoCommitsPerRecord(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.produce(topic, 0, "a", "b", "c", "d")
-		c := w.consumer(inGroup(kgo.AutoCommitInterval(time.Second))...)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a", "b", "c", "d")
+		c := env.consumer(inGroup(kgo.AutoCommitInterval(time.Second))...)
 		for r, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			time.Sleep(2 * time.Second)
-			require.Equal(t, r.Offset, max(w.committed(0), 0), "the current record must not be committed")
+			require.Equal(t, r.Offset, max(env.committed(0), 0), "the current record must not be committed")
 			if r.Offset == 2 {
 				break
 			}
 		}
 		time.Sleep(2 * time.Second)
-		require.EqualValues(t, 2, w.committed(0), "breaking out of the loop must not commit the last record")
+		require.EqualValues(t, 2, env.committed(0), "breaking out of the loop must not commit the last record")
 		require.Equal(t, []int64{3}, offsets(c.PollFetches(t.Context())))
 		time.Sleep(2 * time.Second)
-		require.EqualValues(t, 3, w.committed(0))
+		require.EqualValues(t, 3, env.committed(0))
 		c.Close()
-		require.EqualValues(t, 3, w.committed(0))
+		require.EqualValues(t, 3, env.committed(0))
 	})
 }
 
 // With BlockRebalanceOnPoll, each record that Records yields blocks rebalances
 // until the next AllowRebalance.
 func TestRecordsBlocksRebalance(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.produce(topic, 0, "a", "b", "c")
-		w.produce(topic, 1, "a", "b", "c")
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a", "b", "c")
+		env.produce(topic, 1, "a", "b", "c")
 		var revoked atomic.Int32
-		c := w.consumer(inGroup(kgo.BlockRebalanceOnPoll(), rcconsumer.OnPartitionsRevoked(
+		c := env.consumer(inGroup(kgo.BlockRebalanceOnPoll(), rcconsumer.OnPartitionsRevoked(
 			func(context.Context, *rcconsumer.Consumer, map[string][]int32) { revoked.Add(1) }))...)
 		n := 0
 		for _, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			if n++; n == 1 {
-				w.consumer(inGroup()...) // triggers a rebalance
+				env.consumer(inGroup()...) // triggers a rebalance
 				time.Sleep(10 * time.Second)
 				require.Zero(t, revoked.Load())
 				c.AllowRebalance()

@@ -34,61 +34,61 @@ const topic = "t"
 
 // testTimeout limits waits for an expected event. In a synctest bubble it takes
 // no real time and is unaffected by machine load.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 // fetchCount returns the number of Fetch requests received so far.
-func (w *world) count() int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return len(w.fetches)
+func (env *testEnv) fetchCount() int {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	return len(env.fetches)
 }
 
 // fetchesOf returns the fetches of a stub partition so far.
-func (w *world) asks(f *forged) []ask {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.Clone(f.asks)
+func (env *testEnv) fetchesOf(stub *stubPartition) []partitionFetch {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	return slices.Clone(stub.fetches)
 }
 
 // fetchesDuring waits for d and returns the number of Fetch requests received in
 // that time.
-func (w *world) during(d time.Duration) int {
-	before := w.count()
+func (env *testEnv) fetchesDuring(d time.Duration) int {
+	before := env.fetchCount()
 	time.Sleep(d)
-	return w.count() - before
+	return env.fetchCount() - before
 }
 
 // kgoClient returns a kgo.Client that is closed when the test ends.
-func (w *world) client(opts ...kgo.Opt) *kgo.Client {
-	w.t.Helper()
-	cl, err := kgo.NewClient(append(w.opts(), opts...)...)
-	require.NoError(w.t, err)
-	w.t.Cleanup(cl.Close)
+func (env *testEnv) kgoClient(opts ...kgo.Opt) *kgo.Client {
+	env.t.Helper()
+	cl, err := kgo.NewClient(append(env.opts(), opts...)...)
+	require.NoError(env.t, err)
+	env.t.Cleanup(cl.Close)
 	return cl
 }
 
-func (w *world) opts() []kgo.Opt {
+func (env *testEnv) opts() []kgo.Opt {
 	return []kgo.Opt{
-		kgo.SeedBrokers(w.ListenAddrs()...), kgo.Dialer(w.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond),
+		kgo.SeedBrokers(env.ListenAddrs()...), kgo.Dialer(env.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond),
 		kgo.DisableClientMetrics(), // the KIP-714 compressors take longer to create than most tests take to run
 	}
 }
 
 // consumer returns a Consumer that is closed when the test ends.
-func (w *world) consumer(opts ...kgo.Opt) *rcconsumer.Consumer {
-	w.t.Helper()
-	c, err := rcconsumer.New(append(w.opts(), opts...)...)
-	require.NoError(w.t, err)
-	w.t.Cleanup(c.Close)
+func (env *testEnv) consumer(opts ...kgo.Opt) *rcconsumer.Consumer {
+	env.t.Helper()
+	c, err := rcconsumer.New(append(env.opts(), opts...)...)
+	require.NoError(env.t, err)
+	env.t.Cleanup(c.Close)
 	return c
 }
 
 // produce writes a non-transactional batch.
-func (w *world) produce(to string, partition int32, values ...string) {
-	w.t.Helper()
-	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
+func (env *testEnv) produce(to string, partition int32, values ...string) {
+	env.t.Helper()
+	cl := env.kgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
 	defer cl.Close()
-	require.NoError(w.t, cl.ProduceSync(w.t.Context(), records(to, partition, values)...).FirstErr())
+	require.NoError(env.t, cl.ProduceSync(env.t.Context(), records(to, partition, values)...).FirstErr())
 }
 
 func records(to string, partition int32, values []string) []*kgo.Record {
@@ -101,13 +101,13 @@ func records(to string, partition int32, values []string) []*kgo.Record {
 
 // beginTxn writes a batch in a new transaction and returns a function that
 // commits or aborts it.
-func (w *world) begin(to string, partition int32, values ...string) (end func(commit bool)) {
-	w.t.Helper()
-	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(values[0]))
-	require.NoError(w.t, cl.BeginTransaction())
-	require.NoError(w.t, cl.ProduceSync(w.t.Context(), records(to, partition, values)...).FirstErr())
+func (env *testEnv) beginTxn(to string, partition int32, values ...string) (end func(commit bool)) {
+	env.t.Helper()
+	cl := env.kgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(values[0]))
+	require.NoError(env.t, cl.BeginTransaction())
+	require.NoError(env.t, cl.ProduceSync(env.t.Context(), records(to, partition, values)...).FirstErr())
 	return func(commit bool) {
-		require.NoError(w.t, cl.EndTransaction(w.t.Context(), kgo.TransactionEndTry(commit)))
+		require.NoError(env.t, cl.EndTransaction(env.t.Context(), kgo.TransactionEndTry(commit)))
 	}
 }
 
@@ -150,7 +150,7 @@ func offsets(fs kgo.Fetches) []int64 {
 }
 
 // offsetRange returns the offsets from first to last, inclusive.
-func span(first, last int64) []int64 {
+func offsetRange(first, last int64) []int64 {
 	var all []int64
 	for o := first; o <= last; o++ {
 		all = append(all, o)
@@ -163,7 +163,7 @@ func read(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
 	t.Helper()
 	var all []*kgo.Record
 	for len(all) < n {
-		fs := poll(c, patience)
+		fs := poll(c, testTimeout)
 		require.NoError(t, fs.Err(), "after %d records", len(all))
 		all = append(all, fs.Records()...)
 	}
@@ -172,11 +172,11 @@ func read(t *testing.T, c *rcconsumer.Consumer, n int) []*kgo.Record {
 }
 
 // readIgnoringErrors is like readOffsets, but ignores poll errors.
-func readPast(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
+func readIgnoringErrors(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 	t.Helper()
-	for until := time.Now().Add(10 * patience); len(got) < n; {
-		require.True(t, time.Now().Before(until), "after %v", got)
-		got = append(got, offsets(poll(c, patience))...)
+	for deadline := time.Now().Add(10 * testTimeout); len(got) < n; {
+		require.True(t, time.Now().Before(deadline), "after %v", got)
+		got = append(got, offsets(poll(c, testTimeout))...)
 	}
 	return got
 }
@@ -193,7 +193,7 @@ func readOffsets(t *testing.T, c *rcconsumer.Consumer, n int) []int64 {
 
 // requireEmptyPoll requires that a poll times out after d without records or
 // other errors.
-func silent(t *testing.T, c *rcconsumer.Consumer, d time.Duration) {
+func requireEmptyPoll(t *testing.T, c *rcconsumer.Consumer, d time.Duration) {
 	t.Helper()
 	fs := poll(c, d)
 	require.True(t, timedOut(fs), "offsets %v, errors %v", offsets(fs), fs.Errors())
@@ -201,49 +201,49 @@ func silent(t *testing.T, c *rcconsumer.Consumer, d time.Duration) {
 
 // pollError requires that the next poll returns one error and no records, and
 // returns the error.
-func failed(t *testing.T, c *rcconsumer.Consumer) kgo.FetchError {
+func pollError(t *testing.T, c *rcconsumer.Consumer) kgo.FetchError {
 	t.Helper()
-	fs := poll(c, patience)
+	fs := poll(c, testTimeout)
 	require.Empty(t, offsets(fs))
 	require.Len(t, fs.Errors(), 1)
 	return fs.Errors()[0]
 }
 
 // eventually waits until a condition holds.
-func eventually(t *testing.T, what string, condition func() bool) {
+func eventually(t *testing.T, desc string, condition func() bool) {
 	t.Helper()
-	for until := time.Now().Add(patience); !condition(); time.Sleep(time.Millisecond) {
-		require.True(t, time.Now().Before(until), "timed out after %v waiting for %s", patience, what)
+	for deadline := time.Now().Add(testTimeout); !condition(); time.Sleep(time.Millisecond) {
+		require.True(t, time.Now().Before(deadline), "timed out after %v waiting for %s", testTimeout, desc)
 	}
 }
 
 // resetHook records offset resets as {from, to} pairs.
 type resetHook struct {
-	mu    sync.Mutex
-	moves [][2]int64
+	mu     sync.Mutex
+	resets [][2]int64
 }
 
 func (h *resetHook) OnOffsetReset(_ string, _ int32, from, to int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.moves = append(h.moves, [2]int64{from, to})
+	h.resets = append(h.resets, [2]int64{from, to})
 }
 
 func (h *resetHook) all() [][2]int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Clone(h.moves)
+	return slices.Clone(h.resets)
 }
 
 // noWait is the nil context, which makes a poll non-blocking.
 var noWait context.Context
 
 // enableCompaction sets the cleanup policy of [topic].
-func (w *world) enableCompaction() {
-	w.t.Helper()
-	cl := w.client()
+func (env *testEnv) enableCompaction() {
+	env.t.Helper()
+	cl := env.kgoClient()
 	defer cl.Close()
-	resps, err := kadm.NewClient(cl).AlterTopicConfigs(w.t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, topic)
-	require.NoError(w.t, err)
-	require.NoError(w.t, resps[0].Err)
+	resps, err := kadm.NewClient(cl).AlterTopicConfigs(env.t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, topic)
+	require.NoError(env.t, err)
+	require.NoError(env.t, resps[0].Err)
 }

@@ -17,9 +17,9 @@ import (
 
 // A slow loop over Records is healthy, no matter how rarely Health is called.
 func TestSlowRecordsLoopIsHealthy(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 99))
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 99))
+		c := env.consumer(startAt(0))
 		n := 0
 		for _, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
@@ -34,7 +34,7 @@ func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 		left := time.Now()
 		time.Sleep(10 * time.Minute)
 		h := c.Health()
-		r, ok := reason(h, rcconsumer.CauseNotPolled)
+		r, ok := findReason(h, rcconsumer.CauseNotPolled)
 		require.True(t, ok, "%q", h.Reasons)
 		require.WithinDuration(t, left, r.Since, 31*time.Second, "activity is sampled every 10 s, and the last record took 20 s")
 	})
@@ -42,15 +42,15 @@ func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 
 // If records arrive after the last poll, the age is measured from their arrival.
 func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0)
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0)
+		c := env.consumer(startAt(0))
 		time.Sleep(time.Hour)
-		w.change(func() { f.log, f.lso, f.hw = append(f.log, batchtest.Data(0, 4)), 5, 5 })
+		env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(0, 4)), 5, 5 })
 		time.Sleep(50 * time.Second)
 		require.Empty(t, c.Health().Reasons)
 		time.Sleep(20 * time.Second)
-		r, ok := reason(c.Health(), rcconsumer.CauseNotPolled)
+		r, ok := findReason(c.Health(), rcconsumer.CauseNotPolled)
 		require.True(t, ok)
 		require.InDelta(t, 70*time.Second, r.Age, float64(time.Second))
 		readOffsets(t, c, 5)
@@ -61,69 +61,69 @@ func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
 // Overlapping transactions keep the LSO below the high watermark, but no record
 // waits long.
 func TestAdvancingLSOIsNotBlocked(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 4))
-		p := w.patient(kgo.ConsumeTopics(topic))
-		p.well(t)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 4))
+		hc := env.healthConsumer(kgo.ConsumeTopics(topic))
+		hc.waitHealthy(t)
 		for range 30 {
-			w.change(func() {
-				f.lso = f.hw
-				f.log, f.hw = append(f.log, batchtest.Data(f.hw, f.hw+2)), f.hw+3
+			env.update(func() {
+				stub.lso = stub.hw
+				stub.log, stub.hw = append(stub.log, batchtest.Data(stub.hw, stub.hw+2)), stub.hw+3
 			})
 			time.Sleep(20 * time.Second)
-			require.Empty(t, p.Health().Reasons)
+			require.Empty(t, hc.Health().Reasons)
 		}
 	})
 }
 
-func manualCommits(w *world) *patient {
-	return w.patient(inGroup(kgo.DisableAutoCommit(), kgo.AutoCommitInterval(time.Hour))...)
+func manualCommitConsumer(env *testEnv) *healthConsumer {
+	return env.healthConsumer(inGroup(kgo.DisableAutoCommit(), kgo.AutoCommitInterval(time.Hour))...)
 }
 
-func commitNow(p *patient) { _ = p.CommitUncommittedOffsets(context.Background()) }
+func commitNow(hc *healthConsumer) { _ = hc.CommitUncommittedOffsets(context.Background()) }
 
 // Any successful commit, manual or automatic, clears the failure.
 func TestSuccessfulCommitClearsCommitFailure(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		p := manualCommits(w)
-		w.produce(topic, 0, "x")
-		eventually(t, "a record", func() bool { return position(p.Consumer).Next == 1 })
-		refused := w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
-		commitNow(p)
-		_, first := p.ails(t, rcconsumer.CauseCommit)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		hc := manualCommitConsumer(env)
+		env.produce(topic, 0, "x")
+		eventually(t, "a record", func() bool { return position(hc.Consumer).Next == 1 })
+		rejected := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
+		commitNow(hc)
+		_, first := hc.waitForCause(t, rcconsumer.CauseCommit)
 		time.Sleep(10 * time.Minute)
-		commitNow(p)
-		_, r := p.ails(t, rcconsumer.CauseCommit)
+		commitNow(hc)
+		_, r := hc.waitForCause(t, rcconsumer.CauseCommit)
 		require.Equal(t, first.Since, r.Since)
-		refused.Remove()
-		commitNow(p)
-		require.Empty(t, p.Health().Reasons)
+		rejected.Remove()
+		commitNow(hc)
+		require.Empty(t, hc.Health().Reasons)
 	})
 }
 
 // A commit failure is irrelevant once the member no longer owns the partition.
 func TestUnassignmentClearsCommitFailure(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		p := w.patient(inGroup(kgo.AutoCommitInterval(time.Second), kgo.Balancers(kgo.RangeBalancer()))...)
-		w.produce(topic, 0, "x")
-		refused := w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
-		p.ails(t, rcconsumer.CauseCommit)
-		p.PurgeTopicsFromConsuming(topic)
-		eventually(t, "an empty assignment", func() bool { return len(reads(p.Consumer)) == 0 })
-		p.well(t)
-		refused.Remove()
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		hc := env.healthConsumer(inGroup(kgo.AutoCommitInterval(time.Second), kgo.Balancers(kgo.RangeBalancer()))...)
+		env.produce(topic, 0, "x")
+		rejected := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
+		hc.waitForCause(t, rcconsumer.CauseCommit)
+		hc.PurgeTopicsFromConsuming(topic)
+		eventually(t, "an empty assignment", func() bool { return len(assignment(hc.Consumer)) == 0 })
+		hc.waitHealthy(t)
+		rejected.Remove()
 	})
 }
 
 // An idle client sends no request that could clear a failure, so the failure
 // expires.
 func TestIdleClientFailureExpires(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		l := &cable{w: w}
-		c := w.consumer(kgo.Dialer(l.dial))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		dialer := &faultyDialer{env: env}
+		c := env.consumer(kgo.Dialer(dialer.dial))
 		require.NoError(t, c.Ping(t.Context()))
 		time.Sleep(time.Minute)
-		l.cut(refusal())
+		dialer.disconnect(connRefused())
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		require.Error(t, c.Ping(ctx))

@@ -17,59 +17,59 @@ import (
 )
 
 // requestFault returns a healthFault that fails requests as f specifies.
-func refused(name string, cause rcconsumer.Cause, text string, f kfake.Fault) ailment {
-	a := ailment{name: name, cause: cause, text: text}
-	a.begin, a.end = faulty(f)
-	return a
+func requestFault(name string, cause rcconsumer.Cause, text string, f kfake.Fault) healthFault {
+	fault := healthFault{name: name, cause: cause, text: text}
+	fault.inject, fault.repair = persistentFault(f)
+	return fault
 }
 
 // thenProduce also produces a record on injection, so that the member has an
 // offset to commit.
-func (a ailment) produces() ailment {
-	begin := a.begin
-	a.begin = func(w *world, p *patient) {
-		begin(w, p)
-		w.produce(topic, 0, "x")
+func (fault healthFault) thenProduce() healthFault {
+	begin := fault.inject
+	fault.inject = func(env *testEnv, hc *healthConsumer) {
+		begin(env, hc)
+		env.produce(topic, 0, "x")
 	}
-	return a
+	return fault
 }
 
 // thenRejoin also fences the member on injection, so that it must rejoin.
-func (a ailment) joinsAgain() ailment {
-	begin := a.begin
-	a.begin = func(w *world, p *patient) {
-		begin(w, p)
-		w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat}, Err: kerr.UnknownMemberID, TopLevel: true, Count: 1})
+func (fault healthFault) thenRejoin() healthFault {
+	begin := fault.inject
+	fault.inject = func(env *testEnv, hc *healthConsumer) {
+		begin(env, hc)
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat}, Err: kerr.UnknownMemberID, TopLevel: true, Count: 1})
 	}
-	return a
+	return fault
 }
 
 var membershipKeys = []kmsg.Key{kmsg.JoinGroup, kmsg.ConsumerGroupHeartbeat}
 
-func groupAilments() []ailment {
-	return []ailment{
-		refused("join fails", rcconsumer.CauseGroup, "the group does not work: group g (GROUP_MAX_SIZE_REACHED)",
-			kfake.Fault{Keys: membershipKeys, Err: kerr.GroupMaxSizeReached, TopLevel: true}).joinsAgain(),
-		refused("missing group ACL", rcconsumer.CauseMissingRight, "a right is missing: group g (GROUP_AUTHORIZATION_FAILED)",
-			kfake.Fault{Keys: membershipKeys, Err: kerr.GroupAuthorizationFailed, TopLevel: true}).joinsAgain(),
-		refused("commits fail", rcconsumer.CauseCommit, "commits fail: group g (OFFSET_METADATA_TOO_LARGE)",
-			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge}).produces(),
-		refused("missing topic ACL on commit", rcconsumer.CauseMissingRight, "a right is missing: group g (TOPIC_AUTHORIZATION_FAILED)",
-			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.TopicAuthorizationFailed}).produces(),
-		refused("OffsetFetch fails", rcconsumer.CauseGroupOffsets, "the group's offsets cannot be had: t/0",
-			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.UnstableOffsetCommit}).joinsAgain(),
+func groupFaults() []healthFault {
+	return []healthFault{
+		requestFault("join fails", rcconsumer.CauseGroup, "the group does not work: group g (GROUP_MAX_SIZE_REACHED)",
+			kfake.Fault{Keys: membershipKeys, Err: kerr.GroupMaxSizeReached, TopLevel: true}).thenRejoin(),
+		requestFault("missing group ACL", rcconsumer.CauseMissingRight, "a right is missing: group g (GROUP_AUTHORIZATION_FAILED)",
+			kfake.Fault{Keys: membershipKeys, Err: kerr.GroupAuthorizationFailed, TopLevel: true}).thenRejoin(),
+		requestFault("commits fail", rcconsumer.CauseCommit, "commits fail: group g (OFFSET_METADATA_TOO_LARGE)",
+			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge}).thenProduce(),
+		requestFault("missing topic ACL on commit", rcconsumer.CauseMissingRight, "a right is missing: group g (TOPIC_AUTHORIZATION_FAILED)",
+			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.TopicAuthorizationFailed}).thenProduce(),
+		requestFault("OffsetFetch fails", rcconsumer.CauseGroupOffsets, "the group's offsets cannot be had: t/0",
+			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.UnstableOffsetCommit}).thenRejoin(),
 	}
 }
 
 func TestHealthReportsGroupFaults(t *testing.T) {
 	t.Parallel()
-	for name, opts := range map[string][]kgo.Opt{"classic": balancings["range"], "KIP-848": balancings["KIP-848"]} {
-		for _, a := range groupAilments() {
-			t.Run(fmt.Sprintf("%s, %s", name, a.name), func(t *testing.T) {
-				inWorld(t, 1, 2, func(t *testing.T, w *world) {
-					p := w.patient(inGroup(append(opts, kgo.AutoCommitInterval(time.Second))...)...)
-					eventually(t, "partitions", func() bool { return len(reads(p.Consumer)) == 2 })
-					comesAndGoes(t, w, a, p)
+	for name, opts := range map[string][]kgo.Opt{"classic": balancerOpts["range"], "KIP-848": balancerOpts["KIP-848"]} {
+		for _, fault := range groupFaults() {
+			t.Run(fmt.Sprintf("%s, %s", name, fault.name), func(t *testing.T) {
+				withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+					hc := env.healthConsumer(inGroup(append(opts, kgo.AutoCommitInterval(time.Second))...)...)
+					eventually(t, "partitions", func() bool { return len(assignment(hc.Consumer)) == 2 })
+					testFaultAndRecovery(t, env, fault, hc)
 				})
 			})
 		}
@@ -79,138 +79,138 @@ func TestHealthReportsGroupFaults(t *testing.T) {
 // kgo does not report an unresponsive coordinator until its retries are
 // exhausted.
 func TestHealthReportsUnresponsiveCoordinator(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		p := w.patient(inGroup(opts...)...)
-		eventually(t, "a partition", func() bool { return len(reads(p.Consumer)) == 1 })
-		p.well(t)
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		hc := env.healthConsumer(inGroup(opts...)...)
+		eventually(t, "a partition", func() bool { return len(assignment(hc.Consumer)) == 1 })
+		hc.waitHealthy(t)
 		began := time.Now()
-		mute := true
-		w.ControlKey(int16(beatKey(opts)), func(kmsg.Request) (kmsg.Response, error, bool) {
-			w.KeepControl()
-			if !mute {
+		hang := true
+		env.ControlKey(int16(heartbeatKey(opts)), func(kmsg.Request) (kmsg.Response, error, bool) {
+			env.KeepControl()
+			if !hang {
 				return nil, nil, false
 			}
-			w.SleepControl(func() {
+			env.SleepControl(func() {
 				select {
 				case <-time.After(time.Minute):
-				case <-w.over:
+				case <-env.done:
 				}
 			})
 			return nil, errors.New("injected disconnect"), true
 		})
-		h, r := p.ails(t, rcconsumer.CauseGroup)
+		h, r := hc.waitForCause(t, rcconsumer.CauseGroup)
 		require.Contains(t, r.Text, "group g (no answer to a heartbeat)")
 		require.WithinDuration(t, began, r.Since, 6*time.Second)
 		require.True(t, h.Ready && h.Live)
-		w.see(func() { mute = false })
-		p.well(t)
+		env.locked(func() { hang = false })
+		hc.waitHealthy(t)
 	}, "range", "KIP-848")
 }
 
-func beatKey(opts []kgo.Opt) kmsg.Key {
-	if len(opts) == 1 && fmt.Sprintf("%p", opts[0]) == fmt.Sprintf("%p", balancings["KIP-848"][0]) {
+func heartbeatKey(opts []kgo.Opt) kmsg.Key {
+	if len(opts) == 1 && fmt.Sprintf("%p", opts[0]) == fmt.Sprintf("%p", balancerOpts["KIP-848"][0]) {
 		return kmsg.ConsumerGroupHeartbeat
 	}
 	return kmsg.Heartbeat
 }
 
 func TestMemberWithEmptyAssignmentIsHealthy(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		first, second := w.patient(inGroup(opts...)...), w.patient(inGroup(opts...)...)
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		first, second := env.healthConsumer(inGroup(opts...)...), env.healthConsumer(inGroup(opts...)...)
 		require.False(t, second.Health().Ready)
-		first.well(t)
-		second.well(t)
+		first.waitHealthy(t)
+		second.waitHealthy(t)
 		time.Sleep(time.Hour)
-		first.well(t)
-		second.well(t)
-		require.Len(t, append(reads(first.Consumer), reads(second.Consumer)...), 1)
+		first.waitHealthy(t)
+		second.waitHealthy(t)
+		require.Len(t, append(assignment(first.Consumer), assignment(second.Consumer)...), 1)
 	}, "range", "KIP-848")
 }
 
 func TestMemberIsNotReadyBeforeJoin(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		refuse := w.Fault(kfake.Fault{Keys: membershipKeys, Err: kerr.GroupAuthorizationFailed, TopLevel: true, Count: -1})
-		p := w.patient(inGroup(opts...)...)
-		p.ails(t, rcconsumer.CauseMissingRight)
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		reject := env.Fault(kfake.Fault{Keys: membershipKeys, Err: kerr.GroupAuthorizationFailed, TopLevel: true, Count: -1})
+		hc := env.healthConsumer(inGroup(opts...)...)
+		hc.waitForCause(t, rcconsumer.CauseMissingRight)
 		for range 10 {
-			h, _ := p.ails(t, rcconsumer.CauseStarting)
+			h, _ := hc.waitForCause(t, rcconsumer.CauseStarting)
 			require.False(t, h.Ready)
 			require.True(t, h.Live)
 			time.Sleep(time.Minute)
 		}
-		_, r := p.ails(t, rcconsumer.CauseStarting)
+		_, r := hc.waitForCause(t, rcconsumer.CauseStarting)
 		require.Equal(t, "starting: the member has not joined group g yet; since 2000-01-01T00:00:00Z", r.Text)
-		refuse.Remove()
-		p.well(t)
+		reject.Remove()
+		hc.waitHealthy(t)
 	}, "range", "KIP-848")
 }
 
 // The transactional producer also sends FindCoordinator, which must not be
 // mistaken for a pending join.
 func TestTransactionalMemberWithoutTopicsIsReady(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		p := w.patient(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("later"), kgo.TransactionalID("x"))
-		require.NoError(t, p.BeginTransaction())
-		require.NoError(t, p.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr())
-		require.NoError(t, p.EndTransaction(t.Context(), kgo.TryCommit))
-		eventually(t, "the member to be ready without joining", func() bool { return p.Health().Ready })
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseTopic}, causes(p.Health()))
-		p.AddConsumeTopics(topic)
-		p.PurgeTopicsFromConsuming("later")
-		p.well(t)
-		require.Equal(t, []string{"t/0"}, reads(p.Consumer))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		hc := env.healthConsumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("later"), kgo.TransactionalID("x"))
+		require.NoError(t, hc.BeginTransaction())
+		require.NoError(t, hc.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr())
+		require.NoError(t, hc.EndTransaction(t.Context(), kgo.TryCommit))
+		eventually(t, "the member to be ready without joining", func() bool { return hc.Health().Ready })
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseTopic}, causes(hc.Health()))
+		hc.AddConsumeTopics(topic)
+		hc.PurgeTopicsFromConsuming("later")
+		hc.waitHealthy(t)
+		require.Equal(t, []string{"t/0"}, assignment(hc.Consumer))
 
-		p = w.patient(kgo.ConsumerGroup("h"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^later"), kgo.TransactionalID("y"), kgo.MetadataMaxAge(10*time.Second))
-		_, _, err := p.ProducerID(t.Context())
+		hc = env.healthConsumer(kgo.ConsumerGroup("h"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^later"), kgo.TransactionalID("y"), kgo.MetadataMaxAge(10*time.Second))
+		_, _, err := hc.ProducerID(t.Context())
 		require.NoError(t, err)
-		p.well(t)
+		hc.waitHealthy(t)
 		time.Sleep(time.Minute)
-		p.well(t)
-		require.NoError(t, w.CreateTopic("later", 1, nil))
-		eventually(t, "the topic", func() bool { return len(reads(p.Consumer)) == 1 })
-		p.well(t)
+		hc.waitHealthy(t)
+		require.NoError(t, env.CreateTopic("later", 1, nil))
+		eventually(t, "the topic", func() bool { return len(assignment(hc.Consumer)) == 1 })
+		hc.waitHealthy(t)
 	})
 }
 
 func TestMemberWithoutCoordinatorIsNotReady(t *testing.T) {
 	pattern := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$")}
 	for name, opts := range map[string][]kgo.Opt{
-		"classic": inGroup(), "KIP-848": inGroup(balancings["KIP-848"]...), "pattern": pattern, "pattern, KIP-848": append(pattern, balancings["KIP-848"]...),
+		"classic": inGroup(), "KIP-848": inGroup(balancerOpts["KIP-848"]...), "pattern": pattern, "pattern, KIP-848": append(pattern, balancerOpts["KIP-848"]...),
 	} {
-		t.Run(name, func(t *testing.T) { memberFindsNoCoordinator(t, opts) })
+		t.Run(name, func(t *testing.T) { testNotReadyWithoutCoordinator(t, opts) })
 	}
 }
 
-func memberFindsNoCoordinator(t *testing.T, opts []kgo.Opt) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		refuse := true
-		w.ControlKey(int16(kmsg.FindCoordinator), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
-			w.KeepControl()
+func testNotReadyWithoutCoordinator(t *testing.T, opts []kgo.Opt) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		reject := true
+		env.ControlKey(int16(kmsg.FindCoordinator), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
+			env.KeepControl()
 			resp := kreq.ResponseKind().(*kmsg.FindCoordinatorResponse)
 			for _, k := range kreq.(*kmsg.FindCoordinatorRequest).CoordinatorKeys {
 				resp.Coordinators = append(resp.Coordinators, kmsg.FindCoordinatorResponseCoordinator{Key: k, ErrorCode: kerr.CoordinatorNotAvailable.Code})
 			}
-			var answers bool
-			w.see(func() { answers = refuse })
-			return resp, nil, answers
+			var handled bool
+			env.locked(func() { handled = reject })
+			return resp, nil, handled
 		})
-		p := w.patient(opts...)
+		hc := env.healthConsumer(opts...)
 		for range 20 {
 			time.Sleep(time.Second)
-			require.False(t, p.Health().Ready)
+			require.False(t, hc.Health().Ready)
 		}
-		w.see(func() { refuse = false })
-		p.well(t)
+		env.locked(func() { reject = false })
+		hc.waitHealthy(t)
 	})
 }
 
 func TestHealthAfterLeaveGroup(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		p := w.patient(inGroup(opts...)...)
-		p.well(t)
-		p.LeaveGroup()
-		eventually(t, "the member to leave the group", func() bool { return !p.Health().Live })
-		h := p.Health()
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		hc := env.healthConsumer(inGroup(opts...)...)
+		hc.waitHealthy(t)
+		hc.LeaveGroup()
+		eventually(t, "the member to leave the group", func() bool { return !hc.Health().Live })
+		h := hc.Health()
 		require.False(t, h.Ready)
 		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseLeftGroup}, causes(h))
 	}, "range", "KIP-848")
@@ -219,92 +219,95 @@ func TestHealthAfterLeaveGroup(t *testing.T) {
 // A member that exceeds MaxPollInterval recovers at its next poll, unless it
 // subscribes by regex.
 func TestHealthReportsMaxPollInterval(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		p := w.patient(inGroup(append(opts, rcconsumer.MaxPollInterval(30*time.Second))...)...)
-		eventually(t, "a partition", func() bool { return len(reads(p.Consumer)) == 1 })
-		p.well(t)
-		p.rests()
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		hc := env.healthConsumer(inGroup(append(opts, rcconsumer.MaxPollInterval(30*time.Second))...)...)
+		eventually(t, "a partition", func() bool { return len(assignment(hc.Consumer)) == 1 })
+		hc.waitHealthy(t)
+		hc.stopPolling()
 		stopped := time.Now()
-		h, r := p.ails(t, rcconsumer.CausePollInterval)
+		h, r := hc.waitForCause(t, rcconsumer.CausePollInterval)
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
 		require.WithinDuration(t, stopped, r.Since, time.Second)
 		require.Contains(t, r.Text, "nobody polls: group g (no poll for 30s)")
 		time.Sleep(time.Hour)
-		require.Equal(t, time.Since(r.Since), p.Health().Details[0].Age)
-		p.polls()
-		p.well(t)
+		require.Equal(t, time.Since(r.Since), hc.Health().Details[0].Age)
+		hc.startPolling()
+		hc.waitHealthy(t)
 
-		gone := w.patient(append(opts, kgo.ConsumerGroup("r"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), rcconsumer.MaxPollInterval(30*time.Second))...)
-		eventually(t, "a partition", func() bool { return len(reads(gone.Consumer)) == 1 })
-		gone.rests()
-		h, r = gone.ails(t, rcconsumer.CauseLeftGroup)
+		regexMember := env.healthConsumer(append(opts, kgo.ConsumerGroup("r"), kgo.ConsumeRegex(), kgo.ConsumeTopics("^t$"), rcconsumer.MaxPollInterval(30*time.Second))...)
+		eventually(t, "a partition", func() bool { return len(assignment(regexMember.Consumer)) == 1 })
+		regexMember.stopPolling()
+		h, r = regexMember.waitForCause(t, rcconsumer.CauseLeftGroup)
 		require.Contains(t, r.Text, "the member has left its group: group r (no poll for 30s)")
 		require.False(t, h.Ready)
-		eventually(t, "the member to leave the group", func() bool { return !gone.Health().Live })
-		gone.polls()
+		eventually(t, "the member to leave the group", func() bool { return !regexMember.Health().Live })
+		regexMember.startPolling()
 		time.Sleep(time.Hour)
-		require.False(t, gone.Health().Ready || gone.Health().Live)
+		require.False(t, regexMember.Health().Ready || regexMember.Health().Live)
 	}, "range", "KIP-848")
 }
 
 // Time spent in application callbacks is not a group failure.
 func TestHealthIgnoresSlowCallbacks(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
 		calls := 0
-		rest := func() { calls++; time.Sleep(30 * time.Second) }
-		p := w.patient(inGroup(append(opts,
-			rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { rest() }),
-			rcconsumer.OnOffsetsFetched(func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error { rest(); return nil }),
+		slowCallback := func() { calls++; time.Sleep(30 * time.Second) }
+		hc := env.healthConsumer(inGroup(append(opts,
+			rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { slowCallback() }),
+			rcconsumer.OnOffsetsFetched(func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error {
+				slowCallback()
+				return nil
+			}),
 			kgo.AdjustFetchOffsetsFn(func(_ context.Context, m map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-				rest()
+				slowCallback()
 				return m, nil
 			}),
 		)...)...)
-		p.well(t)
-		for until := time.Now().Add(100 * time.Second); time.Now().Before(until); time.Sleep(time.Second) {
-			require.Empty(t, p.Health().Reasons)
+		hc.waitHealthy(t)
+		for deadline := time.Now().Add(100 * time.Second); time.Now().Before(deadline); time.Sleep(time.Second) {
+			require.Empty(t, hc.Health().Reasons)
 		}
 		require.Equal(t, 3, calls)
-		require.Equal(t, []string{"t/0"}, reads(p.Consumer))
+		require.Equal(t, []string{"t/0"}, assignment(hc.Consumer))
 	}, "range", "KIP-848")
 }
 
 // Health reports a partition whose OffsetFetch failed, but not one that
 // AdjustFetchOffsetsFn removed.
 func TestHealthOfPartitionWithoutStartOffset(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
 		leaveOut := func(_ context.Context, m map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 			delete(m[topic], 1)
 			return m, nil
 		}
-		p := w.patient(inGroup(kgo.AdjustFetchOffsetsFn(leaveOut))...)
-		eventually(t, "partitions", func() bool { return len(reads(p.Consumer)) == 2 })
-		p.well(t)
-		p.Close()
+		hc := env.healthConsumer(inGroup(kgo.AdjustFetchOffsetsFn(leaveOut))...)
+		eventually(t, "partitions", func() bool { return len(assignment(hc.Consumer)) == 2 })
+		hc.waitHealthy(t)
+		hc.Close()
 
-		w.refuseFetch(kerr.TopicAuthorizationFailed, -1, 0)
-		p = w.patient(inGroup()...)
-		h, r := p.ails(t, rcconsumer.CauseStopped)
+		env.failOffsetFetch(kerr.TopicAuthorizationFailed, -1, 0)
+		hc = env.healthConsumer(inGroup()...)
+		h, r := hc.waitForCause(t, rcconsumer.CauseStopped)
 		require.True(t, h.Ready)
 		require.Contains(t, r.Text, "t/0 (the group gave no offset to begin at)")
-		seek(p.Consumer, 0)
-		p.well(t)
+		seek(hc.Consumer, 0)
+		hc.waitHealthy(t)
 	})
 }
 
 // A member does not join until its topic exists. If the topic appears shortly
 // after startup, the member must not be ready before it joins.
 func TestMemberIsNotReadyBetweenMetadataAndJoin(t *testing.T) {
-	inGroups(t, 0, func(t *testing.T, w *world, opts []kgo.Opt) {
-		p := w.patient(inGroup(append(opts, kgo.MetadataMinAge(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)...)
+	forEachBalancer(t, 0, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		hc := env.healthConsumer(inGroup(append(opts, kgo.MetadataMinAge(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)...)
 		for range 20 {
 			time.Sleep(100 * time.Millisecond)
-			require.False(t, p.Health().Ready)
+			require.False(t, hc.Health().Ready)
 		}
-		require.NoError(t, w.CreateTopic(topic, 1, nil))
-		p.well(t)
-		_, generation := p.GroupMetadata()
+		require.NoError(t, env.CreateTopic(topic, 1, nil))
+		hc.waitHealthy(t)
+		_, generation := hc.GroupMetadata()
 		require.Positive(t, generation)
 	}, "range", "KIP-848")
 }
@@ -312,63 +315,63 @@ func TestMemberIsNotReadyBetweenMetadataAndJoin(t *testing.T) {
 // Waiting for other members to rejoin must not be reported as an unresponsive
 // coordinator.
 func TestHealthIgnoresSlowRebalance(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
 		eager := kgo.Balancers(kgo.RangeBalancer())
 		held := make(chan struct{})
-		slow := w.patient(inGroup(eager, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
+		slow := env.healthConsumer(inGroup(eager, rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
 		defer func() { close(held) }()
-		slow.well(t)
-		second := w.patient(inGroup(eager)...)
+		slow.waitHealthy(t)
+		second := env.healthConsumer(inGroup(eager)...)
 		time.Sleep(50 * time.Second)
 		held <- struct{}{}
-		second.well(t)
-		third := w.patient(inGroup(eager)...)
+		second.waitHealthy(t)
+		third := env.healthConsumer(inGroup(eager)...)
 		for range 50 {
 			time.Sleep(time.Second)
 			require.Empty(t, second.Health().Reasons)
 		}
 		held <- struct{}{}
-		third.well(t)
+		third.waitHealthy(t)
 	})
 }
 
 // A member that has lost its partitions contacts only its coordinator. If that
 // broker is down, every request fails although the cluster is up.
 func TestUnreachableCoordinatorIsNotClusterOutage(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		_, _, err := w.AddNode(-1, 9093)
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		_, _, err := env.AddNode(-1, 9093)
 		require.NoError(t, err)
-		p := w.patient(inGroup(opts...)...)
-		p.well(t)
-		p.l.mu.Lock()
-		p.l.only = w.ListenAddrs()[w.CoordinatorFor("g")]
-		p.l.mu.Unlock()
-		p.l.cut(refusal())
+		hc := env.healthConsumer(inGroup(opts...)...)
+		hc.waitHealthy(t)
+		hc.dialer.mu.Lock()
+		hc.dialer.addr = env.ListenAddrs()[env.CoordinatorFor("g")]
+		hc.dialer.mu.Unlock()
+		hc.dialer.disconnect(connRefused())
 		for range 300 {
 			time.Sleep(time.Second)
-			h := p.Health()
+			h := hc.Health()
 			require.True(t, h.Ready && h.Live, "%q", h.Reasons)
 		}
-		_, r := p.ails(t, rcconsumer.CauseGroup)
+		_, r := hc.waitForCause(t, rcconsumer.CauseGroup)
 		require.Greater(t, r.Age, 4*time.Minute)
-		p.l.mend()
-		p.well(t)
+		hc.dialer.restore()
+		hc.waitHealthy(t)
 	}, "range", "KIP-848")
 }
 
 // Even a short successful session clears earlier group failures.
 func TestGroupRecoveryResetsFailureAge(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		p := w.patient(inGroup(opts...)...)
-		eventually(t, "a partition", func() bool { return len(reads(p.Consumer)) == 1 })
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		hc := env.healthConsumer(inGroup(opts...)...)
+		eventually(t, "a partition", func() bool { return len(assignment(hc.Consumer)) == 1 })
 		for range 3 {
-			p.well(t)
+			hc.waitHealthy(t)
 			time.Sleep(20 * time.Second) // some heartbeats
 			began := time.Now()
-			p.l.cut(refusal())
-			_, r := p.ails(t, rcconsumer.CauseGroup)
+			hc.dialer.disconnect(connRefused())
+			_, r := hc.waitForCause(t, rcconsumer.CauseGroup)
 			require.WithinDuration(t, began, r.Since, 6*time.Second, "the failure may date from the last successful heartbeat")
-			p.l.mend()
+			hc.dialer.restore()
 		}
 	}, "range", "cooperative", "KIP-848")
 }
@@ -376,14 +379,14 @@ func TestGroupRecoveryResetsFailureAge(t *testing.T) {
 // A killed member stays in the group until its session times out. Health must
 // explain why its replacement cannot join yet.
 func TestHealthReportsWaitForDeadMember(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		killed := w.patient(inGroup(opts...)...)
-		killed.well(t)
-		killed.l.cut(refusal())
-		p := w.patient(inGroup(opts...)...)
-		h, r := p.ails(t, rcconsumer.CauseStarting, "the member has not joined group g yet: the coordinator waits for other members")
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		killed := env.healthConsumer(inGroup(opts...)...)
+		killed.waitHealthy(t)
+		killed.dialer.disconnect(connRefused())
+		hc := env.healthConsumer(inGroup(opts...)...)
+		h, r := hc.waitForCause(t, rcconsumer.CauseStarting, "the member has not joined group g yet: the coordinator waits for other members")
 		require.False(t, h.Ready)
 		require.GreaterOrEqual(t, r.Age, 3*time.Second)
-		p.well(t)
+		hc.waitHealthy(t)
 	}, "range")
 }

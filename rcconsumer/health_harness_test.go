@@ -17,47 +17,47 @@ import (
 )
 
 // faultyDialer dials the test brokers and can simulate a network outage.
-type cable struct {
-	w *world
+type faultyDialer struct {
+	env *testEnv
 
 	mu    sync.Mutex
 	err   error  // if set, dials fail with this error
-	only  string // if set, err applies only to this address
+	addr  string // if set, err applies only to this address
 	conns []net.Conn
 }
 
-func (l *cable) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.err != nil && (l.only == "" || l.only == addr) {
-		return nil, l.err
+func (d *faultyDialer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.err != nil && (d.addr == "" || d.addr == addr) {
+		return nil, d.err
 	}
-	conn, err := l.w.net.DialContext(ctx, network, addr)
+	conn, err := d.env.net.DialContext(ctx, network, addr)
 	if err == nil {
-		l.conns = append(l.conns, conn)
+		d.conns = append(d.conns, conn)
 	}
 	return conn, err
 }
 
 // disconnect closes all connections and makes new dials fail with err.
-func (l *cable) cut(err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.err = err
-	for _, conn := range l.conns {
+func (d *faultyDialer) disconnect(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.err = err
+	for _, conn := range d.conns {
 		_ = conn.Close()
 	}
-	l.conns = nil
+	d.conns = nil
 }
 
-func (l *cable) mend() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.err = nil
+func (d *faultyDialer) restore() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.err = nil
 }
 
 // connRefused returns an error like that of dialling a closed port.
-func refusal() error {
+func connRefused() error {
 	return &net.OpError{Op: "dial", Net: "tcp", Addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 9092}, Err: refusedError{}}
 }
 
@@ -68,69 +68,69 @@ func (refusedError) Timeout() bool   { return false }
 func (refusedError) Temporary() bool { return false }
 
 // healthConsumer is a consumer with a background poll loop and a faultyDialer.
-type patient struct {
+type healthConsumer struct {
 	*rcconsumer.Consumer
-	w *world
-	l *cable
+	env    *testEnv
+	dialer *faultyDialer
 
 	mu   sync.Mutex
 	stop func()  // stops the poll loop
 	errs []error // returned by polls
 }
 
-func (p *patient) told() []error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.Clone(p.errs)
+func (hc *healthConsumer) pollErrors() []error {
+	hc.mu.Lock()
+	defer hc.mu.Unlock()
+	return slices.Clone(hc.errs)
 }
 
-func (w *world) patient(opts ...kgo.Opt) *patient {
-	w.t.Helper()
-	p := &patient{w: w, l: &cable{w: w}}
-	p.Consumer = w.consumer(append(opts, kgo.Dialer(p.l.dial))...)
-	p.polls()
-	w.t.Cleanup(p.rests)
-	return p
+func (env *testEnv) healthConsumer(opts ...kgo.Opt) *healthConsumer {
+	env.t.Helper()
+	hc := &healthConsumer{env: env, dialer: &faultyDialer{env: env}}
+	hc.Consumer = env.consumer(append(opts, kgo.Dialer(hc.dialer.dial))...)
+	hc.startPolling()
+	env.t.Cleanup(hc.stopPolling)
+	return hc
 }
 
 // startPolling polls in the background until stopPolling is called.
-func (p *patient) polls() {
+func (hc *healthConsumer) startPolling() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for ctx.Err() == nil {
-			fs := p.PollFetches(ctx)
+			fs := hc.PollFetches(ctx)
 			if fs.IsClientClosed() {
 				return
 			}
 			if errors.As(fs.Err(), new(*rcconsumer.PollIntervalError)) {
 				time.Sleep(100 * time.Millisecond) // avoids a busy loop, as this error may repeat immediately
 			}
-			p.note(fs)
-			p.AllowRebalance()
+			hc.recordErrors(fs)
+			hc.AllowRebalance()
 		}
 	}()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.stop = func() { cancel(); <-done }
+	hc.mu.Lock()
+	defer hc.mu.Unlock()
+	hc.stop = func() { cancel(); <-done }
 }
 
-func (p *patient) note(fs kgo.Fetches) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	fs.EachError(func(_ string, _ int32, err error) { p.errs = append(p.errs, err) })
+func (hc *healthConsumer) recordErrors(fs kgo.Fetches) {
+	hc.mu.Lock()
+	defer hc.mu.Unlock()
+	fs.EachError(func(_ string, _ int32, err error) { hc.errs = append(hc.errs, err) })
 }
 
-func (p *patient) rests() {
-	p.mu.Lock()
-	stop := p.stop
-	p.mu.Unlock()
+func (hc *healthConsumer) stopPolling() {
+	hc.mu.Lock()
+	stop := hc.stop
+	hc.mu.Unlock()
 	stop()
 }
 
 // findReason returns the first reason with the given cause.
-func reason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reason, ok bool) {
+func findReason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reason, ok bool) {
 	i := slices.IndexFunc(h.Details, func(r rcconsumer.Reason) bool { return r.Cause == cause })
 	if i < 0 {
 		return r, false
@@ -140,28 +140,28 @@ func reason(h rcconsumer.Health, cause rcconsumer.Cause) (r rcconsumer.Reason, o
 
 // waitForCause waits until Health reports a reason that has the given cause and
 // contains the optional text.
-func (p *patient) ails(t *testing.T, cause rcconsumer.Cause, text ...string) (h rcconsumer.Health, r rcconsumer.Reason) {
+func (hc *healthConsumer) waitForCause(t *testing.T, cause rcconsumer.Cause, text ...string) (h rcconsumer.Health, r rcconsumer.Reason) {
 	t.Helper()
-	for until := time.Now().Add(5 * patience); ; time.Sleep(10 * time.Millisecond) {
-		h = p.Health()
+	for deadline := time.Now().Add(5 * testTimeout); ; time.Sleep(10 * time.Millisecond) {
+		h = hc.Health()
 		checkHealth(t, h)
-		if found, ok := reason(h, cause); ok && strings.Contains(found.Text, strings.Join(text, "")) {
+		if found, ok := findReason(h, cause); ok && strings.Contains(found.Text, strings.Join(text, "")) {
 			return h, found
 		}
-		require.True(t, time.Now().Before(until), "timed out waiting for cause %s: %q", cause, h.Reasons)
+		require.True(t, time.Now().Before(deadline), "timed out waiting for cause %s: %q", cause, h.Reasons)
 	}
 }
 
 // waitHealthy waits until the consumer is ready and reports no reasons.
-func (p *patient) well(t *testing.T) {
+func (hc *healthConsumer) waitHealthy(t *testing.T) {
 	t.Helper()
 	var h rcconsumer.Health
-	for until := time.Now().Add(5 * patience); ; time.Sleep(10 * time.Millisecond) {
-		if h = p.Health(); h.Ready && len(h.Details) == 0 {
+	for deadline := time.Now().Add(5 * testTimeout); ; time.Sleep(10 * time.Millisecond) {
+		if h = hc.Health(); h.Ready && len(h.Details) == 0 {
 			require.True(t, h.Live)
 			return
 		}
-		require.True(t, time.Now().Before(until), "timed out waiting for a healthy consumer: %+v", h)
+		require.True(t, time.Now().Before(deadline), "timed out waiting for a healthy consumer: %+v", h)
 	}
 }
 

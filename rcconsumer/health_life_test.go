@@ -25,9 +25,9 @@ func causes(h rcconsumer.Health) (all []rcconsumer.Cause) {
 }
 
 func TestHealthOfIdleConsumer(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		c := w.consumer()
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		c := env.consumer()
 		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health(), "a consumer without a subscription is healthy")
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health())
@@ -36,7 +36,7 @@ func TestHealthOfIdleConsumer(t *testing.T) {
 		c.PurgeTopicsFromConsuming("missing")
 		eventually(t, "the reason to clear", func() bool { return len(c.Health().Reasons) == 0 })
 		c.AddConsumeTopics(topic)
-		eventually(t, "a partition", func() bool { return len(reads(c)) == 1 })
+		eventually(t, "a partition", func() bool { return len(assignment(c)) == 1 })
 		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health())
 		c.PauseFetchTopics(topic)
 		time.Sleep(10 * time.Minute)
@@ -47,10 +47,10 @@ func TestHealthOfIdleConsumer(t *testing.T) {
 // The consumer is unready until a broker responds. It stays live, because a
 // restart would not help.
 func TestHealthWithUnreachableCluster(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0)
-		l := &cable{w: w, err: refusal()}
-		c := w.consumer(kgo.ConsumeTopics(topic), kgo.Dialer(l.dial))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0)
+		dialer := &faultyDialer{env: env, err: connRefused()}
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.Dialer(dialer.dial))
 		h := c.Health()
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
@@ -63,15 +63,15 @@ func TestHealthWithUnreachableCluster(t *testing.T) {
 			rcconsumer.CauseUnreachable, rcconsumer.CauseStarting, rcconsumer.CauseBroker, rcconsumer.CauseMetadata,
 		}, causes(h))
 		require.InDelta(t, time.Hour, h.Details[0].Age, float64(time.Second))
-		l.mend()
+		dialer.restore()
 		eventually(t, "a response", func() bool { h := c.Health(); return h.Ready && len(h.Reasons) == 0 })
 	})
 }
 
 func TestHealthAfterClose(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0)
-		c := w.consumer(kgo.ConsumeTopics(topic))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0)
+		c := env.consumer(kgo.ConsumeTopics(topic))
 		eventually(t, "the first response", func() bool { return c.Health().Ready })
 		c.Close()
 		for range 2 {
@@ -83,7 +83,7 @@ func TestHealthAfterClose(t *testing.T) {
 		require.Equal(t, 2*time.Minute, c.Health().Details[0].Age)
 
 		ctx, cancel := context.WithCancel(t.Context())
-		c = w.consumer(kgo.ConsumeTopics(topic), kgo.WithContext(ctx))
+		c = env.consumer(kgo.ConsumeTopics(topic), kgo.WithContext(ctx))
 		eventually(t, "the first response", func() bool { return c.Health().Ready })
 		cancel()
 		time.Sleep(time.Minute)
@@ -96,89 +96,89 @@ func TestHealthAfterClose(t *testing.T) {
 
 // A slow Close must not fail the liveness probe, which would kill the process.
 func TestHealthWhileClosing(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0)
 		held := make(chan struct{})
-		p := w.patient(inGroup(rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
-		eventually(t, "an assignment", func() bool { return len(reads(p.Consumer)) == 1 })
+		hc := env.healthConsumer(inGroup(rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { <-held }))...)
+		eventually(t, "an assignment", func() bool { return len(assignment(hc.Consumer)) == 1 })
 		closed := make(chan struct{})
-		go func() { defer close(closed); p.Close() }()
+		go func() { defer close(closed); hc.Close() }()
 		time.Sleep(10 * time.Second)
-		h := p.Health()
+		h := hc.Health()
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
 		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseClosed}, causes(h))
 		close(held)
 		<-closed
-		require.False(t, p.Health().Live)
+		require.False(t, hc.Health().Live)
 	})
 }
 
 // Health reports an overdue response before the request times out.
 func TestHealthReportsLateResponse(t *testing.T) {
-	inWorld(t, 2, 2, func(t *testing.T, w *world) {
-		w.forge(0)
-		w.forge(1)
-		p := w.patient(kgo.ConsumeTopics(topic))
-		p.well(t)
-		w.change(func() { w.mute[1] = true })
-		_, r := p.ails(t, rcconsumer.CauseLate)
+	withEnv(t, 2, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0)
+		env.stub(1)
+		hc := env.healthConsumer(kgo.ConsumeTopics(topic))
+		hc.waitHealthy(t)
+		env.update(func() { env.hangFetch[1] = true })
+		_, r := hc.waitForCause(t, rcconsumer.CauseLate)
 		require.Contains(t, r.Text, "answers are late: broker 1 (Fetch)")
 		require.Less(t, r.Age, 7*time.Second)
-		h, _ := p.ails(t, rcconsumer.CauseBroker)
+		h, _ := hc.waitForCause(t, rcconsumer.CauseBroker)
 		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseBroker}, causes(h), "the failure must be reported under one cause")
 		require.True(t, h.Ready)
-		w.change(func() { w.mute[1] = false })
-		p.well(t)
+		env.update(func() { env.hangFetch[1] = false })
+		hc.waitHealthy(t)
 	})
 }
 
 // The LSO may have been constant long before the transaction began.
 func TestBlockedAgeStartsWithTransaction(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 4))
-		p := w.patient(kgo.ConsumeTopics(topic))
-		p.well(t)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 4))
+		hc := env.healthConsumer(kgo.ConsumeTopics(topic))
+		hc.waitHealthy(t)
 		time.Sleep(time.Hour)
 		opened := time.Now()
-		w.change(func() { f.log, f.hw = append(f.log, batchtest.Data(5, 7)), 8 })
-		h, r := p.ails(t, rcconsumer.CauseBlocked)
+		env.update(func() { stub.log, stub.hw = append(stub.log, batchtest.Data(5, 7)), 8 })
+		h, r := hc.waitForCause(t, rcconsumer.CauseBlocked)
 		require.True(t, h.Ready && h.Live)
 		require.WithinDuration(t, opened, r.Since, time.Second)
 		require.GreaterOrEqual(t, r.Age, rcconsumer.DefaultBlockedAfter)
 		require.WithinDuration(t, opened.Add(rcconsumer.DefaultBlockedAfter), time.Now(), 2*time.Second)
 
-		p.PauseFetchTopics(topic)
-		require.Empty(t, p.Health().Reasons, "a paused partition is not blocked")
-		p.ResumeFetchTopics(topic)
-		p.ails(t, rcconsumer.CauseBlocked)
+		hc.PauseFetchTopics(topic)
+		require.Empty(t, hc.Health().Reasons, "a paused partition is not blocked")
+		hc.ResumeFetchTopics(topic)
+		hc.waitForCause(t, rcconsumer.CauseBlocked)
 	})
 }
 
 func TestReadUncommittedIsNeverBlocked(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 4))
-		w.change(func() { f.lso = 2 })
-		p := w.patient(kgo.ConsumeTopics(topic), rcconsumer.ReadUncommitted(), rcconsumer.BlockedAfter(0))
-		p.well(t)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 4))
+		env.update(func() { stub.lso = 2 })
+		hc := env.healthConsumer(kgo.ConsumeTopics(topic), rcconsumer.ReadUncommitted(), rcconsumer.BlockedAfter(0))
+		hc.waitHealthy(t)
 		time.Sleep(time.Hour)
-		require.Empty(t, p.Health().Reasons)
+		require.Empty(t, hc.Health().Reasons)
 	})
 }
 
 // The reason must not contain the user name or the password.
 func TestHealthReportsAuthenticationFailure(t *testing.T) {
 	for _, group := range [][]kgo.Opt{nil, {kgo.ConsumerGroup("g")}} {
-		makeWorld(t, 1, 1, func(t *testing.T, w *world) {
-			w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.SASLAuthenticate}, Err: kerr.SaslAuthenticationFailed, TopLevel: true, Count: -1})
+		withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.SASLAuthenticate}, Err: kerr.SaslAuthenticationFailed, TopLevel: true, Count: -1})
 			login := saslplain.Auth{User: "alice", Pass: "hunter2"}.AsMechanism()
-			c := w.consumer(append(group, kgo.ConsumeTopics(topic), kgo.SASL(login))...)
+			c := env.consumer(append(group, kgo.ConsumeTopics(topic), kgo.SASL(login))...)
 			time.Sleep(time.Minute)
 			h := c.Health()
 			checkHealth(t, h)
 			require.False(t, h.Ready)
 			require.True(t, h.Live)
-			r, ok := reason(h, rcconsumer.CauseAuthentication)
+			r, ok := findReason(h, rcconsumer.CauseAuthentication)
 			require.True(t, ok, "%q", h.Reasons)
 			require.Contains(t, r.Text, "(SASL_AUTHENTICATION_FAILED)")
 			require.NotContains(t, strings.Join(h.Reasons, " "), "hunter2")
@@ -190,42 +190,42 @@ func TestHealthReportsAuthenticationFailure(t *testing.T) {
 
 // A broker failure clears once its partitions have moved to healthy brokers.
 func TestHealthIgnoresUnusedBroker(t *testing.T) {
-	inWorld(t, 2, 2, func(t *testing.T, w *world) {
-		w.forge(0)
-		w.forge(1)
-		p := w.patient(kgo.ConsumeTopics(topic))
-		p.well(t)
-		w.change(func() { w.broken[1] = true })
-		p.ails(t, rcconsumer.CauseBroker)
-		require.NoError(t, w.MoveTopicPartition(topic, 1, 0))
+	withEnv(t, 2, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0)
+		env.stub(1)
+		hc := env.healthConsumer(kgo.ConsumeTopics(topic))
+		hc.waitHealthy(t)
+		env.update(func() { env.disconnectFetch[1] = true })
+		hc.waitForCause(t, rcconsumer.CauseBroker)
+		require.NoError(t, env.MoveTopicPartition(topic, 1, 0))
 		time.Sleep(5 * time.Second)
-		p.well(t)
-		require.Less(t, time.Since(w.began), time.Minute)
+		hc.waitHealthy(t)
+		require.Less(t, time.Since(env.createdAt), time.Minute)
 		time.Sleep(time.Hour)
-		p.well(t)
+		hc.waitHealthy(t)
 	})
 }
 
 // A paused partition is not fetched, so its last failure may be out of date.
 func TestHealthIgnoresPausedPartitions(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0)
-		p := w.patient(kgo.ConsumeTopics(topic))
-		p.well(t)
-		fails(kerr.KafkaStorageError)(w, p)
-		_, first := p.ails(t, rcconsumer.CauseFetch)
-		p.PauseFetchTopics(topic)
-		p.well(t)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0)
+		hc := env.healthConsumer(kgo.ConsumeTopics(topic))
+		hc.waitHealthy(t)
+		injectFetchError(kerr.KafkaStorageError)(env, hc)
+		_, first := hc.waitForCause(t, rcconsumer.CauseFetch)
+		hc.PauseFetchTopics(topic)
+		hc.waitHealthy(t)
 		time.Sleep(time.Minute)
-		p.ResumeFetchTopics(topic)
-		_, r := p.ails(t, rcconsumer.CauseFetch)
+		hc.ResumeFetchTopics(topic)
+		_, r := hc.waitForCause(t, rcconsumer.CauseFetch)
 		require.Equal(t, first.Since, r.Since, "pausing must not reset the age of the failure")
-		recovers(w, p)
-		p.well(t)
-		w.change(func() { w.broken[0] = true })
-		p.ails(t, rcconsumer.CauseBroker)
-		p.PauseFetchTopics(topic)
-		p.well(t)
+		clearFetchError(env, hc)
+		hc.waitHealthy(t)
+		env.update(func() { env.disconnectFetch[0] = true })
+		hc.waitForCause(t, rcconsumer.CauseBroker)
+		hc.PauseFetchTopics(topic)
+		hc.waitHealthy(t)
 	})
 }
 
@@ -237,23 +237,23 @@ func TestBlockedAfterValidation(t *testing.T) {
 // Metadata requests include the subscribed topics even when no partition is
 // assigned.
 func TestHealthReportsGroupTopicErrors(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		remove := w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: topic, Err: kerr.TopicAuthorizationFailed, Count: -1}).Remove
-		p := w.patient(kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic))
-		_, r := p.ails(t, rcconsumer.CauseMissingRight)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		remove := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: topic, Err: kerr.TopicAuthorizationFailed, Count: -1}).Remove
+		hc := env.healthConsumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic))
+		_, r := hc.waitForCause(t, rcconsumer.CauseMissingRight)
 		require.Contains(t, r.Text, "a right is missing: t (TOPIC_AUTHORIZATION_FAILED)")
-		eventually(t, "the member to be ready without joining", func() bool { return p.Health().Ready })
-		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseMissingRight}, causes(p.Health()))
+		eventually(t, "the member to be ready without joining", func() bool { return hc.Health().Ready })
+		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseMissingRight}, causes(hc.Health()))
 		remove()
-		p.well(t)
-		require.Equal(t, []string{"t/0"}, reads(p.Consumer))
-		for _, err := range p.told() {
+		hc.waitHealthy(t)
+		require.Equal(t, []string{"t/0"}, assignment(hc.Consumer))
+		for _, err := range hc.pollErrors() {
 			require.NotContains(t, err.Error(), "metadata: TOPIC_AUTHORIZATION_FAILED", "must not duplicate the error that kgo returns")
 		}
-		p.AddConsumeTopics("later")
-		p.ails(t, rcconsumer.CauseTopic)
-		p.PurgeTopicsFromConsuming("later")
-		p.well(t)
+		hc.AddConsumeTopics("later")
+		hc.waitForCause(t, rcconsumer.CauseTopic)
+		hc.PurgeTopicsFromConsuming("later")
+		hc.waitHealthy(t)
 	})
 }
 
@@ -263,25 +263,25 @@ func TestErrorResponsesAreNotReportedAsLate(t *testing.T) {
 	t.Parallel()
 	for _, err := range []*kerr.Error{kerr.TopicAuthorizationFailed, kerr.UnknownTopicOrPartition, kerr.KafkaStorageError} {
 		t.Run(err.Message, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.forge(0, batchtest.Data(0, 4))
-				p := w.patient(kgo.ConsumeTopics(topic))
-				p.well(t)
-				fails(err)(w, p)
-				w.see(func() {
-					w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.stub(0, batchtest.Data(0, 4))
+				hc := env.healthConsumer(kgo.ConsumeTopics(topic))
+				hc.waitHealthy(t)
+				injectFetchError(err)(env, hc)
+				env.locked(func() {
+					env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 						resp.Topics[0].Partitions[0].ErrorCode = err.Code
 					}
 				})
 				for range 12 {
 					time.Sleep(10 * time.Second)
-					h := p.Health()
+					h := hc.Health()
 					require.Len(t, h.Details, 1, "%q", h.Reasons)
 					require.NotEqual(t, rcconsumer.CauseLate, h.Details[0].Cause, "%q", h.Reasons)
 				}
-				w.see(func() { w.editList = nil })
-				recovers(w, p)
-				p.well(t)
+				env.locked(func() { env.editListOffsets = nil })
+				clearFetchError(env, hc)
+				hc.waitHealthy(t)
 			})
 		})
 	}

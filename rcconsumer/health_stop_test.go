@@ -24,32 +24,32 @@ func TestHealthReportsUnreadableBatch(t *testing.T) {
 		log   []batchtest.Entry
 		opts  []kgo.Opt
 	}{
-		{"corrupt", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", damaged(batchtest.Data(10, 19).Flip(-3)), nil},
-		{"undecodable", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", damaged(badRecords()), nil},
+		{"corrupt", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", logWithMiddleBatch(batchtest.Data(10, 19).Flip(-3)), nil},
+		{"undecodable", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", logWithMiddleBatch(undecodableBatch()), nil},
 		{
 			"too large", stopped, "t/0 (batch at offset 10 is too large)",
-			damaged(batchtest.Data(10, 19).Size(1000).Codec(batchtest.Gzip)),
+			logWithMiddleBatch(batchtest.Data(10, 19).Size(1000).Codec(batchtest.Gzip)),
 			[]kgo.Opt{kgo.MaxDecompressBatchBytes(5000)},
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, test.log...)
-				p := w.patient(append(test.opts, startAt(0))...)
-				h, first := p.ails(t, test.cause)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, test.log...)
+				hc := env.healthConsumer(append(test.opts, startAt(0))...)
+				h, first := hc.waitForCause(t, test.cause)
 				require.Contains(t, first.Text, test.text)
 				require.True(t, h.Ready && h.Live)
 				for range 200 {
 					time.Sleep(300 * time.Millisecond)
-					_, r := p.ails(t, test.cause)
+					_, r := hc.waitForCause(t, test.cause)
 					require.Equal(t, first.Since, r.Since, "refetching the batch must not reset the age of the failure")
 				}
-				seek(p.Consumer, 20)
-				p.well(t)
-				w.change(func() { f.log = batchtest.Log{batchtest.Data(0, 29)} })
-				seek(p.Consumer, 0)
+				seek(hc.Consumer, 20)
+				hc.waitHealthy(t)
+				env.update(func() { stub.log = batchtest.Log{batchtest.Data(0, 29)} })
+				seek(hc.Consumer, 0)
 				for range 1000 {
-					require.Empty(t, p.Health().Reasons, "the failure must not reappear after a seek")
+					require.Empty(t, hc.Health().Reasons, "the failure must not reappear after a seek")
 					time.Sleep(time.Millisecond)
 				}
 			})
@@ -58,50 +58,50 @@ func TestHealthReportsUnreadableBatch(t *testing.T) {
 }
 
 func TestHealthReportsAnomalyStop(t *testing.T) {
-	test := contradictions()[0]
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, test.log...)
-		f.aborted, f.batches = test.list, test.batches
-		p := w.patient(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
-		_, r := p.ails(t, rcconsumer.CauseStopped)
+	test := anomalyCases()[0]
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, test.log...)
+		stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
+		hc := env.healthConsumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+		_, r := hc.waitForCause(t, rcconsumer.CauseStopped)
 		require.Contains(t, r.Text, "entry in the list of aborted transactions")
-		seek(p.Consumer, 5)
-		p.well(t)
+		seek(hc.Consumer, 5)
+		hc.waitHealthy(t)
 	})
 }
 
 func TestHealthReportsRecreatedTopicWithoutReset(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		p := w.patient(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))
-		p.well(t)
-		require.NoError(t, w.DeleteTopic(topic))
-		require.NoError(t, w.CreateTopic(topic, 1, nil))
-		p.ails(t, rcconsumer.CauseStopped, "t/0 (UNKNOWN_TOPIC_ID)")
-		seek(p.Consumer, 0)
-		p.well(t)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		hc := env.healthConsumer(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))
+		hc.waitHealthy(t)
+		require.NoError(t, env.DeleteTopic(topic))
+		require.NoError(t, env.CreateTopic(topic, 1, nil))
+		hc.waitForCause(t, rcconsumer.CauseStopped, "t/0 (UNKNOWN_TOPIC_ID)")
+		seek(hc.Consumer, 0)
+		hc.waitHealthy(t)
 	})
 }
 
 func TestHealthReportsMissingCommittedOffset(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.produce(topic, 0, values(3)...)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, values(3)...)
 		committed := kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted())
 		for _, opts := range [][]kgo.Opt{{startFrom(kgo.NewOffset().AtCommitted())}, inGroup(committed)} {
-			p := w.patient(opts...)
-			p.ails(t, rcconsumer.CauseStopped, "t/0 (partition has no prior committed offset)")
-			seek(p.Consumer, 1)
-			p.well(t)
+			hc := env.healthConsumer(opts...)
+			hc.waitForCause(t, rcconsumer.CauseStopped, "t/0 (partition has no prior committed offset)")
+			seek(hc.Consumer, 1)
+			hc.waitHealthy(t)
 		}
 	})
 }
 
 func TestHealthReportsValidationFailure(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		w.refuseEnds(kerr.KafkaStorageError, 5)
-		p := w.patient(atEpoch(0, 0))
-		p.ails(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
-		p.well(t)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		env.failEpochQueries(kerr.KafkaStorageError, 5)
+		hc := env.healthConsumer(atEpoch(0, 0))
+		hc.waitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
+		hc.waitHealthy(t)
 	})
 }
 
@@ -110,29 +110,31 @@ func TestHealthReportsInvalidResponses(t *testing.T) {
 	for name, test := range map[string]struct {
 		cause  rcconsumer.Cause
 		text   string
-		script func(ask) *kmsg.FetchResponseTopicPartition
+		script func(partitionFetch) *kmsg.FetchResponseTopicPartition
 	}{
 		"batches below the fetch offset": {
 			rcconsumer.CauseUnreadable, "t/0 (no complete batch at offset 5)",
-			func(ask) *kmsg.FetchResponseTopicPartition { return batchtest.Log{batchtest.Data(0, 4)}.Partition(nil) },
+			func(partitionFetch) *kmsg.FetchResponseTopicPartition {
+				return batchtest.Log{batchtest.Data(0, 4)}.Partition(nil)
+			},
 		},
 		"spurious OFFSET_OUT_OF_RANGE": {
 			rcconsumer.CauseFetch, "t/0 (OFFSET_OUT_OF_RANGE)",
-			func(ask) *kmsg.FetchResponseTopicPartition { return failure(kerr.OffsetOutOfRange) },
+			func(partitionFetch) *kmsg.FetchResponseTopicPartition { return errorPartition(kerr.OffsetOutOfRange) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, batchtest.Data(0, 4))
-				p := w.patient(startAt(5))
-				p.well(t)
-				w.change(func() { f.script = test.script })
-				_, first := p.ails(t, test.cause, test.text)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, batchtest.Data(0, 4))
+				hc := env.healthConsumer(startAt(5))
+				hc.waitHealthy(t)
+				env.update(func() { stub.handler = test.script })
+				_, first := hc.waitForCause(t, test.cause, test.text)
 				time.Sleep(time.Minute)
-				_, r := p.ails(t, test.cause)
+				_, r := hc.waitForCause(t, test.cause)
 				require.Equal(t, first.Since, r.Since)
-				recovers(w, p)
-				p.well(t)
+				clearFetchError(env, hc)
+				hc.waitHealthy(t)
 			})
 		})
 	}
@@ -140,42 +142,42 @@ func TestHealthReportsInvalidResponses(t *testing.T) {
 
 // A response with records clears a failure, just as an empty response does.
 func TestFetchedRecordsClearFetchFailure(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0)
-		p := w.patient(startAt(0))
-		p.well(t)
-		fails(kerr.KafkaStorageError)(w, p)
-		p.ails(t, rcconsumer.CauseFetch)
-		w.change(func() {
-			w.slow = 100 * time.Millisecond
-			f.script = func(a ask) *kmsg.FetchResponseTopicPartition {
-				return batchtest.Log{batchtest.Data(a.offset, a.offset)}.Partition(nil)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0)
+		hc := env.healthConsumer(startAt(0))
+		hc.waitHealthy(t)
+		injectFetchError(kerr.KafkaStorageError)(env, hc)
+		hc.waitForCause(t, rcconsumer.CauseFetch)
+		env.update(func() {
+			env.fetchDelay = 100 * time.Millisecond
+			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+				return batchtest.Log{batchtest.Data(pf.offset, pf.offset)}.Partition(nil)
 			}
 		})
-		p.well(t)
+		hc.waitHealthy(t)
 	})
 }
 
 func TestSeekClearsListOffsetsFailure(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		refuseListing := func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		failListOffsets := func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 			for i := range resp.Topics {
 				for k := range resp.Topics[i].Partitions {
 					resp.Topics[i].Partitions[k].ErrorCode = kerr.UnknownServerError.Code
 				}
 			}
 		}
-		w.see(func() { w.editList = refuseListing })
-		p := w.patient(startFrom(kgo.NewOffset().AtEnd()))
-		p.ails(t, rcconsumer.CauseListOffsets, "t/0 (UNKNOWN_SERVER_ERROR)")
-		seek(p.Consumer, 0)
-		p.well(t)
+		env.locked(func() { env.editListOffsets = failListOffsets })
+		hc := env.healthConsumer(startFrom(kgo.NewOffset().AtEnd()))
+		hc.waitForCause(t, rcconsumer.CauseListOffsets, "t/0 (UNKNOWN_SERVER_ERROR)")
+		seek(hc.Consumer, 0)
+		hc.waitHealthy(t)
 
-		w.refuseEnds(kerr.KafkaStorageError, 1000)
-		p.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: 1, Offset: 5}}})
-		p.ails(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
-		seek(p.Consumer, 5)
-		p.well(t)
+		env.failEpochQueries(kerr.KafkaStorageError, 1000)
+		hc.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: 1, Offset: 5}}})
+		hc.waitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
+		seek(hc.Consumer, 5)
+		hc.waitHealthy(t)
 	})
 }

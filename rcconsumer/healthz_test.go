@@ -15,7 +15,7 @@ import (
 )
 
 // probeHealthz sends a request to the Healthz handler and returns the response.
-func probed(c *rcconsumer.Consumer, method, target string) *http.Response {
+func probeHealthz(c *rcconsumer.Consumer, method, target string) *http.Response {
 	mux := http.NewServeMux()
 	mux.Handle("/some/where/", c.Healthz())
 	r := httptest.NewRecorder()
@@ -31,22 +31,22 @@ func bodyOf(t *testing.T, r *http.Response) string {
 }
 
 func TestHealthzProbes(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0)
-		l := &cable{w: w}
-		c := w.consumer(kgo.ConsumeTopics(topic), kgo.Dialer(l.dial))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0)
+		dialer := &faultyDialer{env: env}
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.Dialer(dialer.dial))
 		for _, target := range []string{"", "?live", "?live=1", "?live=true", "?live=0"} {
-			eventually(t, "status 200", func() bool { return probed(c, http.MethodGet, target).StatusCode == http.StatusOK })
+			eventually(t, "status 200", func() bool { return probeHealthz(c, http.MethodGet, target).StatusCode == http.StatusOK })
 		}
-		r := probed(c, http.MethodGet, "")
+		r := probeHealthz(c, http.MethodGet, "")
 		require.Equal(t, "application/json", r.Header.Get("Content-Type"))
 		require.Equal(t, "no-store", r.Header.Get("Cache-Control"))
 		require.Equal(t, `{"schema":"readcommitted.health/1","ready":true,"live":true,"reasons":[]}`+"\n", bodyOf(t, r))
 
-		l.cut(refusal())
-		eventually(t, "status 503", func() bool { return probed(c, http.MethodGet, "").StatusCode == http.StatusServiceUnavailable })
-		require.Equal(t, http.StatusServiceUnavailable, probed(c, http.MethodGet, "?live=0").StatusCode)
-		require.Equal(t, http.StatusOK, probed(c, http.MethodGet, "?live=1").StatusCode, "an outage must not fail liveness")
+		dialer.disconnect(connRefused())
+		eventually(t, "status 503", func() bool { return probeHealthz(c, http.MethodGet, "").StatusCode == http.StatusServiceUnavailable })
+		require.Equal(t, http.StatusServiceUnavailable, probeHealthz(c, http.MethodGet, "?live=0").StatusCode)
+		require.Equal(t, http.StatusOK, probeHealthz(c, http.MethodGet, "?live=1").StatusCode, "an outage must not fail liveness")
 		var got struct {
 			Schema      string
 			Ready, Live bool
@@ -57,7 +57,7 @@ func TestHealthzProbes(t *testing.T) {
 				Count       int
 			}
 		}
-		require.NoError(t, json.Unmarshal([]byte(bodyOf(t, probed(c, http.MethodGet, ""))), &got))
+		require.NoError(t, json.Unmarshal([]byte(bodyOf(t, probeHealthz(c, http.MethodGet, ""))), &got))
 		require.Equal(t, "readcommitted.health/1", got.Schema)
 		require.False(t, got.Ready)
 		require.True(t, got.Live)
@@ -70,10 +70,10 @@ func TestHealthzProbes(t *testing.T) {
 			require.WithinDuration(t, d.Since, got.Reasons[i].Since, time.Millisecond)
 			require.InDelta(t, d.Age.Seconds(), got.Reasons[i].Age, 0.001)
 		}
-		require.Regexp(t, `"age_seconds":[0-9]+(\.[0-9]{1,3})?,`, bodyOf(t, probed(c, http.MethodGet, "")))
+		require.Regexp(t, `"age_seconds":[0-9]+(\.[0-9]{1,3})?,`, bodyOf(t, probeHealthz(c, http.MethodGet, "")))
 		c.Close()
-		require.Equal(t, http.StatusServiceUnavailable, probed(c, http.MethodGet, "?live").StatusCode)
-		require.Equal(t, http.StatusServiceUnavailable, probed(c, http.MethodGet, "").StatusCode)
+		require.Equal(t, http.StatusServiceUnavailable, probeHealthz(c, http.MethodGet, "?live").StatusCode)
+		require.Equal(t, http.StatusServiceUnavailable, probeHealthz(c, http.MethodGet, "").StatusCode)
 	})
 }
 
@@ -82,16 +82,16 @@ func TestHealthzRejectsInvalidRequests(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	for _, method := range []string{http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodOptions} {
-		r := probed(c, method, "")
+		r := probeHealthz(c, method, "")
 		require.Equal(t, http.StatusMethodNotAllowed, r.StatusCode)
 		require.Equal(t, "GET, HEAD", r.Header.Get("Allow"))
 		require.Equal(t, "no-store", r.Header.Get("Cache-Control"))
 	}
-	r := probed(c, http.MethodGet, "?live=perhaps")
+	r := probeHealthz(c, http.MethodGet, "?live=perhaps")
 	require.Equal(t, http.StatusBadRequest, r.StatusCode)
 	require.Equal(t, "live=\"perhaps\": must be a boolean\n", bodyOf(t, r))
 
-	get, head := probed(c, http.MethodGet, ""), probed(c, http.MethodHead, "")
+	get, head := probeHealthz(c, http.MethodGet, ""), probeHealthz(c, http.MethodHead, "")
 	require.Equal(t, get.StatusCode, head.StatusCode)
 	require.Equal(t, get.Header.Get("Content-Type"), head.Header.Get("Content-Type"))
 	require.Positive(t, len(bodyOf(t, get)))

@@ -19,43 +19,43 @@ import (
 const mib = 1 << 20
 
 // heapMeter measures the live heap that a client adds to a testEnv.
-type heapScale struct {
-	cable cable
-	base  int64
+type heapMeter struct {
+	dialer faultyDialer
+	base   int64
 }
 
 // stubAll stubs each partition with a log, and returns a heapMeter that excludes
 // the logs.
-func (w *world) forgeEach(partitions int32, log func(partition int32) batchtest.Log) *heapScale {
+func (env *testEnv) stubAll(partitions int32, log func(partition int32) batchtest.Log) *heapMeter {
 	for p := range partitions {
-		w.forge(p, log(p)...)
+		env.stub(p, log(p)...)
 	}
-	w.see(func() {
-		for _, f := range w.forged {
-			f.answer(ask{}, 1, true) // encodes the log
+	env.locked(func() {
+		for _, f := range env.stubs {
+			f.fetch(partitionFetch{}, 1, true) // encodes the log
 		}
 	})
-	s := &heapScale{cable: cable{w: w}}
-	s.base = s.live()
-	return s
+	meter := &heapMeter{dialer: faultyDialer{env: env}}
+	meter.base = meter.live()
+	return meter
 }
 
-func (s *heapScale) opts(more ...kgo.Opt) []kgo.Opt {
-	return append(more, kgo.ConsumeTopics(topic), kgo.Dialer(s.cable.dial))
+func (meter *heapMeter) opts(more ...kgo.Opt) []kgo.Opt {
+	return append(more, kgo.ConsumeTopics(topic), kgo.Dialer(meter.dialer.dial))
 }
 
 // live lets the client fill its buffer and returns the live bytes. It
 // disconnects while measuring, because kfake keeps a write buffer per connection.
-func (s *heapScale) live() int64 {
-	s.cable.w.pause(10 * time.Second)
-	s.cable.cut(refusal())
-	defer s.cable.mend()
-	s.cable.w.pause(time.Second)
+func (meter *heapMeter) live() int64 {
+	meter.dialer.env.sleep(10 * time.Second)
+	meter.dialer.disconnect(connRefused())
+	defer meter.dialer.restore()
+	meter.dialer.env.sleep(time.Second)
 	runtime.GC()
 	runtime.GC() // empties the sync.Pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc) - s.base
+	return int64(m.HeapAlloc) - meter.base
 }
 
 // batchesOf returns a log of n batches with the given record count and value
@@ -77,12 +77,12 @@ type orderCheck struct {
 	total int
 }
 
-func (o *orderCheck) poll(t *testing.T, c mover, n int) (last int32) {
+func (o *orderCheck) poll(t *testing.T, c directClient, n int) (last int32) {
 	t.Helper()
 	if o.next == nil {
 		o.next = make(map[int32]int64)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	fs := c.PollRecords(ctx, n)
 	require.NoError(t, fs.Err())
@@ -95,7 +95,7 @@ func (o *orderCheck) poll(t *testing.T, c mover, n int) (last int32) {
 	return last
 }
 
-func (o *orderCheck) readTo(t *testing.T, c mover, total int) {
+func (o *orderCheck) readTo(t *testing.T, c directClient, total int) {
 	t.Helper()
 	for o.total < total {
 		o.poll(t, c, 0)
@@ -103,13 +103,13 @@ func (o *orderCheck) readTo(t *testing.T, c mover, total int) {
 }
 
 func TestReturnedResponsesAreNotRetained(t *testing.T) {
-	makeWorld(t, 1, 10, func(t *testing.T, w *world) {
-		s := w.forgeEach(10, func(p int32) batchtest.Log { return batchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
-		c := w.consumer(s.opts()...)
-		for o := new(orderCheck); o.total < 55*6; w.pause(time.Second) {
+	withSerialEnv(t, 1, 10, func(t *testing.T, env *testEnv) {
+		meter := env.stubAll(10, func(p int32) batchtest.Log { return batchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
+		c := env.consumer(meter.opts()...)
+		for o := new(orderCheck); o.total < 55*6; env.sleep(time.Second) {
 			o.poll(t, c, 20)
 		}
-		require.Less(t, s.live(), int64(mib))
+		require.Less(t, meter.live(), int64(mib))
 	})
 }
 
@@ -129,16 +129,16 @@ func TestBufferBytesBoundsTheLiveHeap(t *testing.T) {
 		"large batches, many brokers": {8, 8, 2, 200, 7000, batchtest.None, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			makeWorld(t, test.brokers, test.partitions, func(t *testing.T, w *world) {
-				s := w.forgeEach(test.partitions, func(int32) batchtest.Log { return batchesOf(test.batches, test.records, test.size, test.codec) })
-				c := w.consumer(s.opts(rcconsumer.BufferBytes(limit))...)
+			withSerialEnv(t, test.brokers, test.partitions, func(t *testing.T, env *testEnv) {
+				meter := env.stubAll(test.partitions, func(int32) batchtest.Log { return batchesOf(test.batches, test.records, test.size, test.codec) })
+				c := env.consumer(meter.opts(rcconsumer.BufferBytes(limit))...)
 				var o orderCheck
 				for range 35 {
 					if p := o.poll(t, c, 10); test.pause {
 						c.PauseFetchPartitions(map[string][]int32{topic: {p}})
 					}
 				}
-				live := s.live()
+				live := meter.live()
 				t.Logf("%.1f MiB live", float64(live)/mib)
 				require.Less(t, live, limit*12/10+test.records*int64(test.size))
 				c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
@@ -153,22 +153,22 @@ func TestBufferBytesBoundsTheLiveHeap(t *testing.T) {
 func TestFetchLimitsBoundTheLiveHeapAsInKgo(t *testing.T) {
 	for name, concurrent := range map[string]int{"one fetch": 1, "unlimited": -1} {
 		t.Run(name, func(t *testing.T) {
-			makeWorld(t, 1, 10, func(t *testing.T, w *world) {
-				s := w.forgeEach(10, func(int32) batchtest.Log { return batchesOf(20, 10, 10_000, batchtest.None) })
-				opts := s.opts(kgo.FetchMaxBytes(mib), kgo.MaxConcurrentFetches(concurrent))
-				weigh := func(c mover) int64 {
+			withSerialEnv(t, 1, 10, func(t *testing.T, env *testEnv) {
+				meter := env.stubAll(10, func(int32) batchtest.Log { return batchesOf(20, 10, 10_000, batchtest.None) })
+				opts := meter.opts(kgo.FetchMaxBytes(mib), kgo.MaxConcurrentFetches(concurrent))
+				measure := func(c directClient) int64 {
 					new(orderCheck).poll(t, c, 1)
-					live := s.live()
+					live := meter.live()
 					c.Close()
-					s.base += s.live()
+					meter.base += meter.live()
 					return live
 				}
-				theirs, ours := weigh(w.client(opts...)), weigh(w.consumer(opts...))
-				t.Logf("kgo %.1f MiB, ours %.1f MiB", float64(theirs)/mib, float64(ours)/mib)
+				ref, ours := measure(env.kgoClient(opts...)), measure(env.consumer(opts...))
+				t.Logf("kgo %.1f MiB, ours %.1f MiB", float64(ref)/mib, float64(ours)/mib)
 				if concurrent < 0 {
-					theirs += mib // the Consumer prefetches one more response
+					ref += mib // the Consumer prefetches one more response
 				}
-				require.Less(t, ours, theirs+mib/2)
+				require.Less(t, ours, ref+mib/2)
 			})
 		})
 	}

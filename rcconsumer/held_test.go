@@ -15,16 +15,16 @@ import (
 // The consumer then stays at the LSO and reports how long it has been stuck.
 // Source: KAFKA-20716.
 func TestStuckLSOIsReportedWithAge(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(1), batchtest.Data(2, 2))
-		w.change(func() { f.lso = 1 })
-		c := w.consumer(startAt(0), rcconsumer.ReturnOnProgress())
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(1), batchtest.Data(2, 2))
+		env.update(func() { stub.lso = 1 })
+		c := env.consumer(startAt(0), rcconsumer.ReturnOnProgress())
 		require.Equal(t, []int64{0}, readOffsets(t, c, 1))
 		eventually(t, "the consumer to catch up", func() bool { return position(c).CaughtUp() })
 		for poll(c, time.Second) == nil { // drain pending progress notifications
 			continue
 		}
-		silent(t, c, time.Hour)
+		requireEmptyPoll(t, c, time.Hour)
 		l := lagOf(c)
 		require.Equal(t, []int64{1, 1, 3}, []int64{l.Next, l.LastStableOffset, l.HighWatermark})
 		require.Zero(t, l.ReadableLag())
@@ -42,20 +42,20 @@ func TestStuckLSOIsReportedWithAge(t *testing.T) {
 // A delayed Produce request can open a transaction that only an administrator
 // can abort. Sources: KAFKA-14884, KAFKA-18957.
 func TestHangingTransactionBlocksUntilAborted(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 0).Txn(1), batchtest.Abort(1, 1), batchtest.Data(2, 2).Txn(1), batchtest.Data(3, 99), batchtest.Abort(100, 1))
-		w.change(func() { f.lso, f.hw, f.aborted = 2, 100, batchtest.Aborted(1, 0) })
-		c := w.consumer(startAt(0))
-		untilNext(t, c, 2)
-		silent(t, c, 10*time.Minute)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 0).Txn(1), batchtest.Abort(1, 1), batchtest.Data(2, 2).Txn(1), batchtest.Data(3, 99), batchtest.Abort(100, 1))
+		env.update(func() { stub.lso, stub.hw, stub.aborted = 2, 100, batchtest.Aborted(1, 0) })
+		c := env.consumer(startAt(0))
+		waitForPosition(t, c, 2)
+		requireEmptyPoll(t, c, 10*time.Minute)
 		require.Equal(t, int64(98), position(c).HeldBack())
 		since := position(c).StableSince
 		require.Greater(t, time.Since(since), 9*time.Minute)
-		done := waiting(c, t.Context(), targets(101))
-		w.change(func() { f.lso, f.hw, f.aborted = 101, 101, batchtest.Aborted(1, 2) })
-		require.Equal(t, span(3, 99), readOffsets(t, c, 97))
-		require.NoError(t, waitEnded(t, done, time.Second))
-		untilNext(t, c, 101)
+		done := startWaitStable(c, t.Context(), targets(101))
+		env.update(func() { stub.lso, stub.hw, stub.aborted = 101, 101, batchtest.Aborted(1, 2) })
+		require.Equal(t, offsetRange(3, 99), readOffsets(t, c, 97))
+		require.NoError(t, waitResult(t, done, time.Second))
+		waitForPosition(t, c, 101)
 		require.Zero(t, position(c).HeldBack())
 		require.True(t, position(c).StableSince.After(since))
 	})

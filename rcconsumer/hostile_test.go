@@ -20,105 +20,105 @@ import (
 // faultyBroker generates random faulty Fetch responses: repeated, corrupt or
 // truncated batches, extreme offsets and arbitrary error codes. Every intact
 // batch of the requested partition comes from log.
-type liar struct {
+type faultyBroker struct {
 	*rand.Rand
-	log  []batchtest.Entry
-	list []kmsg.FetchResponseTopicPartitionAbortedTransaction
+	log     []batchtest.Entry
+	aborted []kmsg.FetchResponseTopicPartitionAbortedTransaction
 }
 
 // extremeOffsets are boundary values for the offset fields of a response.
-var absurd = []int64{math.MinInt64, -2, -1, 0, 1, 30, 1 << 40, math.MaxInt64 - 1, math.MaxInt64}
+var extremeOffsets = []int64{math.MinInt64, -2, -1, 0, 1, 30, 1 << 40, math.MaxInt64 - 1, math.MaxInt64}
 
-func (l *liar) end() int64 { return absurd[l.IntN(len(absurd))] }
+func (b *faultyBroker) extremeOffset() int64 { return extremeOffsets[b.IntN(len(extremeOffsets))] }
 
 // indexAfter returns the index of the first log entry that ends after offset.
-func (l *liar) after(offset int64) int {
-	for i, e := range l.log {
+func (b *faultyBroker) indexAfter(offset int64) int {
+	for i, e := range b.log {
 		if (batchtest.Log{e}).End() > offset {
 			return i
 		}
 	}
-	return len(l.log)
+	return len(b.log)
 }
 
 // abortedFor returns the aborted transactions for a response that starts at
 // log[first]. Like a broker, it omits transactions that ended earlier. In
 // variedLog, each abort marker is 5 offsets after the transaction's first offset.
-func (l *liar) listed(offset int64, first int) (list []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
-	from := min(offset, batchtest.Log(l.log[:first]).End())
-	for _, a := range l.list {
+func (b *faultyBroker) abortedFor(offset int64, first int) (aborted []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
+	from := min(offset, batchtest.Log(b.log[:first]).End())
+	for _, a := range b.aborted {
 		if a.FirstOffset+5 >= from {
-			list = append(list, a)
+			aborted = append(aborted, a)
 		}
 	}
-	return list
+	return aborted
 }
 
-func (l *liar) part(a ask) *kmsg.FetchResponseTopicPartition {
-	first := l.after(a.offset)
-	if l.IntN(8) == 0 {
-		first = l.IntN(first + 1) // resend consumed batches
+func (b *faultyBroker) fetchPartition(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+	first := b.indexAfter(pf.offset)
+	if b.IntN(8) == 0 {
+		first = b.IntN(first + 1) // resend consumed batches
 	}
-	some := batchtest.Log(l.log[first:min(first+l.IntN(5), len(l.log))])
-	sp := some.Partition(l.listed(a.offset, first))
-	switch l.IntN(12) {
+	some := batchtest.Log(b.log[first:min(first+b.IntN(5), len(b.log))])
+	sp := some.Partition(b.abortedFor(pf.offset, first))
+	switch b.IntN(12) {
 	case 0:
-		sp = failure(kerr.OffsetOutOfRange)
+		sp = errorPartition(kerr.OffsetOutOfRange)
 	case 1:
-		sp = failure(kerr.UnknownServerError)
-		sp.ErrorCode = int16(l.IntN(140) - 2)
-		if l.IntN(8) == 0 {
-			sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = int32(l.IntN(4)-1), int32(l.IntN(9)-1)
+		sp = errorPartition(kerr.UnknownServerError)
+		sp.ErrorCode = int16(b.IntN(140) - 2)
+		if b.IntN(8) == 0 {
+			sp.CurrentLeader.LeaderID, sp.CurrentLeader.LeaderEpoch = int32(b.IntN(4)-1), int32(b.IntN(9)-1)
 		}
 	case 2:
 		if n := len(sp.RecordBatches); n > 0 {
-			sp.RecordBatches = sp.RecordBatches[:l.IntN(n)]
+			sp.RecordBatches = sp.RecordBatches[:b.IntN(n)]
 		}
 	case 3:
 		if len(some) > 0 { // the CRC does not cover the first 16 bytes of a batch
 			last := len(some[len(some)-1].Bytes())
-			sp.RecordBatches[len(sp.RecordBatches)-last+16+l.IntN(last-16)] ^= 1 << l.IntN(8)
+			sp.RecordBatches[len(sp.RecordBatches)-last+16+b.IntN(last-16)] ^= 1 << b.IntN(8)
 		}
 	case 4:
-		sp.RecordBatches = append(sp.RecordBatches, make([]byte, l.IntN(100))...)
+		sp.RecordBatches = append(sp.RecordBatches, make([]byte, b.IntN(100))...)
 	case 5:
 		sp.RecordBatches = nil
 	case 6:
-		sp.PreferredReadReplica = int32(l.IntN(4))
+		sp.PreferredReadReplica = int32(b.IntN(4))
 	case 7:
-		if end := l.end(); end < 0 || end >= a.offset { // a lower end offset would signal a real truncation
-			sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = int32(l.IntN(9)), end
+		if end := b.extremeOffset(); end < 0 || end >= pf.offset { // a lower end offset would signal a real truncation
+			sp.DivergingEpoch.Epoch, sp.DivergingEpoch.EndOffset = int32(b.IntN(9)), end
 		}
-		sp.SnapshotID.EndOffset = l.end()
+		sp.SnapshotID.EndOffset = b.extremeOffset()
 	}
-	if l.IntN(2) == 0 {
-		sp.HighWatermark, sp.LastStableOffset, sp.LogStartOffset = l.end(), l.end(), l.end()
+	if b.IntN(2) == 0 {
+		sp.HighWatermark, sp.LastStableOffset, sp.LogStartOffset = b.extremeOffset(), b.extremeOffset(), b.extremeOffset()
 	}
 	return sp
 }
 
 // mutateResponse randomizes the top-level fields, and adds or removes topics and
 // partitions.
-func (l *liar) response(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-	resp.ThrottleMillis = []int32{math.MinInt32, -1, 0, 0, 0, 300}[l.IntN(6)]
-	resp.SessionID = int32(l.Uint32())
-	if l.IntN(20) == 0 {
-		resp.ErrorCode = int16(l.IntN(140) - 2)
+func (b *faultyBroker) mutateResponse(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+	resp.ThrottleMillis = []int32{math.MinInt32, -1, 0, 0, 0, 300}[b.IntN(6)]
+	resp.SessionID = int32(b.Uint32())
+	if b.IntN(20) == 0 {
+		resp.ErrorCode = int16(b.IntN(140) - 2)
 	}
 	if len(resp.Topics) == 0 {
 		return
 	}
 	t := &resp.Topics[0]
-	switch l.IntN(8) {
+	switch b.IntN(8) {
 	case 0:
 		resp.Topics = append(resp.Topics, *t) // duplicate topic
 	case 1:
-		stranger := *t
-		stranger.Topic, stranger.TopicID = "", [16]byte{1, 2, 3}
-		resp.Topics = append([]kmsg.FetchResponseTopic{stranger, {}}, *t)
+		unknown := *t
+		unknown.Topic, unknown.TopicID = "", [16]byte{1, 2, 3}
+		resp.Topics = append([]kmsg.FetchResponseTopic{unknown, {}}, *t)
 	case 2:
 		other := batchtest.Log{batchtest.Data(0, 99)}.Partition(nil)
-		other.Partition = math.MaxInt32 - int32(l.IntN(2))
+		other.Partition = math.MaxInt32 - int32(b.IntN(2))
 		t.Partitions = append([]kmsg.FetchResponseTopicPartition{*other}, t.Partitions...)
 	case 3:
 		other := batchtest.Log{batchtest.Data(0, 99)}.Partition(nil)
@@ -133,8 +133,8 @@ func (l *liar) response(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 
 // variedLog returns 100 batches of all kinds, their aborted transactions, and
 // the offsets that the consumer must deliver.
-func variedLog(uncommitted bool) (log []batchtest.Entry, list []int64, visible []int64) {
-	deliver := func(first, last int64) { visible = append(visible, span(first, last)...) }
+func variedLog(uncommitted bool) (log []batchtest.Entry, aborted []int64, visible []int64) {
+	deliver := func(first, last int64) { visible = append(visible, offsetRange(first, last)...) }
 	for base := int64(0); base < 400; base += 40 {
 		log = append(log,
 			batchtest.Data(base, base+4),
@@ -148,7 +148,7 @@ func variedLog(uncommitted bool) (log []batchtest.Entry, list []int64, visible [
 			batchtest.Data(base+30, base+30).Txn(2),
 			batchtest.Commit(base+31, 2), // followed by a gap up to base+39
 		)
-		list = append(list, 2, base+10)
+		aborted = append(aborted, 2, base+10)
 		deliver(base, base+9)
 		if uncommitted {
 			deliver(base+10, base+14)
@@ -156,7 +156,7 @@ func variedLog(uncommitted bool) (log []batchtest.Entry, list []int64, visible [
 		deliver(base+17, base+22)
 		visible = append(visible, base+25, base+27, base+30)
 	}
-	return log, list, visible
+	return log, aborted, visible
 }
 
 // As long as intact batches come from the log, the consumer delivers each record
@@ -168,28 +168,28 @@ func TestFaultyResponsesCauseNoLossOrDuplicates(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inWorld(t, 1, 2, func(t *testing.T, w *world) {
-				readFromLiar(t, w, seed, false)
-				readFromLiar(t, w, seed, true, rcconsumer.ReadUncommitted())
+			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+				readFromFaultyBroker(t, env, seed, false)
+				readFromFaultyBroker(t, env, seed, true, rcconsumer.ReadUncommitted())
 			})
 		})
 	}
 }
 
-func readFromLiar(t *testing.T, w *world, seed uint64, uncommitted bool, opts ...kgo.Opt) {
-	log, list, visible := variedLog(uncommitted)
-	l := &liar{rand.New(rand.NewPCG(seed, 1)), log, batchtest.Aborted(list...)}
-	w.forge(1)
-	f := w.forge(0, log...)
-	f.aborted, f.script = l.list, l.part
-	w.change(func() { w.edit = l.response })
-	c := w.consumer(append(opts, startAt(0))...)
+func readFromFaultyBroker(t *testing.T, env *testEnv, seed uint64, uncommitted bool, opts ...kgo.Opt) {
+	log, aborted, visible := variedLog(uncommitted)
+	b := &faultyBroker{rand.New(rand.NewPCG(seed, 1)), log, batchtest.Aborted(aborted...)}
+	env.stub(1)
+	stub := env.stub(0, log...)
+	stub.aborted, stub.handler = b.aborted, b.fetchPartition
+	env.update(func() { env.editFetch = b.mutateResponse })
+	c := env.consumer(append(opts, startAt(0))...)
 	defer c.Close()
-	users := rand.New(rand.NewPCG(seed, 2)) // separate from the broker's generator, which is used concurrently
+	rng := rand.New(rand.NewPCG(seed, 2)) // separate from the broker's generator, which is used concurrently
 	var got []int64
 	next := int64(0)
-	for until := time.Now().Add(time.Hour); len(got) < len(visible) && time.Now().Before(until); {
-		fs := c.PollRecords(shortly(t), 1+users.IntN(9))
+	for deadline := time.Now().Add(time.Hour); len(got) < len(visible) && time.Now().Before(deadline); {
+		fs := c.PollRecords(oneSecondContext(t), 1+rng.IntN(9))
 		got = append(got, offsets(fs)...)
 		require.LessOrEqual(t, len(got), len(visible))
 		require.Equal(t, append([]int64(nil), visible[:len(got)]...), got)
@@ -202,7 +202,7 @@ func readFromLiar(t *testing.T, w *world, seed uint64, uncommitted bool, opts ..
 		if len(got) < len(visible) {
 			require.LessOrEqual(t, next, visible[len(got)])
 		}
-		switch users.IntN(12) {
+		switch rng.IntN(12) {
 		case 0:
 			c.PauseFetchTopics(topic)
 			c.ResumeFetchTopics(topic)
@@ -214,7 +214,7 @@ func readFromLiar(t *testing.T, w *world, seed uint64, uncommitted bool, opts ..
 	require.Zero(t, c.Stats()[topic][0].Anomalies, "the aborted transactions were always correct")
 }
 
-func shortly(t *testing.T) context.Context {
+func oneSecondContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	t.Cleanup(cancel)
 	return ctx

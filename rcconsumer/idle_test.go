@@ -16,7 +16,7 @@ import (
 
 // producerAPI is the API used by a program that only produces and sends admin
 // requests.
-type plainWriter interface {
+type producerAPI interface {
 	ProduceSync(context.Context, ...*kgo.Record) kgo.ProduceResults
 	Request(context.Context, kmsg.Request) (kmsg.Response, error)
 	BeginTransaction() error
@@ -26,7 +26,7 @@ type plainWriter interface {
 
 // produceThenIdle commits three transactions, requests metadata, idles for an
 // hour and closes cl.
-func writesForAnHour(t *testing.T, cl plainWriter) {
+func produceThenIdle(t *testing.T, cl producerAPI) {
 	for range 3 {
 		require.NoError(t, cl.BeginTransaction())
 		require.NoError(t, cl.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
@@ -43,23 +43,23 @@ func writesForAnHour(t *testing.T, cl plainWriter) {
 // kgo.Client.
 func TestUnsubscribedConsumerSendsNoExtraRequests(t *testing.T) {
 	t.Parallel()
-	var theirs, ours map[int16]int
-	opts := func(h *counter) []kgo.Opt {
+	var ref, ours map[int16]int
+	opts := func(h *countingHook) []kgo.Opt {
 		return []kgo.Opt{kgo.TransactionalID("x"), kgo.DefaultProduceTopic(topic), kgo.WithHooks(h)}
 	}
-	makeWorld(t, 1, 1, func(t *testing.T, w *world) {
-		hook := &counter{written: make(map[int16]int)}
-		writesForAnHour(t, w.client(opts(hook)...))
-		theirs = hook.written
+	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		hook := &countingHook{written: make(map[int16]int)}
+		produceThenIdle(t, env.kgoClient(opts(hook)...))
+		ref = hook.written
 	})
-	makeWorld(t, 1, 1, func(t *testing.T, w *world) {
-		hook := &counter{written: make(map[int16]int)}
-		writesForAnHour(t, w.consumer(opts(hook)...))
+	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		hook := &countingHook{written: make(map[int16]int)}
+		produceThenIdle(t, env.consumer(opts(hook)...))
 		ours = hook.written
 	})
-	require.NotZero(t, theirs[int16(kmsg.Metadata)])
-	require.NotZero(t, theirs[int16(kmsg.EndTxn)])
-	require.Equal(t, theirs, ours)
+	require.NotZero(t, ref[int16(kmsg.Metadata)])
+	require.NotZero(t, ref[int16(kmsg.EndTxn)])
+	require.Equal(t, ref, ours)
 }
 
 func TestPollsWaitForTheFirstSubscription(t *testing.T) {
@@ -70,11 +70,11 @@ func TestPollsWaitForTheFirstSubscription(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.produce(topic, 0, "a")
-				c := w.consumer()
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.produce(topic, 0, "a")
+				c := env.consumer()
 				require.Empty(t, c.PollFetches(noWait))
-				silent(t, c, time.Minute)
+				requireEmptyPoll(t, c, time.Minute)
 				c.ForceMetadataRefresh()
 				c.RemoveConsumePartitions(map[string][]int32{topic: {0}})
 				c.PurgeTopicsFromConsuming(topic)
@@ -82,23 +82,23 @@ func TestPollsWaitForTheFirstSubscription(t *testing.T) {
 				c.AddConsumeTopics()
 				c.AddConsumePartitions(nil)
 				c.UpdateFetchMaxBytes(1000, 1000)
-				require.Zero(t, w.count()+w.asked())
+				require.Zero(t, env.fetchCount()+env.listOffsetsCount())
 				got := make(chan []int64)
-				go func() { got <- offsets(poll(c, patience)) }()
+				go func() { got <- offsets(poll(c, testTimeout)) }()
 				synctest.Wait() // until the poll blocks
 				add(c)
 				require.Equal(t, []int64{0}, <-got)
-				require.NotZero(t, w.count())
+				require.NotZero(t, env.fetchCount())
 			})
 		})
 	}
 }
 
 func TestConcurrentSubscribeAndClose(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.produce(topic, 0, "a")
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a")
 		for range 50 {
-			c := w.consumer()
+			c := env.consumer()
 			var wg sync.WaitGroup
 			for range 3 {
 				wg.Go(func() { c.AddConsumeTopics(topic) })

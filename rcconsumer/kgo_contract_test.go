@@ -15,32 +15,34 @@ import (
 )
 
 func TestSeekWithoutAnEpochIsNotATruncation(t *testing.T) {
-	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
-		w.becomes(w.forge(0), 1, written(0, 0, 9), written(1, 10, 99))
-		w.leads([2]int32{0, 1})
-		w.ends(epochEnds{0: endOf(0, 10)})
+	forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
+		env.replaceLog(env.stub(0), 1, epochLog(0, 0, 9), epochLog(1, 10, 99))
+		env.stubLeaders([2]int32{0, 1})
+		env.stubEpochEnds(epochEnds{0: epochEnd(0, 10)})
 		c := start(startAt(0))
 		collectRecords(t, c, 100)
 		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Offset: 80}}})
-		require.Equal(t, span(80, 99), offsets(poll(c, patience)))
+		require.Equal(t, offsetRange(80, 99), offsets(poll(c, testTimeout)))
 	})
 }
 
 func TestBufferedRecordsAreDownloadedOnce(t *testing.T) {
-	for name, between := range map[string]func(*world, *rcconsumer.Consumer){
-		"pause and resume": func(w *world, c *rcconsumer.Consumer) {
+	for name, between := range map[string]func(*testEnv, *rcconsumer.Consumer){
+		"pause and resume": func(env *testEnv, c *rcconsumer.Consumer) {
 			c.PauseFetchTopics(topic)
-			w.pause(10 * time.Millisecond)
-			require.Empty(w.t, c.PollFetches(noWait))
+			env.sleep(10 * time.Millisecond)
+			require.Empty(env.t, c.PollFetches(noWait))
 			c.ResumeFetchTopics(topic)
 		},
-		"seek to the position": func(_ *world, c *rcconsumer.Consumer) { c.SetOffsets(eachAt(position(c).NextEpoch, position(c).Next)) },
+		"seek to the position": func(_ *testEnv, c *rcconsumer.Consumer) {
+			c.SetOffsets(epochOffsets(position(c).NextEpoch, position(c).Next))
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.forge(0, batchesOf(32, 250, 500, batchtest.None)...)
-				c := w.consumer(startAt(0))
-				for o := new(orderCheck); o.total < 8000; between(w, c) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.stub(0, batchesOf(32, 250, 500, batchtest.None)...)
+				c := env.consumer(startAt(0))
+				for o := new(orderCheck); o.total < 8000; between(env, c) {
 					o.poll(t, c, 100)
 				}
 				stats := c.Stats()[topic][0]
@@ -57,14 +59,14 @@ func TestPausedDataIsEvictedForOtherPartitions(t *testing.T) {
 	} {
 		for brokers := 1; brokers <= 2; brokers++ {
 			t.Run(fmt.Sprint(name, " ", brokers), func(t *testing.T) {
-				inWorld(t, brokers, 2, func(t *testing.T, w *world) {
+				withEnv(t, brokers, 2, func(t *testing.T, env *testEnv) {
 					for p := range int32(2) {
-						w.forge(p, batchesOf(10, 10, 30_000, batchtest.None)...)
+						env.stub(p, batchesOf(10, 10, 30_000, batchtest.None)...)
 					}
-					c := w.consumer(kgo.ConsumeTopics(topic), limit)
+					c := env.consumer(kgo.ConsumeTopics(topic), limit)
 					var o orderCheck
 					paused := map[string][]int32{topic: {o.poll(t, c, 1)}}
-					w.pause(time.Second)
+					env.sleep(time.Second)
 					c.PauseFetchPartitions(paused)
 					o.readTo(t, c, 101)
 					c.ResumeFetchPartitions(paused)
@@ -78,58 +80,58 @@ func TestPausedDataIsEvictedForOtherPartitions(t *testing.T) {
 // Durations are measured on the synctest clock.
 func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
 	first := map[string][]int32{topic: {0}}
-	for name, change := range map[string]func(*world, *rcconsumer.Consumer){
-		"seek": func(_ *world, c *rcconsumer.Consumer) { seek(c, 0) },
-		"swap": func(_ *world, c *rcconsumer.Consumer) {
+	for name, change := range map[string]func(*testEnv, *rcconsumer.Consumer){
+		"seek": func(_ *testEnv, c *rcconsumer.Consumer) { seek(c, 0) },
+		"swap": func(_ *testEnv, c *rcconsumer.Consumer) {
 			c.RemoveConsumePartitions(first)
-			c.AddConsumePartitions(at0(kgo.NewOffset().AtStart()))
+			c.AddConsumePartitions(partition0At(kgo.NewOffset().AtStart()))
 		},
-		"resume": func(_ *world, c *rcconsumer.Consumer) {
+		"resume": func(_ *testEnv, c *rcconsumer.Consumer) {
 			c.PauseFetchPartitions(first)
 			seek(c, 0)
 			c.ResumeFetchPartitions(first)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 2, func(t *testing.T, w *world) {
-				w.produce(topic, 0, "a")
-				l := &cable{w: w}
-				c := w.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(5*time.Second), kgo.Dialer(l.dial))
+			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+				env.produce(topic, 0, "a")
+				dialer := &faultyDialer{env: env}
+				c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(5*time.Second), kgo.Dialer(dialer.dial))
 				read(t, c, 1)
 				for range 100 {
-					silent(t, c, 33*time.Millisecond)
+					requireEmptyPoll(t, c, 33*time.Millisecond)
 					began := time.Now()
-					change(w, c)
+					change(env, c)
 					read(t, c, 1)
 					require.Less(t, time.Since(began), 30*time.Millisecond)
 				}
 				require.Empty(t, c.Health().Reasons)
-				silent(t, c, 2*time.Second)
-				require.LessOrEqual(t, w.during(10*time.Second), 5, "long polling must resume")
-				l.mu.Lock()
-				defer l.mu.Unlock()
-				require.LessOrEqual(t, len(l.conns), 7)
+				requireEmptyPoll(t, c, 2*time.Second)
+				require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 5, "long polling must resume")
+				dialer.mu.Lock()
+				defer dialer.mu.Unlock()
+				require.LessOrEqual(t, len(dialer.conns), 7)
 			})
 		})
 	}
 }
 
 func TestRegexGroupDoesNotRecreateADeletedTopic(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.produce(topic, 0, "a")
-		c := w.consumer(inGroup(kgo.ConsumeRegex(), kgo.AllowAutoTopicCreation(), manually)...)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a")
+		c := env.consumer(inGroup(kgo.ConsumeRegex(), kgo.AllowAutoTopicCreation(), manualCommit)...)
 		read(t, c, 1)
-		require.NoError(t, w.DeleteTopic(topic))
-		w.pause(time.Minute)
-		require.Nil(t, w.TopicInfo(topic))
-		require.Empty(t, reads(c))
+		require.NoError(t, env.DeleteTopic(topic))
+		env.sleep(time.Minute)
+		require.Nil(t, env.TopicInfo(topic))
+		require.Empty(t, assignment(c))
 	}, kfake.AllowAutoTopicCreation())
 }
 
 func TestPreferLagFnOrdersTheRequest(t *testing.T) {
-	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
-		w.forge(0, singles(0, 9)...).batches = 1
-		w.forge(2, singles(0, 99)...).batches = 1
+	forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
+		env.stub(0, singleRecordBatches(0, 9)...).maxBatches = 1
+		env.stub(2, singleRecordBatches(0, 99)...).maxBatches = 1
 		var sawLag atomic.Bool
 		prefer := func(lag map[string]map[int32]int64, _ []string, _ map[string][]int32) ([]string, map[string][]int32) {
 			sawLag.CompareAndSwap(false, lag[topic][2] == 99)
@@ -139,8 +141,8 @@ func TestPreferLagFnOrdersTheRequest(t *testing.T) {
 			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: exactly(0), 2: exactly(0)}}))
 		collectRecords(t, c, 110)
 		require.True(t, sawLag.Load())
-		w.see(func() {
-			for _, f := range w.fetches[len(w.fetches)-5:] {
+		env.locked(func() {
+			for _, f := range env.fetches[len(env.fetches)-5:] {
 				ps := f.req.Topics[0].Partitions
 				require.Len(t, ps, 2)
 				require.EqualValues(t, 2, ps[0].Partition)
@@ -150,12 +152,12 @@ func TestPreferLagFnOrdersTheRequest(t *testing.T) {
 }
 
 func TestZeroConcurrentFetchesFetchOnlyForAPoll(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, singles(0, 9)...).batches = 1
-		c := w.consumer(startAt(0), kgo.MaxConcurrentFetches(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, singleRecordBatches(0, 9)...).maxBatches = 1
+		c := env.consumer(startAt(0), kgo.MaxConcurrentFetches(0))
 		for i := range 3 {
-			w.pause(time.Second)
-			require.Equal(t, i, w.count())
+			env.sleep(time.Second)
+			require.Equal(t, i, env.fetchCount())
 			read(t, c, 1)
 		}
 		eventually(t, "a non-blocking poll to return a record", func() bool { return c.PollFetches(noWait).NumRecords() == 1 })
@@ -165,19 +167,19 @@ func TestZeroConcurrentFetchesFetchOnlyForAPoll(t *testing.T) {
 				break
 			}
 		}
-		w.pause(time.Second)
-		require.Equal(t, 7, w.count())
+		env.sleep(time.Second)
+		require.Equal(t, 7, env.fetchCount())
 	})
 }
 
 func TestCloseEndsTheFetchSession(t *testing.T) {
-	beside(t, func(t *testing.T, w *world, start func(...kgo.Opt) mover) {
-		require.NoError(t, w.CreateTopic("wide", 300, nil))
+	forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
+		require.NoError(t, env.CreateTopic("wide", 300, nil))
 		c := start(kgo.ConsumeTopics("wide"))
-		settled(c)
+		drain(c)
 		c.Close()
-		w.see(func() {
-			last := w.fetches[len(w.fetches)-1].req
+		env.locked(func() {
+			last := env.fetches[len(env.fetches)-1].req
 			require.NotZero(t, last.SessionID)
 			require.EqualValues(t, -1, last.SessionEpoch)
 		})
@@ -191,20 +193,20 @@ func (h *batchSource) OnFetchBatchRead(meta kgo.BrokerMetadata, _ string, _ int3
 }
 
 func TestBatchReadHookGetsTheBrokerAddress(t *testing.T) {
-	beside(t, func(t *testing.T, _ *world, start func(...kgo.Opt) mover) {
+	forBothClients(t, func(t *testing.T, _ *testEnv, start func(...kgo.Opt) directClient) {
 		var hook batchSource
-		settled(start(startAt(0), kgo.WithHooks(&hook)))
+		drain(start(startAt(0), kgo.WithHooks(&hook)))
 		require.EqualValues(t, 9092, hook.port.Load())
 	})
 }
 
 func TestSeekDoesNotWaitForTheSlotOfAnIdleBroker(t *testing.T) {
-	inWorld(t, 3, 3, func(t *testing.T, w *world) {
-		w.produce(topic, 0, "a")
-		c := w.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(5*time.Second), kgo.MaxConcurrentFetches(1))
+	withEnv(t, 3, 3, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a")
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(5*time.Second), kgo.MaxConcurrentFetches(1))
 		read(t, c, 1)
 		for range 5 {
-			silent(t, c, 7*time.Second)
+			requireEmptyPoll(t, c, 7*time.Second)
 			seek(c, 0)
 			require.Len(t, offsets(poll(c, 100*time.Millisecond)), 1)
 		}
@@ -217,10 +219,10 @@ func (p *recordPool) GetRecords(n int) []kgo.Record { p.out.Add(1); return make(
 func (p *recordPool) PutRecords([]kgo.Record)       { p.out.Add(-1) }
 
 func TestDiscardedRecordsReturnToTheirPool(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 9))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9))
 		var pool recordPool
-		c := w.consumer(startAt(0), kgo.WithPools(&pool))
+		c := env.consumer(startAt(0), kgo.WithPools(&pool))
 		c.PollRecords(t.Context(), 3).EachRecord((*kgo.Record).Recycle)
 		require.EqualValues(t, 1, pool.out.Load())
 		seek(c, 10)
@@ -229,13 +231,13 @@ func TestDiscardedRecordsReturnToTheirPool(t *testing.T) {
 }
 
 func TestPausedDataIsEvictedOnlyWhenNeeded(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.forge(0, batchesOf(10, 100, 100, batchtest.None)...)
-		w.forge(1)
-		c := w.consumer(kgo.ConsumeTopics(topic), kgo.MaxConcurrentFetches(1))
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchesOf(10, 100, 100, batchtest.None)...)
+		env.stub(1)
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.MaxConcurrentFetches(1))
 		for o := new(orderCheck); o.total < 1000; {
 			paused := c.PauseFetchPartitions(map[string][]int32{topic: {o.poll(t, c, 50)}})
-			w.pause(time.Second)
+			env.sleep(time.Second)
 			c.ResumeFetchPartitions(paused)
 		}
 		stats := c.Stats()[topic][0]

@@ -15,7 +15,7 @@ import (
 
 // withAge sets the timestamps of a batch. The first record has the given age,
 // and each later record is one second newer.
-func aged(b batchtest.Batch, age time.Duration) batchtest.Batch {
+func withAge(b batchtest.Batch, age time.Duration) batchtest.Batch {
 	first := time.Now().Add(-age).UnixMilli()
 	i := int64(0)
 	return b.Each(func(r batchtest.Record) batchtest.Record {
@@ -29,14 +29,14 @@ func aged(b batchtest.Batch, age time.Duration) batchtest.Batch {
 func lagOf(c *rcconsumer.Consumer) rcconsumer.PartitionLag { return c.Lag()[0] }
 
 func TestLagListsAllPartitionsInOrder(t *testing.T) {
-	inWorld(t, 2, 12, func(t *testing.T, w *world) {
-		require.NoError(t, w.CreateTopic("s", 2, nil))
+	withEnv(t, 2, 12, func(t *testing.T, env *testEnv) {
+		require.NoError(t, env.CreateTopic("s", 2, nil))
 		for p := range int32(12) {
-			f := w.forge(p, batchtest.Data(0, 9))
-			w.change(func() { f.lso, f.hw = 10, 12+int64(p) })
+			stub := env.stub(p, batchtest.Data(0, 9))
+			env.update(func() { stub.lso, stub.hw = 10, 12+int64(p) })
 		}
-		require.Empty(t, w.consumer().Lag(), "no partition is assigned")
-		c := w.consumer(kgo.ConsumeTopics(topic, "s"))
+		require.Empty(t, env.consumer().Lag(), "no partition is assigned")
+		c := env.consumer(kgo.ConsumeTopics(topic, "s"))
 		eventually(t, "the end offsets", func() bool {
 			for _, l := range c.Lag() {
 				if l.LastStableOffset < 0 && l.Topic == topic {
@@ -62,11 +62,11 @@ func TestLagListsAllPartitionsInOrder(t *testing.T) {
 // Lag is measured to the LSO, and offsets beyond the LSO are reported
 // separately. Source: KAFKA-7535.
 func TestOldestUnreadIsAgeOfNextRecord(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, aged(batchtest.Data(0, 3), time.Hour), aged(batchtest.Data(4, 4).Txn(1), 50*time.Minute), batchtest.Abort(5, 1),
-			aged(batchtest.Data(6, 7), 40*time.Minute))
-		w.change(func() { f.aborted, f.hw = batchtest.Aborted(1, 4), 12 })
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, withAge(batchtest.Data(0, 3), time.Hour), withAge(batchtest.Data(4, 4).Txn(1), 50*time.Minute), batchtest.Abort(5, 1),
+			withAge(batchtest.Data(6, 7), 40*time.Minute))
+		env.update(func() { stub.aborted, stub.hw = batchtest.Aborted(1, 4), 12 })
+		c := env.consumer(startAt(0))
 		eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 8 })
 		age := func() float64 { return lagOf(c).OldestUnread.Minutes() }
 		require.InDelta(t, 60, age(), 0.1, "age from the batch header")
@@ -78,7 +78,7 @@ func TestOldestUnreadIsAgeOfNextRecord(t *testing.T) {
 		require.Equal(t, int64(5), lagOf(c).ReadableLag())
 		require.Len(t, offsets(c.PollRecords(t.Context(), 1)), 1)
 		require.InDelta(t, 50, age(), 0.1, "aborted records must be ignored")
-		require.Len(t, offsets(poll(c, patience)), 2)
+		require.Len(t, offsets(poll(c, testTimeout)), 2)
 		require.Zero(t, lagOf(c).OldestUnread, "all readable records are consumed")
 		require.Equal(t, int64(4), lagOf(c).HeldBack())
 	})
@@ -102,10 +102,10 @@ func TestOldestUnreadEdgeCases(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, test.log...)
-				w.change(func() { f.lso, f.hw = 4, 4 })
-				c := w.consumer(startAt(0))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, test.log...)
+				env.update(func() { stub.lso, stub.hw = 4, 4 })
+				c := env.consumer(startAt(0))
 				eventually(t, "the partition", func() bool { return len(c.Lag()) == 1 })
 				eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 4 })
 				if test.then != nil {
@@ -120,18 +120,18 @@ func TestOldestUnreadEdgeCases(t *testing.T) {
 		})
 	}
 	t.Run("not fetched yet", func(t *testing.T) {
-		inWorld(t, 1, 1, func(t *testing.T, w *world) {
-			w.script(0, always(failure(kerr.KafkaStorageError)))
-			c := w.consumer(startAt(0))
+		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			env.stubFunc(0, always(errorPartition(kerr.KafkaStorageError)))
+			c := env.consumer(startAt(0))
 			eventually(t, "the partition", func() bool { return len(c.Lag()) == 1 })
 			require.Equal(t, unknown, lagOf(c).OldestUnread)
 		})
 	})
 	t.Run("compacted tail", func(t *testing.T) {
-		inWorld(t, 1, 1, func(t *testing.T, w *world) {
-			w.enableCompaction()
-			w.script(0, func(ask) *kmsg.FetchResponseTopicPartition { return nothing(4, 4) })
-			c := w.consumer(startAt(0))
+		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			env.enableCompaction()
+			env.stubFunc(0, func(partitionFetch) *kmsg.FetchResponseTopicPartition { return emptyPartition(4, 4) })
+			c := env.consumer(startAt(0))
 			eventually(t, "the consumer to catch up", func() bool { return len(c.Lag()) == 1 && lagOf(c).CaughtUp() })
 			require.Zero(t, lagOf(c).OldestUnread)
 		})

@@ -22,14 +22,14 @@ func TestPositionStaysBeforeUnreturnedMessageSet(t *testing.T) {
 		"v0": batchtest.MessageV0(0, 9).Codec(batchtest.Gzip), "v1": batchtest.MessageV1(0, 9).Codec(batchtest.Gzip),
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.forge(0, set, batchtest.Data(10, 19))
-				c := w.consumer(startAt(0))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.stub(0, set, batchtest.Data(10, 19))
+				c := env.consumer(startAt(0))
 				eventually(t, "a response", func() bool { return position(c).LastStableOffset == 20 })
 				require.Zero(t, position(c).Next)
 				c.PauseFetchTopics(topic)
 				c.ResumeFetchTopics(topic)
-				require.Equal(t, span(0, 19), readOffsets(t, c, 20), "pausing must not lose records")
+				require.Equal(t, offsetRange(0, 19), readOffsets(t, c, 20), "pausing must not lose records")
 			})
 		})
 	}
@@ -37,19 +37,19 @@ func TestPositionStaysBeforeUnreturnedMessageSet(t *testing.T) {
 
 func TestCorruptMessageSetIsNotSkipped(t *testing.T) {
 	const attributes = 17
-	for name, damaged := range map[string]batchtest.Message{
+	for name, corrupt := range map[string]batchtest.Message{
 		"payload": batchtest.MessageV1(10, 19).Codec(batchtest.Gzip).Flip(-1),
 		"codec":   batchtest.MessageV1(10, 19).Codec(batchtest.Gzip).Flip(attributes), // looks like a single message
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, batchtest.Data(0, 9), damaged, batchtest.Data(20, 29))
-				c := w.consumer(startAt(0))
-				require.Equal(t, span(0, 9), readOffsets(t, c, 10))
-				require.ErrorIs(t, failed(t, c).Err, batchdecode.ErrCorrupt)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, batchtest.Data(0, 9), corrupt, batchtest.Data(20, 29))
+				c := env.consumer(startAt(0))
+				require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
+				require.ErrorIs(t, pollError(t, c).Err, batchdecode.ErrCorrupt)
 				require.EqualValues(t, 10, position(c).Next)
-				w.change(func() { f.log[1] = batchtest.MessageV1(10, 19).Codec(batchtest.Gzip) })
-				require.Equal(t, span(10, 29), readOffsets(t, c, 20))
+				env.update(func() { stub.log[1] = batchtest.MessageV1(10, 19).Codec(batchtest.Gzip) })
+				require.Equal(t, offsetRange(10, 29), readOffsets(t, c, 20))
 			})
 		})
 	}

@@ -16,26 +16,26 @@ import (
 func TestLongFetchMaxWaitDoesNotDelayRetryAboveLSO(t *testing.T) {
 	for name, partitions := range map[string]int32{"alone": 1, "with an idle partition": 2} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, partitions, func(t *testing.T, w *world) {
+			withEnv(t, 1, partitions, func(t *testing.T, env *testEnv) {
 				stable := int64(3)
-				f := w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
-				f.script = func(ask) *kmsg.FetchResponseTopicPartition {
+				stub := env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
+				stub.handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition {
 					if stable < 10 {
-						return nothing(stable, 10)
+						return emptyPartition(stable, 10)
 					}
 					return nil
 				}
 				if partitions > 1 {
-					w.forge(1)
+					env.stub(1)
 				}
-				c := w.consumer(kgo.FetchMaxWait(time.Hour), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+				c := env.consumer(kgo.FetchMaxWait(time.Hour), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
 					topic: {0: kgo.NewOffset().At(5), 1: kgo.NewOffset().At(0)},
 				}))
 				time.Sleep(10 * time.Minute)
-				require.LessOrEqual(t, w.during(10*time.Second), 50)
-				w.change(func() { stable = 10 })
+				require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 50)
+				env.update(func() { stable = 10 })
 				began := time.Now()
-				require.Equal(t, span(5, 9), readOffsets(t, c, 5))
+				require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 				require.LessOrEqual(t, time.Since(began), 2*time.Second)
 			})
 		})

@@ -15,7 +15,7 @@ import (
 )
 
 // directClient is the direct assignment API shared by kgo.Client and Consumer.
-type mover interface {
+type directClient interface {
 	poller
 	AddConsumeTopics(topics ...string)
 	AddConsumePartitions(partitions map[string]map[int32]kgo.Offset)
@@ -36,32 +36,32 @@ type mover interface {
 }
 
 var (
-	_ mover = (*kgo.Client)(nil)
-	_ mover = (*rcconsumer.Consumer)(nil)
+	_ directClient = (*kgo.Client)(nil)
+	_ directClient = (*rcconsumer.Consumer)(nil)
 )
 
 // forBothClients runs script once with a kgo.Client and once with a Consumer.
 // The cluster has [topic] with 3 partitions and "other" with 2. Each partition
 // has 4 records with values "topic/partition/offset".
-func beside(t *testing.T, script func(t *testing.T, w *world, start func(...kgo.Opt) mover)) {
+func forBothClients(t *testing.T, script func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient)) {
 	t.Helper()
 	t.Parallel()
 	for _, kind := range []string{"kgo", "rcconsumer"} {
 		t.Run(kind, func(t *testing.T) {
-			inWorld(t, 2, 3, func(t *testing.T, w *world) {
-				require.NoError(t, w.CreateTopic("other", 2, nil))
+			withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
+				require.NoError(t, env.CreateTopic("other", 2, nil))
 				for p := range int32(3) {
-					w.fill(topic, p, 0, 4)
+					env.produceLabelled(topic, p, 0, 4)
 				}
 				for p := range int32(2) {
-					w.fill("other", p, 0, 4)
+					env.produceLabelled("other", p, 0, 4)
 				}
-				script(t, w, func(opts ...kgo.Opt) mover {
+				script(t, env, func(opts ...kgo.Opt) directClient {
 					opts = append([]kgo.Opt{kgo.MetadataMaxAge(time.Second)}, opts...)
 					if kind == "rcconsumer" {
-						return w.consumer(opts...)
+						return env.consumer(opts...)
 					}
-					return w.client(append([]kgo.Opt{
+					return env.kgoClient(append([]kgo.Opt{
 						kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500 * time.Millisecond),
 					}, opts...)...)
 				})
@@ -72,27 +72,27 @@ func beside(t *testing.T, script func(t *testing.T, w *world, start func(...kgo.
 
 // produceLabelled produces the values "topic/partition/offset" for offsets in
 // [from, end).
-func (w *world) fill(to string, partition int32, from, end int) {
-	w.t.Helper()
+func (env *testEnv) produceLabelled(to string, partition int32, from, end int) {
+	env.t.Helper()
 	var values []string
 	for o := from; o < end; o++ {
 		values = append(values, fmt.Sprintf("%s/%d/%d", to, partition, o))
 	}
-	w.produce(to, partition, values...)
+	env.produce(to, partition, values...)
 }
 
 // addPartitions increases a topic's partition count to count.
-func (w *world) addPartitions(of string, count int) {
-	w.t.Helper()
-	cl := w.client()
+func (env *testEnv) addPartitions(of string, count int) {
+	env.t.Helper()
+	cl := env.kgoClient()
 	defer cl.Close()
-	_, err := kadm.NewClient(cl).UpdatePartitions(w.t.Context(), count, of)
-	require.NoError(w.t, err)
+	_, err := kadm.NewClient(cl).UpdatePartitions(env.t.Context(), count, of)
+	require.NoError(env.t, err)
 }
 
 // labels returns the values of a forBothClients partition, starting at offset
 // first.
-func places(in string, partition int32, first int) (all []string) {
+func labels(in string, partition int32, first int) (all []string) {
 	for o := first; o < 4; o++ {
 		all = append(all, fmt.Sprintf("%s/%d/%d", in, partition, o))
 	}
@@ -101,7 +101,7 @@ func places(in string, partition int32, first int) (all []string) {
 
 // drain polls until a poll times out. It returns the record values and error
 // messages, sorted.
-func settled(c poller) []string {
+func drain(c poller) []string {
 	var got []string
 	for {
 		fs := poll(c, 5*time.Second)
@@ -116,7 +116,7 @@ func settled(c poller) []string {
 	}
 }
 
-func at0(o kgo.Offset) map[string]map[int32]kgo.Offset {
+func partition0At(o kgo.Offset) map[string]map[int32]kgo.Offset {
 	return map[string]map[int32]kgo.Offset{topic: {0: o}}
 }
 

@@ -13,69 +13,69 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-type place struct {
+type topicPartition struct {
 	topic string
 	id    int32
 }
 
 // cursor is the expected position of a partition in its current assignment.
 type cursor struct {
-	next  int64
-	begun bool // seen in Positions
+	next    int64
+	started bool // seen in Positions
 }
 
 // assignmentModel changes a consumer's assignment at random and predicts the
 // records that polls return.
-type movingModel struct {
+type assignmentModel struct {
 	t   *testing.T
-	w   *world
+	env *testEnv
 	c   *rcconsumer.Consumer
 	rnd *rand.Rand
 	txn int
 
-	counts  map[string]int32           // by topic
-	visible map[place][]line           // committed records
-	pinned  map[string]map[int32]int64 // by subscribed topic; empty for a whole-topic subscription
-	reading map[place]*cursor
+	partitionCounts map[string]int32               // by topic
+	visible         map[topicPartition][]logRecord // committed records
+	startOffsets    map[string]map[int32]int64     // by subscribed topic; empty for a whole-topic subscription
+	cursors         map[topicPartition]*cursor
 
 	pausedTopics map[string]bool
-	paused       map[place]bool
+	paused       map[topicPartition]bool
 }
 
 var modelTopics = []string{"a", "b", "c"}
 
-func newMovingModel(t *testing.T, w *world, seed uint64) *movingModel {
-	m := &movingModel{
-		t: t, w: w, rnd: rand.New(rand.NewPCG(seed, 7)),
-		counts: map[string]int32{}, visible: map[place][]line{},
-		pinned: map[string]map[int32]int64{}, reading: map[place]*cursor{},
-		pausedTopics: map[string]bool{}, paused: map[place]bool{},
+func newAssignmentModel(t *testing.T, env *testEnv, seed uint64) *assignmentModel {
+	m := &assignmentModel{
+		t: t, env: env, rnd: rand.New(rand.NewPCG(seed, 7)),
+		partitionCounts: map[string]int32{}, visible: map[topicPartition][]logRecord{},
+		startOffsets: map[string]map[int32]int64{}, cursors: map[topicPartition]*cursor{},
+		pausedTopics: map[string]bool{}, paused: map[topicPartition]bool{},
 	}
 	for i, name := range modelTopics {
-		m.counts[name] = int32(i + 1)
-		require.NoError(t, w.CreateTopic(name, int32(i+1), nil))
+		m.partitionCounts[name] = int32(i + 1)
+		require.NoError(t, env.CreateTopic(name, int32(i+1), nil))
 		for id := range int32(i + 1) {
-			m.write(place{name, id})
+			m.write(topicPartition{name, id})
 		}
 	}
-	m.c = w.consumer(
+	m.c = env.consumer(
 		kgo.MetadataMaxAge(300*time.Millisecond), kgo.FetchMaxWait(100*time.Millisecond), kgo.FetchMaxPartitionBytes(300),
 	)
 	return m
 }
 
-func (m *movingModel) anyTopic() string { return modelTopics[m.rnd.IntN(len(modelTopics))] }
+func (m *assignmentModel) randomTopic() string { return modelTopics[m.rnd.IntN(len(modelTopics))] }
 
 // randomPartition may return a partition that does not exist yet.
-func (m *movingModel) anyPlace() place {
-	topic := m.anyTopic()
-	return place{topic, m.rnd.Int32N(m.counts[topic] + 1)}
+func (m *assignmentModel) randomPartition() topicPartition {
+	topic := m.randomTopic()
+	return topicPartition{topic, m.rnd.Int32N(m.partitionCounts[topic] + 1)}
 }
 
-func (m *movingModel) exists(p place) bool { return p.id < m.counts[p.topic] }
+func (m *assignmentModel) exists(p topicPartition) bool { return p.id < m.partitionCounts[p.topic] }
 
 // end returns the offset after the last visible record.
-func (m *movingModel) end(p place) int64 {
+func (m *assignmentModel) end(p topicPartition) int64 {
 	lines := m.visible[p]
 	if len(lines) == 0 {
 		return 0
@@ -84,7 +84,7 @@ func (m *movingModel) end(p place) int64 {
 }
 
 // write appends a few records, in a transaction half of the time.
-func (m *movingModel) write(p place) {
+func (m *assignmentModel) write(p topicPartition) {
 	if !m.exists(p) {
 		return
 	}
@@ -96,121 +96,121 @@ func (m *movingModel) write(p place) {
 	rs := records(p.topic, p.id, values)
 	commit := true
 	if m.rnd.IntN(2) == 0 {
-		m.w.write(rs)
+		m.env.produceRecords(rs)
 	} else {
 		commit = m.rnd.IntN(2) == 0
-		m.w.transact(fmt.Sprintf("txn-%d", m.rnd.IntN(3)), commit, rs)
+		m.env.produceTxn(fmt.Sprintf("txn-%d", m.rnd.IntN(3)), commit, rs)
 	}
 	for _, r := range rs {
 		if commit {
-			m.visible[p] = append(m.visible[p], line{r.Offset, string(r.Value)})
+			m.visible[p] = append(m.visible[p], logRecord{r.Offset, string(r.Value)})
 		}
 	}
 }
 
 // produceRecords produces rs without a transaction and sets their offsets.
-func (w *world) write(rs []*kgo.Record) {
-	w.t.Helper()
-	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
+func (env *testEnv) produceRecords(rs []*kgo.Record) {
+	env.t.Helper()
+	cl := env.kgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
 	defer cl.Close()
-	require.NoError(w.t, cl.ProduceSync(w.t.Context(), rs...).FirstErr())
+	require.NoError(env.t, cl.ProduceSync(env.t.Context(), rs...).FirstErr())
 }
 
 // produceTxn produces rs in one transaction, and commits or aborts it.
-func (w *world) transact(id string, commit bool, rs []*kgo.Record) {
-	w.t.Helper()
-	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(id))
+func (env *testEnv) produceTxn(id string, commit bool, rs []*kgo.Record) {
+	env.t.Helper()
+	cl := env.kgoClient(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionalID(id))
 	defer cl.Close()
-	require.NoError(w.t, cl.BeginTransaction())
-	require.NoError(w.t, cl.ProduceSync(w.t.Context(), rs...).FirstErr())
-	require.NoError(w.t, cl.EndTransaction(w.t.Context(), kgo.TransactionEndTry(commit)))
+	require.NoError(env.t, cl.BeginTransaction())
+	require.NoError(env.t, cl.ProduceSync(env.t.Context(), rs...).FirstErr())
+	require.NoError(env.t, cl.EndTransaction(env.t.Context(), kgo.TransactionEndTry(commit)))
 }
 
 // assign creates a cursor for each existing, subscribed partition of topic that
 // has none.
-func (m *movingModel) begin(topic string) {
-	starts := m.pinned[topic]
+func (m *assignmentModel) assign(topic string) {
+	starts := m.startOffsets[topic]
 	if starts == nil {
 		return
 	}
-	for id := range m.counts[topic] {
+	for id := range m.partitionCounts[topic] {
 		start, pinned := starts[id]
 		switch {
-		case m.reading[place{topic, id}] != nil:
+		case m.cursors[topicPartition{topic, id}] != nil:
 		case pinned:
-			m.reading[place{topic, id}] = &cursor{next: start}
+			m.cursors[topicPartition{topic, id}] = &cursor{next: start}
 		case len(starts) == 0:
-			m.reading[place{topic, id}] = &cursor{}
+			m.cursors[topicPartition{topic, id}] = &cursor{}
 		}
 	}
 }
 
 // waitAssigned waits until the consumer has a position for every expected
 // partition of topic.
-func (m *movingModel) settle(topic string) {
-	for p, cur := range m.reading {
-		if p.topic == topic && !cur.begun {
+func (m *assignmentModel) waitAssigned(topic string) {
+	for p, cur := range m.cursors {
+		if p.topic == topic && !cur.started {
 			eventually(m.t, fmt.Sprint(p), func() bool { _, ok := m.c.Position(p.topic, p.id); return ok })
-			cur.begun = true
+			cur.started = true
 		}
 	}
 }
 
-func (m *movingModel) addTopic(topic string) {
+func (m *assignmentModel) addTopic(topic string) {
 	m.c.AddConsumeTopics(topic)
-	if m.pinned[topic] == nil {
-		m.pinned[topic] = map[int32]int64{}
+	if m.startOffsets[topic] == nil {
+		m.startOffsets[topic] = map[int32]int64{}
 	}
-	m.begin(topic)
+	m.assign(topic)
 }
 
-func (m *movingModel) addPartition(p place) {
-	m.settle(p.topic) // otherwise the two start offsets would race
+func (m *assignmentModel) addPartition(p topicPartition) {
+	m.waitAssigned(p.topic) // otherwise the two start offsets would race
 	start := m.rnd.Int64N(m.end(p) + 1)
 	m.c.AddConsumePartitions(map[string]map[int32]kgo.Offset{p.topic: {p.id: exactly(start)}})
-	if m.pinned[p.topic] == nil {
-		m.pinned[p.topic] = map[int32]int64{}
+	if m.startOffsets[p.topic] == nil {
+		m.startOffsets[p.topic] = map[int32]int64{}
 	}
-	m.pinned[p.topic][p.id] = start
-	m.begin(p.topic)
+	m.startOffsets[p.topic][p.id] = start
+	m.assign(p.topic)
 }
 
-func (m *movingModel) removePartition(p place) {
-	if starts := m.pinned[p.topic]; starts != nil && len(starts) == 0 {
-		m.settle(p.topic) // only partitions that have started outlive a whole-topic subscription
+func (m *assignmentModel) removePartition(p topicPartition) {
+	if starts := m.startOffsets[p.topic]; starts != nil && len(starts) == 0 {
+		m.waitAssigned(p.topic) // only partitions that have started outlive a whole-topic subscription
 	}
 	m.c.RemoveConsumePartitions(map[string][]int32{p.topic: {p.id}})
-	delete(m.pinned[p.topic], p.id)
-	if len(m.pinned[p.topic]) == 0 {
-		delete(m.pinned, p.topic)
+	delete(m.startOffsets[p.topic], p.id)
+	if len(m.startOffsets[p.topic]) == 0 {
+		delete(m.startOffsets, p.topic)
 	}
-	delete(m.reading, p)
+	delete(m.cursors, p)
 }
 
-func (m *movingModel) purgeTopic(topic string) {
+func (m *assignmentModel) purgeTopic(topic string) {
 	if m.rnd.IntN(2) == 0 {
 		m.c.PurgeTopicsFromClient(topic)
 	} else {
 		m.c.PurgeTopicsFromConsuming(topic)
 	}
-	delete(m.pinned, topic)
-	for p := range m.reading {
+	delete(m.startOffsets, topic)
+	for p := range m.cursors {
 		if p.topic == topic {
-			delete(m.reading, p)
+			delete(m.cursors, p)
 		}
 	}
 }
 
-func (m *movingModel) seek(p place) {
-	m.settle(p.topic)
+func (m *assignmentModel) seek(p topicPartition) {
+	m.waitAssigned(p.topic)
 	to := m.rnd.Int64N(m.end(p) + 1)
 	m.c.SetOffsets(map[string]map[int32]kgo.EpochOffset{p.topic: {p.id: {Offset: to, Epoch: -1}}})
-	if cur := m.reading[p]; cur != nil {
+	if cur := m.cursors[p]; cur != nil {
 		cur.next = to
 	}
 }
 
-func (m *movingModel) pause(p place, paused bool) {
+func (m *assignmentModel) pause(p topicPartition, paused bool) {
 	list := map[string][]int32{p.topic: {p.id}}
 	whole := m.rnd.IntN(3) == 0
 	switch {
@@ -230,69 +230,69 @@ func (m *movingModel) pause(p place, paused bool) {
 	}
 }
 
-func (m *movingModel) grow(topic string) {
-	if m.counts[topic] >= 5 {
+func (m *assignmentModel) grow(topic string) {
+	if m.partitionCounts[topic] >= 5 {
 		return
 	}
-	m.counts[topic]++
-	m.w.addPartitions(topic, int(m.counts[topic]))
-	m.begin(topic)
+	m.partitionCounts[topic]++
+	m.env.addPartitions(topic, int(m.partitionCounts[topic]))
+	m.assign(topic)
 }
 
 // poll polls once and requires each record to be the next visible record of an
 // assigned, unpaused partition.
-func (m *movingModel) poll(d time.Duration) (n int) {
+func (m *assignmentModel) poll(d time.Duration) (n int) {
 	fs := poll(m.c, d)
 	fs.EachError(func(topic string, partition int32, err error) {
 		require.True(m.t, topic == "" && timedOut(fs), "%s %d: %v", topic, partition, err)
 	})
 	fs.EachRecord(func(r *kgo.Record) {
-		p := place{r.Topic, r.Partition}
-		cur := m.reading[p]
+		p := topicPartition{r.Topic, r.Partition}
+		cur := m.cursors[p]
 		require.NotNil(m.t, cur, "%v is not subscribed, offset %d", p, r.Offset)
 		require.False(m.t, m.paused[p] || m.pausedTopics[p.topic], "%v is paused", p)
-		want, ok := m.following(p, cur.next)
+		want, ok := m.nextVisible(p, cur.next)
 		require.True(m.t, ok, "%v: want no record from offset %d, got %d %s", p, cur.next, r.Offset, r.Value)
-		require.Equal(m.t, want, line{r.Offset, string(r.Value)}, "%v", p)
-		cur.next, cur.begun = r.Offset+1, true
+		require.Equal(m.t, want, logRecord{r.Offset, string(r.Value)}, "%v", p)
+		cur.next, cur.started = r.Offset+1, true
 		n++
 	})
 	return n
 }
 
 // nextVisible returns the first visible record at or after offset.
-func (m *movingModel) following(p place, offset int64) (line, bool) {
-	i := slices.IndexFunc(m.visible[p], func(l line) bool { return l.Offset >= offset })
+func (m *assignmentModel) nextVisible(p topicPartition, offset int64) (logRecord, bool) {
+	i := slices.IndexFunc(m.visible[p], func(l logRecord) bool { return l.Offset >= offset })
 	if i < 0 {
-		return line{}, false
+		return logRecord{}, false
 	}
 	return m.visible[p][i], true
 }
 
 // step performs one random action.
-func (m *movingModel) step() {
+func (m *assignmentModel) step() {
 	switch n := m.rnd.IntN(20); n {
 	case 0:
-		m.addTopic(m.anyTopic())
+		m.addTopic(m.randomTopic())
 	case 1, 2:
-		m.addPartition(m.anyPlace())
+		m.addPartition(m.randomPartition())
 	case 3, 4:
-		m.removePartition(m.anyPlace())
+		m.removePartition(m.randomPartition())
 	case 5:
-		m.purgeTopic(m.anyTopic())
+		m.purgeTopic(m.randomTopic())
 	case 6, 7:
-		m.seek(m.anyPlace())
+		m.seek(m.randomPartition())
 	case 8, 9, 10:
-		m.pause(m.anyPlace(), n == 8)
+		m.pause(m.randomPartition(), n == 8)
 	case 11:
-		m.grow(m.anyTopic())
+		m.grow(m.randomTopic())
 	case 12:
-		p := m.anyPlace()
+		p := m.randomPartition()
 		if m.exists(p) {
-			require.NoError(m.t, m.w.MoveTopicPartition(p.topic, p.id, m.rnd.Int32N(2)))
+			require.NoError(m.t, m.env.MoveTopicPartition(p.topic, p.id, m.rnd.Int32N(2)))
 		}
 	case 13, 14:
-		m.write(m.anyPlace())
+		m.write(m.randomPartition())
 	case 15:
 		// kfake omits aborted transactions when a response reaches MaxBytes, so
 		// lower only the partition limit.
@@ -305,28 +305,28 @@ func (m *movingModel) step() {
 }
 
 // finish resumes all partitions and consumes them to the end.
-func (m *movingModel) finish() {
+func (m *assignmentModel) finish() {
 	m.c.ResumeFetchTopics(modelTopics...)
 	clear(m.pausedTopics)
 	for p := range m.paused {
 		m.c.ResumeFetchPartitions(map[string][]int32{p.topic: {p.id}})
 	}
 	clear(m.paused)
-	for until := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(testTimeout); ; {
 		left := ""
-		for p, cur := range m.reading {
-			if want, more := m.following(p, cur.next); more {
+		for p, cur := range m.cursors {
+			if want, more := m.nextVisible(p, cur.next); more {
 				left = fmt.Sprintf("%v has not returned %v", p, want)
 			}
 		}
 		if left == "" {
 			break
 		}
-		require.True(m.t, time.Now().Before(until), "%s: %+v", left, m.c.Positions())
+		require.True(m.t, time.Now().Before(deadline), "%s: %+v", left, m.c.Positions())
 		m.poll(time.Second)
 	}
 	require.Zero(m.t, m.poll(10*time.Second), "unexpected extra records")
-	for p := range m.reading {
+	for p := range m.cursors {
 		_, ok := m.c.Position(p.topic, p.id)
 		require.True(m.t, ok, "%v", p)
 	}
@@ -334,7 +334,7 @@ func (m *movingModel) finish() {
 	for _, ps := range m.c.Positions() {
 		read += len(ps)
 	}
-	require.Equal(m.t, len(m.reading), read)
+	require.Equal(m.t, len(m.cursors), read)
 	require.Zero(m.t, m.c.BufferedFetchRecords())
 }
 
@@ -348,8 +348,8 @@ func TestRandomAssignmentChangesMatchModel(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inWorld(t, 2, 1, func(t *testing.T, w *world) {
-				m := newMovingModel(t, w, seed)
+			withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
+				m := newAssignmentModel(t, env, seed)
 				for range 150 {
 					m.step()
 				}

@@ -14,23 +14,23 @@ import (
 )
 
 // reentrantHook calls back into the consumer from each of its hook methods.
-type busyHook struct{ c *rcconsumer.Consumer }
+type reentrantHook struct{ c *rcconsumer.Consumer }
 
-func (h *busyHook) ask() {
+func (h *reentrantHook) callConsumer() {
 	if h.c != nil {
 		h.c.Positions()
 		h.c.BufferedFetchRecords()
 	}
 }
 
-func (h *busyHook) OnAbortedBatch(string, int32, rcconsumer.BatchInfo) { h.ask() }
-func (h *busyHook) OnFetchError(string, int32, error)                  { h.ask() }
-func (h *busyHook) OnOffsetReset(string, int32, int64, int64)          { h.ask() }
-func (h *busyHook) OnFetchRecordBuffered(*kgo.Record)                  { h.ask() }
-func (h *busyHook) OnFetchRecordUnbuffered(*kgo.Record, bool)          { h.ask() }
+func (h *reentrantHook) OnAbortedBatch(string, int32, rcconsumer.BatchInfo) { h.callConsumer() }
+func (h *reentrantHook) OnFetchError(string, int32, error)                  { h.callConsumer() }
+func (h *reentrantHook) OnOffsetReset(string, int32, int64, int64)          { h.callConsumer() }
+func (h *reentrantHook) OnFetchRecordBuffered(*kgo.Record)                  { h.callConsumer() }
+func (h *reentrantHook) OnFetchRecordUnbuffered(*kgo.Record, bool)          { h.callConsumer() }
 
 // callRandomMethod calls a random method that changes or inspects the assignment.
-func anything(c *rcconsumer.Consumer, rnd *rand.Rand) {
+func callRandomMethod(c *rcconsumer.Consumer, rnd *rand.Rand) {
 	name := modelTopics[rnd.IntN(len(modelTopics))]
 	id := rnd.Int32N(4)
 	list := map[string][]int32{name: {id}}
@@ -68,38 +68,38 @@ func anything(c *rcconsumer.Consumer, rnd *rand.Rand) {
 func TestCloseDuringConcurrentCalls(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inWorld(t, 2, 1, func(t *testing.T, w *world) {
+			withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
 				for i, name := range modelTopics {
-					require.NoError(t, w.CreateTopic(name, int32(i+1), nil))
-					w.fill(name, 0, 0, 9)
-					w.transact(name, false, records(name, int32(i), []string{"x", "y"}))
+					require.NoError(t, env.CreateTopic(name, int32(i+1), nil))
+					env.produceLabelled(name, 0, 0, 9)
+					env.produceTxn(name, false, records(name, int32(i), []string{"x", "y"}))
 				}
-				hook := &busyHook{}
-				c := w.consumer(kgo.WithHooks(hook), kgo.MetadataMaxAge(100*time.Millisecond),
+				hook := &reentrantHook{}
+				c := env.consumer(kgo.WithHooks(hook), kgo.MetadataMaxAge(100*time.Millisecond),
 					kgo.FetchMaxWait(20*time.Millisecond), rcconsumer.BufferBytes(2000))
 				hook.c = c
-				var users sync.WaitGroup
-				for user := range uint64(8) {
-					users.Go(func() {
-						rnd := rand.New(rand.NewPCG(seed, user))
+				var workers sync.WaitGroup
+				for worker := range uint64(8) {
+					workers.Go(func() {
+						rnd := rand.New(rand.NewPCG(seed, worker))
 						for range 300 {
-							anything(c, rnd)
+							callRandomMethod(c, rnd)
 							time.Sleep(time.Duration(rnd.IntN(3)) * time.Millisecond)
 						}
 					})
 				}
-				users.Go(func() {
+				workers.Go(func() {
 					for n := range int32(20) {
-						require.NoError(t, w.MoveTopicPartition(modelTopics[n%3], 0, n%2))
+						require.NoError(t, env.MoveTopicPartition(modelTopics[n%3], 0, n%2))
 						time.Sleep(10 * time.Millisecond)
 					}
 				})
 				time.Sleep(200 * time.Millisecond)
 				c.Close()
-				users.Wait()
+				workers.Wait()
 				require.Zero(t, c.BufferedFetchRecords())
 				require.Zero(t, c.BufferedFetchBytes())
-				require.Zero(t, w.during(time.Minute), "fetches after Close")
+				require.Zero(t, env.fetchesDuring(time.Minute), "fetches after Close")
 			})
 		})
 	}

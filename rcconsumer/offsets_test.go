@@ -17,7 +17,7 @@ import (
 
 // singleRecordBatches returns a log with one batch per offset, so that a
 // response can start at any offset.
-func singles(first, last int64) batchtest.Log {
+func singleRecordBatches(first, last int64) batchtest.Log {
 	var log batchtest.Log
 	for o := first; o <= last; o++ {
 		log = append(log, batchtest.Data(o, o))
@@ -27,28 +27,28 @@ func singles(first, last int64) batchtest.Log {
 
 // stubDefaultLog stubs partition 0 with log start offset 10, LSO 40 and high
 // watermark 50.
-func forgeRange(w *world) *forged {
-	f := w.forge(0, singles(10, 39)...)
-	w.change(func() { f.start, f.lso, f.hw = 10, 40, 50 })
-	return f
+func stubDefaultLog(env *testEnv) *stubPartition {
+	stub := env.stub(0, singleRecordBatches(10, 39)...)
+	env.update(func() { stub.start, stub.lso, stub.hw = 10, 40, 50 })
+	return stub
 }
 
 // firstFetchOffset returns the first in-range fetch offset of a Consumer, or of
 // a kgo.Client if useKgo is set.
-func firstAsk(t *testing.T, plain bool, opts ...kgo.Opt) (offset int64) {
+func firstFetchOffset(t *testing.T, useKgo bool, opts ...kgo.Opt) (offset int64) {
 	t.Helper()
-	makeWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := forgeRange(w)
-		if plain {
-			w.client(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
+	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		if useKgo {
+			env.kgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
 		} else {
-			w.consumer(opts...)
+			env.consumer(opts...)
 		}
 		offset = -1
 		eventually(t, "a fetch within the log", func() bool {
-			for _, a := range w.asks(f) {
-				if offset < 0 && a.offset >= f.start && a.offset <= f.hw {
-					offset = a.offset
+			for _, pf := range env.fetchesOf(stub) {
+				if offset < 0 && pf.offset >= stub.start && pf.offset <= stub.hw {
+					offset = pf.offset
 				}
 			}
 			return offset >= 0
@@ -88,13 +88,13 @@ func TestStartOffsets(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			require.Equal(t, test.want, firstAsk(t, false, startFrom(test.offset)))
-			theirs := firstAsk(t, true, startFrom(test.offset))
+			require.Equal(t, test.want, firstFetchOffset(t, false, startFrom(test.offset)))
+			ref := firstFetchOffset(t, true, startFrom(test.offset))
 			if test.differs != "" {
-				require.NotEqual(t, test.want, theirs, "this difference from kgo no longer exists: %s", test.differs)
+				require.NotEqual(t, test.want, ref, "this difference from kgo no longer exists: %s", test.differs)
 				return
 			}
-			require.Equal(t, test.want, theirs, "kgo")
+			require.Equal(t, test.want, ref, "kgo")
 		})
 	}
 }
@@ -117,17 +117,17 @@ func TestStartOptionPrecedenceMatchesKgo(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			opts := append([]kgo.Opt{kgo.ConsumeTopics(topic)}, test.opts...)
 			t.Parallel()
-			require.Equal(t, test.want, firstAsk(t, false, opts...))
-			require.Equal(t, test.want, firstAsk(t, true, opts...), "kgo")
+			require.Equal(t, test.want, firstFetchOffset(t, false, opts...))
+			require.Equal(t, test.want, firstFetchOffset(t, true, opts...), "kgo")
 		})
 	}
 }
 
 // resetResult describes how a client handled OFFSET_OUT_OF_RANGE.
-type loss struct {
-	asked  int64 // first in-range fetch offset
-	lost   *kgo.ErrDataLoss
-	failed bool // whether a poll returned OFFSET_OUT_OF_RANGE
+type resetResult struct {
+	resumedAt  int64 // first in-range fetch offset
+	lost       *kgo.ErrDataLoss
+	outOfRange bool // whether a poll returned OFFSET_OUT_OF_RANGE
 }
 
 // poller is implemented by kgo.Client and Consumer.
@@ -137,52 +137,52 @@ type poller interface {
 
 // runOutOfRange consumes up to offset 40, changes the log's range to [start,
 // end), and returns the client's reaction.
-func lose(t *testing.T, plain bool, start, end int64, opts ...kgo.Opt) (l loss, moves [][2]int64) {
+func runOutOfRange(t *testing.T, useKgo bool, start, end int64, opts ...kgo.Opt) (l resetResult, resets [][2]int64) {
 	t.Helper()
-	makeWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, singles(10, 39)...)
-		f.start = 10
+	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, singleRecordBatches(10, 39)...)
+		stub.start = 10
 		opts = append(opts, startAt(10))
 		var c poller
 		var hook resetHook
-		if plain {
-			c = w.client(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500*time.Millisecond))...)
+		if useKgo {
+			c = env.kgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500*time.Millisecond))...)
 		} else {
-			c = w.consumer(append(opts, rcconsumer.WithHooks(&hook))...)
+			c = env.consumer(append(opts, rcconsumer.WithHooks(&hook))...)
 		}
 		for next := int64(10); next < 40; {
 			c.PollFetches(t.Context()).EachRecord(func(r *kgo.Record) { next = r.Offset + 1 })
 		}
-		asked := len(w.asks(f))
-		w.change(func() {
-			f.start, f.lso, f.hw = start, end, end
-			f.log = singles(start, end-1)
+		before := len(env.fetchesOf(stub))
+		env.update(func() {
+			stub.start, stub.lso, stub.hw = start, end, end
+			stub.log = singleRecordBatches(start, end-1)
 		})
-		l.asked = -1
-		until := time.Now().Add(10 * time.Second)
-		for time.Now().Before(until) && (l.asked < 0 || l.lost == nil) {
+		l.resumedAt = -1
+		deadline := time.Now().Add(10 * time.Second)
+		for time.Now().Before(deadline) && (l.resumedAt < 0 || l.lost == nil) {
 			ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
 			for _, e := range c.PollFetches(ctx).Errors() {
-				l.failed = l.failed || errors.Is(e.Err, kerr.OffsetOutOfRange)
-				if !errors.As(e.Err, &l.lost) && l.failed {
-					until = time.Now()
+				l.outOfRange = l.outOfRange || errors.Is(e.Err, kerr.OffsetOutOfRange)
+				if !errors.As(e.Err, &l.lost) && l.outOfRange {
+					deadline = time.Now()
 				}
 			}
 			cancel()
-			for _, a := range w.asks(f)[asked:] {
-				if l.asked < 0 && a.offset >= start && a.offset <= end {
-					l.asked = a.offset
+			for _, pf := range env.fetchesOf(stub)[before:] {
+				if l.resumedAt < 0 && pf.offset >= start && pf.offset <= end {
+					l.resumedAt = pf.offset
 				}
 			}
 		}
-		moves = hook.all()
-		if c, ok := c.(*rcconsumer.Consumer); ok && l.asked >= 0 {
+		resets = hook.all()
+		if c, ok := c.(*rcconsumer.Consumer); ok && l.resumedAt >= 0 {
 			eventually(t, "the new end offsets", func() bool {
 				return position(c).HighWatermark == end && position(c).LastStableOffset == end
 			})
 		}
 	})
-	return l, moves
+	return l, resets
 }
 
 // Sources: twmb/franz-go#621, #628 and #1428 (truncation), tulios/kafkajs#1144
@@ -212,16 +212,16 @@ func TestOutOfRangeResetMatchesKgo(t *testing.T) {
 		for _, b := range bounds {
 			t.Run(policy.name+"/"+b.name, func(t *testing.T) {
 				t.Parallel()
-				ours, moves := lose(t, false, b.start, b.end, policy.opts...)
-				theirs, _ := lose(t, true, b.start, b.end, policy.opts...)
-				require.GreaterOrEqual(t, ours.asked, b.start)
-				require.Equal(t, theirs.asked, ours.asked)
-				require.Equal(t, b.lost, theirs.lost != nil)
+				ours, resets := runOutOfRange(t, false, b.start, b.end, policy.opts...)
+				ref, _ := runOutOfRange(t, true, b.start, b.end, policy.opts...)
+				require.GreaterOrEqual(t, ours.resumedAt, b.start)
+				require.Equal(t, ref.resumedAt, ours.resumedAt)
+				require.Equal(t, b.lost, ref.lost != nil)
 				require.Equal(t, b.lost, ours.lost != nil)
 				if b.lost {
-					require.Equal(t, [2]int64{theirs.lost.ConsumedTo, theirs.lost.ResetTo}, [2]int64{ours.lost.ConsumedTo, ours.lost.ResetTo})
+					require.Equal(t, [2]int64{ref.lost.ConsumedTo, ref.lost.ResetTo}, [2]int64{ours.lost.ConsumedTo, ours.lost.ResetTo})
 				}
-				require.Equal(t, [][2]int64{{40, ours.asked}}, moves)
+				require.Equal(t, [][2]int64{{40, ours.resumedAt}}, resets)
 			})
 		}
 	}
@@ -233,28 +233,28 @@ func TestNoResetOffsetFailsOnceAndStops(t *testing.T) {
 		start, end int64
 	}{{"beyond the end", 10, 30}, {"below the start", 45, 50}} {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, singles(10, 39)...)
-				f.start = 10
-				c := w.consumer(startAt(10), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, singleRecordBatches(10, 39)...)
+				stub.start = 10
+				c := env.consumer(startAt(10), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
 				readOffsets(t, c, 30)
 				change := func(start, end int64) {
-					w.change(func() { f.start, f.lso, f.hw, f.log = start, end, end, singles(start, end-1) })
+					env.update(func() { stub.start, stub.lso, stub.hw, stub.log = start, end, end, singleRecordBatches(start, end-1) })
 				}
 				change(test.start, test.end)
 				for range 2 { // the second time after SetOffsets
-					e := failed(t, c)
+					e := pollError(t, c)
 					require.ErrorIs(t, e.Err, kerr.OffsetOutOfRange)
 					var out *rcconsumer.OffsetOutOfRangeError
 					require.ErrorAs(t, e.Err, &out)
 					require.Equal(t, rcconsumer.OffsetOutOfRangeError{Topic: topic, Offset: 40, Start: test.start, End: test.end}, *out)
-					silent(t, c, 10*time.Second)
-					require.Zero(t, w.during(time.Minute))
+					requireEmptyPoll(t, c, 10*time.Second)
+					require.Zero(t, env.fetchesDuring(time.Minute))
 					seek(c, 40)
 				}
-				require.ErrorIs(t, failed(t, c).Err, kerr.OffsetOutOfRange)
+				require.ErrorIs(t, pollError(t, c).Err, kerr.OffsetOutOfRange)
 				seek(c, test.start)
-				require.Equal(t, span(test.start, test.end-1), readOffsets(t, c, int(test.end-test.start)))
+				require.Equal(t, offsetRange(test.start, test.end-1), readOffsets(t, c, int(test.end-test.start)))
 			})
 		})
 	}
@@ -263,36 +263,36 @@ func TestNoResetOffsetFailsOnceAndStops(t *testing.T) {
 // A reset would skip or repeat records. Source: redpanda#1574, where the broker
 // checked the range against the LSO.
 func TestSpuriousOutOfRangeDoesNotReset(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := forgeRange(w)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
 		var hook resetHook
-		c := w.consumer(startAt(10), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
-		require.Equal(t, span(10, 39), readOffsets(t, c, 30))
-		refused := 0
-		w.change(func() {
-			f.script = func(a ask) *kmsg.FetchResponseTopicPartition {
-				if a.offset != 40 || refused == 6 {
+		c := env.consumer(startAt(10), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		require.Equal(t, offsetRange(10, 39), readOffsets(t, c, 30))
+		rejected := 0
+		env.update(func() {
+			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+				if pf.offset != 40 || rejected == 6 {
 					return nil
 				}
-				refused++
-				return failure(kerr.OffsetOutOfRange)
+				rejected++
+				return errorPartition(kerr.OffsetOutOfRange)
 			}
 		})
-		silent(t, c, 20*time.Second)
-		w.change(func() { f.log, f.lso = append(f.log, singles(40, 49)...), 50 })
-		require.Equal(t, span(40, 49), readOffsets(t, c, 10))
+		requireEmptyPoll(t, c, 20*time.Second)
+		env.update(func() { stub.log, stub.lso = append(stub.log, singleRecordBatches(40, 49)...), 50 })
+		require.Equal(t, offsetRange(40, 49), readOffsets(t, c, 10))
 		require.Empty(t, hook.all())
-		require.Equal(t, 6, refused)
+		require.Equal(t, 6, rejected)
 	})
 }
 
 func TestSpuriousOutOfRangeBacksOff(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := forgeRange(w)
-		f.script = func(ask) *kmsg.FetchResponseTopicPartition { return failure(kerr.OffsetOutOfRange) }
-		c := w.consumer(startAt(20))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		stub.handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition { return errorPartition(kerr.OffsetOutOfRange) }
+		c := env.consumer(startAt(20))
 		time.Sleep(10 * time.Second)
-		require.LessOrEqual(t, w.during(10*time.Second), 6)
+		require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 6)
 		require.Equal(t, int64(20), position(c).Next)
 	})
 }
@@ -302,11 +302,11 @@ func TestSpuriousOutOfRangeBacksOff(t *testing.T) {
 func TestListOffsetsRetriesWithIsolationLevel(t *testing.T) {
 	for _, uncommitted := range []bool{false, true} {
 		t.Run(map[bool]string{false: "read_committed", true: "read_uncommitted"}[uncommitted], func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				forgeRange(w)
-				refuse := 5
-				w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
-					if refuse--; refuse >= 0 {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stubDefaultLog(env)
+				reject := 5
+				env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+					if reject--; reject >= 0 {
 						resp.Topics[0].Partitions[0].ErrorCode = kerr.OffsetNotAvailable.Code
 					}
 				}
@@ -314,12 +314,12 @@ func TestListOffsetsRetriesWithIsolationLevel(t *testing.T) {
 				if uncommitted {
 					opts, want, level = append(opts, rcconsumer.ReadUncommitted()), 50, 0
 				}
-				c := w.consumer(opts...)
-				untilNext(t, c, want)
+				c := env.consumer(opts...)
+				waitForPosition(t, c, want)
 				require.Empty(t, c.PollFetches(noWait))
-				w.mu.Lock()
-				defer w.mu.Unlock()
-				for _, l := range w.lists {
+				env.mu.Lock()
+				defer env.mu.Unlock()
+				for _, l := range env.listOffsets {
 					require.Equal(t, level, l.IsolationLevel)
 				}
 			})
@@ -328,63 +328,63 @@ func TestListOffsetsRetriesWithIsolationLevel(t *testing.T) {
 }
 
 func TestNonRetriableListOffsetsErrorIsReturned(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		forgeRange(w)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
 		denied := true
-		w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+		env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 			if denied {
 				resp.Topics[0].Partitions[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
 			}
 		}
-		c := w.consumer(startFrom(kgo.NewOffset().AtEnd().Relative(-5)))
+		c := env.consumer(startFrom(kgo.NewOffset().AtEnd().Relative(-5)))
 		for range 2 {
-			require.ErrorIs(t, failed(t, c).Err, kerr.TopicAuthorizationFailed)
+			require.ErrorIs(t, pollError(t, c).Err, kerr.TopicAuthorizationFailed)
 			require.Equal(t, int64(-1), position(c).Next, "the position is still unknown")
 		}
 		before := 0
-		w.see(func() { before = len(w.lists) })
+		env.locked(func() { before = len(env.listOffsets) })
 		time.Sleep(20 * time.Second)
-		w.see(func() {
-			require.LessOrEqual(t, len(w.lists)-before, 12+8, "requests for the start offset plus end offset refreshes")
+		env.locked(func() {
+			require.LessOrEqual(t, len(env.listOffsets)-before, 12+8, "requests for the start offset plus end offset refreshes")
 			denied = false
 		})
-		require.Equal(t, span(35, 39), readPast(t, c, 5))
+		require.Equal(t, offsetRange(35, 39), readIgnoringErrors(t, c, 5))
 	})
 }
 
 // Source: KAFKA-7703, where a stale ListOffsets response overwrote a newer
 // position.
 func TestSeekOverridesInFlightListOffsets(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		forgeRange(w)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
 		var c *rcconsumer.Consumer
-		w.editList = func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse) {
+		env.editListOffsets = func(*kmsg.ListOffsetsRequest, *kmsg.ListOffsetsResponse) {
 			if c != nil {
 				seek(c, 38)
 				c = nil
 			}
 		}
-		w.mu.Lock() // blocks the response until c is set
-		cons := w.consumer(startFrom(kgo.NewOffset().AtStart()))
+		env.mu.Lock() // blocks the response until c is set
+		cons := env.consumer(startFrom(kgo.NewOffset().AtStart()))
 		c = cons
-		w.mu.Unlock()
-		require.Equal(t, span(38, 39), readOffsets(t, cons, 2))
-		silent(t, cons, 5*time.Second)
+		env.mu.Unlock()
+		require.Equal(t, offsetRange(38, 39), readOffsets(t, cons, 2))
+		requireEmptyPoll(t, cons, 5*time.Second)
 	})
 }
 
 func TestSetOffsetsIgnoresInvalidTargets(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		forgeRange(w)
-		c := w.consumer(startAt(20))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
+		c := env.consumer(startAt(20))
 		readOffsets(t, c, 20)
 		seek(c, -1)
 		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {7: {Offset: 1}}, "other": {0: {Offset: 1}}})
-		silent(t, c, 5*time.Second)
+		requireEmptyPoll(t, c, 5*time.Second)
 		require.Equal(t, int64(40), position(c).Next)
 		require.Len(t, c.Positions(), 1)
 		seek(c, 10)
 		require.Equal(t, int64(10), position(c).Next)
-		require.Equal(t, span(10, 39), readOffsets(t, c, 30))
+		require.Equal(t, offsetRange(10, 39), readOffsets(t, c, 30))
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-func group(opts ...kgo.Opt) []kgo.Opt {
+func groupOpts(opts ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics("x")}, opts...)
 }
 
@@ -25,19 +25,19 @@ func TestNewRejectsUnsupportedOptions(t *testing.T) {
 		name string
 		opts []kgo.Opt
 	}{
-		{"rcconsumer.OnPartitionsAssigned", group(kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) {}))},
-		{"rcconsumer.OnPartitionsRevoked", group(kgo.OnPartitionsRevoked(func(context.Context, *kgo.Client, map[string][]int32) {}))},
-		{"rcconsumer.OnPartitionsLost", group(kgo.OnPartitionsLost(func(context.Context, *kgo.Client, map[string][]int32) {}))},
-		{"rcconsumer.OnPartitionsCallbackBlocked", group(kgo.OnPartitionsCallbackBlocked(func(context.Context, *kgo.Client) {}))},
-		{"rcconsumer.OnOffsetsFetched", group(kgo.OnOffsetsFetched(func(context.Context, *kgo.Client, *kmsg.OffsetFetchResponse) error { return nil }))},
-		{"rcconsumer.AutoCommitCallback", group(kgo.AutoCommitCallback(
+		{"rcconsumer.OnPartitionsAssigned", groupOpts(kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) {}))},
+		{"rcconsumer.OnPartitionsRevoked", groupOpts(kgo.OnPartitionsRevoked(func(context.Context, *kgo.Client, map[string][]int32) {}))},
+		{"rcconsumer.OnPartitionsLost", groupOpts(kgo.OnPartitionsLost(func(context.Context, *kgo.Client, map[string][]int32) {}))},
+		{"rcconsumer.OnPartitionsCallbackBlocked", groupOpts(kgo.OnPartitionsCallbackBlocked(func(context.Context, *kgo.Client) {}))},
+		{"rcconsumer.OnOffsetsFetched", groupOpts(kgo.OnOffsetsFetched(func(context.Context, *kgo.Client, *kmsg.OffsetFetchResponse) error { return nil }))},
+		{"rcconsumer.AutoCommitCallback", groupOpts(kgo.AutoCommitCallback(
 			func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}))},
 		{"group callback", []kgo.Opt{rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {})}},
 		{"autocommit", []kgo.Opt{rcconsumer.AutoCommitCallback(
 			func(*rcconsumer.Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {})}},
 		{"autocommit", []kgo.Opt{kgo.AutoCommitMarks()}},
-		{"marked autocommitting", group(kgo.AutoCommitMarks(), kgo.DisableAutoCommit())},
-		{"direct-partition", group(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"y": {0: kgo.NewOffset()}}))},
+		{"marked autocommitting", groupOpts(kgo.AutoCommitMarks(), kgo.DisableAutoCommit())},
+		{"direct-partition", groupOpts(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"y": {0: kgo.NewOffset()}}))},
 		{"ShareGroup", []kgo.Opt{kgo.ShareGroup("g"), kgo.ConsumeTopics("x")}},
 
 		{"BufferBytes", []kgo.Opt{rcconsumer.BufferBytes(0)}},
@@ -63,10 +63,10 @@ func TestNewRejectsUnsupportedOptions(t *testing.T) {
 }
 
 func TestConsumerOptionsAreNoOpsForKgo(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		plain := w.client()
-		ours := w.client(
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		plain := env.kgoClient()
+		ours := env.kgoClient(
 			rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&resetHook{}),
 			rcconsumer.WithSlog(slog.New(slog.DiscardHandler)), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail),
 			rcconsumer.CommitThroughMarkers(false), rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {}),
@@ -78,15 +78,15 @@ func TestConsumerOptionsAreNoOpsForKgo(t *testing.T) {
 }
 
 func TestFetchOptionsOverrideDefaults(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 4))
-		c := w.consumer(startAt(0), kgo.FetchMaxWait(1700*time.Millisecond), kgo.FetchMinBytes(3),
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 4))
+		c := env.consumer(startAt(0), kgo.FetchMaxWait(1700*time.Millisecond), kgo.FetchMinBytes(3),
 			kgo.FetchMaxBytes(77777), kgo.FetchMaxPartitionBytes(777))
 		readOffsets(t, c, 5)
-		require.Equal(t, int32(1700), w.asks(f)[0].wait)
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		req := w.fetches[0].req
+		require.Equal(t, int32(1700), env.fetchesOf(stub)[0].maxWait)
+		env.mu.Lock()
+		defer env.mu.Unlock()
+		req := env.fetches[0].req
 		require.Equal(t, []int32{3, 77777, 777}, []int32{req.MinBytes, req.MaxBytes, req.Topics[0].Partitions[0].PartitionMaxBytes})
 	})
 }
@@ -102,10 +102,10 @@ func TestOptionParsingLeaksNoGoroutines(t *testing.T) {
 }
 
 func TestKgoHooksFireOnceForUnderlyingClient(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		hook := counter{written: make(map[int16]int)}
-		c := w.consumer(startAt(0), kgo.WithHooks(&hook))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		hook := countingHook{written: make(map[int16]int)}
+		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
 		readOffsets(t, c, 5)
 		inner := c.Kgo()
 		hook.locked(func() { require.Equal(t, 1, hook.started) }) // kgo's Close polls once more
@@ -115,25 +115,25 @@ func TestKgoHooksFireOnceForUnderlyingClient(t *testing.T) {
 		defer hook.mu.Unlock()
 		require.Equal(t, []*kgo.Client{inner}, hook.created)
 		require.Equal(t, []*kgo.Client{inner}, hook.closed)
-		require.Equal(t, 5, hook.in)
+		require.Equal(t, 5, hook.buffered)
 		written := hook.written[int16(kmsg.Fetch)]
-		require.Contains(t, []int{w.count(), w.count() + 1}, written, "Close may cancel one Fetch before the broker receives it")
+		require.Contains(t, []int{env.fetchCount(), env.fetchCount() + 1}, written, "Close may cancel one Fetch before the broker receives it")
 	})
 }
 
 // bothHooks implements hooks of both kgo and rcconsumer.
 type bothHooks struct {
-	counter
+	countingHook
 	resetHook
 }
 
 func TestKgoWithHooksRegistersConsumerHooks(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := forgeRange(w)
-		hook := bothHooks{counter: counter{written: make(map[int16]int)}}
-		c := w.consumer(startAt(5), kgo.WithHooks(&hook))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		hook := bothHooks{countingHook: countingHook{written: make(map[int16]int)}}
+		c := env.consumer(startAt(5), kgo.WithHooks(&hook))
 		readOffsets(t, c, 30)
-		require.Equal(t, [][2]int64{{5, f.start}}, hook.all())
+		require.Equal(t, [][2]int64{{5, stub.start}}, hook.all())
 		require.Len(t, hook.created, 1)
 	})
 }
@@ -141,26 +141,26 @@ func TestKgoWithHooksRegistersConsumerHooks(t *testing.T) {
 // If the underlying kgo client consumed, the broker would see fetch sessions,
 // concurrent Fetch requests and extra ListOffsets requests.
 func TestUnderlyingClientDoesNotFetch(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		forgeRange(w)
-		w.forge(1, batchtest.Data(0, 4))
-		hook := counter{written: make(map[int16]int)}
-		c := w.consumer(kgo.ConsumeTopics(topic), kgo.WithHooks(&hook))
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
+		env.stub(1, batchtest.Data(0, 4))
+		hook := countingHook{written: make(map[int16]int)}
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.WithHooks(&hook))
 		require.Len(t, read(t, c, 35), 35)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		fs := c.Kgo().PollFetches(ctx) // polling the client directly must not start a fetch
 		require.Zero(t, fs.NumRecords())
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		require.Equal(t, 1, w.most)
-		for _, f := range w.fetches {
+		env.mu.Lock()
+		defer env.mu.Unlock()
+		require.Equal(t, 1, env.maxInFlight)
+		for _, f := range env.fetches {
 			require.Equal(t, []int32{0, -1}, []int32{f.req.SessionID, f.req.SessionEpoch})
 			require.Equal(t, int8(1), f.req.IsolationLevel)
 		}
-		require.LessOrEqual(t, len(w.lists), 4, "at most one start and end lookup per partition")
+		require.LessOrEqual(t, len(env.listOffsets), 4, "at most one start and end lookup per partition")
 		hook.locked(func() {
-			require.Equal(t, len(w.lists), hook.written[int16(kmsg.ListOffsets)])
+			require.Equal(t, len(env.listOffsets), hook.written[int16(kmsg.ListOffsets)])
 			require.Zero(t, hook.written[int16(kmsg.OffsetForLeaderEpoch)])
 		})
 	})
@@ -169,8 +169,8 @@ func TestUnderlyingClientDoesNotFetch(t *testing.T) {
 func TestLogsGoToSlogOrKgoLogger(t *testing.T) {
 	for _, name := range []string{"slog", "kgo"} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				forgeRange(w)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stubDefaultLog(env)
 				var out lockedBuilder
 				opts := []kgo.Opt{startAt(5)}
 				if name == "slog" {
@@ -178,7 +178,7 @@ func TestLogsGoToSlogOrKgoLogger(t *testing.T) {
 				} else {
 					opts = append(opts, kgo.WithLogger(kgo.BasicLogger(&out, kgo.LogLevelWarn, nil)))
 				}
-				c := w.consumer(opts...)
+				c := env.consumer(opts...)
 				readOffsets(t, c, 30)
 				require.Contains(t, out.String(), "moved to another offset")
 			})
@@ -187,11 +187,11 @@ func TestLogsGoToSlogOrKgoLogger(t *testing.T) {
 }
 
 func TestCustomDecompressor(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4).Codec(batchtest.Gzip))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4).Codec(batchtest.Gzip))
 		d := &countingDecompressor{inner: kgo.DefaultDecompressor()}
-		c := w.consumer(startAt(0), kgo.WithDecompressor(d))
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
+		c := env.consumer(startAt(0), kgo.WithDecompressor(d))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 		require.Equal(t, 1, d.calls)
 	})
 }
@@ -208,7 +208,7 @@ func (d *countingDecompressor) Decompress(src []byte, codec kgo.CompressionCodec
 
 // lockedBuilder is a strings.Builder that is safe for concurrent use.
 type lockedBuilder struct {
-	counter
+	countingHook
 	b strings.Builder
 }
 

@@ -18,8 +18,8 @@ import (
 )
 
 // always returns a handler that responds to every fetch with a copy of sp.
-func always(sp *kmsg.FetchResponseTopicPartition) func(ask) *kmsg.FetchResponseTopicPartition {
-	return func(ask) *kmsg.FetchResponseTopicPartition {
+func always(sp *kmsg.FetchResponseTopicPartition) func(partitionFetch) *kmsg.FetchResponseTopicPartition {
+	return func(partitionFetch) *kmsg.FetchResponseTopicPartition {
 		again := *sp
 		return &again
 	}
@@ -31,78 +31,80 @@ func TestSteadyStatesDoNotBusyLoop(t *testing.T) {
 	tests := []struct {
 		name   string
 		start  int64
-		script func(ask) *kmsg.FetchResponseTopicPartition
+		script func(partitionFetch) *kmsg.FetchResponseTopicPartition
 		most   int // fetches in 10 s
 	}{
 		{"idle at the end", 40, nil, 21},
 		{"blocked by an open transaction", 40, nil, 21},
-		{"immediate empty response above the LSO", 45, always(nothing(40, 50)), 25},
-		{"immediate empty response at the end", 40, always(nothing(40, 40)), 25},
-		{"immediate empty response below the end", 20, always(nothing(40, 40)), 25},
-		{"immediate empty response without end offsets", 20, always(nothing(-1, -1)), 25},
-		{"out of range", 20, always(failure(kerr.OffsetOutOfRange)), 10},
-		{"not the leader", 20, always(failure(kerr.NotLeaderForPartition)), 10},
-		{"unknown leader epoch", 20, always(failure(kerr.UnknownLeaderEpoch)), 10},
-		{"unknown topic ID", 20, always(failure(kerr.UnknownTopicID)), 10},
-		{"storage error", 20, always(failure(kerr.KafkaStorageError)), 10},
-		{"not authorized", 20, always(failure(kerr.TopicAuthorizationFailed)), 10},
-		{"corrupt", 20, always(failure(kerr.CorruptMessage)), 10},
+		{"immediate empty response above the LSO", 45, always(emptyPartition(40, 50)), 25},
+		{"immediate empty response at the end", 40, always(emptyPartition(40, 40)), 25},
+		{"immediate empty response below the end", 20, always(emptyPartition(40, 40)), 25},
+		{"immediate empty response without end offsets", 20, always(emptyPartition(-1, -1)), 25},
+		{"out of range", 20, always(errorPartition(kerr.OffsetOutOfRange)), 10},
+		{"not the leader", 20, always(errorPartition(kerr.NotLeaderForPartition)), 10},
+		{"unknown leader epoch", 20, always(errorPartition(kerr.UnknownLeaderEpoch)), 10},
+		{"unknown topic ID", 20, always(errorPartition(kerr.UnknownTopicID)), 10},
+		{"storage error", 20, always(errorPartition(kerr.KafkaStorageError)), 10},
+		{"not authorized", 20, always(errorPartition(kerr.TopicAuthorizationFailed)), 10},
+		{"corrupt", 20, always(errorPartition(kerr.CorruptMessage)), 10},
 		{"only a truncated batch", 20, always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), 10},
 		{"only batches below the fetch offset", 20, always(batchtest.Log{batchtest.Data(0, 9)}.Partition(nil)), 10},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := forgeRange(w)
-				f.script = test.script
-				w.consumer(startAt(test.start))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := stubDefaultLog(env)
+				stub.handler = test.script
+				env.consumer(startAt(test.start))
 				time.Sleep(10 * time.Second)
-				require.LessOrEqual(t, w.during(10*time.Second), test.most)
-				require.Positive(t, w.during(20*time.Second), "the consumer must keep fetching")
-				w.mu.Lock()
-				defer w.mu.Unlock()
-				require.LessOrEqual(t, w.metadata, 60, "Metadata requests in 40 s")
-				require.LessOrEqual(t, len(w.lists), 90+20, "ListOffsets requests in 40 s: three per reset attempt, plus end offset refreshes")
+				require.LessOrEqual(t, env.fetchesDuring(10*time.Second), test.most)
+				require.Positive(t, env.fetchesDuring(20*time.Second), "the consumer must keep fetching")
+				env.mu.Lock()
+				defer env.mu.Unlock()
+				require.LessOrEqual(t, env.metadataRequests, 60, "Metadata requests in 40 s")
+				require.LessOrEqual(t, len(env.listOffsets), 90+20, "ListOffsets requests in 40 s: three per reset attempt, plus end offset refreshes")
 			})
 		})
 	}
 }
 
 func TestDialFailuresBackOff(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		forgeRange(w)
-		var refuse atomic.Bool
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
+		var reject atomic.Bool
 		var dials atomic.Int64
-		c := w.consumer(startAt(10), kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
+		c := env.consumer(startAt(10), kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
 			dials.Add(1)
-			if refuse.Load() {
+			if reject.Load() {
 				return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
 			}
-			conn, err := w.net.DialContext(ctx, network, host)
+			conn, err := env.net.DialContext(ctx, network, host)
 			if err != nil {
 				return nil, err
 			}
-			return &mortal{Conn: conn, dead: &refuse}, nil
+			return &killableConn{Conn: conn, dead: &reject}, nil
 		}))
 		readOffsets(t, c, 30)
-		refuse.Store(true)
+		reject.Store(true)
 		time.Sleep(10 * time.Second)
 		before := dials.Load()
-		silent(t, c, 30*time.Second)
+		requireEmptyPoll(t, c, 30*time.Second)
 		require.LessOrEqual(t, dials.Load()-before, int64(120))
-		refuse.Store(false)
-		w.change(func() { w.forged[0].log, w.forged[0].lso = append(w.forged[0].log, singles(40, 49)...), 50 })
-		require.Equal(t, span(40, 49), readOffsets(t, c, 10))
+		reject.Store(false)
+		env.update(func() {
+			env.stubs[0].log, env.stubs[0].lso = append(env.stubs[0].log, singleRecordBatches(40, 49)...), 50
+		})
+		require.Equal(t, offsetRange(40, 49), readOffsets(t, c, 10))
 	})
 }
 
 // killableConn is a connection that fails while dead is set.
-type mortal struct {
+type killableConn struct {
 	net.Conn
 	dead *atomic.Bool
 }
 
-func (m *mortal) Read(b []byte) (int, error) {
+func (m *killableConn) Read(b []byte) (int, error) {
 	n, err := m.Conn.Read(b)
 	if m.dead.Load() {
 		return 0, net.ErrClosed
@@ -110,7 +112,7 @@ func (m *mortal) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (m *mortal) Write(b []byte) (int, error) {
+func (m *killableConn) Write(b []byte) (int, error) {
 	if m.dead.Load() {
 		return 0, net.ErrClosed
 	}
@@ -120,10 +122,10 @@ func (m *mortal) Write(b []byte) (int, error) {
 // A Fetch sent during the throttle time would wait inside kgo and block all
 // other requests to that broker. Source: KIP-219.
 func TestFetchHonoursThrottleTime(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, singles(0, 9)...).batches = 1
-		w.edit = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.ThrottleMillis = 2000 }
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, singleRecordBatches(0, 9)...).maxBatches = 1
+		env.editFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.ThrottleMillis = 2000 }
+		c := env.consumer(startAt(0))
 		for range 10 {
 			readOffsets(t, c, 1)
 			began := time.Now()
@@ -131,50 +133,50 @@ func TestFetchHonoursThrottleTime(t *testing.T) {
 			require.NoError(t, err)
 			require.Less(t, time.Since(began), time.Second)
 		}
-		w.mu.Lock()
-		defer w.mu.Unlock()
+		env.mu.Lock()
+		defer env.mu.Unlock()
 		for i := 1; i < 10; i++ {
-			require.GreaterOrEqual(t, w.fetches[i].at-w.fetches[i-1].at, 2*time.Second)
+			require.GreaterOrEqual(t, env.fetches[i].at-env.fetches[i-1].at, 2*time.Second)
 		}
 	})
 }
 
 func TestFullPartitionBufferDoesNotBusyLoop(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000), batchtest.Data(20, 29).Size(1000)).batches = 1
-		w.forge(1)
-		c := w.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxPartitionBytes(5000))
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000), batchtest.Data(20, 29).Size(1000)).maxBatches = 1
+		env.stub(1)
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxPartitionBytes(5000))
 		time.Sleep(10 * time.Second)
-		require.LessOrEqual(t, w.during(10*time.Second), 25)
-		require.Equal(t, span(0, 29), readOffsets(t, c, 30))
+		require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 25)
+		require.Equal(t, offsetRange(0, 29), readOffsets(t, c, 30))
 	})
 }
 
 func TestFailingPartitionDoesNotSlowOthers(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.script(0, always(failure(kerr.KafkaStorageError)))
-		w.forge(1, singles(0, 199)...).batches = 1
-		c := w.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stubFunc(0, always(errorPartition(kerr.KafkaStorageError)))
+		env.stub(1, singleRecordBatches(0, 199)...).maxBatches = 1
+		c := env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {
 			0: kgo.NewOffset().At(0), 1: kgo.NewOffset().At(0),
 		}}))
 		began := time.Now()
-		require.Equal(t, span(0, 199), readOffsets(t, c, 200))
+		require.Equal(t, offsetRange(0, 199), readOffsets(t, c, 200))
 		require.Less(t, time.Since(began), 2*time.Second)
 	})
 }
 
 func TestIdlePartitionDoesNotSlowOthers(t *testing.T) {
 	for name, idle := range map[string]*kmsg.FetchResponseTopicPartition{
-		"idle": nil, "above the last stable offset": nothing(-1, 5), "at a compacted tail": nothing(10, 10),
+		"idle": nil, "above the last stable offset": emptyPartition(-1, 5), "at a compacted tail": emptyPartition(10, 10),
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 2, func(t *testing.T, w *world) {
-				f := w.forge(0)
+			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0)
 				if idle != nil {
-					f.script = func(ask) *kmsg.FetchResponseTopicPartition { again := *idle; return &again }
+					stub.handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition { again := *idle; return &again }
 				}
-				w.forge(1, singles(0, 499)...).batches = 1
-				c := w.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {
+				env.stub(1, singleRecordBatches(0, 499)...).maxBatches = 1
+				c := env.consumer(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {
 					0: kgo.NewOffset().At(0), 1: kgo.NewOffset().At(0),
 				}}), kgo.FetchMaxPartitionBytes(300))
 				began := time.Now()
@@ -192,15 +194,15 @@ func TestIdlePartitionDoesNotSlowOthers(t *testing.T) {
 
 func TestNoPartitionStarves(t *testing.T) {
 	const partitions, each = 50, 20
-	inWorld(t, 1, partitions, func(t *testing.T, w *world) {
+	withEnv(t, 1, partitions, func(t *testing.T, env *testEnv) {
 		for p := range int32(partitions) {
 			var log batchtest.Log
 			for o := range int64(each) {
 				log = append(log, batchtest.Data(o, o).Size(1000))
 			}
-			w.forge(p, log...)
+			env.stub(p, log...)
 		}
-		c := w.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxBytes(4000))
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxBytes(4000))
 		// Partitions whose start offset resolves first get a head start. Without
 		// polls their buffers fill, and the others are fetched.
 		eventually(t, "every partition to be fetched", func() bool {
@@ -214,7 +216,7 @@ func TestNoPartitionStarves(t *testing.T) {
 		})
 		got := make(map[int32]int)
 		for total := 0; total < partitions*each; {
-			fs := poll(c, patience)
+			fs := poll(c, testTimeout)
 			require.NoError(t, fs.Err())
 			fs.EachRecord(func(r *kgo.Record) { got[r.Partition]++; total++ })
 			if total > partitions*each/4 {
@@ -231,13 +233,13 @@ func TestNoPartitionStarves(t *testing.T) {
 func TestTinyBufferReadsEverything(t *testing.T) {
 	for _, brokers := range []int{1, 3} {
 		t.Run(map[int]string{1: "one broker", 3: "three brokers"}[brokers], func(t *testing.T) {
-			inWorld(t, brokers, 6, func(t *testing.T, w *world) {
+			withEnv(t, brokers, 6, func(t *testing.T, env *testEnv) {
 				for p := range int32(6) {
-					w.forge(p, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000))
+					env.stub(p, batchtest.Data(0, 9).Size(1000), batchtest.Data(10, 19).Size(1000))
 				}
-				c := w.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(1))
+				c := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(1))
 				require.Len(t, read(t, c, 6*20), 6*20)
-				require.Less(t, time.Since(w.began), patience)
+				require.Less(t, time.Since(env.createdAt), testTimeout)
 			})
 		})
 	}
@@ -245,32 +247,32 @@ func TestTinyBufferReadsEverything(t *testing.T) {
 
 func TestBufferIsBoundedBetweenPolls(t *testing.T) {
 	const limit, perFetch = 100_000, 20_000
-	inWorld(t, 2, 8, func(t *testing.T, w *world) {
+	withEnv(t, 2, 8, func(t *testing.T, env *testEnv) {
 		for p := range int32(8) {
 			var log batchtest.Log
 			for o := range int64(100) {
 				log = append(log, batchtest.Data(o, o).Size(1000))
 			}
-			w.forge(p, log...)
+			env.stub(p, log...)
 		}
-		c := w.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(limit), kgo.FetchMaxBytes(perFetch))
+		c := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(limit), kgo.FetchMaxBytes(perFetch))
 		polled, count := 0, 0
 		for count < 800 {
 			time.Sleep(5 * time.Second)
-			w.mu.Lock()
+			env.mu.Lock()
 			fetched := 0
-			for _, f := range w.fetches {
+			for _, f := range env.fetches {
 				fetched += f.bytes
 			}
-			w.mu.Unlock()
+			env.mu.Unlock()
 			require.LessOrEqual(t, fetched-polled, limit+perFetch)
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			fs := c.PollRecords(ctx, 20)
 			cancel()
 			require.NoError(t, fs.Err())
 			fs.EachRecord(func(r *kgo.Record) { polled += len(batchtest.Data(r.Offset, r.Offset).Size(1000).Bytes()); count++ })
 		}
-		require.Less(t, w.during(10*time.Second), 60)
+		require.Less(t, env.fetchesDuring(10*time.Second), 60)
 	})
 }
 
@@ -282,16 +284,16 @@ func TestMaxConcurrentFetches(t *testing.T) {
 		"one per broker": {nil, 3}, "two": {[]kgo.Opt{kgo.MaxConcurrentFetches(2)}, 2}, "one": {[]kgo.Opt{kgo.MaxConcurrentFetches(1)}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 3, 6, func(t *testing.T, w *world) {
+			withEnv(t, 3, 6, func(t *testing.T, env *testEnv) {
 				for p := range int32(6) {
-					w.forge(p, singles(0, 9)...).batches = 1
+					env.stub(p, singleRecordBatches(0, 9)...).maxBatches = 1
 				}
-				c := w.consumer(append(test.opts, kgo.ConsumeTopics(topic))...)
+				c := env.consumer(append(test.opts, kgo.ConsumeTopics(topic))...)
 				require.Len(t, read(t, c, 60), 60)
 				time.Sleep(5 * time.Second)
-				w.mu.Lock()
-				defer w.mu.Unlock()
-				require.Equal(t, test.most, w.most)
+				env.mu.Lock()
+				defer env.mu.Unlock()
+				require.Equal(t, test.most, env.maxInFlight)
 			})
 		})
 	}
@@ -300,13 +302,13 @@ func TestMaxConcurrentFetches(t *testing.T) {
 // A broker serves one request at a time per connection. A seek must not wait out
 // the FetchMaxWait of an idle in-flight Fetch.
 func TestSeekDoesNotWaitForALongPoll(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 9))
-		c := w.consumer(startAt(0), kgo.FetchMaxWait(time.Hour))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9))
+		c := env.consumer(startAt(0), kgo.FetchMaxWait(time.Hour))
 		readOffsets(t, c, 10)
-		silent(t, c, time.Minute)
+		requireEmptyPoll(t, c, time.Minute)
 		seek(c, 5)
-		require.Equal(t, span(5, 9), offsets(poll(c, 5100*time.Millisecond)))
-		require.LessOrEqual(t, w.during(time.Minute), 13)
+		require.Equal(t, offsetRange(5, 9), offsets(poll(c, 5100*time.Millisecond)))
+		require.LessOrEqual(t, env.fetchesDuring(time.Minute), 13)
 	})
 }

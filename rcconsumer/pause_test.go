@@ -17,9 +17,9 @@ func TestPauseResultsMatchKgo(t *testing.T) {
 		ResumeFetchTopics(topics ...string)
 		ResumeFetchPartitions(partitions map[string][]int32)
 	}
-	theirs, err := kgo.NewClient()
+	ref, err := kgo.NewClient()
 	require.NoError(t, err)
-	t.Cleanup(theirs.Close)
+	t.Cleanup(ref.Close)
 	ours, err := rcconsumer.New()
 	require.NoError(t, err)
 	t.Cleanup(ours.Close)
@@ -44,7 +44,7 @@ func TestPauseResultsMatchKgo(t *testing.T) {
 			}
 			return topics, partitions
 		}
-		wantTopics, wantPartitions := lists(theirs)
+		wantTopics, wantPartitions := lists(ref)
 		topics, partitions := lists(ours)
 		require.Equal(t, wantTopics, topics, step.name)
 		require.Equal(t, wantPartitions, partitions, step.name)

@@ -18,15 +18,15 @@ import (
 )
 
 func TestPollCancellationMatchesKgo(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0)
-		ended, cancel := context.WithCancel(t.Context())
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0)
+		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()
-		ours, theirs := w.consumer(startAt(0)), w.client(startAt(0))
-		for _, c := range []poller{ours, theirs} {
+		ours, ref := env.consumer(startAt(0)), env.kgoClient(startAt(0))
+		for _, c := range []poller{ours, ref} {
 			require.Empty(t, c.PollFetches(noWait).Records())
 			require.NoError(t, c.PollFetches(noWait).Err())
-			fs := c.PollFetches(ended)
+			fs := c.PollFetches(cancelled)
 			require.Len(t, fs.Errors(), 1)
 			require.Equal(t, kgo.FetchError{Topic: "", Partition: -1, Err: context.Canceled}, fs.Errors()[0])
 			require.ErrorIs(t, fs.Err0(), context.Canceled)
@@ -35,8 +35,8 @@ func TestPollCancellationMatchesKgo(t *testing.T) {
 			cancel()
 		}
 		ours.Close()
-		theirs.Close()
-		for _, c := range []poller{ours, theirs} {
+		ref.Close()
+		for _, c := range []poller{ours, ref} {
 			fs := c.PollFetches(t.Context())
 			require.True(t, fs.IsClientClosed())
 			require.Equal(t, kgo.FetchError{Topic: "", Partition: -1, Err: kgo.ErrClientClosed}, fs.Errors()[0])
@@ -46,24 +46,24 @@ func TestPollCancellationMatchesKgo(t *testing.T) {
 }
 
 func TestCancelledPollKeepsRecords(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		c := env.consumer(startAt(0))
 		eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 5 })
-		ended, cancel := context.WithCancel(t.Context())
+		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()
-		require.Empty(t, offsets(c.PollFetches(ended)))
-		require.Equal(t, span(0, 4), offsets(c.PollFetches(noWait)))
+		require.Empty(t, offsets(c.PollFetches(cancelled)))
+		require.Equal(t, offsetRange(0, 4), offsets(c.PollFetches(noWait)))
 	})
 }
 
 func TestCloseIsPromptAndIdempotent(t *testing.T) {
-	inWorld(t, 2, 4, func(t *testing.T, w *world) {
+	withEnv(t, 2, 4, func(t *testing.T, env *testEnv) {
 		for p := range int32(4) {
-			w.forge(p)
+			env.stub(p)
 		}
-		c := w.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(time.Hour))
-		eventually(t, "fetches in flight", func() bool { return w.count() == 2 })
+		c := env.consumer(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(time.Hour))
+		eventually(t, "fetches in flight", func() bool { return env.fetchCount() == 2 })
 		var wg sync.WaitGroup
 		for range 3 {
 			wg.Go(func() {
@@ -79,20 +79,20 @@ func TestCloseIsPromptAndIdempotent(t *testing.T) {
 		wg.Wait()
 		c.Close()
 		require.Less(t, time.Since(began), time.Second)
-		before := w.count()
+		before := env.fetchCount()
 		time.Sleep(10 * time.Second)
-		require.Equal(t, before, w.count())
+		require.Equal(t, before, env.fetchCount())
 		seek(c, 1)
 		c.PauseFetchTopics(topic)
 		c.ResumeFetchTopics(topic)
-		require.Zero(t, w.during(10*time.Second))
+		require.Zero(t, env.fetchesDuring(10*time.Second))
 	})
 }
 
 func TestCloseDiscardsBufferedRecords(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 9))
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9))
+		c := env.consumer(startAt(0))
 		require.Equal(t, []int64{0}, offsets(c.PollRecords(t.Context(), 1)))
 		c.Close()
 		require.True(t, c.PollFetches(t.Context()).IsClientClosed())
@@ -101,25 +101,25 @@ func TestCloseDiscardsBufferedRecords(t *testing.T) {
 }
 
 func TestParentContextCancellationClosesConsumer(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0)
 		ctx, cancel := context.WithCancel(t.Context())
-		c := w.consumer(startAt(0), kgo.WithContext(ctx))
-		silent(t, c, 5*time.Second)
+		c := env.consumer(startAt(0), kgo.WithContext(ctx))
+		requireEmptyPoll(t, c, 5*time.Second)
 		require.NoError(t, ctx.Err(), "New must not cancel the parent context")
 		cancel()
 		require.True(t, c.PollFetches(t.Context()).IsClientClosed())
-		require.LessOrEqual(t, w.during(10*time.Second), 1)
+		require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 1)
 	})
 }
 
 func TestConcurrentPollsReturnDistinctRecords(t *testing.T) {
 	const partitions, each = 4, 200
-	inWorld(t, 1, partitions, func(t *testing.T, w *world) {
+	withEnv(t, 1, partitions, func(t *testing.T, env *testEnv) {
 		for p := range int32(partitions) {
-			w.forge(p, singles(0, each-1)...).batches = 7
+			env.stub(p, singleRecordBatches(0, each-1)...).maxBatches = 7
 		}
-		c := w.consumer(kgo.ConsumeTopics(topic))
+		c := env.consumer(kgo.ConsumeTopics(topic))
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var mu sync.Mutex
@@ -147,7 +147,7 @@ func TestConcurrentPollsReturnDistinctRecords(t *testing.T) {
 		wg.Wait()
 		for p := range int32(partitions) { // skips partition -1, which cancelled polls add
 			slices.Sort(got[p])
-			require.True(t, slices.Equal(span(0, each-1), got[p]), "partition %d: %v", p, got[p])
+			require.True(t, slices.Equal(offsetRange(0, each-1), got[p]), "partition %d: %v", p, got[p])
 		}
 	})
 }
@@ -161,18 +161,18 @@ func inOrder(rs []*kgo.Record) []int64 {
 }
 
 func TestPollRecordsHonoursLimitAndOrder(t *testing.T) {
-	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+	withEnv(t, 1, 3, func(t *testing.T, env *testEnv) {
 		for p := range int32(3) {
-			w.forge(p, batchtest.Data(0, 9), batchtest.Data(10, 19))
+			env.stub(p, batchtest.Data(0, 9), batchtest.Data(10, 19))
 		}
-		c := w.consumer(kgo.ConsumeTopics(topic))
+		c := env.consumer(kgo.ConsumeTopics(topic))
 		next := make(map[int32]int64)
 		for total := 0; total < 60; {
 			fs := c.PollRecords(t.Context(), 7)
 			require.NoError(t, fs.Err())
 			require.NotZero(t, fs.NumRecords())
 			require.LessOrEqual(t, fs.NumRecords(), 7)
-			require.Equal(t, w.id, fs[0].Topics[0].TopicID)
+			require.Equal(t, env.topicID, fs[0].Topics[0].TopicID)
 			fs.EachPartition(func(p kgo.FetchTopicPartition) {
 				require.Equal(t, topic, p.Topic)
 				for _, r := range p.Records {
@@ -188,10 +188,10 @@ func TestPollRecordsHonoursLimitAndOrder(t *testing.T) {
 
 // Source: Kafka's FetcherTest testFetchPositionAfterException.
 func TestErrorIsReturnedAfterPrecedingRecords(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 2), batchtest.Data(3, 5).Flip(-1))
-		w.forge(1, batchtest.Data(0, 2))
-		c := w.consumer(kgo.ConsumeTopics(topic))
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 2), batchtest.Data(3, 5).Flip(-1))
+		env.stub(1, batchtest.Data(0, 2))
+		c := env.consumer(kgo.ConsumeTopics(topic))
 		eventually(t, "both partitions", func() bool {
 			one, _ := c.Position(topic, 1)
 			return position(c).LastStableOffset == 6 && one.LastStableOffset == 3
@@ -199,7 +199,7 @@ func TestErrorIsReturnedAfterPrecedingRecords(t *testing.T) {
 		fs := c.PollFetches(t.Context())
 		require.NoError(t, fs.Err())
 		require.Equal(t, 6, fs.NumRecords())
-		e := failed(t, c)
+		e := pollError(t, c)
 		require.Equal(t, int32(0), e.Partition)
 		one, _ := c.Position(topic, 1)
 		require.Equal(t, []int64{3, 3}, []int64{position(c).Next, one.Next})
@@ -220,99 +220,101 @@ func TestPauseAndResume(t *testing.T) {
 	for name, p := range pauses {
 		pause, resume := p[0], p[1]
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.forge(0, batchtest.Data(0, 9), batchtest.Data(10, 19))
-				c := w.consumer(startAt(0))
-				require.Equal(t, span(0, 2), offsets(c.PollRecords(t.Context(), 3)))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19))
+				c := env.consumer(startAt(0))
+				require.Equal(t, offsetRange(0, 2), offsets(c.PollRecords(t.Context(), 3)))
 				pause(c)
-				silent(t, c, 10*time.Second)
-				require.Zero(t, w.during(10*time.Second))
+				requireEmptyPoll(t, c, 10*time.Second)
+				require.Zero(t, env.fetchesDuring(10*time.Second))
 				resume(c)
-				require.Equal(t, span(3, 19), readOffsets(t, c, 17))
+				require.Equal(t, offsetRange(3, 19), readOffsets(t, c, 17))
 				pause(c)
 				seek(c, 15)
-				silent(t, c, 5*time.Second)
+				requireEmptyPoll(t, c, 5*time.Second)
 				resume(c)
-				require.Equal(t, span(15, 19), readOffsets(t, c, 5))
+				require.Equal(t, offsetRange(15, 19), readOffsets(t, c, 5))
 			})
 		})
 	}
 }
 
 func TestTopicAndPartitionPausesAreIndependent(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 9))
-		w.forge(1, batchtest.Data(0, 4))
-		c := w.consumer(kgo.ConsumeTopics(topic))
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9))
+		env.stub(1, batchtest.Data(0, 4))
+		c := env.consumer(kgo.ConsumeTopics(topic))
 		require.Equal(t, []string{"later", topic}, c.PauseFetchTopics(topic, "later"))
 		require.Equal(t, map[string][]int32{topic: {0}, "later": {}}, c.PauseFetchPartitions(map[string][]int32{topic: {0}}))
-		silent(t, c, 5*time.Second)
+		requireEmptyPoll(t, c, 5*time.Second)
 		c.ResumeFetchTopics(topic)
 		require.Equal(t, []string{"later"}, c.PauseFetchTopics())
 		for _, r := range read(t, c, 5) {
 			require.Equal(t, int32(1), r.Partition)
 		}
-		silent(t, c, 5*time.Second)
+		requireEmptyPoll(t, c, 5*time.Second)
 		c.ResumeFetchPartitions(map[string][]int32{topic: {0}})
-		require.Equal(t, span(0, 9), readOffsets(t, c, 10))
+		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
 		require.Equal(t, map[string][]int32{"later": {}}, c.PauseFetchPartitions(nil))
 	})
 }
 
 func TestPausedPartitionErrorIsReturnedAfterResume(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := w.forge(0, singles(0, 9)...)
-		c := w.consumer(startAt(0), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, singleRecordBatches(0, 9)...)
+		c := env.consumer(startAt(0), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
 		readOffsets(t, c, 10)
-		w.change(func() { f.lso, f.hw, f.log = 5, 5, f.log[:5] })
+		env.update(func() { stub.lso, stub.hw, stub.log = 5, 5, stub.log[:5] })
 		eventually(t, "the loss to be detected", func() bool { return position(c).HighWatermark == 5 })
 		c.PauseFetchTopics(topic)
-		silent(t, c, 5*time.Second)
+		requireEmptyPoll(t, c, 5*time.Second)
 		c.ResumeFetchTopics(topic)
-		require.ErrorIs(t, failed(t, c).Err, kerr.OffsetOutOfRange)
+		require.ErrorIs(t, pollError(t, c).Err, kerr.OffsetOutOfRange)
 	})
 }
 
 // countingHook tallies calls of kgo's hooks.
-type counter struct {
-	mu                       sync.Mutex
-	in, out, polled, started int
-	created, closed          []*kgo.Client
-	written                  map[int16]int
+type countingHook struct {
+	mu                                    sync.Mutex
+	buffered, unbuffered, polled, started int
+	created, closed                       []*kgo.Client
+	written                               map[int16]int
 }
 
-func (h *counter) locked(fn func()) {
+func (h *countingHook) locked(fn func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	fn()
 }
 
-func (h *counter) OnFetchRecordBuffered(*kgo.Record) { h.locked(func() { h.in++ }) }
-func (h *counter) OnFetchRecordUnbuffered(_ *kgo.Record, polled bool) {
+func (h *countingHook) OnFetchRecordBuffered(*kgo.Record) { h.locked(func() { h.buffered++ }) }
+func (h *countingHook) OnFetchRecordUnbuffered(_ *kgo.Record, polled bool) {
 	h.locked(func() {
-		h.out++
+		h.unbuffered++
 		if polled {
 			h.polled++
 		}
 	})
 }
 
-func (h *counter) OnPollStart(context.Context) { h.locked(func() { h.started++ }) }
-func (h *counter) OnNewClient(cl *kgo.Client)  { h.locked(func() { h.created = append(h.created, cl) }) }
+func (h *countingHook) OnPollStart(context.Context) { h.locked(func() { h.started++ }) }
+func (h *countingHook) OnNewClient(cl *kgo.Client) {
+	h.locked(func() { h.created = append(h.created, cl) })
+}
 
-func (h *counter) OnClientClosed(cl *kgo.Client) {
+func (h *countingHook) OnClientClosed(cl *kgo.Client) {
 	h.locked(func() { h.closed = append(h.closed, cl) })
 }
 
-func (h *counter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+func (h *countingHook) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
 	h.locked(func() { h.written[key]++ })
 }
 
 func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Txn(1), batchtest.Abort(20, 1), batchtest.Data(21, 29)).aborted = batchtest.Aborted(1, 10)
-		hook := counter{written: make(map[int16]int)}
-		c := w.consumer(startAt(0), kgo.WithHooks(&hook))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Txn(1), batchtest.Abort(20, 1), batchtest.Data(21, 29)).aborted = batchtest.Aborted(1, 10)
+		hook := countingHook{written: make(map[int16]int)}
+		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
 		require.Len(t, offsets(c.PollRecords(t.Context(), 3)), 3)
 		seek(c, 0) // discards seven decoded records
 		require.Len(t, read(t, c, 19), 19)
@@ -326,22 +328,22 @@ func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
 		eventually(t, "every buffered record to be unbuffered", func() bool {
 			hook.mu.Lock()
 			defer hook.mu.Unlock()
-			return hook.in == hook.out
+			return hook.buffered == hook.unbuffered
 		})
 		hook.mu.Lock()
 		defer hook.mu.Unlock()
 		require.Equal(t, 3+19+4+1, hook.polled)
-		require.Equal(t, hook.in, hook.polled+7+5)
+		require.Equal(t, hook.buffered, hook.polled+7+5)
 	})
 }
 
 func TestTopicErrorsDoNotAccumulate(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		denied := kmsg.NewMetadataResponseTopic()
 		denied.Topic, denied.ErrorCode = kmsg.StringPtr(topic), kerr.TopicAuthorizationFailed.Code
-		w.ControlKey(int16(kmsg.Metadata), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
+		env.ControlKey(int16(kmsg.Metadata), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 			req := kreq.(*kmsg.MetadataRequest)
-			w.KeepControl()
+			env.KeepControl()
 			if len(req.Topics) == 0 {
 				return nil, nil, false
 			}
@@ -352,9 +354,9 @@ func TestTopicErrorsDoNotAccumulate(t *testing.T) {
 			resp.Topics = append(resp.Topics, denied)
 			return resp, nil, true
 		})
-		c := w.consumer(kgo.ConsumeTopics(topic))
+		c := env.consumer(kgo.ConsumeTopics(topic))
 		time.Sleep(time.Minute)
-		fs := poll(c, patience)
+		fs := poll(c, testTimeout)
 		require.Len(t, fs.Errors(), 1, "a repeated error must be returned once")
 		require.True(t, errors.Is(fs.Err(), kerr.TopicAuthorizationFailed))
 		require.Equal(t, topic, fs.Errors()[0].Topic)
@@ -364,11 +366,11 @@ func TestTopicErrorsDoNotAccumulate(t *testing.T) {
 }
 
 func TestPollLimitsDecodedBytes(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		const large = 9 << 20
-		w.forge(0, batchtest.Data(0, 0).Size(large), batchtest.Data(1, 1).Size(large), batchtest.Data(2, 2).Size(large), batchtest.Data(3, 3).Size(large))
-		c := w.consumer(startAt(0), kgo.FetchMaxPartitionBytes(5*large))
-		require.Equal(t, []int64{0, 1}, offsets(poll(c, patience)))
-		require.Equal(t, []int64{2, 3}, offsets(poll(c, patience)))
+		env.stub(0, batchtest.Data(0, 0).Size(large), batchtest.Data(1, 1).Size(large), batchtest.Data(2, 2).Size(large), batchtest.Data(3, 3).Size(large))
+		c := env.consumer(startAt(0), kgo.FetchMaxPartitionBytes(5*large))
+		require.Equal(t, []int64{0, 1}, offsets(poll(c, testTimeout)))
+		require.Equal(t, []int64{2, 3}, offsets(poll(c, testTimeout)))
 	})
 }

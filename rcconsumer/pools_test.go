@@ -51,17 +51,17 @@ func TestPoolCallsMatchKgo(t *testing.T) {
 		"default": func(p kgo.Pool) kgo.Decompressor { return kgo.DefaultDecompressor(p) },
 		"custom":  func(p kgo.Pool) kgo.Decompressor { return struct{ kgo.Decompressor }{kgo.DefaultDecompressor(p)} },
 	} {
-		for client, open := range map[string]func(*world, ...kgo.Opt) poller{
-			"kgo":        func(w *world, opts ...kgo.Opt) poller { return w.client(opts...) },
-			"rcconsumer": func(w *world, opts ...kgo.Opt) poller { return w.consumer(opts...) },
+		for client, open := range map[string]func(*testEnv, ...kgo.Opt) poller{
+			"kgo":        func(env *testEnv, opts ...kgo.Opt) poller { return env.kgoClient(opts...) },
+			"rcconsumer": func(env *testEnv, opts ...kgo.Opt) poller { return env.consumer(opts...) },
 		} {
 			t.Run(name+"/"+client, func(t *testing.T) {
-				inWorld(t, 1, 1, func(t *testing.T, w *world) {
-					w.forge(0, log...)
+				withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+					env.stub(0, log...)
 					p := new(allKindsPool)
-					c := open(w, startAt(0), kgo.WithPools(p), kgo.WithDecompressor(decompressor(p)))
+					c := open(env, startAt(0), kgo.WithPools(p), kgo.WithDecompressor(decompressor(p)))
 					for next := int64(0); next < 2*batches; {
-						fs := poll(c, patience)
+						fs := poll(c, testTimeout)
 						require.NoError(t, fs.Err())
 						for _, r := range fs.Records() {
 							require.Equal(t, batchtest.Value(next), r.Value)

@@ -19,7 +19,7 @@ import (
 )
 
 // processResult holds the return values of ProcessFetchPartition.
-type passed struct {
+type processResult struct {
 	fp    kgo.FetchPartition
 	next  int64
 	stats rcconsumer.PartitionStats
@@ -27,12 +27,12 @@ type passed struct {
 
 // comparison holds the results of processing one response with this package and
 // with kgo.
-type twins struct {
+type comparison struct {
 	o         rcconsumer.PassOptions
-	list      []kmsg.FetchResponseTopicPartitionAbortedTransaction // as passed to kgo
+	aborted   []kmsg.FetchResponseTopicPartitionAbortedTransaction // as passed to kgo
 	batches   []batchdecode.Batch                                  // the leading batches that parse
-	cut       bool                                                 // whether a partial batch follows them
-	ours, kgo passed
+	truncated bool                                                 // whether a partial batch follows them
+	ours, kgo processResult
 }
 
 const fuzzLimit = 64 << 10 // maximum decompressed size of a batch
@@ -42,28 +42,28 @@ var (
 	sharedKgo   = boundedKgo{kgo.DefaultDecompressor()}
 )
 
-func readBoth(o rcconsumer.PassOptions, rp *kmsg.FetchResponseTopicPartition) *twins {
-	w := &twins{o: o}
+func processWithBoth(o rcconsumer.PassOptions, rp *kmsg.FetchResponseTopicPartition) *comparison {
+	cmp := &comparison{o: o}
 	for rest := rp.RecordBatches; len(rest) > 0; {
 		b, after, err := batchdecode.Next(rest)
 		if err != nil {
-			w.cut = len(rest) < 18 || int64(len(rest)) < 12+int64(binary.BigEndian.Uint32(rest[8:]))
+			cmp.truncated = len(rest) < 18 || int64(len(rest)) < 12+int64(binary.BigEndian.Uint32(rest[8:]))
 			break
 		}
-		w.batches, rest = append(w.batches, b), after
+		cmp.batches, rest = append(cmp.batches, b), after
 	}
-	w.ours.fp, w.ours.next, w.ours.stats = rcconsumer.ProcessFetchPartition(o, rp)
-	w.list = moved(w.batches, distinct(rp.AbortedTransactions))
-	theirs := *rp
-	theirs.AbortedTransactions = w.list
+	cmp.ours.fp, cmp.ours.next, cmp.ours.stats = rcconsumer.ProcessFetchPartition(o, rp)
+	cmp.aborted = alignToBatches(cmp.batches, distinct(rp.AbortedTransactions))
+	ref := *rp
+	ref.AbortedTransactions = cmp.aborted
 	level := kgo.ReadCommitted()
 	if o.ReadUncommitted {
 		level = kgo.ReadUncommitted()
 	}
-	w.kgo.fp, w.kgo.next = kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
+	cmp.kgo.fp, cmp.kgo.next = kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
 		Topic: o.Topic, Offset: o.Offset, IsolationLevel: level, KeepControlRecords: o.KeepControlRecords,
-	}, &theirs, sharedKgo, nil)
-	return w
+	}, &ref, sharedKgo, nil)
+	return cmp
 }
 
 // boundedKgo is kgo's decompressor, limited to fuzzLimit.
@@ -94,7 +94,7 @@ func distinct(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) (out []
 // alignToBatches moves a first offset that lies inside a batch to the batch's
 // base offset. Otherwise kgo would deliver the batch, while this package and the
 // Java client drop it.
-func moved(batches []batchdecode.Batch, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
+func alignToBatches(batches []batchdecode.Batch, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
 	out := slices.Clone(list)
 	for i := range out {
 		for _, b := range batches {
@@ -110,7 +110,7 @@ func moved(batches []batchdecode.Batch, list []kmsg.FetchResponseTopicPartitionA
 // well-formed response.
 type difference struct {
 	name    string
-	applies func(w *twins) bool
+	applies func(cmp *comparison) bool
 }
 
 // differences lists the permitted disagreements with kgo. Four more are
@@ -119,32 +119,32 @@ type difference struct {
 var differences = []difference{
 	// If the aborted transactions contradict the markers in the response, this
 	// package trusts the markers.
-	{"anomaly", func(w *twins) bool { return w.ours.stats.Anomalies > 0 }},
+	{"anomaly", func(cmp *comparison) bool { return cmp.ours.stats.Anomalies > 0 }},
 	// kgo needs two markers to end two overlapping aborted transactions of one
 	// producer.
-	{"two aborted transactions share a marker", (*twins).hasStackedEntries},
+	{"two aborted transactions share a marker", (*comparison).hasSharedAbortMarker},
 	// kgo ignores batches below the fetch offset, including abort markers.
-	{"marker below the fetch offset", (*twins).hasMarkerBelowFetchOffset},
+	{"marker below the fetch offset", (*comparison).hasMarkerBelowFetchOffset},
 	// kgo inspects every record of a control batch, and only if the batch is
 	// transactional.
-	{"unusual control batch", func(w *twins) bool { return slices.ContainsFunc(w.batches, unusualControl) }},
+	{"unusual control batch", func(cmp *comparison) bool { return slices.ContainsFunc(cmp.batches, unusualControl) }},
 	// This package does not decode aborted or empty batches, so corrupt records in
 	// them cause no error and do not stop the position.
-	{"corruption in a skipped batch", (*twins).hasUnreadDamage},
+	{"corruption in a skipped batch", (*comparison).hasSkippedCorruption},
 	// In formats v0 and v1, kgo advances by record instead of by wrapper, and
 	// decodes wrappers below the fetch offset.
-	{"legacy messages", func(w *twins) bool {
-		return slices.ContainsFunc(w.batches, func(b batchdecode.Batch) bool { return b.Magic() < 2 })
+	{"legacy messages", func(cmp *comparison) bool {
+		return slices.ContainsFunc(cmp.batches, func(b batchdecode.Batch) bool { return b.Magic() < 2 })
 	}},
 	// This package ignores an aborted transaction with producer ID -1.
-	{"aborted transaction without a producer ID", func(w *twins) bool {
-		return slices.ContainsFunc(w.list, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool { return a.ProducerID < 0 })
+	{"aborted transaction without a producer ID", func(cmp *comparison) bool {
+		return slices.ContainsFunc(cmp.aborted, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool { return a.ProducerID < 0 })
 	}},
 }
 
-func (w *twins) allowed() (names []string) {
+func (cmp *comparison) allowed() (names []string) {
 	for _, d := range differences {
-		if d.applies(w) {
+		if d.applies(cmp) {
 			names = append(names, d.name)
 		}
 	}
@@ -159,23 +159,23 @@ func isAbort(b batchdecode.Batch) bool {
 
 // markerAfter returns the index of the producer's first abort marker at or after
 // offset first, or the number of batches if there is none.
-func (w *twins) markerAfter(id, first int64) int {
-	for i, b := range w.batches {
+func (cmp *comparison) markerAfter(id, first int64) int {
+	for i, b := range cmp.batches {
 		if b.LastOffset() >= first && b.ProducerID() == id && isAbort(b) {
 			return i
 		}
 	}
-	return len(w.batches)
+	return len(cmp.batches)
 }
 
-func (w *twins) hasStackedEntries() bool {
-	type place struct {
+func (cmp *comparison) hasSharedAbortMarker() bool {
+	type key struct {
 		id     int64
 		marker int
 	}
-	seen := map[place]bool{}
-	for _, a := range w.list {
-		p := place{a.ProducerID, w.markerAfter(a.ProducerID, a.FirstOffset)}
+	seen := map[key]bool{}
+	for _, a := range cmp.aborted {
+		p := key{a.ProducerID, cmp.markerAfter(a.ProducerID, a.FirstOffset)}
 		if seen[p] {
 			return true
 		}
@@ -184,9 +184,9 @@ func (w *twins) hasStackedEntries() bool {
 	return false
 }
 
-func (w *twins) hasMarkerBelowFetchOffset() bool {
-	for _, a := range w.list {
-		if i := w.markerAfter(a.ProducerID, a.FirstOffset); i < len(w.batches) && w.batches[i].LastOffset() < w.o.Offset {
+func (cmp *comparison) hasMarkerBelowFetchOffset() bool {
+	for _, a := range cmp.aborted {
+		if i := cmp.markerAfter(a.ProducerID, a.FirstOffset); i < len(cmp.batches) && cmp.batches[i].LastOffset() < cmp.o.Offset {
 			return true
 		}
 	}
@@ -194,11 +194,11 @@ func (w *twins) hasMarkerBelowFetchOffset() bool {
 }
 
 func unusualControl(b batchdecode.Batch) bool {
-	return b.IsControl() && (!b.IsTransactional() || b.RecordCount() != 1 || !sound(b))
+	return b.IsControl() && (!b.IsTransactional() || b.RecordCount() != 1 || !decodable(b))
 }
 
 // decodable reports whether all records of b can be decoded.
-func sound(b batchdecode.Batch) bool {
+func decodable(b batchdecode.Batch) bool {
 	if b.Magic() < 2 {
 		return true
 	}
@@ -212,13 +212,13 @@ func sound(b batchdecode.Batch) bool {
 	return records.Err() == nil
 }
 
-func (w *twins) hasUnreadDamage() bool {
-	return slices.ContainsFunc(w.batches, func(b batchdecode.Batch) bool {
+func (cmp *comparison) hasSkippedCorruption() bool {
+	return slices.ContainsFunc(cmp.batches, func(b batchdecode.Batch) bool {
 		if b.Magic() < 2 || b.IsControl() {
 			return false
 		}
 		empty := b.RecordCount() == 0 && b.Attributes()&7 != 0 // kgo tries to decompress the empty payload
-		return empty || b.IsTransactional() && w.ours.stats.AbortedBatches > 0 && !sound(b)
+		return empty || b.IsTransactional() && cmp.ours.stats.AbortedBatches > 0 && !decodable(b)
 	})
 }
 
@@ -226,30 +226,30 @@ func (w *twins) hasUnreadDamage() bool {
 // not report. kgo returns the readable part of a batch, does not validate a
 // truncated batch, does not compare batch offsets, and ignores a decompression
 // error after the first record.
-var strictness = []string{"record", "gzip records", "snappy records", "lz4 records", "zstd records", "attributes", "base offset", "last offset delta", "batch length"}
+var stricterFields = []string{"record", "gzip records", "snappy records", "lz4 records", "zstd records", "attributes", "base offset", "last offset delta", "batch length"}
 
 // requireAgreement requires equal results, except where a permitted difference
 // applies.
-func requireAgreement(t testing.TB, w *twins) {
+func requireAgreement(t testing.TB, cmp *comparison) {
 	t.Helper()
-	ours, theirs := w.ours.fp.Records, w.kgo.fp.Records
-	if names := w.allowed(); len(names) > 0 {
-		requireCommonRecordsAgree(t, w)
+	ours, ref := cmp.ours.fp.Records, cmp.kgo.fp.Records
+	if names := cmp.allowed(); len(names) > 0 {
+		requireCommonRecordsAgree(t, cmp)
 		return
 	}
-	if w.ours.fp.Err == nil {
-		require.NoError(t, w.kgo.fp.Err)
-		require.Equal(t, w.kgo.next, w.ours.next, "next")
-		require.Len(t, ours, len(theirs))
+	if cmp.ours.fp.Err == nil {
+		require.NoError(t, cmp.kgo.fp.Err)
+		require.Equal(t, cmp.kgo.next, cmp.ours.next, "next")
+		require.Len(t, ours, len(ref))
 	}
-	require.LessOrEqual(t, len(ours), len(theirs))
+	require.LessOrEqual(t, len(ours), len(ref))
 	for i, r := range ours {
-		require.Equal(t, w.masked(theirs[i], r), asKgo(r))
+		require.Equal(t, cmp.masked(ref[i], r), asKgo(r))
 	}
 	var e *batchdecode.Error
-	if errors.As(w.ours.fp.Err, &e) && w.kgo.fp.Err == nil {
-		lenient := slices.ContainsFunc(strictness, func(f string) bool { return strings.HasPrefix(e.Field, f) })
-		require.True(t, lenient || e.Field == "magic" && w.cut, "kgo returned no error, but ProcessFetchPartition returned %v", w.ours.fp.Err)
+	if errors.As(cmp.ours.fp.Err, &e) && cmp.kgo.fp.Err == nil {
+		lenient := slices.ContainsFunc(stricterFields, func(f string) bool { return strings.HasPrefix(e.Field, f) })
+		require.True(t, lenient || e.Field == "magic" && cmp.truncated, "kgo returned no error, but ProcessFetchPartition returned %v", cmp.ours.fp.Err)
 	}
 }
 
@@ -257,16 +257,16 @@ func requireAgreement(t testing.TB, w *twins) {
 // the same offset under read_uncommitted. It gives kgo one decodable batch at a
 // time, because kgo trusts record offsets and a record from a corrupt batch
 // could shadow a valid one.
-func requireCommonRecordsAgree(t testing.TB, w *twins) {
+func requireCommonRecordsAgree(t testing.TB, cmp *comparison) {
 	t.Helper()
 	all := map[int64]*kgo.Record{}
-	for _, b := range w.batches {
-		if !sound(b) {
+	for _, b := range cmp.batches {
+		if !decodable(b) {
 			continue
 		}
-		rp := kmsg.FetchResponseTopicPartition{Partition: w.o.Partition, RecordBatches: b.Bytes()}
+		rp := kmsg.FetchResponseTopicPartition{Partition: cmp.o.Partition, RecordBatches: b.Bytes()}
 		fp, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
-			Topic: w.o.Topic, Offset: w.o.Offset, KeepControlRecords: w.o.KeepControlRecords,
+			Topic: cmp.o.Topic, Offset: cmp.o.Offset, KeepControlRecords: cmp.o.KeepControlRecords,
 		}, &rp, sharedKgo, nil)
 		for _, r := range fp.Records {
 			if all[r.Offset] == nil { // if legacy messages overlap, the first wins
@@ -274,9 +274,9 @@ func requireCommonRecordsAgree(t testing.TB, w *twins) {
 			}
 		}
 	}
-	for _, r := range w.ours.fp.Records {
+	for _, r := range cmp.ours.fp.Records {
 		if other := all[r.Offset]; other != nil {
-			require.Equal(t, w.masked(other, r), asKgo(r))
+			require.Equal(t, cmp.masked(other, r), asKgo(r))
 		}
 	}
 }
@@ -298,9 +298,9 @@ func masked(r *kgo.Record) kgo.Record {
 
 // masked returns kgo's record as if bit 7 of the batch attributes were clear.
 // The bit is unused, but kgo reads it as a timestamp type.
-func (w *twins) masked(theirs, ours *kgo.Record) kgo.Record {
-	r := *theirs
-	for _, b := range w.batches {
+func (cmp *comparison) masked(ref, ours *kgo.Record) kgo.Record {
+	r := *ref
+	for _, b := range cmp.batches {
 		if b.Attributes()&0x80 != 0 && b.Magic() == 2 && b.BaseOffset() <= r.Offset && r.Offset <= b.LastOffset() {
 			r.Timestamp, r.Attrs = asKgo(ours).Timestamp, ours.Attrs
 		}
@@ -342,10 +342,10 @@ func TestKnownDifferencesFromKgoExist(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rp := tt.log.Partition(batchtest.Aborted(tt.list...))
-			w := readBoth(rcconsumer.PassOptions{Topic: "t", Offset: tt.offset, MaxDecompressBatchBytes: fuzzLimit}, rp)
-			require.Equal(t, []string{name}, w.allowed())
-			same := slices.Equal(offsetsOf(w.ours.fp.Records), offsetsOf(w.kgo.fp.Records)) && w.ours.next == w.kgo.next
-			require.False(t, same, "both returned offsets %v, next %d", offsetsOf(w.ours.fp.Records), w.ours.next)
+			cmp := processWithBoth(rcconsumer.PassOptions{Topic: "t", Offset: tt.offset, MaxDecompressBatchBytes: fuzzLimit}, rp)
+			require.Equal(t, []string{name}, cmp.allowed())
+			same := slices.Equal(offsetsOf(cmp.ours.fp.Records), offsetsOf(cmp.kgo.fp.Records)) && cmp.ours.next == cmp.kgo.next
+			require.False(t, same, "both returned offsets %v, next %d", offsetsOf(cmp.ours.fp.Records), cmp.ours.next)
 		})
 	}
 	require.Len(t, differences, 7, "every difference needs an example")

@@ -33,7 +33,7 @@ func FuzzProcessFetchPartition(f *testing.F) {
 			continue // large seeds are slow to mutate and add no coverage
 		}
 		for _, flags := range []uint8{0, uint8(i) % (fuzzFixCRC << 1)} {
-			f.Add(flags, uint16(min(s.Fetch, 1<<16-1)), []byte(nil), listBytes(s.Aborted), s.Records)
+			f.Add(flags, uint16(min(s.Fetch, 1<<16-1)), []byte(nil), encodeAborted(s.Aborted), s.Records)
 		}
 	}
 	f.Add(uint8(0), uint16(0), bytes.Repeat([]byte{1, 0, 2, 0, 9, 4, 7, 3}, 12), []byte(nil), []byte(nil))
@@ -41,30 +41,30 @@ func FuzzProcessFetchPartition(f *testing.F) {
 	f.Fuzz(func(t *testing.T, flags uint8, fetch uint16, instructions, list, records []byte) {
 		var rp *kmsg.FetchResponseTopicPartition
 		if len(instructions) > 0 {
-			rp = (&script{instructions}).response()
+			rp = (&responseGenerator{instructions}).response()
 		} else {
 			if flags&fuzzFixCRC != 0 {
 				records = fixedCRCs(records)
 			}
-			rp = batchtest.Log{batchtest.Raw(bytes.Clone(records))}.Partition(listOf(list))
+			rp = batchtest.Log{batchtest.Raw(bytes.Clone(records))}.Partition(decodeAborted(list))
 		}
 		o := rcconsumer.PassOptions{
 			Topic: "t", Offset: int64(fetch), MaxDecompressBatchBytes: fuzzLimit,
 			ReadUncommitted: flags&fuzzUncommitted != 0, KeepControlRecords: flags&fuzzControl != 0,
 		}
 		requireBounded(t, o, rp)
-		requirePass(t, o, rp)
+		checkResponse(t, o, rp)
 	})
 }
 
 // checkResponse processes rp with both implementations and verifies the results.
 // It overwrites rp.
-func requirePass(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchResponseTopicPartition) {
+func checkResponse(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchResponseTopicPartition) {
 	t.Helper()
-	w := readBoth(o, rp)
-	requireOwnRules(t, w)
-	requireAgreement(t, w)
-	requireAliases(t, rp, w.ours.fp.Records)
+	cmp := processWithBoth(o, rp)
+	requireInvariants(t, cmp)
+	requireAgreement(t, cmp)
+	requireAliases(t, rp, cmp.ours.fp.Records)
 }
 
 // This test runs the comparison of FuzzProcessFetchPartition on short, mostly
@@ -85,13 +85,13 @@ func TestProcessFetchPartitionMatchesKgoOnRandomLogs(t *testing.T) {
 			Topic: "t", Offset: int64(random.IntN(12) * random.IntN(2)), MaxDecompressBatchBytes: fuzzLimit,
 			ReadUncommitted: random.IntN(4) == 0, KeepControlRecords: random.IntN(4) == 0,
 		}
-		rp := (&script{bytes.Clone(instructions)}).response()
-		if len(readBoth(o, rp).allowed()) == 0 {
+		rp := (&responseGenerator{bytes.Clone(instructions)}).response()
+		if len(processWithBoth(o, rp).allowed()) == 0 {
 			same++
 		} else {
 			different++
 		}
-		if !t.Run("", func(t *testing.T) { requirePass(t, o, rp) }) {
+		if !t.Run("", func(t *testing.T) { checkResponse(t, o, rp) }) {
 			require.FailNow(t, "subtest failed", "instructions %v, options %+v", instructions, o)
 		}
 	}
@@ -114,18 +114,18 @@ func requireBounded(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchRespon
 }
 
 // requireInvariants checks the properties that do not depend on kgo.
-func requireOwnRules(t *testing.T, w *twins) {
+func requireInvariants(t *testing.T, cmp *comparison) {
 	t.Helper()
-	fp, next := w.ours.fp, w.ours.next
-	require.GreaterOrEqual(t, next, w.o.Offset, "the fetch offset must not decrease")
-	if fp.Err == nil && len(w.batches) > 0 {
-		require.Equal(t, max(w.o.Offset, w.batches[len(w.batches)-1].LastOffset()+1), next)
+	fp, next := cmp.ours.fp, cmp.ours.next
+	require.GreaterOrEqual(t, next, cmp.o.Offset, "the fetch offset must not decrease")
+	if fp.Err == nil && len(cmp.batches) > 0 {
+		require.Equal(t, max(cmp.o.Offset, cmp.batches[len(cmp.batches)-1].LastOffset()+1), next)
 	}
-	last := w.o.Offset - 1
+	last := cmp.o.Offset - 1
 	for _, r := range fp.Records {
 		require.True(t, r.Offset > last, "offsets must increase from the fetch offset")
 		last = r.Offset
-		require.True(t, w.o.KeepControlRecords || !r.Attrs.IsControl())
+		require.True(t, cmp.o.KeepControlRecords || !r.Attrs.IsControl())
 	}
 	require.Greater(t, next, last, "the next offset must follow the last record")
 	if fp.Err == nil {

@@ -10,70 +10,70 @@ import (
 
 // responseGenerator derives a Fetch response from fuzz input. Once the input is
 // exhausted, it reads zeros.
-type script struct{ b []byte }
+type responseGenerator struct{ b []byte }
 
-func (s *script) next(n int) int {
-	if len(s.b) == 0 {
+func (g *responseGenerator) next(n int) int {
+	if len(g.b) == 0 {
 		return 0
 	}
-	v := int(s.b[0]) % n
-	s.b = s.b[1:]
+	v := int(g.b[0]) % n
+	g.b = g.b[1:]
 	return v
 }
 
 // rare returns true for one input byte in 16, and false once the input is
 // exhausted.
-func (s *script) rare() bool { return s.next(16) == 15 }
+func (g *responseGenerator) rare() bool { return g.next(16) == 15 }
 
 // response builds a log from several producers and its aborted transactions, and
 // occasionally corrupts either.
-func (s *script) response() *kmsg.FetchResponseTopicPartition {
+func (g *responseGenerator) response() *kmsg.FetchResponseTopicPartition {
 	var (
 		log    batchtest.Log
 		list   []int64
 		offset int64
 		began  = map[int64]int64{} // open transactions by producer ID
 	)
-	for len(s.b) > 0 && len(log) < 24 {
-		if s.rare() {
-			offset += int64(s.next(5)) // offset gap
+	for len(g.b) > 0 && len(log) < 24 {
+		if g.rare() {
+			offset += int64(g.next(5)) // offset gap
 		}
-		producer := int64(1 + s.next(3))
-		last := offset + int64(s.next(4))
+		producer := int64(1 + g.next(3))
+		last := offset + int64(g.next(4))
 		var e batchtest.Entry
-		switch s.next(12) {
+		switch g.next(12) {
 		case 0, 1, 2, 3:
 			if _, open := began[producer]; !open {
 				began[producer] = offset
 			}
-			e = s.damaged(s.data(offset, last).Txn(producer))
+			e = g.maybeCorrupt(g.data(offset, last).Txn(producer))
 		case 4:
-			e = s.damaged(s.data(offset, last))
+			e = g.maybeCorrupt(g.data(offset, last))
 		case 5:
-			e = s.damaged(s.data(offset, last).Idempotent(producer))
+			e = g.maybeCorrupt(g.data(offset, last).Idempotent(producer))
 		case 6, 7:
 			last = offset
-			e = s.damaged(batchtest.Abort(offset, producer))
-			if first, open := began[producer]; open || s.rare() {
-				list = append(list, s.entries(producer, first)...)
+			e = g.maybeCorrupt(batchtest.Abort(offset, producer))
+			if first, open := began[producer]; open || g.rare() {
+				list = append(list, g.abortedTxns(producer, first)...)
 			}
 			delete(began, producer)
 		case 8:
 			last = offset
-			e = s.damaged(batchtest.Commit(offset, producer))
+			e = g.maybeCorrupt(batchtest.Commit(offset, producer))
 			delete(began, producer)
 		case 9:
 			e = batchtest.Empty(offset, last).Txn(producer)
 		case 10:
 			last = offset
-			e = s.control(offset, producer)
+			e = g.control(offset, producer)
 		case 11:
-			e = s.old(offset, last)
+			e = g.legacyMessage(offset, last)
 		}
 		log, offset = append(log, e), last+1
 	}
 	for p, first := range map[int64]int64{1: 0, 2: 1} { // transactions whose marker is beyond the response
-		if at, open := began[p]; open && s.rare() {
+		if at, open := began[p]; open && g.rare() {
 			list = append(list, p, at+first)
 		}
 	}
@@ -82,28 +82,28 @@ func (s *script) response() *kmsg.FetchResponseTopicPartition {
 
 // abortedTxns returns the (producer ID, first offset) pair of an aborted
 // transaction. Occasionally the pair is missing, duplicated or shifted.
-func (s *script) entries(producer, first int64) []int64 {
-	if !s.rare() {
+func (g *responseGenerator) abortedTxns(producer, first int64) []int64 {
+	if !g.rare() {
 		return []int64{producer, first}
 	}
-	switch s.next(4) {
+	switch g.next(4) {
 	case 0:
 		return nil
 	case 1:
 		return []int64{producer, first, producer, first}
 	case 2:
-		return []int64{producer, first + int64(s.next(4))}
+		return []int64{producer, first + int64(g.next(4))}
 	default:
-		return []int64{producer, max(0, first-int64(s.next(4))), producer, first}
+		return []int64{producer, max(0, first-int64(g.next(4))), producer, first}
 	}
 }
 
-func (s *script) data(base, last int64) batchtest.Batch {
+func (g *responseGenerator) data(base, last int64) batchtest.Batch {
 	b := batchtest.Data(base, last)
-	if c := s.next(24); c < len(batchtest.Codecs()) {
+	if c := g.next(24); c < len(batchtest.Codecs()) {
 		b = b.Codec(batchtest.Codecs()[c])
 	}
-	switch s.next(16) {
+	switch g.next(16) {
 	case 11:
 		b = b.Each(func(r batchtest.Record) batchtest.Record {
 			r.Headers = []kmsg.Header{{Key: "a", Value: []byte("x")}, {Key: "", Value: nil}}
@@ -114,15 +114,15 @@ func (s *script) data(base, last int64) batchtest.Batch {
 	case 13:
 		b = b.DeleteHorizon(batchtest.BaseTime - 7)
 	case 14:
-		b = b.Keep(base + int64(s.next(4)))
+		b = b.Keep(base + int64(g.next(4)))
 	case 15:
-		b = b.LeaderEpoch(int32(s.next(4)) - 1)
+		b = b.LeaderEpoch(int32(g.next(4)) - 1)
 	}
 	return b
 }
 
-func (s *script) control(offset, producer int64) batchtest.Batch {
-	switch s.next(6) {
+func (g *responseGenerator) control(offset, producer int64) batchtest.Batch {
+	switch g.next(6) {
 	case 0:
 		return batchtest.EmptyControl(offset, producer)
 	case 1:
@@ -132,13 +132,13 @@ func (s *script) control(offset, producer int64) batchtest.Batch {
 	case 3:
 		return batchtest.Abort(offset, producer).Codec(batchtest.Gzip)
 	default:
-		return batchtest.Marker(offset, producer, int16(s.next(8)), 3)
+		return batchtest.Marker(offset, producer, int16(g.next(8)), 3)
 	}
 }
 
-func (s *script) old(base, last int64) batchtest.Message {
+func (g *responseGenerator) legacyMessage(base, last int64) batchtest.Message {
 	m := batchtest.MessageV1(base, last).Codec(batchtest.Gzip)
-	switch s.next(4) {
+	switch g.next(4) {
 	case 0:
 		m = batchtest.MessageV0(base, last).Codec(batchtest.Snappy)
 	case 1:
@@ -148,37 +148,37 @@ func (s *script) old(base, last int64) batchtest.Message {
 }
 
 // maybeCorrupt returns b, corrupted in one case out of 16.
-func (s *script) damaged(b batchtest.Batch) batchtest.Entry {
-	if !s.rare() {
+func (g *responseGenerator) maybeCorrupt(b batchtest.Batch) batchtest.Entry {
+	if !g.rare() {
 		return b
 	}
 	raw := b.Bytes()
-	switch s.next(10) {
+	switch g.next(10) {
 	case 0:
-		return b.ClaimCount(int32(s.next(256)) << s.next(24))
+		return b.ClaimCount(int32(g.next(256)) << g.next(24))
 	case 1:
-		return b.ClaimLastOffsetDelta(int32(s.next(8)) - 2)
+		return b.ClaimLastOffsetDelta(int32(g.next(8)) - 2)
 	case 2:
-		return batchtest.Raw(batchtest.Set(raw, 8, byte(s.next(256)), byte(s.next(256)), byte(s.next(256)), byte(s.next(256))))
+		return batchtest.Raw(batchtest.Set(raw, 8, byte(g.next(256)), byte(g.next(256)), byte(g.next(256)), byte(g.next(256))))
 	case 3:
-		return b.ClaimMagic(int8(s.next(5)) - 1)
+		return b.ClaimMagic(int8(g.next(5)) - 1)
 	case 4:
-		return batchtest.Raw(batchtest.Cut(raw, 1+s.next(90)))
+		return batchtest.Raw(batchtest.Cut(raw, 1+g.next(90)))
 	case 5:
 		return b.Trailing(1)
 	case 6:
-		return batchtest.Raw(batchtest.Flip(raw, s.next(len(raw))))
+		return batchtest.Raw(batchtest.Flip(raw, g.next(len(raw))))
 	case 7:
-		return batchtest.Raw(batchtest.FixCRC(batchtest.Flip(raw, 17+s.next(len(raw)-17))))
+		return batchtest.Raw(batchtest.FixCRC(batchtest.Flip(raw, 17+g.next(len(raw)-17))))
 	case 8:
-		return batchtest.Raw(batchtest.FixCRC(batchtest.Set(raw, 21+s.next(len(raw)-21), byte(s.next(256)))))
+		return batchtest.Raw(batchtest.FixCRC(batchtest.Set(raw, 21+g.next(len(raw)-21), byte(g.next(256)))))
 	default:
-		return batchtest.Raw(batchtest.FixCRC(batchtest.Set(raw, 21, 0, byte(s.next(256)))))
+		return batchtest.Raw(batchtest.FixCRC(batchtest.Set(raw, 21, 0, byte(g.next(256)))))
 	}
 }
 
 // decodeAborted decodes pairs of varints as aborted transactions.
-func listOf(b []byte) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
+func decodeAborted(b []byte) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
 	var numbers []int64
 	for len(b) > 0 {
 		v, n := binary.Varint(b)
@@ -191,7 +191,7 @@ func listOf(b []byte) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
 }
 
 // encodeAborted is the inverse of decodeAborted.
-func listBytes(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) []byte {
+func encodeAborted(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) []byte {
 	var b []byte
 	for _, a := range list {
 		b = binary.AppendVarint(binary.AppendVarint(b, a.ProducerID), a.FirstOffset)

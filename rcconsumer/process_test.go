@@ -65,7 +65,7 @@ func requireOutcome(
 	require.EqualValues(t, len(s.Records), stats.FetchedBytes)
 	require.LessOrEqual(t, stats.DeliveredBytes+stats.AbortedBytes, stats.FetchedBytes)
 	for _, r := range fp.Records {
-		requireSent(t, s, r)
+		requireMatchesLog(t, s, r)
 	}
 	return stats
 }
@@ -94,7 +94,7 @@ func requireBatchError(t *testing.T, err error, class batchtest.ErrorClass, base
 }
 
 // requireMatchesLog compares r with the scenario's record at the same offset.
-func requireSent(t *testing.T, s *batchtest.Scenario, r *kgo.Record) {
+func requireMatchesLog(t *testing.T, s *batchtest.Scenario, r *kgo.Record) {
 	t.Helper()
 	sent, ok := s.Sent(r.Offset)
 	require.True(t, ok, "offset %d is not in the log", r.Offset)

@@ -30,7 +30,7 @@ func (x *chaos) electLeaders(fault) {
 		x.assign(p, append(replicas[1:], replicas[0]))
 		all.Add(x.topic, p)
 	}
-	x.until("an election", time.Minute, func(ctx context.Context) (string, bool) {
+	x.waitFor("an election", time.Minute, func(ctx context.Context) (string, bool) {
 		_, err := x.admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, all)
 		return fmt.Sprint(err), err == nil
 	})
@@ -40,15 +40,15 @@ func (x *chaos) electLeaders(fault) {
 func (x *chaos) assign(partition int32, replicas []int32) {
 	var to kadm.AlterPartitionAssignmentsReq
 	to.Assign(x.topic, partition, replicas)
-	what := fmt.Sprintf("replicas %v of partition %d", replicas, partition)
-	x.until(what+" to be accepted", time.Minute, func(ctx context.Context) (string, bool) {
-		moved, err := x.admin.AlterPartitionAssignments(ctx, to)
+	desc := fmt.Sprintf("replicas %v of partition %d", replicas, partition)
+	x.waitFor(desc+" to be accepted", time.Minute, func(ctx context.Context) (string, bool) {
+		resp, err := x.admin.AlterPartitionAssignments(ctx, to)
 		if err == nil {
-			err = moved.Error()
+			err = resp.Error()
 		}
 		return fmt.Sprint(err), err == nil
 	})
-	x.until(what, 2*time.Minute, func(context.Context) (string, bool) {
+	x.waitFor(desc, 2*time.Minute, func(context.Context) (string, bool) {
 		p := x.cluster.Partition(x.t, x.topic, partition)
 		isr := slices.Sorted(slices.Values(p.ISR))
 		return fmt.Sprintf("replicas %v, in sync %v", p.Replicas, isr),

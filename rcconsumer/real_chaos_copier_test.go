@@ -82,7 +82,7 @@ func (c *copier) copyAll(ctx context.Context, r *rand.Rand, kills int) error {
 }
 
 func TestRealChaosCopierOutputIsReadExactlyOnce(t *testing.T) {
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	records, size, kills := 2_000, 50, 2
 	if *chaosFor > 0 {
 		records, size, kills = 20_000, 200, 8
@@ -103,11 +103,11 @@ func TestRealChaosCopierOutputIsReadExactlyOnce(t *testing.T) {
 	defer cancel()
 	go func() { done <- c.copyAll(ctx, rand.New(rand.NewPCG(seed, 0)), kills) }()
 
-	live := newHarvest(newConsumer(t, cluster, kgo.ConsumeTopics(c.out)))
-	require.NoError(t, readBeside(t, live, done))
-	l := ledgerOf(cluster, c.out)
-	end := l.settleDisturbed(t, 0)
-	require.Equal(t, want, valuesOf(live.untilNext(t, c.out, 0, end)), "while the copier runs")
+	live := newCollector(newConsumer(t, cluster, kgo.ConsumeTopics(c.out)))
+	require.NoError(t, pollUntilDone(t, live, done))
+	l := expectedLogOf(cluster, c.out)
+	end := l.waitStableAfterFaults(t, 0)
+	require.Equal(t, want, valuesOf(live.pollTo(t, c.out, 0, end)), "while the copier runs")
 	require.Equal(t, want, valuesOf(l.read(t, 0, 0, end)), "afterwards")
 	s := live.c.Stats()[c.out][0]
 	require.Zero(t, s.Anomalies)
@@ -131,7 +131,7 @@ func fillInput(t *testing.T, cluster *kafkatest.Cluster, topic string, n int) (v
 }
 
 // pollUntilDone polls until it receives from done, and returns that error.
-func readBeside(t *testing.T, h *harvest, done <-chan error) error {
+func pollUntilDone(t *testing.T, col *collector, done <-chan error) error {
 	t.Helper()
 	for {
 		select {
@@ -140,13 +140,13 @@ func readBeside(t *testing.T, h *harvest, done <-chan error) error {
 		default:
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		_ = h.poll(ctx, t, 0)
+		_ = col.poll(ctx, t, 0)
 		cancel()
-		require.Empty(t, h.errs)
+		require.Empty(t, col.errs)
 	}
 }
 
-func valuesOf(lines []line) []string {
+func valuesOf(lines []logRecord) []string {
 	values := make([]string, 0, len(lines))
 	for _, l := range lines {
 		values = append(values, l.Value)

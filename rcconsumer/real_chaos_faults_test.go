@@ -19,14 +19,14 @@ type fault struct {
 	kind      string
 	partition int32
 	node      int
-	pause     time.Duration // how long the broker is down
-	rest      time.Duration // delay before the next fault
+	downtime  time.Duration // how long the broker is down
+	cooldown  time.Duration // delay before the next fault
 }
 
 func (f fault) details() string {
 	switch {
-	case f.pause > 0:
-		return fmt.Sprintf("(partition %d, broker down %v)", f.partition, f.pause)
+	case f.downtime > 0:
+		return fmt.Sprintf("(partition %d, broker down %v)", f.partition, f.downtime)
 	case f.kind == restartOne:
 		return fmt.Sprintf("(broker %d)", f.node+1)
 	default:
@@ -43,7 +43,7 @@ const (
 	moveReplicas    = "leader replica removed and re-added"
 	electLeaders    = "preferred leader election"
 	killGroup       = "kill -9 of a group coordinator"
-	comeAndGo       = "group member replaced"
+	replaceMember   = "group member replaced"
 )
 
 // injectors implement the faults. Each returns once the fault is over, although
@@ -56,20 +56,20 @@ var injectors = map[string]func(*chaos, fault){
 			x.cluster.WaitInSync(x.t)
 		}
 	},
-	killLeader:      func(x *chaos, f fault) { x.kill(x.leaderOf(f.partition), f.pause) },
-	killCoordinator: func(x *chaos, f fault) { x.kill(x.transactionCoordinator(f), f.pause) },
+	killLeader:      func(x *chaos, f fault) { x.kill(x.leaderOf(f.partition), f.downtime) },
+	killCoordinator: func(x *chaos, f fault) { x.kill(x.transactionCoordinator(f), f.downtime) },
 	pauseLeader: func(x *chaos, f fault) {
 		node := x.leaderOf(f.partition)
 		require.NoError(x.t, node.Pause())
-		x.pass(f.pause)
+		x.sleep(f.downtime)
 		require.NoError(x.t, node.Continue())
 	},
 	moveReplicas: (*chaos).moveReplicas,
 	electLeaders: (*chaos).electLeaders,
-	killGroup:    func(x *chaos, f fault) { x.kill(x.groupCoordinator(f), f.pause) },
-	comeAndGo: func(x *chaos, _ fault) {
+	killGroup:    func(x *chaos, f fault) { x.kill(x.groupCoordinator(f), f.downtime) },
+	replaceMember: func(x *chaos, _ fault) {
 		for _, g := range x.groups() {
-			g.comeAndGo()
+			g.replaceMember()
 		}
 	},
 }
@@ -97,20 +97,20 @@ func (s *schedule) next() fault {
 	f := s.short(kind, 10*time.Second)
 	switch kind {
 	case pauseLeader:
-		f.pause = 20 * time.Second
+		f.downtime = 20 * time.Second
 	case killLeader, killCoordinator, killGroup:
 	default:
-		f.pause = 0 // no extra downtime
+		f.downtime = 0 // no extra downtime
 	}
-	f.rest = time.Duration(s.r.IntN(5000)) * time.Millisecond
+	f.cooldown = time.Duration(s.r.IntN(5000)) * time.Millisecond
 	return f
 }
 
 // short returns a fault of the given kind with a downtime below limit.
-func (s *schedule) short(kind string, most time.Duration) fault {
+func (s *schedule) short(kind string, limit time.Duration) fault {
 	return fault{
 		kind: kind, partition: s.r.Int32N(s.partitions), node: s.r.IntN(chaosNodes),
-		pause: time.Duration(s.r.Int64N(int64(most))).Truncate(time.Millisecond),
+		downtime: time.Duration(s.r.Int64N(int64(limit))).Truncate(time.Millisecond),
 	}
 }
 
@@ -136,16 +136,16 @@ func TestChaosScheduleIsDeterministic(t *testing.T) {
 func (x *chaos) local() *localkafka.Cluster { return x.cluster.Local() }
 
 // sleep waits for d or until the test ends.
-func (x *chaos) pass(d time.Duration) {
+func (x *chaos) sleep(d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-x.t.Context().Done():
 	}
 }
 
-func (x *chaos) kill(node *localkafka.Node, away time.Duration) {
+func (x *chaos) kill(node *localkafka.Node, downtime time.Duration) {
 	require.NoError(x.t, node.Kill())
-	x.pass(away)
+	x.sleep(downtime)
 	require.NoError(x.t, node.Start(x.t.Context()))
 }
 
@@ -156,7 +156,7 @@ func (x *chaos) leaderOf(partition int32) *localkafka.Node {
 func (x *chaos) transactionCoordinator(f fault) *localkafka.Node {
 	id := x.load.TransactionalID(int(f.partition) % chaosTransactional)
 	var node int32
-	x.until("the coordinator of "+id, time.Minute, func(ctx context.Context) (string, bool) {
+	x.waitFor("the coordinator of "+id, time.Minute, func(ctx context.Context) (string, bool) {
 		found := x.admin.FindTxnCoordinators(ctx, id)[id]
 		node = found.NodeID
 		return fmt.Sprint(found.Err), found.Err == nil && node > 0

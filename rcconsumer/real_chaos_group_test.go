@@ -18,7 +18,7 @@ import (
 // groupReader is a consumer group with changing membership. Its members use
 // different commit styles.
 type groupReader struct {
-	lastWords
+	logTail
 	x     *chaos
 	group string
 	opts  []kgo.Opt
@@ -27,7 +27,7 @@ type groupReader struct {
 	mu      sync.Mutex
 	members []*groupMember
 	joined  int
-	read    map[int32][]*session
+	history map[int32][]*assignmentRun
 	aborted atomic.Int64
 }
 
@@ -39,7 +39,7 @@ type groupMember struct {
 	c       *rcconsumer.Consumer
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
-	current map[int32]*session // guarded by g.mu
+	current map[int32]*assignmentRun // guarded by g.mu
 }
 
 type commitStyle int
@@ -53,9 +53,9 @@ const (
 
 const groupMembers = 3
 
-func (x *chaos) groupOf(label string, opts ...kgo.Opt) *groupReader {
+func (x *chaos) startGroup(label string, opts ...kgo.Opt) *groupReader {
 	g := &groupReader{
-		x: x, group: x.topic + "-" + label, opts: opts, read: map[int32][]*session{},
+		x: x, group: x.topic + "-" + label, opts: opts, history: map[int32][]*assignmentRun{},
 		r: rand.New(rand.NewPCG(x.seed, 1<<33)),
 	}
 	for range groupMembers {
@@ -69,7 +69,7 @@ func (g *groupReader) join() {
 	g.joined++
 	m := &groupMember{
 		g: g, name: fmt.Sprintf("%s, member %d", g.group, g.joined), style: commitStyle(g.joined) % commitStyles,
-		current: map[int32]*session{},
+		current: map[int32]*assignmentRun{},
 	}
 	g.mu.Unlock()
 	opts := []kgo.Opt{
@@ -127,17 +127,17 @@ func (g *groupReader) stop() {
 	g.members = nil
 }
 
-func (g *groupReader) sessions(partition int32) (all []session) {
+func (g *groupReader) runs(partition int32) (all []assignmentRun) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, s := range g.read[partition] {
+	for _, s := range g.history[partition] {
 		all = append(all, *s)
 	}
 	return all
 }
 
 // replaceMember adds a member and removes a random one.
-func (g *groupReader) comeAndGo() {
+func (g *groupReader) replaceMember() {
 	g.join()
 	g.mu.Lock()
 	i := g.r.IntN(len(g.members))
@@ -149,8 +149,8 @@ func (g *groupReader) comeAndGo() {
 
 // waitForCommits waits until the group has committed the end offsets, past any
 // markers and aborted records.
-func (g *groupReader) committedToTheEnd(ends map[int32]int64) {
-	g.x.until("commits of "+g.group+" to reach the end offsets", stallLimit, func(ctx context.Context) (string, bool) {
+func (g *groupReader) waitForCommits(ends map[int32]int64) {
+	g.x.waitFor("commits of "+g.group+" to reach the end offsets", stallLimit, func(ctx context.Context) (string, bool) {
 		offsets, err := g.x.admin.FetchOffsets(ctx, g.group)
 		if err != nil {
 			return err.Error(), false
@@ -177,7 +177,7 @@ func (x *chaos) groupCoordinator(f fault) *localkafka.Node {
 	groups := x.groups()
 	group := groups[int(f.partition)%len(groups)].group
 	var node int32
-	x.until("the coordinator of "+group, time.Minute, func(ctx context.Context) (string, bool) {
+	x.waitFor("the coordinator of "+group, time.Minute, func(ctx context.Context) (string, bool) {
 		found := x.admin.FindGroupCoordinators(ctx, group)[group]
 		node = found.NodeID
 		return fmt.Sprint(found.Err), found.Err == nil && node > 0

@@ -15,14 +15,14 @@ func (m *groupMember) assigned(_ context.Context, offsets map[string]map[int32]k
 	m.g.mu.Lock()
 	defer m.g.mu.Unlock()
 	for p, o := range offsets[m.g.x.topic] {
-		s := &session{member: m.name, start: max(o.EpochOffset().Offset, 0)} // 0 if there is no commit
+		s := &assignmentRun{member: m.name, start: max(o.EpochOffset().Offset, 0)} // 0 if there is no commit
 		m.current[p] = s
-		m.g.read[p] = append(m.g.read[p], s)
+		m.g.history[p] = append(m.g.history[p], s)
 	}
 	return offsets, nil
 }
 
-func (m *groupMember) revoked(ctx context.Context, c *rcconsumer.Consumer, gone map[string][]int32) {
+func (m *groupMember) revoked(ctx context.Context, c *rcconsumer.Consumer, revoked map[string][]int32) {
 	switch m.style {
 	case commitAfterPolls:
 		m.commit(ctx, c)
@@ -32,13 +32,13 @@ func (m *groupMember) revoked(ctx context.Context, c *rcconsumer.Consumer, gone 
 		}
 	default: // auto-commit
 	}
-	m.lost(ctx, c, gone)
+	m.lost(ctx, c, revoked)
 }
 
-func (m *groupMember) lost(_ context.Context, _ *rcconsumer.Consumer, gone map[string][]int32) {
+func (m *groupMember) lost(_ context.Context, _ *rcconsumer.Consumer, revoked map[string][]int32) {
 	m.g.mu.Lock()
 	defer m.g.mu.Unlock()
-	for _, p := range gone[m.g.x.topic] {
+	for _, p := range revoked[m.g.x.topic] {
 		delete(m.current, p)
 	}
 }
@@ -56,7 +56,7 @@ func (m *groupMember) run(ctx context.Context) {
 		soon, cancel := context.WithTimeout(ctx, time.Second)
 		fetches := m.c.PollRecords(soon, 500)
 		cancel()
-		m.take(ctx, fetches)
+		m.record(ctx, fetches)
 		idle := fetches.NumRecords() == 0
 		switch {
 		case m.style == commitMarked:
@@ -68,7 +68,7 @@ func (m *groupMember) run(ctx context.Context) {
 	}
 }
 
-func (m *groupMember) take(ctx context.Context, fetches kgo.Fetches) {
+func (m *groupMember) record(ctx context.Context, fetches kgo.Fetches) {
 	fetches.EachError(func(_ string, partition int32, err error) {
 		var session *kgo.ErrGroupSession
 		switch {
@@ -76,7 +76,7 @@ func (m *groupMember) take(ctx context.Context, fetches kgo.Fetches) {
 		case errors.As(err, &session): // coordinator unavailable
 			m.g.x.t.Logf("%s: %v", m.name, err)
 		default:
-			m.g.x.problem("%s: partition %d: %v", m.name, partition, err)
+			m.g.x.errorf("%s: partition %d: %v", m.name, partition, err)
 		}
 	})
 	m.g.mu.Lock()
@@ -84,10 +84,10 @@ func (m *groupMember) take(ctx context.Context, fetches kgo.Fetches) {
 	fetches.EachRecord(func(r *kgo.Record) {
 		s := m.current[r.Partition]
 		if s == nil {
-			m.g.x.problem("%s: partition %d offset %d: delivered without an assignment", m.name, r.Partition, r.Offset)
+			m.g.x.errorf("%s: partition %d offset %d: delivered without an assignment", m.name, r.Partition, r.Offset)
 			return
 		}
-		m.g.x.append(s, r)
+		m.g.x.recordDelivery(s, r)
 	})
 }
 

@@ -24,54 +24,54 @@ type chaosReader interface {
 	// dropped.
 	stop()
 	// runs returns the consumed records of each assignment, oldest first.
-	sessions(partition int32) []session
+	runs(partition int32) []assignmentRun
 	// dropped returns the number of aborted records, according to the batch
 	// headers.
 	dropped() int64
 	// recentLog returns the consumers' latest log lines.
-	words() string
+	recentLog() string
 }
 
 // logTail keeps the last 100 lines of a consumer's log.
-type lastWords struct {
+type logTail struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (w *lastWords) Write(b []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.lines = append(w.lines[max(0, len(w.lines)-99):], string(b))
+func (l *logTail) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lines = append(l.lines[max(0, len(l.lines)-99):], string(b))
 	return len(b), nil
 }
 
-func (w *lastWords) words() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return strings.Join(w.lines, "")
+func (l *logTail) recentLog() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Join(l.lines, "")
 }
 
-// logger returns an option that sends a consumer's log to w.
-func (w *lastWords) logger() kgo.Opt {
-	return rcconsumer.WithSlog(slog.New(slog.NewTextHandler(w, nil)))
+// logger returns an option that sends a consumer's log to l.
+func (l *logTail) logger() kgo.Opt {
+	return rcconsumer.WithSlog(slog.New(slog.NewTextHandler(l, nil)))
 }
 
 // directReader is a consumer without a group.
 type directReader struct {
-	lastWords
-	x      *chaos
-	label  string
-	dirty  bool
-	c      *rcconsumer.Consumer
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	got    map[int32]*session
-	stats  map[int32]rcconsumer.PartitionStats
+	logTail
+	x               *chaos
+	label           string
+	readUncommitted bool
+	c               *rcconsumer.Consumer
+	cancel          context.CancelFunc
+	wg              sync.WaitGroup
+	got             map[int32]*assignmentRun
+	stats           map[int32]rcconsumer.PartitionStats
 }
 
 // startDirect starts a direct consumer at the beginning of the topic.
-func (x *chaos) direct(label string, maxRecords int, opts ...kgo.Opt) *directReader {
-	d := &directReader{x: x, label: label, got: map[int32]*session{}}
+func (x *chaos) startDirect(label string, maxRecords int, opts ...kgo.Opt) *directReader {
+	d := &directReader{x: x, label: label, got: map[int32]*assignmentRun{}}
 	base := []kgo.Opt{
 		kgo.SeedBrokers(x.cluster.Addrs()...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ConsumeTopics(x.topic),
 		rcconsumer.WithHooks(&chaosHooks{x, label}), d.logger(),
@@ -83,38 +83,38 @@ func (x *chaos) direct(label string, maxRecords int, opts ...kgo.Opt) *directRea
 	ctx, d.cancel = context.WithCancel(x.t.Context())
 	d.wg.Go(func() {
 		for ctx.Err() == nil {
-			d.take(ctx, d.c.PollRecords(ctx, maxRecords))
+			d.record(ctx, d.c.PollRecords(ctx, maxRecords))
 		}
 	})
 	return d
 }
 
-func (d *directReader) take(ctx context.Context, fetches kgo.Fetches) {
+func (d *directReader) record(ctx context.Context, fetches kgo.Fetches) {
 	if ctx.Err() == nil {
 		fetches.EachError(func(_ string, partition int32, err error) {
-			d.x.problem("%s: partition %d: %v", d.label, partition, err)
+			d.x.errorf("%s: partition %d: %v", d.label, partition, err)
 		})
 	}
 	fetches.EachRecord(func(r *kgo.Record) {
 		s := d.got[r.Partition]
 		if s == nil {
-			s = &session{member: d.label}
+			s = &assignmentRun{member: d.label}
 			d.got[r.Partition] = s
 		}
-		d.x.append(s, r)
+		d.x.recordDelivery(s, r)
 	})
 }
 
-func (x *chaos) append(s *session, r *kgo.Record) {
+func (x *chaos) recordDelivery(s *assignmentRun, r *kgo.Record) {
 	st, err := kafkatest.StampOf(r.Value)
 	if err != nil {
-		x.problem("%s: partition %d offset %d: %v", s.member, r.Partition, r.Offset, err)
+		x.errorf("%s: partition %d offset %d: %v", s.member, r.Partition, r.Offset, err)
 	}
 	s.got = append(s.got, kafkatest.Entry{Offset: r.Offset, Stamp: st})
 }
 
 func (d *directReader) name() string      { return d.label }
-func (d *directReader) uncommitted() bool { return d.dirty }
+func (d *directReader) uncommitted() bool { return d.readUncommitted }
 
 func (d *directReader) next(partition int32) int64 {
 	p, _ := d.c.Position(d.x.topic, partition)
@@ -128,9 +128,9 @@ func (d *directReader) stop() {
 	d.c.Close()
 }
 
-func (d *directReader) sessions(partition int32) []session {
+func (d *directReader) runs(partition int32) []assignmentRun {
 	if s := d.got[partition]; s != nil {
-		return []session{*s}
+		return []assignmentRun{*s}
 	}
 	return nil
 }
@@ -149,8 +149,8 @@ type chaosHooks struct {
 	label string
 }
 
-func (h *chaosHooks) OnAnomaly(a rcconsumer.Anomaly) { h.x.problem("%s: anomaly %+v", h.label, a) }
+func (h *chaosHooks) OnAnomaly(a rcconsumer.Anomaly) { h.x.errorf("%s: anomaly %+v", h.label, a) }
 
 func (h *chaosHooks) OnOffsetReset(_ string, partition int32, from, to int64) {
-	h.x.problem("%s: partition %d was reset from %d to %d", h.label, partition, from, to)
+	h.x.errorf("%s: partition %d was reset from %d to %d", h.label, partition, from, to)
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // loadSummary formats the producer section of the report.
-func (x *chaos) account(a *kafkatest.Account) string {
+func (x *chaos) loadSummary(a *kafkatest.Account) string {
 	return fmt.Sprintf(`Apache Kafka %s, %d brokers, %d partitions, seed %d, %v
   written     %d records, %d of them non-transactional, and %d markers
   ended       %d transactions committed, %d aborted; %d with an unknown outcome, of which %d committed; %d producers replaced
@@ -37,28 +37,28 @@ func (x *chaos) faultCounts() string {
 }
 
 // readerSummary formats one reader's section of the report.
-func (x *chaos) report(r chaosReader, v *verdict) string {
-	x.watch.mu.Lock()
-	defer x.watch.mu.Unlock()
+func (x *chaos) readerSummary(r chaosReader, v *deliveryResult) string {
+	x.watcher.mu.Lock()
+	defer x.watcher.mu.Unlock()
 	again := ""
-	if v.repeats > 0 {
-		again = fmt.Sprintf(", %d redelivered from a committed offset", v.repeats)
+	if v.redeliveries > 0 {
+		again = fmt.Sprintf(", %d redelivered from a committed offset", v.redeliveries)
 	}
 	return fmt.Sprintf(`  %s: %d records delivered, %d dropped%s
     %d leaks, %d losses, %d gaps, %d out of order, %d duplicates
     longest stall %v; on a healthy cluster %v`,
-		r.name(), v.delivered, r.dropped(), again, v.leaks, v.losses, v.gaps, v.breaks, v.duplicates,
-		x.watch.longest[r], x.watch.calm[r])
+		r.name(), v.delivered, r.dropped(), again, v.leaks, v.losses, v.gaps, v.reorders, v.duplicates,
+		x.watcher.longest[r], x.watcher.longestHealthy[r])
 }
 
 // logSlowReaders prints the logs of the slowest readers if catching up took 2 s
 // or more.
-func (x *chaos) explain(took time.Duration, last map[chaosReader]string) {
+func (x *chaos) logSlowReaders(took time.Duration, last map[chaosReader]string) {
 	if took < 2*time.Second {
 		return
 	}
 	for r, where := range last {
-		x.t.Logf("%v, caught up %.1f s after all replicas were in sync; %srecent log:\n%s", time.Now().Format(time.TimeOnly), took.Seconds(), where, r.words())
+		x.t.Logf("%v, caught up %.1f s after all replicas were in sync; %srecent log:\n%s", time.Now().Format(time.TimeOnly), took.Seconds(), where, r.recentLog())
 	}
 }
 
@@ -67,8 +67,8 @@ const maxProblems = 50
 
 // errorf reports a failure with the current fault and the seed. The run
 // continues.
-func (x *chaos) problem(format string, args ...any) {
-	during := x.during()
+func (x *chaos) errorf(format string, args ...any) {
+	during := x.faultContext()
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.problems++; x.problems <= maxProblems {
@@ -77,7 +77,7 @@ func (x *chaos) problem(format string, args ...any) {
 }
 
 // faultContext describes the current or most recent fault.
-func (x *chaos) during() string {
+func (x *chaos) faultContext() string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	n := len(x.faults)
@@ -91,7 +91,7 @@ func (x *chaos) during() string {
 	return fmt.Sprintf("%s #%d %s", when, n, x.faults[n-1].kind)
 }
 
-func (x *chaos) disturbed() bool {
+func (x *chaos) faultActive() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	n := len(x.faults)
@@ -103,7 +103,7 @@ func (x *chaos) faultAt(partition int32, offset int64) string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for i := len(x.faults) - 1; i >= 0; i-- {
-		if x.faults[i].at[partition] <= offset {
+		if x.faults[i].lsos[partition] <= offset {
 			return fmt.Sprintf("after the start of #%d %s", i+1, x.faults[i].kind)
 		}
 	}
@@ -112,7 +112,7 @@ func (x *chaos) faultAt(partition int32, offset int64) string {
 
 // listLSOs requests the LSO of each partition. It omits partitions whose leader
 // does not respond.
-func (x *chaos) stableOffsets(ctx context.Context) map[int32]int64 {
+func (x *chaos) listLSOs(ctx context.Context) map[int32]int64 {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	listed, _ := x.admin.ListCommittedOffsets(ctx, x.topic) // partial results are valid despite an error
@@ -127,11 +127,11 @@ func (x *chaos) stableOffsets(ctx context.Context) map[int32]int64 {
 
 // trackLSOs refreshes x.lsos until ctx is cancelled. An unresponsive broker
 // delays a refresh by at most 2 s.
-func (x *chaos) sample(ctx context.Context) {
+func (x *chaos) trackLSOs(ctx context.Context) {
 	for ctx.Err() == nil {
-		ends := x.stableOffsets(ctx)
+		ends := x.listLSOs(ctx)
 		x.mu.Lock()
-		maps.Copy(x.stable, ends)
+		maps.Copy(x.lsos, ends)
 		x.mu.Unlock()
 		select {
 		case <-time.After(100 * time.Millisecond):
@@ -140,15 +140,15 @@ func (x *chaos) sample(ctx context.Context) {
 	}
 }
 
-func (x *chaos) ends() map[int32]int64 {
+func (x *chaos) knownLSOs() map[int32]int64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return maps.Clone(x.stable)
+	return maps.Clone(x.lsos)
 }
 
 // reached reports whether the LSO of every partition is at least offset.
 func (x *chaos) reached(offset int64) bool {
-	ends := x.ends()
+	ends := x.knownLSOs()
 	for p := range int32(chaosPartitions) {
 		if ends[p] < offset {
 			return false
@@ -158,7 +158,7 @@ func (x *chaos) reached(offset int64) bool {
 }
 
 // waitFor is like kafkatest.Wait, with a custom timeout.
-func (x *chaos) until(what string, limit time.Duration, condition func(context.Context) (state string, ok bool)) {
+func (x *chaos) waitFor(desc string, limit time.Duration, condition func(context.Context) (state string, ok bool)) {
 	x.t.Helper()
 	ctx, cancel := context.WithTimeout(x.t.Context(), limit)
 	defer cancel()
@@ -169,7 +169,7 @@ func (x *chaos) until(what string, limit time.Duration, condition func(context.C
 		}
 		select {
 		case <-ctx.Done():
-			x.t.Fatalf("timed out after %v waiting for %s: %s (%s, seed %d)", limit, what, state, x.during(), x.seed)
+			x.t.Fatalf("timed out after %v waiting for %s: %s (%s, seed %d)", limit, desc, state, x.faultContext(), x.seed)
 		case <-time.After(50 * time.Millisecond):
 		}
 	}

@@ -33,35 +33,35 @@ const (
 
 // chaos holds the cluster, load, readers and fault history of one chaos run.
 type chaos struct {
-	t       *testing.T
-	fail    func(format string, args ...any) // t.Errorf
-	cluster *kafkatest.Cluster
-	client  *kgo.Client
-	admin   *kadm.Client
-	topic   string
-	seed    uint64
-	began   time.Time
-	load    *kafkatest.Load
-	readers []chaosReader
-	watch   *watcher
-	unwatch func() // idempotent
+	t            *testing.T
+	fail         func(format string, args ...any) // t.Errorf
+	cluster      *kafkatest.Cluster
+	client       *kgo.Client
+	admin        *kadm.Client
+	topic        string
+	seed         uint64
+	began        time.Time
+	load         *kafkatest.Load
+	readers      []chaosReader
+	watcher      *stallWatcher
+	stopWatching func() // idempotent
 
 	mu       sync.Mutex
-	faults   []faultNote
-	stable   map[int32]int64 // latest known LSOs
+	faults   []faultRecord
+	lsos     map[int32]int64 // latest known LSOs
 	problems int
 }
 
 // faultRecord is a past or ongoing fault.
-type faultNote struct {
+type faultRecord struct {
 	fault
-	at      map[int32]int64 // LSOs when the fault started
+	lsos    map[int32]int64 // LSOs when the fault started
 	ongoing bool
 }
 
 func newChaos(t *testing.T) *chaos {
 	t.Helper()
-	x := &chaos{t: t, fail: t.Errorf, seed: *chaosSeed, began: time.Now(), stable: map[int32]int64{}}
+	x := &chaos{t: t, fail: t.Errorf, seed: *chaosSeed, began: time.Now(), lsos: map[int32]int64{}}
 	if x.seed == 0 {
 		x.seed = uint64(time.Now().UnixNano())
 	}
@@ -77,68 +77,68 @@ func newChaos(t *testing.T) *chaos {
 }
 
 func TestRealChaosConsumedRecordsMatchLog(t *testing.T) {
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	x := newChaos(t)
-	x.begin()
+	x.start()
 	if *chaosFor == 0 {
 		s := newSchedule(x.seed, chaosPartitions)
-		x.disturb(s.short(comeAndGo, time.Second))
-		x.disturb(s.short(killLeader, 3*time.Second))
-		x.disturb(fault{kind: pauseLeader, partition: s.r.Int32N(chaosPartitions), pause: 9 * time.Second})
-		x.disturb(s.short(restartOne, time.Second))
+		x.inject(s.short(replaceMember, time.Second))
+		x.inject(s.short(killLeader, 3*time.Second))
+		x.inject(fault{kind: pauseLeader, partition: s.r.Int32N(chaosPartitions), downtime: 9 * time.Second})
+		x.inject(s.short(restartOne, time.Second))
 	} else {
 		s := newSchedule(x.seed, chaosPartitions, slices.Sorted(maps.Keys(injectors))...)
 		for time.Since(x.began) < *chaosFor && !t.Failed() {
-			x.disturb(s.next())
+			x.inject(s.next())
 		}
 	}
 	x.finish()
 }
 
 // start starts the readers, the producers and the stall watcher.
-func (x *chaos) begin() {
+func (x *chaos) start() {
 	x.readers = x.startReaders()
 	x.load = x.cluster.StartLoad(x.t, kafkatest.LoadConfig{
 		Topic: x.topic, Partitions: chaosPartitions, Transactional: chaosTransactional, Plain: chaosPlain, Seed: x.seed,
 	})
-	x.watch = newWatcher(x, x.readers)
+	x.watcher = newStallWatcher(x, x.readers)
 	ctx, cancel := context.WithCancel(x.t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { x.sample(ctx) })
-	wg.Go(func() { x.watch.run(ctx) })
-	x.unwatch = func() { cancel(); wg.Wait() }
+	wg.Go(func() { x.trackLSOs(ctx) })
+	wg.Go(func() { x.watcher.run(ctx) })
+	x.stopWatching = func() { cancel(); wg.Wait() }
 	x.t.Cleanup(func() { // in case the test fails early
-		x.unwatch()
+		x.stopWatching()
 		for _, r := range x.readers {
 			r.stop()
 		}
 	})
-	x.until("records", time.Minute, func(context.Context) (string, bool) {
-		return fmt.Sprint(x.ends()), x.reached(100)
+	x.waitFor("records", time.Minute, func(context.Context) (string, bool) {
+		return fmt.Sprint(x.knownLSOs()), x.reached(100)
 	})
 }
 
 func (x *chaos) startReaders() []chaosReader {
-	dirty := x.direct("read_uncommitted", 0, rcconsumer.ReadUncommitted())
-	dirty.dirty = true
+	uncommitted := x.startDirect("read_uncommitted", 0, rcconsumer.ReadUncommitted())
+	uncommitted.readUncommitted = true
 	readers := []chaosReader{
-		x.direct("direct", 0),
-		x.direct("small buffer", 50, kgo.FetchMaxPartitionBytes(5_000), rcconsumer.BufferBytes(50_000)),
-		dirty,
-		x.groupOf("group"),
+		x.startDirect("direct", 0),
+		x.startDirect("small buffer", 50, kgo.FetchMaxPartitionBytes(5_000), rcconsumer.BufferBytes(50_000)),
+		uncommitted,
+		x.startGroup("group"),
 	}
 	if *chaosFor > 0 && !strings.HasPrefix(x.local().Version(), "3.") {
-		readers = append(readers, x.groupOf("group-848", kgo.ServerSideBalancer(), kgo.Balancers(kgo.StickyBalancer()))) // KIP-848
+		readers = append(readers, x.startGroup("group-848", kgo.ServerSideBalancer(), kgo.Balancers(kgo.StickyBalancer()))) // KIP-848
 	}
 	return readers
 }
 
 // inject injects a fault and waits for the replicas and readers to recover.
-func (x *chaos) disturb(f fault) {
+func (x *chaos) inject(f fault) {
 	began := time.Now()
 	x.mu.Lock()
-	x.faults = append(x.faults, faultNote{fault: f, at: maps.Clone(x.stable), ongoing: true})
-	what := fmt.Sprintf("#%d %s", len(x.faults), f.kind)
+	x.faults = append(x.faults, faultRecord{fault: f, lsos: maps.Clone(x.lsos), ongoing: true})
+	desc := fmt.Sprintf("#%d %s", len(x.faults), f.kind)
 	x.mu.Unlock()
 	injectors[f.kind](x, f)
 	x.cluster.WaitInSync(x.t)
@@ -146,23 +146,23 @@ func (x *chaos) disturb(f fault) {
 	x.faults[len(x.faults)-1].ongoing = false
 	x.mu.Unlock()
 	ended := time.Now()
-	x.catchUp(what)
+	x.catchUp(desc)
 	x.t.Logf("%v %s %s: lasted %.1f s, readers caught up %.1f s later",
-		began.Format(time.TimeOnly), what, f.details(), ended.Sub(began).Seconds(), time.Since(ended).Seconds())
-	x.pass(f.rest)
+		began.Format(time.TimeOnly), desc, f.details(), ended.Sub(began).Seconds(), time.Since(ended).Seconds())
+	x.sleep(f.cooldown)
 }
 
 // catchUp waits until every reader reaches the current LSOs.
-func (x *chaos) catchUp(what string) {
+func (x *chaos) catchUp(desc string) {
 	var ends map[int32]int64
-	x.until("last stable offsets after "+what, time.Minute, func(ctx context.Context) (string, bool) {
-		ends = x.stableOffsets(ctx)
+	x.waitFor("last stable offsets after "+desc, time.Minute, func(ctx context.Context) (string, bool) {
+		ends = x.listLSOs(ctx)
 		return fmt.Sprint(ends), len(ends) == chaosPartitions
 	})
 	began, last := time.Now(), map[chaosReader]string{}
-	defer func() { x.explain(time.Since(began), last) }()
-	x.until("all readers at "+fmt.Sprint(ends)+" after "+what, stallLimit, func(context.Context) (string, bool) {
-		now := x.behind(ends)
+	defer func() { x.logSlowReaders(time.Since(began), last) }()
+	x.waitFor("all readers at "+fmt.Sprint(ends)+" after "+desc, stallLimit, func(context.Context) (string, bool) {
+		now := x.laggingReaders(ends)
 		if len(now) > 0 {
 			last = now
 		}
@@ -171,7 +171,7 @@ func (x *chaos) catchUp(what string) {
 }
 
 // laggingReaders describes the position of each reader that has not reached ends.
-func (x *chaos) behind(ends map[int32]int64) map[chaosReader]string {
+func (x *chaos) laggingReaders(ends map[int32]int64) map[chaosReader]string {
 	all := map[chaosReader]string{}
 	for _, r := range x.readers {
 		for p, end := range ends {
@@ -189,29 +189,29 @@ func (x *chaos) finish() {
 	x.load.Stop(x.t)
 	ends := x.cluster.WaitEnds(x.t, x.topic, chaosPartitions)
 	x.catchUp("the end of the load")
-	fresh := x.direct("started after the load", 0)
+	fresh := x.startDirect("started after the load", 0)
 	x.readers = append(x.readers, fresh)
 	x.catchUp("a new reader's start")
 	for _, g := range x.groups() {
-		g.committedToTheEnd(ends)
+		g.waitForCommits(ends)
 	}
-	x.unwatch() // a stopped reader would look stalled
+	x.stopWatching() // a stopped reader would look stalled
 	for _, r := range x.readers {
 		r.stop()
 	}
-	x.conclude(x.cluster.ReadLog(x.t, x.topic, ends))
+	x.verify(x.cluster.ReadLog(x.t, x.topic, ends))
 }
 
-func (x *chaos) conclude(logs map[int32]*kafkatest.PartitionLog) {
+func (x *chaos) verify(logs map[int32]*kafkatest.PartitionLog) {
 	a := x.load.Ledger().Compare(logs, x.faultAt)
-	lines := []string{x.account(a), x.faultCounts()}
+	lines := []string{x.loadSummary(a), x.faultCounts()}
 	findings := a.Lines
 	for _, r := range x.readers {
-		v := verdict{when: x.faultAt}
+		v := deliveryResult{describe: x.faultAt}
 		for p, log := range logs {
-			v.judge(p, log.Records, r.uncommitted(), r.sessions(p))
+			v.check(p, log.Records, r.uncommitted(), r.runs(p))
 		}
-		lines = append(lines, x.report(r, &v))
+		lines = append(lines, x.readerSummary(r, &v))
 		for _, l := range v.lines {
 			findings = append(findings, r.name()+": "+l)
 		}

@@ -16,52 +16,52 @@ import (
 )
 
 // brokerTraffic tallies Fetch response bytes and records per broker.
-type origins struct {
+type brokerTraffic struct {
 	mu      sync.Mutex
 	bytes   map[int32]int
 	records map[int32]int
 	first   map[int32]time.Time // time of each broker's first response
 }
 
-func (o *origins) OnBrokerRead(b kgo.BrokerMetadata, key int16, n int, _, _ time.Duration, _ error) {
+func (bt *brokerTraffic) OnBrokerRead(b kgo.BrokerMetadata, key int16, n int, _, _ time.Duration, _ error) {
 	if key == int16(kmsg.Fetch) {
-		o.add(func() {
-			o.bytes[b.NodeID] += n
-			if o.first[b.NodeID].IsZero() {
-				o.first[b.NodeID] = time.Now()
+		bt.locked(func() {
+			bt.bytes[b.NodeID] += n
+			if bt.first[b.NodeID].IsZero() {
+				bt.first[b.NodeID] = time.Now()
 			}
 		})
 	}
 }
 
-func (o *origins) OnFetchBatchRead(b kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
-	o.add(func() { o.records[b.NodeID] += m.NumRecords })
+func (bt *brokerTraffic) OnFetchBatchRead(b kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
+	bt.locked(func() { bt.records[b.NodeID] += m.NumRecords })
 }
 
-func (o *origins) add(fn func()) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.bytes == nil {
-		o.bytes, o.records, o.first = map[int32]int{}, map[int32]int{}, map[int32]time.Time{}
+func (bt *brokerTraffic) locked(fn func()) {
+	bt.mu.Lock()
+	defer bt.mu.Unlock()
+	if bt.bytes == nil {
+		bt.bytes, bt.records, bt.first = map[int32]int{}, map[int32]int{}, map[int32]time.Time{}
 	}
 	fn()
 }
 
 // reset returns and clears the totals.
-func (o *origins) restart() (bytes, records map[int32]int) {
-	o.add(func() {
-		bytes, records = maps.Clone(o.bytes), maps.Clone(o.records)
-		clear(o.bytes)
-		clear(o.records)
-		clear(o.first)
+func (bt *brokerTraffic) reset() (bytes, records map[int32]int) {
+	bt.locked(func() {
+		bytes, records = maps.Clone(bt.bytes), maps.Clone(bt.records)
+		clear(bt.bytes)
+		clear(bt.records)
+		clear(bt.first)
 	})
 	return bytes, records
 }
 
 // recordsFrom returns the number of records from node and from all other brokers.
-func (o *origins) of(node int32) (from, others int) {
-	o.add(func() {
-		for id, n := range o.records {
+func (bt *brokerTraffic) recordsFrom(node int32) (from, others int) {
+	bt.locked(func() {
+		for id, n := range bt.records {
 			if id == node {
 				from += n
 			} else {
@@ -74,40 +74,40 @@ func (o *origins) of(node int32) (from, others int) {
 
 // Source: KIP-392.
 func TestRealFetchFromFollowerInRack(t *testing.T) {
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}, Control: true, Private: true})
-	near := cluster.Local().Node(1) // leads a third of the partitions
-	var seen origins
-	whileReading(t, cluster, func(t *testing.T, l *ledger, h *harvest) {
-		seen.restart()
-		h.until(t, "records from the same-rack broker", func() bool { from, _ := seen.of(near.ID()); return from > 500 })
-		bytes, records := seen.restart()
+	sameRack := cluster.Local().Node(1) // leads a third of the partitions
+	var traffic brokerTraffic
+	consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *collector) {
+		traffic.reset()
+		col.pollUntil(t, "records from the same-rack broker", func() bool { from, _ := traffic.recordsFrom(sameRack.ID()); return from > 500 })
+		bytes, records := traffic.reset()
 		t.Logf("all brokers up: bytes %v, records %v by broker", bytes, records)
-		require.Greater(t, records[near.ID()], 9*(records[1]+records[3]), "over 90 percent of the records must come from the same rack")
-		require.Greater(t, bytes[near.ID()], bytes[1]+bytes[3])
+		require.Greater(t, records[sameRack.ID()], 9*(records[1]+records[3]), "over 90 percent of the records must come from the same rack")
+		require.Greater(t, bytes[sameRack.ID()], bytes[1]+bytes[3])
 
 		far := slices.IndexFunc([]int32{0, 1, 2}, func(p int32) bool {
-			return l.c.WaitLeader(t, l.topic, p, kafkatest.AnyLeader) != near.ID()
+			return l.c.WaitLeader(t, l.topic, p, kafkatest.AnyLeader) != sameRack.ID()
 		})
 		leader := l.c.WaitLeader(t, l.topic, int32(far), kafkatest.AnyLeader)
-		require.NoError(t, near.Kill())
+		require.NoError(t, sameRack.Kill())
 		killed := time.Now()
-		seen.restart()
-		before := h.total()
-		h.until(t, "records from the leaders", func() bool { _, others := seen.of(near.ID()); return others > 100 })
-		var answered time.Time
-		seen.add(func() { answered = seen.first[leader] })
-		t.Logf("broker %d responded %v after the follower was killed", leader, answered.Sub(killed))
-		require.WithinRange(t, answered, killed, killed.Add(5*time.Second))
-		t.Logf("100 records from the leaders %v after the follower was killed, %d read", time.Since(killed), h.total()-before)
-		require.NoError(t, near.Start(t.Context()))
-		for p := range int32(loaded + 1) {
+		traffic.reset()
+		before := col.total()
+		col.pollUntil(t, "records from the leaders", func() bool { _, others := traffic.recordsFrom(sameRack.ID()); return others > 100 })
+		var respondedAt time.Time
+		traffic.locked(func() { respondedAt = traffic.first[leader] })
+		t.Logf("broker %d responded %v after the follower was killed", leader, respondedAt.Sub(killed))
+		require.WithinRange(t, respondedAt, killed, killed.Add(5*time.Second))
+		t.Logf("100 records from the leaders %v after the follower was killed, %d read", time.Since(killed), col.total()-before)
+		require.NoError(t, sameRack.Start(t.Context()))
+		for p := range int32(loadedPartitions + 1) {
 			l.c.WaitISR(t, l.topic, p, 1, 2, 3)
 		}
-		seen.restart()
+		traffic.reset()
 		started := time.Now()
-		h.until(t, fmt.Sprintf("records from restarted broker %d", near.ID()), func() bool { from, _ := seen.of(near.ID()); return from > 300 })
-		bytes, records = seen.restart()
+		col.pollUntil(t, fmt.Sprintf("records from restarted broker %d", sameRack.ID()), func() bool { from, _ := traffic.recordsFrom(sameRack.ID()); return from > 300 })
+		bytes, records = traffic.reset()
 		t.Logf("%v after the restart: bytes %v, records %v by broker", time.Since(started), bytes, records)
-	}, kgo.Rack("b"), kgo.WithHooks(&seen))
+	}, kgo.Rack("b"), kgo.WithHooks(&traffic))
 }

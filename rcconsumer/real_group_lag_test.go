@@ -18,26 +18,26 @@ import (
 
 // commitStrategy is a commit mode with the function that each client calls after
 // a poll.
-type committing struct {
-	name string
-	opts []kgo.Opt
-	ours func(context.Context, *rcconsumer.Consumer, kgo.Fetches) error
-	kgo  func(context.Context, *kgo.Client, kgo.Fetches) error
+type commitStrategy struct {
+	name     string
+	opts     []kgo.Opt
+	consumer func(context.Context, *rcconsumer.Consumer, kgo.Fetches) error
+	kgo      func(context.Context, *kgo.Client, kgo.Fetches) error
 }
 
-var committings = []committing{
+var commitStrategies = []commitStrategy{
 	{name: "auto"},
 	{name: "greedy", opts: []kgo.Opt{kgo.GreedyAutoCommit()}},
 	{
 		name: "manual", opts: []kgo.Opt{kgo.DisableAutoCommit()},
-		ours: func(ctx context.Context, c *rcconsumer.Consumer, _ kgo.Fetches) error {
+		consumer: func(ctx context.Context, c *rcconsumer.Consumer, _ kgo.Fetches) error {
 			return c.CommitUncommittedOffsets(ctx)
 		},
 		kgo: func(ctx context.Context, c *kgo.Client, _ kgo.Fetches) error { return c.CommitUncommittedOffsets(ctx) },
 	},
 	{
 		name: "records", opts: []kgo.Opt{kgo.DisableAutoCommit()},
-		ours: func(ctx context.Context, c *rcconsumer.Consumer, fs kgo.Fetches) error {
+		consumer: func(ctx context.Context, c *rcconsumer.Consumer, fs kgo.Fetches) error {
 			return c.CommitRecords(ctx, fs.Records()...)
 		},
 		kgo: func(ctx context.Context, c *kgo.Client, fs kgo.Fetches) error {
@@ -46,7 +46,7 @@ var committings = []committing{
 	},
 	{
 		name: "marks", opts: []kgo.Opt{kgo.AutoCommitMarks()},
-		ours: func(_ context.Context, c *rcconsumer.Consumer, fs kgo.Fetches) error {
+		consumer: func(_ context.Context, c *rcconsumer.Consumer, fs kgo.Fetches) error {
 			c.MarkCommitRecords(fs.Records()...)
 			return nil
 		},
@@ -92,95 +92,95 @@ func groupLags(t *testing.T, c *kafkatest.Cluster, topic string, groups []string
 }
 
 func TestRealGroupsReachLagZero(t *testing.T) {
-	noLeaks(t)
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{Control: true}), kafkatest.TopicConfig{Partitions: 1})
+	checkGoroutineLeaks(t)
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{Control: true}), kafkatest.TopicConfig{Partitions: 1})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
-	w.whole(t, 0, commit, 10, 5)
-	w.whole(t, 0, abort, 3)
-	w.whole(t, 0, commit, 7)
-	w.whole(t, 0, abort, 4)
-	end := l.settle(t, 0)
+	w.writeTxn(t, 0, commit, 10, 5)
+	w.writeTxn(t, 0, abort, 3)
+	w.writeTxn(t, 0, commit, 7)
+	w.writeTxn(t, 0, abort, 4)
+	end := l.waitStable(t, 0)
 
-	var ours, theirs []string
+	var ours, ref []string
 	base := []kgo.Opt{
 		kgo.SeedBrokers(l.c.Addrs()...), kgo.ConsumeTopics(l.topic), kgo.AutoCommitInterval(200 * time.Millisecond),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 	}
 	for protocol, opts := range protocols(l.c) {
-		for _, way := range committings {
-			all := slices.Concat(base, opts, way.opts)
-			name := fmt.Sprintf("%s-%s-%s", kafkatest.Name(t), protocol, way.name)
-			ours, theirs = append(ours, name), append(theirs, name+"-kgo")
-			work(t, way, append(slices.Clone(all), kgo.ConsumerGroup(name)))
-			workByKgo(t, way, append(slices.Clone(all), kgo.ConsumerGroup(name+"-kgo")))
+		for _, strategy := range commitStrategies {
+			all := slices.Concat(base, opts, strategy.opts)
+			name := fmt.Sprintf("%s-%s-%s", kafkatest.Name(t), protocol, strategy.name)
+			ours, ref = append(ours, name), append(ref, name+"-kgo")
+			startWorker(t, strategy, append(slices.Clone(all), kgo.ConsumerGroup(name)))
+			startKgoWorker(t, strategy, append(slices.Clone(all), kgo.ConsumerGroup(name+"-kgo")))
 		}
 	}
-	untilCommitted(t, l, ours, end)
+	waitForGroupCommits(t, l, ours, end)
 	w.begin(abort)
 	for range 50 {
 		w.batch(t, 0, 100)
 	}
 	w.end(t)
-	end = l.settle(t, 0)
-	untilCommitted(t, l, ours, end)
+	end = l.waitStable(t, 0)
+	waitForGroupCommits(t, l, ours, end)
 
 	for group, lag := range groupLags(t, l.c, l.topic, ours) {
 		require.Zero(t, lag, group)
 	}
-	behind := groupLags(t, l.c, l.topic, theirs)
-	for group, lag := range behind {
+	lagging := groupLags(t, l.c, l.topic, ref)
+	for group, lag := range lagging {
 		require.Greater(t, lag, int64(5000), group)
 	}
-	t.Logf("log end offset %d; ConsumerGroupCommand lag: 0 for %d rcconsumer groups, %v for kgo", end, len(ours), behind)
+	t.Logf("log end offset %d; ConsumerGroupCommand lag: 0 for %d rcconsumer groups, %v for kgo", end, len(ours), lagging)
 }
 
 // waitForGroupCommits waits until every group has committed offset for partition
 // 0.
-func untilCommitted(t *testing.T, l *ledger, groups []string, offset int64) {
+func waitForGroupCommits(t *testing.T, l *expectedLog, groups []string, offset int64) {
 	t.Helper()
 	kafkatest.Wait(t, fmt.Sprintf("commits at %d", offset), func(ctx context.Context) (string, bool) {
-		behind := ""
+		lagging := ""
 		for _, g := range groups {
 			resp, err := l.c.Admin().FetchOffsets(ctx, g)
 			at, _ := resp.Lookup(l.topic, 0)
 			if err != nil || at.At != offset {
-				behind += fmt.Sprintf(" %s:%d(%v)", g, at.At, err)
+				lagging += fmt.Sprintf(" %s:%d(%v)", g, at.At, err)
 			}
 		}
-		return behind, behind == ""
+		return lagging, lagging == ""
 	})
 }
 
 // startWorker starts a Consumer that polls and commits until the test ends.
-func work(t *testing.T, way committing, opts []kgo.Opt) {
+func startWorker(t *testing.T, strategy commitStrategy, opts []kgo.Opt) {
 	t.Helper()
 	c, err := rcconsumer.New(opts...)
 	require.NoError(t, err)
-	keepWorking(t, c.PollFetches, c.Close, func(ctx context.Context, fs kgo.Fetches) error {
-		if way.ours == nil {
+	startPollLoop(t, c.PollFetches, c.Close, func(ctx context.Context, fs kgo.Fetches) error {
+		if strategy.consumer == nil {
 			return nil
 		}
-		return way.ours(ctx, c, fs)
+		return strategy.consumer(ctx, c, fs)
 	})
 }
 
 // startKgoWorker is like startWorker, with a kgo.Client.
-func workByKgo(t *testing.T, way committing, opts []kgo.Opt) {
+func startKgoWorker(t *testing.T, strategy commitStrategy, opts []kgo.Opt) {
 	t.Helper()
 	c, err := kgo.NewClient(opts...)
 	require.NoError(t, err)
-	keepWorking(t, c.PollFetches, c.Close, func(ctx context.Context, fs kgo.Fetches) error {
-		if way.kgo == nil {
+	startPollLoop(t, c.PollFetches, c.Close, func(ctx context.Context, fs kgo.Fetches) error {
+		if strategy.kgo == nil {
 			return nil
 		}
-		return way.kgo(ctx, c, fs)
+		return strategy.kgo(ctx, c, fs)
 	})
 }
 
-func keepWorking(t *testing.T, poll func(context.Context) kgo.Fetches, done func(), then func(context.Context, kgo.Fetches) error) {
+func startPollLoop(t *testing.T, poll func(context.Context) kgo.Fetches, done func(), then func(context.Context, kgo.Fetches) error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
+	result := make(chan error, 1)
 	go func() {
 		for {
 			fs := poll(ctx)
@@ -189,14 +189,14 @@ func keepWorking(t *testing.T, poll func(context.Context) kgo.Fetches, done func
 				err = then(ctx, fs)
 			}
 			if err != nil {
-				ended <- err
+				result <- err
 				return
 			}
 		}
 	}()
 	t.Cleanup(func() {
 		cancel()
-		require.ErrorIs(t, <-ended, context.Canceled)
+		require.ErrorIs(t, <-result, context.Canceled)
 		done()
 	})
 }

@@ -26,92 +26,92 @@ func newConsumer(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *rcconsume
 }
 
 // consumeFrom assigns one partition, starting at o.
-func from(topic string, partition int32, o kgo.Offset) kgo.Opt {
+func consumeFrom(topic string, partition int32, o kgo.Offset) kgo.Opt {
 	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: o}})
 }
 
 func at(offset int64) kgo.Offset { return kgo.NewOffset().At(offset) }
 
 // collector accumulates the records and errors that a consumer returns.
-type harvest struct {
-	c     *rcconsumer.Consumer
-	lines map[string]map[int32][]line
-	errs  []error
-	limit time.Duration
+type collector struct {
+	c       *rcconsumer.Consumer
+	records map[string]map[int32][]logRecord
+	errs    []error
+	timeout time.Duration
 }
 
-func newHarvest(c *rcconsumer.Consumer) *harvest {
-	return &harvest{c: c, lines: map[string]map[int32][]line{}, limit: kafkatest.Limit}
+func newCollector(c *rcconsumer.Consumer) *collector {
+	return &collector{c: c, records: map[string]map[int32][]logRecord{}, timeout: kafkatest.Limit}
 }
 
 // poll polls once and requires increasing offsets. It returns a context error
 // and stores other errors in errs.
-func (h *harvest) poll(ctx context.Context, t *testing.T, maxRecords int) error {
+func (col *collector) poll(ctx context.Context, t *testing.T, maxRecords int) error {
 	t.Helper()
-	fetches := h.c.PollRecords(ctx, maxRecords)
-	var ended error
+	fetches := col.c.PollRecords(ctx, maxRecords)
+	var ctxErr error
 	fetches.EachError(func(_ string, partition int32, err error) {
 		if partition == -1 && ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-			ended = err
+			ctxErr = err
 		} else {
-			h.errs = append(h.errs, err)
+			col.errs = append(col.errs, err)
 		}
 	})
 	fetches.EachRecord(func(r *kgo.Record) {
-		if h.lines[r.Topic] == nil {
-			h.lines[r.Topic] = map[int32][]line{}
+		if col.records[r.Topic] == nil {
+			col.records[r.Topic] = map[int32][]logRecord{}
 		}
-		seen := h.lines[r.Topic][r.Partition]
+		seen := col.records[r.Topic][r.Partition]
 		if n := len(seen); n > 0 {
 			require.Greater(t, r.Offset, seen[n-1].Offset, "%s/%d: offsets must increase", r.Topic, r.Partition)
 		}
-		h.lines[r.Topic][r.Partition] = append(seen, line{r.Offset, string(r.Value)})
+		col.records[r.Topic][r.Partition] = append(seen, logRecord{r.Offset, string(r.Value)})
 	})
-	return ended
+	return ctxErr
 }
 
 // pollUntil polls until done returns true.
-func (h *harvest) until(t *testing.T, what string, done func() bool) {
+func (col *collector) pollUntil(t *testing.T, desc string, done func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), h.limit)
+	ctx, cancel := context.WithTimeout(t.Context(), col.timeout)
 	defer cancel()
 	for !done() {
-		look, stop := context.WithTimeout(ctx, time.Second) // done may become true while the poll blocks
-		err := h.poll(look, t, 0)
+		pollCtx, stop := context.WithTimeout(ctx, time.Second) // done may become true while the poll blocks
+		err := col.poll(pollCtx, t, 0)
 		stop()
 		if ctx.Err() != nil {
-			require.NoError(t, err, "%s; positions %+v, errors %v", what, h.c.Positions(), h.errs)
+			require.NoError(t, err, "%s; positions %+v, errors %v", desc, col.c.Positions(), col.errs)
 		}
 	}
 }
 
 // pollTo polls until a partition's position reaches end, and returns its
 // records. Poll errors fail the test.
-func (h *harvest) untilNext(t *testing.T, topic string, partition int32, end int64) []line {
+func (col *collector) pollTo(t *testing.T, topic string, partition int32, end int64) []logRecord {
 	t.Helper()
-	h.until(t, fmt.Sprintf("%s/%d: position %d", topic, partition, end), func() bool {
-		require.Empty(t, h.errs)
-		pos, ok := h.c.Position(topic, partition)
+	col.pollUntil(t, fmt.Sprintf("%s/%d: position %d", topic, partition, end), func() bool {
+		require.Empty(t, col.errs)
+		pos, ok := col.c.Position(topic, partition)
 		return ok && pos.Next >= end
 	})
-	return h.lines[topic][partition]
+	return col.records[topic][partition]
 }
 
 // requireNoRecords polls for d and requires that no records or errors arrive.
-func (h *harvest) quiet(t *testing.T, d time.Duration) {
+func (col *collector) requireNoRecords(t *testing.T, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
-	before := h.total()
-	for h.poll(ctx, t, 0) == nil {
-		require.Empty(t, h.errs)
-		require.Equal(t, before, h.total(), "unexpected records")
+	before := col.total()
+	for col.poll(ctx, t, 0) == nil {
+		require.Empty(t, col.errs)
+		require.Equal(t, before, col.total(), "unexpected records")
 	}
 }
 
-func (h *harvest) total() int {
+func (col *collector) total() int {
 	n := 0
-	for _, ps := range h.lines {
+	for _, ps := range col.records {
 		for _, lines := range ps {
 			n += len(lines)
 		}
@@ -120,11 +120,11 @@ func (h *harvest) total() int {
 }
 
 // read reads [start, end) of a partition with a new Consumer.
-func (l *ledger) read(t *testing.T, partition int32, start, end int64, opts ...kgo.Opt) []line {
+func (l *expectedLog) read(t *testing.T, partition int32, start, end int64, opts ...kgo.Opt) []logRecord {
 	t.Helper()
-	c := newConsumer(t, l.c, append([]kgo.Opt{from(l.topic, partition, at(start))}, opts...)...)
+	c := newConsumer(t, l.c, append([]kgo.Opt{consumeFrom(l.topic, partition, at(start))}, opts...)...)
 	defer c.Close()
-	got := newHarvest(c).untilNext(t, l.topic, partition, end)
+	got := newCollector(c).pollTo(t, l.topic, partition, end)
 	pos, _ := c.Position(l.topic, partition)
 	require.Equal(t, end, pos.Next, "position at the end")
 	require.Zero(t, c.Stats()[l.topic][partition].Anomalies, "a correct broker causes no anomalies")
@@ -132,24 +132,24 @@ func (l *ledger) read(t *testing.T, partition int32, start, end int64, opts ...k
 }
 
 // kgoRead reads a partition with a kgo.Client, from start through last.
-func (l *ledger) kgoRead(t *testing.T, partition int32, start, last int64, isolation kgo.IsolationLevel) []line {
+func (l *expectedLog) kgoRead(t *testing.T, partition int32, start, last int64, isolation kgo.IsolationLevel) []logRecord {
 	t.Helper()
-	cl := l.c.Client(t, from(l.topic, partition, at(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond))
+	cl := l.c.Client(t, consumeFrom(l.topic, partition, at(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond))
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Limit)
 	defer cancel()
-	var got []line
+	var got []logRecord
 	for len(got) == 0 || got[len(got)-1].Offset < last {
 		fetches := cl.PollFetches(ctx)
 		require.NoError(t, fetches.Err(), "kgo, after %v", got)
-		fetches.EachRecord(func(r *kgo.Record) { got = append(got, line{r.Offset, string(r.Value)}) })
+		fetches.EachRecord(func(r *kgo.Record) { got = append(got, logRecord{r.Offset, string(r.Value)}) })
 	}
 	return got
 }
 
 // verify reads [start, end) at both isolation levels, and requires that the
 // Consumer matches the expected log and kgo.
-func (l *ledger) agree(t *testing.T, partition int32, start, end int64) {
+func (l *expectedLog) verify(t *testing.T, partition int32, start, end int64) {
 	t.Helper()
 	for _, level := range []struct {
 		name        string
@@ -160,8 +160,8 @@ func (l *ledger) agree(t *testing.T, partition int32, start, end int64) {
 		got := l.read(t, partition, start, end, kgo.FetchIsolationLevel(level.isolation))
 		require.Equal(t, want, got, "%s from %d: records differ from the expected log", level.name, start)
 		if len(want) > 0 {
-			theirs := l.kgoRead(t, partition, start, want[len(want)-1].Offset, level.isolation)
-			require.Equal(t, theirs, got, "%s from %d: records differ from kgo's", level.name, start)
+			ref := l.kgoRead(t, partition, start, want[len(want)-1].Offset, level.isolation)
+			require.Equal(t, ref, got, "%s from %d: records differ from kgo's", level.name, start)
 		}
 	}
 }

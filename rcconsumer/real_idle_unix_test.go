@@ -21,17 +21,17 @@ import (
 var idleFor = flag.Duration("idle-for", 5*time.Second, "how long to measure an idle group on a real cluster; 1m or more also checks CPU usage")
 
 // writeCounter tallies a client's requests by API.
-type writes struct {
-	all, fetches, lists atomic.Int64
+type writeCounter struct {
+	all, fetches, listOffsets atomic.Int64
 }
 
-func (w *writes) OnBrokerWrite(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, _ error) {
+func (w *writeCounter) OnBrokerWrite(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, _ error) {
 	w.all.Add(1)
 	switch kmsg.Key(k) {
 	case kmsg.Fetch:
 		w.fetches.Add(1)
 	case kmsg.ListOffsets:
-		w.lists.Add(1)
+		w.listOffsets.Add(1)
 	default:
 	}
 }
@@ -43,7 +43,7 @@ func cpuTime(t *testing.T) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-func heap() int64 {
+func liveHeap() int64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
@@ -53,19 +53,19 @@ func heap() int64 {
 // An idle group uses few requests and little CPU and memory, even when an open
 // transaction blocks some partitions.
 func TestRealIdleGroupResourceUsage(t *testing.T) {
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	const partitions = 200
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
 	open := l.writer(t, "open", kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t), Timeout: 14 * time.Minute})
 	open.begin(abort)
-	plain := l.plainWriter(t, "plain")
+	plain := l.nonTxnWriter(t, "plain")
 	for p := int32(0); p < partitions; p += 10 {
 		open.batch(t, p, 1)
 		plain.batch(t, p, 5) // beyond the LSO
 	}
-	var w writes
+	var w writeCounter
 	c := newConsumer(t, l.c, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(l.topic), kgo.WithHooks(&w))
-	newHarvest(c).until(t, "all positions", func() bool {
+	newCollector(c).pollUntil(t, "all positions", func() bool {
 		known := 0
 		for _, pos := range c.Positions()[l.topic] {
 			if pos.CaughtUp() {
@@ -77,7 +77,7 @@ func TestRealIdleGroupResourceUsage(t *testing.T) {
 	polled := make(chan struct{})
 	ctx, cancel := context.WithTimeout(t.Context(), *idleFor)
 	defer cancel()
-	before, cpu, all, fetches, lists, began := heap(), cpuTime(t), w.all.Load(), w.fetches.Load(), w.lists.Load(), time.Now()
+	before, cpu, all, fetches, lists, began := liveHeap(), cpuTime(t), w.all.Load(), w.fetches.Load(), w.listOffsets.Load(), time.Now()
 	go func() {
 		defer close(polled)
 		for ctx.Err() == nil {
@@ -99,11 +99,11 @@ func TestRealIdleGroupResourceUsage(t *testing.T) {
 	perSecond := func(n int64) float64 { return float64(n) / took.Seconds() }
 	share := (cpuTime(t) - cpu).Seconds() / took.Seconds()
 	t.Logf("%v: CPU %.2f %% of a core; %.1f requests/s (Fetch %.1f, ListOffsets %.1f); heap %+d KiB; max end offset age %v",
-		took.Round(time.Second), 100*share, perSecond(w.all.Load()-all), perSecond(w.fetches.Load()-fetches), perSecond(w.lists.Load()-lists),
-		(heap()-before)/1024, oldest.Round(time.Millisecond))
+		took.Round(time.Second), 100*share, perSecond(w.all.Load()-all), perSecond(w.fetches.Load()-fetches), perSecond(w.listOffsets.Load()-lists),
+		(liveHeap()-before)/1024, oldest.Round(time.Millisecond))
 	require.Less(t, perSecond(w.all.Load()-all), 5.0, "requests per second")
 	require.Less(t, oldest, 5*time.Second+time.Second, "end offsets must be at most 5 s old, plus the 1 s sampling interval")
-	require.Less(t, heap()-before, int64(2<<20), "heap growth")
+	require.Less(t, liveHeap()-before, int64(2<<20), "heap growth")
 	if *idleFor >= time.Minute {
 		require.Less(t, share, 0.01, "CPU usage as a fraction of one core")
 	}

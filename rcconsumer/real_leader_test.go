@@ -16,86 +16,86 @@ import (
 
 // loadedPartitions is the number of partitions that receive load. The topic has
 // one additional, idle partition.
-const loaded = 3
+const loadedPartitions = 3
 
 // consumeDuringFault calls disturb while producers and a consumer are running,
 // and then compares the consumed records with the produced ones.
-func whileReading(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testing.T, *ledger, *harvest), opts ...kgo.Opt) {
+func consumeDuringFault(t *testing.T, cluster *kafkatest.Cluster, disturb func(*testing.T, *expectedLog, *collector), opts ...kgo.Opt) {
 	t.Helper()
-	l := newLedger(t, cluster, kafkatest.TopicConfig{
-		Partitions: loaded + 1, Replication: 3, Config: map[string]string{"min.insync.replicas": "2"},
+	l := newExpectedLog(t, cluster, kafkatest.TopicConfig{
+		Partitions: loadedPartitions + 1, Replication: 3, Config: map[string]string{"min.insync.replicas": "2"},
 	})
-	d := load{l: l, partitions: loaded, disturbed: true}
-	d.run(t, 1, 4, 0)
-	t.Cleanup(d.stop) // in case the test fails early
-	h := newHarvest(newConsumer(t, cluster, append(opts, kgo.ConsumeTopics(l.topic))...))
-	h.limit = 3 * time.Minute // ending a dead broker's transactions can take over a minute
-	h.until(t, "records before the fault", func() bool { return h.total() > 300 })
-	disturb(t, l, h)
-	seen := h.total()
-	h.until(t, "records after the fault", func() bool { return h.total() > seen+300 })
-	d.stop()
-	for p := range int32(loaded + 1) {
-		l.settleDisturbed(t, p)
+	load := randomLoad{l: l, partitions: loadedPartitions, brokerFaults: true}
+	load.run(t, 1, 4, 0)
+	t.Cleanup(load.stop) // in case the test fails early
+	col := newCollector(newConsumer(t, cluster, append(opts, kgo.ConsumeTopics(l.topic))...))
+	col.timeout = 3 * time.Minute // ending a dead broker's transactions can take over a minute
+	col.pollUntil(t, "records before the fault", func() bool { return col.total() > 300 })
+	disturb(t, l, col)
+	seen := col.total()
+	col.pollUntil(t, "records after the fault", func() bool { return col.total() > seen+300 })
+	load.stop()
+	for p := range int32(loadedPartitions + 1) {
+		l.waitStableAfterFaults(t, p)
 	}
-	h.drained(t, l, loaded+1)
-	for p := range int32(loaded + 1) {
+	col.drain(t, l, loadedPartitions+1)
+	for p := range int32(loadedPartitions + 1) {
 		end := l.end(p)
 		want := l.visible(p, false, 0, end)
-		require.Equal(t, want, h.lines[l.topic][p], "partition %d", p)
+		require.Equal(t, want, col.records[l.topic][p], "partition %d", p)
 		if len(want) == 0 {
 			continue
 		}
 		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, kgo", p)
-		require.Zero(t, h.c.Stats()[l.topic][p].Anomalies)
+		require.Zero(t, col.c.Stats()[l.topic][p].Anomalies)
 	}
-	t.Logf("%d records delivered", h.total())
+	t.Logf("%d records delivered", col.total())
 }
 
-func leaderNode(t *testing.T, l *ledger, partition int32) *localkafka.Node {
+func leaderNode(t *testing.T, l *expectedLog, partition int32) *localkafka.Node {
 	t.Helper()
 	return l.c.Local().Node(int(l.c.WaitLeader(t, l.topic, partition, kafkatest.AnyLeader)) - 1)
 }
 
 func TestRealLeaderChanges(t *testing.T) {
-	noLeaks(t)
+	checkGoroutineLeaks(t)
 	cluster := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Control: true, Private: true})
 	t.Run("leaders elected and replicas moved", func(t *testing.T) {
-		whileReading(t, cluster, moveLeaders)
+		consumeDuringFault(t, cluster, moveLeaders)
 	})
 	t.Run("leader killed", func(t *testing.T) {
-		whileReading(t, cluster, func(t *testing.T, l *ledger, h *harvest) {
+		consumeDuringFault(t, cluster, func(t *testing.T, l *expectedLog, col *collector) {
 			node := leaderNode(t, l, 0)
 			require.NoError(t, node.Kill())
-			killed, seen := time.Now(), len(h.lines[l.topic][0])
-			led := func() bool { return len(h.lines[l.topic][0]) > seen+100 }
+			killed, seen := time.Now(), len(col.records[l.topic][0])
+			led := func() bool { return len(col.records[l.topic][0]) > seen+100 }
 			// A dead coordinator's transactions block the LSO until the cluster
 			// recovers them. That delay is not a consumer failure.
-			h.until(t, "the new leader", func() bool { return led() || time.Since(killed) > 30*time.Second })
+			col.pollUntil(t, "the new leader", func() bool { return led() || time.Since(killed) > 30*time.Second })
 			t.Logf("consumed from the new leader before the restart: %v, %v after the kill", led(), time.Since(killed))
 			require.NoError(t, node.Start(t.Context()))
 		})
 	})
 	t.Run("leader suspended with a fetch in flight", func(t *testing.T) {
-		aroundAStop(t, cluster)
+		testSuspendedLeader(t, cluster)
 	})
-	t.Run("consumer starts while a broker is suspended", func(t *testing.T) { besideStopped(t, cluster) })
+	t.Run("consumer starts while a broker is suspended", func(t *testing.T) { testStartWithSuspendedBroker(t, cluster) })
 }
 
 // moveLeaders elects the next replica of each loaded partition. For the last
 // partition it also removes the old leader's replica.
-func moveLeaders(t *testing.T, l *ledger, _ *harvest) {
-	for p := range int32(loaded) {
+func moveLeaders(t *testing.T, l *expectedLog, _ *collector) {
+	for p := range int32(loadedPartitions) {
 		old := l.c.Partition(t, l.topic, p)
 		replicas := old.Replicas[1:]
-		if p < loaded-1 {
+		if p < loadedPartitions-1 {
 			replicas = append(replicas, old.Replicas[0])
 		}
 		var to kadm.AlterPartitionAssignmentsReq
 		to.Assign(l.topic, p, replicas)
-		moved, err := l.c.Admin().AlterPartitionAssignments(t.Context(), to)
+		resp, err := l.c.Admin().AlterPartitionAssignments(t.Context(), to)
 		require.NoError(t, err)
-		require.NoError(t, moved.Error())
+		require.NoError(t, resp.Error())
 		kafkatest.Wait(t, "another leader", func(ctx context.Context) (string, bool) {
 			var s kadm.TopicsSet
 			s.Add(l.topic, p)
@@ -109,38 +109,38 @@ func moveLeaders(t *testing.T, l *ledger, _ *harvest) {
 // testSuspendedLeader consumes before, during and after a leader's suspension.
 // No transaction is open during the suspension; the chaos test covers suspended
 // coordinators.
-func aroundAStop(t *testing.T, cluster *kafkatest.Cluster) {
-	l := newLedger(t, cluster, kafkatest.TopicConfig{
-		Partitions: loaded + 1, Replication: 3, Config: map[string]string{"min.insync.replicas": "2"},
+func testSuspendedLeader(t *testing.T, cluster *kafkatest.Cluster) {
+	l := newExpectedLog(t, cluster, kafkatest.TopicConfig{
+		Partitions: loadedPartitions + 1, Replication: 3, Config: map[string]string{"min.insync.replicas": "2"},
 	})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
-	h := newHarvest(newConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
-	h.limit = 3 * time.Minute
-	for p := range int32(loaded) {
-		w.whole(t, p, commit, 5)
-		w.whole(t, p, abort, 3)
+	col := newCollector(newConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
+	col.timeout = 3 * time.Minute
+	for p := range int32(loadedPartitions) {
+		w.writeTxn(t, p, commit, 5)
+		w.writeTxn(t, p, abort, 3)
 	}
-	h.drained(t, l, loaded)
-	stopLeader(t, l, h)
-	after := l.plainWriter(t, "after")
-	for p := range int32(loaded) {
+	col.drain(t, l, loadedPartitions)
+	suspendLeader(t, l, col)
+	after := l.nonTxnWriter(t, "after")
+	for p := range int32(loadedPartitions) {
 		l.c.WaitISR(t, l.topic, p, 1, 2, 3)
 		after.batch(t, p, 5)
 	}
-	for p := range int32(loaded + 1) {
-		l.settleDisturbed(t, p)
+	for p := range int32(loadedPartitions + 1) {
+		l.waitStableAfterFaults(t, p)
 	}
-	h.drained(t, l, loaded+1)
-	for p := range int32(loaded + 1) {
-		require.Equal(t, l.visible(p, false, 0, l.end(p)), h.lines[l.topic][p], "partition %d", p)
+	col.drain(t, l, loadedPartitions+1)
+	for p := range int32(loadedPartitions + 1) {
+		require.Equal(t, l.visible(p, false, 0, l.end(p)), col.records[l.topic][p], "partition %d", p)
 	}
 }
 
 // suspendLeader sends SIGSTOP to the leader of the idle partition, which has no
 // open transactions. The consumer must read from the new leader while its
 // connections to the old one are still open.
-func stopLeader(t *testing.T, l *ledger, h *harvest) {
-	node := leaderNode(t, l, loaded)
+func suspendLeader(t *testing.T, l *expectedLog, col *collector) {
+	node := leaderNode(t, l, loadedPartitions)
 	var others []string
 	for _, n := range l.c.Local().Nodes() {
 		if n != node {
@@ -155,50 +155,50 @@ func stopLeader(t *testing.T, l *ledger, h *harvest) {
 	stopped := time.Now()
 	const value = "probe/1/0/plain"
 	done := make(chan kgo.ProduceResult, 1)
-	cl.Produce(t.Context(), &kgo.Record{Topic: l.topic, Partition: loaded, Value: []byte(value)}, func(r *kgo.Record, err error) {
+	cl.Produce(t.Context(), &kgo.Record{Topic: l.topic, Partition: loadedPartitions, Value: []byte(value)}, func(r *kgo.Record, err error) {
 		done <- kgo.ProduceResult{Record: r, Err: err}
 	})
 	var written time.Time
-	h.until(t, "the new leader's record", func() bool {
+	col.pollUntil(t, "the new leader's record", func() bool {
 		select {
 		case r := <-done:
 			require.NoError(t, r.Err)
 			written = time.Now()
-			l.note(loaded, r.Record.Offset, []string{value})
+			l.addRecords(loadedPartitions, r.Record.Offset, []string{value})
 		default:
 		}
-		return !written.IsZero() && len(h.lines[l.topic][loaded]) > 0
+		return !written.IsZero() && len(col.records[l.topic][loadedPartitions]) > 0
 	})
 	require.True(t, node.Paused())
 	t.Logf("the new leader accepted a record %v after SIGSTOP; it was consumed %v later", written.Sub(stopped), time.Since(written))
 	require.Less(t, time.Since(written), 5*time.Second)
-	h.until(t, "12 s after SIGSTOP", func() bool { return time.Since(stopped) > 12*time.Second })
+	col.pollUntil(t, "12 s after SIGSTOP", func() bool { return time.Since(stopped) > 12*time.Second })
 	require.NoError(t, node.Continue())
 }
 
 // testStartWithSuspendedBroker checks that a suspended broker does not delay a
 // new consumer's partitions on other brokers.
-func besideStopped(t *testing.T, cluster *kafkatest.Cluster) {
-	l := newLedger(t, cluster, kafkatest.TopicConfig{Partitions: 3}) // unreplicated, one partition per broker
+func testStartWithSuspendedBroker(t *testing.T, cluster *kafkatest.Cluster) {
+	l := newExpectedLog(t, cluster, kafkatest.TopicConfig{Partitions: 3}) // unreplicated, one partition per broker
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	for p := range int32(3) {
-		w.whole(t, p, abort, 2)
-		w.whole(t, p, commit, 5)
-		l.settle(t, p)
+		w.writeTxn(t, p, abort, 2)
+		w.writeTxn(t, p, commit, 5)
+		l.waitStable(t, p)
 	}
 	node := leaderNode(t, l, 0)
 	require.NotSame(t, node, leaderNode(t, l, 1))
 	require.NotSame(t, node, leaderNode(t, l, 2))
 	require.NoError(t, node.Pause())
 	stopped := time.Now()
-	h := newHarvest(newConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
+	col := newCollector(newConsumer(t, cluster, kgo.ConsumeTopics(l.topic)))
 	for p := range int32(2) {
-		require.Equal(t, l.visible(p+1, false, 0, l.end(p+1)), h.untilNext(t, l.topic, p+1, l.end(p+1)))
+		require.Equal(t, l.visible(p+1, false, 0, l.end(p+1)), col.pollTo(t, l.topic, p+1, l.end(p+1)))
 	}
 	require.True(t, node.Paused())
 	took := time.Since(stopped)
 	t.Logf("consumed %v after SIGSTOP", took)
 	require.Less(t, took, 10*time.Second, "must not wait for kgo's request timeout")
 	require.NoError(t, node.Continue())
-	require.Equal(t, l.visible(0, false, 0, l.end(0)), h.untilNext(t, l.topic, 0, l.end(0)))
+	require.Equal(t, l.visible(0, false, 0, l.end(0)), col.pollTo(t, l.topic, 0, l.end(0)))
 }

@@ -18,67 +18,67 @@ import (
 
 // txnOutcome is the intended outcome of a record's transaction. It is part of
 // the record value.
-type fate string
+type txnOutcome string
 
 const (
-	plain   fate = "plain"
-	commit  fate = "commit"
-	abort   fate = "abort"
-	exhaust fate = "timeout" // aborted by the coordinator
+	nonTxn     txnOutcome = "plain"
+	commit     txnOutcome = "commit"
+	abort      txnOutcome = "abort"
+	txnTimeout txnOutcome = "timeout" // aborted by the coordinator
 )
 
-type line struct {
+type logRecord struct {
 	Offset int64
 	Value  string // producer/transaction/index/outcome
 }
 
-func (l line) committed() bool {
-	return strings.HasSuffix(l.Value, "/"+string(plain)) || strings.HasSuffix(l.Value, "/"+string(commit))
+func (l logRecord) committed() bool {
+	return strings.HasSuffix(l.Value, "/"+string(nonTxn)) || strings.HasSuffix(l.Value, "/"+string(commit))
 }
 
-func (l line) transaction() string {
+func (l logRecord) transaction() string {
 	parts := strings.SplitN(l.Value, "/", 3)
 	return parts[0] + "/" + parts[1]
 }
 
 // expectedLog tracks the records that the writers produced to one topic, and
 // each partition's end offset including markers.
-type ledger struct {
+type expectedLog struct {
 	c     *kafkatest.Cluster
 	topic string
 
-	mu    sync.Mutex
-	lines map[int32][]line
-	ends  map[int32]int64
-	void  map[string]bool // "producer/transaction" keys aborted regardless of their intended outcome
+	mu        sync.Mutex
+	records   map[int32][]logRecord
+	ends      map[int32]int64
+	abandoned map[string]bool // "producer/transaction" keys aborted regardless of their intended outcome
 }
 
-func newLedger(t *testing.T, c *kafkatest.Cluster, config kafkatest.TopicConfig) *ledger {
+func newExpectedLog(t *testing.T, c *kafkatest.Cluster, config kafkatest.TopicConfig) *expectedLog {
 	t.Helper()
-	return ledgerOf(c, c.Topic(t, config))
+	return expectedLogOf(c, c.Topic(t, config))
 }
 
-func ledgerOf(c *kafkatest.Cluster, topic string) *ledger {
-	return &ledger{c: c, topic: topic, lines: map[int32][]line{}, ends: map[int32]int64{}, void: map[string]bool{}}
+func expectedLogOf(c *kafkatest.Cluster, topic string) *expectedLog {
+	return &expectedLog{c: c, topic: topic, records: map[int32][]logRecord{}, ends: map[int32]int64{}, abandoned: map[string]bool{}}
 }
 
-func (l *ledger) note(partition int32, base int64, values []string) {
+func (l *expectedLog) addRecords(partition int32, base int64, values []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i, v := range values {
-		l.lines[partition] = append(l.lines[partition], line{base + int64(i), v})
+		l.records[partition] = append(l.records[partition], logRecord{base + int64(i), v})
 	}
 	l.ends[partition] += int64(len(values))
 }
 
-func (l *ledger) noteMarker(partition int32) {
+func (l *expectedLog) addMarker(partition int32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.ends[partition]++
 }
 
 // end returns the partition's expected log end offset.
-func (l *ledger) end(partition int32) int64 {
+func (l *expectedLog) end(partition int32) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.ends[partition]
@@ -86,7 +86,7 @@ func (l *ledger) end(partition int32) int64 {
 
 // waitStable waits until the partition's LSO reaches the expected end offset,
 // and returns that offset.
-func (l *ledger) settle(t *testing.T, partition int32) int64 {
+func (l *expectedLog) waitStable(t *testing.T, partition int32) int64 {
 	t.Helper()
 	end := l.end(partition)
 	l.c.WaitLSO(t, l.topic, partition, end)
@@ -96,7 +96,7 @@ func (l *ledger) settle(t *testing.T, partition int32) int64 {
 // waitStableAfterFaults is like waitStable, but takes the end offset from the
 // broker. After a failure or leader change, a coordinator may write a marker
 // twice.
-func (l *ledger) settleDisturbed(t *testing.T, partition int32) int64 {
+func (l *expectedLog) waitStableAfterFaults(t *testing.T, partition int32) int64 {
 	t.Helper()
 	kafkatest.Wait(t, "all transactions to end", func(ctx context.Context) (string, bool) {
 		lso, err := l.c.LSO(ctx, l.topic, partition)
@@ -116,37 +116,37 @@ func (l *ledger) settleDisturbed(t *testing.T, partition int32) int64 {
 }
 
 // visible returns the records in [from, end) that a consumer must receive.
-func (l *ledger) visible(partition int32, uncommitted bool, from, end int64) []line {
+func (l *expectedLog) visible(partition int32, uncommitted bool, from, end int64) []logRecord {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var seen []line
-	for _, n := range l.lines[partition] {
-		if n.Offset >= from && n.Offset < end && (uncommitted || n.committed() && !l.void[n.transaction()]) {
+	var seen []logRecord
+	for _, n := range l.records[partition] {
+		if n.Offset >= from && n.Offset < end && (uncommitted || n.committed() && !l.abandoned[n.transaction()]) {
 			seen = append(seen, n)
 		}
 	}
-	slices.SortFunc(seen, func(a, b line) int { return cmp.Compare(a.Offset, b.Offset) })
+	slices.SortFunc(seen, func(a, b logRecord) int { return cmp.Compare(a.Offset, b.Offset) })
 	return seen
 }
 
 // writer writes self-describing values. It is not safe for concurrent use.
 type writer struct {
-	l     *ledger
-	p     *kafkatest.Producer
-	name  string
-	txn   int
-	fate  fate
-	index int
-	parts map[int32]bool
+	l       *expectedLog
+	p       *kafkatest.Producer
+	name    string
+	txn     int
+	outcome txnOutcome
+	index   int
+	parts   map[int32]bool
 
-	codec     kgo.CompressionCodec
-	bulk      []byte   // key of every record, to make batches large
-	keys      []string // record keys, used round-robin
-	timestamp int64
+	codec      kgo.CompressionCodec
+	paddingKey []byte   // key of every record, to make batches large
+	keys       []string // record keys, used round-robin
+	timestamp  int64
 }
 
 // writer returns a transactional writer.
-func (l *ledger) writer(t *testing.T, name string, config kafkatest.ProducerConfig) *writer {
+func (l *expectedLog) writer(t *testing.T, name string, config kafkatest.ProducerConfig) *writer {
 	t.Helper()
 	if config.TransactionalID == "" {
 		config.TransactionalID = kafkatest.Name(t)
@@ -155,16 +155,16 @@ func (l *ledger) writer(t *testing.T, name string, config kafkatest.ProducerConf
 }
 
 // nonTxnWriter returns an idempotent, non-transactional writer.
-func (l *ledger) plainWriter(t *testing.T, name string) *writer {
+func (l *expectedLog) nonTxnWriter(t *testing.T, name string) *writer {
 	t.Helper()
 	p := l.c.Producer(t, kafkatest.ProducerConfig{Idempotent: true})
-	return &writer{l: l, p: p, name: name, fate: plain, parts: map[int32]bool{}}
+	return &writer{l: l, p: p, name: name, outcome: nonTxn, parts: map[int32]bool{}}
 }
 
 // begin starts a transaction with the given intended outcome.
-func (w *writer) begin(f fate) *writer {
+func (w *writer) begin(f txnOutcome) *writer {
 	w.txn++
-	w.fate, w.index = f, 0
+	w.outcome, w.index = f, 0
 	return w
 }
 
@@ -173,7 +173,7 @@ func (w *writer) batch(t *testing.T, partition int32, n int) {
 	t.Helper()
 	values, b := w.next(n)
 	base := w.p.Produce(t, w.l.topic, partition, b)
-	w.l.note(partition, base, values)
+	w.l.addRecords(partition, base, values)
 	w.parts[partition] = true
 }
 
@@ -189,7 +189,7 @@ func (w *writer) tryBatch(t *testing.T, partition int32, n int) (err error) {
 	kafkatest.Within(t, 3*kafkatest.Limit, "a batch to be acknowledged", func(ctx context.Context) (string, bool) {
 		var base int64
 		if base, err = w.p.TryProduce(ctx, w.l.topic, partition, b); err == nil {
-			w.l.note(partition, base, values)
+			w.l.addRecords(partition, base, values)
 			return "", true
 		}
 		var broker *kerr.Error
@@ -204,23 +204,23 @@ func (w *writer) tryBatch(t *testing.T, partition int32, n int) (err error) {
 func (w *writer) abandon(t *testing.T, id string) {
 	t.Helper()
 	w.l.mu.Lock()
-	w.l.void[fmt.Sprintf("%s/%d", w.name, w.txn)] = true
+	w.l.abandoned[fmt.Sprintf("%s/%d", w.name, w.txn)] = true
 	w.l.mu.Unlock()
 	w.p = w.l.c.Producer(t, kafkatest.ProducerConfig{TransactionalID: id, Timeout: 5 * kafkatest.Limit})
-	w.ended()
+	w.recordMarkers()
 }
 
 // next returns the next n values and their batch.
 func (w *writer) next(n int) ([]string, kafkatest.Batch) {
 	values := make([]string, n)
 	for i := range values {
-		values[i] = fmt.Sprintf("%s/%d/%d/%s", w.name, w.txn, w.index, w.fate)
+		values[i] = fmt.Sprintf("%s/%d/%d/%s", w.name, w.txn, w.index, w.outcome)
 		w.index++
 	}
 	b := kafkatest.Values(values...).With(w.codec)
 	b.Timestamp = w.timestamp
 	for i := range b.Records {
-		b.Records[i].Key = w.bulk
+		b.Records[i].Key = w.paddingKey
 		if len(w.keys) > 0 {
 			b.Records[i].Key = []byte(w.keys[i%len(w.keys)])
 		}
@@ -231,25 +231,25 @@ func (w *writer) next(n int) ([]string, kafkatest.Batch) {
 // end commits or aborts the transaction according to its intended outcome.
 func (w *writer) end(t *testing.T) {
 	t.Helper()
-	if w.fate == commit {
+	if w.outcome == commit {
 		w.p.Commit(t)
 	} else {
 		w.p.Abort(t)
 	}
-	w.ended()
+	w.recordMarkers()
 }
 
 // recordMarkers adds the finished transaction's markers to the expected log.
-func (w *writer) ended() {
+func (w *writer) recordMarkers() {
 	for p := range w.parts {
-		w.l.noteMarker(p)
+		w.l.addMarker(p)
 	}
 	clear(w.parts)
 }
 
 // writeTxn writes a complete transaction to one partition, with batches of the
 // given sizes.
-func (w *writer) whole(t *testing.T, partition int32, f fate, sizes ...int) {
+func (w *writer) writeTxn(t *testing.T, partition int32, f txnOutcome, sizes ...int) {
 	t.Helper()
 	w.begin(f)
 	for _, n := range sizes {

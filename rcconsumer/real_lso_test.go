@@ -17,11 +17,11 @@ import (
 // testReadCommittedFetchLimitedAtLSO.
 func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	w.begin(commit).batch(t, 0, 3)
-	reader := newConsumer(t, l.c, from(l.topic, 0, at(0)))
-	paused := newConsumer(t, l.c, from(l.topic, 0, at(0)), rcconsumer.StableOffsetInterval(500*time.Millisecond))
+	reader := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)))
+	paused := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)), rcconsumer.StableOffsetInterval(500*time.Millisecond))
 	paused.PauseFetchTopics(l.topic)
 	waiter := newConsumer(t, l.c)
 	for name, c := range map[string]*rcconsumer.Consumer{"fetching": reader, "paused": paused} {
@@ -42,13 +42,13 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Limit)
 	defer cancel()
-	all := []<-chan error{waiting(waiter, ctx, target), waiting(reader, ctx, target), waiting(paused, ctx, target)}
-	open(t, all[0], time.Second)
+	all := []<-chan error{startWaitStable(waiter, ctx, target), startWaitStable(reader, ctx, target), startWaitStable(paused, ctx, target)}
+	requireStillWaiting(t, all[0], time.Second)
 	w.end(t)
 	for _, done := range all {
 		require.NoError(t, <-done)
 	}
-	require.Equal(t, l.visible(0, false, 0, 4), newHarvest(reader).untilNext(t, l.topic, 0, 4))
+	require.Equal(t, l.visible(0, false, 0, 4), newCollector(reader).pollTo(t, l.topic, 0, 4))
 	kafkatest.Wait(t, "the paused consumer", func(context.Context) (string, bool) {
 		p, _ := paused.Position(l.topic, 0)
 		return "the LSO has not advanced", p.ReadableLag() == 4 && p.HeldBack() == 0
@@ -59,10 +59,10 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 // KAFKA-5376.
 func TestRealDelayedFetchIncludesAbortedTransactions(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	c := newConsumer(t, l.c, from(l.topic, 0, at(0)), kgo.FetchMinBytes(1<<20), kgo.FetchMaxWait(3*time.Second))
-	h := newHarvest(c)
-	h.quiet(t, 500*time.Millisecond) // a Fetch is in flight
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)), kgo.FetchMinBytes(1<<20), kgo.FetchMaxWait(3*time.Second))
+	col := newCollector(c)
+	col.requireNoRecords(t, 500*time.Millisecond) // a Fetch is in flight
 	a, b := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{})
 	a.begin(commit).batch(t, 0, 1)
 	b.begin(abort).batch(t, 0, 1)
@@ -70,8 +70,8 @@ func TestRealDelayedFetchIncludesAbortedTransactions(t *testing.T) {
 	a.batch(t, 0, 1)
 	b.end(t)
 	a.end(t)
-	end := l.settle(t, 0)
-	got := h.untilNext(t, l.topic, 0, end)
+	end := l.waitStable(t, 0)
+	got := col.pollTo(t, l.topic, 0, end)
 	require.Equal(t, l.visible(0, false, 0, end), got)
 	require.Len(t, got, 2)
 	stats := c.Stats()[l.topic][0]
@@ -82,7 +82,7 @@ func TestRealDelayedFetchIncludesAbortedTransactions(t *testing.T) {
 // Source: Kafka's PartitionTest testListOffsetIsolationLevels.
 func TestRealAtEndDependsOnIsolationLevel(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	w.begin(abort).batch(t, 0, 3)
 	defer w.end(t)
@@ -96,7 +96,7 @@ func TestRealAtEndDependsOnIsolationLevel(t *testing.T) {
 		"earliest committed":   {kgo.NewOffset().AtStart(), kgo.ReadCommitted(), 0},
 		"earliest uncommitted": {kgo.NewOffset().AtStart(), kgo.ReadUncommitted(), 0},
 	} {
-		c := newConsumer(t, l.c, from(l.topic, 0, test.start), kgo.FetchIsolationLevel(test.level))
+		c := newConsumer(t, l.c, consumeFrom(l.topic, 0, test.start), kgo.FetchIsolationLevel(test.level))
 		kafkatest.Wait(t, name, func(context.Context) (string, bool) {
 			p, _ := c.Position(l.topic, 0)
 			return "the start offset is unknown", p.Next >= 0
@@ -108,14 +108,14 @@ func TestRealAtEndDependsOnIsolationLevel(t *testing.T) {
 
 func TestRealRecordsIterator(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	end := mixed(t, l)
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	end := writeMixedLog(t, l)
 	want := l.visible(0, false, 0, end)
-	c := newConsumer(t, l.c, from(l.topic, 0, at(0)))
-	var got []line
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)))
+	var got []logRecord
 	for r, err := range c.Records(t.Context()) {
 		require.NoError(t, err)
-		got = append(got, line{r.Offset, string(r.Value)})
+		got = append(got, logRecord{r.Offset, string(r.Value)})
 		p, _ := c.Position(l.topic, 0)
 		require.Greater(t, p.Next, r.Offset)
 		if len(got) == len(want) {

@@ -22,11 +22,11 @@ var (
 
 // randomLoad produces random batches and transactions until stop is called. stop
 // waits for open transactions to end.
-type load struct {
-	l          *ledger
-	partitions int32
-	fences     bool // occasionally fence a producer mid-transaction
-	disturbed  bool // tolerate broker failures
+type randomLoad struct {
+	l            *expectedLog
+	partitions   int32
+	fences       bool // occasionally fence a producer mid-transaction
+	brokerFaults bool // tolerate broker failures
 
 	stopped chan struct{}
 	once    sync.Once
@@ -34,29 +34,29 @@ type load struct {
 }
 
 // run starts the writers, each with an independent random source.
-func (d *load) run(t *testing.T, seed uint64, transactional, plainOnes int) {
+func (load *randomLoad) run(t *testing.T, seed uint64, transactional, nonTransactional int) {
 	t.Helper()
-	d.stopped = make(chan struct{})
+	load.stopped = make(chan struct{})
 	for i := range transactional {
 		id := kafkatest.Name(t)
 		config := kafkatest.ProducerConfig{TransactionalID: id}
-		if d.disturbed {
+		if load.brokerFaults {
 			config.Timeout = 5 * kafkatest.Limit // a batch may be retried for minutes, and the transaction must not time out
 		}
-		w := d.l.writer(t, fmt.Sprintf("t%d", i), config)
-		d.spawn(func(r *rand.Rand) { d.transaction(t, r, w, id) }, rand.New(rand.NewPCG(seed, uint64(i))))
+		w := load.l.writer(t, fmt.Sprintf("t%d", i), config)
+		load.spawn(func(r *rand.Rand) { load.transaction(t, r, w, id) }, rand.New(rand.NewPCG(seed, uint64(i))))
 	}
-	for i := range plainOnes {
-		w := d.l.plainWriter(t, fmt.Sprintf("p%d", i))
-		d.spawn(func(r *rand.Rand) { d.batch(t, r, w) }, rand.New(rand.NewPCG(seed, uint64(1000+i))))
+	for i := range nonTransactional {
+		w := load.l.nonTxnWriter(t, fmt.Sprintf("p%d", i))
+		load.spawn(func(r *rand.Rand) { load.batch(t, r, w) }, rand.New(rand.NewPCG(seed, uint64(1000+i))))
 	}
 }
 
-func (d *load) spawn(step func(*rand.Rand), r *rand.Rand) {
-	d.wg.Go(func() {
+func (load *randomLoad) spawn(step func(*rand.Rand), r *rand.Rand) {
+	load.wg.Go(func() {
 		for {
 			select {
-			case <-d.stopped:
+			case <-load.stopped:
 				return
 			default:
 				step(r)
@@ -65,21 +65,21 @@ func (d *load) spawn(step func(*rand.Rand), r *rand.Rand) {
 	})
 }
 
-func (d *load) stop() {
-	d.once.Do(func() { close(d.stopped) })
-	d.wg.Wait()
+func (load *randomLoad) stop() {
+	load.once.Do(func() { close(load.stopped) })
+	load.wg.Wait()
 }
 
-func (d *load) transaction(t *testing.T, r *rand.Rand, w *writer, id string) {
-	w.begin([]fate{commit, commit, commit, abort, abort}[r.IntN(5)])
-	fenced := d.fences && r.IntN(40) == 0
+func (load *randomLoad) transaction(t *testing.T, r *rand.Rand, w *writer, id string) {
+	w.begin([]txnOutcome{commit, commit, commit, abort, abort}[r.IntN(5)])
+	fenced := load.fences && r.IntN(40) == 0
 	if fenced {
-		w.fate = abort
+		w.outcome = abort
 	}
 	for range 1 + r.IntN(5) {
-		if !d.disturbed {
-			d.batch(t, r, w)
-		} else if err := w.tryBatch(t, r.Int32N(d.partitions), 1+r.IntN(20)); err != nil {
+		if !load.brokerFaults {
+			load.batch(t, r, w)
+		} else if err := w.tryBatch(t, r.Int32N(load.partitions), 1+r.IntN(20)); err != nil {
 			t.Logf("%s abandons transaction %d: %v", w.name, w.txn, err)
 			w.abandon(t, id)
 			return
@@ -92,9 +92,9 @@ func (d *load) transaction(t *testing.T, r *rand.Rand, w *writer, id string) {
 	w.end(t)
 }
 
-func (d *load) batch(t *testing.T, r *rand.Rand, w *writer) {
+func (load *randomLoad) batch(t *testing.T, r *rand.Rand, w *writer) {
 	w.codec = randomCodecs[r.IntN(len(randomCodecs))]
-	w.batch(t, r.Int32N(d.partitions), 1+r.IntN(20))
+	w.batch(t, r.Int32N(load.partitions), 1+r.IntN(20))
 }
 
 var randomCodecs = []kgo.CompressionCodec{
@@ -102,56 +102,56 @@ var randomCodecs = []kgo.CompressionCodec{
 }
 
 // drain polls until every partition reaches its expected end offset.
-func (h *harvest) drained(t *testing.T, l *ledger, partitions int32) {
+func (col *collector) drain(t *testing.T, l *expectedLog, partitions int32) {
 	t.Helper()
 	for p := range partitions {
-		h.untilNext(t, l.topic, p, l.end(p))
+		col.pollTo(t, l.topic, p, l.end(p))
 	}
 }
 
 func TestRealRandomLoadMatchesExpectedLog(t *testing.T) {
-	const partitions, transactional, plainOnes = 4, 12, 2
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
+	const partitions, transactional, nonTransactional = 4, 12, 2
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
 	seed := *randomSeed
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())
 	}
 	t.Logf("-random-seed=%d", seed)
-	d := load{l: l, partitions: partitions, fences: true}
-	d.run(t, seed, transactional, plainOnes)
-	t.Cleanup(d.stop) // in case the test fails early
+	load := randomLoad{l: l, partitions: partitions, fences: true}
+	load.run(t, seed, transactional, nonTransactional)
+	t.Cleanup(load.stop) // in case the test fails early
 
-	live := newHarvest(newConsumer(t, l.c, kgo.ConsumeTopics(l.topic)))
-	small := newHarvest(newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxPartitionBytes(20_000), rcconsumer.BufferBytes(100_000)))
+	live := newCollector(newConsumer(t, l.c, kgo.ConsumeTopics(l.topic)))
+	small := newCollector(newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxPartitionBytes(20_000), rcconsumer.BufferBytes(100_000)))
 	started := time.Now()
 	for time.Since(started) < *randomFor { // both read while the log is being written
 		_ = live.poll(t.Context(), t, 0)
 		_ = small.poll(t.Context(), t, 100)
 		require.Empty(t, append(live.errs, small.errs...))
 	}
-	d.stop()
+	load.stop()
 	took := time.Since(started)
 	for p := range int32(partitions) {
-		l.settle(t, p)
+		l.waitStable(t, p)
 	}
-	live.drained(t, l, partitions)
-	small.drained(t, l, partitions)
+	live.drain(t, l, partitions)
+	small.drain(t, l, partitions)
 
 	var committed, all int
 	var stats rcconsumer.PartitionStats
 	for p := range int32(partitions) {
 		end := l.end(p)
 		want := l.visible(p, false, 0, end)
-		require.Equal(t, want, live.lines[l.topic][p], "partition %d, live consumer", p)
-		require.Equal(t, want, small.lines[l.topic][p], "partition %d, consumer with a small buffer", p)
+		require.Equal(t, want, live.records[l.topic][p], "partition %d, live consumer", p)
+		require.Equal(t, want, small.records[l.topic][p], "partition %d, consumer with a small buffer", p)
 		require.Equal(t, want, l.kgoRead(t, p, 0, want[len(want)-1].Offset, kgo.ReadCommitted()), "partition %d, kgo", p)
-		everything := l.visible(p, true, 0, end)
-		require.Equal(t, everything, l.read(t, p, 0, end, rcconsumer.ReadUncommitted()), "partition %d at read_uncommitted", p)
+		allRecords := l.visible(p, true, 0, end)
+		require.Equal(t, allRecords, l.read(t, p, 0, end, rcconsumer.ReadUncommitted()), "partition %d at read_uncommitted", p)
 		s := live.c.Stats()[l.topic][p]
 		require.EqualValues(t, len(want), s.DeliveredRecords)
-		require.EqualValues(t, len(everything)-len(want), s.AbortedRecords)
+		require.EqualValues(t, len(allRecords)-len(want), s.AbortedRecords)
 		require.Zero(t, s.Anomalies)
-		committed, all = committed+len(want), all+len(everything)
+		committed, all = committed+len(want), all+len(allRecords)
 		stats.AbortedBatches += s.AbortedBatches
 		stats.DeliveredBatches += s.DeliveredBatches
 		stats.ControlBatches += s.ControlBatches

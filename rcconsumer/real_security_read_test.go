@@ -13,33 +13,33 @@ import (
 func TestRealConsumeWithEachAuthMethod(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
-	l := newLedger(t, c.Cluster, kafkatest.TopicConfig{})
-	w, p := l.writer(t, "w", kafkatest.ProducerConfig{}), l.plainWriter(t, "plain")
+	l := newExpectedLog(t, c.Cluster, kafkatest.TopicConfig{})
+	w, p := l.writer(t, "w", kafkatest.ProducerConfig{}), l.nonTxnWriter(t, "plain")
 	for range 5 {
-		w.whole(t, 0, commit, 5, 2)
-		w.whole(t, 0, abort, 4)
+		w.writeTxn(t, 0, commit, 5, 2)
+		w.writeTxn(t, 0, abort, 4)
 		p.batch(t, 0, 1)
 	}
-	w.whole(t, 0, abort, 3)
-	end := l.settle(t, 0)
+	w.writeTxn(t, 0, abort, 3)
+	end := l.waitStable(t, 0)
 	want := l.visible(0, false, 0, end)
-	for _, in := range entrances(t, c) {
-		t.Run(in.name, func(t *testing.T) {
+	for _, auth := range authMethods(t, c) {
+		t.Run(auth.name, func(t *testing.T) {
 			group := kafkatest.Name(t)
-			if in.principal != "" {
-				c.Grant(t, in.principal, kafkatest.OnTopic(kadm.OpRead, l.topic), kafkatest.OnGroup(kadm.OpRead, group))
+			if auth.principal != "" {
+				c.Grant(t, auth.principal, kafkatest.OnTopic(kadm.OpRead, l.topic), kafkatest.OnGroup(kadm.OpRead, group))
 			}
-			direct, seen := secured(t, c, append(in.opts, from(l.topic, 0, at(0)))...)
+			direct, rec := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, at(0)))...)
 			require.NoError(t, direct.Ping(t.Context()))
-			require.Equal(t, want, newHarvest(direct).untilNext(t, l.topic, 0, end))
+			require.Equal(t, want, newCollector(direct).pollTo(t, l.topic, 0, end))
 			require.Zero(t, direct.Stats()[l.topic][0].Anomalies)
-			seen.keeps(t, in.secrets)
+			rec.requireNoSecrets(t, auth.secrets)
 
-			member, seen := secured(t, c, append(in.opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.DisableAutoCommit())...)
-			require.Equal(t, want, newHarvest(member).untilNext(t, l.topic, 0, end))
+			member, rec := newRecordedConsumer(t, c, append(auth.opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.DisableAutoCommit())...)
+			require.Equal(t, want, newCollector(member).pollTo(t, l.topic, 0, end))
 			require.NoError(t, member.CommitUncommittedOffsets(t.Context()))
-			untilCommitted(t, l, []string{group}, end)
-			seen.keeps(t, in.secrets)
+			waitForGroupCommits(t, l, []string{group}, end)
+			rec.requireNoSecrets(t, auth.secrets)
 		})
 	}
 }

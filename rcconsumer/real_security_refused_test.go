@@ -40,39 +40,39 @@ func badLogins(t *testing.T, c *kafkatest.SecuredCluster) (all []badLogin, secre
 	t.Helper()
 	certs, user := c.Certificates, c.User(t)
 	wrong := kafkatest.User{Name: user.Name, Password: "wrong-" + user.Password}
-	nobody := kafkatest.User{Name: "nobody", Password: "nobodys-Secret-0"}
-	inside := kgo.DialTLSConfig(kafkatest.ClientTLS(certs.CA))
+	unknown := kafkatest.User{Name: "nobody", Password: "nobodys-Secret-0"}
+	withTLS := kgo.DialTLSConfig(kafkatest.ClientTLS(certs.CA))
 	denied := isA(kerr.SaslAuthenticationFailed)
 	return []badLogin{
-		{"wrong password, PLAIN over TLS", enter(c, kafkatest.SASLOverTLS, inside, byPlain(kafkatest.PlainUser, wrong.Password)), denied, true},
-		{"wrong password, SCRAM-SHA-256", enter(c, kafkatest.SASL, kgo.SASL(wrong.SHA256())), denied, true},
-		{"wrong password, SCRAM-SHA-512 over TLS", enter(c, kafkatest.SASLOverTLS, inside, kgo.SASL(wrong.SHA512())), denied, true},
-		{"unknown user", enter(c, kafkatest.SASL, kgo.SASL(nobody.SHA512())), denied, true},
-		{"unknown CA", enter(c, kafkatest.TLS, kgo.DialTLSConfig(kafkatest.ClientTLS(certs.UnknownCA))), isUnknownAuthority, true},
-		{"no client certificate", enter(c, kafkatest.MutualTLS, inside), isAlert, true},
-		{"unknown client certificate", enter(c, kafkatest.MutualTLS, kgo.DialTLSConfig(kafkatest.ClientTLS(certs.CA, certs.UnknownClient))), isAlert, true},
-		{"plaintext at a TLS listener", enter(c, kafkatest.TLS), isForeign, false},
-		{"no SASL at a SASL listener", enter(c, kafkatest.SASL), isHangUp, false},
-		{"TLS at a plaintext listener", enter(c, kafkatest.SASL, inside), isHangUp, false},
-	}, []string{wrong.Password, nobody.Password, user.Password}
+		{"wrong password, PLAIN over TLS", listenerOpts(c, kafkatest.SASLOverTLS, withTLS, plainAuth(kafkatest.PlainUser, wrong.Password)), denied, true},
+		{"wrong password, SCRAM-SHA-256", listenerOpts(c, kafkatest.SASL, kgo.SASL(wrong.SHA256())), denied, true},
+		{"wrong password, SCRAM-SHA-512 over TLS", listenerOpts(c, kafkatest.SASLOverTLS, withTLS, kgo.SASL(wrong.SHA512())), denied, true},
+		{"unknown user", listenerOpts(c, kafkatest.SASL, kgo.SASL(unknown.SHA512())), denied, true},
+		{"unknown CA", listenerOpts(c, kafkatest.TLS, kgo.DialTLSConfig(kafkatest.ClientTLS(certs.UnknownCA))), isUnknownAuthority, true},
+		{"no client certificate", listenerOpts(c, kafkatest.MutualTLS, withTLS), isTLSAlert, true},
+		{"unknown client certificate", listenerOpts(c, kafkatest.MutualTLS, kgo.DialTLSConfig(kafkatest.ClientTLS(certs.CA, certs.UnknownClient))), isTLSAlert, true},
+		{"plaintext at a TLS listener", listenerOpts(c, kafkatest.TLS), isUnexpectedTLS, false},
+		{"no SASL at a SASL listener", listenerOpts(c, kafkatest.SASL), isDisconnect, false},
+		{"TLS at a plaintext listener", listenerOpts(c, kafkatest.SASL, withTLS), isDisconnect, false},
+	}, []string{wrong.Password, unknown.Password, user.Password}
 }
 
 // isTLSAlert reports whether the broker sent a TLS alert, as it does for a
 // missing or untrusted certificate.
-func isAlert(err error) bool {
+func isTLSAlert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
 }
 
 // isDisconnect reports whether the broker closed the connection, during this
 // request or another one in flight.
-func isHangUp(err error) bool {
+func isDisconnect(err error) bool {
 	var first *kgo.ErrFirstReadEOF
 	return errors.As(err, &first) || kgo.IsRetryableBrokerErr(err)
 }
 
 // isUnexpectedTLS reports whether a plaintext client received a TLS response.
-func isForeign(err error) bool { return err != nil && strings.Contains(err.Error(), "tls alert") }
+func isUnexpectedTLS(err error) bool { return err != nil && strings.Contains(err.Error(), "tls alert") }
 
 func TestRealLoginFailureIsReportedWithBackoff(t *testing.T) {
 	t.Parallel()
@@ -84,57 +84,57 @@ func TestRealLoginFailureIsReportedWithBackoff(t *testing.T) {
 		tests[r.name] = func(t *testing.T) { r.direct(t, c, topic, secrets) }
 		tests[r.name+", in a group"] = func(t *testing.T) { r.inGroup(t, c, topic, secrets) }
 	}
-	together(t, tests)
+	runConcurrently(t, tests)
 }
 
 const (
-	refusedFor = 4 * time.Second
-	maxDials   = 8 // per deniedWindow
+	deniedWindow = 4 * time.Second
+	maxDials     = 8 // per deniedWindow
 )
 
 // direct checks that a direct consumer keeps retrying, and that polls, Ping and
 // OnFetchError report the error.
 func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
-	consumer, w := secured(t, c, append(r.opts, from(topic, 0, at(0)))...)
-	said := listen(consumer, topic)
-	require.LessOrEqual(t, w.connections(), maxDials)
-	r.checkPolls(t, consumer, said)
-	kafkatest.Wait(t, "OnFetchError to report the error", func(context.Context) (string, bool) { return w.failures(), w.told(r.is) })
+	consumer, rec := newRecordedConsumer(t, c, append(r.opts, consumeFrom(topic, 0, at(0)))...)
+	pollErrs := countPollErrors(consumer, topic)
+	require.LessOrEqual(t, rec.connections(), maxDials)
+	r.checkPolls(t, consumer, pollErrs)
+	kafkatest.Wait(t, "OnFetchError to report the error", func(context.Context) (string, bool) { return rec.failures(), rec.sawError(r.is) })
 
 	ping, end := context.WithTimeout(t.Context(), 10*time.Second)
 	defer end()
 	err := consumer.Ping(ping)
 	require.True(t, r.is(err), "%v", err)
-	w.keeps(t, secrets, fmt.Sprint(err))
-	t.Logf("%d connections in %v; %v", w.connections(), refusedFor, err)
+	rec.requireNoSecrets(t, secrets, fmt.Sprint(err))
+	t.Logf("%d connections in %v; %v", rec.connections(), deniedWindow, err)
 }
 
 // inGroup checks a group member. kgo does not join without metadata, so the
 // error must come from the consumer's Metadata request.
 func (r badLogin) inGroup(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
 	join := append(r.opts, kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(topic))
-	consumer, w := secured(t, c, join...)
-	theirs := newWatch()
-	client := c.Client(t, append(theirs.opts(), join...)...)
-	kgoSays := make(chan map[string]int)
-	go func() { kgoSays <- listen(client, topic) }()
-	said := listen(consumer, topic)
-	require.Empty(t, <-kgoSays, "kgo's polls return no error")
-	kafkatest.Wait(t, "OnFetchError to report the error", func(context.Context) (string, bool) { return w.failures(), w.told(r.is) })
-	t.Logf("%d connections in %v, kgo made %d", w.connections(), refusedFor, theirs.connections())
-	require.LessOrEqual(t, w.connections(), maxDials)
-	r.checkPolls(t, consumer, said)
-	w.keeps(t, secrets)
+	consumer, rec := newRecordedConsumer(t, c, join...)
+	ref := newClientRecorder()
+	client := c.Client(t, append(ref.opts(), join...)...)
+	kgoErrsCh := make(chan map[string]int)
+	go func() { kgoErrsCh <- countPollErrors(client, topic) }()
+	pollErrs := countPollErrors(consumer, topic)
+	require.Empty(t, <-kgoErrsCh, "kgo's polls return no error")
+	kafkatest.Wait(t, "OnFetchError to report the error", func(context.Context) (string, bool) { return rec.failures(), rec.sawError(r.is) })
+	t.Logf("%d connections in %v, kgo made %d", rec.connections(), deniedWindow, ref.connections())
+	require.LessOrEqual(t, rec.connections(), maxDials)
+	r.checkPolls(t, consumer, pollErrs)
+	rec.requireNoSecrets(t, secrets)
 }
 
 // checkPolls verifies the errors that polls have returned, or waits for the first.
-func (r badLogin) checkPolls(t *testing.T, c poller, said map[string]int) {
+func (r badLogin) checkPolls(t *testing.T, c poller, pollErrs map[string]int) {
 	t.Helper()
 	switch {
 	case !r.polled:
-		require.Empty(t, said)
-	case len(said) == 0:
-		err := poll(c, patience).Err()
+		require.Empty(t, pollErrs)
+	case len(pollErrs) == 0:
+		err := poll(c, testTimeout).Err()
 		require.True(t, r.is(err), "%v", err)
 	}
 }

@@ -17,9 +17,9 @@ import (
 // revocation is an ACL that is revoked while the consumer is running.
 type revocation struct {
 	name    string
-	right   func(topic, group string) kafkatest.Right
+	acl     func(topic, group string) kafkatest.Right
 	grouped bool
-	class   error
+	wantErr error
 }
 
 func topicRead(topic, _ string) kafkatest.Right { return kafkatest.OnTopic(kadm.OpRead, topic) }
@@ -36,46 +36,46 @@ func TestRealRevokedAndRestoredACLLosesNoRecords(t *testing.T) {
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	tests := make(map[string]func(*testing.T))
 	for _, r := range revocations {
-		addReader(tests, c, r.name, r.grouped, r.check)
+		addConsumerTests(tests, c, r.name, r.grouped, r.check)
 	}
-	together(t, tests)
+	runConcurrently(t, tests)
 }
 
 func (r revocation) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.Opt) {
-	l, user, group := newLedger(t, c.Cluster, kafkatest.TopicConfig{}), c.User(t), kafkatest.Name(t)
+	l, user, group := newExpectedLog(t, c.Cluster, kafkatest.TopicConfig{}), c.User(t), kafkatest.Name(t)
 	c.Grant(t, user.Name, topicRead(l.topic, group), groupRead(l.topic, group))
-	opts = append(enter(c, kafkatest.SASL, kgo.SASL(user.SHA256())), opts...)
+	opts = append(listenerOpts(c, kafkatest.SASL, kgo.SASL(user.SHA256())), opts...)
 	if r.grouped {
 		opts = append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.DisableAutoCommit(), kgo.HeartbeatInterval(500*time.Millisecond))
 	} else {
-		opts = append(opts, from(l.topic, 0, at(0)))
+		opts = append(opts, consumeFrom(l.topic, 0, at(0)))
 	}
-	consumer, seen := secured(t, c, opts...)
-	h, w := newHarvest(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
-	rounds(t, w, 5, 0)
-	h.untilNext(t, l.topic, 0, l.settle(t, 0))
+	consumer, rec := newRecordedConsumer(t, c, opts...)
+	col, w := newCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
+	writeTxnPairs(t, w, 5, 0)
+	col.pollTo(t, l.topic, 0, l.waitStable(t, 0))
 	if r.grouped {
 		require.NoError(t, consumer.CommitUncommittedOffsets(t.Context()))
 	}
 
-	c.Revoke(t, user.Name, r.right(l.topic, group))
-	h.until(t, "the error", func() bool { return len(h.errs) > 0 })
-	rounds(t, w, 5, 0) // only after the error, because uncommitted records would be redelivered, as in kgo
-	before := seen.sent()
-	h.look(t, time.Second)
-	h.look(t, 2*time.Second)
-	for _, err := range h.errs {
-		require.ErrorIs(t, err, r.class)
+	c.Revoke(t, user.Name, r.acl(l.topic, group))
+	col.pollUntil(t, "the error", func() bool { return len(col.errs) > 0 })
+	writeTxnPairs(t, w, 5, 0) // only after the error, because uncommitted records would be redelivered, as in kgo
+	before := rec.sent()
+	col.pollFor(t, time.Second)
+	col.pollFor(t, 2*time.Second)
+	for _, err := range col.errs {
+		require.ErrorIs(t, err, r.wantErr)
 		var session *kgo.ErrGroupSession
-		require.Equal(t, errors.Is(r.class, kerr.GroupAuthorizationFailed), errors.As(err, &session))
+		require.Equal(t, errors.Is(r.wantErr, kerr.GroupAuthorizationFailed), errors.As(err, &session))
 	}
-	t.Logf("%d requests in 3 s without the ACL: %s; %d errors, the first: %v", seen.sent()-before, seen.kinds(), len(h.errs), h.errs[0])
-	require.LessOrEqual(t, seen.sent()-before, 3*refusedRequests)
+	t.Logf("%d requests in 3 s without the ACL: %s; %d errors, the first: %v", rec.sent()-before, rec.requestSummary(), len(col.errs), col.errs[0])
+	require.LessOrEqual(t, rec.sent()-before, 3*maxDeniedRequestRate)
 
-	c.Grant(t, user.Name, r.right(l.topic, group))
-	rounds(t, w, 1, 0)
-	end := l.settle(t, 0)
-	h.until(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
-	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0], "no record may be lost or duplicated")
-	seen.keeps(t, []string{user.Password}, fmt.Sprint(h.errs))
+	c.Grant(t, user.Name, r.acl(l.topic, group))
+	writeTxnPairs(t, w, 1, 0)
+	end := l.waitStable(t, 0)
+	col.pollUntil(t, "the remaining records", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), col.records[l.topic][0], "no record may be lost or duplicated")
+	rec.requireNoSecrets(t, []string{user.Password}, fmt.Sprint(col.errs))
 }

@@ -20,7 +20,7 @@ import (
 
 // missingACL is a test case in which the consumer lacks one ACL. READ implies
 // DESCRIBE.
-type lack struct {
+type missingACL struct {
 	name         string
 	topic, group kadm.ACLOperation // granted operations; OpUnknown means none
 	grouped      bool
@@ -28,15 +28,15 @@ type lack struct {
 }
 
 const (
-	topicDenied     = "TOPIC_AUTHORIZATION_FAILED"
-	groupDenied     = "GROUP_AUTHORIZATION_FAILED"
-	allPartitions   = " topic/-1"
-	firstPartition  = " topic/0"
-	noTopicSession  = " /0 session"
-	refusedRequests = 15 // requests per second, including SASL; kgo sends more than 800
+	topicDenied          = "TOPIC_AUTHORIZATION_FAILED"
+	groupDenied          = "GROUP_AUTHORIZATION_FAILED"
+	allPartitions        = " topic/-1"
+	firstPartition       = " topic/0"
+	noTopicSession       = " /0 session"
+	maxDeniedRequestRate = 15 // requests per second, including SASL; kgo sends more than 800
 )
 
-var lacks = []lack{
+var missingACLs = []missingACL{
 	{name: "topic DESCRIBE", want: topicDenied + allPartitions},
 	{name: "topic READ", topic: kadm.OpDescribe, want: topicDenied + firstPartition},
 	{name: "topic DESCRIBE, in a group", group: kadm.OpRead, grouped: true, want: topicDenied + allPartitions},
@@ -47,7 +47,7 @@ var lacks = []lack{
 
 // formatPollErrors formats each error as its Kafka error name, topic and
 // partition, so that kgo.Client and Consumer can be compared.
-func sayings(fs kgo.Fetches, topic string) (all []string) {
+func formatPollErrors(fs kgo.Fetches, topic string) (all []string) {
 	fs.EachError(func(at string, partition int32, err error) {
 		if errors.Is(err, context.DeadlineExceeded) {
 			return
@@ -68,59 +68,59 @@ func sayings(fs kgo.Fetches, topic string) (all []string) {
 }
 
 // countPollErrors polls for deniedWindow and tallies the formatted errors.
-func listen(p poller, topic string) map[string]int {
-	said := make(map[string]int)
-	for until := time.Now().Add(refusedFor); time.Now().Before(until); {
-		for _, text := range sayings(poll(p, time.Until(until)), topic) {
-			said[text]++
+func countPollErrors(p poller, topic string) map[string]int {
+	counts := make(map[string]int)
+	for deadline := time.Now().Add(deniedWindow); time.Now().Before(deadline); {
+		for _, text := range formatPollErrors(poll(p, time.Until(deadline)), topic) {
+			counts[text]++
 		}
 	}
-	return said
+	return counts
 }
 
 func TestRealMissingACLIsReportedUntilGranted(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	tests := make(map[string]func(*testing.T))
-	for _, lack := range lacks {
-		addReader(tests, c, lack.name, lack.grouped, lack.check)
+	for _, acl := range missingACLs {
+		addConsumerTests(tests, c, acl.name, acl.grouped, acl.check)
 	}
-	together(t, tests)
+	runConcurrently(t, tests)
 }
 
 // check compares a Consumer with a kgo.Client while the ACL is missing, and then
 // grants it.
-func (k lack) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.Opt) {
-	l, user, group := newLedger(t, c.Cluster, kafkatest.TopicConfig{}), c.User(t), kafkatest.Name(t)
-	rounds(t, l.writer(t, "w", kafkatest.ProducerConfig{}), 3, 0)
-	end := l.settle(t, 0)
-	k.grant(t, c, user, l.topic, group, k.topic, k.group)
-	theirs, ours := k.reading(group+"-kgo", l.topic), k.reading(group, l.topic)
-	login := append(enter(c, kafkatest.SASL, kgo.SASL(user.SHA256())), opts...)
-	consumer, seen := secured(t, c, append(login, ours...)...)
-	kgoSeen := newWatch()
-	client := c.Client(t, slices.Concat(kgoSeen.opts(), login, theirs)...)
+func (m missingACL) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.Opt) {
+	l, user, group := newExpectedLog(t, c.Cluster, kafkatest.TopicConfig{}), c.User(t), kafkatest.Name(t)
+	writeTxnPairs(t, l.writer(t, "w", kafkatest.ProducerConfig{}), 3, 0)
+	end := l.waitStable(t, 0)
+	m.grant(t, c, user, l.topic, group, m.topic, m.group)
+	ref, ours := m.consumeOpts(group+"-kgo", l.topic), m.consumeOpts(group, l.topic)
+	login := append(listenerOpts(c, kafkatest.SASL, kgo.SASL(user.SHA256())), opts...)
+	consumer, rec := newRecordedConsumer(t, c, append(login, ours...)...)
+	kgoRec := newClientRecorder()
+	client := c.Client(t, slices.Concat(kgoRec.opts(), login, ref)...)
 
-	kgoSays := make(chan map[string]int)
-	go func() { kgoSays <- listen(client, l.topic) }()
-	says, plainly := listen(consumer, l.topic), <-kgoSays
-	t.Logf("rcconsumer %v in %v: %s; hook %v", says, refusedFor, seen.kinds(), seen.failures())
-	t.Logf("kgo %v in %v: %s", plainly, refusedFor, kgoSeen.kinds())
-	require.Equal(t, []string{k.want}, slices.Collect(maps.Keys(says)))
-	require.Contains(t, plainly, k.want, "kgo must return the same error") // kgo reports it twice for a directly assigned partition
-	require.LessOrEqual(t, seen.sent(), refusedRequests*int(refusedFor.Seconds()))
-	require.LessOrEqual(t, seen.fetches(), 8, "expected fetches at 0, 0.25, 0.75, 1.75 and 3.75 s")
-	require.LessOrEqual(t, seen.connections(), 8)
+	kgoErrsCh := make(chan map[string]int)
+	go func() { kgoErrsCh <- countPollErrors(client, l.topic) }()
+	pollErrs, kgoErrs := countPollErrors(consumer, l.topic), <-kgoErrsCh
+	t.Logf("rcconsumer %v in %v: %s; hook %v", pollErrs, deniedWindow, rec.requestSummary(), rec.failures())
+	t.Logf("kgo %v in %v: %s", kgoErrs, deniedWindow, kgoRec.requestSummary())
+	require.Equal(t, []string{m.want}, slices.Collect(maps.Keys(pollErrs)))
+	require.Contains(t, kgoErrs, m.want, "kgo must return the same error") // kgo reports it twice for a directly assigned partition
+	require.LessOrEqual(t, rec.sent(), maxDeniedRequestRate*int(deniedWindow.Seconds()))
+	require.LessOrEqual(t, rec.fetches(), 8, "expected fetches at 0, 0.25, 0.75, 1.75 and 3.75 s")
+	require.LessOrEqual(t, rec.connections(), 8)
 
-	k.grant(t, c, user, l.topic, group, kadm.OpRead, kadm.OpRead)
-	h := newHarvest(consumer)
-	h.until(t, "the records after the grant", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
-	require.Equal(t, l.visible(0, false, 0, end), h.lines[l.topic][0])
-	seen.keeps(t, []string{user.Password}, fmt.Sprint(says))
+	m.grant(t, c, user, l.topic, group, kadm.OpRead, kadm.OpRead)
+	col := newCollector(consumer)
+	col.pollUntil(t, "the records after the grant", func() bool { pos, ok := consumer.Position(l.topic, 0); return ok && pos.Next >= end })
+	require.Equal(t, l.visible(0, false, 0, end), col.records[l.topic][0])
+	rec.requireNoSecrets(t, []string{user.Password}, fmt.Sprint(pollErrs))
 }
 
 // grant creates ACLs on the topic and on the groups of both clients.
-func (k lack) grant(t *testing.T, c *kafkatest.SecuredCluster, u kafkatest.User, topic, group string, onTopic, onGroup kadm.ACLOperation) {
+func (m missingACL) grant(t *testing.T, c *kafkatest.SecuredCluster, u kafkatest.User, topic, group string, onTopic, onGroup kadm.ACLOperation) {
 	t.Helper()
 	if onTopic != kadm.OpUnknown {
 		c.Grant(t, u.Name, kafkatest.OnTopic(onTopic, topic))
@@ -130,9 +130,9 @@ func (k lack) grant(t *testing.T, c *kafkatest.SecuredCluster, u kafkatest.User,
 	}
 }
 
-func (k lack) reading(group, topic string) []kgo.Opt {
-	if !k.grouped {
-		return []kgo.Opt{from(topic, 0, at(0))}
+func (m missingACL) consumeOpts(group, topic string) []kgo.Opt {
+	if !m.grouped {
+		return []kgo.Opt{consumeFrom(topic, 0, at(0))}
 	}
 	return []kgo.Opt{kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic)}
 }

@@ -13,13 +13,13 @@ import (
 
 // writeMixedLog writes 300 offsets of interleaved committed and aborted
 // transactions from two producers, mixed with non-transactional batches.
-func mixed(t *testing.T, l *ledger) (end int64) {
+func writeMixedLog(t *testing.T, l *expectedLog) (end int64) {
 	t.Helper()
-	a, b, c := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{}), l.plainWriter(t, "c")
-	fates := []fate{commit, abort, abort, commit, abort}
+	a, b, c := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{}), l.nonTxnWriter(t, "c")
+	outcomes := []txnOutcome{commit, abort, abort, commit, abort}
 	for i := 0; l.end(0) < 250; i++ {
-		a.begin(fates[i%5]).batch(t, 0, 1+i%7)
-		b.begin(fates[i%3]).batch(t, 0, 12)
+		a.begin(outcomes[i%5]).batch(t, 0, 1+i%7)
+		b.begin(outcomes[i%3]).batch(t, 0, 12)
 		a.batch(t, 0, 21-i%7)
 		if i%2 == 0 {
 			c.batch(t, 0, 3)
@@ -28,17 +28,17 @@ func mixed(t *testing.T, l *ledger) (end int64) {
 		b.batch(t, 0, 6)
 		b.end(t)
 	}
-	l.settle(t, 0)
+	l.waitStable(t, 0)
 	c.batch(t, 0, int(300-l.end(0)))
-	return l.settle(t, 0)
+	return l.waitStable(t, 0)
 }
 
 func TestRealConsumeFromEveryOffset(t *testing.T) {
 	t.Parallel() // zendesk/ruby-kafka#635: a batch that begins before the start offset is delivered in part
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	end := mixed(t, l)
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	end := writeMixedLog(t, l)
 	require.EqualValues(t, 300, end)
-	l.agree(t, 0, 0, end)
+	l.verify(t, 0, 0, end)
 
 	tests := []struct {
 		name        string
@@ -53,11 +53,11 @@ func TestRealConsumeFromEveryOffset(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			c := newConsumer(t, l.c, append(test.opts, from(l.topic, 0, at(end)), kgo.FetchMaxWait(10*time.Millisecond))...)
-			newHarvest(c).untilNext(t, l.topic, 0, end)
+			c := newConsumer(t, l.c, append(test.opts, consumeFrom(l.topic, 0, at(end)), kgo.FetchMaxWait(10*time.Millisecond))...)
+			newCollector(c).pollTo(t, l.topic, 0, end)
 			for start := range end {
 				c.SetOffsets(map[string]map[int32]kgo.EpochOffset{l.topic: {0: {Offset: start, Epoch: -1}}})
-				require.Equal(t, l.visible(0, test.uncommitted, start, end), newHarvest(c).untilNext(t, l.topic, 0, end), "from %d", start)
+				require.Equal(t, l.visible(0, test.uncommitted, start, end), newCollector(c).pollTo(t, l.topic, 0, end), "from %d", start)
 			}
 			for start := int64(0); start <= end; start += 50 { // with a new consumer instead of a seek
 				require.Equal(t, l.visible(0, test.uncommitted, start, end), l.read(t, 0, start, end, test.opts...), "from %d", start)
@@ -76,9 +76,9 @@ const (
 // writeOpenTxnLog writes non-transactional offsets 0-4 (early), an open
 // transaction at 5-8 (middle) and non-transactional offsets 9-11 (late). The LSO
 // is 5 and the high watermark 12.
-func blocked(t *testing.T, l *ledger, f fate) *writer {
+func writeOpenTxnLog(t *testing.T, l *expectedLog, f txnOutcome) *writer {
 	t.Helper()
-	w, c := l.writer(t, "w", kafkatest.ProducerConfig{}), l.plainWriter(t, "plain")
+	w, c := l.writer(t, "w", kafkatest.ProducerConfig{}), l.nonTxnWriter(t, "plain")
 	c.timestamp, w.timestamp = early, middle
 	c.batch(t, 0, 5)
 	w.begin(f).batch(t, 0, 4)
@@ -108,22 +108,22 @@ func TestRealStartOffsetsAreBoundedByLSO(t *testing.T) {
 		{"exactly the last stable offset", at(5), 5},
 	}
 	for _, test := range tests {
-		for _, f := range []fate{commit, abort} {
+		for _, f := range []txnOutcome{commit, abort} {
 			t.Run(test.name+", then "+string(f), func(t *testing.T) {
 				t.Parallel()
-				l := newLedger(t, cluster, kafkatest.TopicConfig{})
-				w := blocked(t, l, f)
-				c := newConsumer(t, cluster, from(l.topic, 0, test.start), kgo.FetchMaxWait(100*time.Millisecond))
-				h := newHarvest(c)
-				h.until(t, "the start offset", func() bool {
+				l := newExpectedLog(t, cluster, kafkatest.TopicConfig{})
+				w := writeOpenTxnLog(t, l, f)
+				c := newConsumer(t, cluster, consumeFrom(l.topic, 0, test.start), kgo.FetchMaxWait(100*time.Millisecond))
+				col := newCollector(c)
+				col.pollUntil(t, "the start offset", func() bool {
 					pos, ok := c.Position(l.topic, 0)
 					return ok && pos.CaughtUp()
 				})
-				require.Equal(t, l.visible(0, false, test.next, 5), h.lines[l.topic][0])
+				require.Equal(t, l.visible(0, false, test.next, 5), col.records[l.topic][0])
 				w.end(t)
-				end := l.settle(t, 0)
+				end := l.waitStable(t, 0)
 				want := l.visible(0, false, test.next, end)
-				require.Equal(t, want, h.untilNext(t, l.topic, 0, end))
+				require.Equal(t, want, col.pollTo(t, l.topic, 0, end))
 				require.Equal(t, l.kgoRead(t, 0, test.next, want[len(want)-1].Offset, kgo.ReadCommitted()), want)
 			})
 		}
@@ -132,52 +132,52 @@ func TestRealStartOffsetsAreBoundedByLSO(t *testing.T) {
 
 func TestRealReadUncommittedReachesTheHighWatermark(t *testing.T) {
 	t.Parallel() // twmb/franz-go#758: read_uncommitted must not filter aborted transactions
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	w := blocked(t, l, abort)
-	c := newConsumer(t, l.c, from(l.topic, 0, at(0)), rcconsumer.ReadUncommitted())
-	h := newHarvest(c)
-	require.Equal(t, l.visible(0, true, 0, 12), h.untilNext(t, l.topic, 0, 12))
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	w := writeOpenTxnLog(t, l, abort)
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)), rcconsumer.ReadUncommitted())
+	col := newCollector(c)
+	require.Equal(t, l.visible(0, true, 0, 12), col.pollTo(t, l.topic, 0, 12))
 	pos, _ := c.Position(l.topic, 0)
 	require.True(t, pos.CaughtUp())
 	w.end(t)
-	l.plainWriter(t, "later").batch(t, 0, 1)
-	end := l.settle(t, 0)
-	require.Equal(t, l.visible(0, true, 0, end), h.untilNext(t, l.topic, 0, end))
+	l.nonTxnWriter(t, "later").batch(t, 0, 1)
+	end := l.waitStable(t, 0)
+	require.Equal(t, l.visible(0, true, 0, end), col.pollTo(t, l.topic, 0, end))
 
-	late := newConsumer(t, l.c, from(l.topic, 0, kgo.NewOffset().AtEnd()), rcconsumer.ReadUncommitted())
-	newHarvest(late).until(t, "the consumer to catch up", func() bool { pos, _ := late.Position(l.topic, 0); return pos.Next == end })
+	late := newConsumer(t, l.c, consumeFrom(l.topic, 0, kgo.NewOffset().AtEnd()), rcconsumer.ReadUncommitted())
+	newCollector(late).pollUntil(t, "the consumer to catch up", func() bool { pos, _ := late.Position(l.topic, 0); return pos.Next == end })
 }
 
 func TestRealStartAboveLSODoesNotBusyLoop(t *testing.T) {
 	t.Parallel() // above the LSO, the broker ignores MaxWait and responds immediately
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	w := blocked(t, l, commit)
-	var sent requests
-	c := newConsumer(t, l.c, from(l.topic, 0, at(7)), kgo.WithHooks(&sent))
-	h := newHarvest(c)
-	h.until(t, "the end offsets", func() bool {
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	w := writeOpenTxnLog(t, l, commit)
+	var sent requestCounter
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(7)), kgo.WithHooks(&sent))
+	col := newCollector(c)
+	col.pollUntil(t, "the end offsets", func() bool {
 		pos, ok := c.Position(l.topic, 0)
 		return ok && pos.LastStableOffset >= 0
 	})
 	before := sent.fetches()
-	h.quiet(t, 2*time.Second)
+	col.requireNoRecords(t, 2*time.Second)
 	require.LessOrEqual(t, sent.fetches()-before, 12, "fetches in 2 s")
 	pos, _ := c.Position(l.topic, 0)
 	require.EqualValues(t, 7, pos.Next)
 	require.EqualValues(t, 7, pos.HeldBack())
 
 	w.end(t)
-	end := l.settle(t, 0)
-	require.Equal(t, l.visible(0, false, 7, end), h.untilNext(t, l.topic, 0, end))
+	end := l.waitStable(t, 0)
+	require.Equal(t, l.visible(0, false, 7, end), col.pollTo(t, l.topic, 0, end))
 }
 
 func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: 10})
-	var sent requests
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: 10})
+	var sent requestCounter
 	c := newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxWait(400*time.Millisecond), kgo.WithHooks(&sent))
-	h := newHarvest(c)
-	h.until(t, "all partitions to catch up", func() bool {
+	col := newCollector(c)
+	col.pollUntil(t, "all partitions to catch up", func() bool {
 		caught := 0
 		for _, pos := range c.Positions()[l.topic] {
 			if pos.CaughtUp() {
@@ -187,8 +187,8 @@ func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 		return caught == 10
 	})
 	before := sent.total()
-	h.quiet(t, 2*time.Second)
+	col.requireNoRecords(t, 2*time.Second)
 	require.LessOrEqual(t, sent.total()-before, 8, "requests of any kind in 2 s")
-	l.plainWriter(t, "plain").batch(t, 7, 1)
-	require.Equal(t, l.visible(7, false, 0, 1), h.untilNext(t, l.topic, 7, 1))
+	l.nonTxnWriter(t, "plain").batch(t, 7, 1)
+	require.Equal(t, l.visible(7, false, 0, 1), col.pollTo(t, l.topic, 7, 1))
 }

@@ -49,53 +49,53 @@ func TestRealRecreatedTopicIsReadFromItsStart(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	topic := kafkatest.Name(t)
 	createTopic(t, cluster, topic, 1)
-	before := ledgerOf(cluster, topic)
-	before.writer(t, "before", kafkatest.ProducerConfig{}).whole(t, 0, commit, 20)
-	var moved resetHook
-	c := newConsumer(t, cluster, kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(500*time.Millisecond), rcconsumer.WithHooks(&moved))
-	h := newHarvest(c)
-	require.Equal(t, before.visible(0, false, 0, 20), h.untilNext(t, topic, 0, before.settle(t, 0)))
+	before := expectedLogOf(cluster, topic)
+	before.writer(t, "before", kafkatest.ProducerConfig{}).writeTxn(t, 0, commit, 20)
+	var hook resetHook
+	c := newConsumer(t, cluster, kgo.ConsumeTopics(topic), kgo.MetadataMaxAge(500*time.Millisecond), rcconsumer.WithHooks(&hook))
+	col := newCollector(c)
+	require.Equal(t, before.visible(0, false, 0, 20), col.pollTo(t, topic, 0, before.waitStable(t, 0)))
 
 	deleteTopic(t, cluster, topic)
 	createTopic(t, cluster, topic, 1)
-	after := ledgerOf(cluster, topic)
+	after := expectedLogOf(cluster, topic)
 	w := after.writer(t, "after", kafkatest.ProducerConfig{})
-	w.whole(t, 0, abort, 2)
-	w.whole(t, 0, commit, 3) // the new log is shorter than the position in the old one
-	end := after.settle(t, 0)
+	w.writeTxn(t, 0, abort, 2)
+	w.writeTxn(t, 0, commit, 3) // the new log is shorter than the position in the old one
+	end := after.waitStable(t, 0)
 
-	fresh := newHarvest(c) // offsets restart at 0
-	fresh.until(t, "the new topic's records", func() bool {
+	fresh := newCollector(c) // offsets restart at 0
+	fresh.pollUntil(t, "the new topic's records", func() bool {
 		for _, err := range fresh.errs { // between deletion and creation
 			require.True(t, errors.Is(err, kerr.UnknownTopicID) || errors.Is(err, kerr.UnknownTopicOrPartition), "%v", err)
 		}
 		pos, ok := c.Position(topic, 0)
 		return ok && pos.Next == end && fresh.total() > 0
 	})
-	require.Equal(t, after.visible(0, false, 0, end), fresh.lines[topic][0])
-	require.Equal(t, [][2]int64{{21, 0}}, moved.all())
-	after.agree(t, 0, 0, end)
+	require.Equal(t, after.visible(0, false, 0, end), fresh.records[topic][0])
+	require.Equal(t, [][2]int64{{21, 0}}, hook.all())
+	after.verify(t, 0, 0, end)
 }
 
 func TestRealNewPartitionsAreConsumed(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
-	w.whole(t, 0, commit, 3)
+	w.writeTxn(t, 0, commit, 3)
 	c := newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.MetadataMaxAge(300*time.Millisecond))
-	h := newHarvest(c)
-	h.untilNext(t, l.topic, 0, l.settle(t, 0))
+	col := newCollector(c)
+	col.pollTo(t, l.topic, 0, l.waitStable(t, 0))
 
 	_, err := l.c.Admin().UpdatePartitions(t.Context(), 4, l.topic)
 	require.NoError(t, err)
 	for p := range int32(4) {
 		l.c.WaitLeader(t, l.topic, p, kafkatest.AnyLeader)
-		w.whole(t, p, abort, 2)
-		w.whole(t, p, commit, 2)
+		w.writeTxn(t, p, abort, 2)
+		w.writeTxn(t, p, commit, 2)
 	}
 	for p := range int32(4) {
-		end := l.settle(t, p)
-		require.Equal(t, l.visible(p, false, 0, end), h.untilNext(t, l.topic, p, end))
+		end := l.waitStable(t, p)
+		require.Equal(t, l.visible(p, false, 0, end), col.pollTo(t, l.topic, p, end))
 	}
 }
 
@@ -103,29 +103,29 @@ func TestRealRegexMatchesExistingAndNewTopics(t *testing.T) {
 	t.Parallel()
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	prefix := kafkatest.Name(t)
-	ledgers := map[string]*ledger{}
+	logs := map[string]*expectedLog{}
 	add := func(suffix string) {
 		topic := prefix + suffix
 		createTopic(t, cluster, topic, 1)
-		ledgers[suffix] = ledgerOf(cluster, topic)
-		w := ledgers[suffix].writer(t, "w"+suffix, kafkatest.ProducerConfig{})
-		w.whole(t, 0, abort, 2)
-		w.whole(t, 0, commit, 2)
-		ledgers[suffix].settle(t, 0)
+		logs[suffix] = expectedLogOf(cluster, topic)
+		w := logs[suffix].writer(t, "w"+suffix, kafkatest.ProducerConfig{})
+		w.writeTxn(t, 0, abort, 2)
+		w.writeTxn(t, 0, commit, 2)
+		logs[suffix].waitStable(t, 0)
 	}
 	add(".a")
 	add(".not")
 	c := newConsumer(t, cluster, kgo.ConsumeRegex(), kgo.ConsumeTopics("^"+prefix+`\.`), kgo.ConsumeExcludeTopics(`\.not$`),
 		kgo.MetadataMaxAge(300*time.Millisecond))
-	h := newHarvest(c)
-	h.untilNext(t, prefix+".a", 0, ledgers[".a"].end(0))
+	col := newCollector(c)
+	col.pollTo(t, prefix+".a", 0, logs[".a"].end(0))
 	add(".b")
-	h.untilNext(t, prefix+".b", 0, ledgers[".b"].end(0))
+	col.pollTo(t, prefix+".b", 0, logs[".b"].end(0))
 	for _, suffix := range []string{".a", ".b"} {
-		l := ledgers[suffix]
-		require.Equal(t, l.visible(0, false, 0, l.end(0)), h.lines[l.topic][0])
+		l := logs[suffix]
+		require.Equal(t, l.visible(0, false, 0, l.end(0)), col.records[l.topic][0])
 	}
-	require.Len(t, h.lines, 2)
+	require.Len(t, col.records, 2)
 	_, read := c.Position(prefix+".not", 0)
 	require.False(t, read)
 }
@@ -133,9 +133,9 @@ func TestRealRegexMatchesExistingAndNewTopics(t *testing.T) {
 func TestRealPartitionsAreFetchedFairly(t *testing.T) {
 	t.Parallel()
 	const partitions = 50
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
-	w, c := l.writer(t, "w", kafkatest.ProducerConfig{}), l.plainWriter(t, "plain")
-	w.bulk, c.bulk = make([]byte, 100), make([]byte, 100)
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})
+	w, c := l.writer(t, "w", kafkatest.ProducerConfig{}), l.nonTxnWriter(t, "plain")
+	w.paddingKey, c.paddingKey = make([]byte, 100), make([]byte, 100)
 	w.begin(abort)
 	for p := range int32(partitions) {
 		c.batch(t, p, 10)
@@ -149,10 +149,10 @@ func TestRealPartitionsAreFetchedFairly(t *testing.T) {
 	}
 	consumer := newConsumer(t, l.c, kgo.ConsumeTopics(l.topic), kgo.FetchMaxBytes(4000), kgo.FetchMaxPartitionBytes(2000),
 		rcconsumer.BufferBytes(8000))
-	h := newHarvest(consumer)
+	col := newCollector(consumer)
 	started := false
-	h.until(t, "the end of all partitions", func() bool {
-		require.Empty(t, h.errs)
+	col.pollUntil(t, "the end of all partitions", func() bool {
+		require.Empty(t, col.errs)
 		done := 0
 		for p := range int32(partitions) {
 			if pos, ok := consumer.Position(l.topic, p); ok && pos.Next == l.end(p) {
@@ -161,23 +161,23 @@ func TestRealPartitionsAreFetchedFairly(t *testing.T) {
 		}
 		if done > 0 && !started {
 			started = true
-			require.Len(t, h.lines[l.topic], partitions, "every partition must start before any finishes")
+			require.Len(t, col.records[l.topic], partitions, "every partition must start before any finishes")
 		}
 		return done == partitions
 	})
 	for p := range int32(partitions) {
-		require.Equal(t, l.visible(p, false, 0, l.settle(t, p)), h.lines[l.topic][p])
+		require.Equal(t, l.visible(p, false, 0, l.waitStable(t, p)), col.records[l.topic][p])
 	}
 }
 
 func TestRealFetchVersionsGiveTheSameRecords(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	end := mixed(t, l)
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	end := writeMixedLog(t, l)
 	want := l.visible(0, false, 0, end)
 	for _, version := range []int16{4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18} {
 		t.Run(fmt.Sprint(version), func(t *testing.T) {
-			var w wire
+			var w fetchSniffer
 			require.Equal(t, want, l.read(t, 0, 0, end, w.dialer(), fetchVersion(version)))
 			require.NotEmpty(t, w.seen(t))
 			for _, req := range w.seen(t) {

@@ -13,14 +13,14 @@ import (
 
 func TestRealTransactionsAreDeliveredOnlyIfCommitted(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	a, b, c := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{}), l.plainWriter(t, "c")
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	a, b, c := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{}), l.nonTxnWriter(t, "c")
 
 	c.batch(t, 0, 3)
-	a.whole(t, 0, commit, 2, 1)
-	a.whole(t, 0, abort, 4)
-	a.whole(t, 0, commit, 1) // an abort between two commits of one producer: kafka4beam/brod#659
-	l.settle(t, 0)
+	a.writeTxn(t, 0, commit, 2, 1)
+	a.writeTxn(t, 0, abort, 4)
+	a.writeTxn(t, 0, commit, 1) // an abort between two commits of one producer: kafka4beam/brod#659
+	l.waitStable(t, 0)
 
 	// Interleave the transactions so that the aborted ones are not ordered by
 	// first offset.
@@ -33,14 +33,14 @@ func TestRealTransactionsAreDeliveredOnlyIfCommitted(t *testing.T) {
 	b.begin(abort).batch(t, 0, 1)
 	b.end(t)
 	a.end(t)
-	l.settle(t, 0)
+	l.waitStable(t, 0)
 
 	a.begin(abort) // a marker without records
 	a.p.Add(t, l.topic, 0)
 	a.parts[0] = true
 	a.end(t)
 	c.batch(t, 0, 1)
-	l.agree(t, 0, 0, l.settle(t, 0))
+	l.verify(t, 0, 0, l.waitStable(t, 0))
 }
 
 func TestRealOpenTransactionBlocksUntilItEnds(t *testing.T) {
@@ -48,40 +48,40 @@ func TestRealOpenTransactionBlocksUntilItEnds(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	tests := []struct {
 		name    string
-		fate    fate
+		outcome txnOutcome
 		timeout time.Duration
 		release func(*testing.T, *writer, string)
 	}{
 		{"commit", commit, 0, func(t *testing.T, w *writer, _ string) { w.end(t) }},
 		{"abort", abort, 0, func(t *testing.T, w *writer, _ string) { w.end(t) }},
-		{"timeout", exhaust, 3 * time.Second, func(_ *testing.T, w *writer, _ string) { w.ended() }},
+		{"timeout", txnTimeout, 3 * time.Second, func(_ *testing.T, w *writer, _ string) { w.recordMarkers() }},
 		{"fenced producer", abort, 0, func(t *testing.T, w *writer, id string) {
 			w.l.c.Fence(t, id)
-			w.ended()
+			w.recordMarkers()
 		}},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			l := newLedger(t, cluster, kafkatest.TopicConfig{})
+			l := newExpectedLog(t, cluster, kafkatest.TopicConfig{})
 			id := kafkatest.Name(t)
 			w := l.writer(t, "w", kafkatest.ProducerConfig{TransactionalID: id, Timeout: test.timeout})
-			c := l.plainWriter(t, "plain")
+			c := l.nonTxnWriter(t, "plain")
 			c.batch(t, 0, 5)
-			w.begin(test.fate).batch(t, 0, 4)
+			w.begin(test.outcome).batch(t, 0, 4)
 			c.batch(t, 0, 3)
 
-			var sent requests
-			consumer := newConsumer(t, cluster, from(l.topic, 0, at(0)), kgo.WithHooks(&sent))
-			h := newHarvest(consumer)
-			h.untilNext(t, l.topic, 0, 5)
-			h.until(t, "the high watermark", func() bool {
+			var sent requestCounter
+			consumer := newConsumer(t, cluster, consumeFrom(l.topic, 0, at(0)), kgo.WithHooks(&sent))
+			col := newCollector(consumer)
+			col.pollTo(t, l.topic, 0, 5)
+			col.pollUntil(t, "the high watermark", func() bool {
 				pos, _ := consumer.Position(l.topic, 0)
 				return pos.HighWatermark >= 12
 			})
 			if test.timeout == 0 {
 				before := sent.fetches()
-				h.quiet(t, time.Second) // an empty response must not move the position (kafka4beam/brod#326)
+				col.requireNoRecords(t, time.Second) // an empty response must not move the position (kafka4beam/brod#326)
 				require.LessOrEqual(t, sent.fetches()-before, 4, "the consumer must long-poll at the LSO")
 				pos, _ := consumer.Position(l.topic, 0)
 				require.EqualValues(t, 5, pos.Next)
@@ -90,34 +90,34 @@ func TestRealOpenTransactionBlocksUntilItEnds(t *testing.T) {
 				require.True(t, pos.CaughtUp(), "all readable records are consumed")
 				require.Zero(t, pos.ReadableLag())
 			}
-			require.Equal(t, l.visible(0, false, 0, 5), h.lines[l.topic][0])
+			require.Equal(t, l.visible(0, false, 0, 5), col.records[l.topic][0])
 
 			test.release(t, w, id)
-			end := l.settle(t, 0)
-			require.Equal(t, l.visible(0, false, 0, end), h.untilNext(t, l.topic, 0, end))
+			end := l.waitStable(t, 0)
+			require.Equal(t, l.visible(0, false, 0, end), col.pollTo(t, l.topic, 0, end))
 			pos, _ := consumer.Position(l.topic, 0)
 			require.Zero(t, pos.HeldBack())
-			l.agree(t, 0, 0, end)
-			l.agree(t, 0, 7, end)
+			l.verify(t, 0, 0, end)
+			l.verify(t, 0, 7, end)
 		})
 	}
 }
 
 func TestRealFencedProducerRecordsAreDropped(t *testing.T) {
 	t.Parallel()
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	id := kafkatest.Name(t)
 	old := l.writer(t, "old", kafkatest.ProducerConfig{TransactionalID: id})
 	old.begin(abort).batch(t, 0, 3)
 	successor := l.writer(t, "new", kafkatest.ProducerConfig{TransactionalID: id}) // same producer ID, newer epoch
-	old.ended()
-	l.settle(t, 0)
-	successor.whole(t, 0, commit, 2, 2)
+	old.recordMarkers()
+	l.waitStable(t, 0)
+	successor.writeTxn(t, 0, commit, 2, 2)
 	_, err := old.p.TryProduce(t.Context(), l.topic, 0, kafkatest.Values("refused"))
 	require.Error(t, err)
-	successor.whole(t, 0, abort, 1)
-	successor.whole(t, 0, commit, 1)
-	l.agree(t, 0, 0, l.settle(t, 0))
+	successor.writeTxn(t, 0, abort, 1)
+	successor.writeTxn(t, 0, commit, 1)
+	l.verify(t, 0, 0, l.waitStable(t, 0))
 }
 
 func TestRealAbortedDataOfEveryCodecIsDropped(t *testing.T) {
@@ -127,34 +127,34 @@ func TestRealAbortedDataOfEveryCodecIsDropped(t *testing.T) {
 		"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
 		"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
 	}
-	l := newLedger(t, cluster, kafkatest.TopicConfig{Partitions: int32(len(codecs))})
+	l := newExpectedLog(t, cluster, kafkatest.TopicConfig{Partitions: int32(len(codecs))})
 	w, partition := l.writer(t, "w", kafkatest.ProducerConfig{}), int32(0)
 	for name, codec := range codecs {
 		w.codec = codec
-		w.whole(t, partition, abort, 10)
-		w.whole(t, partition, commit, 10, 1)
-		w.whole(t, partition, abort, 1, 10)
-		t.Run(name, func(t *testing.T) { l.agree(t, partition, 0, l.settle(t, partition)) })
+		w.writeTxn(t, partition, abort, 10)
+		w.writeTxn(t, partition, commit, 10, 1)
+		w.writeTxn(t, partition, abort, 1, 10)
+		t.Run(name, func(t *testing.T) { l.verify(t, partition, 0, l.waitStable(t, partition)) })
 		partition++
 	}
 }
 
 func TestRealPositionPassesTrailingMarkers(t *testing.T) {
 	t.Parallel() // confluentinc/librdkafka#2539, KAFKA-12980
-	l := newLedger(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
-	w.whole(t, 0, commit, 5)
-	w.whole(t, 0, abort, 4)
-	w.whole(t, 0, abort, 3, 2)
-	end := l.settle(t, 0)
+	w.writeTxn(t, 0, commit, 5)
+	w.writeTxn(t, 0, abort, 4)
+	w.writeTxn(t, 0, abort, 3, 2)
+	end := l.waitStable(t, 0)
 
 	for start := range end + 1 {
 		require.Equal(t, l.visible(0, false, start, end), l.read(t, 0, start, end), "from %d", start)
 	}
 
-	c := newConsumer(t, l.c, from(l.topic, 0, at(0)))
-	h := newHarvest(c)
-	require.Len(t, h.untilNext(t, l.topic, 0, end), 5)
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)))
+	col := newCollector(c)
+	require.Len(t, col.pollTo(t, l.topic, 0, end), 5)
 	pos, ok := c.Position(l.topic, 0)
 	require.True(t, ok)
 	require.True(t, pos.CaughtUp())

@@ -17,14 +17,14 @@ import (
 const keyFetch = int16(kmsg.Fetch)
 
 // requestCounter is a kgo hook that tallies requests by API key.
-type requests struct {
+type requestCounter struct {
 	mu    sync.Mutex
 	byKey map[int16]int
 }
 
-var _ kgo.HookBrokerWrite = (*requests)(nil)
+var _ kgo.HookBrokerWrite = (*requestCounter)(nil)
 
-func (r *requests) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
+func (r *requestCounter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
 	if err != nil {
 		return
 	}
@@ -36,13 +36,13 @@ func (r *requests) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ ti
 	r.byKey[key]++
 }
 
-func (r *requests) fetches() int {
+func (r *requestCounter) fetches() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.byKey[keyFetch]
 }
 
-func (r *requests) total() int {
+func (r *requestCounter) total() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := 0
@@ -54,40 +54,40 @@ func (r *requests) total() int {
 
 // fetchSniffer decodes the Fetch requests that a client writes to its
 // connections.
-type wire struct {
-	mu      sync.Mutex
-	fetches []*kmsg.FetchRequest
-	broken  error
+type fetchSniffer struct {
+	mu       sync.Mutex
+	fetches  []*kmsg.FetchRequest
+	parseErr error
 }
 
 // dialer returns an option that attaches the sniffer to a client.
-func (w *wire) dialer() kgo.Opt {
+func (sniffer *fetchSniffer) dialer() kgo.Opt {
 	return kgo.Dialer(func(ctx context.Context, network, host string) (net.Conn, error) {
 		var d net.Dialer
 		conn, err := d.DialContext(ctx, network, host)
 		if err != nil {
 			return nil, err
 		}
-		return &watchedConn{Conn: conn, w: w}, nil
+		return &sniffedConn{Conn: conn, sniffer: sniffer}, nil
 	})
 }
 
 // seen returns the Fetch requests so far.
-func (w *wire) seen(t *testing.T) []*kmsg.FetchRequest {
+func (sniffer *fetchSniffer) seen(t *testing.T) []*kmsg.FetchRequest {
 	t.Helper()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	require.NoError(t, w.broken)
-	return w.fetches
+	sniffer.mu.Lock()
+	defer sniffer.mu.Unlock()
+	require.NoError(t, sniffer.parseErr)
+	return sniffer.fetches
 }
 
-type watchedConn struct {
+type sniffedConn struct {
 	net.Conn
-	w       *wire
+	sniffer *fetchSniffer
 	pending []byte
 }
 
-func (c *watchedConn) Write(b []byte) (int, error) {
+func (c *sniffedConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	c.pending = append(c.pending, b[:n]...)
 	for len(c.pending) >= 4 {
@@ -95,7 +95,7 @@ func (c *watchedConn) Write(b []byte) (int, error) {
 		if len(c.pending) < size {
 			break
 		}
-		c.w.frame(c.pending[4:size])
+		c.sniffer.parseFrame(c.pending[4:size])
 		c.pending = c.pending[size:]
 	}
 	return n, err
@@ -103,7 +103,7 @@ func (c *watchedConn) Write(b []byte) (int, error) {
 
 // parseFrame records a Fetch request. A frame holds the API key, version,
 // correlation ID, client ID, tagged fields (flexible versions only) and body.
-func (w *wire) frame(b []byte) {
+func (sniffer *fetchSniffer) parseFrame(b []byte) {
 	if int16(binary.BigEndian.Uint16(b)) != keyFetch {
 		return
 	}
@@ -118,12 +118,12 @@ func (w *wire) frame(b []byte) {
 		body = body[1:] // kgo sends no tags
 	}
 	err := req.ReadFrom(append([]byte(nil), body...))
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	sniffer.mu.Lock()
+	defer sniffer.mu.Unlock()
 	if err != nil {
-		w.broken = err
+		sniffer.parseErr = err
 	}
-	w.fetches = append(w.fetches, req)
+	sniffer.fetches = append(sniffer.fetches, req)
 }
 
 // fetchVersion limits the version of Fetch requests.

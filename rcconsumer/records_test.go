@@ -18,9 +18,9 @@ import (
 
 // iterate ranges over Records and returns the first n offsets. An error fails
 // the test.
-func loop(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
+func iterate(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if n == 0 {
 		return nil
@@ -36,10 +36,10 @@ func loop(t *testing.T, c *rcconsumer.Consumer, n int) (got []int64) {
 
 // Sources: KAFKA-6607, confluentinc/librdkafka#3400.
 func TestRecordsAdvancesPositionPerRecord(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 2).Txn(1), batchtest.Commit(3, 1), batchtest.Abort(4, 2), batchtest.Data(5, 5),
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 2).Txn(1), batchtest.Commit(3, 1), batchtest.Abort(4, 2), batchtest.Data(5, 5),
 			batchtest.Data(6, 7).Txn(3), batchtest.Commit(8, 3))
-		c := w.consumer(startAt(0))
+		c := env.consumer(startAt(0))
 		eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 9 })
 		next := map[int64]int64{0: 1, 1: 2, 2: 5, 5: 6, 6: 7, 7: 9}
 		delivered := int64(0)
@@ -58,13 +58,13 @@ func TestRecordsAdvancesPositionPerRecord(t *testing.T) {
 }
 
 func TestRecordsBreakKeepsRemainingRecords(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9), batchtest.Data(10, 14))
-		c := w.consumer(startAt(0))
-		require.Equal(t, span(0, 1), loop(t, c, 2))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9), batchtest.Data(10, 14))
+		c := env.consumer(startAt(0))
+		require.Equal(t, offsetRange(0, 1), iterate(t, c, 2))
 		require.Equal(t, []int64{2}, offsets(c.PollRecords(t.Context(), 1)), "a poll continues after the loop")
-		require.Equal(t, span(3, 4), loop(t, c, 2), "to the end of a batch")
-		require.Equal(t, span(5, 6), loop(t, c, 2), "a new loop continues after the previous one")
+		require.Equal(t, offsetRange(3, 4), iterate(t, c, 2), "to the end of a batch")
+		require.Equal(t, offsetRange(5, 6), iterate(t, c, 2), "a new loop continues after the previous one")
 		func() {
 			defer func() { _ = recover() }()
 			for r, err := range c.Records(t.Context()) {
@@ -73,59 +73,59 @@ func TestRecordsBreakKeepsRemainingRecords(t *testing.T) {
 				panic("injected panic")
 			}
 		}()
-		require.Equal(t, span(8, 14), offsets(c.PollFetches(noWait)))
+		require.Equal(t, offsetRange(8, 14), offsets(c.PollFetches(noWait)))
 	})
 }
 
 func TestRecordsContinuesAfterError(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		f := w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9).Flip(-1), batchtest.Data(10, 14))
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9).Flip(-1), batchtest.Data(10, 14))
+		c := env.consumer(startAt(0))
 		var got []int64
 		var failure *rcconsumer.BatchError
 		for r, err := range c.Records(t.Context()) {
 			if err != nil {
 				require.Nil(t, r)
 				require.ErrorAs(t, err, &failure)
-				require.Equal(t, span(0, 4), got, "preceding records must come before the error")
-				w.change(func() { f.log[1] = batchtest.Data(5, 9) })
+				require.Equal(t, offsetRange(0, 4), got, "preceding records must come before the error")
+				env.update(func() { stub.log[1] = batchtest.Data(5, 9) })
 				continue
 			}
 			if got = append(got, r.Offset); r.Offset == 14 {
 				break
 			}
 		}
-		require.Equal(t, span(0, 14), got)
+		require.Equal(t, offsetRange(0, 14), got)
 		require.Equal(t, int64(5), failure.BaseOffset)
 	})
 }
 
 func TestRecordsYieldsTopicErrors(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
-			resp := w.metadataOf(req, w.id, [2]int32{0, 0})
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+			resp := env.metadataResponse(req, env.topicID, [2]int32{0, 0})
 			resp.Topics[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
 			return resp
 		})
-		heard := 0
+		errCount := 0
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		for r, err := range w.consumer(startAt(0)).Records(ctx) {
+		for r, err := range env.consumer(startAt(0)).Records(ctx) {
 			require.Nil(t, r)
 			if ctx.Err() == nil {
-				heard++
+				errCount++
 				require.ErrorIs(t, err, kerr.TopicAuthorizationFailed)
 				require.ErrorContains(t, err, "topic t")
 			}
 		}
-		require.InDelta(t, 10, heard, 4, "the error must repeat every few seconds, as with polls")
+		require.InDelta(t, 10, errCount, 4, "the error must repeat every few seconds, as with polls")
 	})
 }
 
 func TestRecordsStopsOnCancelAndClose(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		c := env.consumer(startAt(0))
 		eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 5 })
 		last := func(ctx context.Context) (n int, errs []error) {
 			for r, err := range c.Records(ctx) {
@@ -138,9 +138,9 @@ func TestRecordsStopsOnCancelAndClose(t *testing.T) {
 			}
 			return n, errs
 		}
-		over, cancel := context.WithCancel(t.Context())
+		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()
-		n, errs := last(over)
+		n, errs := last(cancelled)
 		require.Zero(t, n, "a cancelled context yields no records")
 		require.Equal(t, []error{context.Canceled}, errs)
 
@@ -168,9 +168,9 @@ func TestRecordsStopsOnCancelAndClose(t *testing.T) {
 }
 
 func TestRecordsCancelKeepsRemainingRecords(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		c := env.consumer(startAt(0))
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var got []int64
@@ -183,21 +183,21 @@ func TestRecordsCancelKeepsRemainingRecords(t *testing.T) {
 				cancel()
 			}
 		}
-		require.Equal(t, span(0, 1), got)
-		require.Equal(t, span(2, 4), offsets(poll(c, patience)))
+		require.Equal(t, offsetRange(0, 1), got)
+		require.Equal(t, offsetRange(2, 4), offsets(poll(c, testTimeout)))
 	})
 }
 
 func TestRecordsBodyCanPauseSeekAndClose(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 9), batchtest.Data(10, 19))
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19))
+		c := env.consumer(startAt(0))
 		var got []int64
-		ended := false
+		closed := false
 		for r, err := range c.Records(t.Context()) {
 			if err != nil {
 				require.ErrorIs(t, err, kgo.ErrClientClosed)
-				ended = true
+				closed = true
 				continue
 			}
 			got = append(got, r.Offset)
@@ -214,42 +214,42 @@ func TestRecordsBodyCanPauseSeekAndClose(t *testing.T) {
 			}
 		}
 		require.Equal(t, []int64{0, 1, 7, 8, 10, 11}, got)
-		require.True(t, ended)
+		require.True(t, closed)
 	})
 }
 
 func TestRecordsKeepControlRecords(t *testing.T) {
 	for keep, want := range map[bool][]int64{false: {0, 4}, true: {0, 1, 3, 4}} {
-		inWorldOf(t, keep, func(t *testing.T, w *world) {
-			f := w.forge(0, batchtest.Data(0, 0).Txn(1), batchtest.Commit(1, 1), batchtest.Data(2, 2).Txn(1), batchtest.Abort(3, 1), batchtest.Data(4, 4))
-			f.aborted = batchtest.Aborted(1, 2)
+		runControlRecordCase(t, keep, func(t *testing.T, env *testEnv) {
+			stub := env.stub(0, batchtest.Data(0, 0).Txn(1), batchtest.Commit(1, 1), batchtest.Data(2, 2).Txn(1), batchtest.Abort(3, 1), batchtest.Data(4, 4))
+			stub.aborted = batchtest.Aborted(1, 2)
 			var opts []kgo.Opt
 			if keep {
 				opts = append(opts, kgo.KeepControlRecords())
 			}
-			require.Equal(t, want, loop(t, w.consumer(append(opts, startAt(0))...), len(want)))
+			require.Equal(t, want, iterate(t, env.consumer(append(opts, startAt(0))...), len(want)))
 		})
 	}
 }
 
-func inWorldOf(t *testing.T, keep bool, test func(*testing.T, *world)) {
-	t.Run(map[bool]string{false: "dropped", true: "kept"}[keep], func(t *testing.T) { inWorld(t, 1, 1, test) })
+func runControlRecordCase(t *testing.T, keep bool, test func(*testing.T, *testEnv)) {
+	t.Run(map[bool]string{false: "dropped", true: "kept"}[keep], func(t *testing.T) { withEnv(t, 1, 1, test) })
 }
 
 // Concurrent iterators and polls return each record once, even with a small
 // buffer.
 func TestConcurrentRecordsAndPolls(t *testing.T) {
 	const partitions, each = 4, 500
-	inWorld(t, 2, partitions, func(t *testing.T, w *world) {
+	withEnv(t, 2, partitions, func(t *testing.T, env *testEnv) {
 		for p := range int32(partitions) {
 			var log batchtest.Log
 			for o := int64(0); o < each; o += 5 {
 				log = append(log, batchtest.Data(o, o+4).Size(200))
 			}
-			w.forge(p, log...)
+			env.stub(p, log...)
 		}
-		hook := counter{written: make(map[int16]int)}
-		c := w.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(20_000), kgo.WithHooks(&hook))
+		hook := countingHook{written: make(map[int16]int)}
+		c := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(20_000), kgo.WithHooks(&hook))
 		var mu sync.Mutex
 		got := make(map[int32][]int64)
 		total := 0
@@ -280,23 +280,23 @@ func TestConcurrentRecordsAndPolls(t *testing.T) {
 		wg.Wait()
 		for p := range int32(partitions) {
 			slices.Sort(got[p])
-			require.Equal(t, span(0, each-1), got[p])
+			require.Equal(t, offsetRange(0, each-1), got[p])
 		}
 		require.Equal(t, partitions*each, hook.polled)
-		require.Equal(t, hook.in, hook.out)
+		require.Equal(t, hook.buffered, hook.unbuffered)
 	})
 }
 
 func TestRecordsAlternatesPartitions(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
 		for p := range int32(2) {
 			var log batchtest.Log
 			for o := range int64(100) {
 				log = append(log, batchtest.Data(o, o).Size(100_000))
 			}
-			w.forge(p, log...)
+			env.stub(p, log...)
 		}
-		c := w.consumer(startsAt(2), kgo.FetchMaxPartitionBytes(20<<20))
+		c := env.consumer(firstPartitions(2), kgo.FetchMaxPartitionBytes(20<<20))
 		eventually(t, "both partitions", func() bool {
 			other, _ := c.Position(topic, 1)
 			return position(c).LastStableOffset == 100 && other.LastStableOffset == 100
@@ -320,16 +320,16 @@ func TestRecordsAlternatesPartitions(t *testing.T) {
 // While the loop body runs, polls can return the records that have not been
 // yielded.
 func TestRecordsDoesNotReserveRecords(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
-		c := w.consumer(startAt(0))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9))
+		c := env.consumer(startAt(0))
 		eventually(t, "the fetch", func() bool { return position(c).LastStableOffset == 10 })
 		for r, err := range c.Records(t.Context()) {
 			require.NoError(t, err)
 			require.Zero(t, r.Offset)
-			require.Equal(t, span(1, 9), offsets(c.PollFetches(noWait)))
+			require.Equal(t, offsetRange(1, 9), offsets(c.PollFetches(noWait)))
 			break
 		}
-		silent(t, c, time.Second)
+		requireEmptyPoll(t, c, time.Second)
 	})
 }

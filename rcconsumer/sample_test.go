@@ -16,17 +16,17 @@ import (
 
 // requireFreshEndOffsets requires, for the duration d, that a partition's end
 // offsets are never older than limit.
-func staysFresh(t *testing.T, c *rcconsumer.Consumer, partition int32, d, most time.Duration) {
+func requireFreshEndOffsets(t *testing.T, c *rcconsumer.Consumer, partition int32, d, limit time.Duration) {
 	t.Helper()
-	for until := time.Now().Add(d); time.Now().Before(until); time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(d); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		p, _ := c.Position(topic, partition)
-		require.LessOrEqual(t, time.Since(p.UpdatedAt), most)
+		require.LessOrEqual(t, time.Since(p.UpdatedAt), limit)
 	}
 }
 
 // listOffsetsCount returns the number of ListOffsets requests received so far.
-func (w *world) asked() (n int) {
-	w.see(func() { n = len(w.lists) })
+func (env *testEnv) listOffsetsCount() (n int) {
+	env.locked(func() { n = len(env.listOffsets) })
 	return n
 }
 
@@ -39,15 +39,15 @@ func TestEndOffsetsStayFreshWithoutFetches(t *testing.T) {
 		name   string
 		start  int64
 		opts   []kgo.Opt
-		script func(ask) *kmsg.FetchResponseTopicPartition
+		script func(partitionFetch) *kmsg.FetchResponseTopicPartition
 		then   func(*rcconsumer.Consumer)
 	}{
 		{"paused", 20, nil, nil, pause},
 		{"paused at the end", 40, nil, nil, pause},
 		{"idle with a long FetchMaxWait", 40, []kgo.Opt{hour}, nil, nil},
 		{"blocked with a long FetchMaxWait", 40, []kgo.Opt{hour}, nil, nil},
-		{"storage error", 20, nil, always(failure(kerr.KafkaStorageError)), nil},
-		{"denied", 20, nil, always(failure(kerr.TopicAuthorizationFailed)), nil},
+		{"storage error", 20, nil, always(errorPartition(kerr.KafkaStorageError)), nil},
+		{"denied", 20, nil, always(errorPartition(kerr.TopicAuthorizationFailed)), nil},
 		{"truncated batch", 20, nil, always(batchtest.Log{batchtest.Data(20, 29).Cut(1)}.Partition(nil)), nil},
 		{"stopped", 70, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())}, nil, nil},
 		{"consumer buffer full", 20, []kgo.Opt{rcconsumer.BufferBytes(100)}, nil, nil},
@@ -56,24 +56,24 @@ func TestEndOffsetsStayFreshWithoutFetches(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := forgeRange(w)
-				f.script = test.script
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := stubDefaultLog(env)
+				stub.handler = test.script
 				from := kgo.NewOffset().At(test.start)
 				if test.name == "stopped" {
 					from = kgo.NoResetOffset().At(test.start)
 				}
-				c := w.consumer(append(test.opts, startFrom(from))...)
+				c := env.consumer(append(test.opts, startFrom(from))...)
 				if test.name != "never fetched" {
-					eventually(t, "a fetch", func() bool { return w.count() > 0 })
+					eventually(t, "a fetch", func() bool { return env.fetchCount() > 0 })
 				}
 				if test.then != nil {
 					test.then(c)
 				}
 				eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
-				staysFresh(t, c, 0, time.Minute, 5*time.Second)
-				w.change(func() { f.hw = 60 })
-				staysFresh(t, c, 0, 5*time.Second, 5*time.Second)
+				requireFreshEndOffsets(t, c, 0, time.Minute, 5*time.Second)
+				env.update(func() { stub.hw = 60 })
+				requireFreshEndOffsets(t, c, 0, 5*time.Second, 5*time.Second)
 				require.Equal(t, int64(60), position(c).HighWatermark)
 				require.Equal(t, int64(20), position(c).HeldBack())
 			})
@@ -84,16 +84,16 @@ func TestEndOffsetsStayFreshWithoutFetches(t *testing.T) {
 func TestNoEndOffsetRefreshWhileFetching(t *testing.T) {
 	for name, start := range map[string]int64{"idle": 50, "blocked": 40, "reading": 10} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 2, func(t *testing.T, w *world) {
-				f := forgeRange(w)
+			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+				stub := stubDefaultLog(env)
 				if name == "idle" {
-					w.change(func() { f.lso = 50 })
+					env.update(func() { stub.lso = 50 })
 				}
-				w.forge(1)
-				c := w.consumer(startAt(start))
+				env.stub(1)
+				c := env.consumer(startAt(start))
 				eventually(t, "a fetch", func() bool { return position(c).LastStableOffset > 0 })
-				staysFresh(t, c, 0, time.Minute, time.Second)
-				require.Zero(t, w.asked())
+				requireFreshEndOffsets(t, c, 0, time.Minute, time.Second)
+				require.Zero(t, env.listOffsetsCount())
 			})
 		})
 	}
@@ -103,28 +103,28 @@ func TestNoEndOffsetRefreshWhileFetching(t *testing.T) {
 // partition count.
 func TestEndOffsetRefreshRequestRate(t *testing.T) {
 	const partitions, brokers = 200, 3
-	inWorld(t, brokers, partitions, func(t *testing.T, w *world) {
+	withEnv(t, brokers, partitions, func(t *testing.T, env *testEnv) {
 		for p := range int32(partitions) {
-			w.forge(p, batchtest.Data(0, 4))
+			env.stub(p, batchtest.Data(0, 4))
 		}
-		c := w.consumer(kgo.ConsumeTopics(topic))
+		c := env.consumer(kgo.ConsumeTopics(topic))
 		eventually(t, "all partitions", func() bool { return len(c.Positions()[topic]) == partitions })
 		c.PauseFetchTopics(topic)
 		time.Sleep(10 * time.Second)
-		w.see(func() { w.lists, w.listers = nil, nil })
-		fetches := w.count()
+		env.locked(func() { env.listOffsets, env.listOffsetsNodes = nil, nil })
+		fetches := env.fetchCount()
 		for range 60 * 10 {
 			for _, p := range c.Positions()[topic] {
 				require.LessOrEqual(t, time.Since(p.UpdatedAt), 5*time.Second)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		require.Equal(t, fetches, w.count())
-		w.see(func() {
+		require.Equal(t, fetches, env.fetchCount())
+		env.locked(func() {
 			perLeader := make(map[int32]int)
 			levels := make(map[int8]int)
-			for i, l := range w.lists {
-				perLeader[w.listers[i]]++
+			for i, l := range env.listOffsets {
+				perLeader[env.listOffsetsNodes[i]]++
 				levels[l.IsolationLevel]++
 				require.GreaterOrEqual(t, len(l.Topics[0].Partitions), partitions/brokers)
 			}
@@ -139,19 +139,19 @@ func TestEndOffsetRefreshRequestRate(t *testing.T) {
 }
 
 func TestUnresponsiveBrokerDoesNotDelayOtherEndOffsets(t *testing.T) {
-	inWorld(t, 2, 2, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
-		w.forge(1, batchtest.Data(0, 4))
-		c := w.consumer(kgo.ConsumeTopics(topic))
+	withEnv(t, 2, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		env.stub(1, batchtest.Data(0, 4))
+		c := env.consumer(kgo.ConsumeTopics(topic))
 		read(t, c, 10)
-		w.change(func() { w.muteList = map[int32]bool{0: true} })
+		env.update(func() { env.hangListOffsets = map[int32]bool{0: true} })
 		c.PauseFetchTopics(topic)
-		staysFresh(t, c, 1, time.Minute, 5*time.Second)
+		requireFreshEndOffsets(t, c, 1, time.Minute, 5*time.Second)
 		p, _ := c.Position(topic, 0)
 		require.Greater(t, time.Since(p.UpdatedAt), 50*time.Second, "UpdatedAt must show that the offsets are stale")
-		w.change(func() { w.muteList = nil })
+		env.update(func() { env.hangListOffsets = nil })
 		eventually(t, "the broker's response", func() bool { return time.Since(position(c).UpdatedAt) < time.Second })
-		staysFresh(t, c, 0, time.Minute, 5*time.Second)
+		requireFreshEndOffsets(t, c, 0, time.Minute, 5*time.Second)
 	})
 }
 
@@ -159,25 +159,25 @@ func TestUnresponsiveBrokerDoesNotDelayOtherEndOffsets(t *testing.T) {
 func TestEndOffsetRefreshErrorIsRetriedSilently(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.OffsetNotAvailable, kerr.KafkaStorageError, kerr.TopicAuthorizationFailed} {
 		t.Run(code.Message, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := forgeRange(w)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := stubDefaultLog(env)
 				var hook errorHook
-				c := w.consumer(startAt(40), rcconsumer.WithHooks(&hook))
+				c := env.consumer(startAt(40), rcconsumer.WithHooks(&hook))
 				eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
 				c.PauseFetchTopics(topic)
-				silent(t, c, time.Second) // let the in-flight Fetch complete
-				w.change(func() {
-					f.lso = 45
-					w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+				requireEmptyPoll(t, c, time.Second) // let the in-flight Fetch complete
+				env.update(func() {
+					stub.lso = 45
+					env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 						resp.Topics[0].Partitions[0].ErrorCode = code.Code
 						resp.Topics[0].Partitions[0].Offset = -1
 					}
 				})
-				silent(t, c, time.Minute)
+				requireEmptyPoll(t, c, time.Minute)
 				require.Equal(t, int64(40), position(c).LastStableOffset)
 				require.False(t, hook.saw(code), "a refresh failure must not reach OnFetchError")
-				require.LessOrEqual(t, w.asked(), 2*60/4+6)
-				w.change(func() { w.editList = nil })
+				require.LessOrEqual(t, env.listOffsetsCount(), 2*60/4+6)
+				env.update(func() { env.editListOffsets = nil })
 				time.Sleep(5 * time.Second)
 				require.Equal(t, int64(45), position(c).LastStableOffset)
 			})
@@ -186,14 +186,14 @@ func TestEndOffsetRefreshErrorIsRetriedSilently(t *testing.T) {
 }
 
 func TestFailingPartitionDoesNotDelayOtherEndOffsets(t *testing.T) {
-	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+	withEnv(t, 1, 3, func(t *testing.T, env *testEnv) {
 		for p := range int32(3) {
-			w.forge(p, batchtest.Data(0, 4))
+			env.stub(p, batchtest.Data(0, 4))
 		}
-		c := w.consumer(kgo.ConsumeTopics(topic))
+		c := env.consumer(kgo.ConsumeTopics(topic))
 		read(t, c, 15)
-		w.change(func() {
-			w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+		env.update(func() {
+			env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 				for i, p := range resp.Topics[0].Partitions {
 					if p.Partition == 1 {
 						resp.Topics[0].Partitions[i].ErrorCode = kerr.KafkaStorageError.Code
@@ -205,7 +205,7 @@ func TestFailingPartitionDoesNotDelayOtherEndOffsets(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for range 60 * 10 {
 			for _, p := range []int32{0, 2} {
-				staysFresh(t, c, p, 50*time.Millisecond, 5*time.Second)
+				requireFreshEndOffsets(t, c, p, 50*time.Millisecond, 5*time.Second)
 			}
 		}
 		broken, _ := c.Position(topic, 1)
@@ -216,24 +216,24 @@ func TestFailingPartitionDoesNotDelayOtherEndOffsets(t *testing.T) {
 // One failed request must not make the end offsets older than
 // StableOffsetInterval.
 func TestEndOffsetRefreshRetriesWithinInterval(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		forgeRange(w)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
 		fail := false
-		w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+		env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 			if fail {
 				resp.Topics[0].Partitions[0].ErrorCode = kerr.NotLeaderForPartition.Code
 			}
 			fail = false
 		}
-		c := w.consumer(startAt(40))
+		c := env.consumer(startAt(40))
 		eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
 		c.PauseFetchTopics(topic)
 		for range 10 {
 			before := position(c).UpdatedAt
 			eventually(t, "an end offset refresh", func() bool { return position(c).UpdatedAt.After(before) })
-			w.see(func() { fail = true })
-			staysFresh(t, c, 0, 5*time.Second+100*time.Millisecond, 5*time.Second+50*time.Millisecond)
-			w.see(func() { require.False(t, fail) })
+			env.locked(func() { fail = true })
+			requireFreshEndOffsets(t, c, 0, 5*time.Second+100*time.Millisecond, 5*time.Second+50*time.Millisecond)
+			env.locked(func() { require.False(t, fail) })
 		}
 	})
 }
@@ -241,39 +241,39 @@ func TestEndOffsetRefreshRetriesWithinInterval(t *testing.T) {
 // A request to a throttled broker waits inside kgo and blocks all others,
 // including fetches. Source: KIP-219.
 func TestEndOffsetRefreshHonoursThrottleTime(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		forgeRange(w)
-		f := w.forge(1)
-		w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
-		c := w.consumer(startsAt(2))
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
+		stub := env.stub(1)
+		env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
+		c := env.consumer(firstPartitions(2))
 		c.PauseFetchPartitions(map[string][]int32{topic: {0}})
 		for o := range int64(120) {
-			w.change(func() { f.log, f.lso, f.hw = append(f.log, batchtest.Data(o, o)), o+1, o+1 })
+			env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(o, o)), o+1, o+1 })
 			sent := time.Now()
 			require.Equal(t, []int64{o}, readOffsets(t, c, 1))
 			require.Less(t, time.Since(sent), time.Second)
 			time.Sleep(time.Second)
 		}
 		require.Equal(t, int64(50), position(c).HighWatermark)
-		require.LessOrEqual(t, w.asked(), 7)
-		require.GreaterOrEqual(t, w.asked(), 4)
+		require.LessOrEqual(t, env.listOffsetsCount(), 7)
+		require.GreaterOrEqual(t, env.listOffsetsCount(), 4)
 	})
 }
 
 // The broker's other partitions are still fetched while the reset waits for the
 // throttle time.
 func TestOffsetResetHonoursThrottleTime(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		forgeRange(w)
-		f := w.forge(1)
-		w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
-		c := w.consumer(startsAt(2))
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
+		stub := env.stub(1)
+		env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) { resp.ThrottleMillis = 20_000 }
+		c := env.consumer(firstPartitions(2))
 		var reset []int64
 		for o := range int64(120) {
-			w.change(func() { f.log, f.lso, f.hw = append(f.log, batchtest.Data(o, o)), o+1, o+1 })
+			env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(o, o)), o+1, o+1 })
 			sent, got := time.Now(), false
 			for !got {
-				poll(c, patience).EachRecord(func(r *kgo.Record) {
+				poll(c, testTimeout).EachRecord(func(r *kgo.Record) {
 					if r.Partition == 1 {
 						require.Equal(t, o, r.Offset)
 						got = true
@@ -287,7 +287,7 @@ func TestOffsetResetHonoursThrottleTime(t *testing.T) {
 		}
 		require.Len(t, reset, 30)
 		require.Equal(t, int64(10), reset[0], "the log start offset")
-		require.LessOrEqual(t, w.asked(), 7)
+		require.LessOrEqual(t, env.listOffsetsCount(), 7)
 	})
 }
 
@@ -298,14 +298,14 @@ func TestStableOffsetIntervalBoundsAge(t *testing.T) {
 	}
 	for _, d := range []time.Duration{100 * time.Millisecond, time.Second, time.Minute} {
 		t.Run(d.String(), func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				forgeRange(w)
-				c := w.consumer(startAt(40), rcconsumer.StableOffsetInterval(d))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stubDefaultLog(env)
+				c := env.consumer(startAt(40), rcconsumer.StableOffsetInterval(d))
 				c.PauseFetchTopics(topic)
 				eventually(t, "an end offset refresh", func() bool { return position(c).LastStableOffset == 40 })
-				before := w.asked()
-				staysFresh(t, c, 0, 10*d, d)
-				require.LessOrEqual(t, w.asked()-before, 2*14)
+				before := env.listOffsetsCount()
+				requireFreshEndOffsets(t, c, 0, 10*d, d)
+				require.LessOrEqual(t, env.listOffsetsCount()-before, 2*14)
 			})
 		})
 	}
@@ -314,25 +314,25 @@ func TestStableOffsetIntervalBoundsAge(t *testing.T) {
 // A refresh shows that a paused partition is caught up, which is progress for
 // ReturnOnProgress.
 func TestEndOffsetRefreshWakesPoll(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		forgeRange(w)
-		c := w.consumer(rcconsumer.ReturnOnProgress())
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
+		c := env.consumer(rcconsumer.ReturnOnProgress())
 		c.PauseFetchTopics(topic)
 		c.AddConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(40)}})
 		require.False(t, position(c).CaughtUp())
-		fs := poll(c, patience)
+		fs := poll(c, testTimeout)
 		require.Empty(t, fs, "want an empty poll that signals progress")
 		require.True(t, position(c).CaughtUp())
-		require.Zero(t, w.count())
+		require.Zero(t, env.fetchCount())
 	})
 }
 
 // StableSince is the time at which Fetch or ListOffsets first returned the
 // current LSO.
 func TestStableSinceChangesOnlyWithLSO(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := forgeRange(w)
-		c := w.consumer(startAt(40))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		c := env.consumer(startAt(40))
 		eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
 		since := position(c).StableSince
 		require.WithinDuration(t, time.Now(), since, time.Second)
@@ -340,30 +340,30 @@ func TestStableSinceChangesOnlyWithLSO(t *testing.T) {
 		require.Equal(t, since, position(c).StableSince, "fetched")
 		c.PauseFetchTopics(topic)
 		time.Sleep(time.Minute)
-		w.change(func() { f.hw = 99 })
+		env.update(func() { stub.hw = 99 })
 		time.Sleep(time.Minute)
 		require.Equal(t, since, position(c).StableSince, "sampled")
 		require.Equal(t, int64(59), position(c).HeldBack())
-		moved := time.Now()
-		w.change(func() { f.lso = 60 })
+		movedAt := time.Now()
+		env.update(func() { stub.lso = 60 })
 		eventually(t, "the new end offset", func() bool { return position(c).LastStableOffset == 60 })
-		require.WithinDuration(t, moved, position(c).StableSince, 5*time.Second)
-		require.False(t, position(c).StableSince.Before(moved))
+		require.WithinDuration(t, movedAt, position(c).StableSince, 5*time.Second)
+		require.False(t, position(c).StableSince.Before(movedAt))
 	})
 }
 
 // A paused partition is not fetched, so only the refresh can detect a leader
 // change.
 func TestEndOffsetRefreshFollowsLeaderChange(t *testing.T) {
-	inWorld(t, 2, 1, func(t *testing.T, w *world) {
-		w.produce(topic, 0, "a", "b")
-		c := w.consumer(startAt(0), kgo.MetadataMaxAge(time.Hour))
+	withEnv(t, 2, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, "a", "b")
+		c := env.consumer(startAt(0), kgo.MetadataMaxAge(time.Hour))
 		require.Len(t, read(t, c, 2), 2)
 		c.PauseFetchTopics(topic)
-		require.NoError(t, w.MoveTopicPartition(topic, 0, 1))
-		w.produce(topic, 0, "c")
+		require.NoError(t, env.MoveTopicPartition(topic, 0, 1))
+		env.produce(topic, 0, "c")
 		time.Sleep(7 * time.Second)
 		require.Equal(t, int64(3), position(c).HighWatermark)
-		staysFresh(t, c, 0, time.Minute, 5*time.Second)
+		requireFreshEndOffsets(t, c, 0, time.Minute, 5*time.Second)
 	}, kfake.DefaultNumPartitions(1))
 }

@@ -23,15 +23,15 @@ import (
 )
 
 func TestFailingListOffsetsDelaysNoOtherPartition(t *testing.T) {
-	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+	withEnv(t, 1, 3, func(t *testing.T, env *testEnv) {
 		for p := range int32(3) {
-			w.fill(topic, p, 0, 1)
+			env.produceLabelled(topic, p, 0, 1)
 		}
-		w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Topic: topic, Partitions: []int32{1}, Err: kerr.NotLeaderForPartition, Count: -1})
-		c, began := w.consumer(kgo.ConsumeTopics(topic)), time.Now()
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Topic: topic, Partitions: []int32{1}, Err: kerr.NotLeaderForPartition, Count: -1})
+		c, began := env.consumer(kgo.ConsumeTopics(topic)), time.Now()
 		read(t, c, 2)
 		require.Less(t, time.Since(began), 100*time.Millisecond)
-		_, reported := reason(c.Health(), rcconsumer.CauseLeader)
+		_, reported := findReason(c.Health(), rcconsumer.CauseLeader)
 		require.True(t, reported)
 	})
 }
@@ -41,7 +41,7 @@ type slowConn struct {
 	net.Conn
 	delay func(request []byte) time.Duration
 	due   atomic.Int64 // the delay of the next read
-	over  <-chan struct{}
+	done  <-chan struct{}
 }
 
 func (c *slowConn) Write(b []byte) (int, error) {
@@ -52,15 +52,15 @@ func (c *slowConn) Write(b []byte) (int, error) {
 func (c *slowConn) Read(b []byte) (int, error) {
 	select {
 	case <-time.After(time.Duration(c.due.Swap(0))):
-	case <-c.over:
+	case <-c.done:
 	}
 	return c.Conn.Read(b)
 }
 
 func TestSlowTimestampLookupDoesNotDelayOthers(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.forge(0, singles(0, 9)...)
-		w.forge(1, singles(0, 2)...)
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0, singleRecordBatches(0, 9)...)
+		env.stub(1, singleRecordBatches(0, 2)...)
 		at := batchtest.Timestamp(5)
 		delay := func(request []byte) time.Duration {
 			if bytes.Contains(request, binary.BigEndian.AppendUint64(nil, uint64(at))) {
@@ -68,41 +68,41 @@ func TestSlowTimestampLookupDoesNotDelayOthers(t *testing.T) {
 			}
 			return 0
 		}
-		c := w.consumer(
+		c := env.consumer(
 			kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-				conn, err := w.net.DialContext(ctx, network, addr)
-				return &slowConn{Conn: conn, delay: delay, over: w.over}, err
+				conn, err := env.net.DialContext(ctx, network, addr)
+				return &slowConn{Conn: conn, delay: delay, done: env.done}, err
 			}),
 			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AfterMilli(at), 1: kgo.NewOffset().AtStart()}}))
-		require.Equal(t, span(0, 2), offsets(poll(c, time.Second)))
-		require.Equal(t, span(5, 9), offsets(poll(c, 17*time.Second)))
+		require.Equal(t, offsetRange(0, 2), offsets(poll(c, time.Second)))
+		require.Equal(t, offsetRange(5, 9), offsets(poll(c, 17*time.Second)))
 	})
 }
 
 func TestStaleTopicIDDoesNotMoveThePartition(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{
-		"direct": {kgo.ConsumeTopics(topic)}, "classic": inGroup(manually), "KIP-848": inGroup(manually, kgo.ServerSideBalancer()),
+		"direct": {kgo.ConsumeTopics(topic)}, "classic": inGroup(manualCommit), "KIP-848": inGroup(manualCommit, kgo.ServerSideBalancer()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := w.forge(0, batchtest.Data(0, 4))
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, batchtest.Data(0, 4))
 				var stale atomic.Int32
-				w.answerMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+				env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
 					if stale.Add(-1) >= 0 {
-						return w.metadataOf(req, [16]byte{1}, [2]int32{0, 0})
+						return env.metadataResponse(req, [16]byte{1}, [2]int32{0, 0})
 					}
-					return w.metadataOf(req, w.id, [2]int32{0, 0})
+					return env.metadataResponse(req, env.topicID, [2]int32{0, 0})
 				})
-				c := w.consumer(opts...)
+				c := env.consumer(opts...)
 				read(t, c, 5)
 				stale.Store(2) // one response for the consumer and one for kgo
 				c.ForceMetadataRefresh()
-				silent(t, c, 10*time.Second)
-				w.change(func() { f.log, f.lso, f.hw = append(f.log, batchtest.Data(5, 6)), 7, 7 })
-				require.Equal(t, span(5, 6), readOffsets(t, c, 2))
+				requireEmptyPoll(t, c, 10*time.Second)
+				env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(5, 6)), 7, 7 })
+				require.Equal(t, offsetRange(5, 6), readOffsets(t, c, 2))
 				if name != "direct" {
 					require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
-					require.EqualValues(t, 7, w.committed(0))
+					require.EqualValues(t, 7, env.committed(0))
 				}
 			})
 		})
@@ -110,15 +110,15 @@ func TestStaleTopicIDDoesNotMoveThePartition(t *testing.T) {
 }
 
 func TestStaleFirstTopicIDKeepsTheStartOffset(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.produce(topic, 0, values(10)...)
-		w.answerMetadata(func(req *kmsg.MetadataRequest, nth int) *kmsg.MetadataResponse {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, values(10)...)
+		env.stubMetadata(func(req *kmsg.MetadataRequest, nth int) *kmsg.MetadataResponse {
 			if nth == 0 {
-				return w.metadataOf(req, [16]byte{1}, [2]int32{0, -1})
+				return env.metadataResponse(req, [16]byte{1}, [2]int32{0, -1})
 			}
-			return w.metadataOf(req, w.id, [2]int32{0, -1})
+			return env.metadataResponse(req, env.topicID, [2]int32{0, -1})
 		})
-		require.Equal(t, span(5, 9), readOffsets(t, w.consumer(startAt(5)), 5))
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, env.consumer(startAt(5)), 5))
 	})
 }
 
@@ -126,22 +126,22 @@ func TestStaleFirstTopicIDKeepsTheStartOffset(t *testing.T) {
 func TestEveryMemberCommitsInARecreatedTopic(t *testing.T) {
 	for name, subscription := range map[string][]kgo.Opt{"named": nil, "regex": {kgo.ConsumeRegex()}} {
 		t.Run(name, func(t *testing.T) {
-			inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-				opts = slices.Concat(opts, subscription, []kgo.Opt{manually})
-				members := []*member{w.joins(nil, opts...), w.joins(nil, opts...)}
-				w.produce(topic, 0, "0")
-				w.pause(20 * time.Second)
-				require.NoError(t, w.DeleteTopic(topic))
-				require.NoError(t, w.CreateTopic(topic, 2, nil))
-				w.produce(topic, 0, "1", "2")
-				w.produce(topic, 1, "3", "4")
-				got(t, numbers(0, 4), members...)
-				w.pause(20 * time.Second)
-				shared(t, 2, members[0].Consumer, members[1].Consumer)
+			forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+				opts = slices.Concat(opts, subscription, []kgo.Opt{manualCommit})
+				members := []*member{env.join(nil, opts...), env.join(nil, opts...)}
+				env.produce(topic, 0, "0")
+				env.sleep(20 * time.Second)
+				require.NoError(t, env.DeleteTopic(topic))
+				require.NoError(t, env.CreateTopic(topic, 2, nil))
+				env.produce(topic, 0, "1", "2")
+				env.produce(topic, 1, "3", "4")
+				requireConsumed(t, numbers(0, 4), members...)
+				env.sleep(20 * time.Second)
+				waitForBalance(t, 2, members[0].Consumer, members[1].Consumer)
 				for _, m := range members {
 					require.NoError(t, m.CommitUncommittedOffsets(t.Context()))
 				}
-				require.Equal(t, []int64{2, 2}, []int64{w.committed(0), w.committed(1)})
+				require.Equal(t, []int64{2, 2}, []int64{env.committed(0), env.committed(1)})
 			})
 		})
 	}
@@ -153,12 +153,12 @@ func TestWrongPasswordReachesPolls(t *testing.T) {
 		"group": inGroup(), "regex group": inGroup(kgo.ConsumeRegex()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				w.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.SASLAuthenticate}, Err: kerr.SaslAuthenticationFailed, TopLevel: true, Count: -1})
-				c := w.consumer(append(opts, kgo.SASL(saslplain.Auth{User: "user", Pass: "wrong"}.AsMechanism()))...)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.SASLAuthenticate}, Err: kerr.SaslAuthenticationFailed, TopLevel: true, Count: -1})
+				c := env.consumer(append(opts, kgo.SASL(saslplain.Auth{User: "user", Pass: "wrong"}.AsMechanism()))...)
 				for range 3 {
 					require.ErrorIs(t, poll(c, 10*time.Second).Err(), kerr.SaslAuthenticationFailed)
-					silent(t, c, time.Second)
+					requireEmptyPoll(t, c, time.Second)
 				}
 			}, kfake.EnableSASL(), kfake.Superuser("PLAIN", "user", "right"))
 		})
@@ -166,9 +166,9 @@ func TestWrongPasswordReachesPolls(t *testing.T) {
 }
 
 func TestPartitionMissingFromFetchResponsesIsReported(t *testing.T) {
-	inWorld(t, 1, 2, func(t *testing.T, w *world) {
-		w.forge(0) // the response omits partitions without a stub
-		w.patient(startsAt(2)).ails(t, rcconsumer.CauseFetch, "t/1")
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0) // the response omits partitions without a stub
+		env.healthConsumer(firstPartitions(2)).waitForCause(t, rcconsumer.CauseFetch, "t/1")
 	})
 }
 
@@ -188,9 +188,9 @@ func BenchmarkPollOneRecord(b *testing.B) {
 		}
 		require.NoError(b, producer.Flush(b.Context()))
 		producer.Close()
-		for name, open := range map[string]func(...kgo.Opt) (mover, error){
-			"kgo":  func(opts ...kgo.Opt) (mover, error) { return kgo.NewClient(opts...) },
-			"ours": func(opts ...kgo.Opt) (mover, error) { return rcconsumer.New(opts...) },
+		for name, open := range map[string]func(...kgo.Opt) (directClient, error){
+			"kgo":  func(opts ...kgo.Opt) (directClient, error) { return kgo.NewClient(opts...) },
+			"ours": func(opts ...kgo.Opt) (directClient, error) { return rcconsumer.New(opts...) },
 		} {
 			b.Run(fmt.Sprintf("partitions=%d/client=%s", partitions, name), func(b *testing.B) {
 				for b.Loop() {
@@ -208,40 +208,40 @@ func BenchmarkPollOneRecord(b *testing.B) {
 }
 
 func TestRegexGroupFindsATopicThatWasBrieflyMissing(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		m := w.joins(nil, slices.Concat(opts, []kgo.Opt{kgo.ConsumeRegex(), manually})...)
-		w.produce(topic, 0, "0")
-		w.pause(20 * time.Second)
-		require.NoError(t, w.DeleteTopic(topic))
-		w.pause(10 * time.Second)
-		require.NoError(t, w.CreateTopic(topic, 1, nil))
-		w.produce(topic, 0, "1")
-		got(t, numbers(0, 1), m)
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		m := env.join(nil, slices.Concat(opts, []kgo.Opt{kgo.ConsumeRegex(), manualCommit})...)
+		env.produce(topic, 0, "0")
+		env.sleep(20 * time.Second)
+		require.NoError(t, env.DeleteTopic(topic))
+		env.sleep(10 * time.Second)
+		require.NoError(t, env.CreateTopic(topic, 1, nil))
+		env.produce(topic, 0, "1")
+		requireConsumed(t, numbers(0, 1), m)
 	})
 }
 
 // To a group leader without an assignment, a topic recreated with more
 // partitions looks like added partitions.
 func TestIdleGroupLeaderSeesNewPartitionsOnRebalance(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		var members []*member
 		for _, id := range []string{"z", "a"} { // z leads, a gets the only partition
-			members = append(members, w.joins(nil, kgo.ClientID(id), kgo.Balancers(kgo.RangeBalancer()), manually))
-			w.pause(20 * time.Second)
+			members = append(members, env.join(nil, kgo.ClientID(id), kgo.Balancers(kgo.RangeBalancer()), manualCommit))
+			env.sleep(20 * time.Second)
 		}
-		require.Empty(t, reads(members[0].Consumer))
-		w.addPartitions(topic, 4)
+		require.Empty(t, assignment(members[0].Consumer))
+		env.addPartitions(topic, 4)
 		members[1].ForceRebalance()
-		shared(t, 4, members[0].Consumer, members[1].Consumer)
+		waitForBalance(t, 4, members[0].Consumer, members[1].Consumer)
 	})
 }
 
 func TestIdleBrokerKeepsNoLargeReservation(t *testing.T) {
-	inWorld(t, 2, 2, func(t *testing.T, w *world) {
-		w.forge(0, batchesOf(10, 1, 90_000, batchtest.None)...)
-		w.forge(1, batchesOf(1, 1, 90_000, batchtest.None)...)
-		c, began := w.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(50_000)), time.Now()
-		for o := new(orderCheck); o.total < 11; w.pause(time.Millisecond) {
+	withEnv(t, 2, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchesOf(10, 1, 90_000, batchtest.None)...)
+		env.stub(1, batchesOf(1, 1, 90_000, batchtest.None)...)
+		c, began := env.consumer(kgo.ConsumeTopics(topic), rcconsumer.BufferBytes(50_000)), time.Now()
+		for o := new(orderCheck); o.total < 11; env.sleep(time.Millisecond) {
 			o.poll(t, c, 1)
 		}
 		require.Less(t, time.Since(began), 100*time.Millisecond)

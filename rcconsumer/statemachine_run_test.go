@@ -19,7 +19,7 @@ import (
 
 // smMachine runs one sequence against the cluster and the model.
 type smMachine struct {
-	w         *world
+	env       *testEnv
 	cluster   *kafkatest.Cluster
 	config    smConfig
 	producers [smProducers]*kafkatest.Producer
@@ -48,12 +48,12 @@ type smMember struct {
 
 // smRun runs the steps up to the first violation. settle waits for background
 // work that needs no time.
-func smRun(w *world, config smConfig, steps []smStep, settle func()) *smMachine {
+func smRun(env *testEnv, config smConfig, steps []smStep, settle func()) *smMachine {
 	m := &smMachine{
-		w: w, config: config, logs: []*[smPartitions]smLog{{}},
-		cluster: kafkatest.Attach(w.t, w.Cluster, w.opts()...),
+		env: env, config: config, logs: []*[smPartitions]smLog{{}},
+		cluster: kafkatest.Attach(env.t, env.Cluster, env.opts()...),
 	}
-	w.ControlKey(int16(kmsg.Fetch), smLimitPerPartition)
+	env.ControlKey(int16(kmsg.Fetch), smLimitPerPartition)
 	if !config.startEmpty {
 		for p := range int32(smPartitions) {
 			m.produce(smStep{partition: p, n: 5})
@@ -88,7 +88,7 @@ func smLimitPerPartition(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	return nil, nil, false
 }
 
-func (m *smMachine) note(line string) {
+func (m *smMachine) addTrace(line string) {
 	if m.violation == "" {
 		m.trace = append(m.trace, line)
 	}
@@ -98,7 +98,7 @@ func (m *smMachine) note(line string) {
 // only failures whose message repeats exactly.
 func (m *smMachine) fail(invariant, detail string) {
 	if m.violation == "" {
-		m.note("VIOLATION: " + detail)
+		m.addTrace("VIOLATION: " + detail)
 		m.violation = invariant
 	}
 }
@@ -109,12 +109,12 @@ func (m *smMachine) member(s smStep) *smMember  { return m.members[s.actor%len(m
 func (m *smMachine) grouped() bool              { return m.config.group != smNoGroup }
 
 // scaled shortens a duration on the real clock.
-func (m *smMachine) scaled(d time.Duration) time.Duration { return d / max(1, m.w.hurry) }
+func (m *smMachine) scaled(d time.Duration) time.Duration { return d / max(1, m.env.speedup) }
 
 func (m *smMachine) locate(r *kgo.Record) (*smLog, smLocation) {
 	var l smLocation
 	_, err := fmt.Sscanf(string(r.Value), smLocationFormat, &l.incarnation, &l.offset)
-	require.NoError(m.w.t, err)
+	require.NoError(m.env.t, err)
 	return &m.logs[l.incarnation][r.Partition], l
 }
 
@@ -137,7 +137,7 @@ func (m *smMachine) newMember(name string) *smMember {
 	if m.config.oneBatch {
 		opts = append(opts, kgo.FetchMaxPartitionBytes(1))
 	}
-	c.Consumer = m.w.consumer(append(opts, kgo.FetchMaxWait(m.scaled(500*time.Millisecond)))...)
+	c.Consumer = m.env.consumer(append(opts, kgo.FetchMaxWait(m.scaled(500*time.Millisecond)))...)
 	return c
 }
 
@@ -150,7 +150,7 @@ func (m *smMachine) groupOptions(c *smMember) []kgo.Opt {
 		}
 		return offsets, nil
 	}
-	opts := append(inGroup(balancings[m.config.group]...),
+	opts := append(inGroup(balancerOpts[m.config.group]...),
 		kgo.AdjustFetchOffsetsFn(assigned), kgo.HeartbeatInterval(m.scaled(time.Second)), kgo.AutoCommitInterval(m.scaled(2*time.Second)))
 	switch m.config.commitMode {
 	case smManual:
@@ -193,7 +193,7 @@ func (m *smMachine) pollMember(c *smMember, n int) {
 	if m.config.commitMode == smAuto {
 		m.acknowledgeRecords(c.held...)
 	}
-	ctx, cancel := context.WithTimeout(m.w.t.Context(), m.scaled(600*time.Millisecond))
+	ctx, cancel := context.WithTimeout(m.env.t.Context(), m.scaled(600*time.Millisecond))
 	defer cancel()
 	c.applyAssignments(false)
 	fetches := c.PollRecords(ctx, n)
@@ -201,12 +201,12 @@ func (m *smMachine) pollMember(c *smMember, n int) {
 
 	line := fmt.Sprintf("%s polls %d:", c.name, n)
 	fetches.EachRecord(func(r *kgo.Record) { line += fmt.Sprintf(" p%d:%s", r.Partition, r.Value) })
-	m.note(line)
+	m.addTrace(line)
 	if n > 0 && fetches.NumRecords() > n {
 		m.fail("a poll exceeded its limit", line)
 	}
 	if err := fetches.Err(); err != nil && !timedOut(fetches) {
-		m.note("poll error: " + err.Error())
+		m.addTrace("poll error: " + err.Error())
 		if m.incarnation() == 0 {
 			m.fail("a poll failed although the topic was never deleted", err.Error())
 		}
@@ -232,7 +232,7 @@ func (m *smMachine) checkDelivery(c *smMember, r *kgo.Record) {
 
 func (m *smMachine) checkCommits() {
 	for p := range int32(smPartitions) {
-		if committed, limit := m.w.committed(p), m.log(p).commitLimit(); committed > limit {
+		if committed, limit := m.env.committed(p), m.log(p).commitLimit(); committed > limit {
 			m.fail("a commit passed an unacknowledged record", fmt.Sprintf("p%d is committed at %d, the limit is %d", p, committed, limit))
 		}
 	}
@@ -241,7 +241,7 @@ func (m *smMachine) checkCommits() {
 // finish checks progress: first with the open transactions in place, then with
 // one more record in every partition, which the group must be able to commit.
 func (m *smMachine) finish() {
-	m.note("finish: resume all partitions")
+	m.addTrace("finish: resume all partitions")
 	for _, c := range m.members {
 		c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
 	}
@@ -260,7 +260,7 @@ func (m *smMachine) finish() {
 			c.MarkCommitRecords(c.held...)
 			m.commitAll(smStep{actor: i})
 		}
-		return m.w.committed(p) == m.log(p).lso()
+		return m.env.committed(p) == m.log(p).lso()
 	})
 }
 
@@ -276,7 +276,7 @@ func (m *smMachine) reachedLSO(p int32) bool {
 
 // pollUntil polls all members until done has held for each partition.
 func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool) {
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(testTimeout)
 	for p := range int32(smPartitions) {
 		for m.violation == "" && !done(p) {
 			if time.Now().After(deadline) {
@@ -291,7 +291,7 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 }
 
 func (m *smMachine) describe(p int32) string {
-	text := fmt.Sprintf("p%d: LSO %d, first undelivered %d, committed %d", p, m.log(p).lso(), m.log(p).firstUndelivered(), m.w.committed(p))
+	text := fmt.Sprintf("p%d: LSO %d, first undelivered %d, committed %d", p, m.log(p).lso(), m.log(p).firstUndelivered(), m.env.committed(p))
 	for _, c := range m.members {
 		pos, assigned := c.Position(topic, p)
 		text += fmt.Sprintf("; %s: assigned %t, next %d, LSO %d, health %q", c.name, assigned, pos.Next, pos.LastStableOffset, c.Health().Reasons)

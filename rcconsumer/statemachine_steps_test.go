@@ -21,24 +21,24 @@ func (m *smMachine) appendBatch(s smStep, visibility smVisibility, writer string
 		values = append(values, smLocation{m.incarnation(), log.end()}.String())
 		log.entries = append(log.entries, smEntry{visibility: visibility, producer: s.actor})
 	}
-	m.note(fmt.Sprintf("%s writes p%d: %d-%d", writer, s.partition, base, log.end()-1))
+	m.addTrace(fmt.Sprintf("%s writes p%d: %d-%d", writer, s.partition, base, log.end()-1))
 	return kafkatest.Values(values...), base
 }
 
 func (m *smMachine) produce(s smStep) {
 	batch, base := m.appendBatch(s, smVisible, "producer")
-	require.Equal(m.w.t, base, m.cluster.Produce(m.w.t, topic, s.partition, batch))
+	require.Equal(m.env.t, base, m.cluster.Produce(m.env.t, topic, s.partition, batch))
 }
 
 func (m *smMachine) produceInTxn(s smStep) {
 	name := fmt.Sprintf("txn-%d", s.actor)
 	if m.producers[s.actor] == nil {
-		m.producers[s.actor] = m.cluster.Producer(m.w.t, kafkatest.ProducerConfig{
+		m.producers[s.actor] = m.cluster.Producer(m.env.t, kafkatest.ProducerConfig{
 			TransactionalID: name, Timeout: 15 * time.Minute, TransactionVersion: int16(1 + s.actor),
 		})
 	}
 	batch, base := m.appendBatch(s, smUndecided, name)
-	require.Equal(m.w.t, base, m.producers[s.actor].Produce(m.w.t, topic, s.partition, batch))
+	require.Equal(m.env.t, base, m.producers[s.actor].Produce(m.env.t, topic, s.partition, batch))
 }
 
 func (m *smMachine) endTxn(s smStep) {
@@ -51,8 +51,8 @@ func (m *smMachine) endTxn(s smStep) {
 		open = m.log(p).endTxn(s.actor, outcome) || open
 	}
 	if open {
-		m.note(fmt.Sprintf("txn-%d %s", s.actor, verb))
-		end(m.producers[s.actor], m.w.t)
+		m.addTrace(fmt.Sprintf("txn-%d %s", s.actor, verb))
+		end(m.producers[s.actor], m.env.t)
 	}
 }
 
@@ -64,16 +64,16 @@ func (m *smMachine) endAllTxns() {
 }
 
 func (m *smMachine) moveLeader(s smStep) {
-	m.note(fmt.Sprintf("leader of p%d moves", s.partition))
-	next := (m.w.LeaderFor(topic, s.partition) + 1) % smBrokers
-	require.NoError(m.w.t, m.w.MoveTopicPartition(topic, s.partition, next))
+	m.addTrace(fmt.Sprintf("leader of p%d moves", s.partition))
+	next := (m.env.LeaderFor(topic, s.partition) + 1) % smBrokers
+	require.NoError(m.env.t, m.env.MoveTopicPartition(topic, s.partition, next))
 }
 
 func (m *smMachine) deleteRecords(s smStep) {
 	log := m.log(s.partition)
 	log.start += int64(s.n) % (log.lso() - log.start + 1)
-	m.note(fmt.Sprintf("records of p%d before %d are deleted", s.partition, log.start))
-	require.NoError(m.w.t, m.w.DeleteRecords(topic, s.partition, log.start))
+	m.addTrace(fmt.Sprintf("records of p%d before %d are deleted", s.partition, log.start))
+	require.NoError(m.env.t, m.env.DeleteRecords(topic, s.partition, log.start))
 }
 
 func (m *smMachine) recreateTopic(smStep) {
@@ -82,15 +82,15 @@ func (m *smMachine) recreateTopic(smStep) {
 	}
 	m.endAllTxns()
 	clear(m.producers[:]) // their sequence numbers belong to the old topic
-	m.note("topic is recreated")
+	m.addTrace("topic is recreated")
 	synctest.Wait()
-	require.NoError(m.w.t, m.w.DeleteTopic(topic))
+	require.NoError(m.env.t, m.env.DeleteTopic(topic))
 	synctest.Wait()
 	m.logs = append(m.logs, &[smPartitions]smLog{})
 	m.recreations.Add(1)
-	require.NoError(m.w.t, m.w.CreateTopic(topic, smPartitions, nil))
+	require.NoError(m.env.t, m.env.CreateTopic(topic, smPartitions, nil))
 	for p := range int32(smPartitions) { // kfake picks leaders at random
-		require.NoError(m.w.t, m.w.MoveTopicPartition(topic, p, p%smBrokers))
+		require.NoError(m.env.t, m.env.MoveTopicPartition(topic, p, p%smBrokers))
 	}
 }
 
@@ -100,8 +100,8 @@ func (m *smMachine) poll(s smStep) { m.pollMember(m.member(s), s.n%6) }
 // auto-commits continue.
 func (m *smMachine) idle(s smStep) {
 	d := []time.Duration{2100 * time.Millisecond, 50 * time.Millisecond, 5100 * time.Millisecond}[s.n%3]
-	m.note(fmt.Sprintf("wait %v", d))
-	m.w.pause(d)
+	m.addTrace(fmt.Sprintf("wait %v", d))
+	m.env.sleep(d)
 }
 
 // pickHeld picks any record that the member has polled and acknowledges it in
@@ -125,15 +125,15 @@ func (m *smMachine) acknowledge(s smStep) {
 	if m.config.commitMode != smMarks {
 		m.commitHeld(s)
 	} else if c, r := m.member(s), m.pickHeld(s); r != nil {
-		m.note(fmt.Sprintf("%s marks p%d:%s", c.name, r.Partition, r.Value))
+		m.addTrace(fmt.Sprintf("%s marks p%d:%s", c.name, r.Partition, r.Value))
 		c.MarkCommitRecords(r)
 	}
 }
 
 func (m *smMachine) commitHeld(s smStep) {
 	if c, r := m.member(s), m.pickHeld(s); r != nil {
-		err := c.CommitRecords(m.w.t.Context(), r)
-		m.note(fmt.Sprintf("%s commits p%d:%s: %v", c.name, r.Partition, r.Value, err))
+		err := c.CommitRecords(m.env.t.Context(), r)
+		m.addTrace(fmt.Sprintf("%s commits p%d:%s: %v", c.name, r.Partition, r.Value, err))
 	}
 }
 
@@ -142,10 +142,10 @@ func (m *smMachine) commitAll(s smStep) {
 	switch c := m.member(s); {
 	case !m.grouped():
 	case m.config.commitMode == smMarks:
-		m.note(fmt.Sprintf("%s commits its marks: %v", c.name, c.CommitMarkedOffsets(m.w.t.Context())))
+		m.addTrace(fmt.Sprintf("%s commits its marks: %v", c.name, c.CommitMarkedOffsets(m.env.t.Context())))
 	default:
 		m.acknowledgeRecords(c.held...)
-		m.note(fmt.Sprintf("%s commits all: %v", c.name, c.CommitUncommittedOffsets(m.w.t.Context())))
+		m.addTrace(fmt.Sprintf("%s commits all: %v", c.name, c.CommitUncommittedOffsets(m.env.t.Context())))
 	}
 }
 
@@ -157,7 +157,7 @@ func (m *smMachine) seek(s smStep) {
 		return
 	}
 	to := log.start + int64(s.n)%(log.end()-log.start+1)
-	m.note(fmt.Sprintf("%s seeks p%d to %d", c.name, s.partition, to))
+	m.addTrace(fmt.Sprintf("%s seeks p%d to %d", c.name, s.partition, to))
 	c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {s.partition: {Epoch: -1, Offset: to}}})
 
 	// The consumer may not have detected the latest incarnations yet.
@@ -197,12 +197,12 @@ func (m *smMachine) acknowledgeAcrossSeek(s smStep) {
 }
 
 func (m *smMachine) pause(s smStep) {
-	m.note(fmt.Sprintf("%s pauses p%d", m.member(s).name, s.partition))
+	m.addTrace(fmt.Sprintf("%s pauses p%d", m.member(s).name, s.partition))
 	m.member(s).PauseFetchPartitions(map[string][]int32{topic: {s.partition}})
 }
 
 func (m *smMachine) resume(s smStep) {
-	m.note(fmt.Sprintf("%s resumes p%d", m.member(s).name, s.partition))
+	m.addTrace(fmt.Sprintf("%s resumes p%d", m.member(s).name, s.partition))
 	m.member(s).ResumeFetchPartitions(map[string][]int32{topic: {s.partition}})
 }
 
@@ -211,13 +211,13 @@ func (m *smMachine) rebalance(s smStep) {
 	switch {
 	case !m.grouped():
 	case s.n%3 == 2, !m.config.allowsTwoMembers():
-		m.note(m.member(s).name + " forces a rebalance")
+		m.addTrace(m.member(s).name + " forces a rebalance")
 		m.member(s).ForceRebalance()
 	case len(m.members) == 1:
-		m.note("B joins")
+		m.addTrace("B joins")
 		m.members = append(m.members, m.newMember("B"))
 	default:
-		m.note("B leaves")
+		m.addTrace("B leaves")
 		m.members[1].Close()
 		m.members = m.members[:1]
 	}
@@ -225,7 +225,7 @@ func (m *smMachine) rebalance(s smStep) {
 
 func (m *smMachine) restart(s smStep) {
 	c := m.member(s)
-	m.note(c.name + " restarts")
+	m.addTrace(c.name + " restarts")
 	c.Close()
 	m.members[s.actor%len(m.members)] = m.newMember(c.name)
 }

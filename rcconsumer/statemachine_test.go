@@ -41,7 +41,7 @@ func TestStateMachine(t *testing.T) {
 	if flag.Lookup("rapid.seed").Value.String() == "0" {
 		smSetFlag(t, "rapid.seed", strconv.FormatUint(*smSeed, 10))
 	}
-	groups := slices.Sorted(maps.Keys(balancings))
+	groups := slices.Sorted(maps.Keys(balancerOpts))
 	t.Run("fake clock", func(t *testing.T) {
 		smSetFlag(t, "rapid.checks", strconv.Itoa(*smCases))
 		smCheck(t, func(t *rapid.T) smConfig {
@@ -74,7 +74,7 @@ func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) {
 		key := fmt.Sprint(config, steps)
 		m := failures[key]
 		if m == nil {
-			m = smRunInWorld(t, config, steps)
+			m = smRunInEnv(t, config, steps)
 		}
 		if m != nil && m.violation != "" {
 			failures[key] = m
@@ -86,15 +86,15 @@ func smCheck(t *testing.T, drawConfig func(*rapid.T) smConfig) {
 
 // smRunInEnv runs a sequence on a new cluster. It returns nil if the harness
 // itself failed the test.
-func smRunInWorld(t *testing.T, config smConfig, steps []smStep) (m *smMachine) {
+func smRunInEnv(t *testing.T, config smConfig, steps []smStep) (m *smMachine) {
 	if !config.realClock {
-		makeWorld(t, smBrokers, smPartitions, func(_ *testing.T, w *world) { m = smRun(w, config, steps, synctest.Wait) })
+		withSerialEnv(t, smBrokers, smPartitions, func(_ *testing.T, env *testEnv) { m = smRun(env, config, steps, synctest.Wait) })
 		return m
 	}
 	t.Run("case", func(t *testing.T) {
-		w := newWorld(t, smBrokers, smPartitions, func() {})
-		w.hurry = 20
-		m = smRun(w, config, steps, func() {})
+		env := newTestEnv(t, smBrokers, smPartitions, func() {})
+		env.speedup = 20
+		m = smRun(env, config, steps, func() {})
 	})
 	return m
 }

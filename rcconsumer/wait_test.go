@@ -23,14 +23,14 @@ func targets(target int64) map[string]map[int32]int64 {
 
 // startWaitStable calls WaitStable in a goroutine and returns a channel for the
 // result.
-func waiting(c *rcconsumer.Consumer, ctx context.Context, want map[string]map[int32]int64) <-chan error { //nolint:revive // mirrors c.WaitStable(ctx, ...)
+func startWaitStable(c *rcconsumer.Consumer, ctx context.Context, want map[string]map[int32]int64) <-chan error { //nolint:revive // mirrors c.WaitStable(ctx, ...)
 	done := make(chan error, 1)
 	go func() { done <- c.WaitStable(ctx, want) }()
 	return done
 }
 
 // requireStillWaiting requires that WaitStable does not return within d.
-func open(t *testing.T, done <-chan error, d time.Duration) {
+func requireStillWaiting(t *testing.T, done <-chan error, d time.Duration) {
 	t.Helper()
 	select {
 	case err := <-done:
@@ -40,7 +40,7 @@ func open(t *testing.T, done <-chan error, d time.Duration) {
 }
 
 // waitResult waits for WaitStable to return, and returns its error.
-func waitEnded(t *testing.T, done <-chan error, within time.Duration) error {
+func waitResult(t *testing.T, done <-chan error, within time.Duration) error {
 	t.Helper()
 	select {
 	case err := <-done:
@@ -68,9 +68,9 @@ func TestWaitStableReturnsAtTarget(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := forgeRange(w)
-				c := w.consumer(test.opts...)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := stubDefaultLog(env)
+				c := env.consumer(test.opts...)
 				if len(test.opts) > 0 {
 					eventually(t, "the end offsets", func() bool { return position(c).LastStableOffset == 40 })
 				}
@@ -78,41 +78,41 @@ func TestWaitStableReturnsAtTarget(t *testing.T) {
 					test.then(c)
 				}
 				require.NoError(t, c.WaitStable(t.Context(), targets(40)), "the target is already reached")
-				done := waiting(c, t.Context(), targets(45))
-				open(t, done, 20*time.Second)
-				w.change(func() { f.log, f.lso = append(f.log, batchtest.Data(40, 43)), 44 })
-				open(t, done, 20*time.Second)
-				before := w.asked()
-				open(t, done, 20*time.Second)
-				require.LessOrEqual(t, w.asked()-before, 20+2*6, "one request per second, plus end offset refreshes")
-				w.change(func() { f.log, f.lso = append(f.log, batchtest.Data(44, 44)), 45 })
-				require.NoError(t, waitEnded(t, done, test.after))
-				require.Equal(t, test.lists, w.asked() > 0)
+				done := startWaitStable(c, t.Context(), targets(45))
+				requireStillWaiting(t, done, 20*time.Second)
+				env.update(func() { stub.log, stub.lso = append(stub.log, batchtest.Data(40, 43)), 44 })
+				requireStillWaiting(t, done, 20*time.Second)
+				before := env.listOffsetsCount()
+				requireStillWaiting(t, done, 20*time.Second)
+				require.LessOrEqual(t, env.listOffsetsCount()-before, 20+2*6, "one request per second, plus end offset refreshes")
+				env.update(func() { stub.log, stub.lso = append(stub.log, batchtest.Data(44, 44)), 45 })
+				require.NoError(t, waitResult(t, done, test.after))
+				require.Equal(t, test.lists, env.listOffsetsCount() > 0)
 			})
 		})
 	}
 }
 
 func TestWaitStableWithoutTargetsReturnsImmediately(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		c := w.consumer()
-		over, cancel := context.WithCancel(t.Context())
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		c := env.consumer()
+		cancelled, cancel := context.WithCancel(t.Context())
 		cancel()
 		for _, want := range []map[string]map[int32]int64{nil, {}, {"none": nil}, targets(0), targets(-5)} {
-			require.NoError(t, c.WaitStable(over, want))
+			require.NoError(t, c.WaitStable(cancelled, want))
 		}
-		require.Zero(t, w.asked())
+		require.Zero(t, env.listOffsetsCount())
 	})
 }
 
 func TestWaitStableTimeoutListsPendingPartitions(t *testing.T) {
-	inWorld(t, 2, 3, func(t *testing.T, w *world) {
+	withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
 		for p := range int32(3) {
-			f := w.forge(p, batchtest.Data(0, 9))
-			w.change(func() { f.lso, f.hw = int64(5+p), 10 })
+			stub := env.stub(p, batchtest.Data(0, 9))
+			env.update(func() { stub.lso, stub.hw = int64(5+p), 10 })
 		}
-		w.change(func() { w.muteList = map[int32]bool{1: true} }) // leads partition 1
-		c := w.consumer()
+		env.update(func() { env.hangListOffsets = map[int32]bool{1: true} }) // leads partition 1
+		c := env.consumer()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		err := c.WaitStable(ctx, map[string]map[int32]int64{topic: {0: 5, 1: 1, 2: 9}})
@@ -120,34 +120,34 @@ func TestWaitStableTimeoutListsPendingPartitions(t *testing.T) {
 		require.NotContains(t, err.Error(), "partition 0", "reached")
 		require.ErrorContains(t, err, "topic t partition 1: last stable offset -1, target 1", "unresponsive broker")
 		require.ErrorContains(t, err, "topic t partition 2: last stable offset 7, target 9")
-		w.change(func() { w.muteList = nil })
+		env.update(func() { env.hangListOffsets = nil })
 		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{topic: {0: 5, 1: 1}}))
 	})
 }
 
 func TestWaitStableErrorListsAtMostTwentyPartitions(t *testing.T) {
-	inWorld(t, 1, 30, func(t *testing.T, w *world) {
+	withEnv(t, 1, 30, func(t *testing.T, env *testEnv) {
 		want := make(map[int32]int64)
 		for p := range int32(30) {
-			w.forge(p)
+			env.stub(p)
 			want[p] = 1
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		err := w.consumer().WaitStable(ctx, map[string]map[int32]int64{topic: want})
+		err := env.consumer().WaitStable(ctx, map[string]map[int32]int64{topic: want})
 		require.ErrorContains(t, err, "partition 0: last stable offset 0, target 1, topic t partition 1: ")
 		require.ErrorContains(t, err, "partition 19: last stable offset 0, target 1, and 10 more: context deadline exceeded")
 	})
 }
 
 func TestWaitStableReturnsOnClose(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		forgeRange(w)
-		for name, c := range map[string]*rcconsumer.Consumer{"reading": w.consumer(startAt(40)), "not reading": w.consumer()} {
-			done := waiting(c, t.Context(), targets(45))
-			open(t, done, time.Second)
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
+		for name, c := range map[string]*rcconsumer.Consumer{"reading": env.consumer(startAt(40)), "not reading": env.consumer()} {
+			done := startWaitStable(c, t.Context(), targets(45))
+			requireStillWaiting(t, done, time.Second)
 			c.Close()
-			require.ErrorIs(t, waitEnded(t, done, time.Second), kgo.ErrClientClosed, name)
+			require.ErrorIs(t, waitResult(t, done, time.Second), kgo.ErrClientClosed, name)
 			require.ErrorIs(t, c.WaitStable(t.Context(), targets(45)), kgo.ErrClientClosed, name)
 		}
 	})
@@ -155,12 +155,12 @@ func TestWaitStableReturnsOnClose(t *testing.T) {
 
 func TestWaitStableReturnsPermanentErrors(t *testing.T) {
 	t.Run("denied", func(t *testing.T) {
-		inWorld(t, 1, 1, func(t *testing.T, w *world) {
-			forgeRange(w)
-			w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			stubDefaultLog(env)
+			env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 				resp.Topics[0].Partitions[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
 			}
-			err := w.consumer().WaitStable(t.Context(), targets(45))
+			err := env.consumer().WaitStable(t.Context(), targets(45))
 			require.ErrorIs(t, err, kerr.TopicAuthorizationFailed)
 			require.ErrorContains(t, err, "topic t partition 0")
 		})
@@ -169,13 +169,13 @@ func TestWaitStableReturnsPermanentErrors(t *testing.T) {
 		"no such topic": {"nowhere": {3: 1}}, "no such partition": {topic: {3: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 				began := time.Now()
-				err := w.consumer().WaitStable(t.Context(), want)
+				err := env.consumer().WaitStable(t.Context(), want)
 				require.ErrorIs(t, err, kerr.UnknownTopicOrPartition)
 				require.ErrorContains(t, err, "partition 3")
 				require.InDelta(t, 3.5, time.Since(began).Seconds(), 0.6, "must retry briefly in case the topic is new")
-				require.Nil(t, w.TopicInfo("nowhere"), "WaitStable must not create the topic")
+				require.Nil(t, env.TopicInfo("nowhere"), "WaitStable must not create the topic")
 			})
 		})
 	}
@@ -184,42 +184,42 @@ func TestWaitStableReturnsPermanentErrors(t *testing.T) {
 func TestWaitStableRetriesTransientErrors(t *testing.T) {
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.OffsetNotAvailable, kerr.UnknownTopicOrPartition, kerr.KafkaStorageError} {
 		t.Run(code.Message, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				forgeRange(w)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stubDefaultLog(env)
 				n := 0
-				w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+				env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 					if n++; n <= 4 {
 						resp.Topics[0].Partitions[0].ErrorCode = code.Code
 					}
 				}
-				require.NoError(t, w.consumer().WaitStable(t.Context(), targets(40)))
+				require.NoError(t, env.consumer().WaitStable(t.Context(), targets(40)))
 				require.Equal(t, 5, n)
 			})
 		})
 	}
 	t.Run("intermittently unknown topic", func(t *testing.T) {
-		inWorld(t, 1, 1, func(t *testing.T, w *world) {
-			f := forgeRange(w)
+		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			stub := stubDefaultLog(env)
 			n := 0
-			w.editList = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+			env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 				if n++; n%3 != 0 {
 					resp.Topics[0].Partitions[0].ErrorCode = kerr.UnknownTopicOrPartition.Code
 				}
 			}
-			done := waiting(w.consumer(), t.Context(), targets(45))
-			open(t, done, 30*time.Second)
-			w.change(func() { f.lso = 45 })
-			require.NoError(t, waitEnded(t, done, 4*time.Second))
+			done := startWaitStable(env.consumer(), t.Context(), targets(45))
+			requireStillWaiting(t, done, 30*time.Second)
+			env.update(func() { stub.lso = 45 })
+			require.NoError(t, waitResult(t, done, 4*time.Second))
 		})
 	})
 	t.Run("topic created later", func(t *testing.T) {
-		inWorld(t, 1, 1, func(t *testing.T, w *world) {
-			done := waiting(w.consumer(), t.Context(), map[string]map[int32]int64{"late": {0: 1}})
-			open(t, done, time.Second)
-			_, err := w.client(kgo.AllowAutoTopicCreation()).Request(t.Context(), newTopic("late"))
+		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			done := startWaitStable(env.consumer(), t.Context(), map[string]map[int32]int64{"late": {0: 1}})
+			requireStillWaiting(t, done, time.Second)
+			_, err := env.kgoClient(kgo.AllowAutoTopicCreation()).Request(t.Context(), newTopic("late"))
 			require.NoError(t, err)
-			w.produce("late", 0, "x")
-			require.NoError(t, waitEnded(t, done, 2*time.Second))
+			env.produce("late", 0, "x")
+			require.NoError(t, waitResult(t, done, 2*time.Second))
 		})
 	})
 }
@@ -234,34 +234,36 @@ func newTopic(name string) *kmsg.CreateTopicsRequest {
 
 // This test uses a real kfake transaction instead of a stub partition.
 func TestWaitStableWaitsForOpenTransaction(t *testing.T) {
-	inWorld(t, 3, 2, func(t *testing.T, w *world) {
-		c := w.consumer(startAt(0))
-		w.produce(topic, 1, "a", "b")
-		finish := w.begin(topic, 1, "c", "d")
+	withEnv(t, 3, 2, func(t *testing.T, env *testEnv) {
+		c := env.consumer(startAt(0))
+		env.produce(topic, 1, "a", "b")
+		finish := env.beginTxn(topic, 1, "c", "d")
 		one := map[string]map[int32]int64{topic: {1: 4}}
 		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{topic: {1: 2}}))
-		done := waiting(c, t.Context(), one)
-		open(t, done, 10*time.Second)
-		require.NoError(t, w.MoveTopicPartition(topic, 1, 2))
-		open(t, done, 10*time.Second)
+		done := startWaitStable(c, t.Context(), one)
+		requireStillWaiting(t, done, 10*time.Second)
+		require.NoError(t, env.MoveTopicPartition(topic, 1, 2))
+		requireStillWaiting(t, done, 10*time.Second)
 		finish(false)
-		require.NoError(t, waitEnded(t, done, 2*time.Second))
+		require.NoError(t, waitResult(t, done, 2*time.Second))
 	}, kfake.DefaultNumPartitions(1))
 }
 
 func TestConcurrentWaitStable(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		f := forgeRange(w)
-		c := w.consumer(startAt(40))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		c := env.consumer(startAt(40))
 		var wg sync.WaitGroup
 		for i := range 50 {
 			wg.Go(func() { require.NoError(t, c.WaitStable(t.Context(), targets(int64(41+i)))) })
 		}
 		for lso := int64(41); lso <= 90; lso++ {
-			w.change(func() { f.log, f.lso, f.hw = append(f.log, batchtest.Data(lso-1, lso-1)), lso, max(f.hw, lso) })
+			env.update(func() {
+				stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(lso-1, lso-1)), lso, max(stub.hw, lso)
+			})
 			time.Sleep(20 * time.Millisecond)
 		}
 		wg.Wait()
-		require.Equal(t, span(40, 89), readOffsets(t, c, 50), "WaitStable must not consume records")
+		require.Equal(t, offsetRange(40, 89), readOffsets(t, c, 50), "WaitStable must not consume records")
 	})
 }

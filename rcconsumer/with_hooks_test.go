@@ -16,46 +16,46 @@ import (
 )
 
 // eventLog records events in order.
-type diary struct {
+type eventLog struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (d *diary) note(format string, args ...any) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.lines = append(d.lines, fmt.Sprintf(format, args...))
+func (events *eventLog) logf(format string, args ...any) {
+	events.mu.Lock()
+	defer events.mu.Unlock()
+	events.lines = append(events.lines, fmt.Sprintf(format, args...))
 }
 
-func (d *diary) read() []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Clone(d.lines)
+func (events *eventLog) read() []string {
+	events.mu.Lock()
+	defer events.mu.Unlock()
+	return slices.Clone(events.lines)
 }
 
 // These hooks log their calls. They implement kgo's interfaces, rcconsumer's, or
 // both.
 type (
-	author struct {
-		*diary
+	namedHook struct {
+		*eventLog
 		name string
 	}
-	kgoAuthor  struct{ author }
-	ourAuthor  struct{ author }
-	bothAuthor struct{ ourAuthor }
+	kgoOnlyHook  struct{ namedHook }
+	consumerHook struct{ namedHook }
+	dualHook     struct{ consumerHook }
 )
 
-func (a kgoAuthor) OnNewClient(*kgo.Client)             { a.note("%s new", a.name) }
-func (a kgoAuthor) OnClientClosed(*kgo.Client)          { a.note("%s closed", a.name) }
-func (a ourAuthor) OnNewClient(*rcconsumer.Consumer)    { a.note("%s new", a.name) }
-func (a ourAuthor) OnClientClosed(*rcconsumer.Consumer) { a.note("%s closed", a.name) }
-func (a ourAuthor) OnOffsetReset(string, int32, int64, int64) {
-	a.note("%s reset", a.name)
+func (h kgoOnlyHook) OnNewClient(*kgo.Client)              { h.logf("%s new", h.name) }
+func (h kgoOnlyHook) OnClientClosed(*kgo.Client)           { h.logf("%s closed", h.name) }
+func (h consumerHook) OnNewClient(*rcconsumer.Consumer)    { h.logf("%s new", h.name) }
+func (h consumerHook) OnClientClosed(*rcconsumer.Consumer) { h.logf("%s closed", h.name) }
+func (h consumerHook) OnOffsetReset(string, int32, int64, int64) {
+	h.logf("%s reset", h.name)
 }
-func (a bothAuthor) OnFetchRecordBuffered(*kgo.Record) { a.note("%s buffered", a.name) }
+func (h dualHook) OnFetchRecordBuffered(*kgo.Record) { h.logf("%s buffered", h.name) }
 
 func TestHooksFireOnceInOrder(t *testing.T) {
-	for name, inOne := range map[string]func(...rcconsumer.Hook) []kgo.Opt{
+	for name, toOpts := range map[string]func(...rcconsumer.Hook) []kgo.Opt{
 		"one option":   func(hooks ...rcconsumer.Hook) []kgo.Opt { return []kgo.Opt{rcconsumer.WithHooks(hooks...)} },
 		"nested lists": func(hooks ...rcconsumer.Hook) []kgo.Opt { return []kgo.Opt{rcconsumer.WithHooks(hooks[0], hooks[1:])} },
 		"several options": func(hooks ...rcconsumer.Hook) (opts []kgo.Opt) {
@@ -69,18 +69,18 @@ func TestHooksFireOnceInOrder(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, 1, 1, func(t *testing.T, w *world) {
-				f := forgeRange(w) // starting below its log start offset causes a reset
-				var d diary
-				c := w.consumer(append(inOne(
-					kgoAuthor{author{&d, "kgo 1"}}, ourAuthor{author{&d, "our 1"}}, bothAuthor{ourAuthor{author{&d, "both"}}},
-					kgoAuthor{author{&d, "kgo 2"}}, ourAuthor{author{&d, "our 2"}},
-				), startAt(f.start-1))...)
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := stubDefaultLog(env) // starting below its log start offset causes a reset
+				var events eventLog
+				c := env.consumer(append(toOpts(
+					kgoOnlyHook{namedHook{&events, "kgo 1"}}, consumerHook{namedHook{&events, "our 1"}}, dualHook{consumerHook{namedHook{&events, "both"}}},
+					kgoOnlyHook{namedHook{&events, "kgo 2"}}, consumerHook{namedHook{&events, "our 2"}},
+				), startAt(stub.start-1))...)
 				readOffsets(t, c, 30)
 				c.Close()
 				c.Close()
-				lines := slices.DeleteFunc(d.read(), func(line string) bool { return line == "both buffered" })
-				require.Equal(t, 30, len(d.read())-len(lines))
+				lines := slices.DeleteFunc(events.read(), func(line string) bool { return line == "both buffered" })
+				require.Equal(t, 30, len(events.read())-len(lines))
 				require.Equal(t, []string{
 					"kgo 1 new", "kgo 2 new", // the underlying client is created first
 					"our 1 new", "both new", "our 2 new",
@@ -94,9 +94,9 @@ func TestHooksFireOnceInOrder(t *testing.T) {
 }
 
 func TestWithHooksRejectsNonHook(t *testing.T) {
-	type mistake struct{ OnNewClient func(*rcconsumer.Consumer) }
+	type notAHook struct{ OnNewClient func(*rcconsumer.Consumer) }
 	for _, hooks := range [][]rcconsumer.Hook{
-		{mistake{}}, {ourAuthor{}, mistake{}}, {kgoAuthor{}, mistake{}}, {[]rcconsumer.Hook{kgoAuthor{}, mistake{}}},
+		{notAHook{}}, {consumerHook{}, notAHook{}}, {kgoOnlyHook{}, notAHook{}}, {[]rcconsumer.Hook{kgoOnlyHook{}, notAHook{}}},
 	} {
 		_, err := rcconsumer.New(rcconsumer.WithHooks(hooks...))
 		require.ErrorContains(t, err, "WithHooks: rcconsumer_test.mistake implements no hook")
@@ -109,93 +109,93 @@ func TestWithHooksRejectsNonHook(t *testing.T) {
 }
 
 // hookFuncs adapts functions to OnNewClient and OnClientClosed.
-type hookFuncs struct{ made, closed func(*rcconsumer.Consumer) }
+type hookFuncs struct{ created, closed func(*rcconsumer.Consumer) }
 
-func (h hookFuncs) OnNewClient(c *rcconsumer.Consumer)    { h.made(c) }
+func (h hookFuncs) OnNewClient(c *rcconsumer.Consumer)    { h.created(c) }
 func (h hookFuncs) OnClientClosed(c *rcconsumer.Consumer) { h.closed(c) }
 
 func noHook(*rcconsumer.Consumer) {}
 
 func TestNewClientHookRunsBeforeFirstFetch(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		w.forge(0, batchtest.Data(0, 4))
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
 		var given *rcconsumer.Consumer
-		c := w.consumer(rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
+		c := env.consumer(rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
 			given = c
 			c.AddConsumeTopics(topic)
 			require.NoError(t, c.Ping(t.Context()))
 			require.Empty(t, c.PollFetches(noWait))
 			time.Sleep(10 * time.Second)
-			require.Zero(t, w.count())
-			require.Zero(t, w.metadata-1, "only Ping may send a Metadata request")
+			require.Zero(t, env.fetchCount())
+			require.Zero(t, env.metadataRequests-1, "only Ping may send a Metadata request")
 		}, noHook}))
 		require.Same(t, c, given)
-		require.Equal(t, span(0, 4), readOffsets(t, c, 5))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 	})
 }
 
 func TestGroupCallbacksWaitForTheNewClientHook(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		w.forge(0, batchtest.Data(0, 4))
-		var d diary
-		c := w.consumer(inGroup(append(opts, notePartitions(&d), rcconsumer.WithHooks(hookFuncs{func(*rcconsumer.Consumer) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		env.stub(0, batchtest.Data(0, 4))
+		var events eventLog
+		c := env.consumer(inGroup(append(opts, logFirstAssignment(&events), rcconsumer.WithHooks(hookFuncs{func(*rcconsumer.Consumer) {
 			time.Sleep(30 * time.Second)
-			d.note("created")
+			events.logf("created")
 		}, func(c *rcconsumer.Consumer) {
-			d.note("closed: %v", c.PollFetches(noWait).IsClientClosed())
+			events.logf("closed: %v", c.PollFetches(noWait).IsClientClosed())
 		}}))...)...)
 		readOffsets(t, c, 5)
 		c.Close()
-		require.Equal(t, []string{"created", "assigned", "closed: true"}, d.read())
+		require.Equal(t, []string{"created", "assigned", "closed: true"}, events.read())
 	}, "range", "KIP-848")
 }
 
 // Callbacks wait for the hook, and with kgo.BlockRebalanceOnPoll polls wait for
 // callbacks. A poll inside the hook could therefore deadlock.
 func TestPollInNewClientHookDoesNotDeadlock(t *testing.T) {
-	inGroups(t, 1, func(t *testing.T, w *world, opts []kgo.Opt) {
-		w.forge(0, batchtest.Data(0, 4))
-		asked := make(chan struct{})
-		made := make(chan *rcconsumer.Consumer, 1)
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		env.stub(0, batchtest.Data(0, 4))
+		polled := make(chan struct{})
+		created := make(chan *rcconsumer.Consumer, 1)
 		go func() {
-			made <- w.consumer(inGroup(append(opts, kgo.BlockRebalanceOnPoll(), rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
+			created <- env.consumer(inGroup(append(opts, kgo.BlockRebalanceOnPoll(), rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
 				time.Sleep(20 * time.Second) // wait for the assignment
 				c.PollFetches(noWait)
 				poll(c, 5*time.Second)
 				for _, err := range c.Records(noWait) {
 					_ = err // only termination matters
 				}
-				close(asked)
+				close(polled)
 			}, noHook}))...)...)
 		}()
 		select {
-		case <-asked:
+		case <-polled:
 		case <-time.After(time.Hour):
 			require.FailNow(t, "a poll in the hook blocked New")
 		}
-		require.Equal(t, span(0, 4), readOffsets(t, <-made, 5))
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, <-created, 5))
 	}, "range", "KIP-848")
 }
 
-func notePartitions(d *diary) kgo.Opt {
+func logFirstAssignment(events *eventLog) kgo.Opt {
 	var once sync.Once
 	return rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
-		once.Do(func() { d.note("assigned") })
+		once.Do(func() { events.logf("assigned") })
 	})
 }
 
 func TestClosedHookFiresOnceForConcurrentClose(t *testing.T) {
-	inWorld(t, 1, 1, func(t *testing.T, w *world) {
-		var d diary
-		c := w.consumer(startAt(0), rcconsumer.WithHooks(hookFuncs{noHook, func(*rcconsumer.Consumer) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		var events eventLog
+		c := env.consumer(startAt(0), rcconsumer.WithHooks(hookFuncs{noHook, func(*rcconsumer.Consumer) {
 			time.Sleep(time.Second)
-			d.note("closed")
+			events.logf("closed")
 		}}))
 		var wg sync.WaitGroup
 		for range 3 {
 			wg.Go(func() {
 				c.Close()
-				require.Equal(t, []string{"closed"}, d.read(), "Close must wait for the hook")
+				require.Equal(t, []string{"closed"}, events.read(), "Close must wait for the hook")
 			})
 		}
 		wg.Wait()
