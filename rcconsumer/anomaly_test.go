@@ -120,16 +120,6 @@ func TestAnomalyFailStopsPartition(t *testing.T) {
 			continue // see TestAnomalyFailIgnoresDuplicateAbortedTxn
 		}
 		t.Run(test.name, func(t *testing.T) {
-			if test.name == "duplicate" { // harmless
-				withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-					stub := env.stub(0, test.log...)
-					stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
-					c := env.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
-					require.Equal(t, test.want, readOffsets(t, c, len(test.want)))
-					requireEmptyPoll(t, c, 10*time.Second)
-				})
-				return
-			}
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 				stub := env.stub(0, test.log...)
 				stub.aborted, stub.maxBatches = test.aborted, test.maxBatches

@@ -311,7 +311,7 @@ func TestCommitsPassReturnedControlRecords(t *testing.T) {
 		s.commit(t, c, rs)
 		require.EqualValues(t, 2, env.committed(0), "no poll has returned the marker yet")
 		rs = pollBuffered(t, c, 0)
-		require.Equal(t, []int64{2, 4, 5, 6}, offsetsIn(rs))
+		require.Equal(t, []int64{2, 4, 5, 6}, offsetsOf(rs))
 		s.commit(t, c, rs[:1])
 		if s.name == "marks" || s.name == "CommitMarkedOffsets" || s.name == "CommitRecords" {
 			require.EqualValues(t, 5, env.committed(0), "the commit must pass the following markers")
@@ -330,15 +330,8 @@ func TestControlRecordCanBeMarked(t *testing.T) {
 		env.produceCommitted("a", "b") // marker 2
 		c := env.joinedConsumer(append([]kgo.Opt{kgo.KeepControlRecords()}, s.opts...)...)
 		rs := pollBuffered(t, c, 0)
-		require.Equal(t, []int64{0, 1, 2}, offsetsIn(rs))
+		require.Equal(t, []int64{0, 1, 2}, offsetsOf(rs))
 		s.commit(t, c, rs)
 		require.EqualValues(t, 3, env.committed(0))
 	})
-}
-
-func offsetsIn(rs []*kgo.Record) (all []int64) {
-	for _, r := range rs {
-		all = append(all, r.Offset)
-	}
-	return all
 }

@@ -299,7 +299,7 @@ func TestFetchedCommitIsNotAppliedToARecreatedTopic(t *testing.T) {
 			env.produce(topic, 0, values(15)...)
 		})
 		c := env.consumer(inGroup(manualCommit, adjustOffsets(func(map[string]map[int32]kgo.Offset) { recreate() }))...)
-		require.Equal(t, offsetRange(0, 14), offsetsIn(collectRecords(t, c, 15)))
+		require.Equal(t, offsetRange(0, 14), offsetsOf(collectRecords(t, c, 15)))
 	})
 }
 

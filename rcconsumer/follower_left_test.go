@@ -29,7 +29,7 @@ func TestFollowerErrorFallsBackToLeader(t *testing.T) {
 			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
 				stub := stubPreferredReplica(env, follower, singleRecordBatches(0, 4), always(errorPartition(code)))
 				var resets resetHook
-				var errHook errorsTold
+				var errHook errorHook
 				c := env.consumer(startAt(0), kgo.Rack(rack), rcconsumer.WithHooks(&resets, &errHook))
 				began := time.Now()
 				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5), "polls must not return the follower's error")
@@ -151,7 +151,7 @@ func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
 				stub := stubPreferredReplica(env, replica, singleRecordBatches(0, 4), nil)
-				var errHook errorsTold
+				var errHook errorHook
 				c := env.consumer(startAt(0), kgo.Rack(rack), rcconsumer.WithHooks(&errHook))
 				began := time.Now()
 				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))

@@ -81,19 +81,7 @@ func (h *sourceHook) take() []int32 {
 	return all
 }
 
-// errorsTold notes the errors that are retried.
-type errorsTold struct {
-	mu  sync.Mutex
-	all []error
-}
-
-func (h *errorsTold) OnFetchError(_ string, _ int32, err error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.all = append(h.all, err)
-}
-
-func (h *errorsTold) first() error {
+func (h *errorHook) first() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.all) == 0 {

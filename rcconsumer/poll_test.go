@@ -132,7 +132,7 @@ func TestConcurrentPollsReturnDistinctRecords(t *testing.T) {
 					fs := c.PollRecords(ctx, 5)
 					mu.Lock()
 					fs.EachPartition(func(p kgo.FetchTopicPartition) {
-						offs := inOrder(p.Records)
+						offs := offsetsOf(p.Records)
 						require.True(t, slices.IsSorted(offs))
 						got[p.Partition] = append(got[p.Partition], offs...)
 						total += len(offs)
@@ -150,14 +150,6 @@ func TestConcurrentPollsReturnDistinctRecords(t *testing.T) {
 			require.True(t, slices.Equal(offsetRange(0, each-1), got[p]), "partition %d: %v", p, got[p])
 		}
 	})
-}
-
-func inOrder(rs []*kgo.Record) []int64 {
-	var all []int64
-	for _, r := range rs {
-		all = append(all, r.Offset)
-	}
-	return all
 }
 
 func TestPollRecordsHonoursLimitAndOrder(t *testing.T) {

@@ -31,7 +31,7 @@ func TestRealConsumerResumesAfterBrokerRestart(t *testing.T) {
 	l.waitStable(t, 0)
 	w.begin(commit).batch(t, 0, 3) // stays open across the restart
 
-	consumer := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)))
+	consumer := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)))
 	col := newCollector(consumer)
 	for col.total() < 12 {
 		require.NoError(t, col.poll(t.Context(), t, 4))
@@ -71,7 +71,7 @@ func TestRealPositionShowsHangingTransaction(t *testing.T) {
 	cluster.WaitHW(t, l.topic, 0, 10)
 	cluster.WaitLSO(t, l.topic, 0, 5)
 
-	consumer := newConsumer(t, cluster, consumeFrom(l.topic, 0, at(0)))
+	consumer := newConsumer(t, cluster, consumeFrom(l.topic, 0, exactly(0)))
 	col := newCollector(consumer)
 	col.pollTo(t, l.topic, 0, 5)
 	col.pollUntil(t, "the end offsets", func() bool { pos, _ := consumer.Position(l.topic, 0); return pos.HighWatermark == 10 })

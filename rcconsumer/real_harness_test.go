@@ -30,8 +30,6 @@ func consumeFrom(topic string, partition int32, o kgo.Offset) kgo.Opt {
 	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: o}})
 }
 
-func at(offset int64) kgo.Offset { return kgo.NewOffset().At(offset) }
-
 // collector accumulates the records and errors that a consumer returns.
 type collector struct {
 	c       *rcconsumer.Consumer
@@ -122,7 +120,7 @@ func (col *collector) total() int {
 // read reads [start, end) of a partition with a new Consumer.
 func (l *expectedLog) read(t *testing.T, partition int32, start, end int64, opts ...kgo.Opt) []logRecord {
 	t.Helper()
-	c := newConsumer(t, l.c, append([]kgo.Opt{consumeFrom(l.topic, partition, at(start))}, opts...)...)
+	c := newConsumer(t, l.c, append([]kgo.Opt{consumeFrom(l.topic, partition, exactly(start))}, opts...)...)
 	defer c.Close()
 	got := newCollector(c).pollTo(t, l.topic, partition, end)
 	pos, _ := c.Position(l.topic, partition)
@@ -134,7 +132,7 @@ func (l *expectedLog) read(t *testing.T, partition int32, start, end int64, opts
 // kgoRead reads a partition with a kgo.Client, from start through last.
 func (l *expectedLog) kgoRead(t *testing.T, partition int32, start, last int64, isolation kgo.IsolationLevel) []logRecord {
 	t.Helper()
-	cl := l.c.Client(t, consumeFrom(l.topic, partition, at(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond))
+	cl := l.c.Client(t, consumeFrom(l.topic, partition, exactly(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond))
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Limit)
 	defer cancel()

@@ -61,7 +61,7 @@ func TestRealDeleteRecordsInsideAbortedTransaction(t *testing.T) {
 
 	l.verify(t, 0, logStart, end)
 	var hook resetHook
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)), rcconsumer.WithHooks(&hook))
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.WithHooks(&hook))
 	require.Equal(t, l.visible(0, false, logStart, end), newCollector(c).pollTo(t, l.topic, 0, end))
 	require.Equal(t, [][2]int64{{0, logStart}}, hook.all())
 
@@ -79,7 +79,7 @@ func TestRealDeleteRecordsResetsToLogStart(t *testing.T) {
 	}
 	end := l.waitStable(t, 0)
 	var hook resetHook
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)), rcconsumer.WithHooks(&hook),
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.WithHooks(&hook),
 		rcconsumer.BufferBytes(1), kgo.FetchMaxPartitionBytes(1))
 	col := newCollector(c)
 	col.pollUntil(t, "some records", func() bool { return col.total() >= 6 })
@@ -103,7 +103,7 @@ func TestRealNoResetOffsetFailsOnceAndStops(t *testing.T) {
 	w.batch(t, 0, 10)
 	end := l.waitStable(t, 0)
 	l.c.DeleteRecords(t, l.topic, 0, 10)
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(4)), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(4)), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
 	col := newCollector(c)
 	col.pollUntil(t, "the error", func() bool { return len(col.errs) > 0 })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -181,7 +181,7 @@ func TestRealOversizedBatchStopsPartition(t *testing.T) {
 		w.writeTxn(t, 0, commit, 2)
 		end := l.waitStable(t, 0)
 
-		c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(start)), kgo.MaxDecompressBatchBytes(100_000))
+		c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(start)), kgo.MaxDecompressBatchBytes(100_000))
 		col := newCollector(c)
 		col.pollUntil(t, "the error", func() bool { return len(col.errs) > 0 })
 		require.Equal(t, l.visible(0, false, start, big), col.records[l.topic][0], name)

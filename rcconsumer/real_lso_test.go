@@ -20,8 +20,8 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := l.writer(t, "w", kafkatest.ProducerConfig{})
 	w.begin(commit).batch(t, 0, 3)
-	reader := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)))
-	paused := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)), rcconsumer.StableOffsetInterval(500*time.Millisecond))
+	reader := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)))
+	paused := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.StableOffsetInterval(500*time.Millisecond))
 	paused.PauseFetchTopics(l.topic)
 	waiter := newConsumer(t, l.c)
 	for name, c := range map[string]*rcconsumer.Consumer{"fetching": reader, "paused": paused} {
@@ -60,7 +60,7 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 func TestRealDelayedFetchIncludesAbortedTransactions(t *testing.T) {
 	t.Parallel()
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)), kgo.FetchMinBytes(1<<20), kgo.FetchMaxWait(3*time.Second))
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), kgo.FetchMinBytes(1<<20), kgo.FetchMaxWait(3*time.Second))
 	col := newCollector(c)
 	col.requireNoRecords(t, 500*time.Millisecond) // a Fetch is in flight
 	a, b := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{})
@@ -111,7 +111,7 @@ func TestRealRecordsIterator(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	end := writeMixedLog(t, l)
 	want := l.visible(0, false, 0, end)
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)))
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)))
 	var got []logRecord
 	for r, err := range c.Records(t.Context()) {
 		require.NoError(t, err)

@@ -30,7 +30,7 @@ func TestRealPartitionsAreAddedAndRemoved(t *testing.T) {
 	c := newConsumer(t, l.c, kgo.MetadataMaxAge(300*time.Millisecond))
 	newCollector(c).requireNoRecords(t, time.Second)
 
-	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: at(10), 1: kgo.NewOffset().AtStart()}})
+	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: exactly(10), 1: kgo.NewOffset().AtStart()}})
 	col := newCollector(c)
 	for p, start := range []int64{10, 0} {
 		end := l.waitStable(t, int32(p))
@@ -45,7 +45,7 @@ func TestRealPartitionsAreAddedAndRemoved(t *testing.T) {
 	_, read := c.Position(l.topic, 0)
 	require.False(t, read)
 
-	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: at(3), 2: at(ends[2] - 8)}})
+	c.AddConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {0: exactly(3), 2: exactly(ends[2] - 8)}})
 	again := newCollector(c)
 	require.Equal(t, l.visible(0, false, 3, ends[0]), again.pollTo(t, l.topic, 0, ends[0]))
 	require.Equal(t, l.visible(2, false, ends[2]-8, ends[2]), again.pollTo(t, l.topic, 2, ends[2]))

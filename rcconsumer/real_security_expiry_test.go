@@ -51,7 +51,7 @@ func TestRealSASLReauthentication(t *testing.T) {
 	user, group := c.User(t), kafkatest.Name(t)
 	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, l.topic), kafkatest.OnGroup(kadm.OpRead, group))
 	login := listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA512()))
-	direct, directRec := newRecordedConsumer(t, c, append(login, consumeFrom(l.topic, 0, at(0)))...)
+	direct, directRec := newRecordedConsumer(t, c, append(login, consumeFrom(l.topic, 0, exactly(0)))...)
 	var callbacks rebalances
 	join := append(callbacks.opts(), kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.AutoCommitInterval(100*time.Millisecond))
 	member, memberRec := newRecordedConsumer(t, c, append(join, login...)...)
@@ -105,7 +105,7 @@ func TestRealConsumerResumesAfterLockout(t *testing.T) {
 func testDirectLockout(t *testing.T, c *kafkatest.SecuredCluster, deny func(*testing.T, kafkatest.User)) {
 	l, user := newExpectedLog(t, c.Cluster, kafkatest.TopicConfig{}), c.User(t)
 	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, l.topic))
-	consumer, rec := newRecordedConsumer(t, c, append(listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA256())), consumeFrom(l.topic, 0, at(0)))...)
+	consumer, rec := newRecordedConsumer(t, c, append(listenerOpts(c, kafkatest.Expiring, kgo.SASL(user.SHA256())), consumeFrom(l.topic, 0, exactly(0)))...)
 	col, w := newCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})
 	writeTxnPairs(t, w, 3, 0)
 	col.pollTo(t, l.topic, 0, l.waitStable(t, 0))

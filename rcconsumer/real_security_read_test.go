@@ -29,7 +29,7 @@ func TestRealConsumeWithEachAuthMethod(t *testing.T) {
 			if auth.principal != "" {
 				c.Grant(t, auth.principal, kafkatest.OnTopic(kadm.OpRead, l.topic), kafkatest.OnGroup(kadm.OpRead, group))
 			}
-			direct, rec := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, at(0)))...)
+			direct, rec := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, exactly(0)))...)
 			require.NoError(t, direct.Ping(t.Context()))
 			require.Equal(t, want, newCollector(direct).pollTo(t, l.topic, 0, end))
 			require.Zero(t, direct.Stats()[l.topic][0].Anomalies)

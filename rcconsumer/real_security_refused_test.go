@@ -95,7 +95,7 @@ const (
 // direct checks that a direct consumer keeps retrying, and that polls, Ping and
 // OnFetchError report the error.
 func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
-	consumer, rec := newRecordedConsumer(t, c, append(r.opts, consumeFrom(topic, 0, at(0)))...)
+	consumer, rec := newRecordedConsumer(t, c, append(r.opts, consumeFrom(topic, 0, exactly(0)))...)
 	pollErrs := countPollErrors(consumer, topic)
 	require.LessOrEqual(t, rec.connections(), maxDials)
 	r.checkPolls(t, consumer, pollErrs)

@@ -48,7 +48,7 @@ func (r revocation) check(t *testing.T, c *kafkatest.SecuredCluster, opts []kgo.
 	if r.grouped {
 		opts = append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.DisableAutoCommit(), kgo.HeartbeatInterval(500*time.Millisecond))
 	} else {
-		opts = append(opts, consumeFrom(l.topic, 0, at(0)))
+		opts = append(opts, consumeFrom(l.topic, 0, exactly(0)))
 	}
 	consumer, rec := newRecordedConsumer(t, c, opts...)
 	col, w := newCollector(consumer), l.writer(t, "w", kafkatest.ProducerConfig{})

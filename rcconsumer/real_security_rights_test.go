@@ -132,7 +132,7 @@ func (m missingACL) grant(t *testing.T, c *kafkatest.SecuredCluster, u kafkatest
 
 func (m missingACL) consumeOpts(group, topic string) []kgo.Opt {
 	if !m.grouped {
-		return []kgo.Opt{consumeFrom(topic, 0, at(0))}
+		return []kgo.Opt{consumeFrom(topic, 0, exactly(0))}
 	}
 	return []kgo.Opt{kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic)}
 }

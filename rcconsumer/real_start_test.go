@@ -53,7 +53,7 @@ func TestRealConsumeFromEveryOffset(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			c := newConsumer(t, l.c, append(test.opts, consumeFrom(l.topic, 0, at(end)), kgo.FetchMaxWait(10*time.Millisecond))...)
+			c := newConsumer(t, l.c, append(test.opts, consumeFrom(l.topic, 0, exactly(end)), kgo.FetchMaxWait(10*time.Millisecond))...)
 			newCollector(c).pollTo(t, l.topic, 0, end)
 			for start := range end {
 				c.SetOffsets(map[string]map[int32]kgo.EpochOffset{l.topic: {0: {Offset: start, Epoch: -1}}})
@@ -105,7 +105,7 @@ func TestRealStartOffsetsAreBoundedByLSO(t *testing.T) {
 		{"timestamp of the second record", kgo.NewOffset().AfterMilli(early + 1), 1},
 		{"timestamp in the open transaction", kgo.NewOffset().AfterMilli(middle), 5},
 		{"timestamp after the last record", kgo.NewOffset().AfterMilli(late + time.Hour.Milliseconds()), 5},
-		{"exactly the last stable offset", at(5), 5},
+		{"exactly the last stable offset", exactly(5), 5},
 	}
 	for _, test := range tests {
 		for _, f := range []txnOutcome{commit, abort} {
@@ -134,7 +134,7 @@ func TestRealReadUncommittedReachesTheHighWatermark(t *testing.T) {
 	t.Parallel() // twmb/franz-go#758: read_uncommitted must not filter aborted transactions
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := writeOpenTxnLog(t, l, abort)
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)), rcconsumer.ReadUncommitted())
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.ReadUncommitted())
 	col := newCollector(c)
 	require.Equal(t, l.visible(0, true, 0, 12), col.pollTo(t, l.topic, 0, 12))
 	pos, _ := c.Position(l.topic, 0)
@@ -153,7 +153,7 @@ func TestRealStartAboveLSODoesNotBusyLoop(t *testing.T) {
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{})
 	w := writeOpenTxnLog(t, l, commit)
 	var sent requestCounter
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(7)), kgo.WithHooks(&sent))
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(7)), kgo.WithHooks(&sent))
 	col := newCollector(c)
 	col.pollUntil(t, "the end offsets", func() bool {
 		pos, ok := c.Position(l.topic, 0)

@@ -72,7 +72,7 @@ func TestRealOpenTransactionBlocksUntilItEnds(t *testing.T) {
 			c.batch(t, 0, 3)
 
 			var sent requestCounter
-			consumer := newConsumer(t, cluster, consumeFrom(l.topic, 0, at(0)), kgo.WithHooks(&sent))
+			consumer := newConsumer(t, cluster, consumeFrom(l.topic, 0, exactly(0)), kgo.WithHooks(&sent))
 			col := newCollector(consumer)
 			col.pollTo(t, l.topic, 0, 5)
 			col.pollUntil(t, "the high watermark", func() bool {
@@ -152,7 +152,7 @@ func TestRealPositionPassesTrailingMarkers(t *testing.T) {
 		require.Equal(t, l.visible(0, false, start, end), l.read(t, 0, start, end), "from %d", start)
 	}
 
-	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, at(0)))
+	c := newConsumer(t, l.c, consumeFrom(l.topic, 0, exactly(0)))
 	col := newCollector(c)
 	require.Len(t, col.pollTo(t, l.topic, 0, end), 5)
 	pos, ok := c.Position(l.topic, 0)

@@ -30,8 +30,8 @@ func TestRealUncleanElectionReportsDataLoss(t *testing.T) {
 	require.Zero(t, write("kept", 10))
 
 	var hook resetHook
-	c := newConsumer(t, cluster, consumeFrom(topic, 0, at(0)), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
-	kgoClient := cluster.Client(t, consumeFrom(topic, 0, at(0)), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.MetadataMinAge(50*time.Millisecond))
+	c := newConsumer(t, cluster, consumeFrom(topic, 0, exactly(0)), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	kgoClient := cluster.Client(t, consumeFrom(topic, 0, exactly(0)), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.MetadataMinAge(50*time.Millisecond))
 	readNamed(t, c, "kept", 0, 10)
 	readNamed(t, kgoClient, "kept", 0, 10)
 
@@ -57,7 +57,7 @@ func TestRealUncleanElectionReportsDataLoss(t *testing.T) {
 
 	// A consumer that starts at a lost offset with its leader epoch also detects
 	// the loss.
-	late := newConsumer(t, cluster, consumeFrom(topic, 0, at(20).WithEpoch(last.LeaderEpoch)))
+	late := newConsumer(t, cluster, consumeFrom(topic, 0, exactly(20).WithEpoch(last.LeaderEpoch)))
 	require.Equal(t, lost, readAfterDataLoss(t, late, "new", 10, 15))
 
 	// The old leader rejoins and truncates its divergent records.
