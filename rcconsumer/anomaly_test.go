@@ -224,11 +224,3 @@ func TestAbortedBatchHookReceivesHeaderFields(t *testing.T) {
 		}}, hook.dropped)
 	})
 }
-
-// pollToPosition polls and discards records until the position reaches next.
-func pollToPosition(t *testing.T, c *rcconsumer.Consumer, next int64) {
-	t.Helper()
-	for position(c).Next < next {
-		require.NoError(t, poll(c, testTimeout).Err())
-	}
-}

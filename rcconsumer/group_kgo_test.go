@@ -2,10 +2,8 @@ package rcconsumer_test
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,26 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// kgoOptions is the equivalent of options for a kgo.Client.
-func (l *callbackLog) kgoOptions() []kgo.Opt {
-	note := func(kind string) func(context.Context, *kgo.Client, map[string][]int32) {
-		return func(_ context.Context, _ *kgo.Client, ids map[string][]int32) { l.add(kind, ids) }
-	}
-	return []kgo.Opt{
-		kgo.OnPartitionsAssigned(note("assigned")), kgo.OnPartitionsRevoked(note("revoked")), kgo.OnPartitionsLost(note("lost")),
-	}
-}
-
-// summary lists the kind and partition count of each call. It omits the
-// partition IDs, which depend on random member IDs.
-func (l *callbackLog) summary() string {
-	var b strings.Builder
-	for _, c := range l.all() {
-		fmt.Fprintf(&b, "%s %d; ", c.kind, len(c.ids[topic]))
-	}
-	return b.String()
-}
 
 func TestRebalanceCallbacksMatchKgo(t *testing.T) {
 	forEachBalancer(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {

@@ -3,8 +3,8 @@ package rcconsumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -217,24 +217,6 @@ func eventually(t *testing.T, desc string, condition func() bool) {
 	}
 }
 
-// resetHook records offset resets as {from, to} pairs.
-type resetHook struct {
-	mu     sync.Mutex
-	resets [][2]int64
-}
-
-func (h *resetHook) OnOffsetReset(_ string, _ int32, from, to int64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.resets = append(h.resets, [2]int64{from, to})
-}
-
-func (h *resetHook) all() [][2]int64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return slices.Clone(h.resets)
-}
-
 // noWait is the nil context, which makes a poll non-blocking.
 var noWait context.Context
 
@@ -246,4 +228,87 @@ func (env *testEnv) enableCompaction() {
 	resps, err := kadm.NewClient(cl).AlterTopicConfigs(env.t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, topic)
 	require.NoError(env.t, err)
 	require.NoError(env.t, resps[0].Err)
+}
+
+// waitForPosition waits, without polling, until the position equals next.
+func waitForPosition(t *testing.T, c *rcconsumer.Consumer, next int64) {
+	t.Helper()
+	eventually(t, "the position", func() bool { return position(c).Next == next })
+}
+
+// pollToPosition polls and discards records until the position reaches next.
+func pollToPosition(t *testing.T, c *rcconsumer.Consumer, next int64) {
+	t.Helper()
+	for position(c).Next < next {
+		require.NoError(t, poll(c, testTimeout).Err())
+	}
+}
+
+// eventuallyWithin is like eventually, with a custom timeout.
+func eventuallyWithin(t *testing.T, limit time.Duration, desc string, condition func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(limit); !condition(); time.Sleep(10 * time.Millisecond) {
+		require.True(t, time.Now().Before(deadline), "timed out after %v waiting for %s", limit, desc)
+	}
+}
+
+// poller is implemented by kgo.Client and Consumer.
+type poller interface {
+	PollFetches(context.Context) kgo.Fetches
+}
+
+func offsetsOf(records []*kgo.Record) []int64 {
+	var out []int64
+	for _, r := range records {
+		out = append(out, r.Offset)
+	}
+	return out
+}
+
+func cancelledContext() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}
+
+// values returns n record values, numbered from 0.
+func values(n int) (all []string) {
+	for i := range n {
+		all = append(all, fmt.Sprint(i))
+	}
+	return all
+}
+
+func oneSecondContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func partition0At(o kgo.Offset) map[string]map[int32]kgo.Offset {
+	return map[string]map[int32]kgo.Offset{topic: {0: o}}
+}
+
+func exactly(offset int64) kgo.Offset { return kgo.NewOffset().At(offset) }
+
+// firstPartitions assigns the first n partitions of [topic] at offset 0.
+func firstPartitions(n int32) kgo.Opt {
+	from := make(map[int32]kgo.Offset)
+	for i := range n {
+		from[i] = kgo.NewOffset().At(0)
+	}
+	return kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: from})
+}
+
+var fastMetadata = []kgo.Opt{kgo.MetadataMaxAge(2 * time.Second), kgo.MetadataMinAge(time.Second)}
+
+// collectRecords polls until it has n records, and ignores errors.
+func collectRecords(t *testing.T, c poller, n int) (rs []*kgo.Record) {
+	t.Helper()
+	eventually(t, "the records", func() bool {
+		rs = append(rs, poll(c, time.Second).Records()...)
+		return len(rs) >= n
+	})
+	require.Len(t, rs, n)
+	return rs
 }

@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -135,5 +136,80 @@ func TestOldestUnreadEdgeCases(t *testing.T) {
 			eventually(t, "the consumer to catch up", func() bool { return len(c.Lag()) == 1 && lagOf(c).CaughtUp() })
 			require.Zero(t, lagOf(c).OldestUnread)
 		})
+	})
+}
+
+// Sources: Kafka's FetcherTest testReadCommittedLagMetric, KAFKA-7535.
+func TestReadableLagEndsAtLSO(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0)
+		stub.hw = 9
+		for _, uncommitted := range []bool{false, true} {
+			opts := []kgo.Opt{startAt(0)}
+			if uncommitted {
+				opts = append(opts, rcconsumer.ReadUncommitted())
+			}
+			c := env.consumer(opts...)
+			env.update(func() { stub.log, stub.lso, stub.hw = batchtest.Log{batchtest.Data(0, 3)}, 4, 9 })
+			require.Equal(t, offsetRange(0, 3), readOffsets(t, c, 4))
+			env.update(func() { stub.lso = 7 })
+			eventually(t, "the new end offset", func() bool { return position(c).LastStableOffset == 7 })
+			p := position(c)
+			want := []int64{3, 2}
+			if uncommitted {
+				want = []int64{5, 2}
+			}
+			require.Equal(t, want, []int64{p.ReadableLag(), p.HeldBack()})
+		}
+	})
+}
+
+// An unclean election can lose a transaction marker, which is never rewritten.
+// The consumer then stays at the LSO and reports how long it has been stuck.
+// Source: KAFKA-20716.
+func TestStuckLSOIsReportedWithAge(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(1), batchtest.Data(2, 2))
+		env.update(func() { stub.lso = 1 })
+		c := env.consumer(startAt(0), rcconsumer.ReturnOnProgress())
+		require.Equal(t, []int64{0}, readOffsets(t, c, 1))
+		eventually(t, "the consumer to catch up", func() bool { return position(c).CaughtUp() })
+		for poll(c, time.Second) == nil { // drain pending progress notifications
+			continue
+		}
+		requireEmptyPoll(t, c, time.Hour)
+		l := lagOf(c)
+		require.Equal(t, []int64{1, 1, 3}, []int64{l.Next, l.LastStableOffset, l.HighWatermark})
+		require.Zero(t, l.ReadableLag())
+		require.Zero(t, l.OldestUnread, "no readable record is pending")
+		require.Equal(t, int64(2), l.HeldBack())
+		require.InDelta(t, time.Hour.Seconds(), time.Since(l.StableSince).Seconds(), 5)
+		require.Less(t, time.Since(l.UpdatedAt), 5*time.Second)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.ErrorContains(t, c.WaitStable(ctx, targets(3)), "topic t partition 0: last stable offset 1, target 3")
+	})
+}
+
+// A delayed Produce request can open a transaction that only an administrator
+// can abort. Sources: KAFKA-14884, KAFKA-18957.
+func TestHangingTransactionBlocksUntilAborted(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 0).Txn(1), batchtest.Abort(1, 1), batchtest.Data(2, 2).Txn(1), batchtest.Data(3, 99), batchtest.Abort(100, 1))
+		env.update(func() { stub.lso, stub.hw, stub.aborted = 2, 100, batchtest.Aborted(1, 0) })
+		c := env.consumer(startAt(0))
+		waitForPosition(t, c, 2)
+		requireEmptyPoll(t, c, 10*time.Minute)
+		require.Equal(t, int64(98), position(c).HeldBack())
+		since := position(c).StableSince
+		require.Greater(t, time.Since(since), 9*time.Minute)
+		done := startWaitStable(c, t.Context(), targets(101))
+		env.update(func() { stub.lso, stub.hw, stub.aborted = 101, 101, batchtest.Aborted(1, 2) })
+		require.Equal(t, offsetRange(3, 99), readOffsets(t, c, 97))
+		require.NoError(t, waitResult(t, done, time.Second))
+		waitForPosition(t, c, 101)
+		require.Zero(t, position(c).HeldBack())
+		require.True(t, position(c).StableSince.After(since))
 	})
 }

@@ -3,6 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -198,137 +200,6 @@ func TestErrorIsReturnedAfterPrecedingRecords(t *testing.T) {
 	})
 }
 
-func TestPauseAndResume(t *testing.T) {
-	pauses := map[string][2]func(*rcconsumer.Consumer){
-		"topic": {
-			func(c *rcconsumer.Consumer) { c.PauseFetchTopics(topic) },
-			func(c *rcconsumer.Consumer) { c.ResumeFetchTopics(topic) },
-		},
-		"partition": {
-			func(c *rcconsumer.Consumer) { c.PauseFetchPartitions(map[string][]int32{topic: {0}}) },
-			func(c *rcconsumer.Consumer) { c.ResumeFetchPartitions(map[string][]int32{topic: {0}}) },
-		},
-	}
-	for name, p := range pauses {
-		pause, resume := p[0], p[1]
-		t.Run(name, func(t *testing.T) {
-			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-				env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19))
-				c := env.consumer(startAt(0))
-				require.Equal(t, offsetRange(0, 2), offsets(c.PollRecords(t.Context(), 3)))
-				pause(c)
-				requireEmptyPoll(t, c, 10*time.Second)
-				require.Zero(t, env.fetchesDuring(10*time.Second))
-				resume(c)
-				require.Equal(t, offsetRange(3, 19), readOffsets(t, c, 17))
-				pause(c)
-				seek(c, 15)
-				requireEmptyPoll(t, c, 5*time.Second)
-				resume(c)
-				require.Equal(t, offsetRange(15, 19), readOffsets(t, c, 5))
-			})
-		})
-	}
-}
-
-func TestTopicAndPartitionPausesAreIndependent(t *testing.T) {
-	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9))
-		env.stub(1, batchtest.Data(0, 4))
-		c := env.consumer(kgo.ConsumeTopics(topic))
-		require.Equal(t, []string{"later", topic}, c.PauseFetchTopics(topic, "later"))
-		require.Equal(t, map[string][]int32{topic: {0}, "later": {}}, c.PauseFetchPartitions(map[string][]int32{topic: {0}}))
-		requireEmptyPoll(t, c, 5*time.Second)
-		c.ResumeFetchTopics(topic)
-		require.Equal(t, []string{"later"}, c.PauseFetchTopics())
-		for _, r := range read(t, c, 5) {
-			require.Equal(t, int32(1), r.Partition)
-		}
-		requireEmptyPoll(t, c, 5*time.Second)
-		c.ResumeFetchPartitions(map[string][]int32{topic: {0}})
-		require.Equal(t, offsetRange(0, 9), readOffsets(t, c, 10))
-		require.Equal(t, map[string][]int32{"later": {}}, c.PauseFetchPartitions(nil))
-	})
-}
-
-func TestPausedPartitionErrorIsReturnedAfterResume(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		stub := env.stub(0, singleRecordBatches(0, 9)...)
-		c := env.consumer(startAt(0), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
-		readOffsets(t, c, 10)
-		env.update(func() { stub.lso, stub.hw, stub.log = 5, 5, stub.log[:5] })
-		eventually(t, "the loss to be detected", func() bool { return position(c).HighWatermark == 5 })
-		c.PauseFetchTopics(topic)
-		requireEmptyPoll(t, c, 5*time.Second)
-		c.ResumeFetchTopics(topic)
-		require.ErrorIs(t, pollError(t, c).Err, kerr.OffsetOutOfRange)
-	})
-}
-
-// countingHook tallies calls of kgo's hooks.
-type countingHook struct {
-	mu                                    sync.Mutex
-	buffered, unbuffered, polled, started int
-	created, closed                       []*kgo.Client
-	written                               map[int16]int
-}
-
-func (h *countingHook) locked(fn func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	fn()
-}
-
-func (h *countingHook) OnFetchRecordBuffered(*kgo.Record) { h.locked(func() { h.buffered++ }) }
-func (h *countingHook) OnFetchRecordUnbuffered(_ *kgo.Record, polled bool) {
-	h.locked(func() {
-		h.unbuffered++
-		if polled {
-			h.polled++
-		}
-	})
-}
-
-func (h *countingHook) OnPollStart(context.Context) { h.locked(func() { h.started++ }) }
-func (h *countingHook) OnNewClient(cl *kgo.Client) {
-	h.locked(func() { h.created = append(h.created, cl) })
-}
-
-func (h *countingHook) OnClientClosed(cl *kgo.Client) {
-	h.locked(func() { h.closed = append(h.closed, cl) })
-}
-
-func (h *countingHook) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
-	h.locked(func() { h.written[key]++ })
-}
-
-func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
-	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
-		env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Txn(1), batchtest.Abort(20, 1), batchtest.Data(21, 29)).aborted = batchtest.Aborted(1, 10)
-		hook := countingHook{written: make(map[int16]int)}
-		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
-		require.Len(t, offsets(c.PollRecords(t.Context(), 3)), 3)
-		seek(c, 0) // discards seven decoded records
-		require.Len(t, read(t, c, 19), 19)
-		require.Len(t, offsets(poll(c, time.Second)), 0)
-		seek(c, 0)
-		require.Len(t, offsets(c.PollRecords(t.Context(), 4)), 4)
-		c.PauseFetchTopics(topic) // keeps the decoded records
-		c.ResumeFetchTopics(topic)
-		require.Len(t, offsets(c.PollRecords(t.Context(), 1)), 1)
-		c.Close()
-		eventually(t, "every buffered record to be unbuffered", func() bool {
-			hook.mu.Lock()
-			defer hook.mu.Unlock()
-			return hook.buffered == hook.unbuffered
-		})
-		hook.mu.Lock()
-		defer hook.mu.Unlock()
-		require.Equal(t, 3+19+4+1, hook.polled)
-		require.Equal(t, hook.buffered, hook.polled+7+5)
-	})
-}
-
 func TestTopicErrorsDoNotAccumulate(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		denied := kmsg.NewMetadataResponseTopic()
@@ -365,4 +236,71 @@ func TestPollLimitsDecodedBytes(t *testing.T) {
 		require.Equal(t, []int64{0, 1}, offsets(poll(c, testTimeout)))
 		require.Equal(t, []int64{2, 3}, offsets(poll(c, testTimeout)))
 	})
+}
+
+// slowCodec delays decompression, so that responses arrive while a poll decodes.
+type slowCodec struct{}
+
+func (slowCodec) Decompress(b []byte, c kgo.CompressionCodecType) ([]byte, error) {
+	time.Sleep(2 * time.Second) // fake clock
+	return kgo.DefaultDecompressor().Decompress(b, c)
+}
+
+func TestPollDoesNotMixPartitionRecordsAndError(t *testing.T) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 2).Codec(batchtest.Gzip), batchtest.Data(3, 5).Flip(30))
+		stub.maxBatches = 1
+		env.stub(1, batchtest.Data(0, 2).Codec(batchtest.Gzip))
+		c := env.consumer(firstPartitions(2), kgo.WithDecompressor(slowCodec{}))
+		for failures := 0; failures == 0; {
+			for _, fetch := range poll(c, testTimeout) {
+				seen := make(map[int32]int)
+				for _, p := range fetch.Topics[0].Partitions {
+					seen[p.Partition]++
+					if p.Err != nil {
+						failures++
+						require.Empty(t, p.Records)
+					}
+				}
+				for partition, n := range seen {
+					require.Equal(t, 1, n, "partition %d", partition)
+				}
+			}
+		}
+	})
+}
+
+// BenchmarkPollOneRecord shows whether the cost of a poll depends on the number
+// of partitions with buffered records.
+func BenchmarkPollOneRecord(b *testing.B) {
+	const records = 200_000
+	for _, partitions := range []int32{10, 2000} {
+		cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, topic))
+		require.NoError(b, err)
+		b.Cleanup(cluster.Close)
+		seeds := kgo.SeedBrokers(cluster.ListenAddrs()...)
+		producer, err := kgo.NewClient(seeds, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		require.NoError(b, err)
+		for i := range int32(records) {
+			producer.Produce(b.Context(), &kgo.Record{Topic: topic, Partition: i / (records / partitions)}, nil)
+		}
+		require.NoError(b, producer.Flush(b.Context()))
+		producer.Close()
+		for name, open := range map[string]func(...kgo.Opt) (directClient, error){
+			"kgo":  func(opts ...kgo.Opt) (directClient, error) { return kgo.NewClient(opts...) },
+			"ours": func(opts ...kgo.Opt) (directClient, error) { return rcconsumer.New(opts...) },
+		} {
+			b.Run(fmt.Sprintf("partitions=%d/client=%s", partitions, name), func(b *testing.B) {
+				for b.Loop() {
+					c, err := open(seeds, kgo.ConsumeTopics(topic))
+					require.NoError(b, err)
+					for n := 0; n < records; {
+						n += c.PollRecords(b.Context(), 1).NumRecords()
+					}
+					c.Close()
+				}
+				b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/records, "ns/poll")
+			})
+		}
+	}
 }

@@ -77,3 +77,21 @@ func TestPoolCallsMatchKgo(t *testing.T) {
 		}
 	}
 }
+
+type recordPool struct{ out atomic.Int32 }
+
+func (p *recordPool) GetRecords(n int) []kgo.Record { p.out.Add(1); return make([]kgo.Record, n) }
+
+func (p *recordPool) PutRecords([]kgo.Record) { p.out.Add(-1) }
+
+func TestDiscardedRecordsReturnToTheirPool(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9))
+		var pool recordPool
+		c := env.consumer(startAt(0), kgo.WithPools(&pool))
+		c.PollRecords(t.Context(), 3).EachRecord((*kgo.Record).Recycle)
+		require.EqualValues(t, 1, pool.out.Load())
+		seek(c, 10)
+		require.Zero(t, pool.out.Load())
+	})
+}

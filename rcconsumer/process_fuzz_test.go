@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"math/rand/v2"
 	"runtime"
@@ -167,6 +168,212 @@ func afterOverwrite(b []byte, aliased bool) []byte {
 		for i := range out {
 			out[i] ^= 0xff
 		}
+	}
+	return out
+}
+
+// responseGenerator derives a Fetch response from fuzz input. Once the input is
+// exhausted, it reads zeros.
+type responseGenerator struct{ b []byte }
+
+func (g *responseGenerator) next(n int) int {
+	if len(g.b) == 0 {
+		return 0
+	}
+	v := int(g.b[0]) % n
+	g.b = g.b[1:]
+	return v
+}
+
+// rare returns true for one input byte in 16, and false once the input is
+// exhausted.
+func (g *responseGenerator) rare() bool { return g.next(16) == 15 }
+
+// response builds a log from several producers and its aborted transactions, and
+// occasionally corrupts either.
+func (g *responseGenerator) response() *kmsg.FetchResponseTopicPartition {
+	var (
+		log    batchtest.Log
+		list   []int64
+		offset int64
+		began  = map[int64]int64{} // open transactions by producer ID
+	)
+	for len(g.b) > 0 && len(log) < 24 {
+		if g.rare() {
+			offset += int64(g.next(5)) // offset gap
+		}
+		producer := int64(1 + g.next(3))
+		last := offset + int64(g.next(4))
+		var e batchtest.Entry
+		switch g.next(12) {
+		case 0, 1, 2, 3:
+			if _, open := began[producer]; !open {
+				began[producer] = offset
+			}
+			e = g.maybeCorrupt(g.data(offset, last).Txn(producer))
+		case 4:
+			e = g.maybeCorrupt(g.data(offset, last))
+		case 5:
+			e = g.maybeCorrupt(g.data(offset, last).Idempotent(producer))
+		case 6, 7:
+			last = offset
+			e = g.maybeCorrupt(batchtest.Abort(offset, producer))
+			if first, open := began[producer]; open || g.rare() {
+				list = append(list, g.abortedTxns(producer, first)...)
+			}
+			delete(began, producer)
+		case 8:
+			last = offset
+			e = g.maybeCorrupt(batchtest.Commit(offset, producer))
+			delete(began, producer)
+		case 9:
+			e = batchtest.Empty(offset, last).Txn(producer)
+		case 10:
+			last = offset
+			e = g.control(offset, producer)
+		case 11:
+			e = g.legacyMessage(offset, last)
+		}
+		log, offset = append(log, e), last+1
+	}
+	for p, first := range map[int64]int64{1: 0, 2: 1} { // transactions whose marker is beyond the response
+		if at, open := began[p]; open && g.rare() {
+			list = append(list, p, at+first)
+		}
+	}
+	return log.Partition(batchtest.Aborted(list...))
+}
+
+// abortedTxns returns the (producer ID, first offset) pair of an aborted
+// transaction. Occasionally the pair is missing, duplicated or shifted.
+func (g *responseGenerator) abortedTxns(producer, first int64) []int64 {
+	if !g.rare() {
+		return []int64{producer, first}
+	}
+	switch g.next(4) {
+	case 0:
+		return nil
+	case 1:
+		return []int64{producer, first, producer, first}
+	case 2:
+		return []int64{producer, first + int64(g.next(4))}
+	default:
+		return []int64{producer, max(0, first-int64(g.next(4))), producer, first}
+	}
+}
+
+func (g *responseGenerator) data(base, last int64) batchtest.Batch {
+	b := batchtest.Data(base, last)
+	if c := g.next(24); c < len(batchtest.Codecs()) {
+		b = b.Codec(batchtest.Codecs()[c])
+	}
+	switch g.next(16) {
+	case 11:
+		b = b.Each(func(r batchtest.Record) batchtest.Record {
+			r.Headers = []kmsg.Header{{Key: "a", Value: []byte("x")}, {Key: "", Value: nil}}
+			return r
+		})
+	case 12:
+		b = b.LogAppendTime(batchtest.BaseTime + 7)
+	case 13:
+		b = b.DeleteHorizon(batchtest.BaseTime - 7)
+	case 14:
+		b = b.Keep(base + int64(g.next(4)))
+	case 15:
+		b = b.LeaderEpoch(int32(g.next(4)) - 1)
+	}
+	return b
+}
+
+func (g *responseGenerator) control(offset, producer int64) batchtest.Batch {
+	switch g.next(6) {
+	case 0:
+		return batchtest.EmptyControl(offset, producer)
+	case 1:
+		return batchtest.ControlBatch(offset, producer, nil, nil)
+	case 2:
+		return batchtest.ControlBatch(offset, producer, []byte{0, 0, 0}, nil)
+	case 3:
+		return batchtest.Abort(offset, producer).Codec(batchtest.Gzip)
+	default:
+		return batchtest.Marker(offset, producer, int16(g.next(8)), 3)
+	}
+}
+
+func (g *responseGenerator) legacyMessage(base, last int64) batchtest.Message {
+	m := batchtest.MessageV1(base, last).Codec(batchtest.Gzip)
+	switch g.next(4) {
+	case 0:
+		m = batchtest.MessageV0(base, last).Codec(batchtest.Snappy)
+	case 1:
+		m = m.Flip(-1)
+	}
+	return m
+}
+
+// maybeCorrupt returns b, corrupted in one case out of 16.
+func (g *responseGenerator) maybeCorrupt(b batchtest.Batch) batchtest.Entry {
+	if !g.rare() {
+		return b
+	}
+	raw := b.Bytes()
+	switch g.next(10) {
+	case 0:
+		return b.ClaimCount(int32(g.next(256)) << g.next(24))
+	case 1:
+		return b.ClaimLastOffsetDelta(int32(g.next(8)) - 2)
+	case 2:
+		return batchtest.Raw(batchtest.Set(raw, 8, byte(g.next(256)), byte(g.next(256)), byte(g.next(256)), byte(g.next(256))))
+	case 3:
+		return b.ClaimMagic(int8(g.next(5)) - 1)
+	case 4:
+		return batchtest.Raw(batchtest.Cut(raw, 1+g.next(90)))
+	case 5:
+		return b.Trailing(1)
+	case 6:
+		return batchtest.Raw(batchtest.Flip(raw, g.next(len(raw))))
+	case 7:
+		return batchtest.Raw(batchtest.FixCRC(batchtest.Flip(raw, 17+g.next(len(raw)-17))))
+	case 8:
+		return batchtest.Raw(batchtest.FixCRC(batchtest.Set(raw, 21+g.next(len(raw)-21), byte(g.next(256)))))
+	default:
+		return batchtest.Raw(batchtest.FixCRC(batchtest.Set(raw, 21, 0, byte(g.next(256)))))
+	}
+}
+
+// decodeAborted decodes pairs of varints as aborted transactions.
+func decodeAborted(b []byte) []kmsg.FetchResponseTopicPartitionAbortedTransaction {
+	var numbers []int64
+	for len(b) > 0 {
+		v, n := binary.Varint(b)
+		if n <= 0 {
+			break
+		}
+		numbers, b = append(numbers, v), b[n:]
+	}
+	return batchtest.Aborted(numbers[:len(numbers)&^1]...)
+}
+
+// encodeAborted is the inverse of decodeAborted.
+func encodeAborted(list []kmsg.FetchResponseTopicPartitionAbortedTransaction) []byte {
+	var b []byte
+	for _, a := range list {
+		b = binary.AppendVarint(binary.AppendVarint(b, a.ProducerID), a.FirstOffset)
+	}
+	return b
+}
+
+// fixedCRCs recomputes the CRC of each batch that it can delimit, so that
+// mutated bytes reach the decoder.
+func fixedCRCs(records []byte) []byte {
+	out := append([]byte(nil), records...)
+	for rest := out; len(rest) >= 61; {
+		size := int64(12) + int64(int32(binary.BigEndian.Uint32(rest[8:])))
+		if size < 61 || size > int64(len(rest)) || rest[16] > 2 {
+			break
+		}
+		copy(rest, batchtest.FixCRC(rest[:size:size]))
+		rest = rest[size:]
 	}
 	return out
 }

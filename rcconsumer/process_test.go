@@ -23,14 +23,6 @@ func loadScenarios(t testing.TB) []batchtest.Scenario {
 	return all
 }
 
-func offsetsOf(records []*kgo.Record) []int64 {
-	var out []int64
-	for _, r := range records {
-		out = append(out, r.Offset)
-	}
-	return out
-}
-
 // Each scenario file runs at both isolation levels.
 func TestProcessFetchPartitionScenarios(t *testing.T) {
 	for _, s := range loadScenarios(t) {

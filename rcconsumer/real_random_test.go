@@ -101,14 +101,6 @@ var randomCodecs = []kgo.CompressionCodec{
 	kgo.NoCompression(), kgo.NoCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(), kgo.SnappyCompression(), kgo.GzipCompression(),
 }
 
-// drain polls until every partition reaches its expected end offset.
-func (col *collector) drain(t *testing.T, l *expectedLog, partitions int32) {
-	t.Helper()
-	for p := range partitions {
-		col.pollTo(t, l.topic, p, l.end(p))
-	}
-}
-
 func TestRealRandomLoadMatchesExpectedLog(t *testing.T) {
 	const partitions, transactional, nonTransactional = 4, 12, 2
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Partitions: partitions})

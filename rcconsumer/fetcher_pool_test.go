@@ -1,0 +1,175 @@
+package rcconsumer_test
+
+import (
+	"errors"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// fetcherCount returns the number of fetcher goroutines in the current synctest
+// bubble.
+func fetcherCount() (n int) {
+	synctest.Wait()
+	own := make([]byte, 200)
+	own = own[:runtime.Stack(own, false)]
+	bubble := regexp.MustCompile(`synctest bubble \d+`).FindString(string(own))
+	all := make([]byte, 64<<10)
+	for size := runtime.Stack(all, true); size == len(all); size = runtime.Stack(all, true) {
+		all = make([]byte, 2*size)
+	}
+	for _, g := range strings.Split(string(all), "\n\n") {
+		head, frames, _ := strings.Cut(g, "\n")
+		if strings.Contains(head, bubble+"]") && strings.Contains(frames, "rcconsumer.(*broker).run(") {
+			n++
+		}
+	}
+	return n
+}
+
+// topology controls Metadata responses. It holds the leader and leader epoch of
+// partition 0, and the ID of a broker to omit.
+type topology struct{ leader, epoch, removed atomic.Int32 }
+
+func (env *testEnv) stubTopology() *topology {
+	var c topology
+	c.epoch.Store(3)
+	c.removed.Store(-1)
+	env.stubMetadata(func(req *kmsg.MetadataRequest, _ int) *kmsg.MetadataResponse {
+		resp := env.metadataResponse(req, env.topicID, [2]int32{c.leader.Load(), c.epoch.Load()})
+		for i, b := range resp.Brokers {
+			if b.NodeID == c.removed.Load() {
+				resp.Brokers = append(resp.Brokers[:i], resp.Brokers[i+1:]...)
+				break
+			}
+		}
+		return resp
+	})
+	return &c
+}
+
+func (c *topology) moveLeader(leader int32) {
+	c.epoch.Add(1)
+	c.leader.Store(leader)
+}
+
+func TestFetcherStopsWhenBrokerIsRemoved(t *testing.T) {
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		topo := env.stubTopology()
+		stub := env.stub(0, singleRecordBatches(0, 4)...)
+		c := env.consumer(append(fastMetadata, startAt(0))...)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		require.Equal(t, 1, fetcherCount())
+
+		topo.moveLeader(1)
+		eventually(t, "the new leader", func() bool { return len(env.fetchesAt(stub, 1)) > 0 })
+		require.Equal(t, 2, fetcherCount(), "the old leader keeps its fetcher while it is in the cluster")
+		topo.removed.Store(0)
+		eventuallyWithin(t, testTimeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+
+		before := len(env.fetchesAt(stub, 0))
+		topo.removed.Store(-1)
+		topo.moveLeader(0)
+		eventually(t, "a fetch from the old leader", func() bool { return len(env.fetchesAt(stub, 0)) > before })
+		require.Equal(t, 2, fetcherCount())
+		env.appendLog(stub, singleRecordBatches(10, 14)...)
+		require.Equal(t, offsetRange(10, 14), readOffsets(t, c, 5))
+	})
+}
+
+// Stale metadata can omit a live broker.
+func TestFetcherSurvivesLeaderMissingFromMetadata(t *testing.T) {
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		topo := env.stubTopology()
+		stub := env.stub(0, singleRecordBatches(0, 4)...)
+		c := env.consumer(append(fastMetadata, startAt(0))...)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		topo.removed.Store(0)
+		time.Sleep(10 * time.Second)
+		require.Equal(t, 1, fetcherCount())
+		topo.removed.Store(-1)
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+	})
+}
+
+func TestFetchersDoNotLeakDuringLeaderChanges(t *testing.T) {
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		topo := env.stubTopology()
+		stub := env.stub(0)
+		c := env.consumer(append(fastMetadata, startAt(0))...)
+		for o := range int64(60) {
+			switch topo.removed.Store(int32(o+1) % 3); {
+			case o%2 == 0:
+				topo.moveLeader(int32(o) % 3)
+			case o%5 == 0:
+				topo.removed.Store(-1)
+			}
+			env.appendLog(stub, singleRecordBatches(o, o)...)
+			require.Equal(t, offsetRange(o, o), readIgnoringErrors(t, c, 1))
+			time.Sleep(time.Duration(o) * 50 * time.Millisecond)
+			require.LessOrEqual(t, fetcherCount(), 3)
+		}
+	})
+}
+
+func TestResponseFromRemovedBrokerIsIgnored(t *testing.T) {
+	withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+		topo := env.stubTopology()
+		stub := env.stub(0, singleRecordBatches(0, 4)...)
+		c := env.consumer(append(fastMetadata, startAt(0))...)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+		env.update(func() { env.hangFetch[0] = true })
+		env.appendLog(stub, singleRecordBatches(5, 9)...)
+		eventually(t, "a hanging fetch", env.fetchInFlight)
+		topo.moveLeader(1)
+		topo.removed.Store(0)
+		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+		eventuallyWithin(t, testTimeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })
+		env.update(func() { env.hangFetch[0] = false })
+		requireEmptyPoll(t, c, 20*time.Second)
+		require.Equal(t, int64(10), position(c).Next)
+	})
+}
+
+// A suspended broker process keeps its connections open but never responds.
+func TestFailoverFromUnresponsiveLeader(t *testing.T) {
+	for name, hangMetadata := range map[string]bool{"Fetch hangs": false, "Fetch and Metadata hang": true} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 3, 1, func(t *testing.T, env *testEnv) {
+				var stopped atomic.Bool
+				env.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
+					env.KeepControl()
+					if !hangMetadata || !stopped.Load() || env.CurrentNode() != 0 {
+						return nil, nil, false
+					}
+					env.SleepControl(func() { <-env.done })
+					return nil, errors.New("test finished"), true
+				})
+				f := env.stub(0, singleRecordBatches(0, 4)...)
+				c := env.consumer(startAt(0))
+				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+				env.update(func() { env.hangFetch[0] = true })
+				stopped.Store(true)
+				require.NoError(t, env.MoveTopicPartition(topic, 0, 1))
+				env.appendLog(f, singleRecordBatches(5, 9)...)
+				began := time.Now()
+				require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
+				limit := 2 * time.Second
+				if hangMetadata { // the Metadata request may go to the suspended broker
+					limit += 2100 * time.Millisecond
+				}
+				require.LessOrEqual(t, time.Since(began), limit)
+			})
+		})
+	}
+}

@@ -1,0 +1,359 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer"
+)
+
+// produceNumbers produces the values first to last round-robin to n partitions.
+// Every fourth value is transactional. It also produces aborted records,
+// prefixed with "x".
+func (env *testEnv) produceNumbers(n int32, first, last int) {
+	for i := first; i <= last; i++ {
+		p, v := int32(i)%n, fmt.Sprint(i)
+		switch i % 4 {
+		case 0:
+			env.beginTxn(topic, p, v)(true)
+		case 1:
+			env.beginTxn(topic, p, "x"+v)(false)
+			env.produce(topic, p, v)
+		default:
+			env.produce(topic, p, v)
+		}
+	}
+}
+
+// commitPolled commits the polled records, like a poll loop with manual commits.
+func commitPolled(m *member, _ kgo.Fetches) { _ = m.CommitUncommittedOffsets(m.t.Context()) }
+
+// requireNoDuplicates requires that no record was consumed twice. This holds for
+// members that commit before they allow a rebalance.
+func requireNoDuplicates(t *testing.T, members ...*member) {
+	t.Helper()
+	seen := make(map[string]bool)
+	for i, m := range members {
+		for _, r := range m.consumed() {
+			at := fmt.Sprintf("%s@%d", r.key, r.offset)
+			require.False(t, seen[at], "member %d read %s again", i, at)
+			seen[at] = true
+		}
+	}
+}
+
+func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
+	forEachBalancerWithCommits(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		opts = append(opts, kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
+		a := env.join(commitPolled, opts...)
+		env.produceNumbers(4, 1, 40)
+		requireConsumed(t, numbers(1, 40), a)
+		b := env.join(commitPolled, opts...)
+		waitForBalance(t, 4, a.Consumer, b.Consumer)
+		env.produceNumbers(4, 41, 60)
+		c := env.join(commitPolled, opts...)
+		env.produceNumbers(4, 61, 80)
+		requireConsumed(t, numbers(1, 80), a, b, c)
+		waitForBalance(t, 4, a.Consumer, b.Consumer, c.Consumer)
+		a.leave()
+		env.produceNumbers(4, 81, 100)
+		requireConsumed(t, numbers(1, 100), a, b, c)
+		waitForBalance(t, 4, b.Consumer, c.Consumer)
+		b.leave()
+		env.produceNumbers(4, 101, 110)
+		requireConsumed(t, numbers(1, 110), a, b, c)
+		requireNoDuplicates(t, a, b, c)
+		for p := range int32(4) {
+			eventually(t, "the commits", func() bool { return env.committed(p) == env.PartitionInfo(topic, p).HighWatermark })
+		}
+		for _, m := range []*member{a, b, c} {
+			require.Empty(t, m.pollErrors())
+		}
+	})
+}
+
+// With auto-commit and without BlockRebalanceOnPoll, a crash still loses no
+// records.
+func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
+	forEachBalancer(t, 3, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		opts = append(opts, kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(3*time.Second))
+		env.SetGroupConfigs("g", map[string]string{"consumer.session.timeout.ms": "6000"})
+		net := &killableNet{dial: env.net.DialContext}
+		a := env.join(nil, append(opts, kgo.Dialer(net.DialContext), kgo.RetryTimeout(time.Second))...)
+		env.produceNumbers(3, 1, 30)
+		requireConsumed(t, numbers(1, 30), a)
+		time.Sleep(11 * time.Second) // two auto-commits
+		at := make(map[string]int64)
+		for p := range int32(3) {
+			at[fmt.Sprintf("%s/%d", topic, p)] = env.committed(p)
+			require.Equal(t, env.PartitionInfo(topic, p).HighWatermark, env.committed(p))
+		}
+		env.produceNumbers(3, 31, 45)
+		requireConsumed(t, numbers(1, 45), a)
+		net.kill()
+		a.stopPolling()
+		b := env.join(nil, opts...)
+		requireConsumed(t, numbers(31, 45), b)
+		for _, r := range b.consumed() {
+			require.GreaterOrEqual(t, r.offset, at[r.key])
+		}
+	}, "range", "sticky", "KIP-848")
+}
+
+// killableNet is a dialer whose connections can be permanently closed.
+type killableNet struct {
+	dial func(context.Context, string, string) (net.Conn, error)
+
+	mu    sync.Mutex
+	dead  bool
+	conns []net.Conn
+}
+
+func (n *killableNet) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.dead {
+		return nil, &net.OpError{Op: "dial", Err: errors.New("cut")}
+	}
+	conn, err := n.dial(ctx, network, addr)
+	if err == nil {
+		n.conns = append(n.conns, conn)
+	}
+	return conn, err
+}
+
+func (n *killableNet) kill() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.dead = true
+	for _, c := range n.conns {
+		_ = c.Close()
+	}
+}
+
+func TestRegexGroupConsumesNewTopic(t *testing.T) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^t.*"), kgo.ConsumeExcludeTopics("^t-no"), kgo.MetadataMaxAge(2*time.Second))
+		a, b := env.join(nil, opts...), env.join(nil, opts...)
+		env.produce(topic, 0, "1")
+		requireConsumed(t, []string{"1"}, a, b)
+		require.NoError(t, env.CreateTopic("t-later", 2, nil))
+		require.NoError(t, env.CreateTopic("t-no", 1, nil))
+		env.produce("t-no", 0, "never")
+		env.beginTxn("t-later", 0, "2")(true)
+		env.produce("t-later", 1, "3")
+		requireConsumed(t, numbers(1, 3), a, b)
+		waitForBalance(t, 3, a.Consumer, b.Consumer)
+	})
+}
+
+// Source: KIP-345.
+func TestStaticMemberRejoinsWithoutRebalance(t *testing.T) {
+	forEachBalancer(t, 4, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		var log callbackLog
+		other := env.join(nil, append(append(opts, log.options()...), kgo.InstanceID("stays"))...)
+		waitForBalance(t, 4, other.Consumer)
+		restartOpts := append(opts, kgo.InstanceID("returns")) // joins only once, so its metadata is the same after the restart
+		before := env.join(nil, restartOpts...)
+		waitForBalance(t, 4, other.Consumer, before.Consumer)
+		env.produceNumbers(4, 1, 20)
+		requireConsumed(t, numbers(1, 20), other, before)
+		own := assignment(before.Consumer)
+		time.Sleep(11 * time.Second) // wait for auto-commit
+		calls := len(log.all())
+		before.leave()
+		after := env.join(nil, restartOpts...)
+		eventually(t, "the static member to rejoin", func() bool { return len(assignment(after.Consumer)) > 0 })
+		require.Equal(t, own, assignment(after.Consumer))
+		env.produceNumbers(4, 21, 40)
+		requireConsumed(t, numbers(1, 40), other, before, after)
+		requireNoDuplicates(t, other, before, after)
+		require.Len(t, log.all(), calls)
+	})
+}
+
+// ownershipTracker tracks the owner of each partition from its assignment to the
+// end of its revocation.
+type ownershipTracker struct {
+	mu         sync.Mutex
+	owners     map[string]string
+	violations []string
+}
+
+func (o *ownershipTracker) options(name string) []kgo.Opt {
+	return []kgo.Opt{
+		rcconsumer.OnPartitionsAssigned(o.callback(name, true)),
+		rcconsumer.OnPartitionsRevoked(o.callback(name, false)),
+	}
+}
+
+func (o *ownershipTracker) callback(name string, assigned bool) func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+	return func(ctx context.Context, c *rcconsumer.Consumer, ids map[string][]int32) {
+		if !assigned {
+			_ = c.CommitUncommittedOffsets(ctx)
+			time.Sleep(50 * time.Millisecond)
+		}
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		for topic, ps := range ids {
+			for _, p := range ps {
+				k := fmt.Sprintf("%s/%d", topic, p)
+				switch owner := o.owners[k]; {
+				case assigned && owner != "":
+					o.violations = append(o.violations, fmt.Sprintf("%s was assigned %s, which %s still owns", name, k, owner))
+				case assigned:
+					o.owners[k] = name
+				case owner == name:
+					delete(o.owners, k)
+				}
+			}
+		}
+	}
+}
+
+func TestPartitionHasOneOwnerAtATime(t *testing.T) {
+	forEachBalancerWithCommits(t, 5, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		tracker := &ownershipTracker{owners: make(map[string]string)}
+		opts = append(opts, kgo.DisableAutoCommit())
+		rng := rand.New(rand.NewPCG(7, 7))
+		work := func(m *member, fs kgo.Fetches) {
+			fs.EachRecord(func(r *kgo.Record) {
+				// With kgo.BlockRebalanceOnPoll, the member still owns every polled
+				// partition.
+				tracker.mu.Lock()
+				defer tracker.mu.Unlock()
+				if k := fmt.Sprintf("%s/%d", r.Topic, r.Partition); tracker.owners[k] != m.name {
+					tracker.violations = append(tracker.violations, fmt.Sprintf("%s consumed %s, which %q owns", m.name, k, tracker.owners[k]))
+				}
+			})
+		}
+		var all, active []*member
+		join := func(i int) {
+			name := fmt.Sprint("m", i)
+			m := env.joinAs(name, work, append(append(opts, kgo.BlockRebalanceOnPoll()), tracker.options(name)...)...)
+			all, active = append(all, m), append(active, m)
+		}
+		join(0)
+		for i := 1; i <= 8; i++ {
+			if len(active) > 1 && rng.IntN(2) == 0 {
+				k := rng.IntN(len(active))
+				active[k].leave()
+				active = append(active[:k], active[k+1:]...)
+			} else {
+				join(i)
+			}
+			env.produceNumbers(5, 5*i-4, 5*i)
+			env.sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
+		}
+		requireConsumed(t, numbers(1, 40), all...)
+		tracker.mu.Lock()
+		defer tracker.mu.Unlock()
+		require.Empty(t, tracker.violations)
+	})
+}
+
+// memberCalls returns a call of each method that is safe to use at any time.
+func memberCalls(ctx context.Context, c *rcconsumer.Consumer) []func() {
+	at := map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1, Offset: 1}, 9: {Offset: 1}}}
+	ids := map[string][]int32{topic: {0, 1}}
+	ignore := func(*rcconsumer.Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}
+	var mu sync.Mutex
+	var last []*kgo.Record
+	keep := func(fs kgo.Fetches) {
+		mu.Lock()
+		defer mu.Unlock()
+		last = fs.Records()
+	}
+	kept := func() []*kgo.Record {
+		mu.Lock()
+		defer mu.Unlock()
+		return last
+	}
+	soon := func() context.Context {
+		ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+		context.AfterFunc(ctx, cancel)
+		return ctx
+	}
+	return []func(){
+		func() { keep(c.PollFetches(soon())) },
+		func() { keep(c.PollRecords(noWait, 3)) },
+		c.AllowRebalance, c.ForceRebalance,
+		func() { c.SetOffsets(at) },
+		func() { c.PauseFetchTopics(topic); c.ResumeFetchTopics(topic) },
+		func() { c.PauseFetchPartitions(ids); c.ResumeFetchPartitions(ids) },
+		func() { c.MarkCommitRecords(kept()...) },
+		func() { c.MarkCommitOffsets(at) },
+		func() { _ = c.CommitRecords(ctx, kept()...) },
+		func() { _ = c.CommitMarkedOffsets(ctx) },
+		func() { _ = c.CommitUncommittedOffsets(ctx) },
+		func() { c.CommitOffsets(ctx, at, ignore) },
+		func() { c.CommitOffsetsSync(ctx, at, ignore) },
+		func() { c.UncommittedOffsets(); c.CommittedOffsets(); c.MarkedOffsets() },
+		func() { c.Position(topic, 0); c.Positions(); c.Stats(); c.GroupMetadata() },
+		func() { c.UpdateFetchMaxBytes(1<<20, 1<<20) },
+	}
+}
+
+// This test looks for data races and deadlocks.
+func TestConcurrentCallsDuringRebalances(t *testing.T) {
+	for name, opts := range map[string][]kgo.Opt{
+		"auto":                 {kgo.ServerSideBalancer()},
+		"BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll(), rcconsumer.MaxPollInterval(time.Second)},
+		"marks":                {kgo.AutoCommitMarks(), kgo.Balancers(kgo.RangeBalancer())},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			env := newTestEnv(t, 1, 3, func() {})
+			opts := append(opts, kgo.HeartbeatInterval(50*time.Millisecond), kgo.AutoCommitInterval(100*time.Millisecond), kgo.RebalanceTimeout(2*time.Second))
+			env.produceNumbers(3, 1, 20)
+			c := env.consumer(inGroup(opts...)...)
+			ctx, cancel := context.WithCancel(t.Context())
+			var busy sync.WaitGroup
+			for _, fn := range memberCalls(ctx, c) {
+				busy.Go(func() {
+					for ctx.Err() == nil {
+						fn()
+						time.Sleep(time.Duration(rand.IntN(20)) * time.Millisecond)
+					}
+				})
+			}
+			for i := range 4 {
+				m := env.join(nil, opts...)
+				env.produceNumbers(3, 21+i, 21+i)
+				time.Sleep(200 * time.Millisecond)
+				m.leave()
+			}
+			c.CloseAllowingRebalance()
+			time.Sleep(100 * time.Millisecond)
+			cancel()
+			busy.Wait()
+			require.True(t, c.PollFetches(t.Context()).IsClientClosed())
+		})
+	}
+}
+
+// To a group leader without an assignment, a topic recreated with more
+// partitions looks like added partitions.
+func TestIdleGroupLeaderSeesNewPartitionsOnRebalance(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		var members []*member
+		for _, id := range []string{"z", "a"} { // z leads, a gets the only partition
+			members = append(members, env.join(nil, kgo.ClientID(id), kgo.Balancers(kgo.RangeBalancer()), manualCommit))
+			env.sleep(20 * time.Second)
+		}
+		require.Empty(t, assignment(members[0].Consumer))
+		env.addPartitions(topic, 4)
+		members[1].ForceRebalance()
+		waitForBalance(t, 4, members[0].Consumer, members[1].Consumer)
+	})
+}

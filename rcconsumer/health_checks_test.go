@@ -1,0 +1,484 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// healthFault is a reversible fault and the reason that Health must report for
+// it.
+type healthFault struct {
+	name    string
+	cause   rcconsumer.Cause
+	text    string // substring of the reason
+	unready bool
+	opts    []kgo.Opt
+	inject  func(*testEnv, *healthConsumer)
+	repair  func(*testEnv, *healthConsumer)
+}
+
+// injectFetchError returns a function that makes fetches of partition 0 fail
+// with err.
+func injectFetchError(err *kerr.Error) func(*testEnv, *healthConsumer) {
+	return func(env *testEnv, _ *healthConsumer) {
+		env.update(func() {
+			env.stubs[0].handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition { return errorPartition(err) }
+		})
+	}
+}
+
+func clearFetchError(env *testEnv, _ *healthConsumer) {
+	env.update(func() { env.stubs[0].handler = nil })
+}
+
+// persistentFault returns functions that install and remove f.
+func persistentFault(stub kfake.Fault) (begin, end func(*testEnv, *healthConsumer)) {
+	stub.Count = -1
+	var remove func()
+	return func(env *testEnv, _ *healthConsumer) { remove = env.Fault(stub).Remove }, func(*testEnv, *healthConsumer) { remove() }
+}
+
+var fetchFaults = []healthFault{
+	{
+		name: "all brokers unreachable", cause: rcconsumer.CauseUnreachable, text: "dial 127.0.0.1:9092", unready: true,
+		inject: func(_ *testEnv, hc *healthConsumer) { hc.dialer.disconnect(connRefused()) }, repair: func(_ *testEnv, hc *healthConsumer) { hc.dialer.restore() },
+	},
+	{
+		name: "one broker disconnects", cause: rcconsumer.CauseBroker, text: "broker 1 (closed at once",
+		inject: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.disconnectFetch[1] = true }) },
+		repair: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.disconnectFetch[1] = false }) },
+	},
+	{
+		name: "one broker times out", cause: rcconsumer.CauseBroker, text: "broker 1 (timeout)",
+		inject: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.hangFetch[1] = true }) },
+		repair: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.hangFetch[1] = false }) },
+	},
+	{
+		name: "Metadata fails", cause: rcconsumer.CauseMetadata, text: "metadata cannot be had",
+		inject: func(env *testEnv, hc *healthConsumer) {
+			env.locked(func() { env.disconnectMetadata = true })
+			hc.AddConsumeTopics("new")
+		},
+		repair: func(env *testEnv, hc *healthConsumer) {
+			env.locked(func() { env.disconnectMetadata = false })
+			hc.PurgeTopicsFromConsuming("new")
+		},
+	},
+	{
+		name: "unknown topic", cause: rcconsumer.CauseTopic, text: "later (UNKNOWN_TOPIC_OR_PARTITION)",
+		inject: func(_ *testEnv, hc *healthConsumer) { hc.AddConsumeTopics("later") },
+		repair: func(_ *testEnv, hc *healthConsumer) { hc.PurgeTopicsFromConsuming("later") },
+	},
+	{
+		name: "unknown leader", cause: rcconsumer.CauseLeader, text: "t/0 (NOT_LEADER_FOR_PARTITION)",
+		inject: injectFetchError(kerr.NotLeaderForPartition), repair: clearFetchError,
+	},
+	{
+		name: "missing topic ACL", cause: rcconsumer.CauseMissingRight, text: "t/0 (TOPIC_AUTHORIZATION_FAILED)",
+		inject: injectFetchError(kerr.TopicAuthorizationFailed), repair: clearFetchError,
+	},
+	{
+		name: "storage error", cause: rcconsumer.CauseFetch, text: "t/0 (KAFKA_STORAGE_ERROR)",
+		inject: injectFetchError(kerr.KafkaStorageError), repair: clearFetchError,
+	},
+	{
+		name: "corrupt log on the broker", cause: rcconsumer.CauseUnreadable, text: "t/0 (CORRUPT_MESSAGE)",
+		inject: injectFetchError(kerr.CorruptMessage), repair: clearFetchError,
+	},
+	{
+		name: "an open transaction", cause: rcconsumer.CauseBlocked, text: "t/0 (last stable offset 5, high watermark 8)",
+		opts: []kgo.Opt{rcconsumer.BlockedAfter(20 * time.Second)},
+		inject: func(env *testEnv, _ *healthConsumer) {
+			env.update(func() {
+				f := env.stubs[0]
+				f.log, f.hw = append(f.log, batchtest.Data(f.hw, f.hw+2)), f.hw+3
+			})
+		},
+		repair: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.stubs[0].lso = env.stubs[0].hw }) },
+	},
+	{
+		name: "ListOffsets fails", cause: rcconsumer.CauseListOffsets, text: "t/2 (UNKNOWN_SERVER_ERROR)",
+		inject: func(env *testEnv, hc *healthConsumer) {
+			env.locked(func() {
+				env.editListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+					for i := range resp.Topics {
+						for k := range resp.Topics[i].Partitions {
+							resp.Topics[i].Partitions[k].ErrorCode = kerr.UnknownServerError.Code
+						}
+					}
+				}
+			})
+			third := map[string]map[int32]kgo.Offset{topic: {2: kgo.NewOffset().AtEnd()}}
+			hc.RemoveConsumePartitions(map[string][]int32{topic: {2}})
+			hc.AddConsumePartitions(third)
+		},
+		repair: func(env *testEnv, _ *healthConsumer) { env.locked(func() { env.editListOffsets = nil }) },
+	},
+	{
+		name: "out of range without a reset policy", cause: rcconsumer.CauseStopped, text: "t/0 (OFFSET_OUT_OF_RANGE)",
+		opts:   []kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())},
+		inject: func(_ *testEnv, hc *healthConsumer) { seek(hc.Consumer, 99) },
+		repair: func(_ *testEnv, hc *healthConsumer) { seek(hc.Consumer, 5) },
+	},
+	{
+		name: "the application is not polling", cause: rcconsumer.CauseNotPolled, text: "records wait for a poll: t/0",
+		inject: func(_ *testEnv, hc *healthConsumer) { hc.stopPolling(); seek(hc.Consumer, 0) },
+		repair: func(_ *testEnv, hc *healthConsumer) { hc.startPolling() },
+	},
+}
+
+// Health reports each failure that the consumer retries in the background. Its
+// age grows until the first success, and restarts if the failure recurs.
+func TestHealthReportsFaultsWithAge(t *testing.T) {
+	t.Parallel()
+	for _, fault := range fetchFaults {
+		t.Run(fault.name, func(t *testing.T) {
+			withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
+				for p := range int32(3) {
+					env.stub(p, batchtest.Data(0, 4))
+				}
+				starts := map[string]map[int32]kgo.Offset{topic: {0: offset5, 1: offset5, 2: offset5}}
+				testFaultAndRecovery(t, env, fault, env.healthConsumer(append(fault.opts, kgo.ConsumePartitions(starts))...))
+			})
+		})
+	}
+}
+
+var offset5 = kgo.NewOffset().At(5)
+
+func testFaultAndRecovery(t *testing.T, env *testEnv, fault healthFault, hc *healthConsumer) {
+	t.Helper()
+	hc.waitHealthy(t)
+	began := time.Now()
+	fault.inject(env, hc)
+	h, first := hc.waitForCause(t, fault.cause, fault.text)
+	require.Equal(t, !fault.unready, h.Ready, "%q", h.Reasons)
+	require.True(t, h.Live)
+	for range 3 {
+		time.Sleep(20 * time.Second)
+		h, r := hc.waitForCause(t, fault.cause)
+		require.Equal(t, first.Since, r.Since, "%q", h.Reasons)
+		require.Equal(t, first.Text, r.Text)
+		require.Equal(t, time.Since(r.Since), r.Age)
+		require.Equal(t, !fault.unready, h.Ready, "%q", h.Reasons)
+		require.True(t, h.Live)
+	}
+	require.WithinDuration(t, began, first.Since, time.Minute)
+	fault.repair(env, hc)
+	hc.waitHealthy(t)
+	time.Sleep(time.Minute)
+	hc.waitHealthy(t)
+
+	again := time.Now()
+	fault.inject(env, hc)
+	h, r := hc.waitForCause(t, fault.cause)
+	require.False(t, r.Since.Before(again), "%q", h.Reasons)
+	fault.repair(env, hc)
+	hc.waitHealthy(t)
+}
+
+// Health gives the offset of the batch, so that an operator can seek past it.
+func TestHealthReportsUnreadableBatch(t *testing.T) {
+	t.Parallel()
+	stopped, unreadable := rcconsumer.CauseStopped, rcconsumer.CauseUnreadable
+	for _, test := range []struct {
+		name  string
+		cause rcconsumer.Cause
+		text  string
+		log   []batchtest.Entry
+		opts  []kgo.Opt
+	}{
+		{"corrupt", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", logWithMiddleBatch(batchtest.Data(10, 19).Flip(-3)), nil},
+		{"undecodable", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", logWithMiddleBatch(undecodableBatch()), nil},
+		{
+			"too large", stopped, "t/0 (batch at offset 10 is too large)",
+			logWithMiddleBatch(batchtest.Data(10, 19).Size(1000).Codec(batchtest.Gzip)),
+			[]kgo.Opt{kgo.MaxDecompressBatchBytes(5000)},
+		},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, test.log...)
+				hc := env.healthConsumer(append(test.opts, startAt(0))...)
+				h, first := hc.waitForCause(t, test.cause)
+				require.Contains(t, first.Text, test.text)
+				require.True(t, h.Ready && h.Live)
+				for range 200 {
+					time.Sleep(300 * time.Millisecond)
+					_, r := hc.waitForCause(t, test.cause)
+					require.Equal(t, first.Since, r.Since, "refetching the batch must not reset the age of the failure")
+				}
+				seek(hc.Consumer, 20)
+				hc.waitHealthy(t)
+				env.update(func() { stub.log = batchtest.Log{batchtest.Data(0, 29)} })
+				seek(hc.Consumer, 0)
+				for range 1000 {
+					require.Empty(t, hc.Health().Reasons, "the failure must not reappear after a seek")
+					time.Sleep(time.Millisecond)
+				}
+			})
+		})
+	}
+}
+
+func TestHealthReportsAnomalyStop(t *testing.T) {
+	test := anomalyCases()[0]
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, test.log...)
+		stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
+		hc := env.healthConsumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+		_, r := hc.waitForCause(t, rcconsumer.CauseStopped)
+		require.Contains(t, r.Text, "entry in the list of aborted transactions")
+		seek(hc.Consumer, 5)
+		hc.waitHealthy(t)
+	})
+}
+
+func TestHealthReportsRecreatedTopicWithoutReset(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		hc := env.healthConsumer(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))
+		hc.waitHealthy(t)
+		require.NoError(t, env.DeleteTopic(topic))
+		require.NoError(t, env.CreateTopic(topic, 1, nil))
+		hc.waitForCause(t, rcconsumer.CauseStopped, "t/0 (UNKNOWN_TOPIC_ID)")
+		seek(hc.Consumer, 0)
+		hc.waitHealthy(t)
+	})
+}
+
+func TestHealthReportsMissingCommittedOffset(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.produce(topic, 0, values(3)...)
+		committed := kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted())
+		for _, opts := range [][]kgo.Opt{{startFrom(kgo.NewOffset().AtCommitted())}, inGroup(committed)} {
+			hc := env.healthConsumer(opts...)
+			hc.waitForCause(t, rcconsumer.CauseStopped, "t/0 (partition has no prior committed offset)")
+			seek(hc.Consumer, 1)
+			hc.waitHealthy(t)
+		}
+	})
+}
+
+func TestHealthReportsValidationFailure(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		env.failEpochQueries(kerr.KafkaStorageError, 5)
+		hc := env.healthConsumer(atEpoch(0, 0))
+		hc.waitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
+		hc.waitHealthy(t)
+	})
+}
+
+// One response has no usable batch, and the other contradicts ListOffsets.
+func TestHealthReportsInvalidResponses(t *testing.T) {
+	for name, test := range map[string]struct {
+		cause  rcconsumer.Cause
+		text   string
+		script func(partitionFetch) *kmsg.FetchResponseTopicPartition
+	}{
+		"batches below the fetch offset": {
+			rcconsumer.CauseUnreadable, "t/0 (no complete batch at offset 5)",
+			func(partitionFetch) *kmsg.FetchResponseTopicPartition {
+				return batchtest.Log{batchtest.Data(0, 4)}.Partition(nil)
+			},
+		},
+		"spurious OFFSET_OUT_OF_RANGE": {
+			rcconsumer.CauseFetch, "t/0 (OFFSET_OUT_OF_RANGE)",
+			func(partitionFetch) *kmsg.FetchResponseTopicPartition { return errorPartition(kerr.OffsetOutOfRange) },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, batchtest.Data(0, 4))
+				hc := env.healthConsumer(startAt(5))
+				hc.waitHealthy(t)
+				env.update(func() { stub.handler = test.script })
+				_, first := hc.waitForCause(t, test.cause, test.text)
+				time.Sleep(time.Minute)
+				_, r := hc.waitForCause(t, test.cause)
+				require.Equal(t, first.Since, r.Since)
+				clearFetchError(env, hc)
+				hc.waitHealthy(t)
+			})
+		})
+	}
+}
+
+// A response with records clears a failure, just as an empty response does.
+func TestFetchedRecordsClearFetchFailure(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0)
+		hc := env.healthConsumer(startAt(0))
+		hc.waitHealthy(t)
+		injectFetchError(kerr.KafkaStorageError)(env, hc)
+		hc.waitForCause(t, rcconsumer.CauseFetch)
+		env.update(func() {
+			env.fetchDelay = 100 * time.Millisecond
+			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+				return batchtest.Log{batchtest.Data(pf.offset, pf.offset)}.Partition(nil)
+			}
+		})
+		hc.waitHealthy(t)
+	})
+}
+
+func TestSeekClearsListOffsetsFailure(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		failListOffsets := func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+			for i := range resp.Topics {
+				for k := range resp.Topics[i].Partitions {
+					resp.Topics[i].Partitions[k].ErrorCode = kerr.UnknownServerError.Code
+				}
+			}
+		}
+		env.locked(func() { env.editListOffsets = failListOffsets })
+		hc := env.healthConsumer(startFrom(kgo.NewOffset().AtEnd()))
+		hc.waitForCause(t, rcconsumer.CauseListOffsets, "t/0 (UNKNOWN_SERVER_ERROR)")
+		seek(hc.Consumer, 0)
+		hc.waitHealthy(t)
+
+		env.failEpochQueries(kerr.KafkaStorageError, 1000)
+		hc.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: 1, Offset: 5}}})
+		hc.waitForCause(t, rcconsumer.CauseListOffsets, "t/0 (KAFKA_STORAGE_ERROR)")
+		seek(hc.Consumer, 5)
+		hc.waitHealthy(t)
+	})
+}
+
+// A slow loop over Records is healthy, no matter how rarely Health is called.
+func TestSlowRecordsLoopIsHealthy(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 99))
+		c := env.consumer(startAt(0))
+		n := 0
+		for _, err := range c.Records(t.Context()) {
+			require.NoError(t, err)
+			time.Sleep(20 * time.Second)
+			if n++; n%30 == 0 { // every ten minutes
+				require.Empty(t, c.Health().Reasons)
+			}
+			if n == 95 { // five records after the last Health call
+				break
+			}
+		}
+		left := time.Now()
+		time.Sleep(10 * time.Minute)
+		h := c.Health()
+		r, ok := findReason(h, rcconsumer.CauseNotPolled)
+		require.True(t, ok, "%q", h.Reasons)
+		require.WithinDuration(t, left, r.Since, 31*time.Second, "activity is sampled every 10 s, and the last record took 20 s")
+	})
+}
+
+// If records arrive after the last poll, the age is measured from their arrival.
+func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0)
+		c := env.consumer(startAt(0))
+		time.Sleep(time.Hour)
+		env.update(func() { stub.log, stub.lso, stub.hw = append(stub.log, batchtest.Data(0, 4)), 5, 5 })
+		time.Sleep(50 * time.Second)
+		require.Empty(t, c.Health().Reasons)
+		time.Sleep(20 * time.Second)
+		r, ok := findReason(c.Health(), rcconsumer.CauseNotPolled)
+		require.True(t, ok)
+		require.InDelta(t, 70*time.Second, r.Age, float64(time.Second))
+		readOffsets(t, c, 5)
+		require.Empty(t, c.Health().Reasons)
+	})
+}
+
+// Overlapping transactions keep the LSO below the high watermark, but no record
+// waits long.
+func TestAdvancingLSOIsNotBlocked(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 4))
+		hc := env.healthConsumer(kgo.ConsumeTopics(topic))
+		hc.waitHealthy(t)
+		for range 30 {
+			env.update(func() {
+				stub.lso = stub.hw
+				stub.log, stub.hw = append(stub.log, batchtest.Data(stub.hw, stub.hw+2)), stub.hw+3
+			})
+			time.Sleep(20 * time.Second)
+			require.Empty(t, hc.Health().Reasons)
+		}
+	})
+}
+
+func manualCommitConsumer(env *testEnv) *healthConsumer {
+	return env.healthConsumer(inGroup(kgo.DisableAutoCommit(), kgo.AutoCommitInterval(time.Hour))...)
+}
+
+func commitNow(hc *healthConsumer) { _ = hc.CommitUncommittedOffsets(context.Background()) }
+
+// Any successful commit, manual or automatic, clears the failure.
+func TestSuccessfulCommitClearsCommitFailure(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		hc := manualCommitConsumer(env)
+		env.produce(topic, 0, "x")
+		eventually(t, "a record", func() bool { return position(hc.Consumer).Next == 1 })
+		rejected := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
+		commitNow(hc)
+		_, first := hc.waitForCause(t, rcconsumer.CauseCommit)
+		time.Sleep(10 * time.Minute)
+		commitNow(hc)
+		_, r := hc.waitForCause(t, rcconsumer.CauseCommit)
+		require.Equal(t, first.Since, r.Since)
+		rejected.Remove()
+		commitNow(hc)
+		require.Empty(t, hc.Health().Reasons)
+	})
+}
+
+// A commit failure is irrelevant once the member no longer owns the partition.
+func TestUnassignmentClearsCommitFailure(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		hc := env.healthConsumer(inGroup(kgo.AutoCommitInterval(time.Second), kgo.Balancers(kgo.RangeBalancer()))...)
+		env.produce(topic, 0, "x")
+		rejected := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge, Count: -1})
+		hc.waitForCause(t, rcconsumer.CauseCommit)
+		hc.PurgeTopicsFromConsuming(topic)
+		eventually(t, "an empty assignment", func() bool { return len(assignment(hc.Consumer)) == 0 })
+		hc.waitHealthy(t)
+		rejected.Remove()
+	})
+}
+
+// An idle client sends no request that could clear a failure, so the failure
+// expires.
+func TestIdleClientFailureExpires(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		dialer := &faultyDialer{env: env}
+		c := env.consumer(kgo.Dialer(dialer.dial))
+		require.NoError(t, c.Ping(t.Context()))
+		time.Sleep(time.Minute)
+		dialer.disconnect(connRefused())
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		require.Error(t, c.Ping(ctx))
+		h := c.Health()
+		require.False(t, h.Ready)
+		require.Equal(t, rcconsumer.CauseUnreachable, h.Details[0].Cause)
+		time.Sleep(time.Minute + time.Second)
+		require.Equal(t, rcconsumer.Health{Ready: true, Live: true}, c.Health())
+	})
+}
+
+func TestPartitionMissingFromFetchResponsesIsReported(t *testing.T) {
+	withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+		env.stub(0) // the response omits partitions without a stub
+		env.healthConsumer(firstPartitions(2)).waitForCause(t, rcconsumer.CauseFetch, "t/1")
+	})
+}

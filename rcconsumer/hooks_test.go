@@ -1,0 +1,364 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// eventLog records events in order.
+type eventLog struct {
+	mu    sync.Mutex
+	lines []string
+}
+
+func (events *eventLog) logf(format string, args ...any) {
+	events.mu.Lock()
+	defer events.mu.Unlock()
+	events.lines = append(events.lines, fmt.Sprintf(format, args...))
+}
+
+func (events *eventLog) read() []string {
+	events.mu.Lock()
+	defer events.mu.Unlock()
+	return slices.Clone(events.lines)
+}
+
+// These hooks log their calls. They implement kgo's interfaces, rcconsumer's, or
+// both.
+type (
+	namedHook struct {
+		*eventLog
+		name string
+	}
+	kgoOnlyHook  struct{ namedHook }
+	consumerHook struct{ namedHook }
+	dualHook     struct{ consumerHook }
+)
+
+func (h kgoOnlyHook) OnNewClient(*kgo.Client)              { h.logf("%s new", h.name) }
+func (h kgoOnlyHook) OnClientClosed(*kgo.Client)           { h.logf("%s closed", h.name) }
+func (h consumerHook) OnNewClient(*rcconsumer.Consumer)    { h.logf("%s new", h.name) }
+func (h consumerHook) OnClientClosed(*rcconsumer.Consumer) { h.logf("%s closed", h.name) }
+func (h consumerHook) OnOffsetReset(string, int32, int64, int64) {
+	h.logf("%s reset", h.name)
+}
+func (h dualHook) OnFetchRecordBuffered(*kgo.Record) { h.logf("%s buffered", h.name) }
+
+func TestHooksFireOnceInOrder(t *testing.T) {
+	for name, toOpts := range map[string]func(...rcconsumer.Hook) []kgo.Opt{
+		"one option":   func(hooks ...rcconsumer.Hook) []kgo.Opt { return []kgo.Opt{rcconsumer.WithHooks(hooks...)} },
+		"nested lists": func(hooks ...rcconsumer.Hook) []kgo.Opt { return []kgo.Opt{rcconsumer.WithHooks(hooks[0], hooks[1:])} },
+		"several options": func(hooks ...rcconsumer.Hook) (opts []kgo.Opt) {
+			for _, h := range hooks {
+				opts = append(opts, rcconsumer.WithHooks(h))
+			}
+			return opts
+		},
+		"mixed with kgo.WithHooks": func(hooks ...rcconsumer.Hook) []kgo.Opt {
+			return []kgo.Opt{kgo.WithHooks(hooks[0]), rcconsumer.WithHooks(hooks[1]), kgo.WithHooks(hooks[2], hooks[3]), rcconsumer.WithHooks(hooks[4])}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := stubDefaultLog(env) // starting below its log start offset causes a reset
+				var events eventLog
+				c := env.consumer(append(toOpts(
+					kgoOnlyHook{namedHook{&events, "kgo 1"}}, consumerHook{namedHook{&events, "our 1"}}, dualHook{consumerHook{namedHook{&events, "both"}}},
+					kgoOnlyHook{namedHook{&events, "kgo 2"}}, consumerHook{namedHook{&events, "our 2"}},
+				), startAt(stub.start-1))...)
+				readOffsets(t, c, 30)
+				c.Close()
+				c.Close()
+				lines := slices.DeleteFunc(events.read(), func(line string) bool { return line == "both buffered" })
+				require.Equal(t, 30, len(events.read())-len(lines))
+				require.Equal(t, []string{
+					"kgo 1 new", "kgo 2 new", // the underlying client is created first
+					"our 1 new", "both new", "our 2 new",
+					"our 1 reset", "both reset", "our 2 reset",
+					"kgo 1 closed", "kgo 2 closed", // the underlying client is closed first
+					"our 1 closed", "both closed", "our 2 closed",
+				}, lines)
+			})
+		})
+	}
+}
+
+func TestWithHooksRejectsNonHook(t *testing.T) {
+	type notAHook struct{ OnNewClient func(*rcconsumer.Consumer) }
+	for _, hooks := range [][]rcconsumer.Hook{
+		{notAHook{}}, {consumerHook{}, notAHook{}}, {kgoOnlyHook{}, notAHook{}}, {[]rcconsumer.Hook{kgoOnlyHook{}, notAHook{}}},
+	} {
+		_, err := rcconsumer.New(rcconsumer.WithHooks(hooks...))
+		require.ErrorContains(t, err, "WithHooks: rcconsumer_test.mistake implements no hook")
+		require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.WithHooks(hooks...)), "rcconsumer_test.mistake")
+	}
+	_, err := rcconsumer.New(rcconsumer.WithHooks(nil))
+	require.ErrorContains(t, err, "<nil> implements no hook")
+	_, err = rcconsumer.New(nil)
+	require.ErrorContains(t, err, "option 1 of 1 is nil")
+}
+
+// hookFuncs adapts functions to OnNewClient and OnClientClosed.
+type hookFuncs struct{ created, closed func(*rcconsumer.Consumer) }
+
+func (h hookFuncs) OnNewClient(c *rcconsumer.Consumer)    { h.created(c) }
+func (h hookFuncs) OnClientClosed(c *rcconsumer.Consumer) { h.closed(c) }
+
+func noHook(*rcconsumer.Consumer) {}
+
+func TestNewClientHookRunsBeforeFirstFetch(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		var given *rcconsumer.Consumer
+		c := env.consumer(rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
+			given = c
+			c.AddConsumeTopics(topic)
+			require.NoError(t, c.Ping(t.Context()))
+			require.Empty(t, c.PollFetches(noWait))
+			time.Sleep(10 * time.Second)
+			require.Zero(t, env.fetchCount())
+			require.Zero(t, env.metadataRequests-1, "only Ping may send a Metadata request")
+		}, noHook}))
+		require.Same(t, c, given)
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
+	})
+}
+
+func TestGroupCallbacksWaitForTheNewClientHook(t *testing.T) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		env.stub(0, batchtest.Data(0, 4))
+		var events eventLog
+		c := env.consumer(inGroup(append(opts, logFirstAssignment(&events), rcconsumer.WithHooks(hookFuncs{func(*rcconsumer.Consumer) {
+			time.Sleep(30 * time.Second)
+			events.logf("created")
+		}, func(c *rcconsumer.Consumer) {
+			events.logf("closed: %v", c.PollFetches(noWait).IsClientClosed())
+		}}))...)...)
+		readOffsets(t, c, 5)
+		c.Close()
+		require.Equal(t, []string{"created", "assigned", "closed: true"}, events.read())
+	}, "range", "KIP-848")
+}
+
+// Callbacks wait for the hook, and with kgo.BlockRebalanceOnPoll polls wait for
+// callbacks. A poll inside the hook could therefore deadlock.
+func TestPollInNewClientHookDoesNotDeadlock(t *testing.T) {
+	forEachBalancer(t, 1, func(t *testing.T, env *testEnv, opts []kgo.Opt) {
+		env.stub(0, batchtest.Data(0, 4))
+		polled := make(chan struct{})
+		created := make(chan *rcconsumer.Consumer, 1)
+		go func() {
+			created <- env.consumer(inGroup(append(opts, kgo.BlockRebalanceOnPoll(), rcconsumer.WithHooks(hookFuncs{func(c *rcconsumer.Consumer) {
+				time.Sleep(20 * time.Second) // wait for the assignment
+				c.PollFetches(noWait)
+				poll(c, 5*time.Second)
+				for _, err := range c.Records(noWait) {
+					_ = err // only termination matters
+				}
+				close(polled)
+			}, noHook}))...)...)
+		}()
+		select {
+		case <-polled:
+		case <-time.After(time.Hour):
+			require.FailNow(t, "a poll in the hook blocked New")
+		}
+		require.Equal(t, offsetRange(0, 4), readOffsets(t, <-created, 5))
+	}, "range", "KIP-848")
+}
+
+func logFirstAssignment(events *eventLog) kgo.Opt {
+	var once sync.Once
+	return rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+		once.Do(func() { events.logf("assigned") })
+	})
+}
+
+func TestClosedHookFiresOnceForConcurrentClose(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		var events eventLog
+		c := env.consumer(startAt(0), rcconsumer.WithHooks(hookFuncs{noHook, func(*rcconsumer.Consumer) {
+			time.Sleep(time.Second)
+			events.logf("closed")
+		}}))
+		var wg sync.WaitGroup
+		for range 3 {
+			wg.Go(func() {
+				c.Close()
+				require.Equal(t, []string{"closed"}, events.read(), "Close must wait for the hook")
+			})
+		}
+		wg.Wait()
+	})
+}
+
+// pollHook is a countingHook that also records the context of each poll.
+type pollHook struct {
+	countingHook
+	mu    sync.Mutex
+	polls []context.Context
+}
+
+func (h *pollHook) OnPollStart(ctx context.Context) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.polls = append(h.polls, ctx)
+}
+
+func (h *pollHook) seen() []context.Context {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.polls
+}
+
+func TestGroupPollStartHookFiresOncePerPoll(t *testing.T) {
+	for name, opts := range map[string][]kgo.Opt{"default": nil, "BlockRebalanceOnPoll": {kgo.BlockRebalanceOnPoll()}} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				first, second := &pollHook{countingHook: countingHook{written: map[int16]int{}}}, &pollHook{countingHook: countingHook{written: map[int16]int{}}}
+				plain := &countingHook{written: map[int16]int{}}
+				c := env.consumer(inGroup(append(opts, kgo.WithHooks(first, plain), kgo.ClientID("x"), kgo.WithHooks(second))...)...)
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // spans many internal polls of kgo for group errors
+				defer cancel()
+				c.PollFetches(ctx)
+				env.produce(topic, 0, "a")
+				c.PollFetches(t.Context())
+				c.PollFetches(noWait)
+				c.AllowRebalance()
+				want := []context.Context{ctx, t.Context(), noWait}
+				require.Equal(t, want, first.seen())
+				require.Equal(t, want, second.seen())
+				plain.locked(func() { require.Equal(t, len(want), plain.started) })
+				c.Close()
+				inner := c.Kgo()
+				for _, h := range []*countingHook{&first.countingHook, plain, &second.countingHook} {
+					h.locked(func() {
+						require.Equal(t, []*kgo.Client{inner}, h.created, "other hooks must still fire once")
+						require.Equal(t, []*kgo.Client{inner}, h.closed)
+						require.Equal(t, 1, h.buffered)
+						require.NotZero(t, h.written[int16(kmsg.Fetch)])
+						require.NotZero(t, h.written[int16(kmsg.OffsetCommit)])
+						require.Equal(t, plain.written[int16(kmsg.Fetch)], h.written[int16(kmsg.Fetch)])
+					})
+				}
+			})
+		})
+	}
+}
+
+func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 9), batchtest.Data(10, 19).Txn(1), batchtest.Abort(20, 1), batchtest.Data(21, 29)).aborted = batchtest.Aborted(1, 10)
+		hook := countingHook{written: make(map[int16]int)}
+		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
+		require.Len(t, offsets(c.PollRecords(t.Context(), 3)), 3)
+		seek(c, 0) // discards seven decoded records
+		require.Len(t, read(t, c, 19), 19)
+		require.Len(t, offsets(poll(c, time.Second)), 0)
+		seek(c, 0)
+		require.Len(t, offsets(c.PollRecords(t.Context(), 4)), 4)
+		c.PauseFetchTopics(topic) // keeps the decoded records
+		c.ResumeFetchTopics(topic)
+		require.Len(t, offsets(c.PollRecords(t.Context(), 1)), 1)
+		c.Close()
+		eventually(t, "every buffered record to be unbuffered", func() bool {
+			hook.mu.Lock()
+			defer hook.mu.Unlock()
+			return hook.buffered == hook.unbuffered
+		})
+		hook.mu.Lock()
+		defer hook.mu.Unlock()
+		require.Equal(t, 3+19+4+1, hook.polled)
+		require.Equal(t, hook.buffered, hook.polled+7+5)
+	})
+}
+
+// batchReads records the metrics passed to OnFetchBatchRead.
+type batchReads struct {
+	mu  sync.Mutex
+	all []kgo.FetchBatchMetrics
+}
+
+func (h *batchReads) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.all = append(h.all, m)
+}
+
+func TestBatchReadHookMatchesKgo(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 4), batchtest.Data(5, 9).Txn(1), batchtest.Abort(10, 1), batchtest.Data(11, 19).Codec(batchtest.Gzip))
+		stub.aborted = batchtest.Aborted(1, 5)
+		var hook batchReads
+		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
+		require.Len(t, read(t, c, 14), 14)
+		var ref []kgo.FetchBatchMetrics
+		part := batchtest.Log{batchtest.Data(0, 4), batchtest.Data(11, 19).Codec(batchtest.Gzip)}.Partition(nil)
+		kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Topic: topic}, part, kgo.DefaultDecompressor(),
+			func(m kgo.FetchBatchMetrics) { ref = append(ref, m) })
+		require.Equal(t, ref, hook.all)
+	})
+}
+
+type batchSource struct{ port atomic.Int32 }
+
+func (h *batchSource) OnFetchBatchRead(meta kgo.BrokerMetadata, _ string, _ int32, _ kgo.FetchBatchMetrics) {
+	h.port.Store(meta.Port)
+}
+
+func TestBatchReadHookGetsTheBrokerAddress(t *testing.T) {
+	forBothClients(t, func(t *testing.T, _ *testEnv, start func(...kgo.Opt) directClient) {
+		var hook batchSource
+		drain(start(startAt(0), kgo.WithHooks(&hook)))
+		require.EqualValues(t, 9092, hook.port.Load())
+	})
+}
+
+func TestKgoHooksFireOnceForUnderlyingClient(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchtest.Data(0, 4))
+		hook := countingHook{written: make(map[int16]int)}
+		c := env.consumer(startAt(0), kgo.WithHooks(&hook))
+		readOffsets(t, c, 5)
+		inner := c.Kgo()
+		hook.locked(func() { require.Equal(t, 1, hook.started) }) // kgo's Close polls once more
+		c.Close()
+		c.Close()
+		hook.mu.Lock()
+		defer hook.mu.Unlock()
+		require.Equal(t, []*kgo.Client{inner}, hook.created)
+		require.Equal(t, []*kgo.Client{inner}, hook.closed)
+		require.Equal(t, 5, hook.buffered)
+		written := hook.written[int16(kmsg.Fetch)]
+		require.Contains(t, []int{env.fetchCount(), env.fetchCount() + 1}, written, "Close may cancel one Fetch before the broker receives it")
+	})
+}
+
+// bothHooks implements hooks of both kgo and rcconsumer.
+type bothHooks struct {
+	countingHook
+	resetHook
+}
+
+func TestKgoWithHooksRegistersConsumerHooks(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		hook := bothHooks{countingHook: countingHook{written: make(map[int16]int)}}
+		c := env.consumer(startAt(5), kgo.WithHooks(&hook))
+		readOffsets(t, c, 30)
+		require.Equal(t, [][2]int64{{5, stub.start}}, hook.all())
+		require.Len(t, hook.created, 1)
+	})
+}

@@ -1,0 +1,369 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"errors"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// firstFetchOffset returns the first in-range fetch offset of a Consumer, or of
+// a kgo.Client if useKgo is set.
+func firstFetchOffset(t *testing.T, useKgo bool, opts ...kgo.Opt) (offset int64) {
+	t.Helper()
+	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		if useKgo {
+			env.kgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
+		} else {
+			env.consumer(opts...)
+		}
+		offset = -1
+		eventually(t, "a fetch within the log", func() bool {
+			for _, pf := range env.fetchesOf(stub) {
+				if offset < 0 && pf.offset >= stub.start && pf.offset <= stub.hw {
+					offset = pf.offset
+				}
+			}
+			return offset >= 0
+		})
+	})
+	return offset
+}
+
+func TestStartOffsets(t *testing.T) {
+	o := kgo.NewOffset
+	tests := []struct {
+		name    string
+		offset  kgo.Offset
+		want    int64
+		differs string // how kgo differs, if it does
+	}{
+		{"start", o().AtStart(), 10, ""},
+		{"end is the last stable offset", o().AtEnd(), 40, ""}, // confluentinc/librdkafka#3423
+		{"exact", o().At(20), 20, ""},
+		{"exact between last stable offset and high watermark", o().At(45), 45, ""},
+		{"exact and relative", o().At(20).Relative(5), 25, ""},
+		{"exact below the start", o().At(5), 10, ""},
+		{"exact beyond the end", o().At(60), 40, "kgo resets to the log start offset, although it documents the nearest bound"},
+		{"exact and relative below zero", o().At(5).Relative(-20), 10, ""},
+		{"start and relative", o().AtStart().Relative(3), 13, ""},
+		{"start and relative beyond the end", o().AtStart().Relative(100), 40, ""},
+		{"end and relative", o().AtEnd().Relative(-5), 35, ""},
+		{"end and relative below the start", o().AtEnd().Relative(-100), 10, ""},
+		{"end and relative beyond the end", o().AtEnd().Relative(5), 40, ""},
+		{"after a time", o().AfterMilli(batchtest.Timestamp(25)), 25, ""},
+		{"after a time before the log", o().AfterMilli(batchtest.Timestamp(0)), 10, ""},
+		{"after a time beyond the log", o().AfterMilli(batchtest.Timestamp(1000)), 40, ""},
+		{"look back", kgo.LookbackOffset(10 * time.Millisecond), 29, ""},
+		{"look back beyond the start", kgo.LookbackOffset(time.Hour), 10, ""},
+		{"no reset", kgo.NoResetOffset(), 40, ""},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			require.Equal(t, test.want, firstFetchOffset(t, false, startFrom(test.offset)))
+			ref := firstFetchOffset(t, true, startFrom(test.offset))
+			if test.differs != "" {
+				require.NotEqual(t, test.want, ref, "this difference from kgo no longer exists: %s", test.differs)
+				return
+			}
+			require.Equal(t, test.want, ref, "kgo")
+		})
+	}
+}
+
+func TestStartOptionPrecedenceMatchesKgo(t *testing.T) {
+	tests := []struct {
+		name string
+		opts []kgo.Opt
+		want int64
+	}{
+		{"nothing", nil, 10},
+		{"start offset", []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())}, 40},
+		{"reset offset alone", []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())}, 40},
+		{"a rewind alone", []kgo.Opt{kgo.ConsumeResetOffset(kgo.RewindOffset(time.Minute))}, 10},
+		{"both", []kgo.Opt{
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.ConsumeStartOffset(kgo.NewOffset().At(20)),
+		}, 20},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			opts := append([]kgo.Opt{kgo.ConsumeTopics(topic)}, test.opts...)
+			t.Parallel()
+			require.Equal(t, test.want, firstFetchOffset(t, false, opts...))
+			require.Equal(t, test.want, firstFetchOffset(t, true, opts...), "kgo")
+		})
+	}
+}
+
+// resetResult describes how a client handled OFFSET_OUT_OF_RANGE.
+type resetResult struct {
+	resumedAt  int64 // first in-range fetch offset
+	lost       *kgo.ErrDataLoss
+	outOfRange bool // whether a poll returned OFFSET_OUT_OF_RANGE
+}
+
+// runOutOfRange consumes up to offset 40, changes the log's range to [start,
+// end), and returns the client's reaction.
+func runOutOfRange(t *testing.T, useKgo bool, start, end int64, opts ...kgo.Opt) (l resetResult, resets [][2]int64) {
+	t.Helper()
+	withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, singleRecordBatches(10, 39)...)
+		stub.start = 10
+		opts = append(opts, startAt(10))
+		var c poller
+		var hook resetHook
+		if useKgo {
+			c = env.kgoClient(append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500*time.Millisecond))...)
+		} else {
+			c = env.consumer(append(opts, rcconsumer.WithHooks(&hook))...)
+		}
+		for next := int64(10); next < 40; {
+			c.PollFetches(t.Context()).EachRecord(func(r *kgo.Record) { next = r.Offset + 1 })
+		}
+		before := len(env.fetchesOf(stub))
+		env.update(func() {
+			stub.start, stub.lso, stub.hw = start, end, end
+			stub.log = singleRecordBatches(start, end-1)
+		})
+		l.resumedAt = -1
+		deadline := time.Now().Add(10 * time.Second)
+		for time.Now().Before(deadline) && (l.resumedAt < 0 || l.lost == nil) {
+			ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
+			for _, e := range c.PollFetches(ctx).Errors() {
+				l.outOfRange = l.outOfRange || errors.Is(e.Err, kerr.OffsetOutOfRange)
+				if !errors.As(e.Err, &l.lost) && l.outOfRange {
+					deadline = time.Now()
+				}
+			}
+			cancel()
+			for _, pf := range env.fetchesOf(stub)[before:] {
+				if l.resumedAt < 0 && pf.offset >= start && pf.offset <= end {
+					l.resumedAt = pf.offset
+				}
+			}
+		}
+		resets = hook.all()
+		if c, ok := c.(*rcconsumer.Consumer); ok && l.resumedAt >= 0 {
+			eventually(t, "the new end offsets", func() bool {
+				return position(c).HighWatermark == end && position(c).LastStableOffset == end
+			})
+		}
+	})
+	return l, resets
+}
+
+// Sources: twmb/franz-go#621, #628 and #1428 (truncation), tulios/kafkajs#1144
+// (retention passed the position).
+func TestOutOfRangeResetMatchesKgo(t *testing.T) {
+	policies := []struct {
+		name string
+		opts []kgo.Opt
+	}{
+		{"default", nil},
+		{"start", []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}},
+		{"end", []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())}},
+		{"exact", []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().At(15))}},
+		{"short rewind", []kgo.Opt{kgo.ConsumeResetOffset(kgo.RewindOffset(20 * time.Millisecond))}},
+		{"after a time", []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AfterMilli(batchtest.Timestamp(18)))}},
+	}
+	bounds := []struct {
+		name       string
+		start, end int64
+		lost       bool
+	}{
+		{"tail truncated", 10, 30, true},
+		{"most of the log truncated", 10, 12, true},
+		{"log start offset above the position", 45, 50, false},
+	}
+	for _, policy := range policies {
+		for _, b := range bounds {
+			t.Run(policy.name+"/"+b.name, func(t *testing.T) {
+				t.Parallel()
+				ours, resets := runOutOfRange(t, false, b.start, b.end, policy.opts...)
+				ref, _ := runOutOfRange(t, true, b.start, b.end, policy.opts...)
+				require.GreaterOrEqual(t, ours.resumedAt, b.start)
+				require.Equal(t, ref.resumedAt, ours.resumedAt)
+				require.Equal(t, b.lost, ref.lost != nil)
+				require.Equal(t, b.lost, ours.lost != nil)
+				if b.lost {
+					require.Equal(t, [2]int64{ref.lost.ConsumedTo, ref.lost.ResetTo}, [2]int64{ours.lost.ConsumedTo, ours.lost.ResetTo})
+				}
+				require.Equal(t, [][2]int64{{40, ours.resumedAt}}, resets)
+			})
+		}
+	}
+}
+
+func TestNoResetOffsetFailsOnceAndStops(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		start, end int64
+	}{{"beyond the end", 10, 30}, {"below the start", 45, 50}} {
+		t.Run(test.name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, singleRecordBatches(10, 39)...)
+				stub.start = 10
+				c := env.consumer(startAt(10), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+				readOffsets(t, c, 30)
+				change := func(start, end int64) {
+					env.update(func() { stub.start, stub.lso, stub.hw, stub.log = start, end, end, singleRecordBatches(start, end-1) })
+				}
+				change(test.start, test.end)
+				for range 2 { // the second time after SetOffsets
+					e := pollError(t, c)
+					require.ErrorIs(t, e.Err, kerr.OffsetOutOfRange)
+					var out *rcconsumer.OffsetOutOfRangeError
+					require.ErrorAs(t, e.Err, &out)
+					require.Equal(t, rcconsumer.OffsetOutOfRangeError{Topic: topic, Offset: 40, Start: test.start, End: test.end}, *out)
+					requireEmptyPoll(t, c, 10*time.Second)
+					require.Zero(t, env.fetchesDuring(time.Minute))
+					seek(c, 40)
+				}
+				require.ErrorIs(t, pollError(t, c).Err, kerr.OffsetOutOfRange)
+				seek(c, test.start)
+				require.Equal(t, offsetRange(test.start, test.end-1), readOffsets(t, c, int(test.end-test.start)))
+			})
+		})
+	}
+}
+
+// A reset would skip or repeat records. Source: redpanda#1574, where the broker
+// checked the range against the LSO.
+func TestSpuriousOutOfRangeDoesNotReset(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		var hook resetHook
+		c := env.consumer(startAt(10), rcconsumer.WithHooks(&hook), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		require.Equal(t, offsetRange(10, 39), readOffsets(t, c, 30))
+		rejected := 0
+		env.update(func() {
+			stub.handler = func(pf partitionFetch) *kmsg.FetchResponseTopicPartition {
+				if pf.offset != 40 || rejected == 6 {
+					return nil
+				}
+				rejected++
+				return errorPartition(kerr.OffsetOutOfRange)
+			}
+		})
+		requireEmptyPoll(t, c, 20*time.Second)
+		env.update(func() { stub.log, stub.lso = append(stub.log, singleRecordBatches(40, 49)...), 50 })
+		require.Equal(t, offsetRange(40, 49), readOffsets(t, c, 10))
+		require.Empty(t, hook.all())
+		require.Equal(t, 6, rejected)
+	})
+}
+
+func TestSpuriousOutOfRangeBacksOff(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := stubDefaultLog(env)
+		stub.handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition { return errorPartition(kerr.OffsetOutOfRange) }
+		c := env.consumer(startAt(20))
+		time.Sleep(10 * time.Second)
+		require.LessOrEqual(t, env.fetchesDuring(10*time.Second), 6)
+		require.Equal(t, int64(20), position(c).Next)
+	})
+}
+
+func TestSetOffsetsIgnoresInvalidTargets(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stubDefaultLog(env)
+		c := env.consumer(startAt(20))
+		readOffsets(t, c, 20)
+		seek(c, -1)
+		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {7: {Offset: 1}}, "other": {0: {Offset: 1}}})
+		requireEmptyPoll(t, c, 5*time.Second)
+		require.Equal(t, int64(40), position(c).Next)
+		require.Len(t, c.Positions(), 1)
+		seek(c, 10)
+		require.Equal(t, int64(10), position(c).Next)
+		require.Equal(t, offsetRange(10, 39), readOffsets(t, c, 30))
+	})
+}
+
+func TestRelativeOffsetDoesNotOverflow(t *testing.T) {
+	tests := []struct {
+		name   string
+		offset kgo.Offset
+		end    int64 // returned by ListOffsets
+		want   int64
+	}{
+		{"exact", kgo.NewOffset().At(math.MaxInt64 - 1).Relative(math.MaxInt64), 40, 40},
+		{"after an end offset of MaxInt64", kgo.NewOffset().AtEnd().Relative(5), math.MaxInt64, math.MaxInt64},
+		{"before the start", kgo.NewOffset().AtStart().Relative(math.MinInt64), 40, 10},
+		{"before the end", kgo.NewOffset().AtEnd().Relative(math.MinInt64), 40, 10},
+		{"end offset below the log start offset", kgo.NewOffset().AtEnd(), 3, 10},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stubDefaultLog(env)
+				env.editListOffsets = func(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+					if req.Topics[0].Partitions[0].Timestamp == -1 {
+						resp.Topics[0].Partitions[0].Offset = test.end
+					}
+				}
+				c := env.consumer(startFrom(test.offset))
+				eventually(t, "the start offset", func() bool { return position(c).Next == test.want })
+			})
+		})
+	}
+}
+
+func TestRewindBeforeFirstPollUsesBufferedRecords(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		stub := env.stub(0, batchtest.Data(0, 49), batchtest.Data(50, 99), batchtest.Data(100, 104))
+		var hook resetHook
+		c := env.consumer(startAt(100), kgo.ConsumeResetOffset(kgo.RewindOffset(0)), rcconsumer.WithHooks(&hook))
+		eventually(t, "the first response", func() bool { return position(c).HighWatermark == 105 })
+		env.update(func() { stub.log, stub.lso, stub.hw = stub.log[:2], 100, 100 })
+		eventually(t, "the reset", func() bool { return len(hook.all()) > 0 })
+		require.Equal(t, offsetRange(100, 104), readOffsets(t, c, 5))
+		var lost *kgo.ErrDataLoss
+		require.ErrorAs(t, pollError(t, c).Err, &lost)
+		require.Equal(t, int64(100), lost.ResetTo, "must rewind from the buffered records, not to the log start offset")
+	})
+}
+
+func TestStoredOffsetBeyondEndResetsToLogStart(t *testing.T) {
+	all := sorted(labels(topic, 0, 0), labels(topic, 1, 0), labels(topic, 2, 0))
+	for name, opts := range map[string][]kgo.Opt{
+		"committed":           nil,
+		"with a start offset": {kgo.ConsumeStartOffset(kgo.NewOffset().AtStart())},
+		"adjusted":            {adjustOffsets(func(m map[string]map[int32]kgo.Offset) { m[topic][1] = exactly(700) })},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forBothClients(t, func(t *testing.T, env *testEnv, start func(...kgo.Opt) directClient) {
+				env.storeCommit(500, "")
+				require.Equal(t, all, drain(start(inGroup(opts...)...)))
+			})
+		})
+	}
+	t.Run("after seek", func(t *testing.T) {
+		forBothClients(t, func(t *testing.T, _ *testEnv, start func(...kgo.Opt) directClient) {
+			c := start(startAt(0))
+			drain(c)
+			c.SetOffsets(epochOffsets(-1, 500))
+			require.Equal(t, labels(topic, 0, 0), drain(c))
+		})
+	})
+	t.Run("reported", func(t *testing.T) {
+		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			env.produce(topic, 0, values(10)...)
+			env.storeCommit(500, "")
+			var hook resetHook
+			read(t, env.consumer(inGroup(rcconsumer.WithHooks(&hook))...), 10)
+			require.Equal(t, [][2]int64{{500, 0}}, hook.all())
+		})
+	})
+}
