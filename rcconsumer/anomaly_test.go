@@ -152,6 +152,7 @@ func TestAnomalyFailIgnoresDuplicateAbortedTxn(t *testing.T) {
 		env.stub(0, batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5)).aborted = batchtest.Aborted(1, 2, 1, 2)
 		c := env.consumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 		require.Equal(t, []int64{0, 1, 5}, readOffsets(t, c, 3))
+		requireEmptyPoll(t, c, 10*time.Second)
 		require.Equal(t, int64(1), c.Stats()[topic][0].Anomalies)
 	})
 }

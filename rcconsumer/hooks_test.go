@@ -101,8 +101,8 @@ func TestWithHooksRejectsNonHook(t *testing.T) {
 		{notAHook{}}, {consumerHook{}, notAHook{}}, {kgoOnlyHook{}, notAHook{}}, {[]rcconsumer.Hook{kgoOnlyHook{}, notAHook{}}},
 	} {
 		_, err := rcconsumer.New(rcconsumer.WithHooks(hooks...))
-		require.ErrorContains(t, err, "WithHooks: rcconsumer_test.mistake implements no hook")
-		require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.WithHooks(hooks...)), "rcconsumer_test.mistake")
+		require.ErrorContains(t, err, "WithHooks: rcconsumer_test.notAHook implements no hook")
+		require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.WithHooks(hooks...)), "rcconsumer_test.notAHook")
 	}
 	_, err := rcconsumer.New(rcconsumer.WithHooks(nil))
 	require.ErrorContains(t, err, "<nil> implements no hook")
