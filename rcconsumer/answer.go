@@ -44,6 +44,7 @@ type notices struct {
 	stable    bool  // the last stable offset changed
 	newLeader bool  // another broker is to be asked
 	awaits    bool  // the fetch offset must be found anew
+	refresh   bool  // metadata may be out of date
 	reset     *reset
 }
 
@@ -56,7 +57,7 @@ func (c *Consumer) accept(a *answer) outcome {
 	p := a.wanted.p
 	var n notices
 	p.mu.Lock()
-	o := p.acceptLocked(a, &n)
+	o := p.acceptLocked(a, c.knows, &n)
 	n.ready = p.deliverableLocked()
 	p.mu.Unlock()
 	c.tell(p, &n)
@@ -64,6 +65,9 @@ func (c *Consumer) accept(a *answer) outcome {
 }
 
 func (c *Consumer) tell(p *partition, n *notices) {
+	if n.refresh {
+		c.meta.refresh()
+	}
 	for _, b := range n.aborted {
 		each(c.cfg.hooks, func(h HookAbortedBatch) { h.OnAbortedBatch(p.topic, p.id, b) })
 	}
@@ -88,7 +92,7 @@ func (c *Consumer) tell(p *partition, n *notices) {
 	c.offer(p, n.ready, n.moved)
 }
 
-func (p *partition) acceptLocked(a *answer, n *notices) outcome {
+func (p *partition) acceptLocked(a *answer, isKnownBroker func(int32) bool, n *notices) outcome {
 	if p.gen != a.wanted.gen {
 		return outcome{}
 	}
@@ -112,7 +116,7 @@ func (p *partition) acceptLocked(a *answer, n *notices) outcome {
 	}
 	// Who reads up to an end must hear that it is reached already.
 	n.moved = n.moved || !before && p.positionLocked().CaughtUp()
-	follows := p.preferLocked(a, n)
+	follows := p.preferLocked(a, isKnownBroker, n)
 	if len(a.part.RecordBatches) == 0 {
 		p.trouble.streak = 0
 		p.ails.fetch.ended()
@@ -153,7 +157,7 @@ func (p *partition) scanLocked(a *answer, n *notices) outcome {
 	p.quiet, p.probe, p.pos.readTo = 0, probing{}, 0
 	p.follow.fed = time.Now()
 	switch {
-	case p.c.cfg.anomalyPolicy == AnomalyFail && worst >= 0:
+	case p.cfg.anomalyPolicy == AnomalyFail && worst >= 0:
 		p.failAtAnomalyLocked(q, a.scanner.OffsetOf(res.Anomalies[worst]), n.anomalies[worst])
 	case res.Err != nil && a.broker == p.follow.replica:
 		p.leaveLocked(p.batchError(res.Err), n) // the leader may have the batch whole

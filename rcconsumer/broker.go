@@ -231,5 +231,5 @@ func (p *partition) wantLocked(broker int32, now time.Time, pl *plan) (w wanted,
 
 // fetchableLocked reports whether the partition has a valid offset and is not paused.
 func (p *partition) fetchableLocked() bool {
-	return p.phase == fetching && !p.mustValidateLocked() && !p.awaitsTopicIDLocked() && !p.c.pauses.paused(p.topic, p.id)
+	return p.phase == fetching && !p.mustValidateLocked() && !p.awaitsTopicIDLocked() && !p.pauses.paused(p.topic, p.id)
 }

@@ -151,7 +151,7 @@ func (s *commits) ofRecord(r *kgo.Record) (claim, error) {
 
 // nextLocked is what a commit of everything handed out commits.
 func (p *partition) nextLocked() kgo.EpochOffset {
-	if p.c.cfg.commitRecordsOnly {
+	if p.cfg.commitRecordsOnly {
 		return p.progress.handed
 	}
 	return p.positionOffsetLocked()
@@ -161,14 +161,14 @@ func (p *partition) nextLocked() kgo.EpochOffset {
 // after a loss is no record's place.
 func (p *partition) dueLocked(at kgo.EpochOffset) bool {
 	g := &p.progress
-	if p.c.cfg.commitRecordsOnly && at.Offset == g.start && !g.moved && !g.marked {
+	if p.cfg.commitRecordsOnly && at.Offset == g.start && !g.moved && !g.marked {
 		return false
 	}
 	return g.due(at)
 }
 
 func (p *partition) automaticLocked() (at kgo.EpochOffset, ok bool) {
-	switch p.c.cfg.commitMode {
+	switch p.cfg.commitMode {
 	case commitTransactional, commitMarksManual:
 		return noOffset, false
 	case commitManual:
@@ -198,7 +198,7 @@ func (p *partition) markedLocked() (at kgo.EpochOffset, ok bool) {
 
 // pastLocked is what a commit of at may pass besides.
 func (p *partition) pastLocked(at kgo.EpochOffset) kgo.EpochOffset {
-	if p.c.cfg.commitRecordsOnly {
+	if p.cfg.commitRecordsOnly {
 		return at
 	}
 	return p.progress.past(at, p.nextLocked())
@@ -208,7 +208,7 @@ func (p *partition) pastLocked(at kgo.EpochOffset) kgo.EpochOffset {
 // past what lies behind it unseen.
 func (p *partition) throughLocked() (at kgo.EpochOffset, ok bool) {
 	at = p.nextLocked()
-	return at, !p.c.cfg.commitRecordsOnly && p.progress.covered() && at.Offset > p.progress.committed.Offset
+	return at, !p.cfg.commitRecordsOnly && p.progress.covered() && at.Offset > p.progress.committed.Offset
 }
 
 // byItself reports whether anything handed out is committed without being asked

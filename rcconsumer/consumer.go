@@ -17,7 +17,6 @@ type Consumer struct {
 	ctx    context.Context // ends with Close; of the consumer's own goroutines
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	aside  sync.WaitGroup // of short goroutines that call hooks
 	last   sync.WaitGroup // of goroutines that end with the client underneath
 	ended  chan struct{}  // closed when Close is done
 
@@ -217,7 +216,7 @@ func (c *Consumer) Close() {
 		p.restLocked()
 		p.mu.Unlock()
 	}
-	c.aside.Wait()
+	c.report.aside.Wait()
 	c.cl.Close()
 	c.last.Wait()
 	each(c.cfg.hooks, func(h HookClientClosed) { h.OnClientClosed(c) })

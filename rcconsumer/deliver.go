@@ -38,7 +38,7 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords i
 	p.polling = true
 	before, head := p.pos.Next, p.headLocked()
 	for !limit.reached(maxRecords) && !c.pauses.paused(p.topic, p.id) {
-		if finishOnly && !p.midBatchLocked() || !p.decodeLocked() {
+		if finishOnly && !p.midBatchLocked() || !c.decodeLocked(p) {
 			break
 		}
 		q := p.queue[0]
@@ -85,16 +85,16 @@ func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRe
 	limit.records -= n
 	if !d.open() {
 		limit.bytes -= d.bytes
-		p.c.budget.addDecoded(-d.bytes)
+		p.budget.addDecoded(-d.bytes)
 		d.bytes = 0
 	}
 	p.handedOutLocked(d, records)
 	if !d.open() {
 		*d = decoded{}
 	}
-	if p.c.report.listen {
+	if p.report.listen {
 		p.mu.Unlock()
-		p.c.report.unbuffered(records, true)
+		p.report.unbuffered(records, true)
 		p.mu.Lock()
 	}
 	p.settleLocked()
@@ -107,7 +107,7 @@ func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRe
 // decodeLocked makes sure that the piece at the front has a decoded batch or an
 // error to hand out. It reports false if there is nothing to hand out. The lock
 // is not held while records are decoded; what changes meanwhile wins.
-func (p *partition) decodeLocked() bool {
+func (c *Consumer) decodeLocked(p *partition) bool {
 	for {
 		p.settleLocked()
 		if len(p.queue) == 0 {
@@ -122,8 +122,8 @@ func (p *partition) decodeLocked() bool {
 		}
 		k, gen, topic := q.kept[0], p.gen, p.recordTopicLocked()
 		p.mu.Unlock()
-		p.c.trimDecoded()
-		records, size, err := p.decode(k, topic, q.broker)
+		c.trimDecoded()
+		records, size, err := c.decode(p, k, topic, q.broker)
 		p.mu.Lock()
 		if p.gen != gen {
 			p.giveUpLocked(records)
@@ -140,7 +140,7 @@ func (p *partition) decodeLocked() bool {
 		}
 		q.decoded = decoded{records: records, batch: k, fresh: !q.resumed, bytes: size}
 		q.resumed = false
-		p.c.budget.addDecoded(size)
+		p.budget.addDecoded(size)
 		return true
 	}
 }
@@ -149,24 +149,24 @@ func (p *partition) decodeLocked() bool {
 func (p *partition) giveUpLocked(records []*kgo.Record) {
 	p.mu.Unlock()
 	defer p.mu.Lock()
-	if p.c.report.listen {
-		p.c.report.unbuffered(records, false)
+	if p.report.listen {
+		p.report.unbuffered(records, false)
 		return
 	}
-	p.c.discardRecords(records)
+	p.report.discardRecords(records)
 }
 
 // decode decodes one kept batch, sent by broker, and returns the memory that its
 // records keep reachable. No lock is held.
-func (p *partition) decode(k pass.Kept, topic string, broker int32) (records []*kgo.Record, size int64, err error) {
+func (c *Consumer) decode(p *partition, k pass.Kept, topic string, broker int32) (records []*kgo.Record, size int64, err error) {
 	d := pass.Decoder{
 		Topic: topic, Partition: p.id,
-		Custom: p.c.cfg.decompressor, MaxBatchBytes: p.c.cfg.maxDecompressed, Pools: p.c.cfg.pools,
+		Custom: p.cfg.decompressor, MaxBatchBytes: p.cfg.maxDecompressed, Pools: p.cfg.pools,
 	}
 	// The records of a batch that is entered in the middle pin all of it.
 	partial := k.From > k.Batch.BaseOffset() || k.Batch.Magic() < 2
 	var metrics *kgo.FetchBatchMetrics
-	if partial || p.c.report.wantsRead {
+	if partial || p.report.wantsRead {
 		m := new(kgo.FetchBatchMetrics)
 		metrics, d.Read = m, func(read kgo.FetchBatchMetrics) { *m = read }
 	}
@@ -177,11 +177,11 @@ func (p *partition) decode(k pass.Kept, topic string, broker int32) (records []*
 	if partial {
 		size = max(size, int64(metrics.UncompressedBytes)+recordOverhead*int64(metrics.NumRecords))
 	}
-	if p.c.report.wantsRead {
-		p.c.report.batchRead(p.c.brokerMetadata(broker), p.topic, p.id, *metrics)
+	if p.report.wantsRead {
+		p.report.batchRead(c.brokerMetadata(broker), p.topic, p.id, *metrics)
 	}
-	if p.c.report.listen {
-		p.c.report.buffered(records)
+	if p.report.listen {
+		p.report.buffered(records)
 	}
 	return records, size, nil
 }

@@ -28,7 +28,7 @@ const probesNeeded = 2
 // one that may have been left out by others did not.
 func (p *partition) emptyLocked(a *answer, n *notices) (served bool) {
 	end := a.part.LastStableOffset
-	if p.c.cfg.readUncommitted {
+	if p.cfg.readUncommitted {
 		end = a.part.HighWatermark
 	}
 	switch {

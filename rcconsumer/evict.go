@@ -9,7 +9,7 @@ import "slices"
 func (p *partition) pollable() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.deliverableLocked() && !p.c.pauses.paused(p.topic, p.id)
+	return p.deliverableLocked() && !p.pauses.paused(p.topic, p.id)
 }
 
 // onlyPausedBuffered reports whether polls cannot free any of the buffer.
@@ -90,6 +90,6 @@ func (p *partition) dropDecodedLocked() {
 	d := q.decoded
 	d.batch.From = max(d.batch.From, p.pos.Next)
 	q.kept, q.decoded, q.resumed = slices.Insert(q.kept, 0, d.batch), decoded{}, !d.fresh
-	p.c.budget.addDecoded(-d.bytes)
-	p.c.discardRecords(d.records)
+	p.budget.addDecoded(-d.bytes)
+	p.report.discardRecords(d.records)
 }

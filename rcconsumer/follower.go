@@ -53,19 +53,19 @@ func (p *partition) followsLocked() bool { return p.follow.replica != noLeader }
 
 // preferLocked takes up the replica that a leader's answer names. It reports
 // whether the partition is read from that one now; whoever calls places it.
-func (p *partition) preferLocked(a *answer, n *notices) (follows bool) {
+func (p *partition) preferLocked(a *answer, isKnownBroker func(int32) bool, n *notices) (follows bool) {
 	id, now := a.part.PreferredReadReplica, time.Now()
 	switch {
 	case id < 0 || a.version < minRackVersion || p.followsLocked() || p.shunsLocked(now):
 		return false
-	case id == p.leader || !p.c.knows(id):
+	case id == p.leader || !isKnownBroker(id):
 		p.shunLocked(now)
 		n.err = fmt.Errorf("topic %s partition %d: the leader prefers replica %d, which is no follower known", p.topic, p.id, id)
-		p.c.meta.refresh()
+		n.refresh = true
 		return false
 	}
 	p.moveSourceLocked(id)
-	p.follow.until, p.follow.fed = now.Add(p.c.cfg.recheck), now
+	p.follow.until, p.follow.fed = now.Add(p.cfg.recheck), now
 	n.newLeader = true
 	return true
 }
@@ -126,7 +126,7 @@ func (p *partition) followerErrorLocked(a *answer, err error, n *notices) outcom
 		return outcome{served: true}
 	}
 	p.leaveLocked(err, n)
-	if p.c.cfg.keepRetryable && kerr.IsRetriable(err) && !errors.Is(err, kerr.FencedLeaderEpoch) {
+	if p.cfg.keepRetryable && kerr.IsRetriable(err) && !errors.Is(err, kerr.FencedLeaderEpoch) {
 		p.handOutLocked(err, n)
 	}
 	return outcome{served: true, refresh: true}

@@ -126,15 +126,19 @@ func (c *Consumer) trouble(now time.Time, f findings) {
 		b.findings(now, f)
 	}
 	c.meta.findings(f)
+	var offsetsOverdue time.Time
 	if c.group != nil {
 		c.group.findings(now, f)
+		if since, long := c.group.unanswered(now); long {
+			offsetsOverdue = since
+		}
 	}
 	var waiting []finding
 	full := false
 	for _, p := range c.allPartitions() {
 		paused := c.pauses.paused(p.topic, p.id)
 		p.mu.Lock()
-		p.findingsLocked(now, paused, f)
+		p.findingsLocked(now, paused, offsetsOverdue, f)
 		if !paused && p.deliverableLocked() {
 			waiting = append(waiting, finding{at: spotOf(p.key()), since: p.waits})
 			full = full || !p.roomLocked()

@@ -16,7 +16,7 @@ import (
 // share.
 func TestHealthCostsNothingPerAnswer(t *testing.T) {
 	w, b := newWatch(func() {}), newBroker(nil, 1)
-	p := &partition{c: &Consumer{cfg: config{ours: ours{stableInterval: time.Second}}}}
+	p := new(partition)
 	c := new(Consumer)
 	w.mu.Lock() // whoever needs it would hang
 	defer w.mu.Unlock()

@@ -33,7 +33,7 @@ func (p *partition) undecodableLocked(at int64, err error) {
 }
 
 // findingsLocked tells what is amiss with the partition.
-func (p *partition) findingsLocked(now time.Time, paused bool, f findings) {
+func (p *partition) findingsLocked(now time.Time, paused bool, offsetsOverdue time.Time, f findings) {
 	at := spotOf(p.key())
 	if p.leaving || p.gone {
 		return
@@ -51,8 +51,8 @@ func (p *partition) findingsLocked(now time.Time, paused bool, f findings) {
 		f.add(CauseStopped, at, s.since, brief(s.err))
 	}
 	if p.phase == assigned {
-		if since, long := p.c.group.unanswered(now); long {
-			f.add(CauseGroupOffsets, at, since, "")
+		if !offsetsOverdue.IsZero() {
+			f.add(CauseGroupOffsets, at, offsetsOverdue, "")
 		}
 		return
 	}
@@ -60,7 +60,7 @@ func (p *partition) findingsLocked(now time.Time, paused bool, f findings) {
 		return
 	}
 	heard, told := later(p.pos.UpdatedAt, p.began), p.ails.fetch.on() || p.ails.list.on() // an error came, and says more
-	if !told && now.Sub(heard) > lateAfter*p.c.cfg.stableInterval {
+	if !told && now.Sub(heard) > lateAfter*p.cfg.stableInterval {
 		f.add(CauseLate, at, heard, "")
 	}
 	if since := p.probe.since; p.phase == fetching && !since.IsZero() && now.Sub(since) >= noDataAfter {
@@ -85,7 +85,7 @@ const (
 // transaction has held back the rest for long.
 func (p *partition) blockedLocked(now time.Time) bool {
 	return !p.pos.readUncommitted && p.phase == fetching && p.pos.HeldBack() > 0 && p.positionLocked().CaughtUp() &&
-		!p.heldSince.IsZero() && now.Sub(p.heldSince) >= p.c.cfg.blockedAfter
+		!p.heldSince.IsZero() && now.Sub(p.heldSince) >= p.cfg.blockedAfter
 }
 
 // heldLocked notes since when an open transaction has held back the same offset:

@@ -16,13 +16,13 @@ func found(p *partition) findings {
 	f := make(findings)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.findingsLocked(time.Now(), false, f)
+	p.findingsLocked(time.Now(), false, time.Time{}, f)
 	return f
 }
 
 // Within a session a broker leaves out what has nothing new: no error either.
 func TestBeingLeftOutOfASessionEndsAStreak(t *testing.T) {
-	p := newPartition(&Consumer{cfg: config{ours: ours{stableInterval: time.Second}}}, "t", 0, offsetSpec{at: 0, epoch: -1})
+	p := newPartition(partitionDeps{cfg: &config{ours: ours{stableInterval: time.Second}}}, "t", 0, offsetSpec{at: 0, epoch: -1})
 	p.mu.Lock()
 	p.retryLocked(errLeftOut, &notices{})
 	p.mu.Unlock()
@@ -35,14 +35,14 @@ func TestBeingLeftOutOfASessionEndsAStreak(t *testing.T) {
 
 // What is on its way to somebody else is not this member's trouble any more.
 func TestPartitionThatIsTakenAwayHasNoFindings(t *testing.T) {
-	p := newPartition(&Consumer{cfg: config{ours: ours{stableInterval: time.Second}}}, "t", 0, offsetSpec{at: 0, epoch: -1})
+	p := newPartition(partitionDeps{cfg: &config{ours: ours{stableInterval: time.Second}}}, "t", 0, offsetSpec{at: 0, epoch: -1})
 	p.mu.Lock()
 	p.retryLocked(errLeftOut, &notices{})
 	p.stopLocked(errLeftOut)
 	p.mu.Unlock()
 	require.True(t, found(p).has(CauseStopped))
 	require.Len(t, found(p), 1, "what is stopped is not retried")
-	p.c.budget = newBudget(1, -1)
+	p.budget = newBudget(1, -1)
 	p.leave(false)
 	require.Empty(t, found(p))
 }

@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -124,6 +125,8 @@ type reporter struct {
 	wantsAborted bool
 	// wantsRead: somebody wants to hear of every decoded batch.
 	wantsRead bool
+
+	aside sync.WaitGroup // of short goroutines that call hooks
 }
 
 func newReporter(cfg *config) *reporter {

@@ -69,7 +69,7 @@ func (p *partition) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, topic
 	if sameCopy(r.Topic, p.recordTopic) {
 		return at, p.topicID
 	}
-	o := &p.c.origins
+	o := p.origins
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, log := range slices.Backward(o.logs[p.key()]) {
@@ -109,11 +109,11 @@ func highestPerLog(rs []*kgo.Record) iter.Seq[*kgo.Record] {
 
 // recordTopicLocked returns the Record.Topic for the next decoded batch.
 func (p *partition) recordTopicLocked() string {
-	if p.c.group == nil {
+	if p.cfg.group == "" {
 		return p.topic
 	}
 	if p.recordTopic == "" {
-		p.recordTopic = p.c.origins.topicName(p.key(), p.topicID)
+		p.recordTopic = p.origins.topicName(p.key(), p.topicID)
 	}
 	return p.recordTopic
 }

@@ -21,14 +21,14 @@ func (p *partition) resolveRangeLocked(j *job, n *notices) {
 		p.ails.fetch.failed(kerr.OffsetOutOfRange, time.Now())
 		n.err = kerr.OffsetOutOfRange
 		return
-	case p.c.cfg.reset.noReset:
+	case p.cfg.reset.noReset:
 		err := j.want.outOfRangeError(p, start, end)
 		p.stopLocked(err)
 		p.forgetEndsLocked(start, end)
 		p.handOutLocked(err, n)
 		return
 	}
-	to, lost := j.afterLoss(&p.c.cfg, start, end)
+	to, lost := j.afterLoss(p.cfg, start, end)
 	var err error
 	if lost {
 		err = &kgo.ErrDataLoss{
@@ -76,7 +76,7 @@ func (p *partition) listFailedLocked(err error, n *notices) {
 	if !isTransient(err) {
 		p.handOutLocked(err, n)
 	}
-	p.c.meta.refresh()
+	n.refresh = true
 }
 
 // afterLoss decides where to go from an offset that is not in the log, by the

@@ -22,11 +22,22 @@ const (
 // noLeader is the leader of a partition whose leader is not known.
 const noLeader = -1
 
+// partitionDeps is the state that all partitions of a consumer share. A partition
+// may use it with its own lock held, but must not call hooks through report then.
+type partitionDeps struct {
+	cfg     *config
+	limits  *limits
+	budget  *budget
+	pauses  *pauses
+	origins *origins
+	report  *reporter
+}
+
 // partition is the state of one partition being read.
 type partition struct {
 	topic string
 	id    int32
-	c     *Consumer
+	partitionDeps
 
 	ready bool // listed in handOut.ready; guarded by handOut.mu
 
@@ -88,14 +99,14 @@ type partition struct {
 	lost        bool             // nothing more is committed
 }
 
-func newPartition(c *Consumer, topic string, id int32, start offsetSpec) *partition {
+func newPartition(deps partitionDeps, topic string, id int32, start offsetSpec) *partition {
 	p := &partition{
-		topic: topic, id: id, c: c, leader: noLeader, leaderEpoch: -1, endsEpoch: -1,
+		topic: topic, id: id, partitionDeps: deps, leader: noLeader, leaderEpoch: -1, endsEpoch: -1,
 		follow: following{replica: noLeader}, listing: noLeader, asked: noLeader, fetchEpoch: -1, began: time.Now(),
 	}
 	p.pos = Position{
 		Next: -1, NextEpoch: -1, LogStartOffset: -1, LastStableOffset: -1, HighWatermark: -1, Committed: -1,
-		readUncommitted: c.cfg.readUncommitted,
+		readUncommitted: deps.cfg.readUncommitted,
 	}
 	p.progress = newProgress(noOffset)
 	p.mu.Lock()
@@ -232,10 +243,10 @@ func (p *partition) forgetEndsLocked(start, hw int64) {
 func (p *partition) passOptionsLocked() pass.Options {
 	return pass.Options{
 		Offset:          p.fetchOffset,
-		ReadUncommitted: p.c.cfg.readUncommitted,
-		KeepControl:     p.c.cfg.keepControl,
-		SkipCRC:         p.c.cfg.skipCRC,
+		ReadUncommitted: p.cfg.readUncommitted,
+		KeepControl:     p.cfg.keepControl,
+		SkipCRC:         p.cfg.skipCRC,
 		Audit:           &p.audit,
-		Aborted:         p.c.report.wantsAborted,
+		Aborted:         p.report.wantsAborted,
 	}
 }

@@ -19,24 +19,24 @@ func (p *partition) dropLocked() {
 }
 
 // discardLocked frees everything that a piece holds.
-func (p *partition) discardLocked(q *piece) { p.c.discardRecords(q.discard(p.c.budget)) }
+func (p *partition) discardLocked(q *piece) { p.report.discardRecords(q.discard(p.budget)) }
 
 // discardRecords disposes of decoded records that no poll returns. As in kgo,
 // hooks get them on another goroutine, and may keep or recycle them.
-func (c *Consumer) discardRecords(records []*kgo.Record) {
-	if len(records) > 0 && c.report.listen {
-		c.aside.Go(func() { c.report.unbuffered(records, false) })
+func (r *reporter) discardRecords(records []*kgo.Record) {
+	if len(records) > 0 && r.listen {
+		r.aside.Go(func() { r.unbuffered(records, false) })
 		return
 	}
-	for _, r := range records {
-		r.Recycle()
+	for _, rec := range records {
+		rec.Recycle()
 	}
 }
 
 // roomLocked reports whether more may be fetched for the partition: one answer
 // is handed out while the next one arrives.
 func (p *partition) roomLocked() bool {
-	return len(p.queue) == 0 || len(p.queue) == 1 && !p.queue[0].extended || p.queued < int(p.c.limits.partition.Load())
+	return len(p.queue) == 0 || len(p.queue) == 1 && !p.queue[0].extended || p.queued < int(p.limits.partition.Load())
 }
 
 // appendLocked queues what an answer brought and moves Next as far as nothing
@@ -95,7 +95,7 @@ func (p *partition) settleLocked() (moved bool) {
 		}
 		if q.jump {
 			if q.jumpTo < p.pos.Next {
-				p.c.origins.truncate(p.key(), p.topicID, kgo.EpochOffset{Epoch: q.jumpEpoch, Offset: q.jumpTo})
+				p.origins.truncate(p.key(), p.topicID, kgo.EpochOffset{Epoch: q.jumpEpoch, Offset: q.jumpTo})
 				p.recordTopic = ""
 			}
 			p.progress.jump(p.pos.Next, kgo.EpochOffset{Epoch: q.jumpEpoch, Offset: q.jumpTo})
@@ -130,7 +130,7 @@ func (p *partition) handedOutLocked(d *decoded, records []*kgo.Record) {
 	p.stats.addDelivered(d.batch, len(records), d.fresh)
 	d.fresh = false
 	p.lastTime = last.Timestamp
-	if p.c.group != nil && !d.batch.Control { // a marker is nothing to work on
+	if p.cfg.group != "" && !d.batch.Control { // a marker is nothing to work on
 		p.progress.handOut(records[0].Offset, last.Offset, last.LeaderEpoch, d.batch.EpochBefore)
 	}
 	p.reachLocked(last.Offset+1, last.LeaderEpoch)

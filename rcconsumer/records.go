@@ -68,7 +68,7 @@ func (it *iteration) next() (*kgo.Record, error) {
 		return nil, it.ctx.Err()
 	}
 	if it.p != nil && it.c.mayGoOn() {
-		if r := it.p.takeOne(); r != nil {
+		if r := it.c.takeOne(it.p); r != nil {
 			it.c.stir()
 			return r, nil
 		}
@@ -190,7 +190,7 @@ func (it *iteration) open(p *partition) (r *kgo.Record, err error) {
 	}
 	p.polling = true
 	before, head := p.pos.Next, p.headLocked()
-	if !it.c.pauses.paused(p.topic, p.id) && p.decodeLocked() {
+	if !it.c.pauses.paused(p.topic, p.id) && it.c.decodeLocked(p) {
 		if q := p.queue[0]; q.decoded.open() {
 			it.left -= q.decoded.bytes
 			r = p.takeRecordsLocked(nil, &takeLimit{records: 1}, 1)[0]
@@ -212,9 +212,9 @@ func (it *iteration) open(p *partition) (r *kgo.Record, err error) {
 }
 
 // takeOne hands out one record of the batch that is decoded, nil if none is.
-func (p *partition) takeOne() *kgo.Record {
+func (c *Consumer) takeOne(p *partition) *kgo.Record {
 	p.mu.Lock()
-	if p.polling || !p.midBatchLocked() || p.c.pauses.paused(p.topic, p.id) {
+	if p.polling || !p.midBatchLocked() || p.pauses.paused(p.topic, p.id) {
 		p.mu.Unlock()
 		return nil
 	}
@@ -224,7 +224,7 @@ func (p *partition) takeOne() *kgo.Record {
 	room := p.headLocked() != head
 	p.mu.Unlock()
 	if room {
-		p.c.madeRoom(p)
+		c.madeRoom(p)
 	}
 	return r
 }

@@ -36,7 +36,8 @@ func (c *Consumer) ensure(topic string, id int32, start offsetSpec) *partition {
 func (c *Consumer) ensureLocked(topic string, id int32, start offsetSpec) *partition {
 	p := c.parts[topic][id]
 	if p == nil {
-		p = newPartition(c, topic, id, start)
+		deps := partitionDeps{cfg: &c.cfg, limits: &c.limits, budget: c.budget, pauses: &c.pauses, origins: &c.origins, report: c.report}
+		p = newPartition(deps, topic, id, start)
 		if c.parts[topic] == nil {
 			c.parts[topic] = make(map[int32]*partition)
 		}

@@ -18,9 +18,13 @@ var noTopicID [16]byte
 // rejected the old one. A partition that is not being fetched accepts it after
 // epochPatience responses in a row.
 func (c *Consumer) identify(p *partition, id [16]byte) (current bool) {
+	var groupTopics *renewals // nil without a group
+	if c.group != nil {
+		groupTopics = &c.group.renewals
+	}
 	var n notices
 	p.mu.Lock()
-	current, renew := p.identifyLocked(id, &n)
+	current, renew := p.identifyLocked(id, groupTopics, &n)
 	n.ready = p.deliverableLocked()
 	p.mu.Unlock()
 	if renew {
@@ -30,7 +34,7 @@ func (c *Consumer) identify(p *partition, id [16]byte) (current bool) {
 	return current
 }
 
-func (p *partition) identifyLocked(id [16]byte, n *notices) (current, renew bool) {
+func (p *partition) identifyLocked(id [16]byte, groupTopics *renewals, n *notices) (current, renew bool) {
 	switch {
 	case p.gone, id == p.topicID, id == noTopicID:
 		n.newLeader = p.awaitsTopicIDLocked() // fetching resumes
@@ -38,15 +42,15 @@ func (p *partition) identifyLocked(id [16]byte, n *notices) (current, renew bool
 		return true, false
 	case p.topicID == noTopicID:
 		p.topicID = id
-		if g := p.c.group; g != nil {
-			g.setTopicID(p.topic, id, false)
+		if groupTopics != nil {
+			groupTopics.setTopicID(p.topic, id, false)
 		}
 		return true, false
 	}
 	if p.idMismatches++; !p.idRejected && p.idMismatches < epochPatience {
 		return false, false
 	}
-	if p.c.group != nil {
+	if groupTopics != nil {
 		return true, true
 	}
 	p.topicID, p.idMismatches, p.idRejected = id, 0, false
@@ -60,7 +64,7 @@ func (p *partition) beginAnewLocked(n *notices) {
 	p.leader, p.leaderEpoch, p.endsEpoch = noLeader, -1, -1 // leader epochs restart too
 	p.follow = following{replica: noLeader}
 	p.forgetEndsLocked(-1, -1)
-	if p.c.cfg.reset.noReset {
+	if p.cfg.reset.noReset {
 		err := p.recreatedError()
 		p.dropLocked()
 		p.stopLocked(err)
@@ -91,10 +95,10 @@ func (p *partition) restartOffsetLocked() offsetSpec {
 		return p.start
 	case staleFirstID:
 		return offsetSpec{at: p.pos.Next, epoch: -1, stored: true}
-	case p.c.cfg.reset.at == atRewind:
+	case p.cfg.reset.at == atRewind:
 		return offsetSpec{at: atStart, epoch: -1}
 	default:
-		return p.c.cfg.reset
+		return p.cfg.reset
 	}
 }
 

@@ -100,7 +100,7 @@ func (p *partition) errorLocked(a *answer, err error, n *notices) outcome {
 		return o
 	}
 	p.retryLocked(err, n)
-	if p.c.cfg.keepRetryable && !errors.Is(err, kerr.FencedLeaderEpoch) {
+	if p.cfg.keepRetryable && !errors.Is(err, kerr.FencedLeaderEpoch) {
 		p.handOutLocked(err, n)
 	}
 	return o
