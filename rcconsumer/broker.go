@@ -137,7 +137,7 @@ func (b *broker) step(ctx context.Context) time.Duration {
 		}
 		fallthrough
 	default:
-		b.fetch(ctx, &pl, l, min(share, l.bytes))
+		b.fetch(ctx, &pl, l, min(share, l.Bytes()))
 	}
 	return wait
 }

@@ -147,6 +147,9 @@ func (b *budget) full() bool {
 	return b.responses >= b.slots || b.held > 0 && b.limit-b.held < b.least()
 }
 
+// Slots returns the limit on requests in flight plus buffered responses.
+func (b *budget) Slots() int { return b.slots }
+
 // holds returns the buffered bytes.
 func (b *budget) holds() int64 {
 	b.mu.Lock()
@@ -164,6 +167,9 @@ type lease struct {
 	release func() // called when the last reference is dropped; may be nil
 	refs    atomic.Int32
 }
+
+// Bytes returns the size of the reservation, or of the response after Fill.
+func (l *lease) Bytes() int64 { return l.bytes }
 
 // cancel returns an unused reservation.
 func (l *lease) cancel() {

@@ -130,7 +130,7 @@ func (c *Consumer) GetConsumeTopics() []string {
 	if c.cfg.regex {
 		return append([]string{}, slices.Sorted(maps.Keys(c.parts))...)
 	}
-	return append([]string{}, slices.Sorted(maps.Keys(c.sub.named))...)
+	return append([]string{}, slices.Sorted(c.sub.Topics())...)
 }
 
 // change changes what is subscribed, and ends the reading of the

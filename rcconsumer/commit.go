@@ -71,7 +71,7 @@ func (s *commits) gather(pick func(*partition) (kgo.EpochOffset, bool)) claims {
 	for _, p := range s.c.allPartitions() {
 		p.mu.Lock()
 		if at, ok := pick(p); ok {
-			all[p.key()] = claim{p: p, at: at, moves: p.progress.moves, topicID: p.topicID, derived: true}
+			all[p.key()] = claim{p: p, at: at, moves: p.progress.Moves(), topicID: p.topicID, derived: true}
 		}
 		p.mu.Unlock()
 	}
@@ -109,7 +109,7 @@ func (s *commits) explicit(offsets map[string]map[int32]kgo.EpochOffset) claims 
 			cl := claim{p: s.c.partition(topic, id), at: at, exact: true}
 			if cl.p != nil {
 				cl.p.mu.Lock()
-				cl.moves, cl.topicID = cl.p.progress.moves, cl.p.topicID
+				cl.moves, cl.topicID = cl.p.progress.Moves(), cl.p.topicID
 				cl.p.mu.Unlock()
 			}
 			all[key{topic: topic, partition: id}] = cl
@@ -146,13 +146,13 @@ func (s *commits) ofRecord(r *kgo.Record) (claim, error) {
 	if topicID != noTopicID && topicID != current {
 		return claim{}, p.recreatedError()
 	}
-	return claim{p: p, at: p.pastLocked(at), moves: p.progress.moves, topicID: current}, nil
+	return claim{p: p, at: p.pastLocked(at), moves: p.progress.Moves(), topicID: current}, nil
 }
 
 // nextLocked is what a commit of everything handed out commits.
 func (p *partition) nextLocked() kgo.EpochOffset {
 	if p.cfg.commitRecordsOnly {
-		return p.progress.handed
+		return p.progress.Returned()
 	}
 	return p.positionOffsetLocked()
 }
@@ -160,11 +160,10 @@ func (p *partition) nextLocked() kgo.EpochOffset {
 // dueLocked reports whether to commit an offset. Where reading goes on by itself
 // after a loss is no record's place.
 func (p *partition) dueLocked(at kgo.EpochOffset) bool {
-	g := &p.progress
-	if p.cfg.commitRecordsOnly && at.Offset == g.start && !g.moved && !g.marked {
+	if p.cfg.commitRecordsOnly && p.progress.IsImplicitStart(at) {
 		return false
 	}
-	return g.due(at)
+	return p.progress.due(at)
 }
 
 func (p *partition) automaticLocked() (at kgo.EpochOffset, ok bool) {
@@ -179,8 +178,8 @@ func (p *partition) automaticLocked() (at kgo.EpochOffset, ok bool) {
 		}
 		return at, ok
 	case commitPlain:
-		if p.progress.holding {
-			return p.progress.held, p.dueLocked(p.progress.held)
+		if at, ok = p.progress.BeforePoll(); ok {
+			return at, p.dueLocked(at)
 		}
 	default:
 	}
@@ -189,10 +188,11 @@ func (p *partition) automaticLocked() (at kgo.EpochOffset, ok bool) {
 }
 
 func (p *partition) markedLocked() (at kgo.EpochOffset, ok bool) {
-	if !p.progress.marked {
+	mark, marked := p.progress.Mark()
+	if !marked {
 		return noOffset, false
 	}
-	at = p.pastLocked(p.progress.mark)
+	at = p.pastLocked(mark)
 	return at, p.dueLocked(at)
 }
 
@@ -208,7 +208,7 @@ func (p *partition) pastLocked(at kgo.EpochOffset) kgo.EpochOffset {
 // past what lies behind it unseen.
 func (p *partition) throughLocked() (at kgo.EpochOffset, ok bool) {
 	at = p.nextLocked()
-	return at, !p.cfg.commitRecordsOnly && p.progress.covered() && at.Offset > p.progress.committed.Offset
+	return at, !p.cfg.commitRecordsOnly && p.progress.covered() && at.Offset > p.progress.Committed().Offset
 }
 
 // byItself reports whether anything handed out is committed without being asked

@@ -195,7 +195,7 @@ func (c *Consumer) CommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 		return nil
 	}
 	return c.group.commits.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		return p.progress.committed, p.progress.committed.Offset >= 0
+		return p.progress.Committed(), p.progress.Committed().Offset >= 0
 	}).orNil()
 }
 

@@ -108,9 +108,9 @@ func (e *envelope) dropKgoRefusals(req *kmsg.OffsetCommitRequest, resp *kmsg.Off
 func (p *partition) keepCommitMetadata(rp *kmsg.OffsetCommitRequestTopicPartition) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g := &p.progress
-	if g.committed.Offset >= 0 && rp.Offset >= g.committed.Offset && rp.Offset <= p.pastLocked(g.committed).Offset {
-		rp.Metadata = new(g.metadata)
+	committed := p.progress.Committed()
+	if committed.Offset >= 0 && rp.Offset >= committed.Offset && rp.Offset <= p.pastLocked(committed).Offset {
+		rp.Metadata = new(p.commitMetadata)
 	}
 }
 
@@ -118,8 +118,8 @@ func (p *partition) keepCommitMetadata(rp *kmsg.OffsetCommitRequestTopicPartitio
 func (p *partition) setCommitMetadata(metadata *string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.progress.metadata = ""
+	p.commitMetadata = ""
 	if metadata != nil {
-		p.progress.metadata = *metadata
+		p.commitMetadata = *metadata
 	}
 }

@@ -24,8 +24,6 @@ type progress struct {
 	provisional bool
 	markFloor   int64
 
-	metadata string // of the group's commit, as last fetched or committed
-
 	runs        []run // returned offsets from trackedFrom on, in offset order
 	trackedFrom int64 // below this offset, a gap in runs proves nothing; -1 before the start is known
 
@@ -225,4 +223,29 @@ func (g *progress) commit(at kgo.EpochOffset, moves int) {
 	if g.holding && g.held.Offset < at.Offset {
 		g.held = at
 	}
+}
+
+// Committed returns the group's committed offset, or NoOffset.
+func (g *progress) Committed() kgo.EpochOffset { return g.committed }
+
+// SetCommitted records the offset that OffsetFetch returned.
+func (g *progress) SetCommitted(at kgo.EpochOffset) { g.committed = at }
+
+// Returned returns the offset after the last returned record, or the start offset.
+func (g *progress) Returned() kgo.EpochOffset { return g.handed }
+
+// Moves returns the number of seeks and offset resets so far.
+func (g *progress) Moves() int { return g.moves }
+
+// Mark returns the marked offset, if there is one.
+func (g *progress) Mark() (at kgo.EpochOffset, ok bool) { return g.mark, g.marked }
+
+// BeforePoll returns the position before the latest poll. ok is false unless the
+// application may still be processing records from that poll.
+func (g *progress) BeforePoll() (at kgo.EpochOffset, ok bool) { return g.held, g.holding }
+
+// IsImplicitStart reports whether at is the start offset and the application has
+// neither called SetOffsets nor set a mark.
+func (g *progress) IsImplicitStart(at kgo.EpochOffset) bool {
+	return at.Offset == g.start && !g.moved && !g.marked
 }

@@ -191,7 +191,7 @@ func (e *envelope) judge(topic string, id int32) verdict {
 }
 
 func (p *partition) judgeLocked(cl claim, auto bool) verdict {
-	moved := cl.moves != p.progress.moves
+	moved := cl.moves != p.progress.Moves()
 	switch {
 	case p.lost, p.gone:
 		return refused

@@ -132,11 +132,8 @@ func readConfig(opts []kgo.Opt) (cfg config, err error) {
 	if err != nil {
 		return cfg, err
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel() // the probe's client leaves a child on its parent context
-	all := append([]kgo.Opt{kgo.WithHooks(probe{func(cl *kgo.Client) { cfg = configOf(cl) }})}, defaults()...)
-	all = append(append(all, theirs...), kgo.WithContext(ctx))
-	if err := construct(all); err != nil {
+	read := func(cl *kgo.Client) { cfg = configOf(cl) }
+	if err := construct(read, append(defaults(), theirs...)...); err != nil {
 		return cfg, err
 	}
 	cfg.ours, cfg.theirs, cfg.opts = own, theirs, slices.Clone(opts)
@@ -144,7 +141,12 @@ func readConfig(opts []kgo.Opt) (cfg config, err error) {
 	return cfg, cfg.compile()
 }
 
-func construct(opts []kgo.Opt) (err error) {
+// construct validates opts and calls read with a client that has them applied but
+// never starts. The client's first hook is internal to this function.
+func construct(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel() // the probe's client leaves a child on its parent context
+	opts = slices.Concat([]kgo.Opt{kgo.WithHooks(probe{read})}, opts, []kgo.Opt{kgo.WithContext(ctx)})
 	defer func() {
 		switch r := recover().(type) {
 		case nil, probeDone:

@@ -44,6 +44,8 @@ type Consumer struct {
 	closed     bool
 	closedAt   time.Time // when Close was called
 
+	ctxEndedAt moment
+
 	polls     atomic.Int32 // polls in progress
 	pollEnded moment       // when the last one returned
 	stirred   atomic.Bool  // a loop over Records took a record since that was noted
@@ -103,7 +105,9 @@ func newConsumer(cfg config) *Consumer {
 	}
 	c.watch = newWatch(c.brokerLost)
 	c.limits.set(cfg.maxBytes, cfg.maxPartBytes)
-	c.sub = newSubscription(&c.cfg)
+	c.sub = newSubscription(subscriptionConfig{
+		Topics: cfg.topics, Regex: cfg.regex, Partitions: cfg.partitions, Start: cfg.start, Group: cfg.group != "",
+	})
 	c.group = newGroup(c)
 	c.report = newReporter(&c.cfg)
 	c.budget = newBudget(cfg.bufferBytes, cfg.maxConcurrent)
@@ -118,7 +122,7 @@ func newConsumer(cfg config) *Consumer {
 func (c *Consumer) open(cl *kgo.Client) {
 	c.cl = cl
 	c.ctx, c.cancel = context.WithCancel(cl.Context())
-	context.AfterFunc(c.ctx, func() { c.watch.over.set(c.watch.began, time.Now()) })
+	context.AfterFunc(c.ctx, func() { c.ctxEndedAt.set(c.watch.began, time.Now()) })
 	each(c.cfg.hooks, func(h HookNewClient) { h.OnNewClient(c) })
 	c.mu.Lock()
 	defer c.mu.Unlock()

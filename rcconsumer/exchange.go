@@ -52,7 +52,7 @@ func (b *broker) fetch(ctx context.Context, pl *plan, l *lease, maxBytes int64) 
 	}
 	b.ails.ended()
 	got := b.deliver(pl, resp, l)
-	if resp.ThrottleMillis == 0 && (!within || b.session.full) {
+	if resp.ThrottleMillis == 0 && (!within || b.session.IsFull()) {
 		pl.noteOmitted()
 	}
 	if within {
@@ -130,7 +130,7 @@ func (b *broker) prepare(pl *plan, req kmsg.Request) (within bool) {
 
 // remember goes on with the session, and looks at what the answer left out.
 func (b *broker) remember(pl *plan, resp *kmsg.FetchResponse) {
-	full := b.session.full
+	full := b.session.IsFull()
 	b.session.answered(resp, time.Now())
 	if !full {
 		b.unchanged(pl, resp)

@@ -28,7 +28,7 @@ func (g *group) assigned(ctx context.Context, _ *kgo.Client, added map[string][]
 		fn(ctx, g.c, added)
 	}
 	if len(added) == 0 {
-		g.inSession()
+		g.c.watch.SessionStarted()
 	} else {
 		g.asks() // what kgo does next
 	}
@@ -103,7 +103,7 @@ func (g *group) offsetsFetched(ctx context.Context, offsets map[string]map[int32
 		}
 	}
 	g.leftOut(fetched)
-	g.inSession()
+	g.c.watch.SessionStarted()
 	g.c.meta.refreshNow()
 	return nil, nil //nolint:nilnil // an empty map: kgo has nothing to consume
 }
@@ -167,7 +167,7 @@ func (p *partition) started(start offsetSpec, committed kgo.EpochOffset) bool {
 		// Elsewhere, by the user's kgo.AdjustFetchOffsetsFn, the group's
 		// commit is not what reading goes on from, and the next commit may
 		// go back behind it.
-		p.progress.committed = committed
+		p.progress.SetCommitted(committed)
 	}
 	switch {
 	case p.sought != nil:

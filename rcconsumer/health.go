@@ -100,7 +100,7 @@ func (c *Consumer) life(f findings) (live bool) {
 	over := c.ctx.Err() != nil
 	switch {
 	case over && closed.IsZero():
-		f.add(CauseClosed, spot{}, later(c.watch.over.get(c.watch.began), c.watch.began), "its context has ended")
+		f.add(CauseClosed, spot{}, later(c.ctxEndedAt.get(c.watch.began), c.watch.began), "its context has ended")
 	case over:
 		f.add(CauseClosed, spot{}, closed, "")
 	case !closed.IsZero():
@@ -121,7 +121,7 @@ func (c *Consumer) trouble(now time.Time, f findings) {
 	c.mu.Unlock()
 	c.outage(now, known, brokers, f)
 	c.startFindings(now, f)
-	c.watch.broken(now, f, known)
+	f.addDialFailures(c.watch.broken(now, known))
 	for _, b := range brokers {
 		b.findings(now, f)
 	}
@@ -163,15 +163,15 @@ func (c *Consumer) outage(now time.Time, known map[int32]bool, brokers []*broker
 // startFindings tells that the consumer has not come to its work yet.
 func (c *Consumer) startFindings(now time.Time, f findings) {
 	w := c.watch
-	first := w.first.get(w.began)
+	first := w.FirstResponse()
 	named, all := c.subscribed()
 	switch {
 	case first.IsZero() && (c.group != nil || all || len(named) > 0):
 		f.add(CauseStarting, spot{}, w.began, "no broker has answered yet")
-	case c.group == nil || c.group.joined.n.Load() != 0:
-	case w.managed.Load() || now.Sub(first) < joinPatience, w.searched.Load() && c.mayJoin(named):
+	case c.group == nil || c.group.joined.isSet():
+	case w.GroupContacted() || now.Sub(first) < joinPatience, w.CoordinatorRequested() && c.mayJoin(named):
 		text := "the member has not joined " + c.group.spot().String() + " yet"
-		if since := w.waiting.get(w.began); !since.IsZero() && now.Sub(since) > joinWait {
+		if since := w.JoinPendingSince(); !since.IsZero() && now.Sub(since) > joinWait {
 			text += ": the coordinator waits for other members, or for the session of one that is gone to end"
 		}
 		f.add(CauseStarting, spot{}, w.began, text)

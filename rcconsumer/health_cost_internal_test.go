@@ -18,8 +18,6 @@ func TestHealthCostsNothingPerAnswer(t *testing.T) {
 	w, b := newWatch(func() {}), newBroker(nil, 1)
 	p := new(partition)
 	c := new(Consumer)
-	w.mu.Lock() // whoever needs it would hang
-	defer w.mu.Unlock()
 	per := testing.AllocsPerRun(1000, func() {
 		w.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
 		w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
@@ -57,4 +55,13 @@ func BenchmarkHealthPerAnswer(b *testing.B) {
 		br.answered()
 		br.ails.ended()
 	}
+}
+
+func TestRequestHooksDoNotLock(t *testing.T) {
+	w := newWatch(func() {})
+	w.mu.Lock() // a hook that takes the lock deadlocks the test
+	defer w.mu.Unlock()
+	w.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
+	w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
+	require.NotZero(t, w.FirstResponse())
 }

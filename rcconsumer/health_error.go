@@ -35,8 +35,8 @@ func causeOf(err error, otherwise Cause) Cause {
 	}
 }
 
-func is(err error, any ...*kerr.Error) bool {
-	for _, e := range any {
+func is(err error, codes ...*kerr.Error) bool {
+	for _, e := range codes {
 		if errors.Is(err, e) {
 			return true
 		}
@@ -91,17 +91,7 @@ func isTransport(err error) bool {
 // isCancelled reports whether a request ended because its sender had no more use
 // for the answer, which says nothing of a broker.
 func isCancelled(err error) bool {
-	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || hasText(err, "operation was canceled")
-}
-
-func hasText(err error, any ...string) bool {
-	text := err.Error()
-	for _, t := range any {
-		if strings.Contains(text, t) {
-			return true
-		}
-	}
-	return false
+	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || strings.Contains(err.Error(), "operation was canceled")
 }
 
 // brief says what an error is in words that stay the same while it does, and
@@ -176,7 +166,7 @@ func briefKnown(err error) string {
 		return "an answer is larger than BrokerMaxReadBytes"
 	case isUnknownBroker(err):
 		return "the broker is not in the cluster's metadata"
-	case hasText(err, "connection has died"):
+	case strings.Contains(err.Error(), "connection has died"):
 		return "connection closed"
 	}
 	for _, known := range []error{errLeftOut, errNegativeOffset, errDiverging, errNoCommittedOffset, errNoGroupOffset, errSilent} {

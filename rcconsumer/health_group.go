@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -59,12 +58,12 @@ func (g *group) findings(now time.Time, f findings) {
 		return
 	}
 	w := g.c.watch
-	if s := w.group.look(); s.on() && !w.session.get(w.began).After(s.last) {
+	if s := w.GroupFailure(); s.on() {
 		f.streak(CauseGroup, g.spot(), s)
 		return
 	}
-	heard := later(w.beat.get(w.began), g.joined.get(w.began))
-	if !g.joined.isSet() || w.waiting.isSet() || now.Sub(heard) < g.silence() {
+	heard := later(w.LastHeartbeat(), g.joined.get(w.began))
+	if !g.joined.isSet() || !w.JoinPendingSince().IsZero() || now.Sub(heard) < g.silence() {
 		return
 	}
 	f.add(CauseGroup, g.spot(), heard, "no answer to a heartbeat")
@@ -75,9 +74,6 @@ func (g *group) findings(now time.Time, f findings) {
 func (g *group) silence() time.Duration {
 	return max(g.c.cfg.sessionTimeout/2, 3*g.c.cfg.heartbeatInterval)
 }
-
-// inSession notes that the group works: it has named all that it is asked for.
-func (g *group) inSession() { g.c.watch.session.set(g.c.watch.began, time.Now()) }
 
 // joins notes that the member has joined.
 func (g *group) joins() {
@@ -149,13 +145,13 @@ func (g *group) asks() {
 		g.asking.set(began, now)
 	}
 	g.asked.set(began, now)
-	g.c.watch.naming.Store(true)
+	g.c.watch.SetFetchingOffsets(true)
 }
 
 // named notes that the group has said where to begin.
 func (g *group) named() {
 	g.asking.unset()
-	g.c.watch.naming.Store(false)
+	g.c.watch.SetFetchingOffsets(false)
 }
 
 // unanswered is since when the group has not said where to begin, if that is
@@ -164,10 +160,3 @@ func (g *group) unanswered(now time.Time) (since time.Time, long bool) {
 	since = g.asking.get(g.c.watch.began)
 	return since, !since.IsZero() && now.Sub(since) > offsetsPatience
 }
-
-var _ interface {
-	kgo.HookBrokerConnect
-	kgo.HookBrokerRead
-	kgo.HookBrokerWrite
-	kgo.HookGroupManageError
-} = (*watch)(nil)

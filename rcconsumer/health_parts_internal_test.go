@@ -55,7 +55,7 @@ func TestSeedThatFailsIsForgottenWithTheFirstAnswer(t *testing.T) {
 		seed := kgo.BrokerMetadata{NodeID: -7, Host: "::1", Port: 9092}
 		look := func() []Reason {
 			f := make(findings)
-			w.broken(time.Now(), f, map[int32]bool{1: true})
+			f.addDialFailures(w.broken(time.Now(), map[int32]bool{1: true}))
 			return f.reasons(time.Now())
 		}
 		time.Sleep(time.Second)
@@ -182,13 +182,13 @@ func TestSessionThatFailsAtOnceDoesNotEndAStreak(t *testing.T) {
 		w.OnGroupManageError(failure)
 		for range 5 {
 			time.Sleep(20 * time.Second)
-			w.session.set(w.began, time.Now())
+			w.SessionStarted()
 			time.Sleep(20 * time.Second)
 			w.OnGroupManageError(failure)
 			require.Equal(t, began, w.group.look().since)
 		}
 		time.Sleep(time.Second)
-		w.session.set(w.began, time.Now())
+		w.SessionStarted()
 		time.Sleep(time.Hour)
 		w.OnGroupManageError(failure)
 		require.Equal(t, time.Now(), w.group.look().since)

@@ -98,15 +98,6 @@ func each[T any](hooks []Hook, fn func(T)) {
 	}
 }
 
-// eachKgo calls fn for every hook of kgo's that implements T.
-func eachKgo[T any](hooks []kgo.Hook, fn func(T)) {
-	for _, h := range hooks {
-		if t, ok := h.(T); ok {
-			fn(t)
-		}
-	}
-}
-
 func implements[T any, H any](hooks []H) bool {
 	for _, h := range hooks {
 		if _, ok := any(h).(T); ok {
@@ -139,11 +130,11 @@ func newReporter(cfg *config) *reporter {
 }
 
 func (r *reporter) pollStart(ctx context.Context) {
-	eachKgo(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
+	each(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
 }
 
 func (r *reporter) buffered(records []*kgo.Record) {
-	eachKgo(r.cfg.kgoHooks, func(h kgo.HookFetchRecordBuffered) {
+	each(r.cfg.kgoHooks, func(h kgo.HookFetchRecordBuffered) {
 		for _, rec := range records {
 			h.OnFetchRecordBuffered(rec)
 		}
@@ -151,7 +142,7 @@ func (r *reporter) buffered(records []*kgo.Record) {
 }
 
 func (r *reporter) unbuffered(records []*kgo.Record, polled bool) {
-	eachKgo(r.cfg.kgoHooks, func(h kgo.HookFetchRecordUnbuffered) {
+	each(r.cfg.kgoHooks, func(h kgo.HookFetchRecordUnbuffered) {
 		for _, rec := range records {
 			h.OnFetchRecordUnbuffered(rec, polled)
 		}
@@ -161,7 +152,7 @@ func (r *reporter) unbuffered(records []*kgo.Record, polled bool) {
 // batchRead reports a decoded batch to kgo's hooks. Dropped batches are not
 // reported, because their decompressed size is unknown: see Stats.
 func (r *reporter) batchRead(broker kgo.BrokerMetadata, topic string, partition int32, m kgo.FetchBatchMetrics) {
-	eachKgo(r.cfg.kgoHooks, func(h kgo.HookFetchBatchRead) { h.OnFetchBatchRead(broker, topic, partition, m) })
+	each(r.cfg.kgoHooks, func(h kgo.HookFetchBatchRead) { h.OnFetchBatchRead(broker, topic, partition, m) })
 }
 
 func (r *reporter) anomaly(a Anomaly) {

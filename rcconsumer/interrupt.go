@@ -94,7 +94,7 @@ func (c *Consumer) fetchNow(p *partition) {
 	if missing {
 		b.longPolls.interrupt()
 	}
-	if missing && c.budget.slots < len(c.brokers) { // any broker's long poll may hold the slot
+	if missing && c.budget.Slots() < len(c.brokers) { // any broker's long poll may hold the slot
 		for _, other := range c.brokers {
 			other.longPolls.shorten()
 		}

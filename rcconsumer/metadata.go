@@ -26,7 +26,7 @@ type metadata struct {
 	missing  map[string]time.Time // since when topics that are read are missing
 
 	ails   sharedStreak // requests without an answer
-	topics rounds       // errors of topics and partitions, by answer
+	topics rounds[key]  // errors of topics and partitions, by answer
 }
 
 // refreshEvery is the shortest time between two Metadata requests.
@@ -92,7 +92,7 @@ func (m *metadata) run(ctx context.Context) {
 func (m *metadata) update(ctx context.Context) time.Duration {
 	named, all := m.c.subscribed()
 	// kgo matches a group's patterns, and says nothing if it cannot log in.
-	connecting := m.c.group != nil && !m.c.watch.first.isSet()
+	connecting := m.c.group != nil && m.c.watch.FirstResponse().IsZero()
 	if len(named) == 0 && !all && !connecting {
 		m.ails.ended()
 		m.topics.turn()

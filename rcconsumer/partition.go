@@ -92,11 +92,12 @@ type partition struct {
 	lastTime  time.Time // timestamp of the last record handed out since the last seek
 
 	// Of a group's partition:
-	progress    progress
-	recordTopic string           // cached result of origins.topicName
-	sought      *kgo.EpochOffset // where SetOffsets moved it while assigned
-	leaving     bool             // nothing more is handed out
-	lost        bool             // nothing more is committed
+	progress       progress
+	commitMetadata string           // of the group's commit, as last fetched or committed
+	recordTopic    string           // cached result of origins.topicName
+	sought         *kgo.EpochOffset // where SetOffsets moved it while assigned
+	leaving        bool             // nothing more is handed out
+	lost           bool             // nothing more is committed
 }
 
 func newPartition(deps partitionDeps, topic string, id int32, start offsetSpec) *partition {

@@ -1,16 +1,11 @@
 package rcconsumer
 
 import (
-	"context"
 	"net"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
-
-// In a group the client underneath is polled besides, as often as it takes to
-// learn of errors and to pass kgo's gate. Nobody wants to hear of these polls:
-// a kgo.HookPollStart fires once for each poll of the consumer.
 
 // innerOptions are the options that the client underneath gets: the user's,
 // where need be with the hooks in a wrapping that keeps OnPollStart to itself.
@@ -29,13 +24,11 @@ func (c *config) innerOptions() []kgo.Opt {
 
 // setsHooks reports whether an option of kgo's is WithHooks with hooks in it.
 func setsHooks(opt kgo.Opt) bool {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
 	hooks := 0
-	read := probe{func(cl *kgo.Client) { hooks = len(value[[]kgo.Hook](cl, kgo.WithHooks)) }}
+	read := func(cl *kgo.Client) { hooks = len(value[[]kgo.Hook](cl, kgo.WithHooks)) }
 	// An option that is not valid alone leads to an error before the probe
 	// is asked. WithHooks is valid alone.
-	_ = construct([]kgo.Opt{kgo.WithHooks(read), opt, kgo.WithContext(ctx)})
+	_ = construct(read, opt)
 	return hooks > 1
 }
 

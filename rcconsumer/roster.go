@@ -5,8 +5,6 @@ import (
 	"slices"
 )
 
-// What is being read, and who is asked for it: c.parts and c.brokers.
-
 // partition returns the state of a partition, nil if it is not being read.
 func (c *Consumer) partition(topic string, id int32) *partition {
 	c.mu.Lock()

@@ -47,6 +47,12 @@ type lastAsk struct {
 	epoch, maxBytes int32
 }
 
+// ID returns the session ID, or 0 if the broker holds no session.
+func (s *session) ID() int32 { return s.id }
+
+// IsFull reports whether the last prepared request was a full fetch.
+func (s *session) IsFull() bool { return s.full }
+
 // wants reports whether n partitions are asked for within the session. One that
 // has begun goes on with fewer.
 func (s *session) wants(n int, now time.Time) bool {
@@ -139,14 +145,14 @@ const closeSessionTimeout = time.Second
 
 // closeSession frees the session's slot in the broker's cache.
 func (b *broker) closeSession() {
-	if b.session.id == 0 || b.notBefore.After(time.Now()) { // a throttled or failing broker would hold up Close
+	if b.session.ID() == 0 || b.notBefore.After(time.Now()) { // a throttled or failing broker would hold up Close
 		return
 	}
 	ctx, cancel := context.WithTimeout(b.c.cl.Context(), closeSessionTimeout)
 	defer cancel()
 	req := kmsg.NewPtrFetchRequest()
-	req.SessionID = b.session.id // the default epoch, -1, closes it
-	for range 2 {                // the first attempt may get the connection of the cancelled Fetch
+	req.SessionID = b.session.ID() // the default epoch, -1, closes it
+	for range 2 {                  // the first attempt may get the connection of the cancelled Fetch
 		if _, err := req.RequestWith(ctx, b.c.cl.Broker(int(b.id))); err == nil {
 			return
 		}

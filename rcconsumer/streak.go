@@ -56,32 +56,32 @@ func (s *sharedStreak) look() streak {
 // rounds are streaks of things that are looked at together, again and again:
 // what a round does not name has not failed in it. Between the rounds it tells
 // of the last one.
-type rounds struct {
+type rounds[K comparable] struct {
 	mu          sync.Mutex
-	known, next map[key]streak
+	known, next map[K]streak
 }
 
 // failed notes a failure in the round that goes on.
-func (r *rounds) failed(k key, err error, now time.Time) {
+func (r *rounds[K]) failed(k K, err error, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.known[k]
 	s.failed(err, now)
 	if r.next == nil {
-		r.next = make(map[key]streak)
+		r.next = make(map[K]streak)
 	}
 	r.next[k] = s
 }
 
 // turn ends a round.
-func (r *rounds) turn() {
+func (r *rounds[K]) turn() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.known, r.next = r.next, nil
 }
 
 // failing reports whether something failed in the last round.
-func (r *rounds) failing(k key) bool {
+func (r *rounds[K]) failing(k K) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	_, failed := r.known[k]
@@ -89,7 +89,7 @@ func (r *rounds) failing(k key) bool {
 }
 
 // each calls fn for what failed in the last round.
-func (r *rounds) each(fn func(key, streak)) {
+func (r *rounds[K]) each(fn func(K, streak)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for k, s := range r.known {

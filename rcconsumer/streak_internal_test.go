@@ -30,11 +30,11 @@ func TestStreakLastsFromTheFirstFailureToTheFirstSuccess(t *testing.T) {
 
 func TestRoundTellsWhatFailedInIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r rounds
-		a, b, failure := key{topic: "a"}, key{topic: "b"}, errors.New("failure")
+		var r rounds[string]
+		a, b, failure := "a", "b", errors.New("failure")
 		look := func() map[string]time.Time {
 			seen := make(map[string]time.Time)
-			r.each(func(k key, s streak) { seen[k.topic] = s.since })
+			r.each(func(k string, s streak) { seen[k] = s.since })
 			return seen
 		}
 		began := time.Now()

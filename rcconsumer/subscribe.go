@@ -1,8 +1,11 @@
 package rcconsumer
 
 import (
+	"iter"
 	"maps"
 	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -12,7 +15,9 @@ import (
 // runs. Consumer.mu guards it together with Consumer.parts, so that what is no
 // longer subscribed cannot be begun by a Metadata answer that was on its way.
 type subscription struct {
-	cfg *config
+	regex       bool
+	hasPatterns bool
+	start       offsetSpec
 
 	// byGroup: a group says which partitions are read; none is begun from here,
 	// and an error of a topic that no partition is read of is kgo's to hand out.
@@ -30,24 +35,37 @@ type subscription struct {
 	pinned map[string]map[int32]offsetSpec
 }
 
-func newSubscription(cfg *config) subscription {
-	s := subscription{cfg: cfg, named: make(map[string]uint64), pinned: make(map[string]map[int32]offsetSpec)}
-	if s.byGroup = cfg.group != ""; s.byGroup {
-		if !cfg.regex {
-			s.name(cfg.topics...) // for Health: kgo says little of them
+// subscriptionConfig holds the options that define the initial subscription.
+type subscriptionConfig struct {
+	Topics     []string // names, or patterns if Regex is set
+	Regex      bool
+	Partitions map[string]map[int32]kgo.Offset
+	Start      offsetSpec // start offset for the partitions of Topics
+	Group      bool       // a consumer group assigns the partitions
+}
+
+// newSubscription returns the initial subscription.
+func newSubscription(cfg subscriptionConfig) subscription {
+	s := subscription{
+		regex: cfg.Regex, hasPatterns: cfg.Regex && len(cfg.Topics) > 0, start: cfg.Start, byGroup: cfg.Group,
+		named: make(map[string]uint64), pinned: make(map[string]map[int32]offsetSpec),
+	}
+	if cfg.Group {
+		if !cfg.Regex {
+			s.name(cfg.Topics...) // for Health: kgo says little of them
 		}
 		return s
 	}
-	if cfg.regex {
+	if cfg.Regex {
 		return s
 	}
-	for topic, ps := range cfg.partitions {
+	for topic, ps := range cfg.Partitions {
 		s.name(topic)
 		for id, o := range ps {
 			s.pin(topic, id, specOf(o))
 		}
 	}
-	for _, topic := range cfg.topics {
+	for _, topic := range cfg.Topics {
 		s.whole(topic)
 	}
 	return s
@@ -56,8 +74,8 @@ func newSubscription(cfg *config) subscription {
 // empty reports whether nothing is to be read. A group may assign something at
 // any time.
 func (s *subscription) empty() bool {
-	if s.byGroup || s.cfg.regex {
-		return !s.byGroup && len(s.cfg.include) == 0
+	if s.byGroup || s.regex {
+		return !s.byGroup && !s.hasPatterns
 	}
 	return len(s.named) == 0
 }
@@ -105,14 +123,14 @@ func (s *subscription) purge(topic string) {
 func (s *subscription) starts(topic string, existing []int32) map[int32]offsetSpec {
 	ps, subscribed := s.pinned[topic]
 	switch {
-	case s.byGroup, !subscribed && !s.cfg.regex:
+	case s.byGroup, !subscribed && !s.regex:
 		return nil
 	case len(ps) > 0:
 		return ps
 	}
 	starts := make(map[int32]offsetSpec, len(existing))
 	for _, id := range existing {
-		starts[id] = s.cfg.start
+		starts[id] = s.start
 	}
 	return starts
 }
@@ -120,12 +138,12 @@ func (s *subscription) starts(topic string, existing []int32) map[int32]offsetSp
 // subscribed returns the topics to ask metadata for, or that all are wanted.
 // Topics of which a partition is read are among them however it was begun.
 func (c *Consumer) subscribed() (named []string, all bool) {
-	if c.cfg.regex && !c.sub.byGroup {
+	if c.cfg.regex && c.cfg.group == "" {
 		return nil, len(c.cfg.include) > 0
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	named = slices.AppendSeq(slices.Collect(maps.Keys(c.sub.named)), maps.Keys(c.parts))
+	named = slices.AppendSeq(slices.Collect(c.sub.Topics()), maps.Keys(c.parts))
 	slices.Sort(named)
 	return slices.Compact(named), false
 }
@@ -135,7 +153,7 @@ func (c *Consumer) subscribed() (named []string, all bool) {
 func (c *Consumer) injectAsked(k key, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.cfg.regex || c.parts[k.topic] != nil || !c.sub.byGroup && c.sub.named[k.topic] > 0 {
+	if c.cfg.regex || c.parts[k.topic] != nil || c.cfg.group == "" && c.sub.Version(k.topic) > 0 {
 		c.inject(k.topic, k.partition, err)
 	}
 }
@@ -144,7 +162,7 @@ func (c *Consumer) injectAsked(k key, err error) {
 func (c *Consumer) namedAt(topic string) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.sub.named[topic]
+	return c.sub.Version(topic)
 }
 
 // startSubscribed begins to read what is subscribed of a topic and exists. It
@@ -169,3 +187,10 @@ func (c *Consumer) startSubscribed(topic string, existing map[int32]*kmsg.Metada
 func (c *Consumer) subscribedByName(topics []string) bool {
 	return !slices.ContainsFunc(topics, func(topic string) bool { return c.namedAt(topic) == 0 })
 }
+
+// Topics returns the topics that are tracked by name.
+func (s *subscription) Topics() iter.Seq[string] { return maps.Keys(s.named) }
+
+// Version returns a number that grows each time the topic is subscribed by name,
+// or 0 if the topic is not tracked.
+func (s *subscription) Version(topic string) uint64 { return s.named[topic] }

@@ -36,7 +36,9 @@ func (t *throttles) note(broker int32, d time.Duration) {
 	if t.of[broker] == nil {
 		t.of[broker] = &throttle{freed: make(chan struct{}, 1)}
 	}
-	t.of[broker].until = later(t.of[broker].until, time.Now().Add(d))
+	if until := time.Now().Add(d); until.After(t.of[broker].until) {
+		t.of[broker].until = until
+	}
 }
 
 // left is how long the broker is to be left alone yet; not above 0 if it may be

@@ -36,7 +36,6 @@ type watch struct {
 	beat     moment      // the latest answer to a request of the group's membership
 	earlier  moment      // the one before
 	waiting  moment      // since when a JoinGroup waits for the other members; unset if none does
-	over     moment      // the client's context ended
 	managed  atomic.Bool // the group was asked for something
 	searched atomic.Bool // a coordinator was looked for: the group's, a transaction's or somebody else's
 	group    sharedStreak
@@ -47,6 +46,13 @@ type watch struct {
 	outage streak // failures since the latest answer
 	dials  map[int32]dialed
 }
+
+var _ interface {
+	kgo.HookBrokerConnect
+	kgo.HookBrokerRead
+	kgo.HookBrokerWrite
+	kgo.HookGroupManageError
+} = (*watch)(nil)
 
 // dialed is a broker that could not be connected to.
 type dialed struct {
@@ -194,7 +200,7 @@ func (w *watch) unreachable(now, owed time.Time) streak {
 	case owed.Before(s.since):
 		s.since = owed
 	}
-	if now.Sub(later(answered, w.began)) < unreachableAfter {
+	if min(now.Sub(answered), now.Sub(w.began)) < unreachableAfter {
 		return streak{}
 	}
 	return s
@@ -216,7 +222,7 @@ func (w *watch) allFail(known map[int32]bool, late map[int32]time.Time) bool {
 
 // broken tells of brokers that cannot be connected to. A seed broker is tried
 // only while no other is known.
-func (w *watch) broken(now time.Time, f findings, known map[int32]bool) {
+func (w *watch) broken(now time.Time, known map[int32]bool) (failures []dialed) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	answered := w.answered.get(w.began)
@@ -224,13 +230,53 @@ func (w *watch) broken(now time.Time, f findings, known map[int32]bool) {
 		switch {
 		case now.Sub(d.last) > connectMemory, id >= 0 && len(known) > 0 && !known[id], id < 0 && answered.After(d.last):
 			delete(w.dials, id)
-		case id < 0:
-			addr := net.JoinHostPort(d.meta.Host, strconv.Itoa(int(d.meta.Port)))
-			f.streak(CauseBroker, spot{own: "seed broker " + addr}, d.streak)
 		default:
-			f.streak(CauseBroker, brokerSpot(id), d.streak)
+			failures = append(failures, d)
 		}
+	}
+	return failures
+}
+
+func (f findings) addDialFailures(failures []dialed) {
+	for _, d := range failures {
+		at := brokerSpot(d.meta.NodeID)
+		if d.meta.NodeID < 0 {
+			at = spot{own: "seed broker " + net.JoinHostPort(d.meta.Host, strconv.Itoa(int(d.meta.Port)))}
+		}
+		f.streak(CauseBroker, at, d.streak)
 	}
 }
 
 func brokerSpot(id int32) spot { return spot{own: fmt.Sprintf("broker %d", id)} }
+
+// FirstResponse returns when a broker first responded, or the zero time.
+func (w *watch) FirstResponse() time.Time { return w.first.get(w.began) }
+
+// LastHeartbeat returns when the coordinator last responded to a heartbeat,
+// JoinGroup or SyncGroup request, or the zero time.
+func (w *watch) LastHeartbeat() time.Time { return w.beat.get(w.began) }
+
+// JoinPendingSince returns when the JoinGroup in flight was sent, or the zero time.
+func (w *watch) JoinPendingSince() time.Time { return w.waiting.get(w.began) }
+
+// GroupContacted reports whether the client has tried to join its group.
+func (w *watch) GroupContacted() bool { return w.managed.Load() }
+
+// CoordinatorRequested reports whether the client has sent a FindCoordinator
+// request, for any group or transaction.
+func (w *watch) CoordinatorRequested() bool { return w.searched.Load() }
+
+// SessionStarted records that the member has its assignment and committed offsets.
+func (w *watch) SessionStarted() { w.session.set(w.began, time.Now()) }
+
+// SetFetchingOffsets records whether the member is waiting for OffsetFetch.
+func (w *watch) SetFetchingOffsets(fetching bool) { w.naming.Store(fetching) }
+
+// GroupFailure returns the streak of failed group sessions. The streak is inactive
+// if a session has started since the last failure.
+func (w *watch) GroupFailure() streak {
+	if s := w.group.look(); !w.session.get(w.began).After(s.last) {
+		return s
+	}
+	return streak{}
+}
