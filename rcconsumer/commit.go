@@ -3,267 +3,189 @@ package rcconsumer
 import (
 	"cmp"
 	"context"
-	"sync"
-	"time"
+	"math"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// commitMode is what is committed without being asked for.
-type commitMode uint8
-
-const (
-	commitPlain         commitMode = iota // what earlier polls returned
-	commitGreedy                          // what has been returned
-	commitMarks                           // what has been marked
-	commitManual                          // nothing but what lies unseen behind a commit
-	commitTransactional                   // nothing at all: a commit beside one in a transaction would undo it
-	commitMarksManual                     // nothing at all; what has been marked on request
-)
-
-func commitModeOf(cl *kgo.Client) commitMode {
-	marks := value[bool](cl, kgo.AutoCommitMarks)
-	switch {
-	case marks && value[string](cl, kgo.TransactionalID) != "":
-		return commitMarksManual
-	case value[string](cl, kgo.TransactionalID) != "": // offsets belong into transactions, as in kgo
-		return commitTransactional
-	case value[bool](cl, kgo.DisableAutoCommit):
-		return commitManual
-	case value[bool](cl, kgo.GreedyAutoCommit):
-		return commitGreedy
-	case marks:
-		return commitMarks
-	default:
-		return commitPlain
+// CommitUncommittedOffsets commits everything handed out and waits: up to
+// [Position.Next] of every partition that has something new. It returns the
+// first error. Without a group it returns an error.
+//
+// What was handed out last must have been worked on: this is for a loop that
+// polls, works and commits. Of partitions that have been revoked since, and after
+// LeaveGroup, there is nothing to commit, which is no error; CommitRecords says
+// that its records could not be committed. In all commits a nil context is one that ends with
+// Close.
+func (c *Consumer) CommitUncommittedOffsets(ctx context.Context) error {
+	if c.group == nil {
+		return c.cl.CommitUncommittedOffsets(ctx)
 	}
+	return c.group.commits.wait(ctx, c.group.commits.allUncommitted())
 }
 
-// commits decides what is committed and sends it through kgo.
-type commits struct {
-	c *Consumer
-
-	mu     sync.Mutex
-	asking int // commits of the caller's in flight: nothing is committed beside them
-
-	ails sharedStreak
-}
-
-// claim is an offset on its way to the group.
-type claim struct {
-	p     *partition // nil: the caller named a partition that is not read
-	at    kgo.EpochOffset
-	moves int  // of the partition's progress when the offset was read
-	exact bool // the caller named the offset: it may go back
-
-	topicID [16]byte // of the log that at refers to; zero if unknown
-	derived bool     // taken from the position or the mark, not from an argument
-}
-
-// claims are the offsets of one commit.
-type claims map[key]claim
-
-// gather asks every partition what to commit. pick is called under the
-// partition's lock.
-func (s *commits) gather(pick func(*partition) (kgo.EpochOffset, bool)) claims {
-	all := make(claims)
-	for _, p := range s.c.allPartitions() {
-		p.mu.Lock()
-		if at, ok := pick(p); ok {
-			all[p.key()] = claim{p: p, at: at, moves: p.progress.Moves(), topicID: p.topicID, derived: true}
-		}
-		p.mu.Unlock()
+// CommitMarkedOffsets commits what was marked and waits; it returns the first
+// error. Without kgo.AutoCommitMarks it does nothing.
+func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
+	if !c.marking() {
+		return nil
 	}
-	return all
+	return c.group.commits.wait(ctx, c.group.commits.marked())
 }
 
-// automatic are the offsets that auto-commit would commit now.
-func (s *commits) automatic() claims { return s.gather((*partition).automaticLocked) }
-
-// uncommitted are the offsets that everything handed out allows.
-func (s *commits) uncommitted() claims {
-	return s.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		at := p.nextLocked()
-		return at, p.dueLocked(at)
-	})
-}
-
-// allUncommitted is uncommitted for a commit of them.
-func (s *commits) allUncommitted() claims {
-	return s.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		at := p.nextLocked()
-		p.progress.confirm(at)
-		return at, p.dueLocked(at)
-	})
-}
-
-// marked are the offsets that the marks allow.
-func (s *commits) marked() claims { return s.gather((*partition).markedLocked) }
-
-// explicit are the caller's own offsets.
-func (s *commits) explicit(offsets map[string]map[int32]kgo.EpochOffset) claims {
-	all := make(claims)
-	for topic, ps := range offsets {
-		for id, at := range ps {
-			cl := claim{p: s.c.partition(topic, id), at: at, exact: true}
-			if cl.p != nil {
-				cl.p.mu.Lock()
-				cl.moves, cl.topicID = cl.p.progress.Moves(), cl.p.topicID
-				cl.p.mu.Unlock()
-			}
-			all[key{topic: topic, partition: id}] = cl
-		}
+// CommitRecords commits the given records and all earlier records of their
+// partitions, waits, and returns the first error. The commit also passes the
+// markers and aborted data that follow the last record. Records below the
+// committed offset change nothing.
+//
+// A partition that this member no longer owns is refused with
+// REBALANCE_IN_PROGRESS. Records of a topic that has since been recreated are
+// refused with UNKNOWN_TOPIC_ID, and records lost to a log truncation commit the
+// truncation offset. Both checks need the Topic string of the polled record: a
+// record built with another string is taken to belong to the current log.
+func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
+	if c.group == nil {
+		return c.cl.CommitRecords(ctx, rs...)
 	}
-	return all
+	all, stale := c.group.commits.ofRecords(rs)
+	return cmp.Or(c.group.commits.wait(ctx, all), stale)
 }
 
-// ofRecords returns the offsets that acknowledge records. It leaves out records
-// of a deleted topic and reports them in stale.
-func (s *commits) ofRecords(rs []*kgo.Record) (all claims, stale error) {
-	all = make(claims)
-	for r := range highestPerLog(rs) {
-		cl, err := s.ofRecord(r)
-		k := key{topic: r.Topic, partition: r.Partition}
-		if err != nil {
-			stale = err
-		} else if other, ok := all[k]; !ok || cl.at.Offset >= other.at.Offset {
-			all[k] = cl
-		}
+// CommitOffsetsSync commits exactly these offsets, waits, and calls onDone
+// before it returns. Partitions of consumed topics that are not this member's
+// are not sent; their answer is REBALANCE_IN_PROGRESS. Errors are as with
+// kgo.Client.CommitOffsetsSync. onDone may be nil and must not commit.
+func (c *Consumer) CommitOffsetsSync(
+	ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset,
+	onDone func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error),
+) {
+	done := ifAny(onDone)
+	if c.group == nil || count(offsets) == 0 {
+		c.cl.CommitOffsetsSync(ctx, nil, c.forKgo(done))
+		return
 	}
-	return all, stale
+	c.group.commits.sync(ctx, c.group.commits.explicit(offsets), done)
 }
 
-func (s *commits) ofRecord(r *kgo.Record) (claim, error) {
-	p := s.c.partition(r.Topic, r.Partition)
-	if p == nil {
-		return claim{at: kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, exact: true}, nil
+// CommitOffsets is [Consumer.CommitOffsetsSync] without the wait for the
+// answer. Commits reach the group in the order in which they were called.
+func (c *Consumer) CommitOffsets(
+	ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset,
+	onDone func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error),
+) {
+	done := ifAny(onDone)
+	if c.group == nil || count(offsets) == 0 {
+		c.cl.CommitOffsets(ctx, nil, c.forKgo(done))
+		return
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	at, topicID := p.commitOffsetLocked(r)
-	current := cmp.Or(p.topicID, s.c.group.topicID(p.topic)) // a new assignment has no ID yet
-	if topicID != noTopicID && topicID != current {
-		return claim{}, p.recreatedError()
-	}
-	return claim{p: p, at: p.pastLocked(at), moves: p.progress.Moves(), topicID: current}, nil
+	c.group.commits.async(ctx, c.group.commits.explicit(offsets), done)
 }
 
-// nextLocked is what a commit of everything handed out commits.
-func (p *partition) nextLocked() kgo.EpochOffset {
-	if p.cfg.commitRecordsOnly {
-		return p.progress.Returned()
-	}
-	return p.positionOffsetLocked()
-}
-
-// dueLocked reports whether to commit an offset. Where reading goes on by itself
-// after a loss is no record's place.
-func (p *partition) dueLocked(at kgo.EpochOffset) bool {
-	if p.cfg.commitRecordsOnly && p.progress.IsImplicitStart(at) {
-		return false
-	}
-	return p.progress.due(at)
-}
-
-func (p *partition) automaticLocked() (at kgo.EpochOffset, ok bool) {
-	switch p.cfg.commitMode {
-	case commitTransactional, commitMarksManual:
-		return noOffset, false
-	case commitManual:
-		return p.throughLocked()
-	case commitMarks:
-		if at, ok = p.markedLocked(); !ok {
-			return p.throughLocked()
-		}
-		return at, ok
-	case commitPlain:
-		if at, ok = p.progress.BeforePoll(); ok {
-			return at, p.dueLocked(at)
-		}
-	default:
-	}
-	at = p.nextLocked()
-	return at, p.dueLocked(at)
-}
-
-func (p *partition) markedLocked() (at kgo.EpochOffset, ok bool) {
-	mark, marked := p.progress.Mark()
-	if !marked {
-		return noOffset, false
-	}
-	at = p.pastLocked(mark)
-	return at, p.dueLocked(at)
-}
-
-// pastLocked is what a commit of at may pass besides.
-func (p *partition) pastLocked(at kgo.EpochOffset) kgo.EpochOffset {
-	if p.cfg.commitRecordsOnly {
-		return at
-	}
-	return p.progress.past(at, p.nextLocked())
-}
-
-// throughLocked is where a commit that covers everything handed out may go on to:
-// past what lies behind it unseen.
-func (p *partition) throughLocked() (at kgo.EpochOffset, ok bool) {
-	at = p.nextLocked()
-	return at, !p.cfg.commitRecordsOnly && p.progress.covered() && at.Offset > p.progress.Committed().Offset
-}
-
-// byItself reports whether anything handed out is committed without being asked
-// for.
-func (m commitMode) byItself() bool { return m < commitManual }
-
-// marks reports whether records are marked for commits.
-func (m commitMode) marks() bool { return m == commitMarks || m == commitMarksManual }
-
-// run commits at the auto-commit interval.
-func (s *commits) run(ctx context.Context) {
-	t := time.NewTicker(s.c.cfg.commitInterval)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return
-		}
-		s.settled()
-		if s.idle() {
-			s.auto(ctx)
-		}
-	}
-}
-
-func (s *commits) idle() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.asking == 0
-}
-
-// ask keeps auto-commit away until the returned function is called.
-func (s *commits) ask() (answered func()) {
-	s.mu.Lock()
-	s.asking++
-	s.mu.Unlock()
-	return func() {
-		s.mu.Lock()
-		s.asking--
-		s.mu.Unlock()
-	}
-}
-
-// callback is what follows a commit that the consumer makes on its own.
-func (s *commits) callback() commitFunc {
-	if fn := s.c.cfg.committed; fn != nil {
+func ifAny(fn commitFunc) commitFunc {
+	if fn != nil {
 		return fn
 	}
-	return func(_ *Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		if err == nil {
-			err = firstCommitError(resp)
-		}
-		if err != nil && s.c.ctx.Err() == nil {
-			s.c.report.log(kgo.LogLevelWarn, "auto-commit failed", "group", s.c.cfg.group, "err", err)
+	return func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}
+}
+
+func (c *Consumer) forKgo(fn commitFunc) func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {
+	return func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		fn(c, req, resp, err)
+	}
+}
+
+func count(offsets map[string]map[int32]kgo.EpochOffset) (n int) {
+	for _, ps := range offsets {
+		n += len(ps)
+	}
+	return n
+}
+
+// marking reports whether records are marked for commits.
+func (c *Consumer) marking() bool {
+	return c.group != nil && c.cfg.commitMode.marks()
+}
+
+// MarkCommitRecords marks records for the next commit, under
+// kgo.AutoCommitMarks; it does nothing otherwise. A mark covers all records of
+// its partition in front of it. Marks never go back, and a record that was
+// handed out before a seek or in an earlier assignment, beyond what has been
+// handed out since, marks nothing. Neither does a record of a topic that has
+// since been recreated.
+func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
+	if !c.marking() {
+		return
+	}
+	for r := range highestPerLog(rs) {
+		if p := c.partition(r.Topic, r.Partition); p != nil {
+			p.markRecord(r)
 		}
 	}
+}
+
+// MarkCommitOffsets marks offsets for the next commit, as
+// [Consumer.MarkCommitRecords] does for records. An offset is the next one to
+// read; it may lie ahead of what was handed out. As in kgo a partition of which
+// nothing was read cannot be marked unless the group had a commit for it or
+// SetOffsets moved it.
+func (c *Consumer) MarkCommitOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
+	if !c.marking() {
+		return
+	}
+	for topic, ps := range offsets {
+		for id, at := range ps {
+			if p := c.partition(topic, id); p != nil {
+				p.markOffset(at)
+			}
+		}
+	}
+}
+
+// markRecord marks the offset after r, unless it is ahead of the position.
+func (p *partition) markRecord(r *kgo.Record) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if at, topicID := p.commitOffsetLocked(r); topicID == noTopicID || topicID == p.topicID {
+		p.progress.setMark(at, p.pos.Next)
+	}
+}
+
+// markOffset marks an offset, which may be ahead of the position.
+func (p *partition) markOffset(at kgo.EpochOffset) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.progress.begun(p.pos.Next) {
+		p.progress.setMark(at, math.MaxInt64)
+	}
+}
+
+// UncommittedOffsets returns what [Consumer.CommitUncommittedOffsets] would
+// commit now; nil if there is nothing.
+func (c *Consumer) UncommittedOffsets() map[string]map[int32]kgo.EpochOffset {
+	if c.group == nil {
+		return nil
+	}
+	return c.group.commits.uncommitted().orNil()
+}
+
+// MarkedOffsets returns what [Consumer.CommitMarkedOffsets] would commit now;
+// nil if there is nothing, or without kgo.AutoCommitMarks.
+func (c *Consumer) MarkedOffsets() map[string]map[int32]kgo.EpochOffset {
+	if !c.marking() {
+		return nil
+	}
+	return c.group.commits.marked().orNil()
+}
+
+// CommittedOffsets returns what the group holds of the partitions that are
+// read, as fetched when they were assigned or committed since; nil if there is
+// nothing. Commits of other programs are not seen.
+func (c *Consumer) CommittedOffsets() map[string]map[int32]kgo.EpochOffset {
+	if c.group == nil {
+		return nil
+	}
+	return c.group.commits.gather(func(p *partition) (kgo.EpochOffset, bool) {
+		return p.progress.Committed(), p.progress.Committed().Offset >= 0
+	}).orNil()
 }

@@ -7,9 +7,11 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // config is everything the engine needs to know of the options, kgo's and ours.
@@ -114,18 +116,6 @@ func (c *Consumer) neutral() []kgo.Opt {
 	return append(opts, kgo.ConsumeTopics(), kgo.ConsumePartitions(nil))
 }
 
-// probe reads option values from a client that never starts: its first hook
-// runs after validation and before any goroutine, reads, and ends the
-// construction with a panic of a private type.
-type probe struct{ read func(*kgo.Client) }
-
-type probeDone struct{}
-
-func (p probe) OnNewClient(cl *kgo.Client) {
-	p.read(cl)
-	panic(probeDone{})
-}
-
 // readConfig validates opts and returns what the engine needs of them.
 func readConfig(opts []kgo.Opt) (cfg config, err error) {
 	own, theirs, err := split(opts)
@@ -139,27 +129,6 @@ func readConfig(opts []kgo.Opt) (cfg config, err error) {
 	cfg.ours, cfg.theirs, cfg.opts = own, theirs, slices.Clone(opts)
 	cfg.sortHooks()
 	return cfg, cfg.compile()
-}
-
-// construct validates opts and calls read with a client that has them applied but
-// never starts. The client's first hook is internal to this function.
-func construct(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel() // the probe's client leaves a child on its parent context
-	opts = slices.Concat([]kgo.Opt{kgo.WithHooks(probe{read})}, opts, []kgo.Opt{kgo.WithContext(ctx)})
-	defer func() {
-		switch r := recover().(type) {
-		case nil, probeDone:
-		default:
-			panic(r)
-		}
-	}()
-	cl, err := kgo.NewClient(opts...)
-	if err == nil {
-		cl.Close()
-		err = errors.New("kgo did not call the hook that reads its options")
-	}
-	return err
 }
 
 func configOf(cl *kgo.Client) config {
@@ -210,8 +179,142 @@ func configOf(cl *kgo.Client) config {
 	return c
 }
 
-// value is the value of one of kgo's options; the zero value if it is unset.
-func value[T any](cl *kgo.Client, opt any) T {
-	v, _ := cl.OptValue(opt).(T)
-	return v
+// refusedOptions names the options that are set and that this consumer cannot
+// honour, each with what to do instead. Ignoring one in silence would change
+// what a service relies on.
+func refusedOptions(cl *kgo.Client) []string {
+	var names []string
+	refuse := func(set bool, why string) {
+		if set {
+			names = append(names, why)
+		}
+	}
+	share := value[string](cl, kgo.ShareGroup) != "" // the options for it alone are refused by kgo
+	refuse(share, "ShareGroup: share groups have no read position to filter for; use kgo itself")
+	refuse(share && value[int32](cl, kgo.ShareMaxRecords) != -1, "ShareMaxRecords: use kgo itself for share groups")
+	refuse(value[bool](cl, kgo.ShareMaxRecordsStrict), "ShareMaxRecordsStrict: use kgo itself for share groups")
+	refuse(value[func(*kgo.Client, kgo.ShareAckResults)](cl, kgo.ShareAckCallback) != nil, "ShareAckCallback: use kgo itself for share groups")
+	return names
+}
+
+// compile checks the configuration as a whole and prepares patterns.
+func (c *config) compile() error {
+	if len(c.refused) > 0 {
+		return fmt.Errorf("options that this consumer cannot honour: %s", strings.Join(c.refused, "; "))
+	}
+	if err := c.checkCallbacks(); err != nil {
+		return err
+	}
+	if !c.regex || c.group != "" { // a group's patterns are kgo's to match
+		return nil
+	}
+	var err error
+	if c.include, err = compileAll(c.topics); err != nil {
+		return fmt.Errorf("ConsumeTopics: %w", err)
+	}
+	if c.exclude, err = compileAll(c.excluded); err != nil {
+		return fmt.Errorf("ConsumeExcludeTopics: %w", err)
+	}
+	return nil
+}
+
+func compileAll(patterns []string) ([]*regexp.Regexp, error) {
+	all := make([]*regexp.Regexp, 0, len(patterns))
+	for _, p := range patterns {
+		re, err := regexp.Compile(p)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, re)
+	}
+	return all, nil
+}
+
+// matches reports whether a pattern subscription includes the topic.
+func (c *config) matches(topic string) bool {
+	return anyMatch(c.include, topic) && !anyMatch(c.exclude, topic)
+}
+
+func anyMatch(res []*regexp.Regexp, s string) bool {
+	for _, re := range res {
+		if re.MatchString(s) {
+			return true
+		}
+	}
+	return false
+}
+
+// refusedCallbacks names the callbacks given by kgo's own options.
+func refusedCallbacks(cl *kgo.Client) (names []string) {
+	type (
+		partitionsFn = func(context.Context, *kgo.Client, map[string][]int32)
+		blockedFn    = func(context.Context, *kgo.Client)
+		fetchedFn    = func(context.Context, *kgo.Client, *kmsg.OffsetFetchResponse) error
+		commitFn     = func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)
+	)
+	for _, o := range []struct {
+		name string
+		set  bool
+	}{
+		{"OnPartitionsAssigned", value[partitionsFn](cl, kgo.OnPartitionsAssigned) != nil},
+		{"OnPartitionsRevoked", value[partitionsFn](cl, kgo.OnPartitionsRevoked) != nil},
+		{"OnPartitionsLost", value[partitionsFn](cl, kgo.OnPartitionsLost) != nil},
+		{"OnPartitionsCallbackBlocked", value[blockedFn](cl, kgo.OnPartitionsCallbackBlocked) != nil},
+		{"OnOffsetsFetched", value[fetchedFn](cl, kgo.OnOffsetsFetched) != nil},
+		{"AutoCommitCallback", value[commitFn](cl, kgo.AutoCommitCallback) != nil},
+	} {
+		if o.set {
+			names = append(names, fmt.Sprintf(
+				"%s: its function gets a kgo.Client, which knows nothing of positions and commits here; use rcconsumer.%[1]s", o.name))
+		}
+	}
+	return names
+}
+
+// checkCallbacks refuses callbacks that would never be called: those for which
+// kgo does so too.
+func (c *config) checkCallbacks() error {
+	if c.group != "" {
+		return nil
+	}
+	if c.assigned != nil || c.revoked != nil || c.lost != nil {
+		return errors.New("invalid group callback options OnPartitionsAssigned, OnPartitionsRevoked or OnPartitionsLost specified when a group was not specified")
+	}
+	if c.committed != nil {
+		return errors.New("invalid autocommit option AutoCommitCallback specified when a group was not specified")
+	}
+	if c.maxPollInterval > 0 {
+		return errors.New("invalid option MaxPollInterval specified when a group was not specified")
+	}
+	return nil
+}
+
+// innerOptions are the options that the client underneath gets: the user's,
+// where need be with the hooks in a wrapping that keeps OnPollStart to itself.
+func (c *config) innerOptions() []kgo.Opt {
+	if c.group == "" || !implements[kgo.HookPollStart](c.kgoHooks) {
+		return c.theirs
+	}
+	opts := make([]kgo.Opt, 0, len(c.theirs))
+	for _, opt := range c.theirs {
+		if !setsHooks(opt) { // hooks add up: they cannot be taken back
+			opts = append(opts, opt)
+		}
+	}
+	return append(opts, kgo.WithHooks(quietHooks(c.kgoHooks)...))
+}
+
+// sortHooks tells hooks of ours and of kgo apart; some are both.
+func (c *config) sortHooks() {
+	for i, h := range c.allHooks {
+		if theirs, ok := h.(carrier); ok {
+			h = theirs.hook
+			c.allHooks[i] = h
+		} else {
+			c.kgoHooks = append(c.kgoHooks, h)
+		}
+		if isHook(h) {
+			c.hooks = append(c.hooks, h)
+		}
+	}
 }

@@ -2,9 +2,9 @@ package rcconsumer
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"strings"
 
@@ -128,19 +128,6 @@ func (e *AnomalyError) Error() string {
 		a.Topic, a.Partition, a.Offset, a.Kind, a.ProducerID, a.Detail)
 }
 
-func slogLevel(l kgo.LogLevel) slog.Level {
-	switch l {
-	case kgo.LogLevelError:
-		return slog.LevelError
-	case kgo.LogLevelWarn:
-		return slog.LevelWarn
-	case kgo.LogLevelInfo:
-		return slog.LevelInfo
-	default:
-		return slog.LevelDebug
-	}
-}
-
 // isTransient reports whether an error of a request or an answer may go away by
 // itself, so that it is retried in silence.
 func isTransient(err error) bool {
@@ -149,10 +136,53 @@ func isTransient(err error) bool {
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errLeftOut) || isUnknownBroker(err)
 }
 
-// isUnknownBroker reports whether a request was for a broker that metadata does
-// not name just then, for which kgo exports no error.
-func isUnknownBroker(err error) bool { return strings.Contains(err.Error(), "unknown broker") }
-
 // isTooLarge reports whether an answer is larger than kgo.BrokerMaxReadBytes,
 // for which kgo exports no error.
 func isTooLarge(err error) bool { return strings.Contains(err.Error(), "BrokerMaxReadBytes") }
+
+func is(err error, codes ...*kerr.Error) bool {
+	for _, e := range codes {
+		if errors.Is(err, e) {
+			return true
+		}
+	}
+	return false
+}
+
+func isDenied(err error) bool {
+	return is(err, kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
+}
+
+// isLogin reports whether the two sides do not accept each other. Of alerts that
+// the other side sends the type alone tells.
+func isLogin(err error) bool {
+	var (
+		alert  tls.AlertError
+		record tls.RecordHeaderError
+		cert   *tls.CertificateVerificationError
+		opErr  *net.OpError
+	)
+	return is(err, kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState, kerr.SecurityDisabled) ||
+		errors.As(err, &alert) || errors.As(err, &record) || errors.As(err, &cert) ||
+		errors.As(err, &opErr) && opErr.Op == "remote error" // how crypto/tls wraps an alert
+}
+
+func isUnreadable(err error) bool {
+	var (
+		batch    *BatchError
+		progress *NoProgressError
+		anomaly  *AnomalyError
+		version  *VersionError
+	)
+	return errors.As(err, &batch) || errors.As(err, &progress) || errors.As(err, &anomaly) || errors.As(err, &version) ||
+		errors.Is(err, kerr.CorruptMessage)
+}
+
+// errLeftOut is retried: a broker may leave out what it has just lost.
+var errLeftOut = errors.New("the broker left the partition out of its answer")
+
+// isUnknownToBroker reports whether a request was not sent because the broker,
+// or the user's kgo.MaxVersions, does not know it. kgo exports no error for it.
+func isUnknownToBroker(err error) bool {
+	return strings.Contains(err.Error(), "broker is too old") || strings.Contains(err.Error(), "request key is unknown")
+}

@@ -1,8 +1,11 @@
 package rcconsumer
 
 import (
+	"encoding/json"
 	"fmt"
-	"slices"
+	"net/http"
+	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -91,107 +94,168 @@ func (c *Consumer) Health() Health {
 	return h
 }
 
-// life finds what keeps the whole consumer from its work for good, or by the
-// caller's own doing, and reports whether it can come back to it.
-func (c *Consumer) life(f findings) (live bool) {
-	c.mu.Lock()
-	closed := c.closedAt
-	c.mu.Unlock()
-	over := c.ctx.Err() != nil
-	switch {
-	case over && closed.IsZero():
-		f.add(CauseClosed, spot{}, later(c.ctxEndedAt.get(c.watch.began), c.watch.began), "its context has ended")
-	case over:
-		f.add(CauseClosed, spot{}, closed, "")
-	case !closed.IsZero():
-		f.add(CauseClosed, spot{}, closed, "it is about to be")
-	case c.group != nil:
-		return c.group.life(f)
-	}
-	return !over
-}
+// Cause is what a [Reason] is about. Causes are few and keep their names: an
+// alert goes by them.
+type Cause string
 
-// trouble finds everything else.
-func (c *Consumer) trouble(now time.Time, f findings) {
-	c.mu.Lock()
-	known, brokers := c.known, make([]*broker, 0, len(c.brokers))
-	for _, b := range c.brokers {
-		brokers = append(brokers, b)
-	}
-	c.mu.Unlock()
-	c.outage(now, known, brokers, f)
-	c.startFindings(now, f)
-	f.addDialFailures(c.watch.broken(now, known))
-	for _, b := range brokers {
-		b.findings(now, f)
-	}
-	c.meta.findings(f)
-	var offsetsOverdue time.Time
-	if c.group != nil {
-		c.group.findings(now, f)
-		if since, long := c.group.unanswered(now); long {
-			offsetsOverdue = since
-		}
-	}
-	var waiting []finding
-	full := false
-	for _, p := range c.allPartitions() {
-		paused := c.pauses.paused(p.topic, p.id)
-		p.mu.Lock()
-		p.findingsLocked(now, paused, offsetsOverdue, f)
-		if !paused && p.deliverableLocked() {
-			waiting = append(waiting, finding{at: spotOf(p.key()), since: p.waits})
-			full = full || !p.roomLocked()
-		}
-		p.mu.Unlock()
-	}
-	c.callerFindings(now, waiting, full, f)
-}
+// The causes, the gravest first. Of those marked with (1) the consumer is not
+// ready. The others say what is retried, or waited for, while it is.
+const (
+	// CauseClosed (1): Close was called, or the context of kgo.WithContext
+	// ended.
+	CauseClosed Cause = "closed"
+	// CauseLeftGroup (1): the member has left its group and does not come back,
+	// after LeaveGroup or by [MaxPollInterval] with patterns.
+	CauseLeftGroup Cause = "left_group"
+	// CausePollInterval (1): [MaxPollInterval] is over. The group's partitions
+	// are other members' until the next poll.
+	CausePollInterval Cause = "poll_interval_exceeded"
+	// CauseUnreachable (1): no broker has answered anything for five seconds at
+	// least, and each one that is known fails, or any that is asked for metadata.
+	CauseUnreachable Cause = "cluster_unreachable"
+	// CauseStarting (1): no broker has answered since New, or the member has not
+	// joined its group for the first time.
+	CauseStarting Cause = "starting"
+	// CauseAuthentication: a broker refuses the credentials, or one side the
+	// other's certificate.
+	CauseAuthentication Cause = "authentication_failed"
+	// CauseMissingRight: an ACL for a topic, the group or the cluster is
+	// missing.
+	CauseMissingRight Cause = "missing_right"
+	// CauseBroker: a broker cannot be connected to, or its connections break.
+	CauseBroker Cause = "broker_unreachable"
+	// CauseLate: a broker owes the answer to a Fetch, or what is known of the
+	// ends of a partition is older than three times [StableOffsetInterval] though
+	// no error came.
+	CauseLate Cause = "answer_late"
+	// CauseMetadata: the cluster cannot be asked for its metadata.
+	CauseMetadata Cause = "metadata_failing"
+	// CauseTopic: a topic or partition does not exist.
+	CauseTopic Cause = "topic_unknown"
+	// CauseLeader: a partition has no leader, or brokers disagree about it.
+	CauseLeader Cause = "leader_unknown"
+	// CauseGroup: joining fails, the coordinator is not there, or it does not
+	// answer heartbeats.
+	CauseGroup Cause = "group_failing"
+	// CauseGroupOffsets: the group's committed offsets cannot be had.
+	CauseGroupOffsets Cause = "group_offsets_failing"
+	// CauseCommit: commits fail, and something is left to commit.
+	CauseCommit Cause = "commit_failing"
+	// CauseListOffsets: a leader does not say where to begin, or whether its log
+	// still has what was read (OffsetForLeaderEpoch).
+	CauseListOffsets Cause = "list_offsets_failing"
+	// CauseFetch: Fetch is answered with an error of another kind.
+	CauseFetch Cause = "fetch_failing"
+	// CauseUnreadable: what a broker sends for a partition cannot be read. It is
+	// asked for again.
+	CauseUnreadable Cause = "data_unreadable"
+	// CauseNoData: Fetch responses below the end offset have held no records and
+	// no error for two seconds. Tiered storage does this while remote reads are
+	// slow or over quota. The consumer keeps fetching.
+	CauseNoData Cause = "no_data_below_end"
+	// CauseStopped: an error was handed out that only SetOffsets ends.
+	CauseStopped Cause = "partition_stopped"
+	// CauseNotPolled: records wait, and nobody has polled for a minute.
+	CauseNotPolled Cause = "not_polled"
+	// CauseBlocked: everything readable was read and an open transaction has
+	// held back the rest for [BlockedAfter]. Nothing is wrong with this
+	// consumer.
+	CauseBlocked Cause = "blocked_by_transaction"
+)
 
-// outage tells that no broker can be reached. That nothing answers is not enough:
-// there may be one that was not asked. Metadata asks any.
-func (c *Consumer) outage(now time.Time, known map[int32]bool, brokers []*broker, f findings) {
-	late := lateBrokers(brokers, now)
-	if !c.meta.ails.look().on() && !c.watch.allFail(known, late) {
+// healthSchema names the form of what Healthz answers. Within a major version
+// fields are only added.
+const healthSchema = "readcommitted.health/1"
+
+// Healthz returns a handler that answers with [Consumer.Health], at whatever path
+// it is put:
+//
+//	mux.Handle("/healthz", consumer.Healthz())
+//
+// A GET or HEAD gets status 200 if the consumer is ready and 503 if not, for a
+// readiness probe; with the query live=1 it is 200 if the consumer is live, for a
+// liveness probe. The body is the same for both:
+//
+//	{"schema":"readcommitted.health/1","ready":true,"live":true,"reasons":[
+//	 {"cause":"broker_unreachable","since":"2026-01-02T03:04:05Z","age_seconds":12.5,"count":1,
+//	  "text":"a broker cannot be reached: broker 2 (dial 10.0.0.2:9092: connection refused); since 2026-01-02T03:04:05Z"}]}
+//
+// Other methods get 405, a value of live that is no boolean 400. The answer is
+// never cached, and does not wait for anything: it says what the consumer knows.
+// It names topics, groups and brokers, so keep it on an internal port.
+func (c *Consumer) Healthz() http.Handler { return http.HandlerFunc(c.serveHealth) }
+
+func (c *Consumer) serveHealth(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		w.Header().Set("Allow", "GET, HEAD")
+		http.Error(w, "use GET or HEAD", http.StatusMethodNotAllowed)
 		return
 	}
-	if s := c.watch.unreachable(now, earliest(late)); s.on() {
-		f.add(CauseUnreachable, spot{}, s.since, brief(s.err))
+	live, err := asksForLive(r.URL.Query())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	h := c.Health()
+	writeHealth(w, r, h, live && h.Live || !live && h.Ready)
+}
+
+// writeHealth answers with a health, and with a status that says whether it is
+// well.
+func writeHealth(w http.ResponseWriter, r *http.Request, h Health, well bool) {
+	body, err := json.Marshal(newHealthReport(h))
+	if err != nil { // of numbers, strings and times it does not happen
+		http.Error(w, "the health cannot be written", http.StatusInternalServerError)
+		return
+	}
+	body = append(body, '\n')
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	if !well {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	if r.Method == http.MethodGet {
+		_, _ = w.Write(body) // whoever asked has gone, and nobody else waits for it
 	}
 }
 
-// startFindings tells that the consumer has not come to its work yet.
-func (c *Consumer) startFindings(now time.Time, f findings) {
-	w := c.watch
-	first := w.FirstResponse()
-	named, all := c.subscribed()
-	switch {
-	case first.IsZero() && (c.group != nil || all || len(named) > 0):
-		f.add(CauseStarting, spot{}, w.began, "no broker has answered yet")
-	case c.group == nil || c.group.joined.isSet():
-	case w.GroupContacted() || now.Sub(first) < joinPatience, w.CoordinatorRequested() && c.mayJoin(named):
-		text := "the member has not joined " + c.group.spot().String() + " yet"
-		if since := w.JoinPendingSince(); !since.IsZero() && now.Sub(since) > joinWait {
-			text += ": the coordinator waits for other members, or for the session of one that is gone to end"
-		}
-		f.add(CauseStarting, spot{}, w.began, text)
+// asksForLive reports whether a query asks for liveness: live, live=1, live=true.
+func asksForLive(q url.Values) (bool, error) {
+	value := q.Get("live")
+	if value == "" {
+		return q.Has("live"), nil
 	}
+	live, err := strconv.ParseBool(value)
+	if err != nil {
+		return false, fmt.Errorf("live=%q: must be a boolean", value)
+	}
+	return live, nil
 }
 
-// joinWait is how long a JoinGroup may be unanswered before that is told.
-const joinWait = 3 * time.Second
-
-// mayJoin reports whether there is a topic for which a member joins its group,
-// as far as is known: of patterns kgo alone knows what they match.
-func (c *Consumer) mayJoin(named []string) bool {
-	if c.cfg.regex {
-		return len(c.cl.GetConsumeTopics()) > 0
-	}
-	return slices.ContainsFunc(named, func(topic string) bool {
-		return !c.meta.topics.failing(key{topic: topic, partition: -1})
-	})
+// healthReport is the body of an answer.
+type healthReport struct {
+	Schema  string         `json:"schema"`
+	Ready   bool           `json:"ready"`
+	Live    bool           `json:"live"`
+	Reasons []reasonReport `json:"reasons"`
 }
 
-// joinPatience is how long kgo may take to find a topic to join the group for.
-// There is none after that.
-const joinPatience = 5 * time.Second
+type reasonReport struct {
+	Cause Cause     `json:"cause"`
+	Since time.Time `json:"since"`
+	Age   float64   `json:"age_seconds"`
+	Count int       `json:"count"` // places
+	Text  string    `json:"text"`
+}
+
+func newHealthReport(h Health) healthReport {
+	report := healthReport{Schema: healthSchema, Ready: h.Ready, Live: h.Live, Reasons: make([]reasonReport, 0, len(h.Details))}
+	for _, d := range h.Details {
+		report.Reasons = append(report.Reasons, reasonReport{
+			Cause: d.Cause, Since: d.Since.UTC().Truncate(time.Millisecond), Age: float64(d.Age.Milliseconds()) / 1000,
+			Count: d.Count, Text: d.Text,
+		})
+	}
+	return report
+}

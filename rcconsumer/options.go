@@ -2,11 +2,15 @@ package rcconsumer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // DefaultBufferBytes is the default of [BufferBytes].
@@ -105,4 +109,215 @@ func OnAnomalyDo(p AnomalyPolicy) kgo.Opt {
 		o.anomalyPolicy = p
 		return nil
 	})
+}
+
+// Functions that a group calls. They have kgo's shape, with *Consumer where kgo
+// has *kgo.Client: commits and positions are the consumer's, not the client's.
+type (
+	partitionsFunc = func(context.Context, *Consumer, map[string][]int32)
+	blockedFunc    = func(context.Context, *Consumer)
+	fetchedFunc    = func(context.Context, *Consumer, *kmsg.OffsetFetchResponse) error
+	commitFunc     = func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)
+)
+
+// callbacks are the functions given by this package's options.
+type callbacks struct {
+	assigned, revoked, lost partitionsFunc
+	blocked                 blockedFunc
+	fetched                 fetchedFunc
+	committed               commitFunc
+}
+
+// groupOption is an option of ours that kgo takes for a group option that
+// changes nothing.
+type groupOption struct {
+	kgo.GroupOpt
+	name  string
+	apply func(*ours) error
+}
+
+func newGroupOption(name string, apply func(*callbacks)) kgo.GroupOpt {
+	return groupOption{
+		GroupOpt: kgo.RequireStableFetchOffsets(), //nolint:staticcheck // deprecated because it does nothing, which is what is wanted
+		name:     name,
+		apply:    func(o *ours) error { apply(&o.callbacks); return nil },
+	}
+}
+
+// OnPartitionsAssigned sets the function that is called when the group assigns
+// partitions to this member, before any of them is read. fn may call
+// SetOffsets to choose where reading starts; it is also called with nothing
+// new. Without BlockRebalanceOnPoll it may run while records are worked on.
+//
+// It is kgo.OnPartitionsAssigned for a Consumer.
+func OnPartitionsAssigned(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
+	return newGroupOption("OnPartitionsAssigned", func(c *callbacks) { c.assigned = fn })
+}
+
+// OnPartitionsRevoked sets the function that is called when the group takes
+// partitions from this member in an orderly way, also when the member leaves.
+// By then nothing more of them is handed out, and until fn returns their
+// offsets can be committed. With this option the commit on revoke that
+// auto-commit would do is left to fn, as in kgo.
+//
+// Do not wait for a poll in fn: polls wait for fn. It is
+// kgo.OnPartitionsRevoked for a Consumer.
+func OnPartitionsRevoked(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
+	return newGroupOption("OnPartitionsRevoked", func(c *callbacks) { c.revoked = fn })
+}
+
+// OnPartitionsLost sets the function that is called when partitions are gone
+// already: the group has put this member out, or the session ended with an
+// error. Commits of them are refused. It is kgo.OnPartitionsLost for a
+// Consumer.
+func OnPartitionsLost(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
+	return newGroupOption("OnPartitionsLost", func(c *callbacks) { c.lost = fn })
+}
+
+// OnPartitionsCallbackBlocked sets the function that is called, on a goroutine
+// of its own, when a rebalance waits for AllowRebalance. It is
+// kgo.OnPartitionsCallbackBlocked for a Consumer.
+func OnPartitionsCallbackBlocked(fn func(context.Context, *Consumer)) kgo.GroupOpt {
+	return newGroupOption("OnPartitionsCallbackBlocked", func(c *callbacks) { c.blocked = fn })
+}
+
+// OnOffsetsFetched sets the function that is called with the group's answer to
+// where the assigned partitions were committed. An error from fn ends the group
+// session. It is kgo.OnOffsetsFetched for a Consumer.
+func OnOffsetsFetched(fn func(context.Context, *Consumer, *kmsg.OffsetFetchResponse) error) kgo.GroupOpt {
+	return newGroupOption("OnOffsetsFetched", func(c *callbacks) { c.fetched = fn })
+}
+
+// AutoCommitCallback sets the function that is called after every commit that
+// the consumer makes on its own: at the auto-commit interval and on revoke.
+// Without it failures are logged. fn must not commit. It is
+// kgo.AutoCommitCallback for a Consumer.
+func AutoCommitCallback(fn func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)) kgo.GroupOpt {
+	return newGroupOption("AutoCommitCallback", func(c *callbacks) { c.committed = fn })
+}
+
+// CommitThroughMarkers decides whether commits pass what no reader ever sees:
+// transaction markers, aborted data and compacted offsets behind the last
+// record. They do so by default, so that a group that has read everything has
+// a lag of zero; of what comes later too, but not with kgo.TransactionalID. With
+// false an offset committed is one past a record, as with kgo.
+func CommitThroughMarkers(through bool) kgo.Opt {
+	return newOption("CommitThroughMarkers", func(o *ours) error { o.commitRecordsOnly = !through; return nil })
+}
+
+// Opts returns the options that were given to [New], kgo's and ours. They make
+// another Consumer; to kgo.NewClient ours mean nothing.
+func (c *Consumer) Opts() []kgo.Opt { return slices.Clone(c.cfg.opts) }
+
+// OptValue returns the value of an option, as kgo.Client.OptValue does. opt is
+// the function that makes the option, kgo's or this package's, or its name; nil
+// for an option that nobody knows.
+//
+// It is what was given to [New], or the default, and for the limits that
+// [Consumer.UpdateFetchMaxBytes] replaces what is in force: the client underneath has other
+// values for some, since it reads nothing itself. So the isolation level is 1
+// unless it was set; a callback is the function over *Consumer that this
+// package's option was given, a nil one if none; hooks are kgo's and ours in one
+// list.
+func (c *Consumer) OptValue(opt any) any {
+	if values := c.OptValues(opt); len(values) > 0 {
+		return values[0]
+	}
+	return nil
+}
+
+// OptValues returns all values of an option, as kgo.Client.OptValues does; see
+// [Consumer.OptValue].
+func (c *Consumer) OptValues(opt any) []any {
+	name := optionName(opt)
+	if v, ours := c.cfg.ownValue(name); ours {
+		return []any{v}
+	}
+	switch name {
+	case "WithContext": // the one there ended when the options had been read
+		return c.cl.OptValues(name)
+	case "FetchMaxBytes": // UpdateFetchMaxBytes changes it
+		return []any{c.limits.answer.Load()}
+	case "FetchMaxPartitionBytes":
+		return []any{c.limits.partition.Load()}
+	default:
+		return c.cfg.given.OptValues(name)
+	}
+}
+
+// ownValue is the value of an option that kgo does not know, or not as we do.
+func (c *config) ownValue(name string) (v any, ours bool) {
+	switch name {
+	case "OnPartitionsAssigned":
+		return c.assigned, true
+	case "OnPartitionsRevoked":
+		return c.revoked, true
+	case "OnPartitionsLost":
+		return c.lost, true
+	case "OnPartitionsCallbackBlocked":
+		return c.blocked, true
+	case "OnOffsetsFetched":
+		return c.fetched, true
+	case "AutoCommitCallback":
+		return c.committed, true
+	case "WithHooks":
+		return slices.Clone(c.allHooks), true
+	case "BufferBytes":
+		return c.bufferBytes, true
+	case "ReturnOnProgress":
+		return c.returnOnProgress, true
+	case "WithSlog":
+		return c.slog, true
+	case "OnAnomalyDo":
+		return c.anomalyPolicy, true
+	case "CommitThroughMarkers":
+		return !c.commitRecordsOnly, true
+	case "StableOffsetInterval":
+		return c.stableInterval, true
+	case "MaxPollInterval":
+		return c.maxPollInterval, true
+	case "BlockedAfter":
+		return c.blockedAfter, true
+	case "ReadUncommitted":
+		return c.readUncommitted, true
+	default:
+		return nil, false
+	}
+}
+
+// ValidateOpts returns the error that [New] would return, without making a
+// consumer. It is kgo.ValidateOpts for one.
+func ValidateOpts(opts ...kgo.Opt) error {
+	_, err := readConfig(opts)
+	return err
+}
+
+// CheckKgoOptions returns an error that names the options in a list that
+// kgo.NewClient would take and ignore, since they are this package's; nil if
+// there are none. Hooks of kgo's in [WithHooks] are no such thing, nor is
+// [ReadUncommitted].
+func CheckKgoOptions(opts ...kgo.Opt) error {
+	var names []string
+	for _, opt := range opts {
+		switch our := opt.(type) {
+		case option:
+			if err := our.apply(new(ours)); err != nil {
+				return err
+			}
+			if our.name != "WithHooks" {
+				names = append(names, our.name)
+			}
+			for _, h := range our.hooks {
+				if isHook(h) {
+					names = append(names, fmt.Sprintf("%s(%T)", our.name, h))
+				}
+			}
+		case groupOption:
+			names = append(names, our.name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return errors.New("options that only a Consumer honours, kgo's own client would ignore them: " + strings.Join(names, ", "))
 }

@@ -251,3 +251,97 @@ func (p *partition) passOptionsLocked() pass.Options {
 		Aborted:         p.report.wantsAborted,
 	}
 }
+
+// ails is what keeps a partition from being read, as far as it is not told by its
+// phase. A success of the same kind ends each of them.
+type ails struct {
+	fetch, list streak
+	// decode: the batch at decodeAt was fetched whole and cannot be decoded.
+	decode   streak
+	decodeAt int64
+	// stopped is why the partition rests.
+	stopped streak
+}
+
+// stopLocked rests until SetOffsets because of an error.
+func (p *partition) stopLocked(err error) {
+	p.restLocked()
+	p.ails.stopped.failed(err, time.Now())
+}
+
+// undecodableLocked notes that the batch at an offset cannot be decoded: it is
+// fetched again and again, and that this works does not help.
+func (p *partition) undecodableLocked(at int64, err error) {
+	if p.ails.decodeAt != at {
+		p.ails.decode.ended()
+	}
+	p.ails.decodeAt = at
+	p.ails.decode.failed(err, time.Now())
+}
+
+// heldLocked notes since when an open transaction has held back the same offset:
+// an idle partition's last stable offset may be older than the transaction.
+func (p *partition) heldLocked(moved bool, now time.Time) {
+	switch {
+	case p.pos.HeldBack() == 0:
+		p.heldSince = time.Time{}
+	case moved || p.heldSince.IsZero():
+		p.heldSince = now
+	}
+}
+
+// key finds a partition of the plan in an answer: by topic ID from version 13
+// on, by name before.
+type key struct {
+	topic     string
+	topicID   [16]byte
+	partition int32
+}
+
+func (p *partition) key() key { return key{topic: p.topic, partition: p.id} }
+
+// notices are what hooks, log and pollers must hear of. They are collected
+// under the partition's lock and told without it.
+type notices struct {
+	anomalies []Anomaly
+	aborted   []BatchInfo
+	err       error // retried
+	ready     bool  // something to hand out
+	moved     bool  // Next moved
+	stable    bool  // the last stable offset changed
+	newLeader bool  // another broker is to be asked
+	awaits    bool  // the fetch offset must be found anew
+	refresh   bool  // metadata may be out of date
+	reset     *reset
+}
+
+// reset is a move to an offset that nobody asked for.
+type reset struct{ from, to int64 }
+
+func (c *Consumer) tell(p *partition, n *notices) {
+	if n.refresh {
+		c.meta.refresh()
+	}
+	for _, b := range n.aborted {
+		each(c.cfg.hooks, func(h HookAbortedBatch) { h.OnAbortedBatch(p.topic, p.id, b) })
+	}
+	for _, a := range n.anomalies {
+		c.report.anomaly(a)
+	}
+	if n.reset != nil {
+		c.report.offsetReset(p.topic, p.id, n.reset.from, n.reset.to)
+	}
+	if n.err != nil {
+		c.report.fetchError(p.topic, p.id, n.err)
+	}
+	if n.stable {
+		c.stable.ring()
+	}
+	if n.newLeader {
+		c.place(p)
+	}
+	if n.awaits {
+		c.resets.poke()
+	}
+	c.offer(p, n.ready, n.moved)
+}

@@ -198,73 +198,131 @@ func (h *handOut) next() *partition {
 	return p
 }
 
-// maxPollBytes is about how much one poll decodes at most, in bytes of records
-// in memory. Batches are decoded when a poll takes them.
-const maxPollBytes = 16 << 20
-
-// take collects the result of one poll.
-func (c *Consumer) take(maxRecords int) kgo.Fetches {
-	var fetch kgo.Fetch
-	topics := make(map[string]int)
-	for _, out := range c.takePartitions(maxRecords) {
-		c.offer(out.p, out.more, false)
-		if out.more && out.midBatch {
-			c.out.swapMidBatch(out.p)
-		}
-		if len(out.fetched.Records) > 0 && c.group != nil {
-			c.out.tookFrom(out.p)
-		}
-		if len(out.fetched.Records) == 0 && out.fetched.Err == nil {
-			continue
-		}
-		i, ok := topics[out.p.topic]
-		if !ok {
-			i = len(fetch.Topics)
-			topics[out.p.topic] = i
-			fetch.Topics = append(fetch.Topics, kgo.FetchTopic{Topic: out.p.topic, TopicID: out.topicID})
-		}
-		fetch.Topics[i].Partitions = append(fetch.Topics[i].Partitions, out.fetched)
-	}
-	fetches := kgo.Fetches(c.out.takeInjected())
-	if len(fetch.Topics) > 0 {
-		fetches = append(kgo.Fetches{fetch}, fetches...)
-	}
-	return fetches
-}
-
-// takePartitions first finishes the batch that the previous poll began, so that
-// only one batch at a time stays decoded. Then each ready partition gets one turn.
-func (c *Consumer) takePartitions(maxRecords int) (polled []polledPartition) {
-	limit := takeLimit{records: maxRecords, bytes: min(maxPollBytes, c.cfg.bufferBytes)}
-	resumed := c.out.swapMidBatch(nil)
-	if resumed != nil {
-		polled = append(polled, polledPartition{p: resumed})
-		c.takeFrom(&polled[0], &limit, maxRecords, true)
-	}
-	visited := make(map[*partition]int)
-	for !limit.reached(maxRecords) {
-		p := c.out.next()
-		if p == nil {
-			break
-		}
-		i, again := visited[p]
-		if again { // newer data waits for the next poll
-			polled[i].more = true
-			continue
-		}
-		if p != resumed {
-			i = len(polled)
-			polled = append(polled, polledPartition{p: p})
-		}
-		visited[p] = i
-		c.takeFrom(&polled[i], &limit, maxRecords, false)
-	}
-	return polled
-}
-
 func (h *handOut) swapMidBatch(p *partition) (previous *partition) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	previous, h.midBatch = h.midBatch, p
 	return previous
+}
+
+// polled notes that a poll has begun: what the one before it returned counts as
+// worked on.
+func (c *Consumer) polled() {
+	if c.group == nil {
+		return
+	}
+	c.out.mu.Lock()
+	taken := c.out.taken
+	c.out.taken = nil
+	c.out.mu.Unlock()
+	for _, p := range taken {
+		p.mu.Lock()
+		p.progress.polled()
+		p.mu.Unlock()
+	}
+}
+
+// pollBegins and pollEnds tell [MaxPollInterval] and [Consumer.Health] that the
+// caller is alive.
+func (c *Consumer) pollBegins() {
+	c.polls.Add(1)
+	c.guardBegins()
+}
+
+func (c *Consumer) pollEnds() {
+	c.guardEnds()
+	c.pollEnded.set(c.watch.began, time.Now())
+	c.polls.Add(-1)
+}
+
+func (c *Consumer) guardBegins() {
+	if c.group != nil {
+		c.group.guard.begins()
+	}
+}
+
+func (c *Consumer) guardEnds() {
+	if c.group != nil {
+		c.group.guard.ends()
+	}
+}
+
+// stir tells Health alone that the caller took a record. Noted is when with
+// noteStir: to look at the clock for each record would cost too much.
+func (c *Consumer) stir() {
+	if !c.stirred.Load() {
+		c.stirred.Store(true)
+	}
+}
+
+func (c *Consumer) noteStir() {
+	if c.stirred.Swap(false) {
+		c.pollEnded.set(c.watch.began, time.Now())
+	}
+}
+
+// groupErrors are what there is to tell of the group.
+func (c *Consumer) groupErrors() kgo.Fetches {
+	if c.group == nil || !c.group.isReady() { // callbacks wait for New's hooks, and kgo's polls for callbacks
+		return nil
+	}
+	if late := c.group.guard.tooLate(); late != nil {
+		return kgo.NewErrFetch(late)
+	}
+	return c.group.gate.drain()
+}
+
+// drainSoon fires when it is time for groupErrors again; never without a group.
+func (c *Consumer) drainSoon() <-chan time.Time {
+	if c.group == nil {
+		return nil
+	}
+	return time.After(drainEvery)
+}
+
+// takeAllowed takes what is buffered while no rebalance runs.
+func (c *Consumer) takeAllowed(maxRecords int) kgo.Fetches {
+	if c.group == nil {
+		return c.take(maxRecords)
+	}
+	if c.out.empty() {
+		return nil
+	}
+	c.group.gate.enter()
+	taking := c.group.taking.begin()
+	fetches := c.take(maxRecords)
+	c.group.taking.end(taking)
+	c.group.gate.leave(!fetches.Empty())
+	return fetches
+}
+
+func (h *handOut) empty() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.ready) == 0 && len(h.injected) == 0
+}
+
+// tookFrom notes that a poll returns records of a group's partition.
+func (h *handOut) tookFrom(p *partition) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.taken = append(h.taken, p)
+}
+
+// mayGoOn reports whether a loop may take one more record without asking
+// whether a rebalance wants to run.
+func (c *Consumer) mayGoOn() bool {
+	return c.group == nil || !c.cfg.blockOnPoll || c.group.gate.holds()
+}
+
+// takeOneInjected takes the oldest error that belongs to no partition's queue.
+func (h *handOut) takeOneInjected() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.injected) == 0 {
+		return nil
+	}
+	err := h.injected[0].Topics[0].Partitions[0].Err
+	h.injected = h.injected[1:]
+	return err
 }

@@ -1,10 +1,14 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/pass"
 )
 
 // Position is where the consumer stands in one partition. Offsets are -1 where
@@ -141,4 +145,117 @@ func (p *partition) soughtLocked(to kgo.EpochOffset) {
 func (p *partition) continuesAtLocked(to kgo.EpochOffset) bool {
 	return p.phase == fetching && to == p.positionOffsetLocked() && p.deliverableLocked() &&
 		!slices.ContainsFunc(p.queue, func(q *piece) bool { return q.err != nil || q.jump })
+}
+
+// PartitionLag is how far the consumer is behind in one partition.
+type PartitionLag struct {
+	Topic     string
+	Partition int32
+	// Position has the lag in offsets: ReadableLag is what this reader is
+	// behind, HeldBack what open transactions withhold from every reader.
+	// They are two things; their sum is the distance to the high watermark.
+	Position
+	// OldestUnread is the age of the oldest record that was not handed out:
+	// now less its timestamp, or that of its batch's header while the batch is
+	// not decoded, which may be that of a record in front of it.
+	//
+	//   - 0: nothing readable is left ([Position.CaughtUp]).
+	//   - -1: not known, because the record is not in the buffer (not fetched
+	//     yet, or evicted during a pause) or has no timestamp.
+	//
+	// Of an unread record it is at least 1 ns, also where its timestamp lies
+	// in the future. It is the producer's clock against this machine's, or the
+	// broker's on topics with LogAppendTime.
+	OldestUnread time.Duration
+}
+
+// unknownAge is the age of a record that is not known.
+const unknownAge time.Duration = -1
+
+// Lag returns how far the consumer is behind in each partition that it reads,
+// sorted by topic and partition. Each partition's numbers are of one moment.
+func (c *Consumer) Lag() []PartitionLag {
+	all := c.allPartitions()
+	lags := make([]PartitionLag, 0, len(all))
+	for _, p := range all {
+		lags = append(lags, p.lag(time.Now()))
+	}
+	slices.SortFunc(lags, func(a, b PartitionLag) int {
+		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return lags
+}
+
+func (p *partition) lag(now time.Time) PartitionLag {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	l := PartitionLag{Topic: p.topic, Partition: p.id, Position: p.positionLocked()}
+	ms, buffered := p.oldestLocked()
+	switch {
+	case buffered && ms >= 0:
+		l.OldestUnread = max(1, now.Sub(time.UnixMilli(ms)))
+	case buffered || !l.CaughtUp():
+		l.OldestUnread = unknownAge
+	}
+	return l
+}
+
+// oldestLocked is the timestamp of the oldest buffered record in milliseconds,
+// negative if it has none; false if no record is buffered.
+func (p *partition) oldestLocked() (ms int64, buffered bool) {
+	for _, q := range p.queue {
+		switch {
+		case q.decoded.open():
+			return q.decoded.records[0].Timestamp.UnixMilli(), true
+		case len(q.kept) > 0:
+			return firstTimestamp(q.kept[0]), true
+		}
+	}
+	return -1, false
+}
+
+// firstTimestamp is that of the first record of a batch, in milliseconds, as
+// its header has it. A message set of format v0 or v1 has that of its last one.
+func firstTimestamp(k pass.Kept) int64 {
+	if k.Batch.IsLogAppendTime() {
+		return k.Batch.MaxTimestamp()
+	}
+	return k.Batch.BaseTimestamp()
+}
+
+// PartitionStats are counts since a partition was first read. Delivered* count
+// when records are handed out, the rest when headers are scanned; a part of the
+// log that is fetched twice counts twice. Bytes are bytes on the wire.
+type PartitionStats struct {
+	DeliveredBatches, DeliveredRecords, DeliveredBytes int64
+	AbortedBatches, AbortedRecords, AbortedBytes       int64 // dropped; records as the headers claim
+	ControlBatches                                     int64 // markers and other control batches
+	FetchedBytes                                       int64 // record bytes of all answers, cut tails included
+	Anomalies                                          int64
+}
+
+func (s *PartitionStats) addScan(c pass.Counts, fetched int) {
+	s.AbortedBatches += c.AbortedBatches
+	s.AbortedRecords += c.AbortedRecords
+	s.AbortedBytes += c.AbortedBytes
+	s.ControlBatches += c.ControlBatches
+	s.FetchedBytes += int64(fetched)
+}
+
+// addDelivered books records handed out of a batch. The batch and its bytes
+// count with its first records.
+func (s *PartitionStats) addDelivered(k pass.Kept, records int, first bool) {
+	if k.Control || records == 0 {
+		return
+	}
+	s.DeliveredRecords += int64(records)
+	if first {
+		s.DeliveredBatches++
+		s.DeliveredBytes += int64(len(k.Batch.Bytes()))
+	}
+}
+
+// Stats returns the counts of all partitions being read.
+func (c *Consumer) Stats() map[string]map[int32]PartitionStats {
+	return collect(c, (*partition).statistics)
 }

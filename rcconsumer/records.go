@@ -228,15 +228,3 @@ func (c *Consumer) takeOne(p *partition) *kgo.Record {
 	}
 	return r
 }
-
-// takeOneInjected takes the oldest error that belongs to no partition's queue.
-func (h *handOut) takeOneInjected() error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.injected) == 0 {
-		return nil
-	}
-	err := h.injected[0].Topics[0].Partitions[0].Err
-	h.injected = h.injected[1:]
-	return err
-}

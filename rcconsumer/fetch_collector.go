@@ -1,0 +1,270 @@
+package rcconsumer
+
+import (
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/pass"
+)
+
+// maxPollBytes is about how much one poll decodes at most, in bytes of records
+// in memory. Batches are decoded when a poll takes them.
+const maxPollBytes = 16 << 20
+
+// take collects the result of one poll.
+func (c *Consumer) take(maxRecords int) kgo.Fetches {
+	var fetch kgo.Fetch
+	topics := make(map[string]int)
+	for _, out := range c.takePartitions(maxRecords) {
+		c.offer(out.p, out.more, false)
+		if out.more && out.midBatch {
+			c.out.swapMidBatch(out.p)
+		}
+		if len(out.fetched.Records) > 0 && c.group != nil {
+			c.out.tookFrom(out.p)
+		}
+		if len(out.fetched.Records) == 0 && out.fetched.Err == nil {
+			continue
+		}
+		i, ok := topics[out.p.topic]
+		if !ok {
+			i = len(fetch.Topics)
+			topics[out.p.topic] = i
+			fetch.Topics = append(fetch.Topics, kgo.FetchTopic{Topic: out.p.topic, TopicID: out.topicID})
+		}
+		fetch.Topics[i].Partitions = append(fetch.Topics[i].Partitions, out.fetched)
+	}
+	fetches := kgo.Fetches(c.out.takeInjected())
+	if len(fetch.Topics) > 0 {
+		fetches = append(kgo.Fetches{fetch}, fetches...)
+	}
+	return fetches
+}
+
+// takePartitions first finishes the batch that the previous poll began, so that
+// only one batch at a time stays decoded. Then each ready partition gets one turn.
+func (c *Consumer) takePartitions(maxRecords int) (polled []polledPartition) {
+	limit := takeLimit{records: maxRecords, bytes: min(maxPollBytes, c.cfg.bufferBytes)}
+	resumed := c.out.swapMidBatch(nil)
+	if resumed != nil {
+		polled = append(polled, polledPartition{p: resumed})
+		c.takeFrom(&polled[0], &limit, maxRecords, true)
+	}
+	visited := make(map[*partition]int)
+	for !limit.reached(maxRecords) {
+		p := c.out.next()
+		if p == nil {
+			break
+		}
+		i, again := visited[p]
+		if again { // newer data waits for the next poll
+			polled[i].more = true
+			continue
+		}
+		if p != resumed {
+			i = len(polled)
+			polled = append(polled, polledPartition{p: p})
+		}
+		visited[p] = i
+		c.takeFrom(&polled[i], &limit, maxRecords, false)
+	}
+	return polled
+}
+
+// takeLimit is how much a poll may still take.
+type takeLimit struct {
+	records int
+	bytes   int64
+}
+
+func (l *takeLimit) reached(maxRecords int) bool {
+	return maxRecords > 0 && l.records <= 0 || l.bytes <= 0
+}
+
+// polledPartition is one partition's part of a poll.
+type polledPartition struct {
+	p        *partition
+	fetched  kgo.FetchPartition
+	topicID  [16]byte
+	more     bool // something is left for a later poll
+	midBatch bool // and its first batch is decoded
+}
+
+// takeFrom adds a partition's buffered records to out, batch by batch. With
+// finishOnly it decodes no further batch.
+func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords int, finishOnly bool) {
+	p, fp := out.p, &out.fetched
+	fp.Partition = p.id
+	p.mu.Lock()
+	if p.polling { // another poll is at it, and offers it again when it is done
+		p.mu.Unlock()
+		return
+	}
+	p.polling = true
+	before, head := p.pos.Next, p.headLocked()
+	for !limit.reached(maxRecords) && !c.pauses.paused(p.topic, p.id) {
+		if finishOnly && !p.midBatchLocked() || !c.decodeLocked(p) {
+			break
+		}
+		q := p.queue[0]
+		fp.HighWatermark, fp.LastStableOffset, fp.LogStartOffset = q.highWatermark, q.lastStableOffset, q.logStartOffset
+		if !q.decoded.open() {
+			if len(fp.Records) == 0 {
+				fp.Err = p.takeErrorLocked(q)
+			}
+			break // after records the error waits for the next poll
+		}
+		fp.Records = p.takeRecordsLocked(fp.Records, limit, maxRecords)
+	}
+	p.polling = false
+	out.topicID, out.midBatch = p.topicID, p.midBatchLocked()
+	out.more = p.deliverableLocked() && !c.pauses.paused(p.topic, p.id)
+	moved := p.pos.Next != before && len(fp.Records) == 0 // a batch turned out to hold no record to return
+	room := p.headLocked() != head
+	p.mu.Unlock()
+	c.offer(p, false, moved)
+	if room {
+		c.madeRoom(p)
+	}
+}
+
+// takeErrorLocked hands out the error of a piece, and what lies behind it comes
+// next.
+func (p *partition) takeErrorLocked(q *piece) error {
+	err := q.err
+	q.err = nil
+	p.settleLocked()
+	return err
+}
+
+// takeRecordsLocked hands out records of the batch that is decoded.
+func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRecords int) []*kgo.Record {
+	d := &p.queue[0].decoded
+	n := len(d.records)
+	if maxRecords > 0 {
+		n = min(n, limit.records)
+	}
+	p.progress.take(p.nextLocked())
+	records := d.records[:n:n]
+	d.records = d.records[n:]
+	limit.records -= n
+	if !d.open() {
+		limit.bytes -= d.bytes
+		p.budget.addDecoded(-d.bytes)
+		d.bytes = 0
+	}
+	p.handedOutLocked(d, records)
+	if !d.open() {
+		*d = decoded{}
+	}
+	if p.report.listen {
+		p.mu.Unlock()
+		p.report.unbuffered(records, true)
+		p.mu.Lock()
+	}
+	p.settleLocked()
+	if dst == nil && n == cap(records) {
+		return records // the slab of one batch is most often all there is
+	}
+	return append(dst, records...)
+}
+
+// decodeLocked makes sure that the piece at the front has a decoded batch or an
+// error to hand out. It reports false if there is nothing to hand out. The lock
+// is not held while records are decoded; what changes meanwhile wins.
+func (c *Consumer) decodeLocked(p *partition) bool {
+	for {
+		p.settleLocked()
+		if len(p.queue) == 0 {
+			return false
+		}
+		q := p.queue[0]
+		if q.decoded.open() {
+			return true
+		}
+		if len(q.kept) == 0 {
+			return q.err != nil
+		}
+		k, gen, topic := q.kept[0], p.gen, p.recordTopicLocked()
+		p.mu.Unlock()
+		c.trimDecoded()
+		records, size, err := c.decode(p, k, topic, q.broker)
+		p.mu.Lock()
+		if p.gen != gen {
+			p.giveUpLocked(records)
+			continue // a seek or an eviction may have taken the batch away
+		}
+		if err != nil {
+			p.damagedLocked(q, k, err)
+			return true
+		}
+		q.kept = q.kept[1:]
+		if len(records) == 0 { // all below the fetch offset, or compacted away
+			p.reachLocked(k.Batch.LastOffset()+1, k.Batch.PartitionLeaderEpoch())
+			continue
+		}
+		q.decoded = decoded{records: records, batch: k, fresh: !q.resumed, bytes: size}
+		q.resumed = false
+		p.budget.addDecoded(size)
+		return true
+	}
+}
+
+// giveUpLocked ends the life of records that are not handed out after all.
+func (p *partition) giveUpLocked(records []*kgo.Record) {
+	p.mu.Unlock()
+	defer p.mu.Lock()
+	if p.report.listen {
+		p.report.unbuffered(records, false)
+		return
+	}
+	p.report.discardRecords(records)
+}
+
+// decode decodes one kept batch, sent by broker, and returns the memory that its
+// records keep reachable. No lock is held.
+func (c *Consumer) decode(p *partition, k pass.Kept, topic string, broker int32) (records []*kgo.Record, size int64, err error) {
+	d := pass.Decoder{
+		Topic: topic, Partition: p.id,
+		Custom: p.cfg.decompressor, MaxBatchBytes: p.cfg.maxDecompressed, Pools: p.cfg.pools,
+	}
+	// The records of a batch that is entered in the middle pin all of it.
+	partial := k.From > k.Batch.BaseOffset() || k.Batch.Magic() < 2
+	var metrics *kgo.FetchBatchMetrics
+	if partial || p.report.wantsRead {
+		m := new(kgo.FetchBatchMetrics)
+		metrics, d.Read = m, func(read kgo.FetchBatchMetrics) { *m = read }
+	}
+	if records, err = d.Append(make([]*kgo.Record, 0, k.SizeHint()), k); err != nil {
+		return nil, 0, err
+	}
+	size = weigh(records)
+	if partial {
+		size = max(size, int64(metrics.UncompressedBytes)+recordOverhead*int64(metrics.NumRecords))
+	}
+	if p.report.wantsRead {
+		p.report.batchRead(c.brokerMetadata(broker), p.topic, p.id, *metrics)
+	}
+	if p.report.listen {
+		p.report.buffered(records)
+	}
+	return records, size, nil
+}
+
+// damagedLocked pins the position in front of a batch whose records cannot be
+// decoded, and throws away everything fetched behind it.
+func (p *partition) damagedLocked(q *piece, k pass.Kept, err error) {
+	p.dropLocked()
+	p.phase = fetching
+	p.fetchFromLocked(max(p.pos.Next, k.First()), p.pos.NextEpoch)
+	wrapped := p.batchError(err)
+	if pass.IsTooLarge(err) {
+		p.stopLocked(wrapped) // fetched again it would be as large
+	} else {
+		p.undecodableLocked(p.fetchOffset, wrapped)
+		p.parkHereLocked()
+	}
+	p.appendLocked(&piece{
+		end: -1, endEpoch: -1, err: wrapped,
+		highWatermark: q.highWatermark, lastStableOffset: q.lastStableOffset, logStartOffset: q.logStartOffset,
+	})
+}

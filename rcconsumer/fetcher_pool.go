@@ -1,0 +1,255 @@
+package rcconsumer
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// place puts a partition with the broker that is to be asked for it, which
+// starts to fetch it, and takes it away from all others.
+func (c *Consumer) place(p *partition) {
+	p.mu.Lock()
+	source := p.sourceLocked()
+	if p.gone { // released meanwhile
+		source = noLeader
+	}
+	awaits := p.phase == awaiting || p.mustValidateLocked()
+	c.mu.Lock()
+	// Under both locks: whoever changes the source places the partition after
+	// that, and no broker ends between here and add.
+	for id, b := range c.brokers {
+		if id != source {
+			b.remove(p)
+		}
+	}
+	b := c.brokers[source]
+	if b == nil && source != noLeader && !c.closed {
+		b = c.startBrokerLocked(source)
+	}
+	if b != nil {
+		b.add(p)
+	}
+	c.mu.Unlock()
+	p.mu.Unlock()
+	c.fetchNow(p)
+	if awaits {
+		c.resets.poke()
+	}
+}
+
+// startBrokerLocked begins to fetch from a broker.
+func (c *Consumer) startBrokerLocked(id int32) *broker {
+	b := newBroker(c, id)
+	ctx, cancel := context.WithCancel(c.ctx)
+	b.stop = cancel
+	b.longPolls.interrupt() // more partitions are about to follow
+	c.brokers[id] = b
+	c.spawn(func(context.Context) {
+		defer cancel()
+		b.run(ctx)
+	})
+	return b
+}
+
+// learnBrokers takes over which brokers the cluster has. Partitions that are
+// read from a follower that is gone go back to their leaders.
+func (c *Consumer) learnBrokers(brokers []kmsg.MetadataResponseBroker) {
+	if len(brokers) == 0 {
+		return // a broker that has just started knows nobody
+	}
+	known := make(map[int32]bool, len(brokers))
+	info := make(map[int32]kgo.BrokerMetadata, len(brokers))
+	for _, b := range brokers {
+		known[b.NodeID] = true
+		info[b.NodeID] = kgo.BrokerMetadata{NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack}
+	}
+	c.mu.Lock()
+	c.known, c.brokerInfo = known, info
+	c.mu.Unlock()
+	for _, p := range c.allPartitions() {
+		c.leaveUnknown(p, known)
+	}
+}
+
+// endIdleLoops ends the loops of brokers that are gone and that no partition
+// needs; one that comes back gets a new loop.
+func (c *Consumer) endIdleLoops() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, b := range c.brokers {
+		if len(c.known) > 0 && !c.known[id] && !b.serves() {
+			delete(c.brokers, id)
+			b.stop() // a Fetch in flight is for partitions that have moved on
+		}
+	}
+}
+
+// knows reports whether the newest metadata names the broker.
+func (c *Consumer) knows(id int32) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.known[id]
+}
+
+// brokerMetadata describes a broker; only by its ID if it has left the cluster.
+func (c *Consumer) brokerMetadata(id int32) kgo.BrokerMetadata {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	meta := c.brokerInfo[id]
+	meta.NodeID = id
+	return meta
+}
+
+func (c *Consumer) broker(id int32) *broker {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.brokers[id]
+}
+
+// busy is how many brokers are asked for a partition.
+func (c *Consumer) busy() (n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, b := range c.brokers {
+		if b.serves() {
+			n++
+		}
+	}
+	return n
+}
+
+// madeRoom wakes the fetchers that may have waited for a poll to finish one of the
+// partition's responses. With paused partitions that is any of them: see evict.go.
+func (c *Consumer) madeRoom(p *partition) {
+	if !c.pauses.none() {
+		c.pokeBrokers()
+		return
+	}
+	p.mu.Lock()
+	source := p.sourceLocked()
+	p.mu.Unlock()
+	if b := c.broker(source); b != nil {
+		b.poke()
+	}
+}
+
+func (c *Consumer) pokeBrokers() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, b := range c.brokers {
+		b.poke()
+	}
+}
+
+// takeFromBrokers ends that any broker is asked for a partition.
+func (c *Consumer) takeFromBrokers(p *partition) {
+	c.mu.Lock()
+	brokers := make([]*broker, 0, len(c.brokers))
+	for _, b := range c.brokers {
+		brokers = append(brokers, b)
+	}
+	c.mu.Unlock()
+	for _, b := range brokers {
+		b.remove(p)
+	}
+}
+
+const (
+	// maxInterrupts is the number of long polls that one series of changes may cancel.
+	maxInterrupts = 3
+	// interruptCooldown without a change ends the series.
+	interruptCooldown = time.Second
+	// shortPoll is the wait of a Fetch that cannot be interrupted.
+	shortPoll = 20 * time.Millisecond
+	// assignmentLinger lets partitions that change together share a request.
+	assignmentLinger = time.Millisecond
+)
+
+// interrupter keeps a seek, a resume or a new partition from waiting behind an
+// idle long poll. Cancelling a Fetch closes its connection, so after
+// maxInterrupts the fetcher sends short polls until the changes stop.
+type interrupter struct {
+	mu         sync.Mutex
+	cancel     context.CancelFunc // of the idle long poll in flight, or nil
+	urgent     bool               // a partition is missing from the latest request
+	lastChange time.Time
+	count      int // cancellations in this series
+}
+
+// interrupt asks for a new request.
+func (i *interrupter) interrupt() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.urgent, i.lastChange = true, time.Now()
+	if i.cancel != nil {
+		i.cancel()
+		i.cancel = nil
+		i.count++
+	}
+}
+
+// shorten interrupts, and switches to short polls at once.
+func (i *interrupter) shorten() {
+	i.interrupt()
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.count = maxInterrupts
+}
+
+// takeUrgent reports whether interrupt was called since the previous call.
+func (i *interrupter) takeUrgent() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	urgent := i.urgent
+	i.urgent = false
+	return urgent
+}
+
+// begin registers an idle long poll and returns how long it may wait.
+func (i *interrupter) begin(wait time.Duration, cancel context.CancelFunc) time.Duration {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if time.Since(i.lastChange) >= interruptCooldown {
+		i.count = 0
+	}
+	if i.urgent || i.count >= maxInterrupts || wait <= shortPoll {
+		return min(wait, shortPoll)
+	}
+	i.cancel = cancel
+	return wait
+}
+
+// end unregisters the request.
+func (i *interrupter) end() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.cancel = nil
+}
+
+// fetchNow wakes the partition's fetcher, and interrupts an idle long poll that
+// lacks the partition at its current offset.
+func (c *Consumer) fetchNow(p *partition) {
+	p.mu.Lock()
+	source := p.sourceLocked()
+	missing := (!p.planned || p.plannedGen != p.gen) && p.fetchableLocked() && !p.parked.After(time.Now())
+	p.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	b := c.brokers[source]
+	if b == nil {
+		return
+	}
+	if missing {
+		b.longPolls.interrupt()
+	}
+	if missing && c.budget.Slots() < len(c.brokers) { // any broker's long poll may hold the slot
+		for _, other := range c.brokers {
+			other.longPolls.shorten()
+		}
+	}
+	b.poke()
+}

@@ -1,0 +1,135 @@
+package rcconsumer
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func at(topic string, partition int32) spot { return spot{topic: topic, partition: partition} }
+
+var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
+
+func TestReasonsAreByCauseTheGravestFirst(t *testing.T) {
+	f := make(findings)
+	f.add(CauseBlocked, at("orders", 1), noon, "last stable offset 5, high watermark 9")
+	f.add(CauseClosed, spot{}, noon.Add(-time.Hour), "")
+	f.add(CauseBroker, brokerSpot(2), noon.Add(-time.Minute), "timeout")
+	got := f.reasons(noon.Add(time.Second))
+	require.Equal(t, []Reason{
+		{CauseClosed, noon.Add(-time.Hour), time.Hour + time.Second, 1, "the consumer is closed; since 2026-01-02T11:00:00Z"},
+		{CauseBroker, noon.Add(-time.Minute), time.Minute + time.Second, 1, "a broker cannot be reached: broker 2 (timeout); since 2026-01-02T11:59:00Z"},
+		{CauseBlocked, noon, time.Second, 1, "blocked by an open transaction: orders/1 (last stable offset 5, high watermark 9); since 2026-01-02T12:00:00Z"},
+	}, got)
+}
+
+// Ten thousand partitions must not make ten thousand lines.
+func TestReasonNamesThreePlacesAndCountsTheRest(t *testing.T) {
+	f := make(findings)
+	for p := int32(9999); p >= 0; p-- {
+		f.add(CauseMissingRight, at("orders", p), noon.Add(time.Duration(-p)*time.Second), "TOPIC_AUTHORIZATION_FAILED")
+	}
+	got := f.reasons(noon)
+	require.Len(t, got, 1)
+	require.Equal(t, 10000, got[0].Count)
+	require.Equal(t, 9999*time.Second, got[0].Age, "that of the oldest")
+	require.Equal(t, "a right is missing: orders/0, orders/1, orders/2 and 9997 more (TOPIC_AUTHORIZATION_FAILED); since 2026-01-02T09:13:21Z", got[0].Text)
+
+	f.add(CauseMissingRight, at("audit", -1), noon, "GROUP_AUTHORIZATION_FAILED")
+	require.Equal(t,
+		"a right is missing: audit (GROUP_AUTHORIZATION_FAILED), orders/0 (TOPIC_AUTHORIZATION_FAILED), orders/1 (TOPIC_AUTHORIZATION_FAILED) and 9998 more; since 2026-01-02T09:13:21Z",
+		f.reasons(noon)[0].Text)
+}
+
+// A leader that moves shows in metadata and in answers to Fetch.
+func TestTheSamePlaceIsNamedOnceWithTheOlderAge(t *testing.T) {
+	f := make(findings)
+	f.add(CauseLeader, at("orders", 0), noon, "NOT_LEADER_FOR_PARTITION")
+	f.add(CauseLeader, at("orders", 0), noon.Add(-time.Second), "LEADER_NOT_AVAILABLE")
+	got := f.reasons(noon)
+	require.Len(t, got, 1)
+	require.Equal(t, 1, got[0].Count)
+	require.Equal(t, "a leader is not known: orders/0 (LEADER_NOT_AVAILABLE); since 2026-01-02T11:59:59Z", got[0].Text)
+}
+
+func TestTextStaysWhileNothingChanges(t *testing.T) {
+	var texts []string
+	for _, order := range [][]int32{{0, 1, 2, 3, 4}, {4, 2, 0, 1, 3}} {
+		f := make(findings)
+		for _, p := range order {
+			f.add(CauseFetch, at("orders", p), noon, fmt.Sprintf("error %d", p))
+		}
+		for _, age := range []time.Duration{0, time.Hour} {
+			texts = append(texts, f.reasons(noon.Add(age))[0].Text)
+		}
+	}
+	for _, text := range texts {
+		require.Equal(t, texts[0], text)
+	}
+}
+
+func TestEveryCauseHasWordsOfItsOwn(t *testing.T) {
+	seen := make(map[string]bool)
+	for _, c := range causeWords {
+		require.False(t, seen[c.words] || seen[string(c.cause)], "%s", c.cause)
+		seen[c.words], seen[string(c.cause)] = true, true
+	}
+	require.Len(t, causeWords, 22)
+}
+
+func TestErrorsAreSortedAndSaidShortly(t *testing.T) {
+	broker := &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 9092}
+	local := &net.TCPAddr{IP: net.IPv4(10, 0, 0, 9), Port: 54321}
+	opError := func(op string, err error) error {
+		return fmt.Errorf("unable to dial: %w", &net.OpError{Op: op, Net: "tcp", Source: local, Addr: broker, Err: err})
+	}
+	other := CauseFetch
+	for _, test := range []struct {
+		err   error
+		cause Cause
+		text  string
+	}{
+		{opError("dial", os.NewSyscallError("connect", syscall.ECONNREFUSED)), other, "dial 10.0.0.1:9092: connection refused"},
+		{opError("read", os.NewSyscallError("read", syscall.ECONNRESET)), other, "read 10.0.0.1:9092: connection reset by peer"},
+		{opError("read", os.ErrDeadlineExceeded), other, "read 10.0.0.1:9092: timeout"},
+		{opError("dial", &net.DNSError{Err: "no such host", Name: "kafka.internal", Server: "10.0.0.53", IsNotFound: true}), other, "no such host: kafka.internal"},
+		{&net.DNSError{Err: "server misbehaving", Name: "kafka.internal"}, other, "host name cannot be resolved: kafka.internal"},
+		{&net.OpError{Op: "remote error", Err: tls.AlertError(42)}, CauseAuthentication, "remote error: tls: bad certificate"},
+		{tls.RecordHeaderError{Msg: "first record does not look like a TLS handshake"}, CauseAuthentication, "the broker does not speak TLS"},
+		{&tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}, CauseAuthentication, "certificate signed by unknown authority"},
+		{&tls.CertificateVerificationError{Err: x509.CertificateInvalidError{}}, CauseAuthentication, "certificate not valid"},
+		{fmt.Errorf("sasl: %w", kerr.SaslAuthenticationFailed), CauseAuthentication, "SASL_AUTHENTICATION_FAILED"},
+		{fmt.Errorf("x: %w", io.EOF), other, "connection closed"},
+		{context.DeadlineExceeded, other, "timeout"},
+		{errors.New("unknown broker"), other, "the broker is not in the cluster's metadata"},
+		{&kgo.ErrGroupSession{Err: kerr.GroupAuthorizationFailed}, CauseMissingRight, "GROUP_AUTHORIZATION_FAILED"},
+		{kerr.TopicAuthorizationFailed, CauseMissingRight, "TOPIC_AUTHORIZATION_FAILED"},
+		{kerr.UnknownTopicID, CauseTopic, "UNKNOWN_TOPIC_ID"},
+		{kerr.NotLeaderForPartition, CauseLeader, "NOT_LEADER_FOR_PARTITION"},
+		{kerr.CorruptMessage, CauseUnreadable, "CORRUPT_MESSAGE"},
+		{&NoProgressError{Topic: "t", Offset: 7}, CauseUnreadable, "no complete batch at offset 7"},
+		{&BatchError{Topic: "t", BaseOffset: 7, errs: []error{errors.New("secret record")}}, CauseUnreadable, "batch at offset 7 is damaged or not supported"},
+		{&AnomalyError{Anomaly{Kind: "leaked", Offset: 7}}, CauseUnreadable, "offset 7: leaked entry in the list of aborted transactions"},
+		{&VersionError{Request: "Fetch"}, CauseUnreadable, "the broker's version cannot carry the isolation level"},
+		{&OffsetOutOfRangeError{Topic: "t"}, other, "OFFSET_OUT_OF_RANGE"},
+		{kerr.KafkaStorageError, other, "KAFKA_STORAGE_ERROR"},
+		{fmt.Errorf("x: %w", errLeftOut), other, errLeftOut.Error()},
+		{errors.New("token for alice:hunter2 refused"), other, "an error of another kind, which polls or the log tell"},
+		{opError("dial", errors.New("proxy alice:hunter2 refused")), other, "dial 10.0.0.1:9092: an error of another kind, which polls or the log tell"},
+	} {
+		require.Equal(t, test.cause, causeOf(test.err, other), "%v", test.err)
+		require.Equal(t, test.text, brief(test.err), "%v", test.err)
+	}
+}

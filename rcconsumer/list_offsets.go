@@ -1,0 +1,155 @@
+package rcconsumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Special timestamps of ListOffsets.
+const (
+	timestampEnd        = -1
+	timestampStart      = -2
+	timestampNewest     = -3
+	timestampLocalStart = -4
+)
+
+// minListVersion is the first ListOffsets version that knows isolation levels.
+const minListVersion = 2
+
+// minNewestVersion is the first that knows the newest record (KIP-734).
+const minNewestVersion = 7
+
+// minLocalStartVersion is the first that knows the local log start (KIP-405).
+const minLocalStartVersion = 8
+
+// listed is the answer to a query.
+type listed struct {
+	offset    int64
+	epoch     int32
+	timestamp int64
+	err       error
+}
+
+// plus moves the offset; a moved offset has no epoch to validate against.
+func (l listed) plus(n int64) listed {
+	if n != 0 {
+		l.offset, l.epoch = added(l.offset, n), -1
+	}
+	return l
+}
+
+// within clips the offset to [lo, hi].
+func (l listed) within(lo, hi listed) listed {
+	if l.offset > hi.offset {
+		l = hi
+	}
+	if l.offset < lo.offset {
+		l = lo
+	}
+	return l
+}
+
+var errNegativeOffset = errors.New("the broker listed a negative offset")
+
+// listedOf reads one partition's answer. Only a search by time may find nothing.
+func (k key) listedOf(p *kmsg.ListOffsetsResponseTopicPartition, byTime bool) listed {
+	err := kerr.ErrorForCode(p.ErrorCode)
+	if err == nil && p.Offset < 0 && !byTime {
+		err = errNegativeOffset
+	}
+	if err != nil {
+		return listed{offset: -1, epoch: -1, timestamp: -1, err: k.listError(err)}
+	}
+	return listed{offset: p.Offset, epoch: p.LeaderEpoch, timestamp: p.Timestamp}
+}
+
+// Isolation levels on the wire.
+const (
+	isolationUncommitted int8 = 0
+	isolationCommitted   int8 = 1
+)
+
+// question is one partition of a ListOffsets request.
+type question struct {
+	key       key   // by topic name
+	epoch     int32 // leader epoch of the asker, -1 to ask whoever leads
+	timestamp int64
+}
+
+// ends is the answer of one leader, with every partition asked for.
+type ends map[key]listed
+
+// listEnds is listOffsets for background requests, which yield to offset resets
+// at a broker that throttles.
+func (c *Consumer) listEnds(ctx context.Context, leader int32, isolation int8, of []question) (ends, error) {
+	defer c.listing.enter(ctx, leader, false)()
+	return c.listOffsets(ctx, leader, isolation, of)
+}
+
+// listOffsets sends one ListOffsets request to a leader, with kgo's timeout and
+// without retries: kgo's retries would hold back all partitions while one fails.
+// The error is that of the whole request.
+func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8, of []question) (ends, error) {
+	resp, err := endsRequest(isolation, of).RequestWith(ctx, c.cl.Broker(int(leader)))
+	if err != nil {
+		return nil, fmt.Errorf("ListOffsets to broker %d: %w", leader, err)
+	}
+	c.listing.note(leader, time.Duration(resp.ThrottleMillis)*time.Millisecond)
+	if resp.Version < minListVersion {
+		return nil, &VersionError{Request: "ListOffsets", Got: resp.Version, Need: minListVersion}
+	}
+	parts := make(map[key]*kmsg.ListOffsetsResponseTopicPartition, len(of))
+	for _, t := range resp.Topics {
+		for i := range t.Partitions {
+			parts[key{topic: t.Topic, partition: t.Partitions[i].Partition}] = &t.Partitions[i]
+		}
+	}
+	results := make(ends, len(of))
+	for _, q := range of {
+		results[q.key] = q.result(parts[q.key], resp.Version)
+	}
+	return results, nil
+}
+
+// result reads one partition of a response. A special timestamp that the broker
+// does not support finds nothing.
+func (q question) result(p *kmsg.ListOffsetsResponseTopicPartition, version int16) listed {
+	switch {
+	case p == nil:
+		return listed{offset: -1, epoch: -1, timestamp: -1, err: q.key.listError(errLeftOut)}
+	case q.timestamp == timestampNewest && version < minNewestVersion,
+		q.timestamp == timestampLocalStart && version < minLocalStartVersion:
+		return listed{offset: -1, epoch: -1, timestamp: -1}
+	default:
+		return q.key.listedOf(p, q.timestamp >= 0 || q.timestamp == timestampNewest)
+	}
+}
+
+func endsRequest(isolation int8, of []question) *kmsg.ListOffsetsRequest {
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.IsolationLevel = isolation
+	topics := make(map[string]int)
+	for _, q := range of {
+		i, ok := topics[q.key.topic]
+		if !ok {
+			i = len(req.Topics)
+			topics[q.key.topic] = i
+			t := kmsg.NewListOffsetsRequestTopic()
+			t.Topic = q.key.topic
+			req.Topics = append(req.Topics, t)
+		}
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition, p.CurrentLeaderEpoch, p.Timestamp = q.key.partition, q.epoch, q.timestamp
+		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
+	}
+	return req
+}
+
+func (k key) listError(err error) error {
+	return fmt.Errorf("topic %s partition %d: list offsets: %w", k.topic, k.partition, err)
+}

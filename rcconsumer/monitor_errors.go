@@ -1,0 +1,37 @@
+package rcconsumer
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"syscall"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// isTransport reports whether a request got no answer at all.
+func isTransport(err error) bool {
+	var (
+		netErr    net.Error
+		kafka     *kerr.Error
+		errno     syscall.Errno
+		firstRead *kgo.ErrFirstReadEOF
+	)
+	if errors.As(err, &kafka) {
+		return false
+	}
+	return errors.As(err, &netErr) || errors.As(err, &errno) || errors.As(err, &firstRead) || kgo.IsRetryableBrokerErr(err) || errors.Is(err, context.DeadlineExceeded) ||
+		isUnknownBroker(err)
+}
+
+// isCancelled reports whether a request ended because its sender had no more use
+// for the answer, which says nothing of a broker.
+func isCancelled(err error) bool {
+	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || strings.Contains(err.Error(), "operation was canceled")
+}
+
+// isUnknownBroker reports whether a request was for a broker that metadata does
+// not name just then, for which kgo exports no error.
+func isUnknownBroker(err error) bool { return strings.Contains(err.Error(), "unknown broker") }

@@ -1,0 +1,151 @@
+package rcconsumer
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/pass"
+)
+
+// Source: datastax/starlight-for-kafka#31 and #65: state about aborted
+// transactions grew without bound. 100,000 one-record transactions, each of a
+// producer of its own, every tenth committed; the last marker of an answer is in
+// the next one. Nothing of them may stay. Runs alone, since it weighs the heap.
+func TestNothingIsKeptOfTransactionsThatEnded(t *testing.T) {
+	const transactions, perAnswer = 100_000, 1000
+	c, err := New(kgo.SeedBrokers("127.0.0.1:1"))
+	require.NoError(t, err)
+	defer c.Close()
+	p := c.ensure("t", 0, offsetSpec{at: 0, epoch: -1})
+	scanner := new(pass.Scanner)
+	var settled uint64
+	records := 0
+	for first := int64(0); first < transactions; first += perAnswer {
+		part := answerOf(first, perAnswer)
+		p.mu.Lock()
+		gen := p.gen
+		p.mu.Unlock()
+		l := emptyLease(c)
+		c.accept(&answer{wanted: &wanted{p: p, gen: gen}, part: part, version: 12, lease: l, scanner: scanner})
+		l.drop()
+		for fs := c.PollFetches(nil); !fs.Empty(); fs = c.PollFetches(nil) { //nolint:staticcheck // the nil context takes what is there
+			require.NoError(t, fs.Err())
+			records += fs.NumRecords()
+		}
+		if first == transactions/10 {
+			settled = heap()
+		}
+	}
+	require.Equal(t, transactions/10, records)
+	pos := p.position()
+	require.EqualValues(t, 2*transactions-1, pos.Next, "the last marker is still to come")
+	require.Zero(t, p.statistics().Anomalies)
+	require.Less(t, heap(), settled+256<<10, "bytes on the heap, nine tenths of the transactions later")
+	runtime.KeepAlive(scanner)
+}
+
+// answerOf is an answer with n transactions, from the marker of the one before
+// it to the data of the last. Its list names the aborted ones only.
+func answerOf(first int64, n int) *kmsg.FetchResponseTopicPartition {
+	var log batchtest.Log
+	var list []int64
+	for i := first; i < first+int64(n); i++ {
+		producer, offset := 1000+i, 2*i
+		if i > 0 {
+			log = append(log, marker(offset-1, producer-1))
+		}
+		log = append(log, batchtest.Data(offset, offset).Txn(producer))
+		if !committed(producer) {
+			list = append(list, producer, offset)
+		}
+	}
+	part := log.Partition(batchtest.Aborted(list...))
+	part.LastStableOffset++ // the last one has ended
+	part.HighWatermark++
+	return part
+}
+
+func committed(producer int64) bool { return producer%10 == 9 }
+
+func marker(offset, producer int64) batchtest.Batch {
+	if committed(producer) {
+		return batchtest.Commit(offset, producer)
+	}
+	return batchtest.Abort(offset, producer)
+}
+
+func heap() uint64 {
+	runtime.GC()
+	runtime.GC() // the second frees what the first has finalized
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return m.HeapAlloc
+}
+
+// emptyLease returns the lease of a response that counts no bytes.
+func emptyLease(c *Consumer) *lease {
+	l, _ := c.budget.reserve(make(chan struct{}, 1), 1, 0)
+	l.fill(0, true)
+	return l
+}
+
+// BenchmarkRecords compares a loop over Records with polls of everything, on
+// answers that are in memory: both decode the same batches.
+func BenchmarkRecords(b *testing.B) {
+	for _, size := range []int64{1, 10, 500} {
+		const records = 5000
+		var log batchtest.Log
+		for o := int64(0); o < records; o += size {
+			log = append(log, batchtest.Data(o, o+size-1).Size(100))
+		}
+		part := log.Partition(nil)
+		part.LastStableOffset, part.HighWatermark = records, records
+		for name, drain := range map[string]func(*Consumer) int{"loop": drainByLoop, "polls": drainByPolls} {
+			b.Run(fmt.Sprintf("by=%s/batch=%d", name, size), func(b *testing.B) {
+				c, err := New(kgo.SeedBrokers("127.0.0.1:1"))
+				require.NoError(b, err)
+				defer c.Close()
+				p := c.ensure("t", 0, offsetSpec{at: 0, epoch: -1})
+				b.ReportAllocs()
+				for b.Loop() {
+					p.mu.Lock()
+					p.seekLocked(0, -1)
+					gen := p.gen
+					p.mu.Unlock()
+					l := emptyLease(c)
+					c.accept(&answer{wanted: &wanted{p: p, gen: gen}, part: part, version: 12, lease: l, scanner: new(pass.Scanner)})
+					l.drop()
+					require.Equal(b, records, drain(c))
+				}
+				b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/records, "ns/record")
+			})
+		}
+	}
+}
+
+func drainByLoop(c *Consumer) (n int) {
+	var none context.Context // take what is there
+	for r, err := range c.Records(none) {
+		if err == nil && r != nil {
+			n++
+		}
+	}
+	return n
+}
+
+func drainByPolls(c *Consumer) (n int) {
+	for {
+		fs := c.PollFetches(nil) //nolint:staticcheck // the nil context takes what is there
+		if fs.Empty() {
+			return n
+		}
+		fs.EachRecord(func(*kgo.Record) { n++ })
+	}
+}

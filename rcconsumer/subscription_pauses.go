@@ -1,0 +1,89 @@
+package rcconsumer
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+// pauses remembers what is paused, also of topics that are not read yet. As in
+// kgo a topic and its partitions are paused independently.
+type pauses struct {
+	mu         sync.Mutex
+	topics     map[string]bool
+	partitions map[string]map[int32]bool
+	some       atomic.Bool // either map has an entry
+}
+
+// none reports whether nothing is paused.
+func (s *pauses) none() bool { return !s.some.Load() }
+
+func (s *pauses) paused(topic string, id int32) bool {
+	if s.none() {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.topics[topic] || s.partitions[topic][id]
+}
+
+func (s *pauses) topicList() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(maps.Keys(s.topics))
+}
+
+// partitionLists has a topic that is paused as a whole too, as kgo's list has.
+func (s *pauses) partitionLists() map[string][]int32 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	lists := make(map[string][]int32, len(s.partitions))
+	for topic := range s.topics {
+		lists[topic] = []int32{}
+	}
+	for topic, ids := range s.partitions {
+		lists[topic] = slices.Sorted(maps.Keys(ids))
+	}
+	return lists
+}
+
+func (s *pauses) setTopics(topics []string, paused bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.topics == nil {
+		s.topics = make(map[string]bool)
+	}
+	for _, t := range topics {
+		if paused {
+			s.topics[t] = true
+		} else {
+			delete(s.topics, t)
+		}
+	}
+	s.some.Store(len(s.topics)+len(s.partitions) > 0)
+}
+
+func (s *pauses) setPartitions(lists map[string][]int32, paused bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.partitions == nil {
+		s.partitions = make(map[string]map[int32]bool)
+	}
+	for topic, ids := range lists {
+		for _, id := range ids {
+			switch {
+			case !paused:
+				delete(s.partitions[topic], id)
+			case s.partitions[topic] == nil:
+				s.partitions[topic] = map[int32]bool{id: true}
+			default:
+				s.partitions[topic][id] = true
+			}
+		}
+		if len(s.partitions[topic]) == 0 {
+			delete(s.partitions, topic)
+		}
+	}
+	s.some.Store(len(s.topics)+len(s.partitions) > 0)
+}
