@@ -22,9 +22,9 @@ func (c *Consumer) AddConsumeTopics(topics ...string) {
 	if c.cfg.regex {
 		return
 	}
-	c.change(func(s *subscription) (gone []*partition) {
+	c.updateSubscription(func(s *subscriptionState) (removed []*partition) {
 		for _, topic := range topics {
-			s.whole(topic)
+			s.AddTopic(topic)
 		}
 		return nil
 	})
@@ -41,10 +41,10 @@ func (c *Consumer) AddConsumePartitions(partitions map[string]map[int32]kgo.Offs
 	if c.cfg.regex || c.group != nil {
 		return
 	}
-	c.change(func(s *subscription) (gone []*partition) {
+	c.updateSubscription(func(s *subscriptionState) (removed []*partition) {
 		for topic, ps := range partitions {
 			for id, o := range ps {
-				s.pin(topic, id, specOf(o))
+				s.AddPartition(topic, id, kgooptParseOffset(o))
 			}
 		}
 		return nil
@@ -63,18 +63,18 @@ func (c *Consumer) RemoveConsumePartitions(partitions map[string][]int32) {
 	if c.cfg.regex || c.group != nil {
 		return
 	}
-	c.change(func(s *subscription) (gone []*partition) {
+	c.updateSubscription(func(s *subscriptionState) (removed []*partition) {
 		for topic, ids := range partitions {
 			for _, id := range ids {
-				s.unpin(topic, id)
+				s.RemovePartition(topic, id)
 				if p := c.parts[topic][id]; p != nil {
-					gone = append(gone, p)
+					removed = append(removed, p)
 				}
 			}
 		}
-		return gone
+		return removed
 	})
-	c.out.dropErrors(func(topic string, id int32) bool { return slices.Contains(partitions[topic], id) })
+	c.pollQueue.dropErrors(func(topic string, id int32) bool { return slices.Contains(partitions[topic], id) })
 }
 
 // PurgeTopicsFromConsuming ends the reading of topics and forgets them; for
@@ -95,18 +95,18 @@ func (c *Consumer) purge(topics []string) {
 		c.group.purge(topics)
 		return
 	}
-	c.change(func(s *subscription) (gone []*partition) {
+	c.updateSubscription(func(s *subscriptionState) (removed []*partition) {
 		for _, topic := range topics {
-			s.purge(topic)
-			gone = slices.AppendSeq(gone, maps.Values(c.parts[topic]))
+			s.Purge(topic)
+			removed = slices.AppendSeq(removed, maps.Values(c.parts[topic]))
 		}
-		return gone
+		return removed
 	})
 	c.dropErrorsOf(topics)
 }
 
 func (c *Consumer) dropErrorsOf(topics []string) {
-	c.out.dropErrors(func(topic string, _ int32) bool { return slices.Contains(topics, topic) })
+	c.pollQueue.dropErrors(func(topic string, _ int32) bool { return slices.Contains(topics, topic) })
 }
 
 // PurgeTopicsFromClient is [Consumer.PurgeTopicsFromConsuming], and
@@ -134,23 +134,23 @@ func (c *Consumer) GetConsumeTopics() []string {
 	return append([]string{}, slices.Sorted(c.sub.Topics())...)
 }
 
-// change changes what is subscribed, and ends the reading of the
+// updateSubscription changes what is subscribed, and ends the reading of the
 // partitions that fn returns. It is the one way from the methods above to the
 // subscription.
-func (c *Consumer) change(fn func(*subscription) (gone []*partition)) {
+func (c *Consumer) updateSubscription(fn func(*subscriptionState) (removed []*partition)) {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
 		return
 	}
-	gone := fn(&c.sub)
+	removed := fn(&c.sub)
 	c.startLocked()
-	for _, p := range gone {
+	for _, p := range removed {
 		c.detachLocked(p)
 	}
 	c.mu.Unlock()
-	for _, p := range gone {
-		c.finish(p)
+	for _, p := range removed {
+		c.closePartition(p)
 	}
 }
 
@@ -159,9 +159,9 @@ func (c *Consumer) change(fn func(*subscription) (gone []*partition)) {
 // and fetched again only if a poll waits for other partitions that need the room.
 // Without arguments it only returns the list.
 func (c *Consumer) PauseFetchTopics(topics ...string) []string {
-	c.pauses.setTopics(topics, true)
-	c.pokeBrokers() // a fetcher that waits for room may now evict
-	return c.pauses.topicList()
+	c.pauses.SetTopics(topics, true)
+	c.wakeFetchers() // a fetcher that waits for room may now evict
+	return c.pauses.Topics()
 }
 
 // PauseFetchPartitions stops fetching partitions and returns all that are paused
@@ -169,15 +169,15 @@ func (c *Consumer) PauseFetchTopics(topics ...string) []string {
 // with no partitions unless some of it are paused by themselves as well. Buffered
 // records are treated as by [Consumer.PauseFetchTopics].
 func (c *Consumer) PauseFetchPartitions(partitions map[string][]int32) map[string][]int32 {
-	c.pauses.setPartitions(partitions, true)
-	c.pokeBrokers() // a fetcher that waits for room may now evict
-	return c.pauses.partitionLists()
+	c.pauses.SetPartitions(partitions, true)
+	c.wakeFetchers() // a fetcher that waits for room may now evict
+	return c.pauses.Partitions()
 }
 
 // ResumeFetchTopics ends the pause of topics; partitions paused by themselves
 // stay paused. Fetching goes on at the position, or where SetOffsets put it.
 func (c *Consumer) ResumeFetchTopics(topics ...string) {
-	c.pauses.setTopics(topics, false)
+	c.pauses.SetTopics(topics, false)
 	for _, topic := range topics {
 		c.resume(c.partitionsOf(topic))
 	}
@@ -186,14 +186,14 @@ func (c *Consumer) ResumeFetchTopics(topics ...string) {
 // ResumeFetchPartitions ends the pause of partitions; a pause of their topic
 // goes on.
 func (c *Consumer) ResumeFetchPartitions(partitions map[string][]int32) {
-	c.pauses.setPartitions(partitions, false)
+	c.pauses.SetPartitions(partitions, false)
 	c.resume(c.partitionsByID(partitions))
 }
 
 // resume offers the buffered records of partitions to polls and restarts fetching.
 func (c *Consumer) resume(partitions []*partition) {
 	for _, p := range partitions {
-		c.offer(p, p.pollable(), false)
+		c.notifyPolls(p, p.pollable(), false)
 		c.fetchNow(p)
 	}
 }
@@ -211,18 +211,18 @@ func (c *Consumer) subscribed() (named []string, all bool) {
 	return slices.Compact(named), false
 }
 
-// injectAsked hands out what a Metadata answer said, unless its topic is not
+// injectIfSubscribed hands out what a Metadata answer said, unless its topic is not
 // asked for any more.
-func (c *Consumer) injectAsked(k key, err error) {
+func (c *Consumer) injectIfSubscribed(k partitionKey, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.cfg.regex || c.parts[k.topic] != nil || c.cfg.group == "" && c.sub.Version(k.topic) > 0 {
-		c.inject(k.topic, k.partition, err)
+		c.injectError(k.topic, k.partition, err)
 	}
 }
 
-// namedAt is the number of the change that named the topic last.
-func (c *Consumer) namedAt(topic string) uint64 {
+// subscriptionVersion is the number of the change that named the topic last.
+func (c *Consumer) subscriptionVersion(topic string) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.sub.Version(topic)
@@ -233,13 +233,13 @@ func (c *Consumer) namedAt(topic string) uint64 {
 func (c *Consumer) startSubscribed(topic string, existing map[int32]*kmsg.MetadataResponseTopicPartition) (absent []int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id, start := range c.sub.starts(topic, slices.Collect(maps.Keys(existing))) {
+	for id, start := range c.sub.StartOffsets(topic, slices.Collect(maps.Keys(existing))) {
 		switch {
 		case c.parts[topic][id] != nil:
 		case existing[id] == nil:
 			absent = append(absent, id)
 		default:
-			c.ensureLocked(topic, id, start)
+			c.ensurePartitionLocked(topic, id, start)
 		}
 	}
 	return absent
@@ -248,7 +248,7 @@ func (c *Consumer) startSubscribed(topic string, existing map[int32]*kmsg.Metada
 // subscribedByName reports whether the application names all of the topics.
 // Only those may be auto-created, not matched or purged ones.
 func (c *Consumer) subscribedByName(topics []string) bool {
-	return !slices.ContainsFunc(topics, func(topic string) bool { return c.namedAt(topic) == 0 })
+	return !slices.ContainsFunc(topics, func(topic string) bool { return c.subscriptionVersion(topic) == 0 })
 }
 
 // partition returns the state of a partition, nil if it is not being read.
@@ -270,14 +270,14 @@ func (c *Consumer) allPartitions() []*partition {
 	return all
 }
 
-// ensure returns the state of a partition and makes it first if need be.
-func (c *Consumer) ensure(topic string, id int32, start offsetSpec) *partition {
+// ensurePartition returns the state of a partition and makes it first if need be.
+func (c *Consumer) ensurePartition(topic string, id int32, start kgooptOffset) *partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ensureLocked(topic, id, start)
+	return c.ensurePartitionLocked(topic, id, start)
 }
 
-func (c *Consumer) ensureLocked(topic string, id int32, start offsetSpec) *partition {
+func (c *Consumer) ensurePartitionLocked(topic string, id int32, start kgooptOffset) *partition {
 	p := c.parts[topic][id]
 	if p == nil {
 		deps := partitionDeps{cfg: &c.cfg, limits: &c.limits, budget: c.budget, pauses: &c.pauses, origins: &c.origins, report: c.report}
@@ -290,8 +290,8 @@ func (c *Consumer) ensureLocked(topic string, id int32, start offsetSpec) *parti
 	return p
 }
 
-// readTopics returns the topics that are being read.
-func (c *Consumer) readTopics() []string {
+// assignedTopics returns the topics that are being read.
+func (c *Consumer) assignedTopics() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Collect(maps.Keys(c.parts))
@@ -328,17 +328,17 @@ func (c *Consumer) detachLocked(p *partition) {
 	}
 }
 
-// finish ends the life of a detached partition. Answers on their way to it are
+// closePartition ends the life of a detached partition. Answers on their way to it are
 // not applied, and no poll that begins later returns a record of it. Begun
 // again the same topic partition is another object.
-func (c *Consumer) finish(p *partition) {
+func (c *Consumer) closePartition(p *partition) {
 	p.mu.Lock()
-	p.dropLocked()
-	p.restLocked()
-	p.gone = true
+	p.clearBufferLocked()
+	p.stopLocked()
+	p.closed = true
 	p.mu.Unlock()
-	c.takeFromBrokers(p)
-	c.out.forget(p)
+	c.removeFromFetchers(p)
+	c.pollQueue.remove(p)
 }
 
 // release ends the reading of a partition; see finish.
@@ -346,7 +346,7 @@ func (c *Consumer) release(p *partition) {
 	c.mu.Lock()
 	c.detachLocked(p)
 	c.mu.Unlock()
-	c.finish(p)
+	c.closePartition(p)
 }
 
 // releaseTopic ends the reading of a topic.

@@ -12,16 +12,16 @@ import (
 // A service that reads many topics for a while each must not remember them all.
 func TestErrorsOfTopicsNoLongerNamedAreForgotten(t *testing.T) {
 	m := newMetadata(nil)
-	request := key{partition: -1}
-	for _, k := range []key{request, {topic: "a", partition: -1}, {topic: "b", partition: 3}} {
-		m.told[k] = toldError{text: "denied"}
+	request := partitionKey{partition: -1}
+	for _, k := range []partitionKey{request, {topic: "a", partition: -1}, {topic: "b", partition: 3}} {
+		m.reported[k] = reportedError{text: "denied"}
 	}
-	m.forgetTold(nil, true)
-	require.Len(t, m.told, 3)
-	m.forgetTold([]string{"b", "c"}, false)
-	require.Len(t, m.told, 2)
-	require.Contains(t, m.told, request)
-	require.Contains(t, m.told, key{topic: "b", partition: 3})
+	m.pruneReported(nil, true)
+	require.Len(t, m.reported, 3)
+	m.pruneReported([]string{"b", "c"}, false)
+	require.Len(t, m.reported, 2)
+	require.Contains(t, m.reported, request)
+	require.Contains(t, m.reported, partitionKey{topic: "b", partition: 3})
 }
 
 // Whoever looked a partition up before it was released may still be at work on
@@ -34,43 +34,43 @@ func TestReleasedPartitionIsNotTakenUpByThoseWhoStillHoldIt(t *testing.T) {
 	c := newConsumer(cfg)
 	c.open(cl)
 	defer c.Close()
-	start := offsetSpec{at: atStart, epoch: -1}
-	p := c.ensure("t", 0, start)
-	other := c.ensure("t", 1, start)
+	start := kgooptOffset{At: kgooptAtStart, Epoch: -1}
+	p := c.ensurePartition("t", 0, start)
+	other := c.ensurePartition("t", 1, start)
 	for _, q := range []*partition{p, other} {
-		q.leads(1, 0)
-		c.place(q)
+		q.updateLeader(1, 0)
+		c.route(q)
 	}
-	require.Len(t, c.broker(1).turn(), 2)
+	require.Len(t, c.fetcher(1).partitions(), 2)
 
-	c.offer(p, true, false)
+	c.notifyPolls(p, true, false)
 
 	c.release(p)
-	require.Empty(t, c.out.ready)
-	require.Equal(t, []*partition{other}, c.broker(1).turn())
+	require.Empty(t, c.pollQueue.ready)
+	require.Equal(t, []*partition{other}, c.fetcher(1).partitions())
 	require.Nil(t, c.partition("t", 0))
-	c.place(p) // a leader that was learned of before
-	require.Equal(t, []*partition{other}, c.broker(1).turn())
-	changed, _ := p.leads(2, 5)
+	c.route(p) // a leader that was learned of before
+	require.Equal(t, []*partition{other}, c.fetcher(1).partitions())
+	changed, _ := p.updateLeader(2, 5)
 	require.False(t, changed)
-	require.True(t, c.identify(p, [16]byte{1}))
+	require.True(t, c.checkTopicID(p, [16]byte{1}))
 	require.Zero(t, p.topicID)
 	p.mu.Lock()
 	p.seekLocked(7, 1)
-	p.beginLocked(start)
-	require.Equal(t, resting, p.phase)
+	p.startAtLocked(start)
+	require.Equal(t, stateStopped, p.state)
 	p.mu.Unlock()
 
-	again := c.ensure("t", 0, start)
+	again := c.ensurePartition("t", 0, start)
 	require.NotSame(t, p, again)
-	require.Same(t, again, c.ensure("t", 0, start))
+	require.Same(t, again, c.ensurePartition("t", 0, start))
 	c.release(p) // a second time, late
 	require.Same(t, again, c.partition("t", 0))
-	c.ensure("u", 0, start)
+	c.ensurePartition("u", 0, start)
 	c.releaseTopic("t")
 	c.releaseTopic("u")
 	require.Empty(t, c.parts)
-	require.Empty(t, c.broker(1).turn())
+	require.Empty(t, c.fetcher(1).partitions())
 }
 
 // kgo drops everything with a loss, so that a partition that it does not name,
@@ -78,16 +78,16 @@ func TestReleasedPartitionIsNotTakenUpByThoseWhoStillHoldIt(t *testing.T) {
 func TestLossEndsAllPartitionsWhateverItNames(t *testing.T) {
 	var named map[string][]int32
 	cfg := config{group: "g", rebalanceTimeout: 1}
-	cfg.lost = func(_ context.Context, _ *Consumer, ids map[string][]int32) { named = ids }
+	cfg.onLost = func(_ context.Context, _ *Consumer, ids map[string][]int32) { named = ids }
 	c := newConsumer(cfg)
 	close(c.group.ready)
 	for id := range int32(3) {
-		c.ensure("t", id, offsetSpec{at: atAssigned})
+		c.ensurePartition("t", id, kgooptOffset{At: kgooptAwaitGroup})
 	}
-	gone := map[string][]int32{"t": {1}}
-	c.group.lost(context.Background(), nil, gone)
+	removed := map[string][]int32{"t": {1}}
+	c.group.onLost(context.Background(), nil, removed)
 	require.Empty(t, c.allPartitions())
-	require.Equal(t, gone, named, "the user is told what kgo tells")
+	require.Equal(t, removed, named, "the user is told what kgo tells")
 }
 
 // onPoll runs when the client underneath is polled.
@@ -104,10 +104,10 @@ func TestGateIsOpenOnceTheLastPollThatReturnsNothingHasLeft(t *testing.T) {
 	require.NoError(t, err)
 	defer cl.CloseAllowingRebalance()
 	c := &Consumer{cl: cl, cfg: config{blockOnPoll: true}}
-	g := &gate{c: c}
+	g := &rebalanceGate{c: c}
 	g.enter()
 	hook.run = func(context.Context) { g.leave(false) }
-	require.Empty(t, g.drain())
+	require.Empty(t, g.drainErrors())
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	require.NoError(t, cl.LeaveGroupContext(ctx), "leaving waits for the gate")

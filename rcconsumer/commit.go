@@ -22,16 +22,16 @@ func (c *Consumer) CommitUncommittedOffsets(ctx context.Context) error {
 	if c.group == nil {
 		return c.cl.CommitUncommittedOffsets(ctx)
 	}
-	return c.group.commits.wait(ctx, c.group.commits.allUncommitted())
+	return c.group.committer.commitAndWait(ctx, c.group.committer.confirmUncommitted())
 }
 
 // CommitMarkedOffsets commits what was marked and waits; it returns the first
 // error. Without kgo.AutoCommitMarks it does nothing.
 func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
-	if !c.marking() {
+	if !c.usesMarks() {
 		return nil
 	}
-	return c.group.commits.wait(ctx, c.group.commits.marked())
+	return c.group.committer.commitAndWait(ctx, c.group.committer.marked())
 }
 
 // CommitRecords commits the given records and all earlier records of their
@@ -48,8 +48,8 @@ func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 	if c.group == nil {
 		return c.cl.CommitRecords(ctx, rs...)
 	}
-	all, stale := c.group.commits.ofRecords(rs)
-	return cmp.Or(c.group.commits.wait(ctx, all), stale)
+	pending, stale := c.group.committer.offsetsForRecords(rs)
+	return cmp.Or(c.group.committer.commitAndWait(ctx, pending), stale)
 }
 
 // CommitOffsetsSync commits exactly these offsets, waits, and calls onDone
@@ -60,12 +60,12 @@ func (c *Consumer) CommitOffsetsSync(
 	ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset,
 	onDone func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error),
 ) {
-	done := ifAny(onDone)
-	if c.group == nil || count(offsets) == 0 {
-		c.cl.CommitOffsetsSync(ctx, nil, c.forKgo(done))
+	done := orNoop(onDone)
+	if c.group == nil || countOffsets(offsets) == 0 {
+		c.cl.CommitOffsetsSync(ctx, nil, c.kgoCommitCallback(done))
 		return
 	}
-	c.group.commits.sync(ctx, c.group.commits.explicit(offsets), done)
+	c.group.committer.commitSync(ctx, c.group.committer.explicit(offsets), done)
 }
 
 // CommitOffsets is [Consumer.CommitOffsetsSync] without the wait for the
@@ -74,37 +74,37 @@ func (c *Consumer) CommitOffsets(
 	ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset,
 	onDone func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error),
 ) {
-	done := ifAny(onDone)
-	if c.group == nil || count(offsets) == 0 {
-		c.cl.CommitOffsets(ctx, nil, c.forKgo(done))
+	done := orNoop(onDone)
+	if c.group == nil || countOffsets(offsets) == 0 {
+		c.cl.CommitOffsets(ctx, nil, c.kgoCommitCallback(done))
 		return
 	}
-	c.group.commits.async(ctx, c.group.commits.explicit(offsets), done)
+	c.group.committer.commitAsync(ctx, c.group.committer.explicit(offsets), done)
 }
 
-func ifAny(fn commitFunc) commitFunc {
+func orNoop(fn commitFunc) commitFunc {
 	if fn != nil {
 		return fn
 	}
 	return func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {}
 }
 
-func (c *Consumer) forKgo(fn commitFunc) func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {
+func (c *Consumer) kgoCommitCallback(fn commitFunc) func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {
 	return func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		fn(c, req, resp, err)
 	}
 }
 
-func count(offsets map[string]map[int32]kgo.EpochOffset) (n int) {
+func countOffsets(offsets map[string]map[int32]kgo.EpochOffset) (n int) {
 	for _, ps := range offsets {
 		n += len(ps)
 	}
 	return n
 }
 
-// marking reports whether records are marked for commits.
-func (c *Consumer) marking() bool {
-	return c.group != nil && c.cfg.commitMode.marks()
+// usesMarks reports whether records are marked for commits.
+func (c *Consumer) usesMarks() bool {
+	return c.group != nil && c.cfg.commitMode.usesMarks()
 }
 
 // MarkCommitRecords marks records for the next commit, under
@@ -114,7 +114,7 @@ func (c *Consumer) marking() bool {
 // handed out since, marks nothing. Neither does a record of a topic that has
 // since been recreated.
 func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
-	if !c.marking() {
+	if !c.usesMarks() {
 		return
 	}
 	for r := range highestPerLog(rs) {
@@ -130,7 +130,7 @@ func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 // nothing was read cannot be marked unless the group had a commit for it or
 // SetOffsets moved it.
 func (c *Consumer) MarkCommitOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
-	if !c.marking() {
+	if !c.usesMarks() {
 		return
 	}
 	for topic, ps := range offsets {
@@ -147,7 +147,7 @@ func (p *partition) markRecord(r *kgo.Record) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if at, topicID := p.commitOffsetLocked(r); topicID == noTopicID || topicID == p.topicID {
-		p.progress.setMark(at, p.pos.Next)
+		p.tracker.SetMark(at, p.pos.Next)
 	}
 }
 
@@ -155,8 +155,8 @@ func (p *partition) markRecord(r *kgo.Record) {
 func (p *partition) markOffset(at kgo.EpochOffset) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.progress.begun(p.pos.Next) {
-		p.progress.setMark(at, math.MaxInt64)
+	if p.tracker.CanMark(p.pos.Next) {
+		p.tracker.SetMark(at, math.MaxInt64)
 	}
 }
 
@@ -166,16 +166,16 @@ func (c *Consumer) UncommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if c.group == nil {
 		return nil
 	}
-	return c.group.commits.uncommitted().orNil()
+	return c.group.committer.uncommitted().orNil()
 }
 
 // MarkedOffsets returns what [Consumer.CommitMarkedOffsets] would commit now;
 // nil if there is nothing, or without kgo.AutoCommitMarks.
 func (c *Consumer) MarkedOffsets() map[string]map[int32]kgo.EpochOffset {
-	if !c.marking() {
+	if !c.usesMarks() {
 		return nil
 	}
-	return c.group.commits.marked().orNil()
+	return c.group.committer.marked().orNil()
 }
 
 // CommittedOffsets returns what the group holds of the partitions that are
@@ -185,7 +185,7 @@ func (c *Consumer) CommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if c.group == nil {
 		return nil
 	}
-	return c.group.commits.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		return p.progress.Committed(), p.progress.Committed().Offset >= 0
+	return c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
+		return p.tracker.Committed(), p.tracker.Committed().Offset >= 0
 	}).orNil()
 }

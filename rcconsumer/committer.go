@@ -23,15 +23,15 @@ const (
 )
 
 func commitModeOf(cl *kgo.Client) commitMode {
-	marks := value[bool](cl, kgo.AutoCommitMarks)
+	marks := kgooptValue[bool](cl, kgo.AutoCommitMarks)
 	switch {
-	case marks && value[string](cl, kgo.TransactionalID) != "":
+	case marks && kgooptValue[string](cl, kgo.TransactionalID) != "":
 		return commitMarksManual
-	case value[string](cl, kgo.TransactionalID) != "": // offsets belong into transactions, as in kgo
+	case kgooptValue[string](cl, kgo.TransactionalID) != "": // offsets belong into transactions, as in kgo
 		return commitTransactional
-	case value[bool](cl, kgo.DisableAutoCommit):
+	case kgooptValue[bool](cl, kgo.DisableAutoCommit):
 		return commitManual
-	case value[bool](cl, kgo.GreedyAutoCommit):
+	case kgooptValue[bool](cl, kgo.GreedyAutoCommit):
 		return commitGreedy
 	case marks:
 		return commitMarks
@@ -40,18 +40,18 @@ func commitModeOf(cl *kgo.Client) commitMode {
 	}
 }
 
-// commits decides what is committed and sends it through kgo.
-type commits struct {
+// committer decides what is committed and sends it through kgo.
+type committer struct {
 	c *Consumer
 
-	mu     sync.Mutex
-	asking int // commits of the caller's in flight: nothing is committed beside them
+	mu               sync.Mutex
+	explicitInFlight int // commits of the caller's in flight: nothing is committed beside them
 
-	ails sharedStreak
+	failures monitorSharedStreak
 }
 
-// claim is an offset on its way to the group.
-type claim struct {
+// pendingOffset is an offset on its way to the group.
+type pendingOffset struct {
 	p     *partition // nil: the caller named a partition that is not read
 	at    kgo.EpochOffset
 	moves int  // of the partition's progress when the offset was read
@@ -61,166 +61,168 @@ type claim struct {
 	derived bool     // taken from the position or the mark, not from an argument
 }
 
-// claims are the offsets of one commit.
-type claims map[key]claim
+// pendingOffsets are the offsets of one commit.
+type pendingOffsets map[partitionKey]pendingOffset
 
 // gather asks every partition what to commit. pick is called under the
 // partition's lock.
-func (s *commits) gather(pick func(*partition) (kgo.EpochOffset, bool)) claims {
-	all := make(claims)
-	for _, p := range s.c.allPartitions() {
+func (cm *committer) gather(pick func(*partition) (kgo.EpochOffset, bool)) pendingOffsets {
+	pending := make(pendingOffsets)
+	for _, p := range cm.c.allPartitions() {
 		p.mu.Lock()
 		if at, ok := pick(p); ok {
-			all[p.key()] = claim{p: p, at: at, moves: p.progress.Moves(), topicID: p.topicID, derived: true}
+			pending[p.key()] = pendingOffset{p: p, at: at, moves: p.tracker.Moves(), topicID: p.topicID, derived: true}
 		}
 		p.mu.Unlock()
 	}
-	return all
+	return pending
 }
 
-// automatic are the offsets that auto-commit would commit now.
-func (s *commits) automatic() claims { return s.gather((*partition).automaticLocked) }
+// autoCommitOffsets are the offsets that auto-commit would commit now.
+func (cm *committer) autoCommitOffsets() pendingOffsets {
+	return cm.gather((*partition).autoCommitOffsetLocked)
+}
 
 // uncommitted are the offsets that everything handed out allows.
-func (s *commits) uncommitted() claims {
-	return s.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		at := p.nextLocked()
-		return at, p.dueLocked(at)
+func (cm *committer) uncommitted() pendingOffsets {
+	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
+		at := p.commitPositionLocked()
+		return at, p.needsCommitLocked(at)
 	})
 }
 
-// allUncommitted is uncommitted for a commit of them.
-func (s *commits) allUncommitted() claims {
-	return s.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		at := p.nextLocked()
-		p.progress.confirm(at)
-		return at, p.dueLocked(at)
+// confirmUncommitted is uncommitted for a commit of them.
+func (cm *committer) confirmUncommitted() pendingOffsets {
+	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
+		at := p.commitPositionLocked()
+		p.tracker.Confirm(at)
+		return at, p.needsCommitLocked(at)
 	})
 }
 
 // marked are the offsets that the marks allow.
-func (s *commits) marked() claims { return s.gather((*partition).markedLocked) }
+func (cm *committer) marked() pendingOffsets { return cm.gather((*partition).markedOffsetLocked) }
 
 // explicit are the caller's own offsets.
-func (s *commits) explicit(offsets map[string]map[int32]kgo.EpochOffset) claims {
-	all := make(claims)
+func (cm *committer) explicit(offsets map[string]map[int32]kgo.EpochOffset) pendingOffsets {
+	pending := make(pendingOffsets)
 	for topic, ps := range offsets {
 		for id, at := range ps {
-			cl := claim{p: s.c.partition(topic, id), at: at, exact: true}
-			if cl.p != nil {
-				cl.p.mu.Lock()
-				cl.moves, cl.topicID = cl.p.progress.Moves(), cl.p.topicID
-				cl.p.mu.Unlock()
+			po := pendingOffset{p: cm.c.partition(topic, id), at: at, exact: true}
+			if po.p != nil {
+				po.p.mu.Lock()
+				po.moves, po.topicID = po.p.tracker.Moves(), po.p.topicID
+				po.p.mu.Unlock()
 			}
-			all[key{topic: topic, partition: id}] = cl
+			pending[partitionKey{topic: topic, partition: id}] = po
 		}
 	}
-	return all
+	return pending
 }
 
-// ofRecords returns the offsets that acknowledge records. It leaves out records
+// offsetsForRecords returns the offsets that acknowledge records. It leaves out records
 // of a deleted topic and reports them in stale.
-func (s *commits) ofRecords(rs []*kgo.Record) (all claims, stale error) {
-	all = make(claims)
+func (cm *committer) offsetsForRecords(rs []*kgo.Record) (pending pendingOffsets, stale error) {
+	pending = make(pendingOffsets)
 	for r := range highestPerLog(rs) {
-		cl, err := s.ofRecord(r)
-		k := key{topic: r.Topic, partition: r.Partition}
+		po, err := cm.offsetForRecord(r)
+		k := partitionKey{topic: r.Topic, partition: r.Partition}
 		if err != nil {
 			stale = err
-		} else if other, ok := all[k]; !ok || cl.at.Offset >= other.at.Offset {
-			all[k] = cl
+		} else if other, ok := pending[k]; !ok || po.at.Offset >= other.at.Offset {
+			pending[k] = po
 		}
 	}
-	return all, stale
+	return pending, stale
 }
 
-func (s *commits) ofRecord(r *kgo.Record) (claim, error) {
-	p := s.c.partition(r.Topic, r.Partition)
+func (cm *committer) offsetForRecord(r *kgo.Record) (pendingOffset, error) {
+	p := cm.c.partition(r.Topic, r.Partition)
 	if p == nil {
-		return claim{at: kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, exact: true}, nil
+		return pendingOffset{at: kgo.EpochOffset{Epoch: r.LeaderEpoch, Offset: r.Offset + 1}, exact: true}, nil
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at, topicID := p.commitOffsetLocked(r)
-	current := cmp.Or(p.topicID, s.c.group.topicID(p.topic)) // a new assignment has no ID yet
+	current := cmp.Or(p.topicID, cm.c.group.topicID(p.topic)) // a new assignment has no ID yet
 	if topicID != noTopicID && topicID != current {
-		return claim{}, p.recreatedError()
+		return pendingOffset{}, p.recreatedError()
 	}
-	return claim{p: p, at: p.pastLocked(at), moves: p.progress.Moves(), topicID: current}, nil
+	return pendingOffset{p: p, at: p.extendCommitLocked(at), moves: p.tracker.Moves(), topicID: current}, nil
 }
 
-// nextLocked is what a commit of everything handed out commits.
-func (p *partition) nextLocked() kgo.EpochOffset {
+// commitPositionLocked is what a commit of everything handed out commits.
+func (p *partition) commitPositionLocked() kgo.EpochOffset {
 	if p.cfg.commitRecordsOnly {
-		return p.progress.Returned()
+		return p.tracker.Returned()
 	}
 	return p.positionOffsetLocked()
 }
 
-// dueLocked reports whether to commit an offset. Where reading goes on by itself
+// needsCommitLocked reports whether to commit an offset. Where reading goes on by itself
 // after a loss is no record's place.
-func (p *partition) dueLocked(at kgo.EpochOffset) bool {
-	if p.cfg.commitRecordsOnly && p.progress.IsImplicitStart(at) {
+func (p *partition) needsCommitLocked(at kgo.EpochOffset) bool {
+	if p.cfg.commitRecordsOnly && p.tracker.IsImplicitStart(at) {
 		return false
 	}
-	return p.progress.due(at)
+	return p.tracker.NeedsCommit(at)
 }
 
-func (p *partition) automaticLocked() (at kgo.EpochOffset, ok bool) {
+func (p *partition) autoCommitOffsetLocked() (at kgo.EpochOffset, ok bool) {
 	switch p.cfg.commitMode {
 	case commitTransactional, commitMarksManual:
-		return noOffset, false
+		return committrackNoOffset, false
 	case commitManual:
-		return p.throughLocked()
+		return p.trailingCommitLocked()
 	case commitMarks:
-		if at, ok = p.markedLocked(); !ok {
-			return p.throughLocked()
+		if at, ok = p.markedOffsetLocked(); !ok {
+			return p.trailingCommitLocked()
 		}
 		return at, ok
 	case commitPlain:
-		if at, ok = p.progress.BeforePoll(); ok {
-			return at, p.dueLocked(at)
+		if at, ok = p.tracker.BeforePoll(); ok {
+			return at, p.needsCommitLocked(at)
 		}
 	default:
 	}
-	at = p.nextLocked()
-	return at, p.dueLocked(at)
+	at = p.commitPositionLocked()
+	return at, p.needsCommitLocked(at)
 }
 
-func (p *partition) markedLocked() (at kgo.EpochOffset, ok bool) {
-	mark, marked := p.progress.Mark()
+func (p *partition) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
+	mark, marked := p.tracker.Mark()
 	if !marked {
-		return noOffset, false
+		return committrackNoOffset, false
 	}
-	at = p.pastLocked(mark)
-	return at, p.dueLocked(at)
+	at = p.extendCommitLocked(mark)
+	return at, p.needsCommitLocked(at)
 }
 
-// pastLocked is what a commit of at may pass besides.
-func (p *partition) pastLocked(at kgo.EpochOffset) kgo.EpochOffset {
+// extendCommitLocked is what a commit of at may pass besides.
+func (p *partition) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
 	if p.cfg.commitRecordsOnly {
 		return at
 	}
-	return p.progress.past(at, p.nextLocked())
+	return p.tracker.Extend(at, p.commitPositionLocked())
 }
 
-// throughLocked is where a commit that covers everything handed out may go on to:
+// trailingCommitLocked is where a commit that covers everything handed out may go on to:
 // past what lies behind it unseen.
-func (p *partition) throughLocked() (at kgo.EpochOffset, ok bool) {
-	at = p.nextLocked()
-	return at, !p.cfg.commitRecordsOnly && p.progress.covered() && at.Offset > p.progress.Committed().Offset
+func (p *partition) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
+	at = p.commitPositionLocked()
+	return at, !p.cfg.commitRecordsOnly && p.tracker.AllCommitted() && at.Offset > p.tracker.Committed().Offset
 }
 
-// byItself reports whether anything handed out is committed without being asked
+// isAutomatic reports whether anything handed out is committed without being asked
 // for.
-func (m commitMode) byItself() bool { return m < commitManual }
+func (m commitMode) isAutomatic() bool { return m < commitManual }
 
-// marks reports whether records are marked for commits.
-func (m commitMode) marks() bool { return m == commitMarks || m == commitMarksManual }
+// usesMarks reports whether records are marked for commits.
+func (m commitMode) usesMarks() bool { return m == commitMarks || m == commitMarksManual }
 
 // run commits at the auto-commit interval.
-func (s *commits) run(ctx context.Context) {
-	t := time.NewTicker(s.c.cfg.commitInterval)
+func (cm *committer) run(ctx context.Context) {
+	t := time.NewTicker(cm.c.cfg.commitInterval)
 	defer t.Stop()
 	for {
 		select {
@@ -228,139 +230,139 @@ func (s *commits) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		s.settled()
-		if s.idle() {
-			s.auto(ctx)
+		cm.clearObsoleteFailure()
+		if cm.idle() {
+			cm.autoCommit(ctx)
 		}
 	}
 }
 
-func (s *commits) idle() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.asking == 0
+func (cm *committer) idle() bool {
+	cm.mu.Lock()
+	defer cm.mu.Unlock()
+	return cm.explicitInFlight == 0
 }
 
-// ask keeps auto-commit away until the returned function is called.
-func (s *commits) ask() (answered func()) {
-	s.mu.Lock()
-	s.asking++
-	s.mu.Unlock()
+// suspendAutoCommit keeps auto-commit away until the returned function is called.
+func (cm *committer) suspendAutoCommit() (resume func()) {
+	cm.mu.Lock()
+	cm.explicitInFlight++
+	cm.mu.Unlock()
 	return func() {
-		s.mu.Lock()
-		s.asking--
-		s.mu.Unlock()
+		cm.mu.Lock()
+		cm.explicitInFlight--
+		cm.mu.Unlock()
 	}
 }
 
-// callback is what follows a commit that the consumer makes on its own.
-func (s *commits) callback() commitFunc {
-	if fn := s.c.cfg.committed; fn != nil {
+// autoCommitCallback is what follows a commit that the consumer makes on its own.
+func (cm *committer) autoCommitCallback() commitFunc {
+	if fn := cm.c.cfg.onAutoCommit; fn != nil {
 		return fn
 	}
 	return func(_ *Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		if err == nil {
 			err = firstCommitError(resp)
 		}
-		if err != nil && s.c.ctx.Err() == nil {
-			s.c.report.log(kgo.LogLevelWarn, "auto-commit failed", "group", s.c.cfg.group, "err", err)
+		if err != nil && cm.c.ctx.Err() == nil {
+			cm.c.report.log(kgo.LogLevelWarn, "auto-commit failed", "group", cm.c.cfg.group, "err", err)
 		}
 	}
 }
 
-// sync commits for the caller, or on revoke: no other commit runs beside it, and
+// commitSync commits for the caller, or on revoke: no other commit runs beside it, and
 // done has been called when it returns.
-func (s *commits) sync(ctx context.Context, all claims, done commitFunc) {
-	if len(all) == 0 {
+func (cm *committer) commitSync(ctx context.Context, pending pendingOffsets, done commitFunc) {
+	if len(pending) == 0 {
 		return
 	}
-	defer s.ask()()
-	e := &envelope{s: s, all: all}
-	s.c.cl.CommitOffsetsSync(e.context(ctx), all.offsets(), e.answered(done))
+	defer cm.suspendAutoCommit()()
+	cr := &commitRequest{committer: cm, offsets: pending}
+	cm.c.cl.CommitOffsetsSync(cr.context(ctx), pending.offsets(), cr.onResponse(done))
 }
 
-// auto commits at the interval. It waits for the answer, but commits of the
+// autoCommit commits at the interval. It waits for the answer, but commits of the
 // caller's own that need not wait are taken meanwhile.
-func (s *commits) auto(ctx context.Context) {
-	all, done := s.automatic(), s.callback()
-	if len(all) == 0 {
+func (cm *committer) autoCommit(ctx context.Context) {
+	pending, done := cm.autoCommitOffsets(), cm.autoCommitCallback()
+	if len(pending) == 0 {
 		return
 	}
-	answered := make(chan struct{})
-	e := &envelope{s: s, all: all, auto: true}
-	s.c.cl.CommitOffsets(e.context(ctx), all.offsets(), e.answered(func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		defer close(answered)
+	finished := make(chan struct{})
+	cr := &commitRequest{committer: cm, offsets: pending, auto: true}
+	cm.c.cl.CommitOffsets(cr.context(ctx), pending.offsets(), cr.onResponse(func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		defer close(finished)
 		done(c, req, resp, err)
 	}))
-	<-answered
+	<-finished
 }
 
-// last commits on revoke. As in kgo the callback hears of it also if there was
+// commitOnRevoke commits on revoke. As in kgo the callback hears of it also if there was
 // nothing to commit.
-func (s *commits) last(ctx context.Context) {
-	all, done := s.automatic(), s.callback()
-	if len(all) == 0 {
-		done(s.c, kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse(), nil)
+func (cm *committer) commitOnRevoke(ctx context.Context) {
+	pending, done := cm.autoCommitOffsets(), cm.autoCommitCallback()
+	if len(pending) == 0 {
+		done(cm.c, kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse(), nil)
 		return
 	}
-	s.sync(ctx, all, done)
+	cm.commitSync(ctx, pending, done)
 }
 
-// async commits for the caller and does not wait.
-func (s *commits) async(ctx context.Context, all claims, done commitFunc) {
-	answered := s.ask()
-	e := &envelope{s: s, all: all}
-	s.c.cl.CommitOffsets(e.context(ctx), all.offsets(), e.answered(func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		defer answered()
+// commitAsync commits for the caller and does not wait.
+func (cm *committer) commitAsync(ctx context.Context, pending pendingOffsets, done commitFunc) {
+	resume := cm.suspendAutoCommit()
+	cr := &commitRequest{committer: cm, offsets: pending}
+	cm.c.cl.CommitOffsets(cr.context(ctx), pending.offsets(), cr.onResponse(func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		defer resume()
 		done(c, req, resp, err)
 	}))
 }
 
-func (all claims) offsets() map[string]map[int32]kgo.EpochOffset {
+func (pending pendingOffsets) offsets() map[string]map[int32]kgo.EpochOffset {
 	offsets := make(map[string]map[int32]kgo.EpochOffset)
-	for k, cl := range all {
+	for k, po := range pending {
 		if offsets[k.topic] == nil {
 			offsets[k.topic] = make(map[int32]kgo.EpochOffset)
 		}
-		offsets[k.topic][k.partition] = cl.at
+		offsets[k.topic][k.partition] = po.at
 	}
 	return offsets
 }
 
-func (s *commits) wait(ctx context.Context, all claims) (err error) {
-	s.sync(ctx, all, func(_ *Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, failed error) {
-		if err = failed; err == nil {
+func (cm *committer) commitAndWait(ctx context.Context, pending pendingOffsets) (err error) {
+	cm.commitSync(ctx, pending, func(_ *Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, commitErr error) {
+		if err = commitErr; err == nil {
 			err = firstCommitError(resp)
 		}
 	})
 	return err
 }
 
-func (all claims) orNil() map[string]map[int32]kgo.EpochOffset {
-	if len(all) == 0 {
+func (pending pendingOffsets) orNil() map[string]map[int32]kgo.EpochOffset {
+	if len(pending) == 0 {
 		return nil
 	}
-	return all.offsets()
+	return pending.offsets()
 }
 
-// heard notes how a commit went. What a commit of the caller's own brought to an
+// recordResult notes how a commit went. What a commit of the caller's own brought to an
 // end says nothing.
-func (s *commits) heard(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 	if err == nil {
 		err = firstCommitError(resp)
 	}
 	switch {
 	case err == nil && len(req.Topics) > 0:
-		s.ails.ended()
-	case err != nil && !isCancelled(err):
-		s.ails.failed(err, time.Now())
+		cm.failures.Reset()
+	case err != nil && !monitorIsCancelled(err):
+		cm.failures.Fail(err, time.Now())
 	}
 }
 
-// settled ends the streak of failed commits when nothing is left to commit, as
+// clearObsoleteFailure ends the streak of failed commits when nothing is left to commit, as
 // after the partitions have gone to others.
-func (s *commits) settled() {
-	if streak := s.ails.look(); streak.on() && len(s.uncommitted()) == 0 {
-		s.ails.ended()
+func (cm *committer) clearObsoleteFailure() {
+	if streak := cm.failures.Load(); streak.Active() && len(cm.uncommitted()) == 0 {
+		cm.failures.Reset()
 	}
 }

@@ -4,20 +4,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// noOffset is an offset that is not known.
-var noOffset = kgo.EpochOffset{Epoch: -1, Offset: -1}
+// committrackNoOffset is an offset that is not known.
+var committrackNoOffset = kgo.EpochOffset{Epoch: -1, Offset: -1}
 
-// progress is what a group member has handed out of one partition, and what of
+// committrackTracker is what a group member has handed out of one partition, and what of
 // it may be committed. It knows nothing of the group; the partition's lock
 // guards it.
-type progress struct {
+type committrackTracker struct {
 	start     int64           // where reading began, or was moved to
-	handed    kgo.EpochOffset // one past the last record handed out; start if there is none
+	returned  kgo.EpochOffset // one past the last record handed out; start if there is none
 	committed kgo.EpochOffset // what the group holds; noOffset if it holds nothing
 
-	// held is where the position stood in front of what the latest poll took.
-	held    kgo.EpochOffset
-	holding bool
+	// beforePoll is where the position stood in front of what the latest poll took.
+	beforePoll kgo.EpochOffset
+	processing bool
 
 	mark   kgo.EpochOffset
 	marked bool
@@ -26,146 +26,146 @@ type progress struct {
 	provisional bool
 	markFloor   int64
 
-	runs        []run // returned offsets from trackedFrom on, in offset order
-	trackedFrom int64 // below this offset, a gap in runs proves nothing; -1 before the start is known
+	ranges      []offsetRange // returned offsets from trackedFrom on, in offset order
+	trackedFrom int64         // below this offset, a gap in runs proves nothing; -1 before the start is known
 
-	moves   int  // how often reading was moved
-	moved   bool // by SetOffsets, so that the place itself is worth a commit
-	rewound bool // moved since the last commit: the next one may go back
+	moves     int  // how often reading was moved
+	userSeek  bool // by SetOffsets, so that the place itself is worth a commit
+	mayRewind bool // moved since the last commit: the next one may go back
 
 	confirmed bool // since the move the caller committed what the group holds already
 }
 
-// run is a range of offsets handed out without anything invisible between two
+// offsetRange is a range of offsets handed out without anything invisible between two
 // batches.
-type run struct {
+type offsetRange struct {
 	first, last int64 // inclusive
 	epochBefore int32 // leader epoch of the batch in front of it
 }
 
-// maxRuns bounds what is remembered of records that nobody marks or commits.
-const maxRuns = 1024
+// maxRanges bounds what is remembered of records that nobody marks or commits.
+const maxRanges = 1024
 
-// newProgress begins at an offset, -1 if it is not known yet.
-func newProgress(committed kgo.EpochOffset) progress {
-	return progress{start: -1, trackedFrom: -1, handed: noOffset, committed: committed}
+// committrackNew begins at an offset, -1 if it is not known yet.
+func committrackNew(committed kgo.EpochOffset) committrackTracker {
+	return committrackTracker{start: -1, trackedFrom: -1, returned: committrackNoOffset, committed: committed}
 }
 
-// begin notes where reading starts, which is no move.
-func (g *progress) begin(at kgo.EpochOffset) {
-	g.start, g.handed = at.Offset, at
-	g.holding = false
-	g.runs, g.trackedFrom = nil, at.Offset
+// Start notes where reading starts, which is no move.
+func (t *committrackTracker) Start(at kgo.EpochOffset) {
+	t.start, t.returned = at.Offset, at
+	t.processing = false
+	t.ranges, t.trackedFrom = nil, at.Offset
 }
 
-// move notes that reading goes on elsewhere. Marks made before mean nothing any
+// Move notes that reading goes on elsewhere. Marks made before mean nothing any
 // more.
-func (g *progress) move(at kgo.EpochOffset, byUser bool) {
-	if g.marked && !g.provisional {
-		g.markFloor = g.mark.Offset
+func (t *committrackTracker) Move(at kgo.EpochOffset, byUser bool) {
+	if t.marked && !t.provisional {
+		t.markFloor = t.mark.Offset
 	}
-	g.markFloor = min(g.markFloor, at.Offset)
-	g.provisional = byUser && at.Offset <= g.handed.Offset
-	g.begin(at)
-	g.mark, g.marked = at, byUser
-	g.moves++
-	g.moved = byUser
-	g.rewound, g.confirmed = true, false
+	t.markFloor = min(t.markFloor, at.Offset)
+	t.provisional = byUser && at.Offset <= t.returned.Offset
+	t.Start(at)
+	t.mark, t.marked = at, byUser
+	t.moves++
+	t.userSeek = byUser
+	t.mayRewind, t.confirmed = true, false
 }
 
-// jump notes that reading goes on at to instead of at from by itself, after a
+// Reset notes that reading goes on at to instead of at from by itself, after a
 // loss. Forward, what the latest poll took is still being worked on, and no
 // commit has to go back.
-func (g *progress) jump(from int64, to kgo.EpochOffset) {
-	held, holding, rewound := g.held, g.holding, g.rewound
-	mark, marked := g.mark, g.marked
-	g.move(to, false)
+func (t *committrackTracker) Reset(from int64, to kgo.EpochOffset) {
+	beforePoll, processing, mayRewind := t.beforePoll, t.processing, t.mayRewind
+	mark, marked := t.mark, t.marked
+	t.Move(to, false)
 	if marked && mark.Offset <= to.Offset {
-		g.mark, g.marked = mark, true
+		t.mark, t.marked = mark, true
 	}
 	if to.Offset >= from {
-		g.held, g.holding, g.rewound = held, holding, rewound
+		t.beforePoll, t.processing, t.mayRewind = beforePoll, processing, mayRewind
 	}
 }
 
-// take notes that a poll takes records while the position is at next.
-func (g *progress) take(next kgo.EpochOffset) {
-	if !g.holding {
-		g.held, g.holding = next, true
+// BeginProcessing notes that a poll takes records while the position is at next.
+func (t *committrackTracker) BeginProcessing(next kgo.EpochOffset) {
+	if !t.processing {
+		t.beforePoll, t.processing = next, true
 	}
 }
 
-// polled notes that another poll has begun: what the one before took counts as
+// EndProcessing notes that another poll has begun: what the one before took counts as
 // worked on.
-func (g *progress) polled() { g.holding = false }
+func (t *committrackTracker) EndProcessing() { t.processing = false }
 
-// handOut notes records of one batch as handed out.
-func (g *progress) handOut(first, last int64, epoch, epochBefore int32) {
-	g.handed = kgo.EpochOffset{Epoch: epoch, Offset: last + 1}
-	if n := len(g.runs); n > 0 && g.runs[n-1].last+1 == first {
-		g.runs[n-1].last = last
+// AddReturned notes records of one batch as handed out.
+func (t *committrackTracker) AddReturned(first, last int64, epoch, epochBefore int32) {
+	t.returned = kgo.EpochOffset{Epoch: epoch, Offset: last + 1}
+	if n := len(t.ranges); n > 0 && t.ranges[n-1].last+1 == first {
+		t.ranges[n-1].last = last
 		return
 	}
-	if len(g.runs) >= maxRuns {
+	if len(t.ranges) >= maxRanges {
 		// A mark between the two then stays in front of what lies between
 		// them, until a later mark passes both.
-		g.runs[1].first, g.runs[1].epochBefore = g.runs[0].first, g.runs[0].epochBefore
-		g.runs = append(g.runs[:0], g.runs[1:]...)
+		t.ranges[1].first, t.ranges[1].epochBefore = t.ranges[0].first, t.ranges[0].epochBefore
+		t.ranges = append(t.ranges[:0], t.ranges[1:]...)
 	}
-	g.runs = append(g.runs, run{first: first, last: last, epochBefore: epochBefore})
+	t.ranges = append(t.ranges, offsetRange{first: first, last: last, epochBefore: epochBefore})
 }
 
-// setMark moves the mark forward, but not past limit: a mark beyond what was
+// SetMark moves the mark forward, but not past limit: a mark beyond what was
 // handed out since reading began here, or was moved here, is of an earlier
 // assignment or from before a seek.
-func (g *progress) setMark(at kgo.EpochOffset, limit int64) {
-	floor := min(g.start, g.committed.Offset)
+func (t *committrackTracker) SetMark(at kgo.EpochOffset, limit int64) {
+	floor := min(t.start, t.committed.Offset)
 	switch {
-	case g.provisional:
-		floor = max(floor, g.markFloor)
-	case g.marked:
-		floor = g.mark.Offset
+	case t.provisional:
+		floor = max(floor, t.markFloor)
+	case t.marked:
+		floor = t.mark.Offset
 	}
 	if at.Offset < floor || at.Offset > limit {
 		return
 	}
-	g.mark, g.marked, g.provisional = at, true, false
-	g.forget(at.Offset)
+	t.mark, t.marked, t.provisional = at, true, false
+	t.pruneBelow(at.Offset)
 }
 
-// begun reports whether there is anything that the caller could mark by its
+// CanMark reports whether there is anything that the caller could mark by its
 // offset: the group holds a commit, the position has moved on to next, or the
 // caller chose the place.
-func (g *progress) begun(next int64) bool {
-	return g.committed.Offset >= 0 || next > g.start || g.moved
+func (t *committrackTracker) CanMark(next int64) bool {
+	return t.committed.Offset >= 0 || next > t.start || t.userSeek
 }
 
-// forget drops the runs that lie below offset.
-func (g *progress) forget(offset int64) {
+// pruneBelow drops the runs that lie below offset.
+func (t *committrackTracker) pruneBelow(offset int64) {
 	i := 0
-	for i < len(g.runs) && g.runs[i].last < offset {
+	for i < len(t.ranges) && t.ranges[i].last < offset {
 		i++
 	}
 	if i > 0 {
-		g.trackedFrom = g.runs[i-1].last + 1
-		g.runs = g.runs[i:]
+		t.trackedFrom = t.ranges[i-1].last + 1
+		t.ranges = t.ranges[i:]
 	}
 }
 
-// past is the lowest offset from at on that is not invisible: at itself if a
+// Extend is the lowest offset from at on that is not invisible: at itself if a
 // record handed out has it, else the next such record, else next, where the
 // position stands. An offset below the tracked range is not extended.
-func (g *progress) past(at, next kgo.EpochOffset) kgo.EpochOffset {
-	if g.trackedFrom < 0 || at.Offset < g.trackedFrom {
+func (t *committrackTracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
+	if t.trackedFrom < 0 || at.Offset < t.trackedFrom {
 		return at
 	}
-	if at.Offset >= g.handed.Offset {
+	if at.Offset >= t.returned.Offset {
 		if next.Offset > at.Offset {
 			return next
 		}
 		return at
 	}
-	for _, r := range g.runs {
+	for _, r := range t.ranges {
 		switch {
 		case r.last < at.Offset:
 		case r.first > at.Offset:
@@ -177,77 +177,79 @@ func (g *progress) past(at, next kgo.EpochOffset) kgo.EpochOffset {
 	return at
 }
 
-// covered reports whether the group's commit covers everything handed out. A
+// AllCommitted reports whether the group's commit covers everything handed out. A
 // commit from before a move says nothing of what was handed out after it.
-func (g *progress) covered() bool {
-	unsaid := g.rewound && !g.confirmed && g.handed.Offset != g.start
-	return g.committed.Offset >= 0 && g.committed.Offset >= g.handed.Offset && !unsaid
+func (t *committrackTracker) AllCommitted() bool {
+	predatesMove := t.mayRewind && !t.confirmed && t.returned.Offset != t.start
+	return t.committed.Offset >= 0 && t.committed.Offset >= t.returned.Offset && !predatesMove
 }
 
-// confirm notes that the caller commits an offset; if the group holds it already
+// Confirm notes that the caller commits an offset; if the group holds it already
 // there is nothing to send.
-func (g *progress) confirm(at kgo.EpochOffset) {
-	g.confirmed = g.confirmed || at.Offset == g.committed.Offset
+func (t *committrackTracker) Confirm(at kgo.EpochOffset) {
+	t.confirmed = t.confirmed || at.Offset == t.committed.Offset
 }
 
-// due reports whether committing to would tell the group something new. Only
+// NeedsCommit reports whether committing to would tell the group something new. Only
 // after a move may a commit go back.
-func (g *progress) due(to kgo.EpochOffset) bool {
+func (t *committrackTracker) NeedsCommit(to kgo.EpochOffset) bool {
 	switch {
 	case to.Offset < 0:
 		return false
-	case to.Offset == g.committed.Offset:
-		return to.Epoch != g.committed.Epoch && (to.Offset != g.start || g.moved)
-	case g.committed.Offset < 0:
-		return to.Offset != g.start || g.moved || g.marked
+	case to.Offset == t.committed.Offset:
+		return to.Epoch != t.committed.Epoch && (to.Offset != t.start || t.userSeek)
+	case t.committed.Offset < 0:
+		return to.Offset != t.start || t.userSeek || t.marked
 	default:
-		return to.Offset > g.committed.Offset || g.rewound
+		return to.Offset > t.committed.Offset || t.mayRewind
 	}
 }
 
-// back reports whether committing to would set the group back for no reason.
-func (g *progress) back(to kgo.EpochOffset) bool {
-	return to.Offset < g.committed.Offset && !g.rewound
+// WouldRewind reports whether committing to would set the group back for no reason.
+func (t *committrackTracker) WouldRewind(to kgo.EpochOffset) bool {
+	return to.Offset < t.committed.Offset && !t.mayRewind
 }
 
-// commit notes that the group holds an offset, gathered when there had been
+// RecordCommit notes that the group holds an offset, gathered when there had been
 // moves moves. Whoever committed more than was marked has marked it.
-func (g *progress) commit(at kgo.EpochOffset, moves int) {
-	g.committed = at
-	if moves != g.moves {
+func (t *committrackTracker) RecordCommit(at kgo.EpochOffset, moves int) {
+	t.committed = at
+	if moves != t.moves {
 		return
 	}
-	g.rewound, g.moved = false, false
-	if g.marked && g.mark.Offset < at.Offset {
-		g.mark, g.provisional = at, false
+	t.mayRewind, t.userSeek = false, false
+	if t.marked && t.mark.Offset < at.Offset {
+		t.mark, t.provisional = at, false
 	}
-	g.forget(at.Offset)
-	if g.holding && g.held.Offset < at.Offset {
-		g.held = at
+	t.pruneBelow(at.Offset)
+	if t.processing && t.beforePoll.Offset < at.Offset {
+		t.beforePoll = at
 	}
 }
 
 // Committed returns the group's committed offset, or NoOffset.
-func (g *progress) Committed() kgo.EpochOffset { return g.committed }
+func (t *committrackTracker) Committed() kgo.EpochOffset { return t.committed }
 
 // SetCommitted records the offset that OffsetFetch returned.
-func (g *progress) SetCommitted(at kgo.EpochOffset) { g.committed = at }
+func (t *committrackTracker) SetCommitted(at kgo.EpochOffset) { t.committed = at }
 
 // Returned returns the offset after the last returned record, or the start offset.
-func (g *progress) Returned() kgo.EpochOffset { return g.handed }
+func (t *committrackTracker) Returned() kgo.EpochOffset { return t.returned }
 
 // Moves returns the number of seeks and offset resets so far.
-func (g *progress) Moves() int { return g.moves }
+func (t *committrackTracker) Moves() int { return t.moves }
 
 // Mark returns the marked offset, if there is one.
-func (g *progress) Mark() (at kgo.EpochOffset, ok bool) { return g.mark, g.marked }
+func (t *committrackTracker) Mark() (at kgo.EpochOffset, ok bool) { return t.mark, t.marked }
 
 // BeforePoll returns the position before the latest poll. ok is false unless the
 // application may still be processing records from that poll.
-func (g *progress) BeforePoll() (at kgo.EpochOffset, ok bool) { return g.held, g.holding }
+func (t *committrackTracker) BeforePoll() (at kgo.EpochOffset, ok bool) {
+	return t.beforePoll, t.processing
+}
 
 // IsImplicitStart reports whether at is the start offset and the application has
 // neither called SetOffsets nor set a mark.
-func (g *progress) IsImplicitStart(at kgo.EpochOffset) bool {
-	return at.Offset == g.start && !g.moved && !g.marked
+func (t *committrackTracker) IsImplicitStart(at kgo.EpochOffset) bool {
+	return at.Offset == t.start && !t.userSeek && !t.marked
 }

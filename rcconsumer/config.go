@@ -16,9 +16,9 @@ import (
 
 // config is everything the engine needs to know of the options, kgo's and ours.
 type config struct {
-	ours
-	opts   []kgo.Opt // as given
-	theirs []kgo.Opt // the options that are kgo's
+	ownOptions
+	opts    []kgo.Opt // as given
+	kgoOpts []kgo.Opt // the options that are kgo's
 
 	topics     []string // names, or patterns if regex
 	regex      bool
@@ -26,9 +26,9 @@ type config struct {
 	include    []*regexp.Regexp
 	exclude    []*regexp.Regexp
 	partitions map[string]map[int32]kgo.Offset
-	start      offsetSpec
-	reset      offsetSpec
-	startAsSet kgo.Offset // start as the user wrote it
+	start      kgooptOffset
+	reset      kgooptOffset
+	rawStart   kgo.Offset // start as the user wrote it
 
 	group             string // "": no group
 	commitMode        commitMode
@@ -51,14 +51,14 @@ type config struct {
 	preferLag       kgo.PreferLagFn // nil if not set
 	noSessions      bool
 	rack            string
-	recheck         time.Duration // how long a follower is read from
+	replicaRecheck  time.Duration // how long a follower is read from
 
 	decompressor    kgo.Decompressor // nil: the built-in codecs
 	maxDecompressed int
 	pools           []kgo.Pool
 	allHooks        []kgo.Hook // kgo's and ours, in the order given
 	kgoHooks        []kgo.Hook // those that are kgo's, which may be ours as well
-	refused         []string
+	unsupported     []string
 	metadataMaxAge  time.Duration
 	missingAfter    time.Duration // a topic that is missing for so long is gone
 	autoCreate      bool
@@ -66,11 +66,11 @@ type config struct {
 	requestTimeout  time.Duration
 	logger          kgo.Logger
 
-	given *kgo.Client // never started; knows the options as they were given
+	optionSource *kgo.Client // never started; knows the options as they were given
 }
 
-// split separates our options from kgo's.
-func split(opts []kgo.Opt) (o ours, theirs []kgo.Opt, err error) {
+// splitOptions separates our options from kgo's.
+func splitOptions(opts []kgo.Opt) (o ownOptions, kgoOpts []kgo.Opt, err error) {
 	o.bufferBytes = DefaultBufferBytes
 	o.stableInterval = DefaultStableOffsetInterval
 	o.blockedAfter = DefaultBlockedAfter
@@ -78,38 +78,38 @@ func split(opts []kgo.Opt) (o ours, theirs []kgo.Opt, err error) {
 		if opt == nil {
 			return o, nil, fmt.Errorf("option %d of %d is nil", i+1, len(opts))
 		}
-		var apply func(*ours) error
-		switch our := opt.(type) {
+		var apply func(*ownOptions) error
+		switch own := opt.(type) {
 		case option:
-			apply = our.apply
-			if len(our.hooks) > 0 {
-				theirs = append(theirs, kgo.WithHooks(carried(our.hooks)...))
+			apply = own.apply
+			if len(own.hooks) > 0 {
+				kgoOpts = append(kgoOpts, kgo.WithHooks(wrapOwnHooks(own.hooks)...))
 			}
 		case groupOption:
-			apply = our.apply
+			apply = own.apply
 		default:
-			theirs = append(theirs, opt)
+			kgoOpts = append(kgoOpts, opt)
 			continue
 		}
 		if err := apply(&o); err != nil {
 			return o, nil, err
 		}
 	}
-	return o, theirs, nil
+	return o, kgoOpts, nil
 }
 
-// defaults are put in front of the user's options, so that theirs win.
-func defaults() []kgo.Opt {
+// defaultOptions are put in front of the user's options, so that theirs win.
+func defaultOptions() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.FetchMaxWait(500 * time.Millisecond), // keeps the end offsets of idle partitions fresh
 	}
 }
 
-// neutral is put behind the user's options: kgo itself must not consume. Of a
+// overrideOptions is put behind the user's options: kgo itself must not consume. Of a
 // group it keeps the membership.
-func (c *Consumer) neutral() []kgo.Opt {
-	opts := []kgo.Opt{kgo.WithHooks(c.watch)}
+func (c *Consumer) overrideOptions() []kgo.Opt {
+	opts := []kgo.Opt{kgo.WithHooks(c.monitor)}
 	if c.group != nil {
 		return append(opts, c.group.options()...)
 	}
@@ -118,89 +118,89 @@ func (c *Consumer) neutral() []kgo.Opt {
 
 // readConfig validates opts and returns what the engine needs of them.
 func readConfig(opts []kgo.Opt) (cfg config, err error) {
-	own, theirs, err := split(opts)
+	own, kgoOpts, err := splitOptions(opts)
 	if err != nil {
 		return cfg, err
 	}
 	read := func(cl *kgo.Client) { cfg = configOf(cl) }
-	if err := construct(read, append(defaults(), theirs...)...); err != nil {
+	if err := kgooptInspect(read, append(defaultOptions(), kgoOpts...)...); err != nil {
 		return cfg, err
 	}
-	cfg.ours, cfg.theirs, cfg.opts = own, theirs, slices.Clone(opts)
-	cfg.sortHooks()
+	cfg.ownOptions, cfg.kgoOpts, cfg.opts = own, kgoOpts, slices.Clone(opts)
+	cfg.classifyHooks()
 	return cfg, cfg.compile()
 }
 
 func configOf(cl *kgo.Client) config {
 	c := config{
-		given:             cl,
-		topics:            value[[]string](cl, kgo.ConsumeTopics),
-		regex:             value[bool](cl, kgo.ConsumeRegex),
-		excluded:          value[[]string](cl, kgo.ConsumeExcludeTopics),
-		partitions:        value[map[string]map[int32]kgo.Offset](cl, kgo.ConsumePartitions),
-		start:             specOf(value[kgo.Offset](cl, kgo.ConsumeStartOffset)),
-		startAsSet:        value[kgo.Offset](cl, kgo.ConsumeStartOffset),
-		group:             value[string](cl, kgo.ConsumerGroup),
+		optionSource:      cl,
+		topics:            kgooptValue[[]string](cl, kgo.ConsumeTopics),
+		regex:             kgooptValue[bool](cl, kgo.ConsumeRegex),
+		excluded:          kgooptValue[[]string](cl, kgo.ConsumeExcludeTopics),
+		partitions:        kgooptValue[map[string]map[int32]kgo.Offset](cl, kgo.ConsumePartitions),
+		start:             kgooptParseOffset(kgooptValue[kgo.Offset](cl, kgo.ConsumeStartOffset)),
+		rawStart:          kgooptValue[kgo.Offset](cl, kgo.ConsumeStartOffset),
+		group:             kgooptValue[string](cl, kgo.ConsumerGroup),
 		commitMode:        commitModeOf(cl),
-		commitInterval:    value[time.Duration](cl, kgo.AutoCommitInterval),
-		blockOnPoll:       value[bool](cl, kgo.BlockRebalanceOnPoll),
-		rebalanceTimeout:  value[time.Duration](cl, kgo.RebalanceTimeout),
-		sessionTimeout:    value[time.Duration](cl, kgo.SessionTimeout),
-		heartbeatInterval: value[time.Duration](cl, kgo.HeartbeatInterval),
-		adjust:            value[adjustFunc](cl, kgo.AdjustFetchOffsetsFn),
-		reset:             specOf(value[kgo.Offset](cl, kgo.ConsumeResetOffset)),
-		readUncommitted:   value[int8](cl, kgo.FetchIsolationLevel) == 0,
-		keepControl:       value[bool](cl, kgo.KeepControlRecords),
-		keepRetryable:     value[bool](cl, kgo.KeepRetryableFetchErrors),
-		skipCRC:           value[bool](cl, kgo.DisableFetchCRCValidation),
-		maxWait:           value[time.Duration](cl, kgo.FetchMaxWait),
-		minBytes:          value[int32](cl, kgo.FetchMinBytes),
-		maxBytes:          value[int32](cl, kgo.FetchMaxBytes),
-		maxPartBytes:      value[int32](cl, kgo.FetchMaxPartitionBytes),
-		maxConcurrent:     value[int](cl, kgo.MaxConcurrentFetches),
-		preferLag:         value[kgo.PreferLagFn](cl, kgo.ConsumePreferringLagFn),
-		noSessions:        value[bool](cl, kgo.DisableFetchSessions),
-		rack:              value[string](cl, kgo.Rack),
-		recheck:           value[time.Duration](cl, kgo.RecheckPreferredReplicaInterval),
-		maxDecompressed:   value[int](cl, kgo.MaxDecompressBatchBytes),
-		pools:             value[[]kgo.Pool](cl, kgo.WithPools),
-		allHooks:          value[[]kgo.Hook](cl, kgo.WithHooks)[1:], // without the probe
-		metadataMaxAge:    value[time.Duration](cl, kgo.MetadataMaxAge),
-		missingAfter:      value[time.Duration](cl, kgo.ConsiderMissingTopicDeletedAfter),
-		autoCreate:        value[bool](cl, kgo.AllowAutoTopicCreation),
-		backoff:           value[func(int) time.Duration](cl, kgo.RetryBackoffFn),
-		requestTimeout:    value[time.Duration](cl, kgo.RequestTimeoutOverhead),
-		logger:            value[kgo.Logger](cl, kgo.WithLogger),
+		commitInterval:    kgooptValue[time.Duration](cl, kgo.AutoCommitInterval),
+		blockOnPoll:       kgooptValue[bool](cl, kgo.BlockRebalanceOnPoll),
+		rebalanceTimeout:  kgooptValue[time.Duration](cl, kgo.RebalanceTimeout),
+		sessionTimeout:    kgooptValue[time.Duration](cl, kgo.SessionTimeout),
+		heartbeatInterval: kgooptValue[time.Duration](cl, kgo.HeartbeatInterval),
+		adjust:            kgooptValue[adjustFunc](cl, kgo.AdjustFetchOffsetsFn),
+		reset:             kgooptParseOffset(kgooptValue[kgo.Offset](cl, kgo.ConsumeResetOffset)),
+		readUncommitted:   kgooptValue[int8](cl, kgo.FetchIsolationLevel) == 0,
+		keepControl:       kgooptValue[bool](cl, kgo.KeepControlRecords),
+		keepRetryable:     kgooptValue[bool](cl, kgo.KeepRetryableFetchErrors),
+		skipCRC:           kgooptValue[bool](cl, kgo.DisableFetchCRCValidation),
+		maxWait:           kgooptValue[time.Duration](cl, kgo.FetchMaxWait),
+		minBytes:          kgooptValue[int32](cl, kgo.FetchMinBytes),
+		maxBytes:          kgooptValue[int32](cl, kgo.FetchMaxBytes),
+		maxPartBytes:      kgooptValue[int32](cl, kgo.FetchMaxPartitionBytes),
+		maxConcurrent:     kgooptValue[int](cl, kgo.MaxConcurrentFetches),
+		preferLag:         kgooptValue[kgo.PreferLagFn](cl, kgo.ConsumePreferringLagFn),
+		noSessions:        kgooptValue[bool](cl, kgo.DisableFetchSessions),
+		rack:              kgooptValue[string](cl, kgo.Rack),
+		replicaRecheck:    kgooptValue[time.Duration](cl, kgo.RecheckPreferredReplicaInterval),
+		maxDecompressed:   kgooptValue[int](cl, kgo.MaxDecompressBatchBytes),
+		pools:             kgooptValue[[]kgo.Pool](cl, kgo.WithPools),
+		allHooks:          kgooptValue[[]kgo.Hook](cl, kgo.WithHooks)[1:], // without the probe
+		metadataMaxAge:    kgooptValue[time.Duration](cl, kgo.MetadataMaxAge),
+		missingAfter:      kgooptValue[time.Duration](cl, kgo.ConsiderMissingTopicDeletedAfter),
+		autoCreate:        kgooptValue[bool](cl, kgo.AllowAutoTopicCreation),
+		backoff:           kgooptValue[func(int) time.Duration](cl, kgo.RetryBackoffFn),
+		requestTimeout:    kgooptValue[time.Duration](cl, kgo.RequestTimeoutOverhead),
+		logger:            kgooptValue[kgo.Logger](cl, kgo.WithLogger),
 	}
-	if d := value[kgo.Decompressor](cl, kgo.WithDecompressor); d != nil && reflect.TypeOf(d) != reflect.TypeOf(kgo.DefaultDecompressor()) {
+	if d := kgooptValue[kgo.Decompressor](cl, kgo.WithDecompressor); d != nil && reflect.TypeOf(d) != reflect.TypeOf(kgo.DefaultDecompressor()) {
 		c.decompressor = d
 	}
-	c.refused = append(refusedOptions(cl), refusedCallbacks(cl)...)
+	c.unsupported = append(unsupportedOptions(cl), unsupportedCallbacks(cl)...)
 	return c
 }
 
-// refusedOptions names the options that are set and that this consumer cannot
+// unsupportedOptions names the options that are set and that this consumer cannot
 // honour, each with what to do instead. Ignoring one in silence would change
 // what a service relies on.
-func refusedOptions(cl *kgo.Client) []string {
+func unsupportedOptions(cl *kgo.Client) []string {
 	var names []string
-	refuse := func(set bool, why string) {
+	reject := func(set bool, why string) {
 		if set {
 			names = append(names, why)
 		}
 	}
-	share := value[string](cl, kgo.ShareGroup) != "" // the options for it alone are refused by kgo
-	refuse(share, "ShareGroup: share groups have no read position to filter for; use kgo itself")
-	refuse(share && value[int32](cl, kgo.ShareMaxRecords) != -1, "ShareMaxRecords: use kgo itself for share groups")
-	refuse(value[bool](cl, kgo.ShareMaxRecordsStrict), "ShareMaxRecordsStrict: use kgo itself for share groups")
-	refuse(value[func(*kgo.Client, kgo.ShareAckResults)](cl, kgo.ShareAckCallback) != nil, "ShareAckCallback: use kgo itself for share groups")
+	share := kgooptValue[string](cl, kgo.ShareGroup) != "" // the options for it alone are refused by kgo
+	reject(share, "ShareGroup: share groups have no read position to filter for; use kgo itself")
+	reject(share && kgooptValue[int32](cl, kgo.ShareMaxRecords) != -1, "ShareMaxRecords: use kgo itself for share groups")
+	reject(kgooptValue[bool](cl, kgo.ShareMaxRecordsStrict), "ShareMaxRecordsStrict: use kgo itself for share groups")
+	reject(kgooptValue[func(*kgo.Client, kgo.ShareAckResults)](cl, kgo.ShareAckCallback) != nil, "ShareAckCallback: use kgo itself for share groups")
 	return names
 }
 
 // compile checks the configuration as a whole and prepares patterns.
 func (c *config) compile() error {
-	if len(c.refused) > 0 {
-		return fmt.Errorf("options that this consumer cannot honour: %s", strings.Join(c.refused, "; "))
+	if len(c.unsupported) > 0 {
+		return fmt.Errorf("options that this consumer cannot honour: %s", strings.Join(c.unsupported, "; "))
 	}
 	if err := c.checkCallbacks(); err != nil {
 		return err
@@ -244,8 +244,8 @@ func anyMatch(res []*regexp.Regexp, s string) bool {
 	return false
 }
 
-// refusedCallbacks names the callbacks given by kgo's own options.
-func refusedCallbacks(cl *kgo.Client) (names []string) {
+// unsupportedCallbacks names the callbacks given by kgo's own options.
+func unsupportedCallbacks(cl *kgo.Client) (names []string) {
 	type (
 		partitionsFn = func(context.Context, *kgo.Client, map[string][]int32)
 		blockedFn    = func(context.Context, *kgo.Client)
@@ -256,12 +256,12 @@ func refusedCallbacks(cl *kgo.Client) (names []string) {
 		name string
 		set  bool
 	}{
-		{"OnPartitionsAssigned", value[partitionsFn](cl, kgo.OnPartitionsAssigned) != nil},
-		{"OnPartitionsRevoked", value[partitionsFn](cl, kgo.OnPartitionsRevoked) != nil},
-		{"OnPartitionsLost", value[partitionsFn](cl, kgo.OnPartitionsLost) != nil},
-		{"OnPartitionsCallbackBlocked", value[blockedFn](cl, kgo.OnPartitionsCallbackBlocked) != nil},
-		{"OnOffsetsFetched", value[fetchedFn](cl, kgo.OnOffsetsFetched) != nil},
-		{"AutoCommitCallback", value[commitFn](cl, kgo.AutoCommitCallback) != nil},
+		{"OnPartitionsAssigned", kgooptValue[partitionsFn](cl, kgo.OnPartitionsAssigned) != nil},
+		{"OnPartitionsRevoked", kgooptValue[partitionsFn](cl, kgo.OnPartitionsRevoked) != nil},
+		{"OnPartitionsLost", kgooptValue[partitionsFn](cl, kgo.OnPartitionsLost) != nil},
+		{"OnPartitionsCallbackBlocked", kgooptValue[blockedFn](cl, kgo.OnPartitionsCallbackBlocked) != nil},
+		{"OnOffsetsFetched", kgooptValue[fetchedFn](cl, kgo.OnOffsetsFetched) != nil},
+		{"AutoCommitCallback", kgooptValue[commitFn](cl, kgo.AutoCommitCallback) != nil},
 	} {
 		if o.set {
 			names = append(names, fmt.Sprintf(
@@ -277,10 +277,10 @@ func (c *config) checkCallbacks() error {
 	if c.group != "" {
 		return nil
 	}
-	if c.assigned != nil || c.revoked != nil || c.lost != nil {
+	if c.onAssigned != nil || c.onRevoked != nil || c.onLost != nil {
 		return errors.New("invalid group callback options OnPartitionsAssigned, OnPartitionsRevoked or OnPartitionsLost specified when a group was not specified")
 	}
-	if c.committed != nil {
+	if c.onAutoCommit != nil {
 		return errors.New("invalid autocommit option AutoCommitCallback specified when a group was not specified")
 	}
 	if c.maxPollInterval > 0 {
@@ -293,22 +293,22 @@ func (c *config) checkCallbacks() error {
 // where need be with the hooks in a wrapping that keeps OnPollStart to itself.
 func (c *config) innerOptions() []kgo.Opt {
 	if c.group == "" || !implements[kgo.HookPollStart](c.kgoHooks) {
-		return c.theirs
+		return c.kgoOpts
 	}
-	opts := make([]kgo.Opt, 0, len(c.theirs))
-	for _, opt := range c.theirs {
-		if !setsHooks(opt) { // hooks add up: they cannot be taken back
+	opts := make([]kgo.Opt, 0, len(c.kgoOpts))
+	for _, opt := range c.kgoOpts {
+		if !kgooptSetsHooks(opt) { // hooks add up: they cannot be taken back
 			opts = append(opts, opt)
 		}
 	}
-	return append(opts, kgo.WithHooks(quietHooks(c.kgoHooks)...))
+	return append(opts, kgo.WithHooks(kgooptWithoutPollStart(c.kgoHooks)...))
 }
 
-// sortHooks tells hooks of ours and of kgo apart; some are both.
-func (c *config) sortHooks() {
+// classifyHooks tells hooks of ours and of kgo apart; some are both.
+func (c *config) classifyHooks() {
 	for i, h := range c.allHooks {
-		if theirs, ok := h.(carrier); ok {
-			h = theirs.hook
+		if carrier, ok := h.(hookCarrier); ok {
+			h = carrier.hook
 			c.allHooks[i] = h
 		} else {
 			c.kgoHooks = append(c.kgoHooks, h)

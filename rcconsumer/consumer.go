@@ -12,48 +12,48 @@ import (
 // Consumer reads topics at read_committed (or read_uncommitted, see
 // [ReadUncommitted]). All methods may be called from several goroutines.
 type Consumer struct {
-	cfg    config
-	cl     *kgo.Client
-	ctx    context.Context // ends with Close; of the consumer's own goroutines
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	last   sync.WaitGroup // of goroutines that end with the client underneath
-	ended  chan struct{}  // closed when Close is done
+	cfg       config
+	cl        *kgo.Client
+	ctx       context.Context // ends with Close; of the consumer's own goroutines
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup
+	clientWG  sync.WaitGroup // of goroutines that end with the client underneath
+	closeDone chan struct{}  // closed when Close is done
 
-	group   *group // nil without one
-	watch   *watch
-	report  *reporter
-	budget  *budget
-	limits  limits
-	pauses  pauses
-	origins origins
-	meta    *metadata
-	resets  *resetter
-	listing throttles // of questions to ListOffsets
-	ends    *sampler
-	fetch   fetchFunc
+	group         *group // nil without one
+	monitor       *monitorMonitor
+	report        *reporter
+	budget        *fetchbufBudget
+	limits        fetchLimits
+	pauses        subscriptionPauses
+	origins       origins
+	meta          *metadata
+	resetter      *resetter
+	listThrottles backoffThrottles // of questions to ListOffsets
+	endOffsets    *endOffsetRefresher
+	fetch         fetchFunc
 
-	mu         sync.Mutex
-	sub        subscription
-	parts      map[string]map[int32]*partition
-	brokers    map[int32]*broker
-	known      map[int32]bool               // brokers that the newest metadata names
-	brokerInfo map[int32]kgo.BrokerMetadata // of the known brokers, for hooks
-	opened     bool                         // New is done with hooks
-	running    bool                         // there is, or was, something to read
-	closed     bool
-	closedAt   time.Time // when Close was called
+	mu           sync.Mutex
+	sub          subscriptionState
+	parts        map[string]map[int32]*partition
+	fetchers     map[int32]*fetcher
+	knownBrokers map[int32]bool               // brokers that the newest metadata names
+	brokerInfo   map[int32]kgo.BrokerMetadata // of the known brokers, for hooks
+	opened       bool                         // New is done with hooks
+	running      bool                         // there is, or was, something to read
+	closed       bool
+	closedAt     time.Time // when Close was called
 
-	ctxEndedAt moment
+	ctxEndedAt monitorAtomicTime
 
-	polls     atomic.Int32 // polls in progress
-	pollEnded moment       // when the last one returned
-	stirred   atomic.Bool  // a loop over Records took a record since that was noted
+	polls          atomic.Int32      // polls in progress
+	pollEnded      monitorAtomicTime // when the last one returned
+	recordConsumed atomic.Bool       // a loop over Records took a record since that was noted
 
-	failureReported moment // by requestFailed
+	authFailureReported monitorAtomicTime // by requestFailed
 
-	out    handOut
-	stable bell // rings when a last stable offset changed
+	pollQueue  pollQueue
+	lsoChanged notifyBroadcaster // rings when a last stable offset changed
 }
 
 // New returns a consumer for the partitions of kgo.ConsumePartitions and the
@@ -88,7 +88,7 @@ func New(opts ...kgo.Opt) (*Consumer, error) {
 		return nil, err
 	}
 	c := newConsumer(cfg)
-	cl, err := kgo.NewClient(append(append(defaults(), cfg.innerOptions()...), c.neutral()...)...)
+	cl, err := kgo.NewClient(append(append(defaultOptions(), cfg.innerOptions()...), c.overrideOptions()...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -98,22 +98,22 @@ func New(opts ...kgo.Opt) (*Consumer, error) {
 
 func newConsumer(cfg config) *Consumer {
 	c := &Consumer{
-		cfg:     cfg,
-		parts:   make(map[string]map[int32]*partition),
-		brokers: make(map[int32]*broker),
-		ended:   make(chan struct{}),
+		cfg:       cfg,
+		parts:     make(map[string]map[int32]*partition),
+		fetchers:  make(map[int32]*fetcher),
+		closeDone: make(chan struct{}),
 	}
-	c.watch = newWatch(c.brokerLost)
+	c.monitor = monitorNew(c.onDialFailure)
 	c.limits.set(cfg.maxBytes, cfg.maxPartBytes)
-	c.sub = newSubscription(subscriptionConfig{
+	c.sub = subscriptionNew(subscriptionConfig{
 		Topics: cfg.topics, Regex: cfg.regex, Partitions: cfg.partitions, Start: cfg.start, Group: cfg.group != "",
 	})
 	c.group = newGroup(c)
 	c.report = newReporter(&c.cfg)
-	c.budget = newBudget(cfg.bufferBytes, cfg.maxConcurrent)
+	c.budget = fetchbufNewBudget(cfg.bufferBytes, cfg.maxConcurrent)
 	c.meta = newMetadata(c)
-	c.resets = newResetter(c)
-	c.ends = newSampler(c)
+	c.resetter = newResetter(c)
+	c.endOffsets = newEndOffsetRefresher(c)
 	c.fetch = c.fetchThroughKgo
 	return c
 }
@@ -122,8 +122,8 @@ func newConsumer(cfg config) *Consumer {
 func (c *Consumer) open(cl *kgo.Client) {
 	c.cl = cl
 	c.ctx, c.cancel = context.WithCancel(cl.Context())
-	context.AfterFunc(c.ctx, func() { c.ctxEndedAt.set(c.watch.began, time.Now()) })
-	each(c.cfg.hooks, func(h HookNewClient) { h.OnNewClient(c) })
+	context.AfterFunc(c.ctx, func() { c.ctxEndedAt.Set(c.monitor.Start, time.Now()) })
+	eachHook(c.cfg.hooks, func(h HookNewClient) { h.OnNewClient(c) })
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.opened = true
@@ -135,17 +135,17 @@ func (c *Consumer) open(cl *kgo.Client) {
 
 // startLocked starts to read when there is something to read for the first time.
 func (c *Consumer) startLocked() {
-	if c.running || c.closed || !c.opened || c.sub.empty() {
+	if c.running || c.closed || !c.opened || c.sub.Empty() {
 		return
 	}
 	c.running = true
 	c.spawn(c.meta.run)
-	c.spawn(c.resets.run)
-	c.spawn(c.ends.run)
+	c.spawn(c.resetter.run)
+	c.spawn(c.endOffsets.run)
 	if c.group != nil {
-		c.spawn(c.group.commits.run)
-		if c.group.guard.limit > 0 {
-			c.spawn(c.group.guard.run)
+		c.spawn(c.group.committer.run)
+		if c.group.pollTimer.limit > 0 {
+			c.spawn(c.group.pollTimer.run)
 		}
 	}
 }
@@ -159,9 +159,9 @@ func (c *Consumer) spawn(fn func(context.Context)) {
 	}()
 }
 
-// spawnOpen is spawn for callers that are no goroutine of the consumer's own; it
+// spawnIfOpen is spawn for callers that are no goroutine of the consumer's own; it
 // reports false, and runs nothing, if the consumer is closed.
-func (c *Consumer) spawnOpen(fn func(context.Context)) bool {
+func (c *Consumer) spawnIfOpen(fn func(context.Context)) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -198,32 +198,32 @@ func (c *Consumer) Ping(ctx context.Context) error {
 // have not been sent by then are refused.
 func (c *Consumer) Close() {
 	c.mu.Lock()
-	again := c.closed
-	if !again {
+	alreadyClosed := c.closed
+	if !alreadyClosed {
 		c.closed, c.closedAt = true, time.Now()
 	}
 	c.mu.Unlock()
-	if again {
-		<-c.ended
+	if alreadyClosed {
+		<-c.closeDone
 		return
 	}
-	defer close(c.ended)
+	defer close(c.closeDone)
 	if c.group != nil {
-		defer c.group.bound()()
+		defer c.group.limitCloseWait()()
 		c.group.close()
 	}
 	c.cancel()
 	c.wg.Wait()
 	for _, p := range c.allPartitions() {
 		p.mu.Lock()
-		p.dropLocked()
-		p.restLocked()
+		p.clearBufferLocked()
+		p.stopLocked()
 		p.mu.Unlock()
 	}
-	c.report.aside.Wait()
+	c.report.hookWG.Wait()
 	c.cl.Close()
-	c.last.Wait()
-	each(c.cfg.hooks, func(h HookClientClosed) { h.OnClientClosed(c) })
+	c.clientWG.Wait()
+	eachHook(c.cfg.hooks, func(h HookClientClosed) { h.OnClientClosed(c) })
 }
 
 // CloseAllowingRebalance is AllowRebalance and Close.

@@ -12,53 +12,53 @@ import (
 // a pause meanwhile does not make it less true.
 func TestSampleOfAnEarlierLeaderOrLogIsDropped(t *testing.T) {
 	tests := []struct {
-		name  string
-		while func(*partition)
-		want  int64
+		name       string
+		interleave func(*partition)
+		want       int64
 	}{
 		{"nothing happened", func(*partition) {}, 90},
 		{"a seek", func(p *partition) { p.seekLocked(7, -1) }, 90},
 		{"an eviction", func(p *partition) { p.evictLocked() }, 90},
 		{"a new leader", func(p *partition) { p.setLeaderLocked(2, 4) }, 50},
 		{"a new epoch", func(p *partition) { p.setLeaderLocked(1, 4) }, 50},
-		{"a truncation", func(p *partition) { p.forgetEndsLocked(0, 60) }, -1},
-		{"a recreated topic", func(p *partition) { p.beginAnewLocked(&notices{}) }, -1},
+		{"a truncation", func(p *partition) { p.resetEndOffsetsLocked(0, 60) }, -1},
+		{"a recreated topic", func(p *partition) { p.restartRecreatedLocked(&pendingEvents{}) }, -1},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := New(kgo.SeedBrokers("127.0.0.1:1"))
 			require.NoError(t, err)
 			defer c.Close()
-			p := c.ensure("t", 0, offsetSpec{at: 0, epoch: -1})
+			p := c.ensurePartition("t", 0, kgooptOffset{At: 0, Epoch: -1})
 			p.mu.Lock()
 			p.setLeaderLocked(1, 3)
-			p.endsLocked(3, 0, 50, 70)
+			p.updateEndOffsetsLocked(3, 0, 50, 70)
 			p.pos.UpdatedAt = time.Now().Add(-time.Hour)
-			m := sample{p: p, lineage: p.lineage, epoch: 3}
-			test.while(p)
+			m := refreshTarget{p: p, logVersion: p.logVersion, epoch: 3}
+			test.interleave(p)
 			p.mu.Unlock()
-			asked := time.Now().Add(-time.Second)
-			require.NoError(t, c.sampled(m, asked, listed{offset: 90}, listed{offset: 95}))
+			sentAt := time.Now().Add(-time.Second)
+			require.NoError(t, c.applyEndOffsets(m, sentAt, listedOffset{offset: 90}, listedOffset{offset: 95}))
 			require.Equal(t, test.want, p.position().LastStableOffset)
-			require.Equal(t, test.want == 90, asked.Equal(p.position().UpdatedAt), "as old as the question")
-			heard := time.Now()
+			require.Equal(t, test.want == 90, sentAt.Equal(p.position().UpdatedAt), "as old as the question")
+			fetchedAt := time.Now()
 			p.mu.Lock()
-			p.pos.UpdatedAt = heard
+			p.pos.UpdatedAt = fetchedAt
 			p.mu.Unlock()
-			require.NoError(t, c.sampled(m, asked, listed{offset: 90}, listed{offset: 95}))
-			require.True(t, heard.Equal(p.position().UpdatedAt), "a Fetch answer came meanwhile")
+			require.NoError(t, c.applyEndOffsets(m, sentAt, listedOffset{offset: 90}, listedOffset{offset: 95}))
+			require.True(t, fetchedAt.Equal(p.position().UpdatedAt), "a Fetch answer came meanwhile")
 		})
 	}
 }
 
 // A partition joins a question early enough that the next one is in time.
 func TestPartitionsOfALeaderAreAskedForTogether(t *testing.T) {
-	c := &Consumer{cfg: config{ours: ours{stableInterval: 10 * time.Second}}, parts: make(map[string]map[int32]*partition)}
-	s := newSampler(c)
+	c := &Consumer{cfg: config{ownOptions: ownOptions{stableInterval: 10 * time.Second}}, parts: make(map[string]map[int32]*partition)}
+	s := newEndOffsetRefresher(c)
 	now := time.Now()
 	for id, age := range []time.Duration{9 * time.Second, 2 * time.Second, 1 * time.Second} {
-		p := c.ensure("t", int32(id), offsetSpec{at: 0, epoch: -1})
-		p.leader, p.began, p.pos.UpdatedAt = 1, now.Add(-time.Hour), now.Add(-age)
+		p := c.ensurePartition("t", int32(id), kgooptOffset{At: 0, Epoch: -1})
+		p.leader, p.startedAt, p.pos.UpdatedAt = 1, now.Add(-time.Hour), now.Add(-age)
 	}
 	due, _ := s.due(now)
 	require.Len(t, due[1], 2, "the youngest one can wait eight seconds more")
@@ -93,14 +93,14 @@ func TestPartitionLeftOutOfASessionIsSampledIfItsStableOffsetMayHaveMoved(t *tes
 			c, err := New(append(test.opts, kgo.SeedBrokers("127.0.0.1:1"))...)
 			require.NoError(t, err)
 			defer c.Close()
-			p := c.ensure("t", 0, offsetSpec{at: test.offset, epoch: -1})
+			p := c.ensurePartition("t", 0, kgooptOffset{At: test.offset, Epoch: -1})
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.endsLocked(0, 0, test.lso, test.hw)
-			long := time.Now().Add(-time.Hour)
-			p.pos.UpdatedAt = long
-			p.unchangedLocked(0, &notices{})
-			require.Equal(t, test.fresh, p.pos.UpdatedAt.After(long))
+			p.updateEndOffsetsLocked(0, 0, test.lso, test.hw)
+			old := time.Now().Add(-time.Hour)
+			p.pos.UpdatedAt = old
+			p.handleUnchangedLocked(0, &pendingEvents{})
+			require.Equal(t, test.fresh, p.pos.UpdatedAt.After(old))
 		})
 	}
 }

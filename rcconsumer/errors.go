@@ -128,19 +128,19 @@ func (e *AnomalyError) Error() string {
 		a.Topic, a.Partition, a.Offset, a.Kind, a.ProducerID, a.Detail)
 }
 
-// isTransient reports whether an error of a request or an answer may go away by
+// isRetriable reports whether an error of a request or an answer may go away by
 // itself, so that it is retried in silence.
-func isTransient(err error) bool {
+func isRetriable(err error) bool {
 	var netErr net.Error
 	return kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) || errors.As(err, &netErr) ||
-		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errLeftOut) || isUnknownBroker(err)
+		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errPartitionOmitted) || monitorIsUnknownBroker(err)
 }
 
 // isTooLarge reports whether an answer is larger than kgo.BrokerMaxReadBytes,
 // for which kgo exports no error.
 func isTooLarge(err error) bool { return strings.Contains(err.Error(), "BrokerMaxReadBytes") }
 
-func is(err error, codes ...*kerr.Error) bool {
+func hasErrorCode(err error, codes ...*kerr.Error) bool {
 	for _, e := range codes {
 		if errors.Is(err, e) {
 			return true
@@ -149,20 +149,20 @@ func is(err error, codes ...*kerr.Error) bool {
 	return false
 }
 
-func isDenied(err error) bool {
-	return is(err, kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
+func isAuthorizationError(err error) bool {
+	return hasErrorCode(err, kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
 }
 
-// isLogin reports whether the two sides do not accept each other. Of alerts that
+// isAuthenticationError reports whether the two sides do not accept each other. Of alerts that
 // the other side sends the type alone tells.
-func isLogin(err error) bool {
+func isAuthenticationError(err error) bool {
 	var (
 		alert  tls.AlertError
 		record tls.RecordHeaderError
 		cert   *tls.CertificateVerificationError
 		opErr  *net.OpError
 	)
-	return is(err, kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState, kerr.SecurityDisabled) ||
+	return hasErrorCode(err, kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState, kerr.SecurityDisabled) ||
 		errors.As(err, &alert) || errors.As(err, &record) || errors.As(err, &cert) ||
 		errors.As(err, &opErr) && opErr.Op == "remote error" // how crypto/tls wraps an alert
 }
@@ -178,11 +178,11 @@ func isUnreadable(err error) bool {
 		errors.Is(err, kerr.CorruptMessage)
 }
 
-// errLeftOut is retried: a broker may leave out what it has just lost.
-var errLeftOut = errors.New("the broker left the partition out of its answer")
+// errPartitionOmitted is retried: a broker may leave out what it has just lost.
+var errPartitionOmitted = errors.New("the broker left the partition out of its answer")
 
-// isUnknownToBroker reports whether a request was not sent because the broker,
+// isUnsupportedRequest reports whether a request was not sent because the broker,
 // or the user's kgo.MaxVersions, does not know it. kgo exports no error for it.
-func isUnknownToBroker(err error) bool {
+func isUnsupportedRequest(err error) bool {
 	return strings.Contains(err.Error(), "broker is too old") || strings.Contains(err.Error(), "request key is unknown")
 }

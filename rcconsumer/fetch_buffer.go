@@ -7,92 +7,94 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// dropLocked forgets everything queued, errors and jumps included, and makes
+// clearBufferLocked forgets everything queued, errors and jumps included, and makes
 // answers on their way worthless. What was handed out stays handed out: Next
 // does not move.
-func (p *partition) dropLocked() {
+func (p *partition) clearBufferLocked() {
 	p.gen++
 	p.audit.Clear()
-	for _, q := range p.queue {
-		p.discardLocked(q)
+	for _, cf := range p.queue {
+		p.discardLocked(cf)
 	}
-	p.queue, p.queued = nil, 0
+	p.queue, p.queuedBytes = nil, 0
 }
 
 // discardLocked frees everything that a piece holds.
-func (p *partition) discardLocked(q *piece) { p.report.discardRecords(q.discard(p.budget)) }
+func (p *partition) discardLocked(cf *fetchbufCompletedFetch) {
+	p.report.discardRecords(cf.Discard(p.budget))
+}
 
-// roomLocked reports whether more may be fetched for the partition: one answer
+// hasRoomLocked reports whether more may be fetched for the partition: one answer
 // is handed out while the next one arrives.
-func (p *partition) roomLocked() bool {
-	return len(p.queue) == 0 || len(p.queue) == 1 && !p.queue[0].extended || p.queued < int(p.limits.partition.Load())
+func (p *partition) hasRoomLocked() bool {
+	return len(p.queue) == 0 || len(p.queue) == 1 && !p.queue[0].Extended || p.queuedBytes < int(p.limits.partition.Load())
 }
 
 // appendLocked queues what an answer brought and moves Next as far as nothing
 // is left to hand out in front of it. It reports whether Next moved.
-func (p *partition) appendLocked(q *piece) (moved bool) {
-	if len(q.kept) == 0 {
-		q.letGo()
+func (p *partition) appendLocked(cf *fetchbufCompletedFetch) (moved bool) {
+	if len(cf.Batches) == 0 {
+		cf.ReleaseResponse()
 	}
-	if n := len(p.queue); n > 0 && q.onlyError() && p.queue[n-1].onlyError() {
+	if n := len(p.queue); n > 0 && cf.OnlyError() && p.queue[n-1].OnlyError() {
 		before := p.queue[n-1]
-		if before.end > q.end {
-			q.end, q.endEpoch = before.end, before.endEpoch
+		if before.End > cf.End {
+			cf.End, cf.EndEpoch = before.End, before.EndEpoch
 		}
-		p.queue[n-1] = q // the same trouble again, and nobody asked: the newest is enough
-		p.queued += q.bytes - before.bytes
+		p.queue[n-1] = cf // the same trouble again, and nobody asked: the newest is enough
+		p.queuedBytes += cf.Bytes - before.Bytes
 		return false
 	}
-	if n := len(p.queue); n > 0 && q.empty() && !q.jump && p.queue[n-1].err == nil && !p.queue[n-1].jump {
+	if n := len(p.queue); n > 0 && cf.Empty() && !cf.Reset && p.queue[n-1].Err == nil && !p.queue[n-1].Reset {
 		last := p.queue[n-1] // markers and aborted data need no entry of their own
-		last.end, last.endEpoch = q.end, q.endEpoch
-		last.bytes += q.bytes
-		last.extended = true
-		p.queued += q.bytes
+		last.End, last.EndEpoch = cf.End, cf.EndEpoch
+		last.Bytes += cf.Bytes
+		last.Extended = true
+		p.queuedBytes += cf.Bytes
 		return false
 	}
 	if len(p.queue) == 0 {
-		p.waits = time.Now()
+		p.queuedSince = time.Now()
 	}
-	p.queue = append(p.queue, q)
-	p.queued += q.bytes
-	return p.settleLocked()
+	p.queue = append(p.queue, cf)
+	p.queuedBytes += cf.Bytes
+	return p.advanceLocked()
 }
 
-// settleLocked extends Next over everything invisible in front of the next
+// advanceLocked extends Next over everything invisible in front of the next
 // thing to hand out, and forgets pieces that are done.
-func (p *partition) settleLocked() (moved bool) {
+func (p *partition) advanceLocked() (moved bool) {
 	before := p.pos.Next
 	for len(p.queue) > 0 {
-		q := p.queue[0]
-		if q.decoded.open() {
+		cf := p.queue[0]
+		if cf.Decoded.HasRecords() {
 			break
 		}
-		if len(q.kept) > 0 {
-			k := q.kept[0]
+		if len(cf.Batches) > 0 {
+			k := cf.Batches[0]
 			epoch := k.EpochBefore
 			if epoch < 0 { // a hole: the batch before came with another answer
 				epoch = p.pos.NextEpoch
 			}
-			p.reachLocked(k.First(), epoch)
+			p.advanceToLocked(k.First(), epoch)
 			break
 		}
-		p.reachLocked(q.end, q.endEpoch)
-		q.letGo()
-		if q.err != nil {
+		p.advanceToLocked(cf.End, cf.EndEpoch)
+		cf.ReleaseResponse()
+		if cf.Err != nil {
 			break
 		}
-		if q.jump {
-			if q.jumpTo < p.pos.Next {
-				p.origins.truncate(p.key(), p.topicID, kgo.EpochOffset{Epoch: q.jumpEpoch, Offset: q.jumpTo})
+		if cf.Reset {
+			if cf.ResetOffset < p.pos.Next {
+				p.origins.truncate(p.key(), p.topicID, kgo.EpochOffset{Epoch: cf.ResetEpoch, Offset: cf.ResetOffset})
 				p.recordTopic = ""
 			}
-			p.progress.jump(p.pos.Next, kgo.EpochOffset{Epoch: q.jumpEpoch, Offset: q.jumpTo})
-			p.pos.Next, p.pos.NextEpoch, p.pos.readTo = q.jumpTo, q.jumpEpoch, 0
+			p.tracker.Reset(p.pos.Next, kgo.EpochOffset{Epoch: cf.ResetEpoch, Offset: cf.ResetOffset})
+			p.pos.Next, p.pos.NextEpoch, p.pos.readTo = cf.ResetOffset, cf.ResetEpoch, 0
 		}
 		p.queue[0] = nil
 		p.queue = p.queue[1:]
-		p.queued -= q.bytes
+		p.queuedBytes -= cf.Bytes
 	}
 	if len(p.queue) == 0 {
 		p.queue = nil
@@ -100,8 +102,8 @@ func (p *partition) settleLocked() (moved bool) {
 	return p.pos.Next != before
 }
 
-// reachLocked moves Next forward, to the end of a batch of the given leader epoch.
-func (p *partition) reachLocked(offset int64, epoch int32) {
+// advanceToLocked moves Next forward, to the end of a batch of the given leader epoch.
+func (p *partition) advanceToLocked(offset int64, epoch int32) {
 	if offset <= p.pos.Next {
 		return
 	}
@@ -110,26 +112,26 @@ func (p *partition) reachLocked(offset int64, epoch int32) {
 
 // deliverableLocked reports whether a poll has something to take.
 func (p *partition) deliverableLocked() bool {
-	return len(p.queue) > 0 && !p.queue[0].empty()
+	return len(p.queue) > 0 && !p.queue[0].Empty()
 }
 
-// handedOutLocked books records of one batch as handed out.
-func (p *partition) handedOutLocked(d *decoded, records []*kgo.Record) {
+// recordReturnedLocked books records of one batch as handed out.
+func (p *partition) recordReturnedLocked(d *fetchbufDecodedBatch, records []*kgo.Record) {
 	last := records[len(records)-1]
-	p.stats.addDelivered(d.batch, len(records), d.fresh)
-	d.fresh = false
-	p.lastTime = last.Timestamp
-	if p.cfg.group != "" && !d.batch.Control { // a marker is nothing to work on
-		p.progress.handOut(records[0].Offset, last.Offset, last.LeaderEpoch, d.batch.EpochBefore)
+	p.stats.addDelivered(d.Source, len(records), d.Unread)
+	d.Unread = false
+	p.lastTimestamp = last.Timestamp
+	if p.cfg.group != "" && !d.Source.Control { // a marker is nothing to work on
+		p.tracker.AddReturned(records[0].Offset, last.Offset, last.LeaderEpoch, d.Source.EpochBefore)
 	}
-	p.reachLocked(last.Offset+1, last.LeaderEpoch)
-	if !d.open() {
-		p.reachLocked(d.batch.Batch.LastOffset()+1, last.LeaderEpoch)
+	p.advanceToLocked(last.Offset+1, last.LeaderEpoch)
+	if !d.HasRecords() {
+		p.advanceToLocked(d.Source.Batch.LastOffset()+1, last.LeaderEpoch)
 	}
 }
 
 // headLocked returns the first buffered piece, or nil.
-func (p *partition) headLocked() *piece {
+func (p *partition) headLocked() *fetchbufCompletedFetch {
 	if len(p.queue) == 0 {
 		return nil
 	}
@@ -137,24 +139,24 @@ func (p *partition) headLocked() *piece {
 }
 
 // midBatchLocked reports whether a decoded batch has records left.
-func (p *partition) midBatchLocked() bool { return len(p.queue) > 0 && p.queue[0].decoded.open() }
+func (p *partition) midBatchLocked() bool { return len(p.queue) > 0 && p.queue[0].Decoded.HasRecords() }
 
-// lastJump is the index of the last jump that is queued, -1 if there is none.
-func (p *partition) lastJump() int {
+// lastResetIndexLocked is the index of the last jump that is queued, -1 if there is none.
+func (p *partition) lastResetIndexLocked() int {
 	last := -1
-	for i, q := range p.queue {
-		if q.jump {
+	for i, cf := range p.queue {
+		if cf.Reset {
 			last = i
 		}
 	}
 	return last
 }
 
-// unreadLocked is where what was fetched and not handed out begins, and the
+// firstUnreadLocked is where what was fetched and not handed out begins, and the
 // epoch in front of it: the position, or the target of a jump on its way.
-func (p *partition) unreadLocked() (offset int64, epoch int32) {
-	if last := p.lastJump(); last >= 0 {
-		return p.queue[last].jumpTo, p.queue[last].jumpEpoch
+func (p *partition) firstUnreadLocked() (offset int64, epoch int32) {
+	if last := p.lastResetIndexLocked(); last >= 0 {
+		return p.queue[last].ResetOffset, p.queue[last].ResetEpoch
 	}
 	return p.pos.Next, p.pos.NextEpoch
 }
@@ -163,17 +165,17 @@ func (p *partition) unreadLocked() (offset int64, epoch int32) {
 // where it began. A jump and what lies in front of it stay: that was found out
 // about an earlier log, and nobody would hear of it again.
 func (p *partition) dropUnreadLocked() (offset int64, epoch int32) {
-	offset, epoch = p.unreadLocked()
-	keep := p.lastJump() + 1
-	for _, q := range p.queue[keep:] {
-		p.queued -= q.bytes
-		p.discardLocked(q)
+	offset, epoch = p.firstUnreadLocked()
+	keep := p.lastResetIndexLocked() + 1
+	for _, cf := range p.queue[keep:] {
+		p.queuedBytes -= cf.Bytes
+		p.discardLocked(cf)
 	}
 	clear(p.queue[keep:])
 	p.queue = p.queue[:keep]
 	p.gen++
 	p.audit.Clear()
-	p.probe, p.quiet, p.pos.readTo = probing{}, 0, 0
+	p.probe, p.emptyResponses, p.pos.readTo = tailProbe{}, 0, 0
 	return offset, epoch
 }
 
@@ -192,9 +194,9 @@ func (c *Consumer) BufferedFetchRecords() int64 {
 }
 
 func (p *partition) bufferedLocked() (n int64) {
-	for _, q := range p.queue {
-		n += int64(len(q.decoded.records))
-		for _, k := range q.kept {
+	for _, cf := range p.queue {
+		n += int64(len(cf.Decoded.Records))
+		for _, k := range cf.Batches {
 			n += int64(max(1, k.Batch.RecordCount())) // formats 0 and 1 do not say
 		}
 	}
@@ -205,7 +207,7 @@ func (p *partition) bufferedLocked() (n int64) {
 // and not handed out, in bytes: whole answers as long as a record of them waits,
 // and decoded records. It is what [BufferBytes] bounds, less what has only been
 // asked for. (kgo counts keys, values and headers alone.)
-func (c *Consumer) BufferedFetchBytes() int64 { return c.budget.holds() }
+func (c *Consumer) BufferedFetchBytes() int64 { return c.budget.Buffered() }
 
 // Buffered data is given up only under memory pressure. A decoded batch goes back
 // to its compressed form, and the data of a paused partition is fetched again.
@@ -214,26 +216,26 @@ func (c *Consumer) BufferedFetchBytes() int64 { return c.budget.holds() }
 func (p *partition) pollable() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.deliverableLocked() && !p.pauses.paused(p.topic, p.id)
+	return p.deliverableLocked() && !p.pauses.IsPaused(p.topic, p.id)
 }
 
 // onlyPausedBuffered reports whether polls cannot free any of the buffer.
 func (c *Consumer) onlyPausedBuffered() bool {
-	return !c.pauses.none() && !slices.ContainsFunc(c.allPartitions(), (*partition).pollable)
+	return !c.pauses.Empty() && !slices.ContainsFunc(c.allPartitions(), (*partition).pollable)
 }
 
 // reserveEvicting frees the memory of paused partitions until the budget admits
 // a request. It returns nil if that does not help.
-func (b *broker) reserveEvicting(want int64) *lease {
-	partitions := b.c.allPartitions()
+func (f *fetcher) reserveEvicting(want int64) *fetchbufLease {
+	partitions := f.c.allPartitions()
 	for _, free := range []func(*partition){(*partition).dropDecodedLocked, (*partition).evictLocked} {
 		for _, p := range partitions {
 			p.mu.Lock()
-			if b.c.pauses.paused(p.topic, p.id) {
+			if f.c.pauses.IsPaused(p.topic, p.id) {
 				free(p)
 			}
 			p.mu.Unlock()
-			if l, needsRoom := b.c.budget.reserve(b.wake, want, b.expected); !needsRoom {
+			if l, needsRoom := f.c.budget.Reserve(f.wake, want, f.expectedBytes); !needsRoom {
 				return l
 			}
 		}
@@ -245,42 +247,42 @@ func (b *broker) reserveEvicting(want int64) *lease {
 // of them. Errors and resets that precede it stay. So does a later report of
 // data loss, because the log may look intact when it is fetched again.
 func (p *partition) evictLocked() {
-	first := slices.IndexFunc(p.queue, (*piece).holds)
+	first := slices.IndexFunc(p.queue, (*fetchbufCompletedFetch).HasRecords)
 	if first < 0 {
 		return
 	}
 	dropped := p.queue[first:]
 	p.queue = slices.Clone(p.queue[:first])
-	from, epoch := p.unreadLocked()
-	for _, q := range dropped {
-		p.discardLocked(q)
-		p.queued -= q.bytes
-		if !q.jump || q.err == nil {
+	from, epoch := p.firstUnreadLocked()
+	for _, cf := range dropped {
+		p.discardLocked(cf)
+		p.queuedBytes -= cf.Bytes
+		if !cf.Reset || cf.Err == nil {
 			continue
 		}
-		if q.jumpTo < from {
-			from, epoch = q.jumpTo, q.jumpEpoch
+		if cf.ResetOffset < from {
+			from, epoch = cf.ResetOffset, cf.ResetEpoch
 		}
-		q.end, q.jumpTo, q.jumpEpoch = -1, from, epoch
-		p.queue = append(p.queue, q)
+		cf.End, cf.ResetOffset, cf.ResetEpoch = -1, from, epoch
+		p.queue = append(p.queue, cf)
 	}
 	p.gen++
 	p.audit.Clear()
-	p.phase, p.probe, p.pos.readTo = fetching, probing{}, 0
+	p.state, p.probe, p.pos.readTo = stateFetching, tailProbe{}, 0
 	p.fetchFromLocked(from, epoch)
 }
 
 // trimDecoded drops partly returned batches until the buffer is within its limit.
 // Several exist only after pauses, concurrent polls or abandoned loops.
 func (c *Consumer) trimDecoded() {
-	if !c.budget.tooMuchDecoded() {
+	if !c.budget.TooMuchDecoded() {
 		return
 	}
 	for _, p := range c.allPartitions() {
 		p.mu.Lock()
 		p.dropDecodedLocked()
 		p.mu.Unlock()
-		if !c.budget.tooMuchDecoded() {
+		if !c.budget.TooMuchDecoded() {
 			return
 		}
 	}
@@ -291,10 +293,10 @@ func (p *partition) dropDecodedLocked() {
 	if p.polling || !p.midBatchLocked() {
 		return
 	}
-	q := p.queue[0]
-	d := q.decoded
-	d.batch.From = max(d.batch.From, p.pos.Next)
-	q.kept, q.decoded, q.resumed = slices.Insert(q.kept, 0, d.batch), decoded{}, !d.fresh
-	p.budget.addDecoded(-d.bytes)
-	p.report.discardRecords(d.records)
+	cf := p.queue[0]
+	d := cf.Decoded
+	d.Source.From = max(d.Source.From, p.pos.Next)
+	cf.Batches, cf.Decoded, cf.Resumed = slices.Insert(cf.Batches, 0, d.Source), fetchbufDecodedBatch{}, !d.Unread
+	p.budget.AddDecoded(-d.Bytes)
+	p.report.discardRecords(d.Records)
 }

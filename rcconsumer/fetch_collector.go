@@ -15,12 +15,12 @@ func (c *Consumer) take(maxRecords int) kgo.Fetches {
 	var fetch kgo.Fetch
 	topics := make(map[string]int)
 	for _, out := range c.takePartitions(maxRecords) {
-		c.offer(out.p, out.more, false)
+		c.notifyPolls(out.p, out.more, false)
 		if out.more && out.midBatch {
-			c.out.swapMidBatch(out.p)
+			c.pollQueue.swapMidBatch(out.p)
 		}
 		if len(out.fetched.Records) > 0 && c.group != nil {
-			c.out.tookFrom(out.p)
+			c.pollQueue.addProcessing(out.p)
 		}
 		if len(out.fetched.Records) == 0 && out.fetched.Err == nil {
 			continue
@@ -33,7 +33,7 @@ func (c *Consumer) take(maxRecords int) kgo.Fetches {
 		}
 		fetch.Topics[i].Partitions = append(fetch.Topics[i].Partitions, out.fetched)
 	}
-	fetches := kgo.Fetches(c.out.takeInjected())
+	fetches := kgo.Fetches(c.pollQueue.takeInjected())
 	if len(fetch.Topics) > 0 {
 		fetches = append(kgo.Fetches{fetch}, fetches...)
 	}
@@ -44,14 +44,14 @@ func (c *Consumer) take(maxRecords int) kgo.Fetches {
 // only one batch at a time stays decoded. Then each ready partition gets one turn.
 func (c *Consumer) takePartitions(maxRecords int) (polled []polledPartition) {
 	limit := takeLimit{records: maxRecords, bytes: min(maxPollBytes, c.cfg.bufferBytes)}
-	resumed := c.out.swapMidBatch(nil)
+	resumed := c.pollQueue.swapMidBatch(nil)
 	if resumed != nil {
 		polled = append(polled, polledPartition{p: resumed})
 		c.takeFrom(&polled[0], &limit, maxRecords, true)
 	}
 	visited := make(map[*partition]int)
 	for !limit.reached(maxRecords) {
-		p := c.out.next()
+		p := c.pollQueue.next()
 		if p == nil {
 			break
 		}
@@ -101,15 +101,15 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords i
 	}
 	p.polling = true
 	before, head := p.pos.Next, p.headLocked()
-	for !limit.reached(maxRecords) && !c.pauses.paused(p.topic, p.id) {
+	for !limit.reached(maxRecords) && !c.pauses.IsPaused(p.topic, p.id) {
 		if finishOnly && !p.midBatchLocked() || !c.decodeLocked(p) {
 			break
 		}
-		q := p.queue[0]
-		fp.HighWatermark, fp.LastStableOffset, fp.LogStartOffset = q.highWatermark, q.lastStableOffset, q.logStartOffset
-		if !q.decoded.open() {
+		cf := p.queue[0]
+		fp.HighWatermark, fp.LastStableOffset, fp.LogStartOffset = cf.HighWatermark, cf.LastStableOffset, cf.LogStartOffset
+		if !cf.Decoded.HasRecords() {
 			if len(fp.Records) == 0 {
-				fp.Err = p.takeErrorLocked(q)
+				fp.Err = p.takeErrorLocked(cf)
 			}
 			break // after records the error waits for the next poll
 		}
@@ -117,51 +117,51 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords i
 	}
 	p.polling = false
 	out.topicID, out.midBatch = p.topicID, p.midBatchLocked()
-	out.more = p.deliverableLocked() && !c.pauses.paused(p.topic, p.id)
+	out.more = p.deliverableLocked() && !c.pauses.IsPaused(p.topic, p.id)
 	moved := p.pos.Next != before && len(fp.Records) == 0 // a batch turned out to hold no record to return
 	room := p.headLocked() != head
 	p.mu.Unlock()
-	c.offer(p, false, moved)
+	c.notifyPolls(p, false, moved)
 	if room {
-		c.madeRoom(p)
+		c.bufferFreed(p)
 	}
 }
 
 // takeErrorLocked hands out the error of a piece, and what lies behind it comes
 // next.
-func (p *partition) takeErrorLocked(q *piece) error {
-	err := q.err
-	q.err = nil
-	p.settleLocked()
+func (p *partition) takeErrorLocked(cf *fetchbufCompletedFetch) error {
+	err := cf.Err
+	cf.Err = nil
+	p.advanceLocked()
 	return err
 }
 
 // takeRecordsLocked hands out records of the batch that is decoded.
 func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRecords int) []*kgo.Record {
-	d := &p.queue[0].decoded
-	n := len(d.records)
+	d := &p.queue[0].Decoded
+	n := len(d.Records)
 	if maxRecords > 0 {
 		n = min(n, limit.records)
 	}
-	p.progress.take(p.nextLocked())
-	records := d.records[:n:n]
-	d.records = d.records[n:]
+	p.tracker.BeginProcessing(p.commitPositionLocked())
+	records := d.Records[:n:n]
+	d.Records = d.Records[n:]
 	limit.records -= n
-	if !d.open() {
-		limit.bytes -= d.bytes
-		p.budget.addDecoded(-d.bytes)
-		d.bytes = 0
+	if !d.HasRecords() {
+		limit.bytes -= d.Bytes
+		p.budget.AddDecoded(-d.Bytes)
+		d.Bytes = 0
 	}
-	p.handedOutLocked(d, records)
-	if !d.open() {
-		*d = decoded{}
+	p.recordReturnedLocked(d, records)
+	if !d.HasRecords() {
+		*d = fetchbufDecodedBatch{}
 	}
-	if p.report.listen {
+	if p.report.wantsRecords {
 		p.mu.Unlock()
 		p.report.unbuffered(records, true)
 		p.mu.Lock()
 	}
-	p.settleLocked()
+	p.advanceLocked()
 	if dst == nil && n == cap(records) {
 		return records // the slab of one batch is most often all there is
 	}
@@ -173,47 +173,47 @@ func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRe
 // is not held while records are decoded; what changes meanwhile wins.
 func (c *Consumer) decodeLocked(p *partition) bool {
 	for {
-		p.settleLocked()
+		p.advanceLocked()
 		if len(p.queue) == 0 {
 			return false
 		}
-		q := p.queue[0]
-		if q.decoded.open() {
+		cf := p.queue[0]
+		if cf.Decoded.HasRecords() {
 			return true
 		}
-		if len(q.kept) == 0 {
-			return q.err != nil
+		if len(cf.Batches) == 0 {
+			return cf.Err != nil
 		}
-		k, gen, topic := q.kept[0], p.gen, p.recordTopicLocked()
+		k, gen, topic := cf.Batches[0], p.gen, p.recordTopicLocked()
 		p.mu.Unlock()
 		c.trimDecoded()
-		records, size, err := c.decode(p, k, topic, q.broker)
+		records, size, err := c.decode(p, k, topic, cf.Broker)
 		p.mu.Lock()
 		if p.gen != gen {
-			p.giveUpLocked(records)
+			p.discardDecodedLocked(records)
 			continue // a seek or an eviction may have taken the batch away
 		}
 		if err != nil {
-			p.damagedLocked(q, k, err)
+			p.decodeFailedLocked(cf, k, err)
 			return true
 		}
-		q.kept = q.kept[1:]
+		cf.Batches = cf.Batches[1:]
 		if len(records) == 0 { // all below the fetch offset, or compacted away
-			p.reachLocked(k.Batch.LastOffset()+1, k.Batch.PartitionLeaderEpoch())
+			p.advanceToLocked(k.Batch.LastOffset()+1, k.Batch.PartitionLeaderEpoch())
 			continue
 		}
-		q.decoded = decoded{records: records, batch: k, fresh: !q.resumed, bytes: size}
-		q.resumed = false
-		p.budget.addDecoded(size)
+		cf.Decoded = fetchbufDecodedBatch{Records: records, Source: k, Unread: !cf.Resumed, Bytes: size}
+		cf.Resumed = false
+		p.budget.AddDecoded(size)
 		return true
 	}
 }
 
-// giveUpLocked ends the life of records that are not handed out after all.
-func (p *partition) giveUpLocked(records []*kgo.Record) {
+// discardDecodedLocked ends the life of records that are not handed out after all.
+func (p *partition) discardDecodedLocked(records []*kgo.Record) {
 	p.mu.Unlock()
 	defer p.mu.Lock()
-	if p.report.listen {
+	if p.report.wantsRecords {
 		p.report.unbuffered(records, false)
 		return
 	}
@@ -237,34 +237,34 @@ func (c *Consumer) decode(p *partition, k pass.Kept, topic string, broker int32)
 	if records, err = d.Append(make([]*kgo.Record, 0, k.SizeHint()), k); err != nil {
 		return nil, 0, err
 	}
-	size = weigh(records)
+	size = fetchbufRecordsSize(records)
 	if partial {
-		size = max(size, int64(metrics.UncompressedBytes)+recordOverhead*int64(metrics.NumRecords))
+		size = max(size, int64(metrics.UncompressedBytes)+fetchbufRecordOverhead*int64(metrics.NumRecords))
 	}
 	if p.report.wantsRead {
 		p.report.batchRead(c.brokerMetadata(broker), p.topic, p.id, *metrics)
 	}
-	if p.report.listen {
+	if p.report.wantsRecords {
 		p.report.buffered(records)
 	}
 	return records, size, nil
 }
 
-// damagedLocked pins the position in front of a batch whose records cannot be
+// decodeFailedLocked pins the position in front of a batch whose records cannot be
 // decoded, and throws away everything fetched behind it.
-func (p *partition) damagedLocked(q *piece, k pass.Kept, err error) {
-	p.dropLocked()
-	p.phase = fetching
+func (p *partition) decodeFailedLocked(cf *fetchbufCompletedFetch, k pass.Kept, err error) {
+	p.clearBufferLocked()
+	p.state = stateFetching
 	p.fetchFromLocked(max(p.pos.Next, k.First()), p.pos.NextEpoch)
 	wrapped := p.batchError(err)
 	if pass.IsTooLarge(err) {
-		p.stopLocked(wrapped) // fetched again it would be as large
+		p.stopWithErrorLocked(wrapped) // fetched again it would be as large
 	} else {
-		p.undecodableLocked(p.fetchOffset, wrapped)
-		p.parkHereLocked()
+		p.recordDecodeFailureLocked(p.fetchOffset, wrapped)
+		p.backOffAtOffsetLocked()
 	}
-	p.appendLocked(&piece{
-		end: -1, endEpoch: -1, err: wrapped,
-		highWatermark: q.highWatermark, lastStableOffset: q.lastStableOffset, logStartOffset: q.logStartOffset,
+	p.appendLocked(&fetchbufCompletedFetch{
+		End: -1, EndEpoch: -1, Err: wrapped,
+		HighWatermark: cf.HighWatermark, LastStableOffset: cf.LastStableOffset, LogStartOffset: cf.LogStartOffset,
 	})
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// probing is the state of a partition that gets empty responses below its end
+// tailProbe is the state of a partition that gets empty responses below its end
 // offset. Other partitions may have filled the response, a read from tiered
 // storage may be slow or over quota, or compaction may have removed the tail of
 // the log. The tail counts as read only if tail_check.go rules out tiered
 // storage and two requests for this partition alone are empty as well.
-type probing struct {
+type tailProbe struct {
 	since time.Time // of the first empty response; zero if there is none
 
 	check     tailCheckState
@@ -27,58 +27,58 @@ type probing struct {
 
 const probesNeeded = 2
 
-// emptyLocked handles an answer without bytes and without error. The position
+// handleEmptyLocked handles an answer without bytes and without error. The position
 // never moves on it: no bytes is no proof that an offset does not exist
 // (kafka4beam/brod#326).
 //
 // It reports whether the partition had its turn: one that waits at the end did,
 // one that may have been left out by others did not.
-func (p *partition) emptyLocked(a *answer, n *notices) (served bool) {
-	end := a.part.LastStableOffset
+func (p *partition) handleEmptyLocked(pr *partitionResponse, ev *pendingEvents) (served bool) {
+	end := pr.part.LastStableOffset
 	if p.cfg.readUncommitted {
-		end = a.part.HighWatermark
+		end = pr.part.HighWatermark
 	}
 	switch {
-	case a.part.PreferredReadReplica >= 0:
+	case pr.part.PreferredReadReplica >= 0:
 		// The bytes are at a replica that is not followed, at least not now.
-		p.probe = probing{}
-		p.quietLocked()
+		p.probe = tailProbe{}
+		p.backOffEmptyLocked()
 	case p.fetchOffset == end || end < 0:
-		p.quiet, p.probe = 0, probing{} // the normal wait for more
+		p.emptyResponses, p.probe = 0, tailProbe{} // the normal wait for more
 	case p.fetchOffset > end:
 		// Up to the high watermark a broker answers at once here, whatever
 		// wait was asked for.
-		p.probe = probing{}
-		p.quietLocked()
+		p.probe = tailProbe{}
+		p.backOffEmptyLocked()
 	case p.pos.readTo >= end:
-		p.quietLocked() // nothing is left, known already
-	case !a.alone && !a.first && a.total > 0:
+		p.backOffEmptyLocked() // nothing is left, known already
+	case !pr.probe && !pr.first && pr.totalBytes > 0:
 		return false // others used up the answer; the first turn comes soon
 	default:
-		p.probeLocked(a.alone, end, n)
+		p.probeLocked(pr.probe, end, ev)
 	}
 	return true
 }
 
-// quietLocked parks a partition whose empty answers do not wait.
-func (p *partition) quietLocked() {
-	p.quiet++
-	p.parkLocked(backoff(p.quiet, 20*time.Millisecond, 500*time.Millisecond))
+// backOffEmptyLocked parks a partition whose empty answers do not wait.
+func (p *partition) backOffEmptyLocked() {
+	p.emptyResponses++
+	p.backOffLocked(backoffExponential(p.emptyResponses, 20*time.Millisecond, 500*time.Millisecond))
 }
 
-func (p *partition) probeLocked(alone bool, end int64, n *notices) {
+func (p *partition) probeLocked(isProbe bool, end int64, ev *pendingEvents) {
 	now := time.Now()
 	if p.probe.since.IsZero() {
 		p.probe.since = now
 	}
 	if p.probe.check != tailLocal {
 		if p.probe.check == tailUnproven && now.Sub(p.probe.checkedAt) >= tailCheckInterval {
-			p.probe.check, n.awaits = tailCheckDue, true
+			p.probe.check, ev.wakeResetter = tailCheckDue, true
 		}
-		p.quietLocked()
+		p.backOffEmptyLocked()
 		return
 	}
-	if !alone {
+	if !isProbe {
 		p.probe.due = true
 		return
 	}
@@ -89,64 +89,64 @@ func (p *partition) probeLocked(alone bool, end int64, n *notices) {
 		return
 	}
 	p.pos.readTo = p.probe.end
-	p.probe = probing{}
-	p.quietLocked()
-	n.moved = true // for those who wait until everything is read
+	p.probe = tailProbe{}
+	p.backOffEmptyLocked()
+	ev.moved = true // for those who wait until everything is read
 }
 
-// unprobed ends the probing of a partition that was left out even when asked
+// cancelProbeIfOmitted ends the probing of a partition that was left out even when asked
 // for alone: the others must have their turn.
-func (w *wanted) unprobed() {
-	if w.settled {
+func (target *fetchTarget) cancelProbeIfOmitted() {
+	if target.handled {
 		return
 	}
-	w.p.mu.Lock()
-	w.p.probe = probing{}
-	w.p.mu.Unlock()
+	target.p.mu.Lock()
+	target.p.probe = tailProbe{}
+	target.p.mu.Unlock()
 }
 
-// unchanged goes through the partitions that an answer within a session left
+// handleUnchanged goes through the partitions that an answer within a session left
 // out: the broker has nothing to tell of them.
-func (b *broker) unchanged(pl *plan, resp *kmsg.FetchResponse) {
-	total := bytesIn(resp)
-	for i := range pl.wanted {
-		w := &pl.wanted[i]
-		if w.settled {
+func (f *fetcher) handleUnchanged(pl *fetchPlan, resp *kmsg.FetchResponse) {
+	total := recordBytes(resp)
+	for i := range pl.targets {
+		target := &pl.targets[i]
+		if target.handled {
 			continue
 		}
-		var n notices
-		w.p.mu.Lock()
-		if w.p.gen == w.gen {
-			w.p.fetchSucceededLocked(resp.Version)
-			w.p.unchangedLocked(total, &n)
+		var ev pendingEvents
+		target.p.mu.Lock()
+		if target.p.gen == target.gen {
+			target.p.fetchSucceededLocked(resp.Version)
+			target.p.handleUnchangedLocked(total, &ev)
 		}
-		w.p.mu.Unlock()
-		b.c.tell(w.p, &n)
+		target.p.mu.Unlock()
+		f.c.dispatch(target.p, &ev)
 	}
 }
 
-// unchangedLocked is emptyLocked for an answer that leaves the partition out. A
+// handleUnchangedLocked is emptyLocked for an answer that leaves the partition out. A
 // broker leaves one out only if its high watermark is what it was, and the last
 // stable offset cannot have passed the fetch offset: the bytes in between would
 // be there. At read_uncommitted the fetch offset is far ahead of it and nothing
 // tells: then the sampler has to ask.
-func (p *partition) unchangedLocked(total int, n *notices) {
+func (p *partition) handleUnchangedLocked(total int, ev *pendingEvents) {
 	if stable := p.pos.LastStableOffset; stable >= 0 && (stable == p.pos.HighWatermark || !p.pos.readUncommitted) {
 		p.pos.UpdatedAt = time.Now()
 	}
-	p.trouble.streak = 0
-	p.ails.fetch.ended()
+	p.retry.attempts = 0
+	p.failures.fetch.Reset()
 	end := p.pos.end()
 	switch {
 	case p.fetchOffset == end || end < 0:
-		p.quiet, p.probe = 0, probing{}
+		p.emptyResponses, p.probe = 0, tailProbe{}
 	case p.fetchOffset > end:
-		p.probe = probing{}
-		p.quietLocked()
+		p.probe = tailProbe{}
+		p.backOffEmptyLocked()
 	case p.pos.readTo >= end:
-		p.quietLocked()
+		p.backOffEmptyLocked()
 	case total == 0: // nobody used up the answer
-		p.probeLocked(false, end, n)
+		p.probeLocked(false, end, ev)
 	}
 }
 
@@ -190,17 +190,17 @@ func (r *resetter) dueTailChecks() map[int32][]*tailCheck {
 // both compacted and tiered, the local log start offset decides.
 func (c *Consumer) checkTails(ctx context.Context, leader int32, checks []*tailCheck) {
 	configs := c.describeStorage(ctx, leader, checks)
-	var questions []question
+	var queries []listQuery
 	for _, t := range checks {
 		cfg, known := configs[t.p.topic]
 		t.local = cfg.compacted && !cfg.tiered
 		if !known || cfg.compacted && cfg.tiered {
-			questions = append(questions, question{key: t.p.key(), epoch: -1, timestamp: timestampLocalStart})
+			queries = append(queries, listQuery{key: t.p.key(), epoch: -1, timestamp: timestampLocalStart})
 		}
 	}
-	var localStarts ends
-	if len(questions) > 0 {
-		localStarts, _ = c.listEnds(ctx, leader, isolationUncommitted, questions) // a failure is no evidence; Health reports the wait
+	var localStarts listResults
+	if len(queries) > 0 {
+		localStarts, _ = c.listOffsetsBackground(ctx, leader, isolationUncommitted, queries) // a failure is no evidence; Health reports the wait
 	}
 	for _, t := range checks {
 		if start, ok := localStarts[t.p.key()]; ok {

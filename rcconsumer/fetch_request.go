@@ -26,8 +26,8 @@ func (c *Consumer) fetchThroughKgo(ctx context.Context, broker int32, req kmsg.R
 	return resp.(*kmsg.FetchResponse), nil, nil //nolint:forcetypeassert // kgo answers a FetchRequest with nothing else
 }
 
-// wanted is one partition of a request.
-type wanted struct {
+// fetchTarget is one partition of a request.
+type fetchTarget struct {
 	p       *partition
 	gen     uint64 // of the partition when it was asked for
 	offset  int64
@@ -35,31 +35,31 @@ type wanted struct {
 	epoch   int32
 	topicID [16]byte
 
-	followed bool // asked for at a follower
-	rackless bool // its leader is not to name a follower
-	settled  bool // answered
+	fromFollower bool // asked for at a follower
+	omitRack     bool // its leader is not to name a follower
+	handled      bool // answered
 }
 
-// plan is what one Fetch asks for.
-type plan struct {
-	wanted      []wanted
-	leftOut     bool      // a partition that wants data has no room for it
+// fetchPlan is what one Fetch asks for.
+type fetchPlan struct {
+	targets     []fetchTarget
+	skippedFull bool      // a partition that wants data has no room for it
 	expectsData bool      // a partition is known to be behind its end
-	alone       bool      // asks whether anything is left, see probing
-	next        time.Time // when the next parked partition wants in; zero if none
+	probe       bool      // asks whether anything is left, see probing
+	nextRetry   time.Time // when the next parked partition wants in; zero if none
 }
 
-func (pl *plan) index(version int16) map[key]*wanted {
-	index := make(map[key]*wanted, len(pl.wanted))
-	for i := range pl.wanted {
-		w := &pl.wanted[i]
-		k := key{partition: w.p.id}
+func (pl *fetchPlan) index(version int16) map[partitionKey]*fetchTarget {
+	index := make(map[partitionKey]*fetchTarget, len(pl.targets))
+	for i := range pl.targets {
+		target := &pl.targets[i]
+		k := partitionKey{partition: target.p.id}
 		if version >= 13 {
-			k.topicID = w.topicID
+			k.topicID = target.topicID
 		} else {
-			k.topic = w.p.topic
+			k.topic = target.p.topic
 		}
-		index[k] = w
+		index[k] = target
 	}
 	return index
 }
@@ -77,12 +77,12 @@ func (f namedFetch) SetTimeout(ms int32) { f.MaxWaitMillis = ms }
 
 // request writes the plan as a Fetch for at most maxBytes, and for at most
 // maxPartBytes of each partition.
-func (pl *plan) request(cfg *config, maxBytes, maxPartBytes int32, wait time.Duration) kmsg.Request {
+func (pl *fetchPlan) request(cfg *config, maxBytes, maxPartBytes int32, wait time.Duration) kmsg.Request {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis = int32(wait.Milliseconds())
 	req.MinBytes = cfg.minBytes
 	req.MaxBytes = maxBytes
-	if !slices.ContainsFunc(pl.wanted, func(w wanted) bool { return w.rackless }) {
+	if !slices.ContainsFunc(pl.targets, func(w fetchTarget) bool { return w.omitRack }) {
 		req.Rack = cfg.rack
 	}
 	if !cfg.readUncommitted {
@@ -90,7 +90,7 @@ func (pl *plan) request(cfg *config, maxBytes, maxPartBytes int32, wait time.Dur
 	}
 	haveIDs := true
 	at := make(map[string]int)
-	for _, w := range pl.wanted {
+	for _, w := range pl.targets {
 		i, ok := at[w.p.topic]
 		if !ok {
 			i = len(req.Topics)
@@ -115,123 +115,123 @@ func (pl *plan) request(cfg *config, maxBytes, maxPartBytes int32, wait time.Dur
 
 // preferLag reorders the plan by kgo.ConsumePreferringLagFn. Topics and partitions
 // that fn does not return follow the others, in their previous order.
-func (pl *plan) preferLag(fn kgo.PreferLagFn) {
+func (pl *fetchPlan) preferLag(fn kgo.PreferLagFn) {
 	if fn == nil {
 		return
 	}
 	var topics []string
 	partitions := make(map[string][]int32)
 	lag := make(map[string]map[int32]int64)
-	for _, w := range pl.wanted {
-		if lag[w.p.topic] == nil {
-			lag[w.p.topic] = make(map[int32]int64)
-			topics = append(topics, w.p.topic)
+	for _, target := range pl.targets {
+		if lag[target.p.topic] == nil {
+			lag[target.p.topic] = make(map[int32]int64)
+			topics = append(topics, target.p.topic)
 		}
-		lag[w.p.topic][w.p.id] = w.lag
-		partitions[w.p.topic] = append(partitions[w.p.topic], w.p.id)
+		lag[target.p.topic][target.p.id] = target.lag
+		partitions[target.p.topic] = append(partitions[target.p.topic], target.p.id)
 	}
 	firstTopics, firstPartitions := fn(lag, topics, partitions)
-	rank := make(map[key]int, len(pl.wanted))
+	rank := make(map[partitionKey]int, len(pl.targets))
 	for _, topic := range slices.Concat(firstTopics, topics) {
 		for _, id := range slices.Concat(firstPartitions[topic], partitions[topic]) {
-			if k := (key{topic: topic, partition: id}); rank[k] == 0 {
+			if k := (partitionKey{topic: topic, partition: id}); rank[k] == 0 {
 				rank[k] = len(rank) + 1
 			}
 		}
 	}
-	slices.SortStableFunc(pl.wanted, func(a, b wanted) int { return rank[a.p.key()] - rank[b.p.key()] })
+	slices.SortStableFunc(pl.targets, func(a, b fetchTarget) int { return rank[a.p.key()] - rank[b.p.key()] })
 }
 
-// wait is how long there is nothing to do, unless poked.
-func (pl *plan) wait(now time.Time) time.Duration {
-	if pl.next.IsZero() {
+// idleTime is how long there is nothing to do, unless poked.
+func (pl *fetchPlan) idleTime(now time.Time) time.Duration {
+	if pl.nextRetry.IsZero() {
 		return time.Hour
 	}
-	return pl.next.Sub(now)
+	return pl.nextRetry.Sub(now)
 }
 
 // plan collects what the broker can be asked for now.
-func (b *broker) plan(now time.Time) plan {
-	var pl plan
-	for _, p := range b.turn() {
+func (f *fetcher) plan(now time.Time) fetchPlan {
+	var pl fetchPlan
+	for _, p := range f.partitions() {
 		p.mu.Lock()
-		back := p.recheckLocked(now)
-		w, probing := p.wantLocked(b.id, now, &pl)
+		expired := p.expireReadReplicaLocked(now)
+		target, probing := p.fetchTargetLocked(f.id, now, &pl)
 		p.mu.Unlock()
-		if back {
-			b.c.place(p)
+		if expired {
+			f.c.route(p)
 		}
 		switch {
-		case w.p == nil:
+		case target.p == nil:
 		case probing:
-			return plan{wanted: []wanted{w}, alone: true}
+			return fetchPlan{targets: []fetchTarget{target}, probe: true}
 		default:
-			pl.wanted = append(pl.wanted, w)
+			pl.targets = append(pl.targets, target)
 		}
 	}
 	return pl
 }
 
-// wantLocked returns the partition's entry in the next request, if it has one,
+// fetchTargetLocked returns the partition's entry in the next request, if it has one,
 // and notes in pl if the partition has to wait.
-func (p *partition) wantLocked(broker int32, now time.Time, pl *plan) (w wanted, probing bool) {
+func (p *partition) fetchTargetLocked(broker int32, now time.Time, pl *fetchPlan) (target fetchTarget, probing bool) {
 	if p.sourceLocked() != broker {
-		return w, false
+		return target, false
 	}
 	p.planned = false
 	switch {
 	case !p.fetchableLocked():
-		return w, false
-	case p.parked.After(now):
-		if pl.next.IsZero() || p.parked.Before(pl.next) {
-			pl.next = p.parked
+		return target, false
+	case p.backoffUntil.After(now):
+		if pl.nextRetry.IsZero() || p.backoffUntil.Before(pl.nextRetry) {
+			pl.nextRetry = p.backoffUntil
 		}
-		return w, false
-	case !p.roomLocked():
-		pl.leftOut = true
-		return w, false
+		return target, false
+	case !p.hasRoomLocked():
+		pl.skippedFull = true
+		return target, false
 	}
 	p.planned, p.plannedGen = true, p.gen
-	pl.expectsData = pl.expectsData || p.fetchOffset < p.pos.end() && p.quiet == 0
-	return wanted{
+	pl.expectsData = pl.expectsData || p.fetchOffset < p.pos.end() && p.emptyResponses == 0
+	return fetchTarget{
 		p: p, gen: p.gen, offset: p.fetchOffset, epoch: p.leaderEpoch, topicID: p.topicID,
-		lag:      max(0, p.pos.HighWatermark-p.fetchOffset),
-		followed: p.leader != broker, rackless: p.leader == broker && p.shunsLocked(now),
+		lag:          max(0, p.pos.HighWatermark-p.fetchOffset),
+		fromFollower: p.leader != broker, omitRack: p.leader == broker && p.followersSuspendedLocked(now),
 	}, p.probe.due
 }
 
 // fetchableLocked reports whether the partition has a valid offset and is not paused.
 func (p *partition) fetchableLocked() bool {
-	return p.phase == fetching && !p.mustValidateLocked() && !p.awaitsTopicIDLocked() && !p.pauses.paused(p.topic, p.id)
+	return p.state == stateFetching && !p.mustValidateLocked() && !p.awaitsTopicIDLocked() && !p.pauses.IsPaused(p.topic, p.id)
 }
 
 // maxLongPoll caps kgo.FetchMaxWait. It bounds how long a dead connection goes
 // unnoticed, and how long a retry waits behind the Fetch in flight.
 const maxLongPoll = 5 * time.Second
 
-// longPoll is how long the broker may wait for data before it answers.
-func (pl *plan) longPoll(most time.Duration) time.Duration {
+// maxWait is how long the broker may wait for data before it answers.
+func (pl *fetchPlan) maxWait(limit time.Duration) time.Duration {
 	switch {
-	case pl.leftOut, pl.alone:
+	case pl.skippedFull, pl.probe:
 		return 0 // a long poll would keep those left out from their room
-	case !pl.next.IsZero():
-		return min(most, aside) // parked ones want in
+	case !pl.nextRetry.IsZero():
+		return min(limit, maxStall) // parked ones want in
 	default:
-		return min(most, maxLongPoll)
+		return min(limit, maxLongPoll)
 	}
 }
 
-// limits are the sizes of a Fetch, in bytes. They may change while the consumer
+// fetchLimits are the sizes of a Fetch, in bytes. They may change while the consumer
 // runs.
-type limits struct {
-	answer    atomic.Int32 // of a whole answer
+type fetchLimits struct {
+	response  atomic.Int32 // of a whole answer
 	partition atomic.Int32 // of one partition in it
 }
 
 // set keeps both limits above 0: a broker sends a whole batch for any limit,
 // but where nothing may be asked for nothing is read.
-func (l *limits) set(answer, partition int32) {
-	l.answer.Store(max(1, answer))
+func (l *fetchLimits) set(response, partition int32) {
+	l.response.Store(max(1, response))
 	l.partition.Store(max(1, partition))
 }
 
@@ -240,5 +240,5 @@ func (l *limits) set(answer, partition int32) {
 // which a broker sends one batch. [BufferBytes] still bounds what is asked for.
 func (c *Consumer) UpdateFetchMaxBytes(maxBytes, maxPartBytes int32) {
 	c.limits.set(maxBytes, maxPartBytes)
-	c.pokeBrokers() // a partition may have room now
+	c.wakeFetchers() // a partition may have room now
 }

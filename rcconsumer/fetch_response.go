@@ -14,41 +14,41 @@ import (
 // minFetchVersion is the first Fetch version that knows isolation levels.
 const minFetchVersion = 4
 
-// answer is what a broker sent for one partition, with what was asked.
-type answer struct {
-	wanted  *wanted
-	part    *kmsg.FetchResponseTopicPartition
-	broker  int32 // that sent it
-	version int16
-	lease   *lease
-	scanner *pass.Scanner
-	alone   bool // the request was for this partition alone, and did not wait
-	first   bool // the partition had the first turn
-	total   int  // record bytes of the whole answer
+// partitionResponse is what a broker sent for one partition, with what was asked.
+type partitionResponse struct {
+	target     *fetchTarget
+	part       *kmsg.FetchResponseTopicPartition
+	broker     int32 // that sent it
+	version    int16
+	lease      *fetchbufLease
+	scanner    *pass.Scanner
+	probe      bool // the request was for this partition alone, and did not wait
+	first      bool // the partition had the first turn
+	totalBytes int  // record bytes of the whole answer
 }
 
-// outcome is what an answer means to the broker's loop.
-type outcome struct {
-	got     bool // bytes that took the partition further
-	served  bool // the partition had its turn
-	refresh bool // metadata may be out of date
+// fetchResult is what an answer means to the broker's loop.
+type fetchResult struct {
+	progressed bool // bytes that took the partition further
+	served     bool // the partition had its turn
+	refresh    bool // metadata may be out of date
 }
 
-// noteOmitted records, for Health, the partitions that a full response lacks.
-func (pl *plan) noteOmitted() {
-	for _, w := range pl.wanted {
-		if w.settled {
+// recordOmitted records, for Health, the partitions that a full response lacks.
+func (pl *fetchPlan) recordOmitted() {
+	for _, target := range pl.targets {
+		if target.handled {
 			continue
 		}
-		w.p.mu.Lock()
-		if w.p.gen == w.gen {
-			w.p.ails.fetch.failed(errLeftOut, time.Now())
+		target.p.mu.Lock()
+		if target.p.gen == target.gen {
+			target.p.failures.fetch.Fail(errPartitionOmitted, time.Now())
 		}
-		w.p.mu.Unlock()
+		target.p.mu.Unlock()
 	}
 }
 
-func bytesIn(resp *kmsg.FetchResponse) int {
+func recordBytes(resp *kmsg.FetchResponse) int {
 	n := 0
 	for i := range resp.Topics {
 		for j := range resp.Topics[i].Partitions {
@@ -58,142 +58,142 @@ func bytesIn(resp *kmsg.FetchResponse) int {
 	return n
 }
 
-// deliver gives every partition its part of the answer, and reports whether
+// handleResponse gives every partition its part of the answer, and reports whether
 // any got something.
-func (b *broker) deliver(pl *plan, resp *kmsg.FetchResponse, l *lease) (got bool) {
+func (f *fetcher) handleResponse(pl *fetchPlan, resp *kmsg.FetchResponse, l *fetchbufLease) (progressed bool) {
 	scanner, _ := scanners.Get().(*pass.Scanner)
 	defer scanners.Put(scanner)
 	index := pl.index(resp.Version)
 	served := make(map[*partition]bool)
-	total, refresh := bytesIn(resp), false
+	total, refresh := recordBytes(resp), false
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
 		for j := range t.Partitions {
-			k := key{partition: t.Partitions[j].Partition}
+			k := partitionKey{partition: t.Partitions[j].Partition}
 			if resp.Version >= 13 {
 				k.topicID = t.TopicID
 			} else {
 				k.topic = t.Topic
 			}
-			w := index[k]
-			if w == nil || w.settled {
+			target := index[k]
+			if target == nil || target.handled {
 				continue // not asked for, or answered twice: it changes nothing
 			}
-			w.settled = true
-			a := answer{
-				wanted: w, part: &t.Partitions[j], broker: b.id, version: resp.Version, lease: l, scanner: scanner,
-				alone: pl.alone, first: w == &pl.wanted[0], total: total,
+			target.handled = true
+			pr := partitionResponse{
+				target: target, part: &t.Partitions[j], broker: f.id, version: resp.Version, lease: l, scanner: scanner,
+				probe: pl.probe, first: target == &pl.targets[0], totalBytes: total,
 			}
-			o := b.c.accept(&a)
-			got = got || o.got
+			o := f.c.handlePartitionResponse(&pr)
+			progressed = progressed || o.progressed
 			refresh = refresh || o.refresh
 			if o.served {
-				served[w.p] = true
+				served[target.p] = true
 			}
 		}
 	}
-	b.rotate(served)
-	if pl.alone {
-		pl.wanted[0].unprobed()
+	f.rotate(served)
+	if pl.probe {
+		pl.targets[0].cancelProbeIfOmitted()
 	}
 	if refresh {
-		b.c.meta.refresh()
+		f.c.meta.refresh()
 	}
-	return got
+	return progressed
 }
 
-// accept takes a partition's part of an answer: in the order of the checks of
+// handlePartitionResponse takes a partition's part of an answer: in the order of the checks of
 // the Java client, a stale one is dropped, an error handled, and bytes scanned.
-func (c *Consumer) accept(a *answer) outcome {
-	p := a.wanted.p
-	var n notices
+func (c *Consumer) handlePartitionResponse(pr *partitionResponse) fetchResult {
+	p := pr.target.p
+	var ev pendingEvents
 	p.mu.Lock()
-	o := p.acceptLocked(a, c.knows, &n)
-	n.ready = p.deliverableLocked()
+	o := p.handleResponseLocked(pr, c.isKnownBroker, &ev)
+	ev.ready = p.deliverableLocked()
 	p.mu.Unlock()
-	c.tell(p, &n)
+	c.dispatch(p, &ev)
 	return o
 }
 
-func (p *partition) acceptLocked(a *answer, isKnownBroker func(int32) bool, n *notices) outcome {
-	if p.gen != a.wanted.gen {
-		return outcome{}
+func (p *partition) handleResponseLocked(pr *partitionResponse, isKnownBroker func(int32) bool, ev *pendingEvents) fetchResult {
+	if p.gen != pr.target.gen {
+		return fetchResult{}
 	}
-	if a.version < minFetchVersion {
-		err := &VersionError{Request: "Fetch", Got: a.version, Need: minFetchVersion}
-		p.failLocked(err, n)
-		return outcome{}
+	if pr.version < minFetchVersion {
+		err := &VersionError{Request: "Fetch", Got: pr.version, Need: minFetchVersion}
+		p.failLocked(err, ev)
+		return fetchResult{}
 	}
-	if err := kerr.ErrorForCode(a.part.ErrorCode); err != nil {
-		return p.errorLocked(a, err, n)
+	if err := kerr.ErrorForCode(pr.part.ErrorCode); err != nil {
+		return p.handleErrorLocked(pr, err, ev)
 	}
-	if p.divergingLocked(a, n) {
-		return outcome{served: true}
+	if p.handleDivergingEpochLocked(pr, ev) {
+		return fetchResult{served: true}
 	}
 	before := p.positionLocked().CaughtUp()
-	p.fetchSucceededLocked(a.version)
+	p.fetchSucceededLocked(pr.version)
 	seen := p.pos.UpdatedAt
-	n.stable = p.endsLocked(a.wanted.epoch, a.part.LogStartOffset, a.part.LastStableOffset, a.part.HighWatermark)
-	if a.wanted.followed {
+	ev.lsoChanged = p.updateEndOffsetsLocked(pr.target.epoch, pr.part.LogStartOffset, pr.part.LastStableOffset, pr.part.HighWatermark)
+	if pr.target.fromFollower {
 		p.pos.UpdatedAt = seen // a follower may be cut off and behind; the sampler asks the leader
 	}
 	// Who reads up to an end must hear that it is reached already.
-	n.moved = n.moved || !before && p.positionLocked().CaughtUp()
-	follows := p.preferLocked(a, isKnownBroker, n)
-	if len(a.part.RecordBatches) == 0 {
-		p.trouble.streak = 0
-		p.ails.fetch.ended()
-		if follows {
-			return outcome{got: true, served: true}
+	ev.moved = ev.moved || !before && p.positionLocked().CaughtUp()
+	redirected := p.adoptPreferredReplicaLocked(pr, isKnownBroker, ev)
+	if len(pr.part.RecordBatches) == 0 {
+		p.retry.attempts = 0
+		p.failures.fetch.Reset()
+		if redirected {
+			return fetchResult{progressed: true, served: true}
 		}
-		return outcome{served: p.emptyLocked(a, n)}
+		return fetchResult{served: p.handleEmptyLocked(pr, ev)}
 	}
-	return p.scanLocked(a, n)
+	return p.scanLocked(pr, ev)
 }
 
 // scanLocked judges the bytes of an answer and queues what is kept.
-func (p *partition) scanLocked(a *answer, n *notices) outcome {
-	res := a.scanner.Scan(p.passOptionsLocked(), a.part.RecordBatches, a.part.AbortedTransactions)
-	p.stats.addScan(res.Counts, len(a.part.RecordBatches))
-	n.aborted = batchInfos(res.Aborted)
-	n.anomalies = p.anomaliesOf(res.Anomalies)
-	p.stats.Anomalies += int64(len(n.anomalies))
-	if res.Err == nil && res.Next == p.fetchOffset && a.broker == p.follow.replica {
-		p.leaveLocked(p.noProgress(len(a.part.RecordBatches)), n)
-		return outcome{served: true}
+func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchResult {
+	res := pr.scanner.Scan(p.passOptionsLocked(), pr.part.RecordBatches, pr.part.AbortedTransactions)
+	p.stats.addScan(res.Counts, len(pr.part.RecordBatches))
+	ev.aborted = batchInfos(res.Aborted)
+	ev.anomalies = p.anomaliesOf(res.Anomalies)
+	p.stats.Anomalies += int64(len(ev.anomalies))
+	if res.Err == nil && res.Next == p.fetchOffset && pr.broker == p.readReplica.id {
+		p.fallBackToLeaderLocked(p.noProgressError(len(pr.part.RecordBatches)), ev)
+		return fetchResult{served: true}
 	}
 	if res.Err == nil && res.Next == p.fetchOffset {
-		p.noProgressLocked(len(a.part.RecordBatches), n)
-		return outcome{served: true}
+		p.handleNoProgressLocked(len(pr.part.RecordBatches), ev)
+		return fetchResult{served: true}
 	}
-	q := &piece{
-		kept: res.Kept, end: res.Next, endEpoch: res.NextEpoch, lease: a.lease, bytes: len(a.part.RecordBatches),
-		broker:        a.broker,
-		highWatermark: a.part.HighWatermark, lastStableOffset: a.part.LastStableOffset, logStartOffset: a.part.LogStartOffset,
+	cf := &fetchbufCompletedFetch{
+		Batches: res.Kept, End: res.Next, EndEpoch: res.NextEpoch, Lease: pr.lease, Bytes: len(pr.part.RecordBatches),
+		Broker:        pr.broker,
+		HighWatermark: pr.part.HighWatermark, LastStableOffset: pr.part.LastStableOffset, LogStartOffset: pr.part.LogStartOffset,
 	}
-	a.lease.retain()
+	pr.lease.Retain()
 	progressed := res.Next > p.fetchOffset
-	worst := firstHarmful(res.Anomalies, a.scanner)
+	harmful := firstHarmful(res.Anomalies, pr.scanner)
 	if progressed {
 		p.fetchOffset, p.fetchEpoch = res.Next, res.NextEpoch
 	}
-	p.quiet, p.probe, p.pos.readTo = 0, probing{}, 0
-	p.follow.fed = time.Now()
+	p.emptyResponses, p.probe, p.pos.readTo = 0, tailProbe{}, 0
+	p.readReplica.lastDataAt = time.Now()
 	switch {
-	case p.cfg.anomalyPolicy == AnomalyFail && worst >= 0:
-		p.failAtAnomalyLocked(q, a.scanner.OffsetOf(res.Anomalies[worst]), n.anomalies[worst])
-	case res.Err != nil && a.broker == p.follow.replica:
-		p.leaveLocked(p.batchError(res.Err), n) // the leader may have the batch whole
+	case p.cfg.anomalyPolicy == AnomalyFail && harmful >= 0:
+		p.failAtAnomalyLocked(cf, pr.scanner.OffsetOf(res.Anomalies[harmful]), ev.anomalies[harmful])
+	case res.Err != nil && pr.broker == p.readReplica.id:
+		p.fallBackToLeaderLocked(p.batchError(res.Err), ev) // the leader may have the batch whole
 	case res.Err != nil:
-		q.err = p.batchError(res.Err)
-		p.ails.fetch.failed(q.err, time.Now())
-		p.parkHereLocked()
+		cf.Err = p.batchError(res.Err)
+		p.failures.fetch.Fail(cf.Err, time.Now())
+		p.backOffAtOffsetLocked()
 	default:
-		p.trouble.streak = 0
-		p.ails.fetch.ended()
+		p.retry.attempts = 0
+		p.failures.fetch.Reset()
 	}
-	n.moved = p.appendLocked(q) || n.moved
-	return outcome{got: progressed, served: true}
+	ev.moved = p.appendLocked(cf) || ev.moved
+	return fetchResult{progressed: progressed, served: true}
 }
 
 // firstHarmful returns the index of the anomaly that shows first in the log, -1
@@ -209,16 +209,16 @@ func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
 }
 
 // failAtAnomalyLocked keeps what lies in front of the anomaly and stops there.
-func (p *partition) failAtAnomalyLocked(q *piece, at int64, an Anomaly) {
-	for i, k := range q.kept {
+func (p *partition) failAtAnomalyLocked(cf *fetchbufCompletedFetch, at int64, an Anomaly) {
+	for i, k := range cf.Batches {
 		if k.Batch.BaseOffset() >= at {
-			q.kept = q.kept[:i]
+			cf.Batches = cf.Batches[:i]
 			break
 		}
 	}
-	q.end = min(q.end, at)
-	q.err = &AnomalyError{Anomaly: an}
-	p.stopLocked(q.err)
+	cf.End = min(cf.End, at)
+	cf.Err = &AnomalyError{Anomaly: an}
+	p.stopWithErrorLocked(cf.Err)
 }
 
 func (p *partition) anomaliesOf(found []pass.Anomaly) []Anomaly {
@@ -252,126 +252,126 @@ func batchInfos(batches []pass.Batch) []BatchInfo {
 	return infos
 }
 
-// trouble paces a partition that fails.
-type trouble struct {
-	streak  int   // retried errors in a row
-	unknown int   // UNKNOWN_TOPIC_ID in a row
-	at      int64 // where reading does not go on, and
-	repeats int   // how often it did not
-	told    once  // what was logged
+// retryState paces a partition that fails.
+type retryState struct {
+	attempts        int               // retried errors in a row
+	unknownTopicIDs int               // UNKNOWN_TOPIC_ID in a row
+	stuckOffset     int64             // where reading does not go on, and
+	stuckCount      int               // how often it did not
+	logLimiter      backoffLogLimiter // what was logged
 }
 
-// parkHereLocked asks again at an offset where reading does not go on, ever more
+// backOffAtOffsetLocked asks again at an offset where reading does not go on, ever more
 // seldom: another replica or a repaired disk may have a damaged batch whole, and
 // nobody may skip it.
-func (p *partition) parkHereLocked() {
-	if p.trouble.at != p.fetchOffset {
-		p.trouble.at, p.trouble.repeats = p.fetchOffset, 0
+func (p *partition) backOffAtOffsetLocked() {
+	if p.retry.stuckOffset != p.fetchOffset {
+		p.retry.stuckOffset, p.retry.stuckCount = p.fetchOffset, 0
 	}
-	p.trouble.repeats++
-	p.parkLocked(backoff(p.trouble.repeats, 250*time.Millisecond, 5*time.Second))
+	p.retry.stuckCount++
+	p.backOffLocked(backoffExponential(p.retry.stuckCount, 250*time.Millisecond, 5*time.Second))
 }
 
 // failLocked hands out an error that is not going to be retried in silence;
 // the partition is asked for again all the same, ever more seldom.
-func (p *partition) failLocked(err error, n *notices) {
-	p.ails.fetch.failed(err, time.Now())
-	p.parkHereLocked()
-	p.handOutLocked(err, n)
+func (p *partition) failLocked(err error, ev *pendingEvents) {
+	p.failures.fetch.Fail(err, time.Now())
+	p.backOffAtOffsetLocked()
+	p.queueErrorLocked(err, ev)
 }
 
-// handOutLocked queues an error for the next poll.
-func (p *partition) handOutLocked(err error, n *notices) {
-	n.moved = p.appendLocked(&piece{
-		end: -1, endEpoch: -1, err: err, // an error moves no position; where to start may not even be known
-		highWatermark: p.pos.HighWatermark, lastStableOffset: p.pos.LastStableOffset, logStartOffset: p.pos.LogStartOffset,
-	}) || n.moved
+// queueErrorLocked queues an error for the next poll.
+func (p *partition) queueErrorLocked(err error, ev *pendingEvents) {
+	ev.moved = p.appendLocked(&fetchbufCompletedFetch{
+		End: -1, EndEpoch: -1, Err: err, // an error moves no position; where to start may not even be known
+		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,
+	}) || ev.moved
 }
 
-// noProgressPatience is how many answers in a row may bring nothing usable
+// noProgressThreshold is how many answers in a row may bring nothing usable
 // before a poll is told.
-const noProgressPatience = 3
+const noProgressThreshold = 3
 
-// noProgressLocked handles bytes without a complete batch at or above the
+// handleNoProgressLocked handles bytes without a complete batch at or above the
 // fetch offset.
-func (p *partition) noProgressLocked(size int, n *notices) {
-	err := p.noProgress(size)
-	p.ails.fetch.failed(err, time.Now())
-	p.parkHereLocked()
-	if p.trouble.repeats >= noProgressPatience {
-		p.handOutLocked(err, n)
-	} else if p.trouble.told.fresh(err, time.Now()) {
-		n.err = err
+func (p *partition) handleNoProgressLocked(size int, ev *pendingEvents) {
+	err := p.noProgressError(size)
+	p.failures.fetch.Fail(err, time.Now())
+	p.backOffAtOffsetLocked()
+	if p.retry.stuckCount >= noProgressThreshold {
+		p.queueErrorLocked(err, ev)
+	} else if p.retry.logLimiter.Allow(err, time.Now()) {
+		ev.err = err
 	}
 }
 
-func (p *partition) noProgress(size int) *NoProgressError {
+func (p *partition) noProgressError(size int) *NoProgressError {
 	return &NoProgressError{Topic: p.topic, Partition: p.id, Offset: p.fetchOffset, Bytes: size}
 }
 
-// unknownTopicPatience is how many UNKNOWN_TOPIC_ID in a row are retried before
+// maxUnknownTopicRetries is how many UNKNOWN_TOPIC_ID in a row are retried before
 // they are handed out: a new topic answers so for a moment, a deleted one for
 // ever. kgo's number.
-const unknownTopicPatience = 5
+const maxUnknownTopicRetries = 5
 
-// errorLocked handles a partition's error code. None of them moves the position
+// handleErrorLocked handles a partition's error code. None of them moves the position
 // by itself.
-func (p *partition) errorLocked(a *answer, err error, n *notices) outcome {
-	if a.broker == p.follow.replica {
-		return p.followerErrorLocked(a, err, n)
+func (p *partition) handleErrorLocked(pr *partitionResponse, err error, ev *pendingEvents) fetchResult {
+	if pr.broker == p.readReplica.id {
+		return p.handleFollowerErrorLocked(pr, err, ev)
 	}
-	p.idRejected = is(err, kerr.UnknownTopicID, kerr.InconsistentTopicID, kerr.UnknownTopicOrPartition)
-	o := outcome{served: true, refresh: true}
+	p.idRejected = hasErrorCode(err, kerr.UnknownTopicID, kerr.InconsistentTopicID, kerr.UnknownTopicOrPartition)
+	o := fetchResult{served: true, refresh: true}
 	switch {
 	case errors.Is(err, kerr.OffsetOutOfRange):
-		p.outOfRangeLocked()
-		n.awaits = true
-		return outcome{served: true}
-	case p.followHintLocked(a):
-		n.newLeader = true
-		return outcome{served: true}
+		p.handleOutOfRangeLocked()
+		ev.wakeResetter = true
+		return fetchResult{served: true}
+	case p.applyLeaderHintLocked(pr):
+		ev.reroute = true
+		return fetchResult{served: true}
 	case errors.Is(err, kerr.UnknownLeaderEpoch):
 		o.refresh = false // the broker is behind, not we
 	case errors.Is(err, kerr.UnknownTopicID):
-		if p.trouble.unknown++; p.trouble.unknown > unknownTopicPatience {
-			p.failLocked(p.wrap(err), n)
+		if p.retry.unknownTopicIDs++; p.retry.unknownTopicIDs > maxUnknownTopicRetries {
+			p.failLocked(p.wrapFetchError(err), ev)
 			return o
 		}
 	case !kerr.IsRetriable(err), errors.Is(err, kerr.CorruptMessage):
 		// A broker that cannot read its own log says CORRUPT_MESSAGE. To
 		// retry that in silence would be a stall without a reason.
-		p.failLocked(p.wrap(err), n)
+		p.failLocked(p.wrapFetchError(err), ev)
 		return o
 	}
-	p.retryLocked(err, n)
+	p.retryLocked(err, ev)
 	if p.cfg.keepRetryable && !errors.Is(err, kerr.FencedLeaderEpoch) {
-		p.handOutLocked(err, n)
+		p.queueErrorLocked(err, ev)
 	}
 	return o
 }
 
 // retryLocked asks again after a pause. The first pause is short: most often a
 // leader has moved, and a new leader ends it anyway.
-func (p *partition) retryLocked(err error, n *notices) {
-	p.trouble.streak++
-	p.ails.fetch.failed(err, time.Now())
-	p.parkLocked(backoff(p.trouble.streak, 50*time.Millisecond, 2*time.Second))
-	if p.trouble.told.fresh(err, time.Now()) {
-		n.err = err
+func (p *partition) retryLocked(err error, ev *pendingEvents) {
+	p.retry.attempts++
+	p.failures.fetch.Fail(err, time.Now())
+	p.backOffLocked(backoffExponential(p.retry.attempts, 50*time.Millisecond, 2*time.Second))
+	if p.retry.logLimiter.Allow(err, time.Now()) {
+		ev.err = err
 	}
 }
 
-// followHintLocked adopts the leader that the answer names (KIP-951), if it is
+// applyLeaderHintLocked adopts the leader that the answer names (KIP-951), if it is
 // newer than the one known.
-func (p *partition) followHintLocked(a *answer) bool {
-	hint := a.part.CurrentLeader
-	if a.version < 12 || hint.LeaderID < 0 || hint.LeaderEpoch <= p.leaderEpoch || hint.LeaderID == p.leader {
+func (p *partition) applyLeaderHintLocked(pr *partitionResponse) bool {
+	hint := pr.part.CurrentLeader
+	if pr.version < 12 || hint.LeaderID < 0 || hint.LeaderEpoch <= p.leaderEpoch || hint.LeaderID == p.leader {
 		return false
 	}
 	return p.setLeaderLocked(hint.LeaderID, hint.LeaderEpoch)
 }
 
-func (p *partition) wrap(err error) error {
+func (p *partition) wrapFetchError(err error) error {
 	return fmt.Errorf("topic %s partition %d: fetch at offset %d: %w", p.topic, p.id, p.fetchOffset, err)
 }
 

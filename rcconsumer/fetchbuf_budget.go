@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// budget admits Fetch requests within BufferBytes and kgo.MaxConcurrentFetches.
+// fetchbufBudget admits Fetch requests within BufferBytes and kgo.MaxConcurrentFetches.
 // A request reserves bytes and a slot before it is sent, and its response keeps
 // both until the last record of it is returned or dropped. Fetchers are admitted
 // in FIFO order, so a broker with large responses cannot starve.
 //
 // No other lock is taken under mu.
-type budget struct {
+type fetchbufBudget struct {
 	limit    int64 // bytes
 	slots    int   // requests in flight plus buffered responses
 	onDemand bool  // MaxConcurrentFetches(0): fetch only for a poll that found nothing
@@ -33,20 +33,20 @@ type budget struct {
 	emptyPoll    bool // a poll that does not wait has found nothing since the last response
 }
 
-// newBudget returns a budget. maxConcurrent is the value of kgo.MaxConcurrentFetches.
-func newBudget(limit int64, maxConcurrent int) *budget {
-	b := &budget{limit: limit, slots: max(1, maxConcurrent), onDemand: maxConcurrent == 0}
+// fetchbufNewBudget returns a budget. maxConcurrent is the value of kgo.MaxConcurrentFetches.
+func fetchbufNewBudget(limit int64, maxConcurrent int) *fetchbufBudget {
+	b := &fetchbufBudget{limit: limit, slots: max(1, maxConcurrent), onDemand: maxConcurrent == 0}
 	if maxConcurrent < 0 {
 		b.slots = math.MaxInt
 	}
 	return b
 }
 
-// reserve admits a request for up to want bytes, or queues the fetcher and returns
+// Reserve admits a request for up to want bytes, or queues the fetcher and returns
 // nil. expected is the size of the response if it is likely to exceed the request,
 // otherwise 0. needsRoom reports that a poll has found nothing and that only
 // buffered data is in the way.
-func (b *budget) reserve(wake chan<- struct{}, want, expected int64) (l *lease, needsRoom bool) {
+func (b *fetchbufBudget) Reserve(wake chan<- struct{}, want, expected int64) (l *fetchbufLease, needsRoom bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !slices.Contains(b.waiters, wake) {
@@ -60,64 +60,64 @@ func (b *budget) reserve(wake chan<- struct{}, want, expected int64) (l *lease, 
 		return nil, false
 	case b.inFlight+b.responses >= b.slots:
 		return nil, demand && b.inFlight == 0
-	case b.held > 0 && free < max(expected, min(want, b.least())):
+	case b.held > 0 && free < max(expected, min(want, b.minReservation())):
 		// Reservations alone block nobody: an idle fetcher always has one.
 		return nil, demand
-	case large && time.Since(b.largeSent) < aside:
+	case large && time.Since(b.largeSent) < maxStall:
 		return nil, false // one at a time, unless that broker is slow
 	}
 	if large {
 		b.largeSent = time.Now()
 	}
-	l = &lease{budget: b, large: large, bytes: max(1, min(want, free), expected)}
+	l = &fetchbufLease{budget: b, large: large, bytes: max(1, min(want, free), expected)}
 	b.reserved += l.bytes
 	b.inFlight++
 	b.withdrawLocked(wake)
 	return l, false
 }
 
-// least is the smallest reservation, unless less is wanted. It keeps a full
+// minReservation is the smallest reservation, unless less is wanted. It keeps a full
 // buffer from degrading into fetches of single batches.
-func (b *budget) least() int64 { return max(1, b.limit/8) }
+func (b *fetchbufBudget) minReservation() int64 { return max(1, b.limit/8) }
 
-// withdraw takes a fetcher out of the queue.
-func (b *budget) withdraw(wake chan<- struct{}) {
+// Withdraw takes a fetcher out of the queue.
+func (b *fetchbufBudget) Withdraw(wake chan<- struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.withdrawLocked(wake)
 }
 
-func (b *budget) withdrawLocked(wake chan<- struct{}) {
+func (b *fetchbufBudget) withdrawLocked(wake chan<- struct{}) {
 	if i := slices.Index(b.waiters, wake); i >= 0 {
 		b.waiters = slices.Delete(b.waiters, i, i+1)
 		b.wakeLocked()
 	}
 }
 
-func (b *budget) wakeLocked() {
+func (b *fetchbufBudget) wakeLocked() {
 	if len(b.waiters) > 0 {
-		signal(b.waiters[0])
+		notifySignal(b.waiters[0])
 	}
 }
 
-// addWaitingPolls counts polls that start (1) or stop (-1) waiting for records.
-func (b *budget) addWaitingPolls(n int) {
+// AddWaitingPolls counts polls that start (1) or stop (-1) waiting for records.
+func (b *fetchbufBudget) AddWaitingPolls(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.waitingPolls += n
 	b.wakeLocked()
 }
 
-// noteEmptyPoll allows one request for a poll that found nothing and does not wait.
-func (b *budget) noteEmptyPoll() {
+// RecordEmptyPoll allows one request for a poll that found nothing and does not wait.
+func (b *fetchbufBudget) RecordEmptyPoll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.emptyPoll = true
 	b.wakeLocked()
 }
 
-// addDecoded counts the bytes of a decoded batch, or frees them if n is negative.
-func (b *budget) addDecoded(n int64) {
+// AddDecoded counts the bytes of a decoded batch, or frees them if n is negative.
+func (b *fetchbufBudget) AddDecoded(n int64) {
 	if n == 0 {
 		return
 	}
@@ -131,54 +131,54 @@ func (b *budget) addDecoded(n int64) {
 }
 
 // exceedsLocked reports whether n more bytes would exceed the limit by over 10 %.
-func (b *budget) exceedsLocked(n int64) bool { return b.held+n-b.limit > b.limit/10 }
+func (b *fetchbufBudget) exceedsLocked(n int64) bool { return b.held+n-b.limit > b.limit/10 }
 
-// tooMuchDecoded reports whether decoded batches must go before another is decoded.
-func (b *budget) tooMuchDecoded() bool {
+// TooMuchDecoded reports whether decoded batches must go before another is decoded.
+func (b *fetchbufBudget) TooMuchDecoded() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.decoded > 0 && b.exceedsLocked(0)
 }
 
-// full reports whether there is no room to fetch more.
-func (b *budget) full() bool {
+// Full reports whether there is no room to fetch more.
+func (b *fetchbufBudget) Full() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.responses >= b.slots || b.held > 0 && b.limit-b.held < b.least()
+	return b.responses >= b.slots || b.held > 0 && b.limit-b.held < b.minReservation()
 }
 
 // Slots returns the limit on requests in flight plus buffered responses.
-func (b *budget) Slots() int { return b.slots }
+func (b *fetchbufBudget) Slots() int { return b.slots }
 
-// holds returns the buffered bytes.
-func (b *budget) holds() int64 {
+// Buffered returns the buffered bytes.
+func (b *fetchbufBudget) Buffered() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.held
 }
 
-// lease is one Fetch's share of the budget. It starts as a reservation, which
+// fetchbufLease is one Fetch's share of the budget. It starts as a reservation, which
 // ends with cancel or fill. A response is a single allocation, so all of it
 // stays counted until its last reference is dropped.
-type lease struct {
-	budget  *budget
-	bytes   int64
-	large   bool
-	release func() // called when the last reference is dropped; may be nil
-	refs    atomic.Int32
+type fetchbufLease struct {
+	budget    *fetchbufBudget
+	bytes     int64
+	large     bool
+	OnRelease func() // called when the last reference is dropped; may be nil
+	refs      atomic.Int32
 }
 
 // Bytes returns the size of the reservation, or of the response after Fill.
-func (l *lease) Bytes() int64 { return l.bytes }
+func (l *fetchbufLease) Bytes() int64 { return l.bytes }
 
-// cancel returns an unused reservation.
-func (l *lease) cancel() {
+// Cancel returns an unused reservation.
+func (l *fetchbufLease) Cancel() {
 	l.budget.mu.Lock()
 	defer l.budget.mu.Unlock()
 	l.unreserveLocked()
 }
 
-func (l *lease) unreserveLocked() {
+func (l *fetchbufLease) unreserveLocked() {
 	b := l.budget
 	b.reserved -= l.bytes
 	b.inFlight--
@@ -188,31 +188,31 @@ func (l *lease) unreserveLocked() {
 	b.wakeLocked()
 }
 
-// fill turns the reservation into a response of size bytes, with one reference
+// Fill turns the reservation into a response of size bytes, with one reference
 // for the caller. A broker returns a whole batch however little was requested;
 // unless force is set, fill refuses such a response if it does not fit.
-func (l *lease) fill(size int64, force bool) bool {
+func (l *fetchbufLease) Fill(size int64, force bool) bool {
 	b := l.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	l.unreserveLocked()
-	if !force && oversized(size, l.bytes) && b.held > 0 && b.exceedsLocked(size) {
+	if !force && fetchbufOversized(size, l.bytes) && b.held > 0 && b.exceedsLocked(size) {
 		return false
 	}
 	l.bytes = size
-	l.retain()
+	l.Retain()
 	b.held += size
 	b.responses++
 	b.emptyPoll = false
 	return true
 }
 
-// oversized reports whether a response exceeds its request by more than framing.
-func oversized(size, requested int64) bool { return size-requested > requested/10 }
+// fetchbufOversized reports whether a response exceeds its request by more than framing.
+func fetchbufOversized(size, requested int64) bool { return size-requested > requested/10 }
 
-func (l *lease) retain() { l.refs.Add(1) }
+func (l *fetchbufLease) Retain() { l.refs.Add(1) }
 
-func (l *lease) drop() {
+func (l *fetchbufLease) Release() {
 	if l.refs.Add(-1) > 0 {
 		return
 	}
@@ -222,7 +222,7 @@ func (l *lease) drop() {
 	b.responses--
 	b.wakeLocked()
 	b.mu.Unlock()
-	if l.release != nil {
-		l.release()
+	if l.OnRelease != nil {
+		l.OnRelease()
 	}
 }

@@ -9,90 +9,90 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// place puts a partition with the broker that is to be asked for it, which
+// route puts a partition with the broker that is to be asked for it, which
 // starts to fetch it, and takes it away from all others.
-func (c *Consumer) place(p *partition) {
+func (c *Consumer) route(p *partition) {
 	p.mu.Lock()
 	source := p.sourceLocked()
-	if p.gone { // released meanwhile
+	if p.closed { // released meanwhile
 		source = noLeader
 	}
-	awaits := p.phase == awaiting || p.mustValidateLocked()
+	needsResetter := p.state == stateAwaitReset || p.mustValidateLocked()
 	c.mu.Lock()
 	// Under both locks: whoever changes the source places the partition after
 	// that, and no broker ends between here and add.
-	for id, b := range c.brokers {
+	for id, f := range c.fetchers {
 		if id != source {
-			b.remove(p)
+			f.remove(p)
 		}
 	}
-	b := c.brokers[source]
-	if b == nil && source != noLeader && !c.closed {
-		b = c.startBrokerLocked(source)
+	f := c.fetchers[source]
+	if f == nil && source != noLeader && !c.closed {
+		f = c.startFetcherLocked(source)
 	}
-	if b != nil {
-		b.add(p)
+	if f != nil {
+		f.add(p)
 	}
 	c.mu.Unlock()
 	p.mu.Unlock()
 	c.fetchNow(p)
-	if awaits {
-		c.resets.poke()
+	if needsResetter {
+		c.resetter.wakeup()
 	}
 }
 
-// startBrokerLocked begins to fetch from a broker.
-func (c *Consumer) startBrokerLocked(id int32) *broker {
-	b := newBroker(c, id)
+// startFetcherLocked begins to fetch from a broker.
+func (c *Consumer) startFetcherLocked(id int32) *fetcher {
+	f := newFetcher(c, id)
 	ctx, cancel := context.WithCancel(c.ctx)
-	b.stop = cancel
-	b.longPolls.interrupt() // more partitions are about to follow
-	c.brokers[id] = b
+	f.stop = cancel
+	f.longPolls.interrupt() // more partitions are about to follow
+	c.fetchers[id] = f
 	c.spawn(func(context.Context) {
 		defer cancel()
-		b.run(ctx)
+		f.run(ctx)
 	})
-	return b
+	return f
 }
 
-// learnBrokers takes over which brokers the cluster has. Partitions that are
+// updateBrokers takes over which brokers the cluster has. Partitions that are
 // read from a follower that is gone go back to their leaders.
-func (c *Consumer) learnBrokers(brokers []kmsg.MetadataResponseBroker) {
+func (c *Consumer) updateBrokers(brokers []kmsg.MetadataResponseBroker) {
 	if len(brokers) == 0 {
 		return // a broker that has just started knows nobody
 	}
 	known := make(map[int32]bool, len(brokers))
 	info := make(map[int32]kgo.BrokerMetadata, len(brokers))
-	for _, b := range brokers {
-		known[b.NodeID] = true
-		info[b.NodeID] = kgo.BrokerMetadata{NodeID: b.NodeID, Host: b.Host, Port: b.Port, Rack: b.Rack}
+	for _, f := range brokers {
+		known[f.NodeID] = true
+		info[f.NodeID] = kgo.BrokerMetadata{NodeID: f.NodeID, Host: f.Host, Port: f.Port, Rack: f.Rack}
 	}
 	c.mu.Lock()
-	c.known, c.brokerInfo = known, info
+	c.knownBrokers, c.brokerInfo = known, info
 	c.mu.Unlock()
 	for _, p := range c.allPartitions() {
-		c.leaveUnknown(p, known)
+		c.dropRemovedFollower(p, known)
 	}
 }
 
-// endIdleLoops ends the loops of brokers that are gone and that no partition
+// stopUnusedFetchers ends the loops of brokers that are gone and that no partition
 // needs; one that comes back gets a new loop.
-func (c *Consumer) endIdleLoops() {
+func (c *Consumer) stopUnusedFetchers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id, b := range c.brokers {
-		if len(c.known) > 0 && !c.known[id] && !b.serves() {
-			delete(c.brokers, id)
-			b.stop() // a Fetch in flight is for partitions that have moved on
+	for id, f := range c.fetchers {
+		if len(c.knownBrokers) > 0 && !c.knownBrokers[id] && !f.hasPartitions() {
+			delete(c.fetchers, id)
+			f.stop() // a Fetch in flight is for partitions that have moved on
 		}
 	}
 }
 
-// knows reports whether the newest metadata names the broker.
-func (c *Consumer) knows(id int32) bool {
+// isKnownBroker reports whether the newest metadata names the broker.
+func (c *Consumer) isKnownBroker(id int32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.known[id]
+	return c.knownBrokers[id]
 }
 
 // brokerMetadata describes a broker; only by its ID if it has left the cluster.
@@ -104,57 +104,57 @@ func (c *Consumer) brokerMetadata(id int32) kgo.BrokerMetadata {
 	return meta
 }
 
-func (c *Consumer) broker(id int32) *broker {
+func (c *Consumer) fetcher(id int32) *fetcher {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.brokers[id]
+	return c.fetchers[id]
 }
 
-// busy is how many brokers are asked for a partition.
-func (c *Consumer) busy() (n int) {
+// activeFetchers is how many brokers are asked for a partition.
+func (c *Consumer) activeFetchers() (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, b := range c.brokers {
-		if b.serves() {
+	for _, f := range c.fetchers {
+		if f.hasPartitions() {
 			n++
 		}
 	}
 	return n
 }
 
-// madeRoom wakes the fetchers that may have waited for a poll to finish one of the
+// bufferFreed wakes the fetchers that may have waited for a poll to finish one of the
 // partition's responses. With paused partitions that is any of them: see evict.go.
-func (c *Consumer) madeRoom(p *partition) {
-	if !c.pauses.none() {
-		c.pokeBrokers()
+func (c *Consumer) bufferFreed(p *partition) {
+	if !c.pauses.Empty() {
+		c.wakeFetchers()
 		return
 	}
 	p.mu.Lock()
 	source := p.sourceLocked()
 	p.mu.Unlock()
-	if b := c.broker(source); b != nil {
-		b.poke()
+	if f := c.fetcher(source); f != nil {
+		f.wakeup()
 	}
 }
 
-func (c *Consumer) pokeBrokers() {
+func (c *Consumer) wakeFetchers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, b := range c.brokers {
-		b.poke()
+	for _, f := range c.fetchers {
+		f.wakeup()
 	}
 }
 
-// takeFromBrokers ends that any broker is asked for a partition.
-func (c *Consumer) takeFromBrokers(p *partition) {
+// removeFromFetchers ends that any broker is asked for a partition.
+func (c *Consumer) removeFromFetchers(p *partition) {
 	c.mu.Lock()
-	brokers := make([]*broker, 0, len(c.brokers))
-	for _, b := range c.brokers {
-		brokers = append(brokers, b)
+	fetchers := make([]*fetcher, 0, len(c.fetchers))
+	for _, f := range c.fetchers {
+		fetchers = append(fetchers, f)
 	}
 	c.mu.Unlock()
-	for _, b := range brokers {
-		b.remove(p)
+	for _, f := range fetchers {
+		f.remove(p)
 	}
 }
 
@@ -235,21 +235,21 @@ func (i *interrupter) end() {
 func (c *Consumer) fetchNow(p *partition) {
 	p.mu.Lock()
 	source := p.sourceLocked()
-	missing := (!p.planned || p.plannedGen != p.gen) && p.fetchableLocked() && !p.parked.After(time.Now())
+	missing := (!p.planned || p.plannedGen != p.gen) && p.fetchableLocked() && !p.backoffUntil.After(time.Now())
 	p.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b := c.brokers[source]
-	if b == nil {
+	f := c.fetchers[source]
+	if f == nil {
 		return
 	}
 	if missing {
-		b.longPolls.interrupt()
+		f.longPolls.interrupt()
 	}
-	if missing && c.budget.Slots() < len(c.brokers) { // any broker's long poll may hold the slot
-		for _, other := range c.brokers {
+	if missing && c.budget.Slots() < len(c.fetchers) { // any broker's long poll may hold the slot
+		for _, other := range c.fetchers {
 			other.longPolls.shorten()
 		}
 	}
-	b.poke()
+	f.wakeup()
 }

@@ -9,70 +9,70 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// sessionFrom is from how many partitions on a broker is asked within a fetch
+// minPartitions is from how many partitions on a broker is asked within a fetch
 // session (KIP-227). A request and its answer have some 70 bytes for each
 // partition, twice a second when idle; a session leaves out what has not
 // changed. For fewer partitions that saves nothing worth a place among the
 // broker's sessions, of which it keeps 1000 for all its clients.
-const sessionFrom = 100
+const minPartitions = 100
 
-// sessionRefused is how long no session is asked for after a broker gave none.
-const sessionRefused = time.Minute
+// retryAfterRefusal is how long no session is asked for after a broker gave none.
+const retryAfterRefusal = time.Minute
 
-// session is what one broker remembers of our requests. The zero value is a
+// fetchsessionSession is what one broker remembers of our requests. The zero value is a
 // session that has not begun. It holds no truth of its own: every request is
 // written in full from the partitions' state, and the session takes out of it
 // what the broker has already.
-type session struct {
-	id     int32 // 0: the broker has none, as far as known
-	epoch  int32 // of the next request; 0 begins a session, and ends the one with id
-	sent   map[place]lastAsk
-	fresh  map[place]lastAsk // what sent is after the request in flight
-	full   bool              // the request in flight begins the session
-	losses int               // sessions lost in a row
-	off    time.Time         // until then none is asked for
+type fetchsessionSession struct {
+	id            int32 // 0: the broker has none, as far as known
+	epoch         int32 // of the next request; 0 begins a session, and ends the one with id
+	sent          map[partitionID]fetchParams
+	pending       map[partitionID]fetchParams // what sent is after the request in flight
+	full          bool                        // the request in flight begins the session
+	losses        int                         // sessions lost in a row
+	disabledUntil time.Time                   // until then none is asked for
 }
 
-// place is a partition as a session names it.
-type place struct {
+// partitionID is a partition as a session names it.
+type partitionID struct {
 	topicID   [16]byte
 	partition int32
 }
 
-// lastAsk is what the broker was last told of a partition.
-type lastAsk struct {
+// fetchParams is what the broker was last told of a partition.
+type fetchParams struct {
 	topic           string
 	offset          int64
 	epoch, maxBytes int32
 }
 
 // ID returns the session ID, or 0 if the broker holds no session.
-func (s *session) ID() int32 { return s.id }
+func (s *fetchsessionSession) ID() int32 { return s.id }
 
 // IsFull reports whether the last prepared request was a full fetch.
-func (s *session) IsFull() bool { return s.full }
+func (s *fetchsessionSession) IsFull() bool { return s.full }
 
-// wants reports whether n partitions are asked for within the session. One that
+// ShouldUse reports whether n partitions are asked for within the session. One that
 // has begun goes on with fewer.
-func (s *session) wants(n int, now time.Time) bool {
-	return s.epoch > 0 || n >= sessionFrom && !s.off.After(now)
+func (s *fetchsessionSession) ShouldUse(n int, now time.Time) bool {
+	return s.epoch > 0 || n >= minPartitions && !s.disabledUntil.After(now)
 }
 
-// prepare makes a full request one of the session.
-func (s *session) prepare(req *kmsg.FetchRequest) {
-	s.fresh = make(map[place]lastAsk)
+// Prepare makes a full request one of the session.
+func (s *fetchsessionSession) Prepare(req *kmsg.FetchRequest) {
+	s.pending = make(map[partitionID]fetchParams)
 	req.SessionID, req.SessionEpoch = s.id, s.epoch
 	s.full = s.epoch == 0
 	topics := req.Topics[:0]
 	for _, t := range req.Topics {
 		changed := t.Partitions[:0]
 		for _, p := range t.Partitions {
-			at := place{t.TopicID, p.Partition}
-			now := lastAsk{t.Topic, p.FetchOffset, p.CurrentLeaderEpoch, p.PartitionMaxBytes}
-			if before, ok := s.sent[at]; s.full || !ok || before != now {
+			id := partitionID{t.TopicID, p.Partition}
+			params := fetchParams{t.Topic, p.FetchOffset, p.CurrentLeaderEpoch, p.PartitionMaxBytes}
+			if prev, ok := s.sent[id]; s.full || !ok || prev != params {
 				changed = append(changed, p)
 			}
-			s.fresh[at] = now
+			s.pending[id] = params
 		}
 		if t.Partitions = changed; len(changed) > 0 {
 			topics = append(topics, t)
@@ -85,42 +85,42 @@ func (s *session) prepare(req *kmsg.FetchRequest) {
 }
 
 // forgotten are the partitions that the broker has and that are not asked for.
-func (s *session) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
+func (s *fetchsessionSession) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
 	index := make(map[[16]byte]int)
-	for at, was := range s.sent {
-		if _, ok := s.fresh[at]; ok {
+	for id, params := range s.sent {
+		if _, ok := s.pending[id]; ok {
 			continue
 		}
-		i, ok := index[at.topicID]
+		i, ok := index[id.topicID]
 		if !ok {
 			i = len(topics)
-			index[at.topicID] = i
+			index[id.topicID] = i
 			t := kmsg.NewFetchRequestForgottenTopic()
-			t.Topic, t.TopicID = was.topic, at.topicID
+			t.Topic, t.TopicID = params.topic, id.topicID
 			topics = append(topics, t)
 		}
-		topics[i].Partitions = append(topics[i].Partitions, at.partition)
+		topics[i].Partitions = append(topics[i].Partitions, id.partition)
 	}
 	return topics
 }
 
-// answered goes on after an answer without an error of the whole.
-func (s *session) answered(resp *kmsg.FetchResponse, now time.Time) {
+// HandleResponse goes on after an answer without an error of the whole.
+func (s *fetchsessionSession) HandleResponse(resp *kmsg.FetchResponse, now time.Time) {
 	s.losses = 0
 	if resp.SessionID == 0 { // the broker has no place for one
-		*s = session{off: now.Add(sessionRefused)}
+		*s = fetchsessionSession{disabledUntil: now.Add(retryAfterRefusal)}
 		return
 	}
-	s.id, s.sent = resp.SessionID, s.fresh
+	s.id, s.sent = resp.SessionID, s.pending
 	if s.epoch++; s.epoch <= 0 { // after the largest comes 1
 		s.epoch = 1
 	}
 }
 
-// broken begins anew after a request whose fate is not known, or that was
+// Reset begins anew after a request whose fate is not known, or that was
 // refused. It reports whether that is worth another request at once: the broker
 // has only lost the session, for the first time in a row.
-func (s *session) broken(err error) (again bool) {
+func (s *fetchsessionSession) Reset(err error) (retryNow bool) {
 	lost := errors.Is(err, kerr.FetchSessionIDNotFound) || errors.Is(err, kerr.InvalidFetchSessionEpoch) || errors.Is(err, kerr.FetchSessionTopicIDError)
 	if errors.Is(err, kerr.FetchSessionIDNotFound) {
 		s.id = 0
@@ -133,8 +133,8 @@ func (s *session) broken(err error) (again bool) {
 	return s.losses == 1
 }
 
-// discard restarts the session after a response that was not processed.
-func (s *session) discard(resp *kmsg.FetchResponse) {
+// Discard restarts the session after a response that was not processed.
+func (s *fetchsessionSession) Discard(resp *kmsg.FetchResponse) {
 	s.id = cmp.Or(resp.SessionID, s.id)
-	s.broken(nil)
+	s.Reset(nil)
 }

@@ -16,18 +16,18 @@ import (
 // sends commits. Its callbacks say here which partitions are read, and from
 // where; kgo is told that there is nothing to consume, so it never fetches.
 type group struct {
-	c       *Consumer
-	gate    gate
-	taking  taking
-	guard   stuckGuard
-	commits commits
-	renewals
+	c           *Consumer
+	gate        rebalanceGate
+	activePolls activePolls
+	pollTimer   pollTimer
+	committer   committer
+	groupTopics
 	membership
 	ready chan struct{} // closed when callbacks may use the consumer
 
 	// fetchedCommits passes from onOffsetFetch to offsetsFetched,
 	// which kgo calls next on the same goroutine.
-	fetchedCommits map[key]fetchedCommit
+	fetchedCommits map[partitionKey]fetchedCommit
 }
 
 // newGroup returns nil if the options name no group.
@@ -36,8 +36,8 @@ func newGroup(c *Consumer) *group {
 		return nil
 	}
 	g := &group{c: c, ready: make(chan struct{})}
-	g.gate.c, g.commits.c = c, c
-	g.guard.g, g.guard.limit = g, c.cfg.maxPollInterval
+	g.gate.c, g.committer.c = c, c
+	g.pollTimer.g, g.pollTimer.limit = g, c.cfg.maxPollInterval
 	return g
 }
 
@@ -57,78 +57,78 @@ func (g *group) options() []kgo.Opt {
 	atStart := kgo.NewOffset().AtStart() // stands for "no commit": another start could look like one
 	opts := []kgo.Opt{
 		kgo.ConsumeStartOffset(atStart), kgo.ConsumeResetOffset(atStart),
-		kgo.OnPartitionsAssigned(g.assigned),
+		kgo.OnPartitionsAssigned(g.onAssigned),
 		kgo.OnOffsetsFetched(g.onOffsetFetch),
-		kgo.AdjustFetchOffsetsFn(g.offsetsFetched),
-		kgo.OnPartitionsRevoked(g.revoked),
-		kgo.OnPartitionsLost(g.lost),
+		kgo.AdjustFetchOffsetsFn(g.startFetching),
+		kgo.OnPartitionsRevoked(g.onRevoked),
+		kgo.OnPartitionsLost(g.onLost),
 	}
 	if cfg.commitMode == commitPlain {
 		// With the other modes kgo refuses it; its own auto-commit then finds
 		// nothing to commit, since kgo consumes nothing.
 		opts = append(opts, kgo.DisableAutoCommit())
 	}
-	if fn := cfg.blocked; fn != nil {
+	if fn := cfg.onBlocked; fn != nil {
 		opts = append(opts, kgo.OnPartitionsCallbackBlocked(func(ctx context.Context, _ *kgo.Client) { fn(ctx, g.c) }))
 	}
 	return opts
 }
 
-// revoked ends the reading of partitions that the group takes back.
-func (g *group) revoked(ctx context.Context, cl *kgo.Client, gone map[string][]int32) {
+// onRevoked ends the reading of partitions that the group takes back.
+func (g *group) onRevoked(ctx context.Context, cl *kgo.Client, removed map[string][]int32) {
 	<-g.ready
-	if len(gone) > 0 && g.guard.stuck() {
-		g.lost(ctx, cl, gone)
+	if len(removed) > 0 && g.pollTimer.expired() {
+		g.onLost(ctx, cl, removed)
 		return
 	}
-	g.end(g.c.partitionsByID(gone), false, func() {
-		if fn := g.c.cfg.revoked; fn != nil {
-			fn(ctx, g.c, gone)
-		} else if g.c.cfg.commitMode.byItself() {
+	g.unassign(g.c.partitionsByID(removed), false, func() {
+		if fn := g.c.cfg.onRevoked; fn != nil {
+			fn(ctx, g.c, removed)
+		} else if g.c.cfg.commitMode.isAutomatic() {
 			// The session's context has ended by now.
-			g.commits.last(g.c.cl.Context())
+			g.committer.commitOnRevoke(g.c.cl.Context())
 		}
 	})
 }
 
-// lost ends the reading of all partitions: they are others' already. kgo may not
+// onLost ends the reading of all partitions: they are others' already. kgo may not
 // name some that the group was taking back just then.
-func (g *group) lost(ctx context.Context, _ *kgo.Client, gone map[string][]int32) {
+func (g *group) onLost(ctx context.Context, _ *kgo.Client, removed map[string][]int32) {
 	<-g.ready
-	g.end(g.c.allPartitions(), true, func() {
-		if fn := g.c.cfg.lost; fn != nil {
-			fn(ctx, g.c, gone)
+	g.unassign(g.c.allPartitions(), true, func() {
+		if fn := g.c.cfg.onLost; fn != nil {
+			fn(ctx, g.c, removed)
 		}
 	})
 }
 
-// end drops what is buffered, lets polls return what they have taken, calls last
+// unassign drops what is buffered, lets polls return what they have taken, calls last
 // with positions as they are then, and forgets the partitions.
-func (g *group) end(gone []*partition, lost bool, last func()) {
-	for _, p := range gone {
-		p.leave(lost)
+func (g *group) unassign(removed []*partition, lost bool, callback func()) {
+	for _, p := range removed {
+		p.revoke(lost)
 	}
-	g.taking.wait()
-	last()
+	g.activePolls.wait()
+	callback()
 	for _, p := range g.c.allPartitions() {
-		if p.purged() && !slices.Contains(gone, p) {
-			gone = append(gone, p)
+		if p.purged() && !slices.Contains(removed, p) {
+			removed = append(removed, p)
 		}
 	}
-	for _, p := range gone {
+	for _, p := range removed {
 		g.c.release(p)
 	}
-	g.guard.comeBack()
+	g.pollTimer.maybeRejoin()
 }
 
-// leave ends that anything of the partition is handed out. Its offsets can be
+// revoke ends that anything of the partition is handed out. Its offsets can be
 // committed until it is released, unless it is lost.
-func (p *partition) leave(lost bool) {
+func (p *partition) revoke(lost bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.dropLocked()
-	p.restLocked()
-	p.leaving = true
+	p.clearBufferLocked()
+	p.stopLocked()
+	p.revoked = true
 	p.lost = lost
 }
 
@@ -137,26 +137,26 @@ func (p *partition) leave(lost bool) {
 func (p *partition) purged() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.leaving && !p.lost
+	return p.revoked && !p.lost
 }
 
 // close leaves the group, with the consumer still running: the last revoke may
 // commit.
 func (g *group) close() { _ = g.leave() } // kgo logs why; Close has no error to return
 
-// bound bounds how long Close waits for AllowRebalance, until the returned
+// limitCloseWait bounds how long Close waits for AllowRebalance, until the returned
 // function is called: after a client's context has ended it is the client's own
 // Close that waits.
-func (g *group) bound() (closed func()) {
+func (g *group) limitCloseWait() (stop func()) {
 	if !g.c.cfg.blockOnPoll {
 		return func() {}
 	}
 	limit := g.c.cfg.rebalanceTimeout
-	late := time.AfterFunc(limit, func() {
+	timer := time.AfterFunc(limit, func() {
 		g.c.report.log(kgo.LogLevelWarn, "closing waited for AllowRebalance for as long as a group waits for its members, and goes on without", "waited", limit)
 		g.c.AllowRebalance()
 	})
-	return func() { late.Stop() }
+	return func() { timer.Stop() }
 }
 
 // GroupMetadata returns the member ID and generation (KIP-848: member epoch), as
@@ -178,11 +178,11 @@ func (c *Consumer) LeaveGroup() { _ = c.LeaveGroupContext(c.cl.Context()) }
 // that has ended the coordinator is not waited for, and Close is quick.
 func (c *Consumer) LeaveGroupContext(ctx context.Context) error {
 	if c.group != nil {
-		c.group.leaving(ctx)
+		c.group.recordLeaving(ctx)
 	}
 	err := c.cl.LeaveGroupContext(ctx)
 	if c.group != nil {
-		c.group.afterLeaving()
+		c.group.releaseAfterLeave()
 	}
 	return err
 }
@@ -196,24 +196,24 @@ const leaveHeadStart = 100 * time.Millisecond
 // leave leaves the group, if that has not been done, and waits until it is.
 func (g *group) leave() error {
 	ctx := g.c.cl.Context()
-	if called := g.hurries.get(g.c.watch.began); !called.IsZero() {
-		sleep(ctx, leaveHeadStart-time.Since(called), nil)
+	if called := g.quickLeaveAt.Get(g.c.monitor.Start); !called.IsZero() {
+		notifySleep(ctx, leaveHeadStart-time.Since(called), nil)
 	}
 	return g.c.cl.LeaveGroupContext(ctx)
 }
 
-// afterLeaving ends the reading of what kgo has named to no callback: a
+// releaseAfterLeave ends the reading of what kgo has named to no callback: a
 // partition that the group was taking back when this member left. It does not
 // wait for that.
-func (g *group) afterLeaving() {
+func (g *group) releaseAfterLeave() {
 	g.c.mu.Lock()
 	defer g.c.mu.Unlock()
 	if g.c.closed { // Close does the same
 		return
 	}
-	g.c.last.Go(func() {
+	g.c.clientWG.Go(func() {
 		_ = g.leave()
-		g.gone()
+		g.recordLeft()
 		for _, p := range g.c.allPartitions() {
 			g.c.release(p)
 		}
@@ -229,28 +229,28 @@ func (c *Consumer) AllowRebalance() {
 	}
 }
 
-// assigned makes the new partitions known, so that the user can seek in them.
+// onAssigned makes the new partitions known, so that the user can seek in them.
 // Reading begins with offsetsFetched.
-func (g *group) assigned(ctx context.Context, _ *kgo.Client, added map[string][]int32) {
+func (g *group) onAssigned(ctx context.Context, _ *kgo.Client, added map[string][]int32) {
 	<-g.ready
 	for topic, ids := range added {
 		for _, id := range ids {
-			g.await(topic, id)
+			g.addPartition(topic, id)
 		}
 	}
-	if g.joined.isSet() {
+	if g.joinedAt.IsSet() {
 		// A member that read no partition of a topic does not notice its recreation.
 		// kgo needs the new ID to fetch offsets, and the partition count to assign.
 		g.c.cl.ForceMetadataRefresh()
 	}
-	g.joins()
-	if fn := g.c.cfg.assigned; fn != nil {
+	g.recordJoined()
+	if fn := g.c.cfg.onAssigned; fn != nil {
 		fn(ctx, g.c, added)
 	}
 	if len(added) == 0 {
-		g.c.watch.SessionStarted()
+		g.c.monitor.SessionStarted()
 	} else {
-		g.asks() // what kgo does next
+		g.beginOffsetFetch() // what kgo does next
 	}
 }
 
@@ -267,37 +267,37 @@ const minOffsetFetchByID = 10
 // application's OnOffsetsFetched.
 func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.OffsetFetchResponse) error {
 	<-g.ready
-	g.named() // the callbacks that follow may be slow
-	g.fetchedCommits = make(map[key]fetchedCommit)
+	g.endOffsetFetch() // the callbacks that follow may be slow
+	g.fetchedCommits = make(map[partitionKey]fetchedCommit)
 	for _, rg := range resp.Groups {
 		for _, t := range rg.Topics {
 			if resp.Version < minOffsetFetchByID {
 				t.TopicID = noTopicID
 			}
 			for _, rp := range t.Partitions {
-				g.fetchedCommits[key{topic: t.Topic, partition: rp.Partition}] = fetchedCommit{rp.Metadata, t.TopicID}
+				g.fetchedCommits[partitionKey{topic: t.Topic, partition: rp.Partition}] = fetchedCommit{rp.Metadata, t.TopicID}
 			}
 		}
 	}
-	if fn := g.c.cfg.fetched; fn != nil {
+	if fn := g.c.cfg.onFetched; fn != nil {
 		return fn(ctx, g.c, resp)
 	}
 	return nil
 }
 
-// offsetsFetched begins to read partitions: at the group's commits, or where the
+// startFetching begins to read partitions: at the group's commits, or where the
 // options say. Partitions that are read already were taken out and assigned
 // anew: they begin anew too. Nothing is left for kgo to consume.
-func (g *group) offsetsFetched(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-	fetched := make(map[key]bool)
-	committed := make(map[key]kgo.EpochOffset)
+func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+	fetched := make(map[partitionKey]bool)
+	committed := make(map[partitionKey]kgo.EpochOffset)
 	for topic, ps := range offsets {
 		for id, o := range ps {
-			fetched[key{topic: topic, partition: id}] = true
+			fetched[partitionKey{topic: topic, partition: id}] = true
 			if eo := o.EpochOffset(); eo.Offset >= 0 {
-				committed[key{topic: topic, partition: id}] = kgo.EpochOffset{Epoch: eo.Epoch, Offset: eo.Offset}
+				committed[partitionKey{topic: topic, partition: id}] = kgo.EpochOffset{Epoch: eo.Epoch, Offset: eo.Offset}
 			} else {
-				ps[id] = g.c.cfg.startAsSet
+				ps[id] = g.c.cfg.rawStart
 			}
 		}
 	}
@@ -309,162 +309,162 @@ func (g *group) offsetsFetched(ctx context.Context, offsets map[string]map[int32
 		offsets = adjusted
 	}
 	for topic, ps := range offsets {
-		if !g.c.cfg.regex && !g.wanted(topic) { // purged since; a pattern finds it again
+		if !g.c.cfg.regex && !g.isWanted(topic) { // purged since; a pattern finds it again
 			continue
 		}
 		for id, o := range ps {
-			at, ok := committed[key{topic: topic, partition: id}]
+			at, ok := committed[partitionKey{topic: topic, partition: id}]
 			if !ok {
-				at = noOffset
+				at = committrackNoOffset
 			}
-			start := specOf(o)
-			start.stored = ok || o != g.c.cfg.startAsSet
-			g.begin(topic, id, start, at)
+			start := kgooptParseOffset(o)
+			start.Stored = ok || o != g.c.cfg.rawStart
+			g.startPartition(topic, id, start, at)
 		}
 	}
-	g.leftOut(fetched)
-	g.c.watch.SessionStarted()
+	g.stopUninitialized(fetched)
+	g.c.monitor.SessionStarted()
 	g.c.meta.refreshNow()
 	return nil, nil //nolint:nilnil // an empty map: kgo has nothing to consume
 }
 
-// leftOut ends the wait for the group's offset where none will come: the
+// stopUninitialized ends the wait for the group's offset where none will come: the
 // coordinator refused it, or the user's function left the partition out. It is
 // read once somebody seeks in it.
-func (g *group) leftOut(fetched map[key]bool) {
+func (g *group) stopUninitialized(fetched map[partitionKey]bool) {
 	for _, p := range g.c.allPartitions() {
 		if !fetched[p.key()] {
-			p.unnamed()
+			p.recordMissingGroupOffset()
 		}
-		if p.started(offsetSpec{at: atNowhere}, noOffset) {
-			g.c.place(p)
+		if p.initialize(kgooptOffset{At: kgooptAwaitSeek}, committrackNoOffset) {
+			g.c.route(p)
 		}
 	}
 }
 
-// begin begins to read one partition.
-func (g *group) begin(topic string, id int32, start offsetSpec, committed kgo.EpochOffset) {
+// startPartition begins to read one partition.
+func (g *group) startPartition(topic string, id int32, start kgooptOffset, committed kgo.EpochOffset) {
 	c := g.c
-	g.guard.starts()
-	p := g.await(topic, id)
-	if !p.started(start, committed) { // it is read already
+	g.pollTimer.start()
+	p := g.addPartition(topic, id)
+	if !p.initialize(start, committed) { // it is read already
 		c.release(p)
-		p = g.await(topic, id)
-		p.started(start, committed)
+		p = g.addPartition(topic, id)
+		p.initialize(start, committed)
 	}
 	fetched := g.fetchedCommits[p.key()]
 	p.setCommitMetadata(fetched.metadata)
-	c.identify(p, fetched.topicID) // the offset is valid in this topic only
-	c.place(p)
-	if start.at == atCommitted && p.rests() {
-		c.inject(topic, id, fmt.Errorf("topic %s partition %d: %w", topic, id, errNoCommittedOffset))
+	c.checkTopicID(p, fetched.topicID) // the offset is valid in this topic only
+	c.route(p)
+	if start.At == kgooptAtCommitted && p.isStopped() {
+		c.injectError(topic, id, fmt.Errorf("topic %s partition %d: %w", topic, id, errNoCommittedOffset))
 	}
 }
 
-// await makes a partition known that waits for the group's offset.
-func (g *group) await(topic string, id int32) *partition {
-	return g.c.ensure(topic, id, offsetSpec{at: atAssigned})
+// addPartition makes a partition known that waits for the group's offset.
+func (g *group) addPartition(topic string, id int32) *partition {
+	return g.c.ensurePartition(topic, id, kgooptOffset{At: kgooptAwaitGroup})
 }
 
-func (p *partition) rests() bool {
+func (p *partition) isStopped() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.phase == resting
+	return p.state == stateStopped
 }
 
-// started ends the wait for the group's offsets, unless it has ended before. A
+// initialize ends the wait for the group's offsets, unless it has ended before. A
 // seek that came meanwhile wins.
-func (p *partition) started(start offsetSpec, committed kgo.EpochOffset) bool {
+func (p *partition) initialize(start kgooptOffset, committed kgo.EpochOffset) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.phase != assigned {
+	if p.state != stateInitializing {
 		return false
 	}
-	p.phase = awaiting
-	p.began = time.Now()
+	p.state = stateAwaitReset
+	p.startedAt = time.Now()
 	p.pos.Committed = committed.Offset
-	if at, ok := start.exact(); p.sought != nil || ok && at == committed.Offset {
+	if at, ok := start.Exact(); p.pendingSeek != nil || ok && at == committed.Offset {
 		// Elsewhere, by the user's kgo.AdjustFetchOffsetsFn, the group's
 		// commit is not what reading goes on from, and the next commit may
 		// go back behind it.
-		p.progress.SetCommitted(committed)
+		p.tracker.SetCommitted(committed)
 	}
 	switch {
-	case p.sought != nil:
-		p.soughtLocked(*p.sought)
-	case start.at == atCommitted:
-		p.stopLocked(errNoCommittedOffset)
-	case start.at == atNowhere:
-		p.restLocked()
+	case p.pendingSeek != nil:
+		p.userSeekLocked(*p.pendingSeek)
+	case start.At == kgooptAtCommitted:
+		p.stopWithErrorLocked(errNoCommittedOffset)
+	case start.At == kgooptAwaitSeek:
+		p.stopLocked()
 	default:
-		p.beginLocked(start)
+		p.startAtLocked(start)
 	}
 	return true
 }
 
-// unnamed stops a partition for which the group named no offset: what it said of
+// recordMissingGroupOffset stops a partition for which the group named no offset: what it said of
 // it was an error.
-func (p *partition) unnamed() {
+func (p *partition) recordMissingGroupOffset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.phase == assigned && p.sought == nil {
-		p.ails.stopped.failed(errNoGroupOffset, time.Now())
+	if p.state == stateInitializing && p.pendingSeek == nil {
+		p.failures.stopped.Fail(errNoGroupOffset, time.Now())
 	}
 }
 
 // membership is what a group's member has come to.
 type membership struct {
-	joined  moment // the first time
-	leaves  moment // LeaveGroup was called, or the member gave up
-	hurries moment // LeaveGroupContext was called with a context that had ended
-	left    moment // it is done
-	asking  moment // since when the group has not said where to begin; unset if it has
-	asked   moment // when it was asked last
+	joinedAt         monitorAtomicTime // the first time
+	leaveStartedAt   monitorAtomicTime // LeaveGroup was called, or the member gave up
+	quickLeaveAt     monitorAtomicTime // LeaveGroupContext was called with a context that had ended
+	leftAt           monitorAtomicTime // it is done
+	offsetFetchSince monitorAtomicTime // since when the group has not said where to begin; unset if it has
+	lastOffsetFetch  monitorAtomicTime // when it was asked last
 }
 
 // errNoGroupOffset stops a partition for which the group named no offset.
 var errNoGroupOffset = errors.New("the group gave no offset to begin at")
 
-// joins notes that the member has joined.
-func (g *group) joins() {
-	if !g.joined.isSet() {
-		g.joined.set(g.c.watch.began, time.Now())
+// recordJoined notes that the member has joined.
+func (g *group) recordJoined() {
+	if !g.joinedAt.IsSet() {
+		g.joinedAt.Set(g.c.monitor.Start, time.Now())
 	}
 }
 
-// leaving and gone note that the member leaves for good, and that it has left.
-func (g *group) leaving(ctx context.Context) {
+// recordLeaving and gone note that the member leaves for good, and that it has left.
+func (g *group) recordLeaving(ctx context.Context) {
 	now := time.Now()
-	if !g.leaves.isSet() {
-		g.leaves.set(g.c.watch.began, now)
+	if !g.leaveStartedAt.IsSet() {
+		g.leaveStartedAt.Set(g.c.monitor.Start, now)
 	}
-	if ctx != nil && ctx.Err() != nil && !g.hurries.isSet() {
-		g.hurries.set(g.c.watch.began, now)
+	if ctx != nil && ctx.Err() != nil && !g.quickLeaveAt.IsSet() {
+		g.quickLeaveAt.Set(g.c.monitor.Start, now)
 	}
 }
 
-func (g *group) gone() { g.left.set(g.c.watch.began, time.Now()) }
+func (g *group) recordLeft() { g.leftAt.Set(g.c.monitor.Start, time.Now()) }
 
-// asks notes that the group is about to say where to begin. An attempt that
+// beginOffsetFetch notes that the group is about to say where to begin. An attempt that
 // follows a failed one goes on with it.
-func (g *group) asks() {
-	began, now := g.c.watch.began, time.Now()
-	if latest := g.asked.get(began); !g.asking.isSet() || now.Sub(latest) > sessionProof {
-		g.asking.set(began, now)
+func (g *group) beginOffsetFetch() {
+	base, now := g.c.monitor.Start, time.Now()
+	if latest := g.lastOffsetFetch.Get(base); !g.offsetFetchSince.IsSet() || now.Sub(latest) > monitorStableSessionAge {
+		g.offsetFetchSince.Set(base, now)
 	}
-	g.asked.set(began, now)
-	g.c.watch.SetFetchingOffsets(true)
+	g.lastOffsetFetch.Set(base, now)
+	g.c.monitor.SetFetchingOffsets(true)
 }
 
-// named notes that the group has said where to begin.
-func (g *group) named() {
-	g.asking.unset()
-	g.c.watch.SetFetchingOffsets(false)
+// endOffsetFetch notes that the group has said where to begin.
+func (g *group) endOffsetFetch() {
+	g.offsetFetchSince.Clear()
+	g.c.monitor.SetFetchingOffsets(false)
 }
 
-// unanswered is since when the group has not said where to begin, if that is
+// offsetFetchPending is since when the group has not said where to begin, if that is
 // long ago.
-func (g *group) unanswered(now time.Time) (since time.Time, long bool) {
-	since = g.asking.get(g.c.watch.began)
-	return since, !since.IsZero() && now.Sub(since) > offsetsPatience
+func (g *group) offsetFetchPending(now time.Time) (since time.Time, overdue bool) {
+	since = g.offsetFetchSince.Get(g.c.monitor.Start)
+	return since, !since.IsZero() && now.Sub(since) > slowOffsetFetchAfter
 }

@@ -8,75 +8,75 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// renewals are topics of a group that were deleted and created again. kgo keeps
+// groupTopics are topics of a group that were deleted and created again. kgo keeps
 // such a topic under its old ID until somebody purges it.
-type renewals struct {
-	mu      sync.Mutex
-	ids     map[string][16]byte // the latest accepted ID of each topic
-	renewed map[string]bool     // purged from kgo by renew, and not read again yet
-	purged  map[string]bool     // by the caller, and not added again since
+type groupTopics struct {
+	mu            sync.Mutex
+	ids           map[string][16]byte // the latest accepted ID of each topic
+	resubscribing map[string]bool     // purged from kgo by renew, and not read again yet
+	purged        map[string]bool     // by the caller, and not added again since
 
-	expected map[string]time.Time // matched topics that may come back, and until when
-	searched time.Time            // the latest search for them
+	expected   map[string]time.Time // matched topics that may come back, and until when
+	lastSearch time.Time            // the latest search for them
 }
 
 // setTopicID records the ID under which a topic is read, or is about to be read
 // after a renewal.
-func (r *renewals) setTopicID(topic string, id [16]byte, renewing bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.ids == nil {
-		r.ids, r.renewed = make(map[string][16]byte), make(map[string]bool)
+func (gt *groupTopics) setTopicID(topic string, id [16]byte, resubscribing bool) {
+	gt.mu.Lock()
+	defer gt.mu.Unlock()
+	if gt.ids == nil {
+		gt.ids, gt.resubscribing = make(map[string][16]byte), make(map[string]bool)
 	}
-	r.ids[topic], r.renewed[topic] = id, renewing
+	gt.ids[topic], gt.resubscribing[topic] = id, resubscribing
 }
 
-func (r *renewals) topicID(topic string) [16]byte {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.ids[topic]
+func (gt *groupTopics) topicID(topic string) [16]byte {
+	gt.mu.Lock()
+	defer gt.mu.Unlock()
+	return gt.ids[topic]
 }
 
-// renewing reports whether kgo may lack the topic although it is still subscribed.
-func (r *renewals) renewing(topic string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.renewed[topic] && !r.purged[topic]
+// isResubscribing reports whether kgo may lack the topic although it is still subscribed.
+func (gt *groupTopics) isResubscribing(topic string) bool {
+	gt.mu.Lock()
+	defer gt.mu.Unlock()
+	return gt.resubscribing[topic] && !gt.purged[topic]
 }
 
-// want and unwant note what the caller adds and purges.
-func (r *renewals) want(topics []string) { r.note(topics, false) }
+// markAdded and unwant note what the caller adds and purges.
+func (gt *groupTopics) markAdded(topics []string) { gt.setPurged(topics, false) }
 
-func (r *renewals) unwant(topics []string) { r.note(topics, true) }
+func (gt *groupTopics) markPurged(topics []string) { gt.setPurged(topics, true) }
 
-func (r *renewals) note(topics []string, purged bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.purged == nil {
-		r.purged = make(map[string]bool)
+func (gt *groupTopics) setPurged(topics []string, purged bool) {
+	gt.mu.Lock()
+	defer gt.mu.Unlock()
+	if gt.purged == nil {
+		gt.purged = make(map[string]bool)
 	}
 	for _, t := range topics {
-		r.purged[t] = purged
+		gt.purged[t] = purged
 	}
 }
 
-func (r *renewals) wanted(topic string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return !r.purged[topic]
+func (gt *groupTopics) isWanted(topic string) bool {
+	gt.mu.Lock()
+	defer gt.mu.Unlock()
+	return !gt.purged[topic]
 }
 
-// renew takes a topic up anew that has another ID than before. Nothing that was
+// resubscribe takes a topic up anew that has another ID than before. Nothing that was
 // read of the old one is handed out or committed any more; the group says where
 // to begin, as for a topic that has just been added.
-func (g *group) renew(topic string, id [16]byte) {
+func (g *group) resubscribe(topic string, id [16]byte) {
 	g.setTopicID(topic, id, true)
 	c := g.c
 	c.report.log(kgo.LogLevelWarn, "a topic was deleted and created again, and is taken up anew", "topic", topic)
 	c.releaseTopic(topic)
-	c.last.Go(func() {
+	c.clientWG.Go(func() {
 		c.cl.PurgeTopicsFromConsuming(topic)
-		if g.wanted(topic) && !g.guard.gaveUp(topic) {
+		if g.isWanted(topic) && !g.pollTimer.dropped(topic) {
 			c.cl.AddConsumeTopics(topic)
 			g.expect(topic)
 		}
@@ -84,8 +84,8 @@ func (g *group) renew(topic string, id [16]byte) {
 }
 
 const (
-	rediscoverFor   = time.Minute
-	rediscoverEvery = 2 * time.Second
+	rediscoverTimeout  = time.Minute
+	rediscoverInterval = 2 * time.Second
 )
 
 // expect starts the search for a matched topic that was deleted or purged. kgo
@@ -98,7 +98,7 @@ func (g *group) expect(topic string) {
 	if g.expected == nil {
 		g.expected = make(map[string]time.Time)
 	}
-	g.expected[topic] = time.Now().Add(rediscoverFor)
+	g.expected[topic] = time.Now().Add(rediscoverTimeout)
 	g.mu.Unlock()
 	g.c.cl.ForceMetadataRefresh()
 	g.c.meta.refresh()
@@ -114,8 +114,8 @@ func (g *group) rediscover(now time.Time) bool {
 		switch {
 		case now.After(until):
 			delete(g.expected, topic)
-		case now.Sub(g.searched) >= rediscoverEvery && !slices.Contains(subscribed, topic):
-			g.searched = now
+		case now.Sub(g.lastSearch) >= rediscoverInterval && !slices.Contains(subscribed, topic):
+			g.lastSearch = now
 			g.c.cl.ForceMetadataRefresh()
 		}
 	}
@@ -124,10 +124,10 @@ func (g *group) rediscover(now time.Time) bool {
 
 // add subscribes the group to more topics.
 func (g *group) add(topics []string) {
-	g.want(topics)
+	g.markAdded(topics)
 	g.c.cl.AddConsumeTopics(topics...)
 	if !g.c.cfg.regex {
-		g.c.change(func(s *subscription) []*partition { s.name(topics...); return nil })
+		g.c.updateSubscription(func(s *subscriptionState) []*partition { s.Track(topics...); return nil })
 		g.c.meta.refresh()
 	}
 }
@@ -135,15 +135,15 @@ func (g *group) add(topics []string) {
 // purge ends that anything of the topics is handed out. What was handed out can
 // be committed until the rebalance that follows.
 func (g *group) purge(topics []string) {
-	g.unwant(topics)
+	g.markPurged(topics)
 	for _, topic := range topics {
 		for _, p := range g.c.partitionsOf(topic) {
-			p.leave(false)
+			p.revoke(false)
 		}
 	}
-	g.c.change(func(s *subscription) []*partition {
+	g.c.updateSubscription(func(s *subscriptionState) []*partition {
 		for _, topic := range topics {
-			s.purge(topic)
+			s.Purge(topic)
 		}
 		return nil
 	})

@@ -21,7 +21,7 @@ const DefaultBlockedAfter = time.Minute
 // negative d. A transaction that lives longer than usual in your cluster is what
 // this is to tell.
 func BlockedAfter(d time.Duration) kgo.Opt {
-	return newOption("BlockedAfter", func(o *ours) error {
+	return newOption("BlockedAfter", func(o *ownOptions) error {
 		if d < 0 {
 			return fmt.Errorf("BlockedAfter(%v): must not be negative", d)
 		}
@@ -78,15 +78,15 @@ type Health struct {
 // ready from five seconds after the first answer of a broker on.
 func (c *Consumer) Health() Health {
 	now := time.Now()
-	f := make(findings)
-	live := c.life(f)
-	if !f.has(CauseClosed) {
-		c.trouble(now, f)
+	fs := make(findings)
+	live := c.checkLiveness(fs)
+	if !fs.has(CauseClosed) {
+		c.checkComponents(now, fs)
 	}
 	h := Health{
-		Ready:   !f.has(CauseClosed, CauseLeftGroup, CausePollInterval, CauseUnreachable, CauseStarting),
+		Ready:   !fs.has(CauseClosed, CauseLeftGroup, CausePollInterval, CauseUnreachable, CauseStarting),
 		Live:    live,
-		Details: f.reasons(now),
+		Details: fs.reasons(now),
 	}
 	for _, r := range h.Details {
 		h.Reasons = append(h.Reasons, r.Text)
@@ -192,7 +192,7 @@ func (c *Consumer) serveHealth(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "use GET or HEAD", http.StatusMethodNotAllowed)
 		return
 	}
-	live, err := asksForLive(r.URL.Query())
+	live, err := isLivenessProbe(r.URL.Query())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -203,7 +203,7 @@ func (c *Consumer) serveHealth(w http.ResponseWriter, r *http.Request) {
 
 // writeHealth answers with a health, and with a status that says whether it is
 // well.
-func writeHealth(w http.ResponseWriter, r *http.Request, h Health, well bool) {
+func writeHealth(w http.ResponseWriter, r *http.Request, h Health, healthy bool) {
 	body, err := json.Marshal(newHealthReport(h))
 	if err != nil { // of numbers, strings and times it does not happen
 		http.Error(w, "the health cannot be written", http.StatusInternalServerError)
@@ -212,7 +212,7 @@ func writeHealth(w http.ResponseWriter, r *http.Request, h Health, well bool) {
 	body = append(body, '\n')
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	if !well {
+	if !healthy {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	if r.Method == http.MethodGet {
@@ -220,8 +220,8 @@ func writeHealth(w http.ResponseWriter, r *http.Request, h Health, well bool) {
 	}
 }
 
-// asksForLive reports whether a query asks for liveness: live, live=1, live=true.
-func asksForLive(q url.Values) (bool, error) {
+// isLivenessProbe reports whether a query asks for liveness: live, live=1, live=true.
+func isLivenessProbe(q url.Values) (bool, error) {
 	value := q.Get("live")
 	if value == "" {
 		return q.Has("live"), nil

@@ -6,95 +6,95 @@ import (
 	"time"
 )
 
-// life finds what keeps the whole consumer from its work for good, or by the
+// checkLiveness finds what keeps the whole consumer from its work for good, or by the
 // caller's own doing, and reports whether it can come back to it.
-func (c *Consumer) life(f findings) (live bool) {
+func (c *Consumer) checkLiveness(fs findings) (live bool) {
 	c.mu.Lock()
 	closed := c.closedAt
 	c.mu.Unlock()
-	over := c.ctx.Err() != nil
+	ctxDone := c.ctx.Err() != nil
 	switch {
-	case over && closed.IsZero():
-		f.add(CauseClosed, spot{}, later(c.ctxEndedAt.get(c.watch.began), c.watch.began), "its context has ended")
-	case over:
-		f.add(CauseClosed, spot{}, closed, "")
+	case ctxDone && closed.IsZero():
+		fs.add(CauseClosed, resource{}, later(c.ctxEndedAt.Get(c.monitor.Start), c.monitor.Start), "its context has ended")
+	case ctxDone:
+		fs.add(CauseClosed, resource{}, closed, "")
 	case !closed.IsZero():
-		f.add(CauseClosed, spot{}, closed, "it is about to be")
+		fs.add(CauseClosed, resource{}, closed, "it is about to be")
 	case c.group != nil:
-		return c.group.life(f)
+		return c.group.checkLiveness(fs)
 	}
-	return !over
+	return !ctxDone
 }
 
-// trouble finds everything else.
-func (c *Consumer) trouble(now time.Time, f findings) {
+// checkComponents finds everything else.
+func (c *Consumer) checkComponents(now time.Time, fs findings) {
 	c.mu.Lock()
-	known, brokers := c.known, make([]*broker, 0, len(c.brokers))
-	for _, b := range c.brokers {
-		brokers = append(brokers, b)
+	known, fetchers := c.knownBrokers, make([]*fetcher, 0, len(c.fetchers))
+	for _, f := range c.fetchers {
+		fetchers = append(fetchers, f)
 	}
 	c.mu.Unlock()
-	c.outage(now, known, brokers, f)
-	c.startFindings(now, f)
-	f.addDialFailures(c.watch.broken(now, known))
-	for _, b := range brokers {
-		b.findings(now, f)
+	c.checkOutage(now, known, fetchers, fs)
+	c.checkStartup(now, fs)
+	fs.addDialFailures(c.monitor.DialFailures(now, known))
+	for _, f := range fetchers {
+		f.checkHealth(now, fs)
 	}
-	c.meta.findings(f)
+	c.meta.checkHealth(fs)
 	var offsetsOverdue time.Time
 	if c.group != nil {
-		c.group.findings(now, f)
-		if since, long := c.group.unanswered(now); long {
+		c.group.checkHealth(now, fs)
+		if since, overdue := c.group.offsetFetchPending(now); overdue {
 			offsetsOverdue = since
 		}
 	}
 	var waiting []finding
 	full := false
 	for _, p := range c.allPartitions() {
-		paused := c.pauses.paused(p.topic, p.id)
+		paused := c.pauses.IsPaused(p.topic, p.id)
 		p.mu.Lock()
-		p.findingsLocked(now, paused, offsetsOverdue, f)
+		p.checkHealthLocked(now, paused, offsetsOverdue, fs)
 		if !paused && p.deliverableLocked() {
-			waiting = append(waiting, finding{at: spotOf(p.key()), since: p.waits})
-			full = full || !p.roomLocked()
+			waiting = append(waiting, finding{resource: resourceOf(p.key()), since: p.queuedSince})
+			full = full || !p.hasRoomLocked()
 		}
 		p.mu.Unlock()
 	}
-	c.callerFindings(now, waiting, full, f)
+	c.checkPolling(now, waiting, full, fs)
 }
 
-// outage tells that no broker can be reached. That nothing answers is not enough:
+// checkOutage tells that no broker can be reached. That nothing answers is not enough:
 // there may be one that was not asked. Metadata asks any.
-func (c *Consumer) outage(now time.Time, known map[int32]bool, brokers []*broker, f findings) {
-	late := lateBrokers(brokers, now)
-	if !c.meta.ails.look().on() && !c.watch.allFail(known, late) {
+func (c *Consumer) checkOutage(now time.Time, known map[int32]bool, fetchers []*fetcher, fs findings) {
+	late := lateBrokers(fetchers, now)
+	if !c.meta.failures.Load().Active() && !c.monitor.AllFailing(known, late) {
 		return
 	}
-	if s := c.watch.unreachable(now, earliest(late)); s.on() {
-		f.add(CauseUnreachable, spot{}, s.since, brief(s.err))
+	if s := c.monitor.Outage(now, earliest(late)); s.Active() {
+		fs.add(CauseUnreachable, resource{}, s.Since, summarize(s.Err))
 	}
 }
 
-// startFindings tells that the consumer has not come to its work yet.
-func (c *Consumer) startFindings(now time.Time, f findings) {
-	w := c.watch
-	first := w.FirstResponse()
+// checkStartup tells that the consumer has not come to its work yet.
+func (c *Consumer) checkStartup(now time.Time, fs findings) {
+	mon := c.monitor
+	first := mon.FirstResponse()
 	named, all := c.subscribed()
 	switch {
 	case first.IsZero() && (c.group != nil || all || len(named) > 0):
-		f.add(CauseStarting, spot{}, w.began, "no broker has answered yet")
-	case c.group == nil || c.group.joined.isSet():
-	case w.GroupContacted() || now.Sub(first) < joinPatience, w.CoordinatorRequested() && c.mayJoin(named):
-		text := "the member has not joined " + c.group.spot().String() + " yet"
-		if since := w.JoinPendingSince(); !since.IsZero() && now.Sub(since) > joinWait {
+		fs.add(CauseStarting, resource{}, mon.Start, "no broker has answered yet")
+	case c.group == nil || c.group.joinedAt.IsSet():
+	case mon.GroupContacted() || now.Sub(first) < topicDiscoveryTimeout, mon.CoordinatorRequested() && c.mayJoin(named):
+		text := "the member has not joined " + c.group.resource().String() + " yet"
+		if since := mon.JoinPendingSince(); !since.IsZero() && now.Sub(since) > slowJoinAfter {
 			text += ": the coordinator waits for other members, or for the session of one that is gone to end"
 		}
-		f.add(CauseStarting, spot{}, w.began, text)
+		fs.add(CauseStarting, resource{}, mon.Start, text)
 	}
 }
 
-// joinWait is how long a JoinGroup may be unanswered before that is told.
-const joinWait = 3 * time.Second
+// slowJoinAfter is how long a JoinGroup may be unanswered before that is told.
+const slowJoinAfter = 3 * time.Second
 
 // mayJoin reports whether there is a topic for which a member joins its group,
 // as far as is known: of patterns kgo alone knows what they match.
@@ -103,59 +103,59 @@ func (c *Consumer) mayJoin(named []string) bool {
 		return len(c.cl.GetConsumeTopics()) > 0
 	}
 	return slices.ContainsFunc(named, func(topic string) bool {
-		return !c.meta.topics.failing(key{topic: topic, partition: -1})
+		return !c.meta.topicFailures.Failing(partitionKey{topic: topic, partition: -1})
 	})
 }
 
-// joinPatience is how long kgo may take to find a topic to join the group for.
+// topicDiscoveryTimeout is how long kgo may take to find a topic to join the group for.
 // There is none after that.
-const joinPatience = 5 * time.Second
+const topicDiscoveryTimeout = 5 * time.Second
 
-// findingsLocked tells what is amiss with the partition.
-func (p *partition) findingsLocked(now time.Time, paused bool, offsetsOverdue time.Time, f findings) {
-	at := spotOf(p.key())
-	if p.leaving || p.gone {
+// checkHealthLocked tells what is amiss with the partition.
+func (p *partition) checkHealthLocked(now time.Time, paused bool, offsetsOverdue time.Time, fs findings) {
+	at := resourceOf(p.key())
+	if p.revoked || p.closed {
 		return
 	}
-	if !paused && p.phase != resting { // else nobody tries
-		f.streak(CauseFetch, at, p.ails.fetch)
+	if !paused && p.state != stateStopped { // else nobody tries
+		fs.addStreak(CauseFetch, at, p.failures.fetch)
 	}
-	if p.phase == awaiting || p.phase == fetching && p.doubted { // else nobody asks
-		f.streak(CauseListOffsets, at, p.ails.list)
+	if p.state == stateAwaitReset || p.state == stateFetching && p.awaitingValidation { // else nobody asks
+		fs.addStreak(CauseListOffsets, at, p.failures.list)
 	}
-	if p.pos.Next <= p.ails.decodeAt {
-		f.streak(CauseUnreadable, at, p.ails.decode)
+	if p.pos.Next <= p.failures.decodeAt {
+		fs.addStreak(CauseUnreadable, at, p.failures.decode)
 	}
-	if s := p.ails.stopped; p.phase == resting && s.on() {
-		f.add(CauseStopped, at, s.since, brief(s.err))
+	if s := p.failures.stopped; p.state == stateStopped && s.Active() {
+		fs.add(CauseStopped, at, s.Since, summarize(s.Err))
 	}
-	if p.phase == assigned {
+	if p.state == stateInitializing {
 		if !offsetsOverdue.IsZero() {
-			f.add(CauseGroupOffsets, at, offsetsOverdue, "")
+			fs.add(CauseGroupOffsets, at, offsetsOverdue, "")
 		}
 		return
 	}
 	if paused {
 		return
 	}
-	heard, told := later(p.pos.UpdatedAt, p.began), p.ails.fetch.on() || p.ails.list.on() // an error came, and says more
-	if !told && now.Sub(heard) > lateAfter*p.cfg.stableInterval {
-		f.add(CauseLate, at, heard, "")
+	updated, failing := later(p.pos.UpdatedAt, p.startedAt), p.failures.fetch.Active() || p.failures.list.Active() // an error came, and says more
+	if !failing && now.Sub(updated) > staleAfterIntervals*p.cfg.stableInterval {
+		fs.add(CauseLate, at, updated, "")
 	}
-	if since := p.probe.since; p.phase == fetching && !since.IsZero() && now.Sub(since) >= noDataAfter {
-		f.add(CauseNoData, at, since, fmt.Sprintf("fetch offset %d", p.fetchOffset))
+	if since := p.probe.since; p.state == stateFetching && !since.IsZero() && now.Sub(since) >= noDataAfter {
+		fs.add(CauseNoData, at, since, fmt.Sprintf("fetch offset %d", p.fetchOffset))
 	}
 	if p.blockedLocked(now) {
-		f.add(CauseBlocked, at, p.heldSince, fmt.Sprintf("last stable offset %d, high watermark %d", p.pos.LastStableOffset, p.pos.HighWatermark))
+		fs.add(CauseBlocked, at, p.heldSince, fmt.Sprintf("last stable offset %d, high watermark %d", p.pos.LastStableOffset, p.pos.HighWatermark))
 	}
 }
 
 const (
-	// offsetsPatience is how long the group may take to say where to begin.
-	offsetsPatience = 5 * time.Second
-	// lateAfter is in intervals of StableOffsetInterval, within which two
+	// slowOffsetFetchAfter is how long the group may take to say where to begin.
+	slowOffsetFetchAfter = 5 * time.Second
+	// staleAfterIntervals is in intervals of StableOffsetInterval, within which two
 	// attempts to learn the ends of a partition are made.
-	lateAfter = 3
+	staleAfterIntervals = 3
 	// noDataAfter is how long empty responses last before Health reports them.
 	noDataAfter = 2 * time.Second
 )
@@ -163,30 +163,30 @@ const (
 // blockedLocked reports whether everything readable was read, and an open
 // transaction has held back the rest for long.
 func (p *partition) blockedLocked(now time.Time) bool {
-	return !p.pos.readUncommitted && p.phase == fetching && p.pos.HeldBack() > 0 && p.positionLocked().CaughtUp() &&
+	return !p.pos.readUncommitted && p.state == stateFetching && p.pos.HeldBack() > 0 && p.positionLocked().CaughtUp() &&
 		!p.heldSince.IsZero() && now.Sub(p.heldSince) >= p.cfg.blockedAfter
 }
 
-// findings tells what is amiss with the broker as far as Fetch is concerned.
-func (b *broker) findings(now time.Time, f findings) {
-	s, cause := b.ails.look(), CauseFetch
-	if s.on() && isTransport(s.err) {
+// checkHealth tells what is amiss with the broker as far as Fetch is concerned.
+func (f *fetcher) checkHealth(now time.Time, fs findings) {
+	s, cause := f.failures.Load(), CauseFetch
+	if s.Active() && monitorIsTransport(s.Err) {
 		cause = CauseBroker
 	}
-	if now.Sub(s.last) < max(connectMemory, 2*b.c.cfg.requestTimeout) { // else nobody tries any more
-		f.streak(cause, brokerSpot(b.id), s)
+	if now.Sub(s.Last) < max(monitorFailureTTL, 2*f.c.cfg.requestTimeout) { // else nobody tries any more
+		fs.addStreak(cause, brokerResource(f.id), s)
 	}
-	if sent := b.late(now); !s.on() && !sent.IsZero() { // the failure that follows says more
-		f.add(CauseLate, brokerSpot(b.id), sent, "Fetch")
+	if sent := f.overdueSince(now); !s.Active() && !sent.IsZero() { // the failure that follows says more
+		fs.add(CauseLate, brokerResource(f.id), sent, "Fetch")
 	}
 }
 
 // lateBrokers are the brokers that are late, and since when.
-func lateBrokers(brokers []*broker, now time.Time) map[int32]time.Time {
+func lateBrokers(fetchers []*fetcher, now time.Time) map[int32]time.Time {
 	late := make(map[int32]time.Time)
-	for _, b := range brokers {
-		if sent := b.late(now); !sent.IsZero() {
-			late[b.id] = sent
+	for _, f := range fetchers {
+		if sent := f.overdueSince(now); !sent.IsZero() {
+			late[f.id] = sent
 		}
 	}
 	return late
@@ -202,88 +202,88 @@ func earliest(times map[int32]time.Time) (first time.Time) {
 	return first
 }
 
-// findings tells what is amiss with metadata, and with topics as it has them.
-func (m *metadata) findings(f findings) {
-	if s := m.ails.look(); s.on() {
-		cause, at := causeOf(s.err, CauseMetadata), spot{}
+// checkHealth tells what is amiss with metadata, and with topics as it has them.
+func (m *metadata) checkHealth(fs findings) {
+	if s := m.failures.Load(); s.Active() {
+		cause, at := causeOf(s.Err, CauseMetadata), resource{}
 		if cause != CauseMetadata {
-			at.own = "metadata"
+			at.name = "metadata"
 		}
-		f.streak(cause, at, s)
+		fs.addStreak(cause, at, s)
 	}
-	m.topics.each(func(k key, s streak) { f.streak(CauseMetadata, spotOf(k), s) })
+	m.topicFailures.Each(func(k partitionKey, s monitorStreak) { fs.addStreak(CauseMetadata, resourceOf(k), s) })
 }
 
-func (g *group) spot() spot {
+func (g *group) resource() resource {
 	name := g.c.cfg.group
 	if len(name) > maxGroupName {
 		name = name[:maxGroupName] + "..."
 	}
-	return spot{own: "group " + name}
+	return resource{name: "group " + name}
 }
 
 // maxGroupName is how much of a group's name is told: the names of topics end
 // there by themselves.
 const maxGroupName = 249
 
-// life tells that the member has left, and reports whether it can come back to
+// checkLiveness tells that the member has left, and reports whether it can come back to
 // work.
-func (g *group) life(f findings) (live bool) {
-	began := g.c.watch.began
-	late, why := g.guard.overdue.Load(), ""
+func (g *group) checkLiveness(fs findings) (live bool) {
+	base := g.c.monitor.Start
+	late, detail := g.pollTimer.overdue.Load(), ""
 	switch {
 	case late == nil:
 	case late.Left:
-		why = "no poll for " + late.Interval.String()
+		detail = "no poll for " + late.Interval.String()
 	default:
-		f.add(CausePollInterval, g.spot(), late.Since, "no poll for "+late.Interval.String())
+		fs.add(CausePollInterval, g.resource(), late.Since, "no poll for "+late.Interval.String())
 	}
-	if leaves := g.leaves.get(began); !leaves.IsZero() {
-		f.add(CauseLeftGroup, g.spot(), leaves, why)
+	if since := g.leaveStartedAt.Get(base); !since.IsZero() {
+		fs.add(CauseLeftGroup, g.resource(), since, detail)
 	}
-	return !g.left.isSet()
+	return !g.leftAt.IsSet()
 }
 
-// findings tells what is amiss with the membership and with commits.
-func (g *group) findings(now time.Time, f findings) {
-	f.streak(CauseCommit, g.spot(), g.commits.ails.look())
-	if f.has(CauseLeftGroup, CausePollInterval) {
+// checkHealth tells what is amiss with the membership and with commits.
+func (g *group) checkHealth(now time.Time, fs findings) {
+	fs.addStreak(CauseCommit, g.resource(), g.committer.failures.Load())
+	if fs.has(CauseLeftGroup, CausePollInterval) {
 		return
 	}
-	w := g.c.watch
-	if s := w.GroupFailure(); s.on() {
-		f.streak(CauseGroup, g.spot(), s)
+	mon := g.c.monitor
+	if s := mon.GroupFailure(); s.Active() {
+		fs.addStreak(CauseGroup, g.resource(), s)
 		return
 	}
-	heard := later(w.LastHeartbeat(), g.joined.get(w.began))
-	if !g.joined.isSet() || !w.JoinPendingSince().IsZero() || now.Sub(heard) < g.silence() {
+	lastHeartbeat := later(mon.LastHeartbeat(), g.joinedAt.Get(mon.Start))
+	if !g.joinedAt.IsSet() || !mon.JoinPendingSince().IsZero() || now.Sub(lastHeartbeat) < g.heartbeatTimeout() {
 		return
 	}
-	f.add(CauseGroup, g.spot(), heard, "no answer to a heartbeat")
+	fs.add(CauseGroup, g.resource(), lastHeartbeat, "no answer to a heartbeat")
 }
 
-// silence is how long a coordinator may answer no heartbeat. A server that
+// heartbeatTimeout is how long a coordinator may answer no heartbeat. A server that
 // chooses the interval of heartbeats itself (KIP-848) keeps below the first.
-func (g *group) silence() time.Duration {
+func (g *group) heartbeatTimeout() time.Duration {
 	return max(g.c.cfg.sessionTimeout/2, 3*g.c.cfg.heartbeatInterval)
 }
 
-// pollPatience is how long records may wait for a poll before that is told.
-const pollPatience = time.Minute
+// notPolledAfter is how long records may wait for a poll before that is told.
+const notPolledAfter = time.Minute
 
-// callerFindings tells that nobody takes what waits.
-func (c *Consumer) callerFindings(now time.Time, waiting []finding, full bool, f findings) {
-	c.noteStir()
+// checkPolling tells that nobody takes what waits.
+func (c *Consumer) checkPolling(now time.Time, waiting []finding, full bool, fs findings) {
+	c.flushActivity()
 	if c.polls.Load() > 0 {
 		return
 	}
-	last, detail := c.pollEnded.get(c.watch.began), ""
-	if full || c.budget.full() {
+	last, detail := c.pollEnded.Get(c.monitor.Start), ""
+	if full || c.budget.Full() {
 		detail = "the buffer is full"
 	}
 	for _, w := range waiting {
-		if since := later(w.since, last); now.Sub(since) >= pollPatience {
-			f.add(CauseNotPolled, w.at, since, detail)
+		if since := later(w.since, last); now.Sub(since) >= notPolledAfter {
+			fs.add(CauseNotPolled, w.resource, since, detail)
 		}
 	}
 }

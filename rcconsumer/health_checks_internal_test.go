@@ -11,90 +11,90 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func found(p *partition) findings {
-	f := make(findings)
+func findingsOf(p *partition) findings {
+	fs := make(findings)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.findingsLocked(time.Now(), false, time.Time{}, f)
-	return f
+	p.checkHealthLocked(time.Now(), false, time.Time{}, fs)
+	return fs
 }
 
 // Within a session a broker leaves out what has nothing new: no error either.
 func TestBeingLeftOutOfASessionEndsAStreak(t *testing.T) {
-	p := newPartition(partitionDeps{cfg: &config{ours: ours{stableInterval: time.Second}}}, "t", 0, offsetSpec{at: 0, epoch: -1})
+	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgooptOffset{At: 0, Epoch: -1})
 	p.mu.Lock()
-	p.retryLocked(errLeftOut, &notices{})
+	p.retryLocked(errPartitionOmitted, &pendingEvents{})
 	p.mu.Unlock()
-	require.True(t, found(p).has(CauseFetch))
+	require.True(t, findingsOf(p).has(CauseFetch))
 	p.mu.Lock()
-	p.unchangedLocked(1, &notices{})
+	p.handleUnchangedLocked(1, &pendingEvents{})
 	p.mu.Unlock()
-	require.Empty(t, found(p))
+	require.Empty(t, findingsOf(p))
 }
 
 // What is on its way to somebody else is not this member's trouble any more.
 func TestPartitionThatIsTakenAwayHasNoFindings(t *testing.T) {
-	p := newPartition(partitionDeps{cfg: &config{ours: ours{stableInterval: time.Second}}}, "t", 0, offsetSpec{at: 0, epoch: -1})
+	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgooptOffset{At: 0, Epoch: -1})
 	p.mu.Lock()
-	p.retryLocked(errLeftOut, &notices{})
-	p.stopLocked(errLeftOut)
+	p.retryLocked(errPartitionOmitted, &pendingEvents{})
+	p.stopWithErrorLocked(errPartitionOmitted)
 	p.mu.Unlock()
-	require.True(t, found(p).has(CauseStopped))
-	require.Len(t, found(p), 1, "what is stopped is not retried")
-	p.budget = newBudget(1, -1)
-	p.leave(false)
-	require.Empty(t, found(p))
+	require.True(t, findingsOf(p).has(CauseStopped))
+	require.Len(t, findingsOf(p), 1, "what is stopped is not retried")
+	p.budget = fetchbufNewBudget(1, -1)
+	p.revoke(false)
+	require.Empty(t, findingsOf(p))
 }
 
 // A seed is tried only while no broker is known, and nobody tries it again to
 // see whether it is back.
 func TestSeedThatFailsIsForgottenWithTheFirstAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatch(func() {})
+		w := monitorNew(func() {})
 		seed := kgo.BrokerMetadata{NodeID: -7, Host: "::1", Port: 9092}
-		look := func() []Reason {
-			f := make(findings)
-			f.addDialFailures(w.broken(time.Now(), map[int32]bool{1: true}))
-			return f.reasons(time.Now())
+		snapshot := func() []Reason {
+			fs := make(findings)
+			fs.addDialFailures(w.DialFailures(time.Now(), map[int32]bool{1: true}))
+			return fs.reasons(time.Now())
 		}
 		time.Sleep(time.Second)
 		w.OnBrokerConnect(seed, 0, nil, io.EOF)
 		w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
 		w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 2}, 0, nil, io.EOF)
-		require.Equal(t, []string{"a broker cannot be reached: broker 1, seed broker [::1]:9092 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(look()),
+		require.Equal(t, []string{"a broker cannot be reached: broker 1, seed broker [::1]:9092 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(snapshot()),
 			"broker 2 has left the cluster")
 		time.Sleep(time.Second)
 		w.OnBrokerRead(seed, int16(kmsg.Metadata), 1, 0, 0, nil)
-		require.Equal(t, []string{"a broker cannot be reached: broker 1 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(look()))
-		time.Sleep(connectMemory)
-		require.Empty(t, look(), "nobody has tried since")
+		require.Equal(t, []string{"a broker cannot be reached: broker 1 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(snapshot()))
+		time.Sleep(monitorFailureTTL)
+		require.Empty(t, snapshot(), "nobody has tried since")
 	})
 }
 
 // Brokers that hang let a request fail after ten seconds and more.
 func TestNoAnswerAtAllIsAnOutageBeforeAnythingHasFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatch(func() {})
+		w := monitorNew(func() {})
 		read := func() { w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 1, 0, 0, nil) }
 		time.Sleep(time.Hour)
 		read()
 		time.Sleep(time.Second)
 		sent := time.Now()
-		require.False(t, w.unreachable(time.Now(), time.Time{}).on(), "nothing is asked")
+		require.False(t, w.Outage(time.Now(), time.Time{}).Active(), "nothing is asked")
 		time.Sleep(3 * time.Second)
-		require.False(t, w.unreachable(time.Now(), sent).on(), "it may be a pause")
+		require.False(t, w.Outage(time.Now(), sent).Active(), "it may be a pause")
 		time.Sleep(time.Second)
-		s := w.unreachable(time.Now(), sent)
-		require.Equal(t, sent, s.since)
-		require.Equal(t, "no answer", brief(s.err))
-		w.failed(io.EOF)
-		s = w.unreachable(time.Now(), sent)
-		require.Equal(t, sent, s.since, "it began before the failure")
-		require.Equal(t, "connection closed", brief(s.err))
+		s := w.Outage(time.Now(), sent)
+		require.Equal(t, sent, s.Since)
+		require.Equal(t, "no answer", summarize(s.Err))
+		w.RequestFailed(io.EOF)
+		s = w.Outage(time.Now(), sent)
+		require.Equal(t, sent, s.Since, "it began before the failure")
+		require.Equal(t, "connection closed", summarize(s.Err))
 		time.Sleep(time.Second)
 		read()
 		time.Sleep(time.Minute)
-		require.False(t, w.unreachable(time.Now(), sent).on(), "somebody answered since")
+		require.False(t, w.Outage(time.Now(), sent).Active(), "somebody answered since")
 	})
 }
 
@@ -102,17 +102,17 @@ func TestNoAnswerAtAllIsAnOutageBeforeAnythingHasFailed(t *testing.T) {
 // tried.
 func TestOutageIsWhereMetadataCannotBeHad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &Consumer{watch: newWatch(func() {})}
+		c := &Consumer{monitor: monitorNew(func() {})}
 		c.meta = newMetadata(c)
 		known := map[int32]bool{1: true, 2: true}
 		time.Sleep(time.Minute)
-		c.watch.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
-		f := make(findings)
-		c.outage(time.Now(), known, nil, f)
-		require.Empty(t, f)
-		c.meta.failedToAsk(io.EOF)
-		c.outage(time.Now(), known, nil, f)
-		require.True(t, f.has(CauseUnreachable))
+		c.monitor.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
+		fs := make(findings)
+		c.checkOutage(time.Now(), known, nil, fs)
+		require.Empty(t, fs)
+		c.meta.recordRequestFailure(io.EOF)
+		c.checkOutage(time.Now(), known, nil, fs)
+		require.True(t, fs.has(CauseUnreachable))
 	})
 }
 
@@ -121,11 +121,11 @@ func TestOutageIsWhereMetadataCannotBeHad(t *testing.T) {
 func TestFailedConnectionAsksForMetadata(t *testing.T) {
 	c := new(Consumer)
 	c.meta = newMetadata(c)
-	c.brokerLost()
+	c.onDialFailure()
 	require.Len(t, c.meta.wake, 1)
 	<-c.meta.wake
-	c.meta.ails.failed(io.EOF, time.Now())
-	c.brokerLost()
+	c.meta.failures.Fail(io.EOF, time.Now())
+	c.onDialFailure()
 	require.Empty(t, c.meta.wake)
 }
 
@@ -140,23 +140,23 @@ func textsOf(reasons []Reason) (texts []string) {
 // comes long after has nothing to do with it.
 func TestOffsetsAreMissingSinceTheFirstAttemptInARow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &group{c: &Consumer{watch: newWatch(func() {})}}
+		g := &group{c: &Consumer{monitor: monitorNew(func() {})}}
 		since := func() time.Duration {
-			at, long := g.unanswered(time.Now())
-			require.Equal(t, time.Since(at) > offsetsPatience, long)
+			at, long := g.offsetFetchPending(time.Now())
+			require.Equal(t, time.Since(at) > slowOffsetFetchAfter, long)
 			return time.Since(at)
 		}
 		time.Sleep(time.Second)
-		g.asks()
+		g.beginOffsetFetch()
 		require.Zero(t, since())
 		time.Sleep(30 * time.Second)
-		g.asks()
+		g.beginOffsetFetch()
 		require.Equal(t, 30*time.Second, since())
 		time.Sleep(time.Hour)
-		g.asks()
+		g.beginOffsetFetch()
 		require.Zero(t, since())
-		g.asking.unset()
-		_, long := g.unanswered(time.Now())
+		g.offsetFetchSince.Clear()
+		_, long := g.offsetFetchPending(time.Now())
 		require.False(t, long)
 	})
 }
@@ -164,30 +164,30 @@ func TestOffsetsAreMissingSinceTheFirstAttemptInARow(t *testing.T) {
 // What health costs while all is well: no allocation, and no lock that brokers
 // share.
 func TestHealthCostsNothingPerAnswer(t *testing.T) {
-	w, b := newWatch(func() {}), newBroker(nil, 1)
+	w, f := monitorNew(func() {}), newFetcher(nil, 1)
 	p := new(partition)
 	c := new(Consumer)
 	per := testing.AllocsPerRun(1000, func() {
 		w.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
 		w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
-		b.sends(time.Second)
-		b.answered()
-		b.ails.ended()
-		p.ails.fetch.ended()
-		p.heldLocked(true, w.began)
-		c.stir()
+		f.beginRequest(time.Second)
+		f.endRequest()
+		f.failures.Reset()
+		p.failures.fetch.Reset()
+		p.updateHeldSinceLocked(true, w.Start)
+		c.markActivity()
 	})
 	require.Zero(t, per)
 }
 
-func BenchmarkHealthPerAnswer(b *testing.B) {
-	w, br := newWatch(func() {}), newBroker(nil, 1)
+func BenchmarkHealthPerResponse(b *testing.B) {
+	w, br := monitorNew(func() {}), newFetcher(nil, 1)
 	b.ReportAllocs()
 	for b.Loop() {
 		w.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
 		w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
-		br.sends(time.Second)
-		br.answered()
-		br.ails.ended()
+		br.beginRequest(time.Second)
+		br.endRequest()
+		br.failures.Reset()
 	}
 }

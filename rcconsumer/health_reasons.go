@@ -32,98 +32,98 @@ type Reason struct {
 	Text string
 }
 
-// namedPlaces is how many places a reason names; the rest is counted.
-const namedPlaces = 3
+// maxNamedResources is how many places a reason names; the rest is counted.
+const maxNamedResources = 3
 
-// spot is where something is amiss: a partition, a topic (partition -1), or
+// resource is where something is amiss: a partition, a topic (partition -1), or
 // whatever has a name of its own, which sorts in front of them.
-type spot struct {
-	own       string
+type resource struct {
+	name      string
 	topic     string
 	partition int32
 }
 
-func spotOf(k key) spot { return spot{topic: k.topic, partition: k.partition} }
+func resourceOf(k partitionKey) resource { return resource{topic: k.topic, partition: k.partition} }
 
-func (s spot) String() string {
+func (r resource) String() string {
 	switch {
-	case s.own != "" || s.topic == "":
-		return s.own
-	case s.partition < 0:
-		return s.topic
+	case r.name != "" || r.topic == "":
+		return r.name
+	case r.partition < 0:
+		return r.topic
 	default:
-		return fmt.Sprintf("%s/%d", s.topic, s.partition)
+		return fmt.Sprintf("%s/%d", r.topic, r.partition)
 	}
 }
 
-func (s spot) compare(t spot) int {
-	return cmp.Or(strings.Compare(s.own, t.own), strings.Compare(s.topic, t.topic), cmp.Compare(s.partition, t.partition))
+func (r resource) compare(t resource) int {
+	return cmp.Or(strings.Compare(r.name, t.name), strings.Compare(r.topic, t.topic), cmp.Compare(r.partition, t.partition))
 }
 
 // finding is one thing amiss in one place.
 type finding struct {
-	at     spot
-	since  time.Time
-	detail string
+	resource resource
+	since    time.Time
+	detail   string
 }
 
 // findings are what one look at a consumer has found.
 type findings map[Cause][]finding
 
 // add notes a finding. Of the same in the same place the older one counts.
-func (f findings) add(c Cause, at spot, since time.Time, detail string) {
-	f[c] = append(f[c], finding{at, since, detail})
+func (fs findings) add(c Cause, at resource, since time.Time, detail string) {
+	fs[c] = append(fs[c], finding{at, since, detail})
 }
 
-// streak notes what fails in a place, if it does.
-func (f findings) streak(otherwise Cause, at spot, s streak) {
-	if s.on() {
-		f.add(causeOf(s.err, otherwise), at, s.since, brief(s.err))
+// addStreak notes what fails in a place, if it does.
+func (fs findings) addStreak(fallback Cause, at resource, s monitorStreak) {
+	if s.Active() {
+		fs.add(causeOf(s.Err, fallback), at, s.Since, summarize(s.Err))
 	}
 }
 
-func (f findings) has(causes ...Cause) bool {
-	return slices.ContainsFunc(causes, func(c Cause) bool { return len(f[c]) > 0 })
+func (fs findings) has(causes ...Cause) bool {
+	return slices.ContainsFunc(causes, func(c Cause) bool { return len(fs[c]) > 0 })
 }
 
 // reasons are the findings by cause, the gravest first.
-func (f findings) reasons(now time.Time) (all []Reason) {
-	for _, c := range causeWords {
-		if found := distinct(f[c.cause]); len(found) > 0 {
+func (fs findings) reasons(now time.Time) (all []Reason) {
+	for _, c := range causeSummaries {
+		if found := oldestPerResource(fs[c.cause]); len(found) > 0 {
 			since := slices.MinFunc(found, func(a, b finding) int { return a.since.Compare(b.since) }).since
 			all = append(all, Reason{
-				Cause: c.cause, Since: since, Age: max(0, now.Sub(since)), Count: len(found), Text: sentence(c.words, found, since),
+				Cause: c.cause, Since: since, Age: max(0, now.Sub(since)), Count: len(found), Text: reasonText(c.summary, found, since),
 			})
 		}
 	}
 	return all
 }
 
-func sentence(words string, found []finding, since time.Time) string {
-	if list := enumerate(found); list != "" {
-		words += ": " + list
+func reasonText(summary string, found []finding, since time.Time) string {
+	if list := listResources(found); list != "" {
+		summary += ": " + list
 	}
-	return words + "; since " + since.UTC().Format(time.RFC3339)
+	return summary + "; since " + since.UTC().Format(time.RFC3339)
 }
 
-// distinct sorts by place and leaves one finding of each: the oldest.
-func distinct(found []finding) []finding {
+// oldestPerResource sorts by place and leaves one finding of each: the oldest.
+func oldestPerResource(found []finding) []finding {
 	slices.SortFunc(found, func(a, b finding) int {
-		return cmp.Or(a.at.compare(b.at), a.since.Compare(b.since), strings.Compare(a.detail, b.detail))
+		return cmp.Or(a.resource.compare(b.resource), a.since.Compare(b.since), strings.Compare(a.detail, b.detail))
 	})
-	return slices.CompactFunc(found, func(a, b finding) bool { return a.at == b.at })
+	return slices.CompactFunc(found, func(a, b finding) bool { return a.resource == b.resource })
 }
 
-// enumerate names the first places. What is the same everywhere is said once.
-func enumerate(found []finding) string {
-	named := found[:min(len(found), namedPlaces)]
+// listResources names the first places. What is the same everywhere is said once.
+func listResources(found []finding) string {
+	named := found[:min(len(found), maxNamedResources)]
 	same := !slices.ContainsFunc(found, func(g finding) bool { return g.detail != found[0].detail })
 	parts := make([]string, 0, len(named))
 	for _, g := range named {
 		if same {
-			parts = append(parts, g.at.String())
+			parts = append(parts, g.resource.String())
 		} else {
-			parts = append(parts, detailed(g.at.String(), g.detail))
+			parts = append(parts, withDetail(g.resource.String(), g.detail))
 		}
 	}
 	text := strings.Join(parts, ", ")
@@ -131,39 +131,39 @@ func enumerate(found []finding) string {
 		text = fmt.Sprintf("%s and %d more", text, more)
 	}
 	if same {
-		text = detailed(text, found[0].detail)
+		text = withDetail(text, found[0].detail)
 	}
 	return text
 }
 
-// detailed is a place, or several, and what there is to say about it.
-func detailed(place, detail string) string {
+// withDetail is a place, or several, and what there is to say about it.
+func withDetail(name, detail string) string {
 	switch {
 	case detail == "":
-		return place
-	case place == "":
+		return name
+	case name == "":
 		return detail
 	default:
-		return place + " (" + detail + ")"
+		return name + " (" + detail + ")"
 	}
 }
 
-func (f findings) addDialFailures(failures []dialed) {
+func (fs findings) addDialFailures(failures []monitorDialFailure) {
 	for _, d := range failures {
-		at := brokerSpot(d.meta.NodeID)
-		if d.meta.NodeID < 0 {
-			at = spot{own: "seed broker " + net.JoinHostPort(d.meta.Host, strconv.Itoa(int(d.meta.Port)))}
+		at := brokerResource(d.Broker.NodeID)
+		if d.Broker.NodeID < 0 {
+			at = resource{name: "seed broker " + net.JoinHostPort(d.Broker.Host, strconv.Itoa(int(d.Broker.Port)))}
 		}
-		f.streak(CauseBroker, at, d.streak)
+		fs.addStreak(CauseBroker, at, d.monitorStreak)
 	}
 }
 
-func brokerSpot(id int32) spot { return spot{own: fmt.Sprintf("broker %d", id)} }
+func brokerResource(id int32) resource { return resource{name: fmt.Sprintf("broker %d", id)} }
 
-// causeWords are what a reason's text begins with, in the order of reasons.
-var causeWords = []struct {
-	cause Cause
-	words string
+// causeSummaries are what a reason's text begins with, in the order of reasons.
+var causeSummaries = []struct {
+	cause   Cause
+	summary string
 }{
 	{CauseClosed, "the consumer is closed"},
 	{CauseLeftGroup, "the member has left its group"},
@@ -190,27 +190,27 @@ var causeWords = []struct {
 }
 
 // causeOf is what an error says by itself, otherwise what its place says.
-func causeOf(err error, otherwise Cause) Cause {
+func causeOf(err error, fallback Cause) Cause {
 	switch {
-	case isDenied(err):
+	case isAuthorizationError(err):
 		return CauseMissingRight
-	case isLogin(err):
+	case isAuthenticationError(err):
 		return CauseAuthentication
-	case is(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, kerr.InconsistentTopicID, kerr.InvalidTopicException):
+	case hasErrorCode(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, kerr.InconsistentTopicID, kerr.InvalidTopicException):
 		return CauseTopic
-	case is(err, kerr.LeaderNotAvailable, kerr.NotLeaderForPartition, kerr.UnknownLeaderEpoch, kerr.FencedLeaderEpoch, kerr.ReplicaNotAvailable):
+	case hasErrorCode(err, kerr.LeaderNotAvailable, kerr.NotLeaderForPartition, kerr.UnknownLeaderEpoch, kerr.FencedLeaderEpoch, kerr.ReplicaNotAvailable):
 		return CauseLeader
 	case isUnreadable(err):
 		return CauseUnreadable
 	default:
-		return otherwise
+		return fallback
 	}
 }
 
-// brief says what an error is in words that stay the same while it does, and
+// summarize says what an error is in words that stay the same while it does, and
 // that are known to hold no data and no secret: an error of somebody else's
 // type, such as a login callback's, may hold anything.
-func brief(err error) string {
+func summarize(err error) string {
 	var (
 		kafka *kerr.Error
 		opErr *net.OpError
@@ -220,27 +220,27 @@ func brief(err error) string {
 	case errors.As(err, &kafka):
 		return kafka.Message
 	case isUnreadable(err):
-		return briefUnreadable(err)
+		return summarizeUnreadable(err)
 	case errors.As(err, &dns):
-		return briefDNS(dns)
+		return summarizeDNS(dns)
 	case errors.As(err, &opErr) && opErr.Op == "remote error":
 		return opErr.Error() // a TLS alert
 	case errors.As(err, &opErr) && opErr.Addr != nil:
-		return fmt.Sprintf("%s %s: %s", opErr.Op, opErr.Addr, briefCause(opErr))
+		return fmt.Sprintf("%s %s: %s", opErr.Op, opErr.Addr, summarizeCause(opErr))
 	default:
-		return briefCause(err)
+		return summarizeCause(err)
 	}
 }
 
-func briefDNS(err *net.DNSError) string {
+func summarizeDNS(err *net.DNSError) string {
 	if err.IsNotFound {
 		return "no such host: " + err.Name
 	}
 	return "host name cannot be resolved: " + err.Name
 }
 
-// briefCause leaves addresses out: a local port is another one each time.
-func briefCause(err error) string {
+// summarizeCause leaves addresses out: a local port is another one each time.
+func summarizeCause(err error) string {
 	var (
 		errno     syscall.Errno
 		cert      *tls.CertificateVerificationError
@@ -268,21 +268,21 @@ func briefCause(err error) string {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, net.ErrClosed):
 		return "connection closed"
 	default:
-		return briefKnown(err)
+		return summarizeKnown(err)
 	}
 }
 
-// briefKnown knows errors by their text that are not exported, and ours.
-func briefKnown(err error) string {
+// summarizeKnown knows errors by their text that are not exported, and ours.
+func summarizeKnown(err error) string {
 	switch {
 	case isTooLarge(err):
 		return "an answer is larger than BrokerMaxReadBytes"
-	case isUnknownBroker(err):
+	case monitorIsUnknownBroker(err):
 		return "the broker is not in the cluster's metadata"
 	case strings.Contains(err.Error(), "connection has died"):
 		return "connection closed"
 	}
-	for _, known := range []error{errLeftOut, errNegativeOffset, errDiverging, errNoCommittedOffset, errNoGroupOffset, errSilent} {
+	for _, known := range []error{errPartitionOmitted, errNegativeOffset, errDiverging, errNoCommittedOffset, errNoGroupOffset, monitorErrNoResponse} {
 		if errors.Is(err, known) {
 			return known.Error()
 		}
@@ -290,7 +290,7 @@ func briefKnown(err error) string {
 	return "an error of another kind, which polls or the log tell"
 }
 
-func briefUnreadable(err error) string {
+func summarizeUnreadable(err error) string {
 	var (
 		batch    *BatchError
 		progress *NoProgressError
@@ -298,7 +298,7 @@ func briefUnreadable(err error) string {
 	)
 	switch {
 	case errors.As(err, &batch):
-		return fmt.Sprintf("batch at offset %d %s", batch.BaseOffset, briefBatch(err))
+		return fmt.Sprintf("batch at offset %d %s", batch.BaseOffset, summarizeBatch(err))
 	case errors.As(err, &progress):
 		return fmt.Sprintf("no complete batch at offset %d", progress.Offset)
 	case errors.As(err, &anomaly):
@@ -308,7 +308,7 @@ func briefUnreadable(err error) string {
 	}
 }
 
-func briefBatch(err error) string {
+func summarizeBatch(err error) string {
 	if pass.IsTooLarge(err) {
 		return "is too large"
 	}

@@ -18,16 +18,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func at(topic string, partition int32) spot { return spot{topic: topic, partition: partition} }
+func partitionResource(topic string, partition int32) resource {
+	return resource{topic: topic, partition: partition}
+}
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
 func TestReasonsAreByCauseTheGravestFirst(t *testing.T) {
-	f := make(findings)
-	f.add(CauseBlocked, at("orders", 1), noon, "last stable offset 5, high watermark 9")
-	f.add(CauseClosed, spot{}, noon.Add(-time.Hour), "")
-	f.add(CauseBroker, brokerSpot(2), noon.Add(-time.Minute), "timeout")
-	got := f.reasons(noon.Add(time.Second))
+	fs := make(findings)
+	fs.add(CauseBlocked, partitionResource("orders", 1), noon, "last stable offset 5, high watermark 9")
+	fs.add(CauseClosed, resource{}, noon.Add(-time.Hour), "")
+	fs.add(CauseBroker, brokerResource(2), noon.Add(-time.Minute), "timeout")
+	got := fs.reasons(noon.Add(time.Second))
 	require.Equal(t, []Reason{
 		{CauseClosed, noon.Add(-time.Hour), time.Hour + time.Second, 1, "the consumer is closed; since 2026-01-02T11:00:00Z"},
 		{CauseBroker, noon.Add(-time.Minute), time.Minute + time.Second, 1, "a broker cannot be reached: broker 2 (timeout); since 2026-01-02T11:59:00Z"},
@@ -37,28 +39,28 @@ func TestReasonsAreByCauseTheGravestFirst(t *testing.T) {
 
 // Ten thousand partitions must not make ten thousand lines.
 func TestReasonNamesThreePlacesAndCountsTheRest(t *testing.T) {
-	f := make(findings)
+	fs := make(findings)
 	for p := int32(9999); p >= 0; p-- {
-		f.add(CauseMissingRight, at("orders", p), noon.Add(time.Duration(-p)*time.Second), "TOPIC_AUTHORIZATION_FAILED")
+		fs.add(CauseMissingRight, partitionResource("orders", p), noon.Add(time.Duration(-p)*time.Second), "TOPIC_AUTHORIZATION_FAILED")
 	}
-	got := f.reasons(noon)
+	got := fs.reasons(noon)
 	require.Len(t, got, 1)
 	require.Equal(t, 10000, got[0].Count)
 	require.Equal(t, 9999*time.Second, got[0].Age, "that of the oldest")
 	require.Equal(t, "a right is missing: orders/0, orders/1, orders/2 and 9997 more (TOPIC_AUTHORIZATION_FAILED); since 2026-01-02T09:13:21Z", got[0].Text)
 
-	f.add(CauseMissingRight, at("audit", -1), noon, "GROUP_AUTHORIZATION_FAILED")
+	fs.add(CauseMissingRight, partitionResource("audit", -1), noon, "GROUP_AUTHORIZATION_FAILED")
 	require.Equal(t,
 		"a right is missing: audit (GROUP_AUTHORIZATION_FAILED), orders/0 (TOPIC_AUTHORIZATION_FAILED), orders/1 (TOPIC_AUTHORIZATION_FAILED) and 9998 more; since 2026-01-02T09:13:21Z",
-		f.reasons(noon)[0].Text)
+		fs.reasons(noon)[0].Text)
 }
 
 // A leader that moves shows in metadata and in answers to Fetch.
 func TestTheSamePlaceIsNamedOnceWithTheOlderAge(t *testing.T) {
-	f := make(findings)
-	f.add(CauseLeader, at("orders", 0), noon, "NOT_LEADER_FOR_PARTITION")
-	f.add(CauseLeader, at("orders", 0), noon.Add(-time.Second), "LEADER_NOT_AVAILABLE")
-	got := f.reasons(noon)
+	fs := make(findings)
+	fs.add(CauseLeader, partitionResource("orders", 0), noon, "NOT_LEADER_FOR_PARTITION")
+	fs.add(CauseLeader, partitionResource("orders", 0), noon.Add(-time.Second), "LEADER_NOT_AVAILABLE")
+	got := fs.reasons(noon)
 	require.Len(t, got, 1)
 	require.Equal(t, 1, got[0].Count)
 	require.Equal(t, "a leader is not known: orders/0 (LEADER_NOT_AVAILABLE); since 2026-01-02T11:59:59Z", got[0].Text)
@@ -67,12 +69,12 @@ func TestTheSamePlaceIsNamedOnceWithTheOlderAge(t *testing.T) {
 func TestTextStaysWhileNothingChanges(t *testing.T) {
 	var texts []string
 	for _, order := range [][]int32{{0, 1, 2, 3, 4}, {4, 2, 0, 1, 3}} {
-		f := make(findings)
+		fs := make(findings)
 		for _, p := range order {
-			f.add(CauseFetch, at("orders", p), noon, fmt.Sprintf("error %d", p))
+			fs.add(CauseFetch, partitionResource("orders", p), noon, fmt.Sprintf("error %d", p))
 		}
 		for _, age := range []time.Duration{0, time.Hour} {
-			texts = append(texts, f.reasons(noon.Add(age))[0].Text)
+			texts = append(texts, fs.reasons(noon.Add(age))[0].Text)
 		}
 	}
 	for _, text := range texts {
@@ -82,11 +84,11 @@ func TestTextStaysWhileNothingChanges(t *testing.T) {
 
 func TestEveryCauseHasWordsOfItsOwn(t *testing.T) {
 	seen := make(map[string]bool)
-	for _, c := range causeWords {
-		require.False(t, seen[c.words] || seen[string(c.cause)], "%s", c.cause)
-		seen[c.words], seen[string(c.cause)] = true, true
+	for _, c := range causeSummaries {
+		require.False(t, seen[c.summary] || seen[string(c.cause)], "%s", c.cause)
+		seen[c.summary], seen[string(c.cause)] = true, true
 	}
-	require.Len(t, causeWords, 22)
+	require.Len(t, causeSummaries, 22)
 }
 
 func TestErrorsAreSortedAndSaidShortly(t *testing.T) {
@@ -125,11 +127,11 @@ func TestErrorsAreSortedAndSaidShortly(t *testing.T) {
 		{&VersionError{Request: "Fetch"}, CauseUnreadable, "the broker's version cannot carry the isolation level"},
 		{&OffsetOutOfRangeError{Topic: "t"}, other, "OFFSET_OUT_OF_RANGE"},
 		{kerr.KafkaStorageError, other, "KAFKA_STORAGE_ERROR"},
-		{fmt.Errorf("x: %w", errLeftOut), other, errLeftOut.Error()},
+		{fmt.Errorf("x: %w", errPartitionOmitted), other, errPartitionOmitted.Error()},
 		{errors.New("token for alice:hunter2 refused"), other, "an error of another kind, which polls or the log tell"},
 		{opError("dial", errors.New("proxy alice:hunter2 refused")), other, "dial 10.0.0.1:9092: an error of another kind, which polls or the log tell"},
 	} {
 		require.Equal(t, test.cause, causeOf(test.err, other), "%v", test.err)
-		require.Equal(t, test.text, brief(test.err), "%v", test.err)
+		require.Equal(t, test.text, summarize(test.err), "%v", test.err)
 	}
 }

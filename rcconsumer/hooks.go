@@ -90,8 +90,8 @@ func isHook(h any) bool {
 	}
 }
 
-// each calls fn for every hook that implements T.
-func each[T any](hooks []Hook, fn func(T)) {
+// eachHook calls fn for every hook that implements T.
+func eachHook[T any](hooks []Hook, fn func(T)) {
 	for _, h := range hooks {
 		if t, ok := h.(T); ok {
 			fn(t)
@@ -112,30 +112,30 @@ func implements[T any, H any](hooks []H) bool {
 type reporter struct {
 	cfg *config
 	// listen: somebody counts records in and out of the buffer.
-	listen bool
+	wantsRecords bool
 	// wantsAborted: somebody wants to hear of every dropped batch.
 	wantsAborted bool
 	// wantsRead: somebody wants to hear of every decoded batch.
 	wantsRead bool
 
-	aside sync.WaitGroup // of short goroutines that call hooks
+	hookWG sync.WaitGroup // of short goroutines that call hooks
 }
 
 func newReporter(cfg *config) *reporter {
 	listen := implements[kgo.HookFetchRecordBuffered](cfg.kgoHooks) || implements[kgo.HookFetchRecordUnbuffered](cfg.kgoHooks)
 	return &reporter{
-		cfg: cfg, listen: listen,
+		cfg: cfg, wantsRecords: listen,
 		wantsAborted: implements[HookAbortedBatch](cfg.hooks),
 		wantsRead:    implements[kgo.HookFetchBatchRead](cfg.kgoHooks),
 	}
 }
 
 func (r *reporter) pollStart(ctx context.Context) {
-	each(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
+	eachHook(r.cfg.kgoHooks, func(h kgo.HookPollStart) { h.OnPollStart(ctx) })
 }
 
 func (r *reporter) buffered(records []*kgo.Record) {
-	each(r.cfg.kgoHooks, func(h kgo.HookFetchRecordBuffered) {
+	eachHook(r.cfg.kgoHooks, func(h kgo.HookFetchRecordBuffered) {
 		for _, rec := range records {
 			h.OnFetchRecordBuffered(rec)
 		}
@@ -143,7 +143,7 @@ func (r *reporter) buffered(records []*kgo.Record) {
 }
 
 func (r *reporter) unbuffered(records []*kgo.Record, polled bool) {
-	each(r.cfg.kgoHooks, func(h kgo.HookFetchRecordUnbuffered) {
+	eachHook(r.cfg.kgoHooks, func(h kgo.HookFetchRecordUnbuffered) {
 		for _, rec := range records {
 			h.OnFetchRecordUnbuffered(rec, polled)
 		}
@@ -153,23 +153,23 @@ func (r *reporter) unbuffered(records []*kgo.Record, polled bool) {
 // batchRead reports a decoded batch to kgo's hooks. Dropped batches are not
 // reported, because their decompressed size is unknown: see Stats.
 func (r *reporter) batchRead(broker kgo.BrokerMetadata, topic string, partition int32, m kgo.FetchBatchMetrics) {
-	each(r.cfg.kgoHooks, func(h kgo.HookFetchBatchRead) { h.OnFetchBatchRead(broker, topic, partition, m) })
+	eachHook(r.cfg.kgoHooks, func(h kgo.HookFetchBatchRead) { h.OnFetchBatchRead(broker, topic, partition, m) })
 }
 
 func (r *reporter) anomaly(a Anomaly) {
 	r.log(kgo.LogLevelWarn, "the broker's list of aborted transactions contradicts the log",
 		"kind", a.Kind, "topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail)
-	each(r.cfg.hooks, func(h HookAnomaly) { h.OnAnomaly(a) })
+	eachHook(r.cfg.hooks, func(h HookAnomaly) { h.OnAnomaly(a) })
 }
 
 func (r *reporter) fetchError(topic string, partition int32, err error) {
 	r.log(kgo.LogLevelInfo, "retrying after an error", "topic", topic, "partition", partition, "err", err)
-	each(r.cfg.hooks, func(h HookFetchError) { h.OnFetchError(topic, partition, err) })
+	eachHook(r.cfg.hooks, func(h HookFetchError) { h.OnFetchError(topic, partition, err) })
 }
 
 func (r *reporter) offsetReset(topic string, partition int32, from, to int64) {
 	r.log(kgo.LogLevelWarn, "the partition was moved to another offset", "topic", topic, "partition", partition, "from", from, "to", to)
-	each(r.cfg.hooks, func(h HookOffsetReset) { h.OnOffsetReset(topic, partition, from, to) })
+	eachHook(r.cfg.hooks, func(h HookOffsetReset) { h.OnOffsetReset(topic, partition, from, to) })
 }
 
 func (r *reporter) log(level kgo.LogLevel, msg string, keyvals ...any) {
@@ -184,8 +184,8 @@ func (r *reporter) log(level kgo.LogLevel, msg string, keyvals ...any) {
 // discardRecords disposes of decoded records that no poll returns. As in kgo,
 // hooks get them on another goroutine, and may keep or recycle them.
 func (r *reporter) discardRecords(records []*kgo.Record) {
-	if len(records) > 0 && r.listen {
-		r.aside.Go(func() { r.unbuffered(records, false) })
+	if len(records) > 0 && r.wantsRecords {
+		r.hookWG.Go(func() { r.unbuffered(records, false) })
 		return
 	}
 	for _, rec := range records {
@@ -214,30 +214,30 @@ func slogLevel(l kgo.LogLevel) slog.Level {
 // A hook given to kgo.WithHooks that also implements one of ours need not be
 // given again: a hook that is given twice is called twice.
 func WithHooks(hooks ...Hook) kgo.Opt {
-	all, err := flatten(hooks)
-	var theirs []kgo.Hook
+	all, err := flattenHooks(hooks)
+	var kgoOpts []kgo.Hook
 	for _, h := range all {
 		if isKgoHook(h) {
-			theirs = append(theirs, h)
+			kgoOpts = append(kgoOpts, h)
 		}
 	}
 	return option{
-		Opt:   kgo.WithHooks(theirs...), // what kgo itself makes of it
+		Opt:   kgo.WithHooks(kgoOpts...), // what kgo itself makes of it
 		name:  "WithHooks",
-		apply: func(*ours) error { return err },
+		apply: func(*ownOptions) error { return err },
 		hooks: all,
 	}
 }
 
-// flatten returns the hooks in a list, in which kgo allows lists too.
-func flatten(hooks []Hook) (all []Hook, err error) {
+// flattenHooks returns the hooks in a list, in which kgo allows lists too.
+func flattenHooks(hooks []Hook) (all []Hook, err error) {
 	for _, h := range hooks {
 		more, isList := h.([]Hook)
 		switch {
 		case isHook(h), isKgoHook(h):
 			more = []Hook{h}
 		case isList:
-			if more, err = flatten(more); err != nil {
+			if more, err = flattenHooks(more); err != nil {
 				return nil, err
 			}
 		default:
@@ -257,17 +257,17 @@ func isKgoHook(h Hook) bool {
 	return kgo.ValidateOpts(kgo.WithHooks(h)) == nil
 }
 
-// carrier takes a hook that is ours alone through kgo's options, so that all
+// hookCarrier takes a hook that is ours alone through kgo's options, so that all
 // hooks come back in one order. It stands for a hook of kgo's and does nothing.
-type carrier struct{ hook Hook }
+type hookCarrier struct{ hook Hook }
 
-func (carrier) OnClientClosed(*kgo.Client) {}
+func (hookCarrier) OnClientClosed(*kgo.Client) {}
 
-func carried(hooks []Hook) []kgo.Hook {
+func wrapOwnHooks(hooks []Hook) []kgo.Hook {
 	list := make([]kgo.Hook, 0, len(hooks))
 	for _, h := range hooks {
 		if !isKgoHook(h) {
-			h = carrier{h}
+			h = hookCarrier{h}
 		}
 		list = append(list, h)
 	}

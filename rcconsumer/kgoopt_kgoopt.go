@@ -23,9 +23,9 @@ func (p probe) OnNewClient(cl *kgo.Client) {
 	panic(probeDone{})
 }
 
-// construct validates opts and calls read with a client that has them applied but
+// kgooptInspect validates opts and calls read with a client that has them applied but
 // never starts. The client's first hook is internal to this function.
-func construct(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
+func kgooptInspect(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel() // the probe's client leaves a child on its parent context
 	opts = slices.Concat([]kgo.Opt{kgo.WithHooks(probe{read})}, opts, []kgo.Opt{kgo.WithContext(ctx)})
@@ -44,15 +44,15 @@ func construct(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
 	return err
 }
 
-// value is the value of one of kgo's options; the zero value if it is unset.
-func value[T any](cl *kgo.Client, opt any) T {
+// kgooptValue is the value of one of kgo's options; the zero value if it is unset.
+func kgooptValue[T any](cl *kgo.Client, opt any) T {
 	v, _ := cl.OptValue(opt).(T)
 	return v
 }
 
-// optionName is the name of an option's function, which is how kgo tells them
+// kgooptName is the name of an option's function, which is how kgo tells them
 // apart too.
-func optionName(opt any) string {
+func kgooptName(opt any) string {
 	if name, ok := opt.(string); ok {
 		return name
 	}

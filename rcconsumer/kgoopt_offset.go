@@ -10,63 +10,63 @@ import (
 
 // What kgo.Offset shows of its kinds through EpochOffset.
 const (
-	atEnd       = -1
-	atStart     = -2
-	atLookback  = -997
-	atRewind    = -998
-	atCommitted = -999
+	kgooptAtEnd       = -1
+	kgooptAtStart     = -2
+	kgooptAtLookback  = -997
+	kgooptAtRewind    = -998
+	kgooptAtCommitted = -999
 
 	// Not kgo's:
-	atAssigned = -1000 // where the group will say
-	atNowhere  = -1001 // where a seek will say
+	kgooptAwaitGroup = -1000 // where the group will say
+	kgooptAwaitSeek  = -1001 // where a seek will say
 )
 
-// offsetSpec is a kgo.Offset taken apart: where to start, or where to go after
+// kgooptOffset is a kgo.Offset taken apart: where to start, or where to go after
 // a loss.
-type offsetSpec struct {
-	at       int64 // an offset, a millisecond timestamp if byTime, or one of the constants above
-	relative int64 // added to at, in offsets
-	epoch    int32 // leader epoch of the record before at; -1 unknown
-	byTime   bool  // at is a timestamp, in milliseconds since the Unix epoch
-	noReset  bool  // an offset out of range is fatal for the partition
-	lookback time.Duration
-	stored   bool // a committed or sought offset, not a start option: out of range, it resets to the log start
+type kgooptOffset struct {
+	At       int64 // an offset, a millisecond timestamp if byTime, or one of the constants above
+	Relative int64 // added to at, in offsets
+	Epoch    int32 // leader epoch of the record before at; -1 unknown
+	ByTime   bool  // at is a timestamp, in milliseconds since the Unix epoch
+	NoReset  bool  // an offset out of range is fatal for the partition
+	Lookback time.Duration
+	Stored   bool // a committed or sought offset, not a start option: out of range, it resets to the log start
 }
 
-// exact reports whether the spec names one offset, and which.
-func (s offsetSpec) exact() (int64, bool) {
-	if s.byTime || s.at < 0 {
+// Exact reports whether the spec names one offset, and which.
+func (s kgooptOffset) Exact() (int64, bool) {
+	if s.ByTime || s.At < 0 {
 		return 0, false
 	}
-	return max(0, added(s.at, s.relative)), true
+	return max(0, kgooptSaturatingAdd(s.At, s.Relative)), true
 }
 
-// added is the sum of an offset and a distance, or the last offset there is.
-func added(offset, distance int64) int64 {
+// kgooptSaturatingAdd is the sum of an offset and a distance, or the last offset there is.
+func kgooptSaturatingAdd(offset, distance int64) int64 {
 	if distance > 0 && offset > math.MaxInt64-distance {
 		return math.MaxInt64
 	}
 	return offset + distance
 }
 
-// specOf takes o apart. kgo.Offset is opaque but comparable, so a property is
+// kgooptParseOffset takes o apart. kgo.Offset is opaque but comparable, so a property is
 // read by deriving from o the value that has it and comparing: two values that
 // agree in all else are equal only if o had the property already.
-func specOf(o kgo.Offset) offsetSpec {
+func kgooptParseOffset(o kgo.Offset) kgooptOffset {
 	eo := o.EpochOffset()
-	s := offsetSpec{at: eo.Offset, epoch: eo.Epoch}
-	s.relative, s.lookback = hiddenFields(o)
+	s := kgooptOffset{At: eo.Offset, Epoch: eo.Epoch}
+	s.Relative, s.Lookback = hiddenFields(o)
 	switch {
-	case s.at == atCommitted && o == o.AtCommitted():
-		s.noReset = true
-	case s.at == atRewind && o == kgo.RewindOffset(s.lookback):
-	case s.at == atLookback && o == kgo.LookbackOffset(s.lookback):
+	case s.At == kgooptAtCommitted && o == o.AtCommitted():
+		s.NoReset = true
+	case s.At == kgooptAtRewind && o == kgo.RewindOffset(s.Lookback):
+	case s.At == kgooptAtLookback && o == kgo.LookbackOffset(s.Lookback):
 	default:
-		s.byTime = o == o.AfterMilli(s.at)
-		if s.byTime {
-			s.noReset = o == o.AtCommitted().AfterMilli(s.at)
+		s.ByTime = o == o.AfterMilli(s.At)
+		if s.ByTime {
+			s.NoReset = o == o.AtCommitted().AfterMilli(s.At)
 		} else {
-			s.noReset = o == o.AtCommitted().At(s.at)
+			s.NoReset = o == o.AtCommitted().At(s.At)
 		}
 	}
 	return s

@@ -27,8 +27,8 @@ const minNewestVersion = 7
 // minLocalStartVersion is the first that knows the local log start (KIP-405).
 const minLocalStartVersion = 8
 
-// listed is the answer to a query.
-type listed struct {
+// listedOffset is the answer to a query.
+type listedOffset struct {
 	offset    int64
 	epoch     int32
 	timestamp int64
@@ -36,15 +36,15 @@ type listed struct {
 }
 
 // plus moves the offset; a moved offset has no epoch to validate against.
-func (l listed) plus(n int64) listed {
+func (l listedOffset) plus(n int64) listedOffset {
 	if n != 0 {
-		l.offset, l.epoch = added(l.offset, n), -1
+		l.offset, l.epoch = kgooptSaturatingAdd(l.offset, n), -1
 	}
 	return l
 }
 
-// within clips the offset to [lo, hi].
-func (l listed) within(lo, hi listed) listed {
+// clamp clips the offset to [lo, hi].
+func (l listedOffset) clamp(lo, hi listedOffset) listedOffset {
 	if l.offset > hi.offset {
 		l = hi
 	}
@@ -56,16 +56,16 @@ func (l listed) within(lo, hi listed) listed {
 
 var errNegativeOffset = errors.New("the broker listed a negative offset")
 
-// listedOf reads one partition's answer. Only a search by time may find nothing.
-func (k key) listedOf(p *kmsg.ListOffsetsResponseTopicPartition, byTime bool) listed {
+// parseListedOffset reads one partition's answer. Only a search by time may find nothing.
+func (k partitionKey) parseListedOffset(p *kmsg.ListOffsetsResponseTopicPartition, byTime bool) listedOffset {
 	err := kerr.ErrorForCode(p.ErrorCode)
 	if err == nil && p.Offset < 0 && !byTime {
 		err = errNegativeOffset
 	}
 	if err != nil {
-		return listed{offset: -1, epoch: -1, timestamp: -1, err: k.listError(err)}
+		return listedOffset{offset: -1, epoch: -1, timestamp: -1, err: k.listError(err)}
 	}
-	return listed{offset: p.Offset, epoch: p.LeaderEpoch, timestamp: p.Timestamp}
+	return listedOffset{offset: p.Offset, epoch: p.LeaderEpoch, timestamp: p.Timestamp}
 }
 
 // Isolation levels on the wire.
@@ -74,43 +74,43 @@ const (
 	isolationCommitted   int8 = 1
 )
 
-// question is one partition of a ListOffsets request.
-type question struct {
-	key       key   // by topic name
-	epoch     int32 // leader epoch of the asker, -1 to ask whoever leads
+// listQuery is one partition of a ListOffsets request.
+type listQuery struct {
+	key       partitionKey // by topic name
+	epoch     int32        // leader epoch of the asker, -1 to ask whoever leads
 	timestamp int64
 }
 
-// ends is the answer of one leader, with every partition asked for.
-type ends map[key]listed
+// listResults is the answer of one leader, with every partition asked for.
+type listResults map[partitionKey]listedOffset
 
-// listEnds is listOffsets for background requests, which yield to offset resets
+// listOffsetsBackground is listOffsets for background requests, which yield to offset resets
 // at a broker that throttles.
-func (c *Consumer) listEnds(ctx context.Context, leader int32, isolation int8, of []question) (ends, error) {
-	defer c.listing.enter(ctx, leader, false)()
-	return c.listOffsets(ctx, leader, isolation, of)
+func (c *Consumer) listOffsetsBackground(ctx context.Context, leader int32, isolation int8, queries []listQuery) (listResults, error) {
+	defer c.listThrottles.Acquire(ctx, leader, false)()
+	return c.listOffsets(ctx, leader, isolation, queries)
 }
 
 // listOffsets sends one ListOffsets request to a leader, with kgo's timeout and
 // without retries: kgo's retries would hold back all partitions while one fails.
 // The error is that of the whole request.
-func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8, of []question) (ends, error) {
-	resp, err := endsRequest(isolation, of).RequestWith(ctx, c.cl.Broker(int(leader)))
+func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8, queries []listQuery) (listResults, error) {
+	resp, err := newListOffsetsRequest(isolation, queries).RequestWith(ctx, c.cl.Broker(int(leader)))
 	if err != nil {
 		return nil, fmt.Errorf("ListOffsets to broker %d: %w", leader, err)
 	}
-	c.listing.note(leader, time.Duration(resp.ThrottleMillis)*time.Millisecond)
+	c.listThrottles.Record(leader, time.Duration(resp.ThrottleMillis)*time.Millisecond)
 	if resp.Version < minListVersion {
 		return nil, &VersionError{Request: "ListOffsets", Got: resp.Version, Need: minListVersion}
 	}
-	parts := make(map[key]*kmsg.ListOffsetsResponseTopicPartition, len(of))
+	parts := make(map[partitionKey]*kmsg.ListOffsetsResponseTopicPartition, len(queries))
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
-			parts[key{topic: t.Topic, partition: t.Partitions[i].Partition}] = &t.Partitions[i]
+			parts[partitionKey{topic: t.Topic, partition: t.Partitions[i].Partition}] = &t.Partitions[i]
 		}
 	}
-	results := make(ends, len(of))
-	for _, q := range of {
+	results := make(listResults, len(queries))
+	for _, q := range queries {
 		results[q.key] = q.result(parts[q.key], resp.Version)
 	}
 	return results, nil
@@ -118,23 +118,23 @@ func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8
 
 // result reads one partition of a response. A special timestamp that the broker
 // does not support finds nothing.
-func (q question) result(p *kmsg.ListOffsetsResponseTopicPartition, version int16) listed {
+func (q listQuery) result(p *kmsg.ListOffsetsResponseTopicPartition, version int16) listedOffset {
 	switch {
 	case p == nil:
-		return listed{offset: -1, epoch: -1, timestamp: -1, err: q.key.listError(errLeftOut)}
+		return listedOffset{offset: -1, epoch: -1, timestamp: -1, err: q.key.listError(errPartitionOmitted)}
 	case q.timestamp == timestampNewest && version < minNewestVersion,
 		q.timestamp == timestampLocalStart && version < minLocalStartVersion:
-		return listed{offset: -1, epoch: -1, timestamp: -1}
+		return listedOffset{offset: -1, epoch: -1, timestamp: -1}
 	default:
-		return q.key.listedOf(p, q.timestamp >= 0 || q.timestamp == timestampNewest)
+		return q.key.parseListedOffset(p, q.timestamp >= 0 || q.timestamp == timestampNewest)
 	}
 }
 
-func endsRequest(isolation int8, of []question) *kmsg.ListOffsetsRequest {
+func newListOffsetsRequest(isolation int8, queries []listQuery) *kmsg.ListOffsetsRequest {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.IsolationLevel = isolation
 	topics := make(map[string]int)
-	for _, q := range of {
+	for _, q := range queries {
 		i, ok := topics[q.key.topic]
 		if !ok {
 			i = len(req.Topics)
@@ -150,6 +150,6 @@ func endsRequest(isolation int8, of []question) *kmsg.ListOffsetsRequest {
 	return req
 }
 
-func (k key) listError(err error) error {
+func (k partitionKey) listError(err error) error {
 	return fmt.Errorf("topic %s partition %d: list offsets: %w", k.topic, k.partition, err)
 }

@@ -22,37 +22,37 @@ type metadata struct {
 	urgent chan struct{} // capacity 1; ends the pause between two requests
 
 	// Of the goroutine alone:
-	failures int
-	told     map[key]toldError    // last error told; by topic and partition, by neither for the request itself
-	missing  map[string]time.Time // since when topics that are read are missing
+	retries      int
+	reported     map[partitionKey]reportedError // last error told; by topic and partition, by neither for the request itself
+	missingSince map[string]time.Time           // since when topics that are read are missing
 
-	ails   sharedStreak // requests without an answer
-	topics rounds[key]  // errors of topics and partitions, by answer
+	failures      monitorSharedStreak         // requests without an answer
+	topicFailures monitorRounds[partitionKey] // errors of topics and partitions, by answer
 }
 
-// refreshEvery is the shortest time between two Metadata requests.
-const refreshEvery = 100 * time.Millisecond
+// minRefreshInterval is the shortest time between two Metadata requests.
+const minRefreshInterval = 100 * time.Millisecond
 
 func newMetadata(c *Consumer) *metadata {
 	return &metadata{
 		c: c, wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
-		told: make(map[key]toldError), missing: make(map[string]time.Time),
+		reported: make(map[partitionKey]reportedError), missingSince: make(map[string]time.Time),
 	}
 }
 
 // refresh asks for metadata soon.
-func (m *metadata) refresh() { signal(m.wake) }
+func (m *metadata) refresh() { notifySignal(m.wake) }
 
 // refreshNow is refresh without the rate limit, for a new assignment.
 func (m *metadata) refreshNow() {
-	signal(m.wake)
-	signal(m.urgent)
+	notifySignal(m.wake)
+	notifySignal(m.urgent)
 }
 
-// watch asks for metadata when d has passed, and every second after that,
+// refreshAfter asks for metadata when d has passed, and every second after that,
 // until the returned function is called: a Fetch that is not answered may mean
 // that its broker is gone, and its partitions lead elsewhere.
-func (m *metadata) watch(d time.Duration) (done func()) {
+func (m *metadata) refreshAfter(d time.Duration) (done func()) {
 	stop := make(chan struct{})
 	t := time.AfterFunc(d, func() {
 		for {
@@ -75,16 +75,16 @@ func (m *metadata) run(ctx context.Context) {
 	wake := m.wake
 	wait := time.Duration(0)
 	for ctx.Err() == nil {
-		sleep(ctx, wait, wake)
+		notifySleep(ctx, wait, wake)
 		if ctx.Err() != nil {
 			return
 		}
 		started := time.Now()
 		wait = m.update(ctx)
 		if g := m.c.group; g != nil && m.c.cfg.regex && g.rediscover(time.Now()) {
-			wait = min(wait, rediscoverEvery)
+			wait = min(wait, rediscoverInterval)
 		}
-		sleep(ctx, refreshEvery-time.Since(started), m.urgent)
+		notifySleep(ctx, minRefreshInterval-time.Since(started), m.urgent)
 	}
 }
 
@@ -93,83 +93,83 @@ func (m *metadata) run(ctx context.Context) {
 func (m *metadata) update(ctx context.Context) time.Duration {
 	named, all := m.c.subscribed()
 	// kgo matches a group's patterns, and says nothing if it cannot log in.
-	connecting := m.c.group != nil && m.c.watch.FirstResponse().IsZero()
+	connecting := m.c.group != nil && m.c.monitor.FirstResponse().IsZero()
 	if len(named) == 0 && !all && !connecting {
-		m.ails.ended()
-		m.topics.turn()
+		m.failures.Reset()
+		m.topicFailures.EndRound()
 		return m.c.cfg.metadataMaxAge
 	}
-	m.forgetTold(named, all)
+	m.pruneReported(named, all)
 	resp, err := m.request(ctx, named, all)
 	if err != nil {
-		m.failures++
-		m.failedToAsk(err)
-		m.c.requestFailed(fmt.Errorf("metadata: %w", err))
-		m.tell(key{partition: -1}, fmt.Errorf("metadata: %w", err), false)
-		return backoff(m.failures, 250*time.Millisecond, 2500*time.Millisecond)
+		m.retries++
+		m.recordRequestFailure(err)
+		m.c.reportAuthFailure(fmt.Errorf("metadata: %w", err))
+		m.reportError(partitionKey{partition: -1}, fmt.Errorf("metadata: %w", err), false)
+		return backoffExponential(m.retries, 250*time.Millisecond, 2500*time.Millisecond)
 	}
-	delete(m.told, key{partition: -1})
+	delete(m.reported, partitionKey{partition: -1})
 	complete := m.apply(resp, all)
-	m.ails.ended()
-	m.topics.turn()
+	m.failures.Reset()
+	m.topicFailures.EndRound()
 	if !complete {
-		m.failures++
-		return backoff(m.failures, 250*time.Millisecond, 2500*time.Millisecond)
+		m.retries++
+		return backoffExponential(m.retries, 250*time.Millisecond, 2500*time.Millisecond)
 	}
-	m.failures = 0
+	m.retries = 0
 	return m.c.cfg.metadataMaxAge
 }
 
-// brokerLost asks for metadata when a broker cannot be connected to: kgo may go
+// onDialFailure asks for metadata when a broker cannot be connected to: kgo may go
 // on to try that one, and another one may answer. While no other does either,
 // the requests have their own pace.
-func (c *Consumer) brokerLost() {
-	if !c.meta.ails.look().on() {
+func (c *Consumer) onDialFailure() {
+	if !c.meta.failures.Load().Active() {
 		c.meta.refresh()
 	}
 }
 
-// failedToAsk notes for Health that there was no answer.
-func (m *metadata) failedToAsk(err error) {
-	if isCancelled(err) {
+// recordRequestFailure notes for Health that there was no answer.
+func (m *metadata) recordRequestFailure(err error) {
+	if monitorIsCancelled(err) {
 		return
 	}
-	m.ails.failed(err, time.Now())
-	if isTransport(err) {
-		m.c.watch.failed(err)
+	m.failures.Fail(err, time.Now())
+	if monitorIsTransport(err) {
+		m.c.monitor.RequestFailed(err)
 	}
 }
 
-// toldError is an error that was told, and the change that had named its topic
+// reportedError is an error that was told, and the change that had named its topic
 // by then: who subscribes anew must hear of it again.
-type toldError struct {
+type reportedError struct {
 	text    string
-	namedAt uint64
+	version uint64
 	at      time.Time
 }
 
-// tellAgainAfter is how long nothing is said of an error of a topic that will
+// repeatErrorAfter is how long nothing is said of an error of a topic that will
 // not go away by itself, and stays: kgo's pace. Who only looks at polls would
 // take silence for an empty topic.
-const tellAgainAfter = 5 * time.Second
+const repeatErrorAfter = 5 * time.Second
 
-// tell reports an error once per change. One that may go away by itself is not
+// reportError reports an error once per change. One that may go away by itself is not
 // told again while it stays, since it is asked for every few seconds.
-func (m *metadata) tell(k key, err error, stays bool) (told bool) {
-	now := toldError{err.Error(), m.c.namedAt(k.topic), time.Now()}
-	last := m.told[k]
-	again := stays && now.at.Sub(last.at) >= tellAgainAfter
-	if last.text == now.text && last.namedAt == now.namedAt && !again {
+func (m *metadata) reportError(k partitionKey, err error, permanent bool) (reported bool) {
+	current := reportedError{err.Error(), m.c.subscriptionVersion(k.topic), time.Now()}
+	last := m.reported[k]
+	again := permanent && current.at.Sub(last.at) >= repeatErrorAfter
+	if last.text == current.text && last.version == current.version && !again {
 		return false
 	}
-	m.told[k] = now
+	m.reported[k] = current
 	m.c.report.fetchError(k.topic, k.partition, err)
 	return true
 }
 
-// forgetTold forgets errors of topics that are not asked for by name any more.
-func (m *metadata) forgetTold(named []string, all bool) {
-	maps.DeleteFunc(m.told, func(k key, _ toldError) bool {
+// pruneReported forgets errors of topics that are not asked for by name any more.
+func (m *metadata) pruneReported(named []string, all bool) {
+	maps.DeleteFunc(m.reported, func(k partitionKey, _ reportedError) bool {
 		return !all && k.topic != "" && !slices.Contains(named, k.topic)
 	})
 }
@@ -178,7 +178,7 @@ func (m *metadata) forgetTold(named []string, all bool) {
 // be read has a leader.
 func (m *metadata) apply(resp *kmsg.MetadataResponse, all bool) (complete bool) {
 	complete = true
-	m.c.learnBrokers(resp.Brokers) // first: a leader may name one of them in its first answer
+	m.c.updateBrokers(resp.Brokers) // first: a leader may name one of them in its first answer
 	seen := make(map[string]bool, len(resp.Topics))
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
@@ -188,73 +188,73 @@ func (m *metadata) apply(resp *kmsg.MetadataResponse, all bool) (complete bool) 
 		name := *t.Topic
 		seen[name] = true
 		if err := kerr.ErrorForCode(t.ErrorCode); err != nil {
-			m.failed(key{topic: name, partition: -1}, err)
+			m.handleTopicError(partitionKey{topic: name, partition: -1}, err)
 			complete = false
 			continue
 		}
-		delete(m.told, key{topic: name, partition: -1})
-		if !m.adopt(name, t) {
+		delete(m.reported, partitionKey{topic: name, partition: -1})
+		if !m.applyTopic(name, t) {
 			complete = false
 		}
 	}
 	if all {
-		m.forgetMissing(seen)
+		m.releaseMissing(seen)
 	}
-	m.c.endIdleLoops()
+	m.c.stopUnusedFetchers()
 	return complete
 }
 
-// failed reports that a topic, or one partition, cannot be read. As in kgo an
+// handleTopicError reports that a topic, or one partition, cannot be read. As in kgo an
 // error that may go away is retried and only logged, any other is handed out as
 // well.
-func (m *metadata) failed(k key, err error) {
-	m.topics.failed(k, err, time.Now())
+func (m *metadata) handleTopicError(k partitionKey, err error) {
+	m.topicFailures.Fail(k, err, time.Now())
 	wrapped := fmt.Errorf("topic %s: metadata: %w", k.topic, err)
 	if k.partition >= 0 {
 		wrapped = fmt.Errorf("topic %s partition %d: metadata: %w", k.topic, k.partition, err)
 	}
-	stays := !kerr.IsRetriable(err)
-	if !m.tell(k, wrapped, stays) {
+	permanent := !kerr.IsRetriable(err)
+	if !m.reportError(k, wrapped, permanent) {
 		return
 	}
-	if stays || m.c.cfg.keepRetryable {
-		m.c.injectAsked(k, wrapped)
+	if permanent || m.c.cfg.keepRetryable {
+		m.c.injectIfSubscribed(k, wrapped)
 	}
 	if g := m.c.group; g != nil && errors.Is(err, kerr.UnknownTopicOrPartition) {
 		g.expect(k.topic)
 	}
 }
 
-// forgetMissing ends the reading of topics of a pattern that are gone. One
+// releaseMissing ends the reading of topics of a pattern that are gone. One
 // answer without a topic proves nothing: a broker that has just started knows
 // few. Begun anew after that the topic would be read twice, or not at all.
-func (m *metadata) forgetMissing(seen map[string]bool) {
+func (m *metadata) releaseMissing(seen map[string]bool) {
 	now := time.Now()
-	for _, topic := range m.c.readTopics() {
+	for _, topic := range m.c.assignedTopics() {
 		if seen[topic] {
-			delete(m.missing, topic)
+			delete(m.missingSince, topic)
 			continue
 		}
-		since, known := m.missing[topic]
+		since, known := m.missingSince[topic]
 		if !known {
-			m.missing[topic] = now
+			m.missingSince[topic] = now
 		} else if now.Sub(since) >= m.c.cfg.missingAfter {
-			delete(m.missing, topic)
+			delete(m.missingSince, topic)
 			m.c.report.log(kgo.LogLevelWarn, "a topic is gone and no longer read", "topic", topic, "missing_for", now.Sub(since))
 			m.c.releaseTopic(topic)
 		}
 	}
 }
 
-// metadataPatience is how long the broker that was asked may think before
+// metadataHedgeDelay is how long the broker that was asked may think before
 // another one is asked too: it may be the one that hangs, and a slow one must
 // still be heard. metadataAsks is how many are asked at most.
 const (
-	metadataPatience = time.Second
-	metadataAsks     = 4
+	metadataHedgeDelay  = time.Second
+	maxMetadataRequests = 4
 )
 
-type metadataAnswer struct {
+type metadataResult struct {
 	resp *kmsg.MetadataResponse
 	err  error
 }
@@ -262,44 +262,44 @@ type metadataAnswer struct {
 // request returns the first response that arrives. The timeouts are kgo's.
 func (m *metadata) request(ctx context.Context, named []string, all bool) (*kmsg.MetadataResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	var asks sync.WaitGroup
-	defer asks.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
-	answers := make(chan metadataAnswer, metadataAsks)
-	return firstAnswer(answers, func() {
-		asks.Go(func() {
-			resp, err := m.ask(ctx, named, all)
-			answers <- metadataAnswer{resp, err}
+	results := make(chan metadataResult, maxMetadataRequests)
+	return firstResponse(results, func() {
+		wg.Go(func() {
+			resp, err := m.requestOnce(ctx, named, all)
+			results <- metadataResult{resp, err}
 		})
 	})
 }
 
-// firstAnswer has one broker asked after the other until one answers, or all
+// firstResponse has one broker asked after the other until one answers, or all
 // that were asked have failed.
-func firstAnswer(answers <-chan metadataAnswer, ask func()) (*kmsg.MetadataResponse, error) {
-	next := time.NewTicker(metadataPatience)
+func firstResponse(results <-chan metadataResult, send func()) (*kmsg.MetadataResponse, error) {
+	next := time.NewTicker(metadataHedgeDelay)
 	defer next.Stop()
-	ask()
-	for asked, failed := 1, 0; ; {
+	send()
+	for sent, failed := 1, 0; ; {
 		select {
 		case <-next.C:
-			if asked < metadataAsks {
-				asked++
-				ask()
+			if sent < maxMetadataRequests {
+				sent++
+				send()
 			}
-		case a := <-answers:
-			if a.err != nil {
+		case res := <-results:
+			if res.err != nil {
 				failed++
 			}
-			if a.err == nil || failed == asked {
-				return a.resp, a.err
+			if res.err == nil || failed == sent {
+				return res.resp, res.err
 			}
 		}
 	}
 }
 
-// ask asks one broker; kgo chooses another one each time.
-func (m *metadata) ask(ctx context.Context, named []string, all bool) (*kmsg.MetadataResponse, error) {
+// requestOnce asks one broker; kgo chooses another one each time.
+func (m *metadata) requestOnce(ctx context.Context, named []string, all bool) (*kmsg.MetadataResponse, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.AllowAutoTopicCreation = m.c.cfg.autoCreate && !all && m.c.subscribedByName(named)
 	if !all {
@@ -318,48 +318,48 @@ func (m *metadata) ask(ctx context.Context, named []string, all bool) (*kmsg.Met
 	return req.RequestWith(ctx, m.c.cl)
 }
 
-// adopt takes over what metadata says of one topic: new partitions, its ID,
+// applyTopic takes over what metadata says of one topic: new partitions, its ID,
 // leaders. It reports whether all partitions that are to be read have one.
-func (m *metadata) adopt(topic string, t *kmsg.MetadataResponseTopic) (complete bool) {
+func (m *metadata) applyTopic(topic string, t *kmsg.MetadataResponseTopic) (complete bool) {
 	metas := make(map[int32]*kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i := range t.Partitions {
 		metas[t.Partitions[i].Partition] = &t.Partitions[i]
 	}
 	complete = true
 	for _, id := range m.c.startSubscribed(topic, metas) { // named by the caller, not there yet
-		m.failed(key{topic: topic, partition: id}, kerr.UnknownTopicOrPartition)
+		m.handleTopicError(partitionKey{topic: topic, partition: id}, kerr.UnknownTopicOrPartition)
 		complete = false
 	}
 	for _, p := range m.c.partitionsOf(topic) {
-		if !m.lead(p, t.TopicID, metas[p.id]) {
+		if !m.applyPartition(p, t.TopicID, metas[p.id]) {
 			complete = false
 		}
 	}
 	return complete
 }
 
-// lead takes over what metadata says of one partition that is read, and reports
+// applyPartition takes over what metadata says of one partition that is read, and reports
 // whether it has a leader. A partition that is not mentioned is read on: one
 // answer without it proves nothing.
-func (m *metadata) lead(p *partition, topicID [16]byte, meta *kmsg.MetadataResponseTopicPartition) (complete bool) {
+func (m *metadata) applyPartition(p *partition, topicID [16]byte, meta *kmsg.MetadataResponseTopicPartition) (complete bool) {
 	k := p.key()
-	if !m.c.identify(p, topicID) {
+	if !m.c.checkTopicID(p, topicID) {
 		return false
 	}
 	if meta == nil {
-		m.failed(k, kerr.UnknownTopicOrPartition)
+		m.handleTopicError(k, kerr.UnknownTopicOrPartition)
 		return false
 	}
 	if err := leaderError(meta); err != nil {
-		m.failed(k, err)
+		m.handleTopicError(k, err)
 	} else {
-		delete(m.told, k)
+		delete(m.reported, k)
 	}
-	moved, behind := p.leads(meta.Leader, meta.LeaderEpoch)
+	moved, stale := p.updateLeader(meta.Leader, meta.LeaderEpoch)
 	if moved {
-		m.c.place(p)
+		m.c.route(p)
 	}
-	return meta.Leader >= 0 && !behind
+	return meta.Leader >= 0 && !stale
 }
 
 // leaderError is why a partition has no leader, nil if it has one.
@@ -382,34 +382,34 @@ func (p *partition) setLeaderLocked(leader, epoch int32) bool {
 	if leader < 0 || epoch < 0 {
 		epoch = p.leaderEpoch // no epoch undoes none that is known, else a truncation would go unseen: twmb/franz-go#1331
 	}
-	if p.gone || epoch < p.leaderEpoch || leader == p.leader && epoch == p.leaderEpoch {
+	if p.closed || epoch < p.leaderEpoch || leader == p.leader && epoch == p.leaderEpoch {
 		return false
 	}
-	grown := epoch > p.leaderEpoch
+	newEpoch := epoch > p.leaderEpoch
 	p.leader, p.leaderEpoch = leader, epoch
-	if grown {
-		p.doubtLocked()
+	if newEpoch {
+		p.requireValidationLocked()
 	}
-	p.lineage++
-	p.moveSourceLocked(noLeader) // the new leader may prefer another replica
+	p.logVersion++
+	p.setReadReplicaLocked(noLeader) // the new leader may prefer another replica
 	return true
 }
 
-// epochPatience is how many Metadata answers in a row may name an older leader
+// maxStaleMetadata is how many Metadata answers in a row may name an older leader
 // epoch before it is believed: kgo's number. A lagging broker answers so for a
 // moment, a cluster that lost its epochs for ever.
-const epochPatience = 5
+const maxStaleMetadata = 5
 
-// leads adopts a Metadata answer. A broker that is behind is not believed, until
+// updateLeader adopts a Metadata answer. A broker that is behind is not believed, until
 // it has said the same for so long that it must be right.
-func (p *partition) leads(leader, epoch int32) (changed, behind bool) {
+func (p *partition) updateLeader(leader, epoch int32) (changed, stale bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	behind = epoch >= 0 && epoch < p.leaderEpoch
-	if !behind {
-		p.rewinds = 0
-	} else if p.rewinds++; p.rewinds >= epochPatience {
-		p.rewinds, p.leaderEpoch, p.endsEpoch, behind = 0, -1, -1, false
+	stale = epoch >= 0 && epoch < p.leaderEpoch
+	if !stale {
+		p.staleEpochs = 0
+	} else if p.staleEpochs++; p.staleEpochs >= maxStaleMetadata {
+		p.staleEpochs, p.leaderEpoch, p.endOffsetsEpoch, stale = 0, -1, -1, false
 	}
-	return p.setLeaderLocked(leader, epoch), behind
+	return p.setLeaderLocked(leader, epoch), stale
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// isTransport reports whether a request got no answer at all.
-func isTransport(err error) bool {
+// monitorIsTransport reports whether a request got no answer at all.
+func monitorIsTransport(err error) bool {
 	var (
 		netErr    net.Error
 		kafka     *kerr.Error
@@ -23,15 +23,15 @@ func isTransport(err error) bool {
 		return false
 	}
 	return errors.As(err, &netErr) || errors.As(err, &errno) || errors.As(err, &firstRead) || kgo.IsRetryableBrokerErr(err) || errors.Is(err, context.DeadlineExceeded) ||
-		isUnknownBroker(err)
+		monitorIsUnknownBroker(err)
 }
 
-// isCancelled reports whether a request ended because its sender had no more use
+// monitorIsCancelled reports whether a request ended because its sender had no more use
 // for the answer, which says nothing of a broker.
-func isCancelled(err error) bool {
+func monitorIsCancelled(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || strings.Contains(err.Error(), "operation was canceled")
 }
 
-// isUnknownBroker reports whether a request was for a broker that metadata does
+// monitorIsUnknownBroker reports whether a request was for a broker that metadata does
 // not name just then, for which kgo exports no error.
-func isUnknownBroker(err error) bool { return strings.Contains(err.Error(), "unknown broker") }
+func monitorIsUnknownBroker(err error) bool { return strings.Contains(err.Error(), "unknown broker") }

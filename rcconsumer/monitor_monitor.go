@@ -15,34 +15,34 @@ const (
 	// unreachableAfter is how long nothing may answer before a consumer is not
 	// ready: a broker that restarts is away for a moment.
 	unreachableAfter = 5 * time.Second
-	// connectMemory is how long a failed connection is told of if nobody tries
+	// monitorFailureTTL is how long a failed connection is told of if nobody tries
 	// again: nothing is known of the broker after that.
-	connectMemory = time.Minute
-	// sessionProof is how long a session of a group must last to be one: kgo
+	monitorFailureTTL = time.Minute
+	// monitorStableSessionAge is how long a session of a group must last to be one: kgo
 	// tries for some 30 seconds to fetch offsets.
-	sessionProof = time.Minute
+	monitorStableSessionAge = time.Minute
 )
 
-// watch is a hook of the client underneath. It hears of what kgo does on its
+// monitorMonitor is a hook of the client underneath. It hears of what kgo does on its
 // own, and would retry without a word: connections and the group's membership.
 // An answer costs it one atomic store.
-type watch struct {
-	began    time.Time
-	lost     func()      // called when a connection has failed
-	answered moment      // the latest answer of any broker
-	first    moment      // the first one
-	beat     moment      // the latest answer to a request of the group's membership
-	earlier  moment      // the one before
-	waiting  moment      // since when a JoinGroup waits for the other members; unset if none does
-	managed  atomic.Bool // the group was asked for something
-	searched atomic.Bool // a coordinator was looked for: the group's, a transaction's or somebody else's
-	group    sharedStreak
-	session  moment      // the latest session of the group that began well
-	naming   atomic.Bool // the group has not said yet where to begin
+type monitorMonitor struct {
+	Start                time.Time
+	onDialFailure        func()            // called when a connection has failed
+	lastResponse         monitorAtomicTime // the latest answer of any broker
+	firstResponse        monitorAtomicTime // the first one
+	lastHeartbeat        monitorAtomicTime // the latest answer to a request of the group's membership
+	prevHeartbeat        monitorAtomicTime // the one before
+	joinSent             monitorAtomicTime // since when a JoinGroup waits for the other members; unset if none does
+	groupContacted       atomic.Bool       // the group was asked for something
+	coordinatorRequested atomic.Bool       // a coordinator was looked for: the group's, a transaction's or somebody else's
+	groupFailures        monitorSharedStreak
+	sessionStart         monitorAtomicTime // the latest session of the group that began well
+	fetchingOffsets      atomic.Bool       // the group has not said yet where to begin
 
-	mu     sync.Mutex
-	outage streak // failures since the latest answer
-	dials  map[int32]dialed
+	mu           sync.Mutex
+	outage       monitorStreak // failures since the latest answer
+	dialFailures map[int32]monitorDialFailure
 }
 
 var _ interface {
@@ -50,79 +50,79 @@ var _ interface {
 	kgo.HookBrokerRead
 	kgo.HookBrokerWrite
 	kgo.HookGroupManageError
-} = (*watch)(nil)
+} = (*monitorMonitor)(nil)
 
-// dialed is a broker that could not be connected to.
-type dialed struct {
-	streak
-	meta kgo.BrokerMetadata
+// monitorDialFailure is a broker that could not be connected to.
+type monitorDialFailure struct {
+	monitorStreak
+	Broker kgo.BrokerMetadata
 }
 
-// moment is a time that can be set without a lock, by a monotonic clock.
-type moment struct{ n atomic.Int64 }
+// monitorAtomicTime is a time that can be set without a lock, by a monotonic clock.
+type monitorAtomicTime struct{ n atomic.Int64 }
 
-func (m *moment) set(began, now time.Time) { m.n.Store(max(1, int64(now.Sub(began)))) }
+func (t *monitorAtomicTime) Set(base, now time.Time) { t.n.Store(max(1, int64(now.Sub(base)))) }
 
-func (m *moment) isSet() bool { return m.n.Load() > 0 }
+func (t *monitorAtomicTime) IsSet() bool { return t.n.Load() > 0 }
 
-func (m *moment) unset() { m.n.Store(0) }
+func (t *monitorAtomicTime) Clear() { t.n.Store(0) }
 
-// get returns the time, zero if it is not set.
-func (m *moment) get(began time.Time) time.Time {
-	if n := m.n.Load(); n > 0 {
-		return began.Add(time.Duration(n))
+// Get returns the time, zero if it is not set.
+func (t *monitorAtomicTime) Get(base time.Time) time.Time {
+	if n := t.n.Load(); n > 0 {
+		return base.Add(time.Duration(n))
 	}
 	return time.Time{}
 }
 
-func newWatch(lost func()) *watch {
-	return &watch{began: time.Now(), lost: lost, dials: make(map[int32]dialed)}
+func monitorNew(onDialFailure func()) *monitorMonitor {
+	return &monitorMonitor{Start: time.Now(), onDialFailure: onDialFailure, dialFailures: make(map[int32]monitorDialFailure)}
 }
 
 // OnBrokerConnect hears of every attempt to connect, log-in included.
-func (w *watch) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+func (m *monitorMonitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
 	switch {
 	case err == nil:
-		w.mu.Lock()
-		delete(w.dials, meta.NodeID)
-		w.mu.Unlock()
-	case !isCancelled(err):
-		w.dialFailed(meta, err)
-		w.lost()
+		m.mu.Lock()
+		delete(m.dialFailures, meta.NodeID)
+		m.mu.Unlock()
+	case !monitorIsCancelled(err):
+		m.dialFailed(meta, err)
+		m.onDialFailure()
 	}
 }
 
-func (w *watch) dialFailed(meta kgo.BrokerMetadata, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	d := w.dials[meta.NodeID]
-	d.meta = meta
-	d.failed(err, time.Now())
-	w.dials[meta.NodeID] = d
-	w.failedLocked(err)
+func (m *monitorMonitor) dialFailed(meta kgo.BrokerMetadata, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	d := m.dialFailures[meta.NodeID]
+	d.Broker = meta
+	d.Fail(err, time.Now())
+	m.dialFailures[meta.NodeID] = d
+	m.failedLocked(err)
 }
 
 // OnBrokerWrite hears of requests.
-func (w *watch) OnBrokerWrite(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, err error) {
+func (m *monitorMonitor) OnBrokerWrite(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, err error) {
 	switch kmsg.Key(k) {
 	case kmsg.JoinGroup:
-		w.managed.Store(true)
+		m.groupContacted.Store(true)
 		if err == nil {
-			w.waiting.set(w.began, time.Now())
+			m.joinSent.Set(m.Start, time.Now())
 		}
 	case kmsg.ConsumerGroupHeartbeat:
-		w.managed.Store(true)
+		m.groupContacted.Store(true)
 	case kmsg.FindCoordinator:
-		w.searched.Store(true)
+		m.coordinatorRequested.Store(true)
 	default:
 	}
 }
 
 // OnBrokerRead hears of answers. What belongs to the opening of a connection is
 // none: a broker that refuses the log-in says that much.
-func (w *watch) OnBrokerRead(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, err error) {
+func (m *monitorMonitor) OnBrokerRead(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, err error) {
 	if kmsg.Key(k) == kmsg.JoinGroup {
-		w.waiting.unset()
+		m.joinSent.Clear()
 	}
 	if err != nil {
 		return
@@ -132,85 +132,85 @@ func (w *watch) OnBrokerRead(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Dur
 	case kmsg.ApiVersions, kmsg.SASLHandshake, kmsg.SASLAuthenticate:
 		return
 	case kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat:
-		w.earlier.n.Store(w.beat.n.Load())
-		w.beat.set(w.began, now)
+		m.prevHeartbeat.n.Store(m.lastHeartbeat.n.Load())
+		m.lastHeartbeat.Set(m.Start, now)
 	default:
 	}
-	w.answered.set(w.began, now)
-	if !w.first.isSet() {
-		w.first.set(w.began, now)
+	m.lastResponse.Set(m.Start, now)
+	if !m.firstResponse.IsSet() {
+		m.firstResponse.Set(m.Start, now)
 	}
 }
 
 // OnGroupManageError hears of errors that end a session of the group.
-func (w *watch) OnGroupManageError(err error) {
-	w.managed.Store(true)
-	if isCancelled(err) {
+func (m *monitorMonitor) OnGroupManageError(err error) {
+	m.groupContacted.Store(true)
+	if monitorIsCancelled(err) {
 		return
 	}
 	now := time.Now()
-	if began := w.session.get(w.began); began.After(w.group.look().last) && w.proven(began, now) {
-		w.group.ended()
+	if began := m.sessionStart.Get(m.Start); began.After(m.groupFailures.Load().Last) && m.sessionWasHealthy(began, now) {
+		m.groupFailures.Reset()
 	}
-	w.group.failed(err, now)
+	m.groupFailures.Fail(err, now)
 }
 
-// proven reports whether a session that began well has worked: it may have failed
+// sessionWasHealthy reports whether a session that began well has worked: it may have failed
 // at its first step, as others before it. Two heartbeats were answered in one that
 // works; the first of them was no error, since that would have ended it. But one
 // that has yet to learn where to begin must last.
-func (w *watch) proven(began, now time.Time) bool {
-	return !w.naming.Load() && w.earlier.get(w.began).After(began) || now.Sub(began) > sessionProof
+func (m *monitorMonitor) sessionWasHealthy(began, now time.Time) bool {
+	return !m.fetchingOffsets.Load() && m.prevHeartbeat.Get(m.Start).After(began) || now.Sub(began) > monitorStableSessionAge
 }
 
-// failed notes that a request got no answer.
-func (w *watch) failed(err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.failedLocked(err)
+// RequestFailed notes that a request got no answer.
+func (m *monitorMonitor) RequestFailed(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.failedLocked(err)
 }
 
-func (w *watch) failedLocked(err error) {
-	if w.outage.on() && w.answered.get(w.began).After(w.outage.since) {
-		w.outage.ended()
+func (m *monitorMonitor) failedLocked(err error) {
+	if m.outage.Active() && m.lastResponse.Get(m.Start).After(m.outage.Since) {
+		m.outage.Reset()
 	}
-	w.outage.failed(err, time.Now())
+	m.outage.Fail(err, time.Now())
 }
 
-// errSilent is what an outage tells while no failure says more.
-var errSilent = errors.New("no answer")
+// monitorErrNoResponse is what an outage tells while no failure says more.
+var monitorErrNoResponse = errors.New("no answer")
 
-// unreachable returns what has failed since the latest answer of any broker, if
+// Outage returns what has failed since the latest answer of any broker, if
 // that was long ago. An answer that a broker owes since owed counts as well, if
 // one does: its request fails much later.
-func (w *watch) unreachable(now, owed time.Time) streak {
-	w.mu.Lock()
-	s := w.outage
-	w.mu.Unlock()
-	answered := w.answered.get(w.began)
-	if s.on() && (answered.After(s.since) || now.Sub(s.last) > connectMemory) {
-		s = streak{}
+func (m *monitorMonitor) Outage(now, overdueSince time.Time) monitorStreak {
+	m.mu.Lock()
+	s := m.outage
+	m.mu.Unlock()
+	lastResponse := m.lastResponse.Get(m.Start)
+	if s.Active() && (lastResponse.After(s.Since) || now.Sub(s.Last) > monitorFailureTTL) {
+		s = monitorStreak{}
 	}
 	switch {
-	case owed.IsZero() || answered.After(owed):
-	case !s.on():
-		s.failed(errSilent, owed)
-	case owed.Before(s.since):
-		s.since = owed
+	case overdueSince.IsZero() || lastResponse.After(overdueSince):
+	case !s.Active():
+		s.Fail(monitorErrNoResponse, overdueSince)
+	case overdueSince.Before(s.Since):
+		s.Since = overdueSince
 	}
-	if min(now.Sub(answered), now.Sub(w.began)) < unreachableAfter {
-		return streak{}
+	if min(now.Sub(lastResponse), now.Sub(m.Start)) < unreachableAfter {
+		return monitorStreak{}
 	}
 	return s
 }
 
-// allFail reports whether every one of the brokers known is late or could not be
+// AllFailing reports whether every one of the brokers known is late or could not be
 // connected to.
-func (w *watch) allFail(known map[int32]bool, late map[int32]time.Time) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (m *monitorMonitor) AllFailing(known map[int32]bool, late map[int32]time.Time) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	for id := range known {
-		_, failed := w.dials[id]
+		_, failed := m.dialFailures[id]
 		if _, isLate := late[id]; !failed && !isLate {
 			return false
 		}
@@ -218,16 +218,16 @@ func (w *watch) allFail(known map[int32]bool, late map[int32]time.Time) bool {
 	return true
 }
 
-// broken tells of brokers that cannot be connected to. A seed broker is tried
+// DialFailures tells of brokers that cannot be connected to. A seed broker is tried
 // only while no other is known.
-func (w *watch) broken(now time.Time, known map[int32]bool) (failures []dialed) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	answered := w.answered.get(w.began)
-	for id, d := range w.dials {
+func (m *monitorMonitor) DialFailures(now time.Time, known map[int32]bool) (failures []monitorDialFailure) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	lastResponse := m.lastResponse.Get(m.Start)
+	for id, d := range m.dialFailures {
 		switch {
-		case now.Sub(d.last) > connectMemory, id >= 0 && len(known) > 0 && !known[id], id < 0 && answered.After(d.last):
-			delete(w.dials, id)
+		case now.Sub(d.Last) > monitorFailureTTL, id >= 0 && len(known) > 0 && !known[id], id < 0 && lastResponse.After(d.Last):
+			delete(m.dialFailures, id)
 		default:
 			failures = append(failures, d)
 		}
@@ -236,33 +236,33 @@ func (w *watch) broken(now time.Time, known map[int32]bool) (failures []dialed) 
 }
 
 // FirstResponse returns when a broker first responded, or the zero time.
-func (w *watch) FirstResponse() time.Time { return w.first.get(w.began) }
+func (m *monitorMonitor) FirstResponse() time.Time { return m.firstResponse.Get(m.Start) }
 
 // LastHeartbeat returns when the coordinator last responded to a heartbeat,
 // JoinGroup or SyncGroup request, or the zero time.
-func (w *watch) LastHeartbeat() time.Time { return w.beat.get(w.began) }
+func (m *monitorMonitor) LastHeartbeat() time.Time { return m.lastHeartbeat.Get(m.Start) }
 
 // JoinPendingSince returns when the JoinGroup in flight was sent, or the zero time.
-func (w *watch) JoinPendingSince() time.Time { return w.waiting.get(w.began) }
+func (m *monitorMonitor) JoinPendingSince() time.Time { return m.joinSent.Get(m.Start) }
 
 // GroupContacted reports whether the client has tried to join its group.
-func (w *watch) GroupContacted() bool { return w.managed.Load() }
+func (m *monitorMonitor) GroupContacted() bool { return m.groupContacted.Load() }
 
 // CoordinatorRequested reports whether the client has sent a FindCoordinator
 // request, for any group or transaction.
-func (w *watch) CoordinatorRequested() bool { return w.searched.Load() }
+func (m *monitorMonitor) CoordinatorRequested() bool { return m.coordinatorRequested.Load() }
 
 // SessionStarted records that the member has its assignment and committed offsets.
-func (w *watch) SessionStarted() { w.session.set(w.began, time.Now()) }
+func (m *monitorMonitor) SessionStarted() { m.sessionStart.Set(m.Start, time.Now()) }
 
 // SetFetchingOffsets records whether the member is waiting for OffsetFetch.
-func (w *watch) SetFetchingOffsets(fetching bool) { w.naming.Store(fetching) }
+func (m *monitorMonitor) SetFetchingOffsets(fetching bool) { m.fetchingOffsets.Store(fetching) }
 
 // GroupFailure returns the streak of failed group sessions. The streak is inactive
 // if a session has started since the last failure.
-func (w *watch) GroupFailure() streak {
-	if s := w.group.look(); !w.session.get(w.began).After(s.last) {
+func (m *monitorMonitor) GroupFailure() monitorStreak {
+	if s := m.groupFailures.Load(); !m.sessionStart.Get(m.Start).After(s.Last) {
 		return s
 	}
-	return streak{}
+	return monitorStreak{}
 }

@@ -16,102 +16,102 @@ import (
 
 // What the client itself has no more use for says nothing of a broker.
 func TestCancelledDialIsNoFailure(t *testing.T) {
-	w := newWatch(func() {})
-	w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, fmt.Errorf("unable to dial: %w", context.Canceled))
-	w.OnGroupManageError(context.Canceled)
-	require.False(t, w.outage.on() || w.group.look().on())
-	require.Empty(t, w.dials)
-	w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
-	require.True(t, w.outage.on())
-	require.Len(t, w.dials, 1)
-	w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, nil)
-	require.Empty(t, w.dials)
+	m := monitorNew(func() {})
+	m.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, fmt.Errorf("unable to dial: %w", context.Canceled))
+	m.OnGroupManageError(context.Canceled)
+	require.False(t, m.outage.Active() || m.groupFailures.Load().Active())
+	require.Empty(t, m.dialFailures)
+	m.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
+	require.True(t, m.outage.Active())
+	require.Len(t, m.dialFailures, 1)
+	m.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, nil)
+	require.Empty(t, m.dialFailures)
 }
 
 func TestRequestHooksDoNotLock(t *testing.T) {
-	w := newWatch(func() {})
-	w.mu.Lock() // a hook that takes the lock deadlocks the test
-	defer w.mu.Unlock()
-	w.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
-	w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
-	require.NotZero(t, w.FirstResponse())
+	m := monitorNew(func() {})
+	m.mu.Lock() // a hook that takes the lock deadlocks the test
+	defer m.mu.Unlock()
+	m.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
+	m.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
+	require.NotZero(t, m.FirstResponse())
 }
 
 func TestOutageIsOfAllBrokersThatAreKnown(t *testing.T) {
-	w, now := newWatch(func() {}), time.Now()
+	m, now := monitorNew(func() {}), time.Now()
 	known := map[int32]bool{1: true, 2: true}
-	require.True(t, w.allFail(nil, nil), "no broker is known")
-	require.False(t, w.allFail(known, nil))
-	w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
-	require.False(t, w.allFail(known, nil))
-	require.True(t, w.allFail(known, map[int32]time.Time{2: now}))
-	w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 2}, 0, nil, io.EOF)
-	require.True(t, w.allFail(known, nil))
+	require.True(t, m.AllFailing(nil, nil), "no broker is known")
+	require.False(t, m.AllFailing(known, nil))
+	m.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
+	require.False(t, m.AllFailing(known, nil))
+	require.True(t, m.AllFailing(known, map[int32]time.Time{2: now}))
+	m.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 2}, 0, nil, io.EOF)
+	require.True(t, m.AllFailing(known, nil))
 }
 
 // A session that begins well and fails at its first step is no recovery.
 func TestSessionThatFailsAtOnceDoesNotEndAStreak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatch(func() {})
+		m := monitorNew(func() {})
 		failure, began := errors.New("failure"), time.Now()
-		w.OnGroupManageError(failure)
+		m.OnGroupManageError(failure)
 		for range 5 {
 			time.Sleep(20 * time.Second)
-			w.SessionStarted()
+			m.SessionStarted()
 			time.Sleep(20 * time.Second)
-			w.OnGroupManageError(failure)
-			require.Equal(t, began, w.group.look().since)
+			m.OnGroupManageError(failure)
+			require.Equal(t, began, m.groupFailures.Load().Since)
 		}
 		time.Sleep(time.Second)
-		w.SessionStarted()
+		m.SessionStarted()
 		time.Sleep(time.Hour)
-		w.OnGroupManageError(failure)
-		require.Equal(t, time.Now(), w.group.look().since)
+		m.OnGroupManageError(failure)
+		require.Equal(t, time.Now(), m.groupFailures.Load().Since)
 	})
 }
 
 func TestStreakLastsFromTheFirstFailureToTheFirstSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := errors.New("first"), errors.New("second")
-		var s sharedStreak
-		s.ended()
-		require.False(t, s.look().on())
+		var s monitorSharedStreak
+		s.Reset()
+		require.False(t, s.Load().Active())
 		began := time.Now()
-		s.failed(first, time.Now())
+		s.Fail(first, time.Now())
 		time.Sleep(time.Minute)
-		s.failed(second, time.Now())
-		require.Equal(t, streak{since: began, last: began.Add(time.Minute), err: second}, s.look())
-		s.ended()
-		require.False(t, s.look().on())
-		s.failed(first, time.Now())
-		require.Equal(t, began.Add(time.Minute), s.look().since, "the age begins anew")
+		s.Fail(second, time.Now())
+		require.Equal(t, monitorStreak{Since: began, Last: began.Add(time.Minute), Err: second}, s.Load())
+		s.Reset()
+		require.False(t, s.Load().Active())
+		s.Fail(first, time.Now())
+		require.Equal(t, began.Add(time.Minute), s.Load().Since, "the age begins anew")
 	})
 }
 
 func TestRoundTellsWhatFailedInIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r rounds[string]
+		var r monitorRounds[string]
 		a, b, failure := "a", "b", errors.New("failure")
-		look := func() map[string]time.Time {
+		snapshot := func() map[string]time.Time {
 			seen := make(map[string]time.Time)
-			r.each(func(k string, s streak) { seen[k] = s.since })
+			r.Each(func(k string, s monitorStreak) { seen[k] = s.Since })
 			return seen
 		}
 		began := time.Now()
-		r.failed(a, failure, time.Now())
-		r.failed(b, failure, time.Now())
-		require.Empty(t, look(), "the round is not over")
-		r.turn()
-		require.Equal(t, map[string]time.Time{"a": began, "b": began}, look())
+		r.Fail(a, failure, time.Now())
+		r.Fail(b, failure, time.Now())
+		require.Empty(t, snapshot(), "the round is not over")
+		r.EndRound()
+		require.Equal(t, map[string]time.Time{"a": began, "b": began}, snapshot())
 		time.Sleep(time.Second)
-		r.failed(a, failure, time.Now())
-		r.turn()
-		require.Equal(t, map[string]time.Time{"a": began}, look(), "of a it is the same streak")
+		r.Fail(a, failure, time.Now())
+		r.EndRound()
+		require.Equal(t, map[string]time.Time{"a": began}, snapshot(), "of a it is the same streak")
 		time.Sleep(time.Second)
-		r.failed(b, failure, time.Now())
-		r.turn()
-		require.Equal(t, map[string]time.Time{"b": began.Add(2 * time.Second)}, look(), "of b it is a new one")
-		r.turn()
-		require.Empty(t, look())
+		r.Fail(b, failure, time.Now())
+		r.EndRound()
+		require.Equal(t, map[string]time.Time{"b": began.Add(2 * time.Second)}, snapshot(), "of b it is a new one")
+		r.EndRound()
+		require.Empty(t, snapshot())
 	})
 }

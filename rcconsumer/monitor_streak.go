@@ -5,94 +5,94 @@ import (
 	"time"
 )
 
-// streak is a thing that fails again and again, from its first failure to its
+// monitorStreak is a thing that fails again and again, from its first failure to its
 // first success. The zero value has not failed.
-type streak struct {
-	since, last time.Time // of the first and of the latest failure
-	err         error     // of the latest one
+type monitorStreak struct {
+	Since, Last time.Time // of the first and of the latest failure
+	Err         error     // of the latest one
 }
 
-func (s *streak) failed(err error, now time.Time) {
-	if !s.on() {
-		s.since = now
+func (s *monitorStreak) Fail(err error, now time.Time) {
+	if !s.Active() {
+		s.Since = now
 	}
-	s.last, s.err = now, err
+	s.Last, s.Err = now, err
 }
 
-func (s *streak) ended() {
-	if s.on() {
-		*s = streak{}
+func (s *monitorStreak) Reset() {
+	if s.Active() {
+		*s = monitorStreak{}
 	}
 }
 
-// on reports whether the streak goes on.
-func (s streak) on() bool { return s.err != nil }
+// Active reports whether the streak goes on.
+func (s monitorStreak) Active() bool { return s.Err != nil }
 
-// sharedStreak is a streak that several goroutines look at. Its lock is the last
+// monitorSharedStreak is a streak that several goroutines look at. Its lock is the last
 // one to be taken, and nothing is done under it.
-type sharedStreak struct {
+type monitorSharedStreak struct {
 	mu sync.Mutex
-	s  streak
+	s  monitorStreak
 }
 
-func (s *sharedStreak) failed(err error, now time.Time) {
+func (s *monitorSharedStreak) Fail(err error, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.s.failed(err, now)
+	s.s.Fail(err, now)
 }
 
-func (s *sharedStreak) ended() {
+func (s *monitorSharedStreak) Reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.s.ended()
+	s.s.Reset()
 }
 
-func (s *sharedStreak) look() streak {
+func (s *monitorSharedStreak) Load() monitorStreak {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.s
 }
 
-// rounds are streaks of things that are looked at together, again and again:
+// monitorRounds are streaks of things that are looked at together, again and again:
 // what a round does not name has not failed in it. Between the rounds it tells
 // of the last one.
-type rounds[K comparable] struct {
-	mu          sync.Mutex
-	known, next map[K]streak
+type monitorRounds[K comparable] struct {
+	mu         sync.Mutex
+	last, next map[K]monitorStreak
 }
 
-// failed notes a failure in the round that goes on.
-func (r *rounds[K]) failed(k K, err error, now time.Time) {
+// Fail notes a failure in the round that goes on.
+func (r *monitorRounds[K]) Fail(k K, err error, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := r.known[k]
-	s.failed(err, now)
+	s := r.last[k]
+	s.Fail(err, now)
 	if r.next == nil {
-		r.next = make(map[K]streak)
+		r.next = make(map[K]monitorStreak)
 	}
 	r.next[k] = s
 }
 
-// turn ends a round.
-func (r *rounds[K]) turn() {
+// EndRound ends a round.
+func (r *monitorRounds[K]) EndRound() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.known, r.next = r.next, nil
+	r.last, r.next = r.next, nil
 }
 
-// failing reports whether something failed in the last round.
-func (r *rounds[K]) failing(k K) bool {
+// Failing reports whether something failed in the last round.
+func (r *monitorRounds[K]) Failing(k K) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_, failed := r.known[k]
+	_, failed := r.last[k]
 	return failed
 }
 
-// each calls fn for what failed in the last round.
-func (r *rounds[K]) each(fn func(K, streak)) {
+// Each calls fn for what failed in the last round.
+func (r *monitorRounds[K]) Each(fn func(K, monitorStreak)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for k, s := range r.known {
+	for k, s := range r.last {
 		fn(k, s)
 	}
 }

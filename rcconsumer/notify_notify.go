@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// signal wakes the receiver of a channel of capacity 1 without blocking.
-func signal(wake chan<- struct{}) {
+// notifySignal wakes the receiver of a channel of capacity 1 without blocking.
+func notifySignal(wake chan<- struct{}) {
 	select {
 	case wake <- struct{}{}:
 	default:
 	}
 }
 
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+func notifySleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	if d <= 0 {
 		return
 	}
@@ -27,13 +27,13 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	}
 }
 
-// bell wakes everybody who waits for it.
-type bell struct {
+// notifyBroadcaster wakes everybody who waits for it.
+type notifyBroadcaster struct {
 	mu sync.Mutex
 	ch chan struct{} // closed when the bell rings; nil while nobody waits
 }
 
-func (b *bell) wait() <-chan struct{} {
+func (b *notifyBroadcaster) Wait() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ch == nil {
@@ -42,7 +42,7 @@ func (b *bell) wait() <-chan struct{} {
 	return b.ch
 }
 
-func (b *bell) ring() {
+func (b *notifyBroadcaster) Broadcast() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ch != nil {

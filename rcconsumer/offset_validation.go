@@ -11,14 +11,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// doubtLocked has the leader say, before anything more is fetched, whether its
+// requireValidationLocked has the leader say, before anything more is fetched, whether its
 // log still has what lies in front of the fetch offset (KIP-320). Without an
 // epoch there is nothing to ask about.
-func (p *partition) doubtLocked() { p.doubted = p.fetchEpoch >= 0 }
+func (p *partition) requireValidationLocked() { p.awaitingValidation = p.fetchEpoch >= 0 }
 
 // mustValidateLocked reports whether fetching waits for the leader's word.
 func (p *partition) mustValidateLocked() bool {
-	return p.doubted && p.phase == fetching && p.fetchEpoch >= 0 && p.leaderEpoch >= 0
+	return p.awaitingValidation && p.state == stateFetching && p.fetchEpoch >= 0 && p.leaderEpoch >= 0
 }
 
 // minEpochVersion is the first OffsetForLeaderEpoch version that a consumer may
@@ -32,7 +32,7 @@ type validation struct {
 	gen         uint64
 	leaderEpoch int32
 	fetchEpoch  int32
-	answer      epochEnd
+	result      epochEnd
 }
 
 // epochEnd is where a leader says that a leader epoch ends in its log.
@@ -43,103 +43,103 @@ type epochEnd struct {
 	err     error
 }
 
-// unvalidated returns what can be validated now, by leader, and when there may
+// dueValidations returns what can be validated now, by leader, and when there may
 // be more. A leader is not asked again about a partition before it has answered.
-func (r *resetter) unvalidated(now time.Time) (led map[int32][]*validation, next time.Duration) {
+func (r *resetter) dueValidations(now time.Time) (validations map[int32][]*validation, next time.Duration) {
 	next = time.Hour
-	led = make(map[int32][]*validation)
+	validations = make(map[int32][]*validation)
 	for _, p := range r.c.allPartitions() {
 		p.mu.Lock()
 		switch {
-		case !p.mustValidateLocked() || p.leader == noLeader || p.asked == p.leader:
-		case p.parked.After(now):
-			next = min(next, p.parked.Sub(now))
+		case !p.mustValidateLocked() || p.leader == noLeader || p.validatingAt == p.leader:
+		case p.backoffUntil.After(now):
+			next = min(next, p.backoffUntil.Sub(now))
 		default:
-			p.asked = p.leader
-			led[p.leader] = append(led[p.leader], &validation{
+			p.validatingAt = p.leader
+			validations[p.leader] = append(validations[p.leader], &validation{
 				p: p, gen: p.gen, leaderEpoch: p.leaderEpoch, fetchEpoch: p.fetchEpoch,
-				answer: epochEnd{epoch: -1, end: -1, err: errLeftOut},
+				result: epochEnd{epoch: -1, end: -1, err: errPartitionOmitted},
 			})
 		}
 		p.mu.Unlock()
 	}
-	return led, next
+	return validations, next
 }
 
 // validate asks one leader about its partitions and applies the answers.
-func (r *resetter) validate(ctx context.Context, leader int32, led []*validation) {
-	overdue := r.c.meta.watch(time.Second) // the leader may have moved or died
-	r.c.epochEnds(ctx, leader, led)
-	overdue()
+func (r *resetter) validate(ctx context.Context, leader int32, validations []*validation) {
+	stop := r.c.meta.refreshAfter(time.Second) // the leader may have moved or died
+	r.c.requestEpochEnds(ctx, leader, validations)
+	stop()
 	if ctx.Err() != nil {
 		return
 	}
-	for _, v := range led {
-		r.validated(leader, v)
+	for _, v := range validations {
+		r.applyValidation(leader, v)
 	}
-	r.poke() // for those that something newer has sent to ask again
+	r.wakeup() // for those that something newer has sent to ask again
 }
 
-// validated applies an answer, unless something newer has moved the partition.
-func (r *resetter) validated(leader int32, v *validation) {
+// applyValidation applies an answer, unless something newer has moved the partition.
+func (r *resetter) applyValidation(leader int32, v *validation) {
 	p := v.p
-	var n notices
+	var ev pendingEvents
 	p.mu.Lock()
-	if p.asked == leader {
-		p.asked = noLeader
+	if p.validatingAt == leader {
+		p.validatingAt = noLeader
 	}
 	if p.gen == v.gen && p.mustValidateLocked() {
-		p.validatedLocked(v.answer, &n)
+		p.applyValidationLocked(v.result, &ev)
 	}
-	n.ready = p.deliverableLocked()
+	ev.ready = p.deliverableLocked()
 	p.mu.Unlock()
-	r.c.tell(p, &n)
+	r.c.dispatch(p, &ev)
 	r.c.fetchNow(p)
 }
 
-// validatedLocked acts on the leader's word.
-func (p *partition) validatedLocked(a epochEnd, n *notices) {
-	if a.err == nil {
-		p.ails.list.ended()
+// applyValidationLocked acts on the leader's word.
+func (p *partition) applyValidationLocked(result epochEnd, ev *pendingEvents) {
+	if result.err == nil {
+		p.failures.list.Reset()
 	}
 	switch {
-	case a.err != nil:
-		p.listFailedLocked(p.wrapEpoch(a.err), n)
-	case a.skipped, a.epoch >= 0 && a.end >= p.fetchOffset:
-		p.doubted = false
-	case a.epoch >= 0 && a.end >= 0:
-		p.truncatedLocked(a.epoch, a.end, n)
+	case result.err != nil:
+		p.listFailedLocked(p.wrapEpochError(result.err), ev)
+	case result.skipped, result.epoch >= 0 && result.end >= p.fetchOffset:
+		p.awaitingValidation = false
+	case result.epoch >= 0 && result.end >= 0:
+		p.handleTruncationLocked(result.epoch, result.end, ev)
 	default:
-		p.divergedLocked()
+		p.handleUnknownEpochLocked()
 	}
 }
 
-func (p *partition) wrapEpoch(err error) error {
+func (p *partition) wrapEpochError(err error) error {
 	return fmt.Errorf("topic %s partition %d: offset for leader epoch %d: %w", p.topic, p.id, p.fetchEpoch, err)
 }
 
-// epochEnds asks a leader where the epochs end, and notes the answers.
-func (c *Consumer) epochEnds(ctx context.Context, leader int32, led []*validation) {
-	kresp, err := c.cl.Broker(int(leader)).Request(ctx, epochRequest(led))
+// requestEpochEnds asks a leader where the epochs end, and notes the answers.
+func (c *Consumer) requestEpochEnds(ctx context.Context, leader int32, validations []*validation) {
+	kresp, err := c.cl.Broker(int(leader)).Request(ctx, epochRequest(validations))
 	resp, _ := kresp.(*kmsg.OffsetForLeaderEpochResponse) // nil only with an error
 	all := epochEnd{err: err}
 	switch {
-	case err != nil && isUnknownToBroker(err), err == nil && resp.Version < minEpochVersion:
+	case err != nil && isUnsupportedRequest(err), err == nil && resp.Version < minEpochVersion:
 		all = epochEnd{skipped: true}
 	case err == nil:
-		noteEpochEnds(resp, led)
+		storeEpochEnds(resp, validations)
 		return
 	}
-	for _, v := range led {
-		v.answer = all
+	for _, v := range validations {
+		v.result = all
 	}
 }
 
-func epochRequest(led []*validation) *kmsg.OffsetForLeaderEpochRequest {
+func epochRequest(validations []*validation) *kmsg.OffsetForLeaderEpochRequest {
 	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
 	req.ReplicaID = -1
 	topics := make(map[string]int)
-	for _, v := range led {
+	for _, v := range validations {
 		i, ok := topics[v.p.topic]
 		if !ok {
 			i = len(req.Topics)
@@ -155,22 +155,22 @@ func epochRequest(led []*validation) *kmsg.OffsetForLeaderEpochRequest {
 	return req
 }
 
-func noteEpochEnds(resp *kmsg.OffsetForLeaderEpochResponse, led []*validation) {
-	byKey := make(map[key]*validation, len(led))
-	for _, v := range led {
+func storeEpochEnds(resp *kmsg.OffsetForLeaderEpochResponse, validations []*validation) {
+	byKey := make(map[partitionKey]*validation, len(validations))
+	for _, v := range validations {
 		byKey[v.p.key()] = v
 	}
 	for i := range resp.Topics {
 		for k := range resp.Topics[i].Partitions {
 			p := &resp.Topics[i].Partitions[k]
-			if v := byKey[key{topic: resp.Topics[i].Topic, partition: p.Partition}]; v != nil {
-				v.answer = epochEnd{epoch: p.LeaderEpoch, end: p.EndOffset, err: kerr.ErrorForCode(p.ErrorCode)}
+			if v := byKey[partitionKey{topic: resp.Topics[i].Topic, partition: p.Partition}]; v != nil {
+				v.result = epochEnd{epoch: p.LeaderEpoch, end: p.EndOffset, err: kerr.ErrorForCode(p.ErrorCode)}
 			}
 		}
 	}
 }
 
-// truncatedLocked goes on from an answer that the log up to the fetch offset
+// handleTruncationLocked goes on from an answer that the log up to the fetch offset
 // ends at end, in the given epoch: what was read beyond it is gone. Whatever the
 // reset policy, as in kgo, reading goes on at the end and the application is
 // told, if it was handed anything beyond it.
@@ -178,59 +178,59 @@ func noteEpochEnds(resp *kmsg.OffsetForLeaderEpochResponse, led []*validation) {
 // If only buffered records are gone the application has lost nothing. They are
 // fetched anew from where it stands, and its own epoch, which may be older, is
 // asked about first.
-func (p *partition) truncatedLocked(epoch int32, end int64, n *notices) {
+func (p *partition) handleTruncationLocked(epoch int32, end int64, ev *pendingEvents) {
 	from, fromEpoch := p.dropUnreadLocked()
 	p.fetchFromLocked(from, fromEpoch)
-	p.forgetEndsLocked(p.pos.LogStartOffset, -1)
-	n.awaits = true
+	p.resetEndOffsetsLocked(p.pos.LogStartOffset, -1)
+	ev.wakeResetter = true
 	if from <= end {
-		p.doubtLocked()
+		p.requireValidationLocked()
 		return
 	}
 	lost := &kgo.ErrDataLoss{
 		Topic: p.topic, Partition: p.id, ConsumedTo: from, ConsumedToEpoch: fromEpoch, ResetTo: end, ResetToEpoch: epoch,
 	}
-	p.jumpLocked(listed{offset: end, epoch: epoch}, lost, n)
-	n.reset = &reset{from: from, to: end}
+	p.queueResetLocked(listedOffset{offset: end, epoch: epoch}, lost, ev)
+	ev.reset = &resetEvent{from: from, to: end}
 }
 
-// divergedLocked goes on from an answer that the leader knows nothing of the
+// handleUnknownEpochLocked goes on from an answer that the leader knows nothing of the
 // epoch of the fetch offset: the log was truncated, but where is not known. What
 // was read is treated as out of range, which kgo does too. Where nothing was
 // read nothing is lost.
-func (p *partition) divergedLocked() {
-	if from, epoch := p.unreadLocked(); from < p.fetchOffset {
+func (p *partition) handleUnknownEpochLocked() {
+	if from, epoch := p.firstUnreadLocked(); from < p.fetchOffset {
 		p.dropUnreadLocked() // the leader may know the epoch in front of it
 		p.fetchFromLocked(from, epoch)
 		return
 	}
-	if p.readUpToLocked().IsZero() {
-		p.fetchEpoch, p.doubted = -1, false
+	if p.lastFetchedTimestampLocked().IsZero() {
+		p.fetchEpoch, p.awaitingValidation = -1, false
 		return
 	}
 	epoch := p.fetchEpoch
-	p.outOfRangeLocked()
-	p.want.diverged, p.want.epoch = true, epoch
+	p.handleOutOfRangeLocked()
+	p.reset.diverged, p.reset.epoch = true, epoch
 }
 
 // errDiverging is retried.
 var errDiverging = errors.New("the broker answered with a diverging epoch that says nothing of the leader's log")
 
-// divergingLocked handles a diverging epoch in an answer to a Fetch. Only
+// handleDivergingEpochLocked handles a diverging epoch in an answer to a Fetch. Only
 // replicas ask for one, but a broker that sends it says that its log is another.
 // It reports whether there was one; nothing else of the answer is believed then.
-func (p *partition) divergingLocked(a *answer, n *notices) bool {
-	d := a.part.DivergingEpoch
+func (p *partition) handleDivergingEpochLocked(pr *partitionResponse, ev *pendingEvents) bool {
+	d := pr.part.DivergingEpoch
 	switch {
 	case d.Epoch < 0 && d.EndOffset < 0:
 		return false
-	case a.broker == p.follow.replica:
-		p.leaveLocked(errDiverging, n) // the leader decides, it is asked before anything more is fetched
-		p.doubtLocked()
+	case pr.broker == p.readReplica.id:
+		p.fallBackToLeaderLocked(errDiverging, ev) // the leader decides, it is asked before anything more is fetched
+		p.requireValidationLocked()
 	case d.Epoch >= 0 && d.EndOffset >= 0 && d.EndOffset < p.fetchOffset:
-		p.truncatedLocked(d.Epoch, d.EndOffset, n)
+		p.handleTruncationLocked(d.Epoch, d.EndOffset, ev)
 	default:
-		p.retryLocked(p.wrap(errDiverging), n)
+		p.retryLocked(p.wrapFetchError(errDiverging), ev)
 	}
 	return true
 }

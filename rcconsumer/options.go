@@ -16,8 +16,8 @@ import (
 // DefaultBufferBytes is the default of [BufferBytes].
 const DefaultBufferBytes = 128 << 20
 
-// ours are the values of this package's own options.
-type ours struct {
+// ownOptions are the values of this package's own options.
+type ownOptions struct {
 	bufferBytes       int64
 	returnOnProgress  bool
 	hooks             []Hook // of this package, in the order given
@@ -38,11 +38,11 @@ type adjustFunc = func(context.Context, map[string]map[int32]kgo.Offset) (map[st
 type option struct {
 	kgo.Opt
 	name  string
-	apply func(*ours) error
+	apply func(*ownOptions) error
 	hooks []Hook // of WithHooks alone
 }
 
-func newOption(name string, apply func(*ours) error) kgo.Opt {
+func newOption(name string, apply func(*ownOptions) error) kgo.Opt {
 	return option{Opt: kgo.WithHooks(), name: name, apply: apply}
 }
 
@@ -61,7 +61,7 @@ func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommit
 // application keeps pins its response or its decompressed batch, outside this
 // bound. The default is [DefaultBufferBytes]. New refuses a bound below 1.
 func BufferBytes(n int64) kgo.Opt {
-	return newOption("BufferBytes", func(o *ours) error {
+	return newOption("BufferBytes", func(o *ownOptions) error {
 		if n < 1 {
 			return fmt.Errorf("BufferBytes(%d): must be at least 1", n)
 		}
@@ -77,13 +77,13 @@ func BufferBytes(n int64) kgo.Opt {
 // [Consumer.Position]. Without this option, as in kgo, a poll with a live
 // context returns records or errors only.
 func ReturnOnProgress() kgo.Opt {
-	return newOption("ReturnOnProgress", func(o *ours) error { o.returnOnProgress = true; return nil })
+	return newOption("ReturnOnProgress", func(o *ownOptions) error { o.returnOnProgress = true; return nil })
 }
 
 // WithSlog sends the consumer's own log lines to l: retried errors, resets,
 // anomalies. Without it they go to the logger given by kgo.WithLogger, if any.
 func WithSlog(l *slog.Logger) kgo.Opt {
-	return newOption("WithSlog", func(o *ours) error { o.slog = l; return nil })
+	return newOption("WithSlog", func(o *ownOptions) error { o.slog = l; return nil })
 }
 
 // AnomalyPolicy is what the consumer does about an [Anomaly] besides counting
@@ -102,7 +102,7 @@ const (
 
 // OnAnomalyDo chooses what follows an anomaly.
 func OnAnomalyDo(p AnomalyPolicy) kgo.Opt {
-	return newOption("OnAnomalyDo", func(o *ours) error {
+	return newOption("OnAnomalyDo", func(o *ownOptions) error {
 		if p > AnomalyFail {
 			return fmt.Errorf("OnAnomalyDo(%d): unknown policy", p)
 		}
@@ -122,10 +122,10 @@ type (
 
 // callbacks are the functions given by this package's options.
 type callbacks struct {
-	assigned, revoked, lost partitionsFunc
-	blocked                 blockedFunc
-	fetched                 fetchedFunc
-	committed               commitFunc
+	onAssigned, onRevoked, onLost partitionsFunc
+	onBlocked                     blockedFunc
+	onFetched                     fetchedFunc
+	onAutoCommit                  commitFunc
 }
 
 // groupOption is an option of ours that kgo takes for a group option that
@@ -133,14 +133,14 @@ type callbacks struct {
 type groupOption struct {
 	kgo.GroupOpt
 	name  string
-	apply func(*ours) error
+	apply func(*ownOptions) error
 }
 
 func newGroupOption(name string, apply func(*callbacks)) kgo.GroupOpt {
 	return groupOption{
 		GroupOpt: kgo.RequireStableFetchOffsets(), //nolint:staticcheck // deprecated because it does nothing, which is what is wanted
 		name:     name,
-		apply:    func(o *ours) error { apply(&o.callbacks); return nil },
+		apply:    func(o *ownOptions) error { apply(&o.callbacks); return nil },
 	}
 }
 
@@ -151,7 +151,7 @@ func newGroupOption(name string, apply func(*callbacks)) kgo.GroupOpt {
 //
 // It is kgo.OnPartitionsAssigned for a Consumer.
 func OnPartitionsAssigned(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
-	return newGroupOption("OnPartitionsAssigned", func(c *callbacks) { c.assigned = fn })
+	return newGroupOption("OnPartitionsAssigned", func(c *callbacks) { c.onAssigned = fn })
 }
 
 // OnPartitionsRevoked sets the function that is called when the group takes
@@ -163,7 +163,7 @@ func OnPartitionsAssigned(fn func(context.Context, *Consumer, map[string][]int32
 // Do not wait for a poll in fn: polls wait for fn. It is
 // kgo.OnPartitionsRevoked for a Consumer.
 func OnPartitionsRevoked(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
-	return newGroupOption("OnPartitionsRevoked", func(c *callbacks) { c.revoked = fn })
+	return newGroupOption("OnPartitionsRevoked", func(c *callbacks) { c.onRevoked = fn })
 }
 
 // OnPartitionsLost sets the function that is called when partitions are gone
@@ -171,21 +171,21 @@ func OnPartitionsRevoked(fn func(context.Context, *Consumer, map[string][]int32)
 // error. Commits of them are refused. It is kgo.OnPartitionsLost for a
 // Consumer.
 func OnPartitionsLost(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
-	return newGroupOption("OnPartitionsLost", func(c *callbacks) { c.lost = fn })
+	return newGroupOption("OnPartitionsLost", func(c *callbacks) { c.onLost = fn })
 }
 
 // OnPartitionsCallbackBlocked sets the function that is called, on a goroutine
 // of its own, when a rebalance waits for AllowRebalance. It is
 // kgo.OnPartitionsCallbackBlocked for a Consumer.
 func OnPartitionsCallbackBlocked(fn func(context.Context, *Consumer)) kgo.GroupOpt {
-	return newGroupOption("OnPartitionsCallbackBlocked", func(c *callbacks) { c.blocked = fn })
+	return newGroupOption("OnPartitionsCallbackBlocked", func(c *callbacks) { c.onBlocked = fn })
 }
 
 // OnOffsetsFetched sets the function that is called with the group's answer to
 // where the assigned partitions were committed. An error from fn ends the group
 // session. It is kgo.OnOffsetsFetched for a Consumer.
 func OnOffsetsFetched(fn func(context.Context, *Consumer, *kmsg.OffsetFetchResponse) error) kgo.GroupOpt {
-	return newGroupOption("OnOffsetsFetched", func(c *callbacks) { c.fetched = fn })
+	return newGroupOption("OnOffsetsFetched", func(c *callbacks) { c.onFetched = fn })
 }
 
 // AutoCommitCallback sets the function that is called after every commit that
@@ -193,7 +193,7 @@ func OnOffsetsFetched(fn func(context.Context, *Consumer, *kmsg.OffsetFetchRespo
 // Without it failures are logged. fn must not commit. It is
 // kgo.AutoCommitCallback for a Consumer.
 func AutoCommitCallback(fn func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)) kgo.GroupOpt {
-	return newGroupOption("AutoCommitCallback", func(c *callbacks) { c.committed = fn })
+	return newGroupOption("AutoCommitCallback", func(c *callbacks) { c.onAutoCommit = fn })
 }
 
 // CommitThroughMarkers decides whether commits pass what no reader ever sees:
@@ -202,7 +202,7 @@ func AutoCommitCallback(fn func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.Offs
 // a lag of zero; of what comes later too, but not with kgo.TransactionalID. With
 // false an offset committed is one past a record, as with kgo.
 func CommitThroughMarkers(through bool) kgo.Opt {
-	return newOption("CommitThroughMarkers", func(o *ours) error { o.commitRecordsOnly = !through; return nil })
+	return newOption("CommitThroughMarkers", func(o *ownOptions) error { o.commitRecordsOnly = !through; return nil })
 }
 
 // Opts returns the options that were given to [New], kgo's and ours. They make
@@ -229,37 +229,37 @@ func (c *Consumer) OptValue(opt any) any {
 // OptValues returns all values of an option, as kgo.Client.OptValues does; see
 // [Consumer.OptValue].
 func (c *Consumer) OptValues(opt any) []any {
-	name := optionName(opt)
-	if v, ours := c.cfg.ownValue(name); ours {
+	name := kgooptName(opt)
+	if v, ok := c.cfg.ownValue(name); ok {
 		return []any{v}
 	}
 	switch name {
 	case "WithContext": // the one there ended when the options had been read
 		return c.cl.OptValues(name)
 	case "FetchMaxBytes": // UpdateFetchMaxBytes changes it
-		return []any{c.limits.answer.Load()}
+		return []any{c.limits.response.Load()}
 	case "FetchMaxPartitionBytes":
 		return []any{c.limits.partition.Load()}
 	default:
-		return c.cfg.given.OptValues(name)
+		return c.cfg.optionSource.OptValues(name)
 	}
 }
 
 // ownValue is the value of an option that kgo does not know, or not as we do.
-func (c *config) ownValue(name string) (v any, ours bool) {
+func (c *config) ownValue(name string) (v any, ok bool) {
 	switch name {
 	case "OnPartitionsAssigned":
-		return c.assigned, true
+		return c.onAssigned, true
 	case "OnPartitionsRevoked":
-		return c.revoked, true
+		return c.onRevoked, true
 	case "OnPartitionsLost":
-		return c.lost, true
+		return c.onLost, true
 	case "OnPartitionsCallbackBlocked":
-		return c.blocked, true
+		return c.onBlocked, true
 	case "OnOffsetsFetched":
-		return c.fetched, true
+		return c.onFetched, true
 	case "AutoCommitCallback":
-		return c.committed, true
+		return c.onAutoCommit, true
 	case "WithHooks":
 		return slices.Clone(c.allHooks), true
 	case "BufferBytes":
@@ -299,21 +299,21 @@ func ValidateOpts(opts ...kgo.Opt) error {
 func CheckKgoOptions(opts ...kgo.Opt) error {
 	var names []string
 	for _, opt := range opts {
-		switch our := opt.(type) {
+		switch own := opt.(type) {
 		case option:
-			if err := our.apply(new(ours)); err != nil {
+			if err := own.apply(new(ownOptions)); err != nil {
 				return err
 			}
-			if our.name != "WithHooks" {
-				names = append(names, our.name)
+			if own.name != "WithHooks" {
+				names = append(names, own.name)
 			}
-			for _, h := range our.hooks {
+			for _, h := range own.hooks {
 				if isHook(h) {
-					names = append(names, fmt.Sprintf("%s(%T)", our.name, h))
+					names = append(names, fmt.Sprintf("%s(%T)", own.name, h))
 				}
 			}
 		case groupOption:
-			names = append(names, our.name)
+			names = append(names, own.name)
 		}
 	}
 	if len(names) == 0 {

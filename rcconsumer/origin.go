@@ -21,7 +21,7 @@ import (
 // application may hold records across a rebalance.
 type origins struct {
 	mu   sync.Mutex
-	logs map[key][]origin // oldest first
+	logs map[partitionKey][]origin // oldest first
 }
 
 // origin is one version of a partition's log.
@@ -35,28 +35,28 @@ type origin struct {
 const maxOrigins = 64
 
 // topicName returns the Record.Topic for records of the partition's current log.
-func (o *origins) topicName(k key, topicID [16]byte) string {
+func (o *origins) topicName(k partitionKey, topicID [16]byte) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	logs := o.logs[k]
-	if n := len(logs); n > 0 && logs[n-1].topicID == topicID && logs[n-1].truncatedAt == noOffset {
+	if n := len(logs); n > 0 && logs[n-1].topicID == topicID && logs[n-1].truncatedAt == committrackNoOffset {
 		return logs[n-1].topic
 	}
 	if o.logs == nil {
-		o.logs = make(map[key][]origin)
+		o.logs = make(map[partitionKey][]origin)
 	}
 	name := strings.Clone(k.topic)
-	o.logs[k] = append(logs[max(0, len(logs)+1-maxOrigins):], origin{topic: name, topicID: topicID, truncatedAt: noOffset})
+	o.logs[k] = append(logs[max(0, len(logs)+1-maxOrigins):], origin{topic: name, topicID: topicID, truncatedAt: committrackNoOffset})
 	return name
 }
 
 // truncate invalidates the returned records at or above an offset.
-func (o *origins) truncate(k key, topicID [16]byte, at kgo.EpochOffset) {
+func (o *origins) truncate(k partitionKey, topicID [16]byte, at kgo.EpochOffset) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i := range o.logs[k] {
 		log := &o.logs[k][i]
-		if log.topicID == topicID && (log.truncatedAt == noOffset || at.Offset < log.truncatedAt.Offset) {
+		if log.topicID == topicID && (log.truncatedAt == committrackNoOffset || at.Offset < log.truncatedAt.Offset) {
 			log.truncatedAt = at
 		}
 	}
@@ -76,7 +76,7 @@ func (p *partition) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, topic
 		if !sameCopy(log.topic, r.Topic) {
 			continue
 		}
-		if log.truncatedAt != noOffset && at.Offset > log.truncatedAt.Offset {
+		if log.truncatedAt != committrackNoOffset && at.Offset > log.truncatedAt.Offset {
 			at = log.truncatedAt
 		}
 		return at, log.topicID

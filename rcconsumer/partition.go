@@ -9,14 +9,14 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
-// phase is what a partition is doing.
-type phase uint8
+// fetchState is what a partition is doing.
+type fetchState uint8
 
 const (
-	assigned phase = iota // by a group, whose committed offset is not known yet
-	awaiting              // the offset to fetch from is not known yet
-	fetching              // fetchOffset is valid
-	resting               // an error was handed out that only SetOffsets ends
+	stateInitializing fetchState = iota // by a group, whose committed offset is not known yet
+	stateAwaitReset                     // the offset to fetch from is not known yet
+	stateFetching                       // fetchOffset is valid
+	stateStopped                        // an error was handed out that only SetOffsets ends
 )
 
 // noLeader is the leader of a partition whose leader is not known.
@@ -26,9 +26,9 @@ const noLeader = -1
 // may use it with its own lock held, but must not call hooks through report then.
 type partitionDeps struct {
 	cfg     *config
-	limits  *limits
-	budget  *budget
-	pauses  *pauses
+	limits  *fetchLimits
+	budget  *fetchbufBudget
+	pauses  *subscriptionPauses
 	origins *origins
 	report  *reporter
 }
@@ -48,109 +48,109 @@ type partition struct {
 	// a seek, a reset, another broker to ask, an eviction, an end of the assignment.
 	gen uint64
 
-	gone bool // no longer read; nothing changes any more
+	closed bool // no longer read; nothing changes any more
 
-	phase phase
-	start offsetSpec // the start offset, or the target of the latest seek
-	want  want       // how to find the fetch offset, while awaiting
+	state fetchState
+	start kgooptOffset  // the start offset, or the target of the latest seek
+	reset resetStrategy // how to find the fetch offset, while awaiting
 
 	leader        int32 // noLeader if unknown
 	leaderEpoch   int32
-	follow        following
-	rewinds       int // Metadata answers in a row that named an older epoch
+	readReplica   preferredReadReplica
+	staleEpochs   int // Metadata answers in a row that named an older epoch
 	topicID       [16]byte
 	idMismatches  int   // Metadata responses in a row with another topic ID
 	idRejected    bool  // the latest Fetch response rejected topicID
 	fetchedByName bool  // the latest successful Fetch carried no topic ID
 	everFetched   bool  // a Fetch has succeeded
-	listing       int32 // leader with a ListOffsets request in flight, or noLeader
-	asked         int32 // leader that is being asked where fetchEpoch ends, noLeader if none is
+	listingAt     int32 // leader with a ListOffsets request in flight, or noLeader
+	validatingAt  int32 // leader that is being asked where fetchEpoch ends, noLeader if none is
 
-	fetchOffset int64  // end of the last scanned batch
-	fetchEpoch  int32  // leader epoch of that batch, or of what lies in front of a start; -1 unknown
-	doubted     bool   // the leader may not have what lies in front of fetchOffset
-	planned     bool   // part of its fetcher's latest request,
-	plannedGen  uint64 // at this generation
-	parked      time.Time
-	trouble     trouble // errors of this partition in a row
-	ails        ails    // what Health tells of it
-	quiet       int     // answers in a row without bytes that did not wait
-	probe       probing // is anything left below the last stable offset?
+	fetchOffset        int64  // end of the last scanned batch
+	fetchEpoch         int32  // leader epoch of that batch, or of what lies in front of a start; -1 unknown
+	awaitingValidation bool   // the leader may not have what lies in front of fetchOffset
+	planned            bool   // part of its fetcher's latest request,
+	plannedGen         uint64 // at this generation
+	backoffUntil       time.Time
+	retry              retryState        // errors of this partition in a row
+	failures           partitionFailures // what Health tells of it
+	emptyResponses     int               // answers in a row without bytes that did not wait
+	probe              tailProbe         // is anything left below the last stable offset?
 
-	queue   []*piece
-	queued  int       // record bytes in queue
-	waits   time.Time // since when something is in queue
-	polling bool      // a poll is taking from queue
+	queue       []*fetchbufCompletedFetch
+	queuedBytes int       // record bytes in queue
+	queuedSince time.Time // since when something is in queue
+	polling     bool      // a poll is taking from queue
 
-	pos       Position
-	heldSince time.Time // since when an open transaction has held back this last stable offset
-	endsEpoch int32     // leader epoch of the ends in pos
-	lineage   uint64    // changes when what a leader said before says nothing of the ends any more
-	began     time.Time // when the consumer learnt of the partition, or its group said where to begin
-	stats     PartitionStats
-	audit     pass.Audit
-	lastTime  time.Time // timestamp of the last record handed out since the last seek
+	pos             Position
+	heldSince       time.Time // since when an open transaction has held back this last stable offset
+	endOffsetsEpoch int32     // leader epoch of the ends in pos
+	logVersion      uint64    // changes when what a leader said before says nothing of the ends any more
+	startedAt       time.Time // when the consumer learnt of the partition, or its group said where to begin
+	stats           PartitionStats
+	audit           pass.Audit
+	lastTimestamp   time.Time // timestamp of the last record handed out since the last seek
 
 	// Of a group's partition:
-	progress       progress
+	tracker        committrackTracker
 	commitMetadata string           // of the group's commit, as last fetched or committed
 	recordTopic    string           // cached result of origins.topicName
-	sought         *kgo.EpochOffset // where SetOffsets moved it while assigned
-	leaving        bool             // nothing more is handed out
+	pendingSeek    *kgo.EpochOffset // where SetOffsets moved it while assigned
+	revoked        bool             // nothing more is handed out
 	lost           bool             // nothing more is committed
 }
 
-func newPartition(deps partitionDeps, topic string, id int32, start offsetSpec) *partition {
+func newPartition(deps partitionDeps, topic string, id int32, start kgooptOffset) *partition {
 	p := &partition{
-		topic: topic, id: id, partitionDeps: deps, leader: noLeader, leaderEpoch: -1, endsEpoch: -1,
-		follow: following{replica: noLeader}, listing: noLeader, asked: noLeader, fetchEpoch: -1, began: time.Now(),
+		topic: topic, id: id, partitionDeps: deps, leader: noLeader, leaderEpoch: -1, endOffsetsEpoch: -1,
+		readReplica: preferredReadReplica{id: noLeader}, listingAt: noLeader, validatingAt: noLeader, fetchEpoch: -1, startedAt: time.Now(),
 	}
 	p.pos = Position{
 		Next: -1, NextEpoch: -1, LogStartOffset: -1, LastStableOffset: -1, HighWatermark: -1, Committed: -1,
 		readUncommitted: deps.cfg.readUncommitted,
 	}
-	p.progress = newProgress(noOffset)
+	p.tracker = committrackNew(committrackNoOffset)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.beginLocked(start)
+	p.startAtLocked(start)
 	return p
 }
 
-// beginLocked starts to read at the place spec names.
-func (p *partition) beginLocked(spec offsetSpec) {
+// startAtLocked starts to read at the place spec names.
+func (p *partition) startAtLocked(spec kgooptOffset) {
 	p.start = spec
-	if spec.at == atAssigned {
-		p.phase = assigned
+	if spec.At == kgooptAwaitGroup {
+		p.state = stateInitializing
 		return
 	}
-	if at, ok := spec.exact(); ok {
-		p.seekLocked(at, spec.epoch)
-		p.progress.begin(p.positionOffsetLocked())
-		p.doubtLocked() // the log may have been truncated since the epoch was stored
+	if at, ok := spec.Exact(); ok {
+		p.seekLocked(at, spec.Epoch)
+		p.tracker.Start(p.positionOffsetLocked())
+		p.requireValidationLocked() // the log may have been truncated since the epoch was stored
 		return
 	}
-	p.awaitLocked(want{spec: spec})
+	p.awaitResetLocked(resetStrategy{spec: spec})
 }
 
 // seekLocked makes at the next offset to fetch and to hand out.
 func (p *partition) seekLocked(at int64, epoch int32) {
-	if p.gone {
+	if p.closed {
 		return
 	}
-	p.dropLocked()
-	p.phase = fetching
+	p.clearBufferLocked()
+	p.state = stateFetching
 	p.fetchFromLocked(at, epoch)
-	p.doubted = false
+	p.awaitingValidation = false
 	p.pos.Next, p.pos.NextEpoch = at, p.fetchEpoch
 	p.pos.readTo = 0
-	p.lastTime = time.Time{}
-	p.trouble, p.probe, p.quiet = trouble{}, probing{}, 0
-	p.ails.list.ended()
-	p.ails.decode.ended()
-	p.ails.stopped.ended()
-	p.parked = time.Time{}
-	if p.leaving {
-		p.restLocked()
+	p.lastTimestamp = time.Time{}
+	p.retry, p.probe, p.emptyResponses = retryState{}, tailProbe{}, 0
+	p.failures.list.Reset()
+	p.failures.decode.Reset()
+	p.failures.stopped.Reset()
+	p.backoffUntil = time.Time{}
+	if p.revoked {
+		p.stopLocked()
 	}
 }
 
@@ -158,26 +158,26 @@ func (p *partition) seekLocked(at int64, epoch int32) {
 // an epoch to ask about.
 func (p *partition) fetchFromLocked(at int64, epoch int32) {
 	p.fetchOffset, p.fetchEpoch = at, max(epoch, -1)
-	p.doubted = p.doubted && p.fetchEpoch >= 0
+	p.awaitingValidation = p.awaitingValidation && p.fetchEpoch >= 0
 }
 
-// awaitLocked stops fetching until the offset has been found.
-func (p *partition) awaitLocked(w want) {
-	if p.gone {
+// awaitResetLocked stops fetching until the offset has been found.
+func (p *partition) awaitResetLocked(w resetStrategy) {
+	if p.closed {
 		return
 	}
-	p.dropLocked()
-	p.phase = awaiting
-	p.ails.stopped.ended()
-	p.want = w
-	p.parked = time.Time{}
+	p.clearBufferLocked()
+	p.state = stateAwaitReset
+	p.failures.stopped.Reset()
+	p.reset = w
+	p.backoffUntil = time.Time{}
 }
 
-// restLocked waits for SetOffsets.
-func (p *partition) restLocked() { p.phase = resting }
+// stopLocked waits for SetOffsets.
+func (p *partition) stopLocked() { p.state = stateStopped }
 
-// parkLocked leaves the partition out of requests for a while.
-func (p *partition) parkLocked(d time.Duration) { p.parked = time.Now().Add(d) }
+// backOffLocked leaves the partition out of requests for a while.
+func (p *partition) backOffLocked(d time.Duration) { p.backoffUntil = time.Now().Add(d) }
 
 func (p *partition) position() Position {
 	p.mu.Lock()
@@ -191,7 +191,7 @@ func (p *partition) positionLocked() Position {
 	if p.deliverableLocked() {
 		pos.readTo = 0 // the compacted tail follows the buffered records
 	}
-	pos.resetPending = p.phase == awaiting || p.lastJump() >= 0 || p.idRejected ||
+	pos.resetPending = p.state == stateAwaitReset || p.lastResetIndexLocked() >= 0 || p.idRejected ||
 		pos.HighWatermark >= 0 && pos.Next > pos.HighWatermark
 	return pos
 }
@@ -206,14 +206,14 @@ func (p *partition) statistics() PartitionStats {
 	return p.stats
 }
 
-// endsLocked notes what a broker said about the ends of the log. The last
+// updateEndOffsetsLocked notes what a broker said about the ends of the log. The last
 // stable offset and the high watermark go back only with a newer leader epoch:
 // an end that was reported once does not un-happen (KIP-207). It reports whether
 // the last stable offset changed.
-func (p *partition) endsLocked(epoch int32, logStart, lso, hw int64) (stable bool) {
+func (p *partition) updateEndOffsetsLocked(epoch int32, logStart, lso, hw int64) (lsoChanged bool) {
 	now := time.Now()
 	p.pos.UpdatedAt = now
-	newer := epoch > p.endsEpoch
+	newer := epoch > p.endOffsetsEpoch
 	if logStart >= 0 && (newer || logStart > p.pos.LogStartOffset) {
 		p.pos.LogStartOffset = logStart
 	}
@@ -223,19 +223,19 @@ func (p *partition) endsLocked(epoch int32, logStart, lso, hw int64) (stable boo
 	if lso >= 0 && (newer || lso > p.pos.LastStableOffset) {
 		if lso != p.pos.LastStableOffset {
 			p.pos.StableSince = now
-			stable = true
+			lsoChanged = true
 		}
 		p.pos.LastStableOffset = lso
 	}
-	p.heldLocked(stable, now)
-	p.endsEpoch = max(epoch, p.endsEpoch)
-	return stable
+	p.updateHeldSinceLocked(lsoChanged, now)
+	p.endOffsetsEpoch = max(epoch, p.endOffsetsEpoch)
+	return lsoChanged
 }
 
-// forgetEndsLocked gives up what is known of the ends of a log that is not what
+// resetEndOffsetsLocked gives up what is known of the ends of a log that is not what
 // it was, save what its bounds were said to be.
-func (p *partition) forgetEndsLocked(start, hw int64) {
-	p.lineage++
+func (p *partition) resetEndOffsetsLocked(start, hw int64) {
+	p.logVersion++
 	p.pos.LogStartOffset, p.pos.LastStableOffset, p.pos.HighWatermark = start, -1, hw
 	p.pos.StableSince, p.heldSince = time.Time{}, time.Time{}
 }
@@ -252,36 +252,36 @@ func (p *partition) passOptionsLocked() pass.Options {
 	}
 }
 
-// ails is what keeps a partition from being read, as far as it is not told by its
+// partitionFailures is what keeps a partition from being read, as far as it is not told by its
 // phase. A success of the same kind ends each of them.
-type ails struct {
-	fetch, list streak
+type partitionFailures struct {
+	fetch, list monitorStreak
 	// decode: the batch at decodeAt was fetched whole and cannot be decoded.
-	decode   streak
+	decode   monitorStreak
 	decodeAt int64
 	// stopped is why the partition rests.
-	stopped streak
+	stopped monitorStreak
 }
 
-// stopLocked rests until SetOffsets because of an error.
-func (p *partition) stopLocked(err error) {
-	p.restLocked()
-	p.ails.stopped.failed(err, time.Now())
+// stopWithErrorLocked rests until SetOffsets because of an error.
+func (p *partition) stopWithErrorLocked(err error) {
+	p.stopLocked()
+	p.failures.stopped.Fail(err, time.Now())
 }
 
-// undecodableLocked notes that the batch at an offset cannot be decoded: it is
+// recordDecodeFailureLocked notes that the batch at an offset cannot be decoded: it is
 // fetched again and again, and that this works does not help.
-func (p *partition) undecodableLocked(at int64, err error) {
-	if p.ails.decodeAt != at {
-		p.ails.decode.ended()
+func (p *partition) recordDecodeFailureLocked(at int64, err error) {
+	if p.failures.decodeAt != at {
+		p.failures.decode.Reset()
 	}
-	p.ails.decodeAt = at
-	p.ails.decode.failed(err, time.Now())
+	p.failures.decodeAt = at
+	p.failures.decode.Fail(err, time.Now())
 }
 
-// heldLocked notes since when an open transaction has held back the same offset:
+// updateHeldSinceLocked notes since when an open transaction has held back the same offset:
 // an idle partition's last stable offset may be older than the transaction.
-func (p *partition) heldLocked(moved bool, now time.Time) {
+func (p *partition) updateHeldSinceLocked(moved bool, now time.Time) {
 	switch {
 	case p.pos.HeldBack() == 0:
 		p.heldSince = time.Time{}
@@ -290,58 +290,58 @@ func (p *partition) heldLocked(moved bool, now time.Time) {
 	}
 }
 
-// key finds a partition of the plan in an answer: by topic ID from version 13
+// partitionKey finds a partition of the plan in an answer: by topic ID from version 13
 // on, by name before.
-type key struct {
+type partitionKey struct {
 	topic     string
 	topicID   [16]byte
 	partition int32
 }
 
-func (p *partition) key() key { return key{topic: p.topic, partition: p.id} }
+func (p *partition) key() partitionKey { return partitionKey{topic: p.topic, partition: p.id} }
 
-// notices are what hooks, log and pollers must hear of. They are collected
+// pendingEvents are what hooks, log and pollers must hear of. They are collected
 // under the partition's lock and told without it.
-type notices struct {
-	anomalies []Anomaly
-	aborted   []BatchInfo
-	err       error // retried
-	ready     bool  // something to hand out
-	moved     bool  // Next moved
-	stable    bool  // the last stable offset changed
-	newLeader bool  // another broker is to be asked
-	awaits    bool  // the fetch offset must be found anew
-	refresh   bool  // metadata may be out of date
-	reset     *reset
+type pendingEvents struct {
+	anomalies       []Anomaly
+	aborted         []BatchInfo
+	err             error // retried
+	ready           bool  // something to hand out
+	moved           bool  // Next moved
+	lsoChanged      bool  // the last stable offset changed
+	reroute         bool  // another broker is to be asked
+	wakeResetter    bool  // the fetch offset must be found anew
+	refreshMetadata bool  // metadata may be out of date
+	reset           *resetEvent
 }
 
-// reset is a move to an offset that nobody asked for.
-type reset struct{ from, to int64 }
+// resetEvent is a move to an offset that nobody asked for.
+type resetEvent struct{ from, to int64 }
 
-func (c *Consumer) tell(p *partition, n *notices) {
-	if n.refresh {
+func (c *Consumer) dispatch(p *partition, ev *pendingEvents) {
+	if ev.refreshMetadata {
 		c.meta.refresh()
 	}
-	for _, b := range n.aborted {
-		each(c.cfg.hooks, func(h HookAbortedBatch) { h.OnAbortedBatch(p.topic, p.id, b) })
+	for _, b := range ev.aborted {
+		eachHook(c.cfg.hooks, func(h HookAbortedBatch) { h.OnAbortedBatch(p.topic, p.id, b) })
 	}
-	for _, a := range n.anomalies {
+	for _, a := range ev.anomalies {
 		c.report.anomaly(a)
 	}
-	if n.reset != nil {
-		c.report.offsetReset(p.topic, p.id, n.reset.from, n.reset.to)
+	if ev.reset != nil {
+		c.report.offsetReset(p.topic, p.id, ev.reset.from, ev.reset.to)
 	}
-	if n.err != nil {
-		c.report.fetchError(p.topic, p.id, n.err)
+	if ev.err != nil {
+		c.report.fetchError(p.topic, p.id, ev.err)
 	}
-	if n.stable {
-		c.stable.ring()
+	if ev.lsoChanged {
+		c.lsoChanged.Broadcast()
 	}
-	if n.newLeader {
-		c.place(p)
+	if ev.reroute {
+		c.route(p)
 	}
-	if n.awaits {
-		c.resets.poke()
+	if ev.wakeResetter {
+		c.resetter.wakeup()
 	}
-	c.offer(p, n.ready, n.moved)
+	c.notifyPolls(p, ev.ready, ev.moved)
 }

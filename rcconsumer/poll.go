@@ -9,76 +9,76 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// handOut is what polls take from: partitions with something to hand out, in
+// pollQueue is what polls take from: partitions with something to hand out, in
 // the order in which they got it, and errors that belong to no partition.
-type handOut struct {
-	mu       sync.Mutex
-	ready    []*partition
-	injected []kgo.Fetch
-	moved    bool         // a position moved since the last poll that cared
-	taken    []*partition // by the latest poll, of a group's
-	midBatch *partition   // the latest poll ended inside one of its batches
-	changed  bell         // rings when there is something new for polls
+type pollQueue struct {
+	mu         sync.Mutex
+	ready      []*partition
+	injected   []kgo.Fetch
+	moved      bool              // a position moved since the last poll that cared
+	processing []*partition      // by the latest poll, of a group's
+	midBatch   *partition        // the latest poll ended inside one of its batches
+	changed    notifyBroadcaster // rings when there is something new for polls
 }
 
 // addLocked appends a partition to ready and reports whether it was missing.
-func (h *handOut) addLocked(p *partition) bool {
+func (q *pollQueue) addLocked(p *partition) bool {
 	if p.ready {
 		return false
 	}
 	p.ready = true
-	h.ready = append(h.ready, p)
+	q.ready = append(q.ready, p)
 	return true
 }
 
-// offer tells polls that a partition has something, or that its position moved.
-func (c *Consumer) offer(p *partition, ready, moved bool) {
+// notifyPolls tells polls that a partition has something, or that its position moved.
+func (c *Consumer) notifyPolls(p *partition, ready, moved bool) {
 	if !ready && !moved {
 		return
 	}
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
-	c.out.moved = c.out.moved || moved
-	if ready && c.out.addLocked(p) || moved {
-		c.out.changed.ring()
+	c.pollQueue.mu.Lock()
+	defer c.pollQueue.mu.Unlock()
+	c.pollQueue.moved = c.pollQueue.moved || moved
+	if ready && c.pollQueue.addLocked(p) || moved {
+		c.pollQueue.changed.Broadcast()
 	}
 }
 
 // maxInjected bounds errors that nobody polls for; the oldest go first.
 const maxInjected = 100
 
-// inject hands an error to the next poll, once however often it came until then.
-func (c *Consumer) inject(topic string, partition int32, err error) {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
-	if c.out.waitsLocked(topic, partition, err) {
+// injectError hands an error to the next poll, once however often it came until then.
+func (c *Consumer) injectError(topic string, partition int32, err error) {
+	c.pollQueue.mu.Lock()
+	defer c.pollQueue.mu.Unlock()
+	if c.pollQueue.hasErrorLocked(topic, partition, err) {
 		return
 	}
-	if len(c.out.injected) >= maxInjected {
-		c.out.injected = c.out.injected[1:]
+	if len(c.pollQueue.injected) >= maxInjected {
+		c.pollQueue.injected = c.pollQueue.injected[1:]
 	}
-	c.out.injected = append(c.out.injected, kgo.Fetch{Topics: []kgo.FetchTopic{{
+	c.pollQueue.injected = append(c.pollQueue.injected, kgo.Fetch{Topics: []kgo.FetchTopic{{
 		Topic:      topic,
 		Partitions: []kgo.FetchPartition{{Partition: partition, Err: err}},
 	}}})
-	c.out.changed.ring()
+	c.pollQueue.changed.Broadcast()
 }
 
-// requestFailed returns the error of a whole request from polls, every few
+// reportAuthFailure returns the error of a whole request from polls, every few
 // seconds, if authentication or authorization failed.
-func (c *Consumer) requestFailed(err error) {
-	if !isLogin(err) && !isDenied(err) {
+func (c *Consumer) reportAuthFailure(err error) {
+	if !isAuthenticationError(err) && !isAuthorizationError(err) {
 		return
 	}
-	if now := time.Now(); now.Sub(c.failureReported.get(c.watch.began)) >= tellAgainAfter {
-		c.failureReported.set(c.watch.began, now)
-		c.inject("", -1, err)
+	if now := time.Now(); now.Sub(c.authFailureReported.Get(c.monitor.Start)) >= repeatErrorAfter {
+		c.authFailureReported.Set(c.monitor.Start, now)
+		c.injectError("", -1, err)
 	}
 }
 
-// waitsLocked reports whether the same error waits for a poll already.
-func (h *handOut) waitsLocked(topic string, partition int32, err error) bool {
-	return slices.ContainsFunc(h.injected, func(f kgo.Fetch) bool {
+// hasErrorLocked reports whether the same error waits for a poll already.
+func (q *pollQueue) hasErrorLocked(topic string, partition int32, err error) bool {
+	return slices.ContainsFunc(q.injected, func(f kgo.Fetch) bool {
 		t := &f.Topics[0]
 		return t.Topic == topic && t.Partitions[0].Partition == partition && t.Partitions[0].Err.Error() == err.Error()
 	})
@@ -108,27 +108,27 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 // holds nothing back.
 func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches {
 	c.report.pollStart(ctx)
-	c.pollBegins()
-	defer c.pollEnds()
-	c.polled()
+	c.beginPoll()
+	defer c.endPoll()
+	c.endProcessing()
 	if ctx != nil && ctx.Err() != nil {
 		return kgo.NewErrFetch(ctx.Err())
 	}
 	for {
-		changed := c.out.changed.wait()
+		changed := c.pollQueue.changed.Wait()
 		if c.ctx.Err() != nil {
 			return kgo.NewErrFetch(kgo.ErrClientClosed)
 		}
 		if errs := c.groupErrors(); len(errs) > 0 {
 			return errs
 		}
-		fetches := c.takeAllowed(maxRecords)
-		moved := c.out.takeMoved() // whatever is returned, the caller sees positions as they are by then
+		fetches := c.takeGated(maxRecords)
+		moved := c.pollQueue.takeMoved() // whatever is returned, the caller sees positions as they are by then
 		if len(fetches) > 0 || moved && c.cfg.returnOnProgress {
 			return fetches
 		}
 		if ctx == nil {
-			c.budget.noteEmptyPoll()
+			c.budget.RecordEmptyPoll()
 			return nil
 		}
 		if err := c.awaitChange(ctx, changed); err != nil {
@@ -139,11 +139,11 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 
 // awaitChange blocks a poll until it should look again, or until ctx ends.
 func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) error {
-	c.budget.addWaitingPolls(1)
-	defer c.budget.addWaitingPolls(-1)
+	c.budget.AddWaitingPolls(1)
+	defer c.budget.AddWaitingPolls(-1)
 	select {
 	case <-changed:
-	case <-c.drainSoon():
+	case <-c.groupErrorTimer():
 	case <-c.ctx.Done():
 	case <-ctx.Done():
 		return ctx.Err()
@@ -151,113 +151,113 @@ func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) err
 	return nil
 }
 
-// forget ends that polls look at a partition.
-func (h *handOut) forget(p *partition) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+// remove ends that polls look at a partition.
+func (q *pollQueue) remove(p *partition) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	p.ready = false
-	h.ready = slices.DeleteFunc(h.ready, func(q *partition) bool { return q == p })
+	q.ready = slices.DeleteFunc(q.ready, func(q *partition) bool { return q == p })
 }
 
 // dropErrors drops errors of partitions that nobody reads any more.
-func (h *handOut) dropErrors(of func(topic string, partition int32) bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.injected = slices.DeleteFunc(h.injected, func(f kgo.Fetch) bool {
+func (q *pollQueue) dropErrors(match func(topic string, partition int32) bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.injected = slices.DeleteFunc(q.injected, func(f kgo.Fetch) bool {
 		ts := f.Topics
-		return len(ts) == 1 && len(ts[0].Partitions) == 1 && of(ts[0].Topic, ts[0].Partitions[0].Partition)
+		return len(ts) == 1 && len(ts[0].Partitions) == 1 && match(ts[0].Topic, ts[0].Partitions[0].Partition)
 	})
 }
 
-func (h *handOut) takeMoved() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	moved := h.moved
-	h.moved = false
+func (q *pollQueue) takeMoved() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	moved := q.moved
+	q.moved = false
 	return moved
 }
 
-func (h *handOut) takeInjected() []kgo.Fetch {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	injected := h.injected
-	h.injected = nil
+func (q *pollQueue) takeInjected() []kgo.Fetch {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	injected := q.injected
+	q.injected = nil
 	return injected
 }
 
 // next takes a partition out of the list.
-func (h *handOut) next() *partition {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.ready) == 0 {
+func (q *pollQueue) next() *partition {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.ready) == 0 {
 		return nil
 	}
-	p := h.ready[0]
-	h.ready[0], p.ready = nil, false
-	h.ready = h.ready[1:]
+	p := q.ready[0]
+	q.ready[0], p.ready = nil, false
+	q.ready = q.ready[1:]
 	return p
 }
 
-func (h *handOut) swapMidBatch(p *partition) (previous *partition) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	previous, h.midBatch = h.midBatch, p
+func (q *pollQueue) swapMidBatch(p *partition) (previous *partition) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	previous, q.midBatch = q.midBatch, p
 	return previous
 }
 
-// polled notes that a poll has begun: what the one before it returned counts as
+// endProcessing notes that a poll has begun: what the one before it returned counts as
 // worked on.
-func (c *Consumer) polled() {
+func (c *Consumer) endProcessing() {
 	if c.group == nil {
 		return
 	}
-	c.out.mu.Lock()
-	taken := c.out.taken
-	c.out.taken = nil
-	c.out.mu.Unlock()
+	c.pollQueue.mu.Lock()
+	taken := c.pollQueue.processing
+	c.pollQueue.processing = nil
+	c.pollQueue.mu.Unlock()
 	for _, p := range taken {
 		p.mu.Lock()
-		p.progress.polled()
+		p.tracker.EndProcessing()
 		p.mu.Unlock()
 	}
 }
 
-// pollBegins and pollEnds tell [MaxPollInterval] and [Consumer.Health] that the
+// beginPoll and pollEnds tell [MaxPollInterval] and [Consumer.Health] that the
 // caller is alive.
-func (c *Consumer) pollBegins() {
+func (c *Consumer) beginPoll() {
 	c.polls.Add(1)
-	c.guardBegins()
+	c.suspendPollTimer()
 }
 
-func (c *Consumer) pollEnds() {
-	c.guardEnds()
-	c.pollEnded.set(c.watch.began, time.Now())
+func (c *Consumer) endPoll() {
+	c.restartPollTimer()
+	c.pollEnded.Set(c.monitor.Start, time.Now())
 	c.polls.Add(-1)
 }
 
-func (c *Consumer) guardBegins() {
+func (c *Consumer) suspendPollTimer() {
 	if c.group != nil {
-		c.group.guard.begins()
+		c.group.pollTimer.beginPoll()
 	}
 }
 
-func (c *Consumer) guardEnds() {
+func (c *Consumer) restartPollTimer() {
 	if c.group != nil {
-		c.group.guard.ends()
+		c.group.pollTimer.endPoll()
 	}
 }
 
-// stir tells Health alone that the caller took a record. Noted is when with
+// markActivity tells Health alone that the caller took a record. Noted is when with
 // noteStir: to look at the clock for each record would cost too much.
-func (c *Consumer) stir() {
-	if !c.stirred.Load() {
-		c.stirred.Store(true)
+func (c *Consumer) markActivity() {
+	if !c.recordConsumed.Load() {
+		c.recordConsumed.Store(true)
 	}
 }
 
-func (c *Consumer) noteStir() {
-	if c.stirred.Swap(false) {
-		c.pollEnded.set(c.watch.began, time.Now())
+func (c *Consumer) flushActivity() {
+	if c.recordConsumed.Swap(false) {
+		c.pollEnded.Set(c.monitor.Start, time.Now())
 	}
 }
 
@@ -266,63 +266,63 @@ func (c *Consumer) groupErrors() kgo.Fetches {
 	if c.group == nil || !c.group.isReady() { // callbacks wait for New's hooks, and kgo's polls for callbacks
 		return nil
 	}
-	if late := c.group.guard.tooLate(); late != nil {
+	if late := c.group.pollTimer.takeError(); late != nil {
 		return kgo.NewErrFetch(late)
 	}
-	return c.group.gate.drain()
+	return c.group.gate.drainErrors()
 }
 
-// drainSoon fires when it is time for groupErrors again; never without a group.
-func (c *Consumer) drainSoon() <-chan time.Time {
+// groupErrorTimer fires when it is time for groupErrors again; never without a group.
+func (c *Consumer) groupErrorTimer() <-chan time.Time {
 	if c.group == nil {
 		return nil
 	}
-	return time.After(drainEvery)
+	return time.After(groupErrorInterval)
 }
 
-// takeAllowed takes what is buffered while no rebalance runs.
-func (c *Consumer) takeAllowed(maxRecords int) kgo.Fetches {
+// takeGated takes what is buffered while no rebalance runs.
+func (c *Consumer) takeGated(maxRecords int) kgo.Fetches {
 	if c.group == nil {
 		return c.take(maxRecords)
 	}
-	if c.out.empty() {
+	if c.pollQueue.empty() {
 		return nil
 	}
 	c.group.gate.enter()
-	taking := c.group.taking.begin()
+	generation := c.group.activePolls.begin()
 	fetches := c.take(maxRecords)
-	c.group.taking.end(taking)
+	c.group.activePolls.end(generation)
 	c.group.gate.leave(!fetches.Empty())
 	return fetches
 }
 
-func (h *handOut) empty() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return len(h.ready) == 0 && len(h.injected) == 0
+func (q *pollQueue) empty() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.ready) == 0 && len(q.injected) == 0
 }
 
-// tookFrom notes that a poll returns records of a group's partition.
-func (h *handOut) tookFrom(p *partition) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.taken = append(h.taken, p)
+// addProcessing notes that a poll returns records of a group's partition.
+func (q *pollQueue) addProcessing(p *partition) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.processing = append(q.processing, p)
 }
 
-// mayGoOn reports whether a loop may take one more record without asking
+// canSkipGate reports whether a loop may take one more record without asking
 // whether a rebalance wants to run.
-func (c *Consumer) mayGoOn() bool {
-	return c.group == nil || !c.cfg.blockOnPoll || c.group.gate.holds()
+func (c *Consumer) canSkipGate() bool {
+	return c.group == nil || !c.cfg.blockOnPoll || c.group.gate.isHeld()
 }
 
 // takeOneInjected takes the oldest error that belongs to no partition's queue.
-func (h *handOut) takeOneInjected() error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.injected) == 0 {
+func (q *pollQueue) takeOneInjected() error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.injected) == 0 {
 		return nil
 	}
-	err := h.injected[0].Topics[0].Partitions[0].Err
-	h.injected = h.injected[1:]
+	err := q.injected[0].Topics[0].Partitions[0].Err
+	q.injected = q.injected[1:]
 	return err
 }

@@ -19,22 +19,22 @@ import (
 // producer of its own, every tenth committed; the last marker of an answer is in
 // the next one. Nothing of them may stay. Runs alone, since it weighs the heap.
 func TestNothingIsKeptOfTransactionsThatEnded(t *testing.T) {
-	const transactions, perAnswer = 100_000, 1000
+	const transactions, perResponse = 100_000, 1000
 	c, err := New(kgo.SeedBrokers("127.0.0.1:1"))
 	require.NoError(t, err)
 	defer c.Close()
-	p := c.ensure("t", 0, offsetSpec{at: 0, epoch: -1})
+	p := c.ensurePartition("t", 0, kgooptOffset{At: 0, Epoch: -1})
 	scanner := new(pass.Scanner)
 	var settled uint64
 	records := 0
-	for first := int64(0); first < transactions; first += perAnswer {
-		part := answerOf(first, perAnswer)
+	for first := int64(0); first < transactions; first += perResponse {
+		part := transactionsResponse(first, perResponse)
 		p.mu.Lock()
 		gen := p.gen
 		p.mu.Unlock()
 		l := emptyLease(c)
-		c.accept(&answer{wanted: &wanted{p: p, gen: gen}, part: part, version: 12, lease: l, scanner: scanner})
-		l.drop()
+		c.handlePartitionResponse(&partitionResponse{target: &fetchTarget{p: p, gen: gen}, part: part, version: 12, lease: l, scanner: scanner})
+		l.Release()
 		for fs := c.PollFetches(nil); !fs.Empty(); fs = c.PollFetches(nil) { //nolint:staticcheck // the nil context takes what is there
 			require.NoError(t, fs.Err())
 			records += fs.NumRecords()
@@ -51,9 +51,9 @@ func TestNothingIsKeptOfTransactionsThatEnded(t *testing.T) {
 	runtime.KeepAlive(scanner)
 }
 
-// answerOf is an answer with n transactions, from the marker of the one before
+// transactionsResponse is an answer with n transactions, from the marker of the one before
 // it to the data of the last. Its list names the aborted ones only.
-func answerOf(first int64, n int) *kmsg.FetchResponseTopicPartition {
+func transactionsResponse(first int64, n int) *kmsg.FetchResponseTopicPartition {
 	var log batchtest.Log
 	var list []int64
 	for i := first; i < first+int64(n); i++ {
@@ -90,9 +90,9 @@ func heap() uint64 {
 }
 
 // emptyLease returns the lease of a response that counts no bytes.
-func emptyLease(c *Consumer) *lease {
-	l, _ := c.budget.reserve(make(chan struct{}, 1), 1, 0)
-	l.fill(0, true)
+func emptyLease(c *Consumer) *fetchbufLease {
+	l, _ := c.budget.Reserve(make(chan struct{}, 1), 1, 0)
+	l.Fill(0, true)
 	return l
 }
 
@@ -112,7 +112,7 @@ func BenchmarkRecords(b *testing.B) {
 				c, err := New(kgo.SeedBrokers("127.0.0.1:1"))
 				require.NoError(b, err)
 				defer c.Close()
-				p := c.ensure("t", 0, offsetSpec{at: 0, epoch: -1})
+				p := c.ensurePartition("t", 0, kgooptOffset{At: 0, Epoch: -1})
 				b.ReportAllocs()
 				for b.Loop() {
 					p.mu.Lock()
@@ -120,8 +120,8 @@ func BenchmarkRecords(b *testing.B) {
 					gen := p.gen
 					p.mu.Unlock()
 					l := emptyLease(c)
-					c.accept(&answer{wanted: &wanted{p: p, gen: gen}, part: part, version: 12, lease: l, scanner: new(pass.Scanner)})
-					l.drop()
+					c.handlePartitionResponse(&partitionResponse{target: &fetchTarget{p: p, gen: gen}, part: part, version: 12, lease: l, scanner: new(pass.Scanner)})
+					l.Release()
 					require.Equal(b, records, drain(c))
 				}
 				b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/records, "ns/record")

@@ -29,7 +29,7 @@ import (
 //
 // It is max.poll.interval.ms of Kafka's Java client.
 func MaxPollInterval(d time.Duration) kgo.Opt {
-	return newOption("MaxPollInterval", func(o *ours) error {
+	return newOption("MaxPollInterval", func(o *ownOptions) error {
 		if d < time.Second {
 			return fmt.Errorf("MaxPollInterval(%v): must be at least a second", d)
 		}
@@ -54,171 +54,171 @@ func (e *PollIntervalError) Error() string {
 	return fmt.Sprintf("no poll for more than %v since %s: %s", e.Interval, e.Since.Format(time.RFC3339), outcome)
 }
 
-// stuckGuard watches that the caller polls. Its methods do nothing while limit
+// pollTimer watches that the caller polls. Its methods do nothing while limit
 // is 0.
-type stuckGuard struct {
+type pollTimer struct {
 	g     *group
 	limit time.Duration
 
-	mu    sync.Mutex
-	polls int             // in progress
-	last  time.Time       // when the last poll returned; zero before the first assignment
-	taken []*partition    // from the caller
-	given map[string]bool // topics given up until the caller polls; nil if none are
-	late  *PollIntervalError
-	back  bool // the caller has polled since
+	mu            sync.Mutex
+	polls         int             // in progress
+	lastPoll      time.Time       // when the last poll returned; zero before the first assignment
+	lost          []*partition    // from the caller
+	droppedTopics map[string]bool // topics given up until the caller polls; nil if none are
+	pendingErr    *PollIntervalError
+	resumed       bool // the caller has polled since
 
 	overdue atomic.Pointer[PollIntervalError] // until the caller is back
 }
 
-// begins notes that a poll begins.
-func (s *stuckGuard) begins() {
-	if s.limit == 0 {
+// beginPoll notes that a poll begins.
+func (t *pollTimer) beginPoll() {
+	if t.limit == 0 {
 		return
 	}
-	s.mu.Lock()
-	s.polls++
-	s.back = s.given != nil && !s.leaves()
-	s.mu.Unlock()
-	s.comeBack()
+	t.mu.Lock()
+	t.polls++
+	t.resumed = t.droppedTopics != nil && !t.leavesGroup()
+	t.mu.Unlock()
+	t.maybeRejoin()
 }
 
-// ends notes that a poll returns.
-func (s *stuckGuard) ends() {
-	if s.limit == 0 {
+// endPoll notes that a poll returns.
+func (t *pollTimer) endPoll() {
+	if t.limit == 0 {
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.polls--
-	s.last = time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.polls--
+	t.lastPoll = time.Now()
 }
 
-// tooLate is what a poll that came too late has to tell before all else.
-func (s *stuckGuard) tooLate() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.late == nil {
+// takeError is what a poll that came too late has to tell before all else.
+func (t *pollTimer) takeError() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.pendingErr == nil {
 		return nil
 	}
-	late := s.late
+	late := t.pendingErr
 	if !late.Left {
-		s.late = nil
+		t.pendingErr = nil
 	}
 	return late
 }
 
-// starts notes an assignment: from the first one on the caller has to poll.
-func (s *stuckGuard) starts() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.last.IsZero() {
-		s.last = time.Now()
+// start notes an assignment: from the first one on the caller has to poll.
+func (t *pollTimer) start() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.lastPoll.IsZero() {
+		t.lastPoll = time.Now()
 	}
 }
 
-// gaveUp reports whether the topic was given up and may be read by another
+// dropped reports whether the topic was given up and may be read by another
 // member.
-func (s *stuckGuard) gaveUp(topic string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.given[topic]
+func (t *pollTimer) dropped(topic string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.droppedTopics[topic]
 }
 
-// stuck reports whether partitions are taken from a caller that does not poll.
-func (s *stuckGuard) stuck() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.given != nil
+// expired reports whether partitions are taken from a caller that does not poll.
+func (t *pollTimer) expired() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.droppedTopics != nil
 }
 
 // run looks at the clock.
-func (s *stuckGuard) run(ctx context.Context) {
+func (t *pollTimer) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		sleep(ctx, s.look(time.Now()), nil)
+		notifySleep(ctx, t.check(time.Now()), nil)
 	}
 }
 
-// look acts if the caller is stuck, and returns when to look again.
-func (s *stuckGuard) look(now time.Time) time.Duration {
-	s.mu.Lock()
-	since, due := s.last, s.last.Add(s.limit)
-	watching := !since.IsZero() && s.polls == 0 && s.given == nil
-	s.mu.Unlock()
+// check acts if the caller is stuck, and returns when to look again.
+func (t *pollTimer) check(now time.Time) time.Duration {
+	t.mu.Lock()
+	since, due := t.lastPoll, t.lastPoll.Add(t.limit)
+	running := !since.IsZero() && t.polls == 0 && t.droppedTopics == nil
+	t.mu.Unlock()
 	switch {
-	case !watching:
-		return s.limit / 2
+	case !running:
+		return t.limit / 2
 	case due.After(now):
 		return due.Sub(now)
 	}
-	if ps := s.g.c.allPartitions(); len(ps) > 0 { // nobody misses a member that has nothing
-		s.takeBack(since, ps)
+	if ps := t.g.c.allPartitions(); len(ps) > 0 { // nobody misses a member that has nothing
+		t.expire(since, ps)
 	}
-	return min(s.limit, time.Second)
+	return min(t.limit, time.Second)
 }
 
-// takeBack gives the group's partitions up. kgo then calls what ends the
+// expire gives the group's partitions up. kgo then calls what ends the
 // reading, as in any other rebalance; nothing is handed out or committed from
 // now on.
-func (s *stuckGuard) takeBack(since time.Time, ps []*partition) {
-	c := s.g.c
-	topics := slices.Concat(c.cl.GetConsumeTopics(), c.readTopics())
-	s.mu.Lock()
-	if s.polls > 0 || !s.last.Equal(since) { // in the last moment
-		s.mu.Unlock()
+func (t *pollTimer) expire(since time.Time, ps []*partition) {
+	c := t.g.c
+	topics := slices.Concat(c.cl.GetConsumeTopics(), c.assignedTopics())
+	t.mu.Lock()
+	if t.polls > 0 || !t.lastPoll.Equal(since) { // in the last moment
+		t.mu.Unlock()
 		return
 	}
-	s.given = make(map[string]bool)
-	for _, t := range topics {
-		s.given[t] = true
+	t.droppedTopics = make(map[string]bool)
+	for _, topic := range topics {
+		t.droppedTopics[topic] = true
 	}
-	s.taken, s.back = ps, false
-	s.late = &PollIntervalError{Interval: s.limit, Since: since, Left: s.leaves()}
-	s.overdue.Store(s.late)
-	s.mu.Unlock()
-	if s.leaves() {
-		s.g.leaving(c.ctx)
+	t.lost, t.resumed = ps, false
+	t.pendingErr = &PollIntervalError{Interval: t.limit, Since: since, Left: t.leavesGroup()}
+	t.overdue.Store(t.pendingErr)
+	t.mu.Unlock()
+	if t.leavesGroup() {
+		t.g.recordLeaving(c.ctx)
 	}
 	c.report.log(kgo.LogLevelError, "nobody polls; the group's partitions go to other members",
-		"group", c.cfg.group, "last_poll", since, "allowed", s.limit)
+		"group", c.cfg.group, "last_poll", since, "allowed", t.limit)
 	for _, p := range ps {
-		p.leave(true)
+		p.revoke(true)
 	}
-	c.last.Go(func() {
-		if !s.leaves() {
+	c.clientWG.Go(func() {
+		if !t.leavesGroup() {
 			c.cl.PurgeTopicsFromConsuming(topics...)
 		}
-		s.g.gate.allow() // not before: a rebalance that waits would assign partitions once more
-		if s.leaves() {
+		t.g.gate.allow() // not before: a rebalance that waits would assign partitions once more
+		if t.leavesGroup() {
 			_ = c.cl.LeaveGroupContext(c.cl.Context()) // kgo logs why
-			s.g.gone()
+			t.g.recordLeft()
 		}
 	})
 }
 
-// comeBack takes the subscription up again, once the caller has polled and kgo
+// maybeRejoin takes the subscription up again, once the caller has polled and kgo
 // has taken note of the loss: before that, it would see nothing new.
-func (s *stuckGuard) comeBack() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.back || slices.ContainsFunc(s.taken, (*partition).isRead) {
+func (t *pollTimer) maybeRejoin() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.resumed || slices.ContainsFunc(t.lost, (*partition).isOpen) {
 		return
 	}
-	for t := range s.given {
-		if s.g.wanted(t) {
-			s.g.c.cl.AddConsumeTopics(t)
+	for topic := range t.droppedTopics {
+		if t.g.isWanted(topic) {
+			t.g.c.cl.AddConsumeTopics(topic)
 		}
 	}
-	s.given, s.taken, s.back = nil, nil, false
-	s.overdue.Store(nil)
+	t.droppedTopics, t.lost, t.resumed = nil, nil, false
+	t.overdue.Store(nil)
 }
 
-// leaves reports whether a member that gives its partitions up leaves the group:
+// leavesGroup reports whether a member that gives its partitions up leaves the group:
 // of a pattern kgo takes no topic back for long.
-func (s *stuckGuard) leaves() bool { return s.g.c.cfg.regex }
+func (t *pollTimer) leavesGroup() bool { return t.g.c.cfg.regex }
 
-func (p *partition) isRead() bool {
+func (p *partition) isOpen() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !p.gone
+	return !p.closed
 }

@@ -88,13 +88,13 @@ func (c *Consumer) Positions() map[string]map[int32]Position {
 }
 
 // collect asks every partition one question.
-func collect[T any](c *Consumer, ask func(*partition) T) map[string]map[int32]T {
+func collect[T any](c *Consumer, get func(*partition) T) map[string]map[int32]T {
 	all := make(map[string]map[int32]T)
 	for _, p := range c.allPartitions() {
 		if all[p.topic] == nil {
 			all[p.topic] = make(map[int32]T)
 		}
-		all[p.topic][p.id] = ask(p)
+		all[p.topic][p.id] = get(p)
 	}
 	return all
 }
@@ -116,35 +116,35 @@ func (c *Consumer) SetOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
 				continue
 			}
 			p.mu.Lock()
-			p.soughtLocked(eo)
+			p.userSeekLocked(eo)
 			p.mu.Unlock()
 			c.fetchNow(p)
-			c.resets.poke()
+			c.resetter.wakeup()
 		}
 	}
 }
 
-// soughtLocked moves the partition where the caller wants it.
-func (p *partition) soughtLocked(to kgo.EpochOffset) {
-	if p.phase == assigned {
-		p.sought = &to
+// userSeekLocked moves the partition where the caller wants it.
+func (p *partition) userSeekLocked(to kgo.EpochOffset) {
+	if p.state == stateInitializing {
+		p.pendingSeek = &to
 		return
 	}
 	if to.Epoch == 0 && p.leaderEpoch != 0 && to != p.positionOffsetLocked() {
 		to.Epoch = -1
 	}
-	p.start = offsetSpec{at: to.Offset, epoch: -1, stored: true}
+	p.start = kgooptOffset{At: to.Offset, Epoch: -1, Stored: true}
 	if !p.continuesAtLocked(to) {
 		p.seekLocked(to.Offset, to.Epoch)
-		p.doubtLocked()
+		p.requireValidationLocked()
 	}
-	p.progress.move(to, true)
+	p.tracker.Move(to, true)
 }
 
 // continuesAtLocked reports whether a seek would only fetch the buffered records again.
 func (p *partition) continuesAtLocked(to kgo.EpochOffset) bool {
-	return p.phase == fetching && to == p.positionOffsetLocked() && p.deliverableLocked() &&
-		!slices.ContainsFunc(p.queue, func(q *piece) bool { return q.err != nil || q.jump })
+	return p.state == stateFetching && to == p.positionOffsetLocked() && p.deliverableLocked() &&
+		!slices.ContainsFunc(p.queue, func(cf *fetchbufCompletedFetch) bool { return cf.Err != nil || cf.Reset })
 }
 
 // PartitionLag is how far the consumer is behind in one partition.
@@ -190,7 +190,7 @@ func (p *partition) lag(now time.Time) PartitionLag {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := PartitionLag{Topic: p.topic, Partition: p.id, Position: p.positionLocked()}
-	ms, buffered := p.oldestLocked()
+	ms, buffered := p.oldestTimestampLocked()
 	switch {
 	case buffered && ms >= 0:
 		l.OldestUnread = max(1, now.Sub(time.UnixMilli(ms)))
@@ -200,15 +200,15 @@ func (p *partition) lag(now time.Time) PartitionLag {
 	return l
 }
 
-// oldestLocked is the timestamp of the oldest buffered record in milliseconds,
+// oldestTimestampLocked is the timestamp of the oldest buffered record in milliseconds,
 // negative if it has none; false if no record is buffered.
-func (p *partition) oldestLocked() (ms int64, buffered bool) {
-	for _, q := range p.queue {
+func (p *partition) oldestTimestampLocked() (ms int64, buffered bool) {
+	for _, cf := range p.queue {
 		switch {
-		case q.decoded.open():
-			return q.decoded.records[0].Timestamp.UnixMilli(), true
-		case len(q.kept) > 0:
-			return firstTimestamp(q.kept[0]), true
+		case cf.Decoded.HasRecords():
+			return cf.Decoded.Records[0].Timestamp.UnixMilli(), true
+		case len(cf.Batches) > 0:
+			return firstTimestamp(cf.Batches[0]), true
 		}
 	}
 	return -1, false

@@ -12,154 +12,156 @@ import (
 // preferred read replica (KIP-392).
 const minRackVersion = 11
 
-// following is which follower a partition is read from (KIP-392), and for how
+// preferredReadReplica is which follower a partition is read from (KIP-392), and for how
 // long none is to be followed.
-type following struct {
-	replica int32     // noLeader: the leader is asked
-	until   time.Time // then the leader is asked again, with the rack
-	fed     time.Time // when the follower last brought bytes, or was begun with
+type preferredReadReplica struct {
+	id         int32     // noLeader: the leader is asked
+	expiresAt  time.Time // then the leader is asked again, with the rack
+	lastDataAt time.Time // when the follower last brought bytes, or was begun with
 
-	failures  int       // of followers, in a row
-	failedAt  time.Time // the last of them
-	notBefore time.Time // until then the leader is asked without the rack
+	failures       int       // of followers, in a row
+	failedAt       time.Time // the last of them
+	suspendedUntil time.Time // until then the leader is asked without the rack
 }
 
 const (
-	// idleRecheck is how long a follower may bring nothing before the leader is
+	// followerIdleTimeout is how long a follower may bring nothing before the leader is
 	// asked whether it is still a good one: a follower that is cut off from its
 	// leader looks like an idle partition.
-	idleRecheck = time.Minute
-	// firstShun and longestShun are how long the leader is asked without the rack
+	followerIdleTimeout = time.Minute
+	// minReplicaBackoff and longestShun are how long the leader is asked without the rack
 	// after a follower has failed: with it, it would answer with the follower's
 	// name and no bytes.
-	firstShun   = time.Second
-	longestShun = time.Minute
-	// failureMemory is how long a follower's failure counts.
-	failureMemory = 5 * time.Minute
-	// followerPatience is how many UNKNOWN_LEADER_EPOCH in a row a follower may
+	minReplicaBackoff = time.Second
+	maxReplicaBackoff = time.Minute
+	// replicaFailureTTL is how long a follower's failure counts.
+	replicaFailureTTL = 5 * time.Minute
+	// maxFollowerEpochRetries is how many UNKNOWN_LEADER_EPOCH in a row a follower may
 	// answer: it hears of a new epoch a little later than we do.
-	followerPatience = 4
+	maxFollowerEpochRetries = 4
 )
 
 // sourceLocked is the broker to ask for the partition; noLeader if there is none.
 func (p *partition) sourceLocked() int32 {
-	if p.follow.replica != noLeader {
-		return p.follow.replica
+	if p.readReplica.id != noLeader {
+		return p.readReplica.id
 	}
 	return p.leader
 }
 
-func (p *partition) followsLocked() bool { return p.follow.replica != noLeader }
+func (p *partition) usesFollowerLocked() bool { return p.readReplica.id != noLeader }
 
-// preferLocked takes up the replica that a leader's answer names. It reports
+// adoptPreferredReplicaLocked takes up the replica that a leader's answer names. It reports
 // whether the partition is read from that one now; whoever calls places it.
-func (p *partition) preferLocked(a *answer, isKnownBroker func(int32) bool, n *notices) (follows bool) {
-	id, now := a.part.PreferredReadReplica, time.Now()
+func (p *partition) adoptPreferredReplicaLocked(pr *partitionResponse, isKnownBroker func(int32) bool, ev *pendingEvents) (redirected bool) {
+	id, now := pr.part.PreferredReadReplica, time.Now()
 	switch {
-	case id < 0 || a.version < minRackVersion || p.followsLocked() || p.shunsLocked(now):
+	case id < 0 || pr.version < minRackVersion || p.usesFollowerLocked() || p.followersSuspendedLocked(now):
 		return false
 	case id == p.leader || !isKnownBroker(id):
-		p.shunLocked(now)
-		n.err = fmt.Errorf("topic %s partition %d: the leader prefers replica %d, which is no follower known", p.topic, p.id, id)
-		n.refresh = true
+		p.suspendFollowersLocked(now)
+		ev.err = fmt.Errorf("topic %s partition %d: the leader prefers replica %d, which is no follower known", p.topic, p.id, id)
+		ev.refreshMetadata = true
 		return false
 	}
-	p.moveSourceLocked(id)
-	p.follow.until, p.follow.fed = now.Add(p.cfg.recheck), now
-	n.newLeader = true
+	p.setReadReplicaLocked(id)
+	p.readReplica.expiresAt, p.readReplica.lastDataAt = now.Add(p.cfg.replicaRecheck), now
+	ev.reroute = true
 	return true
 }
 
-// moveSourceLocked changes who is asked.
-func (p *partition) moveSourceLocked(replica int32) {
-	p.follow.replica = replica
+// setReadReplicaLocked changes who is asked.
+func (p *partition) setReadReplicaLocked(replica int32) {
+	p.readReplica.id = replica
 	p.gen++ // what the other one still answers is late
-	p.parked, p.probe, p.quiet = time.Time{}, probing{}, 0
+	p.backoffUntil, p.probe, p.emptyResponses = time.Time{}, tailProbe{}, 0
 	p.audit.Clear()
 }
 
-// recheckLocked goes back to the leader when it is time to ask it for the best
+// expireReadReplicaLocked goes back to the leader when it is time to ask it for the best
 // replica again. It reports whether that is so; whoever calls places the
 // partition.
-func (p *partition) recheckLocked(now time.Time) bool {
-	if !p.followsLocked() || now.Before(p.follow.until) && now.Sub(p.follow.fed) < idleRecheck {
+func (p *partition) expireReadReplicaLocked(now time.Time) bool {
+	if !p.usesFollowerLocked() || now.Before(p.readReplica.expiresAt) && now.Sub(p.readReplica.lastDataAt) < followerIdleTimeout {
 		return false
 	}
-	p.moveSourceLocked(noLeader)
+	p.setReadReplicaLocked(noLeader)
 	return true
 }
 
-// leaveLocked goes back to the leader after the follower has failed.
-func (p *partition) leaveLocked(err error, n *notices) {
-	n.err = fmt.Errorf("topic %s partition %d: follower %d, fetch at offset %d: %w", p.topic, p.id, p.follow.replica, p.fetchOffset, err)
-	n.newLeader = true
-	p.moveSourceLocked(noLeader)
-	p.trouble.streak = 0
-	p.shunLocked(time.Now())
+// fallBackToLeaderLocked goes back to the leader after the follower has failed.
+func (p *partition) fallBackToLeaderLocked(err error, ev *pendingEvents) {
+	ev.err = fmt.Errorf("topic %s partition %d: follower %d, fetch at offset %d: %w", p.topic, p.id, p.readReplica.id, p.fetchOffset, err)
+	ev.reroute = true
+	p.setReadReplicaLocked(noLeader)
+	p.retry.attempts = 0
+	p.suspendFollowersLocked(time.Now())
 }
 
-// shunLocked has the leader asked without the rack for a while. A rack is a
+// suspendFollowersLocked has the leader asked without the rack for a while. A rack is a
 // matter of whole requests, so other partitions of that leader wait too before
 // they hear of a replica; but not for ever, since meanwhile none of them can be
 // sent to a follower and fail there.
-func (p *partition) shunLocked(now time.Time) {
-	f := &p.follow
-	if now.Sub(f.failedAt) > failureMemory {
+func (p *partition) suspendFollowersLocked(now time.Time) {
+	f := &p.readReplica
+	if now.Sub(f.failedAt) > replicaFailureTTL {
 		f.failures = 0
 	}
 	f.failures++
 	f.failedAt = now
-	f.notBefore = now.Add(backoff(f.failures, firstShun, longestShun))
+	f.suspendedUntil = now.Add(backoffExponential(f.failures, minReplicaBackoff, maxReplicaBackoff))
 }
 
-func (p *partition) shunsLocked(now time.Time) bool { return p.follow.notBefore.After(now) }
+func (p *partition) followersSuspendedLocked(now time.Time) bool {
+	return p.readReplica.suspendedUntil.After(now)
+}
 
-// followerErrorLocked handles an error code of a follower. None is believed: the
+// handleFollowerErrorLocked handles an error code of a follower. None is believed: the
 // leader decides whether an offset is out of range, or a topic gone.
-func (p *partition) followerErrorLocked(a *answer, err error, n *notices) outcome {
+func (p *partition) handleFollowerErrorLocked(pr *partitionResponse, err error, ev *pendingEvents) fetchResult {
 	switch {
-	case p.followHintLocked(a):
-		n.newLeader = true
-		return outcome{served: true}
-	case errors.Is(err, kerr.UnknownLeaderEpoch) && p.trouble.streak < followerPatience:
-		p.retryLocked(err, n) // it will hear of the epoch
-		return outcome{served: true}
+	case p.applyLeaderHintLocked(pr):
+		ev.reroute = true
+		return fetchResult{served: true}
+	case errors.Is(err, kerr.UnknownLeaderEpoch) && p.retry.attempts < maxFollowerEpochRetries:
+		p.retryLocked(err, ev) // it will hear of the epoch
+		return fetchResult{served: true}
 	}
-	p.leaveLocked(err, n)
+	p.fallBackToLeaderLocked(err, ev)
 	if p.cfg.keepRetryable && kerr.IsRetriable(err) && !errors.Is(err, kerr.FencedLeaderEpoch) {
-		p.handOutLocked(err, n)
+		p.queueErrorLocked(err, ev)
 	}
-	return outcome{served: true, refresh: true}
+	return fetchResult{served: true, refresh: true}
 }
 
-// desert sends the partitions that are read from this broker as a follower back
+// fallBackToLeader sends the partitions that are read from this broker as a follower back
 // to their leaders: the broker answers nothing usable.
-func (b *broker) desert(err error) {
-	for _, p := range b.turn() {
-		var n notices
+func (f *fetcher) fallBackToLeader(err error) {
+	for _, p := range f.partitions() {
+		var ev pendingEvents
 		p.mu.Lock()
-		if p.follow.replica == b.id {
-			p.leaveLocked(err, &n)
+		if p.readReplica.id == f.id {
+			p.fallBackToLeaderLocked(err, &ev)
 		}
 		p.mu.Unlock()
-		if n.newLeader {
-			n.err = nil // told for the broker as a whole
-			b.c.tell(p, &n)
+		if ev.reroute {
+			ev.err = nil // told for the broker as a whole
+			f.c.dispatch(p, &ev)
 		}
 	}
 }
 
-var errLeft = errors.New("the broker is not in the cluster's metadata")
+var errBrokerRemoved = errors.New("the broker is not in the cluster's metadata")
 
-// leaveUnknown goes back to the leader if the follower has left the cluster.
-func (c *Consumer) leaveUnknown(p *partition, known map[int32]bool) {
-	var n notices
+// dropRemovedFollower goes back to the leader if the follower has left the cluster.
+func (c *Consumer) dropRemovedFollower(p *partition, known map[int32]bool) {
+	var ev pendingEvents
 	p.mu.Lock()
-	if p.followsLocked() && !known[p.follow.replica] {
-		p.leaveLocked(errLeft, &n)
+	if p.usesFollowerLocked() && !known[p.readReplica.id] {
+		p.fallBackToLeaderLocked(errBrokerRemoved, &ev)
 	}
 	p.mu.Unlock()
-	if n.newLeader {
-		c.tell(p, &n)
+	if ev.reroute {
+		c.dispatch(p, &ev)
 	}
 }

@@ -32,11 +32,11 @@ import (
 // effect on it.
 func (c *Consumer) Records(ctx context.Context) iter.Seq2[*kgo.Record, error] {
 	return func(yield func(*kgo.Record, error) bool) {
-		it := iteration{c: c, ctx: ctx}
-		defer it.end()
+		it := recordIterator{c: c, ctx: ctx}
+		defer it.close()
 		for {
 			r, err := it.next()
-			if r == nil && err == nil || !yield(r, err) || it.over {
+			if r == nil && err == nil || !yield(r, err) || it.done {
 				return
 			}
 		}
@@ -47,142 +47,142 @@ func (c *Consumer) Records(ctx context.Context) iter.Seq2[*kgo.Record, error] {
 // has its turn, in bytes of records in memory.
 const turnBytes = 1 << 20
 
-// iteration is one loop over Records.
-type iteration struct {
+// recordIterator is one loop over Records.
+type recordIterator struct {
 	c    *Consumer
 	ctx  context.Context // nil: do not wait
-	over bool            // what next returned is the last thing
+	done bool            // what next returned is the last thing
 
-	p    *partition  // whose turn it is; nil if nobody's
-	left int64       // of the turn, in bytes
-	last *partition  // of the record yielded last
-	told kgo.Fetches // errors of the group that are still to be yielded
+	p             *partition  // whose turn it is; nil if nobody's
+	turnRemaining int64       // of the turn, in bytes
+	last          *partition  // of the record yielded last
+	groupErrs     kgo.Fetches // errors of the group that are still to be yielded
 }
 
 // next is one step: a record, an error, or neither at the end.
-func (it *iteration) next() (*kgo.Record, error) {
-	it.c.guardBegins()
-	defer it.c.guardEnds()
+func (it *recordIterator) next() (*kgo.Record, error) {
+	it.c.suspendPollTimer()
+	defer it.c.restartPollTimer()
 	if it.ctx != nil && it.ctx.Err() != nil {
-		it.over = true
+		it.done = true
 		return nil, it.ctx.Err()
 	}
-	if it.p != nil && it.c.mayGoOn() {
+	if it.p != nil && it.c.canSkipGate() {
 		if r := it.c.takeOne(it.p); r != nil {
-			it.c.stir()
+			it.c.markActivity()
 			return r, nil
 		}
 	}
-	return it.await()
+	return it.poll()
 }
 
-// await is next where a poll is needed.
-func (it *iteration) await() (*kgo.Record, error) {
+// poll is next where a poll is needed.
+func (it *recordIterator) poll() (*kgo.Record, error) {
 	it.c.polls.Add(1)
 	defer func() {
-		it.c.stir()
-		it.c.noteStir()
+		it.c.markActivity()
+		it.c.flushActivity()
 		it.c.polls.Add(-1)
 	}()
 	it.c.report.pollStart(it.ctx)
-	it.worked()
+	it.endProcessing()
 	for {
-		changed := it.c.out.changed.wait()
+		changed := it.c.pollQueue.changed.Wait()
 		if it.c.ctx.Err() != nil {
-			it.over = true
+			it.done = true
 			return nil, kgo.ErrClientClosed
 		}
-		if r, err := it.allowed(); r != nil || err != nil {
+		if r, err := it.findGated(); r != nil || err != nil {
 			return r, err
 		}
 		if it.ctx == nil {
-			it.c.budget.noteEmptyPoll()
+			it.c.budget.RecordEmptyPoll()
 			return nil, nil
 		}
 		if err := it.c.awaitChange(it.ctx, changed); err != nil {
-			it.over = true
+			it.done = true
 			return nil, err
 		}
 	}
 }
 
-// worked notes that the record yielded last has been worked on.
-func (it *iteration) worked() {
-	it.remember()
-	it.c.polled()
+// endProcessing notes that the record yielded last has been worked on.
+func (it *recordIterator) endProcessing() {
+	it.trackLast()
+	it.c.endProcessing()
 }
 
-// remember leaves the record yielded last to the next poll.
-func (it *iteration) remember() {
+// trackLast leaves the record yielded last to the next poll.
+func (it *recordIterator) trackLast() {
 	if it.last != nil && it.c.group != nil {
-		it.c.out.tookFrom(it.last)
+		it.c.pollQueue.addProcessing(it.last)
 	}
 	it.last = nil
 }
 
-// end leaves to polls what the loop has not yielded.
-func (it *iteration) end() {
-	it.remember()
-	it.told.EachError(it.c.inject)
+// close leaves to polls what the loop has not yielded.
+func (it *recordIterator) close() {
+	it.trackLast()
+	it.groupErrs.EachError(it.c.injectError)
 }
 
-// allowed finds the next thing to yield while no rebalance runs.
-func (it *iteration) allowed() (*kgo.Record, error) {
+// findGated finds the next thing to yield while no rebalance runs.
+func (it *recordIterator) findGated() (*kgo.Record, error) {
 	if it.c.group == nil {
 		return it.find()
 	}
-	if it.told = append(it.told, it.c.groupErrors()...); len(it.told) > 0 {
-		err := it.told[0].Topics[0].Partitions[0].Err
-		it.told = it.told[1:]
+	if it.groupErrs = append(it.groupErrs, it.c.groupErrors()...); len(it.groupErrs) > 0 {
+		err := it.groupErrs[0].Topics[0].Partitions[0].Err
+		it.groupErrs = it.groupErrs[1:]
 		return nil, err
 	}
-	if it.p == nil && it.c.out.empty() {
+	if it.p == nil && it.c.pollQueue.empty() {
 		return nil, nil
 	}
 	it.c.group.gate.enter()
-	taking := it.c.group.taking.begin()
+	generation := it.c.group.activePolls.begin()
 	r, err := it.find()
-	it.c.group.taking.end(taking)
+	it.c.group.activePolls.end(generation)
 	it.c.group.gate.leave(r != nil)
 	return r, err
 }
 
 // find looks for the next batch or error: first of the partition whose turn it
 // is, then of the others.
-func (it *iteration) find() (*kgo.Record, error) {
-	if err := it.c.out.takeOneInjected(); err != nil {
+func (it *recordIterator) find() (*kgo.Record, error) {
+	if err := it.c.pollQueue.takeOneInjected(); err != nil {
 		return nil, err
 	}
-	if it.p != nil && it.left > 0 {
-		if r, err := it.open(it.p); r != nil || err != nil {
-			it.yields(r)
+	if it.p != nil && it.turnRemaining > 0 {
+		if r, err := it.takeFirst(it.p); r != nil || err != nil {
+			it.setLast(r)
 			return r, err
 		}
 	}
 	it.p = nil
 	for {
-		p := it.c.out.next()
+		p := it.c.pollQueue.next()
 		if p == nil {
 			return nil, nil
 		}
-		it.left = turnBytes
-		if r, err := it.open(p); r != nil || err != nil {
+		it.turnRemaining = turnBytes
+		if r, err := it.takeFirst(p); r != nil || err != nil {
 			it.p = p
-			it.yields(r)
+			it.setLast(r)
 			return r, err
 		}
 	}
 }
 
-func (it *iteration) yields(r *kgo.Record) {
+func (it *recordIterator) setLast(r *kgo.Record) {
 	if r != nil {
 		it.last = it.p
 	}
 }
 
-// open decodes the next batch of a partition and takes its first record, or
+// takeFirst decodes the next batch of a partition and takes its first record, or
 // takes the error that comes first.
-func (it *iteration) open(p *partition) (r *kgo.Record, err error) {
+func (it *recordIterator) takeFirst(p *partition) (r *kgo.Record, err error) {
 	p.mu.Lock()
 	if p.polling { // another poll is at it, and offers it again when it is done
 		p.mu.Unlock()
@@ -190,12 +190,12 @@ func (it *iteration) open(p *partition) (r *kgo.Record, err error) {
 	}
 	p.polling = true
 	before, head := p.pos.Next, p.headLocked()
-	if !it.c.pauses.paused(p.topic, p.id) && it.c.decodeLocked(p) {
-		if q := p.queue[0]; q.decoded.open() {
-			it.left -= q.decoded.bytes
+	if !it.c.pauses.IsPaused(p.topic, p.id) && it.c.decodeLocked(p) {
+		if cf := p.queue[0]; cf.Decoded.HasRecords() {
+			it.turnRemaining -= cf.Decoded.Bytes
 			r = p.takeRecordsLocked(nil, &takeLimit{records: 1}, 1)[0]
 		} else {
-			err = p.takeErrorLocked(q)
+			err = p.takeErrorLocked(cf)
 		}
 	}
 	p.polling = false
@@ -204,9 +204,9 @@ func (it *iteration) open(p *partition) (r *kgo.Record, err error) {
 	room := p.headLocked() != head
 	p.mu.Unlock()
 	// Other polls must see the partition too: the loop may end or block at any step.
-	it.c.offer(p, more && !it.c.pauses.paused(p.topic, p.id), moved)
+	it.c.notifyPolls(p, more && !it.c.pauses.IsPaused(p.topic, p.id), moved)
 	if room {
-		it.c.madeRoom(p)
+		it.c.bufferFreed(p)
 	}
 	return r, err
 }
@@ -214,17 +214,17 @@ func (it *iteration) open(p *partition) (r *kgo.Record, err error) {
 // takeOne hands out one record of the batch that is decoded, nil if none is.
 func (c *Consumer) takeOne(p *partition) *kgo.Record {
 	p.mu.Lock()
-	if p.polling || !p.midBatchLocked() || p.pauses.paused(p.topic, p.id) {
+	if p.polling || !p.midBatchLocked() || p.pauses.IsPaused(p.topic, p.id) {
 		p.mu.Unlock()
 		return nil
 	}
 	head := p.headLocked()
-	p.progress.polled() // the record before has been worked on
+	p.tracker.EndProcessing() // the record before has been worked on
 	r := p.takeRecordsLocked(nil, &takeLimit{records: 1}, 1)[0]
 	room := p.headLocked() != head
 	p.mu.Unlock()
 	if room {
-		c.madeRoom(p)
+		c.bufferFreed(p)
 	}
 	return r
 }

@@ -7,20 +7,20 @@ import (
 	"sync/atomic"
 )
 
-// pauses remembers what is paused, also of topics that are not read yet. As in
+// subscriptionPauses remembers what is paused, also of topics that are not read yet. As in
 // kgo a topic and its partitions are paused independently.
-type pauses struct {
+type subscriptionPauses struct {
 	mu         sync.Mutex
 	topics     map[string]bool
 	partitions map[string]map[int32]bool
-	some       atomic.Bool // either map has an entry
+	nonEmpty   atomic.Bool // either map has an entry
 }
 
-// none reports whether nothing is paused.
-func (s *pauses) none() bool { return !s.some.Load() }
+// Empty reports whether nothing is paused.
+func (s *subscriptionPauses) Empty() bool { return !s.nonEmpty.Load() }
 
-func (s *pauses) paused(topic string, id int32) bool {
-	if s.none() {
+func (s *subscriptionPauses) IsPaused(topic string, id int32) bool {
+	if s.Empty() {
 		return false
 	}
 	s.mu.Lock()
@@ -28,14 +28,14 @@ func (s *pauses) paused(topic string, id int32) bool {
 	return s.topics[topic] || s.partitions[topic][id]
 }
 
-func (s *pauses) topicList() []string {
+func (s *subscriptionPauses) Topics() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Sorted(maps.Keys(s.topics))
 }
 
-// partitionLists has a topic that is paused as a whole too, as kgo's list has.
-func (s *pauses) partitionLists() map[string][]int32 {
+// Partitions has a topic that is paused as a whole too, as kgo's list has.
+func (s *subscriptionPauses) Partitions() map[string][]int32 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lists := make(map[string][]int32, len(s.partitions))
@@ -48,7 +48,7 @@ func (s *pauses) partitionLists() map[string][]int32 {
 	return lists
 }
 
-func (s *pauses) setTopics(topics []string, paused bool) {
+func (s *subscriptionPauses) SetTopics(topics []string, paused bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.topics == nil {
@@ -61,10 +61,10 @@ func (s *pauses) setTopics(topics []string, paused bool) {
 			delete(s.topics, t)
 		}
 	}
-	s.some.Store(len(s.topics)+len(s.partitions) > 0)
+	s.nonEmpty.Store(len(s.topics)+len(s.partitions) > 0)
 }
 
-func (s *pauses) setPartitions(lists map[string][]int32, paused bool) {
+func (s *subscriptionPauses) SetPartitions(lists map[string][]int32, paused bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.partitions == nil {
@@ -85,5 +85,5 @@ func (s *pauses) setPartitions(lists map[string][]int32, paused bool) {
 			delete(s.partitions, topic)
 		}
 	}
-	s.some.Store(len(s.topics)+len(s.partitions) > 0)
+	s.nonEmpty.Store(len(s.topics)+len(s.partitions) > 0)
 }

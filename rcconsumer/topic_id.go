@@ -10,75 +10,75 @@ import (
 // noTopicID is the ID of a topic whose ID is unknown.
 var noTopicID [16]byte
 
-// identify compares a topic ID from Metadata with the one being read. It
+// checkTopicID compares a topic ID from Metadata with the one being read. It
 // reports false if the response must be ignored.
 //
 // Topic IDs have no order, so another ID means either a recreated topic or a
 // broker with stale metadata. The new ID is accepted once the leader has
 // rejected the old one. A partition that is not being fetched accepts it after
 // epochPatience responses in a row.
-func (c *Consumer) identify(p *partition, id [16]byte) (current bool) {
-	var groupTopics *renewals // nil without a group
+func (c *Consumer) checkTopicID(p *partition, id [16]byte) (current bool) {
+	var topics *groupTopics // nil without a group
 	if c.group != nil {
-		groupTopics = &c.group.renewals
+		topics = &c.group.groupTopics
 	}
-	var n notices
+	var ev pendingEvents
 	p.mu.Lock()
-	current, renew := p.identifyLocked(id, groupTopics, &n)
-	n.ready = p.deliverableLocked()
+	current, resubscribe := p.checkTopicIDLocked(id, topics, &ev)
+	ev.ready = p.deliverableLocked()
 	p.mu.Unlock()
-	if renew {
-		c.group.renew(p.topic, id)
+	if resubscribe {
+		c.group.resubscribe(p.topic, id)
 	}
-	c.tell(p, &n)
+	c.dispatch(p, &ev)
 	return current
 }
 
-func (p *partition) identifyLocked(id [16]byte, groupTopics *renewals, n *notices) (current, renew bool) {
+func (p *partition) checkTopicIDLocked(id [16]byte, topics *groupTopics, ev *pendingEvents) (current, resubscribe bool) {
 	switch {
-	case p.gone, id == p.topicID, id == noTopicID:
-		n.newLeader = p.awaitsTopicIDLocked() // fetching resumes
+	case p.closed, id == p.topicID, id == noTopicID:
+		ev.reroute = p.awaitsTopicIDLocked() // fetching resumes
 		p.idMismatches = 0
 		return true, false
 	case p.topicID == noTopicID:
 		p.topicID = id
-		if groupTopics != nil {
-			groupTopics.setTopicID(p.topic, id, false)
+		if topics != nil {
+			topics.setTopicID(p.topic, id, false)
 		}
 		return true, false
 	}
-	if p.idMismatches++; !p.idRejected && p.idMismatches < epochPatience {
+	if p.idMismatches++; !p.idRejected && p.idMismatches < maxStaleMetadata {
 		return false, false
 	}
-	if groupTopics != nil {
+	if topics != nil {
 		return true, true
 	}
 	p.topicID, p.idMismatches, p.idRejected = id, 0, false
-	p.beginAnewLocked(n)
+	p.restartRecreatedLocked(ev)
 	return true, false
 }
 
-// beginAnewLocked reads a recreated topic by the reset policy: from its start,
+// restartRecreatedLocked reads a recreated topic by the reset policy: from its start,
 // unless the policy names another offset.
-func (p *partition) beginAnewLocked(n *notices) {
-	p.leader, p.leaderEpoch, p.endsEpoch = noLeader, -1, -1 // leader epochs restart too
-	p.follow = following{replica: noLeader}
-	p.forgetEndsLocked(-1, -1)
-	if p.cfg.reset.noReset {
+func (p *partition) restartRecreatedLocked(ev *pendingEvents) {
+	p.leader, p.leaderEpoch, p.endOffsetsEpoch = noLeader, -1, -1 // leader epochs restart too
+	p.readReplica = preferredReadReplica{id: noLeader}
+	p.resetEndOffsetsLocked(-1, -1)
+	if p.cfg.reset.NoReset {
 		err := p.recreatedError()
-		p.dropLocked()
-		p.stopLocked(err)
-		p.handOutLocked(err, n)
+		p.clearBufferLocked()
+		p.stopWithErrorLocked(err)
+		p.queueErrorLocked(err, ev)
 		return
 	}
 	spec, from := p.restartOffsetLocked(), p.pos.Next
 	p.pos.Next, p.pos.NextEpoch, p.pos.readTo = -1, -1, 0
-	p.beginLocked(spec)
-	if p.phase == awaiting {
-		n.awaits = true
-		p.want.anew, p.want.from = true, from
+	p.startAtLocked(spec)
+	if p.state == stateAwaitReset {
+		ev.wakeResetter = true
+		p.reset.recreated, p.reset.from = true, from
 	} else {
-		n.reset = &reset{from: from, to: p.fetchOffset}
+		ev.reset = &resetEvent{from: from, to: p.fetchOffset}
 	}
 }
 
@@ -88,15 +88,15 @@ const staleFirstIDWindow = 5 * time.Second
 
 // restartOffsetLocked returns where to read under a new topic ID: at the start
 // option if the first ID was stale, otherwise by the reset policy.
-func (p *partition) restartOffsetLocked() offsetSpec {
-	staleFirstID := !p.everFetched && !p.start.stored && time.Since(p.began) < staleFirstIDWindow
+func (p *partition) restartOffsetLocked() kgooptOffset {
+	staleFirstID := !p.everFetched && !p.start.Stored && time.Since(p.startedAt) < staleFirstIDWindow
 	switch {
-	case staleFirstID && (p.pos.Next < 0 || p.start.at == atStart):
+	case staleFirstID && (p.pos.Next < 0 || p.start.At == kgooptAtStart):
 		return p.start
 	case staleFirstID:
-		return offsetSpec{at: p.pos.Next, epoch: -1, stored: true}
-	case p.cfg.reset.at == atRewind:
-		return offsetSpec{at: atStart, epoch: -1}
+		return kgooptOffset{At: p.pos.Next, Epoch: -1, Stored: true}
+	case p.cfg.reset.At == kgooptAtRewind:
+		return kgooptOffset{At: kgooptAtStart, Epoch: -1}
 	default:
 		return p.cfg.reset
 	}
@@ -108,7 +108,7 @@ func (p *partition) recreatedError() error {
 
 // fetchSucceededLocked records a Fetch response without an error.
 func (p *partition) fetchSucceededLocked(version int16) {
-	p.everFetched, p.idRejected, p.trouble.unknown = true, false, 0
+	p.everFetched, p.idRejected, p.retry.unknownTopicIDs = true, false, 0
 	if p.fetchedByName = version <= maxVersionWithoutIDs; !p.fetchedByName {
 		p.idMismatches = 0
 	}

@@ -42,37 +42,37 @@ import (
 func (c *Consumer) WaitStable(ctx context.Context, targets map[string]map[int32]int64) error {
 	w := newStableWait(c, targets)
 	for try := 1; ; {
-		stable := c.stable.wait()
-		asked := w.settle()
+		lsoChanged := c.lsoChanged.Wait()
+		needsQuery := w.update()
 		switch {
-		case len(w.left) == 0:
+		case len(w.pending) == 0:
 			return nil
 		case c.ctx.Err() != nil:
 			return kgo.ErrClientClosed
 		case w.fatal != nil:
 			return w.fatal
 		case ctx.Err() != nil:
-			return w.unreached(ctx.Err())
+			return w.unreachedError(ctx.Err())
 		}
 		now := time.Now()
-		if asked && !w.next.After(now) {
-			if !c.spawnOpen(w.ask) {
+		if needsQuery && !w.nextQuery.After(now) {
+			if !c.spawnIfOpen(w.query) {
 				return kgo.ErrClientClosed
 			}
-			w.next = now.Add(backoff(try, 50*time.Millisecond, time.Second))
+			w.nextQuery = now.Add(backoffExponential(try, 50*time.Millisecond, time.Second))
 			try++
 		}
-		w.pause(ctx, stable)
+		w.pause(ctx, lsoChanged)
 	}
 }
 
-// unknownPatience is how long a topic or partition may be unknown: a new one is
+// unknownTopicTimeout is how long a topic or partition may be unknown: a new one is
 // so for a moment, one that is not there for ever.
-const unknownPatience = 3 * time.Second
+const unknownTopicTimeout = 3 * time.Second
 
-// freshFor is how long what a Fetch answer said of a partition is waited on
+// maxLSOAge is how long what a Fetch answer said of a partition is waited on
 // without asking.
-const freshFor = time.Second
+const maxLSOAge = time.Second
 
 // stableWait is one call of WaitStable.
 type stableWait struct {
@@ -80,16 +80,16 @@ type stableWait struct {
 	changed chan struct{} // capacity 1
 
 	// Of the caller's goroutine alone:
-	left  map[key]*stableTarget
-	next  time.Time // nothing is asked before
-	fatal error
+	pending   map[partitionKey]*stableTarget
+	nextQuery time.Time // nothing is asked before
+	fatal     error
 
-	mu    sync.Mutex
-	heard map[key]listed    // what brokers said of partitions asked for
-	final map[key]bool      // heard an error that does not go away by itself
-	since map[key]time.Time // when they were first unknown
-	asks  []key             // to be asked
-	busy  map[int32]bool    // leaders that have not answered; noLeader: Metadata
+	mu           sync.Mutex
+	results      map[partitionKey]listedOffset // what brokers said of partitions asked for
+	permanent    map[partitionKey]bool         // heard an error that does not go away by itself
+	unknownSince map[partitionKey]time.Time    // when they were first unknown
+	toQuery      []partitionKey                // to be asked
+	inFlight     map[int32]bool                // leaders that have not answered; noLeader: Metadata
 }
 
 // stableTarget is one partition waited for.
@@ -100,13 +100,13 @@ type stableTarget struct {
 
 func newStableWait(c *Consumer, targets map[string]map[int32]int64) *stableWait {
 	w := &stableWait{
-		c: c, left: make(map[key]*stableTarget), changed: make(chan struct{}, 1),
-		heard: make(map[key]listed), final: make(map[key]bool), since: make(map[key]time.Time), busy: make(map[int32]bool),
+		c: c, pending: make(map[partitionKey]*stableTarget), changed: make(chan struct{}, 1),
+		results: make(map[partitionKey]listedOffset), permanent: make(map[partitionKey]bool), unknownSince: make(map[partitionKey]time.Time), inFlight: make(map[int32]bool),
 	}
 	for topic, ps := range targets {
 		for id, target := range ps {
 			if target > 0 {
-				w.left[key{topic: topic, partition: id}] = &stableTarget{target: target, lso: -1}
+				w.pending[partitionKey{topic: topic, partition: id}] = &stableTarget{target: target, lso: -1}
 			}
 		}
 	}
@@ -115,9 +115,9 @@ func newStableWait(c *Consumer, targets map[string]map[int32]int64) *stableWait 
 
 // pause waits until there may be something new.
 func (w *stableWait) pause(ctx context.Context, stable <-chan struct{}) {
-	d := time.Until(w.next)
+	d := time.Until(w.nextQuery)
 	if d <= 0 {
-		d = freshFor / 2 // nothing to ask now
+		d = maxLSOAge / 2 // nothing to ask now
 	}
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -130,80 +130,80 @@ func (w *stableWait) pause(ctx context.Context, stable <-chan struct{}) {
 	}
 }
 
-// settle takes out what has reached its target, and reports whether anything is
+// update takes out what has reached its target, and reports whether anything is
 // to be asked for.
-func (w *stableWait) settle() (asks bool) {
+func (w *stableWait) update() (needsQuery bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asks = w.asks[:0]
+	w.toQuery = w.toQuery[:0]
 	now := time.Now()
-	for k, t := range w.left {
+	for k, t := range w.pending {
 		fresh := false
 		if p := w.c.partition(k.topic, k.partition); p != nil {
 			pos := p.position()
 			t.lso = max(t.lso, pos.LastStableOffset)
-			fresh = pos.LastStableOffset >= 0 && now.Sub(pos.UpdatedAt) < freshFor
+			fresh = pos.LastStableOffset >= 0 && now.Sub(pos.UpdatedAt) < maxLSOAge
 		}
-		if l, ok := w.heard[k]; ok {
+		if l, ok := w.results[k]; ok {
 			t.lso, t.err = max(t.lso, l.offset), l.err
 		}
 		switch {
 		case t.lso >= t.target:
-			delete(w.left, k)
-		case w.final[k]:
+			delete(w.pending, k)
+		case w.permanent[k]:
 			w.fatal = fmt.Errorf("wait for the last stable offset of topic %s partition %d: %w", k.topic, k.partition, t.err)
 		case !fresh:
-			w.asks = append(w.asks, k)
+			w.toQuery = append(w.toQuery, k)
 		}
 	}
-	return len(w.asks) > 0
+	return len(w.toQuery) > 0
 }
 
-// maxNamed bounds how many partitions an error names.
-const maxNamed = 20
+// maxPartitionsInError bounds how many partitions an error names.
+const maxPartitionsInError = 20
 
-// unreached is the error of a wait that ended too early.
-func (w *stableWait) unreached(cause error) error {
-	keys := slices.SortedFunc(maps.Keys(w.left), func(a, b key) int {
+// unreachedError is the error of a wait that ended too early.
+func (w *stableWait) unreachedError(cause error) error {
+	keys := slices.SortedFunc(maps.Keys(w.pending), func(a, b partitionKey) int {
 		return cmp.Or(strings.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
 	})
-	named := make([]string, 0, min(len(keys), maxNamed)+1)
-	for _, k := range keys[:min(len(keys), maxNamed)] {
-		t := w.left[k]
+	named := make([]string, 0, min(len(keys), maxPartitionsInError)+1)
+	for _, k := range keys[:min(len(keys), maxPartitionsInError)] {
+		t := w.pending[k]
 		s := fmt.Sprintf("topic %s partition %d: last stable offset %d, target %d", k.topic, k.partition, t.lso, t.target)
 		if t.err != nil {
 			s += fmt.Sprintf(" (%v)", t.err)
 		}
 		named = append(named, s)
 	}
-	if len(keys) > maxNamed {
-		named = append(named, fmt.Sprintf("and %d more", len(keys)-maxNamed))
+	if len(keys) > maxPartitionsInError {
+		named = append(named, fmt.Sprintf("and %d more", len(keys)-maxPartitionsInError))
 	}
 	return fmt.Errorf("wait for last stable offsets: %s: %w", strings.Join(named, ", "), cause)
 }
 
-// ask finds the leaders and asks each on a goroutine of its own: a silent one
+// query finds the leaders and asks each on a goroutine of its own: a silent one
 // must not keep the answers of the others.
-func (w *stableWait) ask(ctx context.Context) {
+func (w *stableWait) query(ctx context.Context) {
 	if !w.begin(noLeader) {
 		return
 	}
 	w.mu.Lock()
-	asks := slices.Clone(w.asks)
+	keys := slices.Clone(w.toQuery)
 	w.mu.Unlock()
-	leaders, err := w.leaders(ctx, asks)
+	leaders, err := w.leaders(ctx, keys)
 	w.end(noLeader)
 	if err != nil {
-		for _, k := range asks {
-			w.note(k, listed{offset: -1, err: fmt.Errorf("metadata: %w", err)})
+		for _, k := range keys {
+			w.record(k, listedOffset{offset: -1, err: fmt.Errorf("metadata: %w", err)})
 		}
 	}
-	byLeader := make(map[int32][]question)
+	byLeader := make(map[int32][]listQuery)
 	for k, leader := range leaders {
-		byLeader[leader] = append(byLeader[leader], question{key: k, epoch: -1, timestamp: timestampEnd})
+		byLeader[leader] = append(byLeader[leader], listQuery{key: k, epoch: -1, timestamp: timestampEnd})
 	}
-	for leader, questions := range byLeader {
-		w.c.spawn(func(ctx context.Context) { w.askLeader(ctx, leader, questions) })
+	for leader, queries := range byLeader {
+		w.c.spawn(func(ctx context.Context) { w.queryLeader(ctx, leader, queries) })
 	}
 	w.wake()
 }
@@ -212,59 +212,59 @@ func (w *stableWait) ask(ctx context.Context) {
 func (w *stableWait) begin(leader int32) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	was := w.busy[leader]
-	w.busy[leader] = true
+	was := w.inFlight[leader]
+	w.inFlight[leader] = true
 	return !was
 }
 
 func (w *stableWait) end(leader int32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.busy, leader)
+	delete(w.inFlight, leader)
 }
 
 func (w *stableWait) wake() {
-	signal(w.changed)
+	notifySignal(w.changed)
 }
 
-func (w *stableWait) askLeader(ctx context.Context, leader int32, questions []question) {
+func (w *stableWait) queryLeader(ctx context.Context, leader int32, queries []listQuery) {
 	if !w.begin(leader) {
 		return
 	}
-	answer, err := w.c.listEnds(ctx, leader, isolationCommitted, questions)
+	results, err := w.c.listOffsetsBackground(ctx, leader, isolationCommitted, queries)
 	w.end(leader)
-	for _, q := range questions {
-		l := answer[q.key]
+	for _, q := range queries {
+		l := results[q.key]
 		if err != nil {
-			l = listed{offset: -1, err: err}
+			l = listedOffset{offset: -1, err: err}
 		}
-		w.note(q.key, l)
+		w.record(q.key, l)
 	}
 	w.wake()
 }
 
-// note takes over what was heard of a partition.
-func (w *stableWait) note(k key, l listed) {
+// record takes over what was heard of a partition.
+func (w *stableWait) record(k partitionKey, l listedOffset) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.heard[k] = l
+	w.results[k] = l
 	if !errors.Is(l.err, kerr.UnknownTopicOrPartition) {
-		delete(w.since, k)
-		w.final[k] = l.err != nil && !isTransient(l.err)
+		delete(w.unknownSince, k)
+		w.permanent[k] = l.err != nil && !isRetriable(l.err)
 		return
 	}
 	now := time.Now()
-	if w.since[k].IsZero() {
-		w.since[k] = now
+	if w.unknownSince[k].IsZero() {
+		w.unknownSince[k] = now
 	}
-	w.final[k] = now.Sub(w.since[k]) >= unknownPatience
+	w.permanent[k] = now.Sub(w.unknownSince[k]) >= unknownTopicTimeout
 }
 
 // leaders asks for metadata, and notes why a partition has no leader.
-func (w *stableWait) leaders(ctx context.Context, asks []key) (map[key]int32, error) {
+func (w *stableWait) leaders(ctx context.Context, keys []partitionKey) (map[partitionKey]int32, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	topics := make(map[string]bool)
-	for _, k := range asks {
+	for _, k := range keys {
 		topics[k.topic] = true
 	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
@@ -272,15 +272,15 @@ func (w *stableWait) leaders(ctx context.Context, asks []key) (map[key]int32, er
 		t.Topic = kmsg.StringPtr(topic)
 		req.Topics = append(req.Topics, t)
 	}
-	resp, err := w.c.cl.RequestCachedMetadata(ctx, req, leadersFor)
+	resp, err := w.c.cl.RequestCachedMetadata(ctx, req, leaderCacheTTL)
 	if err != nil {
 		return nil, err
 	}
-	leaders := make(map[key]int32)
-	for _, k := range asks {
+	leaders := make(map[partitionKey]int32)
+	for _, k := range keys {
 		leader, err := leaderIn(resp, k)
 		if err != nil {
-			w.note(k, listed{offset: -1, err: fmt.Errorf("metadata: %w", err)})
+			w.record(k, listedOffset{offset: -1, err: fmt.Errorf("metadata: %w", err)})
 		} else {
 			leaders[k] = leader
 		}
@@ -288,12 +288,12 @@ func (w *stableWait) leaders(ctx context.Context, asks []key) (map[key]int32, er
 	return leaders, nil
 }
 
-// leadersFor is how long a Metadata answer is used: little, since what is behind
+// leaderCacheTTL is how long a Metadata answer is used: little, since what is behind
 // a partition that cannot be asked may be a new leader.
-const leadersFor = 250 * time.Millisecond
+const leaderCacheTTL = 250 * time.Millisecond
 
 // leaderIn finds the leader of a partition in a Metadata answer.
-func leaderIn(resp *kmsg.MetadataResponse, k key) (int32, error) {
+func leaderIn(resp *kmsg.MetadataResponse, k partitionKey) (int32, error) {
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
 		if t.Topic == nil || *t.Topic != k.topic {
