@@ -6,6 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/subscription"
 )
 
 // AddConsumeTopics reads topics whole, from kgo.ConsumeStartOffset on, and the
@@ -22,7 +25,7 @@ func (c *Consumer) AddConsumeTopics(topics ...string) {
 	if c.cfg.regex {
 		return
 	}
-	c.updateSubscription(func(s *subscriptionState) (removed []*partition) {
+	c.updateSubscription(func(s *subscription.State) (removed []*partition) {
 		for _, topic := range topics {
 			s.AddTopic(topic)
 		}
@@ -41,10 +44,10 @@ func (c *Consumer) AddConsumePartitions(partitions map[string]map[int32]kgo.Offs
 	if c.cfg.regex || c.group != nil {
 		return
 	}
-	c.updateSubscription(func(s *subscriptionState) (removed []*partition) {
+	c.updateSubscription(func(s *subscription.State) (removed []*partition) {
 		for topic, ps := range partitions {
 			for id, o := range ps {
-				s.AddPartition(topic, id, kgooptParseOffset(o))
+				s.AddPartition(topic, id, kgoopt.ParseOffset(o))
 			}
 		}
 		return nil
@@ -63,7 +66,7 @@ func (c *Consumer) RemoveConsumePartitions(partitions map[string][]int32) {
 	if c.cfg.regex || c.group != nil {
 		return
 	}
-	c.updateSubscription(func(s *subscriptionState) (removed []*partition) {
+	c.updateSubscription(func(s *subscription.State) (removed []*partition) {
 		for topic, ids := range partitions {
 			for _, id := range ids {
 				s.RemovePartition(topic, id)
@@ -95,7 +98,7 @@ func (c *Consumer) purge(topics []string) {
 		c.group.purge(topics)
 		return
 	}
-	c.updateSubscription(func(s *subscriptionState) (removed []*partition) {
+	c.updateSubscription(func(s *subscription.State) (removed []*partition) {
 		for _, topic := range topics {
 			s.Purge(topic)
 			removed = slices.AppendSeq(removed, maps.Values(c.parts[topic]))
@@ -137,7 +140,7 @@ func (c *Consumer) GetConsumeTopics() []string {
 // updateSubscription changes what is subscribed, and ends the reading of the
 // partitions that fn returns. It is the one way from the methods above to the
 // subscription.
-func (c *Consumer) updateSubscription(fn func(*subscriptionState) (removed []*partition)) {
+func (c *Consumer) updateSubscription(fn func(*subscription.State) (removed []*partition)) {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
@@ -271,13 +274,13 @@ func (c *Consumer) allPartitions() []*partition {
 }
 
 // ensurePartition returns the state of a partition and makes it first if need be.
-func (c *Consumer) ensurePartition(topic string, id int32, start kgooptOffset) *partition {
+func (c *Consumer) ensurePartition(topic string, id int32, start kgoopt.Offset) *partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.ensurePartitionLocked(topic, id, start)
 }
 
-func (c *Consumer) ensurePartitionLocked(topic string, id int32, start kgooptOffset) *partition {
+func (c *Consumer) ensurePartitionLocked(topic string, id int32, start kgoopt.Offset) *partition {
 	p := c.parts[topic][id]
 	if p == nil {
 		deps := partitionDeps{cfg: &c.cfg, limits: &c.limits, budget: c.budget, pauses: &c.pauses, origins: &c.origins, report: c.report}

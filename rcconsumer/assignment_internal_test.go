@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // A service that reads many topics for a while each must not remember them all.
@@ -34,7 +36,7 @@ func TestReleasedPartitionIsNotTakenUpByThoseWhoStillHoldIt(t *testing.T) {
 	c := newConsumer(cfg)
 	c.open(cl)
 	defer c.Close()
-	start := kgooptOffset{At: kgooptAtStart, Epoch: -1}
+	start := kgoopt.Offset{At: kgoopt.AtStart, Epoch: -1}
 	p := c.ensurePartition("t", 0, start)
 	other := c.ensurePartition("t", 1, start)
 	for _, q := range []*partition{p, other} {
@@ -82,7 +84,7 @@ func TestLossEndsAllPartitionsWhateverItNames(t *testing.T) {
 	c := newConsumer(cfg)
 	close(c.group.ready)
 	for id := range int32(3) {
-		c.ensurePartition("t", id, kgooptOffset{At: kgooptAwaitGroup})
+		c.ensurePartition("t", id, kgoopt.Offset{At: kgoopt.AwaitGroup})
 	}
 	removed := map[string][]int32{"t": {1}}
 	c.group.onLost(context.Background(), nil, removed)

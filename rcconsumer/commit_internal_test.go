@@ -4,7 +4,10 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // commitRequestAt is a request for partition 0 of t.
@@ -22,29 +25,33 @@ func commitRequestAt(at int64) *kmsg.OffsetCommitRequest {
 // Commits wait for each other and for rebalances, and one that waited may be
 // older than one that did not.
 func TestACommitThatWaitedDoesNotGoBack(t *testing.T) {
+	commit := func(offset int64) func(*partition) {
+		return func(p *partition) { p.recordCommit(kgo.EpochOffset{Epoch: -1, Offset: offset}, 0) }
+	}
+	seek := func(p *partition) { p.userSeekLocked(kgo.EpochOffset{Epoch: -1, Offset: 2}) }
 	tests := []struct {
 		name              string
 		interleave        func(*partition)
 		exact, auto, sent bool
 	}{
 		{"nothing happened", func(*partition) {}, false, true, true},
-		{"less was committed", func(p *partition) { p.recordCommit(offset(3), 0) }, false, true, true},
-		{"as much was committed", func(p *partition) { p.recordCommit(offset(5), 0) }, false, false, true},
-		{"more was committed", func(p *partition) { p.recordCommit(offset(8), 0) }, false, true, false},
-		{"more was committed, and the caller waits", func(p *partition) { p.recordCommit(offset(8), 0) }, false, false, false},
-		{"more was committed, and the caller named the offset", func(p *partition) { p.recordCommit(offset(8), 0) }, true, false, true},
-		{"reading was moved", func(p *partition) { p.userSeekLocked(offset(2)) }, false, true, false},
-		{"reading was moved, and the caller asked", func(p *partition) { p.userSeekLocked(offset(2)) }, false, false, true},
+		{"less was committed", commit(3), false, true, true},
+		{"as much was committed", commit(5), false, false, true},
+		{"more was committed", commit(8), false, true, false},
+		{"more was committed, and the caller waits", commit(8), false, false, false},
+		{"more was committed, and the caller named the offset", commit(8), true, false, true},
+		{"reading was moved", seek, false, true, false},
+		{"reading was moved, and the caller asked", seek, false, false, true},
 		{"the partition is lost", func(p *partition) { p.revoke(true) }, true, false, false},
 		{"the partition is being revoked", func(p *partition) { p.revoke(false) }, false, true, true},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			c := newConsumer(config{group: "g"})
-			p := c.ensurePartition("t", 0, kgooptOffset{Epoch: -1})
+			p := c.ensurePartition("t", 0, kgoopt.Offset{Epoch: -1})
 			p.tracker.AddReturned(0, 9, 1, -1)
 			cr := &commitRequest{committer: &c.group.committer, auto: test.auto, offsets: pendingOffsets{
-				partitionKey{topic: "t"}: {p: p, at: offset(5), exact: test.exact},
+				partitionKey{topic: "t"}: {p: p, at: kgo.EpochOffset{Epoch: -1, Offset: 5}, exact: test.exact},
 			}}
 			test.interleave(p)
 			req := commitRequestAt(5)

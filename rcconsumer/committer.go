@@ -8,6 +8,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/committrack"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
 // commitMode is what is committed without being asked for.
@@ -23,15 +27,15 @@ const (
 )
 
 func commitModeOf(cl *kgo.Client) commitMode {
-	marks := kgooptValue[bool](cl, kgo.AutoCommitMarks)
+	marks := kgoopt.Value[bool](cl, kgo.AutoCommitMarks)
 	switch {
-	case marks && kgooptValue[string](cl, kgo.TransactionalID) != "":
+	case marks && kgoopt.Value[string](cl, kgo.TransactionalID) != "":
 		return commitMarksManual
-	case kgooptValue[string](cl, kgo.TransactionalID) != "": // offsets belong into transactions, as in kgo
+	case kgoopt.Value[string](cl, kgo.TransactionalID) != "": // offsets belong into transactions, as in kgo
 		return commitTransactional
-	case kgooptValue[bool](cl, kgo.DisableAutoCommit):
+	case kgoopt.Value[bool](cl, kgo.DisableAutoCommit):
 		return commitManual
-	case kgooptValue[bool](cl, kgo.GreedyAutoCommit):
+	case kgoopt.Value[bool](cl, kgo.GreedyAutoCommit):
 		return commitGreedy
 	case marks:
 		return commitMarks
@@ -47,7 +51,7 @@ type committer struct {
 	mu               sync.Mutex
 	explicitInFlight int // commits of the caller's in flight: nothing is committed beside them
 
-	failures monitorSharedStreak
+	failures monitor.SharedStreak
 }
 
 // pendingOffset is an offset on its way to the group.
@@ -171,7 +175,7 @@ func (p *partition) needsCommitLocked(at kgo.EpochOffset) bool {
 func (p *partition) autoCommitOffsetLocked() (at kgo.EpochOffset, ok bool) {
 	switch p.cfg.commitMode {
 	case commitTransactional, commitMarksManual:
-		return committrackNoOffset, false
+		return committrack.NoOffset, false
 	case commitManual:
 		return p.trailingCommitLocked()
 	case commitMarks:
@@ -192,7 +196,7 @@ func (p *partition) autoCommitOffsetLocked() (at kgo.EpochOffset, ok bool) {
 func (p *partition) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
 	mark, marked := p.tracker.Mark()
 	if !marked {
-		return committrackNoOffset, false
+		return committrack.NoOffset, false
 	}
 	at = p.extendCommitLocked(mark)
 	return at, p.needsCommitLocked(at)
@@ -354,7 +358,7 @@ func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	switch {
 	case err == nil && len(req.Topics) > 0:
 		cm.failures.Reset()
-	case err != nil && !monitorIsCancelled(err):
+	case err != nil && !monitor.IsCancelled(err):
 		cm.failures.Fail(err, time.Now())
 	}
 }

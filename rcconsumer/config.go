@@ -12,6 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // config is everything the engine needs to know of the options, kgo's and ours.
@@ -26,8 +28,8 @@ type config struct {
 	include    []*regexp.Regexp
 	exclude    []*regexp.Regexp
 	partitions map[string]map[int32]kgo.Offset
-	start      kgooptOffset
-	reset      kgooptOffset
+	start      kgoopt.Offset
+	reset      kgoopt.Offset
 	rawStart   kgo.Offset // start as the user wrote it
 
 	group             string // "": no group
@@ -123,7 +125,7 @@ func readConfig(opts []kgo.Opt) (cfg config, err error) {
 		return cfg, err
 	}
 	read := func(cl *kgo.Client) { cfg = configOf(cl) }
-	if err := kgooptInspect(read, append(defaultOptions(), kgoOpts...)...); err != nil {
+	if err := kgoopt.Inspect(read, append(defaultOptions(), kgoOpts...)...); err != nil {
 		return cfg, err
 	}
 	cfg.ownOptions, cfg.kgoOpts, cfg.opts = own, kgoOpts, slices.Clone(opts)
@@ -134,45 +136,45 @@ func readConfig(opts []kgo.Opt) (cfg config, err error) {
 func configOf(cl *kgo.Client) config {
 	c := config{
 		optionSource:      cl,
-		topics:            kgooptValue[[]string](cl, kgo.ConsumeTopics),
-		regex:             kgooptValue[bool](cl, kgo.ConsumeRegex),
-		excluded:          kgooptValue[[]string](cl, kgo.ConsumeExcludeTopics),
-		partitions:        kgooptValue[map[string]map[int32]kgo.Offset](cl, kgo.ConsumePartitions),
-		start:             kgooptParseOffset(kgooptValue[kgo.Offset](cl, kgo.ConsumeStartOffset)),
-		rawStart:          kgooptValue[kgo.Offset](cl, kgo.ConsumeStartOffset),
-		group:             kgooptValue[string](cl, kgo.ConsumerGroup),
+		topics:            kgoopt.Value[[]string](cl, kgo.ConsumeTopics),
+		regex:             kgoopt.Value[bool](cl, kgo.ConsumeRegex),
+		excluded:          kgoopt.Value[[]string](cl, kgo.ConsumeExcludeTopics),
+		partitions:        kgoopt.Value[map[string]map[int32]kgo.Offset](cl, kgo.ConsumePartitions),
+		start:             kgoopt.ParseOffset(kgoopt.Value[kgo.Offset](cl, kgo.ConsumeStartOffset)),
+		rawStart:          kgoopt.Value[kgo.Offset](cl, kgo.ConsumeStartOffset),
+		group:             kgoopt.Value[string](cl, kgo.ConsumerGroup),
 		commitMode:        commitModeOf(cl),
-		commitInterval:    kgooptValue[time.Duration](cl, kgo.AutoCommitInterval),
-		blockOnPoll:       kgooptValue[bool](cl, kgo.BlockRebalanceOnPoll),
-		rebalanceTimeout:  kgooptValue[time.Duration](cl, kgo.RebalanceTimeout),
-		sessionTimeout:    kgooptValue[time.Duration](cl, kgo.SessionTimeout),
-		heartbeatInterval: kgooptValue[time.Duration](cl, kgo.HeartbeatInterval),
-		adjust:            kgooptValue[adjustFunc](cl, kgo.AdjustFetchOffsetsFn),
-		reset:             kgooptParseOffset(kgooptValue[kgo.Offset](cl, kgo.ConsumeResetOffset)),
-		readUncommitted:   kgooptValue[int8](cl, kgo.FetchIsolationLevel) == 0,
-		keepControl:       kgooptValue[bool](cl, kgo.KeepControlRecords),
-		keepRetryable:     kgooptValue[bool](cl, kgo.KeepRetryableFetchErrors),
-		skipCRC:           kgooptValue[bool](cl, kgo.DisableFetchCRCValidation),
-		maxWait:           kgooptValue[time.Duration](cl, kgo.FetchMaxWait),
-		minBytes:          kgooptValue[int32](cl, kgo.FetchMinBytes),
-		maxBytes:          kgooptValue[int32](cl, kgo.FetchMaxBytes),
-		maxPartBytes:      kgooptValue[int32](cl, kgo.FetchMaxPartitionBytes),
-		maxConcurrent:     kgooptValue[int](cl, kgo.MaxConcurrentFetches),
-		preferLag:         kgooptValue[kgo.PreferLagFn](cl, kgo.ConsumePreferringLagFn),
-		noSessions:        kgooptValue[bool](cl, kgo.DisableFetchSessions),
-		rack:              kgooptValue[string](cl, kgo.Rack),
-		replicaRecheck:    kgooptValue[time.Duration](cl, kgo.RecheckPreferredReplicaInterval),
-		maxDecompressed:   kgooptValue[int](cl, kgo.MaxDecompressBatchBytes),
-		pools:             kgooptValue[[]kgo.Pool](cl, kgo.WithPools),
-		allHooks:          kgooptValue[[]kgo.Hook](cl, kgo.WithHooks)[1:], // without the probe
-		metadataMaxAge:    kgooptValue[time.Duration](cl, kgo.MetadataMaxAge),
-		missingAfter:      kgooptValue[time.Duration](cl, kgo.ConsiderMissingTopicDeletedAfter),
-		autoCreate:        kgooptValue[bool](cl, kgo.AllowAutoTopicCreation),
-		backoff:           kgooptValue[func(int) time.Duration](cl, kgo.RetryBackoffFn),
-		requestTimeout:    kgooptValue[time.Duration](cl, kgo.RequestTimeoutOverhead),
-		logger:            kgooptValue[kgo.Logger](cl, kgo.WithLogger),
+		commitInterval:    kgoopt.Value[time.Duration](cl, kgo.AutoCommitInterval),
+		blockOnPoll:       kgoopt.Value[bool](cl, kgo.BlockRebalanceOnPoll),
+		rebalanceTimeout:  kgoopt.Value[time.Duration](cl, kgo.RebalanceTimeout),
+		sessionTimeout:    kgoopt.Value[time.Duration](cl, kgo.SessionTimeout),
+		heartbeatInterval: kgoopt.Value[time.Duration](cl, kgo.HeartbeatInterval),
+		adjust:            kgoopt.Value[adjustFunc](cl, kgo.AdjustFetchOffsetsFn),
+		reset:             kgoopt.ParseOffset(kgoopt.Value[kgo.Offset](cl, kgo.ConsumeResetOffset)),
+		readUncommitted:   kgoopt.Value[int8](cl, kgo.FetchIsolationLevel) == 0,
+		keepControl:       kgoopt.Value[bool](cl, kgo.KeepControlRecords),
+		keepRetryable:     kgoopt.Value[bool](cl, kgo.KeepRetryableFetchErrors),
+		skipCRC:           kgoopt.Value[bool](cl, kgo.DisableFetchCRCValidation),
+		maxWait:           kgoopt.Value[time.Duration](cl, kgo.FetchMaxWait),
+		minBytes:          kgoopt.Value[int32](cl, kgo.FetchMinBytes),
+		maxBytes:          kgoopt.Value[int32](cl, kgo.FetchMaxBytes),
+		maxPartBytes:      kgoopt.Value[int32](cl, kgo.FetchMaxPartitionBytes),
+		maxConcurrent:     kgoopt.Value[int](cl, kgo.MaxConcurrentFetches),
+		preferLag:         kgoopt.Value[kgo.PreferLagFn](cl, kgo.ConsumePreferringLagFn),
+		noSessions:        kgoopt.Value[bool](cl, kgo.DisableFetchSessions),
+		rack:              kgoopt.Value[string](cl, kgo.Rack),
+		replicaRecheck:    kgoopt.Value[time.Duration](cl, kgo.RecheckPreferredReplicaInterval),
+		maxDecompressed:   kgoopt.Value[int](cl, kgo.MaxDecompressBatchBytes),
+		pools:             kgoopt.Value[[]kgo.Pool](cl, kgo.WithPools),
+		allHooks:          kgoopt.Value[[]kgo.Hook](cl, kgo.WithHooks)[1:], // without the probe
+		metadataMaxAge:    kgoopt.Value[time.Duration](cl, kgo.MetadataMaxAge),
+		missingAfter:      kgoopt.Value[time.Duration](cl, kgo.ConsiderMissingTopicDeletedAfter),
+		autoCreate:        kgoopt.Value[bool](cl, kgo.AllowAutoTopicCreation),
+		backoff:           kgoopt.Value[func(int) time.Duration](cl, kgo.RetryBackoffFn),
+		requestTimeout:    kgoopt.Value[time.Duration](cl, kgo.RequestTimeoutOverhead),
+		logger:            kgoopt.Value[kgo.Logger](cl, kgo.WithLogger),
 	}
-	if d := kgooptValue[kgo.Decompressor](cl, kgo.WithDecompressor); d != nil && reflect.TypeOf(d) != reflect.TypeOf(kgo.DefaultDecompressor()) {
+	if d := kgoopt.Value[kgo.Decompressor](cl, kgo.WithDecompressor); d != nil && reflect.TypeOf(d) != reflect.TypeOf(kgo.DefaultDecompressor()) {
 		c.decompressor = d
 	}
 	c.unsupported = append(unsupportedOptions(cl), unsupportedCallbacks(cl)...)
@@ -189,11 +191,11 @@ func unsupportedOptions(cl *kgo.Client) []string {
 			names = append(names, why)
 		}
 	}
-	share := kgooptValue[string](cl, kgo.ShareGroup) != "" // the options for it alone are refused by kgo
+	share := kgoopt.Value[string](cl, kgo.ShareGroup) != "" // the options for it alone are refused by kgo
 	reject(share, "ShareGroup: share groups have no read position to filter for; use kgo itself")
-	reject(share && kgooptValue[int32](cl, kgo.ShareMaxRecords) != -1, "ShareMaxRecords: use kgo itself for share groups")
-	reject(kgooptValue[bool](cl, kgo.ShareMaxRecordsStrict), "ShareMaxRecordsStrict: use kgo itself for share groups")
-	reject(kgooptValue[func(*kgo.Client, kgo.ShareAckResults)](cl, kgo.ShareAckCallback) != nil, "ShareAckCallback: use kgo itself for share groups")
+	reject(share && kgoopt.Value[int32](cl, kgo.ShareMaxRecords) != -1, "ShareMaxRecords: use kgo itself for share groups")
+	reject(kgoopt.Value[bool](cl, kgo.ShareMaxRecordsStrict), "ShareMaxRecordsStrict: use kgo itself for share groups")
+	reject(kgoopt.Value[func(*kgo.Client, kgo.ShareAckResults)](cl, kgo.ShareAckCallback) != nil, "ShareAckCallback: use kgo itself for share groups")
 	return names
 }
 
@@ -256,12 +258,12 @@ func unsupportedCallbacks(cl *kgo.Client) (names []string) {
 		name string
 		set  bool
 	}{
-		{"OnPartitionsAssigned", kgooptValue[partitionsFn](cl, kgo.OnPartitionsAssigned) != nil},
-		{"OnPartitionsRevoked", kgooptValue[partitionsFn](cl, kgo.OnPartitionsRevoked) != nil},
-		{"OnPartitionsLost", kgooptValue[partitionsFn](cl, kgo.OnPartitionsLost) != nil},
-		{"OnPartitionsCallbackBlocked", kgooptValue[blockedFn](cl, kgo.OnPartitionsCallbackBlocked) != nil},
-		{"OnOffsetsFetched", kgooptValue[fetchedFn](cl, kgo.OnOffsetsFetched) != nil},
-		{"AutoCommitCallback", kgooptValue[commitFn](cl, kgo.AutoCommitCallback) != nil},
+		{"OnPartitionsAssigned", kgoopt.Value[partitionsFn](cl, kgo.OnPartitionsAssigned) != nil},
+		{"OnPartitionsRevoked", kgoopt.Value[partitionsFn](cl, kgo.OnPartitionsRevoked) != nil},
+		{"OnPartitionsLost", kgoopt.Value[partitionsFn](cl, kgo.OnPartitionsLost) != nil},
+		{"OnPartitionsCallbackBlocked", kgoopt.Value[blockedFn](cl, kgo.OnPartitionsCallbackBlocked) != nil},
+		{"OnOffsetsFetched", kgoopt.Value[fetchedFn](cl, kgo.OnOffsetsFetched) != nil},
+		{"AutoCommitCallback", kgoopt.Value[commitFn](cl, kgo.AutoCommitCallback) != nil},
 	} {
 		if o.set {
 			names = append(names, fmt.Sprintf(
@@ -297,11 +299,11 @@ func (c *config) innerOptions() []kgo.Opt {
 	}
 	opts := make([]kgo.Opt, 0, len(c.kgoOpts))
 	for _, opt := range c.kgoOpts {
-		if !kgooptSetsHooks(opt) { // hooks add up: they cannot be taken back
+		if !kgoopt.SetsHooks(opt) { // hooks add up: they cannot be taken back
 			opts = append(opts, opt)
 		}
 	}
-	return append(opts, kgo.WithHooks(kgooptWithoutPollStart(c.kgoHooks)...))
+	return append(opts, kgo.WithHooks(kgoopt.WithoutPollStart(c.kgoHooks)...))
 }
 
 // classifyHooks tells hooks of ours and of kgo apart; some are both.

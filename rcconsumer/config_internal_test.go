@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // customDecompressor is a user's own.
@@ -39,8 +41,8 @@ func TestOptionValuesAreRead(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"a"}, cfg.topics)
 	require.Equal(t, partitions, cfg.partitions)
-	require.Equal(t, kgooptOffset{At: kgooptAtEnd, Epoch: -1}, cfg.start)
-	require.Equal(t, kgooptOffset{At: kgooptAtEnd, Relative: -2, Epoch: -1}, cfg.reset)
+	require.Equal(t, kgoopt.Offset{At: kgoopt.AtEnd, Epoch: -1}, cfg.start)
+	require.Equal(t, kgoopt.Offset{At: kgoopt.AtEnd, Relative: -2, Epoch: -1}, cfg.reset)
 	require.True(t, cfg.readUncommitted)
 	require.True(t, cfg.keepControl)
 	require.True(t, cfg.keepRetryable)
@@ -123,8 +125,8 @@ func TestDefaultsAreKgosButIsolationAndWait(t *testing.T) {
 	require.False(t, cfg.readUncommitted)
 	require.Equal(t, 500*time.Millisecond, cfg.maxWait)
 	require.Equal(t, int64(DefaultBufferBytes), cfg.bufferBytes)
-	require.Equal(t, kgooptOffset{At: kgooptAtStart, Epoch: -1}, cfg.start)
-	require.Equal(t, kgooptOffset{At: kgooptAtRewind, Lookback: time.Minute, Epoch: -1}, cfg.reset)
+	require.Equal(t, kgoopt.Offset{At: kgoopt.AtStart, Epoch: -1}, cfg.start)
+	require.Equal(t, kgoopt.Offset{At: kgoopt.AtRewind, Lookback: time.Minute, Epoch: -1}, cfg.reset)
 	require.Nil(t, cfg.decompressor, "the built-in codecs")
 	require.Equal(t, []int32{1, 50 << 20, 1 << 20}, []int32{cfg.minBytes, cfg.maxBytes, cfg.maxPartBytes})
 	require.Equal(t, -1, cfg.maxConcurrent)

@@ -7,6 +7,12 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/rcconsumer/internal/subscription"
 )
 
 // Consumer reads topics at read_committed (or read_uncommitted, see
@@ -21,20 +27,20 @@ type Consumer struct {
 	closeDone chan struct{}  // closed when Close is done
 
 	group         *group // nil without one
-	monitor       *monitorMonitor
+	monitor       *monitor.Monitor
 	report        *reporter
-	budget        *fetchbufBudget
+	budget        *fetchbuf.Budget
 	limits        fetchLimits
-	pauses        subscriptionPauses
+	pauses        subscription.Pauses
 	origins       origins
 	meta          *metadata
 	resetter      *resetter
-	listThrottles backoffThrottles // of questions to ListOffsets
+	listThrottles backoff.Throttles // of questions to ListOffsets
 	endOffsets    *endOffsetRefresher
 	fetch         fetchFunc
 
 	mu           sync.Mutex
-	sub          subscriptionState
+	sub          subscription.State
 	parts        map[string]map[int32]*partition
 	fetchers     map[int32]*fetcher
 	knownBrokers map[int32]bool               // brokers that the newest metadata names
@@ -44,16 +50,16 @@ type Consumer struct {
 	closed       bool
 	closedAt     time.Time // when Close was called
 
-	ctxEndedAt monitorAtomicTime
+	ctxEndedAt monitor.AtomicTime
 
-	polls          atomic.Int32      // polls in progress
-	pollEnded      monitorAtomicTime // when the last one returned
-	recordConsumed atomic.Bool       // a loop over Records took a record since that was noted
+	polls          atomic.Int32       // polls in progress
+	pollEnded      monitor.AtomicTime // when the last one returned
+	recordConsumed atomic.Bool        // a loop over Records took a record since that was noted
 
-	authFailureReported monitorAtomicTime // by requestFailed
+	authFailureReported monitor.AtomicTime // by requestFailed
 
 	pollQueue  pollQueue
-	lsoChanged notifyBroadcaster // rings when a last stable offset changed
+	lsoChanged notify.Broadcaster // rings when a last stable offset changed
 }
 
 // New returns a consumer for the partitions of kgo.ConsumePartitions and the
@@ -103,14 +109,14 @@ func newConsumer(cfg config) *Consumer {
 		fetchers:  make(map[int32]*fetcher),
 		closeDone: make(chan struct{}),
 	}
-	c.monitor = monitorNew(c.onDialFailure)
+	c.monitor = monitor.New(c.onDialFailure)
 	c.limits.set(cfg.maxBytes, cfg.maxPartBytes)
-	c.sub = subscriptionNew(subscriptionConfig{
+	c.sub = subscription.New(subscription.Config{
 		Topics: cfg.topics, Regex: cfg.regex, Partitions: cfg.partitions, Start: cfg.start, Group: cfg.group != "",
 	})
 	c.group = newGroup(c)
 	c.report = newReporter(&c.cfg)
-	c.budget = fetchbufNewBudget(cfg.bufferBytes, cfg.maxConcurrent)
+	c.budget = fetchbuf.NewBudget(cfg.bufferBytes, cfg.maxConcurrent)
 	c.meta = newMetadata(c)
 	c.resetter = newResetter(c)
 	c.endOffsets = newEndOffsetRefresher(c)

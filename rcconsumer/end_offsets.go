@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // DefaultStableOffsetInterval is how old the ends of a partition in [Position]
@@ -85,7 +88,7 @@ func (r *endOffsetRefresher) run(ctx context.Context) {
 		for leader, targets := range due {
 			r.c.spawn(func(ctx context.Context) { r.refresh(ctx, leader, targets) })
 		}
-		notifySleep(ctx, min(next, activityFlushInterval), r.wake)
+		notify.Sleep(ctx, min(next, activityFlushInterval), r.wake)
 	}
 }
 
@@ -186,12 +189,12 @@ func (r *endOffsetRefresher) done(leader int32, sentAt time.Time, err error) {
 	l := r.leaders[leader]
 	l.inFlight = false
 	l.failures++
-	pause := backoffExponential(l.failures, r.minAge(), r.period())
+	pause := backoff.Exponential(l.failures, r.minAge(), r.period())
 	if err == nil {
 		l.failures, pause = 0, r.period()
 	}
 	l.notBefore = sentAt.Add(pause)
-	notifySignal(r.wake)
+	notify.Signal(r.wake)
 }
 
 // applyEndOffsets notes what a leader said, unless what is known of the log changed

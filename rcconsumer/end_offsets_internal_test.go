@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // An answer of the sampler counts only for the log it was asked about; a seek or
@@ -29,7 +31,7 @@ func TestSampleOfAnEarlierLeaderOrLogIsDropped(t *testing.T) {
 			c, err := New(kgo.SeedBrokers("127.0.0.1:1"))
 			require.NoError(t, err)
 			defer c.Close()
-			p := c.ensurePartition("t", 0, kgooptOffset{At: 0, Epoch: -1})
+			p := c.ensurePartition("t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 			p.mu.Lock()
 			p.setLeaderLocked(1, 3)
 			p.updateEndOffsetsLocked(3, 0, 50, 70)
@@ -57,7 +59,7 @@ func TestPartitionsOfALeaderAreAskedForTogether(t *testing.T) {
 	s := newEndOffsetRefresher(c)
 	now := time.Now()
 	for id, age := range []time.Duration{9 * time.Second, 2 * time.Second, 1 * time.Second} {
-		p := c.ensurePartition("t", int32(id), kgooptOffset{At: 0, Epoch: -1})
+		p := c.ensurePartition("t", int32(id), kgoopt.Offset{At: 0, Epoch: -1})
 		p.leader, p.startedAt, p.pos.UpdatedAt = 1, now.Add(-time.Hour), now.Add(-age)
 	}
 	due, _ := s.due(now)
@@ -93,7 +95,7 @@ func TestPartitionLeftOutOfASessionIsSampledIfItsStableOffsetMayHaveMoved(t *tes
 			c, err := New(append(test.opts, kgo.SeedBrokers("127.0.0.1:1"))...)
 			require.NoError(t, err)
 			defer c.Close()
-			p := c.ensurePartition("t", 0, kgooptOffset{At: test.offset, Epoch: -1})
+			p := c.ensurePartition("t", 0, kgoopt.Offset{At: test.offset, Epoch: -1})
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.updateEndOffsetsLocked(0, 0, test.lso, test.hw)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
 // BatchError is handed out when a batch cannot be read: it is damaged, in a
@@ -133,7 +134,7 @@ func (e *AnomalyError) Error() string {
 func isRetriable(err error) bool {
 	var netErr net.Error
 	return kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) || errors.As(err, &netErr) ||
-		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errPartitionOmitted) || monitorIsUnknownBroker(err)
+		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errPartitionOmitted) || monitor.IsUnknownBroker(err)
 }
 
 // isTooLarge reports whether an answer is larger than kgo.BrokerMaxReadBytes,

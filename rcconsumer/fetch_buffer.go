@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 )
 
 // clearBufferLocked forgets everything queued, errors and jumps included, and makes
@@ -20,7 +22,7 @@ func (p *partition) clearBufferLocked() {
 }
 
 // discardLocked frees everything that a piece holds.
-func (p *partition) discardLocked(cf *fetchbufCompletedFetch) {
+func (p *partition) discardLocked(cf *fetchbuf.CompletedFetch) {
 	p.report.discardRecords(cf.Discard(p.budget))
 }
 
@@ -32,7 +34,7 @@ func (p *partition) hasRoomLocked() bool {
 
 // appendLocked queues what an answer brought and moves Next as far as nothing
 // is left to hand out in front of it. It reports whether Next moved.
-func (p *partition) appendLocked(cf *fetchbufCompletedFetch) (moved bool) {
+func (p *partition) appendLocked(cf *fetchbuf.CompletedFetch) (moved bool) {
 	if len(cf.Batches) == 0 {
 		cf.ReleaseResponse()
 	}
@@ -116,7 +118,7 @@ func (p *partition) deliverableLocked() bool {
 }
 
 // recordReturnedLocked books records of one batch as handed out.
-func (p *partition) recordReturnedLocked(d *fetchbufDecodedBatch, records []*kgo.Record) {
+func (p *partition) recordReturnedLocked(d *fetchbuf.DecodedBatch, records []*kgo.Record) {
 	last := records[len(records)-1]
 	p.stats.addDelivered(d.Source, len(records), d.Unread)
 	d.Unread = false
@@ -131,7 +133,7 @@ func (p *partition) recordReturnedLocked(d *fetchbufDecodedBatch, records []*kgo
 }
 
 // headLocked returns the first buffered piece, or nil.
-func (p *partition) headLocked() *fetchbufCompletedFetch {
+func (p *partition) headLocked() *fetchbuf.CompletedFetch {
 	if len(p.queue) == 0 {
 		return nil
 	}
@@ -226,7 +228,7 @@ func (c *Consumer) onlyPausedBuffered() bool {
 
 // reserveEvicting frees the memory of paused partitions until the budget admits
 // a request. It returns nil if that does not help.
-func (f *fetcher) reserveEvicting(want int64) *fetchbufLease {
+func (f *fetcher) reserveEvicting(want int64) *fetchbuf.Lease {
 	partitions := f.c.allPartitions()
 	for _, free := range []func(*partition){(*partition).dropDecodedLocked, (*partition).evictLocked} {
 		for _, p := range partitions {
@@ -247,7 +249,7 @@ func (f *fetcher) reserveEvicting(want int64) *fetchbufLease {
 // of them. Errors and resets that precede it stay. So does a later report of
 // data loss, because the log may look intact when it is fetched again.
 func (p *partition) evictLocked() {
-	first := slices.IndexFunc(p.queue, (*fetchbufCompletedFetch).HasRecords)
+	first := slices.IndexFunc(p.queue, (*fetchbuf.CompletedFetch).HasRecords)
 	if first < 0 {
 		return
 	}
@@ -296,7 +298,7 @@ func (p *partition) dropDecodedLocked() {
 	cf := p.queue[0]
 	d := cf.Decoded
 	d.Source.From = max(d.Source.From, p.pos.Next)
-	cf.Batches, cf.Decoded, cf.Resumed = slices.Insert(cf.Batches, 0, d.Source), fetchbufDecodedBatch{}, !d.Unread
+	cf.Batches, cf.Decoded, cf.Resumed = slices.Insert(cf.Batches, 0, d.Source), fetchbuf.DecodedBatch{}, !d.Unread
 	p.budget.AddDecoded(-d.Bytes)
 	p.report.discardRecords(d.Records)
 }

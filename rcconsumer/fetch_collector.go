@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 )
 
 // maxPollBytes is about how much one poll decodes at most, in bytes of records
@@ -129,7 +130,7 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords i
 
 // takeErrorLocked hands out the error of a piece, and what lies behind it comes
 // next.
-func (p *partition) takeErrorLocked(cf *fetchbufCompletedFetch) error {
+func (p *partition) takeErrorLocked(cf *fetchbuf.CompletedFetch) error {
 	err := cf.Err
 	cf.Err = nil
 	p.advanceLocked()
@@ -154,7 +155,7 @@ func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRe
 	}
 	p.recordReturnedLocked(d, records)
 	if !d.HasRecords() {
-		*d = fetchbufDecodedBatch{}
+		*d = fetchbuf.DecodedBatch{}
 	}
 	if p.report.wantsRecords {
 		p.mu.Unlock()
@@ -202,7 +203,7 @@ func (c *Consumer) decodeLocked(p *partition) bool {
 			p.advanceToLocked(k.Batch.LastOffset()+1, k.Batch.PartitionLeaderEpoch())
 			continue
 		}
-		cf.Decoded = fetchbufDecodedBatch{Records: records, Source: k, Unread: !cf.Resumed, Bytes: size}
+		cf.Decoded = fetchbuf.DecodedBatch{Records: records, Source: k, Unread: !cf.Resumed, Bytes: size}
 		cf.Resumed = false
 		p.budget.AddDecoded(size)
 		return true
@@ -237,9 +238,9 @@ func (c *Consumer) decode(p *partition, k pass.Kept, topic string, broker int32)
 	if records, err = d.Append(make([]*kgo.Record, 0, k.SizeHint()), k); err != nil {
 		return nil, 0, err
 	}
-	size = fetchbufRecordsSize(records)
+	size = fetchbuf.RecordsSize(records)
 	if partial {
-		size = max(size, int64(metrics.UncompressedBytes)+fetchbufRecordOverhead*int64(metrics.NumRecords))
+		size = max(size, int64(metrics.UncompressedBytes)+fetchbuf.RecordOverhead*int64(metrics.NumRecords))
 	}
 	if p.report.wantsRead {
 		p.report.batchRead(c.brokerMetadata(broker), p.topic, p.id, *metrics)
@@ -252,7 +253,7 @@ func (c *Consumer) decode(p *partition, k pass.Kept, topic string, broker int32)
 
 // decodeFailedLocked pins the position in front of a batch whose records cannot be
 // decoded, and throws away everything fetched behind it.
-func (p *partition) decodeFailedLocked(cf *fetchbufCompletedFetch, k pass.Kept, err error) {
+func (p *partition) decodeFailedLocked(cf *fetchbuf.CompletedFetch, k pass.Kept, err error) {
 	p.clearBufferLocked()
 	p.state = stateFetching
 	p.fetchFromLocked(max(p.pos.Next, k.First()), p.pos.NextEpoch)
@@ -263,7 +264,7 @@ func (p *partition) decodeFailedLocked(cf *fetchbufCompletedFetch, k pass.Kept, 
 		p.recordDecodeFailureLocked(p.fetchOffset, wrapped)
 		p.backOffAtOffsetLocked()
 	}
-	p.appendLocked(&fetchbufCompletedFetch{
+	p.appendLocked(&fetchbuf.CompletedFetch{
 		End: -1, EndEpoch: -1, Err: wrapped,
 		HighWatermark: cf.HighWatermark, LastStableOffset: cf.LastStableOffset, LogStartOffset: cf.LogStartOffset,
 	})

@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
 )
 
 // tailProbe is the state of a partition that gets empty responses below its end
@@ -63,7 +65,7 @@ func (p *partition) handleEmptyLocked(pr *partitionResponse, ev *pendingEvents) 
 // backOffEmptyLocked parks a partition whose empty answers do not wait.
 func (p *partition) backOffEmptyLocked() {
 	p.emptyResponses++
-	p.backOffLocked(backoffExponential(p.emptyResponses, 20*time.Millisecond, 500*time.Millisecond))
+	p.backOffLocked(backoff.Exponential(p.emptyResponses, 20*time.Millisecond, 500*time.Millisecond))
 }
 
 func (p *partition) probeLocked(isProbe bool, end int64, ev *pendingEvents) {

@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 )
 
 // minFetchVersion is the first Fetch version that knows isolation levels.
@@ -20,7 +22,7 @@ type partitionResponse struct {
 	part       *kmsg.FetchResponseTopicPartition
 	broker     int32 // that sent it
 	version    int16
-	lease      *fetchbufLease
+	lease      *fetchbuf.Lease
 	scanner    *pass.Scanner
 	probe      bool // the request was for this partition alone, and did not wait
 	first      bool // the partition had the first turn
@@ -60,7 +62,7 @@ func recordBytes(resp *kmsg.FetchResponse) int {
 
 // handleResponse gives every partition its part of the answer, and reports whether
 // any got something.
-func (f *fetcher) handleResponse(pl *fetchPlan, resp *kmsg.FetchResponse, l *fetchbufLease) (progressed bool) {
+func (f *fetcher) handleResponse(pl *fetchPlan, resp *kmsg.FetchResponse, l *fetchbuf.Lease) (progressed bool) {
 	scanner, _ := scanners.Get().(*pass.Scanner)
 	defer scanners.Put(scanner)
 	index := pl.index(resp.Version)
@@ -166,7 +168,7 @@ func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchRe
 		p.handleNoProgressLocked(len(pr.part.RecordBatches), ev)
 		return fetchResult{served: true}
 	}
-	cf := &fetchbufCompletedFetch{
+	cf := &fetchbuf.CompletedFetch{
 		Batches: res.Kept, End: res.Next, EndEpoch: res.NextEpoch, Lease: pr.lease, Bytes: len(pr.part.RecordBatches),
 		Broker:        pr.broker,
 		HighWatermark: pr.part.HighWatermark, LastStableOffset: pr.part.LastStableOffset, LogStartOffset: pr.part.LogStartOffset,
@@ -209,7 +211,7 @@ func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
 }
 
 // failAtAnomalyLocked keeps what lies in front of the anomaly and stops there.
-func (p *partition) failAtAnomalyLocked(cf *fetchbufCompletedFetch, at int64, an Anomaly) {
+func (p *partition) failAtAnomalyLocked(cf *fetchbuf.CompletedFetch, at int64, an Anomaly) {
 	for i, k := range cf.Batches {
 		if k.Batch.BaseOffset() >= at {
 			cf.Batches = cf.Batches[:i]
@@ -254,11 +256,11 @@ func batchInfos(batches []pass.Batch) []BatchInfo {
 
 // retryState paces a partition that fails.
 type retryState struct {
-	attempts        int               // retried errors in a row
-	unknownTopicIDs int               // UNKNOWN_TOPIC_ID in a row
-	stuckOffset     int64             // where reading does not go on, and
-	stuckCount      int               // how often it did not
-	logLimiter      backoffLogLimiter // what was logged
+	attempts        int                // retried errors in a row
+	unknownTopicIDs int                // UNKNOWN_TOPIC_ID in a row
+	stuckOffset     int64              // where reading does not go on, and
+	stuckCount      int                // how often it did not
+	logLimiter      backoff.LogLimiter // what was logged
 }
 
 // backOffAtOffsetLocked asks again at an offset where reading does not go on, ever more
@@ -269,7 +271,7 @@ func (p *partition) backOffAtOffsetLocked() {
 		p.retry.stuckOffset, p.retry.stuckCount = p.fetchOffset, 0
 	}
 	p.retry.stuckCount++
-	p.backOffLocked(backoffExponential(p.retry.stuckCount, 250*time.Millisecond, 5*time.Second))
+	p.backOffLocked(backoff.Exponential(p.retry.stuckCount, 250*time.Millisecond, 5*time.Second))
 }
 
 // failLocked hands out an error that is not going to be retried in silence;
@@ -282,7 +284,7 @@ func (p *partition) failLocked(err error, ev *pendingEvents) {
 
 // queueErrorLocked queues an error for the next poll.
 func (p *partition) queueErrorLocked(err error, ev *pendingEvents) {
-	ev.moved = p.appendLocked(&fetchbufCompletedFetch{
+	ev.moved = p.appendLocked(&fetchbuf.CompletedFetch{
 		End: -1, EndEpoch: -1, Err: err, // an error moves no position; where to start may not even be known
 		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,
 	}) || ev.moved
@@ -355,7 +357,7 @@ func (p *partition) handleErrorLocked(pr *partitionResponse, err error, ev *pend
 func (p *partition) retryLocked(err error, ev *pendingEvents) {
 	p.retry.attempts++
 	p.failures.fetch.Fail(err, time.Now())
-	p.backOffLocked(backoffExponential(p.retry.attempts, 50*time.Millisecond, 2*time.Second))
+	p.backOffLocked(backoff.Exponential(p.retry.attempts, 50*time.Millisecond, 2*time.Second))
 	if p.retry.logLimiter.Allow(err, time.Now()) {
 		ev.err = err
 	}

@@ -11,6 +11,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/fetchsession"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // fetcher fetches from one broker, one request at a time, on a goroutine that
@@ -26,7 +32,7 @@ type fetcher struct {
 	sentAt time.Time    // when the Fetch in flight was sent; zero if none is
 	dueAt  time.Time    // when its answer is late
 
-	failures  monitorSharedStreak // requests without a usable answer
+	failures  monitor.SharedStreak // requests without a usable answer
 	longPolls interrupter
 
 	// Buffered responses of this broker:
@@ -34,12 +40,12 @@ type fetcher struct {
 	responseBytes atomic.Int64
 
 	// Of the goroutine alone:
-	session            fetchsessionSession
+	session            fetchsession.Session
 	retries            int       // requests that failed, in a row
 	fastEmptyResponses int       // answers in a row that brought nothing and did not wait
 	notBefore          time.Time // throttled, backing off or pacing: nothing is sent
 	pacedUntil         time.Time // nothing is sent while a partition waits for room
-	logLimiter         backoffLogLimiter
+	logLimiter         backoff.LogLimiter
 	expectedBytes      int64 // size of the last response if it was oversized, otherwise 0
 	discarded          bool  // the last response did not fit the buffer
 	interrupted        bool  // the last request was cancelled
@@ -51,7 +57,7 @@ func newFetcher(c *Consumer, id int32) *fetcher {
 
 // wakeup makes the loop look again at what it could fetch.
 func (f *fetcher) wakeup() {
-	notifySignal(f.wake)
+	notify.Signal(f.wake)
 }
 
 func (f *fetcher) add(p *partition) {
@@ -111,9 +117,9 @@ func (f *fetcher) run(ctx context.Context) {
 		f.waitBackoff(ctx, time.Until(f.notBefore))
 		if f.longPolls.takeUrgent() {
 			f.pacedUntil = time.Time{}
-			notifySleep(ctx, assignmentLinger, nil)
+			notify.Sleep(ctx, assignmentLinger, nil)
 		}
-		notifySleep(ctx, f.step(ctx), f.wake)
+		notify.Sleep(ctx, f.step(ctx), f.wake)
 	}
 }
 
@@ -177,7 +183,7 @@ func (f *fetcher) maxRequestBytes() int64 {
 }
 
 // fetch sends one request for at most maxBytes and handles its response.
-func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbufLease, maxBytes int64) {
+func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, maxBytes int64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pl.preferLag(f.c.cfg.preferLag)
@@ -236,13 +242,13 @@ func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Dur
 
 // buffer counts a response against the budget. It reports false if the response
 // does not fit; the next request then reserves enough for it.
-func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbufLease, requested int64, release func()) bool {
+func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested int64, release func()) bool {
 	if release == nil {
 		release = func() {}
 	}
-	size := fetchbufRetainedSize(resp)
+	size := fetchbuf.RetainedSize(resp)
 	f.expectedBytes = 0
-	if fetchbufOversized(size, requested) {
+	if fetchbuf.Oversized(size, requested) {
 		f.expectedBytes = size
 	}
 	if f.discarded = !l.Fill(size, f.discarded); f.discarded {
@@ -303,7 +309,7 @@ func (f *fetcher) handleFailure(ctx context.Context, err error) {
 	f.retries++
 	now := time.Now()
 	f.failures.Fail(err, now)
-	if monitorIsTransport(err) {
+	if monitor.IsTransport(err) {
 		f.c.monitor.RequestFailed(err)
 	}
 	f.notBefore = later(f.notBefore, now.Add(max(minBackoff, f.c.cfg.backoff(f.retries))))
@@ -351,7 +357,7 @@ func (f *fetcher) waitBackoff(ctx context.Context, d time.Duration) {
 		stop := f.c.meta.refreshAfter(time.Second)
 		defer stop()
 	}
-	notifySleep(ctx, d, nil)
+	notify.Sleep(ctx, d, nil)
 }
 
 // maxStall bounds how long a partition is held up by a wait that is not its own:
@@ -366,7 +372,7 @@ func (f *fetcher) pace(progressed, skippedFull bool, wait, took time.Duration) {
 		return
 	}
 	f.fastEmptyResponses++
-	until := time.Now().Add(backoffExponential(f.fastEmptyResponses, 5*time.Millisecond, max(min(f.c.cfg.maxWait, maxStall), 100*time.Millisecond)))
+	until := time.Now().Add(backoff.Exponential(f.fastEmptyResponses, 5*time.Millisecond, max(min(f.c.cfg.maxWait, maxStall), 100*time.Millisecond)))
 	if skippedFull {
 		f.pacedUntil = until
 	} else {

@@ -9,6 +9,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/committrack"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // group makes the consumer a member of a consumer group. kgo runs the
@@ -197,7 +202,7 @@ const leaveHeadStart = 100 * time.Millisecond
 func (g *group) leave() error {
 	ctx := g.c.cl.Context()
 	if called := g.quickLeaveAt.Get(g.c.monitor.Start); !called.IsZero() {
-		notifySleep(ctx, leaveHeadStart-time.Since(called), nil)
+		notify.Sleep(ctx, leaveHeadStart-time.Since(called), nil)
 	}
 	return g.c.cl.LeaveGroupContext(ctx)
 }
@@ -315,9 +320,9 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 		for id, o := range ps {
 			at, ok := committed[partitionKey{topic: topic, partition: id}]
 			if !ok {
-				at = committrackNoOffset
+				at = committrack.NoOffset
 			}
-			start := kgooptParseOffset(o)
+			start := kgoopt.ParseOffset(o)
 			start.Stored = ok || o != g.c.cfg.rawStart
 			g.startPartition(topic, id, start, at)
 		}
@@ -336,14 +341,14 @@ func (g *group) stopUninitialized(fetched map[partitionKey]bool) {
 		if !fetched[p.key()] {
 			p.recordMissingGroupOffset()
 		}
-		if p.initialize(kgooptOffset{At: kgooptAwaitSeek}, committrackNoOffset) {
+		if p.initialize(kgoopt.Offset{At: kgoopt.AwaitSeek}, committrack.NoOffset) {
 			g.c.route(p)
 		}
 	}
 }
 
 // startPartition begins to read one partition.
-func (g *group) startPartition(topic string, id int32, start kgooptOffset, committed kgo.EpochOffset) {
+func (g *group) startPartition(topic string, id int32, start kgoopt.Offset, committed kgo.EpochOffset) {
 	c := g.c
 	g.pollTimer.start()
 	p := g.addPartition(topic, id)
@@ -356,14 +361,14 @@ func (g *group) startPartition(topic string, id int32, start kgooptOffset, commi
 	p.setCommitMetadata(fetched.metadata)
 	c.checkTopicID(p, fetched.topicID) // the offset is valid in this topic only
 	c.route(p)
-	if start.At == kgooptAtCommitted && p.isStopped() {
+	if start.At == kgoopt.AtCommitted && p.isStopped() {
 		c.injectError(topic, id, fmt.Errorf("topic %s partition %d: %w", topic, id, errNoCommittedOffset))
 	}
 }
 
 // addPartition makes a partition known that waits for the group's offset.
 func (g *group) addPartition(topic string, id int32) *partition {
-	return g.c.ensurePartition(topic, id, kgooptOffset{At: kgooptAwaitGroup})
+	return g.c.ensurePartition(topic, id, kgoopt.Offset{At: kgoopt.AwaitGroup})
 }
 
 func (p *partition) isStopped() bool {
@@ -374,7 +379,7 @@ func (p *partition) isStopped() bool {
 
 // initialize ends the wait for the group's offsets, unless it has ended before. A
 // seek that came meanwhile wins.
-func (p *partition) initialize(start kgooptOffset, committed kgo.EpochOffset) bool {
+func (p *partition) initialize(start kgoopt.Offset, committed kgo.EpochOffset) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.state != stateInitializing {
@@ -392,9 +397,9 @@ func (p *partition) initialize(start kgooptOffset, committed kgo.EpochOffset) bo
 	switch {
 	case p.pendingSeek != nil:
 		p.userSeekLocked(*p.pendingSeek)
-	case start.At == kgooptAtCommitted:
+	case start.At == kgoopt.AtCommitted:
 		p.stopWithErrorLocked(errNoCommittedOffset)
-	case start.At == kgooptAwaitSeek:
+	case start.At == kgoopt.AwaitSeek:
 		p.stopLocked()
 	default:
 		p.startAtLocked(start)
@@ -414,12 +419,12 @@ func (p *partition) recordMissingGroupOffset() {
 
 // membership is what a group's member has come to.
 type membership struct {
-	joinedAt         monitorAtomicTime // the first time
-	leaveStartedAt   monitorAtomicTime // LeaveGroup was called, or the member gave up
-	quickLeaveAt     monitorAtomicTime // LeaveGroupContext was called with a context that had ended
-	leftAt           monitorAtomicTime // it is done
-	offsetFetchSince monitorAtomicTime // since when the group has not said where to begin; unset if it has
-	lastOffsetFetch  monitorAtomicTime // when it was asked last
+	joinedAt         monitor.AtomicTime // the first time
+	leaveStartedAt   monitor.AtomicTime // LeaveGroup was called, or the member gave up
+	quickLeaveAt     monitor.AtomicTime // LeaveGroupContext was called with a context that had ended
+	leftAt           monitor.AtomicTime // it is done
+	offsetFetchSince monitor.AtomicTime // since when the group has not said where to begin; unset if it has
+	lastOffsetFetch  monitor.AtomicTime // when it was asked last
 }
 
 // errNoGroupOffset stops a partition for which the group named no offset.
@@ -449,7 +454,7 @@ func (g *group) recordLeft() { g.leftAt.Set(g.c.monitor.Start, time.Now()) }
 // follows a failed one goes on with it.
 func (g *group) beginOffsetFetch() {
 	base, now := g.c.monitor.Start, time.Now()
-	if latest := g.lastOffsetFetch.Get(base); !g.offsetFetchSince.IsSet() || now.Sub(latest) > monitorStableSessionAge {
+	if latest := g.lastOffsetFetch.Get(base); !g.offsetFetchSince.IsSet() || now.Sub(latest) > monitor.StableSessionAge {
 		g.offsetFetchSince.Set(base, now)
 	}
 	g.lastOffsetFetch.Set(base, now)

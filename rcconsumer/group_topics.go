@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/subscription"
 )
 
 // groupTopics are topics of a group that were deleted and created again. kgo keeps
@@ -127,7 +129,7 @@ func (g *group) add(topics []string) {
 	g.markAdded(topics)
 	g.c.cl.AddConsumeTopics(topics...)
 	if !g.c.cfg.regex {
-		g.c.updateSubscription(func(s *subscriptionState) []*partition { s.Track(topics...); return nil })
+		g.c.updateSubscription(func(s *subscription.State) []*partition { s.Track(topics...); return nil })
 		g.c.meta.refresh()
 	}
 }
@@ -141,7 +143,7 @@ func (g *group) purge(topics []string) {
 			p.revoke(false)
 		}
 	}
-	g.c.updateSubscription(func(s *subscriptionState) []*partition {
+	g.c.updateSubscription(func(s *subscription.State) []*partition {
 		for _, topic := range topics {
 			s.Purge(topic)
 		}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
 // checkLiveness finds what keeps the whole consumer from its work for good, or by the
@@ -170,10 +172,10 @@ func (p *partition) blockedLocked(now time.Time) bool {
 // checkHealth tells what is amiss with the broker as far as Fetch is concerned.
 func (f *fetcher) checkHealth(now time.Time, fs findings) {
 	s, cause := f.failures.Load(), CauseFetch
-	if s.Active() && monitorIsTransport(s.Err) {
+	if s.Active() && monitor.IsTransport(s.Err) {
 		cause = CauseBroker
 	}
-	if now.Sub(s.Last) < max(monitorFailureTTL, 2*f.c.cfg.requestTimeout) { // else nobody tries any more
+	if now.Sub(s.Last) < max(monitor.FailureTTL, 2*f.c.cfg.requestTimeout) { // else nobody tries any more
 		fs.addStreak(cause, brokerResource(f.id), s)
 	}
 	if sent := f.overdueSince(now); !s.Active() && !sent.IsZero() { // the failure that follows says more
@@ -211,7 +213,7 @@ func (m *metadata) checkHealth(fs findings) {
 		}
 		fs.addStreak(cause, at, s)
 	}
-	m.topicFailures.Each(func(k partitionKey, s monitorStreak) { fs.addStreak(CauseMetadata, resourceOf(k), s) })
+	m.topicFailures.Each(func(k partitionKey, s monitor.Streak) { fs.addStreak(CauseMetadata, resourceOf(k), s) })
 }
 
 func (g *group) resource() resource {

@@ -9,6 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
 func findingsOf(p *partition) findings {
@@ -21,7 +25,7 @@ func findingsOf(p *partition) findings {
 
 // Within a session a broker leaves out what has nothing new: no error either.
 func TestBeingLeftOutOfASessionEndsAStreak(t *testing.T) {
-	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgooptOffset{At: 0, Epoch: -1})
+	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 	p.mu.Lock()
 	p.retryLocked(errPartitionOmitted, &pendingEvents{})
 	p.mu.Unlock()
@@ -34,14 +38,14 @@ func TestBeingLeftOutOfASessionEndsAStreak(t *testing.T) {
 
 // What is on its way to somebody else is not this member's trouble any more.
 func TestPartitionThatIsTakenAwayHasNoFindings(t *testing.T) {
-	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgooptOffset{At: 0, Epoch: -1})
+	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 	p.mu.Lock()
 	p.retryLocked(errPartitionOmitted, &pendingEvents{})
 	p.stopWithErrorLocked(errPartitionOmitted)
 	p.mu.Unlock()
 	require.True(t, findingsOf(p).has(CauseStopped))
 	require.Len(t, findingsOf(p), 1, "what is stopped is not retried")
-	p.budget = fetchbufNewBudget(1, -1)
+	p.budget = fetchbuf.NewBudget(1, -1)
 	p.revoke(false)
 	require.Empty(t, findingsOf(p))
 }
@@ -50,7 +54,7 @@ func TestPartitionThatIsTakenAwayHasNoFindings(t *testing.T) {
 // see whether it is back.
 func TestSeedThatFailsIsForgottenWithTheFirstAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := monitorNew(func() {})
+		w := monitor.New(func() {})
 		seed := kgo.BrokerMetadata{NodeID: -7, Host: "::1", Port: 9092}
 		snapshot := func() []Reason {
 			fs := make(findings)
@@ -66,7 +70,7 @@ func TestSeedThatFailsIsForgottenWithTheFirstAnswer(t *testing.T) {
 		time.Sleep(time.Second)
 		w.OnBrokerRead(seed, int16(kmsg.Metadata), 1, 0, 0, nil)
 		require.Equal(t, []string{"a broker cannot be reached: broker 1 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(snapshot()))
-		time.Sleep(monitorFailureTTL)
+		time.Sleep(monitor.FailureTTL)
 		require.Empty(t, snapshot(), "nobody has tried since")
 	})
 }
@@ -74,7 +78,7 @@ func TestSeedThatFailsIsForgottenWithTheFirstAnswer(t *testing.T) {
 // Brokers that hang let a request fail after ten seconds and more.
 func TestNoAnswerAtAllIsAnOutageBeforeAnythingHasFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := monitorNew(func() {})
+		w := monitor.New(func() {})
 		read := func() { w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 1, 0, 0, nil) }
 		time.Sleep(time.Hour)
 		read()
@@ -102,7 +106,7 @@ func TestNoAnswerAtAllIsAnOutageBeforeAnythingHasFailed(t *testing.T) {
 // tried.
 func TestOutageIsWhereMetadataCannotBeHad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &Consumer{monitor: monitorNew(func() {})}
+		c := &Consumer{monitor: monitor.New(func() {})}
 		c.meta = newMetadata(c)
 		known := map[int32]bool{1: true, 2: true}
 		time.Sleep(time.Minute)
@@ -140,7 +144,7 @@ func textsOf(reasons []Reason) (texts []string) {
 // comes long after has nothing to do with it.
 func TestOffsetsAreMissingSinceTheFirstAttemptInARow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &group{c: &Consumer{monitor: monitorNew(func() {})}}
+		g := &group{c: &Consumer{monitor: monitor.New(func() {})}}
 		since := func() time.Duration {
 			at, long := g.offsetFetchPending(time.Now())
 			require.Equal(t, time.Since(at) > slowOffsetFetchAfter, long)
@@ -164,7 +168,7 @@ func TestOffsetsAreMissingSinceTheFirstAttemptInARow(t *testing.T) {
 // What health costs while all is well: no allocation, and no lock that brokers
 // share.
 func TestHealthCostsNothingPerAnswer(t *testing.T) {
-	w, f := monitorNew(func() {}), newFetcher(nil, 1)
+	w, f := monitor.New(func() {}), newFetcher(nil, 1)
 	p := new(partition)
 	c := new(Consumer)
 	per := testing.AllocsPerRun(1000, func() {
@@ -181,7 +185,7 @@ func TestHealthCostsNothingPerAnswer(t *testing.T) {
 }
 
 func BenchmarkHealthPerResponse(b *testing.B) {
-	w, br := monitorNew(func() {}), newFetcher(nil, 1)
+	w, br := monitor.New(func() {}), newFetcher(nil, 1)
 	b.ReportAllocs()
 	for b.Loop() {
 		w.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)

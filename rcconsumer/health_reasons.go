@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
 // Reason is one thing that is not as it should be, in one or more places.
@@ -76,7 +77,7 @@ func (fs findings) add(c Cause, at resource, since time.Time, detail string) {
 }
 
 // addStreak notes what fails in a place, if it does.
-func (fs findings) addStreak(fallback Cause, at resource, s monitorStreak) {
+func (fs findings) addStreak(fallback Cause, at resource, s monitor.Streak) {
 	if s.Active() {
 		fs.add(causeOf(s.Err, fallback), at, s.Since, summarize(s.Err))
 	}
@@ -148,13 +149,13 @@ func withDetail(name, detail string) string {
 	}
 }
 
-func (fs findings) addDialFailures(failures []monitorDialFailure) {
+func (fs findings) addDialFailures(failures []monitor.DialFailure) {
 	for _, d := range failures {
 		at := brokerResource(d.Broker.NodeID)
 		if d.Broker.NodeID < 0 {
 			at = resource{name: "seed broker " + net.JoinHostPort(d.Broker.Host, strconv.Itoa(int(d.Broker.Port)))}
 		}
-		fs.addStreak(CauseBroker, at, d.monitorStreak)
+		fs.addStreak(CauseBroker, at, d.Streak)
 	}
 }
 
@@ -277,12 +278,12 @@ func summarizeKnown(err error) string {
 	switch {
 	case isTooLarge(err):
 		return "an answer is larger than BrokerMaxReadBytes"
-	case monitorIsUnknownBroker(err):
+	case monitor.IsUnknownBroker(err):
 		return "the broker is not in the cluster's metadata"
 	case strings.Contains(err.Error(), "connection has died"):
 		return "connection closed"
 	}
-	for _, known := range []error{errPartitionOmitted, errNegativeOffset, errDiverging, errNoCommittedOffset, errNoGroupOffset, monitorErrNoResponse} {
+	for _, known := range []error{errPartitionOmitted, errNegativeOffset, errDiverging, errNoCommittedOffset, errNoGroupOffset, monitor.ErrNoResponse} {
 		if errors.Is(err, known) {
 			return known.Error()
 		}

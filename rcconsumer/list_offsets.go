@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // Special timestamps of ListOffsets.
@@ -38,7 +40,7 @@ type listedOffset struct {
 // plus moves the offset; a moved offset has no epoch to validate against.
 func (l listedOffset) plus(n int64) listedOffset {
 	if n != 0 {
-		l.offset, l.epoch = kgooptSaturatingAdd(l.offset, n), -1
+		l.offset, l.epoch = kgoopt.SaturatingAdd(l.offset, n), -1
 	}
 	return l
 }

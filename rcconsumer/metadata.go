@@ -12,6 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // metadata keeps leaders, topic IDs and the partitions of whole topics up to
@@ -26,8 +30,8 @@ type metadata struct {
 	reported     map[partitionKey]reportedError // last error told; by topic and partition, by neither for the request itself
 	missingSince map[string]time.Time           // since when topics that are read are missing
 
-	failures      monitorSharedStreak         // requests without an answer
-	topicFailures monitorRounds[partitionKey] // errors of topics and partitions, by answer
+	failures      monitor.SharedStreak         // requests without an answer
+	topicFailures monitor.Rounds[partitionKey] // errors of topics and partitions, by answer
 }
 
 // minRefreshInterval is the shortest time between two Metadata requests.
@@ -41,12 +45,12 @@ func newMetadata(c *Consumer) *metadata {
 }
 
 // refresh asks for metadata soon.
-func (m *metadata) refresh() { notifySignal(m.wake) }
+func (m *metadata) refresh() { notify.Signal(m.wake) }
 
 // refreshNow is refresh without the rate limit, for a new assignment.
 func (m *metadata) refreshNow() {
-	notifySignal(m.wake)
-	notifySignal(m.urgent)
+	notify.Signal(m.wake)
+	notify.Signal(m.urgent)
 }
 
 // refreshAfter asks for metadata when d has passed, and every second after that,
@@ -75,7 +79,7 @@ func (m *metadata) run(ctx context.Context) {
 	wake := m.wake
 	wait := time.Duration(0)
 	for ctx.Err() == nil {
-		notifySleep(ctx, wait, wake)
+		notify.Sleep(ctx, wait, wake)
 		if ctx.Err() != nil {
 			return
 		}
@@ -84,7 +88,7 @@ func (m *metadata) run(ctx context.Context) {
 		if g := m.c.group; g != nil && m.c.cfg.regex && g.rediscover(time.Now()) {
 			wait = min(wait, rediscoverInterval)
 		}
-		notifySleep(ctx, minRefreshInterval-time.Since(started), m.urgent)
+		notify.Sleep(ctx, minRefreshInterval-time.Since(started), m.urgent)
 	}
 }
 
@@ -106,7 +110,7 @@ func (m *metadata) update(ctx context.Context) time.Duration {
 		m.recordRequestFailure(err)
 		m.c.reportAuthFailure(fmt.Errorf("metadata: %w", err))
 		m.reportError(partitionKey{partition: -1}, fmt.Errorf("metadata: %w", err), false)
-		return backoffExponential(m.retries, 250*time.Millisecond, 2500*time.Millisecond)
+		return backoff.Exponential(m.retries, 250*time.Millisecond, 2500*time.Millisecond)
 	}
 	delete(m.reported, partitionKey{partition: -1})
 	complete := m.apply(resp, all)
@@ -114,7 +118,7 @@ func (m *metadata) update(ctx context.Context) time.Duration {
 	m.topicFailures.EndRound()
 	if !complete {
 		m.retries++
-		return backoffExponential(m.retries, 250*time.Millisecond, 2500*time.Millisecond)
+		return backoff.Exponential(m.retries, 250*time.Millisecond, 2500*time.Millisecond)
 	}
 	m.retries = 0
 	return m.c.cfg.metadataMaxAge
@@ -131,11 +135,11 @@ func (c *Consumer) onDialFailure() {
 
 // recordRequestFailure notes for Health that there was no answer.
 func (m *metadata) recordRequestFailure(err error) {
-	if monitorIsCancelled(err) {
+	if monitor.IsCancelled(err) {
 		return
 	}
 	m.failures.Fail(err, time.Now())
-	if monitorIsTransport(err) {
+	if monitor.IsTransport(err) {
 		m.c.monitor.RequestFailed(err)
 	}
 }

@@ -9,11 +9,16 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // resetStrategy is how a partition finds the offset to fetch from.
 type resetStrategy struct {
-	spec kgooptOffset // where to start
+	spec kgoopt.Offset // where to start
 
 	// outOfRange: a broker said that from is not in the log.
 	outOfRange  bool
@@ -72,7 +77,7 @@ func newResetter(c *Consumer) *resetter {
 }
 
 func (r *resetter) wakeup() {
-	notifySignal(r.wake)
+	notify.Signal(r.wake)
 }
 
 func (r *resetter) run(ctx context.Context) {
@@ -89,7 +94,7 @@ func (r *resetter) run(ctx context.Context) {
 		for leader, checks := range r.dueTailChecks() {
 			r.c.spawn(func(ctx context.Context) { r.c.checkTails(ctx, leader, checks) })
 		}
-		notifySleep(ctx, min(next, nextValidation), r.wake)
+		notify.Sleep(ctx, min(next, nextValidation), r.wake)
 	}
 }
 
@@ -173,7 +178,7 @@ func (p *partition) applyResetLocked(j *resetJob, ev *pendingEvents) {
 		return
 	}
 	p.failures.list.Reset()
-	if spec := j.strategy.spec; !j.strategy.outOfRange && spec.At == kgooptAtCommitted && !spec.ByTime {
+	if spec := j.strategy.spec; !j.strategy.outOfRange && spec.At == kgoopt.AtCommitted && !spec.ByTime {
 		err := fmt.Errorf("topic %s partition %d: %w", p.topic, p.id, errNoCommittedOffset)
 		p.stopWithErrorLocked(err)
 		p.queueErrorLocked(err, ev)
@@ -228,13 +233,13 @@ func (j *resetJob) needs(cfg *config, q queryKind) bool {
 	case queryStart:
 		return true
 	case queryEnd:
-		return j.strategy.outOfRange || spec.ByTime || spec.At != kgooptAtStart || spec.Relative > 0
+		return j.strategy.outOfRange || spec.ByTime || spec.At != kgoopt.AtStart || spec.Relative > 0
 	case queryHighWatermark:
 		return j.strategy.outOfRange
 	case queryNewest:
-		return spec.At == kgooptAtLookback
+		return spec.At == kgoopt.AtLookback
 	default:
-		return spec.ByTime || spec.At == kgooptAtLookback || spec.At == kgooptAtRewind && j.strategy.outOfRange && !j.strategy.consumed.IsZero()
+		return spec.ByTime || spec.At == kgoopt.AtLookback || spec.At == kgoopt.AtRewind && j.strategy.outOfRange && !j.strategy.consumed.IsZero()
 	}
 }
 
@@ -254,9 +259,9 @@ func (j *resetJob) timestamp(cfg *config, q queryKind) int64 {
 		spec = cfg.reset
 	}
 	switch spec.At {
-	case kgooptAtRewind:
+	case kgoopt.AtRewind:
 		return timestampBefore(j.strategy.consumed.UnixMilli(), spec.Lookback)
-	case kgooptAtLookback:
+	case kgoopt.AtLookback:
 		newest := j.results[queryNewest].timestamp
 		if newest < 0 {
 			newest = time.Now().UnixMilli()
@@ -321,7 +326,7 @@ func (p *partition) resolveOutOfRangeLocked(j *resetJob, ev *pendingEvents) {
 		// In the log after all: the broker was wrong or late, and a reset
 		// would skip or repeat data.
 		p.state = stateFetching
-		p.backOffLocked(backoffExponential(j.strategy.tries+1, 50*time.Millisecond, 2*time.Second))
+		p.backOffLocked(backoff.Exponential(j.strategy.tries+1, 50*time.Millisecond, 2*time.Second))
 		p.failures.fetch.Fail(kerr.OffsetOutOfRange, time.Now())
 		ev.err = kerr.OffsetOutOfRange
 		return
@@ -359,7 +364,7 @@ func (p *partition) queueResetLocked(to listedOffset, err error, ev *pendingEven
 	p.retry, p.probe, p.emptyResponses = retryState{}, tailProbe{}, 0
 	p.reset = resetStrategy{}
 	p.audit.Clear()
-	cf := &fetchbufCompletedFetch{
+	cf := &fetchbuf.CompletedFetch{
 		End: p.fetchOffset, EndEpoch: p.fetchEpoch, Err: err, Reset: true, ResetOffset: to.offset, ResetEpoch: to.epoch,
 		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,
 	}
@@ -373,7 +378,7 @@ func (p *partition) queueResetLocked(to listedOffset, err error, ev *pendingEven
 func (p *partition) listFailedLocked(err error, ev *pendingEvents) {
 	p.retry.attempts++
 	p.failures.list.Fail(err, time.Now())
-	p.backOffLocked(backoffExponential(p.retry.attempts, 100*time.Millisecond, 5*time.Second))
+	p.backOffLocked(backoff.Exponential(p.retry.attempts, 100*time.Millisecond, 5*time.Second))
 	if p.retry.logLimiter.Allow(err, time.Now()) {
 		ev.err = err
 	}
@@ -396,7 +401,7 @@ func (j *resetJob) outOfRangeTarget(cfg *config, start, end int64) (to listedOff
 		return first, false // all that is left was never read
 	}
 	switch spec := cfg.reset; {
-	case spec.At == kgooptAtRewind, spec.ByTime:
+	case spec.At == kgoopt.AtRewind, spec.ByTime:
 		to = listedOffset{offset: from, epoch: -1}
 		if byTime := j.results[queryTime]; byTime.offset >= 0 && byTime.offset <= from {
 			to = byTime
@@ -413,7 +418,7 @@ func (j *resetJob) outOfRangeTarget(cfg *config, start, end int64) (to listedOff
 func (j *resetJob) firstReset(cfg *config, first listedOffset, end int64) listedOffset {
 	last := listedOffset{offset: end, epoch: -1}
 	switch {
-	case cfg.reset.At != kgooptAtRewind:
+	case cfg.reset.At != kgoopt.AtRewind:
 		return j.resolve(cfg.reset).clamp(first, last)
 	case j.strategy.startOption && j.strategy.from > end:
 		return j.results[queryEnd].clamp(first, last)
@@ -423,19 +428,19 @@ func (j *resetJob) firstReset(cfg *config, first listedOffset, end int64) listed
 }
 
 // resolve is the offset that spec names, given the answers.
-func (j *resetJob) resolve(spec kgooptOffset) listedOffset {
+func (j *resetJob) resolve(spec kgoopt.Offset) listedOffset {
 	start, end := j.results[queryStart], j.results[queryEnd]
 	var to listedOffset
 	switch {
-	case spec.ByTime, spec.At == kgooptAtLookback:
+	case spec.ByTime, spec.At == kgoopt.AtLookback:
 		if to = j.results[queryTime]; to.offset < 0 {
 			to = end
 		}
 		return to
-	case spec.At == kgooptAtEnd:
+	case spec.At == kgoopt.AtEnd:
 		to = end.plus(spec.Relative)
 	case spec.At >= 0:
-		to = listedOffset{offset: max(0, kgooptSaturatingAdd(spec.At, spec.Relative)), epoch: -1}
+		to = listedOffset{offset: max(0, kgoopt.SaturatingAdd(spec.At, spec.Relative)), epoch: -1}
 	case spec.Relative <= 0:
 		return start
 	default: // the start, and a rewind from where nothing was read

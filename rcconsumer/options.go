@@ -11,6 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // DefaultBufferBytes is the default of [BufferBytes].
@@ -229,7 +231,7 @@ func (c *Consumer) OptValue(opt any) any {
 // OptValues returns all values of an option, as kgo.Client.OptValues does; see
 // [Consumer.OptValue].
 func (c *Consumer) OptValues(opt any) []any {
-	name := kgooptName(opt)
+	name := kgoopt.Name(opt)
 	if v, ok := c.cfg.ownValue(name); ok {
 		return []any{v}
 	}

@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/committrack"
 )
 
 // origins maps a returned record to the log that it was read from. Topic,
@@ -39,14 +41,14 @@ func (o *origins) topicName(k partitionKey, topicID [16]byte) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	logs := o.logs[k]
-	if n := len(logs); n > 0 && logs[n-1].topicID == topicID && logs[n-1].truncatedAt == committrackNoOffset {
+	if n := len(logs); n > 0 && logs[n-1].topicID == topicID && logs[n-1].truncatedAt == committrack.NoOffset {
 		return logs[n-1].topic
 	}
 	if o.logs == nil {
 		o.logs = make(map[partitionKey][]origin)
 	}
 	name := strings.Clone(k.topic)
-	o.logs[k] = append(logs[max(0, len(logs)+1-maxOrigins):], origin{topic: name, topicID: topicID, truncatedAt: committrackNoOffset})
+	o.logs[k] = append(logs[max(0, len(logs)+1-maxOrigins):], origin{topic: name, topicID: topicID, truncatedAt: committrack.NoOffset})
 	return name
 }
 
@@ -56,7 +58,7 @@ func (o *origins) truncate(k partitionKey, topicID [16]byte, at kgo.EpochOffset)
 	defer o.mu.Unlock()
 	for i := range o.logs[k] {
 		log := &o.logs[k][i]
-		if log.topicID == topicID && (log.truncatedAt == committrackNoOffset || at.Offset < log.truncatedAt.Offset) {
+		if log.topicID == topicID && (log.truncatedAt == committrack.NoOffset || at.Offset < log.truncatedAt.Offset) {
 			log.truncatedAt = at
 		}
 	}
@@ -76,7 +78,7 @@ func (p *partition) commitOffsetLocked(r *kgo.Record) (at kgo.EpochOffset, topic
 		if !sameCopy(log.topic, r.Topic) {
 			continue
 		}
-		if log.truncatedAt != committrackNoOffset && at.Offset > log.truncatedAt.Offset {
+		if log.truncatedAt != committrack.NoOffset && at.Offset > log.truncatedAt.Offset {
 			at = log.truncatedAt
 		}
 		return at, log.topicID

@@ -7,6 +7,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/committrack"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/subscription"
 )
 
 // fetchState is what a partition is doing.
@@ -27,8 +32,8 @@ const noLeader = -1
 type partitionDeps struct {
 	cfg     *config
 	limits  *fetchLimits
-	budget  *fetchbufBudget
-	pauses  *subscriptionPauses
+	budget  *fetchbuf.Budget
+	pauses  *subscription.Pauses
 	origins *origins
 	report  *reporter
 }
@@ -51,7 +56,7 @@ type partition struct {
 	closed bool // no longer read; nothing changes any more
 
 	state fetchState
-	start kgooptOffset  // the start offset, or the target of the latest seek
+	start kgoopt.Offset // the start offset, or the target of the latest seek
 	reset resetStrategy // how to find the fetch offset, while awaiting
 
 	leader        int32 // noLeader if unknown
@@ -77,7 +82,7 @@ type partition struct {
 	emptyResponses     int               // answers in a row without bytes that did not wait
 	probe              tailProbe         // is anything left below the last stable offset?
 
-	queue       []*fetchbufCompletedFetch
+	queue       []*fetchbuf.CompletedFetch
 	queuedBytes int       // record bytes in queue
 	queuedSince time.Time // since when something is in queue
 	polling     bool      // a poll is taking from queue
@@ -92,7 +97,7 @@ type partition struct {
 	lastTimestamp   time.Time // timestamp of the last record handed out since the last seek
 
 	// Of a group's partition:
-	tracker        committrackTracker
+	tracker        committrack.Tracker
 	commitMetadata string           // of the group's commit, as last fetched or committed
 	recordTopic    string           // cached result of origins.topicName
 	pendingSeek    *kgo.EpochOffset // where SetOffsets moved it while assigned
@@ -100,7 +105,7 @@ type partition struct {
 	lost           bool             // nothing more is committed
 }
 
-func newPartition(deps partitionDeps, topic string, id int32, start kgooptOffset) *partition {
+func newPartition(deps partitionDeps, topic string, id int32, start kgoopt.Offset) *partition {
 	p := &partition{
 		topic: topic, id: id, partitionDeps: deps, leader: noLeader, leaderEpoch: -1, endOffsetsEpoch: -1,
 		readReplica: preferredReadReplica{id: noLeader}, listingAt: noLeader, validatingAt: noLeader, fetchEpoch: -1, startedAt: time.Now(),
@@ -109,7 +114,7 @@ func newPartition(deps partitionDeps, topic string, id int32, start kgooptOffset
 		Next: -1, NextEpoch: -1, LogStartOffset: -1, LastStableOffset: -1, HighWatermark: -1, Committed: -1,
 		readUncommitted: deps.cfg.readUncommitted,
 	}
-	p.tracker = committrackNew(committrackNoOffset)
+	p.tracker = committrack.New(committrack.NoOffset)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.startAtLocked(start)
@@ -117,9 +122,9 @@ func newPartition(deps partitionDeps, topic string, id int32, start kgooptOffset
 }
 
 // startAtLocked starts to read at the place spec names.
-func (p *partition) startAtLocked(spec kgooptOffset) {
+func (p *partition) startAtLocked(spec kgoopt.Offset) {
 	p.start = spec
-	if spec.At == kgooptAwaitGroup {
+	if spec.At == kgoopt.AwaitGroup {
 		p.state = stateInitializing
 		return
 	}
@@ -255,12 +260,12 @@ func (p *partition) passOptionsLocked() pass.Options {
 // partitionFailures is what keeps a partition from being read, as far as it is not told by its
 // phase. A success of the same kind ends each of them.
 type partitionFailures struct {
-	fetch, list monitorStreak
+	fetch, list monitor.Streak
 	// decode: the batch at decodeAt was fetched whole and cannot be decoded.
-	decode   monitorStreak
+	decode   monitor.Streak
 	decodeAt int64
 	// stopped is why the partition rests.
-	stopped monitorStreak
+	stopped monitor.Streak
 }
 
 // stopWithErrorLocked rests until SetOffsets because of an error.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // pollQueue is what polls take from: partitions with something to hand out, in
@@ -15,10 +17,10 @@ type pollQueue struct {
 	mu         sync.Mutex
 	ready      []*partition
 	injected   []kgo.Fetch
-	moved      bool              // a position moved since the last poll that cared
-	processing []*partition      // by the latest poll, of a group's
-	midBatch   *partition        // the latest poll ended inside one of its batches
-	changed    notifyBroadcaster // rings when there is something new for polls
+	moved      bool               // a position moved since the last poll that cared
+	processing []*partition       // by the latest poll, of a group's
+	midBatch   *partition         // the latest poll ended inside one of its batches
+	changed    notify.Broadcaster // rings when there is something new for polls
 }
 
 // addLocked appends a partition to ready and reports whether it was missing.

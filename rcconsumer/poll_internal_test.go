@@ -12,6 +12,8 @@ import (
 
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // Source: datastax/starlight-for-kafka#31 and #65: state about aborted
@@ -23,7 +25,7 @@ func TestNothingIsKeptOfTransactionsThatEnded(t *testing.T) {
 	c, err := New(kgo.SeedBrokers("127.0.0.1:1"))
 	require.NoError(t, err)
 	defer c.Close()
-	p := c.ensurePartition("t", 0, kgooptOffset{At: 0, Epoch: -1})
+	p := c.ensurePartition("t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 	scanner := new(pass.Scanner)
 	var settled uint64
 	records := 0
@@ -90,7 +92,7 @@ func heap() uint64 {
 }
 
 // emptyLease returns the lease of a response that counts no bytes.
-func emptyLease(c *Consumer) *fetchbufLease {
+func emptyLease(c *Consumer) *fetchbuf.Lease {
 	l, _ := c.budget.Reserve(make(chan struct{}, 1), 1, 0)
 	l.Fill(0, true)
 	return l
@@ -112,7 +114,7 @@ func BenchmarkRecords(b *testing.B) {
 				c, err := New(kgo.SeedBrokers("127.0.0.1:1"))
 				require.NoError(b, err)
 				defer c.Close()
-				p := c.ensurePartition("t", 0, kgooptOffset{At: 0, Epoch: -1})
+				p := c.ensurePartition("t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 				b.ReportAllocs()
 				for b.Loop() {
 					p.mu.Lock()

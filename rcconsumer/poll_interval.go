@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // MaxPollInterval takes the partitions of a group member away if it has not
@@ -135,7 +137,7 @@ func (t *pollTimer) expired() bool {
 // run looks at the clock.
 func (t *pollTimer) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		notifySleep(ctx, t.check(time.Now()), nil)
+		notify.Sleep(ctx, t.check(time.Now()), nil)
 	}
 }
 

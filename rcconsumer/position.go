@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // Position is where the consumer stands in one partition. Offsets are -1 where
@@ -133,7 +135,7 @@ func (p *partition) userSeekLocked(to kgo.EpochOffset) {
 	if to.Epoch == 0 && p.leaderEpoch != 0 && to != p.positionOffsetLocked() {
 		to.Epoch = -1
 	}
-	p.start = kgooptOffset{At: to.Offset, Epoch: -1, Stored: true}
+	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
 	if !p.continuesAtLocked(to) {
 		p.seekLocked(to.Offset, to.Epoch)
 		p.requireValidationLocked()
@@ -144,7 +146,7 @@ func (p *partition) userSeekLocked(to kgo.EpochOffset) {
 // continuesAtLocked reports whether a seek would only fetch the buffered records again.
 func (p *partition) continuesAtLocked(to kgo.EpochOffset) bool {
 	return p.state == stateFetching && to == p.positionOffsetLocked() && p.deliverableLocked() &&
-		!slices.ContainsFunc(p.queue, func(cf *fetchbufCompletedFetch) bool { return cf.Err != nil || cf.Reset })
+		!slices.ContainsFunc(p.queue, func(cf *fetchbuf.CompletedFetch) bool { return cf.Err != nil || cf.Reset })
 }
 
 // PartitionLag is how far the consumer is behind in one partition.

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
 )
 
 // minRackVersion is the first Fetch version that carries a rack and names a
@@ -109,7 +111,7 @@ func (p *partition) suspendFollowersLocked(now time.Time) {
 	}
 	f.failures++
 	f.failedAt = now
-	f.suspendedUntil = now.Add(backoffExponential(f.failures, minReplicaBackoff, maxReplicaBackoff))
+	f.suspendedUntil = now.Add(backoff.Exponential(f.failures, minReplicaBackoff, maxReplicaBackoff))
 }
 
 func (p *partition) followersSuspendedLocked(now time.Time) bool {

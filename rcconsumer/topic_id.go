@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // noTopicID is the ID of a topic whose ID is unknown.
@@ -88,15 +90,15 @@ const staleFirstIDWindow = 5 * time.Second
 
 // restartOffsetLocked returns where to read under a new topic ID: at the start
 // option if the first ID was stale, otherwise by the reset policy.
-func (p *partition) restartOffsetLocked() kgooptOffset {
+func (p *partition) restartOffsetLocked() kgoopt.Offset {
 	staleFirstID := !p.everFetched && !p.start.Stored && time.Since(p.startedAt) < staleFirstIDWindow
 	switch {
-	case staleFirstID && (p.pos.Next < 0 || p.start.At == kgooptAtStart):
+	case staleFirstID && (p.pos.Next < 0 || p.start.At == kgoopt.AtStart):
 		return p.start
 	case staleFirstID:
-		return kgooptOffset{At: p.pos.Next, Epoch: -1, Stored: true}
-	case p.cfg.reset.At == kgooptAtRewind:
-		return kgooptOffset{At: kgooptAtStart, Epoch: -1}
+		return kgoopt.Offset{At: p.pos.Next, Epoch: -1, Stored: true}
+	case p.cfg.reset.At == kgoopt.AtRewind:
+		return kgoopt.Offset{At: kgoopt.AtStart, Epoch: -1}
 	default:
 		return p.cfg.reset
 	}

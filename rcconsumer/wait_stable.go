@@ -14,6 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/backoff"
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // WaitStable waits until the last stable offset of each partition has reached
@@ -59,7 +62,7 @@ func (c *Consumer) WaitStable(ctx context.Context, targets map[string]map[int32]
 			if !c.spawnIfOpen(w.query) {
 				return kgo.ErrClientClosed
 			}
-			w.nextQuery = now.Add(backoffExponential(try, 50*time.Millisecond, time.Second))
+			w.nextQuery = now.Add(backoff.Exponential(try, 50*time.Millisecond, time.Second))
 			try++
 		}
 		w.pause(ctx, lsoChanged)
@@ -224,7 +227,7 @@ func (w *stableWait) end(leader int32) {
 }
 
 func (w *stableWait) wake() {
-	notifySignal(w.changed)
+	notify.Signal(w.changed)
 }
 
 func (w *stableWait) queryLeader(ctx context.Context, leader int32, queries []listQuery) {

@@ -1,16 +1,18 @@
-package rcconsumer
+// Package committrack decides which offset a group member may commit for a
+// partition.
+package committrack
 
 import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// committrackNoOffset is an offset that is not known.
-var committrackNoOffset = kgo.EpochOffset{Epoch: -1, Offset: -1}
+// NoOffset is an offset that is not known.
+var NoOffset = kgo.EpochOffset{Epoch: -1, Offset: -1}
 
-// committrackTracker is what a group member has handed out of one partition, and what of
+// Tracker is what a group member has handed out of one partition, and what of
 // it may be committed. It knows nothing of the group; the partition's lock
 // guards it.
-type committrackTracker struct {
+type Tracker struct {
 	start     int64           // where reading began, or was moved to
 	returned  kgo.EpochOffset // one past the last record handed out; start if there is none
 	committed kgo.EpochOffset // what the group holds; noOffset if it holds nothing
@@ -46,13 +48,13 @@ type offsetRange struct {
 // maxRanges bounds what is remembered of records that nobody marks or commits.
 const maxRanges = 1024
 
-// committrackNew begins at an offset, -1 if it is not known yet.
-func committrackNew(committed kgo.EpochOffset) committrackTracker {
-	return committrackTracker{start: -1, trackedFrom: -1, returned: committrackNoOffset, committed: committed}
+// New begins at an offset, -1 if it is not known yet.
+func New(committed kgo.EpochOffset) Tracker {
+	return Tracker{start: -1, trackedFrom: -1, returned: NoOffset, committed: committed}
 }
 
 // Start notes where reading starts, which is no move.
-func (t *committrackTracker) Start(at kgo.EpochOffset) {
+func (t *Tracker) Start(at kgo.EpochOffset) {
 	t.start, t.returned = at.Offset, at
 	t.processing = false
 	t.ranges, t.trackedFrom = nil, at.Offset
@@ -60,7 +62,7 @@ func (t *committrackTracker) Start(at kgo.EpochOffset) {
 
 // Move notes that reading goes on elsewhere. Marks made before mean nothing any
 // more.
-func (t *committrackTracker) Move(at kgo.EpochOffset, byUser bool) {
+func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
 	if t.marked && !t.provisional {
 		t.markFloor = t.mark.Offset
 	}
@@ -76,7 +78,7 @@ func (t *committrackTracker) Move(at kgo.EpochOffset, byUser bool) {
 // Reset notes that reading goes on at to instead of at from by itself, after a
 // loss. Forward, what the latest poll took is still being worked on, and no
 // commit has to go back.
-func (t *committrackTracker) Reset(from int64, to kgo.EpochOffset) {
+func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 	beforePoll, processing, mayRewind := t.beforePoll, t.processing, t.mayRewind
 	mark, marked := t.mark, t.marked
 	t.Move(to, false)
@@ -89,7 +91,7 @@ func (t *committrackTracker) Reset(from int64, to kgo.EpochOffset) {
 }
 
 // BeginProcessing notes that a poll takes records while the position is at next.
-func (t *committrackTracker) BeginProcessing(next kgo.EpochOffset) {
+func (t *Tracker) BeginProcessing(next kgo.EpochOffset) {
 	if !t.processing {
 		t.beforePoll, t.processing = next, true
 	}
@@ -97,10 +99,10 @@ func (t *committrackTracker) BeginProcessing(next kgo.EpochOffset) {
 
 // EndProcessing notes that another poll has begun: what the one before took counts as
 // worked on.
-func (t *committrackTracker) EndProcessing() { t.processing = false }
+func (t *Tracker) EndProcessing() { t.processing = false }
 
 // AddReturned notes records of one batch as handed out.
-func (t *committrackTracker) AddReturned(first, last int64, epoch, epochBefore int32) {
+func (t *Tracker) AddReturned(first, last int64, epoch, epochBefore int32) {
 	t.returned = kgo.EpochOffset{Epoch: epoch, Offset: last + 1}
 	if n := len(t.ranges); n > 0 && t.ranges[n-1].last+1 == first {
 		t.ranges[n-1].last = last
@@ -118,7 +120,7 @@ func (t *committrackTracker) AddReturned(first, last int64, epoch, epochBefore i
 // SetMark moves the mark forward, but not past limit: a mark beyond what was
 // handed out since reading began here, or was moved here, is of an earlier
 // assignment or from before a seek.
-func (t *committrackTracker) SetMark(at kgo.EpochOffset, limit int64) {
+func (t *Tracker) SetMark(at kgo.EpochOffset, limit int64) {
 	floor := min(t.start, t.committed.Offset)
 	switch {
 	case t.provisional:
@@ -136,12 +138,12 @@ func (t *committrackTracker) SetMark(at kgo.EpochOffset, limit int64) {
 // CanMark reports whether there is anything that the caller could mark by its
 // offset: the group holds a commit, the position has moved on to next, or the
 // caller chose the place.
-func (t *committrackTracker) CanMark(next int64) bool {
+func (t *Tracker) CanMark(next int64) bool {
 	return t.committed.Offset >= 0 || next > t.start || t.userSeek
 }
 
 // pruneBelow drops the runs that lie below offset.
-func (t *committrackTracker) pruneBelow(offset int64) {
+func (t *Tracker) pruneBelow(offset int64) {
 	i := 0
 	for i < len(t.ranges) && t.ranges[i].last < offset {
 		i++
@@ -155,7 +157,7 @@ func (t *committrackTracker) pruneBelow(offset int64) {
 // Extend is the lowest offset from at on that is not invisible: at itself if a
 // record handed out has it, else the next such record, else next, where the
 // position stands. An offset below the tracked range is not extended.
-func (t *committrackTracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
+func (t *Tracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
 	if t.trackedFrom < 0 || at.Offset < t.trackedFrom {
 		return at
 	}
@@ -179,20 +181,20 @@ func (t *committrackTracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
 
 // AllCommitted reports whether the group's commit covers everything handed out. A
 // commit from before a move says nothing of what was handed out after it.
-func (t *committrackTracker) AllCommitted() bool {
+func (t *Tracker) AllCommitted() bool {
 	predatesMove := t.mayRewind && !t.confirmed && t.returned.Offset != t.start
 	return t.committed.Offset >= 0 && t.committed.Offset >= t.returned.Offset && !predatesMove
 }
 
 // Confirm notes that the caller commits an offset; if the group holds it already
 // there is nothing to send.
-func (t *committrackTracker) Confirm(at kgo.EpochOffset) {
+func (t *Tracker) Confirm(at kgo.EpochOffset) {
 	t.confirmed = t.confirmed || at.Offset == t.committed.Offset
 }
 
 // NeedsCommit reports whether committing to would tell the group something new. Only
 // after a move may a commit go back.
-func (t *committrackTracker) NeedsCommit(to kgo.EpochOffset) bool {
+func (t *Tracker) NeedsCommit(to kgo.EpochOffset) bool {
 	switch {
 	case to.Offset < 0:
 		return false
@@ -206,13 +208,13 @@ func (t *committrackTracker) NeedsCommit(to kgo.EpochOffset) bool {
 }
 
 // WouldRewind reports whether committing to would set the group back for no reason.
-func (t *committrackTracker) WouldRewind(to kgo.EpochOffset) bool {
+func (t *Tracker) WouldRewind(to kgo.EpochOffset) bool {
 	return to.Offset < t.committed.Offset && !t.mayRewind
 }
 
 // RecordCommit notes that the group holds an offset, gathered when there had been
 // moves moves. Whoever committed more than was marked has marked it.
-func (t *committrackTracker) RecordCommit(at kgo.EpochOffset, moves int) {
+func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 	t.committed = at
 	if moves != t.moves {
 		return
@@ -228,28 +230,28 @@ func (t *committrackTracker) RecordCommit(at kgo.EpochOffset, moves int) {
 }
 
 // Committed returns the group's committed offset, or NoOffset.
-func (t *committrackTracker) Committed() kgo.EpochOffset { return t.committed }
+func (t *Tracker) Committed() kgo.EpochOffset { return t.committed }
 
 // SetCommitted records the offset that OffsetFetch returned.
-func (t *committrackTracker) SetCommitted(at kgo.EpochOffset) { t.committed = at }
+func (t *Tracker) SetCommitted(at kgo.EpochOffset) { t.committed = at }
 
 // Returned returns the offset after the last returned record, or the start offset.
-func (t *committrackTracker) Returned() kgo.EpochOffset { return t.returned }
+func (t *Tracker) Returned() kgo.EpochOffset { return t.returned }
 
 // Moves returns the number of seeks and offset resets so far.
-func (t *committrackTracker) Moves() int { return t.moves }
+func (t *Tracker) Moves() int { return t.moves }
 
 // Mark returns the marked offset, if there is one.
-func (t *committrackTracker) Mark() (at kgo.EpochOffset, ok bool) { return t.mark, t.marked }
+func (t *Tracker) Mark() (at kgo.EpochOffset, ok bool) { return t.mark, t.marked }
 
 // BeforePoll returns the position before the latest poll. ok is false unless the
 // application may still be processing records from that poll.
-func (t *committrackTracker) BeforePoll() (at kgo.EpochOffset, ok bool) {
+func (t *Tracker) BeforePoll() (at kgo.EpochOffset, ok bool) {
 	return t.beforePoll, t.processing
 }
 
 // IsImplicitStart reports whether at is the start offset and the application has
 // neither called SetOffsets nor set a mark.
-func (t *committrackTracker) IsImplicitStart(at kgo.EpochOffset) bool {
+func (t *Tracker) IsImplicitStart(at kgo.EpochOffset) bool {
 	return at.Offset == t.start && !t.userSeek && !t.marked
 }

@@ -1,4 +1,6 @@
-package rcconsumer
+// Package notify wakes waiting goroutines through channels, so that a wait can be
+// combined with a timer or a context.
+package notify
 
 import (
 	"context"
@@ -6,15 +8,15 @@ import (
 	"time"
 )
 
-// notifySignal wakes the receiver of a channel of capacity 1 without blocking.
-func notifySignal(wake chan<- struct{}) {
+// Signal wakes the receiver of a channel of capacity 1 without blocking.
+func Signal(wake chan<- struct{}) {
 	select {
 	case wake <- struct{}{}:
 	default:
 	}
 }
 
-func notifySleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	if d <= 0 {
 		return
 	}
@@ -27,13 +29,13 @@ func notifySleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	}
 }
 
-// notifyBroadcaster wakes everybody who waits for it.
-type notifyBroadcaster struct {
+// Broadcaster wakes everybody who waits for it.
+type Broadcaster struct {
 	mu sync.Mutex
 	ch chan struct{} // closed when the bell rings; nil while nobody waits
 }
 
-func (b *notifyBroadcaster) Wait() <-chan struct{} {
+func (b *Broadcaster) Wait() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ch == nil {
@@ -42,7 +44,7 @@ func (b *notifyBroadcaster) Wait() <-chan struct{} {
 	return b.ch
 }
 
-func (b *notifyBroadcaster) Broadcast() {
+func (b *Broadcaster) Broadcast() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ch != nil {

@@ -1,4 +1,5 @@
-package rcconsumer
+// Package kgoopt reads and adapts the values of kgo's opaque options.
+package kgoopt
 
 import (
 	"context"
@@ -23,9 +24,9 @@ func (p probe) OnNewClient(cl *kgo.Client) {
 	panic(probeDone{})
 }
 
-// kgooptInspect validates opts and calls read with a client that has them applied but
+// Inspect validates opts and calls read with a client that has them applied but
 // never starts. The client's first hook is internal to this function.
-func kgooptInspect(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
+func Inspect(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel() // the probe's client leaves a child on its parent context
 	opts = slices.Concat([]kgo.Opt{kgo.WithHooks(probe{read})}, opts, []kgo.Opt{kgo.WithContext(ctx)})
@@ -44,15 +45,15 @@ func kgooptInspect(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
 	return err
 }
 
-// kgooptValue is the value of one of kgo's options; the zero value if it is unset.
-func kgooptValue[T any](cl *kgo.Client, opt any) T {
+// Value is the value of one of kgo's options; the zero value if it is unset.
+func Value[T any](cl *kgo.Client, opt any) T {
 	v, _ := cl.OptValue(opt).(T)
 	return v
 }
 
-// kgooptName is the name of an option's function, which is how kgo tells them
+// Name is the name of an option's function, which is how kgo tells them
 // apart too.
-func kgooptName(opt any) string {
+func Name(opt any) string {
 	if name, ok := opt.(string); ok {
 		return name
 	}

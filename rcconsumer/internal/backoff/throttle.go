@@ -1,17 +1,19 @@
-package rcconsumer
+package backoff
 
 import (
 	"context"
 	"sync"
 	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// backoffThrottles are the brokers that asked not to be asked for offsets for a while
+// Throttles are the brokers that asked not to be asked for offsets for a while
 // (KIP-219). A question that is sent any earlier waits in kgo, and everything
 // else that goes to the same broker waits behind it, fetches too. A broker that
 // did so once is asked one question at a time from then on, since each answer may
 // ask for a pause. The zero value is ready; any goroutine may use it.
-type backoffThrottles struct {
+type Throttles struct {
 	mu      sync.Mutex
 	brokers map[int32]*throttle // by broker
 }
@@ -24,7 +26,7 @@ type throttle struct {
 }
 
 // Record takes over what an answer of a broker asks for.
-func (t *backoffThrottles) Record(broker int32, d time.Duration) {
+func (t *Throttles) Record(broker int32, d time.Duration) {
 	if d <= 0 {
 		return
 	}
@@ -43,7 +45,7 @@ func (t *backoffThrottles) Record(broker int32, d time.Duration) {
 
 // Remaining is how long the broker is to be left alone yet; not above 0 if it may be
 // asked.
-func (t *backoffThrottles) Remaining(broker int32, now time.Time) time.Duration {
+func (t *Throttles) Remaining(broker int32, now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.brokers[broker]; e != nil {
@@ -58,7 +60,7 @@ const recheckInterval = time.Second
 // Acquire waits until the broker may be asked, or for the context's end. What is
 // urgent, since a partition is not read before, goes first. leave is to be
 // called with the answer noted.
-func (t *backoffThrottles) Acquire(ctx context.Context, broker int32, urgent bool) (release func()) {
+func (t *Throttles) Acquire(ctx context.Context, broker int32, urgent bool) (release func()) {
 	t.mu.Lock()
 	e := t.brokers[broker]
 	t.mu.Unlock()
@@ -74,13 +76,13 @@ func (t *backoffThrottles) Acquire(ctx context.Context, broker int32, urgent boo
 		if acquired {
 			return func() { t.release(e) }
 		}
-		notifySleep(ctx, wait, e.freed)
+		notify.Sleep(ctx, wait, e.freed)
 	}
 	return func() {}
 }
 
 // tryAcquire lets a question go out, or says when to look again.
-func (t *backoffThrottles) tryAcquire(e *throttle, urgent bool) (acquired bool, wait time.Duration) {
+func (t *Throttles) tryAcquire(e *throttle, urgent bool) (acquired bool, wait time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if wait = time.Until(e.until); wait > 0 {
@@ -93,15 +95,15 @@ func (t *backoffThrottles) tryAcquire(e *throttle, urgent bool) (acquired bool, 
 	return true, 0
 }
 
-func (t *backoffThrottles) addUrgent(e *throttle, n int) {
+func (t *Throttles) addUrgent(e *throttle, n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.urgent += n
 }
 
-func (t *backoffThrottles) release(e *throttle) {
+func (t *Throttles) release(e *throttle) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.inFlight = false
-	notifySignal(e.freed)
+	notify.Signal(e.freed)
 }

@@ -1,4 +1,6 @@
-package rcconsumer
+// Package fetchsession implements the client side of incremental fetch sessions
+// (KIP-227).
+package fetchsession
 
 import (
 	"cmp"
@@ -19,11 +21,11 @@ const minPartitions = 100
 // retryAfterRefusal is how long no session is asked for after a broker gave none.
 const retryAfterRefusal = time.Minute
 
-// fetchsessionSession is what one broker remembers of our requests. The zero value is a
+// Session is what one broker remembers of our requests. The zero value is a
 // session that has not begun. It holds no truth of its own: every request is
 // written in full from the partitions' state, and the session takes out of it
 // what the broker has already.
-type fetchsessionSession struct {
+type Session struct {
 	id            int32 // 0: the broker has none, as far as known
 	epoch         int32 // of the next request; 0 begins a session, and ends the one with id
 	sent          map[partitionID]fetchParams
@@ -47,19 +49,19 @@ type fetchParams struct {
 }
 
 // ID returns the session ID, or 0 if the broker holds no session.
-func (s *fetchsessionSession) ID() int32 { return s.id }
+func (s *Session) ID() int32 { return s.id }
 
 // IsFull reports whether the last prepared request was a full fetch.
-func (s *fetchsessionSession) IsFull() bool { return s.full }
+func (s *Session) IsFull() bool { return s.full }
 
 // ShouldUse reports whether n partitions are asked for within the session. One that
 // has begun goes on with fewer.
-func (s *fetchsessionSession) ShouldUse(n int, now time.Time) bool {
+func (s *Session) ShouldUse(n int, now time.Time) bool {
 	return s.epoch > 0 || n >= minPartitions && !s.disabledUntil.After(now)
 }
 
 // Prepare makes a full request one of the session.
-func (s *fetchsessionSession) Prepare(req *kmsg.FetchRequest) {
+func (s *Session) Prepare(req *kmsg.FetchRequest) {
 	s.pending = make(map[partitionID]fetchParams)
 	req.SessionID, req.SessionEpoch = s.id, s.epoch
 	s.full = s.epoch == 0
@@ -85,7 +87,7 @@ func (s *fetchsessionSession) Prepare(req *kmsg.FetchRequest) {
 }
 
 // forgotten are the partitions that the broker has and that are not asked for.
-func (s *fetchsessionSession) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
+func (s *Session) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
 	index := make(map[[16]byte]int)
 	for id, params := range s.sent {
 		if _, ok := s.pending[id]; ok {
@@ -105,10 +107,10 @@ func (s *fetchsessionSession) forgotten() (topics []kmsg.FetchRequestForgottenTo
 }
 
 // HandleResponse goes on after an answer without an error of the whole.
-func (s *fetchsessionSession) HandleResponse(resp *kmsg.FetchResponse, now time.Time) {
+func (s *Session) HandleResponse(resp *kmsg.FetchResponse, now time.Time) {
 	s.losses = 0
 	if resp.SessionID == 0 { // the broker has no place for one
-		*s = fetchsessionSession{disabledUntil: now.Add(retryAfterRefusal)}
+		*s = Session{disabledUntil: now.Add(retryAfterRefusal)}
 		return
 	}
 	s.id, s.sent = resp.SessionID, s.pending
@@ -120,7 +122,7 @@ func (s *fetchsessionSession) HandleResponse(resp *kmsg.FetchResponse, now time.
 // Reset begins anew after a request whose fate is not known, or that was
 // refused. It reports whether that is worth another request at once: the broker
 // has only lost the session, for the first time in a row.
-func (s *fetchsessionSession) Reset(err error) (retryNow bool) {
+func (s *Session) Reset(err error) (retryNow bool) {
 	lost := errors.Is(err, kerr.FetchSessionIDNotFound) || errors.Is(err, kerr.InvalidFetchSessionEpoch) || errors.Is(err, kerr.FetchSessionTopicIDError)
 	if errors.Is(err, kerr.FetchSessionIDNotFound) {
 		s.id = 0
@@ -134,7 +136,7 @@ func (s *fetchsessionSession) Reset(err error) (retryNow bool) {
 }
 
 // Discard restarts the session after a response that was not processed.
-func (s *fetchsessionSession) Discard(resp *kmsg.FetchResponse) {
+func (s *Session) Discard(resp *kmsg.FetchResponse) {
 	s.id = cmp.Or(resp.SessionID, s.id)
 	s.Reset(nil)
 }

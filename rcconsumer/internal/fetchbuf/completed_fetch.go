@@ -1,4 +1,4 @@
-package rcconsumer
+package fetchbuf
 
 import (
 	"encoding/binary"
@@ -10,9 +10,9 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
-// fetchbufCompletedFetch is what one Fetch answer brought for a partition, on its way to a poll:
+// CompletedFetch is what one Fetch answer brought for a partition, on its way to a poll:
 // kept batches, then perhaps an error, then the end of what was scanned.
-type fetchbufCompletedFetch struct {
+type CompletedFetch struct {
 	Batches []pass.Kept
 	End     int64 // one past the last scanned offset
 	// EndEpoch is the leader epoch of the last scanned batch, -1 if none.
@@ -27,15 +27,15 @@ type fetchbufCompletedFetch struct {
 	Broker                                          int32 // that sent it
 	HighWatermark, LastStableOffset, LogStartOffset int64 // as the answer had them
 
-	Lease    *fetchbufLease // nil if no bytes are held
-	Bytes    int            // record bytes of this partition in the answer
-	Decoded  fetchbufDecodedBatch
+	Lease    *Lease // nil if no bytes are held
+	Bytes    int    // record bytes of this partition in the answer
+	Decoded  DecodedBatch
 	Extended bool // end and bytes include later responses that had nothing to return
 	Resumed  bool // some records of kept[0] were returned before it was decoded again
 }
 
-// fetchbufDecodedBatch is the batch at the front of a piece while its records are handed out.
-type fetchbufDecodedBatch struct {
+// DecodedBatch is the batch at the front of a piece while its records are handed out.
+type DecodedBatch struct {
 	Records []*kgo.Record
 	Source  pass.Kept
 	Unread  bool  // nothing of it has been handed out
@@ -43,17 +43,17 @@ type fetchbufDecodedBatch struct {
 }
 
 // HasRecords reports whether a batch is decoded and not handed out in full.
-func (d *fetchbufDecodedBatch) HasRecords() bool { return len(d.Records) > 0 }
+func (d *DecodedBatch) HasRecords() bool { return len(d.Records) > 0 }
 
-// fetchbufRecordOverhead is the memory of a record besides its bytes on the wire:
+// RecordOverhead is the memory of a record besides its bytes on the wire:
 // sizeof(kgo.Record) and the pointer to it.
-const fetchbufRecordOverhead = 168
+const RecordOverhead = 168
 
-// fetchbufRecordsSize is the memory that decoded records hold, in bytes.
-func fetchbufRecordsSize(records []*kgo.Record) int64 {
+// RecordsSize is the memory that decoded records hold, in bytes.
+func RecordsSize(records []*kgo.Record) int64 {
 	var n int64
 	for _, r := range records {
-		n += fetchbufRecordOverhead + int64(len(r.Key)+len(r.Value))
+		n += RecordOverhead + int64(len(r.Key)+len(r.Value))
 		for _, h := range r.Headers {
 			n += int64(len(h.Key)+len(h.Value)) + 40
 		}
@@ -69,17 +69,17 @@ const (
 	batchPrefixSize     = 12 // base offset and length
 )
 
-// fetchbufRetainedSize returns the memory that a response occupies while it is buffered:
+// RetainedSize returns the memory that a response occupies while it is buffered:
 // its bytes on the wire and our index of its batches. A response without records
 // is not buffered.
-func fetchbufRetainedSize(resp *kmsg.FetchResponse) int64 {
+func RetainedSize(resp *kmsg.FetchResponse) int64 {
 	framing, data := 0, 0
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
 			rp := &t.Partitions[i]
 			framing += partitionHeaderSize + abortedEntrySize*len(rp.AbortedTransactions)
 			if len(rp.RecordBatches) > 0 {
-				data += len(rp.RecordBatches) + int(unsafe.Sizeof(fetchbufCompletedFetch{})) + countBatches(rp.RecordBatches)*int(unsafe.Sizeof(pass.Kept{}))
+				data += len(rp.RecordBatches) + int(unsafe.Sizeof(CompletedFetch{})) + countBatches(rp.RecordBatches)*int(unsafe.Sizeof(pass.Kept{}))
 			}
 		}
 	}
@@ -102,30 +102,30 @@ func countBatches(b []byte) (n int) {
 }
 
 // HasRecords reports whether the piece has records to hand out.
-func (cf *fetchbufCompletedFetch) HasRecords() bool {
+func (cf *CompletedFetch) HasRecords() bool {
 	return len(cf.Batches) > 0 || cf.Decoded.HasRecords()
 }
 
 // Empty reports whether nothing of the piece is left to hand out.
-func (cf *fetchbufCompletedFetch) Empty() bool { return !cf.HasRecords() && cf.Err == nil }
+func (cf *CompletedFetch) Empty() bool { return !cf.HasRecords() && cf.Err == nil }
 
 // OnlyError reports whether the piece is nothing but an error.
-func (cf *fetchbufCompletedFetch) OnlyError() bool {
+func (cf *CompletedFetch) OnlyError() bool {
 	return cf.Err != nil && !cf.Reset && !cf.HasRecords()
 }
 
 // Discard gives back everything the piece holds, and the records that hooks
 // were told of.
-func (cf *fetchbufCompletedFetch) Discard(b *fetchbufBudget) (unbuffered []*kgo.Record) {
+func (cf *CompletedFetch) Discard(b *Budget) (unbuffered []*kgo.Record) {
 	unbuffered = cf.Decoded.Records
 	b.AddDecoded(-cf.Decoded.Bytes)
-	cf.Decoded = fetchbufDecodedBatch{}
+	cf.Decoded = DecodedBatch{}
 	cf.ReleaseResponse()
 	return unbuffered
 }
 
 // ReleaseResponse ends the piece's claim on the answer's bytes.
-func (cf *fetchbufCompletedFetch) ReleaseResponse() {
+func (cf *CompletedFetch) ReleaseResponse() {
 	cf.Batches = nil // even an empty slice would keep the response reachable
 	if cf.Lease != nil {
 		cf.Lease.Release()

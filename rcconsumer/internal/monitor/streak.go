@@ -1,87 +1,87 @@
-package rcconsumer
+package monitor
 
 import (
 	"sync"
 	"time"
 )
 
-// monitorStreak is a thing that fails again and again, from its first failure to its
+// Streak is a thing that fails again and again, from its first failure to its
 // first success. The zero value has not failed.
-type monitorStreak struct {
+type Streak struct {
 	Since, Last time.Time // of the first and of the latest failure
 	Err         error     // of the latest one
 }
 
-func (s *monitorStreak) Fail(err error, now time.Time) {
+func (s *Streak) Fail(err error, now time.Time) {
 	if !s.Active() {
 		s.Since = now
 	}
 	s.Last, s.Err = now, err
 }
 
-func (s *monitorStreak) Reset() {
+func (s *Streak) Reset() {
 	if s.Active() {
-		*s = monitorStreak{}
+		*s = Streak{}
 	}
 }
 
 // Active reports whether the streak goes on.
-func (s monitorStreak) Active() bool { return s.Err != nil }
+func (s Streak) Active() bool { return s.Err != nil }
 
-// monitorSharedStreak is a streak that several goroutines look at. Its lock is the last
+// SharedStreak is a streak that several goroutines look at. Its lock is the last
 // one to be taken, and nothing is done under it.
-type monitorSharedStreak struct {
+type SharedStreak struct {
 	mu sync.Mutex
-	s  monitorStreak
+	s  Streak
 }
 
-func (s *monitorSharedStreak) Fail(err error, now time.Time) {
+func (s *SharedStreak) Fail(err error, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.s.Fail(err, now)
 }
 
-func (s *monitorSharedStreak) Reset() {
+func (s *SharedStreak) Reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.s.Reset()
 }
 
-func (s *monitorSharedStreak) Load() monitorStreak {
+func (s *SharedStreak) Load() Streak {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.s
 }
 
-// monitorRounds are streaks of things that are looked at together, again and again:
+// Rounds are streaks of things that are looked at together, again and again:
 // what a round does not name has not failed in it. Between the rounds it tells
 // of the last one.
-type monitorRounds[K comparable] struct {
+type Rounds[K comparable] struct {
 	mu         sync.Mutex
-	last, next map[K]monitorStreak
+	last, next map[K]Streak
 }
 
 // Fail notes a failure in the round that goes on.
-func (r *monitorRounds[K]) Fail(k K, err error, now time.Time) {
+func (r *Rounds[K]) Fail(k K, err error, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.last[k]
 	s.Fail(err, now)
 	if r.next == nil {
-		r.next = make(map[K]monitorStreak)
+		r.next = make(map[K]Streak)
 	}
 	r.next[k] = s
 }
 
 // EndRound ends a round.
-func (r *monitorRounds[K]) EndRound() {
+func (r *Rounds[K]) EndRound() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.last, r.next = r.next, nil
 }
 
 // Failing reports whether something failed in the last round.
-func (r *monitorRounds[K]) Failing(k K) bool {
+func (r *Rounds[K]) Failing(k K) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	_, failed := r.last[k]
@@ -89,7 +89,7 @@ func (r *monitorRounds[K]) Failing(k K) bool {
 }
 
 // Each calls fn for what failed in the last round.
-func (r *monitorRounds[K]) Each(fn func(K, monitorStreak)) {
+func (r *Rounds[K]) Each(fn func(K, Streak)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for k, s := range r.last {

@@ -1,4 +1,4 @@
-package rcconsumer
+package monitor
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// monitorIsTransport reports whether a request got no answer at all.
-func monitorIsTransport(err error) bool {
+// IsTransport reports whether a request got no answer at all.
+func IsTransport(err error) bool {
 	var (
 		netErr    net.Error
 		kafka     *kerr.Error
@@ -23,15 +23,15 @@ func monitorIsTransport(err error) bool {
 		return false
 	}
 	return errors.As(err, &netErr) || errors.As(err, &errno) || errors.As(err, &firstRead) || kgo.IsRetryableBrokerErr(err) || errors.Is(err, context.DeadlineExceeded) ||
-		monitorIsUnknownBroker(err)
+		IsUnknownBroker(err)
 }
 
-// monitorIsCancelled reports whether a request ended because its sender had no more use
+// IsCancelled reports whether a request ended because its sender had no more use
 // for the answer, which says nothing of a broker.
-func monitorIsCancelled(err error) bool {
+func IsCancelled(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || strings.Contains(err.Error(), "operation was canceled")
 }
 
-// monitorIsUnknownBroker reports whether a request was for a broker that metadata does
+// IsUnknownBroker reports whether a request was for a broker that metadata does
 // not name just then, for which kgo exports no error.
-func monitorIsUnknownBroker(err error) bool { return strings.Contains(err.Error(), "unknown broker") }
+func IsUnknownBroker(err error) bool { return strings.Contains(err.Error(), "unknown broker") }

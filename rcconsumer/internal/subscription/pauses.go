@@ -1,4 +1,4 @@
-package rcconsumer
+package subscription
 
 import (
 	"maps"
@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// subscriptionPauses remembers what is paused, also of topics that are not read yet. As in
+// Pauses remembers what is paused, also of topics that are not read yet. As in
 // kgo a topic and its partitions are paused independently.
-type subscriptionPauses struct {
+type Pauses struct {
 	mu         sync.Mutex
 	topics     map[string]bool
 	partitions map[string]map[int32]bool
@@ -17,9 +17,9 @@ type subscriptionPauses struct {
 }
 
 // Empty reports whether nothing is paused.
-func (s *subscriptionPauses) Empty() bool { return !s.nonEmpty.Load() }
+func (s *Pauses) Empty() bool { return !s.nonEmpty.Load() }
 
-func (s *subscriptionPauses) IsPaused(topic string, id int32) bool {
+func (s *Pauses) IsPaused(topic string, id int32) bool {
 	if s.Empty() {
 		return false
 	}
@@ -28,14 +28,14 @@ func (s *subscriptionPauses) IsPaused(topic string, id int32) bool {
 	return s.topics[topic] || s.partitions[topic][id]
 }
 
-func (s *subscriptionPauses) Topics() []string {
+func (s *Pauses) Topics() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Sorted(maps.Keys(s.topics))
 }
 
 // Partitions has a topic that is paused as a whole too, as kgo's list has.
-func (s *subscriptionPauses) Partitions() map[string][]int32 {
+func (s *Pauses) Partitions() map[string][]int32 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lists := make(map[string][]int32, len(s.partitions))
@@ -48,7 +48,7 @@ func (s *subscriptionPauses) Partitions() map[string][]int32 {
 	return lists
 }
 
-func (s *subscriptionPauses) SetTopics(topics []string, paused bool) {
+func (s *Pauses) SetTopics(topics []string, paused bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.topics == nil {
@@ -64,7 +64,7 @@ func (s *subscriptionPauses) SetTopics(topics []string, paused bool) {
 	s.nonEmpty.Store(len(s.topics)+len(s.partitions) > 0)
 }
 
-func (s *subscriptionPauses) SetPartitions(lists map[string][]int32, paused bool) {
+func (s *Pauses) SetPartitions(lists map[string][]int32, paused bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.partitions == nil {

@@ -1,4 +1,4 @@
-package rcconsumer
+package committrack
 
 import (
 	"math/rand/v2"
@@ -12,8 +12,8 @@ import (
 func offset(o int64) kgo.EpochOffset { return kgo.EpochOffset{Epoch: -1, Offset: o} }
 
 // trackerAt is the progress of a partition that is read from an offset.
-func trackerAt(at int64) *committrackTracker {
-	tr := committrackNew(committrackNoOffset)
+func trackerAt(at int64) *Tracker {
+	tr := New(NoOffset)
 	tr.Start(offset(at))
 	return &tr
 }

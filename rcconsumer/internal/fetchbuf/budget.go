@@ -1,4 +1,6 @@
-package rcconsumer
+// Package fetchbuf holds fetched data until a poll returns it, and keeps that data
+// within the consumer's memory limit.
+package fetchbuf
 
 import (
 	"math"
@@ -6,15 +8,17 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// fetchbufBudget admits Fetch requests within BufferBytes and kgo.MaxConcurrentFetches.
+// Budget admits Fetch requests within BufferBytes and kgo.MaxConcurrentFetches.
 // A request reserves bytes and a slot before it is sent, and its response keeps
 // both until the last record of it is returned or dropped. Fetchers are admitted
 // in FIFO order, so a broker with large responses cannot starve.
 //
 // No other lock is taken under mu.
-type fetchbufBudget struct {
+type Budget struct {
 	limit    int64 // bytes
 	slots    int   // requests in flight plus buffered responses
 	onDemand bool  // MaxConcurrentFetches(0): fetch only for a poll that found nothing
@@ -33,9 +37,13 @@ type fetchbufBudget struct {
 	emptyPoll    bool // a poll that does not wait has found nothing since the last response
 }
 
-// fetchbufNewBudget returns a budget. maxConcurrent is the value of kgo.MaxConcurrentFetches.
-func fetchbufNewBudget(limit int64, maxConcurrent int) *fetchbufBudget {
-	b := &fetchbufBudget{limit: limit, slots: max(1, maxConcurrent), onDemand: maxConcurrent == 0}
+// largeRequestTimeout bounds how long a request that exceeds the free bytes keeps
+// other such requests waiting.
+const largeRequestTimeout = 500 * time.Millisecond
+
+// NewBudget returns a budget. maxConcurrent is the value of kgo.MaxConcurrentFetches.
+func NewBudget(limit int64, maxConcurrent int) *Budget {
+	b := &Budget{limit: limit, slots: max(1, maxConcurrent), onDemand: maxConcurrent == 0}
 	if maxConcurrent < 0 {
 		b.slots = math.MaxInt
 	}
@@ -46,7 +54,7 @@ func fetchbufNewBudget(limit int64, maxConcurrent int) *fetchbufBudget {
 // nil. expected is the size of the response if it is likely to exceed the request,
 // otherwise 0. needsRoom reports that a poll has found nothing and that only
 // buffered data is in the way.
-func (b *fetchbufBudget) Reserve(wake chan<- struct{}, want, expected int64) (l *fetchbufLease, needsRoom bool) {
+func (b *Budget) Reserve(wake chan<- struct{}, want, expected int64) (l *Lease, needsRoom bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !slices.Contains(b.waiters, wake) {
@@ -63,13 +71,13 @@ func (b *fetchbufBudget) Reserve(wake chan<- struct{}, want, expected int64) (l 
 	case b.held > 0 && free < max(expected, min(want, b.minReservation())):
 		// Reservations alone block nobody: an idle fetcher always has one.
 		return nil, demand
-	case large && time.Since(b.largeSent) < maxStall:
+	case large && time.Since(b.largeSent) < largeRequestTimeout:
 		return nil, false // one at a time, unless that broker is slow
 	}
 	if large {
 		b.largeSent = time.Now()
 	}
-	l = &fetchbufLease{budget: b, large: large, bytes: max(1, min(want, free), expected)}
+	l = &Lease{budget: b, large: large, bytes: max(1, min(want, free), expected)}
 	b.reserved += l.bytes
 	b.inFlight++
 	b.withdrawLocked(wake)
@@ -78,30 +86,30 @@ func (b *fetchbufBudget) Reserve(wake chan<- struct{}, want, expected int64) (l 
 
 // minReservation is the smallest reservation, unless less is wanted. It keeps a full
 // buffer from degrading into fetches of single batches.
-func (b *fetchbufBudget) minReservation() int64 { return max(1, b.limit/8) }
+func (b *Budget) minReservation() int64 { return max(1, b.limit/8) }
 
 // Withdraw takes a fetcher out of the queue.
-func (b *fetchbufBudget) Withdraw(wake chan<- struct{}) {
+func (b *Budget) Withdraw(wake chan<- struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.withdrawLocked(wake)
 }
 
-func (b *fetchbufBudget) withdrawLocked(wake chan<- struct{}) {
+func (b *Budget) withdrawLocked(wake chan<- struct{}) {
 	if i := slices.Index(b.waiters, wake); i >= 0 {
 		b.waiters = slices.Delete(b.waiters, i, i+1)
 		b.wakeLocked()
 	}
 }
 
-func (b *fetchbufBudget) wakeLocked() {
+func (b *Budget) wakeLocked() {
 	if len(b.waiters) > 0 {
-		notifySignal(b.waiters[0])
+		notify.Signal(b.waiters[0])
 	}
 }
 
 // AddWaitingPolls counts polls that start (1) or stop (-1) waiting for records.
-func (b *fetchbufBudget) AddWaitingPolls(n int) {
+func (b *Budget) AddWaitingPolls(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.waitingPolls += n
@@ -109,7 +117,7 @@ func (b *fetchbufBudget) AddWaitingPolls(n int) {
 }
 
 // RecordEmptyPoll allows one request for a poll that found nothing and does not wait.
-func (b *fetchbufBudget) RecordEmptyPoll() {
+func (b *Budget) RecordEmptyPoll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.emptyPoll = true
@@ -117,7 +125,7 @@ func (b *fetchbufBudget) RecordEmptyPoll() {
 }
 
 // AddDecoded counts the bytes of a decoded batch, or frees them if n is negative.
-func (b *fetchbufBudget) AddDecoded(n int64) {
+func (b *Budget) AddDecoded(n int64) {
 	if n == 0 {
 		return
 	}
@@ -131,37 +139,37 @@ func (b *fetchbufBudget) AddDecoded(n int64) {
 }
 
 // exceedsLocked reports whether n more bytes would exceed the limit by over 10 %.
-func (b *fetchbufBudget) exceedsLocked(n int64) bool { return b.held+n-b.limit > b.limit/10 }
+func (b *Budget) exceedsLocked(n int64) bool { return b.held+n-b.limit > b.limit/10 }
 
 // TooMuchDecoded reports whether decoded batches must go before another is decoded.
-func (b *fetchbufBudget) TooMuchDecoded() bool {
+func (b *Budget) TooMuchDecoded() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.decoded > 0 && b.exceedsLocked(0)
 }
 
 // Full reports whether there is no room to fetch more.
-func (b *fetchbufBudget) Full() bool {
+func (b *Budget) Full() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.responses >= b.slots || b.held > 0 && b.limit-b.held < b.minReservation()
 }
 
 // Slots returns the limit on requests in flight plus buffered responses.
-func (b *fetchbufBudget) Slots() int { return b.slots }
+func (b *Budget) Slots() int { return b.slots }
 
 // Buffered returns the buffered bytes.
-func (b *fetchbufBudget) Buffered() int64 {
+func (b *Budget) Buffered() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.held
 }
 
-// fetchbufLease is one Fetch's share of the budget. It starts as a reservation, which
+// Lease is one Fetch's share of the budget. It starts as a reservation, which
 // ends with cancel or fill. A response is a single allocation, so all of it
 // stays counted until its last reference is dropped.
-type fetchbufLease struct {
-	budget    *fetchbufBudget
+type Lease struct {
+	budget    *Budget
 	bytes     int64
 	large     bool
 	OnRelease func() // called when the last reference is dropped; may be nil
@@ -169,16 +177,16 @@ type fetchbufLease struct {
 }
 
 // Bytes returns the size of the reservation, or of the response after Fill.
-func (l *fetchbufLease) Bytes() int64 { return l.bytes }
+func (l *Lease) Bytes() int64 { return l.bytes }
 
 // Cancel returns an unused reservation.
-func (l *fetchbufLease) Cancel() {
+func (l *Lease) Cancel() {
 	l.budget.mu.Lock()
 	defer l.budget.mu.Unlock()
 	l.unreserveLocked()
 }
 
-func (l *fetchbufLease) unreserveLocked() {
+func (l *Lease) unreserveLocked() {
 	b := l.budget
 	b.reserved -= l.bytes
 	b.inFlight--
@@ -191,12 +199,12 @@ func (l *fetchbufLease) unreserveLocked() {
 // Fill turns the reservation into a response of size bytes, with one reference
 // for the caller. A broker returns a whole batch however little was requested;
 // unless force is set, fill refuses such a response if it does not fit.
-func (l *fetchbufLease) Fill(size int64, force bool) bool {
+func (l *Lease) Fill(size int64, force bool) bool {
 	b := l.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	l.unreserveLocked()
-	if !force && fetchbufOversized(size, l.bytes) && b.held > 0 && b.exceedsLocked(size) {
+	if !force && Oversized(size, l.bytes) && b.held > 0 && b.exceedsLocked(size) {
 		return false
 	}
 	l.bytes = size
@@ -207,12 +215,12 @@ func (l *fetchbufLease) Fill(size int64, force bool) bool {
 	return true
 }
 
-// fetchbufOversized reports whether a response exceeds its request by more than framing.
-func fetchbufOversized(size, requested int64) bool { return size-requested > requested/10 }
+// Oversized reports whether a response exceeds its request by more than framing.
+func Oversized(size, requested int64) bool { return size-requested > requested/10 }
 
-func (l *fetchbufLease) Retain() { l.refs.Add(1) }
+func (l *Lease) Retain() { l.refs.Add(1) }
 
-func (l *fetchbufLease) Release() {
+func (l *Lease) Release() {
 	if l.refs.Add(-1) > 0 {
 		return
 	}

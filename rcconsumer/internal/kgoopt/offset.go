@@ -1,4 +1,4 @@
-package rcconsumer
+package kgoopt
 
 import (
 	"encoding/json"
@@ -10,20 +10,20 @@ import (
 
 // What kgo.Offset shows of its kinds through EpochOffset.
 const (
-	kgooptAtEnd       = -1
-	kgooptAtStart     = -2
-	kgooptAtLookback  = -997
-	kgooptAtRewind    = -998
-	kgooptAtCommitted = -999
+	AtEnd       = -1
+	AtStart     = -2
+	AtLookback  = -997
+	AtRewind    = -998
+	AtCommitted = -999
 
 	// Not kgo's:
-	kgooptAwaitGroup = -1000 // where the group will say
-	kgooptAwaitSeek  = -1001 // where a seek will say
+	AwaitGroup = -1000 // where the group will say
+	AwaitSeek  = -1001 // where a seek will say
 )
 
-// kgooptOffset is a kgo.Offset taken apart: where to start, or where to go after
+// Offset is a kgo.Offset taken apart: where to start, or where to go after
 // a loss.
-type kgooptOffset struct {
+type Offset struct {
 	At       int64 // an offset, a millisecond timestamp if byTime, or one of the constants above
 	Relative int64 // added to at, in offsets
 	Epoch    int32 // leader epoch of the record before at; -1 unknown
@@ -34,33 +34,33 @@ type kgooptOffset struct {
 }
 
 // Exact reports whether the spec names one offset, and which.
-func (s kgooptOffset) Exact() (int64, bool) {
+func (s Offset) Exact() (int64, bool) {
 	if s.ByTime || s.At < 0 {
 		return 0, false
 	}
-	return max(0, kgooptSaturatingAdd(s.At, s.Relative)), true
+	return max(0, SaturatingAdd(s.At, s.Relative)), true
 }
 
-// kgooptSaturatingAdd is the sum of an offset and a distance, or the last offset there is.
-func kgooptSaturatingAdd(offset, distance int64) int64 {
+// SaturatingAdd is the sum of an offset and a distance, or the last offset there is.
+func SaturatingAdd(offset, distance int64) int64 {
 	if distance > 0 && offset > math.MaxInt64-distance {
 		return math.MaxInt64
 	}
 	return offset + distance
 }
 
-// kgooptParseOffset takes o apart. kgo.Offset is opaque but comparable, so a property is
+// ParseOffset takes o apart. kgo.Offset is opaque but comparable, so a property is
 // read by deriving from o the value that has it and comparing: two values that
 // agree in all else are equal only if o had the property already.
-func kgooptParseOffset(o kgo.Offset) kgooptOffset {
+func ParseOffset(o kgo.Offset) Offset {
 	eo := o.EpochOffset()
-	s := kgooptOffset{At: eo.Offset, Epoch: eo.Epoch}
+	s := Offset{At: eo.Offset, Epoch: eo.Epoch}
 	s.Relative, s.Lookback = hiddenFields(o)
 	switch {
-	case s.At == kgooptAtCommitted && o == o.AtCommitted():
+	case s.At == AtCommitted && o == o.AtCommitted():
 		s.NoReset = true
-	case s.At == kgooptAtRewind && o == kgo.RewindOffset(s.Lookback):
-	case s.At == kgooptAtLookback && o == kgo.LookbackOffset(s.Lookback):
+	case s.At == AtRewind && o == kgo.RewindOffset(s.Lookback):
+	case s.At == AtLookback && o == kgo.LookbackOffset(s.Lookback):
 	default:
 		s.ByTime = o == o.AfterMilli(s.At)
 		if s.ByTime {

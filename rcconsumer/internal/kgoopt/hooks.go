@@ -1,4 +1,4 @@
-package rcconsumer
+package kgoopt
 
 import (
 	"net"
@@ -7,18 +7,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// kgooptSetsHooks reports whether an option of kgo's is WithHooks with hooks in it.
-func kgooptSetsHooks(opt kgo.Opt) bool {
+// SetsHooks reports whether an option of kgo's is WithHooks with hooks in it.
+func SetsHooks(opt kgo.Opt) bool {
 	hooks := 0
-	read := func(cl *kgo.Client) { hooks = len(kgooptValue[[]kgo.Hook](cl, kgo.WithHooks)) }
+	read := func(cl *kgo.Client) { hooks = len(Value[[]kgo.Hook](cl, kgo.WithHooks)) }
 	// An option that is not valid alone leads to an error before the probe
 	// is asked. WithHooks is valid alone.
-	_ = kgooptInspect(read, opt)
+	_ = Inspect(read, opt)
 	return hooks > 1
 }
 
-// kgooptWithoutPollStart wraps the hooks that would hear of polls.
-func kgooptWithoutPollStart(hooks []kgo.Hook) []kgo.Hook {
+// WithoutPollStart wraps the hooks that would hear of polls.
+func WithoutPollStart(hooks []kgo.Hook) []kgo.Hook {
 	filtered := make([]kgo.Hook, len(hooks))
 	for i, h := range hooks {
 		filtered[i] = h

@@ -1,4 +1,4 @@
-package rcconsumer
+package monitor
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 
 // What the client itself has no more use for says nothing of a broker.
 func TestCancelledDialIsNoFailure(t *testing.T) {
-	m := monitorNew(func() {})
+	m := New(func() {})
 	m.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, fmt.Errorf("unable to dial: %w", context.Canceled))
 	m.OnGroupManageError(context.Canceled)
 	require.False(t, m.outage.Active() || m.groupFailures.Load().Active())
@@ -29,7 +29,7 @@ func TestCancelledDialIsNoFailure(t *testing.T) {
 }
 
 func TestRequestHooksDoNotLock(t *testing.T) {
-	m := monitorNew(func() {})
+	m := New(func() {})
 	m.mu.Lock() // a hook that takes the lock deadlocks the test
 	defer m.mu.Unlock()
 	m.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
@@ -38,7 +38,7 @@ func TestRequestHooksDoNotLock(t *testing.T) {
 }
 
 func TestOutageIsOfAllBrokersThatAreKnown(t *testing.T) {
-	m, now := monitorNew(func() {}), time.Now()
+	m, now := New(func() {}), time.Now()
 	known := map[int32]bool{1: true, 2: true}
 	require.True(t, m.AllFailing(nil, nil), "no broker is known")
 	require.False(t, m.AllFailing(known, nil))
@@ -52,7 +52,7 @@ func TestOutageIsOfAllBrokersThatAreKnown(t *testing.T) {
 // A session that begins well and fails at its first step is no recovery.
 func TestSessionThatFailsAtOnceDoesNotEndAStreak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := monitorNew(func() {})
+		m := New(func() {})
 		failure, began := errors.New("failure"), time.Now()
 		m.OnGroupManageError(failure)
 		for range 5 {
@@ -73,14 +73,14 @@ func TestSessionThatFailsAtOnceDoesNotEndAStreak(t *testing.T) {
 func TestStreakLastsFromTheFirstFailureToTheFirstSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := errors.New("first"), errors.New("second")
-		var s monitorSharedStreak
+		var s SharedStreak
 		s.Reset()
 		require.False(t, s.Load().Active())
 		began := time.Now()
 		s.Fail(first, time.Now())
 		time.Sleep(time.Minute)
 		s.Fail(second, time.Now())
-		require.Equal(t, monitorStreak{Since: began, Last: began.Add(time.Minute), Err: second}, s.Load())
+		require.Equal(t, Streak{Since: began, Last: began.Add(time.Minute), Err: second}, s.Load())
 		s.Reset()
 		require.False(t, s.Load().Active())
 		s.Fail(first, time.Now())
@@ -90,11 +90,11 @@ func TestStreakLastsFromTheFirstFailureToTheFirstSuccess(t *testing.T) {
 
 func TestRoundTellsWhatFailedInIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r monitorRounds[string]
+		var r Rounds[string]
 		a, b, failure := "a", "b", errors.New("failure")
 		snapshot := func() map[string]time.Time {
 			seen := make(map[string]time.Time)
-			r.Each(func(k string, s monitorStreak) { seen[k] = s.Since })
+			r.Each(func(k string, s Streak) { seen[k] = s.Since })
 			return seen
 		}
 		began := time.Now()
