@@ -1,0 +1,55 @@
+package fetchsession
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// prepare returns the session's request for partitions 0, 1, ... at the offsets.
+func prepare(s *Session, offsets ...int64) *kmsg.FetchRequest {
+	topic := kmsg.FetchRequestTopic{Topic: "t", TopicID: [16]byte{1}}
+	for id, offset := range offsets {
+		topic.Partitions = append(topic.Partitions, kmsg.FetchRequestTopicPartition{Partition: int32(id), FetchOffset: offset})
+	}
+	req := &kmsg.FetchRequest{Topics: []kmsg.FetchRequestTopic{topic}}
+	s.Prepare(req)
+	return req
+}
+
+func TestIncrementalRequestHasOnlyChanges(t *testing.T) {
+	var s Session
+	require.Len(t, prepare(&s, 0, 0, 0).Topics[0].Partitions, 3)
+	s.HandleResponse(&kmsg.FetchResponse{SessionID: 7}, time.Now())
+
+	req := prepare(&s, 0, 5)
+	require.False(t, s.IsFull())
+	require.Equal(t, []int32{7, 1}, []int32{req.SessionID, req.SessionEpoch})
+	require.Equal(t, []kmsg.FetchRequestTopicPartition{{Partition: 1, FetchOffset: 5}}, req.Topics[0].Partitions)
+	require.Equal(t, []int32{2}, req.ForgottenTopics[0].Partitions)
+}
+
+func TestLostSessionRestartsWithFullRequest(t *testing.T) {
+	var s Session
+	prepare(&s, 0)
+	s.HandleResponse(&kmsg.FetchResponse{SessionID: 7}, time.Now())
+
+	require.True(t, s.Reset(kerr.FetchSessionIDNotFound))
+	require.Zero(t, s.ID())
+	require.Len(t, prepare(&s, 0).Topics, 1)
+	require.True(t, s.IsFull())
+	require.False(t, s.Reset(kerr.FetchSessionIDNotFound), "a second loss backs off")
+}
+
+func TestRefusedSessionIsRetriedLater(t *testing.T) {
+	var s Session
+	now := time.Now()
+	require.False(t, s.ShouldUse(minPartitions-1, now))
+	require.True(t, s.ShouldUse(minPartitions, now))
+	s.HandleResponse(&kmsg.FetchResponse{}, now)
+	require.False(t, s.ShouldUse(minPartitions, now))
+	require.True(t, s.ShouldUse(minPartitions, now.Add(retryAfterRefusal)))
+}

@@ -1,0 +1,43 @@
+package notify
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestSleepEndsOnSignalTimeoutOrCancel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wake, start := make(chan struct{}, 1), time.Now()
+		Signal(wake)
+		Signal(wake)
+		Sleep(t.Context(), time.Hour, wake)
+		require.Zero(t, time.Since(start))
+
+		Sleep(t.Context(), time.Second, wake)
+		require.Equal(t, time.Second, time.Since(start), "two signals cause one wakeup")
+
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		Sleep(ctx, time.Hour, nil)
+		require.Equal(t, time.Second, time.Since(start))
+	})
+}
+
+func TestBroadcastWakesOnlyCurrentWaiters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b Broadcaster
+		first, second := b.Wait(), b.Wait()
+		b.Broadcast()
+		<-first
+		<-second
+		select {
+		case <-b.Wait():
+			t.Fatal("an earlier broadcast woke a new waiter")
+		default:
+		}
+	})
+}
