@@ -11,12 +11,14 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/subscription"
 )
 
-// AddConsumeTopics reads topics whole, from kgo.ConsumeStartOffset on, and the
-// partitions they get later. A topic that does not exist yet is waited for. A
-// topic that is read already goes on as it is; if partitions of it were named
-// (kgo.ConsumePartitions, [Consumer.AddConsumePartitions]) that means without
-// the others, until it is purged. Without arguments, after Close, and on a
-// consumer of patterns (kgo.ConsumeRegex) it does nothing. All as in kgo.
+// AddConsumeTopics subscribes to all current and future partitions of the
+// topics, starting at kgo.ConsumeStartOffset. A topic that does not exist is
+// consumed once it is created.
+//
+// Topics that are already consumed are unaffected. In particular, a topic with
+// explicit partitions (kgo.ConsumePartitions, [Consumer.AddConsumePartitions])
+// stays limited to them until it is purged. As in kgo, the call does nothing
+// with kgo.ConsumeRegex or after Close.
 func (c *Consumer) AddConsumeTopics(topics ...string) {
 	if c.group != nil {
 		c.group.add(topics)
@@ -34,12 +36,14 @@ func (c *Consumer) AddConsumeTopics(topics ...string) {
 	c.meta.refreshNow()
 }
 
-// AddConsumePartitions reads partitions, each from the offset given. One that
-// does not exist yet is waited for. One that is read already goes on where it
-// is; to start it anew remove it first, or call SetOffsets. If its topic is
-// read whole, no partitions of it are taken up any more besides those already
-// read. On a consumer of patterns, in a group and after Close it does nothing.
-// All as in kgo.
+// AddConsumePartitions starts consuming partitions at the given offsets. A
+// partition that does not exist is consumed once it is created. A partition that
+// is already consumed keeps its position; to move it, call SetOffsets or remove
+// it first.
+//
+// If the whole topic was subscribed, the consumer stops discovering its new
+// partitions. As in kgo, the call does nothing with kgo.ConsumeRegex, in a
+// group, or after Close.
 func (c *Consumer) AddConsumePartitions(partitions map[string]map[int32]kgo.Offset) {
 	if c.cfg.regex || c.group != nil {
 		return
@@ -55,13 +59,14 @@ func (c *Consumer) AddConsumePartitions(partitions map[string]map[int32]kgo.Offs
 	c.meta.refreshNow()
 }
 
-// RemoveConsumePartitions ends the reading of partitions: polls that begin
-// after it returned return neither records nor errors of them, and what was
-// buffered is dropped. A pause of them stays. Of a topic read whole no more
-// partitions are taken up after that, whatever partition was removed; the
-// others are read on. The topic itself stays known ([Consumer.GetConsumeTopics])
-// until it is purged. On a consumer of patterns and in a group it does nothing.
-// All as in kgo.
+// RemoveConsumePartitions stops consuming partitions and drops their buffered
+// data. Subsequent polls return no records or errors for them. Their pause state
+// is kept.
+//
+// If the whole topic was subscribed, the consumer keeps the other partitions but
+// stops discovering new ones. [Consumer.GetConsumeTopics] lists the topic until
+// it is purged. As in kgo, the call does nothing with kgo.ConsumeRegex or in a
+// group.
 func (c *Consumer) RemoveConsumePartitions(partitions map[string][]int32) {
 	if c.cfg.regex || c.group != nil {
 		return
@@ -80,16 +85,17 @@ func (c *Consumer) RemoveConsumePartitions(partitions map[string][]int32) {
 	c.pollQueue.dropErrors(func(topic string, id int32) bool { return slices.Contains(partitions[topic], id) })
 }
 
-// PurgeTopicsFromConsuming ends the reading of topics and forgets them; for
-// what is buffered see [Consumer.RemoveConsumePartitions]. Added again a topic
-// begins at kgo.ConsumeStartOffset. On a consumer of patterns a topic that
-// still exists and matches is found again with the next metadata, and begins
-// anew. A member of a group gives the topics back to the group; what was handed
-// out can be committed until the rebalance that follows. All as in kgo.
+// PurgeTopicsFromConsuming unsubscribes from topics and drops their positions
+// and buffered data. A topic that is added again starts at
+// kgo.ConsumeStartOffset.
+//
+// As in kgo, a topic that still exists and matches kgo.ConsumeRegex is
+// rediscovered by the next metadata refresh and starts over. In a group, the
+// call triggers a rebalance, and returned records can be committed until then.
 func (c *Consumer) PurgeTopicsFromConsuming(topics ...string) {
 	c.purge(topics)
 	if c.group != nil {
-		c.cl.PurgeTopicsFromConsuming(slices.Clone(topics)...) // kgo sorts what it is given
+		c.cl.PurgeTopicsFromConsuming(slices.Clone(topics)...) // kgo sorts the slice in place
 	}
 }
 
@@ -112,17 +118,15 @@ func (c *Consumer) dropErrorsOf(topics []string) {
 	c.pollQueue.dropErrors(func(topic string, _ int32) bool { return slices.Contains(topics, topic) })
 }
 
-// PurgeTopicsFromClient is [Consumer.PurgeTopicsFromConsuming], and
-// kgo.Client.PurgeTopicsFromClient for what the client underneath knows of the
-// topics: producing to them begins anew.
+// PurgeTopicsFromClient is like [Consumer.PurgeTopicsFromConsuming], but also
+// purges the topics' producer state from the underlying kgo client.
 func (c *Consumer) PurgeTopicsFromClient(topics ...string) {
 	c.purge(topics)
 	c.cl.PurgeTopicsFromClient(slices.Clone(topics)...)
 }
 
-// GetConsumeTopics returns the topics that are subscribed by name, sorted,
-// whether they exist or not. On a consumer of patterns these are the topics
-// being read.
+// GetConsumeTopics returns the sorted names of the subscribed topics, whether or
+// not they exist. With kgo.ConsumeRegex, it returns the topics being consumed.
 func (c *Consumer) GetConsumeTopics() []string {
 	if c.group != nil {
 		topics := c.cl.GetConsumeTopics()
@@ -137,9 +141,8 @@ func (c *Consumer) GetConsumeTopics() []string {
 	return append([]string{}, slices.Sorted(c.sub.Topics())...)
 }
 
-// updateSubscription changes what is subscribed, and ends the reading of the
-// partitions that fn returns. It is the one way from the methods above to the
-// subscription.
+// updateSubscription calls fn with c.mu held and closes the partitions that fn
+// returns. Every subscription change goes through it.
 func (c *Consumer) updateSubscription(fn func(*subscription.State) (removed []*partition)) {
 	c.mu.Lock()
 	if c.closed {
@@ -158,27 +161,29 @@ func (c *Consumer) updateSubscription(fn func(*subscription.State) (removed []*p
 }
 
 // PauseFetchTopics stops fetching topics and returns all paused topics, sorted.
-// Buffered records are kept and returned after ResumeFetchTopics. They are dropped
-// and fetched again only if a poll waits for other partitions that need the room.
 // Without arguments it only returns the list.
+//
+// Buffered records are kept and returned after ResumeFetchTopics. They are
+// evicted, and later fetched again, only if a waiting poll needs the memory for
+// other partitions.
 func (c *Consumer) PauseFetchTopics(topics ...string) []string {
 	c.pauses.SetTopics(topics, true)
-	c.wakeFetchers() // a fetcher that waits for room may now evict
+	c.wakeFetchers() // a blocked fetcher can evict the paused data
 	return c.pauses.Topics()
 }
 
-// PauseFetchPartitions stops fetching partitions and returns all that are paused
-// by themselves. As in kgo a topic that is paused as a whole is in that map too,
-// with no partitions unless some of it are paused by themselves as well. Buffered
-// records are treated as by [Consumer.PauseFetchTopics].
+// PauseFetchPartitions stops fetching partitions and returns all individually
+// paused partitions. As in kgo, the result also has an entry, possibly empty,
+// for each paused topic. Buffered records are handled as in
+// [Consumer.PauseFetchTopics].
 func (c *Consumer) PauseFetchPartitions(partitions map[string][]int32) map[string][]int32 {
 	c.pauses.SetPartitions(partitions, true)
-	c.wakeFetchers() // a fetcher that waits for room may now evict
+	c.wakeFetchers() // a blocked fetcher can evict the paused data
 	return c.pauses.Partitions()
 }
 
-// ResumeFetchTopics ends the pause of topics; partitions paused by themselves
-// stay paused. Fetching goes on at the position, or where SetOffsets put it.
+// ResumeFetchTopics resumes paused topics at their current positions.
+// Individually paused partitions stay paused.
 func (c *Consumer) ResumeFetchTopics(topics ...string) {
 	c.pauses.SetTopics(topics, false)
 	for _, topic := range topics {
@@ -186,8 +191,8 @@ func (c *Consumer) ResumeFetchTopics(topics ...string) {
 	}
 }
 
-// ResumeFetchPartitions ends the pause of partitions; a pause of their topic
-// goes on.
+// ResumeFetchPartitions resumes individually paused partitions. A partition
+// whose topic is paused stays paused.
 func (c *Consumer) ResumeFetchPartitions(partitions map[string][]int32) {
 	c.pauses.SetPartitions(partitions, false)
 	c.resume(c.partitionsByID(partitions))
@@ -201,8 +206,8 @@ func (c *Consumer) resume(partitions []*partition) {
 	}
 }
 
-// subscribed returns the topics to ask metadata for, or that all are wanted.
-// Topics of which a partition is read are among them however it was begun.
+// subscribed returns the subscribed and assigned topics, for a Metadata request.
+// all is true if a regex requires every topic instead.
 func (c *Consumer) subscribed() (named []string, all bool) {
 	if c.cfg.regex && c.cfg.group == "" {
 		return nil, len(c.cfg.include) > 0
@@ -214,8 +219,9 @@ func (c *Consumer) subscribed() (named []string, all bool) {
 	return slices.Compact(named), false
 }
 
-// injectIfSubscribed hands out what a Metadata answer said, unless its topic is not
-// asked for any more.
+// injectIfSubscribed queues a metadata error for polls, unless the topic was
+// unsubscribed meanwhile. In a group, kgo reports the errors of unassigned
+// topics.
 func (c *Consumer) injectIfSubscribed(k partitionKey, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -224,15 +230,14 @@ func (c *Consumer) injectIfSubscribed(k partitionKey, err error) {
 	}
 }
 
-// subscriptionVersion is the number of the change that named the topic last.
 func (c *Consumer) subscriptionVersion(topic string) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.sub.Version(topic)
 }
 
-// startSubscribed begins to read what is subscribed of a topic and exists. It
-// returns what is subscribed, does not exist and never did.
+// startSubscribed starts the subscribed partitions of a topic, and returns those
+// that do not exist yet.
 func (c *Consumer) startSubscribed(topic string, existing map[int32]*kmsg.MetadataResponseTopicPartition) (absent []int32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -254,7 +259,7 @@ func (c *Consumer) subscribedByName(topics []string) bool {
 	return !slices.ContainsFunc(topics, func(topic string) bool { return c.subscriptionVersion(topic) == 0 })
 }
 
-// partition returns the state of a partition, nil if it is not being read.
+// partition returns a consumed partition, or nil.
 func (c *Consumer) partition(topic string, id int32) *partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -273,7 +278,7 @@ func (c *Consumer) allPartitions() []*partition {
 	return all
 }
 
-// ensurePartition returns the state of a partition and makes it first if need be.
+// ensurePartition returns a partition, creating it if necessary.
 func (c *Consumer) ensurePartition(topic string, id int32, start kgoopt.Offset) *partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -293,21 +298,21 @@ func (c *Consumer) ensurePartitionLocked(topic string, id int32, start kgoopt.Of
 	return p
 }
 
-// assignedTopics returns the topics that are being read.
+// assignedTopics returns the topics that have a consumed partition.
 func (c *Consumer) assignedTopics() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Collect(maps.Keys(c.parts))
 }
 
-// partitionsOf returns the partitions of a topic that are being read.
+// partitionsOf returns the consumed partitions of a topic.
 func (c *Consumer) partitionsOf(topic string) []*partition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Collect(maps.Values(c.parts[topic]))
 }
 
-// partitionsByID returns those of the named partitions that are being read.
+// partitionsByID returns the consumed partitions among ids.
 func (c *Consumer) partitionsByID(ids map[string][]int32) (ps []*partition) {
 	for topic, ids := range ids {
 		for _, id := range ids {
@@ -319,8 +324,8 @@ func (c *Consumer) partitionsByID(ids map[string][]int32) (ps []*partition) {
 	return ps
 }
 
-// detachLocked ends that a partition is found among those being read. The
-// caller, who holds c.mu, finishes it without that lock.
+// detachLocked removes a partition from c.parts. The caller must call
+// closePartition after releasing c.mu.
 func (c *Consumer) detachLocked(p *partition) {
 	if c.parts[p.topic][p.id] != p {
 		return
@@ -331,9 +336,9 @@ func (c *Consumer) detachLocked(p *partition) {
 	}
 }
 
-// closePartition ends the life of a detached partition. Answers on their way to it are
-// not applied, and no poll that begins later returns a record of it. Begun
-// again the same topic partition is another object.
+// closePartition closes a detached partition. Responses in flight are ignored,
+// and subsequent polls return none of its records. Consuming the same partition
+// again creates a new object.
 func (c *Consumer) closePartition(p *partition) {
 	p.mu.Lock()
 	p.clearBufferLocked()
@@ -344,7 +349,7 @@ func (c *Consumer) closePartition(p *partition) {
 	c.pollQueue.remove(p)
 }
 
-// release ends the reading of a partition; see finish.
+// release detaches and closes a partition.
 func (c *Consumer) release(p *partition) {
 	c.mu.Lock()
 	c.detachLocked(p)
@@ -352,7 +357,6 @@ func (c *Consumer) release(p *partition) {
 	c.closePartition(p)
 }
 
-// releaseTopic ends the reading of a topic.
 func (c *Consumer) releaseTopic(topic string) {
 	for _, p := range c.partitionsOf(topic) {
 		c.release(p)

@@ -11,8 +11,8 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// A service that reads many topics for a while each must not remember them all.
-func TestErrorsOfTopicsNoLongerNamedAreForgotten(t *testing.T) {
+// Memory must not grow in a service that cycles through many topics.
+func TestErrorsOfUnsubscribedTopicsArePruned(t *testing.T) {
 	m := newMetadata(nil)
 	request := partitionKey{partition: -1}
 	for _, k := range []partitionKey{request, {topic: "a", partition: -1}, {topic: "b", partition: 3}} {
@@ -26,9 +26,8 @@ func TestErrorsOfTopicsNoLongerNamedAreForgotten(t *testing.T) {
 	require.Contains(t, m.reported, partitionKey{topic: "b", partition: 3})
 }
 
-// Whoever looked a partition up before it was released may still be at work on
-// it: nothing of that takes effect.
-func TestReleasedPartitionIsNotTakenUpByThoseWhoStillHoldIt(t *testing.T) {
+// Other goroutines may still hold a pointer to a released partition.
+func TestReleasedPartitionIgnoresUpdates(t *testing.T) {
 	cfg, err := readConfig(nil)
 	require.NoError(t, err)
 	cl, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:1"))
@@ -51,7 +50,7 @@ func TestReleasedPartitionIsNotTakenUpByThoseWhoStillHoldIt(t *testing.T) {
 	require.Empty(t, c.pollQueue.ready)
 	require.Equal(t, []*partition{other}, c.fetcher(1).partitions())
 	require.Nil(t, c.partition("t", 0))
-	c.route(p) // a leader that was learned of before
+	c.route(p) // a late leader update
 	require.Equal(t, []*partition{other}, c.fetcher(1).partitions())
 	changed, _ := p.updateLeader(2, 5)
 	require.False(t, changed)
@@ -66,7 +65,7 @@ func TestReleasedPartitionIsNotTakenUpByThoseWhoStillHoldIt(t *testing.T) {
 	again := c.ensurePartition("t", 0, start)
 	require.NotSame(t, p, again)
 	require.Same(t, again, c.ensurePartition("t", 0, start))
-	c.release(p) // a second time, late
+	c.release(p) // must not affect the new partition
 	require.Same(t, again, c.partition("t", 0))
 	c.ensurePartition("u", 0, start)
 	c.releaseTopic("t")
@@ -75,9 +74,8 @@ func TestReleasedPartitionIsNotTakenUpByThoseWhoStillHoldIt(t *testing.T) {
 	require.Empty(t, c.fetcher(1).partitions())
 }
 
-// kgo drops everything with a loss, so that a partition that it does not name,
-// because the group was taking it back, must not be read on.
-func TestLossEndsAllPartitionsWhateverItNames(t *testing.T) {
+// kgo's list of lost partitions omits those that were being revoked.
+func TestLostSessionReleasesAllPartitions(t *testing.T) {
 	var named map[string][]int32
 	cfg := config{group: "g", rebalanceTimeout: 1}
 	cfg.onLost = func(_ context.Context, _ *Consumer, ids map[string][]int32) { named = ids }
@@ -89,17 +87,17 @@ func TestLossEndsAllPartitionsWhateverItNames(t *testing.T) {
 	removed := map[string][]int32{"t": {1}}
 	c.group.onLost(context.Background(), nil, removed)
 	require.Empty(t, c.allPartitions())
-	require.Equal(t, removed, named, "the user is told what kgo tells")
+	require.Equal(t, removed, named, "the callback receives kgo's list")
 }
 
-// onPoll runs when the client underneath is polled.
+// onPoll is a hook that runs when the kgo client is polled.
 type onPoll struct{ run func(context.Context) }
 
 func (h *onPoll) OnPollStart(ctx context.Context) { h.run(ctx) }
 
-// A poll that takes nothing leaves the gate while another one looks for errors:
-// the other one has to let go for both.
-func TestGateIsOpenOnceTheLastPollThatReturnsNothingHasLeft(t *testing.T) {
+// An empty poll leaves the gate while another poll drains errors. The second
+// poll must open the gate for both.
+func TestLastEmptyPollOpensGate(t *testing.T) {
 	hook := &onPoll{run: func(context.Context) {}}
 	cl, err := kgo.NewClient(kgo.SeedBrokers("127.0.0.1:1"), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"),
 		kgo.BlockRebalanceOnPoll(), kgo.WithHooks(hook))
@@ -112,5 +110,5 @@ func TestGateIsOpenOnceTheLastPollThatReturnsNothingHasLeft(t *testing.T) {
 	require.Empty(t, g.drainErrors())
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	require.NoError(t, cl.LeaveGroupContext(ctx), "leaving waits for the gate")
+	require.NoError(t, cl.LeaveGroupContext(ctx), "LeaveGroup blocks unless the gate is open")
 }

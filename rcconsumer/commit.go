@@ -9,15 +9,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// CommitUncommittedOffsets commits everything handed out and waits: up to
-// [Position.Next] of every partition that has something new. It returns the
-// first error. Without a group it returns an error.
+// CommitUncommittedOffsets synchronously commits [Position.Next] of every
+// partition that has advanced, and returns the first error. It fails without a
+// group. Call it only after processing all returned records, as in a poll,
+// process, commit loop.
 //
-// What was handed out last must have been worked on: this is for a loop that
-// polls, works and commits. Of partitions that have been revoked since, and after
-// LeaveGroup, there is nothing to commit, which is no error; CommitRecords says
-// that its records could not be committed. In all commits a nil context is one that ends with
-// Close.
+// Partitions that were revoked, including by LeaveGroup, are skipped without an
+// error. Use [Consumer.CommitRecords] to detect that case.
+//
+// All commit methods treat a nil context as one that Close cancels.
 func (c *Consumer) CommitUncommittedOffsets(ctx context.Context) error {
 	if c.group == nil {
 		return c.cl.CommitUncommittedOffsets(ctx)
@@ -25,8 +25,8 @@ func (c *Consumer) CommitUncommittedOffsets(ctx context.Context) error {
 	return c.group.committer.commitAndWait(ctx, c.group.committer.confirmUncommitted())
 }
 
-// CommitMarkedOffsets commits what was marked and waits; it returns the first
-// error. Without kgo.AutoCommitMarks it does nothing.
+// CommitMarkedOffsets synchronously commits the marked offsets and returns the
+// first error. It does nothing without kgo.AutoCommitMarks.
 func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 	if !c.usesMarks() {
 		return nil
@@ -34,16 +34,17 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 	return c.group.committer.commitAndWait(ctx, c.group.committer.marked())
 }
 
-// CommitRecords commits the given records and all earlier records of their
-// partitions, waits, and returns the first error. The commit also passes the
+// CommitRecords synchronously commits the given records and all earlier records
+// of their partitions, and returns the first error. The commit advances past the
 // markers and aborted data that follow the last record. Records below the
-// committed offset change nothing.
+// committed offset have no effect.
 //
-// A partition that this member no longer owns is refused with
+// A partition that this member no longer owns is rejected with
 // REBALANCE_IN_PROGRESS. Records of a topic that has since been recreated are
-// refused with UNKNOWN_TOPIC_ID, and records lost to a log truncation commit the
-// truncation offset. Both checks need the Topic string of the polled record: a
-// record built with another string is taken to belong to the current log.
+// rejected with UNKNOWN_TOPIC_ID, and records lost to a log truncation commit
+// the truncation offset. These two checks need the original Topic string of the
+// polled record: a record built with another string is assumed to belong to the
+// current log.
 func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 	if c.group == nil {
 		return c.cl.CommitRecords(ctx, rs...)
@@ -52,10 +53,12 @@ func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 	return cmp.Or(c.group.committer.commitAndWait(ctx, pending), stale)
 }
 
-// CommitOffsetsSync commits exactly these offsets, waits, and calls onDone
-// before it returns. Partitions of consumed topics that are not this member's
-// are not sent; their answer is REBALANCE_IN_PROGRESS. Errors are as with
-// kgo.Client.CommitOffsetsSync. onDone may be nil and must not commit.
+// CommitOffsetsSync commits exactly the given offsets and calls onDone before it
+// returns. onDone may be nil and must not commit.
+//
+// If a partition of a subscribed topic is not assigned to this member, its
+// offset is not sent and the response reports REBALANCE_IN_PROGRESS for it.
+// Other errors are those of kgo.Client.CommitOffsetsSync.
 func (c *Consumer) CommitOffsetsSync(
 	ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset,
 	onDone func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error),
@@ -68,8 +71,8 @@ func (c *Consumer) CommitOffsetsSync(
 	c.group.committer.commitSync(ctx, c.group.committer.explicit(offsets), done)
 }
 
-// CommitOffsets is [Consumer.CommitOffsetsSync] without the wait for the
-// answer. Commits reach the group in the order in which they were called.
+// CommitOffsets is the asynchronous form of [Consumer.CommitOffsetsSync].
+// Commits reach the coordinator in call order.
 func (c *Consumer) CommitOffsets(
 	ctx context.Context, offsets map[string]map[int32]kgo.EpochOffset,
 	onDone func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error),
@@ -102,17 +105,16 @@ func countOffsets(offsets map[string]map[int32]kgo.EpochOffset) (n int) {
 	return n
 }
 
-// usesMarks reports whether records are marked for commits.
 func (c *Consumer) usesMarks() bool {
 	return c.group != nil && c.cfg.commitMode.usesMarks()
 }
 
-// MarkCommitRecords marks records for the next commit, under
-// kgo.AutoCommitMarks; it does nothing otherwise. A mark covers all records of
-// its partition in front of it. Marks never go back, and a record that was
-// handed out before a seek or in an earlier assignment, beyond what has been
-// handed out since, marks nothing. Neither does a record of a topic that has
-// since been recreated.
+// MarkCommitRecords marks records, and all earlier records of their partitions,
+// for the next commit. It does nothing without kgo.AutoCommitMarks.
+//
+// Marks never move backward. A record ahead of the current position, such as one
+// returned before a seek or in an earlier assignment, is ignored. So is a record
+// of a topic that has since been recreated.
 func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 	if !c.usesMarks() {
 		return
@@ -124,11 +126,10 @@ func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 	}
 }
 
-// MarkCommitOffsets marks offsets for the next commit, as
-// [Consumer.MarkCommitRecords] does for records. An offset is the next one to
-// read; it may lie ahead of what was handed out. As in kgo a partition of which
-// nothing was read cannot be marked unless the group had a commit for it or
-// SetOffsets moved it.
+// MarkCommitOffsets is like [Consumer.MarkCommitRecords], but takes the next
+// offset to consume, which may be ahead of the position. As in kgo, it ignores a
+// partition that has not advanced, has no committed offset, and was not moved by
+// SetOffsets.
 func (c *Consumer) MarkCommitOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
 	if !c.usesMarks() {
 		return
@@ -160,8 +161,8 @@ func (p *partition) markOffset(at kgo.EpochOffset) {
 	}
 }
 
-// UncommittedOffsets returns what [Consumer.CommitUncommittedOffsets] would
-// commit now; nil if there is nothing.
+// UncommittedOffsets returns the offsets that
+// [Consumer.CommitUncommittedOffsets] would commit, or nil if there are none.
 func (c *Consumer) UncommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if c.group == nil {
 		return nil
@@ -169,8 +170,8 @@ func (c *Consumer) UncommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 	return c.group.committer.uncommitted().orNil()
 }
 
-// MarkedOffsets returns what [Consumer.CommitMarkedOffsets] would commit now;
-// nil if there is nothing, or without kgo.AutoCommitMarks.
+// MarkedOffsets returns the offsets that [Consumer.CommitMarkedOffsets] would
+// commit. It returns nil if there are none or kgo.AutoCommitMarks is not set.
 func (c *Consumer) MarkedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if !c.usesMarks() {
 		return nil
@@ -178,9 +179,9 @@ func (c *Consumer) MarkedOffsets() map[string]map[int32]kgo.EpochOffset {
 	return c.group.committer.marked().orNil()
 }
 
-// CommittedOffsets returns what the group holds of the partitions that are
-// read, as fetched when they were assigned or committed since; nil if there is
-// nothing. Commits of other programs are not seen.
+// CommittedOffsets returns the committed offsets of the assigned partitions, or
+// nil if there are none. The offsets are fetched on assignment and updated by
+// this consumer's commits, so later commits by other clients are not reflected.
 func (c *Consumer) CommittedOffsets() map[string]map[int32]kgo.EpochOffset {
 	if c.group == nil {
 		return nil

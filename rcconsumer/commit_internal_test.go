@@ -10,7 +10,8 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// commitRequestAt is a request for partition 0 of t.
+// commitRequestAt returns a request that commits an offset for partition 0 of
+// topic t.
 func commitRequestAt(at int64) *kmsg.OffsetCommitRequest {
 	req := kmsg.NewPtrOffsetCommitRequest()
 	rt := kmsg.NewOffsetCommitRequestTopic()
@@ -22,9 +23,9 @@ func commitRequestAt(at int64) *kmsg.OffsetCommitRequest {
 	return req
 }
 
-// Commits wait for each other and for rebalances, and one that waited may be
-// older than one that did not.
-func TestACommitThatWaitedDoesNotGoBack(t *testing.T) {
+// A commit can wait for another commit or a rebalance, and be superseded
+// meanwhile.
+func TestDelayedCommitDoesNotRewind(t *testing.T) {
 	commit := func(offset int64) func(*partition) {
 		return func(p *partition) { p.recordCommit(kgo.EpochOffset{Epoch: -1, Offset: offset}, 0) }
 	}
@@ -34,16 +35,16 @@ func TestACommitThatWaitedDoesNotGoBack(t *testing.T) {
 		interleave        func(*partition)
 		exact, auto, sent bool
 	}{
-		{"nothing happened", func(*partition) {}, false, true, true},
-		{"less was committed", commit(3), false, true, true},
-		{"as much was committed", commit(5), false, false, true},
-		{"more was committed", commit(8), false, true, false},
-		{"more was committed, and the caller waits", commit(8), false, false, false},
-		{"more was committed, and the caller named the offset", commit(8), true, false, true},
-		{"reading was moved", seek, false, true, false},
-		{"reading was moved, and the caller asked", seek, false, false, true},
-		{"the partition is lost", func(p *partition) { p.revoke(true) }, true, false, false},
-		{"the partition is being revoked", func(p *partition) { p.revoke(false) }, false, true, true},
+		{"no change", func(*partition) {}, false, true, true},
+		{"lower offset committed", commit(3), false, true, true},
+		{"same offset committed", commit(5), false, false, true},
+		{"higher offset committed before auto-commit", commit(8), false, true, false},
+		{"higher offset committed before manual commit", commit(8), false, false, false},
+		{"higher offset committed before explicit offset", commit(8), true, false, true},
+		{"seek before auto-commit", seek, false, true, false},
+		{"seek before manual commit", seek, false, false, true},
+		{"partition lost", func(p *partition) { p.revoke(true) }, true, false, false},
+		{"partition being revoked", func(p *partition) { p.revoke(false) }, false, true, true},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -61,7 +62,7 @@ func TestACommitThatWaitedDoesNotGoBack(t *testing.T) {
 	}
 }
 
-func TestRefusedPartitionsAreAnsweredAmongTheOthers(t *testing.T) {
+func TestRejectedPartitionsAppearInResponse(t *testing.T) {
 	req, rejected := commitRequestAt(5), commitRequestAt(7)
 	rejected.Topics[0].Partitions[0].Partition = 3
 	all := mergeRejected(req.Topics, rejected.Topics)

@@ -10,14 +10,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// commitRequest is one commit on its way through kgo. kgo sends whatever it is given,
-// after waits that may outlast the assignment, so that ownership is looked at
-// in the last moment: an offset of a partition that is another's by then could
-// set the other back.
+// commitRequest is one commit in progress. kgo may delay a commit until after a
+// rebalance and then sends it unchecked, which could rewind the partition's new
+// owner. Ownership is therefore checked just before the request is sent.
 type commitRequest struct {
 	committer *committer
 	offsets   pendingOffsets
-	auto      bool // nobody asked for it
+	auto      bool // a periodic commit
 	rejected  []kmsg.OffsetCommitRequestTopic
 
 	restored   map[string]map[int32]kgo.EpochOffset // see restoreTopics
@@ -25,8 +24,9 @@ type commitRequest struct {
 	currentIDs map[string][16]byte // see lookUpSuspectTopics
 }
 
-// onResponse notes what was accepted before it tells done, which sees what was
-// refused here answered like the rest.
+// onResponse returns the kgo callback that records the accepted offsets and then
+// calls done. The request and response that done receives include the locally
+// rejected partitions.
 func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {
 	return func(_ *kgo.Client, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		cr.dropKgoRejections(req, resp)
@@ -41,8 +41,9 @@ func (cr *commitRequest) onResponse(done commitFunc) func(*kgo.Client, *kmsg.Off
 	}
 }
 
-// recordAccepted takes over what the group has accepted of what was sent, which a
-// kgo.PreCommitFnContext of the caller's may have changed.
+// recordAccepted records the offsets that the coordinator accepted. It reads
+// them from req, because the application's kgo.PreCommitFnContext may have
+// changed them.
 func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
 	accepted := make(map[partitionKey]bool)
 	for i := range resp.Topics {
@@ -65,7 +66,6 @@ func (cr *commitRequest) recordAccepted(req *kmsg.OffsetCommitRequest, resp *kms
 	}
 }
 
-// recordCommit notes what the group holds.
 func (p *partition) recordCommit(at kgo.EpochOffset, moves int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -73,17 +73,16 @@ func (p *partition) recordCommit(at kgo.EpochOffset, moves int) {
 	p.pos.Committed = at.Offset
 }
 
-// commitAction is what becomes of an offset in the last moment.
+// commitAction is the result of the ownership check for one offset.
 type commitAction uint8
 
 const (
 	actionSend   commitAction = iota
-	actionReject              // the partition is another's, or not the one that was read
-	actionSkip                // another commit came in between, or a seek
+	actionReject              // the partition was reassigned or its topic recreated
+	actionSkip                // a later commit or a seek superseded the offset
 )
 
-// keepOwned takes out of a request what this member may not commit any more,
-// and what is overtaken.
+// keepOwned removes rejected and superseded offsets from req.
 func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 	var kept []kmsg.OffsetCommitRequestTopic
 	for _, t := range req.Topics {
@@ -95,7 +94,7 @@ func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 				t.Partitions = append(t.Partitions, p)
 			case actionReject:
 				out.Partitions = append(out.Partitions, p)
-			case actionSkip: // without a word: the group has it, or nobody asked
+			case actionSkip: // not an error: a higher offset is committed, or this is an auto-commit
 			}
 		}
 		if len(t.Partitions) > 0 {
@@ -108,14 +107,14 @@ func (cr *commitRequest) keepOwned(req *kmsg.OffsetCommitRequest) {
 	req.Topics = kept
 }
 
-// actionFor decides whether a partition is committed: it must be read as it was when
-// the offset was taken. A topic that this member does not consume belongs to
-// nobody it knows, and is the caller's own affair.
+// actionFor decides whether to send a partition's offset. The partition must
+// still be in the assignment that the offset came from. Offsets of unsubscribed
+// topics are the application's responsibility and are always sent.
 func (cr *commitRequest) actionFor(topic string, id int32) commitAction {
 	po, requested := cr.offsets[partitionKey{topic: topic, partition: id}]
 	p := cr.committer.c.partition(topic, id)
 	switch {
-	case !requested: // added by the caller's own kgo.PreCommitFnContext
+	case !requested: // added by the application's kgo.PreCommitFnContext
 		return actionSend
 	case cmp.Or(cr.currentIDs[topic], po.topicID) != po.topicID:
 		return actionReject
@@ -124,7 +123,7 @@ func (cr *commitRequest) actionFor(topic string, id int32) commitAction {
 		defer p.mu.Unlock()
 		return p.commitActionLocked(po, cr.auto)
 	case cr.committer.c.cl.Context().Err() != nil:
-		return actionSend // it is not, and kgo says why: the client is closed
+		return actionSend // kgo fails the commit because the client is closed
 	case p == nil && po.p == nil && !slices.Contains(cr.committer.c.cl.GetConsumeTopics(), topic) && !cr.committer.c.group.pollTimer.dropped(topic) && !cr.committer.c.group.isResubscribing(topic):
 		return actionSend
 	default:
@@ -144,8 +143,9 @@ func (p *partition) commitActionLocked(po pendingOffset, auto bool) commitAction
 	}
 }
 
-// context returns ctx with our pre-commit function wrapped around the caller's.
-// With a nil context kgo would wait forever and block rebalances.
+// context returns ctx with preCommit wrapped around the application's pre-commit
+// function. It replaces a nil context, with which kgo would wait forever and
+// block rebalances.
 func (cr *commitRequest) context(ctx context.Context) context.Context {
 	if ctx == nil {
 		ctx = cr.committer.c.cl.Context()
@@ -171,8 +171,8 @@ func (c commitContext) Value(k any) any {
 	return func(req *kmsg.OffsetCommitRequest) error { return c.e.preCommit(c.Context, req, userFn) }
 }
 
-// preCommit edits the request just before kgo sends it. callers is the function
-// of the caller's kgo.PreCommitFnContext, or nil.
+// preCommit edits the request just before kgo sends it. userFn is the
+// application's kgo.PreCommitFnContext function, or nil.
 func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRequest, userFn preCommitFunc) error {
 	restored := cr.restoreTopics(req)
 	for i := range req.Topics {
@@ -180,7 +180,7 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 		for j := range t.Partitions {
 			rp := &t.Partitions[j]
 			po := cr.offsets[partitionKey{topic: t.Topic, partition: rp.Partition}]
-			// The broker rejects the commit if the topic that we read is gone.
+			// With this ID, the broker rejects the commit if the topic was recreated.
 			t.TopicID = cmp.Or(po.topicID, t.TopicID)
 			if po.derived {
 				po.p.keepCommitMetadata(rp)
@@ -212,7 +212,7 @@ func (cr *commitRequest) lookUpSuspectTopics(ctx context.Context) {
 	}
 	resp, err := cr.committer.c.meta.request(ctx, topics, false)
 	if err != nil {
-		return // a suspicion alone does not fail a commit
+		return // without proof of a recreation, the commit proceeds
 	}
 	cr.currentIDs = make(map[string][16]byte)
 	for _, t := range resp.Topics {
@@ -222,10 +222,10 @@ func (cr *commitRequest) lookUpSuspectTopics(ctx context.Context) {
 	}
 }
 
-// restoreTopics adds the topics that kgo left out, and returns their offsets.
-// kgo refuses to commit a topic whose ID differs from the first one it saw,
-// after a recreation or a stale Metadata response. It reads nothing, so only we
-// know which topic the offsets belong to.
+// restoreTopics adds the topics that kgo omitted, and returns their offsets. kgo
+// does not commit a topic whose ID differs from the first one it saw, which
+// happens after a recreation or a stale Metadata response. Only the consumer
+// knows which ID the offsets belong to, because kgo does not fetch.
 func (cr *commitRequest) restoreTopics(req *kmsg.OffsetCommitRequest) map[string]map[int32]kgo.EpochOffset {
 	missing := cr.offsets.offsets()
 	for i := range req.Topics {
@@ -264,8 +264,9 @@ func (cr *commitRequest) dropKgoRejections(req *kmsg.OffsetCommitRequest, resp *
 	}
 }
 
-// keepCommitMetadata keeps the group's metadata in a commit that passes only
-// markers and aborted data. kgo would not send that commit at all.
+// keepCommitMetadata preserves the existing commit metadata if the commit only
+// advances past markers and aborted data. kgo would not send such a commit, so
+// applications do not expect the metadata to change.
 func (p *partition) keepCommitMetadata(rp *kmsg.OffsetCommitRequestTopicPartition) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -275,7 +276,7 @@ func (p *partition) keepCommitMetadata(rp *kmsg.OffsetCommitRequestTopicPartitio
 	}
 }
 
-// setCommitMetadata records the metadata that the group holds.
+// setCommitMetadata records the metadata of the group's committed offset.
 func (p *partition) setCommitMetadata(metadata *string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -285,7 +286,7 @@ func (p *partition) setCommitMetadata(metadata *string) {
 	}
 }
 
-// fillTopicNames fills in the names that version 10 of the answer leaves out.
+// fillTopicNames restores the topic names, which OffsetCommit v10 responses omit.
 func fillTopicNames(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
@@ -298,7 +299,7 @@ func fillTopicNames(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitRespon
 	}
 }
 
-// mergeRejected adds what was refused to what was sent.
+// mergeRejected adds the locally rejected partitions back to a request.
 func mergeRejected(topics, rejected []kmsg.OffsetCommitRequestTopic) []kmsg.OffsetCommitRequestTopic {
 	for _, r := range rejected {
 		i := slices.IndexFunc(topics, func(t kmsg.OffsetCommitRequestTopic) bool { return t.Topic == r.Topic })
@@ -311,8 +312,8 @@ func mergeRejected(topics, rejected []kmsg.OffsetCommitRequestTopic) []kmsg.Offs
 	return topics
 }
 
-// appendRejections answers for partitions that were not sent, with what a
-// coordinator says to a member that no longer has them.
+// appendRejections adds the locally rejected partitions to a response, with the
+// error code REBALANCE_IN_PROGRESS.
 func appendRejections(topics []kmsg.OffsetCommitResponseTopic, rejected []kmsg.OffsetCommitRequestTopic) []kmsg.OffsetCommitResponseTopic {
 	for _, r := range rejected {
 		i := slices.IndexFunc(topics, func(t kmsg.OffsetCommitResponseTopic) bool { return t.Topic == r.Topic })
@@ -331,7 +332,7 @@ func appendRejections(topics []kmsg.OffsetCommitResponseTopic, rejected []kmsg.O
 	return topics
 }
 
-// firstCommitError is the error of the first partition that was refused.
+// firstCommitError returns the first partition error in resp.
 func firstCommitError(resp *kmsg.OffsetCommitResponse) error {
 	for i := range resp.Topics {
 		for _, p := range resp.Topics[i].Partitions {

@@ -14,16 +14,16 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
-// commitMode is what is committed without being asked for.
+// commitMode selects the offsets that are committed automatically.
 type commitMode uint8
 
 const (
-	commitPlain         commitMode = iota // what earlier polls returned
-	commitGreedy                          // what has been returned
-	commitMarks                           // what has been marked
-	commitManual                          // nothing but what lies unseen behind a commit
-	commitTransactional                   // nothing at all: a commit beside one in a transaction would undo it
-	commitMarksManual                     // nothing at all; what has been marked on request
+	commitPlain         commitMode = iota // records returned before the latest poll
+	commitGreedy                          // all returned records
+	commitMarks                           // marked records
+	commitManual                          // only markers and aborted data that follow a manual commit
+	commitTransactional                   // none: they could overwrite a transactional commit
+	commitMarksManual                     // none, but CommitMarkedOffsets works
 )
 
 func commitModeOf(cl *kgo.Client) commitMode {
@@ -31,7 +31,7 @@ func commitModeOf(cl *kgo.Client) commitMode {
 	switch {
 	case marks && kgoopt.Value[string](cl, kgo.TransactionalID) != "":
 		return commitMarksManual
-	case kgoopt.Value[string](cl, kgo.TransactionalID) != "": // offsets belong into transactions, as in kgo
+	case kgoopt.Value[string](cl, kgo.TransactionalID) != "": // disables auto-commit, as in kgo
 		return commitTransactional
 	case kgoopt.Value[bool](cl, kgo.DisableAutoCommit):
 		return commitManual
@@ -44,32 +44,32 @@ func commitModeOf(cl *kgo.Client) commitMode {
 	}
 }
 
-// committer decides what is committed and sends it through kgo.
+// committer selects the offsets to commit and sends them through kgo.
 type committer struct {
 	c *Consumer
 
 	mu               sync.Mutex
-	explicitInFlight int // commits of the caller's in flight: nothing is committed beside them
+	explicitInFlight int // auto-commit is suspended while this is positive
 
 	failures monitor.SharedStreak
 }
 
-// pendingOffset is an offset on its way to the group.
+// pendingOffset is one partition's offset in a commit that has not completed.
 type pendingOffset struct {
-	p     *partition // nil: the caller named a partition that is not read
+	p     *partition // nil if the partition is not being consumed
 	at    kgo.EpochOffset
-	moves int  // of the partition's progress when the offset was read
-	exact bool // the caller named the offset: it may go back
+	moves int  // Tracker.Moves when the offset was selected
+	exact bool // chosen by the application, so it may rewind the group
 
-	topicID [16]byte // of the log that at refers to; zero if unknown
+	topicID [16]byte // the topic that the offset belongs to; zero if unknown
 	derived bool     // taken from the position or the mark, not from an argument
 }
 
-// pendingOffsets are the offsets of one commit.
+// pendingOffsets holds the offsets of one commit.
 type pendingOffsets map[partitionKey]pendingOffset
 
-// gather asks every partition what to commit. pick is called under the
-// partition's lock.
+// gather calls pick for each partition, with the partition locked, and collects
+// the offsets.
 func (cm *committer) gather(pick func(*partition) (kgo.EpochOffset, bool)) pendingOffsets {
 	pending := make(pendingOffsets)
 	for _, p := range cm.c.allPartitions() {
@@ -82,12 +82,11 @@ func (cm *committer) gather(pick func(*partition) (kgo.EpochOffset, bool)) pendi
 	return pending
 }
 
-// autoCommitOffsets are the offsets that auto-commit would commit now.
 func (cm *committer) autoCommitOffsets() pendingOffsets {
 	return cm.gather((*partition).autoCommitOffsetLocked)
 }
 
-// uncommitted are the offsets that everything handed out allows.
+// uncommitted returns the offsets that acknowledge all returned records.
 func (cm *committer) uncommitted() pendingOffsets {
 	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
 		at := p.commitPositionLocked()
@@ -95,7 +94,8 @@ func (cm *committer) uncommitted() pendingOffsets {
 	})
 }
 
-// confirmUncommitted is uncommitted for a commit of them.
+// confirmUncommitted is like uncommitted, but also records that the application
+// is committing the offsets.
 func (cm *committer) confirmUncommitted() pendingOffsets {
 	return cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
 		at := p.commitPositionLocked()
@@ -104,10 +104,10 @@ func (cm *committer) confirmUncommitted() pendingOffsets {
 	})
 }
 
-// marked are the offsets that the marks allow.
+// marked returns the offsets that acknowledge all marked records.
 func (cm *committer) marked() pendingOffsets { return cm.gather((*partition).markedOffsetLocked) }
 
-// explicit are the caller's own offsets.
+// explicit converts offsets that the application supplied.
 func (cm *committer) explicit(offsets map[string]map[int32]kgo.EpochOffset) pendingOffsets {
 	pending := make(pendingOffsets)
 	for topic, ps := range offsets {
@@ -155,7 +155,7 @@ func (cm *committer) offsetForRecord(r *kgo.Record) (pendingOffset, error) {
 	return pendingOffset{p: p, at: p.extendCommitLocked(at), moves: p.tracker.Moves(), topicID: current}, nil
 }
 
-// commitPositionLocked is what a commit of everything handed out commits.
+// commitPositionLocked returns the offset that acknowledges all returned records.
 func (p *partition) commitPositionLocked() kgo.EpochOffset {
 	if p.cfg.commitRecordsOnly {
 		return p.tracker.Returned()
@@ -163,8 +163,9 @@ func (p *partition) commitPositionLocked() kgo.EpochOffset {
 	return p.positionOffsetLocked()
 }
 
-// needsCommitLocked reports whether to commit an offset. Where reading goes on by itself
-// after a loss is no record's place.
+// needsCommitLocked reports whether at should be committed. With
+// CommitThroughMarkers(false), the target of an offset reset is not committed,
+// because it acknowledges no record.
 func (p *partition) needsCommitLocked(at kgo.EpochOffset) bool {
 	if p.cfg.commitRecordsOnly && p.tracker.IsImplicitStart(at) {
 		return false
@@ -202,7 +203,8 @@ func (p *partition) markedOffsetLocked() (at kgo.EpochOffset, ok bool) {
 	return at, p.needsCommitLocked(at)
 }
 
-// extendCommitLocked is what a commit of at may pass besides.
+// extendCommitLocked advances at past markers, aborted data and compacted
+// offsets, if CommitThroughMarkers allows it.
 func (p *partition) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
 	if p.cfg.commitRecordsOnly {
 		return at
@@ -210,18 +212,16 @@ func (p *partition) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
 	return p.tracker.Extend(at, p.commitPositionLocked())
 }
 
-// trailingCommitLocked is where a commit that covers everything handed out may go on to:
-// past what lies behind it unseen.
+// trailingCommitLocked returns the position if all returned records are
+// committed and the position has since advanced past markers or aborted data.
 func (p *partition) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
 	at = p.commitPositionLocked()
 	return at, !p.cfg.commitRecordsOnly && p.tracker.AllCommitted() && at.Offset > p.tracker.Committed().Offset
 }
 
-// isAutomatic reports whether anything handed out is committed without being asked
-// for.
+// isAutomatic reports whether returned records are auto-committed.
 func (m commitMode) isAutomatic() bool { return m < commitManual }
 
-// usesMarks reports whether records are marked for commits.
 func (m commitMode) usesMarks() bool { return m == commitMarks || m == commitMarksManual }
 
 // run commits at the auto-commit interval.
@@ -247,7 +247,7 @@ func (cm *committer) idle() bool {
 	return cm.explicitInFlight == 0
 }
 
-// suspendAutoCommit keeps auto-commit away until the returned function is called.
+// suspendAutoCommit skips periodic commits until resume is called.
 func (cm *committer) suspendAutoCommit() (resume func()) {
 	cm.mu.Lock()
 	cm.explicitInFlight++
@@ -259,7 +259,8 @@ func (cm *committer) suspendAutoCommit() (resume func()) {
 	}
 }
 
-// autoCommitCallback is what follows a commit that the consumer makes on its own.
+// autoCommitCallback returns the application's AutoCommitCallback, or a default
+// that logs failures.
 func (cm *committer) autoCommitCallback() commitFunc {
 	if fn := cm.c.cfg.onAutoCommit; fn != nil {
 		return fn
@@ -274,8 +275,8 @@ func (cm *committer) autoCommitCallback() commitFunc {
 	}
 }
 
-// commitSync commits for the caller, or on revoke: no other commit runs beside it, and
-// done has been called when it returns.
+// commitSync commits exclusively of other commits and calls done before it
+// returns. It does nothing if there are no offsets.
 func (cm *committer) commitSync(ctx context.Context, pending pendingOffsets, done commitFunc) {
 	if len(pending) == 0 {
 		return
@@ -285,8 +286,8 @@ func (cm *committer) commitSync(ctx context.Context, pending pendingOffsets, don
 	cm.c.cl.CommitOffsetsSync(cr.context(ctx), pending.offsets(), cr.onResponse(done))
 }
 
-// autoCommit commits at the interval. It waits for the answer, but commits of the
-// caller's own that need not wait are taken meanwhile.
+// autoCommit sends the periodic commit and waits for the response. It uses kgo's
+// asynchronous commit so that it does not block the application's CommitOffsets.
 func (cm *committer) autoCommit(ctx context.Context) {
 	pending, done := cm.autoCommitOffsets(), cm.autoCommitCallback()
 	if len(pending) == 0 {
@@ -301,8 +302,8 @@ func (cm *committer) autoCommit(ctx context.Context) {
 	<-finished
 }
 
-// commitOnRevoke commits on revoke. As in kgo the callback hears of it also if there was
-// nothing to commit.
+// commitOnRevoke sends the final commit of an assignment. As in kgo, the
+// callback runs even if there is nothing to commit.
 func (cm *committer) commitOnRevoke(ctx context.Context) {
 	pending, done := cm.autoCommitOffsets(), cm.autoCommitCallback()
 	if len(pending) == 0 {
@@ -312,7 +313,6 @@ func (cm *committer) commitOnRevoke(ctx context.Context) {
 	cm.commitSync(ctx, pending, done)
 }
 
-// commitAsync commits for the caller and does not wait.
 func (cm *committer) commitAsync(ctx context.Context, pending pendingOffsets, done commitFunc) {
 	resume := cm.suspendAutoCommit()
 	cr := &commitRequest{committer: cm, offsets: pending}
@@ -349,8 +349,8 @@ func (pending pendingOffsets) orNil() map[string]map[int32]kgo.EpochOffset {
 	return pending.offsets()
 }
 
-// recordResult notes how a commit went. What a commit of the caller's own brought to an
-// end says nothing.
+// recordResult records the outcome of a commit for Health. It ignores cancelled
+// commits.
 func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 	if err == nil {
 		err = firstCommitError(resp)
@@ -363,8 +363,8 @@ func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	}
 }
 
-// clearObsoleteFailure ends the streak of failed commits when nothing is left to commit, as
-// after the partitions have gone to others.
+// clearObsoleteFailure clears the commit failure once nothing is left to commit,
+// for example after the partitions were revoked.
 func (cm *committer) clearObsoleteFailure() {
 	if streak := cm.failures.Load(); streak.Active() && len(cm.uncommitted()) == 0 {
 		cm.failures.Reset()

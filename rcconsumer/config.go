@@ -16,11 +16,11 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// config is everything the engine needs to know of the options, kgo's and ours.
+// config holds the values of kgo's and this package's options.
 type config struct {
 	ownOptions
-	opts    []kgo.Opt // as given
-	kgoOpts []kgo.Opt // the options that are kgo's
+	opts    []kgo.Opt // as passed to New
+	kgoOpts []kgo.Opt // the options to pass on to kgo
 
 	topics     []string // names, or patterns if regex
 	regex      bool
@@ -30,9 +30,9 @@ type config struct {
 	partitions map[string]map[int32]kgo.Offset
 	start      kgoopt.Offset
 	reset      kgoopt.Offset
-	rawStart   kgo.Offset // start as the user wrote it
+	rawStart   kgo.Offset // start, before parsing
 
-	group             string // "": no group
+	group             string // empty without a group
 	commitMode        commitMode
 	commitInterval    time.Duration
 	blockOnPoll       bool
@@ -53,25 +53,25 @@ type config struct {
 	preferLag       kgo.PreferLagFn // nil if not set
 	noSessions      bool
 	rack            string
-	replicaRecheck  time.Duration // how long a follower is read from
+	replicaRecheck  time.Duration // how long to use a preferred read replica
 
-	decompressor    kgo.Decompressor // nil: the built-in codecs
+	decompressor    kgo.Decompressor // nil selects the built-in codecs
 	maxDecompressed int
 	pools           []kgo.Pool
-	allHooks        []kgo.Hook // kgo's and ours, in the order given
-	kgoHooks        []kgo.Hook // those that are kgo's, which may be ours as well
+	allHooks        []kgo.Hook // in option order
+	kgoHooks        []kgo.Hook // the hooks that implement a kgo interface
 	unsupported     []string
 	metadataMaxAge  time.Duration
-	missingAfter    time.Duration // a topic that is missing for so long is gone
+	missingAfter    time.Duration // a topic missing for this long is considered deleted
 	autoCreate      bool
 	backoff         func(int) time.Duration
 	requestTimeout  time.Duration
 	logger          kgo.Logger
 
-	optionSource *kgo.Client // never started; knows the options as they were given
+	optionSource *kgo.Client // never started; serves OptValues
 }
 
-// splitOptions separates our options from kgo's.
+// splitOptions separates this package's options from kgo's.
 func splitOptions(opts []kgo.Opt) (o ownOptions, kgoOpts []kgo.Opt, err error) {
 	o.bufferBytes = DefaultBufferBytes
 	o.stableInterval = DefaultStableOffsetInterval
@@ -100,7 +100,8 @@ func splitOptions(opts []kgo.Opt) (o ownOptions, kgoOpts []kgo.Opt, err error) {
 	return o, kgoOpts, nil
 }
 
-// defaultOptions are put in front of the user's options, so that theirs win.
+// defaultOptions returns the options that precede the application's, which
+// override them.
 func defaultOptions() []kgo.Opt {
 	return []kgo.Opt{
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
@@ -108,8 +109,8 @@ func defaultOptions() []kgo.Opt {
 	}
 }
 
-// overrideOptions is put behind the user's options: kgo itself must not consume. Of a
-// group it keeps the membership.
+// overrideOptions returns the options that follow the application's. They stop
+// kgo from consuming, but leave it in charge of group membership.
 func (c *Consumer) overrideOptions() []kgo.Opt {
 	opts := []kgo.Opt{kgo.WithHooks(c.monitor)}
 	if c.group != nil {
@@ -118,7 +119,7 @@ func (c *Consumer) overrideOptions() []kgo.Opt {
 	return append(opts, kgo.ConsumeTopics(), kgo.ConsumePartitions(nil))
 }
 
-// readConfig validates opts and returns what the engine needs of them.
+// readConfig validates opts and returns their values.
 func readConfig(opts []kgo.Opt) (cfg config, err error) {
 	own, kgoOpts, err := splitOptions(opts)
 	if err != nil {
@@ -166,7 +167,7 @@ func configOf(cl *kgo.Client) config {
 		replicaRecheck:    kgoopt.Value[time.Duration](cl, kgo.RecheckPreferredReplicaInterval),
 		maxDecompressed:   kgoopt.Value[int](cl, kgo.MaxDecompressBatchBytes),
 		pools:             kgoopt.Value[[]kgo.Pool](cl, kgo.WithPools),
-		allHooks:          kgoopt.Value[[]kgo.Hook](cl, kgo.WithHooks)[1:], // without the probe
+		allHooks:          kgoopt.Value[[]kgo.Hook](cl, kgo.WithHooks)[1:], // skip the hook that Inspect added
 		metadataMaxAge:    kgoopt.Value[time.Duration](cl, kgo.MetadataMaxAge),
 		missingAfter:      kgoopt.Value[time.Duration](cl, kgo.ConsiderMissingTopicDeletedAfter),
 		autoCreate:        kgoopt.Value[bool](cl, kgo.AllowAutoTopicCreation),
@@ -181,9 +182,8 @@ func configOf(cl *kgo.Client) config {
 	return c
 }
 
-// unsupportedOptions names the options that are set and that this consumer cannot
-// honour, each with what to do instead. Ignoring one in silence would change
-// what a service relies on.
+// unsupportedOptions returns a message for each unsupported option that is set.
+// Ignoring such an option would silently change the application's behaviour.
 func unsupportedOptions(cl *kgo.Client) []string {
 	var names []string
 	reject := func(set bool, why string) {
@@ -191,23 +191,23 @@ func unsupportedOptions(cl *kgo.Client) []string {
 			names = append(names, why)
 		}
 	}
-	share := kgoopt.Value[string](cl, kgo.ShareGroup) != "" // the options for it alone are refused by kgo
-	reject(share, "ShareGroup: share groups have no read position to filter for; use kgo itself")
-	reject(share && kgoopt.Value[int32](cl, kgo.ShareMaxRecords) != -1, "ShareMaxRecords: use kgo itself for share groups")
-	reject(kgoopt.Value[bool](cl, kgo.ShareMaxRecordsStrict), "ShareMaxRecordsStrict: use kgo itself for share groups")
-	reject(kgoopt.Value[func(*kgo.Client, kgo.ShareAckResults)](cl, kgo.ShareAckCallback) != nil, "ShareAckCallback: use kgo itself for share groups")
+	share := kgoopt.Value[string](cl, kgo.ShareGroup) != "" // kgo rejects the other share options without this one
+	reject(share, "ShareGroup: share groups have no consumer position; use kgo.Client")
+	reject(share && kgoopt.Value[int32](cl, kgo.ShareMaxRecords) != -1, "ShareMaxRecords: use kgo.Client for share groups")
+	reject(kgoopt.Value[bool](cl, kgo.ShareMaxRecordsStrict), "ShareMaxRecordsStrict: use kgo.Client for share groups")
+	reject(kgoopt.Value[func(*kgo.Client, kgo.ShareAckResults)](cl, kgo.ShareAckCallback) != nil, "ShareAckCallback: use kgo.Client for share groups")
 	return names
 }
 
-// compile checks the configuration as a whole and prepares patterns.
+// compile validates the configuration and compiles the topic patterns.
 func (c *config) compile() error {
 	if len(c.unsupported) > 0 {
-		return fmt.Errorf("options that this consumer cannot honour: %s", strings.Join(c.unsupported, "; "))
+		return fmt.Errorf("unsupported options: %s", strings.Join(c.unsupported, "; "))
 	}
 	if err := c.checkCallbacks(); err != nil {
 		return err
 	}
-	if !c.regex || c.group != "" { // a group's patterns are kgo's to match
+	if !c.regex || c.group != "" { // in a group, kgo matches the patterns
 		return nil
 	}
 	var err error
@@ -246,7 +246,8 @@ func anyMatch(res []*regexp.Regexp, s string) bool {
 	return false
 }
 
-// unsupportedCallbacks names the callbacks given by kgo's own options.
+// unsupportedCallbacks returns a message for each group callback that was set
+// with kgo's option instead of this package's.
 func unsupportedCallbacks(cl *kgo.Client) (names []string) {
 	type (
 		partitionsFn = func(context.Context, *kgo.Client, map[string][]int32)
@@ -267,14 +268,13 @@ func unsupportedCallbacks(cl *kgo.Client) (names []string) {
 	} {
 		if o.set {
 			names = append(names, fmt.Sprintf(
-				"%s: its function gets a kgo.Client, which knows nothing of positions and commits here; use rcconsumer.%[1]s", o.name))
+				"%s: the callback receives a kgo.Client, which cannot seek or commit for this consumer; use rcconsumer.%[1]s", o.name))
 		}
 	}
 	return names
 }
 
-// checkCallbacks refuses callbacks that would never be called: those for which
-// kgo does so too.
+// checkCallbacks rejects group options that are set without a group, as kgo does.
 func (c *config) checkCallbacks() error {
 	if c.group != "" {
 		return nil
@@ -291,22 +291,23 @@ func (c *config) checkCallbacks() error {
 	return nil
 }
 
-// innerOptions are the options that the client underneath gets: the user's,
-// where need be with the hooks in a wrapping that keeps OnPollStart to itself.
+// innerOptions returns the application's options for the underlying kgo client.
+// In a group, the consumer polls that client for errors and to block rebalances.
+// The hooks are wrapped so that these internal polls do not trigger OnPollStart.
 func (c *config) innerOptions() []kgo.Opt {
 	if c.group == "" || !implements[kgo.HookPollStart](c.kgoHooks) {
 		return c.kgoOpts
 	}
 	opts := make([]kgo.Opt, 0, len(c.kgoOpts))
 	for _, opt := range c.kgoOpts {
-		if !kgoopt.SetsHooks(opt) { // hooks add up: they cannot be taken back
+		if !kgoopt.SetsHooks(opt) { // hooks accumulate, so a later option cannot replace them
 			opts = append(opts, opt)
 		}
 	}
 	return append(opts, kgo.WithHooks(kgoopt.WithoutPollStart(c.kgoHooks)...))
 }
 
-// classifyHooks tells hooks of ours and of kgo apart; some are both.
+// classifyHooks fills hooks and kgoHooks from allHooks. A hook may be in both.
 func (c *config) classifyHooks() {
 	for i, h := range c.allHooks {
 		if carrier, ok := h.(hookCarrier); ok {

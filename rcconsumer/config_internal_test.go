@@ -11,7 +11,6 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// customDecompressor is a user's own.
 type customDecompressor struct{}
 
 func (customDecompressor) Decompress(src []byte, _ kgo.CompressionCodecType) ([]byte, error) {
@@ -23,8 +22,8 @@ type slicePool struct{}
 func (slicePool) GetRecords(int) []kgo.Record { return nil }
 func (slicePool) PutRecords([]kgo.Record)     {}
 
-// Every option is given a value that is no default, so that a value read as
-// the wrong type, which would be zero, fails.
+// Every option has a non-default value, because reading an option as the wrong
+// type silently yields zero.
 func TestOptionValuesAreRead(t *testing.T) {
 	partitions := map[string]map[int32]kgo.Offset{"p": {3: kgo.NewOffset().At(7)}}
 	logger := kgo.BasicLogger(nil, kgo.LogLevelNone, nil)
@@ -63,7 +62,7 @@ func TestOptionValuesAreRead(t *testing.T) {
 	require.Empty(t, cfg.kgoHooks)
 }
 
-func TestMoreOptionValuesAreRead(t *testing.T) {
+func TestGroupAndRoutingOptionsAreRead(t *testing.T) {
 	adjusted := false
 	cfg, err := readConfig([]kgo.Opt{
 		kgo.ConsumerGroup("g"), kgo.ConsumeTopics("a"), kgo.ConsumeRegex(), kgo.ConsumeExcludeTopics("b"),
@@ -101,7 +100,7 @@ func TestMoreOptionValuesAreRead(t *testing.T) {
 	}
 }
 
-// unwrapped is the logger that kgo may have put into one of its own.
+// unwrapped returns the logger inside kgo's wrapper, if there is one.
 func unwrapped(l kgo.Logger) kgo.Logger {
 	if w, ok := l.(interface{ Unwrap() kgo.Logger }); ok {
 		return w.Unwrap()
@@ -119,7 +118,7 @@ func TestPatternsAreCompiled(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestDefaultsAreKgosButIsolationAndWait(t *testing.T) {
+func TestDefaultConfig(t *testing.T) {
 	cfg, err := readConfig(nil)
 	require.NoError(t, err)
 	require.False(t, cfg.readUncommitted)
@@ -136,8 +135,8 @@ func TestDefaultsAreKgosButIsolationAndWait(t *testing.T) {
 	require.NotNil(t, cfg.backoff)
 	cfg, err = readConfig([]kgo.Opt{kgo.WithDecompressor(kgo.DefaultDecompressor())})
 	require.NoError(t, err)
-	require.Nil(t, cfg.decompressor, "kgo's is the same as none")
+	require.Nil(t, cfg.decompressor, "kgo's default selects the built-in codecs")
 	cfg, err = readConfig([]kgo.Opt{ReadUncommitted(), kgo.FetchIsolationLevel(kgo.ReadCommitted())})
 	require.NoError(t, err)
-	require.False(t, cfg.readUncommitted, "the last one counts")
+	require.False(t, cfg.readUncommitted, "the last option wins")
 }

@@ -15,18 +15,57 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/subscription"
 )
 
-// Consumer reads topics at read_committed (or read_uncommitted, see
-// [ReadUncommitted]). All methods may be called from several goroutines.
+// Goroutines
+//
+// The background goroutines start once there is a subscription or a group. Close
+// cancels them and waits for Consumer.wg.
+//
+//   - metadata.run refreshes metadata and routes partitions to fetchers.
+//   - fetcher.run, one per broker, sends Fetch requests, scans the batch headers
+//     and buffers the visible batches.
+//   - resetter.run resets and validates offsets, and endOffsetRefresher.run
+//     refreshes end offsets. Like WaitStable, both start a short-lived goroutine
+//     for each leader that they query.
+//   - committer.run auto-commits, and pollTimer.run enforces MaxPollInterval. They
+//     run only in a group.
+//
+// Polls decompress and decode batches on the application's goroutine. kgo calls the
+// group callbacks, the commit callbacks and the monitor on its own goroutines. Close
+// also waits for reporter.hookWG and, after closing kgo, for Consumer.clientWG.
+//
+// Lock order
+//
+// A goroutine takes locks in this order, and at most one from each level:
+//
+//  1. pollTimer.mu, stableWait.mu
+//  2. partition.mu
+//  3. Consumer.mu
+//  4. fetcher.mu, pollQueue.mu, endOffsetRefresher.mu
+//  5. all other locks, including those of the internal packages
+//
+// For example, route holds partition.mu, Consumer.mu and fetcher.mu together. The
+// one exception is newPartition, which runs under Consumer.mu and locks a partition
+// that no other goroutine can reach yet. pollTimer, groupTopics and rebalanceGate
+// call into kgo with their locks held.
+//
+// A method whose name ends in Locked requires its receiver's lock, except that
+// Consumer.decodeLocked requires the partition's. Hooks run with no lock held: code
+// under partition.mu collects pendingEvents, and dispatch delivers them afterwards.
+//
+// See docs/architecture.md for the path of a fetch.
+
+// Consumer consumes Kafka topics at read_committed, or at read_uncommitted with
+// [ReadUncommitted]. It is safe for concurrent use.
 type Consumer struct {
 	cfg       config
 	cl        *kgo.Client
-	ctx       context.Context // ends with Close; of the consumer's own goroutines
+	ctx       context.Context // cancelled by Close; stops the goroutines in wg
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup
-	clientWG  sync.WaitGroup // of goroutines that end with the client underneath
+	clientWG  sync.WaitGroup // goroutines that may block until the kgo client closes
 	closeDone chan struct{}  // closed when Close is done
 
-	group         *group // nil without one
+	group         *group // nil without a group
 	monitor       *monitor.Monitor
 	report        *reporter
 	budget        *fetchbuf.Budget
@@ -35,7 +74,7 @@ type Consumer struct {
 	origins       origins
 	meta          *metadata
 	resetter      *resetter
-	listThrottles backoff.Throttles // of questions to ListOffsets
+	listThrottles backoff.Throttles // for ListOffsets requests
 	endOffsets    *endOffsetRefresher
 	fetch         fetchFunc
 
@@ -43,51 +82,51 @@ type Consumer struct {
 	sub          subscription.State
 	parts        map[string]map[int32]*partition
 	fetchers     map[int32]*fetcher
-	knownBrokers map[int32]bool               // brokers that the newest metadata names
-	brokerInfo   map[int32]kgo.BrokerMetadata // of the known brokers, for hooks
-	opened       bool                         // New is done with hooks
-	running      bool                         // there is, or was, something to read
+	knownBrokers map[int32]bool               // brokers in the latest metadata
+	brokerInfo   map[int32]kgo.BrokerMetadata // addresses of knownBrokers, for hooks
+	opened       bool                         // the OnNewClient hooks have returned
+	running      bool                         // the background goroutines have started
 	closed       bool
 	closedAt     time.Time // when Close was called
 
 	ctxEndedAt monitor.AtomicTime
 
 	polls          atomic.Int32       // polls in progress
-	pollEnded      monitor.AtomicTime // when the last one returned
-	recordConsumed atomic.Bool        // a loop over Records took a record since that was noted
+	pollEnded      monitor.AtomicTime // when the last poll returned
+	recordConsumed atomic.Bool        // Records yielded a record since the last flushActivity
 
-	authFailureReported monitor.AtomicTime // by requestFailed
+	authFailureReported monitor.AtomicTime // see reportAuthFailure
 
 	pollQueue  pollQueue
-	lsoChanged notify.Broadcaster // rings when a last stable offset changed
+	lsoChanged notify.Broadcaster // wakes WaitStable
 }
 
-// New returns a consumer for the partitions of kgo.ConsumePartitions and the
-// topics of kgo.ConsumeTopics, or for a member of kgo.ConsumerGroup. It takes
-// kgo's options and those of this package in one list, and starts to fetch at
-// once. Topics are read from their log
-// start unless kgo.ConsumeStartOffset or kgo.ConsumeResetOffset says otherwise,
-// as with kgo. Without partitions or topics there is nothing to read until
-// [Consumer.AddConsumeTopics] or [Consumer.AddConsumePartitions] names some:
-// polls wait for that, or for their context. Until then there is no goroutine
-// and no request of the consumer's own, so that it may as well be used for
-// producing or administration alone.
+// New creates a consumer and starts fetching. opts may mix kgo's options with
+// those of this package. Invalid options fail as in kgo.NewClient, and
+// unsupported options fail with an error that names them.
 //
-// With kgo.Rack a partition is read from the follower that its leader prefers
-// (KIP-392): for kgo.RecheckPreferredReplicaInterval, or until the follower fails
-// or brings nothing for a minute. What a follower says is no error: the leader
-// decides.
+// Select the data with kgo.ConsumeTopics or kgo.ConsumePartitions, and join a
+// group with kgo.ConsumerGroup. As in kgo, topics start at the log start offset
+// unless kgo.ConsumeStartOffset or kgo.ConsumeResetOffset is set. Without a
+// subscription, polls block until [Consumer.AddConsumeTopics] or
+// [Consumer.AddConsumePartitions] adds one or their context is done. Until then
+// the consumer adds no goroutines or requests to kgo's, so it also suits
+// programs that only produce or administer.
 //
-// kgo.MaxConcurrentFetches bounds the fetches that are in flight or buffered, and
-// [BufferBytes] the memory that they hold. kgo.MetadataMinAge bounds requests
-// of the client underneath only: where something failed the consumer asks anew
-// at once, at most ten times a second. With kgo.TransactionalID nothing is
-// committed without being asked for, as with kgo.
+// Notes on kgo's options:
 //
-// Defaults that differ from kgo's: the isolation level is read_committed, and
-// FetchMaxWait is 500 ms; one above 5 s counts as 5 s. Invalid options are
-// reported as kgo.NewClient does; options that this consumer cannot honour are
-// refused by name.
+//   - The isolation level defaults to read_committed.
+//   - FetchMaxWait defaults to 500 ms and is capped at 5 s.
+//   - Rack enables fetching from the leader's preferred read replica
+//     (KIP-392). The consumer returns to the leader after
+//     RecheckPreferredReplicaInterval, after a minute without data, or on a
+//     follower error. Only the leader's errors are authoritative.
+//   - MaxConcurrentFetches limits the fetches that are in flight or
+//     buffered. [BufferBytes] limits their memory.
+//   - MetadataMinAge applies only to the underlying kgo client. After a
+//     failure, the consumer refreshes metadata immediately, at most ten times a
+//     second.
+//   - TransactionalID disables automatic commits, as in kgo.
 func New(opts ...kgo.Opt) (*Consumer, error) {
 	cfg, err := readConfig(opts)
 	if err != nil {
@@ -124,7 +163,8 @@ func newConsumer(cfg config) *Consumer {
 	return c
 }
 
-// open makes the consumer usable, and starts it if there is something to read.
+// open attaches the kgo client, calls the OnNewClient hooks and starts the
+// consumer.
 func (c *Consumer) open(cl *kgo.Client) {
 	c.cl = cl
 	c.ctx, c.cancel = context.WithCancel(cl.Context())
@@ -139,7 +179,8 @@ func (c *Consumer) open(cl *kgo.Client) {
 	}
 }
 
-// startLocked starts to read when there is something to read for the first time.
+// startLocked starts the background goroutines once the subscription is
+// non-empty.
 func (c *Consumer) startLocked() {
 	if c.running || c.closed || !c.opened || c.sub.Empty() {
 		return
@@ -156,7 +197,7 @@ func (c *Consumer) startLocked() {
 	}
 }
 
-// spawn runs fn until Close, which waits for it.
+// spawn runs fn in a goroutine that Close cancels and waits for.
 func (c *Consumer) spawn(fn func(context.Context)) {
 	c.wg.Add(1)
 	go func() {
@@ -165,8 +206,8 @@ func (c *Consumer) spawn(fn func(context.Context)) {
 	}()
 }
 
-// spawnIfOpen is spawn for callers that are no goroutine of the consumer's own; it
-// reports false, and runs nothing, if the consumer is closed.
+// spawnIfOpen is like spawn, but safe to call from an application goroutine. It
+// returns false without running fn if the consumer is closed.
 func (c *Consumer) spawnIfOpen(fn func(context.Context)) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,13 +218,12 @@ func (c *Consumer) spawnIfOpen(fn func(context.Context)) bool {
 	return true
 }
 
-// Kgo returns the client underneath, for producing and admin requests. Do not
-// poll it, mark or commit through it: it consumes nothing, and knows nothing of
-// what was handed out here.
+// Kgo returns the underlying kgo client, for producing and admin requests. Do
+// not use it to poll, mark or commit: it does not fetch and has no positions.
 func (c *Consumer) Kgo() *kgo.Client { return c.cl }
 
-// Ping reports whether any broker can be reached, as kgo.Client.Ping does. A nil
-// context is the client's own.
+// Ping returns nil if any broker is reachable, like kgo.Client.Ping. A nil
+// context stands for [Consumer.Context].
 func (c *Consumer) Ping(ctx context.Context) error {
 	if ctx == nil {
 		ctx = c.cl.Context()
@@ -191,17 +231,16 @@ func (c *Consumer) Ping(ctx context.Context) error {
 	return c.cl.Ping(ctx)
 }
 
-// Close leaves the group, if there is one, with a last call of
-// [OnPartitionsRevoked] or its commit; then it ends all fetching, waits for the
-// consumer's goroutines and closes the client underneath. Polls return
-// kgo.ErrClientClosed from then on. It may be called more than once, but not
-// from a hook or from a callback of the group, which it would wait for.
+// Close leaves the group, stops fetching, waits for the consumer's goroutines
+// and closes the underlying kgo client. Leaving the group runs
+// [OnPartitionsRevoked] or the final auto-commit. Afterwards, polls return
+// kgo.ErrClientClosed. Close may be called more than once, but deadlocks if
+// called from a hook or group callback.
 //
-// Leaving takes a while if the coordinator does not answer: a minute and more
-// for a broker that hangs, as in kgo. Under kgo.BlockRebalanceOnPoll it waits
-// for AllowRebalance, but not for longer than kgo.RebalanceTimeout: see
-// [Consumer.CloseAllowingRebalance]. Commits of [Consumer.CommitOffsets] that
-// have not been sent by then are refused.
+// As in kgo, leaving can take over a minute if the coordinator hangs. With
+// kgo.BlockRebalanceOnPoll, Close waits up to kgo.RebalanceTimeout for
+// AllowRebalance; see [Consumer.CloseAllowingRebalance]. Asynchronous commits
+// that are still unsent after leaving are rejected.
 func (c *Consumer) Close() {
 	c.mu.Lock()
 	alreadyClosed := c.closed
@@ -232,7 +271,7 @@ func (c *Consumer) Close() {
 	eachHook(c.cfg.hooks, func(h HookClientClosed) { h.OnClientClosed(c) })
 }
 
-// CloseAllowingRebalance is AllowRebalance and Close.
+// CloseAllowingRebalance calls AllowRebalance and then Close.
 func (c *Consumer) CloseAllowingRebalance() {
 	c.AllowRebalance()
 	c.Close()

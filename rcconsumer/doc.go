@@ -1,62 +1,65 @@
-// Package rcconsumer reads Kafka topics at read_committed: it issues its own
-// Fetch requests over the connections of a kgo.Client, decodes record batch
-// headers itself and drops aborted batches from their headers alone.
+// Package rcconsumer is a Kafka consumer for the read_committed isolation level.
+// It sends Fetch requests over the connections of a kgo.Client and drops aborted
+// batches by their headers, without decompressing or decoding them.
 //
-// [New] takes kgo's options; polls return kgo's types. What differs from
-// kgo.Client:
+// [New] takes kgo's options, and polls return kgo's types. The main differences
+// from kgo.Client are:
 //
-//   - The isolation level is read_committed unless an option says otherwise.
-//   - The position of a partition passes markers, aborted data and compacted
-//     offsets ([Consumer.Position], [ReturnOnProgress]).
-//   - The last stable offset and the high watermark are known while nothing can
-//     be read, also of paused partitions ([StableOffsetInterval],
-//     [Consumer.Lag]), so a reader that waits for an open transaction can tell.
-//     [Consumer.WaitStable] waits for its end.
-//   - Aborted batches are neither decompressed nor decoded.
-//   - Where the log itself contradicts the broker's list of aborted
-//     transactions, the log is believed and the contradiction reported
-//     ([HookAnomaly]).
+//   - The isolation level defaults to read_committed.
+//   - A partition's position advances past transaction markers, aborted
+//     records and compacted offsets ([Consumer.Position], [ReturnOnProgress]).
+//   - The last stable offset (LSO) and high watermark stay current for idle
+//     and paused partitions ([StableOffsetInterval], [Consumer.Lag]). An
+//     application can thus detect that an open transaction blocks it, and wait
+//     with [Consumer.WaitStable].
+//   - If the markers in the log contradict the aborted transactions in a
+//     Fetch response, the consumer follows the markers and reports an [Anomaly].
+//
+// See docs/consumer.md, docs/migrating-from-kgo.md and docs/operations.md in the
+// repository for guides.
 //
 // # Guarantees
 //
-// Within a partition records are handed out in offset order, each once, until
-// SetOffsets or a reset moves the position, or the partition is removed and
-// added again. Aborted records are never handed out at read_committed if the
-// broker lists their transaction or their abort marker is in the same answer
-// without an offset hole between. A committed record is never skipped: the
-// position passes an offset only if a complete, valid batch reaches over it, or
-// on a reset, which is reported.
+// The records of a partition are returned once each, in offset order, unless
+// SetOffsets or an offset reset moves the position or the partition is removed
+// and added again.
 //
-// A leader that takes over may have lost records that were read before. It is
-// asked before anything is fetched from it, and where a start names a leader
-// epoch (KIP-320). If records that were handed out are gone, reading goes on
-// where its log ends for them and a *kgo.ErrDataLoss is handed out; buffered
-// ones are dropped and fetched anew.
+// At read_committed, an aborted record is never returned if the broker lists its
+// transaction as aborted, or if the abort marker follows in the same response
+// with no offset gap in between.
+//
+// A committed record is never skipped. The position advances past an offset only
+// if a complete, valid batch ends at or after it, or through an offset reset,
+// which is reported.
+//
+// The consumer detects log truncation (KIP-320). It validates its offset after
+// each leader change, and when a start offset has a leader epoch. If returned
+// records were truncated, a poll returns a *kgo.ErrDataLoss and consumption
+// resumes at the truncation offset. If only buffered records were truncated, the
+// consumer drops them and fetches again.
 //
 // # Groups
 //
-// With kgo.ConsumerGroup the consumer is a member of a group, classic or KIP-848,
-// and the methods that commit and mark are those of kgo.Client. What they commit
-// passes the markers and aborted data behind the last record, so that the
-// group's lag reaches zero ([CommitThroughMarkers]), but never a record that was
-// not handed out. A commit goes back only after SetOffsets, a reset, a
-// truncation, or where the caller names the offset. Offsets of partitions that
-// are another member's by the time of sending are not sent.
+// With kgo.ConsumerGroup, the consumer joins a classic or KIP-848 group. The
+// commit and mark methods match those of kgo.Client. Commits advance past the
+// markers and aborted data after the last record, so that group lag reaches zero
+// ([CommitThroughMarkers]), but never past a record that was not returned. The
+// committed offset decreases only after SetOffsets, an offset reset or a
+// truncation, or if the application commits an explicit offset. Offsets of
+// partitions that the member no longer owns are not sent.
 //
-// Functions that a group calls get the Consumer ([OnPartitionsRevoked] and its
-// like); kgo's own options for them are refused.
+// Set group callbacks with this package's options, such as
+// [OnPartitionsRevoked]. New rejects their kgo equivalents.
 //
 // # Concurrency
 //
-// All methods may be called from several goroutines at once. Two polls at once
-// return different records; each partition's order holds only within a poll
-// and between polls that follow each other. Hooks may be called from several
-// goroutines at once, with no lock held.
+// All methods are safe for concurrent use. Concurrent polls return different
+// records, so partition order holds only within a poll and across sequential
+// polls. Hooks may be called concurrently, with no lock held.
 //
 // # Cancellation
 //
-// A context that ends while a poll waits ends that poll only; no record is
-// lost, the next poll returns it. Close leaves the group, which may take as long
-// as the coordinator does, ends all requests in flight and waits for every
-// goroutine of the consumer.
+// Cancelling a poll's context ends only that poll and loses no records. Close
+// leaves the group, which waits for the coordinator. It then cancels all
+// requests in flight and waits for the consumer's goroutines.
 package rcconsumer

@@ -13,27 +13,25 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// DefaultStableOffsetInterval is how old the ends of a partition in [Position]
-// may become unless [StableOffsetInterval] says otherwise.
+// DefaultStableOffsetInterval is the default of [StableOffsetInterval].
 const DefaultStableOffsetInterval = 5 * time.Second
 
-// activityFlushInterval is how often is noted, at least, that the caller takes records.
+// activityFlushInterval is the longest time between calls of flushActivity.
 const activityFlushInterval = 10 * time.Second
 
 const minStableOffsetInterval = 100 * time.Millisecond
 
-// StableOffsetInterval bounds the age of LastStableOffset and HighWatermark in
-// [Position]: they are asked for when Fetch answers do not bring them, as for a
-// partition that is paused, rests after an error, waits for room in the buffer
-// or is idle under a long kgo.FetchMaxWait. The default is
-// [DefaultStableOffsetInterval]; New refuses less than 100 ms.
+// StableOffsetInterval sets the maximum age of LastStableOffset and
+// HighWatermark in [Position]. The consumer refreshes them with ListOffsets when
+// Fetch responses are too rare, as for a partition that is paused, stopped,
+// waiting for buffer space, or idle under a long kgo.FetchMaxWait. The default
+// is [DefaultStableOffsetInterval], and the minimum is 100 ms.
 //
-// It costs a leader two ListOffsets requests, one per isolation level, for all
-// of its partitions together, at most every 4/5 of d while they are answered;
-// after an error the next two may follow after 1/5 of d. Nothing is asked about
-// partitions whose Fetch answers come often enough. A leader that is not known
-// or does not answer leaves the age to grow: see Position.UpdatedAt.
-// LogStartOffset is as of the last Fetch answer.
+// A refresh takes two ListOffsets requests per leader, one for each isolation
+// level. It runs at most every 4/5 of d, and may be retried after 1/5 of d. If
+// the leader is unknown or unresponsive, the offsets can be older than d; see
+// Position.UpdatedAt. LogStartOffset is not refreshed and comes from the last
+// Fetch response.
 func StableOffsetInterval(d time.Duration) kgo.Opt {
 	return newOption("StableOffsetInterval", func(o *ownOptions) error {
 		if d < minStableOffsetInterval {
@@ -44,9 +42,9 @@ func StableOffsetInterval(d time.Duration) kgo.Opt {
 	})
 }
 
-// endOffsetRefresher keeps the ends of partitions fresh that no Fetch keeps fresh, on a
-// goroutine that lives as long as the consumer and one more for each leader
-// that is being asked: a silent broker must hold up nobody else.
+// endOffsetRefresher refreshes the LSO and high watermark of partitions that
+// have no recent Fetch response. It queries each leader in a separate goroutine,
+// so that an unresponsive broker does not delay the others.
 type endOffsetRefresher struct {
 	c    *Consumer
 	wake chan struct{} // capacity 1
@@ -55,17 +53,17 @@ type endOffsetRefresher struct {
 	leaders map[int32]*leaderSchedule
 }
 
-// leaderSchedule paces the questions to one leader.
+// leaderSchedule paces the refreshes at one leader.
 type leaderSchedule struct {
-	inFlight  bool // a question is on its way
-	failures  int  // rounds in a row in which something failed
+	inFlight  bool
+	failures  int // consecutive failed refreshes
 	notBefore time.Time
 }
 
-// refreshTarget is one partition of a question.
+// refreshTarget is one partition of a refresh.
 type refreshTarget struct {
 	p          *partition
-	logVersion uint64 // of the partition when it was asked for
+	logVersion uint64 // the partition's value when the request was built
 	epoch      int32
 }
 
@@ -73,12 +71,12 @@ func newEndOffsetRefresher(c *Consumer) *endOffsetRefresher {
 	return &endOffsetRefresher{c: c, wake: make(chan struct{}, 1), leaders: make(map[int32]*leaderSchedule)}
 }
 
-// period is the time between two questions to a leader. The rest of the interval
-// is for the answer to arrive, and for a second attempt.
+// period returns the time between refreshes at a leader. The rest of
+// StableOffsetInterval allows for the response and a retry.
 func (r *endOffsetRefresher) period() time.Duration { return r.c.cfg.stableInterval * 4 / 5 }
 
-// minAge is the age from which a partition joins a question that another one of
-// its leader needs: a younger one can wait for the question after that.
+// minAge returns the age at which a partition is included in its leader's
+// refresh. Fresher partitions can wait for the next one.
 func (r *endOffsetRefresher) minAge() time.Duration { return r.c.cfg.stableInterval - r.period() }
 
 func (r *endOffsetRefresher) run(ctx context.Context) {
@@ -92,13 +90,13 @@ func (r *endOffsetRefresher) run(ctx context.Context) {
 	}
 }
 
-// refreshCandidates is what a leader could be asked.
+// refreshCandidates summarizes the partitions of one leader.
 type refreshCandidates struct {
-	oldest  time.Time       // when the partition was seen that was not heard of for longest
-	targets []refreshTarget // partitions that are old enough to be part of a question
+	oldest  time.Time       // update time of the stalest partition
+	targets []refreshTarget // partitions that have reached minAge
 }
 
-// byLeader sorts the partitions by their leaders.
+// byLeader groups the partitions by leader.
 func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidates {
 	all := make(map[int32]*refreshCandidates)
 	for _, p := range r.c.allPartitions() {
@@ -124,9 +122,10 @@ func (r *endOffsetRefresher) byLeader(now time.Time) map[int32]*refreshCandidate
 	return all
 }
 
-// due returns what is to be asked now, by leader, and when there may be more.
+// due returns the refreshes to start, by leader, and the delay until more are
+// due.
 func (r *endOffsetRefresher) due(now time.Time) (due map[int32][]refreshTarget, next time.Duration) {
-	next = r.period() // a partition that is not here yet is not due before
+	next = r.period() // a partition added meanwhile cannot be due sooner
 	due = make(map[int32][]refreshTarget)
 	all := r.byLeader(now)
 	r.mu.Lock()
@@ -140,7 +139,7 @@ func (r *endOffsetRefresher) due(now time.Time) (due map[int32][]refreshTarget, 
 		at := later(l.oldest.Add(r.period()), state.notBefore)
 		at = later(at, now.Add(r.c.listThrottles.Remaining(leader, now)))
 		switch {
-		case state.inFlight: // wakes the loop when it is done
+		case state.inFlight: // done wakes the loop
 		case at.After(now):
 			next = min(next, at.Sub(now))
 		default:
@@ -151,7 +150,7 @@ func (r *endOffsetRefresher) due(now time.Time) (due map[int32][]refreshTarget, 
 	return due, next
 }
 
-// refresh asks one leader for both ends and notes what it says.
+// refresh lists and applies the end offsets of one leader's partitions.
 func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets []refreshTarget) {
 	sentAt := time.Now()
 	lso, hwm, err := r.listEndOffsets(ctx, leader, targets)
@@ -161,16 +160,16 @@ func (r *endOffsetRefresher) refresh(ctx context.Context, leader int32, targets 
 		}
 	}
 	if ctx.Err() == nil && err != nil {
-		r.c.report.log(kgo.LogLevelDebug, "the ends of partitions could not be asked for", "broker", leader, "err", err)
+		r.c.report.log(kgo.LogLevelDebug, "ListOffsets for end offsets failed", "broker", leader, "err", err)
 		if isRetriable(err) {
-			r.c.meta.refresh() // the leader may have moved, and nobody fetches what is paused
+			r.c.meta.refresh() // no Fetch detects a leader change of a paused partition
 		}
 	}
 	r.done(leader, sentAt, err)
 }
 
-// listEndOffsets asks one leader. The last stable offset comes first, so that it is
-// never above the high watermark of the same round.
+// listEndOffsets requests the LSO before the high watermark, so that the LSO is
+// never the higher of the two.
 func (r *endOffsetRefresher) listEndOffsets(ctx context.Context, leader int32, targets []refreshTarget) (lso, hwm listResults, err error) {
 	queries := make([]listQuery, 0, len(targets))
 	for _, target := range targets {
@@ -182,7 +181,7 @@ func (r *endOffsetRefresher) listEndOffsets(ctx context.Context, leader int32, t
 	return lso, hwm, err
 }
 
-// done lets the leader be asked again.
+// done schedules the leader's next refresh.
 func (r *endOffsetRefresher) done(leader int32, sentAt time.Time, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -197,8 +196,8 @@ func (r *endOffsetRefresher) done(leader int32, sentAt time.Time, err error) {
 	notify.Signal(r.wake)
 }
 
-// applyEndOffsets notes what a leader said, unless what is known of the log changed
-// meanwhile.
+// applyEndOffsets records refreshed end offsets, unless the partition's leader
+// or log changed during the request.
 func (c *Consumer) applyEndOffsets(target refreshTarget, sentAt time.Time, lso, hwm listedOffset) error {
 	for _, l := range []listedOffset{lso, hwm} {
 		if l.err != nil {
@@ -211,7 +210,7 @@ func (c *Consumer) applyEndOffsets(target refreshTarget, sentAt time.Time, lso, 
 	if p.logVersion == target.logVersion {
 		before, updatedAt := p.positionLocked().CaughtUp(), p.pos.UpdatedAt
 		ev.lsoChanged = p.updateEndOffsetsLocked(target.epoch, -1, lso.offset, hwm.offset)
-		p.pos.UpdatedAt = later(updatedAt, sentAt) // the answers are as old as the questions may be
+		p.pos.UpdatedAt = later(updatedAt, sentAt) // the offsets may be as old as the request
 		ev.moved = !before && p.positionLocked().CaughtUp()
 	}
 	p.mu.Unlock()

@@ -10,15 +10,15 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// An answer of the sampler counts only for the log it was asked about; a seek or
-// a pause meanwhile does not make it less true.
-func TestSampleOfAnEarlierLeaderOrLogIsDropped(t *testing.T) {
+// A leader or log change invalidates a refresh in flight. A seek or eviction
+// does not.
+func TestStaleEndOffsetsAreDropped(t *testing.T) {
 	tests := []struct {
 		name       string
 		interleave func(*partition)
 		want       int64
 	}{
-		{"nothing happened", func(*partition) {}, 90},
+		{"no change", func(*partition) {}, 90},
 		{"a seek", func(p *partition) { p.seekLocked(7, -1) }, 90},
 		{"an eviction", func(p *partition) { p.evictLocked() }, 90},
 		{"a new leader", func(p *partition) { p.setLeaderLocked(2, 4) }, 50},
@@ -42,19 +42,19 @@ func TestSampleOfAnEarlierLeaderOrLogIsDropped(t *testing.T) {
 			sentAt := time.Now().Add(-time.Second)
 			require.NoError(t, c.applyEndOffsets(m, sentAt, listedOffset{offset: 90}, listedOffset{offset: 95}))
 			require.Equal(t, test.want, p.position().LastStableOffset)
-			require.Equal(t, test.want == 90, sentAt.Equal(p.position().UpdatedAt), "as old as the question")
+			require.Equal(t, test.want == 90, sentAt.Equal(p.position().UpdatedAt), "UpdatedAt is the request time")
 			fetchedAt := time.Now()
 			p.mu.Lock()
 			p.pos.UpdatedAt = fetchedAt
 			p.mu.Unlock()
 			require.NoError(t, c.applyEndOffsets(m, sentAt, listedOffset{offset: 90}, listedOffset{offset: 95}))
-			require.True(t, fetchedAt.Equal(p.position().UpdatedAt), "a Fetch answer came meanwhile")
+			require.True(t, fetchedAt.Equal(p.position().UpdatedAt), "a newer Fetch response keeps its UpdatedAt")
 		})
 	}
 }
 
-// A partition joins a question early enough that the next one is in time.
-func TestPartitionsOfALeaderAreAskedForTogether(t *testing.T) {
+// A refresh includes each partition that could not wait for the next one.
+func TestRefreshBatchesPartitionsByLeader(t *testing.T) {
 	c := &Consumer{cfg: config{ownOptions: ownOptions{stableInterval: 10 * time.Second}}, parts: make(map[string]map[int32]*partition)}
 	s := newEndOffsetRefresher(c)
 	now := time.Now()
@@ -63,22 +63,22 @@ func TestPartitionsOfALeaderAreAskedForTogether(t *testing.T) {
 		p.leader, p.startedAt, p.pos.UpdatedAt = 1, now.Add(-time.Hour), now.Add(-age)
 	}
 	due, _ := s.due(now)
-	require.Len(t, due[1], 2, "the youngest one can wait eight seconds more")
+	require.Len(t, due[1], 2, "the freshest partition can wait another eight seconds")
 	due, next := s.due(now.Add(time.Hour))
-	require.Empty(t, due, "one question at a time")
+	require.Empty(t, due, "only one refresh may be in flight")
 	require.Equal(t, 8*time.Second, next)
 
 	s.done(1, now, nil)
 	due, next = s.due(now.Add(time.Second))
 	require.Empty(t, due)
-	require.Equal(t, 7*time.Second, next, "eight seconds after the last question")
+	require.Equal(t, 7*time.Second, next, "eight seconds after the last refresh")
 	due, _ = s.due(now.Add(8 * time.Second))
 	require.Len(t, due[1], 3)
 }
 
-// Within a session a broker leaves out partitions whose high watermark has not
-// changed. Whether the last stable offset has is not always told by that.
-func TestPartitionLeftOutOfASessionIsSampledIfItsStableOffsetMayHaveMoved(t *testing.T) {
+// An incremental response omits a partition whose high watermark is unchanged,
+// but its LSO may still have moved.
+func TestOmittedPartitionIsFreshOnlyIfLSOIsUnchanged(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		opts    []kgo.Opt
@@ -89,7 +89,7 @@ func TestPartitionLeftOutOfASessionIsSampledIfItsStableOffsetMayHaveMoved(t *tes
 		{"blocked at the last stable offset", nil, 50, 50, 70, true},
 		{"read to the end", []kgo.Opt{ReadUncommitted()}, 70, 70, 70, true},
 		{"read past an open transaction", []kgo.Opt{ReadUncommitted()}, 70, 50, 70, false},
-		{"ends not known", nil, 50, -1, -1, false},
+		{"end offsets unknown", nil, 50, -1, -1, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := New(append(test.opts, kgo.SeedBrokers("127.0.0.1:1"))...)

@@ -15,19 +15,19 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
-// BatchError is handed out when a batch cannot be read: it is damaged, in a
-// format or codec that is not known, or decompresses to more than
-// kgo.MaxDecompressBatchBytes. Records in front of it were handed out before;
-// the position stays in front of it. To go on behind it, call SetOffsets with
-// LastOffset+1 (if LastOffset is not -1; it is what the damaged header says).
+// BatchError reports a batch that is corrupt, has an unsupported format or
+// codec, or decompresses to more than kgo.MaxDecompressBatchBytes. Polls return
+// it after all preceding records, and the position stays before the batch. To
+// skip the batch, call SetOffsets with LastOffset+1, unless LastOffset is -1.
+// Note that LastOffset comes from the batch header, which may itself be corrupt.
 //
-// It unwraps to the cause, a *batchdecode.Error of class ErrCorrupt,
-// ErrUnsupported or ErrTooLarge, and in the last case also to a
-// *kgo.ErrDecompressTooLarge, which kgo returns there.
+// It wraps a *batchdecode.Error of class ErrCorrupt, ErrUnsupported or
+// ErrTooLarge. For ErrTooLarge it also wraps a *kgo.ErrDecompressTooLarge, the
+// error that kgo returns.
 type BatchError struct {
 	Topic      string
 	Partition  int32
-	BaseOffset int64 // first offset of the batch, inclusive, or last of a message set of format v0 or v1; -1 if unknown
+	BaseOffset int64 // first offset of the batch (last offset for message formats v0 and v1); -1 if unknown
 	LastOffset int64 // last offset of the batch, inclusive; -1 if unknown
 
 	errs []error
@@ -36,7 +36,7 @@ type BatchError struct {
 func (e *BatchError) Error() string {
 	msg := fmt.Sprintf("topic %s partition %d: batch at offset %d: %v", e.Topic, e.Partition, e.BaseOffset, e.errs[0])
 	for _, err := range e.errs[1:] {
-		if _, ok := err.(*kgo.ErrDecompressTooLarge); ok { //nolint:errorlint // our own element, never wrapped
+		if _, ok := err.(*kgo.ErrDecompressTooLarge); ok { //nolint:errorlint // batchError adds it unwrapped
 			msg += " (limit set by MaxDecompressBatchBytes)"
 		}
 	}
@@ -45,7 +45,7 @@ func (e *BatchError) Error() string {
 
 func (e *BatchError) Unwrap() []error { return e.errs }
 
-// batchError names the batch of a decoding error.
+// batchError wraps a decoding error in a BatchError.
 func batchError(topic string, partition, leaderEpoch int32, err error) error {
 	base, last := pass.BatchOf(err)
 	e := &BatchError{Topic: topic, Partition: partition, BaseOffset: base, LastOffset: last, errs: []error{err}}
@@ -57,88 +57,91 @@ func batchError(topic string, partition, leaderEpoch int32, err error) error {
 	return e
 }
 
-// OffsetOutOfRangeError is handed out, once, when the offset to read is not in
-// the log and kgo.NoResetOffset forbids to move. The partition then rests until
-// SetOffsets. It unwraps to kerr.OffsetOutOfRange.
+// OffsetOutOfRangeError reports that the fetch offset is outside the log and
+// kgo.NoResetOffset forbids a reset. A poll returns it once, and the partition
+// stops until SetOffsets is called. It wraps kerr.OffsetOutOfRange.
 type OffsetOutOfRangeError struct {
 	Topic     string
 	Partition int32
-	Offset    int64 // the offset that was to be read
+	Offset    int64 // fetch offset
 	Start     int64 // log start offset, inclusive
 	End       int64 // high watermark, exclusive
 }
 
 func (e *OffsetOutOfRangeError) Error() string {
-	return fmt.Sprintf("topic %s partition %d: offset %d is out of range: the log has %d up to %d, exclusive",
+	return fmt.Sprintf("topic %s partition %d: offset %d is out of range: log start offset %d, high watermark %d",
 		e.Topic, e.Partition, e.Offset, e.Start, e.End)
 }
 
 func (*OffsetOutOfRangeError) Unwrap() error { return kerr.OffsetOutOfRange }
 
-// LogTruncationError is handed out, once, when the log was truncated somewhere
-// in front of the offset to read, the leader cannot say where, and
-// kgo.NoResetOffset forbids to move. The partition then rests until SetOffsets.
-// It unwraps to kerr.OffsetOutOfRange, as which other reset policies treat it.
-// A truncation at a known place is told by a *kgo.ErrDataLoss instead.
+// LogTruncationError reports that the log was truncated at an unknown point
+// before the fetch offset and kgo.NoResetOffset forbids a reset. A poll returns
+// it once, and the partition stops until SetOffsets is called. It wraps
+// kerr.OffsetOutOfRange, because other reset policies treat the offset as out of
+// range.
+//
+// A truncation at a known offset is reported as a *kgo.ErrDataLoss instead.
 type LogTruncationError struct {
 	Topic     string
 	Partition int32
-	Offset    int64 // the offset that was to be read
-	Epoch     int32 // leader epoch of the record in front of it
+	Offset    int64 // fetch offset
+	Epoch     int32 // leader epoch of the record before Offset
 }
 
 func (e *LogTruncationError) Error() string {
-	return fmt.Sprintf("topic %s partition %d: the log was truncated in front of offset %d, at a place that is not known: the leader has no record of leader epoch %d",
+	return fmt.Sprintf("topic %s partition %d: log truncated at an unknown point before offset %d: the leader has no end offset for leader epoch %d",
 		e.Topic, e.Partition, e.Offset, e.Epoch)
 }
 
 func (*LogTruncationError) Unwrap() error { return kerr.OffsetOutOfRange }
 
-// NoProgressError is handed out when a broker keeps answering a Fetch with
-// bytes that hold no complete batch at or above the fetch offset. The consumer
-// goes on asking, seldom.
+// NoProgressError reports repeated Fetch responses that contain data but no
+// complete batch at or after the fetch offset. The consumer keeps retrying with
+// backoff.
 type NoProgressError struct {
 	Topic     string
 	Partition int32
 	Offset    int64 // fetch offset
-	Bytes     int   // record bytes in the answer
+	Bytes     int   // record bytes in the response
 }
 
 func (e *NoProgressError) Error() string {
-	return fmt.Sprintf("topic %s partition %d: the broker answered a fetch at offset %d with %d bytes that hold no complete batch at or above it",
+	return fmt.Sprintf("topic %s partition %d: Fetch at offset %d returned %d bytes but no complete batch at or after that offset",
 		e.Topic, e.Partition, e.Offset, e.Bytes)
 }
 
-// VersionError is handed out when a broker answered with a version of a request
-// that cannot carry the isolation level.
+// VersionError reports that the request version negotiated with a broker does
+// not support isolation levels.
 type VersionError struct {
 	Request   string
 	Got, Need int16
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("the broker speaks %s version %d; at least %d is needed, below it the isolation level is lost", e.Request, e.Got, e.Need)
+	return fmt.Sprintf("%s version %d does not support isolation levels; version %d or later is required", e.Request, e.Got, e.Need)
 }
 
-// AnomalyError is handed out under [AnomalyFail].
+// AnomalyError is the error that polls return for an [Anomaly] under
+// [AnomalyFail].
 type AnomalyError struct{ Anomaly Anomaly }
 
 func (e *AnomalyError) Error() string {
 	a := e.Anomaly
-	return fmt.Sprintf("topic %s partition %d offset %d: %s entry in the list of aborted transactions, producer %d: %s",
+	return fmt.Sprintf("topic %s partition %d offset %d: aborted transaction anomaly (%s), producer %d: %s",
 		a.Topic, a.Partition, a.Offset, a.Kind, a.ProducerID, a.Detail)
 }
 
-// isRetriable reports whether an error of a request or an answer may go away by
-// itself, so that it is retried in silence.
+// isRetriable reports whether err may be temporary. Such errors are retried
+// without being returned to the application.
 func isRetriable(err error) bool {
 	var netErr net.Error
 	return kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) || errors.As(err, &netErr) ||
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errPartitionOmitted) || monitor.IsUnknownBroker(err)
 }
 
-// isTooLarge reports whether an answer is larger than kgo.BrokerMaxReadBytes,
-// for which kgo exports no error.
+// isTooLarge reports whether a response exceeded kgo.BrokerMaxReadBytes. kgo
+// does not export this error.
 func isTooLarge(err error) bool { return strings.Contains(err.Error(), "BrokerMaxReadBytes") }
 
 func hasErrorCode(err error, codes ...*kerr.Error) bool {
@@ -154,8 +157,7 @@ func isAuthorizationError(err error) bool {
 	return hasErrorCode(err, kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
 }
 
-// isAuthenticationError reports whether the two sides do not accept each other. Of alerts that
-// the other side sends the type alone tells.
+// isAuthenticationError reports whether err is a SASL or TLS handshake failure.
 func isAuthenticationError(err error) bool {
 	var (
 		alert  tls.AlertError
@@ -179,11 +181,12 @@ func isUnreadable(err error) bool {
 		errors.Is(err, kerr.CorruptMessage)
 }
 
-// errPartitionOmitted is retried: a broker may leave out what it has just lost.
-var errPartitionOmitted = errors.New("the broker left the partition out of its answer")
+// errPartitionOmitted is retriable, because a broker may omit a partition that
+// it has just lost.
+var errPartitionOmitted = errors.New("partition missing from the response")
 
-// isUnsupportedRequest reports whether a request was not sent because the broker,
-// or the user's kgo.MaxVersions, does not know it. kgo exports no error for it.
+// isUnsupportedRequest reports whether the broker or kgo.MaxVersions does not
+// support a request. kgo does not export these errors.
 func isUnsupportedRequest(err error) bool {
 	return strings.Contains(err.Error(), "broker is too old") || strings.Contains(err.Error(), "request key is unknown")
 }

@@ -9,9 +9,8 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 )
 
-// clearBufferLocked forgets everything queued, errors and jumps included, and makes
-// answers on their way worthless. What was handed out stays handed out: Next
-// does not move.
+// clearBufferLocked drops all buffered records, errors and resets, and
+// invalidates requests in flight. The position does not change.
 func (p *partition) clearBufferLocked() {
 	p.gen++
 	p.audit.Clear()
@@ -21,19 +20,19 @@ func (p *partition) clearBufferLocked() {
 	p.queue, p.queuedBytes = nil, 0
 }
 
-// discardLocked frees everything that a piece holds.
+// discardLocked frees the memory of cf.
 func (p *partition) discardLocked(cf *fetchbuf.CompletedFetch) {
 	p.report.discardRecords(cf.Discard(p.budget))
 }
 
-// hasRoomLocked reports whether more may be fetched for the partition: one answer
-// is handed out while the next one arrives.
+// hasRoomLocked reports whether the partition may be fetched. One response may
+// be prefetched while polls return the previous one.
 func (p *partition) hasRoomLocked() bool {
 	return len(p.queue) == 0 || len(p.queue) == 1 && !p.queue[0].Extended || p.queuedBytes < int(p.limits.partition.Load())
 }
 
-// appendLocked queues what an answer brought and moves Next as far as nothing
-// is left to hand out in front of it. It reports whether Next moved.
+// appendLocked buffers cf, advances the position if possible, and reports
+// whether it moved.
 func (p *partition) appendLocked(cf *fetchbuf.CompletedFetch) (moved bool) {
 	if len(cf.Batches) == 0 {
 		cf.ReleaseResponse()
@@ -43,12 +42,12 @@ func (p *partition) appendLocked(cf *fetchbuf.CompletedFetch) (moved bool) {
 		if before.End > cf.End {
 			cf.End, cf.EndEpoch = before.End, before.EndEpoch
 		}
-		p.queue[n-1] = cf // the same trouble again, and nobody asked: the newest is enough
+		p.queue[n-1] = cf // keep only the latest of consecutive unpolled errors
 		p.queuedBytes += cf.Bytes - before.Bytes
 		return false
 	}
 	if n := len(p.queue); n > 0 && cf.Empty() && !cf.Reset && p.queue[n-1].Err == nil && !p.queue[n-1].Reset {
-		last := p.queue[n-1] // markers and aborted data need no entry of their own
+		last := p.queue[n-1] // merge markers and aborted data into the previous entry
 		last.End, last.EndEpoch = cf.End, cf.EndEpoch
 		last.Bytes += cf.Bytes
 		last.Extended = true
@@ -63,8 +62,8 @@ func (p *partition) appendLocked(cf *fetchbuf.CompletedFetch) (moved bool) {
 	return p.advanceLocked()
 }
 
-// advanceLocked extends Next over everything invisible in front of the next
-// thing to hand out, and forgets pieces that are done.
+// advanceLocked moves the position up to the next buffered record or error. It
+// removes the finished fetches and applies their offset resets.
 func (p *partition) advanceLocked() (moved bool) {
 	before := p.pos.Next
 	for len(p.queue) > 0 {
@@ -75,7 +74,7 @@ func (p *partition) advanceLocked() (moved bool) {
 		if len(cf.Batches) > 0 {
 			k := cf.Batches[0]
 			epoch := k.EpochBefore
-			if epoch < 0 { // a hole: the batch before came with another answer
+			if epoch < 0 { // an offset gap; the previous batch was in another response
 				epoch = p.pos.NextEpoch
 			}
 			p.advanceToLocked(k.First(), epoch)
@@ -104,7 +103,8 @@ func (p *partition) advanceLocked() (moved bool) {
 	return p.pos.Next != before
 }
 
-// advanceToLocked moves Next forward, to the end of a batch of the given leader epoch.
+// advanceToLocked moves the position forward to offset. epoch is the leader
+// epoch of the preceding batch.
 func (p *partition) advanceToLocked(offset int64, epoch int32) {
 	if offset <= p.pos.Next {
 		return
@@ -112,18 +112,19 @@ func (p *partition) advanceToLocked(offset int64, epoch int32) {
 	p.pos.Next, p.pos.NextEpoch = offset, epoch
 }
 
-// deliverableLocked reports whether a poll has something to take.
+// deliverableLocked reports whether records or an error are buffered.
 func (p *partition) deliverableLocked() bool {
 	return len(p.queue) > 0 && !p.queue[0].Empty()
 }
 
-// recordReturnedLocked books records of one batch as handed out.
+// recordReturnedLocked updates the position, statistics and commit tracker for
+// records returned from one batch.
 func (p *partition) recordReturnedLocked(d *fetchbuf.DecodedBatch, records []*kgo.Record) {
 	last := records[len(records)-1]
 	p.stats.addDelivered(d.Source, len(records), d.Unread)
 	d.Unread = false
 	p.lastTimestamp = last.Timestamp
-	if p.cfg.group != "" && !d.Source.Control { // a marker is nothing to work on
+	if p.cfg.group != "" && !d.Source.Control { // markers need no acknowledgement
 		p.tracker.AddReturned(records[0].Offset, last.Offset, last.LeaderEpoch, d.Source.EpochBefore)
 	}
 	p.advanceToLocked(last.Offset+1, last.LeaderEpoch)
@@ -132,7 +133,7 @@ func (p *partition) recordReturnedLocked(d *fetchbuf.DecodedBatch, records []*kg
 	}
 }
 
-// headLocked returns the first buffered piece, or nil.
+// headLocked returns the first buffered fetch, or nil.
 func (p *partition) headLocked() *fetchbuf.CompletedFetch {
 	if len(p.queue) == 0 {
 		return nil
@@ -143,7 +144,7 @@ func (p *partition) headLocked() *fetchbuf.CompletedFetch {
 // midBatchLocked reports whether a decoded batch has records left.
 func (p *partition) midBatchLocked() bool { return len(p.queue) > 0 && p.queue[0].Decoded.HasRecords() }
 
-// lastResetIndexLocked is the index of the last jump that is queued, -1 if there is none.
+// lastResetIndexLocked returns the queue index of the last offset reset, or -1.
 func (p *partition) lastResetIndexLocked() int {
 	last := -1
 	for i, cf := range p.queue {
@@ -154,8 +155,8 @@ func (p *partition) lastResetIndexLocked() int {
 	return last
 }
 
-// firstUnreadLocked is where what was fetched and not handed out begins, and the
-// epoch in front of it: the position, or the target of a jump on its way.
+// firstUnreadLocked returns the offset and epoch at which the unreturned data
+// starts: the target of the last queued reset, or else the position.
 func (p *partition) firstUnreadLocked() (offset int64, epoch int32) {
 	if last := p.lastResetIndexLocked(); last >= 0 {
 		return p.queue[last].ResetOffset, p.queue[last].ResetEpoch
@@ -163,9 +164,9 @@ func (p *partition) firstUnreadLocked() (offset int64, epoch int32) {
 	return p.pos.Next, p.pos.NextEpoch
 }
 
-// dropUnreadLocked forgets what was fetched and not handed out, and returns
-// where it began. A jump and what lies in front of it stay: that was found out
-// about an earlier log, and nobody would hear of it again.
+// dropUnreadLocked drops the buffered data from firstUnreadLocked on and returns
+// that offset. It keeps queued resets and the data before them, which stem from
+// an earlier log and cannot be fetched again.
 func (p *partition) dropUnreadLocked() (offset int64, epoch int32) {
 	offset, epoch = p.firstUnreadLocked()
 	keep := p.lastResetIndexLocked() + 1
@@ -181,10 +182,10 @@ func (p *partition) dropUnreadLocked() (offset int64, epoch int32) {
 	return offset, epoch
 }
 
-// BufferedFetchRecords is how many records have been fetched and not handed
-// out. Records are decoded when a poll takes them; until then they count as
-// their batch's header claims, and those in front of the start offset count
-// too. Aborted records and markers never count.
+// BufferedFetchRecords returns the number of records that were fetched but not
+// yet returned. Until a poll decodes a batch, the number comes from the batch
+// header and includes any records before the start offset. Aborted records and
+// transaction markers are excluded.
 func (c *Consumer) BufferedFetchRecords() int64 {
 	var n int64
 	for _, p := range c.allPartitions() {
@@ -199,22 +200,23 @@ func (p *partition) bufferedLocked() (n int64) {
 	for _, cf := range p.queue {
 		n += int64(len(cf.Decoded.Records))
 		for _, k := range cf.Batches {
-			n += int64(max(1, k.Batch.RecordCount())) // formats 0 and 1 do not say
+			n += int64(max(1, k.Batch.RecordCount())) // message formats v0 and v1 have no record count
 		}
 	}
 	return n
 }
 
-// BufferedFetchBytes is how much memory is held for data that has been fetched
-// and not handed out, in bytes: whole answers as long as a record of them waits,
-// and decoded records. It is what [BufferBytes] bounds, less what has only been
-// asked for. (kgo counts keys, values and headers alone.)
+// BufferedFetchBytes returns the memory held by data that was fetched but not
+// yet returned: decoded records, and the full size of each Fetch response that
+// has a record left. [BufferBytes] limits this value plus the requests in
+// flight. The kgo method of the same name measures only keys, values and headers.
 func (c *Consumer) BufferedFetchBytes() int64 { return c.budget.Buffered() }
 
-// Buffered data is given up only under memory pressure. A decoded batch goes back
+// Buffered data is evicted only under memory pressure. A decoded batch reverts
 // to its compressed form, and the data of a paused partition is fetched again.
 
-// pollable reports whether a poll would take something from the partition.
+// pollable reports whether a poll would return records or an error for the
+// partition.
 func (p *partition) pollable() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -245,9 +247,10 @@ func (f *fetcher) reserveEvicting(want int64) *fetchbuf.Lease {
 	return nil
 }
 
-// evictLocked drops the buffered records and rewinds the fetch offset to the first
-// of them. Errors and resets that precede it stay. So does a later report of
-// data loss, because the log may look intact when it is fetched again.
+// evictLocked drops the buffered records and rewinds the fetch offset to the
+// first of them. It keeps the errors and resets queued before that record. It
+// also keeps later data-loss errors, because the log may look intact when it is
+// fetched again.
 func (p *partition) evictLocked() {
 	first := slices.IndexFunc(p.queue, (*fetchbuf.CompletedFetch).HasRecords)
 	if first < 0 {
@@ -290,7 +293,8 @@ func (c *Consumer) trimDecoded() {
 	}
 }
 
-// dropDecodedLocked frees the decoded batch. A later poll decodes its rest again.
+// dropDecodedLocked frees the decoded batch. A later poll decodes the remaining
+// records again.
 func (p *partition) dropDecodedLocked() {
 	if p.polling || !p.midBatchLocked() {
 		return

@@ -7,8 +7,8 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 )
 
-// maxPollBytes is about how much one poll decodes at most, in bytes of records
-// in memory. Batches are decoded when a poll takes them.
+// maxPollBytes is the approximate limit on the memory of the records that one
+// poll decodes.
 const maxPollBytes = 16 << 20
 
 // take collects the result of one poll.
@@ -71,7 +71,7 @@ func (c *Consumer) takePartitions(maxRecords int) (polled []polledPartition) {
 	return polled
 }
 
-// takeLimit is how much a poll may still take.
+// takeLimit is the remaining capacity of a poll.
 type takeLimit struct {
 	records int
 	bytes   int64
@@ -86,8 +86,8 @@ type polledPartition struct {
 	p        *partition
 	fetched  kgo.FetchPartition
 	topicID  [16]byte
-	more     bool // something is left for a later poll
-	midBatch bool // and its first batch is decoded
+	more     bool // records or an error remain for a later poll
+	midBatch bool // the poll ended inside a decoded batch
 }
 
 // takeFrom adds a partition's buffered records to out, batch by batch. With
@@ -96,7 +96,7 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords i
 	p, fp := out.p, &out.fetched
 	fp.Partition = p.id
 	p.mu.Lock()
-	if p.polling { // another poll is at it, and offers it again when it is done
+	if p.polling { // the concurrent poll requeues the partition when it finishes
 		p.mu.Unlock()
 		return
 	}
@@ -112,14 +112,14 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords i
 			if len(fp.Records) == 0 {
 				fp.Err = p.takeErrorLocked(cf)
 			}
-			break // after records the error waits for the next poll
+			break // an error that follows records is returned by the next poll
 		}
 		fp.Records = p.takeRecordsLocked(fp.Records, limit, maxRecords)
 	}
 	p.polling = false
 	out.topicID, out.midBatch = p.topicID, p.midBatchLocked()
 	out.more = p.deliverableLocked() && !c.pauses.IsPaused(p.topic, p.id)
-	moved := p.pos.Next != before && len(fp.Records) == 0 // a batch turned out to hold no record to return
+	moved := p.pos.Next != before && len(fp.Records) == 0 // a decoded batch had no records to return
 	room := p.headLocked() != head
 	p.mu.Unlock()
 	c.notifyPolls(p, false, moved)
@@ -128,8 +128,7 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords i
 	}
 }
 
-// takeErrorLocked hands out the error of a piece, and what lies behind it comes
-// next.
+// takeErrorLocked removes and returns the error of cf, and advances the buffer.
 func (p *partition) takeErrorLocked(cf *fetchbuf.CompletedFetch) error {
 	err := cf.Err
 	cf.Err = nil
@@ -137,7 +136,8 @@ func (p *partition) takeErrorLocked(cf *fetchbuf.CompletedFetch) error {
 	return err
 }
 
-// takeRecordsLocked hands out records of the batch that is decoded.
+// takeRecordsLocked moves records from the decoded batch to dst. It releases
+// p.mu while it calls hooks.
 func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRecords int) []*kgo.Record {
 	d := &p.queue[0].Decoded
 	n := len(d.Records)
@@ -164,14 +164,15 @@ func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRe
 	}
 	p.advanceLocked()
 	if dst == nil && n == cap(records) {
-		return records // the slab of one batch is most often all there is
+		return records // avoid a copy in the common case of a single batch
 	}
 	return append(dst, records...)
 }
 
-// decodeLocked makes sure that the piece at the front has a decoded batch or an
-// error to hand out. It reports false if there is nothing to hand out. The lock
-// is not held while records are decoded; what changes meanwhile wins.
+// decodeLocked ensures that the buffer starts with a decoded batch or an error,
+// and returns false if it has neither. The caller holds p.mu. The lock is
+// released during decoding, and the result is discarded if the generation
+// changes meanwhile.
 func (c *Consumer) decodeLocked(p *partition) bool {
 	for {
 		p.advanceLocked()
@@ -192,7 +193,7 @@ func (c *Consumer) decodeLocked(p *partition) bool {
 		p.mu.Lock()
 		if p.gen != gen {
 			p.discardDecodedLocked(records)
-			continue // a seek or an eviction may have taken the batch away
+			continue // a seek or an eviction may have removed the batch
 		}
 		if err != nil {
 			p.decodeFailedLocked(cf, k, err)
@@ -210,7 +211,8 @@ func (c *Consumer) decodeLocked(p *partition) bool {
 	}
 }
 
-// discardDecodedLocked ends the life of records that are not handed out after all.
+// discardDecodedLocked disposes of records that became stale during decoding. It
+// releases p.mu while it does so.
 func (p *partition) discardDecodedLocked(records []*kgo.Record) {
 	p.mu.Unlock()
 	defer p.mu.Lock()
@@ -221,14 +223,14 @@ func (p *partition) discardDecodedLocked(records []*kgo.Record) {
 	p.report.discardRecords(records)
 }
 
-// decode decodes one kept batch, sent by broker, and returns the memory that its
-// records keep reachable. No lock is held.
+// decode decodes one batch and returns its records and the memory that they keep
+// reachable. The caller holds no lock.
 func (c *Consumer) decode(p *partition, k pass.Kept, topic string, broker int32) (records []*kgo.Record, size int64, err error) {
 	d := pass.Decoder{
 		Topic: topic, Partition: p.id,
 		Custom: p.cfg.decompressor, MaxBatchBytes: p.cfg.maxDecompressed, Pools: p.cfg.pools,
 	}
-	// The records of a batch that is entered in the middle pin all of it.
+	// Records from the middle of a batch keep the whole batch reachable.
 	partial := k.From > k.Batch.BaseOffset() || k.Batch.Magic() < 2
 	var metrics *kgo.FetchBatchMetrics
 	if partial || p.report.wantsRead {
@@ -251,15 +253,15 @@ func (c *Consumer) decode(p *partition, k pass.Kept, topic string, broker int32)
 	return records, size, nil
 }
 
-// decodeFailedLocked pins the position in front of a batch whose records cannot be
-// decoded, and throws away everything fetched behind it.
+// decodeFailedLocked replaces the buffered data with the error of an undecodable
+// batch, and rewinds the fetch offset to that batch.
 func (p *partition) decodeFailedLocked(cf *fetchbuf.CompletedFetch, k pass.Kept, err error) {
 	p.clearBufferLocked()
 	p.state = stateFetching
 	p.fetchFromLocked(max(p.pos.Next, k.First()), p.pos.NextEpoch)
 	wrapped := p.batchError(err)
 	if pass.IsTooLarge(err) {
-		p.stopWithErrorLocked(wrapped) // fetched again it would be as large
+		p.stopWithErrorLocked(wrapped) // a retry cannot succeed
 	} else {
 		p.recordDecodeFailureLocked(p.fetchOffset, wrapped)
 		p.backOffAtOffsetLocked()

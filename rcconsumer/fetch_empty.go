@@ -14,27 +14,26 @@ import (
 // tailProbe is the state of a partition that gets empty responses below its end
 // offset. Other partitions may have filled the response, a read from tiered
 // storage may be slow or over quota, or compaction may have removed the tail of
-// the log. The tail counts as read only if tail_check.go rules out tiered
-// storage and two requests for this partition alone are empty as well.
+// the log. The partition is caught up only if a tailCheck rules out tiered
+// storage and two probes, which fetch only this partition, are empty as well.
 type tailProbe struct {
-	since time.Time // of the first empty response; zero if there is none
+	since time.Time // time of the first empty response; zero if none
 
 	check     tailCheckState
 	checkedAt time.Time
 
-	due     bool  // the next request is for this partition alone
-	empties int   // empty responses to such requests
+	due     bool  // the next request is a probe
+	empties int   // empty responses to probes
 	end     int64 // their smallest end offset, exclusive
 }
 
 const probesNeeded = 2
 
-// handleEmptyLocked handles an answer without bytes and without error. The position
-// never moves on it: no bytes is no proof that an offset does not exist
-// (kafka4beam/brod#326).
+// handleEmptyLocked handles a partition response with no records and no error.
+// It never moves the position, because an empty response does not prove that an
+// offset is absent (kafka4beam/brod#326).
 //
-// It reports whether the partition had its turn: one that waits at the end did,
-// one that may have been left out by others did not.
+// It returns false if other partitions may have filled the response.
 func (p *partition) handleEmptyLocked(pr *partitionResponse, ev *pendingEvents) (served bool) {
 	end := pr.part.LastStableOffset
 	if p.cfg.readUncommitted {
@@ -42,27 +41,28 @@ func (p *partition) handleEmptyLocked(pr *partitionResponse, ev *pendingEvents) 
 	}
 	switch {
 	case pr.part.PreferredReadReplica >= 0:
-		// The bytes are at a replica that is not followed, at least not now.
+		// The leader redirected to a replica that the consumer is not using.
 		p.probe = tailProbe{}
 		p.backOffEmptyLocked()
 	case p.fetchOffset == end || end < 0:
-		p.emptyResponses, p.probe = 0, tailProbe{} // the normal wait for more
+		p.emptyResponses, p.probe = 0, tailProbe{} // idle at the end of the log
 	case p.fetchOffset > end:
-		// Up to the high watermark a broker answers at once here, whatever
-		// wait was asked for.
+		// Between the LSO and the high watermark, a broker ignores the max wait and
+		// responds immediately.
 		p.probe = tailProbe{}
 		p.backOffEmptyLocked()
 	case p.pos.readTo >= end:
-		p.backOffEmptyLocked() // nothing is left, known already
+		p.backOffEmptyLocked() // the tail is known to be compacted
 	case !pr.probe && !pr.first && pr.totalBytes > 0:
-		return false // others used up the answer; the first turn comes soon
+		return false // rotation soon puts this partition first
 	default:
 		p.probeLocked(pr.probe, end, ev)
 	}
 	return true
 }
 
-// backOffEmptyLocked parks a partition whose empty answers do not wait.
+// backOffEmptyLocked backs off a partition whose empty responses return
+// immediately.
 func (p *partition) backOffEmptyLocked() {
 	p.emptyResponses++
 	p.backOffLocked(backoff.Exponential(p.emptyResponses, 20*time.Millisecond, 500*time.Millisecond))
@@ -93,11 +93,11 @@ func (p *partition) probeLocked(isProbe bool, end int64, ev *pendingEvents) {
 	p.pos.readTo = p.probe.end
 	p.probe = tailProbe{}
 	p.backOffEmptyLocked()
-	ev.moved = true // for those who wait until everything is read
+	ev.moved = true // the partition may have caught up
 }
 
-// cancelProbeIfOmitted ends the probing of a partition that was left out even when asked
-// for alone: the others must have their turn.
+// cancelProbeIfOmitted stops probing a partition that the broker omitted from
+// the response. Repeated probes would starve the other partitions.
 func (target *fetchTarget) cancelProbeIfOmitted() {
 	if target.handled {
 		return
@@ -107,8 +107,7 @@ func (target *fetchTarget) cancelProbeIfOmitted() {
 	target.p.mu.Unlock()
 }
 
-// handleUnchanged goes through the partitions that an answer within a session left
-// out: the broker has nothing to tell of them.
+// handleUnchanged handles the partitions that an incremental response omits.
 func (f *fetcher) handleUnchanged(pl *fetchPlan, resp *kmsg.FetchResponse) {
 	total := recordBytes(resp)
 	for i := range pl.targets {
@@ -127,11 +126,13 @@ func (f *fetcher) handleUnchanged(pl *fetchPlan, resp *kmsg.FetchResponse) {
 	}
 }
 
-// handleUnchangedLocked is emptyLocked for an answer that leaves the partition out. A
-// broker leaves one out only if its high watermark is what it was, and the last
-// stable offset cannot have passed the fetch offset: the bytes in between would
-// be there. At read_uncommitted the fetch offset is far ahead of it and nothing
-// tells: then the sampler has to ask.
+// handleUnchangedLocked is the counterpart of handleEmptyLocked for a partition
+// that an incremental response omits.
+//
+// The omission shows that the high watermark is unchanged. At read_committed the
+// LSO is unchanged too, or the response would have had records. At
+// read_uncommitted, an LSO below the high watermark may have moved, so it is
+// left to endOffsetRefresher.
 func (p *partition) handleUnchangedLocked(total int, ev *pendingEvents) {
 	if stable := p.pos.LastStableOffset; stable >= 0 && (stable == p.pos.HighWatermark || !p.pos.readUncommitted) {
 		p.pos.UpdatedAt = time.Now()
@@ -147,7 +148,7 @@ func (p *partition) handleUnchangedLocked(total int, ev *pendingEvents) {
 		p.backOffEmptyLocked()
 	case p.pos.readTo >= end:
 		p.backOffEmptyLocked()
-	case total == 0: // nobody used up the answer
+	case total == 0: // other partitions did not fill the response
 		p.probeLocked(false, end, ev)
 	}
 }
@@ -188,8 +189,9 @@ func (r *resetter) dueTailChecks() map[int32][]*tailCheck {
 	return due
 }
 
-// checkTails reads the topic configs. If they may not be read, or a topic is
-// both compacted and tiered, the local log start offset decides.
+// checkTails decides from the topic configs whether empty responses are due to
+// compaction. If DescribeConfigs fails, or a topic is both compacted and tiered,
+// it compares the fetch offset with the local log start offset.
 func (c *Consumer) checkTails(ctx context.Context, leader int32, checks []*tailCheck) {
 	configs := c.describeStorage(ctx, leader, checks)
 	var queries []listQuery

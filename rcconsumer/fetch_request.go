@@ -10,43 +10,42 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fetchFunc sends one Fetch to one broker and waits for the answer. release is
-// called when nothing of the answer's bytes is needed any more; it may be nil.
-// It is the one seam between the engine and the network.
+// fetchFunc sends one Fetch to a broker and waits for the response. The fetcher
+// calls release, if not nil, when it no longer needs the response's memory.
 type fetchFunc func(ctx context.Context, broker int32, req kmsg.Request) (resp *kmsg.FetchResponse, release func(), err error)
 
-// fetchThroughKgo sends over kgo's fetch connection of the broker. There is one
-// such connection and a broker serves one request of it at a time, so a caller
-// keeps one Fetch in flight per broker. Cancelling ctx closes the connection.
+// fetchThroughKgo uses kgo's single fetch connection to the broker. A broker
+// serves a connection's requests one at a time, so callers keep only one Fetch
+// in flight per broker. Cancelling ctx closes the connection.
 func (c *Consumer) fetchThroughKgo(ctx context.Context, broker int32, req kmsg.Request) (*kmsg.FetchResponse, func(), error) {
 	resp, err := c.cl.Broker(int(broker)).Request(ctx, req)
 	if err != nil {
 		return nil, nil, err
 	}
-	return resp.(*kmsg.FetchResponse), nil, nil //nolint:forcetypeassert // kgo answers a FetchRequest with nothing else
+	return resp.(*kmsg.FetchResponse), nil, nil //nolint:forcetypeassert // kgo returns the matching response type
 }
 
-// fetchTarget is one partition of a request.
+// fetchTarget is one partition of a Fetch request.
 type fetchTarget struct {
 	p       *partition
-	gen     uint64 // of the partition when it was asked for
+	gen     uint64 // the partition's value when the request was built
 	offset  int64
-	lag     int64 // to the high watermark
+	lag     int64 // distance to the high watermark
 	epoch   int32
 	topicID [16]byte
 
-	fromFollower bool // asked for at a follower
-	omitRack     bool // its leader is not to name a follower
-	handled      bool // answered
+	fromFollower bool
+	omitRack     bool // keeps the leader from redirecting to a follower
+	handled      bool // the response included this partition
 }
 
-// fetchPlan is what one Fetch asks for.
+// fetchPlan describes the next Fetch request.
 type fetchPlan struct {
 	targets     []fetchTarget
-	skippedFull bool      // a partition that wants data has no room for it
-	expectsData bool      // a partition is known to be behind its end
-	probe       bool      // asks whether anything is left, see probing
-	nextRetry   time.Time // when the next parked partition wants in; zero if none
+	skippedFull bool      // a partition was skipped because its buffer is full
+	expectsData bool      // a fetch offset is below its end offset
+	probe       bool      // see tailProbe
+	nextRetry   time.Time // earliest end of a skipped partition's backoff; zero if none
 }
 
 func (pl *fetchPlan) index(version int16) map[partitionKey]*fetchTarget {
@@ -67,16 +66,16 @@ func (pl *fetchPlan) index(version int16) map[partitionKey]*fetchTarget {
 // maxVersionWithoutIDs is the last Fetch version that names topics.
 const maxVersionWithoutIDs = 12
 
-// namedFetch is a Fetch that must go out with topic names, because the ID of
-// one of its topics is not known.
+// namedFetch restricts a Fetch to versions with topic names, for use when a
+// topic ID is unknown.
 type namedFetch struct{ *kmsg.FetchRequest }
 
 func (namedFetch) MaxVersion() int16     { return maxVersionWithoutIDs }
 func (f namedFetch) Timeout() int32      { return f.MaxWaitMillis } // kgo adds it to its read timeout
 func (f namedFetch) SetTimeout(ms int32) { f.MaxWaitMillis = ms }
 
-// request writes the plan as a Fetch for at most maxBytes, and for at most
-// maxPartBytes of each partition.
+// request builds a Fetch for at most maxBytes in total and maxPartBytes per
+// partition.
 func (pl *fetchPlan) request(cfg *config, maxBytes, maxPartBytes int32, wait time.Duration) kmsg.Request {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis = int32(wait.Milliseconds())
@@ -142,7 +141,7 @@ func (pl *fetchPlan) preferLag(fn kgo.PreferLagFn) {
 	slices.SortStableFunc(pl.targets, func(a, b fetchTarget) int { return rank[a.p.key()] - rank[b.p.key()] })
 }
 
-// idleTime is how long there is nothing to do, unless poked.
+// idleTime returns how long a fetcher with nothing to fetch may sleep.
 func (pl *fetchPlan) idleTime(now time.Time) time.Duration {
 	if pl.nextRetry.IsZero() {
 		return time.Hour
@@ -150,7 +149,7 @@ func (pl *fetchPlan) idleTime(now time.Time) time.Duration {
 	return pl.nextRetry.Sub(now)
 }
 
-// plan collects what the broker can be asked for now.
+// plan selects the partitions for the next request.
 func (f *fetcher) plan(now time.Time) fetchPlan {
 	var pl fetchPlan
 	for _, p := range f.partitions() {
@@ -172,8 +171,8 @@ func (f *fetcher) plan(now time.Time) fetchPlan {
 	return pl
 }
 
-// fetchTargetLocked returns the partition's entry in the next request, if it has one,
-// and notes in pl if the partition has to wait.
+// fetchTargetLocked returns the partition's entry for the next request. If the
+// partition has to wait, it returns a zero target and records the reason in pl.
 func (p *partition) fetchTargetLocked(broker int32, now time.Time, pl *fetchPlan) (target fetchTarget, probing bool) {
 	if p.sourceLocked() != broker {
 		return target, false
@@ -206,39 +205,39 @@ func (p *partition) fetchableLocked() bool {
 }
 
 // maxLongPoll caps kgo.FetchMaxWait. It bounds how long a dead connection goes
-// unnoticed, and how long a retry waits behind the Fetch in flight.
+// unnoticed, and how long a retry waits for the Fetch in flight.
 const maxLongPoll = 5 * time.Second
 
-// maxWait is how long the broker may wait for data before it answers.
+// maxWait returns how long the broker may wait for data.
 func (pl *fetchPlan) maxWait(limit time.Duration) time.Duration {
 	switch {
 	case pl.skippedFull, pl.probe:
-		return 0 // a long poll would keep those left out from their room
+		return 0 // a long poll would delay the skipped partitions
 	case !pl.nextRetry.IsZero():
-		return min(limit, maxStall) // parked ones want in
+		return min(limit, maxStall) // a partition's backoff ends soon
 	default:
 		return min(limit, maxLongPoll)
 	}
 }
 
-// fetchLimits are the sizes of a Fetch, in bytes. They may change while the consumer
-// runs.
+// fetchLimits holds the size limits of a Fetch, in bytes. UpdateFetchMaxBytes
+// changes them at run time.
 type fetchLimits struct {
-	response  atomic.Int32 // of a whole answer
-	partition atomic.Int32 // of one partition in it
+	response  atomic.Int32
+	partition atomic.Int32
 }
 
-// set keeps both limits above 0: a broker sends a whole batch for any limit,
-// but where nothing may be asked for nothing is read.
+// set stores the limits, raised to at least 1. A broker returns a whole batch
+// for any positive limit, but a limit of 0 would stall the consumer.
 func (l *fetchLimits) set(response, partition int32) {
 	l.response.Store(max(1, response))
 	l.partition.Store(max(1, partition))
 }
 
 // UpdateFetchMaxBytes replaces kgo.FetchMaxBytes and kgo.FetchMaxPartitionBytes
-// for all Fetch requests sent from now on, in bytes; below 1 counts as 1, for
-// which a broker sends one batch. [BufferBytes] still bounds what is asked for.
+// for subsequent Fetch requests. Values below 1 are treated as 1, for which a
+// broker returns one batch. [BufferBytes] still limits the request size.
 func (c *Consumer) UpdateFetchMaxBytes(maxBytes, maxPartBytes int32) {
 	c.limits.set(maxBytes, maxPartBytes)
-	c.wakeFetchers() // a partition may have room now
+	c.wakeFetchers() // a higher limit may make room for a partition
 }

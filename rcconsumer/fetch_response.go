@@ -13,26 +13,27 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 )
 
-// minFetchVersion is the first Fetch version that knows isolation levels.
+// minFetchVersion is the first Fetch version that supports isolation levels.
 const minFetchVersion = 4
 
-// partitionResponse is what a broker sent for one partition, with what was asked.
+// partitionResponse is one partition of a Fetch response, together with its
+// request.
 type partitionResponse struct {
 	target     *fetchTarget
 	part       *kmsg.FetchResponseTopicPartition
-	broker     int32 // that sent it
+	broker     int32 // the broker that sent the response
 	version    int16
 	lease      *fetchbuf.Lease
 	scanner    *pass.Scanner
-	probe      bool // the request was for this partition alone, and did not wait
-	first      bool // the partition had the first turn
-	totalBytes int  // record bytes of the whole answer
+	probe      bool // the request had only this partition and no max wait
+	first      bool // the partition was first in the request
+	totalBytes int  // record bytes in the whole response
 }
 
-// fetchResult is what an answer means to the broker's loop.
+// fetchResult is the effect of a partition response on its fetcher.
 type fetchResult struct {
-	progressed bool // bytes that took the partition further
-	served     bool // the partition had its turn
+	progressed bool // the fetch offset advanced, or the leader named a read replica
+	served     bool // the partition moves to the end of the fetch order
 	refresh    bool // metadata may be out of date
 }
 
@@ -60,8 +61,8 @@ func recordBytes(resp *kmsg.FetchResponse) int {
 	return n
 }
 
-// handleResponse gives every partition its part of the answer, and reports whether
-// any got something.
+// handleResponse processes each partition of a response and reports whether any
+// made progress.
 func (f *fetcher) handleResponse(pl *fetchPlan, resp *kmsg.FetchResponse, l *fetchbuf.Lease) (progressed bool) {
 	scanner, _ := scanners.Get().(*pass.Scanner)
 	defer scanners.Put(scanner)
@@ -79,7 +80,7 @@ func (f *fetcher) handleResponse(pl *fetchPlan, resp *kmsg.FetchResponse, l *fet
 			}
 			target := index[k]
 			if target == nil || target.handled {
-				continue // not asked for, or answered twice: it changes nothing
+				continue // not requested, or a duplicate
 			}
 			target.handled = true
 			pr := partitionResponse{
@@ -104,8 +105,9 @@ func (f *fetcher) handleResponse(pl *fetchPlan, resp *kmsg.FetchResponse, l *fet
 	return progressed
 }
 
-// handlePartitionResponse takes a partition's part of an answer: in the order of the checks of
-// the Java client, a stale one is dropped, an error handled, and bytes scanned.
+// handlePartitionResponse processes one partition of a Fetch response. Like the
+// Java client, it first drops a stale response, then handles the error code, and
+// then scans the batches.
 func (c *Consumer) handlePartitionResponse(pr *partitionResponse) fetchResult {
 	p := pr.target.p
 	var ev pendingEvents
@@ -137,9 +139,10 @@ func (p *partition) handleResponseLocked(pr *partitionResponse, isKnownBroker fu
 	seen := p.pos.UpdatedAt
 	ev.lsoChanged = p.updateEndOffsetsLocked(pr.target.epoch, pr.part.LogStartOffset, pr.part.LastStableOffset, pr.part.HighWatermark)
 	if pr.target.fromFollower {
-		p.pos.UpdatedAt = seen // a follower may be cut off and behind; the sampler asks the leader
+		p.pos.UpdatedAt = seen // a follower may lag; endOffsetRefresher queries the leader
 	}
-	// Who reads up to an end must hear that it is reached already.
+	// Under ReturnOnProgress, a poll also returns when the partition is first
+	// known to be caught up.
 	ev.moved = ev.moved || !before && p.positionLocked().CaughtUp()
 	redirected := p.adoptPreferredReplicaLocked(pr, isKnownBroker, ev)
 	if len(pr.part.RecordBatches) == 0 {
@@ -153,7 +156,7 @@ func (p *partition) handleResponseLocked(pr *partitionResponse, isKnownBroker fu
 	return p.scanLocked(pr, ev)
 }
 
-// scanLocked judges the bytes of an answer and queues what is kept.
+// scanLocked filters the batches of a response and buffers the visible ones.
 func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchResult {
 	res := pr.scanner.Scan(p.passOptionsLocked(), pr.part.RecordBatches, pr.part.AbortedTransactions)
 	p.stats.addScan(res.Counts, len(pr.part.RecordBatches))
@@ -185,7 +188,7 @@ func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchRe
 	case p.cfg.anomalyPolicy == AnomalyFail && harmful >= 0:
 		p.failAtAnomalyLocked(cf, pr.scanner.OffsetOf(res.Anomalies[harmful]), ev.anomalies[harmful])
 	case res.Err != nil && pr.broker == p.readReplica.id:
-		p.fallBackToLeaderLocked(p.batchError(res.Err), ev) // the leader may have the batch whole
+		p.fallBackToLeaderLocked(p.batchError(res.Err), ev) // the leader may have an intact copy
 	case res.Err != nil:
 		cf.Err = p.batchError(res.Err)
 		p.failures.fetch.Fail(cf.Err, time.Now())
@@ -198,8 +201,8 @@ func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchRe
 	return fetchResult{progressed: progressed, served: true}
 }
 
-// firstHarmful returns the index of the anomaly that shows first in the log, -1
-// if there is none. A duplicate entry harms nobody.
+// firstHarmful returns the index of the anomaly with the lowest offset, or -1.
+// It ignores duplicates, which are harmless.
 func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
 	first := -1
 	for i, a := range anomalies {
@@ -210,7 +213,8 @@ func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
 	return first
 }
 
-// failAtAnomalyLocked keeps what lies in front of the anomaly and stops there.
+// failAtAnomalyLocked keeps the batches before the anomaly and stops the
+// partition.
 func (p *partition) failAtAnomalyLocked(cf *fetchbuf.CompletedFetch, at int64, an Anomaly) {
 	for i, k := range cf.Batches {
 		if k.Batch.BaseOffset() >= at {
@@ -229,9 +233,9 @@ func (p *partition) anomaliesOf(found []pass.Anomaly) []Anomaly {
 	}
 	out := make([]Anomaly, 0, len(found))
 	for _, a := range found {
-		detail := "no entry"
+		detail := "transaction not listed"
 		if a.FirstOffset >= 0 {
-			detail = fmt.Sprintf("entry with first offset %d", a.FirstOffset)
+			detail = fmt.Sprintf("transaction listed with first offset %d", a.FirstOffset)
 		}
 		out = append(out, Anomaly{
 			Kind: a.Kind.String(), Topic: p.topic, Partition: p.id, Offset: a.Offset, ProducerID: a.ProducerID, Detail: detail,
@@ -254,18 +258,18 @@ func batchInfos(batches []pass.Batch) []BatchInfo {
 	return infos
 }
 
-// retryState paces a partition that fails.
+// retryState holds the counters that determine a partition's backoff.
 type retryState struct {
-	attempts        int                // retried errors in a row
-	unknownTopicIDs int                // UNKNOWN_TOPIC_ID in a row
-	stuckOffset     int64              // where reading does not go on, and
-	stuckCount      int                // how often it did not
-	logLimiter      backoff.LogLimiter // what was logged
+	attempts        int   // consecutive retried errors
+	unknownTopicIDs int   // consecutive UNKNOWN_TOPIC_ID errors
+	stuckOffset     int64 // the offset at which fetching makes no progress
+	stuckCount      int   // failures at stuckOffset
+	logLimiter      backoff.LogLimiter
 }
 
-// backOffAtOffsetLocked asks again at an offset where reading does not go on, ever more
-// seldom: another replica or a repaired disk may have a damaged batch whole, and
-// nobody may skip it.
+// backOffAtOffsetLocked backs off exponentially while the fetch offset is stuck.
+// A corrupt batch is retried and never skipped, because another replica or a
+// repaired disk may have an intact copy.
 func (p *partition) backOffAtOffsetLocked() {
 	if p.retry.stuckOffset != p.fetchOffset {
 		p.retry.stuckOffset, p.retry.stuckCount = p.fetchOffset, 0
@@ -274,28 +278,27 @@ func (p *partition) backOffAtOffsetLocked() {
 	p.backOffLocked(backoff.Exponential(p.retry.stuckCount, 250*time.Millisecond, 5*time.Second))
 }
 
-// failLocked hands out an error that is not going to be retried in silence;
-// the partition is asked for again all the same, ever more seldom.
+// failLocked queues an error for polls and retries the Fetch with backoff.
 func (p *partition) failLocked(err error, ev *pendingEvents) {
 	p.failures.fetch.Fail(err, time.Now())
 	p.backOffAtOffsetLocked()
 	p.queueErrorLocked(err, ev)
 }
 
-// queueErrorLocked queues an error for the next poll.
+// queueErrorLocked queues an error after the buffered records.
 func (p *partition) queueErrorLocked(err error, ev *pendingEvents) {
 	ev.moved = p.appendLocked(&fetchbuf.CompletedFetch{
-		End: -1, EndEpoch: -1, Err: err, // an error moves no position; where to start may not even be known
+		End: -1, EndEpoch: -1, Err: err, // an error must not move the position, which may still be unknown
 		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,
 	}) || ev.moved
 }
 
-// noProgressThreshold is how many answers in a row may bring nothing usable
-// before a poll is told.
+// noProgressThreshold is the number of consecutive unusable responses after
+// which polls return a NoProgressError.
 const noProgressThreshold = 3
 
-// handleNoProgressLocked handles bytes without a complete batch at or above the
-// fetch offset.
+// handleNoProgressLocked handles a response with data but no complete batch at
+// or after the fetch offset.
 func (p *partition) handleNoProgressLocked(size int, ev *pendingEvents) {
 	err := p.noProgressError(size)
 	p.failures.fetch.Fail(err, time.Now())
@@ -311,13 +314,13 @@ func (p *partition) noProgressError(size int) *NoProgressError {
 	return &NoProgressError{Topic: p.topic, Partition: p.id, Offset: p.fetchOffset, Bytes: size}
 }
 
-// maxUnknownTopicRetries is how many UNKNOWN_TOPIC_ID in a row are retried before
-// they are handed out: a new topic answers so for a moment, a deleted one for
-// ever. kgo's number.
+// maxUnknownTopicRetries is the number of consecutive UNKNOWN_TOPIC_ID errors
+// that are retried silently, as in kgo. The error is brief for a new topic and
+// permanent for a deleted one.
 const maxUnknownTopicRetries = 5
 
-// handleErrorLocked handles a partition's error code. None of them moves the position
-// by itself.
+// handleErrorLocked handles a partition's error code. It never moves the
+// position.
 func (p *partition) handleErrorLocked(pr *partitionResponse, err error, ev *pendingEvents) fetchResult {
 	if pr.broker == p.readReplica.id {
 		return p.handleFollowerErrorLocked(pr, err, ev)
@@ -333,15 +336,15 @@ func (p *partition) handleErrorLocked(pr *partitionResponse, err error, ev *pend
 		ev.reroute = true
 		return fetchResult{served: true}
 	case errors.Is(err, kerr.UnknownLeaderEpoch):
-		o.refresh = false // the broker is behind, not we
+		o.refresh = false // the broker's metadata is stale, not the consumer's
 	case errors.Is(err, kerr.UnknownTopicID):
 		if p.retry.unknownTopicIDs++; p.retry.unknownTopicIDs > maxUnknownTopicRetries {
 			p.failLocked(p.wrapFetchError(err), ev)
 			return o
 		}
 	case !kerr.IsRetriable(err), errors.Is(err, kerr.CorruptMessage):
-		// A broker that cannot read its own log says CORRUPT_MESSAGE. To
-		// retry that in silence would be a stall without a reason.
+		// CORRUPT_MESSAGE is retriable, but means that the broker cannot read its
+		// log. Silent retries would look like an unexplained stall.
 		p.failLocked(p.wrapFetchError(err), ev)
 		return o
 	}
@@ -352,8 +355,8 @@ func (p *partition) handleErrorLocked(pr *partitionResponse, err error, ev *pend
 	return o
 }
 
-// retryLocked asks again after a pause. The first pause is short: most often a
-// leader has moved, and a new leader ends it anyway.
+// retryLocked backs off after a retriable error. The first delay is short,
+// because the usual cause is a leader change. A new leader cancels the backoff.
 func (p *partition) retryLocked(err error, ev *pendingEvents) {
 	p.retry.attempts++
 	p.failures.fetch.Fail(err, time.Now())
@@ -363,8 +366,8 @@ func (p *partition) retryLocked(err error, ev *pendingEvents) {
 	}
 }
 
-// applyLeaderHintLocked adopts the leader that the answer names (KIP-951), if it is
-// newer than the one known.
+// applyLeaderHintLocked switches to the leader in a Fetch response (KIP-951) if
+// its epoch is newer.
 func (p *partition) applyLeaderHintLocked(pr *partitionResponse) bool {
 	hint := pr.part.CurrentLeader
 	if pr.version < 12 || hint.LeaderID < 0 || hint.LeaderEpoch <= p.leaderEpoch || hint.LeaderID == p.leader {

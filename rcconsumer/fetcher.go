@@ -19,8 +19,8 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// fetcher fetches from one broker, one request at a time, on a goroutine that
-// lives until the broker has left the cluster or the consumer is closed.
+// fetcher sends Fetch requests to one broker, one at a time. Its goroutine runs
+// until the broker leaves the cluster or the consumer closes.
 type fetcher struct {
 	c    *Consumer
 	id   int32
@@ -28,23 +28,23 @@ type fetcher struct {
 	wake chan struct{}      // capacity 1
 
 	mu     sync.Mutex
-	parts  []*partition // asked for here, in the order of their turns
+	parts  []*partition // in fetch order
 	sentAt time.Time    // when the Fetch in flight was sent; zero if none is
-	dueAt  time.Time    // when its answer is late
+	dueAt  time.Time    // when its response becomes overdue
 
-	failures  monitor.SharedStreak // requests without a usable answer
+	failures  monitor.SharedStreak // failed requests, for Health
 	longPolls interrupter
 
 	// Buffered responses of this broker:
 	responses     atomic.Int32
 	responseBytes atomic.Int64
 
-	// Of the goroutine alone:
+	// Used only by the run goroutine:
 	session            fetchsession.Session
-	retries            int       // requests that failed, in a row
-	fastEmptyResponses int       // answers in a row that brought nothing and did not wait
-	notBefore          time.Time // throttled, backing off or pacing: nothing is sent
-	pacedUntil         time.Time // nothing is sent while a partition waits for room
+	retries            int       // consecutive failed requests
+	fastEmptyResponses int       // consecutive empty responses that returned early
+	notBefore          time.Time // earliest next request, after a throttle, failure or fast empty response
+	pacedUntil         time.Time // earliest next request while a partition's buffer is full
 	logLimiter         backoff.LogLimiter
 	expectedBytes      int64 // size of the last response if it was oversized, otherwise 0
 	discarded          bool  // the last response did not fit the buffer
@@ -55,7 +55,7 @@ func newFetcher(c *Consumer, id int32) *fetcher {
 	return &fetcher{c: c, id: id, wake: make(chan struct{}, 1)}
 }
 
-// wakeup makes the loop look again at what it could fetch.
+// wakeup makes the fetcher plan its next request.
 func (f *fetcher) wakeup() {
 	notify.Signal(f.wake)
 }
@@ -72,7 +72,7 @@ func (f *fetcher) remove(p *partition) {
 	f.mu.Lock()
 	f.parts = slices.DeleteFunc(f.parts, func(q *partition) bool { return q == p })
 	if len(f.parts) == 0 {
-		f.failures.Reset() // nobody asks it any more
+		f.failures.Reset() // an unused broker does not affect Health
 	}
 	f.mu.Unlock()
 }
@@ -83,15 +83,15 @@ func (f *fetcher) hasPartitions() bool {
 	return len(f.parts) > 0
 }
 
-// partitions returns the partitions in the order of their turns.
+// partitions returns the fetcher's partitions in fetch order.
 func (f *fetcher) partitions() []*partition {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.parts)
 }
 
-// rotate puts partitions that had their turn at the end: a broker fills an
-// answer in the order of the request.
+// rotate moves the served partitions to the end of the fetch order. A broker
+// fills a response in request order, so a fixed order would starve the last ones.
 func (f *fetcher) rotate(served map[*partition]bool) {
 	if len(served) == 0 {
 		return
@@ -165,18 +165,19 @@ func (f *fetcher) delay(pl *fetchPlan, now time.Time) time.Duration {
 	}
 }
 
-// minBacklog is how many bytes a broker may always be ahead, within the budget.
+// minBacklog is the number of bytes that a fetcher may always buffer, budget
+// permitting.
 const minBacklog = 1 << 20
 
-// backlogged reports whether the broker is far enough ahead of the application:
+// backlogged reports whether the fetcher is far enough ahead of the application:
 // one response of kgo.FetchMaxBytes is being polled and the next is buffered.
 func (f *fetcher) backlogged() bool {
 	return f.responses.Load() >= 2 && f.responseBytes.Load() >= max(minBacklog, int64(f.c.limits.response.Load())) &&
 		(f.c.pauses.Empty() || slices.ContainsFunc(f.partitions(), (*partition).pollable))
 }
 
-// maxRequestBytes is how many bytes one Fetch of this broker may ask for, so that the
-// brokers together leave room for what is buffered.
+// maxRequestBytes returns the size limit of one Fetch. Each active fetcher gets
+// an equal share of BufferBytes, and one share remains for buffered data.
 func (f *fetcher) maxRequestBytes() int64 {
 	brokers := int64(f.c.activeFetchers())
 	return min(int64(f.c.limits.response.Load()), max(1, f.c.cfg.bufferBytes/(brokers+1)))
@@ -189,7 +190,7 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	pl.preferLag(f.c.cfg.preferLag)
 	wait := pl.maxWait(f.c.cfg.maxWait)
 	if !pl.expectsData && f.expectedBytes > 0 {
-		wait = 0 // a long poll would keep the large reservation from other brokers
+		wait = 0 // a long poll would tie up the large reservation
 	}
 	if !pl.expectsData || f.c.cfg.minBytes > 1 {
 		wait = f.longPolls.begin(wait, cancel)
@@ -240,8 +241,8 @@ func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Dur
 	return f.c.fetch(ctx, f.id, req)
 }
 
-// buffer counts a response against the budget. It reports false if the response
-// does not fit; the next request then reserves enough for it.
+// buffer charges a response to the budget. It returns false if the response does
+// not fit; the next request then reserves enough for it.
 func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested int64, release func()) bool {
 	if release == nil {
 		release = func() {}
@@ -267,25 +268,26 @@ func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested 
 }
 
 const (
-	// metadataRefreshGrace is how long after its wait a Fetch may be unanswered before
-	// metadata is asked whether the broker is still there.
+	// metadataRefreshGrace is how long a Fetch may exceed its max wait before the
+	// consumer refreshes metadata to check on the broker.
 	metadataRefreshGrace = time.Second
-	// lateResponseGrace is how long after its wait Health calls it late: a large answer
-	// takes a while over a slow link.
+	// lateResponseGrace is how long a Fetch may exceed its max wait before Health
+	// reports it. It allows for large responses on slow links.
 	lateResponseGrace = 5 * time.Second
 )
 
-// prepareSession makes the request part of the broker's fetch session, if it is to be.
+// prepareSession adds the request to the fetch session, if it qualifies.
 func (f *fetcher) prepareSession(pl *fetchPlan, req kmsg.Request) (inSession bool) {
 	full, withIDs := req.(*kmsg.FetchRequest)
 	if !withIDs || pl.probe || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.targets), time.Now()) {
-		return false // without a session, which leaves the one there is as it is
+		return false // a sessionless request does not affect an existing session
 	}
 	f.session.Prepare(full)
 	return true
 }
 
-// updateSession goes on with the session, and looks at what the answer left out.
+// updateSession advances the fetch session and handles the partitions that the
+// response omits.
 func (f *fetcher) updateSession(pl *fetchPlan, resp *kmsg.FetchResponse) {
 	full := f.session.IsFull()
 	f.session.HandleResponse(resp, time.Now())
@@ -294,14 +296,14 @@ func (f *fetcher) updateSession(pl *fetchPlan, resp *kmsg.FetchResponse) {
 		return
 	}
 	for i := range pl.targets {
-		if !pl.targets[i].handled { // the first answer has everything, or is none
+		if !pl.targets[i].handled { // a full response must include every partition
 			f.session.Reset(nil)
 			return
 		}
 	}
 }
 
-// handleFailure backs off after a request that got no usable answer.
+// handleFailure reports a failed request and backs off.
 func (f *fetcher) handleFailure(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
@@ -321,11 +323,12 @@ func (f *fetcher) handleFailure(ctx context.Context, err error) {
 	}
 	f.c.reportAuthFailure(err)
 	if isTooLarge(err) {
-		f.c.injectError("", -1, err) // would fail again in the same way, for ever
+		f.c.injectError("", -1, err) // a retry would fail in the same way
 	}
 }
 
-// overdueSince is when a Fetch was sent whose answer is late, zero if none is.
+// overdueSince returns the send time of the Fetch in flight if it is overdue, or
+// the zero time.
 func (f *fetcher) overdueSince(now time.Time) time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -335,7 +338,7 @@ func (f *fetcher) overdueSince(now time.Time) time.Time {
 	return time.Time{}
 }
 
-// beginRequest notes that a Fetch is on its way whose answer is due after d.
+// beginRequest records a Fetch whose response is due within d.
 func (f *fetcher) beginRequest(d time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -343,15 +346,14 @@ func (f *fetcher) beginRequest(d time.Duration) {
 	f.dueAt = f.sentAt.Add(d)
 }
 
-// endRequest ends that.
 func (f *fetcher) endRequest() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.sentAt = time.Time{}
 }
 
-// waitBackoff lets a pause pass. In a long one after failures the leaders may move: a
-// dead broker's successor is elected some time after it died.
+// waitBackoff sleeps for d. After a failure it keeps refreshing metadata,
+// because electing a new leader takes time.
 func (f *fetcher) waitBackoff(ctx context.Context, d time.Duration) {
 	if f.retries > 0 && d > 0 {
 		stop := f.c.meta.refreshAfter(time.Second)
@@ -360,12 +362,12 @@ func (f *fetcher) waitBackoff(ctx context.Context, d time.Duration) {
 	notify.Sleep(ctx, d, nil)
 }
 
-// maxStall bounds how long a partition is held up by a wait that is not its own:
-// kgo.FetchMaxWait may be hours.
+// maxStall bounds how long a fetchable partition waits for an unrelated long
+// poll or wakeup. kgo.FetchMaxWait may be hours.
 const maxStall = 500 * time.Millisecond
 
-// pace keeps a broker that answers nothing at once from being asked in a loop.
-// Where a partition waits for room the pause ends as soon as there is some.
+// pace backs off when empty responses return early, to prevent a busy loop. If a
+// partition was skipped for a full buffer, the backoff ends once it has room.
 func (f *fetcher) pace(progressed, skippedFull bool, wait, took time.Duration) {
 	if progressed || wait > 0 && took >= wait/2 {
 		f.fastEmptyResponses = 0
@@ -380,24 +382,23 @@ func (f *fetcher) pace(progressed, skippedFull bool, wait, took time.Duration) {
 	}
 }
 
-// applyThrottle leaves the broker alone for as long as it asks (KIP-219): sent any
-// earlier, our next Fetch would hold up heartbeats and commits on their way to the
-// same broker. No wait is too long, since kgo keeps to it in any case; but no
-// follower is worth a long one.
+// applyThrottle delays the next Fetch by the broker's throttle time (KIP-219).
+// An earlier Fetch would block heartbeats and commits to the same broker. The
+// delay is not capped, because kgo enforces it anyway, but a long throttle at a
+// follower moves its partitions back to their leaders.
 func (f *fetcher) applyThrottle(since time.Time, d time.Duration) {
 	if d <= 0 {
 		return
 	}
 	f.notBefore = later(f.notBefore, since.Add(d))
 	if d >= minLoggedThrottle {
-		f.c.report.log(kgo.LogLevelInfo, "a broker asks not to be asked for a while", "broker", f.id, "throttle", d)
+		f.c.report.log(kgo.LogLevelInfo, "broker is throttling fetches", "broker", f.id, "throttle", d)
 	}
 	if d >= followerIdleTimeout {
 		f.fallBackToLeader(fmt.Errorf("throttled for %v", d))
 	}
 }
 
-// minLoggedThrottle is how long a throttle is worth a log line.
 const minLoggedThrottle = time.Second
 
 func later(a, b time.Time) time.Time {
@@ -407,8 +408,7 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// minBackoff is the shortest pause after a failed request, whatever
-// kgo.RetryBackoffFn says: nothing may spin.
+// minBackoff is a lower bound for kgo.RetryBackoffFn that prevents busy loops.
 const minBackoff = 20 * time.Millisecond
 
 // closeSessionTimeout bounds how long Close waits for a broker, as in kgo.

@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// route puts a partition with the broker that is to be asked for it, which
-// starts to fetch it, and takes it away from all others.
+// route assigns a partition to the fetcher of its leader or read replica, and
+// removes it from all other fetchers.
 func (c *Consumer) route(p *partition) {
 	p.mu.Lock()
 	source := p.sourceLocked()
@@ -19,8 +19,8 @@ func (c *Consumer) route(p *partition) {
 	}
 	needsResetter := p.state == stateAwaitReset || p.mustValidateLocked()
 	c.mu.Lock()
-	// Under both locks: whoever changes the source places the partition after
-	// that, and no broker ends between here and add.
+	// p.mu keeps the source from changing, and c.mu keeps its fetcher from being
+	// stopped before add.
 	for id, f := range c.fetchers {
 		if id != source {
 			f.remove(p)
@@ -41,7 +41,6 @@ func (c *Consumer) route(p *partition) {
 	}
 }
 
-// startFetcherLocked begins to fetch from a broker.
 func (c *Consumer) startFetcherLocked(id int32) *fetcher {
 	f := newFetcher(c, id)
 	ctx, cancel := context.WithCancel(c.ctx)
@@ -55,11 +54,11 @@ func (c *Consumer) startFetcherLocked(id int32) *fetcher {
 	return f
 }
 
-// updateBrokers takes over which brokers the cluster has. Partitions that are
-// read from a follower that is gone go back to their leaders.
+// updateBrokers records the cluster's brokers. Partitions whose read replica has
+// left the cluster return to their leaders.
 func (c *Consumer) updateBrokers(brokers []kmsg.MetadataResponseBroker) {
 	if len(brokers) == 0 {
-		return // a broker that has just started knows nobody
+		return // a broker that has just started may list none
 	}
 	known := make(map[int32]bool, len(brokers))
 	info := make(map[int32]kgo.BrokerMetadata, len(brokers))
@@ -75,27 +74,28 @@ func (c *Consumer) updateBrokers(brokers []kmsg.MetadataResponseBroker) {
 	}
 }
 
-// stopUnusedFetchers ends the loops of brokers that are gone and that no partition
-// needs; one that comes back gets a new loop.
+// stopUnusedFetchers stops the fetchers that have no partitions and whose
+// brokers have left the cluster. route starts a new one if the broker returns.
 func (c *Consumer) stopUnusedFetchers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, f := range c.fetchers {
 		if len(c.knownBrokers) > 0 && !c.knownBrokers[id] && !f.hasPartitions() {
 			delete(c.fetchers, id)
-			f.stop() // a Fetch in flight is for partitions that have moved on
+			f.stop() // any Fetch in flight is stale
 		}
 	}
 }
 
-// isKnownBroker reports whether the newest metadata names the broker.
+// isKnownBroker reports whether the latest metadata lists the broker.
 func (c *Consumer) isKnownBroker(id int32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.knownBrokers[id]
 }
 
-// brokerMetadata describes a broker; only by its ID if it has left the cluster.
+// brokerMetadata describes a broker. Only NodeID is set if the broker has left
+// the cluster.
 func (c *Consumer) brokerMetadata(id int32) kgo.BrokerMetadata {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -110,7 +110,7 @@ func (c *Consumer) fetcher(id int32) *fetcher {
 	return c.fetchers[id]
 }
 
-// activeFetchers is how many brokers are asked for a partition.
+// activeFetchers returns the number of fetchers that have partitions.
 func (c *Consumer) activeFetchers() (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -122,8 +122,9 @@ func (c *Consumer) activeFetchers() (n int) {
 	return n
 }
 
-// bufferFreed wakes the fetchers that may have waited for a poll to finish one of the
-// partition's responses. With paused partitions that is any of them: see evict.go.
+// bufferFreed wakes the partition's fetcher after a poll has finished one of its
+// responses. If any partition is paused it wakes all fetchers, because eviction
+// may have become possible.
 func (c *Consumer) bufferFreed(p *partition) {
 	if !c.pauses.Empty() {
 		c.wakeFetchers()
@@ -145,7 +146,6 @@ func (c *Consumer) wakeFetchers() {
 	}
 }
 
-// removeFromFetchers ends that any broker is asked for a partition.
 func (c *Consumer) removeFromFetchers(p *partition) {
 	c.mu.Lock()
 	fetchers := make([]*fetcher, 0, len(c.fetchers))
@@ -161,26 +161,27 @@ func (c *Consumer) removeFromFetchers(p *partition) {
 const (
 	// maxInterrupts is the number of long polls that one series of changes may cancel.
 	maxInterrupts = 3
-	// interruptCooldown without a change ends the series.
+	// interruptCooldown is the time without changes that ends a series.
 	interruptCooldown = time.Second
-	// shortPoll is the wait of a Fetch that cannot be interrupted.
+	// shortPoll is the max wait of a Fetch that cannot be interrupted.
 	shortPoll = 20 * time.Millisecond
 	// assignmentLinger lets partitions that change together share a request.
 	assignmentLinger = time.Millisecond
 )
 
-// interrupter keeps a seek, a resume or a new partition from waiting behind an
-// idle long poll. Cancelling a Fetch closes its connection, so after
-// maxInterrupts the fetcher sends short polls until the changes stop.
+// interrupter keeps a seek, a resume or a new partition from waiting for an idle
+// long poll. Cancelling a Fetch closes its connection, so after maxInterrupts
+// the fetcher sends short polls until the changes stop.
 type interrupter struct {
 	mu         sync.Mutex
-	cancel     context.CancelFunc // of the idle long poll in flight, or nil
+	cancel     context.CancelFunc // cancels the idle long poll in flight; nil if none
 	urgent     bool               // a partition is missing from the latest request
 	lastChange time.Time
 	count      int // cancellations in this series
 }
 
-// interrupt asks for a new request.
+// interrupt cancels the idle long poll, if any, and marks the next request as
+// urgent.
 func (i *interrupter) interrupt() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -192,7 +193,7 @@ func (i *interrupter) interrupt() {
 	}
 }
 
-// shorten interrupts, and switches to short polls at once.
+// shorten interrupts the long poll and switches to short polls immediately.
 func (i *interrupter) shorten() {
 	i.interrupt()
 	i.mu.Lock()

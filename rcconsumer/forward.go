@@ -8,127 +8,126 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// What is here is the client's underneath, so that a program can do all with the
-// one client that it reads with. What polls, seeks, marks, commits or knows of
-// positions is never among it: that client reads nothing.
+// These methods forward to the underlying kgo client, so that one client can
+// consume, produce and administer. Methods that depend on positions are never
+// forwarded, because the kgo client does not fetch.
 
-// Produce is kgo.Client.Produce of the client underneath, for programs that
-// share one client for reading and writing.
+// Produce calls [kgo.Client.Produce] on the underlying client.
 func (c *Consumer) Produce(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error)) {
 	c.cl.Produce(ctx, r, promise)
 }
 
-// ProduceSync is kgo.Client.ProduceSync of the client underneath.
+// ProduceSync calls [kgo.Client.ProduceSync] on the underlying client.
 func (c *Consumer) ProduceSync(ctx context.Context, rs ...*kgo.Record) kgo.ProduceResults {
 	return c.cl.ProduceSync(ctx, rs...)
 }
 
-// Flush is kgo.Client.Flush of the client underneath: it waits for what was
-// produced.
+// Flush calls [kgo.Client.Flush] on the underlying client.
 func (c *Consumer) Flush(ctx context.Context) error { return c.cl.Flush(ctx) }
 
-// Request is kgo.Client.Request of the client underneath.
+// Request calls [kgo.Client.Request] on the underlying client.
 func (c *Consumer) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	return c.cl.Request(ctx, req)
 }
 
-// TryProduce is kgo.Client.TryProduce of the client underneath.
+// TryProduce calls [kgo.Client.TryProduce] on the underlying client.
 func (c *Consumer) TryProduce(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error)) {
 	c.cl.TryProduce(ctx, r, promise)
 }
 
-// BufferedProduceRecords is kgo.Client.BufferedProduceRecords of the client
-// underneath.
+// BufferedProduceRecords calls [kgo.Client.BufferedProduceRecords] on the
+// underlying client.
 func (c *Consumer) BufferedProduceRecords() int64 { return c.cl.BufferedProduceRecords() }
 
-// BufferedProduceBytes is kgo.Client.BufferedProduceBytes of the client
-// underneath.
+// BufferedProduceBytes calls [kgo.Client.BufferedProduceBytes] on the underlying
+// client.
 func (c *Consumer) BufferedProduceBytes() int64 { return c.cl.BufferedProduceBytes() }
 
-// AbortBufferedRecords is kgo.Client.AbortBufferedRecords of the client
-// underneath: of records to be produced.
+// AbortBufferedRecords calls [kgo.Client.AbortBufferedRecords]. Fetched records
+// are unaffected.
 func (c *Consumer) AbortBufferedRecords(ctx context.Context) error {
 	return c.cl.AbortBufferedRecords(ctx)
 }
 
-// UnsafeAbortBufferedRecords is kgo.Client.UnsafeAbortBufferedRecords of the
-// client underneath: of records to be produced.
+// UnsafeAbortBufferedRecords calls [kgo.Client.UnsafeAbortBufferedRecords].
+// Fetched records are unaffected.
 func (c *Consumer) UnsafeAbortBufferedRecords() { c.cl.UnsafeAbortBufferedRecords() }
 
-// EnsureProduceConnectionIsOpen is kgo.Client.EnsureProduceConnectionIsOpen of
-// the client underneath.
+// EnsureProduceConnectionIsOpen calls [kgo.Client.EnsureProduceConnectionIsOpen]
+// on the underlying client.
 func (c *Consumer) EnsureProduceConnectionIsOpen(ctx context.Context, brokers ...int32) error {
 	return c.cl.EnsureProduceConnectionIsOpen(ctx, brokers...)
 }
 
-// PurgeTopicsFromProducing is kgo.Client.PurgeTopicsFromProducing of the client
-// underneath. Reading goes on.
+// PurgeTopicsFromProducing calls [kgo.Client.PurgeTopicsFromProducing].
+// Consuming is unaffected.
 func (c *Consumer) PurgeTopicsFromProducing(topics ...string) {
 	c.cl.PurgeTopicsFromProducing(topics...)
 }
 
-// ProducerID is kgo.Client.ProducerID of the client underneath.
+// ProducerID calls [kgo.Client.ProducerID] on the underlying client.
 func (c *Consumer) ProducerID(ctx context.Context) (id int64, epoch int16, err error) {
 	return c.cl.ProducerID(ctx)
 }
 
-// BeginTransaction is kgo.Client.BeginTransaction of the client underneath. What
-// this consumer has read is no part of its transactions.
+// BeginTransaction calls [kgo.Client.BeginTransaction]. Consumed offsets are not
+// added to the transaction.
 func (c *Consumer) BeginTransaction() error { return c.cl.BeginTransaction() }
 
-// EndTransaction is kgo.Client.EndTransaction of the client underneath. It
-// commits no offsets.
+// EndTransaction calls [kgo.Client.EndTransaction]. It commits no offsets.
 func (c *Consumer) EndTransaction(ctx context.Context, commit kgo.TransactionEndTry) error {
 	return c.cl.EndTransaction(ctx, commit)
 }
 
-// EndAndBeginTransaction is kgo.Client.EndAndBeginTransaction of the client
-// underneath. It commits no offsets.
+// EndAndBeginTransaction calls [kgo.Client.EndAndBeginTransaction]. It commits
+// no offsets.
 func (c *Consumer) EndAndBeginTransaction(
 	ctx context.Context, how kgo.EndBeginTxnHow, commit kgo.TransactionEndTry, onEnd func(context.Context, error) error,
 ) error {
 	return c.cl.EndAndBeginTransaction(ctx, how, commit, onEnd)
 }
 
-// RequestSharded is kgo.Client.RequestSharded of the client underneath.
+// RequestSharded calls [kgo.Client.RequestSharded] on the underlying client.
 func (c *Consumer) RequestSharded(ctx context.Context, req kmsg.Request) []kgo.ResponseShard {
 	return c.cl.RequestSharded(ctx, req)
 }
 
-// RequestCachedMetadata is kgo.Client.RequestCachedMetadata of the client
-// underneath.
+// RequestCachedMetadata calls [kgo.Client.RequestCachedMetadata] on the
+// underlying client.
 func (c *Consumer) RequestCachedMetadata(
 	ctx context.Context, req *kmsg.MetadataRequest, limit time.Duration,
 ) (*kmsg.MetadataResponse, error) {
 	return c.cl.RequestCachedMetadata(ctx, req, limit)
 }
 
-// Broker is kgo.Client.Broker of the client underneath.
+// Broker calls [kgo.Client.Broker] on the underlying client.
 func (c *Consumer) Broker(id int) *kgo.Broker { return c.cl.Broker(id) }
 
-// DiscoveredBrokers is kgo.Client.DiscoveredBrokers of the client underneath.
+// DiscoveredBrokers calls [kgo.Client.DiscoveredBrokers] on the underlying
+// client.
 func (c *Consumer) DiscoveredBrokers() []*kgo.Broker { return c.cl.DiscoveredBrokers() }
 
-// SeedBrokers is kgo.Client.SeedBrokers of the client underneath.
+// SeedBrokers calls [kgo.Client.SeedBrokers] on the underlying client.
 func (c *Consumer) SeedBrokers() []*kgo.Broker { return c.cl.SeedBrokers() }
 
-// UpdateSeedBrokers is kgo.Client.UpdateSeedBrokers of the client underneath.
+// UpdateSeedBrokers calls [kgo.Client.UpdateSeedBrokers] on the underlying
+// client.
 func (c *Consumer) UpdateSeedBrokers(addrs ...string) error { return c.cl.UpdateSeedBrokers(addrs...) }
 
-// Context is kgo.Client.Context of the client underneath: it ends with Close, or
-// with the context of kgo.WithContext.
+// Context returns the underlying client's context. It is done after Close, or
+// when the kgo.WithContext context is done.
 func (c *Consumer) Context() context.Context { return c.cl.Context() }
 
-// ForceMetadataRefresh asks for metadata soon, of the topics that are read and
-// of those that are produced to, as kgo.Client.ForceMetadataRefresh does.
+// ForceMetadataRefresh triggers a metadata refresh for consumed and produced
+// topics, like [kgo.Client.ForceMetadataRefresh].
 func (c *Consumer) ForceMetadataRefresh() {
 	c.meta.refresh()
 	c.cl.ForceMetadataRefresh()
 }
 
-// PartitionLeader returns the leader that is known of a partition, and its
-// epoch, as kgo.Client.PartitionLeader does: -1 and -1 if none is known. It
-// knows the partitions that are read and the topics that are produced to.
+// PartitionLeader returns the cached leader and leader epoch of a partition that
+// is consumed or produced to. Like [kgo.Client.PartitionLeader], it returns -1,
+// -1 if the leader is unknown.
 func (c *Consumer) PartitionLeader(topic string, partition int32) (leader, leaderEpoch int32, err error) {
 	if p := c.partition(topic, partition); p != nil {
 		p.mu.Lock()
@@ -141,10 +140,10 @@ func (c *Consumer) PartitionLeader(topic string, partition int32) (leader, leade
 	return c.cl.PartitionLeader(topic, partition)
 }
 
-// MarkAcks does nothing, as kgo.Client.MarkAcks without a share group: [New]
-// refuses those. It is here so that a program compiles.
+// MarkAcks does nothing, because share groups are unsupported. It exists for
+// source compatibility with kgo.Client.
 func (c *Consumer) MarkAcks(kgo.AckStatus, ...*kgo.Record) {}
 
-// FlushAcks does nothing, as kgo.Client.FlushAcks without a share group: [New]
-// refuses those. It is here so that a program compiles.
+// FlushAcks does nothing, because share groups are unsupported. It exists for
+// source compatibility with kgo.Client.
 func (c *Consumer) FlushAcks(context.Context) error { return nil }

@@ -16,10 +16,10 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// group makes the consumer a member of a consumer group. kgo runs the
-// membership and nothing else: it joins, beats, fetches committed offsets and
-// sends commits. Its callbacks say here which partitions are read, and from
-// where; kgo is told that there is nothing to consume, so it never fetches.
+// group connects the consumer to a consumer group. kgo runs the group protocol:
+// it joins, heartbeats, fetches committed offsets and sends commits. Its
+// callbacks supply the assignment and the start offsets. startFetching returns
+// no offsets to kgo, so kgo never fetches.
 type group struct {
 	c           *Consumer
 	gate        rebalanceGate
@@ -30,8 +30,8 @@ type group struct {
 	membership
 	ready chan struct{} // closed when callbacks may use the consumer
 
-	// fetchedCommits passes from onOffsetFetch to offsetsFetched,
-	// which kgo calls next on the same goroutine.
+	// fetchedCommits is set by onOffsetFetch for startFetching, which kgo calls
+	// next on the same goroutine.
 	fetchedCommits map[partitionKey]fetchedCommit
 }
 
@@ -56,10 +56,11 @@ func (g *group) isReady() bool {
 	}
 }
 
-// options go behind the user's, so that they win.
+// options returns the kgo options that install the group's callbacks. They
+// override the application's options.
 func (g *group) options() []kgo.Opt {
 	cfg := &g.c.cfg
-	atStart := kgo.NewOffset().AtStart() // stands for "no commit": another start could look like one
+	atStart := kgo.NewOffset().AtStart() // means "no commit"; an exact start offset would look like a commit
 	opts := []kgo.Opt{
 		kgo.ConsumeStartOffset(atStart), kgo.ConsumeResetOffset(atStart),
 		kgo.OnPartitionsAssigned(g.onAssigned),
@@ -69,8 +70,8 @@ func (g *group) options() []kgo.Opt {
 		kgo.OnPartitionsLost(g.onLost),
 	}
 	if cfg.commitMode == commitPlain {
-		// With the other modes kgo refuses it; its own auto-commit then finds
-		// nothing to commit, since kgo consumes nothing.
+		// kgo rejects this option in the other modes. Its auto-commit is harmless
+		// there, because kgo consumes nothing.
 		opts = append(opts, kgo.DisableAutoCommit())
 	}
 	if fn := cfg.onBlocked; fn != nil {
@@ -79,7 +80,8 @@ func (g *group) options() []kgo.Opt {
 	return opts
 }
 
-// onRevoked ends the reading of partitions that the group takes back.
+// onRevoked stops consuming the revoked partitions and runs the final commit or
+// callback.
 func (g *group) onRevoked(ctx context.Context, cl *kgo.Client, removed map[string][]int32) {
 	<-g.ready
 	if len(removed) > 0 && g.pollTimer.expired() {
@@ -90,14 +92,14 @@ func (g *group) onRevoked(ctx context.Context, cl *kgo.Client, removed map[strin
 		if fn := g.c.cfg.onRevoked; fn != nil {
 			fn(ctx, g.c, removed)
 		} else if g.c.cfg.commitMode.isAutomatic() {
-			// The session's context has ended by now.
+			// ctx belongs to the group session, which has already ended.
 			g.committer.commitOnRevoke(g.c.cl.Context())
 		}
 	})
 }
 
-// onLost ends the reading of all partitions: they are others' already. kgo may not
-// name some that the group was taking back just then.
+// onLost stops consuming all partitions, because kgo's list may omit those that
+// were being revoked when the session failed.
 func (g *group) onLost(ctx context.Context, _ *kgo.Client, removed map[string][]int32) {
 	<-g.ready
 	g.unassign(g.c.allPartitions(), true, func() {
@@ -107,8 +109,8 @@ func (g *group) onLost(ctx context.Context, _ *kgo.Client, removed map[string][]
 	})
 }
 
-// unassign drops what is buffered, lets polls return what they have taken, calls last
-// with positions as they are then, and forgets the partitions.
+// unassign drops the partitions' buffered data, waits for active polls so that
+// positions are final, runs callback, and releases the partitions.
 func (g *group) unassign(removed []*partition, lost bool, callback func()) {
 	for _, p := range removed {
 		p.revoke(lost)
@@ -126,8 +128,8 @@ func (g *group) unassign(removed []*partition, lost bool, callback func()) {
 	g.pollTimer.maybeRejoin()
 }
 
-// revoke ends that anything of the partition is handed out. Its offsets can be
-// committed until it is released, unless it is lost.
+// revoke stops returning the partition's records. Unless the partition is lost,
+// its offset can be committed until it is released.
 func (p *partition) revoke(lost bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -137,50 +139,52 @@ func (p *partition) revoke(lost bool) {
 	p.lost = lost
 }
 
-// purged reports whether the caller purged the partition's topic, and no
-// rebalance has followed yet.
+// purged reports whether the application purged the partition's topic and the
+// rebalance is still pending.
 func (p *partition) purged() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.revoked && !p.lost
 }
 
-// close leaves the group, with the consumer still running: the last revoke may
-// commit.
-func (g *group) close() { _ = g.leave() } // kgo logs why; Close has no error to return
+// close leaves the group. The consumer must still be running, because the final
+// revoke may commit.
+func (g *group) close() { _ = g.leave() } // kgo logs the error
 
-// limitCloseWait bounds how long Close waits for AllowRebalance, until the returned
-// function is called: after a client's context has ended it is the client's own
-// Close that waits.
+// limitCloseWait calls AllowRebalance after the rebalance timeout, unless stop
+// is called first. It must cover all of Close: if the client's context is done,
+// kgo.Client.Close blocks instead of LeaveGroupContext.
 func (g *group) limitCloseWait() (stop func()) {
 	if !g.c.cfg.blockOnPoll {
 		return func() {}
 	}
 	limit := g.c.cfg.rebalanceTimeout
 	timer := time.AfterFunc(limit, func() {
-		g.c.report.log(kgo.LogLevelWarn, "closing waited for AllowRebalance for as long as a group waits for its members, and goes on without", "waited", limit)
+		g.c.report.log(kgo.LogLevelWarn, "Close timed out waiting for AllowRebalance; closing anyway", "waited", limit)
 		g.c.AllowRebalance()
 	})
 	return func() { timer.Stop() }
 }
 
-// GroupMetadata returns the member ID and generation (KIP-848: member epoch), as
-// kgo.Client.GroupMetadata does: "" and -1 without a group.
+// GroupMetadata returns the member ID and generation (the member epoch in
+// KIP-848), like kgo.Client.GroupMetadata. Without a group it returns "" and -1.
 func (c *Consumer) GroupMetadata() (memberID string, generation int32) { return c.cl.GroupMetadata() }
 
-// ForceRebalance makes the member join its group again, as
-// kgo.Client.ForceRebalance does.
+// ForceRebalance makes the member rejoin its group, like
+// kgo.Client.ForceRebalance.
 func (c *Consumer) ForceRebalance() { c.cl.ForceRebalance() }
 
-// LeaveGroup leaves the group and waits for it, errors are dropped; see
-// [Consumer.LeaveGroupContext].
+// LeaveGroup calls [Consumer.LeaveGroupContext] with the client's context and
+// ignores the error.
 func (c *Consumer) LeaveGroup() { _ = c.LeaveGroupContext(c.cl.Context()) }
 
-// LeaveGroupContext leaves the group: the last revoke is called, with its
-// commits, and nothing more is handed out. Polls go on waiting. It does nothing
-// without a group. A nil context does not wait. Do not call it with another
-// context from a callback of the group, which it would wait for. With a context
-// that has ended the coordinator is not waited for, and Close is quick.
+// LeaveGroupContext leaves the group after the final revoke callback or
+// auto-commit. Subsequent polls block and return no records. It does nothing
+// without a group.
+//
+// With a nil context it returns without waiting; a group callback must pass nil
+// to avoid a deadlock. With a context that is already done, neither this call
+// nor Close waits for the coordinator.
 func (c *Consumer) LeaveGroupContext(ctx context.Context) error {
 	if c.group != nil {
 		c.group.recordLeaving(ctx)
@@ -192,13 +196,12 @@ func (c *Consumer) LeaveGroupContext(ctx context.Context) error {
 	return err
 }
 
-// leaveHeadStart is how long nobody waits for the end of a membership after
-// LeaveGroupContext was called with a context that had ended, not to wait for
-// the coordinator: of several calls kgo heeds the context of the one that comes
-// first, each on a goroutine of its own.
+// leaveHeadStart delays the consumer's internal LeaveGroupContext call after the
+// application called it with a done context. kgo starts a goroutine per call and
+// uses the context of the first to run, which must be the application's.
 const leaveHeadStart = 100 * time.Millisecond
 
-// leave leaves the group, if that has not been done, and waits until it is.
+// leave leaves the group, if necessary, and waits for completion.
 func (g *group) leave() error {
 	ctx := g.c.cl.Context()
 	if called := g.quickLeaveAt.Get(g.c.monitor.Start); !called.IsZero() {
@@ -207,13 +210,12 @@ func (g *group) leave() error {
 	return g.c.cl.LeaveGroupContext(ctx)
 }
 
-// releaseAfterLeave ends the reading of what kgo has named to no callback: a
-// partition that the group was taking back when this member left. It does not
-// wait for that.
+// releaseAfterLeave releases all partitions in the background once the member
+// has left. kgo's callbacks omit a partition that was being revoked at that time.
 func (g *group) releaseAfterLeave() {
 	g.c.mu.Lock()
 	defer g.c.mu.Unlock()
-	if g.c.closed { // Close does the same
+	if g.c.closed { // Close stops the partitions
 		return
 	}
 	g.c.clientWG.Go(func() {
@@ -225,17 +227,17 @@ func (g *group) releaseAfterLeave() {
 	})
 }
 
-// AllowRebalance lets a rebalance that waited for the records of earlier polls
-// go on, under kgo.BlockRebalanceOnPoll; it does nothing otherwise. It speaks
-// for all polls that have returned, of all goroutines.
+// AllowRebalance unblocks the rebalances that kgo.BlockRebalanceOnPoll has
+// blocked, on behalf of all completed polls in all goroutines. It does nothing
+// without that option.
 func (c *Consumer) AllowRebalance() {
 	if c.group != nil {
 		c.group.gate.allow()
 	}
 }
 
-// onAssigned makes the new partitions known, so that the user can seek in them.
-// Reading begins with offsetsFetched.
+// onAssigned adds the new partitions, so that the application's callback can
+// seek them. They are not fetched until startFetching.
 func (g *group) onAssigned(ctx context.Context, _ *kgo.Client, added map[string][]int32) {
 	<-g.ready
 	for topic, ids := range added {
@@ -255,7 +257,7 @@ func (g *group) onAssigned(ctx context.Context, _ *kgo.Client, added map[string]
 	if len(added) == 0 {
 		g.c.monitor.SessionStarted()
 	} else {
-		g.beginOffsetFetch() // what kgo does next
+		g.beginOffsetFetch() // kgo sends OffsetFetch next
 	}
 }
 
@@ -290,9 +292,9 @@ func (g *group) onOffsetFetch(ctx context.Context, _ *kgo.Client, resp *kmsg.Off
 	return nil
 }
 
-// startFetching begins to read partitions: at the group's commits, or where the
-// options say. Partitions that are read already were taken out and assigned
-// anew: they begin anew too. Nothing is left for kgo to consume.
+// startFetching starts the assigned partitions at their committed offsets, or at
+// the configured start offset. A partition that is already active was reassigned
+// and restarts. It returns no offsets, so that kgo consumes nothing.
 func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	fetched := make(map[partitionKey]bool)
 	committed := make(map[partitionKey]kgo.EpochOffset)
@@ -314,7 +316,7 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 		offsets = adjusted
 	}
 	for topic, ps := range offsets {
-		if !g.c.cfg.regex && !g.isWanted(topic) { // purged since; a pattern finds it again
+		if !g.c.cfg.regex && !g.isWanted(topic) { // purged meanwhile; a regex would rediscover it
 			continue
 		}
 		for id, o := range ps {
@@ -333,9 +335,9 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 	return nil, nil //nolint:nilnil // an empty map: kgo has nothing to consume
 }
 
-// stopUninitialized ends the wait for the group's offset where none will come: the
-// coordinator refused it, or the user's function left the partition out. It is
-// read once somebody seeks in it.
+// stopUninitialized stops the partitions that got no start offset because
+// OffsetFetch failed for them or kgo.AdjustFetchOffsetsFn removed them.
+// SetOffsets restarts them.
 func (g *group) stopUninitialized(fetched map[partitionKey]bool) {
 	for _, p := range g.c.allPartitions() {
 		if !fetched[p.key()] {
@@ -347,12 +349,11 @@ func (g *group) stopUninitialized(fetched map[partitionKey]bool) {
 	}
 }
 
-// startPartition begins to read one partition.
 func (g *group) startPartition(topic string, id int32, start kgoopt.Offset, committed kgo.EpochOffset) {
 	c := g.c
 	g.pollTimer.start()
 	p := g.addPartition(topic, id)
-	if !p.initialize(start, committed) { // it is read already
+	if !p.initialize(start, committed) { // already active
 		c.release(p)
 		p = g.addPartition(topic, id)
 		p.initialize(start, committed)
@@ -366,7 +367,8 @@ func (g *group) startPartition(topic string, id int32, start kgoopt.Offset, comm
 	}
 }
 
-// addPartition makes a partition known that waits for the group's offset.
+// addPartition returns the partition, creating it in stateInitializing if
+// necessary.
 func (g *group) addPartition(topic string, id int32) *partition {
 	return g.c.ensurePartition(topic, id, kgoopt.Offset{At: kgoopt.AwaitGroup})
 }
@@ -377,8 +379,8 @@ func (p *partition) isStopped() bool {
 	return p.state == stateStopped
 }
 
-// initialize ends the wait for the group's offsets, unless it has ended before. A
-// seek that came meanwhile wins.
+// initialize sets the start offset of a newly assigned partition. A pending seek
+// takes precedence. It returns false if the partition is already initialized.
 func (p *partition) initialize(start kgoopt.Offset, committed kgo.EpochOffset) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -389,9 +391,8 @@ func (p *partition) initialize(start kgoopt.Offset, committed kgo.EpochOffset) b
 	p.startedAt = time.Now()
 	p.pos.Committed = committed.Offset
 	if at, ok := start.Exact(); p.pendingSeek != nil || ok && at == committed.Offset {
-		// Elsewhere, by the user's kgo.AdjustFetchOffsetsFn, the group's
-		// commit is not what reading goes on from, and the next commit may
-		// go back behind it.
+		// If kgo.AdjustFetchOffsetsFn chose another offset, the tracker does not get
+		// the committed one, so that the next commit may be lower.
 		p.tracker.SetCommitted(committed)
 	}
 	switch {
@@ -407,8 +408,8 @@ func (p *partition) initialize(start kgoopt.Offset, committed kgo.EpochOffset) b
 	return true
 }
 
-// recordMissingGroupOffset stops a partition for which the group named no offset: what it said of
-// it was an error.
+// recordMissingGroupOffset records, for Health, that OffsetFetch failed for the
+// partition.
 func (p *partition) recordMissingGroupOffset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -417,27 +418,26 @@ func (p *partition) recordMissingGroupOffset() {
 	}
 }
 
-// membership is what a group's member has come to.
+// membership holds the times of a group member's lifecycle events.
 type membership struct {
-	joinedAt         monitor.AtomicTime // the first time
-	leaveStartedAt   monitor.AtomicTime // LeaveGroup was called, or the member gave up
-	quickLeaveAt     monitor.AtomicTime // LeaveGroupContext was called with a context that had ended
-	leftAt           monitor.AtomicTime // it is done
-	offsetFetchSince monitor.AtomicTime // since when the group has not said where to begin; unset if it has
-	lastOffsetFetch  monitor.AtomicTime // when it was asked last
+	joinedAt         monitor.AtomicTime // first join
+	leaveStartedAt   monitor.AtomicTime // LeaveGroup was called, or pollTimer began to leave
+	quickLeaveAt     monitor.AtomicTime // LeaveGroupContext was called with a done context
+	leftAt           monitor.AtomicTime // leaving completed
+	offsetFetchSince monitor.AtomicTime // first of the consecutive OffsetFetch attempts; unset after a response
+	lastOffsetFetch  monitor.AtomicTime // latest OffsetFetch attempt
 }
 
-// errNoGroupOffset stops a partition for which the group named no offset.
-var errNoGroupOffset = errors.New("the group gave no offset to begin at")
+// errNoGroupOffset stops a partition for which OffsetFetch failed.
+var errNoGroupOffset = errors.New("OffsetFetch failed for the partition")
 
-// recordJoined notes that the member has joined.
 func (g *group) recordJoined() {
 	if !g.joinedAt.IsSet() {
 		g.joinedAt.Set(g.c.monitor.Start, time.Now())
 	}
 }
 
-// recordLeaving and gone note that the member leaves for good, and that it has left.
+// recordLeaving records that the member has begun to leave the group permanently.
 func (g *group) recordLeaving(ctx context.Context) {
 	now := time.Now()
 	if !g.leaveStartedAt.IsSet() {
@@ -450,8 +450,8 @@ func (g *group) recordLeaving(ctx context.Context) {
 
 func (g *group) recordLeft() { g.leftAt.Set(g.c.monitor.Start, time.Now()) }
 
-// beginOffsetFetch notes that the group is about to say where to begin. An attempt that
-// follows a failed one goes on with it.
+// beginOffsetFetch records an OffsetFetch attempt. A retry keeps the start time
+// of the first attempt.
 func (g *group) beginOffsetFetch() {
 	base, now := g.c.monitor.Start, time.Now()
 	if latest := g.lastOffsetFetch.Get(base); !g.offsetFetchSince.IsSet() || now.Sub(latest) > monitor.StableSessionAge {
@@ -461,14 +461,13 @@ func (g *group) beginOffsetFetch() {
 	g.c.monitor.SetFetchingOffsets(true)
 }
 
-// endOffsetFetch notes that the group has said where to begin.
 func (g *group) endOffsetFetch() {
 	g.offsetFetchSince.Clear()
 	g.c.monitor.SetFetchingOffsets(false)
 }
 
-// offsetFetchPending is since when the group has not said where to begin, if that is
-// long ago.
+// offsetFetchPending returns since when the member has been waiting for its
+// committed offsets, and whether they are overdue.
 func (g *group) offsetFetchPending(now time.Time) (since time.Time, overdue bool) {
 	since = g.offsetFetchSince.Get(g.c.monitor.Start)
 	return since, !since.IsZero() && now.Sub(since) > slowOffsetFetchAfter

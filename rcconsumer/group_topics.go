@@ -10,20 +10,20 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/subscription"
 )
 
-// groupTopics are topics of a group that were deleted and created again. kgo keeps
-// such a topic under its old ID until somebody purges it.
+// groupTopics tracks the purged and recreated topics of a group member. kgo
+// keeps a recreated topic under its old ID until the topic is purged.
 type groupTopics struct {
 	mu            sync.Mutex
 	ids           map[string][16]byte // the latest accepted ID of each topic
-	resubscribing map[string]bool     // purged from kgo by renew, and not read again yet
-	purged        map[string]bool     // by the caller, and not added again since
+	resubscribing map[string]bool     // purged from kgo by resubscribe and not reassigned yet
+	purged        map[string]bool     // purged by the application and not added again
 
-	expected   map[string]time.Time // matched topics that may come back, and until when
-	lastSearch time.Time            // the latest search for them
+	expected   map[string]time.Time // regex matches that may reappear, with the search deadline
+	lastSearch time.Time            // the latest metadata refresh for expected topics
 }
 
-// setTopicID records the ID under which a topic is read, or is about to be read
-// after a renewal.
+// setTopicID records the ID under which a topic is consumed, or will be after
+// resubscribe.
 func (gt *groupTopics) setTopicID(topic string, id [16]byte, resubscribing bool) {
 	gt.mu.Lock()
 	defer gt.mu.Unlock()
@@ -46,7 +46,7 @@ func (gt *groupTopics) isResubscribing(topic string) bool {
 	return gt.resubscribing[topic] && !gt.purged[topic]
 }
 
-// markAdded and unwant note what the caller adds and purges.
+// markAdded and markPurged record the application's subscription changes.
 func (gt *groupTopics) markAdded(topics []string) { gt.setPurged(topics, false) }
 
 func (gt *groupTopics) markPurged(topics []string) { gt.setPurged(topics, true) }
@@ -68,13 +68,13 @@ func (gt *groupTopics) isWanted(topic string) bool {
 	return !gt.purged[topic]
 }
 
-// resubscribe takes a topic up anew that has another ID than before. Nothing that was
-// read of the old one is handed out or committed any more; the group says where
-// to begin, as for a topic that has just been added.
+// resubscribe purges a recreated topic and adds it again. Records of the old
+// topic are no longer returned or committed. The group supplies the start
+// offsets, as for any new topic.
 func (g *group) resubscribe(topic string, id [16]byte) {
 	g.setTopicID(topic, id, true)
 	c := g.c
-	c.report.log(kgo.LogLevelWarn, "a topic was deleted and created again, and is taken up anew", "topic", topic)
+	c.report.log(kgo.LogLevelWarn, "topic was recreated; resubscribing", "topic", topic)
 	c.releaseTopic(topic)
 	c.clientWG.Go(func() {
 		c.cl.PurgeTopicsFromConsuming(topic)
@@ -134,8 +134,8 @@ func (g *group) add(topics []string) {
 	}
 }
 
-// purge ends that anything of the topics is handed out. What was handed out can
-// be committed until the rebalance that follows.
+// purge stops returning records of the topics. Records already returned can be
+// committed until the next rebalance.
 func (g *group) purge(topics []string) {
 	g.markPurged(topics)
 	for _, topic := range topics {

@@ -11,15 +11,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// DefaultBlockedAfter is how long an open transaction must have held a partition
-// back before [Consumer.Health] says so, unless [BlockedAfter] says otherwise.
+// DefaultBlockedAfter is the default of [BlockedAfter].
 const DefaultBlockedAfter = time.Minute
 
-// BlockedAfter is how long the last stable offset of a partition that was read
-// up to it must have stood below the high watermark until [Consumer.Health] calls
-// the partition blocked. The default is [DefaultBlockedAfter]; New refuses a
-// negative d. A transaction that lives longer than usual in your cluster is what
-// this is to tell.
+// BlockedAfter sets how long an open transaction must block a partition before
+// [Consumer.Health] reports [CauseBlocked]. A partition is blocked if it is
+// consumed up to its last stable offset and that offset is stuck below the high
+// watermark. Choose a value above the normal transaction duration in your
+// cluster. The default is [DefaultBlockedAfter]; d must not be negative.
 func BlockedAfter(d time.Duration) kgo.Opt {
 	return newOption("BlockedAfter", func(o *ownOptions) error {
 		if d < 0 {
@@ -30,52 +29,50 @@ func BlockedAfter(d time.Duration) kgo.Opt {
 	})
 }
 
-// Health is how a consumer is doing; see [Consumer.Health].
+// Health is the result of [Consumer.Health].
 type Health struct {
-	// Ready: the consumer does its work, or would if there were any. For a
+	// Ready reports whether the consumer is able to consume. Use it for a
 	// readiness probe.
 	Ready bool
-	// Live: the consumer can still come to do its work without a restart of the
-	// process. For a liveness probe.
+	// Live is false if the consumer has stopped permanently. Use it for a liveness
+	// probe.
 	Live bool
-	// Reasons say what is not as it should be, the gravest first, one for each
-	// cause: the Text of Details.
+	// Reasons holds the Text of each element of Details.
 	Reasons []string
-	// Details are Reasons with their parts, in the same order. Alert on Cause and
-	// Age.
+	// Details lists the current problems, one per cause, most severe first. Alert
+	// on Cause and Age.
 	Details []Reason
 }
 
-// Health returns how the consumer is doing. It asks nobody: it looks at what the
-// consumer has noticed, takes microseconds per partition, and may be called at any
-// time from anywhere.
+// Health returns the consumer's readiness, liveness and current problems. It
+// sends no requests, takes microseconds per partition, and may be called at any
+// time from any goroutine.
 //
-//	                                                    Ready  Live
-//	no broker has answered since New                    no     yes
-//	a member has not joined its group yet               no     yes
-//	reading, or nothing to read: no topic subscribed,   yes    yes
-//	  no partition assigned, all paused, all caught up
-//	a topic that does not exist; a missing right        yes    yes
-//	one broker, leader or coordinator is away;          yes    yes
-//	  a commit or anything else fails and is retried
-//	blocked by an open transaction                      yes    yes
-//	a partition stopped by an error until SetOffsets    yes    yes
-//	no broker answers, for 5 seconds or more            no     yes
-//	MaxPollInterval is over, until the next poll        no     yes
-//	Close or LeaveGroup is at work                      no     yes
-//	Close is done, the client's context has ended,      no     no
-//	  or the member has left its group for good
+//	Condition                                        Ready  Live
+//	consuming, caught up, paused or unassigned       yes    yes
+//	unknown topic or missing ACL                     yes    yes
+//	one broker, leader or coordinator is down        yes    yes
+//	a commit or other request is being retried       yes    yes
+//	blocked by an open transaction                   yes    yes
+//	a partition is stopped until SetOffsets          yes    yes
+//	no broker has responded since New                no     yes
+//	the member has not joined its group yet          no     yes
+//	no broker has responded for 5 seconds            no     yes
+//	MaxPollInterval exceeded, until the next poll    no     yes
+//	Close or LeaveGroup in progress                  no     yes
+//	closed, context done, or group left permanently  no     no
 //
-// All but the third line comes with a reason, which has its age: from the first
-// failure in a row to the first success. What is retried does not make a consumer
-// unready, since other processes would fare no better, and readiness that
-// comes and goes with each restart of a broker stops rollouts. Nothing that a
-// restart cannot help makes it not live: neither a cluster that is down nor
-// somebody else's transaction. Whether the application itself hangs the consumer
-// cannot know; it tells when nobody polls ([CauseNotPolled], [MaxPollInterval]).
+// Every condition but the first has a [Reason], which lasts from the first
+// failure to the next success. A consumer without a subscription is ready.
 //
-// A member whose topics do not exist does not join its group, as in kgo. It is
-// ready from five seconds after the first answer of a broker on.
+// Retried failures do not affect readiness: other instances would fail too, and
+// readiness that flaps with each broker restart stalls rollouts. Problems that a
+// restart cannot fix, such as a cluster outage or an open transaction, do not
+// affect liveness. The consumer cannot detect a hung application, but reports
+// missing polls ([CauseNotPolled], [MaxPollInterval]).
+//
+// As in kgo, a member does not join its group while none of its topics exist. It
+// becomes ready five seconds after the first broker response.
 func (c *Consumer) Health() Health {
 	now := time.Now()
 	fs := make(findings)
@@ -94,95 +91,93 @@ func (c *Consumer) Health() Health {
 	return h
 }
 
-// Cause is what a [Reason] is about. Causes are few and keep their names: an
-// alert goes by them.
+// Cause classifies a [Reason]. The values are stable and suitable for alerts.
 type Cause string
 
-// The causes, the gravest first. Of those marked with (1) the consumer is not
-// ready. The others say what is retried, or waited for, while it is.
+// Causes, in roughly decreasing severity. The first five make the consumer not
+// ready. The others do not affect readiness.
 const (
-	// CauseClosed (1): Close was called, or the context of kgo.WithContext
-	// ended.
+	// CauseClosed means that Close was called or the kgo.WithContext context is
+	// done.
 	CauseClosed Cause = "closed"
-	// CauseLeftGroup (1): the member has left its group and does not come back,
-	// after LeaveGroup or by [MaxPollInterval] with patterns.
+	// CauseLeftGroup means that the member has left its group permanently, through
+	// LeaveGroup or by exceeding [MaxPollInterval] with kgo.ConsumeRegex.
 	CauseLeftGroup Cause = "left_group"
-	// CausePollInterval (1): [MaxPollInterval] is over. The group's partitions
-	// are other members' until the next poll.
+	// CausePollInterval means that [MaxPollInterval] was exceeded. The member
+	// gives up its partitions until the next poll.
 	CausePollInterval Cause = "poll_interval_exceeded"
-	// CauseUnreachable (1): no broker has answered anything for five seconds at
-	// least, and each one that is known fails, or any that is asked for metadata.
+	// CauseUnreachable means that no broker has responded for five seconds, and
+	// that either all known brokers or Metadata requests are failing.
 	CauseUnreachable Cause = "cluster_unreachable"
-	// CauseStarting (1): no broker has answered since New, or the member has not
-	// joined its group for the first time.
+	// CauseStarting means that no broker has responded since New, or that the
+	// member has not joined its group yet.
 	CauseStarting Cause = "starting"
-	// CauseAuthentication: a broker refuses the credentials, or one side the
-	// other's certificate.
+	// CauseAuthentication means that SASL authentication or the TLS handshake
+	// failed.
 	CauseAuthentication Cause = "authentication_failed"
-	// CauseMissingRight: an ACL for a topic, the group or the cluster is
-	// missing.
+	// CauseMissingRight means that a topic, group or cluster ACL is missing.
 	CauseMissingRight Cause = "missing_right"
-	// CauseBroker: a broker cannot be connected to, or its connections break.
+	// CauseBroker means that connections to a broker fail or are dropped.
 	CauseBroker Cause = "broker_unreachable"
-	// CauseLate: a broker owes the answer to a Fetch, or what is known of the
-	// ends of a partition is older than three times [StableOffsetInterval] though
-	// no error came.
+	// CauseLate means that a Fetch response is overdue, or that a partition has no
+	// error but its end offsets are older than three times [StableOffsetInterval].
 	CauseLate Cause = "answer_late"
-	// CauseMetadata: the cluster cannot be asked for its metadata.
+	// CauseMetadata means that Metadata requests fail.
 	CauseMetadata Cause = "metadata_failing"
-	// CauseTopic: a topic or partition does not exist.
+	// CauseTopic means that a topic or partition does not exist.
 	CauseTopic Cause = "topic_unknown"
-	// CauseLeader: a partition has no leader, or brokers disagree about it.
+	// CauseLeader means that a partition has no leader or that brokers disagree on
+	// it.
 	CauseLeader Cause = "leader_unknown"
-	// CauseGroup: joining fails, the coordinator is not there, or it does not
-	// answer heartbeats.
+	// CauseGroup means that joining the group fails, or that the coordinator is
+	// unavailable or does not respond to heartbeats.
 	CauseGroup Cause = "group_failing"
-	// CauseGroupOffsets: the group's committed offsets cannot be had.
+	// CauseGroupOffsets means that the committed offsets cannot be fetched.
 	CauseGroupOffsets Cause = "group_offsets_failing"
-	// CauseCommit: commits fail, and something is left to commit.
+	// CauseCommit means that commits fail and uncommitted offsets remain.
 	CauseCommit Cause = "commit_failing"
-	// CauseListOffsets: a leader does not say where to begin, or whether its log
-	// still has what was read (OffsetForLeaderEpoch).
+	// CauseListOffsets means that ListOffsets or OffsetForLeaderEpoch requests
+	// fail.
 	CauseListOffsets Cause = "list_offsets_failing"
-	// CauseFetch: Fetch is answered with an error of another kind.
+	// CauseFetch means that Fetch fails with an error that no other cause covers.
 	CauseFetch Cause = "fetch_failing"
-	// CauseUnreadable: what a broker sends for a partition cannot be read. It is
-	// asked for again.
+	// CauseUnreadable means that fetched data is corrupt or unsupported. The
+	// consumer keeps retrying.
 	CauseUnreadable Cause = "data_unreadable"
-	// CauseNoData: Fetch responses below the end offset have held no records and
-	// no error for two seconds. Tiered storage does this while remote reads are
-	// slow or over quota. The consumer keeps fetching.
+	// CauseNoData means that Fetch responses below the end offset have had no
+	// records and no error for two seconds. This happens when reads from tiered
+	// storage are slow or over quota. The consumer keeps fetching.
 	CauseNoData Cause = "no_data_below_end"
-	// CauseStopped: an error was handed out that only SetOffsets ends.
+	// CauseStopped means that an error has stopped a partition until SetOffsets is
+	// called.
 	CauseStopped Cause = "partition_stopped"
-	// CauseNotPolled: records wait, and nobody has polled for a minute.
+	// CauseNotPolled means that records are buffered and the application has not
+	// polled for a minute.
 	CauseNotPolled Cause = "not_polled"
-	// CauseBlocked: everything readable was read and an open transaction has
-	// held back the rest for [BlockedAfter]. Nothing is wrong with this
-	// consumer.
+	// CauseBlocked means that an open transaction has blocked a caught-up
+	// partition for [BlockedAfter]. The consumer itself is healthy.
 	CauseBlocked Cause = "blocked_by_transaction"
 )
 
-// healthSchema names the form of what Healthz answers. Within a major version
+// healthSchema identifies the JSON format of Healthz. Within a major version,
 // fields are only added.
 const healthSchema = "readcommitted.health/1"
 
-// Healthz returns a handler that answers with [Consumer.Health], at whatever path
-// it is put:
+// Healthz returns an HTTP handler that serves [Consumer.Health] at any path:
 //
 //	mux.Handle("/healthz", consumer.Healthz())
 //
-// A GET or HEAD gets status 200 if the consumer is ready and 503 if not, for a
-// readiness probe; with the query live=1 it is 200 if the consumer is live, for a
-// liveness probe. The body is the same for both:
+// GET and HEAD return status 200 if the consumer is ready and 503 otherwise.
+// With the query live=1, the status reflects liveness instead. The body is the
+// same in both cases:
 //
 //	{"schema":"readcommitted.health/1","ready":true,"live":true,"reasons":[
 //	 {"cause":"broker_unreachable","since":"2026-01-02T03:04:05Z","age_seconds":12.5,"count":1,
-//	  "text":"a broker cannot be reached: broker 2 (dial 10.0.0.2:9092: connection refused); since 2026-01-02T03:04:05Z"}]}
+//	  "text":"broker unreachable: broker 2 (dial 10.0.0.2:9092: connection refused); since 2026-01-02T03:04:05Z"}]}
 //
-// Other methods get 405, a value of live that is no boolean 400. The answer is
-// never cached, and does not wait for anything: it says what the consumer knows.
-// It names topics, groups and brokers, so keep it on an internal port.
+// Other methods return 405, and a non-boolean value of live returns 400. The
+// handler never waits for a broker and disables caching. Responses name topics,
+// groups and brokers, so serve them on an internal port.
 func (c *Consumer) Healthz() http.Handler { return http.HandlerFunc(c.serveHealth) }
 
 func (c *Consumer) serveHealth(w http.ResponseWriter, r *http.Request) {
@@ -201,12 +196,12 @@ func (c *Consumer) serveHealth(w http.ResponseWriter, r *http.Request) {
 	writeHealth(w, r, h, live && h.Live || !live && h.Ready)
 }
 
-// writeHealth answers with a health, and with a status that says whether it is
-// well.
+// writeHealth writes h as JSON, with status 200 if healthy is set and 503
+// otherwise.
 func writeHealth(w http.ResponseWriter, r *http.Request, h Health, healthy bool) {
 	body, err := json.Marshal(newHealthReport(h))
-	if err != nil { // of numbers, strings and times it does not happen
-		http.Error(w, "the health cannot be written", http.StatusInternalServerError)
+	if err != nil { // not expected for these field types
+		http.Error(w, "cannot encode the health report", http.StatusInternalServerError)
 		return
 	}
 	body = append(body, '\n')
@@ -216,11 +211,11 @@ func writeHealth(w http.ResponseWriter, r *http.Request, h Health, healthy bool)
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	if r.Method == http.MethodGet {
-		_, _ = w.Write(body) // whoever asked has gone, and nobody else waits for it
+		_, _ = w.Write(body) // fails only if the client has disconnected
 	}
 }
 
-// isLivenessProbe reports whether a query asks for liveness: live, live=1, live=true.
+// isLivenessProbe reports whether the query has live, live=1 or live=true.
 func isLivenessProbe(q url.Values) (bool, error) {
 	value := q.Get("live")
 	if value == "" {
@@ -233,7 +228,7 @@ func isLivenessProbe(q url.Values) (bool, error) {
 	return live, nil
 }
 
-// healthReport is the body of an answer.
+// healthReport is the JSON body of a Healthz response.
 type healthReport struct {
 	Schema  string         `json:"schema"`
 	Ready   bool           `json:"ready"`
@@ -245,7 +240,7 @@ type reasonReport struct {
 	Cause Cause     `json:"cause"`
 	Since time.Time `json:"since"`
 	Age   float64   `json:"age_seconds"`
-	Count int       `json:"count"` // places
+	Count int       `json:"count"` // affected resources
 	Text  string    `json:"text"`
 }
 

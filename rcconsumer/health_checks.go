@@ -8,8 +8,8 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
-// checkLiveness finds what keeps the whole consumer from its work for good, or by the
-// caller's own doing, and reports whether it can come back to it.
+// checkLiveness adds findings for Close, LeaveGroup and MaxPollInterval, and
+// reports whether the consumer is live.
 func (c *Consumer) checkLiveness(fs findings) (live bool) {
 	c.mu.Lock()
 	closed := c.closedAt
@@ -17,18 +17,19 @@ func (c *Consumer) checkLiveness(fs findings) (live bool) {
 	ctxDone := c.ctx.Err() != nil
 	switch {
 	case ctxDone && closed.IsZero():
-		fs.add(CauseClosed, resource{}, later(c.ctxEndedAt.Get(c.monitor.Start), c.monitor.Start), "its context has ended")
+		fs.add(CauseClosed, resource{}, later(c.ctxEndedAt.Get(c.monitor.Start), c.monitor.Start), "client context is done")
 	case ctxDone:
 		fs.add(CauseClosed, resource{}, closed, "")
 	case !closed.IsZero():
-		fs.add(CauseClosed, resource{}, closed, "it is about to be")
+		fs.add(CauseClosed, resource{}, closed, "Close in progress")
 	case c.group != nil:
 		return c.group.checkLiveness(fs)
 	}
 	return !ctxDone
 }
 
-// checkComponents finds everything else.
+// checkComponents adds the findings for brokers, metadata, the group and
+// partitions.
 func (c *Consumer) checkComponents(now time.Time, fs findings) {
 	c.mu.Lock()
 	known, fetchers := c.knownBrokers, make([]*fetcher, 0, len(c.fetchers))
@@ -65,8 +66,9 @@ func (c *Consumer) checkComponents(now time.Time, fs findings) {
 	c.checkPolling(now, waiting, full, fs)
 }
 
-// checkOutage tells that no broker can be reached. That nothing answers is not enough:
-// there may be one that was not asked. Metadata asks any.
+// checkOutage detects an unreachable cluster. A lack of responses is not enough,
+// because some brokers may not have been contacted. Either every known broker
+// must be failing, or Metadata requests, which go to any broker.
 func (c *Consumer) checkOutage(now time.Time, known map[int32]bool, fetchers []*fetcher, fs findings) {
 	late := lateBrokers(fetchers, now)
 	if !c.meta.failures.Load().Active() && !c.monitor.AllFailing(known, late) {
@@ -77,29 +79,31 @@ func (c *Consumer) checkOutage(now time.Time, known map[int32]bool, fetchers []*
 	}
 }
 
-// checkStartup tells that the consumer has not come to its work yet.
+// checkStartup adds a finding until a broker has responded and the member has
+// joined its group.
 func (c *Consumer) checkStartup(now time.Time, fs findings) {
 	mon := c.monitor
 	first := mon.FirstResponse()
 	named, all := c.subscribed()
 	switch {
 	case first.IsZero() && (c.group != nil || all || len(named) > 0):
-		fs.add(CauseStarting, resource{}, mon.Start, "no broker has answered yet")
+		fs.add(CauseStarting, resource{}, mon.Start, "no broker has responded yet")
 	case c.group == nil || c.group.joinedAt.IsSet():
 	case mon.GroupContacted() || now.Sub(first) < topicDiscoveryTimeout, mon.CoordinatorRequested() && c.mayJoin(named):
 		text := "the member has not joined " + c.group.resource().String() + " yet"
 		if since := mon.JoinPendingSince(); !since.IsZero() && now.Sub(since) > slowJoinAfter {
-			text += ": the coordinator waits for other members, or for the session of one that is gone to end"
+			text += ": the coordinator is waiting for other members to rejoin or time out"
 		}
 		fs.add(CauseStarting, resource{}, mon.Start, text)
 	}
 }
 
-// slowJoinAfter is how long a JoinGroup may be unanswered before that is told.
+// slowJoinAfter is how long a JoinGroup may be in flight before Health explains
+// the delay.
 const slowJoinAfter = 3 * time.Second
 
-// mayJoin reports whether there is a topic for which a member joins its group,
-// as far as is known: of patterns kgo alone knows what they match.
+// mayJoin reports whether a subscribed topic may exist. kgo joins the group only
+// in that case.
 func (c *Consumer) mayJoin(named []string) bool {
 	if c.cfg.regex {
 		return len(c.cl.GetConsumeTopics()) > 0
@@ -109,20 +113,21 @@ func (c *Consumer) mayJoin(named []string) bool {
 	})
 }
 
-// topicDiscoveryTimeout is how long kgo may take to find a topic to join the group for.
-// There is none after that.
+// topicDiscoveryTimeout is how long kgo may take to find a subscribed topic
+// before Health assumes that none exists.
 const topicDiscoveryTimeout = 5 * time.Second
 
-// checkHealthLocked tells what is amiss with the partition.
+// checkHealthLocked adds the partition's findings. offsetsOverdue is the start
+// time of the group's overdue OffsetFetch, or zero.
 func (p *partition) checkHealthLocked(now time.Time, paused bool, offsetsOverdue time.Time, fs findings) {
 	at := resourceOf(p.key())
 	if p.revoked || p.closed {
 		return
 	}
-	if !paused && p.state != stateStopped { // else nobody tries
+	if !paused && p.state != stateStopped { // otherwise the Fetch is not retried
 		fs.addStreak(CauseFetch, at, p.failures.fetch)
 	}
-	if p.state == stateAwaitReset || p.state == stateFetching && p.awaitingValidation { // else nobody asks
+	if p.state == stateAwaitReset || p.state == stateFetching && p.awaitingValidation { // otherwise the lookup is not retried
 		fs.addStreak(CauseListOffsets, at, p.failures.list)
 	}
 	if p.pos.Next <= p.failures.decodeAt {
@@ -140,7 +145,7 @@ func (p *partition) checkHealthLocked(now time.Time, paused bool, offsetsOverdue
 	if paused {
 		return
 	}
-	updated, failing := later(p.pos.UpdatedAt, p.startedAt), p.failures.fetch.Active() || p.failures.list.Active() // an error came, and says more
+	updated, failing := later(p.pos.UpdatedAt, p.startedAt), p.failures.fetch.Active() || p.failures.list.Active() // an error is more specific than CauseLate
 	if !failing && now.Sub(updated) > staleAfterIntervals*p.cfg.stableInterval {
 		fs.add(CauseLate, at, updated, "")
 	}
@@ -153,37 +158,38 @@ func (p *partition) checkHealthLocked(now time.Time, paused bool, offsetsOverdue
 }
 
 const (
-	// slowOffsetFetchAfter is how long the group may take to say where to begin.
+	// slowOffsetFetchAfter is how long OffsetFetch may take before Health reports
+	// it.
 	slowOffsetFetchAfter = 5 * time.Second
-	// staleAfterIntervals is in intervals of StableOffsetInterval, within which two
-	// attempts to learn the ends of a partition are made.
+	// staleAfterIntervals is the age, in StableOffsetIntervals, at which Health
+	// reports stale end offsets. It allows for two refresh attempts.
 	staleAfterIntervals = 3
 	// noDataAfter is how long empty responses last before Health reports them.
 	noDataAfter = 2 * time.Second
 )
 
-// blockedLocked reports whether everything readable was read, and an open
-// transaction has held back the rest for long.
+// blockedLocked reports whether the partition is caught up and an open
+// transaction has blocked it for BlockedAfter.
 func (p *partition) blockedLocked(now time.Time) bool {
 	return !p.pos.readUncommitted && p.state == stateFetching && p.pos.HeldBack() > 0 && p.positionLocked().CaughtUp() &&
 		!p.heldSince.IsZero() && now.Sub(p.heldSince) >= p.cfg.blockedAfter
 }
 
-// checkHealth tells what is amiss with the broker as far as Fetch is concerned.
+// checkHealth adds findings for failed and overdue Fetch requests.
 func (f *fetcher) checkHealth(now time.Time, fs findings) {
 	s, cause := f.failures.Load(), CauseFetch
 	if s.Active() && monitor.IsTransport(s.Err) {
 		cause = CauseBroker
 	}
-	if now.Sub(s.Last) < max(monitor.FailureTTL, 2*f.c.cfg.requestTimeout) { // else nobody tries any more
+	if now.Sub(s.Last) < max(monitor.FailureTTL, 2*f.c.cfg.requestTimeout) { // an older failure is no longer being retried
 		fs.addStreak(cause, brokerResource(f.id), s)
 	}
-	if sent := f.overdueSince(now); !s.Active() && !sent.IsZero() { // the failure that follows says more
+	if sent := f.overdueSince(now); !s.Active() && !sent.IsZero() { // a failure is more specific than CauseLate
 		fs.add(CauseLate, brokerResource(f.id), sent, "Fetch")
 	}
 }
 
-// lateBrokers are the brokers that are late, and since when.
+// lateBrokers returns the send times of overdue Fetch requests, by broker.
 func lateBrokers(fetchers []*fetcher, now time.Time) map[int32]time.Time {
 	late := make(map[int32]time.Time)
 	for _, f := range fetchers {
@@ -194,7 +200,7 @@ func lateBrokers(fetchers []*fetcher, now time.Time) map[int32]time.Time {
 	return late
 }
 
-// earliest is the first of some times, zero if there is none.
+// earliest returns the minimum of times, or the zero time if it is empty.
 func earliest(times map[int32]time.Time) (first time.Time) {
 	for _, t := range times {
 		if first.IsZero() || t.Before(first) {
@@ -204,7 +210,8 @@ func earliest(times map[int32]time.Time) (first time.Time) {
 	return first
 }
 
-// checkHealth tells what is amiss with metadata, and with topics as it has them.
+// checkHealth adds findings for failed Metadata requests and for topic and
+// partition errors.
 func (m *metadata) checkHealth(fs findings) {
 	if s := m.failures.Load(); s.Active() {
 		cause, at := causeOf(s.Err, CauseMetadata), resource{}
@@ -224,12 +231,12 @@ func (g *group) resource() resource {
 	return resource{name: "group " + name}
 }
 
-// maxGroupName is how much of a group's name is told: the names of topics end
-// there by themselves.
+// maxGroupName truncates group names in reasons to the maximum length of a topic
+// name.
 const maxGroupName = 249
 
-// checkLiveness tells that the member has left, and reports whether it can come back to
-// work.
+// checkLiveness adds findings for LeaveGroup and MaxPollInterval. It returns
+// false once the member has left the group.
 func (g *group) checkLiveness(fs findings) (live bool) {
 	base := g.c.monitor.Start
 	late, detail := g.pollTimer.overdue.Load(), ""
@@ -246,7 +253,7 @@ func (g *group) checkLiveness(fs findings) (live bool) {
 	return !g.leftAt.IsSet()
 }
 
-// checkHealth tells what is amiss with the membership and with commits.
+// checkHealth adds findings for failing commits, sessions and heartbeats.
 func (g *group) checkHealth(now time.Time, fs findings) {
 	fs.addStreak(CauseCommit, g.resource(), g.committer.failures.Load())
 	if fs.has(CauseLeftGroup, CausePollInterval) {
@@ -261,19 +268,22 @@ func (g *group) checkHealth(now time.Time, fs findings) {
 	if !g.joinedAt.IsSet() || !mon.JoinPendingSince().IsZero() || now.Sub(lastHeartbeat) < g.heartbeatTimeout() {
 		return
 	}
-	fs.add(CauseGroup, g.resource(), lastHeartbeat, "no answer to a heartbeat")
+	fs.add(CauseGroup, g.resource(), lastHeartbeat, "no heartbeat response")
 }
 
-// heartbeatTimeout is how long a coordinator may answer no heartbeat. A server that
-// chooses the interval of heartbeats itself (KIP-848) keeps below the first.
+// heartbeatTimeout returns how long Health tolerates missing heartbeat
+// responses. Half the session timeout covers the broker-chosen interval of
+// KIP-848.
 func (g *group) heartbeatTimeout() time.Duration {
 	return max(g.c.cfg.sessionTimeout/2, 3*g.c.cfg.heartbeatInterval)
 }
 
-// notPolledAfter is how long records may wait for a poll before that is told.
+// notPolledAfter is how long records may wait for a poll before Health reports
+// it.
 const notPolledAfter = time.Minute
 
-// checkPolling tells that nobody takes what waits.
+// checkPolling adds a finding for each partition whose records have waited too
+// long for a poll.
 func (c *Consumer) checkPolling(now time.Time, waiting []finding, full bool, fs findings) {
 	c.flushActivity()
 	if c.polls.Load() > 0 {

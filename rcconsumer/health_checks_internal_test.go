@@ -23,8 +23,8 @@ func findingsOf(p *partition) findings {
 	return fs
 }
 
-// Within a session a broker leaves out what has nothing new: no error either.
-func TestBeingLeftOutOfASessionEndsAStreak(t *testing.T) {
+// An incremental response omits a partition only if it has no error.
+func TestUnchangedPartitionClearsFetchFailure(t *testing.T) {
 	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 	p.mu.Lock()
 	p.retryLocked(errPartitionOmitted, &pendingEvents{})
@@ -36,23 +36,22 @@ func TestBeingLeftOutOfASessionEndsAStreak(t *testing.T) {
 	require.Empty(t, findingsOf(p))
 }
 
-// What is on its way to somebody else is not this member's trouble any more.
-func TestPartitionThatIsTakenAwayHasNoFindings(t *testing.T) {
+func TestRevokedPartitionHasNoFindings(t *testing.T) {
 	p := newPartition(partitionDeps{cfg: &config{ownOptions: ownOptions{stableInterval: time.Second}}}, "t", 0, kgoopt.Offset{At: 0, Epoch: -1})
 	p.mu.Lock()
 	p.retryLocked(errPartitionOmitted, &pendingEvents{})
 	p.stopWithErrorLocked(errPartitionOmitted)
 	p.mu.Unlock()
 	require.True(t, findingsOf(p).has(CauseStopped))
-	require.Len(t, findingsOf(p), 1, "what is stopped is not retried")
+	require.Len(t, findingsOf(p), 1, "a stopped partition reports no fetch failure")
 	p.budget = fetchbuf.NewBudget(1, -1)
 	p.revoke(false)
 	require.Empty(t, findingsOf(p))
 }
 
-// A seed is tried only while no broker is known, and nobody tries it again to
-// see whether it is back.
-func TestSeedThatFailsIsForgottenWithTheFirstAnswer(t *testing.T) {
+// kgo stops dialing seeds once it knows a broker, so no successful dial would
+// clear the failure.
+func TestResponseClearsSeedFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := monitor.New(func() {})
 		seed := kgo.BrokerMetadata{NodeID: -7, Host: "::1", Port: 9092}
@@ -65,18 +64,18 @@ func TestSeedThatFailsIsForgottenWithTheFirstAnswer(t *testing.T) {
 		w.OnBrokerConnect(seed, 0, nil, io.EOF)
 		w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
 		w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 2}, 0, nil, io.EOF)
-		require.Equal(t, []string{"a broker cannot be reached: broker 1, seed broker [::1]:9092 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(snapshot()),
+		require.Equal(t, []string{"broker unreachable: broker 1, seed broker [::1]:9092 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(snapshot()),
 			"broker 2 has left the cluster")
 		time.Sleep(time.Second)
 		w.OnBrokerRead(seed, int16(kmsg.Metadata), 1, 0, 0, nil)
-		require.Equal(t, []string{"a broker cannot be reached: broker 1 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(snapshot()))
+		require.Equal(t, []string{"broker unreachable: broker 1 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(snapshot()))
 		time.Sleep(monitor.FailureTTL)
-		require.Empty(t, snapshot(), "nobody has tried since")
+		require.Empty(t, snapshot(), "the failure has expired")
 	})
 }
 
-// Brokers that hang let a request fail after ten seconds and more.
-func TestNoAnswerAtAllIsAnOutageBeforeAnythingHasFailed(t *testing.T) {
+// A request to a hung broker takes at least ten seconds to time out.
+func TestOverdueRequestStartsOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := monitor.New(func() {})
 		read := func() { w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 1, 0, 0, nil) }
@@ -84,27 +83,26 @@ func TestNoAnswerAtAllIsAnOutageBeforeAnythingHasFailed(t *testing.T) {
 		read()
 		time.Sleep(time.Second)
 		sent := time.Now()
-		require.False(t, w.Outage(time.Now(), time.Time{}).Active(), "nothing is asked")
+		require.False(t, w.Outage(time.Now(), time.Time{}).Active(), "no request is overdue")
 		time.Sleep(3 * time.Second)
-		require.False(t, w.Outage(time.Now(), sent).Active(), "it may be a pause")
+		require.False(t, w.Outage(time.Now(), sent).Active(), "the last response is under five seconds old")
 		time.Sleep(time.Second)
 		s := w.Outage(time.Now(), sent)
 		require.Equal(t, sent, s.Since)
-		require.Equal(t, "no answer", summarize(s.Err))
+		require.Equal(t, "no response", summarize(s.Err))
 		w.RequestFailed(io.EOF)
 		s = w.Outage(time.Now(), sent)
-		require.Equal(t, sent, s.Since, "it began before the failure")
+		require.Equal(t, sent, s.Since, "the outage starts with the overdue request")
 		require.Equal(t, "connection closed", summarize(s.Err))
 		time.Sleep(time.Second)
 		read()
 		time.Sleep(time.Minute)
-		require.False(t, w.Outage(time.Now(), sent).Active(), "somebody answered since")
+		require.False(t, w.Outage(time.Now(), sent).Active(), "a later response ends the outage")
 	})
 }
 
-// Where metadata cannot be had from any broker it does not matter who else was
-// tried.
-func TestOutageIsWhereMetadataCannotBeHad(t *testing.T) {
+// Metadata requests go to any broker, so not every broker needs a dial failure.
+func TestMetadataFailureConfirmsOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &Consumer{monitor: monitor.New(func() {})}
 		c.meta = newMetadata(c)
@@ -120,9 +118,8 @@ func TestOutageIsWhereMetadataCannotBeHad(t *testing.T) {
 	})
 }
 
-// A connection that fails makes the consumer ask for metadata: another broker may
-// answer. Once that fails too it has its own pace.
-func TestFailedConnectionAsksForMetadata(t *testing.T) {
+// Once Metadata requests fail too, dial failures must not bypass their backoff.
+func TestDialFailureRefreshesMetadata(t *testing.T) {
 	c := new(Consumer)
 	c.meta = newMetadata(c)
 	c.onDialFailure()
@@ -140,9 +137,8 @@ func textsOf(reasons []Reason) (texts []string) {
 	return texts
 }
 
-// An attempt to fetch offsets that follows a failed one goes on with it; one that
-// comes long after has nothing to do with it.
-func TestOffsetsAreMissingSinceTheFirstAttemptInARow(t *testing.T) {
+// A prompt retry keeps the start time. A much later attempt resets it.
+func TestOffsetFetchWaitSpansRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{c: &Consumer{monitor: monitor.New(func() {})}}
 		since := func() time.Duration {
@@ -165,9 +161,7 @@ func TestOffsetsAreMissingSinceTheFirstAttemptInARow(t *testing.T) {
 	})
 }
 
-// What health costs while all is well: no allocation, and no lock that brokers
-// share.
-func TestHealthCostsNothingPerAnswer(t *testing.T) {
+func TestHealthTrackingDoesNotAllocate(t *testing.T) {
 	w, f := monitor.New(func() {}), newFetcher(nil, 1)
 	p := new(partition)
 	c := new(Consumer)

@@ -22,22 +22,24 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
-// Reason is one thing that is not as it should be, in one or more places.
+// Reason describes one health problem, which may affect several partitions,
+// topics or brokers.
 type Reason struct {
 	Cause Cause
-	Since time.Time     // of the place where it has lasted for longest
-	Age   time.Duration // of Since, when Health was called
-	Count int           // of the places: partitions, topics or brokers
-	// Text says it in words, with the first places by name. It stays the same
-	// while nothing changes, and holds no record data and no secret.
+	Since time.Time     // when the problem began for the longest-affected resource
+	Age   time.Duration // time from Since to the Health call
+	Count int           // number of affected partitions, topics or brokers
+	// Text describes the problem and names the first few affected resources. It is
+	// stable while the problem is unchanged, and contains no record data or
+	// credentials.
 	Text string
 }
 
-// maxNamedResources is how many places a reason names; the rest is counted.
+// maxNamedResources is the number of resources that Reason.Text lists by name.
 const maxNamedResources = 3
 
-// resource is where something is amiss: a partition, a topic (partition -1), or
-// whatever has a name of its own, which sorts in front of them.
+// resource identifies the subject of a finding: a partition, a topic (partition
+// -1), or a named resource such as a broker or group.
 type resource struct {
 	name      string
 	topic     string
@@ -61,22 +63,21 @@ func (r resource) compare(t resource) int {
 	return cmp.Or(strings.Compare(r.name, t.name), strings.Compare(r.topic, t.topic), cmp.Compare(r.partition, t.partition))
 }
 
-// finding is one thing amiss in one place.
+// finding is one problem with one resource.
 type finding struct {
 	resource resource
 	since    time.Time
 	detail   string
 }
 
-// findings are what one look at a consumer has found.
+// findings holds the results of one Health call.
 type findings map[Cause][]finding
 
-// add notes a finding. Of the same in the same place the older one counts.
 func (fs findings) add(c Cause, at resource, since time.Time, detail string) {
 	fs[c] = append(fs[c], finding{at, since, detail})
 }
 
-// addStreak notes what fails in a place, if it does.
+// addStreak adds a finding if the streak is active.
 func (fs findings) addStreak(fallback Cause, at resource, s monitor.Streak) {
 	if s.Active() {
 		fs.add(causeOf(s.Err, fallback), at, s.Since, summarize(s.Err))
@@ -87,7 +88,7 @@ func (fs findings) has(causes ...Cause) bool {
 	return slices.ContainsFunc(causes, func(c Cause) bool { return len(fs[c]) > 0 })
 }
 
-// reasons are the findings by cause, the gravest first.
+// reasons returns one Reason per cause, most severe first.
 func (fs findings) reasons(now time.Time) (all []Reason) {
 	for _, c := range causeSummaries {
 		if found := oldestPerResource(fs[c.cause]); len(found) > 0 {
@@ -107,7 +108,7 @@ func reasonText(summary string, found []finding, since time.Time) string {
 	return summary + "; since " + since.UTC().Format(time.RFC3339)
 }
 
-// oldestPerResource sorts by place and leaves one finding of each: the oldest.
+// oldestPerResource sorts findings by resource and keeps the oldest for each.
 func oldestPerResource(found []finding) []finding {
 	slices.SortFunc(found, func(a, b finding) int {
 		return cmp.Or(a.resource.compare(b.resource), a.since.Compare(b.since), strings.Compare(a.detail, b.detail))
@@ -115,7 +116,8 @@ func oldestPerResource(found []finding) []finding {
 	return slices.CompactFunc(found, func(a, b finding) bool { return a.resource == b.resource })
 }
 
-// listResources names the first places. What is the same everywhere is said once.
+// listResources formats the first few findings. A detail that all share is
+// printed once.
 func listResources(found []finding) string {
 	named := found[:min(len(found), maxNamedResources)]
 	same := !slices.ContainsFunc(found, func(g finding) bool { return g.detail != found[0].detail })
@@ -137,7 +139,6 @@ func listResources(found []finding) string {
 	return text
 }
 
-// withDetail is a place, or several, and what there is to say about it.
 func withDetail(name, detail string) string {
 	switch {
 	case detail == "":
@@ -161,36 +162,36 @@ func (fs findings) addDialFailures(failures []monitor.DialFailure) {
 
 func brokerResource(id int32) resource { return resource{name: fmt.Sprintf("broker %d", id)} }
 
-// causeSummaries are what a reason's text begins with, in the order of reasons.
+// causeSummaries defines the order of reasons and the prefix of each Reason.Text.
 var causeSummaries = []struct {
 	cause   Cause
 	summary string
 }{
 	{CauseClosed, "the consumer is closed"},
 	{CauseLeftGroup, "the member has left its group"},
-	{CausePollInterval, "nobody polls"},
-	{CauseAuthentication, "authentication failed"}, // which makes brokers unreachable
-	{CauseUnreachable, "no broker answers"},
+	{CausePollInterval, "MaxPollInterval exceeded"},
+	{CauseAuthentication, "authentication failed"}, // listed early because it causes the next two
+	{CauseUnreachable, "cluster unreachable"},
 	{CauseStarting, "starting"},
-	{CauseMissingRight, "a right is missing"},
-	{CauseBroker, "a broker cannot be reached"},
-	{CauseLate, "answers are late"},
-	{CauseMetadata, "metadata cannot be had"},
-	{CauseTopic, "a topic or partition is not known"},
-	{CauseLeader, "a leader is not known"},
-	{CauseGroup, "the group does not work"},
-	{CauseGroupOffsets, "the group's offsets cannot be had"},
-	{CauseCommit, "commits fail"},
-	{CauseListOffsets, "offsets cannot be listed"},
-	{CauseFetch, "fetching fails"},
-	{CauseUnreadable, "data cannot be read"},
+	{CauseMissingRight, "missing ACL"},
+	{CauseBroker, "broker unreachable"},
+	{CauseLate, "responses are overdue"},
+	{CauseMetadata, "metadata refresh failed"},
+	{CauseTopic, "unknown topic or partition"},
+	{CauseLeader, "leader unavailable"},
+	{CauseGroup, "group membership failed"},
+	{CauseGroupOffsets, "committed offsets unavailable"},
+	{CauseCommit, "offset commit failed"},
+	{CauseListOffsets, "offset lookup failed"},
+	{CauseFetch, "fetch failed"},
+	{CauseUnreadable, "unreadable data"},
 	{CauseNoData, "the broker returns no records below the end offset; reads from tiered storage may be slow or over quota"},
-	{CauseStopped, "a partition is stopped until SetOffsets"},
-	{CauseNotPolled, "records wait for a poll"},
+	{CauseStopped, "partition stopped until SetOffsets"},
+	{CauseNotPolled, "buffered records are not being polled"},
 	{CauseBlocked, "blocked by an open transaction"},
 }
 
-// causeOf is what an error says by itself, otherwise what its place says.
+// causeOf classifies err, and returns fallback if no specific cause matches.
 func causeOf(err error, fallback Cause) Cause {
 	switch {
 	case isAuthorizationError(err):
@@ -208,9 +209,9 @@ func causeOf(err error, fallback Cause) Cause {
 	}
 }
 
-// summarize says what an error is in words that stay the same while it does, and
-// that are known to hold no data and no secret: an error of somebody else's
-// type, such as a login callback's, may hold anything.
+// summarize returns a short, stable description of err that contains no record
+// data or credentials. It never quotes an unrecognized error, which might come
+// from a SASL callback and contain a secret.
 func summarize(err error) string {
 	var (
 		kafka *kerr.Error
@@ -237,10 +238,11 @@ func summarizeDNS(err *net.DNSError) string {
 	if err.IsNotFound {
 		return "no such host: " + err.Name
 	}
-	return "host name cannot be resolved: " + err.Name
+	return "cannot resolve host: " + err.Name
 }
 
-// summarizeCause leaves addresses out: a local port is another one each time.
+// summarizeCause omits addresses, because the local port changes with each
+// connection.
 func summarizeCause(err error) string {
 	var (
 		errno     syscall.Errno
@@ -253,13 +255,13 @@ func summarizeCause(err error) string {
 	)
 	switch {
 	case errors.As(err, &firstRead):
-		return "closed at once, as happens if one side speaks TLS or SASL and the other does not"
+		return "connection closed immediately; check that TLS and SASL settings match the listener"
 	case errors.As(err, &authority):
 		return "certificate signed by unknown authority"
 	case errors.As(err, &cert):
-		return "certificate not valid"
+		return "invalid certificate"
 	case errors.As(err, &record):
-		return "the broker does not speak TLS"
+		return "the listener does not use TLS"
 	case errors.As(err, &alert):
 		return alert.Error()
 	case errors.As(err, &errno):
@@ -273,13 +275,14 @@ func summarizeCause(err error) string {
 	}
 }
 
-// summarizeKnown knows errors by their text that are not exported, and ours.
+// summarizeKnown describes kgo's unexported errors and this package's sentinel
+// errors.
 func summarizeKnown(err error) string {
 	switch {
 	case isTooLarge(err):
-		return "an answer is larger than BrokerMaxReadBytes"
+		return "response exceeds BrokerMaxReadBytes"
 	case monitor.IsUnknownBroker(err):
-		return "the broker is not in the cluster's metadata"
+		return "broker not in cluster metadata"
 	case strings.Contains(err.Error(), "connection has died"):
 		return "connection closed"
 	}
@@ -288,7 +291,7 @@ func summarizeKnown(err error) string {
 			return known.Error()
 		}
 	}
-	return "an error of another kind, which polls or the log tell"
+	return "other error; see poll errors or the log"
 }
 
 func summarizeUnreadable(err error) string {
@@ -303,9 +306,9 @@ func summarizeUnreadable(err error) string {
 	case errors.As(err, &progress):
 		return fmt.Sprintf("no complete batch at offset %d", progress.Offset)
 	case errors.As(err, &anomaly):
-		return fmt.Sprintf("offset %d: %s entry in the list of aborted transactions", anomaly.Anomaly.Offset, anomaly.Anomaly.Kind)
+		return fmt.Sprintf("offset %d: aborted transaction anomaly (%s)", anomaly.Anomaly.Offset, anomaly.Anomaly.Kind)
 	default:
-		return "the broker's version cannot carry the isolation level"
+		return "request version does not support isolation levels"
 	}
 }
 
@@ -313,5 +316,5 @@ func summarizeBatch(err error) string {
 	if pass.IsTooLarge(err) {
 		return "is too large"
 	}
-	return "is damaged or not supported"
+	return "is corrupt or unsupported"
 }

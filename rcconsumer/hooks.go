@@ -9,74 +9,75 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Hook is a value that implements at least one of this package's hook
-// interfaces or of kgo's. Hooks are given to [WithHooks], or to kgo.WithHooks if
-// they implement one of kgo's. Those of this package are called with no lock
-// held, from the consumer's own goroutines and from polls, and may be called
-// from several at once. They must not block: fetching waits for them.
+// Hook is a value that implements at least one hook interface of this package or
+// kgo. Register it with [WithHooks]; kgo.WithHooks also works if it implements a
+// kgo interface.
+//
+// This package's hooks are called from background goroutines and polls, possibly
+// concurrently, with no lock held. They must not block, because fetching waits
+// for them.
 type Hook = kgo.Hook
 
-// HookNewClient is called once by [New], when the consumer can be used and
-// before anything is fetched or a callback of its group is called. A poll finds
-// nothing; Close and leaving the group would wait for the hook itself.
+// HookNewClient is called once by [New], before the first fetch or group
+// callback. The consumer is usable, but polls find no records, and closing it or
+// leaving the group from the hook deadlocks.
 //
-// It is kgo.HookNewClient for a Consumer. A hook that has kgo's gets the client
-// underneath, which cannot be used yet.
+// It replaces kgo.HookNewClient, which receives the underlying kgo client before
+// that client is usable.
 type HookNewClient interface{ OnNewClient(*Consumer) }
 
 // HookClientClosed is called once, at the end of the first [Consumer.Close]. It
-// must not call Close. It is kgo.HookClientClosed for a Consumer.
+// must not call Close. It replaces kgo.HookClientClosed.
 type HookClientClosed interface{ OnClientClosed(*Consumer) }
 
-// HookAnomaly is called when the broker's list of aborted transactions and the
-// log contradict each other.
+// HookAnomaly is called for each [Anomaly].
 type HookAnomaly interface{ OnAnomaly(Anomaly) }
 
-// HookAbortedBatch is called for every batch that was dropped because its
-// transaction was aborted, when its header is scanned.
+// HookAbortedBatch is called for each aborted batch when the consumer scans its
+// header and drops it.
 type HookAbortedBatch interface {
 	OnAbortedBatch(topic string, partition int32, b BatchInfo)
 }
 
-// HookFetchError is called for every error of a Fetch, ListOffsets,
-// OffsetForLeaderEpoch or Metadata answer that the consumer retries on its own.
-// topic is empty and partition -1 if a whole broker failed. The same error is
-// told at most once a second per partition or broker.
+// HookFetchError is called for Fetch, ListOffsets, OffsetForLeaderEpoch and
+// Metadata errors that the consumer retries. If a whole request failed, topic is
+// empty and partition is -1. A repeated error is reported at most once a second
+// per partition or broker.
 type HookFetchError interface {
 	OnFetchError(topic string, partition int32, err error)
 }
 
-// HookOffsetReset is called when the consumer moves a partition to an offset
-// that nobody asked for: to the log start after records were deleted, to where
-// the log was truncated, or by kgo.ConsumeResetOffset.
+// HookOffsetReset is called when the consumer resets a partition's offset: to
+// the log start offset after records were deleted, to the truncation offset, or
+// according to kgo.ConsumeResetOffset.
 type HookOffsetReset interface {
 	OnOffsetReset(topic string, partition int32, from, to int64)
 }
 
-// BatchInfo describes a batch by its header.
+// BatchInfo holds fields of a record batch header.
 type BatchInfo struct {
 	BaseOffset, LastOffset int64 // inclusive
-	Records                int   // as the header claims
-	Bytes                  int   // on the wire
+	Records                int   // record count in the header
+	Bytes                  int   // size on the wire
 	ProducerID             int64
 	ProducerEpoch          int16
 }
 
-// Anomaly is a contradiction between the broker's list of aborted transactions
-// and the log. Kinds:
+// Anomaly is an inconsistency between the aborted transactions in a Fetch
+// response and the markers in the log. Kind is one of:
 //
-//   - "missing": a marker in view aborts a transaction that the list lacks; its
-//     records were dropped all the same.
-//   - "contradicted": a marker in view commits records that the list would have
-//     dropped (a stale, shifted or invented entry); they were delivered.
-//   - "duplicate": the same entry came more than once; harmless.
-//   - "leaked": an abort marker ends a transaction of which an earlier answer
-//     delivered records: aborted data was handed out, because the list of that
-//     answer did not name it.
+//   - "missing": the response has an abort marker for a transaction that it
+//     does not list. The records were dropped.
+//   - "contradicted": the response has a commit marker for records that it
+//     lists as aborted, so the entry is stale, shifted or spurious. The records
+//     were delivered.
+//   - "duplicate": a transaction is listed more than once. This is harmless.
+//   - "leaked": an abort marker ends a transaction that an earlier response
+//     failed to list. Aborted records from that response were delivered.
 type Anomaly struct {
 	Kind, Topic string
 	Partition   int32
-	Offset      int64 // of the batch or marker where it shows
+	Offset      int64 // offset of the batch or marker that revealed the anomaly
 	ProducerID  int64
 	Detail      string
 }
@@ -108,17 +109,17 @@ func implements[T any, H any](hooks []H) bool {
 	return false
 }
 
-// reporter tells log and hooks what the consumer does on its own.
+// reporter sends the consumer's events to the logger and hooks.
 type reporter struct {
 	cfg *config
-	// listen: somebody counts records in and out of the buffer.
+	// wantsRecords is set if a hook observes buffered or unbuffered records.
 	wantsRecords bool
-	// wantsAborted: somebody wants to hear of every dropped batch.
+	// wantsAborted is set if a hook implements HookAbortedBatch.
 	wantsAborted bool
-	// wantsRead: somebody wants to hear of every decoded batch.
+	// wantsRead is set if a hook implements kgo.HookFetchBatchRead.
 	wantsRead bool
 
-	hookWG sync.WaitGroup // of short goroutines that call hooks
+	hookWG sync.WaitGroup // goroutines started by discardRecords
 }
 
 func newReporter(cfg *config) *reporter {
@@ -157,7 +158,7 @@ func (r *reporter) batchRead(broker kgo.BrokerMetadata, topic string, partition 
 }
 
 func (r *reporter) anomaly(a Anomaly) {
-	r.log(kgo.LogLevelWarn, "the broker's list of aborted transactions contradicts the log",
+	r.log(kgo.LogLevelWarn, "aborted transactions in Fetch response contradict the log",
 		"kind", a.Kind, "topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail)
 	eachHook(r.cfg.hooks, func(h HookAnomaly) { h.OnAnomaly(a) })
 }
@@ -168,7 +169,7 @@ func (r *reporter) fetchError(topic string, partition int32, err error) {
 }
 
 func (r *reporter) offsetReset(topic string, partition int32, from, to int64) {
-	r.log(kgo.LogLevelWarn, "the partition was moved to another offset", "topic", topic, "partition", partition, "from", from, "to", to)
+	r.log(kgo.LogLevelWarn, "partition offset was reset", "topic", topic, "partition", partition, "from", from, "to", to)
 	eachHook(r.cfg.hooks, func(h HookOffsetReset) { h.OnOffsetReset(topic, partition, from, to) })
 }
 
@@ -206,13 +207,12 @@ func slogLevel(l kgo.LogLevel) slog.Level {
 	}
 }
 
-// WithHooks adds hooks of this package and of kgo, in any mixture; see [Hook].
-// Each is called for whatever it implements, in the order given, together with
-// those of kgo.WithHooks. A slice of hooks counts as its elements. New refuses a
-// value that implements no hook at all.
+// WithHooks registers hooks of this package and of kgo; see [Hook]. They are
+// called in option order, together with those of kgo.WithHooks. Slices of hooks
+// are flattened. New rejects a value that implements no hook interface.
 //
-// A hook given to kgo.WithHooks that also implements one of ours need not be
-// given again: a hook that is given twice is called twice.
+// A hook passed to kgo.WithHooks also receives this package's events. A hook
+// that is registered twice is called twice.
 func WithHooks(hooks ...Hook) kgo.Opt {
 	all, err := flattenHooks(hooks)
 	var kgoOpts []kgo.Hook
@@ -222,14 +222,14 @@ func WithHooks(hooks ...Hook) kgo.Opt {
 		}
 	}
 	return option{
-		Opt:   kgo.WithHooks(kgoOpts...), // what kgo itself makes of it
+		Opt:   kgo.WithHooks(kgoOpts...), // applies if the option is passed to kgo.NewClient
 		name:  "WithHooks",
 		apply: func(*ownOptions) error { return err },
 		hooks: all,
 	}
 }
 
-// flattenHooks returns the hooks in a list, in which kgo allows lists too.
+// flattenHooks expands nested slices of hooks, as kgo does.
 func flattenHooks(hooks []Hook) (all []Hook, err error) {
 	for _, h := range hooks {
 		more, isList := h.([]Hook)
@@ -248,8 +248,8 @@ func flattenHooks(hooks []Hook) (all []Hook, err error) {
 	return all, nil
 }
 
-// isKgoHook reports whether kgo takes a value for a hook of its own. kgo takes
-// a list for one too.
+// isKgoHook reports whether h implements a kgo hook interface. It excludes
+// slices, which kgo would also accept.
 func isKgoHook(h Hook) bool {
 	if _, isList := h.([]Hook); isList {
 		return false
@@ -257,8 +257,8 @@ func isKgoHook(h Hook) bool {
 	return kgo.ValidateOpts(kgo.WithHooks(h)) == nil
 }
 
-// hookCarrier takes a hook that is ours alone through kgo's options, so that all
-// hooks come back in one order. It stands for a hook of kgo's and does nothing.
+// hookCarrier wraps a hook of this package in a no-op kgo hook. All hooks can
+// then pass through kgo's options, which preserves their order.
 type hookCarrier struct{ hook Hook }
 
 func (hookCarrier) OnClientClosed(*kgo.Client) {}

@@ -20,16 +20,17 @@ const (
 	timestampLocalStart = -4
 )
 
-// minListVersion is the first ListOffsets version that knows isolation levels.
+// minListVersion is the first ListOffsets version that supports isolation levels.
 const minListVersion = 2
 
-// minNewestVersion is the first that knows the newest record (KIP-734).
+// minNewestVersion is the first version that supports timestampNewest (KIP-734).
 const minNewestVersion = 7
 
-// minLocalStartVersion is the first that knows the local log start (KIP-405).
+// minLocalStartVersion is the first version that supports timestampLocalStart
+// (KIP-405).
 const minLocalStartVersion = 8
 
-// listedOffset is the answer to a query.
+// listedOffset is the result of a listQuery.
 type listedOffset struct {
 	offset    int64
 	epoch     int32
@@ -37,7 +38,7 @@ type listedOffset struct {
 	err       error
 }
 
-// plus moves the offset; a moved offset has no epoch to validate against.
+// plus adds n to the offset and clears the epoch, which no longer applies.
 func (l listedOffset) plus(n int64) listedOffset {
 	if n != 0 {
 		l.offset, l.epoch = kgoopt.SaturatingAdd(l.offset, n), -1
@@ -45,7 +46,7 @@ func (l listedOffset) plus(n int64) listedOffset {
 	return l
 }
 
-// clamp clips the offset to [lo, hi].
+// clamp limits the offset to [lo, hi].
 func (l listedOffset) clamp(lo, hi listedOffset) listedOffset {
 	if l.offset > hi.offset {
 		l = hi
@@ -56,9 +57,10 @@ func (l listedOffset) clamp(lo, hi listedOffset) listedOffset {
 	return l
 }
 
-var errNegativeOffset = errors.New("the broker listed a negative offset")
+var errNegativeOffset = errors.New("ListOffsets returned a negative offset")
 
-// parseListedOffset reads one partition's answer. Only a search by time may find nothing.
+// parseListedOffset parses one partition of a response. A negative offset is
+// valid only for a lookup by timestamp.
 func (k partitionKey) parseListedOffset(p *kmsg.ListOffsetsResponseTopicPartition, byTime bool) listedOffset {
 	err := kerr.ErrorForCode(p.ErrorCode)
 	if err == nil && p.Offset < 0 && !byTime {
@@ -78,24 +80,24 @@ const (
 
 // listQuery is one partition of a ListOffsets request.
 type listQuery struct {
-	key       partitionKey // by topic name
-	epoch     int32        // leader epoch of the asker, -1 to ask whoever leads
+	key       partitionKey
+	epoch     int32 // current leader epoch, or -1 to skip the epoch check
 	timestamp int64
 }
 
-// listResults is the answer of one leader, with every partition asked for.
+// listResults has one entry for each partition in a ListOffsets request.
 type listResults map[partitionKey]listedOffset
 
-// listOffsetsBackground is listOffsets for background requests, which yield to offset resets
-// at a broker that throttles.
+// listOffsetsBackground is like listOffsets, but yields to offset resets if the
+// broker throttles.
 func (c *Consumer) listOffsetsBackground(ctx context.Context, leader int32, isolation int8, queries []listQuery) (listResults, error) {
 	defer c.listThrottles.Acquire(ctx, leader, false)()
 	return c.listOffsets(ctx, leader, isolation, queries)
 }
 
-// listOffsets sends one ListOffsets request to a leader, with kgo's timeout and
-// without retries: kgo's retries would hold back all partitions while one fails.
-// The error is that of the whole request.
+// listOffsets sends one ListOffsets request to a leader, with kgo's timeout. It
+// bypasses kgo's retries, which would delay all partitions when one fails.
+// Partition errors are returned in the results.
 func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8, queries []listQuery) (listResults, error) {
 	resp, err := newListOffsetsRequest(isolation, queries).RequestWith(ctx, c.cl.Broker(int(leader)))
 	if err != nil {
@@ -118,8 +120,8 @@ func (c *Consumer) listOffsets(ctx context.Context, leader int32, isolation int8
 	return results, nil
 }
 
-// result reads one partition of a response. A special timestamp that the broker
-// does not support finds nothing.
+// result parses one partition of a response. The offset is -1 if the broker does
+// not support the query's special timestamp.
 func (q listQuery) result(p *kmsg.ListOffsetsResponseTopicPartition, version int16) listedOffset {
 	switch {
 	case p == nil:

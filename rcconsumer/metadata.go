@@ -18,20 +18,20 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// metadata keeps leaders, topic IDs and the partitions of whole topics up to
-// date, on a goroutine that lives as long as the consumer.
+// metadata keeps leaders, topic IDs and partition counts up to date. Its
+// goroutine runs until the consumer closes.
 type metadata struct {
 	c      *Consumer
 	wake   chan struct{} // capacity 1
-	urgent chan struct{} // capacity 1; ends the pause between two requests
+	urgent chan struct{} // capacity 1; skips minRefreshInterval
 
-	// Of the goroutine alone:
+	// Used only by the run goroutine:
 	retries      int
-	reported     map[partitionKey]reportedError // last error told; by topic and partition, by neither for the request itself
-	missingSince map[string]time.Time           // since when topics that are read are missing
+	reported     map[partitionKey]reportedError // last reported errors; the empty topic stands for the whole request
+	missingSince map[string]time.Time           // consumed topics that responses omit
 
-	failures      monitor.SharedStreak         // requests without an answer
-	topicFailures monitor.Rounds[partitionKey] // errors of topics and partitions, by answer
+	failures      monitor.SharedStreak         // failed requests
+	topicFailures monitor.Rounds[partitionKey] // topic and partition errors, one round per response
 }
 
 // minRefreshInterval is the shortest time between two Metadata requests.
@@ -44,7 +44,7 @@ func newMetadata(c *Consumer) *metadata {
 	}
 }
 
-// refresh asks for metadata soon.
+// refresh schedules a Metadata request.
 func (m *metadata) refresh() { notify.Signal(m.wake) }
 
 // refreshNow is refresh without the rate limit, for a new assignment.
@@ -53,9 +53,8 @@ func (m *metadata) refreshNow() {
 	notify.Signal(m.urgent)
 }
 
-// refreshAfter asks for metadata when d has passed, and every second after that,
-// until the returned function is called: a Fetch that is not answered may mean
-// that its broker is gone, and its partitions lead elsewhere.
+// refreshAfter refreshes metadata after d and then every second, until done is
+// called. It detects a leader change while a request to the old leader hangs.
 func (m *metadata) refreshAfter(d time.Duration) (done func()) {
 	stop := make(chan struct{})
 	t := time.AfterFunc(d, func() {
@@ -92,11 +91,12 @@ func (m *metadata) run(ctx context.Context) {
 	}
 }
 
-// update asks once and applies the answer. It returns when to ask again unless
-// woken before.
+// update sends one Metadata request, applies the response, and returns the delay
+// until the next update.
 func (m *metadata) update(ctx context.Context) time.Duration {
 	named, all := m.c.subscribed()
-	// kgo matches a group's patterns, and says nothing if it cannot log in.
+	// A group with a regex has no topics yet. Send a request anyway, because kgo
+	// does not report authentication failures.
 	connecting := m.c.group != nil && m.c.monitor.FirstResponse().IsZero()
 	if len(named) == 0 && !all && !connecting {
 		m.failures.Reset()
@@ -124,16 +124,16 @@ func (m *metadata) update(ctx context.Context) time.Duration {
 	return m.c.cfg.metadataMaxAge
 }
 
-// onDialFailure asks for metadata when a broker cannot be connected to: kgo may go
-// on to try that one, and another one may answer. While no other does either,
-// the requests have their own pace.
+// onDialFailure refreshes metadata after a failed connection, because kgo may
+// keep dialing one broker while others are reachable. If Metadata requests are
+// failing too, their backoff applies instead.
 func (c *Consumer) onDialFailure() {
 	if !c.meta.failures.Load().Active() {
 		c.meta.refresh()
 	}
 }
 
-// recordRequestFailure notes for Health that there was no answer.
+// recordRequestFailure records a failed Metadata request for Health.
 func (m *metadata) recordRequestFailure(err error) {
 	if monitor.IsCancelled(err) {
 		return
@@ -144,21 +144,20 @@ func (m *metadata) recordRequestFailure(err error) {
 	}
 }
 
-// reportedError is an error that was told, and the change that had named its topic
-// by then: who subscribes anew must hear of it again.
+// reportedError is the last error reported for a topic or partition. It includes
+// the subscription version, so that subscribing again reports the error again.
 type reportedError struct {
 	text    string
 	version uint64
 	at      time.Time
 }
 
-// repeatErrorAfter is how long nothing is said of an error of a topic that will
-// not go away by itself, and stays: kgo's pace. Who only looks at polls would
-// take silence for an empty topic.
+// repeatErrorAfter is the interval at which a non-retriable error is reported
+// again, as in kgo. Without repeats, a failing topic would look empty to polls.
 const repeatErrorAfter = 5 * time.Second
 
-// reportError reports an error once per change. One that may go away by itself is not
-// told again while it stays, since it is asked for every few seconds.
+// reportError sends err to the log and hooks, unless it repeats the previous
+// error. A permanent error is reported again after repeatErrorAfter.
 func (m *metadata) reportError(k partitionKey, err error, permanent bool) (reported bool) {
 	current := reportedError{err.Error(), m.c.subscriptionVersion(k.topic), time.Now()}
 	last := m.reported[k]
@@ -171,18 +170,18 @@ func (m *metadata) reportError(k partitionKey, err error, permanent bool) (repor
 	return true
 }
 
-// pruneReported forgets errors of topics that are not asked for by name any more.
+// pruneReported drops the reported errors of unsubscribed topics.
 func (m *metadata) pruneReported(named []string, all bool) {
 	maps.DeleteFunc(m.reported, func(k partitionKey, _ reportedError) bool {
 		return !all && k.topic != "" && !slices.Contains(named, k.topic)
 	})
 }
 
-// apply adopts what an answer says, and reports whether everything that is to
-// be read has a leader.
+// apply applies a Metadata response and reports whether every subscribed
+// partition has a leader.
 func (m *metadata) apply(resp *kmsg.MetadataResponse, all bool) (complete bool) {
 	complete = true
-	m.c.updateBrokers(resp.Brokers) // first: a leader may name one of them in its first answer
+	m.c.updateBrokers(resp.Brokers) // before any Fetch response can name one as a read replica
 	seen := make(map[string]bool, len(resp.Topics))
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
@@ -208,9 +207,8 @@ func (m *metadata) apply(resp *kmsg.MetadataResponse, all bool) (complete bool) 
 	return complete
 }
 
-// handleTopicError reports that a topic, or one partition, cannot be read. As in kgo an
-// error that may go away is retried and only logged, any other is handed out as
-// well.
+// handleTopicError reports a topic or partition error. As in kgo, retriable
+// errors are logged, and other errors are also returned by polls.
 func (m *metadata) handleTopicError(k partitionKey, err error) {
 	m.topicFailures.Fail(k, err, time.Now())
 	wrapped := fmt.Errorf("topic %s: metadata: %w", k.topic, err)
@@ -229,9 +227,10 @@ func (m *metadata) handleTopicError(k partitionKey, err error) {
 	}
 }
 
-// releaseMissing ends the reading of topics of a pattern that are gone. One
-// answer without a topic proves nothing: a broker that has just started knows
-// few. Begun anew after that the topic would be read twice, or not at all.
+// releaseMissing releases regex-matched topics that have been missing for
+// kgo.ConsiderMissingTopicDeletedAfter. One response is not enough, because a
+// broker that has just started may omit topics. Restarting such a topic would
+// duplicate or skip records.
 func (m *metadata) releaseMissing(seen map[string]bool) {
 	now := time.Now()
 	for _, topic := range m.c.assignedTopics() {
@@ -244,15 +243,15 @@ func (m *metadata) releaseMissing(seen map[string]bool) {
 			m.missingSince[topic] = now
 		} else if now.Sub(since) >= m.c.cfg.missingAfter {
 			delete(m.missingSince, topic)
-			m.c.report.log(kgo.LogLevelWarn, "a topic is gone and no longer read", "topic", topic, "missing_for", now.Sub(since))
+			m.c.report.log(kgo.LogLevelWarn, "topic was deleted; no longer consuming it", "topic", topic, "missing_for", now.Sub(since))
 			m.c.releaseTopic(topic)
 		}
 	}
 }
 
-// metadataHedgeDelay is how long the broker that was asked may think before
-// another one is asked too: it may be the one that hangs, and a slow one must
-// still be heard. metadataAsks is how many are asked at most.
+// A Metadata request is repeated to another broker every metadataHedgeDelay, up
+// to maxMetadataRequests in total, in case a broker hangs. Earlier requests stay
+// in flight, in case their brokers are only slow.
 const (
 	metadataHedgeDelay  = time.Second
 	maxMetadataRequests = 4
@@ -278,8 +277,8 @@ func (m *metadata) request(ctx context.Context, named []string, all bool) (*kmsg
 	})
 }
 
-// firstResponse has one broker asked after the other until one answers, or all
-// that were asked have failed.
+// firstResponse calls send every metadataHedgeDelay until one request succeeds
+// or all sent requests have failed.
 func firstResponse(results <-chan metadataResult, send func()) (*kmsg.MetadataResponse, error) {
 	next := time.NewTicker(metadataHedgeDelay)
 	defer next.Stop()
@@ -302,7 +301,7 @@ func firstResponse(results <-chan metadataResult, send func()) (*kmsg.MetadataRe
 	}
 }
 
-// requestOnce asks one broker; kgo chooses another one each time.
+// requestOnce sends one Metadata request. kgo picks a different broker each time.
 func (m *metadata) requestOnce(ctx context.Context, named []string, all bool) (*kmsg.MetadataResponse, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.AllowAutoTopicCreation = m.c.cfg.autoCreate && !all && m.c.subscribedByName(named)
@@ -316,21 +315,21 @@ func (m *metadata) requestOnce(ctx context.Context, named []string, all bool) (*
 	}
 	if !all && req.AllowAutoTopicCreation == m.c.cfg.autoCreate {
 		// This path reports a failure after fewer retries, but it always uses the
-		// client's AllowAutoTopicCreation. No cached entry is young enough.
+		// client's AllowAutoTopicCreation. The 1 ns age limit bypasses the cache.
 		return m.c.cl.RequestCachedMetadata(ctx, req, time.Nanosecond)
 	}
 	return req.RequestWith(ctx, m.c.cl)
 }
 
-// applyTopic takes over what metadata says of one topic: new partitions, its ID,
-// leaders. It reports whether all partitions that are to be read have one.
+// applyTopic applies a topic's new partitions, ID and leaders. It reports
+// whether every subscribed partition has a leader.
 func (m *metadata) applyTopic(topic string, t *kmsg.MetadataResponseTopic) (complete bool) {
 	metas := make(map[int32]*kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i := range t.Partitions {
 		metas[t.Partitions[i].Partition] = &t.Partitions[i]
 	}
 	complete = true
-	for _, id := range m.c.startSubscribed(topic, metas) { // named by the caller, not there yet
+	for _, id := range m.c.startSubscribed(topic, metas) { // subscribed but not created yet
 		m.handleTopicError(partitionKey{topic: topic, partition: id}, kerr.UnknownTopicOrPartition)
 		complete = false
 	}
@@ -342,9 +341,9 @@ func (m *metadata) applyTopic(topic string, t *kmsg.MetadataResponseTopic) (comp
 	return complete
 }
 
-// applyPartition takes over what metadata says of one partition that is read, and reports
-// whether it has a leader. A partition that is not mentioned is read on: one
-// answer without it proves nothing.
+// applyPartition applies a partition's metadata and reports whether it has a
+// leader. If meta is nil, fetching continues, because a single response may be
+// stale.
 func (m *metadata) applyPartition(p *partition, topicID [16]byte, meta *kmsg.MetadataResponseTopicPartition) (complete bool) {
 	k := p.key()
 	if !m.c.checkTopicID(p, topicID) {
@@ -366,7 +365,7 @@ func (m *metadata) applyPartition(p *partition, topicID [16]byte, meta *kmsg.Met
 	return meta.Leader >= 0 && !stale
 }
 
-// leaderError is why a partition has no leader, nil if it has one.
+// leaderError returns the reason that a partition has no leader, or nil.
 func leaderError(p *kmsg.MetadataResponseTopicPartition) error {
 	if p.Leader >= 0 {
 		return nil
@@ -377,14 +376,14 @@ func leaderError(p *kmsg.MetadataResponseTopicPartition) error {
 	return kerr.LeaderNotAvailable
 }
 
-// setLeaderLocked adopts what metadata or a broker's hint says, if it is not
-// older than what is known, and reports whether anything changed.
+// setLeaderLocked applies a leader from Metadata or a Fetch response, unless its
+// epoch is stale. It reports whether the leader or epoch changed.
 func (p *partition) setLeaderLocked(leader, epoch int32) bool {
 	if leader < 0 {
 		leader = noLeader
 	}
 	if leader < 0 || epoch < 0 {
-		epoch = p.leaderEpoch // no epoch undoes none that is known, else a truncation would go unseen: twmb/franz-go#1331
+		epoch = p.leaderEpoch // keep the known epoch, or a truncation would go undetected (twmb/franz-go#1331)
 	}
 	if p.closed || epoch < p.leaderEpoch || leader == p.leader && epoch == p.leaderEpoch {
 		return false
@@ -399,13 +398,13 @@ func (p *partition) setLeaderLocked(leader, epoch int32) bool {
 	return true
 }
 
-// maxStaleMetadata is how many Metadata answers in a row may name an older leader
-// epoch before it is believed: kgo's number. A lagging broker answers so for a
-// moment, a cluster that lost its epochs for ever.
+// maxStaleMetadata is the number of consecutive Metadata responses after which
+// an older leader epoch is accepted, as in kgo. A lagging broker reports an old
+// epoch briefly, but a cluster that lost its epochs does so permanently.
 const maxStaleMetadata = 5
 
-// updateLeader adopts a Metadata answer. A broker that is behind is not believed, until
-// it has said the same for so long that it must be right.
+// updateLeader applies the leader in a Metadata response. It ignores an older
+// epoch until maxStaleMetadata consecutive responses have had one.
 func (p *partition) updateLeader(leader, epoch int32) (changed, stale bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

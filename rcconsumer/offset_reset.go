@@ -16,27 +16,27 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// resetStrategy is how a partition finds the offset to fetch from.
+// resetStrategy describes how to find a partition's fetch offset.
 type resetStrategy struct {
 	spec kgoopt.Offset // where to start
 
-	// outOfRange: a broker said that from is not in the log.
+	// outOfRange is set if a Fetch at offset from failed with OFFSET_OUT_OF_RANGE.
 	outOfRange  bool
 	from        int64
-	consumed    time.Time // timestamp of the last record read in front of from; zero if none
+	consumed    time.Time // timestamp of the last fetched record; zero if none
 	startOption bool      // from is the exact offset of a start option, and was never in range
-	tries       int       // how often from turned out to be in the log after all
+	tries       int       // consecutive lookups that found the offset to be in range
 
-	// diverged: the leader knows nothing of epoch, that of the record in front
-	// of from. That from lies within the bounds of its log means nothing then.
+	// diverged is set if the leader does not know epoch, the leader epoch of the
+	// last fetched record. The offset is then invalid even if it is in range.
 	diverged bool
 	epoch    int32
 
-	recreated bool // the topic was created again; from is where its predecessor was left
+	recreated bool // the topic was recreated; from is the position in the old topic
 }
 
-// handleOutOfRangeLocked stops fetching until the bounds of the log are known. What
-// is buffered was read before and stays.
+// handleOutOfRangeLocked suspends fetching until ListOffsets returns the log's
+// bounds. Buffered records remain valid and are kept.
 func (p *partition) handleOutOfRangeLocked() {
 	tries := 0
 	if p.reset.outOfRange && p.reset.from == p.fetchOffset {
@@ -50,8 +50,8 @@ func (p *partition) handleOutOfRangeLocked() {
 	p.backoffUntil = time.Time{}
 }
 
-// lastFetchedTimestampLocked is the timestamp of the last record in front of the fetch
-// offset, handed out or waiting; zero if nothing was read.
+// lastFetchedTimestampLocked returns the timestamp of the last buffered or
+// returned record, or the zero time.
 func (p *partition) lastFetchedTimestampLocked() time.Time {
 	for _, cf := range slices.Backward(p.queue) {
 		if n := len(cf.Batches); n > 0 {
@@ -64,9 +64,9 @@ func (p *partition) lastFetchedTimestampLocked() time.Time {
 	return p.lastTimestamp
 }
 
-// resetter finds fetch offsets, on a goroutine that lives as long as the
-// consumer and one more for each leader that is being asked: a silent broker
-// must hold up nobody else.
+// resetter runs offset resets, offset validations and tail checks. It sends each
+// leader's requests in a separate goroutine, so that an unresponsive broker does
+// not delay the others.
 type resetter struct {
 	c    *Consumer
 	wake chan struct{} // capacity 1
@@ -98,7 +98,7 @@ func (r *resetter) run(ctx context.Context) {
 	}
 }
 
-// resetJob is one partition whose offset is being found.
+// resetJob is the offset reset of one partition.
 type resetJob struct {
 	p           *partition
 	gen         uint64
@@ -108,7 +108,8 @@ type resetJob struct {
 	results     [numQueryKinds]listedOffset
 }
 
-// dueResets returns what can be asked now, by leader, and when there may be more.
+// dueResets returns the resets to start, by leader, and the delay until more are
+// due.
 func (r *resetter) dueResets(now time.Time) (jobs map[int32][]*resetJob, next time.Duration) {
 	next = time.Hour
 	jobs = make(map[int32][]*resetJob)
@@ -150,7 +151,7 @@ func (r *resetter) resolve(ctx context.Context, leader int32, jobs []*resetJob) 
 	}
 }
 
-// apply moves the partition, unless something newer has moved it meanwhile.
+// apply applies a completed job, unless the partition's generation has changed.
 func (r *resetter) apply(leader int32, j *resetJob) {
 	p := j.p
 	var ev pendingEvents
@@ -167,11 +168,10 @@ func (r *resetter) apply(leader int32, j *resetJob) {
 	r.c.fetchNow(p)
 }
 
-// errNoCommittedOffset ends the reading of a partition that was to start at
-// kgo.Offset.AtCommitted where there is none, as in kgo, until SetOffsets.
+// errNoCommittedOffset stops a partition that starts at kgo.Offset.AtCommitted
+// but has no committed offset, as in kgo.
 var errNoCommittedOffset = errors.New("partition has no prior committed offset")
 
-// applyResetLocked acts on the answers of a job.
 func (p *partition) applyResetLocked(j *resetJob, ev *pendingEvents) {
 	if err := j.err(); err != nil {
 		p.listFailedLocked(err, ev)
@@ -198,7 +198,7 @@ func (p *partition) applyResetLocked(j *resetJob, ev *pendingEvents) {
 	p.resolveOutOfRangeLocked(j, ev)
 }
 
-// queryKind is a question to ListOffsets.
+// queryKind is a ListOffsets lookup that an offset reset may need.
 type queryKind uint8
 
 const (
@@ -210,7 +210,7 @@ const (
 	numQueryKinds
 )
 
-// err is the first error of all answers.
+// err returns the first error in the job's results.
 func (j *resetJob) err() error {
 	for _, a := range j.results {
 		if a.err != nil {
@@ -220,7 +220,7 @@ func (j *resetJob) err() error {
 	return nil
 }
 
-// needs reports whether the job needs the answer to q.
+// needs reports whether the job requires query q.
 func (j *resetJob) needs(cfg *config, q queryKind) bool {
 	spec := j.strategy.spec
 	if j.strategy.outOfRange {
@@ -243,7 +243,7 @@ func (j *resetJob) needs(cfg *config, q queryKind) bool {
 	}
 }
 
-// timestamp is what q asks ListOffsets for.
+// timestamp returns the ListOffsets timestamp for q.
 func (j *resetJob) timestamp(cfg *config, q queryKind) int64 {
 	switch q {
 	case queryStart:
@@ -272,7 +272,8 @@ func (j *resetJob) timestamp(cfg *config, q queryKind) int64 {
 	}
 }
 
-// timestampBefore goes d back in time, but never to a timestamp with a special meaning.
+// timestampBefore returns ms minus d, but at least 1 to avoid the special
+// timestamps.
 func timestampBefore(ms int64, d time.Duration) int64 { return max(ms-d.Milliseconds(), 1) }
 
 // needsAfter reports whether the job needs a query that follows q.
@@ -316,15 +317,14 @@ func (c *Consumer) runResetQuery(ctx context.Context, leader int32, q queryKind,
 	}
 }
 
-// resolveOutOfRangeLocked decides what follows from an offset that a broker called
-// out of range.
+// resolveOutOfRangeLocked applies the reset policy after OFFSET_OUT_OF_RANGE.
 func (p *partition) resolveOutOfRangeLocked(j *resetJob, ev *pendingEvents) {
 	start, end := j.results[queryStart].offset, j.results[queryHighWatermark].offset
 	from := j.strategy.from
 	switch {
 	case from >= start && from <= end && !j.strategy.diverged:
-		// In the log after all: the broker was wrong or late, and a reset
-		// would skip or repeat data.
+		// The offset is in range, so the error was spurious or stale. A reset would
+		// skip or repeat records.
 		p.state = stateFetching
 		p.backOffLocked(backoff.Exponential(j.strategy.tries+1, 50*time.Millisecond, 2*time.Second))
 		p.failures.fetch.Fail(kerr.OffsetOutOfRange, time.Now())
@@ -350,7 +350,7 @@ func (p *partition) resolveOutOfRangeLocked(j *resetJob, ev *pendingEvents) {
 	ev.reset = &resetEvent{from: from, to: to.offset}
 }
 
-// outOfRangeError is what a partition fails with that may not be reset.
+// outOfRangeError returns the error for a partition under kgo.NoResetOffset.
 func (s *resetStrategy) outOfRangeError(p *partition, start, end int64) error {
 	if s.diverged {
 		return &LogTruncationError{Topic: p.topic, Partition: p.id, Offset: s.from, Epoch: s.epoch}
@@ -358,7 +358,8 @@ func (s *resetStrategy) outOfRangeError(p *partition, start, end int64) error {
 	return &OffsetOutOfRangeError{Topic: p.topic, Partition: p.id, Offset: s.from, Start: start, End: end}
 }
 
-// queueResetLocked goes on reading elsewhere, behind what is buffered.
+// queueResetLocked moves the fetch offset immediately. The position follows once
+// the buffered records have been returned.
 func (p *partition) queueResetLocked(to listedOffset, err error, ev *pendingEvents) {
 	p.state = stateFetching
 	p.retry, p.probe, p.emptyResponses = retryState{}, tailProbe{}, 0
@@ -369,12 +370,12 @@ func (p *partition) queueResetLocked(to listedOffset, err error, ev *pendingEven
 		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,
 	}
 	p.fetchFromLocked(to.offset, to.epoch)
-	p.awaitingValidation = false // it comes from the leader itself
+	p.awaitingValidation = false // the offset came from the leader
 	ev.moved = p.appendLocked(cf) || ev.moved
 }
 
-// listFailedLocked tries again later what a leader was asked about offsets. An
-// error that will not go away by itself is handed out as well, as kgo does.
+// listFailedLocked backs off after a ListOffsets or OffsetForLeaderEpoch error.
+// As in kgo, polls return the error if it is not retriable.
 func (p *partition) listFailedLocked(err error, ev *pendingEvents) {
 	p.retry.attempts++
 	p.failures.list.Fail(err, time.Now())
@@ -388,9 +389,8 @@ func (p *partition) listFailedLocked(err error, ev *pendingEvents) {
 	ev.refreshMetadata = true
 }
 
-// outOfRangeTarget decides where to go from an offset that is not in the log, by the
-// rules of kgo.ConsumeResetOffset, and whether data that was not read is gone
-// at a place that cannot be determined.
+// outOfRangeTarget returns the reset offset according to kgo.ConsumeResetOffset.
+// lost reports that the log lost data at an unknown offset.
 func (j *resetJob) outOfRangeTarget(cfg *config, start, end int64) (to listedOffset, lost bool) {
 	first := listedOffset{offset: start, epoch: j.results[queryStart].epoch}
 	from := j.strategy.from
@@ -398,7 +398,7 @@ func (j *resetJob) outOfRangeTarget(cfg *config, start, end int64) (to listedOff
 		return j.firstReset(cfg, first, end), false
 	}
 	if from < start {
-		return first, false // all that is left was never read
+		return first, false // every remaining record is unread
 	}
 	switch spec := cfg.reset; {
 	case spec.At == kgoopt.AtRewind, spec.ByTime:
@@ -427,7 +427,7 @@ func (j *resetJob) firstReset(cfg *config, first listedOffset, end int64) listed
 	}
 }
 
-// resolve is the offset that spec names, given the answers.
+// resolve computes the offset for spec from the job's results.
 func (j *resetJob) resolve(spec kgoopt.Offset) listedOffset {
 	start, end := j.results[queryStart], j.results[queryEnd]
 	var to listedOffset
@@ -443,7 +443,7 @@ func (j *resetJob) resolve(spec kgoopt.Offset) listedOffset {
 		to = listedOffset{offset: max(0, kgoopt.SaturatingAdd(spec.At, spec.Relative)), epoch: -1}
 	case spec.Relative <= 0:
 		return start
-	default: // the start, and a rewind from where nothing was read
+	default: // relative to the log start offset
 		to = start.plus(spec.Relative)
 	}
 	return to.clamp(start, end)

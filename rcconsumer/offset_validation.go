@@ -11,19 +11,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// requireValidationLocked has the leader say, before anything more is fetched, whether its
-// log still has what lies in front of the fetch offset (KIP-320). Without an
-// epoch there is nothing to ask about.
+// requireValidationLocked suspends fetching until the leader confirms that its
+// log was not truncated below the fetch offset (KIP-320). An offset without an
+// epoch cannot be validated.
 func (p *partition) requireValidationLocked() { p.awaitingValidation = p.fetchEpoch >= 0 }
 
-// mustValidateLocked reports whether fetching waits for the leader's word.
+// mustValidateLocked reports whether fetching is waiting for offset validation.
 func (p *partition) mustValidateLocked() bool {
 	return p.awaitingValidation && p.state == stateFetching && p.fetchEpoch >= 0 && p.leaderEpoch >= 0
 }
 
-// minEpochVersion is the first OffsetForLeaderEpoch version that a consumer may
-// send: earlier ones need a right on the whole cluster. As in the Java client
-// there is no validation with an older broker.
+// minEpochVersion is the first OffsetForLeaderEpoch version that needs no
+// cluster ACL. Like the Java client, the consumer skips validation with older
+// brokers.
 const minEpochVersion = 3
 
 // validation is one partition whose fetch offset is being validated.
@@ -35,16 +35,17 @@ type validation struct {
 	result      epochEnd
 }
 
-// epochEnd is where a leader says that a leader epoch ends in its log.
+// epochEnd is one partition's result of OffsetForLeaderEpoch.
 type epochEnd struct {
-	epoch   int32 // the largest epoch in the log up to the one asked about; -1 if none is known
-	end     int64 // where that one ends, exclusive; -1 if none is known
-	skipped bool  // the broker is too old to be asked
+	epoch   int32 // largest epoch in the log up to the requested one; -1 if unknown
+	end     int64 // end offset of that epoch, exclusive; -1 if unknown
+	skipped bool  // the broker does not support validation
 	err     error
 }
 
-// dueValidations returns what can be validated now, by leader, and when there may
-// be more. A leader is not asked again about a partition before it has answered.
+// dueValidations returns the validations to start, by leader, and the delay
+// until more are due. It skips partitions with a request in flight to their
+// leader.
 func (r *resetter) dueValidations(now time.Time) (validations map[int32][]*validation, next time.Duration) {
 	next = time.Hour
 	validations = make(map[int32][]*validation)
@@ -66,7 +67,7 @@ func (r *resetter) dueValidations(now time.Time) (validations map[int32][]*valid
 	return validations, next
 }
 
-// validate asks one leader about its partitions and applies the answers.
+// validate validates the fetch offsets of one leader's partitions.
 func (r *resetter) validate(ctx context.Context, leader int32, validations []*validation) {
 	stop := r.c.meta.refreshAfter(time.Second) // the leader may have moved or died
 	r.c.requestEpochEnds(ctx, leader, validations)
@@ -77,10 +78,11 @@ func (r *resetter) validate(ctx context.Context, leader int32, validations []*va
 	for _, v := range validations {
 		r.applyValidation(leader, v)
 	}
-	r.wakeup() // for those that something newer has sent to ask again
+	r.wakeup() // for failed and outdated validations
 }
 
-// applyValidation applies an answer, unless something newer has moved the partition.
+// applyValidation applies a result, unless the partition's generation has
+// changed.
 func (r *resetter) applyValidation(leader int32, v *validation) {
 	p := v.p
 	var ev pendingEvents
@@ -97,7 +99,6 @@ func (r *resetter) applyValidation(leader int32, v *validation) {
 	r.c.fetchNow(p)
 }
 
-// applyValidationLocked acts on the leader's word.
 func (p *partition) applyValidationLocked(result epochEnd, ev *pendingEvents) {
 	if result.err == nil {
 		p.failures.list.Reset()
@@ -118,7 +119,8 @@ func (p *partition) wrapEpochError(err error) error {
 	return fmt.Errorf("topic %s partition %d: offset for leader epoch %d: %w", p.topic, p.id, p.fetchEpoch, err)
 }
 
-// requestEpochEnds asks a leader where the epochs end, and notes the answers.
+// requestEpochEnds sends OffsetForLeaderEpoch and stores each result in its
+// validation.
 func (c *Consumer) requestEpochEnds(ctx context.Context, leader int32, validations []*validation) {
 	kresp, err := c.cl.Broker(int(leader)).Request(ctx, epochRequest(validations))
 	resp, _ := kresp.(*kmsg.OffsetForLeaderEpochResponse) // nil only with an error
@@ -170,14 +172,12 @@ func storeEpochEnds(resp *kmsg.OffsetForLeaderEpochResponse, validations []*vali
 	}
 }
 
-// handleTruncationLocked goes on from an answer that the log up to the fetch offset
-// ends at end, in the given epoch: what was read beyond it is gone. Whatever the
-// reset policy, as in kgo, reading goes on at the end and the application is
-// told, if it was handed anything beyond it.
+// handleTruncationLocked handles a log that was truncated at offset end. If
+// returned records were lost, it resets to end and queues a *kgo.ErrDataLoss
+// regardless of the reset policy, as kgo does.
 //
-// If only buffered records are gone the application has lost nothing. They are
-// fetched anew from where it stands, and its own epoch, which may be older, is
-// asked about first.
+// If only buffered records were lost, it fetches again from the position. The
+// position's epoch may be older, so it is validated first.
 func (p *partition) handleTruncationLocked(epoch int32, end int64, ev *pendingEvents) {
 	from, fromEpoch := p.dropUnreadLocked()
 	p.fetchFromLocked(from, fromEpoch)
@@ -194,13 +194,12 @@ func (p *partition) handleTruncationLocked(epoch int32, end int64, ev *pendingEv
 	ev.reset = &resetEvent{from: from, to: end}
 }
 
-// handleUnknownEpochLocked goes on from an answer that the leader knows nothing of the
-// epoch of the fetch offset: the log was truncated, but where is not known. What
-// was read is treated as out of range, which kgo does too. Where nothing was
-// read nothing is lost.
+// handleUnknownEpochLocked handles a leader that does not know the fetch epoch,
+// which implies a truncation at an unknown offset. As in kgo, the offset is
+// treated as out of range, unless no record has been read.
 func (p *partition) handleUnknownEpochLocked() {
 	if from, epoch := p.firstUnreadLocked(); from < p.fetchOffset {
-		p.dropUnreadLocked() // the leader may know the epoch in front of it
+		p.dropUnreadLocked() // the leader may know the position's epoch
 		p.fetchFromLocked(from, epoch)
 		return
 	}
@@ -213,19 +212,19 @@ func (p *partition) handleUnknownEpochLocked() {
 	p.reset.diverged, p.reset.epoch = true, epoch
 }
 
-// errDiverging is retried.
-var errDiverging = errors.New("the broker answered with a diverging epoch that says nothing of the leader's log")
+var errDiverging = errors.New("Fetch response has an unusable diverging epoch")
 
-// handleDivergingEpochLocked handles a diverging epoch in an answer to a Fetch. Only
-// replicas ask for one, but a broker that sends it says that its log is another.
-// It reports whether there was one; nothing else of the answer is believed then.
+// handleDivergingEpochLocked handles a diverging epoch in a Fetch response.
+// Brokers normally send one only to replicas, but it still indicates a
+// truncation. If the result is true, the caller must ignore the rest of the
+// partition response.
 func (p *partition) handleDivergingEpochLocked(pr *partitionResponse, ev *pendingEvents) bool {
 	d := pr.part.DivergingEpoch
 	switch {
 	case d.Epoch < 0 && d.EndOffset < 0:
 		return false
 	case pr.broker == p.readReplica.id:
-		p.fallBackToLeaderLocked(errDiverging, ev) // the leader decides, it is asked before anything more is fetched
+		p.fallBackToLeaderLocked(errDiverging, ev) // validate with the leader before the next Fetch
 		p.requireValidationLocked()
 	case d.Epoch >= 0 && d.EndOffset >= 0 && d.EndOffset < p.fetchOffset:
 		p.handleTruncationLocked(d.Epoch, d.EndOffset, ev)

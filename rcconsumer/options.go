@@ -18,50 +18,49 @@ import (
 // DefaultBufferBytes is the default of [BufferBytes].
 const DefaultBufferBytes = 128 << 20
 
-// ownOptions are the values of this package's own options.
+// ownOptions holds the values of this package's options.
 type ownOptions struct {
 	bufferBytes       int64
 	returnOnProgress  bool
-	hooks             []Hook // of this package, in the order given
+	hooks             []Hook // hooks that implement an interface of this package, in option order
 	slog              *slog.Logger
 	anomalyPolicy     AnomalyPolicy
 	commitRecordsOnly bool
 	stableInterval    time.Duration
-	maxPollInterval   time.Duration // 0: not limited
+	maxPollInterval   time.Duration // 0 disables the limit
 	blockedAfter      time.Duration
 	callbacks
 }
 
-// adjustFunc is what kgo.AdjustFetchOffsetsFn takes.
+// adjustFunc is the argument of kgo.AdjustFetchOffsetsFn.
 type adjustFunc = func(context.Context, map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error)
 
-// option is one of ours: to kgo it is an option that changes nothing, so users
-// keep all options in one slice.
+// option is an option of this package. It embeds a no-op kgo.Opt, so that one
+// slice can hold the options of both packages.
 type option struct {
 	kgo.Opt
 	name  string
 	apply func(*ownOptions) error
-	hooks []Hook // of WithHooks alone
+	hooks []Hook // set only by WithHooks
 }
 
 func newOption(name string, apply func(*ownOptions) error) kgo.Opt {
 	return option{Opt: kgo.WithHooks(), name: name, apply: apply}
 }
 
-// ReadUncommitted switches filtering off: aborted data is delivered and the
-// consumer reads to the high watermark, exclusive. It is the same as
-// kgo.FetchIsolationLevel(kgo.ReadUncommitted()); the last of several isolation
-// options counts.
+// ReadUncommitted disables filtering: the consumer returns aborted records and
+// reads up to the high watermark. It is equivalent to
+// kgo.FetchIsolationLevel(kgo.ReadUncommitted()). The last isolation option wins.
 func ReadUncommitted() kgo.Opt { return kgo.FetchIsolationLevel(kgo.ReadUncommitted()) }
 
-// BufferBytes bounds the memory that the consumer keeps reachable for data that no
-// poll has returned yet: Fetch responses, decompressed batches and their records.
-// The live heap stays within n + 20 % + one batch. One batch always passes,
-// however large, so a small bound slows a consumer down but never stops it.
+// BufferBytes limits the memory held by data that no poll has returned yet:
+// Fetch responses, decompressed batches and their records. The live heap stays
+// within n + 20% + one batch. A single batch is always admitted, so a small
+// limit slows the consumer but never stalls it.
 //
-// A Fetch counts from the moment it is sent. As in kgo, a record that the
-// application keeps pins its response or its decompressed batch, outside this
-// bound. The default is [DefaultBufferBytes]. New refuses a bound below 1.
+// A Fetch reserves its memory when it is sent. As in kgo, a record that the
+// application retains pins its response or decompressed batch, outside this
+// limit. The default is [DefaultBufferBytes]; n must be at least 1.
 func BufferBytes(n int64) kgo.Opt {
 	return newOption("BufferBytes", func(o *ownOptions) error {
 		if n < 1 {
@@ -72,37 +71,36 @@ func BufferBytes(n int64) kgo.Opt {
 	})
 }
 
-// ReturnOnProgress makes polls return also when there is no record to return
-// but the position of a partition moved over markers, aborted data or
-// compacted offsets, or the partition turned out to be read to its end
-// ([Position.CaughtUp]). Such a poll returns no fetches at all (len 0); ask
-// [Consumer.Position]. Without this option, as in kgo, a poll with a live
-// context returns records or errors only.
+// ReturnOnProgress makes a poll also return when a position advances past
+// markers, aborted data or compacted offsets, or when a partition catches up
+// ([Position.CaughtUp]). Such a poll returns zero fetches; call
+// [Consumer.Position] for the new state. By default, as in kgo, a poll blocks
+// until it has records or errors.
 func ReturnOnProgress() kgo.Opt {
 	return newOption("ReturnOnProgress", func(o *ownOptions) error { o.returnOnProgress = true; return nil })
 }
 
-// WithSlog sends the consumer's own log lines to l: retried errors, resets,
-// anomalies. Without it they go to the logger given by kgo.WithLogger, if any.
+// WithSlog logs the consumer's retries, offset resets and anomalies to l. By
+// default they go to the kgo.WithLogger logger, if any.
 func WithSlog(l *slog.Logger) kgo.Opt {
 	return newOption("WithSlog", func(o *ownOptions) error { o.slog = l; return nil })
 }
 
-// AnomalyPolicy is what the consumer does about an [Anomaly] besides counting
-// it, logging it and calling hooks.
+// AnomalyPolicy selects how the consumer handles an [Anomaly]. Under every
+// policy, anomalies are counted, logged and passed to hooks.
 type AnomalyPolicy uint8
 
 const (
-	// AnomalyLog goes on. This is the default: what the log itself says has
-	// already decided what was delivered.
+	// AnomalyLog continues consuming and filters by the markers in the log. It is
+	// the default.
 	AnomalyLog AnomalyPolicy = iota
-	// AnomalyFail hands out the records in front of the anomaly, then an
-	// [*AnomalyError]; the partition rests until SetOffsets. A duplicate entry
-	// is harmless and fails nothing.
+	// AnomalyFail returns the records before the anomaly and then an
+	// [*AnomalyError]. The partition stops until SetOffsets is called. A
+	// "duplicate" anomaly is harmless and causes no error.
 	AnomalyFail
 )
 
-// OnAnomalyDo chooses what follows an anomaly.
+// OnAnomalyDo sets the anomaly policy. The default is [AnomalyLog].
 func OnAnomalyDo(p AnomalyPolicy) kgo.Opt {
 	return newOption("OnAnomalyDo", func(o *ownOptions) error {
 		if p > AnomalyFail {
@@ -113,8 +111,8 @@ func OnAnomalyDo(p AnomalyPolicy) kgo.Opt {
 	})
 }
 
-// Functions that a group calls. They have kgo's shape, with *Consumer where kgo
-// has *kgo.Client: commits and positions are the consumer's, not the client's.
+// Group callback types. They match kgo's, but take a *Consumer because the kgo
+// client has no positions to commit.
 type (
 	partitionsFunc = func(context.Context, *Consumer, map[string][]int32)
 	blockedFunc    = func(context.Context, *Consumer)
@@ -122,7 +120,7 @@ type (
 	commitFunc     = func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)
 )
 
-// callbacks are the functions given by this package's options.
+// callbacks holds the application's group callbacks.
 type callbacks struct {
 	onAssigned, onRevoked, onLost partitionsFunc
 	onBlocked                     blockedFunc
@@ -130,8 +128,7 @@ type callbacks struct {
 	onAutoCommit                  commitFunc
 }
 
-// groupOption is an option of ours that kgo takes for a group option that
-// changes nothing.
+// groupOption is a group option of this package. kgo treats it as a no-op.
 type groupOption struct {
 	kgo.GroupOpt
 	name  string
@@ -140,87 +137,95 @@ type groupOption struct {
 
 func newGroupOption(name string, apply func(*callbacks)) kgo.GroupOpt {
 	return groupOption{
-		GroupOpt: kgo.RequireStableFetchOffsets(), //nolint:staticcheck // deprecated because it does nothing, which is what is wanted
+		GroupOpt: kgo.RequireStableFetchOffsets(), //nolint:staticcheck // this deprecated option serves as a no-op
 		name:     name,
 		apply:    func(o *ownOptions) error { apply(&o.callbacks); return nil },
 	}
 }
 
-// OnPartitionsAssigned sets the function that is called when the group assigns
-// partitions to this member, before any of them is read. fn may call
-// SetOffsets to choose where reading starts; it is also called with nothing
-// new. Without BlockRebalanceOnPoll it may run while records are worked on.
+// OnPartitionsAssigned sets the function to call when the group assigns
+// partitions to this member, before they are fetched. fn may call SetOffsets to
+// choose the start offsets. It is called even if no partition was added. Without
+// kgo.BlockRebalanceOnPoll, it may run while the application processes records.
 //
-// It is kgo.OnPartitionsAssigned for a Consumer.
+// It replaces kgo.OnPartitionsAssigned.
 func OnPartitionsAssigned(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
 	return newGroupOption("OnPartitionsAssigned", func(c *callbacks) { c.onAssigned = fn })
 }
 
-// OnPartitionsRevoked sets the function that is called when the group takes
-// partitions from this member in an orderly way, also when the member leaves.
-// By then nothing more of them is handed out, and until fn returns their
-// offsets can be committed. With this option the commit on revoke that
-// auto-commit would do is left to fn, as in kgo.
+// OnPartitionsRevoked sets the function to call when a rebalance revokes
+// partitions or the member leaves the group. Polls no longer return records of
+// these partitions, but their offsets can be committed until fn returns. As in
+// kgo, this option disables the automatic commit on revoke.
 //
-// Do not wait for a poll in fn: polls wait for fn. It is
-// kgo.OnPartitionsRevoked for a Consumer.
+// fn must not wait for a poll, because polls wait for fn.
+//
+// It replaces kgo.OnPartitionsRevoked.
 func OnPartitionsRevoked(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
 	return newGroupOption("OnPartitionsRevoked", func(c *callbacks) { c.onRevoked = fn })
 }
 
-// OnPartitionsLost sets the function that is called when partitions are gone
-// already: the group has put this member out, or the session ended with an
-// error. Commits of them are refused. It is kgo.OnPartitionsLost for a
-// Consumer.
+// OnPartitionsLost sets the function to call when the member has lost its
+// partitions because it was removed from the group or its session failed.
+// Commits for these partitions are rejected.
+//
+// It replaces kgo.OnPartitionsLost.
 func OnPartitionsLost(fn func(context.Context, *Consumer, map[string][]int32)) kgo.GroupOpt {
 	return newGroupOption("OnPartitionsLost", func(c *callbacks) { c.onLost = fn })
 }
 
-// OnPartitionsCallbackBlocked sets the function that is called, on a goroutine
-// of its own, when a rebalance waits for AllowRebalance. It is
-// kgo.OnPartitionsCallbackBlocked for a Consumer.
+// OnPartitionsCallbackBlocked sets the function to call, in a new goroutine,
+// when a rebalance is waiting for AllowRebalance.
+//
+// It replaces kgo.OnPartitionsCallbackBlocked.
 func OnPartitionsCallbackBlocked(fn func(context.Context, *Consumer)) kgo.GroupOpt {
 	return newGroupOption("OnPartitionsCallbackBlocked", func(c *callbacks) { c.onBlocked = fn })
 }
 
-// OnOffsetsFetched sets the function that is called with the group's answer to
-// where the assigned partitions were committed. An error from fn ends the group
-// session. It is kgo.OnOffsetsFetched for a Consumer.
+// OnOffsetsFetched sets the function to call with the OffsetFetch response for
+// newly assigned partitions. An error from fn ends the group session.
+//
+// It replaces kgo.OnOffsetsFetched.
 func OnOffsetsFetched(fn func(context.Context, *Consumer, *kmsg.OffsetFetchResponse) error) kgo.GroupOpt {
 	return newGroupOption("OnOffsetsFetched", func(c *callbacks) { c.onFetched = fn })
 }
 
-// AutoCommitCallback sets the function that is called after every commit that
-// the consumer makes on its own: at the auto-commit interval and on revoke.
-// Without it failures are logged. fn must not commit. It is
-// kgo.AutoCommitCallback for a Consumer.
+// AutoCommitCallback sets the function to call after each automatic commit,
+// whether periodic or on revoke. fn must not commit. By default, failures are
+// logged.
+//
+// It replaces kgo.AutoCommitCallback.
 func AutoCommitCallback(fn func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)) kgo.GroupOpt {
 	return newGroupOption("AutoCommitCallback", func(c *callbacks) { c.onAutoCommit = fn })
 }
 
-// CommitThroughMarkers decides whether commits pass what no reader ever sees:
-// transaction markers, aborted data and compacted offsets behind the last
-// record. They do so by default, so that a group that has read everything has
-// a lag of zero; of what comes later too, but not with kgo.TransactionalID. With
-// false an offset committed is one past a record, as with kgo.
+// CommitThroughMarkers sets whether commits advance past the transaction
+// markers, aborted records and compacted offsets that follow the last returned
+// record. The default is true, so a group that has consumed everything has zero
+// lag. Markers and aborted records that arrive after a commit are committed
+// automatically, unless kgo.TransactionalID is set.
+//
+// If through is false, the committed offset is the last record's offset plus
+// one, as in kgo.
 func CommitThroughMarkers(through bool) kgo.Opt {
 	return newOption("CommitThroughMarkers", func(o *ownOptions) error { o.commitRecordsOnly = !through; return nil })
 }
 
-// Opts returns the options that were given to [New], kgo's and ours. They make
-// another Consumer; to kgo.NewClient ours mean nothing.
+// Opts returns the options passed to [New]. They can be reused for another
+// Consumer; kgo.NewClient would ignore those of this package.
 func (c *Consumer) Opts() []kgo.Opt { return slices.Clone(c.cfg.opts) }
 
-// OptValue returns the value of an option, as kgo.Client.OptValue does. opt is
-// the function that makes the option, kgo's or this package's, or its name; nil
-// for an option that nobody knows.
+// OptValue returns the value of an option, like kgo.Client.OptValue. opt is an
+// option function of kgo or this package, or its name. The result is nil for an
+// unknown option.
 //
-// It is what was given to [New], or the default, and for the limits that
-// [Consumer.UpdateFetchMaxBytes] replaces what is in force: the client underneath has other
-// values for some, since it reads nothing itself. So the isolation level is 1
-// unless it was set; a callback is the function over *Consumer that this
-// package's option was given, a nil one if none; hooks are kgo's and ours in one
-// list.
+// The value is the one passed to [New], or the default, and may differ from that
+// of the underlying kgo client. In particular:
+//
+//   - The isolation level defaults to 1 (read_committed).
+//   - The fetch size limits reflect [Consumer.UpdateFetchMaxBytes].
+//   - A group callback takes a *Consumer, and is a nil function if unset.
+//   - WithHooks lists the hooks of both packages.
 func (c *Consumer) OptValue(opt any) any {
 	if values := c.OptValues(opt); len(values) > 0 {
 		return values[0]
@@ -236,7 +241,7 @@ func (c *Consumer) OptValues(opt any) []any {
 		return []any{v}
 	}
 	switch name {
-	case "WithContext": // the one there ended when the options had been read
+	case "WithContext": // optionSource has a cancelled context
 		return c.cl.OptValues(name)
 	case "FetchMaxBytes": // UpdateFetchMaxBytes changes it
 		return []any{c.limits.response.Load()}
@@ -247,7 +252,7 @@ func (c *Consumer) OptValues(opt any) []any {
 	}
 }
 
-// ownValue is the value of an option that kgo does not know, or not as we do.
+// ownValue returns the value of an option that this package defines or replaces.
 func (c *config) ownValue(name string) (v any, ok bool) {
 	switch name {
 	case "OnPartitionsAssigned":
@@ -287,17 +292,17 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 	}
 }
 
-// ValidateOpts returns the error that [New] would return, without making a
-// consumer. It is kgo.ValidateOpts for one.
+// ValidateOpts returns the error that [New] would return for opts, without
+// creating a consumer. It replaces kgo.ValidateOpts.
 func ValidateOpts(opts ...kgo.Opt) error {
 	_, err := readConfig(opts)
 	return err
 }
 
-// CheckKgoOptions returns an error that names the options in a list that
-// kgo.NewClient would take and ignore, since they are this package's; nil if
-// there are none. Hooks of kgo's in [WithHooks] are no such thing, nor is
-// [ReadUncommitted].
+// CheckKgoOptions checks that opts are safe to pass to kgo.NewClient. It returns
+// an error that lists the options of this package, which kgo would silently
+// ignore. [ReadUncommitted] and kgo hooks in [WithHooks] work with kgo and are
+// accepted.
 func CheckKgoOptions(opts ...kgo.Opt) error {
 	var names []string
 	for _, opt := range opts {
@@ -321,5 +326,5 @@ func CheckKgoOptions(opts ...kgo.Opt) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return errors.New("options that only a Consumer honours, kgo's own client would ignore them: " + strings.Join(names, ", "))
+	return errors.New("these options require a Consumer and are ignored by kgo.Client: " + strings.Join(names, ", "))
 }

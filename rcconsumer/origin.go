@@ -30,7 +30,7 @@ type origins struct {
 type origin struct {
 	topic       string // a copy that no other origin shares
 	topicID     [16]byte
-	truncatedAt kgo.EpochOffset // noOffset if the log is intact
+	truncatedAt kgo.EpochOffset // committrack.NoOffset if the log is intact
 }
 
 // maxOrigins is the number of versions remembered per partition.

@@ -14,21 +14,21 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/subscription"
 )
 
-// fetchState is what a partition is doing.
+// fetchState is the state of a partition's fetch offset.
 type fetchState uint8
 
 const (
-	stateInitializing fetchState = iota // by a group, whose committed offset is not known yet
-	stateAwaitReset                     // the offset to fetch from is not known yet
+	stateInitializing fetchState = iota // waiting for the group's committed offset
+	stateAwaitReset                     // waiting for ListOffsets
 	stateFetching                       // fetchOffset is valid
-	stateStopped                        // an error was handed out that only SetOffsets ends
+	stateStopped                        // not fetching; after an error, SetOffsets restarts it
 )
 
-// noLeader is the leader of a partition whose leader is not known.
+// noLeader is the broker ID that stands for no broker.
 const noLeader = -1
 
 // partitionDeps is the state that all partitions of a consumer share. A partition
-// may use it with its own lock held, but must not call hooks through report then.
+// uses it with p.mu held, but releases p.mu before it calls hooks.
 type partitionDeps struct {
 	cfg     *config
 	limits  *fetchLimits
@@ -38,71 +38,71 @@ type partitionDeps struct {
 	report  *reporter
 }
 
-// partition is the state of one partition being read.
+// partition is the state of one consumed partition.
 type partition struct {
 	topic string
 	id    int32
 	partitionDeps
 
-	ready bool // listed in handOut.ready; guarded by handOut.mu
+	ready bool // listed in pollQueue.ready; guarded by pollQueue.mu
 
 	mu sync.Mutex
 	// The rest is guarded by mu.
 
-	// gen changes with everything that makes an answer on its way worthless:
-	// a seek, a reset, another broker to ask, an eviction, an end of the assignment.
+	// gen is incremented to invalidate requests in flight: on a seek, offset
+	// reset, broker change, eviction or revocation.
 	gen uint64
 
-	closed bool // no longer read; nothing changes any more
+	closed bool // released; ignores further updates
 
 	state fetchState
 	start kgoopt.Offset // the start offset, or the target of the latest seek
-	reset resetStrategy // how to find the fetch offset, while awaiting
+	reset resetStrategy // how to find the fetch offset in stateAwaitReset
 
 	leader        int32 // noLeader if unknown
 	leaderEpoch   int32
 	readReplica   preferredReadReplica
-	staleEpochs   int // Metadata answers in a row that named an older epoch
+	staleEpochs   int // consecutive Metadata responses with an older epoch
 	topicID       [16]byte
-	idMismatches  int   // Metadata responses in a row with another topic ID
+	idMismatches  int   // consecutive Metadata responses with another topic ID
 	idRejected    bool  // the latest Fetch response rejected topicID
 	fetchedByName bool  // the latest successful Fetch carried no topic ID
 	everFetched   bool  // a Fetch has succeeded
 	listingAt     int32 // leader with a ListOffsets request in flight, or noLeader
-	validatingAt  int32 // leader that is being asked where fetchEpoch ends, noLeader if none is
+	validatingAt  int32 // leader with an OffsetForLeaderEpoch request in flight, or noLeader
 
 	fetchOffset        int64  // end of the last scanned batch
-	fetchEpoch         int32  // leader epoch of that batch, or of what lies in front of a start; -1 unknown
-	awaitingValidation bool   // the leader may not have what lies in front of fetchOffset
-	planned            bool   // part of its fetcher's latest request,
-	plannedGen         uint64 // at this generation
+	fetchEpoch         int32  // leader epoch of the record before fetchOffset; -1 if unknown
+	awaitingValidation bool   // the log may be truncated below fetchOffset
+	planned            bool   // included in the fetcher's latest request
+	plannedGen         uint64 // gen at the time of that request
 	backoffUntil       time.Time
-	retry              retryState        // errors of this partition in a row
-	failures           partitionFailures // what Health tells of it
-	emptyResponses     int               // answers in a row without bytes that did not wait
-	probe              tailProbe         // is anything left below the last stable offset?
+	retry              retryState
+	failures           partitionFailures
+	emptyResponses     int // consecutive empty responses that returned immediately
+	probe              tailProbe
 
 	queue       []*fetchbuf.CompletedFetch
 	queuedBytes int       // record bytes in queue
-	queuedSince time.Time // since when something is in queue
+	queuedSince time.Time // when queue became non-empty
 	polling     bool      // a poll is taking from queue
 
 	pos             Position
-	heldSince       time.Time // since when an open transaction has held back this last stable offset
-	endOffsetsEpoch int32     // leader epoch of the ends in pos
-	logVersion      uint64    // changes when what a leader said before says nothing of the ends any more
-	startedAt       time.Time // when the consumer learnt of the partition, or its group said where to begin
+	heldSince       time.Time // when an open transaction began to block the current LSO
+	endOffsetsEpoch int32     // leader epoch of the end offsets in pos
+	logVersion      uint64    // incremented to invalidate end offset requests in flight
+	startedAt       time.Time // when the partition was added, or initialized by its group
 	stats           PartitionStats
 	audit           pass.Audit
-	lastTimestamp   time.Time // timestamp of the last record handed out since the last seek
+	lastTimestamp   time.Time // timestamp of the last record returned since the last seek
 
-	// Of a group's partition:
+	// Used only in a group:
 	tracker        committrack.Tracker
-	commitMetadata string           // of the group's commit, as last fetched or committed
+	commitMetadata string           // metadata of the committed offset
 	recordTopic    string           // cached result of origins.topicName
-	pendingSeek    *kgo.EpochOffset // where SetOffsets moved it while assigned
-	revoked        bool             // nothing more is handed out
-	lost           bool             // nothing more is committed
+	pendingSeek    *kgo.EpochOffset // target of a SetOffsets call during stateInitializing
+	revoked        bool             // records are no longer returned
+	lost           bool             // commits are rejected
 }
 
 func newPartition(deps partitionDeps, topic string, id int32, start kgoopt.Offset) *partition {
@@ -121,7 +121,7 @@ func newPartition(deps partitionDeps, topic string, id int32, start kgoopt.Offse
 	return p
 }
 
-// startAtLocked starts to read at the place spec names.
+// startAtLocked starts consuming at spec.
 func (p *partition) startAtLocked(spec kgoopt.Offset) {
 	p.start = spec
 	if spec.At == kgoopt.AwaitGroup {
@@ -137,7 +137,8 @@ func (p *partition) startAtLocked(spec kgoopt.Offset) {
 	p.awaitResetLocked(resetStrategy{spec: spec})
 }
 
-// seekLocked makes at the next offset to fetch and to hand out.
+// seekLocked drops the buffered data and moves the position and fetch offset to
+// at.
 func (p *partition) seekLocked(at int64, epoch int32) {
 	if p.closed {
 		return
@@ -159,14 +160,14 @@ func (p *partition) seekLocked(at int64, epoch int32) {
 	}
 }
 
-// fetchFromLocked makes at the next offset to fetch. A doubt stays, if there is
-// an epoch to ask about.
+// fetchFromLocked sets the fetch offset. A pending validation stays pending if
+// the epoch is known.
 func (p *partition) fetchFromLocked(at int64, epoch int32) {
 	p.fetchOffset, p.fetchEpoch = at, max(epoch, -1)
 	p.awaitingValidation = p.awaitingValidation && p.fetchEpoch >= 0
 }
 
-// awaitResetLocked stops fetching until the offset has been found.
+// awaitResetLocked suspends fetching until the resetter has found the offset.
 func (p *partition) awaitResetLocked(w resetStrategy) {
 	if p.closed {
 		return
@@ -178,10 +179,10 @@ func (p *partition) awaitResetLocked(w resetStrategy) {
 	p.backoffUntil = time.Time{}
 }
 
-// stopLocked waits for SetOffsets.
+// stopLocked stops fetching until SetOffsets is called.
 func (p *partition) stopLocked() { p.state = stateStopped }
 
-// backOffLocked leaves the partition out of requests for a while.
+// backOffLocked excludes the partition from requests for d.
 func (p *partition) backOffLocked(d time.Duration) { p.backoffUntil = time.Now().Add(d) }
 
 func (p *partition) position() Position {
@@ -211,10 +212,9 @@ func (p *partition) statistics() PartitionStats {
 	return p.stats
 }
 
-// updateEndOffsetsLocked notes what a broker said about the ends of the log. The last
-// stable offset and the high watermark go back only with a newer leader epoch:
-// an end that was reported once does not un-happen (KIP-207). It reports whether
-// the last stable offset changed.
+// updateEndOffsetsLocked records the log start offset, LSO and high watermark,
+// and reports whether the LSO changed. The offsets are monotonic (KIP-207), so a
+// lower value is accepted only with a newer leader epoch.
 func (p *partition) updateEndOffsetsLocked(epoch int32, logStart, lso, hw int64) (lsoChanged bool) {
 	now := time.Now()
 	p.pos.UpdatedAt = now
@@ -237,15 +237,15 @@ func (p *partition) updateEndOffsetsLocked(epoch int32, logStart, lso, hw int64)
 	return lsoChanged
 }
 
-// resetEndOffsetsLocked gives up what is known of the ends of a log that is not what
-// it was, save what its bounds were said to be.
+// resetEndOffsetsLocked replaces the log's bounds and clears the LSO after a
+// reset, truncation or topic recreation.
 func (p *partition) resetEndOffsetsLocked(start, hw int64) {
 	p.logVersion++
 	p.pos.LogStartOffset, p.pos.LastStableOffset, p.pos.HighWatermark = start, -1, hw
 	p.pos.StableSince, p.heldSince = time.Time{}, time.Time{}
 }
 
-// passOptionsLocked is how the next answer is scanned.
+// passOptionsLocked returns the options for scanning the next response.
 func (p *partition) passOptionsLocked() pass.Options {
 	return pass.Options{
 		Offset:          p.fetchOffset,
@@ -257,25 +257,26 @@ func (p *partition) passOptionsLocked() pass.Options {
 	}
 }
 
-// partitionFailures is what keeps a partition from being read, as far as it is not told by its
-// phase. A success of the same kind ends each of them.
+// partitionFailures holds a partition's failure streaks, for Health. Each streak
+// ends when its operation succeeds.
 type partitionFailures struct {
 	fetch, list monitor.Streak
-	// decode: the batch at decodeAt was fetched whole and cannot be decoded.
+	// decode tracks the batch at decodeAt, which is complete but cannot be decoded.
 	decode   monitor.Streak
 	decodeAt int64
-	// stopped is why the partition rests.
+	// stopped holds the error that caused stateStopped.
 	stopped monitor.Streak
 }
 
-// stopWithErrorLocked rests until SetOffsets because of an error.
+// stopWithErrorLocked stops the partition until SetOffsets and records err for
+// Health.
 func (p *partition) stopWithErrorLocked(err error) {
 	p.stopLocked()
 	p.failures.stopped.Fail(err, time.Now())
 }
 
-// recordDecodeFailureLocked notes that the batch at an offset cannot be decoded: it is
-// fetched again and again, and that this works does not help.
+// recordDecodeFailureLocked records an undecodable batch. The streak is separate
+// because each successful refetch resets the fetch streak.
 func (p *partition) recordDecodeFailureLocked(at int64, err error) {
 	if p.failures.decodeAt != at {
 		p.failures.decode.Reset()
@@ -284,8 +285,9 @@ func (p *partition) recordDecodeFailureLocked(at int64, err error) {
 	p.failures.decode.Fail(err, time.Now())
 }
 
-// updateHeldSinceLocked notes since when an open transaction has held back the same offset:
-// an idle partition's last stable offset may be older than the transaction.
+// updateHeldSinceLocked tracks how long the LSO has been stuck below the high
+// watermark. StableSince would overstate this if the partition was idle before
+// the transaction began.
 func (p *partition) updateHeldSinceLocked(moved bool, now time.Time) {
 	switch {
 	case p.pos.HeldBack() == 0:
@@ -295,8 +297,8 @@ func (p *partition) updateHeldSinceLocked(moved bool, now time.Time) {
 	}
 }
 
-// partitionKey finds a partition of the plan in an answer: by topic ID from version 13
-// on, by name before.
+// partitionKey identifies a partition by topic name. Only fetchPlan.index uses
+// topicID instead, for Fetch v13 and later.
 type partitionKey struct {
 	topic     string
 	topicID   [16]byte
@@ -305,22 +307,22 @@ type partitionKey struct {
 
 func (p *partition) key() partitionKey { return partitionKey{topic: p.topic, partition: p.id} }
 
-// pendingEvents are what hooks, log and pollers must hear of. They are collected
-// under the partition's lock and told without it.
+// pendingEvents collects hook calls, log lines and wakeups while a partition is
+// locked. Consumer.dispatch delivers them after the lock is released.
 type pendingEvents struct {
 	anomalies       []Anomaly
 	aborted         []BatchInfo
-	err             error // retried
-	ready           bool  // something to hand out
-	moved           bool  // Next moved
-	lsoChanged      bool  // the last stable offset changed
-	reroute         bool  // another broker is to be asked
-	wakeResetter    bool  // the fetch offset must be found anew
-	refreshMetadata bool  // metadata may be out of date
+	err             error // an error that is being retried
+	ready           bool  // a poll would return records or an error
+	moved           bool  // the position moved or caught up
+	lsoChanged      bool
+	reroute         bool // the partition may need another fetcher
+	wakeResetter    bool // an offset reset, validation or tail check is due
+	refreshMetadata bool // metadata may be out of date
 	reset           *resetEvent
 }
 
-// resetEvent is a move to an offset that nobody asked for.
+// resetEvent describes an automatic offset reset.
 type resetEvent struct{ from, to int64 }
 
 func (c *Consumer) dispatch(p *partition, ev *pendingEvents) {

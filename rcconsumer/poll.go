@@ -11,16 +11,16 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// pollQueue is what polls take from: partitions with something to hand out, in
-// the order in which they got it, and errors that belong to no partition.
+// pollQueue holds the work for polls: partitions with buffered records or
+// errors, in FIFO order, and errors that are not tied to an offset.
 type pollQueue struct {
 	mu         sync.Mutex
 	ready      []*partition
 	injected   []kgo.Fetch
-	moved      bool               // a position moved since the last poll that cared
-	processing []*partition       // by the latest poll, of a group's
+	moved      bool               // a position moved since the last takeMoved
+	processing []*partition       // group partitions with records in the latest poll
 	midBatch   *partition         // the latest poll ended inside one of its batches
-	changed    notify.Broadcaster // rings when there is something new for polls
+	changed    notify.Broadcaster // wakes blocked polls
 }
 
 // addLocked appends a partition to ready and reports whether it was missing.
@@ -33,7 +33,8 @@ func (q *pollQueue) addLocked(p *partition) bool {
 	return true
 }
 
-// notifyPolls tells polls that a partition has something, or that its position moved.
+// notifyPolls queues a ready partition or records that its position moved, and
+// wakes blocked polls.
 func (c *Consumer) notifyPolls(p *partition, ready, moved bool) {
 	if !ready && !moved {
 		return
@@ -46,10 +47,11 @@ func (c *Consumer) notifyPolls(p *partition, ready, moved bool) {
 	}
 }
 
-// maxInjected bounds errors that nobody polls for; the oldest go first.
+// maxInjected limits the queued errors. The oldest is dropped first.
 const maxInjected = 100
 
-// injectError hands an error to the next poll, once however often it came until then.
+// injectError queues an error for the next poll, unless the same error is
+// already queued.
 func (c *Consumer) injectError(topic string, partition int32, err error) {
 	c.pollQueue.mu.Lock()
 	defer c.pollQueue.mu.Unlock()
@@ -66,8 +68,8 @@ func (c *Consumer) injectError(topic string, partition int32, err error) {
 	c.pollQueue.changed.Broadcast()
 }
 
-// reportAuthFailure returns the error of a whole request from polls, every few
-// seconds, if authentication or authorization failed.
+// reportAuthFailure queues an authentication or authorization error for polls,
+// at most once per repeatErrorAfter. It ignores other errors.
 func (c *Consumer) reportAuthFailure(err error) {
 	if !isAuthenticationError(err) && !isAuthorizationError(err) {
 		return
@@ -78,7 +80,6 @@ func (c *Consumer) reportAuthFailure(err error) {
 	}
 }
 
-// hasErrorLocked reports whether the same error waits for a poll already.
 func (q *pollQueue) hasErrorLocked(topic string, partition int32, err error) bool {
 	return slices.ContainsFunc(q.injected, func(f kgo.Fetch) bool {
 		t := &f.Topics[0]
@@ -86,28 +87,24 @@ func (q *pollQueue) hasErrorLocked(topic string, partition int32, err error) boo
 	})
 }
 
-// PollFetches waits until there are records or errors and returns all that is
-// buffered; it is PollRecords(ctx, 0).
+// PollFetches waits for records or errors and returns them. It is equivalent to
+// PollRecords(ctx, 0).
 func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollRecords(ctx, 0) }
 
-// PollRecords waits until there are records or errors and returns at most
-// maxRecords records; if maxRecords <= 0 all that are buffered, but not more at
-// once than some 16 MB or [BufferBytes], whichever is less: the rest comes with
-// the next poll, and the first records need not wait until all are decoded.
-// With a nil context it does not wait. Records of one partition come in offset
-// order.
+// PollRecords waits for records or errors and returns at most maxRecords
+// records, in offset order within each partition. With a nil context it does not
+// wait. If maxRecords <= 0, the number is unlimited. To bound latency, one poll
+// decodes at most about 16 MB or [BufferBytes], whichever is less.
 //
-// The end of ctx and a closed consumer are told as in kgo: by a fetch with
-// topic "" and partition -1 whose error is ctx.Err() or kgo.ErrClientClosed.
-// An error of a partition comes after all records in front of it, in a poll
-// that returns no record of that partition. Errors of a group come as kgo has
-// them, such as a *kgo.ErrGroupSession for topic "" and partition 0. A waiting
-// poll hears of them within a quarter of a second.
+// As in kgo, a done context or closed consumer yields a fetch with topic "",
+// partition -1 and the error ctx.Err() or kgo.ErrClientClosed. A partition error
+// is returned after all preceding records, by a poll that has no records for
+// that partition. Group errors keep kgo's form, such as a *kgo.ErrGroupSession
+// with topic "" and partition 0, and reach a waiting poll within 250 ms.
 //
-// Under kgo.BlockRebalanceOnPoll a poll that returns records holds rebalances
-// back until AllowRebalance, and a poll waits while a rebalance runs, whatever
-// its context says, as in kgo. Unlike there, a poll that returns no records
-// holds nothing back.
+// With kgo.BlockRebalanceOnPoll, a poll that returns records blocks rebalances
+// until AllowRebalance, and a poll waits for a running rebalance even if ctx is
+// done. Unlike in kgo, a poll that returns no records does not block rebalances.
 func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches {
 	c.report.pollStart(ctx)
 	c.beginPoll()
@@ -125,7 +122,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 			return errs
 		}
 		fetches := c.takeGated(maxRecords)
-		moved := c.pollQueue.takeMoved() // whatever is returned, the caller sees positions as they are by then
+		moved := c.pollQueue.takeMoved() // always cleared: any return lets the application see the new positions
 		if len(fetches) > 0 || moved && c.cfg.returnOnProgress {
 			return fetches
 		}
@@ -139,7 +136,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	}
 }
 
-// awaitChange blocks a poll until it should look again, or until ctx ends.
+// awaitChange blocks until a poll may have new work or ctx is done.
 func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) error {
 	c.budget.AddWaitingPolls(1)
 	defer c.budget.AddWaitingPolls(-1)
@@ -153,7 +150,6 @@ func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) err
 	return nil
 }
 
-// remove ends that polls look at a partition.
 func (q *pollQueue) remove(p *partition) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -161,7 +157,7 @@ func (q *pollQueue) remove(p *partition) {
 	q.ready = slices.DeleteFunc(q.ready, func(q *partition) bool { return q == p })
 }
 
-// dropErrors drops errors of partitions that nobody reads any more.
+// dropErrors removes the queued errors of the matching partitions.
 func (q *pollQueue) dropErrors(match func(topic string, partition int32) bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -187,7 +183,7 @@ func (q *pollQueue) takeInjected() []kgo.Fetch {
 	return injected
 }
 
-// next takes a partition out of the list.
+// next removes and returns the first ready partition, or nil.
 func (q *pollQueue) next() *partition {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -207,8 +203,7 @@ func (q *pollQueue) swapMidBatch(p *partition) (previous *partition) {
 	return previous
 }
 
-// endProcessing notes that a poll has begun: what the one before it returned counts as
-// worked on.
+// endProcessing makes the records of the previous poll eligible for auto-commit.
 func (c *Consumer) endProcessing() {
 	if c.group == nil {
 		return
@@ -224,8 +219,7 @@ func (c *Consumer) endProcessing() {
 	}
 }
 
-// beginPoll and pollEnds tell [MaxPollInterval] and [Consumer.Health] that the
-// caller is alive.
+// beginPoll and endPoll record poll activity for MaxPollInterval and Health.
 func (c *Consumer) beginPoll() {
 	c.polls.Add(1)
 	c.suspendPollTimer()
@@ -249,8 +243,8 @@ func (c *Consumer) restartPollTimer() {
 	}
 }
 
-// markActivity tells Health alone that the caller took a record. Noted is when with
-// noteStir: to look at the clock for each record would cost too much.
+// markActivity records, for Health, that Records yielded a record. flushActivity
+// adds the time later, because reading the clock for each record is too slow.
 func (c *Consumer) markActivity() {
 	if !c.recordConsumed.Load() {
 		c.recordConsumed.Store(true)
@@ -263,9 +257,9 @@ func (c *Consumer) flushActivity() {
 	}
 }
 
-// groupErrors are what there is to tell of the group.
+// groupErrors returns the pending MaxPollInterval error or kgo's group errors.
 func (c *Consumer) groupErrors() kgo.Fetches {
-	if c.group == nil || !c.group.isReady() { // callbacks wait for New's hooks, and kgo's polls for callbacks
+	if c.group == nil || !c.group.isReady() { // polling kgo from an OnNewClient hook could deadlock with a group callback
 		return nil
 	}
 	if late := c.group.pollTimer.takeError(); late != nil {
@@ -274,7 +268,8 @@ func (c *Consumer) groupErrors() kgo.Fetches {
 	return c.group.gate.drainErrors()
 }
 
-// groupErrorTimer fires when it is time for groupErrors again; never without a group.
+// groupErrorTimer returns a channel that fires after groupErrorInterval, or nil
+// without a group.
 func (c *Consumer) groupErrorTimer() <-chan time.Time {
 	if c.group == nil {
 		return nil
@@ -282,7 +277,7 @@ func (c *Consumer) groupErrorTimer() <-chan time.Time {
 	return time.After(groupErrorInterval)
 }
 
-// takeGated takes what is buffered while no rebalance runs.
+// takeGated is like take, but synchronizes with rebalances.
 func (c *Consumer) takeGated(maxRecords int) kgo.Fetches {
 	if c.group == nil {
 		return c.take(maxRecords)
@@ -304,20 +299,20 @@ func (q *pollQueue) empty() bool {
 	return len(q.ready) == 0 && len(q.injected) == 0
 }
 
-// addProcessing notes that a poll returns records of a group's partition.
+// addProcessing records that a poll is returning records of a group partition.
 func (q *pollQueue) addProcessing(p *partition) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.processing = append(q.processing, p)
 }
 
-// canSkipGate reports whether a loop may take one more record without asking
-// whether a rebalance wants to run.
+// canSkipGate reports whether Records may yield a record without entering the
+// rebalance gate.
 func (c *Consumer) canSkipGate() bool {
 	return c.group == nil || !c.cfg.blockOnPoll || c.group.gate.isHeld()
 }
 
-// takeOneInjected takes the oldest error that belongs to no partition's queue.
+// takeOneInjected removes and returns the oldest injected error, or nil.
 func (q *pollQueue) takeOneInjected() error {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -16,11 +16,12 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// Source: datastax/starlight-for-kafka#31 and #65: state about aborted
-// transactions grew without bound. 100,000 one-record transactions, each of a
-// producer of its own, every tenth committed; the last marker of an answer is in
-// the next one. Nothing of them may stay. Runs alone, since it weighs the heap.
-func TestNothingIsKeptOfTransactionsThatEnded(t *testing.T) {
+// In datastax/starlight-for-kafka#31 and #65, aborted transaction state grew
+// without bound. This test consumes 100,000 one-record transactions from
+// distinct producers, of which every tenth commits. The last transaction of each
+// response ends in the next response. The test measures the heap, so it is not
+// parallel.
+func TestCompletedTransactionsRetainNoMemory(t *testing.T) {
 	const transactions, perResponse = 100_000, 1000
 	c, err := New(kgo.SeedBrokers("127.0.0.1:1"))
 	require.NoError(t, err)
@@ -37,7 +38,7 @@ func TestNothingIsKeptOfTransactionsThatEnded(t *testing.T) {
 		l := emptyLease(c)
 		c.handlePartitionResponse(&partitionResponse{target: &fetchTarget{p: p, gen: gen}, part: part, version: 12, lease: l, scanner: scanner})
 		l.Release()
-		for fs := c.PollFetches(nil); !fs.Empty(); fs = c.PollFetches(nil) { //nolint:staticcheck // the nil context takes what is there
+		for fs := c.PollFetches(nil); !fs.Empty(); fs = c.PollFetches(nil) { //nolint:staticcheck // a nil context does not block
 			require.NoError(t, fs.Err())
 			records += fs.NumRecords()
 		}
@@ -47,14 +48,14 @@ func TestNothingIsKeptOfTransactionsThatEnded(t *testing.T) {
 	}
 	require.Equal(t, transactions/10, records)
 	pos := p.position()
-	require.EqualValues(t, 2*transactions-1, pos.Next, "the last marker is still to come")
+	require.EqualValues(t, 2*transactions-1, pos.Next, "the last marker was not fetched")
 	require.Zero(t, p.statistics().Anomalies)
-	require.Less(t, heap(), settled+256<<10, "bytes on the heap, nine tenths of the transactions later")
+	require.Less(t, heap(), settled+256<<10, "heap size after the remaining 90% of transactions")
 	runtime.KeepAlive(scanner)
 }
 
-// transactionsResponse is an answer with n transactions, from the marker of the one before
-// it to the data of the last. Its list names the aborted ones only.
+// transactionsResponse returns a response with n transactions. It starts with
+// the previous transaction's marker and ends before the last one's.
 func transactionsResponse(first int64, n int) *kmsg.FetchResponseTopicPartition {
 	var log batchtest.Log
 	var list []int64
@@ -69,7 +70,7 @@ func transactionsResponse(first int64, n int) *kmsg.FetchResponseTopicPartition 
 		}
 	}
 	part := log.Partition(batchtest.Aborted(list...))
-	part.LastStableOffset++ // the last one has ended
+	part.LastStableOffset++ // include the last transaction's marker
 	part.HighWatermark++
 	return part
 }
@@ -85,21 +86,21 @@ func marker(offset, producer int64) batchtest.Batch {
 
 func heap() uint64 {
 	runtime.GC()
-	runtime.GC() // the second frees what the first has finalized
+	runtime.GC() // frees objects that the first cycle finalized
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
 }
 
-// emptyLease returns the lease of a response that counts no bytes.
+// emptyLease returns the lease of a zero-size response.
 func emptyLease(c *Consumer) *fetchbuf.Lease {
 	l, _ := c.budget.Reserve(make(chan struct{}, 1), 1, 0)
 	l.Fill(0, true)
 	return l
 }
 
-// BenchmarkRecords compares a loop over Records with polls of everything, on
-// answers that are in memory: both decode the same batches.
+// BenchmarkRecords compares Records with PollFetches on the same in-memory
+// responses.
 func BenchmarkRecords(b *testing.B) {
 	for _, size := range []int64{1, 10, 500} {
 		const records = 5000
@@ -133,7 +134,7 @@ func BenchmarkRecords(b *testing.B) {
 }
 
 func drainByLoop(c *Consumer) (n int) {
-	var none context.Context // take what is there
+	var none context.Context // a nil context does not block
 	for r, err := range c.Records(none) {
 		if err == nil && r != nil {
 			n++
@@ -144,7 +145,7 @@ func drainByLoop(c *Consumer) (n int) {
 
 func drainByPolls(c *Consumer) (n int) {
 	for {
-		fs := c.PollFetches(nil) //nolint:staticcheck // the nil context takes what is there
+		fs := c.PollFetches(nil) //nolint:staticcheck // a nil context does not block
 		if fs.Empty() {
 			return n
 		}

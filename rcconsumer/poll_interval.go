@@ -13,23 +13,21 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// MaxPollInterval takes the partitions of a group member away if it has not
-// polled for d, so that other members read them: kgo goes on to beat for an
-// application that hangs. It is off by default. New refuses it without a group,
-// and d below a second.
+// MaxPollInterval makes a group member give up its partitions if the application
+// does not poll for d, like max.poll.interval.ms in the Java client. By default
+// there is no limit, and kgo keeps heartbeating for a hung application. The
+// option requires a group, and d must be at least one second.
 //
-// The time runs from the return of a poll to the next one, at first from the
-// first assignment. A poll that waits is never too late. When the time is over
-// [OnPartitionsLost] is called instead of [OnPartitionsRevoked], what is
-// buffered is dropped, records that were handed out cannot be committed any
-// more, and kgo.BlockRebalanceOnPoll holds nothing up. The next poll returns a
-// [*PollIntervalError] for topic "" and partition -1 and joins in again: reading
-// goes on at the group's commits, with what the group assigns by then.
+// The timer starts at the first assignment and restarts when a poll returns. It
+// does not run during a poll. On expiry, the consumer drops its buffered data,
+// rejects commits of returned records, ignores kgo.BlockRebalanceOnPoll, and
+// calls [OnPartitionsLost] instead of [OnPartitionsRevoked]. The next poll
+// returns a [*PollIntervalError] with topic "" and partition -1 and rejoins. The
+// new assignment starts at the committed offsets.
 //
-// With kgo.ConsumeRegex the member leaves the group for good instead, because
-// kgo would find the topics again at once; all polls return the error then.
-//
-// It is max.poll.interval.ms of Kafka's Java client.
+// With kgo.ConsumeRegex, the member leaves the group permanently instead,
+// because kgo would rediscover the topics immediately. Every later poll returns
+// the error.
 func MaxPollInterval(d time.Duration) kgo.Opt {
 	return newOption("MaxPollInterval", func(o *ownOptions) error {
 		if d < time.Second {
@@ -40,24 +38,23 @@ func MaxPollInterval(d time.Duration) kgo.Opt {
 	})
 }
 
-// PollIntervalError is handed out by a poll that came later than
-// [MaxPollInterval] allows, for topic "" and partition -1.
+// PollIntervalError reports that [MaxPollInterval] was exceeded. A poll returns
+// it with topic "" and partition -1.
 type PollIntervalError struct {
-	Interval time.Duration // allowed
-	Since    time.Time     // when the poll before it returned, or of the first assignment
-	Left     bool          // the member has left the group: make another Consumer
+	Interval time.Duration // the configured limit
+	Since    time.Time     // end of the previous poll, or time of the first assignment
+	Left     bool          // the member left the group permanently; create a new Consumer
 }
 
 func (e *PollIntervalError) Error() string {
-	outcome := "the group's partitions went to other members"
+	outcome := "the member gave up its partitions"
 	if e.Left {
-		outcome = "the member has left its group and does not come back"
+		outcome = "the member has left its group permanently"
 	}
 	return fmt.Sprintf("no poll for more than %v since %s: %s", e.Interval, e.Since.Format(time.RFC3339), outcome)
 }
 
-// pollTimer watches that the caller polls. Its methods do nothing while limit
-// is 0.
+// pollTimer enforces MaxPollInterval. It is disabled if limit is 0.
 type pollTimer struct {
 	g     *group
 	limit time.Duration
@@ -65,15 +62,14 @@ type pollTimer struct {
 	mu            sync.Mutex
 	polls         int             // in progress
 	lastPoll      time.Time       // when the last poll returned; zero before the first assignment
-	lost          []*partition    // from the caller
-	droppedTopics map[string]bool // topics given up until the caller polls; nil if none are
+	lost          []*partition    // partitions given up on expiry
+	droppedTopics map[string]bool // topics purged on expiry; nil unless expired
 	pendingErr    *PollIntervalError
-	resumed       bool // the caller has polled since
+	resumed       bool // the application has polled since the expiry
 
-	overdue atomic.Pointer[PollIntervalError] // until the caller is back
+	overdue atomic.Pointer[PollIntervalError] // set from expiry until the rejoin, for Health
 }
 
-// beginPoll notes that a poll begins.
 func (t *pollTimer) beginPoll() {
 	if t.limit == 0 {
 		return
@@ -85,7 +81,6 @@ func (t *pollTimer) beginPoll() {
 	t.maybeRejoin()
 }
 
-// endPoll notes that a poll returns.
 func (t *pollTimer) endPoll() {
 	if t.limit == 0 {
 		return
@@ -96,7 +91,8 @@ func (t *pollTimer) endPoll() {
 	t.lastPoll = time.Now()
 }
 
-// takeError is what a poll that came too late has to tell before all else.
+// takeError returns the expiry error, if any. It clears the error unless the
+// member has left the group.
 func (t *pollTimer) takeError() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -110,7 +106,7 @@ func (t *pollTimer) takeError() error {
 	return late
 }
 
-// start notes an assignment: from the first one on the caller has to poll.
+// start starts the timer on the first assignment.
 func (t *pollTimer) start() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -119,29 +115,29 @@ func (t *pollTimer) start() {
 	}
 }
 
-// dropped reports whether the topic was given up and may be read by another
-// member.
+// dropped reports whether the topic was purged on expiry, so that other members
+// may own it.
 func (t *pollTimer) dropped(topic string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.droppedTopics[topic]
 }
 
-// expired reports whether partitions are taken from a caller that does not poll.
+// expired reports whether the timer has expired and the member has not rejoined.
 func (t *pollTimer) expired() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.droppedTopics != nil
 }
 
-// run looks at the clock.
 func (t *pollTimer) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		notify.Sleep(ctx, t.check(time.Now()), nil)
 	}
 }
 
-// check acts if the caller is stuck, and returns when to look again.
+// check expires the timer if it is due, and returns the delay until the next
+// check.
 func (t *pollTimer) check(now time.Time) time.Duration {
 	t.mu.Lock()
 	since, due := t.lastPoll, t.lastPoll.Add(t.limit)
@@ -153,20 +149,19 @@ func (t *pollTimer) check(now time.Time) time.Duration {
 	case due.After(now):
 		return due.Sub(now)
 	}
-	if ps := t.g.c.allPartitions(); len(ps) > 0 { // nobody misses a member that has nothing
+	if ps := t.g.c.allPartitions(); len(ps) > 0 { // a member without partitions blocks nothing
 		t.expire(since, ps)
 	}
 	return min(t.limit, time.Second)
 }
 
-// expire gives the group's partitions up. kgo then calls what ends the
-// reading, as in any other rebalance; nothing is handed out or committed from
-// now on.
+// expire marks the partitions as lost, which stops their records and commits. It
+// then triggers a rebalance, whose callbacks release them.
 func (t *pollTimer) expire(since time.Time, ps []*partition) {
 	c := t.g.c
 	topics := slices.Concat(c.cl.GetConsumeTopics(), c.assignedTopics())
 	t.mu.Lock()
-	if t.polls > 0 || !t.lastPoll.Equal(since) { // in the last moment
+	if t.polls > 0 || !t.lastPoll.Equal(since) { // a poll arrived just in time
 		t.mu.Unlock()
 		return
 	}
@@ -181,7 +176,7 @@ func (t *pollTimer) expire(since time.Time, ps []*partition) {
 	if t.leavesGroup() {
 		t.g.recordLeaving(c.ctx)
 	}
-	c.report.log(kgo.LogLevelError, "nobody polls; the group's partitions go to other members",
+	c.report.log(kgo.LogLevelError, "MaxPollInterval exceeded; giving up assigned partitions",
 		"group", c.cfg.group, "last_poll", since, "allowed", t.limit)
 	for _, p := range ps {
 		p.revoke(true)
@@ -190,16 +185,17 @@ func (t *pollTimer) expire(since time.Time, ps []*partition) {
 		if !t.leavesGroup() {
 			c.cl.PurgeTopicsFromConsuming(topics...)
 		}
-		t.g.gate.allow() // not before: a rebalance that waits would assign partitions once more
+		t.g.gate.allow() // after the purge, or a pending rebalance would assign partitions again
 		if t.leavesGroup() {
-			_ = c.cl.LeaveGroupContext(c.cl.Context()) // kgo logs why
+			_ = c.cl.LeaveGroupContext(c.cl.Context()) // kgo logs the error
 			t.g.recordLeft()
 		}
 	})
 }
 
-// maybeRejoin takes the subscription up again, once the caller has polled and kgo
-// has taken note of the loss: before that, it would see nothing new.
+// maybeRejoin restores the subscription once the application has polled and the
+// lost partitions are released. Any earlier, kgo would not see a subscription
+// change.
 func (t *pollTimer) maybeRejoin() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -215,8 +211,8 @@ func (t *pollTimer) maybeRejoin() {
 	t.overdue.Store(nil)
 }
 
-// leavesGroup reports whether a member that gives its partitions up leaves the group:
-// of a pattern kgo takes no topic back for long.
+// leavesGroup reports whether expiry leaves the group. Purging does not work
+// with a regex, because kgo rediscovers the topics.
 func (t *pollTimer) leavesGroup() bool { return t.g.c.cfg.regex }
 
 func (p *partition) isOpen() bool {

@@ -13,37 +13,37 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// Position is where the consumer stands in one partition. Offsets are -1 where
-// they are not known.
+// Position is the consumer's position in a partition, with the partition's end
+// offsets. Unknown offsets are -1.
 type Position struct {
-	// Next is the next offset to read: one past the last record handed out,
-	// extended over markers, aborted data, empty batches and holes that follow
-	// it and have been fetched. It begins at the start offset.
+	// Next is the next offset to consume, initially the start offset. It follows
+	// the last returned record and any fetched markers, aborted data, empty
+	// batches and offset gaps after that record.
 	Next int64
-	// NextEpoch is the leader epoch of the last batch that Next passed, or -1.
+	// NextEpoch is the leader epoch of the batch before Next, or -1.
 	NextEpoch int32
 
 	LogStartOffset   int64 // first offset of the log, inclusive
-	LastStableOffset int64 // bound of what a read_committed reader may see, exclusive
-	HighWatermark    int64 // bound of what is replicated, exclusive
+	LastStableOffset int64 // end of the log at read_committed, exclusive
+	HighWatermark    int64 // end of the replicated log, exclusive
 	Committed        int64 // the group's committed offset
 
-	// UpdatedAt is the age of LastStableOffset and HighWatermark: when the last
-	// Fetch answer came, or ListOffsets was asked. While the leader answers it
-	// is at most [StableOffsetInterval] ago.
+	// UpdatedAt is when LastStableOffset and HighWatermark were last refreshed:
+	// the time of the Fetch response or ListOffsets request. While the leader is
+	// responsive, it is no older than [StableOffsetInterval].
 	UpdatedAt time.Time
-	// StableSince is when LastStableOffset was first seen at its value, zero
-	// while it is not known. While HeldBack is positive that is how long an
-	// open transaction has held everybody back; an idle partition's stands
-	// still as well.
+	// StableSince is when the current LastStableOffset was first observed, or zero
+	// if that offset is unknown. While HeldBack is positive, it indicates how long
+	// an open transaction has blocked the partition, including any idle time
+	// before the transaction.
 	StableSince time.Time
 
-	readTo          int64 // nothing is left below this offset, although Next is smaller
+	readTo          int64 // compaction removed all records from Next up to this offset
 	readUncommitted bool
 	resetPending    bool // Next may be outside the log
 }
 
-// end is the bound of what this reader may see, exclusive.
+// end returns the end offset for the consumer's isolation level.
 func (p Position) end() int64 {
 	if p.readUncommitted {
 		return p.HighWatermark
@@ -51,15 +51,15 @@ func (p Position) end() int64 {
 	return p.LastStableOffset
 }
 
-// ReadableLag is how many offsets are left that may be read now: up to the last
-// stable offset, or to the high watermark at read_uncommitted. It counts
-// offsets, not records; markers and aborted data ahead count too.
+// ReadableLag returns the number of offsets from Next to the last stable offset,
+// or to the high watermark at read_uncommitted. It includes the offsets of
+// markers and aborted records.
 func (p Position) ReadableLag() int64 {
 	return max(0, p.end()-max(p.Next, p.readTo))
 }
 
-// HeldBack is how many offsets are withheld by transactions that have not
-// ended: max(0, HighWatermark - LastStableOffset).
+// HeldBack returns the number of offsets that open transactions block: max(0,
+// HighWatermark - LastStableOffset).
 func (p Position) HeldBack() int64 {
 	if p.LastStableOffset < 0 {
 		return 0
@@ -67,15 +67,15 @@ func (p Position) HeldBack() int64 {
 	return max(0, p.HighWatermark-p.LastStableOffset)
 }
 
-// CaughtUp reports whether nothing readable is left: the end is known and Next
-// has reached it, or compaction has removed everything between them. It is false
-// while Next is outside the log and an offset reset is pending.
+// CaughtUp reports whether Next has reached the end offset for the isolation
+// level, or compaction has removed all records in between. It is false while the
+// end offset is unknown or an offset reset is pending.
 func (p Position) CaughtUp() bool {
 	return !p.resetPending && p.end() >= 0 && max(p.Next, p.readTo) >= p.end()
 }
 
-// Position returns where the consumer stands in a partition; false if the
-// partition is not being read.
+// Position returns the position in a partition. The second result is false if
+// the partition is not being consumed.
 func (c *Consumer) Position(topic string, partition int32) (Position, bool) {
 	p := c.partition(topic, partition)
 	if p == nil {
@@ -84,12 +84,12 @@ func (c *Consumer) Position(topic string, partition int32) (Position, bool) {
 	return p.position(), true
 }
 
-// Positions returns where the consumer stands in all partitions it reads.
+// Positions returns the positions in all consumed partitions.
 func (c *Consumer) Positions() map[string]map[int32]Position {
 	return collect(c, (*partition).position)
 }
 
-// collect asks every partition one question.
+// collect returns the result of get for each partition.
 func collect[T any](c *Consumer, get func(*partition) T) map[string]map[int32]T {
 	all := make(map[string]map[int32]T)
 	for _, p := range c.allPartitions() {
@@ -101,15 +101,15 @@ func collect[T any](c *Consumer, get func(*partition) T) map[string]map[int32]T 
 	return all
 }
 
-// SetOffsets moves partitions to other offsets. What is buffered of them is
-// dropped and an answer that is on its way changes nothing. A partition that is
-// not being read and a negative offset are skipped, as in kgo. It ends the rest
-// of a partition that an error has stopped.
+// SetOffsets seeks partitions to the given offsets, discarding their buffered
+// data and responses in flight. It also restarts a partition that an error has
+// stopped. As in kgo, it ignores negative offsets and partitions that are not
+// being consumed.
 //
-// An epoch above 0 is the leader epoch of the record before the offset. The leader
-// validates it, and a poll returns a *kgo.ErrDataLoss if the log was truncated
-// (KIP-320). Epoch -1 skips the validation. Epoch 0, the value of an omitted
-// field, counts as -1 unless the consumer knows it to be right.
+// An epoch above 0 is the leader epoch of the record before the offset. The
+// leader validates it, and a poll returns a *kgo.ErrDataLoss if the log was
+// truncated (KIP-320). Epoch -1 skips the validation. Epoch 0, the value of an
+// omitted field, is treated as -1 unless the consumer knows it to be correct.
 func (c *Consumer) SetOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
 	for topic, ps := range offsets {
 		for id, eo := range ps {
@@ -126,7 +126,7 @@ func (c *Consumer) SetOffsets(offsets map[string]map[int32]kgo.EpochOffset) {
 	}
 }
 
-// userSeekLocked moves the partition where the caller wants it.
+// userSeekLocked implements SetOffsets for one partition.
 func (p *partition) userSeekLocked(to kgo.EpochOffset) {
 	if p.state == stateInitializing {
 		p.pendingSeek = &to
@@ -149,33 +149,32 @@ func (p *partition) continuesAtLocked(to kgo.EpochOffset) bool {
 		!slices.ContainsFunc(p.queue, func(cf *fetchbuf.CompletedFetch) bool { return cf.Err != nil || cf.Reset })
 }
 
-// PartitionLag is how far the consumer is behind in one partition.
+// PartitionLag is the consumer's lag in one partition.
 type PartitionLag struct {
 	Topic     string
 	Partition int32
-	// Position has the lag in offsets: ReadableLag is what this reader is
-	// behind, HeldBack what open transactions withhold from every reader.
-	// They are two things; their sum is the distance to the high watermark.
+	// Position provides the lag in offsets. ReadableLag is this consumer's
+	// backlog, and HeldBack is the part of the log that open transactions block.
+	// At read_committed, their sum is the distance to the high watermark.
 	Position
-	// OldestUnread is the age of the oldest record that was not handed out:
-	// now less its timestamp, or that of its batch's header while the batch is
-	// not decoded, which may be that of a record in front of it.
+	// OldestUnread is the age of the oldest record not yet returned. Until its
+	// batch is decoded, the timestamp comes from the batch header and may belong
+	// to an earlier record. Two values are special:
 	//
-	//   - 0: nothing readable is left ([Position.CaughtUp]).
-	//   - -1: not known, because the record is not in the buffer (not fetched
-	//     yet, or evicted during a pause) or has no timestamp.
+	//   - 0: the partition is caught up ([Position.CaughtUp]).
+	//   - -1: the age is unknown, because the record has no timestamp or is
+	//     not buffered (not fetched yet, or evicted during a pause).
 	//
-	// Of an unread record it is at least 1 ns, also where its timestamp lies
-	// in the future. It is the producer's clock against this machine's, or the
-	// broker's on topics with LogAppendTime.
+	// Any other age is at least 1 ns, even for a timestamp in the future. It
+	// compares the local clock with the producer's, or with the broker's for
+	// LogAppendTime topics.
 	OldestUnread time.Duration
 }
 
-// unknownAge is the age of a record that is not known.
 const unknownAge time.Duration = -1
 
-// Lag returns how far the consumer is behind in each partition that it reads,
-// sorted by topic and partition. Each partition's numbers are of one moment.
+// Lag returns the lag of each consumed partition, sorted by topic and partition.
+// Each element is a consistent snapshot.
 func (c *Consumer) Lag() []PartitionLag {
 	all := c.allPartitions()
 	lags := make([]PartitionLag, 0, len(all))
@@ -202,8 +201,8 @@ func (p *partition) lag(now time.Time) PartitionLag {
 	return l
 }
 
-// oldestTimestampLocked is the timestamp of the oldest buffered record in milliseconds,
-// negative if it has none; false if no record is buffered.
+// oldestTimestampLocked returns the timestamp of the oldest buffered record,
+// which is negative if the record has none.
 func (p *partition) oldestTimestampLocked() (ms int64, buffered bool) {
 	for _, cf := range p.queue {
 		switch {
@@ -216,8 +215,8 @@ func (p *partition) oldestTimestampLocked() (ms int64, buffered bool) {
 	return -1, false
 }
 
-// firstTimestamp is that of the first record of a batch, in milliseconds, as
-// its header has it. A message set of format v0 or v1 has that of its last one.
+// firstTimestamp returns the timestamp of a batch's first record from the
+// header, in milliseconds. For message formats v0 and v1 it is the last record's.
 func firstTimestamp(k pass.Kept) int64 {
 	if k.Batch.IsLogAppendTime() {
 		return k.Batch.MaxTimestamp()
@@ -225,14 +224,15 @@ func firstTimestamp(k pass.Kept) int64 {
 	return k.Batch.BaseTimestamp()
 }
 
-// PartitionStats are counts since a partition was first read. Delivered* count
-// when records are handed out, the rest when headers are scanned; a part of the
-// log that is fetched twice counts twice. Bytes are bytes on the wire.
+// PartitionStats holds a partition's counters since the consumer started it. The
+// Delivered fields increase when polls return records, and the others when
+// responses are scanned. Data that is fetched twice is counted twice. Byte
+// counts are sizes on the wire.
 type PartitionStats struct {
 	DeliveredBatches, DeliveredRecords, DeliveredBytes int64
-	AbortedBatches, AbortedRecords, AbortedBytes       int64 // dropped; records as the headers claim
+	AbortedBatches, AbortedRecords, AbortedBytes       int64 // dropped data, according to the batch headers
 	ControlBatches                                     int64 // markers and other control batches
-	FetchedBytes                                       int64 // record bytes of all answers, cut tails included
+	FetchedBytes                                       int64 // record bytes in all responses, including partial batches
 	Anomalies                                          int64
 }
 
@@ -244,8 +244,8 @@ func (s *PartitionStats) addScan(c pass.Counts, fetched int) {
 	s.FetchedBytes += int64(fetched)
 }
 
-// addDelivered books records handed out of a batch. The batch and its bytes
-// count with its first records.
+// addDelivered adds records returned from a batch. The batch and its bytes are
+// added only with its first records.
 func (s *PartitionStats) addDelivered(k pass.Kept, records int, first bool) {
 	if k.Control || records == 0 {
 		return
@@ -257,7 +257,7 @@ func (s *PartitionStats) addDelivered(k pass.Kept, records int, first bool) {
 	}
 }
 
-// Stats returns the counts of all partitions being read.
+// Stats returns the counters of all consumed partitions.
 func (c *Consumer) Stats() map[string]map[int32]PartitionStats {
 	return collect(c, (*partition).statistics)
 }

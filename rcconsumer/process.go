@@ -10,38 +10,37 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
-// PassOptions says how [ProcessFetchPartition] treats the bytes of a partition.
+// PassOptions configures [ProcessFetchPartition].
 type PassOptions struct {
 	Topic     string
 	Partition int32
-	Offset    int64 // fetch offset: records below it are dropped, inclusive lower bound
+	Offset    int64 // fetch offset; records below it are dropped
 
-	ReadUncommitted    bool // deliver aborted data, ignore the list
-	KeepControlRecords bool // deliver control records as well
+	ReadUncommitted    bool // return aborted records too
+	KeepControlRecords bool // return control records too
 
-	// Decompressor replaces the built-in codecs; nil for these.
+	// Decompressor, if not nil, replaces the built-in codecs.
 	Decompressor kgo.Decompressor
-	// MaxDecompressBatchBytes caps the decompressed size of one batch, in
-	// bytes; <= 0 for kgo's default of 1 GiB. As in kgo, it does not apply to
+	// MaxDecompressBatchBytes limits the decompressed size of one batch. A value
+	// <= 0 selects kgo's default of 1 GiB. As in kgo, the limit does not apply to
 	// Decompressor.
 	MaxDecompressBatchBytes int32
 }
 
-// scanners are kept because their scratch memory grows with the number of
-// batches, and without them would be most of what an aborted answer costs.
+// scanners reuses scratch memory, which grows with the number of batches.
+// Allocating it would dominate the cost of a response full of aborted data.
 var scanners = sync.Pool{New: func() any { return new(pass.Scanner) }}
 
-// ProcessFetchPartition is the consumer's own pass over one fetched partition:
-// it checks every batch, drops aborted data from headers alone and decodes the
-// rest. For benchmarks, fuzzing and other clients; the counterpart of
-// kgo.ProcessFetchPartition.
+// ProcessFetchPartition filters and decodes one partition of a Fetch response as
+// the consumer does: it validates every batch, drops aborted batches by their
+// headers and decodes the rest. It is the counterpart of
+// kgo.ProcessFetchPartition, for benchmarks, fuzzing and other clients.
 //
-// It returns the records in offset order with the error that ended the pass, if
-// any, the offset to fetch next, and what was counted. The offset stays in
-// front of a batch that could not be read. Keys and values alias
-// rp.RecordBatches where the batch is not compressed.
+// It returns the records in offset order, the next fetch offset, and statistics.
+// Keys and values of uncompressed batches alias rp.RecordBatches.
 //
-// Errors are as [BatchError] has them, or the partition's own error code.
+// The result's Err is a [*BatchError], the partition's error code, or nil. The
+// next fetch offset never advances past an unreadable batch.
 func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) (kgo.FetchPartition, int64, PartitionStats) {
 	fp := kgo.FetchPartition{
 		Partition:        o.Partition,
@@ -68,7 +67,7 @@ func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) 
 	return fp, next, stats
 }
 
-// decodeAll decodes the kept batches of a scan up to the first damaged one.
+// decodeAll decodes the kept batches of a scan and stops at the first error.
 func decodeAll(o PassOptions, fp *kgo.FetchPartition, res pass.Result, stats *PartitionStats) (next int64, err error) {
 	d := pass.Decoder{
 		Topic: o.Topic, Partition: o.Partition, Custom: o.Decompressor, MaxBatchBytes: int(o.MaxDecompressBatchBytes),

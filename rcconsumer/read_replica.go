@@ -14,36 +14,35 @@ import (
 // preferred read replica (KIP-392).
 const minRackVersion = 11
 
-// preferredReadReplica is which follower a partition is read from (KIP-392), and for how
-// long none is to be followed.
+// preferredReadReplica is a partition's follower fetching state (KIP-392).
 type preferredReadReplica struct {
-	id         int32     // noLeader: the leader is asked
-	expiresAt  time.Time // then the leader is asked again, with the rack
-	lastDataAt time.Time // when the follower last brought bytes, or was begun with
+	id         int32     // noLeader when fetching from the leader
+	expiresAt  time.Time // when to let the leader choose a replica again
+	lastDataAt time.Time // when the follower was selected or last returned data
 
-	failures       int       // of followers, in a row
-	failedAt       time.Time // the last of them
-	suspendedUntil time.Time // until then the leader is asked without the rack
+	failures       int       // consecutive follower failures
+	failedAt       time.Time // time of the latest failure
+	suspendedUntil time.Time // requests to the leader omit the rack until this time
 }
 
 const (
-	// followerIdleTimeout is how long a follower may bring nothing before the leader is
-	// asked whether it is still a good one: a follower that is cut off from its
-	// leader looks like an idle partition.
+	// followerIdleTimeout is how long a follower may return no data before the
+	// consumer returns to the leader. A follower that is cut off from its leader
+	// looks like an idle partition.
 	followerIdleTimeout = time.Minute
-	// minReplicaBackoff and longestShun are how long the leader is asked without the rack
-	// after a follower has failed: with it, it would answer with the follower's
-	// name and no bytes.
+	// minReplicaBackoff and maxReplicaBackoff bound how long requests omit the
+	// rack after a follower failure. Given a rack, the leader would return no data
+	// and redirect to the same follower.
 	minReplicaBackoff = time.Second
 	maxReplicaBackoff = time.Minute
-	// replicaFailureTTL is how long a follower's failure counts.
+	// replicaFailureTTL is how long a follower failure increases the next backoff.
 	replicaFailureTTL = 5 * time.Minute
-	// maxFollowerEpochRetries is how many UNKNOWN_LEADER_EPOCH in a row a follower may
-	// answer: it hears of a new epoch a little later than we do.
+	// maxFollowerEpochRetries limits consecutive UNKNOWN_LEADER_EPOCH retries at a
+	// follower, which may learn of a new epoch later than the consumer.
 	maxFollowerEpochRetries = 4
 )
 
-// sourceLocked is the broker to ask for the partition; noLeader if there is none.
+// sourceLocked returns the broker to fetch from, or noLeader.
 func (p *partition) sourceLocked() int32 {
 	if p.readReplica.id != noLeader {
 		return p.readReplica.id
@@ -53,8 +52,8 @@ func (p *partition) sourceLocked() int32 {
 
 func (p *partition) usesFollowerLocked() bool { return p.readReplica.id != noLeader }
 
-// adoptPreferredReplicaLocked takes up the replica that a leader's answer names. It reports
-// whether the partition is read from that one now; whoever calls places it.
+// adoptPreferredReplicaLocked switches to the preferred read replica in the
+// leader's response, and reports whether it did.
 func (p *partition) adoptPreferredReplicaLocked(pr *partitionResponse, isKnownBroker func(int32) bool, ev *pendingEvents) (redirected bool) {
 	id, now := pr.part.PreferredReadReplica, time.Now()
 	switch {
@@ -62,7 +61,7 @@ func (p *partition) adoptPreferredReplicaLocked(pr *partitionResponse, isKnownBr
 		return false
 	case id == p.leader || !isKnownBroker(id):
 		p.suspendFollowersLocked(now)
-		ev.err = fmt.Errorf("topic %s partition %d: the leader prefers replica %d, which is no follower known", p.topic, p.id, id)
+		ev.err = fmt.Errorf("topic %s partition %d: preferred read replica %d is not a known follower", p.topic, p.id, id)
 		ev.refreshMetadata = true
 		return false
 	}
@@ -72,17 +71,17 @@ func (p *partition) adoptPreferredReplicaLocked(pr *partitionResponse, isKnownBr
 	return true
 }
 
-// setReadReplicaLocked changes who is asked.
+// setReadReplicaLocked selects the follower to fetch from. noLeader selects the
+// leader.
 func (p *partition) setReadReplicaLocked(replica int32) {
 	p.readReplica.id = replica
-	p.gen++ // what the other one still answers is late
+	p.gen++ // invalidate the request to the previous broker
 	p.backoffUntil, p.probe, p.emptyResponses = time.Time{}, tailProbe{}, 0
 	p.audit.Clear()
 }
 
-// expireReadReplicaLocked goes back to the leader when it is time to ask it for the best
-// replica again. It reports whether that is so; whoever calls places the
-// partition.
+// expireReadReplicaLocked returns to the leader if the read replica has expired
+// or is idle. If it reports true, the caller must route the partition.
 func (p *partition) expireReadReplicaLocked(now time.Time) bool {
 	if !p.usesFollowerLocked() || now.Before(p.readReplica.expiresAt) && now.Sub(p.readReplica.lastDataAt) < followerIdleTimeout {
 		return false
@@ -91,7 +90,7 @@ func (p *partition) expireReadReplicaLocked(now time.Time) bool {
 	return true
 }
 
-// fallBackToLeaderLocked goes back to the leader after the follower has failed.
+// fallBackToLeaderLocked returns to the leader after a follower failure.
 func (p *partition) fallBackToLeaderLocked(err error, ev *pendingEvents) {
 	ev.err = fmt.Errorf("topic %s partition %d: follower %d, fetch at offset %d: %w", p.topic, p.id, p.readReplica.id, p.fetchOffset, err)
 	ev.reroute = true
@@ -100,10 +99,10 @@ func (p *partition) fallBackToLeaderLocked(err error, ev *pendingEvents) {
 	p.suspendFollowersLocked(time.Now())
 }
 
-// suspendFollowersLocked has the leader asked without the rack for a while. A rack is a
-// matter of whole requests, so other partitions of that leader wait too before
-// they hear of a replica; but not for ever, since meanwhile none of them can be
-// sent to a follower and fail there.
+// suspendFollowersLocked omits the rack from requests to the leader for a
+// backoff period. The rack applies to a whole request, so the leader's other
+// partitions are not redirected either. They cannot prolong the period, because
+// only a redirected partition can fail at a follower.
 func (p *partition) suspendFollowersLocked(now time.Time) {
 	f := &p.readReplica
 	if now.Sub(f.failedAt) > replicaFailureTTL {
@@ -118,15 +117,15 @@ func (p *partition) followersSuspendedLocked(now time.Time) bool {
 	return p.readReplica.suspendedUntil.After(now)
 }
 
-// handleFollowerErrorLocked handles an error code of a follower. None is believed: the
-// leader decides whether an offset is out of range, or a topic gone.
+// handleFollowerErrorLocked handles an error code from a follower. Only the
+// leader can confirm that an offset is out of range or a topic is deleted.
 func (p *partition) handleFollowerErrorLocked(pr *partitionResponse, err error, ev *pendingEvents) fetchResult {
 	switch {
 	case p.applyLeaderHintLocked(pr):
 		ev.reroute = true
 		return fetchResult{served: true}
 	case errors.Is(err, kerr.UnknownLeaderEpoch) && p.retry.attempts < maxFollowerEpochRetries:
-		p.retryLocked(err, ev) // it will hear of the epoch
+		p.retryLocked(err, ev) // the follower's metadata will catch up
 		return fetchResult{served: true}
 	}
 	p.fallBackToLeaderLocked(err, ev)
@@ -136,8 +135,8 @@ func (p *partition) handleFollowerErrorLocked(pr *partitionResponse, err error, 
 	return fetchResult{served: true, refresh: true}
 }
 
-// fallBackToLeader sends the partitions that are read from this broker as a follower back
-// to their leaders: the broker answers nothing usable.
+// fallBackToLeader reroutes the partitions that use this broker as a follower to
+// their leaders.
 func (f *fetcher) fallBackToLeader(err error) {
 	for _, p := range f.partitions() {
 		var ev pendingEvents
@@ -147,15 +146,15 @@ func (f *fetcher) fallBackToLeader(err error) {
 		}
 		p.mu.Unlock()
 		if ev.reroute {
-			ev.err = nil // told for the broker as a whole
+			ev.err = nil // the caller reports it once for the broker
 			f.c.dispatch(p, &ev)
 		}
 	}
 }
 
-var errBrokerRemoved = errors.New("the broker is not in the cluster's metadata")
+var errBrokerRemoved = errors.New("broker not in cluster metadata")
 
-// dropRemovedFollower goes back to the leader if the follower has left the cluster.
+// dropRemovedFollower returns to the leader if the follower has left the cluster.
 func (c *Consumer) dropRemovedFollower(p *partition, known map[int32]bool) {
 	var ev pendingEvents
 	p.mu.Lock()

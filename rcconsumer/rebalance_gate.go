@@ -8,32 +8,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// groupErrorInterval is how often a waiting poll asks kgo for errors of the group:
-// nothing tells when there are any.
+// groupErrorInterval is how often a blocked poll checks kgo for group errors.
+// kgo has no notification for them.
 const groupErrorInterval = 250 * time.Millisecond
 
-// rebalanceGate is kgo's own gate between polls and rebalances
-// (kgo.BlockRebalanceOnPoll), so that AllowRebalance,
-// OnPartitionsCallbackBlocked and Close mean here what they mean there. Only a
-// poll of the client underneath passes it: a poll waits while a rebalance wants
-// to run or runs, and a rebalance waits for polls that hold the gate.
+// rebalanceGate implements kgo.BlockRebalanceOnPoll by polling the underlying
+// kgo client, so that AllowRebalance, OnPartitionsCallbackBlocked and Close
+// behave as in kgo. A poll waits while a rebalance is pending or running, and a
+// rebalance waits while polls hold the gate.
 type rebalanceGate struct {
 	c *Consumer
 
 	mu      sync.Mutex
-	entered int  // polls that have asked to pass and have not decided yet
+	entered int  // polls between register and leave
 	held    bool // a poll returned records since AllowRebalance
 }
 
-// cancelledContext is a context that has ended: with it kgo's poll takes the gate and
-// nothing else.
+// cancelledContext makes a kgo poll block rebalances and return without data.
 var cancelledContext = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }()
 
-// enter waits until no rebalance wants to run, and keeps the next one waiting.
+// enter waits for any pending rebalance and blocks the next one.
 func (g *rebalanceGate) enter() {
 	if !g.c.cfg.blockOnPoll {
 		return
@@ -42,7 +40,7 @@ func (g *rebalanceGate) enter() {
 	g.c.cl.PollFetches(cancelledContext)
 }
 
-// register begins a passage, which leave ends.
+// register adds a poll, which must later call leave.
 func (g *rebalanceGate) register() {
 	if !g.c.cfg.blockOnPoll {
 		return
@@ -52,9 +50,9 @@ func (g *rebalanceGate) register() {
 	g.mu.Unlock()
 }
 
-// leave ends a passage. keep is for a poll that returns records: rebalances wait
-// for AllowRebalance. An error alone holds nothing up. The last one to leave
-// lets go of the gate for all: kgo cannot let go for one of several.
+// leave removes a poll. A poll that returns records sets keep, which blocks
+// rebalances until AllowRebalance. Otherwise the last poll to leave opens the
+// gate, because kgo can only release all polls together.
 func (g *rebalanceGate) leave(keep bool) {
 	if !g.c.cfg.blockOnPoll {
 		return
@@ -75,7 +73,7 @@ func (g *rebalanceGate) isHeld() bool {
 	return g.held
 }
 
-// allow ends the hold of all polls.
+// allow unblocks rebalances on behalf of all polls.
 func (g *rebalanceGate) allow() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -83,29 +81,28 @@ func (g *rebalanceGate) allow() {
 	g.c.cl.AllowRebalance()
 }
 
-// drainErrors returns errors that kgo has for the caller: of the group's session, of
-// committed offsets that could not be fetched, of metadata.
+// drainErrors returns kgo's pending group session, OffsetFetch and metadata
+// errors.
 func (g *rebalanceGate) drainErrors() kgo.Fetches {
 	g.register()
 	var none context.Context
 	fetches := g.c.cl.PollFetches(none)
-	g.leave(false) // kgo's own poll keeps the gate for an error
+	g.leave(false) // kgo blocks rebalances even if a poll returns only an error
 	return fetches
 }
 
-// activePolls keeps the callbacks of a group behind polls that have begun to take
-// records. What they have taken counts as handed out and may be committed by the
-// callback, so the caller must have it by then. Without
-// kgo.BlockRebalanceOnPoll nothing else keeps the two apart.
+// activePolls lets a revoke callback wait for polls that are collecting records.
+// The callback may commit those records, so the polls must finish first. Without
+// kgo.BlockRebalanceOnPoll, nothing else orders the two.
 type activePolls struct {
 	mu      sync.Mutex
-	current *pollGeneration // of polls that begin; nil if there is none since the last wait
+	current *pollGeneration // nil if no poll has begun since the last wait
 }
 
-// pollGeneration is the polls that began between two waits.
+// pollGeneration groups the polls that began between two calls of wait.
 type pollGeneration struct {
 	polls int
-	done  chan struct{} // closed when all have ended, if anybody waits
+	done  chan struct{} // closed when the last poll ends, if wait was called
 }
 
 func (a *activePolls) begin() *pollGeneration {
@@ -126,7 +123,7 @@ func (a *activePolls) end(r *pollGeneration) {
 	}
 }
 
-// wait waits for the polls that have begun, and for none that begins later.
+// wait blocks until the active polls end. It ignores polls that begin later.
 func (a *activePolls) wait() {
 	a.mu.Lock()
 	r := a.current

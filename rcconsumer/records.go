@@ -7,29 +7,27 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Records returns an endless sequence of records, for a loop with range. A
-// record counts as handed out when it is yielded: inside the loop
-// Position.Next is one past it, or behind the invisible batches that follow it
-// and are fetched. A loop that ends early (break, return, panic) keeps the
-// rest for the next poll or the next loop. Within a partition records come in
-// offset order; partitions take turns of about 1 MB.
+// Records returns an unbounded iterator over the consumed records. Each
+// partition's records come in offset order, and partitions alternate about every
+// 1 MB. The position advances as each record is yielded, so a loop that exits
+// early (break, return or panic) leaves the remaining records for the next poll
+// or loop.
 //
-// What is not a record comes as (nil, err):
+// Errors are yielded as (nil, err):
 //
-//   - An error of a partition, after the records in front of it, as in polls.
-//     The sequence goes on if the loop does.
-//   - The end of ctx: ctx.Err(), once, then the sequence ends.
-//   - A closed consumer: kgo.ErrClientClosed, then the sequence ends.
+//   - A partition error follows the records that precede it, and iteration
+//     continues.
+//   - When ctx is done, the iterator yields ctx.Err() and ends.
+//   - When the consumer is closed, it yields kgo.ErrClientClosed and ends.
 //
-// In a group the record yielded last counts as worked on, for auto-commit, when
-// the loop asks for the next one. Under kgo.BlockRebalanceOnPoll rebalances wait
-// from the first record on until AllowRebalance.
+// In a group, a record becomes eligible for auto-commit when the loop requests
+// the next one. With kgo.BlockRebalanceOnPoll, rebalances are blocked from the
+// first record until AllowRebalance.
 //
-// With a nil context the sequence ends when nothing is buffered. Each step is a
-// poll that returns at most one record: it may run beside polls and other
-// loops, and the same record is yielded by one of them only. The loop sees
-// pauses, seeks and Close made in its body at once. [ReturnOnProgress] has no
-// effect on it.
+// With a nil context, the iterator ends when the buffer is empty. Each step acts
+// as a poll for one record, so concurrent polls and loops never receive the same
+// record. A pause, seek or Close in the loop body takes effect at the next step.
+// [ReturnOnProgress] has no effect on the iterator.
 func (c *Consumer) Records(ctx context.Context) iter.Seq2[*kgo.Record, error] {
 	return func(yield func(*kgo.Record, error) bool) {
 		it := recordIterator{c: c, ctx: ctx}
@@ -43,23 +41,23 @@ func (c *Consumer) Records(ctx context.Context) iter.Seq2[*kgo.Record, error] {
 	}
 }
 
-// turnBytes is about how much of one partition is yielded before another one
-// has its turn, in bytes of records in memory.
+// turnBytes is the approximate size of the decoded records that Records yields
+// before it switches partitions.
 const turnBytes = 1 << 20
 
-// recordIterator is one loop over Records.
+// recordIterator is the state of one loop over Records.
 type recordIterator struct {
 	c    *Consumer
-	ctx  context.Context // nil: do not wait
-	done bool            // what next returned is the last thing
+	ctx  context.Context // nil means non-blocking
+	done bool            // next has returned the final error
 
-	p             *partition  // whose turn it is; nil if nobody's
-	turnRemaining int64       // of the turn, in bytes
-	last          *partition  // of the record yielded last
-	groupErrs     kgo.Fetches // errors of the group that are still to be yielded
+	p             *partition  // current partition, or nil
+	turnRemaining int64       // bytes until the next partition switch
+	last          *partition  // partition of the last yielded record
+	groupErrs     kgo.Fetches // group errors not yet yielded
 }
 
-// next is one step: a record, an error, or neither at the end.
+// next returns a record or an error, or neither at the end of the iteration.
 func (it *recordIterator) next() (*kgo.Record, error) {
 	it.c.suspendPollTimer()
 	defer it.c.restartPollTimer()
@@ -76,7 +74,7 @@ func (it *recordIterator) next() (*kgo.Record, error) {
 	return it.poll()
 }
 
-// poll is next where a poll is needed.
+// poll is the slow path of next. It may decode a batch or block.
 func (it *recordIterator) poll() (*kgo.Record, error) {
 	it.c.polls.Add(1)
 	defer func() {
@@ -106,13 +104,14 @@ func (it *recordIterator) poll() (*kgo.Record, error) {
 	}
 }
 
-// endProcessing notes that the record yielded last has been worked on.
+// endProcessing makes the last yielded record eligible for auto-commit.
 func (it *recordIterator) endProcessing() {
 	it.trackLast()
 	it.c.endProcessing()
 }
 
-// trackLast leaves the record yielded last to the next poll.
+// trackLast registers the last yielded record, so that the next poll treats it
+// as processed.
 func (it *recordIterator) trackLast() {
 	if it.last != nil && it.c.group != nil {
 		it.c.pollQueue.addProcessing(it.last)
@@ -120,13 +119,15 @@ func (it *recordIterator) trackLast() {
 	it.last = nil
 }
 
-// close leaves to polls what the loop has not yielded.
+// close passes the last record's state and any remaining group errors on to
+// later polls.
 func (it *recordIterator) close() {
 	it.trackLast()
 	it.groupErrs.EachError(it.c.injectError)
 }
 
-// findGated finds the next thing to yield while no rebalance runs.
+// findGated is like find, but returns group errors first and synchronizes with
+// rebalances.
 func (it *recordIterator) findGated() (*kgo.Record, error) {
 	if it.c.group == nil {
 		return it.find()
@@ -147,8 +148,7 @@ func (it *recordIterator) findGated() (*kgo.Record, error) {
 	return r, err
 }
 
-// find looks for the next batch or error: first of the partition whose turn it
-// is, then of the others.
+// find returns the next record or error, preferring the current partition.
 func (it *recordIterator) find() (*kgo.Record, error) {
 	if err := it.c.pollQueue.takeOneInjected(); err != nil {
 		return nil, err
@@ -184,7 +184,7 @@ func (it *recordIterator) setLast(r *kgo.Record) {
 // takes the error that comes first.
 func (it *recordIterator) takeFirst(p *partition) (r *kgo.Record, err error) {
 	p.mu.Lock()
-	if p.polling { // another poll is at it, and offers it again when it is done
+	if p.polling { // the concurrent poll requeues the partition when it finishes
 		p.mu.Unlock()
 		return nil, nil
 	}
@@ -211,7 +211,7 @@ func (it *recordIterator) takeFirst(p *partition) (r *kgo.Record, err error) {
 	return r, err
 }
 
-// takeOne hands out one record of the batch that is decoded, nil if none is.
+// takeOne returns the next record of the decoded batch, or nil.
 func (c *Consumer) takeOne(p *partition) *kgo.Record {
 	p.mu.Lock()
 	if p.polling || !p.midBatchLocked() || p.pauses.IsPaused(p.topic, p.id) {
@@ -219,7 +219,7 @@ func (c *Consumer) takeOne(p *partition) *kgo.Record {
 		return nil
 	}
 	head := p.headLocked()
-	p.tracker.EndProcessing() // the record before has been worked on
+	p.tracker.EndProcessing() // the previous record has been processed
 	r := p.takeRecordsLocked(nil, &takeLimit{records: 1}, 1)[0]
 	room := p.headLocked() != head
 	p.mu.Unlock()

@@ -9,16 +9,16 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// noTopicID is the ID of a topic whose ID is unknown.
+// noTopicID represents an unknown topic ID.
 var noTopicID [16]byte
 
-// checkTopicID compares a topic ID from Metadata with the one being read. It
-// reports false if the response must be ignored.
+// checkTopicID compares a topic ID from Metadata with the partition's. It
+// returns false if the response must be ignored.
 //
-// Topic IDs have no order, so another ID means either a recreated topic or a
+// Topic IDs have no order, so a different ID means either a recreated topic or a
 // broker with stale metadata. The new ID is accepted once the leader has
 // rejected the old one. A partition that is not being fetched accepts it after
-// epochPatience responses in a row.
+// maxStaleMetadata consecutive responses.
 func (c *Consumer) checkTopicID(p *partition, id [16]byte) (current bool) {
 	var topics *groupTopics // nil without a group
 	if c.group != nil {
@@ -60,8 +60,8 @@ func (p *partition) checkTopicIDLocked(id [16]byte, topics *groupTopics, ev *pen
 	return true, false
 }
 
-// restartRecreatedLocked reads a recreated topic by the reset policy: from its start,
-// unless the policy names another offset.
+// restartRecreatedLocked restarts a partition of a recreated topic according to
+// the reset policy, by default at the log start offset.
 func (p *partition) restartRecreatedLocked(ev *pendingEvents) {
 	p.leader, p.leaderEpoch, p.endOffsetsEpoch = noLeader, -1, -1 // leader epochs restart too
 	p.readReplica = preferredReadReplica{id: noLeader}
@@ -84,8 +84,9 @@ func (p *partition) restartRecreatedLocked(ev *pendingEvents) {
 	}
 }
 
-// staleFirstIDWindow is how long after its start a partition that has not been
-// fetched takes a new topic ID for the correction of a stale one.
+// staleFirstIDWindow is the period after a partition starts in which a new topic
+// ID is treated as a correction of stale metadata, provided that no Fetch has
+// succeeded.
 const staleFirstIDWindow = 5 * time.Second
 
 // restartOffsetLocked returns where to read under a new topic ID: at the start
@@ -105,7 +106,7 @@ func (p *partition) restartOffsetLocked() kgoopt.Offset {
 }
 
 func (p *partition) recreatedError() error {
-	return fmt.Errorf("topic %s partition %d: the topic was deleted and created again: %w", p.topic, p.id, kerr.UnknownTopicID)
+	return fmt.Errorf("topic %s partition %d: topic was deleted and recreated: %w", p.topic, p.id, kerr.UnknownTopicID)
 }
 
 // fetchSucceededLocked records a Fetch response without an error.

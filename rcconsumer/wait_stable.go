@@ -19,29 +19,30 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// WaitStable waits until the last stable offset of each partition has reached
-// its target, target <= LSO: everything below the target is then decided and
-// visible to every read_committed reader of the cluster. It works for any
-// partition of the cluster, read by this consumer or not. A target <= 0 is
-// reached from the start. Without targets it returns nil at once.
+// WaitStable waits until each partition's last stable offset (LSO) is at least
+// its target. All transactions below the target are then complete, and their
+// committed records are visible to every read_committed consumer. Targets <= 0
+// are ignored, and without targets it returns nil immediately.
 //
-// Partitions that this consumer fetches are watched through its Fetch answers;
-// the others are asked for, with pauses that grow from 50 ms to 1 s. Whether
-// the consumer reads at read_uncommitted makes no difference. It does not read:
-// positions do not move by it, and it may be called beside polls. A topic that
-// is not there is created by the question only under kgo.AllowAutoTopicCreation.
+// It works for any partition in the cluster and at either isolation level. It
+// uses Fetch responses for consumed partitions and ListOffsets for others, with
+// a backoff from 50 ms to 1 s. It does not move positions and may run
+// concurrently with polls. It creates a missing topic only with
+// kgo.AllowAutoTopicCreation.
 //
-// Errors:
-//   - the end of ctx: wraps ctx.Err() and names the partitions whose LSO is
-//     still below the target, with both;
-//   - a closed consumer: kgo.ErrClientClosed;
-//   - a topic or partition that stays unknown for 3 s, or that may not be
-//     described (kerr.TopicAuthorizationFailed): wraps the broker's error and
-//     names topic and partition;
-//   - a broker that cannot be asked at read_committed: [*VersionError].
+// WaitStable fails in these cases:
 //
-// What may go away by itself (a moving leader, a silent broker) is retried until
-// ctx ends and named then.
+//   - ctx is done. The error wraps ctx.Err() and lists the remaining
+//     partitions with their LSO, target and last error.
+//   - The consumer is closed. The error is kgo.ErrClientClosed.
+//   - A topic or partition stays unknown for 3 s, or the Describe ACL is
+//     missing (kerr.TopicAuthorizationFailed). The error wraps the broker's and
+//     names the partition.
+//   - A broker does not support read_committed. The error wraps a
+//     [*VersionError].
+//
+// Retriable failures, such as a leader change or timeout, are retried until ctx
+// is done.
 func (c *Consumer) WaitStable(ctx context.Context, targets map[string]map[int32]int64) error {
 	w := newStableWait(c, targets)
 	for try := 1; ; {
@@ -69,12 +70,12 @@ func (c *Consumer) WaitStable(ctx context.Context, targets map[string]map[int32]
 	}
 }
 
-// unknownTopicTimeout is how long a topic or partition may be unknown: a new one is
-// so for a moment, one that is not there for ever.
+// unknownTopicTimeout is how long WaitStable retries an unknown topic or
+// partition, which may have just been created.
 const unknownTopicTimeout = 3 * time.Second
 
-// maxLSOAge is how long what a Fetch answer said of a partition is waited on
-// without asking.
+// maxLSOAge is how long WaitStable relies on a position's LSO before it sends
+// ListOffsets.
 const maxLSOAge = time.Second
 
 // stableWait is one call of WaitStable.
@@ -82,23 +83,23 @@ type stableWait struct {
 	c       *Consumer
 	changed chan struct{} // capacity 1
 
-	// Of the caller's goroutine alone:
+	// Used only by the calling goroutine:
 	pending   map[partitionKey]*stableTarget
-	nextQuery time.Time // nothing is asked before
+	nextQuery time.Time // earliest time of the next query
 	fatal     error
 
 	mu           sync.Mutex
-	results      map[partitionKey]listedOffset // what brokers said of partitions asked for
-	permanent    map[partitionKey]bool         // heard an error that does not go away by itself
-	unknownSince map[partitionKey]time.Time    // when they were first unknown
-	toQuery      []partitionKey                // to be asked
-	inFlight     map[int32]bool                // leaders that have not answered; noLeader: Metadata
+	results      map[partitionKey]listedOffset // latest result per partition
+	permanent    map[partitionKey]bool         // the result is a non-retriable error
+	unknownSince map[partitionKey]time.Time    // first consecutive UNKNOWN_TOPIC_OR_PARTITION
+	toQuery      []partitionKey
+	inFlight     map[int32]bool // by leader; noLeader stands for the Metadata request
 }
 
-// stableTarget is one partition waited for.
+// stableTarget is the state of one partition in WaitStable.
 type stableTarget struct {
-	target, lso int64 // lso -1: not known
-	err         error // why it is not known
+	target, lso int64 // lso is -1 if unknown
+	err         error // error of the latest query
 }
 
 func newStableWait(c *Consumer, targets map[string]map[int32]int64) *stableWait {
@@ -116,11 +117,11 @@ func newStableWait(c *Consumer, targets map[string]map[int32]int64) *stableWait 
 	return w
 }
 
-// pause waits until there may be something new.
+// pause blocks until an LSO may have changed or the next query is due.
 func (w *stableWait) pause(ctx context.Context, stable <-chan struct{}) {
 	d := time.Until(w.nextQuery)
 	if d <= 0 {
-		d = maxLSOAge / 2 // nothing to ask now
+		d = maxLSOAge / 2 // no query is scheduled
 	}
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -133,8 +134,8 @@ func (w *stableWait) pause(ctx context.Context, stable <-chan struct{}) {
 	}
 }
 
-// update takes out what has reached its target, and reports whether anything is
-// to be asked for.
+// update removes the partitions that have reached their targets, and reports
+// whether any of the rest needs a query.
 func (w *stableWait) update() (needsQuery bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -162,10 +163,10 @@ func (w *stableWait) update() (needsQuery bool) {
 	return len(w.toQuery) > 0
 }
 
-// maxPartitionsInError bounds how many partitions an error names.
 const maxPartitionsInError = 20
 
-// unreachedError is the error of a wait that ended too early.
+// unreachedError wraps cause with the partitions that are still below their
+// targets.
 func (w *stableWait) unreachedError(cause error) error {
 	keys := slices.SortedFunc(maps.Keys(w.pending), func(a, b partitionKey) int {
 		return cmp.Or(strings.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
@@ -185,8 +186,8 @@ func (w *stableWait) unreachedError(cause error) error {
 	return fmt.Errorf("wait for last stable offsets: %s: %w", strings.Join(named, ", "), cause)
 }
 
-// query finds the leaders and asks each on a goroutine of its own: a silent one
-// must not keep the answers of the others.
+// query looks up the leaders and queries each in a separate goroutine, so that
+// an unresponsive broker does not delay the others.
 func (w *stableWait) query(ctx context.Context) {
 	if !w.begin(noLeader) {
 		return
@@ -211,7 +212,8 @@ func (w *stableWait) query(ctx context.Context) {
 	w.wake()
 }
 
-// begin marks a leader as being asked; false if it is already.
+// begin marks a request to leader as in flight. It returns false if one already
+// is.
 func (w *stableWait) begin(leader int32) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -246,7 +248,7 @@ func (w *stableWait) queryLeader(ctx context.Context, leader int32, queries []li
 	w.wake()
 }
 
-// record takes over what was heard of a partition.
+// record stores a partition's result and decides whether its error is permanent.
 func (w *stableWait) record(k partitionKey, l listedOffset) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -263,7 +265,8 @@ func (w *stableWait) record(k partitionKey, l listedOffset) {
 	w.permanent[k] = now.Sub(w.unknownSince[k]) >= unknownTopicTimeout
 }
 
-// leaders asks for metadata, and notes why a partition has no leader.
+// leaders returns the partitions' leaders, and records an error for each
+// partition without one.
 func (w *stableWait) leaders(ctx context.Context, keys []partitionKey) (map[partitionKey]int32, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	topics := make(map[string]bool)
@@ -291,11 +294,11 @@ func (w *stableWait) leaders(ctx context.Context, keys []partitionKey) (map[part
 	return leaders, nil
 }
 
-// leaderCacheTTL is how long a Metadata answer is used: little, since what is behind
-// a partition that cannot be asked may be a new leader.
+// leaderCacheTTL is the maximum age of cached metadata. It is short, so that a
+// retry finds a new leader.
 const leaderCacheTTL = 250 * time.Millisecond
 
-// leaderIn finds the leader of a partition in a Metadata answer.
+// leaderIn returns a partition's leader from a Metadata response.
 func leaderIn(resp *kmsg.MetadataResponse, k partitionKey) (int32, error) {
 	for i := range resp.Topics {
 		t := &resp.Topics[i]

@@ -8,24 +8,25 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// Throttles are the brokers that asked not to be asked for offsets for a while
-// (KIP-219). A question that is sent any earlier waits in kgo, and everything
-// else that goes to the same broker waits behind it, fetches too. A broker that
-// did so once is asked one question at a time from then on, since each answer may
-// ask for a pause. The zero value is ready; any goroutine may use it.
+// Throttles tracks each broker's ListOffsets throttle time (KIP-219). A request
+// sent too early waits inside kgo and blocks all other requests to that broker,
+// including fetches. Once a broker has throttled, it gets one request at a time,
+// because any response may throttle again.
+//
+// The zero value is ready and safe for concurrent use.
 type Throttles struct {
 	mu      sync.Mutex
-	brokers map[int32]*throttle // by broker
+	brokers map[int32]*throttle
 }
 
 type throttle struct {
 	until    time.Time
-	inFlight bool          // a question is on its way
-	urgent   int           // how many wait with one that others have to wait for
-	freed    chan struct{} // capacity 1: busy ended
+	inFlight bool
+	urgent   int           // number of waiting urgent requests
+	freed    chan struct{} // capacity 1; signalled when inFlight is cleared
 }
 
-// Record takes over what an answer of a broker asks for.
+// Record records the throttle time of a response.
 func (t *Throttles) Record(broker int32, d time.Duration) {
 	if d <= 0 {
 		return
@@ -43,8 +44,8 @@ func (t *Throttles) Record(broker int32, d time.Duration) {
 	}
 }
 
-// Remaining is how long the broker is to be left alone yet; not above 0 if it may be
-// asked.
+// Remaining returns the broker's remaining throttle time, which is <= 0 if it is
+// not throttling.
 func (t *Throttles) Remaining(broker int32, now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -54,12 +55,12 @@ func (t *Throttles) Remaining(broker int32, now time.Time) time.Duration {
 	return 0
 }
 
-// recheckInterval is how often somebody looks who waits for another's question.
+// recheckInterval bounds the delay if another waiter receives the freed signal.
 const recheckInterval = time.Second
 
-// Acquire waits until the broker may be asked, or for the context's end. What is
-// urgent, since a partition is not read before, goes first. leave is to be
-// called with the answer noted.
+// Acquire waits until a request may be sent to the broker or ctx is done. Urgent
+// requests go first. The caller must call release after it has recorded the
+// response's throttle time.
 func (t *Throttles) Acquire(ctx context.Context, broker int32, urgent bool) (release func()) {
 	t.mu.Lock()
 	e := t.brokers[broker]
@@ -81,7 +82,7 @@ func (t *Throttles) Acquire(ctx context.Context, broker int32, urgent bool) (rel
 	return func() {}
 }
 
-// tryAcquire lets a question go out, or says when to look again.
+// tryAcquire admits a request or returns the delay until the next attempt.
 func (t *Throttles) tryAcquire(e *throttle, urgent bool) (acquired bool, wait time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -6,18 +6,18 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// NoOffset is an offset that is not known.
+// NoOffset represents an unknown offset.
 var NoOffset = kgo.EpochOffset{Epoch: -1, Offset: -1}
 
-// Tracker is what a group member has handed out of one partition, and what of
-// it may be committed. It knows nothing of the group; the partition's lock
-// guards it.
+// Tracker records the returned, marked and committed offsets of one partition.
+// It is not safe for concurrent use.
 type Tracker struct {
-	start     int64           // where reading began, or was moved to
-	returned  kgo.EpochOffset // one past the last record handed out; start if there is none
-	committed kgo.EpochOffset // what the group holds; noOffset if it holds nothing
+	start     int64           // the start offset, or the target of the latest move
+	returned  kgo.EpochOffset // the offset after the last returned record, or start
+	committed kgo.EpochOffset // NoOffset if the group has no committed offset
 
-	// beforePoll is where the position stood in front of what the latest poll took.
+	// beforePoll is the position before the latest poll. It is valid while
+	// processing is set.
 	beforePoll kgo.EpochOffset
 	processing bool
 
@@ -29,39 +29,38 @@ type Tracker struct {
 	markFloor   int64
 
 	ranges      []offsetRange // returned offsets from trackedFrom on, in offset order
-	trackedFrom int64         // below this offset, a gap in runs proves nothing; -1 before the start is known
+	trackedFrom int64         // gaps in ranges are meaningful from this offset on; -1 before Start
 
-	moves     int  // how often reading was moved
-	userSeek  bool // by SetOffsets, so that the place itself is worth a commit
-	mayRewind bool // moved since the last commit: the next one may go back
+	moves     int  // number of seeks and offset resets
+	userSeek  bool // the latest move was a seek, so its target needs a commit
+	mayRewind bool // moved since the last commit, so the next commit may be lower
 
-	confirmed bool // since the move the caller committed what the group holds already
+	confirmed bool // since the move, the application recommitted the committed offset
 }
 
-// offsetRange is a range of offsets handed out without anything invisible between two
-// batches.
+// offsetRange covers the returned records of adjacent batches.
 type offsetRange struct {
 	first, last int64 // inclusive
-	epochBefore int32 // leader epoch of the batch in front of it
+	epochBefore int32 // leader epoch of the preceding batch
 }
 
-// maxRanges bounds what is remembered of records that nobody marks or commits.
+// maxRanges bounds memory use if the application never marks or commits.
 const maxRanges = 1024
 
-// New begins at an offset, -1 if it is not known yet.
+// New returns a tracker whose start offset is not known yet.
 func New(committed kgo.EpochOffset) Tracker {
 	return Tracker{start: -1, trackedFrom: -1, returned: NoOffset, committed: committed}
 }
 
-// Start notes where reading starts, which is no move.
+// Start sets the start offset. Unlike Move, it does not allow a commit to rewind.
 func (t *Tracker) Start(at kgo.EpochOffset) {
 	t.start, t.returned = at.Offset, at
 	t.processing = false
 	t.ranges, t.trackedFrom = nil, at.Offset
 }
 
-// Move notes that reading goes on elsewhere. Marks made before mean nothing any
-// more.
+// Move records a change of position and discards the mark. If byUser is set, the
+// new position becomes the mark.
 func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
 	if t.marked && !t.provisional {
 		t.markFloor = t.mark.Offset
@@ -75,9 +74,8 @@ func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
 	t.mayRewind, t.confirmed = true, false
 }
 
-// Reset notes that reading goes on at to instead of at from by itself, after a
-// loss. Forward, what the latest poll took is still being worked on, and no
-// commit has to go back.
+// Reset records an automatic offset reset. After a forward reset, the records of
+// the latest poll remain in processing, and commits still may not rewind.
 func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 	beforePoll, processing, mayRewind := t.beforePoll, t.processing, t.mayRewind
 	mark, marked := t.mark, t.marked
@@ -90,18 +88,18 @@ func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 	}
 }
 
-// BeginProcessing notes that a poll takes records while the position is at next.
+// BeginProcessing records that a poll is returning records from position next.
 func (t *Tracker) BeginProcessing(next kgo.EpochOffset) {
 	if !t.processing {
 		t.beforePoll, t.processing = next, true
 	}
 }
 
-// EndProcessing notes that another poll has begun: what the one before took counts as
-// worked on.
+// EndProcessing records that a new poll has begun, which implies that the
+// application has processed the records of the previous one.
 func (t *Tracker) EndProcessing() { t.processing = false }
 
-// AddReturned notes records of one batch as handed out.
+// AddReturned records that offsets first to last of one batch were returned.
 func (t *Tracker) AddReturned(first, last int64, epoch, epochBefore int32) {
 	t.returned = kgo.EpochOffset{Epoch: epoch, Offset: last + 1}
 	if n := len(t.ranges); n > 0 && t.ranges[n-1].last+1 == first {
@@ -109,17 +107,16 @@ func (t *Tracker) AddReturned(first, last int64, epoch, epochBefore int32) {
 		return
 	}
 	if len(t.ranges) >= maxRanges {
-		// A mark between the two then stays in front of what lies between
-		// them, until a later mark passes both.
+		// Merge the two oldest ranges. This is safe: Extend merely stops skipping
+		// the gap between them.
 		t.ranges[1].first, t.ranges[1].epochBefore = t.ranges[0].first, t.ranges[0].epochBefore
 		t.ranges = append(t.ranges[:0], t.ranges[1:]...)
 	}
 	t.ranges = append(t.ranges, offsetRange{first: first, last: last, epochBefore: epochBefore})
 }
 
-// SetMark moves the mark forward, but not past limit: a mark beyond what was
-// handed out since reading began here, or was moved here, is of an earlier
-// assignment or from before a seek.
+// SetMark moves the mark forward. It ignores an offset above limit, which stems
+// from an earlier assignment or from before a seek.
 func (t *Tracker) SetMark(at kgo.EpochOffset, limit int64) {
 	floor := min(t.start, t.committed.Offset)
 	switch {
@@ -135,14 +132,13 @@ func (t *Tracker) SetMark(at kgo.EpochOffset, limit int64) {
 	t.pruneBelow(at.Offset)
 }
 
-// CanMark reports whether there is anything that the caller could mark by its
-// offset: the group holds a commit, the position has moved on to next, or the
-// caller chose the place.
+// CanMark reports whether MarkCommitOffsets applies to the partition: it has a
+// committed offset, its position next has advanced, or SetOffsets has moved it.
 func (t *Tracker) CanMark(next int64) bool {
 	return t.committed.Offset >= 0 || next > t.start || t.userSeek
 }
 
-// pruneBelow drops the runs that lie below offset.
+// pruneBelow drops the ranges below offset.
 func (t *Tracker) pruneBelow(offset int64) {
 	i := 0
 	for i < len(t.ranges) && t.ranges[i].last < offset {
@@ -154,9 +150,10 @@ func (t *Tracker) pruneBelow(offset int64) {
 	}
 }
 
-// Extend is the lowest offset from at on that is not invisible: at itself if a
-// record handed out has it, else the next such record, else next, where the
-// position stands. An offset below the tracked range is not extended.
+// Extend advances at past markers, aborted data and compacted offsets. It
+// returns the first returned offset at or after at, or the position next if
+// there is none. An offset below the tracked range or above next is returned
+// unchanged.
 func (t *Tracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
 	if t.trackedFrom < 0 || at.Offset < t.trackedFrom {
 		return at
@@ -179,21 +176,21 @@ func (t *Tracker) Extend(at, next kgo.EpochOffset) kgo.EpochOffset {
 	return at
 }
 
-// AllCommitted reports whether the group's commit covers everything handed out. A
-// commit from before a move says nothing of what was handed out after it.
+// AllCommitted reports whether the committed offset covers all returned records.
+// A commit made before a move does not cover records returned after the move.
 func (t *Tracker) AllCommitted() bool {
 	predatesMove := t.mayRewind && !t.confirmed && t.returned.Offset != t.start
 	return t.committed.Offset >= 0 && t.committed.Offset >= t.returned.Offset && !predatesMove
 }
 
-// Confirm notes that the caller commits an offset; if the group holds it already
-// there is nothing to send.
+// Confirm records that the application is committing at. It matters when at
+// equals the committed offset, because no request is sent in that case.
 func (t *Tracker) Confirm(at kgo.EpochOffset) {
 	t.confirmed = t.confirmed || at.Offset == t.committed.Offset
 }
 
-// NeedsCommit reports whether committing to would tell the group something new. Only
-// after a move may a commit go back.
+// NeedsCommit reports whether the offset should be sent to the coordinator. An
+// offset below the committed one qualifies only after a move.
 func (t *Tracker) NeedsCommit(to kgo.EpochOffset) bool {
 	switch {
 	case to.Offset < 0:
@@ -207,13 +204,14 @@ func (t *Tracker) NeedsCommit(to kgo.EpochOffset) bool {
 	}
 }
 
-// WouldRewind reports whether committing to would set the group back for no reason.
+// WouldRewind reports whether the offset is below the committed one although the
+// position was not moved.
 func (t *Tracker) WouldRewind(to kgo.EpochOffset) bool {
 	return to.Offset < t.committed.Offset && !t.mayRewind
 }
 
-// RecordCommit notes that the group holds an offset, gathered when there had been
-// moves moves. Whoever committed more than was marked has marked it.
+// RecordCommit records a successful commit. moves is the value of Moves when the
+// offset was selected. A commit above the mark raises the mark.
 func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 	t.committed = at
 	if moves != t.moves {

@@ -11,17 +11,17 @@ import (
 
 func offset(o int64) kgo.EpochOffset { return kgo.EpochOffset{Epoch: -1, Offset: o} }
 
-// trackerAt is the progress of a partition that is read from an offset.
+// trackerAt returns a tracker that starts at an offset.
 func trackerAt(at int64) *Tracker {
 	tr := New(NoOffset)
 	tr.Start(offset(at))
 	return &tr
 }
 
-func TestACommitPassesWhatFollowsTheLastRecordAndNothingMore(t *testing.T) {
+func TestExtendStopsAtNextRecord(t *testing.T) {
 	tr := trackerAt(0)
 	tr.AddReturned(0, 2, 4, -1)
-	tr.AddReturned(5, 6, 4, 4) // 3 and 4 are invisible
+	tr.AddReturned(5, 6, 4, 4) // 3 and 4 are markers
 	next := kgo.EpochOffset{Epoch: 5, Offset: 9}
 	for _, test := range []struct {
 		name string
@@ -30,9 +30,9 @@ func TestACommitPassesWhatFollowsTheLastRecordAndNothingMore(t *testing.T) {
 	}{
 		{"a record follows", 1, offset(1)},
 		{"markers follow, then a record", 3, kgo.EpochOffset{Epoch: 4, Offset: 5}},
-		{"between them", 4, kgo.EpochOffset{Epoch: 4, Offset: 5}},
-		{"the last but one", 6, offset(6)},
-		{"everything handed out", 7, next},
+		{"between markers", 4, kgo.EpochOffset{Epoch: 4, Offset: 5}},
+		{"at the last record", 6, offset(6)},
+		{"after the last record", 7, next},
 		{"ahead of the position", 12, offset(12)},
 	} {
 		require.Equal(t, test.want, tr.Extend(offset(test.at), next), test.name)
@@ -42,24 +42,24 @@ func TestACommitPassesWhatFollowsTheLastRecordAndNothingMore(t *testing.T) {
 func TestMarks(t *testing.T) {
 	tr := trackerAt(10)
 	tr.SetMark(offset(12), 10)
-	require.False(t, tr.marked, "a record that was not handed out since reading began here")
+	require.False(t, tr.marked, "a record that was not returned cannot be marked")
 	require.False(t, tr.CanMark(10))
 	tr.AddReturned(10, 19, 1, -1)
-	require.True(t, tr.CanMark(20), "also over what nobody sees")
+	require.True(t, tr.CanMark(20), "the position has advanced")
 	tr.SetMark(offset(15), 20)
 	tr.SetMark(offset(13), 20)
-	require.EqualValues(t, 15, tr.mark.Offset, "marks do not go back")
+	require.EqualValues(t, 15, tr.mark.Offset, "a mark must not move backward")
 	tr.SetMark(offset(21), 20)
-	require.EqualValues(t, 15, tr.mark.Offset, "nor pass what was handed out")
+	require.EqualValues(t, 15, tr.mark.Offset, "a mark must not exceed the position")
 	tr.Move(offset(5), true)
 	tr.SetMark(offset(20), 5)
-	require.EqualValues(t, 5, tr.mark.Offset, "a seek ends what was marked before, and what comes late of it")
-	require.True(t, tr.NeedsCommit(tr.mark), "the place of a seek itself is committed")
+	require.EqualValues(t, 5, tr.mark.Offset, "a seek invalidates marks of earlier records")
+	require.True(t, tr.NeedsCommit(tr.mark), "the seek target needs a commit")
 }
 
-func TestCommitsGoBackOnlyAfterAMove(t *testing.T) {
+func TestCommitRewindsOnlyAfterMove(t *testing.T) {
 	tr := trackerAt(0)
-	require.False(t, tr.NeedsCommit(offset(0)), "where reading began is no news")
+	require.False(t, tr.NeedsCommit(offset(0)), "the start offset needs no commit")
 	tr.AddReturned(0, 9, 1, -1)
 	require.True(t, tr.NeedsCommit(offset(10)))
 	tr.RecordCommit(offset(10), 0)
@@ -68,14 +68,14 @@ func TestCommitsGoBackOnlyAfterAMove(t *testing.T) {
 	tr.Move(offset(4), true)
 	require.True(t, tr.NeedsCommit(offset(4)))
 	tr.RecordCommit(offset(10), 0)
-	require.True(t, tr.NeedsCommit(offset(4)), "a commit from before the move is not the one that goes back")
+	require.True(t, tr.NeedsCommit(offset(4)), "a commit from before the seek must not cancel the rewind")
 	tr.RecordCommit(offset(4), 1)
 	require.False(t, tr.NeedsCommit(offset(3)))
 }
 
-func TestCoveredMeansNothingHandedOutIsLeft(t *testing.T) {
+func TestAllCommitted(t *testing.T) {
 	tr := trackerAt(5)
-	require.False(t, tr.AllCommitted(), "a group that never committed is not made to")
+	require.False(t, tr.AllCommitted(), "the group has no committed offset")
 	tr.RecordCommit(offset(5), 0)
 	require.True(t, tr.AllCommitted())
 	tr.AddReturned(5, 7, 1, -1)
@@ -85,15 +85,16 @@ func TestCoveredMeansNothingHandedOutIsLeft(t *testing.T) {
 	tr.RecordCommit(offset(8), 0)
 	require.True(t, tr.AllCommitted())
 	tr.Move(offset(6), true)
-	require.True(t, tr.AllCommitted(), "nothing was handed out since the seek")
+	require.True(t, tr.AllCommitted(), "no record was returned since the seek")
 	tr.AddReturned(6, 6, 1, -1)
-	require.False(t, tr.AllCommitted(), "what was committed before a seek")
+	require.False(t, tr.AllCommitted(), "the commit predates the seek")
 	tr.AddReturned(7, 7, 1, -1)
 	tr.Confirm(offset(8))
-	require.True(t, tr.AllCommitted(), "committed again, though there was nothing to send")
+	require.True(t, tr.AllCommitted(), "the application recommitted the same offset")
 }
 
-// model is the slow twin of progress: it knows every offset handed out.
+// model is a reference implementation of Tracker that stores every returned
+// offset.
 type model struct{ returned []int64 }
 
 func (m *model) extend(at, next int64) int64 {
@@ -104,7 +105,7 @@ func (m *model) extend(at, next int64) int64 {
 	return m.returned[i]
 }
 
-func TestProgressMatchesItsSlowTwin(t *testing.T) {
+func TestExtendMatchesModel(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 1))
 	for round := range 2000 {
@@ -113,14 +114,14 @@ func TestProgressMatchesItsSlowTwin(t *testing.T) {
 		next := start
 		for range r.IntN(40) {
 			switch first := next + r.Int64N(3); r.IntN(3) {
-			case 0, 1: // a batch, most often with something invisible in front
+			case 0, 1: // a batch, usually after a gap
 				last := first + r.Int64N(4)
 				tr.AddReturned(first, last, 1, 1)
 				for o := first; o <= last; o++ {
 					m.returned = append(m.returned, o)
 				}
 				next = last + 1
-			default: // something invisible
+			default: // markers or aborted data
 				next = first
 			}
 		}
@@ -130,36 +131,36 @@ func TestProgressMatchesItsSlowTwin(t *testing.T) {
 			tr.SetMark(offset(from), next)
 		}
 		for at := from; at < next+3; at++ {
-			require.Equal(t, m.extend(at, next), tr.Extend(offset(at), offset(next)).Offset, "seed %d round %d offset %d, handed out %v", seed, round, at, m.returned)
+			require.Equal(t, m.extend(at, next), tr.Extend(offset(at), offset(next)).Offset, "seed %d round %d offset %d, returned %v", seed, round, at, m.returned)
 		}
 	}
 }
 
-func TestProgressStaysSmallWhenNobodyCommits(t *testing.T) {
+func TestRangesAreBoundedWithoutCommits(t *testing.T) {
 	tr := trackerAt(0)
-	for o := int64(0); o < 100_000; o += 2 { // a marker behind every record
+	for o := int64(0); o < 100_000; o += 2 { // a marker after every record
 		tr.AddReturned(o, o, 1, 1)
 	}
 	require.LessOrEqual(t, len(tr.ranges), maxRanges)
-	require.EqualValues(t, 99_998, tr.Extend(offset(99_997), offset(100_000)).Offset, "the newest are known exactly")
-	require.LessOrEqual(t, tr.Extend(offset(1), offset(100_000)).Offset, int64(2), "of old ones a commit passes too little rather than too much")
+	require.EqualValues(t, 99_998, tr.Extend(offset(99_997), offset(100_000)).Offset, "recent ranges are exact")
+	require.LessOrEqual(t, tr.Extend(offset(1), offset(100_000)).Offset, int64(2), "merged ranges must not skip a record")
 }
 
-func TestAJumpForwardLeavesWhatIsBeingWorkedOn(t *testing.T) {
+func TestForwardResetKeepsRecordsInProcessing(t *testing.T) {
 	tr := trackerAt(0)
 	tr.BeginProcessing(offset(0))
 	tr.AddReturned(0, 9, 1, -1)
 	tr.Reset(10, offset(20))
 	require.True(t, tr.processing)
-	tr.RecordCommit(offset(5), 0) // gathered before the jump
-	require.False(t, tr.NeedsCommit(tr.beforePoll), "nothing goes back")
+	tr.RecordCommit(offset(5), 0) // selected before the reset
+	require.False(t, tr.NeedsCommit(tr.beforePoll), "a forward reset must not rewind the commit")
 	tr.EndProcessing()
 	require.True(t, tr.NeedsCommit(offset(20)))
 
 	tr.BeginProcessing(offset(20))
 	tr.AddReturned(20, 29, 1, -1)
 	tr.Reset(30, offset(25))
-	require.False(t, tr.processing, "what is gone cannot be worked on")
-	tr.RecordCommit(offset(30), 1) // gathered before the jump
+	require.False(t, tr.processing, "a backward reset ends processing")
+	tr.RecordCommit(offset(30), 1) // selected before the reset
 	require.True(t, tr.NeedsCommit(offset(25)))
 }

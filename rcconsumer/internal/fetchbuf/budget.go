@@ -21,20 +21,20 @@ import (
 type Budget struct {
 	limit    int64 // bytes
 	slots    int   // requests in flight plus buffered responses
-	onDemand bool  // MaxConcurrentFetches(0): fetch only for a poll that found nothing
+	onDemand bool  // MaxConcurrentFetches(0): fetch only after an empty poll
 
 	mu        sync.Mutex
-	reserved  int64 // bytes, by requests in flight
+	reserved  int64 // bytes reserved by requests in flight
 	held      int64 // bytes of responses and decoded batches
 	decoded   int64 // the part of held that is decoded batches
 	inFlight  int
 	responses int
 	waiters   []chan<- struct{} // wake channels of the waiting fetchers
 
-	largeSent time.Time // of the request in flight that expects more than the free bytes; zero if none
+	largeSent time.Time // send time of the in-flight request that exceeds the free bytes; zero if none
 
 	waitingPolls int
-	emptyPoll    bool // a poll that does not wait has found nothing since the last response
+	emptyPoll    bool // a non-blocking poll was empty since the last response
 }
 
 // largeRequestTimeout bounds how long a request that exceeds the free bytes keeps
@@ -50,10 +50,10 @@ func NewBudget(limit int64, maxConcurrent int) *Budget {
 	return b
 }
 
-// Reserve admits a request for up to want bytes, or queues the fetcher and returns
-// nil. expected is the size of the response if it is likely to exceed the request,
-// otherwise 0. needsRoom reports that a poll has found nothing and that only
-// buffered data is in the way.
+// Reserve admits a request for up to want bytes, or queues the fetcher and
+// returns nil. expected is the size of the response if it is likely to exceed
+// the request, otherwise 0. needsRoom reports that a poll is waiting for records
+// and only buffered data blocks the request.
 func (b *Budget) Reserve(wake chan<- struct{}, want, expected int64) (l *Lease, needsRoom bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -69,7 +69,8 @@ func (b *Budget) Reserve(wake chan<- struct{}, want, expected int64) (l *Lease, 
 	case b.inFlight+b.responses >= b.slots:
 		return nil, demand && b.inFlight == 0
 	case b.held > 0 && free < max(expected, min(want, b.minReservation())):
-		// Reservations alone block nobody: an idle fetcher always has one.
+		// Reservations alone never block a request, because every idle long poll
+		// holds one.
 		return nil, demand
 	case large && time.Since(b.largeSent) < largeRequestTimeout:
 		return nil, false // one at a time, unless that broker is slow
@@ -84,8 +85,9 @@ func (b *Budget) Reserve(wake chan<- struct{}, want, expected int64) (l *Lease, 
 	return l, false
 }
 
-// minReservation is the smallest reservation, unless less is wanted. It keeps a full
-// buffer from degrading into fetches of single batches.
+// minReservation returns the free bytes that a request needs, unless it wants
+// fewer. This keeps a nearly full buffer from degrading into single-batch
+// fetches.
 func (b *Budget) minReservation() int64 { return max(1, b.limit/8) }
 
 // Withdraw takes a fetcher out of the queue.
@@ -116,7 +118,7 @@ func (b *Budget) AddWaitingPolls(n int) {
 	b.wakeLocked()
 }
 
-// RecordEmptyPoll allows one request for a poll that found nothing and does not wait.
+// RecordEmptyPoll allows one request after a non-blocking poll found no records.
 func (b *Budget) RecordEmptyPoll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -141,7 +143,8 @@ func (b *Budget) AddDecoded(n int64) {
 // exceedsLocked reports whether n more bytes would exceed the limit by over 10 %.
 func (b *Budget) exceedsLocked(n int64) bool { return b.held+n-b.limit > b.limit/10 }
 
-// TooMuchDecoded reports whether decoded batches must go before another is decoded.
+// TooMuchDecoded reports whether decoded batches must be freed before another is
+// decoded.
 func (b *Budget) TooMuchDecoded() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -166,13 +169,13 @@ func (b *Budget) Buffered() int64 {
 }
 
 // Lease is one Fetch's share of the budget. It starts as a reservation, which
-// ends with cancel or fill. A response is a single allocation, so all of it
-// stays counted until its last reference is dropped.
+// ends with Cancel or Fill. A response is a single allocation, so all of it
+// stays charged until its last reference is released.
 type Lease struct {
 	budget    *Budget
 	bytes     int64
 	large     bool
-	OnRelease func() // called when the last reference is dropped; may be nil
+	OnRelease func() // called when the last reference is released; may be nil
 	refs      atomic.Int32
 }
 
@@ -197,8 +200,9 @@ func (l *Lease) unreserveLocked() {
 }
 
 // Fill turns the reservation into a response of size bytes, with one reference
-// for the caller. A broker returns a whole batch however little was requested;
-// unless force is set, fill refuses such a response if it does not fit.
+// for the caller. A broker returns a whole batch however little was requested.
+// If such a response does not fit and force is not set, Fill cancels the lease
+// and returns false.
 func (l *Lease) Fill(size int64, force bool) bool {
 	b := l.budget
 	b.mu.Lock()
@@ -218,8 +222,10 @@ func (l *Lease) Fill(size int64, force bool) bool {
 // Oversized reports whether a response exceeds its request by more than framing.
 func Oversized(size, requested int64) bool { return size-requested > requested/10 }
 
+// Retain adds a reference to the response.
 func (l *Lease) Retain() { l.refs.Add(1) }
 
+// Release drops a reference. The last one frees the bytes and the slot.
 func (l *Lease) Release() {
 	if l.refs.Add(-1) > 0 {
 		return

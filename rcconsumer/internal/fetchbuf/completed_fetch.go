@@ -10,46 +10,46 @@ import (
 	"example.com/readcommitted/internal/pass"
 )
 
-// CompletedFetch is what one Fetch answer brought for a partition, on its way to a poll:
-// kept batches, then perhaps an error, then the end of what was scanned.
+// CompletedFetch is one partition's buffered data from one Fetch response. Polls
+// return its batches, advance the position to End, return Err if it is set, and
+// finally apply the offset reset, if any.
 type CompletedFetch struct {
 	Batches []pass.Kept
 	End     int64 // one past the last scanned offset
 	// EndEpoch is the leader epoch of the last scanned batch, -1 if none.
 	EndEpoch int32
-	Err      error // handed out once, after all records in front of it
+	Err      error // returned once, after the records
 
-	Reset       bool  // after all of it the position goes to jumpTo, forward or back
-	ResetOffset int64 // where reading goes on after a reset
-	// ResetEpoch is the leader epoch in front of jumpTo, -1 if not known.
+	Reset       bool  // the position finally moves to ResetOffset
+	ResetOffset int64 // may be lower than End
+	// ResetEpoch is the leader epoch of the record before ResetOffset, or -1.
 	ResetEpoch int32
 
-	Broker                                          int32 // that sent it
-	HighWatermark, LastStableOffset, LogStartOffset int64 // as the answer had them
+	Broker                                          int32 // the broker that sent the response
+	HighWatermark, LastStableOffset, LogStartOffset int64 // from the response
 
 	Lease    *Lease // nil if no bytes are held
-	Bytes    int    // record bytes of this partition in the answer
+	Bytes    int    // record bytes of this partition in the response
 	Decoded  DecodedBatch
-	Extended bool // end and bytes include later responses that had nothing to return
-	Resumed  bool // some records of kept[0] were returned before it was decoded again
+	Extended bool // End and Bytes include later responses that had nothing to return
+	Resumed  bool // some records of Batches[0] were returned before an eviction
 }
 
-// DecodedBatch is the batch at the front of a piece while its records are handed out.
+// DecodedBatch holds the remaining records of the batch that polls are returning.
 type DecodedBatch struct {
 	Records []*kgo.Record
 	Source  pass.Kept
-	Unread  bool  // nothing of it has been handed out
-	Bytes   int64 // booked in the budget
+	Unread  bool  // no record has been returned yet
+	Bytes   int64 // charged to the budget
 }
 
-// HasRecords reports whether a batch is decoded and not handed out in full.
+// HasRecords reports whether any decoded records remain.
 func (d *DecodedBatch) HasRecords() bool { return len(d.Records) > 0 }
 
-// RecordOverhead is the memory of a record besides its bytes on the wire:
-// sizeof(kgo.Record) and the pointer to it.
+// RecordOverhead is the size of a kgo.Record and a pointer to it, in bytes.
 const RecordOverhead = 168
 
-// RecordsSize is the memory that decoded records hold, in bytes.
+// RecordsSize returns the memory that decoded records hold, in bytes.
 func RecordsSize(records []*kgo.Record) int64 {
 	var n int64
 	for _, r := range records {
@@ -101,21 +101,21 @@ func countBatches(b []byte) (n int) {
 	return n
 }
 
-// HasRecords reports whether the piece has records to hand out.
+// HasRecords reports whether any batches or decoded records remain.
 func (cf *CompletedFetch) HasRecords() bool {
 	return len(cf.Batches) > 0 || cf.Decoded.HasRecords()
 }
 
-// Empty reports whether nothing of the piece is left to hand out.
+// Empty reports whether neither records nor an error remain.
 func (cf *CompletedFetch) Empty() bool { return !cf.HasRecords() && cf.Err == nil }
 
-// OnlyError reports whether the piece is nothing but an error.
+// OnlyError reports whether cf has an error but no records or offset reset.
 func (cf *CompletedFetch) OnlyError() bool {
 	return cf.Err != nil && !cf.Reset && !cf.HasRecords()
 }
 
-// Discard gives back everything the piece holds, and the records that hooks
-// were told of.
+// Discard releases all memory to the budget and returns the remaining decoded
+// records, which the caller must recycle or pass to hooks.
 func (cf *CompletedFetch) Discard(b *Budget) (unbuffered []*kgo.Record) {
 	unbuffered = cf.Decoded.Records
 	b.AddDecoded(-cf.Decoded.Bytes)
@@ -124,7 +124,7 @@ func (cf *CompletedFetch) Discard(b *Budget) (unbuffered []*kgo.Record) {
 	return unbuffered
 }
 
-// ReleaseResponse ends the piece's claim on the answer's bytes.
+// ReleaseResponse drops the batches and the reference to the Fetch response.
 func (cf *CompletedFetch) ReleaseResponse() {
 	cf.Batches = nil // even an empty slice would keep the response reachable
 	if cf.Lease != nil {

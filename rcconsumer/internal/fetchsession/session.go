@@ -11,37 +11,35 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// minPartitions is from how many partitions on a broker is asked within a fetch
-// session (KIP-227). A request and its answer have some 70 bytes for each
-// partition, twice a second when idle; a session leaves out what has not
-// changed. For fewer partitions that saves nothing worth a place among the
-// broker's sessions, of which it keeps 1000 for all its clients.
+// minPartitions is the number of partitions at which a session pays off. Without
+// a session, each idle partition costs about 70 bytes twice a second. For fewer
+// partitions, the saving does not justify one of the broker's 1000 session slots.
 const minPartitions = 100
 
-// retryAfterRefusal is how long no session is asked for after a broker gave none.
+// retryAfterRefusal is how long to fetch without a session after the broker
+// declines to create one.
 const retryAfterRefusal = time.Minute
 
-// Session is what one broker remembers of our requests. The zero value is a
-// session that has not begun. It holds no truth of its own: every request is
-// written in full from the partitions' state, and the session takes out of it
-// what the broker has already.
+// Session mirrors the broker's state of one fetch session. Callers always build
+// a full request, and Prepare removes the unchanged partitions, so a session can
+// be reset at any time. The zero value is ready to use. A Session is not safe
+// for concurrent use.
 type Session struct {
-	id            int32 // 0: the broker has none, as far as known
-	epoch         int32 // of the next request; 0 begins a session, and ends the one with id
+	id            int32 // 0 if there is no session
+	epoch         int32 // epoch of the next request; 0 closes session id and creates a new one
 	sent          map[partitionID]fetchParams
-	pending       map[partitionID]fetchParams // what sent is after the request in flight
-	full          bool                        // the request in flight begins the session
-	losses        int                         // sessions lost in a row
-	disabledUntil time.Time                   // until then none is asked for
+	pending       map[partitionID]fetchParams // replaces sent if the request in flight succeeds
+	full          bool                        // the request in flight is a full fetch
+	losses        int                         // consecutive session errors
+	disabledUntil time.Time                   // see retryAfterRefusal
 }
 
-// partitionID is a partition as a session names it.
 type partitionID struct {
 	topicID   [16]byte
 	partition int32
 }
 
-// fetchParams is what the broker was last told of a partition.
+// fetchParams holds the values that the broker caches for a partition.
 type fetchParams struct {
 	topic           string
 	offset          int64
@@ -54,13 +52,14 @@ func (s *Session) ID() int32 { return s.id }
 // IsFull reports whether the last prepared request was a full fetch.
 func (s *Session) IsFull() bool { return s.full }
 
-// ShouldUse reports whether n partitions are asked for within the session. One that
-// has begun goes on with fewer.
+// ShouldUse reports whether a request for n partitions should use the session.
+// An established session is used for any n.
 func (s *Session) ShouldUse(n int, now time.Time) bool {
 	return s.epoch > 0 || n >= minPartitions && !s.disabledUntil.After(now)
 }
 
-// Prepare makes a full request one of the session.
+// Prepare sets the session ID and epoch of req, and makes it incremental if the
+// session is established.
 func (s *Session) Prepare(req *kmsg.FetchRequest) {
 	s.pending = make(map[partitionID]fetchParams)
 	req.SessionID, req.SessionEpoch = s.id, s.epoch
@@ -86,7 +85,7 @@ func (s *Session) Prepare(req *kmsg.FetchRequest) {
 	}
 }
 
-// forgotten are the partitions that the broker has and that are not asked for.
+// forgotten returns the session's partitions that the pending request omits.
 func (s *Session) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
 	index := make(map[[16]byte]int)
 	for id, params := range s.sent {
@@ -106,22 +105,21 @@ func (s *Session) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
 	return topics
 }
 
-// HandleResponse goes on after an answer without an error of the whole.
+// HandleResponse advances the session after a response with no top-level error.
 func (s *Session) HandleResponse(resp *kmsg.FetchResponse, now time.Time) {
 	s.losses = 0
-	if resp.SessionID == 0 { // the broker has no place for one
+	if resp.SessionID == 0 { // the broker's session cache is full
 		*s = Session{disabledUntil: now.Add(retryAfterRefusal)}
 		return
 	}
 	s.id, s.sent = resp.SessionID, s.pending
-	if s.epoch++; s.epoch <= 0 { // after the largest comes 1
+	if s.epoch++; s.epoch <= 0 { // the epoch wraps around to 1
 		s.epoch = 1
 	}
 }
 
-// Reset begins anew after a request whose fate is not known, or that was
-// refused. It reports whether that is worth another request at once: the broker
-// has only lost the session, for the first time in a row.
+// Reset makes the next request a full fetch. It returns true if err is the first
+// consecutive session error, which needs no backoff.
 func (s *Session) Reset(err error) (retryNow bool) {
 	lost := errors.Is(err, kerr.FetchSessionIDNotFound) || errors.Is(err, kerr.InvalidFetchSessionEpoch) || errors.Is(err, kerr.FetchSessionTopicIDError)
 	if errors.Is(err, kerr.FetchSessionIDNotFound) {

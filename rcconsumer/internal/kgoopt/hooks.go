@@ -7,17 +7,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// SetsHooks reports whether an option of kgo's is WithHooks with hooks in it.
+// SetsHooks reports whether opt is a non-empty kgo.WithHooks.
 func SetsHooks(opt kgo.Opt) bool {
 	hooks := 0
 	read := func(cl *kgo.Client) { hooks = len(Value[[]kgo.Hook](cl, kgo.WithHooks)) }
-	// An option that is not valid alone leads to an error before the probe
-	// is asked. WithHooks is valid alone.
+	// An option that is invalid in isolation cannot be WithHooks, so the error is
+	// irrelevant.
 	_ = Inspect(read, opt)
 	return hooks > 1
 }
 
-// WithoutPollStart wraps the hooks that would hear of polls.
+// WithoutPollStart returns hooks with their OnPollStart methods hidden from kgo.
 func WithoutPollStart(hooks []kgo.Hook) []kgo.Hook {
 	filtered := make([]kgo.Hook, len(hooks))
 	for i, h := range hooks {
@@ -29,8 +29,8 @@ func WithoutPollStart(hooks []kgo.Hook) []kgo.Hook {
 	return filtered
 }
 
-// filteredHook passes everything on but OnPollStart. What kgo tells of records that
-// it fetches itself is left out too: there are none.
+// filteredHook forwards all kgo hooks except OnPollStart and the fetch hooks,
+// which a client that does not fetch never calls.
 type filteredHook struct{ hook kgo.Hook }
 
 // forward calls fn if the hook implements T.

@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// probe reads option values from a client that never starts: its first hook
-// runs after validation and before any goroutine, reads, and ends the
-// construction with a panic of a private type.
+// probe is a hook that reads option values. kgo calls OnNewClient after
+// validation and before it starts any goroutine, so the hook can abort the
+// construction by panicking with probeDone.
 type probe struct{ read func(*kgo.Client) }
 
 type probeDone struct{}
@@ -28,7 +28,7 @@ func (p probe) OnNewClient(cl *kgo.Client) {
 // never starts. The client's first hook is internal to this function.
 func Inspect(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel() // the probe's client leaves a child on its parent context
+	defer cancel() // releases the child context that the aborted client created
 	opts = slices.Concat([]kgo.Opt{kgo.WithHooks(probe{read})}, opts, []kgo.Opt{kgo.WithContext(ctx)})
 	defer func() {
 		switch r := recover().(type) {
@@ -40,19 +40,19 @@ func Inspect(read func(*kgo.Client), opts ...kgo.Opt) (err error) {
 	cl, err := kgo.NewClient(opts...)
 	if err == nil {
 		cl.Close()
-		err = errors.New("kgo did not call the hook that reads its options")
+		err = errors.New("cannot read options: kgo did not call OnNewClient")
 	}
 	return err
 }
 
-// Value is the value of one of kgo's options; the zero value if it is unset.
+// Value returns the value of a kgo option, or the zero value if it is unset.
 func Value[T any](cl *kgo.Client, opt any) T {
 	v, _ := cl.OptValue(opt).(T)
 	return v
 }
 
-// Name is the name of an option's function, which is how kgo tells them
-// apart too.
+// Name returns the name of an option, given its function or its name. kgo
+// identifies options in the same way.
 func Name(opt any) string {
 	if name, ok := opt.(string); ok {
 		return name

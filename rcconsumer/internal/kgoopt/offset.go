@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// What kgo.Offset shows of its kinds through EpochOffset.
+// Special values of Offset.At, as returned by kgo.Offset.EpochOffset.
 const (
 	AtEnd       = -1
 	AtStart     = -2
@@ -16,24 +16,24 @@ const (
 	AtRewind    = -998
 	AtCommitted = -999
 
-	// Not kgo's:
-	AwaitGroup = -1000 // where the group will say
-	AwaitSeek  = -1001 // where a seek will say
+	// Values that kgo does not define:
+	AwaitGroup = -1000 // wait for the group's committed offset
+	AwaitSeek  = -1001 // wait for SetOffsets
 )
 
-// Offset is a kgo.Offset taken apart: where to start, or where to go after
-// a loss.
+// Offset holds the fields of a kgo.Offset, which is a start offset or a reset
+// policy.
 type Offset struct {
-	At       int64 // an offset, a millisecond timestamp if byTime, or one of the constants above
-	Relative int64 // added to at, in offsets
-	Epoch    int32 // leader epoch of the record before at; -1 unknown
-	ByTime   bool  // at is a timestamp, in milliseconds since the Unix epoch
+	At       int64 // an offset, a timestamp if ByTime is set, or a special value
+	Relative int64 // added to the resolved offset
+	Epoch    int32 // leader epoch of the record before At; -1 if unknown
+	ByTime   bool  // At is in milliseconds since the Unix epoch
 	NoReset  bool  // an offset out of range is fatal for the partition
 	Lookback time.Duration
-	Stored   bool // a committed or sought offset, not a start option: out of range, it resets to the log start
+	Stored   bool // from a commit or seek, not a start option; by default it resets to the log start
 }
 
-// Exact reports whether the spec names one offset, and which.
+// Exact returns the offset, if it is known without a ListOffsets request.
 func (s Offset) Exact() (int64, bool) {
 	if s.ByTime || s.At < 0 {
 		return 0, false
@@ -41,7 +41,7 @@ func (s Offset) Exact() (int64, bool) {
 	return max(0, SaturatingAdd(s.At, s.Relative)), true
 }
 
-// SaturatingAdd is the sum of an offset and a distance, or the last offset there is.
+// SaturatingAdd returns offset + distance, capped at math.MaxInt64.
 func SaturatingAdd(offset, distance int64) int64 {
 	if distance > 0 && offset > math.MaxInt64-distance {
 		return math.MaxInt64
@@ -49,9 +49,8 @@ func SaturatingAdd(offset, distance int64) int64 {
 	return offset + distance
 }
 
-// ParseOffset takes o apart. kgo.Offset is opaque but comparable, so a property is
-// read by deriving from o the value that has it and comparing: two values that
-// agree in all else are equal only if o had the property already.
+// ParseOffset extracts the fields of o. kgo.Offset is opaque but comparable, so
+// each flag is detected by setting it on a copy and comparing the copy with o.
 func ParseOffset(o kgo.Offset) Offset {
 	eo := o.EpochOffset()
 	s := Offset{At: eo.Offset, Epoch: eo.Epoch}
@@ -72,14 +71,14 @@ func ParseOffset(o kgo.Offset) Offset {
 	return s
 }
 
-// hiddenFields reads what only the JSON form of an offset shows.
+// hiddenFields returns the fields that kgo exposes only through JSON.
 func hiddenFields(o kgo.Offset) (relative int64, lookback time.Duration) {
 	var f struct {
 		Relative int64
 		Lookback string
 	}
 	if b, err := json.Marshal(o); err == nil {
-		_ = json.Unmarshal(b, &f) // kgo's own output; a change of its form is caught by TestSpecOf
+		_ = json.Unmarshal(b, &f) // TestParseOffset detects a change of format
 	}
 	lookback, _ = time.ParseDuration(f.Lookback)
 	return f.Relative, lookback

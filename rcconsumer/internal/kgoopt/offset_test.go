@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func TestSpecOf(t *testing.T) {
+func TestParseOffset(t *testing.T) {
 	o := kgo.NewOffset
 	const d = 90 * time.Second
 	tests := []struct {
@@ -47,7 +47,7 @@ func TestSpecOf(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			got := ParseOffset(test.offset)
 			if got.At == AtStart || got.At == AtEnd || got.At == 3 {
-				test.want.Lookback, got.Lookback = 0, 0 // a leftover that nothing reads
+				test.want.Lookback, got.Lookback = 0, 0 // unused for these kinds
 			}
 			require.Equal(t, test.want, got, fmt.Sprint(test.offset))
 		})

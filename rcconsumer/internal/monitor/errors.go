@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// IsTransport reports whether a request got no answer at all.
+// IsTransport reports whether a request failed without a response.
 func IsTransport(err error) bool {
 	var (
 		netErr    net.Error
@@ -26,12 +26,12 @@ func IsTransport(err error) bool {
 		IsUnknownBroker(err)
 }
 
-// IsCancelled reports whether a request ended because its sender had no more use
-// for the answer, which says nothing of a broker.
+// IsCancelled reports whether the client cancelled a request. Such an error does
+// not indicate a broker problem.
 func IsCancelled(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) || strings.Contains(err.Error(), "operation was canceled")
 }
 
-// IsUnknownBroker reports whether a request was for a broker that metadata does
-// not name just then, for which kgo exports no error.
+// IsUnknownBroker reports whether a request failed because its broker is missing
+// from kgo's metadata. kgo does not export this error.
 func IsUnknownBroker(err error) bool { return strings.Contains(err.Error(), "unknown broker") }

@@ -14,36 +14,35 @@ import (
 )
 
 const (
-	// unreachableAfter is how long nothing may answer before a consumer is not
-	// ready: a broker that restarts is away for a moment.
+	// unreachableAfter is how long all brokers may be silent before Outage reports
+	// it. The delay tolerates a broker restart.
 	unreachableAfter = 5 * time.Second
-	// FailureTTL is how long a failed connection is told of if nobody tries
-	// again: nothing is known of the broker after that.
+	// FailureTTL is how long a connection failure is reported if it is not retried.
 	FailureTTL = time.Minute
-	// StableSessionAge is how long a session of a group must last to be one: kgo
-	// tries for some 30 seconds to fetch offsets.
+	// StableSessionAge is the age at which a group session is considered healthy.
+	// It exceeds the roughly 30 seconds for which kgo retries OffsetFetch.
 	StableSessionAge = time.Minute
 )
 
-// Monitor is a hook of the client underneath. It hears of what kgo does on its
-// own, and would retry without a word: connections and the group's membership.
-// An answer costs it one atomic store.
+// Monitor is a kgo hook that observes connections and group membership, whose
+// failures kgo retries silently. It is safe for concurrent use. A Fetch response
+// costs one atomic store.
 type Monitor struct {
-	Start                time.Time
-	onDialFailure        func()      // called when a connection has failed
-	lastResponse         AtomicTime  // the latest answer of any broker
-	firstResponse        AtomicTime  // the first one
-	lastHeartbeat        AtomicTime  // the latest answer to a request of the group's membership
-	prevHeartbeat        AtomicTime  // the one before
-	joinSent             AtomicTime  // since when a JoinGroup waits for the other members; unset if none does
-	groupContacted       atomic.Bool // the group was asked for something
-	coordinatorRequested atomic.Bool // a coordinator was looked for: the group's, a transaction's or somebody else's
+	Start                time.Time // creation time, and the base for AtomicTime values
+	onDialFailure        func()
+	lastResponse         AtomicTime // from any broker
+	firstResponse        AtomicTime
+	lastHeartbeat        AtomicTime // see LastHeartbeat
+	prevHeartbeat        AtomicTime // the response before lastHeartbeat
+	joinSent             AtomicTime // unset unless a JoinGroup is in flight
+	groupContacted       atomic.Bool
+	coordinatorRequested atomic.Bool
 	groupFailures        SharedStreak
-	sessionStart         AtomicTime  // the latest session of the group that began well
-	fetchingOffsets      atomic.Bool // the group has not said yet where to begin
+	sessionStart         AtomicTime // see SessionStarted
+	fetchingOffsets      atomic.Bool
 
 	mu           sync.Mutex
-	outage       Streak // failures since the latest answer
+	outage       Streak // failures since lastResponse
 	dialFailures map[int32]DialFailure
 }
 
@@ -54,19 +53,23 @@ var _ interface {
 	kgo.HookGroupManageError
 } = (*Monitor)(nil)
 
-// DialFailure is a broker that could not be connected to.
+// DialFailure describes consecutive failures to connect to a broker.
 type DialFailure struct {
 	Streak
 	Broker kgo.BrokerMetadata
 }
 
-// AtomicTime is a time that can be set without a lock, by a monotonic clock.
+// AtomicTime is a lock-free time, stored as a monotonic offset from a base time.
+// All calls on a value must use the same base. The zero value is unset.
 type AtomicTime struct{ n atomic.Int64 }
 
+// Set stores now.
 func (t *AtomicTime) Set(base, now time.Time) { t.n.Store(max(1, int64(now.Sub(base)))) }
 
+// IsSet reports whether a time is stored.
 func (t *AtomicTime) IsSet() bool { return t.n.Load() > 0 }
 
+// Clear unsets the time.
 func (t *AtomicTime) Clear() { t.n.Store(0) }
 
 // Get returns the time, zero if it is not set.
@@ -77,11 +80,13 @@ func (t *AtomicTime) Get(base time.Time) time.Time {
 	return time.Time{}
 }
 
+// New returns a monitor that calls onDialFailure after each failed connection.
 func New(onDialFailure func()) *Monitor {
 	return &Monitor{Start: time.Now(), onDialFailure: onDialFailure, dialFailures: make(map[int32]DialFailure)}
 }
 
-// OnBrokerConnect hears of every attempt to connect, log-in included.
+// OnBrokerConnect records the result of a connection attempt, including
+// authentication.
 func (m *Monitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
 	switch {
 	case err == nil:
@@ -104,7 +109,7 @@ func (m *Monitor) dialFailed(meta kgo.BrokerMetadata, err error) {
 	m.failedLocked(err)
 }
 
-// OnBrokerWrite hears of requests.
+// OnBrokerWrite records requests to find the coordinator or join the group.
 func (m *Monitor) OnBrokerWrite(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, err error) {
 	switch kmsg.Key(k) {
 	case kmsg.JoinGroup:
@@ -120,8 +125,8 @@ func (m *Monitor) OnBrokerWrite(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.
 	}
 }
 
-// OnBrokerRead hears of answers. What belongs to the opening of a connection is
-// none: a broker that refuses the log-in says that much.
+// OnBrokerRead records a response. It ignores the connection handshake, to which
+// a broker responds even if it rejects the credentials.
 func (m *Monitor) OnBrokerRead(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.Duration, err error) {
 	if kmsg.Key(k) == kmsg.JoinGroup {
 		m.joinSent.Clear()
@@ -144,7 +149,7 @@ func (m *Monitor) OnBrokerRead(_ kgo.BrokerMetadata, k int16, _ int, _, _ time.D
 	}
 }
 
-// OnGroupManageError hears of errors that end a session of the group.
+// OnGroupManageError records an error that ended a group session.
 func (m *Monitor) OnGroupManageError(err error) {
 	m.groupContacted.Store(true)
 	if IsCancelled(err) {
@@ -157,15 +162,15 @@ func (m *Monitor) OnGroupManageError(err error) {
 	m.groupFailures.Fail(err, now)
 }
 
-// sessionWasHealthy reports whether a session that began well has worked: it may have failed
-// at its first step, as others before it. Two heartbeats were answered in one that
-// works; the first of them was no error, since that would have ended it. But one
-// that has yet to learn where to begin must last.
+// sessionWasHealthy reports whether the session that started at began worked
+// before it failed. It must have lasted for StableSessionAge, or have fetched
+// its offsets and received two heartbeat responses. A second response proves
+// that the first had no error.
 func (m *Monitor) sessionWasHealthy(began, now time.Time) bool {
 	return !m.fetchingOffsets.Load() && m.prevHeartbeat.Get(m.Start).After(began) || now.Sub(began) > StableSessionAge
 }
 
-// RequestFailed notes that a request got no answer.
+// RequestFailed records a request that failed without a response.
 func (m *Monitor) RequestFailed(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -179,12 +184,14 @@ func (m *Monitor) failedLocked(err error) {
 	m.outage.Fail(err, time.Now())
 }
 
-// ErrNoResponse is what an outage tells while no failure says more.
-var ErrNoResponse = errors.New("no answer")
+// ErrNoResponse is the error of an outage in which requests hang but none has
+// failed yet.
+var ErrNoResponse = errors.New("no response")
 
-// Outage returns what has failed since the latest answer of any broker, if
-// that was long ago. An answer that a broker owes since owed counts as well, if
-// one does: its request fails much later.
+// Outage returns the failures since the last response from any broker, if that
+// response is at least five seconds old. overdueSince is the send time of the
+// oldest overdue request, or zero. Such a request is treated as failed, because
+// its timeout comes much later.
 func (m *Monitor) Outage(now, overdueSince time.Time) Streak {
 	m.mu.Lock()
 	s := m.outage
@@ -206,8 +213,7 @@ func (m *Monitor) Outage(now, overdueSince time.Time) Streak {
 	return s
 }
 
-// AllFailing reports whether every one of the brokers known is late or could not be
-// connected to.
+// AllFailing reports whether every known broker is late or has a dial failure.
 func (m *Monitor) AllFailing(known map[int32]bool, late map[int32]time.Time) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -220,8 +226,9 @@ func (m *Monitor) AllFailing(known map[int32]bool, late map[int32]time.Time) boo
 	return true
 }
 
-// DialFailures tells of brokers that cannot be connected to. A seed broker is tried
-// only while no other is known.
+// DialFailures returns the current connection failures. It discards those that
+// have expired or whose broker has left the cluster. A seed broker's failure
+// ends with any response, because kgo then stops dialing seeds.
 func (m *Monitor) DialFailures(now time.Time, known map[int32]bool) (failures []DialFailure) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

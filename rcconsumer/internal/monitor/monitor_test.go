@@ -14,8 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// What the client itself has no more use for says nothing of a broker.
-func TestCancelledDialIsNoFailure(t *testing.T) {
+func TestCancelledDialIsIgnored(t *testing.T) {
 	m := New(func() {})
 	m.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, fmt.Errorf("unable to dial: %w", context.Canceled))
 	m.OnGroupManageError(context.Canceled)
@@ -37,7 +36,7 @@ func TestRequestHooksDoNotLock(t *testing.T) {
 	require.NotZero(t, m.FirstResponse())
 }
 
-func TestOutageIsOfAllBrokersThatAreKnown(t *testing.T) {
+func TestAllFailing(t *testing.T) {
 	m, now := New(func() {}), time.Now()
 	known := map[int32]bool{1: true, 2: true}
 	require.True(t, m.AllFailing(nil, nil), "no broker is known")
@@ -49,8 +48,7 @@ func TestOutageIsOfAllBrokersThatAreKnown(t *testing.T) {
 	require.True(t, m.AllFailing(known, nil))
 }
 
-// A session that begins well and fails at its first step is no recovery.
-func TestSessionThatFailsAtOnceDoesNotEndAStreak(t *testing.T) {
+func TestShortSessionDoesNotResetGroupFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := New(func() {})
 		failure, began := errors.New("failure"), time.Now()
@@ -70,7 +68,7 @@ func TestSessionThatFailsAtOnceDoesNotEndAStreak(t *testing.T) {
 	})
 }
 
-func TestStreakLastsFromTheFirstFailureToTheFirstSuccess(t *testing.T) {
+func TestStreakLastsUntilReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := errors.New("first"), errors.New("second")
 		var s SharedStreak
@@ -84,11 +82,11 @@ func TestStreakLastsFromTheFirstFailureToTheFirstSuccess(t *testing.T) {
 		s.Reset()
 		require.False(t, s.Load().Active())
 		s.Fail(first, time.Now())
-		require.Equal(t, began.Add(time.Minute), s.Load().Since, "the age begins anew")
+		require.Equal(t, began.Add(time.Minute), s.Load().Since, "a new streak starts")
 	})
 }
 
-func TestRoundTellsWhatFailedInIt(t *testing.T) {
+func TestRoundsReportLastCompletedRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Rounds[string]
 		a, b, failure := "a", "b", errors.New("failure")
@@ -106,11 +104,11 @@ func TestRoundTellsWhatFailedInIt(t *testing.T) {
 		time.Sleep(time.Second)
 		r.Fail(a, failure, time.Now())
 		r.EndRound()
-		require.Equal(t, map[string]time.Time{"a": began}, snapshot(), "of a it is the same streak")
+		require.Equal(t, map[string]time.Time{"a": began}, snapshot(), "key a continues its streak")
 		time.Sleep(time.Second)
 		r.Fail(b, failure, time.Now())
 		r.EndRound()
-		require.Equal(t, map[string]time.Time{"b": began.Add(2 * time.Second)}, snapshot(), "of b it is a new one")
+		require.Equal(t, map[string]time.Time{"b": began.Add(2 * time.Second)}, snapshot(), "key b starts a new streak")
 		r.EndRound()
 		require.Empty(t, snapshot())
 	})

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Streak is a thing that fails again and again, from its first failure to its
-// first success. The zero value has not failed.
+// Streak records consecutive failures of an operation. The zero value has none.
 type Streak struct {
-	Since, Last time.Time // of the first and of the latest failure
-	Err         error     // of the latest one
+	Since, Last time.Time // times of the first and latest failure
+	Err         error     // the latest error
 }
 
+// Fail records a failure.
 func (s *Streak) Fail(err error, now time.Time) {
 	if !s.Active() {
 		s.Since = now
@@ -19,49 +19,53 @@ func (s *Streak) Fail(err error, now time.Time) {
 	s.Last, s.Err = now, err
 }
 
+// Reset ends the streak.
 func (s *Streak) Reset() {
 	if s.Active() {
 		*s = Streak{}
 	}
 }
 
-// Active reports whether the streak goes on.
+// Active reports whether there was a failure since the last Reset.
 func (s Streak) Active() bool { return s.Err != nil }
 
-// SharedStreak is a streak that several goroutines look at. Its lock is the last
-// one to be taken, and nothing is done under it.
+// SharedStreak is a Streak that is safe for concurrent use. It takes no other
+// lock while it holds its own.
 type SharedStreak struct {
 	mu sync.Mutex
 	s  Streak
 }
 
+// Fail records a failure.
 func (s *SharedStreak) Fail(err error, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.s.Fail(err, now)
 }
 
+// Reset ends the streak.
 func (s *SharedStreak) Reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.s.Reset()
 }
 
+// Load returns a copy of the streak.
 func (s *SharedStreak) Load() Streak {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.s
 }
 
-// Rounds are streaks of things that are looked at together, again and again:
-// what a round does not name has not failed in it. Between the rounds it tells
-// of the last one.
+// Rounds tracks the streaks of keys that are checked together, such as the
+// topics in a Metadata response. A key's streak ends with the first round in
+// which it does not fail. It is safe for concurrent use.
 type Rounds[K comparable] struct {
 	mu         sync.Mutex
 	last, next map[K]Streak
 }
 
-// Fail notes a failure in the round that goes on.
+// Fail records a failure in the current round.
 func (r *Rounds[K]) Fail(k K, err error, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,14 +77,14 @@ func (r *Rounds[K]) Fail(k K, err error, now time.Time) {
 	r.next[k] = s
 }
 
-// EndRound ends a round.
+// EndRound completes the current round.
 func (r *Rounds[K]) EndRound() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.last, r.next = r.next, nil
 }
 
-// Failing reports whether something failed in the last round.
+// Failing reports whether k failed in the last completed round.
 func (r *Rounds[K]) Failing(k K) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,7 +92,8 @@ func (r *Rounds[K]) Failing(k K) bool {
 	return failed
 }
 
-// Each calls fn for what failed in the last round.
+// Each calls fn for each key that failed in the last completed round. fn must
+// not call methods of r.
 func (r *Rounds[K]) Each(fn func(K, Streak)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -16,6 +16,7 @@ func Signal(wake chan<- struct{}) {
 	}
 }
 
+// Sleep blocks until d elapses, ctx is done or wake is signalled. wake may be nil.
 func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	if d <= 0 {
 		return
@@ -29,12 +30,15 @@ func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	}
 }
 
-// Broadcaster wakes everybody who waits for it.
+// Broadcaster wakes all goroutines that wait for an event. The zero value is
+// ready and safe for concurrent use.
 type Broadcaster struct {
 	mu sync.Mutex
-	ch chan struct{} // closed when the bell rings; nil while nobody waits
+	ch chan struct{} // closed by Broadcast; nil without waiters
 }
 
+// Wait returns a channel that the next Broadcast closes. Call it before checking
+// the condition, so that no event is missed.
 func (b *Broadcaster) Wait() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -44,6 +48,7 @@ func (b *Broadcaster) Wait() <-chan struct{} {
 	return b.ch
 }
 
+// Broadcast wakes all current waiters.
 func (b *Broadcaster) Broadcast() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -7,8 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// Pauses remembers what is paused, also of topics that are not read yet. As in
-// kgo a topic and its partitions are paused independently.
+// Pauses is the set of paused topics and partitions, which need not be
+// subscribed. As in kgo, a topic and its partitions are paused independently.
+// The zero value is empty and safe for concurrent use.
 type Pauses struct {
 	mu         sync.Mutex
 	topics     map[string]bool
@@ -19,6 +20,7 @@ type Pauses struct {
 // Empty reports whether nothing is paused.
 func (s *Pauses) Empty() bool { return !s.nonEmpty.Load() }
 
+// IsPaused reports whether a partition or its topic is paused.
 func (s *Pauses) IsPaused(topic string, id int32) bool {
 	if s.Empty() {
 		return false
@@ -28,13 +30,15 @@ func (s *Pauses) IsPaused(topic string, id int32) bool {
 	return s.topics[topic] || s.partitions[topic][id]
 }
 
+// Topics returns the paused topics, sorted.
 func (s *Pauses) Topics() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Sorted(maps.Keys(s.topics))
 }
 
-// Partitions has a topic that is paused as a whole too, as kgo's list has.
+// Partitions returns the individually paused partitions. As in kgo, every paused
+// topic also has an entry, which may be empty.
 func (s *Pauses) Partitions() map[string][]int32 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,6 +52,7 @@ func (s *Pauses) Partitions() map[string][]int32 {
 	return lists
 }
 
+// SetTopics pauses or resumes topics.
 func (s *Pauses) SetTopics(topics []string, paused bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,6 +69,7 @@ func (s *Pauses) SetTopics(topics []string, paused bool) {
 	s.nonEmpty.Store(len(s.topics)+len(s.partitions) > 0)
 }
 
+// SetPartitions pauses or resumes individual partitions.
 func (s *Pauses) SetPartitions(lists map[string][]int32, paused bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,28 +11,25 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
-// State is what is to be read: topics by name or by pattern, and single
-// partitions. It begins as the options have it and changes while the consumer
-// runs. Consumer.mu guards it together with Consumer.parts, so that what is no
-// longer subscribed cannot be begun by a Metadata answer that was on its way.
+// State is the set of subscribed topics and partitions. It is not safe for
+// concurrent use. The consumer guards it with the same lock as its partitions,
+// so that a late Metadata response cannot start an unsubscribed partition.
 type State struct {
 	regex       bool
 	hasPatterns bool
 	start       kgoopt.Offset
 
-	// byGroup: a group says which partitions are read; none is begun from here,
-	// and an error of a topic that no partition is read of is kgo's to hand out.
+	// byGroup is set if a consumer group assigns the partitions.
 	byGroup bool
 
-	// versions are the topics that metadata is asked for by name, each with the
-	// number of the change that named it last. A topic stays named when its
-	// last partition is removed.
+	// versions holds the topics to name in Metadata requests; see Version. A topic
+	// remains after its last partition is removed.
 	versions    map[string]uint64
 	lastVersion uint64
 
-	// partitions has the topics that are read: where each partition begins, or
-	// nothing at all for a topic that is read whole. As in kgo a topic with
-	// pinned partitions is not read whole besides.
+	// partitions holds the start offsets of explicitly subscribed partitions, or
+	// an empty map for a whole topic. As in kgo, the two forms are mutually
+	// exclusive.
 	partitions map[string]map[int32]kgoopt.Offset
 }
 
@@ -53,7 +50,7 @@ func New(cfg Config) State {
 	}
 	if cfg.Group {
 		if !cfg.Regex {
-			s.Track(cfg.Topics...) // for Health: kgo says little of them
+			s.Track(cfg.Topics...) // lets Health report topic errors that kgo does not expose
 		}
 		return s
 	}
@@ -72,8 +69,8 @@ func New(cfg Config) State {
 	return s
 }
 
-// Empty reports whether nothing is to be read. A group may assign something at
-// any time.
+// Empty reports whether there is nothing to consume. It is always false for a
+// group, which may assign partitions at any time.
 func (s *State) Empty() bool {
 	if s.byGroup || s.regex {
 		return !s.byGroup && !s.hasPatterns
@@ -81,7 +78,7 @@ func (s *State) Empty() bool {
 	return len(s.versions) == 0
 }
 
-// Track makes metadata be asked for topics.
+// Track adds topics to Metadata requests without subscribing to their partitions.
 func (s *State) Track(topics ...string) {
 	for _, topic := range topics {
 		s.lastVersion++
@@ -89,7 +86,8 @@ func (s *State) Track(topics ...string) {
 	}
 }
 
-// AddTopic subscribes to all partitions of a topic, unless some are pinned.
+// AddTopic subscribes to all partitions of a topic, unless it has explicit
+// partitions.
 func (s *State) AddTopic(topic string) {
 	s.Track(topic)
 	if s.partitions[topic] == nil {
@@ -97,15 +95,15 @@ func (s *State) AddTopic(topic string) {
 	}
 }
 
-// AddPartition subscribes to a partition. Of a topic read whole no more partitions are
-// begun from then on.
+// AddPartition subscribes to a partition. It replaces a subscription to the
+// whole topic.
 func (s *State) AddPartition(topic string, id int32, start kgoopt.Offset) {
 	s.AddTopic(topic)
 	s.partitions[topic][id] = start
 }
 
-// RemovePartition ends the subscription of a partition, and of the rest of a topic that
-// is read whole.
+// RemovePartition unsubscribes from a partition. It also ends a subscription to
+// the whole topic.
 func (s *State) RemovePartition(topic string, id int32) {
 	delete(s.partitions[topic], id)
 	if len(s.partitions[topic]) == 0 {
@@ -113,14 +111,15 @@ func (s *State) RemovePartition(topic string, id int32) {
 	}
 }
 
-// Purge forgets a topic.
+// Purge unsubscribes from a topic and stops tracking it.
 func (s *State) Purge(topic string) {
 	delete(s.versions, topic)
 	delete(s.partitions, topic)
 }
 
-// StartOffsets returns the partitions of a topic that are to be read, and where they
-// begin, given those that exist.
+// StartOffsets returns the start offsets of a topic's subscribed partitions.
+// existing lists the partitions in the topic's metadata. With a regex, the
+// caller must have matched the topic.
 func (s *State) StartOffsets(topic string, existing []int32) map[int32]kgoopt.Offset {
 	ps, subscribed := s.partitions[topic]
 	switch {
