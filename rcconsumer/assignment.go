@@ -111,10 +111,10 @@ func (c *Consumer) purge(topics []string) {
 		}
 		return removed
 	})
-	c.dropErrorsOf(topics)
+	c.dropTopicErrors(topics)
 }
 
-func (c *Consumer) dropErrorsOf(topics []string) {
+func (c *Consumer) dropTopicErrors(topics []string) {
 	c.pollQueue.dropErrors(func(topic string, _ int32) bool { return slices.Contains(topics, topic) })
 }
 

@@ -68,7 +68,7 @@ func (c *Consumer) CommitOffsetsSync(
 		c.cl.CommitOffsetsSync(ctx, nil, c.kgoCommitCallback(done))
 		return
 	}
-	c.group.committer.commitSync(ctx, c.group.committer.explicit(offsets), done)
+	c.group.committer.commitSync(ctx, c.group.committer.explicitOffsets(offsets), done)
 }
 
 // CommitOffsets is the asynchronous form of [Consumer.CommitOffsetsSync].
@@ -82,7 +82,7 @@ func (c *Consumer) CommitOffsets(
 		c.cl.CommitOffsets(ctx, nil, c.kgoCommitCallback(done))
 		return
 	}
-	c.group.committer.commitAsync(ctx, c.group.committer.explicit(offsets), done)
+	c.group.committer.commitAsync(ctx, c.group.committer.explicitOffsets(offsets), done)
 }
 
 func orNoop(fn commitFunc) commitFunc {

@@ -107,8 +107,8 @@ func (cm *committer) confirmUncommitted() pendingOffsets {
 // marked returns the offsets that acknowledge all marked records.
 func (cm *committer) marked() pendingOffsets { return cm.gather((*partition).markedOffsetLocked) }
 
-// explicit converts offsets that the application supplied.
-func (cm *committer) explicit(offsets map[string]map[int32]kgo.EpochOffset) pendingOffsets {
+// explicitOffsets converts offsets that the application supplied.
+func (cm *committer) explicitOffsets(offsets map[string]map[int32]kgo.EpochOffset) pendingOffsets {
 	pending := make(pendingOffsets)
 	for topic, ps := range offsets {
 		for id, at := range ps {

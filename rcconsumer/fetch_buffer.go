@@ -91,7 +91,7 @@ func (p *partition) advanceLocked() (moved bool) {
 				p.recordTopic = ""
 			}
 			p.tracker.Reset(p.pos.Next, kgo.EpochOffset{Epoch: cf.ResetEpoch, Offset: cf.ResetOffset})
-			p.pos.Next, p.pos.NextEpoch, p.pos.readTo = cf.ResetOffset, cf.ResetEpoch, 0
+			p.pos.Next, p.pos.NextEpoch, p.pos.compactedTo = cf.ResetOffset, cf.ResetEpoch, 0
 		}
 		p.queue[0] = nil
 		p.queue = p.queue[1:]
@@ -178,7 +178,7 @@ func (p *partition) dropUnreadLocked() (offset int64, epoch int32) {
 	p.queue = p.queue[:keep]
 	p.gen++
 	p.audit.Clear()
-	p.probe, p.emptyResponses, p.pos.readTo = tailProbe{}, 0, 0
+	p.probe, p.emptyResponses, p.pos.compactedTo = tailProbe{}, 0, 0
 	return offset, epoch
 }
 
@@ -273,7 +273,7 @@ func (p *partition) evictLocked() {
 	}
 	p.gen++
 	p.audit.Clear()
-	p.state, p.probe, p.pos.readTo = stateFetching, tailProbe{}, 0
+	p.state, p.probe, p.pos.compactedTo = stateFetching, tailProbe{}, 0
 	p.fetchFromLocked(from, epoch)
 }
 

@@ -51,7 +51,7 @@ func (p *partition) handleEmptyLocked(pr *partitionResponse, ev *pendingEvents) 
 		// responds immediately.
 		p.probe = tailProbe{}
 		p.backOffEmptyLocked()
-	case p.pos.readTo >= end:
+	case p.pos.compactedTo >= end:
 		p.backOffEmptyLocked() // the tail is known to be compacted
 	case !pr.probe && !pr.first && pr.totalBytes > 0:
 		return false // rotation soon puts this partition first
@@ -90,7 +90,7 @@ func (p *partition) probeLocked(isProbe bool, end int64, ev *pendingEvents) {
 	if p.probe.empties++; p.probe.empties < probesNeeded {
 		return
 	}
-	p.pos.readTo = p.probe.end
+	p.pos.compactedTo = p.probe.end
 	p.probe = tailProbe{}
 	p.backOffEmptyLocked()
 	ev.moved = true // the partition may have caught up
@@ -146,7 +146,7 @@ func (p *partition) handleUnchangedLocked(total int, ev *pendingEvents) {
 	case p.fetchOffset > end:
 		p.probe = tailProbe{}
 		p.backOffEmptyLocked()
-	case p.pos.readTo >= end:
+	case p.pos.compactedTo >= end:
 		p.backOffEmptyLocked()
 	case total == 0: // other partitions did not fill the response
 		p.probeLocked(false, end, ev)

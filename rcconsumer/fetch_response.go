@@ -182,7 +182,7 @@ func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchRe
 	if progressed {
 		p.fetchOffset, p.fetchEpoch = res.Next, res.NextEpoch
 	}
-	p.emptyResponses, p.probe, p.pos.readTo = 0, tailProbe{}, 0
+	p.emptyResponses, p.probe, p.pos.compactedTo = 0, tailProbe{}, 0
 	p.readReplica.lastDataAt = time.Now()
 	switch {
 	case p.cfg.anomalyPolicy == AnomalyFail && harmful >= 0:

@@ -149,5 +149,5 @@ func (g *group) purge(topics []string) {
 		}
 		return nil
 	})
-	g.c.dropErrorsOf(topics)
+	g.c.dropTopicErrors(topics)
 }

@@ -120,25 +120,25 @@ const topicDiscoveryTimeout = 5 * time.Second
 // checkHealthLocked adds the partition's findings. offsetsOverdue is the start
 // time of the group's overdue OffsetFetch, or zero.
 func (p *partition) checkHealthLocked(now time.Time, paused bool, offsetsOverdue time.Time, fs findings) {
-	at := resourceOf(p.key())
+	res := resourceOf(p.key())
 	if p.revoked || p.closed {
 		return
 	}
 	if !paused && p.state != stateStopped { // otherwise the Fetch is not retried
-		fs.addStreak(CauseFetch, at, p.failures.fetch)
+		fs.addStreak(CauseFetch, res, p.failures.fetch)
 	}
 	if p.state == stateAwaitReset || p.state == stateFetching && p.awaitingValidation { // otherwise the lookup is not retried
-		fs.addStreak(CauseListOffsets, at, p.failures.list)
+		fs.addStreak(CauseListOffsets, res, p.failures.list)
 	}
 	if p.pos.Next <= p.failures.decodeAt {
-		fs.addStreak(CauseUnreadable, at, p.failures.decode)
+		fs.addStreak(CauseUnreadable, res, p.failures.decode)
 	}
 	if s := p.failures.stopped; p.state == stateStopped && s.Active() {
-		fs.add(CauseStopped, at, s.Since, summarize(s.Err))
+		fs.add(CauseStopped, res, s.Since, summarize(s.Err))
 	}
 	if p.state == stateInitializing {
 		if !offsetsOverdue.IsZero() {
-			fs.add(CauseGroupOffsets, at, offsetsOverdue, "")
+			fs.add(CauseGroupOffsets, res, offsetsOverdue, "")
 		}
 		return
 	}
@@ -147,13 +147,13 @@ func (p *partition) checkHealthLocked(now time.Time, paused bool, offsetsOverdue
 	}
 	updated, failing := later(p.pos.UpdatedAt, p.startedAt), p.failures.fetch.Active() || p.failures.list.Active() // an error is more specific than CauseLate
 	if !failing && now.Sub(updated) > staleAfterIntervals*p.cfg.stableInterval {
-		fs.add(CauseLate, at, updated, "")
+		fs.add(CauseLate, res, updated, "")
 	}
 	if since := p.probe.since; p.state == stateFetching && !since.IsZero() && now.Sub(since) >= noDataAfter {
-		fs.add(CauseNoData, at, since, fmt.Sprintf("fetch offset %d", p.fetchOffset))
+		fs.add(CauseNoData, res, since, fmt.Sprintf("fetch offset %d", p.fetchOffset))
 	}
 	if p.blockedLocked(now) {
-		fs.add(CauseBlocked, at, p.heldSince, fmt.Sprintf("last stable offset %d, high watermark %d", p.pos.LastStableOffset, p.pos.HighWatermark))
+		fs.add(CauseBlocked, res, p.heldSince, fmt.Sprintf("last stable offset %d, high watermark %d", p.pos.LastStableOffset, p.pos.HighWatermark))
 	}
 }
 
@@ -214,11 +214,11 @@ func earliest(times map[int32]time.Time) (first time.Time) {
 // partition errors.
 func (m *metadata) checkHealth(fs findings) {
 	if s := m.failures.Load(); s.Active() {
-		cause, at := causeOf(s.Err, CauseMetadata), resource{}
+		cause, res := causeOf(s.Err, CauseMetadata), resource{}
 		if cause != CauseMetadata {
-			at.name = "metadata"
+			res.name = "metadata"
 		}
-		fs.addStreak(cause, at, s)
+		fs.addStreak(cause, res, s)
 	}
 	m.topicFailures.Each(func(k partitionKey, s monitor.Streak) { fs.addStreak(CauseMetadata, resourceOf(k), s) })
 }

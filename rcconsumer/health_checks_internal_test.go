@@ -53,21 +53,21 @@ func TestRevokedPartitionHasNoFindings(t *testing.T) {
 // clear the failure.
 func TestResponseClearsSeedFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := monitor.New(func() {})
+		mon := monitor.New(func() {})
 		seed := kgo.BrokerMetadata{NodeID: -7, Host: "::1", Port: 9092}
 		snapshot := func() []Reason {
 			fs := make(findings)
-			fs.addDialFailures(w.DialFailures(time.Now(), map[int32]bool{1: true}))
+			fs.addDialFailures(mon.DialFailures(time.Now(), map[int32]bool{1: true}))
 			return fs.reasons(time.Now())
 		}
 		time.Sleep(time.Second)
-		w.OnBrokerConnect(seed, 0, nil, io.EOF)
-		w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
-		w.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 2}, 0, nil, io.EOF)
+		mon.OnBrokerConnect(seed, 0, nil, io.EOF)
+		mon.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 1}, 0, nil, io.EOF)
+		mon.OnBrokerConnect(kgo.BrokerMetadata{NodeID: 2}, 0, nil, io.EOF)
 		require.Equal(t, []string{"broker unreachable: broker 1, seed broker [::1]:9092 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(snapshot()),
 			"broker 2 has left the cluster")
 		time.Sleep(time.Second)
-		w.OnBrokerRead(seed, int16(kmsg.Metadata), 1, 0, 0, nil)
+		mon.OnBrokerRead(seed, int16(kmsg.Metadata), 1, 0, 0, nil)
 		require.Equal(t, []string{"broker unreachable: broker 1 (connection closed); since 2000-01-01T00:00:01Z"}, textsOf(snapshot()))
 		time.Sleep(monitor.FailureTTL)
 		require.Empty(t, snapshot(), "the failure has expired")
@@ -77,27 +77,27 @@ func TestResponseClearsSeedFailure(t *testing.T) {
 // A request to a hung broker takes at least ten seconds to time out.
 func TestOverdueRequestStartsOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := monitor.New(func() {})
-		read := func() { w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 1, 0, 0, nil) }
+		mon := monitor.New(func() {})
+		read := func() { mon.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 1, 0, 0, nil) }
 		time.Sleep(time.Hour)
 		read()
 		time.Sleep(time.Second)
 		sent := time.Now()
-		require.False(t, w.Outage(time.Now(), time.Time{}).Active(), "no request is overdue")
+		require.False(t, mon.Outage(time.Now(), time.Time{}).Active(), "no request is overdue")
 		time.Sleep(3 * time.Second)
-		require.False(t, w.Outage(time.Now(), sent).Active(), "the last response is under five seconds old")
+		require.False(t, mon.Outage(time.Now(), sent).Active(), "the last response is under five seconds old")
 		time.Sleep(time.Second)
-		s := w.Outage(time.Now(), sent)
+		s := mon.Outage(time.Now(), sent)
 		require.Equal(t, sent, s.Since)
 		require.Equal(t, "no response", summarize(s.Err))
-		w.RequestFailed(io.EOF)
-		s = w.Outage(time.Now(), sent)
+		mon.RequestFailed(io.EOF)
+		s = mon.Outage(time.Now(), sent)
 		require.Equal(t, sent, s.Since, "the outage starts with the overdue request")
 		require.Equal(t, "connection closed", summarize(s.Err))
 		time.Sleep(time.Second)
 		read()
 		time.Sleep(time.Minute)
-		require.False(t, w.Outage(time.Now(), sent).Active(), "a later response ends the outage")
+		require.False(t, mon.Outage(time.Now(), sent).Active(), "a later response ends the outage")
 	})
 }
 
@@ -142,8 +142,8 @@ func TestOffsetFetchWaitSpansRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{c: &Consumer{monitor: monitor.New(func() {})}}
 		since := func() time.Duration {
-			at, long := g.offsetFetchPending(time.Now())
-			require.Equal(t, time.Since(at) > slowOffsetFetchAfter, long)
+			at, overdue := g.offsetFetchPending(time.Now())
+			require.Equal(t, time.Since(at) > slowOffsetFetchAfter, overdue)
 			return time.Since(at)
 		}
 		time.Sleep(time.Second)
@@ -156,34 +156,34 @@ func TestOffsetFetchWaitSpansRetries(t *testing.T) {
 		g.beginOffsetFetch()
 		require.Zero(t, since())
 		g.offsetFetchSince.Clear()
-		_, long := g.offsetFetchPending(time.Now())
-		require.False(t, long)
+		_, overdue := g.offsetFetchPending(time.Now())
+		require.False(t, overdue)
 	})
 }
 
 func TestHealthTrackingDoesNotAllocate(t *testing.T) {
-	w, f := monitor.New(func() {}), newFetcher(nil, 1)
+	mon, f := monitor.New(func() {}), newFetcher(nil, 1)
 	p := new(partition)
 	c := new(Consumer)
-	per := testing.AllocsPerRun(1000, func() {
-		w.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
-		w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
+	allocs := testing.AllocsPerRun(1000, func() {
+		mon.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
+		mon.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
 		f.beginRequest(time.Second)
 		f.endRequest()
 		f.failures.Reset()
 		p.failures.fetch.Reset()
-		p.updateHeldSinceLocked(true, w.Start)
+		p.updateHeldSinceLocked(true, mon.Start)
 		c.markActivity()
 	})
-	require.Zero(t, per)
+	require.Zero(t, allocs)
 }
 
 func BenchmarkHealthPerResponse(b *testing.B) {
-	w, br := monitor.New(func() {}), newFetcher(nil, 1)
+	mon, br := monitor.New(func() {}), newFetcher(nil, 1)
 	b.ReportAllocs()
 	for b.Loop() {
-		w.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
-		w.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
+		mon.OnBrokerWrite(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
+		mon.OnBrokerRead(kgo.BrokerMetadata{}, int16(kmsg.Fetch), 100, 0, 0, nil)
 		br.beginRequest(time.Second)
 		br.endRequest()
 		br.failures.Reset()

@@ -73,14 +73,14 @@ type finding struct {
 // findings holds the results of one Health call.
 type findings map[Cause][]finding
 
-func (fs findings) add(c Cause, at resource, since time.Time, detail string) {
-	fs[c] = append(fs[c], finding{at, since, detail})
+func (fs findings) add(c Cause, res resource, since time.Time, detail string) {
+	fs[c] = append(fs[c], finding{res, since, detail})
 }
 
 // addStreak adds a finding if the streak is active.
-func (fs findings) addStreak(fallback Cause, at resource, s monitor.Streak) {
+func (fs findings) addStreak(fallback Cause, res resource, s monitor.Streak) {
 	if s.Active() {
-		fs.add(causeOf(s.Err, fallback), at, s.Since, summarize(s.Err))
+		fs.add(causeOf(s.Err, fallback), res, s.Since, summarize(s.Err))
 	}
 }
 
@@ -120,13 +120,13 @@ func oldestPerResource(found []finding) []finding {
 // printed once.
 func listResources(found []finding) string {
 	named := found[:min(len(found), maxNamedResources)]
-	same := !slices.ContainsFunc(found, func(g finding) bool { return g.detail != found[0].detail })
+	same := !slices.ContainsFunc(found, func(f finding) bool { return f.detail != found[0].detail })
 	parts := make([]string, 0, len(named))
-	for _, g := range named {
+	for _, f := range named {
 		if same {
-			parts = append(parts, g.resource.String())
+			parts = append(parts, f.resource.String())
 		} else {
-			parts = append(parts, withDetail(g.resource.String(), g.detail))
+			parts = append(parts, withDetail(f.resource.String(), f.detail))
 		}
 	}
 	text := strings.Join(parts, ", ")
@@ -152,11 +152,11 @@ func withDetail(name, detail string) string {
 
 func (fs findings) addDialFailures(failures []monitor.DialFailure) {
 	for _, d := range failures {
-		at := brokerResource(d.Broker.NodeID)
+		res := brokerResource(d.Broker.NodeID)
 		if d.Broker.NodeID < 0 {
-			at = resource{name: "seed broker " + net.JoinHostPort(d.Broker.Host, strconv.Itoa(int(d.Broker.Port)))}
+			res = resource{name: "seed broker " + net.JoinHostPort(d.Broker.Host, strconv.Itoa(int(d.Broker.Port)))}
 		}
-		fs.addStreak(CauseBroker, at, d.Streak)
+		fs.addStreak(CauseBroker, res, d.Streak)
 	}
 }
 

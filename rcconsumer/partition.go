@@ -148,7 +148,7 @@ func (p *partition) seekLocked(at int64, epoch int32) {
 	p.fetchFromLocked(at, epoch)
 	p.awaitingValidation = false
 	p.pos.Next, p.pos.NextEpoch = at, p.fetchEpoch
-	p.pos.readTo = 0
+	p.pos.compactedTo = 0
 	p.lastTimestamp = time.Time{}
 	p.retry, p.probe, p.emptyResponses = retryState{}, tailProbe{}, 0
 	p.failures.list.Reset()
@@ -168,14 +168,14 @@ func (p *partition) fetchFromLocked(at int64, epoch int32) {
 }
 
 // awaitResetLocked suspends fetching until the resetter has found the offset.
-func (p *partition) awaitResetLocked(w resetStrategy) {
+func (p *partition) awaitResetLocked(strategy resetStrategy) {
 	if p.closed {
 		return
 	}
 	p.clearBufferLocked()
 	p.state = stateAwaitReset
 	p.failures.stopped.Reset()
-	p.reset = w
+	p.reset = strategy
 	p.backoffUntil = time.Time{}
 }
 
@@ -195,7 +195,7 @@ func (p *partition) position() Position {
 func (p *partition) positionLocked() Position {
 	pos := p.pos
 	if p.deliverableLocked() {
-		pos.readTo = 0 // the compacted tail follows the buffered records
+		pos.compactedTo = 0 // the compacted tail follows the buffered records
 	}
 	pos.resetPending = p.state == stateAwaitReset || p.lastResetIndexLocked() >= 0 || p.idRejected ||
 		pos.HighWatermark >= 0 && pos.Next > pos.HighWatermark
@@ -288,11 +288,11 @@ func (p *partition) recordDecodeFailureLocked(at int64, err error) {
 // updateHeldSinceLocked tracks how long the LSO has been stuck below the high
 // watermark. StableSince would overstate this if the partition was idle before
 // the transaction began.
-func (p *partition) updateHeldSinceLocked(moved bool, now time.Time) {
+func (p *partition) updateHeldSinceLocked(lsoChanged bool, now time.Time) {
 	switch {
 	case p.pos.HeldBack() == 0:
 		p.heldSince = time.Time{}
-	case moved || p.heldSince.IsZero():
+	case lsoChanged || p.heldSince.IsZero():
 		p.heldSince = now
 	}
 }

@@ -38,7 +38,7 @@ type Position struct {
 	// before the transaction.
 	StableSince time.Time
 
-	readTo          int64 // compaction removed all records from Next up to this offset
+	compactedTo     int64 // compaction removed all records from Next up to this offset
 	readUncommitted bool
 	resetPending    bool // Next may be outside the log
 }
@@ -55,7 +55,7 @@ func (p Position) end() int64 {
 // or to the high watermark at read_uncommitted. It includes the offsets of
 // markers and aborted records.
 func (p Position) ReadableLag() int64 {
-	return max(0, p.end()-max(p.Next, p.readTo))
+	return max(0, p.end()-max(p.Next, p.compactedTo))
 }
 
 // HeldBack returns the number of offsets that open transactions block: max(0,
@@ -71,7 +71,7 @@ func (p Position) HeldBack() int64 {
 // level, or compaction has removed all records in between. It is false while the
 // end offset is unknown or an offset reset is pending.
 func (p Position) CaughtUp() bool {
-	return !p.resetPending && p.end() >= 0 && max(p.Next, p.readTo) >= p.end()
+	return !p.resetPending && p.end() >= 0 && max(p.Next, p.compactedTo) >= p.end()
 }
 
 // Position returns the position in a partition. The second result is false if

@@ -74,7 +74,7 @@ func (p *partition) restartRecreatedLocked(ev *pendingEvents) {
 		return
 	}
 	spec, from := p.restartOffsetLocked(), p.pos.Next
-	p.pos.Next, p.pos.NextEpoch, p.pos.readTo = -1, -1, 0
+	p.pos.Next, p.pos.NextEpoch, p.pos.compactedTo = -1, -1, 0
 	p.startAtLocked(spec)
 	if p.state == stateAwaitReset {
 		ev.wakeResetter = true

@@ -156,7 +156,7 @@ func (m *Monitor) OnGroupManageError(err error) {
 		return
 	}
 	now := time.Now()
-	if began := m.sessionStart.Get(m.Start); began.After(m.groupFailures.Load().Last) && m.sessionWasHealthy(began, now) {
+	if start := m.sessionStart.Get(m.Start); start.After(m.groupFailures.Load().Last) && m.sessionWasHealthy(start, now) {
 		m.groupFailures.Reset()
 	}
 	m.groupFailures.Fail(err, now)
@@ -166,8 +166,8 @@ func (m *Monitor) OnGroupManageError(err error) {
 // before it failed. It must have lasted for StableSessionAge, or have fetched
 // its offsets and received two heartbeat responses. A second response proves
 // that the first had no error.
-func (m *Monitor) sessionWasHealthy(began, now time.Time) bool {
-	return !m.fetchingOffsets.Load() && m.prevHeartbeat.Get(m.Start).After(began) || now.Sub(began) > StableSessionAge
+func (m *Monitor) sessionWasHealthy(start, now time.Time) bool {
+	return !m.fetchingOffsets.Load() && m.prevHeartbeat.Get(m.Start).After(start) || now.Sub(start) > StableSessionAge
 }
 
 // RequestFailed records a request that failed without a response.
