@@ -202,8 +202,9 @@ func AutoCommitCallback(fn func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.Offs
 // CommitThroughMarkers sets whether commits advance past the transaction
 // markers, aborted records and compacted offsets that follow the last returned
 // record. The default is true, so a group that has consumed everything has zero
-// lag. Markers and aborted records that arrive after a commit are committed
-// automatically, unless kgo.TransactionalID is set.
+// lag. Once all returned records are committed, the consumer also commits past
+// later markers and aborted records automatically, unless kgo.TransactionalID is
+// set.
 //
 // If through is false, the committed offset is the last record's offset plus
 // one, as in kgo.

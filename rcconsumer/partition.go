@@ -297,8 +297,8 @@ func (p *partition) updateHeldSinceLocked(lsoChanged bool, now time.Time) {
 	}
 }
 
-// partitionKey identifies a partition by topic name. Only fetchPlan.index uses
-// topicID instead, for Fetch v13 and later.
+// partitionKey identifies a partition by topic name. Only the matching of Fetch
+// responses uses topicID instead, from version 13 on.
 type partitionKey struct {
 	topic     string
 	topicID   [16]byte
@@ -325,6 +325,7 @@ type pendingEvents struct {
 // resetEvent describes an automatic offset reset.
 type resetEvent struct{ from, to int64 }
 
+// dispatch delivers the events of a partition. The caller holds no lock.
 func (c *Consumer) dispatch(p *partition, ev *pendingEvents) {
 	if ev.refreshMetadata {
 		c.meta.refresh()

@@ -126,7 +126,7 @@ func (b *Budget) RecordEmptyPoll() {
 	b.wakeLocked()
 }
 
-// AddDecoded counts the bytes of a decoded batch, or frees them if n is negative.
+// AddDecoded charges the bytes of a decoded batch, or frees them if n is negative.
 func (b *Budget) AddDecoded(n int64) {
 	if n == 0 {
 		return

@@ -70,7 +70,7 @@ const (
 )
 
 // RetainedSize returns the memory that a response occupies while it is buffered:
-// its bytes on the wire and our index of its batches. A response without records
+// its bytes on the wire and the index of its batches. A response without records
 // is not buffered.
 func RetainedSize(resp *kmsg.FetchResponse) int64 {
 	framing, data := 0, 0

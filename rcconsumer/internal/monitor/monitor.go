@@ -162,7 +162,7 @@ func (m *Monitor) OnGroupManageError(err error) {
 	m.groupFailures.Fail(err, now)
 }
 
-// sessionWasHealthy reports whether the session that started at began worked
+// sessionWasHealthy reports whether the session that began at start worked
 // before it failed. It must have lasted for StableSessionAge, or have fetched
 // its offsets and received two heartbeat responses. A second response proves
 // that the first had no error.
