@@ -67,7 +67,7 @@ func newMadeReport(terms conformance.Terms) *checkReport {
 // golden compares with a file, or writes it with -update.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
-	file := filepath.Join("testdata", "check", name)
+	file := filepath.Join("testdata", name)
 	if *update {
 		require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o755))
 		require.NoError(t, os.WriteFile(file, []byte(got), 0o644))
@@ -81,15 +81,15 @@ func golden(t *testing.T, name, got string) {
 func TestCheckReportForms(t *testing.T) {
 	r := newMadeReport(conformance.Terms{})
 	require.Equal(t, exitFindings, r.ExitCode)
-	golden(t, "report.txt", r.text(checkStyle{width: 100, tree: true}))
-	golden(t, "report-color.txt", r.text(checkStyle{width: 100, tree: true, color: true}))
-	golden(t, "report-no-tree.txt", r.text(checkStyle{width: plainWidth}))
+	golden(t, "check/report.txt", r.text(checkStyle{width: 100, tree: true}))
+	golden(t, "check/report-color.txt", r.text(checkStyle{width: 100, tree: true, color: true}))
+	golden(t, "check/report-no-tree.txt", r.text(checkStyle{width: plainWidth}))
 	var b bytes.Buffer
 	require.NoError(t, r.writeJSON(&b))
-	golden(t, "report.json", b.String())
+	golden(t, "check/report.json", b.String())
 	b.Reset()
 	require.NoError(t, r.writeJUnit(&b))
-	golden(t, "report.xml", b.String())
+	golden(t, "check/report.xml", b.String())
 }
 
 func TestCheckReportOfKnownFailures(t *testing.T) {
@@ -97,10 +97,10 @@ func TestCheckReportOfKnownFailures(t *testing.T) {
 		"A-02": "issue 12", "A-01": "", "A-07": "takes too long", "L-01": "fixed?",
 	}})
 	require.Equal(t, exitFindings, r.ExitCode) // L-01 passes
-	golden(t, "known.txt", r.text(checkStyle{width: 100, tree: true}))
+	golden(t, "check/known.txt", r.text(checkStyle{width: 100, tree: true}))
 	var b bytes.Buffer
 	require.NoError(t, r.writeJUnit(&b))
-	golden(t, "known.xml", b.String())
+	golden(t, "check/known.xml", b.String())
 
 	r = newMadeReport(conformance.Terms{KnownFailing: map[string]string{"A-02": "", "A-01": "", "A-07": ""}})
 	require.Equal(t, exitOK, r.ExitCode, "%+v", r.Judgement)

@@ -1,0 +1,208 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"go.yaml.in/yaml/v3"
+
+	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// Scripts depend on the flags, keys and verdicts in testdata/compat. Lines may be
+// added to its golden files, but not changed or removed.
+
+// rcc at commit 28bb00e wrote this report with this known-failing file, against a
+// kfake cluster that ignored the DescribeProducers request of D-01. Do not
+// regenerate them.
+const (
+	releasedReport       = "testdata/compat/report.json"
+	releasedKnownFailing = "testdata/compat/known-failing.txt"
+)
+
+// requireExit runs rcc, requires the exit code, and returns stdout.
+func requireExit(t *testing.T, want int, args ...string) []byte {
+	t.Helper()
+	var stdout, stderr bytes.Buffer
+	require.Equal(t, want, run(t.Context(), args, nil, &stdout, &stderr), "%v: %s", args, &stderr)
+	return stdout.Bytes()
+}
+
+func TestFlagsAreStable(t *testing.T) {
+	var b strings.Builder
+	var visit func(cmd *cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		fmt.Fprintln(&b, cmd.CommandPath())
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			fmt.Fprintf(&b, "  --%s shorthand=%q type=%s default=%q persistent=%t\n",
+				f.Name, f.Shorthand, f.Value.Type(), f.DefValue, cmd.PersistentFlags().Lookup(f.Name) != nil)
+		})
+		for _, sub := range cmd.Commands() {
+			visit(sub)
+		}
+	}
+	visit(newRootCommand(newApp(nil, nil, nil)))
+	golden(t, "compat/flags.txt", b.String())
+}
+
+// keySet is a set of key paths such as .results[].id.
+type keySet map[string]bool
+
+func (s keySet) String() string { return strings.Join(slices.Sorted(maps.Keys(s)), "\n") + "\n" }
+
+// addNode adds the keys of a JSON or YAML document. It does not descend into maps
+// whose keys are data.
+func (s keySet) addNode(path string, node *yaml.Node) {
+	if slices.Contains([]string{".skipped", ".cluster.api_versions", ".cluster.finalized_features"}, path) {
+		return
+	}
+	for i, child := range node.Content {
+		switch {
+		case node.Kind == yaml.DocumentNode:
+			s.addNode(path, child)
+		case node.Kind == yaml.SequenceNode:
+			s.addNode(path+"[]", child)
+		case i%2 == 1:
+			key := path + "." + node.Content[i-1].Value
+			s[key] = true
+			s.addNode(key, child)
+		}
+	}
+}
+
+// addType adds every JSON key that a value of the type can have.
+func (s keySet) addType(path string, typ reflect.Type) {
+	switch typ.Kind() {
+	case reflect.Pointer:
+		s.addType(path, typ.Elem())
+	case reflect.Slice, reflect.Map:
+		s.addType(path+"[]", typ.Elem())
+	case reflect.Struct:
+		for _, field := range reflect.VisibleFields(typ) {
+			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if field.IsExported() && !field.Anonymous && name != "-" {
+				key := path + "." + cmp.Or(name, field.Name)
+				s[key] = true
+				s.addType(key, field.Type)
+			}
+		}
+	default:
+	}
+}
+
+func TestOutputKeysAreStable(t *testing.T) {
+	cluster := kafkatest.Fake(t, kafkatest.Config{Nodes: 3, Fake: []kfake.Opt{kfake.SeedTopics(1, "orders", "rcconf-6955b90012ab-a-01-tv1-0")}})
+	client := cluster.Client(t, kgo.TransactionalID("compat"))
+	require.NoError(t, client.BeginTransaction())
+	record := &kgo.Record{Topic: "orders", Headers: []kgo.RecordHeader{{Key: "\xff", Value: []byte{0xff}}}}
+	require.NoError(t, client.ProduceSync(t.Context(), record).FirstErr())
+	require.NoError(t, client.EndTransaction(t.Context(), kgo.TryCommit))
+	brokers := " -b " + cluster.Addrs()[0]
+
+	// The arguments make every optional key appear.
+	for name, tt := range map[string]struct {
+		args string
+		code int
+	}{
+		"consume":   {"consume orders -J --until hw --markers" + brokers, 0},
+		"demo":      {"demo -J", 0},
+		"plan":      {"check plan A-01 M-05 R-04 -J --allow-admin --rate 1 --max-time 1m --hook {action}{broker}" + brokers, 0},
+		"list":      {"check list -J" + brokers, 0},
+		"about":     {"check about A L -J", 0},
+		"cleanup":   {"check cleanup -J" + brokers, 0},
+		"replay":    {"check replay -J " + releasedReport, 3},
+		"matrix":    {"check matrix -J " + releasedReport, 0},
+		"statement": {"check statement --name n --version v --organization o --url u --contact c " + releasedReport, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			out := requireExit(t, tt.code, strings.Fields(tt.args)...)
+			keys := keySet{}
+			for document := range bytes.SplitAfterSeq(out, []byte("}\n")) { // consume prints one object per line
+				var node yaml.Node
+				require.NoError(t, yaml.Unmarshal(document, &node))
+				keys.addNode("", &node)
+			}
+			golden(t, "compat/keys/"+name+".txt", keys.String())
+		})
+	}
+	t.Run("run", func(t *testing.T) { // no single run produces every optional key
+		keys := keySet{}
+		keys.addType("", reflect.TypeFor[checkReport]())
+		golden(t, "compat/keys/run.txt", keys.String())
+	})
+}
+
+func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
+	want, err := os.ReadFile(releasedReport)
+	require.NoError(t, err)
+	report, err := readReport(releasedReport)
+	require.NoError(t, err)
+	got, err := json.Marshal(report)
+	require.NoError(t, err)
+	require.JSONEq(t, string(want), string(got))
+}
+
+func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
+	report, err := readReport(releasedReport)
+	require.NoError(t, err)
+	known, mayPass, err := readKnownFailing(releasedKnownFailing)
+	require.NoError(t, err)
+	require.Equal(t, report.KnownReason, known)
+	require.Equal(t, report.MayPass, mayPass)
+	require.Equal(t, report.Judgement, report.Judge(conformance.Terms{KnownFailing: known, MayPass: mayPass}))
+
+	var b strings.Builder
+	for _, r := range report.Results {
+		fmt.Fprintf(&b, "%s %s decided=%t unanswered=%t\n", r.ID, r.Outcome, r.Decided(), r.Unanswered())
+	}
+	for _, tt := range []struct {
+		name  string
+		terms conformance.Terms
+	}{
+		{"default", conformance.Terms{}},
+		{"known-failing", conformance.Terms{KnownFailing: known, MayPass: mayPass}},
+		{"unexpected pass", conformance.Terms{KnownFailing: known}},
+		{"strict", conformance.Terms{KnownFailing: known, MayPass: mayPass, Strict: true}},
+		{"require", conformance.Terms{KnownFailing: known, MayPass: mayPass, Require: []string{"S"}}},
+	} {
+		report.Judgement = report.Judge(tt.terms)
+		report.decide(false)
+		fmt.Fprintf(&b, "%s: %s, exit code %d, %+v\n", tt.name, report.Verdict, report.ExitCode, report.Judgement)
+	}
+
+	var replay struct {
+		Findings []struct{ ID, Invariant, Was, Verdict, Outcome, Place string }
+	}
+	require.NoError(t, json.Unmarshal(requireExit(t, 3, "check", "replay", "-J", releasedReport), &replay))
+	for _, finding := range replay.Findings {
+		fmt.Fprintf(&b, "replay: %+v\n", finding)
+	}
+	fmt.Fprintf(&b, "matrix: %s", requireExit(t, 0, "check", "matrix", "-J", releasedReport))
+
+	var stated struct {
+		Conformant      bool
+		Date            string
+		Core, Extended  map[string]int
+		Failed, Skipped []string
+		NotDecided      []string `yaml:"not_decided"`
+		KnownFailing    []string `yaml:"known_failing"`
+	}
+	require.NoError(t, yaml.Unmarshal(requireExit(t, 3, "check", "statement", "--name", "n", "--version", "v", releasedReport), &stated))
+	fmt.Fprintf(&b, "statement: conformant=%t date=%s core=%v extended=%v failed=%d skipped=%d not_decided=%d known_failing=%q\n",
+		stated.Conformant, stated.Date, stated.Core, stated.Extended, len(stated.Failed), len(stated.Skipped), len(stated.NotDecided), stated.KnownFailing)
+	golden(t, "compat/verdicts.txt", b.String())
+}
