@@ -32,9 +32,9 @@ none was, or no cluster answers; 1 error; 0 otherwise. Required are the chosen
 scenarios of class MUST and LIVE, less those that the cluster's features rule out,
 and those of --require.`
 
-// checkFlags choose and shape a run.
-type checkFlags struct {
-	profile     choice
+// planFlags choose and shape a run.
+type planFlags struct {
+	profile     Choice
 	ids         []string // arguments: scenarios or families
 	require     []string
 	parallel    int
@@ -47,15 +47,15 @@ type checkFlags struct {
 	hook        string
 }
 
-func newCheckFlags() *checkFlags {
+func newPlanFlags() *planFlags {
 	words := make([]string, len(conformance.Profiles))
 	for i, p := range conformance.Profiles {
 		words[i] = string(p)
 	}
-	return &checkFlags{profile: choice{words: words, value: string(conformance.Standard)}}
+	return &planFlags{profile: Choice{Allowed: words, Value: string(conformance.Standard)}}
 }
 
-func (f *checkFlags) register(flags *pflag.FlagSet) {
+func (f *planFlags) register(flags *pflag.FlagSet) {
 	flags.Var(&f.profile, "profile", "scenarios to choose where no IDs are given")
 	flags.StringSliceVar(&f.require, "require", nil, "`ID`s or families that have to be decided too")
 	flags.IntVar(&f.parallel, "parallel", conformance.DefaultParallel, "scenarios at once; `N`")
@@ -70,12 +70,12 @@ func (f *checkFlags) register(flags *pflag.FlagSet) {
 
 // profileIgnored reports whether a profile was given that means nothing: where IDs
 // are given it chooses none, and only the larger ones have some scenarios do more.
-func (f *checkFlags) profileIgnored() bool {
-	return len(f.ids) > 0 && (f.profile.value == string(conformance.Smoke) || f.profile.value == string(conformance.Destructive))
+func (f *planFlags) profileIgnored() bool {
+	return len(f.ids) > 0 && (f.profile.Value == string(conformance.Smoke) || f.profile.Value == string(conformance.Destructive))
 }
 
-// within is a time with the bound of --max-time.
-func (f *checkFlags) within(d time.Duration) time.Duration {
+// capTime is a time with the bound of --max-time.
+func (f *planFlags) capTime(d time.Duration) time.Duration {
 	if f.maxTime > 0 {
 		return min(d, f.maxTime)
 	}
@@ -84,43 +84,43 @@ func (f *checkFlags) within(d time.Duration) time.Duration {
 
 const hookHint = "such as --hook 'ssh broker-{broker} kafka-ctl {action}'"
 
-// check finds what is wrong before anything is dialed, and takes the arguments.
-func (f *checkFlags) check(args []string) error {
+// validate finds what is wrong before anything is dialed, and takes the arguments.
+func (f *planFlags) validate(args []string) error {
 	for _, word := range args {
-		if err := strayProperty(word); err != nil {
+		if err := RejectBareProperty(word); err != nil {
 			return err
 		}
 	}
 	f.ids = args
 	switch {
 	case f.parallel < 1:
-		return &usageError{err: fmt.Errorf("parallel %d: want 1 or more", f.parallel)}
+		return &UsageError{Err: fmt.Errorf("parallel %d: want 1 or more", f.parallel)}
 	case f.slow < 0.1:
-		return &usageError{err: fmt.Errorf("slow %g: want 0.1 or more", f.slow)}
+		return &UsageError{Err: fmt.Errorf("slow %g: want 0.1 or more", f.slow)}
 	case f.rate < 0:
-		return &usageError{err: fmt.Errorf("rate %g: want MB/s above zero", f.rate)}
+		return &UsageError{Err: fmt.Errorf("rate %g: want MB/s above zero", f.rate)}
 	case f.maxTime < 0:
-		return &usageError{err: fmt.Errorf("max-time %s: want a time above zero", f.maxTime)}
+		return &UsageError{Err: fmt.Errorf("max-time %s: want a time above zero", f.maxTime)}
 	case f.hook != "" && !strings.Contains(f.hook, "{broker}"):
-		return &usageError{err: fmt.Errorf("hook without {broker}"), hint: hookHint}
+		return &UsageError{Err: fmt.Errorf("hook without {broker}"), Hint: hookHint}
 	case f.hook != "" && !strings.Contains(f.hook, "{action}"):
-		return &usageError{err: fmt.Errorf("hook without {action}"), hint: hookHint}
+		return &UsageError{Err: fmt.Errorf("hook without {action}"), Hint: hookHint}
 	}
 	for _, c := range f.topicConfig {
 		if key, _, ok := strings.Cut(c, "="); !ok || key == "" {
-			return &usageError{err: fmt.Errorf("topic-config %q: want KEY=VALUE", c)}
+			return &UsageError{Err: fmt.Errorf("topic-config %q: want KEY=VALUE", c)}
 		}
 	}
 	for _, selector := range append(append([]string{}, args...), f.require...) {
-		if err := knownSelector(selector); err != nil {
+		if err := validateSelector(selector); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// knownSelector refuses what is neither a scenario nor a family.
-func knownSelector(word string) error {
+// validateSelector refuses what is neither a scenario nor a family.
+func validateSelector(word string) error {
 	var ids []string
 	for _, s := range conformance.Scenarios() {
 		if strings.EqualFold(s.ID, word) || strings.EqualFold(s.Family(), word) {
@@ -128,7 +128,7 @@ func knownSelector(word string) error {
 		}
 		ids = append(ids, s.ID)
 	}
-	return &usageError{err: fmt.Errorf("%q is neither a scenario nor a family", word), hint: didYouMean(nearestID(word, ids))}
+	return &UsageError{Err: fmt.Errorf("%q is neither a scenario nor a family", word), Hint: DidYouMean(nearestID(word, ids))}
 }
 
 // nearestID is nearest for words in capitals.
@@ -137,13 +137,13 @@ func nearestID(word string, ids []string) string {
 	for i, id := range ids {
 		lower[i] = strings.ToLower(id)
 	}
-	return strings.ToUpper(nearest(word, lower))
+	return strings.ToUpper(Nearest(word, lower))
 }
 
 // config is the run that the flags describe, without a cluster.
-func (f *checkFlags) config(runID string) conformance.Config {
+func (f *planFlags) config(runID string) conformance.Config {
 	c := conformance.Config{
-		RunID: runID, Profile: conformance.Profile(f.profile.value), Select: f.ids, Require: f.require,
+		RunID: runID, Profile: conformance.Profile(f.profile.Value), Select: f.ids, Require: f.require,
 		Seed: rand.Uint64N(1 << 32), Slow: f.slow, Parallel: f.parallel, MaxTime: f.maxTime, AllowAdmin: f.allowAdmin,
 		ReuseTopics: f.reuseTopics, TopicConfig: map[string]string{},
 	}
@@ -157,9 +157,9 @@ func (f *checkFlags) config(runID string) conformance.Config {
 	return c
 }
 
-func newCheckCommand(a *app) *cobra.Command {
+func newCheckCommand(a *App) *cobra.Command {
 	a.checkID = conformance.NewRunID()
-	f := newCheckFlags()
+	f := newPlanFlags()
 	cmd := &cobra.Command{
 		Use:   "check",
 		Short: "judge whether a cluster honours read_committed",
@@ -172,99 +172,99 @@ func newCheckCommand(a *app) *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return unknownCheck(cmd, args[0])
+				return unknownSubcommand(cmd, args[0])
 			}
-			if err := f.check(nil); err != nil {
+			if err := f.validate(nil); err != nil {
 				return err
 			}
-			return a.checkPlan(cmd.Context(), f)
+			return a.printPlan(cmd.Context(), f)
 		},
 	}
 	f.register(cmd.Flags())
-	cmd.AddCommand(newCheckRunCommand(a), newCheckPlanCommand(a), newCheckListCommand(a), newCheckAboutCommand(a),
-		newCheckReplayCommand(a), newCheckMatrixCommand(a), newCheckStatementCommand(a), newCheckCleanupCommand(a))
+	cmd.AddCommand(newRunCommand(a), newPlanCommand(a), newListCommand(a), newAboutCommand(a),
+		newReplayCommand(a), newMatrixCommand(a), newStatementCommand(a), newCleanupCommand(a))
 	return cmd
 }
 
-// unknownCheck is what a first word that is no command gives.
-func unknownCheck(cmd *cobra.Command, word string) error {
-	if knownSelector(word) == nil {
-		return &usageError{err: fmt.Errorf("unknown command %q", word), hint: "did you mean rcc check run " + word + "?"}
+// unknownSubcommand is what a first word that is no command gives.
+func unknownSubcommand(cmd *cobra.Command, word string) error {
+	if validateSelector(word) == nil {
+		return &UsageError{Err: fmt.Errorf("unknown command %q", word), Hint: "did you mean rcc check run " + word + "?"}
 	}
-	return unknownCommand(cmd, word)
+	return UnknownCommand(cmd, word)
 }
 
-// checkArgs is the check of a command's flags and arguments.
-func checkArgs(f *checkFlags) cobra.PositionalArgs {
-	return func(_ *cobra.Command, args []string) error { return f.check(args) }
+// validateArgs is the check of a command's flags and arguments.
+func validateArgs(f *planFlags) cobra.PositionalArgs {
+	return func(_ *cobra.Command, args []string) error { return f.validate(args) }
 }
 
-// checkTarget is the cluster that -b and the properties name, ready for a run.
-func (a *app) checkTarget(config *conformance.Config, rate float64) ([]string, error) {
-	seeds, err := a.seeds()
+// useSeeds is the cluster that -b and the properties name, ready for a run.
+func (a *App) useSeeds(config *conformance.Config, rate float64) ([]string, error) {
+	seeds, err := a.Seeds()
 	if err != nil {
 		return nil, err
 	}
-	if err := checkSeeds(seeds); err != nil {
+	if err := ValidateSeeds(seeds); err != nil {
 		return nil, err
 	}
-	return seeds, a.aim(config, seeds, rate)
+	return seeds, a.setTarget(config, seeds, rate)
 }
 
-// aim points a run at a cluster. A rate above 0 bounds what is read of it.
-func (a *app) aim(config *conformance.Config, seeds []string, rate float64) (err error) {
-	a.runID = config.RunID // the name in the brokers' logs and those of the topics are one
-	config.Options = a.clientOptions("check", seeds)
+// setTarget points a run at a cluster. A rate above 0 bounds what is read of it.
+func (a *App) setTarget(config *conformance.Config, seeds []string, rate float64) (err error) {
+	a.RunID = config.RunID // the name in the brokers' logs and those of the topics are one
+	config.Options = a.ClientOptions("check", seeds)
 	if rate > 0 {
-		config.Options, err = slowed(config.Options, rate)
+		config.Options, err = withReadLimit(config.Options, rate)
 	}
-	config.Clients = checkClients(config.Options)
+	config.Clients = clientsUnderTest(config.Options)
 	return err
 }
 
 // hasTarget reports whether somebody named a cluster.
-func (a *app) hasTarget() bool {
-	seeds, err := a.seeds()
+func (a *App) hasTarget() bool {
+	seeds, err := a.Seeds()
 	return err == nil && len(seeds) > 0
 }
 
 // examine asks the cluster that is named what it can do; without one it goes by
 // the flags alone.
-func (a *app) examine(ctx context.Context, f *checkFlags) (*conformance.Examination, []string, error) {
-	if err := a.configure(); err != nil {
+func (a *App) examine(ctx context.Context, f *planFlags) (*conformance.Examination, []string, error) {
+	if err := a.LoadConfig(); err != nil {
 		return nil, nil, err
 	}
 	config := f.config(a.checkID)
 	if !a.hasTarget() {
-		config.Clients = checkClients(nil)
+		config.Clients = clientsUnderTest(nil)
 		outline, err := conformance.Outline(config)
 		return outline, nil, err
 	}
-	seeds, err := a.checkTarget(&config, f.rate)
+	seeds, err := a.useSeeds(&config, f.rate)
 	if err != nil {
 		return nil, nil, err
 	}
 	examination, err := conformance.Examine(ctx, config)
-	return examination, seeds, a.notJudged(ctx, seeds, err)
+	return examination, seeds, a.clusterError(ctx, seeds, err)
 }
 
-// notJudged is the error of a cluster about which nothing can be said.
-func (a *app) notJudged(ctx context.Context, seeds []string, err error) error {
+// clusterError is the error of a cluster about which nothing can be said.
+func (a *App) clusterError(ctx context.Context, seeds []string, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return errInterrupted
-	case isOneBroker(err): // the others answer
+		return ErrInterrupted
+	case isBrokerError(err): // the others answer
 	case conformance.IsUnreadable(err):
-		err = noKafka(seeds, err)
-	case conformance.IsUnreachable(err), isLogin(err), isTLS(err):
-		err = a.connectError(seeds, err)
+		err = NotKafkaError(seeds, err)
+	case conformance.IsUnreachable(err), IsSASLError(err), IsTLSError(err):
+		err = a.ConnectError(seeds, err)
 	}
-	return &undecidedError{err}
+	return &UndecidedError{err}
 }
 
-func isOneBroker(err error) bool {
+func isBrokerError(err error) bool {
 	_, ok := errors.AsType[*conformance.BrokerError](err)
 	return ok
 }

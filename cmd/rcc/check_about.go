@@ -11,79 +11,79 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// checkAboutSchema names the JSON form of what is said about scenarios.
-const checkAboutSchema = "readcommitted.check-about/1"
+// aboutSchema names the JSON form of what is said about scenarios.
+const aboutSchema = "readcommitted.check-about/1"
 
-func newCheckAboutCommand(a *app) *cobra.Command {
+func newAboutCommand(a *App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "about ID...",
 		Short:   "explain a scenario: requirement, consequence, witness, known bugs",
 		Example: `  rcc check about A-02`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return &usageError{err: fmt.Errorf("no scenario"), hint: "give one or more IDs; rcc check list has them"}
+				return &UsageError{Err: fmt.Errorf("no scenario"), Hint: "give one or more IDs; rcc check list has them"}
 			}
 			for _, word := range args {
-				if err := knownSelector(word); err != nil {
+				if err := validateSelector(word); err != nil {
 					return err
 				}
 			}
 			return nil
 		},
-		RunE: func(_ *cobra.Command, args []string) error { return a.checkAbout(args) },
+		RunE: func(_ *cobra.Command, args []string) error { return a.printAbout(args) },
 	}
 }
 
-// aboutScenario is all that is to be said of a scenario.
-type aboutScenario struct {
+// scenarioDetails is all that is to be said of a scenario.
+type scenarioDetails struct {
 	listedScenario
-	Requirement string                 `json:"requirement"`
-	Consequence string                 `json:"consequence"`
-	Witness     string                 `json:"witness"`
-	Log         string                 `json:"log,omitempty"`
-	Known       string                 `json:"known_bugs,omitempty"`
-	Makes       *conformance.Footprint `json:"makes,omitempty"`
+	Requirement  string                 `json:"requirement"`
+	Consequence  string                 `json:"consequence"`
+	Precondition string                 `json:"witness"`
+	Log          string                 `json:"log,omitempty"`
+	Known        string                 `json:"known_bugs,omitempty"`
+	Footprint    *conformance.Footprint `json:"makes,omitempty"`
 }
 
-func (a *app) checkAbout(args []string) error {
+func (a *App) printAbout(args []string) error {
 	outline, err := conformance.Outline(conformance.Config{Select: args})
 	if err != nil {
 		return err
 	}
-	var all []aboutScenario
+	var all []scenarioDetails
 	for _, x := range outline.Scenarios {
-		all = append(all, newAbout(x.Scenario))
+		all = append(all, newScenarioDetails(x.Scenario))
 	}
-	return a.write(func(w io.Writer) error {
-		if a.wantJSON() {
+	return a.WriteOutput(func(w io.Writer) error {
+		if a.WantJSON() {
 			return json.NewEncoder(w).Encode(struct {
-				Schema    string          `json:"schema"`
-				Suite     string          `json:"suite_version"`
-				Scenarios []aboutScenario `json:"scenarios"`
-			}{checkAboutSchema, conformance.SuiteVersion, all})
+				Schema    string            `json:"schema"`
+				Suite     string            `json:"suite_version"`
+				Scenarios []scenarioDetails `json:"scenarios"`
+			}{aboutSchema, conformance.SuiteVersion, all})
 		}
 		var texts []string
 		for i := range all {
-			texts = append(texts, all[i].text(max(60, terminalWidth(a.stdout))))
+			texts = append(texts, all[i].text(max(60, TerminalWidth(a.Stdout))))
 		}
 		_, err := io.WriteString(w, strings.Join(texts, "\n"))
 		return err
 	})
 }
 
-func newAbout(s *conformance.Scenario) aboutScenario {
-	about := aboutScenario{
-		listedScenario: newListed(s), Requirement: s.Requirement, Consequence: s.Consequence,
-		Witness: s.Witness, Log: s.Log, Known: s.Known,
+func newScenarioDetails(s *conformance.Scenario) scenarioDetails {
+	about := scenarioDetails{
+		listedScenario: newListedScenario(s), Requirement: s.Requirement, Consequence: s.Consequence,
+		Precondition: s.Witness, Log: s.Log, Known: s.Known,
 	}
 	if f, ok := s.Footprint(); ok {
-		about.Makes = &f
+		about.Footprint = &f
 	}
 	return about
 }
 
 // command runs the scenario, with what it needs of the run; "" if nothing does.
-func (s *aboutScenario) command() string {
+func (s *scenarioDetails) command() string {
 	if !s.scenario.Built() {
 		return ""
 	}
@@ -97,25 +97,25 @@ func (s *aboutScenario) command() string {
 	return line
 }
 
-func (s *aboutScenario) text(width int) string {
-	b := &block{width: width}
-	b.line(fmt.Sprintf("%s %s   %s, profile %s, about %s", s.ID, s.Name, s.Class, s.Profile, roughly(s.Time)))
-	b.field("family", conformance.FamilyName(s.scenario.Family()), 0)
-	b.field("requirement", s.Requirement, 0)
-	b.field("consequence", s.Consequence, 0)
-	b.field("witness", s.Witness, 0)
-	b.log(s.Log, 0)
-	b.field("known bugs", s.Known, 0)
-	b.field("needs", strings.Join(s.Needs, ", "), 0)
-	if s.Makes != nil {
-		b.field("makes", fmt.Sprintf("%s, %s, %s, %s", plural(int64(s.Makes.Topics), "topic"), plural(int64(s.Makes.TransactionalIDs), "transactional ID"),
-			plural(int64(s.Makes.Groups), "group"), size(s.Makes.Bytes)), 0)
-		b.field("asks", strings.Join(s.Makes.Requests, " "), 0)
+func (s *scenarioDetails) text(width int) string {
+	b := &Block{Width: width}
+	b.Line(fmt.Sprintf("%s %s   %s, profile %s, about %s", s.ID, s.Name, s.Class, s.Profile, formatEstimate(s.Time)))
+	b.Field("family", conformance.FamilyName(s.scenario.Family()), 0)
+	b.Field("requirement", s.Requirement, 0)
+	b.Field("consequence", s.Consequence, 0)
+	b.Field("witness", s.Precondition, 0)
+	b.Log(s.Log, 0)
+	b.Field("known bugs", s.Known, 0)
+	b.Field("needs", strings.Join(s.Needs, ", "), 0)
+	if s.Footprint != nil {
+		b.Field("makes", fmt.Sprintf("%s, %s, %s, %s", Plural(int64(s.Footprint.Topics), "topic"), Plural(int64(s.Footprint.TransactionalIDs), "transactional ID"),
+			Plural(int64(s.Footprint.Groups), "group"), FormatBytes(s.Footprint.Bytes)), 0)
+		b.Field("asks", strings.Join(s.Footprint.Requests, " "), 0)
 	}
 	if line := s.command(); line != "" {
-		b.rows("run it", []string{line}, 0) // to copy: never broken
+		b.Rows("run it", []string{line}, 0) // to copy: never broken
 	} else {
-		b.field("run it", "cannot be run: it is listed, and not built", 0)
+		b.Field("run it", "cannot be run: it is listed, and not built", 0)
 	}
 	return b.String()
 }

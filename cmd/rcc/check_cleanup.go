@@ -13,13 +13,13 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// checkCleanupSchema names the JSON form of a clean-up.
-const checkCleanupSchema = "readcommitted.check-cleanup/1"
+// cleanupSchema names the JSON form of a clean-up.
+const cleanupSchema = "readcommitted.check-cleanup/1"
 
 // defaultAge is older than any run but those of the profile soak.
 const defaultAge = 6 * time.Hour
 
-func newCheckCleanupCommand(a *app) *cobra.Command {
+func newCleanupCommand(a *App) *cobra.Command {
 	age := defaultAge
 	yes := false
 	cmd := &cobra.Command{
@@ -33,62 +33,62 @@ With --yes nobody is asked. Without it, and without a terminal, it only lists.`,
   rcc check cleanup -b kafka-1:9092 --older-than 24h --yes`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				if err := strayProperty(args[0]); err != nil {
+				if err := RejectBareProperty(args[0]); err != nil {
 					return err
 				}
-				return &usageError{err: fmt.Errorf("unexpected argument %q", args[0])}
+				return &UsageError{Err: fmt.Errorf("unexpected argument %q", args[0])}
 			}
 			if age < 0 {
-				return &usageError{err: fmt.Errorf("older-than %s: want 0s or more", age)}
+				return &UsageError{Err: fmt.Errorf("older-than %s: want 0s or more", age)}
 			}
 			return nil
 		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return a.checkCleanup(cmd.Context(), age, yes) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return a.cleanup(cmd.Context(), age, yes) },
 	}
 	cmd.Flags().DurationVar(&age, "older-than", age, "of runs that began longer ago than this `TIME`; 0s: of all")
 	cmd.Flags().BoolVar(&yes, "yes", false, "remove without asking")
 	return cmd
 }
 
-func (a *app) checkCleanup(ctx context.Context, age time.Duration, yes bool) error {
-	if err := a.configure(); err != nil {
+func (a *App) cleanup(ctx context.Context, age time.Duration, yes bool) error {
+	if err := a.LoadConfig(); err != nil {
 		return err
 	}
 	var config conformance.Config
-	seeds, err := a.checkTarget(&config, 0)
+	seeds, err := a.useSeeds(&config, 0)
 	if err != nil {
 		return err
 	}
 	found, err := conformance.FindLeftovers(ctx, config.Options, age)
 	if err != nil {
-		return a.notJudged(ctx, seeds, err)
+		return a.clusterError(ctx, seeds, err)
 	}
 	defer found.Close()
-	a.begin("looking for what runs left behind more than %s ago at %s", shortAge(age), strings.Join(seeds, ","))
+	a.Announce("looking for what runs left behind more than %s ago at %s", ShortDuration(age), strings.Join(seeds, ","))
 	for _, hint := range found.Hints {
-		a.warn("%s", oneLine(hint))
+		a.Warnf("%s", OneLine(hint))
 	}
 	if err := a.printLeftovers(found.Found); err != nil {
 		return err
 	}
-	a.tellYounger(found, age)
+	a.reportRecentLeftovers(found, age)
 	if len(found.Found) == 0 {
 		return nil
 	}
-	if !yes && (!isTerminal(a.stdin) || !isTerminal(a.stderr)) {
-		a.say("nothing was removed: give --yes to remove it")
+	if !yes && (!IsTerminal(a.Stdin) || !IsTerminal(a.Stderr)) {
+		a.Infof("nothing was removed: give --yes to remove it")
 		return nil
 	}
 	if !yes {
-		if err := a.ask(ctx, "remove all of it? [y/N] "); err != nil {
+		if err := a.confirm(ctx, "remove all of it? [y/N] "); err != nil {
 			return err
 		}
 	}
 	return a.removeLeftovers(ctx, found)
 }
 
-// tellYounger says what was found, but is too young to be removed.
-func (a *app) tellYounger(found *conformance.Leftovers, age time.Duration) {
+// reportRecentLeftovers says what was found, but is too young to be removed.
+func (a *App) reportRecentLeftovers(found *conformance.Leftovers, age time.Duration) {
 	runs, last := map[string]bool{}, time.Time{}
 	for _, f := range found.Younger {
 		runs[f.RunID()] = true
@@ -96,34 +96,34 @@ func (a *app) tellYounger(found *conformance.Leftovers, age time.Duration) {
 			last = f.Began
 		}
 	}
-	younger := fmt.Sprintf("%s of %s; if no run is under way: %s", plural(int64(len(found.Younger)), "object"),
-		plural(int64(len(runs)), "younger run"), a.cleanupCommand(time.Since(last)))
+	recent := fmt.Sprintf("%s of %s; if no run is under way: %s", Plural(int64(len(found.Younger)), "object"),
+		Plural(int64(len(runs)), "younger run"), a.cleanupCommandLine(time.Since(last)))
 	switch none := len(found.Found) == 0; {
 	case len(runs) > 0 && none:
-		a.say("nothing older than %s; %s", shortAge(age), younger)
+		a.Infof("nothing older than %s; %s", ShortDuration(age), recent)
 	case len(runs) > 0:
-		a.say("not counted: %s", younger)
+		a.Infof("not counted: %s", recent)
 	case none:
-		a.say("nothing is left behind")
+		a.Infof("nothing is left behind")
 	}
 }
 
-// cleanupCommand is a command line that removes what a run of this age left.
-func (a *app) cleanupCommand(age time.Duration) string {
-	least := "0s"
+// cleanupCommandLine is a command line that removes what a run of this age left.
+func (a *App) cleanupCommandLine(age time.Duration) string {
+	olderThan := "0s"
 	if age > time.Minute {
-		least = "1m"
+		olderThan = "1m"
 	}
-	return strings.Join(append(a.targetWords([]string{"rcc", "check", "cleanup"}), "--older-than", least), " ")
+	return strings.Join(append(a.appendTargetArgs([]string{"rcc", "check", "cleanup"}), "--older-than", olderThan), " ")
 }
 
-func (a *app) printLeftovers(found []conformance.Leftover) error {
-	return a.write(func(w io.Writer) error {
-		if a.wantJSON() {
+func (a *App) printLeftovers(found []conformance.Leftover) error {
+	return a.WriteOutput(func(w io.Writer) error {
+		if a.WantJSON() {
 			return json.NewEncoder(w).Encode(struct {
 				Schema string                 `json:"schema"`
 				Found  []conformance.Leftover `json:"found"`
-			}{checkCleanupSchema, append([]conformance.Leftover{}, found...)})
+			}{cleanupSchema, append([]conformance.Leftover{}, found...)})
 		}
 		for _, f := range found {
 			if _, err := fmt.Fprintf(w, "%-16s  %s  %s\n", f.Kind, f.Began.Format(time.RFC3339), f.Name); err != nil {
@@ -134,21 +134,21 @@ func (a *app) printLeftovers(found []conformance.Leftover) error {
 	})
 }
 
-func (a *app) removeLeftovers(ctx context.Context, found *conformance.Leftovers) error {
+func (a *App) removeLeftovers(ctx context.Context, found *conformance.Leftovers) error {
 	left := found.Remove(ctx)
 	if ctx.Err() != nil {
-		return errInterrupted
+		return ErrInterrupted
 	}
-	a.say("%d of %d removed", len(found.Found)-len(left), len(found.Found))
-	a.tellLeft(left)
+	a.Infof("%d of %d removed", len(found.Found)-len(left), len(found.Found))
+	a.warnLeftovers(left)
 	if len(left) > 0 {
 		return fmt.Errorf("%d of %d are still there", len(left), len(found.Found))
 	}
 	return nil
 }
 
-// shortAge writes a time without units of zero: 6h, not 6h0m0s.
-func shortAge(d time.Duration) string {
+// ShortDuration writes a time without units of zero: 6h, not 6h0m0s.
+func ShortDuration(d time.Duration) string {
 	s := d.String()
 	s, _ = strings.CutSuffix(s, "m0s")
 	if s != d.String() {

@@ -14,25 +14,25 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// checkClients are the readers that a check judges beside the cluster: ours,
+// clientsUnderTest are the readers that a check judges beside the cluster: ours,
 // and kgo's as it comes. opts say how to reach the cluster.
-func checkClients(opts []kgo.Opt) []conformance.Client {
-	return []conformance.Client{&ownClient{opts}, &kgoClient{opts}}
+func clientsUnderTest(opts []kgo.Opt) []conformance.Client {
+	return []conformance.Client{&rcClient{opts}, &kgoClient{opts}}
 }
 
-// readingOptions make a client read what it is assigned to.
-func readingOptions(opts []kgo.Opt, from conformance.Assignment) []kgo.Opt {
-	start := kgo.NewOffset().At(from.Offset)
+// assignmentOptions make a client read what it is assigned to.
+func assignmentOptions(opts []kgo.Opt, assignment conformance.Assignment) []kgo.Opt {
+	start := kgo.NewOffset().At(assignment.Offset)
 	opts = slices.Clone(opts)
-	if from.MaxWait > 0 {
-		opts = append(opts, kgo.FetchMaxWait(from.MaxWait))
+	if assignment.MaxWait > 0 {
+		opts = append(opts, kgo.FetchMaxWait(assignment.MaxWait))
 	}
-	if from.Dial != nil {
-		opts = append(opts, kgo.Dialer(from.Dial), kgo.DialTLSConfig(nil)) // it does TLS itself
+	if assignment.Dial != nil {
+		opts = append(opts, kgo.Dialer(assignment.Dial), kgo.DialTLSConfig(nil)) // it does TLS itself
 	}
 	return append(opts,
-		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{from.Topic: {from.Partition: start}}),
-		kgo.FetchIsolationLevel(isolation(from.Committed)))
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{assignment.Topic: {assignment.Partition: start}}),
+		kgo.FetchIsolationLevel(isolation(assignment.Committed)))
 }
 
 func isolation(committed bool) kgo.IsolationLevel {
@@ -42,14 +42,14 @@ func isolation(committed bool) kgo.IsolationLevel {
 	return kgo.ReadUncommitted()
 }
 
-// ownClient is [rcconsumer.Consumer] under judgement.
-type ownClient struct{ opts []kgo.Opt }
+// rcClient is [rcconsumer.Consumer] under judgement.
+type rcClient struct{ opts []kgo.Opt }
 
-func (*ownClient) Name() string { return "rcconsumer" }
+func (*rcClient) Name() string { return "rcconsumer" }
 
-func (c *ownClient) Open(_ context.Context, from conformance.Assignment) (conformance.Session, error) {
-	s := &ownSession{from: from}
-	consumer, err := rcconsumer.New(append(readingOptions(c.opts, from), rcconsumer.WithHooks(s))...)
+func (c *rcClient) Open(_ context.Context, assignment conformance.Assignment) (conformance.Session, error) {
+	s := &rcSession{from: assignment}
+	consumer, err := rcconsumer.New(append(assignmentOptions(c.opts, assignment), rcconsumer.WithHooks(s))...)
 	if err != nil {
 		return nil, err
 	}
@@ -57,15 +57,15 @@ func (c *ownClient) Open(_ context.Context, from conformance.Assignment) (confor
 	return s, nil
 }
 
-func (*ownClient) Replay(from conformance.Assignment, answer *kmsg.FetchResponseTopicPartition) ([]conformance.Delivered, error) {
+func (*rcClient) Replay(assignment conformance.Assignment, resp *kmsg.FetchResponseTopicPartition) ([]conformance.Delivered, error) {
 	fetched, _, _ := rcconsumer.ProcessFetchPartition(rcconsumer.PassOptions{
-		Topic: from.Topic, Partition: from.Partition, Offset: from.Offset, ReadUncommitted: !from.Committed,
-	}, answer)
+		Topic: assignment.Topic, Partition: assignment.Partition, Offset: assignment.Offset, ReadUncommitted: !assignment.Committed,
+	}, resp)
 	return deliveredRecords(fetched.Records), fetched.Err
 }
 
-// ownSession is its own hook.
-type ownSession struct {
+// rcSession is its own hook.
+type rcSession struct {
 	consumer *rcconsumer.Consumer
 	from     conformance.Assignment
 
@@ -74,21 +74,21 @@ type ownSession struct {
 }
 
 // OnAnomaly is [rcconsumer.HookAnomaly].
-func (s *ownSession) OnAnomaly(a rcconsumer.Anomaly) {
+func (s *rcSession) OnAnomaly(a rcconsumer.Anomaly) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.anomalies = append(s.anomalies, fmt.Sprintf("%s: %s/%d at offset %d, producer ID %d: %s",
 		a.Kind, a.Topic, a.Partition, a.Offset, a.ProducerID, a.Detail))
 }
 
-func (s *ownSession) Next(ctx context.Context) ([]conformance.Delivered, error) {
+func (s *rcSession) Next(ctx context.Context) ([]conformance.Delivered, error) {
 	return nextRecords(ctx, s.consumer)
 }
 
 // SeekTo is [conformance.Seeker].
-func (s *ownSession) SeekTo(offset int64) { s.consumer.SetOffsets(seekTo(s.from, offset)) }
+func (s *rcSession) SeekTo(offset int64) { s.consumer.SetOffsets(seekTo(s.from, offset)) }
 
-func (s *ownSession) State() conformance.State {
+func (s *rcSession) State() conformance.State {
 	state := conformance.State{Position: -1, End: -1, Lag: -1}
 	if p, ok := s.consumer.Position(s.from.Topic, s.from.Partition); ok {
 		state.Position, state.End = p.Next, p.LastStableOffset
@@ -105,25 +105,25 @@ func (s *ownSession) State() conformance.State {
 	return state
 }
 
-func (s *ownSession) Close() { s.consumer.Close() }
+func (s *rcSession) Close() { s.consumer.Close() }
 
 // kgoClient is [kgo.Client] under judgement. It tells nothing of where it is.
 type kgoClient struct{ opts []kgo.Opt }
 
 func (*kgoClient) Name() string { return "kgo" }
 
-func (c *kgoClient) Open(_ context.Context, from conformance.Assignment) (conformance.Session, error) {
-	client, err := kgo.NewClient(readingOptions(c.opts, from)...)
+func (c *kgoClient) Open(_ context.Context, assignment conformance.Assignment) (conformance.Session, error) {
+	client, err := kgo.NewClient(assignmentOptions(c.opts, assignment)...)
 	if err != nil {
 		return nil, err
 	}
-	return &kgoSession{client, from}, nil
+	return &kgoSession{client, assignment}, nil
 }
 
-func (*kgoClient) Replay(from conformance.Assignment, answer *kmsg.FetchResponseTopicPartition) ([]conformance.Delivered, error) {
+func (*kgoClient) Replay(assignment conformance.Assignment, resp *kmsg.FetchResponseTopicPartition) ([]conformance.Delivered, error) {
 	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
-		Topic: from.Topic, Partition: from.Partition, Offset: from.Offset, IsolationLevel: isolation(from.Committed),
-	}, answer, kgo.DefaultDecompressor(), nil)
+		Topic: assignment.Topic, Partition: assignment.Partition, Offset: assignment.Offset, IsolationLevel: isolation(assignment.Committed),
+	}, resp, kgo.DefaultDecompressor(), nil)
 	return deliveredRecords(fetched.Records), fetched.Err
 }
 
@@ -145,8 +145,8 @@ func (*kgoSession) State() conformance.State {
 
 func (s *kgoSession) Close() { s.client.Close() }
 
-func seekTo(from conformance.Assignment, offset int64) map[string]map[int32]kgo.EpochOffset {
-	return map[string]map[int32]kgo.EpochOffset{from.Topic: {from.Partition: {Epoch: -1, Offset: offset}}}
+func seekTo(assignment conformance.Assignment, offset int64) map[string]map[int32]kgo.EpochOffset {
+	return map[string]map[int32]kgo.EpochOffset{assignment.Topic: {assignment.Partition: {Epoch: -1, Offset: offset}}}
 }
 
 // poller is what both clients are polled by.
@@ -155,8 +155,8 @@ type poller interface {
 }
 
 // nextRecords polls once. The end of ctx is no error.
-func nextRecords(ctx context.Context, from poller) ([]conformance.Delivered, error) {
-	fetches := from.PollFetches(ctx)
+func nextRecords(ctx context.Context, client poller) ([]conformance.Delivered, error) {
+	fetches := client.PollFetches(ctx)
 	var failed error
 	for _, e := range fetches.Errors() {
 		if ctx.Err() == nil || !errors.Is(e.Err, ctx.Err()) {

@@ -18,7 +18,7 @@ func TestCheckedClientsAgreeWithTheLog(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	opts := []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}
 	report, err := conformance.Run(t.Context(), conformance.Config{
-		Options: opts, RunID: conformance.NewRunID(), Select: []string{"C"}, Clients: checkClients(opts),
+		Options: opts, RunID: conformance.NewRunID(), Select: []string{"C"}, Clients: clientsUnderTest(opts),
 		Slow: 3, // a busy machine takes its time
 	})
 	require.NoError(t, err)

@@ -10,15 +10,15 @@ import (
 )
 
 // passedReport is that of a run of the standard profile in which all passed.
-func passedReport(under conformance.Conditions, rate float64) *checkReport {
-	report := madeReport()
+func passedReport(under conformance.Conditions, rate float64) *Report {
+	report := SampleReport()
 	report.Suite, report.Under, report.Results = conformance.SuiteVersion, under, nil
 	for _, s := range conformance.OfProfile(conformance.Standard) {
 		report.Results = append(report.Results, conformance.Result{ID: s.ID, Name: s.Name, Class: s.Class, Outcome: conformance.Pass})
 	}
-	f := &checkRunFlags{checkFlags: newCheckFlags()}
+	f := &runFlags{planFlags: newPlanFlags()}
 	f.rate = rate
-	return newApp(nil, nil, nil).newCheckReport(report, f, false)
+	return NewApp(nil, nil, nil).newReport(report, f, false)
 }
 
 // What a verdict is worth depends on the conditions: the line to quote and the
@@ -29,7 +29,7 @@ func TestConditionsAreTold(t *testing.T) {
 		name        string
 		under       conformance.Conditions
 		rate        float64
-		told        []string
+		flags       []string
 		notDecided  []string
 		wantSummary string
 	}{
@@ -63,28 +63,28 @@ func TestConditionsAreTold(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r := passedReport(c.under, c.rate)
 			require.Contains(t, r.Summary, ", "+c.wantSummary)
-			s := newStatement(r, &statementFlags{name: "a", version: "1"})
-			require.Equal(t, c.notDecided, s.open)
+			s := NewStatement(r, &Implementation{Name: "a", Version: "1"})
+			require.Equal(t, c.notDecided, s.Undecided)
 			if c.notDecided == nil {
-				require.Equal(t, exitOK, s.exitCode())
-				require.Contains(t, s.yaml(), "conformant: true\n")
+				require.Equal(t, ExitOK, s.ExitCode())
+				require.Contains(t, s.YAML(), "conformant: true\n")
 			} else {
-				require.Equal(t, exitUndecided, s.exitCode())
-				require.Contains(t, s.yaml(), "conformant: false\n")
+				require.Equal(t, ExitUndecided, s.ExitCode())
+				require.Contains(t, s.YAML(), "conformant: false\n")
 			}
-			for _, word := range c.told {
-				require.Contains(t, s.yaml(), `  - "`+word+"\"\n")
+			for _, word := range c.flags {
+				require.Contains(t, s.YAML(), `  - "`+word+"\"\n")
 			}
 			var xml bytes.Buffer
 			require.NoError(t, r.writeJUnit(&xml))
-			require.Equal(t, len(c.told) > 0, bytes.Contains(xml.Bytes(), []byte(`"conditions"`)))
+			require.Equal(t, len(c.flags) > 0, bytes.Contains(xml.Bytes(), []byte(`"conditions"`)))
 		})
 	}
 }
 
 // A part of a larger profile is no part of the standard one.
 func TestSummaryNamesTheProfileOfAPart(t *testing.T) {
-	r := newMadeReport(conformance.Terms{})
+	r := sampleWithTerms(conformance.Terms{})
 	r.Selected, r.Profile = []string{"O-08"}, conformance.Extended
-	require.Contains(t, r.quote(), ", O-08 --profile extended: ")
+	require.Contains(t, r.summaryLine(), ", O-08 --profile extended: ")
 }

@@ -11,61 +11,61 @@ import (
 )
 
 const (
-	// evidenceRows bounds what is shown of one finding, its head included.
-	evidenceRows = 25
-	// findingsTold bounds the findings of one scenario that are shown.
-	findingsTold = 3
+	// maxFindingRows bounds what is shown of one finding, its head included.
+	maxFindingRows = 25
+	// maxFindingsShown bounds the findings of one scenario that are shown.
+	maxFindingsShown = 3
 )
 
-// evidence writes what was found in a scenario, each kind once.
-func (r *checkReport) evidence(b *strings.Builder, result *conformance.Result, style checkStyle) {
-	told, rest := 0, untold{kinds: map[string]bool{}}
+// writeFindings writes what was found in a scenario, each kind once.
+func (r *Report) writeFindings(b *strings.Builder, result *conformance.Result, style Style) {
+	shown, omitted := 0, omittedFindings{kinds: map[string]bool{}}
 	seen := map[string]bool{}
 	for i := range result.Findings {
 		f := &result.Findings[i]
 		kind := string(f.Outcome) + f.Invariant + f.Requirement + string(f.Subject)
-		if seen[kind] || told == findingsTold {
-			rest.add(kind, 1, f.Repeated)
+		if seen[kind] || shown == maxFindingsShown {
+			omitted.add(kind, 1, f.Repeated)
 			continue
 		}
 		seen[kind] = true
-		told++
-		rest.add(kind, 0, f.Repeated)
+		shown++
+		omitted.add(kind, 0, f.Repeated)
 		b.WriteString("\n" + r.findingText(result, f, style))
 	}
-	b.WriteString(rest.text())
+	b.WriteString(omitted.text())
 }
 
-// untold counts the findings of one scenario that are not shown. Reports keep
+// omittedFindings counts the findings of one scenario that are not shown. Reports keep
 // some of each kind, and how many more there were.
-type untold struct {
-	kinds         map[string]bool
-	kept, counted int
+type omittedFindings struct {
+	kinds           map[string]bool
+	stored, counted int
 }
 
-func (u *untold) add(kind string, kept, counted int) {
-	if kept+counted > 0 {
-		u.kinds[kind] = true
+func (o *omittedFindings) add(kind string, stored, counted int) {
+	if stored+counted > 0 {
+		o.kinds[kind] = true
 	}
-	u.kept, u.counted = u.kept+kept, u.counted+counted
+	o.stored, o.counted = o.stored+stored, o.counted+counted
 }
 
-func (u *untold) text() string {
-	if u.kept+u.counted == 0 {
+func (o *omittedFindings) text() string {
+	if o.stored+o.counted == 0 {
 		return ""
 	}
 	where := "only counted"
 	switch {
-	case u.counted == 0:
+	case o.counted == 0:
 		where = "see --report FILE.json"
-	case u.kept > 0:
-		where = fmt.Sprintf("%d of them in --report FILE.json, the others only counted", u.kept)
+	case o.stored > 0:
+		where = fmt.Sprintf("%d of them in --report FILE.json, the others only counted", o.stored)
 	}
-	return fmt.Sprintf("  %s of %s in this scenario: %s\n", plural(int64(u.kept+u.counted), "more finding"), plural(int64(len(u.kinds)), "kind"), where)
+	return fmt.Sprintf("  %s of %s in this scenario: %s\n", Plural(int64(o.stored+o.counted), "more finding"), Plural(int64(len(o.kinds)), "kind"), where)
 }
 
-// findingHead names the scenario and whatever is not the usual about a finding.
-func findingHead(result *conformance.Result, f *conformance.Finding) string {
+// findingHeading names the scenario and whatever is not the usual about a finding.
+func findingHeading(result *conformance.Result, f *conformance.Finding) string {
 	head := fmt.Sprintf("%s %s %s  %s", f.Outcome, result.ID, result.Name, result.Class)
 	if f.Invariant != "" {
 		head += "  invariant " + f.Invariant
@@ -80,29 +80,29 @@ func findingHead(result *conformance.Result, f *conformance.Finding) string {
 }
 
 // findingText is one finding in at most [evidenceRows] lines.
-func (r *checkReport) findingText(result *conformance.Result, f *conformance.Finding, style checkStyle) string {
-	out := &block{width: style.width}
-	out.line(findingHead(result, f))
-	out.field("requirement", f.Requirement, 2)
-	out.field("consequence", f.Consequence, 2)
-	out.field("expected", f.Expected, 3)
-	out.field("observed", f.Observed, 3)
-	out.field("place", placeOf(f), 1)
+func (r *Report) findingText(result *conformance.Result, f *conformance.Finding, style Style) string {
+	out := &Block{Width: style.Width}
+	out.Line(findingHeading(result, f))
+	out.Field("requirement", f.Requirement, 2)
+	out.Field("consequence", f.Consequence, 2)
+	out.Field("expected", f.Expected, 3)
+	out.Field("observed", f.Observed, 3)
+	out.Field("place", location(f), 1)
 	if f.Outcome == conformance.Fail {
-		out.log(drawnLog(f.Log, f.Offset, 4*(style.width-nameWidth)), 5)
-		out.field("bytes", shortBytes(f.Bytes), 2)
+		out.Log(logExcerpt(f.Log, f.Offset, 4*(style.Width-nameWidth)), 5)
+		out.Field("bytes", hexPrefix(f.Bytes), 2)
 	}
 	if f.Outcome == conformance.Fail {
-		out.exchanges(f, evidenceRows-1)
+		out.exchanges(f, maxFindingRows-1)
 	}
-	out.rows("repeat", []string{r.repeat(result.ID)}, 0) // to copy: never broken
-	if style.color {
+	out.Rows("repeat", []string{r.repeat(result.ID)}, 0) // to copy: never broken
+	if style.Color {
 		out.lines[0] = outcomeColors[f.Outcome] + out.lines[0] + colorOff
 	}
 	return out.String()
 }
 
-func placeOf(f *conformance.Finding) string {
+func location(f *conformance.Finding) string {
 	switch {
 	case f.Topic == "":
 		return ""
@@ -112,57 +112,57 @@ func placeOf(f *conformance.Finding) string {
 	return fmt.Sprintf("%s/%d@%d", f.Topic, f.Partition, f.Offset)
 }
 
-// exchangeRows bounds the lines of one exchange.
-const exchangeRows = 3
+// maxExchangeRows bounds the lines of one exchange.
+const maxExchangeRows = 3
 
 // exchanges adds the newest answers, as many as there is room for. The topic's
 // name stands above already.
-func (b *block) exchanges(f *conformance.Finding, most int) {
+func (b *Block) exchanges(f *conformance.Finding, limit int) {
 	var rows []string
 	for i := len(f.Exchanges) - 1; i >= 0; i-- {
 		text := picture.Printable(f.Exchanges[i])
 		if f.Topic != "" {
 			text = strings.ReplaceAll(text, f.Topic+"/", "partition ")
 		}
-		one := wrap(strings.Fields(text), " ", b.room())
-		if len(one) > exchangeRows {
-			one = one[:exchangeRows]
-			one[exchangeRows-1] += " ..."
+		one := Wrap(strings.Fields(text), " ", b.valueWidth())
+		if len(one) > maxExchangeRows {
+			one = one[:maxExchangeRows]
+			one[maxExchangeRows-1] += " ..."
 		}
-		if len(b.lines)+len(rows)+len(one) > most {
+		if len(b.lines)+len(rows)+len(one) > limit {
 			break
 		}
 		rows = append(one, rows...)
 	}
-	b.rows("exchanges", rows, 0)
+	b.Rows("exchanges", rows, 0)
 }
 
-// cut shortens a text to a width.
-func cut(text string, width int) string {
+// truncate shortens a text to a width.
+func truncate(text string, width int) string {
 	if utf8.RuneCountInString(text) <= width {
 		return text
 	}
 	return string([]rune(text)[:max(0, width-4)]) + " ..."
 }
 
-// shortBytes shows the beginning of an answer that nobody can read.
-func shortBytes(b []byte) string {
+// hexPrefix shows the beginning of an answer that nobody can read.
+func hexPrefix(b []byte) string {
 	if len(b) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("%d, beginning with %x", len(b), b[:min(len(b), 32)])
 }
 
-// drawnLog cuts the drawing of a log to a size, so that the batch with the
+// logExcerpt cuts the drawing of a log to a size, so that the batch with the
 // offending offset stays in, marked.
-func drawnLog(log string, offset int64, most int) string {
+func logExcerpt(log string, offset int64, limit int) string {
 	if log == "" {
 		return ""
 	}
 	batches := strings.Split(log, " | ")
 	at := 0
 	for i, batch := range batches {
-		if first, last := span(batch); offset >= first && offset <= last {
+		if first, last := batchOffsets(batch); offset >= first && offset <= last {
 			at = i
 			batches[i] = ">>" + batch + "<<"
 		}
@@ -171,12 +171,12 @@ func drawnLog(log string, offset int64, most int) string {
 	length := len(batches[at])
 	for grown := true; grown; {
 		grown = false
-		if from > 0 && length+len(batches[from-1])+3 <= most {
+		if from > 0 && length+len(batches[from-1])+3 <= limit {
 			from--
 			length += len(batches[from]) + 3
 			grown = true
 		}
-		if to < len(batches) && length+len(batches[to])+3 <= most {
+		if to < len(batches) && length+len(batches[to])+3 <= limit {
 			length += len(batches[to]) + 3
 			to++
 			grown = true
@@ -185,8 +185,8 @@ func drawnLog(log string, offset int64, most int) string {
 	return strings.Join(batches[from:to], " | ")
 }
 
-// span are the first and the last offset of a drawn batch.
-func span(batch string) (first, last int64) {
+// batchOffsets are the first and the last offset of a drawn batch.
+func batchOffsets(batch string) (first, last int64) {
 	word, _, _ := strings.Cut(batch, " ")
 	a, b, two := strings.Cut(word, "..")
 	first, err := strconv.ParseInt(a, 10, 64)

@@ -34,7 +34,7 @@ func TestFootprintsAreKnown(t *testing.T) {
 		return
 	}
 	if *reportFootprints != "" {
-		report, err := readReport(*reportFootprints)
+		report, err := Read(*reportFootprints)
 		require.NoError(t, err)
 		writeFootprints(t, report.Results)
 		return
@@ -49,10 +49,10 @@ func TestFootprintsAreKnown(t *testing.T) {
 // what is broken there, too.
 func measureFootprints(t *testing.T) {
 	t.Helper()
-	cluster := newKfake(t, kfake.NumBrokers(3), kfake.BrokerConfigs(fakeSettings))
+	cluster := newKfake(t, kfake.NumBrokers(3), kfake.BrokerConfigs(kfakeConfig))
 	opts := []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)}
 	report, err := conformance.Run(t.Context(), conformance.Config{
-		Options: opts, RunID: conformance.NewRunID(), Clients: checkClients(opts),
+		Options: opts, RunID: conformance.NewRunID(), Clients: clientsUnderTest(opts),
 		Profile: conformance.Extended, AllowAdmin: true,
 	})
 	require.NoError(t, err)

@@ -16,14 +16,14 @@ import (
 // nodeHook does things to the brokers of a local cluster.
 func nodeHook(cluster *localkafka.Cluster) func(context.Context, string, int32) error {
 	return func(ctx context.Context, action string, broker int32) error {
-		if err := onNode(ctx, cluster, action, broker); err != nil {
-			return fmt.Errorf("%.*s", hookTail, oneLine(err.Error())) // without the whole of the broker's log
+		if err := applyNodeAction(ctx, cluster, action, broker); err != nil {
+			return fmt.Errorf("%.*s", maxHookOutput, OneLine(err.Error())) // without the whole of the broker's log
 		}
 		return nil
 	}
 }
 
-func onNode(ctx context.Context, cluster *localkafka.Cluster, action string, broker int32) error {
+func applyNodeAction(ctx context.Context, cluster *localkafka.Cluster, action string, broker int32) error {
 	for _, node := range cluster.Nodes() {
 		if node.ID() != broker {
 			continue
@@ -48,11 +48,11 @@ func onNode(ctx context.Context, cluster *localkafka.Cluster, action string, bro
 	return fmt.Errorf("no broker %d", broker)
 }
 
-// hookDelay is how long what a command left running may hold its output.
-const hookDelay = 5 * time.Second
+// hookWaitDelay is how long what a command left running may hold its output.
+const hookWaitDelay = 5 * time.Second
 
-// hookTail bounds what is told of a command's output.
-const hookTail = 400
+// maxHookOutput bounds what is told of a command's output.
+const maxHookOutput = 400
 
 // shellHook runs the user's command. Action and broker are words of ours, and
 // safe in a shell. The command is out of reach of a terminal's Ctrl-C: what it
@@ -61,8 +61,8 @@ func shellHook(command string) func(context.Context, string, int32) error {
 	return func(ctx context.Context, action string, broker int32) error {
 		line := strings.NewReplacer("{action}", action, "{broker}", strconv.Itoa(int(broker))).Replace(command)
 		cmd := exec.CommandContext(ctx, "sh", "-c", line)
-		cmd.WaitDelay = hookDelay
-		ownGroup(cmd)
+		cmd.WaitDelay = hookWaitDelay
+		setProcessGroup(cmd)
 		var out bytes.Buffer
 		cmd.Stdout, cmd.Stderr = &out, &out
 		err := cmd.Run()
@@ -73,7 +73,7 @@ func shellHook(command string) func(context.Context, string, int32) error {
 			err = nil
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w: %s", line, err, oneLine(string(out.Bytes()[max(0, out.Len()-hookTail):])))
+			return fmt.Errorf("%s: %w: %s", line, err, OneLine(string(out.Bytes()[max(0, out.Len()-maxHookOutput):])))
 		}
 		return nil
 	}

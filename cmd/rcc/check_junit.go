@@ -22,13 +22,13 @@ const unexpectedPass = "UNEXPECTED_PASS"
 
 // writeJUnit writes the report as JUnit XML: a suite for each family. What is
 // known to fail counts as skipped, and what passes against that as a failure.
-func (r *checkReport) writeJUnit(w io.Writer) error {
+func (r *Report) writeJUnit(w io.Writer) error {
 	all := junit.Testsuites{Name: "rcc check", Time: junitSeconds(r.Duration)}
 	var letters []string
 	for i := range r.Results {
 		letters = append(letters, r.Results[i].ID[:1])
 	}
-	for i, letter := range unique(letters) {
+	for i, letter := range Unique(letters) {
 		suite := r.suite(letter)
 		suite.ID = i
 		all.AddSuite(suite)
@@ -39,12 +39,12 @@ func (r *checkReport) writeJUnit(w io.Writer) error {
 	return all.WriteXML(w)
 }
 
-func (r *checkReport) suite(letter string) junit.Testsuite {
+func (r *Report) suite(letter string) junit.Testsuite {
 	suite := junit.Testsuite{Name: letter + " " + conformance.FamilyName(letter)}
 	suite.SetTimestamp(r.Started)
 	for _, p := range [][2]string{
 		{"suite_version", r.Suite},
-		{"profile", r.wholeProfile()},
+		{"profile", r.selectedProfile()},
 		{"selected", strings.Join(r.Selected, " ")},
 		{"run_id", r.RunID},
 		{"seed", fmt.Sprint(r.Seed)},
@@ -70,7 +70,7 @@ func (r *checkReport) suite(letter string) junit.Testsuite {
 	return suite
 }
 
-func (r *checkReport) testcase(result *conformance.Result) junit.Testcase {
+func (r *Report) testcase(result *conformance.Result) junit.Testcase {
 	tc := junit.Testcase{
 		Name: result.ID + " " + result.Name, Classname: "conformance." + result.ID[:1],
 		Time: junitSeconds(result.Duration), Status: string(result.Outcome),
@@ -79,7 +79,7 @@ func (r *checkReport) testcase(result *conformance.Result) junit.Testcase {
 	verdict := func(kind string) *junit.Result {
 		return &junit.Result{Message: picture.Printable(cmp.Or(result.Why(), firstObserved(result), kind)), Type: string(result.Class), Data: evidence}
 	}
-	expected := r.expectation(result)
+	expected := r.knownFailingNote(result)
 	switch {
 	case expected != "" && result.Outcome == conformance.Pass:
 		tc.Status = unexpectedPass
@@ -110,9 +110,9 @@ func firstObserved(result *conformance.Result) string {
 	return ""
 }
 
-func (r *checkReport) junitEvidence(result *conformance.Result) string {
+func (r *Report) junitEvidence(result *conformance.Result) string {
 	var b strings.Builder
-	r.evidence(&b, result, checkStyle{width: plainWidth})
+	r.writeFindings(&b, result, Style{Width: DefaultWidth})
 	return b.String()
 }
 

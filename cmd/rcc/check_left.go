@@ -7,34 +7,34 @@ import (
 
 // Bounds of what is told of the things that are left behind.
 const (
-	reasonsTold = 5 // reasons
-	leftTold    = 3 // names of each
+	maxReasonsShown = 5 // reasons
+	maxNamesShown   = 3 // names of each
 )
 
-// ownPort is the client's end of a connection: another one in every error.
-var ownPort = regexp.MustCompile(`\b(read|write) tcp \S+->`)
+// localAddress is the client's end of a connection: another one in every error.
+var localAddress = regexp.MustCompile(`\b(read|write) tcp \S+->`)
 
-// tellLeft names what is left behind, a line for each reason.
-func (a *app) tellLeft(left []string) {
+// warnLeftovers names what is left behind, a line for each reason.
+func (a *App) warnLeftovers(left []string) {
 	var reasons []string
 	names := map[string][]string{}
-	for _, what := range left {
-		name, reason, _ := strings.Cut(oneLine(what), ": ")
-		reason = ownPort.ReplaceAllString(reason, "$1 tcp ")
+	for _, leftover := range left {
+		name, reason, _ := strings.Cut(OneLine(leftover), ": ")
+		reason = localAddress.ReplaceAllString(reason, "$1 tcp ")
 		if names[reason] == nil {
 			reasons = append(reasons, reason)
 		}
 		names[reason] = append(names[reason], name)
 	}
-	for _, reason := range reasons[:min(reasonsTold, len(reasons))] {
-		told := names[reason][:min(leftTold, len(names[reason]))]
+	for _, reason := range reasons[:min(maxReasonsShown, len(reasons))] {
+		shown := names[reason][:min(maxNamesShown, len(names[reason]))]
 		more := ""
-		if n := len(names[reason]) - len(told); n > 0 {
-			more = " and " + plural(int64(n), "other")
+		if n := len(names[reason]) - len(shown); n > 0 {
+			more = " and " + Plural(int64(n), "other")
 		}
-		a.warn("left behind: %s%s: %s", strings.Join(told, ", "), more, reason)
+		a.Warnf("left behind: %s%s: %s", strings.Join(shown, ", "), more, reason)
 	}
-	if more := len(reasons) - reasonsTold; more > 0 {
-		a.warn("left behind: more, for %s", plural(int64(more), "other reason"))
+	if more := len(reasons) - maxReasonsShown; more > 0 {
+		a.Warnf("left behind: more, for %s", Plural(int64(more), "other reason"))
 	}
 }

@@ -16,7 +16,7 @@ func TestWhatIsLeftIsToldByReason(t *testing.T) {
 	}
 	left = append(left, "group g: NON_EMPTY_GROUP: it is not empty")
 	var errs bytes.Buffer
-	newApp(nil, nil, &errs).tellLeft(left)
+	NewApp(nil, nil, &errs).warnLeftovers(left)
 	require.Equal(t, "rcc: left behind: topic t-0, topic t-1, topic t-2 and 9 others: no answer in time: read tcp 127.0.0.1:9092: i/o timeout\n"+
 		"rcc: left behind: group g: NON_EMPTY_GROUP: it is not empty\n", errs.String())
 }

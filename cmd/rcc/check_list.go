@@ -14,8 +14,8 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// checkListSchema names the JSON form of a list.
-const checkListSchema = "readcommitted.check-list/1"
+// listSchema names the JSON form of a list.
+const listSchema = "readcommitted.check-list/1"
 
 // listedScenario is a scenario as lists have it.
 type listedScenario struct {
@@ -29,15 +29,15 @@ type listedScenario struct {
 	scenario *conformance.Scenario
 }
 
-func newListed(s *conformance.Scenario) listedScenario {
+func newListedScenario(s *conformance.Scenario) listedScenario {
 	return listedScenario{
 		ID: s.ID, Name: s.Name, Class: string(s.Class), Profile: string(s.Profile), Time: s.Typical,
 		Needs: append([]string{}, s.Needs()...), scenario: s,
 	}
 }
 
-func newCheckListCommand(a *app) *cobra.Command {
-	f := newCheckFlags()
+func newListCommand(a *App) *cobra.Command {
+	f := newPlanFlags()
 	all := true
 	cmd := &cobra.Command{
 		Use:   "list [ID...]",
@@ -48,13 +48,13 @@ a cluster the list says which would be skipped there, and why. Nothing is writte
   rcc check list T V -b kafka-1:9092 --profile extended`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			all = len(args) == 0 && !cmd.Flags().Changed("profile")
-			return f.check(args)
+			return f.validate(args)
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if all {
 				f.ids = families()
 			}
-			return a.checkList(cmd.Context(), f)
+			return a.printList(cmd.Context(), f)
 		},
 	}
 	f.register(cmd.Flags())
@@ -67,35 +67,35 @@ func families() []string {
 	for _, s := range conformance.Scenarios() {
 		letters = append(letters, s.Family())
 	}
-	return unique(letters)
+	return Unique(letters)
 }
 
-func (a *app) checkList(ctx context.Context, f *checkFlags) error {
+func (a *App) printList(ctx context.Context, f *planFlags) error {
 	examination, _, err := a.examine(ctx, f)
 	if err != nil {
 		return err
 	}
-	a.tellNotes()
+	a.FlushNotes()
 	list := struct {
 		Schema    string               `json:"schema"`
 		Suite     string               `json:"suite_version"`
 		Cluster   *conformance.Cluster `json:"cluster,omitempty"`
 		Scenarios []listedScenario     `json:"scenarios"`
-	}{Schema: checkListSchema, Suite: conformance.SuiteVersion, Cluster: examination.Cluster}
+	}{Schema: listSchema, Suite: conformance.SuiteVersion, Cluster: examination.Cluster}
 	for _, x := range examination.Scenarios {
-		l := newListed(x.Scenario)
+		l := newListedScenario(x.Scenario)
 		l.Skipped = x.Skipped
 		list.Scenarios = append(list.Scenarios, l)
 	}
-	return a.write(func(w io.Writer) error {
-		if a.wantJSON() {
+	return a.WriteOutput(func(w io.Writer) error {
+		if a.WantJSON() {
 			return json.NewEncoder(w).Encode(list)
 		}
-		return listText(w, list.Scenarios)
+		return writeList(w, list.Scenarios)
 	})
 }
 
-func listText(w io.Writer, scenarios []listedScenario) error {
+func writeList(w io.Writer, scenarios []listedScenario) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "ID\tNAME\tCLASS\tPROFILE\tTIME\tNEEDS\tSKIPPED HERE") //nolint:errcheck // Flush tells
 	for _, s := range scenarios {
@@ -103,7 +103,7 @@ func listText(w io.Writer, scenarios []listedScenario) error {
 		if needs == "" {
 			needs = "-"
 		}
-		line := fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", s.ID, s.Name, s.Class, s.Profile, roughly(s.Time), needs, s.Skipped)
+		line := fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", s.ID, s.Name, s.Class, s.Profile, formatEstimate(s.Time), needs, s.Skipped)
 		fmt.Fprintln(table, strings.TrimRight(line, "\t")) //nolint:errcheck // Flush tells
 	}
 	return table.Flush()

@@ -11,22 +11,22 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// checkProgress shows a run while it goes on: a tree by family that is drawn
+// runProgress shows a run while it goes on: a tree by family that is drawn
 // anew on a terminal, or a line for each scenario that has ended.
-type checkProgress struct {
-	app   *app
-	terms conformance.Terms
-	mode  progressMode
-	every time.Duration // between what is told
-	tell  func()        // nil: nothing
-	done  chan struct{}
-	gone  chan struct{}
+type runProgress struct {
+	app      *App
+	terms    conformance.Terms
+	mode     progressMode
+	interval time.Duration // between what is told
+	update   func()        // nil: nothing
+	stop     chan struct{}
+	stopped  chan struct{}
 
 	mu       sync.Mutex
 	closed   bool
 	stopping bool
 	families []*familyProgress
-	begin    time.Time
+	started  time.Time
 	drawn    int // lines on the terminal
 }
 
@@ -40,39 +40,39 @@ const (
 
 // familyProgress counts one family.
 type familyProgress struct {
-	letter         string
-	of, ended, bad int
-	running        []string
+	letter               string
+	total, ended, failed int
+	running              []string
 }
 
 const (
-	// redraw is how often the tree is drawn.
-	redraw = 200 * time.Millisecond
-	// retell is how often a line tells how far the run is, where there is no tree.
-	retell = time.Minute
+	// redrawInterval is how often the tree is drawn.
+	redrawInterval = 200 * time.Millisecond
+	// logInterval is how often a line tells how far the run is, where there is no tree.
+	logInterval = time.Minute
 )
 
-func (a *app) newCheckProgress(outline *conformance.Examination, terms conformance.Terms) *checkProgress {
-	p := &checkProgress{app: a, terms: terms, begin: time.Now()}
+func (a *App) newRunProgress(outline *conformance.Examination, terms conformance.Terms) *runProgress {
+	p := &runProgress{app: a, terms: terms, started: time.Now()}
 	switch {
-	case isTerminal(a.stderr) && !a.quiet:
-		p.mode, p.every, p.tell = treeProgress, redraw, p.draw
-	case !a.wantJSON():
+	case IsTerminal(a.Stderr) && !a.Quiet:
+		p.mode, p.interval, p.update = treeProgress, redrawInterval, p.draw
+	case !a.WantJSON():
 		p.mode = lineProgress
 	}
-	if p.tell == nil && !a.quiet {
-		p.every, p.tell = retell, p.sayHowFar
+	if p.update == nil && !a.Quiet {
+		p.interval, p.update = logInterval, p.logStatus
 	}
 	for _, x := range outline.Scenarios {
-		p.family(x.Family()).of++
+		p.family(x.Family()).total++
 	}
 	return p
 }
 
-// plain reports whether each scenario's line is out already.
-func (p *checkProgress) plain() bool { return p.mode == lineProgress }
+// printsResults reports whether each scenario's line is out already.
+func (p *runProgress) printsResults() bool { return p.mode == lineProgress }
 
-func (p *checkProgress) family(letter string) *familyProgress {
+func (p *runProgress) family(letter string) *familyProgress {
 	for _, f := range p.families {
 		if f.letter == letter {
 			return f
@@ -84,10 +84,10 @@ func (p *checkProgress) family(letter string) *familyProgress {
 }
 
 // observe takes a step of the run.
-func (p *checkProgress) observe(e conformance.Event) {
+func (p *runProgress) observe(e conformance.Event) {
 	if p.mode == lineProgress && e.Result != nil {
-		line := resultLine(e.Result, expectation(p.terms, e.Result), checkStyle{color: p.app.colored(p.app.stdout)})
-		_, _ = io.WriteString(p.app.stdout, strings.TrimPrefix(line, "   ")+"\n") // the report tells a broken output
+		line := ResultLine(e.Result, KnownFailingNote(p.terms, e.Result), Style{Color: p.app.UseColor(p.app.Stdout)})
+		_, _ = io.WriteString(p.app.Stdout, strings.TrimPrefix(line, "   ")+"\n") // the report tells a broken output
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,7 +98,7 @@ func (p *checkProgress) observe(e conformance.Event) {
 	}
 	f.ended++
 	if e.Result.Outcome == conformance.Fail {
-		f.bad++
+		f.failed++
 	}
 	for i, id := range f.running {
 		if id == e.Scenario.ID {
@@ -109,34 +109,34 @@ func (p *checkProgress) observe(e conformance.Event) {
 }
 
 // start begins to tell.
-func (p *checkProgress) start() {
-	if p.tell == nil {
+func (p *runProgress) start() {
+	if p.update == nil {
 		return
 	}
-	p.done, p.gone = make(chan struct{}), make(chan struct{})
+	p.stop, p.stopped = make(chan struct{}), make(chan struct{})
 	if p.mode == treeProgress {
 		p.draw()
 	}
 	go func() {
-		defer close(p.gone)
-		tick := time.NewTicker(p.every)
+		defer close(p.stopped)
+		tick := time.NewTicker(p.interval)
 		defer tick.Stop()
 		for {
 			select {
-			case <-p.done:
+			case <-p.stop:
 				return
 			case <-tick.C:
-				p.tell()
+				p.update()
 			}
 		}
 	}()
 }
 
 // close takes the tree off the terminal.
-func (p *checkProgress) close() {
-	if p.done != nil {
-		close(p.done)
-		<-p.gone
+func (p *runProgress) close() {
+	if p.stop != nil {
+		close(p.stop)
+		<-p.stopped
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -145,55 +145,55 @@ func (p *checkProgress) close() {
 }
 
 // interrupted tells that the run is being stopped, which may take a moment.
-func (p *checkProgress) interrupted() {
+func (p *runProgress) interrupted() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.stopping = true
 	if p.mode != treeProgress && !p.closed {
-		p.app.say("stopping: what the run made is being removed")
+		p.app.Infof("stopping: what the run made is being removed")
 	}
 }
 
-func (p *checkProgress) erase() {
+func (p *runProgress) erase() {
 	if p.drawn > 0 {
-		_, _ = fmt.Fprintf(p.app.stderr, "\x1b[%dA\x1b[J", p.drawn)
+		_, _ = fmt.Fprintf(p.app.Stderr, "\x1b[%dA\x1b[J", p.drawn)
 	}
 	p.drawn = 0
 }
 
-func (p *checkProgress) draw() {
+func (p *runProgress) draw() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	width := terminalWidth(p.app.stderr) - 1
+	width := TerminalWidth(p.app.Stderr) - 1
 	var b strings.Builder
 	lines := 0
 	for _, f := range p.families {
-		b.WriteString(cut(f.line(), width) + "\n")
+		b.WriteString(truncate(f.line(), width) + "\n")
 		lines++
 	}
-	b.WriteString(cut(p.howFar(), width) + "\n")
+	b.WriteString(truncate(p.status(), width) + "\n")
 	p.erase()
-	_, _ = io.WriteString(p.app.stderr, b.String())
+	_, _ = io.WriteString(p.app.Stderr, b.String())
 	p.drawn = lines + 1
 }
 
-// sayHowFar tells how far the run is in one line.
-func (p *checkProgress) sayHowFar() {
+// logStatus tells how far the run is in one line.
+func (p *runProgress) logStatus() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.app.say("%s", p.howFar())
+	p.app.Infof("%s", p.status())
 }
 
-func (p *checkProgress) howFar() string {
-	ended, of := 0, 0
+func (p *runProgress) status() string {
+	ended, total := 0, 0
 	for _, f := range p.families {
-		ended, of = ended+f.ended, of+f.of
+		ended, total = ended+f.ended, total+f.total
 	}
-	what := "scenarios"
-	if ended == of || p.stopping {
-		what = "scenarios; removing what the run made"
+	label := "scenarios"
+	if ended == total || p.stopping {
+		label = "scenarios; removing what the run made"
 	}
-	return fmt.Sprintf("%d of %d %s, %s", ended, of, what, seconds(time.Since(p.begin)))
+	return fmt.Sprintf("%d of %d %s, %s", ended, total, label, Seconds(time.Since(p.started)))
 }
 
 // barCells is the width of a family's bar.
@@ -201,13 +201,13 @@ const barCells = 12
 
 func (f *familyProgress) line() string {
 	full := 0
-	if f.of > 0 {
-		full = barCells * f.ended / f.of
+	if f.total > 0 {
+		full = barCells * f.ended / f.total
 	}
 	bar := strings.Repeat("#", full) + strings.Repeat(".", barCells-full)
-	line := fmt.Sprintf("%s  %-26s %s %3d/%d", f.letter, conformance.FamilyName(f.letter), bar, f.ended, f.of)
-	if f.bad > 0 {
-		line += fmt.Sprintf("  %d FAIL", f.bad)
+	line := fmt.Sprintf("%s  %-26s %s %3d/%d", f.letter, conformance.FamilyName(f.letter), bar, f.ended, f.total)
+	if f.failed > 0 {
+		line += fmt.Sprintf("  %d FAIL", f.failed)
 	}
 	if len(f.running) > 0 {
 		line += "  " + picture.Printable(strings.Join(f.running, " "))

@@ -15,47 +15,47 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// checkMatrixSchema names the JSON form of a matrix.
-const checkMatrixSchema = "readcommitted.check-matrix/1"
+// matrixSchema names the JSON form of a matrix.
+const matrixSchema = "readcommitted.check-matrix/1"
 
-const checkMatrixHelp = `Lay the reports of several runs (--report FILE.json) side by side: a row for each
+const matrixHelp = `Lay the reports of several runs (--report FILE.json) side by side: a row for each
 scenario, a column for each report, named as its file. A scenario that a report
 does not have is "-"; (known) stands behind what was known to fail.`
 
-func newCheckMatrixCommand(a *app) *cobra.Command {
+func newMatrixCommand(a *App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "matrix FILE...",
 		Short:   "lay the reports of several runs side by side",
-		Long:    checkMatrixHelp,
+		Long:    matrixHelp,
 		Example: `  rcc check matrix kafka-4.4.0.json tansu.json`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return &usageError{err: fmt.Errorf("no report"), hint: "rcc check run --report FILE.json writes one"}
+				return &UsageError{Err: fmt.Errorf("no report"), Hint: "rcc check run --report FILE.json writes one"}
 			}
 			return nil
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			m := &checkMatrix{Schema: checkMatrixSchema, Reports: []matrixReport{}, Scenarios: []matrixScenario{}}
+			m := &Matrix{Schema: matrixSchema, Reports: []matrixReport{}, Scenarios: []matrixScenario{}}
 			for _, file := range args {
-				report, err := readReport(file)
+				report, err := Read(file)
 				if err != nil {
 					return err
 				}
-				m.add(file, report)
+				m.Add(file, report)
 			}
-			m.order()
-			return a.write(func(w io.Writer) error {
-				if a.wantJSON() {
+			m.sortRows()
+			return a.WriteOutput(func(w io.Writer) error {
+				if a.WantJSON() {
 					return json.NewEncoder(w).Encode(m)
 				}
-				return m.text(w)
+				return m.WriteText(w)
 			})
 		},
 	}
 }
 
-// checkMatrix is several reports side by side.
-type checkMatrix struct {
+// Matrix is several reports side by side.
+type Matrix struct {
 	Schema    string           `json:"schema"`
 	Reports   []matrixReport   `json:"reports"`
 	Scenarios []matrixScenario `json:"scenarios"`
@@ -63,14 +63,14 @@ type checkMatrix struct {
 
 // matrixReport is a column.
 type matrixReport struct {
-	Name    string              `json:"name"` // of its file
-	Cluster string              `json:"cluster_id"`
-	Level   string              `json:"transaction_level"`
-	Suite   string              `json:"suite_version"`
-	RunID   string              `json:"run_id"`
-	Profile conformance.Profile `json:"profile"`
-	Chosen  []string            `json:"selected,omitempty"` // what was named instead of the profile
-	Verdict string              `json:"verdict"`
+	Name     string              `json:"name"` // of its file
+	Cluster  string              `json:"cluster_id"`
+	Level    string              `json:"transaction_level"`
+	Suite    string              `json:"suite_version"`
+	RunID    string              `json:"run_id"`
+	Profile  conformance.Profile `json:"profile"`
+	Selected []string            `json:"selected,omitempty"` // what was named instead of the profile
+	Verdict  string              `json:"verdict"`
 
 	scenarios string // what was chosen, in words
 }
@@ -85,11 +85,11 @@ type matrixScenario struct {
 	Known    []bool                `json:"known_failing"` // by report, whether it was known to fail
 }
 
-func (m *checkMatrix) add(file string, report *checkReport) {
+func (m *Matrix) Add(file string, report *Report) {
 	name := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
 	m.Reports = append(m.Reports, matrixReport{
 		Name: name, Cluster: report.Cluster.ID, Level: report.Cluster.Level, Suite: report.Suite, RunID: report.RunID,
-		Profile: report.Profile, Chosen: report.Selected, Verdict: report.Verdict, scenarios: strings.TrimPrefix(report.chosen(), "profile "),
+		Profile: report.Profile, Selected: report.Selected, Verdict: report.Verdict, scenarios: strings.TrimPrefix(report.selection(), "profile "),
 	})
 	for i := range m.Scenarios {
 		m.Scenarios[i].grow(len(m.Reports))
@@ -113,16 +113,16 @@ func (s *matrixScenario) grow(n int) {
 	}
 }
 
-// order sorts the rows as the catalogue has them; what it has no more comes last.
-func (m *checkMatrix) order() {
-	place := map[string]int{}
+// sortRows sorts the rows as the catalogue has them; what it has no more comes last.
+func (m *Matrix) sortRows() {
+	rank := map[string]int{}
 	for i, s := range conformance.Scenarios() {
-		place[s.ID] = i - len(conformance.Scenarios())
+		rank[s.ID] = i - len(conformance.Scenarios())
 	}
-	slices.SortStableFunc(m.Scenarios, func(a, b matrixScenario) int { return place[a.ID] - place[b.ID] })
+	slices.SortStableFunc(m.Scenarios, func(a, b matrixScenario) int { return rank[a.ID] - rank[b.ID] })
 }
 
-func (m *checkMatrix) text(w io.Writer) error {
+func (m *Matrix) WriteText(w io.Writer) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	row := func(cells []string) {
 		for i := range cells {
@@ -130,10 +130,10 @@ func (m *checkMatrix) text(w io.Writer) error {
 		}
 		fmt.Fprintln(table, strings.Join(cells, "\t")) //nolint:errcheck // Flush tells
 	}
-	about := func(name string, of func(matrixReport) string) {
+	footer := func(name string, value func(matrixReport) string) {
 		cells := []string{name, "", ""}
 		for _, r := range m.Reports {
-			cells = append(cells, of(r))
+			cells = append(cells, value(r))
 		}
 		row(cells)
 	}
@@ -156,9 +156,9 @@ func (m *checkMatrix) text(w io.Writer) error {
 		}
 		row(cells)
 	}
-	about("verdict", func(r matrixReport) string { return r.Verdict })
-	about("scenarios", func(r matrixReport) string { return r.scenarios })
-	about("level", func(r matrixReport) string { return r.Level })
-	about("suite", func(r matrixReport) string { return r.Suite })
+	footer("verdict", func(r matrixReport) string { return r.Verdict })
+	footer("scenarios", func(r matrixReport) string { return r.scenarios })
+	footer("level", func(r matrixReport) string { return r.Level })
+	footer("suite", func(r matrixReport) string { return r.Suite })
 	return table.Flush()
 }

@@ -64,8 +64,8 @@ func startMock(t *testing.T) string {
 	require.NoError(t, err)
 	stdout, err := mock.StdoutPipe()
 	require.NoError(t, err)
-	var problems bytes.Buffer
-	mock.Stderr = &problems
+	var stderr bytes.Buffer
+	mock.Stderr = &stderr
 	require.NoError(t, mock.Start())
 	t.Cleanup(func() {
 		_ = stdin.Close()
@@ -75,47 +75,47 @@ func startMock(t *testing.T) string {
 	if err != nil {
 		_ = stdin.Close()
 		_ = mock.Wait() // it writes its problems until then
-		require.NoError(t, err, problems.String())
+		require.NoError(t, err, stderr.String())
 	}
 	return strings.TrimSpace(address)
 }
 
-// wrong is what a broker does wrong, by the finding that has to tell of it.
-type wrong struct {
-	what     string
-	id       string // scenario
-	observed string // a part of what was observed, by the scenario itself
+// defect is what a broker does wrong, by the finding that has to tell of it.
+type defect struct {
+	description string
+	id          string // scenario
+	observed    string // a part of what was observed, by the scenario itself
 }
 
-// requireWrong runs the scenarios that have to fail, each with a finding of its
+// requireDefects runs the scenarios that have to fail, each with a finding of its
 // own, and again with a list of what is known.
-func requireWrong(t *testing.T, address, known string, all []wrong) {
+func requireDefects(t *testing.T, address, known string, all []defect) {
 	t.Helper()
 	args := []string{"run", "-b", address, "--yes", "--slow", "0.3"}
-	for _, w := range all {
-		args = append(args, w.id)
+	for _, d := range all {
+		args = append(args, d.id)
 	}
 	file := filepath.Join(t.TempDir(), "report.json")
 	begin := time.Now()
-	code, stdout, stderr := checkRun(t.Context(), append(args, "--report", file)...)
+	code, stdout, stderr := runCheck(t.Context(), append(args, "--report", file)...)
 	t.Logf("%s\n%s%s", time.Since(begin), stdout, stderr)
-	require.Equal(t, exitFindings, code)
-	report, err := readReport(file)
+	require.Equal(t, ExitFindings, code)
+	report, err := Read(file)
 	require.NoError(t, err)
-	for _, w := range all {
-		require.True(t, tells(report, w), "%s: no finding of %s tells of it", w.what, w.id)
+	for _, d := range all {
+		require.True(t, reportsDefect(report, d), "%s: no finding of %s tells of it", d.description, d.id)
 	}
-	replayed, _, _ := checkRun(t.Context(), "replay", file)
-	require.Equal(t, exitFindings, replayed)
+	replayed, _, _ := runCheck(t.Context(), "replay", file)
+	require.Equal(t, ExitFindings, replayed)
 	quick := []string{"run", all[0].id, all[1].id, "-b", address, "--yes", "--slow", "0.3"}
-	code, stdout, stderr = checkRun(t.Context(), append(quick, "--known-failing", known)...)
-	require.Equal(t, exitOK, code, stdout+stderr)
+	code, stdout, stderr = runCheck(t.Context(), append(quick, "--known-failing", known)...)
+	require.Equal(t, ExitOK, code, stdout+stderr)
 }
 
-func tells(report *checkReport, w wrong) bool {
+func reportsDefect(report *Report, d defect) bool {
 	for i := range report.Results {
 		for _, f := range report.Results[i].Findings {
-			if report.Results[i].ID == w.id && f.Outcome == conformance.Fail && f.Invariant == "" && strings.Contains(f.Observed, w.observed) {
+			if report.Results[i].ID == d.id && f.Outcome == conformance.Fail && f.Invariant == "" && strings.Contains(f.Observed, d.observed) {
 				return true
 			}
 		}
@@ -129,7 +129,7 @@ const knownDirectory = "../../conformance/known/"
 // only when nothing is open, never ends a transaction by itself, and loses the
 // offsets of transactions.
 func TestTansuFails(t *testing.T) {
-	requireWrong(t, startTansu(t), knownDirectory+"tansu-0.6.0.txt", []wrong{
+	requireDefects(t, startTansu(t), knownDirectory+"tansu-0.6.0.txt", []defect{
 		{"aborted data is visible", "A-01", "offsets 0 2..4 6"},
 		{"committed data is hidden behind overlaps that have ended", "L-14", "LSO 0"},
 		{"readers starve", "L-15", "LSO 0"},
@@ -141,7 +141,7 @@ func TestTansuFails(t *testing.T) {
 
 // The mock cluster of librdkafka takes transactions, and isolates nothing.
 func TestLibrdkafkaMockFails(t *testing.T) {
-	requireWrong(t, startMock(t), knownDirectory+"librdkafka-mock-2.16.1.txt", []wrong{
+	requireDefects(t, startMock(t), knownDirectory+"librdkafka-mock-2.16.1.txt", []defect{
 		{"aborted data is visible", "A-01", "offsets 0 2..4 6"},
 		{"open data is visible", "L-01", "LSO 5"},
 		{"nothing is fenced", "F-01", "open pid"},
@@ -156,7 +156,7 @@ func TestKnownFailingFilesShipped(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, files, 3)
 	for _, file := range files {
-		known, _, err := readKnownFailing(file)
+		known, _, err := ReadKnownFailing(file)
 		require.NoError(t, err)
 		for id, reason := range known {
 			require.NotEmpty(t, reason, "%s: %s", file, id)
@@ -166,21 +166,21 @@ func TestKnownFailingFilesShipped(t *testing.T) {
 
 // What is known of kfake is all that fails there, and still does.
 func TestKfakeFailsAsKnown(t *testing.T) {
-	known, mayPass, err := readKnownFailing(knownDirectory + "kfake.txt")
+	known, mayPass, err := ReadKnownFailing(knownDirectory + "kfake.txt")
 	require.NoError(t, err)
 	args := []string{"run", "--local", "kfake", "--allow-admin", "-J"}
 	for id := range known {
 		args = append(args, id)
 	}
-	code, stdout, stderr := checkRun(t.Context(), append(args, "--known-failing", knownDirectory+"kfake.txt")...)
-	require.Equal(t, exitOK, code, stdout+stderr)
-	var report checkReport
+	code, stdout, stderr := runCheck(t.Context(), append(args, "--known-failing", knownDirectory+"kfake.txt")...)
+	require.Equal(t, ExitOK, code, stdout+stderr)
+	var report Report
 	require.NoError(t, json.Unmarshal([]byte(stdout), &report))
 	for id := range known {
 		if !slices.Contains(mayPass, id) {
 			require.Contains(t, report.Judgement.Expected, id)
 		}
 	}
-	code, _, _ = checkRun(t.Context(), "run", "--local", "kfake", "F-05")
-	require.Equal(t, exitFindings, code, "without the list")
+	code, _, _ = runCheck(t.Context(), "run", "--local", "kfake", "F-05")
+	require.Equal(t, ExitFindings, code, "without the list")
 }

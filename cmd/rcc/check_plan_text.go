@@ -10,7 +10,7 @@ import (
 )
 
 // text writes the plan for people.
-func (p *checkPlan) text() string {
+func (p *Plan) text() string {
 	var b strings.Builder
 	row := func(name, format string, args ...any) {
 		fmt.Fprintf(&b, "%-10s  %s\n", name, fmt.Sprintf(format, args...))
@@ -21,19 +21,19 @@ func (p *checkPlan) text() string {
 		row([]string{"skipped", ""}[min(i, 1)], "%s", line)
 	}
 	if len(p.Scenarios) == 0 {
-		fmt.Fprintf(&b, "\nnothing would run: %s\n", p.lacking())
+		fmt.Fprintf(&b, "\nnothing would run: %s\n", p.emptyPlanHint())
 		return b.String()
 	}
-	row("time", "about %s, on a cluster nearby", roughly(p.Time))
-	for _, line := range p.slower() {
+	row("time", "about %s, on a cluster nearby", formatEstimate(p.Time))
+	for _, line := range p.timeNotes() {
 		row("", "%s", line)
 	}
-	row("makes", "%s", p.makesLine())
+	row("makes", "%s", p.footprintLine())
 	if len(p.Unmeasured) > 0 {
 		row("", "not counted: %s", strings.Join(p.Unmeasured, " "))
 	}
-	if len(p.TakesAway) > 0 {
-		row("brokers", "stopped, killed and paused by %s, through the hook;", strings.Join(p.TakesAway, " "))
+	if len(p.Disruptive) > 0 {
+		row("brokers", "stopped, killed and paused by %s, through the hook;", strings.Join(p.Disruptive, " "))
 		row("", "each scenario has all of them running again when it ends")
 	}
 	if p.reuse {
@@ -41,18 +41,18 @@ func (p *checkPlan) text() string {
 	}
 	row("names", "all begin with %s<run ID>-; no other topic, group or transactional ID of yours", p.Prefix)
 	row("", "is written, changed or removed")
-	for i, what := range p.Leaves {
-		for j, line := range wrap(strings.Fields(what), " ", planWidth) {
+	for i, leftover := range p.Leftovers {
+		for j, line := range Wrap(strings.Fields(leftover), " ", planWidth) {
 			row([]string{"leaves", ""}[min(i+j, 1)], "%s", line)
 		}
 	}
-	fmt.Fprintf(&b, "\nrights that it takes, where the cluster asks for any; whether %s has them was not looked at\n", p.who())
+	fmt.Fprintf(&b, "\nrights that it takes, where the cluster asks for any; whether %s has them was not looked at\n", p.userName())
 	for _, line := range p.ACLs {
 		b.WriteString("  " + line + "\n")
 	}
 	b.WriteString("\nwithout\n")
-	for _, r := range p.Rights {
-		fmt.Fprintf(&b, "  %-15s  %-19s  %s\n", r.Operation, "on "+r.Resource, p.loss(r))
+	for _, r := range p.Permissions {
+		fmt.Fprintf(&b, "  %-15s  %-19s  %s\n", r.Operation, "on "+r.Resource, p.effectOfMissing(r))
 	}
 	fmt.Fprintf(&b, "\nrun it  %s\n", p.command)
 	return b.String()
@@ -61,21 +61,21 @@ func (p *checkPlan) text() string {
 // planWidth is that of sentences in a plan.
 const planWidth = 78
 
-func (p *checkPlan) who() string {
-	if p.user == unnamedUser {
+func (p *Plan) userName() string {
+	if p.user == userPlaceholder {
 		return "your user"
 	}
 	return p.user
 }
 
-// slower says what options do to the time.
-func (p *checkPlan) slower() []string {
+// timeNotes says what options do to the time.
+func (p *Plan) timeNotes() []string {
 	var lines []string
 	if p.rate > 0 {
-		lines = append(lines, fmt.Sprintf("--rate %g: it reads about %s", p.rate, size(p.Reads)))
+		lines = append(lines, fmt.Sprintf("--rate %g: it reads about %s", p.rate, FormatBytes(p.ReadBytes)))
 	}
 	if p.MaxTime > 0 {
-		line := fmt.Sprintf("--max-time %s: what has not begun by then is not judged", shortAge(p.MaxTime))
+		line := fmt.Sprintf("--max-time %s: what has not begun by then is not judged", ShortDuration(p.MaxTime))
 		if p.Time > p.MaxTime {
 			line += ", and not all of it fits"
 		}
@@ -84,8 +84,8 @@ func (p *checkPlan) slower() []string {
 	return lines
 }
 
-// lacking says what to give so that anything runs.
-func (p *checkPlan) lacking() string {
+// emptyPlanHint says what to give so that anything runs.
+func (p *Plan) emptyPlanHint() string {
 	reasons := map[string]bool{}
 	for _, reason := range p.Skipped {
 		reasons[reason] = true
@@ -106,34 +106,34 @@ func (p *checkPlan) lacking() string {
 	return strings.Join(words, "; ")
 }
 
-func (p *checkPlan) clusterLine() string {
+func (p *Plan) clusterLine() string {
 	if p.Cluster == nil {
 		return "none asked: give -b HOST:PORT to see what yours would skip"
 	}
-	return fmt.Sprintf("%s at %s, %s", p.Cluster.ID, p.brokers, describeCluster(p.Cluster))
+	return fmt.Sprintf("%s at %s, %s", p.Cluster.ID, p.brokers, DescribeCluster(p.Cluster))
 }
 
-// describeCluster says what decides about scenarios.
-func describeCluster(c *conformance.Cluster) string {
-	return fmt.Sprintf("%s, %s", plural(int64(len(c.Brokers)), "broker"), c.Level)
+// DescribeCluster says what decides about scenarios.
+func DescribeCluster(c *conformance.Cluster) string {
+	return fmt.Sprintf("%s, %s", Plural(int64(len(c.Brokers)), "broker"), c.Level)
 }
 
-func (p *checkPlan) scenariosLine() string {
+func (p *Plan) scenariosLine() string {
 	chosen := "profile " + p.Profile
-	if p.named {
+	if p.selectedByID {
 		chosen = "as named"
 	}
 	return fmt.Sprintf("%d run, %d are skipped (%s, suite %s)", len(p.Scenarios), len(p.Skipped), chosen, p.Suite)
 }
 
-func (p *checkPlan) makesLine() string {
+func (p *Plan) footprintLine() string {
 	return fmt.Sprintf("up to %s with %s, %s, %s; %s of records",
-		plural(int64(p.Makes.Topics), "topic"), plural(int64(p.Makes.Partitions), "partition"),
-		plural(int64(p.Makes.TransactionalIDs), "transactional ID"), plural(int64(p.Makes.Groups), "group"), size(p.Makes.Bytes))
+		Plural(int64(p.Footprint.Topics), "topic"), Plural(int64(p.Footprint.Partitions), "partition"),
+		Plural(int64(p.Footprint.TransactionalIDs), "transactional ID"), Plural(int64(p.Footprint.Groups), "group"), FormatBytes(p.Footprint.Bytes))
 }
 
-// loss says what is lost without a right.
-func (p *checkPlan) loss(r conformance.RightNeeded) string {
+// effectOfMissing says what is lost without a right.
+func (p *Plan) effectOfMissing(r conformance.RightNeeded) string {
 	var words []string
 	switch {
 	case len(r.Without) == 0:
@@ -177,8 +177,8 @@ func skippedLines(skipped map[string]string) []string {
 	return lines
 }
 
-// roughly rounds a time as an estimate deserves.
-func roughly(d time.Duration) string {
+// formatEstimate rounds a time as an estimate deserves.
+func formatEstimate(d time.Duration) string {
 	switch {
 	case d < 2*time.Minute:
 		return fmt.Sprintf("%d s", max(1, int(d.Round(time.Second).Seconds())))
@@ -188,8 +188,8 @@ func roughly(d time.Duration) string {
 	return fmt.Sprintf("%d h", int(d.Round(time.Hour).Hours()))
 }
 
-// lacks reports whether the cluster was asked, and has no such request.
-func (p *checkPlan) lacks(request string) bool {
+// lacksAPI reports whether the cluster was asked, and has no such request.
+func (p *Plan) lacksAPI(request string) bool {
 	if p.Cluster == nil {
 		return false
 	}

@@ -17,9 +17,9 @@ type readRate struct {
 	free time.Time // when what was read so far is paid for
 }
 
-// readAtOnce bounds what is taken off a connection in one go, and so how long
+// maxReadSize bounds what is taken off a connection in one go, and so how long
 // the connection waits after it.
-const readAtOnce = 16 << 10
+const maxReadSize = 16 << 10
 
 // pay waits until n bytes fit into the rate.
 func (r *readRate) pay(n int) {
@@ -33,8 +33,8 @@ func (r *readRate) pay(n int) {
 	time.Sleep(wait)
 }
 
-// slowed makes clients with these options read no faster than a rate, in MB/s.
-func slowed(opts []kgo.Opt, rate float64) ([]kgo.Opt, error) {
+// withReadLimit makes clients with these options read no faster than a rate, in MB/s.
+func withReadLimit(opts []kgo.Opt, rate float64) ([]kgo.Opt, error) {
 	client, err := kgo.NewClient(opts...)
 	if err != nil {
 		return nil, err
@@ -50,18 +50,18 @@ func slowed(opts []kgo.Opt, rate float64) ([]kgo.Opt, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &slowConn{conn, r}, nil
+		return &limitedConn{conn, r}, nil
 	})), nil
 }
 
-// slowConn is a connection that is read at a rate.
-type slowConn struct {
+// limitedConn is a connection that is read at a rate.
+type limitedConn struct {
 	net.Conn
 	rate *readRate
 }
 
-func (c *slowConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p[:min(len(p), readAtOnce)])
+func (c *limitedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p[:min(len(p), maxReadSize)])
 	c.rate.pay(n)
 	return n, err
 }

@@ -12,13 +12,13 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// checkReplaySchema names the JSON form of a replay.
-const checkReplaySchema = "readcommitted.check-replay/1"
+// replaySchema names the JSON form of a replay.
+const replaySchema = "readcommitted.check-replay/1"
 
-// maxReport bounds a report file, in bytes.
-const maxReport = 1 << 30
+// maxReportBytes bounds a report file, in bytes.
+const maxReportBytes = 1 << 30
 
-const checkReplayHelp = `Judge the findings of a saved report (--report FILE.json) again with this version,
+const replayHelp = `Judge the findings of a saved report (--report FILE.json) again with this version,
 without a cluster: from the answers and logs that the report kept.
 
 Only the invariants U1 to U13 can be judged again; what a scenario asserts of its
@@ -28,39 +28,39 @@ wrong, and is GONE if it does not.
 Exit codes: 3 a failure stands; 4 none does, but some could not be judged; 0 all
 are gone, or stand as warnings only, or there are none.`
 
-func newCheckReplayCommand(a *app) *cobra.Command {
+func newReplayCommand(a *App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "replay FILE",
 		Short:   "judge the findings of a saved report again, without a cluster",
-		Long:    checkReplayHelp,
+		Long:    replayHelp,
 		Example: `  rcc check replay check.json`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return &usageError{err: fmt.Errorf("%d files: want one report", len(args)), hint: "rcc check run --report FILE.json writes one"}
+				return &UsageError{Err: fmt.Errorf("%d files: want one report", len(args)), Hint: "rcc check run --report FILE.json writes one"}
 			}
 			return nil
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			report, err := readReport(args[0])
+			report, err := Read(args[0])
 			if err != nil {
 				return err
 			}
-			return a.checkReplay(report)
+			return a.printReplay(report)
 		},
 	}
 }
 
-// readReport reads a JSON report of a run.
-func readReport(file string) (*checkReport, error) {
+// Read reads a JSON report of a run.
+func Read(file string) (*Report, error) {
 	f, err := os.Open(file)
 	if err != nil {
-		return nil, &usageError{err: err}
+		return nil, &UsageError{Err: err}
 	}
 	defer f.Close() //nolint:errcheck // nothing was written
-	report := &checkReport{}
-	err = json.NewDecoder(io.LimitReader(f, maxReport)).Decode(report)
+	report := &Report{}
+	err = json.NewDecoder(io.LimitReader(f, maxReportBytes)).Decode(report)
 	if err != nil || report.Report == nil || report.Schema != conformance.ReportSchema {
-		return nil, &usageError{err: fmt.Errorf("%s is no report of this kind (%s)", file, conformance.ReportSchema), hint: "rcc check run --report FILE.json writes one"}
+		return nil, &UsageError{Err: fmt.Errorf("%s is no report of this kind (%s)", file, conformance.ReportSchema), Hint: "rcc check run --report FILE.json writes one"}
 	}
 	return report, nil
 }
@@ -73,75 +73,75 @@ type replayedFinding struct {
 	Was       conformance.Outcome `json:"was"`
 	Verdict   string              `json:"verdict"` // stands, gone, not judged
 	Outcome   conformance.Outcome `json:"outcome"`
-	Place     string              `json:"place,omitempty"`
+	Location  string              `json:"place,omitempty"`
 	Observed  string              `json:"observed,omitempty"`
 	Reason    string              `json:"reason,omitempty"`
 }
 
-// checkReplayed is what a replay found.
-type checkReplayed struct {
-	Schema   string            `json:"schema"`
-	Suite    string            `json:"suite_version"`
-	Of       string            `json:"report_suite_version"`
-	RunID    string            `json:"run_id"`
-	Findings []replayedFinding `json:"findings"`
-	ExitCode int               `json:"exit_code"`
+// Replay is what a replay found.
+type Replay struct {
+	Schema      string            `json:"schema"`
+	Suite       string            `json:"suite_version"`
+	ReportSuite string            `json:"report_suite_version"`
+	RunID       string            `json:"run_id"`
+	Findings    []replayedFinding `json:"findings"`
+	ExitCode    int               `json:"exit_code"`
 
-	stand, gone, open int
+	standing, gone, unchecked int
 }
 
-func (a *app) checkReplay(report *checkReport) error {
-	r := newCheckReplayed(report)
-	err := a.write(func(w io.Writer) error {
-		if a.wantJSON() {
+func (a *App) printReplay(report *Report) error {
+	r := NewReplay(report)
+	err := a.WriteOutput(func(w io.Writer) error {
+		if a.WantJSON() {
 			return json.NewEncoder(w).Encode(r)
 		}
-		return r.text(w)
+		return r.WriteText(w)
 	})
-	if err != nil || r.ExitCode == exitOK {
+	if err != nil || r.ExitCode == ExitOK {
 		return err
 	}
-	return &verdictError{r.ExitCode}
+	return &ExitCodeError{r.ExitCode}
 }
 
-func newCheckReplayed(report *checkReport) *checkReplayed {
-	r := &checkReplayed{
-		Schema: checkReplaySchema, Suite: conformance.SuiteVersion, Of: report.Suite, RunID: report.RunID, Findings: []replayedFinding{},
+func NewReplay(report *Report) *Replay {
+	r := &Replay{
+		Schema: replaySchema, Suite: conformance.SuiteVersion, ReportSuite: report.Suite, RunID: report.RunID, Findings: []replayedFinding{},
 	}
-	for _, again := range report.Replay() {
+	for _, replayed := range report.Replay() {
 		f := replayedFinding{
-			ID: again.Result.ID, Name: again.Result.Name, Invariant: again.Finding.Invariant, Was: again.Finding.Outcome, Outcome: again.Outcome,
-			Place: placeOf(again.Finding), Observed: again.Observed, Reason: again.Reason,
+			ID: replayed.Result.ID, Name: replayed.Result.Name, Invariant: replayed.Finding.Invariant, Was: replayed.Finding.Outcome, Outcome: replayed.Outcome,
+			Location: location(replayed.Finding), Observed: replayed.Observed, Reason: replayed.Reason,
 		}
-		switch again.Outcome {
+		switch replayed.Outcome {
 		case conformance.Pass:
 			f.Verdict = "gone"
 			r.gone++
 		case conformance.Skip:
 			f.Verdict = "not judged"
-			r.open++
+			r.unchecked++
 		default:
 			f.Verdict = "stands"
-			r.stand++
+			r.standing++
 		}
-		if again.Outcome == conformance.Fail {
-			r.ExitCode = exitFindings
+		if replayed.Outcome == conformance.Fail {
+			r.ExitCode = ExitFindings
 		}
 		r.Findings = append(r.Findings, f)
 	}
-	if r.ExitCode == exitOK && r.open > 0 {
-		r.ExitCode = exitUndecided
+	if r.ExitCode == ExitOK && r.unchecked > 0 {
+		r.ExitCode = ExitUndecided
 	}
 	return r
 }
 
-func (r *checkReplayed) text(w io.Writer) error {
+func (r *Replay) WriteText(w io.Writer) error {
 	verdicts := map[string]string{"stands": "STANDS", "gone": "GONE", "not judged": "NOT JUDGED"}
 	for _, f := range r.Findings {
 		line := fmt.Sprintf("%-10s  %s %s %s", verdicts[f.Verdict], f.Was, f.ID, f.Name)
-		for _, more := range []string{f.Invariant, f.Place, f.Observed, f.Reason} {
+		for _, more := range []string{f.Invariant, f.Location, f.Observed, f.Reason} {
 			if more != "" {
-				line += "  " + oneLine(more)
+				line += "  " + OneLine(more)
 			}
 		}
 		if _, err := fmt.Fprintln(w, picture.Printable(line)); err != nil {
@@ -150,8 +150,8 @@ func (r *checkReplayed) text(w io.Writer) error {
 	}
 	found := "no findings in it"
 	if len(r.Findings) > 0 {
-		found = fmt.Sprintf("%d stand, %d gone, %d not judged", r.stand, r.gone, r.open)
+		found = fmt.Sprintf("%d stand, %d gone, %d not judged", r.standing, r.gone, r.unchecked)
 	}
-	_, err := fmt.Fprintf(w, "\nrcc check replay, suite %s, run %s of suite %s: %s\n", r.Suite, picture.Printable(r.RunID), picture.Printable(r.Of), found)
+	_, err := fmt.Fprintf(w, "\nrcc check replay, suite %s, run %s of suite %s: %s\n", r.Suite, picture.Printable(r.RunID), picture.Printable(r.ReportSuite), found)
 	return err
 }

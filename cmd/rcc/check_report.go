@@ -12,8 +12,8 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// checkReport is a run's report with what it comes to.
-type checkReport struct {
+// Report is a run's report with what it comes to.
+type Report struct {
 	*conformance.Report
 	Verdict     string              `json:"verdict"` // passed, failed, not judged, interrupted
 	ExitCode    int                 `json:"exit_code"`
@@ -29,8 +29,8 @@ type checkReport struct {
 	repeat func(id string) string
 }
 
-func (a *app) newCheckReport(report *conformance.Report, f *checkRunFlags, interrupted bool) *checkReport {
-	r := &checkReport{
+func (a *App) newReport(report *conformance.Report, f *runFlags, interrupted bool) *Report {
+	r := &Report{
 		Report: report, Strict: f.strict, Judgement: report.Judge(f.terms), KnownReason: f.terms.KnownFailing, MayPass: f.terms.MayPass, Selected: f.ids, Rate: f.rate,
 		repeat: func(id string) string {
 			more := []string{"--seed", fmt.Sprint(report.Seed)}
@@ -42,7 +42,7 @@ func (a *app) newCheckReport(report *conformance.Report, f *checkRunFlags, inter
 			} else {
 				more = append(more, "--yes")
 			}
-			return a.checkCommand(f.checkFlags, id, f.local != "", more...)
+			return a.runCommandLine(f.planFlags, id, f.local != "", more...)
 		},
 	}
 	r.Repeat = map[string]string{}
@@ -56,56 +56,56 @@ func (a *app) newCheckReport(report *conformance.Report, f *checkRunFlags, inter
 }
 
 // decide works out the verdict and the exit code.
-func (r *checkReport) decide(interrupted bool) {
+func (r *Report) decide(interrupted bool) {
 	switch {
 	case interrupted:
-		r.Verdict, r.ExitCode = "interrupted", exitInterrupted
+		r.Verdict, r.ExitCode = "interrupted", ExitInterrupted
 	case r.Judgement.Findings():
-		r.Verdict, r.ExitCode = "failed", exitFindings
+		r.Verdict, r.ExitCode = "failed", ExitFindings
 	case !r.Judgement.Judged():
-		r.Verdict, r.ExitCode = "not judged", exitUndecided
+		r.Verdict, r.ExitCode = "not judged", ExitUndecided
 	default:
-		r.Verdict, r.ExitCode = "passed", exitOK
+		r.Verdict, r.ExitCode = "passed", ExitOK
 	}
-	r.Summary = r.quote()
+	r.Summary = r.summaryLine()
 }
 
-// quote is the one line to quote.
-func (r *checkReport) quote() string {
-	answers := 0
+// summaryLine is the one line to quote.
+func (r *Report) summaryLine() string {
+	responses := 0
 	for _, n := range r.Judged {
-		answers += n
+		responses += n
 	}
-	chosen := strings.Join(append([]string{r.chosen()}, r.conditions()...), " ")
+	chosen := strings.Join(append([]string{r.selection()}, r.conditions()...), " ")
 	return fmt.Sprintf("rcc check, suite %s, %s: %s; %d pass, %d fail, %d warn, %d skip, %d inconclusive%s; %s answers held against invariants; cluster %s, %s; run %s, seed %d, %s",
-		r.Suite, chosen, r.verdictWords(),
-		r.Count(conformance.Pass), r.Count(conformance.Fail), r.Count(conformance.Warn), r.Count(conformance.Skip), r.Count(conformance.Inconclusive), r.unanswered(),
-		thousands(answers), r.Cluster.ID, describeCluster(&r.Cluster), r.RunID, r.Seed, seconds(r.Duration))
+		r.Suite, chosen, r.verdictText(),
+		r.Count(conformance.Pass), r.Count(conformance.Fail), r.Count(conformance.Warn), r.Count(conformance.Skip), r.Count(conformance.Inconclusive), r.timeoutHint(),
+		thousands(responses), r.Cluster.ID, DescribeCluster(&r.Cluster), r.RunID, r.Seed, Seconds(r.Duration))
 }
 
-// wholeProfile is the profile that chose the scenarios, "" where they were named.
-func (r *checkReport) wholeProfile() string {
+// selectedProfile is the profile that chose the scenarios, "" where they were named.
+func (r *Report) selectedProfile() string {
 	if len(r.Selected) > 0 {
 		return ""
 	}
 	return string(r.Profile)
 }
 
-// chosen says which scenarios the report is about. A profile beside IDs chooses
+// selection says which scenarios the report is about. A profile beside IDs chooses
 // nothing, but some scenarios do more in a larger one.
-func (r *checkReport) chosen() string {
+func (r *Report) selection() string {
 	switch {
 	case len(r.Selected) == 0:
 		return "profile " + string(r.Profile)
 	case r.Profile == conformance.Extended, r.Profile == conformance.Soak:
-		return firstOf(r.Selected) + " --profile " + string(r.Profile)
+		return abbreviate(r.Selected) + " --profile " + string(r.Profile)
 	}
-	return firstOf(r.Selected)
+	return abbreviate(r.Selected)
 }
 
-// unanswered says what to do if many scenarios, one in ten, were not decided for
+// timeoutHint says what to do if many scenarios, one in ten, were not decided for
 // want of answers.
-func (r *checkReport) unanswered() string {
+func (r *Report) timeoutHint() string {
 	n := 0
 	for i := range r.Results {
 		if r.Results[i].Unanswered() {
@@ -122,14 +122,14 @@ func (r *checkReport) unanswered() string {
 	return fmt.Sprintf(" (%d of %d for want of answers: --slow %g, or look at the brokers)", n, len(r.Results), slower)
 }
 
-// namesQuoted bounds the IDs in the line to quote.
-const namesQuoted = 8
+// maxIDsShown bounds the IDs in the line to quote.
+const maxIDsShown = 8
 
-func (r *checkReport) verdictWords() string {
+func (r *Report) verdictText() string {
 	words := []string{strings.ToUpper(r.Verdict)}
 	for _, list := range []struct {
-		what string
-		ids  []string
+		description string
+		ids         []string
 	}{
 		{"failed", r.Judgement.Failed},
 		{"passed though known to fail", r.Judgement.Passed},
@@ -138,20 +138,20 @@ func (r *checkReport) verdictWords() string {
 		if len(list.ids) == 0 {
 			continue
 		}
-		words = append(words, firstOf(list.ids)+" "+list.what)
+		words = append(words, abbreviate(list.ids)+" "+list.description)
 	}
 	if r.Judgement.Nothing {
-		words = append(words, r.nothingWords())
+		words = append(words, r.nothingDecidedText())
 	}
-	said := strings.Join(words, ", ")
+	text := strings.Join(words, ", ")
 	if len(r.Judgement.Expected) > 0 {
-		said += "; as known: " + firstOf(r.Judgement.Expected)
+		text += "; as known: " + abbreviate(r.Judgement.Expected)
 	}
-	return said
+	return text
 }
 
-// nothingWords says what was not decided where nothing was that counts.
-func (r *checkReport) nothingWords() string {
+// nothingDecidedText says what was not decided where nothing was that counts.
+func (r *Report) nothingDecidedText() string {
 	for i := range r.Results {
 		if r.Results[i].Decided() {
 			return "no scenario of class MUST or LIVE was decided"
@@ -160,24 +160,24 @@ func (r *checkReport) nothingWords() string {
 	return "no scenario was decided"
 }
 
-// firstOf names some of many.
-func firstOf(ids []string) string {
-	words := strings.Join(ids[:min(namesQuoted, len(ids))], " ")
-	if more := len(ids) - namesQuoted; more > 0 {
+// abbreviate names some of many.
+func abbreviate(ids []string) string {
+	words := strings.Join(ids[:min(maxIDsShown, len(ids))], " ")
+	if more := len(ids) - maxIDsShown; more > 0 {
 		words += fmt.Sprintf(" and %d more", more)
 	}
 	return words
 }
 
-// save writes the report to a file, in the form that its name asks for. A file
+// Save writes the report to a file, in the form that its name asks for. A file
 // that is there is replaced in one step.
-func (r *checkReport) save(file string) error {
+func (r *Report) Save(file string) error {
 	temporary, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+"-*")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.Remove(temporary.Name()) }() // gone already, if all went well
-	write := r.writeJSON
+	write := r.WriteJSON
 	if filepath.Ext(file) == ".xml" {
 		write = r.writeJUnit
 	}
@@ -195,14 +195,14 @@ func (r *checkReport) save(file string) error {
 	return os.Rename(temporary.Name(), file)
 }
 
-func (r *checkReport) writeJSON(w io.Writer) error {
+func (r *Report) WriteJSON(w io.Writer) error {
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
 	return enc.Encode(r)
 }
 
-// seconds writes a time as reports have it.
-func seconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
+// Seconds writes a time as reports have it.
+func Seconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
 
 // thousands writes a number with commas.
 func thousands(n int) string {

@@ -15,8 +15,8 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// madeReport is a report with something of everything.
-func madeReport() *conformance.Report {
+// SampleReport is a report with something of everything.
+func SampleReport() *conformance.Report {
 	exchanges := make([]string, 12)
 	for i := range exchanges {
 		exchanges[i] = fmt.Sprintf("12:00:%02d.000 Fetch v17 isolation 1 rcconf-692c00000000-a-02-tv2-0/0@%d: start 0 LSO 6 HW 6 list [] batches 0..1 committed pid 7/1", i, i)
@@ -56,19 +56,19 @@ func madeReport() *conformance.Report {
 	}
 }
 
-func newMadeReport(terms conformance.Terms) *checkReport {
-	a := newApp(nil, nil, nil)
-	a.brokers = []string{"kafka-1:9092"}
-	f := &checkRunFlags{checkFlags: newCheckFlags(), strict: terms.Strict, terms: terms}
+func sampleWithTerms(terms conformance.Terms) *Report {
+	a := NewApp(nil, nil, nil)
+	a.Brokers = []string{"kafka-1:9092"}
+	f := &runFlags{planFlags: newPlanFlags(), strict: terms.Strict, terms: terms}
 	f.slow = 1
-	return a.newCheckReport(madeReport(), f, false)
+	return a.newReport(SampleReport(), f, false)
 }
 
-// golden compares with a file, or writes it with -update.
-func golden(t *testing.T, name, got string) {
+// Golden compares with a file, or writes it with -update.
+func Golden(t *testing.T, name, got string) {
 	t.Helper()
 	file := filepath.Join("testdata", name)
-	if *update {
+	if *Update {
 		require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o755))
 		require.NoError(t, os.WriteFile(file, []byte(got), 0o644))
 		return
@@ -79,41 +79,41 @@ func golden(t *testing.T, name, got string) {
 }
 
 func TestCheckReportForms(t *testing.T) {
-	r := newMadeReport(conformance.Terms{})
-	require.Equal(t, exitFindings, r.ExitCode)
-	golden(t, "check/report.txt", r.text(checkStyle{width: 100, tree: true}))
-	golden(t, "check/report-color.txt", r.text(checkStyle{width: 100, tree: true, color: true}))
-	golden(t, "check/report-no-tree.txt", r.text(checkStyle{width: plainWidth}))
+	r := sampleWithTerms(conformance.Terms{})
+	require.Equal(t, ExitFindings, r.ExitCode)
+	Golden(t, "check/report.txt", r.Text(Style{Width: 100, Tree: true}))
+	Golden(t, "check/report-color.txt", r.Text(Style{Width: 100, Tree: true, Color: true}))
+	Golden(t, "check/report-no-tree.txt", r.Text(Style{Width: DefaultWidth}))
 	var b bytes.Buffer
-	require.NoError(t, r.writeJSON(&b))
-	golden(t, "check/report.json", b.String())
+	require.NoError(t, r.WriteJSON(&b))
+	Golden(t, "check/report.json", b.String())
 	b.Reset()
 	require.NoError(t, r.writeJUnit(&b))
-	golden(t, "check/report.xml", b.String())
+	Golden(t, "check/report.xml", b.String())
 }
 
 func TestCheckReportOfKnownFailures(t *testing.T) {
-	r := newMadeReport(conformance.Terms{KnownFailing: map[string]string{
+	r := sampleWithTerms(conformance.Terms{KnownFailing: map[string]string{
 		"A-02": "issue 12", "A-01": "", "A-07": "takes too long", "L-01": "fixed?",
 	}})
-	require.Equal(t, exitFindings, r.ExitCode) // L-01 passes
-	golden(t, "check/known.txt", r.text(checkStyle{width: 100, tree: true}))
+	require.Equal(t, ExitFindings, r.ExitCode) // L-01 passes
+	Golden(t, "check/known.txt", r.Text(Style{Width: 100, Tree: true}))
 	var b bytes.Buffer
 	require.NoError(t, r.writeJUnit(&b))
-	golden(t, "check/known.xml", b.String())
+	Golden(t, "check/known.xml", b.String())
 
-	r = newMadeReport(conformance.Terms{KnownFailing: map[string]string{"A-02": "", "A-01": "", "A-07": ""}})
-	require.Equal(t, exitOK, r.ExitCode, "%+v", r.Judgement)
-	r = newMadeReport(conformance.Terms{KnownFailing: map[string]string{"A-02": "", "A-01": ""}})
-	require.Equal(t, exitUndecided, r.ExitCode, "%+v", r.Judgement)
-	r = newMadeReport(conformance.Terms{Strict: true, KnownFailing: map[string]string{"A-02": "", "A-01": "", "A-07": ""}})
-	require.Equal(t, exitFindings, r.ExitCode, "%+v", r.Judgement)
+	r = sampleWithTerms(conformance.Terms{KnownFailing: map[string]string{"A-02": "", "A-01": "", "A-07": ""}})
+	require.Equal(t, ExitOK, r.ExitCode, "%+v", r.Judgement)
+	r = sampleWithTerms(conformance.Terms{KnownFailing: map[string]string{"A-02": "", "A-01": ""}})
+	require.Equal(t, ExitUndecided, r.ExitCode, "%+v", r.Judgement)
+	r = sampleWithTerms(conformance.Terms{Strict: true, KnownFailing: map[string]string{"A-02": "", "A-01": "", "A-07": ""}})
+	require.Equal(t, ExitFindings, r.ExitCode, "%+v", r.Judgement)
 	require.Equal(t, []string{"L-02"}, r.Judgement.Failed)
 }
 
 // Everything that was found in a scenario stays within its lines, whatever it is.
 func TestFindingsAreShownInAFewLines(t *testing.T) {
-	r := newMadeReport(conformance.Terms{})
+	r := sampleWithTerms(conformance.Terms{})
 	result := &r.Results[3]
 	f := &result.Findings[0]
 	f.Observed = strings.Repeat("many words ", 500)
@@ -126,9 +126,9 @@ func TestFindingsAreShownInAFewLines(t *testing.T) {
 		batches = append(batches, fmt.Sprintf("%d committed pid 7/1", i))
 	}
 	f.Log, f.Offset = strings.Join(batches, " | "), 150
-	for _, width := range []int{60, 80, 100, plainWidth} {
-		text := r.findingText(result, f, checkStyle{width: width})
-		require.LessOrEqual(t, strings.Count(text, "\n"), evidenceRows, "width %d", width)
+	for _, width := range []int{60, 80, 100, DefaultWidth} {
+		text := r.findingText(result, f, Style{Width: width})
+		require.LessOrEqual(t, strings.Count(text, "\n"), maxFindingRows, "width %d", width)
 		require.Contains(t, text, ">>150 committed pid 7/1<<")
 		require.Contains(t, text, "rcc check run A-02 -b kafka-1:9092 --seed 7 --yes")
 	}
@@ -136,11 +136,11 @@ func TestFindingsAreShownInAFewLines(t *testing.T) {
 
 // What a cluster says reaches no terminal raw.
 func TestCheckReportIsPrintable(t *testing.T) {
-	r := newMadeReport(conformance.Terms{})
+	r := sampleWithTerms(conformance.Terms{})
 	r.Results[2].Reason = "refused: \x1b]0;owned\x07\n"
 	r.Cluster.ID = "\x1b[2J"
 	r.decide(false)
-	text := r.text(checkStyle{width: 100, tree: true})
+	text := r.Text(Style{Width: 100, Tree: true})
 	require.NotContains(t, text, "\x1b")
 	require.NotContains(t, text, "\x07")
 	var b bytes.Buffer
@@ -151,9 +151,9 @@ func TestCheckReportIsPrintable(t *testing.T) {
 
 // Report files hold JSON that names its schema.
 func TestCheckReportNamesItsSchema(t *testing.T) {
-	r := newMadeReport(conformance.Terms{})
+	r := sampleWithTerms(conformance.Terms{})
 	file := filepath.Join(t.TempDir(), "report.json")
-	require.NoError(t, r.save(file))
+	require.NoError(t, r.Save(file))
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
 	var got struct {
@@ -166,7 +166,7 @@ func TestCheckReportNamesItsSchema(t *testing.T) {
 	require.Equal(t, conformance.ReportSchema, got.Schema)
 	require.Equal(t, "0.1", got.Suite)
 	require.Equal(t, "failed", got.Verdict)
-	require.Equal(t, exitFindings, got.ExitCode)
+	require.Equal(t, ExitFindings, got.ExitCode)
 	left, err := os.ReadDir(filepath.Dir(file))
 	require.NoError(t, err)
 	require.Len(t, left, 1)
@@ -175,12 +175,12 @@ func TestCheckReportNamesItsSchema(t *testing.T) {
 func TestKnownFailingFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "known.txt")
 	require.NoError(t, os.WriteFile(file, []byte("# a broker\n\nA-01 # its list is empty # always\n l-02\nL-11? # now and then\n"), 0o600))
-	known, mayPass, err := readKnownFailing(file)
+	known, mayPass, err := ReadKnownFailing(file)
 	require.NoError(t, err)
 	require.Equal(t, map[string]string{"A-01": "its list is empty # always", "L-02": "", "L-11": "now and then"}, known)
 	require.Equal(t, []string{"L-11"}, mayPass)
 	require.NoError(t, os.WriteFile(file, []byte("A-01\nA-99\n"), 0o600))
-	_, _, err = readKnownFailing(file)
+	_, _, err = ReadKnownFailing(file)
 	require.ErrorContains(t, err, `known.txt, line 2: "A-99" is no scenario`)
 }
 
@@ -193,24 +193,24 @@ func TestCheckExitCodes(t *testing.T) {
 		interrupted bool
 		want        int
 	}{
-		{"interrupted before all else", failed, true, exitInterrupted},
-		{"findings before what is not decided", failed, false, exitFindings},
-		{"known to fail, and passed", conformance.Verdict{Passed: []string{"A-01"}}, false, exitFindings},
-		{"not decided", undecided, false, exitUndecided},
-		{"nothing run", conformance.Verdict{Nothing: true}, false, exitUndecided},
-		{"all well", conformance.Verdict{}, false, exitOK},
+		{"interrupted before all else", failed, true, ExitInterrupted},
+		{"findings before what is not decided", failed, false, ExitFindings},
+		{"known to fail, and passed", conformance.Verdict{Passed: []string{"A-01"}}, false, ExitFindings},
+		{"not decided", undecided, false, ExitUndecided},
+		{"nothing run", conformance.Verdict{Nothing: true}, false, ExitUndecided},
+		{"all well", conformance.Verdict{}, false, ExitOK},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := &checkReport{Report: &conformance.Report{}, Judgement: tt.judgement}
+			r := &Report{Report: &conformance.Report{}, Judgement: tt.judgement}
 			r.decide(tt.interrupted)
 			require.Equal(t, tt.want, r.ExitCode)
 			var errs bytes.Buffer
-			a := newApp(nil, nil, &errs)
-			require.Equal(t, tt.want, a.exit(t.Context(), r.outcome(a, nil)))
-			if tt.want == exitOK {
-				require.Equal(t, exitError, a.exit(t.Context(), r.outcome(a, os.ErrNotExist)))
+			a := NewApp(nil, nil, &errs)
+			require.Equal(t, tt.want, a.Exit(t.Context(), r.Err(a, nil)))
+			if tt.want == ExitOK {
+				require.Equal(t, ExitError, a.Exit(t.Context(), r.Err(a, os.ErrNotExist)))
 			} else {
-				require.Equal(t, tt.want, a.exit(t.Context(), r.outcome(a, os.ErrNotExist)))
+				require.Equal(t, tt.want, a.Exit(t.Context(), r.Err(a, os.ErrNotExist)))
 				require.Contains(t, errs.String(), "not exist")
 			}
 		})
@@ -221,17 +221,17 @@ func TestAgesAreShort(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		6 * time.Hour: "6h", 90 * time.Minute: "1h30m", 45 * time.Second: "45s", 5 * time.Minute: "5m", 0: "0s", 10*time.Hour + time.Second: "10h0m1s",
 	} {
-		require.Equal(t, want, shortAge(d))
+		require.Equal(t, want, ShortDuration(d))
 	}
 }
 
 // What a scenario does depends on more than its ID: the command that repeats it
 // says all of it.
 func TestRepeatedUnderTheSameConditions(t *testing.T) {
-	a := newApp(nil, nil, nil)
-	a.brokers = []string{"kafka-1:9092"}
-	f := &checkRunFlags{checkFlags: newCheckFlags()}
-	f.profile.value, f.slow, f.topicConfig = string(conformance.Extended), 3, []string{"retention.ms=-1"}
+	a := NewApp(nil, nil, nil)
+	a.Brokers = []string{"kafka-1:9092"}
+	f := &runFlags{planFlags: newPlanFlags()}
+	f.profile.Value, f.slow, f.topicConfig = string(conformance.Extended), 3, []string{"retention.ms=-1"}
 	require.Equal(t, "rcc check run A-02 --profile extended -b kafka-1:9092 --slow 3 --topic-config retention.ms=-1 --seed 7 --yes",
-		a.newCheckReport(madeReport(), f, false).Repeat["A-02"])
+		a.newReport(SampleReport(), f, false).Repeat["A-02"])
 }

@@ -18,7 +18,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-var rightsAll = flag.Bool("rights.all", false, "take the rights of all scenarios of the profiles standard and extended away, not only of a choice; this takes half an hour")
+var allACLs = flag.Bool("rights.all", false, "take the rights of all scenarios of the profiles standard and extended away, not only of a choice; this takes half an hour")
 
 var (
 	aclResources = map[string]kmsg.ACLResourceType{
@@ -39,14 +39,14 @@ func asAlice(cluster *kfake.Cluster, args ...string) []string {
 		"-X", "sasl.mechanism=PLAIN", "-X", "sasl.username=alice", "-X", "sasl.password=secret")
 }
 
-// limited returns the arguments of a client that may do what is listed, and
+// restrictedUser returns the arguments of a client that may do what is listed, and
 // nothing else.
-type limited func(t *testing.T, rights []conformance.Right) []string
+type restrictedUser func(t *testing.T, permissions []conformance.Right) []string
 
-func limitedFake(t *testing.T, rights []conformance.Right) []string {
+func restrictedFakeUser(t *testing.T, permissions []conformance.Right) []string {
 	t.Helper()
 	var acls []kfake.ACL
-	for _, r := range rights {
+	for _, r := range permissions {
 		acl := kfake.ACL{
 			Resource: aclResources[r.Resource], Operation: aclOperations[r.Operation], Allow: true,
 			Name: conformance.NamePrefix, Pattern: kmsg.ACLResourcePatternTypePrefixed,
@@ -63,8 +63,8 @@ func limitedFake(t *testing.T, rights []conformance.Right) []string {
 	return asAlice(cluster)
 }
 
-// as are the arguments of a user of a secured cluster.
-func as(c *kafkatest.SecuredCluster, u kafkatest.User) []string {
+// userArgs are the arguments of a user of a secured cluster.
+func userArgs(c *kafkatest.SecuredCluster, u kafkatest.User) []string {
 	args := []string{"-b", c.ListenerAddrs(kafkatest.SASL)[0]}
 	for _, line := range scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", u) {
 		args = append(args, "-X", line)
@@ -72,11 +72,11 @@ func as(c *kafkatest.SecuredCluster, u kafkatest.User) []string {
 	return args
 }
 
-func limitedReal(c *kafkatest.SecuredCluster) limited {
-	return func(t *testing.T, rights []conformance.Right) []string {
+func restrictedRealUser(c *kafkatest.SecuredCluster) restrictedUser {
+	return func(t *testing.T, permissions []conformance.Right) []string {
 		t.Helper()
 		user := c.User(t)
-		for _, r := range rights {
+		for _, r := range permissions {
 			b := kadm.NewACLs().Allow("User:" + user.Name).AllowHosts("*").Operations(aclOperations[r.Operation])
 			switch r.Resource {
 			case "topic":
@@ -95,61 +95,61 @@ func limitedReal(c *kafkatest.SecuredCluster) limited {
 				return err == nil && len(known) == 1 && len(known[0].Described) > 0
 			}, kafkatest.Limit, kafkatest.Limit/500)
 		}
-		return as(c, user)
+		return userArgs(c, user)
 	}
 }
 
 func TestCheckNeedsTheRightsThatItsPlanNames(t *testing.T) {
-	needsRights(t, limitedFake, askEverything)
+	requirePlanACLs(t, restrictedFakeUser, aclScenarios)
 }
 
 func TestRealCheckNeedsTheRightsThatItsPlanNames(t *testing.T) {
-	if !*rightsAll {
-		needsRights(t, limitedReal(kafkatest.Secured(t, kafkatest.Config{})), askEverything)
+	if !*allACLs {
+		requirePlanACLs(t, restrictedRealUser(kafkatest.Secured(t, kafkatest.Config{})), aclScenarios)
 		return
 	}
 	t.Run("standard", func(t *testing.T) {
-		needsRights(t, limitedReal(kafkatest.Secured(t, kafkatest.Config{})), []string{"--profile", "standard"})
+		requirePlanACLs(t, restrictedRealUser(kafkatest.Secured(t, kafkatest.Config{})), []string{"--profile", "standard"})
 	})
 	t.Run("extended", func(t *testing.T) { // what it has beside them
-		asked := []string{"--allow-admin"}
+		selection := []string{"--allow-admin"}
 		for _, s := range conformance.Scenarios() {
 			if s.Profile == conformance.Extended {
-				asked = append(asked, s.ID)
+				selection = append(selection, s.ID)
 			}
 		}
-		needsRights(t, limitedReal(kafkatest.Secured(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}})), asked)
+		requirePlanACLs(t, restrictedRealUser(kafkatest.Secured(t, kafkatest.Config{Nodes: 3, Racks: []string{"a", "b", "c"}})), selection)
 	})
 }
 
-// needsRights holds that the rights that a plan names are enough, and each is
+// requirePlanACLs holds that the rights that a plan names are enough, and each is
 // needed: without it the scenarios are skipped that it names, and no other.
-func needsRights(t *testing.T, limit limited, asked []string) {
-	plan := planOf(t, asked, limit(t, nil))
+func requirePlanACLs(t *testing.T, newUser restrictedUser, selection []string) {
+	plan := planOf(t, selection, newUser(t, nil))
 	var all []conformance.Right
-	for _, r := range plan.Rights {
+	for _, r := range plan.Permissions {
 		all = append(all, r.Right)
 	}
-	whole, full := checkResults(t, asked, limit(t, all))
-	require.Contains(t, []int{exitOK, exitFindings}, whole) // a broker in process has its deviations
-	for _, r := range plan.Rights {
+	fullCode, full := checkResults(t, selection, newUser(t, all))
+	require.Contains(t, []int{ExitOK, ExitFindings}, fullCode) // a broker in process has its deviations
+	for _, r := range plan.Permissions {
 		t.Run(r.Operation+" on "+r.Resource, func(t *testing.T) {
 			t.Parallel()
-			r, rest := takenAway(r, plan.Rights)
-			code, results := checkResults(t, asked, limit(t, rest))
-			if whole == exitOK {
+			r, rest := revokeACL(r, plan.Permissions)
+			code, results := checkResults(t, selection, newUser(t, rest))
+			if fullCode == ExitOK {
 				required := slices.ContainsFunc(r.Without, func(id string) bool { return conformance.Find(id).Class.Required() })
-				require.Equal(t, required, code == exitUndecided, "exit code %d", code)
+				require.Equal(t, required, code == ExitUndecided, "exit code %d", code)
 			}
 			require.Len(t, results, len(full))
-			require.Empty(t, surprises(r, full, results))
+			require.Empty(t, unexpectedOutcomes(r, full, results))
 		})
 	}
 }
 
-// takenAway takes a right away, and with it the one that would do in its place:
+// revokeACL takes a right away, and with it the one that would do in its place:
 // what is lost then, and what is left.
-func takenAway(r conformance.RightNeeded, all []conformance.RightNeeded) (lost conformance.RightNeeded, rest []conformance.Right) {
+func revokeACL(r conformance.RightNeeded, all []conformance.RightNeeded) (lost conformance.RightNeeded, rest []conformance.Right) {
 	for _, other := range all {
 		switch {
 		case other.Right == r.Right:
@@ -162,15 +162,15 @@ func takenAway(r conformance.RightNeeded, all []conformance.RightNeeded) (lost c
 	return r, rest
 }
 
-// surprises are the scenarios that came to something else without a right than
+// unexpectedOutcomes are the scenarios that came to something else without a right than
 // the plan says.
-func surprises(r conformance.RightNeeded, full, results map[string]conformance.Result) (lines []string) {
+func unexpectedOutcomes(r conformance.RightNeeded, full, results map[string]conformance.Result) (lines []string) {
 	for id, got := range results {
-		as := full[id].Outcome == got.Outcome
+		expected := full[id].Outcome == got.Outcome
 		if slices.Contains(r.Without, id) {
-			as = got.Outcome == conformance.Skip && got.Reason == conformance.ReasonNotAuthorized
+			expected = got.Outcome == conformance.Skip && got.Reason == conformance.ReasonNotAuthorized
 		}
-		if !as {
+		if !expected {
 			lines = append(lines, fmt.Sprintf("%s: %s %s, with all rights %s", id, got.Outcome, got.Reason, full[id].Outcome))
 		}
 	}
@@ -180,26 +180,26 @@ func surprises(r conformance.RightNeeded, full, results map[string]conformance.R
 
 // What a plan names in place of a right does as well.
 func TestRealAlternativesOfAPlanDo(t *testing.T) {
-	asked, limit := []string{"--allow-admin", "M-05", "M-06", "M-07"}, limitedReal(kafkatest.Secured(t, kafkatest.Config{}))
-	var rights []conformance.Right
+	selection, newUser := []string{"--allow-admin", "M-05", "M-06", "M-07"}, restrictedRealUser(kafkatest.Secured(t, kafkatest.Config{}))
+	var permissions []conformance.Right
 	alternatives := 0
-	for _, r := range planOf(t, asked, limit(t, nil)).Rights {
+	for _, r := range planOf(t, selection, newUser(t, nil)).Permissions {
 		if r.Or != "" {
 			alternatives++
 			r.Operation = r.Or
 		}
-		rights = append(rights, r.Right)
+		permissions = append(permissions, r.Right)
 	}
 	require.Equal(t, 1, alternatives)
-	code, results := checkResults(t, asked, limit(t, rights))
-	require.Equal(t, exitOK, code, "%+v", results)
+	code, results := checkResults(t, selection, newUser(t, permissions))
+	require.Equal(t, ExitOK, code, "%+v", results)
 }
 
 // The lines of a plan are what Kafka's own tool takes.
 func TestRealRightsOfAPlanGoIntoKafkasOwnTool(t *testing.T) {
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	user := c.User(t)
-	plan := planOf(t, askEverything, as(c, user))
+	plan := planOf(t, aclScenarios, userArgs(c, user))
 	class := "org.apache.kafka.tools.AclCommand"
 	if strings.HasPrefix(c.Local().Version(), "3.") {
 		class = "kafka.admin.AclCommand"
@@ -211,30 +211,30 @@ func TestRealRightsOfAPlanGoIntoKafkasOwnTool(t *testing.T) {
 		out, err := c.Local().Tool(t.Context(), class, words[1:]...)
 		require.NoError(t, err, "%s\n%s", line, out)
 	}
-	code, results := checkResults(t, askEverything, as(c, user))
-	require.Equal(t, exitOK, code, "%+v", results)
+	code, results := checkResults(t, aclScenarios, userArgs(c, user))
+	require.Equal(t, ExitOK, code, "%+v", results)
 }
 
-func planOf(t *testing.T, asked, args []string) checkPlan {
+func planOf(t *testing.T, selection, args []string) Plan {
 	t.Helper()
-	code, stdout, stderr := checkRun(t.Context(), slices.Concat([]string{"plan", "-J"}, asked, args)...)
-	require.Equal(t, exitOK, code, stderr)
-	var plan checkPlan
+	code, stdout, stderr := runCheck(t.Context(), slices.Concat([]string{"plan", "-J"}, selection, args)...)
+	require.Equal(t, ExitOK, code, stderr)
+	var plan Plan
 	require.NoError(t, json.Unmarshal([]byte(stdout), &plan))
 	return plan
 }
 
-// askEverything are scenarios that together need every right that a run of the
+// aclScenarios are scenarios that together need every right that a run of the
 // standard profile does. All of them would take minutes for each right.
-var askEverything = []string{"P-01", "P-05", "P-16", "L-01", "A-01", "M-01", "D-01", "D-02", "D-03", "F-01", "T-03", "C-05", "S-01", "O-09"}
+var aclScenarios = []string{"P-01", "P-05", "P-16", "L-01", "A-01", "M-01", "D-01", "D-02", "D-03", "F-01", "T-03", "C-05", "S-01", "O-09"}
 
 // checkResults runs the scenarios that are asked for. With -artifacts the
 // report is kept.
-func checkResults(t *testing.T, asked, args []string) (int, map[string]conformance.Result) {
+func checkResults(t *testing.T, selection, args []string) (int, map[string]conformance.Result) {
 	t.Helper()
-	code, stdout, stderr := checkRun(t.Context(), slices.Concat([]string{"run", "--yes", "-J", "--report", filepath.Join(t.ArtifactDir(), "check.json")}, asked, args)...)
+	code, stdout, stderr := runCheck(t.Context(), slices.Concat([]string{"run", "--yes", "-J", "--report", filepath.Join(t.ArtifactDir(), "check.json")}, selection, args)...)
 	require.NotContains(t, stdout+stderr, "ecret") // of passwords
-	var report checkReport
+	var report Report
 	require.NoError(t, json.Unmarshal([]byte(stdout), &report), stderr)
 	results := map[string]conformance.Result{}
 	for _, r := range report.Results {

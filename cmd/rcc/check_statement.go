@@ -11,10 +11,10 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// checkStatementSchema names the form of a statement.
-const checkStatementSchema = "readcommitted.check-statement/1"
+// statementSchema names the form of a statement.
+const statementSchema = "readcommitted.check-statement/1"
 
-const checkStatementHelp = `Make a statement about an implementation, in YAML, from the report of a run
+const statementHelp = `Make a statement about an implementation, in YAML, from the report of a run
 (--report FILE.json): for a vendor to publish. Name and version are the
 submitter's words.
 
@@ -28,46 +28,46 @@ named, as flags.
 
 Exit codes: 0 conformant; 3 something failed; 4 something was not decided.`
 
-// statementFlags are the submitter's words.
-type statementFlags struct {
-	name, version, organization, url, contact string
+// Implementation are the submitter's words.
+type Implementation struct {
+	Name, Version, Organization, URL, Contact string
 }
 
-func newCheckStatementCommand(a *app) *cobra.Command {
-	f := &statementFlags{}
+func newStatementCommand(a *App) *cobra.Command {
+	impl := &Implementation{}
 	cmd := &cobra.Command{
 		Use:     "statement FILE --name NAME --version VERSION",
 		Short:   "make a conformance statement from a report",
-		Long:    checkStatementHelp,
+		Long:    statementHelp,
 		Example: `  rcc check statement check.json --name "My broker" --version 1.2.3 --url https://broker.example`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) != 1:
-				return &usageError{err: fmt.Errorf("%d files: want one report", len(args)), hint: "rcc check run --report FILE.json writes one"}
-			case f.name == "" || f.version == "":
-				return &usageError{err: fmt.Errorf("a statement is about something"), hint: "give --name and --version of the implementation"}
+				return &UsageError{Err: fmt.Errorf("%d files: want one report", len(args)), Hint: "rcc check run --report FILE.json writes one"}
+			case impl.Name == "" || impl.Version == "":
+				return &UsageError{Err: fmt.Errorf("a statement is about something"), Hint: "give --name and --version of the implementation"}
 			}
 			return nil
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			report, err := readReport(args[0])
+			report, err := Read(args[0])
 			if err != nil {
 				return err
 			}
-			return a.checkStatement(newStatement(report, f))
+			return a.printStatement(NewStatement(report, impl))
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.name, "name", "", "`NAME` of the implementation")
-	flags.StringVar(&f.version, "version", "", "`VERSION` of the implementation")
-	flags.StringVar(&f.organization, "organization", "", "`WHO` makes it")
-	flags.StringVar(&f.url, "url", "", "`URL` of its page")
-	flags.StringVar(&f.contact, "contact", "", "`ADDRESS` for questions")
+	flags.StringVar(&impl.Name, "name", "", "`NAME` of the implementation")
+	flags.StringVar(&impl.Version, "version", "", "`VERSION` of the implementation")
+	flags.StringVar(&impl.Organization, "organization", "", "`WHO` makes it")
+	flags.StringVar(&impl.URL, "url", "", "`URL` of its page")
+	flags.StringVar(&impl.Contact, "contact", "", "`ADDRESS` for questions")
 	return cmd
 }
 
-// statementCounts are the scenarios of some classes, by outcome.
-type statementCounts struct {
+// outcomeCounts are the scenarios of some classes, by outcome.
+type outcomeCounts struct {
 	Passed       int `json:"passed"`
 	Failed       int `json:"failed"`
 	Warned       int `json:"warned"`
@@ -75,7 +75,7 @@ type statementCounts struct {
 	Inconclusive int `json:"inconclusive"`
 }
 
-func (c *statementCounts) add(o conformance.Outcome) {
+func (c *outcomeCounts) add(o conformance.Outcome) {
 	switch o {
 	case conformance.Pass:
 		c.Passed++
@@ -90,46 +90,46 @@ func (c *statementCounts) add(o conformance.Outcome) {
 	}
 }
 
-// statement is what is said about an implementation.
-type statement struct {
-	flags    *statementFlags
-	report   *checkReport
-	core     statementCounts // MUST and LIVE
-	extended statementCounts // SHOULD and INFO
-	open     []string        // why it cannot be called conformant: what was not decided
-	failed   []string        // IDs, and what is wrong
-	skipped  []string        // ID: reason
+// Statement is what is said about an implementation.
+type Statement struct {
+	flags     *Implementation
+	report    *Report
+	Core      outcomeCounts // MUST and LIVE
+	Extended  outcomeCounts // SHOULD and INFO
+	Undecided []string      // why it cannot be called conformant: what was not decided
+	Failed    []string      // IDs, and what is wrong
+	Skipped   []string      // ID: reason
 }
 
-func newStatement(report *checkReport, f *statementFlags) *statement {
-	s := &statement{flags: f, report: report}
+func NewStatement(report *Report, impl *Implementation) *Statement {
+	s := &Statement{flags: impl, report: report}
 	if report.Verdict == "interrupted" {
-		s.open = append(s.open, "the run was interrupted")
+		s.Undecided = append(s.Undecided, "the run was interrupted")
 	}
 	if report.Suite != conformance.SuiteVersion {
-		s.open = append(s.open, fmt.Sprintf("the report is of suite %s, and this is %s", report.Suite, conformance.SuiteVersion))
+		s.Undecided = append(s.Undecided, fmt.Sprintf("the report is of suite %s, and this is %s", report.Suite, conformance.SuiteVersion))
 	}
-	s.open = append(s.open, report.unfit()...)
+	s.Undecided = append(s.Undecided, report.disqualifiers()...)
 	seen := map[string]bool{}
 	for i := range report.Results {
 		seen[report.Results[i].ID] = true
-		s.take(&report.Results[i])
+		s.add(&report.Results[i])
 	}
 	if len(report.Selected) > 0 {
-		s.open = append(s.open, "only what was named was run, and no whole profile: "+firstOf(report.Selected))
+		s.Undecided = append(s.Undecided, "only what was named was run, and no whole profile: "+abbreviate(report.Selected))
 		return s
 	}
-	for _, profile := range unique([]string{string(report.Profile), string(conformance.Standard)}) {
-		if missing := missingOf(conformance.Profile(profile), seen); len(missing) > 0 {
-			s.open = append(s.open, "not the whole profile "+profile+" was run: "+firstOf(missing)+" missing")
+	for _, profile := range Unique([]string{string(report.Profile), string(conformance.Standard)}) {
+		if missing := missingRequired(conformance.Profile(profile), seen); len(missing) > 0 {
+			s.Undecided = append(s.Undecided, "not the whole profile "+profile+" was run: "+abbreviate(missing)+" missing")
 		}
 	}
 	return s
 }
 
-// missingOf are the scenarios of a profile that a report does not have, and that
+// missingRequired are the scenarios of a profile that a report does not have, and that
 // have to be decided.
-func missingOf(profile conformance.Profile, seen map[string]bool) []string {
+func missingRequired(profile conformance.Profile, seen map[string]bool) []string {
 	var missing []string
 	for _, scenario := range conformance.OfProfile(profile) {
 		if !seen[scenario.ID] && scenario.Class.Required() {
@@ -139,52 +139,52 @@ func missingOf(profile conformance.Profile, seen map[string]bool) []string {
 	return missing
 }
 
-// take counts a result. What was known to fail fails all the same.
-func (s *statement) take(r *conformance.Result) {
-	counts := &s.extended
+// add counts a result. What was known to fail fails all the same.
+func (s *Statement) add(r *conformance.Result) {
+	counts := &s.Extended
 	if r.Class.Required() {
-		counts = &s.core
+		counts = &s.Core
 	}
 	counts.add(r.Outcome)
 	if r.Outcome == conformance.Skip {
-		s.skipped = append(s.skipped, r.ID+": "+r.Why())
+		s.Skipped = append(s.Skipped, r.ID+": "+r.Why())
 	}
 	switch {
 	case r.Of(conformance.OfCluster, conformance.Fail):
-		s.failed = append(s.failed, r.ID+": "+firstObserved(r))
+		s.Failed = append(s.Failed, r.ID+": "+firstObserved(r))
 	case !r.Class.Required() || r.Decided(): // what failed is a client
 	case r.Outcome == conformance.Skip && (r.Reason == conformance.ReasonNoLevel || r.Reason == conformance.ReasonNotBuilt):
 	default:
-		s.open = append(s.open, fmt.Sprintf("%s was not decided (%s): %s", r.ID, r.Outcome, r.Why()))
+		s.Undecided = append(s.Undecided, fmt.Sprintf("%s was not decided (%s): %s", r.ID, r.Outcome, r.Why()))
 	}
 }
 
-func (s *statement) exitCode() int {
+func (s *Statement) ExitCode() int {
 	switch {
-	case len(s.failed) > 0:
-		return exitFindings
-	case len(s.open) > 0:
-		return exitUndecided
+	case len(s.Failed) > 0:
+		return ExitFindings
+	case len(s.Undecided) > 0:
+		return ExitUndecided
 	}
-	return exitOK
+	return ExitOK
 }
 
-func (a *app) checkStatement(s *statement) error {
-	if err := a.write(func(w io.Writer) error {
-		_, err := io.WriteString(w, s.yaml())
+func (a *App) printStatement(s *Statement) error {
+	if err := a.WriteOutput(func(w io.Writer) error {
+		_, err := io.WriteString(w, s.YAML())
 		return err
 	}); err != nil {
 		return err
 	}
-	if code := s.exitCode(); code != exitOK {
-		a.warn("not conformant: %d failed, %d not decided", len(s.failed), len(s.open))
-		return &verdictError{code}
+	if code := s.ExitCode(); code != ExitOK {
+		a.Warnf("not conformant: %d failed, %d not decided", len(s.Failed), len(s.Undecided))
+		return &ExitCodeError{code}
 	}
 	return nil
 }
 
-// yaml writes the statement. Strings are JSON's, which YAML has too.
-func (s *statement) yaml() string {
+// YAML writes the statement. Strings are JSON's, which YAML has too.
+func (s *Statement) YAML() string {
 	var b strings.Builder
 	line := func(indent int, key string, value any) {
 		text, err := json.Marshal(value)
@@ -199,14 +199,14 @@ func (s *statement) yaml() string {
 		}
 		b.WriteString(key + ":\n")
 		for _, item := range items {
-			text, _ := json.Marshal(oneLine(item)) // of a string, never fails
+			text, _ := json.Marshal(OneLine(item)) // of a string, never fails
 			fmt.Fprintf(&b, "  - %s\n", text)
 		}
 	}
-	line(0, "schema", checkStatementSchema)
+	line(0, "schema", statementSchema)
 	b.WriteString("implementation:\n")
 	for _, word := range [][2]string{
-		{"name", s.flags.name}, {"version", s.flags.version}, {"organization", s.flags.organization}, {"url", s.flags.url}, {"contact", s.flags.contact},
+		{"name", s.flags.Name}, {"version", s.flags.Version}, {"organization", s.flags.Organization}, {"url", s.flags.URL}, {"contact", s.flags.Contact},
 	} {
 		if word[1] != "" {
 			line(1, word[0], word[1])
@@ -221,15 +221,15 @@ func (s *statement) yaml() string {
 	line(0, "run_id", s.report.RunID)
 	line(0, "brokers", len(s.report.Cluster.Brokers))
 	line(0, "transaction_level", s.report.Cluster.Level)
-	line(0, "conformant", s.exitCode() == exitOK)
+	line(0, "conformant", s.ExitCode() == ExitOK)
 	b.WriteString("scenarios:\n")
 	line(1, "decided", s.decided())
 	line(1, "in_report", len(s.report.Results))
 	line(1, "in_suite", len(conformance.Scenarios()))
 	for _, group := range []struct {
 		name   string
-		counts statementCounts
-	}{{"core", s.core}, {"extended", s.extended}} {
+		counts outcomeCounts
+	}{{"core", s.Core}, {"extended", s.Extended}} {
 		b.WriteString(group.name + ":\n")
 		line(1, "passed", group.counts.Passed)
 		line(1, "failed", group.counts.Failed)
@@ -239,15 +239,15 @@ func (s *statement) yaml() string {
 	}
 	list("conditions", s.report.conditions())
 	list("judged_clients", s.report.Under.Clients)
-	list("failed", s.failed)
-	list("not_decided", s.open)
-	list("skipped", s.skipped)
+	list("failed", s.Failed)
+	list("not_decided", s.Undecided)
+	list("skipped", s.Skipped)
 	list("known_failing", s.known())
 	return b.String()
 }
 
 // decided counts what the report says something about.
-func (s *statement) decided() int {
+func (s *Statement) decided() int {
 	n := 0
 	for i := range s.report.Results {
 		if s.report.Results[i].Decided() {
@@ -258,7 +258,7 @@ func (s *statement) decided() int {
 }
 
 // known are the scenarios that were known to fail, with the reasons.
-func (s *statement) known() []string {
+func (s *Statement) known() []string {
 	var out []string
 	for _, id := range s.report.Judgement.Expected {
 		out = append(out, id+": "+s.report.KnownReason[id])

@@ -15,7 +15,7 @@ import (
 // inProcess is the --local of a broker inside this process.
 const inProcess = "kfake"
 
-var localVersions = regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+$`)
+var versionPattern = regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+$`)
 
 // localCluster is a cluster that lives as long as the command.
 type localCluster struct {
@@ -24,23 +24,23 @@ type localCluster struct {
 	close func() error
 }
 
-// fakeSettings are those of the broker in process: it compacts as soon as real
+// kfakeConfig are those of the broker in process: it compacts as soon as real
 // ones of --local do, and not once an hour.
-var fakeSettings = map[string]string{"log.cleaner.backoff.ms": "200"}
+var kfakeConfig = map[string]string{"log.cleaner.backoff.ms": "200"}
 
-// openLocal starts brokers of a version of Apache Kafka, or kfake.
-func (a *app) openLocal(ctx context.Context, version string, nodes int) (*localCluster, error) {
+// startLocal starts brokers of a version of Apache Kafka, or kfake.
+func (a *App) startLocal(ctx context.Context, version string, nodes int) (*localCluster, error) {
 	if version == inProcess {
-		fake, err := kfake.NewCluster(kfake.NumBrokers(nodes), kfake.BrokerConfigs(fakeSettings))
+		fake, err := kfake.NewCluster(kfake.NumBrokers(nodes), kfake.BrokerConfigs(kfakeConfig))
 		if err != nil {
 			return nil, fmt.Errorf("broker in process: %w", err)
 		}
 		return &localCluster{addrs: fake.ListenAddrs(), close: func() error { fake.Close(); return nil }}, nil
 	}
-	cluster, err := localkafka.Start(ctx, localkafka.Config{Version: version, Nodes: nodes, Racks: racks(nodes), Log: sayer{a}})
+	cluster, err := localkafka.Start(ctx, localkafka.Config{Version: version, Nodes: nodes, Racks: racks(nodes), Log: infoWriter{a}})
 	if err != nil {
 		if ctx.Err() != nil {
-			return nil, errInterrupted
+			return nil, ErrInterrupted
 		}
 		return nil, err
 	}
@@ -57,14 +57,14 @@ func racks(nodes int) []string {
 	return out
 }
 
-// sayer tells each line that is written to it.
-type sayer struct{ app *app }
+// infoWriter tells each line that is written to it.
+type infoWriter struct{ app *App }
 
-func (s sayer) Write(p []byte) (int, error) {
+func (s infoWriter) Write(p []byte) (int, error) {
 	for line := range strings.Lines(string(p)) {
-		s.app.say("%s", strings.TrimSuffix(line, "\n"))
+		s.app.Infof("%s", strings.TrimSuffix(line, "\n"))
 	}
 	return len(p), nil
 }
 
-var _ io.Writer = sayer{}
+var _ io.Writer = infoWriter{}

@@ -24,8 +24,8 @@ import (
 	"example.com/readcommitted/internal/localkafka"
 )
 
-// checkRun runs one command line in this process.
-func checkRun(ctx context.Context, args ...string) (code int, stdout, stderr string) {
+// runCheck runs one command line in this process.
+func runCheck(ctx context.Context, args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	code = run(ctx, append([]string{"check"}, args...), nil, &out, &errs)
 	return code, out.String(), errs.String()
@@ -39,8 +39,8 @@ func newKfake(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
 	return cluster
 }
 
-// ackedOnly makes a cluster acknowledge the end of transactions, and end none.
-func ackedOnly(cluster *kfake.Cluster) {
+// ignoreEndTxn makes a cluster acknowledge the end of transactions, and end none.
+func ignoreEndTxn(cluster *kfake.Cluster) {
 	cluster.ControlKey(int16(kmsg.EndTxn), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
 		end := req.(*kmsg.EndTxnRequest)
@@ -54,14 +54,14 @@ func ackedOnly(cluster *kfake.Cluster) {
 // is known of it beside that does not help.
 func TestCheckOfABrokenCluster(t *testing.T) {
 	cluster := newKfake(t)
-	ackedOnly(cluster)
+	ignoreEndTxn(cluster)
 	dir := t.TempDir()
 	known, report, junit := filepath.Join(dir, "known.txt"), filepath.Join(dir, "r.json"), filepath.Join(dir, "r.xml")
 	require.NoError(t, os.WriteFile(known, []byte("A-01 # acks only\n"), 0o600))
 	args := []string{"run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0], "--slow", "0.1"}
 
-	code, stdout, stderr := checkRun(t.Context(), append(args, "--report", report, "--report", junit)...)
-	require.Equal(t, exitFindings, code, stdout+stderr)
+	code, stdout, stderr := runCheck(t.Context(), append(args, "--report", report, "--report", junit)...)
+	require.Equal(t, ExitFindings, code, stdout+stderr)
 	require.Contains(t, stdout, "FAIL A-01 single-abort  MUST")
 	require.Contains(t, stdout, ": FAILED, A-01 failed; 0 pass, 1 fail")
 	require.Contains(t, stdout, "repeat       rcc check run A-01 -b "+cluster.ListenAddrs()[0]+" --slow 0.1 --seed ")
@@ -71,12 +71,12 @@ func TestCheckOfABrokenCluster(t *testing.T) {
 	require.Contains(t, string(text), `failures="1"`)
 	text, err = os.ReadFile(report)
 	require.NoError(t, err)
-	var got checkReport
+	var got Report
 	require.NoError(t, json.Unmarshal(text, &got))
 	require.Equal(t, []string{"A-01"}, got.Judgement.Failed)
 
-	code, stdout, stderr = checkRun(t.Context(), append(args, "--known-failing", known)...)
-	require.Equal(t, exitOK, code, stdout+stderr)
+	code, stdout, stderr = runCheck(t.Context(), append(args, "--known-failing", known)...)
+	require.Equal(t, ExitOK, code, stdout+stderr)
 	require.Contains(t, stdout, "known to fail: acks only")
 	require.Contains(t, stdout, ": PASSED; as known: A-01; ")
 	require.Empty(t, topicNames(t, cluster))
@@ -94,8 +94,8 @@ func TestInterruptedCheckLeavesNothing(t *testing.T) {
 				cancel()
 			}()
 			report := filepath.Join(t.TempDir(), "r.json")
-			code, stdout, stderr := checkRun(ctx, "run", "--yes", "-b", cluster.ListenAddrs()[0], "--report", report)
-			require.Equal(t, exitInterrupted, code, stdout+stderr)
+			code, stdout, stderr := runCheck(ctx, "run", "--yes", "-b", cluster.ListenAddrs()[0], "--report", report)
+			require.Equal(t, ExitInterrupted, code, stdout+stderr)
 			require.Contains(t, stdout, ": INTERRUPTED")
 			require.Contains(t, stderr, "rcc: interrupted\n")
 			require.Empty(t, topicNames(t, cluster))
@@ -118,8 +118,8 @@ func TestCheckOfAClusterThatDies(t *testing.T) {
 			cluster.Close()
 		}
 	}()
-	code, stdout, stderr := checkRun(ctx, "run", "L-01", "L-02", "A-01", "A-02", "--yes", "-b", cluster.ListenAddrs()[0], "--slow", "0.2")
-	require.Equal(t, exitUndecided, code, stdout+stderr)
+	code, stdout, stderr := runCheck(ctx, "run", "L-01", "L-02", "A-01", "A-02", "--yes", "-b", cluster.ListenAddrs()[0], "--slow", "0.2")
+	require.Equal(t, ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stdout, ": NOT JUDGED")
 	require.Contains(t, stdout, "INCONCLUSIVE")
 	require.Contains(t, stderr, "left behind: ")
@@ -128,7 +128,7 @@ func TestCheckOfAClusterThatDies(t *testing.T) {
 
 // Who is no Kafka is not judged, in time and with a reason.
 func TestCheckOfWhatIsNoKafka(t *testing.T) {
-	for name, tt := range map[string]struct{ answer, want string }{
+	for name, tt := range map[string]struct{ response, want string }{
 		"garbage": {"HTTP/1.1 400 Bad Request\r\n\r\n", "error: no Kafka at 127.0.0.1:"},
 		"hang-up": {"", "error: no broker answers at 127.0.0.1:"},
 	} {
@@ -143,12 +143,12 @@ func TestCheckOfWhatIsNoKafka(t *testing.T) {
 						return
 					}
 					_, _ = conn.Read(make([]byte, 1024))
-					_, _ = conn.Write([]byte(tt.answer))
+					_, _ = conn.Write([]byte(tt.response))
 					_ = conn.Close()
 				}
 			}()
-			code, stdout, stderr := checkRun(t.Context(), "run", "--yes", "-b", listener.Addr().String())
-			require.Equal(t, exitUndecided, code, stdout+stderr)
+			code, stdout, stderr := runCheck(t.Context(), "run", "--yes", "-b", listener.Addr().String())
+			require.Equal(t, ExitUndecided, code, stdout+stderr)
 			require.Empty(t, stdout)
 			require.Contains(t, stderr, tt.want)
 			require.Contains(t, stderr, "\nrcc: look at the port and security.protocol: ")
@@ -156,20 +156,22 @@ func TestCheckOfWhatIsNoKafka(t *testing.T) {
 	}
 }
 
-// nonsense is an answer that is none.
-type nonsense struct{ kmsg.Response }
+// malformedResponse is an answer that is none.
+type malformedResponse struct{ kmsg.Response }
 
-func (nonsense) AppendTo(dst []byte) []byte { return append(dst, "\xff\xff\xff\xffnonsense"...) }
+func (malformedResponse) AppendTo(dst []byte) []byte {
+	return append(dst, "\xff\xff\xff\xffnonsense"...)
+}
 
 // An answer that nobody can read is a failure of the cluster, with its bytes.
 func TestCheckOfUnreadableAnswers(t *testing.T) {
 	cluster := newKfake(t)
 	cluster.ControlKey(int16(kmsg.Fetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
-		return nonsense{req.ResponseKind()}, nil, true
+		return malformedResponse{req.ResponseKind()}, nil, true
 	})
-	code, stdout, stderr := checkRun(t.Context(), "run", "L-01", "--yes", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, exitFindings, code, stdout+stderr)
+	code, stdout, stderr := runCheck(t.Context(), "run", "L-01", "--yes", "-b", cluster.ListenAddrs()[0])
+	require.Equal(t, ExitFindings, code, stdout+stderr)
 	require.Contains(t, stdout, "every answer is a Kafka answer")
 	require.Regexp(t, `bytes +\d+, beginning with [0-9a-f]*ffffffff6e6f6e73656e7365`, stdout)
 	require.Empty(t, topicNames(t, cluster))
@@ -179,8 +181,8 @@ func TestCheckOfUnreadableAnswers(t *testing.T) {
 func TestCheckWithoutRights(t *testing.T) {
 	cluster := newKfake(t)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1})
-	code, stdout, stderr := checkRun(t.Context(), "run", "A", "--yes", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, exitUndecided, code, stdout+stderr)
+	code, stdout, stderr := runCheck(t.Context(), "run", "A", "--yes", "-b", cluster.ListenAddrs()[0])
+	require.Equal(t, ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stdout, "not-authorised")
 	require.Contains(t, stdout, "no scenario was decided")
 }
@@ -191,8 +193,8 @@ func TestCheckOfRefusedTransactions(t *testing.T) {
 	for _, key := range []kmsg.Key{kmsg.InitProducerID, kmsg.EndTxn} {
 		cluster := newKfake(t)
 		cluster.Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: kerr.UnsupportedVersion, Count: -1})
-		code, stdout, stderr := checkRun(t.Context(), "run", "P-01", "L-01", "A-01", "--yes", "-b", cluster.ListenAddrs()[0])
-		require.Equal(t, exitUndecided, code, stdout+stderr)
+		code, stdout, stderr := runCheck(t.Context(), "run", "P-01", "L-01", "A-01", "--yes", "-b", cluster.ListenAddrs()[0])
+		require.Equal(t, ExitUndecided, code, stdout+stderr)
 		require.Contains(t, stdout, "UNSUPPORTED_VERSION")
 		require.Contains(t, stdout, ": NOT JUDGED, L-01 A-01 not decided, no scenario of class MUST or LIVE was decided; 1 pass")
 	}
@@ -209,8 +211,8 @@ func TestCheckReportThatCannotBeWritten(t *testing.T) {
 			_ = os.Remove(dir)
 		}
 	}()
-	code, stdout, stderr := checkRun(t.Context(), "run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0], "--report", filepath.Join(dir, "r.json"))
-	require.Equal(t, exitError, code, stdout+stderr)
+	code, stdout, stderr := runCheck(t.Context(), "run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0], "--report", filepath.Join(dir, "r.json"))
+	require.Equal(t, ExitError, code, stdout+stderr)
 	require.Contains(t, stderr, "rcc: error: report: ")
 	require.Contains(t, stdout, ": PASSED")
 }
@@ -228,14 +230,14 @@ func TestShellHook(t *testing.T) {
 	defer cancel()
 	begin := time.Now()
 	require.ErrorContains(t, shellHook("echo waiting; sleep 60; : {broker}")(ctx, "kill", 3), "not done in time: context deadline exceeded: waiting")
-	require.Less(t, time.Since(begin), hookDelay, "the command's own children end with it")
+	require.Less(t, time.Since(begin), hookWaitDelay, "the command's own children end with it")
 }
 
 // A hook that fails is told with what it said, and nothing is judged by it.
 func TestCheckWithAHookThatFails(t *testing.T) {
-	code, stdout, stderr := checkRun(t.Context(), "run", "R-08", "--local", "kfake", "--local-nodes", "3", "--yes",
+	code, stdout, stderr := runCheck(t.Context(), "run", "R-08", "--local", "kfake", "--local-nodes", "3", "--yes",
 		"--hook", "echo no machine {broker} >&2; test {action} = start")
-	require.Equal(t, exitUndecided, code, stdout+stderr)
+	require.Equal(t, ExitUndecided, code, stdout+stderr)
 	require.Regexp(t, `INCONCLUSIVE +R-08 .* the hook could not stop broker \d: .*: exit status 1: no machine \d`, stdout)
 	require.NotContains(t, stderr, "left behind")
 }
@@ -245,7 +247,7 @@ func TestCheckProgressTree(t *testing.T) {
 	outline, err := conformance.Outline(conformance.Config{Select: []string{"A-01", "A-02", "L-01"}})
 	require.NoError(t, err)
 	var errs bytes.Buffer
-	p := newApp(nil, nil, &errs).newCheckProgress(outline, conformance.Terms{})
+	p := NewApp(nil, nil, &errs).newRunProgress(outline, conformance.Terms{})
 	p.mode = treeProgress
 	a01, a02 := conformance.Find("A-01"), conformance.Find("A-02")
 	p.observe(conformance.Event{Scenario: a01})
@@ -268,9 +270,9 @@ func TestRealCheckOfLocalBrokers(t *testing.T) {
 	version := cmp.Or(os.Getenv("KAFKA_VERSION"), localkafka.DefaultVersion)
 	report := filepath.Join(t.TempDir(), "r.json")
 	begin := time.Now()
-	code, stdout, stderr := checkRun(t.Context(), "run", "--local", version, "--report", report)
+	code, stdout, stderr := runCheck(t.Context(), "run", "--local", version, "--report", report)
 	t.Logf("%s\n%s%s", time.Since(begin), stdout, stderr)
-	require.Equal(t, exitOK, code)
+	require.Equal(t, ExitOK, code)
 	require.Contains(t, stdout, ": PASSED")
 }
 
@@ -283,16 +285,16 @@ func TestCheckOfAHalfReachableCluster(t *testing.T) {
 		resp.Brokers = []kmsg.MetadataResponseBroker{{NodeID: 7, Host: "127.0.0.1", Port: 1}}
 		return resp, nil, true
 	})
-	code, stdout, stderr := checkRun(t.Context(), "run", "--yes", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, exitUndecided, code, stdout+stderr)
+	code, stdout, stderr := runCheck(t.Context(), "run", "--yes", "-b", cluster.ListenAddrs()[0])
+	require.Equal(t, ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stderr, "error: the cluster names broker 7 at 127.0.0.1:1: unreachable: ")
 	require.Contains(t, stderr, "refused\nrcc: look at host and port: nothing listens there\n")
 }
 
 func TestCheckWithAWrongPassword(t *testing.T) {
 	cluster := newKfake(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "alice", "right"))
-	code, stdout, stderr := checkRun(t.Context(), asAlice(cluster, "run", "--yes")...)
-	require.Equal(t, exitUndecided, code, stdout+stderr)
+	code, stdout, stderr := runCheck(t.Context(), asAlice(cluster, "run", "--yes")...)
+	require.Equal(t, ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stderr, "error: cannot log in at 127.0.0.1:")
 	require.Contains(t, stderr, "look at the user name and password of user alice")
 	require.NotContains(t, stderr, "secret")
@@ -301,17 +303,17 @@ func TestCheckWithAWrongPassword(t *testing.T) {
 // Few topics are enough where scenarios share them.
 func TestCheckWithTopicsThatAreShared(t *testing.T) {
 	cluster := newKfake(t, kfake.NumBrokers(2))
-	var made []string
+	var created []string
 	cluster.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
 		for _, topic := range req.(*kmsg.CreateTopicsRequest).Topics {
-			made = append(made, topic.Topic)
+			created = append(created, topic.Topic)
 		}
 		return nil, nil, false
 	})
-	code, stdout, stderr := checkRun(t.Context(), "run", "L-01", "A-01", "A-02", "P-07", "M-02", "F-03", "--yes", "--reuse-topics", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, exitOK, code, stdout+stderr)
-	require.Len(t, unique(made), 1, "%v", made)
+	code, stdout, stderr := runCheck(t.Context(), "run", "L-01", "A-01", "A-02", "P-07", "M-02", "F-03", "--yes", "--reuse-topics", "-b", cluster.ListenAddrs()[0])
+	require.Equal(t, ExitOK, code, stdout+stderr)
+	require.Len(t, Unique(created), 1, "%v", created)
 	require.Empty(t, topicNames(t, cluster))
 }
 
@@ -330,8 +332,8 @@ func TestCheckWithATopicConfiguration(t *testing.T) {
 		}
 		return nil, nil, false
 	})
-	code, stdout, stderr := checkRun(t.Context(), "run", "A-01", "--yes", "--topic-config", "retention.ms=7777777", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, exitOK, code, stdout+stderr)
+	code, stdout, stderr := runCheck(t.Context(), "run", "A-01", "--yes", "--topic-config", "retention.ms=7777777", "-b", cluster.ListenAddrs()[0])
+	require.Equal(t, ExitOK, code, stdout+stderr)
 }
 
 // A rate bounds what all connections read together.
@@ -349,20 +351,20 @@ func TestReadingAtARate(t *testing.T) {
 	wg.Wait()
 	require.Greater(t, time.Since(begin), 190*time.Millisecond)
 	cluster := newKfake(t)
-	code, stdout, stderr := checkRun(t.Context(), "run", "A-02", "C-05", "--yes", "--rate", "1", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, exitOK, code, stdout+stderr)
+	code, stdout, stderr := runCheck(t.Context(), "run", "A-02", "C-05", "--yes", "--rate", "1", "-b", cluster.ListenAddrs()[0])
+	require.Equal(t, ExitOK, code, stdout+stderr)
 }
 
 // A port that reads lines is found out as soon as one that does not.
 func TestCheckOfAPortThatReadsLines(t *testing.T) {
-	port := rawPort(t, func(c net.Conn) {
+	port := rawServer(t, func(c net.Conn) {
 		if _, err := bufio.NewReader(c).ReadString('\n'); err == nil {
 			_, _ = c.Write([]byte("HTTP/1.1 400 Bad Request\r\n\r\n"))
 		}
 	})
 	begin := time.Now()
-	code, stdout, stderr := checkRun(t.Context(), "-b", port.address)
-	require.Equal(t, exitUndecided, code, stdout+stderr)
+	code, stdout, stderr := runCheck(t.Context(), "-b", port.address)
+	require.Equal(t, ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stderr, "error: no Kafka at "+port.address+`: unreadable answer: a size of 1213486160 bytes ("HTTP")`)
 	require.Less(t, time.Since(begin), 5*time.Second)
 }

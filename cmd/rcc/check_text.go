@@ -10,47 +10,47 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// plainWidth is the width of what goes to no terminal.
-const plainWidth = 160
+// DefaultWidth is the width of what goes to no terminal.
+const DefaultWidth = 160
 
-// checkStyle says how a report is written.
-type checkStyle struct {
-	width int
-	color bool
-	tree  bool // with the line of each scenario; else they are out already
+// Style says how a report is written.
+type Style struct {
+	Width int
+	Color bool
+	Tree  bool // with the line of each scenario; else they are out already
 }
 
-// printCheck writes the report to stdout.
-func (a *app) printCheck(r *checkReport, progress *checkProgress) error {
-	if a.wantJSON() {
-		return a.write(r.writeJSON)
+// printReport writes the report to stdout.
+func (a *App) printReport(r *Report, progress *runProgress) error {
+	if a.WantJSON() {
+		return a.WriteOutput(r.WriteJSON)
 	}
-	style := checkStyle{width: plainWidth, color: a.colored(a.stdout), tree: !progress.plain()}
-	if isTerminal(a.stdout) {
-		style.width = max(60, terminalWidth(a.stdout))
+	style := Style{Width: DefaultWidth, Color: a.UseColor(a.Stdout), Tree: !progress.printsResults()}
+	if IsTerminal(a.Stdout) {
+		style.Width = max(60, TerminalWidth(a.Stdout))
 	}
-	return a.write(func(w io.Writer) error {
-		_, err := io.WriteString(w, r.text(style))
+	return a.WriteOutput(func(w io.Writer) error {
+		_, err := io.WriteString(w, r.Text(style))
 		return err
 	})
 }
 
-// text is the report for people: the scenarios by family, the evidence, and one
+// Text is the report for people: the scenarios by family, the evidence, and one
 // line to quote.
-func (r *checkReport) text(style checkStyle) string {
+func (r *Report) Text(style Style) string {
 	var b strings.Builder
-	if style.tree {
-		r.tree(&b, style)
+	if style.Tree {
+		r.writeTree(&b, style)
 	}
 	for i := range r.Results {
-		r.evidence(&b, &r.Results[i], style)
+		r.writeFindings(&b, &r.Results[i], style)
 	}
-	r.invariants(&b, style)
+	r.writeInvariants(&b, style)
 	b.WriteString("\n" + picture.Printable(r.Summary) + "\n")
 	return b.String()
 }
 
-func (r *checkReport) tree(b *strings.Builder, style checkStyle) {
+func (r *Report) writeTree(b *strings.Builder, style Style) {
 	family := ""
 	for i := range r.Results {
 		result := &r.Results[i]
@@ -58,16 +58,16 @@ func (r *checkReport) tree(b *strings.Builder, style checkStyle) {
 			family = letter
 			fmt.Fprintf(b, "%s  %s\n", family, conformance.FamilyName(family))
 		}
-		b.WriteString(resultLine(result, r.expectation(result), style) + "\n")
+		b.WriteString(ResultLine(result, r.knownFailingNote(result), style) + "\n")
 	}
 }
 
-// expectation says what was known of a scenario before, "" for nothing.
-func (r *checkReport) expectation(result *conformance.Result) string {
-	return expectation(conformance.Terms{KnownFailing: r.KnownReason, MayPass: r.MayPass}, result)
+// knownFailingNote says what was known of a scenario before, "" for nothing.
+func (r *Report) knownFailingNote(result *conformance.Result) string {
+	return KnownFailingNote(conformance.Terms{KnownFailing: r.KnownReason, MayPass: r.MayPass}, result)
 }
 
-func expectation(terms conformance.Terms, result *conformance.Result) string {
+func KnownFailingNote(terms conformance.Terms, result *conformance.Result) string {
 	reason, known := terms.KnownFailing[result.ID]
 	switch {
 	case !known, result.Outcome == conformance.Pass && slices.Contains(terms.MayPass, result.ID):
@@ -80,13 +80,13 @@ func expectation(terms conformance.Terms, result *conformance.Result) string {
 	return "known to fail: " + reason
 }
 
-// resultLine is one scenario: outcome, name, class, time, reason.
-func resultLine(r *conformance.Result, expected string, style checkStyle) string {
+// ResultLine is one scenario: outcome, name, class, time, reason.
+func ResultLine(r *conformance.Result, expected string, style Style) string {
 	outcome := fmt.Sprintf("%-12s", r.Outcome)
-	if style.color {
+	if style.Color {
 		outcome = outcomeColors[r.Outcome] + outcome + colorOff
 	}
-	took := seconds(r.Duration)
+	took := Seconds(r.Duration)
 	if r.Outcome == conformance.Skip && r.Duration == 0 {
 		took = "-"
 	}
@@ -94,7 +94,7 @@ func resultLine(r *conformance.Result, expected string, style checkStyle) string
 	notes := []string{}
 	for _, note := range []string{expected, r.Why(), subjects(r)} {
 		if note != "" {
-			notes = append(notes, oneLine(note))
+			notes = append(notes, OneLine(note))
 		}
 	}
 	if len(notes) > 0 {
@@ -112,7 +112,7 @@ func subjects(r *conformance.Result) string {
 	for i := range r.Findings {
 		names = append(names, string(r.Findings[i].Subject))
 	}
-	names = unique(names)
+	names = Unique(names)
 	if len(names) == 0 || len(names) == 1 && names[0] == string(conformance.OfCluster) {
 		return ""
 	}
@@ -129,8 +129,8 @@ var outcomeColors = map[conformance.Outcome]string{
 	conformance.Skip:         "\x1b[2m",
 }
 
-// invariants tells how many answers each was held against.
-func (r *checkReport) invariants(b *strings.Builder, style checkStyle) {
+// writeInvariants tells how many answers each was held against.
+func (r *Report) writeInvariants(b *strings.Builder, style Style) {
 	if len(r.Judged) == 0 {
 		return
 	}
@@ -138,7 +138,7 @@ func (r *checkReport) invariants(b *strings.Builder, style checkStyle) {
 	for _, name := range sortedInvariants(r.Invariants()) {
 		words = append(words, fmt.Sprintf("%s %s", name, thousands(r.Judged[name])))
 	}
-	out := &block{width: style.width}
-	out.field("answers", strings.Join(words, ", "), 0)
+	out := &Block{Width: style.Width}
+	out.Field("answers", strings.Join(words, ", "), 0)
 	b.WriteString("\n" + out.String())
 }

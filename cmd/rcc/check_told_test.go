@@ -19,40 +19,40 @@ import (
 func TestSkippedIsTold(t *testing.T) {
 	cluster := newKfake(t)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1})
-	_, stdout, _ := checkRun(t.Context(), "run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0])
+	_, stdout, _ := runCheck(t.Context(), "run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0])
 	require.Regexp(t, `(?m)^SKIP +A-01 .* not-authorised: create topic rcconf-[0-9a-f]{12}-a-01-tv1-0: TOPIC_AUTHORIZATION_FAILED, needs Create on the topic$`, stdout)
 
-	r := newMadeReport(conformance.Terms{})
+	r := sampleWithTerms(conformance.Terms{})
 	r.Results[4].Detail = "create topic x: INVALID_CONFIG: no such key"
 	var b bytes.Buffer
 	require.NoError(t, r.writeJUnit(&b))
 	require.Contains(t, b.String(), `<skipped message="max-time: create topic x: INVALID_CONFIG: no such key"`)
-	require.NoError(t, r.writeJSON(&b))
+	require.NoError(t, r.WriteJSON(&b))
 	require.Contains(t, b.String(), `"detail": "create topic x: INVALID_CONFIG: no such key"`)
-	require.Contains(t, newStatement(r, &statementFlags{}).skipped, "A-07: max-time: create topic x: INVALID_CONFIG: no such key")
+	require.Contains(t, NewStatement(r, &Implementation{}).Skipped, "A-07: max-time: create topic x: INVALID_CONFIG: no such key")
 }
 
 // Where much was not decided for want of answers, the line to quote says what to
 // do.
 func TestSummaryTellsOfWantOfAnswers(t *testing.T) {
-	r := newMadeReport(conformance.Terms{})
-	require.NotContains(t, r.quote(), "want of answers")
+	r := sampleWithTerms(conformance.Terms{})
+	require.NotContains(t, r.summaryLine(), "want of answers")
 	r.Results[2].Reason = "EndTxn: no answer in time"
-	require.Contains(t, r.quote(), "1 inconclusive (1 of 6 for want of answers: --slow 3, or look at the brokers); ")
+	require.Contains(t, r.summaryLine(), "1 inconclusive (1 of 6 for want of answers: --slow 3, or look at the brokers); ")
 	r.Under.Slow = 2
-	require.Contains(t, r.quote(), "--slow 6")
+	require.Contains(t, r.summaryLine(), "--slow 6")
 	for range 5 {
 		r.Results = append(r.Results, r.Results[0])
 	}
-	require.NotContains(t, r.quote(), "want of answers")
+	require.NotContains(t, r.summaryLine(), "want of answers")
 }
 
 // What is not shown is counted as it is: kept in the report, or only counted.
 func TestFindingsThatAreNotShownAreCounted(t *testing.T) {
 	for _, tt := range []struct {
-		name  string
-		again []int // Repeated of findings, of two kinds by turns
-		want  string
+		name     string
+		repeated []int // Repeated of findings, of two kinds by turns
+		want     string
 	}{
 		{"none", []int{0, 0}, ""},
 		{"kept", []int{0, 0, 0}, "1 more finding of 1 kind in this scenario: see --report FILE.json"},
@@ -60,13 +60,13 @@ func TestFindingsThatAreNotShownAreCounted(t *testing.T) {
 		{"both", []int{7, 5, 0, 0}, "14 more findings of 2 kinds in this scenario: 2 of them in --report FILE.json, the others only counted"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newMadeReport(conformance.Terms{})
+			r := sampleWithTerms(conformance.Terms{})
 			result := conformance.Result{ID: "A-02"}
-			for i, n := range tt.again {
+			for i, n := range tt.repeated {
 				result.Findings = append(result.Findings, conformance.Finding{Outcome: conformance.Fail, Requirement: fmt.Sprint(i % 2), Repeated: n, Offset: -1})
 			}
 			var b strings.Builder
-			r.evidence(&b, &result, checkStyle{width: plainWidth})
+			r.writeFindings(&b, &result, Style{Width: DefaultWidth})
 			require.Equal(t, tt.want != "", strings.Contains(b.String(), "in this scenario"))
 			require.Contains(t, b.String(), tt.want)
 		})
@@ -75,15 +75,15 @@ func TestFindingsThatAreNotShownAreCounted(t *testing.T) {
 
 // A part of the suite is not the whole of it, however well it went.
 func TestStatementWantsAWholeProfile(t *testing.T) {
-	whole := func() *checkReport { return passedReport(conformance.Conditions{Slow: 1}, 0) }
-	s := newStatement(whole(), &statementFlags{})
-	require.Empty(t, s.open)
-	require.Contains(t, s.yaml(), fmt.Sprintf("conformant: true\nscenarios:\n  decided: %d\n  in_report: %[1]d\n  in_suite: %d\n",
+	whole := func() *Report { return passedReport(conformance.Conditions{Slow: 1}, 0) }
+	s := NewStatement(whole(), &Implementation{})
+	require.Empty(t, s.Undecided)
+	require.Contains(t, s.YAML(), fmt.Sprintf("conformant: true\nscenarios:\n  decided: %d\n  in_report: %[1]d\n  in_suite: %d\n",
 		len(conformance.OfProfile(conformance.Standard)), len(conformance.Scenarios())))
 
 	named := whole()
 	named.Selected = []string{"P", "L"}
-	require.Equal(t, []string{"only what was named was run, and no whole profile: P L"}, newStatement(named, &statementFlags{}).open)
+	require.Equal(t, []string{"only what was named was run, and no whole profile: P L"}, NewStatement(named, &Implementation{}).Undecided)
 
 	for _, profile := range []conformance.Profile{conformance.Smoke, conformance.Destructive} {
 		part := whole()
@@ -91,7 +91,7 @@ func TestStatementWantsAWholeProfile(t *testing.T) {
 		for _, s := range conformance.OfProfile(profile) {
 			part.Results = append(part.Results, conformance.Result{ID: s.ID, Class: s.Class, Outcome: conformance.Pass})
 		}
-		open := newStatement(part, &statementFlags{}).open
+		open := NewStatement(part, &Implementation{}).Undecided
 		require.Len(t, open, 1)
 		require.Contains(t, open[0], "not the whole profile standard was run: ")
 	}
@@ -104,53 +104,53 @@ func TestStatementWantsAWholeProfile(t *testing.T) {
 		}
 		unbuilt.Results = append(unbuilt.Results, r)
 	}
-	s = newStatement(unbuilt, &statementFlags{})
-	require.Empty(t, s.open, "what this checker does not have is no fault of the cluster's")
-	require.Contains(t, s.skipped, "S-08: not-built")
+	s = NewStatement(unbuilt, &Implementation{})
+	require.Empty(t, s.Undecided, "what this checker does not have is no fault of the cluster's")
+	require.Contains(t, s.Skipped, "S-08: not-built")
 
 	larger := whole()
 	larger.Profile = conformance.Extended
-	require.Contains(t, newStatement(larger, &statementFlags{}).open[0], "not the whole profile extended was run: ")
+	require.Contains(t, NewStatement(larger, &Implementation{}).Undecided[0], "not the whole profile extended was run: ")
 }
 
 // Brokers of --local allow what --allow-admin does: the command that repeats a
 // finding has no word of it.
 func TestRepeatedWithoutWhatLocalImplies(t *testing.T) {
-	a := newApp(nil, nil, nil)
-	f := &checkRunFlags{checkFlags: newCheckFlags(), local: "kfake", localNodes: 1}
+	a := NewApp(nil, nil, nil)
+	f := &runFlags{planFlags: newPlanFlags(), local: "kfake", localNodes: 1}
 	f.slow = 1
 	f.allowAdmin = true
-	require.Equal(t, "rcc check run A-02 --seed 7 --local kfake", a.newCheckReport(madeReport(), f, false).Repeat["A-02"])
+	require.Equal(t, "rcc check run A-02 --seed 7 --local kfake", a.newReport(SampleReport(), f, false).Repeat["A-02"])
 	f.allowAdmin = false
-	require.Equal(t, "rcc check run A-02 --allow-admin=false --seed 7 --local kfake", a.newCheckReport(madeReport(), f, false).Repeat["A-02"])
+	require.Equal(t, "rcc check run A-02 --allow-admin=false --seed 7 --local kfake", a.newReport(SampleReport(), f, false).Repeat["A-02"])
 }
 
 // Where there is no terminal a line tells now and then how far the run is.
 func TestCheckProgressInALog(t *testing.T) {
 	outline, err := conformance.Outline(conformance.Config{Select: []string{"A-01", "A-02"}})
 	require.NoError(t, err)
-	told := lines{got: make(chan string, 1)}
-	p := newApp(nil, nil, told).newCheckProgress(outline, conformance.Terms{})
-	require.Equal(t, time.Minute, p.every)
-	p.every = time.Millisecond
+	stderr := chanWriter{got: make(chan string, 1)}
+	p := NewApp(nil, nil, stderr).newRunProgress(outline, conformance.Terms{})
+	require.Equal(t, time.Minute, p.interval)
+	p.interval = time.Millisecond
 	p.start()
-	require.Regexp(t, `^rcc: 0 of 2 scenarios, \d+\.\ds\n$`, <-told.got)
+	require.Regexp(t, `^rcc: 0 of 2 scenarios, \d+\.\ds\n$`, <-stderr.got)
 	go func() { // what is told while it closes
-		for range told.got {
+		for range stderr.got {
 		}
 	}()
 	p.close()
-	close(told.got)
+	close(stderr.got)
 
-	quiet := newApp(nil, nil, told)
-	quiet.quiet = true
-	require.Nil(t, quiet.newCheckProgress(outline, conformance.Terms{}).tell)
+	quiet := NewApp(nil, nil, stderr)
+	quiet.Quiet = true
+	require.Nil(t, quiet.newRunProgress(outline, conformance.Terms{}).update)
 }
 
-// lines hands on what is written.
-type lines struct{ got chan string }
+// chanWriter hands on what is written.
+type chanWriter struct{ got chan string }
 
-func (l lines) Write(p []byte) (int, error) {
+func (l chanWriter) Write(p []byte) (int, error) {
 	l.got <- string(p)
 	return len(p), nil
 }

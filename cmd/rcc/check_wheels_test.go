@@ -42,20 +42,20 @@ func wheel(t *testing.T, name string) string {
 // installWheel installs what a file of requirements names, once, into a folder
 // below another one that goes by all of the file: what was installed by other
 // hashes does not count.
-func installWheel(ctx context.Context, below, requirements string) (dir string, err error) {
+func installWheel(ctx context.Context, cacheDir, requirements string) (dir string, err error) {
 	text, err := os.ReadFile(requirements)
 	if err != nil {
 		return "", err
 	}
 	sum := sha256.Sum256(text)
-	dir = filepath.Join(below, fmt.Sprintf("%s-%x", strings.TrimSuffix(filepath.Base(requirements), ".txt"), sum[:8]))
+	dir = filepath.Join(cacheDir, fmt.Sprintf("%s-%x", strings.TrimSuffix(filepath.Base(requirements), ".txt"), sum[:8]))
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
-	if err := os.MkdirAll(below, 0o755); err != nil {
+	if err := os.MkdirAll(cacheDir, 0o755); err != nil {
 		return "", err
 	}
-	fresh, err := os.MkdirTemp(below, "fresh-*")
+	fresh, err := os.MkdirTemp(cacheDir, "fresh-*")
 	if err != nil {
 		return "", err
 	}
@@ -64,7 +64,7 @@ func installWheel(ctx context.Context, below, requirements string) (dir string, 
 		return "", err
 	}
 	if err := os.Rename(fresh, dir); err != nil {
-		if _, there := os.Stat(dir); there != nil { // otherwise another process was faster
+		if _, statErr := os.Stat(dir); statErr != nil { // otherwise another process was faster
 			return "", err
 		}
 	}
@@ -77,7 +77,7 @@ func pipInstall(ctx context.Context, requirements, dir string) error {
 	pip := exec.CommandContext(ctx, "python3", "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps",
 		"--only-binary=:all:", "--require-hashes", "--requirement", requirements, "--target", dir)
 	if out, err := pip.CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: %s", err, oneLine(string(out)))
+		return fmt.Errorf("%w: %s", err, OneLine(string(out)))
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func TestWheelsAreTakenByTheirHash(t *testing.T) {
 	if err := exec.CommandContext(t.Context(), "python3", "-m", "pip", "--version").Run(); err != nil {
 		t.Skipf("no pip: %v", err)
 	}
-	index, below := t.TempDir(), t.TempDir()
+	index, cacheDir := t.TempDir(), t.TempDir()
 	right := writeWheel(t, index)
 	install := func(hashes ...string) (dir string, err error) {
 		requirements := filepath.Join(t.TempDir(), "rcnothing-1.0.txt")
@@ -97,7 +97,7 @@ func TestWheelsAreTakenByTheirHash(t *testing.T) {
 			text += " \\\n    --hash=sha256:" + h
 		}
 		require.NoError(t, os.WriteFile(requirements, []byte(text+"\n"), 0o644))
-		return installWheel(t.Context(), below, requirements)
+		return installWheel(t.Context(), cacheDir, requirements)
 	}
 	wrong := strings.Repeat("0", len(right))
 	dir, err := install(wrong, right) // one of several platforms
@@ -110,7 +110,7 @@ func TestWheelsAreTakenByTheirHash(t *testing.T) {
 	require.ErrorContains(t, err, "DO NOT MATCH THE HASHES")
 	_, err = install()
 	require.ErrorContains(t, err, "Hashes are required")
-	left, err := filepath.Glob(filepath.Join(below, "*"))
+	left, err := filepath.Glob(filepath.Join(cacheDir, "*"))
 	require.NoError(t, err)
 	require.Equal(t, []string{dir}, left)
 }

@@ -11,98 +11,98 @@ import (
 )
 
 // confirmRun shows the plan and asks.
-func (a *app) confirmRun(ctx context.Context, plan *checkPlan) error {
-	if !isTerminal(a.stdin) || !isTerminal(a.stderr) {
-		return &usageError{err: fmt.Errorf("a run makes topics on the cluster, and nobody confirmed it"), hint: "look at the plan (rcc check -b HOST:PORT), then give --yes"}
+func (a *App) confirmRun(ctx context.Context, plan *Plan) error {
+	if !IsTerminal(a.Stdin) || !IsTerminal(a.Stderr) {
+		return &UsageError{Err: fmt.Errorf("a run makes topics on the cluster, and nobody confirmed it"), Hint: "look at the plan (rcc check -b HOST:PORT), then give --yes"}
 	}
-	_, _ = io.WriteString(a.stderr, plan.text())
-	return a.ask(ctx, "\nrun it now? [y/N] ")
+	_, _ = io.WriteString(a.Stderr, plan.text())
+	return a.confirm(ctx, "\nrun it now? [y/N] ")
 }
 
-// ask wants a yes from the terminal.
-func (a *app) ask(ctx context.Context, question string) error {
-	_, _ = io.WriteString(a.stderr, question)
-	answer := make(chan string, 1)
+// confirm wants a yes from the terminal.
+func (a *App) confirm(ctx context.Context, prompt string) error {
+	_, _ = io.WriteString(a.Stderr, prompt)
+	reply := make(chan string, 1)
 	go func() { // it may outlive the command by waiting for a line
-		line, _ := bufio.NewReader(a.stdin).ReadString('\n')
-		answer <- strings.ToLower(strings.TrimSpace(line))
+		line, _ := bufio.NewReader(a.Stdin).ReadString('\n')
+		reply <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {
 	case <-ctx.Done():
-		return errInterrupted
-	case word := <-answer:
+		return ErrInterrupted
+	case word := <-reply:
 		if word == "y" || word == "yes" {
 			return nil
 		}
-		a.warn("nothing was done")
-		return &verdictError{exitOK} // that was the answer, and no error
+		a.Warnf("nothing was done")
+		return &ExitCodeError{ExitOK} // that was the answer, and no error
 	}
 }
 
-// checkCommand is a command line that repeats a run, for people to copy. Values
+// runCommandLine is a command line that repeats a run, for people to copy. Values
 // of -X may be secret, and are left out.
-func (a *app) checkCommand(f *checkFlags, ids string, local bool, more ...string) string {
-	words := []string{"rcc", "check", "run"}
+func (a *App) runCommandLine(f *planFlags, ids string, local bool, more ...string) string {
+	args := []string{"rcc", "check", "run"}
 	if ids != "" {
-		words = append(words, ids)
+		args = append(args, ids)
 	}
-	if f.profile.value != string(conformance.Standard) {
-		words = append(words, "--profile", f.profile.value) // also with IDs: some scenarios do more in larger profiles
+	if f.profile.Value != string(conformance.Standard) {
+		args = append(args, "--profile", f.profile.Value) // also with IDs: some scenarios do more in larger profiles
 	}
 	if !local { // which takes no properties
-		words = a.targetWords(words)
+		args = a.appendTargetArgs(args)
 	}
 	if f.slow != 1 {
-		words = append(words, "--slow", fmt.Sprintf("%g", f.slow))
+		args = append(args, "--slow", fmt.Sprintf("%g", f.slow))
 	}
 	for _, c := range f.topicConfig {
-		words = append(words, "--topic-config", shellWord(c))
+		args = append(args, "--topic-config", shellQuote(c))
 	}
 	if f.rate > 0 {
-		words = append(words, "--rate", fmt.Sprintf("%g", f.rate))
+		args = append(args, "--rate", fmt.Sprintf("%g", f.rate))
 	}
 	if f.reuseTopics {
-		words = append(words, "--reuse-topics")
+		args = append(args, "--reuse-topics")
 	}
 	if f.allowAdmin != local { // --local allows it
-		words = append(words, map[bool]string{true: "--allow-admin", false: "--allow-admin=false"}[f.allowAdmin])
+		args = append(args, map[bool]string{true: "--allow-admin", false: "--allow-admin=false"}[f.allowAdmin])
 	}
 	if f.hook != "" {
-		words = append(words, "--hook", shellWord(f.hook))
+		args = append(args, "--hook", shellQuote(f.hook))
 	}
-	return strings.Join(append(words, more...), " ")
+	return strings.Join(append(args, more...), " ")
 }
 
-// targetWords adds what names the cluster to the words of a command line.
-func (a *app) targetWords(words []string) []string {
+// appendTargetArgs adds what names the cluster to the words of a command line.
+func (a *App) appendTargetArgs(args []string) []string {
 	if at := a.seedsToShow(); at != "" {
-		words = append(words, "-b", at)
+		args = append(args, "-b", at)
 	}
-	for _, file := range a.files {
-		words = append(words, "-F", shellWord(file))
+	for _, file := range a.PropertyFiles {
+		args = append(args, "-F", shellQuote(file))
 	}
-	for _, property := range a.properties {
+	for _, property := range a.Properties {
 		key, _, _ := strings.Cut(property, "=")
-		words = append(words, "-X", shellWord(key)+"=...")
+		args = append(args, "-X", shellQuote(key)+"=...")
 	}
-	return words
+	return args
 }
 
 // seedsToShow are the addresses that a command line needs, "" if a file of
 // properties has them.
-func (a *app) seedsToShow() string {
-	if len(a.brokers) == 0 && len(a.config.Brokers) > 0 {
+func (a *App) seedsToShow() string {
+	if len(a.Brokers) == 0 && len(a.Config.Brokers) > 0 {
 		return ""
 	}
-	seeds, err := a.seeds()
+	seeds, err := a.Seeds()
 	if err != nil {
 		return "HOST:PORT"
 	}
 	return strings.Join(seeds, ",")
 }
 
-// shellWord quotes a word for a shell where that is needed.
-func shellWord(s string) string {
+// shellQuote quotes a word for a shell where that is needed.
+func shellQuote(s string) string {
 	plain := func(r rune) bool {
 		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_./=:,@%+", r)
 	}

@@ -55,8 +55,8 @@ func TestFlagsAreStable(t *testing.T) {
 			visit(sub)
 		}
 	}
-	visit(newRootCommand(newApp(nil, nil, nil)))
-	golden(t, "compat/flags.txt", b.String())
+	visit(newRootCommand(NewApp(nil, nil, nil)))
+	Golden(t, "compat/flags.txt", b.String())
 }
 
 // keySet is a set of key paths such as .results[].id.
@@ -136,20 +136,20 @@ func TestOutputKeysAreStable(t *testing.T) {
 				require.NoError(t, yaml.Unmarshal(document, &node))
 				keys.addNode("", &node)
 			}
-			golden(t, "compat/keys/"+name+".txt", keys.String())
+			Golden(t, "compat/keys/"+name+".txt", keys.String())
 		})
 	}
 	t.Run("run", func(t *testing.T) { // no single run produces every optional key
 		keys := keySet{}
-		keys.addType("", reflect.TypeFor[checkReport]())
-		golden(t, "compat/keys/run.txt", keys.String())
+		keys.addType("", reflect.TypeFor[Report]())
+		Golden(t, "compat/keys/run.txt", keys.String())
 	})
 }
 
 func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
 	want, err := os.ReadFile(releasedReport)
 	require.NoError(t, err)
-	report, err := readReport(releasedReport)
+	report, err := Read(releasedReport)
 	require.NoError(t, err)
 	got, err := json.Marshal(report)
 	require.NoError(t, err)
@@ -157,9 +157,9 @@ func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
 }
 
 func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
-	report, err := readReport(releasedReport)
+	report, err := Read(releasedReport)
 	require.NoError(t, err)
-	known, mayPass, err := readKnownFailing(releasedKnownFailing)
+	known, mayPass, err := ReadKnownFailing(releasedKnownFailing)
 	require.NoError(t, err)
 	require.Equal(t, report.KnownReason, known)
 	require.Equal(t, report.MayPass, mayPass)
@@ -204,5 +204,5 @@ func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
 	require.NoError(t, yaml.Unmarshal(requireExit(t, 3, "check", "statement", "--name", "n", "--version", "v", releasedReport), &stated))
 	fmt.Fprintf(&b, "statement: conformant=%t date=%s core=%v extended=%v failed=%d skipped=%d not_decided=%d known_failing=%q\n",
 		stated.Conformant, stated.Date, stated.Core, stated.Extended, len(stated.Failed), len(stated.Skipped), len(stated.NotDecided), stated.KnownFailing)
-	golden(t, "compat/verdicts.txt", b.String())
+	Golden(t, "compat/verdicts.txt", b.String())
 }

@@ -12,13 +12,13 @@ type note struct {
 	always bool // with -q too
 }
 
-// configure reads the properties of -F and -X, once.
-func (a *app) configure() error {
-	config, err := clientconf.Load(clientconf.Sources{Files: a.files, Arguments: a.properties, Suggest: nearest})
+// LoadConfig reads the properties of -F and -X, once.
+func (a *App) LoadConfig() error {
+	config, err := clientconf.Load(clientconf.Sources{Files: a.PropertyFiles, Arguments: a.Properties, Suggest: Nearest})
 	if err != nil {
 		return err
 	}
-	a.config = config
+	a.Config = config
 	for _, text := range config.Warnings {
 		a.notes = append(a.notes, note{text: "warning: " + text, always: true})
 	}
@@ -28,20 +28,20 @@ func (a *app) configure() error {
 	return nil
 }
 
-// begin says what a command is going to read. That is the first line of
+// Announce says what a command is going to read. That is the first line of
 // stderr; notes on the configuration come after it.
-func (a *app) begin(format string, args ...any) {
-	a.say(format, args...)
-	a.tellNotes()
+func (a *App) Announce(format string, args ...any) {
+	a.Infof(format, args...)
+	a.FlushNotes()
 }
 
-// tellNotes tells them once.
-func (a *app) tellNotes() {
+// FlushNotes tells them once.
+func (a *App) FlushNotes() {
 	for _, n := range a.notes {
 		if n.always {
-			a.warn("%s", n.text)
+			a.Warnf("%s", n.text)
 		} else {
-			a.say("%s", n.text)
+			a.Infof("%s", n.text)
 		}
 	}
 	a.notes = nil
@@ -51,18 +51,18 @@ func (a *app) tellNotes() {
 // another kind has one in every line.
 const maxProblems = 20
 
-// failProperties tells what is wrong with the properties, a line for each
+// printPropertyErrors tells what is wrong with the properties, a line for each
 // problem.
-func (a *app) failProperties(err *clientconf.Error) {
+func (a *App) printPropertyErrors(err *clientconf.Error) {
 	problems := err.Problems
 	for _, p := range problems[:min(len(problems), maxProblems)] {
 		text := p.String()
 		if p.Hint != "" {
 			text += "; " + p.Hint
 		}
-		a.line("error: " + oneLine(text))
+		a.printLine("error: " + OneLine(text))
 	}
 	if more := len(problems) - maxProblems; more > 0 {
-		a.line("error: " + plural(int64(more), "more problem"))
+		a.printLine("error: " + Plural(int64(more), "more problem"))
 	}
 }

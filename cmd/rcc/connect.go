@@ -20,61 +20,61 @@ import (
 const (
 	// dialTimeout bounds one connection attempt, unless a property does.
 	dialTimeout = 5 * time.Second
-	// answerTimeout bounds one round of questions to a cluster.
-	answerTimeout = 2 * dialTimeout
+	// RequestTimeout bounds one round of questions to a cluster.
+	RequestTimeout = 2 * dialTimeout
 )
 
-// clientOptions are kgo's options that every client of this run shares.
-func (a *app) clientOptions(command string, seeds []string) []kgo.Opt {
+// ClientOptions are kgo's options that every client of this run shares.
+func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(seeds...),
 		kgo.ClientID(a.clientID(command)),
 		kgo.DialTimeout(dialTimeout),
 	}
-	return append(opts, a.config.Options()...)
+	return append(opts, a.Config.Options()...)
 }
 
 // dialTimeout bounds one connection attempt of this run.
-func (a *app) dialTimeout() time.Duration {
-	return cmp.Or(a.config.DialTimeout, dialTimeout)
+func (a *App) dialTimeout() time.Duration {
+	return cmp.Or(a.Config.DialTimeout, dialTimeout)
 }
 
-// connect opens a client for questions to the cluster and makes sure that one
+// Connect opens a client for questions to the cluster and makes sure that one
 // broker answers. kgo alone would try again for as long as it is asked to, in
 // silence; a command line has to fail at once and say where. No address is tried
 // more than twice: a wrong password must not lock a user out.
-func (a *app) connect(ctx context.Context, seeds []string, opts []kgo.Opt) (*kadm.Client, error) {
-	if err := checkSeeds(seeds); err != nil {
+func (a *App) Connect(ctx context.Context, seeds []string, opts []kgo.Opt) (*kadm.Client, error) {
+	if err := ValidateSeeds(seeds); err != nil {
 		return nil, err
 	}
 	client, err := kgo.NewClient(append(slices.Clone(opts),
-		kgo.WithHooks(&a.ports), kgo.RequestRetries(3), kgo.RetryTimeout(dialTimeout), kgo.MetadataMinAge(100*time.Millisecond))...)
+		kgo.WithHooks(&a.connState), kgo.RequestRetries(3), kgo.RetryTimeout(dialTimeout), kgo.MetadataMinAge(100*time.Millisecond))...)
 	if err != nil {
-		return nil, &usageError{err: fmt.Errorf("brokers %s: %w", strings.Join(seeds, ","), err)}
+		return nil, &UsageError{Err: fmt.Errorf("brokers %s: %w", strings.Join(seeds, ","), err)}
 	}
 	// Seeds are tried one after another; some may not answer at all.
-	pinging, cancel := context.WithTimeout(ctx, a.dialTimeout()*time.Duration(min(len(seeds), 3)))
+	pingCtx, cancel := context.WithTimeout(ctx, a.dialTimeout()*time.Duration(min(len(seeds), 3)))
 	defer cancel()
-	if err := client.Ping(pinging); err != nil {
+	if err := client.Ping(pingCtx); err != nil {
 		client.Close()
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		return nil, a.connectError(seeds, err)
+		return nil, a.ConnectError(seeds, err)
 	}
-	a.ports.answered.Store(true)
+	a.connState.responded.Store(true)
 	return kadm.NewClient(client), nil
 }
 
-// checkSeeds refuses what is no address. It is shown if no password can be in it.
-func checkSeeds(seeds []string) error {
+// ValidateSeeds refuses what is no address. It is shown if no password can be in it.
+func ValidateSeeds(seeds []string) error {
 	for i, seed := range seeds {
 		shown := cmp.Or(seed, `""`)
 		if strings.Contains(seed, "@") {
 			shown = strconv.Itoa(i + 1)
 		}
 		if problem, hint := clientconf.CheckAddress(seed); problem != "" {
-			return &usageError{err: fmt.Errorf("broker address %s: %s", shown, problem), hint: hint}
+			return &UsageError{Err: fmt.Errorf("broker address %s: %s", shown, problem), Hint: hint}
 		}
 	}
 	return nil
@@ -83,19 +83,19 @@ func checkSeeds(seeds []string) error {
 // describeTopics returns what the cluster knows of the topics, or an error
 // that names the first one that cannot be read.
 func describeTopics(ctx context.Context, admin *kadm.Client, topics []string) (kadm.TopicDetails, error) {
-	asking, cancel := context.WithTimeout(ctx, answerTimeout)
+	requestCtx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
-	metadata, err := admin.Metadata(asking, topics...)
+	metadata, err := admin.Metadata(requestCtx, topics...)
 	if err != nil {
-		return nil, fmt.Errorf("metadata of topic %s: %w", strings.Join(topics, ", "), authorized(err))
+		return nil, fmt.Errorf("metadata of topic %s: %w", strings.Join(topics, ", "), UnwrapAuthError(err))
 	}
 	for _, topic := range topics {
 		detail, ok := metadata.Topics[topic]
 		switch {
 		case !ok || errors.Is(detail.Err, kerr.UnknownTopicOrPartition):
-			return nil, unknownTopic(asking, admin, topic)
+			return nil, unknownTopic(requestCtx, admin, topic)
 		case detail.Err != nil:
-			return nil, fmt.Errorf("topic %s: %w", topic, authorized(detail.Err))
+			return nil, fmt.Errorf("topic %s: %w", topic, UnwrapAuthError(detail.Err))
 		}
 	}
 	return metadata.Topics, nil
@@ -103,16 +103,16 @@ func describeTopics(ctx context.Context, admin *kadm.Client, topics []string) (k
 
 // unknownTopic names a topic that resembles the one that is missing.
 func unknownTopic(ctx context.Context, admin *kadm.Client, topic string) error {
-	err := &hintError{err: fmt.Errorf("topic %s does not exist, or describing it is not allowed", topic)}
+	err := &HintError{Err: fmt.Errorf("topic %s does not exist, or describing it is not allowed", topic)}
 	if all, listErr := admin.ListTopics(ctx); listErr == nil {
-		err.hint = didYouMean(nearest(topic, all.Names()))
+		err.Hint = DidYouMean(Nearest(topic, all.Names()))
 	}
 	return err
 }
 
-// authorized takes kadm's wrapping off an authorization error: the code says
+// UnwrapAuthError takes kadm's wrapping off an authorization error: the code says
 // more than the word "auth".
-func authorized(err error) error {
+func UnwrapAuthError(err error) error {
 	if auth, ok := errors.AsType[*kadm.AuthError](err); ok {
 		return auth.Err
 	}

@@ -44,14 +44,14 @@ type consumeFlags struct {
 	group       string
 	count       int64
 	format      string
-	isolation   choice
+	isolation   Choice
 	markers     bool
 }
 
-func newConsumeCommand(a *app) *cobra.Command {
+func newConsumeCommand(a *App) *cobra.Command {
 	f := &consumeFlags{
 		from: fromValue(), until: untilValue(),
-		isolation: choice{words: []string{"read_committed", "read_uncommitted"}, value: "read_committed"},
+		isolation: Choice{Allowed: []string{"read_committed", "read_uncommitted"}, Value: "read_committed"},
 	}
 	cmd := &cobra.Command{
 		Use:   "consume TOPIC...",
@@ -63,19 +63,19 @@ func newConsumeCommand(a *app) *cobra.Command {
   rcc consume orders payments -g billing --until stable`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if f.count < 1 && cmd.Flags().Changed("count") {
-				return &usageError{err: fmt.Errorf("count %d: want 1 or more", f.count)}
+				return &UsageError{Err: fmt.Errorf("count %d: want 1 or more", f.count)}
 			}
 			if f.group == "" && cmd.Flags().Changed("group") {
-				return &usageError{err: fmt.Errorf("a group without a name")}
+				return &UsageError{Err: fmt.Errorf("a group without a name")}
 			}
-			return f.check(a, args)
+			return f.validate(a, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := a.configure(); err != nil {
+			if err := a.LoadConfig(); err != nil {
 				return err
 			}
-			if a.config.Isolation != "" && !cmd.Flags().Changed("isolation-level") {
-				f.isolation.value = a.config.Isolation
+			if a.Config.Isolation != "" && !cmd.Flags().Changed("isolation-level") {
+				f.isolation.Value = a.Config.Isolation
 			}
 			return a.consume(cmd.Context(), f, args)
 		},
@@ -95,105 +95,105 @@ func (f *consumeFlags) register(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.markers, "markers", false, "print commit and abort markers too")
 }
 
-// check finds what is wrong with a command line before anything is dialed.
-func (f *consumeFlags) check(a *app, topics []string) error {
+// validate finds what is wrong with a command line before anything is dialed.
+func (f *consumeFlags) validate(a *App, topics []string) error {
 	for _, topic := range topics { // no topic has a = in its name
-		if err := strayProperty(topic); err != nil {
+		if err := RejectBareProperty(topic); err != nil {
 			return err
 		}
 	}
 	switch {
 	case len(topics) == 0:
-		return &usageError{err: fmt.Errorf("no topic"), hint: "give one or more topics: rcc consume TOPIC..."}
+		return &UsageError{Err: fmt.Errorf("no topic"), Hint: "give one or more topics: rcc consume TOPIC..."}
 	case slices.Contains(topics, ""):
-		return &usageError{err: fmt.Errorf("a topic without a name")}
+		return &UsageError{Err: fmt.Errorf("a topic without a name")}
 	case f.group != "" && len(f.partitions.list) > 0:
-		return &usageError{err: fmt.Errorf("partitions and group exclude each other"), hint: "a group assigns the partitions: leave out -p or -g"}
-	case f.format != "" && a.wantJSON():
-		return &usageError{err: fmt.Errorf("format and JSON output exclude each other")}
+		return &UsageError{Err: fmt.Errorf("partitions and group exclude each other"), Hint: "a group assigns the partitions: leave out -p or -g"}
+	case f.format != "" && a.WantJSON():
+		return &UsageError{Err: fmt.Errorf("format and JSON output exclude each other")}
 	case f.until.kind == atOffset && f.from.kind == atOffset && f.until.n < f.from.n:
-		return &usageError{err: fmt.Errorf("until %d is below from %d", f.until.n, f.from.n)}
+		return &UsageError{Err: fmt.Errorf("until %d is below from %d", f.until.n, f.from.n)}
 	}
 	return nil
 }
 
-func (a *app) consume(ctx context.Context, f *consumeFlags, args []string) error {
-	form, err := a.recordForm(f)
+func (a *App) consume(ctx context.Context, f *consumeFlags, args []string) error {
+	format, err := a.chooseFormat(f)
 	if err != nil {
 		return err
 	}
-	seeds, err := a.seeds()
+	seeds, err := a.Seeds()
 	if err != nil {
 		return err
 	}
-	req := request{
-		topics: unique(args), partitions: f.partitions.list,
+	spec := readSpec{
+		topics: Unique(args), partitions: f.partitions.list,
 		from: f.from.bound, until: f.until.bound,
-		uncommitted: f.isolation.value == "read_uncommitted",
+		uncommitted: f.isolation.Value == "read_uncommitted",
 	}
 	if f.group != "" {
-		return a.consumeAsMember(ctx, f, form, seeds, req)
+		return a.consumeAsMember(ctx, f, format, seeds, spec)
 	}
-	return a.consumeWindows(ctx, f, form, seeds, req)
+	return a.consumeRanges(ctx, f, format, seeds, spec)
 }
 
-// consumeWindows reads what the bounds mean now, without a group.
-func (a *app) consumeWindows(ctx context.Context, f *consumeFlags, form appendRecord, seeds []string, req request) error {
-	opts := a.clientOptions("consume", seeds)
-	windows, err := a.plan(ctx, seeds, opts, req)
+// consumeRanges reads what the bounds mean now, without a group.
+func (a *App) consumeRanges(ctx context.Context, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
+	opts := a.ClientOptions("consume", seeds)
+	ranges, err := a.lookUpRanges(ctx, seeds, opts, spec)
 	if err != nil {
 		return err
 	}
-	a.begin("reading at %s: %s", f.isolation.value, describe(windows))
-	for _, w := range windows {
-		if w.note != "" {
-			a.warn("%s", w.note)
+	a.Announce("reading at %s: %s", f.isolation.Value, describeRanges(ranges))
+	for _, rng := range ranges {
+		if rng.note != "" {
+			a.Warnf("%s", rng.note)
 		}
 	}
-	if !slices.ContainsFunc(windows, func(w window) bool { return !w.empty() }) {
-		a.say("nothing to read")
+	if !slices.ContainsFunc(ranges, func(rng offsetRange) bool { return !rng.empty() }) {
+		a.Infof("nothing to read")
 		return nil
 	}
-	refused := &refusals{}
-	opts = append(opts, rcconsumer.WithHooks(refused))
-	consumer, err := rcconsumer.New(append(opts, readerOptions(req, windows, f.markers)...)...)
+	auth := &authWatcher{}
+	opts = append(opts, rcconsumer.WithHooks(auth))
+	consumer, err := rcconsumer.New(append(opts, readerOptions(spec, ranges, f.markers)...)...)
 	if err != nil {
 		return err
 	}
 	defer consumer.Close()
-	r := newRead(consumer, windows, form, a.stdout, f.count)
-	r.uncommitted, r.refused = req.uncommitted, refused
+	r := newReader(consumer, ranges, format, a.Stdout, f.count)
+	r.uncommitted, r.auth = spec.uncommitted, auth
 	return a.readAll(ctx, r)
 }
 
-// plan asks the cluster what there is to read.
-func (a *app) plan(ctx context.Context, seeds []string, opts []kgo.Opt, req request) ([]window, error) {
-	admin, err := a.connect(ctx, seeds, opts)
+// lookUpRanges asks the cluster what there is to read.
+func (a *App) lookUpRanges(ctx context.Context, seeds []string, opts []kgo.Opt, spec readSpec) ([]offsetRange, error) {
+	admin, err := a.Connect(ctx, seeds, opts)
 	if err != nil {
 		return nil, err
 	}
 	defer admin.Close()
-	return sample(ctx, admin, req)
+	return resolveRanges(ctx, admin, spec)
 }
 
 // readerOptions make a consumer of exactly the windows. Offsets that vanish
 // while it reads are an error: a reset would leave a gap that nobody sees.
-func readerOptions(req request, windows []window, markers bool) []kgo.Opt {
+func readerOptions(spec readSpec, ranges []offsetRange, markers bool) []kgo.Opt {
 	assigned := make(map[string]map[int32]kgo.Offset)
-	for _, w := range windows {
-		if w.empty() {
+	for _, rng := range ranges {
+		if rng.empty() {
 			continue
 		}
-		if assigned[w.topic] == nil {
-			assigned[w.topic] = make(map[int32]kgo.Offset)
+		if assigned[rng.topic] == nil {
+			assigned[rng.topic] = make(map[int32]kgo.Offset)
 		}
-		assigned[w.topic][w.partition] = kgo.NewOffset().At(w.from)
+		assigned[rng.topic][rng.partition] = kgo.NewOffset().At(rng.from)
 	}
-	return append(commonOptions(req, markers), kgo.ConsumePartitions(assigned))
+	return append(commonOptions(spec, markers), kgo.ConsumePartitions(assigned))
 }
 
 // commonOptions are those of a consumer with and without a group.
-func commonOptions(req request, markers bool) []kgo.Opt {
+func commonOptions(spec readSpec, markers bool) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		rcconsumer.ReturnOnProgress(),
@@ -201,7 +201,7 @@ func commonOptions(req request, markers bool) []kgo.Opt {
 	if markers {
 		opts = append(opts, kgo.KeepControlRecords())
 	}
-	if req.uncommitted {
+	if spec.uncommitted {
 		opts = append(opts, rcconsumer.ReadUncommitted())
 	}
 	return opts
@@ -209,10 +209,10 @@ func commonOptions(req request, markers bool) []kgo.Opt {
 
 // readAll runs a read with a progress bar and a summary, which also ends a
 // read that failed or was interrupted.
-func (a *app) readAll(ctx context.Context, r *read) error {
-	r.stalled = a.tellStall
-	r.noData = func(reason rcconsumer.Reason) { a.say("waiting: %s [%s]", reason.Text, reason.Cause) }
-	progress := a.newBar(r.partitions)
+func (a *App) readAll(ctx context.Context, r *reader) error {
+	r.onStall = a.logStall
+	r.onNoData = func(reason rcconsumer.Reason) { a.Infof("waiting: %s [%s]", reason.Text, reason.Cause) }
+	progress := a.newProgressBar(r.partitions)
 	if progress != nil {
 		r.progress = progress
 	}
@@ -221,44 +221,44 @@ func (a *app) readAll(ctx context.Context, r *read) error {
 		progress.close()
 	}
 	if r.member != nil {
-		err = a.endMember(ctx, r, err)
+		err = a.finishGroupRead(ctx, r, err)
 	}
-	a.summarize(r)
+	a.printSummary(r)
 	return err
 }
 
-// tellStall says what a read waits for. A read without end has nothing to
+// logStall says what a read waits for. A read without end has nothing to
 // wait for but records, unless a transaction withholds some.
-func (a *app) tellStall(p *partitionRead, pos rcconsumer.Position) {
+func (a *App) logStall(p *partitionState, pos rcconsumer.Position) {
 	if held := pos.HeldBack(); held > 0 && pos.CaughtUp() {
-		a.say("waiting: %s stands at its last stable offset %d, %s held back by an open transaction", p.name(), pos.LastStableOffset, plural(held, "offset"))
+		a.Infof("waiting: %s stands at its last stable offset %d, %s held back by an open transaction", p.name(), pos.LastStableOffset, Plural(held, "offset"))
 		return
 	}
 	if p.until == noEnd {
 		return
 	}
-	a.say("waiting: %s stands at %d, the read ends at %d", p.name(), pos.Next, p.until)
+	a.Infof("waiting: %s stands at %d, the read ends at %d", p.name(), pos.Next, p.until)
 }
 
-// recordForm chooses how records are printed.
-func (a *app) recordForm(f *consumeFlags) (appendRecord, error) {
+// chooseFormat chooses how records are printed.
+func (a *App) chooseFormat(f *consumeFlags) (appendRecord, error) {
 	switch {
-	case a.wantJSON():
+	case a.WantJSON():
 		return appendJSON, nil
 	case f.format != "":
-		return formatAppender(f.format, isTerminal(a.stdout))
+		return formatAppender(f.format, IsTerminal(a.Stdout))
 	}
-	return textAppender(a.colored(a.stdout)), nil
+	return textAppender(a.UseColor(a.Stdout)), nil
 }
 
-func unique(words []string) []string {
+func Unique(words []string) []string {
 	var out []string
 	seen := make(map[string]bool)
-	for _, w := range words {
-		if !seen[w] {
-			out = append(out, w)
+	for _, rng := range words {
+		if !seen[rng] {
+			out = append(out, rng)
 		}
-		seen[w] = true
+		seen[rng] = true
 	}
 	return out
 }

@@ -93,7 +93,7 @@ func consumeLines(t *testing.T, topic string, addrs []string) []string {
 	t.Helper()
 	var out, errs bytes.Buffer
 	code := run(t.Context(), []string{"consume", topic, "-b", strings.Join(addrs, ","), "--until", "stable", "-J"}, nil, &out, &errs)
-	require.Equal(t, exitOK, code, errs.String())
+	require.Equal(t, ExitOK, code, errs.String())
 	var lines []string
 	for line := range strings.Lines(out.String()) {
 		var r struct {
@@ -104,9 +104,9 @@ func consumeLines(t *testing.T, topic string, addrs []string) []string {
 			Headers    []struct{ Key, Value *string }
 		}
 		require.NoError(t, json.Unmarshal([]byte(line), &r))
-		record := &kgo.Record{Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp, Key: pointed(r.Key), Value: pointed(r.Value)}
+		record := &kgo.Record{Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp, Key: nullableBytes(r.Key), Value: nullableBytes(r.Value)}
 		for _, h := range r.Headers {
-			record.Headers = append(record.Headers, kgo.RecordHeader{Key: *h.Key, Value: pointed(h.Value)})
+			record.Headers = append(record.Headers, kgo.RecordHeader{Key: *h.Key, Value: nullableBytes(h.Value)})
 		}
 		lines = append(lines, consoleLine(record))
 	}
@@ -114,7 +114,7 @@ func consumeLines(t *testing.T, topic string, addrs []string) []string {
 	return lines
 }
 
-func pointed(s *string) []byte {
+func nullableBytes(s *string) []byte {
 	if s == nil {
 		return nil
 	}

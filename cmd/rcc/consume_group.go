@@ -14,45 +14,45 @@ import (
 )
 
 // consumeAsMember reads as a member of a group.
-func (a *app) consumeAsMember(ctx context.Context, f *consumeFlags, form appendRecord, seeds []string, req request) error {
-	opts := a.clientOptions("consume", seeds)
-	admin, err := a.connect(ctx, seeds, opts)
+func (a *App) consumeAsMember(ctx context.Context, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
+	opts := a.ClientOptions("consume", seeds)
+	admin, err := a.Connect(ctx, seeds, opts)
 	if err != nil {
 		return err
 	}
 	defer admin.Close()
-	if _, err := describeTopics(ctx, admin, req.topics); err != nil {
+	if _, err := describeTopics(ctx, admin, spec.topics); err != nil {
 		return err
 	}
 	if err := checkGroup(ctx, admin, f.group); err != nil {
 		return err
 	}
-	a.begin("reading at %s as a member of group %s: %s, until %s", f.isolation.value, f.group, strings.Join(req.topics, ", "), f.until.text)
-	m := &membership{app: a, group: f.group, admin: admin, req: req, starts: make(startOffsets)}
-	refused := &refusals{}
-	opts = append(opts, rcconsumer.WithHooks(refused))
+	a.Announce("reading at %s as a member of group %s: %s, until %s", f.isolation.Value, f.group, strings.Join(spec.topics, ", "), f.until.text)
+	m := &membership{app: a, group: f.group, admin: admin, spec: spec, starts: make(startOffsets)}
+	auth := &authWatcher{}
+	opts = append(opts, rcconsumer.WithHooks(auth))
 	m.consumer, err = rcconsumer.New(append(opts, m.options(f.markers)...)...)
 	if err != nil {
 		return err
 	}
 	defer m.consumer.CloseAllowingRebalance()
-	r := newRead(m.consumer, nil, form, a.stdout, f.count)
-	r.uncommitted, r.member, r.refused = req.uncommitted, m, refused
+	r := newReader(m.consumer, nil, format, a.Stdout, f.count)
+	r.uncommitted, r.member, r.auth = spec.uncommitted, m, auth
 	return a.readAll(ctx, r)
 }
 
 // checkGroup asks the group's coordinator for its commits, so that a group that
 // may not be used is named at once.
 func checkGroup(ctx context.Context, admin *kadm.Client, group string) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	for {
 		_, err := admin.FetchOffsets(ctx, group)
 		if err == nil || errors.Is(err, kerr.GroupIDNotFound) { // it will be made
 			return nil
 		}
-		if !kerr.IsRetriable(err) || !sleep(ctx, askAgain) {
-			return fmt.Errorf("group %s: %w", group, authorized(err))
+		if !kerr.IsRetriable(err) || !sleep(ctx, retryBackoff) {
+			return fmt.Errorf("group %s: %w", group, UnwrapAuthError(err))
 		}
 	}
 }
@@ -61,17 +61,17 @@ func checkGroup(ctx context.Context, admin *kadm.Client, group string) error {
 // interrupted.
 const commitTimeout = 10 * time.Second
 
-// endMember commits what was printed, however the read ended. A commit that
+// finishGroupRead commits what was printed, however the read ended. A commit that
 // failed is the error of a read that would have none: its records come again.
-func (a *app) endMember(ctx context.Context, r *read, err error) error {
-	failed := r.commitPrinted(ctx)
-	r.follow() // the summary tells of what happened meanwhile
+func (a *App) finishGroupRead(ctx context.Context, r *reader, err error) error {
+	commitErr := r.commitPrinted(ctx)
+	r.applyGroupEvents() // the summary tells of what happened meanwhile
 	switch {
-	case failed == nil:
+	case commitErr == nil:
 		return err
-	case err == nil, closedPipe(err):
-		return failed
+	case err == nil, IsClosedPipe(err):
+		return commitErr
 	}
-	a.warn("%v", failed) // the first error decides the exit code
+	a.Warnf("%v", commitErr) // the first error decides the exit code
 	return err
 }

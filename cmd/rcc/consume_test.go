@@ -22,9 +22,9 @@ import (
 func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{})
-	s := newScript(topic, topic+"-", cluster.Admin(), []kgo.Opt{kgo.SeedBrokers(cluster.Addrs()...)})
-	defer s.close(t.Context())
-	require.NoError(t, s.play(t.Context(), demoScript...))
+	s := NewScript(topic, topic+"-", cluster.Admin(), []kgo.Opt{kgo.SeedBrokers(cluster.Addrs()...)})
+	defer s.Close(t.Context())
+	require.NoError(t, s.Run(t.Context(), Steps...))
 
 	for level, until := range map[string]string{"read_committed": "stable", "read_uncommitted": "hw"} {
 		t.Run(level, func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 				"consume", topic, "-b", strings.Join(cluster.Addrs(), ","),
 				"--isolation-level", level, "--until", until, "-f", `%v\n`,
 			}, nil, &out, &errs)
-			require.Equal(t, exitOK, code, errs.String())
+			require.Equal(t, ExitOK, code, errs.String())
 
 			// It cannot stop at an offset, so it waits for more until a timeout.
 			want, err := cluster.Local().Tool(t.Context(), "org.apache.kafka.tools.consumer.ConsoleConsumer",
@@ -51,7 +51,7 @@ func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 func TestConsumeEndsAtACompactedTail(t *testing.T) {
 	var out, errs bytes.Buffer
 	code := consumeLog(t, batchtest.Data(0, 4).Bytes(), 8, &out, &errs)
-	require.Equal(t, exitOK, code, errs.String())
+	require.Equal(t, ExitOK, code, errs.String())
 	require.Equal(t, "0 1 2 3 4 ", out.String())
 	require.Contains(t, errs.String(), "orders/0 from 0 until 8\n")
 }
@@ -70,7 +70,7 @@ func TestConsumeStopsAtABatchItCannotRead(t *testing.T) {
 			var out, errs bytes.Buffer
 			log := batchtest.Log{batchtest.Data(0, 2), tt.batch, batchtest.Data(6, 7)}
 			code := consumeLog(t, log.Bytes(), 8, &out, &errs)
-			require.Equal(t, exitError, code, errs.String())
+			require.Equal(t, ExitError, code, errs.String())
 			require.Equal(t, "0 1 2 ", out.String())
 			lines := strings.Split(strings.TrimSpace(errs.String()), "\n")
 			last := lines[len(lines)-1]
@@ -89,7 +89,7 @@ func consumeLog(t *testing.T, log []byte, end int64, out, errs *bytes.Buffer) in
 	require.NoError(t, cluster.CreateTopic("orders", 1, map[string]string{"cleanup.policy": "compact"}))
 	cluster.ControlKey(int16(kmsg.ListOffsets), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
-		return listed(req.(*kmsg.ListOffsetsRequest), end), nil, true
+		return listOffsetsResponse(req.(*kmsg.ListOffsetsRequest), end), nil, true
 	})
 	cluster.ControlKey(int16(kmsg.Fetch), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 		req := kreq.(*kmsg.FetchRequest)
@@ -97,13 +97,13 @@ func consumeLog(t *testing.T, log []byte, end int64, out, errs *bytes.Buffer) in
 			return nil, nil, false
 		}
 		cluster.KeepControl()
-		return fetchedBytes(req, log, end), nil, true
+		return fetchResponse(req, log, end), nil, true
 	})
 	return run(t.Context(), []string{"consume", "orders", "-b", cluster.ListenAddrs()[0], "-e", "stable", "-f", "%o "}, nil, out, errs)
 }
 
-// listed answers that the log begins at 0 and ends at end.
-func listed(req *kmsg.ListOffsetsRequest, end int64) *kmsg.ListOffsetsResponse {
+// listOffsetsResponse answers that the log begins at 0 and ends at end.
+func listOffsetsResponse(req *kmsg.ListOffsetsRequest, end int64) *kmsg.ListOffsetsResponse {
 	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
 	for _, topic := range req.Topics {
 		rt := kmsg.NewListOffsetsResponseTopic()
@@ -121,9 +121,9 @@ func listed(req *kmsg.ListOffsetsRequest, end int64) *kmsg.ListOffsetsResponse {
 	return resp
 }
 
-// fetchedBytes answers a fetch with the batches that end at or above its
+// fetchResponse answers a fetch with the batches that end at or above its
 // offset, as a broker does: whole batches, from a batch's start.
-func fetchedBytes(req *kmsg.FetchRequest, log []byte, end int64) *kmsg.FetchResponse {
+func fetchResponse(req *kmsg.FetchRequest, log []byte, end int64) *kmsg.FetchResponse {
 	resp := req.ResponseKind().(*kmsg.FetchResponse)
 	rt := kmsg.NewFetchResponseTopic()
 	rt.Topic, rt.TopicID = req.Topics[0].Topic, req.Topics[0].TopicID

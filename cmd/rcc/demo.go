@@ -24,36 +24,36 @@ Without -b the broker runs inside this process and nothing has to be
 installed. With -b, or bootstrap.servers in -X or -F, the demo runs on that cluster, in a topic and groups of its own
 that it removes at the end. RCC_BROKERS is not used: a demo writes.`
 
-// demoTimeout bounds one read of a demo.
-const demoTimeout = 30 * time.Second
+// readTimeout bounds one read of a demo.
+const readTimeout = 30 * time.Second
 
-// demoScript is what the demo writes before it reads. The loader's
+// Steps is what the demo writes before it reads. The loader's
 // transaction stays open, and holds back what follows it.
-var demoScript = []step{
-	{"plain", send, 4},
-	{"orders", send, 5},
-	{"orders", commit, 0},
-	{"billing", send, 4},
-	{"billing", abort, 0},
-	{"orders", send, 3},
-	{"billing", send, 3},
-	{"orders", send, 2},
-	{"billing", send, 3},
-	{"orders", commit, 0},
-	{"billing", abort, 0},
+var Steps = []Step{
+	{"plain", Send, 4},
+	{"orders", Send, 5},
+	{"orders", Commit, 0},
+	{"billing", Send, 4},
+	{"billing", Abort, 0},
+	{"orders", Send, 3},
+	{"billing", Send, 3},
+	{"orders", Send, 2},
+	{"billing", Send, 3},
+	{"orders", Commit, 0},
+	{"billing", Abort, 0},
 	// Here the groups are compared for the first time, behind an aborted tail.
-	{"plain", send, 2},
-	{"loader", send, 6},
-	{"audit", send, 3},
-	{"audit", commit, 0},
-	{"plain", send, 3},
+	{"plain", Send, 2},
+	{"loader", Send, 6},
+	{"audit", Send, 3},
+	{"audit", Commit, 0},
+	{"plain", Send, 3},
 }
 
-// demoAborted is how many of its steps lead to where the log ends with aborted
+// abortedTailSteps is how many of its steps lead to where the log ends with aborted
 // records.
-const demoAborted = 11
+const abortedTailSteps = 11
 
-func newDemoCommand(a *app) *cobra.Command {
+func newDemoCommand(a *App) *cobra.Command {
 	var keep bool
 	cmd := &cobra.Command{
 		Use:   "demo",
@@ -61,21 +61,21 @@ func newDemoCommand(a *app) *cobra.Command {
 		Long:  demoHelp,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				if err := strayProperty(args[0]); err != nil {
+				if err := RejectBareProperty(args[0]); err != nil {
 					return err
 				}
-				return &usageError{err: fmt.Errorf("unexpected argument %q", args[0])}
+				return &UsageError{Err: fmt.Errorf("unexpected argument %q", args[0])}
 			}
 			return nil
 		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return a.demo(cmd.Context(), keep) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return a.runDemo(cmd.Context(), keep) },
 	}
 	cmd.Flags().BoolVar(&keep, "keep", false, "with -b: leave the topic and the groups on the cluster")
 	return cmd
 }
 
-func (a *app) demo(ctx context.Context, keep bool) (err error) {
-	cluster, err := a.openDemo(ctx, keep)
+func (a *App) runDemo(ctx context.Context, keep bool) (err error) {
+	cluster, err := a.openCluster(ctx, keep)
 	if err != nil {
 		return err
 	}
@@ -85,17 +85,17 @@ func (a *app) demo(ctx context.Context, keep bool) (err error) {
 			err = errors.Join(err, closeErr)
 			return
 		}
-		a.warn("%s", oneLine(closeErr.Error())) // the first error decides the exit code
+		a.Warnf("%s", OneLine(closeErr.Error())) // the first error decides the exit code
 	}()
-	a.begin("reading at read_committed: %s/0 from 0%s", cluster.topic, cluster.where())
+	a.Announce("reading at read_committed: %s/0 from 0%s", cluster.topic, cluster.description())
 	d := &demo{
 		app: a, cluster: cluster,
-		script: newScript(cluster.topic, cluster.prefix, cluster.admin, cluster.opts),
+		script: NewScript(cluster.topic, cluster.prefix, cluster.admin, cluster.opts),
 	}
 	defer func() {
-		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		d.script.close(ending)
+		d.script.Close(cleanupCtx)
 	}()
 	if d.groups, err = cluster.openGroups(); err != nil {
 		return err
@@ -104,52 +104,52 @@ func (a *app) demo(ctx context.Context, keep bool) (err error) {
 	return d.run(ctx)
 }
 
-// where tells which broker a demo uses and what becomes of its topic.
-func (c *demoCluster) where() string {
+// description tells which broker a demo uses and what becomes of its topic.
+func (c *demoCluster) description() string {
 	switch {
 	case c.fake != nil:
 		return ", on a broker in this process"
 	case c.keep:
-		ours, kgos := c.groupNames()
-		return fmt.Sprintf("; the topic is kept, and the groups %s and %s", ours, kgos)
+		rccGroup, kgoGroup := c.groupNames()
+		return fmt.Sprintf("; the topic is kept, and the groups %s and %s", rccGroup, kgoGroup)
 	}
 	return "; the topic is removed at the end, and two groups"
 }
 
 // demo is one run: what was written, and two readers of it.
 type demo struct {
-	app         *app
+	app         *App
 	cluster     *demoCluster
-	script      *script
+	script      *Script
 	committed   *demoReader
 	uncommitted *demoReader
 	groups      *demoGroups
-	lags        []demoLag
-	counted     rcconsumer.PartitionStats // of committed, at the end of the stage before
+	lags        []GroupLag
+	prevStats   rcconsumer.PartitionStats // of committed, at the end of the stage before
 }
 
 func (d *demo) run(ctx context.Context) error {
-	if err := d.script.play(ctx, demoScript[:demoAborted]...); err != nil {
+	if err := d.script.Run(ctx, Steps[:abortedTailSteps]...); err != nil {
 		return err
 	}
-	if err := d.compare(ctx, "after billing aborted"); err != nil {
+	if err := d.recordLag(ctx, "after billing aborted"); err != nil {
 		return err
 	}
-	if err := d.script.play(ctx, demoScript[demoAborted:]...); err != nil {
+	if err := d.script.Run(ctx, Steps[abortedTailSteps:]...); err != nil {
 		return err
 	}
 	var err error
-	if d.committed, err = d.open(nil); err != nil {
+	if d.committed, err = d.newReader(nil); err != nil {
 		return err
 	}
 	defer d.committed.consumer.Close()
-	if d.uncommitted, err = d.open([]kgo.Opt{rcconsumer.ReadUncommitted(), kgo.KeepControlRecords()}); err != nil {
+	if d.uncommitted, err = d.newReader([]kgo.Opt{rcconsumer.ReadUncommitted(), kgo.KeepControlRecords()}); err != nil {
 		return err
 	}
 	defer d.uncommitted.consumer.Close()
 
 	report := demoReport{Schema: demoSchema, Topic: d.cluster.topic}
-	if err := d.readBoth(ctx, &report); err != nil {
+	if err := d.readStages(ctx, &report); err != nil {
 		return err
 	}
 	report.finish(d)
@@ -157,67 +157,67 @@ func (d *demo) run(ctx context.Context) error {
 		return err
 	}
 	if len(report.Differences) > 0 {
-		return fmt.Errorf("%s between what was written and what was read", plural(int64(len(report.Differences)), "difference"))
+		return fmt.Errorf("%s between what was written and what was read", Plural(int64(len(report.Differences)), "difference"))
 	}
 	return nil
 }
 
-// readBoth reads while a transaction is open, ends it, and reads on.
-func (d *demo) readBoth(ctx context.Context, report *demoReport) error {
+// readStages reads while a transaction is open, ends it, and reads on.
+func (d *demo) readStages(ctx context.Context, report *demoReport) error {
 	before, err := d.stage(ctx, "while loader's transaction is open")
 	if err != nil {
 		return err
 	}
 	report.Timeline = d.timeline(before)
-	if err := d.compare(ctx, "while loader is open"); err != nil {
+	if err := d.recordLag(ctx, "while loader is open"); err != nil {
 		return err
 	}
-	if err := d.script.play(ctx, step{"loader", commit, 0}); err != nil {
+	if err := d.script.Run(ctx, Step{"loader", Commit, 0}); err != nil {
 		return err
 	}
 	after, err := d.stage(ctx, "after loader committed")
 	if err != nil {
 		return err
 	}
-	if err := d.compare(ctx, "after loader committed"); err != nil {
+	if err := d.recordLag(ctx, "after loader committed"); err != nil {
 		return err
 	}
-	report.Stages, report.Groups = []demoStage{before, after}, d.lags
+	report.Stages, report.Groups = []Stage{before, after}, d.lags
 	return nil
 }
 
-// compare notes where the groups stand.
-func (d *demo) compare(ctx context.Context, title string) error {
-	row, err := d.groups.compare(ctx, title, d.script)
+// recordLag notes where the groups stand.
+func (d *demo) recordLag(ctx context.Context, title string) error {
+	row, err := d.groups.measureLag(ctx, title, d.script)
 	if ctx.Err() != nil {
-		return errInterrupted
+		return ErrInterrupted
 	}
 	d.lags = append(d.lags, row)
 	return err
 }
 
 // stage reads both consumers as far as their isolation level lets them.
-func (d *demo) stage(ctx context.Context, title string) (demoStage, error) {
-	stable, high := d.script.stable(), d.script.high
+func (d *demo) stage(ctx context.Context, title string) (Stage, error) {
+	stable, high := d.script.lastStableOffset(), d.script.highWatermark
 	if _, err := d.uncommitted.readTo(ctx, d.cluster.topic, high, high); err != nil {
-		return demoStage{}, err
+		return Stage{}, err
 	}
 	records, err := d.committed.readTo(ctx, d.cluster.topic, stable, high)
 	if err != nil {
-		return demoStage{}, err
+		return Stage{}, err
 	}
 	pos, _ := d.committed.consumer.Position(d.cluster.topic, 0)
 	stats := d.committed.consumer.Stats()[d.cluster.topic][0]
-	before := d.counted
-	d.counted = stats
-	return newDemoStage(title, records, pos, before, stats), nil
+	before := d.prevStats
+	d.prevStats = stats
+	return newStage(title, records, pos, before, stats), nil
 }
 
 // timeline draws what the reader of everything saw.
-func (d *demo) timeline(s demoStage) picture.Timeline {
+func (d *demo) timeline(s Stage) picture.Timeline {
 	b := picture.NewBuilder(d.cluster.topic, 0, 0)
 	for name, client := range d.script.clients {
-		if id, _, err := client.ProducerID(context.Background()); err == nil && name != plainProducer {
+		if id, _, err := client.ProducerID(context.Background()); err == nil && name != PlainProducer {
 			b.Name(id, name)
 		}
 	}

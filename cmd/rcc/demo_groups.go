@@ -17,16 +17,16 @@ import (
 // each: a consumer of ours and a plain kgo client. Both read at read_committed
 // and commit whatever they were handed.
 type demoGroups struct {
-	cluster    *demoCluster
-	ours, kgos string // names
-	consumer   *rcconsumer.Consumer
-	client     *kgo.Client
-	returned   int64 // offset of the last record that kgo returned
+	cluster            *demoCluster
+	rccGroup, kgoGroup string // names
+	consumer           *rcconsumer.Consumer
+	client             *kgo.Client
+	kgoLastOffset      int64 // offset of the last record that kgo returned
 }
 
-// demoLag is where the two groups stand, each having committed all it could
+// GroupLag is where the two groups stand, each having committed all it could
 // read. Lag is what Kafka's tools show: high watermark less committed offset.
-type demoLag struct {
+type GroupLag struct {
 	Title            string `json:"title"`
 	Partition        int32  `json:"partition"`
 	HighWatermark    int64  `json:"high_watermark"`
@@ -38,51 +38,53 @@ type demoLag struct {
 }
 
 // groupNames are the names of the groups on a topic.
-func (c *demoCluster) groupNames() (ours, kgos string) { return c.topic + "-rcc", c.topic + "-kgo" }
+func (c *demoCluster) groupNames() (rccGroup, kgoGroup string) {
+	return c.topic + "-rcc", c.topic + "-kgo"
+}
 
 // openGroups lets both members join, which takes a while on a cluster: they do
 // it while the demo writes.
 func (c *demoCluster) openGroups() (*demoGroups, error) {
-	c.grouped = true
-	g := &demoGroups{cluster: c, returned: -1}
-	g.ours, g.kgos = c.groupNames()
+	c.hasGroups = true
+	g := &demoGroups{cluster: c, kgoLastOffset: -1}
+	g.rccGroup, g.kgoGroup = c.groupNames()
 	opts := append([]kgo.Opt{
 		kgo.ConsumeTopics(c.topic), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100 * time.Millisecond),
 	}, c.opts...)
 	var err error
-	if g.consumer, err = rcconsumer.New(append(opts, kgo.ConsumerGroup(g.ours), rcconsumer.ReturnOnProgress())...); err != nil {
+	if g.consumer, err = rcconsumer.New(append(opts, kgo.ConsumerGroup(g.rccGroup), rcconsumer.ReturnOnProgress())...); err != nil {
 		return nil, err
 	}
-	if g.client, err = kgo.NewClient(append(opts, kgo.ConsumerGroup(g.kgos))...); err != nil {
+	if g.client, err = kgo.NewClient(append(opts, kgo.ConsumerGroup(g.kgoGroup))...); err != nil {
 		g.consumer.Close()
 		return nil, err
 	}
 	return g, nil
 }
 
-// compare lets both members read and commit all that is readable, and asks the
+// measureLag lets both members read and commit all that is readable, and asks the
 // cluster where that leaves them.
-func (g *demoGroups) compare(ctx context.Context, title string, s *script) (demoLag, error) {
-	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
+func (g *demoGroups) measureLag(ctx context.Context, title string, s *Script) (GroupLag, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	if err := g.readOurs(ctx, s.stable()); err != nil {
-		return demoLag{}, fmt.Errorf("group %s: %w", g.ours, err)
+	if err := g.consumeWithRcc(ctx, s.lastStableOffset()); err != nil {
+		return GroupLag{}, fmt.Errorf("group %s: %w", g.rccGroup, err)
 	}
-	if err := g.readKgos(ctx, s.lastReadable()); err != nil {
-		return demoLag{}, fmt.Errorf("group %s: %w", g.kgos, err)
+	if err := g.consumeWithKgo(ctx, s.lastReadable()); err != nil {
+		return GroupLag{}, fmt.Errorf("group %s: %w", g.kgoGroup, err)
 	}
-	row := demoLag{Title: title, HighWatermark: s.high, LastStableOffset: s.stable()}
+	row := GroupLag{Title: title, HighWatermark: s.highWatermark, LastStableOffset: s.lastStableOffset()}
 	var err error
-	if row.Committed, err = g.committed(ctx, g.ours); err == nil {
-		row.KgoCommitted, err = g.committed(ctx, g.kgos)
+	if row.Committed, err = g.committed(ctx, g.rccGroup); err == nil {
+		row.KgoCommitted, err = g.committed(ctx, g.kgoGroup)
 	}
 	row.Lag, row.KgoLag = row.HighWatermark-row.Committed, row.HighWatermark-row.KgoCommitted
 	return row, err
 }
 
-func (g *demoGroups) readOurs(ctx context.Context, until int64) error {
+func (g *demoGroups) consumeWithRcc(ctx context.Context, until int64) error {
 	for {
 		if pos, ok := g.consumer.Position(g.cluster.topic, 0); ok && pos.Next >= until {
 			return g.consumer.CommitUncommittedOffsets(ctx)
@@ -93,13 +95,13 @@ func (g *demoGroups) readOurs(ctx context.Context, until int64) error {
 	}
 }
 
-func (g *demoGroups) readKgos(ctx context.Context, last int64) error {
-	for g.returned < last {
+func (g *demoGroups) consumeWithKgo(ctx context.Context, last int64) error {
+	for g.kgoLastOffset < last {
 		fetches := g.client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
 			return err
 		}
-		fetches.EachRecord(func(r *kgo.Record) { g.returned = r.Offset })
+		fetches.EachRecord(func(r *kgo.Record) { g.kgoLastOffset = r.Offset })
 	}
 	return g.client.CommitUncommittedOffsets(ctx)
 }
@@ -107,7 +109,7 @@ func (g *demoGroups) readKgos(ctx context.Context, last int64) error {
 func (g *demoGroups) committed(ctx context.Context, group string) (int64, error) {
 	offsets, err := g.cluster.admin.FetchOffsets(ctx, group)
 	if err != nil {
-		return 0, fmt.Errorf("commits of group %s: %w", group, authorized(err))
+		return 0, fmt.Errorf("commits of group %s: %w", group, UnwrapAuthError(err))
 	}
 	o, ok := offsets.Lookup(g.cluster.topic, 0)
 	if !ok {
@@ -123,37 +125,37 @@ func (g *demoGroups) close() {
 
 // deleteGroups removes both groups.
 func (c *demoCluster) deleteGroups(ctx context.Context) error {
-	if !c.grouped {
+	if !c.hasGroups {
 		return nil
 	}
-	ours, kgos := c.groupNames()
-	deleted, failed := c.admin.DeleteGroups(ctx, ours, kgos)
-	var left []error
-	for _, group := range []string{ours, kgos} {
+	rccGroup, kgoGroup := c.groupNames()
+	deleted, failed := c.admin.DeleteGroups(ctx, rccGroup, kgoGroup)
+	var errs []error
+	for _, group := range []string{rccGroup, kgoGroup} {
 		err := failed
 		if d, ok := deleted[group]; ok {
 			err = d.Err
 		}
 		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-			left = append(left, fmt.Errorf("group %s is left behind: %w", group, authorized(err)))
+			errs = append(errs, fmt.Errorf("group %s is left behind: %w", group, UnwrapAuthError(err)))
 		}
 	}
-	return errors.Join(left...)
+	return errors.Join(errs...)
 }
 
 // lastReadable is the offset of the last record that read_committed shows now.
-func (s *script) lastReadable() int64 {
+func (s *Script) lastReadable() int64 {
 	last := int64(-1)
 	for _, b := range s.batches {
-		if b.last < s.stable() && b.outcome != "aborted" {
+		if b.last < s.lastStableOffset() && b.outcome != "aborted" {
 			last = max(last, b.last)
 		}
 	}
 	return last
 }
 
-// lagText writes the comparison, and why the groups differ.
-func lagText(b *strings.Builder, topic string, rows []demoLag) {
+// writeLagTable writes the comparison, and why the groups differ.
+func writeLagTable(b *strings.Builder, topic string, rows []GroupLag) {
 	fmt.Fprintf(b, "\ngroups on %s/0 that committed all they could read; lag as Kafka's tools see it\n", topic)
 	b.WriteString("                           high    last         rcc      plain kgo\n" +
 		"                           water  stable   commit  lag   commit  lag\n")

@@ -15,7 +15,7 @@ type demoReader struct {
 	records  []*kgo.Record
 }
 
-func (d *demo) open(opts []kgo.Opt) (*demoReader, error) {
+func (d *demo) newReader(opts []kgo.Opt) (*demoReader, error) {
 	opts = append(opts, d.cluster.opts...)
 	opts = append(opts,
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{d.cluster.topic: {0: kgo.NewOffset().At(0)}}),
@@ -32,17 +32,17 @@ func (d *demo) open(opts []kgo.Opt) (*demoReader, error) {
 // high watermark that goes with it, and returns the records that came.
 func (r *demoReader) readTo(ctx context.Context, topic string, offset, high int64) ([]*kgo.Record, error) {
 	first := len(r.records)
-	reading, cancel := context.WithTimeout(ctx, demoTimeout)
+	readCtx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	for {
 		pos, ok := r.consumer.Position(topic, 0)
 		if ok && pos.Next >= offset && pos.HighWatermark >= high {
 			return r.records[first:], nil
 		}
-		fetches := r.consumer.PollFetches(reading)
+		fetches := r.consumer.PollFetches(readCtx)
 		r.records = append(r.records, fetches.Records()...)
 		if ctx.Err() != nil {
-			return nil, errInterrupted
+			return nil, ErrInterrupted
 		}
 		for _, e := range fetches.Errors() {
 			return nil, fmt.Errorf("%s/0 at offset %d, want to reach %d: %w", topic, pos.Next, offset, e.Err)

@@ -19,25 +19,25 @@ type demoReport struct {
 	Schema          string           `json:"schema"`
 	Topic           string           `json:"topic"`
 	Timeline        picture.Timeline `json:"timeline"` // before the open transaction ends
-	Stages          []demoStage      `json:"stages"`
-	ReadCommitted   demoCounts       `json:"read_committed"`
-	ReadUncommitted demoCounts       `json:"read_uncommitted"`
-	Groups          []demoLag        `json:"groups"`
+	Stages          []Stage          `json:"stages"`
+	ReadCommitted   Counts           `json:"read_committed"`
+	ReadUncommitted Counts           `json:"read_uncommitted"`
+	Groups          []GroupLag       `json:"groups"`
 	// Differences between what was written and what was read; there must be
 	// none.
 	Differences []string `json:"differences"`
 }
 
-// demoCounts are the totals of one isolation level.
-type demoCounts struct {
+// Counts are the totals of one isolation level.
+type Counts struct {
 	Delivered int64 `json:"delivered_records"`
 	Dropped   int64 `json:"aborted_records"`
 	Markers   int64 `json:"markers"`
 }
 
-// demoStage is what the read_committed reader got in one part of the demo, and
+// Stage is what the read_committed reader got in one part of the demo, and
 // where it stood at its end.
-type demoStage struct {
+type Stage struct {
 	Title            string          `json:"title"`
 	Delivered        int64           `json:"delivered_records"`
 	ByProducer       []producerCount `json:"by_producer"`
@@ -56,10 +56,10 @@ type producerCount struct {
 	Records  int64  `json:"records"`
 }
 
-// newDemoStage describes a part from what came in it; before and stats are the
+// newStage describes a part from what came in it; before and stats are the
 // reader's counts at its beginning and end.
-func newDemoStage(title string, records []*kgo.Record, pos rcconsumer.Position, before, stats rcconsumer.PartitionStats) demoStage {
-	s := demoStage{
+func newStage(title string, records []*kgo.Record, pos rcconsumer.Position, before, stats rcconsumer.PartitionStats) Stage {
+	s := Stage{
 		Title: title, Delivered: int64(len(records)),
 		DroppedRecords: stats.AbortedRecords - before.AbortedRecords,
 		DroppedBatches: stats.AbortedBatches - before.AbortedBatches,
@@ -73,7 +73,7 @@ func newDemoStage(title string, records []*kgo.Record, pos rcconsumer.Position, 
 	return s
 }
 
-func (s *demoStage) count(producer string) {
+func (s *Stage) count(producer string) {
 	i := slices.IndexFunc(s.ByProducer, func(c producerCount) bool { return c.Producer == producer })
 	if i < 0 {
 		i = len(s.ByProducer)
@@ -82,7 +82,7 @@ func (s *demoStage) count(producer string) {
 	s.ByProducer[i].Records++
 }
 
-func (s *demoStage) producers() string {
+func (s *Stage) producers() string {
 	words := make([]string, len(s.ByProducer))
 	for i, c := range s.ByProducer {
 		words[i] = fmt.Sprintf("%s %d", c.Producer, c.Records)
@@ -93,7 +93,7 @@ func (s *demoStage) producers() string {
 // finish adds the totals and compares everything with the script.
 func (r *demoReport) finish(d *demo) {
 	last := r.Stages[len(r.Stages)-1]
-	r.ReadCommitted = demoCounts{
+	r.ReadCommitted = Counts{
 		Delivered: int64(len(d.committed.records)),
 		Dropped:   last.stats.AbortedRecords,
 		Markers:   last.stats.ControlBatches,
@@ -111,9 +111,9 @@ func (r *demoReport) finish(d *demo) {
 // compare returns what differs between the script and the readers, in words.
 func compare(r *demoReport, d *demo) []string {
 	differences := []string{}
-	check := func(what string, got, want int64) {
+	check := func(name string, got, want int64) {
 		if got != want {
-			differences = append(differences, fmt.Sprintf("%s: %d, want %d", what, got, want))
+			differences = append(differences, fmt.Sprintf("%s: %d, want %d", name, got, want))
 		}
 	}
 	last := r.Stages[len(r.Stages)-1]
@@ -155,7 +155,7 @@ func offsets(records []*kgo.Record) []int64 {
 // expected derives from what was written, all transactions having ended, the
 // offsets of all records, those that read_committed shows, and how many
 // records in how many batches it drops.
-func (s *script) expected() (all, visible []int64, dropped, batches int64) {
+func (s *Script) expected() (all, visible []int64, dropped, batches int64) {
 	for _, b := range s.batches {
 		for o := b.first; o <= b.last; o++ {
 			all = append(all, o)

@@ -31,7 +31,7 @@ func TestInterruptedDemoLeavesNoTopic(t *testing.T) {
 			}()
 			var out, errs bytes.Buffer
 			code := run(ctx, []string{"demo", "-b", cluster.ListenAddrs()[0]}, nil, &out, &errs)
-			require.Equal(t, exitInterrupted, code, errs.String())
+			require.Equal(t, ExitInterrupted, code, errs.String())
 			require.Contains(t, errs.String(), "rcc: interrupted\n")
 			require.Empty(t, topicNames(t, cluster))
 			require.Empty(t, groupNames(t, cluster))
@@ -77,7 +77,7 @@ func TestFailedDemoLeavesNothingUntold(t *testing.T) {
 			}
 			var out, errs bytes.Buffer
 			code := run(t.Context(), []string{"demo", "-b", cluster.ListenAddrs()[0]}, nil, &out, &errs)
-			require.Equal(t, exitError, code, errs.String())
+			require.Equal(t, ExitError, code, errs.String())
 			require.Regexp(t, tt.want, errs.String())
 			require.NotContains(t, errs.String(), "firewall")
 			require.Len(t, topicNames(t, cluster), tt.left)
@@ -86,7 +86,7 @@ func TestFailedDemoLeavesNothingUntold(t *testing.T) {
 }
 
 func topicNames(t *testing.T, cluster *kfake.Cluster) []string {
-	admin, err := newApp(nil, nil, nil).connect(t.Context(), cluster.ListenAddrs(), []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
+	admin, err := NewApp(nil, nil, nil).Connect(t.Context(), cluster.ListenAddrs(), []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
 	require.NoError(t, err)
 	defer admin.Close()
 	topics, err := admin.ListTopics(t.Context())
@@ -95,7 +95,7 @@ func topicNames(t *testing.T, cluster *kfake.Cluster) []string {
 }
 
 func groupNames(t *testing.T, cluster *kfake.Cluster) []string {
-	admin, err := newApp(nil, nil, nil).connect(t.Context(), cluster.ListenAddrs(), []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
+	admin, err := NewApp(nil, nil, nil).Connect(t.Context(), cluster.ListenAddrs(), []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
 	require.NoError(t, err)
 	defer admin.Close()
 	groups, err := admin.ListGroups(t.Context())
@@ -106,7 +106,7 @@ func groupNames(t *testing.T, cluster *kfake.Cluster) []string {
 // A reader that gets something else than what was written is found out: the
 // counts, the offsets and their order are compared.
 func TestDemoComparesWhatWasReadWithWhatWasWritten(t *testing.T) {
-	s := &script{markers: 2, batches: []written{
+	s := &Script{markers: 2, batches: []writtenBatch{
 		{producer: "plain", first: 0, last: 1, outcome: "plain"},
 		{producer: "orders", first: 2, last: 3, outcome: "committed"},
 		{producer: "billing", first: 5, last: 6, outcome: "aborted"},
@@ -126,7 +126,7 @@ func TestDemoComparesWhatWasReadWithWhatWasWritten(t *testing.T) {
 		}
 		return r
 	}
-	stage := demoStage{Next: 8, HighWatermark: 8}
+	stage := Stage{Next: 8, HighWatermark: 8}
 	stage.stats.AbortedRecords, stage.stats.AbortedBatches, stage.stats.ControlBatches = 2, 1, 2
 	for name, tt := range map[string]struct {
 		committed *demoReader
@@ -151,8 +151,8 @@ func TestDemoComparesWhatWasReadWithWhatWasWritten(t *testing.T) {
 				m.Offset = offset
 				d.uncommitted.records = append(d.uncommitted.records, m)
 			}
-			group := demoLag{Title: "at the end", HighWatermark: 8, LastStableOffset: 8, Committed: 8 - tt.group, Lag: tt.group}
-			report := demoReport{Stages: []demoStage{last}, Groups: []demoLag{group}}
+			group := GroupLag{Title: "at the end", HighWatermark: 8, LastStableOffset: 8, Committed: 8 - tt.group, Lag: tt.group}
+			report := demoReport{Stages: []Stage{last}, Groups: []GroupLag{group}}
 			report.finish(d)
 			if tt.want == "" {
 				require.Empty(t, report.Differences)
@@ -168,17 +168,17 @@ func TestRealDemoFindsNoDifference(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	var out, errs bytes.Buffer
 	code := run(t.Context(), []string{"demo", "-J", "-b", cluster.Addrs()[0]}, nil, &out, &errs)
-	require.Equal(t, exitOK, code, errs.String())
+	require.Equal(t, ExitOK, code, errs.String())
 	var report demoReport
 	require.NoError(t, json.Unmarshal(out.Bytes(), &report))
 	require.Empty(t, report.Differences)
-	require.Equal(t, demoCounts{Delivered: 28, Dropped: 10, Markers: 6}, report.ReadCommitted)
-	require.Equal(t, demoCounts{Delivered: 38, Markers: 6}, report.ReadUncommitted)
+	require.Equal(t, Counts{Delivered: 28, Dropped: 10, Markers: 6}, report.ReadCommitted)
+	require.Equal(t, Counts{Delivered: 38, Markers: 6}, report.ReadUncommitted)
 	topics, err := cluster.Admin().ListTopics(t.Context())
 	require.NoError(t, err)
 	require.NotContains(t, topics.Names(), report.Topic)
 	require.Len(t, report.Groups, 3)
-	for i, want := range []demoLag{
+	for i, want := range []GroupLag{
 		{Title: "after billing aborted", HighWatermark: 28, LastStableOffset: 28, Committed: 28, Lag: 0, KgoCommitted: 23, KgoLag: 5},
 		{Title: "while loader is open", HighWatermark: 43, LastStableOffset: 30, Committed: 30, Lag: 13, KgoCommitted: 30, KgoLag: 13},
 		{Title: "after loader committed", HighWatermark: 44, LastStableOffset: 44, Committed: 44, Lag: 0, KgoCommitted: 43, KgoLag: 1},

@@ -10,22 +10,22 @@ import (
 )
 
 // printDemo writes the report in the wanted form.
-func (a *app) printDemo(r demoReport) error {
-	if a.wantJSON() {
-		return a.write(func(w io.Writer) error { return json.NewEncoder(w).Encode(r) })
+func (a *App) printDemo(r demoReport) error {
+	if a.WantJSON() {
+		return a.WriteOutput(func(w io.Writer) error { return json.NewEncoder(w).Encode(r) })
 	}
 	var b strings.Builder
-	opts := picture.Options{Width: terminalWidth(a.stdout), Color: a.colored(a.stdout)}
+	opts := picture.Options{Width: TerminalWidth(a.Stdout), Color: a.UseColor(a.Stdout)}
 	if err := picture.Render(&b, r.Timeline, opts); err != nil {
 		return err
 	}
 	for _, stage := range r.Stages {
-		stage.text(&b)
+		stage.writeText(&b)
 	}
 	b.WriteString("\n                    delivered   dropped   markers\n")
-	r.ReadCommitted.text(&b, "read_committed")
-	r.ReadUncommitted.text(&b, "read_uncommitted")
-	lagText(&b, r.Topic, r.Groups)
+	r.ReadCommitted.writeRow(&b, "read_committed")
+	r.ReadUncommitted.writeRow(&b, "read_uncommitted")
+	writeLagTable(&b, r.Topic, r.Groups)
 	b.WriteByte('\n')
 	for _, difference := range r.Differences {
 		fmt.Fprintf(&b, "DIFFERENT  %s\n", difference)
@@ -33,15 +33,15 @@ func (a *app) printDemo(r demoReport) error {
 	if len(r.Differences) == 0 {
 		b.WriteString("every record that was written was delivered or dropped as it should be\n")
 	}
-	return a.write(func(w io.Writer) error {
+	return a.WriteOutput(func(w io.Writer) error {
 		_, err := io.WriteString(w, b.String())
 		return err
 	})
 }
 
-// text writes one part of the demo. What was dropped and what is held back is
+// writeText writes one part of the demo. What was dropped and what is held back is
 // said where there is any.
-func (s *demoStage) text(b *strings.Builder) {
+func (s *Stage) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "\nread_committed, %s\n", s.Title)
 	fmt.Fprintf(b, "  delivered  %3d records   %s\n", s.Delivered, s.producers())
 	if s.DroppedRecords > 0 {
@@ -54,7 +54,7 @@ func (s *demoStage) text(b *strings.Builder) {
 		s.Next, s.LastStableOffset, s.HighWatermark, s.ReadableLag)
 }
 
-// text writes one line of the table of totals.
-func (c demoCounts) text(b *strings.Builder, level string) {
+// writeRow writes one line of the table of totals.
+func (c Counts) writeRow(b *strings.Builder, level string) {
 	fmt.Fprintf(b, "  %-16s  %9d %9d %9d\n", level, c.Delivered, c.Dropped, c.Markers)
 }

@@ -12,103 +12,103 @@ import (
 
 // The exit codes. Scripts rely on them, and "rcc help" lists them.
 const (
-	exitOK          = 0
-	exitError       = 1
-	exitUsage       = 2
-	exitFindings    = 3
-	exitUndecided   = 4
-	exitInterrupted = 130 // 128 + SIGINT, as shells report it
+	ExitOK          = 0
+	ExitError       = 1
+	ExitUsage       = 2
+	ExitFindings    = 3
+	ExitUndecided   = 4
+	ExitInterrupted = 130 // 128 + SIGINT, as shells report it
 )
 
-// usageError is an error in the command line: nothing was done, and the same
+// UsageError is an error in the command line: nothing was done, and the same
 // line will fail again.
-type usageError struct {
-	err  error
-	hint string // the nearest right word, if there is one
+type UsageError struct {
+	Err  error
+	Hint string // the nearest right word, if there is one
 }
 
-func (e *usageError) Error() string { return e.err.Error() }
-func (e *usageError) Unwrap() error { return e.err }
+func (e *UsageError) Error() string { return e.Err.Error() }
+func (e *UsageError) Unwrap() error { return e.Err }
 
-// hintError carries a line of advice below an error.
-type hintError struct {
-	err  error
-	hint string
+// HintError carries a line of advice below an error.
+type HintError struct {
+	Err  error
+	Hint string
 }
 
-func (e *hintError) Error() string { return e.err.Error() }
-func (e *hintError) Unwrap() error { return e.err }
+func (e *HintError) Error() string { return e.Err.Error() }
+func (e *HintError) Unwrap() error { return e.Err }
 
-// verdictError ends a command whose output says what it found.
-type verdictError struct{ code int }
+// ExitCodeError ends a command whose output says what it found.
+type ExitCodeError struct{ Code int }
 
-func (e *verdictError) Error() string { return fmt.Sprintf("verdict %d", e.code) }
+func (e *ExitCodeError) Error() string { return fmt.Sprintf("verdict %d", e.Code) }
 
-// undecidedError is the error of a judgement that could not be made.
-type undecidedError struct{ err error }
+// UndecidedError is the error of a judgement that could not be made.
+type UndecidedError struct{ Err error }
 
-func (e *undecidedError) Error() string { return e.err.Error() }
-func (e *undecidedError) Unwrap() error { return e.err }
+func (e *UndecidedError) Error() string { return e.Err.Error() }
+func (e *UndecidedError) Unwrap() error { return e.Err }
 
-// outputError is an error of writing to stdout. Only of this one a closed pipe
+// OutputError is an error of writing to stdout. Only of this one a closed pipe
 // means that whoever read has enough: a broken connection to a broker gives the
 // same error number.
-type outputError struct{ err error }
+type OutputError struct{ Err error }
 
-func (e *outputError) Error() string { return "output: " + e.err.Error() }
-func (e *outputError) Unwrap() error { return e.err }
+func (e *OutputError) Error() string { return "output: " + e.Err.Error() }
+func (e *OutputError) Unwrap() error { return e.Err }
 
-// closedPipe reports whether err only says that nobody reads stdout any more.
-func closedPipe(err error) bool {
-	output, ok := errors.AsType[*outputError](err)
+// IsClosedPipe reports whether err only says that nobody reads stdout any more.
+func IsClosedPipe(err error) bool {
+	output, ok := errors.AsType[*OutputError](err)
 	return ok && errors.Is(output, syscall.EPIPE)
 }
 
-// errInterrupted ends a command that a signal stopped, after its partial
+// ErrInterrupted ends a command that a signal stopped, after its partial
 // summary is out.
-var errInterrupted = errors.New("interrupted")
+var ErrInterrupted = errors.New("interrupted")
 
-// exit reports err and turns it into the exit code.
-func (a *app) exit(ctx context.Context, err error) int {
-	var usage *usageError
-	var verdict *verdictError
+// Exit reports err and turns it into the exit code.
+func (a *App) Exit(ctx context.Context, err error) int {
+	var usage *UsageError
+	var exitCode *ExitCodeError
 	var properties *clientconf.Error
-	a.tellNotes()
+	a.FlushNotes()
 	switch {
 	case err == nil:
-		return exitOK
-	case closedPipe(err):
-		return exitOK
-	case errors.Is(err, errInterrupted), ctx.Err() != nil && errors.Is(err, context.Canceled):
-		a.say("interrupted")
-		return exitInterrupted
-	case errors.As(err, &verdict):
-		return verdict.code
+		return ExitOK
+	case IsClosedPipe(err):
+		return ExitOK
+	case errors.Is(err, ErrInterrupted), ctx.Err() != nil && errors.Is(err, context.Canceled):
+		a.Infof("interrupted")
+		return ExitInterrupted
+	case errors.As(err, &exitCode):
+		return exitCode.Code
 	case errors.As(err, &properties):
-		a.failProperties(properties)
-		a.hint("see: " + a.command + " --help")
-		return exitUsage
+		a.printPropertyErrors(properties)
+		a.printHint("see: " + a.Command + " --help")
+		return ExitUsage
 	case errors.As(err, &usage):
-		a.fail(usage)
-		a.hint(usage.hint)
-		a.hint("see: " + a.command + " --help")
-		return exitUsage
+		a.PrintError(usage)
+		a.printHint(usage.Hint)
+		a.printHint("see: " + a.Command + " --help")
+		return ExitUsage
 	}
-	a.fail(err)
-	var hinted *hintError
+	a.PrintError(err)
+	var hinted *HintError
 	if errors.As(err, &hinted) {
-		a.hint(hinted.hint)
+		a.printHint(hinted.Hint)
 	} else {
-		a.hint(a.advice(err))
+		a.printHint(a.advice(err))
 	}
-	if _, ok := errors.AsType[*undecidedError](err); ok {
-		return exitUndecided
+	if _, ok := errors.AsType[*UndecidedError](err); ok {
+		return ExitUndecided
 	}
-	return exitError
+	return ExitError
 }
 
-// oneLine keeps an error on one line: brokers and libraries put line ends
+// OneLine keeps an error on one line: brokers and libraries put line ends
 // into theirs.
-func oneLine(s string) string {
+func OneLine(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' }), "; ")
 }

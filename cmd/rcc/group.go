@@ -22,16 +22,16 @@ import (
 // A rebalance waits for that, since the read holds it off while it prints. A nil
 // membership is that of a read without a group.
 type membership struct {
-	app    *app
+	app    *App
 	group  string
 	admin  *kadm.Client // to measure partitions with when they are assigned
-	req    request
+	spec   readSpec
 	starts startOffsets // used only by begin, which kgo never calls concurrently
 
 	consumer   *rcconsumer.Consumer
 	rebalances int64 // assignments after the first one
 	joined     bool
-	told       string // why the member is out of the group; "" while it is in
+	lastError  string // why the member is out of the group; "" while it is in
 
 	mu     sync.Mutex
 	events []groupEvent
@@ -40,14 +40,14 @@ type membership struct {
 
 // groupEvent is what happened in the group. One field is set.
 type groupEvent struct {
-	assigned []window
-	left     []departure
-	joined   bool  // a rebalance is over
-	commit   error // a commit at the interval failed
+	assigned  []offsetRange
+	removed   []removedPartition
+	joined    bool  // a rebalance is over
+	commitErr error // a commit at the interval failed
 }
 
-// departure is where a partition stood when it was taken away.
-type departure struct {
+// removedPartition is where a partition stood when it was taken away.
+type removedPartition struct {
 	topic     string
 	partition int32
 	lost      bool // it was another's already: nothing could be committed any more
@@ -58,115 +58,115 @@ type departure struct {
 // options make a consumer a member of the group. Commits follow marks, which are
 // set on what is printed.
 func (m *membership) options(markers bool) []kgo.Opt {
-	return append(commonOptions(m.req, markers),
+	return append(commonOptions(m.spec, markers),
 		kgo.ConsumerGroup(m.group),
-		kgo.ConsumeTopics(m.req.topics...),
+		kgo.ConsumeTopics(m.spec.topics...),
 		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), // never used: see begin
-		kgo.AdjustFetchOffsetsFn(m.begin),
+		kgo.AdjustFetchOffsetsFn(m.adjustOffsets),
 		kgo.AutoCommitMarks(),
 		kgo.BlockRebalanceOnPoll(),
 		rcconsumer.OnPartitionsAssigned(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
-			m.tell(groupEvent{joined: true})
+			m.queueEvent(groupEvent{joined: true})
 		}),
-		rcconsumer.OnPartitionsRevoked(m.revoked),
-		rcconsumer.OnPartitionsLost(m.lost),
-		rcconsumer.AutoCommitCallback(m.committed),
+		rcconsumer.OnPartitionsRevoked(m.onRevoked),
+		rcconsumer.OnPartitionsLost(m.onLost),
+		rcconsumer.AutoCommitCallback(m.onAutoCommit),
 	)
 }
 
-// begin says where to begin to read partitions that are assigned: at the
+// adjustOffsets says where to begin to read partitions that are assigned: at the
 // group's commit, else where --from says. The bounds are measured on the way.
-func (m *membership) begin(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
-	var chosen []window
+func (m *membership) adjustOffsets(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+	var chosen []offsetRange
 	for topic, ps := range offsets {
 		for id, o := range ps {
 			at := o.EpochOffset().Offset // below zero: the start that stands for none
-			chosen = append(chosen, window{topic: topic, partition: id, committed: at, hasCommit: at >= 0})
+			chosen = append(chosen, offsetRange{topic: topic, partition: id, committed: at, hasCommit: at >= 0})
 		}
 	}
-	slices.SortFunc(chosen, func(a, b window) int {
+	slices.SortFunc(chosen, func(a, b offsetRange) int {
 		return cmp.Or(strings.Compare(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
 	})
-	windows, err := m.resolve(ctx, chosen)
+	ranges, err := m.resolve(ctx, chosen)
 	if err != nil {
-		return nil, &measureError{err}
+		return nil, &resolveError{err}
 	}
-	for _, w := range windows {
-		if !w.hasCommit || w.from != w.committed {
-			offsets[w.topic][w.partition] = kgo.NewOffset().At(w.from)
+	for _, rng := range ranges {
+		if !rng.hasCommit || rng.from != rng.committed {
+			offsets[rng.topic][rng.partition] = kgo.NewOffset().At(rng.from)
 		}
 	}
-	m.tell(groupEvent{assigned: windows})
+	m.queueEvent(groupEvent{assigned: ranges})
 	return offsets, nil
 }
 
 // resolve turns the bounds into offsets of newly assigned partitions.
-func (m *membership) resolve(ctx context.Context, chosen []window) ([]window, error) {
-	windows, err := measure(ctx, m.admin, m.req, chosen)
+func (m *membership) resolve(ctx context.Context, chosen []offsetRange) ([]offsetRange, error) {
+	ranges, err := resolveOffsets(ctx, m.admin, m.spec, chosen)
 	if err != nil {
 		return nil, err
 	}
 	// WithAuthorizedOps bypasses the metadata cache, which may hold an old topic ID.
-	ctx, cancel := context.WithTimeout(kadm.WithAuthorizedOps(ctx), answerTimeout)
+	ctx, cancel := context.WithTimeout(kadm.WithAuthorizedOps(ctx), RequestTimeout)
 	defer cancel()
-	topics, err := m.admin.ListTopicsWithInternal(ctx, m.req.topics...)
+	topics, err := m.admin.ListTopicsWithInternal(ctx, m.spec.topics...)
 	if err != nil {
-		return nil, fmt.Errorf("topic metadata: %w", authorized(err))
+		return nil, fmt.Errorf("topic metadata: %w", UnwrapAuthError(err))
 	}
-	for i, w := range windows {
-		if err := m.starts.restore(&windows[i], topics[w.topic].ID); err != nil {
+	for i, rng := range ranges {
+		if err := m.starts.restore(&ranges[i], topics[rng.topic].ID); err != nil {
 			return nil, err
 		}
 	}
-	return windows, nil
+	return ranges, nil
 }
 
-// measureError ends a read: without its bounds nothing can be read.
-type measureError struct{ err error }
+// resolveError ends a read: without its bounds nothing can be read.
+type resolveError struct{ err error }
 
-func (e *measureError) Error() string { return e.err.Error() }
-func (e *measureError) Unwrap() error { return e.err }
+func (e *resolveError) Error() string { return e.err.Error() }
+func (e *resolveError) Unwrap() error { return e.err }
 
-// revoked commits what was printed before other members take over.
-func (m *membership) revoked(_ context.Context, c *rcconsumer.Consumer, gone map[string][]int32) {
+// onRevoked commits what was printed before other members take over.
+func (m *membership) onRevoked(_ context.Context, c *rcconsumer.Consumer, partitions map[string][]int32) {
 	ctx, cancel := context.WithTimeout(c.Kgo().Context(), commitTimeout)
 	defer cancel()
 	if err := c.CommitMarkedOffsets(ctx); err != nil {
-		m.tell(groupEvent{commit: err})
+		m.queueEvent(groupEvent{commitErr: err})
 	}
-	m.depart(c, gone, false)
+	m.queueRemoved(c, partitions, false)
 }
 
-func (m *membership) lost(_ context.Context, c *rcconsumer.Consumer, gone map[string][]int32) {
-	m.depart(c, gone, true)
+func (m *membership) onLost(_ context.Context, c *rcconsumer.Consumer, partitions map[string][]int32) {
+	m.queueRemoved(c, partitions, true)
 }
 
-func (m *membership) depart(c *rcconsumer.Consumer, gone map[string][]int32, lost bool) {
-	var left []departure
+func (m *membership) queueRemoved(c *rcconsumer.Consumer, partitions map[string][]int32, lost bool) {
+	var removed []removedPartition
 	stats := c.Stats()
-	for topic, ids := range gone {
+	for topic, ids := range partitions {
 		for _, id := range ids {
 			pos, _ := c.Position(topic, id)
-			left = append(left, departure{topic: topic, partition: id, lost: lost, position: pos, stats: stats[topic][id]})
+			removed = append(removed, removedPartition{topic: topic, partition: id, lost: lost, position: pos, stats: stats[topic][id]})
 		}
 	}
-	if len(left) > 0 {
-		m.tell(groupEvent{left: left})
+	if len(removed) > 0 {
+		m.queueEvent(groupEvent{removed: removed})
 	}
 }
 
-// committed looks at commits that were made at the interval.
-func (m *membership) committed(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+// onAutoCommit looks at commits that were made at the interval.
+func (m *membership) onAutoCommit(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 	if err == nil {
-		err = refusedCommit(resp)
+		err = firstCommitError(resp)
 	}
 	if err != nil && !errors.Is(err, context.Canceled) {
-		m.tell(groupEvent{commit: err})
+		m.queueEvent(groupEvent{commitErr: err})
 	}
 }
 
-// refusedCommit is the error of the first partition whose commit was refused.
-func refusedCommit(resp *kmsg.OffsetCommitResponse) error {
+// firstCommitError is the error of the first partition whose commit was refused.
+func firstCommitError(resp *kmsg.OffsetCommitResponse) error {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
@@ -177,8 +177,8 @@ func refusedCommit(resp *kmsg.OffsetCommitResponse) error {
 	return nil
 }
 
-// tell leaves an event and ends the wait for records.
-func (m *membership) tell(e groupEvent) {
+// queueEvent leaves an event and ends the wait for records.
+func (m *membership) queueEvent(e groupEvent) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.events = append(m.events, e)
@@ -187,9 +187,9 @@ func (m *membership) tell(e groupEvent) {
 	}
 }
 
-// wakes makes events call wake, until the returned function is called. An event
+// setWakeup makes events call wake, until the returned function is called. An event
 // that came before calls it at once.
-func (m *membership) wakes(wake context.CancelFunc) (asleep func()) {
+func (m *membership) setWakeup(wake context.CancelFunc) (unset func()) {
 	if m == nil {
 		return func() {}
 	}
@@ -206,7 +206,7 @@ func (m *membership) wakes(wake context.CancelFunc) (asleep func()) {
 	}
 }
 
-func (m *membership) take() []groupEvent {
+func (m *membership) drainEvents() []groupEvent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	events := m.events
@@ -214,31 +214,31 @@ func (m *membership) take() []groupEvent {
 	return events
 }
 
-// survives reports whether the read goes on after an error of a poll, and tells
+// recovers reports whether the read goes on after an error of a poll, and tells
 // the user that the member joins again. An error that will come again, such as a
 // missing right, ends the read.
-func (m *membership) survives(err error) bool {
+func (m *membership) recovers(err error) bool {
 	var session *kgo.ErrGroupSession
-	if m == nil || !errors.As(err, &session) || !passing(session.Err) {
+	if m == nil || !errors.As(err, &session) || !isRetriableGroupError(session.Err) {
 		return false
 	}
-	if text := session.Err.Error(); text != m.told { // an error that lasts is told once
-		m.told = text
-		m.app.warn("group %s: %v; joining again", m.group, session.Err)
+	if text := session.Err.Error(); text != m.lastError { // an error that lasts is told once
+		m.lastError = text
+		m.app.Warnf("group %s: %v; joining again", m.group, session.Err)
 	}
 	return true
 }
 
-// passing reports whether an error of a group goes away by itself.
-func passing(err error) bool {
+// isRetriableGroupError reports whether an error of a group goes away by itself.
+func isRetriableGroupError(err error) bool {
 	if errors.Is(err, context.Canceled) { // a rebalance came while partitions were measured
 		return true
 	}
-	if _, measuring := errors.AsType[*measureError](err); measuring {
+	if _, ok := errors.AsType[*resolveError](err); ok {
 		return false
 	}
-	code, answered := errors.AsType[*kerr.Error](err)
-	if !answered || code.Retriable {
+	code, isKafkaError := errors.AsType[*kerr.Error](err)
+	if !isKafkaError || code.Retriable {
 		return true // a connection, or a broker in transition
 	}
 	return slices.Contains([]*kerr.Error{
@@ -247,8 +247,8 @@ func passing(err error) bool {
 	}, code)
 }
 
-// named puts the group in front of what its coordinator refused.
-func (m *membership) named(err error) error {
+// wrapError puts the group in front of what its coordinator refused.
+func (m *membership) wrapError(err error) error {
 	if session, ok := errors.AsType[*kgo.ErrGroupSession](err); ok && m != nil {
 		return fmt.Errorf("group %s: %w", m.group, session.Err)
 	}

@@ -13,10 +13,10 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// memberPart is what a read of a group's member knows of a partition besides.
-type memberPart struct {
-	away   bool // taken away, and not back yet
-	marked bool // something was marked to be committed in this assignment
+// assignmentState is what a read of a group's member knows of a partition besides.
+type assignmentState struct {
+	unassigned bool // taken away, and not back yet
+	marked     bool // something was marked to be committed in this assignment
 
 	// What earlier assignments came to.
 	position rcconsumer.Position // where the last one ended
@@ -24,67 +24,67 @@ type memberPart struct {
 	advanced int64 // offsets by which the commit moved
 }
 
-// follow brings the read up to what happened in the group.
-func (r *read) follow() {
+// applyGroupEvents brings the read up to what happened in the group.
+func (r *reader) applyGroupEvents() {
 	m := r.member
 	if m == nil {
 		return
 	}
-	for _, e := range m.take() {
+	for _, e := range m.drainEvents() {
 		switch {
 		case e.assigned != nil:
-			r.assigned(e.assigned)
-		case e.left != nil:
-			r.departed(e.left)
-		case e.commit != nil:
-			m.app.warn("group %s: a commit failed, trying again: %v", m.group, e.commit)
+			r.addAssigned(e.assigned)
+		case e.removed != nil:
+			r.removePartitions(e.removed)
+		case e.commitErr != nil:
+			m.app.Warnf("group %s: a commit failed, trying again: %v", m.group, e.commitErr)
 		case e.joined:
 			if m.joined {
 				m.rebalances++
 			}
-			m.joined, m.told = true, ""
+			m.joined, m.lastError = true, ""
 		}
 	}
 }
 
-// assigned takes up partitions. One that was here before keeps the end that it
+// addAssigned takes up partitions. One that was here before keeps the end that it
 // got then, and begins where the group is now.
-func (r *read) assigned(windows []window) {
+func (r *reader) addAssigned(ranges []offsetRange) {
 	a := r.member.app
 	resume := make(map[string][]int32)
-	for i := range windows {
-		w := &windows[i]
-		p := r.byName[w.topic][w.partition]
+	for i := range ranges {
+		rng := &ranges[i]
+		p := r.byName[rng.topic][rng.partition]
 		if p == nil {
-			p = r.add(*w)
+			p = r.add(*rng)
 		} else {
-			w.until = p.until
-			p.window = *w
+			rng.until = p.until
+			p.offsetRange = *rng
 			p.done = p.empty()
 			resume[p.topic] = append(resume[p.topic], p.partition)
 		}
-		p.away, p.marked, p.last = false, false, nil
-		if w.note != "" {
-			a.warn("%s", w.note)
+		p.unassigned, p.marked, p.last = false, false, nil
+		if rng.note != "" {
+			a.Warnf("%s", rng.note)
 		}
 	}
 	r.member.consumer.ResumeFetchPartitions(resume)
-	a.say("assigned: %s", describe(windows))
+	a.Infof("assigned: %s", describeRanges(ranges))
 }
 
-// departed books what was read of partitions that were taken away. They are not
+// removePartitions books what was read of partitions that were taken away. They are not
 // waited for any more.
-func (r *read) departed(left []departure) {
+func (r *reader) removePartitions(removed []removedPartition) {
 	var revoked, lost []string
-	for _, d := range left {
+	for _, d := range removed {
 		p := r.byName[d.topic][d.partition]
-		if p == nil || p.away {
+		if p == nil || p.unassigned {
 			continue
 		}
 		p.position = d.position
-		p.advanced += p.moved(d.position)
+		p.advanced += p.commitAdvance(d.position)
 		p.stats = sumStats(p.stats, d.stats)
-		p.away = true
+		p.unassigned = true
 		if d.lost {
 			lost = append(lost, p.name())
 		} else {
@@ -94,15 +94,15 @@ func (r *read) departed(left []departure) {
 	slices.Sort(revoked)
 	slices.Sort(lost)
 	if len(revoked) > 0 {
-		r.member.app.say("revoked: %s", strings.Join(revoked, ", "))
+		r.member.app.Infof("revoked: %s", strings.Join(revoked, ", "))
 	}
 	if len(lost) > 0 {
-		r.member.app.warn("lost: %s; what was printed since the last commit will be read again", strings.Join(lost, ", "))
+		r.member.app.Warnf("lost: %s; what was printed since the last commit will be read again", strings.Join(lost, ", "))
 	}
 }
 
-// moved is by how many offsets the group's commit moved in this assignment.
-func (p *partitionRead) moved(pos rcconsumer.Position) int64 {
+// commitAdvance is by how many offsets the group's commit moved in this assignment.
+func (p *partitionState) commitAdvance(pos rcconsumer.Position) int64 {
 	before := p.from
 	if p.hasCommit {
 		before = p.committed
@@ -111,12 +111,12 @@ func (p *partitionRead) moved(pos rcconsumer.Position) int64 {
 }
 
 // markPrinted marks what is out to be committed, and lets rebalances go on.
-func (r *read) markPrinted() {
+func (r *reader) markPrinted() {
 	if r.member == nil {
 		return
 	}
 	for _, p := range r.partitions {
-		if !p.away {
+		if !p.unassigned {
 			r.mark(p)
 		}
 	}
@@ -126,7 +126,7 @@ func (r *read) markPrinted() {
 // mark marks up to the last record that is out. The consumer takes a mark over
 // markers and aborted data behind it, up to the next record that it has handed
 // out. Where nothing but such data came, the mark is the position itself.
-func (r *read) mark(p *partitionRead) {
+func (r *reader) mark(p *partitionState) {
 	if p.last != nil {
 		r.member.consumer.MarkCommitRecords(p.last)
 		p.last, p.marked = nil, true
@@ -149,7 +149,7 @@ func (r *read) mark(p *partitionRead) {
 // commitPrinted makes the last commit: what is out, and nothing else. It works
 // after ctx was canceled too. While a rebalance runs the group takes no commits;
 // then it is asked again.
-func (r *read) commitPrinted(ctx context.Context) error {
+func (r *reader) commitPrinted(ctx context.Context) error {
 	m := r.member
 	r.markPrinted()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
@@ -159,50 +159,50 @@ func (r *read) commitPrinted(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		again := errors.Is(err, kerr.RebalanceInProgress) || kerr.IsRetriable(err)
-		if !again || !sleep(ctx, askAgain) {
-			return fmt.Errorf("group %s: commit of what was printed: %w", m.group, authorized(err))
+		retriable := errors.Is(err, kerr.RebalanceInProgress) || kerr.IsRetriable(err)
+		if !retriable || !sleep(ctx, retryBackoff) {
+			return fmt.Errorf("group %s: commit of what was printed: %w", m.group, UnwrapAuthError(err))
 		}
 	}
 }
 
-// where is where the read stands in a partition, or stood when it was taken
+// position is where the read stands in a partition, or stood when it was taken
 // away; false if that is not known.
-func (r *read) where(p *partitionRead) (rcconsumer.Position, bool) {
-	if p.away {
+func (r *reader) position(p *partitionState) (rcconsumer.Position, bool) {
+	if p.unassigned {
 		return p.position, true
 	}
 	return r.source.Position(p.topic, p.partition)
 }
 
-// tellStall says that a member has nothing to read.
-func (m *membership) tellStall(r *read) {
+// reportNoAssignment says that a member has nothing to read.
+func (m *membership) reportNoAssignment(r *reader) {
 	if m == nil {
 		return
 	}
 	for _, p := range r.partitions {
-		if !p.away {
+		if !p.unassigned {
 			return
 		}
 	}
-	m.app.say("waiting: group %s has assigned no partition to this member", m.group)
+	m.app.Infof("waiting: group %s has assigned no partition to this member", m.group)
 }
 
-// summarize is the last line of a member's summary.
-func (m *membership) summarize(r *read) {
+// printSummary is the last line of a member's summary.
+func (m *membership) printSummary(r *reader) {
 	var offsets, partitions int64
 	for _, p := range r.partitions {
 		advanced := p.advanced
-		if pos, ok := r.source.Position(p.topic, p.partition); ok && !p.away {
-			advanced += p.moved(pos)
+		if pos, ok := r.source.Position(p.topic, p.partition); ok && !p.unassigned {
+			advanced += p.commitAdvance(pos)
 		}
 		if advanced > 0 {
 			offsets += advanced
 			partitions++
 		}
 	}
-	m.app.say("group %s: committed offsets advanced by %d in %s, %s", m.group, offsets,
-		plural(partitions, "partition"), plural(m.rebalances, "rebalance"))
+	m.app.Infof("group %s: committed offsets advanced by %d in %s, %s", m.group, offsets,
+		Plural(partitions, "partition"), Plural(m.rebalances, "rebalance"))
 }
 
 // sumStats adds up two assignments of a partition.

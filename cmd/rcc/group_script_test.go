@@ -16,13 +16,13 @@ func committed(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(err)
 	want, err := strconv.ParseInt(args[3], 10, 64)
 	ts.Check(err)
-	if got := committedIn(worldOf(ts).cluster, args[0], args[1], int32(partition)); got != want {
+	if got := committedOffset(envOf(ts).cluster, args[0], args[1], int32(partition)); got != want {
 		ts.Fatalf("group %s has committed %d of %s/%d, want %d", args[0], got, args[1], partition, want)
 	}
 }
 
-// committedIn is what a group holds of a partition, -1 if it holds nothing.
-func committedIn(cluster *kfake.Cluster, group, topic string, partition int32) int64 {
+// committedOffset is what a group holds of a partition, -1 if it holds nothing.
+func committedOffset(cluster *kfake.Cluster, group, topic string, partition int32) int64 {
 	if g := cluster.GroupInfo(group); g != nil {
 		if c, ok := g.Commits[topic][partition]; ok {
 			return c.Offset
@@ -49,14 +49,14 @@ func groupFault(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Check(err)
 		f.Count = count
 	}
-	worldOf(ts).cluster.Fault(f)
+	envOf(ts).cluster.Fault(f)
 }
 
 // joined GROUP waits until the group has members and all have their partitions.
 func joined(ts *testscript.TestScript, _ bool, args []string) {
 	deadline := time.Now().Add(20 * time.Second)
 	for time.Now().Before(deadline) {
-		if g := worldOf(ts).cluster.GroupInfo(args[0]); g != nil && g.State == "Stable" {
+		if g := envOf(ts).cluster.GroupInfo(args[0]); g != nil && g.State == "Stable" {
 			return
 		}
 		time.Sleep(10 * time.Millisecond)

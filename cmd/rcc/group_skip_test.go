@@ -23,7 +23,7 @@ func ordersCluster(t *testing.T, partitions int32) (*kafkatest.Cluster, []string
 }
 
 // exitCode waits for the command to end.
-func (m *member) exitCode(t *testing.T) int {
+func (m *consumeRun) exitCode(t *testing.T) int {
 	t.Helper()
 	kafkatest.Wait(t, "rcc to exit", func(context.Context) (string, bool) { return m.errs.String(), len(m.code) > 0 })
 	return <-m.code
@@ -41,9 +41,9 @@ func TestOutputErrorCommitsNoUnprintedPartition(t *testing.T) {
 	args = append(args, "-f", strings.Repeat("x", flushBytes))
 	for range 5 { // a poll does not always return several partitions
 		var errs bytes.Buffer
-		require.Equal(t, exitOK, run(t.Context(), append([]string{"consume"}, args...), nil, brokenPipe{}, &errs), &errs)
+		require.Equal(t, ExitOK, run(t.Context(), append([]string{"consume"}, args...), nil, brokenPipe{}, &errs), &errs)
 		for p := range int32(partitions) {
-			require.EqualValues(t, -1, committedIn(cluster.Fake(), "g", "orders", p), "partition %d", p)
+			require.EqualValues(t, -1, committedOffset(cluster.Fake(), "g", "orders", p), "partition %d", p)
 		}
 	}
 }
@@ -57,39 +57,39 @@ func TestCommitBeyondLogEndFailsBoundedRead(t *testing.T) {
 	_, err := cluster.Admin().CommitOffsets(t.Context(), "g", offsets)
 	require.NoError(t, err)
 
-	m := startMember(t, append(args, "--until", "stable")...)
-	require.Equal(t, exitError, m.exitCode(t), &m.errs)
+	m := startConsume(t, append(args, "--until", "stable")...)
+	require.Equal(t, ExitError, m.exitCode(t), &m.errs)
 	require.Contains(t, m.errs.String(), "offset 500 is out of range")
-	require.EqualValues(t, 500, committedIn(cluster.Fake(), "g", "orders", 0))
+	require.EqualValues(t, 500, committedOffset(cluster.Fake(), "g", "orders", 0))
 }
 
 func TestReassignmentWithoutCommitKeepsStartOffset(t *testing.T) {
 	t.Parallel()
 	cluster, args := ordersCluster(t, 1)
 	cluster.Produce(t, "orders", 0, kafkatest.Values("before"))
-	m := startMember(t, append(args, "--from", "end")...)
-	m.says(t, "assigned: orders/0 from 1")
+	m := startConsume(t, append(args, "--from", "end")...)
+	m.waitForStderr(t, "assigned: orders/0 from 1")
 
 	joins := cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: "g", Err: kerr.UnknownMemberID, Count: -1})
 	cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Group: "g", Err: kerr.UnknownMemberID, Count: 1})
-	m.says(t, "lost: orders/0")
+	m.waitForStderr(t, "lost: orders/0")
 	cluster.Produce(t, "orders", 0, kafkatest.Values("meanwhile"))
 	joins.Remove()
 
-	m.prints(t, 1)
+	m.waitForRecords(t, 1)
 	require.Equal(t, "meanwhile ", m.out.String())
 	m.stop()
-	require.Equal(t, exitInterrupted, m.exitCode(t), &m.errs)
+	require.Equal(t, ExitInterrupted, m.exitCode(t), &m.errs)
 }
 
 func TestMemberAfterTopicRecreation(t *testing.T) {
 	t.Parallel()
-	start := func(t *testing.T, bounds ...string) *member {
+	start := func(t *testing.T, bounds ...string) *consumeRun {
 		t.Parallel()
 		cluster, args := ordersCluster(t, 1)
 		cluster.Produce(t, "orders", 0, kafkatest.Values("old", "old"))
-		m := startMember(t, append(args, bounds...)...)
-		m.prints(t, 1)
+		m := startConsume(t, append(args, bounds...)...)
+		m.waitForRecords(t, 1)
 		require.NoError(t, cluster.Fake().DeleteTopic("orders"))
 		require.NoError(t, cluster.Fake().CreateTopic("orders", 1, nil))
 		cluster.Produce(t, "orders", 0, kafkatest.Values("a", "b", "c", "d"))
@@ -97,14 +97,14 @@ func TestMemberAfterTopicRecreation(t *testing.T) {
 	}
 	t.Run("an unbounded read starts at the beginning", func(t *testing.T) {
 		m := start(t, "--from", "1")
-		m.prints(t, 5)
+		m.waitForRecords(t, 5)
 		require.Equal(t, "old a b c d ", m.out.String())
 		m.stop()
-		require.Equal(t, exitInterrupted, m.exitCode(t), &m.errs)
+		require.Equal(t, ExitInterrupted, m.exitCode(t), &m.errs)
 	})
 	t.Run("a bounded read fails", func(t *testing.T) {
 		m := start(t, "--from", "1", "--until", "3")
-		require.Equal(t, exitError, m.exitCode(t), &m.errs)
+		require.Equal(t, ExitError, m.exitCode(t), &m.errs)
 		require.Equal(t, "old ", m.out.String())
 	})
 }

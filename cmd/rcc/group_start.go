@@ -19,25 +19,25 @@ type topicStart struct {
 // restore sets the start of a newly assigned window that has no commit: the start
 // of its first assignment, or the log start if the topic was recreated. A bounded
 // read of a recreated topic fails, because the records up to its end are gone.
-func (s startOffsets) restore(w *window, id kadm.TopicID) error {
-	first, ok := s[w.topic]
+func (s startOffsets) restore(rng *offsetRange, id kadm.TopicID) error {
+	first, ok := s[rng.topic]
 	if !ok {
 		first = topicStart{id: id, offsets: make(map[int32]int64)}
-		s[w.topic] = first
+		s[rng.topic] = first
 	}
 	recreated := first.id != id && first.id != kadm.TopicID{} && id != kadm.TopicID{}
-	from, assignedBefore := first.offsets[w.partition]
+	from, assignedBefore := first.offsets[rng.partition]
 	switch {
-	case recreated && w.until != noEnd:
-		return fmt.Errorf("topic %s was deleted and recreated before the read reached its end", w.topic)
-	case recreated && !w.hasCommit:
-		w.from = w.logStart
-		w.note = fmt.Sprintf("%s: the topic was recreated, reading from %d", w.name(), w.from)
+	case recreated && rng.until != noEnd:
+		return fmt.Errorf("topic %s was deleted and recreated before the read reached its end", rng.topic)
+	case recreated && !rng.hasCommit:
+		rng.from = rng.logStart
+		rng.note = fmt.Sprintf("%s: the topic was recreated, reading from %d", rng.name(), rng.from)
 	case !assignedBefore:
-		first.offsets[w.partition] = w.from
-	case !w.hasCommit:
-		w.from, w.note = from, ""
-		w.clampStart()
+		first.offsets[rng.partition] = rng.from
+	case !rng.hasCommit:
+		rng.from, rng.note = from, ""
+		rng.clampStart()
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-var update = flag.Bool("update", false, "write the expected output in the scripts anew")
+var Update = flag.Bool("update", false, "write the expected output in the scripts anew")
 
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"rcc": func() { os.Exit(realMain()) }})
@@ -31,16 +31,16 @@ func TestMain(m *testing.M) {
 // The scripts run the real command in a process of its own against a broker in
 // the test's process. Their own commands are the functions below.
 func TestScripts(t *testing.T) {
-	hearHangups(t)
+	unignoreSIGHUP(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata",
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
-		UpdateScripts:       *update,
+		UpdateScripts:       *Update,
 		Deadline:            time.Now().Add(2 * time.Minute),
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("GORACE", "atexit_sleep_ms=0") // else each command takes a second more under -race
-			env.Values[worldKey{}] = &world{scripts: make(map[string]*script)}
+			env.Values[scriptEnvKey{}] = &scriptEnv{scripts: make(map[string]*Script)}
 			return nil
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
@@ -51,9 +51,9 @@ func TestScripts(t *testing.T) {
 			"topics":      topics,
 			"groups":      groups,
 			"fault":       fault,
-			"unfetched":   unfetched,
-			"fetched":     fetched,
-			"produced":    produced,
+			"unfetched":   markFetches,
+			"fetched":     waitFetch,
+			"produced":    waitProduce,
 			"deleterecs":  deleteRecords,
 			"occurrences": occurrences,
 			"committed":   committed,
@@ -63,103 +63,103 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// hearHangups gives the programs that a test starts SIGHUP as they would have it
+// unignoreSIGHUP gives the programs that a test starts SIGHUP as they would have it
 // from a terminal, also where the test itself runs under nohup(1): what is ignored
 // here would be ignored there.
-func hearHangups(t *testing.T) {
+func unignoreSIGHUP(t *testing.T) {
 	t.Helper()
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	t.Cleanup(func() { signal.Stop(hangups) })
 }
 
-type worldKey struct{}
+type scriptEnvKey struct{}
 
-// world is one script's broker and what is attached to it.
-type world struct {
+// scriptEnv is one script's broker and what is attached to it.
+type scriptEnv struct {
 	cluster *kfake.Cluster
 	client  *kgo.Client
 	admin   *kadm.Client
-	scripts map[string]*script
+	scripts map[string]*Script
 	fetches *kfake.FaultHandle // counts Fetch requests
 	writes  *kfake.FaultHandle // counts Produce requests
 	seen    int                // of those, when unfetched was called
 }
 
-func worldOf(ts *testscript.TestScript) *world { return ts.Value(worldKey{}).(*world) }
+func envOf(ts *testscript.TestScript) *scriptEnv { return ts.Value(scriptEnvKey{}).(*scriptEnv) }
 
 // broker [TOPIC:PARTITIONS...] starts one and sets RCC_BROKERS.
 func startBroker(ts *testscript.TestScript, _ bool, args []string) {
-	w := worldOf(ts)
+	env := envOf(ts)
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
 	ts.Check(err)
 	ts.Defer(cluster.Close)
-	w.cluster = cluster
+	env.cluster = cluster
 	for _, arg := range args {
 		topic, n, _ := strings.Cut(arg, ":")
 		partitions, err := strconv.ParseInt(n, 10, 32)
 		ts.Check(err)
 		ts.Check(cluster.CreateTopic(topic, int32(partitions), nil))
 	}
-	w.client, err = kgo.NewClient(
+	env.client, err = kgo.NewClient(
 		kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.DisableIdempotentWrite(), // so that records carry no producer ID
 	)
 	ts.Check(err)
-	ts.Defer(w.client.Close)
-	w.admin = kadm.NewClient(w.client)
-	w.fetches = cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Count: -1, Observe: true})
-	w.writes = cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Count: -1, Observe: true})
+	ts.Defer(env.client.Close)
+	env.admin = kadm.NewClient(env.client)
+	env.fetches = cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Count: -1, Observe: true})
+	env.writes = cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Count: -1, Observe: true})
 	ts.Setenv("RCC_BROKERS", strings.Join(cluster.ListenAddrs(), ","))
 }
 
 // transact TOPIC PRODUCER:N|commit|abort... writes to partition 0. A producer
 // named plain has no transactions.
 func transact(ts *testscript.TestScript, _ bool, args []string) {
-	w := worldOf(ts)
-	s := w.scripts[args[0]]
+	env := envOf(ts)
+	s := env.scripts[args[0]]
 	if s == nil {
-		s = newScript(args[0], "", w.admin, []kgo.Opt{kgo.SeedBrokers(w.cluster.ListenAddrs()...)})
-		w.scripts[args[0]] = s
-		ts.Defer(func() { s.close(context.Background()) })
+		s = NewScript(args[0], "", env.admin, []kgo.Opt{kgo.SeedBrokers(env.cluster.ListenAddrs()...)})
+		env.scripts[args[0]] = s
+		ts.Defer(func() { s.Close(context.Background()) })
 	}
 	for _, arg := range args[1:] {
-		st := step{}
-		var what string
-		st.producer, what, _ = strings.Cut(arg, ":")
-		switch what {
+		st := Step{}
+		var action string
+		st.Producer, action, _ = strings.Cut(arg, ":")
+		switch action {
 		case "commit":
-			st.action = commit
+			st.Action = Commit
 		case "abort":
-			st.action = abort
+			st.Action = Abort
 		default:
-			n, err := strconv.Atoi(what)
+			n, err := strconv.Atoi(action)
 			ts.Check(err)
-			st.records = n
+			st.Records = n
 		}
-		ts.Check(s.play(context.Background(), st))
+		ts.Check(s.Run(context.Background(), st))
 	}
 }
 
 // record TOPIC PARTITION UNIX-MS KEY VALUE [HEADER VALUE]... writes one plain
 // record. Words may hold Go escapes; null is null.
 func writeRecord(ts *testscript.TestScript, _ bool, args []string) {
-	w := worldOf(ts)
+	env := envOf(ts)
 	partition, err := strconv.ParseInt(args[1], 10, 32)
 	ts.Check(err)
 	ms, err := strconv.ParseInt(args[2], 10, 64)
 	ts.Check(err)
 	r := &kgo.Record{
 		Topic: args[0], Partition: int32(partition), Timestamp: time.UnixMilli(ms),
-		Key: word(ts, args[3]), Value: word(ts, args[4]),
+		Key: unquoteArg(ts, args[3]), Value: unquoteArg(ts, args[4]),
 	}
 	for i := 5; i+1 < len(args); i += 2 {
-		r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(word(ts, args[i])), Value: word(ts, args[i+1])})
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(unquoteArg(ts, args[i])), Value: unquoteArg(ts, args[i+1])})
 	}
-	ts.Check(w.client.ProduceSync(context.Background(), r).FirstErr())
+	ts.Check(env.client.ProduceSync(context.Background(), r).FirstErr())
 }
 
-func word(ts *testscript.TestScript, s string) []byte {
+func unquoteArg(ts *testscript.TestScript, s string) []byte {
 	if s == "null" {
 		return nil
 	}
@@ -187,7 +187,7 @@ func exits(ts *testscript.TestScript, _ bool, args []string) {
 
 // topics NAME... checks that these are all topics there are.
 func topics(ts *testscript.TestScript, neg bool, args []string) {
-	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(context.Background(), worldOf(ts).client) // never cached
+	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(context.Background(), envOf(ts).client) // never cached
 	ts.Check(err)
 	var names []string
 	for _, topic := range resp.Topics {
@@ -202,7 +202,7 @@ func topics(ts *testscript.TestScript, neg bool, args []string) {
 
 // groups NAME... checks that these are all groups there are.
 func groups(ts *testscript.TestScript, neg bool, args []string) {
-	listed, err := worldOf(ts).admin.ListGroups(context.Background())
+	listed, err := envOf(ts).admin.ListGroups(context.Background())
 	ts.Check(err)
 	got := strings.Join(listed.Groups(), " ")
 	if want := strings.Join(args, " "); (got == want) == neg {
@@ -226,37 +226,37 @@ func fault(ts *testscript.TestScript, _ bool, args []string) {
 		count, err = strconv.Atoi(args[4])
 		ts.Check(err)
 	}
-	worldOf(ts).cluster.Fault(kfake.Fault{
+	envOf(ts).cluster.Fault(kfake.Fault{
 		Keys: []kmsg.Key{keys[args[0]]}, Topic: args[1], Partitions: []int32{int32(partition)}, Err: codes[args[3]], Count: count,
 	})
 }
 
-// unfetched remembers how many Fetch requests came in so far.
-func unfetched(ts *testscript.TestScript, _ bool, _ []string) {
-	w := worldOf(ts)
-	w.seen = w.fetches.Hits()
+// markFetches remembers how many Fetch requests came in so far.
+func markFetches(ts *testscript.TestScript, _ bool, _ []string) {
+	env := envOf(ts)
+	env.seen = env.fetches.Hits()
 }
 
-// fetched waits until one more came in since unfetched.
-func fetched(ts *testscript.TestScript, _ bool, _ []string) {
-	w := worldOf(ts)
+// waitFetch waits until one more came in since unfetched.
+func waitFetch(ts *testscript.TestScript, _ bool, _ []string) {
+	env := envOf(ts)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	ts.Check(w.fetches.Wait(ctx, w.seen+1))
+	ts.Check(env.fetches.Wait(ctx, env.seen+1))
 }
 
-// produced waits until a batch came in.
-func produced(ts *testscript.TestScript, _ bool, _ []string) {
+// waitProduce waits until a batch came in.
+func waitProduce(ts *testscript.TestScript, _ bool, _ []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	ts.Check(worldOf(ts).writes.Wait(ctx, 1))
+	ts.Check(envOf(ts).writes.Wait(ctx, 1))
 }
 
 // deleterecs TOPIC OFFSET moves the log start of partition 0.
 func deleteRecords(ts *testscript.TestScript, _ bool, args []string) {
 	offset, err := strconv.ParseInt(args[1], 10, 64)
 	ts.Check(err)
-	ts.Check(worldOf(ts).cluster.DeleteRecords(args[0], 0, offset))
+	ts.Check(envOf(ts).cluster.DeleteRecords(args[0], 0, offset))
 }
 
 // occurrences FILE N TEXT counts a text that may stand several times in a line.

@@ -32,8 +32,8 @@ type bound struct {
 	text string
 }
 
-// synonyms are other tools' words for ours.
-var synonyms = map[string]string{
+// fromSynonyms are other tools' words for ours.
+var fromSynonyms = map[string]string{
 	"beginning": "start", "earliest": "start", "oldest": "start", "first": "start", "begin": "start",
 	"latest": "end", "newest": "end", "last": "end",
 }
@@ -61,7 +61,7 @@ func parseFrom(s string, now time.Time) (bound, error) {
 	if time, ok := strings.CutPrefix(s, "@"); ok {
 		return parseTime(time, now)
 	}
-	return bound{}, boundError(s, []string{"start", "end"}, synonyms, "start, end, OFFSET, -N or @TIME")
+	return bound{}, boundError(s, []string{"start", "end"}, fromSynonyms, "start, end, OFFSET, -N or @TIME")
 }
 
 // parseUntil reads --until: stable, hw, OFFSET, @TIME or never. An offset is
@@ -87,9 +87,9 @@ func parseUntil(s string, now time.Time) (bound, error) {
 func boundError(s string, words []string, synonyms map[string]string, want string) error {
 	hint := synonyms[strings.ToLower(s)]
 	if hint == "" {
-		hint = nearest(s, words)
+		hint = Nearest(s, words)
 	}
-	return &wordError{words: []string{want}, hint: hint}
+	return &ChoiceError{Allowed: []string{want}, Suggestion: hint}
 }
 
 // parseTime reads what stands behind the @: RFC 3339, Unix milliseconds, or a
@@ -120,20 +120,20 @@ func parseTime(s string, now time.Time) (bound, error) {
 // boundValue is a flag that holds a bound. It implements [pflag.Value].
 type boundValue struct {
 	bound
-	parse func(string, time.Time) (bound, error)
-	words string
+	parse  func(string, time.Time) (bound, error)
+	syntax string
 }
 
 func fromValue() *boundValue {
-	return &boundValue{bound: bound{kind: fromStart, text: "start"}, parse: parseFrom, words: "start|end|OFFSET|-N|@TIME"}
+	return &boundValue{bound: bound{kind: fromStart, text: "start"}, parse: parseFrom, syntax: "start|end|OFFSET|-N|@TIME"}
 }
 
 func untilValue() *boundValue {
-	return &boundValue{bound: bound{kind: never, text: "never"}, parse: parseUntil, words: "stable|hw|OFFSET|@TIME|never"}
+	return &boundValue{bound: bound{kind: never, text: "never"}, parse: parseUntil, syntax: "stable|hw|OFFSET|@TIME|never"}
 }
 
 func (v *boundValue) String() string { return v.text }
-func (v *boundValue) Type() string   { return v.words }
+func (v *boundValue) Type() string   { return v.syntax }
 
 func (v *boundValue) Set(s string) error {
 	b, err := v.parse(s, time.Now())

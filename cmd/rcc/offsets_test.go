@@ -59,15 +59,15 @@ func at(month, day, hour, minute, second int) *bound {
 func TestBoundsSuggestTheNearestWord(t *testing.T) {
 	for in, want := range map[string]string{"strat": "start", "earliest": "start", "Latest": "end", "xyzzy": ""} {
 		_, err := parseFrom(in, time.Time{})
-		var word *wordError
+		var word *ChoiceError
 		require.ErrorAs(t, err, &word, in)
-		require.Equal(t, want, word.hint, in)
+		require.Equal(t, want, word.Suggestion, in)
 	}
 	for in, want := range map[string]string{"stabel": "stable", "end": "hw", "LSO": "stable", "nver": "never"} {
 		_, err := parseUntil(in, time.Time{})
-		var word *wordError
+		var word *ChoiceError
 		require.ErrorAs(t, err, &word, in)
-		require.Equal(t, want, word.hint, in)
+		require.Equal(t, want, word.Suggestion, in)
 	}
 }
 
@@ -88,7 +88,7 @@ func TestPartitionList(t *testing.T) {
 }
 
 func TestWindowResolvesBounds(t *testing.T) {
-	log := window{topic: "orders", logStart: 10, stable: 50, high: 80}
+	log := offsetRange{topic: "orders", logStart: 10, lastStable: 50, highWatermark: 80}
 	const fromTime, untilTime = 33, 44
 	for _, tt := range []struct {
 		name        string
@@ -114,7 +114,7 @@ func TestWindowResolvesBounds(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := log
-			w.resolve(request{from: tt.from, until: tt.until, uncommitted: tt.uncommitted}, fromTime, untilTime)
+			w.resolve(readSpec{from: tt.from, until: tt.until, uncommitted: tt.uncommitted}, fromTime, untilTime)
 			require.Equal(t, tt.want, [2]int64{w.from, w.until})
 			require.Equal(t, tt.note, w.note != "")
 		})

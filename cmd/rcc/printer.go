@@ -13,22 +13,22 @@ const flushBytes = 64 << 10
 // commits those and no others, also when whoever read the output is gone.
 type printer struct {
 	out     io.Writer
-	form    appendRecord
+	format  appendRecord
 	buf     []byte
-	pending []printing // records in buf, in order
+	pending []pendingRecord // records in buf, in order
 }
 
-// printing is a record on its way out.
-type printing struct {
-	p      *partitionRead
+// pendingRecord is a record on its way out.
+type pendingRecord struct {
+	p      *partitionState
 	record *kgo.Record
 	end    int // of its bytes in buf, exclusive
 }
 
 // add prints a record, now or with one of the next calls.
-func (w *printer) add(p *partitionRead, f *kgo.FetchPartition, record *kgo.Record) error {
-	w.buf = w.form(w.buf, f, record)
-	w.pending = append(w.pending, printing{p: p, record: record, end: len(w.buf)})
+func (w *printer) add(p *partitionState, f *kgo.FetchPartition, record *kgo.Record) error {
+	w.buf = w.format(w.buf, f, record)
+	w.pending = append(w.pending, pendingRecord{p: p, record: record, end: len(w.buf)})
 	if len(w.buf) < flushBytes {
 		return nil
 	}
@@ -45,19 +45,19 @@ func (w *printer) flush() error {
 	}
 	for _, out := range w.pending {
 		if err == nil || out.end <= n {
-			out.p.printedOne(out.record)
+			out.p.recordPrinted(out.record)
 		}
 	}
 	clear(w.pending) // the records may go
 	w.buf, w.pending = w.buf[:0], w.pending[:0]
 	if err != nil {
-		return &outputError{err}
+		return &OutputError{err}
 	}
 	return nil
 }
 
-// printedOne counts a record that is out.
-func (p *partitionRead) printedOne(record *kgo.Record) {
+// recordPrinted counts a record that is out.
+func (p *partitionState) recordPrinted(record *kgo.Record) {
 	if record.Attrs.IsControl() {
 		p.markers++
 		return

@@ -6,28 +6,28 @@ import (
 	"github.com/schollz/progressbar/v3"
 )
 
-// bar draws how much of a bounded read is behind.
-type bar struct{ *progressbar.ProgressBar }
+// progressBar draws how much of a bounded read is behind.
+type progressBar struct{ *progressbar.ProgressBar }
 
-// newBar returns a bar for the partitions, or nil if there is nothing honest to
+// newProgressBar returns a bar for the partitions, or nil if there is nothing honest to
 // draw: a read without end, no terminal to draw on, or records that scroll
 // through the same terminal.
-func (a *app) newBar(partitions []*partitionRead) *bar {
-	if a.quiet || !isTerminal(a.stderr) || isTerminal(a.stdout) {
+func (a *App) newProgressBar(partitions []*partitionState) *progressBar {
+	if a.Quiet || !IsTerminal(a.Stderr) || IsTerminal(a.Stdout) {
 		return nil
 	}
 	var total int64
-	for _, w := range partitions {
-		if w.until == noEnd {
+	for _, p := range partitions {
+		if p.until == noEnd {
 			return nil
 		}
-		total += max(0, w.until-w.from)
+		total += max(0, p.until-p.from)
 	}
 	if total == 0 {
 		return nil
 	}
-	return &bar{progressbar.NewOptions64(total,
-		progressbar.OptionSetWriter(a.stderr),
+	return &progressBar{progressbar.NewOptions64(total,
+		progressbar.OptionSetWriter(a.Stderr),
 		progressbar.OptionSetDescription("offsets"),
 		progressbar.OptionShowCount(),
 		progressbar.OptionShowIts(),
@@ -40,7 +40,7 @@ func (a *app) newBar(partitions []*partitionRead) *bar {
 	)}
 }
 
-func (b *bar) moved(offsets int64) { _ = b.Set64(offsets) } // a bar that cannot be drawn is no error
+func (b *progressBar) set(offsets int64) { _ = b.Set64(offsets) } // a bar that cannot be drawn is no error
 
 // close takes the bar off the terminal, before other words are written.
-func (b *bar) close() { _ = b.Clear() }
+func (b *progressBar) close() { _ = b.Clear() }

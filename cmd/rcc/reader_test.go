@@ -36,7 +36,7 @@ type fakePoll struct {
 	err     error
 }
 
-func (f *fakeSource) PollRecords(ctx context.Context, most int) kgo.Fetches {
+func (f *fakeSource) PollRecords(ctx context.Context, limit int) kgo.Fetches {
 	if len(f.polls) == 0 {
 		<-ctx.Done()
 		return kgo.NewErrFetch(ctx.Err())
@@ -44,7 +44,7 @@ func (f *fakeSource) PollRecords(ctx context.Context, most int) kgo.Fetches {
 	poll := f.polls[0]
 	f.polls = f.polls[1:]
 	p := kgo.FetchPartition{Partition: 0, Err: poll.err}
-	for _, o := range poll.offsets[:min(most, len(poll.offsets))] {
+	for _, o := range poll.offsets[:min(limit, len(poll.offsets))] {
 		p.Records = append(p.Records, &kgo.Record{Topic: "orders", Offset: o})
 	}
 	f.pos = rcconsumer.Position{Next: poll.next, LastStableOffset: poll.stable, HighWatermark: 100}
@@ -83,7 +83,7 @@ func TestReadEndsByPosition(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			src := &fakeSource{polls: tt.polls}
 			var out bytes.Buffer
-			r := newRead(src, []window{{topic: "orders", until: tt.until}}, byOffset, &out, tt.count)
+			r := newReader(src, []offsetRange{{topic: "orders", until: tt.until}}, byOffset, &out, tt.count)
 			require.NoError(t, r.run(t.Context()))
 			require.Equal(t, tt.want, out.String())
 			require.Empty(t, src.polls)
@@ -92,12 +92,12 @@ func TestReadEndsByPosition(t *testing.T) {
 }
 
 func TestReadPrintsRecordsBeforeTheError(t *testing.T) {
-	damaged := errors.New("batch is damaged")
-	src := &fakeSource{polls: []fakePoll{{offsets: []int64{4, 5}, next: 6, stable: 9, err: damaged}}}
+	corrupt := errors.New("batch is damaged")
+	src := &fakeSource{polls: []fakePoll{{offsets: []int64{4, 5}, next: 6, stable: 9, err: corrupt}}}
 	var out bytes.Buffer
-	r := newRead(src, []window{{topic: "orders", from: 4, until: noEnd}}, byOffset, &out, 0)
+	r := newReader(src, []offsetRange{{topic: "orders", from: 4, until: noEnd}}, byOffset, &out, 0)
 	err := r.run(t.Context())
-	require.ErrorIs(t, err, damaged)
+	require.ErrorIs(t, err, corrupt)
 	require.Equal(t, "orders/0 at offset 6: batch is damaged", err.Error())
 	require.Equal(t, "4 5 ", out.String())
 }
@@ -107,8 +107,8 @@ func TestReadEndsWhenCanceled(t *testing.T) {
 	cancel()
 	src := &fakeSource{polls: []fakePoll{{offsets: []int64{0}, next: 1}}}
 	var out bytes.Buffer
-	err := newRead(src, []window{{topic: "orders", until: noEnd}}, byOffset, &out, 0).run(ctx)
-	require.ErrorIs(t, err, errInterrupted)
+	err := newReader(src, []offsetRange{{topic: "orders", until: noEnd}}, byOffset, &out, 0).run(ctx)
+	require.ErrorIs(t, err, ErrInterrupted)
 	require.Equal(t, "0 ", out.String())
 }
 
@@ -118,17 +118,17 @@ func (brokenPipe) Write([]byte) (int, error) { return 0, fmt.Errorf("write: %w",
 
 func TestClosedPipeEndsQuietly(t *testing.T) {
 	src := &fakeSource{polls: []fakePoll{{offsets: []int64{0}, next: 1}}}
-	err := newRead(src, []window{{topic: "orders", until: noEnd}}, byOffset, brokenPipe{}, 0).run(t.Context())
+	err := newReader(src, []offsetRange{{topic: "orders", until: noEnd}}, byOffset, brokenPipe{}, 0).run(t.Context())
 	require.ErrorIs(t, err, syscall.EPIPE)
 	var stderr bytes.Buffer
-	require.Equal(t, exitOK, newApp(nil, io.Discard, &stderr).exit(t.Context(), err))
+	require.Equal(t, ExitOK, NewApp(nil, io.Discard, &stderr).Exit(t.Context(), err))
 	require.Empty(t, stderr.String())
 }
 
 func TestBrokenConnectionIsAnError(t *testing.T) {
 	broken := &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
 	var stderr bytes.Buffer
-	require.Equal(t, exitError, newApp(nil, io.Discard, &stderr).exit(t.Context(), broken))
+	require.Equal(t, ExitError, NewApp(nil, io.Discard, &stderr).Exit(t.Context(), broken))
 	require.Equal(t, "rcc: error: write tcp: broken pipe\n", stderr.String())
 }
 
@@ -138,13 +138,13 @@ func TestNearestWord(t *testing.T) {
 		"consum": "consume", "cosnume": "consume", "dmeo": "demo", "DEMO": "demo", "time": "timeline",
 		"con": "consume", "zzzzzz": "", "": "", "q": "",
 	} {
-		require.Equal(t, want, nearest(in, words), in)
+		require.Equal(t, want, Nearest(in, words), in)
 	}
 }
 
 func TestSizesHaveThreeDigits(t *testing.T) {
 	for n, want := range map[int64]string{0: "0 B", 999: "999 B", 1000: "1 kB", 1234: "1.23 kB", 999_499: "999 kB", 999_500: "1 MB", 12_345_678: "12.3 MB", 5e15: "5 PB"} {
-		require.Equal(t, want, size(n))
+		require.Equal(t, want, FormatBytes(n))
 	}
 }
 
@@ -154,10 +154,10 @@ func TestReadReportsNoDataOnceWhileRecordsArrive(t *testing.T) {
 		polls:  []fakePoll{{offsets: []int64{0}, next: 1, stable: 2}, {offsets: []int64{1}, next: 2, stable: 2}},
 		health: rcconsumer.Health{Details: []rcconsumer.Reason{{Cause: rcconsumer.CauseBlocked, Text: "blocked"}, noData}},
 	}
-	r := newRead(src, []window{{topic: "orders", until: 2}}, byOffset, io.Discard, 0)
+	r := newReader(src, []offsetRange{{topic: "orders", until: 2}}, byOffset, io.Discard, 0)
 	r.stallAfter = 0
 	var stderr bytes.Buffer
-	require.NoError(t, newApp(nil, io.Discard, &stderr).readAll(t.Context(), r))
+	require.NoError(t, NewApp(nil, io.Discard, &stderr).readAll(t.Context(), r))
 	require.Contains(t, stderr.String(), "rcc: waiting: no data: orders/1 [no_data_below_end]\n")
 	require.Equal(t, 1, bytes.Count(stderr.Bytes(), []byte("waiting")))
 }
@@ -179,17 +179,17 @@ func TestReadTellsOnceWhatItWaitsFor(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			src := &fakeSource{polls: []fakePoll{tt.poll}}
 			var stderr bytes.Buffer
-			a := newApp(nil, io.Discard, &stderr)
-			r := newRead(src, []window{{topic: "orders", until: tt.until}}, byOffset, io.Discard, 0)
+			a := NewApp(nil, io.Discard, &stderr)
+			r := newReader(src, []offsetRange{{topic: "orders", until: tt.until}}, byOffset, io.Discard, 0)
 			r.stallAfter = time.Millisecond
 			stalls := 0
-			r.stalled = func(p *partitionRead, pos rcconsumer.Position) {
-				a.tellStall(p, pos)
+			r.onStall = func(p *partitionState, pos rcconsumer.Position) {
+				a.logStall(p, pos)
 				stalls++
 				// Several more waits pass before this ends the read.
 				time.AfterFunc(20*time.Millisecond, cancel)
 			}
-			require.ErrorIs(t, r.run(ctx), errInterrupted)
+			require.ErrorIs(t, r.run(ctx), ErrInterrupted)
 			require.Equal(t, 1, stalls)
 			require.Equal(t, tt.want, stderr.String())
 		})

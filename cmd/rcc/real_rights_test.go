@@ -14,8 +14,8 @@ import (
 
 func TestRealMissingRightsFailAtOnceWithOneLine(t *testing.T) {
 	s := newSecureTopic(t)
-	var told messages
-	t.Cleanup(func() { told.log(t) })
+	var messages messageLog
+	t.Cleanup(func() { messages.log(t) })
 	const topicDenied, groupDenied = "TOPIC_AUTHORIZATION_FAILED", "GROUP_AUTHORIZATION_FAILED"
 	for _, tt := range []struct {
 		name         string
@@ -45,12 +45,12 @@ func TestRealMissingRightsFailAtOnceWithOneLine(t *testing.T) {
 			}
 			l := login{listener: kafkatest.SASL, lines: scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", user)}
 			code, stdout, stderr, took := s.consume(t, l, more...)
-			require.Equal(t, exitError, code, stderr)
+			require.Equal(t, ExitError, code, stderr)
 			require.Empty(t, stdout)
 			require.Contains(t, errorLine(t, stderr), tt.want)
 			require.NotContains(t, stderr, user.Password)
-			require.Less(t, took, within)
-			told.add(t, "without "+tt.name, code, stderr, took, s.topic, "orders", group, "billing", user.Name, "alice")
+			require.Less(t, took, failureTimeout)
+			messages.add(t, "without "+tt.name, code, stderr, took, s.topic, "orders", group, "billing", user.Name, "alice")
 		})
 	}
 }
@@ -70,7 +70,7 @@ func TestRealPropertiesFileServesJavaToo(t *testing.T) {
 				s.Grant(t, user, kafkatest.OnTopic(kadm.OpRead, s.topic), kafkatest.OnGroup(kadm.OpRead, group))
 			}
 			code, stdout, stderr, _ := s.consume(t, l)
-			require.Equal(t, exitOK, code, stderr)
+			require.Equal(t, ExitOK, code, stderr)
 
 			file := filepath.Join(t.TempDir(), "client.properties")
 			require.NoError(t, os.WriteFile(file, []byte(strings.Join(l.lines, "\n")+"\n"), 0o600))
@@ -78,11 +78,11 @@ func TestRealPropertiesFileServesJavaToo(t *testing.T) {
 			if strings.HasPrefix(s.Local().Version(), "3.") {
 				flag = "--consumer.config"
 			}
-			theirs, err := s.Local().Tool(t.Context(), "org.apache.kafka.tools.consumer.ConsoleConsumer",
+			javaOutput, err := s.Local().Tool(t.Context(), "org.apache.kafka.tools.consumer.ConsoleConsumer",
 				"--bootstrap-server", s.ListenerAddrs(l.listener)[0], "--topic", s.topic, "--from-beginning", "--group", group,
 				"--isolation-level", "read_committed", "--max-messages", "1", "--timeout-ms", "20000", flag, file)
 			require.NoError(t, err)
-			require.Equal(t, theirs, stdout)
+			require.Equal(t, javaOutput, stdout)
 			require.Equal(t, "committed\n", stdout)
 		})
 	}

@@ -18,8 +18,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// within is how soon a command has to end that cannot do its work.
-const within = 10 * time.Second
+// failureTimeout is how soon a command has to end that cannot do its work.
+const failureTimeout = 10 * time.Second
 
 // login is a properties file as a user would have it.
 type login struct {
@@ -35,14 +35,14 @@ type secureTopic struct {
 	*kafkatest.SecuredCluster
 	topic, group string
 	alice        kafkatest.User
-	authority    string // file of the brokers' authority
+	caFile       string // file of the brokers' authority
 }
 
 func newSecureTopic(t *testing.T) *secureTopic {
 	t.Helper()
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	s := &secureTopic{SecuredCluster: c, topic: c.Topic(t, kafkatest.TopicConfig{}), group: kafkatest.Name(t), alice: c.User(t)}
-	s.authority, _ = c.Certificates.CA.Write(t)
+	s.caFile, _ = c.Certificates.CA.Write(t)
 	p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
 	p.Produce(t, s.topic, 0, kafkatest.Values("aborted"))
 	p.Abort(t)
@@ -88,15 +88,15 @@ func errorLine(t *testing.T, stderr string) string {
 	return lines[0]
 }
 
-// messages collects what users see, for one table at the end.
-type messages struct {
+// messageLog collects what users see, for one table at the end.
+type messageLog struct {
 	mu    sync.Mutex
 	lines []string
 }
 
 // add notes what a case says. names are what the test made up, each followed by
 // what a reader may call it.
-func (m *messages) add(t *testing.T, name string, code int, stderr string, took time.Duration, names ...string) {
+func (m *messageLog) add(t *testing.T, name string, code int, stderr string, took time.Duration, names ...string) {
 	t.Helper()
 	stderr = strings.NewReplacer(names...).Replace(stderr)
 	lines := strings.Split(strings.TrimSpace(stderr), "\n")
@@ -105,7 +105,7 @@ func (m *messages) add(t *testing.T, name string, code int, stderr string, took 
 	m.lines = append(m.lines, fmt.Sprintf("%s (exit %d, %.1f s)\n    %s", name, code, took.Seconds(), strings.Join(lines, "\n    ")))
 }
 
-func (m *messages) log(t *testing.T) {
+func (m *messageLog) log(t *testing.T) {
 	t.Helper()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,11 +116,11 @@ func scramLines(protocol, mechanism string, u kafkatest.User, more ...string) []
 	return append(more, "security.protocol="+protocol, "sasl.mechanism="+mechanism, "sasl.username="+u.Name, "sasl.password="+u.Password)
 }
 
-// rightLogins are ways in, by names of librdkafka and of Java.
-func (s *secureTopic) rightLogins(t *testing.T) []login {
+// validLogins are ways in, by names of librdkafka and of Java.
+func (s *secureTopic) validLogins(t *testing.T) []login {
 	t.Helper()
 	cert, key := s.Certificates.Client.Write(t)
-	ca := "ssl.ca.location=" + s.authority
+	ca := "ssl.ca.location=" + s.caFile
 	plain := kafkatest.User{Name: kafkatest.PlainUser, Password: kafkatest.PlainPassword}
 	return []login{
 		{"TLS", kafkatest.TLS, []string{"security.protocol=SSL", ca}, ""},
@@ -137,7 +137,7 @@ func (s *secureTopic) rightLogins(t *testing.T) []login {
 func (s *secureTopic) javaSCRAM() []string {
 	return []string{
 		"security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-512",
-		"ssl.truststore.type=PEM", "ssl.truststore.location=" + s.authority,
+		"ssl.truststore.type=PEM", "ssl.truststore.location=" + s.caFile,
 		fmt.Sprintf("sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \\\n  username=%q password=%q;", s.alice.Name, s.alice.Password),
 	}
 }
@@ -148,45 +148,45 @@ func (s *secureTopic) javaMutualTLS(t *testing.T) []string {
 	file := filepath.Join(t.TempDir(), "keystore.pem")
 	require.NoError(t, os.WriteFile(file, []byte(key+cert), 0o600))
 	return []string{
-		"security.protocol=SSL", "ssl.truststore.type=PEM", "ssl.truststore.location=" + s.authority,
+		"security.protocol=SSL", "ssl.truststore.type=PEM", "ssl.truststore.location=" + s.caFile,
 		"ssl.keystore.type=PEM", "ssl.keystore.location=" + file,
 	}
 }
 
 func TestRealRightLoginsRead(t *testing.T) {
 	s := newSecureTopic(t)
-	var told messages
-	defer told.log(t)
+	var messages messageLog
+	defer messages.log(t)
 	for _, user := range []string{kafkatest.ClientName, kafkatest.PlainUser, s.alice.Name} {
 		s.Grant(t, user, kafkatest.OnTopic(kadm.OpRead, s.topic), kafkatest.OnGroup(kadm.OpRead, s.group))
 	}
-	for _, l := range s.rightLogins(t) {
+	for _, l := range s.validLogins(t) {
 		code, stdout, stderr, took := s.consume(t, l)
-		require.Equal(t, exitOK, code, "%s: %s", l.name, stderr)
+		require.Equal(t, ExitOK, code, "%s: %s", l.name, stderr)
 		require.Equal(t, "committed\n", stdout, l.name)
-		told.add(t, l.name, code, stderr, took, s.names()...)
+		messages.add(t, l.name, code, stderr, took, s.names()...)
 	}
 	member := login{listener: kafkatest.SASLOverTLS, lines: s.javaSCRAM()}
 	code, stdout, stderr, took := s.consume(t, member, "-g", s.group)
-	require.Equal(t, exitOK, code, stderr)
+	require.Equal(t, ExitOK, code, stderr)
 	require.Equal(t, "committed\n", stdout)
-	told.add(t, "in a group", code, stderr, took, s.names()...)
+	messages.add(t, "in a group", code, stderr, took, s.names()...)
 }
 
-func (s *secureTopic) wrongLogins(t *testing.T) []login {
+func (s *secureTopic) invalidLogins(t *testing.T) []login {
 	t.Helper()
 	unknown, _ := s.Certificates.UnknownCA.Write(t)
 	foreign, foreignKey := s.Certificates.UnknownClient.Write(t)
-	ca := "ssl.ca.location=" + s.authority
+	ca := "ssl.ca.location=" + s.caFile
 	wrong := kafkatest.User{Name: s.alice.Name, Password: s.alice.Password + "x"}
-	nobody := kafkatest.User{Name: "nobody", Password: s.alice.Password}
+	unknownUser := kafkatest.User{Name: "nobody", Password: s.alice.Password}
 	plain := kafkatest.User{Name: kafkatest.PlainUser, Password: s.alice.Password}
 	denied := "SASL_AUTHENTICATION_FAILED"
 	return []login{
 		{"wrong password, SCRAM over TLS", kafkatest.SASLOverTLS, scramLines("SASL_SSL", "SCRAM-SHA-512", wrong, ca), denied},
 		{"wrong password, SCRAM", kafkatest.SASL, scramLines("SASL_PLAINTEXT", "SCRAM-SHA-256", wrong), denied},
 		{"wrong password, PLAIN over TLS", kafkatest.SASLOverTLS, scramLines("SASL_SSL", "PLAIN", plain, ca), denied},
-		{"unknown user", kafkatest.SASL, scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", nobody), denied},
+		{"unknown user", kafkatest.SASL, scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", unknownUser), denied},
 		{"unknown CA", kafkatest.TLS, []string{"security.protocol=SSL", "ssl.ca.location=" + unknown}, "unknown authority"},
 		{"unknown CA, system's", kafkatest.TLS, []string{"security.protocol=SSL"}, "unknown authority"},
 		{"no client certificate", kafkatest.MutualTLS, []string{"security.protocol=SSL", ca}, "certificate"},
@@ -205,17 +205,17 @@ func (s *secureTopic) wrongLogins(t *testing.T) []login {
 
 func TestRealWrongLoginsFailAtOnceWithOneLine(t *testing.T) {
 	s := newSecureTopic(t)
-	var told messages
-	t.Cleanup(func() { told.log(t) })
-	for _, l := range s.wrongLogins(t) {
+	var messages messageLog
+	t.Cleanup(func() { messages.log(t) })
+	for _, l := range s.invalidLogins(t) {
 		t.Run(l.name, func(t *testing.T) {
 			t.Parallel()
 			code, stdout, stderr, took := s.consume(t, l)
-			require.Equal(t, exitError, code, stderr)
+			require.Equal(t, ExitError, code, stderr)
 			require.Empty(t, stdout)
 			require.Regexp(t, l.want, errorLine(t, stderr))
-			require.Less(t, took, within)
-			told.add(t, l.name, code, stderr, took, s.names()...)
+			require.Less(t, took, failureTimeout)
+			messages.add(t, l.name, code, stderr, took, s.names()...)
 		})
 	}
 }

@@ -22,18 +22,18 @@ func TestRealConsumeTieredTopic(t *testing.T) {
 		fmt.Fprintf(&want, "%d ", offset)
 	}
 	args := []string{topic, "-b", cluster.Addrs()[0], "--until", "stable", "-f", "%o "}
-	requireAllPrinted := func(t *testing.T, m *member) {
+	requireAllPrinted := func(t *testing.T, m *consumeRun) {
 		t.Helper()
-		require.Equal(t, exitOK, m.exitCode(t), &m.errs)
+		require.Equal(t, ExitOK, m.exitCode(t), &m.errs)
 		require.Equal(t, len(committed[0]), printed(m), &m.errs)
 		require.Equal(t, want.String(), m.out.String())
 	}
 
 	t.Run("kgo", func(t *testing.T) { cluster.RequireKgoReads(t, topic, committed) })
-	t.Run("quota", func(t *testing.T) { requireAllPrinted(t, startMember(t, args...)) })
+	t.Run("quota", func(t *testing.T) { requireAllPrinted(t, startConsume(t, args...)) })
 	t.Run("slow reads", func(t *testing.T) {
 		require.NoError(t, cluster.Local().SetRemoteReadDelay(topic, kafkatest.SlowRemoteRead))
-		m := startMember(t, args...)
+		m := startConsume(t, args...)
 		kafkatest.Wait(t, "the reason for the wait, or the exit", func(context.Context) (string, bool) {
 			return m.errs.String(), strings.Contains(m.errs.String(), "no_data_below_end") || len(m.code) > 0
 		})

@@ -58,16 +58,16 @@ func appendJSON(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
 	dst = strconv.AppendBool(dst, r.Attrs.IsTransactional())
 	if marker {
 		dst = append(dst, `,"control":`...)
-		dst = appendJSONString(dst, controlWord(r.Key))
+		dst = appendJSONString(dst, controlType(r.Key))
 	}
 	return append(dst, "}\n"...)
 }
 
-// controlWord names a control record by the type in its key: commit, abort,
+// controlType names a control record by the type in its key: commit, abort,
 // or the number of any other type.
 //
 // Source: ControlRecordType.
-func controlWord(key []byte) string {
+func controlType(key []byte) string {
 	var k kmsg.ControlRecordKey
 	if err := k.ReadFrom(key); err != nil {
 		return "unreadable"

@@ -59,7 +59,7 @@ func TestControlWord(t *testing.T) {
 	for want, key := range map[string][]byte{
 		"abort": {0, 0, 0, 0}, "commit": {0, 0, 0, 1}, "2": {0, 0, 0, 2}, "-1": {0, 0, 0xff, 0xff}, "unreadable": {0, 0},
 	} {
-		require.Equal(t, want, controlWord(key))
+		require.Equal(t, want, controlType(key))
 	}
 }
 
@@ -118,11 +118,11 @@ func TestFormatEscapesOnlyForTerminals(t *testing.T) {
 		false: "17 20 30\t\x1b[2J\r\n\n",
 		true:  "17 20 30\t\\x1b[2J\\r\n\n",
 	} {
-		form, err := formatAppender(`%o %| %]\t%v\n`, terminal)
+		format, err := formatAppender(`%o %| %]\t%v\n`, terminal)
 		require.NoError(t, err)
-		require.Equal(t, want, string(form(nil, partition, record)))
+		require.Equal(t, want, string(format(nil, partition, record)))
 	}
 	_, err := formatAppender("%Z", false)
-	var usage *usageError
+	var usage *UsageError
 	require.ErrorAs(t, err, &usage)
 }

@@ -38,7 +38,7 @@ func textAppender(color bool) appendRecord {
 		dst = append(dst, '\t')
 		dst = paint(dst, reset)
 		if r.Attrs.IsControl() {
-			word := controlWord(r.Key)
+			word := controlType(r.Key)
 			dst = paint(dst, markerColor(word))
 			dst = fmt.Appendf(dst, "%s marker of producer %d epoch %d", word, r.ProducerID, r.ProducerEpoch)
 			return append(paint(dst, reset), '\n')
@@ -77,7 +77,7 @@ func appendText(dst, b []byte) []byte {
 func formatAppender(layout string, terminal bool) (appendRecord, error) {
 	formatter, err := kgo.NewRecordFormatter(layout)
 	if err != nil {
-		return nil, &usageError{err: fmt.Errorf("format %s: %w", strconv.Quote(layout), err)}
+		return nil, &UsageError{Err: fmt.Errorf("format %s: %w", strconv.Quote(layout), err)}
 	}
 	if !terminal {
 		return formatter.AppendPartitionRecord, nil

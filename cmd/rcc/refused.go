@@ -9,67 +9,67 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// refusals keeps the first error that says that no broker will let this client
+// authWatcher keeps the first error that says that no broker will let this client
 // in again: a password that was changed, a certificate that ended. The consumer
 // itself goes on trying, as a service should; a command has to say so and end.
 // It is a hook of the consumer. A nil one has heard of nothing.
-type refusals struct {
+type authWatcher struct {
 	mu    sync.Mutex
 	first error
 	wake  context.CancelFunc // of the poll that waits for records, if one does
 }
 
 // OnFetchError implements [rcconsumer.HookFetchError].
-func (r *refusals) OnFetchError(_ string, _ int32, err error) {
-	if !isLogin(err) && !isTLS(err) {
+func (w *authWatcher) OnFetchError(_ string, _ int32, err error) {
+	if !IsSASLError(err) && !IsTLSError(err) {
 		return
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.first == nil {
-		r.first = err
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.first == nil {
+		w.first = err
 	}
-	if r.wake != nil {
-		r.wake()
+	if w.wake != nil {
+		w.wake()
 	}
 }
 
-// wakes makes a refusal call wake, until the returned function is called. One
+// setWakeup makes a refusal call wake, until the returned function is called. One
 // that came before calls it at once.
-func (r *refusals) wakes(wake context.CancelFunc) (asleep func()) {
-	if r == nil {
+func (w *authWatcher) setWakeup(wake context.CancelFunc) (unset func()) {
+	if w == nil {
 		return func() {}
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.wake = wake
-	if r.first != nil {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.wake = wake
+	if w.first != nil {
 		wake()
 	}
 	return func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.wake = nil
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.wake = nil
 	}
 }
 
-func (r *refusals) err() error {
-	if r == nil {
+func (w *authWatcher) err() error {
+	if w == nil {
 		return nil
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.first
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.first
 }
 
-// isLogin reports whether a broker refused to log the client in.
-func isLogin(err error) bool {
+// IsSASLError reports whether a broker refused to log the client in.
+func IsSASLError(err error) bool {
 	return errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) || errors.Is(err, kerr.IllegalSaslState)
 }
 
-// isTLS reports whether one side did not accept the other's certificate, or TLS
+// IsTLSError reports whether one side did not accept the other's certificate, or TLS
 // at all.
-func isTLS(err error) bool {
+func IsTLSError(err error) bool {
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return true
 	}

@@ -29,12 +29,12 @@ var (
 	readGroup     = allow(kmsg.ACLResourceTypeGroup, "billing", kmsg.ACLOperationRead)
 )
 
-// guarded starts a broker on which alice has these rights alone, and returns an
+// aclBroker starts a broker on which alice has these rights alone, and returns an
 // admin client of a super user.
-func guarded(t *testing.T, rights ...kfake.ACL) (*port, *kadm.Client) {
+func aclBroker(t *testing.T, permissions ...kfake.ACL) (*testServer, *kadm.Client) {
 	t.Helper()
-	p := fakePort(t, kfake.EnableSASL(), kfake.EnableACLs(),
-		kfake.Superuser("SCRAM-SHA-256", "root", "root"), kfake.User("SCRAM-SHA-256", "alice", secret, rights...))
+	p := fakeBroker(t, kfake.EnableSASL(), kfake.EnableACLs(),
+		kfake.Superuser("SCRAM-SHA-256", "root", "root"), kfake.User("SCRAM-SHA-256", "alice", secret, permissions...))
 	client, err := kgo.NewClient(kgo.SeedBrokers(p.address), kgo.DefaultProduceTopic("orders"),
 		kgo.SASL(scram.Auth{User: "root", Pass: "root"}.AsSha256Mechanism()))
 	require.NoError(t, err)
@@ -46,7 +46,7 @@ func guarded(t *testing.T, rights ...kfake.ACL) (*port, *kadm.Client) {
 func TestMissingRights(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
-		rights []kfake.ACL
+		acls   []kfake.ACL
 		args   []string
 		want   string
 		advice string
@@ -73,7 +73,7 @@ func TestMissingRights(t *testing.T) {
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p, _ := guarded(t, tt.rights...)
+			p, _ := aclBroker(t, tt.acls...)
 			before := p.conns.Load()
 			args := append([]string{"consume", "orders", "-e", "hw", "-b", p.address, "-f", "%v"}, tt.args...)
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -82,11 +82,11 @@ func TestMissingRights(t *testing.T) {
 			code := run(ctx, append(args, properties(scramLogin...)...), nil, &out, &errs)
 			require.NotContains(t, errs.String(), secret)
 			if tt.want == "" {
-				require.Equal(t, exitOK, code, &errs)
+				require.Equal(t, ExitOK, code, &errs)
 				require.Equal(t, "first", out.String())
 				return
 			}
-			require.Equal(t, exitError, code, &errs)
+			require.Equal(t, ExitError, code, &errs)
 			requireFailure(t, errs.String(), tt.want, tt.advice)
 			require.LessOrEqual(t, p.conns.Load()-before, int64(10), "connections")
 			t.Log(errs.String())
@@ -129,8 +129,8 @@ func TestRightsTakenAwayWhileReading(t *testing.T) {
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p, admin := guarded(t, readTopic, readGroup)
-			m := startMember(t, append(append([]string{"orders", "-b", p.address, "-f", "%v"}, tt.args...), properties(scramLogin...)...)...)
+			p, admin := aclBroker(t, readTopic, readGroup)
+			m := startConsume(t, append(append([]string{"orders", "-b", p.address, "-f", "%v"}, tt.args...), properties(scramLogin...)...)...)
 			require.Eventually(t, func() bool { return m.out.String() == tt.printed }, 20*time.Second, 10*time.Millisecond, &m.errs)
 			acl := kadm.NewACLs().Allow("User:alice").AllowHosts("*").ResourcePatternType(kadm.ACLPatternLiteral)
 			deleted, err := admin.DeleteACLs(t.Context(), tt.revoke(acl))
@@ -138,7 +138,7 @@ func TestRightsTakenAwayWhileReading(t *testing.T) {
 			require.Len(t, deleted, 1)
 			require.NotEmpty(t, deleted[0].Deleted)
 
-			require.Equal(t, exitError, m.wait(t))
+			require.Equal(t, ExitError, m.wait(t))
 			require.NotContains(t, m.errs.String(), secret)
 			require.Contains(t, m.errs.String(), "record delivered", "the summary is there")
 			requireFailure(t, m.errs.String(), tt.want, tt.advice)
@@ -148,7 +148,7 @@ func TestRightsTakenAwayWhileReading(t *testing.T) {
 }
 
 // wait returns the exit code of a read that ends by itself.
-func (m *member) wait(t *testing.T) int {
+func (m *consumeRun) wait(t *testing.T) int {
 	t.Helper()
 	select {
 	case code := <-m.code:
@@ -162,7 +162,7 @@ func (m *member) wait(t *testing.T) int {
 // A password that is changed while a read runs ends it when the broker asks for
 // it again.
 func TestLoginTakenAwayWhileReading(t *testing.T) {
-	p := fakePort(t, kfake.EnableSASL(), kfake.Superuser("SCRAM-SHA-256", "alice", secret),
+	p := fakeBroker(t, kfake.EnableSASL(), kfake.Superuser("SCRAM-SHA-256", "alice", secret),
 		kfake.BrokerConfigs(map[string]string{"connections.max.reauth.ms": "1500"}))
 	var changed atomic.Bool
 	p.cluster.ControlKey(int16(kmsg.SASLAuthenticate), func(req kmsg.Request) (kmsg.Response, error, bool) {
@@ -174,12 +174,12 @@ func TestLoginTakenAwayWhileReading(t *testing.T) {
 		resp.ErrorCode = kerr.SaslAuthenticationFailed.Code
 		return resp, nil, true
 	})
-	m := startMember(t, append([]string{"orders", "-b", p.address}, properties(scramLogin...)...)...)
-	m.says(t, "reading at read_committed")
+	m := startConsume(t, append([]string{"orders", "-b", p.address}, properties(scramLogin...)...)...)
+	m.waitForStderr(t, "reading at read_committed")
 	changed.Store(true)
 	before := p.conns.Load()
 
-	require.Equal(t, exitError, m.wait(t))
+	require.Equal(t, ExitError, m.wait(t))
 	require.NotContains(t, m.errs.String(), secret)
 	requireFailure(t, m.errs.String(), `.*: SASL_AUTHENTICATION_FAILED: .*`, `look at the user name and password of user alice; .*`)
 	require.LessOrEqual(t, p.conns.Load()-before, int64(20), fmt.Sprintf("connections: %d", p.conns.Load()-before))
@@ -188,10 +188,10 @@ func TestLoginTakenAwayWhileReading(t *testing.T) {
 
 // A demo writes, and needs more.
 func TestDemoWithoutRights(t *testing.T) {
-	p, _ := guarded(t, readTopic)
+	p, _ := aclBroker(t, readTopic)
 	var out, errs bytes.Buffer
 	code := run(t.Context(), append([]string{"demo", "-b", p.address}, properties(scramLogin...)...), nil, &out, &errs)
-	require.Equal(t, exitError, code, &errs)
+	require.Equal(t, ExitError, code, &errs)
 	require.NotContains(t, errs.String(), secret)
 	requireFailure(t, errs.String(), `create topic rcc-demo-[0-9a-f]{8}: .*AUTHORIZATION_FAILED: .*`, `look at the ACLs: user alice needs .*`)
 	t.Log(errs.String())

@@ -21,7 +21,7 @@ a file with mode 0600: other users can see the command lines of processes.
 Exit codes: 0 done, 1 error, 2 wrong command line, 3 findings of rcc check,
 4 could not judge, 130 interrupted.`
 
-func newRootCommand(a *app) *cobra.Command {
+func newRootCommand(a *App) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "rcc",
 		Short: "read Kafka at read_committed, and see what that means",
@@ -43,25 +43,25 @@ func newRootCommand(a *app) *cobra.Command {
 		SilenceUsage:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return unknownCommand(cmd, args[0])
+				return UnknownCommand(cmd, args[0])
 			}
 			return cmd.Help()
 		},
 	}
-	root.SetIn(a.stdin)
-	root.SetOut(a.stdout)
-	root.SetErr(a.stderr)
+	root.SetIn(a.Stdin)
+	root.SetOut(a.Stdout)
+	root.SetErr(a.Stderr)
 	root.CompletionOptions.HiddenDefaultCmd = true
-	root.SetFlagErrorFunc(flagError)
+	root.SetFlagErrorFunc(FlagError)
 	root.SetGlobalNormalizationFunc(flagAlias)
 
 	flags := root.PersistentFlags()
-	flags.StringSliceVarP(&a.brokers, "brokers", "b", nil, "bootstrap `HOST:PORT,...`; also --bootstrap-server, or RCC_BROKERS")
-	flags.StringArrayVarP(&a.properties, "property", "X", nil, "set one client property, `KEY=VALUE`; may be repeated")
-	flags.StringArrayVarP(&a.files, "properties", "F", nil, "read client properties from `FILE`")
+	flags.StringSliceVarP(&a.Brokers, "brokers", "b", nil, "bootstrap `HOST:PORT,...`; also --bootstrap-server, or RCC_BROKERS")
+	flags.StringArrayVarP(&a.Properties, "property", "X", nil, "set one client property, `KEY=VALUE`; may be repeated")
+	flags.StringArrayVarP(&a.PropertyFiles, "properties", "F", nil, "read client properties from `FILE`")
 	flags.Var(&a.output, "output", "form of the output")
 	flags.BoolVarP(&a.json, "json", "J", false, "short for --output json")
-	flags.BoolVarP(&a.quiet, "quiet", "q", false, "no notes, progress or summary on stderr")
+	flags.BoolVarP(&a.Quiet, "quiet", "q", false, "no notes, progress or summary on stderr")
 	flags.Var(&a.color, "color", "when to use colours; NO_COLOR is honoured")
 
 	root.SetHelpCommand(newHelpCommand(root))
@@ -81,7 +81,7 @@ func newHelpCommand(root *cobra.Command) *cobra.Command {
 				return err
 			}
 			if len(rest) > 0 {
-				return unknownCommand(root, rest[0])
+				return UnknownCommand(root, rest[0])
 			}
 			return cmd.Help()
 		},

@@ -11,124 +11,124 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// action is what a step of a script does.
-type action int
+// Action is what a step of a script does.
+type Action int
 
 const (
-	send   action = iota // write records, beginning a transaction if none is open
-	commit               // end the producer's transaction
-	abort
+	Send   Action = iota // write records, beginning a transaction if none is open
+	Commit               // end the producer's transaction
+	Abort
 )
 
-// step is one line of a script: what one producer does next.
-type step struct {
-	producer string
-	action   action
-	records  int
+// Step is one line of a script: what one producer does next.
+type Step struct {
+	Producer string
+	Action   Action
+	Records  int
 }
 
-// plainProducer is the name of the producer without transactions.
-const plainProducer = "plain"
+// PlainProducer is the name of the producer without transactions.
+const PlainProducer = "plain"
 
-// written is one batch that a script wrote.
-type written struct {
+// writtenBatch is one batch that a script wrote.
+type writtenBatch struct {
 	producer    string
 	first, last int64  // offsets, inclusive
 	outcome     string // plain, open, committed, aborted
 }
 
-// script writes one partition step by step and remembers what it wrote, so
+// Script writes one partition step by step and remembers what it wrote, so
 // that a reader can be held against it. After every step it waits until the
 // brokers show the step's effect: on Kafka before 4.0 a transaction's end
 // returns before its marker can be seen.
-type script struct {
-	topic   string
-	prefix  string // of transactional IDs
-	opts    []kgo.Opt
-	admin   *kadm.Client
-	clients map[string]*producer
-	batches []written
-	markers int64
-	high    int64 // high watermark after the last step
-	next    int   // number of the next record
+type Script struct {
+	topic         string
+	prefix        string // of transactional IDs
+	opts          []kgo.Opt
+	admin         *kadm.Client
+	clients       map[string]*producer
+	batches       []writtenBatch
+	markers       int64
+	highWatermark int64 // high watermark after the last step
+	recordCount   int   // number of the next record
 }
 
-func newScript(topic, prefix string, admin *kadm.Client, opts []kgo.Opt) *script {
-	return &script{topic: topic, prefix: prefix, admin: admin, opts: opts, clients: make(map[string]*producer)}
+func NewScript(topic, prefix string, admin *kadm.Client, opts []kgo.Opt) *Script {
+	return &Script{topic: topic, prefix: prefix, admin: admin, opts: opts, clients: make(map[string]*producer)}
 }
 
-// play runs the steps in order.
-func (s *script) play(ctx context.Context, steps ...step) error {
+// Run runs the steps in order.
+func (s *Script) Run(ctx context.Context, steps ...Step) error {
 	for _, st := range steps {
 		if err := s.step(ctx, st); err != nil {
-			return fmt.Errorf("writing as %s: %w", st.producer, err)
+			return fmt.Errorf("writing as %s: %w", st.Producer, err)
 		}
 	}
 	return nil
 }
 
-func (s *script) step(ctx context.Context, st step) error {
-	client, err := s.client(st.producer)
+func (s *Script) step(ctx context.Context, st Step) error {
+	client, err := s.client(st.Producer)
 	if err != nil {
 		return err
 	}
-	if st.action == send {
+	if st.Action == Send {
 		return s.send(ctx, client, st)
 	}
 	end, outcome := kgo.TryCommit, "committed"
-	if st.action == abort {
+	if st.Action == Abort {
 		end, outcome = kgo.TryAbort, "aborted"
 	}
 	if err := client.EndTransaction(ctx, end); err != nil {
 		return err
 	}
 	for i := range s.batches {
-		if b := &s.batches[i]; b.producer == st.producer && b.outcome == "open" {
+		if b := &s.batches[i]; b.producer == st.Producer && b.outcome == "open" {
 			b.outcome = outcome
 		}
 	}
 	s.markers++
-	s.high++
-	return s.settled(ctx)
+	s.highWatermark++
+	return s.waitForOffsets(ctx)
 }
 
 // send writes one batch.
-func (s *script) send(ctx context.Context, client *producer, st step) error {
+func (s *Script) send(ctx context.Context, client *producer, st Step) error {
 	outcome := "plain"
-	if st.producer != plainProducer {
+	if st.Producer != PlainProducer {
 		outcome = "open"
-		if !s.open(st.producer) {
+		if !s.inTransaction(st.Producer) {
 			if err := client.BeginTransaction(); err != nil {
 				return err
 			}
 		}
 	}
-	records := make([]*kgo.Record, st.records)
+	records := make([]*kgo.Record, st.Records)
 	for i := range records {
-		records[i] = s.record(st.producer)
+		records[i] = s.record(st.Producer)
 	}
 	if err := client.send(ctx, records); err != nil {
 		return err
 	}
 	last := records[len(records)-1].Offset
-	s.batches = append(s.batches, written{producer: st.producer, first: records[0].Offset, last: last, outcome: outcome})
-	s.high = last + 1
+	s.batches = append(s.batches, writtenBatch{producer: st.Producer, first: records[0].Offset, last: last, outcome: outcome})
+	s.highWatermark = last + 1
 	return nil
 }
 
-func (s *script) record(producer string) *kgo.Record {
-	s.next++
-	n := strconv.Itoa(s.next)
+func (s *Script) record(producer string) *kgo.Record {
+	s.recordCount++
+	n := strconv.Itoa(s.recordCount)
 	return &kgo.Record{Topic: s.topic, Partition: 0, Key: []byte(producer), Value: []byte("record " + n)}
 }
 
 // client returns the producer's own client, made at its first step.
-func (s *script) client(name string) (*producer, error) {
+func (s *Script) client(name string) (*producer, error) {
 	if client, ok := s.clients[name]; ok {
 		return client, nil
 	}
 	opts := s.opts
-	if name != plainProducer {
+	if name != PlainProducer {
 		opts = append(slices.Clone(opts), kgo.TransactionalID(s.prefix+name), kgo.TransactionTimeout(time.Minute))
 	}
 	client, err := newProducer(opts)
@@ -139,7 +139,7 @@ func (s *script) client(name string) (*producer, error) {
 	return client, nil
 }
 
-func (s *script) open(producer string) bool {
+func (s *Script) inTransaction(producer string) bool {
 	for _, b := range s.batches {
 		if b.producer == producer && b.outcome == "open" {
 			return true
@@ -148,44 +148,44 @@ func (s *script) open(producer string) bool {
 	return false
 }
 
-// stable is the last stable offset that follows from what was written.
-func (s *script) stable() int64 {
+// lastStableOffset is the last stable offset that follows from what was written.
+func (s *Script) lastStableOffset() int64 {
 	for _, b := range s.batches {
 		if b.outcome == "open" {
 			return b.first
 		}
 	}
-	return s.high
+	return s.highWatermark
 }
 
-// settled waits until the brokers report the offsets that follow from what
+// waitForOffsets waits until the brokers report the offsets that follow from what
 // was written.
-func (s *script) settled(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+func (s *Script) waitForOffsets(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		high, err := s.listed(ctx, s.admin.ListEndOffsets)
+		high, err := s.listOffset(ctx, s.admin.ListEndOffsets)
 		if err != nil {
 			return err
 		}
-		stable, err := s.listed(ctx, s.admin.ListCommittedOffsets)
+		stable, err := s.listOffset(ctx, s.admin.ListCommittedOffsets)
 		if err != nil {
 			return err
 		}
-		if high >= s.high && stable >= s.stable() {
+		if high >= s.highWatermark && stable >= s.lastStableOffset() {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("a marker does not show: high watermark %d, want %d; last stable offset %d, want %d: %w", high, s.high, stable, s.stable(), ctx.Err())
+			return fmt.Errorf("a marker does not show: high watermark %d, want %d; last stable offset %d, want %d: %w", high, s.highWatermark, stable, s.lastStableOffset(), ctx.Err())
 		case <-tick.C:
 		}
 	}
 }
 
-func (s *script) listed(ctx context.Context, list func(context.Context, ...string) (kadm.ListedOffsets, error)) (int64, error) {
+func (s *Script) listOffset(ctx context.Context, list func(context.Context, ...string) (kadm.ListedOffsets, error)) (int64, error) {
 	offsets, err := list(ctx, s.topic)
 	if err != nil {
 		return 0, err
@@ -197,11 +197,11 @@ func (s *script) listed(ctx context.Context, list func(context.Context, ...strin
 	return o.Offset, o.Err
 }
 
-// close ends transactions that are still open, so that no coordinator has to
+// Close ends transactions that are still open, so that no coordinator has to
 // wait for their timeout, and closes the clients.
-func (s *script) close(ctx context.Context) {
+func (s *Script) Close(ctx context.Context) {
 	for name, client := range s.clients {
-		if name != plainProducer && s.open(name) {
+		if name != PlainProducer && s.inTransaction(name) {
 			_ = client.EndTransaction(ctx, kgo.TryAbort) // the timeout does the same, later
 		}
 		client.Close()

@@ -10,53 +10,53 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// choice is a flag's value that must be one of a few words. It implements
+// Choice is a flag's value that must be one of a few words. It implements
 // [pflag.Value].
-type choice struct {
-	words []string
-	value string
+type Choice struct {
+	Allowed []string
+	Value   string
 }
 
-func (c *choice) String() string { return c.value }
-func (c *choice) Type() string   { return strings.Join(c.words, "|") }
+func (c *Choice) String() string { return c.Value }
+func (c *Choice) Type() string   { return strings.Join(c.Allowed, "|") }
 
-func (c *choice) Set(s string) error {
-	for _, word := range c.words {
+func (c *Choice) Set(s string) error {
+	for _, word := range c.Allowed {
 		if s == word {
-			c.value = s
+			c.Value = s
 			return nil
 		}
 	}
-	return &wordError{words: c.words, hint: nearest(s, c.words)}
+	return &ChoiceError{Allowed: c.Allowed, Suggestion: Nearest(s, c.Allowed)}
 }
 
-// wordError is the error of a value that is none of the words it may be.
-type wordError struct {
-	words []string
-	hint  string
+// ChoiceError is the error of a value that is none of the words it may be.
+type ChoiceError struct {
+	Allowed    []string
+	Suggestion string
 }
 
-func (e *wordError) Error() string { return "want " + strings.Join(e.words, ", ") }
+func (e *ChoiceError) Error() string { return "want " + strings.Join(e.Allowed, ", ") }
 
-// flagError turns pflag's errors into usage errors with the nearest flag or
+// FlagError turns pflag's errors into usage errors with the nearest flag or
 // value.
-func flagError(cmd *cobra.Command, err error) error {
-	usage := &usageError{err: err}
+func FlagError(cmd *cobra.Command, err error) error {
+	usage := &UsageError{Err: err}
 	var missing *pflag.NotExistError
-	var word *wordError
+	var choice *ChoiceError
 	var value *pflag.InvalidValueError
 	switch {
-	case errors.As(err, &word):
-		usage.hint = didYouMean(word.hint)
+	case errors.As(err, &choice):
+		usage.Hint = DidYouMean(choice.Suggestion)
 	case errors.As(err, &value) && (errors.Is(err, strconv.ErrSyntax) || errors.Is(err, strconv.ErrRange)):
-		usage.err = fmt.Errorf("invalid argument %q for --%s: want a number", value.GetValue(), value.GetFlag().Name)
+		usage.Err = fmt.Errorf("invalid argument %q for --%s: want a number", value.GetValue(), value.GetFlag().Name)
 	case errors.As(err, &missing):
 		if group := missing.GetSpecifiedShortnames(); group != "" {
 			// What follows may be the value of a flag that was meant, and secret.
-			usage.err = fmt.Errorf("unknown flag: -%s", missing.GetSpecifiedName())
-			usage.hint = otherTools[missing.GetSpecifiedName()]
-			if letter := nearestShort(missing.GetSpecifiedName(), cmd.Flags()); letter != "" && usage.hint == "" {
-				usage.hint = didYouMean("-" + letter)
+			usage.Err = fmt.Errorf("unknown flag: -%s", missing.GetSpecifiedName())
+			usage.Hint = kcatHints[missing.GetSpecifiedName()]
+			if letter := otherCaseShorthand(missing.GetSpecifiedName(), cmd.Flags()); letter != "" && usage.Hint == "" {
+				usage.Hint = DidYouMean("-" + letter)
 			}
 			return usage
 		}
@@ -67,24 +67,24 @@ func flagError(cmd *cobra.Command, err error) error {
 			}
 		})
 		names = append(names, "bootstrap-server")
-		if name := nearest(missing.GetSpecifiedName(), names); name != "" {
-			usage.hint = didYouMean("--" + name)
+		if name := Nearest(missing.GetSpecifiedName(), names); name != "" {
+			usage.Hint = DidYouMean("--" + name)
 		}
 	}
 	return usage
 }
 
-// otherTools are flags that hands know from kcat.
-var otherTools = map[string]string{
+// kcatHints are flags that hands know from kcat.
+var kcatHints = map[string]string{
 	"C": "reading is a command: rcc consume TOPIC...",
 	"t": "topics are arguments: rcc consume TOPIC...",
 	"G": "the group and the topics are given one by one: rcc consume TOPIC... -g GROUP",
 	"c": "the count of records is given with -n",
 }
 
-// nearestShort is the flag of the same letter in the other case, "" if there is
+// otherCaseShorthand is the flag of the same letter in the other case, "" if there is
 // none.
-func nearestShort(letter string, flags *pflag.FlagSet) string {
+func otherCaseShorthand(letter string, flags *pflag.FlagSet) string {
 	for _, other := range []string{strings.ToUpper(letter), strings.ToLower(letter)} {
 		if other != letter && len(other) == 1 && flags.ShorthandLookup(other) != nil {
 			return other
@@ -93,18 +93,18 @@ func nearestShort(letter string, flags *pflag.FlagSet) string {
 	return ""
 }
 
-// strayProperty is the error of a property without its -X. Its value is not
+// RejectBareProperty is the error of a property without its -X. Its value is not
 // shown, it may be secret.
-func strayProperty(word string) error {
+func RejectBareProperty(word string) error {
 	if !strings.Contains(word, "=") {
 		return nil
 	}
-	return &usageError{err: fmt.Errorf("a property without -X"), hint: "write -X in front of every KEY=VALUE"}
+	return &UsageError{Err: fmt.Errorf("a property without -X"), Hint: "write -X in front of every KEY=VALUE"}
 }
 
-// unknownCommand is what a first word that is no command gives.
-func unknownCommand(root *cobra.Command, word string) error {
-	if err := strayProperty(word); err != nil {
+// UnknownCommand is what a first word that is no command gives.
+func UnknownCommand(root *cobra.Command, word string) error {
+	if err := RejectBareProperty(word); err != nil {
 		return err
 	}
 	var names []string
@@ -113,22 +113,22 @@ func unknownCommand(root *cobra.Command, word string) error {
 			names = append(names, c.Name())
 		}
 	}
-	return &usageError{
-		err:  fmt.Errorf("unknown command %q, want one of %s", word, strings.Join(names, ", ")),
-		hint: didYouMean(nearest(word, names)),
+	return &UsageError{
+		Err:  fmt.Errorf("unknown command %q, want one of %s", word, strings.Join(names, ", ")),
+		Hint: DidYouMean(Nearest(word, names)),
 	}
 }
 
-func didYouMean(word string) string {
+func DidYouMean(word string) string {
 	if word == "" {
 		return ""
 	}
 	return "did you mean " + word + "?"
 }
 
-// nearest returns the word closest to s, or "" if none is close: at most a
+// Nearest returns the word closest to s, or "" if none is close: at most a
 // third of the letters may differ, at least two may, but not every one.
-func nearest(s string, words []string) string {
+func Nearest(s string, words []string) string {
 	best, distance := "", max(2, len(s)/3)+1
 	for _, word := range words {
 		if d := editDistance(strings.ToLower(s), word); d < min(distance, len(word)) {

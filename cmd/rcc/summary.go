@@ -11,12 +11,12 @@ import (
 // maxSummaryLines keeps the summary of a wide topic short.
 const maxSummaryLines = 16
 
-// summarize tells what was read: a line per partition that gave anything, and
+// printSummary tells what was read: a line per partition that gave anything, and
 // the sum of all. Aborted records and markers are what was passed over. A read
 // that ended in front of fetched data has scanned more than it printed: then
 // the counts are given for what was fetched, and called so.
-func (a *app) summarize(r *read) {
-	if a.quiet {
+func (a *App) printSummary(r *reader) {
+	if a.Quiet {
 		return
 	}
 	stats := r.source.Stats()
@@ -24,64 +24,64 @@ func (a *app) summarize(r *read) {
 	var lines []string
 	for _, p := range r.partitions {
 		s := p.stats
-		if !p.away {
+		if !p.unassigned {
 			s = sumStats(s, stats[p.topic][p.partition])
 		}
-		pos, ok := r.where(p)
+		pos, ok := r.position(p)
 		unprinted := s.DeliveredRecords > p.printed // the output was closed, or full
-		one := partitionSummary{printed: p.printed, ahead: unprinted || r.ahead(p, pos), PartitionStats: s}
-		sum.add(one)
-		gave := p.printed + p.markers
-		if !one.ahead {
-			gave += s.AbortedRecords + s.ControlBatches
+		summary := partitionSummary{printed: p.printed, overfetched: unprinted || r.fetchedPastEnd(p, pos), PartitionStats: s}
+		sum.add(summary)
+		seen := p.printed + p.markers
+		if !summary.overfetched {
+			seen += s.AbortedRecords + s.ControlBatches
 		}
-		if gave == 0 && len(r.partitions) > 1 {
+		if seen == 0 && len(r.partitions) > 1 {
 			continue
 		}
-		line := p.name() + ": " + one.String()
+		line := p.name() + ": " + summary.String()
 		if ok {
-			line += "; " + r.offsets(p, pos)
+			line += "; " + r.formatPosition(p, pos)
 		}
 		lines = append(lines, line)
 	}
 	if len(lines) <= maxSummaryLines {
 		for _, line := range lines {
-			a.say("%s", line)
+			a.Infof("%s", line)
 		}
 	}
 	if len(r.partitions) > 1 {
-		a.say("%d partitions: %s", len(r.partitions), sum)
+		a.Infof("%d partitions: %s", len(r.partitions), sum)
 	}
 	if r.member != nil {
-		r.member.summarize(r)
+		r.member.printSummary(r)
 	}
 }
 
-// offsets tells where the read stands.
-func (r *read) offsets(p *partitionRead, pos rcconsumer.Position) string {
+// formatPosition tells where the read stands.
+func (r *reader) formatPosition(p *partitionState, pos rcconsumer.Position) string {
 	words := fmt.Sprintf("next %s, last stable offset %s, high watermark %s",
-		known(p.next(pos)), known(pos.LastStableOffset), known(pos.HighWatermark))
+		formatOffset(p.next(pos)), formatOffset(pos.LastStableOffset), formatOffset(pos.HighWatermark))
 	if r.member != nil {
-		words += ", committed " + known(pos.Committed)
+		words += ", committed " + formatOffset(pos.Committed)
 	}
 	return words
 }
 
 // next is the offset at which another read would go on.
-func (p *partitionRead) next(pos rcconsumer.Position) int64 {
+func (p *partitionState) next(pos rcconsumer.Position) int64 {
 	if p.until == noEnd || pos.Next < p.until {
 		return pos.Next
 	}
 	return p.until
 }
 
-// ahead reports whether more was scanned than the read covers.
-func (r *read) ahead(p *partitionRead, pos rcconsumer.Position) bool {
-	return r.left == 0 || p.until != noEnd && (pos.Next > p.until || p.until < r.end(pos))
+// fetchedPastEnd reports whether more was scanned than the read covers.
+func (r *reader) fetchedPastEnd(p *partitionState, pos rcconsumer.Position) bool {
+	return r.remaining == 0 || p.until != noEnd && (pos.Next > p.until || p.until < r.endOffset(pos))
 }
 
-// known writes an offset, which is -1 as long as no broker has told it.
-func known(offset int64) string {
+// formatOffset writes an offset, which is -1 as long as no broker has told it.
+func formatOffset(offset int64) string {
 	if offset < 0 {
 		return "unknown"
 	}
@@ -89,14 +89,14 @@ func known(offset int64) string {
 }
 
 type partitionSummary struct {
-	printed int64
-	ahead   bool // the counts below hold more than was printed
+	printed     int64
+	overfetched bool // the counts below hold more than was printed
 	rcconsumer.PartitionStats
 }
 
 func (s *partitionSummary) add(o partitionSummary) {
 	s.printed += o.printed
-	s.ahead = s.ahead || o.ahead
+	s.overfetched = s.overfetched || o.overfetched
 	s.FetchedBytes += o.FetchedBytes
 	s.AbortedRecords += o.AbortedRecords
 	s.ControlBatches += o.ControlBatches
@@ -106,13 +106,13 @@ func (s *partitionSummary) add(o partitionSummary) {
 }
 
 func (s partitionSummary) String() string {
-	words := []string{plural(s.printed, "record") + " delivered"}
-	if s.ahead {
+	words := []string{Plural(s.printed, "record") + " delivered"}
+	if s.overfetched {
 		words = append(words, fmt.Sprintf("out of %s fetched, with %s and %s",
-			size(s.FetchedBytes), plural(s.AbortedRecords, "aborted record"), plural(s.ControlBatches, "marker")))
+			FormatBytes(s.FetchedBytes), Plural(s.AbortedRecords, "aborted record"), Plural(s.ControlBatches, "marker")))
 	} else {
-		words = append(words, plural(s.AbortedRecords, "aborted record")+" dropped", plural(s.ControlBatches, "marker"),
-			size(s.DeliveredBytes)+" delivered, "+size(s.AbortedBytes)+" dropped")
+		words = append(words, Plural(s.AbortedRecords, "aborted record")+" dropped", Plural(s.ControlBatches, "marker"),
+			FormatBytes(s.DeliveredBytes)+" delivered, "+FormatBytes(s.AbortedBytes)+" dropped")
 	}
 	if s.Anomalies > 0 {
 		words = append(words, fmt.Sprintf("%d ANOMALIES", s.Anomalies))
@@ -120,15 +120,15 @@ func (s partitionSummary) String() string {
 	return strings.Join(words, ", ")
 }
 
-func plural(n int64, noun string) string {
+func Plural(n int64, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// size writes a number of bytes with three digits, in powers of 1000.
-func size(n int64) string {
+// FormatBytes writes a number of bytes with three digits, in powers of 1000.
+func FormatBytes(n int64) string {
 	if n < 1000 {
 		return fmt.Sprintf("%d B", n)
 	}

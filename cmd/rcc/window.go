@@ -14,14 +14,14 @@ import (
 // noEnd is the until of a window that is read for as long as records come.
 const noEnd = -1
 
-// window is what one partition is read for: the offsets that the bounds of
+// offsetRange is what one partition is read for: the offsets that the bounds of
 // the command line meant at the start of the run. They are sampled once, so a
 // busy topic does not move the end of a bounded read.
-type window struct {
+type offsetRange struct {
 	topic     string
 	partition int32
 	// logStart is inclusive; stable and high are exclusive.
-	logStart, stable, high int64
+	logStart, lastStable, highWatermark int64
 	// from is inclusive, until exclusive or noEnd.
 	from, until int64
 	committed   int64 // of the group, if hasCommit
@@ -29,131 +29,133 @@ type window struct {
 	note        string // why from is not what was asked for
 }
 
-func (w window) name() string { return fmt.Sprintf("%s/%d", w.topic, w.partition) }
+func (rng offsetRange) name() string { return fmt.Sprintf("%s/%d", rng.topic, rng.partition) }
 
 // empty reports whether there is nothing to read, now or later.
-func (w window) empty() bool { return w.until != noEnd && w.from >= w.until && !w.commitBeyond(w.high) }
+func (rng offsetRange) empty() bool {
+	return rng.until != noEnd && rng.from >= rng.until && !rng.commitBeyond(rng.highWatermark)
+}
 
 // commitBeyond reports whether the group's commit is above a high watermark. Such
 // a commit may come from another log and does not prove that this one was read.
 // The consumer either sees the log reach it or reports it as out of range.
-func (w window) commitBeyond(high int64) bool { return w.hasCommit && w.committed > high }
+func (rng offsetRange) commitBeyond(high int64) bool { return rng.hasCommit && rng.committed > high }
 
-func (w window) String() string {
-	if w.until == noEnd {
-		return fmt.Sprintf("%s from %d", w.name(), w.from)
+func (rng offsetRange) String() string {
+	if rng.until == noEnd {
+		return fmt.Sprintf("%s from %d", rng.name(), rng.from)
 	}
-	return fmt.Sprintf("%s from %d until %d", w.name(), w.from, w.until)
+	return fmt.Sprintf("%s from %d until %d", rng.name(), rng.from, rng.until)
 }
 
-// request is what the user asked to read.
-type request struct {
+// readSpec is what the user asked to read.
+type readSpec struct {
 	topics      []string
 	partitions  []int32 // of every topic; empty means all
 	from, until bound   // from counts where there is no commit
 	uncommitted bool
 }
 
-// sample asks the brokers for the offsets that bounds are measured from and
+// resolveRanges asks the brokers for the offsets that bounds are measured from and
 // returns one window per partition, by topic in the order given, then by
 // number.
-func sample(ctx context.Context, admin *kadm.Client, req request) ([]window, error) {
-	topics, err := describeTopics(ctx, admin, req.topics)
+func resolveRanges(ctx context.Context, admin *kadm.Client, spec readSpec) ([]offsetRange, error) {
+	topics, err := describeTopics(ctx, admin, spec.topics)
 	if err != nil {
 		return nil, err
 	}
-	chosen, err := choosePartitions(topics, req)
+	chosen, err := choosePartitions(topics, spec)
 	if err != nil {
 		return nil, err
 	}
-	return measure(ctx, admin, req, chosen)
+	return resolveOffsets(ctx, admin, spec, chosen)
 }
 
-// measure turns the bounds into offsets of the chosen partitions.
-func measure(ctx context.Context, admin *kadm.Client, req request, chosen []window) ([]window, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+// resolveOffsets turns the bounds into offsets of the chosen partitions.
+func resolveOffsets(ctx context.Context, admin *kadm.Client, spec readSpec, chosen []offsetRange) ([]offsetRange, error) {
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
 	var topics []string
-	for _, w := range chosen {
-		topics = append(topics, w.topic)
+	for _, rng := range chosen {
+		topics = append(topics, rng.topic)
 	}
-	ask := asker{ctx: ctx, admin: admin, topics: unique(topics), chosen: chosen}
-	starts := ask.list("log start offset", admin.ListStartOffsets)
-	stables := ask.list("last stable offset", admin.ListCommittedOffsets)
-	highs := ask.list("high watermark", admin.ListEndOffsets)
-	fromTimes, untilTimes := ask.listTime(req.from), ask.listTime(req.until)
-	if ask.err != nil {
-		return nil, ask.err
+	lister := offsetLister{ctx: ctx, admin: admin, topics: Unique(topics), chosen: chosen}
+	starts := lister.list("log start offset", admin.ListStartOffsets)
+	stables := lister.list("last stable offset", admin.ListCommittedOffsets)
+	highs := lister.list("high watermark", admin.ListEndOffsets)
+	fromTimes, untilTimes := lister.listTime(spec.from), lister.listTime(spec.until)
+	if lister.err != nil {
+		return nil, lister.err
 	}
 	for i := range chosen {
-		w := &chosen[i]
-		w.logStart, w.stable, w.high = offsetOf(starts, w), offsetOf(stables, w), offsetOf(highs, w)
-		w.resolve(req, offsetOf(fromTimes, w), offsetOf(untilTimes, w))
+		rng := &chosen[i]
+		rng.logStart, rng.lastStable, rng.highWatermark = offsetOf(starts, rng), offsetOf(stables, rng), offsetOf(highs, rng)
+		rng.resolve(spec, offsetOf(fromTimes, rng), offsetOf(untilTimes, rng))
 	}
 	return chosen, nil
 }
 
 // choosePartitions makes a bare window for each partition to read.
-func choosePartitions(topics kadm.TopicDetails, req request) ([]window, error) {
-	var chosen []window
-	for _, topic := range req.topics {
+func choosePartitions(topics kadm.TopicDetails, spec readSpec) ([]offsetRange, error) {
+	var chosen []offsetRange
+	for _, topic := range spec.topics {
 		known := topics[topic].Partitions
-		for _, p := range req.partitions {
+		for _, p := range spec.partitions {
 			if _, ok := known[p]; !ok {
 				return nil, fmt.Errorf("partition %s/%d does not exist: the topic has partitions 0 to %d", topic, p, len(known)-1)
 			}
 		}
 		for _, p := range known.Numbers() {
-			if len(req.partitions) == 0 || slices.Contains(req.partitions, p) {
-				chosen = append(chosen, window{topic: topic, partition: p})
+			if len(spec.partitions) == 0 || slices.Contains(spec.partitions, p) {
+				chosen = append(chosen, offsetRange{topic: topic, partition: p})
 			}
 		}
 	}
 	return chosen, nil
 }
 
-// askAgain is the pause before a question is asked again.
-const askAgain = 200 * time.Millisecond
+// retryBackoff is the pause before a question is asked again.
+const retryBackoff = 200 * time.Millisecond
 
-// asker lists offsets and keeps the first error. While a leader is being
+// offsetLister lists offsets and keeps the first error. While a leader is being
 // elected no broker can answer: such a question is asked again for as long as
 // the context allows.
-type asker struct {
+type offsetLister struct {
 	ctx    context.Context
 	admin  *kadm.Client
 	topics []string
-	chosen []window
+	chosen []offsetRange
 	err    error
 }
 
-func (a *asker) list(what string, list func(context.Context, ...string) (kadm.ListedOffsets, error)) kadm.ListedOffsets {
-	for a.err == nil {
-		listed, err := list(a.ctx, a.topics...)
-		if err = a.missing(what, listed, err); err == nil {
+func (l *offsetLister) list(label string, list func(context.Context, ...string) (kadm.ListedOffsets, error)) kadm.ListedOffsets {
+	for l.err == nil {
+		listed, err := list(l.ctx, l.topics...)
+		if err = l.firstError(label, listed, err); err == nil {
 			return listed
 		}
-		if !kerr.IsRetriable(err) || !sleep(a.ctx, askAgain) {
-			a.err = err
+		if !kerr.IsRetriable(err) || !sleep(l.ctx, retryBackoff) {
+			l.err = err
 		}
 	}
 	return nil
 }
 
-// missing is the error of the first chosen partition without an offset.
-func (a *asker) missing(what string, listed kadm.ListedOffsets, err error) error {
-	for _, w := range a.chosen {
-		o, ok := listed.Lookup(w.topic, w.partition)
+// firstError is the error of the first chosen partition without an offset.
+func (l *offsetLister) firstError(label string, listed kadm.ListedOffsets, err error) error {
+	for _, rng := range l.chosen {
+		o, ok := listed.Lookup(rng.topic, rng.partition)
 		switch {
 		case ok && o.Err == nil:
 			continue
 		case ok:
 			err = o.Err
 		case err == nil:
-			if err = listed[w.topic][-1].Err; err == nil { // -1 stands for the whole topic
+			if err = listed[rng.topic][-1].Err; err == nil { // -1 stands for the whole topic
 				err = fmt.Errorf("no answer")
 			}
 		}
-		return fmt.Errorf("%s of %s: %w", what, w.name(), authorized(err))
+		return fmt.Errorf("%s of %s: %w", label, rng.name(), UnwrapAuthError(err))
 	}
 	return nil
 }
@@ -170,93 +172,93 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-func (a *asker) listTime(b bound) kadm.ListedOffsets {
+func (l *offsetLister) listTime(b bound) kadm.ListedOffsets {
 	if b.kind != atTime {
 		return nil
 	}
 	ms := max(0, b.when.UnixMilli()) // below zero the protocol has other meanings
-	return a.list("offset at "+b.text, func(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
-		return a.admin.ListOffsetsAfterMilli(ctx, ms, topics...)
+	return l.list("offset at "+b.text, func(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
+		return l.admin.ListOffsetsAfterMilli(ctx, ms, topics...)
 	})
 }
 
-func offsetOf(listed kadm.ListedOffsets, w *window) int64 {
-	o, _ := listed.Lookup(w.topic, w.partition)
+func offsetOf(listed kadm.ListedOffsets, rng *offsetRange) int64 {
+	o, _ := listed.Lookup(rng.topic, rng.partition)
 	return o.Offset
 }
 
 // resolve turns the bounds into offsets of this partition. A start outside
 // the log moves to the nearest offset that exists, with a note; an end may
 // lie beyond the log, the read then waits for it.
-func (w *window) resolve(req request, fromTime, untilTime int64) {
-	end := w.stable
-	if req.uncommitted {
-		end = w.high
+func (rng *offsetRange) resolve(spec readSpec, fromTime, untilTime int64) {
+	end := rng.lastStable
+	if spec.uncommitted {
+		end = rng.highWatermark
 	}
-	w.from = w.begin(req.from, end, fromTime)
-	w.clampStart()
-	switch req.until.kind {
+	rng.from = rng.startOffset(spec.from, end, fromTime)
+	rng.clampStart()
+	switch spec.until.kind {
 	case atStable:
-		w.until = w.stable
+		rng.until = rng.lastStable
 	case atHigh:
-		w.until = w.high
+		rng.until = rng.highWatermark
 	case atOffset:
-		w.until = req.until.n
+		rng.until = spec.until.n
 	case atTime:
-		w.until = untilTime
+		rng.until = untilTime
 	case never, fromStart, fromEnd, beforeEnd:
-		w.until = noEnd
+		rng.until = noEnd
 	}
 }
 
 // clampStart moves a start outside the log to the nearest offset in it.
-func (w *window) clampStart() {
-	if w.from < w.logStart {
-		w.note = fmt.Sprintf("%s: offset %d is below the log start, reading from %d", w.name(), w.from, w.logStart)
-		w.from = w.logStart
-	} else if w.from > w.high && !w.hasCommit {
-		w.note = fmt.Sprintf("%s: offset %d is beyond the end, reading from %d", w.name(), w.from, w.high)
-		w.from = w.high
+func (rng *offsetRange) clampStart() {
+	if rng.from < rng.logStart {
+		rng.note = fmt.Sprintf("%s: offset %d is below the log start, reading from %d", rng.name(), rng.from, rng.logStart)
+		rng.from = rng.logStart
+	} else if rng.from > rng.highWatermark && !rng.hasCommit {
+		rng.note = fmt.Sprintf("%s: offset %d is beyond the end, reading from %d", rng.name(), rng.from, rng.highWatermark)
+		rng.from = rng.highWatermark
 	}
 }
 
-// begin is where the window begins, as it was asked for. A commit beyond the end
+// startOffset is where the window begins, as it was asked for. A commit beyond the end
 // stays as it is: a new leader may be about to learn how far its log reaches.
-func (w *window) begin(from bound, end, fromTime int64) int64 {
-	if w.hasCommit {
-		return w.committed
+func (rng *offsetRange) startOffset(from bound, end, fromTime int64) int64 {
+	if rng.hasCommit {
+		return rng.committed
 	}
 	switch from.kind {
 	case fromEnd:
 		return end
 	case beforeEnd:
-		return max(w.logStart, end-from.n)
+		return max(rng.logStart, end-from.n)
 	case atTime:
 		return fromTime
 	case atOffset:
 		return from.n
 	default:
-		return w.logStart
+		return rng.logStart
 	}
 }
 
-// describe tells what a read covers, in one line however many partitions
+// describeRanges tells what a read covers, in one line however many partitions
 // there are.
-func describe(windows []window) string {
-	const most = 4
-	if len(windows) <= most {
-		words := make([]string, len(windows))
-		for i, w := range windows {
-			words[i] = w.String()
+func describeRanges(ranges []offsetRange) string {
+	const limit = 4
+	if len(ranges) <= limit {
+		words := make([]string, len(ranges))
+		for i, rng := range ranges {
+			words[i] = rng.String()
 		}
 		return strings.Join(words, ", ")
 	}
 	var offsets int64
-	for _, w := range windows {
-		if w.until == noEnd {
-			return fmt.Sprintf("%d partitions, no end", len(windows))
+	for _, rng := range ranges {
+		if rng.until == noEnd {
+			return fmt.Sprintf("%d partitions, no end", len(ranges))
 		}
-		offsets += max(0, w.until-w.from)
+		offsets += max(0, rng.until-rng.from)
 	}
-	return fmt.Sprintf("%d partitions, %d offsets", len(windows), offsets)
+	return fmt.Sprintf("%d partitions, %d offsets", len(ranges), offsets)
 }
