@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
@@ -8,9 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kfake"
-	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/conformance"
 )
 
@@ -34,7 +34,7 @@ func TestFootprintsAreKnown(t *testing.T) {
 		return
 	}
 	if *reportFootprints != "" {
-		report, err := Read(*reportFootprints)
+		report, err := checkreport.Read(*reportFootprints)
 		require.NoError(t, err)
 		writeFootprints(t, report.Results)
 		return
@@ -49,13 +49,9 @@ func TestFootprintsAreKnown(t *testing.T) {
 // what is broken there, too.
 func measureFootprints(t *testing.T) {
 	t.Helper()
-	cluster := newKfake(t, kfake.NumBrokers(3), kfake.BrokerConfigs(kfakeConfig))
-	opts := []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)}
-	report, err := conformance.Run(t.Context(), conformance.Config{
-		Options: opts, RunID: conformance.NewRunID(), Clients: clientsUnderTest(opts),
-		Profile: conformance.Extended, AllowAdmin: true,
-	})
-	require.NoError(t, err)
+	_, stdout, stderr := runCheck(t.Context(), "run", "--local", "kfake", "--local-nodes", "3", "--profile", "extended", "-J")
+	var report checkreport.Report
+	require.NoError(t, json.Unmarshal([]byte(stdout), &report), stderr)
 	writeFootprints(t, report.Results)
 }
 

@@ -9,8 +9,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -20,7 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
+	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/localkafka"
 )
 
@@ -61,7 +60,7 @@ func TestCheckOfABrokenCluster(t *testing.T) {
 	args := []string{"run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0], "--slow", "0.1"}
 
 	code, stdout, stderr := runCheck(t.Context(), append(args, "--report", report, "--report", junit)...)
-	require.Equal(t, ExitFindings, code, stdout+stderr)
+	require.Equal(t, cli.ExitFindings, code, stdout+stderr)
 	require.Contains(t, stdout, "FAIL A-01 single-abort  MUST")
 	require.Contains(t, stdout, ": FAILED, A-01 failed; 0 pass, 1 fail")
 	require.Contains(t, stdout, "repeat       rcc check run A-01 -b "+cluster.ListenAddrs()[0]+" --slow 0.1 --seed ")
@@ -71,12 +70,12 @@ func TestCheckOfABrokenCluster(t *testing.T) {
 	require.Contains(t, string(text), `failures="1"`)
 	text, err = os.ReadFile(report)
 	require.NoError(t, err)
-	var got Report
+	var got checkreport.Report
 	require.NoError(t, json.Unmarshal(text, &got))
 	require.Equal(t, []string{"A-01"}, got.Judgement.Failed)
 
 	code, stdout, stderr = runCheck(t.Context(), append(args, "--known-failing", known)...)
-	require.Equal(t, ExitOK, code, stdout+stderr)
+	require.Equal(t, cli.ExitOK, code, stdout+stderr)
 	require.Contains(t, stdout, "known to fail: acks only")
 	require.Contains(t, stdout, ": PASSED; as known: A-01; ")
 	require.Empty(t, topicNames(t, cluster))
@@ -95,7 +94,7 @@ func TestInterruptedCheckLeavesNothing(t *testing.T) {
 			}()
 			report := filepath.Join(t.TempDir(), "r.json")
 			code, stdout, stderr := runCheck(ctx, "run", "--yes", "-b", cluster.ListenAddrs()[0], "--report", report)
-			require.Equal(t, ExitInterrupted, code, stdout+stderr)
+			require.Equal(t, cli.ExitInterrupted, code, stdout+stderr)
 			require.Contains(t, stdout, ": INTERRUPTED")
 			require.Contains(t, stderr, "rcc: interrupted\n")
 			require.Empty(t, topicNames(t, cluster))
@@ -119,7 +118,7 @@ func TestCheckOfAClusterThatDies(t *testing.T) {
 		}
 	}()
 	code, stdout, stderr := runCheck(ctx, "run", "L-01", "L-02", "A-01", "A-02", "--yes", "-b", cluster.ListenAddrs()[0], "--slow", "0.2")
-	require.Equal(t, ExitUndecided, code, stdout+stderr)
+	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stdout, ": NOT JUDGED")
 	require.Contains(t, stdout, "INCONCLUSIVE")
 	require.Contains(t, stderr, "left behind: ")
@@ -148,7 +147,7 @@ func TestCheckOfWhatIsNoKafka(t *testing.T) {
 				}
 			}()
 			code, stdout, stderr := runCheck(t.Context(), "run", "--yes", "-b", listener.Addr().String())
-			require.Equal(t, ExitUndecided, code, stdout+stderr)
+			require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 			require.Empty(t, stdout)
 			require.Contains(t, stderr, tt.want)
 			require.Contains(t, stderr, "\nrcc: look at the port and security.protocol: ")
@@ -171,7 +170,7 @@ func TestCheckOfUnreadableAnswers(t *testing.T) {
 		return malformedResponse{req.ResponseKind()}, nil, true
 	})
 	code, stdout, stderr := runCheck(t.Context(), "run", "L-01", "--yes", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, ExitFindings, code, stdout+stderr)
+	require.Equal(t, cli.ExitFindings, code, stdout+stderr)
 	require.Contains(t, stdout, "every answer is a Kafka answer")
 	require.Regexp(t, `bytes +\d+, beginning with [0-9a-f]*ffffffff6e6f6e73656e7365`, stdout)
 	require.Empty(t, topicNames(t, cluster))
@@ -182,7 +181,7 @@ func TestCheckWithoutRights(t *testing.T) {
 	cluster := newKfake(t)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1})
 	code, stdout, stderr := runCheck(t.Context(), "run", "A", "--yes", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, ExitUndecided, code, stdout+stderr)
+	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stdout, "not-authorised")
 	require.Contains(t, stdout, "no scenario was decided")
 }
@@ -194,7 +193,7 @@ func TestCheckOfRefusedTransactions(t *testing.T) {
 		cluster := newKfake(t)
 		cluster.Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: kerr.UnsupportedVersion, Count: -1})
 		code, stdout, stderr := runCheck(t.Context(), "run", "P-01", "L-01", "A-01", "--yes", "-b", cluster.ListenAddrs()[0])
-		require.Equal(t, ExitUndecided, code, stdout+stderr)
+		require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 		require.Contains(t, stdout, "UNSUPPORTED_VERSION")
 		require.Contains(t, stdout, ": NOT JUDGED, L-01 A-01 not decided, no scenario of class MUST or LIVE was decided; 1 pass")
 	}
@@ -212,54 +211,18 @@ func TestCheckReportThatCannotBeWritten(t *testing.T) {
 		}
 	}()
 	code, stdout, stderr := runCheck(t.Context(), "run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0], "--report", filepath.Join(dir, "r.json"))
-	require.Equal(t, ExitError, code, stdout+stderr)
+	require.Equal(t, cli.ExitError, code, stdout+stderr)
 	require.Contains(t, stderr, "rcc: error: report: ")
 	require.Contains(t, stdout, ": PASSED")
-}
-
-func TestShellHook(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "out")
-	hook := shellHook("echo {action} {broker} >> " + file)
-	require.NoError(t, hook(t.Context(), "kill", 3))
-	text, err := os.ReadFile(file)
-	require.NoError(t, err)
-	require.Equal(t, "kill 3\n", string(text))
-	require.ErrorContains(t, shellHook("echo no {broker} >&2; exit 3")(t.Context(), "kill", 3), "exit status 3: no 3")
-
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	begin := time.Now()
-	require.ErrorContains(t, shellHook("echo waiting; sleep 60; : {broker}")(ctx, "kill", 3), "not done in time: context deadline exceeded: waiting")
-	require.Less(t, time.Since(begin), hookWaitDelay, "the command's own children end with it")
 }
 
 // A hook that fails is told with what it said, and nothing is judged by it.
 func TestCheckWithAHookThatFails(t *testing.T) {
 	code, stdout, stderr := runCheck(t.Context(), "run", "R-08", "--local", "kfake", "--local-nodes", "3", "--yes",
 		"--hook", "echo no machine {broker} >&2; test {action} = start")
-	require.Equal(t, ExitUndecided, code, stdout+stderr)
+	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 	require.Regexp(t, `INCONCLUSIVE +R-08 .* the hook could not stop broker \d: .*: exit status 1: no machine \d`, stdout)
 	require.NotContains(t, stderr, "left behind")
-}
-
-// The tree on a terminal counts what has ended and names what runs.
-func TestCheckProgressTree(t *testing.T) {
-	outline, err := conformance.Outline(conformance.Config{Select: []string{"A-01", "A-02", "L-01"}})
-	require.NoError(t, err)
-	var errs bytes.Buffer
-	p := NewApp(nil, nil, &errs).newRunProgress(outline, conformance.Terms{})
-	p.mode = treeProgress
-	a01, a02 := conformance.Find("A-01"), conformance.Find("A-02")
-	p.observe(conformance.Event{Scenario: a01})
-	p.observe(conformance.Event{Scenario: a02})
-	p.observe(conformance.Event{Scenario: a01, Result: &conformance.Result{ID: "A-01", Outcome: conformance.Fail}})
-	p.draw()
-	lines := strings.Split(errs.String(), "\n")
-	require.Equal(t, "L  last stable offset         ............   0/1", lines[0])
-	require.Equal(t, "A  aborted transactions       ######......   1/2  1 FAIL  A-02", lines[1])
-	require.Regexp(t, `^1 of 3 scenarios, 0\.\ds$`, lines[2])
-	p.draw()
-	require.Contains(t, errs.String(), "\x1b[3A\x1b[J")
 }
 
 // Brokers of its own: no address, no question.
@@ -272,7 +235,7 @@ func TestRealCheckOfLocalBrokers(t *testing.T) {
 	begin := time.Now()
 	code, stdout, stderr := runCheck(t.Context(), "run", "--local", version, "--report", report)
 	t.Logf("%s\n%s%s", time.Since(begin), stdout, stderr)
-	require.Equal(t, ExitOK, code)
+	require.Equal(t, cli.ExitOK, code)
 	require.Contains(t, stdout, ": PASSED")
 }
 
@@ -286,7 +249,7 @@ func TestCheckOfAHalfReachableCluster(t *testing.T) {
 		return resp, nil, true
 	})
 	code, stdout, stderr := runCheck(t.Context(), "run", "--yes", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, ExitUndecided, code, stdout+stderr)
+	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stderr, "error: the cluster names broker 7 at 127.0.0.1:1: unreachable: ")
 	require.Contains(t, stderr, "refused\nrcc: look at host and port: nothing listens there\n")
 }
@@ -294,7 +257,7 @@ func TestCheckOfAHalfReachableCluster(t *testing.T) {
 func TestCheckWithAWrongPassword(t *testing.T) {
 	cluster := newKfake(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "alice", "right"))
 	code, stdout, stderr := runCheck(t.Context(), asAlice(cluster, "run", "--yes")...)
-	require.Equal(t, ExitUndecided, code, stdout+stderr)
+	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stderr, "error: cannot log in at 127.0.0.1:")
 	require.Contains(t, stderr, "look at the user name and password of user alice")
 	require.NotContains(t, stderr, "secret")
@@ -312,8 +275,8 @@ func TestCheckWithTopicsThatAreShared(t *testing.T) {
 		return nil, nil, false
 	})
 	code, stdout, stderr := runCheck(t.Context(), "run", "L-01", "A-01", "A-02", "P-07", "M-02", "F-03", "--yes", "--reuse-topics", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, ExitOK, code, stdout+stderr)
-	require.Len(t, Unique(created), 1, "%v", created)
+	require.Equal(t, cli.ExitOK, code, stdout+stderr)
+	require.Len(t, cli.Unique(created), 1, "%v", created)
 	require.Empty(t, topicNames(t, cluster))
 }
 
@@ -333,26 +296,13 @@ func TestCheckWithATopicConfiguration(t *testing.T) {
 		return nil, nil, false
 	})
 	code, stdout, stderr := runCheck(t.Context(), "run", "A-01", "--yes", "--topic-config", "retention.ms=7777777", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, ExitOK, code, stdout+stderr)
+	require.Equal(t, cli.ExitOK, code, stdout+stderr)
 }
 
-// A rate bounds what all connections read together.
-func TestReadingAtARate(t *testing.T) {
-	r := &readRate{bytesPerSecond: 1e6}
-	begin := time.Now()
-	var wg sync.WaitGroup
-	for range 4 {
-		wg.Go(func() {
-			for range 10 {
-				r.pay(5_000)
-			}
-		})
-	}
-	wg.Wait()
-	require.Greater(t, time.Since(begin), 190*time.Millisecond)
+func TestCheckWithRateLimit(t *testing.T) {
 	cluster := newKfake(t)
 	code, stdout, stderr := runCheck(t.Context(), "run", "A-02", "C-05", "--yes", "--rate", "1", "-b", cluster.ListenAddrs()[0])
-	require.Equal(t, ExitOK, code, stdout+stderr)
+	require.Equal(t, cli.ExitOK, code, stdout+stderr)
 }
 
 // A port that reads lines is found out as soon as one that does not.
@@ -364,7 +314,15 @@ func TestCheckOfAPortThatReadsLines(t *testing.T) {
 	})
 	begin := time.Now()
 	code, stdout, stderr := runCheck(t.Context(), "-b", port.address)
-	require.Equal(t, ExitUndecided, code, stdout+stderr)
+	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stderr, "error: no Kafka at "+port.address+`: unreadable answer: a size of 1213486160 bytes ("HTTP")`)
 	require.Less(t, time.Since(begin), 5*time.Second)
+}
+
+// What was refused is told beside the code of the reason, in all forms.
+func TestSkippedIsTold(t *testing.T) {
+	cluster := newKfake(t)
+	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+	_, stdout, _ := runCheck(t.Context(), "run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0])
+	require.Regexp(t, `(?m)^SKIP +A-01 .* not-authorised: create topic rcconf-[0-9a-f]{12}-a-01-tv1-0: TOPIC_AUTHORIZATION_FAILED, needs Create on the topic$`, stdout)
 }

@@ -19,6 +19,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.yaml.in/yaml/v3"
 
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -55,8 +58,8 @@ func TestFlagsAreStable(t *testing.T) {
 			visit(sub)
 		}
 	}
-	visit(newRootCommand(NewApp(nil, nil, nil)))
-	Golden(t, "compat/flags.txt", b.String())
+	visit(newRootCommand(cli.NewApp(nil, nil, nil)))
+	clitest.Golden(t, "compat/flags.txt", b.String())
 }
 
 // keySet is a set of key paths such as .results[].id.
@@ -136,20 +139,20 @@ func TestOutputKeysAreStable(t *testing.T) {
 				require.NoError(t, yaml.Unmarshal(document, &node))
 				keys.addNode("", &node)
 			}
-			Golden(t, "compat/keys/"+name+".txt", keys.String())
+			clitest.Golden(t, "compat/keys/"+name+".txt", keys.String())
 		})
 	}
 	t.Run("run", func(t *testing.T) { // no single run produces every optional key
 		keys := keySet{}
-		keys.addType("", reflect.TypeFor[Report]())
-		Golden(t, "compat/keys/run.txt", keys.String())
+		keys.addType("", reflect.TypeFor[checkreport.Report]())
+		clitest.Golden(t, "compat/keys/run.txt", keys.String())
 	})
 }
 
 func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
 	want, err := os.ReadFile(releasedReport)
 	require.NoError(t, err)
-	report, err := Read(releasedReport)
+	report, err := checkreport.Read(releasedReport)
 	require.NoError(t, err)
 	got, err := json.Marshal(report)
 	require.NoError(t, err)
@@ -157,9 +160,9 @@ func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
 }
 
 func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
-	report, err := Read(releasedReport)
+	report, err := checkreport.Read(releasedReport)
 	require.NoError(t, err)
-	known, mayPass, err := ReadKnownFailing(releasedKnownFailing)
+	known, mayPass, err := checkreport.ReadKnownFailing(releasedKnownFailing)
 	require.NoError(t, err)
 	require.Equal(t, report.KnownReason, known)
 	require.Equal(t, report.MayPass, mayPass)
@@ -179,9 +182,8 @@ func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
 		{"strict", conformance.Terms{KnownFailing: known, MayPass: mayPass, Strict: true}},
 		{"require", conformance.Terms{KnownFailing: known, MayPass: mayPass, Require: []string{"S"}}},
 	} {
-		report.Judgement = report.Judge(tt.terms)
-		report.decide(false)
-		fmt.Fprintf(&b, "%s: %s, exit code %d, %+v\n", tt.name, report.Verdict, report.ExitCode, report.Judgement)
+		r := checkreport.New(report.Report, checkreport.Options{Terms: tt.terms, RepeatCommand: func(id string) string { return report.Repeat[id] }})
+		fmt.Fprintf(&b, "%s: %s, exit code %d, %+v\n", tt.name, r.Verdict, r.ExitCode, r.Judgement)
 	}
 
 	var replay struct {
@@ -204,5 +206,5 @@ func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
 	require.NoError(t, yaml.Unmarshal(requireExit(t, 3, "check", "statement", "--name", "n", "--version", "v", releasedReport), &stated))
 	fmt.Fprintf(&b, "statement: conformant=%t date=%s core=%v extended=%v failed=%d skipped=%d not_decided=%d known_failing=%q\n",
 		stated.Conformant, stated.Date, stated.Core, stated.Extended, len(stated.Failed), len(stated.Skipped), len(stated.NotDecided), stated.KnownFailing)
-	Golden(t, "compat/verdicts.txt", b.String())
+	clitest.Golden(t, "compat/verdicts.txt", b.String())
 }

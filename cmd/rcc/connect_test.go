@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"fmt"
 	"net"
-	"os"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -16,9 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/tlstest"
 )
 
@@ -109,30 +107,6 @@ func properties(pairs ...string) []string {
 }
 
 var scramLogin = []string{"security.protocol=SASL_PLAINTEXT", "sasl.mechanism=SCRAM-SHA-256", "sasl.username=alice", "sasl.password=" + secret}
-
-func TestAdviceOnHostNames(t *testing.T) {
-	a := NewApp(nil, nil, nil)
-	a.Brokers = []string{"kafka-1:9092"}
-	unknown := func(host string) error {
-		return fmt.Errorf("unable to dial: %w", &net.OpError{Op: "dial", Err: &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}})
-	}
-	require.Equal(t, "look at the host name of the broker", a.advice(unknown("kafka-1")))
-	require.Equal(t, "a broker names itself so (advertised.listeners); that name has to be known here", a.advice(unknown("kafka-2.internal")))
-}
-
-// Only who never got a connection hears of firewalls.
-func TestAdviceOnSilence(t *testing.T) {
-	timeout := func(op string) error { return fmt.Errorf("x: %w", &net.OpError{Op: op, Err: os.ErrDeadlineExceeded}) }
-	a := NewApp(nil, nil, nil)
-	require.Contains(t, a.advice(timeout("dial")), "a firewall may be in between")
-	require.Contains(t, a.advice(context.DeadlineExceeded), "a firewall may be in between")
-	require.Contains(t, a.advice(timeout("read")), "it takes connections, and answers nothing")
-	a.connState.OnBrokerWrite(kgo.BrokerMetadata{}, 18, 30, 0, 0, nil)
-	require.Contains(t, a.advice(context.DeadlineExceeded), "it takes connections, and answers nothing")
-	a.connState.responded.Store(true)
-	require.Contains(t, a.advice(context.DeadlineExceeded), "the cluster answered at first")
-	require.Contains(t, a.advice(timeout("dial")), "a firewall may be in between", "another broker")
-}
 
 // Whatever keeps a client out is one line and one of advice, exit code 1, after a
 // bounded number of connections.
@@ -311,10 +285,10 @@ func TestConnectionErrors(t *testing.T) {
 			code := run(ctx, args, nil, &out, &errs)
 			require.NotContains(t, out.String()+errs.String(), secret)
 			if tt.want == "" {
-				require.Equal(t, ExitOK, code, &errs)
+				require.Equal(t, cli.ExitOK, code, &errs)
 				return
 			}
-			require.Equal(t, ExitError, code, &errs)
+			require.Equal(t, cli.ExitError, code, &errs)
 			lines := strings.Split(strings.TrimSuffix(errs.String(), "\n"), "\n")
 			require.Len(t, lines, 2, &errs)
 			want := strings.ReplaceAll(tt.want, "ADDR", regexp.QuoteMeta(tt.port.address))

@@ -2,7 +2,11 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -13,6 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/demo"
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -22,9 +28,9 @@ import (
 func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{})
-	s := NewScript(topic, topic+"-", cluster.Admin(), []kgo.Opt{kgo.SeedBrokers(cluster.Addrs()...)})
+	s := demo.NewScript(topic, topic+"-", cluster.Admin(), []kgo.Opt{kgo.SeedBrokers(cluster.Addrs()...)})
 	defer s.Close(t.Context())
-	require.NoError(t, s.Run(t.Context(), Steps...))
+	require.NoError(t, s.Run(t.Context(), demo.Steps...))
 
 	for level, until := range map[string]string{"read_committed": "stable", "read_uncommitted": "hw"} {
 		t.Run(level, func(t *testing.T) {
@@ -33,7 +39,7 @@ func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 				"consume", topic, "-b", strings.Join(cluster.Addrs(), ","),
 				"--isolation-level", level, "--until", until, "-f", `%v\n`,
 			}, nil, &out, &errs)
-			require.Equal(t, ExitOK, code, errs.String())
+			require.Equal(t, cli.ExitOK, code, errs.String())
 
 			// It cannot stop at an offset, so it waits for more until a timeout.
 			want, err := cluster.Local().Tool(t.Context(), "org.apache.kafka.tools.consumer.ConsoleConsumer",
@@ -51,7 +57,7 @@ func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 func TestConsumeEndsAtACompactedTail(t *testing.T) {
 	var out, errs bytes.Buffer
 	code := consumeLog(t, batchtest.Data(0, 4).Bytes(), 8, &out, &errs)
-	require.Equal(t, ExitOK, code, errs.String())
+	require.Equal(t, cli.ExitOK, code, errs.String())
 	require.Equal(t, "0 1 2 3 4 ", out.String())
 	require.Contains(t, errs.String(), "orders/0 from 0 until 8\n")
 }
@@ -70,7 +76,7 @@ func TestConsumeStopsAtABatchItCannotRead(t *testing.T) {
 			var out, errs bytes.Buffer
 			log := batchtest.Log{batchtest.Data(0, 2), tt.batch, batchtest.Data(6, 7)}
 			code := consumeLog(t, log.Bytes(), 8, &out, &errs)
-			require.Equal(t, ExitError, code, errs.String())
+			require.Equal(t, cli.ExitError, code, errs.String())
 			require.Equal(t, "0 1 2 ", out.String())
 			lines := strings.Split(strings.TrimSpace(errs.String()), "\n")
 			last := lines[len(lines)-1]
@@ -142,4 +148,161 @@ func fetchResponse(req *kmsg.FetchRequest, log []byte, end int64) *kmsg.FetchRes
 // offset delta.
 func lastOffset(b []byte) int64 {
 	return int64(binary.BigEndian.Uint64(b)) + int64(binary.BigEndian.Uint32(b[23:]))
+}
+
+// Half of what five producers write, each with a codec of its own, is aborted.
+// What rcc prints is what they committed, and line for line what Kafka's own
+// console consumer prints: offset, timestamp, headers, key and value, null ones
+// too.
+func TestRealConsumePrintsWhatWasCommittedInEveryCodec(t *testing.T) {
+	const partitions, rounds = 3, 20
+	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
+	topic := cluster.Topic(t, kafkatest.TopicConfig{Partitions: partitions})
+	var committed []string
+	for i, codec := range []kgo.CompressionCodec{
+		kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
+	} {
+		client, err := kgo.NewClient(
+			kgo.SeedBrokers(cluster.Addrs()...), kgo.TransactionalID(fmt.Sprint(topic, "-", i)),
+			kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(codec),
+		)
+		require.NoError(t, err)
+		for round := range rounds {
+			records := textRecords(topic, partitions, i, round)
+			require.NoError(t, client.BeginTransaction())
+			require.NoError(t, client.ProduceSync(t.Context(), records...).FirstErr())
+			commits := kgo.TransactionEndTry(round%2 == 0)
+			require.NoError(t, client.EndTransaction(t.Context(), commits))
+			if commits == kgo.TryCommit {
+				for _, r := range records {
+					committed = append(committed, consoleLine(r))
+				}
+			}
+		}
+		client.Close()
+	}
+	slices.Sort(committed)
+
+	var read []string
+	require.Eventually(t, func() bool { // the last marker may show late
+		read = consumeLines(t, topic, cluster.Addrs())
+		return len(read) >= len(committed)
+	}, 10*time.Second, 100*time.Millisecond)
+	require.Equal(t, committed, read)
+
+	args := []string{
+		"--bootstrap-server", cluster.Addrs()[0], "--topic", topic, "--from-beginning",
+		"--isolation-level", "read_committed", "--max-messages", fmt.Sprint(len(committed)),
+	}
+	for _, field := range []string{"timestamp", "key", "offset", "partition", "headers"} {
+		args = append(args, "--property", "print."+field+"=true")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	out, err := cluster.Local().Tool(ctx, "org.apache.kafka.tools.consumer.ConsoleConsumer", args...)
+	require.NoError(t, err)
+	console := strings.Split(strings.TrimSuffix(out, "\n"), "\n")
+	slices.Sort(console)
+	require.Equal(t, read, slices.DeleteFunc(console, func(line string) bool { return !strings.HasPrefix(line, "CreateTime:") }))
+}
+
+// textRecords are a few records to each partition, none of which holds a line
+// end.
+func textRecords(topic string, partitions int32, producer, round int) []*kgo.Record {
+	var records []*kgo.Record
+	for p := range partitions {
+		value := []byte(fmt.Sprintf("%d/%d %s", producer, round, strings.Repeat("lorem äöü 漢字 ", round)))
+		records = append(records,
+			&kgo.Record{Topic: topic, Partition: p, Key: []byte("key"), Value: value},
+			&kgo.Record{Topic: topic, Partition: p, Value: value, Headers: []kgo.RecordHeader{{Key: "a", Value: value[:3]}, {Key: "b"}}},
+			&kgo.Record{Topic: topic, Partition: p, Key: []byte{}, Value: nil},
+			&kgo.Record{Topic: topic, Partition: p, Key: []byte("null"), Value: []byte{}})
+	}
+	return records
+}
+
+// consumeLines reads the topic with rcc and returns its records, sorted, in the
+// console consumer's form.
+func consumeLines(t *testing.T, topic string, addrs []string) []string {
+	t.Helper()
+	var out, errs bytes.Buffer
+	code := run(t.Context(), []string{"consume", topic, "-b", strings.Join(addrs, ","), "--until", "stable", "-J"}, nil, &out, &errs)
+	require.Equal(t, cli.ExitOK, code, errs.String())
+	var lines []string
+	for line := range strings.Lines(out.String()) {
+		var r struct {
+			Partition  int32
+			Offset     int64
+			Timestamp  time.Time
+			Key, Value *string
+			Headers    []struct{ Key, Value *string }
+		}
+		require.NoError(t, json.Unmarshal([]byte(line), &r))
+		record := &kgo.Record{Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp, Key: nullableBytes(r.Key), Value: nullableBytes(r.Value)}
+		for _, h := range r.Headers {
+			record.Headers = append(record.Headers, kgo.RecordHeader{Key: *h.Key, Value: nullableBytes(h.Value)})
+		}
+		lines = append(lines, consoleLine(record))
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+func nullableBytes(s *string) []byte {
+	if s == nil {
+		return nil
+	}
+	return []byte(*s)
+}
+
+// consoleLine is a record as Kafka's DefaultMessageFormatter prints it.
+func consoleLine(r *kgo.Record) string {
+	word := func(b []byte) string {
+		if b == nil {
+			return "null"
+		}
+		return string(b)
+	}
+	headers := "NO_HEADERS"
+	for i, h := range r.Headers {
+		if i == 0 {
+			headers = ""
+		} else {
+			headers += ","
+		}
+		headers += h.Key + ":" + word(h.Value)
+	}
+	return fmt.Sprintf("CreateTime:%d\tPartition:%d\tOffset:%d\t%s\t%s\t%s",
+		r.Timestamp.UnixMilli(), r.Partition, r.Offset, headers, word(r.Key), word(r.Value))
+}
+
+// A remote read that is over quota or slow gives an empty response below the LSO,
+// which must not end the read.
+func TestRealConsumeTieredTopic(t *testing.T) {
+	t.Parallel()
+	cluster := kafkatest.Tiered(t)
+	topic, committed := cluster.TieredTopic(t, 1, 30)
+	var want strings.Builder
+	for _, offset := range committed[0] {
+		fmt.Fprintf(&want, "%d ", offset)
+	}
+	args := []string{topic, "-b", cluster.Addrs()[0], "--until", "stable", "-f", "%o "}
+	requireAllPrinted := func(t *testing.T, m *consumeRun) {
+		t.Helper()
+		require.Equal(t, cli.ExitOK, m.exitCode(t), &m.errs)
+		require.Equal(t, len(committed[0]), printed(m), &m.errs)
+		require.Equal(t, want.String(), m.out.String())
+	}
+
+	t.Run("kgo", func(t *testing.T) { cluster.RequireKgoReads(t, topic, committed) })
+	t.Run("quota", func(t *testing.T) { requireAllPrinted(t, startConsume(t, args...)) })
+	t.Run("slow reads", func(t *testing.T) {
+		require.NoError(t, cluster.Local().SetRemoteReadDelay(topic, kafkatest.SlowRemoteRead))
+		m := startConsume(t, args...)
+		kafkatest.Wait(t, "the reason for the wait, or the exit", func(context.Context) (string, bool) {
+			return m.errs.String(), strings.Contains(m.errs.String(), "no_data_below_end") || len(m.code) > 0
+		})
+		require.NoError(t, cluster.Local().SetRemoteReadDelay(topic, 0))
+		requireAllPrinted(t, m)
+	})
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/demo"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -31,7 +33,7 @@ func TestInterruptedDemoLeavesNoTopic(t *testing.T) {
 			}()
 			var out, errs bytes.Buffer
 			code := run(ctx, []string{"demo", "-b", cluster.ListenAddrs()[0]}, nil, &out, &errs)
-			require.Equal(t, ExitInterrupted, code, errs.String())
+			require.Equal(t, cli.ExitInterrupted, code, errs.String())
 			require.Contains(t, errs.String(), "rcc: interrupted\n")
 			require.Empty(t, topicNames(t, cluster))
 			require.Empty(t, groupNames(t, cluster))
@@ -77,7 +79,7 @@ func TestFailedDemoLeavesNothingUntold(t *testing.T) {
 			}
 			var out, errs bytes.Buffer
 			code := run(t.Context(), []string{"demo", "-b", cluster.ListenAddrs()[0]}, nil, &out, &errs)
-			require.Equal(t, ExitError, code, errs.String())
+			require.Equal(t, cli.ExitError, code, errs.String())
 			require.Regexp(t, tt.want, errs.String())
 			require.NotContains(t, errs.String(), "firewall")
 			require.Len(t, topicNames(t, cluster), tt.left)
@@ -86,7 +88,7 @@ func TestFailedDemoLeavesNothingUntold(t *testing.T) {
 }
 
 func topicNames(t *testing.T, cluster *kfake.Cluster) []string {
-	admin, err := NewApp(nil, nil, nil).Connect(t.Context(), cluster.ListenAddrs(), []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
+	admin, err := cli.NewApp(nil, nil, nil).Connect(t.Context(), cluster.ListenAddrs(), []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
 	require.NoError(t, err)
 	defer admin.Close()
 	topics, err := admin.ListTopics(t.Context())
@@ -95,7 +97,7 @@ func topicNames(t *testing.T, cluster *kfake.Cluster) []string {
 }
 
 func groupNames(t *testing.T, cluster *kfake.Cluster) []string {
-	admin, err := NewApp(nil, nil, nil).Connect(t.Context(), cluster.ListenAddrs(), []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
+	admin, err := cli.NewApp(nil, nil, nil).Connect(t.Context(), cluster.ListenAddrs(), []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
 	require.NoError(t, err)
 	defer admin.Close()
 	groups, err := admin.ListGroups(t.Context())
@@ -103,82 +105,21 @@ func groupNames(t *testing.T, cluster *kfake.Cluster) []string {
 	return groups.Groups()
 }
 
-// A reader that gets something else than what was written is found out: the
-// counts, the offsets and their order are compared.
-func TestDemoComparesWhatWasReadWithWhatWasWritten(t *testing.T) {
-	s := &Script{markers: 2, batches: []writtenBatch{
-		{producer: "plain", first: 0, last: 1, outcome: "plain"},
-		{producer: "orders", first: 2, last: 3, outcome: "committed"},
-		{producer: "billing", first: 5, last: 6, outcome: "aborted"},
-	}}
-	all, visible, dropped, batches := s.expected()
-	require.Equal(t, []int64{0, 1, 2, 3, 5, 6}, all)
-	require.Equal(t, []int64{0, 1, 2, 3}, visible)
-	require.EqualValues(t, 2, dropped)
-	require.EqualValues(t, 1, batches)
-
-	records := func(offsets ...int64) *demoReader {
-		r := &demoReader{}
-		for _, o := range offsets {
-			record := testRecord(nil, nil)
-			record.Offset = o
-			r.records = append(r.records, record)
-		}
-		return r
-	}
-	stage := Stage{Next: 8, HighWatermark: 8}
-	stage.stats.AbortedRecords, stage.stats.AbortedBatches, stage.stats.ControlBatches = 2, 1, 2
-	for name, tt := range map[string]struct {
-		committed *demoReader
-		lag       int64 // readable
-		group     int64 // lag of our group
-		want      string
-	}{
-		"right":             {records(0, 1, 2, 3), 0, 0, ""},
-		"an aborted one":    {records(0, 1, 2, 3, 5), 0, 0, "delivered at read_committed: 5, want 4"},
-		"one is lost":       {records(0, 1, 3), 0, 0, "delivered at read_committed: 3, want 4"},
-		"another instead":   {records(0, 1, 2, 5), 0, 0, "offsets at read_committed"},
-		"not in order":      {records(0, 2, 1, 3), 0, 0, "offsets at read_committed"},
-		"lag is left over":  {records(0, 1, 2, 3), 1, 0, "readable lag"},
-		"a group is behind": {records(0, 1, 2, 3), 0, 2, "committed by the group at the end: 6, want 8"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			last := stage
-			last.ReadableLag = tt.lag
-			d := &demo{script: s, committed: tt.committed, uncommitted: records(0, 1, 2, 3, 5, 6)}
-			for _, offset := range []int64{4, 7} {
-				m := marker([]byte{0, 0, 0, 0})
-				m.Offset = offset
-				d.uncommitted.records = append(d.uncommitted.records, m)
-			}
-			group := GroupLag{Title: "at the end", HighWatermark: 8, LastStableOffset: 8, Committed: 8 - tt.group, Lag: tt.group}
-			report := demoReport{Stages: []Stage{last}, Groups: []GroupLag{group}}
-			report.finish(d)
-			if tt.want == "" {
-				require.Empty(t, report.Differences)
-				return
-			}
-			require.NotEmpty(t, report.Differences)
-			require.Contains(t, report.Differences[0], tt.want)
-		})
-	}
-}
-
 func TestRealDemoFindsNoDifference(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{})
 	var out, errs bytes.Buffer
 	code := run(t.Context(), []string{"demo", "-J", "-b", cluster.Addrs()[0]}, nil, &out, &errs)
-	require.Equal(t, ExitOK, code, errs.String())
-	var report demoReport
+	require.Equal(t, cli.ExitOK, code, errs.String())
+	var report demo.Report
 	require.NoError(t, json.Unmarshal(out.Bytes(), &report))
 	require.Empty(t, report.Differences)
-	require.Equal(t, Counts{Delivered: 28, Dropped: 10, Markers: 6}, report.ReadCommitted)
-	require.Equal(t, Counts{Delivered: 38, Markers: 6}, report.ReadUncommitted)
+	require.Equal(t, demo.Counts{Delivered: 28, Dropped: 10, Markers: 6}, report.ReadCommitted)
+	require.Equal(t, demo.Counts{Delivered: 38, Markers: 6}, report.ReadUncommitted)
 	topics, err := cluster.Admin().ListTopics(t.Context())
 	require.NoError(t, err)
 	require.NotContains(t, topics.Names(), report.Topic)
 	require.Len(t, report.Groups, 3)
-	for i, want := range []GroupLag{
+	for i, want := range []demo.GroupLag{
 		{Title: "after billing aborted", HighWatermark: 28, LastStableOffset: 28, Committed: 28, Lag: 0, KgoCommitted: 23, KgoLag: 5},
 		{Title: "while loader is open", HighWatermark: 43, LastStableOffset: 30, Committed: 30, Lag: 13, KgoCommitted: 30, KgoLag: 13},
 		{Title: "after loader committed", HighWatermark: 44, LastStableOffset: 44, Committed: 44, Lag: 0, KgoCommitted: 43, KgoLag: 1},

@@ -3,20 +3,24 @@ package main
 import (
 	"bytes"
 	"context"
-	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/cmd/rcc/internal/consume"
+	"example.com/readcommitted/cmd/rcc/internal/demo"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 // safeBuffer is a stream that a running command writes and a test reads.
@@ -81,12 +85,12 @@ func TestMembersShareAndTakeOver(t *testing.T) {
 	require.NotZero(t, printed(b), "the second member reads none of the new records")
 
 	a.stop()
-	require.Equal(t, ExitInterrupted, <-a.code, &a.errs)
+	require.Equal(t, cli.ExitInterrupted, <-a.code, &a.errs)
 	require.Contains(t, a.errs.String(), "rcc: group g: committed offsets advanced by ")
 	write(partitions, 5)
 	require.Eventually(t, func() bool { return printed(a, b) == partitions*15 }, 20*time.Second, 10*time.Millisecond)
 	b.stop()
-	require.Equal(t, ExitInterrupted, <-b.code, &b.errs)
+	require.Equal(t, cli.ExitInterrupted, <-b.code, &b.errs)
 
 	all := strings.Fields(a.out.String() + b.out.String())
 	slices.Sort(all)
@@ -142,8 +146,8 @@ func TestBoundedMemberEndsWithWhatItHas(t *testing.T) {
 	write(1, 2)
 	first.waitForRecords(t, 4)
 	first.stop()
-	require.Equal(t, ExitInterrupted, <-first.code, &first.errs)
-	require.Equal(t, ExitOK, <-second.code, &second.errs)
+	require.Equal(t, cli.ExitInterrupted, <-first.code, &first.errs)
+	require.Equal(t, cli.ExitOK, <-second.code, &second.errs)
 	require.Contains(t, second.errs.String(), "rcc: assigned: orders/0 from 4 until 4\n")
 	require.Empty(t, second.out.String())
 }
@@ -164,7 +168,7 @@ func TestMemberThatWasPutOutReadsOnFromTheCommit(t *testing.T) {
 	m.waitForStderr(t, "rcc: lost: orders/0, orders/1; what was printed since the last commit will be read again\n")
 	m.waitForRecords(t, 6)
 	write(2, 1)
-	require.Equal(t, ExitOK, <-m.code, &m.errs)
+	require.Equal(t, cli.ExitOK, <-m.code, &m.errs)
 	all := strings.Fields(m.out.String())
 	slices.Sort(all)
 	require.Equal(t, []string{"0/0", "0/0", "0/1", "0/1", "1/0", "1/0", "1/1"}, all)
@@ -175,60 +179,15 @@ func TestMemberThatWasPutOutReadsOnFromTheCommit(t *testing.T) {
 	require.Contains(t, m.errs.String(), "rcc: group g: committed offsets advanced by 4 in 2 partitions, 1 rebalance\n")
 }
 
-// An error that passes is told once while it lasts; one that will come again ends
-// the read.
-func TestMemberTellsWhyItIsOutOnce(t *testing.T) {
-	refused := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
-	for name, tt := range map[string]struct {
-		err       error
-		retriable bool
-	}{
-		"connection":        {refused, true},
-		"coordinator":       {kerr.NotCoordinator, true},
-		"put out":           {kerr.UnknownMemberID, true},
-		"a right":           {kerr.GroupAuthorizationFailed, false},
-		"other protocol":    {kerr.InconsistentGroupProtocol, false},
-		"bounds":            {&resolveError{kerr.TopicAuthorizationFailed}, false},
-		"bounds interfered": {&resolveError{context.Canceled}, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var stderr bytes.Buffer
-			m := &membership{app: NewApp(nil, nil, &stderr), group: "g"}
-			for range 3 {
-				require.Equal(t, tt.retriable, m.recovers(&kgo.ErrGroupSession{Err: tt.err}))
-			}
-			want := "rcc: group g: " + tt.err.Error() + "; joining again\n"
-			if !tt.retriable {
-				want = ""
-			}
-			require.Equal(t, want, stderr.String())
-			require.ErrorContains(t, m.wrapError(&kgo.ErrGroupSession{Err: tt.err}), "group g: ")
-		})
-	}
-	require.False(t, (&membership{}).recovers(refused), "an error that is not the group's")
-}
-
-// ShortPipe takes some bytes and then is closed at its other end.
-type ShortPipe struct{ Capacity int }
-
-func (s *ShortPipe) Write(b []byte) (int, error) {
-	n := min(s.Capacity, len(b))
-	s.Capacity -= n
-	if n < len(b) {
-		return n, fmt.Errorf("write: %w", syscall.EPIPE)
-	}
-	return n, nil
-}
-
 // Of a write that a closed pipe cuts off, the records count that went out whole.
 func TestMemberCommitsWhatAClosedPipeTook(t *testing.T) {
 	const size = 16
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
-	s := NewScript("orders", "", nil, []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
+	s := demo.NewScript("orders", "", nil, []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)})
 	defer s.Close(t.Context())
-	require.NoError(t, s.Run(t.Context(), Step{PlainProducer, Send, 20_000}))
+	require.NoError(t, s.Run(t.Context(), demo.Step{Producer: demo.PlainProducer, Action: demo.Send, Records: 20_000}))
 	for name, tt := range map[string]struct{ bytes, want int }{
 		"nothing":               {0, -1},
 		"less than a record":    {size - 1, -1},
@@ -240,10 +199,145 @@ func TestMemberCommitsWhatAClosedPipeTook(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var errs bytes.Buffer
 			args := []string{"consume", "orders", "-g", name, "-b", cluster.ListenAddrs()[0], "-f", `%o{hex64}`}
-			code := run(t.Context(), args, nil, &ShortPipe{Capacity: tt.bytes}, &errs)
-			require.Equal(t, ExitOK, code, errs.String())
+			code := run(t.Context(), args, nil, &clitest.ShortPipe{Capacity: tt.bytes}, &errs)
+			require.Equal(t, cli.ExitOK, code, errs.String())
 			require.EqualValues(t, tt.want, committedOffset(cluster, name, "orders", 0))
 			require.NotContains(t, errs.String(), "B delivered", "bytes of what was not printed")
 		})
 	}
+}
+
+// ordersCluster returns a cluster with the topic orders, and the arguments that
+// read it in group g.
+func ordersCluster(t *testing.T, partitions int32) (*kafkatest.Cluster, []string) {
+	cluster := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(partitions, "orders")}})
+	return cluster, []string{"orders", "-g", "g", "-b", cluster.Addrs()[0], "-f", "%v "}
+}
+
+// exitCode waits for the command to end.
+func (m *consumeRun) exitCode(t *testing.T) int {
+	t.Helper()
+	kafkatest.Wait(t, "rcc to exit", func(context.Context) (string, bool) { return m.errs.String(), len(m.code) > 0 })
+	return <-m.code
+}
+
+// The write fails in the first partition of a poll, before the records of the
+// others reach the printer.
+func TestOutputErrorCommitsNoUnprintedPartition(t *testing.T) {
+	t.Parallel()
+	const partitions = 16
+	cluster, args := ordersCluster(t, partitions)
+	for p := range int32(partitions) {
+		cluster.Produce(t, "orders", p, kafkatest.Values("v"))
+	}
+	args = append(args, "-f", strings.Repeat("x", consume.FlushBytes))
+	for range 5 { // a poll does not always return several partitions
+		var errs bytes.Buffer
+		require.Equal(t, cli.ExitOK, run(t.Context(), append([]string{"consume"}, args...), nil, &clitest.ShortPipe{}, &errs), &errs)
+		for p := range int32(partitions) {
+			require.EqualValues(t, -1, committedOffset(cluster.Fake(), "g", "orders", p), "partition %d", p)
+		}
+	}
+}
+
+func TestCommitBeyondLogEndFailsBoundedRead(t *testing.T) {
+	t.Parallel()
+	cluster, args := ordersCluster(t, 1)
+	cluster.Produce(t, "orders", 0, kafkatest.Values("a", "b"))
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, 500, -1)
+	_, err := cluster.Admin().CommitOffsets(t.Context(), "g", offsets)
+	require.NoError(t, err)
+
+	m := startConsume(t, append(args, "--until", "stable")...)
+	require.Equal(t, cli.ExitError, m.exitCode(t), &m.errs)
+	require.Contains(t, m.errs.String(), "offset 500 is out of range")
+	require.EqualValues(t, 500, committedOffset(cluster.Fake(), "g", "orders", 0))
+}
+
+func TestReassignmentWithoutCommitKeepsStartOffset(t *testing.T) {
+	t.Parallel()
+	cluster, args := ordersCluster(t, 1)
+	cluster.Produce(t, "orders", 0, kafkatest.Values("before"))
+	m := startConsume(t, append(args, "--from", "end")...)
+	m.waitForStderr(t, "assigned: orders/0 from 1")
+
+	joins := cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: "g", Err: kerr.UnknownMemberID, Count: -1})
+	cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Group: "g", Err: kerr.UnknownMemberID, Count: 1})
+	m.waitForStderr(t, "lost: orders/0")
+	cluster.Produce(t, "orders", 0, kafkatest.Values("meanwhile"))
+	joins.Remove()
+
+	m.waitForRecords(t, 1)
+	require.Equal(t, "meanwhile ", m.out.String())
+	m.stop()
+	require.Equal(t, cli.ExitInterrupted, m.exitCode(t), &m.errs)
+}
+
+func TestMemberAfterTopicRecreation(t *testing.T) {
+	t.Parallel()
+	start := func(t *testing.T, bounds ...string) *consumeRun {
+		t.Parallel()
+		cluster, args := ordersCluster(t, 1)
+		cluster.Produce(t, "orders", 0, kafkatest.Values("old", "old"))
+		m := startConsume(t, append(args, bounds...)...)
+		m.waitForRecords(t, 1)
+		require.NoError(t, cluster.Fake().DeleteTopic("orders"))
+		require.NoError(t, cluster.Fake().CreateTopic("orders", 1, nil))
+		cluster.Produce(t, "orders", 0, kafkatest.Values("a", "b", "c", "d"))
+		return m
+	}
+	t.Run("an unbounded read starts at the beginning", func(t *testing.T) {
+		m := start(t, "--from", "1")
+		m.waitForRecords(t, 5)
+		require.Equal(t, "old a b c d ", m.out.String())
+		m.stop()
+		require.Equal(t, cli.ExitInterrupted, m.exitCode(t), &m.errs)
+	})
+	t.Run("a bounded read fails", func(t *testing.T) {
+		m := start(t, "--from", "1", "--until", "3")
+		require.Equal(t, cli.ExitError, m.exitCode(t), &m.errs)
+		require.Equal(t, "old ", m.out.String())
+	})
+}
+
+// After a read as a member Kafka's own tool finds no lag, although the log ends
+// with markers and aborted records.
+func TestRealConsumeAsMemberLeavesNoLag(t *testing.T) {
+	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
+	topic := cluster.Topic(t, kafkatest.TopicConfig{})
+	s := demo.NewScript(topic, topic+"-", cluster.Admin(), []kgo.Opt{kgo.SeedBrokers(cluster.Addrs()...)})
+	defer s.Close(t.Context())
+	require.NoError(t, s.Run(t.Context(), demo.Steps...))
+	require.NoError(t, s.Run(t.Context(), demo.Step{Producer: "loader", Action: demo.Commit}, demo.Step{Producer: "billing", Action: demo.Send, Records: 20}, demo.Step{Producer: "billing", Action: demo.Abort}))
+	group := topic + "-group"
+
+	var out, errs bytes.Buffer
+	args := []string{"consume", topic, "-b", strings.Join(cluster.Addrs(), ","), "-g", group, "-e", "stable", "-f", `%o\n`}
+	require.Equal(t, cli.ExitOK, run(t.Context(), args, nil, &out, &errs), errs.String())
+	require.Equal(t, 28, strings.Count(out.String(), "\n"), errs.String())
+
+	row := describeGroup(t, cluster, group)
+	require.Equal(t, row[4], row[3], "committed and log end offset: %v", row)
+	require.Equal(t, "0", row[5], "lag: %v", row)
+
+	out.Reset()
+	require.Equal(t, cli.ExitOK, run(t.Context(), args, nil, &out, &errs), errs.String())
+	require.Empty(t, out.String())
+}
+
+// describeGroup is the row of a group with one partition: GROUP, TOPIC,
+// PARTITION, CURRENT-OFFSET, LOG-END-OFFSET, LAG.
+func describeGroup(t *testing.T, cluster *kafkatest.Cluster, group string) []string {
+	t.Helper()
+	out, err := cluster.Local().Tool(t.Context(), "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+		"--bootstrap-server", cluster.Addrs()[0], "--describe", "--group", group)
+	require.NoError(t, err)
+	for row := range strings.Lines(out) {
+		if f := strings.Fields(row); len(f) >= 6 && f[0] == group {
+			return f
+		}
+	}
+	require.Fail(t, "the tool does not list the group", out)
+	return nil
 }

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
 func main() {
@@ -52,7 +54,7 @@ func shutdownSignals() []os.Signal {
 // run executes one command line and returns the exit code. It reads nothing
 // of the process but its environment, so tests can call it.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	a := NewApp(stdin, stdout, stderr)
+	a := cli.NewApp(stdin, stdout, stderr)
 	root := newRootCommand(a)
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)

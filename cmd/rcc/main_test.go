@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -20,9 +19,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-)
 
-var Update = flag.Bool("update", false, "write the expected output in the scripts anew")
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/cmd/rcc/internal/demo"
+)
 
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"rcc": func() { os.Exit(realMain()) }})
@@ -36,11 +36,11 @@ func TestScripts(t *testing.T) {
 		Dir:                 "testdata",
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
-		UpdateScripts:       *Update,
+		UpdateScripts:       *clitest.Update,
 		Deadline:            time.Now().Add(2 * time.Minute),
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("GORACE", "atexit_sleep_ms=0") // else each command takes a second more under -race
-			env.Values[scriptEnvKey{}] = &scriptEnv{scripts: make(map[string]*Script)}
+			env.Values[scriptEnvKey{}] = &scriptEnv{scripts: make(map[string]*demo.Script)}
 			return nil
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
@@ -80,7 +80,7 @@ type scriptEnv struct {
 	cluster *kfake.Cluster
 	client  *kgo.Client
 	admin   *kadm.Client
-	scripts map[string]*Script
+	scripts map[string]*demo.Script
 	fetches *kfake.FaultHandle // counts Fetch requests
 	writes  *kfake.FaultHandle // counts Produce requests
 	seen    int                // of those, when unfetched was called
@@ -119,19 +119,19 @@ func transact(ts *testscript.TestScript, _ bool, args []string) {
 	env := envOf(ts)
 	s := env.scripts[args[0]]
 	if s == nil {
-		s = NewScript(args[0], "", env.admin, []kgo.Opt{kgo.SeedBrokers(env.cluster.ListenAddrs()...)})
+		s = demo.NewScript(args[0], "", env.admin, []kgo.Opt{kgo.SeedBrokers(env.cluster.ListenAddrs()...)})
 		env.scripts[args[0]] = s
 		ts.Defer(func() { s.Close(context.Background()) })
 	}
 	for _, arg := range args[1:] {
-		st := Step{}
+		st := demo.Step{}
 		var action string
 		st.Producer, action, _ = strings.Cut(arg, ":")
 		switch action {
 		case "commit":
-			st.Action = Commit
+			st.Action = demo.Commit
 		case "abort":
-			st.Action = Abort
+			st.Action = demo.Abort
 		default:
 			n, err := strconv.Atoi(action)
 			ts.Check(err)
@@ -266,4 +266,58 @@ func occurrences(ts *testscript.TestScript, _ bool, args []string) {
 	if got := strings.Count(ts.ReadFile(args[0]), args[2]); got != want {
 		ts.Fatalf("%q stands %d times, want %d", args[2], got, want)
 	}
+}
+
+// committed GROUP TOPIC PARTITION OFFSET checks what the group holds.
+func committed(ts *testscript.TestScript, _ bool, args []string) {
+	partition, err := strconv.ParseInt(args[2], 10, 32)
+	ts.Check(err)
+	want, err := strconv.ParseInt(args[3], 10, 64)
+	ts.Check(err)
+	if got := committedOffset(envOf(ts).cluster, args[0], args[1], int32(partition)); got != want {
+		ts.Fatalf("group %s has committed %d of %s/%d, want %d", args[0], got, args[1], partition, want)
+	}
+}
+
+// committedOffset is what a group holds of a partition, -1 if it holds nothing.
+func committedOffset(cluster *kfake.Cluster, group, topic string, partition int32) int64 {
+	if g := cluster.GroupInfo(group); g != nil {
+		if c, ok := g.Commits[topic][partition]; ok {
+			return c.Offset
+		}
+	}
+	return -1
+}
+
+// groupfault KEY GROUP ERROR [COUNT] makes every request of that key, or the next
+// COUNT ones, fail for the group.
+func groupFault(ts *testscript.TestScript, _ bool, args []string) {
+	codes := map[string]*kerr.Error{
+		"GROUP_AUTHORIZATION_FAILED":   kerr.GroupAuthorizationFailed,
+		"COORDINATOR_LOAD_IN_PROGRESS": kerr.CoordinatorLoadInProgress,
+		"UNKNOWN_MEMBER_ID":            kerr.UnknownMemberID,
+	}
+	keys := map[string]kmsg.Key{
+		"offsetfetch": kmsg.OffsetFetch, "findcoordinator": kmsg.FindCoordinator,
+		"joingroup": kmsg.JoinGroup, "offsetcommit": kmsg.OffsetCommit,
+	}
+	f := kfake.Fault{Keys: []kmsg.Key{keys[args[0]]}, Group: args[1], Err: codes[args[2]], Count: -1}
+	if len(args) > 3 {
+		count, err := strconv.Atoi(args[3])
+		ts.Check(err)
+		f.Count = count
+	}
+	envOf(ts).cluster.Fault(f)
+}
+
+// joined GROUP waits until the group has members and all have their partitions.
+func joined(ts *testscript.TestScript, _ bool, args []string) {
+	deadline := time.Now().Add(20 * time.Second)
+	for time.Now().Before(deadline) {
+		if g := envOf(ts).cluster.GroupInfo(args[0]); g != nil && g.State == "Stable" {
+			return
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	ts.Fatalf("group %s does not get stable", args[0])
 }

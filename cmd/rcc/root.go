@@ -5,6 +5,11 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"example.com/readcommitted/cmd/rcc/internal/check"
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/consume"
+	"example.com/readcommitted/cmd/rcc/internal/demo"
 )
 
 const rootHelp = `rcc reads Kafka topics at read_committed and shows what such a reader sees,
@@ -21,7 +26,7 @@ a file with mode 0600: other users can see the command lines of processes.
 Exit codes: 0 done, 1 error, 2 wrong command line, 3 findings of rcc check,
 4 could not judge, 130 interrupted.`
 
-func newRootCommand(a *App) *cobra.Command {
+func newRootCommand(a *cli.App) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "rcc",
 		Short: "read Kafka at read_committed, and see what that means",
@@ -43,7 +48,7 @@ func newRootCommand(a *App) *cobra.Command {
 		SilenceUsage:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return UnknownCommand(cmd, args[0])
+				return cli.UnknownCommand(cmd, args[0])
 			}
 			return cmd.Help()
 		},
@@ -52,20 +57,13 @@ func newRootCommand(a *App) *cobra.Command {
 	root.SetOut(a.Stdout)
 	root.SetErr(a.Stderr)
 	root.CompletionOptions.HiddenDefaultCmd = true
-	root.SetFlagErrorFunc(FlagError)
+	root.SetFlagErrorFunc(cli.FlagError)
 	root.SetGlobalNormalizationFunc(flagAlias)
 
-	flags := root.PersistentFlags()
-	flags.StringSliceVarP(&a.Brokers, "brokers", "b", nil, "bootstrap `HOST:PORT,...`; also --bootstrap-server, or RCC_BROKERS")
-	flags.StringArrayVarP(&a.Properties, "property", "X", nil, "set one client property, `KEY=VALUE`; may be repeated")
-	flags.StringArrayVarP(&a.PropertyFiles, "properties", "F", nil, "read client properties from `FILE`")
-	flags.Var(&a.output, "output", "form of the output")
-	flags.BoolVarP(&a.json, "json", "J", false, "short for --output json")
-	flags.BoolVarP(&a.Quiet, "quiet", "q", false, "no notes, progress or summary on stderr")
-	flags.Var(&a.color, "color", "when to use colours; NO_COLOR is honoured")
+	a.RegisterFlags(root.PersistentFlags())
 
 	root.SetHelpCommand(newHelpCommand(root))
-	root.AddCommand(newConsumeCommand(a), newDemoCommand(a), newCheckCommand(a))
+	root.AddCommand(consume.NewCommand(a), demo.NewCommand(a), check.NewCommand(a))
 	return root
 }
 
@@ -81,7 +79,7 @@ func newHelpCommand(root *cobra.Command) *cobra.Command {
 				return err
 			}
 			if len(rest) > 0 {
-				return UnknownCommand(root, rest[0])
+				return cli.UnknownCommand(root, rest[0])
 			}
 			return cmd.Help()
 		},

@@ -1,0 +1,221 @@
+package check
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/conformance"
+)
+
+// listSchema names the JSON form of a list.
+const listSchema = "readcommitted.check-list/1"
+
+// listedScenario is a scenario as lists have it.
+type listedScenario struct {
+	ID       string        `json:"id"`
+	Name     string        `json:"name"`
+	Class    string        `json:"class"`
+	Profile  string        `json:"profile"` // the smallest that has it
+	Time     time.Duration `json:"time_ns"`
+	Needs    []string      `json:"needs"`
+	Skipped  string        `json:"skipped,omitempty"`
+	scenario *conformance.Scenario
+}
+
+func newListedScenario(s *conformance.Scenario) listedScenario {
+	return listedScenario{
+		ID: s.ID, Name: s.Name, Class: string(s.Class), Profile: string(s.Profile), Time: s.Typical,
+		Needs: append([]string{}, s.Needs()...), scenario: s,
+	}
+}
+
+func newListCommand(a *cli.App) *cobra.Command {
+	f := newPlanFlags()
+	all := true
+	cmd := &cobra.Command{
+		Use:   "list [ID...]",
+		Short: "list scenarios: class, profile, time, needs, and why they would be skipped",
+		Long: `List all scenarios, or those of a profile, of families or IDs. With the address of
+a cluster the list says which would be skipped there, and why. Nothing is written.`,
+		Example: `  rcc check list
+  rcc check list T V -b kafka-1:9092 --profile extended`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			all = len(args) == 0 && !cmd.Flags().Changed("profile")
+			return f.validate(args)
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if all {
+				f.ids = families()
+			}
+			return printList(cmd.Context(), a, f)
+		},
+	}
+	f.register(cmd.Flags())
+	return cmd
+}
+
+// families are the letters of all families, in order.
+func families() []string {
+	var letters []string
+	for _, s := range conformance.Scenarios() {
+		letters = append(letters, s.Family())
+	}
+	return cli.Unique(letters)
+}
+
+func printList(ctx context.Context, a *cli.App, f *planFlags) error {
+	examination, _, err := examine(ctx, a, f)
+	if err != nil {
+		return err
+	}
+	a.FlushNotes()
+	list := struct {
+		Schema    string               `json:"schema"`
+		Suite     string               `json:"suite_version"`
+		Cluster   *conformance.Cluster `json:"cluster,omitempty"`
+		Scenarios []listedScenario     `json:"scenarios"`
+	}{Schema: listSchema, Suite: conformance.SuiteVersion, Cluster: examination.Cluster}
+	for _, x := range examination.Scenarios {
+		l := newListedScenario(x.Scenario)
+		l.Skipped = x.Skipped
+		list.Scenarios = append(list.Scenarios, l)
+	}
+	return a.WriteOutput(func(w io.Writer) error {
+		if a.WantJSON() {
+			return json.NewEncoder(w).Encode(list)
+		}
+		return writeList(w, list.Scenarios)
+	})
+}
+
+func writeList(w io.Writer, scenarios []listedScenario) error {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "ID\tNAME\tCLASS\tPROFILE\tTIME\tNEEDS\tSKIPPED HERE") //nolint:errcheck // Flush tells
+	for _, s := range scenarios {
+		needs := strings.Join(s.Needs, ", ")
+		if needs == "" {
+			needs = "-"
+		}
+		line := fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", s.ID, s.Name, s.Class, s.Profile, formatEstimate(s.Time), needs, s.Skipped)
+		fmt.Fprintln(table, strings.TrimRight(line, "\t")) //nolint:errcheck // Flush tells
+	}
+	return table.Flush()
+}
+
+// aboutSchema names the JSON form of what is said about scenarios.
+const aboutSchema = "readcommitted.check-about/1"
+
+func newAboutCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "about ID...",
+		Short:   "explain a scenario: requirement, consequence, witness, known bugs",
+		Example: `  rcc check about A-02`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return &cli.UsageError{Err: fmt.Errorf("no scenario"), Hint: "give one or more IDs; rcc check list has them"}
+			}
+			for _, word := range args {
+				if err := validateSelector(word); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+		RunE: func(_ *cobra.Command, args []string) error { return printAbout(a, args) },
+	}
+}
+
+// scenarioDetails is all that is to be said of a scenario.
+type scenarioDetails struct {
+	listedScenario
+	Requirement  string                 `json:"requirement"`
+	Consequence  string                 `json:"consequence"`
+	Precondition string                 `json:"witness"`
+	Log          string                 `json:"log,omitempty"`
+	Known        string                 `json:"known_bugs,omitempty"`
+	Footprint    *conformance.Footprint `json:"makes,omitempty"`
+}
+
+func printAbout(a *cli.App, args []string) error {
+	outline, err := conformance.Outline(conformance.Config{Select: args})
+	if err != nil {
+		return err
+	}
+	var all []scenarioDetails
+	for _, x := range outline.Scenarios {
+		all = append(all, newScenarioDetails(x.Scenario))
+	}
+	return a.WriteOutput(func(w io.Writer) error {
+		if a.WantJSON() {
+			return json.NewEncoder(w).Encode(struct {
+				Schema    string            `json:"schema"`
+				Suite     string            `json:"suite_version"`
+				Scenarios []scenarioDetails `json:"scenarios"`
+			}{aboutSchema, conformance.SuiteVersion, all})
+		}
+		var texts []string
+		for i := range all {
+			texts = append(texts, all[i].text(max(60, cli.TerminalWidth(a.Stdout))))
+		}
+		_, err := io.WriteString(w, strings.Join(texts, "\n"))
+		return err
+	})
+}
+
+func newScenarioDetails(s *conformance.Scenario) scenarioDetails {
+	about := scenarioDetails{
+		listedScenario: newListedScenario(s), Requirement: s.Requirement, Consequence: s.Consequence,
+		Precondition: s.Witness, Log: s.Log, Known: s.Known,
+	}
+	if f, ok := s.Footprint(); ok {
+		about.Footprint = &f
+	}
+	return about
+}
+
+// command runs the scenario, with what it needs of the run; "" if nothing does.
+func (s *scenarioDetails) command() string {
+	if !s.scenario.Built() {
+		return ""
+	}
+	line := "rcc check run " + s.ID + " -b HOST:PORT --yes"
+	if s.scenario.NeedsAdmin() {
+		line += " --allow-admin"
+	}
+	if s.scenario.TakesBrokersAway() {
+		line += " --hook 'COMMAND {action} {broker}'"
+	}
+	return line
+}
+
+func (s *scenarioDetails) text(width int) string {
+	b := &checkreport.Block{Width: width}
+	b.Line(fmt.Sprintf("%s %s   %s, profile %s, about %s", s.ID, s.Name, s.Class, s.Profile, formatEstimate(s.Time)))
+	b.Field("family", conformance.FamilyName(s.scenario.Family()), 0)
+	b.Field("requirement", s.Requirement, 0)
+	b.Field("consequence", s.Consequence, 0)
+	b.Field("witness", s.Precondition, 0)
+	b.Log(s.Log, 0)
+	b.Field("known bugs", s.Known, 0)
+	b.Field("needs", strings.Join(s.Needs, ", "), 0)
+	if s.Footprint != nil {
+		b.Field("makes", fmt.Sprintf("%s, %s, %s, %s", cli.Plural(int64(s.Footprint.Topics), "topic"), cli.Plural(int64(s.Footprint.TransactionalIDs), "transactional ID"),
+			cli.Plural(int64(s.Footprint.Groups), "group"), cli.FormatBytes(s.Footprint.Bytes)), 0)
+		b.Field("asks", strings.Join(s.Footprint.Requests, " "), 0)
+	}
+	if line := s.command(); line != "" {
+		b.Rows("run it", []string{line}, 0) // to copy: never broken
+	} else {
+		b.Field("run it", "cannot be run: it is listed, and not built", 0)
+	}
+	return b.String()
+}

@@ -1,0 +1,161 @@
+package check
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// Both clients get what the log has in every scenario about readers: on real
+// brokers in TestRealCheckOfLocalBrokers.
+func TestCheckedClientsAgreeWithTheLog(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	opts := []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}
+	report, err := conformance.Run(t.Context(), conformance.Config{
+		Options: opts, RunID: conformance.NewRunID(), Select: []string{"C"}, Clients: clientsUnderTest(opts),
+		Slow: 3, // a busy machine takes its time
+	})
+	require.NoError(t, err)
+	require.Empty(t, report.Left)
+	for _, r := range report.Results {
+		t.Log(r.ID, r.Outcome, r.Duration.Round(time.Millisecond), r.Reason, strings.Join(r.Facts, "\n  "))
+	}
+	for _, r := range report.Results {
+		require.Equal(t, conformance.Pass, r.Outcome, "%s: %s %+v", r.ID, r.Reason, r.Findings)
+	}
+}
+
+// What is left behind is told once for each reason.
+func TestWhatIsLeftIsToldByReason(t *testing.T) {
+	var left []string
+	for i := range 12 {
+		left = append(left, fmt.Sprintf("topic t-%d: no answer in time: read tcp 127.0.0.1:%d->127.0.0.1:9092: i/o timeout", i, 40000+i))
+	}
+	left = append(left, "group g: NON_EMPTY_GROUP: it is not empty")
+	var errs bytes.Buffer
+	warnLeftovers(cli.NewApp(nil, nil, &errs), left)
+	require.Equal(t, "rcc: left behind: topic t-0, topic t-1, topic t-2 and 9 others: no answer in time: read tcp 127.0.0.1:9092: i/o timeout\n"+
+		"rcc: left behind: group g: NON_EMPTY_GROUP: it is not empty\n", errs.String())
+}
+
+func TestShellHook(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "out")
+	hook := shellHook("echo {action} {broker} >> " + file)
+	require.NoError(t, hook(t.Context(), "kill", 3))
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Equal(t, "kill 3\n", string(text))
+	require.ErrorContains(t, shellHook("echo no {broker} >&2; exit 3")(t.Context(), "kill", 3), "exit status 3: no 3")
+
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	begin := time.Now()
+	require.ErrorContains(t, shellHook("echo waiting; sleep 60; : {broker}")(ctx, "kill", 3), "not done in time: context deadline exceeded: waiting")
+	require.Less(t, time.Since(begin), hookWaitDelay, "the command's own children end with it")
+}
+
+// The tree on a terminal counts what has ended and names what runs.
+func TestCheckProgressTree(t *testing.T) {
+	outline, err := conformance.Outline(conformance.Config{Select: []string{"A-01", "A-02", "L-01"}})
+	require.NoError(t, err)
+	var errs bytes.Buffer
+	p := newRunProgress(cli.NewApp(nil, nil, &errs), outline, conformance.Terms{})
+	p.mode = treeProgress
+	a01, a02 := conformance.Find("A-01"), conformance.Find("A-02")
+	p.observe(conformance.Event{Scenario: a01})
+	p.observe(conformance.Event{Scenario: a02})
+	p.observe(conformance.Event{Scenario: a01, Result: &conformance.Result{ID: "A-01", Outcome: conformance.Fail}})
+	p.draw()
+	lines := strings.Split(errs.String(), "\n")
+	require.Equal(t, "L  last stable offset         ............   0/1", lines[0])
+	require.Equal(t, "A  aborted transactions       ######......   1/2  1 FAIL  A-02", lines[1])
+	require.Regexp(t, `^1 of 3 scenarios, 0\.\ds$`, lines[2])
+	p.draw()
+	require.Contains(t, errs.String(), "\x1b[3A\x1b[J")
+}
+
+// A rate bounds what all connections read together.
+func TestReadingAtARate(t *testing.T) {
+	r := &readRate{bytesPerSecond: 1e6}
+	begin := time.Now()
+	var wg sync.WaitGroup
+	for range 4 {
+		wg.Go(func() {
+			for range 10 {
+				r.pay(5_000)
+			}
+		})
+	}
+	wg.Wait()
+	require.Greater(t, time.Since(begin), 190*time.Millisecond)
+}
+
+// What a scenario does depends on more than its ID: the command that repeats it
+// says all of it.
+func TestRepeatedUnderTheSameConditions(t *testing.T) {
+	a := cli.NewApp(nil, nil, nil)
+	a.Brokers = []string{"kafka-1:9092"}
+	f := &runFlags{planFlags: newPlanFlags()}
+	f.slow = 1
+	require.Equal(t, "rcc check run A-02 -b kafka-1:9092 --seed 7 --yes", newReport(a, clitest.SampleReport(), f, false).Repeat["A-02"])
+
+	f.profile.Value, f.slow, f.topicConfig = string(conformance.Extended), 3, []string{"retention.ms=-1"}
+	require.Equal(t, "rcc check run A-02 --profile extended -b kafka-1:9092 --slow 3 --topic-config retention.ms=-1 --seed 7 --yes",
+		newReport(a, clitest.SampleReport(), f, false).Repeat["A-02"])
+}
+
+// Brokers of --local allow what --allow-admin does: the command that repeats a
+// finding has no word of it.
+func TestRepeatedWithoutWhatLocalImplies(t *testing.T) {
+	a := cli.NewApp(nil, nil, nil)
+	f := &runFlags{planFlags: newPlanFlags(), local: "kfake", localNodes: 1}
+	f.slow = 1
+	f.allowAdmin = true
+	require.Equal(t, "rcc check run A-02 --seed 7 --local kfake", newReport(a, clitest.SampleReport(), f, false).Repeat["A-02"])
+	f.allowAdmin = false
+	require.Equal(t, "rcc check run A-02 --allow-admin=false --seed 7 --local kfake", newReport(a, clitest.SampleReport(), f, false).Repeat["A-02"])
+}
+
+// Where there is no terminal a line tells now and then how far the run is.
+func TestCheckProgressInALog(t *testing.T) {
+	outline, err := conformance.Outline(conformance.Config{Select: []string{"A-01", "A-02"}})
+	require.NoError(t, err)
+	stderr := chanWriter{got: make(chan string, 1)}
+	p := newRunProgress(cli.NewApp(nil, nil, stderr), outline, conformance.Terms{})
+	require.Equal(t, time.Minute, p.interval)
+	p.interval = time.Millisecond
+	p.start()
+	require.Regexp(t, `^rcc: 0 of 2 scenarios, \d+\.\ds\n$`, <-stderr.got)
+	go func() { // what is told while it closes
+		for range stderr.got {
+		}
+	}()
+	p.close()
+	close(stderr.got)
+
+	quiet := cli.NewApp(nil, nil, stderr)
+	quiet.Quiet = true
+	require.Nil(t, newRunProgress(quiet, outline, conformance.Terms{}).update)
+}
+
+// chanWriter hands on what is written.
+type chanWriter struct{ got chan string }
+
+func (l chanWriter) Write(p []byte) (int, error) {
+	l.got <- string(p)
+	return len(p), nil
+}

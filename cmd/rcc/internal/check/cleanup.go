@@ -1,0 +1,176 @@
+package check
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/conformance"
+)
+
+// cleanupSchema names the JSON form of a clean-up.
+const cleanupSchema = "readcommitted.check-cleanup/1"
+
+// defaultAge is older than any run but those of the profile soak.
+const defaultAge = 6 * time.Hour
+
+func newCleanupCommand(a *cli.App) *cobra.Command {
+	age := defaultAge
+	yes := false
+	cmd := &cobra.Command{
+		Use:   "cleanup",
+		Short: "remove what interrupted runs left behind",
+		Long: `List what runs left behind that began longer ago than --older-than, then remove it:
+open transactions are ended, groups and topics deleted. Only whole names as runs
+make them count, rcconf-<run ID>-<scenario>...; the run ID says when it began.
+With --yes nobody is asked. Without it, and without a terminal, it only lists.`,
+		Example: `  rcc check cleanup -b kafka-1:9092
+  rcc check cleanup -b kafka-1:9092 --older-than 24h --yes`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				if err := cli.RejectBareProperty(args[0]); err != nil {
+					return err
+				}
+				return &cli.UsageError{Err: fmt.Errorf("unexpected argument %q", args[0])}
+			}
+			if age < 0 {
+				return &cli.UsageError{Err: fmt.Errorf("older-than %s: want 0s or more", age)}
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return cleanup(cmd.Context(), a, age, yes) },
+	}
+	cmd.Flags().DurationVar(&age, "older-than", age, "of runs that began longer ago than this `TIME`; 0s: of all")
+	cmd.Flags().BoolVar(&yes, "yes", false, "remove without asking")
+	return cmd
+}
+
+func cleanup(ctx context.Context, a *cli.App, age time.Duration, yes bool) error {
+	if err := a.LoadConfig(); err != nil {
+		return err
+	}
+	var config conformance.Config
+	seeds, err := useSeeds(a, &config, 0)
+	if err != nil {
+		return err
+	}
+	found, err := conformance.FindLeftovers(ctx, config.Options, age)
+	if err != nil {
+		return clusterError(ctx, a, seeds, err)
+	}
+	defer found.Close()
+	a.Announce("looking for what runs left behind more than %s ago at %s", checkreport.ShortDuration(age), strings.Join(seeds, ","))
+	for _, hint := range found.Hints {
+		a.Warnf("%s", cli.OneLine(hint))
+	}
+	if err := printLeftovers(a, found.Found); err != nil {
+		return err
+	}
+	reportRecentLeftovers(a, found, age)
+	if len(found.Found) == 0 {
+		return nil
+	}
+	if !yes && (!cli.IsTerminal(a.Stdin) || !cli.IsTerminal(a.Stderr)) {
+		a.Infof("nothing was removed: give --yes to remove it")
+		return nil
+	}
+	if !yes {
+		if err := confirm(ctx, a, "remove all of it? [y/N] "); err != nil {
+			return err
+		}
+	}
+	return removeLeftovers(ctx, a, found)
+}
+
+// reportRecentLeftovers says what was found, but is too young to be removed.
+func reportRecentLeftovers(a *cli.App, found *conformance.Leftovers, age time.Duration) {
+	runs, last := map[string]bool{}, time.Time{}
+	for _, f := range found.Younger {
+		runs[f.RunID()] = true
+		if f.Began.After(last) {
+			last = f.Began
+		}
+	}
+	recent := fmt.Sprintf("%s of %s; if no run is under way: %s", cli.Plural(int64(len(found.Younger)), "object"),
+		cli.Plural(int64(len(runs)), "younger run"), cleanupCommandLine(a, time.Since(last)))
+	switch none := len(found.Found) == 0; {
+	case len(runs) > 0 && none:
+		a.Infof("nothing older than %s; %s", checkreport.ShortDuration(age), recent)
+	case len(runs) > 0:
+		a.Infof("not counted: %s", recent)
+	case none:
+		a.Infof("nothing is left behind")
+	}
+}
+
+func printLeftovers(a *cli.App, found []conformance.Leftover) error {
+	return a.WriteOutput(func(w io.Writer) error {
+		if a.WantJSON() {
+			return json.NewEncoder(w).Encode(struct {
+				Schema string                 `json:"schema"`
+				Found  []conformance.Leftover `json:"found"`
+			}{cleanupSchema, append([]conformance.Leftover{}, found...)})
+		}
+		for _, f := range found {
+			if _, err := fmt.Fprintf(w, "%-16s  %s  %s\n", f.Kind, f.Began.Format(time.RFC3339), f.Name); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func removeLeftovers(ctx context.Context, a *cli.App, found *conformance.Leftovers) error {
+	left := found.Remove(ctx)
+	if ctx.Err() != nil {
+		return cli.ErrInterrupted
+	}
+	a.Infof("%d of %d removed", len(found.Found)-len(left), len(found.Found))
+	warnLeftovers(a, left)
+	if len(left) > 0 {
+		return fmt.Errorf("%d of %d are still there", len(left), len(found.Found))
+	}
+	return nil
+}
+
+// Bounds of what is told of the things that are left behind.
+const (
+	maxReasonsShown = 5 // reasons
+	maxNamesShown   = 3 // names of each
+)
+
+// localAddress is the client's end of a connection: another one in every error.
+var localAddress = regexp.MustCompile(`\b(read|write) tcp \S+->`)
+
+// warnLeftovers names what is left behind, a line for each reason.
+func warnLeftovers(a *cli.App, left []string) {
+	var reasons []string
+	names := map[string][]string{}
+	for _, leftover := range left {
+		name, reason, _ := strings.Cut(cli.OneLine(leftover), ": ")
+		reason = localAddress.ReplaceAllString(reason, "$1 tcp ")
+		if names[reason] == nil {
+			reasons = append(reasons, reason)
+		}
+		names[reason] = append(names[reason], name)
+	}
+	for _, reason := range reasons[:min(maxReasonsShown, len(reasons))] {
+		shown := names[reason][:min(maxNamesShown, len(names[reason]))]
+		more := ""
+		if n := len(names[reason]) - len(shown); n > 0 {
+			more = " and " + cli.Plural(int64(n), "other")
+		}
+		a.Warnf("left behind: %s%s: %s", strings.Join(shown, ", "), more, reason)
+	}
+	if more := len(reasons) - maxReasonsShown; more > 0 {
+		a.Warnf("left behind: more, for %s", cli.Plural(int64(more), "other reason"))
+	}
+}

@@ -1,0 +1,175 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// clientsUnderTest are the readers that a check judges beside the cluster: ours,
+// and kgo's as it comes. opts say how to reach the cluster.
+func clientsUnderTest(opts []kgo.Opt) []conformance.Client {
+	return []conformance.Client{&rcClient{opts}, &kgoClient{opts}}
+}
+
+// assignmentOptions make a client read what it is assigned to.
+func assignmentOptions(opts []kgo.Opt, assignment conformance.Assignment) []kgo.Opt {
+	start := kgo.NewOffset().At(assignment.Offset)
+	opts = slices.Clone(opts)
+	if assignment.MaxWait > 0 {
+		opts = append(opts, kgo.FetchMaxWait(assignment.MaxWait))
+	}
+	if assignment.Dial != nil {
+		opts = append(opts, kgo.Dialer(assignment.Dial), kgo.DialTLSConfig(nil)) // it does TLS itself
+	}
+	return append(opts,
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{assignment.Topic: {assignment.Partition: start}}),
+		kgo.FetchIsolationLevel(isolation(assignment.Committed)))
+}
+
+func isolation(committed bool) kgo.IsolationLevel {
+	if committed {
+		return kgo.ReadCommitted()
+	}
+	return kgo.ReadUncommitted()
+}
+
+// rcClient is [rcconsumer.Consumer] under judgement.
+type rcClient struct{ opts []kgo.Opt }
+
+func (*rcClient) Name() string { return "rcconsumer" }
+
+func (c *rcClient) Open(_ context.Context, assignment conformance.Assignment) (conformance.Session, error) {
+	s := &rcSession{from: assignment}
+	consumer, err := rcconsumer.New(append(assignmentOptions(c.opts, assignment), rcconsumer.WithHooks(s))...)
+	if err != nil {
+		return nil, err
+	}
+	s.consumer = consumer
+	return s, nil
+}
+
+func (*rcClient) Replay(assignment conformance.Assignment, resp *kmsg.FetchResponseTopicPartition) ([]conformance.Delivered, error) {
+	fetched, _, _ := rcconsumer.ProcessFetchPartition(rcconsumer.PassOptions{
+		Topic: assignment.Topic, Partition: assignment.Partition, Offset: assignment.Offset, ReadUncommitted: !assignment.Committed,
+	}, resp)
+	return deliveredRecords(fetched.Records), fetched.Err
+}
+
+// rcSession is its own hook.
+type rcSession struct {
+	consumer *rcconsumer.Consumer
+	from     conformance.Assignment
+
+	mu        sync.Mutex
+	anomalies []string
+}
+
+// OnAnomaly is [rcconsumer.HookAnomaly].
+func (s *rcSession) OnAnomaly(a rcconsumer.Anomaly) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.anomalies = append(s.anomalies, fmt.Sprintf("%s: %s/%d at offset %d, producer ID %d: %s",
+		a.Kind, a.Topic, a.Partition, a.Offset, a.ProducerID, a.Detail))
+}
+
+func (s *rcSession) Next(ctx context.Context) ([]conformance.Delivered, error) {
+	return nextRecords(ctx, s.consumer)
+}
+
+// SeekTo is [conformance.Seeker].
+func (s *rcSession) SeekTo(offset int64) { s.consumer.SetOffsets(seekTo(s.from, offset)) }
+
+func (s *rcSession) State() conformance.State {
+	state := conformance.State{Position: -1, End: -1, Lag: -1}
+	if p, ok := s.consumer.Position(s.from.Topic, s.from.Partition); ok {
+		state.Position, state.End = p.Next, p.LastStableOffset
+		if !s.from.Committed {
+			state.End = p.HighWatermark
+		}
+		if state.End >= 0 {
+			state.Lag = p.ReadableLag()
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	state.Anomalies = slices.Clone(s.anomalies)
+	return state
+}
+
+func (s *rcSession) Close() { s.consumer.Close() }
+
+// kgoClient is [kgo.Client] under judgement. It tells nothing of where it is.
+type kgoClient struct{ opts []kgo.Opt }
+
+func (*kgoClient) Name() string { return "kgo" }
+
+func (c *kgoClient) Open(_ context.Context, assignment conformance.Assignment) (conformance.Session, error) {
+	client, err := kgo.NewClient(assignmentOptions(c.opts, assignment)...)
+	if err != nil {
+		return nil, err
+	}
+	return &kgoSession{client, assignment}, nil
+}
+
+func (*kgoClient) Replay(assignment conformance.Assignment, resp *kmsg.FetchResponseTopicPartition) ([]conformance.Delivered, error) {
+	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
+		Topic: assignment.Topic, Partition: assignment.Partition, Offset: assignment.Offset, IsolationLevel: isolation(assignment.Committed),
+	}, resp, kgo.DefaultDecompressor(), nil)
+	return deliveredRecords(fetched.Records), fetched.Err
+}
+
+type kgoSession struct {
+	client *kgo.Client
+	from   conformance.Assignment
+}
+
+func (s *kgoSession) Next(ctx context.Context) ([]conformance.Delivered, error) {
+	return nextRecords(ctx, s.client)
+}
+
+// SeekTo is [conformance.Seeker].
+func (s *kgoSession) SeekTo(offset int64) { s.client.SetOffsets(seekTo(s.from, offset)) }
+
+func (*kgoSession) State() conformance.State {
+	return conformance.State{Position: -1, End: -1, Lag: -1}
+}
+
+func (s *kgoSession) Close() { s.client.Close() }
+
+func seekTo(assignment conformance.Assignment, offset int64) map[string]map[int32]kgo.EpochOffset {
+	return map[string]map[int32]kgo.EpochOffset{assignment.Topic: {assignment.Partition: {Epoch: -1, Offset: offset}}}
+}
+
+// poller is what both clients are polled by.
+type poller interface {
+	PollFetches(ctx context.Context) kgo.Fetches
+}
+
+// nextRecords polls once. The end of ctx is no error.
+func nextRecords(ctx context.Context, client poller) ([]conformance.Delivered, error) {
+	fetches := client.PollFetches(ctx)
+	var failed error
+	for _, e := range fetches.Errors() {
+		if ctx.Err() == nil || !errors.Is(e.Err, ctx.Err()) {
+			failed = errors.Join(failed, e.Err)
+		}
+	}
+	return deliveredRecords(fetches.Records()), failed
+}
+
+func deliveredRecords(records []*kgo.Record) []conformance.Delivered {
+	out := make([]conformance.Delivered, len(records))
+	for i, r := range records {
+		out[i] = conformance.Delivered{Offset: r.Offset, Key: r.Key, Value: r.Value}
+	}
+	return out
+}

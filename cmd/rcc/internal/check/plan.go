@@ -1,0 +1,356 @@
+package check
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/conformance"
+)
+
+// planSchema names the JSON form of [checkPlan].
+const planSchema = "readcommitted.check-plan/1"
+
+// userPlaceholder stands for a user whose name is not known.
+const userPlaceholder = "NAME"
+
+// Plan is what a run would do.
+type Plan struct {
+	Schema      string                    `json:"schema"`
+	Suite       string                    `json:"suite_version"`
+	Profile     string                    `json:"profile"`
+	Cluster     *conformance.Cluster      `json:"cluster,omitempty"` // absent: none was asked
+	Scenarios   []string                  `json:"scenarios"`
+	Skipped     map[string]string         `json:"skipped"`               // reasons by ID
+	Time        time.Duration             `json:"time_ns"`               // of all of them, without a bound
+	MaxTime     time.Duration             `json:"max_time_ns,omitempty"` // what has not begun by then is not judged
+	ReadBytes   int64                     `json:"reads_bytes,omitempty"` // where --rate bounds them
+	Footprint   conformance.Footprint     `json:"makes"`
+	Unmeasured  []string                  `json:"not_counted"`                  // of them it is not known what they make
+	Disruptive  []string                  `json:"takes_brokers_away,omitempty"` // scenarios that do, through the hook
+	Prefix      string                    `json:"prefix"`
+	Leftovers   []string                  `json:"leaves"` // what stays behind
+	Permissions []conformance.RightNeeded `json:"rights"`
+	ACLs        []string                  `json:"acls"`
+
+	selectedByID bool // IDs were given
+	reuse        bool
+	rate         float64
+	brokers      string
+	command      string
+	user         string
+}
+
+func newPlanCommand(a *cli.App) *cobra.Command {
+	f := newPlanFlags()
+	cmd := &cobra.Command{
+		Use:   "plan [ID...]",
+		Short: "print what a run would do, and touch nothing",
+		Long: `Print what a run would do: the scenarios, the time, what it makes on the cluster
+and what stays behind, the rights that it takes and what is skipped without each.
+Nothing is written. Without an address it is not known what this cluster would
+skip.`,
+		Example: `  rcc check plan -b kafka-1:9092
+  rcc check plan A L-07`,
+		Args: validateArgs(f),
+		RunE: func(cmd *cobra.Command, _ []string) error { return printPlan(cmd.Context(), a, f) },
+	}
+	f.register(cmd.Flags())
+	return cmd
+}
+
+func printPlan(ctx context.Context, a *cli.App, f *planFlags) error {
+	examination, seeds, err := examine(ctx, a, f)
+	if err != nil {
+		return err
+	}
+	a.FlushNotes()
+	plan := newPlan(a, examination, f, seeds, false)
+	return a.WriteOutput(func(w io.Writer) error {
+		if a.WantJSON() {
+			return json.NewEncoder(w).Encode(plan)
+		}
+		_, err := io.WriteString(w, plan.text())
+		return err
+	})
+}
+
+// newPlan is what a run would do, which may keep its topics and groups.
+func newPlan(a *cli.App, e *conformance.Examination, f *planFlags, seeds []string, keep bool) *Plan {
+	p := &Plan{
+		Schema: planSchema, Suite: conformance.SuiteVersion, Profile: f.profile.Value,
+		Cluster: e.Cluster, Scenarios: []string{}, Skipped: map[string]string{}, Unmeasured: []string{},
+		Time: e.Time(), MaxTime: f.maxTime, rate: f.rate, Prefix: conformance.NamePrefix, Permissions: e.Rights(),
+		selectedByID: len(f.ids) > 0, reuse: f.reuseTopics, brokers: "HOST:PORT", user: a.Config.User,
+	}
+	if len(seeds) > 0 {
+		p.brokers = strings.Join(seeds, ",")
+	}
+	if p.user == "" {
+		p.user = userPlaceholder
+	}
+	for _, x := range e.Scenarios {
+		if x.Skipped != "" {
+			p.Skipped[x.ID] = x.Skipped
+			continue
+		}
+		p.Scenarios = append(p.Scenarios, x.ID)
+		if x.TakesBrokersAway() {
+			p.Disruptive = append(p.Disruptive, x.ID)
+		}
+	}
+	footprint, unmeasured := e.Makes()
+	footprint.Requests = nil
+	p.Footprint = footprint
+	p.Unmeasured = append(p.Unmeasured, unmeasured...)
+	p.applyRate()
+	p.ACLs = p.aclCommands()
+	p.Leftovers = p.leftovers(keep)
+	p.command = runCommandLine(a, f, strings.Join(f.ids, " "), false, append(f.wholeRunArgs(), "--yes")...)
+	return p
+}
+
+// readAmplification is about how often what a run writes is read: a whole run of
+// profile standard wrote 52 MB and read 320 MB.
+const readAmplification = 6
+
+// applyRate counts in how long reading takes with --rate.
+func (p *Plan) applyRate() {
+	if p.rate > 0 {
+		p.ReadBytes = readAmplification * p.Footprint.Bytes
+		p.Time = max(p.Time, time.Duration(float64(p.ReadBytes)/(p.rate*1e6)*float64(time.Second)))
+	}
+}
+
+// leftovers says what stays behind after a run.
+func (p *Plan) leftovers(keep bool) []string {
+	lines := []string{}
+	switch {
+	case len(p.Scenarios) == 0:
+		return lines
+	case keep:
+		lines = append(lines, "everything: --keep")
+	default:
+		if p.lacksAPI("DeleteTopics") {
+			lines = append(lines, "the topics: the cluster cannot delete any")
+		}
+		lines = append(lines, "the transactional IDs, with no transaction open: no client can delete them, "+
+			"and brokers forget them after transactional.id.expiration.ms (7 days)")
+	}
+	return append(lines, "the topics __transaction_state and __consumer_offsets, with some records: a cluster that has none yet makes them")
+}
+
+// aclCommands are the rights as commands of Kafka's own tool, one for each kind of
+// resource.
+func (p *Plan) aclCommands() []string {
+	lines := []string{}
+	for _, kind := range []string{"topic", "group", "transactional-id", "cluster"} {
+		var operations []string
+		for _, r := range p.Permissions {
+			if r.Resource == kind {
+				operations = append(operations, "--operation "+r.Operation)
+			}
+		}
+		if len(operations) == 0 {
+			continue
+		}
+		resource := "--" + kind + " " + p.Prefix + " --resource-pattern-type prefixed"
+		if kind == "cluster" {
+			resource = "--cluster"
+		}
+		lines = append(lines, fmt.Sprintf("kafka-acls --bootstrap-server %s --add --allow-principal User:%s %s %s",
+			p.brokers, p.user, resource, strings.Join(operations, " ")))
+	}
+	return lines
+}
+
+// text writes the plan for people.
+func (p *Plan) text() string {
+	var b strings.Builder
+	row := func(name, format string, args ...any) {
+		fmt.Fprintf(&b, "%-10s  %s\n", name, fmt.Sprintf(format, args...))
+	}
+	row("cluster", "%s", p.clusterLine())
+	row("scenarios", "%s", p.scenariosLine())
+	for i, line := range skippedLines(p.Skipped) {
+		row([]string{"skipped", ""}[min(i, 1)], "%s", line)
+	}
+	if len(p.Scenarios) == 0 {
+		fmt.Fprintf(&b, "\nnothing would run: %s\n", p.emptyPlanHint())
+		return b.String()
+	}
+	row("time", "about %s, on a cluster nearby", formatEstimate(p.Time))
+	for _, line := range p.timeNotes() {
+		row("", "%s", line)
+	}
+	row("makes", "%s", p.footprintLine())
+	if len(p.Unmeasured) > 0 {
+		row("", "not counted: %s", strings.Join(p.Unmeasured, " "))
+	}
+	if len(p.Disruptive) > 0 {
+		row("brokers", "stopped, killed and paused by %s, through the hook;", strings.Join(p.Disruptive, " "))
+		row("", "each scenario has all of them running again when it ends")
+	}
+	if p.reuse {
+		row("", "fewer topics, with %d partitions: --reuse-topics", conformance.SharedPartitions)
+	}
+	row("names", "all begin with %s<run ID>-; no other topic, group or transactional ID of yours", p.Prefix)
+	row("", "is written, changed or removed")
+	for i, leftover := range p.Leftovers {
+		for j, line := range checkreport.Wrap(strings.Fields(leftover), " ", planWidth) {
+			row([]string{"leaves", ""}[min(i+j, 1)], "%s", line)
+		}
+	}
+	fmt.Fprintf(&b, "\nrights that it takes, where the cluster asks for any; whether %s has them was not looked at\n", p.userName())
+	for _, line := range p.ACLs {
+		b.WriteString("  " + line + "\n")
+	}
+	b.WriteString("\nwithout\n")
+	for _, r := range p.Permissions {
+		fmt.Fprintf(&b, "  %-15s  %-19s  %s\n", r.Operation, "on "+r.Resource, p.effectOfMissing(r))
+	}
+	fmt.Fprintf(&b, "\nrun it  %s\n", p.command)
+	return b.String()
+}
+
+// planWidth is that of sentences in a plan.
+const planWidth = 78
+
+func (p *Plan) userName() string {
+	if p.user == userPlaceholder {
+		return "your user"
+	}
+	return p.user
+}
+
+// timeNotes says what options do to the time.
+func (p *Plan) timeNotes() []string {
+	var lines []string
+	if p.rate > 0 {
+		lines = append(lines, fmt.Sprintf("--rate %g: it reads about %s", p.rate, cli.FormatBytes(p.ReadBytes)))
+	}
+	if p.MaxTime > 0 {
+		line := fmt.Sprintf("--max-time %s: what has not begun by then is not judged", checkreport.ShortDuration(p.MaxTime))
+		if p.Time > p.MaxTime {
+			line += ", and not all of it fits"
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+// emptyPlanHint says what to give so that anything runs.
+func (p *Plan) emptyPlanHint() string {
+	reasons := map[string]bool{}
+	for _, reason := range p.Skipped {
+		reasons[reason] = true
+	}
+	var words []string
+	if reasons[conformance.ReasonNoHook] {
+		words = append(words, "give --hook 'COMMAND {action} {broker}'")
+	}
+	if reasons[conformance.ReasonNoAdmin] {
+		words = append(words, "give --allow-admin")
+	}
+	if reasons[conformance.ReasonNotBuilt] {
+		words = append(words, "what is not built is only listed")
+	}
+	if len(words) == 0 {
+		return "the cluster has not what the scenarios need; see: rcc check list --help"
+	}
+	return strings.Join(words, "; ")
+}
+
+func (p *Plan) clusterLine() string {
+	if p.Cluster == nil {
+		return "none asked: give -b HOST:PORT to see what yours would skip"
+	}
+	return fmt.Sprintf("%s at %s, %s", p.Cluster.ID, p.brokers, checkreport.DescribeCluster(p.Cluster))
+}
+
+func (p *Plan) scenariosLine() string {
+	chosen := "profile " + p.Profile
+	if p.selectedByID {
+		chosen = "as named"
+	}
+	return fmt.Sprintf("%d run, %d are skipped (%s, suite %s)", len(p.Scenarios), len(p.Skipped), chosen, p.Suite)
+}
+
+func (p *Plan) footprintLine() string {
+	return fmt.Sprintf("up to %s with %s, %s, %s; %s of records",
+		cli.Plural(int64(p.Footprint.Topics), "topic"), cli.Plural(int64(p.Footprint.Partitions), "partition"),
+		cli.Plural(int64(p.Footprint.TransactionalIDs), "transactional ID"), cli.Plural(int64(p.Footprint.Groups), "group"), cli.FormatBytes(p.Footprint.Bytes))
+}
+
+// effectOfMissing says what is lost without a right.
+func (p *Plan) effectOfMissing(r conformance.RightNeeded) string {
+	var words []string
+	switch {
+	case len(r.Without) == 0:
+	case len(r.Without) == len(p.Scenarios):
+		words = append(words, "every scenario is skipped")
+	case 2*len(r.Without) > len(p.Scenarios):
+		rest := slices.DeleteFunc(slices.Clone(p.Scenarios), func(id string) bool { return slices.Contains(r.Without, id) })
+		words = append(words, "every scenario is skipped but "+strings.Join(rest, " "))
+	default:
+		words = append(words, "skipped: "+strings.Join(r.Without, " "))
+	}
+	if r.Or != "" {
+		words = append(words, "from Kafka 3.8 on "+r.Or+" does as well")
+	}
+	if r.Operation == "Delete" {
+		words = append(words, r.Resource+"s stay behind")
+	}
+	if len(words) == 0 {
+		return "less is told"
+	}
+	return strings.Join(words, "; ")
+}
+
+// skippedLines gather skipped scenarios by their reason.
+func skippedLines(skipped map[string]string) []string {
+	var lines, reasons []string
+	ids := map[string][]string{}
+	for _, s := range conformance.Scenarios() {
+		reason := skipped[s.ID]
+		if reason == "" {
+			continue
+		}
+		if ids[reason] == nil {
+			reasons = append(reasons, reason)
+		}
+		ids[reason] = append(ids[reason], s.ID)
+	}
+	for _, reason := range reasons {
+		lines = append(lines, reason+": "+strings.Join(ids[reason], " "))
+	}
+	return lines
+}
+
+// formatEstimate rounds a time as an estimate deserves.
+func formatEstimate(d time.Duration) string {
+	switch {
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s", max(1, int(d.Round(time.Second).Seconds())))
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min", int(d.Round(time.Minute).Minutes()))
+	}
+	return fmt.Sprintf("%d h", int(d.Round(time.Hour).Hours()))
+}
+
+// lacksAPI reports whether the cluster was asked, and has no such request.
+func (p *Plan) lacksAPI(request string) bool {
+	if p.Cluster == nil {
+		return false
+	}
+	_, ok := p.Cluster.Versions[request]
+	return !ok
+}

@@ -1,0 +1,248 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/checkreport"
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/conformance"
+)
+
+const runHelp = `Judge a cluster. Without --yes the plan is shown and a terminal asked; --local
+needs no confirmation, it starts brokers of its own, and allows what --allow-admin
+does.
+
+Arguments are IDs (A-02) or families (A); without any the profile's scenarios
+run. The report goes to stdout, with -J as JSON; --report writes it to files too.
+
+smoke     some seconds: the scenarios that find most
+standard  all that need neither a second broker, nor a hook, nor --allow-admin
+extended  and those about storage, moving leaders and faults of the network
+destructive  those that kill and pause brokers; needs --hook or --local VERSION
+soak      those that take hours
+
+The command of --hook runs in a shell, once for each thing that is done to a
+broker, and has two minutes. What a scenario took away runs again when it ends,
+also after an interrupt: the hook is called with start or resume for it.
+
+A file of --known-failing has one ID on a line, and behind # the reason. What it
+lists may do anything but pass; with a question mark behind the ID, that too.`
+
+// runFlags are those of a run beside the ones of its plan.
+type runFlags struct {
+	*planFlags
+	yes              bool
+	strict           bool
+	keep             bool
+	seed             uint64
+	knownFailingFile string
+	local            string
+	localNodes       int
+	reports          []string
+
+	seeded bool
+	terms  conformance.Terms
+}
+
+func newRunCommand(a *cli.App) *cobra.Command {
+	f := &runFlags{planFlags: newPlanFlags()}
+	cmd := &cobra.Command{
+		Use:   "run [ID...]",
+		Short: "judge a cluster: make the situations, compare the answers",
+		Long:  runHelp,
+		Example: `  rcc check run -b kafka-1:9092 --yes
+  rcc check run --local 4.4.0 --local-nodes 3 --profile extended
+  rcc check run -b kafka-1:9092 --yes --known-failing known.txt --report check.xml
+  rcc check run R --hook './broker.sh {action} {broker}' -b kafka-1:9092 --yes`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			f.seeded = cmd.Flags().Changed("seed")
+			if err := f.validate(args); err != nil {
+				return err
+			}
+			if f.local != "" && !cmd.Flags().Changed("allow-admin") {
+				f.allowAdmin = true // nobody else's cluster
+			}
+			return f.validateRun(cmd.Flags().Changed("local-nodes"), a)
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return runSuite(cmd.Context(), a, f) },
+	}
+	f.register(cmd.Flags())
+	flags := cmd.Flags()
+	flags.BoolVar(&f.yes, "yes", false, "do not ask")
+	flags.BoolVar(&f.strict, "strict", false, "let warnings count as failures")
+	flags.BoolVar(&f.keep, "keep", false, "leave topics and groups on the cluster")
+	flags.Uint64Var(&f.seed, "seed", 0, "repeat what is random with this `NUMBER`; the default is a new one")
+	flags.StringVar(&f.knownFailingFile, "known-failing", "", "`FILE` of scenarios that are known not to pass")
+	flags.StringVar(&f.local, "local", "", "judge brokers started for it: a `VERSION` of Apache Kafka, or kfake")
+	flags.IntVar(&f.localNodes, "local-nodes", 1, "with --local: `N` brokers")
+	flags.StringArrayVar(&f.reports, "report", nil, "write the report to `FILE` too: .json, or .xml for JUnit; may be repeated")
+	return cmd
+}
+
+// validateRun finds what is wrong with the flags of a run.
+func (f *runFlags) validateRun(nodesSet bool, a *cli.App) error {
+	switch {
+	case f.local == "" && nodesSet:
+		return &cli.UsageError{Err: fmt.Errorf("local-nodes without --local")}
+	case f.local != "" && len(a.Brokers) > 0:
+		return &cli.UsageError{Err: fmt.Errorf("brokers and local exclude each other"), Hint: "leave out -b or --local"}
+	case f.local != "" && len(a.Properties)+len(a.PropertyFiles) > 0:
+		return &cli.UsageError{Err: fmt.Errorf("properties and local exclude each other"), Hint: "leave out -X and -F: brokers of --local take no login"}
+	case f.local != "" && f.local != inProcess && !versionPattern.MatchString(f.local):
+		return &cli.UsageError{Err: fmt.Errorf("local %q: want a version of Apache Kafka such as 4.4.0, or %s", f.local, inProcess)}
+	case f.localNodes < 1 || f.localNodes > 9:
+		return &cli.UsageError{Err: fmt.Errorf("local-nodes %d: want 1 to 9", f.localNodes)}
+	case f.profile.Value == string(conformance.Destructive) && len(f.ids) == 0 && f.hook == "" && (f.local == "" || f.local == inProcess):
+		return &cli.UsageError{Err: fmt.Errorf("profile destructive without a hook"), Hint: "give --hook 'COMMAND {action} {broker}', or --local VERSION"}
+	}
+	for _, file := range f.reports {
+		if err := validateReportPath(file); err != nil {
+			return err
+		}
+	}
+	f.terms = conformance.Terms{Require: f.require, Strict: f.strict}
+	if f.knownFailingFile == "" {
+		return nil
+	}
+	var err error
+	f.terms.KnownFailing, f.terms.MayPass, err = checkreport.ReadKnownFailing(f.knownFailingFile)
+	return err
+}
+
+// validateReportPath refuses a file that could not be written after the run.
+func validateReportPath(file string) error {
+	if ext := filepath.Ext(file); ext != ".json" && ext != ".xml" {
+		return &cli.UsageError{Err: fmt.Errorf("report %s: want a name that ends in .json or .xml", file)}
+	}
+	if info, err := os.Stat(filepath.Dir(file)); err != nil || !info.IsDir() {
+		return &cli.UsageError{Err: fmt.Errorf("report %s: there is no such directory", file)}
+	}
+	return nil
+}
+
+func runSuite(ctx context.Context, a *cli.App, f *runFlags) error {
+	if err := a.LoadConfig(); err != nil {
+		return err
+	}
+	config := f.config()
+	config.Keep = f.keep
+	if f.seeded {
+		config.Seed = f.seed
+	}
+	seeds, closeTarget, err := openTarget(ctx, a, f, &config)
+	if err != nil {
+		return err
+	}
+	defer closeTarget()
+	outline, err := conformance.Examine(ctx, config)
+	if err != nil {
+		return clusterError(ctx, a, seeds, err)
+	}
+	plan := newPlan(a, outline, f.planFlags, seeds, f.keep)
+	if f.local == "" && !f.yes {
+		if err := confirmRun(ctx, a, plan); err != nil {
+			return err
+		}
+	}
+	a.Announce("checking %s: %s, about %s; run %s, seed %d", strings.Join(seeds, ","),
+		cli.Plural(int64(len(plan.Scenarios)), "scenario"), formatEstimate(f.capTime(plan.Time)), config.RunID, config.Seed)
+	return runScenarios(ctx, a, f, config, outline, seeds)
+}
+
+// openTarget points the run at its cluster, which is started for it with --local.
+func openTarget(ctx context.Context, a *cli.App, f *runFlags, config *conformance.Config) (seeds []string, closeTarget func(), err error) {
+	if f.local == "" {
+		seeds, err = useSeeds(a, config, f.rate)
+		return seeds, func() {}, err
+	}
+	cluster, err := startLocal(ctx, a, f.local, f.localNodes)
+	if err != nil {
+		return nil, nil, err
+	}
+	if config.Hook == nil {
+		config.Hook = cluster.hook
+	}
+	closeTarget = func() { _ = cluster.close() }
+	if err := setTarget(a, config, cluster.addrs, f.rate); err != nil {
+		closeTarget()
+		return nil, nil, err
+	}
+	return cluster.addrs, closeTarget, nil
+}
+
+// runScenarios runs the scenarios and reports.
+func runScenarios(ctx context.Context, a *cli.App, f *runFlags, config conformance.Config, outline *conformance.Examination, seeds []string) error {
+	if f.profileIgnored() {
+		a.Infof("--profile %s chooses nothing where IDs are given", f.profile.Value)
+	}
+	begin := time.Now()
+	progress := newRunProgress(a, outline, f.terms)
+	config.Observe = progress.observe
+	progress.start()
+	stop := context.AfterFunc(ctx, progress.interrupted)
+	report, err := conformance.Run(ctx, config)
+	stop()
+	progress.close()
+	if err != nil {
+		return clusterError(ctx, a, seeds, err)
+	}
+	r := newReport(a, report, f, ctx.Err() != nil)
+	for _, file := range f.reports {
+		if saveErr := r.Save(file); saveErr != nil {
+			err = errors.Join(err, fmt.Errorf("report: %w", saveErr))
+		}
+	}
+	if printErr := printReport(a, r, progress); err == nil {
+		err = printErr
+	}
+	warnLeftovers(a, report.Left)
+	deletable := func(leftover string) bool { return !strings.HasPrefix(leftover, "broker ") } // no clean-up starts these
+	if f.local == "" && slices.ContainsFunc(report.Left, deletable) {
+		a.Warnf("to remove it later: %s", cleanupCommandLine(a, time.Since(begin)))
+	}
+	if f.keep {
+		a.Infof("topics and groups are kept: their names begin with %s", config.Prefix())
+	}
+	return r.Err(a, err)
+}
+
+func newReport(a *cli.App, report *conformance.Report, f *runFlags, interrupted bool) *checkreport.Report {
+	extra := []string{"--seed", fmt.Sprint(report.Seed)}
+	if f.local != "" {
+		extra = append(extra, "--local", f.local)
+		if f.localNodes != 1 {
+			extra = append(extra, "--local-nodes", fmt.Sprint(f.localNodes))
+		}
+	} else {
+		extra = append(extra, "--yes")
+	}
+	return checkreport.New(report, checkreport.Options{
+		Terms: f.terms, Selected: f.ids, Rate: f.rate, Interrupted: interrupted,
+		RepeatCommand: func(id string) string { return runCommandLine(a, f.planFlags, id, f.local != "", extra...) },
+	})
+}
+
+// printReport writes the report to stdout.
+func printReport(a *cli.App, r *checkreport.Report, progress *runProgress) error {
+	if a.WantJSON() {
+		return a.WriteOutput(r.WriteJSON)
+	}
+	style := checkreport.Style{Width: checkreport.DefaultWidth, Color: a.UseColor(a.Stdout), Tree: !progress.printsResults()}
+	if cli.IsTerminal(a.Stdout) {
+		style.Width = max(60, cli.TerminalWidth(a.Stdout))
+	}
+	return a.WriteOutput(func(w io.Writer) error {
+		_, err := io.WriteString(w, r.Text(style))
+		return err
+	})
+}

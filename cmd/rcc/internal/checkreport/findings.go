@@ -1,0 +1,195 @@
+package checkreport
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/picture"
+)
+
+const (
+	// maxFindingRows bounds what is shown of one finding, its head included.
+	maxFindingRows = 25
+	// maxFindingsShown bounds the findings of one scenario that are shown.
+	maxFindingsShown = 3
+)
+
+// writeFindings writes what was found in a scenario, each kind once.
+func (r *Report) writeFindings(b *strings.Builder, result *conformance.Result, style Style) {
+	shown, omitted := 0, omittedFindings{kinds: map[string]bool{}}
+	seen := map[string]bool{}
+	for i := range result.Findings {
+		f := &result.Findings[i]
+		kind := string(f.Outcome) + f.Invariant + f.Requirement + string(f.Subject)
+		if seen[kind] || shown == maxFindingsShown {
+			omitted.add(kind, 1, f.Repeated)
+			continue
+		}
+		seen[kind] = true
+		shown++
+		omitted.add(kind, 0, f.Repeated)
+		b.WriteString("\n" + r.findingText(result, f, style))
+	}
+	b.WriteString(omitted.text())
+}
+
+// omittedFindings counts the findings of one scenario that are not shown. Reports keep
+// some of each kind, and how many more there were.
+type omittedFindings struct {
+	kinds           map[string]bool
+	stored, counted int
+}
+
+func (o *omittedFindings) add(kind string, stored, counted int) {
+	if stored+counted > 0 {
+		o.kinds[kind] = true
+	}
+	o.stored, o.counted = o.stored+stored, o.counted+counted
+}
+
+func (o *omittedFindings) text() string {
+	if o.stored+o.counted == 0 {
+		return ""
+	}
+	where := "only counted"
+	switch {
+	case o.counted == 0:
+		where = "see --report FILE.json"
+	case o.stored > 0:
+		where = fmt.Sprintf("%d of them in --report FILE.json, the others only counted", o.stored)
+	}
+	return fmt.Sprintf("  %s of %s in this scenario: %s\n", cli.Plural(int64(o.stored+o.counted), "more finding"), cli.Plural(int64(len(o.kinds)), "kind"), where)
+}
+
+// findingHeading names the scenario and whatever is not the usual about a finding.
+func findingHeading(result *conformance.Result, f *conformance.Finding) string {
+	head := fmt.Sprintf("%s %s %s  %s", f.Outcome, result.ID, result.Name, result.Class)
+	if f.Invariant != "" {
+		head += "  invariant " + f.Invariant
+	}
+	if f.Level != "" {
+		head += "  " + f.Level
+	}
+	if f.Subject != conformance.OfCluster {
+		head += "  about " + string(f.Subject)
+	}
+	return head
+}
+
+// findingText is one finding in at most [evidenceRows] lines.
+func (r *Report) findingText(result *conformance.Result, f *conformance.Finding, style Style) string {
+	out := &Block{Width: style.Width}
+	out.Line(findingHeading(result, f))
+	out.Field("requirement", f.Requirement, 2)
+	out.Field("consequence", f.Consequence, 2)
+	out.Field("expected", f.Expected, 3)
+	out.Field("observed", f.Observed, 3)
+	out.Field("place", location(f), 1)
+	if f.Outcome == conformance.Fail {
+		out.Log(logExcerpt(f.Log, f.Offset, 4*(style.Width-nameWidth)), 5)
+		out.Field("bytes", hexPrefix(f.Bytes), 2)
+	}
+	if f.Outcome == conformance.Fail {
+		out.exchanges(f, maxFindingRows-1)
+	}
+	out.Rows("repeat", []string{r.Repeat[result.ID]}, 0) // to copy: never broken
+	if style.Color {
+		out.lines[0] = outcomeColors[f.Outcome] + out.lines[0] + colorOff
+	}
+	return out.String()
+}
+
+func location(f *conformance.Finding) string {
+	switch {
+	case f.Topic == "":
+		return ""
+	case f.Offset < 0:
+		return fmt.Sprintf("%s/%d", f.Topic, f.Partition)
+	}
+	return fmt.Sprintf("%s/%d@%d", f.Topic, f.Partition, f.Offset)
+}
+
+// maxExchangeRows bounds the lines of one exchange.
+const maxExchangeRows = 3
+
+// exchanges adds the newest answers, as many as there is room for. The topic's
+// name stands above already.
+func (b *Block) exchanges(f *conformance.Finding, limit int) {
+	var rows []string
+	for i := len(f.Exchanges) - 1; i >= 0; i-- {
+		text := picture.Printable(f.Exchanges[i])
+		if f.Topic != "" {
+			text = strings.ReplaceAll(text, f.Topic+"/", "partition ")
+		}
+		one := Wrap(strings.Fields(text), " ", b.valueWidth())
+		if len(one) > maxExchangeRows {
+			one = one[:maxExchangeRows]
+			one[maxExchangeRows-1] += " ..."
+		}
+		if len(b.lines)+len(rows)+len(one) > limit {
+			break
+		}
+		rows = append(one, rows...)
+	}
+	b.Rows("exchanges", rows, 0)
+}
+
+// hexPrefix shows the beginning of an answer that nobody can read.
+func hexPrefix(b []byte) string {
+	if len(b) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d, beginning with %x", len(b), b[:min(len(b), 32)])
+}
+
+// logExcerpt cuts the drawing of a log to a size, so that the batch with the
+// offending offset stays in, marked.
+func logExcerpt(log string, offset int64, limit int) string {
+	if log == "" {
+		return ""
+	}
+	batches := strings.Split(log, " | ")
+	at := 0
+	for i, batch := range batches {
+		if first, last := batchOffsets(batch); offset >= first && offset <= last {
+			at = i
+			batches[i] = ">>" + batch + "<<"
+		}
+	}
+	from, to := at, at+1
+	length := len(batches[at])
+	for grown := true; grown; {
+		grown = false
+		if from > 0 && length+len(batches[from-1])+3 <= limit {
+			from--
+			length += len(batches[from]) + 3
+			grown = true
+		}
+		if to < len(batches) && length+len(batches[to])+3 <= limit {
+			length += len(batches[to]) + 3
+			to++
+			grown = true
+		}
+	}
+	return strings.Join(batches[from:to], " | ")
+}
+
+// batchOffsets are the first and the last offset of a drawn batch.
+func batchOffsets(batch string) (first, last int64) {
+	word, _, _ := strings.Cut(batch, " ")
+	a, b, two := strings.Cut(word, "..")
+	first, err := strconv.ParseInt(a, 10, 64)
+	if err != nil {
+		return -2, -2
+	}
+	if !two {
+		return first, first
+	}
+	if last, err = strconv.ParseInt(b, 10, 64); err != nil {
+		return -2, -2
+	}
+	return first, last
+}

@@ -1,0 +1,315 @@
+// Package checkreport reads and writes the formats of rcc check: reports as text,
+// JSON and JUnit XML, replays, matrices, statements and known-failing files.
+package checkreport
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/conformance"
+)
+
+// Report is a run's report with what it comes to.
+type Report struct {
+	*conformance.Report
+	Verdict     string              `json:"verdict"` // passed, failed, not judged, interrupted
+	ExitCode    int                 `json:"exit_code"`
+	Summary     string              `json:"summary"`
+	Strict      bool                `json:"strict"`
+	Judgement   conformance.Verdict `json:"judgement"`
+	KnownReason map[string]string   `json:"known_failing_reasons,omitempty"`
+	MayPass     []string            `json:"known_failing_may_pass,omitempty"`
+	Repeat      map[string]string   `json:"repeat,omitempty"`   // by ID, the command that repeats what was found
+	Selected    []string            `json:"selected,omitempty"` // IDs and families that were named, instead of the profile
+	Rate        float64             `json:"rate_mb_per_s,omitempty"`
+}
+
+// Options describe a run beyond the contents of its [conformance.Report].
+type Options struct {
+	Terms       conformance.Terms
+	Selected    []string // IDs and families from the command line
+	Rate        float64  // --rate, in MB/s
+	Interrupted bool
+
+	// RepeatCommand returns the command line that reruns a scenario.
+	RepeatCommand func(id string) string
+}
+
+// New computes the verdict, exit code and summary of a run.
+func New(report *conformance.Report, opts Options) *Report {
+	r := &Report{
+		Report: report, Strict: opts.Terms.Strict, Judgement: report.Judge(opts.Terms),
+		KnownReason: opts.Terms.KnownFailing, MayPass: opts.Terms.MayPass,
+		Selected: opts.Selected, Rate: opts.Rate, Repeat: map[string]string{},
+	}
+	for i := range report.Results {
+		if result := &report.Results[i]; len(result.Findings) > 0 {
+			r.Repeat[result.ID] = opts.RepeatCommand(result.ID)
+		}
+	}
+	r.decide(opts.Interrupted)
+	return r
+}
+
+// decide works out the verdict and the exit code.
+func (r *Report) decide(interrupted bool) {
+	switch {
+	case interrupted:
+		r.Verdict, r.ExitCode = "interrupted", cli.ExitInterrupted
+	case r.Judgement.Findings():
+		r.Verdict, r.ExitCode = "failed", cli.ExitFindings
+	case !r.Judgement.Judged():
+		r.Verdict, r.ExitCode = "not judged", cli.ExitUndecided
+	default:
+		r.Verdict, r.ExitCode = "passed", cli.ExitOK
+	}
+	r.Summary = r.summaryLine()
+}
+
+// summaryLine is the one line to quote.
+func (r *Report) summaryLine() string {
+	responses := 0
+	for _, n := range r.Judged {
+		responses += n
+	}
+	chosen := strings.Join(append([]string{r.selection()}, r.conditions()...), " ")
+	return fmt.Sprintf("rcc check, suite %s, %s: %s; %d pass, %d fail, %d warn, %d skip, %d inconclusive%s; %s answers held against invariants; cluster %s, %s; run %s, seed %d, %s",
+		r.Suite, chosen, r.verdictText(),
+		r.Count(conformance.Pass), r.Count(conformance.Fail), r.Count(conformance.Warn), r.Count(conformance.Skip), r.Count(conformance.Inconclusive), r.timeoutHint(),
+		thousands(responses), r.Cluster.ID, DescribeCluster(&r.Cluster), r.RunID, r.Seed, Seconds(r.Duration))
+}
+
+// selectedProfile is the profile that chose the scenarios, "" where they were named.
+func (r *Report) selectedProfile() string {
+	if len(r.Selected) > 0 {
+		return ""
+	}
+	return string(r.Profile)
+}
+
+// selection says which scenarios the report is about. A profile beside IDs chooses
+// nothing, but some scenarios do more in a larger one.
+func (r *Report) selection() string {
+	switch {
+	case len(r.Selected) == 0:
+		return "profile " + string(r.Profile)
+	case r.Profile == conformance.Extended, r.Profile == conformance.Soak:
+		return abbreviate(r.Selected) + " --profile " + string(r.Profile)
+	}
+	return abbreviate(r.Selected)
+}
+
+// timeoutHint says what to do if many scenarios, one in ten, were not decided for
+// want of answers.
+func (r *Report) timeoutHint() string {
+	n := 0
+	for i := range r.Results {
+		if r.Results[i].Unanswered() {
+			n++
+		}
+	}
+	if n == 0 || 10*n < len(r.Results) {
+		return ""
+	}
+	slower := 3.0
+	if r.Under.Slow > 1 {
+		slower *= r.Under.Slow
+	}
+	return fmt.Sprintf(" (%d of %d for want of answers: --slow %g, or look at the brokers)", n, len(r.Results), slower)
+}
+
+// maxIDsShown bounds the IDs in the line to quote.
+const maxIDsShown = 8
+
+func (r *Report) verdictText() string {
+	words := []string{strings.ToUpper(r.Verdict)}
+	for _, list := range []struct {
+		description string
+		ids         []string
+	}{
+		{"failed", r.Judgement.Failed},
+		{"passed though known to fail", r.Judgement.Passed},
+		{"not decided", r.Judgement.Undecided},
+	} {
+		if len(list.ids) == 0 {
+			continue
+		}
+		words = append(words, abbreviate(list.ids)+" "+list.description)
+	}
+	if r.Judgement.Nothing {
+		words = append(words, r.nothingDecidedText())
+	}
+	text := strings.Join(words, ", ")
+	if len(r.Judgement.Expected) > 0 {
+		text += "; as known: " + abbreviate(r.Judgement.Expected)
+	}
+	return text
+}
+
+// nothingDecidedText says what was not decided where nothing was that counts.
+func (r *Report) nothingDecidedText() string {
+	for i := range r.Results {
+		if r.Results[i].Decided() {
+			return "no scenario of class MUST or LIVE was decided"
+		}
+	}
+	return "no scenario was decided"
+}
+
+// abbreviate names some of many.
+func abbreviate(ids []string) string {
+	words := strings.Join(ids[:min(maxIDsShown, len(ids))], " ")
+	if more := len(ids) - maxIDsShown; more > 0 {
+		words += fmt.Sprintf(" and %d more", more)
+	}
+	return words
+}
+
+// Save writes the report to a file, in the form that its name asks for. A file
+// that is there is replaced in one step.
+func (r *Report) Save(file string) error {
+	temporary, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+"-*")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(temporary.Name()) }() // gone already, if all went well
+	write := r.WriteJSON
+	if filepath.Ext(file) == ".xml" {
+		write = r.writeJUnit
+	}
+	if err := write(temporary); err != nil {
+		_ = temporary.Close()
+		return err
+	}
+	if err := temporary.Chmod(0o644); err != nil {
+		_ = temporary.Close()
+		return err
+	}
+	if err := temporary.Close(); err != nil {
+		return err
+	}
+	return os.Rename(temporary.Name(), file)
+}
+
+func (r *Report) WriteJSON(w io.Writer) error {
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "  ")
+	return enc.Encode(r)
+}
+
+// Seconds writes a time as reports have it.
+func Seconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
+
+// thousands writes a number with commas.
+func thousands(n int) string {
+	s := fmt.Sprint(n)
+	for i := len(s) - 3; i > 0; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// maxReportBytes bounds a report file, in bytes.
+const maxReportBytes = 1 << 30
+
+// Read reads a JSON report of a run.
+func Read(file string) (*Report, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, &cli.UsageError{Err: err}
+	}
+	defer f.Close() //nolint:errcheck // nothing was written
+	report := &Report{}
+	err = json.NewDecoder(io.LimitReader(f, maxReportBytes)).Decode(report)
+	if err != nil || report.Report == nil || report.Schema != conformance.ReportSchema {
+		return nil, &cli.UsageError{Err: fmt.Errorf("%s is no report of this kind (%s)", file, conformance.ReportSchema), Hint: "rcc check run --report FILE.json writes one"}
+	}
+	return report, nil
+}
+
+// Err is what the command ends with, once the report is out. What it found
+// says more than an error on the way.
+func (r *Report) Err(a *cli.App, err error) error {
+	if err != nil && r.ExitCode != cli.ExitOK {
+		a.PrintError(err)
+	}
+	switch r.ExitCode {
+	case cli.ExitOK:
+		return err
+	case cli.ExitInterrupted:
+		return cli.ErrInterrupted
+	}
+	return &cli.ExitCodeError{Code: r.ExitCode}
+}
+
+// maxStatementSlow bounds how much the bounds on time of a report may be scaled that
+// is to call something conformant: with more, a cluster passes that lets readers
+// wait for minutes.
+const maxStatementSlow = 4
+
+// conditions are those that the report was made under, as flags, where they are
+// not the usual.
+func (r *Report) conditions() []string {
+	var flags []string
+	u := &r.Under
+	if u.Slow != 1 && u.Slow != 0 {
+		flags = append(flags, fmt.Sprintf("--slow %g", u.Slow))
+	}
+	for _, key := range slices.Sorted(maps.Keys(u.TopicConfig)) {
+		flags = append(flags, fmt.Sprintf("--topic-config %s=%s", key, u.TopicConfig[key]))
+	}
+	if u.Parallel != conformance.DefaultParallel && u.Parallel != 0 {
+		flags = append(flags, fmt.Sprintf("--parallel %d", u.Parallel))
+	}
+	if r.Rate > 0 {
+		flags = append(flags, fmt.Sprintf("--rate %g", r.Rate))
+	}
+	if u.ReuseTopics {
+		flags = append(flags, "--reuse-topics")
+	}
+	if u.MaxTime > 0 {
+		flags = append(flags, "--max-time "+ShortDuration(u.MaxTime))
+	}
+	return flags
+}
+
+// disqualifiers are the conditions under which nothing can be called conformant.
+func (r *Report) disqualifiers() []string {
+	var reasons []string
+	switch slow := r.Under.Slow; {
+	case slow == 0:
+		reasons = append(reasons, "the report does not say how its bounds on time were scaled")
+	case slow > maxStatementSlow:
+		reasons = append(reasons, fmt.Sprintf("bounds on time were scaled by %g, where %d is the most", slow, maxStatementSlow))
+	}
+	if len(r.Under.TopicConfig) > 0 {
+		reasons = append(reasons, "topics had settings of --topic-config: "+abbreviate(slices.Sorted(maps.Keys(r.Under.TopicConfig))))
+	}
+	return reasons
+}
+
+// ShortDuration writes a time without units of zero: 6h, not 6h0m0s.
+func ShortDuration(d time.Duration) string {
+	s := d.String()
+	s, _ = strings.CutSuffix(s, "m0s")
+	if s != d.String() {
+		s += "m"
+	}
+	if cutHours, ok := strings.CutSuffix(s, "h0m"); ok {
+		s = cutHours + "h"
+	}
+	return s
+}
+
+// DescribeCluster says what decides about scenarios.
+func DescribeCluster(c *conformance.Cluster) string {
+	return fmt.Sprintf("%s, %s", cli.Plural(int64(len(c.Brokers)), "broker"), c.Level)
+}

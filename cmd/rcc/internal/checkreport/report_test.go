@@ -1,0 +1,231 @@
+package checkreport
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/conformance"
+)
+
+func sampleWithTerms(terms conformance.Terms) *Report {
+	return New(clitest.SampleReport(), Options{
+		Terms:         terms,
+		RepeatCommand: func(id string) string { return "rcc check run " + id + " -b kafka-1:9092 --seed 7 --yes" },
+	})
+}
+
+func TestCheckReportForms(t *testing.T) {
+	r := sampleWithTerms(conformance.Terms{})
+	require.Equal(t, cli.ExitFindings, r.ExitCode)
+	clitest.Golden(t, "report.txt", r.Text(Style{Width: 100, Tree: true}))
+	clitest.Golden(t, "report-color.txt", r.Text(Style{Width: 100, Tree: true, Color: true}))
+	clitest.Golden(t, "report-no-tree.txt", r.Text(Style{Width: DefaultWidth}))
+	var b bytes.Buffer
+	require.NoError(t, r.WriteJSON(&b))
+	clitest.Golden(t, "report.json", b.String())
+	b.Reset()
+	require.NoError(t, r.writeJUnit(&b))
+	clitest.Golden(t, "report.xml", b.String())
+}
+
+func TestCheckReportOfKnownFailures(t *testing.T) {
+	r := sampleWithTerms(conformance.Terms{KnownFailing: map[string]string{
+		"A-02": "issue 12", "A-01": "", "A-07": "takes too long", "L-01": "fixed?",
+	}})
+	require.Equal(t, cli.ExitFindings, r.ExitCode) // L-01 passes
+	clitest.Golden(t, "known.txt", r.Text(Style{Width: 100, Tree: true}))
+	var b bytes.Buffer
+	require.NoError(t, r.writeJUnit(&b))
+	clitest.Golden(t, "known.xml", b.String())
+
+	r = sampleWithTerms(conformance.Terms{KnownFailing: map[string]string{"A-02": "", "A-01": "", "A-07": ""}})
+	require.Equal(t, cli.ExitOK, r.ExitCode, "%+v", r.Judgement)
+	r = sampleWithTerms(conformance.Terms{KnownFailing: map[string]string{"A-02": "", "A-01": ""}})
+	require.Equal(t, cli.ExitUndecided, r.ExitCode, "%+v", r.Judgement)
+	r = sampleWithTerms(conformance.Terms{Strict: true, KnownFailing: map[string]string{"A-02": "", "A-01": "", "A-07": ""}})
+	require.Equal(t, cli.ExitFindings, r.ExitCode, "%+v", r.Judgement)
+	require.Equal(t, []string{"L-02"}, r.Judgement.Failed)
+}
+
+// Everything that was found in a scenario stays within its lines, whatever it is.
+func TestFindingsAreShownInAFewLines(t *testing.T) {
+	r := sampleWithTerms(conformance.Terms{})
+	result := &r.Results[3]
+	f := &result.Findings[0]
+	f.Observed = strings.Repeat("many words ", 500)
+	f.Requirement, f.Consequence, f.Expected = f.Observed, f.Observed, f.Observed
+	f.Bytes = bytes.Repeat([]byte{1}, 4096)
+	f.Exchanges = append(f.Exchanges, f.Exchanges...)
+	f.Exchanges = append(f.Exchanges, f.Exchanges...)
+	var batches []string
+	for i := range 200 {
+		batches = append(batches, fmt.Sprintf("%d committed pid 7/1", i))
+	}
+	f.Log, f.Offset = strings.Join(batches, " | "), 150
+	for _, width := range []int{60, 80, 100, DefaultWidth} {
+		text := r.findingText(result, f, Style{Width: width})
+		require.LessOrEqual(t, strings.Count(text, "\n"), maxFindingRows, "width %d", width)
+		require.Contains(t, text, ">>150 committed pid 7/1<<")
+		require.Contains(t, text, "rcc check run A-02 -b kafka-1:9092 --seed 7 --yes")
+	}
+}
+
+// What a cluster says reaches no terminal raw.
+func TestCheckReportIsPrintable(t *testing.T) {
+	r := sampleWithTerms(conformance.Terms{})
+	r.Results[2].Reason = "refused: \x1b]0;owned\x07\n"
+	r.Cluster.ID = "\x1b[2J"
+	r.decide(false)
+	text := r.Text(Style{Width: 100, Tree: true})
+	require.NotContains(t, text, "\x1b")
+	require.NotContains(t, text, "\x07")
+	var b bytes.Buffer
+	require.NoError(t, r.writeJUnit(&b))
+	require.NotContains(t, b.String(), "\x1b")
+	require.NotContains(t, b.String(), "\uFFFD")
+}
+
+// Report files hold JSON that names its schema.
+func TestCheckReportNamesItsSchema(t *testing.T) {
+	r := sampleWithTerms(conformance.Terms{})
+	file := filepath.Join(t.TempDir(), "report.json")
+	require.NoError(t, r.Save(file))
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	var got struct {
+		Schema   string `json:"schema"`
+		Suite    string `json:"suite_version"`
+		Verdict  string `json:"verdict"`
+		ExitCode int    `json:"exit_code"`
+	}
+	require.NoError(t, json.Unmarshal(text, &got))
+	require.Equal(t, conformance.ReportSchema, got.Schema)
+	require.Equal(t, "0.1", got.Suite)
+	require.Equal(t, "failed", got.Verdict)
+	require.Equal(t, cli.ExitFindings, got.ExitCode)
+	left, err := os.ReadDir(filepath.Dir(file))
+	require.NoError(t, err)
+	require.Len(t, left, 1)
+}
+
+func TestKnownFailingFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "known.txt")
+	require.NoError(t, os.WriteFile(file, []byte("# a broker\n\nA-01 # its list is empty # always\n l-02\nL-11? # now and then\n"), 0o600))
+	known, mayPass, err := ReadKnownFailing(file)
+	require.NoError(t, err)
+	require.Equal(t, map[string]string{"A-01": "its list is empty # always", "L-02": "", "L-11": "now and then"}, known)
+	require.Equal(t, []string{"L-11"}, mayPass)
+	require.NoError(t, os.WriteFile(file, []byte("A-01\nA-99\n"), 0o600))
+	_, _, err = ReadKnownFailing(file)
+	require.ErrorContains(t, err, `known.txt, line 2: "A-99" is no scenario`)
+}
+
+// The order of exit codes.
+func TestCheckExitCodes(t *testing.T) {
+	failed, undecided := conformance.Verdict{Failed: []string{"A-01"}, Undecided: []string{"A-02"}}, conformance.Verdict{Undecided: []string{"A-02"}}
+	for _, tt := range []struct {
+		name        string
+		judgement   conformance.Verdict
+		interrupted bool
+		want        int
+	}{
+		{"interrupted before all else", failed, true, cli.ExitInterrupted},
+		{"findings before what is not decided", failed, false, cli.ExitFindings},
+		{"known to fail, and passed", conformance.Verdict{Passed: []string{"A-01"}}, false, cli.ExitFindings},
+		{"not decided", undecided, false, cli.ExitUndecided},
+		{"nothing run", conformance.Verdict{Nothing: true}, false, cli.ExitUndecided},
+		{"all well", conformance.Verdict{}, false, cli.ExitOK},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			r := &Report{Report: &conformance.Report{}, Judgement: tt.judgement}
+			r.decide(tt.interrupted)
+			require.Equal(t, tt.want, r.ExitCode)
+			var errs bytes.Buffer
+			a := cli.NewApp(nil, nil, &errs)
+			require.Equal(t, tt.want, a.Exit(t.Context(), r.Err(a, nil)))
+			if tt.want == cli.ExitOK {
+				require.Equal(t, cli.ExitError, a.Exit(t.Context(), r.Err(a, os.ErrNotExist)))
+			} else {
+				require.Equal(t, tt.want, a.Exit(t.Context(), r.Err(a, os.ErrNotExist)))
+				require.Contains(t, errs.String(), "not exist")
+			}
+		})
+	}
+}
+
+func TestAgesAreShort(t *testing.T) {
+	for d, want := range map[time.Duration]string{
+		6 * time.Hour: "6h", 90 * time.Minute: "1h30m", 45 * time.Second: "45s", 5 * time.Minute: "5m", 0: "0s", 10*time.Hour + time.Second: "10h0m1s",
+	} {
+		require.Equal(t, want, ShortDuration(d))
+	}
+}
+
+func TestSkipDetailAppearsInEveryFormat(t *testing.T) {
+	r := sampleWithTerms(conformance.Terms{})
+	r.Results[4].Detail = "create topic x: INVALID_CONFIG: no such key"
+	var b bytes.Buffer
+	require.NoError(t, r.writeJUnit(&b))
+	require.Contains(t, b.String(), `<skipped message="max-time: create topic x: INVALID_CONFIG: no such key"`)
+	require.NoError(t, r.WriteJSON(&b))
+	require.Contains(t, b.String(), `"detail": "create topic x: INVALID_CONFIG: no such key"`)
+	require.Contains(t, NewStatement(r, &Implementation{}).Skipped, "A-07: max-time: create topic x: INVALID_CONFIG: no such key")
+}
+
+// Where much was not decided for want of answers, the line to quote says what to
+// do.
+func TestSummaryTellsOfWantOfAnswers(t *testing.T) {
+	r := sampleWithTerms(conformance.Terms{})
+	require.NotContains(t, r.summaryLine(), "want of answers")
+	r.Results[2].Reason = "EndTxn: no answer in time"
+	require.Contains(t, r.summaryLine(), "1 inconclusive (1 of 6 for want of answers: --slow 3, or look at the brokers); ")
+	r.Under.Slow = 2
+	require.Contains(t, r.summaryLine(), "--slow 6")
+	for range 5 {
+		r.Results = append(r.Results, r.Results[0])
+	}
+	require.NotContains(t, r.summaryLine(), "want of answers")
+}
+
+// What is not shown is counted as it is: kept in the report, or only counted.
+func TestFindingsThatAreNotShownAreCounted(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		repeated []int // Repeated of findings, of two kinds by turns
+		want     string
+	}{
+		{"none", []int{0, 0}, ""},
+		{"kept", []int{0, 0, 0}, "1 more finding of 1 kind in this scenario: see --report FILE.json"},
+		{"counted", []int{7, 0}, "7 more findings of 1 kind in this scenario: only counted"},
+		{"both", []int{7, 5, 0, 0}, "14 more findings of 2 kinds in this scenario: 2 of them in --report FILE.json, the others only counted"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			r := sampleWithTerms(conformance.Terms{})
+			result := conformance.Result{ID: "A-02"}
+			for i, n := range tt.repeated {
+				result.Findings = append(result.Findings, conformance.Finding{Outcome: conformance.Fail, Requirement: fmt.Sprint(i % 2), Repeated: n, Offset: -1})
+			}
+			var b strings.Builder
+			r.writeFindings(&b, &result, Style{Width: DefaultWidth})
+			require.Equal(t, tt.want != "", strings.Contains(b.String(), "in this scenario"))
+			require.Contains(t, b.String(), tt.want)
+		})
+	}
+}
+
+// A part of a larger profile is no part of the standard one.
+func TestSummaryNamesTheProfileOfAPart(t *testing.T) {
+	r := sampleWithTerms(conformance.Terms{})
+	r.Selected, r.Profile = []string{"O-08"}, conformance.Extended
+	require.Contains(t, r.summaryLine(), ", O-08 --profile extended: ")
+}

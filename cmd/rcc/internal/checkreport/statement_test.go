@@ -1,0 +1,124 @@
+package checkreport
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/conformance"
+)
+
+// passedReport is that of a run of the standard profile in which all passed.
+func passedReport(under conformance.Conditions, rate float64) *Report {
+	report := clitest.SampleReport()
+	report.Suite, report.Under, report.Results = conformance.SuiteVersion, under, nil
+	for _, s := range conformance.OfProfile(conformance.Standard) {
+		report.Results = append(report.Results, conformance.Result{ID: s.ID, Name: s.Name, Class: s.Class, Outcome: conformance.Pass})
+	}
+	return New(report, Options{Rate: rate})
+}
+
+// What a verdict is worth depends on the conditions: the line to quote and the
+// statement name those that are not the usual, and some allow no statement.
+func TestConditionsAreTold(t *testing.T) {
+	config := map[string]string{"segment.bytes": "1048576", "retention.ms": "-1"}
+	for _, c := range []struct {
+		name        string
+		under       conformance.Conditions
+		rate        float64
+		flags       []string
+		notDecided  []string
+		wantSummary string
+	}{
+		{"the usual", conformance.Conditions{Slow: 1, Parallel: 8}, 0, nil, nil, "profile standard: PASSED"},
+		{
+			"scaled as far as may be",
+			conformance.Conditions{Slow: 4, Parallel: 2},
+			5,
+			[]string{"--slow 4", "--parallel 2", "--rate 5"},
+			nil,
+			"profile standard --slow 4 --parallel 2 --rate 5: PASSED",
+		},
+		{
+			"scaled too far",
+			conformance.Conditions{Slow: 1000, Parallel: 8, ReuseTopics: true},
+			0,
+			[]string{"--slow 1000", "--reuse-topics"},
+			[]string{"bounds on time were scaled by 1000, where 4 is the most"},
+			"profile standard --slow 1000 --reuse-topics: PASSED",
+		},
+		{
+			"settings",
+			conformance.Conditions{Slow: 1, Parallel: 8, TopicConfig: config},
+			0,
+			[]string{"--topic-config retention.ms=-1", "--topic-config segment.bytes=1048576"},
+			[]string{"topics had settings of --topic-config: retention.ms segment.bytes"},
+			"profile standard --topic-config retention.ms=-1 --topic-config segment.bytes=1048576: PASSED",
+		},
+		{"not told", conformance.Conditions{}, 0, nil, []string{"the report does not say how its bounds on time were scaled"}, "profile standard: PASSED"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := passedReport(c.under, c.rate)
+			require.Contains(t, r.Summary, ", "+c.wantSummary)
+			s := NewStatement(r, &Implementation{Name: "a", Version: "1"})
+			require.Equal(t, c.notDecided, s.Undecided)
+			if c.notDecided == nil {
+				require.Equal(t, cli.ExitOK, s.ExitCode())
+				require.Contains(t, s.YAML(), "conformant: true\n")
+			} else {
+				require.Equal(t, cli.ExitUndecided, s.ExitCode())
+				require.Contains(t, s.YAML(), "conformant: false\n")
+			}
+			for _, word := range c.flags {
+				require.Contains(t, s.YAML(), `  - "`+word+"\"\n")
+			}
+			var xml bytes.Buffer
+			require.NoError(t, r.writeJUnit(&xml))
+			require.Equal(t, len(c.flags) > 0, bytes.Contains(xml.Bytes(), []byte(`"conditions"`)))
+		})
+	}
+}
+
+// A part of the suite is not the whole of it, however well it went.
+func TestStatementWantsAWholeProfile(t *testing.T) {
+	whole := func() *Report { return passedReport(conformance.Conditions{Slow: 1}, 0) }
+	s := NewStatement(whole(), &Implementation{})
+	require.Empty(t, s.Undecided)
+	require.Contains(t, s.YAML(), fmt.Sprintf("conformant: true\nscenarios:\n  decided: %d\n  in_report: %[1]d\n  in_suite: %d\n",
+		len(conformance.OfProfile(conformance.Standard)), len(conformance.Scenarios())))
+
+	named := whole()
+	named.Selected = []string{"P", "L"}
+	require.Equal(t, []string{"only what was named was run, and no whole profile: P L"}, NewStatement(named, &Implementation{}).Undecided)
+
+	for _, profile := range []conformance.Profile{conformance.Smoke, conformance.Destructive} {
+		part := whole()
+		part.Profile, part.Results = profile, nil
+		for _, s := range conformance.OfProfile(profile) {
+			part.Results = append(part.Results, conformance.Result{ID: s.ID, Class: s.Class, Outcome: conformance.Pass})
+		}
+		open := NewStatement(part, &Implementation{}).Undecided
+		require.Len(t, open, 1)
+		require.Contains(t, open[0], "not the whole profile standard was run: ")
+	}
+	unbuilt := whole()
+	unbuilt.Profile, unbuilt.Results = conformance.Extended, nil
+	for _, s := range conformance.OfProfile(conformance.Extended) {
+		r := conformance.Result{ID: s.ID, Class: s.Class, Outcome: conformance.Pass}
+		if !s.Built() {
+			r.Outcome, r.Reason = conformance.Skip, conformance.ReasonNotBuilt
+		}
+		unbuilt.Results = append(unbuilt.Results, r)
+	}
+	s = NewStatement(unbuilt, &Implementation{})
+	require.Empty(t, s.Undecided, "what this checker does not have is no fault of the cluster's")
+	require.Contains(t, s.Skipped, "S-08: not-built")
+
+	larger := whole()
+	larger.Profile = conformance.Extended
+	require.Contains(t, NewStatement(larger, &Implementation{}).Undecided[0], "not the whole profile extended was run: ")
+}

@@ -1,0 +1,142 @@
+package checkreport
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/picture"
+)
+
+// DefaultWidth is the width of what goes to no terminal.
+const DefaultWidth = 160
+
+// Style says how a report is written.
+type Style struct {
+	Width int
+	Color bool
+	Tree  bool // with the line of each scenario; else they are out already
+}
+
+// Text is the report for people: the scenarios by family, the evidence, and one
+// line to quote.
+func (r *Report) Text(style Style) string {
+	var b strings.Builder
+	if style.Tree {
+		r.writeTree(&b, style)
+	}
+	for i := range r.Results {
+		r.writeFindings(&b, &r.Results[i], style)
+	}
+	r.writeInvariants(&b, style)
+	b.WriteString("\n" + picture.Printable(r.Summary) + "\n")
+	return b.String()
+}
+
+func (r *Report) writeTree(b *strings.Builder, style Style) {
+	family := ""
+	for i := range r.Results {
+		result := &r.Results[i]
+		if letter := result.ID[:1]; letter != family {
+			family = letter
+			fmt.Fprintf(b, "%s  %s\n", family, conformance.FamilyName(family))
+		}
+		b.WriteString(ResultLine(result, r.knownFailingNote(result), style) + "\n")
+	}
+}
+
+// knownFailingNote says what was known of a scenario before, "" for nothing.
+func (r *Report) knownFailingNote(result *conformance.Result) string {
+	return KnownFailingNote(conformance.Terms{KnownFailing: r.KnownReason, MayPass: r.MayPass}, result)
+}
+
+func KnownFailingNote(terms conformance.Terms, result *conformance.Result) string {
+	reason, known := terms.KnownFailing[result.ID]
+	switch {
+	case !known, result.Outcome == conformance.Pass && slices.Contains(terms.MayPass, result.ID):
+		return ""
+	case result.Outcome == conformance.Pass:
+		return "was known to fail: take it off the list"
+	case reason == "":
+		return "known to fail"
+	}
+	return "known to fail: " + reason
+}
+
+// ResultLine is one scenario: outcome, name, class, time, reason.
+func ResultLine(r *conformance.Result, expected string, style Style) string {
+	outcome := fmt.Sprintf("%-12s", r.Outcome)
+	if style.Color {
+		outcome = outcomeColors[r.Outcome] + outcome + colorOff
+	}
+	took := Seconds(r.Duration)
+	if r.Outcome == conformance.Skip && r.Duration == 0 {
+		took = "-"
+	}
+	line := fmt.Sprintf("   %s  %-4s %-28s %-6s %6s", outcome, r.ID, r.Name, r.Class, took)
+	notes := []string{}
+	for _, note := range []string{expected, r.Why(), subjects(r)} {
+		if note != "" {
+			notes = append(notes, cli.OneLine(note))
+		}
+	}
+	if len(notes) > 0 {
+		line += "  " + picture.Printable(strings.Join(notes, "; "))
+	}
+	return line
+}
+
+// subjects names who failed, if that is not the cluster.
+func subjects(r *conformance.Result) string {
+	if r.Outcome != conformance.Fail && r.Outcome != conformance.Warn {
+		return ""
+	}
+	var names []string
+	for i := range r.Findings {
+		names = append(names, string(r.Findings[i].Subject))
+	}
+	names = cli.Unique(names)
+	if len(names) == 0 || len(names) == 1 && names[0] == string(conformance.OfCluster) {
+		return ""
+	}
+	return "about " + strings.Join(names, ", ")
+}
+
+const colorOff = "\x1b[0m"
+
+var outcomeColors = map[conformance.Outcome]string{
+	conformance.Pass:         "\x1b[32m",
+	conformance.Fail:         "\x1b[31m",
+	conformance.Warn:         "\x1b[33m",
+	conformance.Inconclusive: "\x1b[35m",
+	conformance.Skip:         "\x1b[2m",
+}
+
+// writeInvariants tells how many answers each was held against.
+func (r *Report) writeInvariants(b *strings.Builder, style Style) {
+	if len(r.Judged) == 0 {
+		return
+	}
+	var words []string
+	for _, name := range sortedInvariants(r.Invariants()) {
+		words = append(words, fmt.Sprintf("%s %s", name, thousands(r.Judged[name])))
+	}
+	out := &Block{Width: style.Width}
+	out.Field("answers", strings.Join(words, ", "), 0)
+	b.WriteString("\n" + out.String())
+}
+
+// sortedInvariants puts U2 before U2b, and that before U10.
+func sortedInvariants(names []string) []string {
+	number := func(name string) int {
+		n, _ := strconv.Atoi(strings.Trim(name, "Ub"))
+		return n
+	}
+	return slices.SortedFunc(slices.Values(names), func(a, b string) int {
+		return cmp.Or(cmp.Compare(number(a), number(b)), cmp.Compare(a, b))
+	})
+}

@@ -1,0 +1,213 @@
+// Package cli provides the parts that all rcc commands share: streams, global
+// flags, cluster connections, error messages and exit codes.
+package cli
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/term"
+
+	"example.com/readcommitted/internal/clientconf"
+	"example.com/readcommitted/internal/picture"
+)
+
+// App is what every command shares: the streams and the flags of the root.
+// All words that a user reads on stderr go through its methods: prefixed with
+// the program's name, no capitals, no full stop, advice on a line of its own.
+type App struct {
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	getenv         func(string) string
+	RunID          string // random, part of every client.id and demo topic
+	Command        string // the words that chose what runs: rcc consume
+	connState      connState
+
+	Brokers       []string
+	Properties    []string // -X
+	PropertyFiles []string // -F
+	Config        *clientconf.Config
+	notes         []note // of the configuration, not told yet
+
+	output Choice
+	json   bool
+	Quiet  bool
+	color  Choice
+}
+
+func NewApp(stdin io.Reader, stdout, stderr io.Writer) *App {
+	var id [4]byte
+	_, _ = rand.Read(id[:]) // never fails; see crypto/rand
+	return &App{
+		Stdin: stdin, Stdout: stdout, Stderr: stderr,
+		getenv: os.Getenv,
+		RunID:  hex.EncodeToString(id[:]),
+		Config: &clientconf.Config{},
+		output: Choice{Allowed: []string{"text", "json"}, Value: "text"},
+		color:  Choice{Allowed: []string{"auto", "always", "never"}, Value: "auto"},
+	}
+}
+
+// RegisterFlags adds the global flags to a flag set.
+func (a *App) RegisterFlags(flags *pflag.FlagSet) {
+	flags.StringSliceVarP(&a.Brokers, "brokers", "b", nil, "bootstrap `HOST:PORT,...`; also --bootstrap-server, or RCC_BROKERS")
+	flags.StringArrayVarP(&a.Properties, "property", "X", nil, "set one client property, `KEY=VALUE`; may be repeated")
+	flags.StringArrayVarP(&a.PropertyFiles, "properties", "F", nil, "read client properties from `FILE`")
+	flags.Var(&a.output, "output", "form of the output")
+	flags.BoolVarP(&a.json, "json", "J", false, "short for --output json")
+	flags.BoolVarP(&a.Quiet, "quiet", "q", false, "no notes, progress or summary on stderr")
+	flags.Var(&a.color, "color", "when to use colours; NO_COLOR is honoured")
+}
+
+// Infof tells the user what goes on, unless -q asks for silence.
+func (a *App) Infof(format string, args ...any) {
+	if !a.Quiet {
+		a.printLine(fmt.Sprintf(format, args...))
+	}
+}
+
+// Warnf tells what the user has to know even with -q.
+func (a *App) Warnf(format string, args ...any) {
+	a.printLine(fmt.Sprintf(format, args...))
+}
+
+func (a *App) PrintError(err error) { a.printLine("error: " + OneLine(err.Error())) }
+
+func (a *App) printHint(text string) {
+	if text != "" {
+		a.printLine(text)
+	}
+}
+
+// printLine writes one line to stderr. A broken stderr is not worth an exit code.
+func (a *App) printLine(text string) {
+	_, _ = fmt.Fprintln(a.Stderr, "rcc: "+picture.Printable(text))
+}
+
+// WriteOutput writes to stdout by way of f.
+func (a *App) WriteOutput(f func(io.Writer) error) error {
+	if err := f(a.Stdout); err != nil {
+		return &OutputError{Err: err}
+	}
+	return nil
+}
+
+func (a *App) WantJSON() bool { return a.json || a.output.Value == "json" }
+
+// UseColor reports whether w gets colours.
+func (a *App) UseColor(w io.Writer) bool {
+	switch a.color.Value {
+	case "always":
+		return true
+	case "never":
+		return false
+	}
+	return IsTerminal(w) && a.getenv("NO_COLOR") == "" && a.getenv("TERM") != "dumb"
+}
+
+// clientID names this run's connections in the brokers' logs and quotas.
+func (a *App) clientID(command string) string {
+	return "rcc-" + command + "-" + a.RunID
+}
+
+// Seeds returns the bootstrap addresses: the flag's, else those of -X and -F,
+// else RCC_BROKERS.
+func (a *App) Seeds() ([]string, error) {
+	seeds := a.ExplicitSeeds()
+	if len(seeds) == 0 {
+		seeds = strings.FieldsFunc(a.getenv("RCC_BROKERS"), func(r rune) bool { return r == ',' || r == ' ' })
+	}
+	if len(seeds) == 0 {
+		return nil, &UsageError{Err: fmt.Errorf("no broker address"), Hint: "give -b HOST:PORT or set RCC_BROKERS"}
+	}
+	return seeds, nil
+}
+
+// ExplicitSeeds are the addresses that the command line gives.
+func (a *App) ExplicitSeeds() []string {
+	if len(a.Brokers) > 0 {
+		return a.Brokers
+	}
+	return a.Config.Brokers
+}
+
+func IsTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// TerminalWidth is the width of a terminal, 80 for everything else.
+func TerminalWidth(stream any) int {
+	if f, ok := stream.(*os.File); ok {
+		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 0 {
+			return width
+		}
+	}
+	return 80
+}
+
+// note is a line about the configuration.
+type note struct {
+	text   string
+	always bool // with -q too
+}
+
+// LoadConfig reads the properties of -F and -X, once.
+func (a *App) LoadConfig() error {
+	config, err := clientconf.Load(clientconf.Sources{Files: a.PropertyFiles, Arguments: a.Properties, Suggest: Nearest})
+	if err != nil {
+		return err
+	}
+	a.Config = config
+	for _, text := range config.Warnings {
+		a.notes = append(a.notes, note{text: "warning: " + text, always: true})
+	}
+	for _, ignored := range config.Ignored {
+		a.notes = append(a.notes, note{text: ignored.File + ": means nothing to this command: " + strings.Join(ignored.Keys, ", ")})
+	}
+	return nil
+}
+
+// Announce says what a command is going to read. That is the first line of
+// stderr; notes on the configuration come after it.
+func (a *App) Announce(format string, args ...any) {
+	a.Infof(format, args...)
+	a.FlushNotes()
+}
+
+// FlushNotes tells them once.
+func (a *App) FlushNotes() {
+	for _, n := range a.notes {
+		if n.always {
+			a.Warnf("%s", n.text)
+		} else {
+			a.Infof("%s", n.text)
+		}
+	}
+	a.notes = nil
+}
+
+// maxProblems is how many problems of the properties are told: a file of
+// another kind has one in every line.
+const maxProblems = 20
+
+// printPropertyErrors tells what is wrong with the properties, a line for each
+// problem.
+func (a *App) printPropertyErrors(err *clientconf.Error) {
+	problems := err.Problems
+	for _, p := range problems[:min(len(problems), maxProblems)] {
+		text := p.String()
+		if p.Hint != "" {
+			text += "; " + p.Hint
+		}
+		a.printLine("error: " + OneLine(text))
+	}
+	if more := len(problems) - maxProblems; more > 0 {
+		a.printLine("error: " + Plural(int64(more), "more problem"))
+	}
+}

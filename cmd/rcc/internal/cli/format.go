@@ -1,0 +1,43 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+)
+
+func Plural(n int64, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+// FormatBytes writes a number of bytes with three digits, in powers of 1000.
+func FormatBytes(n int64) string {
+	if n < 1000 {
+		return fmt.Sprintf("%d B", n)
+	}
+	value, unit := float64(n)/1000, 0
+	for value >= 999.5 && unit < 4 {
+		value, unit = value/1000, unit+1
+	}
+	return fmt.Sprintf("%.3g %cB", value, "kMGTP"[unit])
+}
+
+func Unique(words []string) []string {
+	var out []string
+	seen := make(map[string]bool)
+	for _, rng := range words {
+		if !seen[rng] {
+			out = append(out, rng)
+		}
+		seen[rng] = true
+	}
+	return out
+}
+
+// OneLine keeps an error on one line: brokers and libraries put line ends
+// into theirs.
+func OneLine(s string) string {
+	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' }), "; ")
+}

@@ -1,0 +1,171 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// Choice is a flag's value that must be one of a few words. It implements
+// [pflag.Value].
+type Choice struct {
+	Allowed []string
+	Value   string
+}
+
+func (c *Choice) String() string { return c.Value }
+func (c *Choice) Type() string   { return strings.Join(c.Allowed, "|") }
+
+func (c *Choice) Set(s string) error {
+	for _, word := range c.Allowed {
+		if s == word {
+			c.Value = s
+			return nil
+		}
+	}
+	return &ChoiceError{Allowed: c.Allowed, Suggestion: Nearest(s, c.Allowed)}
+}
+
+// ChoiceError is the error of a value that is none of the words it may be.
+type ChoiceError struct {
+	Allowed    []string
+	Suggestion string
+}
+
+func (e *ChoiceError) Error() string { return "want " + strings.Join(e.Allowed, ", ") }
+
+// FlagError turns pflag's errors into usage errors with the nearest flag or
+// value.
+func FlagError(cmd *cobra.Command, err error) error {
+	usage := &UsageError{Err: err}
+	var missing *pflag.NotExistError
+	var choice *ChoiceError
+	var value *pflag.InvalidValueError
+	switch {
+	case errors.As(err, &choice):
+		usage.Hint = DidYouMean(choice.Suggestion)
+	case errors.As(err, &value) && (errors.Is(err, strconv.ErrSyntax) || errors.Is(err, strconv.ErrRange)):
+		usage.Err = fmt.Errorf("invalid argument %q for --%s: want a number", value.GetValue(), value.GetFlag().Name)
+	case errors.As(err, &missing):
+		if group := missing.GetSpecifiedShortnames(); group != "" {
+			// What follows may be the value of a flag that was meant, and secret.
+			usage.Err = fmt.Errorf("unknown flag: -%s", missing.GetSpecifiedName())
+			usage.Hint = kcatHints[missing.GetSpecifiedName()]
+			if letter := otherCaseShorthand(missing.GetSpecifiedName(), cmd.Flags()); letter != "" && usage.Hint == "" {
+				usage.Hint = DidYouMean("-" + letter)
+			}
+			return usage
+		}
+		var names []string
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if !f.Hidden {
+				names = append(names, f.Name)
+			}
+		})
+		names = append(names, "bootstrap-server")
+		if name := Nearest(missing.GetSpecifiedName(), names); name != "" {
+			usage.Hint = DidYouMean("--" + name)
+		}
+	}
+	return usage
+}
+
+// kcatHints are flags that hands know from kcat.
+var kcatHints = map[string]string{
+	"C": "reading is a command: rcc consume TOPIC...",
+	"t": "topics are arguments: rcc consume TOPIC...",
+	"G": "the group and the topics are given one by one: rcc consume TOPIC... -g GROUP",
+	"c": "the count of records is given with -n",
+}
+
+// otherCaseShorthand is the flag of the same letter in the other case, "" if there is
+// none.
+func otherCaseShorthand(letter string, flags *pflag.FlagSet) string {
+	for _, other := range []string{strings.ToUpper(letter), strings.ToLower(letter)} {
+		if other != letter && len(other) == 1 && flags.ShorthandLookup(other) != nil {
+			return other
+		}
+	}
+	return ""
+}
+
+// RejectBareProperty is the error of a property without its -X. Its value is not
+// shown, it may be secret.
+func RejectBareProperty(word string) error {
+	if !strings.Contains(word, "=") {
+		return nil
+	}
+	return &UsageError{Err: fmt.Errorf("a property without -X"), Hint: "write -X in front of every KEY=VALUE"}
+}
+
+// UnknownCommand is what a first word that is no command gives.
+func UnknownCommand(root *cobra.Command, word string) error {
+	if err := RejectBareProperty(word); err != nil {
+		return err
+	}
+	var names []string
+	for _, c := range root.Commands() {
+		if !c.Hidden {
+			names = append(names, c.Name())
+		}
+	}
+	return &UsageError{
+		Err:  fmt.Errorf("unknown command %q, want one of %s", word, strings.Join(names, ", ")),
+		Hint: DidYouMean(Nearest(word, names)),
+	}
+}
+
+func DidYouMean(word string) string {
+	if word == "" {
+		return ""
+	}
+	return "did you mean " + word + "?"
+}
+
+// Nearest returns the word closest to s, or "" if none is close: at most a
+// third of the letters may differ, at least two may, but not every one.
+func Nearest(s string, words []string) string {
+	best, distance := "", max(2, len(s)/3)+1
+	for _, word := range words {
+		if d := editDistance(strings.ToLower(s), word); d < min(distance, len(word)) {
+			best, distance = word, d
+		}
+	}
+	if best == "" && len(s) >= 2 {
+		for _, word := range words {
+			if strings.HasPrefix(word, strings.ToLower(s)) {
+				return word
+			}
+		}
+	}
+	return best
+}
+
+// editDistance counts the letters to insert, delete, replace or swap with a
+// neighbour to turn a into b.
+func editDistance(a, b string) int {
+	before, row := make([]int, len(b)+1), make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := 1; i <= len(a); i++ {
+		next := make([]int, len(b)+1)
+		next[0] = i
+		for j := 1; j <= len(b); j++ {
+			cost := 1
+			if a[i-1] == b[j-1] {
+				cost = 0
+			}
+			next[j] = min(row[j]+1, next[j-1]+1, row[j-1]+cost)
+			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+				next[j] = min(next[j], before[j-2]+1)
+			}
+		}
+		before, row = row, next
+	}
+	return row[len(b)]
+}

@@ -1,0 +1,322 @@
+// Package consume implements rcc consume, which prints the records of topics.
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/rcconsumer"
+)
+
+const consumeHelp = `Print the records of topics, at read_committed unless told otherwise.
+
+--from   start, end, OFFSET, -N (N offsets before the end), or @TIME
+--until  stable (last stable offset), hw (high watermark), OFFSET, @TIME, or
+         never; sampled once at the start, per partition, and exclusive
+@TIME    RFC 3339, Unix milliseconds, or relative such as @-1h
+
+The end of a read is reached by its position, not by a record: a partition
+whose last offsets are markers or aborted data ends too. A read until hw waits
+for the transactions that are open below it. If a broker returns no data below
+the end, as with slow or throttled tiered storage, the read waits and says so.
+
+With -g it reads as a member of a consumer group, which assigns the partitions.
+It begins where the group has committed; --from counts where there is no commit.
+Both bounds are sampled when a partition is first assigned. The read
+ends when all partitions that the member has by then are read; those taken away
+are not waited for, and a member without partitions waits for some.
+What was printed is committed, and what lies behind it unseen: markers and
+aborted data. That is done every 5 seconds, when a partition is taken away, and
+before the command ends, also by an interrupt, -n or a closed pipe. Records that
+were not printed are never committed.
+
+With -J every record is one JSON object on a line. -f takes the record
+formatter of franz-go, such as '%t/%p@%o %k %v\n'.`
+
+// consumeFlags are the flags of one consume command.
+type consumeFlags struct {
+	from, until *boundValue
+	partitions  partitionsValue
+	group       string
+	count       int64
+	format      string
+	isolation   cli.Choice
+	markers     bool
+}
+
+func NewCommand(a *cli.App) *cobra.Command {
+	f := &consumeFlags{
+		from: fromValue(), until: untilValue(),
+		isolation: cli.Choice{Allowed: []string{"read_committed", "read_uncommitted"}, Value: "read_committed"},
+	}
+	cmd := &cobra.Command{
+		Use:   "consume TOPIC...",
+		Short: "print the records of topics",
+		Long:  consumeHelp,
+		Example: `  rcc consume orders --until stable
+  rcc consume orders -o -100 -e hw -J | jq .value
+  rcc consume orders -p 0,3 -o @-1h -n 10 -f '%o %v\n'
+  rcc consume orders payments -g billing --until stable`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if f.count < 1 && cmd.Flags().Changed("count") {
+				return &cli.UsageError{Err: fmt.Errorf("count %d: want 1 or more", f.count)}
+			}
+			if f.group == "" && cmd.Flags().Changed("group") {
+				return &cli.UsageError{Err: fmt.Errorf("a group without a name")}
+			}
+			return f.validate(a, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := a.LoadConfig(); err != nil {
+				return err
+			}
+			if a.Config.Isolation != "" && !cmd.Flags().Changed("isolation-level") {
+				f.isolation.Value = a.Config.Isolation
+			}
+			return consume(cmd.Context(), a, f, args)
+		},
+	}
+	f.register(cmd.Flags())
+	return cmd
+}
+
+func (f *consumeFlags) register(flags *pflag.FlagSet) {
+	flags.VarP(f.from, "from", "o", "where to begin")
+	flags.VarP(f.until, "until", "e", "where to end")
+	flags.VarP(&f.partitions, "partitions", "p", "read only these partitions, of every topic")
+	flags.StringVarP(&f.group, "group", "g", "", "read as a member of this consumer `GROUP`, and commit what was printed")
+	flags.Int64VarP(&f.count, "count", "n", 0, "end after `COUNT` records")
+	flags.StringVarP(&f.format, "format", "f", "", "form of a record, as a `FORMAT` of franz-go")
+	flags.Var(&f.isolation, "isolation-level", "what to read")
+	flags.BoolVar(&f.markers, "markers", false, "print commit and abort markers too")
+}
+
+// validate finds what is wrong with a command line before anything is dialed.
+func (f *consumeFlags) validate(a *cli.App, topics []string) error {
+	for _, topic := range topics { // no topic has a = in its name
+		if err := cli.RejectBareProperty(topic); err != nil {
+			return err
+		}
+	}
+	switch {
+	case len(topics) == 0:
+		return &cli.UsageError{Err: fmt.Errorf("no topic"), Hint: "give one or more topics: rcc consume TOPIC..."}
+	case slices.Contains(topics, ""):
+		return &cli.UsageError{Err: fmt.Errorf("a topic without a name")}
+	case f.group != "" && len(f.partitions.list) > 0:
+		return &cli.UsageError{Err: fmt.Errorf("partitions and group exclude each other"), Hint: "a group assigns the partitions: leave out -p or -g"}
+	case f.format != "" && a.WantJSON():
+		return &cli.UsageError{Err: fmt.Errorf("format and JSON output exclude each other")}
+	case f.until.kind == atOffset && f.from.kind == atOffset && f.until.n < f.from.n:
+		return &cli.UsageError{Err: fmt.Errorf("until %d is below from %d", f.until.n, f.from.n)}
+	}
+	return nil
+}
+
+func consume(ctx context.Context, a *cli.App, f *consumeFlags, args []string) error {
+	format, err := chooseFormat(a, f)
+	if err != nil {
+		return err
+	}
+	seeds, err := a.Seeds()
+	if err != nil {
+		return err
+	}
+	spec := readSpec{
+		topics: cli.Unique(args), partitions: f.partitions.list,
+		from: f.from.bound, until: f.until.bound,
+		uncommitted: f.isolation.Value == "read_uncommitted",
+	}
+	if f.group != "" {
+		return consumeAsMember(ctx, a, f, format, seeds, spec)
+	}
+	return consumeRanges(ctx, a, f, format, seeds, spec)
+}
+
+// consumeRanges reads what the bounds mean now, without a group.
+func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
+	opts := a.ClientOptions("consume", seeds)
+	ranges, err := lookUpRanges(ctx, a, seeds, opts, spec)
+	if err != nil {
+		return err
+	}
+	a.Announce("reading at %s: %s", f.isolation.Value, describeRanges(ranges))
+	for _, rng := range ranges {
+		if rng.note != "" {
+			a.Warnf("%s", rng.note)
+		}
+	}
+	if !slices.ContainsFunc(ranges, func(rng offsetRange) bool { return !rng.empty() }) {
+		a.Infof("nothing to read")
+		return nil
+	}
+	auth := &authWatcher{}
+	opts = append(opts, rcconsumer.WithHooks(auth))
+	consumer, err := rcconsumer.New(append(opts, readerOptions(spec, ranges, f.markers)...)...)
+	if err != nil {
+		return err
+	}
+	defer consumer.Close()
+	r := newReader(consumer, ranges, format, a.Stdout, f.count)
+	r.uncommitted, r.auth = spec.uncommitted, auth
+	return readAll(ctx, a, r)
+}
+
+// lookUpRanges asks the cluster what there is to read.
+func lookUpRanges(ctx context.Context, a *cli.App, seeds []string, opts []kgo.Opt, spec readSpec) ([]offsetRange, error) {
+	admin, err := a.Connect(ctx, seeds, opts)
+	if err != nil {
+		return nil, err
+	}
+	defer admin.Close()
+	return resolveRanges(ctx, admin, spec)
+}
+
+// readerOptions make a consumer of exactly the windows. Offsets that vanish
+// while it reads are an error: a reset would leave a gap that nobody sees.
+func readerOptions(spec readSpec, ranges []offsetRange, markers bool) []kgo.Opt {
+	assigned := make(map[string]map[int32]kgo.Offset)
+	for _, rng := range ranges {
+		if rng.empty() {
+			continue
+		}
+		if assigned[rng.topic] == nil {
+			assigned[rng.topic] = make(map[int32]kgo.Offset)
+		}
+		assigned[rng.topic][rng.partition] = kgo.NewOffset().At(rng.from)
+	}
+	return append(commonOptions(spec, markers), kgo.ConsumePartitions(assigned))
+}
+
+// commonOptions are those of a consumer with and without a group.
+func commonOptions(spec readSpec, markers bool) []kgo.Opt {
+	opts := []kgo.Opt{
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+		rcconsumer.ReturnOnProgress(),
+	}
+	if markers {
+		opts = append(opts, kgo.KeepControlRecords())
+	}
+	if spec.uncommitted {
+		opts = append(opts, rcconsumer.ReadUncommitted())
+	}
+	return opts
+}
+
+// readAll runs a read with a progress bar and a summary, which also ends a
+// read that failed or was interrupted.
+func readAll(ctx context.Context, a *cli.App, r *reader) error {
+	r.onStall = func(p *partitionState, pos rcconsumer.Position) { logStall(a, p, pos) }
+	r.onNoData = func(reason rcconsumer.Reason) { a.Infof("waiting: %s [%s]", reason.Text, reason.Cause) }
+	progress := newProgressBar(a, r.partitions)
+	if progress != nil {
+		r.progress = progress
+	}
+	err := r.run(ctx)
+	if progress != nil {
+		progress.close()
+	}
+	if r.member != nil {
+		err = finishGroupRead(ctx, a, r, err)
+	}
+	printSummary(a, r)
+	return err
+}
+
+// logStall says what a read waits for. A read without end has nothing to
+// wait for but records, unless a transaction withholds some.
+func logStall(a *cli.App, p *partitionState, pos rcconsumer.Position) {
+	if held := pos.HeldBack(); held > 0 && pos.CaughtUp() {
+		a.Infof("waiting: %s stands at its last stable offset %d, %s held back by an open transaction", p.name(), pos.LastStableOffset, cli.Plural(held, "offset"))
+		return
+	}
+	if p.until == noEnd {
+		return
+	}
+	a.Infof("waiting: %s stands at %d, the read ends at %d", p.name(), pos.Next, p.until)
+}
+
+// chooseFormat chooses how records are printed.
+func chooseFormat(a *cli.App, f *consumeFlags) (appendRecord, error) {
+	switch {
+	case a.WantJSON():
+		return appendJSON, nil
+	case f.format != "":
+		return formatAppender(f.format, cli.IsTerminal(a.Stdout))
+	}
+	return textAppender(a.UseColor(a.Stdout)), nil
+}
+
+// consumeAsMember reads as a member of a group.
+func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
+	opts := a.ClientOptions("consume", seeds)
+	admin, err := a.Connect(ctx, seeds, opts)
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+	if _, err := describeTopics(ctx, admin, spec.topics); err != nil {
+		return err
+	}
+	if err := checkGroup(ctx, admin, f.group); err != nil {
+		return err
+	}
+	a.Announce("reading at %s as a member of group %s: %s, until %s", f.isolation.Value, f.group, strings.Join(spec.topics, ", "), f.until.text)
+	m := &membership{app: a, group: f.group, admin: admin, spec: spec, starts: make(startOffsets)}
+	auth := &authWatcher{}
+	opts = append(opts, rcconsumer.WithHooks(auth))
+	m.consumer, err = rcconsumer.New(append(opts, m.options(f.markers)...)...)
+	if err != nil {
+		return err
+	}
+	defer m.consumer.CloseAllowingRebalance()
+	r := newReader(m.consumer, nil, format, a.Stdout, f.count)
+	r.uncommitted, r.member, r.auth = spec.uncommitted, m, auth
+	return readAll(ctx, a, r)
+}
+
+// checkGroup asks the group's coordinator for its commits, so that a group that
+// may not be used is named at once.
+func checkGroup(ctx context.Context, admin *kadm.Client, group string) error {
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	defer cancel()
+	for {
+		_, err := admin.FetchOffsets(ctx, group)
+		if err == nil || errors.Is(err, kerr.GroupIDNotFound) { // it will be made
+			return nil
+		}
+		if !kerr.IsRetriable(err) || !sleep(ctx, retryBackoff) {
+			return fmt.Errorf("group %s: %w", group, cli.UnwrapAuthError(err))
+		}
+	}
+}
+
+// commitTimeout bounds the last commits of a read, also of one that was
+// interrupted.
+const commitTimeout = 10 * time.Second
+
+// finishGroupRead commits what was printed, however the read ended. A commit that
+// failed is the error of a read that would have none: its records come again.
+func finishGroupRead(ctx context.Context, a *cli.App, r *reader, err error) error {
+	commitErr := r.commitPrinted(ctx)
+	r.applyGroupEvents() // the summary tells of what happened meanwhile
+	switch {
+	case commitErr == nil:
+		return err
+	case err == nil, cli.IsClosedPipe(err):
+		return commitErr
+	}
+	a.Warnf("%v", commitErr) // the first error decides the exit code
+	return err
+}

@@ -1,0 +1,222 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// assignmentState is what a read of a group's member knows of a partition besides.
+type assignmentState struct {
+	unassigned bool // taken away, and not back yet
+	marked     bool // something was marked to be committed in this assignment
+
+	// What earlier assignments came to.
+	position rcconsumer.Position // where the last one ended
+	stats    rcconsumer.PartitionStats
+	advanced int64 // offsets by which the commit moved
+}
+
+// applyGroupEvents brings the read up to what happened in the group.
+func (r *reader) applyGroupEvents() {
+	m := r.member
+	if m == nil {
+		return
+	}
+	for _, e := range m.drainEvents() {
+		switch {
+		case e.assigned != nil:
+			r.addAssigned(e.assigned)
+		case e.removed != nil:
+			r.removePartitions(e.removed)
+		case e.commitErr != nil:
+			m.app.Warnf("group %s: a commit failed, trying again: %v", m.group, e.commitErr)
+		case e.joined:
+			if m.joined {
+				m.rebalances++
+			}
+			m.joined, m.lastError = true, ""
+		}
+	}
+}
+
+// addAssigned takes up partitions. One that was here before keeps the end that it
+// got then, and begins where the group is now.
+func (r *reader) addAssigned(ranges []offsetRange) {
+	a := r.member.app
+	resume := make(map[string][]int32)
+	for i := range ranges {
+		rng := &ranges[i]
+		p := r.byName[rng.topic][rng.partition]
+		if p == nil {
+			p = r.add(*rng)
+		} else {
+			rng.until = p.until
+			p.offsetRange = *rng
+			p.done = p.empty()
+			resume[p.topic] = append(resume[p.topic], p.partition)
+		}
+		p.unassigned, p.marked, p.last = false, false, nil
+		if rng.note != "" {
+			a.Warnf("%s", rng.note)
+		}
+	}
+	r.member.consumer.ResumeFetchPartitions(resume)
+	a.Infof("assigned: %s", describeRanges(ranges))
+}
+
+// removePartitions books what was read of partitions that were taken away. They are not
+// waited for any more.
+func (r *reader) removePartitions(removed []removedPartition) {
+	var revoked, lost []string
+	for _, d := range removed {
+		p := r.byName[d.topic][d.partition]
+		if p == nil || p.unassigned {
+			continue
+		}
+		p.position = d.position
+		p.advanced += p.commitAdvance(d.position)
+		p.stats = sumStats(p.stats, d.stats)
+		p.unassigned = true
+		if d.lost {
+			lost = append(lost, p.name())
+		} else {
+			revoked = append(revoked, p.name())
+		}
+	}
+	slices.Sort(revoked)
+	slices.Sort(lost)
+	if len(revoked) > 0 {
+		r.member.app.Infof("revoked: %s", strings.Join(revoked, ", "))
+	}
+	if len(lost) > 0 {
+		r.member.app.Warnf("lost: %s; what was printed since the last commit will be read again", strings.Join(lost, ", "))
+	}
+}
+
+// commitAdvance is by how many offsets the group's commit moved in this assignment.
+func (p *partitionState) commitAdvance(pos rcconsumer.Position) int64 {
+	before := p.from
+	if p.hasCommit {
+		before = p.committed
+	}
+	return max(0, pos.Committed-before)
+}
+
+// markPrinted marks what is out to be committed, and lets rebalances go on.
+func (r *reader) markPrinted() {
+	if r.member == nil {
+		return
+	}
+	for _, p := range r.partitions {
+		if !p.unassigned {
+			r.mark(p)
+		}
+	}
+	r.member.consumer.AllowRebalance()
+}
+
+// mark marks up to the last record that is out. The consumer takes a mark over
+// markers and aborted data behind it, up to the next record that it has handed
+// out. Where nothing but such data came, the mark is the position itself.
+func (r *reader) mark(p *partitionState) {
+	if p.last != nil {
+		r.member.consumer.MarkCommitRecords(p.last)
+		p.last, p.marked = nil, true
+		return
+	}
+	pos, ok := r.source.Position(p.topic, p.partition)
+	if !ok || p.marked || r.outputFailed {
+		return
+	}
+	at := kgo.EpochOffset{Epoch: pos.NextEpoch, Offset: pos.Next}
+	if p.until != noEnd && at.Offset > p.until { // a record there may have been handed out, and was not printed
+		at = kgo.EpochOffset{Epoch: -1, Offset: p.until}
+	}
+	if at.Offset > p.from {
+		r.member.consumer.MarkCommitOffsets(map[string]map[int32]kgo.EpochOffset{p.topic: {p.partition: at}})
+		p.marked = true
+	}
+}
+
+// commitPrinted makes the last commit: what is out, and nothing else. It works
+// after ctx was canceled too. While a rebalance runs the group takes no commits;
+// then it is asked again.
+func (r *reader) commitPrinted(ctx context.Context) error {
+	m := r.member
+	r.markPrinted()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitTimeout)
+	defer cancel()
+	for {
+		err := m.consumer.CommitMarkedOffsets(ctx)
+		if err == nil {
+			return nil
+		}
+		retriable := errors.Is(err, kerr.RebalanceInProgress) || kerr.IsRetriable(err)
+		if !retriable || !sleep(ctx, retryBackoff) {
+			return fmt.Errorf("group %s: commit of what was printed: %w", m.group, cli.UnwrapAuthError(err))
+		}
+	}
+}
+
+// position is where the read stands in a partition, or stood when it was taken
+// away; false if that is not known.
+func (r *reader) position(p *partitionState) (rcconsumer.Position, bool) {
+	if p.unassigned {
+		return p.position, true
+	}
+	return r.source.Position(p.topic, p.partition)
+}
+
+// reportNoAssignment says that a member has nothing to read.
+func (m *membership) reportNoAssignment(r *reader) {
+	if m == nil {
+		return
+	}
+	for _, p := range r.partitions {
+		if !p.unassigned {
+			return
+		}
+	}
+	m.app.Infof("waiting: group %s has assigned no partition to this member", m.group)
+}
+
+// printSummary is the last line of a member's summary.
+func (m *membership) printSummary(r *reader) {
+	var offsets, partitions int64
+	for _, p := range r.partitions {
+		advanced := p.advanced
+		if pos, ok := r.source.Position(p.topic, p.partition); ok && !p.unassigned {
+			advanced += p.commitAdvance(pos)
+		}
+		if advanced > 0 {
+			offsets += advanced
+			partitions++
+		}
+	}
+	m.app.Infof("group %s: committed offsets advanced by %d in %s, %s", m.group, offsets,
+		cli.Plural(partitions, "partition"), cli.Plural(m.rebalances, "rebalance"))
+}
+
+// sumStats adds up two assignments of a partition.
+func sumStats(a, b rcconsumer.PartitionStats) rcconsumer.PartitionStats {
+	return rcconsumer.PartitionStats{
+		DeliveredBatches: a.DeliveredBatches + b.DeliveredBatches,
+		DeliveredRecords: a.DeliveredRecords + b.DeliveredRecords,
+		DeliveredBytes:   a.DeliveredBytes + b.DeliveredBytes,
+		AbortedBatches:   a.AbortedBatches + b.AbortedBatches,
+		AbortedRecords:   a.AbortedRecords + b.AbortedRecords,
+		AbortedBytes:     a.AbortedBytes + b.AbortedBytes,
+		ControlBatches:   a.ControlBatches + b.ControlBatches,
+		FetchedBytes:     a.FetchedBytes + b.FetchedBytes,
+		Anomalies:        a.Anomalies + b.Anomalies,
+	}
+}

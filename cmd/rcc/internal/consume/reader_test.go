@@ -1,0 +1,206 @@
+package consume
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// fakeSource hands out prepared polls. A poll beyond the last one waits for
+// the context, as the real one would.
+type fakeSource struct {
+	polls  []fakePoll
+	pos    rcconsumer.Position
+	paused []string
+	health rcconsumer.Health
+}
+
+func (f *fakeSource) Health() rcconsumer.Health { return f.health }
+
+// fakePoll is what one poll returns and where the position is after it.
+type fakePoll struct {
+	offsets []int64
+	next    int64
+	stable  int64
+	err     error
+}
+
+func (f *fakeSource) PollRecords(ctx context.Context, limit int) kgo.Fetches {
+	if len(f.polls) == 0 {
+		<-ctx.Done()
+		return kgo.NewErrFetch(ctx.Err())
+	}
+	poll := f.polls[0]
+	f.polls = f.polls[1:]
+	p := kgo.FetchPartition{Partition: 0, Err: poll.err}
+	for _, o := range poll.offsets[:min(limit, len(poll.offsets))] {
+		p.Records = append(p.Records, &kgo.Record{Topic: "orders", Offset: o})
+	}
+	f.pos = rcconsumer.Position{Next: poll.next, LastStableOffset: poll.stable, HighWatermark: 100}
+	return kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "orders", Partitions: []kgo.FetchPartition{p}}}}}
+}
+
+func (f *fakeSource) PauseFetchPartitions(m map[string][]int32) map[string][]int32 {
+	for topic, partitions := range m {
+		f.paused = append(f.paused, fmt.Sprint(topic, partitions))
+	}
+	return nil
+}
+
+func (f *fakeSource) Position(string, int32) (rcconsumer.Position, bool)    { return f.pos, true }
+func (f *fakeSource) Stats() map[string]map[int32]rcconsumer.PartitionStats { return nil }
+func byOffset(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
+	return fmt.Appendf(dst, "%d ", r.Offset)
+}
+
+func TestReadEndsByPosition(t *testing.T) {
+	for _, tt := range []struct {
+		name  string
+		until int64
+		count int64
+		polls []fakePoll
+		want  string
+	}{
+		{"last offset is a record", 3, 0, []fakePoll{{offsets: []int64{0, 1, 2}, next: 3, stable: 9}}, "0 1 2 "},
+		{"last offsets are aborted or markers", 5, 0, []fakePoll{{offsets: []int64{0, 1}, next: 2, stable: 5}, {next: 5, stable: 5}}, "0 1 "},
+		{"everything is aborted", 5, 0, []fakePoll{{next: 5, stable: 5}}, ""},
+		{"records beyond the end are not printed", 2, 0, []fakePoll{{offsets: []int64{0, 1, 2, 3}, next: 4, stable: 9}}, "0 1 "},
+		{"the end lies in a hole", 3, 0, []fakePoll{{offsets: []int64{0, 7}, next: 8, stable: 9}}, "0 "},
+		{"the count is reached first", 9, 2, []fakePoll{{offsets: []int64{0, 1, 2}, next: 3, stable: 9}}, "0 1 "},
+		{"the count spans polls", noEnd, 3, []fakePoll{{offsets: []int64{0, 1}, next: 2, stable: 9}, {offsets: []int64{2, 3}, next: 4, stable: 9}}, "0 1 2 "},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			src := &fakeSource{polls: tt.polls}
+			var out bytes.Buffer
+			r := newReader(src, []offsetRange{{topic: "orders", until: tt.until}}, byOffset, &out, tt.count)
+			require.NoError(t, r.run(t.Context()))
+			require.Equal(t, tt.want, out.String())
+			require.Empty(t, src.polls)
+		})
+	}
+}
+
+func TestReadPrintsRecordsBeforeTheError(t *testing.T) {
+	corrupt := errors.New("batch is damaged")
+	src := &fakeSource{polls: []fakePoll{{offsets: []int64{4, 5}, next: 6, stable: 9, err: corrupt}}}
+	var out bytes.Buffer
+	r := newReader(src, []offsetRange{{topic: "orders", from: 4, until: noEnd}}, byOffset, &out, 0)
+	err := r.run(t.Context())
+	require.ErrorIs(t, err, corrupt)
+	require.Equal(t, "orders/0 at offset 6: batch is damaged", err.Error())
+	require.Equal(t, "4 5 ", out.String())
+}
+
+func TestReadEndsWhenCanceled(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	src := &fakeSource{polls: []fakePoll{{offsets: []int64{0}, next: 1}}}
+	var out bytes.Buffer
+	err := newReader(src, []offsetRange{{topic: "orders", until: noEnd}}, byOffset, &out, 0).run(ctx)
+	require.ErrorIs(t, err, cli.ErrInterrupted)
+	require.Equal(t, "0 ", out.String())
+}
+
+func TestClosedPipeEndsQuietly(t *testing.T) {
+	src := &fakeSource{polls: []fakePoll{{offsets: []int64{0}, next: 1}}}
+	err := newReader(src, []offsetRange{{topic: "orders", until: noEnd}}, byOffset, &clitest.ShortPipe{}, 0).run(t.Context())
+	require.ErrorIs(t, err, syscall.EPIPE)
+	var stderr bytes.Buffer
+	require.Equal(t, cli.ExitOK, cli.NewApp(nil, io.Discard, &stderr).Exit(t.Context(), err))
+	require.Empty(t, stderr.String())
+}
+
+func TestReadReportsNoDataOnceWhileRecordsArrive(t *testing.T) {
+	noData := rcconsumer.Reason{Cause: rcconsumer.CauseNoData, Text: "no data: orders/1"}
+	src := &fakeSource{
+		polls:  []fakePoll{{offsets: []int64{0}, next: 1, stable: 2}, {offsets: []int64{1}, next: 2, stable: 2}},
+		health: rcconsumer.Health{Details: []rcconsumer.Reason{{Cause: rcconsumer.CauseBlocked, Text: "blocked"}, noData}},
+	}
+	r := newReader(src, []offsetRange{{topic: "orders", until: 2}}, byOffset, io.Discard, 0)
+	r.stallAfter = 0
+	var stderr bytes.Buffer
+	require.NoError(t, readAll(t.Context(), cli.NewApp(nil, io.Discard, &stderr), r))
+	require.Contains(t, stderr.String(), "rcc: waiting: no data: orders/1 [no_data_below_end]\n")
+	require.Equal(t, 1, bytes.Count(stderr.Bytes(), []byte("waiting")))
+}
+
+func TestReadTellsOnceWhatItWaitsFor(t *testing.T) {
+	const held = "rcc: waiting: orders/0 stands at its last stable offset 1, 99 offsets held back by an open transaction\n"
+	for _, tt := range []struct {
+		name  string
+		until int64
+		poll  fakePoll
+		want  string
+	}{
+		{"an end that is held back", 100, fakePoll{offsets: []int64{0}, next: 1, stable: 1}, held},
+		{"no end, but records are held back", noEnd, fakePoll{offsets: []int64{0}, next: 1, stable: 1}, held},
+		{"an end beyond the log", 200, fakePoll{next: 100, stable: 100}, "rcc: waiting: orders/0 stands at 100, the read ends at 200\n"},
+		{"no end and nothing held back", noEnd, fakePoll{next: 100, stable: 100}, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			src := &fakeSource{polls: []fakePoll{tt.poll}}
+			var stderr bytes.Buffer
+			a := cli.NewApp(nil, io.Discard, &stderr)
+			r := newReader(src, []offsetRange{{topic: "orders", until: tt.until}}, byOffset, io.Discard, 0)
+			r.stallAfter = time.Millisecond
+			stalls := 0
+			r.onStall = func(p *partitionState, pos rcconsumer.Position) {
+				logStall(a, p, pos)
+				stalls++
+				// Several more waits pass before this ends the read.
+				time.AfterFunc(20*time.Millisecond, cancel)
+			}
+			require.ErrorIs(t, r.run(ctx), cli.ErrInterrupted)
+			require.Equal(t, 1, stalls)
+			require.Equal(t, tt.want, stderr.String())
+		})
+	}
+}
+
+// An error that passes is told once while it lasts; one that will come again ends
+// the read.
+func TestMemberTellsWhyItIsOutOnce(t *testing.T) {
+	refused := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	for name, tt := range map[string]struct {
+		err       error
+		retriable bool
+	}{
+		"connection":        {refused, true},
+		"coordinator":       {kerr.NotCoordinator, true},
+		"put out":           {kerr.UnknownMemberID, true},
+		"a right":           {kerr.GroupAuthorizationFailed, false},
+		"other protocol":    {kerr.InconsistentGroupProtocol, false},
+		"bounds":            {&resolveError{kerr.TopicAuthorizationFailed}, false},
+		"bounds interfered": {&resolveError{context.Canceled}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var stderr bytes.Buffer
+			m := &membership{app: cli.NewApp(nil, nil, &stderr), group: "g"}
+			for range 3 {
+				require.Equal(t, tt.retriable, m.recovers(&kgo.ErrGroupSession{Err: tt.err}))
+			}
+			want := "rcc: group g: " + tt.err.Error() + "; joining again\n"
+			if !tt.retriable {
+				want = ""
+			}
+			require.Equal(t, want, stderr.String())
+			require.ErrorContains(t, m.wrapError(&kgo.ErrGroupSession{Err: tt.err}), "group g: ")
+		})
+	}
+	require.False(t, (&membership{}).recovers(refused), "an error that is not the group's")
+}

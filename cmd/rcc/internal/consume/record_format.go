@@ -1,0 +1,228 @@
+package consume
+
+import (
+	"encoding/base64"
+	"fmt"
+	"strconv"
+	"time"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/picture"
+)
+
+// appendRecord appends one record in some form, its line end included. The
+// partition is the one that the record was fetched with.
+type appendRecord func(dst []byte, p *kgo.FetchPartition, r *kgo.Record) []byte
+
+// jsonTime is RFC 3339 in UTC with milliseconds, Kafka's resolution.
+const jsonTime = "2006-01-02T15:04:05.000Z07:00"
+
+// appendJSON appends the record as one line of JSON. Keys, values and header
+// values are strings where they are UTF-8 and base64 where they are not, which
+// a second field then says; null stays apart from the empty string. A marker's
+// key and value are always base64: they are numbers.
+func appendJSON(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
+	marker := r.Attrs.IsControl()
+	dst = append(dst, `{"topic":`...)
+	dst = appendJSONString(dst, r.Topic)
+	dst = append(dst, `,"partition":`...)
+	dst = strconv.AppendInt(dst, int64(r.Partition), 10)
+	dst = append(dst, `,"offset":`...)
+	dst = strconv.AppendInt(dst, r.Offset, 10)
+	dst = append(dst, `,"timestamp":`...)
+	dst = appendJSONTime(dst, r.Timestamp)
+	dst = append(dst, ',')
+	dst = appendJSONBytes(dst, "key", r.Key, marker)
+	dst = append(dst, ',')
+	dst = appendJSONBytes(dst, "value", r.Value, marker)
+	dst = append(dst, `,"headers":[`...)
+	for i, h := range r.Headers {
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		dst = append(dst, '{')
+		dst = appendJSONBytes(dst, "key", []byte(h.Key), false)
+		dst = append(dst, ',')
+		dst = appendJSONBytes(dst, "value", h.Value, false)
+		dst = append(dst, '}')
+	}
+	dst = append(dst, `],"producer_id":`...)
+	dst = strconv.AppendInt(dst, r.ProducerID, 10)
+	dst = append(dst, `,"producer_epoch":`...)
+	dst = strconv.AppendInt(dst, int64(r.ProducerEpoch), 10)
+	dst = append(dst, `,"leader_epoch":`...)
+	dst = strconv.AppendInt(dst, int64(r.LeaderEpoch), 10)
+	dst = append(dst, `,"transactional":`...)
+	dst = strconv.AppendBool(dst, r.Attrs.IsTransactional())
+	if marker {
+		dst = append(dst, `,"control":`...)
+		dst = appendJSONString(dst, controlType(r.Key))
+	}
+	return append(dst, "}\n"...)
+}
+
+// controlType names a control record by the type in its key: commit, abort,
+// or the number of any other type.
+//
+// Source: ControlRecordType.
+func controlType(key []byte) string {
+	var k kmsg.ControlRecordKey
+	if err := k.ReadFrom(key); err != nil {
+		return "unreadable"
+	}
+	switch k.Type {
+	case kmsg.ControlRecordKeyTypeAbort:
+		return "abort"
+	case kmsg.ControlRecordKeyTypeCommit:
+		return "commit"
+	default:
+		return strconv.Itoa(int(k.Type))
+	}
+}
+
+// appendJSONTime appends null for the timestamp -1, which is Kafka's "none".
+func appendJSONTime(dst []byte, t time.Time) []byte {
+	if t.UnixMilli() < 0 {
+		return append(dst, "null"...)
+	}
+	dst = append(dst, '"')
+	dst = t.UTC().AppendFormat(dst, jsonTime)
+	return append(dst, '"')
+}
+
+// appendJSONBytes appends "name":value, and "name_encoding":"base64" if the
+// bytes had to be encoded.
+func appendJSONBytes(dst []byte, name string, b []byte, binary bool) []byte {
+	dst = append(dst, '"')
+	dst = append(dst, name...)
+	dst = append(dst, `":`...)
+	switch {
+	case b == nil:
+		return append(dst, "null"...)
+	case !binary && utf8.Valid(b):
+		return appendJSONString(dst, string(b))
+	}
+	dst = append(dst, '"')
+	dst = base64.StdEncoding.AppendEncode(dst, b)
+	dst = append(dst, `","`...)
+	dst = append(dst, name...)
+	return append(dst, `_encoding":"base64"`...)
+}
+
+// appendJSONString appends s quoted. Every rune that is not printable becomes
+// \uXXXX, more than JSON asks for: C1 controls and bidirectional overrides are
+// legal in JSON and not harmless on a terminal.
+func appendJSONString(dst []byte, s string) []byte {
+	dst = append(dst, '"')
+	for _, r := range s {
+		switch {
+		case r == '"' || r == '\\':
+			dst = append(dst, '\\', byte(r))
+		case r == '\n':
+			dst = append(dst, `\n`...)
+		case r == '\r':
+			dst = append(dst, `\r`...)
+		case r == '\t':
+			dst = append(dst, `\t`...)
+		case unicode.IsPrint(r):
+			dst = utf8.AppendRune(dst, r)
+		case r > 0xffff:
+			high, low := utf16.EncodeRune(r)
+			dst = appendHexRune(appendHexRune(dst, high), low)
+		default:
+			dst = appendHexRune(dst, r)
+		}
+	}
+	return append(dst, '"')
+}
+
+func appendHexRune(dst []byte, r rune) []byte {
+	const digits = "0123456789abcdef"
+	return append(dst, '\\', 'u', digits[r>>12&15], digits[r>>8&15], digits[r>>4&15], digits[r&15])
+}
+
+// The ANSI codes of text output.
+const (
+	dim   = "\x1b[2m"
+	red   = "\x1b[31m"
+	green = "\x1b[32m"
+	reset = "\x1b[0m"
+)
+
+// textAppender returns the form of a record without --format: place, time,
+// key, value and headers, with tabs between. It is made for eyes and always
+// printable; null is "null" without quotes only where the record holds none,
+// so a reader that has to be sure takes JSON.
+func textAppender(color bool) appendRecord {
+	paint := func(dst []byte, code string) []byte {
+		if color {
+			dst = append(dst, code...)
+		}
+		return dst
+	}
+	return func(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
+		dst = paint(dst, dim)
+		dst = appendText(dst, []byte(r.Topic))
+		dst = fmt.Appendf(dst, "/%d@%d\t", r.Partition, r.Offset)
+		if r.Timestamp.UnixMilli() >= 0 {
+			dst = r.Timestamp.UTC().AppendFormat(dst, jsonTime)
+		}
+		dst = append(dst, '\t')
+		dst = paint(dst, reset)
+		if r.Attrs.IsControl() {
+			word := controlType(r.Key)
+			dst = paint(dst, markerColor(word))
+			dst = fmt.Appendf(dst, "%s marker of producer %d epoch %d", word, r.ProducerID, r.ProducerEpoch)
+			return append(paint(dst, reset), '\n')
+		}
+		dst = append(appendText(dst, r.Key), '\t')
+		dst = appendText(dst, r.Value)
+		for _, h := range r.Headers {
+			dst = append(dst, '\t')
+			dst = append(appendText(dst, []byte(h.Key)), '=')
+			dst = appendText(dst, h.Value)
+		}
+		return append(dst, '\n')
+	}
+}
+
+func markerColor(word string) string {
+	switch word {
+	case "commit":
+		return green
+	case "abort":
+		return red
+	}
+	return dim
+}
+
+func appendText(dst, b []byte) []byte {
+	if b == nil {
+		return append(dst, "null"...)
+	}
+	return picture.AppendPrintable(dst, b, "")
+}
+
+// formatAppender returns the form that a layout of [kgo.NewRecordFormatter]
+// describes. Bytes go out as they are, so that layouts for machines work; if
+// a terminal would get them, everything but line ends and tabs is escaped.
+func formatAppender(layout string, terminal bool) (appendRecord, error) {
+	formatter, err := kgo.NewRecordFormatter(layout)
+	if err != nil {
+		return nil, &cli.UsageError{Err: fmt.Errorf("format %s: %w", strconv.Quote(layout), err)}
+	}
+	if !terminal {
+		return formatter.AppendPartitionRecord, nil
+	}
+	var raw []byte
+	return func(dst []byte, p *kgo.FetchPartition, r *kgo.Record) []byte {
+		raw = formatter.AppendPartitionRecord(raw[:0], p, r)
+		return picture.AppendPrintable(dst, raw, "\n\t")
+	}, nil
+}

@@ -1,0 +1,271 @@
+// Package demo implements rcc demo, which writes sample transactions and shows
+// how a read_committed consumer reads them.
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/rcconsumer"
+)
+
+const demoHelp = `Write transactions of every kind to one partition, draw it, and read it at
+read_committed: while a transaction is open, and after it ended. What arrives
+is compared with what was written; a difference is an error. Two consumer groups
+read along, one of this consumer and one of a plain kgo client, and what they
+committed and their lag is shown.
+
+Without -b the broker runs inside this process and nothing has to be
+installed. With -b, or bootstrap.servers in -X or -F, the demo runs on that cluster, in a topic and groups of its own
+that it removes at the end. RCC_BROKERS is not used: a demo writes.`
+
+// readTimeout bounds one read of a demo.
+const readTimeout = 30 * time.Second
+
+// Steps is what the demo writes before it reads. The loader's
+// transaction stays open, and holds back what follows it.
+var Steps = []Step{
+	{"plain", Send, 4},
+	{"orders", Send, 5},
+	{"orders", Commit, 0},
+	{"billing", Send, 4},
+	{"billing", Abort, 0},
+	{"orders", Send, 3},
+	{"billing", Send, 3},
+	{"orders", Send, 2},
+	{"billing", Send, 3},
+	{"orders", Commit, 0},
+	{"billing", Abort, 0},
+	// Here the groups are compared for the first time, behind an aborted tail.
+	{"plain", Send, 2},
+	{"loader", Send, 6},
+	{"audit", Send, 3},
+	{"audit", Commit, 0},
+	{"plain", Send, 3},
+}
+
+// abortedTailSteps is how many of its steps lead to where the log ends with aborted
+// records.
+const abortedTailSteps = 11
+
+func NewCommand(a *cli.App) *cobra.Command {
+	var keep bool
+	cmd := &cobra.Command{
+		Use:   "demo",
+		Short: "show what read_committed means, without a broker",
+		Long:  demoHelp,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				if err := cli.RejectBareProperty(args[0]); err != nil {
+					return err
+				}
+				return &cli.UsageError{Err: fmt.Errorf("unexpected argument %q", args[0])}
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return runDemo(cmd.Context(), a, keep) },
+	}
+	cmd.Flags().BoolVar(&keep, "keep", false, "with -b: leave the topic and the groups on the cluster")
+	return cmd
+}
+
+func runDemo(ctx context.Context, a *cli.App, keep bool) (err error) {
+	cluster, err := openCluster(ctx, a, keep)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		closeErr := cluster.close(ctx)
+		if closeErr == nil || err == nil {
+			err = errors.Join(err, closeErr)
+			return
+		}
+		a.Warnf("%s", cli.OneLine(closeErr.Error())) // the first error decides the exit code
+	}()
+	a.Announce("reading at read_committed: %s/0 from 0%s", cluster.topic, cluster.description())
+	d := &demo{
+		app: a, cluster: cluster,
+		script: NewScript(cluster.topic, cluster.prefix, cluster.admin, cluster.opts),
+	}
+	defer func() {
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		defer cancel()
+		d.script.Close(cleanupCtx)
+	}()
+	if d.groups, err = cluster.openGroups(); err != nil {
+		return err
+	}
+	defer d.groups.close()
+	return d.run(ctx)
+}
+
+// demo is one run: what was written, and two readers of it.
+type demo struct {
+	app         *cli.App
+	cluster     *demoCluster
+	script      *Script
+	committed   *demoReader
+	uncommitted *demoReader
+	groups      *demoGroups
+	lags        []GroupLag
+	prevStats   rcconsumer.PartitionStats // of committed, at the end of the stage before
+}
+
+func (d *demo) run(ctx context.Context) error {
+	if err := d.script.Run(ctx, Steps[:abortedTailSteps]...); err != nil {
+		return err
+	}
+	if err := d.recordLag(ctx, "after billing aborted"); err != nil {
+		return err
+	}
+	if err := d.script.Run(ctx, Steps[abortedTailSteps:]...); err != nil {
+		return err
+	}
+	var err error
+	if d.committed, err = d.newReader(nil); err != nil {
+		return err
+	}
+	defer d.committed.consumer.Close()
+	if d.uncommitted, err = d.newReader([]kgo.Opt{rcconsumer.ReadUncommitted(), kgo.KeepControlRecords()}); err != nil {
+		return err
+	}
+	defer d.uncommitted.consumer.Close()
+
+	report := Report{Schema: demoSchema, Topic: d.cluster.topic}
+	if err := d.readStages(ctx, &report); err != nil {
+		return err
+	}
+	report.finish(d)
+	if err := printDemo(d.app, report); err != nil {
+		return err
+	}
+	if len(report.Differences) > 0 {
+		return fmt.Errorf("%s between what was written and what was read", cli.Plural(int64(len(report.Differences)), "difference"))
+	}
+	return nil
+}
+
+// readStages reads while a transaction is open, ends it, and reads on.
+func (d *demo) readStages(ctx context.Context, report *Report) error {
+	before, err := d.stage(ctx, "while loader's transaction is open")
+	if err != nil {
+		return err
+	}
+	report.Timeline = d.timeline(before)
+	if err := d.recordLag(ctx, "while loader is open"); err != nil {
+		return err
+	}
+	if err := d.script.Run(ctx, Step{"loader", Commit, 0}); err != nil {
+		return err
+	}
+	after, err := d.stage(ctx, "after loader committed")
+	if err != nil {
+		return err
+	}
+	if err := d.recordLag(ctx, "after loader committed"); err != nil {
+		return err
+	}
+	report.Stages, report.Groups = []Stage{before, after}, d.lags
+	return nil
+}
+
+// recordLag notes where the groups stand.
+func (d *demo) recordLag(ctx context.Context, title string) error {
+	row, err := d.groups.measureLag(ctx, title, d.script)
+	if ctx.Err() != nil {
+		return cli.ErrInterrupted
+	}
+	d.lags = append(d.lags, row)
+	return err
+}
+
+// stage reads both consumers as far as their isolation level lets them.
+func (d *demo) stage(ctx context.Context, title string) (Stage, error) {
+	stable, high := d.script.lastStableOffset(), d.script.highWatermark
+	if _, err := d.uncommitted.readTo(ctx, d.cluster.topic, high, high); err != nil {
+		return Stage{}, err
+	}
+	records, err := d.committed.readTo(ctx, d.cluster.topic, stable, high)
+	if err != nil {
+		return Stage{}, err
+	}
+	pos, _ := d.committed.consumer.Position(d.cluster.topic, 0)
+	stats := d.committed.consumer.Stats()[d.cluster.topic][0]
+	before := d.prevStats
+	d.prevStats = stats
+	return newStage(title, records, pos, before, stats), nil
+}
+
+// timeline draws what the reader of everything saw.
+func (d *demo) timeline(s Stage) picture.Timeline {
+	b := picture.NewBuilder(d.cluster.topic, 0, 0)
+	for name, client := range d.script.clients {
+		if id, _, err := client.ProducerID(context.Background()); err == nil && name != PlainProducer {
+			b.Name(id, name)
+		}
+	}
+	for _, r := range d.uncommitted.records {
+		if !r.Attrs.IsControl() {
+			b.Record(r.Offset, r.ProducerID, r.Attrs.IsTransactional())
+			continue
+		}
+		var key kmsg.ControlRecordKey
+		if err := key.ReadFrom(r.Key); err == nil {
+			b.Marker(r.Offset, r.ProducerID, int16(key.Type))
+		}
+	}
+	return b.Timeline(s.HighWatermark,
+		picture.Mark{Name: "next", Offset: s.Next},
+		picture.Mark{Name: "last stable offset", Offset: s.LastStableOffset},
+		picture.Mark{Name: "high watermark", Offset: s.HighWatermark},
+	)
+}
+
+// demoReader is one of the two consumers with the records it has handed out.
+type demoReader struct {
+	consumer *rcconsumer.Consumer
+	records  []*kgo.Record
+}
+
+func (d *demo) newReader(opts []kgo.Opt) (*demoReader, error) {
+	opts = append(opts, d.cluster.opts...)
+	opts = append(opts,
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{d.cluster.topic: {0: kgo.NewOffset().At(0)}}),
+		rcconsumer.ReturnOnProgress(),
+	)
+	consumer, err := rcconsumer.New(opts...)
+	if err != nil {
+		return nil, err
+	}
+	return &demoReader{consumer: consumer}, nil
+}
+
+// readTo polls until the position reaches an offset and the reader knows the
+// high watermark that goes with it, and returns the records that came.
+func (r *demoReader) readTo(ctx context.Context, topic string, offset, high int64) ([]*kgo.Record, error) {
+	first := len(r.records)
+	readCtx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	for {
+		pos, ok := r.consumer.Position(topic, 0)
+		if ok && pos.Next >= offset && pos.HighWatermark >= high {
+			return r.records[first:], nil
+		}
+		fetches := r.consumer.PollFetches(readCtx)
+		r.records = append(r.records, fetches.Records()...)
+		if ctx.Err() != nil {
+			return nil, cli.ErrInterrupted
+		}
+		for _, e := range fetches.Errors() {
+			return nil, fmt.Errorf("%s/0 at offset %d, want to reach %d: %w", topic, pos.Next, offset, e.Err)
+		}
+	}
+}

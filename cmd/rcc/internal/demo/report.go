@@ -1,0 +1,224 @@
+package demo
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// demoSchema names the JSON form of [Report].
+const demoSchema = "readcommitted.demo/1"
+
+// Report is all that a demo has to say.
+type Report struct {
+	Schema          string           `json:"schema"`
+	Topic           string           `json:"topic"`
+	Timeline        picture.Timeline `json:"timeline"` // before the open transaction ends
+	Stages          []Stage          `json:"stages"`
+	ReadCommitted   Counts           `json:"read_committed"`
+	ReadUncommitted Counts           `json:"read_uncommitted"`
+	Groups          []GroupLag       `json:"groups"`
+	// Differences between what was written and what was read; there must be
+	// none.
+	Differences []string `json:"differences"`
+}
+
+// Counts are the totals of one isolation level.
+type Counts struct {
+	Delivered int64 `json:"delivered_records"`
+	Dropped   int64 `json:"aborted_records"`
+	Markers   int64 `json:"markers"`
+}
+
+// Stage is what the read_committed reader got in one part of the demo, and
+// where it stood at its end.
+type Stage struct {
+	Title            string          `json:"title"`
+	Delivered        int64           `json:"delivered_records"`
+	ByProducer       []producerCount `json:"by_producer"`
+	DroppedRecords   int64           `json:"aborted_records"`
+	DroppedBatches   int64           `json:"aborted_batches"`
+	Next             int64           `json:"next_offset"`
+	LastStableOffset int64           `json:"last_stable_offset"`
+	HighWatermark    int64           `json:"high_watermark"`
+	ReadableLag      int64           `json:"readable_lag"`
+	HeldBack         int64           `json:"held_back"`
+	stats            rcconsumer.PartitionStats
+}
+
+type producerCount struct {
+	Producer string `json:"producer"`
+	Records  int64  `json:"records"`
+}
+
+// newStage describes a part from what came in it; before and stats are the
+// reader's counts at its beginning and end.
+func newStage(title string, records []*kgo.Record, pos rcconsumer.Position, before, stats rcconsumer.PartitionStats) Stage {
+	s := Stage{
+		Title: title, Delivered: int64(len(records)),
+		DroppedRecords: stats.AbortedRecords - before.AbortedRecords,
+		DroppedBatches: stats.AbortedBatches - before.AbortedBatches,
+		Next:           pos.Next, LastStableOffset: pos.LastStableOffset, HighWatermark: pos.HighWatermark,
+		ReadableLag: pos.ReadableLag(), HeldBack: pos.HeldBack(),
+		stats: stats,
+	}
+	for _, r := range records {
+		s.count(string(r.Key))
+	}
+	return s
+}
+
+func (s *Stage) count(producer string) {
+	i := slices.IndexFunc(s.ByProducer, func(c producerCount) bool { return c.Producer == producer })
+	if i < 0 {
+		i = len(s.ByProducer)
+		s.ByProducer = append(s.ByProducer, producerCount{Producer: producer})
+	}
+	s.ByProducer[i].Records++
+}
+
+func (s *Stage) producers() string {
+	words := make([]string, len(s.ByProducer))
+	for i, c := range s.ByProducer {
+		words[i] = fmt.Sprintf("%s %d", c.Producer, c.Records)
+	}
+	return strings.Join(words, ", ")
+}
+
+// finish adds the totals and compares everything with the script.
+func (r *Report) finish(d *demo) {
+	last := r.Stages[len(r.Stages)-1]
+	r.ReadCommitted = Counts{
+		Delivered: int64(len(d.committed.records)),
+		Dropped:   last.stats.AbortedRecords,
+		Markers:   last.stats.ControlBatches,
+	}
+	for _, rec := range d.uncommitted.records {
+		if rec.Attrs.IsControl() {
+			r.ReadUncommitted.Markers++
+		} else {
+			r.ReadUncommitted.Delivered++
+		}
+	}
+	r.Differences = compare(r, d)
+}
+
+// compare returns what differs between the script and the readers, in words.
+func compare(r *Report, d *demo) []string {
+	differences := []string{}
+	check := func(name string, got, want int64) {
+		if got != want {
+			differences = append(differences, fmt.Sprintf("%s: %d, want %d", name, got, want))
+		}
+	}
+	last := r.Stages[len(r.Stages)-1]
+	all, visible, dropped, batches := d.script.expected()
+	check("delivered at read_committed", r.ReadCommitted.Delivered, int64(len(visible)))
+	check("delivered at read_uncommitted", r.ReadUncommitted.Delivered, int64(len(all)))
+	check("dropped records", r.ReadCommitted.Dropped, dropped)
+	check("dropped batches", last.stats.AbortedBatches, batches)
+	check("markers at read_committed", r.ReadCommitted.Markers, d.script.markers)
+	check("markers at read_uncommitted", r.ReadUncommitted.Markers, d.script.markers)
+	check("anomalies", last.stats.Anomalies, 0)
+	for _, s := range r.Stages {
+		check("readable lag "+s.Title, s.ReadableLag, 0)
+	}
+	for _, g := range r.Groups {
+		check("committed by the group "+g.Title, g.Committed, g.LastStableOffset)
+	}
+	check("position at the end", last.Next, last.HighWatermark)
+	if !slices.Equal(offsets(d.committed.records), visible) {
+		differences = append(differences, "offsets at read_committed are not those of committed and plain records, in order")
+	}
+	if !slices.Equal(offsets(d.uncommitted.records), all) {
+		differences = append(differences, "offsets at read_uncommitted are not those of all records, in order")
+	}
+	return differences
+}
+
+// offsets of data records, in the order of their arrival.
+func offsets(records []*kgo.Record) []int64 {
+	var out []int64
+	for _, r := range records {
+		if !r.Attrs.IsControl() {
+			out = append(out, r.Offset)
+		}
+	}
+	return out
+}
+
+// printDemo writes the report in the wanted form.
+func printDemo(a *cli.App, r Report) error {
+	if a.WantJSON() {
+		return a.WriteOutput(func(w io.Writer) error { return json.NewEncoder(w).Encode(r) })
+	}
+	var b strings.Builder
+	opts := picture.Options{Width: cli.TerminalWidth(a.Stdout), Color: a.UseColor(a.Stdout)}
+	if err := picture.Render(&b, r.Timeline, opts); err != nil {
+		return err
+	}
+	for _, stage := range r.Stages {
+		stage.writeText(&b)
+	}
+	b.WriteString("\n                    delivered   dropped   markers\n")
+	r.ReadCommitted.writeRow(&b, "read_committed")
+	r.ReadUncommitted.writeRow(&b, "read_uncommitted")
+	writeLagTable(&b, r.Topic, r.Groups)
+	b.WriteByte('\n')
+	for _, difference := range r.Differences {
+		fmt.Fprintf(&b, "DIFFERENT  %s\n", difference)
+	}
+	if len(r.Differences) == 0 {
+		b.WriteString("every record that was written was delivered or dropped as it should be\n")
+	}
+	return a.WriteOutput(func(w io.Writer) error {
+		_, err := io.WriteString(w, b.String())
+		return err
+	})
+}
+
+// writeText writes one part of the demo. What was dropped and what is held back is
+// said where there is any.
+func (s *Stage) writeText(b *strings.Builder) {
+	fmt.Fprintf(b, "\nread_committed, %s\n", s.Title)
+	fmt.Fprintf(b, "  delivered  %3d records   %s\n", s.Delivered, s.producers())
+	if s.DroppedRecords > 0 {
+		fmt.Fprintf(b, "  dropped    %3d records   aborted, in %d batches that were never decoded\n", s.DroppedRecords, s.DroppedBatches)
+	}
+	if s.HeldBack > 0 {
+		fmt.Fprintf(b, "  held back  %3d offsets   %d to %d, from loader's first record on\n", s.HeldBack, s.LastStableOffset, s.HighWatermark-1)
+	}
+	fmt.Fprintf(b, "  position    next %d, last stable offset %d, high watermark %d, readable lag %d\n",
+		s.Next, s.LastStableOffset, s.HighWatermark, s.ReadableLag)
+}
+
+// writeRow writes one line of the table of totals.
+func (c Counts) writeRow(b *strings.Builder, level string) {
+	fmt.Fprintf(b, "  %-16s  %9d %9d %9d\n", level, c.Delivered, c.Dropped, c.Markers)
+}
+
+// writeLagTable writes the comparison, and why the groups differ.
+func writeLagTable(b *strings.Builder, topic string, rows []GroupLag) {
+	fmt.Fprintf(b, "\ngroups on %s/0 that committed all they could read; lag as Kafka's tools see it\n", topic)
+	b.WriteString("                           high    last         rcc      plain kgo\n" +
+		"                           water  stable   commit  lag   commit  lag\n")
+	differ := false
+	for _, r := range rows {
+		fmt.Fprintf(b, "  %-23s %6d %7d  %7d %4d  %7d %4d\n", r.Title,
+			r.HighWatermark, r.LastStableOffset, r.Committed, r.Lag, r.KgoCommitted, r.KgoLag)
+		differ = differ || r.Lag != r.KgoLag
+	}
+	if differ {
+		b.WriteString("  kgo commits one past the last record that it returned: what follows unseen,\n" +
+			"  markers and aborted records, stays its lag. rcc commits its position, which has\n" +
+			"  passed them. What an open transaction holds back is lag of both.\n")
+	}
+}
