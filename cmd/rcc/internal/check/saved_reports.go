@@ -136,10 +136,7 @@ func newStatementCommand(a *cli.App) *cobra.Command {
 }
 
 func printStatement(a *cli.App, s *checkreport.Statement) error {
-	if err := a.WriteOutput(func(w io.Writer) error {
-		_, err := io.WriteString(w, s.YAML())
-		return err
-	}); err != nil {
+	if err := a.WriteOutput(s.WriteYAML); err != nil {
 		return err
 	}
 	if code := s.ExitCode(); code != cli.ExitOK {

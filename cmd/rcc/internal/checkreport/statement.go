@@ -1,9 +1,15 @@
 package checkreport
 
 import (
-	"encoding/json"
+	"bytes"
+	"errors"
 	"fmt"
+	"io"
+	"slices"
 	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
@@ -14,16 +20,20 @@ const statementSchema = "readcommitted.check-statement/1"
 
 // Implementation are the submitter's words.
 type Implementation struct {
-	Name, Version, Organization, URL, Contact string
+	Name         string `yaml:"name,omitempty"`
+	Version      string `yaml:"version,omitempty"`
+	Organization string `yaml:"organization,omitempty"`
+	URL          string `yaml:"url,omitempty"`
+	Contact      string `yaml:"contact,omitempty"`
 }
 
 // outcomeCounts are the scenarios of some classes, by outcome.
 type outcomeCounts struct {
-	Passed       int `json:"passed"`
-	Failed       int `json:"failed"`
-	Warned       int `json:"warned"`
-	Skipped      int `json:"skipped"`
-	Inconclusive int `json:"inconclusive"`
+	Passed       int `yaml:"passed"`
+	Failed       int `yaml:"failed"`
+	Warned       int `yaml:"warned"`
+	Skipped      int `yaml:"skipped"`
+	Inconclusive int `yaml:"inconclusive"`
 }
 
 func (c *outcomeCounts) add(o conformance.Outcome) {
@@ -41,19 +51,59 @@ func (c *outcomeCounts) add(o conformance.Outcome) {
 	}
 }
 
-// Statement is what is said about an implementation.
+// Statement is a publishable summary of whether an implementation conforms.
 type Statement struct {
-	flags     *Implementation
-	report    *Report
-	Core      outcomeCounts // MUST and LIVE
-	Extended  outcomeCounts // SHOULD and INFO
-	Undecided []string      // why it cannot be called conformant: what was not decided
-	Failed    []string      // IDs, and what is wrong
-	Skipped   []string      // ID: reason
+	Schema         string              `yaml:"schema"`
+	Implementation Implementation      `yaml:"implementation"`
+	Suite          string              `yaml:"suite_version"`
+	Profile        conformance.Profile `yaml:"profile"`
+	Selected       string              `yaml:"selected,omitempty"`
+	Date           string              `yaml:"date"`
+	RunID          string              `yaml:"run_id"`
+	Brokers        int                 `yaml:"brokers"`
+	Level          string              `yaml:"transaction_level"`
+	Conformant     bool                `yaml:"conformant"`
+	Scenarios      scenarioCounts      `yaml:"scenarios"`
+	Core           outcomeCounts       `yaml:"core"`     // MUST and LIVE
+	Extended       outcomeCounts       `yaml:"extended"` // SHOULD and INFO
+	Conditions     []string            `yaml:"conditions,omitempty"`
+	Clients        []string            `yaml:"judged_clients,omitempty"`
+	Failed         []string            `yaml:"failed,omitempty"`
+	Undecided      []string            `yaml:"not_decided,omitempty"` // reasons other than failures that rule out conformance
+	Skipped        []string            `yaml:"skipped,omitempty"`
+	KnownFailing   []string            `yaml:"known_failing,omitempty"`
 }
 
+type scenarioCounts struct {
+	Decided  int `yaml:"decided"`
+	InReport int `yaml:"in_report"`
+	InSuite  int `yaml:"in_suite"`
+}
+
+// NewStatement builds the statement for a report.
 func NewStatement(report *Report, impl *Implementation) *Statement {
-	s := &Statement{flags: impl, report: report}
+	s := &Statement{
+		Schema: statementSchema, Implementation: *impl, Suite: report.Suite, Profile: report.Profile,
+		Selected: strings.Join(report.Selected, " "), Date: report.Started.Format(time.DateOnly), RunID: report.RunID,
+		Brokers: len(report.Cluster.Brokers), Level: report.Cluster.Level,
+		Scenarios:  scenarioCounts{InReport: len(report.Results), InSuite: len(conformance.Scenarios())},
+		Conditions: report.conditions(), Clients: slices.Clone(report.Under.Clients),
+	}
+	s.evaluate(report)
+	s.Conformant = s.ExitCode() == cli.ExitOK
+	for _, id := range report.Judgement.Expected {
+		s.KnownFailing = append(s.KnownFailing, id+": "+report.KnownReason[id])
+	}
+	for _, list := range [][]string{s.Conditions, s.Clients, s.Failed, s.Undecided, s.Skipped, s.KnownFailing} {
+		for i := range list {
+			list[i] = cli.OneLine(list[i])
+		}
+	}
+	return s
+}
+
+// evaluate counts the results and records everything that rules out conformance.
+func (s *Statement) evaluate(report *Report) {
 	if report.Verdict == "interrupted" {
 		s.Undecided = append(s.Undecided, "the run was interrupted")
 	}
@@ -68,14 +118,13 @@ func NewStatement(report *Report, impl *Implementation) *Statement {
 	}
 	if len(report.Selected) > 0 {
 		s.Undecided = append(s.Undecided, "only what was named was run, and no whole profile: "+abbreviate(report.Selected))
-		return s
+		return
 	}
 	for _, profile := range cli.Unique([]string{string(report.Profile), string(conformance.Standard)}) {
 		if missing := missingRequired(conformance.Profile(profile), seen); len(missing) > 0 {
 			s.Undecided = append(s.Undecided, "not the whole profile "+profile+" was run: "+abbreviate(missing)+" missing")
 		}
 	}
-	return s
 }
 
 // missingRequired are the scenarios of a profile that a report does not have, and that
@@ -97,6 +146,9 @@ func (s *Statement) add(r *conformance.Result) {
 		counts = &s.Core
 	}
 	counts.add(r.Outcome)
+	if r.Decided() {
+		s.Scenarios.Decided++
+	}
 	if r.Outcome == conformance.Skip {
 		s.Skipped = append(s.Skipped, r.ID+": "+r.Why())
 	}
@@ -120,85 +172,15 @@ func (s *Statement) ExitCode() int {
 	return cli.ExitOK
 }
 
-// YAML writes the statement. Strings are JSON's, which YAML has too.
-func (s *Statement) YAML() string {
-	var b strings.Builder
-	line := func(indent int, key string, value any) {
-		text, err := json.Marshal(value)
-		if err != nil { // strings, numbers and booleans only
-			panic(err)
-		}
-		fmt.Fprintf(&b, "%s%s: %s\n", strings.Repeat("  ", indent), key, text)
+// WriteYAML writes the statement as a YAML document.
+func (s *Statement) WriteYAML(w io.Writer) error {
+	// The encoder turns write errors into strings, which would hide a closed pipe.
+	var buf bytes.Buffer
+	enc := yaml.NewEncoder(&buf)
+	enc.SetIndent(2)
+	if err := errors.Join(enc.Encode(s), enc.Close()); err != nil {
+		return err
 	}
-	list := func(key string, items []string) {
-		if len(items) == 0 {
-			return
-		}
-		b.WriteString(key + ":\n")
-		for _, item := range items {
-			text, _ := json.Marshal(cli.OneLine(item)) // of a string, never fails
-			fmt.Fprintf(&b, "  - %s\n", text)
-		}
-	}
-	line(0, "schema", statementSchema)
-	b.WriteString("implementation:\n")
-	for _, word := range [][2]string{
-		{"name", s.flags.Name}, {"version", s.flags.Version}, {"organization", s.flags.Organization}, {"url", s.flags.URL}, {"contact", s.flags.Contact},
-	} {
-		if word[1] != "" {
-			line(1, word[0], word[1])
-		}
-	}
-	line(0, "suite_version", s.report.Suite)
-	line(0, "profile", s.report.Profile)
-	if len(s.report.Selected) > 0 {
-		line(0, "selected", strings.Join(s.report.Selected, " "))
-	}
-	line(0, "date", s.report.Started.Format("2006-01-02"))
-	line(0, "run_id", s.report.RunID)
-	line(0, "brokers", len(s.report.Cluster.Brokers))
-	line(0, "transaction_level", s.report.Cluster.Level)
-	line(0, "conformant", s.ExitCode() == cli.ExitOK)
-	b.WriteString("scenarios:\n")
-	line(1, "decided", s.decided())
-	line(1, "in_report", len(s.report.Results))
-	line(1, "in_suite", len(conformance.Scenarios()))
-	for _, group := range []struct {
-		name   string
-		counts outcomeCounts
-	}{{"core", s.Core}, {"extended", s.Extended}} {
-		b.WriteString(group.name + ":\n")
-		line(1, "passed", group.counts.Passed)
-		line(1, "failed", group.counts.Failed)
-		line(1, "warned", group.counts.Warned)
-		line(1, "skipped", group.counts.Skipped)
-		line(1, "inconclusive", group.counts.Inconclusive)
-	}
-	list("conditions", s.report.conditions())
-	list("judged_clients", s.report.Under.Clients)
-	list("failed", s.Failed)
-	list("not_decided", s.Undecided)
-	list("skipped", s.Skipped)
-	list("known_failing", s.known())
-	return b.String()
-}
-
-// decided counts what the report says something about.
-func (s *Statement) decided() int {
-	n := 0
-	for i := range s.report.Results {
-		if s.report.Results[i].Decided() {
-			n++
-		}
-	}
-	return n
-}
-
-// known are the scenarios that were known to fail, with the reasons.
-func (s *Statement) known() []string {
-	var out []string
-	for _, id := range s.report.Judgement.Expected {
-		out = append(out, id+": "+s.report.KnownReason[id])
-	}
-	return out
+	_, err := buf.WriteTo(w)
+	return err
 }

@@ -3,6 +3,8 @@ package checkreport
 import (
 	"bytes"
 	"fmt"
+	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -68,13 +70,13 @@ func TestConditionsAreTold(t *testing.T) {
 			require.Equal(t, c.notDecided, s.Undecided)
 			if c.notDecided == nil {
 				require.Equal(t, cli.ExitOK, s.ExitCode())
-				require.Contains(t, s.YAML(), "conformant: true\n")
+				require.Contains(t, yamlText(t, s), "conformant: true\n")
 			} else {
 				require.Equal(t, cli.ExitUndecided, s.ExitCode())
-				require.Contains(t, s.YAML(), "conformant: false\n")
+				require.Contains(t, yamlText(t, s), "conformant: false\n")
 			}
 			for _, word := range c.flags {
-				require.Contains(t, s.YAML(), `  - "`+word+"\"\n")
+				require.Contains(t, yamlText(t, s), "  - "+word+"\n")
 			}
 			var xml bytes.Buffer
 			require.NoError(t, r.writeJUnit(&xml))
@@ -88,7 +90,7 @@ func TestStatementWantsAWholeProfile(t *testing.T) {
 	whole := func() *Report { return passedReport(conformance.Conditions{Slow: 1}, 0) }
 	s := NewStatement(whole(), &Implementation{})
 	require.Empty(t, s.Undecided)
-	require.Contains(t, s.YAML(), fmt.Sprintf("conformant: true\nscenarios:\n  decided: %d\n  in_report: %[1]d\n  in_suite: %d\n",
+	require.Contains(t, yamlText(t, s), fmt.Sprintf("conformant: true\nscenarios:\n  decided: %d\n  in_report: %[1]d\n  in_suite: %d\n",
 		len(conformance.OfProfile(conformance.Standard)), len(conformance.Scenarios())))
 
 	named := whole()
@@ -121,4 +123,22 @@ func TestStatementWantsAWholeProfile(t *testing.T) {
 	larger := whole()
 	larger.Profile = conformance.Extended
 	require.Contains(t, NewStatement(larger, &Implementation{}).Undecided[0], "not the whole profile extended was run: ")
+}
+
+func TestStatementQuotesAmbiguousStrings(t *testing.T) {
+	s := NewStatement(passedReport(conformance.Conditions{Slow: 1}, 0), &Implementation{Name: "no", Version: "1.10", Organization: "\x1b[2J"})
+	for _, line := range []string{`name: "no"`, `version: "1.10"`, `organization: "\e[2J"`, `date: "2026-11-30"`} {
+		require.Contains(t, yamlText(t, s), line+"\n")
+	}
+}
+
+func TestStatementKeepsWriteError(t *testing.T) {
+	require.ErrorIs(t, (&Statement{}).WriteYAML(&clitest.ShortPipe{}), syscall.EPIPE)
+}
+
+func yamlText(t *testing.T, s *Statement) string {
+	t.Helper()
+	var b strings.Builder
+	require.NoError(t, s.WriteYAML(&b))
+	return b.String()
 }
