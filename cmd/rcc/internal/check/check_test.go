@@ -4,13 +4,17 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -88,20 +92,22 @@ func TestCheckProgressTree(t *testing.T) {
 	require.Contains(t, errs.String(), "\x1b[3A\x1b[J")
 }
 
-// A rate bounds what all connections read together.
-func TestReadingAtARate(t *testing.T) {
-	r := &readRate{bytesPerSecond: 1e6}
-	begin := time.Now()
-	var wg sync.WaitGroup
-	for range 4 {
-		wg.Go(func() {
-			for range 10 {
-				r.pay(5_000)
-			}
-		})
-	}
-	wg.Wait()
-	require.Greater(t, time.Since(begin), 190*time.Millisecond)
+func TestReadLimitIsSharedByConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limiter := newReadLimiter(1)
+		begin := time.Now()
+		var wg sync.WaitGroup
+		for range 4 {
+			client, server := net.Pipe()
+			wg.Go(func() { _, _ = server.Write(make([]byte, 50_000)) })
+			wg.Go(func() {
+				_, err := io.ReadFull(&limitedConn{client, limiter}, make([]byte, 50_000))
+				assert.NoError(t, err)
+			})
+		}
+		wg.Wait()
+		require.InDelta(t, 200, time.Since(begin).Milliseconds(), 1)
+	})
 }
 
 // What a scenario does depends on more than its ID: the command that repeats it
