@@ -1,10 +1,11 @@
 package main
 
 import (
-	"encoding/json"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,7 +31,7 @@ const (
 // can run.
 func TestFootprintsAreKnown(t *testing.T) {
 	if *updateFootprints {
-		measureFootprints(t)
+		writeFootprints(t, measureFootprints(t, "--profile", "extended"))
 		return
 	}
 	if *reportFootprints != "" {
@@ -43,16 +44,24 @@ func TestFootprintsAreKnown(t *testing.T) {
 		_, ok := s.Footprint()
 		require.Equal(t, s.Built(), ok, "%s: measure what it makes with -footprints.update", s.ID)
 	}
+
+	results := measureFootprints(t, "--profile", "smoke", "--slow", "3")
+	require.Len(t, results, len(conformance.OfProfile(conformance.Smoke)))
+	for _, r := range results {
+		recorded, _ := conformance.Find(r.ID).Footprint()
+		require.NotNil(t, r.Made, "%s: %s", r.ID, r.Why())
+		require.InDelta(t, recorded.Bytes, r.Made.Bytes, float64(recorded.Bytes)/4, "%s: bytes produced", r.ID) // varies with the seed
+		recorded.Bytes = r.Made.Bytes
+		require.Equal(t, recorded, *r.Made, "%s: stale footprint; run with -footprints.update", r.ID)
+	}
 }
 
-// measureFootprints runs everything that runs on a cluster in this process, of
-// what is broken there, too.
-func measureFootprints(t *testing.T) {
+// measureFootprints runs scenarios on three kfake brokers. Scenarios that fail on
+// kfake have a footprint too.
+func measureFootprints(t *testing.T, selection ...string) []conformance.Result {
 	t.Helper()
-	_, stdout, stderr := runCheck(t.Context(), "run", "--local", "kfake", "--local-nodes", "3", "--profile", "extended", "-J")
-	var report checkreport.Report
-	require.NoError(t, json.Unmarshal([]byte(stdout), &report), stderr)
-	writeFootprints(t, report.Results)
+	_, results := checkResults(t, selection, []string{"--local", "kfake", "--local-nodes", "3"})
+	return slices.Collect(maps.Values(results))
 }
 
 // writeFootprints keeps what is known of scenarios that did not run.
