@@ -107,8 +107,10 @@ func (s *Script) send(ctx context.Context, client *producer, st Step) error {
 		}
 	}
 	records := make([]*kgo.Record, st.Records)
+	now := time.Now() // shared, because timestamp deltas change the compressed batch size
 	for i := range records {
 		records[i] = s.record(st.Producer)
+		records[i].Timestamp = now
 	}
 	if err := client.send(ctx, records); err != nil {
 		return err
