@@ -235,7 +235,7 @@ func installWheel(ctx context.Context, cacheDir, requirements string) (dir strin
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = os.RemoveAll(fresh) }() // gone already, if all went well
+	defer func() { _ = os.RemoveAll(fresh) }() // no-op after a successful rename
 	if err := pipInstall(ctx, requirements, fresh); err != nil {
 		return "", err
 	}

@@ -1,7 +1,7 @@
-// Command rcc reads Kafka topics at read_committed and shows what a
-// transaction-aware reader sees, drops and waits for.
+// Command rcc reads Kafka topics at read_committed and checks whether brokers
+// implement that isolation level correctly.
 //
-// Data goes to stdout, everything else to stderr. See "rcc help".
+// Data goes to stdout and everything else to stderr. See "rcc help".
 package main
 
 import (
@@ -20,19 +20,21 @@ func main() {
 	os.Exit(realMain())
 }
 
-// duplicateSignalWindow is how far apart two signals may come and still be one wish.
+// duplicateSignalWindow is the period in which repeated signals are treated as
+// one.
 const duplicateSignalWindow = 300 * time.Millisecond
 
 func realMain() int {
-	// Without this the runtime kills the process at the first write to a
-	// closed pipe. "rcc consume | head" is an ordinary use and ends with 0.
+	// By default, the runtime kills the process when it writes to a closed pipe.
+	// "rcc consume | head" must exit with 0 instead.
 	signal.Ignore(syscall.SIGPIPE)
 	ctx, stop := signal.NotifyContext(context.Background(), shutdownSignals()...)
 	defer stop()
-	// The first signal asks for a clean end; a later one, with the handler
-	// gone, ends the process at once. Not right away: timeout(1), and a
-	// terminal through "go run", send the same signal twice. That a terminal is
-	// gone is no wish to leave things behind, and shell and kernel both tell it.
+	// The first signal starts a graceful shutdown. Removing the handler then lets
+	// a second signal kill the process. The removal is delayed because timeout(1)
+	// and "go run" can deliver one signal twice. Further SIGHUPs are ignored: both
+	// the shell and the kernel send one when the terminal closes, and cleanup
+	// should still finish.
 	context.AfterFunc(ctx, func() {
 		time.Sleep(duplicateSignalWindow)
 		signal.Ignore(syscall.SIGHUP)
@@ -41,8 +43,8 @@ func realMain() int {
 	return run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 }
 
-// shutdownSignals are the signals that ask for the end. Under nohup(1) the end of the
-// terminal is none.
+// shutdownSignals returns the signals that start a graceful shutdown. It omits
+// SIGHUP under nohup(1).
 func shutdownSignals() []os.Signal {
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	if !signal.Ignored(syscall.SIGHUP) {
@@ -51,8 +53,8 @@ func shutdownSignals() []os.Signal {
 	return signals
 }
 
-// run executes one command line and returns the exit code. It reads nothing
-// of the process but its environment, so tests can call it.
+// run executes one command line and returns the exit code. It uses no process
+// state except the environment, so tests can call it.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	a := cli.NewApp(stdin, stdout, stderr)
 	root := newRootCommand(a)

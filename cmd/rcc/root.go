@@ -67,8 +67,8 @@ func newRootCommand(a *cli.App) *cobra.Command {
 	return root
 }
 
-// newHelpCommand replaces cobra's, which takes a word that is no command for
-// the root.
+// newHelpCommand replaces cobra's help command, which prints the root help for
+// an unknown command instead of failing.
 func newHelpCommand(root *cobra.Command) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND]",
@@ -86,7 +86,7 @@ func newHelpCommand(root *cobra.Command) *cobra.Command {
 	}
 }
 
-// flagAlias makes the name that Kafka's own tools use work as ours.
+// flagAlias accepts --bootstrap-server, as used by Kafka's tools, for --brokers.
 func flagAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	if name == "bootstrap-server" {
 		name = "brokers"
@@ -94,7 +94,7 @@ func flagAlias(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	return pflag.NormalizedName(name)
 }
 
-// version is what the Go tool recorded when it built the binary.
+// version returns the module version from the build information.
 func version() string {
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" {
 		return info.Main.Version

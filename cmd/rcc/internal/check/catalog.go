@@ -16,15 +16,15 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// listSchema names the JSON form of a list.
+// listSchema identifies the JSON output of rcc check list.
 const listSchema = "readcommitted.check-list/1"
 
-// listedScenario is a scenario as lists have it.
+// listedScenario is one entry in the output of rcc check list.
 type listedScenario struct {
 	ID       string        `json:"id"`
 	Name     string        `json:"name"`
 	Class    string        `json:"class"`
-	Profile  string        `json:"profile"` // the smallest that has it
+	Profile  string        `json:"profile"` // smallest profile that includes the scenario
 	Time     time.Duration `json:"time_ns"`
 	Needs    []string      `json:"needs"`
 	Skipped  string        `json:"skipped,omitempty"`
@@ -63,7 +63,7 @@ a cluster the list says which would be skipped there, and why. Nothing is writte
 	return cmd
 }
 
-// families are the letters of all families, in order.
+// families returns the family letters in catalog order.
 func families() []string {
 	var letters []string
 	for _, s := range conformance.Scenarios() {
@@ -111,7 +111,7 @@ func writeList(w io.Writer, scenarios []listedScenario) error {
 	return table.Flush()
 }
 
-// aboutSchema names the JSON form of what is said about scenarios.
+// aboutSchema identifies the JSON output of rcc check about.
 const aboutSchema = "readcommitted.check-about/1"
 
 func newAboutCommand(a *cli.App) *cobra.Command {
@@ -134,7 +134,7 @@ func newAboutCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// scenarioDetails is all that is to be said of a scenario.
+// scenarioDetails is one entry in the output of rcc check about.
 type scenarioDetails struct {
 	listedScenario
 	Requirement  string                 `json:"requirement"`
@@ -182,7 +182,8 @@ func newScenarioDetails(s *conformance.Scenario) scenarioDetails {
 	return about
 }
 
-// command runs the scenario, with what it needs of the run; "" if nothing does.
+// command returns a command line that runs the scenario, or "" if the scenario
+// is not implemented.
 func (s *scenarioDetails) command() string {
 	if !s.scenario.Built() {
 		return ""
@@ -213,7 +214,7 @@ func (s *scenarioDetails) text(width int) string {
 		b.Field("asks", strings.Join(s.Footprint.Requests, " "), 0)
 	}
 	if line := s.command(); line != "" {
-		b.Rows("run it", []string{line}, 0) // to copy: never broken
+		b.Rows("run it", []string{line}, 0) // not wrapped, so that it can be copied
 	} else {
 		b.Field("run it", "cannot be run: it is listed, and not built", 0)
 	}

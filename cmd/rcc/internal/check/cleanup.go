@@ -16,10 +16,10 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// cleanupSchema names the JSON form of a clean-up.
+// cleanupSchema identifies the JSON output of rcc check cleanup.
 const cleanupSchema = "readcommitted.check-cleanup/1"
 
-// defaultAge is older than any run but those of the profile soak.
+// defaultAge exceeds the duration of every profile except soak.
 const defaultAge = 6 * time.Hour
 
 func newCleanupCommand(a *cli.App) *cobra.Command {
@@ -90,7 +90,8 @@ func cleanup(ctx context.Context, a *cli.App, age time.Duration, yes bool) error
 	return removeLeftovers(ctx, a, found)
 }
 
-// reportRecentLeftovers says what was found, but is too young to be removed.
+// reportRecentLeftovers mentions resources that are too recent for --older-than,
+// or that there are no leftovers at all.
 func reportRecentLeftovers(a *cli.App, found *conformance.Leftovers, age time.Duration) {
 	runs, last := map[string]bool{}, time.Time{}
 	for _, f := range found.Younger {
@@ -141,16 +142,18 @@ func removeLeftovers(ctx context.Context, a *cli.App, found *conformance.Leftove
 	return nil
 }
 
-// Bounds of what is told of the things that are left behind.
+// Limits on the output of [warnLeftovers].
 const (
-	maxReasonsShown = 5 // reasons
-	maxNamesShown   = 3 // names of each
+	maxReasonsShown = 5
+	maxNamesShown   = 3 // per reason
 )
 
-// localAddress is the client's end of a connection: another one in every error.
+// localAddress matches the client's address in a network error. Its ephemeral
+// port would make otherwise equal errors differ.
 var localAddress = regexp.MustCompile(`\b(read|write) tcp \S+->`)
 
-// warnLeftovers names what is left behind, a line for each reason.
+// warnLeftovers prints the resources that could not be removed, one line per
+// reason.
 func warnLeftovers(a *cli.App, left []string) {
 	var reasons []string
 	names := map[string][]string{}

@@ -14,13 +14,13 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// clientsUnderTest are the readers that a check judges beside the cluster: ours,
-// and kgo's as it comes. opts say how to reach the cluster.
+// clientsUnderTest returns the consumers that the client scenarios test:
+// rcconsumer and unmodified kgo. opts holds the connection options.
 func clientsUnderTest(opts []kgo.Opt) []conformance.Client {
 	return []conformance.Client{&rcClient{opts}, &kgoClient{opts}}
 }
 
-// assignmentOptions make a client read what it is assigned to.
+// assignmentOptions returns opts plus the options that consume the assignment.
 func assignmentOptions(opts []kgo.Opt, assignment conformance.Assignment) []kgo.Opt {
 	start := kgo.NewOffset().At(assignment.Offset)
 	opts = slices.Clone(opts)
@@ -28,7 +28,7 @@ func assignmentOptions(opts []kgo.Opt, assignment conformance.Assignment) []kgo.
 		opts = append(opts, kgo.FetchMaxWait(assignment.MaxWait))
 	}
 	if assignment.Dial != nil {
-		opts = append(opts, kgo.Dialer(assignment.Dial), kgo.DialTLSConfig(nil)) // it does TLS itself
+		opts = append(opts, kgo.Dialer(assignment.Dial), kgo.DialTLSConfig(nil)) // Dial performs the TLS handshake
 	}
 	return append(opts,
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{assignment.Topic: {assignment.Partition: start}}),
@@ -42,7 +42,7 @@ func isolation(committed bool) kgo.IsolationLevel {
 	return kgo.ReadUncommitted()
 }
 
-// rcClient is [rcconsumer.Consumer] under judgement.
+// rcClient adapts [rcconsumer.Consumer] to [conformance.Client].
 type rcClient struct{ opts []kgo.Opt }
 
 func (*rcClient) Name() string { return "rcconsumer" }
@@ -64,7 +64,8 @@ func (*rcClient) Replay(assignment conformance.Assignment, resp *kmsg.FetchRespo
 	return deliveredRecords(fetched.Records), fetched.Err
 }
 
-// rcSession is its own hook.
+// rcSession implements [conformance.Session]. It also serves as the consumer's
+// anomaly hook.
 type rcSession struct {
 	consumer *rcconsumer.Consumer
 	from     conformance.Assignment
@@ -73,7 +74,7 @@ type rcSession struct {
 	anomalies []string
 }
 
-// OnAnomaly is [rcconsumer.HookAnomaly].
+// OnAnomaly implements [rcconsumer.HookAnomaly].
 func (s *rcSession) OnAnomaly(a rcconsumer.Anomaly) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,7 +86,7 @@ func (s *rcSession) Next(ctx context.Context) ([]conformance.Delivered, error) {
 	return nextRecords(ctx, s.consumer)
 }
 
-// SeekTo is [conformance.Seeker].
+// SeekTo implements [conformance.Seeker].
 func (s *rcSession) SeekTo(offset int64) { s.consumer.SetOffsets(seekTo(s.from, offset)) }
 
 func (s *rcSession) State() conformance.State {
@@ -107,7 +108,8 @@ func (s *rcSession) State() conformance.State {
 
 func (s *rcSession) Close() { s.consumer.Close() }
 
-// kgoClient is [kgo.Client] under judgement. It tells nothing of where it is.
+// kgoClient adapts [kgo.Client] to [conformance.Client]. kgo does not expose its
+// position.
 type kgoClient struct{ opts []kgo.Opt }
 
 func (*kgoClient) Name() string { return "kgo" }
@@ -136,7 +138,7 @@ func (s *kgoSession) Next(ctx context.Context) ([]conformance.Delivered, error) 
 	return nextRecords(ctx, s.client)
 }
 
-// SeekTo is [conformance.Seeker].
+// SeekTo implements [conformance.Seeker].
 func (s *kgoSession) SeekTo(offset int64) { s.client.SetOffsets(seekTo(s.from, offset)) }
 
 func (*kgoSession) State() conformance.State {
@@ -149,12 +151,11 @@ func seekTo(assignment conformance.Assignment, offset int64) map[string]map[int3
 	return map[string]map[int32]kgo.EpochOffset{assignment.Topic: {assignment.Partition: {Epoch: -1, Offset: offset}}}
 }
 
-// poller is what both clients are polled by.
 type poller interface {
 	PollFetches(ctx context.Context) kgo.Fetches
 }
 
-// nextRecords polls once. The end of ctx is no error.
+// nextRecords polls once. It ignores errors caused by ctx being done.
 func nextRecords(ctx context.Context, client poller) ([]conformance.Delivered, error) {
 	fetches := client.PollFetches(ctx)
 	var failed error

@@ -35,10 +35,10 @@ none was, or no cluster answers; 1 error; 0 otherwise. Required are the chosen
 scenarios of class MUST and LIVE, less those that the cluster's features rule out,
 and those of --require.`
 
-// planFlags choose and shape a run.
+// planFlags holds the flags that check, plan, list and run share.
 type planFlags struct {
 	profile     cli.Choice
-	ids         []string // arguments: scenarios or families
+	ids         []string // scenario IDs and families from the arguments
 	require     []string
 	parallel    int
 	slow        float64
@@ -71,13 +71,14 @@ func (f *planFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.hook, "hook", "", "shell `COMMAND` that does {action} (kill, stop, start, pause, resume) to broker {broker}")
 }
 
-// profileIgnored reports whether a profile was given that means nothing: where IDs
-// are given it chooses none, and only the larger ones have some scenarios do more.
+// profileIgnored reports whether an explicit --profile has no effect. When IDs
+// are given, the profile selects nothing and only extended and soak change how
+// some scenarios run.
 func (f *planFlags) profileIgnored() bool {
 	return len(f.ids) > 0 && (f.profile.Value == string(conformance.Smoke) || f.profile.Value == string(conformance.Destructive))
 }
 
-// capTime is a time with the bound of --max-time.
+// capTime limits d to --max-time.
 func (f *planFlags) capTime(d time.Duration) time.Duration {
 	if f.maxTime > 0 {
 		return min(d, f.maxTime)
@@ -87,7 +88,8 @@ func (f *planFlags) capTime(d time.Duration) time.Duration {
 
 const hookHint = "such as --hook 'ssh broker-{broker} kafka-ctl {action}'"
 
-// validate finds what is wrong before anything is dialed, and takes the arguments.
+// validate checks the flags and arguments without connecting, and stores the
+// arguments in f.ids.
 func (f *planFlags) validate(args []string) error {
 	for _, word := range args {
 		if err := cli.RejectBareProperty(word); err != nil {
@@ -122,7 +124,8 @@ func (f *planFlags) validate(args []string) error {
 	return nil
 }
 
-// validateSelector refuses what is neither a scenario nor a family.
+// validateSelector returns a usage error unless word is a scenario ID or a
+// family.
 func validateSelector(word string) error {
 	var ids []string
 	for _, s := range conformance.Scenarios() {
@@ -134,7 +137,7 @@ func validateSelector(word string) error {
 	return &cli.UsageError{Err: fmt.Errorf("%q is neither a scenario nor a family", word), Hint: cli.DidYouMean(nearestID(word, ids))}
 }
 
-// nearestID is nearest for words in capitals.
+// nearestID is [cli.Nearest] for upper-case IDs.
 func nearestID(word string, ids []string) string {
 	lower := make([]string, len(ids))
 	for i, id := range ids {
@@ -143,7 +146,8 @@ func nearestID(word string, ids []string) string {
 	return strings.ToUpper(cli.Nearest(word, lower))
 }
 
-// config is the run that the flags describe, without a cluster.
+// config converts the flags to a configuration with a new run ID. [setTarget]
+// adds the cluster.
 func (f *planFlags) config() conformance.Config {
 	c := conformance.Config{
 		RunID: conformance.NewRunID(), Profile: conformance.Profile(f.profile.Value), Select: f.ids, Require: f.require,
@@ -188,7 +192,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// unknownSubcommand is what a first word that is no command gives.
+// UnknownCommand returns a usage error that lists root's subcommands and
+// suggests the one closest to word.
 func unknownSubcommand(cmd *cobra.Command, word string) error {
 	if validateSelector(word) == nil {
 		return &cli.UsageError{Err: fmt.Errorf("unknown command %q", word), Hint: "did you mean rcc check run " + word + "?"}
@@ -196,12 +201,11 @@ func unknownSubcommand(cmd *cobra.Command, word string) error {
 	return cli.UnknownCommand(cmd, word)
 }
 
-// validateArgs is the check of a command's flags and arguments.
 func validateArgs(f *planFlags) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error { return f.validate(args) }
 }
 
-// confirmRun shows the plan and asks.
+// confirmRun prints the plan and prompts for confirmation.
 func confirmRun(ctx context.Context, a *cli.App, plan *Plan) error {
 	if !cli.IsTerminal(a.Stdin) || !cli.IsTerminal(a.Stderr) {
 		return &cli.UsageError{Err: fmt.Errorf("a run makes topics on the cluster, and nobody confirmed it"), Hint: "look at the plan (rcc check -b HOST:PORT), then give --yes"}
@@ -210,11 +214,11 @@ func confirmRun(ctx context.Context, a *cli.App, plan *Plan) error {
 	return confirm(ctx, a, "\nrun it now? [y/N] ")
 }
 
-// confirm wants a yes from the terminal.
+// confirm prints the prompt and returns nil if the user enters y or yes.
 func confirm(ctx context.Context, a *cli.App, prompt string) error {
 	_, _ = io.WriteString(a.Stderr, prompt)
 	reply := make(chan string, 1)
-	go func() { // it may outlive the command by waiting for a line
+	go func() { // stays blocked on stdin if ctx is canceled
 		line, _ := bufio.NewReader(a.Stdin).ReadString('\n')
 		reply <- strings.ToLower(strings.TrimSpace(line))
 	}()
@@ -226,6 +230,6 @@ func confirm(ctx context.Context, a *cli.App, prompt string) error {
 			return nil
 		}
 		a.Warnf("nothing was done")
-		return &cli.ExitCodeError{Code: cli.ExitOK} // that was the answer, and no error
+		return &cli.ExitCodeError{Code: cli.ExitOK} // declining is not a failure
 	}
 }

@@ -10,17 +10,17 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// runCommandLine is a command line that repeats a run, for people to copy. Values
-// of -X may be secret, and are left out.
+// runCommandLine returns a command line that the user can copy to repeat a run.
+// It omits the values of -X, which may be secrets.
 func runCommandLine(a *cli.App, f *planFlags, ids string, local bool, more ...string) string {
 	args := []string{"rcc", "check", "run"}
 	if ids != "" {
 		args = append(args, ids)
 	}
 	if f.profile.Value != string(conformance.Standard) {
-		args = append(args, "--profile", f.profile.Value) // also with IDs: some scenarios do more in larger profiles
+		args = append(args, "--profile", f.profile.Value) // needed even with IDs: some scenarios do more in larger profiles
 	}
-	if !local { // which takes no properties
+	if !local { // --local excludes -b, -F and -X
 		args = appendTargetArgs(a, args)
 	}
 	if f.slow != 1 {
@@ -35,7 +35,7 @@ func runCommandLine(a *cli.App, f *planFlags, ids string, local bool, more ...st
 	if f.reuseTopics {
 		args = append(args, "--reuse-topics")
 	}
-	if f.allowAdmin != local { // --local allows it
+	if f.allowAdmin != local { // --local implies --allow-admin
 		args = append(args, map[bool]string{true: "--allow-admin", false: "--allow-admin=false"}[f.allowAdmin])
 	}
 	if f.hook != "" {
@@ -44,7 +44,7 @@ func runCommandLine(a *cli.App, f *planFlags, ids string, local bool, more ...st
 	return strings.Join(append(args, more...), " ")
 }
 
-// appendTargetArgs adds what names the cluster to the words of a command line.
+// appendTargetArgs appends the -b, -F and -X flags, with the -X values redacted.
 func appendTargetArgs(a *cli.App, args []string) []string {
 	if at := seedsToShow(a); at != "" {
 		args = append(args, "-b", at)
@@ -59,8 +59,8 @@ func appendTargetArgs(a *cli.App, args []string) []string {
 	return args
 }
 
-// seedsToShow are the addresses that a command line needs, "" if a file of
-// properties has them.
+// seedsToShow returns the value for -b, or "" if the client properties supply
+// the addresses.
 func seedsToShow(a *cli.App) string {
 	if len(a.Brokers) == 0 && len(a.Config.Brokers) > 0 {
 		return ""
@@ -72,7 +72,7 @@ func seedsToShow(a *cli.App) string {
 	return strings.Join(seeds, ",")
 }
 
-// shellQuote quotes a word for a shell where that is needed.
+// shellQuote quotes s for a POSIX shell if necessary.
 func shellQuote(s string) string {
 	plain := func(r rune) bool {
 		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_./=:,@%+", r)
@@ -83,8 +83,8 @@ func shellQuote(s string) string {
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// wholeRunArgs are the options of a run that a command line needs which is to do the
-// same, and not only to repeat a finding.
+// wholeRunArgs returns the flags that matter when repeating a whole run, but not
+// when reproducing one finding.
 func (f *planFlags) wholeRunArgs() []string {
 	var args []string
 	for _, id := range f.require {
@@ -99,7 +99,8 @@ func (f *planFlags) wholeRunArgs() []string {
 	return args
 }
 
-// cleanupCommandLine is a command line that removes what a run of this age left.
+// cleanupCommandLine returns a command line that cleans up after a run of the
+// given age.
 func cleanupCommandLine(a *cli.App, age time.Duration) string {
 	olderThan := "0s"
 	if age > time.Minute {

@@ -14,11 +14,11 @@ import (
 	"example.com/readcommitted/internal/localkafka"
 )
 
-// nodeHook does things to the brokers of a local cluster.
+// nodeHook returns a hook that controls the brokers of a local cluster.
 func nodeHook(cluster *localkafka.Cluster) func(context.Context, string, int32) error {
 	return func(ctx context.Context, action string, broker int32) error {
 		if err := applyNodeAction(ctx, cluster, action, broker); err != nil {
-			return fmt.Errorf("%.*s", maxHookOutput, cli.OneLine(err.Error())) // without the whole of the broker's log
+			return fmt.Errorf("%.*s", maxHookOutput, cli.OneLine(err.Error())) // the error can contain the entire broker log
 		}
 		return nil
 	}
@@ -35,7 +35,7 @@ func applyNodeAction(ctx context.Context, cluster *localkafka.Cluster, action st
 		case "stop":
 			return node.Stop(ctx)
 		case "start":
-			if node.Running() { // an attempt before this one got so far
+			if node.Running() { // an earlier attempt already started the process
 				return node.Continue()
 			}
 			return node.Start(ctx)
@@ -49,15 +49,17 @@ func applyNodeAction(ctx context.Context, cluster *localkafka.Cluster, action st
 	return fmt.Errorf("no broker %d", broker)
 }
 
-// hookWaitDelay is how long what a command left running may hold its output.
+// hookWaitDelay limits the wait for background processes that keep a hook's
+// output open.
 const hookWaitDelay = 5 * time.Second
 
-// maxHookOutput bounds what is told of a command's output.
+// maxHookOutput limits how much of a hook's output an error includes.
 const maxHookOutput = 400
 
-// shellHook runs the user's command. Action and broker are words of ours, and
-// safe in a shell. The command is out of reach of a terminal's Ctrl-C: what it
-// does to a broker is not to be left half done.
+// shellHook returns a hook that runs the user's shell command. The substituted
+// values are a fixed word and a number, so they need no quoting. The command
+// runs in a separate process group, so Ctrl-C cannot interrupt a broker action
+// midway.
 func shellHook(command string) func(context.Context, string, int32) error {
 	return func(ctx context.Context, action string, broker int32) error {
 		line := strings.NewReplacer("{action}", action, "{broker}", strconv.Itoa(int(broker))).Replace(command)
@@ -70,7 +72,7 @@ func shellHook(command string) func(context.Context, string, int32) error {
 		switch {
 		case ctx.Err() != nil:
 			err = fmt.Errorf("not done in time: %w", ctx.Err())
-		case errors.Is(err, exec.ErrWaitDelay): // it ended well; what it left running writes on
+		case errors.Is(err, exec.ErrWaitDelay): // the command succeeded but left a background process
 			err = nil
 		}
 		if err != nil {

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// setProcessGroup gives a command a process group of its own, all of which ends if the
-// command has to be.
+// setProcessGroup runs cmd in a new process group, and kills the whole group on
+// cancellation.
 func setProcessGroup(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

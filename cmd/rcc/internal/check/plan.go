@@ -16,32 +16,33 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// planSchema names the JSON form of [checkPlan].
+// planSchema identifies the JSON output of rcc check plan.
 const planSchema = "readcommitted.check-plan/1"
 
-// userPlaceholder stands for a user whose name is not known.
+// userPlaceholder appears in kafka-acls commands when the username is unknown.
 const userPlaceholder = "NAME"
 
-// Plan is what a run would do.
+// Plan describes a run before it starts: its scenarios, duration, resources and
+// ACLs.
 type Plan struct {
 	Schema      string                    `json:"schema"`
 	Suite       string                    `json:"suite_version"`
 	Profile     string                    `json:"profile"`
-	Cluster     *conformance.Cluster      `json:"cluster,omitempty"` // absent: none was asked
+	Cluster     *conformance.Cluster      `json:"cluster,omitempty"` // nil if no cluster was contacted
 	Scenarios   []string                  `json:"scenarios"`
-	Skipped     map[string]string         `json:"skipped"`               // reasons by ID
-	Time        time.Duration             `json:"time_ns"`               // of all of them, without a bound
-	MaxTime     time.Duration             `json:"max_time_ns,omitempty"` // what has not begun by then is not judged
-	ReadBytes   int64                     `json:"reads_bytes,omitempty"` // where --rate bounds them
+	Skipped     map[string]string         `json:"skipped"`               // skip reason by ID
+	Time        time.Duration             `json:"time_ns"`               // estimate that ignores MaxTime
+	MaxTime     time.Duration             `json:"max_time_ns,omitempty"` // --max-time
+	ReadBytes   int64                     `json:"reads_bytes,omitempty"` // estimate; set only with --rate
 	Footprint   conformance.Footprint     `json:"makes"`
-	Unmeasured  []string                  `json:"not_counted"`                  // of them it is not known what they make
-	Disruptive  []string                  `json:"takes_brokers_away,omitempty"` // scenarios that do, through the hook
+	Unmeasured  []string                  `json:"not_counted"`                  // scenarios without a recorded footprint
+	Disruptive  []string                  `json:"takes_brokers_away,omitempty"` // scenarios that stop or pause brokers
 	Prefix      string                    `json:"prefix"`
-	Leftovers   []string                  `json:"leaves"` // what stays behind
+	Leftovers   []string                  `json:"leaves"` // resources that remain after the run
 	Permissions []conformance.RightNeeded `json:"rights"`
 	ACLs        []string                  `json:"acls"`
 
-	selectedByID bool // IDs were given
+	selectedByID bool
 	reuse        bool
 	rate         float64
 	brokers      string
@@ -83,7 +84,7 @@ func printPlan(ctx context.Context, a *cli.App, f *planFlags) error {
 	})
 }
 
-// newPlan is what a run would do, which may keep its topics and groups.
+// newPlan builds the plan of a run. keep is the value of --keep.
 func newPlan(a *cli.App, e *conformance.Examination, f *planFlags, seeds []string, keep bool) *Plan {
 	p := &Plan{
 		Schema: planSchema, Suite: conformance.SuiteVersion, Profile: f.profile.Value,
@@ -118,11 +119,11 @@ func newPlan(a *cli.App, e *conformance.Examination, f *planFlags, seeds []strin
 	return p
 }
 
-// readAmplification is about how often what a run writes is read: a whole run of
-// profile standard wrote 52 MB and read 320 MB.
+// readAmplification is the approximate ratio of bytes read to bytes written. A
+// run of the standard profile wrote 52 MB and read 320 MB.
 const readAmplification = 6
 
-// applyRate counts in how long reading takes with --rate.
+// applyRate extends the estimated duration to account for --rate.
 func (p *Plan) applyRate() {
 	if p.rate > 0 {
 		p.ReadBytes = readAmplification * p.Footprint.Bytes
@@ -130,7 +131,7 @@ func (p *Plan) applyRate() {
 	}
 }
 
-// leftovers says what stays behind after a run.
+// leftovers describes the resources that remain after the run.
 func (p *Plan) leftovers(keep bool) []string {
 	lines := []string{}
 	switch {
@@ -148,8 +149,8 @@ func (p *Plan) leftovers(keep bool) []string {
 	return append(lines, "the topics __transaction_state and __consumer_offsets, with some records: a cluster that has none yet makes them")
 }
 
-// aclCommands are the rights as commands of Kafka's own tool, one for each kind of
-// resource.
+// aclCommands returns the kafka-acls commands that grant the required ACLs, one
+// per resource type.
 func (p *Plan) aclCommands() []string {
 	lines := []string{}
 	for _, kind := range []string{"topic", "group", "transactional-id", "cluster"} {
@@ -172,7 +173,6 @@ func (p *Plan) aclCommands() []string {
 	return lines
 }
 
-// text writes the plan for people.
 func (p *Plan) text() string {
 	var b strings.Builder
 	row := func(name, format string, args ...any) {
@@ -221,7 +221,7 @@ func (p *Plan) text() string {
 	return b.String()
 }
 
-// planWidth is that of sentences in a plan.
+// planWidth is the width at which plan text wraps.
 const planWidth = 78
 
 func (p *Plan) userName() string {
@@ -231,7 +231,7 @@ func (p *Plan) userName() string {
 	return p.user
 }
 
-// timeNotes says what options do to the time.
+// timeNotes explains how --rate and --max-time affect the duration.
 func (p *Plan) timeNotes() []string {
 	var lines []string
 	if p.rate > 0 {
@@ -247,7 +247,7 @@ func (p *Plan) timeNotes() []string {
 	return lines
 }
 
-// emptyPlanHint says what to give so that anything runs.
+// emptyPlanHint explains why no scenario would run, and which flags would help.
 func (p *Plan) emptyPlanHint() string {
 	reasons := map[string]bool{}
 	for _, reason := range p.Skipped {
@@ -290,7 +290,7 @@ func (p *Plan) footprintLine() string {
 		cli.Plural(int64(p.Footprint.TransactionalIDs), "transactional ID"), cli.Plural(int64(p.Footprint.Groups), "group"), cli.FormatBytes(p.Footprint.Bytes))
 }
 
-// effectOfMissing says what is lost without a right.
+// effectOfMissing describes how the run changes if an ACL is missing.
 func (p *Plan) effectOfMissing(r conformance.RightNeeded) string {
 	var words []string
 	switch {
@@ -315,7 +315,7 @@ func (p *Plan) effectOfMissing(r conformance.RightNeeded) string {
 	return strings.Join(words, "; ")
 }
 
-// skippedLines gather skipped scenarios by their reason.
+// skippedLines groups the skipped scenarios by reason.
 func skippedLines(skipped map[string]string) []string {
 	var lines, reasons []string
 	ids := map[string][]string{}
@@ -335,7 +335,7 @@ func skippedLines(skipped map[string]string) []string {
 	return lines
 }
 
-// formatEstimate rounds a time as an estimate deserves.
+// formatEstimate rounds d to whole seconds, minutes or hours.
 func formatEstimate(d time.Duration) string {
 	switch {
 	case d < 2*time.Minute:
@@ -346,7 +346,7 @@ func formatEstimate(d time.Duration) string {
 	return fmt.Sprintf("%d h", int(d.Round(time.Hour).Hours()))
 }
 
-// lacksAPI reports whether the cluster was asked, and has no such request.
+// lacksAPI reports whether the cluster is known not to support a request type.
 func (p *Plan) lacksAPI(request string) bool {
 	if p.Cluster == nil {
 		return false

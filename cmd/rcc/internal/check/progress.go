@@ -14,14 +14,14 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// runProgress shows a run while it goes on: a tree by family that is drawn
-// anew on a terminal, or a line for each scenario that has ended.
+// runProgress displays the progress of a run: a bar per family on a terminal,
+// and otherwise a line per finished scenario.
 type runProgress struct {
 	app      *cli.App
 	terms    conformance.Terms
 	mode     progressMode
-	interval time.Duration // between what is told
-	update   func()        // nil: nothing
+	interval time.Duration // time between updates
+	update   func()        // nil disables periodic updates
 	stop     chan struct{}
 	stopped  chan struct{}
 
@@ -30,18 +30,17 @@ type runProgress struct {
 	stopping bool
 	families []*familyProgress
 	started  time.Time
-	drawn    int // lines on the terminal
+	drawn    int // number of lines to erase before the next draw
 }
 
 type progressMode int
 
 const (
 	noProgress   progressMode = iota
-	lineProgress              // on stdout
-	treeProgress              // on the terminal behind stderr
+	lineProgress              // a line per scenario on stdout
+	treeProgress              // a bar per family on stderr
 )
 
-// familyProgress counts one family.
 type familyProgress struct {
 	letter               string
 	total, ended, failed int
@@ -49,9 +48,9 @@ type familyProgress struct {
 }
 
 const (
-	// redrawInterval is how often the tree is drawn.
+	// redrawInterval applies when stderr is a terminal.
 	redrawInterval = 200 * time.Millisecond
-	// logInterval is how often a line tells how far the run is, where there is no tree.
+	// logInterval is the time between status lines when stderr is not a terminal.
 	logInterval = time.Minute
 )
 
@@ -72,7 +71,7 @@ func newRunProgress(a *cli.App, outline *conformance.Examination, terms conforma
 	return p
 }
 
-// printsResults reports whether each scenario's line is out already.
+// printsResults reports whether each result is printed as its scenario finishes.
 func (p *runProgress) printsResults() bool { return p.mode == lineProgress }
 
 func (p *runProgress) family(letter string) *familyProgress {
@@ -86,11 +85,11 @@ func (p *runProgress) family(letter string) *familyProgress {
 	return f
 }
 
-// observe takes a step of the run.
+// observe records that a scenario started or finished.
 func (p *runProgress) observe(e conformance.Event) {
 	if p.mode == lineProgress && e.Result != nil {
 		line := checkreport.ResultLine(e.Result, checkreport.KnownFailingNote(p.terms, e.Result), checkreport.Style{Color: p.app.UseColor(p.app.Stdout)})
-		_, _ = io.WriteString(p.app.Stdout, strings.TrimPrefix(line, "   ")+"\n") // the report tells a broken output
+		_, _ = io.WriteString(p.app.Stdout, strings.TrimPrefix(line, "   ")+"\n") // printReport detects a broken stdout
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,7 +110,7 @@ func (p *runProgress) observe(e conformance.Event) {
 	}
 }
 
-// start begins to tell.
+// start starts the periodic updates.
 func (p *runProgress) start() {
 	if p.update == nil {
 		return
@@ -135,7 +134,7 @@ func (p *runProgress) start() {
 	}()
 }
 
-// close takes the tree off the terminal.
+// close stops the updates and erases the progress bars.
 func (p *runProgress) close() {
 	if p.stop != nil {
 		close(p.stop)
@@ -147,7 +146,7 @@ func (p *runProgress) close() {
 	p.erase()
 }
 
-// interrupted tells that the run is being stopped, which may take a moment.
+// interrupted shows that the run is stopping, because cleanup can take a while.
 func (p *runProgress) interrupted() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -180,7 +179,6 @@ func (p *runProgress) draw() {
 	p.drawn = lines + 1
 }
 
-// logStatus tells how far the run is in one line.
 func (p *runProgress) logStatus() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -218,7 +216,6 @@ func (f *familyProgress) line() string {
 	return line
 }
 
-// truncate shortens a text to a width.
 func truncate(text string, width int) string {
 	if utf8.RuneCountInString(text) <= width {
 		return text

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// maxReadSize bounds what is taken off a connection in one go, and so how long
-// the connection waits after it.
+// maxReadSize limits a single read, and therefore the delay after it. It is also
+// the limiter's burst size.
 const maxReadSize = 16 << 10
 
 // newReadLimiter returns a limiter of bytes per second. Its bucket starts empty.
@@ -21,19 +21,20 @@ func newReadLimiter(mbPerSecond float64) *rate.Limiter {
 	return limiter
 }
 
-// withReadLimit makes clients with these options read no faster than a rate, in MB/s.
+// withReadLimit adds a dialer to opts that limits the combined read rate of all
+// its connections.
 func withReadLimit(opts []kgo.Opt, mbPerSecond float64) ([]kgo.Opt, error) {
 	client, err := kgo.NewClient(opts...)
 	if err != nil {
 		return nil, err
 	}
-	defer client.Close() // it has dialed nothing
+	defer client.Close() // used only to look up the configured dialer
 	dial, _ := client.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
 	if dial == nil {
 		dial = (&net.Dialer{}).DialContext
 	}
 	limiter := newReadLimiter(mbPerSecond)
-	return append(opts, kgo.DialTLSConfig(nil), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) { // dial does TLS itself
+	return append(opts, kgo.DialTLSConfig(nil), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) { // dial performs the TLS handshake
 		conn, err := dial(ctx, network, address)
 		if err != nil {
 			return nil, err
@@ -42,7 +43,7 @@ func withReadLimit(opts []kgo.Opt, mbPerSecond float64) ([]kgo.Opt, error) {
 	})), nil
 }
 
-// limitedConn is a connection that is read at a rate.
+// limitedConn delays reads to simulate a slow network.
 type limitedConn struct {
 	net.Conn
 	limiter *rate.Limiter

@@ -38,7 +38,7 @@ also after an interrupt: the hook is called with start or resume for it.
 A file of --known-failing has one ID on a line, and behind # the reason. What it
 lists may do anything but pass; with a question mark behind the ID, that too.`
 
-// runFlags are those of a run beside the ones of its plan.
+// runFlags holds the flags of rcc check run.
 type runFlags struct {
 	*planFlags
 	yes              bool
@@ -70,7 +70,7 @@ func newRunCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if f.local != "" && !cmd.Flags().Changed("allow-admin") {
-				f.allowAdmin = true // nobody else's cluster
+				f.allowAdmin = true // safe, because the cluster is private to this run
 			}
 			return f.validateRun(cmd.Flags().Changed("local-nodes"), a)
 		},
@@ -89,7 +89,8 @@ func newRunCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// validateRun finds what is wrong with the flags of a run.
+// validateRun checks the flags specific to rcc check run and loads the
+// known-failing file.
 func (f *runFlags) validateRun(nodesSet bool, a *cli.App) error {
 	switch {
 	case f.local == "" && nodesSet:
@@ -119,7 +120,8 @@ func (f *runFlags) validateRun(nodesSet bool, a *cli.App) error {
 	return err
 }
 
-// validateReportPath refuses a file that could not be written after the run.
+// validateReportPath rejects a bad extension or a missing directory before the
+// run starts.
 func validateReportPath(file string) error {
 	if ext := filepath.Ext(file); ext != ".json" && ext != ".xml" {
 		return &cli.UsageError{Err: fmt.Errorf("report %s: want a name that ends in .json or .xml", file)}
@@ -159,7 +161,8 @@ func runSuite(ctx context.Context, a *cli.App, f *runFlags) error {
 	return runScenarios(ctx, a, f, config, outline, seeds)
 }
 
-// openTarget points the run at its cluster, which is started for it with --local.
+// openTarget points config at the cluster under test. With --local, it starts
+// that cluster first.
 func openTarget(ctx context.Context, a *cli.App, f *runFlags, config *conformance.Config) (seeds []string, closeTarget func(), err error) {
 	if f.local == "" {
 		seeds, err = useSeeds(a, config, f.rate)
@@ -180,7 +183,7 @@ func openTarget(ctx context.Context, a *cli.App, f *runFlags, config *conformanc
 	return cluster.addrs, closeTarget, nil
 }
 
-// runScenarios runs the scenarios and reports.
+// runScenarios runs the scenarios, then saves and prints the report.
 func runScenarios(ctx context.Context, a *cli.App, f *runFlags, config conformance.Config, outline *conformance.Examination, seeds []string) error {
 	if f.profileIgnored() {
 		a.Infof("--profile %s chooses nothing where IDs are given", f.profile.Value)
@@ -206,7 +209,7 @@ func runScenarios(ctx context.Context, a *cli.App, f *runFlags, config conforman
 		err = printErr
 	}
 	warnLeftovers(a, report.Left)
-	deletable := func(leftover string) bool { return !strings.HasPrefix(leftover, "broker ") } // no clean-up starts these
+	deletable := func(leftover string) bool { return !strings.HasPrefix(leftover, "broker ") } // rcc check cleanup cannot restart brokers
 	if f.local == "" && slices.ContainsFunc(report.Left, deletable) {
 		a.Warnf("to remove it later: %s", cleanupCommandLine(a, time.Since(begin)))
 	}

@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/internal/localkafka"
 )
 
-// useSeeds is the cluster that -b and the properties name, ready for a run.
+// useSeeds points config at the user's bootstrap addresses and returns them.
 func useSeeds(a *cli.App, config *conformance.Config, rate float64) ([]string, error) {
 	seeds, err := a.Seeds()
 	if err != nil {
@@ -27,9 +27,9 @@ func useSeeds(a *cli.App, config *conformance.Config, rate float64) ([]string, e
 	return seeds, setTarget(a, config, seeds, rate)
 }
 
-// setTarget points a run at a cluster. A rate above 0 bounds what is read of it.
+// setTarget points config at a cluster. A positive rate limits reads, in MB/s.
 func setTarget(a *cli.App, config *conformance.Config, seeds []string, rate float64) (err error) {
-	a.RunID = config.RunID // the name in the brokers' logs and those of the topics are one
+	a.RunID = config.RunID // use the same ID in client.id and in topic names
 	config.Options = a.ClientOptions("check", seeds)
 	if rate > 0 {
 		config.Options, err = withReadLimit(config.Options, rate)
@@ -38,14 +38,15 @@ func setTarget(a *cli.App, config *conformance.Config, seeds []string, rate floa
 	return err
 }
 
-// hasTarget reports whether somebody named a cluster.
+// hasTarget reports whether a bootstrap address is configured.
 func hasTarget(a *cli.App) bool {
 	seeds, err := a.Seeds()
 	return err == nil && len(seeds) > 0
 }
 
-// examine asks the cluster that is named what it can do; without one it goes by
-// the flags alone.
+// examine probes the cluster's features to find out which scenarios can run, and
+// also returns the bootstrap addresses. If no cluster is configured, it uses
+// only the flags.
 func examine(ctx context.Context, a *cli.App, f *planFlags) (*conformance.Examination, []string, error) {
 	if err := a.LoadConfig(); err != nil {
 		return nil, nil, err
@@ -64,14 +65,15 @@ func examine(ctx context.Context, a *cli.App, f *planFlags) (*conformance.Examin
 	return examination, seeds, clusterError(ctx, a, seeds, err)
 }
 
-// clusterError is the error of a cluster about which nothing can be said.
+// clusterError converts a failure to probe or check the cluster into an error
+// with exit code 4, or into [cli.ErrInterrupted] if ctx is done.
 func clusterError(ctx context.Context, a *cli.App, seeds []string, err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return cli.ErrInterrupted
-	case isBrokerError(err): // the others answer
+	case isBrokerError(err): // the error already names the unreachable broker
 	case conformance.IsUnreadable(err):
 		err = cli.NotKafkaError(seeds, err)
 	case conformance.IsUnreachable(err), cli.IsSASLError(err), cli.IsTLSError(err):
@@ -85,23 +87,23 @@ func isBrokerError(err error) bool {
 	return ok
 }
 
-// inProcess is the --local of a broker inside this process.
+// inProcess is the --local value that selects in-process brokers.
 const inProcess = "kfake"
 
 var versionPattern = regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+$`)
 
-// localCluster is a cluster that lives as long as the command.
+// localCluster is a temporary cluster started by --local.
 type localCluster struct {
 	addrs []string
 	hook  func(ctx context.Context, action string, broker int32) error
 	close func() error
 }
 
-// kfakeConfig are those of the broker in process: it compacts as soon as real
-// ones of --local do, and not once an hour.
+// kfakeConfig makes kfake compact as often as local Kafka brokers do, instead of
+// once an hour.
 var kfakeConfig = map[string]string{"log.cleaner.backoff.ms": "200"}
 
-// startLocal starts brokers of a version of Apache Kafka, or kfake.
+// startLocal starts a cluster of the given Apache Kafka version, or of kfake.
 func startLocal(ctx context.Context, a *cli.App, version string, nodes int) (*localCluster, error) {
 	if version == inProcess {
 		fake, err := kfake.NewCluster(kfake.NumBrokers(nodes), kfake.BrokerConfigs(kfakeConfig))
@@ -120,8 +122,8 @@ func startLocal(ctx context.Context, a *cli.App, version string, nodes int) (*lo
 	return &localCluster{addrs: cluster.Addrs(), hook: nodeHook(cluster), close: cluster.Close}, nil
 }
 
-// racks give each broker one of its own, so that readers have a broker near
-// them that is not the leader.
+// racks puts each broker in a separate rack, so that consumers can fetch from
+// followers.
 func racks(nodes int) []string {
 	out := make([]string, nodes)
 	for i := range out {
@@ -130,7 +132,7 @@ func racks(nodes int) []string {
 	return out
 }
 
-// infoWriter tells each line that is written to it.
+// infoWriter forwards each line to [cli.App.Infof].
 type infoWriter struct{ app *cli.App }
 
 func (s infoWriter) Write(p []byte) (int, error) {

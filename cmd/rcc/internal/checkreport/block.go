@@ -8,24 +8,24 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// Block is a paragraph of fields whose names stand in a column of their own.
+// Block formats named fields in two columns.
 type Block struct {
 	Width int
 	lines []string
 }
 
-// nameWidth is the room of a field's name, with the space around it.
+// nameWidth is the width of the name column, including padding.
 const nameWidth = 15
 
 func (b *Block) Line(text string) { b.lines = append(b.lines, picture.Printable(text)) }
 
-// Field adds a name and its text, wrapped, cut after some lines if most is above
-// zero. A field without text is left out.
+// Field adds a field with word-wrapped text. A positive limit truncates it to
+// that many lines. Empty fields are omitted.
 func (b *Block) Field(name, text string, limit int) {
 	b.Rows(name, Wrap(strings.Fields(picture.Printable(text)), " ", b.valueWidth()), limit)
 }
 
-// Log adds the drawing of a log, broken between batches.
+// Log is like [Block.Field] for a log diagram, which it wraps between batches.
 func (b *Block) Log(text string, limit int) {
 	if text == "" {
 		return
@@ -48,8 +48,8 @@ func (b *Block) Rows(name string, rows []string, limit int) {
 
 func (b *Block) String() string { return strings.Join(b.lines, "\n") + "\n" }
 
-// Wrap joins words to lines; a word that is longer than a line has one alone, and
-// is not broken: it may be something to copy.
+// Wrap joins words into lines of at most width characters. A longer word gets a
+// separate line and is not split, so that it can be copied.
 func Wrap(words []string, separator string, width int) []string {
 	var rows []string
 	for _, word := range words {

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// maxFindingRows bounds what is shown of one finding, its head included.
+	// maxFindingRows limits the lines of one finding, including its heading.
 	maxFindingRows = 25
-	// maxFindingsShown bounds the findings of one scenario that are shown.
+	// maxFindingsShown limits the findings printed per scenario.
 	maxFindingsShown = 3
 )
 
-// writeFindings writes what was found in a scenario, each kind once.
+// writeFindings writes a scenario's findings, at most one of each kind.
 func (r *Report) writeFindings(b *strings.Builder, result *conformance.Result, style Style) {
 	shown, omitted := 0, omittedFindings{kinds: map[string]bool{}}
 	seen := map[string]bool{}
@@ -36,8 +36,8 @@ func (r *Report) writeFindings(b *strings.Builder, result *conformance.Result, s
 	b.WriteString(omitted.text())
 }
 
-// omittedFindings counts the findings of one scenario that are not shown. Reports keep
-// some of each kind, and how many more there were.
+// omittedFindings tallies the findings of a scenario that are not printed. A
+// report stores the first few findings of each kind and only a count of the rest.
 type omittedFindings struct {
 	kinds           map[string]bool
 	stored, counted int
@@ -64,7 +64,8 @@ func (o *omittedFindings) text() string {
 	return fmt.Sprintf("  %s of %s in this scenario: %s\n", cli.Plural(int64(o.stored+o.counted), "more finding"), cli.Plural(int64(len(o.kinds)), "kind"), where)
 }
 
-// findingHeading names the scenario and whatever is not the usual about a finding.
+// findingHeading names the scenario and, where relevant, the invariant,
+// transaction version and subject.
 func findingHeading(result *conformance.Result, f *conformance.Finding) string {
 	head := fmt.Sprintf("%s %s %s  %s", f.Outcome, result.ID, result.Name, result.Class)
 	if f.Invariant != "" {
@@ -79,7 +80,7 @@ func findingHeading(result *conformance.Result, f *conformance.Finding) string {
 	return head
 }
 
-// findingText is one finding in at most [evidenceRows] lines.
+// findingText formats a finding in at most [maxFindingRows] lines.
 func (r *Report) findingText(result *conformance.Result, f *conformance.Finding, style Style) string {
 	out := &Block{Width: style.Width}
 	out.Line(findingHeading(result, f))
@@ -95,7 +96,7 @@ func (r *Report) findingText(result *conformance.Result, f *conformance.Finding,
 	if f.Outcome == conformance.Fail {
 		out.exchanges(f, maxFindingRows-1)
 	}
-	out.Rows("repeat", []string{r.Repeat[result.ID]}, 0) // to copy: never broken
+	out.Rows("repeat", []string{r.Repeat[result.ID]}, 0) // not wrapped, so that it can be copied
 	if style.Color {
 		out.lines[0] = outcomeColors[f.Outcome] + out.lines[0] + colorOff
 	}
@@ -112,11 +113,11 @@ func location(f *conformance.Finding) string {
 	return fmt.Sprintf("%s/%d@%d", f.Topic, f.Partition, f.Offset)
 }
 
-// maxExchangeRows bounds the lines of one exchange.
+// maxExchangeRows limits the lines of one request/response pair.
 const maxExchangeRows = 3
 
-// exchanges adds the newest answers, as many as there is room for. The topic's
-// name stands above already.
+// exchanges adds as many of the latest request/response pairs as fit in a block
+// of limit lines. It omits the topic name, which the location field shows.
 func (b *Block) exchanges(f *conformance.Finding, limit int) {
 	var rows []string
 	for i := len(f.Exchanges) - 1; i >= 0; i-- {
@@ -137,7 +138,7 @@ func (b *Block) exchanges(f *conformance.Finding, limit int) {
 	b.Rows("exchanges", rows, 0)
 }
 
-// hexPrefix shows the beginning of an answer that nobody can read.
+// hexPrefix formats the length and first bytes of a malformed response.
 func hexPrefix(b []byte) string {
 	if len(b) == 0 {
 		return ""
@@ -145,8 +146,8 @@ func hexPrefix(b []byte) string {
 	return fmt.Sprintf("%d, beginning with %x", len(b), b[:min(len(b), 32)])
 }
 
-// logExcerpt cuts the drawing of a log to a size, so that the batch with the
-// offending offset stays in, marked.
+// logExcerpt highlights the batch that contains offset in a log diagram, and
+// returns it with as many adjacent batches as fit in limit bytes.
 func logExcerpt(log string, offset int64, limit int) string {
 	if log == "" {
 		return ""
@@ -177,7 +178,8 @@ func logExcerpt(log string, offset int64, limit int) string {
 	return strings.Join(batches[from:to], " | ")
 }
 
-// batchOffsets are the first and the last offset of a drawn batch.
+// batchOffsets parses the offset range of a batch in a log diagram. On failure
+// it returns -2, which matches no finding's offset.
 func batchOffsets(batch string) (first, last int64) {
 	word, _, _ := strings.Cut(batch, " ")
 	a, b, two := strings.Cut(word, "..")

@@ -17,12 +17,11 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// unexpectedPass is the status of what passed though it was known to fail: the
-// test case is a failure, of the list of what is known.
+// unexpectedPass is the JUnit status of a known-failing scenario that passed.
 const unexpectedPass = "UNEXPECTED_PASS"
 
-// writeJUnit writes the report as JUnit XML: a suite for each family. What is
-// known to fail counts as skipped, and what passes against that as a failure.
+// writeJUnit writes the report as JUnit XML with one test suite per family.
+// Known failures are reported as skipped, and unexpected passes as failures.
 func (r *Report) writeJUnit(w io.Writer) error {
 	all := junit.Testsuites{Name: "rcc check", Time: junitSeconds(r.Duration)}
 	var letters []string

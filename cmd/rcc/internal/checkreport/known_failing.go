@@ -9,9 +9,8 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// ReadKnownFailing reads a list of scenarios that are known not to pass: one ID
-// on a line, and behind # the reason. A question mark behind the ID says that it
-// passes now and then.
+// ReadKnownFailing parses a known-failing file, which has one "ID # reason" per
+// line. It returns the reasons by ID, and the IDs marked as flaky with "ID?".
 func ReadKnownFailing(file string) (known map[string]string, mayPass []string, err error) {
 	text, err := os.ReadFile(file)
 	if err != nil {

@@ -12,38 +12,38 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// matrixSchema names the JSON form of a matrix.
+// matrixSchema identifies the JSON output of rcc check matrix.
 const matrixSchema = "readcommitted.check-matrix/1"
 
-// Matrix is several reports side by side.
+// Matrix compares the outcomes of several reports.
 type Matrix struct {
 	Schema    string           `json:"schema"`
 	Reports   []matrixReport   `json:"reports"`
 	Scenarios []matrixScenario `json:"scenarios"`
 }
 
-// matrixReport is a column.
+// matrixReport is a column of a [Matrix].
 type matrixReport struct {
-	Name     string              `json:"name"` // of its file
+	Name     string              `json:"name"` // file name without extension
 	Cluster  string              `json:"cluster_id"`
 	Level    string              `json:"transaction_level"`
 	Suite    string              `json:"suite_version"`
 	RunID    string              `json:"run_id"`
 	Profile  conformance.Profile `json:"profile"`
-	Selected []string            `json:"selected,omitempty"` // what was named instead of the profile
+	Selected []string            `json:"selected,omitempty"` // IDs and families from the command line
 	Verdict  string              `json:"verdict"`
 
-	scenarios string // what was chosen, in words
+	scenarios string // the selection, formatted for text output
 }
 
-// matrixScenario is a row. Outcomes are in the order of the reports, "" for a
-// report that does not have the scenario.
+// matrixScenario is a row of a [Matrix]. Outcomes and Known have one element per
+// report. The outcome is "" if the report lacks the scenario.
 type matrixScenario struct {
 	ID       string                `json:"id"`
 	Name     string                `json:"name"`
 	Class    conformance.Class     `json:"class"`
 	Outcomes []conformance.Outcome `json:"outcomes"`
-	Known    []bool                `json:"known_failing"` // by report, whether it was known to fail
+	Known    []bool                `json:"known_failing"`
 }
 
 // ReadMatrix builds a matrix from JSON report files.
@@ -88,7 +88,7 @@ func (s *matrixScenario) grow(n int) {
 	}
 }
 
-// sortRows sorts the rows as the catalogue has them; what it has no more comes last.
+// sortRows puts the rows in catalog order, with unknown scenarios last.
 func (m *Matrix) sortRows() {
 	rank := map[string]int{}
 	for i, s := range conformance.Scenarios() {

@@ -9,23 +9,22 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// replaySchema names the JSON form of a replay.
+// replaySchema identifies the JSON output of rcc check replay.
 const replaySchema = "readcommitted.check-replay/1"
 
-// replayedFinding is a finding as a replay lists it.
 type replayedFinding struct {
 	ID        string              `json:"id"`
 	Name      string              `json:"name"`
 	Invariant string              `json:"invariant,omitempty"`
 	Was       conformance.Outcome `json:"was"`
-	Verdict   string              `json:"verdict"` // stands, gone, not judged
+	Verdict   string              `json:"verdict"` // "stands", "gone" or "not judged"
 	Outcome   conformance.Outcome `json:"outcome"`
 	Location  string              `json:"place,omitempty"`
 	Observed  string              `json:"observed,omitempty"`
 	Reason    string              `json:"reason,omitempty"`
 }
 
-// Replay is what a replay found.
+// Replay is the result of rechecking the findings of a saved report.
 type Replay struct {
 	Schema      string            `json:"schema"`
 	Suite       string            `json:"suite_version"`

@@ -17,18 +17,19 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// Report is a run's report with what it comes to.
+// Report extends a [conformance.Report] with the verdict and the options that
+// led to it.
 type Report struct {
 	*conformance.Report
-	Verdict     string              `json:"verdict"` // passed, failed, not judged, interrupted
+	Verdict     string              `json:"verdict"` // "passed", "failed", "not judged" or "interrupted"
 	ExitCode    int                 `json:"exit_code"`
 	Summary     string              `json:"summary"`
 	Strict      bool                `json:"strict"`
 	Judgement   conformance.Verdict `json:"judgement"`
 	KnownReason map[string]string   `json:"known_failing_reasons,omitempty"`
 	MayPass     []string            `json:"known_failing_may_pass,omitempty"`
-	Repeat      map[string]string   `json:"repeat,omitempty"`   // by ID, the command that repeats what was found
-	Selected    []string            `json:"selected,omitempty"` // IDs and families that were named, instead of the profile
+	Repeat      map[string]string   `json:"repeat,omitempty"`   // command line that reproduces the findings, by scenario ID
+	Selected    []string            `json:"selected,omitempty"` // IDs and families from the command line
 	Rate        float64             `json:"rate_mb_per_s,omitempty"`
 }
 
@@ -59,7 +60,7 @@ func New(report *conformance.Report, opts Options) *Report {
 	return r
 }
 
-// decide works out the verdict and the exit code.
+// decide sets the verdict, exit code and summary.
 func (r *Report) decide(interrupted bool) {
 	switch {
 	case interrupted:
@@ -74,7 +75,7 @@ func (r *Report) decide(interrupted bool) {
 	r.Summary = r.summaryLine()
 }
 
-// summaryLine is the one line to quote.
+// summaryLine returns a self-contained, one-line summary of the run.
 func (r *Report) summaryLine() string {
 	responses := 0
 	for _, n := range r.Judged {
@@ -87,7 +88,8 @@ func (r *Report) summaryLine() string {
 		thousands(responses), r.Cluster.ID, DescribeCluster(&r.Cluster), r.RunID, r.Seed, Seconds(r.Duration))
 }
 
-// selectedProfile is the profile that chose the scenarios, "" where they were named.
+// selectedProfile returns the profile, or "" if the scenarios were selected by
+// ID.
 func (r *Report) selectedProfile() string {
 	if len(r.Selected) > 0 {
 		return ""
@@ -95,8 +97,9 @@ func (r *Report) selectedProfile() string {
 	return string(r.Profile)
 }
 
-// selection says which scenarios the report is about. A profile beside IDs chooses
-// nothing, but some scenarios do more in a larger one.
+// selection describes which scenarios were run. If they were selected by ID, it
+// mentions only the extended and soak profiles, which make some scenarios do
+// more work.
 func (r *Report) selection() string {
 	switch {
 	case len(r.Selected) == 0:
@@ -107,8 +110,8 @@ func (r *Report) selection() string {
 	return abbreviate(r.Selected)
 }
 
-// timeoutHint says what to do if many scenarios, one in ten, were not decided for
-// want of answers.
+// timeoutHint suggests a larger --slow if at least 10% of the scenarios were
+// inconclusive because the cluster was slow or unavailable.
 func (r *Report) timeoutHint() string {
 	n := 0
 	for i := range r.Results {
@@ -126,7 +129,6 @@ func (r *Report) timeoutHint() string {
 	return fmt.Sprintf(" (%d of %d for want of answers: --slow %g, or look at the brokers)", n, len(r.Results), slower)
 }
 
-// maxIDsShown bounds the IDs in the line to quote.
 const maxIDsShown = 8
 
 func (r *Report) verdictText() string {
@@ -154,7 +156,7 @@ func (r *Report) verdictText() string {
 	return text
 }
 
-// nothingDecidedText says what was not decided where nothing was that counts.
+// nothingDecidedText explains a verdict whose Nothing field is set.
 func (r *Report) nothingDecidedText() string {
 	for i := range r.Results {
 		if r.Results[i].Decided() {
@@ -164,7 +166,7 @@ func (r *Report) nothingDecidedText() string {
 	return "no scenario was decided"
 }
 
-// abbreviate names some of many.
+// abbreviate joins the first [maxIDsShown] IDs and appends the number omitted.
 func abbreviate(ids []string) string {
 	words := strings.Join(ids[:min(maxIDsShown, len(ids))], " ")
 	if more := len(ids) - maxIDsShown; more > 0 {
@@ -173,14 +175,14 @@ func abbreviate(ids []string) string {
 	return words
 }
 
-// Save writes the report to a file, in the form that its name asks for. A file
-// that is there is replaced in one step.
+// Save writes the report to a file, as JUnit XML if the name ends in .xml and as
+// JSON otherwise. It replaces an existing file atomically.
 func (r *Report) Save(file string) error {
 	temporary, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+"-*")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(temporary.Name()) }() // gone already, if all went well
+	defer func() { _ = os.Remove(temporary.Name()) }() // no-op after a successful rename
 	write := r.WriteJSON
 	if filepath.Ext(file) == ".xml" {
 		write = r.writeJUnit
@@ -205,10 +207,10 @@ func (r *Report) WriteJSON(w io.Writer) error {
 	return enc.Encode(r)
 }
 
-// Seconds writes a time as reports have it.
+// Seconds formats d in seconds with one decimal place.
 func Seconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
 
-// thousands writes a number with commas.
+// thousands formats n with thousands separators.
 func thousands(n int) string {
 	s := fmt.Sprint(n)
 	for i := len(s) - 3; i > 0; i -= 3 {
@@ -217,10 +219,9 @@ func thousands(n int) string {
 	return s
 }
 
-// maxReportBytes bounds a report file, in bytes.
 const maxReportBytes = 1 << 30
 
-// Read reads a JSON report of a run.
+// Read loads a JSON report from a file.
 func Read(file string) (*Report, error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -235,8 +236,8 @@ func Read(file string) (*Report, error) {
 	return report, nil
 }
 
-// Err is what the command ends with, once the report is out. What it found
-// says more than an error on the way.
+// Err returns the error that gives the command the report's exit code. A nonzero
+// exit code takes precedence over err, which is then only printed.
 func (r *Report) Err(a *cli.App, err error) error {
 	if err != nil && r.ExitCode != cli.ExitOK {
 		a.PrintError(err)
@@ -250,13 +251,11 @@ func (r *Report) Err(a *cli.App, err error) error {
 	return &cli.ExitCodeError{Code: r.ExitCode}
 }
 
-// maxStatementSlow bounds how much the bounds on time of a report may be scaled that
-// is to call something conformant: with more, a cluster passes that lets readers
-// wait for minutes.
+// maxStatementSlow is the largest --slow value that a conformant report may use.
+// Larger values would pass a cluster that stalls consumers for minutes.
 const maxStatementSlow = 4
 
-// conditions are those that the report was made under, as flags, where they are
-// not the usual.
+// conditions returns the run's non-default settings, formatted as flags.
 func (r *Report) conditions() []string {
 	var flags []string
 	u := &r.Under
@@ -281,7 +280,8 @@ func (r *Report) conditions() []string {
 	return flags
 }
 
-// disqualifiers are the conditions under which nothing can be called conformant.
+// disqualifiers explains which of the run's settings rule out a conformant
+// statement.
 func (r *Report) disqualifiers() []string {
 	var reasons []string
 	switch slow := r.Under.Slow; {
@@ -296,7 +296,7 @@ func (r *Report) disqualifiers() []string {
 	return reasons
 }
 
-// ShortDuration writes a time without units of zero: 6h, not 6h0m0s.
+// ShortDuration formats d without trailing zero units: 6h instead of 6h0m0s.
 func ShortDuration(d time.Duration) string {
 	s := d.String()
 	s, _ = strings.CutSuffix(s, "m0s")
@@ -309,7 +309,7 @@ func ShortDuration(d time.Duration) string {
 	return s
 }
 
-// DescribeCluster says what decides about scenarios.
+// DescribeCluster formats a cluster's broker count and transaction version.
 func DescribeCluster(c *conformance.Cluster) string {
 	return fmt.Sprintf("%s, %s", cli.Plural(int64(len(c.Brokers)), "broker"), c.Level)
 }

@@ -15,10 +15,11 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// statementSchema names the form of a statement.
+// statementSchema identifies the output of rcc check statement.
 const statementSchema = "readcommitted.check-statement/1"
 
-// Implementation are the submitter's words.
+// Implementation identifies the tested broker. The submitter supplies these
+// values.
 type Implementation struct {
 	Name         string `yaml:"name,omitempty"`
 	Version      string `yaml:"version,omitempty"`
@@ -27,7 +28,6 @@ type Implementation struct {
 	Contact      string `yaml:"contact,omitempty"`
 }
 
-// outcomeCounts are the scenarios of some classes, by outcome.
 type outcomeCounts struct {
 	Passed       int `yaml:"passed"`
 	Failed       int `yaml:"failed"`
@@ -127,8 +127,8 @@ func (s *Statement) evaluate(report *Report) {
 	}
 }
 
-// missingRequired are the scenarios of a profile that a report does not have, and that
-// have to be decided.
+// missingRequired returns the profile's MUST and LIVE scenarios that are not in
+// seen.
 func missingRequired(profile conformance.Profile, seen map[string]bool) []string {
 	var missing []string
 	for _, scenario := range conformance.OfProfile(profile) {
@@ -139,7 +139,7 @@ func missingRequired(profile conformance.Profile, seen map[string]bool) []string
 	return missing
 }
 
-// add counts a result. What was known to fail fails all the same.
+// add records a result. Known failures are treated like any other failure.
 func (s *Statement) add(r *conformance.Result) {
 	counts := &s.Extended
 	if r.Class.Required() {
@@ -155,7 +155,7 @@ func (s *Statement) add(r *conformance.Result) {
 	switch {
 	case r.Of(conformance.OfCluster, conformance.Fail):
 		s.Failed = append(s.Failed, r.ID+": "+firstObserved(r))
-	case !r.Class.Required() || r.Decided(): // what failed is a client
+	case !r.Class.Required() || r.Decided(): // a client's failure does not affect the broker's conformance
 	case r.Outcome == conformance.Skip && (r.Reason == conformance.ReasonNoLevel || r.Reason == conformance.ReasonNotBuilt):
 	default:
 		s.Undecided = append(s.Undecided, fmt.Sprintf("%s was not decided (%s): %s", r.ID, r.Outcome, r.Why()))

@@ -12,18 +12,18 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// DefaultWidth is the width of what goes to no terminal.
+// DefaultWidth is the line width of output that does not go to a terminal.
 const DefaultWidth = 160
 
-// Style says how a report is written.
+// Style controls the text format of a report.
 type Style struct {
 	Width int
 	Color bool
-	Tree  bool // with the line of each scenario; else they are out already
+	Tree  bool // include a line per scenario, grouped by family
 }
 
-// Text is the report for people: the scenarios by family, the evidence, and one
-// line to quote.
+// Text formats the report: results by family, findings, invariant totals and the
+// summary line.
 func (r *Report) Text(style Style) string {
 	var b strings.Builder
 	if style.Tree {
@@ -49,7 +49,6 @@ func (r *Report) writeTree(b *strings.Builder, style Style) {
 	}
 }
 
-// knownFailingNote says what was known of a scenario before, "" for nothing.
 func (r *Report) knownFailingNote(result *conformance.Result) string {
 	return KnownFailingNote(conformance.Terms{KnownFailing: r.KnownReason, MayPass: r.MayPass}, result)
 }
@@ -67,7 +66,8 @@ func KnownFailingNote(terms conformance.Terms, result *conformance.Result) strin
 	return "known to fail: " + reason
 }
 
-// ResultLine is one scenario: outcome, name, class, time, reason.
+// ResultLine formats a scenario's outcome, name, class, duration and reason.
+// expected is the result of [KnownFailingNote].
 func ResultLine(r *conformance.Result, expected string, style Style) string {
 	outcome := fmt.Sprintf("%-12s", r.Outcome)
 	if style.Color {
@@ -90,7 +90,8 @@ func ResultLine(r *conformance.Result, expected string, style Style) string {
 	return line
 }
 
-// subjects names who failed, if that is not the cluster.
+// subjects lists the subjects of the findings, or returns "" if the cluster is
+// the only one.
 func subjects(r *conformance.Result) string {
 	if r.Outcome != conformance.Fail && r.Outcome != conformance.Warn {
 		return ""
@@ -116,7 +117,7 @@ var outcomeColors = map[conformance.Outcome]string{
 	conformance.Skip:         "\x1b[2m",
 }
 
-// writeInvariants tells how many answers each was held against.
+// writeInvariants writes how many responses were checked against each invariant.
 func (r *Report) writeInvariants(b *strings.Builder, style Style) {
 	if len(r.Judged) == 0 {
 		return
@@ -130,7 +131,7 @@ func (r *Report) writeInvariants(b *strings.Builder, style Style) {
 	b.WriteString("\n" + out.String())
 }
 
-// sortedInvariants puts U2 before U2b, and that before U10.
+// sortedInvariants sorts names numerically: U2, U2b, U10.
 func sortedInvariants(names []string) []string {
 	number := func(name string) int {
 		n, _ := strconv.Atoi(strings.Trim(name, "Ub"))

@@ -19,8 +19,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// ConnectError is the error of a cluster that cannot be reached, in words that
-// say how far the client came.
+// ConnectError wraps a connection failure with the stage that failed: SASL, TLS,
+// protocol or network.
 func (a *App) ConnectError(seeds []string, err error) error {
 	at := strings.Join(seeds, ",")
 	switch {
@@ -36,7 +36,8 @@ func (a *App) ConnectError(seeds []string, err error) error {
 	return fmt.Errorf("no broker answers at %s: %w", at, err)
 }
 
-// NotKafkaError is the error of ports that speak something else.
+// NotKafkaError wraps the error from a server that does not speak the Kafka
+// protocol.
 func NotKafkaError(seeds []string, err error) error {
 	return &HintError{
 		Err:  fmt.Errorf("no Kafka at %s: %w", strings.Join(seeds, ","), err),
@@ -44,7 +45,7 @@ func NotKafkaError(seeds []string, err error) error {
 	}
 }
 
-// advice says what to look at after an error, "" if nobody knows.
+// advice returns a troubleshooting hint for err, or "" if there is none.
 func (a *App) advice(err error) string {
 	for _, advise := range []func(error) string{a.aclAdvice, a.saslAdvice, a.tlsAdvice, a.networkAdvice} {
 		if text := advise(err); text != "" {
@@ -54,7 +55,7 @@ func (a *App) advice(err error) string {
 	return ""
 }
 
-// principal is whom the brokers know this client as.
+// principal describes the identity that the client authenticates as.
 func (a *App) principal() string {
 	switch {
 	case a.Config.User != "":
@@ -65,7 +66,6 @@ func (a *App) principal() string {
 	return "the anonymous user"
 }
 
-// aclAdvice is about rights that are missing.
 func (a *App) aclAdvice(err error) string {
 	needs, demo := "", strings.HasSuffix(a.Command, " demo")
 	switch {
@@ -89,13 +89,11 @@ func (a *App) aclAdvice(err error) string {
 	return fmt.Sprintf("look at the ACLs: %s needs %s", a.principal(), needs)
 }
 
-// isAuthorizationError reports whether an error says that a right is missing.
 func isAuthorizationError(err error) bool {
 	return errors.Is(err, kerr.TopicAuthorizationFailed) || errors.Is(err, kerr.GroupAuthorizationFailed) ||
 		errors.Is(err, kerr.TransactionalIDAuthorizationFailed) || errors.Is(err, kerr.ClusterAuthorizationFailed)
 }
 
-// saslAdvice is about SASL.
 func (a *App) saslAdvice(err error) string {
 	switch {
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
@@ -110,14 +108,13 @@ func (a *App) saslAdvice(err error) string {
 	return ""
 }
 
-// closedDuringSASL reports whether a broker hung up while the client logged in. Before
-// that kgo has an error of its own for it.
+// closedDuringSASL reports whether the broker closed the connection during SASL
+// authentication. kgo reports an earlier disconnect as ErrFirstReadEOF.
 func (a *App) closedDuringSASL(err error) bool {
 	_, beforeSASL := errors.AsType[*kgo.ErrFirstReadEOF](err)
 	return a.Config.SASL() && errors.Is(err, io.EOF) && !beforeSASL
 }
 
-// tlsAdvice is about TLS.
 func (a *App) tlsAdvice(err error) string {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		if a.Config.Authorities != "" {
@@ -137,7 +134,8 @@ func (a *App) tlsAdvice(err error) string {
 	return a.alertAdvice(tlsAlert(err))
 }
 
-// alertAdvice is about what a broker says that refuses a TLS connection.
+// alertAdvice returns a hint for the TLS alert with which a broker rejected the
+// handshake.
 func (a *App) alertAdvice(alert string) string {
 	switch {
 	case alert == "":
@@ -150,8 +148,8 @@ func (a *App) alertAdvice(alert string) string {
 	return "the brokers may want a client certificate: give ssl.keystore.location, or ssl.certificate.location and ssl.key.location"
 }
 
-// tlsAlert is the text of an alert that a broker sent, "" if there is none. The
-// alert's type is not exported.
+// tlsAlert returns the text of the broker's TLS alert, or "" if err is not an
+// alert. crypto/tls does not export the alert type.
 func tlsAlert(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return op.Err.Error()
@@ -159,7 +157,8 @@ func tlsAlert(err error) string {
 	return ""
 }
 
-// networkAdvice is about addresses, ports, and ports that speak something else.
+// networkAdvice returns a hint for DNS failures, refused or closed connections,
+// and timeouts.
 func (a *App) networkAdvice(err error) string {
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		if seeds, _ := a.Seeds(); !slices.ContainsFunc(seeds, func(s string) bool { return strings.HasPrefix(s+":", dns.Name+":") }) {
@@ -184,16 +183,16 @@ func (a *App) networkAdvice(err error) string {
 	return ""
 }
 
-// isTimeout reports whether an error says that time was over.
 func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// disconnectAdvice is about brokers that hang up on a client at once.
+// disconnectAdvice returns a hint for a broker that closes new connections,
+// which usually indicates the wrong security.protocol.
 func (a *App) disconnectAdvice(err error) string {
 	prefix := "look at the port and security.protocol: "
 	switch {
-	case a.Config.TLS() && strings.Contains(err.Error(), "dial"): // kgo's word for all that comes before TLS stands
+	case a.Config.TLS() && strings.Contains(err.Error(), "dial"): // kgo treats the TLS handshake as part of dialing
 		return prefix + "it may not speak TLS, and " + a.Config.Protocol + " wants it"
 	case a.Config.TLS() && !a.Config.SASL():
 		return prefix + "it may want a login (SASL_SSL) or a client certificate"
@@ -205,13 +204,13 @@ func (a *App) disconnectAdvice(err error) string {
 	return prefix + "it may want TLS or a login (SSL, SASL_SSL or SASL_PLAINTEXT)"
 }
 
-// IsSASLError reports whether a broker refused to log the client in.
+// IsSASLError reports whether a broker rejected SASL authentication.
 func IsSASLError(err error) bool {
 	return errors.Is(err, kerr.SaslAuthenticationFailed) || errors.Is(err, kerr.UnsupportedSaslMechanism) || errors.Is(err, kerr.IllegalSaslState)
 }
 
-// IsTLSError reports whether one side did not accept the other's certificate, or TLS
-// at all.
+// IsTLSError reports whether either side rejected the TLS handshake, or the
+// server does not use TLS.
 func IsTLSError(err error) bool {
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return true
@@ -222,22 +221,22 @@ func IsTLSError(err error) bool {
 	return tlsAlert(err) != ""
 }
 
-// connState is what is known of the ports that were dialed: a port that took a
-// connection is behind no firewall. It is a hook of kgo's clients.
+// connState is a kgo hook that records how far connections got, so that timeout
+// advice can distinguish a firewall from an unresponsive broker.
 type connState struct {
-	accepted  atomic.Bool // one took a connection, TLS included
-	responded atomic.Bool // a broker answered
+	accepted  atomic.Bool // a connection was established, including any TLS handshake
+	responded atomic.Bool // a broker sent a response
 }
 
-// OnBrokerWrite implements [kgo.HookBrokerWrite]. The hook for connections comes too
-// late: once the first answer is there, or is waited for no longer.
+// OnBrokerWrite implements [kgo.HookBrokerWrite]. The connect hook is unsuitable
+// because it fires only after the first response arrives or times out.
 func (s *connState) OnBrokerWrite(_ kgo.BrokerMetadata, _ int16, _ int, _, _ time.Duration, err error) {
 	if err == nil {
 		s.accepted.Store(true)
 	}
 }
 
-// wasConnected reports whether a port took the connection on which an error came.
+// wasConnected reports whether err occurred on an established connection.
 func (s *connState) wasConnected(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op != "dial" {
 		return true
@@ -245,14 +244,14 @@ func (s *connState) wasConnected(err error) bool {
 	return s.accepted.Load() && !isDialError(err)
 }
 
-// isDialError reports whether an error came before there was a connection.
 func isDialError(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "dial"
 }
 
-// isOtherProtocol reports whether what kgo could not read is no frame of Kafka's, nor of
-// TLS. kgo exports no error for it.
+// isOtherProtocol reports whether kgo received bytes that are neither a Kafka
+// response nor a TLS alert. It matches the message because kgo exports no error
+// for this case.
 func isOtherProtocol(err error) bool {
 	text := err.Error()
 	return strings.Contains(text, "invalid large response size") && !strings.Contains(text, "tls alert")

@@ -17,22 +17,23 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// App is what every command shares: the streams and the flags of the root.
-// All words that a user reads on stderr go through its methods: prefixed with
-// the program's name, no capitals, no full stop, advice on a line of its own.
+// App holds the streams, global flags and client configuration of one rcc
+// invocation. Messages for stderr go through its methods, which add the program
+// name. Messages start in lower case and have no final period, and hints go on a
+// separate line.
 type App struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 	getenv         func(string) string
-	RunID          string // random, part of every client.id and demo topic
-	Command        string // the words that chose what runs: rcc consume
+	RunID          string // random; part of every client.id and of the demo topic's name
+	Command        string // command path, such as "rcc consume"
 	connState      connState
 
 	Brokers       []string
 	Properties    []string // -X
 	PropertyFiles []string // -F
 	Config        *clientconf.Config
-	notes         []note // of the configuration, not told yet
+	notes         []note // not yet printed
 
 	output Choice
 	json   bool
@@ -64,14 +65,14 @@ func (a *App) RegisterFlags(flags *pflag.FlagSet) {
 	flags.Var(&a.color, "color", "when to use colours; NO_COLOR is honoured")
 }
 
-// Infof tells the user what goes on, unless -q asks for silence.
+// Infof prints a message to stderr unless -q is set.
 func (a *App) Infof(format string, args ...any) {
 	if !a.Quiet {
 		a.printLine(fmt.Sprintf(format, args...))
 	}
 }
 
-// Warnf tells what the user has to know even with -q.
+// Warnf prints a message to stderr even if -q is set.
 func (a *App) Warnf(format string, args ...any) {
 	a.printLine(fmt.Sprintf(format, args...))
 }
@@ -84,12 +85,12 @@ func (a *App) printHint(text string) {
 	}
 }
 
-// printLine writes one line to stderr. A broken stderr is not worth an exit code.
+// printLine writes one line to stderr and ignores write errors.
 func (a *App) printLine(text string) {
 	_, _ = fmt.Fprintln(a.Stderr, "rcc: "+picture.Printable(text))
 }
 
-// WriteOutput writes to stdout by way of f.
+// WriteOutput calls f with stdout and wraps its error in an [OutputError].
 func (a *App) WriteOutput(f func(io.Writer) error) error {
 	if err := f(a.Stdout); err != nil {
 		return &OutputError{Err: err}
@@ -99,7 +100,7 @@ func (a *App) WriteOutput(f func(io.Writer) error) error {
 
 func (a *App) WantJSON() bool { return a.json || a.output.Value == "json" }
 
-// UseColor reports whether w gets colours.
+// UseColor reports whether output to w should be colored.
 func (a *App) UseColor(w io.Writer) bool {
 	switch a.color.Value {
 	case "always":
@@ -110,13 +111,13 @@ func (a *App) UseColor(w io.Writer) bool {
 	return IsTerminal(w) && a.getenv("NO_COLOR") == "" && a.getenv("TERM") != "dumb"
 }
 
-// clientID names this run's connections in the brokers' logs and quotas.
+// clientID returns the client.id that identifies this run in broker logs and
+// quotas.
 func (a *App) clientID(command string) string {
 	return "rcc-" + command + "-" + a.RunID
 }
 
-// Seeds returns the bootstrap addresses: the flag's, else those of -X and -F,
-// else RCC_BROKERS.
+// Seeds returns the bootstrap addresses. Precedence: -b, -X, -F, RCC_BROKERS.
 func (a *App) Seeds() ([]string, error) {
 	seeds := a.ExplicitSeeds()
 	if len(seeds) == 0 {
@@ -128,7 +129,8 @@ func (a *App) Seeds() ([]string, error) {
 	return seeds, nil
 }
 
-// ExplicitSeeds are the addresses that the command line gives.
+// ExplicitSeeds returns the bootstrap addresses from -b, -X or -F. It ignores
+// RCC_BROKERS.
 func (a *App) ExplicitSeeds() []string {
 	if len(a.Brokers) > 0 {
 		return a.Brokers
@@ -141,7 +143,7 @@ func IsTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// TerminalWidth is the width of a terminal, 80 for everything else.
+// TerminalWidth returns the width of stream, or 80 if it is not a terminal.
 func TerminalWidth(stream any) int {
 	if f, ok := stream.(*os.File); ok {
 		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 0 {
@@ -151,13 +153,13 @@ func TerminalWidth(stream any) int {
 	return 80
 }
 
-// note is a line about the configuration.
+// note is a deferred message about the client properties.
 type note struct {
 	text   string
-	always bool // with -q too
+	always bool // print even with -q
 }
 
-// LoadConfig reads the properties of -F and -X, once.
+// LoadConfig loads the client properties from -F and -X. Call it once.
 func (a *App) LoadConfig() error {
 	config, err := clientconf.Load(clientconf.Sources{Files: a.PropertyFiles, Arguments: a.Properties, Suggest: Nearest})
 	if err != nil {
@@ -173,14 +175,14 @@ func (a *App) LoadConfig() error {
 	return nil
 }
 
-// Announce says what a command is going to read. That is the first line of
-// stderr; notes on the configuration come after it.
+// Announce prints a command's first line to stderr, followed by any pending
+// notes about the client properties.
 func (a *App) Announce(format string, args ...any) {
 	a.Infof(format, args...)
 	a.FlushNotes()
 }
 
-// FlushNotes tells them once.
+// FlushNotes prints and clears the pending notes about the client properties.
 func (a *App) FlushNotes() {
 	for _, n := range a.notes {
 		if n.always {
@@ -192,12 +194,10 @@ func (a *App) FlushNotes() {
 	a.notes = nil
 }
 
-// maxProblems is how many problems of the properties are told: a file of
-// another kind has one in every line.
+// maxProblems limits the property errors printed. A file in the wrong format has
+// an error on every line.
 const maxProblems = 20
 
-// printPropertyErrors tells what is wrong with the properties, a line for each
-// problem.
 func (a *App) printPropertyErrors(err *clientconf.Error) {
 	problems := err.Problems
 	for _, p := range problems[:min(len(problems), maxProblems)] {

@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	// dialTimeout bounds one connection attempt, unless a property does.
+	// dialTimeout is the default timeout of a connection attempt.
 	dialTimeout = 5 * time.Second
-	// RequestTimeout bounds one round of questions to a cluster.
+	// RequestTimeout limits one admin operation, including its retries.
 	RequestTimeout = 2 * dialTimeout
 )
 
-// ClientOptions are kgo's options that every client of this run shares.
+// ClientOptions returns the kgo options that all clients of a command share.
 func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(seeds...),
@@ -33,15 +33,14 @@ func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 	return append(opts, a.Config.Options()...)
 }
 
-// dialTimeout bounds one connection attempt of this run.
 func (a *App) dialTimeout() time.Duration {
 	return cmp.Or(a.Config.DialTimeout, dialTimeout)
 }
 
-// Connect opens a client for questions to the cluster and makes sure that one
-// broker answers. kgo alone would try again for as long as it is asked to, in
-// silence; a command line has to fail at once and say where. No address is tried
-// more than twice: a wrong password must not lock a user out.
+// Connect returns an admin client after verifying that a broker responds. kgo
+// would otherwise retry silently, whereas a CLI should fail fast and name the
+// address. Connect tries each address at most twice, so that a wrong password
+// does not lock the account.
 func (a *App) Connect(ctx context.Context, seeds []string, opts []kgo.Opt) (*kadm.Client, error) {
 	if err := ValidateSeeds(seeds); err != nil {
 		return nil, err
@@ -51,7 +50,7 @@ func (a *App) Connect(ctx context.Context, seeds []string, opts []kgo.Opt) (*kad
 	if err != nil {
 		return nil, &UsageError{Err: fmt.Errorf("brokers %s: %w", strings.Join(seeds, ","), err)}
 	}
-	// Seeds are tried one after another; some may not answer at all.
+	// Ping tries the seeds sequentially, and each one may time out.
 	pingCtx, cancel := context.WithTimeout(ctx, a.dialTimeout()*time.Duration(min(len(seeds), 3)))
 	defer cancel()
 	if err := client.Ping(pingCtx); err != nil {
@@ -65,7 +64,9 @@ func (a *App) Connect(ctx context.Context, seeds []string, opts []kgo.Opt) (*kad
 	return kadm.NewClient(client), nil
 }
 
-// ValidateSeeds refuses what is no address. It is shown if no password can be in it.
+// ValidateSeeds returns a usage error for the first malformed address. An
+// address that may contain a password is identified by its position instead of
+// its text.
 func ValidateSeeds(seeds []string) error {
 	for i, seed := range seeds {
 		shown := cmp.Or(seed, `""`)
@@ -79,8 +80,8 @@ func ValidateSeeds(seeds []string) error {
 	return nil
 }
 
-// UnwrapAuthError takes kadm's wrapping off an authorization error: the code says
-// more than the word "auth".
+// UnwrapAuthError returns the Kafka error inside a [kadm.AuthError], and any
+// other error unchanged.
 func UnwrapAuthError(err error) error {
 	if auth, ok := errors.AsType[*kadm.AuthError](err); ok {
 		return auth.Err

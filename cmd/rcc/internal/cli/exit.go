@@ -19,17 +19,17 @@ const (
 	ExitInterrupted = 130 // 128 + SIGINT, as shells report it
 )
 
-// UsageError is an error in the command line: nothing was done, and the same
-// line will fail again.
+// UsageError is an invalid command line. The command has done nothing, and
+// retrying cannot succeed.
 type UsageError struct {
 	Err  error
-	Hint string // the nearest right word, if there is one
+	Hint string // optional advice, printed on the next line
 }
 
 func (e *UsageError) Error() string { return e.Err.Error() }
 func (e *UsageError) Unwrap() error { return e.Err }
 
-// HintError carries a line of advice below an error.
+// HintError is an error with advice that is printed on the next line.
 type HintError struct {
 	Err  error
 	Hint string
@@ -38,36 +38,37 @@ type HintError struct {
 func (e *HintError) Error() string { return e.Err.Error() }
 func (e *HintError) Unwrap() error { return e.Err }
 
-// ExitCodeError ends a command whose output says what it found.
+// ExitCodeError sets the exit code without printing a message. Commands use it
+// when their output already explains the result.
 type ExitCodeError struct{ Code int }
 
 func (e *ExitCodeError) Error() string { return fmt.Sprintf("verdict %d", e.Code) }
 
-// UndecidedError is the error of a judgement that could not be made.
+// UndecidedError is an error that prevented rcc check from reaching a verdict.
 type UndecidedError struct{ Err error }
 
 func (e *UndecidedError) Error() string { return e.Err.Error() }
 func (e *UndecidedError) Unwrap() error { return e.Err }
 
-// OutputError is an error of writing to stdout. Only of this one a closed pipe
-// means that whoever read has enough: a broken connection to a broker gives the
-// same error number.
+// OutputError is a failed write to stdout. It distinguishes EPIPE on stdout,
+// which is harmless, from EPIPE on a broker connection.
 type OutputError struct{ Err error }
 
 func (e *OutputError) Error() string { return "output: " + e.Err.Error() }
 func (e *OutputError) Unwrap() error { return e.Err }
 
-// IsClosedPipe reports whether err only says that nobody reads stdout any more.
+// IsClosedPipe reports whether err means that the reader of stdout closed the
+// pipe.
 func IsClosedPipe(err error) bool {
 	output, ok := errors.AsType[*OutputError](err)
 	return ok && errors.Is(output, syscall.EPIPE)
 }
 
-// ErrInterrupted ends a command that a signal stopped, after its partial
-// summary is out.
+// ErrInterrupted is returned by a command that a signal stopped, after it has
+// printed its partial results.
 var ErrInterrupted = errors.New("interrupted")
 
-// Exit reports err and turns it into the exit code.
+// Exit prints err with any advice and returns the exit code.
 func (a *App) Exit(ctx context.Context, err error) int {
 	var usage *UsageError
 	var exitCode *ExitCodeError

@@ -12,7 +12,8 @@ func Plural(n int64, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// FormatBytes writes a number of bytes with three digits, in powers of 1000.
+// FormatBytes formats n with three significant digits and a decimal unit such as
+// kB.
 func FormatBytes(n int64) string {
 	if n < 1000 {
 		return fmt.Sprintf("%d B", n)
@@ -36,8 +37,8 @@ func Unique(words []string) []string {
 	return out
 }
 
-// OneLine keeps an error on one line: brokers and libraries put line ends
-// into theirs.
+// OneLine joins the lines of s with semicolons. Errors from brokers and
+// libraries can span several lines.
 func OneLine(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == '\n' || r == '\r' }), "; ")
 }

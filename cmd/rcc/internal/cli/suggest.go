@@ -10,8 +10,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Choice is a flag's value that must be one of a few words. It implements
-// [pflag.Value].
+// Choice is a [pflag.Value] that accepts one of a fixed set of strings.
 type Choice struct {
 	Allowed []string
 	Value   string
@@ -30,7 +29,7 @@ func (c *Choice) Set(s string) error {
 	return &ChoiceError{Allowed: c.Allowed, Suggestion: Nearest(s, c.Allowed)}
 }
 
-// ChoiceError is the error of a value that is none of the words it may be.
+// ChoiceError reports a flag value that is not among the allowed ones.
 type ChoiceError struct {
 	Allowed    []string
 	Suggestion string
@@ -38,8 +37,8 @@ type ChoiceError struct {
 
 func (e *ChoiceError) Error() string { return "want " + strings.Join(e.Allowed, ", ") }
 
-// FlagError turns pflag's errors into usage errors with the nearest flag or
-// value.
+// FlagError converts a pflag error to a [UsageError] that suggests a similar
+// flag or value.
 func FlagError(cmd *cobra.Command, err error) error {
 	usage := &UsageError{Err: err}
 	var missing *pflag.NotExistError
@@ -52,7 +51,7 @@ func FlagError(cmd *cobra.Command, err error) error {
 		usage.Err = fmt.Errorf("invalid argument %q for --%s: want a number", value.GetValue(), value.GetFlag().Name)
 	case errors.As(err, &missing):
 		if group := missing.GetSpecifiedShortnames(); group != "" {
-			// What follows may be the value of a flag that was meant, and secret.
+			// Print only the letter. The rest of the argument may be a secret.
 			usage.Err = fmt.Errorf("unknown flag: -%s", missing.GetSpecifiedName())
 			usage.Hint = kcatHints[missing.GetSpecifiedName()]
 			if letter := otherCaseShorthand(missing.GetSpecifiedName(), cmd.Flags()); letter != "" && usage.Hint == "" {
@@ -74,7 +73,7 @@ func FlagError(cmd *cobra.Command, err error) error {
 	return usage
 }
 
-// kcatHints are flags that hands know from kcat.
+// kcatHints maps kcat's flags to their rcc equivalents.
 var kcatHints = map[string]string{
 	"C": "reading is a command: rcc consume TOPIC...",
 	"t": "topics are arguments: rcc consume TOPIC...",
@@ -82,8 +81,8 @@ var kcatHints = map[string]string{
 	"c": "the count of records is given with -n",
 }
 
-// otherCaseShorthand is the flag of the same letter in the other case, "" if there is
-// none.
+// otherCaseShorthand returns letter in the opposite case if that is a defined
+// shorthand, and "" otherwise.
 func otherCaseShorthand(letter string, flags *pflag.FlagSet) string {
 	for _, other := range []string{strings.ToUpper(letter), strings.ToLower(letter)} {
 		if other != letter && len(other) == 1 && flags.ShorthandLookup(other) != nil {
@@ -93,8 +92,8 @@ func otherCaseShorthand(letter string, flags *pflag.FlagSet) string {
 	return ""
 }
 
-// RejectBareProperty is the error of a property without its -X. Its value is not
-// shown, it may be secret.
+// RejectBareProperty returns a usage error if an argument looks like KEY=VALUE
+// without -X. The error omits the argument, which may be a secret.
 func RejectBareProperty(word string) error {
 	if !strings.Contains(word, "=") {
 		return nil
@@ -102,7 +101,8 @@ func RejectBareProperty(word string) error {
 	return &UsageError{Err: fmt.Errorf("a property without -X"), Hint: "write -X in front of every KEY=VALUE"}
 }
 
-// UnknownCommand is what a first word that is no command gives.
+// UnknownCommand returns a usage error that lists root's subcommands and
+// suggests the one closest to word.
 func UnknownCommand(root *cobra.Command, word string) error {
 	if err := RejectBareProperty(word); err != nil {
 		return err
@@ -126,8 +126,9 @@ func DidYouMean(word string) string {
 	return "did you mean " + word + "?"
 }
 
-// Nearest returns the word closest to s, or "" if none is close: at most a
-// third of the letters may differ, at least two may, but not every one.
+// Nearest returns the word closest to s, or "" if none is close. The edit
+// distance may be at most max(2, len(s)/3) and must be less than the word's
+// length. If no word qualifies, Nearest returns the first one that starts with s.
 func Nearest(s string, words []string) string {
 	best, distance := "", max(2, len(s)/3)+1
 	for _, word := range words {
@@ -145,8 +146,8 @@ func Nearest(s string, words []string) string {
 	return best
 }
 
-// editDistance counts the letters to insert, delete, replace or swap with a
-// neighbour to turn a into b.
+// editDistance returns the number of insertions, deletions, substitutions and
+// adjacent transpositions that turn a into b.
 func editDistance(a, b string) int {
 	before, row := make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range row {

@@ -7,14 +7,14 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-// authWatcher keeps the first error that says that no broker will let this client
-// in again: a password that was changed, a certificate that ended. The consumer
-// itself goes on trying, as a service should; a command has to say so and end.
-// It is a hook of the consumer. A nil one has heard of nothing.
+// authWatcher is a consumer hook that records the first SASL or TLS failure,
+// such as a changed password or an expired certificate. The consumer retries
+// these indefinitely, which suits a service, but a CLI must report them and
+// exit. A nil authWatcher reports no error.
 type authWatcher struct {
 	mu    sync.Mutex
 	first error
-	wake  context.CancelFunc // of the poll that waits for records, if one does
+	wake  context.CancelFunc // cancels the poll in progress; nil between polls
 }
 
 // OnFetchError implements [rcconsumer.HookFetchError].
@@ -32,8 +32,8 @@ func (w *authWatcher) OnFetchError(_ string, _ int32, err error) {
 	}
 }
 
-// setWakeup makes a refusal call wake, until the returned function is called. One
-// that came before calls it at once.
+// setWakeup arranges for wake to be called on a failure until unset is called.
+// It calls wake immediately if a failure is already recorded.
 func (w *authWatcher) setWakeup(wake context.CancelFunc) (unset func()) {
 	if w == nil {
 		return func() {}

@@ -11,22 +11,22 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-// boundKind says what a bound of a read is measured from.
+// boundKind is the type of a --from or --until value.
 type boundKind int
 
 const (
 	fromStart boundKind = iota // log start offset
-	fromEnd                    // what ends at the isolation level: last stable offset or high watermark
-	beforeEnd                  // n offsets before that
+	fromEnd                    // LSO at read_committed, high watermark at read_uncommitted
+	beforeEnd                  // n offsets before fromEnd
 	atOffset                   // offset n
-	atTime                     // first record not older than when
+	atTime                     // first record with a timestamp at or after bound.when
 	atStable                   // last stable offset
 	atHigh                     // high watermark
 	never                      // no bound
 )
 
-// bound is one end of a read as the user gave it, before any broker was
-// asked. It implements nothing; see [fromValue] and [untilValue].
+// bound is a parsed --from or --until value that is not yet resolved to an
+// offset.
 type bound struct {
 	kind boundKind
 	n    int64
@@ -34,7 +34,7 @@ type bound struct {
 	text string
 }
 
-// fromSynonyms are other tools' words for ours.
+// fromSynonyms and untilSynonyms map other tools' keywords to suggestions.
 var fromSynonyms = map[string]string{
 	"beginning": "start", "earliest": "start", "oldest": "start", "first": "start", "begin": "start",
 	"latest": "end", "newest": "end", "last": "end",
@@ -46,7 +46,7 @@ var untilSynonyms = map[string]string{
 	"forever": "never", "none": "never",
 }
 
-// parseFrom reads --from: start, end, OFFSET, -N or @TIME.
+// parseFrom parses --from: start, end, OFFSET, -N or @TIME.
 func parseFrom(s string, now time.Time) (bound, error) {
 	switch s {
 	case "start":
@@ -66,8 +66,8 @@ func parseFrom(s string, now time.Time) (bound, error) {
 	return bound{}, boundError(s, []string{"start", "end"}, fromSynonyms, "start, end, OFFSET, -N or @TIME")
 }
 
-// parseUntil reads --until: stable, hw, OFFSET, @TIME or never. An offset is
-// exclusive: the read ends when its position reaches it.
+// parseUntil parses --until: stable, hw, OFFSET, @TIME or never. The offset is
+// exclusive.
 func parseUntil(s string, now time.Time) (bound, error) {
 	switch s {
 	case "stable":
@@ -94,8 +94,8 @@ func boundError(s string, words []string, synonyms map[string]string, want strin
 	return &cli.ChoiceError{Allowed: []string{want}, Suggestion: hint}
 }
 
-// parseTime reads what stands behind the @: RFC 3339, Unix milliseconds, or a
-// duration from now with its sign, such as -1h or -7d.
+// parseTime parses the text after the @: RFC 3339, Unix milliseconds, or a
+// signed duration relative to now, such as -1h or -7d.
 func parseTime(s string, now time.Time) (bound, error) {
 	b := bound{kind: atTime, text: "@" + s}
 	if ms, err := strconv.ParseUint(s, 10, 63); err == nil {
@@ -146,11 +146,12 @@ func (v *boundValue) Set(s string) error {
 	return nil
 }
 
-// partitionsValue is a flag that holds partition numbers: 0,2-4. It
-// implements [pflag.Value]. Empty means all.
+// partitionsValue is a [pflag.Value] for a partition list such as 0,2-4. An
+// empty list selects all partitions.
 type partitionsValue struct{ list []int32 }
 
-// maxPartitions bounds what one range may claim; Kafka's clusters stay below.
+// maxPartitions limits the size of one partition range. Real topics are far
+// smaller.
 const maxPartitions = 1 << 20
 
 func (v *partitionsValue) Type() string { return "N,N-M,..." }

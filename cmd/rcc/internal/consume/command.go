@@ -44,7 +44,6 @@ were not printed are never committed.
 With -J every record is one JSON object on a line. -f takes the record
 formatter of franz-go, such as '%t/%p@%o %k %v\n'.`
 
-// consumeFlags are the flags of one consume command.
 type consumeFlags struct {
 	from, until *boundValue
 	partitions  partitionsValue
@@ -102,9 +101,9 @@ func (f *consumeFlags) register(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.markers, "markers", false, "print commit and abort markers too")
 }
 
-// validate finds what is wrong with a command line before anything is dialed.
+// validate checks the flags and arguments without connecting.
 func (f *consumeFlags) validate(a *cli.App, topics []string) error {
-	for _, topic := range topics { // no topic has a = in its name
+	for _, topic := range topics { // topic names cannot contain "="
 		if err := cli.RejectBareProperty(topic); err != nil {
 			return err
 		}
@@ -144,7 +143,8 @@ func consume(ctx context.Context, a *cli.App, f *consumeFlags, args []string) er
 	return consumeRanges(ctx, a, f, format, seeds, spec)
 }
 
-// consumeRanges reads what the bounds mean now, without a group.
+// consumeRanges resolves the bounds and consumes the resulting ranges without a
+// group.
 func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
 	opts := a.ClientOptions("consume", seeds)
 	ranges, err := lookUpRanges(ctx, a, seeds, opts, spec)
@@ -173,7 +173,7 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format appe
 	return readAll(ctx, a, r)
 }
 
-// lookUpRanges asks the cluster what there is to read.
+// lookUpRanges connects to the cluster and resolves the bounds to offsets.
 func lookUpRanges(ctx context.Context, a *cli.App, seeds []string, opts []kgo.Opt, spec readSpec) ([]offsetRange, error) {
 	admin, err := a.Connect(ctx, seeds, opts)
 	if err != nil {
@@ -183,8 +183,8 @@ func lookUpRanges(ctx context.Context, a *cli.App, seeds []string, opts []kgo.Op
 	return resolveRanges(ctx, admin, spec)
 }
 
-// readerOptions make a consumer of exactly the windows. Offsets that vanish
-// while it reads are an error: a reset would leave a gap that nobody sees.
+// readerOptions returns the options that assign the non-empty ranges to a
+// consumer.
 func readerOptions(spec readSpec, ranges []offsetRange, markers bool) []kgo.Opt {
 	assigned := make(map[string]map[int32]kgo.Offset)
 	for _, rng := range ranges {
@@ -199,7 +199,8 @@ func readerOptions(spec readSpec, ranges []offsetRange, markers bool) []kgo.Opt 
 	return append(commonOptions(spec, markers), kgo.ConsumePartitions(assigned))
 }
 
-// commonOptions are those of a consumer with and without a group.
+// commonOptions returns the options shared by group and non-group consumers. An
+// out-of-range offset is an error, because a reset would silently skip records.
 func commonOptions(spec readSpec, markers bool) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
@@ -214,8 +215,8 @@ func commonOptions(spec readSpec, markers bool) []kgo.Opt {
 	return opts
 }
 
-// readAll runs a read with a progress bar and a summary, which also ends a
-// read that failed or was interrupted.
+// readAll runs the reader with a progress bar. It prints the summary even after
+// an error or an interrupt.
 func readAll(ctx context.Context, a *cli.App, r *reader) error {
 	r.onStall = func(p *partitionState, pos rcconsumer.Position) { logStall(a, p, pos) }
 	r.onNoData = func(reason rcconsumer.Reason) { a.Infof("waiting: %s [%s]", reason.Text, reason.Cause) }
@@ -234,8 +235,8 @@ func readAll(ctx context.Context, a *cli.App, r *reader) error {
 	return err
 }
 
-// logStall says what a read waits for. A read without end has nothing to
-// wait for but records, unless a transaction withholds some.
+// logStall explains why a partition is not advancing. For an unbounded read, it
+// reports only open transactions, because an idle partition is normal.
 func logStall(a *cli.App, p *partitionState, pos rcconsumer.Position) {
 	if held := pos.HeldBack(); held > 0 && pos.CaughtUp() {
 		a.Infof("waiting: %s stands at its last stable offset %d, %s held back by an open transaction", p.name(), pos.LastStableOffset, cli.Plural(held, "offset"))
@@ -247,7 +248,6 @@ func logStall(a *cli.App, p *partitionState, pos rcconsumer.Position) {
 	a.Infof("waiting: %s stands at %d, the read ends at %d", p.name(), pos.Next, p.until)
 }
 
-// chooseFormat chooses how records are printed.
 func chooseFormat(a *cli.App, f *consumeFlags) (appendRecord, error) {
 	switch {
 	case a.WantJSON():
@@ -258,7 +258,6 @@ func chooseFormat(a *cli.App, f *consumeFlags) (appendRecord, error) {
 	return textAppender(a.UseColor(a.Stdout)), nil
 }
 
-// consumeAsMember reads as a member of a group.
 func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
 	opts := a.ClientOptions("consume", seeds)
 	admin, err := a.Connect(ctx, seeds, opts)
@@ -286,14 +285,14 @@ func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format ap
 	return readAll(ctx, a, r)
 }
 
-// checkGroup asks the group's coordinator for its commits, so that a group that
-// may not be used is named at once.
+// checkGroup sends an OffsetFetch, so that an authorization failure is reported
+// before joining.
 func checkGroup(ctx context.Context, admin *kadm.Client, group string) error {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
 	for {
 		_, err := admin.FetchOffsets(ctx, group)
-		if err == nil || errors.Is(err, kerr.GroupIDNotFound) { // it will be made
+		if err == nil || errors.Is(err, kerr.GroupIDNotFound) { // joining creates the group
 			return nil
 		}
 		if !kerr.IsRetriable(err) || !sleep(ctx, retryBackoff) {
@@ -302,21 +301,22 @@ func checkGroup(ctx context.Context, admin *kadm.Client, group string) error {
 	}
 }
 
-// commitTimeout bounds the last commits of a read, also of one that was
-// interrupted.
+// commitTimeout limits the commits on revocation and on exit, including after an
+// interrupt.
 const commitTimeout = 10 * time.Second
 
-// finishGroupRead commits what was printed, however the read ended. A commit that
-// failed is the error of a read that would have none: its records come again.
+// finishGroupRead commits the printed records, whether or not the read failed
+// with err. A commit failure fails an otherwise successful read, because the
+// records will be redelivered.
 func finishGroupRead(ctx context.Context, a *cli.App, r *reader, err error) error {
 	commitErr := r.commitPrinted(ctx)
-	r.applyGroupEvents() // the summary tells of what happened meanwhile
+	r.applyGroupEvents() // include late rebalances in the summary
 	switch {
 	case commitErr == nil:
 		return err
 	case err == nil, cli.IsClosedPipe(err):
 		return commitErr
 	}
-	a.Warnf("%v", commitErr) // the first error decides the exit code
+	a.Warnf("%v", commitErr) // the first error determines the exit code
 	return err
 }

@@ -18,51 +18,51 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// membership is a read's part in a consumer group. The group's callbacks run
-// beside the read: they leave events, which the read follows in its own time.
-// A rebalance waits for that, since the read holds it off while it prints. A nil
-// membership is that of a read without a group.
+// membership connects a [reader] to a consumer group. Group callbacks run on
+// other goroutines and queue events, which the reader applies after each poll.
+// Rebalances are blocked while the reader prints. The membership is nil for a
+// read without a group.
 type membership struct {
 	app    *cli.App
 	group  string
-	admin  *kadm.Client // to measure partitions with when they are assigned
+	admin  *kadm.Client // resolves the bounds of assigned partitions
 	spec   readSpec
-	starts startOffsets // used only by begin, which kgo never calls concurrently
+	starts startOffsets // used only by adjustOffsets, which kgo never calls concurrently
 
 	consumer   *rcconsumer.Consumer
 	rebalances int64 // assignments after the first one
 	joined     bool
-	lastError  string // why the member is out of the group; "" while it is in
+	lastError  string // last reported session error; cleared on rejoin
 
 	mu     sync.Mutex
 	events []groupEvent
-	wake   context.CancelFunc // of the poll that waits for records, if one does
+	wake   context.CancelFunc // cancels the poll in progress; nil between polls
 }
 
-// groupEvent is what happened in the group. One field is set.
+// groupEvent is a notification from a group callback. Exactly one field is set.
 type groupEvent struct {
 	assigned  []offsetRange
 	removed   []removedPartition
-	joined    bool  // a rebalance is over
-	commitErr error // a commit at the interval failed
+	joined    bool  // a rebalance completed
+	commitErr error // an automatic or revocation commit failed
 }
 
-// removedPartition is where a partition stood when it was taken away.
+// removedPartition is the final state of a revoked or lost partition.
 type removedPartition struct {
 	topic     string
 	partition int32
-	lost      bool // it was another's already: nothing could be committed any more
+	lost      bool // lost rather than revoked, so no final commit was possible
 	position  rcconsumer.Position
 	stats     rcconsumer.PartitionStats
 }
 
-// options make a consumer a member of the group. Commits follow marks, which are
-// set on what is printed.
+// options returns the group consumer's options. Only marked offsets are
+// committed, and the reader marks records after printing them.
 func (m *membership) options(markers bool) []kgo.Opt {
 	return append(commonOptions(m.spec, markers),
 		kgo.ConsumerGroup(m.group),
 		kgo.ConsumeTopics(m.spec.topics...),
-		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), // never used: see begin
+		kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()), // placeholder that adjustOffsets replaces
 		kgo.AdjustFetchOffsetsFn(m.adjustOffsets),
 		kgo.AutoCommitMarks(),
 		kgo.BlockRebalanceOnPoll(),
@@ -75,13 +75,14 @@ func (m *membership) options(markers bool) []kgo.Opt {
 	)
 }
 
-// adjustOffsets says where to begin to read partitions that are assigned: at the
-// group's commit, else where --from says. The bounds are measured on the way.
+// adjustOffsets resolves the bounds of newly assigned partitions and returns
+// their start offsets: the committed offset if there is one, and --from
+// otherwise.
 func (m *membership) adjustOffsets(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	var chosen []offsetRange
 	for topic, ps := range offsets {
 		for id, o := range ps {
-			at := o.EpochOffset().Offset // below zero: the start that stands for none
+			at := o.EpochOffset().Offset // negative if the group has no committed offset
 			chosen = append(chosen, offsetRange{topic: topic, partition: id, committed: at, hasCommit: at >= 0})
 		}
 	}
@@ -101,7 +102,7 @@ func (m *membership) adjustOffsets(ctx context.Context, offsets map[string]map[i
 	return offsets, nil
 }
 
-// resolve turns the bounds into offsets of newly assigned partitions.
+// resolve converts the bounds to offsets for newly assigned partitions.
 func (m *membership) resolve(ctx context.Context, chosen []offsetRange) ([]offsetRange, error) {
 	ranges, err := resolveOffsets(ctx, m.admin, m.spec, chosen)
 	if err != nil {
@@ -122,13 +123,13 @@ func (m *membership) resolve(ctx context.Context, chosen []offsetRange) ([]offse
 	return ranges, nil
 }
 
-// resolveError ends a read: without its bounds nothing can be read.
+// resolveError is a failure to resolve the bounds. It ends the read.
 type resolveError struct{ err error }
 
 func (e *resolveError) Error() string { return e.err.Error() }
 func (e *resolveError) Unwrap() error { return e.err }
 
-// onRevoked commits what was printed before other members take over.
+// onRevoked commits the printed records before other members take over.
 func (m *membership) onRevoked(_ context.Context, c *rcconsumer.Consumer, partitions map[string][]int32) {
 	ctx, cancel := context.WithTimeout(c.Kgo().Context(), commitTimeout)
 	defer cancel()
@@ -156,7 +157,7 @@ func (m *membership) queueRemoved(c *rcconsumer.Consumer, partitions map[string]
 	}
 }
 
-// onAutoCommit looks at commits that were made at the interval.
+// onAutoCommit queues an event if an automatic commit failed.
 func (m *membership) onAutoCommit(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 	if err == nil {
 		err = firstCommitError(resp)
@@ -166,7 +167,6 @@ func (m *membership) onAutoCommit(_ *rcconsumer.Consumer, _ *kmsg.OffsetCommitRe
 	}
 }
 
-// firstCommitError is the error of the first partition whose commit was refused.
 func firstCommitError(resp *kmsg.OffsetCommitResponse) error {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -178,7 +178,7 @@ func firstCommitError(resp *kmsg.OffsetCommitResponse) error {
 	return nil
 }
 
-// queueEvent leaves an event and ends the wait for records.
+// queueEvent queues an event for the reader and interrupts its poll.
 func (m *membership) queueEvent(e groupEvent) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -188,8 +188,8 @@ func (m *membership) queueEvent(e groupEvent) {
 	}
 }
 
-// setWakeup makes events call wake, until the returned function is called. An event
-// that came before calls it at once.
+// setWakeup arranges for wake to be called on each event until unset is called.
+// It calls wake immediately if events are already queued.
 func (m *membership) setWakeup(wake context.CancelFunc) (unset func()) {
 	if m == nil {
 		return func() {}
@@ -215,24 +215,23 @@ func (m *membership) drainEvents() []groupEvent {
 	return events
 }
 
-// recovers reports whether the read goes on after an error of a poll, and tells
-// the user that the member joins again. An error that will come again, such as a
-// missing right, ends the read.
+// recovers reports whether a poll error is a group session error that rejoining
+// can fix, and if so prints a warning. Permanent errors, such as a missing ACL,
+// end the read.
 func (m *membership) recovers(err error) bool {
 	var session *kgo.ErrGroupSession
 	if m == nil || !errors.As(err, &session) || !isRetriableGroupError(session.Err) {
 		return false
 	}
-	if text := session.Err.Error(); text != m.lastError { // an error that lasts is told once
+	if text := session.Err.Error(); text != m.lastError { // report a repeated error only once
 		m.lastError = text
 		m.app.Warnf("group %s: %v; joining again", m.group, session.Err)
 	}
 	return true
 }
 
-// isRetriableGroupError reports whether an error of a group goes away by itself.
 func isRetriableGroupError(err error) bool {
-	if errors.Is(err, context.Canceled) { // a rebalance came while partitions were measured
+	if errors.Is(err, context.Canceled) { // a rebalance canceled adjustOffsets
 		return true
 	}
 	if _, ok := errors.AsType[*resolveError](err); ok {
@@ -240,7 +239,7 @@ func isRetriableGroupError(err error) bool {
 	}
 	code, isKafkaError := errors.AsType[*kerr.Error](err)
 	if !isKafkaError || code.Retriable {
-		return true // a connection, or a broker in transition
+		return true // network error or retriable error code
 	}
 	return slices.Contains([]*kerr.Error{
 		kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.MemberIDRequired,
@@ -248,7 +247,7 @@ func isRetriableGroupError(err error) bool {
 	}, code)
 }
 
-// wrapError puts the group in front of what its coordinator refused.
+// wrapError adds the group name to a group session error.
 func (m *membership) wrapError(err error) error {
 	if session, ok := errors.AsType[*kgo.ErrGroupSession](err); ok && m != nil {
 		return fmt.Errorf("group %s: %w", m.group, session.Err)
@@ -266,9 +265,10 @@ type topicStart struct {
 	offsets map[int32]int64
 }
 
-// restore sets the start of a newly assigned window that has no commit: the start
-// of its first assignment, or the log start if the topic was recreated. A bounded
-// read of a recreated topic fails, because the records up to its end are gone.
+// restore sets the start of a newly assigned range that has no commit: the start
+// of its first assignment, or the log start offset if the topic was recreated. A
+// bounded read of a recreated topic fails, because the records up to its end are
+// gone.
 func (s startOffsets) restore(rng *offsetRange, id kadm.TopicID) error {
 	first, ok := s[rng.topic]
 	if !ok {

@@ -14,18 +14,17 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// assignmentState is what a read of a group's member knows of a partition besides.
+// assignmentState is the per-partition state that only group reads use.
 type assignmentState struct {
-	unassigned bool // taken away, and not back yet
-	marked     bool // something was marked to be committed in this assignment
+	unassigned bool // revoked or lost, and not reassigned since
+	marked     bool // an offset was marked for commit in the current assignment
 
-	// What earlier assignments came to.
-	position rcconsumer.Position // where the last one ended
+	// Results of earlier assignments.
+	position rcconsumer.Position // position when the partition was last removed
 	stats    rcconsumer.PartitionStats
-	advanced int64 // offsets by which the commit moved
+	advanced int64 // total advance of the committed offset
 }
 
-// applyGroupEvents brings the read up to what happened in the group.
 func (r *reader) applyGroupEvents() {
 	m := r.member
 	if m == nil {
@@ -48,8 +47,8 @@ func (r *reader) applyGroupEvents() {
 	}
 }
 
-// addAssigned takes up partitions. One that was here before keeps the end that it
-// got then, and begins where the group is now.
+// addAssigned starts reading newly assigned partitions. A reassigned partition
+// keeps its original end offset and resumes at the group's current offset.
 func (r *reader) addAssigned(ranges []offsetRange) {
 	a := r.member.app
 	resume := make(map[string][]int32)
@@ -73,8 +72,8 @@ func (r *reader) addAssigned(ranges []offsetRange) {
 	a.Infof("assigned: %s", describeRanges(ranges))
 }
 
-// removePartitions books what was read of partitions that were taken away. They are not
-// waited for any more.
+// removePartitions saves the statistics of revoked or lost partitions and stops
+// waiting for them.
 func (r *reader) removePartitions(removed []removedPartition) {
 	var revoked, lost []string
 	for _, d := range removed {
@@ -102,7 +101,8 @@ func (r *reader) removePartitions(removed []removedPartition) {
 	}
 }
 
-// commitAdvance is by how many offsets the group's commit moved in this assignment.
+// commitAdvance returns how far the committed offset has advanced in the current
+// assignment.
 func (p *partitionState) commitAdvance(pos rcconsumer.Position) int64 {
 	before := p.from
 	if p.hasCommit {
@@ -111,7 +111,7 @@ func (p *partitionState) commitAdvance(pos rcconsumer.Position) int64 {
 	return max(0, pos.Committed-before)
 }
 
-// markPrinted marks what is out to be committed, and lets rebalances go on.
+// markPrinted marks the printed records for commit and unblocks rebalances.
 func (r *reader) markPrinted() {
 	if r.member == nil {
 		return
@@ -124,9 +124,10 @@ func (r *reader) markPrinted() {
 	r.member.consumer.AllowRebalance()
 }
 
-// mark marks up to the last record that is out. The consumer takes a mark over
-// markers and aborted data behind it, up to the next record that it has handed
-// out. Where nothing but such data came, the mark is the position itself.
+// mark marks the partition's last printed record. The consumer extends the mark
+// across subsequent markers and aborted records, up to the next record that it
+// has returned. If this assignment has had only markers and aborted records,
+// mark uses the position instead.
 func (r *reader) mark(p *partitionState) {
 	if p.last != nil {
 		r.member.consumer.MarkCommitRecords(p.last)
@@ -138,7 +139,7 @@ func (r *reader) mark(p *partitionState) {
 		return
 	}
 	at := kgo.EpochOffset{Epoch: pos.NextEpoch, Offset: pos.Next}
-	if p.until != noEnd && at.Offset > p.until { // a record there may have been handed out, and was not printed
+	if p.until != noEnd && at.Offset > p.until { // records past the end may have been polled but not printed
 		at = kgo.EpochOffset{Epoch: -1, Offset: p.until}
 	}
 	if at.Offset > p.from {
@@ -147,9 +148,8 @@ func (r *reader) mark(p *partitionState) {
 	}
 }
 
-// commitPrinted makes the last commit: what is out, and nothing else. It works
-// after ctx was canceled too. While a rebalance runs the group takes no commits;
-// then it is asked again.
+// commitPrinted makes the final commit of the printed records, even if ctx is
+// canceled. It retries after REBALANCE_IN_PROGRESS and retriable errors.
 func (r *reader) commitPrinted(ctx context.Context) error {
 	m := r.member
 	r.markPrinted()
@@ -167,8 +167,8 @@ func (r *reader) commitPrinted(ctx context.Context) error {
 	}
 }
 
-// position is where the read stands in a partition, or stood when it was taken
-// away; false if that is not known.
+// position returns the partition's current position, or its final one if it was
+// revoked or lost. It returns false if the position is unknown.
 func (r *reader) position(p *partitionState) (rcconsumer.Position, bool) {
 	if p.unassigned {
 		return p.position, true
@@ -176,7 +176,7 @@ func (r *reader) position(p *partitionState) (rcconsumer.Position, bool) {
 	return r.source.Position(p.topic, p.partition)
 }
 
-// reportNoAssignment says that a member has nothing to read.
+// reportNoAssignment prints a message if the member has no partitions.
 func (m *membership) reportNoAssignment(r *reader) {
 	if m == nil {
 		return
@@ -189,7 +189,7 @@ func (m *membership) reportNoAssignment(r *reader) {
 	m.app.Infof("waiting: group %s has assigned no partition to this member", m.group)
 }
 
-// printSummary is the last line of a member's summary.
+// printSummary prints the group's line of the summary.
 func (m *membership) printSummary(r *reader) {
 	var offsets, partitions int64
 	for _, p := range r.partitions {
@@ -206,7 +206,7 @@ func (m *membership) printSummary(r *reader) {
 		cli.Plural(partitions, "partition"), cli.Plural(m.rebalances, "rebalance"))
 }
 
-// sumStats adds up two assignments of a partition.
+// sumStats adds the statistics of two assignments of a partition.
 func sumStats(a, b rcconsumer.PartitionStats) rcconsumer.PartitionStats {
 	return rcconsumer.PartitionStats{
 		DeliveredBatches: a.DeliveredBatches + b.DeliveredBatches,

@@ -14,22 +14,21 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-// noEnd is the until of a window that is read for as long as records come.
+// noEnd is the end offset of an unbounded range.
 const noEnd = -1
 
-// offsetRange is what one partition is read for: the offsets that the bounds of
-// the command line meant at the start of the run. They are sampled once, so a
-// busy topic does not move the end of a bounded read.
+// offsetRange is the range of offsets to read from one partition. The bounds are
+// resolved once, so new records do not extend a bounded read.
 type offsetRange struct {
 	topic     string
 	partition int32
-	// logStart is inclusive; stable and high are exclusive.
+	// logStart is inclusive; lastStable and highWatermark are exclusive.
 	logStart, lastStable, highWatermark int64
-	// from is inclusive, until exclusive or noEnd.
+	// from is inclusive; until is exclusive, or noEnd.
 	from, until int64
-	committed   int64 // of the group, if hasCommit
+	committed   int64 // the group's committed offset, if hasCommit
 	hasCommit   bool
-	note        string // why from is not what was asked for
+	note        string // warning to print if the start offset was adjusted
 }
 
 func (rng offsetRange) name() string { return fmt.Sprintf("%s/%d", rng.topic, rng.partition) }
@@ -51,17 +50,16 @@ func (rng offsetRange) String() string {
 	return fmt.Sprintf("%s from %d until %d", rng.name(), rng.from, rng.until)
 }
 
-// readSpec is what the user asked to read.
+// readSpec holds the topics, partitions and bounds from the command line.
 type readSpec struct {
 	topics      []string
-	partitions  []int32 // of every topic; empty means all
-	from, until bound   // from counts where there is no commit
+	partitions  []int32 // applies to each topic; empty means all
+	from, until bound   // a committed offset overrides from
 	uncommitted bool
 }
 
-// resolveRanges asks the brokers for the offsets that bounds are measured from and
-// returns one window per partition, by topic in the order given, then by
-// number.
+// resolveRanges returns a range for each selected partition, in the order of the
+// topic arguments and then by partition.
 func resolveRanges(ctx context.Context, admin *kadm.Client, spec readSpec) ([]offsetRange, error) {
 	topics, err := describeTopics(ctx, admin, spec.topics)
 	if err != nil {
@@ -74,7 +72,7 @@ func resolveRanges(ctx context.Context, admin *kadm.Client, spec readSpec) ([]of
 	return resolveOffsets(ctx, admin, spec, chosen)
 }
 
-// resolveOffsets turns the bounds into offsets of the chosen partitions.
+// resolveOffsets fills in the offsets of the chosen ranges using ListOffsets.
 func resolveOffsets(ctx context.Context, admin *kadm.Client, spec readSpec, chosen []offsetRange) ([]offsetRange, error) {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
@@ -98,7 +96,7 @@ func resolveOffsets(ctx context.Context, admin *kadm.Client, spec readSpec, chos
 	return chosen, nil
 }
 
-// choosePartitions makes a bare window for each partition to read.
+// choosePartitions returns an unresolved range for each selected partition.
 func choosePartitions(topics kadm.TopicDetails, spec readSpec) ([]offsetRange, error) {
 	var chosen []offsetRange
 	for _, topic := range spec.topics {
@@ -117,12 +115,11 @@ func choosePartitions(topics kadm.TopicDetails, spec readSpec) ([]offsetRange, e
 	return chosen, nil
 }
 
-// retryBackoff is the pause before a question is asked again.
 const retryBackoff = 200 * time.Millisecond
 
-// offsetLister lists offsets and keeps the first error. While a leader is being
-// elected no broker can answer: such a question is asked again for as long as
-// the context allows.
+// offsetLister sends ListOffsets requests and keeps the first error. It retries
+// retriable errors, such as those during a leader election, until its context is
+// done.
 type offsetLister struct {
 	ctx    context.Context
 	admin  *kadm.Client
@@ -144,7 +141,7 @@ func (l *offsetLister) list(label string, list func(context.Context, ...string) 
 	return nil
 }
 
-// firstError is the error of the first chosen partition without an offset.
+// firstError returns an error for the first chosen partition that has no offset.
 func (l *offsetLister) firstError(label string, listed kadm.ListedOffsets, err error) error {
 	for _, rng := range l.chosen {
 		o, ok := listed.Lookup(rng.topic, rng.partition)
@@ -154,7 +151,7 @@ func (l *offsetLister) firstError(label string, listed kadm.ListedOffsets, err e
 		case ok:
 			err = o.Err
 		case err == nil:
-			if err = listed[rng.topic][-1].Err; err == nil { // -1 stands for the whole topic
+			if err = listed[rng.topic][-1].Err; err == nil { // kadm reports topic errors as partition -1
 				err = fmt.Errorf("no answer")
 			}
 		}
@@ -163,7 +160,7 @@ func (l *offsetLister) firstError(label string, listed kadm.ListedOffsets, err e
 	return nil
 }
 
-// sleep reports whether the time passed before the context ended.
+// sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -179,7 +176,7 @@ func (l *offsetLister) listTime(b bound) kadm.ListedOffsets {
 	if b.kind != atTime {
 		return nil
 	}
-	ms := max(0, b.when.UnixMilli()) // below zero the protocol has other meanings
+	ms := max(0, b.when.UnixMilli()) // negative timestamps have special meanings in ListOffsets
 	return l.list("offset at "+b.text, func(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
 		return l.admin.ListOffsetsAfterMilli(ctx, ms, topics...)
 	})
@@ -190,9 +187,8 @@ func offsetOf(listed kadm.ListedOffsets, rng *offsetRange) int64 {
 	return o.Offset
 }
 
-// resolve turns the bounds into offsets of this partition. A start outside
-// the log moves to the nearest offset that exists, with a note; an end may
-// lie beyond the log, the read then waits for it.
+// resolve converts the bounds to offsets. A start outside the log is clamped,
+// with a warning. The end may be past the log end, in which case the read waits.
 func (rng *offsetRange) resolve(spec readSpec, fromTime, untilTime int64) {
 	end := rng.lastStable
 	if spec.uncommitted {
@@ -225,8 +221,9 @@ func (rng *offsetRange) clampStart() {
 	}
 }
 
-// startOffset is where the window begins, as it was asked for. A commit beyond the end
-// stays as it is: a new leader may be about to learn how far its log reaches.
+// startOffset returns the committed offset, or else the offset for --from. A
+// committed offset past the high watermark is kept, because a new leader's high
+// watermark may still be catching up.
 func (rng *offsetRange) startOffset(from bound, end, fromTime int64) int64 {
 	if rng.hasCommit {
 		return rng.committed
@@ -245,8 +242,8 @@ func (rng *offsetRange) startOffset(from bound, end, fromTime int64) int64 {
 	}
 }
 
-// describeRanges tells what a read covers, in one line however many partitions
-// there are.
+// describeRanges formats the ranges on one line, or only their totals if there
+// are many.
 func describeRanges(ranges []offsetRange) string {
 	const limit = 4
 	if len(ranges) <= limit {
@@ -266,8 +263,8 @@ func describeRanges(ranges []offsetRange) string {
 	return fmt.Sprintf("%d partitions, %d offsets", len(ranges), offsets)
 }
 
-// describeTopics returns what the cluster knows of the topics, or an error
-// that names the first one that cannot be read.
+// describeTopics returns the topics' metadata, or an error for the first topic
+// that cannot be described.
 func describeTopics(ctx context.Context, admin *kadm.Client, topics []string) (kadm.TopicDetails, error) {
 	requestCtx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
@@ -287,7 +284,7 @@ func describeTopics(ctx context.Context, admin *kadm.Client, topics []string) (k
 	return metadata.Topics, nil
 }
 
-// unknownTopic names a topic that resembles the one that is missing.
+// unknownTopic returns the error for a missing topic and suggests a similar name.
 func unknownTopic(ctx context.Context, admin *kadm.Client, topic string) error {
 	err := &cli.HintError{Err: fmt.Errorf("topic %s does not exist, or describing it is not allowed", topic)}
 	if all, listErr := admin.ListTopics(ctx); listErr == nil {

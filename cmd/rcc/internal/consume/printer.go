@@ -8,11 +8,12 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-// FlushBytes is how much a printer gathers before it writes.
+// FlushBytes is the amount of buffered output that triggers a write.
 const FlushBytes = 64 << 10
 
-// printer writes records and knows which of them are out: a member of a group
-// commits those and no others, also when whoever read the output is gone.
+// printer buffers formatted records and tracks which ones were written
+// completely. A group read commits only those, even if the pipe closes during a
+// write.
 type printer struct {
 	out     io.Writer
 	format  appendRecord
@@ -20,14 +21,14 @@ type printer struct {
 	pending []pendingRecord // records in buf, in order
 }
 
-// pendingRecord is a record on its way out.
+// pendingRecord is a record that is buffered but not yet written.
 type pendingRecord struct {
 	p      *partitionState
 	record *kgo.Record
-	end    int // of its bytes in buf, exclusive
+	end    int // index in buf after the record's last byte
 }
 
-// add prints a record, now or with one of the next calls.
+// add buffers a record and flushes if the buffer is full.
 func (w *printer) add(p *partitionState, f *kgo.FetchPartition, record *kgo.Record) error {
 	w.buf = w.format(w.buf, f, record)
 	w.pending = append(w.pending, pendingRecord{p: p, record: record, end: len(w.buf)})
@@ -37,8 +38,8 @@ func (w *printer) add(p *partitionState, f *kgo.FetchPartition, record *kgo.Reco
 	return w.flush()
 }
 
-// flush writes what is gathered. After an error only records whose last byte was
-// taken count as printed, and nothing of the rest is written again.
+// flush writes the buffer. After a write error, only completely written records
+// are considered printed, and the rest are discarded.
 func (w *printer) flush() error {
 	var n int
 	var err error
@@ -50,7 +51,7 @@ func (w *printer) flush() error {
 			out.p.recordPrinted(out.record)
 		}
 	}
-	clear(w.pending) // the records may go
+	clear(w.pending) // release the records for garbage collection
 	w.buf, w.pending = w.buf[:0], w.pending[:0]
 	if err != nil {
 		return &cli.OutputError{Err: err}
@@ -58,7 +59,6 @@ func (w *printer) flush() error {
 	return nil
 }
 
-// recordPrinted counts a record that is out.
 func (p *partitionState) recordPrinted(record *kgo.Record) {
 	if record.Attrs.IsControl() {
 		p.markers++

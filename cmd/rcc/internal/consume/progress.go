@@ -8,12 +8,12 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-// progressBar draws how much of a bounded read is behind.
+// progressBar shows the progress of a bounded read.
 type progressBar struct{ *progressbar.ProgressBar }
 
-// newProgressBar returns a bar for the partitions, or nil if there is nothing honest to
-// draw: a read without end, no terminal to draw on, or records that scroll
-// through the same terminal.
+// newProgressBar returns a progress bar. It returns nil if -q is set, the read
+// is unbounded or empty, stderr is not a terminal, or records are printed to a
+// terminal.
 func newProgressBar(a *cli.App, partitions []*partitionState) *progressBar {
 	if a.Quiet || !cli.IsTerminal(a.Stderr) || cli.IsTerminal(a.Stdout) {
 		return nil
@@ -42,7 +42,7 @@ func newProgressBar(a *cli.App, partitions []*partitionState) *progressBar {
 	)}
 }
 
-func (b *progressBar) set(offsets int64) { _ = b.Set64(offsets) } // a bar that cannot be drawn is no error
+func (b *progressBar) set(offsets int64) { _ = b.Set64(offsets) } // drawing errors are harmless
 
-// close takes the bar off the terminal, before other words are written.
+// close erases the bar. Call it before printing the summary.
 func (b *progressBar) close() { _ = b.Clear() }

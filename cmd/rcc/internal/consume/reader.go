@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// source is the part of [rcconsumer.Consumer] that a read needs.
+// source is the subset of [rcconsumer.Consumer] that a [reader] uses.
 type source interface {
 	PollRecords(ctx context.Context, maxPollRecords int) kgo.Fetches
 	PauseFetchPartitions(topicPartitions map[string][]int32) map[string][]int32
@@ -24,39 +24,39 @@ type source interface {
 }
 
 const (
-	pollRecords = 10_000          // records per poll, so that output and progress move
-	stallAfter  = 5 * time.Second // without any answer that moved a position
+	pollRecords = 10_000          // per-poll limit that keeps output and progress flowing
+	stallAfter  = 5 * time.Second // time without progress before a stall is reported
 )
 
-// progress is told how many offsets, markers and gaps included, are behind.
+// progress receives the number of offsets consumed, including markers and gaps.
 type progress interface{ set(offsets int64) }
 
-// partitionState is the state of one window while it is read.
+// partitionState tracks the progress through one offset range.
 type partitionState struct {
 	offsetRange
 	printed, markers int64
 	done             bool
 
-	last *kgo.Record // the last one that is out; a member takes it to commit it
+	last *kgo.Record // last printed record that is not yet marked for commit
 	assignmentState
 }
 
-// reader prints records until every window is read, the count is reached, or
-// something ends it early.
+// reader prints records until all ranges are finished, --count is reached, or an
+// error occurs.
 type reader struct {
 	source     source
 	partitions []*partitionState
 	byName     map[string]map[int32]*partitionState
 	out        printer
 	member     *membership  // nil without a group
-	auth       *authWatcher // nil: nobody listens for them
-	// uncommitted says that the source reads to the high watermark.
+	auth       *authWatcher // may be nil
+	// uncommitted is true at read_uncommitted.
 	uncommitted   bool
 	remaining     int64 // records still to print; -1 without a limit
 	progress      progress
 	onStall       func(*partitionState, rcconsumer.Position)
 	stallAfter    time.Duration
-	stallReported bool // stalled was called since a position moved
+	stallReported bool // the current stall has been reported
 
 	// outputFailed means that positions may be past records that were not printed.
 	outputFailed bool
@@ -66,7 +66,7 @@ type reader struct {
 	healthChecked time.Time
 }
 
-// newReader prepares a read; a count of 0 means no limit.
+// newReader returns a reader of the ranges. A count of 0 means no limit.
 func newReader(src source, ranges []offsetRange, format appendRecord, out io.Writer, count int64) *reader {
 	if count == 0 {
 		count = -1
@@ -85,7 +85,6 @@ func newReader(src source, ranges []offsetRange, format appendRecord, out io.Wri
 	return r
 }
 
-// add takes up one more window.
 func (r *reader) add(rng offsetRange) *partitionState {
 	p := &partitionState{offsetRange: rng, done: rng.empty()}
 	r.partitions = append(r.partitions, p)
@@ -96,8 +95,9 @@ func (r *reader) add(rng offsetRange) *partitionState {
 	return p
 }
 
-// run reads to the end. Records that arrived before an error are printed
-// before it is returned. A canceled context gives [errInterrupted].
+// run reads until the reader is finished. If a poll returns records and an
+// error, run prints the records first. It returns [cli.ErrInterrupted] if ctx is
+// canceled.
 func (r *reader) run(ctx context.Context) error {
 	for !r.finished() {
 		fetches := r.poll(ctx)
@@ -121,7 +121,7 @@ func (r *reader) run(ctx context.Context) error {
 	return nil
 }
 
-// printAll prints fetches; when it returns without an error all of it is out.
+// printAll prints the fetched records and flushes the output.
 func (r *reader) printAll(fetches kgo.Fetches) error {
 	var failed error
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
@@ -135,8 +135,8 @@ func (r *reader) printAll(fetches kgo.Fetches) error {
 	return r.out.flush()
 }
 
-// poll waits for records or for moved positions. If neither comes it tells
-// the user what the read waits for, once per stall.
+// poll waits for records or for a position to advance. If neither happens within
+// stallAfter, it reports the stall once.
 func (r *reader) poll(ctx context.Context) kgo.Fetches {
 	limit := pollRecords
 	if r.remaining >= 0 {
@@ -184,7 +184,7 @@ func (r *reader) reportStall() {
 	r.member.reportNoAssignment(r)
 }
 
-// print writes the records of one partition that lie in its window.
+// print prints the partition's records, up to the end of its range or --count.
 func (r *reader) print(f kgo.FetchTopicPartition) error {
 	p := r.byName[f.Topic][f.Partition]
 	if p == nil {
@@ -204,8 +204,8 @@ func (r *reader) print(f kgo.FetchTopicPartition) error {
 	return nil
 }
 
-// fetchError returns the first error among the fetches with its place. The
-// end of our own waiting is none.
+// fetchError returns the first fatal error in fetches, with its partition and
+// offset. It ignores the timeout or cancellation of the poll itself.
 func (r *reader) fetchError(fetches kgo.Fetches) error {
 	for _, e := range fetches.Errors() {
 		if e.Partition < 0 && (errors.Is(e.Err, context.DeadlineExceeded) || errors.Is(e.Err, context.Canceled)) {
@@ -215,7 +215,7 @@ func (r *reader) fetchError(fetches kgo.Fetches) error {
 			continue
 		}
 		if e.Topic == "" || strings.Contains(e.Err.Error(), e.Topic) {
-			return r.member.wrapError(e.Err) // the consumer's own errors say where
+			return r.member.wrapError(e.Err) // the error has no partition or already names it
 		}
 		if pos, ok := r.source.Position(e.Topic, e.Partition); ok {
 			return fmt.Errorf("%s/%d at offset %d: %w", e.Topic, e.Partition, pos.Next, e.Err)
@@ -225,9 +225,9 @@ func (r *reader) fetchError(fetches kgo.Fetches) error {
 	return nil
 }
 
-// updateProgress finds the windows that are read. What counts is the position: the
-// last offsets of a window may be markers, aborted data or compacted away, and
-// no record will ever come from there.
+// updateProgress pauses finished partitions and updates the progress bar. It
+// uses positions instead of record offsets, because a range may end in markers,
+// aborted records or a compaction gap.
 func (r *reader) updateProgress() {
 	pause := make(map[string][]int32)
 	var consumed int64
@@ -255,7 +255,8 @@ func (r *reader) updateProgress() {
 	}
 }
 
-// endOffset is the offset up to which the isolation level shows the log.
+// endOffset returns the LSO at read_committed and the high watermark at
+// read_uncommitted.
 func (r *reader) endOffset(pos rcconsumer.Position) int64 {
 	if r.uncommitted {
 		return pos.HighWatermark
@@ -277,5 +278,5 @@ func (r *reader) finished() bool {
 		}
 		read++
 	}
-	return read > 0 || r.member == nil // a member without partitions waits for some
+	return read > 0 || r.member == nil // a member without partitions waits for an assignment
 }

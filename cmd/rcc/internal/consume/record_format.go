@@ -16,17 +16,17 @@ import (
 	"example.com/readcommitted/internal/picture"
 )
 
-// appendRecord appends one record in some form, its line end included. The
-// partition is the one that the record was fetched with.
+// appendRecord appends a formatted record, including any line ending. p is the
+// fetched partition that contains r.
 type appendRecord func(dst []byte, p *kgo.FetchPartition, r *kgo.Record) []byte
 
 // jsonTime is RFC 3339 in UTC with milliseconds, Kafka's resolution.
 const jsonTime = "2006-01-02T15:04:05.000Z07:00"
 
-// appendJSON appends the record as one line of JSON. Keys, values and header
-// values are strings where they are UTF-8 and base64 where they are not, which
-// a second field then says; null stays apart from the empty string. A marker's
-// key and value are always base64: they are numbers.
+// appendJSON appends the record as one line of JSON. Keys, values and headers
+// are strings if they are valid UTF-8. Otherwise they are base64, and an extra
+// field names the encoding. Null is distinct from the empty string. A marker's
+// key and value are binary and always use base64.
 func appendJSON(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
 	marker := r.Attrs.IsControl()
 	dst = append(dst, `{"topic":`...)
@@ -67,8 +67,8 @@ func appendJSON(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
 	return append(dst, "}\n"...)
 }
 
-// controlType names a control record by the type in its key: commit, abort,
-// or the number of any other type.
+// controlType decodes a control record's key to "commit", "abort", or the number
+// of any other type.
 //
 // Source: ControlRecordType.
 func controlType(key []byte) string {
@@ -86,7 +86,8 @@ func controlType(key []byte) string {
 	}
 }
 
-// appendJSONTime appends null for the timestamp -1, which is Kafka's "none".
+// appendJSONTime appends t, or null if it is negative. Kafka uses -1 for "no
+// timestamp".
 func appendJSONTime(dst []byte, t time.Time) []byte {
 	if t.UnixMilli() < 0 {
 		return append(dst, "null"...)
@@ -115,9 +116,9 @@ func appendJSONBytes(dst []byte, name string, b []byte, binary bool) []byte {
 	return append(dst, `_encoding":"base64"`...)
 }
 
-// appendJSONString appends s quoted. Every rune that is not printable becomes
-// \uXXXX, more than JSON asks for: C1 controls and bidirectional overrides are
-// legal in JSON and not harmless on a terminal.
+// appendJSONString appends s as a JSON string. It escapes all non-printable
+// runes, because C1 controls and bidirectional overrides are valid in JSON but
+// unsafe on a terminal.
 func appendJSONString(dst []byte, s string) []byte {
 	dst = append(dst, '"')
 	for _, r := range s {
@@ -147,7 +148,7 @@ func appendHexRune(dst []byte, r rune) []byte {
 	return append(dst, '\\', 'u', digits[r>>12&15], digits[r>>8&15], digits[r>>4&15], digits[r&15])
 }
 
-// The ANSI codes of text output.
+// ANSI escape codes for text output.
 const (
 	dim   = "\x1b[2m"
 	red   = "\x1b[31m"
@@ -155,10 +156,9 @@ const (
 	reset = "\x1b[0m"
 )
 
-// textAppender returns the form of a record without --format: place, time,
-// key, value and headers, with tabs between. It is made for eyes and always
-// printable; null is "null" without quotes only where the record holds none,
-// so a reader that has to be sure takes JSON.
+// textAppender returns the default format: topic/partition@offset, timestamp,
+// key, value and headers, separated by tabs. The output is always printable. It
+// does not distinguish null from the string "null", so programs should use JSON.
 func textAppender(color bool) appendRecord {
 	paint := func(dst []byte, code string) []byte {
 		if color {
@@ -209,9 +209,9 @@ func appendText(dst, b []byte) []byte {
 	return picture.AppendPrintable(dst, b, "")
 }
 
-// formatAppender returns the form that a layout of [kgo.NewRecordFormatter]
-// describes. Bytes go out as they are, so that layouts for machines work; if
-// a terminal would get them, everything but line ends and tabs is escaped.
+// formatAppender returns the format for a [kgo.NewRecordFormatter] layout. On a
+// terminal, it escapes non-printable characters other than newlines and tabs.
+// Otherwise it writes bytes unchanged, so that binary layouts work.
 func formatAppender(layout string, terminal bool) (appendRecord, error) {
 	formatter, err := kgo.NewRecordFormatter(layout)
 	if err != nil {

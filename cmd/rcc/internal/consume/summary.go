@@ -9,13 +9,13 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// maxSummaryLines keeps the summary of a wide topic short.
+// maxSummaryLines is the number of partition lines above which only the total is
+// printed.
 const maxSummaryLines = 16
 
-// printSummary tells what was read: a line per partition that gave anything, and
-// the sum of all. Aborted records and markers are what was passed over. A read
-// that ended in front of fetched data has scanned more than it printed: then
-// the counts are given for what was fetched, and called so.
+// printSummary prints a line for each partition that had data, and a total. If
+// the consumer fetched more than was printed, the numbers of aborted records and
+// markers refer to all fetched data and are labeled accordingly.
 func printSummary(a *cli.App, r *reader) {
 	if a.Quiet {
 		return
@@ -29,7 +29,7 @@ func printSummary(a *cli.App, r *reader) {
 			s = sumStats(s, stats[p.topic][p.partition])
 		}
 		pos, ok := r.position(p)
-		unprinted := s.DeliveredRecords > p.printed // the output was closed, or full
+		unprinted := s.DeliveredRecords > p.printed // a write to stdout failed
 		summary := partitionSummary{printed: p.printed, overfetched: unprinted || r.fetchedPastEnd(p, pos), PartitionStats: s}
 		sum.add(summary)
 		seen := p.printed + p.markers
@@ -58,7 +58,6 @@ func printSummary(a *cli.App, r *reader) {
 	}
 }
 
-// formatPosition tells where the read stands.
 func (r *reader) formatPosition(p *partitionState, pos rcconsumer.Position) string {
 	words := fmt.Sprintf("next %s, last stable offset %s, high watermark %s",
 		formatOffset(p.next(pos)), formatOffset(pos.LastStableOffset), formatOffset(pos.HighWatermark))
@@ -68,7 +67,7 @@ func (r *reader) formatPosition(p *partitionState, pos rcconsumer.Position) stri
 	return words
 }
 
-// next is the offset at which another read would go on.
+// next returns the offset at which a later read should resume.
 func (p *partitionState) next(pos rcconsumer.Position) int64 {
 	if p.until == noEnd || pos.Next < p.until {
 		return pos.Next
@@ -76,12 +75,13 @@ func (p *partitionState) next(pos rcconsumer.Position) int64 {
 	return p.until
 }
 
-// fetchedPastEnd reports whether more was scanned than the read covers.
+// fetchedPastEnd reports whether the statistics may include data past the end of
+// the read.
 func (r *reader) fetchedPastEnd(p *partitionState, pos rcconsumer.Position) bool {
 	return r.remaining == 0 || p.until != noEnd && (pos.Next > p.until || p.until < r.endOffset(pos))
 }
 
-// formatOffset writes an offset, which is -1 as long as no broker has told it.
+// formatOffset formats an offset, which is -1 until a broker has reported it.
 func formatOffset(offset int64) string {
 	if offset < 0 {
 		return "unknown"
@@ -91,7 +91,7 @@ func formatOffset(offset int64) string {
 
 type partitionSummary struct {
 	printed     int64
-	overfetched bool // the counts below hold more than was printed
+	overfetched bool // the statistics include data that was not printed
 	rcconsumer.PartitionStats
 }
 

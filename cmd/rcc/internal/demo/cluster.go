@@ -15,27 +15,26 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-// demoCluster is where a demo runs: a broker in this process, or a cluster of
-// the user's with a topic that is ours.
+// demoCluster is the in-process broker or the user's cluster, with the demo's
+// topic.
 type demoCluster struct {
 	topic  string
-	prefix string // of transactional IDs
+	prefix string // transactional ID prefix
 	opts   []kgo.Opt
 	admin  *kadm.Client
 	fake   *kfake.Cluster // nil on a real cluster
 	keep   bool
 
-	created   bool // the topic, or perhaps: the answer never came
-	hasGroups bool // the groups were opened
+	created   bool // the topic may exist; also set if CreateTopics got no response
+	hasGroups bool // the groups may exist
 }
 
-// cleanupTimeout bounds the removal of a demo's topic, which also runs when
-// the demo was interrupted.
+// cleanupTimeout limits each cleanup step. Cleanup also runs after an interrupt.
 const cleanupTimeout = 10 * time.Second
 
-// openCluster starts the broker or dials the given ones, and creates the topic.
-// On a real cluster every name carries the run's ID; in process they are
-// fixed, so that the output is the same each time.
+// openCluster starts an in-process broker or connects to the user's cluster, and
+// creates the topic. Names on the user's cluster include the run ID. In-process
+// names are fixed, so that the output is reproducible.
 func openCluster(ctx context.Context, a *cli.App, keep bool) (*demoCluster, error) {
 	c := &demoCluster{topic: "demo", keep: keep}
 	if err := a.LoadConfig(); err != nil {
@@ -71,8 +70,8 @@ func openCluster(ctx context.Context, a *cli.App, keep bool) (*demoCluster, erro
 	return c, nil
 }
 
-// createTopic makes the topic, with the cluster's own replication, and waits
-// until its partition has a leader that answers.
+// createTopic creates the topic with the default replication factor and waits
+// until its leader responds to ListOffsets.
 func (c *demoCluster) createTopic(ctx context.Context) error {
 	var last error
 	requestCtx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
@@ -108,14 +107,15 @@ func (c *demoCluster) createTopic(ctx context.Context) error {
 	}
 }
 
-// creationRejected reports whether a creation failed for certain.
+// creationRejected reports whether a CreateTopics error proves that the topic
+// was not created.
 func creationRejected(err error) bool {
 	code, ok := errors.AsType[*kerr.Error](cli.UnwrapAuthError(err))
 	return ok && !code.Retriable && code != kerr.UnknownServerError && code != kerr.TopicAlreadyExists
 }
 
-// noLeaderError is the error of a partition whose leader does not answer in time. last
-// is what was said of it; nil: nothing.
+// noLeaderError returns the error for a timeout while waiting for the leader.
+// last is the latest ListOffsets error, or nil.
 func (c *demoCluster) noLeaderError(last error) error {
 	err := fmt.Errorf("topic %s has no leader after %s", c.topic, cli.RequestTimeout)
 	if last != nil && !errors.Is(last, context.DeadlineExceeded) {
@@ -124,8 +124,9 @@ func (c *demoCluster) noLeaderError(last error) error {
 	return &cli.HintError{Err: err, Hint: "look at the brokers and their logs: the cluster made the topic, and no broker leads its partition"}
 }
 
-// close removes the topic and the groups, unless they are to be kept, and stops the broker. It
-// works after ctx was canceled too: an interrupted demo leaves nothing behind.
+// close deletes the topic and groups unless --keep is set, and stops the
+// in-process broker. It ignores the cancellation of ctx, so that an interrupted
+// demo still cleans up.
 func (c *demoCluster) close(ctx context.Context) error {
 	defer c.closeFake()
 	defer c.admin.Close()
@@ -133,7 +134,7 @@ func (c *demoCluster) close(ctx context.Context) error {
 		return nil
 	}
 	var errs []error
-	for _, remove := range []func(context.Context) error{c.deleteTopic, c.deleteGroups} { // each has time of its own
+	for _, remove := range []func(context.Context) error{c.deleteTopic, c.deleteGroups} {
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		errs = append(errs, remove(cleanupCtx))
 		cancel()
@@ -158,7 +159,8 @@ func (c *demoCluster) closeFake() {
 	}
 }
 
-// description tells which broker a demo uses and what becomes of its topic.
+// description returns the end of the opening message, which says whether the
+// broker is in-process and whether the topic is kept.
 func (c *demoCluster) description() string {
 	switch {
 	case c.fake != nil:

@@ -27,11 +27,11 @@ Without -b the broker runs inside this process and nothing has to be
 installed. With -b, or bootstrap.servers in -X or -F, the demo runs on that cluster, in a topic and groups of its own
 that it removes at the end. RCC_BROKERS is not used: a demo writes.`
 
-// readTimeout bounds one read of a demo.
+// readTimeout limits how long a consumer may take to catch up.
 const readTimeout = 30 * time.Second
 
-// Steps is what the demo writes before it reads. The loader's
-// transaction stays open, and holds back what follows it.
+// Steps is the demo's script. The loader's transaction stays open and holds back
+// all later records.
 var Steps = []Step{
 	{"plain", Send, 4},
 	{"orders", Send, 5},
@@ -44,7 +44,8 @@ var Steps = []Step{
 	{"billing", Send, 3},
 	{"orders", Commit, 0},
 	{"billing", Abort, 0},
-	// Here the groups are compared for the first time, behind an aborted tail.
+	// The first lag measurement happens here, while the log ends in aborted
+	// records.
 	{"plain", Send, 2},
 	{"loader", Send, 6},
 	{"audit", Send, 3},
@@ -52,8 +53,7 @@ var Steps = []Step{
 	{"plain", Send, 3},
 }
 
-// abortedTailSteps is how many of its steps lead to where the log ends with aborted
-// records.
+// abortedTailSteps is the number of [Steps] before the first lag measurement.
 const abortedTailSteps = 11
 
 func NewCommand(a *cli.App) *cobra.Command {
@@ -88,7 +88,7 @@ func runDemo(ctx context.Context, a *cli.App, keep bool) (err error) {
 			err = errors.Join(err, closeErr)
 			return
 		}
-		a.Warnf("%s", cli.OneLine(closeErr.Error())) // the first error decides the exit code
+		a.Warnf("%s", cli.OneLine(closeErr.Error())) // the first error determines the exit code
 	}()
 	a.Announce("reading at read_committed: %s/0 from 0%s", cluster.topic, cluster.description())
 	d := &demo{
@@ -107,7 +107,7 @@ func runDemo(ctx context.Context, a *cli.App, keep bool) (err error) {
 	return d.run(ctx)
 }
 
-// demo is one run: what was written, and two readers of it.
+// demo holds the producers and consumers of one run.
 type demo struct {
 	app         *cli.App
 	cluster     *demoCluster
@@ -116,7 +116,7 @@ type demo struct {
 	uncommitted *demoReader
 	groups      *demoGroups
 	lags        []GroupLag
-	prevStats   rcconsumer.PartitionStats // of committed, at the end of the stage before
+	prevStats   rcconsumer.PartitionStats // read_committed statistics after the previous stage
 }
 
 func (d *demo) run(ctx context.Context) error {
@@ -153,7 +153,8 @@ func (d *demo) run(ctx context.Context) error {
 	return nil
 }
 
-// readStages reads while a transaction is open, ends it, and reads on.
+// readStages reads while the loader's transaction is open, commits it, and reads
+// the rest.
 func (d *demo) readStages(ctx context.Context, report *Report) error {
 	before, err := d.stage(ctx, "while loader's transaction is open")
 	if err != nil {
@@ -177,7 +178,7 @@ func (d *demo) readStages(ctx context.Context, report *Report) error {
 	return nil
 }
 
-// recordLag notes where the groups stand.
+// recordLag adds a row to the lag table.
 func (d *demo) recordLag(ctx context.Context, title string) error {
 	row, err := d.groups.measureLag(ctx, title, d.script)
 	if ctx.Err() != nil {
@@ -187,7 +188,8 @@ func (d *demo) recordLag(ctx context.Context, title string) error {
 	return err
 }
 
-// stage reads both consumers as far as their isolation level lets them.
+// stage advances the read_committed consumer to the LSO and the read_uncommitted
+// consumer to the high watermark.
 func (d *demo) stage(ctx context.Context, title string) (Stage, error) {
 	stable, high := d.script.lastStableOffset(), d.script.highWatermark
 	if _, err := d.uncommitted.readTo(ctx, d.cluster.topic, high, high); err != nil {
@@ -204,7 +206,7 @@ func (d *demo) stage(ctx context.Context, title string) (Stage, error) {
 	return newStage(title, records, pos, before, stats), nil
 }
 
-// timeline draws what the reader of everything saw.
+// timeline builds the log diagram from the read_uncommitted consumer's records.
 func (d *demo) timeline(s Stage) picture.Timeline {
 	b := picture.NewBuilder(d.cluster.topic, 0, 0)
 	for name, client := range d.script.clients {
@@ -229,7 +231,7 @@ func (d *demo) timeline(s Stage) picture.Timeline {
 	)
 }
 
-// demoReader is one of the two consumers with the records it has handed out.
+// demoReader is a consumer and the records that it has returned.
 type demoReader struct {
 	consumer *rcconsumer.Consumer
 	records  []*kgo.Record
@@ -248,8 +250,8 @@ func (d *demo) newReader(opts []kgo.Opt) (*demoReader, error) {
 	return &demoReader{consumer: consumer}, nil
 }
 
-// readTo polls until the position reaches an offset and the reader knows the
-// high watermark that goes with it, and returns the records that came.
+// readTo polls until the position reaches offset and the known high watermark
+// reaches high. It returns the new records.
 func (r *demoReader) readTo(ctx context.Context, topic string, offset, high int64) ([]*kgo.Record, error) {
 	first := len(r.records)
 	readCtx, cancel := context.WithTimeout(ctx, readTimeout)

@@ -13,19 +13,19 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// demoGroups are two consumer groups on the topic of a demo, with one member
-// each: a consumer of ours and a plain kgo client. Both read at read_committed
-// and commit whatever they were handed.
+// demoGroups holds two single-member consumer groups: one uses rcconsumer, the
+// other plain kgo. Both read at read_committed and commit everything that they
+// poll.
 type demoGroups struct {
 	cluster            *demoCluster
-	rccGroup, kgoGroup string // names
+	rccGroup, kgoGroup string
 	consumer           *rcconsumer.Consumer
 	client             *kgo.Client
 	kgoLastOffset      int64 // offset of the last record that kgo returned
 }
 
-// GroupLag is where the two groups stand, each having committed all it could
-// read. Lag is what Kafka's tools show: high watermark less committed offset.
+// GroupLag holds the offsets of both groups after they catch up and commit. As
+// in Kafka's tools, lag is the high watermark minus the committed offset.
 type GroupLag struct {
 	Title            string `json:"title"`
 	Partition        int32  `json:"partition"`
@@ -37,13 +37,12 @@ type GroupLag struct {
 	KgoLag           int64  `json:"kgo_lag"`
 }
 
-// groupNames are the names of the groups on a topic.
 func (c *demoCluster) groupNames() (rccGroup, kgoGroup string) {
 	return c.topic + "-rcc", c.topic + "-kgo"
 }
 
-// openGroups lets both members join, which takes a while on a cluster: they do
-// it while the demo writes.
+// openGroups starts both consumers. Joining takes a while on a real cluster, so
+// they join in the background while the demo produces.
 func (c *demoCluster) openGroups() (*demoGroups, error) {
 	c.hasGroups = true
 	g := &demoGroups{cluster: c, kgoLastOffset: -1}
@@ -64,8 +63,8 @@ func (c *demoCluster) openGroups() (*demoGroups, error) {
 	return g, nil
 }
 
-// measureLag lets both members read and commit all that is readable, and asks the
-// cluster where that leaves them.
+// measureLag lets both consumers catch up and commit, then fetches their
+// committed offsets.
 func (g *demoGroups) measureLag(ctx context.Context, title string, s *Script) (GroupLag, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -123,7 +122,6 @@ func (g *demoGroups) close() {
 	g.client.Close()
 }
 
-// deleteGroups removes both groups.
 func (c *demoCluster) deleteGroups(ctx context.Context) error {
 	if !c.hasGroups {
 		return nil

@@ -17,7 +17,7 @@ import (
 // demoSchema names the JSON form of [Report].
 const demoSchema = "readcommitted.demo/1"
 
-// Report is all that a demo has to say.
+// Report is the output of the demo.
 type Report struct {
 	Schema          string           `json:"schema"`
 	Topic           string           `json:"topic"`
@@ -26,20 +26,20 @@ type Report struct {
 	ReadCommitted   Counts           `json:"read_committed"`
 	ReadUncommitted Counts           `json:"read_uncommitted"`
 	Groups          []GroupLag       `json:"groups"`
-	// Differences between what was written and what was read; there must be
-	// none.
+	// Differences lists mismatches between expected and actual results. Any entry
+	// fails the demo.
 	Differences []string `json:"differences"`
 }
 
-// Counts are the totals of one isolation level.
+// Counts holds the totals for one isolation level.
 type Counts struct {
 	Delivered int64 `json:"delivered_records"`
 	Dropped   int64 `json:"aborted_records"`
 	Markers   int64 `json:"markers"`
 }
 
-// Stage is what the read_committed reader got in one part of the demo, and
-// where it stood at its end.
+// Stage holds the read_committed consumer's totals for one part of the demo, and
+// its position afterwards.
 type Stage struct {
 	Title            string          `json:"title"`
 	Delivered        int64           `json:"delivered_records"`
@@ -59,8 +59,8 @@ type producerCount struct {
 	Records  int64  `json:"records"`
 }
 
-// newStage describes a part from what came in it; before and stats are the
-// reader's counts at its beginning and end.
+// newStage summarizes a stage. before and stats are the consumer's statistics at
+// its start and end.
 func newStage(title string, records []*kgo.Record, pos rcconsumer.Position, before, stats rcconsumer.PartitionStats) Stage {
 	s := Stage{
 		Title: title, Delivered: int64(len(records)),
@@ -93,7 +93,7 @@ func (s *Stage) producers() string {
 	return strings.Join(words, ", ")
 }
 
-// finish adds the totals and compares everything with the script.
+// finish computes the totals and the differences.
 func (r *Report) finish(d *demo) {
 	last := r.Stages[len(r.Stages)-1]
 	r.ReadCommitted = Counts{
@@ -111,7 +111,8 @@ func (r *Report) finish(d *demo) {
 	r.Differences = compare(r, d)
 }
 
-// compare returns what differs between the script and the readers, in words.
+// compare describes each difference between the script and the consumers'
+// results.
 func compare(r *Report, d *demo) []string {
 	differences := []string{}
 	check := func(name string, got, want int64) {
@@ -144,7 +145,7 @@ func compare(r *Report, d *demo) []string {
 	return differences
 }
 
-// offsets of data records, in the order of their arrival.
+// offsets returns the offsets of the data records in delivery order.
 func offsets(records []*kgo.Record) []int64 {
 	var out []int64
 	for _, r := range records {
@@ -155,7 +156,7 @@ func offsets(records []*kgo.Record) []int64 {
 	return out
 }
 
-// printDemo writes the report in the wanted form.
+// printDemo writes the report to stdout as text or JSON.
 func printDemo(a *cli.App, r Report) error {
 	if a.WantJSON() {
 		return a.WriteOutput(func(w io.Writer) error { return json.NewEncoder(w).Encode(r) })
@@ -185,8 +186,6 @@ func printDemo(a *cli.App, r Report) error {
 	})
 }
 
-// writeText writes one part of the demo. What was dropped and what is held back is
-// said where there is any.
 func (s *Stage) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "\nread_committed, %s\n", s.Title)
 	fmt.Fprintf(b, "  delivered  %3d records   %s\n", s.Delivered, s.producers())
@@ -200,12 +199,11 @@ func (s *Stage) writeText(b *strings.Builder) {
 		s.Next, s.LastStableOffset, s.HighWatermark, s.ReadableLag)
 }
 
-// writeRow writes one line of the table of totals.
 func (c Counts) writeRow(b *strings.Builder, level string) {
 	fmt.Fprintf(b, "  %-16s  %9d %9d %9d\n", level, c.Delivered, c.Dropped, c.Markers)
 }
 
-// writeLagTable writes the comparison, and why the groups differ.
+// writeLagTable writes the lag of both groups and explains any difference.
 func writeLagTable(b *strings.Builder, topic string, rows []GroupLag) {
 	fmt.Fprintf(b, "\ngroups on %s/0 that committed all they could read; lag as Kafka's tools see it\n", topic)
 	b.WriteString("                           high    last         rcc      plain kgo\n" +

@@ -14,53 +14,51 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-// Action is what a step of a script does.
+// Action is the operation that a [Step] performs.
 type Action int
 
 const (
-	Send   Action = iota // write records, beginning a transaction if none is open
-	Commit               // end the producer's transaction
+	Send Action = iota // produce one batch, beginning a transaction if none is open
+	Commit
 	Abort
 )
 
-// Step is one line of a script: what one producer does next.
+// Step is one operation by a named producer.
 type Step struct {
 	Producer string
 	Action   Action
 	Records  int
 }
 
-// PlainProducer is the name of the producer without transactions.
+// PlainProducer is the name of the non-transactional producer.
 const PlainProducer = "plain"
 
-// writtenBatch is one batch that a script wrote.
 type writtenBatch struct {
 	producer    string
 	first, last int64  // offsets, inclusive
-	outcome     string // plain, open, committed, aborted
+	outcome     string // "plain", "open", "committed" or "aborted"
 }
 
-// Script writes one partition step by step and remembers what it wrote, so
-// that a reader can be held against it. After every step it waits until the
-// brokers show the step's effect: on Kafka before 4.0 a transaction's end
-// returns before its marker can be seen.
+// Script produces to partition 0 of a topic and records the batches, so that a
+// consumer's results can be verified. After ending a transaction it waits until
+// the marker is visible, because before Kafka 4.0 EndTxn can return earlier.
 type Script struct {
 	topic         string
-	prefix        string // of transactional IDs
+	prefix        string // transactional ID prefix
 	opts          []kgo.Opt
 	admin         *kadm.Client
 	clients       map[string]*producer
 	batches       []writtenBatch
 	markers       int64
-	highWatermark int64 // high watermark after the last step
-	recordCount   int   // number of the next record
+	highWatermark int64 // expected value after the latest step
+	recordCount   int
 }
 
 func NewScript(topic, prefix string, admin *kadm.Client, opts []kgo.Opt) *Script {
 	return &Script{topic: topic, prefix: prefix, admin: admin, opts: opts, clients: make(map[string]*producer)}
 }
 
-// Run runs the steps in order.
+// Run executes the steps in order.
 func (s *Script) Run(ctx context.Context, steps ...Step) error {
 	for _, st := range steps {
 		if err := s.step(ctx, st); err != nil {
@@ -127,7 +125,7 @@ func (s *Script) record(producer string) *kgo.Record {
 	return &kgo.Record{Topic: s.topic, Partition: 0, Key: []byte(producer), Value: []byte("record " + n)}
 }
 
-// client returns the producer's own client, made at its first step.
+// client returns the named producer, creating it on first use.
 func (s *Script) client(name string) (*producer, error) {
 	if client, ok := s.clients[name]; ok {
 		return client, nil
@@ -153,7 +151,7 @@ func (s *Script) inTransaction(producer string) bool {
 	return false
 }
 
-// lastStableOffset is the last stable offset that follows from what was written.
+// lastStableOffset returns the expected LSO.
 func (s *Script) lastStableOffset() int64 {
 	for _, b := range s.batches {
 		if b.outcome == "open" {
@@ -163,8 +161,8 @@ func (s *Script) lastStableOffset() int64 {
 	return s.highWatermark
 }
 
-// waitForOffsets waits until the brokers report the offsets that follow from what
-// was written.
+// waitForOffsets waits until the broker reports the expected high watermark and
+// LSO.
 func (s *Script) waitForOffsets(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
@@ -202,18 +200,19 @@ func (s *Script) listOffset(ctx context.Context, list func(context.Context, ...s
 	return o.Offset, o.Err
 }
 
-// Close ends transactions that are still open, so that no coordinator has to
-// wait for their timeout, and closes the clients.
+// Close aborts open transactions, so that they do not linger until their
+// timeout, and closes the producers.
 func (s *Script) Close(ctx context.Context) {
 	for name, client := range s.clients {
 		if name != PlainProducer && s.inTransaction(name) {
-			_ = client.EndTransaction(ctx, kgo.TryAbort) // the timeout does the same, later
+			_ = client.EndTransaction(ctx, kgo.TryAbort) // on failure, the transaction timeout aborts it
 		}
 		client.Close()
 	}
 }
 
-// lastReadable is the offset of the last record that read_committed shows now.
+// lastReadable returns the offset of the last record visible at read_committed,
+// or -1.
 func (s *Script) lastReadable() int64 {
 	last := int64(-1)
 	for _, b := range s.batches {
@@ -224,9 +223,9 @@ func (s *Script) lastReadable() int64 {
 	return last
 }
 
-// expected derives from what was written, all transactions having ended, the
-// offsets of all records, those that read_committed shows, and how many
-// records in how many batches it drops.
+// expected returns the offsets of all records, the offsets visible at
+// read_committed, and the numbers of aborted records and batches. All
+// transactions must have ended.
 func (s *Script) expected() (all, visible []int64, dropped, batches int64) {
 	for _, b := range s.batches {
 		for o := b.first; o <= b.last; o++ {
@@ -244,11 +243,10 @@ func (s *Script) expected() (all, visible []int64, dropped, batches int64) {
 	return all, visible, dropped, batches
 }
 
-// producer is a client that writes each slice of records as one batch, so
-// that a log has the same layout every time. It also is a hook of that client,
-// since kgo moves the first records of a topic to their partition one by one
-// when the topic's metadata arrives; a flush in the middle of that would split
-// the batch.
+// producer writes each slice of records as a single batch, so that the log
+// layout is reproducible. When a topic's metadata first arrives, kgo partitions
+// the buffered records one at a time, and flushing midway would split the batch.
+// The producer therefore uses a hook to wait until all records are partitioned.
 type producer struct {
 	*kgo.Client
 	buffered atomic.Int64
@@ -288,7 +286,7 @@ func (p *producer) send(ctx context.Context, records []*kgo.Record) error {
 	for p.buffered.Load() < int64(len(records)) {
 		select {
 		case <-p.wake:
-		case err := <-results: // nothing was flushed: only a failure ends so early
+		case err := <-results: // a result before the flush is always a failure
 			return err
 		case <-ctx.Done():
 			return ctx.Err()
