@@ -20,7 +20,6 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-// allow is a right of alice's.
 func allow(resource kmsg.ACLResourceType, name string, operation kmsg.ACLOperation) kfake.ACL {
 	return kfake.ACL{Resource: resource, Name: name, Pattern: kmsg.ACLResourcePatternTypeLiteral, Operation: operation, Allow: true}
 }
@@ -31,8 +30,8 @@ var (
 	readGroup     = allow(kmsg.ACLResourceTypeGroup, "billing", kmsg.ACLOperationRead)
 )
 
-// aclBroker starts a broker on which alice has these rights alone, and returns an
-// admin client of a super user.
+// aclBroker starts a broker on which alice has only the given ACLs. It also
+// returns a superuser's admin client.
 func aclBroker(t *testing.T, permissions ...kfake.ACL) (*testServer, *kadm.Client) {
 	t.Helper()
 	p := fakeBroker(t, kfake.EnableSASL(), kfake.EnableACLs(),
@@ -45,7 +44,7 @@ func aclBroker(t *testing.T, permissions ...kfake.ACL) (*testServer, *kadm.Clien
 	return p, kadm.NewClient(client)
 }
 
-func TestMissingRights(t *testing.T) {
+func TestConsumeWithMissingACLs(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		acls   []kfake.ACL
@@ -55,23 +54,23 @@ func TestMissingRights(t *testing.T) {
 	}{
 		{"all", []kfake.ACL{readTopic, readGroup}, []string{"-g", "billing"}, "", ""},
 		{
-			"no right on the topic", nil, nil,
-			`metadata of topic orders: TOPIC_AUTHORIZATION_FAILED: .*`,
-			`look at the ACLs: user alice needs READ and DESCRIBE on the topic`,
+			"no topic ACL", nil, nil,
+			`fetching metadata for topic orders: TOPIC_AUTHORIZATION_FAILED: .*`,
+			`check the ACLs: user alice needs READ and DESCRIBE on the topic`,
 		},
 		{
-			"DESCRIBE alone",
+			"DESCRIBE only",
 			[]kfake.ACL{describeTopic},
 			nil,
 			`topic orders .*: TOPIC_AUTHORIZATION_FAILED: .*`,
-			`look at the ACLs: user alice needs READ and DESCRIBE on the topic`,
+			`check the ACLs: user alice needs READ and DESCRIBE on the topic`,
 		},
 		{
-			"no right on the group",
+			"no group ACL",
 			[]kfake.ACL{readTopic},
 			[]string{"-g", "billing"},
 			`group billing: GROUP_AUTHORIZATION_FAILED: .*`,
-			`look at the ACLs: user alice needs READ on the group`,
+			`check the ACLs: user alice needs READ on the group`,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -96,7 +95,8 @@ func TestMissingRights(t *testing.T) {
 	}
 }
 
-// requireFailure checks the one error line and the advice below it.
+// requireFailure requires stderr to end with its only error line, followed by
+// the advice.
 func requireFailure(t *testing.T, stderr, want, advice string) {
 	t.Helper()
 	require.Equal(t, 1, strings.Count(stderr, "error: "), stderr)
@@ -106,9 +106,7 @@ func requireFailure(t *testing.T, stderr, want, advice string) {
 	require.Regexp(t, "^rcc: "+advice+"$", lines[len(lines)-1])
 }
 
-// A right that is taken away while a read runs ends it, after what was read is
-// out.
-func TestRightsTakenAwayWhileReading(t *testing.T) {
+func TestRevokedACLEndsRead(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		args    []string
@@ -120,14 +118,14 @@ func TestRightsTakenAwayWhileReading(t *testing.T) {
 		{
 			"topic", nil, func(b *kadm.ACLBuilder) *kadm.ACLBuilder { return b.Topics("orders").Operations(kadm.OpRead) },
 			`topic orders.*: TOPIC_AUTHORIZATION_FAILED: .*`,
-			`look at the ACLs: user alice needs READ and DESCRIBE on the topic`, "first",
+			`check the ACLs: user alice needs READ and DESCRIBE on the topic`, "first",
 		},
 		{
 			"group",
 			[]string{"-g", "billing"},
 			func(b *kadm.ACLBuilder) *kadm.ACLBuilder { return b.Groups("billing").Operations(kadm.OpRead) },
 			`group billing: .*GROUP_AUTHORIZATION_FAILED: .*`,
-			`look at the ACLs: user alice needs READ on the group`, "first",
+			`check the ACLs: user alice needs READ on the group`, "first",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -142,16 +140,15 @@ func TestRightsTakenAwayWhileReading(t *testing.T) {
 
 			require.Equal(t, cli.ExitError, m.exitCode(t))
 			require.NotContains(t, m.errs.String(), secret)
-			require.Contains(t, m.errs.String(), "record delivered", "the summary is there")
+			require.Contains(t, m.errs.String(), "record delivered", "the summary must still be printed")
 			requireFailure(t, m.errs.String(), tt.want, tt.advice)
 			t.Log(m.errs.String())
 		})
 	}
 }
 
-// A password that is changed while a read runs ends it when the broker asks for
-// it again.
-func TestLoginTakenAwayWhileReading(t *testing.T) {
+// A password change ends the read at the next SASL reauthentication.
+func TestFailedReauthenticationEndsRead(t *testing.T) {
 	p := fakeBroker(t, kfake.EnableSASL(), kfake.Superuser("SCRAM-SHA-256", "alice", secret),
 		kfake.BrokerConfigs(map[string]string{"connections.max.reauth.ms": "1500"}))
 	var changed atomic.Bool
@@ -171,18 +168,17 @@ func TestLoginTakenAwayWhileReading(t *testing.T) {
 
 	require.Equal(t, cli.ExitError, m.exitCode(t))
 	require.NotContains(t, m.errs.String(), secret)
-	requireFailure(t, m.errs.String(), `.*: SASL_AUTHENTICATION_FAILED: .*`, `look at the user name and password of user alice; .*`)
+	requireFailure(t, m.errs.String(), `.*: SASL_AUTHENTICATION_FAILED: .*`, `check the username and password of user alice, and .*`)
 	require.LessOrEqual(t, p.conns.Load()-before, int64(20), fmt.Sprintf("connections: %d", p.conns.Load()-before))
 	t.Log(p.conns.Load()-before, "connections\n", m.errs.String())
 }
 
-// A demo writes, and needs more.
-func TestDemoWithoutRights(t *testing.T) {
+func TestDemoWithReadOnlyACLFails(t *testing.T) {
 	p, _ := aclBroker(t, readTopic)
 	var out, errs bytes.Buffer
 	code := run(t.Context(), append([]string{"demo", "-b", p.address}, properties(scramLogin...)...), nil, &out, &errs)
 	require.Equal(t, cli.ExitError, code, &errs)
 	require.NotContains(t, errs.String(), secret)
-	requireFailure(t, errs.String(), `create topic rcc-demo-[0-9a-f]{8}: .*AUTHORIZATION_FAILED: .*`, `look at the ACLs: user alice needs .*`)
+	requireFailure(t, errs.String(), `create topic rcc-demo-[0-9a-f]{8}: .*AUTHORIZATION_FAILED: .*`, `check the ACLs: user alice needs .*`)
 	t.Log(errs.String())
 }

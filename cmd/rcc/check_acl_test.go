@@ -21,7 +21,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-var allACLs = flag.Bool("rights.all", false, "take the rights of all scenarios of the profiles standard and extended away, not only of a choice; this takes half an hour")
+var allACLs = flag.Bool("rights.all", false, "test each missing ACL against all standard and extended scenarios instead of a sample; takes half an hour")
 
 var (
 	aclResources = map[string]kmsg.ACLResourceType{
@@ -36,14 +36,14 @@ var (
 	}
 )
 
-// asAlice are the arguments of a client that logs in.
+// asAlice appends the arguments that authenticate as alice.
 func asAlice(cluster *kfake.Cluster, args ...string) []string {
 	return append(args, "-b", cluster.ListenAddrs()[0], "-X", "security.protocol=SASL_PLAINTEXT",
 		"-X", "sasl.mechanism=PLAIN", "-X", "sasl.username=alice", "-X", "sasl.password=secret")
 }
 
-// restrictedUser returns the arguments of a client that may do what is listed, and
-// nothing else.
+// restrictedUser creates a user with exactly the given permissions and returns
+// the rcc arguments that authenticate as that user.
 type restrictedUser func(t *testing.T, permissions []conformance.Right) []string
 
 func restrictedFakeUser(t *testing.T, permissions []conformance.Right) []string {
@@ -66,7 +66,7 @@ func restrictedFakeUser(t *testing.T, permissions []conformance.Right) []string 
 	return asAlice(cluster)
 }
 
-// userArgs are the arguments of a user of a secured cluster.
+// userArgs returns the arguments that authenticate as u.
 func userArgs(c *kafkatest.SecuredCluster, u kafkatest.User) []string {
 	args := []string{"-b", c.ListenerAddrs(kafkatest.SASL)[0]}
 	for _, line := range scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", u) {
@@ -93,7 +93,7 @@ func restrictedRealUser(c *kafkatest.SecuredCluster) restrictedUser {
 			}
 			_, err := c.Admin().CreateACLs(t.Context(), b)
 			require.NoError(t, err)
-			require.Eventually(t, func() bool { // the authorizer hears of it from the controller
+			require.Eventually(t, func() bool { // ACLs propagate asynchronously from the controller
 				known, err := c.Admin().DescribeACLs(t.Context(), b)
 				return err == nil && len(known) == 1 && len(known[0].Described) > 0
 			}, kafkatest.Limit, kafkatest.Limit/500)
@@ -102,11 +102,11 @@ func restrictedRealUser(c *kafkatest.SecuredCluster) restrictedUser {
 	}
 }
 
-func TestCheckNeedsTheRightsThatItsPlanNames(t *testing.T) {
+func TestCheckNeedsPlannedACLs(t *testing.T) {
 	requirePlanACLs(t, restrictedFakeUser, aclScenarios)
 }
 
-func TestRealCheckNeedsTheRightsThatItsPlanNames(t *testing.T) {
+func TestRealCheckNeedsPlannedACLs(t *testing.T) {
 	if !*allACLs {
 		requirePlanACLs(t, restrictedRealUser(kafkatest.Secured(t, kafkatest.Config{})), aclScenarios)
 		return
@@ -114,7 +114,7 @@ func TestRealCheckNeedsTheRightsThatItsPlanNames(t *testing.T) {
 	t.Run("standard", func(t *testing.T) {
 		requirePlanACLs(t, restrictedRealUser(kafkatest.Secured(t, kafkatest.Config{})), []string{"--profile", "standard"})
 	})
-	t.Run("extended", func(t *testing.T) { // what it has beside them
+	t.Run("extended", func(t *testing.T) { // only the scenarios that standard lacks
 		selection := []string{"--allow-admin"}
 		for _, s := range conformance.Scenarios() {
 			if s.Profile == conformance.Extended {
@@ -125,8 +125,8 @@ func TestRealCheckNeedsTheRightsThatItsPlanNames(t *testing.T) {
 	})
 }
 
-// requirePlanACLs holds that the rights that a plan names are enough, and each is
-// needed: without it the scenarios are skipped that it names, and no other.
+// requirePlanACLs verifies that the plan's ACLs are sufficient, and that
+// removing each one skips exactly the scenarios that the plan predicts.
 func requirePlanACLs(t *testing.T, newUser restrictedUser, selection []string) {
 	plan := planOf(t, selection, newUser(t, nil))
 	var all []conformance.Right
@@ -134,7 +134,7 @@ func requirePlanACLs(t *testing.T, newUser restrictedUser, selection []string) {
 		all = append(all, r.Right)
 	}
 	fullCode, full := checkResults(t, selection, newUser(t, all))
-	require.Contains(t, []int{cli.ExitOK, cli.ExitFindings}, fullCode) // a broker in process has its deviations
+	require.Contains(t, []int{cli.ExitOK, cli.ExitFindings}, fullCode) // kfake has known failures
 	for _, r := range plan.Permissions {
 		t.Run(r.Operation+" on "+r.Resource, func(t *testing.T) {
 			t.Parallel()
@@ -150,8 +150,8 @@ func requirePlanACLs(t *testing.T, newUser restrictedUser, selection []string) {
 	}
 }
 
-// revokeACL takes a right away, and with it the one that would do in its place:
-// what is lost then, and what is left.
+// revokeACL removes r and its alternative from all. It returns r with every
+// scenario that must then be skipped, and the remaining permissions.
 func revokeACL(r conformance.RightNeeded, all []conformance.RightNeeded) (lost conformance.RightNeeded, rest []conformance.Right) {
 	for _, other := range all {
 		switch {
@@ -165,8 +165,8 @@ func revokeACL(r conformance.RightNeeded, all []conformance.RightNeeded) (lost c
 	return r, rest
 }
 
-// unexpectedOutcomes are the scenarios that came to something else without a right than
-// the plan says.
+// unexpectedOutcomes lists the scenarios whose outcome without r differs from
+// the plan's prediction.
 func unexpectedOutcomes(r conformance.RightNeeded, full, results map[string]conformance.Result) (lines []string) {
 	for id, got := range results {
 		expected := full[id].Outcome == got.Outcome
@@ -174,15 +174,14 @@ func unexpectedOutcomes(r conformance.RightNeeded, full, results map[string]conf
 			expected = got.Outcome == conformance.Skip && got.Reason == conformance.ReasonNotAuthorized
 		}
 		if !expected {
-			lines = append(lines, fmt.Sprintf("%s: %s %s, with all rights %s", id, got.Outcome, got.Reason, full[id].Outcome))
+			lines = append(lines, fmt.Sprintf("%s: %s %s, with all ACLs %s", id, got.Outcome, got.Reason, full[id].Outcome))
 		}
 	}
 	slices.Sort(lines)
 	return lines
 }
 
-// What a plan names in place of a right does as well.
-func TestRealAlternativesOfAPlanDo(t *testing.T) {
+func TestRealAlternativeACLIsSufficient(t *testing.T) {
 	selection, newUser := []string{"--allow-admin", "M-05", "M-06", "M-07"}, restrictedRealUser(kafkatest.Secured(t, kafkatest.Config{}))
 	var permissions []conformance.Right
 	alternatives := 0
@@ -198,8 +197,7 @@ func TestRealAlternativesOfAPlanDo(t *testing.T) {
 	require.Equal(t, cli.ExitOK, code, "%+v", results)
 }
 
-// The lines of a plan are what Kafka's own tool takes.
-func TestRealRightsOfAPlanGoIntoKafkasOwnTool(t *testing.T) {
+func TestRealPlanCommandsWorkWithKafkaACLs(t *testing.T) {
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	user := c.User(t)
 	plan := planOf(t, aclScenarios, userArgs(c, user))
@@ -227,16 +225,16 @@ func planOf(t *testing.T, selection, args []string) check.Plan {
 	return plan
 }
 
-// aclScenarios are scenarios that together need every right that a run of the
-// standard profile does. All of them would take minutes for each right.
+// aclScenarios together need every ACL of the standard profile. Running the
+// whole profile would take minutes per ACL.
 var aclScenarios = []string{"P-01", "P-05", "P-16", "L-01", "A-01", "M-01", "D-01", "D-02", "D-03", "F-01", "T-03", "C-05", "S-01", "O-09"}
 
-// checkResults runs the scenarios that are asked for. With -artifacts the
-// report is kept.
+// checkResults runs the selected scenarios and returns the exit code and the
+// results by ID. -artifacts keeps the report.
 func checkResults(t *testing.T, selection, args []string) (int, map[string]conformance.Result) {
 	t.Helper()
 	code, stdout, stderr := runCheck(t.Context(), slices.Concat([]string{"run", "--yes", "-J", "--report", filepath.Join(t.ArtifactDir(), "check.json")}, selection, args)...)
-	require.NotContains(t, stdout+stderr, "ecret") // of passwords
+	require.NotContains(t, stdout+stderr, "ecret") // every test password contains this
 	var report checkreport.Report
 	require.NoError(t, json.Unmarshal([]byte(stdout), &report), stderr)
 	results := map[string]conformance.Result{}

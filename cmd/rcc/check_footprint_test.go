@@ -16,19 +16,20 @@ import (
 )
 
 var (
-	updateFootprints = flag.Bool("footprints.update", false, "write conformance/footprints.txt anew, from a fake cluster")
-	reportFootprints = flag.String("footprints.report", "", "write to conformance/footprints.txt what a run made whose JSON report is in `FILE`")
+	updateFootprints = flag.Bool("footprints.update", false, "regenerate conformance/footprints.txt from a run on kfake")
+	reportFootprints = flag.String("footprints.report", "", "update conformance/footprints.txt from the JSON report in `FILE`")
 )
 
 const (
 	footprintsFile = "../../conformance/footprints.txt"
-	footprintsHead = "# What each scenario made when it was measured: topics, partitions, transactional IDs, groups, bytes sent, requests.\n" +
-		"# Written by: go test ./cmd/rcc -run TestFootprintsAreKnown -footprints.update; what that cannot run, as it needs\n" +
-		"# brokers that come back, by -footprints.report FILE with the report of a run on three real ones.\n"
+	footprintsHead = "# Measured footprint of each scenario: topics, partitions, transactional IDs, groups, bytes produced, request types.\n" +
+		"# Regenerate with: go test ./cmd/rcc -run TestFootprintsAreKnown -footprints.update\n" +
+		"# For scenarios that restart brokers, pass -footprints.report FILE with the report of a run on three real brokers.\n"
 )
 
-// A plan names what a run makes, so that has to be known of every scenario that
-// can run.
+// Plans derive their resource totals and ACLs from the recorded footprints.
+// Every implemented scenario must have one, and those of the smoke profile must
+// match a fresh run.
 func TestFootprintsAreKnown(t *testing.T) {
 	if *updateFootprints {
 		writeFootprints(t, measureFootprints(t, "--profile", "extended"))
@@ -42,7 +43,7 @@ func TestFootprintsAreKnown(t *testing.T) {
 	}
 	for _, s := range conformance.Scenarios() {
 		_, ok := s.Footprint()
-		require.Equal(t, s.Built(), ok, "%s: measure what it makes with -footprints.update", s.ID)
+		require.Equal(t, s.Built(), ok, "%s: record its footprint with -footprints.update", s.ID)
 	}
 
 	results := measureFootprints(t, "--profile", "smoke", "--slow", "3")
@@ -64,7 +65,8 @@ func measureFootprints(t *testing.T, selection ...string) []conformance.Result {
 	return slices.Collect(maps.Values(results))
 }
 
-// writeFootprints keeps what is known of scenarios that did not run.
+// writeFootprints updates the footprints file, keeping the entries of scenarios
+// that did not run.
 func writeFootprints(t *testing.T, results []conformance.Result) {
 	t.Helper()
 	measured := map[string]*conformance.Footprint{}

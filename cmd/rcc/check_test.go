@@ -23,7 +23,7 @@ import (
 	"example.com/readcommitted/internal/localkafka"
 )
 
-// runCheck runs one command line in this process.
+// runCheck runs rcc check in this process.
 func runCheck(ctx context.Context, args ...string) (code int, stdout, stderr string) {
 	var out, errs bytes.Buffer
 	code = run(ctx, append([]string{"check"}, args...), nil, &out, &errs)
@@ -38,7 +38,8 @@ func newKfake(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
 	return cluster
 }
 
-// ignoreEndTxn makes a cluster acknowledge the end of transactions, and end none.
+// ignoreEndTxn makes the cluster acknowledge EndTxn without ending the
+// transaction.
 func ignoreEndTxn(cluster *kfake.Cluster) {
 	cluster.ControlKey(int16(kmsg.EndTxn), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
@@ -49,9 +50,9 @@ func ignoreEndTxn(cluster *kfake.Cluster) {
 	})
 }
 
-// A cluster that fails is exit code 3, and 0 with a file that knows of it. What
-// is known of it beside that does not help.
-func TestCheckOfABrokenCluster(t *testing.T) {
+// A failing cluster gives exit code 3, or 0 if the failure is listed in
+// --known-failing.
+func TestCheckFailsBrokenCluster(t *testing.T) {
 	cluster := newKfake(t)
 	ignoreEndTxn(cluster)
 	dir := t.TempDir()
@@ -77,12 +78,12 @@ func TestCheckOfABrokenCluster(t *testing.T) {
 	code, stdout, stderr = runCheck(t.Context(), append(args, "--known-failing", known)...)
 	require.Equal(t, cli.ExitOK, code, stdout+stderr)
 	require.Contains(t, stdout, "known to fail: acks only")
-	require.Contains(t, stdout, ": PASSED; as known: A-01; ")
+	require.Contains(t, stdout, ": PASSED; known failures: A-01; ")
 	require.Empty(t, topicNames(t, cluster))
 }
 
-// An interrupted run removes what it made, and says what it found by then.
-func TestInterruptedCheckLeavesNothing(t *testing.T) {
+// An interrupted run deletes its resources and writes a partial report.
+func TestInterruptedCheckCleansUp(t *testing.T) {
 	for _, key := range []kmsg.Key{kmsg.CreateTopics, kmsg.InitProducerID, kmsg.Produce, kmsg.EndTxn, kmsg.Fetch} {
 		t.Run(key.Name(), func(t *testing.T) {
 			cluster := newKfake(t)
@@ -106,8 +107,7 @@ func TestInterruptedCheckLeavesNothing(t *testing.T) {
 	}
 }
 
-// A cluster that goes away in the middle of a run is no failure of its own.
-func TestCheckOfAClusterThatDies(t *testing.T) {
+func TestCheckIsInconclusiveWhenClusterStops(t *testing.T) {
 	cluster := newKfake(t)
 	seen := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Count: -1, Observe: true})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -122,14 +122,13 @@ func TestCheckOfAClusterThatDies(t *testing.T) {
 	require.Contains(t, stdout, ": NOT JUDGED")
 	require.Contains(t, stdout, "INCONCLUSIVE")
 	require.Contains(t, stderr, "left behind: ")
-	require.Regexp(t, `rcc: to remove it later: rcc check cleanup -b 127\.0\.0\.1:\d+ --older-than 0s\n`, stderr)
+	require.Regexp(t, `rcc: to clean up later, run: rcc check cleanup -b 127\.0\.0\.1:\d+ --older-than 0s\n`, stderr)
 }
 
-// Who is no Kafka is not judged, in time and with a reason.
-func TestCheckOfWhatIsNoKafka(t *testing.T) {
+func TestCheckRejectsNonKafkaServer(t *testing.T) {
 	for name, tt := range map[string]struct{ response, want string }{
-		"garbage": {"HTTP/1.1 400 Bad Request\r\n\r\n", "error: no Kafka at 127.0.0.1:"},
-		"hang-up": {"", "error: no broker answers at 127.0.0.1:"},
+		"garbage":    {"HTTP/1.1 400 Bad Request\r\n\r\n", "error: non-Kafka response from 127.0.0.1:"},
+		"disconnect": {"", "error: cannot reach a broker at 127.0.0.1:"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -150,20 +149,19 @@ func TestCheckOfWhatIsNoKafka(t *testing.T) {
 			require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 			require.Empty(t, stdout)
 			require.Contains(t, stderr, tt.want)
-			require.Contains(t, stderr, "\nrcc: look at the port and security.protocol: ")
+			require.Contains(t, stderr, "\nrcc: check the port and security.protocol: ")
 		})
 	}
 }
 
-// malformedResponse is an answer that is none.
+// malformedResponse encodes to bytes that cannot be parsed.
 type malformedResponse struct{ kmsg.Response }
 
 func (malformedResponse) AppendTo(dst []byte) []byte {
 	return append(dst, "\xff\xff\xff\xffnonsense"...)
 }
 
-// An answer that nobody can read is a failure of the cluster, with its bytes.
-func TestCheckOfUnreadableAnswers(t *testing.T) {
+func TestCheckReportsMalformedResponseWithBytes(t *testing.T) {
 	cluster := newKfake(t)
 	cluster.ControlKey(int16(kmsg.Fetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
@@ -176,8 +174,7 @@ func TestCheckOfUnreadableAnswers(t *testing.T) {
 	require.Empty(t, topicNames(t, cluster))
 }
 
-// Without leave to make topics nothing is judged.
-func TestCheckWithoutRights(t *testing.T) {
+func TestCheckWithoutCreateACLHasNoVerdict(t *testing.T) {
 	cluster := newKfake(t)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1})
 	code, stdout, stderr := runCheck(t.Context(), "run", "A", "--yes", "-b", cluster.ListenAddrs()[0])
@@ -186,21 +183,20 @@ func TestCheckWithoutRights(t *testing.T) {
 	require.Contains(t, stdout, "no scenario was decided")
 }
 
-// A cluster that announces transactions and refuses them is not one without:
-// facts about it are no pass.
-func TestCheckOfRefusedTransactions(t *testing.T) {
+// If a cluster advertises the transaction APIs but rejects the requests, a
+// passing INFO scenario must not make the run pass.
+func TestCheckWithRejectedTransactionsHasNoVerdict(t *testing.T) {
 	for _, key := range []kmsg.Key{kmsg.InitProducerID, kmsg.EndTxn} {
 		cluster := newKfake(t)
 		cluster.Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: kerr.UnsupportedVersion, Count: -1})
 		code, stdout, stderr := runCheck(t.Context(), "run", "P-01", "L-01", "A-01", "--yes", "-b", cluster.ListenAddrs()[0])
 		require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 		require.Contains(t, stdout, "UNSUPPORTED_VERSION")
-		require.Contains(t, stdout, ": NOT JUDGED, L-01 A-01 not decided, no scenario of class MUST or LIVE was decided; 1 pass")
+		require.Contains(t, stdout, ": NOT JUDGED, L-01 A-01 undecided, no scenario of class MUST or LIVE was decided; 1 pass")
 	}
 }
 
-// A report that cannot be written is an error, and says less than a finding.
-func TestCheckReportThatCannotBeWritten(t *testing.T) {
+func TestCheckFailsIfReportCannotBeSaved(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "gone")
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	cluster := newKfake(t)
@@ -212,12 +208,12 @@ func TestCheckReportThatCannotBeWritten(t *testing.T) {
 	}()
 	code, stdout, stderr := runCheck(t.Context(), "run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0], "--report", filepath.Join(dir, "r.json"))
 	require.Equal(t, cli.ExitError, code, stdout+stderr)
-	require.Contains(t, stderr, "rcc: error: report: ")
+	require.Contains(t, stderr, "rcc: error: saving report: ")
 	require.Contains(t, stdout, ": PASSED")
 }
 
-// A hook that fails is told with what it said, and nothing is judged by it.
-func TestCheckWithAHookThatFails(t *testing.T) {
+// The reason includes the hook's output.
+func TestFailingHookIsInconclusive(t *testing.T) {
 	code, stdout, stderr := runCheck(t.Context(), "run", "R-08", "--local", "kfake", "--local-nodes", "3", "--yes",
 		"--hook", "echo no machine {broker} >&2; test {action} = start")
 	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
@@ -225,8 +221,8 @@ func TestCheckWithAHookThatFails(t *testing.T) {
 	require.NotContains(t, stderr, "left behind")
 }
 
-// Brokers of its own: no address, no question.
-func TestRealCheckOfLocalBrokers(t *testing.T) {
+// --local needs neither an address nor confirmation.
+func TestRealCheckLocalCluster(t *testing.T) {
 	if os.Getenv("KAFKA_TEST") != "local" {
 		t.Skip("starts brokers: run with KAFKA_TEST=local")
 	}
@@ -239,8 +235,7 @@ func TestRealCheckOfLocalBrokers(t *testing.T) {
 	require.Contains(t, stdout, ": PASSED")
 }
 
-// One broker that nobody can reach is named; the others answer.
-func TestCheckOfAHalfReachableCluster(t *testing.T) {
+func TestCheckNamesUnreachableBroker(t *testing.T) {
 	cluster := newKfake(t, kfake.NumBrokers(2))
 	cluster.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
@@ -251,20 +246,19 @@ func TestCheckOfAHalfReachableCluster(t *testing.T) {
 	code, stdout, stderr := runCheck(t.Context(), "run", "--yes", "-b", cluster.ListenAddrs()[0])
 	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
 	require.Contains(t, stderr, "error: the cluster names broker 7 at 127.0.0.1:1: unreachable: ")
-	require.Contains(t, stderr, "refused\nrcc: look at host and port: nothing listens there\n")
+	require.Contains(t, stderr, "refused\nrcc: check the host and port: nothing is listening there\n")
 }
 
-func TestCheckWithAWrongPassword(t *testing.T) {
+func TestCheckWithWrongPassword(t *testing.T) {
 	cluster := newKfake(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "alice", "right"))
 	code, stdout, stderr := runCheck(t.Context(), asAlice(cluster, "run", "--yes")...)
 	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
-	require.Contains(t, stderr, "error: cannot log in at 127.0.0.1:")
-	require.Contains(t, stderr, "look at the user name and password of user alice")
+	require.Contains(t, stderr, "error: SASL authentication failed at 127.0.0.1:")
+	require.Contains(t, stderr, "check the username and password of user alice")
 	require.NotContains(t, stderr, "secret")
 }
 
-// Few topics are enough where scenarios share them.
-func TestCheckWithTopicsThatAreShared(t *testing.T) {
+func TestReuseTopicsCreatesOneTopic(t *testing.T) {
 	cluster := newKfake(t, kfake.NumBrokers(2))
 	var created []string
 	cluster.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
@@ -280,8 +274,7 @@ func TestCheckWithTopicsThatAreShared(t *testing.T) {
 	require.Empty(t, topicNames(t, cluster))
 }
 
-// Every topic has the configuration that is asked for.
-func TestCheckWithATopicConfiguration(t *testing.T) {
+func TestTopicConfigAppliesToEveryTopic(t *testing.T) {
 	cluster := newKfake(t)
 	cluster.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
@@ -291,7 +284,7 @@ func TestCheckWithATopicConfiguration(t *testing.T) {
 				settings[c.Name] = *c.Value
 			}
 			assert.Equal(t, "7777777", settings["retention.ms"])
-			assert.Equal(t, "-1", settings["retention.bytes"], "what nobody asked for is the checker's own")
+			assert.Equal(t, "-1", settings["retention.bytes"], "other configs must keep the checker's defaults")
 		}
 		return nil, nil, false
 	})
@@ -305,8 +298,9 @@ func TestCheckWithRateLimit(t *testing.T) {
 	require.Equal(t, cli.ExitOK, code, stdout+stderr)
 }
 
-// A port that reads lines is found out as soon as one that does not.
-func TestCheckOfAPortThatReadsLines(t *testing.T) {
+// A line-based server, such as an HTTP server, responds only after a newline.
+// The check must not wait for a timeout.
+func TestCheckDetectsLineBasedServerQuickly(t *testing.T) {
 	port := rawServer(t, func(c net.Conn) {
 		if _, err := bufio.NewReader(c).ReadString('\n'); err == nil {
 			_, _ = c.Write([]byte("HTTP/1.1 400 Bad Request\r\n\r\n"))
@@ -315,12 +309,11 @@ func TestCheckOfAPortThatReadsLines(t *testing.T) {
 	begin := time.Now()
 	code, stdout, stderr := runCheck(t.Context(), "-b", port.address)
 	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
-	require.Contains(t, stderr, "error: no Kafka at "+port.address+`: unreadable answer: a size of 1213486160 bytes ("HTTP")`)
+	require.Contains(t, stderr, "error: non-Kafka response from "+port.address+`: unreadable answer: a size of 1213486160 bytes ("HTTP")`)
 	require.Less(t, time.Since(begin), 5*time.Second)
 }
 
-// What was refused is told beside the code of the reason, in all forms.
-func TestSkippedIsTold(t *testing.T) {
+func TestSkipReasonNamesDeniedOperation(t *testing.T) {
 	cluster := newKfake(t)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1})
 	_, stdout, _ := runCheck(t.Context(), "run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0])

@@ -20,10 +20,9 @@ import (
 	"example.com/readcommitted/internal/tlstest"
 )
 
-// secret is the password of these tests. No output holds it.
+// secret is the test password. It must never appear in the output.
 const secret = "hunter2-secret"
 
-// countingListener is a listener that counts connections.
 type countingListener struct {
 	net.Listener
 	n *atomic.Int64
@@ -37,14 +36,15 @@ func (c countingListener) Accept() (net.Conn, error) {
 	return conn, err
 }
 
-// testServer is where a test connects to, and how often it did.
+// testServer is a local server and the number of connections that it has
+// accepted.
 type testServer struct {
 	address string
 	conns   atomic.Int64
 	cluster *kfake.Cluster
 }
 
-// fakeBroker starts a broker.
+// fakeBroker starts a kfake broker with the topic orders.
 func fakeBroker(t *testing.T, opts ...kfake.Opt) *testServer {
 	t.Helper()
 	p := &testServer{}
@@ -60,7 +60,7 @@ func fakeBroker(t *testing.T, opts ...kfake.Opt) *testServer {
 	return p
 }
 
-// rawServer listens, and gives every connection to serve.
+// rawServer starts a TCP server that passes each connection to serve.
 func rawServer(t *testing.T, serve func(net.Conn)) *testServer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -81,7 +81,8 @@ func rawServer(t *testing.T, serve func(net.Conn)) *testServer {
 	return p
 }
 
-// saslErrorBroker is a broker that answers logins with an error code, as real ones do.
+// saslErrorBroker starts a broker that rejects a SASL request with an error
+// code, as Kafka does.
 func saslErrorBroker(t *testing.T, key kmsg.Key, code *kerr.Error) *testServer {
 	p := fakeBroker(t, kfake.EnableSASL(), kfake.Superuser("SCRAM-SHA-256", "alice", "other"))
 	p.cluster.ControlKey(int16(key), func(req kmsg.Request) (kmsg.Response, error, bool) {
@@ -89,7 +90,7 @@ func saslErrorBroker(t *testing.T, key kmsg.Key, code *kerr.Error) *testServer {
 		resp := req.ResponseKind()
 		switch resp := resp.(type) {
 		case *kmsg.SASLAuthenticateResponse:
-			resp.ErrorCode, resp.ErrorMessage = code.Code, kmsg.StringPtr("no luck")
+			resp.ErrorCode, resp.ErrorMessage = code.Code, kmsg.StringPtr("invalid credentials")
 		case *kmsg.SASLHandshakeResponse:
 			resp.ErrorCode, resp.SupportedMechanisms = code.Code, []string{"SCRAM-SHA-512"}
 		}
@@ -108,8 +109,8 @@ func properties(pairs ...string) []string {
 
 var scramLogin = []string{"security.protocol=SASL_PLAINTEXT", "sasl.mechanism=SCRAM-SHA-256", "sasl.username=alice", "sasl.password=" + secret}
 
-// Whatever keeps a client out is one line and one of advice, exit code 1, after a
-// bounded number of connections.
+// Each connection failure prints one error line and one hint, and exits with 1
+// after at most two connections.
 func TestConnectionErrors(t *testing.T) {
 	ca, unknown := tlstest.NewAuthority(t, "ca"), tlstest.NewAuthority(t, "unknown")
 	caFile, _ := ca.Write(t)
@@ -131,149 +132,149 @@ func TestConnectionErrors(t *testing.T) {
 		name       string
 		port       *testServer
 		properties []string
-		want       string // of the error line
+		want       string // pattern of the error line
 		advice     string
 	}{
 		{
 			"wrong password", saslErrorBroker(t, kmsg.SASLAuthenticate, kerr.SaslAuthenticationFailed), scramLogin,
-			`cannot log in at ADDR: SASL_AUTHENTICATION_FAILED: .*`,
-			`look at the user name and password of user alice; the brokers may know it for another mechanism than SCRAM-SHA-256 only`,
+			`SASL authentication failed at ADDR: SASL_AUTHENTICATION_FAILED: .*`,
+			`check the username and password of user alice, and that the user has credentials for SCRAM-SHA-256`,
 		},
 		{
-			"wrong password, no answer", fakeBroker(t, sasl, kfake.Superuser("SCRAM-SHA-256", "alice", "other")), scramLogin,
-			`cannot log in at ADDR: EOF`,
-			`look at the user name and password of user alice, sasl.mechanism \(SCRAM-SHA-256\) and security.protocol \(SASL_PLAINTEXT\)`,
+			"wrong password, connection closed", fakeBroker(t, sasl, kfake.Superuser("SCRAM-SHA-256", "alice", "other")), scramLogin,
+			`SASL authentication failed at ADDR: EOF`,
+			`check the username and password of user alice, sasl.mechanism \(SCRAM-SHA-256\) and security.protocol \(SASL_PLAINTEXT\)`,
 		},
 		{
-			"another mechanism", saslErrorBroker(t, kmsg.SASLHandshake, kerr.UnsupportedSaslMechanism), scramLogin,
-			`cannot log in at ADDR: UNSUPPORTED_SASL_MECHANISM: .*`,
-			`look at sasl.mechanism: the brokers do not offer SCRAM-SHA-256 at this port`,
+			"unsupported mechanism", saslErrorBroker(t, kmsg.SASLHandshake, kerr.UnsupportedSaslMechanism), scramLogin,
+			`SASL authentication failed at ADDR: UNSUPPORTED_SASL_MECHANISM: .*`,
+			`check sasl.mechanism: this listener does not enable SCRAM-SHA-256`,
 		},
 		{
-			"login where none is wanted", saslErrorBroker(t, kmsg.SASLHandshake, kerr.IllegalSaslState), scramLogin,
-			`cannot log in at ADDR: ILLEGAL_SASL_STATE: .*`,
-			`look at the port and security.protocol: this port takes no login, and SASL_PLAINTEXT asks for one`,
+			"SASL to a plaintext listener", saslErrorBroker(t, kmsg.SASLHandshake, kerr.IllegalSaslState), scramLogin,
+			`SASL authentication failed at ADDR: ILLEGAL_SASL_STATE: .*`,
+			`check the port and security.protocol: this listener does not use SASL, but the client is set to SASL_PLAINTEXT`,
 		},
 		{
-			"no login where one is wanted", fakeBroker(t, sasl), nil,
-			`no broker answers at ADDR: broker closed the connection immediately .*`,
-			`look at the port and security.protocol: it may want TLS or a login \(SSL, SASL_SSL or SASL_PLAINTEXT\)`,
+			"plaintext to a SASL listener", fakeBroker(t, sasl), nil,
+			`cannot reach a broker at ADDR: broker closed the connection immediately .*`,
+			`check the port and security.protocol: the listener may require TLS or SASL \(SSL, SASL_SSL or SASL_PLAINTEXT\)`,
 		},
 		{
 			"unknown authority", fakeBroker(t, server(broker, 0, false)),
 			[]string{"security.protocol=SSL", "ssl.ca.location=" + unknownFile},
-			`no TLS connection to ADDR: .* certificate signed by unknown authority.*`,
-			`look at ssl.ca.location: the brokers' certificates come from another authority`,
+			`TLS connection to ADDR failed: .* certificate signed by unknown authority.*`,
+			`check ssl.ca.location: the broker's certificate is signed by a different CA`,
 		},
 		{
-			"the system's authorities", fakeBroker(t, server(broker, 0, false)),
+			"system trust store", fakeBroker(t, server(broker, 0, false)),
 			[]string{"security.protocol=SSL"},
-			`no TLS connection to ADDR: .* certificate signed by unknown authority.*`,
-			`the system's authorities count; give the cluster's own with ssl.ca.location`,
+			`TLS connection to ADDR failed: .* certificate signed by unknown authority.*`,
+			"the broker's CA is not in the system trust store; set ssl.ca.location",
 		},
 		{
-			"another host name", fakeBroker(t, server(ca.Issue(t, "broker", "kafka.example"), 0, false)), withTLS,
-			`no TLS connection to ADDR: .*127.0.0.1.*`,
-			`use a host name that is in the brokers' certificates; ssl.endpoint.identification.algorithm=none checks everything else only`,
+			"hostname mismatch", fakeBroker(t, server(ca.Issue(t, "broker", "kafka.example"), 0, false)), withTLS,
+			`TLS connection to ADDR failed: .*127.0.0.1.*`,
+			"use a hostname from the broker's certificate, or disable hostname verification with ssl.endpoint.identification.algorithm=none",
 		},
 		{
 			"expired", fakeBroker(t, server(ca.Expire(t, "broker", "127.0.0.1"), 0, false)), withTLS,
-			`no TLS connection to ADDR: .*expired.*`,
-			`look at the dates of the brokers' certificates, and at this machine's clock`,
+			`TLS connection to ADDR failed: .*expired.*`,
+			"check the validity period of the broker's certificate, and this machine's clock",
 		},
 		{
 			"no client certificate", fakeBroker(t, server(broker, 0, true)), withTLS,
-			`no TLS connection to ADDR: remote error: tls: certificate required`,
-			`the brokers may want a client certificate: give ssl.keystore.location, or ssl.certificate.location and ssl.key.location`,
+			`TLS connection to ADDR failed: remote error: tls: certificate required`,
+			"the broker may require a client certificate: set ssl.keystore.location, or ssl.certificate.location and ssl.key.location",
 		},
 		{
 			"no client certificate in TLS 1.2", fakeBroker(t, server(broker, tls.VersionTLS12, true)), withTLS,
-			`no TLS connection to ADDR: .*remote error: tls: .*`,
-			`the brokers may want a client certificate: give ssl.keystore.location, or ssl.certificate.location and ssl.key.location`,
+			`TLS connection to ADDR failed: .*remote error: tls: .*`,
+			"the broker may require a client certificate: set ssl.keystore.location, or ssl.certificate.location and ssl.key.location",
 		},
 		{
-			"an unknown client certificate", fakeBroker(t, server(broker, tls.VersionTLS12, true)), append(withTLS, "ssl.certificate.location="+untrustedFile, "ssl.key.location="+untrustedKey),
-			`no TLS connection to ADDR: .*remote error: tls: .*`,
-			`look at the client's certificate: the brokers do not accept it`,
+			"untrusted client certificate", fakeBroker(t, server(broker, tls.VersionTLS12, true)), append(withTLS, "ssl.certificate.location="+untrustedFile, "ssl.key.location="+untrustedKey),
+			`TLS connection to ADDR failed: .*remote error: tls: .*`,
+			"check the client certificate: the broker rejected it",
 		},
 		{
-			"another version of TLS", fakeBroker(t, server(broker, tls.VersionTLS12, false)), append(withTLS, "ssl.enabled.protocols=TLSv1.3"),
-			`no TLS connection to ADDR: .*protocol version.*`,
-			`look at ssl.enabled.protocols: the brokers want another version of TLS`,
+			"TLS version mismatch", fakeBroker(t, server(broker, tls.VersionTLS12, false)), append(withTLS, "ssl.enabled.protocols=TLSv1.3"),
+			`TLS connection to ADDR failed: .*protocol version.*`,
+			"check ssl.enabled.protocols: the broker requires a different TLS version",
 		},
 		{
-			"plaintext at a TLS port", fakeBroker(t, server(broker, 0, false)), nil,
-			`no broker answers at ADDR: broker closed the connection immediately .*`,
-			`look at the port and security.protocol: it may want TLS or a login \(SSL, SASL_SSL or SASL_PLAINTEXT\)`,
+			"plaintext to a TLS listener", fakeBroker(t, server(broker, 0, false)), nil,
+			`cannot reach a broker at ADDR: broker closed the connection immediately .*`,
+			`check the port and security.protocol: the listener may require TLS or SASL \(SSL, SASL_SSL or SASL_PLAINTEXT\)`,
 		},
 		{
-			"a login without TLS at a TLS port", fakeBroker(t, server(broker, 0, false)), scramLogin,
-			`no broker answers at ADDR: broker closed the connection immediately .*`,
-			`look at the port and security.protocol: it may want TLS \(SASL_SSL\)`,
+			"SASL_PLAINTEXT to a TLS listener", fakeBroker(t, server(broker, 0, false)), scramLogin,
+			`cannot reach a broker at ADDR: broker closed the connection immediately .*`,
+			`check the port and security.protocol: the listener may require TLS \(SASL_SSL\)`,
 		},
 		{
-			"TLS without a login where one is wanted", fakeBroker(t, server(broker, 0, false), sasl), withTLS,
-			`no broker answers at ADDR: broker closed the connection immediately .*`,
-			`look at the port and security.protocol: it may want a login \(SASL_SSL\) or a client certificate`,
+			"SSL to a SASL_SSL listener", fakeBroker(t, server(broker, 0, false), sasl), withTLS,
+			`cannot reach a broker at ADDR: broker closed the connection immediately .*`,
+			`check the port and security.protocol: the listener may require SASL \(SASL_SSL\) or a client certificate`,
 		},
 		{
-			"plaintext at a TLS port that says so", rawServer(t, func(c net.Conn) {
+			"plaintext to a TLS listener that sends an alert", rawServer(t, func(c net.Conn) {
 				_, _ = c.Read(make([]byte, 64))
 				_, _ = c.Write([]byte{21, 3, 3, 0, 2, 2, 80})
 			}), nil,
-			`no broker answers at ADDR: .*tls alert record.*`,
-			`look at the port and security.protocol: it may want TLS or a login \(SSL, SASL_SSL or SASL_PLAINTEXT\)`,
+			`cannot reach a broker at ADDR: .*tls alert record.*`,
+			`check the port and security.protocol: the listener may require TLS or SASL \(SSL, SASL_SSL or SASL_PLAINTEXT\)`,
 		},
 		{
-			"TLS at a plaintext port", rawServer(t, func(c net.Conn) {
-				_, _ = c.Read(make([]byte, 4)) // a size that is too large for a request; brokers hang up
+			"TLS to a plaintext listener", rawServer(t, func(c net.Conn) {
+				_, _ = c.Read(make([]byte, 4)) // Kafka parses these bytes as an oversized request and disconnects
 				_ = c.Close()
 			}), withTLS,
-			`no broker answers at ADDR: .*`,
-			`look at the port and security.protocol: it may not speak TLS, and SSL wants it`,
+			`cannot reach a broker at ADDR: .*`,
+			`check the port and security.protocol: the listener may not use TLS, which SSL requires`,
 		},
 		{
-			"TLS at a port that hangs up", rawServer(t, func(c net.Conn) {
+			"TLS to a server that disconnects", rawServer(t, func(c net.Conn) {
 				_, _ = c.Read(make([]byte, 4096))
 				_ = c.Close()
 			}), withTLS,
-			`no broker answers at ADDR: .*`,
-			`look at the port and security.protocol: it may not speak TLS, and SSL wants it`,
+			`cannot reach a broker at ADDR: .*`,
+			`check the port and security.protocol: the listener may not use TLS, which SSL requires`,
 		},
 		{
-			"TLS at a port of something else", rawServer(t, func(c net.Conn) {
+			"TLS to an HTTP server", rawServer(t, func(c net.Conn) {
 				_, _ = c.Read(make([]byte, 1024))
 				_, _ = c.Write([]byte("HTTP/1.1 400 Bad Request\r\n\r\n"))
 			}), withTLS,
-			`no TLS connection to ADDR: .*first record does not look like a TLS handshake`,
-			`look at the port and security.protocol: what answers there does not speak TLS`,
+			`TLS connection to ADDR failed: .*first record does not look like a TLS handshake`,
+			"check the port and security.protocol: the server does not use TLS",
 		},
 		{
-			"silence", rawServer(t, func(net.Conn) {}),
+			"no response", rawServer(t, func(net.Conn) {}),
 			[]string{"socket.connection.setup.timeout.ms=300"},
-			`no broker answers at ADDR: nothing came back in time: .*`,
-			`look at the port and security.protocol, and at the broker: it takes connections, and answers nothing`,
+			`cannot reach a broker at ADDR: timed out: .*`,
+			"check the port, security.protocol and the broker: it accepts connections but does not respond",
 		},
 		{
 			"HTTP", rawServer(t, func(c net.Conn) {
 				_, _ = c.Read(make([]byte, 1024))
 				_, _ = c.Write([]byte("HTTP/1.1 400 Bad Request\r\n\r\n"))
 			}), nil,
-			`no Kafka at ADDR: .*response size.*`,
-			`look at the port and security.protocol: what answers there speaks another protocol, or TLS`,
+			`non-Kafka response from ADDR: .*response size.*`,
+			"check the port and security.protocol: the server uses TLS or is not a Kafka broker",
 		},
 		{
-			"silence where TLS is wanted", rawServer(t, func(net.Conn) {}), append(withTLS, "socket.connection.setup.timeout.ms=300"),
-			`no broker answers at ADDR: nothing came back in time: .*`,
-			`look at host and port: a firewall may be in between, or the port does not speak TLS`,
+			"no response to the TLS handshake", rawServer(t, func(net.Conn) {}), append(withTLS, "socket.connection.setup.timeout.ms=300"),
+			`cannot reach a broker at ADDR: timed out: .*`,
+			"check the host and port: a firewall may be blocking the connection, or the listener may not use TLS",
 		},
 		{
-			"nobody", &testServer{address: "127.0.0.1:1"}, nil,
-			`no broker answers at ADDR: .*connection refused`,
-			`look at host and port: nothing listens there`,
+			"connection refused", &testServer{address: "127.0.0.1:1"}, nil,
+			`cannot reach a broker at ADDR: .*connection refused`,
+			"check the host and port: nothing is listening there",
 		},
 		{
-			"a right client certificate", fakeBroker(t, server(broker, 0, true)), append(withTLS, "ssl.certificate.location="+clientFile, "ssl.key.location="+clientKey),
+			"valid client certificate", fakeBroker(t, server(broker, 0, true)), append(withTLS, "ssl.certificate.location="+clientFile, "ssl.key.location="+clientKey),
 			``, ``,
 		},
 	} {

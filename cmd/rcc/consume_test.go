@@ -23,8 +23,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// Kafka's own console consumer prints the same records in the same order, at
-// both isolation levels.
+// Kafka's console consumer prints the same records in the same order at both
+// isolation levels.
 func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{})
@@ -41,7 +41,7 @@ func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 			}, nil, &out, &errs)
 			require.Equal(t, cli.ExitOK, code, errs.String())
 
-			// It cannot stop at an offset, so it waits for more until a timeout.
+			// The console consumer cannot stop at an offset, so it stops on a timeout.
 			want, err := cluster.Local().Tool(t.Context(), "org.apache.kafka.tools.consumer.ConsoleConsumer",
 				"--bootstrap-server", cluster.Addrs()[0], "--topic", topic, "--from-beginning",
 				"--isolation-level", level, "--timeout-ms", strconv.Itoa(int(4*time.Second/time.Millisecond)))
@@ -52,9 +52,9 @@ func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 	}
 }
 
-// A read ends although compaction took the last records below its end and no
-// record or marker will ever come from there.
-func TestConsumeEndsAtACompactedTail(t *testing.T) {
+// A bounded read must finish even if compaction removed the last records before
+// its end offset.
+func TestConsumeEndsAtCompactedTail(t *testing.T) {
 	var out, errs bytes.Buffer
 	code := consumeLog(t, batchtest.Data(0, 4).Bytes(), 8, &out, &errs)
 	require.Equal(t, cli.ExitOK, code, errs.String())
@@ -62,14 +62,13 @@ func TestConsumeEndsAtACompactedTail(t *testing.T) {
 	require.Contains(t, errs.String(), "orders/0 from 0 until 8\n")
 }
 
-// What stands before a batch that cannot be read is printed; then one line
-// names the place.
-func TestConsumeStopsAtABatchItCannotRead(t *testing.T) {
+// rcc prints the records before the bad batch, then an error with its offset.
+func TestConsumeStopsAtUnreadableBatch(t *testing.T) {
 	for name, tt := range map[string]struct {
 		batch batchtest.Batch
 		want  string
 	}{
-		"damaged":        {batchtest.Data(3, 5).Flip(70), "CRC"},
+		"corrupt":        {batchtest.Data(3, 5).Flip(70), "CRC"},
 		"unknown format": {batchtest.Data(3, 5).ClaimMagic(3), "magic"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -86,8 +85,8 @@ func TestConsumeStopsAtABatchItCannotRead(t *testing.T) {
 	}
 }
 
-// consumeLog runs a consume until the last stable offset against a broker
-// whose one partition holds these bytes and ends at end.
+// consumeLog runs rcc consume --until stable against a partition with the given
+// log bytes and end offset.
 func consumeLog(t *testing.T, log []byte, end int64, out, errs *bytes.Buffer) int {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
 	require.NoError(t, err)
@@ -108,7 +107,7 @@ func consumeLog(t *testing.T, log []byte, end int64, out, errs *bytes.Buffer) in
 	return run(t.Context(), []string{"consume", "orders", "-b", cluster.ListenAddrs()[0], "-e", "stable", "-f", "%o "}, nil, out, errs)
 }
 
-// listOffsetsResponse answers that the log begins at 0 and ends at end.
+// listOffsetsResponse reports a log that starts at 0 and ends at end.
 func listOffsetsResponse(req *kmsg.ListOffsetsRequest, end int64) *kmsg.ListOffsetsResponse {
 	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
 	for _, topic := range req.Topics {
@@ -127,8 +126,8 @@ func listOffsetsResponse(req *kmsg.ListOffsetsRequest, end int64) *kmsg.ListOffs
 	return resp
 }
 
-// fetchResponse answers a fetch with the batches that end at or above its
-// offset, as a broker does: whole batches, from a batch's start.
+// fetchResponse returns the whole batches that end at or after the fetch offset,
+// as a broker does.
 func fetchResponse(req *kmsg.FetchRequest, log []byte, end int64) *kmsg.FetchResponse {
 	resp := req.ResponseKind().(*kmsg.FetchResponse)
 	rt := kmsg.NewFetchResponseTopic()
@@ -144,17 +143,15 @@ func fetchResponse(req *kmsg.FetchRequest, log []byte, end int64) *kmsg.FetchRes
 	return resp
 }
 
-// lastOffset is that of the batch at the front of b: base offset and last
-// offset delta.
+// lastOffset returns baseOffset + lastOffsetDelta of the first batch in b.
 func lastOffset(b []byte) int64 {
 	return int64(binary.BigEndian.Uint64(b)) + int64(binary.BigEndian.Uint32(b[23:]))
 }
 
-// Half of what five producers write, each with a codec of its own, is aborted.
-// What rcc prints is what they committed, and line for line what Kafka's own
-// console consumer prints: offset, timestamp, headers, key and value, null ones
-// too.
-func TestRealConsumePrintsWhatWasCommittedInEveryCodec(t *testing.T) {
+// One producer per codec aborts half of its transactions. rcc must print exactly
+// the committed records, and match Kafka's console consumer in offsets,
+// timestamps, headers, keys and values, including nulls.
+func TestRealConsumeEveryCodec(t *testing.T) {
 	const partitions, rounds = 3, 20
 	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{Partitions: partitions})
@@ -184,7 +181,7 @@ func TestRealConsumePrintsWhatWasCommittedInEveryCodec(t *testing.T) {
 	slices.Sort(committed)
 
 	var read []string
-	require.Eventually(t, func() bool { // the last marker may show late
+	require.Eventually(t, func() bool { // the last marker is written asynchronously
 		read = consumeLines(t, topic, cluster.Addrs())
 		return len(read) >= len(committed)
 	}, 10*time.Second, 100*time.Millisecond)
@@ -206,8 +203,7 @@ func TestRealConsumePrintsWhatWasCommittedInEveryCodec(t *testing.T) {
 	require.Equal(t, read, slices.DeleteFunc(console, func(line string) bool { return !strings.HasPrefix(line, "CreateTime:") }))
 }
 
-// textRecords are a few records to each partition, none of which holds a line
-// end.
+// textRecords returns a few records per partition, without newlines.
 func textRecords(topic string, partitions int32, producer, round int) []*kgo.Record {
 	var records []*kgo.Record
 	for p := range partitions {
@@ -221,8 +217,8 @@ func textRecords(topic string, partitions int32, producer, round int) []*kgo.Rec
 	return records
 }
 
-// consumeLines reads the topic with rcc and returns its records, sorted, in the
-// console consumer's form.
+// consumeLines reads the topic with rcc and returns sorted lines in the console
+// consumer's format.
 func consumeLines(t *testing.T, topic string, addrs []string) []string {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -255,7 +251,7 @@ func nullableBytes(s *string) []byte {
 	return []byte(*s)
 }
 
-// consoleLine is a record as Kafka's DefaultMessageFormatter prints it.
+// consoleLine formats a record like Kafka's DefaultMessageFormatter.
 func consoleLine(r *kgo.Record) string {
 	word := func(b []byte) string {
 		if b == nil {

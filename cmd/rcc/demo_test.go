@@ -17,9 +17,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// An interrupted demo takes its topic and its groups off the cluster, at whatever request the
-// interrupt came.
-func TestInterruptedDemoLeavesNoTopic(t *testing.T) {
+func TestInterruptedDemoCleansUp(t *testing.T) {
 	for _, key := range []kmsg.Key{kmsg.Produce, kmsg.JoinGroup, kmsg.OffsetCommit, kmsg.EndTxn, kmsg.Fetch} {
 		t.Run(key.Name(), func(t *testing.T) {
 			cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
@@ -41,34 +39,34 @@ func TestInterruptedDemoLeavesNoTopic(t *testing.T) {
 	}
 }
 
-// A demo that fails takes away what it made, and names what it could not.
-func TestFailedDemoLeavesNothingUntold(t *testing.T) {
+// A failed demo deletes its resources and reports any that it cannot delete.
+func TestFailedDemoCleansUp(t *testing.T) {
 	for name, tt := range map[string]struct {
 		faults []kfake.Fault
-		want   string // lines of stderr
+		want   string // pattern of stderr
 		left   int
 	}{
 		"no leader": {
 			[]kfake.Fault{{Keys: []kmsg.Key{kmsg.ListOffsets}, Err: kerr.LeaderNotAvailable, Count: -1}},
-			`^rcc: error: topic rcc-demo-\w+ has no leader after 10s(: LEADER_NOT_AVAILABLE[^;]*)?\nrcc: look at the brokers and their logs: .*\n$`, 0,
+			`^rcc: error: topic rcc-demo-\w+ has no leader after 10s(: LEADER_NOT_AVAILABLE[^;]*)?\nrcc: check the broker logs: .*\n$`, 0,
 		},
-		"no leader, and it cannot be removed": {
+		"no leader and deletion denied": {
 			[]kfake.Fault{
 				{Keys: []kmsg.Key{kmsg.ListOffsets}, Err: kerr.LeaderNotAvailable, Count: -1},
 				{Keys: []kmsg.Key{kmsg.DeleteTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1},
 			},
-			`^rcc: topic rcc-demo-\w+ is left behind: TOPIC_AUTHORIZATION_FAILED.*\nrcc: error: topic rcc-demo-\w+ has no leader`, 1,
+			`^rcc: failed to delete topic rcc-demo-\w+: TOPIC_AUTHORIZATION_FAILED.*\nrcc: error: topic rcc-demo-\w+ has no leader`, 1,
 		},
 		"refused": {
 			[]kfake.Fault{
 				{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1},
 				{Keys: []kmsg.Key{kmsg.DeleteTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1},
 			},
-			`^rcc: error: create topic rcc-demo-\w+: TOPIC_AUTHORIZATION_FAILED.*\nrcc: look at the ACLs: .*\n$`, 0,
+			`^rcc: error: create topic rcc-demo-\w+: TOPIC_AUTHORIZATION_FAILED.*\nrcc: check the ACLs: .*\n$`, 0,
 		},
-		"no coordinator of groups": {
+		"group access denied": {
 			[]kfake.Fault{{Keys: []kmsg.Key{kmsg.JoinGroup, kmsg.DeleteGroups}, Err: kerr.GroupAuthorizationFailed, Count: -1}},
-			`(?s)group rcc-demo-\w+-rcc is left behind: GROUP_AUTHORIZATION_FAILED.*rcc: error: `, 0,
+			`(?s)failed to delete group rcc-demo-\w+-rcc: GROUP_AUTHORIZATION_FAILED.*rcc: error: `, 0,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

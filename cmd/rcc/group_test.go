@@ -23,7 +23,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// safeBuffer is a stream that a running command writes and a test reads.
+// safeBuffer is a buffer that is safe for concurrent use.
 type safeBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -41,7 +41,7 @@ func (s *safeBuffer) String() string {
 	return s.b.String()
 }
 
-// consumeRun is a running rcc consume.
+// consumeRun is an rcc consume command running in the background.
 type consumeRun struct {
 	out, errs safeBuffer
 	stop      context.CancelFunc
@@ -57,15 +57,14 @@ func startConsume(t *testing.T, args ...string) *consumeRun {
 	return m
 }
 
-// waitForStderr waits until the member's stderr holds a text.
 func (m *consumeRun) waitForStderr(t *testing.T, text string) {
 	t.Helper()
 	require.Eventually(t, func() bool { return strings.Contains(m.errs.String(), text) },
-		20*time.Second, 10*time.Millisecond, "%q is not said: %s", text, &m.errs)
+		20*time.Second, 10*time.Millisecond, "stderr does not contain %q: %s", text, &m.errs)
 }
 
-// Two members share the partitions; when one leaves, the other takes over where
-// it has committed. Every record is printed once.
+// Two members share the partitions. When one leaves, the other resumes at its
+// committed offsets, so every record is printed exactly once.
 func TestMembersShareAndTakeOver(t *testing.T) {
 	const partitions = 4
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, "orders"))
@@ -82,7 +81,7 @@ func TestMembersShareAndTakeOver(t *testing.T) {
 	b.waitForStderr(t, "rcc: assigned: orders/")
 	write(partitions, 5)
 	require.Eventually(t, func() bool { return printed(a, b) == partitions*10 }, 20*time.Second, 10*time.Millisecond)
-	require.NotZero(t, printed(b), "the second member reads none of the new records")
+	require.NotZero(t, printed(b), "the second member printed no records")
 
 	a.stop()
 	require.Equal(t, cli.ExitInterrupted, <-a.code, &a.errs)
@@ -94,7 +93,7 @@ func TestMembersShareAndTakeOver(t *testing.T) {
 
 	all := strings.Fields(a.out.String() + b.out.String())
 	slices.Sort(all)
-	require.Len(t, slices.Compact(slices.Clone(all)), partitions*15, "records are printed twice: %v", all)
+	require.Len(t, slices.Compact(slices.Clone(all)), partitions*15, "duplicate records: %v", all)
 	for p := range int32(partitions) {
 		require.EqualValues(t, 15, committedOffset(cluster, "g", "orders", p))
 	}
@@ -105,7 +104,8 @@ func (m *consumeRun) waitForRecords(t *testing.T, records int) {
 	require.Eventually(t, func() bool { return printed(m) == records }, 20*time.Second, 10*time.Millisecond, "%s", &m.errs)
 }
 
-// printed is how many records members have printed, each with a space behind it.
+// printed returns the number of records printed. The format must end each record
+// with one space.
 func printed(members ...*consumeRun) (n int) {
 	for _, m := range members {
 		n += strings.Count(m.out.String(), " ")
@@ -113,8 +113,8 @@ func printed(members ...*consumeRun) (n int) {
 	return n
 }
 
-// ordersProducer returns a function that writes a number of records to each partition
-// of orders.
+// ordersProducer returns a function that produces n records to each of the first
+// partitions of orders.
 func ordersProducer(t *testing.T, cluster *kfake.Cluster) func(partitions int32, n int) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	require.NoError(t, err)
@@ -128,9 +128,9 @@ func ordersProducer(t *testing.T, cluster *kfake.Cluster) func(partitions int32,
 	}
 }
 
-// A member with an end does not wait for partitions that another one has taken,
-// and a member without partitions waits until it gets some.
-func TestBoundedMemberEndsWithWhatItHas(t *testing.T) {
+// A bounded read without partitions waits for an assignment, and exits when that
+// assignment is finished.
+func TestBoundedMemberWaitsForAssignment(t *testing.T) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
@@ -152,20 +152,20 @@ func TestBoundedMemberEndsWithWhatItHas(t *testing.T) {
 	require.Empty(t, second.out.String())
 }
 
-// A member that the group has put out reads on from the commit when it is back,
-// also what it had read to its end before: printed twice is better than not
-// committed.
-func TestMemberThatWasPutOutReadsOnFromTheCommit(t *testing.T) {
+// A fenced member rejoins and resumes at the committed offsets, even in
+// partitions that it had finished. It prints duplicates rather than leave
+// records uncommitted.
+func TestFencedMemberResumesAtCommittedOffset(t *testing.T) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(2, "orders"))
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
 	write := ordersProducer(t, cluster)
 	write(2, 1)
-	write(1, 1) // partition 0 ends at 2, partition 1 does not
+	write(1, 1) // only partition 0 reaches offset 2
 	m := startConsume(t, "orders", "-g", "g", "-b", cluster.ListenAddrs()[0], "-f", `%p/%o `, "-e", "2")
 	m.waitForRecords(t, 3)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Group: "g", Err: kerr.UnknownMemberID, Count: 1})
-	m.waitForStderr(t, "rcc: lost: orders/0, orders/1; what was printed since the last commit will be read again\n")
+	m.waitForStderr(t, "rcc: lost: orders/0, orders/1; records printed since the last commit will be redelivered\n")
 	m.waitForRecords(t, 6)
 	write(2, 1)
 	require.Equal(t, cli.ExitOK, <-m.code, &m.errs)
@@ -179,8 +179,7 @@ func TestMemberThatWasPutOutReadsOnFromTheCommit(t *testing.T) {
 	require.Contains(t, m.errs.String(), "rcc: group g: committed offsets advanced by 4 in 2 partitions, 1 rebalance\n")
 }
 
-// Of a write that a closed pipe cuts off, the records count that went out whole.
-func TestMemberCommitsWhatAClosedPipeTook(t *testing.T) {
+func TestClosedPipeCommitsOnlyCompleteRecords(t *testing.T) {
 	const size = 16
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
 	require.NoError(t, err)
@@ -189,12 +188,12 @@ func TestMemberCommitsWhatAClosedPipeTook(t *testing.T) {
 	defer s.Close(t.Context())
 	require.NoError(t, s.Run(t.Context(), demo.Step{Producer: demo.PlainProducer, Action: demo.Send, Records: 20_000}))
 	for name, tt := range map[string]struct{ bytes, want int }{
-		"nothing":               {0, -1},
-		"less than a record":    {size - 1, -1},
-		"a record":              {size, 1},
-		"some and a part":       {7*size + 3, 7},
-		"more than one writing": {12_345*size + 9, 12_345},
-		"all but a byte":        {20_000*size - 1, 19_999},
+		"nothing":             {0, -1},
+		"less than a record":  {size - 1, -1},
+		"one record":          {size, 1},
+		"partial last record": {7*size + 3, 7},
+		"several writes":      {12_345*size + 9, 12_345},
+		"all but a byte":      {20_000*size - 1, 19_999},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var errs bytes.Buffer
@@ -202,7 +201,7 @@ func TestMemberCommitsWhatAClosedPipeTook(t *testing.T) {
 			code := run(t.Context(), args, nil, &clitest.ShortPipe{Capacity: tt.bytes}, &errs)
 			require.Equal(t, cli.ExitOK, code, errs.String())
 			require.EqualValues(t, tt.want, committedOffset(cluster, name, "orders", 0))
-			require.NotContains(t, errs.String(), "B delivered", "bytes of what was not printed")
+			require.NotContains(t, errs.String(), "B delivered", "the summary must not report unprinted bytes as delivered")
 		})
 	}
 }
@@ -301,8 +300,8 @@ func TestMemberAfterTopicRecreation(t *testing.T) {
 	})
 }
 
-// After a read as a member Kafka's own tool finds no lag, although the log ends
-// with markers and aborted records.
+// kafka-consumer-groups reports no lag after a group read, even though the log
+// ends in markers and aborted records.
 func TestRealConsumeAsMemberLeavesNoLag(t *testing.T) {
 	cluster := kafkatest.Real(t, kafkatest.Config{Control: true})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{})
@@ -326,8 +325,8 @@ func TestRealConsumeAsMemberLeavesNoLag(t *testing.T) {
 	require.Empty(t, out.String())
 }
 
-// describeGroup is the row of a group with one partition: GROUP, TOPIC,
-// PARTITION, CURRENT-OFFSET, LOG-END-OFFSET, LAG.
+// describeGroup returns the kafka-consumer-groups row of a group with one
+// partition: GROUP, TOPIC, PARTITION, CURRENT-OFFSET, LOG-END-OFFSET, LAG.
 func describeGroup(t *testing.T, cluster *kafkatest.Cluster, group string) []string {
 	t.Helper()
 	out, err := cluster.Local().Tool(t.Context(), "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
@@ -338,6 +337,6 @@ func describeGroup(t *testing.T, cluster *kafkatest.Cluster, group string) []str
 			return f
 		}
 	}
-	require.Fail(t, "the tool does not list the group", out)
+	require.Fail(t, "kafka-consumer-groups does not list the group", out)
 	return nil
 }

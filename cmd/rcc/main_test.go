@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"rcc": func() { os.Exit(realMain()) }})
 }
 
-// The scripts run the real command in a process of its own against a broker in
-// the test's process. Their own commands are the functions below.
+// The scripts run rcc as a subprocess against an in-process broker. The
+// functions below implement the custom script commands.
 func TestScripts(t *testing.T) {
 	unignoreSIGHUP(t)
 	testscript.Run(t, testscript.Params{
@@ -39,7 +39,7 @@ func TestScripts(t *testing.T) {
 		UpdateScripts:       *clitest.Update,
 		Deadline:            time.Now().Add(2 * time.Minute),
 		Setup: func(env *testscript.Env) error {
-			env.Setenv("GORACE", "atexit_sleep_ms=0") // else each command takes a second more under -race
+			env.Setenv("GORACE", "atexit_sleep_ms=0") // avoids a one-second exit delay under -race
 			env.Values[scriptEnvKey{}] = &scriptEnv{scripts: make(map[string]*demo.Script)}
 			return nil
 		},
@@ -51,9 +51,9 @@ func TestScripts(t *testing.T) {
 			"topics":      topics,
 			"groups":      groups,
 			"fault":       fault,
-			"unfetched":   markFetches,
-			"fetched":     waitFetch,
-			"produced":    waitProduce,
+			"markfetches": markFetches,
+			"waitfetch":   waitFetch,
+			"waitproduce": waitProduce,
 			"deleterecs":  deleteRecords,
 			"occurrences": occurrences,
 			"committed":   committed,
@@ -63,9 +63,8 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// unignoreSIGHUP gives the programs that a test starts SIGHUP as they would have it
-// from a terminal, also where the test itself runs under nohup(1): what is ignored
-// here would be ignored there.
+// unignoreSIGHUP gives subprocesses the default SIGHUP behavior. Under nohup(1),
+// they would otherwise inherit the ignored signal.
 func unignoreSIGHUP(t *testing.T) {
 	t.Helper()
 	hangups := make(chan os.Signal, 1)
@@ -75,7 +74,7 @@ func unignoreSIGHUP(t *testing.T) {
 
 type scriptEnvKey struct{}
 
-// scriptEnv is one script's broker and what is attached to it.
+// scriptEnv holds the broker and clients of one script.
 type scriptEnv struct {
 	cluster *kfake.Cluster
 	client  *kgo.Client
@@ -83,12 +82,12 @@ type scriptEnv struct {
 	scripts map[string]*demo.Script
 	fetches *kfake.FaultHandle // counts Fetch requests
 	writes  *kfake.FaultHandle // counts Produce requests
-	seen    int                // of those, when unfetched was called
+	seen    int                // number of Fetch requests at the last markfetches
 }
 
 func envOf(ts *testscript.TestScript) *scriptEnv { return ts.Value(scriptEnvKey{}).(*scriptEnv) }
 
-// broker [TOPIC:PARTITIONS...] starts one and sets RCC_BROKERS.
+// broker [TOPIC:PARTITIONS...] starts a broker and sets RCC_BROKERS.
 func startBroker(ts *testscript.TestScript, _ bool, args []string) {
 	env := envOf(ts)
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
@@ -113,8 +112,8 @@ func startBroker(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Setenv("RCC_BROKERS", strings.Join(cluster.ListenAddrs(), ","))
 }
 
-// transact TOPIC PRODUCER:N|commit|abort... writes to partition 0. A producer
-// named plain has no transactions.
+// transact TOPIC PRODUCER:N|commit|abort... produces to partition 0. The
+// producer named plain is non-transactional.
 func transact(ts *testscript.TestScript, _ bool, args []string) {
 	env := envOf(ts)
 	s := env.scripts[args[0]]
@@ -141,8 +140,9 @@ func transact(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// record TOPIC PARTITION UNIX-MS KEY VALUE [HEADER VALUE]... writes one plain
-// record. Words may hold Go escapes; null is null.
+// record TOPIC PARTITION UNIX-MS KEY VALUE [HEADER VALUE]... produces one
+// non-transactional record. Arguments may contain Go escapes, and "null" means
+// nil.
 func writeRecord(ts *testscript.TestScript, _ bool, args []string) {
 	env := envOf(ts)
 	partition, err := strconv.ParseInt(args[1], 10, 32)
@@ -168,7 +168,7 @@ func unquoteArg(ts *testscript.TestScript, s string) []byte {
 	return []byte(unquoted)
 }
 
-// exits CODE COMMAND... runs a command that must end with exactly that code.
+// exits CODE COMMAND... runs a command and checks its exit code.
 func exits(ts *testscript.TestScript, _ bool, args []string) {
 	want, err := strconv.Atoi(args[0])
 	ts.Check(err)
@@ -185,9 +185,9 @@ func exits(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// topics NAME... checks that these are all topics there are.
+// topics NAME... checks that exactly these topics exist.
 func topics(ts *testscript.TestScript, neg bool, args []string) {
-	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(context.Background(), envOf(ts).client) // never cached
+	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(context.Background(), envOf(ts).client) // bypasses the metadata cache
 	ts.Check(err)
 	var names []string
 	for _, topic := range resp.Topics {
@@ -200,7 +200,7 @@ func topics(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// groups NAME... checks that these are all groups there are.
+// groups NAME... checks that exactly these groups exist.
 func groups(ts *testscript.TestScript, neg bool, args []string) {
 	listed, err := envOf(ts).admin.ListGroups(context.Background())
 	ts.Check(err)
@@ -210,8 +210,8 @@ func groups(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// fault KEY TOPIC PARTITION ERROR [COUNT] makes every request of that key, or
-// the next COUNT ones, fail for the partition.
+// fault API TOPIC PARTITION ERROR [COUNT] fails the partition's next COUNT
+// requests to the API, or all of them.
 func fault(ts *testscript.TestScript, _ bool, args []string) {
 	codes := map[string]*kerr.Error{
 		"TOPIC_AUTHORIZATION_FAILED": kerr.TopicAuthorizationFailed,
@@ -231,13 +231,13 @@ func fault(ts *testscript.TestScript, _ bool, args []string) {
 	})
 }
 
-// markFetches remembers how many Fetch requests came in so far.
+// markfetches records the number of Fetch requests so far.
 func markFetches(ts *testscript.TestScript, _ bool, _ []string) {
 	env := envOf(ts)
 	env.seen = env.fetches.Hits()
 }
 
-// waitFetch waits until one more came in since unfetched.
+// waitfetch waits for a Fetch request after the last markfetches.
 func waitFetch(ts *testscript.TestScript, _ bool, _ []string) {
 	env := envOf(ts)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -245,41 +245,41 @@ func waitFetch(ts *testscript.TestScript, _ bool, _ []string) {
 	ts.Check(env.fetches.Wait(ctx, env.seen+1))
 }
 
-// waitProduce waits until a batch came in.
+// waitproduce waits for the first Produce request.
 func waitProduce(ts *testscript.TestScript, _ bool, _ []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	ts.Check(envOf(ts).writes.Wait(ctx, 1))
 }
 
-// deleterecs TOPIC OFFSET moves the log start of partition 0.
+// deleterecs TOPIC OFFSET advances the log start offset of partition 0.
 func deleteRecords(ts *testscript.TestScript, _ bool, args []string) {
 	offset, err := strconv.ParseInt(args[1], 10, 64)
 	ts.Check(err)
 	ts.Check(envOf(ts).cluster.DeleteRecords(args[0], 0, offset))
 }
 
-// occurrences FILE N TEXT counts a text that may stand several times in a line.
+// occurrences FILE N TEXT checks that TEXT occurs N times in FILE.
 func occurrences(ts *testscript.TestScript, _ bool, args []string) {
 	want, err := strconv.Atoi(args[1])
 	ts.Check(err)
 	if got := strings.Count(ts.ReadFile(args[0]), args[2]); got != want {
-		ts.Fatalf("%q stands %d times, want %d", args[2], got, want)
+		ts.Fatalf("%q occurs %d times, want %d", args[2], got, want)
 	}
 }
 
-// committed GROUP TOPIC PARTITION OFFSET checks what the group holds.
+// committed GROUP TOPIC PARTITION OFFSET checks the group's committed offset.
 func committed(ts *testscript.TestScript, _ bool, args []string) {
 	partition, err := strconv.ParseInt(args[2], 10, 32)
 	ts.Check(err)
 	want, err := strconv.ParseInt(args[3], 10, 64)
 	ts.Check(err)
 	if got := committedOffset(envOf(ts).cluster, args[0], args[1], int32(partition)); got != want {
-		ts.Fatalf("group %s has committed %d of %s/%d, want %d", args[0], got, args[1], partition, want)
+		ts.Fatalf("group %s committed offset %d for %s/%d, want %d", args[0], got, args[1], partition, want)
 	}
 }
 
-// committedOffset is what a group holds of a partition, -1 if it holds nothing.
+// committedOffset returns the group's committed offset, or -1 if it has none.
 func committedOffset(cluster *kfake.Cluster, group, topic string, partition int32) int64 {
 	if g := cluster.GroupInfo(group); g != nil {
 		if c, ok := g.Commits[topic][partition]; ok {
@@ -289,8 +289,8 @@ func committedOffset(cluster *kfake.Cluster, group, topic string, partition int3
 	return -1
 }
 
-// groupfault KEY GROUP ERROR [COUNT] makes every request of that key, or the next
-// COUNT ones, fail for the group.
+// groupfault API GROUP ERROR [COUNT] fails the group's next COUNT requests to
+// the API, or all of them.
 func groupFault(ts *testscript.TestScript, _ bool, args []string) {
 	codes := map[string]*kerr.Error{
 		"GROUP_AUTHORIZATION_FAILED":   kerr.GroupAuthorizationFailed,
@@ -310,7 +310,7 @@ func groupFault(ts *testscript.TestScript, _ bool, args []string) {
 	envOf(ts).cluster.Fault(f)
 }
 
-// joined GROUP waits until the group has members and all have their partitions.
+// joined GROUP waits until the group is in the Stable state.
 func joined(ts *testscript.TestScript, _ bool, args []string) {
 	deadline := time.Now().Add(20 * time.Second)
 	for time.Now().Before(deadline) {
@@ -319,5 +319,5 @@ func joined(ts *testscript.TestScript, _ bool, args []string) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	ts.Fatalf("group %s does not get stable", args[0])
+	ts.Fatalf("group %s did not become stable", args[0])
 }

@@ -19,24 +19,24 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// failureTimeout is how soon a command has to end that cannot do its work.
+// failureTimeout is the time within which a rejected command must exit.
 const failureTimeout = 10 * time.Second
 
-// login is a properties file as a user would have it.
+// login is a client properties file and the listener to use it with.
 type login struct {
 	name     string
 	listener kafkatest.Listener
 	lines    []string
-	want     string // the error line, a pattern; "" if the login is right
+	want     string // pattern of the error line; "" for a valid login
 }
 
 // secureTopic is a topic with committed and aborted records on a secured
-// cluster, and who may read it.
+// cluster, and a test user.
 type secureTopic struct {
 	*kafkatest.SecuredCluster
 	topic, group string
 	alice        kafkatest.User
-	caFile       string // file of the brokers' authority
+	caFile       string
 }
 
 func newSecureTopic(t *testing.T) *secureTopic {
@@ -53,7 +53,8 @@ func newSecureTopic(t *testing.T) *secureTopic {
 	return s
 }
 
-// consume runs rcc consume with a properties file, and what else is given.
+// consume runs rcc consume with the login's properties file and any extra
+// arguments.
 func (s *secureTopic) consume(t *testing.T, l login, more ...string) (code int, stdout, stderr string, took time.Duration) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "client.properties")
@@ -81,7 +82,7 @@ func (s *secureTopic) addrs(l kafkatest.Listener) []string {
 	return s.ListenerAddrs(l)
 }
 
-// errorLine is the one error line of a command.
+// errorLine requires exactly one error line in stderr and returns it.
 func errorLine(t *testing.T, stderr string) string {
 	t.Helper()
 	lines := regexp.MustCompile(`(?m)^rcc: error: .*$`).FindAllString(stderr, -1)
@@ -89,14 +90,14 @@ func errorLine(t *testing.T, stderr string) string {
 	return lines[0]
 }
 
-// messageLog collects what users see, for one table at the end.
+// messageLog collects the stderr of each test case, to log it in one table.
 type messageLog struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-// add notes what a case says. names are what the test made up, each followed by
-// what a reader may call it.
+// add records the stderr of a test case. names holds pairs of a generated name
+// and its readable replacement.
 func (m *messageLog) add(t *testing.T, name string, code int, stderr string, took time.Duration, names ...string) {
 	t.Helper()
 	stderr = strings.NewReplacer(names...).Replace(stderr)
@@ -117,7 +118,8 @@ func scramLines(protocol, mechanism string, u kafkatest.User, more ...string) []
 	return append(more, "security.protocol="+protocol, "sasl.mechanism="+mechanism, "sasl.username="+u.Name, "sasl.password="+u.Password)
 }
 
-// validLogins are ways in, by names of librdkafka and of Java.
+// validLogins returns working configurations that use librdkafka and Java
+// property names.
 func (s *secureTopic) validLogins(t *testing.T) []login {
 	t.Helper()
 	cert, key := s.Certificates.Client.Write(t)
@@ -126,15 +128,16 @@ func (s *secureTopic) validLogins(t *testing.T) []login {
 	return []login{
 		{"TLS", kafkatest.TLS, []string{"security.protocol=SSL", ca}, ""},
 		{"mutual TLS", kafkatest.MutualTLS, []string{"security.protocol=SSL", ca, "ssl.certificate.location=" + cert, "ssl.key.location=" + key}, ""},
-		{"mutual TLS, names of Java", kafkatest.MutualTLS, s.javaMutualTLS(t), ""},
+		{"mutual TLS, Java properties", kafkatest.MutualTLS, s.javaMutualTLS(t), ""},
 		{"PLAIN over TLS", kafkatest.SASLOverTLS, scramLines("SASL_SSL", "PLAIN", plain, ca), ""},
 		{"SCRAM-SHA-256 over TLS", kafkatest.SASLOverTLS, scramLines("SASL_SSL", "SCRAM-SHA-256", s.alice, ca), ""},
 		{"SCRAM-SHA-512", kafkatest.SASL, scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", s.alice), ""},
-		{"SCRAM-SHA-512 over TLS, names of Java", kafkatest.SASLOverTLS, s.javaSCRAM(), ""},
+		{"SCRAM-SHA-512 over TLS, Java properties", kafkatest.SASLOverTLS, s.javaSCRAM(), ""},
 	}
 }
 
-// javaSCRAM and javaMutualTLS are files that Java's own tools read too.
+// javaSCRAM and javaMutualTLS return properties that the Java client also
+// accepts.
 func (s *secureTopic) javaSCRAM() []string {
 	return []string{
 		"security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-512",
@@ -154,7 +157,7 @@ func (s *secureTopic) javaMutualTLS(t *testing.T) []string {
 	}
 }
 
-func TestRealRightLoginsRead(t *testing.T) {
+func TestRealValidLoginsCanConsume(t *testing.T) {
 	s := newSecureTopic(t)
 	var messages messageLog
 	defer messages.log(t)
@@ -189,22 +192,22 @@ func (s *secureTopic) invalidLogins(t *testing.T) []login {
 		{"wrong password, PLAIN over TLS", kafkatest.SASLOverTLS, scramLines("SASL_SSL", "PLAIN", plain, ca), denied},
 		{"unknown user", kafkatest.SASL, scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", unknownUser), denied},
 		{"unknown CA", kafkatest.TLS, []string{"security.protocol=SSL", "ssl.ca.location=" + unknown}, "unknown authority"},
-		{"unknown CA, system's", kafkatest.TLS, []string{"security.protocol=SSL"}, "unknown authority"},
+		{"unknown CA, system trust store", kafkatest.TLS, []string{"security.protocol=SSL"}, "unknown authority"},
 		{"no client certificate", kafkatest.MutualTLS, []string{"security.protocol=SSL", ca}, "certificate"},
 		{
 			"unknown client certificate", kafkatest.MutualTLS,
 			[]string{"security.protocol=SSL", ca, "ssl.certificate.location=" + foreign, "ssl.key.location=" + foreignKey},
 			"certificate",
 		},
-		{"plaintext at a TLS port", kafkatest.TLS, []string{"security.protocol=PLAINTEXT"}, "no broker answers"},
-		{"plaintext at a SASL port", kafkatest.SASL, []string{"security.protocol=PLAINTEXT"}, "no broker answers"},
-		{"TLS at a SASL port without it", kafkatest.SASL, []string{"security.protocol=SSL", ca}, "no broker answers"},
-		{"SASL at a plaintext port", "", scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", s.alice), "ILLEGAL_SASL_STATE"},
-		{"SASL without TLS at a SASL_SSL port", kafkatest.SASLOverTLS, scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", s.alice), "no broker answers"},
+		{"plaintext to a TLS listener", kafkatest.TLS, []string{"security.protocol=PLAINTEXT"}, "cannot reach a broker"},
+		{"plaintext to a SASL listener", kafkatest.SASL, []string{"security.protocol=PLAINTEXT"}, "cannot reach a broker"},
+		{"TLS to a SASL_PLAINTEXT listener", kafkatest.SASL, []string{"security.protocol=SSL", ca}, "cannot reach a broker"},
+		{"SASL to a plaintext listener", "", scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", s.alice), "ILLEGAL_SASL_STATE"},
+		{"SASL_PLAINTEXT to a SASL_SSL listener", kafkatest.SASLOverTLS, scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", s.alice), "cannot reach a broker"},
 	}
 }
 
-func TestRealWrongLoginsFailAtOnceWithOneLine(t *testing.T) {
+func TestRealInvalidLoginFailsFast(t *testing.T) {
 	s := newSecureTopic(t)
 	var messages messageLog
 	t.Cleanup(func() { messages.log(t) })
@@ -221,14 +224,14 @@ func TestRealWrongLoginsFailAtOnceWithOneLine(t *testing.T) {
 	}
 }
 
-func TestRealMissingRightsFailAtOnceWithOneLine(t *testing.T) {
+func TestRealMissingACLFailsFast(t *testing.T) {
 	s := newSecureTopic(t)
 	var messages messageLog
 	t.Cleanup(func() { messages.log(t) })
 	const topicDenied, groupDenied = "TOPIC_AUTHORIZATION_FAILED", "GROUP_AUTHORIZATION_FAILED"
 	for _, tt := range []struct {
 		name         string
-		topic, group kadm.ACLOperation // OpUnknown: none
+		topic, group kadm.ACLOperation // OpUnknown grants nothing
 		asMember     bool
 		want         string
 	}{
@@ -264,9 +267,9 @@ func TestRealMissingRightsFailAtOnceWithOneLine(t *testing.T) {
 	}
 }
 
-// Names mean to rcc what they mean to Java's own tools: both read the same file,
-// and with it the same records.
-func TestRealPropertiesFileServesJavaToo(t *testing.T) {
+// rcc and Kafka's console consumer read the same records with the same
+// properties file.
+func TestRealPropertiesFileWorksWithJavaClient(t *testing.T) {
 	s := newSecureTopic(t)
 	for name, l := range map[string]login{
 		"SCRAM over TLS": {listener: kafkatest.SASLOverTLS, lines: s.javaSCRAM()},

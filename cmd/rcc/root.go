@@ -12,30 +12,35 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/demo"
 )
 
-const rootHelp = `rcc reads Kafka topics at read_committed and shows what such a reader sees,
-drops and waits for.
+const rootHelp = `rcc reads Kafka topics at read_committed and shows which records are delivered,
+dropped or held back by open transactions. It also checks brokers for conformance.
 
-Data goes to stdout, everything else to stderr. Control characters in records
-are shown as escapes.
+Data goes to stdout and everything else to stderr. Control characters in records
+are escaped.
 
--F reads a file of client properties, as kcat -F or Java's --command-config
-take it; -X sets one more. The names are librdkafka's and the Java client's.
--b counts over -X, -X over -F, and RCC_BROKERS comes last. Secrets belong into
-a file with mode 0600: other users can see the command lines of processes.
+-F reads client properties from a file, like kcat -F or Java's --command-config,
+and -X sets a single property. Both accept librdkafka and Java client names.
+Precedence: -b, -X, -F, RCC_BROKERS. Keep secrets in a file with mode 0600,
+because other users can see command lines.
 
-Exit codes: 0 done, 1 error, 2 wrong command line, 3 findings of rcc check,
-4 could not judge, 130 interrupted.`
+Exit codes:
+  0    success
+  1    error
+  2    usage error
+  3    rcc check found failures
+  4    rcc check reached no verdict
+  130  interrupted`
 
 func newRootCommand(a *cli.App) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "rcc",
-		Short: "read Kafka at read_committed, and see what that means",
+		Short: "read Kafka topics at read_committed and check brokers for conformance",
 		Long:  rootHelp,
 		Example: `  rcc consume orders -b kafka-1:9093 -F client.properties
   rcc consume orders -F client.properties -X isolation.level=read_uncommitted
   rcc check -b kafka-1:9093 -F client.properties
 
-  with this in client.properties:
+  where client.properties contains:
     bootstrap.servers=kafka-1:9093,kafka-2:9093
     security.protocol=SASL_SSL
     ssl.ca.location=/etc/kafka/ca.pem
@@ -72,7 +77,7 @@ func newRootCommand(a *cli.App) *cobra.Command {
 func newHelpCommand(root *cobra.Command) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND]",
-		Short: "show the help of a command",
+		Short: "show help for a command",
 		RunE: func(_ *cobra.Command, args []string) error {
 			cmd, rest, err := root.Find(args)
 			if err != nil {

@@ -1,6 +1,6 @@
-# Runs the mock cluster of the librdkafka that a confluent-kafka wheel brings.
-# Usage: librdkafka_mock.py DIR, where the wheel is installed. Prints the address,
-# and ends with its standard input.
+# Runs the librdkafka mock cluster bundled in a confluent-kafka wheel.
+# Usage: librdkafka_mock.py WHEEL_DIR
+# Prints the bootstrap address, then runs until stdin is closed.
 import ctypes
 import glob
 import sys

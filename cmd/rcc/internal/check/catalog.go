@@ -43,9 +43,10 @@ func newListCommand(a *cli.App) *cobra.Command {
 	all := true
 	cmd := &cobra.Command{
 		Use:   "list [ID...]",
-		Short: "list scenarios: class, profile, time, needs, and why they would be skipped",
-		Long: `List all scenarios, or those of a profile, of families or IDs. With the address of
-a cluster the list says which would be skipped there, and why. Nothing is written.`,
+		Short: "list scenarios with their class, profile, duration and prerequisites",
+		Long: `List all scenarios, or select them by profile, family or ID. Given a broker
+address, the list also shows which scenarios would be skipped on that cluster,
+and why. The cluster is not modified.`,
 		Example: `  rcc check list
   rcc check list T V -b kafka-1:9092 --profile extended`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -99,14 +100,14 @@ func printList(ctx context.Context, a *cli.App, f *planFlags) error {
 
 func writeList(w io.Writer, scenarios []listedScenario) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "ID\tNAME\tCLASS\tPROFILE\tTIME\tNEEDS\tSKIPPED HERE") //nolint:errcheck // Flush tells
+	fmt.Fprintln(table, "ID\tNAME\tCLASS\tPROFILE\tTIME\tREQUIRES\tSKIP REASON") //nolint:errcheck // Flush returns the error
 	for _, s := range scenarios {
 		needs := strings.Join(s.Needs, ", ")
 		if needs == "" {
 			needs = "-"
 		}
 		line := fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s", s.ID, s.Name, s.Class, s.Profile, formatEstimate(s.Time), needs, s.Skipped)
-		fmt.Fprintln(table, strings.TrimRight(line, "\t")) //nolint:errcheck // Flush tells
+		fmt.Fprintln(table, strings.TrimRight(line, "\t")) //nolint:errcheck // Flush returns the error
 	}
 	return table.Flush()
 }
@@ -117,11 +118,11 @@ const aboutSchema = "readcommitted.check-about/1"
 func newAboutCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "about ID...",
-		Short:   "explain a scenario: requirement, consequence, witness, known bugs",
+		Short:   "explain a scenario: requirement, consequence, precondition, known bugs",
 		Example: `  rcc check about A-02`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return &cli.UsageError{Err: fmt.Errorf("no scenario"), Hint: "give one or more IDs; rcc check list has them"}
+				return &cli.UsageError{Err: fmt.Errorf("no scenario given"), Hint: "pass one or more IDs from rcc check list"}
 			}
 			for _, word := range args {
 				if err := validateSelector(word); err != nil {
@@ -204,19 +205,19 @@ func (s *scenarioDetails) text(width int) string {
 	b.Field("family", conformance.FamilyName(s.scenario.Family()), 0)
 	b.Field("requirement", s.Requirement, 0)
 	b.Field("consequence", s.Consequence, 0)
-	b.Field("witness", s.Precondition, 0)
+	b.Field("precondition", s.Precondition, 0)
 	b.Log(s.Log, 0)
 	b.Field("known bugs", s.Known, 0)
-	b.Field("needs", strings.Join(s.Needs, ", "), 0)
+	b.Field("requires", strings.Join(s.Needs, ", "), 0)
 	if s.Footprint != nil {
-		b.Field("makes", fmt.Sprintf("%s, %s, %s, %s", cli.Plural(int64(s.Footprint.Topics), "topic"), cli.Plural(int64(s.Footprint.TransactionalIDs), "transactional ID"),
+		b.Field("creates", fmt.Sprintf("%s, %s, %s, %s", cli.Plural(int64(s.Footprint.Topics), "topic"), cli.Plural(int64(s.Footprint.TransactionalIDs), "transactional ID"),
 			cli.Plural(int64(s.Footprint.Groups), "group"), cli.FormatBytes(s.Footprint.Bytes)), 0)
-		b.Field("asks", strings.Join(s.Footprint.Requests, " "), 0)
+		b.Field("requests", strings.Join(s.Footprint.Requests, " "), 0)
 	}
 	if line := s.command(); line != "" {
-		b.Rows("run it", []string{line}, 0) // not wrapped, so that it can be copied
+		b.Rows("command", []string{line}, 0) // not wrapped, so that it can be copied
 	} else {
-		b.Field("run it", "cannot be run: it is listed, and not built", 0)
+		b.Field("command", "none: this scenario is not implemented", 0)
 	}
 	return b.String()
 }

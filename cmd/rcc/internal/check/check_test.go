@@ -24,14 +24,13 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// Both clients get what the log has in every scenario about readers: on real
-// brokers in TestRealCheckOfLocalBrokers.
-func TestCheckedClientsAgreeWithTheLog(t *testing.T) {
+// TestRealCheckLocalCluster runs the client scenarios on real brokers.
+func TestBothClientsPassClientScenarios(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	opts := []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}
 	report, err := conformance.Run(t.Context(), conformance.Config{
 		Options: opts, RunID: conformance.NewRunID(), Select: []string{"C"}, Clients: clientsUnderTest(opts),
-		Slow: 3, // a busy machine takes its time
+		Slow: 3, // tolerate a loaded machine
 	})
 	require.NoError(t, err)
 	require.Empty(t, report.Left)
@@ -43,16 +42,15 @@ func TestCheckedClientsAgreeWithTheLog(t *testing.T) {
 	}
 }
 
-// What is left behind is told once for each reason.
-func TestWhatIsLeftIsToldByReason(t *testing.T) {
+func TestLeftoversAreGroupedByReason(t *testing.T) {
 	var left []string
 	for i := range 12 {
-		left = append(left, fmt.Sprintf("topic t-%d: no answer in time: read tcp 127.0.0.1:%d->127.0.0.1:9092: i/o timeout", i, 40000+i))
+		left = append(left, fmt.Sprintf("topic t-%d: timed out: read tcp 127.0.0.1:%d->127.0.0.1:9092: i/o timeout", i, 40000+i))
 	}
 	left = append(left, "group g: NON_EMPTY_GROUP: it is not empty")
 	var errs bytes.Buffer
 	warnLeftovers(cli.NewApp(nil, nil, &errs), left)
-	require.Equal(t, "rcc: left behind: topic t-0, topic t-1, topic t-2 and 9 others: no answer in time: read tcp 127.0.0.1:9092: i/o timeout\n"+
+	require.Equal(t, "rcc: left behind: topic t-0, topic t-1, topic t-2 and 9 others: timed out: read tcp 127.0.0.1:9092: i/o timeout\n"+
 		"rcc: left behind: group g: NON_EMPTY_GROUP: it is not empty\n", errs.String())
 }
 
@@ -68,12 +66,11 @@ func TestShellHook(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	begin := time.Now()
-	require.ErrorContains(t, shellHook("echo waiting; sleep 60; : {broker}")(ctx, "kill", 3), "not done in time: context deadline exceeded: waiting")
-	require.Less(t, time.Since(begin), hookWaitDelay, "the command's own children end with it")
+	require.ErrorContains(t, shellHook("echo waiting; sleep 60; : {broker}")(ctx, "kill", 3), "timed out: context deadline exceeded: waiting")
+	require.Less(t, time.Since(begin), hookWaitDelay, "child processes must be killed too")
 }
 
-// The tree on a terminal counts what has ended and names what runs.
-func TestCheckProgressTree(t *testing.T) {
+func TestProgressOnTerminal(t *testing.T) {
 	outline, err := conformance.Outline(conformance.Config{Select: []string{"A-01", "A-02", "L-01"}})
 	require.NoError(t, err)
 	var errs bytes.Buffer
@@ -110,9 +107,7 @@ func TestReadLimitIsSharedByConnections(t *testing.T) {
 	})
 }
 
-// What a scenario does depends on more than its ID: the command that repeats it
-// says all of it.
-func TestRepeatedUnderTheSameConditions(t *testing.T) {
+func TestRepeatCommandKeepsRunSettings(t *testing.T) {
 	a := cli.NewApp(nil, nil, nil)
 	a.Brokers = []string{"kafka-1:9092"}
 	f := &runFlags{planFlags: newPlanFlags()}
@@ -124,9 +119,7 @@ func TestRepeatedUnderTheSameConditions(t *testing.T) {
 		newReport(a, clitest.SampleReport(), f, false).Repeat["A-02"])
 }
 
-// Brokers of --local allow what --allow-admin does: the command that repeats a
-// finding has no word of it.
-func TestRepeatedWithoutWhatLocalImplies(t *testing.T) {
+func TestRepeatCommandOmitsImpliedAllowAdmin(t *testing.T) {
 	a := cli.NewApp(nil, nil, nil)
 	f := &runFlags{planFlags: newPlanFlags(), local: "kfake", localNodes: 1}
 	f.slow = 1
@@ -136,8 +129,7 @@ func TestRepeatedWithoutWhatLocalImplies(t *testing.T) {
 	require.Equal(t, "rcc check run A-02 --allow-admin=false --seed 7 --local kfake", newReport(a, clitest.SampleReport(), f, false).Repeat["A-02"])
 }
 
-// Where there is no terminal a line tells now and then how far the run is.
-func TestCheckProgressInALog(t *testing.T) {
+func TestProgressWithoutTerminal(t *testing.T) {
 	outline, err := conformance.Outline(conformance.Config{Select: []string{"A-01", "A-02"}})
 	require.NoError(t, err)
 	stderr := chanWriter{got: make(chan string, 1)}
@@ -146,7 +138,7 @@ func TestCheckProgressInALog(t *testing.T) {
 	p.interval = time.Millisecond
 	p.start()
 	require.Regexp(t, `^rcc: 0 of 2 scenarios, \d+\.\ds\n$`, <-stderr.got)
-	go func() { // what is told while it closes
+	go func() { // drain, so that close does not block
 		for range stderr.got {
 		}
 	}()
@@ -158,7 +150,7 @@ func TestCheckProgressInALog(t *testing.T) {
 	require.Nil(t, newRunProgress(quiet, outline, conformance.Terms{}).update)
 }
 
-// chanWriter hands on what is written.
+// chanWriter sends each write to a channel.
 type chanWriter struct{ got chan string }
 
 func (l chanWriter) Write(p []byte) (int, error) {

@@ -27,11 +27,15 @@ func newCleanupCommand(a *cli.App) *cobra.Command {
 	yes := false
 	cmd := &cobra.Command{
 		Use:   "cleanup",
-		Short: "remove what interrupted runs left behind",
-		Long: `List what runs left behind that began longer ago than --older-than, then remove it:
-open transactions are ended, groups and topics deleted. Only whole names as runs
-make them count, rcconf-<run ID>-<scenario>...; the run ID says when it began.
-With --yes nobody is asked. Without it, and without a terminal, it only lists.`,
+		Short: "delete resources left behind by interrupted runs",
+		Long: `List the resources left behind by runs older than --older-than, then end their
+open transactions and delete their groups and topics.
+
+Only names that match the full pattern rcconf-<run ID>-<scenario>... are
+considered. The run ID encodes the start time of the run.
+
+On a terminal, cleanup prompts before deleting, unless --yes is set. Without a
+terminal and without --yes, it only lists the resources.`,
 		Example: `  rcc check cleanup -b kafka-1:9092
   rcc check cleanup -b kafka-1:9092 --older-than 24h --yes`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -42,14 +46,14 @@ With --yes nobody is asked. Without it, and without a terminal, it only lists.`,
 				return &cli.UsageError{Err: fmt.Errorf("unexpected argument %q", args[0])}
 			}
 			if age < 0 {
-				return &cli.UsageError{Err: fmt.Errorf("older-than %s: want 0s or more", age)}
+				return &cli.UsageError{Err: fmt.Errorf("--older-than %s: must not be negative", age)}
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cleanup(cmd.Context(), a, age, yes) },
 	}
-	cmd.Flags().DurationVar(&age, "older-than", age, "of runs that began longer ago than this `TIME`; 0s: of all")
-	cmd.Flags().BoolVar(&yes, "yes", false, "remove without asking")
+	cmd.Flags().DurationVar(&age, "older-than", age, "clean up runs that started more than `DURATION` ago; 0s selects all runs")
+	cmd.Flags().BoolVar(&yes, "yes", false, "delete without prompting")
 	return cmd
 }
 
@@ -67,7 +71,7 @@ func cleanup(ctx context.Context, a *cli.App, age time.Duration, yes bool) error
 		return clusterError(ctx, a, seeds, err)
 	}
 	defer found.Close()
-	a.Announce("looking for what runs left behind more than %s ago at %s", checkreport.ShortDuration(age), strings.Join(seeds, ","))
+	a.Announce("looking for leftovers of runs that started more than %s ago at %s", checkreport.ShortDuration(age), strings.Join(seeds, ","))
 	for _, hint := range found.Hints {
 		a.Warnf("%s", cli.OneLine(hint))
 	}
@@ -79,11 +83,11 @@ func cleanup(ctx context.Context, a *cli.App, age time.Duration, yes bool) error
 		return nil
 	}
 	if !yes && (!cli.IsTerminal(a.Stdin) || !cli.IsTerminal(a.Stderr)) {
-		a.Infof("nothing was removed: give --yes to remove it")
+		a.Infof("nothing was deleted; pass --yes to delete these resources")
 		return nil
 	}
 	if !yes {
-		if err := confirm(ctx, a, "remove all of it? [y/N] "); err != nil {
+		if err := confirm(ctx, a, "delete these resources? [y/N] "); err != nil {
 			return err
 		}
 	}
@@ -100,15 +104,15 @@ func reportRecentLeftovers(a *cli.App, found *conformance.Leftovers, age time.Du
 			last = f.Began
 		}
 	}
-	recent := fmt.Sprintf("%s of %s; if no run is under way: %s", cli.Plural(int64(len(found.Younger)), "object"),
-		cli.Plural(int64(len(runs)), "younger run"), cleanupCommandLine(a, time.Since(last)))
+	recent := fmt.Sprintf("%s of %s; if no run is in progress, clean up with: %s", cli.Plural(int64(len(found.Younger)), "resource"),
+		cli.Plural(int64(len(runs)), "newer run"), cleanupCommandLine(a, time.Since(last)))
 	switch none := len(found.Found) == 0; {
 	case len(runs) > 0 && none:
-		a.Infof("nothing older than %s; %s", checkreport.ShortDuration(age), recent)
+		a.Infof("nothing older than %s; skipped %s", checkreport.ShortDuration(age), recent)
 	case len(runs) > 0:
-		a.Infof("not counted: %s", recent)
+		a.Infof("not included: %s", recent)
 	case none:
-		a.Infof("nothing is left behind")
+		a.Infof("no leftovers found")
 	}
 }
 
@@ -137,7 +141,7 @@ func removeLeftovers(ctx context.Context, a *cli.App, found *conformance.Leftove
 	a.Infof("%d of %d removed", len(found.Found)-len(left), len(found.Found))
 	warnLeftovers(a, left)
 	if len(left) > 0 {
-		return fmt.Errorf("%d of %d are still there", len(left), len(found.Found))
+		return fmt.Errorf("failed to remove %d of %d resources", len(left), len(found.Found))
 	}
 	return nil
 }
@@ -174,6 +178,6 @@ func warnLeftovers(a *cli.App, left []string) {
 		a.Warnf("left behind: %s%s: %s", strings.Join(shown, ", "), more, reason)
 	}
 	if more := len(reasons) - maxReasonsShown; more > 0 {
-		a.Warnf("left behind: more, for %s", cli.Plural(int64(more), "other reason"))
+		a.Warnf("more resources were left behind for %s", cli.Plural(int64(more), "other reason"))
 	}
 }

@@ -17,23 +17,28 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-const checkHelp = `Judge whether a cluster honours read_committed.
+const checkHelp = `Check whether a cluster implements read_committed correctly.
 
-Scenarios make situations with producers of their own (a transaction left open,
-an abort in the middle of others, a zombie that writes on) and compare every
-answer with the partition's whole log. Alone, this command prints the plan of a
-run and touches nothing: what would be made, the rights that it takes, and what
-stays behind. "rcc check run" carries it out.
+Each scenario produces a test case, such as an open transaction, interleaved
+aborts or a zombie producer, and verifies every response against the full log of
+the partition.
 
-Everything that a run makes has a name that begins with rcconf- and the run's ID,
-and is removed at its end, also after an interrupt.
+Without a subcommand, rcc check changes nothing and prints the plan: the
+resources that a run creates, the ACLs it needs, and anything it cannot delete.
+"rcc check run" executes the plan. All resource names start with rcconf-<run ID>.
+The run deletes its topics and groups when it ends, even if it is interrupted.
 
-Exit codes of run, the first that applies: 130 interrupted, with a partial
-report; 2 wrong command line; 3 the cluster failed, or something passed that was
-known to fail; 4 could not judge: a scenario that is required was not decided, or
-none was, or no cluster answers; 1 error; 0 otherwise. Required are the chosen
-scenarios of class MUST and LIVE, less those that the cluster's features rule out,
-and those of --require.`
+Exit codes of run, in order of precedence:
+  130  interrupted; the report is partial
+  2    usage error
+  3    the cluster failed a scenario, or a known-failing scenario passed
+  4    no verdict: the cluster is unreachable, a required scenario is undecided
+       (skipped or inconclusive), or every scenario is undecided
+  1    any other error
+  0    passed
+
+A scenario is required if --require names it, or if it is selected, has class
+MUST or LIVE, and the cluster supports the features that it needs.`
 
 // planFlags holds the flags that check, plan, list and run share.
 type planFlags struct {
@@ -59,16 +64,16 @@ func newPlanFlags() *planFlags {
 }
 
 func (f *planFlags) register(flags *pflag.FlagSet) {
-	flags.Var(&f.profile, "profile", "scenarios to choose where no IDs are given")
-	flags.StringSliceVar(&f.require, "require", nil, "`ID`s or families that have to be decided too")
-	flags.IntVar(&f.parallel, "parallel", conformance.DefaultParallel, "scenarios at once; `N`")
-	flags.Float64Var(&f.slow, "slow", 1, "multiply all bounds on time by `N`")
-	flags.DurationVar(&f.maxTime, "max-time", 0, "begin no scenario after this `TIME`, such as 2m")
-	flags.Float64Var(&f.rate, "rate", 0, "read no more than `MB/s` from the cluster, all connections together; bounds on time stay, see --slow")
-	flags.StringArrayVar(&f.topicConfig, "topic-config", nil, "configuration of the topics, `KEY=VALUE`; may be repeated")
-	flags.BoolVar(&f.reuseTopics, "reuse-topics", false, "let scenarios share few topics with many partitions; not those that need one with settings of its own")
-	flags.BoolVar(&f.allowAdmin, "allow-admin", false, "run scenarios that need rights on the whole cluster")
-	flags.StringVar(&f.hook, "hook", "", "shell `COMMAND` that does {action} (kill, stop, start, pause, resume) to broker {broker}")
+	flags.Var(&f.profile, "profile", "set of scenarios to run when no IDs are given")
+	flags.StringSliceVar(&f.require, "require", nil, "also run these `ID`s or families, and exit with 4 if one is skipped or inconclusive")
+	flags.IntVar(&f.parallel, "parallel", conformance.DefaultParallel, "run up to `N` scenarios concurrently")
+	flags.Float64Var(&f.slow, "slow", 1, "multiply all timeouts by `N`")
+	flags.DurationVar(&f.maxTime, "max-time", 0, "stop starting scenarios after `DURATION`, such as 2m")
+	flags.Float64Var(&f.rate, "rate", 0, "limit reads to `MB/s` across all connections; does not extend timeouts (see --slow)")
+	flags.StringArrayVar(&f.topicConfig, "topic-config", nil, "set `KEY=VALUE` on the created topics; may be repeated")
+	flags.BoolVar(&f.reuseTopics, "reuse-topics", false, "share a few topics with many partitions, except in scenarios that need special topic configs")
+	flags.BoolVar(&f.allowAdmin, "allow-admin", false, "run scenarios that need cluster-level ACLs")
+	flags.StringVar(&f.hook, "hook", "", "shell `COMMAND` that applies {action} (kill, stop, start, pause, resume) to broker {broker}")
 }
 
 // profileIgnored reports whether an explicit --profile has no effect. When IDs
@@ -86,7 +91,7 @@ func (f *planFlags) capTime(d time.Duration) time.Duration {
 	return d
 }
 
-const hookHint = "such as --hook 'ssh broker-{broker} kafka-ctl {action}'"
+const hookHint = "example: --hook 'ssh broker-{broker} kafka-ctl {action}'"
 
 // validate checks the flags and arguments without connecting, and stores the
 // arguments in f.ids.
@@ -99,21 +104,21 @@ func (f *planFlags) validate(args []string) error {
 	f.ids = args
 	switch {
 	case f.parallel < 1:
-		return &cli.UsageError{Err: fmt.Errorf("parallel %d: want 1 or more", f.parallel)}
+		return &cli.UsageError{Err: fmt.Errorf("--parallel %d: must be at least 1", f.parallel)}
 	case f.slow < 0.1:
-		return &cli.UsageError{Err: fmt.Errorf("slow %g: want 0.1 or more", f.slow)}
+		return &cli.UsageError{Err: fmt.Errorf("--slow %g: must be at least 0.1", f.slow)}
 	case f.rate < 0:
-		return &cli.UsageError{Err: fmt.Errorf("rate %g: want MB/s above zero", f.rate)}
+		return &cli.UsageError{Err: fmt.Errorf("--rate %g: must not be negative", f.rate)}
 	case f.maxTime < 0:
-		return &cli.UsageError{Err: fmt.Errorf("max-time %s: want a time above zero", f.maxTime)}
+		return &cli.UsageError{Err: fmt.Errorf("--max-time %s: must not be negative", f.maxTime)}
 	case f.hook != "" && !strings.Contains(f.hook, "{broker}"):
-		return &cli.UsageError{Err: fmt.Errorf("hook without {broker}"), Hint: hookHint}
+		return &cli.UsageError{Err: fmt.Errorf("--hook must contain {broker}"), Hint: hookHint}
 	case f.hook != "" && !strings.Contains(f.hook, "{action}"):
-		return &cli.UsageError{Err: fmt.Errorf("hook without {action}"), Hint: hookHint}
+		return &cli.UsageError{Err: fmt.Errorf("--hook must contain {action}"), Hint: hookHint}
 	}
 	for _, c := range f.topicConfig {
 		if key, _, ok := strings.Cut(c, "="); !ok || key == "" {
-			return &cli.UsageError{Err: fmt.Errorf("topic-config %q: want KEY=VALUE", c)}
+			return &cli.UsageError{Err: fmt.Errorf("--topic-config %q: want KEY=VALUE", c)}
 		}
 	}
 	for _, selector := range append(append([]string{}, args...), f.require...) {
@@ -164,11 +169,12 @@ func (f *planFlags) config() conformance.Config {
 	return c
 }
 
+// NewCommand returns the rcc check command.
 func NewCommand(a *cli.App) *cobra.Command {
 	f := newPlanFlags()
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "judge whether a cluster honours read_committed",
+		Short: "check whether a cluster implements read_committed correctly",
 		Long:  checkHelp,
 		Example: `  rcc check -b kafka-1:9092
   rcc check run -b kafka-1:9092 --yes
@@ -208,10 +214,10 @@ func validateArgs(f *planFlags) cobra.PositionalArgs {
 // confirmRun prints the plan and prompts for confirmation.
 func confirmRun(ctx context.Context, a *cli.App, plan *Plan) error {
 	if !cli.IsTerminal(a.Stdin) || !cli.IsTerminal(a.Stderr) {
-		return &cli.UsageError{Err: fmt.Errorf("a run makes topics on the cluster, and nobody confirmed it"), Hint: "look at the plan (rcc check -b HOST:PORT), then give --yes"}
+		return &cli.UsageError{Err: fmt.Errorf("a run creates topics on the cluster and needs confirmation"), Hint: "review the plan (rcc check -b HOST:PORT), then pass --yes"}
 	}
 	_, _ = io.WriteString(a.Stderr, plan.text())
-	return confirm(ctx, a, "\nrun it now? [y/N] ")
+	return confirm(ctx, a, "\nstart the run? [y/N] ")
 }
 
 // confirm prints the prompt and returns nil if the user enters y or yes.
@@ -229,7 +235,7 @@ func confirm(ctx context.Context, a *cli.App, prompt string) error {
 		if word == "y" || word == "yes" {
 			return nil
 		}
-		a.Warnf("nothing was done")
+		a.Warnf("canceled; nothing was changed")
 		return &cli.ExitCodeError{Code: cli.ExitOK} // declining is not a failure
 	}
 }

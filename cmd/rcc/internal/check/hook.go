@@ -46,7 +46,7 @@ func applyNodeAction(ctx context.Context, cluster *localkafka.Cluster, action st
 		}
 		return fmt.Errorf("unknown action %q", action)
 	}
-	return fmt.Errorf("no broker %d", broker)
+	return fmt.Errorf("unknown broker %d", broker)
 }
 
 // hookWaitDelay limits the wait for background processes that keep a hook's
@@ -71,7 +71,7 @@ func shellHook(command string) func(context.Context, string, int32) error {
 		err := cmd.Run()
 		switch {
 		case ctx.Err() != nil:
-			err = fmt.Errorf("not done in time: %w", ctx.Err())
+			err = fmt.Errorf("timed out: %w", ctx.Err())
 		case errors.Is(err, exec.ErrWaitDelay): // the command succeeded but left a background process
 			err = nil
 		}

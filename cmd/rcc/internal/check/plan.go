@@ -54,11 +54,11 @@ func newPlanCommand(a *cli.App) *cobra.Command {
 	f := newPlanFlags()
 	cmd := &cobra.Command{
 		Use:   "plan [ID...]",
-		Short: "print what a run would do, and touch nothing",
-		Long: `Print what a run would do: the scenarios, the time, what it makes on the cluster
-and what stays behind, the rights that it takes and what is skipped without each.
-Nothing is written. Without an address it is not known what this cluster would
-skip.`,
+		Short: "print the plan of a run without modifying the cluster",
+		Long: `Print the plan of a run: its scenarios and duration, the resources that it creates
+and leaves behind, the ACLs it needs, and the effect of each missing ACL. Given a
+broker address, the plan also shows which scenarios would be skipped on that
+cluster. The cluster is not modified.`,
 		Example: `  rcc check plan -b kafka-1:9092
   rcc check plan A L-07`,
 		Args: validateArgs(f),
@@ -138,15 +138,14 @@ func (p *Plan) leftovers(keep bool) []string {
 	case len(p.Scenarios) == 0:
 		return lines
 	case keep:
-		lines = append(lines, "everything: --keep")
+		lines = append(lines, "all created resources, because of --keep")
 	default:
 		if p.lacksAPI("DeleteTopics") {
-			lines = append(lines, "the topics: the cluster cannot delete any")
+			lines = append(lines, "the topics, because the cluster does not support DeleteTopics")
 		}
-		lines = append(lines, "the transactional IDs, with no transaction open: no client can delete them, "+
-			"and brokers forget them after transactional.id.expiration.ms (7 days)")
+		lines = append(lines, "the transactional IDs, with no open transaction; clients cannot delete them, and they expire after transactional.id.expiration.ms (7 days by default)")
 	}
-	return append(lines, "the topics __transaction_state and __consumer_offsets, with some records: a cluster that has none yet makes them")
+	return append(lines, "records in __transaction_state and __consumer_offsets; the cluster creates these topics if they do not exist")
 }
 
 // aclCommands returns the kafka-acls commands that grant the required ACLs, one
@@ -187,37 +186,37 @@ func (p *Plan) text() string {
 		fmt.Fprintf(&b, "\nnothing would run: %s\n", p.emptyPlanHint())
 		return b.String()
 	}
-	row("time", "about %s, on a cluster nearby", formatEstimate(p.Time))
+	row("time", "about %s on a low-latency network", formatEstimate(p.Time))
 	for _, line := range p.timeNotes() {
 		row("", "%s", line)
 	}
-	row("makes", "%s", p.footprintLine())
+	row("creates", "%s", p.footprintLine())
 	if len(p.Unmeasured) > 0 {
-		row("", "not counted: %s", strings.Join(p.Unmeasured, " "))
+		row("", "not included: %s", strings.Join(p.Unmeasured, " "))
 	}
 	if len(p.Disruptive) > 0 {
-		row("brokers", "stopped, killed and paused by %s, through the hook;", strings.Join(p.Disruptive, " "))
-		row("", "each scenario has all of them running again when it ends")
+		row("brokers", "stopped, killed or paused through the hook by %s;", strings.Join(p.Disruptive, " "))
+		row("", "stopped brokers are restarted after each scenario")
 	}
 	if p.reuse {
-		row("", "fewer topics, with %d partitions: --reuse-topics", conformance.SharedPartitions)
+		row("", "--reuse-topics: fewer topics, with %d partitions per shared topic", conformance.SharedPartitions)
 	}
-	row("names", "all begin with %s<run ID>-; no other topic, group or transactional ID of yours", p.Prefix)
-	row("", "is written, changed or removed")
+	row("names", "all start with %s<run ID>-; your own topics, groups and transactional IDs", p.Prefix)
+	row("", "are never written to, changed or deleted")
 	for i, leftover := range p.Leftovers {
 		for j, line := range checkreport.Wrap(strings.Fields(leftover), " ", planWidth) {
 			row([]string{"leaves", ""}[min(i+j, 1)], "%s", line)
 		}
 	}
-	fmt.Fprintf(&b, "\nrights that it takes, where the cluster asks for any; whether %s has them was not looked at\n", p.userName())
+	fmt.Fprintf(&b, "\nrequired ACLs, if the cluster uses an authorizer (not verified for %s)\n", p.userName())
 	for _, line := range p.ACLs {
 		b.WriteString("  " + line + "\n")
 	}
-	b.WriteString("\nwithout\n")
+	b.WriteString("\neffect of each missing ACL\n")
 	for _, r := range p.Permissions {
 		fmt.Fprintf(&b, "  %-15s  %-19s  %s\n", r.Operation, "on "+r.Resource, p.effectOfMissing(r))
 	}
-	fmt.Fprintf(&b, "\nrun it  %s\n", p.command)
+	fmt.Fprintf(&b, "\ncommand  %s\n", p.command)
 	return b.String()
 }
 
@@ -235,12 +234,12 @@ func (p *Plan) userName() string {
 func (p *Plan) timeNotes() []string {
 	var lines []string
 	if p.rate > 0 {
-		lines = append(lines, fmt.Sprintf("--rate %g: it reads about %s", p.rate, cli.FormatBytes(p.ReadBytes)))
+		lines = append(lines, fmt.Sprintf("--rate %g: the run reads about %s", p.rate, cli.FormatBytes(p.ReadBytes)))
 	}
 	if p.MaxTime > 0 {
-		line := fmt.Sprintf("--max-time %s: what has not begun by then is not judged", checkreport.ShortDuration(p.MaxTime))
+		line := fmt.Sprintf("--max-time %s: scenarios not started by then are skipped", checkreport.ShortDuration(p.MaxTime))
 		if p.Time > p.MaxTime {
-			line += ", and not all of it fits"
+			line += "; the estimate exceeds this limit"
 		}
 		lines = append(lines, line)
 	}
@@ -255,23 +254,23 @@ func (p *Plan) emptyPlanHint() string {
 	}
 	var words []string
 	if reasons[conformance.ReasonNoHook] {
-		words = append(words, "give --hook 'COMMAND {action} {broker}'")
+		words = append(words, "pass --hook 'COMMAND {action} {broker}'")
 	}
 	if reasons[conformance.ReasonNoAdmin] {
-		words = append(words, "give --allow-admin")
+		words = append(words, "pass --allow-admin")
 	}
 	if reasons[conformance.ReasonNotBuilt] {
-		words = append(words, "what is not built is only listed")
+		words = append(words, "scenarios marked not-built are not implemented")
 	}
 	if len(words) == 0 {
-		return "the cluster has not what the scenarios need; see: rcc check list --help"
+		return "the cluster does not meet the scenarios' prerequisites; see: rcc check list --help"
 	}
 	return strings.Join(words, "; ")
 }
 
 func (p *Plan) clusterLine() string {
 	if p.Cluster == nil {
-		return "none asked: give -b HOST:PORT to see what yours would skip"
+		return "not contacted; pass -b HOST:PORT to see which scenarios it supports"
 	}
 	return fmt.Sprintf("%s at %s, %s", p.Cluster.ID, p.brokers, checkreport.DescribeCluster(p.Cluster))
 }
@@ -279,9 +278,9 @@ func (p *Plan) clusterLine() string {
 func (p *Plan) scenariosLine() string {
 	chosen := "profile " + p.Profile
 	if p.selectedByID {
-		chosen = "as named"
+		chosen = "selected by ID"
 	}
-	return fmt.Sprintf("%d run, %d are skipped (%s, suite %s)", len(p.Scenarios), len(p.Skipped), chosen, p.Suite)
+	return fmt.Sprintf("%d to run, %d skipped (%s, suite %s)", len(p.Scenarios), len(p.Skipped), chosen, p.Suite)
 }
 
 func (p *Plan) footprintLine() string {
@@ -299,18 +298,18 @@ func (p *Plan) effectOfMissing(r conformance.RightNeeded) string {
 		words = append(words, "every scenario is skipped")
 	case 2*len(r.Without) > len(p.Scenarios):
 		rest := slices.DeleteFunc(slices.Clone(p.Scenarios), func(id string) bool { return slices.Contains(r.Without, id) })
-		words = append(words, "every scenario is skipped but "+strings.Join(rest, " "))
+		words = append(words, "every scenario is skipped except "+strings.Join(rest, " "))
 	default:
 		words = append(words, "skipped: "+strings.Join(r.Without, " "))
 	}
 	if r.Or != "" {
-		words = append(words, "from Kafka 3.8 on "+r.Or+" does as well")
+		words = append(words, "since Kafka 3.8, "+r.Or+" is also sufficient")
 	}
 	if r.Operation == "Delete" {
-		words = append(words, r.Resource+"s stay behind")
+		words = append(words, r.Resource+"s are not deleted")
 	}
 	if len(words) == 0 {
-		return "less is told"
+		return "the report has less detail"
 	}
 	return strings.Join(words, "; ")
 }

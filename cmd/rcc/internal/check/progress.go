@@ -152,7 +152,7 @@ func (p *runProgress) interrupted() {
 	defer p.mu.Unlock()
 	p.stopping = true
 	if p.mode != treeProgress && !p.closed {
-		p.app.Infof("stopping: what the run made is being removed")
+		p.app.Infof("stopping and cleaning up")
 	}
 }
 
@@ -192,7 +192,7 @@ func (p *runProgress) status() string {
 	}
 	label := "scenarios"
 	if ended == total || p.stopping {
-		label = "scenarios; removing what the run made"
+		label = "scenarios; cleaning up"
 	}
 	return fmt.Sprintf("%d of %d %s, %s", ended, total, label, checkreport.Seconds(time.Since(p.started)))
 }

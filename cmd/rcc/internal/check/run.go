@@ -18,25 +18,27 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-const runHelp = `Judge a cluster. Without --yes the plan is shown and a terminal asked; --local
-needs no confirmation, it starts brokers of its own, and allows what --allow-admin
-does.
+const runHelp = `Run conformance scenarios against a cluster.
 
-Arguments are IDs (A-02) or families (A); without any the profile's scenarios
-run. The report goes to stdout, with -J as JSON; --report writes it to files too.
+Arguments are scenario IDs (A-02) or families (A). Without arguments, --profile
+selects the scenarios:
+  smoke        the scenarios that catch the most bugs; takes seconds
+  standard     all that need no second broker, hook or --allow-admin
+  extended     standard, plus storage, leader changes and network faults
+  destructive  kills and pauses brokers; needs --hook or --local VERSION
+  soak         long-running scenarios; takes hours
 
-smoke     some seconds: the scenarios that find most
-standard  all that need neither a second broker, nor a hook, nor --allow-admin
-extended  and those about storage, moving leaders and faults of the network
-destructive  those that kill and pause brokers; needs --hook or --local VERSION
-soak      those that take hours
+Without --yes, rcc prints the plan and prompts for confirmation on the terminal.
+--local starts temporary brokers, and implies --yes and --allow-admin.
 
-The command of --hook runs in a shell, once for each thing that is done to a
-broker, and has two minutes. What a scenario took away runs again when it ends,
-also after an interrupt: the hook is called with start or resume for it.
+The report goes to stdout, as JSON with -J. --report also saves it to a file.
 
-A file of --known-failing has one ID on a line, and behind # the reason. What it
-lists may do anything but pass; with a question mark behind the ID, that too.`
+The --hook command runs in a shell, once per broker action, with a timeout of two
+minutes. After each scenario, even an interrupted one, rcc calls the hook to start
+stopped brokers and to resume paused ones.
+
+A --known-failing file has one "ID # reason" per line. Listed scenarios are
+expected to fail, and a pass fails the run. Mark flaky ones "ID?".`
 
 // runFlags holds the flags of rcc check run.
 type runFlags struct {
@@ -58,7 +60,7 @@ func newRunCommand(a *cli.App) *cobra.Command {
 	f := &runFlags{planFlags: newPlanFlags()}
 	cmd := &cobra.Command{
 		Use:   "run [ID...]",
-		Short: "judge a cluster: make the situations, compare the answers",
+		Short: "run conformance scenarios against a cluster",
 		Long:  runHelp,
 		Example: `  rcc check run -b kafka-1:9092 --yes
   rcc check run --local 4.4.0 --local-nodes 3 --profile extended
@@ -78,14 +80,14 @@ func newRunCommand(a *cli.App) *cobra.Command {
 	}
 	f.register(cmd.Flags())
 	flags := cmd.Flags()
-	flags.BoolVar(&f.yes, "yes", false, "do not ask")
-	flags.BoolVar(&f.strict, "strict", false, "let warnings count as failures")
-	flags.BoolVar(&f.keep, "keep", false, "leave topics and groups on the cluster")
-	flags.Uint64Var(&f.seed, "seed", 0, "repeat what is random with this `NUMBER`; the default is a new one")
-	flags.StringVar(&f.knownFailingFile, "known-failing", "", "`FILE` of scenarios that are known not to pass")
-	flags.StringVar(&f.local, "local", "", "judge brokers started for it: a `VERSION` of Apache Kafka, or kfake")
-	flags.IntVar(&f.localNodes, "local-nodes", 1, "with --local: `N` brokers")
-	flags.StringArrayVar(&f.reports, "report", nil, "write the report to `FILE` too: .json, or .xml for JUnit; may be repeated")
+	flags.BoolVar(&f.yes, "yes", false, "run without prompting")
+	flags.BoolVar(&f.strict, "strict", false, "treat warnings as failures")
+	flags.BoolVar(&f.keep, "keep", false, "keep the created topics and groups")
+	flags.Uint64Var(&f.seed, "seed", 0, "use `NUMBER` as the random seed, to reproduce a run (default random)")
+	flags.StringVar(&f.knownFailingFile, "known-failing", "", "read the scenarios that are expected to fail from `FILE`")
+	flags.StringVar(&f.local, "local", "", "start and check a local cluster: an Apache Kafka `VERSION`, or kfake")
+	flags.IntVar(&f.localNodes, "local-nodes", 1, "start `N` brokers with --local")
+	flags.StringArrayVar(&f.reports, "report", nil, "also write the report to `FILE` (.json, or .xml for JUnit); may be repeated")
 	return cmd
 }
 
@@ -94,17 +96,17 @@ func newRunCommand(a *cli.App) *cobra.Command {
 func (f *runFlags) validateRun(nodesSet bool, a *cli.App) error {
 	switch {
 	case f.local == "" && nodesSet:
-		return &cli.UsageError{Err: fmt.Errorf("local-nodes without --local")}
+		return &cli.UsageError{Err: fmt.Errorf("--local-nodes requires --local")}
 	case f.local != "" && len(a.Brokers) > 0:
-		return &cli.UsageError{Err: fmt.Errorf("brokers and local exclude each other"), Hint: "leave out -b or --local"}
+		return &cli.UsageError{Err: fmt.Errorf("--brokers and --local are mutually exclusive"), Hint: "remove -b or --local"}
 	case f.local != "" && len(a.Properties)+len(a.PropertyFiles) > 0:
-		return &cli.UsageError{Err: fmt.Errorf("properties and local exclude each other"), Hint: "leave out -X and -F: brokers of --local take no login"}
+		return &cli.UsageError{Err: fmt.Errorf("client properties and --local are mutually exclusive"), Hint: "remove -X and -F: local brokers use no authentication"}
 	case f.local != "" && f.local != inProcess && !versionPattern.MatchString(f.local):
-		return &cli.UsageError{Err: fmt.Errorf("local %q: want a version of Apache Kafka such as 4.4.0, or %s", f.local, inProcess)}
+		return &cli.UsageError{Err: fmt.Errorf("--local %q: want a version of Apache Kafka such as 4.4.0, or %s", f.local, inProcess)}
 	case f.localNodes < 1 || f.localNodes > 9:
-		return &cli.UsageError{Err: fmt.Errorf("local-nodes %d: want 1 to 9", f.localNodes)}
+		return &cli.UsageError{Err: fmt.Errorf("--local-nodes %d: must be between 1 and 9", f.localNodes)}
 	case f.profile.Value == string(conformance.Destructive) && len(f.ids) == 0 && f.hook == "" && (f.local == "" || f.local == inProcess):
-		return &cli.UsageError{Err: fmt.Errorf("profile destructive without a hook"), Hint: "give --hook 'COMMAND {action} {broker}', or --local VERSION"}
+		return &cli.UsageError{Err: fmt.Errorf("--profile destructive requires a hook"), Hint: "pass --hook 'COMMAND {action} {broker}' or --local VERSION"}
 	}
 	for _, file := range f.reports {
 		if err := validateReportPath(file); err != nil {
@@ -124,10 +126,10 @@ func (f *runFlags) validateRun(nodesSet bool, a *cli.App) error {
 // run starts.
 func validateReportPath(file string) error {
 	if ext := filepath.Ext(file); ext != ".json" && ext != ".xml" {
-		return &cli.UsageError{Err: fmt.Errorf("report %s: want a name that ends in .json or .xml", file)}
+		return &cli.UsageError{Err: fmt.Errorf("--report %s: the file name must end in .json or .xml", file)}
 	}
 	if info, err := os.Stat(filepath.Dir(file)); err != nil || !info.IsDir() {
-		return &cli.UsageError{Err: fmt.Errorf("report %s: there is no such directory", file)}
+		return &cli.UsageError{Err: fmt.Errorf("--report %s: the directory does not exist", file)}
 	}
 	return nil
 }
@@ -186,7 +188,7 @@ func openTarget(ctx context.Context, a *cli.App, f *runFlags, config *conformanc
 // runScenarios runs the scenarios, then saves and prints the report.
 func runScenarios(ctx context.Context, a *cli.App, f *runFlags, config conformance.Config, outline *conformance.Examination, seeds []string) error {
 	if f.profileIgnored() {
-		a.Infof("--profile %s chooses nothing where IDs are given", f.profile.Value)
+		a.Infof("--profile %s is ignored when IDs are given", f.profile.Value)
 	}
 	begin := time.Now()
 	progress := newRunProgress(a, outline, f.terms)
@@ -202,7 +204,7 @@ func runScenarios(ctx context.Context, a *cli.App, f *runFlags, config conforman
 	r := newReport(a, report, f, ctx.Err() != nil)
 	for _, file := range f.reports {
 		if saveErr := r.Save(file); saveErr != nil {
-			err = errors.Join(err, fmt.Errorf("report: %w", saveErr))
+			err = errors.Join(err, fmt.Errorf("saving report: %w", saveErr))
 		}
 	}
 	if printErr := printReport(a, r, progress); err == nil {
@@ -211,10 +213,10 @@ func runScenarios(ctx context.Context, a *cli.App, f *runFlags, config conforman
 	warnLeftovers(a, report.Left)
 	deletable := func(leftover string) bool { return !strings.HasPrefix(leftover, "broker ") } // rcc check cleanup cannot restart brokers
 	if f.local == "" && slices.ContainsFunc(report.Left, deletable) {
-		a.Warnf("to remove it later: %s", cleanupCommandLine(a, time.Since(begin)))
+		a.Warnf("to clean up later, run: %s", cleanupCommandLine(a, time.Since(begin)))
 	}
 	if f.keep {
-		a.Infof("topics and groups are kept: their names begin with %s", config.Prefix())
+		a.Infof("kept the topics and groups prefixed with %s", config.Prefix())
 	}
 	return r.Err(a, err)
 }

@@ -11,25 +11,27 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-const replayHelp = `Judge the findings of a saved report (--report FILE.json) again with this version,
-without a cluster: from the answers and logs that the report kept.
+const replayHelp = `Recheck the findings of a saved report (--report FILE.json) with this version of
+rcc. Replay uses the responses and logs stored in the report and needs no cluster.
 
-Only the invariants U1 to U13 can be judged again; what a scenario asserts of its
-own takes another run. A finding STANDS if its invariant finds the same answer
-wrong, and is GONE if it does not.
+A finding STANDS if the stored response still violates its invariant, and is GONE
+otherwise. Only the invariants U1 to U13 can be replayed. Findings of
+scenario-specific assertions are shown as NOT JUDGED and need a new run.
 
-Exit codes: 3 a failure stands; 4 none does, but some could not be judged; 0 all
-are gone, or stand as warnings only, or there are none.`
+Exit codes:
+  3  a failure stands
+  4  no failure stands, but some findings could not be replayed
+  0  there are no findings, or each is gone or stands only as a warning`
 
 func newReplayCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "replay FILE",
-		Short:   "judge the findings of a saved report again, without a cluster",
+		Short:   "recheck the findings of a saved report without a cluster",
 		Long:    replayHelp,
 		Example: `  rcc check replay check.json`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return &cli.UsageError{Err: fmt.Errorf("%d files: want one report", len(args)), Hint: "rcc check run --report FILE.json writes one"}
+				return &cli.UsageError{Err: fmt.Errorf("got %d files, want one report", len(args)), Hint: "create a report with rcc check run --report FILE.json"}
 			}
 			return nil
 		},
@@ -57,19 +59,19 @@ func printReplay(a *cli.App, report *checkreport.Report) error {
 	return &cli.ExitCodeError{Code: r.ExitCode}
 }
 
-const matrixHelp = `Lay the reports of several runs (--report FILE.json) side by side: a row for each
-scenario, a column for each report, named as its file. A scenario that a report
-does not have is "-"; (known) stands behind what was known to fail.`
+const matrixHelp = `Compare saved reports (--report FILE.json) in a table with one row per scenario
+and one column per file. "-" means that the report lacks the scenario, and
+"(known)" marks a scenario that was listed in --known-failing.`
 
 func newMatrixCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "matrix FILE...",
-		Short:   "lay the reports of several runs side by side",
+		Short:   "compare saved reports side by side",
 		Long:    matrixHelp,
 		Example: `  rcc check matrix kafka-4.4.0.json tansu.json`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return &cli.UsageError{Err: fmt.Errorf("no report"), Hint: "rcc check run --report FILE.json writes one"}
+				return &cli.UsageError{Err: fmt.Errorf("no report file given"), Hint: "create a report with rcc check run --report FILE.json"}
 			}
 			return nil
 		},
@@ -88,33 +90,37 @@ func newMatrixCommand(a *cli.App) *cobra.Command {
 	}
 }
 
-const statementHelp = `Make a statement about an implementation, in YAML, from the report of a run
-(--report FILE.json): for a vendor to publish. Name and version are the
-submitter's words.
+const statementHelp = `Generate a YAML conformance statement from a saved report (--report FILE.json),
+for a vendor to publish. rcc does not verify the name and version that you pass.
 
-It says "conformant: true" only if the report is that of a whole profile, standard
-or a larger one, nothing of class MUST or LIVE failed, and each of them was decided: not skipped, whatever
-the reason, and not inconclusive. Only what there is no such thing as before
-version 2 of the transaction protocol may be missing, on a cluster that has none:
-the statement names the version that it is about. The run must have been one
-without --topic-config, and with --slow 4 at most. What else was not the usual is
-named, as flags.
+The statement says "conformant: true" only if:
+  - the report covers a complete profile, standard or larger;
+  - the cluster failed no scenario;
+  - no MUST or LIVE scenario was skipped or inconclusive; and
+  - the run used no --topic-config, and --slow was at most 4.
 
-Exit codes: 0 conformant; 3 something failed; 4 something was not decided.`
+Two kinds of skips are allowed: scenarios that are not implemented, and scenarios
+that need transaction version 2 on a cluster that lacks it. The statement records
+the cluster's transaction version and the run's non-default settings.
+
+Exit codes:
+  0  conformant
+  3  a scenario failed
+  4  nothing failed, but another condition above is not met`
 
 func newStatementCommand(a *cli.App) *cobra.Command {
 	impl := &checkreport.Implementation{}
 	cmd := &cobra.Command{
 		Use:     "statement FILE --name NAME --version VERSION",
-		Short:   "make a conformance statement from a report",
+		Short:   "generate a conformance statement from a saved report",
 		Long:    statementHelp,
 		Example: `  rcc check statement check.json --name "My broker" --version 1.2.3 --url https://broker.example`,
 		Args: func(_ *cobra.Command, args []string) error {
 			switch {
 			case len(args) != 1:
-				return &cli.UsageError{Err: fmt.Errorf("%d files: want one report", len(args)), Hint: "rcc check run --report FILE.json writes one"}
+				return &cli.UsageError{Err: fmt.Errorf("got %d files, want one report", len(args)), Hint: "create a report with rcc check run --report FILE.json"}
 			case impl.Name == "" || impl.Version == "":
-				return &cli.UsageError{Err: fmt.Errorf("a statement is about something"), Hint: "give --name and --version of the implementation"}
+				return &cli.UsageError{Err: fmt.Errorf("--name and --version are required"), Hint: "they identify the broker implementation that was tested"}
 			}
 			return nil
 		},
@@ -129,9 +135,9 @@ func newStatementCommand(a *cli.App) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&impl.Name, "name", "", "`NAME` of the implementation")
 	flags.StringVar(&impl.Version, "version", "", "`VERSION` of the implementation")
-	flags.StringVar(&impl.Organization, "organization", "", "`WHO` makes it")
-	flags.StringVar(&impl.URL, "url", "", "`URL` of its page")
-	flags.StringVar(&impl.Contact, "contact", "", "`ADDRESS` for questions")
+	flags.StringVar(&impl.Organization, "organization", "", "`NAME` of the vendor or maintainer")
+	flags.StringVar(&impl.URL, "url", "", "`URL` of the implementation's home page")
+	flags.StringVar(&impl.Contact, "contact", "", "contact `ADDRESS`")
 	return cmd
 }
 
@@ -140,7 +146,7 @@ func printStatement(a *cli.App, s *checkreport.Statement) error {
 		return err
 	}
 	if code := s.ExitCode(); code != cli.ExitOK {
-		a.Warnf("not conformant: %d failed, %d not decided", len(s.Failed), len(s.Undecided))
+		a.Warnf("not conformant: %d failed, %d undecided", len(s.Failed), len(s.Undecided))
 		return &cli.ExitCodeError{Code: code}
 	}
 	return nil

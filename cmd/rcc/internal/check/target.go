@@ -108,7 +108,7 @@ func startLocal(ctx context.Context, a *cli.App, version string, nodes int) (*lo
 	if version == inProcess {
 		fake, err := kfake.NewCluster(kfake.NumBrokers(nodes), kfake.BrokerConfigs(kfakeConfig))
 		if err != nil {
-			return nil, fmt.Errorf("broker in process: %w", err)
+			return nil, fmt.Errorf("starting in-process broker: %w", err)
 		}
 		return &localCluster{addrs: fake.ListenAddrs(), close: func() error { fake.Close(); return nil }}, nil
 	}

@@ -17,6 +17,7 @@ type Block struct {
 // nameWidth is the width of the name column, including padding.
 const nameWidth = 15
 
+// Line adds an unindented line.
 func (b *Block) Line(text string) { b.lines = append(b.lines, picture.Printable(text)) }
 
 // Field adds a field with word-wrapped text. A positive limit truncates it to
@@ -35,6 +36,7 @@ func (b *Block) Log(text string, limit int) {
 
 func (b *Block) valueWidth() int { return max(20, b.Width-nameWidth) }
 
+// Rows is like [Block.Field] for text that is already split into lines.
 func (b *Block) Rows(name string, rows []string, limit int) {
 	if limit > 0 && len(rows) > limit {
 		rows = rows[:limit]

@@ -54,12 +54,12 @@ func (o *omittedFindings) text() string {
 	if o.stored+o.counted == 0 {
 		return ""
 	}
-	where := "only counted"
+	where := "details not stored"
 	switch {
 	case o.counted == 0:
 		where = "see --report FILE.json"
 	case o.stored > 0:
-		where = fmt.Sprintf("%d of them in --report FILE.json, the others only counted", o.stored)
+		where = fmt.Sprintf("see --report FILE.json for %d of them; the rest were not stored", o.stored)
 	}
 	return fmt.Sprintf("  %s of %s in this scenario: %s\n", cli.Plural(int64(o.stored+o.counted), "more finding"), cli.Plural(int64(len(o.kinds)), "kind"), where)
 }
@@ -75,7 +75,7 @@ func findingHeading(result *conformance.Result, f *conformance.Finding) string {
 		head += "  " + f.Level
 	}
 	if f.Subject != conformance.OfCluster {
-		head += "  about " + string(f.Subject)
+		head += "  subject: " + string(f.Subject)
 	}
 	return head
 }
@@ -88,7 +88,7 @@ func (r *Report) findingText(result *conformance.Result, f *conformance.Finding,
 	out.Field("consequence", f.Consequence, 2)
 	out.Field("expected", f.Expected, 3)
 	out.Field("observed", f.Observed, 3)
-	out.Field("place", location(f), 1)
+	out.Field("location", location(f), 1)
 	if f.Outcome == conformance.Fail {
 		out.Log(logExcerpt(f.Log, f.Offset, 4*(style.Width-nameWidth)), 5)
 		out.Field("bytes", hexPrefix(f.Bytes), 2)
@@ -135,7 +135,7 @@ func (b *Block) exchanges(f *conformance.Finding, limit int) {
 		}
 		rows = append(one, rows...)
 	}
-	b.Rows("exchanges", rows, 0)
+	b.Rows("requests", rows, 0)
 }
 
 // hexPrefix formats the length and first bytes of a malformed response.

@@ -83,7 +83,7 @@ func (r *Report) testcase(result *conformance.Result) junit.Testcase {
 	switch {
 	case expected != "" && result.Outcome == conformance.Pass:
 		tc.Status = unexpectedPass
-		tc.Failure = &junit.Result{Message: picture.Printable("passed, and " + expected + "; until then the run fails"), Type: string(result.Class)}
+		tc.Failure = &junit.Result{Message: picture.Printable(expected + "; the run fails until it is removed"), Type: string(result.Class)}
 	case expected != "":
 		tc.Skipped = &junit.Result{Message: picture.Printable(expected), Type: string(result.Outcome), Data: evidence}
 	case result.Outcome == conformance.Fail, slices.Contains(r.Judgement.Failed, result.ID):

@@ -14,7 +14,7 @@ import (
 func ReadKnownFailing(file string) (known map[string]string, mayPass []string, err error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return nil, nil, &cli.UsageError{Err: fmt.Errorf("known-failing: %w", err)}
+		return nil, nil, &cli.UsageError{Err: fmt.Errorf("--known-failing: %w", err)}
 	}
 	known = map[string]string{}
 	number := 0
@@ -27,7 +27,7 @@ func ReadKnownFailing(file string) (known map[string]string, mayPass []string, e
 		}
 		s := conformance.Find(id)
 		if s == nil {
-			return nil, nil, &cli.UsageError{Err: fmt.Errorf("%s, line %d: %q is no scenario", file, number, id), Hint: "one ID on a line, and behind # the reason"}
+			return nil, nil, &cli.UsageError{Err: fmt.Errorf("%s, line %d: unknown scenario %q", file, number, id), Hint: "write one scenario per line: ID # reason"}
 		}
 		known[s.ID] = strings.TrimSpace(reason)
 		if flaky {

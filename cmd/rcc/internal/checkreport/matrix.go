@@ -97,13 +97,14 @@ func (m *Matrix) sortRows() {
 	slices.SortStableFunc(m.Scenarios, func(a, b matrixScenario) int { return rank[a.ID] - rank[b.ID] })
 }
 
+// WriteText writes the matrix as a table.
 func (m *Matrix) WriteText(w io.Writer) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	row := func(cells []string) {
 		for i := range cells {
 			cells[i] = picture.Printable(cells[i])
 		}
-		fmt.Fprintln(table, strings.Join(cells, "\t")) //nolint:errcheck // Flush tells
+		fmt.Fprintln(table, strings.Join(cells, "\t")) //nolint:errcheck // Flush returns the error
 	}
 	footer := func(name string, value func(matrixReport) string) {
 		cells := []string{name, "", ""}
@@ -133,7 +134,7 @@ func (m *Matrix) WriteText(w io.Writer) error {
 	}
 	footer("verdict", func(r matrixReport) string { return r.Verdict })
 	footer("scenarios", func(r matrixReport) string { return r.scenarios })
-	footer("level", func(r matrixReport) string { return r.Level })
+	footer("txn version", func(r matrixReport) string { return r.Level })
 	footer("suite", func(r matrixReport) string { return r.Suite })
 	return table.Flush()
 }

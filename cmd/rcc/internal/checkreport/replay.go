@@ -36,6 +36,7 @@ type Replay struct {
 	standing, gone, unchecked int
 }
 
+// NewReplay rechecks the report's findings against the current invariants.
 func NewReplay(report *Report) *Replay {
 	r := &Replay{
 		Schema: replaySchema, Suite: conformance.SuiteVersion, ReportSuite: report.Suite, RunID: report.RunID, Findings: []replayedFinding{},
@@ -67,6 +68,7 @@ func NewReplay(report *Report) *Replay {
 	return r
 }
 
+// WriteText writes a line per finding, followed by a summary.
 func (r *Replay) WriteText(w io.Writer) error {
 	verdicts := map[string]string{"stands": "STANDS", "gone": "GONE", "not judged": "NOT JUDGED"}
 	for _, f := range r.Findings {
@@ -80,7 +82,7 @@ func (r *Replay) WriteText(w io.Writer) error {
 			return err
 		}
 	}
-	found := "no findings in it"
+	found := "the report has no findings"
 	if len(r.Findings) > 0 {
 		found = fmt.Sprintf("%d stand, %d gone, %d not judged", r.standing, r.gone, r.unchecked)
 	}

@@ -82,7 +82,7 @@ func (r *Report) summaryLine() string {
 		responses += n
 	}
 	chosen := strings.Join(append([]string{r.selection()}, r.conditions()...), " ")
-	return fmt.Sprintf("rcc check, suite %s, %s: %s; %d pass, %d fail, %d warn, %d skip, %d inconclusive%s; %s answers held against invariants; cluster %s, %s; run %s, seed %d, %s",
+	return fmt.Sprintf("rcc check, suite %s, %s: %s; %d pass, %d fail, %d warn, %d skip, %d inconclusive%s; %s invariant checks; cluster %s, %s; run %s, seed %d, %s",
 		r.Suite, chosen, r.verdictText(),
 		r.Count(conformance.Pass), r.Count(conformance.Fail), r.Count(conformance.Warn), r.Count(conformance.Skip), r.Count(conformance.Inconclusive), r.timeoutHint(),
 		thousands(responses), r.Cluster.ID, DescribeCluster(&r.Cluster), r.RunID, r.Seed, Seconds(r.Duration))
@@ -126,7 +126,7 @@ func (r *Report) timeoutHint() string {
 	if r.Under.Slow > 1 {
 		slower *= r.Under.Slow
 	}
-	return fmt.Sprintf(" (%d of %d for want of answers: --slow %g, or look at the brokers)", n, len(r.Results), slower)
+	return fmt.Sprintf(" (%d of %d hit timeouts or unavailable brokers: try --slow %g, or check the brokers)", n, len(r.Results), slower)
 }
 
 const maxIDsShown = 8
@@ -138,8 +138,8 @@ func (r *Report) verdictText() string {
 		ids         []string
 	}{
 		{"failed", r.Judgement.Failed},
-		{"passed though known to fail", r.Judgement.Passed},
-		{"not decided", r.Judgement.Undecided},
+		{"passed unexpectedly", r.Judgement.Passed},
+		{"undecided", r.Judgement.Undecided},
 	} {
 		if len(list.ids) == 0 {
 			continue
@@ -151,7 +151,7 @@ func (r *Report) verdictText() string {
 	}
 	text := strings.Join(words, ", ")
 	if len(r.Judgement.Expected) > 0 {
-		text += "; as known: " + abbreviate(r.Judgement.Expected)
+		text += "; known failures: " + abbreviate(r.Judgement.Expected)
 	}
 	return text
 }
@@ -201,6 +201,7 @@ func (r *Report) Save(file string) error {
 	return os.Rename(temporary.Name(), file)
 }
 
+// WriteJSON writes the report as indented JSON.
 func (r *Report) WriteJSON(w io.Writer) error {
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
@@ -227,11 +228,11 @@ func Read(file string) (*Report, error) {
 	if err != nil {
 		return nil, &cli.UsageError{Err: err}
 	}
-	defer f.Close() //nolint:errcheck // nothing was written
+	defer f.Close() //nolint:errcheck // read-only file
 	report := &Report{}
 	err = json.NewDecoder(io.LimitReader(f, maxReportBytes)).Decode(report)
 	if err != nil || report.Report == nil || report.Schema != conformance.ReportSchema {
-		return nil, &cli.UsageError{Err: fmt.Errorf("%s is no report of this kind (%s)", file, conformance.ReportSchema), Hint: "rcc check run --report FILE.json writes one"}
+		return nil, &cli.UsageError{Err: fmt.Errorf("%s is not a valid report (schema %s)", file, conformance.ReportSchema), Hint: "create a report with rcc check run --report FILE.json"}
 	}
 	return report, nil
 }
@@ -286,12 +287,12 @@ func (r *Report) disqualifiers() []string {
 	var reasons []string
 	switch slow := r.Under.Slow; {
 	case slow == 0:
-		reasons = append(reasons, "the report does not say how its bounds on time were scaled")
+		reasons = append(reasons, "the report does not record its --slow value")
 	case slow > maxStatementSlow:
-		reasons = append(reasons, fmt.Sprintf("bounds on time were scaled by %g, where %d is the most", slow, maxStatementSlow))
+		reasons = append(reasons, fmt.Sprintf("the run used --slow %g; the maximum is %d", slow, maxStatementSlow))
 	}
 	if len(r.Under.TopicConfig) > 0 {
-		reasons = append(reasons, "topics had settings of --topic-config: "+abbreviate(slices.Sorted(maps.Keys(r.Under.TopicConfig))))
+		reasons = append(reasons, "the run used --topic-config: "+abbreviate(slices.Sorted(maps.Keys(r.Under.TopicConfig))))
 	}
 	return reasons
 }

@@ -24,7 +24,7 @@ func sampleWithTerms(terms conformance.Terms) *Report {
 	})
 }
 
-func TestCheckReportForms(t *testing.T) {
+func TestReportFormats(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
 	require.Equal(t, cli.ExitFindings, r.ExitCode)
 	clitest.Golden(t, "report.txt", r.Text(Style{Width: 100, Tree: true}))
@@ -38,7 +38,7 @@ func TestCheckReportForms(t *testing.T) {
 	clitest.Golden(t, "report.xml", b.String())
 }
 
-func TestCheckReportOfKnownFailures(t *testing.T) {
+func TestReportWithKnownFailures(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{KnownFailing: map[string]string{
 		"A-02": "issue 12", "A-01": "", "A-07": "takes too long", "L-01": "fixed?",
 	}})
@@ -57,8 +57,7 @@ func TestCheckReportOfKnownFailures(t *testing.T) {
 	require.Equal(t, []string{"L-02"}, r.Judgement.Failed)
 }
 
-// Everything that was found in a scenario stays within its lines, whatever it is.
-func TestFindingsAreShownInAFewLines(t *testing.T) {
+func TestLongFindingIsTruncated(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
 	result := &r.Results[3]
 	f := &result.Findings[0]
@@ -80,8 +79,7 @@ func TestFindingsAreShownInAFewLines(t *testing.T) {
 	}
 }
 
-// What a cluster says reaches no terminal raw.
-func TestCheckReportIsPrintable(t *testing.T) {
+func TestReportEscapesControlCharacters(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
 	r.Results[2].Reason = "refused: \x1b]0;owned\x07\n"
 	r.Cluster.ID = "\x1b[2J"
@@ -95,8 +93,7 @@ func TestCheckReportIsPrintable(t *testing.T) {
 	require.NotContains(t, b.String(), "\uFFFD")
 }
 
-// Report files hold JSON that names its schema.
-func TestCheckReportNamesItsSchema(t *testing.T) {
+func TestSaveWritesJSONWithSchema(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
 	file := filepath.Join(t.TempDir(), "report.json")
 	require.NoError(t, r.Save(file))
@@ -120,18 +117,17 @@ func TestCheckReportNamesItsSchema(t *testing.T) {
 
 func TestKnownFailingFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "known.txt")
-	require.NoError(t, os.WriteFile(file, []byte("# a broker\n\nA-01 # its list is empty # always\n l-02\nL-11? # now and then\n"), 0o600))
+	require.NoError(t, os.WriteFile(file, []byte("# a broker\n\nA-01 # empty list # always\n l-02\nL-11? # flaky\n"), 0o600))
 	known, mayPass, err := ReadKnownFailing(file)
 	require.NoError(t, err)
-	require.Equal(t, map[string]string{"A-01": "its list is empty # always", "L-02": "", "L-11": "now and then"}, known)
+	require.Equal(t, map[string]string{"A-01": "empty list # always", "L-02": "", "L-11": "flaky"}, known)
 	require.Equal(t, []string{"L-11"}, mayPass)
 	require.NoError(t, os.WriteFile(file, []byte("A-01\nA-99\n"), 0o600))
 	_, _, err = ReadKnownFailing(file)
-	require.ErrorContains(t, err, `known.txt, line 2: "A-99" is no scenario`)
+	require.ErrorContains(t, err, `known.txt, line 2: unknown scenario "A-99"`)
 }
 
-// The order of exit codes.
-func TestCheckExitCodes(t *testing.T) {
+func TestExitCodePrecedence(t *testing.T) {
 	failed, undecided := conformance.Verdict{Failed: []string{"A-01"}, Undecided: []string{"A-02"}}, conformance.Verdict{Undecided: []string{"A-02"}}
 	for _, tt := range []struct {
 		name        string
@@ -139,12 +135,12 @@ func TestCheckExitCodes(t *testing.T) {
 		interrupted bool
 		want        int
 	}{
-		{"interrupted before all else", failed, true, cli.ExitInterrupted},
-		{"findings before what is not decided", failed, false, cli.ExitFindings},
-		{"known to fail, and passed", conformance.Verdict{Passed: []string{"A-01"}}, false, cli.ExitFindings},
-		{"not decided", undecided, false, cli.ExitUndecided},
-		{"nothing run", conformance.Verdict{Nothing: true}, false, cli.ExitUndecided},
-		{"all well", conformance.Verdict{}, false, cli.ExitOK},
+		{"interrupt overrides failure", failed, true, cli.ExitInterrupted},
+		{"failure overrides undecided", failed, false, cli.ExitFindings},
+		{"unexpected pass", conformance.Verdict{Passed: []string{"A-01"}}, false, cli.ExitFindings},
+		{"undecided", undecided, false, cli.ExitUndecided},
+		{"nothing decided", conformance.Verdict{Nothing: true}, false, cli.ExitUndecided},
+		{"passed", conformance.Verdict{}, false, cli.ExitOK},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := &Report{Report: &conformance.Report{}, Judgement: tt.judgement}
@@ -163,7 +159,7 @@ func TestCheckExitCodes(t *testing.T) {
 	}
 }
 
-func TestAgesAreShort(t *testing.T) {
+func TestShortDuration(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		6 * time.Hour: "6h", 90 * time.Minute: "1h30m", 45 * time.Second: "45s", 5 * time.Minute: "5m", 0: "0s", 10*time.Hour + time.Second: "10h0m1s",
 	} {
@@ -182,32 +178,29 @@ func TestSkipDetailAppearsInEveryFormat(t *testing.T) {
 	require.Contains(t, NewStatement(r, &Implementation{}).Skipped, "A-07: max-time: create topic x: INVALID_CONFIG: no such key")
 }
 
-// Where much was not decided for want of answers, the line to quote says what to
-// do.
-func TestSummaryTellsOfWantOfAnswers(t *testing.T) {
+func TestSummarySuggestsSlowAfterTimeouts(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
-	require.NotContains(t, r.summaryLine(), "want of answers")
+	require.NotContains(t, r.summaryLine(), "hit timeouts")
 	r.Results[2].Reason = "EndTxn: no answer in time"
-	require.Contains(t, r.summaryLine(), "1 inconclusive (1 of 6 for want of answers: --slow 3, or look at the brokers); ")
+	require.Contains(t, r.summaryLine(), "1 inconclusive (1 of 6 hit timeouts or unavailable brokers: try --slow 3, or check the brokers); ")
 	r.Under.Slow = 2
 	require.Contains(t, r.summaryLine(), "--slow 6")
 	for range 5 {
 		r.Results = append(r.Results, r.Results[0])
 	}
-	require.NotContains(t, r.summaryLine(), "want of answers")
+	require.NotContains(t, r.summaryLine(), "hit timeouts")
 }
 
-// What is not shown is counted as it is: kept in the report, or only counted.
-func TestFindingsThatAreNotShownAreCounted(t *testing.T) {
+func TestOmittedFindingsAreCounted(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
-		repeated []int // Repeated of findings, of two kinds by turns
+		repeated []int // Repeated of each finding; findings alternate between two kinds
 		want     string
 	}{
 		{"none", []int{0, 0}, ""},
 		{"kept", []int{0, 0, 0}, "1 more finding of 1 kind in this scenario: see --report FILE.json"},
-		{"counted", []int{7, 0}, "7 more findings of 1 kind in this scenario: only counted"},
-		{"both", []int{7, 5, 0, 0}, "14 more findings of 2 kinds in this scenario: 2 of them in --report FILE.json, the others only counted"},
+		{"counted", []int{7, 0}, "7 more findings of 1 kind in this scenario: details not stored"},
+		{"both", []int{7, 5, 0, 0}, "14 more findings of 2 kinds in this scenario: see --report FILE.json for 2 of them; the rest were not stored"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := sampleWithTerms(conformance.Terms{})
@@ -223,8 +216,7 @@ func TestFindingsThatAreNotShownAreCounted(t *testing.T) {
 	}
 }
 
-// A part of a larger profile is no part of the standard one.
-func TestSummaryNamesTheProfileOfAPart(t *testing.T) {
+func TestSummaryNamesExtendedProfileWithIDs(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
 	r.Selected, r.Profile = []string{"O-08"}, conformance.Extended
 	require.Contains(t, r.summaryLine(), ", O-08 --profile extended: ")

@@ -108,7 +108,7 @@ func (s *Statement) evaluate(report *Report) {
 		s.Undecided = append(s.Undecided, "the run was interrupted")
 	}
 	if report.Suite != conformance.SuiteVersion {
-		s.Undecided = append(s.Undecided, fmt.Sprintf("the report is of suite %s, and this is %s", report.Suite, conformance.SuiteVersion))
+		s.Undecided = append(s.Undecided, fmt.Sprintf("the report is from suite %s, but this rcc has suite %s", report.Suite, conformance.SuiteVersion))
 	}
 	s.Undecided = append(s.Undecided, report.disqualifiers()...)
 	seen := map[string]bool{}
@@ -117,12 +117,12 @@ func (s *Statement) evaluate(report *Report) {
 		s.add(&report.Results[i])
 	}
 	if len(report.Selected) > 0 {
-		s.Undecided = append(s.Undecided, "only what was named was run, and no whole profile: "+abbreviate(report.Selected))
+		s.Undecided = append(s.Undecided, "the run covered selected scenarios instead of a complete profile: "+abbreviate(report.Selected))
 		return
 	}
 	for _, profile := range cli.Unique([]string{string(report.Profile), string(conformance.Standard)}) {
 		if missing := missingRequired(conformance.Profile(profile), seen); len(missing) > 0 {
-			s.Undecided = append(s.Undecided, "not the whole profile "+profile+" was run: "+abbreviate(missing)+" missing")
+			s.Undecided = append(s.Undecided, "profile "+profile+" is incomplete: "+abbreviate(missing)+" missing")
 		}
 	}
 }
@@ -158,10 +158,11 @@ func (s *Statement) add(r *conformance.Result) {
 	case !r.Class.Required() || r.Decided(): // a client's failure does not affect the broker's conformance
 	case r.Outcome == conformance.Skip && (r.Reason == conformance.ReasonNoLevel || r.Reason == conformance.ReasonNotBuilt):
 	default:
-		s.Undecided = append(s.Undecided, fmt.Sprintf("%s was not decided (%s): %s", r.ID, r.Outcome, r.Why()))
+		s.Undecided = append(s.Undecided, fmt.Sprintf("%s is undecided (%s): %s", r.ID, r.Outcome, r.Why()))
 	}
 }
 
+// ExitCode returns the exit code of rcc check statement.
 func (s *Statement) ExitCode() int {
 	switch {
 	case len(s.Failed) > 0:

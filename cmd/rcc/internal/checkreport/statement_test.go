@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-// passedReport is that of a run of the standard profile in which all passed.
+// passedReport returns a report in which the whole standard profile passed.
 func passedReport(under conformance.Conditions, rate float64) *Report {
 	report := clitest.SampleReport()
 	report.Suite, report.Under, report.Results = conformance.SuiteVersion, under, nil
@@ -24,9 +24,9 @@ func passedReport(under conformance.Conditions, rate float64) *Report {
 	return New(report, Options{Rate: rate})
 }
 
-// What a verdict is worth depends on the conditions: the line to quote and the
-// statement name those that are not the usual, and some allow no statement.
-func TestConditionsAreTold(t *testing.T) {
+// Non-default settings appear in the summary, the statement and the JUnit
+// output. Some of them rule out conformance.
+func TestNonDefaultSettingsAreReported(t *testing.T) {
 	config := map[string]string{"segment.bytes": "1048576", "retention.ms": "-1"}
 	for _, c := range []struct {
 		name        string
@@ -36,9 +36,9 @@ func TestConditionsAreTold(t *testing.T) {
 		notDecided  []string
 		wantSummary string
 	}{
-		{"the usual", conformance.Conditions{Slow: 1, Parallel: 8}, 0, nil, nil, "profile standard: PASSED"},
+		{"defaults", conformance.Conditions{Slow: 1, Parallel: 8}, 0, nil, nil, "profile standard: PASSED"},
 		{
-			"scaled as far as may be",
+			"slow at the maximum",
 			conformance.Conditions{Slow: 4, Parallel: 2},
 			5,
 			[]string{"--slow 4", "--parallel 2", "--rate 5"},
@@ -46,22 +46,22 @@ func TestConditionsAreTold(t *testing.T) {
 			"profile standard --slow 4 --parallel 2 --rate 5: PASSED",
 		},
 		{
-			"scaled too far",
+			"slow above the maximum",
 			conformance.Conditions{Slow: 1000, Parallel: 8, ReuseTopics: true},
 			0,
 			[]string{"--slow 1000", "--reuse-topics"},
-			[]string{"bounds on time were scaled by 1000, where 4 is the most"},
+			[]string{"the run used --slow 1000; the maximum is 4"},
 			"profile standard --slow 1000 --reuse-topics: PASSED",
 		},
 		{
-			"settings",
+			"topic config",
 			conformance.Conditions{Slow: 1, Parallel: 8, TopicConfig: config},
 			0,
 			[]string{"--topic-config retention.ms=-1", "--topic-config segment.bytes=1048576"},
-			[]string{"topics had settings of --topic-config: retention.ms segment.bytes"},
+			[]string{"the run used --topic-config: retention.ms segment.bytes"},
 			"profile standard --topic-config retention.ms=-1 --topic-config segment.bytes=1048576: PASSED",
 		},
-		{"not told", conformance.Conditions{}, 0, nil, []string{"the report does not say how its bounds on time were scaled"}, "profile standard: PASSED"},
+		{"settings not recorded", conformance.Conditions{}, 0, nil, []string{"the report does not record its --slow value"}, "profile standard: PASSED"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := passedReport(c.under, c.rate)
@@ -85,8 +85,7 @@ func TestConditionsAreTold(t *testing.T) {
 	}
 }
 
-// A part of the suite is not the whole of it, however well it went.
-func TestStatementWantsAWholeProfile(t *testing.T) {
+func TestStatementRequiresCompleteProfile(t *testing.T) {
 	whole := func() *Report { return passedReport(conformance.Conditions{Slow: 1}, 0) }
 	s := NewStatement(whole(), &Implementation{})
 	require.Empty(t, s.Undecided)
@@ -95,7 +94,7 @@ func TestStatementWantsAWholeProfile(t *testing.T) {
 
 	named := whole()
 	named.Selected = []string{"P", "L"}
-	require.Equal(t, []string{"only what was named was run, and no whole profile: P L"}, NewStatement(named, &Implementation{}).Undecided)
+	require.Equal(t, []string{"the run covered selected scenarios instead of a complete profile: P L"}, NewStatement(named, &Implementation{}).Undecided)
 
 	for _, profile := range []conformance.Profile{conformance.Smoke, conformance.Destructive} {
 		part := whole()
@@ -105,7 +104,7 @@ func TestStatementWantsAWholeProfile(t *testing.T) {
 		}
 		open := NewStatement(part, &Implementation{}).Undecided
 		require.Len(t, open, 1)
-		require.Contains(t, open[0], "not the whole profile standard was run: ")
+		require.Contains(t, open[0], "profile standard is incomplete: ")
 	}
 	unbuilt := whole()
 	unbuilt.Profile, unbuilt.Results = conformance.Extended, nil
@@ -117,12 +116,12 @@ func TestStatementWantsAWholeProfile(t *testing.T) {
 		unbuilt.Results = append(unbuilt.Results, r)
 	}
 	s = NewStatement(unbuilt, &Implementation{})
-	require.Empty(t, s.Undecided, "what this checker does not have is no fault of the cluster's")
+	require.Empty(t, s.Undecided, "unimplemented scenarios must not affect conformance")
 	require.Contains(t, s.Skipped, "S-08: not-built")
 
 	larger := whole()
 	larger.Profile = conformance.Extended
-	require.Contains(t, NewStatement(larger, &Implementation{}).Undecided[0], "not the whole profile extended was run: ")
+	require.Contains(t, NewStatement(larger, &Implementation{}).Undecided[0], "profile extended is incomplete: ")
 }
 
 func TestStatementQuotesAmbiguousStrings(t *testing.T) {

@@ -53,13 +53,15 @@ func (r *Report) knownFailingNote(result *conformance.Result) string {
 	return KnownFailingNote(conformance.Terms{KnownFailing: r.KnownReason, MayPass: r.MayPass}, result)
 }
 
+// KnownFailingNote returns the annotation for a scenario in the known-failing
+// file. It returns "" for other scenarios and for flaky ones that passed.
 func KnownFailingNote(terms conformance.Terms, result *conformance.Result) string {
 	reason, known := terms.KnownFailing[result.ID]
 	switch {
 	case !known, result.Outcome == conformance.Pass && slices.Contains(terms.MayPass, result.ID):
 		return ""
 	case result.Outcome == conformance.Pass:
-		return "was known to fail: take it off the list"
+		return "unexpected pass: remove it from the known-failing file"
 	case reason == "":
 		return "known to fail"
 	}
@@ -104,7 +106,7 @@ func subjects(r *conformance.Result) string {
 	if len(names) == 0 || len(names) == 1 && names[0] == string(conformance.OfCluster) {
 		return ""
 	}
-	return "about " + strings.Join(names, ", ")
+	return "subject: " + strings.Join(names, ", ")
 }
 
 const colorOff = "\x1b[0m"
@@ -127,7 +129,7 @@ func (r *Report) writeInvariants(b *strings.Builder, style Style) {
 		words = append(words, fmt.Sprintf("%s %s", name, thousands(r.Judged[name])))
 	}
 	out := &Block{Width: style.Width}
-	out.Field("answers", strings.Join(words, ", "), 0)
+	out.Field("checks", strings.Join(words, ", "), 0)
 	b.WriteString("\n" + out.String())
 }
 

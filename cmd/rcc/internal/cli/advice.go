@@ -25,23 +25,23 @@ func (a *App) ConnectError(seeds []string, err error) error {
 	at := strings.Join(seeds, ",")
 	switch {
 	case IsSASLError(err), a.closedDuringSASL(err):
-		return fmt.Errorf("cannot log in at %s: %w", at, err)
+		return fmt.Errorf("SASL authentication failed at %s: %w", at, err)
 	case IsTLSError(err):
-		return fmt.Errorf("no TLS connection to %s: %w", at, err)
+		return fmt.Errorf("TLS connection to %s failed: %w", at, err)
 	case isOtherProtocol(err):
 		return NotKafkaError(seeds, err)
 	case errors.Is(err, context.DeadlineExceeded):
-		err = fmt.Errorf("nothing came back in time: %w", err)
+		err = fmt.Errorf("timed out: %w", err)
 	}
-	return fmt.Errorf("no broker answers at %s: %w", at, err)
+	return fmt.Errorf("cannot reach a broker at %s: %w", at, err)
 }
 
 // NotKafkaError wraps the error from a server that does not speak the Kafka
 // protocol.
 func NotKafkaError(seeds []string, err error) error {
 	return &HintError{
-		Err:  fmt.Errorf("no Kafka at %s: %w", strings.Join(seeds, ","), err),
-		Hint: "look at the port and security.protocol: what answers there speaks another protocol, or TLS",
+		Err:  fmt.Errorf("non-Kafka response from %s: %w", strings.Join(seeds, ","), err),
+		Hint: "check the port and security.protocol: the server uses TLS or is not a Kafka broker",
 	}
 }
 
@@ -61,7 +61,7 @@ func (a *App) principal() string {
 	case a.Config.User != "":
 		return "user " + a.Config.User
 	case a.Config.ClientCertificate:
-		return "the user of the client's certificate"
+		return "the client certificate's principal"
 	}
 	return "the anonymous user"
 }
@@ -70,11 +70,11 @@ func (a *App) aclAdvice(err error) string {
 	needs, demo := "", strings.HasSuffix(a.Command, " demo")
 	switch {
 	case strings.HasPrefix(a.Command, "rcc check") && isAuthorizationError(err):
-		needs = "the rights that rcc check plan lists"
+		needs = "the ACLs that rcc check plan lists"
 	case errors.Is(err, kerr.TopicAuthorizationFailed) && demo:
-		needs = "CREATE, DESCRIBE, WRITE, READ and DELETE on topics that begin with rcc-demo-"
+		needs = "CREATE, DESCRIBE, WRITE, READ and DELETE on topics prefixed with rcc-demo-"
 	case errors.Is(err, kerr.GroupAuthorizationFailed) && demo:
-		needs = "READ and DELETE on groups that begin with rcc-demo-"
+		needs = "READ and DELETE on groups prefixed with rcc-demo-"
 	case errors.Is(err, kerr.TopicAuthorizationFailed):
 		needs = "READ and DESCRIBE on the topic"
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
@@ -82,11 +82,11 @@ func (a *App) aclAdvice(err error) string {
 	case errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
 		needs = "WRITE on the transactional ID"
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
-		needs = "this operation on the cluster"
+		needs = "a cluster ACL for this operation"
 	default:
 		return ""
 	}
-	return fmt.Sprintf("look at the ACLs: %s needs %s", a.principal(), needs)
+	return fmt.Sprintf("check the ACLs: %s needs %s", a.principal(), needs)
 }
 
 func isAuthorizationError(err error) bool {
@@ -97,13 +97,13 @@ func isAuthorizationError(err error) bool {
 func (a *App) saslAdvice(err error) string {
 	switch {
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
-		return fmt.Sprintf("look at the user name and password of %s; the brokers may know it for another mechanism than %s only", a.principal(), a.Config.Mechanism)
+		return fmt.Sprintf("check the username and password of %s, and that the user has credentials for %s", a.principal(), a.Config.Mechanism)
 	case errors.Is(err, kerr.UnsupportedSaslMechanism):
-		return fmt.Sprintf("look at sasl.mechanism: the brokers do not offer %s at this port", a.Config.Mechanism)
+		return fmt.Sprintf("check sasl.mechanism: this listener does not enable %s", a.Config.Mechanism)
 	case errors.Is(err, kerr.IllegalSaslState):
-		return fmt.Sprintf("look at the port and security.protocol: this port takes no login, and %s asks for one", a.Config.Protocol)
+		return fmt.Sprintf("check the port and security.protocol: this listener does not use SASL, but the client is set to %s", a.Config.Protocol)
 	case a.closedDuringSASL(err):
-		return fmt.Sprintf("look at the user name and password of %s, sasl.mechanism (%s) and security.protocol (%s)", a.principal(), a.Config.Mechanism, a.Config.Protocol)
+		return fmt.Sprintf("check the username and password of %s, sasl.mechanism (%s) and security.protocol (%s)", a.principal(), a.Config.Mechanism, a.Config.Protocol)
 	}
 	return ""
 }
@@ -118,18 +118,18 @@ func (a *App) closedDuringSASL(err error) bool {
 func (a *App) tlsAdvice(err error) string {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		if a.Config.Authorities != "" {
-			return "look at " + a.Config.Authorities + ": the brokers' certificates come from another authority"
+			return "check " + a.Config.Authorities + ": the broker's certificate is signed by a different CA"
 		}
-		return "the system's authorities count; give the cluster's own with ssl.ca.location"
+		return "the broker's CA is not in the system trust store; set ssl.ca.location"
 	}
 	if _, ok := errors.AsType[x509.HostnameError](err); ok {
-		return "use a host name that is in the brokers' certificates; ssl.endpoint.identification.algorithm=none checks everything else only"
+		return "use a hostname from the broker's certificate, or disable hostname verification with ssl.endpoint.identification.algorithm=none"
 	}
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		return "look at the dates of the brokers' certificates, and at this machine's clock"
+		return "check the validity period of the broker's certificate, and this machine's clock"
 	}
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
-		return "look at the port and security.protocol: what answers there does not speak TLS"
+		return "check the port and security.protocol: the server does not use TLS"
 	}
 	return a.alertAdvice(tlsAlert(err))
 }
@@ -141,11 +141,11 @@ func (a *App) alertAdvice(alert string) string {
 	case alert == "":
 		return ""
 	case strings.Contains(alert, "protocol version"):
-		return "look at ssl.enabled.protocols: the brokers want another version of TLS"
+		return "check ssl.enabled.protocols: the broker requires a different TLS version"
 	case a.Config.ClientCertificate:
-		return "look at the client's certificate: the brokers do not accept it"
+		return "check the client certificate: the broker rejected it"
 	}
-	return "the brokers may want a client certificate: give ssl.keystore.location, or ssl.certificate.location and ssl.key.location"
+	return "the broker may require a client certificate: set ssl.keystore.location, or ssl.certificate.location and ssl.key.location"
 }
 
 // tlsAlert returns the text of the broker's TLS alert, or "" if err is not an
@@ -162,23 +162,23 @@ func tlsAlert(err error) string {
 func (a *App) networkAdvice(err error) string {
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		if seeds, _ := a.Seeds(); !slices.ContainsFunc(seeds, func(s string) bool { return strings.HasPrefix(s+":", dns.Name+":") }) {
-			return "a broker names itself so (advertised.listeners); that name has to be known here"
+			return "check advertised.listeners: a broker advertises a hostname that this machine cannot resolve"
 		}
-		return "look at the host name of the broker"
+		return "check the broker's hostname"
 	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return "look at host and port: nothing listens there"
+		return "check the host and port: nothing is listening there"
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), strings.Contains(err.Error(), "appear to be a tls alert"):
 		return a.disconnectAdvice(err)
 	case isTimeout(err) && a.connState.responded.Load() && !isDialError(err):
-		return "look at the brokers and their logs: the cluster answered at first"
+		return "check the broker logs: the cluster stopped responding"
 	case isTimeout(err) && a.connState.wasConnected(err):
-		return "look at the port and security.protocol, and at the broker: it takes connections, and answers nothing"
+		return "check the port, security.protocol and the broker: it accepts connections but does not respond"
 	case isTimeout(err) && a.Config.TLS():
-		return "look at host and port: a firewall may be in between, or the port does not speak TLS"
+		return "check the host and port: a firewall may be blocking the connection, or the listener may not use TLS"
 	case isTimeout(err):
-		return "look at host and port: a firewall may be in between"
+		return "check the host and port: a firewall may be blocking the connection"
 	}
 	return ""
 }
@@ -190,18 +190,18 @@ func isTimeout(err error) bool {
 // disconnectAdvice returns a hint for a broker that closes new connections,
 // which usually indicates the wrong security.protocol.
 func (a *App) disconnectAdvice(err error) string {
-	prefix := "look at the port and security.protocol: "
+	prefix := "check the port and security.protocol: "
 	switch {
 	case a.Config.TLS() && strings.Contains(err.Error(), "dial"): // kgo treats the TLS handshake as part of dialing
-		return prefix + "it may not speak TLS, and " + a.Config.Protocol + " wants it"
+		return prefix + "the listener may not use TLS, which " + a.Config.Protocol + " requires"
 	case a.Config.TLS() && !a.Config.SASL():
-		return prefix + "it may want a login (SASL_SSL) or a client certificate"
+		return prefix + "the listener may require SASL (SASL_SSL) or a client certificate"
 	case a.Config.TLS():
-		return prefix + "it may want a client certificate"
+		return prefix + "the listener may require a client certificate"
 	case a.Config.SASL():
-		return prefix + "it may want TLS (SASL_SSL)"
+		return prefix + "the listener may require TLS (SASL_SSL)"
 	}
-	return prefix + "it may want TLS or a login (SSL, SASL_SSL or SASL_PLAINTEXT)"
+	return prefix + "the listener may require TLS or SASL (SSL, SASL_SSL or SASL_PLAINTEXT)"
 }
 
 // IsSASLError reports whether a broker rejected SASL authentication.

@@ -41,6 +41,7 @@ type App struct {
 	color  Choice
 }
 
+// NewApp returns an App with default flag values and a new run ID.
 func NewApp(stdin io.Reader, stdout, stderr io.Writer) *App {
 	var id [4]byte
 	_, _ = rand.Read(id[:]) // never fails; see crypto/rand
@@ -56,13 +57,13 @@ func NewApp(stdin io.Reader, stdout, stderr io.Writer) *App {
 
 // RegisterFlags adds the global flags to a flag set.
 func (a *App) RegisterFlags(flags *pflag.FlagSet) {
-	flags.StringSliceVarP(&a.Brokers, "brokers", "b", nil, "bootstrap `HOST:PORT,...`; also --bootstrap-server, or RCC_BROKERS")
+	flags.StringSliceVarP(&a.Brokers, "brokers", "b", nil, "bootstrap servers, `HOST:PORT,...` (alias --bootstrap-server, env RCC_BROKERS)")
 	flags.StringArrayVarP(&a.Properties, "property", "X", nil, "set one client property, `KEY=VALUE`; may be repeated")
 	flags.StringArrayVarP(&a.PropertyFiles, "properties", "F", nil, "read client properties from `FILE`")
-	flags.Var(&a.output, "output", "form of the output")
+	flags.Var(&a.output, "output", "output format")
 	flags.BoolVarP(&a.json, "json", "J", false, "short for --output json")
-	flags.BoolVarP(&a.Quiet, "quiet", "q", false, "no notes, progress or summary on stderr")
-	flags.Var(&a.color, "color", "when to use colours; NO_COLOR is honoured")
+	flags.BoolVarP(&a.Quiet, "quiet", "q", false, "suppress notes, progress and summaries on stderr")
+	flags.Var(&a.color, "color", "when to use color; auto respects NO_COLOR")
 }
 
 // Infof prints a message to stderr unless -q is set.
@@ -77,6 +78,7 @@ func (a *App) Warnf(format string, args ...any) {
 	a.printLine(fmt.Sprintf(format, args...))
 }
 
+// PrintError prints err to stderr on one line.
 func (a *App) PrintError(err error) { a.printLine("error: " + OneLine(err.Error())) }
 
 func (a *App) printHint(text string) {
@@ -98,6 +100,7 @@ func (a *App) WriteOutput(f func(io.Writer) error) error {
 	return nil
 }
 
+// WantJSON reports whether -J or --output json is set.
 func (a *App) WantJSON() bool { return a.json || a.output.Value == "json" }
 
 // UseColor reports whether output to w should be colored.
@@ -124,7 +127,7 @@ func (a *App) Seeds() ([]string, error) {
 		seeds = strings.FieldsFunc(a.getenv("RCC_BROKERS"), func(r rune) bool { return r == ',' || r == ' ' })
 	}
 	if len(seeds) == 0 {
-		return nil, &UsageError{Err: fmt.Errorf("no broker address"), Hint: "give -b HOST:PORT or set RCC_BROKERS"}
+		return nil, &UsageError{Err: fmt.Errorf("no broker address"), Hint: "pass -b HOST:PORT or set RCC_BROKERS"}
 	}
 	return seeds, nil
 }
@@ -138,6 +141,7 @@ func (a *App) ExplicitSeeds() []string {
 	return a.Config.Brokers
 }
 
+// IsTerminal reports whether stream is a file attached to a terminal.
 func IsTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
@@ -170,7 +174,7 @@ func (a *App) LoadConfig() error {
 		a.notes = append(a.notes, note{text: "warning: " + text, always: true})
 	}
 	for _, ignored := range config.Ignored {
-		a.notes = append(a.notes, note{text: ignored.File + ": means nothing to this command: " + strings.Join(ignored.Keys, ", ")})
+		a.notes = append(a.notes, note{text: ignored.File + ": ignoring unused properties: " + strings.Join(ignored.Keys, ", ")})
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func (e *HintError) Unwrap() error { return e.Err }
 // when their output already explains the result.
 type ExitCodeError struct{ Code int }
 
-func (e *ExitCodeError) Error() string { return fmt.Sprintf("verdict %d", e.Code) }
+func (e *ExitCodeError) Error() string { return fmt.Sprintf("exit code %d", e.Code) }
 
 // UndecidedError is an error that prevented rcc check from reaching a verdict.
 type UndecidedError struct{ Err error }
@@ -54,7 +54,7 @@ func (e *UndecidedError) Unwrap() error { return e.Err }
 // which is harmless, from EPIPE on a broker connection.
 type OutputError struct{ Err error }
 
-func (e *OutputError) Error() string { return "output: " + e.Err.Error() }
+func (e *OutputError) Error() string { return "writing output: " + e.Err.Error() }
 func (e *OutputError) Unwrap() error { return e.Err }
 
 // IsClosedPipe reports whether err means that the reader of stdout closed the

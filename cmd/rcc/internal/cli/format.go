@@ -5,6 +5,7 @@ import (
 	"strings"
 )
 
+// Plural formats a count and a regular noun: "1 topic", "2 topics".
 func Plural(n int64, noun string) string {
 	if n == 1 {
 		return "1 " + noun
@@ -25,6 +26,7 @@ func FormatBytes(n int64) string {
 	return fmt.Sprintf("%.3g %cB", value, "kMGTP"[unit])
 }
 
+// Unique returns words without duplicates, in order of first appearance.
 func Unique(words []string) []string {
 	var out []string
 	seen := make(map[string]bool)

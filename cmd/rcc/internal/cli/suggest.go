@@ -17,8 +17,11 @@ type Choice struct {
 }
 
 func (c *Choice) String() string { return c.Value }
-func (c *Choice) Type() string   { return strings.Join(c.Allowed, "|") }
 
+// Type returns the allowed values for the help text.
+func (c *Choice) Type() string { return strings.Join(c.Allowed, "|") }
+
+// Set stores s, or returns a [ChoiceError] if s is not allowed.
 func (c *Choice) Set(s string) error {
 	for _, word := range c.Allowed {
 		if s == word {
@@ -75,10 +78,10 @@ func FlagError(cmd *cobra.Command, err error) error {
 
 // kcatHints maps kcat's flags to their rcc equivalents.
 var kcatHints = map[string]string{
-	"C": "reading is a command: rcc consume TOPIC...",
-	"t": "topics are arguments: rcc consume TOPIC...",
-	"G": "the group and the topics are given one by one: rcc consume TOPIC... -g GROUP",
-	"c": "the count of records is given with -n",
+	"C": "use the consume command: rcc consume TOPIC...",
+	"t": "pass topics as arguments: rcc consume TOPIC...",
+	"G": "use -g for the group: rcc consume TOPIC... -g GROUP",
+	"c": "use -n to limit the number of records",
 }
 
 // otherCaseShorthand returns letter in the opposite case if that is a defined
@@ -98,7 +101,7 @@ func RejectBareProperty(word string) error {
 	if !strings.Contains(word, "=") {
 		return nil
 	}
-	return &UsageError{Err: fmt.Errorf("a property without -X"), Hint: "write -X in front of every KEY=VALUE"}
+	return &UsageError{Err: fmt.Errorf("client property given without -X"), Hint: "put -X before each KEY=VALUE"}
 }
 
 // UnknownCommand returns a usage error that lists root's subcommands and
@@ -119,6 +122,7 @@ func UnknownCommand(root *cobra.Command, word string) error {
 	}
 }
 
+// DidYouMean returns a hint that suggests word, or "" if word is empty.
 func DidYouMean(word string) string {
 	if word == "" {
 		return ""

@@ -15,9 +15,11 @@ import (
 	"example.com/readcommitted/conformance"
 )
 
-var Update = flag.Bool("update", false, "write the expected output in the scripts anew")
+// Update is the -update test flag.
+var Update = flag.Bool("update", false, "rewrite golden files and the expected output of scripts")
 
-// SampleReport is a report with something of everything.
+// SampleReport returns a report that contains every outcome, and findings about
+// both the cluster and a client.
 func SampleReport() *conformance.Report {
 	exchanges := make([]string, 12)
 	for i := range exchanges {
@@ -25,20 +27,20 @@ func SampleReport() *conformance.Report {
 	}
 	fail := conformance.Finding{
 		Subject: conformance.OfCluster, Outcome: conformance.Fail, Level: "TV2",
-		Requirement: "an entry is listed at every fetch offset up to its abort marker, and at none after it",
-		Consequence: "clients that begin inside a transaction hand out aborted records, or drop committed ones",
+		Requirement: "an aborted transaction is listed at every fetch offset up to its abort marker, and at none after it",
+		Consequence: "consumers that start inside a transaction deliver aborted records or drop committed ones",
 		Expected:    "fetch(isolation 1, offset 3): aborted [{pid 8, first 2}]", Observed: "aborted []",
 		Topic: "rcconf-692c00000000-a-02-tv2-0", Offset: 3,
 		Log:       "0..1 committed pid 7/1 | 2 aborted pid 8/1 | 3 plain | 4 abort pid 8/2 | 5 commit pid 7/2",
 		Exchanges: exchanges, Repeated: 2,
 	}
 	client := conformance.Finding{
-		Subject: conformance.OfClient("kgo"), Outcome: conformance.Fail, Requirement: "a client delivers what is committed",
+		Subject: conformance.OfClient("kgo"), Outcome: conformance.Fail, Requirement: "a consumer delivers all committed records",
 		Consequence: "records are lost", Expected: "offsets 0..4", Observed: "offsets 0..3", Offset: -1,
 	}
 	warn := conformance.Finding{
-		Subject: conformance.OfCluster, Outcome: conformance.Warn, Invariant: "U5", Level: "TV1", Requirement: "entries of a producer come in ascending order",
-		Consequence: "none that is known", Expected: "ascending", Observed: "\x1b[31mdescending", Offset: -1, Exchanges: []string{"not shown"},
+		Subject: conformance.OfCluster, Outcome: conformance.Warn, Invariant: "U5", Level: "TV1", Requirement: "a producer's aborted transactions are listed in ascending order",
+		Consequence: "none known", Expected: "ascending", Observed: "\x1b[31mdescending", Offset: -1, Exchanges: []string{"not shown"},
 	}
 	started := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	return &conformance.Report{
@@ -49,7 +51,7 @@ func SampleReport() *conformance.Report {
 		Results: []conformance.Result{
 			{ID: "L-01", Name: "open-pins-lso", Class: conformance.Must, Outcome: conformance.Pass, Duration: 1200 * time.Millisecond, Seed: 7},
 			{ID: "L-02", Name: "min-of-open", Class: conformance.Must, Outcome: conformance.Warn, Duration: time.Second, Findings: []conformance.Finding{warn}, Seed: 7},
-			{ID: "A-01", Name: "single-abort", Class: conformance.Must, Outcome: conformance.Inconclusive, Reason: "no witness: the log of x is 0..1 open", Duration: time.Second, Seed: 7},
+			{ID: "A-01", Name: "single-abort", Class: conformance.Must, Outcome: conformance.Inconclusive, Reason: "precondition not met: the log of x is 0..1 open", Duration: time.Second, Seed: 7},
 			{ID: "A-02", Name: "start-offset-sweep", Class: conformance.Must, Outcome: conformance.Fail, Duration: 300 * time.Millisecond, Findings: []conformance.Finding{fail}, Seed: 7},
 			{ID: "A-07", Name: "many-aborts", Class: conformance.Must, Outcome: conformance.Skip, Reason: conformance.ReasonMaxTime, Seed: 7},
 			{ID: "C-01", Name: "three-way-compare", Class: conformance.Must, Outcome: conformance.Fail, Findings: []conformance.Finding{client}, Seed: 7},
@@ -58,7 +60,8 @@ func SampleReport() *conformance.Report {
 	}
 }
 
-// Golden compares with a file, or writes it with -update.
+// Golden compares got with the named file in testdata. With -update, it rewrites
+// the file.
 func Golden(t *testing.T, name, got string) {
 	t.Helper()
 	file := filepath.Join("testdata", name)
@@ -72,7 +75,7 @@ func Golden(t *testing.T, name, got string) {
 	require.Equal(t, string(want), got)
 }
 
-// ShortPipe takes some bytes and then is closed at its other end.
+// ShortPipe is a writer that accepts Capacity bytes and then fails with EPIPE.
 type ShortPipe struct{ Capacity int }
 
 func (s *ShortPipe) Write(b []byte) (int, error) {

@@ -10,11 +10,11 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-func TestBoundsOfARead(t *testing.T) {
+func TestParseBounds(t *testing.T) {
 	now := time.Date(2026, 3, 10, 12, 0, 0, 0, time.UTC)
 	for _, tt := range []struct {
 		name, in    string
-		from, until *bound // nil: not allowed there
+		from, until *bound // nil if the flag rejects the value
 	}{
 		{"start", "start", &bound{kind: fromStart}, nil},
 		{"end", "end", &bound{kind: fromEnd}, nil},
@@ -23,14 +23,14 @@ func TestBoundsOfARead(t *testing.T) {
 		{"never", "never", nil, &bound{kind: never}},
 		{"offset", "17", &bound{kind: atOffset, n: 17}, &bound{kind: atOffset, n: 17}},
 		{"before the end", "-5", &bound{kind: beforeEnd, n: 5}, nil},
-		{"most before the end", "-9223372036854775808", &bound{kind: beforeEnd, n: math.MaxInt64}, nil},
+		{"minimum int64", "-9223372036854775808", &bound{kind: beforeEnd, n: math.MaxInt64}, nil},
 		{"too large", "9223372036854775808", nil, nil},
 		{"RFC 3339", "@2026-01-02T03:04:05+01:00", at(1, 2, 2, 4, 5), at(1, 2, 2, 4, 5)},
 		{"milliseconds", "@1767319445000", at(1, 2, 2, 4, 5), at(1, 2, 2, 4, 5)},
 		{"an hour ago", "@-1h", at(3, 10, 11, 0, 0), at(3, 10, 11, 0, 0)},
 		{"a week ago", "@-7d", at(3, 3, 12, 0, 0), at(3, 3, 12, 0, 0)},
-		{"no time", "@", nil, nil},
-		{"no duration", "@-1x", nil, nil},
+		{"empty time", "@", nil, nil},
+		{"invalid duration", "@-1x", nil, nil},
 		{"empty", "", nil, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -58,7 +58,7 @@ func at(month, day, hour, minute, second int) *bound {
 	return &bound{kind: atTime, when: time.Date(2026, time.Month(month), day, hour, minute, second, 0, time.UTC)}
 }
 
-func TestBoundsSuggestTheNearestWord(t *testing.T) {
+func TestInvalidBoundSuggestsKeyword(t *testing.T) {
 	for in, want := range map[string]string{"strat": "start", "earliest": "start", "Latest": "end", "xyzzy": ""} {
 		_, err := parseFrom(in, time.Time{})
 		var word *cli.ChoiceError
@@ -89,7 +89,7 @@ func TestPartitionList(t *testing.T) {
 	}
 }
 
-func TestWindowResolvesBounds(t *testing.T) {
+func TestOffsetRangeResolvesBounds(t *testing.T) {
 	log := offsetRange{topic: "orders", logStart: 10, lastStable: 50, highWatermark: 80}
 	const fromTime, untilTime = 33, 44
 	for _, tt := range []struct {
@@ -105,14 +105,14 @@ func TestWindowResolvesBounds(t *testing.T) {
 		{name: "high watermark", from: bound{kind: fromStart}, until: bound{kind: atHigh}, want: [2]int64{10, 80}},
 		{name: "end is the last stable offset", from: bound{kind: fromEnd}, until: bound{kind: never}, want: [2]int64{50, noEnd}},
 		{name: "end is the high watermark", from: bound{kind: fromEnd}, until: bound{kind: never}, uncommitted: true, want: [2]int64{80, noEnd}},
-		{name: "before the stable end", from: bound{kind: beforeEnd, n: 5}, until: bound{kind: atStable}, want: [2]int64{45, 50}},
-		{name: "more than there is before the end", from: bound{kind: beforeEnd, n: math.MaxInt64}, until: bound{kind: atStable}, want: [2]int64{10, 50}},
+		{name: "relative to the LSO", from: bound{kind: beforeEnd, n: 5}, until: bound{kind: atStable}, want: [2]int64{45, 50}},
+		{name: "relative start below the log start", from: bound{kind: beforeEnd, n: math.MaxInt64}, until: bound{kind: atStable}, want: [2]int64{10, 50}},
 		{name: "times", from: bound{kind: atTime}, until: bound{kind: atTime}, want: [2]int64{fromTime, untilTime}},
 		{name: "offsets", from: bound{kind: atOffset, n: 20}, until: bound{kind: atOffset, n: 30}, want: [2]int64{20, 30}},
 		{name: "below the log start", from: bound{kind: atOffset, n: 3}, until: bound{kind: never}, want: [2]int64{10, noEnd}, note: true},
 		{name: "beyond the end", from: bound{kind: atOffset, n: 81}, until: bound{kind: never}, want: [2]int64{80, noEnd}, note: true},
-		{name: "between stable and high", from: bound{kind: atOffset, n: 60}, until: bound{kind: never}, want: [2]int64{60, noEnd}},
-		{name: "an end still to be written", from: bound{kind: fromStart}, until: bound{kind: atOffset, n: 99}, want: [2]int64{10, 99}},
+		{name: "between the LSO and the high watermark", from: bound{kind: atOffset, n: 60}, until: bound{kind: never}, want: [2]int64{60, noEnd}},
+		{name: "end past the high watermark", from: bound{kind: fromStart}, until: bound{kind: atOffset, n: 99}, want: [2]int64{10, 99}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := log

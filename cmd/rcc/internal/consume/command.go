@@ -19,30 +19,30 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-const consumeHelp = `Print the records of topics, at read_committed unless told otherwise.
+const consumeHelp = `Print the records of topics. The default isolation level is read_committed.
 
---from   start, end, OFFSET, -N (N offsets before the end), or @TIME
---until  stable (last stable offset), hw (high watermark), OFFSET, @TIME, or
-         never; sampled once at the start, per partition, and exclusive
-@TIME    RFC 3339, Unix milliseconds, or relative such as @-1h
+  --from   start, end, OFFSET, -N (N offsets before the end), or @TIME
+  --until  stable (last stable offset), hw (high watermark), OFFSET, @TIME, or
+           never; exclusive, and resolved once per partition at startup
+  @TIME    RFC 3339, Unix milliseconds, or a relative time such as @-1h
 
-The end of a read is reached by its position, not by a record: a partition
-whose last offsets are markers or aborted data ends too. A read until hw waits
-for the transactions that are open below it. If a broker returns no data below
-the end, as with slow or throttled tiered storage, the read waits and says so.
+A partition is finished when the consumer's position reaches --until, even if its
+last offsets hold only transaction markers or aborted records. --until hw waits
+for open transactions below the high watermark. If a broker returns no data below
+the end, as with slow or throttled tiered storage, rcc reports this and waits.
 
-With -g it reads as a member of a consumer group, which assigns the partitions.
-It begins where the group has committed; --from counts where there is no commit.
-Both bounds are sampled when a partition is first assigned. The read
-ends when all partitions that the member has by then are read; those taken away
-are not waited for, and a member without partitions waits for some.
-What was printed is committed, and what lies behind it unseen: markers and
-aborted data. That is done every 5 seconds, when a partition is taken away, and
-before the command ends, also by an interrupt, -n or a closed pipe. Records that
-were not printed are never committed.
+With -g, rcc joins a consumer group and starts at the committed offsets. --from
+applies only to partitions without a committed offset. Both bounds are resolved
+when a partition is first assigned. rcc exits when all currently assigned
+partitions are finished. If it has none, it waits for an assignment.
 
-With -J every record is one JSON object on a line. -f takes the record
-formatter of franz-go, such as '%t/%p@%o %k %v\n'.`
+Commits cover the printed records and any markers and aborted records that follow
+them, but never a record that is still to be printed. rcc commits every 5 seconds,
+when a partition is revoked, and on exit, including after an interrupt, -n or a
+closed pipe.
+
+-J prints one JSON object per line. -f takes a franz-go record format, such as
+'%t/%p@%o %k %v\n'.`
 
 type consumeFlags struct {
 	from, until *boundValue
@@ -54,6 +54,7 @@ type consumeFlags struct {
 	markers     bool
 }
 
+// NewCommand returns the rcc consume command.
 func NewCommand(a *cli.App) *cobra.Command {
 	f := &consumeFlags{
 		from: fromValue(), until: untilValue(),
@@ -69,10 +70,10 @@ func NewCommand(a *cli.App) *cobra.Command {
   rcc consume orders payments -g billing --until stable`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if f.count < 1 && cmd.Flags().Changed("count") {
-				return &cli.UsageError{Err: fmt.Errorf("count %d: want 1 or more", f.count)}
+				return &cli.UsageError{Err: fmt.Errorf("--count %d: must be at least 1", f.count)}
 			}
 			if f.group == "" && cmd.Flags().Changed("group") {
-				return &cli.UsageError{Err: fmt.Errorf("a group without a name")}
+				return &cli.UsageError{Err: fmt.Errorf("--group must not be empty")}
 			}
 			return f.validate(a, args)
 		},
@@ -91,14 +92,14 @@ func NewCommand(a *cli.App) *cobra.Command {
 }
 
 func (f *consumeFlags) register(flags *pflag.FlagSet) {
-	flags.VarP(f.from, "from", "o", "where to begin")
-	flags.VarP(f.until, "until", "e", "where to end")
-	flags.VarP(&f.partitions, "partitions", "p", "read only these partitions, of every topic")
-	flags.StringVarP(&f.group, "group", "g", "", "read as a member of this consumer `GROUP`, and commit what was printed")
-	flags.Int64VarP(&f.count, "count", "n", 0, "end after `COUNT` records")
-	flags.StringVarP(&f.format, "format", "f", "", "form of a record, as a `FORMAT` of franz-go")
-	flags.Var(&f.isolation, "isolation-level", "what to read")
-	flags.BoolVar(&f.markers, "markers", false, "print commit and abort markers too")
+	flags.VarP(f.from, "from", "o", "start position")
+	flags.VarP(f.until, "until", "e", "end position, exclusive")
+	flags.VarP(&f.partitions, "partitions", "p", "read only these partitions of each topic")
+	flags.StringVarP(&f.group, "group", "g", "", "join consumer group `GROUP` and commit the printed records")
+	flags.Int64VarP(&f.count, "count", "n", 0, "exit after `COUNT` records")
+	flags.StringVarP(&f.format, "format", "f", "", "print records in this franz-go `FORMAT`")
+	flags.Var(&f.isolation, "isolation-level", "transaction isolation level")
+	flags.BoolVar(&f.markers, "markers", false, "also print commit and abort markers")
 }
 
 // validate checks the flags and arguments without connecting.
@@ -110,15 +111,15 @@ func (f *consumeFlags) validate(a *cli.App, topics []string) error {
 	}
 	switch {
 	case len(topics) == 0:
-		return &cli.UsageError{Err: fmt.Errorf("no topic"), Hint: "give one or more topics: rcc consume TOPIC..."}
+		return &cli.UsageError{Err: fmt.Errorf("no topic given"), Hint: "pass one or more topics: rcc consume TOPIC..."}
 	case slices.Contains(topics, ""):
-		return &cli.UsageError{Err: fmt.Errorf("a topic without a name")}
+		return &cli.UsageError{Err: fmt.Errorf("topic name must not be empty")}
 	case f.group != "" && len(f.partitions.list) > 0:
-		return &cli.UsageError{Err: fmt.Errorf("partitions and group exclude each other"), Hint: "a group assigns the partitions: leave out -p or -g"}
+		return &cli.UsageError{Err: fmt.Errorf("--partitions and --group are mutually exclusive"), Hint: "the group assigns partitions; remove -p or -g"}
 	case f.format != "" && a.WantJSON():
-		return &cli.UsageError{Err: fmt.Errorf("format and JSON output exclude each other")}
+		return &cli.UsageError{Err: fmt.Errorf("--format and JSON output are mutually exclusive")}
 	case f.until.kind == atOffset && f.from.kind == atOffset && f.until.n < f.from.n:
-		return &cli.UsageError{Err: fmt.Errorf("until %d is below from %d", f.until.n, f.from.n)}
+		return &cli.UsageError{Err: fmt.Errorf("--until %d is less than --from %d", f.until.n, f.from.n)}
 	}
 	return nil
 }
@@ -239,13 +240,13 @@ func readAll(ctx context.Context, a *cli.App, r *reader) error {
 // reports only open transactions, because an idle partition is normal.
 func logStall(a *cli.App, p *partitionState, pos rcconsumer.Position) {
 	if held := pos.HeldBack(); held > 0 && pos.CaughtUp() {
-		a.Infof("waiting: %s stands at its last stable offset %d, %s held back by an open transaction", p.name(), pos.LastStableOffset, cli.Plural(held, "offset"))
+		a.Infof("waiting: %s is at its last stable offset %d, %s held back by an open transaction", p.name(), pos.LastStableOffset, cli.Plural(held, "offset"))
 		return
 	}
 	if p.until == noEnd {
 		return
 	}
-	a.Infof("waiting: %s stands at %d, the read ends at %d", p.name(), pos.Next, p.until)
+	a.Infof("waiting: %s is at offset %d, reading until %d", p.name(), pos.Next, p.until)
 }
 
 func chooseFormat(a *cli.App, f *consumeFlags) (appendRecord, error) {

@@ -225,7 +225,7 @@ func (m *membership) recovers(err error) bool {
 	}
 	if text := session.Err.Error(); text != m.lastError { // report a repeated error only once
 		m.lastError = text
-		m.app.Warnf("group %s: %v; joining again", m.group, session.Err)
+		m.app.Warnf("group %s: %v; rejoining", m.group, session.Err)
 	}
 	return true
 }

@@ -37,7 +37,7 @@ func (r *reader) applyGroupEvents() {
 		case e.removed != nil:
 			r.removePartitions(e.removed)
 		case e.commitErr != nil:
-			m.app.Warnf("group %s: a commit failed, trying again: %v", m.group, e.commitErr)
+			m.app.Warnf("group %s: offset commit failed, will retry: %v", m.group, e.commitErr)
 		case e.joined:
 			if m.joined {
 				m.rebalances++
@@ -97,7 +97,7 @@ func (r *reader) removePartitions(removed []removedPartition) {
 		r.member.app.Infof("revoked: %s", strings.Join(revoked, ", "))
 	}
 	if len(lost) > 0 {
-		r.member.app.Warnf("lost: %s; what was printed since the last commit will be read again", strings.Join(lost, ", "))
+		r.member.app.Warnf("lost: %s; records printed since the last commit will be redelivered", strings.Join(lost, ", "))
 	}
 }
 
@@ -162,7 +162,7 @@ func (r *reader) commitPrinted(ctx context.Context) error {
 		}
 		retriable := errors.Is(err, kerr.RebalanceInProgress) || kerr.IsRetriable(err)
 		if !retriable || !sleep(ctx, retryBackoff) {
-			return fmt.Errorf("group %s: commit of what was printed: %w", m.group, cli.UnwrapAuthError(err))
+			return fmt.Errorf("group %s: final offset commit failed: %w", m.group, cli.UnwrapAuthError(err))
 		}
 	}
 }

@@ -152,7 +152,7 @@ func (l *offsetLister) firstError(label string, listed kadm.ListedOffsets, err e
 			err = o.Err
 		case err == nil:
 			if err = listed[rng.topic][-1].Err; err == nil { // kadm reports topic errors as partition -1
-				err = fmt.Errorf("no answer")
+				err = fmt.Errorf("partition missing from the ListOffsets response")
 			}
 		}
 		return fmt.Errorf("%s of %s: %w", label, rng.name(), cli.UnwrapAuthError(err))
@@ -270,7 +270,7 @@ func describeTopics(ctx context.Context, admin *kadm.Client, topics []string) (k
 	defer cancel()
 	metadata, err := admin.Metadata(requestCtx, topics...)
 	if err != nil {
-		return nil, fmt.Errorf("metadata of topic %s: %w", strings.Join(topics, ", "), cli.UnwrapAuthError(err))
+		return nil, fmt.Errorf("fetching metadata for topic %s: %w", strings.Join(topics, ", "), cli.UnwrapAuthError(err))
 	}
 	for _, topic := range topics {
 		detail, ok := metadata.Topics[topic]
@@ -286,7 +286,7 @@ func describeTopics(ctx context.Context, admin *kadm.Client, topics []string) (k
 
 // unknownTopic returns the error for a missing topic and suggests a similar name.
 func unknownTopic(ctx context.Context, admin *kadm.Client, topic string) error {
-	err := &cli.HintError{Err: fmt.Errorf("topic %s does not exist, or describing it is not allowed", topic)}
+	err := &cli.HintError{Err: fmt.Errorf("topic %s does not exist, or the user lacks DESCRIBE on it", topic)}
 	if all, listErr := admin.ListTopics(ctx); listErr == nil {
 		err.Hint = cli.DidYouMean(cli.Nearest(topic, all.Names()))
 	}

@@ -20,8 +20,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// fakeSource hands out prepared polls. A poll beyond the last one waits for
-// the context, as the real one would.
+// fakeSource returns scripted polls, then blocks until the context is done.
 type fakeSource struct {
 	polls  []fakePoll
 	pos    rcconsumer.Position
@@ -31,7 +30,7 @@ type fakeSource struct {
 
 func (f *fakeSource) Health() rcconsumer.Health { return f.health }
 
-// fakePoll is what one poll returns and where the position is after it.
+// fakePoll is the result of one poll and the position after it.
 type fakePoll struct {
 	offsets []int64
 	next    int64
@@ -79,7 +78,7 @@ func TestReadEndsByPosition(t *testing.T) {
 		{"last offsets are aborted or markers", 5, 0, []fakePoll{{offsets: []int64{0, 1}, next: 2, stable: 5}, {next: 5, stable: 5}}, "0 1 "},
 		{"everything is aborted", 5, 0, []fakePoll{{next: 5, stable: 5}}, ""},
 		{"records beyond the end are not printed", 2, 0, []fakePoll{{offsets: []int64{0, 1, 2, 3}, next: 4, stable: 9}}, "0 1 "},
-		{"the end lies in a hole", 3, 0, []fakePoll{{offsets: []int64{0, 7}, next: 8, stable: 9}}, "0 "},
+		{"the end is in an offset gap", 3, 0, []fakePoll{{offsets: []int64{0, 7}, next: 8, stable: 9}}, "0 "},
 		{"the count is reached first", 9, 2, []fakePoll{{offsets: []int64{0, 1, 2}, next: 3, stable: 9}}, "0 1 "},
 		{"the count spans polls", noEnd, 3, []fakePoll{{offsets: []int64{0, 1}, next: 2, stable: 9}, {offsets: []int64{2, 3}, next: 4, stable: 9}}, "0 1 2 "},
 	} {
@@ -95,13 +94,13 @@ func TestReadEndsByPosition(t *testing.T) {
 }
 
 func TestReadPrintsRecordsBeforeTheError(t *testing.T) {
-	corrupt := errors.New("batch is damaged")
+	corrupt := errors.New("batch is corrupt")
 	src := &fakeSource{polls: []fakePoll{{offsets: []int64{4, 5}, next: 6, stable: 9, err: corrupt}}}
 	var out bytes.Buffer
 	r := newReader(src, []offsetRange{{topic: "orders", from: 4, until: noEnd}}, byOffset, &out, 0)
 	err := r.run(t.Context())
 	require.ErrorIs(t, err, corrupt)
-	require.Equal(t, "orders/0 at offset 6: batch is damaged", err.Error())
+	require.Equal(t, "orders/0 at offset 6: batch is corrupt", err.Error())
 	require.Equal(t, "4 5 ", out.String())
 }
 
@@ -138,18 +137,18 @@ func TestReadReportsNoDataOnceWhileRecordsArrive(t *testing.T) {
 	require.Equal(t, 1, bytes.Count(stderr.Bytes(), []byte("waiting")))
 }
 
-func TestReadTellsOnceWhatItWaitsFor(t *testing.T) {
-	const held = "rcc: waiting: orders/0 stands at its last stable offset 1, 99 offsets held back by an open transaction\n"
+func TestStallIsReportedOnce(t *testing.T) {
+	const held = "rcc: waiting: orders/0 is at its last stable offset 1, 99 offsets held back by an open transaction\n"
 	for _, tt := range []struct {
 		name  string
 		until int64
 		poll  fakePoll
 		want  string
 	}{
-		{"an end that is held back", 100, fakePoll{offsets: []int64{0}, next: 1, stable: 1}, held},
-		{"no end, but records are held back", noEnd, fakePoll{offsets: []int64{0}, next: 1, stable: 1}, held},
-		{"an end beyond the log", 200, fakePoll{next: 100, stable: 100}, "rcc: waiting: orders/0 stands at 100, the read ends at 200\n"},
-		{"no end and nothing held back", noEnd, fakePoll{next: 100, stable: 100}, ""},
+		{"bounded, open transaction", 100, fakePoll{offsets: []int64{0}, next: 1, stable: 1}, held},
+		{"unbounded, open transaction", noEnd, fakePoll{offsets: []int64{0}, next: 1, stable: 1}, held},
+		{"end past the high watermark", 200, fakePoll{next: 100, stable: 100}, "rcc: waiting: orders/0 is at offset 100, reading until 200\n"},
+		{"unbounded, idle", noEnd, fakePoll{next: 100, stable: 100}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -162,7 +161,7 @@ func TestReadTellsOnceWhatItWaitsFor(t *testing.T) {
 			r.onStall = func(p *partitionState, pos rcconsumer.Position) {
 				logStall(a, p, pos)
 				stalls++
-				// Several more waits pass before this ends the read.
+				// Let several more polls time out before ending the read.
 				time.AfterFunc(20*time.Millisecond, cancel)
 			}
 			require.ErrorIs(t, r.run(ctx), cli.ErrInterrupted)
@@ -172,21 +171,21 @@ func TestReadTellsOnceWhatItWaitsFor(t *testing.T) {
 	}
 }
 
-// An error that passes is told once while it lasts; one that will come again ends
-// the read.
-func TestMemberTellsWhyItIsOutOnce(t *testing.T) {
+// A retriable group error is reported once, however often it repeats. Any other
+// error ends the read.
+func TestGroupErrorHandling(t *testing.T) {
 	refused := &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	for name, tt := range map[string]struct {
 		err       error
 		retriable bool
 	}{
-		"connection":        {refused, true},
-		"coordinator":       {kerr.NotCoordinator, true},
-		"put out":           {kerr.UnknownMemberID, true},
-		"a right":           {kerr.GroupAuthorizationFailed, false},
-		"other protocol":    {kerr.InconsistentGroupProtocol, false},
-		"bounds":            {&resolveError{kerr.TopicAuthorizationFailed}, false},
-		"bounds interfered": {&resolveError{context.Canceled}, true},
+		"connection":                {refused, true},
+		"coordinator":               {kerr.NotCoordinator, true},
+		"fenced":                    {kerr.UnknownMemberID, true},
+		"missing ACL":               {kerr.GroupAuthorizationFailed, false},
+		"protocol mismatch":         {kerr.InconsistentGroupProtocol, false},
+		"resolving bounds denied":   {&resolveError{kerr.TopicAuthorizationFailed}, false},
+		"resolving bounds canceled": {&resolveError{context.Canceled}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var stderr bytes.Buffer
@@ -194,7 +193,7 @@ func TestMemberTellsWhyItIsOutOnce(t *testing.T) {
 			for range 3 {
 				require.Equal(t, tt.retriable, m.recovers(&kgo.ErrGroupSession{Err: tt.err}))
 			}
-			want := "rcc: group g: " + tt.err.Error() + "; joining again\n"
+			want := "rcc: group g: " + tt.err.Error() + "; rejoining\n"
 			if !tt.retriable {
 				want = ""
 			}
@@ -202,5 +201,5 @@ func TestMemberTellsWhyItIsOutOnce(t *testing.T) {
 			require.ErrorContains(t, m.wrapError(&kgo.ErrGroupSession{Err: tt.err}), "group g: ")
 		})
 	}
-	require.False(t, (&membership{}).recovers(refused), "an error that is not the group's")
+	require.False(t, (&membership{}).recovers(refused), "only group session errors are recoverable")
 }

@@ -215,7 +215,7 @@ func appendText(dst, b []byte) []byte {
 func formatAppender(layout string, terminal bool) (appendRecord, error) {
 	formatter, err := kgo.NewRecordFormatter(layout)
 	if err != nil {
-		return nil, &cli.UsageError{Err: fmt.Errorf("format %s: %w", strconv.Quote(layout), err)}
+		return nil, &cli.UsageError{Err: fmt.Errorf("--format %s: %w", strconv.Quote(layout), err)}
 	}
 	if !terminal {
 		return formatter.AppendPartitionRecord, nil

@@ -56,7 +56,7 @@ func TestJSONLine(t *testing.T) {
 	}
 }
 
-func TestControlWord(t *testing.T) {
+func TestControlType(t *testing.T) {
 	for want, key := range map[string][]byte{
 		"abort": {0, 0, 0, 0}, "commit": {0, 0, 0, 1}, "2": {0, 0, 0, 2}, "-1": {0, 0, 0xff, 0xff}, "unreadable": {0, 0},
 	} {
@@ -64,8 +64,8 @@ func TestControlWord(t *testing.T) {
 	}
 }
 
-// Whatever a record holds, its line is valid JSON that gives the same strings
-// back, and every form of it is one line without control characters.
+// For any record, the JSON output round-trips, and both the JSON and the text
+// output are a single printable line.
 func TestRecordLinesAreSafe(t *testing.T) {
 	text := textAppender(false)
 	rapid.Check(t, func(t *rapid.T) {

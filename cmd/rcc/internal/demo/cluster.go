@@ -42,12 +42,12 @@ func openCluster(ctx context.Context, a *cli.App, keep bool) (*demoCluster, erro
 	}
 	seeds := a.ExplicitSeeds()
 	if len(seeds) == 0 && len(a.Properties)+len(a.PropertyFiles) > 0 {
-		return nil, &cli.UsageError{Err: fmt.Errorf("properties of a client, and no broker address"), Hint: "give -b HOST:PORT, or leave out -X and -F for a demo in this process"}
+		return nil, &cli.UsageError{Err: fmt.Errorf("client properties given, but no broker address"), Hint: "pass -b HOST:PORT, or remove -X and -F to use an in-process broker"}
 	}
 	if len(seeds) == 0 {
 		fake, err := kfake.NewCluster(kfake.NumBrokers(1))
 		if err != nil {
-			return nil, fmt.Errorf("broker in process: %w", err)
+			return nil, fmt.Errorf("starting in-process broker: %w", err)
 		}
 		c.fake, seeds = fake, fake.ListenAddrs()
 	} else {
@@ -121,7 +121,7 @@ func (c *demoCluster) noLeaderError(last error) error {
 	if last != nil && !errors.Is(last, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w: %w", err, cli.UnwrapAuthError(last))
 	}
-	return &cli.HintError{Err: err, Hint: "look at the brokers and their logs: the cluster made the topic, and no broker leads its partition"}
+	return &cli.HintError{Err: err, Hint: "check the broker logs: the topic was created, but its partition has no leader"}
 }
 
 // close deletes the topic and groups unless --keep is set, and stops the
@@ -150,7 +150,7 @@ func (c *demoCluster) deleteTopic(ctx context.Context) error {
 	if err == nil || errors.Is(err, kerr.UnknownTopicOrPartition) {
 		return nil
 	}
-	return fmt.Errorf("topic %s is left behind: %w", c.topic, cli.UnwrapAuthError(err))
+	return fmt.Errorf("failed to delete topic %s: %w", c.topic, cli.UnwrapAuthError(err))
 }
 
 func (c *demoCluster) closeFake() {
@@ -164,10 +164,10 @@ func (c *demoCluster) closeFake() {
 func (c *demoCluster) description() string {
 	switch {
 	case c.fake != nil:
-		return ", on a broker in this process"
+		return ", on an in-process broker"
 	case c.keep:
 		rccGroup, kgoGroup := c.groupNames()
-		return fmt.Sprintf("; the topic is kept, and the groups %s and %s", rccGroup, kgoGroup)
+		return fmt.Sprintf("; keeping the topic and the groups %s and %s", rccGroup, kgoGroup)
 	}
-	return "; the topic is removed at the end, and two groups"
+	return "; the topic and two groups are deleted on exit"
 }

@@ -17,15 +17,16 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-const demoHelp = `Write transactions of every kind to one partition, draw it, and read it at
-read_committed: while a transaction is open, and after it ended. What arrives
-is compared with what was written; a difference is an error. Two consumer groups
-read along, one of this consumer and one of a plain kgo client, and what they
-committed and their lag is shown.
+const demoHelp = `Write committed, aborted and open transactions to one partition, draw the log,
+and read it at read_committed before and after the open transaction commits. The
+demo fails if the consumed records differ from the expected ones. It also compares
+the committed offsets and lag of two consumer groups: one uses this project's
+consumer, the other a plain kgo client.
 
-Without -b the broker runs inside this process and nothing has to be
-installed. With -b, or bootstrap.servers in -X or -F, the demo runs on that cluster, in a topic and groups of its own
-that it removes at the end. RCC_BROKERS is not used: a demo writes.`
+By default the demo starts an in-process broker and needs no installation. With
+-b, or bootstrap.servers in -X or -F, it runs on that cluster, where it creates a
+topic and two groups and deletes them afterwards. RCC_BROKERS is ignored, so that
+the demo never writes to a cluster by accident.`
 
 // readTimeout limits how long a consumer may take to catch up.
 const readTimeout = 30 * time.Second
@@ -56,11 +57,12 @@ var Steps = []Step{
 // abortedTailSteps is the number of [Steps] before the first lag measurement.
 const abortedTailSteps = 11
 
+// NewCommand returns the rcc demo command.
 func NewCommand(a *cli.App) *cobra.Command {
 	var keep bool
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "show what read_committed means, without a broker",
+		Short: "demonstrate read_committed; needs no cluster",
 		Long:  demoHelp,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
@@ -73,7 +75,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return runDemo(cmd.Context(), a, keep) },
 	}
-	cmd.Flags().BoolVar(&keep, "keep", false, "with -b: leave the topic and the groups on the cluster")
+	cmd.Flags().BoolVar(&keep, "keep", false, "keep the topic and groups created on the cluster (with -b)")
 	return cmd
 }
 
@@ -148,7 +150,7 @@ func (d *demo) run(ctx context.Context) error {
 		return err
 	}
 	if len(report.Differences) > 0 {
-		return fmt.Errorf("%s between what was written and what was read", cli.Plural(int64(len(report.Differences)), "difference"))
+		return fmt.Errorf("%s between the expected and the actual results", cli.Plural(int64(len(report.Differences)), "difference"))
 	}
 	return nil
 }
@@ -267,7 +269,7 @@ func (r *demoReader) readTo(ctx context.Context, topic string, offset, high int6
 			return nil, cli.ErrInterrupted
 		}
 		for _, e := range fetches.Errors() {
-			return nil, fmt.Errorf("%s/0 at offset %d, want to reach %d: %w", topic, pos.Next, offset, e.Err)
+			return nil, fmt.Errorf("reading %s/0 at offset %d, until %d: %w", topic, pos.Next, offset, e.Err)
 		}
 	}
 }

@@ -108,11 +108,11 @@ func (g *demoGroups) consumeWithKgo(ctx context.Context, last int64) error {
 func (g *demoGroups) committed(ctx context.Context, group string) (int64, error) {
 	offsets, err := g.cluster.admin.FetchOffsets(ctx, group)
 	if err != nil {
-		return 0, fmt.Errorf("commits of group %s: %w", group, cli.UnwrapAuthError(err))
+		return 0, fmt.Errorf("fetching offsets of group %s: %w", group, cli.UnwrapAuthError(err))
 	}
 	o, ok := offsets.Lookup(g.cluster.topic, 0)
 	if !ok {
-		return 0, fmt.Errorf("group %s has committed nothing", group)
+		return 0, fmt.Errorf("group %s has no committed offset", group)
 	}
 	return o.At, o.Err
 }
@@ -135,7 +135,7 @@ func (c *demoCluster) deleteGroups(ctx context.Context) error {
 			err = d.Err
 		}
 		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-			errs = append(errs, fmt.Errorf("group %s is left behind: %w", group, cli.UnwrapAuthError(err)))
+			errs = append(errs, fmt.Errorf("failed to delete group %s: %w", group, cli.UnwrapAuthError(err)))
 		}
 	}
 	return errors.Join(errs...)

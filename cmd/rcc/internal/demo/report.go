@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// demoSchema names the JSON form of [Report].
+// demoSchema identifies the JSON output of rcc demo.
 const demoSchema = "readcommitted.demo/1"
 
 // Report is the output of the demo.
@@ -133,14 +133,14 @@ func compare(r *Report, d *demo) []string {
 		check("readable lag "+s.Title, s.ReadableLag, 0)
 	}
 	for _, g := range r.Groups {
-		check("committed by the group "+g.Title, g.Committed, g.LastStableOffset)
+		check("committed offset "+g.Title, g.Committed, g.LastStableOffset)
 	}
-	check("position at the end", last.Next, last.HighWatermark)
+	check("final position", last.Next, last.HighWatermark)
 	if !slices.Equal(offsets(d.committed.records), visible) {
-		differences = append(differences, "offsets at read_committed are not those of committed and plain records, in order")
+		differences = append(differences, "offsets at read_committed do not match the committed and non-transactional records in log order")
 	}
 	if !slices.Equal(offsets(d.uncommitted.records), all) {
-		differences = append(differences, "offsets at read_uncommitted are not those of all records, in order")
+		differences = append(differences, "offsets at read_uncommitted do not match the produced records in log order")
 	}
 	return differences
 }
@@ -178,7 +178,7 @@ func printDemo(a *cli.App, r Report) error {
 		fmt.Fprintf(&b, "DIFFERENT  %s\n", difference)
 	}
 	if len(r.Differences) == 0 {
-		b.WriteString("every record that was written was delivered or dropped as it should be\n")
+		b.WriteString("all records were delivered or dropped as expected\n")
 	}
 	return a.WriteOutput(func(w io.Writer) error {
 		_, err := io.WriteString(w, b.String())
@@ -193,7 +193,7 @@ func (s *Stage) writeText(b *strings.Builder) {
 		fmt.Fprintf(b, "  dropped    %3d records   aborted, in %d batches that were never decoded\n", s.DroppedRecords, s.DroppedBatches)
 	}
 	if s.HeldBack > 0 {
-		fmt.Fprintf(b, "  held back  %3d offsets   %d to %d, from loader's first record on\n", s.HeldBack, s.LastStableOffset, s.HighWatermark-1)
+		fmt.Fprintf(b, "  held back  %3d offsets   %d to %d, starting at loader's first record\n", s.HeldBack, s.LastStableOffset, s.HighWatermark-1)
 	}
 	fmt.Fprintf(b, "  position    next %d, last stable offset %d, high watermark %d, readable lag %d\n",
 		s.Next, s.LastStableOffset, s.HighWatermark, s.ReadableLag)
@@ -205,7 +205,7 @@ func (c Counts) writeRow(b *strings.Builder, level string) {
 
 // writeLagTable writes the lag of both groups and explains any difference.
 func writeLagTable(b *strings.Builder, topic string, rows []GroupLag) {
-	fmt.Fprintf(b, "\ngroups on %s/0 that committed all they could read; lag as Kafka's tools see it\n", topic)
+	fmt.Fprintf(b, "\nlag on %s/0 as Kafka's tools report it, after each group caught up and committed\n", topic)
 	b.WriteString("                           high    last         rcc      plain kgo\n" +
 		"                           water  stable   commit  lag   commit  lag\n")
 	differ := false
@@ -215,8 +215,8 @@ func writeLagTable(b *strings.Builder, topic string, rows []GroupLag) {
 		differ = differ || r.Lag != r.KgoLag
 	}
 	if differ {
-		b.WriteString("  kgo commits one past the last record that it returned: what follows unseen,\n" +
-			"  markers and aborted records, stays its lag. rcc commits its position, which has\n" +
-			"  passed them. What an open transaction holds back is lag of both.\n")
+		b.WriteString("  kgo commits the offset after the last returned record, so trailing markers and\n" +
+			"  aborted records show as lag. rcc commits its position, which is past them.\n" +
+			"  Offsets held back by an open transaction show as lag for both.\n")
 	}
 }

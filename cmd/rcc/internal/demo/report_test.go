@@ -7,9 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A reader that gets something else than what was written is found out: the
-// counts, the offsets and their order are compared.
-func TestDemoComparesWhatWasReadWithWhatWasWritten(t *testing.T) {
+func TestReportDetectsDifferences(t *testing.T) {
 	s := &Script{markers: 2, batches: []writtenBatch{
 		{producer: "plain", first: 0, last: 1, outcome: "plain"},
 		{producer: "orders", first: 2, last: 3, outcome: "committed"},
@@ -32,17 +30,17 @@ func TestDemoComparesWhatWasReadWithWhatWasWritten(t *testing.T) {
 	stage.stats.AbortedRecords, stage.stats.AbortedBatches, stage.stats.ControlBatches = 2, 1, 2
 	for name, tt := range map[string]struct {
 		committed *demoReader
-		lag       int64 // readable
-		group     int64 // lag of our group
+		lag       int64 // readable lag
+		group     int64 // lag of the rcconsumer group
 		want      string
 	}{
-		"right":             {records(0, 1, 2, 3), 0, 0, ""},
-		"an aborted one":    {records(0, 1, 2, 3, 5), 0, 0, "delivered at read_committed: 5, want 4"},
-		"one is lost":       {records(0, 1, 3), 0, 0, "delivered at read_committed: 3, want 4"},
-		"another instead":   {records(0, 1, 2, 5), 0, 0, "offsets at read_committed"},
-		"not in order":      {records(0, 2, 1, 3), 0, 0, "offsets at read_committed"},
-		"lag is left over":  {records(0, 1, 2, 3), 1, 0, "readable lag"},
-		"a group is behind": {records(0, 1, 2, 3), 0, 2, "committed by the group at the end: 6, want 8"},
+		"correct":        {records(0, 1, 2, 3), 0, 0, ""},
+		"aborted record": {records(0, 1, 2, 3, 5), 0, 0, "delivered at read_committed: 5, want 4"},
+		"missing record": {records(0, 1, 3), 0, 0, "delivered at read_committed: 3, want 4"},
+		"wrong record":   {records(0, 1, 2, 5), 0, 0, "offsets at read_committed"},
+		"out of order":   {records(0, 2, 1, 3), 0, 0, "offsets at read_committed"},
+		"readable lag":   {records(0, 1, 2, 3), 1, 0, "readable lag"},
+		"group lag":      {records(0, 1, 2, 3), 0, 2, "committed offset at the end: 6, want 8"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			last := stage

@@ -17,6 +17,7 @@ import (
 // Action is the operation that a [Step] performs.
 type Action int
 
+// The actions of a step.
 const (
 	Send Action = iota // produce one batch, beginning a transaction if none is open
 	Commit
@@ -54,6 +55,7 @@ type Script struct {
 	recordCount   int
 }
 
+// NewScript returns a script for the topic. Transactional IDs start with prefix.
 func NewScript(topic, prefix string, admin *kadm.Client, opts []kgo.Opt) *Script {
 	return &Script{topic: topic, prefix: prefix, admin: admin, opts: opts, clients: make(map[string]*producer)}
 }
@@ -62,7 +64,7 @@ func NewScript(topic, prefix string, admin *kadm.Client, opts []kgo.Opt) *Script
 func (s *Script) Run(ctx context.Context, steps ...Step) error {
 	for _, st := range steps {
 		if err := s.step(ctx, st); err != nil {
-			return fmt.Errorf("writing as %s: %w", st.Producer, err)
+			return fmt.Errorf("producer %s: %w", st.Producer, err)
 		}
 	}
 	return nil
@@ -182,7 +184,7 @@ func (s *Script) waitForOffsets(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("a marker does not show: high watermark %d, want %d; last stable offset %d, want %d: %w", high, s.highWatermark, stable, s.lastStableOffset(), ctx.Err())
+			return fmt.Errorf("waiting for a transaction marker: high watermark %d, want %d; last stable offset %d, want %d: %w", high, s.highWatermark, stable, s.lastStableOffset(), ctx.Err())
 		case <-tick.C:
 		}
 	}
@@ -195,7 +197,7 @@ func (s *Script) listOffset(ctx context.Context, list func(context.Context, ...s
 	}
 	o, ok := offsets.Lookup(s.topic, 0)
 	if !ok {
-		return 0, fmt.Errorf("no offsets of %s/0", s.topic)
+		return 0, fmt.Errorf("%s/0 is missing from the ListOffsets response", s.topic)
 	}
 	return o.Offset, o.Err
 }

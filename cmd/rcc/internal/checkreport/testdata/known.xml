@@ -12,13 +12,13 @@
 			<property name="verdict" value="failed"></property>
 		</properties>
 		<testcase name="L-01 open-pins-lso" classname="conformance.L" time="1.200" status="UNEXPECTED_PASS">
-			<failure message="passed, and was known to fail: take it off the list; until then the run fails" type="MUST"></failure>
+			<failure message="unexpected pass: remove it from the known-failing file; the run fails until it is removed" type="MUST"></failure>
 		</testcase>
 		<testcase name="L-02 min-of-open" classname="conformance.L" time="1.000" status="WARN">
 			<system-out><![CDATA[
 WARN L-02 min-of-open  MUST  invariant U5  TV1
-  requirement  entries of a producer come in ascending order
-  consequence  none that is known
+  requirement  a producer's aborted transactions are listed in ascending order
+  consequence  none known
   expected     ascending
   observed     \x1b[31mdescending
   repeat       rcc check run L-02 -b kafka-1:9092 --seed 7 --yes
@@ -42,13 +42,13 @@ WARN L-02 min-of-open  MUST  invariant U5  TV1
 		<testcase name="A-02 start-offset-sweep" classname="conformance.A" time="0.300" status="FAIL">
 			<skipped message="known to fail: issue 12" type="FAIL"><![CDATA[
 FAIL A-02 start-offset-sweep  MUST  TV2
-  requirement  an entry is listed at every fetch offset up to its abort marker, and at none after it
-  consequence  clients that begin inside a transaction hand out aborted records, or drop committed ones
+  requirement  an aborted transaction is listed at every fetch offset up to its abort marker, and at none after it
+  consequence  consumers that start inside a transaction deliver aborted records or drop committed ones
   expected     fetch(isolation 1, offset 3): aborted [{pid 8, first 2}]
   observed     aborted []
-  place        rcconf-692c00000000-a-02-tv2-0/0@3
+  location     rcconf-692c00000000-a-02-tv2-0/0@3
   log          0..1 committed pid 7/1 | 2 aborted pid 8/1 | >>3 plain<< | 4 abort pid 8/2 | 5 commit pid 7/2
-  exchanges    12:00:00.000 Fetch v17 isolation 1 partition 0@0: start 0 LSO 6 HW 6 list [] batches 0..1 committed pid 7/1
+  requests     12:00:00.000 Fetch v17 isolation 1 partition 0@0: start 0 LSO 6 HW 6 list [] batches 0..1 committed pid 7/1
                12:00:01.000 Fetch v17 isolation 1 partition 0@1: start 0 LSO 6 HW 6 list [] batches 0..1 committed pid 7/1
                12:00:02.000 Fetch v17 isolation 1 partition 0@2: start 0 LSO 6 HW 6 list [] batches 0..1 committed pid 7/1
                12:00:03.000 Fetch v17 isolation 1 partition 0@3: start 0 LSO 6 HW 6 list [] batches 0..1 committed pid 7/1
@@ -61,7 +61,7 @@ FAIL A-02 start-offset-sweep  MUST  TV2
                12:00:10.000 Fetch v17 isolation 1 partition 0@10: start 0 LSO 6 HW 6 list [] batches 0..1 committed pid 7/1
                12:00:11.000 Fetch v17 isolation 1 partition 0@11: start 0 LSO 6 HW 6 list [] batches 0..1 committed pid 7/1
   repeat       rcc check run A-02 -b kafka-1:9092 --seed 7 --yes
-  2 more findings of 1 kind in this scenario: only counted
+  2 more findings of 1 kind in this scenario: details not stored
 ]]></skipped>
 		</testcase>
 		<testcase name="A-07 many-aborts" classname="conformance.A" time="0.000" status="SKIP">
@@ -80,9 +80,9 @@ FAIL A-02 start-offset-sweep  MUST  TV2
 			<property name="verdict" value="failed"></property>
 		</properties>
 		<testcase name="C-01 three-way-compare" classname="conformance.C" time="0.000" status="FAIL">
-			<failure message="a client delivers what is committed: observed offsets 0..3" type="MUST"><![CDATA[
-FAIL C-01 three-way-compare  MUST  about client kgo
-  requirement  a client delivers what is committed
+			<failure message="a consumer delivers all committed records: observed offsets 0..3" type="MUST"><![CDATA[
+FAIL C-01 three-way-compare  MUST  subject: client kgo
+  requirement  a consumer delivers all committed records
   consequence  records are lost
   expected     offsets 0..4
   observed     offsets 0..3
