@@ -95,10 +95,10 @@ type defect struct {
 
 // requireDefects requires a finding for each defect. It then requires the first
 // two scenarios to exit with 0 when run with the known-failing file.
-func requireDefects(t *testing.T, address, known string, all []defect) {
+func requireDefects(t *testing.T, address, known string, defects []defect) {
 	t.Helper()
 	args := []string{"run", "-b", address, "--yes", "--slow", "0.3"}
-	for _, d := range all {
+	for _, d := range defects {
 		args = append(args, d.id)
 	}
 	file := filepath.Join(t.TempDir(), "report.json")
@@ -108,12 +108,12 @@ func requireDefects(t *testing.T, address, known string, all []defect) {
 	require.Equal(t, cli.ExitFindings, code)
 	report, err := checkreport.Read(file)
 	require.NoError(t, err)
-	for _, d := range all {
+	for _, d := range defects {
 		require.True(t, reportsDefect(report, d), "%s: not reported by %s", d.description, d.id)
 	}
 	replayed, _, _ := runCheck(t.Context(), "replay", file)
 	require.Equal(t, cli.ExitFindings, replayed)
-	quick := []string{"run", all[0].id, all[1].id, "-b", address, "--yes", "--slow", "0.3"}
+	quick := []string{"run", defects[0].id, defects[1].id, "-b", address, "--yes", "--slow", "0.3"}
 	code, stdout, stderr = runCheck(t.Context(), append(quick, "--known-failing", known)...)
 	require.Equal(t, cli.ExitOK, code, stdout+stderr)
 }

@@ -55,7 +55,7 @@ func newSecureTopic(t *testing.T) *secureTopic {
 
 // consume runs rcc consume with the login's properties file and any extra
 // arguments.
-func (s *secureTopic) consume(t *testing.T, l login, more ...string) (code int, stdout, stderr string, took time.Duration) {
+func (s *secureTopic) consume(t *testing.T, l login, extra ...string) (code int, stdout, stderr string, took time.Duration) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "client.properties")
 	require.NoError(t, os.WriteFile(file, []byte(strings.Join(l.lines, "\n")+"\n"), 0o600))
@@ -64,7 +64,7 @@ func (s *secureTopic) consume(t *testing.T, l login, more ...string) (code int, 
 	defer cancel()
 	var out, errs bytes.Buffer
 	began := time.Now()
-	code = run(ctx, append(args, more...), nil, &out, &errs)
+	code = run(ctx, append(args, extra...), nil, &out, &errs)
 	for _, secret := range []string{s.alice.Password, kafkatest.PlainPassword} {
 		require.NotContains(t, out.String()+errs.String(), secret)
 	}
@@ -114,8 +114,8 @@ func (m *messageLog) log(t *testing.T) {
 	t.Logf("case, message:\n%s", strings.Join(m.lines, "\n"))
 }
 
-func scramLines(protocol, mechanism string, u kafkatest.User, more ...string) []string {
-	return append(more, "security.protocol="+protocol, "sasl.mechanism="+mechanism, "sasl.username="+u.Name, "sasl.password="+u.Password)
+func scramLines(protocol, mechanism string, u kafkatest.User, extra ...string) []string {
+	return append(extra, "security.protocol="+protocol, "sasl.mechanism="+mechanism, "sasl.username="+u.Name, "sasl.password="+u.Password)
 }
 
 // validLogins returns working configurations that use librdkafka and Java
@@ -251,12 +251,12 @@ func TestRealMissingACLFailsFast(t *testing.T) {
 			if tt.group != kadm.OpUnknown {
 				s.Grant(t, user.Name, kafkatest.OnGroup(tt.group, group))
 			}
-			var more []string
+			var extra []string
 			if tt.asMember {
-				more = []string{"-g", group}
+				extra = []string{"-g", group}
 			}
 			l := login{listener: kafkatest.SASL, lines: scramLines("SASL_PLAINTEXT", "SCRAM-SHA-512", user)}
-			code, stdout, stderr, took := s.consume(t, l, more...)
+			code, stdout, stderr, took := s.consume(t, l, extra...)
 			require.Equal(t, cli.ExitError, code, stderr)
 			require.Empty(t, stdout)
 			require.Contains(t, errorLine(t, stderr), tt.want)

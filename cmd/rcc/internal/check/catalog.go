@@ -85,9 +85,9 @@ func printList(ctx context.Context, a *cli.App, f *planFlags) error {
 		Cluster   *conformance.Cluster `json:"cluster,omitempty"`
 		Scenarios []listedScenario     `json:"scenarios"`
 	}{Schema: listSchema, Suite: conformance.SuiteVersion, Cluster: examination.Cluster}
-	for _, x := range examination.Scenarios {
-		l := newListedScenario(x.Scenario)
-		l.Skipped = x.Skipped
+	for _, scenario := range examination.Scenarios {
+		l := newListedScenario(scenario.Scenario)
+		l.Skipped = scenario.Skipped
 		list.Scenarios = append(list.Scenarios, l)
 	}
 	return a.WriteOutput(func(w io.Writer) error {
@@ -124,8 +124,8 @@ func newAboutCommand(a *cli.App) *cobra.Command {
 			if len(args) == 0 {
 				return &cli.UsageError{Err: fmt.Errorf("no scenario given"), Hint: "pass one or more IDs from rcc check list"}
 			}
-			for _, word := range args {
-				if err := validateSelector(word); err != nil {
+			for _, arg := range args {
+				if err := validateSelector(arg); err != nil {
 					return err
 				}
 			}
@@ -151,9 +151,9 @@ func printAbout(a *cli.App, args []string) error {
 	if err != nil {
 		return err
 	}
-	var all []scenarioDetails
-	for _, x := range outline.Scenarios {
-		all = append(all, newScenarioDetails(x.Scenario))
+	var details []scenarioDetails
+	for _, scenario := range outline.Scenarios {
+		details = append(details, newScenarioDetails(scenario.Scenario))
 	}
 	return a.WriteOutput(func(w io.Writer) error {
 		if a.WantJSON() {
@@ -161,11 +161,11 @@ func printAbout(a *cli.App, args []string) error {
 				Schema    string            `json:"schema"`
 				Suite     string            `json:"suite_version"`
 				Scenarios []scenarioDetails `json:"scenarios"`
-			}{aboutSchema, conformance.SuiteVersion, all})
+			}{aboutSchema, conformance.SuiteVersion, details})
 		}
 		var texts []string
-		for i := range all {
-			texts = append(texts, all[i].text(max(60, cli.TerminalWidth(a.Stdout))))
+		for i := range details {
+			texts = append(texts, details[i].text(max(60, cli.TerminalWidth(a.Stdout))))
 		}
 		_, err := io.WriteString(w, strings.Join(texts, "\n"))
 		return err
@@ -173,14 +173,14 @@ func printAbout(a *cli.App, args []string) error {
 }
 
 func newScenarioDetails(s *conformance.Scenario) scenarioDetails {
-	about := scenarioDetails{
+	details := scenarioDetails{
 		listedScenario: newListedScenario(s), Requirement: s.Requirement, Consequence: s.Consequence,
 		Precondition: s.Witness, Log: s.Log, Known: s.Known,
 	}
 	if f, ok := s.Footprint(); ok {
-		about.Footprint = &f
+		details.Footprint = &f
 	}
-	return about
+	return details
 }
 
 // command returns a command line that runs the scenario, or "" if the scenario

@@ -158,13 +158,13 @@ type poller interface {
 // nextRecords polls once. It ignores errors caused by ctx being done.
 func nextRecords(ctx context.Context, client poller) ([]conformance.Delivered, error) {
 	fetches := client.PollFetches(ctx)
-	var failed error
+	var err error
 	for _, e := range fetches.Errors() {
 		if ctx.Err() == nil || !errors.Is(e.Err, ctx.Err()) {
-			failed = errors.Join(failed, e.Err)
+			err = errors.Join(err, e.Err)
 		}
 	}
-	return deliveredRecords(fetches.Records()), failed
+	return deliveredRecords(fetches.Records()), err
 }
 
 func deliveredRecords(records []*kgo.Record) []conformance.Delivered {

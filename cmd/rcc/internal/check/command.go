@@ -96,8 +96,8 @@ const hookHint = "example: --hook 'ssh broker-{broker} kafka-ctl {action}'"
 // validate checks the flags and arguments without connecting, and stores the
 // arguments in f.ids.
 func (f *planFlags) validate(args []string) error {
-	for _, word := range args {
-		if err := cli.RejectBareProperty(word); err != nil {
+	for _, arg := range args {
+		if err := cli.RejectBareProperty(arg); err != nil {
 			return err
 		}
 	}
@@ -159,8 +159,8 @@ func (f *planFlags) config() conformance.Config {
 		Seed: rand.Uint64N(1 << 32), Slow: f.slow, Parallel: f.parallel, MaxTime: f.maxTime, AllowAdmin: f.allowAdmin,
 		ReuseTopics: f.reuseTopics, TopicConfig: map[string]string{},
 	}
-	for _, word := range f.topicConfig {
-		key, value, _ := strings.Cut(word, "=")
+	for _, pair := range f.topicConfig {
+		key, value, _ := strings.Cut(pair, "=")
 		c.TopicConfig[key] = value
 	}
 	if f.hook != "" {

@@ -12,7 +12,7 @@ import (
 
 // runCommandLine returns a command line that the user can copy to repeat a run.
 // It omits the values of -X, which may be secrets.
-func runCommandLine(a *cli.App, f *planFlags, ids string, local bool, more ...string) string {
+func runCommandLine(a *cli.App, f *planFlags, ids string, local bool, extra ...string) string {
 	args := []string{"rcc", "check", "run"}
 	if ids != "" {
 		args = append(args, ids)
@@ -41,13 +41,13 @@ func runCommandLine(a *cli.App, f *planFlags, ids string, local bool, more ...st
 	if f.hook != "" {
 		args = append(args, "--hook", shellQuote(f.hook))
 	}
-	return strings.Join(append(args, more...), " ")
+	return strings.Join(append(args, extra...), " ")
 }
 
 // appendTargetArgs appends the -b, -F and -X flags, with the -X values redacted.
 func appendTargetArgs(a *cli.App, args []string) []string {
-	if at := seedsToShow(a); at != "" {
-		args = append(args, "-b", at)
+	if seeds := seedsToShow(a); seeds != "" {
+		args = append(args, "-b", seeds)
 	}
 	for _, file := range a.PropertyFiles {
 		args = append(args, "-F", shellQuote(file))

@@ -98,14 +98,14 @@ func newPlan(a *cli.App, e *conformance.Examination, f *planFlags, seeds []strin
 	if p.user == "" {
 		p.user = userPlaceholder
 	}
-	for _, x := range e.Scenarios {
-		if x.Skipped != "" {
-			p.Skipped[x.ID] = x.Skipped
+	for _, scenario := range e.Scenarios {
+		if scenario.Skipped != "" {
+			p.Skipped[scenario.ID] = scenario.Skipped
 			continue
 		}
-		p.Scenarios = append(p.Scenarios, x.ID)
-		if x.TakesBrokersAway() {
-			p.Disruptive = append(p.Disruptive, x.ID)
+		p.Scenarios = append(p.Scenarios, scenario.ID)
+		if scenario.TakesBrokersAway() {
+			p.Disruptive = append(p.Disruptive, scenario.ID)
 		}
 	}
 	footprint, unmeasured := e.Makes()
@@ -252,20 +252,20 @@ func (p *Plan) emptyPlanHint() string {
 	for _, reason := range p.Skipped {
 		reasons[reason] = true
 	}
-	var words []string
+	var parts []string
 	if reasons[conformance.ReasonNoHook] {
-		words = append(words, "pass --hook 'COMMAND {action} {broker}'")
+		parts = append(parts, "pass --hook 'COMMAND {action} {broker}'")
 	}
 	if reasons[conformance.ReasonNoAdmin] {
-		words = append(words, "pass --allow-admin")
+		parts = append(parts, "pass --allow-admin")
 	}
 	if reasons[conformance.ReasonNotBuilt] {
-		words = append(words, "scenarios marked not-built are not implemented")
+		parts = append(parts, "scenarios marked not-built are not implemented")
 	}
-	if len(words) == 0 {
+	if len(parts) == 0 {
 		return "the cluster does not meet the scenarios' prerequisites; see: rcc check list --help"
 	}
-	return strings.Join(words, "; ")
+	return strings.Join(parts, "; ")
 }
 
 func (p *Plan) clusterLine() string {
@@ -291,27 +291,27 @@ func (p *Plan) footprintLine() string {
 
 // effectOfMissing describes how the run changes if an ACL is missing.
 func (p *Plan) effectOfMissing(r conformance.RightNeeded) string {
-	var words []string
+	var parts []string
 	switch {
 	case len(r.Without) == 0:
 	case len(r.Without) == len(p.Scenarios):
-		words = append(words, "every scenario is skipped")
+		parts = append(parts, "every scenario is skipped")
 	case 2*len(r.Without) > len(p.Scenarios):
 		rest := slices.DeleteFunc(slices.Clone(p.Scenarios), func(id string) bool { return slices.Contains(r.Without, id) })
-		words = append(words, "every scenario is skipped except "+strings.Join(rest, " "))
+		parts = append(parts, "every scenario is skipped except "+strings.Join(rest, " "))
 	default:
-		words = append(words, "skipped: "+strings.Join(r.Without, " "))
+		parts = append(parts, "skipped: "+strings.Join(r.Without, " "))
 	}
 	if r.Or != "" {
-		words = append(words, "since Kafka 3.8, "+r.Or+" is also sufficient")
+		parts = append(parts, "since Kafka 3.8, "+r.Or+" is also sufficient")
 	}
 	if r.Operation == "Delete" {
-		words = append(words, r.Resource+"s are not deleted")
+		parts = append(parts, r.Resource+"s are not deleted")
 	}
-	if len(words) == 0 {
+	if len(parts) == 0 {
 		return "the report has less detail"
 	}
-	return strings.Join(words, "; ")
+	return strings.Join(parts, "; ")
 }
 
 // skippedLines groups the skipped scenarios by reason.

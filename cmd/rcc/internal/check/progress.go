@@ -65,8 +65,8 @@ func newRunProgress(a *cli.App, outline *conformance.Examination, terms conforma
 	if p.update == nil && !a.Quiet {
 		p.interval, p.update = logInterval, p.logStatus
 	}
-	for _, x := range outline.Scenarios {
-		p.family(x.Family()).total++
+	for _, scenario := range outline.Scenarios {
+		p.family(scenario.Family()).total++
 	}
 	return p
 }

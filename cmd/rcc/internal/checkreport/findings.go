@@ -54,14 +54,14 @@ func (o *omittedFindings) text() string {
 	if o.stored+o.counted == 0 {
 		return ""
 	}
-	where := "details not stored"
+	hint := "details not stored"
 	switch {
 	case o.counted == 0:
-		where = "see --report FILE.json"
+		hint = "see --report FILE.json"
 	case o.stored > 0:
-		where = fmt.Sprintf("see --report FILE.json for %d of them; the rest were not stored", o.stored)
+		hint = fmt.Sprintf("see --report FILE.json for %d of them; the rest were not stored", o.stored)
 	}
-	return fmt.Sprintf("  %s of %s in this scenario: %s\n", cli.Plural(int64(o.stored+o.counted), "more finding"), cli.Plural(int64(len(o.kinds)), "kind"), where)
+	return fmt.Sprintf("  %s of %s in this scenario: %s\n", cli.Plural(int64(o.stored+o.counted), "more finding"), cli.Plural(int64(len(o.kinds)), "kind"), hint)
 }
 
 // findingHeading names the scenario and, where relevant, the invariant,
@@ -125,15 +125,15 @@ func (b *Block) exchanges(f *conformance.Finding, limit int) {
 		if f.Topic != "" {
 			text = strings.ReplaceAll(text, f.Topic+"/", "partition ")
 		}
-		one := Wrap(strings.Fields(text), " ", b.valueWidth())
-		if len(one) > maxExchangeRows {
-			one = one[:maxExchangeRows]
-			one[maxExchangeRows-1] += " ..."
+		wrapped := Wrap(strings.Fields(text), " ", b.valueWidth())
+		if len(wrapped) > maxExchangeRows {
+			wrapped = wrapped[:maxExchangeRows]
+			wrapped[maxExchangeRows-1] += " ..."
 		}
-		if len(b.lines)+len(rows)+len(one) > limit {
+		if len(b.lines)+len(rows)+len(wrapped) > limit {
 			break
 		}
-		rows = append(one, rows...)
+		rows = append(wrapped, rows...)
 	}
 	b.Rows("requests", rows, 0)
 }

@@ -79,13 +79,13 @@ func (r *Report) testcase(result *conformance.Result) junit.Testcase {
 	verdict := func(kind string) *junit.Result {
 		return &junit.Result{Message: picture.Printable(cmp.Or(result.Why(), firstObserved(result), kind)), Type: string(result.Class), Data: evidence}
 	}
-	expected := r.knownFailingNote(result)
+	knownNote := r.knownFailingNote(result)
 	switch {
-	case expected != "" && result.Outcome == conformance.Pass:
+	case knownNote != "" && result.Outcome == conformance.Pass:
 		tc.Status = unexpectedPass
-		tc.Failure = &junit.Result{Message: picture.Printable(expected + "; the run fails until it is removed"), Type: string(result.Class)}
-	case expected != "":
-		tc.Skipped = &junit.Result{Message: picture.Printable(expected), Type: string(result.Outcome), Data: evidence}
+		tc.Failure = &junit.Result{Message: picture.Printable(knownNote + "; the run fails until it is removed"), Type: string(result.Class)}
+	case knownNote != "":
+		tc.Skipped = &junit.Result{Message: picture.Printable(knownNote), Type: string(result.Outcome), Data: evidence}
 	case result.Outcome == conformance.Fail, slices.Contains(r.Judgement.Failed, result.ID):
 		tc.Failure = verdict("failed")
 		if message := firstObserved(result); message != "" {

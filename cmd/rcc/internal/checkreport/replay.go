@@ -73,19 +73,19 @@ func (r *Replay) WriteText(w io.Writer) error {
 	verdicts := map[string]string{"stands": "STANDS", "gone": "GONE", "not judged": "NOT JUDGED"}
 	for _, f := range r.Findings {
 		line := fmt.Sprintf("%-10s  %s %s %s", verdicts[f.Verdict], f.Was, f.ID, f.Name)
-		for _, more := range []string{f.Invariant, f.Location, f.Observed, f.Reason} {
-			if more != "" {
-				line += "  " + cli.OneLine(more)
+		for _, detail := range []string{f.Invariant, f.Location, f.Observed, f.Reason} {
+			if detail != "" {
+				line += "  " + cli.OneLine(detail)
 			}
 		}
 		if _, err := fmt.Fprintln(w, picture.Printable(line)); err != nil {
 			return err
 		}
 	}
-	found := "the report has no findings"
+	summary := "the report has no findings"
 	if len(r.Findings) > 0 {
-		found = fmt.Sprintf("%d stand, %d gone, %d not judged", r.standing, r.gone, r.unchecked)
+		summary = fmt.Sprintf("%d stand, %d gone, %d not judged", r.standing, r.gone, r.unchecked)
 	}
-	_, err := fmt.Fprintf(w, "\nrcc check replay, suite %s, run %s of suite %s: %s\n", r.Suite, picture.Printable(r.RunID), picture.Printable(r.ReportSuite), found)
+	_, err := fmt.Fprintf(w, "\nrcc check replay, suite %s, run %s of suite %s: %s\n", r.Suite, picture.Printable(r.RunID), picture.Printable(r.ReportSuite), summary)
 	return err
 }

@@ -77,15 +77,15 @@ func (r *Report) decide(interrupted bool) {
 
 // summaryLine returns a self-contained, one-line summary of the run.
 func (r *Report) summaryLine() string {
-	responses := 0
+	checks := 0
 	for _, n := range r.Judged {
-		responses += n
+		checks += n
 	}
-	chosen := strings.Join(append([]string{r.selection()}, r.conditions()...), " ")
+	selection := strings.Join(append([]string{r.selection()}, r.conditions()...), " ")
 	return fmt.Sprintf("rcc check, suite %s, %s: %s; %d pass, %d fail, %d warn, %d skip, %d inconclusive%s; %s invariant checks; cluster %s, %s; run %s, seed %d, %s",
-		r.Suite, chosen, r.verdictText(),
+		r.Suite, selection, r.verdictText(),
 		r.Count(conformance.Pass), r.Count(conformance.Fail), r.Count(conformance.Warn), r.Count(conformance.Skip), r.Count(conformance.Inconclusive), r.timeoutHint(),
-		thousands(responses), r.Cluster.ID, DescribeCluster(&r.Cluster), r.RunID, r.Seed, Seconds(r.Duration))
+		thousands(checks), r.Cluster.ID, DescribeCluster(&r.Cluster), r.RunID, r.Seed, Seconds(r.Duration))
 }
 
 // selectedProfile returns the profile, or "" if the scenarios were selected by
@@ -122,17 +122,17 @@ func (r *Report) timeoutHint() string {
 	if n == 0 || 10*n < len(r.Results) {
 		return ""
 	}
-	slower := 3.0
+	slow := 3.0
 	if r.Under.Slow > 1 {
-		slower *= r.Under.Slow
+		slow *= r.Under.Slow
 	}
-	return fmt.Sprintf(" (%d of %d hit timeouts or unavailable brokers: try --slow %g, or check the brokers)", n, len(r.Results), slower)
+	return fmt.Sprintf(" (%d of %d hit timeouts or unavailable brokers: try --slow %g, or check the brokers)", n, len(r.Results), slow)
 }
 
 const maxIDsShown = 8
 
 func (r *Report) verdictText() string {
-	words := []string{strings.ToUpper(r.Verdict)}
+	parts := []string{strings.ToUpper(r.Verdict)}
 	for _, list := range []struct {
 		description string
 		ids         []string
@@ -144,12 +144,12 @@ func (r *Report) verdictText() string {
 		if len(list.ids) == 0 {
 			continue
 		}
-		words = append(words, abbreviate(list.ids)+" "+list.description)
+		parts = append(parts, abbreviate(list.ids)+" "+list.description)
 	}
 	if r.Judgement.Nothing {
-		words = append(words, r.nothingDecidedText())
+		parts = append(parts, r.nothingDecidedText())
 	}
-	text := strings.Join(words, ", ")
+	text := strings.Join(parts, ", ")
 	if len(r.Judgement.Expected) > 0 {
 		text += "; known failures: " + abbreviate(r.Judgement.Expected)
 	}
@@ -168,11 +168,11 @@ func (r *Report) nothingDecidedText() string {
 
 // abbreviate joins the first [maxIDsShown] IDs and appends the number omitted.
 func abbreviate(ids []string) string {
-	words := strings.Join(ids[:min(maxIDsShown, len(ids))], " ")
+	text := strings.Join(ids[:min(maxIDsShown, len(ids))], " ")
 	if more := len(ids) - maxIDsShown; more > 0 {
-		words += fmt.Sprintf(" and %d more", more)
+		text += fmt.Sprintf(" and %d more", more)
 	}
-	return words
+	return text
 }
 
 // Save writes the report to a file, as JUnit XML if the name ends in .xml and as
@@ -259,24 +259,24 @@ const maxStatementSlow = 4
 // conditions returns the run's non-default settings, formatted as flags.
 func (r *Report) conditions() []string {
 	var flags []string
-	u := &r.Under
-	if u.Slow != 1 && u.Slow != 0 {
-		flags = append(flags, fmt.Sprintf("--slow %g", u.Slow))
+	settings := &r.Under
+	if settings.Slow != 1 && settings.Slow != 0 {
+		flags = append(flags, fmt.Sprintf("--slow %g", settings.Slow))
 	}
-	for _, key := range slices.Sorted(maps.Keys(u.TopicConfig)) {
-		flags = append(flags, fmt.Sprintf("--topic-config %s=%s", key, u.TopicConfig[key]))
+	for _, key := range slices.Sorted(maps.Keys(settings.TopicConfig)) {
+		flags = append(flags, fmt.Sprintf("--topic-config %s=%s", key, settings.TopicConfig[key]))
 	}
-	if u.Parallel != conformance.DefaultParallel && u.Parallel != 0 {
-		flags = append(flags, fmt.Sprintf("--parallel %d", u.Parallel))
+	if settings.Parallel != conformance.DefaultParallel && settings.Parallel != 0 {
+		flags = append(flags, fmt.Sprintf("--parallel %d", settings.Parallel))
 	}
 	if r.Rate > 0 {
 		flags = append(flags, fmt.Sprintf("--rate %g", r.Rate))
 	}
-	if u.ReuseTopics {
+	if settings.ReuseTopics {
 		flags = append(flags, "--reuse-topics")
 	}
-	if u.MaxTime > 0 {
-		flags = append(flags, "--max-time "+ShortDuration(u.MaxTime))
+	if settings.MaxTime > 0 {
+		flags = append(flags, "--max-time "+ShortDuration(settings.MaxTime))
 	}
 	return flags
 }

@@ -69,8 +69,8 @@ func KnownFailingNote(terms conformance.Terms, result *conformance.Result) strin
 }
 
 // ResultLine formats a scenario's outcome, name, class, duration and reason.
-// expected is the result of [KnownFailingNote].
-func ResultLine(r *conformance.Result, expected string, style Style) string {
+// knownNote is the result of [KnownFailingNote].
+func ResultLine(r *conformance.Result, knownNote string, style Style) string {
 	outcome := fmt.Sprintf("%-12s", r.Outcome)
 	if style.Color {
 		outcome = outcomeColors[r.Outcome] + outcome + colorOff
@@ -81,7 +81,7 @@ func ResultLine(r *conformance.Result, expected string, style Style) string {
 	}
 	line := fmt.Sprintf("   %s  %-4s %-28s %-6s %6s", outcome, r.ID, r.Name, r.Class, took)
 	notes := []string{}
-	for _, note := range []string{expected, r.Why(), subjects(r)} {
+	for _, note := range []string{knownNote, r.Why(), subjects(r)} {
 		if note != "" {
 			notes = append(notes, cli.OneLine(note))
 		}
@@ -124,12 +124,12 @@ func (r *Report) writeInvariants(b *strings.Builder, style Style) {
 	if len(r.Judged) == 0 {
 		return
 	}
-	var words []string
+	var parts []string
 	for _, name := range sortedInvariants(r.Invariants()) {
-		words = append(words, fmt.Sprintf("%s %s", name, thousands(r.Judged[name])))
+		parts = append(parts, fmt.Sprintf("%s %s", name, thousands(r.Judged[name])))
 	}
 	out := &Block{Width: style.Width}
-	out.Field("checks", strings.Join(words, ", "), 0)
+	out.Field("checks", strings.Join(parts, ", "), 0)
 	b.WriteString("\n" + out.String())
 }
 

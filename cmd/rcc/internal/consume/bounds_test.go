@@ -61,15 +61,15 @@ func at(month, day, hour, minute, second int) *bound {
 func TestInvalidBoundSuggestsKeyword(t *testing.T) {
 	for in, want := range map[string]string{"strat": "start", "earliest": "start", "Latest": "end", "xyzzy": ""} {
 		_, err := parseFrom(in, time.Time{})
-		var word *cli.ChoiceError
-		require.ErrorAs(t, err, &word, in)
-		require.Equal(t, want, word.Suggestion, in)
+		var choice *cli.ChoiceError
+		require.ErrorAs(t, err, &choice, in)
+		require.Equal(t, want, choice.Suggestion, in)
 	}
 	for in, want := range map[string]string{"stabel": "stable", "end": "hw", "LSO": "stable", "nver": "never"} {
 		_, err := parseUntil(in, time.Time{})
-		var word *cli.ChoiceError
-		require.ErrorAs(t, err, &word, in)
-		require.Equal(t, want, word.Suggestion, in)
+		var choice *cli.ChoiceError
+		require.ErrorAs(t, err, &choice, in)
+		require.Equal(t, want, choice.Suggestion, in)
 	}
 }
 

@@ -247,11 +247,11 @@ func (rng *offsetRange) startOffset(from bound, end, fromTime int64) int64 {
 func describeRanges(ranges []offsetRange) string {
 	const limit = 4
 	if len(ranges) <= limit {
-		words := make([]string, len(ranges))
+		parts := make([]string, len(ranges))
 		for i, rng := range ranges {
-			words[i] = rng.String()
+			parts[i] = rng.String()
 		}
-		return strings.Join(words, ", ")
+		return strings.Join(parts, ", ")
 	}
 	var offsets int64
 	for _, rng := range ranges {

@@ -46,9 +46,9 @@ func (w *printer) flush() error {
 	if len(w.buf) > 0 {
 		n, err = w.out.Write(w.buf)
 	}
-	for _, out := range w.pending {
-		if err == nil || out.end <= n {
-			out.p.recordPrinted(out.record)
+	for _, pending := range w.pending {
+		if err == nil || pending.end <= n {
+			pending.p.recordPrinted(pending.record)
 		}
 	}
 	clear(w.pending) // release the records for garbage collection

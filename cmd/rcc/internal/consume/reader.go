@@ -123,14 +123,14 @@ func (r *reader) run(ctx context.Context) error {
 
 // printAll prints the fetched records and flushes the output.
 func (r *reader) printAll(fetches kgo.Fetches) error {
-	var failed error
+	var err error
 	fetches.EachPartition(func(p kgo.FetchTopicPartition) {
-		if failed == nil {
-			failed = r.print(p)
+		if err == nil {
+			err = r.print(p)
 		}
 	})
-	if failed != nil {
-		return failed
+	if err != nil {
+		return err
 	}
 	return r.out.flush()
 }
@@ -268,7 +268,7 @@ func (r *reader) finished() bool {
 	if r.remaining == 0 {
 		return true
 	}
-	read := 0
+	assigned := 0
 	for _, p := range r.partitions {
 		if p.unassigned {
 			continue
@@ -276,7 +276,7 @@ func (r *reader) finished() bool {
 		if !p.done {
 			return false
 		}
-		read++
+		assigned++
 	}
-	return read > 0 || r.member == nil // a member without partitions waits for an assignment
+	return assigned > 0 || r.member == nil // a member without partitions waits for an assignment
 }

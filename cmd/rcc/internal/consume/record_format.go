@@ -176,9 +176,9 @@ func textAppender(color bool) appendRecord {
 		dst = append(dst, '\t')
 		dst = paint(dst, reset)
 		if r.Attrs.IsControl() {
-			word := controlType(r.Key)
-			dst = paint(dst, markerColor(word))
-			dst = fmt.Appendf(dst, "%s marker of producer %d epoch %d", word, r.ProducerID, r.ProducerEpoch)
+			kind := controlType(r.Key)
+			dst = paint(dst, markerColor(kind))
+			dst = fmt.Appendf(dst, "%s marker of producer %d epoch %d", kind, r.ProducerID, r.ProducerEpoch)
 			return append(paint(dst, reset), '\n')
 		}
 		dst = append(appendText(dst, r.Key), '\t')
@@ -192,8 +192,8 @@ func textAppender(color bool) appendRecord {
 	}
 }
 
-func markerColor(word string) string {
-	switch word {
+func markerColor(kind string) string {
+	switch kind {
 	case "commit":
 		return green
 	case "abort":

@@ -59,12 +59,12 @@ func printSummary(a *cli.App, r *reader) {
 }
 
 func (r *reader) formatPosition(p *partitionState, pos rcconsumer.Position) string {
-	words := fmt.Sprintf("next %s, last stable offset %s, high watermark %s",
+	text := fmt.Sprintf("next %s, last stable offset %s, high watermark %s",
 		formatOffset(p.next(pos)), formatOffset(pos.LastStableOffset), formatOffset(pos.HighWatermark))
 	if r.member != nil {
-		words += ", committed " + formatOffset(pos.Committed)
+		text += ", committed " + formatOffset(pos.Committed)
 	}
-	return words
+	return text
 }
 
 // next returns the offset at which a later read should resume.
@@ -107,16 +107,16 @@ func (s *partitionSummary) add(o partitionSummary) {
 }
 
 func (s partitionSummary) String() string {
-	words := []string{cli.Plural(s.printed, "record") + " delivered"}
+	parts := []string{cli.Plural(s.printed, "record") + " delivered"}
 	if s.overfetched {
-		words = append(words, fmt.Sprintf("out of %s fetched, with %s and %s",
+		parts = append(parts, fmt.Sprintf("out of %s fetched, with %s and %s",
 			cli.FormatBytes(s.FetchedBytes), cli.Plural(s.AbortedRecords, "aborted record"), cli.Plural(s.ControlBatches, "marker")))
 	} else {
-		words = append(words, cli.Plural(s.AbortedRecords, "aborted record")+" dropped", cli.Plural(s.ControlBatches, "marker"),
+		parts = append(parts, cli.Plural(s.AbortedRecords, "aborted record")+" dropped", cli.Plural(s.ControlBatches, "marker"),
 			cli.FormatBytes(s.DeliveredBytes)+" delivered, "+cli.FormatBytes(s.AbortedBytes)+" dropped")
 	}
 	if s.Anomalies > 0 {
-		words = append(words, fmt.Sprintf("%d ANOMALIES", s.Anomalies))
+		parts = append(parts, fmt.Sprintf("%d ANOMALIES", s.Anomalies))
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(parts, ", ")
 }

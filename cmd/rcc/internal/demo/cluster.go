@@ -15,9 +15,9 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 )
 
-// demoCluster is the in-process broker or the user's cluster, with the demo's
+// cluster is the in-process broker or the user's cluster, with the demo's
 // topic.
-type demoCluster struct {
+type cluster struct {
 	topic  string
 	prefix string // transactional ID prefix
 	opts   []kgo.Opt
@@ -35,8 +35,8 @@ const cleanupTimeout = 10 * time.Second
 // openCluster starts an in-process broker or connects to the user's cluster, and
 // creates the topic. Names on the user's cluster include the run ID. In-process
 // names are fixed, so that the output is reproducible.
-func openCluster(ctx context.Context, a *cli.App, keep bool) (*demoCluster, error) {
-	c := &demoCluster{topic: "demo", keep: keep}
+func openCluster(ctx context.Context, a *cli.App, keep bool) (*cluster, error) {
+	c := &cluster{topic: "demo", keep: keep}
 	if err := a.LoadConfig(); err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func openCluster(ctx context.Context, a *cli.App, keep bool) (*demoCluster, erro
 
 // createTopic creates the topic with the default replication factor and waits
 // until its leader responds to ListOffsets.
-func (c *demoCluster) createTopic(ctx context.Context) error {
+func (c *cluster) createTopic(ctx context.Context) error {
 	var last error
 	requestCtx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
@@ -116,7 +116,7 @@ func creationRejected(err error) bool {
 
 // noLeaderError returns the error for a timeout while waiting for the leader.
 // last is the latest ListOffsets error, or nil.
-func (c *demoCluster) noLeaderError(last error) error {
+func (c *cluster) noLeaderError(last error) error {
 	err := fmt.Errorf("topic %s has no leader after %s", c.topic, cli.RequestTimeout)
 	if last != nil && !errors.Is(last, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w: %w", err, cli.UnwrapAuthError(last))
@@ -127,7 +127,7 @@ func (c *demoCluster) noLeaderError(last error) error {
 // close deletes the topic and groups unless --keep is set, and stops the
 // in-process broker. It ignores the cancellation of ctx, so that an interrupted
 // demo still cleans up.
-func (c *demoCluster) close(ctx context.Context) error {
+func (c *cluster) close(ctx context.Context) error {
 	defer c.closeFake()
 	defer c.admin.Close()
 	if c.fake != nil || c.keep {
@@ -142,7 +142,7 @@ func (c *demoCluster) close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (c *demoCluster) deleteTopic(ctx context.Context) error {
+func (c *cluster) deleteTopic(ctx context.Context) error {
 	if !c.created {
 		return nil
 	}
@@ -153,7 +153,7 @@ func (c *demoCluster) deleteTopic(ctx context.Context) error {
 	return fmt.Errorf("failed to delete topic %s: %w", c.topic, cli.UnwrapAuthError(err))
 }
 
-func (c *demoCluster) closeFake() {
+func (c *cluster) closeFake() {
 	if c.fake != nil {
 		c.fake.Close()
 	}
@@ -161,7 +161,7 @@ func (c *demoCluster) closeFake() {
 
 // description returns the end of the opening message, which says whether the
 // broker is in-process and whether the topic is kept.
-func (c *demoCluster) description() string {
+func (c *cluster) description() string {
 	switch {
 	case c.fake != nil:
 		return ", on an in-process broker"

@@ -80,29 +80,29 @@ func NewCommand(a *cli.App) *cobra.Command {
 }
 
 func runDemo(ctx context.Context, a *cli.App, keep bool) (err error) {
-	cluster, err := openCluster(ctx, a, keep)
+	c, err := openCluster(ctx, a, keep)
 	if err != nil {
 		return err
 	}
 	defer func() {
-		closeErr := cluster.close(ctx)
+		closeErr := c.close(ctx)
 		if closeErr == nil || err == nil {
 			err = errors.Join(err, closeErr)
 			return
 		}
 		a.Warnf("%s", cli.OneLine(closeErr.Error())) // the first error determines the exit code
 	}()
-	a.Announce("reading at read_committed: %s/0 from 0%s", cluster.topic, cluster.description())
+	a.Announce("reading at read_committed: %s/0 from 0%s", c.topic, c.description())
 	d := &demo{
-		app: a, cluster: cluster,
-		script: NewScript(cluster.topic, cluster.prefix, cluster.admin, cluster.opts),
+		app: a, cluster: c,
+		script: NewScript(c.topic, c.prefix, c.admin, c.opts),
 	}
 	defer func() {
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
 		d.script.Close(cleanupCtx)
 	}()
-	if d.groups, err = cluster.openGroups(); err != nil {
+	if d.groups, err = c.openGroups(); err != nil {
 		return err
 	}
 	defer d.groups.close()
@@ -112,11 +112,11 @@ func runDemo(ctx context.Context, a *cli.App, keep bool) (err error) {
 // demo holds the producers and consumers of one run.
 type demo struct {
 	app         *cli.App
-	cluster     *demoCluster
+	cluster     *cluster
 	script      *Script
-	committed   *demoReader
-	uncommitted *demoReader
-	groups      *demoGroups
+	committed   *reader
+	uncommitted *reader
+	groups      *groupPair
 	lags        []GroupLag
 	prevStats   rcconsumer.PartitionStats // read_committed statistics after the previous stage
 }
@@ -141,12 +141,12 @@ func (d *demo) run(ctx context.Context) error {
 	}
 	defer d.uncommitted.consumer.Close()
 
-	report := Report{Schema: demoSchema, Topic: d.cluster.topic}
+	report := Report{Schema: reportSchema, Topic: d.cluster.topic}
 	if err := d.readStages(ctx, &report); err != nil {
 		return err
 	}
 	report.finish(d)
-	if err := printDemo(d.app, report); err != nil {
+	if err := printReport(d.app, report); err != nil {
 		return err
 	}
 	if len(report.Differences) > 0 {
@@ -233,13 +233,13 @@ func (d *demo) timeline(s Stage) picture.Timeline {
 	)
 }
 
-// demoReader is a consumer and the records that it has returned.
-type demoReader struct {
+// reader is a consumer and the records that it has returned.
+type reader struct {
 	consumer *rcconsumer.Consumer
 	records  []*kgo.Record
 }
 
-func (d *demo) newReader(opts []kgo.Opt) (*demoReader, error) {
+func (d *demo) newReader(opts []kgo.Opt) (*reader, error) {
 	opts = append(opts, d.cluster.opts...)
 	opts = append(opts,
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{d.cluster.topic: {0: kgo.NewOffset().At(0)}}),
@@ -249,12 +249,12 @@ func (d *demo) newReader(opts []kgo.Opt) (*demoReader, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &demoReader{consumer: consumer}, nil
+	return &reader{consumer: consumer}, nil
 }
 
 // readTo polls until the position reaches offset and the known high watermark
 // reaches high. It returns the new records.
-func (r *demoReader) readTo(ctx context.Context, topic string, offset, high int64) ([]*kgo.Record, error) {
+func (r *reader) readTo(ctx context.Context, topic string, offset, high int64) ([]*kgo.Record, error) {
 	first := len(r.records)
 	readCtx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()

@@ -13,11 +13,11 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// demoGroups holds two single-member consumer groups: one uses rcconsumer, the
+// groupPair holds two single-member consumer groups: one uses rcconsumer, the
 // other plain kgo. Both read at read_committed and commit everything that they
 // poll.
-type demoGroups struct {
-	cluster            *demoCluster
+type groupPair struct {
+	cluster            *cluster
 	rccGroup, kgoGroup string
 	consumer           *rcconsumer.Consumer
 	client             *kgo.Client
@@ -37,15 +37,15 @@ type GroupLag struct {
 	KgoLag           int64  `json:"kgo_lag"`
 }
 
-func (c *demoCluster) groupNames() (rccGroup, kgoGroup string) {
+func (c *cluster) groupNames() (rccGroup, kgoGroup string) {
 	return c.topic + "-rcc", c.topic + "-kgo"
 }
 
 // openGroups starts both consumers. Joining takes a while on a real cluster, so
 // they join in the background while the demo produces.
-func (c *demoCluster) openGroups() (*demoGroups, error) {
+func (c *cluster) openGroups() (*groupPair, error) {
 	c.hasGroups = true
-	g := &demoGroups{cluster: c, kgoLastOffset: -1}
+	g := &groupPair{cluster: c, kgoLastOffset: -1}
 	g.rccGroup, g.kgoGroup = c.groupNames()
 	opts := append([]kgo.Opt{
 		kgo.ConsumeTopics(c.topic), kgo.DisableAutoCommit(),
@@ -65,7 +65,7 @@ func (c *demoCluster) openGroups() (*demoGroups, error) {
 
 // measureLag lets both consumers catch up and commit, then fetches their
 // committed offsets.
-func (g *demoGroups) measureLag(ctx context.Context, title string, s *Script) (GroupLag, error) {
+func (g *groupPair) measureLag(ctx context.Context, title string, s *Script) (GroupLag, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	if err := g.consumeWithRcc(ctx, s.lastStableOffset()); err != nil {
@@ -83,7 +83,7 @@ func (g *demoGroups) measureLag(ctx context.Context, title string, s *Script) (G
 	return row, err
 }
 
-func (g *demoGroups) consumeWithRcc(ctx context.Context, until int64) error {
+func (g *groupPair) consumeWithRcc(ctx context.Context, until int64) error {
 	for {
 		if pos, ok := g.consumer.Position(g.cluster.topic, 0); ok && pos.Next >= until {
 			return g.consumer.CommitUncommittedOffsets(ctx)
@@ -94,7 +94,7 @@ func (g *demoGroups) consumeWithRcc(ctx context.Context, until int64) error {
 	}
 }
 
-func (g *demoGroups) consumeWithKgo(ctx context.Context, last int64) error {
+func (g *groupPair) consumeWithKgo(ctx context.Context, last int64) error {
 	for g.kgoLastOffset < last {
 		fetches := g.client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
@@ -105,7 +105,7 @@ func (g *demoGroups) consumeWithKgo(ctx context.Context, last int64) error {
 	return g.client.CommitUncommittedOffsets(ctx)
 }
 
-func (g *demoGroups) committed(ctx context.Context, group string) (int64, error) {
+func (g *groupPair) committed(ctx context.Context, group string) (int64, error) {
 	offsets, err := g.cluster.admin.FetchOffsets(ctx, group)
 	if err != nil {
 		return 0, fmt.Errorf("fetching offsets of group %s: %w", group, cli.UnwrapAuthError(err))
@@ -117,12 +117,12 @@ func (g *demoGroups) committed(ctx context.Context, group string) (int64, error)
 	return o.At, o.Err
 }
 
-func (g *demoGroups) close() {
+func (g *groupPair) close() {
 	g.consumer.Close()
 	g.client.Close()
 }
 
-func (c *demoCluster) deleteGroups(ctx context.Context) error {
+func (c *cluster) deleteGroups(ctx context.Context) error {
 	if !c.hasGroups {
 		return nil
 	}

@@ -14,8 +14,8 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// demoSchema identifies the JSON output of rcc demo.
-const demoSchema = "readcommitted.demo/1"
+// reportSchema identifies the JSON output of rcc demo.
+const reportSchema = "readcommitted.demo/1"
 
 // Report is the output of the demo.
 type Report struct {
@@ -86,11 +86,11 @@ func (s *Stage) count(producer string) {
 }
 
 func (s *Stage) producers() string {
-	words := make([]string, len(s.ByProducer))
+	parts := make([]string, len(s.ByProducer))
 	for i, c := range s.ByProducer {
-		words[i] = fmt.Sprintf("%s %d", c.Producer, c.Records)
+		parts[i] = fmt.Sprintf("%s %d", c.Producer, c.Records)
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(parts, ", ")
 }
 
 // finish computes the totals and the differences.
@@ -156,8 +156,8 @@ func offsets(records []*kgo.Record) []int64 {
 	return out
 }
 
-// printDemo writes the report to stdout as text or JSON.
-func printDemo(a *cli.App, r Report) error {
+// printReport writes the report to stdout as text or JSON.
+func printReport(a *cli.App, r Report) error {
 	if a.WantJSON() {
 		return a.WriteOutput(func(w io.Writer) error { return json.NewEncoder(w).Encode(r) })
 	}

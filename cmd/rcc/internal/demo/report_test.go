@@ -19,8 +19,8 @@ func TestReportDetectsDifferences(t *testing.T) {
 	require.EqualValues(t, 2, dropped)
 	require.EqualValues(t, 1, batches)
 
-	records := func(offsets ...int64) *demoReader {
-		r := &demoReader{}
+	records := func(offsets ...int64) *reader {
+		r := &reader{}
 		for _, o := range offsets {
 			r.records = append(r.records, &kgo.Record{Offset: o})
 		}
@@ -29,7 +29,7 @@ func TestReportDetectsDifferences(t *testing.T) {
 	stage := Stage{Next: 8, HighWatermark: 8}
 	stage.stats.AbortedRecords, stage.stats.AbortedBatches, stage.stats.ControlBatches = 2, 1, 2
 	for name, tt := range map[string]struct {
-		committed *demoReader
+		committed *reader
 		lag       int64 // readable lag
 		group     int64 // lag of the rcconsumer group
 		want      string
