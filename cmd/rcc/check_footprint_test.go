@@ -31,6 +31,7 @@ const (
 // Every implemented scenario must have one, and those of the smoke profile must
 // match a fresh run.
 func TestFootprintsAreKnown(t *testing.T) {
+	t.Parallel()
 	if *updateFootprints {
 		writeFootprints(t, measureFootprints(t, "--profile", "extended"))
 		return

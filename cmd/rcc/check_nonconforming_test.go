@@ -172,6 +172,7 @@ func TestShippedKnownFailingFilesHaveReasons(t *testing.T) {
 // Every scenario in kfake's known-failing file still fails, unless it is marked
 // as flaky.
 func TestKfakeKnownFailuresStillFail(t *testing.T) {
+	t.Parallel()
 	known, mayPass, err := checkreport.ReadKnownFailing(knownDirectory + "kfake.txt")
 	require.NoError(t, err)
 	args := []string{"run", "--local", "kfake", "--allow-admin", "-J"}
@@ -260,6 +261,7 @@ func pipInstall(ctx context.Context, requirements, dir string) error {
 // The tests execute downloaded brokers, so a different file under the same name
 // and version must be rejected.
 func TestWheelInstallVerifiesHash(t *testing.T) {
+	t.Parallel()
 	if err := exec.CommandContext(t.Context(), "python3", "-m", "pip", "--version").Run(); err != nil {
 		t.Skipf("no pip: %v", err)
 	}

@@ -53,6 +53,7 @@ func ignoreEndTxn(cluster *kfake.Cluster) {
 // A failing cluster gives exit code 3, or 0 if the failure is listed in
 // --known-failing.
 func TestCheckFailsBrokenCluster(t *testing.T) {
+	t.Parallel()
 	cluster := newKfake(t)
 	ignoreEndTxn(cluster)
 	dir := t.TempDir()

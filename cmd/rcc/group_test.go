@@ -131,6 +131,7 @@ func ordersProducer(t *testing.T, cluster *kfake.Cluster) func(partitions int32,
 // A bounded read without partitions waits for an assignment, and exits when that
 // assignment is finished.
 func TestBoundedMemberWaitsForAssignment(t *testing.T) {
+	t.Parallel()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
