@@ -27,7 +27,7 @@ func fetcherCount() (n int) {
 	}
 	for _, g := range strings.Split(string(all), "\n\n") {
 		head, frames, _ := strings.Cut(g, "\n")
-		if strings.Contains(head, bubble+"]") && strings.Contains(frames, "rcconsumer.(*broker).run(") {
+		if strings.Contains(head, bubble+"]") && strings.Contains(frames, "rcconsumer.(*fetcher).run(") {
 			n++
 		}
 	}

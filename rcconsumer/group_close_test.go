@@ -51,7 +51,7 @@ func TestCloseWithoutAllowRebalanceTimesOut(t *testing.T) {
 		began := time.Now()
 		c.Close()
 		require.InDelta(t, 7, time.Since(began).Seconds(), 0.5)
-		require.True(t, lines.contains("closing waited for AllowRebalance"))
+		require.True(t, lines.contains("Close timed out waiting for AllowRebalance"))
 		require.EqualValues(t, -1, env.committed(0), "the record was never acknowledged")
 
 		d := env.consumer(inGroup(opts...)...)

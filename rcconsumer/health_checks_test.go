@@ -54,7 +54,7 @@ var fetchFaults = []healthFault{
 		inject: func(_ *testEnv, hc *healthConsumer) { hc.dialer.disconnect(connRefused()) }, repair: func(_ *testEnv, hc *healthConsumer) { hc.dialer.restore() },
 	},
 	{
-		name: "one broker disconnects", cause: rcconsumer.CauseBroker, text: "broker 1 (closed at once",
+		name: "one broker disconnects", cause: rcconsumer.CauseBroker, text: "broker 1 (connection closed immediately",
 		inject: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.disconnectFetch[1] = true }) },
 		repair: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.disconnectFetch[1] = false }) },
 	},
@@ -64,7 +64,7 @@ var fetchFaults = []healthFault{
 		repair: func(env *testEnv, _ *healthConsumer) { env.update(func() { env.hangFetch[1] = false }) },
 	},
 	{
-		name: "Metadata fails", cause: rcconsumer.CauseMetadata, text: "metadata cannot be had",
+		name: "Metadata fails", cause: rcconsumer.CauseMetadata, text: "metadata refresh failed",
 		inject: func(env *testEnv, hc *healthConsumer) {
 			env.locked(func() { env.disconnectMetadata = true })
 			hc.AddConsumeTopics("new")
@@ -131,7 +131,7 @@ var fetchFaults = []healthFault{
 		repair: func(_ *testEnv, hc *healthConsumer) { seek(hc.Consumer, 5) },
 	},
 	{
-		name: "the application is not polling", cause: rcconsumer.CauseNotPolled, text: "records wait for a poll: t/0",
+		name: "the application is not polling", cause: rcconsumer.CauseNotPolled, text: "buffered records are not being polled: t/0",
 		inject: func(_ *testEnv, hc *healthConsumer) { hc.stopPolling(); seek(hc.Consumer, 0) },
 		repair: func(_ *testEnv, hc *healthConsumer) { hc.startPolling() },
 	},
@@ -198,8 +198,8 @@ func TestHealthReportsUnreadableBatch(t *testing.T) {
 		log   []batchtest.Entry
 		opts  []kgo.Opt
 	}{
-		{"corrupt", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", logWithMiddleBatch(batchtest.Data(10, 19).Flip(-3)), nil},
-		{"undecodable", unreadable, "t/0 (batch at offset 10 is damaged or not supported)", logWithMiddleBatch(undecodableBatch()), nil},
+		{"corrupt", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", logWithMiddleBatch(batchtest.Data(10, 19).Flip(-3)), nil},
+		{"undecodable", unreadable, "t/0 (batch at offset 10 is corrupt or unsupported)", logWithMiddleBatch(undecodableBatch()), nil},
 		{
 			"too large", stopped, "t/0 (batch at offset 10 is too large)",
 			logWithMiddleBatch(batchtest.Data(10, 19).Size(1000).Codec(batchtest.Gzip)),
@@ -238,7 +238,7 @@ func TestHealthReportsAnomalyStop(t *testing.T) {
 		stub.aborted, stub.maxBatches = test.aborted, test.maxBatches
 		hc := env.healthConsumer(startAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 		_, r := hc.waitForCause(t, rcconsumer.CauseStopped)
-		require.Contains(t, r.Text, "entry in the list of aborted transactions")
+		require.Contains(t, r.Text, "aborted transaction anomaly")
 		seek(hc.Consumer, 5)
 		hc.waitHealthy(t)
 	})

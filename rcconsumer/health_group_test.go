@@ -48,15 +48,15 @@ var membershipKeys = []kmsg.Key{kmsg.JoinGroup, kmsg.ConsumerGroupHeartbeat}
 
 func groupFaults() []healthFault {
 	return []healthFault{
-		requestFault("join fails", rcconsumer.CauseGroup, "the group does not work: group g (GROUP_MAX_SIZE_REACHED)",
+		requestFault("join fails", rcconsumer.CauseGroup, "group membership failed: group g (GROUP_MAX_SIZE_REACHED)",
 			kfake.Fault{Keys: membershipKeys, Err: kerr.GroupMaxSizeReached, TopLevel: true}).thenRejoin(),
-		requestFault("missing group ACL", rcconsumer.CauseMissingRight, "a right is missing: group g (GROUP_AUTHORIZATION_FAILED)",
+		requestFault("missing group ACL", rcconsumer.CauseMissingRight, "missing ACL: group g (GROUP_AUTHORIZATION_FAILED)",
 			kfake.Fault{Keys: membershipKeys, Err: kerr.GroupAuthorizationFailed, TopLevel: true}).thenRejoin(),
-		requestFault("commits fail", rcconsumer.CauseCommit, "commits fail: group g (OFFSET_METADATA_TOO_LARGE)",
+		requestFault("commits fail", rcconsumer.CauseCommit, "offset commit failed: group g (OFFSET_METADATA_TOO_LARGE)",
 			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.OffsetMetadataTooLarge}).thenProduce(),
-		requestFault("missing topic ACL on commit", rcconsumer.CauseMissingRight, "a right is missing: group g (TOPIC_AUTHORIZATION_FAILED)",
+		requestFault("missing topic ACL on commit", rcconsumer.CauseMissingRight, "missing ACL: group g (TOPIC_AUTHORIZATION_FAILED)",
 			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.TopicAuthorizationFailed}).thenProduce(),
-		requestFault("OffsetFetch fails", rcconsumer.CauseGroupOffsets, "the group's offsets cannot be had: t/0",
+		requestFault("OffsetFetch fails", rcconsumer.CauseGroupOffsets, "committed offsets unavailable: t/0",
 			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.UnstableOffsetCommit}).thenRejoin(),
 	}
 }
@@ -99,7 +99,7 @@ func TestHealthReportsUnresponsiveCoordinator(t *testing.T) {
 			return nil, errors.New("injected disconnect"), true
 		})
 		h, r := hc.waitForCause(t, rcconsumer.CauseGroup)
-		require.Contains(t, r.Text, "group g (no answer to a heartbeat)")
+		require.Contains(t, r.Text, "group g (no heartbeat response)")
 		require.WithinDuration(t, began, r.Since, 6*time.Second)
 		require.True(t, h.Ready && h.Live)
 		env.locked(func() { hang = false })
@@ -229,7 +229,7 @@ func TestHealthReportsMaxPollInterval(t *testing.T) {
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
 		require.WithinDuration(t, stopped, r.Since, time.Second)
-		require.Contains(t, r.Text, "nobody polls: group g (no poll for 30s)")
+		require.Contains(t, r.Text, "MaxPollInterval exceeded: group g (no poll for 30s)")
 		time.Sleep(time.Hour)
 		require.Equal(t, time.Since(r.Since), hc.Health().Details[0].Age)
 		hc.startPolling()
@@ -290,7 +290,7 @@ func TestHealthOfPartitionWithoutStartOffset(t *testing.T) {
 		hc = env.healthConsumer(inGroup()...)
 		h, r := hc.waitForCause(t, rcconsumer.CauseStopped)
 		require.True(t, h.Ready)
-		require.Contains(t, r.Text, "t/0 (the group gave no offset to begin at)")
+		require.Contains(t, r.Text, "t/0 (OffsetFetch failed for the partition)")
 		seek(hc.Consumer, 0)
 		hc.waitHealthy(t)
 	})
@@ -384,7 +384,7 @@ func TestHealthReportsWaitForDeadMember(t *testing.T) {
 		killed.waitHealthy(t)
 		killed.dialer.disconnect(connRefused())
 		hc := env.healthConsumer(inGroup(opts...)...)
-		h, r := hc.waitForCause(t, rcconsumer.CauseStarting, "the member has not joined group g yet: the coordinator waits for other members")
+		h, r := hc.waitForCause(t, rcconsumer.CauseStarting, "the member has not joined group g yet: the coordinator is waiting for other members")
 		require.False(t, h.Ready)
 		require.GreaterOrEqual(t, r.Age, 3*time.Second)
 		hc.waitHealthy(t)

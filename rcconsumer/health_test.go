@@ -51,7 +51,7 @@ func TestHealthWithUnreachableCluster(t *testing.T) {
 		h := c.Health()
 		require.False(t, h.Ready)
 		require.True(t, h.Live)
-		require.Contains(t, h.Reasons, "starting: no broker has answered yet; since 2000-01-01T00:00:00Z")
+		require.Contains(t, h.Reasons, "starting: no broker has responded yet; since 2000-01-01T00:00:00Z")
 		time.Sleep(time.Hour)
 		h = c.Health()
 		require.False(t, h.Ready)
@@ -87,7 +87,7 @@ func TestHealthAfterClose(t *testing.T) {
 		h := c.Health()
 		require.False(t, h.Ready || h.Live)
 		require.Equal(t, time.Minute, h.Details[0].Age)
-		require.Contains(t, h.Reasons[0], "its context has ended")
+		require.Contains(t, h.Reasons[0], "client context is done")
 	})
 }
 
@@ -120,7 +120,7 @@ func TestHealthReportsLateResponse(t *testing.T) {
 		hc.waitHealthy(t)
 		env.update(func() { env.hangFetch[1] = true })
 		_, r := hc.waitForCause(t, rcconsumer.CauseLate)
-		require.Contains(t, r.Text, "answers are late: broker 1 (Fetch)")
+		require.Contains(t, r.Text, "responses are overdue: broker 1 (Fetch)")
 		require.Less(t, r.Age, 7*time.Second)
 		h, _ := hc.waitForCause(t, rcconsumer.CauseBroker)
 		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseBroker}, causes(h), "the failure must be reported under one cause")
@@ -238,7 +238,7 @@ func TestHealthReportsGroupTopicErrors(t *testing.T) {
 		remove := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: topic, Err: kerr.TopicAuthorizationFailed, Count: -1}).Remove
 		hc := env.healthConsumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic))
 		_, r := hc.waitForCause(t, rcconsumer.CauseMissingRight)
-		require.Contains(t, r.Text, "a right is missing: t (TOPIC_AUTHORIZATION_FAILED)")
+		require.Contains(t, r.Text, "missing ACL: t (TOPIC_AUTHORIZATION_FAILED)")
 		eventually(t, "the member to be ready without joining", func() bool { return hc.Health().Ready })
 		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseMissingRight}, causes(hc.Health()))
 		remove()

@@ -104,7 +104,7 @@ func TestValidationRetriesOmittedPartition(t *testing.T) {
 		require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 		hook.mu.Lock()
 		defer hook.mu.Unlock()
-		require.ErrorContains(t, errors.Join(hook.all...), "left the partition out")
+		require.ErrorContains(t, errors.Join(hook.all...), "partition missing from the response")
 		require.Len(t, env.epochQueries(), 3)
 	})
 }

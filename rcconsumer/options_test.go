@@ -148,7 +148,7 @@ func TestLogsGoToSlogOrKgoLogger(t *testing.T) {
 				}
 				c := env.consumer(opts...)
 				readOffsets(t, c, 30)
-				require.Contains(t, out.String(), "moved to another offset")
+				require.Contains(t, out.String(), "partition offset was reset")
 			})
 		})
 	}
@@ -303,10 +303,10 @@ func TestCheckKgoOptionsListsIgnoredOptions(t *testing.T) {
 		rcconsumer.OnPartitionsAssigned(nil), rcconsumer.OnPartitionsRevoked(nil), rcconsumer.OnPartitionsLost(nil),
 		rcconsumer.OnPartitionsCallbackBlocked(nil), rcconsumer.OnOffsetsFetched(nil), rcconsumer.AutoCommitCallback(nil),
 	)
-	require.EqualError(t, err, "options that only a Consumer honours, kgo's own client would ignore them: "+
-		"BufferBytes, ReturnOnProgress, WithHooks(*rcconsumer_test.resetHook), WithHooks(*rcconsumer_test.bothHooks), "+
-		"WithSlog, OnAnomalyDo, CommitThroughMarkers, StableOffsetInterval, MaxPollInterval, BlockedAfter, "+
-		"OnPartitionsAssigned, OnPartitionsRevoked, OnPartitionsLost, OnPartitionsCallbackBlocked, OnOffsetsFetched, AutoCommitCallback")
+	require.EqualError(t, err, "these options require a Consumer and are ignored by kgo.Client: BufferBytes, ReturnOnProgress, "+
+		"WithHooks(*rcconsumer_test.resetHook), WithHooks(*rcconsumer_test.bothHooks), WithSlog, OnAnomalyDo, "+
+		"CommitThroughMarkers, StableOffsetInterval, MaxPollInterval, BlockedAfter, OnPartitionsAssigned, "+
+		"OnPartitionsRevoked, OnPartitionsLost, OnPartitionsCallbackBlocked, OnOffsetsFetched, AutoCommitCallback")
 	require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.BufferBytes(0)), "at least 1", "an invalid value is reported first")
 }
 

@@ -109,7 +109,7 @@ func TestMaxPollIntervalIsFatalForRegexMember(t *testing.T) {
 			var late *rcconsumer.PollIntervalError
 			require.ErrorAs(t, pollError(t, stuck).Err, &late)
 			require.True(t, late.Left)
-			require.ErrorContains(t, late, "does not come back")
+			require.ErrorContains(t, late, "has left its group permanently")
 		}
 		require.Error(t, commitError(stuck, 1))
 		require.EqualValues(t, 1, len(env.GroupInfo("g").Members))

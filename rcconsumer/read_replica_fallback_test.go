@@ -156,7 +156,7 @@ func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
 				began := time.Now()
 				require.Equal(t, offsetRange(0, 4), readOffsets(t, c, 5))
 				require.Less(t, time.Since(began), time.Second)
-				require.ErrorContains(t, errHook.first(), "prefers replica")
+				require.ErrorContains(t, errHook.first(), "preferred read replica")
 				require.Empty(t, env.fetchesAt(stub, follower))
 				time.Sleep(10 * time.Minute)
 				require.LessOrEqual(t, env.fetchesDuring(time.Minute), 130)

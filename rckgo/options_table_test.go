@@ -83,10 +83,10 @@ var consumerOptions = map[string]option{
 	"OnOffsetsFetched":            {replaced, kgo.OnOffsetsFetched(fetched[*kgo.Client]), inGroup, useRcconsumer, rckgo.OnOffsetsFetched(fetched[*rckgo.Client])},
 	"AutoCommitCallback":          {replaced, kgo.AutoCommitCallback(autoCommitted[*kgo.Client]), inGroup, useRcconsumer, rckgo.AutoCommitCallback(autoCommitted[*rckgo.Client])},
 
-	"ShareGroup":            {refused, kgo.ShareGroup("g"), nil, "use kgo itself", nil},
-	"ShareMaxRecords":       {refused, kgo.ShareMaxRecords(3), inShareGroup, "use kgo itself", nil},
-	"ShareMaxRecordsStrict": {refused, kgo.ShareMaxRecordsStrict(), inShareGroup, "use kgo itself", nil},
-	"ShareAckCallback":      {refused, rckgo.ShareAckCallback(func(*rckgo.Client, kgo.ShareAckResults) {}), inShareGroup, "use kgo itself", nil},
+	"ShareGroup":            {refused, kgo.ShareGroup("g"), nil, "use kgo.Client", nil},
+	"ShareMaxRecords":       {refused, kgo.ShareMaxRecords(3), inShareGroup, "use kgo.Client", nil},
+	"ShareMaxRecordsStrict": {refused, kgo.ShareMaxRecordsStrict(), inShareGroup, "use kgo.Client", nil},
+	"ShareAckCallback":      {refused, rckgo.ShareAckCallback(func(*rckgo.Client, kgo.ShareAckResults) {}), inShareGroup, "use kgo.Client", nil},
 }
 
 var (

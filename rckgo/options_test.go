@@ -107,7 +107,7 @@ func TestOptionTablesMatchConsumerSource(t *testing.T) {
 	require.Equal(t, slices.Sorted(maps.Keys(want)), slices.Sorted(maps.Keys(got)))
 }
 
-// readOption returns Name if n is a call of the form value[T](client, kgo.Name),
+// readOption returns Name if n is a call of the form kgoopt.Value[T](client, kgo.Name),
 // and "" otherwise.
 func readOption(n ast.Node) string {
 	call, ok := n.(*ast.CallExpr)
@@ -118,8 +118,8 @@ func readOption(n ast.Node) string {
 	if !ok {
 		return ""
 	}
-	fn, ok := generic.X.(*ast.Ident)
-	if !ok || fn.Name != "value" {
+	fn, ok := generic.X.(*ast.SelectorExpr)
+	if !ok || fn.Sel.Name != "Value" {
 		return ""
 	}
 	option, ok := call.Args[1].(*ast.SelectorExpr)
