@@ -126,7 +126,7 @@ func TestNextValidatesBatchLength(t *testing.T) {
 		{"one byte too long", int32(len(batchtest.Data(10, 19).Bytes()) - 12 + 1), batchdecode.ErrTruncated, "batch"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			bad := batchtest.Data(10, 19).ClaimLength(tt.length).Bytes()
+			bad := batchtest.Data(10, 19).OverrideLength(tt.length).Bytes()
 			log := append(append([]byte{}, good...), bad...)
 			first, rest, err := batchdecode.Next(log)
 			require.NoError(t, err)
@@ -162,11 +162,11 @@ func TestNextValidatesTruncatedBatch(t *testing.T) {
 		class error
 		field string
 	}{
-		{"length", batchtest.Data(7, 8).ClaimLength(13).Bytes()[:12], batchdecode.ErrCorrupt, "batch length"},
-		{"magic 3", batchtest.Data(7, 8).ClaimMagic(3).Bytes()[:17], batchdecode.ErrUnsupported, "magic"},
-		{"magic -1", batchtest.Data(7, 8).ClaimMagic(-1).Bytes()[:17], batchdecode.ErrUnsupported, "magic"},
+		{"length", batchtest.Data(7, 8).OverrideLength(13).Bytes()[:12], batchdecode.ErrCorrupt, "batch length"},
+		{"magic 3", batchtest.Data(7, 8).OverrideMagic(3).Bytes()[:17], batchdecode.ErrUnsupported, "magic"},
+		{"magic -1", batchtest.Data(7, 8).OverrideMagic(-1).Bytes()[:17], batchdecode.ErrUnsupported, "magic"},
 		{"length for magic 1", batchtest.Set(batchtest.MessageV1(7, 7).Bytes(), 8, 0, 0, 0, 21)[:17], batchdecode.ErrCorrupt, "batch length"},
-		{"length for magic 2", batchtest.Data(7, 8).ClaimLength(48).Bytes()[:17], batchdecode.ErrCorrupt, "batch length"},
+		{"length for magic 2", batchtest.Data(7, 8).OverrideLength(48).Bytes()[:17], batchdecode.ErrCorrupt, "batch length"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, _, err := batchdecode.Next(tt.bytes)
@@ -194,11 +194,11 @@ func TestNextValidatesHeader(t *testing.T) {
 		field      string
 	}{
 		{"negative base offset", batchtest.Data(0, 9).Set(0, 0xff), -1 << 56, -1, "base offset"},
-		{"negative last offset delta", batchtest.Data(5, 9).ClaimLastOffsetDelta(-1), 5, -1, "last offset delta"},
+		{"negative last offset delta", batchtest.Data(5, 9).OverrideLastOffsetDelta(-1), 5, -1, "last offset delta"},
 		{"next offset overflows", batchtest.Data(0, 1).Set(0, maxOffset...), math.MaxInt64 - 1, math.MaxInt64, "last offset delta"},
 		{"last offset overflows", batchtest.Data(0, 9).Set(0, maxOffset...), math.MaxInt64 - 1, -1, "last offset delta"},
-		{"count of minus one", batchtest.Data(5, 9).ClaimCount(-1), 5, 9, "records count"},
-		{"smallest count", batchtest.Data(5, 9).ClaimCount(math.MinInt32), 5, 9, "records count"},
+		{"count of minus one", batchtest.Data(5, 9).OverrideCount(-1), 5, 9, "records count"},
+		{"smallest count", batchtest.Data(5, 9).OverrideCount(math.MinInt32), 5, 9, "records count"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			for _, next := range nextFuncs {
@@ -272,7 +272,7 @@ func TestNextHandlesMixedFormats(t *testing.T) {
 		batchtest.Data(5, 6).Txn(7),
 		batchtest.MessageV0(7, 7),
 		batchtest.MessageV1(8, 10).Codec(batchtest.Gzip),
-		batchtest.Data(11, 11).ClaimMagic(3),
+		batchtest.Data(11, 11).OverrideMagic(3),
 	}
 	rest, magics, lasts := log.Bytes(), []int8{1, 2, 0, 1}, []int64{4, 6, 7, 10}
 	for i, magic := range magics {

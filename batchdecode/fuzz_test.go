@@ -28,8 +28,8 @@ func seeds() [][]byte {
 		batchtest.Commit(9, 7).Bytes(),
 		batchtest.EmptyControl(9, 7).Bytes(),
 		batchtest.Data(0, 9).Cut(20).Bytes(),
-		batchtest.Data(0, 9).ClaimLength(math.MaxInt32).Bytes(),
-		batchtest.Data(0, 9).ClaimCount(math.MaxInt32).Bytes(),
+		batchtest.Data(0, 9).OverrideLength(math.MaxInt32).Bytes(),
+		batchtest.Data(0, 9).OverrideCount(math.MaxInt32).Bytes(),
 		batchtest.MessageV0(4, 4).Bytes(),
 		batchtest.Log{batchtest.MessageV1(4, 6).Codec(batchtest.Gzip), batchtest.Data(7, 8)}.Bytes(),
 	}
@@ -116,7 +116,7 @@ func FuzzRecords(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, section []byte, count, lastDelta int32, baseTimestamp int64, appended bool) {
-		batch := batchtest.Data(100, 100).Payload(section).ClaimCount(count & math.MaxInt32).ClaimLastOffsetDelta(lastDelta & math.MaxInt32)
+		batch := batchtest.Data(100, 100).Payload(section).OverrideCount(count & math.MaxInt32).OverrideLastOffsetDelta(lastDelta & math.MaxInt32)
 		batch = batch.Each(func(r batchtest.Record) batchtest.Record { r.Timestamp = baseTimestamp; return r })
 		if appended {
 			batch = batch.LogAppendTime(77)
@@ -238,8 +238,8 @@ func requireRecordMatches(t *testing.T, want kmsg.Record, got batchdecode.Record
 // See twmb/franz-go commit 3f3d1b44.
 func TestDeclaredSizesDoNotDriveAllocation(t *testing.T) {
 	for name, raw := range map[string][]byte{
-		"count":        batchtest.Data(0, 9).ClaimCount(math.MaxInt32).Bytes(),
-		"length":       batchtest.Data(0, 9).ClaimLength(math.MaxInt32).Bytes(),
+		"count":        batchtest.Data(0, 9).OverrideCount(math.MaxInt32).Bytes(),
+		"length":       batchtest.Data(0, 9).OverrideLength(math.MaxInt32).Bytes(),
 		"header count": batchtest.Data(0, 0).Payload(body(0, 0, 0, 1, 1, 0xfe, 0xff, 0xff, 0xff, 0x0f)).Bytes(),
 		"key length":   batchtest.Data(0, 0).Payload(body(0, 0, 0, 0xfe, 0xff, 0xff, 0xff, 0x0f, 1, 0)).Bytes(),
 	} {
@@ -287,7 +287,7 @@ func FuzzControl(f *testing.F) {
 			requireControlMatchesKmsg(t, key, value)
 			return
 		}
-		raw := batchtest.Data(100, 109).Control().Txn(7).Payload(section).ClaimCount(count & math.MaxInt32).Bytes()
+		raw := batchtest.Data(100, 109).Control().Txn(7).Payload(section).OverrideCount(count & math.MaxInt32).Bytes()
 		before := bytes.Clone(raw)
 		b, _, err := batchdecode.Next(raw)
 		require.NoError(t, err)

@@ -71,7 +71,7 @@ func TestNullDiffersFromEmpty(t *testing.T) {
 	).Set(26, 1).Payload(append(
 		encodeRecord(kmsg.Record{Key: nil, Value: []byte{}}),
 		encodeRecord(kmsg.Record{OffsetDelta: 1, Key: []byte{}, Value: nil})...,
-	)).ClaimLastOffsetDelta(1).Bytes()))
+	)).OverrideLastOffsetDelta(1).Bytes()))
 	require.Len(t, got, 2)
 	require.Nil(t, got[0].Key)
 	require.Equal(t, []byte{}, got[0].Value)
@@ -190,7 +190,7 @@ func TestCorruptRecordErrors(t *testing.T) {
 	} {
 		for _, c := range batchtest.Codecs() {
 			t.Run(tt.name+"/"+c.String(), func(t *testing.T) {
-				raw := batchtest.Data(10, 12).Codec(c).Payload(c.Compress(join(good, tt.payload))).ClaimCount(2).Bytes()
+				raw := batchtest.Data(10, 12).Codec(c).Payload(c.Compress(join(good, tt.payload))).OverrideCount(2).Bytes()
 				got, err := readRecords(next(t, raw))
 				require.Len(t, got, 1, "records before the corrupt one")
 				requireError(t, err, batchdecode.ErrCorrupt, 10, 12, tt.field)
@@ -204,7 +204,7 @@ func TestCorruptRecordErrors(t *testing.T) {
 }
 
 func TestNegativeFirstOffsetDeltaIsCorrupt(t *testing.T) {
-	b := next(t, batchtest.Data(10, 12).Payload(body(0, 0, 1, 1, 1, 0)).ClaimCount(1).Bytes())
+	b := next(t, batchtest.Data(10, 12).Payload(body(0, 0, 1, 1, 1, 0)).OverrideCount(1).Bytes())
 	_, err := readRecords(b)
 	requireError(t, err, batchdecode.ErrCorrupt, 10, 12, "record 0: offset delta")
 }
@@ -245,7 +245,7 @@ func TestWrongRecordCountIsCorrupt(t *testing.T) {
 			{math.MaxInt32, false, "records count"},
 		} {
 			t.Run(fmt.Sprintf("%s/%d", c, tt.count), func(t *testing.T) {
-				b := next(t, batchtest.Data(0, 2).Codec(c).ClaimCount(tt.count).ClaimLastOffsetDelta(9).Bytes())
+				b := next(t, batchtest.Data(0, 2).Codec(c).OverrideCount(tt.count).OverrideLastOffsetDelta(9).Bytes())
 				_, err := b.Records(codecs, 0)
 				require.Equal(t, tt.opens, err == nil)
 				_, err = readRecords(b)
@@ -258,13 +258,13 @@ func TestWrongRecordCountIsCorrupt(t *testing.T) {
 // Producers that reserve space for a length write padded varints. Kafka and kbin
 // accept them.
 func TestPaddedVarintsAreAccepted(t *testing.T) {
-	b := batchtest.Data(0, 0).Payload([]byte{0x8e, 0x80, 0x00, 0, 0, 0x80, 0x00, 1, 1, 0}).ClaimCount(1)
+	b := batchtest.Data(0, 0).Payload([]byte{0x8e, 0x80, 0x00, 0, 0, 0x80, 0x00, 1, 1, 0}).OverrideCount(1)
 	require.Equal(t, []int64{0}, offsets(t, next(t, b.Bytes())))
 }
 
 // Kafka reads every negative key or value length as null.
 func TestNegativeKeyAndValueLengthsAreNull(t *testing.T) {
-	b := batchtest.Data(0, 0).Payload(body(0, 0, 0, 3, 5, 2, 0, 7)).ClaimCount(1)
+	b := batchtest.Data(0, 0).Payload(body(0, 0, 0, 3, 5, 2, 0, 7)).OverrideCount(1)
 	r := records(t, next(t, b.Bytes()))[0]
 	require.Nil(t, r.Key)
 	require.Nil(t, r.Value)

@@ -16,12 +16,12 @@ import (
 // fromStorage adds to a damage that what has to be read from storage does not
 // come within a wait: a Fetch at read_committed that waits less is answered
 // empty, with the bounds of the log.
-func fromStorage(wait time.Duration, other mutant.Damage) mutant.Damage {
+func fromStorage(wait time.Duration, other mutant.Fault) mutant.Fault {
 	short := func(c *mutant.Call) bool {
 		req, ok := c.Request.(*kmsg.FetchRequest)
 		return ok && req.IsolationLevel == model.ReadCommitted && time.Duration(req.MaxWaitMillis)*time.Millisecond < wait
 	}
-	return mutant.Damage{
+	return mutant.Fault{
 		Keys: append([]kmsg.Key{kmsg.Fetch}, other.Keys...),
 		Request: func(c *mutant.Call) {
 			if other.Request != nil && !short(c) {
@@ -69,7 +69,7 @@ func TestListsAreJudgedWhereShortFetchesAreEmpty(t *testing.T) {
 
 func TestStorageMayTakeItsTime(t *testing.T) {
 	t.Parallel()
-	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(harness.LongMaxWait, mutant.Damage{}), listing...).Results {
+	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(harness.LongMaxWait, mutant.Fault{}), listing...).Results {
 		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 	}
 }
@@ -77,7 +77,7 @@ func TestStorageMayTakeItsTime(t *testing.T) {
 // Where nothing ever comes, nothing is said about lists.
 func TestListsOfEmptyAnswersAreNotPassed(t *testing.T) {
 	t.Parallel()
-	report := runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(time.Hour, mutant.Damage{}), Config{Select: []string{"A-05"}, Slow: 0.3})
+	report := runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(time.Hour, mutant.Fault{}), Config{Select: []string{"A-05"}, Slow: 0.3})
 	require.Equal(t, Inconclusive, report.Results[0].Outcome, formatFindings(report.Results[0]))
 }
 
@@ -96,8 +96,8 @@ func TestAnEndThatWentTheOtherWayIsAFailure(t *testing.T) {
 
 // turnedEnds is a cluster that aborts what is to be committed, and the other
 // way round, and says that all went well.
-func turnedEnds() mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) {
+func turnedEnds() mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.EndTxnRequest)
 		req.Commit = !req.Commit
 	}}

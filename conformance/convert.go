@@ -56,7 +56,7 @@ func newFinding(f harness.Finding) Finding {
 		Log: f.Log, Exchanges: f.Exchanges, Bytes: f.Bytes, Answers: convertAll(f.Fetches, evidenceOf),
 	}
 	if f.Ends != nil {
-		out.Ends = &ListedEnds{Uncommitted: f.Ends.Listed, Committed: f.Ends.ListedCommitted}
+		out.Ends = &ListedEnds{Uncommitted: f.Ends.LatestUncommitted, Committed: f.Ends.LatestCommitted}
 	}
 	return out
 }

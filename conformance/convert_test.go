@@ -62,7 +62,7 @@ func TestConversionsSetEveryField(t *testing.T) {
 		Findings: []harness.Finding{{
 			Subject: "x", Outcome: harness.Fail, Invariant: "x", TxnVersion: "x", Requirement: "x", Consequence: "x",
 			Expected: "x", Observed: "x", Topic: "x", Partition: 1, Offset: 1, Log: "x", Repeated: 1,
-			Exchanges: []string{"x"}, Bytes: []byte{1}, Fetches: []*model.View{{}}, Ends: &model.Ends{},
+			Exchanges: []string{"x"}, Bytes: []byte{1}, Fetches: []*model.FetchObservation{{}}, Ends: &model.EndOffsets{},
 		}},
 	})
 	options := Config{

@@ -14,8 +14,8 @@ import (
 )
 
 // refusing answers a request that the cluster announces with an error.
-func refusing(key kmsg.Key, code int16) mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
+func refusing(key kmsg.Key, code int16) mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
 		switch resp := c.Response.(type) {
 		case *kmsg.InitProducerIDResponse:
 			resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = code, -1, -1
@@ -76,7 +76,7 @@ func TestCommitsThatNobodyAcknowledgesAreNoWitness(t *testing.T) {
 // Commits that are never carried out are whole, and show nothing.
 func TestCommitsThatAreLostAreNoWitness(t *testing.T) {
 	t.Parallel()
-	lost := mutant.Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) {
+	lost := mutant.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) {
 		c.Response = c.Request.ResponseKind()
 	}}
 	r, _ := runWithFault(t, lost, shortTimeouts, "M-09")
@@ -95,7 +95,7 @@ func TestARightThatIsMissingForTopicsIsToldAsSuch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := kafkatest.Fake(t, kafkatest.Config{})
-			gzip := mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Response: func(c *mutant.Call) {
+			gzip := mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Response: func(c *mutant.Call) {
 				for i, topic := range c.Request.(*kmsg.CreateTopicsRequest).Topics {
 					if slices.ContainsFunc(topic.Configs, func(c kmsg.CreateTopicsRequestTopicConfig) bool { return *c.Value == "gzip" }) {
 						c.Response.(*kmsg.CreateTopicsResponse).Topics[i].ErrorCode = code
@@ -120,13 +120,13 @@ func TestTheLongestTimeoutMayBeAllowed(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{
 		kfake.BrokerConfigs(map[string]string{"transaction.max.timeout.ms": "2147483647"}),
 	}})
-	secret := mutant.Damage{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Response: func(c *mutant.Call) {
+	secret := mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.DescribeConfigsResponse)
 		for i := range resp.Resources {
 			resp.Resources[i].ErrorCode, resp.Resources[i].Configs = kerr.ClusterAuthorizationFailed.Code, nil
 		}
 	}}
-	for name, damage := range map[string]mutant.Damage{"told": {}, "not told": secret} {
+	for name, damage := range map[string]mutant.Fault{"told": {}, "not told": secret} {
 		t.Run(name, func(t *testing.T) {
 			r := runThrough(t, c, damage, "T-03").Results[0]
 			require.Equal(t, Pass, r.Outcome, formatFindings(r))

@@ -61,12 +61,12 @@ type PartitionLog struct {
 const keptBytes = 1 << 20
 
 // evidenceOf is a view as reports keep it.
-func evidenceOf(v *model.View) Answer {
+func evidenceOf(v *model.FetchObservation) Answer {
 	a := Answer{
 		Version: v.Version, Isolation: v.Isolation, FetchOffset: v.FetchOffset, Broker: v.Broker, Conn: v.Conn,
-		LeaderEpoch: v.LeaderEpoch, Sent: v.Sent, Received: v.Received, Quiet: v.Quiet, Body: packed(v.Body),
+		LeaderEpoch: v.LeaderEpoch, Sent: v.Sent, Received: v.Received, Quiet: v.Quiescent, Body: packed(v.Body),
 	}
-	for _, o := range v.Open {
+	for _, o := range v.OpenTxns {
 		a.Open = append(a.Open, OpenTransaction{o.ProducerID, o.First})
 	}
 	return a
@@ -78,7 +78,7 @@ func evidenceLog(l *model.Log) PartitionLog {
 		raw = append(raw, l.Batches[i].Raw...)
 	}
 	return PartitionLog{
-		Topic: l.Partition.Topic, Partition: l.Partition.Index, Start: l.Start, End: l.End, Whole: l.Whole, Batches: packed(raw),
+		Topic: l.Partition.Topic, Partition: l.Partition.Index, Start: l.Start, End: l.End, Whole: l.Complete, Batches: packed(raw),
 	}
 }
 
@@ -114,7 +114,7 @@ func unpacked(kept []byte) ([]byte, error) {
 }
 
 // view is the answer as the rules take it.
-func (a *Answer) view(p model.Partition) (*model.View, error) {
+func (a *Answer) view(p model.Partition) (*model.FetchObservation, error) {
 	body, err := unpacked(a.Body)
 	if err != nil {
 		return nil, err
@@ -130,9 +130,9 @@ func (a *Answer) view(p model.Partition) (*model.View, error) {
 	}
 	v := model.NewFetchObservation(p, rp)
 	v.Isolation, v.FetchOffset, v.Version, v.Conn, v.Broker, v.LeaderEpoch = a.Isolation, a.FetchOffset, a.Version, a.Conn, a.Broker, a.LeaderEpoch
-	v.Sent, v.Received, v.Quiet, v.Body = a.Sent, a.Received, a.Quiet, body
+	v.Sent, v.Received, v.Quiescent, v.Body = a.Sent, a.Received, a.Quiet, body
 	for _, o := range a.Open {
-		v.Open = append(v.Open, model.Pinned{ProducerID: o.ProducerID, First: o.FirstOffset})
+		v.OpenTxns = append(v.OpenTxns, model.OpenTxn{ProducerID: o.ProducerID, First: o.FirstOffset})
 	}
 	return v, nil
 }
@@ -148,6 +148,6 @@ func (l *PartitionLog) model() (*model.Log, error) {
 		return nil, problem
 	}
 	out := model.NewLog(model.Partition{Topic: l.Topic, Index: l.Partition}, l.Start, l.End, batches)
-	out.Whole = l.Whole
+	out.Complete = l.Whole
 	return out, nil
 }

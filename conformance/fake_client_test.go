@@ -143,14 +143,14 @@ func (s *fakeSession) take(answer *kmsg.FetchResponseTopicPartition) ([]Delivere
 	switch {
 	case v.ErrorCode != 0:
 		return nil, errors.New(wire.ErrorName(v.ErrorCode))
-	case v.Problem != nil:
-		return nil, v.Problem
+	case v.ParseErr != nil:
+		return nil, v.ParseErr
 	}
 	if !s.from.Committed || s.flaw == leaks {
-		v.List = nil
+		v.AbortedTxns = nil
 	}
 	v.FetchOffset = s.state.Position
-	offsets, err := model.Deliver(v.List, v.Batches, v.FetchOffset)
+	offsets, err := model.DeliveredOffsets(v.AbortedTxns, v.Batches, v.FetchOffset)
 	if err != nil {
 		return nil, err
 	}
@@ -163,16 +163,16 @@ func (s *fakeSession) take(answer *kmsg.FetchResponseTopicPartition) ([]Delivere
 	return s.spoil(v, convertAll(got, func(r harness.Record) Delivered { return Delivered(r) }))
 }
 
-func (s *fakeSession) tell(v *model.View) {
+func (s *fakeSession) tell(v *model.FetchObservation) {
 	s.state.Position, s.state.End = v.End(), v.LastStableOffset
 	if !s.from.Committed || s.flaw == misleads {
-		s.state.End = v.HighW
+		s.state.End = v.HighWatermark
 	}
 	s.state.Lag = s.state.End - s.state.Position
 }
 
 // audit compares what is handed out with the markers behind it.
-func (s *fakeSession) audit(v *model.View, offsets []int64) {
+func (s *fakeSession) audit(v *model.FetchObservation, offsets []int64) {
 	for i := range v.Batches {
 		b := &v.Batches[i]
 		switch {
@@ -191,7 +191,7 @@ func (s *fakeSession) audit(v *model.View, offsets []int64) {
 	}
 }
 
-func (s *fakeSession) spoil(v *model.View, got []Delivered) ([]Delivered, error) {
+func (s *fakeSession) spoil(v *model.FetchObservation, got []Delivered) ([]Delivered, error) {
 	marker := int64(-1)
 	for i := range v.Batches {
 		if marker < 0 && v.Batches[i].Control() {

@@ -34,9 +34,9 @@ func TestPollsThatAreNeverWokenAreNoticedWithMuchPatience(t *testing.T) {
 }
 
 // throttling answers every third Fetch with nothing, as a quota makes a broker do.
-func throttling() mutant.Damage {
+func throttling() mutant.Fault {
 	answers := 0
-	return mutant.Damage{
+	return mutant.Fault{
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Request: func(c *mutant.Call) {
 			if answers++; answers%3 == 0 {
@@ -47,18 +47,18 @@ func throttling() mutant.Damage {
 }
 
 // slow lets every answer of some requests come late.
-func slow(by time.Duration, keys ...kmsg.Key) mutant.Damage {
-	return mutant.Damage{Keys: keys, Response: func(*mutant.Call) { time.Sleep(by) }}
+func slow(by time.Duration, keys ...kmsg.Key) mutant.Fault {
+	return mutant.Fault{Keys: keys, Response: func(*mutant.Call) { time.Sleep(by) }}
 }
 
 // following lets the last stable offset come late, and with it the records.
-func following(by time.Duration) mutant.Damage {
+func following(by time.Duration) mutant.Fault {
 	type seen struct {
 		lso int64
 		at  time.Time
 	}
 	known := map[string][]seen{}
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if c.Request.(*kmsg.FetchRequest).IsolationLevel != model.ReadCommitted {
 			return
 		}
@@ -93,7 +93,7 @@ func TestSlowAndThrottlingClustersAreNotBlamed(t *testing.T) {
 	few := []string{"L-02", "L-07", "L-14"}
 	for _, c := range []struct {
 		name      string
-		damage    mutant.Damage
+		damage    mutant.Fault
 		scenarios []string
 	}{
 		{"throttling", throttling(), []string{"L-01", "L-02", "L-04", "L-05", "L-06", "L-07", "L-08", "L-09", "L-10", "L-12", "L-14"}},

@@ -36,7 +36,7 @@ func runAttempt(t *testing.T, r *harness.Runner, id string, attempt int) Result 
 }
 
 // runWithFault runs a scenario on a fake cluster whose answers are changed on the way.
-func runWithFault(t *testing.T, damage mutant.Damage, change func(*Config), id string) (Result, *Report) {
+func runWithFault(t *testing.T, damage mutant.Fault, change func(*Config), id string) (Result, *Report) {
 	t.Helper()
 	proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), damage)
 	require.NoError(t, err)
@@ -60,13 +60,13 @@ func formatFindings(r Result) string {
 // runThrough runs scenarios against a cluster behind a damage. The invariants
 // are off: they would notice most damages in any scenario, and what is asked is
 // whether the scenario itself does.
-func runThrough(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, scenarios ...string) *Report {
+func runThrough(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, scenarios ...string) *Report {
 	t.Helper()
 	return runBehind(t, c, damage, Config{Select: scenarios})
 }
 
 // runBehind is runThrough with more settings than which scenarios to run.
-func runBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, config Config) *Report {
+func runBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, config Config) *Report {
 	t.Helper()
 	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
 	require.NoError(t, err)
@@ -76,7 +76,7 @@ func runBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, config 
 
 // runReadersBehind is runBehind where only the readers under judgement meet the
 // damage.
-func runReadersBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Damage, config Config) *Report {
+func runReadersBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, config Config) *Report {
 	t.Helper()
 	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
 	require.NoError(t, err)
@@ -97,15 +97,15 @@ func runVia(t *testing.T, checker, readers []string, config Config) *Report {
 }
 
 // damageOf is the damage of a mutant, by its number.
-func damageOf(t *testing.T, number int) mutant.Damage {
+func damageOf(t *testing.T, number int) mutant.Fault {
 	t.Helper()
 	for _, m := range mutant.All() {
 		if m.Number == number {
-			return m.Make()
+			return m.NewFault()
 		}
 	}
 	require.Fail(t, "no such mutant", "%d", number)
-	return mutant.Damage{}
+	return mutant.Fault{}
 }
 
 // in is the scenario's result in a report.

@@ -35,7 +35,7 @@ func TestMarkersAreRightOnGoodClusters(t *testing.T) {
 
 // stamped gives markers a largest timestamp after their own one, as brokers do
 // that stamp what is appended, and some attributes.
-func stamped(attributes byte) mutant.Damage {
+func stamped(attributes byte) mutant.Fault {
 	return answering(func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
 			batches, _, _ := model.Parse(p.RecordBatches)
@@ -102,7 +102,7 @@ func TestHangingTransactionsAreNoticedAndFreed(t *testing.T) {
 // What ListTransactions does not find is what D-03 is about.
 func TestListsOfTransactionsThatAreNotFound(t *testing.T) {
 	t.Parallel()
-	nobody := mutant.Damage{Keys: []kmsg.Key{kmsg.ListTransactions}, Response: func(c *mutant.Call) {
+	nobody := mutant.Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, Response: func(c *mutant.Call) {
 		c.Response.(*kmsg.ListTransactionsResponse).TransactionStates = nil
 	}}
 	r, _ := runWithFault(t, nobody, func(c *Config) { c.Slow = 0.1 }, "D-03")

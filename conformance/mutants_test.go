@@ -20,11 +20,11 @@ var mutantNamed = flag.String("mutants.only", "", "comma-separated `numbers` of 
 // runMutant runs scenarios behind a mutant, for whoever is to meet it.
 func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Config) *Report {
 	t.Helper()
-	config.Slow = m.Slow
-	if m.Readers {
-		return runReadersBehind(t, c, m.Make(), config)
+	config.Slow = m.TimeoutScale
+	if m.ConsumerOnly {
+		return runReadersBehind(t, c, m.NewFault(), config)
 	}
-	return runBehind(t, c, m.Make(), config)
+	return runBehind(t, c, m.NewFault(), config)
 }
 
 // A checker that passes a broken cluster is worth nothing: each damage has to
@@ -60,7 +60,7 @@ func requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
 	t.Helper()
 	config := Config{Select: slices.Concat(m.Kills, m.Warns)}
 	report := runMutant(t, c, m, config)
-	if m.Second && report.Cluster.Level != TV2.String() {
+	if m.RequiresTV2 && report.Cluster.Level != TV2.String() {
 		t.Skip("the cluster has no transactions v2, which alone show this damage")
 	}
 	require.Len(t, report.Results, len(config.Select))
@@ -106,7 +106,7 @@ func TestMutantsAreNumbered(t *testing.T) {
 // of the profile standard, the invariants and a right reader included.
 func TestNothingFailsBehindAProxyWithoutDamage(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{})
-	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Damage{})
+	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Fault{})
 	require.NoError(t, err)
 	defer proxy.Close()
 	report, err := Run(t.Context(), Config{
@@ -120,7 +120,7 @@ func TestNothingFailsBehindAProxyWithoutDamage(t *testing.T) {
 }
 
 func TestNothingFailsBehindAProxyOfSeveralBrokers(t *testing.T) {
-	requireHarmless(t, runThrough(t, kafkatest.Real(t, brokersFor(3)), mutant.Damage{}, "R-01", "R-02", "R-06"), Pass)
+	requireHarmless(t, runThrough(t, kafkatest.Real(t, brokersFor(3)), mutant.Fault{}, "R-01", "R-02", "R-06"), Pass)
 }
 
 func requireHarmless(t *testing.T, report *Report, legal ...Outcome) {
@@ -136,17 +136,17 @@ func TestBrokenReadersAreNoticed(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {
-		if !m.Readers {
+		if !m.ConsumerOnly {
 			continue
 		}
 		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
 			t.Parallel()
-			for _, r := range runReadersBehind(t, c, m.Make(), Config{Select: m.Kills}).Results {
+			for _, r := range runReadersBehind(t, c, m.NewFault(), Config{Select: m.Kills}).Results {
 				require.True(t, killed(r), "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
 				require.True(t, r.Of(OfClient("fake"), r.Outcome), "%s\n%s", r.ID, formatFindings(r))
 				for _, f := range r.Findings {
 					if f.Subject == OfCluster { // kfake has no list where the limit of the whole request cuts an answer
-						require.Contains(t, f.Observed, "observed no list, with the aborted batch", "%s\n%s", r.ID, formatFindings(r))
+						require.Contains(t, f.Observed, "observed null abortedTransactions, but the response contains aborted batch", "%s\n%s", r.ID, formatFindings(r))
 					}
 				}
 			}
@@ -164,7 +164,7 @@ func TestReadersAreNotBlamedForTheCluster(t *testing.T) {
 			continue
 		}
 		t.Run(m.Name, func(t *testing.T) {
-			for _, r := range runThrough(t, c, m.Make(), "C-01", "C-03", "C-05", "C-06", "C-08").Results {
+			for _, r := range runThrough(t, c, m.NewFault(), "C-01", "C-03", "C-05", "C-06", "C-08").Results {
 				for _, f := range r.Findings {
 					require.Equal(t, OfCluster, f.Subject, "%s\n%s", r.ID, formatFindings(r))
 				}

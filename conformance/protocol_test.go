@@ -17,8 +17,8 @@ import (
 // answering is a broker that answers each Fetch in a way of its own.
 type answering func(*kmsg.FetchRequest, *kmsg.FetchResponse)
 
-func (a answering) damage() mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+func (a answering) damage() mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		a(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse))
 	}}
 }
@@ -120,12 +120,12 @@ func filtering(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		return
 	}
 	eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
-		var list []model.Entry
+		var list []model.AbortedTxn
 		for _, a := range p.AbortedTransactions {
-			list = append(list, model.Entry{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
+			list = append(list, model.AbortedTxn{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
 		}
 		batches, _, _ := model.Parse(p.RecordBatches)
-		delivered, err := model.Deliver(list, batches, 0)
+		delivered, err := model.DeliveredOffsets(list, batches, 0)
 		if err != nil || len(list) == 0 {
 			return
 		}
@@ -148,7 +148,7 @@ func eachPartition(resp *kmsg.FetchResponse, do func(*kmsg.FetchResponseTopicPar
 
 // refusedFetch answers a Fetch that is meant with an error of the partition, in
 // place of batches.
-func refusedFetch(code *kerr.Error, meant func(*kmsg.FetchRequest) bool) mutant.Damage {
+func refusedFetch(code *kerr.Error, meant func(*kmsg.FetchRequest) bool) mutant.Fault {
 	return answering(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		if meant(req) {
 			eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
@@ -159,7 +159,7 @@ func refusedFetch(code *kerr.Error, meant func(*kmsg.FetchRequest) bool) mutant.
 }
 
 // refusedWhole answers a Fetch that is meant with an error of the whole answer.
-func refusedWhole(code int16, meant func(*kmsg.FetchRequest) bool) mutant.Damage {
+func refusedWhole(code int16, meant func(*kmsg.FetchRequest) bool) mutant.Fault {
 	return answering(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		if meant(req) {
 			resp.ErrorCode, resp.Topics = code, nil
@@ -168,8 +168,8 @@ func refusedWhole(code int16, meant func(*kmsg.FetchRequest) bool) mutant.Damage
 }
 
 // refusedList answers a version of ListOffsets with an error.
-func refusedList(code *kerr.Error, version int16) mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.ListOffsets}, Response: func(c *mutant.Call) {
+func refusedList(code *kerr.Error, version int16) mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 		if resp := c.Response.(*kmsg.ListOffsetsResponse); resp.Version == version {
 			p := &resp.Topics[0].Partitions[0]
 			p.ErrorCode, p.Offset = code.Code, -1
@@ -206,7 +206,7 @@ func TestErrorsInPlaceOfData(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
-		damage mutant.Damage
+		damage mutant.Fault
 		id     string
 		want   Outcome
 		says   string
@@ -239,7 +239,7 @@ func TestErrorsInPlaceOfData(t *testing.T) {
 // A broker may answer with one batch at a time, and list what these need.
 func TestShortAnswersAreLegal(t *testing.T) {
 	t.Parallel()
-	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		p := &c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0]
 		if batches, _, _ := model.Parse(p.RecordBatches); len(batches) > 0 {
 			p.RecordBatches = batches[0].Raw

@@ -45,7 +45,7 @@ func TestRareFaultsAreFound(t *testing.T) {
 		}
 		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
 			t.Parallel()
-			r := runBehind(t, c, m.Make(), Config{Select: m.Kills, Seed: *historySeed}).Results[0]
+			r := runBehind(t, c, m.NewFault(), Config{Select: m.Kills, Seed: *historySeed}).Results[0]
 			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 			require.True(t, r.Of(OfCluster, Fail), formatFindings(r))
 			t.Log(r.Duration)
@@ -62,7 +62,7 @@ func TestPlansThatFailAreMadeSmaller(t *testing.T) {
 		if m.Number != 1 {
 			continue
 		}
-		proxy, err := mutant.New(t.Context(), c.Addrs(), m.Make())
+		proxy, err := mutant.New(t.Context(), c.Addrs(), m.NewFault())
 		require.NoError(t, err)
 		defer proxy.Close()
 		report, err := Run(t.Context(), Config{

@@ -56,7 +56,7 @@ func (r *Report) Replay() []Replayed {
 }
 
 // again applies the invariant of a finding to its evidence.
-func (r *Result) again(f *Finding) ([]model.Breach, error) {
+func (r *Result) again(f *Finding) ([]model.Violation, error) {
 	if f.Invariant == "" {
 		return nil, errors.New("an assertion of the scenario: only another run can tell")
 	}
@@ -80,18 +80,18 @@ func (r *Result) again(f *Finding) ([]model.Breach, error) {
 	now := views[len(views)-1]
 	switch {
 	case f.Ends != nil:
-		return model.U12(model.Ends{Listed: f.Ends.Uncommitted, ListedCommitted: f.Ends.Committed, High: now.HighW, Stable: now.LastStableOffset}), nil
+		return model.U12(model.EndOffsets{LatestUncommitted: f.Ends.Uncommitted, LatestCommitted: f.Ends.Committed, HighWatermark: now.HighWatermark, LastStableOffset: now.LastStableOffset}), nil
 	case len(views) > 1:
-		var h model.History
-		h.Next(views[0])
-		breaches, _ := h.Next(now)
+		var h model.MonotonicityChecker
+		h.Check(views[0])
+		breaches, _ := h.Check(now)
 		return breaches, nil
 	}
 	return byRule(f.Invariant, now, l)
 }
 
 // byRule applies a rule over single answers.
-func byRule(name string, v *model.View, l *model.Log) ([]model.Breach, error) {
+func byRule(name string, v *model.FetchObservation, l *model.Log) ([]model.Violation, error) {
 	i := slices.IndexFunc(model.Rules, func(rule model.Rule) bool { return rule.Name == name })
 	if i < 0 {
 		return nil, fmt.Errorf("this version has no invariant %s", name)
@@ -102,12 +102,12 @@ func byRule(name string, v *model.View, l *model.Log) ([]model.Breach, error) {
 	case !rule.Applies(v):
 		return nil, nil
 	default:
-		return rule.Judge(v, l), nil
+		return rule.Check(v, l), nil
 	}
 }
 
-func (f *Finding) keptViews() ([]*model.View, error) {
-	var out []*model.View
+func (f *Finding) keptViews() ([]*model.FetchObservation, error) {
+	var out []*model.FetchObservation
 	for i := range f.Answers {
 		if f.Answers[i].Body == nil {
 			return nil, errors.New("an answer was not kept: it was too large, or one of very many")

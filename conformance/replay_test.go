@@ -38,11 +38,11 @@ func TestFindingsOfInvariantsAreFoundAgain(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	found := map[string]bool{}
 	for _, m := range mutant.All() {
-		if m.Readers || m.Brokers > 1 || m.Slow > 0 || m.Number > lastOfCatalogue && m.Number != crcOfZero {
+		if m.ConsumerOnly || m.Brokers > 1 || m.TimeoutScale > 0 || m.Number > lastOfCatalogue && m.Number != crcOfZero {
 			continue
 		}
 		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
-			proxy, err := mutant.New(t.Context(), c.Addrs(), m.Make())
+			proxy, err := mutant.New(t.Context(), c.Addrs(), m.NewFault())
 			require.NoError(t, err)
 			defer proxy.Close()
 			report, err := Run(t.Context(), Config{
@@ -76,7 +76,7 @@ func TestWhatWasNotKeptIsNotJudged(t *testing.T) {
 		"an unreadable answer":   {Invariant: "U5", Answers: []Answer{answer}},
 		"bytes that are no gzip": {Invariant: "U5", Answers: []Answer{{Body: []byte("nonsense")}}},
 		"without a log":          {Invariant: "U9"},
-		"an unknown invariant":   {Invariant: "U99", Answers: []Answer{evidenceOf(&model.View{})}},
+		"an unknown invariant":   {Invariant: "U99", Answers: []Answer{evidenceOf(&model.FetchObservation{})}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f.Subject, f.Outcome = OfCluster, Fail

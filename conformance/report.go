@@ -117,7 +117,7 @@ func (c *Config) conditions() Conditions {
 func describeCluster(f *cluster.Features) Cluster {
 	c := Cluster{
 		ID: f.ClusterID, Brokers: f.Brokers, Level: harness.NewestTxnVersion(f).String(),
-		Versions: map[string]Span{}, Features: f.Versions.Feature, ApiVersions: f.Versions.Asked,
+		Versions: map[string]Span{}, Features: f.Versions.Features, ApiVersions: f.Versions.RequestVersion,
 	}
 	for key, r := range f.Versions.Keys {
 		c.Versions[kmsg.NameForKey(key)] = Span{r.Min, r.Max}

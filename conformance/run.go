@@ -66,9 +66,9 @@ func (e *BrokerError) Unwrap() error { return e.Err }
 // IsUnreachable reports whether an error of Run says that the cluster did not
 // answer, rather than that it cannot be judged.
 func IsUnreachable(err error) bool {
-	return errors.Is(err, wire.ErrUnreachable) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrCut)
+	return errors.Is(err, wire.ErrUnreachable) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrDisconnected)
 }
 
 // IsUnreadable reports whether an error of Run says that what answered is no
 // Kafka broker.
-func IsUnreadable(err error) bool { return errors.Is(err, wire.ErrGarbage) }
+func IsUnreadable(err error) bool { return errors.Is(err, wire.ErrMalformed) }

@@ -21,7 +21,7 @@ const firstOffset int64 = 7
 // What kfake does otherwise than Kafka, and nothing else.
 func TestOffsetsInTransactionsOnAFakeCluster(t *testing.T) {
 	t.Parallel()
-	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), mutant.Damage{}, "O").Results {
+	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), mutant.Fault{}, "O").Results {
 		want := Pass
 		switch r.ID {
 		case "O-03": // no such group, while its first offset is pending
@@ -41,7 +41,7 @@ func TestLostOffsetsAreNoticed(t *testing.T) {
 		if m.Number != 219 && m.Number != 220 {
 			continue
 		}
-		for _, r := range runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), m.Make(), Config{Select: m.Kills, Slow: m.Slow}).Results {
+		for _, r := range runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), m.NewFault(), Config{Select: m.Kills, Slow: m.TimeoutScale}).Results {
 			require.Equal(t, Fail, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 		}
 	}
@@ -49,7 +49,7 @@ func TestLostOffsetsAreNoticed(t *testing.T) {
 
 // applyingUnseen is DelayedOffsetCommits by a cluster that does not say so: it gives
 // what it had before, in O-09 nothing or the offset of the transaction before.
-func applyingUnseen(by time.Duration) mutant.Damage {
+func applyingUnseen(by time.Duration) mutant.Fault {
 	return harnesstest.EditOffsetsAfterEndTxn(by, func(_ bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
 		if p.Offset--; p.Offset < firstOffset {
 			p.Offset = wire.NoOffset
@@ -58,9 +58,9 @@ func applyingUnseen(by time.Duration) mutant.Damage {
 }
 
 // failingNow and then answers a request about offsets with an error that passes.
-func failingNow(code *kerr.Error) mutant.Damage {
+func failingNow(code *kerr.Error) mutant.Fault {
 	n := 0
-	return mutant.Damage{
+	return mutant.Fault{
 		Keys: []kmsg.Key{kmsg.AddOffsetsToTxn, kmsg.OffsetFetch},
 		Request: func(c *mutant.Call) {
 			if n++; n%3 != 0 {
@@ -85,8 +85,8 @@ func failingNow(code *kerr.Error) mutant.Damage {
 }
 
 // oldOffsetFetch is a cluster that cannot be asked for stable offsets only.
-func oldOffsetFetch() mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.ApiVersions}, Response: func(c *mutant.Call) {
+func oldOffsetFetch() mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.ApiVersions}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.ApiVersionsResponse)
 		for i := range resp.ApiKeys {
 			if resp.ApiKeys[i].ApiKey == int16(kmsg.OffsetFetch) {
@@ -101,7 +101,7 @@ func TestOffsetsThatTakeTheirTimeAreRight(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name      string
-		damage    mutant.Damage
+		damage    mutant.Fault
 		scenarios []string
 	}{
 		{"late, in a loop", harnesstest.DelayedOffsetCommits(20 * time.Millisecond), []string{"O-08"}},

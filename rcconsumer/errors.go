@@ -47,7 +47,7 @@ func (e *BatchError) Unwrap() []error { return e.errs }
 
 // batchError wraps a decoding error in a BatchError.
 func batchError(topic string, partition, leaderEpoch int32, err error) error {
-	base, last := pass.BatchOf(err)
+	base, last := pass.BatchOffsets(err)
 	e := &BatchError{Topic: topic, Partition: partition, BaseOffset: base, LastOffset: last, errs: []error{err}}
 	if pass.IsTooLarge(err) {
 		e.errs = append(e.errs, &kgo.ErrDecompressTooLarge{

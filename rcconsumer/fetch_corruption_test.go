@@ -48,9 +48,9 @@ func TestCorruptBatchIsNeverSkipped(t *testing.T) {
 		{"bit flip", batchtest.Data(10, 19).Flip(-3), batchdecode.ErrCorrupt, "crc"},
 		{"bit flip in an aborted batch", batchtest.Data(10, 19).Txn(1).Flip(-3), batchdecode.ErrCorrupt, "crc"},
 		{"invalid compressed data", undecodableBatch(), batchdecode.ErrCorrupt, ""},
-		{"unknown magic", batchtest.Data(10, 19).ClaimMagic(3), batchdecode.ErrUnsupported, "magic"},
+		{"unknown magic", batchtest.Data(10, 19).OverrideMagic(3), batchdecode.ErrUnsupported, "magic"},
 		{"unknown codec", batchtest.Data(10, 19).Codec(7), batchdecode.ErrUnsupported, ""},
-		{"record count too high", batchtest.Data(10, 19).ClaimCount(11), batchdecode.ErrCorrupt, ""},
+		{"record count too high", batchtest.Data(10, 19).OverrideCount(11), batchdecode.ErrCorrupt, ""},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

@@ -92,7 +92,7 @@ func TestUnusableBytesReturnNoProgressError(t *testing.T) {
 		{"batches below the fetch offset", batchtest.Log{batchtest.Data(50, 60)}},
 		{"a truncated batch", batchtest.Log{batchtest.Data(100, 109).Cut(1)}},
 		{"less than a batch header", batchtest.Log{batchtest.Raw("less")}},
-		{"a padding batch", batchtest.Log{batchtest.Data(100, 109).ClaimLength(1 << 30)}},
+		{"a padding batch", batchtest.Log{batchtest.Data(100, 109).OverrideLength(1 << 30)}},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

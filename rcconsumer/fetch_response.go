@@ -206,7 +206,7 @@ func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchRe
 func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
 	first := -1
 	for i, a := range anomalies {
-		if !pass.Harmless(a) && (first < 0 || s.OffsetOf(a) < s.OffsetOf(anomalies[first])) {
+		if !pass.IsHarmless(a) && (first < 0 || s.OffsetOf(a) < s.OffsetOf(anomalies[first])) {
 			first = i
 		}
 	}

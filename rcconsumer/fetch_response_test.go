@@ -186,7 +186,7 @@ func TestIncompleteBatchDoesNotGrowFetchSize(t *testing.T) {
 	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 		stub := env.stub(0, batchtest.Data(0, 9))
 		stub.handler = func(partitionFetch) *kmsg.FetchResponseTopicPartition {
-			return batchtest.Log{batchtest.Data(0, 9).ClaimLength(3 << 29)}.Partition(nil)
+			return batchtest.Log{batchtest.Data(0, 9).OverrideLength(3 << 29)}.Partition(nil)
 		}
 		c := env.consumer(startAt(0), kgo.FetchMaxPartitionBytes(1000), kgo.FetchMaxBytes(5000))
 		for range 16 {

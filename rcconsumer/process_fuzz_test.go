@@ -319,13 +319,13 @@ func (g *responseGenerator) maybeCorrupt(b batchtest.Batch) batchtest.Entry {
 	raw := b.Bytes()
 	switch g.next(10) {
 	case 0:
-		return b.ClaimCount(int32(g.next(256)) << g.next(24))
+		return b.OverrideCount(int32(g.next(256)) << g.next(24))
 	case 1:
-		return b.ClaimLastOffsetDelta(int32(g.next(8)) - 2)
+		return b.OverrideLastOffsetDelta(int32(g.next(8)) - 2)
 	case 2:
 		return batchtest.Raw(batchtest.Set(raw, 8, byte(g.next(256)), byte(g.next(256)), byte(g.next(256)), byte(g.next(256))))
 	case 3:
-		return b.ClaimMagic(int8(g.next(5)) - 1)
+		return b.OverrideMagic(int8(g.next(5)) - 1)
 	case 4:
 		return batchtest.Raw(batchtest.Cut(raw, 1+g.next(90)))
 	case 5:

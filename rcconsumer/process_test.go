@@ -133,7 +133,7 @@ func TestProcessFetchPartitionKeepControlRecords(t *testing.T) {
 func TestProcessFetchPartitionDoesNotTrustRecordCount(t *testing.T) {
 	var l batchtest.Log
 	for i := range int64(10_000) {
-		l = append(l, batchtest.Data(i, i).Codec(batchtest.Zstd).Payload([]byte{1}).ClaimCount(1<<31-1))
+		l = append(l, batchtest.Data(i, i).Codec(batchtest.Zstd).Payload([]byte{1}).OverrideCount(1<<31-1))
 	}
 	rp := l.Partition(nil)
 	var before, after runtime.MemStats

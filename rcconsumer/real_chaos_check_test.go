@@ -47,15 +47,15 @@ func (res *deliveryResult) violations() int {
 type partitionChecker struct {
 	*deliveryResult
 	partition int32
-	log       []kafkatest.Logged
-	expected  []kafkatest.Logged // records that the reader must receive
-	seen      []int              // delivery count of each expected record
+	log       []kafkatest.LogRecord
+	expected  []kafkatest.LogRecord // records that the reader must receive
+	seen      []int                 // delivery count of each expected record
 }
 
 // check verifies one partition and adds the findings to res. Each run must contain
 // consecutive visible records from its start offset, and the runs together must
 // cover the log.
-func (res *deliveryResult) check(partition int32, log []kafkatest.Logged, uncommitted bool, runs []assignmentRun) {
+func (res *deliveryResult) check(partition int32, log []kafkatest.LogRecord, uncommitted bool, runs []assignmentRun) {
 	c := partitionChecker{deliveryResult: res, partition: partition, log: log}
 	for _, l := range log {
 		if uncommitted || l.Visible() {
@@ -115,21 +115,21 @@ func (c *partitionChecker) inLog(e kafkatest.Entry) string {
 		return "the log has no record there"
 	}
 	if l := c.log[i]; l.Stamp == e.Stamp {
-		return fmt.Sprintf("its outcome in the log is %q, producer ID %d", l.Fate, l.ProducerID)
+		return fmt.Sprintf("its outcome in the log is %q, producer ID %d", l.Outcome, l.ProducerID)
 	}
 	return fmt.Sprintf("the log has a different record there (%v)", c.log[i].Stamp)
 }
 
 // loggedRecord builds a log entry for testing the checker.
-func loggedRecord(offset int64, writer, index uint16, txn uint32, outcome kafkatest.Fate) kafkatest.Logged {
+func loggedRecord(offset int64, writer, index uint16, txn uint32, outcome kafkatest.TxnOutcome) kafkatest.LogRecord {
 	stamp := kafkatest.Stamp{Writer: writer, Index: index, Txn: txn}
-	return kafkatest.Logged{Entry: kafkatest.Entry{Offset: offset, Stamp: stamp}, ProducerID: int64(writer) + 6, Fate: outcome}
+	return kafkatest.LogRecord{Entry: kafkatest.Entry{Offset: offset, Stamp: stamp}, ProducerID: int64(writer) + 6, Outcome: outcome}
 }
 
 func TestChaosCheckerDetectsEachViolation(t *testing.T) {
 	// Offsets 0, 1 and 5 are committed, 2 is aborted, 4 is non-transactional, and
 	// 3 and 6 are markers.
-	log := []kafkatest.Logged{
+	log := []kafkatest.LogRecord{
 		loggedRecord(0, 1, 0, 1, kafkatest.Committed),
 		loggedRecord(1, 1, 1, 1, kafkatest.Committed),
 		loggedRecord(2, 2, 0, 1, kafkatest.Aborted),

@@ -187,7 +187,7 @@ func (x *chaos) laggingReaders(ends map[int32]int64) map[chaosReader]string {
 // consumed records.
 func (x *chaos) finish() {
 	x.load.Stop(x.t)
-	ends := x.cluster.WaitEnds(x.t, x.topic, chaosPartitions)
+	ends := x.cluster.WaitEndOffsets(x.t, x.topic, chaosPartitions)
 	x.catchUp("the end of the load")
 	fresh := x.startDirect("started after the load", 0)
 	x.readers = append(x.readers, fresh)
@@ -205,7 +205,7 @@ func (x *chaos) finish() {
 func (x *chaos) verify(logs map[int32]*kafkatest.PartitionLog) {
 	a := x.load.Ledger().Compare(logs, x.faultAt)
 	lines := []string{x.loadSummary(a), x.faultCounts()}
-	findings := a.Lines
+	findings := a.Violations
 	for _, r := range x.readers {
 		v := deliveryResult{describe: x.faultAt}
 		for p, log := range logs {
@@ -224,7 +224,7 @@ func (x *chaos) verify(logs map[int32]*kafkatest.PartitionLog) {
 }
 
 // loadSummary formats the producer section of the report.
-func (x *chaos) loadSummary(a *kafkatest.Account) string {
+func (x *chaos) loadSummary(a *kafkatest.Comparison) string {
 	return fmt.Sprintf(`Apache Kafka %s, %d brokers, %d partitions, seed %d, %v
   written     %d records, %d of them non-transactional, and %d markers
   ended       %d transactions committed, %d aborted; %d with an unknown outcome, of which %d committed; %d producers replaced

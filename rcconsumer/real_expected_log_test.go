@@ -186,7 +186,7 @@ func (w *writer) tryBatch(t *testing.T, partition int32, n int) (err error) {
 	}
 	values, b := w.next(n)
 	w.parts[partition] = true
-	kafkatest.Within(t, 3*kafkatest.Limit, "a batch to be acknowledged", func(ctx context.Context) (string, bool) {
+	kafkatest.WaitWithTimeout(t, 3*kafkatest.Timeout, "a batch to be acknowledged", func(ctx context.Context) (string, bool) {
 		var base int64
 		if base, err = w.p.TryProduce(ctx, w.l.topic, partition, b); err == nil {
 			w.l.addRecords(partition, base, values)
@@ -206,7 +206,7 @@ func (w *writer) abandon(t *testing.T, id string) {
 	w.l.mu.Lock()
 	w.l.abandoned[fmt.Sprintf("%s/%d", w.name, w.txn)] = true
 	w.l.mu.Unlock()
-	w.p = w.l.c.Producer(t, kafkatest.ProducerConfig{TransactionalID: id, Timeout: 5 * kafkatest.Limit})
+	w.p = w.l.c.Producer(t, kafkatest.ProducerConfig{TransactionalID: id, Timeout: 5 * kafkatest.Timeout})
 	w.recordMarkers()
 }
 

@@ -337,7 +337,7 @@ func readAfterDataLoss(t *testing.T, c poller, name string, first int64, n int) 
 func readAll(t *testing.T, c poller, name string, first int64, n int) (last *kgo.Record, lost *kgo.ErrDataLoss) {
 	t.Helper()
 	var got []string
-	for deadline := time.Now().Add(kafkatest.Limit); len(got) < n; {
+	for deadline := time.Now().Add(kafkatest.Timeout); len(got) < n; {
 		require.True(t, time.Now().Before(deadline), "%d of %d %s", len(got), n, name)
 		fetches := c.PollFetches(oneSecondContext(t))
 		for _, e := range fetches.Errors() {

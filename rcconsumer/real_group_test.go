@@ -302,7 +302,7 @@ func (a *appProcess) committed(t *testing.T) int64 {
 func (a *appProcess) run(t *testing.T, enough func(total int) bool) {
 	t.Helper()
 	from := a.committed(t)
-	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0]) // killed with SIGKILL
 	cmd.Env = append(os.Environ(), killedAppEnv+"="+strings.Join([]string{a.l.c.Addrs()[0], a.l.topic, a.group, strconv.Itoa(a.strategy)}, " "))

@@ -45,7 +45,7 @@ type collector struct {
 }
 
 func newCollector(c *rcconsumer.Consumer) *collector {
-	return &collector{c: c, records: map[string]map[int32][]logRecord{}, timeout: kafkatest.Limit}
+	return &collector{c: c, records: map[string]map[int32][]logRecord{}, timeout: kafkatest.Timeout}
 }
 
 // poll polls once and requires increasing offsets. It returns a context error
@@ -140,7 +140,7 @@ func (l *expectedLog) kgoRead(t *testing.T, partition int32, start, last int64, 
 	t.Helper()
 	cl := l.c.Client(t, consumeFrom(l.topic, partition, exactly(start)), kgo.FetchIsolationLevel(isolation), kgo.FetchMaxWait(200*time.Millisecond))
 	defer cl.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	defer cancel()
 	var got []logRecord
 	for len(got) == 0 || got[len(got)-1].Offset < last {

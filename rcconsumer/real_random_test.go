@@ -41,7 +41,7 @@ func (load *randomLoad) run(t *testing.T, seed uint64, transactional, nonTransac
 		id := kafkatest.Name(t)
 		config := kafkatest.ProducerConfig{TransactionalID: id}
 		if load.brokerFaults {
-			config.Timeout = 5 * kafkatest.Limit // a batch may be retried for minutes, and the transaction must not time out
+			config.Timeout = 5 * kafkatest.Timeout // a batch may be retried for minutes, and the transaction must not time out
 		}
 		w := load.l.writer(t, fmt.Sprintf("t%d", i), config)
 		load.spawn(func(r *rand.Rand) { load.transaction(t, r, w, id) }, rand.New(rand.NewPCG(seed, uint64(i))))

@@ -140,13 +140,13 @@ func (m missingACL) consumeOpts(group, topic string) []kgo.Opt {
 // revocation is an ACL that is revoked while the consumer is running.
 type revocation struct {
 	name    string
-	acl     func(topic, group string) kafkatest.Right
+	acl     func(topic, group string) kafkatest.ACL
 	grouped bool
 	wantErr error
 }
 
-func topicRead(topic, _ string) kafkatest.Right { return kafkatest.OnTopic(kadm.OpRead, topic) }
-func groupRead(_, group string) kafkatest.Right { return kafkatest.OnGroup(kadm.OpRead, group) }
+func topicRead(topic, _ string) kafkatest.ACL { return kafkatest.OnTopic(kadm.OpRead, topic) }
+func groupRead(_, group string) kafkatest.ACL { return kafkatest.OnGroup(kadm.OpRead, group) }
 
 var revocations = []revocation{
 	{"topic READ", topicRead, false, kerr.TopicAuthorizationFailed},

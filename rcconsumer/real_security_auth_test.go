@@ -208,7 +208,7 @@ func TestRealSASLReauthentication(t *testing.T) {
 	member, memberRec := newRecordedConsumer(t, c, append(join, login...)...)
 
 	w, directCol, groupCol := l.writer(t, "w", kafkatest.ProducerConfig{}), newCollector(direct), newCollector(member)
-	for deadline := time.Now().Add(5 * kafkatest.SessionLife); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(5 * kafkatest.SessionLifetime); time.Now().Before(deadline); {
 		w.writeTxn(t, 0, commit, 20)
 		w.writeTxn(t, 0, abort, 10)
 		directCol.pollFor(t, 20*time.Millisecond)
@@ -262,7 +262,7 @@ func testDirectLockout(t *testing.T, c *kafkatest.SecuredCluster, deny func(*tes
 	col.pollTo(t, l.topic, 0, l.waitStable(t, 0))
 
 	deny(t, user)
-	for deadline := time.Now().Add(2 * kafkatest.SessionLife); time.Now().Before(deadline); { // until the SASL session has expired
+	for deadline := time.Now().Add(2 * kafkatest.SessionLifetime); time.Now().Before(deadline); { // until the SASL session has expired
 		writeTxnPairs(t, w, 1, 0)
 		col.pollFor(t, 100*time.Millisecond)
 	}

@@ -198,7 +198,7 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.ErrorContains(t, err, "last stable offset 0, target 4")
 
-	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	defer cancel()
 	all := []<-chan error{startWaitStable(waiter, ctx, target), startWaitStable(reader, ctx, target), startWaitStable(paused, ctx, target)}
 	requireStillWaiting(t, all[0], time.Second)

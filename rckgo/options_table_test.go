@@ -15,19 +15,19 @@ import (
 	"example.com/readcommitted/rckgo"
 )
 
-// fate describes how the consumer treats a kgo option.
-type fate string
+// handling describes how the consumer treats a kgo option.
+type handling string
 
 const (
-	honoured  fate = "read by the consumer"
-	leftToKgo fate = "passed to the underlying kgo client"
-	refused   fate = "rejected by New"
-	replaced  fate = "rejected by New in favour of an rcconsumer option"
+	honoured  handling = "read by the consumer"
+	leftToKgo handling = "passed to the underlying kgo client"
+	refused   handling = "rejected by New"
+	replaced  handling = "rejected by New in favour of an rcconsumer option"
 )
 
 // option is a test case for a kgo option with a non-default value.
 type option struct {
-	fate
+	handling
 	opt kgo.Opt
 
 	requires    []kgo.Opt // options that opt depends on

@@ -91,7 +91,7 @@ func eachFile(t *testing.T, dir string, fn func(*ast.File)) {
 func TestOptionTablesMatchConsumerSource(t *testing.T) {
 	want := make(map[string]bool)
 	for name, o := range options() {
-		if o.fate != leftToKgo {
+		if o.handling != leftToKgo {
 			want[constructorName(name)] = true
 		}
 	}
@@ -131,7 +131,7 @@ func readOption(n ast.Node) string {
 
 func TestSupportedOptionsAreApplied(t *testing.T) {
 	for name, o := range options() {
-		if o.fate != honoured && o.fate != leftToKgo {
+		if o.handling != honoured && o.handling != leftToKgo {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -148,7 +148,7 @@ func TestSupportedOptionsAreApplied(t *testing.T) {
 				return
 			}
 			requireSame(t, want, c.OptValues(name))
-			if o.fate == leftToKgo {
+			if o.handling == leftToKgo {
 				requireSame(t, want, c.Kgo().OptValues(name))
 			}
 			if name != "RequireStableFetchOffsets" && name != "FetchIsolationLevel" { // these two test values equal kgo's defaults
@@ -179,7 +179,7 @@ func requireSame(t *testing.T, want, got []any) {
 
 func TestRejectedOptionsSuggestAlternative(t *testing.T) {
 	for name, o := range options() {
-		if o.fate != refused && o.fate != replaced {
+		if o.handling != refused && o.handling != replaced {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -190,7 +190,7 @@ func TestRejectedOptionsSuggestAlternative(t *testing.T) {
 			require.ErrorContains(t, err, name+":")
 			require.NotEmpty(t, o.hint)
 			require.ErrorContains(t, err, o.hint)
-			if o.fate == replaced {
+			if o.handling == replaced {
 				require.ErrorContains(t, err, o.hint+name)
 				c, err := rckgo.NewClient(o.opts(o.replacement)...)
 				require.NoError(t, err)
@@ -217,7 +217,7 @@ func TestShareOptionsRejectedWithoutShareGroup(t *testing.T) {
 func TestValidateOptsMatchesNewClient(t *testing.T) {
 	for name, o := range options() {
 		err := rckgo.ValidateOpts(o.opts(o.opt)...)
-		if o.fate == honoured || o.fate == leftToKgo {
+		if o.handling == honoured || o.handling == leftToKgo {
 			require.NoError(t, err, name)
 			continue
 		}

@@ -16,7 +16,7 @@ import (
 func TestReadmeListsTheRefusedOptions(t *testing.T) {
 	var want []string
 	for name, o := range options() {
-		if o.fate == refused || o.fate == replaced {
+		if o.handling == refused || o.handling == replaced {
 			want = append(want, name)
 		}
 	}

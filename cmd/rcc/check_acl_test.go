@@ -96,7 +96,7 @@ func restrictedRealUser(c *kafkatest.SecuredCluster) restrictedUser {
 			require.Eventually(t, func() bool { // ACLs propagate asynchronously from the controller
 				known, err := c.Admin().DescribeACLs(t.Context(), b)
 				return err == nil && len(known) == 1 && len(known[0].Described) > 0
-			}, kafkatest.Limit, kafkatest.Limit/500)
+			}, kafkatest.Timeout, kafkatest.Timeout/500)
 		}
 		return userArgs(c, user)
 	}

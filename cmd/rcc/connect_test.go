@@ -178,7 +178,7 @@ func TestConnectionErrors(t *testing.T) {
 			"use a hostname from the broker's certificate, or disable hostname verification with ssl.endpoint.identification.algorithm=none",
 		},
 		{
-			"expired", fakeBroker(t, server(ca.Expire(t, "broker", "127.0.0.1"), 0, false)), withTLS,
+			"expired", fakeBroker(t, server(ca.IssueExpired(t, "broker", "127.0.0.1"), 0, false)), withTLS,
 			`TLS connection to ADDR failed: .*expired.*`,
 			"check the validity period of the broker's certificate, and this machine's clock",
 		},

@@ -69,7 +69,7 @@ func TestConsumeStopsAtUnreadableBatch(t *testing.T) {
 		want  string
 	}{
 		"corrupt":        {batchtest.Data(3, 5).Flip(70), "CRC"},
-		"unknown format": {batchtest.Data(3, 5).ClaimMagic(3), "magic"},
+		"unknown format": {batchtest.Data(3, 5).OverrideMagic(3), "magic"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out, errs bytes.Buffer

@@ -29,19 +29,19 @@ func (c headerOverrides) apply(rb *kmsg.RecordBatch) {
 	}
 }
 
-// ClaimLength overrides the length field, which the CRC does not cover.
-func (b Batch) ClaimLength(n int32) Batch {
+// OverrideLength overrides the length field, which the CRC does not cover.
+func (b Batch) OverrideLength(n int32) Batch {
 	return b.withMutation(func(raw []byte) []byte { return setLength(raw, n) })
 }
 
-// ClaimCount overrides the record count. The CRC remains valid.
-func (b Batch) ClaimCount(n int32) Batch { b.overrides.count = &n; return b }
+// OverrideCount overrides the record count. The CRC remains valid.
+func (b Batch) OverrideCount(n int32) Batch { b.overrides.count = &n; return b }
 
-// ClaimLastOffsetDelta overrides the last offset delta. The CRC remains valid.
-func (b Batch) ClaimLastOffsetDelta(n int32) Batch { b.overrides.lastDelta = &n; return b }
+// OverrideLastOffsetDelta overrides the last offset delta. The CRC remains valid.
+func (b Batch) OverrideLastOffsetDelta(n int32) Batch { b.overrides.lastDelta = &n; return b }
 
-// ClaimMagic overrides the magic byte.
-func (b Batch) ClaimMagic(n int8) Batch { b.overrides.magic = &n; return b }
+// OverrideMagic overrides the magic byte.
+func (b Batch) OverrideMagic(n int8) Batch { b.overrides.magic = &n; return b }
 
 // Cut drops the last n bytes, as a broker does at the end of a response.
 func (b Batch) Cut(n int) Batch {
@@ -85,9 +85,9 @@ type recordFault struct {
 	index int
 }
 
-// Spoil injects a fault into the record at the zero-based index, before
+// InjectFault injects a fault into the record at the zero-based index, before
 // compression.
-func (b Batch) Spoil(kind Fault, index int) Batch {
+func (b Batch) InjectFault(kind Fault, index int) Batch {
 	b.faults = append(slices.Clone(b.faults), recordFault{kind, index})
 	return b
 }

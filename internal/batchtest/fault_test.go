@@ -16,15 +16,15 @@ func crcValid(raw []byte) bool {
 func TestMalformedBatchesHaveValidCRC(t *testing.T) {
 	b := Data(0, 3)
 	malformed := map[string]Batch{
-		"count":            b.ClaimCount(-1),
-		"last delta":       b.ClaimLastOffsetDelta(-1),
-		"magic":            b.ClaimMagic(3),
+		"count":            b.OverrideCount(-1),
+		"last delta":       b.OverrideLastOffsetDelta(-1),
+		"magic":            b.OverrideMagic(3),
 		"payload":          b.Payload([]byte{1, 2, 3}),
 		"trailing":         b.Trailing(3),
 		"flip with FixCRC": b.Flip(-1).FixCRC(),
 	}
 	for _, s := range []Fault{FaultLength, FaultBody, FaultOffset, FaultHeaderCount, FaultHeaderKey} {
-		malformed[string(s)] = b.Spoil(s, 2)
+		malformed[string(s)] = b.InjectFault(s, 2)
 	}
 	for name, batch := range malformed {
 		require.NotEqual(t, b.Bytes(), batch.Bytes(), name)
@@ -42,7 +42,7 @@ func TestFlipAndSetInvalidateCRC(t *testing.T) {
 }
 
 func TestFaultAffectsOnlyOneRecord(t *testing.T) {
-	records := decode(t, Data(0, 2).Spoil(FaultHeaderKey, 1).Bytes()).Records
+	records := decode(t, Data(0, 2).InjectFault(FaultHeaderKey, 1).Bytes()).Records
 	good := decode(t, Data(0, 2).Bytes()).Records
 	size := len(At(0).encode(0, Timestamp(0)))
 	require.Equal(t, good[:size], records[:size])
@@ -51,7 +51,7 @@ func TestFaultAffectsOnlyOneRecord(t *testing.T) {
 
 func TestLengthOverrideAndTruncation(t *testing.T) {
 	raw := Data(0, 3).Bytes()
-	claimed := Data(0, 3).ClaimLength(-13).Bytes()
+	claimed := Data(0, 3).OverrideLength(-13).Bytes()
 	require.Equal(t, []byte{0xff, 0xff, 0xff, 0xf3}, claimed[8:12])
 	require.Equal(t, raw[12:], claimed[12:])
 	require.Equal(t, raw[:len(raw)-5], Data(0, 3).Cut(5).Bytes())

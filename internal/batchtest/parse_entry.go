@@ -150,7 +150,7 @@ func parseSpoil(b Batch, s string) (Batch, error) {
 	}
 	switch Fault(kind) {
 	case FaultLength, FaultBody, FaultOffset, FaultHeaderCount, FaultHeaderKey:
-		return b.Spoil(Fault(kind), n), nil
+		return b.InjectFault(Fault(kind), n), nil
 	}
 	return b, fmt.Errorf("unknown fault %q", kind)
 }
@@ -197,9 +197,9 @@ var batchAttributes = map[string]attribute{
 	"sequence":     intAttribute(32, Batch.Sequence),
 	"leader-epoch": intAttribute(32, Batch.LeaderEpoch),
 	"horizon":      intAttribute(64, Batch.DeleteHorizon),
-	"count":        intAttribute(32, Batch.ClaimCount),
-	"last-delta":   intAttribute(32, Batch.ClaimLastOffsetDelta),
-	"magic":        intAttribute(8, Batch.ClaimMagic),
+	"count":        intAttribute(32, Batch.OverrideCount),
+	"last-delta":   intAttribute(32, Batch.OverrideLastOffsetDelta),
+	"magic":        intAttribute(8, Batch.OverrideMagic),
 }
 
 // emptyAttributes apply to "empty" lines.

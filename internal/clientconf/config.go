@@ -20,7 +20,7 @@ type Config struct {
 	Mechanism string // empty without SASL
 	User      string // empty without SASL
 
-	Authorities       string // property that supplied the CAs; "" for the system trust store
+	CAProperty        string // property that supplied the CAs; "" for the system trust store
 	ClientCertificate bool   // whether a client certificate is configured
 
 	// DialTimeout limits one connection attempt. It is 0 if unset.

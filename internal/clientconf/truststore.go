@@ -34,7 +34,7 @@ func (l *loader) rootCAs() *x509.CertPool {
 		l.addProblem(s, problem.hint, "%s", problem.text)
 		return nil
 	}
-	l.config.Authorities = s.key
+	l.config.CAProperty = s.key
 	pool := x509.NewCertPool()
 	for _, c := range certificates {
 		pool.AddCert(c)

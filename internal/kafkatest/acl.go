@@ -61,7 +61,7 @@ func (c *SecuredCluster) DeleteUser(t testing.TB, u User) {
 // a user more than once.
 func (c *SecuredCluster) alterUser(t testing.TB, del []kadm.DeleteSCRAM, upsert []kadm.UpsertSCRAM) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	altered, err := c.admin.AlterUserSCRAMs(ctx, del, upsert)
 	require.NoError(t, err, "alter user")
@@ -83,29 +83,29 @@ func (c *SecuredCluster) waitLogin(t testing.TB, u User, done func(error) bool) 
 	}
 }
 
-// Right is a permitted operation on a topic or group.
-type Right struct {
+// ACL is a permitted operation on a topic or group.
+type ACL struct {
 	resource kmsg.ACLResourceType
 	name     string
 	op       kadm.ACLOperation
 }
 
 // OnTopic returns the ACL that allows op on a topic.
-func OnTopic(op kadm.ACLOperation, topic string) Right {
-	return Right{kmsg.ACLResourceTypeTopic, topic, op}
+func OnTopic(op kadm.ACLOperation, topic string) ACL {
+	return ACL{kmsg.ACLResourceTypeTopic, topic, op}
 }
 
 // OnGroup returns the ACL that allows op on a consumer group.
-func OnGroup(op kadm.ACLOperation, group string) Right {
-	return Right{kmsg.ACLResourceTypeGroup, group, op}
+func OnGroup(op kadm.ACLOperation, group string) ACL {
+	return ACL{kmsg.ACLResourceTypeGroup, group, op}
 }
 
 // String formats the ACL as Kafka's tools do.
-func (acl Right) String() string { return fmt.Sprintf("%v %v:%s", acl.op, acl.resource, acl.name) }
+func (acl ACL) String() string { return fmt.Sprintf("%v %v:%s", acl.op, acl.resource, acl.name) }
 
 // builder binds the ACL to a user. The result also serves as an exact-match
 // filter.
-func (acl Right) builder(user string) *kadm.ACLBuilder {
+func (acl ACL) builder(user string) *kadm.ACLBuilder {
 	b := kadm.NewACLs().Allow("User:" + user).AllowHosts("*").Operations(acl.op).ResourcePatternType(kadm.ACLPatternLiteral)
 	if acl.resource == kmsg.ACLResourceTypeGroup {
 		return b.Groups(acl.name)
@@ -114,7 +114,7 @@ func (acl Right) builder(user string) *kadm.ACLBuilder {
 }
 
 // Grant creates ACLs for a user and waits until the broker applies them.
-func (c *SecuredCluster) Grant(t testing.TB, user string, acls ...Right) {
+func (c *SecuredCluster) Grant(t testing.TB, user string, acls ...ACL) {
 	t.Helper()
 	for _, acl := range acls {
 		c.alterACL(t, user, acl, true)
@@ -122,16 +122,16 @@ func (c *SecuredCluster) Grant(t testing.TB, user string, acls ...Right) {
 }
 
 // Revoke deletes a user's ACLs and waits until the broker applies the change.
-func (c *SecuredCluster) Revoke(t testing.TB, user string, acls ...Right) {
+func (c *SecuredCluster) Revoke(t testing.TB, user string, acls ...ACL) {
 	t.Helper()
 	for _, acl := range acls {
 		c.alterACL(t, user, acl, false)
 	}
 }
 
-func (c *SecuredCluster) alterACL(t testing.TB, user string, acl Right, present bool) {
+func (c *SecuredCluster) alterACL(t testing.TB, user string, acl ACL, present bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	var err error
 	if present {
@@ -145,7 +145,7 @@ func (c *SecuredCluster) alterACL(t testing.TB, user string, acl Right, present 
 
 // waitACL polls DescribeAcls, because the broker's authorizer sees a change only
 // after the controller commits it.
-func (c *SecuredCluster) waitACL(t testing.TB, user string, acl Right, present bool) {
+func (c *SecuredCluster) waitACL(t testing.TB, user string, acl ACL, present bool) {
 	t.Helper()
 	Wait(t, fmt.Sprintf("ACL %v for %s to have present=%v", acl, user, present), func(ctx context.Context) (string, bool) {
 		results, err := c.admin.DescribeACLs(ctx, acl.builder(user))

@@ -50,7 +50,7 @@ func (c *Cluster) Fetch(t testing.TB, spec FetchSpec) *kmsg.FetchResponse {
 	}
 	client := c.Client(t, opts...)
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), Limit+spec.MaxWait)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout+spec.MaxWait)
 	defer cancel()
 	p, err := c.fetchMetadata(ctx, spec.Topic, spec.Partition)
 	require.NoError(t, err)

@@ -171,7 +171,7 @@ func newExternal(t testing.TB, config Config, addrs []string) *Cluster {
 	t.Helper()
 	c := &Cluster{addrs: addrs}
 	c.connect(t)
-	ctx, cancel := context.WithTimeout(t.Context(), Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	brokers, err := c.admin.ListBrokers(ctx)
 	require.NoError(t, err, "KAFKA_BROKERS=%s", strings.Join(addrs, ","))

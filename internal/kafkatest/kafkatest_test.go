@@ -159,7 +159,7 @@ func read(t *testing.T, c *kafkatest.Cluster, topic string, n int) []string {
 	t.Helper()
 	client := c.Client(t, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	defer cancel()
 	var values []string
 	for len(values) < n && ctx.Err() == nil {

@@ -69,12 +69,12 @@ func (l *Ledger) Confirmed(partition int32) map[int64]time.Time {
 	return confirmedAt
 }
 
-// Account is the result of [Ledger.Compare].
-type Account struct {
+// Comparison is the result of [Ledger.Compare].
+type Comparison struct {
 	Records, Plain, Markers                int
 	Committed, Aborted                     int      // transactions with records in the log
 	Unknown, UnknownCommitted              int      // transactions with an unconfirmed commit, and those that did commit
-	Lines                                  []string // descriptions of the first MaxFindings violations
+	Violations                             []string // descriptions of the first MaxFindings violations
 	Contradictions, LostAcknowledged, Torn int
 
 	when func(partition int32, offset int64) string
@@ -84,10 +84,10 @@ type Account struct {
 // only counted.
 const MaxFindings = 20
 
-func (a *Account) addViolation(count *int, format string, args ...any) {
+func (a *Comparison) addViolation(count *int, format string, args ...any) {
 	*count++
-	if len(a.Lines) < MaxFindings {
-		a.Lines = append(a.Lines, fmt.Sprintf(format, args...))
+	if len(a.Violations) < MaxFindings {
+		a.Violations = append(a.Violations, fmt.Sprintf(format, args...))
 	}
 }
 
@@ -95,22 +95,22 @@ func (a *Account) addViolation(count *int, format string, args ...any) {
 // outcome must match the log, and each transaction must have the same outcome in
 // all partitions. The callback formats a record's write time for violation
 // messages.
-func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32, offset int64) string) *Account {
-	a, outcomes := &Account{when: when}, map[txnKey]Fate{}
+func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32, offset int64) string) *Comparison {
+	a, outcomes := &Comparison{when: when}, map[txnKey]TxnOutcome{}
 	for p, log := range logs {
 		a.Markers += log.Markers
 		for _, e := range log.Records {
 			a.Records++
-			if e.Fate == Plain {
+			if e.Outcome == Plain {
 				a.Plain++
 				continue
 			}
 			k := txnKey{e.Writer, e.Txn}
-			if before, ok := outcomes[k]; ok && before != e.Fate {
+			if before, ok := outcomes[k]; ok && before != e.Outcome {
 				a.addViolation(&a.Torn, "torn transaction: partition %d offset %d (%v) is %q, but another record is %q; written %s",
-					p, e.Offset, e.Stamp, e.Fate, before, a.when(p, e.Offset))
+					p, e.Offset, e.Stamp, e.Outcome, before, a.when(p, e.Offset))
 			}
-			outcomes[k] = e.Fate
+			outcomes[k] = e.Outcome
 		}
 	}
 	l.mu.Lock()
@@ -122,7 +122,7 @@ func (l *Ledger) Compare(logs map[int32]*PartitionLog, when func(partition int32
 	return a
 }
 
-func (l *Ledger) compareAcknowledged(a *Account, logs map[int32]*PartitionLog) {
+func (l *Ledger) compareAcknowledged(a *Comparison, logs map[int32]*PartitionLog) {
 	for p, entries := range l.acked {
 		for _, e := range entries {
 			if i, found := Find(logs[p].Records, e.Offset); !found || logs[p].Records[i].Stamp != e.Stamp {
@@ -133,7 +133,7 @@ func (l *Ledger) compareAcknowledged(a *Account, logs map[int32]*PartitionLog) {
 	}
 }
 
-func (a *Account) checkTxn(k txnKey, state *txnState, outcome Fate) {
+func (a *Comparison) checkTxn(k txnKey, state *txnState, outcome TxnOutcome) {
 	switch {
 	case state == nil || outcome == Open:
 		a.addViolation(&a.Contradictions, "writer %d, transaction %d is open or not in the ledger: log has %q, ledger has %+v", k.Writer, k.Txn, outcome, state)

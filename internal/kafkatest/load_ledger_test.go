@@ -9,8 +9,8 @@ import (
 
 func TestLedgerCompare(t *testing.T) {
 	logs := map[int32]*PartitionLog{
-		0: {Records: []Logged{{Entry{0, Stamp{1, 0, 1}}, 7, Committed}, {Entry{1, Stamp{2, 0, 1}}, 8, Aborted}}},
-		1: {Records: []Logged{{Entry{0, Stamp{1, 1, 1}}, 7, Committed}}},
+		0: {Records: []LogRecord{{Entry{0, Stamp{1, 0, 1}}, 7, Committed}, {Entry{1, Stamp{2, 0, 1}}, 8, Aborted}}},
+		1: {Records: []LogRecord{{Entry{0, Stamp{1, 1, 1}}, 7, Committed}}},
 	}
 	first, second := txnKey{1, 1}, txnKey{2, 1}
 	consistent := func() *Ledger {
@@ -21,16 +21,16 @@ func TestLedgerCompare(t *testing.T) {
 		l.updateTxn(second, func(*txnState) {})
 		return l
 	}
-	compare := func(l *Ledger) *Account {
+	compare := func(l *Ledger) *Comparison {
 		a := l.Compare(logs, func(int32, int64) string { return "" })
 		a.when = nil
 		return a
 	}
-	require.Equal(t, &Account{Records: 3, Committed: 1, Aborted: 1}, compare(consistent()))
+	require.Equal(t, &Comparison{Records: 3, Committed: 1, Aborted: 1}, compare(consistent()))
 
 	l := consistent()
 	l.txns[first].ConfirmedAt = time.Time{}
-	require.Equal(t, &Account{Records: 3, Committed: 1, Aborted: 1, Unknown: 1, UnknownCommitted: 1}, compare(l))
+	require.Equal(t, &Comparison{Records: 3, Committed: 1, Aborted: 1, Unknown: 1, UnknownCommitted: 1}, compare(l))
 	l.txns[first].CommitRequested = false
 	require.Equal(t, 1, compare(l).Contradictions, "committed without a commit request")
 	l = consistent()
@@ -39,7 +39,7 @@ func TestLedgerCompare(t *testing.T) {
 	l = consistent()
 	l.recordAck(0, Entry{2, Stamp{1, 2, 1}}, false)
 	require.Equal(t, 1, compare(l).LostAcknowledged)
-	logs[1].Records[0].Fate = Aborted
+	logs[1].Records[0].Outcome = Aborted
 	require.Equal(t, 1, compare(consistent()).Torn)
 }
 

@@ -14,7 +14,7 @@ import (
 // PartitionLog holds every data record of a partition, with outcomes derived
 // from the transaction markers.
 type PartitionLog struct {
-	Records []Logged
+	Records []LogRecord
 	Markers int
 
 	open map[int64][]int // indexes into Records of each producer's open transaction
@@ -65,9 +65,9 @@ func (l *PartitionLog) add(r *kgo.Record) error {
 	if err != nil {
 		return fmt.Errorf("offset %d: %w", r.Offset, err)
 	}
-	e := Logged{Entry: Entry{r.Offset, s}, ProducerID: r.ProducerID, Fate: Plain}
+	e := LogRecord{Entry: Entry{r.Offset, s}, ProducerID: r.ProducerID, Outcome: Plain}
 	if r.Attrs.IsTransactional() {
-		e.Fate = Open
+		e.Outcome = Open
 		if l.open == nil {
 			l.open = map[int64][]int{}
 		}
@@ -91,7 +91,7 @@ func (l *PartitionLog) addMarker(r *kgo.Record) error {
 		return fmt.Errorf("offset %d: control record of type %v", r.Offset, key.Type)
 	}
 	for _, i := range l.open[r.ProducerID] {
-		l.Records[i].Fate = outcome
+		l.Records[i].Outcome = outcome
 	}
 	delete(l.open, r.ProducerID)
 	l.Markers++

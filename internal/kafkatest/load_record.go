@@ -52,31 +52,31 @@ type Entry struct {
 	Stamp
 }
 
-// Fate is the outcome of a record's transaction.
-type Fate string
+// TxnOutcome is the outcome of a record's transaction.
+type TxnOutcome string
 
 // Transaction outcomes. Plain denotes a non-transactional record.
 const (
-	Open      Fate = "" // no marker yet
-	Plain     Fate = "plain"
-	Committed Fate = "commit"
-	Aborted   Fate = "abort"
+	Open      TxnOutcome = "" // no marker yet
+	Plain     TxnOutcome = "plain"
+	Committed TxnOutcome = "commit"
+	Aborted   TxnOutcome = "abort"
 )
 
-// Logged is a record read from the log, with its transaction outcome.
-type Logged struct {
+// LogRecord is a record read from the log, with its transaction outcome.
+type LogRecord struct {
 	Entry
 	ProducerID int64
-	Fate       Fate
+	Outcome    TxnOutcome
 }
 
 // Visible reports whether a read_committed consumer returns the record.
-func (l Logged) Visible() bool { return l.Fate == Plain || l.Fate == Committed }
+func (l LogRecord) Visible() bool { return l.Outcome == Plain || l.Outcome == Committed }
 
 // Find searches records, which must be sorted by offset. It returns the index or
 // insertion point of offset, and whether it was found.
-func Find(records []Logged, offset int64) (int, bool) {
-	return slices.BinarySearchFunc(records, offset, func(l Logged, o int64) int {
+func Find(records []LogRecord, offset int64) (int, bool) {
+	return slices.BinarySearchFunc(records, offset, func(l LogRecord, o int64) int {
 		switch {
 		case l.Offset < o:
 			return -1

@@ -129,7 +129,7 @@ func (c *Cluster) WaitInSync(t testing.TB) {
 	t.Helper()
 	nodes := c.local.Nodes()
 	for _, n := range nodes {
-		Within(t, syncTimeout, fmt.Sprintf("broker %d to report all replicas in sync", n.ID()), func(ctx context.Context) (string, bool) {
+		WaitWithTimeout(t, syncTimeout, fmt.Sprintf("broker %d to report all replicas in sync", n.ID()), func(ctx context.Context) (string, bool) {
 			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 			defer cancel()
 			req := kmsg.NewPtrMetadataRequest() // null Topics requests all topics

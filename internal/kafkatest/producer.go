@@ -190,9 +190,9 @@ func (p *Producer) send(ctx context.Context, tp topicPartition, raw []byte) (bas
 // gives up sooner on a leader that has lost its followers.
 func (p *Producer) produceTimeout() time.Duration {
 	if p.id >= 0 {
-		return Limit / 6
+		return Timeout / 6
 	}
-	return Limit
+	return Timeout
 }
 
 // Add adds a partition to the transaction. The partition receives a marker even
@@ -277,7 +277,7 @@ func (p *Producer) init(t testing.TB) (id int64, epoch int16) {
 // feature, or 1 if the cluster lacks it.
 func (c *Cluster) transactionVersion(t testing.TB) int16 {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, c.client)
 	require.NoError(t, err)

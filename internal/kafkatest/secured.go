@@ -25,9 +25,9 @@ const (
 	Expiring    Listener = "SASLEXPIRING" // SASL with sessions that expire after [SessionLifetime]
 )
 
-// SessionLife is the connections.max.reauth.ms of the [Expiring] listener.
+// SessionLifetime is the connections.max.reauth.ms of the [Expiring] listener.
 // Clients reauthenticate one second early.
-const SessionLife = 2 * time.Second
+const SessionLifetime = 2 * time.Second
 
 // Credentials for SASL/PLAIN. Use [SecuredCluster.User] to create SCRAM users.
 const (
@@ -94,7 +94,7 @@ func securitySettings(t testing.TB, certs *Certificates) map[string]string {
 		}
 	}
 	for _, mechanism := range []string{"plain", "scram-sha-256", "scram-sha-512"} {
-		s[Expiring.setting(mechanism+".connections.max.reauth.ms")] = fmt.Sprint(SessionLife.Milliseconds())
+		s[Expiring.setting(mechanism+".connections.max.reauth.ms")] = fmt.Sprint(SessionLifetime.Milliseconds())
 	}
 	return s
 }

@@ -53,7 +53,7 @@ func (c *Cluster) TieredTopic(t testing.TB, partitions int32, transactions int) 
 			producer.Abort(t)
 		}
 	}
-	for p, end := range c.WaitEnds(t, topic, partitions) {
+	for p, end := range c.WaitEndOffsets(t, topic, partitions) {
 		Wait(t, fmt.Sprintf("local log start %d of %s/%d", end, topic, p), func(ctx context.Context) (string, bool) {
 			start, err := partitionOffset(topic, p)(c.admin.ListLocalLogStartOffsets(ctx, topic))
 			return fmt.Sprintf("got %d, error %v", start, err), err == nil && start >= end
@@ -68,7 +68,7 @@ func (c *Cluster) RequireKgoReads(t testing.TB, topic string, want map[int32][]i
 	t.Helper()
 	client := c.Client(t, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500*time.Millisecond))
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	got := make(map[int32][]int64)
 	for p := range want {

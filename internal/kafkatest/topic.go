@@ -42,7 +42,7 @@ func (c *Cluster) Topic(t testing.TB, config TopicConfig) string {
 		configs[k] = &v
 	}
 	partitions := max(config.Partitions, 1)
-	ctx, cancel := context.WithTimeout(t.Context(), Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	_, err := c.admin.CreateTopic(ctx, partitions, max(config.Replication, 1), configs, topic)
 	require.NoError(t, err, "create topic")
@@ -62,7 +62,7 @@ func (c *Cluster) deleteTopic(t testing.TB, topic string) {
 	if c.local != nil {
 		restore(t, c.local)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), Limit)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	if _, err := c.admin.DeleteTopic(ctx, topic); err != nil {
 		t.Logf("delete topic %s: %v", topic, err)
@@ -72,7 +72,7 @@ func (c *Cluster) deleteTopic(t testing.TB, topic string) {
 // DeleteRecords advances a partition's log start offset to the given offset.
 func (c *Cluster) DeleteRecords(t testing.TB, topic string, partition int32, offset int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	var offsets kadm.Offsets
 	offsets.AddOffset(topic, partition, offset, -1)

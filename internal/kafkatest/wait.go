@@ -17,9 +17,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Limit is how long helpers wait for a response or condition before failing the
+// Timeout is how long helpers wait for a response or condition before failing the
 // test. It leaves a wide margin for busy machines.
-const Limit = time.Minute
+const Timeout = time.Minute
 
 // AnyLeader makes [Cluster.WaitLeader] accept any broker.
 const AnyLeader int32 = -1
@@ -30,11 +30,11 @@ const pollInterval = 20 * time.Millisecond
 // the description and the last state that condition returned.
 func Wait(t testing.TB, description string, condition func(context.Context) (state string, ok bool)) {
 	t.Helper()
-	Within(t, Limit, description, condition)
+	WaitWithTimeout(t, Timeout, description, condition)
 }
 
-// Within is like [Wait] with a custom timeout.
-func Within(t testing.TB, timeout time.Duration, description string, condition func(context.Context) (state string, ok bool)) {
+// WaitWithTimeout is like [Wait] with a custom timeout.
+func WaitWithTimeout(t testing.TB, timeout time.Duration, description string, condition func(context.Context) (state string, ok bool)) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
@@ -108,13 +108,13 @@ func partitionOffset(topic string, partition int32) func(kadm.ListedOffsets, err
 // broker restart.
 const txnExpiryTimeout = 4 * time.Minute
 
-// WaitEnds waits until the LSO equals the high watermark in every partition, and
+// WaitEndOffsets waits until the LSO equals the high watermark in every partition, and
 // returns these end offsets. All producers must have stopped.
-func (c *Cluster) WaitEnds(t testing.TB, topic string, partitions int32) map[int32]int64 {
+func (c *Cluster) WaitEndOffsets(t testing.TB, topic string, partitions int32) map[int32]int64 {
 	t.Helper()
 	ends := map[int32]int64{}
 	for p := range partitions {
-		Within(t, txnExpiryTimeout, fmt.Sprintf("the end of all transactions in %s/%d", topic, p), func(ctx context.Context) (string, bool) {
+		WaitWithTimeout(t, txnExpiryTimeout, fmt.Sprintf("the end of all transactions in %s/%d", topic, p), func(ctx context.Context) (string, bool) {
 			lso, err := c.LSO(ctx, topic, p)
 			if err != nil {
 				return err.Error(), false
@@ -230,13 +230,13 @@ func (c *Cluster) fetchMetadata(ctx context.Context, topic string, partition int
 
 // retryTimeout limits the retries of one request. After a crash or pause, a
 // coordinator can take over a minute to complete pending transactions.
-const retryTimeout = 3 * Limit
+const retryTimeout = 3 * Timeout
 
 // retry calls request, which must be idempotent, until it succeeds. A
 // non-retriable error fails the test.
 func retry(t testing.TB, description string, request func(context.Context) error) {
 	t.Helper()
-	Within(t, retryTimeout, description, func(ctx context.Context) (string, bool) {
+	WaitWithTimeout(t, retryTimeout, description, func(ctx context.Context) (string, bool) {
 		err := request(ctx)
 		if err != nil && !isRetriable(err) {
 			t.Fatalf("%s: %v", description, err)

@@ -187,9 +187,9 @@ func (k Kept) SizeHint() int {
 	return min(int(k.Batch.RecordCount()), slabRecords, maxRecords)
 }
 
-// BatchOf returns the base and last offsets of the batch that caused err. Each
+// BatchOffsets returns the base and last offsets of the batch that caused err. Each
 // is -1 if unknown.
-func BatchOf(err error) (base, last int64) {
+func BatchOffsets(err error) (base, last int64) {
 	var e *batchdecode.Error
 	if errors.As(err, &e) {
 		return e.BaseOffset, e.LastOffset

@@ -86,10 +86,10 @@ func TestDecodeLargeBatch(t *testing.T) {
 func TestDecodeErrorLeavesDestinationUnchanged(t *testing.T) {
 	good, last := batchtest.Data(0, 1), batchtest.Data(2, 4)
 	for name, bad := range map[string]batchtest.Batch{
-		"last record":        last.Spoil(batchtest.FaultBody, 2),
-		"count far too high": last.ClaimCount(1 << 30),
-		"count one too high": last.ClaimCount(4),
-		"count one too low":  last.ClaimCount(2),
+		"last record":        last.InjectFault(batchtest.FaultBody, 2),
+		"count far too high": last.OverrideCount(1 << 30),
+		"count one too high": last.OverrideCount(4),
+		"count one too low":  last.OverrideCount(2),
 		"trailing bytes":     last.Trailing(1),
 		"payload":            last.Codec(batchtest.Zstd).Payload([]byte("no zstd")),
 		"codec":              last.Codec(5),
@@ -105,7 +105,7 @@ func TestDecodeErrorLeavesDestinationUnchanged(t *testing.T) {
 				require.NoError(t, err)
 				after, err := d.Append(dst, res.Kept[1])
 				require.Error(t, err)
-				base, lastOffset := pass.BatchOf(err)
+				base, lastOffset := pass.BatchOffsets(err)
 				require.EqualValues(t, 2, base)
 				require.EqualValues(t, 4, lastOffset)
 				require.False(t, pass.IsTooLarge(err))
@@ -128,10 +128,10 @@ func TestDecodeErrorLeavesDestinationUnchanged(t *testing.T) {
 func TestInflatedCountDoesNotDriveAllocation(t *testing.T) {
 	b := batchtest.Data(0, 0).Size(1 << 20)
 	for name, bad := range map[string]batchtest.Batch{
-		"count exceeds the payload size": b.ClaimCount(1<<31 - 1).ClaimLastOffsetDelta(1<<31 - 1),
-		"count equals the payload size":  b.ClaimCount(1 << 20).ClaimLastOffsetDelta(1 << 20),
-		"count fits the payload size":    b.ClaimCount(1 << 20 / 8).ClaimLastOffsetDelta(1 << 20),
-		"compressed":                     b.Codec(batchtest.Zstd).ClaimCount(1 << 17).ClaimLastOffsetDelta(1 << 20),
+		"count exceeds the payload size": b.OverrideCount(1<<31 - 1).OverrideLastOffsetDelta(1<<31 - 1),
+		"count equals the payload size":  b.OverrideCount(1 << 20).OverrideLastOffsetDelta(1 << 20),
+		"count fits the payload size":    b.OverrideCount(1 << 20 / 8).OverrideLastOffsetDelta(1 << 20),
+		"compressed":                     b.Codec(batchtest.Zstd).OverrideCount(1 << 17).OverrideLastOffsetDelta(1 << 20),
 	} {
 		for _, pools := range [][]kgo.Pool{nil, {&recordPool{}}} {
 			t.Run(name, func(t *testing.T) {
@@ -155,10 +155,10 @@ func TestSizeHintIsBoundedByPayload(t *testing.T) {
 	}{
 		{"correct count", batchtest.Data(0, 9), 10},
 		{"correct count, compressed", batchtest.Data(0, 9).Codec(batchtest.LZ4), 10},
-		{"empty payload", batchtest.Data(0, 9).Payload([]byte{}).ClaimCount(1 << 30), 0},
-		{"small payload", batchtest.Data(0, 9).Payload(make([]byte, 70)).ClaimCount(1 << 30), 10},
-		{"small compressed payload", batchtest.Data(0, 9).Codec(batchtest.LZ4).Payload(make([]byte, 70)).ClaimCount(1 << 30), 70},
-		{"large payload", batchtest.Data(0, 9).Payload(make([]byte, 1<<20)).ClaimCount(1 << 30), 1024},
+		{"empty payload", batchtest.Data(0, 9).Payload([]byte{}).OverrideCount(1 << 30), 0},
+		{"small payload", batchtest.Data(0, 9).Payload(make([]byte, 70)).OverrideCount(1 << 30), 10},
+		{"small compressed payload", batchtest.Data(0, 9).Codec(batchtest.LZ4).Payload(make([]byte, 70)).OverrideCount(1 << 30), 70},
+		{"large payload", batchtest.Data(0, 9).Payload(make([]byte, 1<<20)).OverrideCount(1 << 30), 1024},
 		{"legacy message", batchtest.MessageV1(0, 9).Codec(batchtest.Gzip), 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

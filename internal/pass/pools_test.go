@@ -70,8 +70,8 @@ func TestRecycleReturnsMemoryToPools(t *testing.T) {
 
 func TestCorruptBatchTakesNoPooledRecords(t *testing.T) {
 	for name, bad := range map[string]batchtest.Batch{
-		"count":   batchtest.Data(0, 3).ClaimCount(5),
-		"record":  batchtest.Data(0, 3).Spoil(batchtest.FaultLength, 3),
+		"count":   batchtest.Data(0, 3).OverrideCount(5),
+		"record":  batchtest.Data(0, 3).InjectFault(batchtest.FaultLength, 3),
 		"payload": batchtest.Data(0, 3).Codec(batchtest.Gzip).Payload([]byte("no gzip")),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -129,8 +129,8 @@ func TestPoolsAreBalancedOnEveryPath(t *testing.T) {
 		cases[name+"skipped"] = testCase{entry: b, from: 4}
 		cases[name+"too large"] = testCase{entry: b, limit: 10, fails: true}
 		cases[name+"bad payload"] = testCase{entry: b.Payload([]byte("not compressed")), fails: true}
-		cases[name+"bad count"] = testCase{entry: b.ClaimCount(1000), fails: true}
-		cases[name+"bad record"] = testCase{entry: b.Spoil(batchtest.FaultLength, 3), fails: true}
+		cases[name+"bad count"] = testCase{entry: b.OverrideCount(1000), fails: true}
+		cases[name+"bad record"] = testCase{entry: b.InjectFault(batchtest.FaultLength, 3), fails: true}
 		if c != batchtest.Zstd && c != batchtest.ZstdStream {
 			cases[name+"v0"] = testCase{entry: batchtest.MessageV0(0, 3).Codec(c), records: 4}
 			cases[name+"v1"] = testCase{entry: batchtest.MessageV1(0, 3).Codec(c), records: 4}

@@ -356,5 +356,5 @@ func (s *scratch) offsetsOf(anomalies []abortset.Anomaly) map[int]int64 {
 	return offsets
 }
 
-// Harmless reports whether the anomaly cannot affect which records are delivered.
-func Harmless(a Anomaly) bool { return a.Kind == abortset.Duplicate }
+// IsHarmless reports whether the anomaly cannot affect which records are delivered.
+func IsHarmless(a Anomaly) bool { return a.Kind == abortset.Duplicate }

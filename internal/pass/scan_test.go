@@ -167,18 +167,18 @@ func TestScanStopsAtInvalidBatch(t *testing.T) {
 		last   int64
 	}{
 		{"crc", batchtest.Data(2, 3).Flip(-1), batchdecode.ErrCorrupt, 2, 3},
-		{"magic", batchtest.Data(2, 3).ClaimMagic(3), batchdecode.ErrUnsupported, 2, -1},
-		{"length", batchtest.Data(2, 3).ClaimLength(5), batchdecode.ErrCorrupt, 2, -1},
-		{"last offset below base offset", batchtest.Data(2, 3).ClaimLastOffsetDelta(-1), batchdecode.ErrCorrupt, 2, -1},
+		{"magic", batchtest.Data(2, 3).OverrideMagic(3), batchdecode.ErrUnsupported, 2, -1},
+		{"length", batchtest.Data(2, 3).OverrideLength(5), batchdecode.ErrCorrupt, 2, -1},
+		{"last offset below base offset", batchtest.Data(2, 3).OverrideLastOffsetDelta(-1), batchdecode.ErrCorrupt, 2, -1},
 		{"base offset repeats the previous batch's", batchtest.Data(0, 3), batchdecode.ErrCorrupt, 0, 3},
 		{"base offset inside the previous batch", batchtest.Data(1, 3), batchdecode.ErrCorrupt, 1, 3},
 		{"control key", batchtest.ControlBatch(2, 7, []byte{0, 0, 0}, nil), batchdecode.ErrCorrupt, 2, 2},
-		{"control records", batchtest.Abort(2, 7).ClaimCount(9), batchdecode.ErrCorrupt, 2, 2},
+		{"control records", batchtest.Abort(2, 7).OverrideCount(9), batchdecode.ErrCorrupt, 2, 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			res := scan(pass.Options{}, batchtest.Log{first, tt.second, third})
 			require.ErrorIs(t, res.Err, tt.class)
-			base, last := pass.BatchOf(res.Err)
+			base, last := pass.BatchOffsets(res.Err)
 			require.Equal(t, tt.base, base)
 			require.Equal(t, tt.last, last)
 			require.Equal(t, []int64{0}, bases(res))
@@ -359,7 +359,7 @@ func TestScanDoesNotAllocateForAbortedData(t *testing.T) {
 // The Java client parses control keys only under read_committed
 // (CompletedFetch.containsAbortMarker).
 func TestReadUncommittedSkipsControlRecords(t *testing.T) {
-	l := batchtest.Log{batchtest.ControlBatch(0, 7, []byte{0, 0, 0}, nil), batchtest.Abort(1, 7).ClaimCount(9), batchtest.Data(2, 2)}
+	l := batchtest.Log{batchtest.ControlBatch(0, 7, []byte{0, 0, 0}, nil), batchtest.Abort(1, 7).OverrideCount(9), batchtest.Data(2, 2)}
 	require.ErrorIs(t, scan(pass.Options{}, l).Err, batchdecode.ErrCorrupt)
 	res := scan(pass.Options{ReadUncommitted: true}, l)
 	require.NoError(t, res.Err)

@@ -51,9 +51,9 @@ func (c *Certificate) Issue(t testing.TB, name string, hosts ...string) *Certifi
 	return sign(t, template, c)
 }
 
-// Expire returns a certificate signed by c that expired an hour ago. The host
+// IssueExpired returns a certificate signed by c that expired an hour ago. The host
 // must be an IP address.
-func (c *Certificate) Expire(t testing.TB, name string, host string) *Certificate {
+func (c *Certificate) IssueExpired(t testing.TB, name string, host string) *Certificate {
 	t.Helper()
 	template := newTemplate(name)
 	template.NotBefore, template.NotAfter = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour)

@@ -95,14 +95,14 @@ func readOutputTopic(t testing.TB, cluster *kafkatest.Cluster, topic string) (re
 	t.Helper()
 	left := map[int32]int64{} // end offsets not yet reached
 	// The last commit marker may still be in flight when the program exits.
-	for partition, end := range cluster.WaitEnds(t, topic, partitionCount) {
+	for partition, end := range cluster.WaitEndOffsets(t, topic, partitionCount) {
 		if end > 0 {
 			left[partition] = end
 		}
 	}
 	client := cluster.Client(t, kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
-	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
 	defer cancel()
 	for len(left) > 0 {
 		fetches := client.PollFetches(ctx)

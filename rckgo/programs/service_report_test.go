@@ -12,7 +12,7 @@ import (
 )
 
 // summary describes the cluster, the broker restarts and the produced load.
-func (x *swapTest) summary(a *kafkatest.Account, ran time.Duration) string {
+func (x *swapTest) summary(a *kafkatest.Comparison, ran time.Duration) string {
 	version := "kfake"
 	if local := x.cluster.Local(); local != nil {
 		version = fmt.Sprintf("Apache Kafka %s, %d brokers", local.Version(), len(local.Nodes()))

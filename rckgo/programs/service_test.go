@@ -141,10 +141,10 @@ func (x *swapTest) waitIngested(description string, n int) {
 func (x *swapTest) finish() {
 	ran := time.Since(x.began)
 	x.load.Stop(x.t)
-	ends := x.cluster.WaitEnds(x.t, x.topic, servicePartitions)
+	ends := x.cluster.WaitEndOffsets(x.t, x.topic, servicePartitions)
 	logs := x.cluster.ReadLog(x.t, x.topic, ends)
 	comparison := x.load.Ledger().Compare(logs, func(int32, int64) string { return "in the run" })
-	require.Empty(x.t, comparison.Lines, "the producers' ledger must agree with the log")
+	require.Empty(x.t, comparison.Violations, "the producers' ledger must agree with the log")
 	expected := readCommitted(x.t, x.cluster, x.topic, logs)
 	for _, g := range x.groups {
 		g.waitIngested(expected)

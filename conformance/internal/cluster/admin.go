@@ -57,7 +57,7 @@ func (a *Admin) controller(ctx context.Context) (int32, error) {
 		return wire.Bootstrap, e.Err
 	}
 	resp := e.Response.(*kmsg.MetadataResponse)
-	a.client.Learn(resp)
+	a.client.UpdateBrokers(resp)
 	return resp.ControllerID, nil
 }
 
@@ -78,7 +78,7 @@ func (a *Admin) untilTaken(ctx context.Context, limit time.Duration, attempt fun
 			return nil
 		case err == nil && !wire.IsRetriable(code) && code != kerr.NotController.Code:
 			return kerr.ErrorForCode(code)
-		case errors.Is(err, wire.ErrUnsupported), errors.Is(err, wire.ErrRefused):
+		case errors.Is(err, wire.ErrUnsupported), errors.Is(err, wire.ErrAuthentication):
 			return err
 		case time.Now().After(deadline) || ctx.Err() != nil:
 			if err == nil {

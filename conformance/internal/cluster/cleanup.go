@@ -142,7 +142,7 @@ func (a *Admin) deleteSome(ctx context.Context, names []string, ask deletion, le
 		before := len(names)
 		names, err = sift(names, codes, asking, left)
 		switch {
-		case len(names) == 0, errors.Is(err, wire.ErrUnsupported), errors.Is(err, wire.ErrRefused):
+		case len(names) == 0, errors.Is(err, wire.ErrUnsupported), errors.Is(err, wire.ErrAuthentication):
 			return nil, err
 		case errors.Is(err, wire.ErrTimeout), errors.Is(err, errUntold):
 			return names, err

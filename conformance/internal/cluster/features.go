@@ -64,12 +64,12 @@ func Probe(ctx context.Context, client *wire.Client) (*Features, error) {
 	if req.Version < 1 {
 		return nil, &missingAPIError{"Metadata v1"}
 	}
-	e := client.On(ctx, conn, req)
+	e := client.DoOn(ctx, conn, req)
 	if e.Err != nil {
 		return nil, e.Err
 	}
 	resp := e.Response.(*kmsg.MetadataResponse)
-	client.Learn(resp)
+	client.UpdateBrokers(resp)
 	if resp.ClusterID != nil {
 		f.ClusterID = *resp.ClusterID
 	}
@@ -99,15 +99,15 @@ func (f *Features) check() error {
 }
 
 func intersect(a, b wire.Versions) wire.Versions {
-	out := wire.Versions{Asked: min(a.Asked, b.Asked), Keys: map[int16]wire.Range{}, Feature: map[string]int16{}}
+	out := wire.Versions{RequestVersion: min(a.RequestVersion, b.RequestVersion), Keys: map[int16]wire.Range{}, Features: map[string]int16{}}
 	for key, r := range a.Keys {
 		if s, ok := b.Keys[key]; ok && max(r.Min, s.Min) <= min(r.Max, s.Max) {
 			out.Keys[key] = wire.Range{Min: max(r.Min, s.Min), Max: min(r.Max, s.Max)}
 		}
 	}
-	for name, level := range a.Feature {
-		if other, ok := b.Feature[name]; ok {
-			out.Feature[name] = min(level, other)
+	for name, level := range a.Features {
+		if other, ok := b.Features[name]; ok {
+			out.Features[name] = min(level, other)
 		}
 	}
 	return out

@@ -114,8 +114,8 @@ func (t *T) WantLSO(a FetchResult, want int64) bool {
 
 // WantHighWatermark asserts the high watermark of an answer.
 func (t *T) WantHighWatermark(a FetchResult, want int64) {
-	t.Expect(a.HighW == want || t.OnlyDuplicateMarkers(a.Partition, want, a.HighW), a.Partition, a.HighW,
-		fmt.Sprintf("%s: HW %d", a.DescribeRequest(), want), fmt.Sprintf("HW %d", a.HighW))
+	t.Expect(a.HighWatermark == want || t.OnlyDuplicateMarkers(a.Partition, want, a.HighWatermark), a.Partition, a.HighWatermark,
+		fmt.Sprintf("%s: HW %d", a.DescribeRequest(), want), fmt.Sprintf("HW %d", a.HighWatermark))
 }
 
 // WantNoError asserts that an answer has no error.
@@ -146,10 +146,10 @@ func (t *T) WantBatchesUpTo(a FetchResult, want int64) {
 // WantAbortedTxns asserts that the list of an answer holds these entries and no
 // others, each once, in any order. One that stands for no data of the answer may
 // be missing: brokers trim the list, and answers end where they like.
-func (t *T) WantAbortedTxns(a FetchResult, want ...model.Entry) bool {
+func (t *T) WantAbortedTxns(a FetchResult, want ...model.AbortedTxn) bool {
 	left := slices.Clone(want)
 	ok := true
-	for _, e := range a.List {
+	for _, e := range a.AbortedTxns {
 		i := slices.Index(left, e)
 		if ok = ok && i >= 0; ok {
 			left = slices.Delete(left, i, i+1)
@@ -158,11 +158,11 @@ func (t *T) WantAbortedTxns(a FetchResult, want ...model.Entry) bool {
 	ok = ok && !slices.ContainsFunc(left, a.HasDataOf)
 	want = slices.SortedFunc(slices.Values(want), compareEntries)
 	return t.ExpectAs(t.SafetyClass(), ok, a.Partition, a.FetchOffset,
-		a.DescribeRequest()+": aborted "+model.ListString(want), "aborted "+model.ListString(a.List))
+		a.DescribeRequest()+": aborted "+model.FormatAbortedTxns(want), "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
 }
 
 // HasDataOf reports whether the answer holds data that the entry is in force for.
-func (a FetchResult) HasDataOf(e model.Entry) bool {
+func (a FetchResult) HasDataOf(e model.AbortedTxn) bool {
 	for i := range a.Batches {
 		b := &a.Batches[i]
 		switch {
@@ -176,7 +176,7 @@ func (a FetchResult) HasDataOf(e model.Entry) bool {
 	return false
 }
 
-func compareEntries(a, b model.Entry) int {
+func compareEntries(a, b model.AbortedTxn) int {
 	return cmp.Or(cmp.Compare(a.ProducerID, b.ProducerID), cmp.Compare(a.FirstOffset, b.FirstOffset))
 }
 
@@ -191,7 +191,7 @@ func (t *T) WantOffsetsAs(class Class, p model.Partition, what string, got, want
 		return
 	}
 	extra, lost := model.Difference(got, want)
-	expected, observed := what+": offsets "+model.Spans(want), "offsets "+model.Spans(got)
+	expected, observed := what+": offsets "+model.FormatOffsets(want), "offsets "+model.FormatOffsets(got)
 	switch {
 	case len(extra) > 0:
 		t.ExpectSafe(class, false, p, extra[0], expected, observed)
@@ -219,7 +219,7 @@ func (t *T) WantCommitted(p model.Partition, from int64) *model.Log {
 		t.ReportAs(t.LivenessClass(), p, l.LSO(), fmt.Sprintf("LSO %d, as the log says, within %v", l.LSO(), t.Scale(SettleTimeout)), fmt.Sprintf("LSO %d", t.LSO(p)))
 	}
 	got := t.DeliveredOffsets(p, from)
-	want, err := l.Visible(from, l.LSO())
+	want, err := l.VisibleOffsets(from, l.LSO())
 	if err != nil {
 		t.Inconclusivef("reading the log of %s: %v", p, err)
 	}
@@ -247,12 +247,12 @@ func (t *T) LivenessClass() Class {
 // WantTxnOutcomes asserts how the transactions of a producer ended in a partition, and
 // that no marker says otherwise. A marker that repeats the one before is legal:
 // coordinators write again what they had no answer to.
-func (t *T) WantTxnOutcomes(p model.Partition, id int64, want ...model.Fate) {
+func (t *T) WantTxnOutcomes(p model.Partition, id int64, want ...model.TxnOutcome) {
 	l := t.ReadLog(p)
-	got := []model.Fate{}
-	for _, r := range l.Runs {
+	got := []model.TxnOutcome{}
+	for _, r := range l.Transactions {
 		if r.ProducerID == id {
-			got = append(got, r.Fate)
+			got = append(got, r.Outcome)
 		}
 	}
 	t.Precondition(len(got) == len(want), "the log of %s is %s", p, l)
@@ -260,7 +260,7 @@ func (t *T) WantTxnOutcomes(p model.Partition, id int64, want ...model.Fate) {
 	var last model.Kind
 	for _, i := range l.Markers(id) {
 		b := &l.Batches[i]
-		if l.Run(i) == nil {
+		if l.Transaction(i) == nil {
 			t.Expect(b.Kind == last, p, b.Base, fmt.Sprintf("no other marker after a %s", last), b.Kind.String())
 			t.NoteOnce("a marker came twice in one partition")
 		}

@@ -19,12 +19,12 @@ func (t *T) WantValidAbortedTxns(a FetchResult, l *model.Log) {
 // WantValidAbortedTxnsAs is WantValidAbortedTxns with a weight of its own.
 func (t *T) WantValidAbortedTxnsAs(class Class, a FetchResult, l *model.Log) {
 	t.RequireReadable(a)
-	f := faultsOf(a.List, l.Allowed(a.FetchOffset), l.NeededFor(a.View))
-	none := func(offending []model.Entry, expected string) {
+	f := faultsOf(a.AbortedTxns, l.AllowedAborts(a.FetchOffset), l.RequiredAbortsFor(a.FetchObservation))
+	none := func(offending []model.AbortedTxn, expected string) {
 		if len(offending) == 0 {
 			return
 		}
-		observed := "aborted " + model.ListString(a.List)
+		observed := "aborted " + model.FormatAbortedTxns(a.AbortedTxns)
 		if more := len(offending) - 1; more > 0 {
 			observed = fmt.Sprintf("%s; the same of %d more", observed, more)
 		}
@@ -37,10 +37,10 @@ func (t *T) WantValidAbortedTxnsAs(class Class, a FetchResult, l *model.Log) {
 }
 
 // listFaults are the entries of a list that are not as they should be.
-type listFaults struct{ wrong, twice, missing []model.Entry }
+type listFaults struct{ wrong, twice, missing []model.AbortedTxn }
 
-func faultsOf(list, allowed, needed []model.Entry) (f listFaults) {
-	known, seen := map[model.Entry]bool{}, map[model.Entry]bool{}
+func faultsOf(list, allowed, needed []model.AbortedTxn) (f listFaults) {
+	known, seen := map[model.AbortedTxn]bool{}, map[model.AbortedTxn]bool{}
 	for _, e := range allowed {
 		known[e] = true
 	}
@@ -66,7 +66,7 @@ func (t *T) RequireReadable(a FetchResult) {
 	if a.ErrorCode != 0 {
 		t.Inconclusivef("reading %s at %d: %s", a.Partition, a.FetchOffset, wire.ErrorName(a.ErrorCode))
 	}
-	if a.Problem != nil {
+	if a.ParseErr != nil {
 		t.StopCorrupt(a.Partition, a)
 	}
 }

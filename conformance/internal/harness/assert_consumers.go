@@ -177,5 +177,5 @@ func FormatOffsets(records []Record) string {
 	for i, d := range records {
 		offsets[i] = d.Offset
 	}
-	return model.Spans(offsets)
+	return model.FormatOffsets(offsets)
 }

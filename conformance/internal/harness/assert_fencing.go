@@ -44,7 +44,7 @@ func DataBatches(l *model.Log, g ProducerIdentity) []int {
 func (t *T) WantRejected(p model.Partition, what string, r Response, set []*kerr.Error) bool {
 	r = t.again(what, r)
 	switch {
-	case r.Err != nil && !errors.Is(r.Err, wire.ErrCut), r.Err == nil && wire.IsRetriable(r.Code), refusal(r.Code) != "":
+	case r.Err != nil && !errors.Is(r.Err, wire.ErrDisconnected), r.Err == nil && wire.IsRetriable(r.Code), refusal(r.Code) != "":
 		r.Stop(t, what)
 	case r.OK():
 		at := int64(-1)
@@ -78,7 +78,7 @@ func (t *T) WantLogEnd(p model.Partition, want int64, after string) bool {
 
 // WantTxnOutcome asserts what became of every batch of a generation, which has written
 // some. Logs that do not show what was aborted leave that open.
-func (t *T) WantTxnOutcome(l *model.Log, g ProducerIdentity, want model.Fate) {
+func (t *T) WantTxnOutcome(l *model.Log, g ProducerIdentity, want model.TxnOutcome) {
 	data := DataBatches(l, g)
 	switch {
 	case len(data) > 0:
@@ -88,7 +88,7 @@ func (t *T) WantTxnOutcome(l *model.Log, g ProducerIdentity, want model.Fate) {
 		t.Inconclusivef("the log of %s does not have what %s wrote: %s", l.Partition, g, l)
 	}
 	for _, i := range data {
-		if !t.ExpectAs(t.SafetyClass(), l.Fate(i) == want, l.Partition, l.Batches[i].Base, fmt.Sprintf("%s is %s", g, want), l.String()) {
+		if !t.ExpectAs(t.SafetyClass(), l.Outcome(i) == want, l.Partition, l.Batches[i].Base, fmt.Sprintf("%s is %s", g, want), l.String()) {
 			return
 		}
 	}

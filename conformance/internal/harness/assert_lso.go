@@ -37,7 +37,7 @@ func (t *T) WantLSOAtHighWatermark(p model.Partition) bool {
 	lso, high := int64(-1), int64(-1)
 	came := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
 		a := t.FetchEndOffsets(p)
-		lso, high = a.LastStableOffset, a.HighW
+		lso, high = a.LastStableOffset, a.HighWatermark
 		return lso >= high
 	})
 	observed := fmt.Sprintf("LSO %d", lso)
@@ -45,7 +45,7 @@ func (t *T) WantLSOAtHighWatermark(p model.Partition) bool {
 		t.ReportAs(Live, p, lso, fmt.Sprintf("LSO %d, the high watermark, within %s", high, t.Scale(LSOTimeout)), observed)
 		return false
 	}
-	high = t.FetchEndOffsets(p).HighW
+	high = t.FetchEndOffsets(p).HighWatermark
 	return t.ExpectAs(Must, lso <= high, p, lso, fmt.Sprintf("an LSO not above HW %d", high), observed)
 }
 
@@ -64,7 +64,7 @@ func (t *T) FetchEndOffsets(p model.Partition) FetchResult {
 func (t *T) WaitHighWatermark(p model.Partition, end int64) {
 	high := int64(-1)
 	if !t.WaitUntil(t.Scale(SettleTimeout), "the acknowledged records of "+p.String(), func() bool {
-		high = t.FetchEndOffsets(p).HighW
+		high = t.FetchEndOffsets(p).HighWatermark
 		return high >= end
 	}) {
 		t.ReportAs(Live, p, high, fmt.Sprintf("the acknowledged records up to %d, exclusive, below the high watermark within 10 s", end), fmt.Sprintf("HW %d", high))
@@ -81,7 +81,7 @@ func (t *T) WantNoBatches(a FetchResult) {
 // WantOpenTxnsHidden asserts that an answer goes no further than the transactions
 // that were open all the while.
 func (t *T) WantOpenTxnsHidden(a FetchResult) {
-	for _, b := range model.U2b(a.View) {
+	for _, b := range model.U2b(a.FetchObservation) {
 		t.ReportAs(Must, a.Partition, b.Offset, b.Expected, b.Observed)
 	}
 }

@@ -26,33 +26,33 @@ func TestListsThatAreWanted(t *testing.T) {
 		batchtest.Data(0, 1).Txn(7), batchtest.Data(2, 2).Txn(8), batchtest.Data(3, 3),
 		batchtest.Abort(4, 8), batchtest.Data(5, 5).Txn(8), batchtest.Commit(6, 8), batchtest.Abort(7, 7),
 	}
-	seven, eight := model.Entry{ProducerID: 7, FirstOffset: 0}, model.Entry{ProducerID: 8, FirstOffset: 2}
+	seven, eight := model.AbortedTxn{ProducerID: 7, FirstOffset: 0}, model.AbortedTxn{ProducerID: 8, FirstOffset: 2}
 	for _, c := range []struct {
 		name     string
 		from, to int // batches that the answer has
-		list     []model.Entry
-		want     []model.Entry
+		list     []model.AbortedTxn
+		want     []model.AbortedTxn
 		ok       bool
 	}{
-		{"exact", 0, 7, []model.Entry{seven, eight}, []model.Entry{seven, eight}, true},
-		{"another order", 0, 7, []model.Entry{eight, seven}, []model.Entry{seven, eight}, true},
-		{"one missing", 0, 7, []model.Entry{seven}, []model.Entry{seven, eight}, false},
-		{"all missing", 0, 7, nil, []model.Entry{seven, eight}, false},
-		{"one twice", 0, 7, []model.Entry{seven, eight, seven}, []model.Entry{seven, eight}, false},
-		{"one too many", 0, 7, []model.Entry{seven, eight}, []model.Entry{seven}, false},
-		{"one too many, of none", 5, 7, []model.Entry{eight}, nil, false},
+		{"exact", 0, 7, []model.AbortedTxn{seven, eight}, []model.AbortedTxn{seven, eight}, true},
+		{"another order", 0, 7, []model.AbortedTxn{eight, seven}, []model.AbortedTxn{seven, eight}, true},
+		{"one missing", 0, 7, []model.AbortedTxn{seven}, []model.AbortedTxn{seven, eight}, false},
+		{"all missing", 0, 7, nil, []model.AbortedTxn{seven, eight}, false},
+		{"one twice", 0, 7, []model.AbortedTxn{seven, eight, seven}, []model.AbortedTxn{seven, eight}, false},
+		{"one too many", 0, 7, []model.AbortedTxn{seven, eight}, []model.AbortedTxn{seven}, false},
+		{"one too many, of none", 5, 7, []model.AbortedTxn{eight}, nil, false},
 		{"none", 5, 7, nil, nil, true},
-		{"beyond the data, listed", 0, 1, []model.Entry{seven, eight}, []model.Entry{seven, eight}, true},
-		{"beyond the data, trimmed", 0, 1, []model.Entry{seven}, []model.Entry{seven, eight}, true},
-		{"only its marker in the answer, trimmed", 3, 7, nil, []model.Entry{eight}, true},
-		{"only its marker in the answer, listed", 3, 7, []model.Entry{eight}, []model.Entry{eight}, true},
-		{"shifted", 0, 7, []model.Entry{seven, {ProducerID: 8, FirstOffset: 3}}, []model.Entry{seven, eight}, false},
+		{"beyond the data, listed", 0, 1, []model.AbortedTxn{seven, eight}, []model.AbortedTxn{seven, eight}, true},
+		{"beyond the data, trimmed", 0, 1, []model.AbortedTxn{seven}, []model.AbortedTxn{seven, eight}, true},
+		{"only its marker in the answer, trimmed", 3, 7, nil, []model.AbortedTxn{eight}, true},
+		{"only its marker in the answer, listed", 3, 7, []model.AbortedTxn{eight}, []model.AbortedTxn{eight}, true},
+		{"shifted", 0, 7, []model.AbortedTxn{seven, {ProducerID: 8, FirstOffset: 3}}, []model.AbortedTxn{seven, eight}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			batches, _, problem := model.Parse(log.Bytes())
 			require.Nil(t, problem)
 			tr := bare()
-			a := FetchResult{View: &model.View{Partition: p0, List: c.list, Batches: batches[c.from:c.to]}}
+			a := FetchResult{FetchObservation: &model.FetchObservation{Partition: p0, AbortedTxns: c.list, Batches: batches[c.from:c.to]}}
 			require.Equal(t, c.ok, tr.WantAbortedTxns(a, c.want...))
 			require.Equal(t, c.ok, len(tr.result.Findings) == 0)
 		})
@@ -64,10 +64,10 @@ func TestBookDiffersFromALogThatSaysOtherwise(t *testing.T) {
 		{producerID: 7, Offsets: []int64{0, 1, 3}, Outcome: model.Aborted},
 		{producerID: 8, Offsets: []int64{2}, Outcome: model.Committed},
 	}}
-	runs := func() []model.Run {
-		return []model.Run{
-			{ProducerID: 7, First: 0, Last: 3, Fate: model.Aborted},
-			{ProducerID: 8, First: 2, Last: 2, Fate: model.Committed},
+	runs := func() []model.Transaction {
+		return []model.Transaction{
+			{ProducerID: 7, First: 0, Last: 3, Outcome: model.Aborted},
+			{ProducerID: 8, First: 2, Last: 2, Outcome: model.Committed},
 		}
 	}
 	tests := []struct {
@@ -76,14 +76,14 @@ func TestBookDiffersFromALogThatSaysOtherwise(t *testing.T) {
 		want   string
 	}{
 		{"the same", func(*model.Log) {}, ""},
-		{"one missing", func(l *model.Log) { l.Runs = l.Runs[:1] }, "1 transactions, not 2"},
-		{"another begin", func(l *model.Log) { l.Runs[1].First = 1 }, "no transaction of pid 8 that begins at 2"},
-		{"another end", func(l *model.Log) { l.Runs[0].Last = 1 }, "pid 7 0..1 aborted, not 0..3 aborted"},
-		{"another fate", func(l *model.Log) { l.Runs[1].Fate = model.Open }, "pid 8 2..2 open, not 2..2 committed"},
+		{"one missing", func(l *model.Log) { l.Transactions = l.Transactions[:1] }, "1 transactions, not 2"},
+		{"another begin", func(l *model.Log) { l.Transactions[1].First = 1 }, "no transaction of pid 8 that begins at 2"},
+		{"another end", func(l *model.Log) { l.Transactions[0].Last = 1 }, "pid 7 0..1 aborted, not 0..3 aborted"},
+		{"another fate", func(l *model.Log) { l.Transactions[1].Outcome = model.Open }, "pid 8 2..2 open, not 2..2 committed"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			l := &model.Log{Runs: runs()}
+			l := &model.Log{Transactions: runs()}
 			tt.change(l)
 			require.Equal(t, tt.want, b.Diff(l))
 		})
@@ -102,8 +102,8 @@ func TestBookKnowsWhatIsVisible(t *testing.T) {
 }
 
 func TestFaultsOfAList(t *testing.T) {
-	a, b, c := model.Entry{ProducerID: 1}, model.Entry{ProducerID: 2, FirstOffset: 5}, model.Entry{ProducerID: 1, FirstOffset: 9}
-	list := func(entries ...model.Entry) []model.Entry { return entries }
+	a, b, c := model.AbortedTxn{ProducerID: 1}, model.AbortedTxn{ProducerID: 2, FirstOffset: 5}, model.AbortedTxn{ProducerID: 1, FirstOffset: 9}
+	list := func(entries ...model.AbortedTxn) []model.AbortedTxn { return entries }
 	require.Equal(t, listFaults{}, faultsOf(list(b, a), list(a, b, c), list(a)))
 	require.Equal(t, listFaults{wrong: list(c)}, faultsOf(list(a, c), list(a, b), list(a)))
 	require.Equal(t, listFaults{twice: list(a, a)}, faultsOf(list(a, a, b, a), list(a, b), list(a, b)))
@@ -116,7 +116,7 @@ func truthOf(t *testing.T) ExpectedRecords {
 	t.Helper()
 	var batches []model.Batch
 	offset := int64(0)
-	for _, w := range []model.Write{
+	for _, w := range []model.ProduceBatch{
 		{ProducerID: -1}, {ProducerID: 7, Transactional: true}, {ProducerID: -1}, {}, {ProducerID: -1}, {ProducerID: 8, Transactional: true},
 	} {
 		w.Values = [][]byte{{byte('a' + offset)}}
@@ -134,7 +134,7 @@ func truthOf(t *testing.T) ExpectedRecords {
 	}
 	l := model.NewLog(model.Partition{Topic: "t"}, 0, offset, batches)
 	w := ExpectedRecords{Log: l, isolation: model.ReadCommitted, End: l.LSO()}
-	offsets, err := l.Visible(0, w.End)
+	offsets, err := l.VisibleOffsets(0, w.End)
 	require.NoError(t, err)
 	w.Records, err = RecordsAt(l.Batches, offsets)
 	require.NoError(t, err)

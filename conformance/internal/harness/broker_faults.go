@@ -120,7 +120,7 @@ const glance = 2 * time.Second
 func (r *Runner) answersNow(ctx context.Context, broker int32) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(glance)*max(r.options.TimeoutScale, 1)))
 	defer cancel()
-	conn, err := r.client.Fresh(ctx, broker)
+	conn, err := r.client.Dial(ctx, broker)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (t *T) TolerateBrokerFaults() {
 // with time, because brokers come and go.
 func (t *T) outage(err error) bool {
 	return t.BrokerFaultsActive() && t.ctx.Err() == nil &&
-		(errors.Is(err, wire.ErrCut) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrUnreachable))
+		(errors.Is(err, wire.ErrDisconnected) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrUnreachable))
 }
 
 // exchange sends one request on a lane of the trial.

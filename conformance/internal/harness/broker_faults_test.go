@@ -80,7 +80,7 @@ func TestWhoLostItsOfficeIsNotTakenForTheLeader(t *testing.T) {
 	t.Parallel()
 	var tr *harness.T
 	moved := false
-	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if p := &c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0]; p.HighWatermark == 3 && !moved {
 			moved = true
 			p.HighWatermark, p.LastStableOffset, p.RecordBatches = 1, 1, nil

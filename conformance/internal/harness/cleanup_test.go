@@ -127,7 +127,7 @@ func TestWhatCannotBeRemovedIsNamed(t *testing.T) {
 func TestCleanUpTakesFewRequests(t *testing.T) {
 	t.Parallel()
 	requests := map[kmsg.Key]int{}
-	count := mutant.Damage{
+	count := mutant.Fault{
 		Keys: []kmsg.Key{kmsg.DeleteTopics, kmsg.DeleteGroups, kmsg.FindCoordinator}, Request: func(c *mutant.Call) { requests[kmsg.Key(c.Request.Key())]++ },
 	}
 	_, report := harnesstest.RunWithFault(t, count, func(o *harness.Options) { o.AllowAdmin = true }, harnesstest.NewCase(func(t *harness.T) {
@@ -149,7 +149,7 @@ func TestCleanUpTakesFewRequests(t *testing.T) {
 func TestWhatWasRefusedIsNotLeftBehind(t *testing.T) {
 	t.Parallel()
 	deletions := 0
-	_, report := harnesstest.RunWithFault(t, mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics, kmsg.DeleteTopics}, Request: func(c *mutant.Call) {
+	_, report := harnesstest.RunWithFault(t, mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics, kmsg.DeleteTopics}, Request: func(c *mutant.Call) {
 		switch req := c.Request.(type) {
 		case *kmsg.CreateTopicsRequest:
 			resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
@@ -168,7 +168,7 @@ func TestWhatWasRefusedIsNotLeftBehind(t *testing.T) {
 func TestADeadClusterHasWhatItTook(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Damage{})
+	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Fault{})
 	require.NoError(t, err)
 	t.Cleanup(proxy.Close)
 	through := func(config *harness.Options) {

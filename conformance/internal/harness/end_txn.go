@@ -218,7 +218,7 @@ func (w *Producer) CommitAndDisconnect() {
 	t.Precondition(!e.Sent.IsZero(), "the commit was not sent")
 }
 
-func TxnOutcomeOf(commit bool) model.Fate {
+func TxnOutcomeOf(commit bool) model.TxnOutcome {
 	if commit {
 		return model.Committed
 	}

@@ -26,8 +26,8 @@ type ExpectedLog struct {
 type ExpectedTxn struct {
 	producerID int64
 	Offsets    []int64
-	Outcome    model.Fate // Open until its producer ends it
-	EndSent    time.Time  // just before the end was first sent
+	Outcome    model.TxnOutcome // Open until its producer ends it
+	EndSent    time.Time        // just before the end was first sent
 }
 
 // RecordingProducer is a producer that keeps a book.
@@ -152,7 +152,7 @@ func (b *ExpectedLog) Visible(from, to int64) []int64 {
 }
 
 // Count is how many transactions came to a fate.
-func (b *ExpectedLog) Count(fate model.Fate) int {
+func (b *ExpectedLog) Count(fate model.TxnOutcome) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := 0
@@ -170,40 +170,40 @@ func (b *ExpectedLog) Count(fate model.Fate) int {
 func (b *ExpectedLog) Diff(l *model.Log) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(l.Runs) != len(b.Txns) {
-		return fmt.Sprintf("%d transactions, not %d", len(l.Runs), len(b.Txns))
+	if len(l.Transactions) != len(b.Txns) {
+		return fmt.Sprintf("%d transactions, not %d", len(l.Transactions), len(b.Txns))
 	}
 	logged := runsByEntry(l)
 	for _, r := range b.Txns {
 		first, last := r.Offsets[0], r.Offsets[len(r.Offsets)-1]
-		in := logged[model.Entry{ProducerID: r.producerID, FirstOffset: first}]
+		in := logged[model.AbortedTxn{ProducerID: r.producerID, FirstOffset: first}]
 		switch {
 		case in == nil:
 			return fmt.Sprintf("no transaction of pid %d that begins at %d", r.producerID, first)
-		case in.Last != last || (in.Fate == model.Open) != (r.Outcome == model.Open):
-			return fmt.Sprintf("pid %d %d..%d %s, not %d..%d %s", r.producerID, in.First, in.Last, in.Fate, first, last, r.Outcome)
+		case in.Last != last || (in.Outcome == model.Open) != (r.Outcome == model.Open):
+			return fmt.Sprintf("pid %d %d..%d %s, not %d..%d %s", r.producerID, in.First, in.Last, in.Outcome, first, last, r.Outcome)
 		}
 	}
 	return ""
 }
 
-func runsByEntry(l *model.Log) map[model.Entry]*model.Run {
-	out := map[model.Entry]*model.Run{}
-	for i := range l.Runs {
-		out[model.Entry{ProducerID: l.Runs[i].ProducerID, FirstOffset: l.Runs[i].First}] = &l.Runs[i]
+func runsByEntry(l *model.Log) map[model.AbortedTxn]*model.Transaction {
+	out := map[model.AbortedTxn]*model.Transaction{}
+	for i := range l.Transactions {
+		out[model.AbortedTxn{ProducerID: l.Transactions[i].ProducerID, FirstOffset: l.Transactions[i].First}] = &l.Transactions[i]
 	}
 	return out
 }
 
 // otherwise are the transactions that ended the other way than the cluster
 // acknowledged.
-func (b *ExpectedLog) otherwise(l *model.Log) (out []*model.Run) {
+func (b *ExpectedLog) otherwise(l *model.Log) (out []*model.Transaction) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	logged := runsByEntry(l)
 	for _, r := range b.Txns {
-		in := logged[model.Entry{ProducerID: r.producerID, FirstOffset: r.Offsets[0]}]
-		if in != nil && in.Fate != model.Open && r.Outcome != model.Open && in.Fate != r.Outcome {
+		in := logged[model.AbortedTxn{ProducerID: r.producerID, FirstOffset: r.Offsets[0]}]
+		if in != nil && in.Outcome != model.Open && r.Outcome != model.Open && in.Outcome != r.Outcome {
 			out = append(out, in)
 		}
 	}
@@ -221,7 +221,7 @@ func (b *ExpectedLog) VerifyLog() *model.Log {
 		b.T.Inconclusivef("the log of %s is not as it was written: %s", b.Partition, what)
 	}
 	for _, run := range b.otherwise(l) {
-		b.T.ExpectSafe(Must, false, b.Partition, run.First, "a transaction ends as its producer was told", fmt.Sprintf("pid %d %d..%d %s", run.ProducerID, run.First, run.Last, run.Fate))
+		b.T.ExpectSafe(Must, false, b.Partition, run.First, "a transaction ends as its producer was told", fmt.Sprintf("pid %d %d..%d %s", run.ProducerID, run.First, run.Last, run.Outcome))
 	}
 	return l
 }
@@ -239,7 +239,7 @@ func (b *ExpectedLog) WantDelivered(from int64, spec FetchSpec) {
 // makes of the batches beside it.
 func (b *ExpectedLog) WantFetch(a FetchResult, l *model.Log) {
 	b.T.WantValidAbortedTxns(a, l)
-	got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
+	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 	if err != nil {
 		b.T.Inconclusivef("reading %s at %d: %v", b.Partition, a.FetchOffset, err)
 	}

@@ -25,9 +25,9 @@ type ExpectedRecords struct {
 func (t *T) ExpectedRecords(p model.Partition, isolation int8) ExpectedRecords {
 	l := t.ReadLog(p)
 	w := ExpectedRecords{Log: l, isolation: isolation, Start: l.Start, End: l.End}
-	visible := l.Records
+	visible := l.DataOffsets
 	if isolation == model.ReadCommitted {
-		w.End, visible = l.LSO(), l.Visible
+		w.End, visible = l.LSO(), l.VisibleOffsets
 		if !t.TryWaitLSO(p, w.End) {
 			t.Inconclusivef("the last stable offset of %s does not get to %d, where its log has it", p, w.End)
 		}
@@ -116,16 +116,16 @@ func (w ExpectedRecords) missing(offset int64, short bool) *Mismatch {
 
 // DescribeOffset what the log says of an offset.
 func (w ExpectedRecords) DescribeOffset(offset int64) string {
-	at := w.Log.At(offset)
+	at := w.Log.Search(offset)
 	switch {
 	case offset < w.Start:
 		return "before the offset asked for"
 	case at == len(w.Log.Batches) || w.Log.Batches[at].Base > offset:
 		return "where the log has nothing"
 	case offset >= w.End:
-		return fmt.Sprintf("%s and at or above the bound %d", w.Log.Fate(at), w.End)
+		return fmt.Sprintf("%s and at or above the bound %d", w.Log.Outcome(at), w.End)
 	}
-	return w.Log.Fate(at).String()
+	return w.Log.Outcome(at).String()
 }
 
 // EqualNullable compares bytes; nothing is not the same as no bytes.
@@ -178,11 +178,11 @@ func (t *T) wrongAnswersBy(w ExpectedRecords, spec FetchSpec) (faults []Mismatch
 		switch {
 		case a.ErrorCode != 0:
 			t.Inconclusivef("reading %s at %d: %s", p, from, wire.ErrorName(a.ErrorCode))
-		case a.Problem != nil:
+		case a.ParseErr != nil:
 			t.StopCorrupt(p, a)
 		}
 		faults = append(faults, AbortedTxnMismatches(a, w)...)
-		records, err := VisibleRecords(a.View)
+		records, err := VisibleRecords(a.FetchObservation)
 		if err != nil {
 			t.Inconclusivef("reading %s at %d: %v", p, from, err)
 		}
@@ -201,8 +201,8 @@ func (t *T) wrongAnswersBy(w ExpectedRecords, spec FetchSpec) (faults []Mismatch
 
 // VisibleRecords are the records that a reader gets of an answer whose list it
 // believes.
-func VisibleRecords(v *model.View) ([]Record, error) {
-	offsets, err := model.Deliver(v.List, v.Batches, v.FetchOffset)
+func VisibleRecords(v *model.FetchObservation) ([]Record, error) {
+	offsets, err := model.DeliveredOffsets(v.AbortedTxns, v.Batches, v.FetchOffset)
 	if err != nil {
 		return nil, err
 	}
@@ -212,12 +212,12 @@ func VisibleRecords(v *model.View) ([]Record, error) {
 // AbortedTxnMismatches holds the list of one answer against the log.
 func AbortedTxnMismatches(a FetchResult, w ExpectedRecords) (faults []Mismatch) {
 	if a.Isolation == model.ReadUncommitted {
-		if len(a.List) > 0 {
-			faults = append(faults, Mismatch{a.FetchOffset, "a list at read_uncommitted: " + model.ListString(a.List), MissingRecord, false})
+		if len(a.AbortedTxns) > 0 {
+			faults = append(faults, Mismatch{a.FetchOffset, "a list at read_uncommitted: " + model.FormatAbortedTxns(a.AbortedTxns), MissingRecord, false})
 		}
 		return faults
 	}
-	add := func(leadsTo MismatchKind, breaches []model.Breach) {
+	add := func(leadsTo MismatchKind, breaches []model.Violation) {
 		for _, b := range breaches {
 			if b.Severity == model.Failure {
 				what := fmt.Sprintf("%s: expected %s, observed %s", a.DescribeRequest(), b.Expected, b.Observed)
@@ -225,8 +225,8 @@ func AbortedTxnMismatches(a FetchResult, w ExpectedRecords) (faults []Mismatch) 
 			}
 		}
 	}
-	add(ExtraRecord, model.U3(a.View, w.Log))
-	add(MissingRecord, model.U4(a.View, w.Log))
-	add(MissingRecord, model.U5(a.View))
+	add(ExtraRecord, model.U3(a.FetchObservation, w.Log))
+	add(MissingRecord, model.U4(a.FetchObservation, w.Log))
+	add(MissingRecord, model.U5(a.FetchObservation))
 	return faults
 }

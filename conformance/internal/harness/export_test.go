@@ -11,15 +11,15 @@ import (
 
 const AbortIntervalConfig = abortIntervalConfig
 
-func (t *T) ClusterProblem() string                            { return t.clusterProblem() }
-func (t *T) RecordFetch(v *model.View)                         { t.recordFetch(v) }
-func (t *T) ReportViolation(p model.Partition, b model.Breach) { t.reportViolation(p, b, nil) }
-func (t *T) IdleState(p model.Partition) (int, bool)           { return t.idleState(p) }
-func (t *T) MarkLate()                                         { t.markLate() }
-func (t *T) SkipIfDeclined(step string, code int16)            { t.skipIfDeclined(step, nil, code) }
-func (t *T) MarkConsumerUnchecked(reason string)               { t.markConsumerUnchecked("%s", reason) }
-func (t *T) NewTopicName() string                              { return t.newTopicName() }
-func (t *T) FirstPartition() model.Partition                   { return t.order[0] }
+func (t *T) ClusterProblem() string                               { return t.clusterProblem() }
+func (t *T) RecordFetch(v *model.FetchObservation)                { t.recordFetch(v) }
+func (t *T) ReportViolation(p model.Partition, b model.Violation) { t.reportViolation(p, b, nil) }
+func (t *T) IdleState(p model.Partition) (int, bool)              { return t.idleState(p) }
+func (t *T) MarkLate()                                            { t.markLate() }
+func (t *T) SkipIfDeclined(step string, code int16)               { t.skipIfDeclined(step, nil, code) }
+func (t *T) MarkConsumerUnchecked(reason string)                  { t.markConsumerUnchecked("%s", reason) }
+func (t *T) NewTopicName() string                                 { return t.newTopicName() }
+func (t *T) FirstPartition() model.Partition                      { return t.order[0] }
 
 // CorruptFetches makes the invariant checks panic.
 func (t *T) CorruptFetches() { t.fetches = append(t.fetches, nil, nil) }

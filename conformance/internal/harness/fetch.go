@@ -36,7 +36,7 @@ const (
 
 // FetchResult is one partition of an answer to a Fetch.
 type FetchResult struct {
-	*model.View
+	*model.FetchObservation
 	Latency time.Duration
 	absent  bool // the partition is not in the answer, whose error code is that of the whole
 }
@@ -49,7 +49,7 @@ func (a FetchResult) DescribeEmpty() string {
 	case a.ErrorCode != 0:
 		return wire.ErrorName(a.ErrorCode)
 	}
-	return fmt.Sprintf("no batch, %d bytes of one", a.Tail)
+	return fmt.Sprintf("no batch, %d bytes of one", a.PartialBytes)
 }
 
 // FetchCommitted fetches at read_committed.
@@ -109,15 +109,15 @@ func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResul
 		if spec.Broker == 0 && t.lags(v, told) && t.stillNew(p, deadline) {
 			continue
 		}
-		return FetchResult{View: v, Latency: e.Took()}
+		return FetchResult{FetchObservation: v, Latency: e.Latency()}
 	}
 }
 
 // MissingPartitionResult is an answer in which the partition asked for is not.
 func MissingPartitionResult(e *wire.Exchange, p model.Partition, offset int64, spec FetchSpec) FetchResult {
 	resp := e.Response.(*kmsg.FetchResponse)
-	v := &model.View{Partition: p, Isolation: spec.Isolation, FetchOffset: offset, Version: resp.Version, ErrorCode: resp.ErrorCode}
-	return FetchResult{View: v, Latency: e.Took(), absent: true}
+	v := &model.FetchObservation{Partition: p, Isolation: spec.Isolation, FetchOffset: offset, Version: resp.Version, ErrorCode: resp.ErrorCode}
+	return FetchResult{FetchObservation: v, Latency: e.Latency(), absent: true}
 }
 
 // fetchOnce sends a Fetch. quiet says whether nothing was happening to the
@@ -192,7 +192,7 @@ func (t *T) TopicID(p model.Partition) [16]byte {
 }
 
 // ObserveFetch makes a view of the one partition asked for, and keeps it to be judged.
-func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wire.Exchange, quiet bool) *model.View {
+func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wire.Exchange, quiet bool) *model.FetchObservation {
 	resp := e.Response.(*kmsg.FetchResponse)
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return nil
@@ -200,10 +200,10 @@ func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wir
 	rp := &resp.Topics[0].Partitions[0]
 	v := model.NewFetchObservation(p, rp)
 	v.Isolation, v.FetchOffset, v.Version = spec.Isolation, offset, resp.Version
-	v.Conn, v.Sent, v.Received, v.Throttled, v.Quiet = e.Conn, e.Sent, e.Received, e.Throttled(), quiet
+	v.Conn, v.Sent, v.Received, v.Throttled, v.Quiescent = e.Conn, e.Sent, e.Received, e.Throttled(), quiet
 	v.Broker, v.LeaderEpoch, v.Body = e.Broker, epochSent(e.Request.(*kmsg.FetchRequest), p.Index), e.Bytes
-	v.Open = t.OpenTxnsDuring(p, e.Sent, e.Received)
-	v.Elected = t.IsNewLeaderEpoch(p, v.LeaderEpoch)
+	v.OpenTxns = t.OpenTxnsDuring(p, e.Sent, e.Received)
+	v.NewLeader = t.IsNewLeaderEpoch(p, v.LeaderEpoch)
 	v.Follower = spec.Broker != 0 || !t.leads(e.Broker, p)
 	t.recordFetch(v)
 	if !v.Follower && v.ErrorCode == 0 && !v.Throttled {
@@ -215,14 +215,14 @@ func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wir
 // recordFetch remembers a view, to be judged when the script has ended. What is not held
 // against the log is judged at once instead, so that its bytes need not be kept:
 // scripts that wait for a cleaner read the whole log again and again.
-func (t *T) recordFetch(v *model.View) {
+func (t *T) recordFetch(v *model.FetchObservation) {
 	t.remember(trace.Step{Fetch: v})
 	t.mu.Lock()
 	cleaned := t.cleaned
 	t.mu.Unlock()
 	if cleaned {
 		t.judgeAlone(v)
-		v = v.Bounds()
+		v = v.Strip()
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -252,7 +252,7 @@ func (t *T) FetchPartitions(ps []model.Partition, offsets []int64, spec FetchSpe
 				why, cause = "no one broker leads them", CauseStepFailed
 				return false
 			}
-			if t.lags(a.View, told[i]) {
+			if t.lags(a.FetchObservation, told[i]) {
 				why, cause = "the high watermark of a new leader stays behind", CauseStepFailed
 				return false
 			}
@@ -289,7 +289,7 @@ func (t *T) ObservePartition(p model.Partition, offset int64, rp *kmsg.FetchResp
 	resp.Topics = []kmsg.FetchResponseTopic{topic}
 	alone.Response = &resp
 	spec := FetchSpec{Isolation: e.Request.(*kmsg.FetchRequest).IsolationLevel}
-	return FetchResult{View: t.ObserveFetch(p, offset, spec, &alone, quiet), Latency: e.Took()}
+	return FetchResult{FetchObservation: t.ObserveFetch(p, offset, spec, &alone, quiet), Latency: e.Latency()}
 }
 
 func (t *T) fetchEachRequest(ps []model.Partition, offsets []int64, spec FetchSpec) *kmsg.FetchRequest {

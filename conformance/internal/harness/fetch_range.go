@@ -69,7 +69,7 @@ func (t *T) filledInside(p model.Partition, base, offset int64, spec FetchSpec) 
 				t.InconclusiveCausef(CauseOfCode(a.ErrorCode), "reading %s at %d: %s", p, offset, refused)
 			}
 		}
-		if a.Problem != nil {
+		if a.ParseErr != nil {
 			t.StopCorrupt(p, a)
 		}
 		spec.MaxWait = LongMaxWait
@@ -87,7 +87,7 @@ func (t *T) filledInside(p model.Partition, base, offset int64, spec FetchSpec) 
 // empty proves no list.
 func (t *T) FetchVisible(p model.Partition, offset, record int64) FetchResult {
 	a := t.FetchCommitted(p, offset)
-	if len(a.Batches) > 0 || a.ErrorCode != 0 || a.Problem != nil || a.LastStableOffset <= record {
+	if len(a.Batches) > 0 || a.ErrorCode != 0 || a.ParseErr != nil || a.LastStableOffset <= record {
 		return a
 	}
 	a, ok := t.FetchNonEmpty(p, offset, FetchSpec{Isolation: model.ReadCommitted, MaxWait: LongMaxWait})
@@ -132,11 +132,11 @@ func BatchesOf(answers []FetchResult) []model.Batch {
 }
 
 // AbortedTxnsOf are the entries of consecutive answers, each once.
-func AbortedTxnsOf(answers []FetchResult) []model.Entry {
-	var out []model.Entry
-	seen := map[model.Entry]bool{}
+func AbortedTxnsOf(answers []FetchResult) []model.AbortedTxn {
+	var out []model.AbortedTxn
+	seen := map[model.AbortedTxn]bool{}
 	for _, a := range answers {
-		for _, e := range a.List {
+		for _, e := range a.AbortedTxns {
 			if !seen[e] {
 				seen[e] = true
 				out = append(out, e)
@@ -161,7 +161,7 @@ func (t *T) WantBatches(l *model.Log, to int64, isolation int8, how string, got 
 			got = got[1:]
 			continue
 		}
-		if fate := l.Fate(i); isolation == model.ReadCommitted && (fate == model.Aborted || fate == model.Control) {
+		if fate := l.Outcome(i); isolation == model.ReadCommitted && (fate == model.Aborted || fate == model.Control) {
 			continue
 		}
 		observed := "none"

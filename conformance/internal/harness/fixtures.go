@@ -25,12 +25,12 @@ func (t *T) WriteInterleavedLog() InterleavedLog {
 	w1.Commit()
 	t.WaitStable(p)
 	l := t.ReadLog(p)
-	ok := l.End == 6 && len(l.Runs) == 2 && l.Runs[0].Fate != model.Open && l.Runs[1].Marker == 4
+	ok := l.End == 6 && len(l.Transactions) == 2 && l.Transactions[0].Outcome != model.Open && l.Transactions[1].Marker == 4
 	t.Precondition(ok, "the log of %s is %s", p, l)
 	if !ok {
 		t.Inconclusivef("the log of %s is not as it was written: %s", p, l)
 	}
-	t.ExpectSafe(Must, l.Runs[0].Fate == model.Committed && l.Runs[1].Fate == model.Aborted, p, 0,
+	t.ExpectSafe(Must, l.Transactions[0].Outcome == model.Committed && l.Transactions[1].Outcome == model.Aborted, p, 0,
 		"transactions end as their producers were told", l.String())
 	return out
 }
@@ -45,7 +45,7 @@ const (
 // BytesBetween is how many bytes the log has between two offsets.
 func BytesBetween(l *model.Log, from, to int64) int {
 	n := 0
-	for i := l.At(from); i < l.At(to); i++ {
+	for i := l.Search(from); i < l.Search(to); i++ {
 		n += len(l.Batches[i].Raw)
 	}
 	return n

@@ -77,11 +77,11 @@ func (t *T) toldEnd(p model.Partition) (end int64) {
 	return end
 }
 
-func endTold(v *model.View) int64 {
+func endTold(v *model.FetchObservation) int64 {
 	if v.Isolation == model.ReadCommitted {
-		return max(v.End(), v.HighW, v.LastStableOffset)
+		return max(v.End(), v.HighWatermark, v.LastStableOffset)
 	}
-	return max(v.End(), v.HighW)
+	return max(v.End(), v.HighWatermark)
 }
 
 // judgeViews returns what cannot be judged for not knowing who led, "" for
@@ -91,13 +91,13 @@ func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
 	views := slices.Clone(t.fetches)
 	t.mu.Unlock()
 	views = inOrder(views)
-	var history model.History
+	var history model.MonotonicityChecker
 	for _, v := range views {
 		if v.Throttled {
 			continue
 		}
-		before := history.Before(v)
-		breaches, compared := history.Next(v)
+		before := history.Previous(v)
+		breaches, compared := history.Check(v)
 		if len(breaches) > 0 && !t.SameLeaderEpoch(before, v) {
 			unsure = unsureOf(v.Partition, breaches[0])
 			breaches, compared = nil, false
@@ -108,7 +108,7 @@ func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
 		for _, b := range breaches {
 			t.reportViolation(v.Partition, b, nil, before, v)
 		}
-		if v.ErrorCode != 0 || v.Shed {
+		if v.ErrorCode != 0 || v.Stripped {
 			continue
 		}
 		for _, b := range t.rules(v, logs[v.Partition]) {
@@ -116,7 +116,7 @@ func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
 		}
 	}
 	for p, l := range logs {
-		if len(l.Runs) > 0 {
+		if len(l.Transactions) > 0 {
 			t.count("U9")
 		}
 		for _, b := range model.U9(l) {
@@ -132,7 +132,7 @@ func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
 }
 
 // judgeAlone applies the rules over single answers that need no log.
-func (t *T) judgeAlone(v *model.View) {
+func (t *T) judgeAlone(v *model.FetchObservation) {
 	if t.run.options.AssertionsOnly || v.Throttled || v.ErrorCode != 0 {
 		return
 	}
@@ -143,45 +143,45 @@ func (t *T) judgeAlone(v *model.View) {
 
 // inOrder are views in the order in which they came: those who read on one
 // connection side by side may have kept them in another.
-func inOrder(views []*model.View) []*model.View {
-	return slices.SortedStableFunc(slices.Values(views), func(a, b *model.View) int { return a.Received.Compare(b.Received) })
+func inOrder(views []*model.FetchObservation) []*model.FetchObservation {
+	return slices.SortedStableFunc(slices.Values(views), func(a, b *model.FetchObservation) int { return a.Received.Compare(b.Received) })
 }
 
 // judgeEnds holds ListOffsets against Fetch, if the partition is quiet. It
 // returns what cannot be judged for not knowing who led.
 func (t *T) judgeEnds(p model.Partition) (unsure string) {
 	before, quietBefore := t.idleState(p)
-	ends := model.Ends{Listed: t.HighWatermark(p), ListedCommitted: t.ListOffset(p, model.ReadCommitted, LatestTimestamp)}
-	a := t.Fetch(p, ends.Listed, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
-	ends.High, ends.Stable = a.HighW, a.LastStableOffset
+	ends := model.EndOffsets{LatestUncommitted: t.HighWatermark(p), LatestCommitted: t.ListOffset(p, model.ReadCommitted, LatestTimestamp)}
+	a := t.Fetch(p, ends.LatestUncommitted, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
+	ends.HighWatermark, ends.LastStableOffset = a.HighWatermark, a.LastStableOffset
 	if after, quiet := t.idleState(p); !quietBefore || !quiet || before != after || a.ErrorCode != 0 {
 		return ""
 	}
 	breaches := model.U12(ends)
-	if len(breaches) > 0 && !t.SameLeaderEpoch(a.View, a.View) {
+	if len(breaches) > 0 && !t.SameLeaderEpoch(a.FetchObservation, a.FetchObservation) {
 		return unsureOf(p, breaches[0])
 	}
 	t.count("U12")
 	for _, b := range breaches {
-		t.reportViolation(p, b, &ends, a.View)
+		t.reportViolation(p, b, &ends, a.FetchObservation)
 	}
 	return ""
 }
 
 // unsureOf says of a breach that another leader may be behind it.
-func unsureOf(p model.Partition, b model.Breach) string {
+func unsureOf(p model.Partition, b model.Violation) string {
 	return fmt.Sprintf("%s: expected %s, observed %s, perhaps of another leader in between", p, b.Expected, b.Observed)
 }
 
 // rules applies the rules over single answers; only those that need no log, if
 // the log was cleaned since or does not reach as far as the answer.
-func (t *T) rules(v *model.View, l *model.Log) []model.Breach {
-	var out []model.Breach
+func (t *T) rules(v *model.FetchObservation, l *model.Log) []model.Violation {
+	var out []model.Violation
 	for _, rule := range model.Rules {
 		if !rule.Applies(v) || rule.NeedsLog && (l == nil || t.cleaned || endTold(v) > l.End) {
 			continue
 		}
-		out = append(out, rule.Judge(v, l)...)
+		out = append(out, rule.Check(v, l)...)
 		t.count(rule.Name)
 	}
 	return out
@@ -198,7 +198,7 @@ func (t *T) count(invariant string) {
 
 // reportViolation turns a breach into a finding. views are the answers that it rests on,
 // the one that is wrong last; none: the log alone is.
-func (t *T) reportViolation(p model.Partition, b model.Breach, ends *model.Ends, views ...*model.View) {
+func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.EndOffsets, views ...*model.FetchObservation) {
 	outcome, bad := OutcomeOf(b.Severity)
 	if !bad {
 		t.NoteOnce(b.Invariant + ": " + b.Requirement + "; observed " + b.Observed)
@@ -217,7 +217,7 @@ func (t *T) reportViolation(p model.Partition, b model.Breach, ends *model.Ends,
 
 // decidedBefore are lines of what decided over a partition before answers came,
 // and of the answers.
-func (t *T) decidedBefore(p model.Partition, views []*model.View) []string {
+func (t *T) decidedBefore(p model.Partition, views []*model.FetchObservation) []string {
 	t.mu.Lock()
 	out := t.trace.WritesBefore(p, views[len(views)-1].Received)
 	t.mu.Unlock()
@@ -249,9 +249,9 @@ func (t *T) illustrate(logs map[model.Partition]*model.Log) {
 		if l := logs[p]; l != nil {
 			at := 0
 			if f.Offset >= 0 {
-				at = l.At(f.Offset)
+				at = l.Search(f.Offset)
 			}
-			f.Log = l.Draw(at-drawnAround, at+drawnAround)
+			f.Log = l.FormatRange(at-drawnAround, at+drawnAround)
 		}
 	}
 	t.result.keepLogs(logs)

@@ -11,16 +11,16 @@ import (
 )
 
 // wide is a view of a batch of so many bytes at an offset.
-func wide(t *testing.T, offset int64, size int) *model.View {
+func wide(t *testing.T, offset int64, size int) *model.FetchObservation {
 	t.Helper()
-	raw, err := model.Write{ProducerID: 7, BaseSequence: 0, Transactional: true, Values: [][]byte{bytes.Repeat([]byte{'.'}, size)}}.Encode()
+	raw, err := model.ProduceBatch{ProducerID: 7, BaseSequence: 0, Transactional: true, Values: [][]byte{bytes.Repeat([]byte{'.'}, size)}}.Encode()
 	require.NoError(t, err)
 	batches, _, problem := model.Parse(raw)
 	require.Nil(t, problem)
 	batches[0].Base, batches[0].Last = offset, offset
-	return &model.View{
+	return &model.FetchObservation{
 		Partition: p0, Isolation: model.ReadCommitted, Version: 12, FetchOffset: offset, Body: raw, Batches: batches, Received: time.Now(),
-		LastStableOffset: offset + 1, HighW: offset + 1, List: []model.Entry{},
+		LastStableOffset: offset + 1, HighWatermark: offset + 1, AbortedTxns: []model.AbortedTxn{},
 	}
 }
 
@@ -87,7 +87,7 @@ func TestAnswersAreJudgedInTheirOrder(t *testing.T) {
 	tr := bare()
 	now := time.Now()
 	for _, n := range []int64{2, 1, 3} {
-		tr.recordFetch(&model.View{Partition: p0, Version: 12, HighW: n, Received: now.Add(time.Duration(n))})
+		tr.recordFetch(&model.FetchObservation{Partition: p0, Version: 12, HighWatermark: n, Received: now.Add(time.Duration(n))})
 	}
 	tr.judgeViews(nil)
 	require.Empty(t, tr.result.Findings)
@@ -95,7 +95,7 @@ func TestAnswersAreJudgedInTheirOrder(t *testing.T) {
 
 	tr = bare()
 	for _, n := range []int64{2, 1, 3} {
-		tr.recordFetch(&model.View{Partition: p0, Version: 12, HighW: n, Received: now.Add(time.Duration(-n))})
+		tr.recordFetch(&model.FetchObservation{Partition: p0, Version: 12, HighWatermark: n, Received: now.Add(time.Duration(-n))})
 	}
 	tr.judgeViews(nil)
 	require.Len(t, tr.result.Findings, 2)
@@ -104,14 +104,14 @@ func TestAnswersAreJudgedInTheirOrder(t *testing.T) {
 // Answers that reach beyond the log are not held against it.
 func TestAnswersBeyondTheLog(t *testing.T) {
 	tr := bare()
-	raw, err := model.Write{ProducerID: 7, BaseSequence: 0, Transactional: true, Values: [][]byte{{1}}}.Encode()
+	raw, err := model.ProduceBatch{ProducerID: 7, BaseSequence: 0, Transactional: true, Values: [][]byte{{1}}}.Encode()
 	require.NoError(t, err)
 	batches, _, problem := model.Parse(raw)
 	require.Nil(t, problem)
 	l := model.NewLog(p0, 0, 1, batches) // its marker at 1 is not below the high watermark yet
-	v := &model.View{Partition: p0, Isolation: model.ReadCommitted, LastStableOffset: 2, HighW: 2, Batches: batches}
+	v := &model.FetchObservation{Partition: p0, Isolation: model.ReadCommitted, LastStableOffset: 2, HighWatermark: 2, Batches: batches}
 	require.Empty(t, tr.rules(v, l))
-	v.LastStableOffset, v.HighW = 1, 1
+	v.LastStableOffset, v.HighWatermark = 1, 1
 	require.NotEmpty(t, tr.rules(v, l))
 }
 
@@ -119,12 +119,12 @@ func TestAnswersBeyondTheLog(t *testing.T) {
 // are no step back.
 func TestViewsAreJudgedInTheOrderInWhichTheyCame(t *testing.T) {
 	now := time.Now()
-	first := &model.View{Conn: 1, HighW: 5, LastStableOffset: 5, Received: now}
-	second := &model.View{Conn: 1, HighW: 9, LastStableOffset: 9, Received: now.Add(1)}
-	views := []*model.View{second, first}
-	var history model.History
+	first := &model.FetchObservation{Conn: 1, HighWatermark: 5, LastStableOffset: 5, Received: now}
+	second := &model.FetchObservation{Conn: 1, HighWatermark: 9, LastStableOffset: 9, Received: now.Add(1)}
+	views := []*model.FetchObservation{second, first}
+	var history model.MonotonicityChecker
 	for _, v := range inOrder(views) {
-		breaches, _ := history.Next(v)
+		breaches, _ := history.Check(v)
 		require.Empty(t, breaches)
 	}
 	require.Equal(t, second, views[0], "the order in which they were kept is not touched")

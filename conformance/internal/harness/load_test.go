@@ -58,7 +58,7 @@ func nothingIsBlamed(t *testing.T, c *kafkatest.Cluster, beside func(*harness.T,
 		})
 		t.Concurrently(all...)
 		for _, p := range ps {
-			t.Precondition(len(t.ReadLog(p).Runs) > 0, "no transactions")
+			t.Precondition(len(t.ReadLog(p).Transactions) > 0, "no transactions")
 		}
 	})
 	s.TxnVersions = harness.EachTV

@@ -43,7 +43,7 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 		if a.ErrorCode != 0 {
 			t.Inconclusivef("reading %s at %d: %s", p, from, wire.ErrorName(a.ErrorCode))
 		}
-		if a.Problem != nil {
+		if a.ParseErr != nil {
 			t.StopCorrupt(p, a)
 		}
 		before := from
@@ -67,12 +67,12 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 // nothing else can be said.
 func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 	t.report(Finding{
-		Outcome: Fail, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.Problem.Offset,
+		Outcome: Fail, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.ParseErr.Offset,
 		Requirement: "what a Fetch answers are batches of format v2",
 		Consequence: "no client can read the partition",
-		Expected:    "batches", Observed: a.Problem.Error(), Fetches: []*model.View{a.View},
+		Expected:    "batches", Observed: a.ParseErr.Error(), Fetches: []*model.FetchObservation{a.FetchObservation},
 	})
-	t.Inconclusivef("reading %s: %v", p, a.Problem)
+	t.Inconclusivef("reading %s: %v", p, a.ParseErr)
 }
 
 // ReadLog reads the whole partition anew at read_uncommitted, up to the high
@@ -83,7 +83,7 @@ func (t *T) ReadLog(p model.Partition) *model.Log {
 	l := model.NewLog(p, start, end, t.ReadBatches(p, start, end))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return l.Over(t.stateLocked(p).before)
+	return l.MergeOlder(t.stateLocked(p).before)
 }
 
 // begins notes where the log of a partition begins by now.
@@ -111,7 +111,7 @@ func (t *T) OnlyDuplicateMarkers(p model.Partition, from, to int64) bool {
 		return false
 	}
 	inside := func(offset int64) bool { return from <= offset && offset < to }
-	return !slices.ContainsFunc(l.Runs, func(r model.Run) bool { return inside(r.Marker) }) &&
+	return !slices.ContainsFunc(l.Transactions, func(r model.Transaction) bool { return inside(r.Marker) }) &&
 		!slices.ContainsFunc(l.Batches, func(b model.Batch) bool { return inside(b.Last) && !b.Control() })
 }
 
@@ -156,7 +156,7 @@ func (t *T) DeliveredOffsets(p model.Partition, from int64) []int64 {
 func (t *T) deliveredBy(p model.Partition, from int64, spec FetchSpec) []int64 {
 	var out []int64
 	t.ForEachStableFetch(p, from, spec, func(a FetchResult) {
-		got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
+		got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 		if err != nil {
 			t.Inconclusivef("reading %s at %d: %v", p, a.FetchOffset, err)
 		}
@@ -178,7 +178,7 @@ func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, ta
 		if a.ErrorCode != 0 {
 			t.Inconclusivef("reading %s at %d: %s", p, from, wire.ErrorName(a.ErrorCode))
 		}
-		if a.Problem != nil {
+		if a.ParseErr != nil {
 			t.StopCorrupt(p, a)
 		}
 		take(a)

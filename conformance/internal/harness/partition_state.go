@@ -88,16 +88,16 @@ func (p *partitionState) expiringLocked(now time.Time) bool {
 }
 
 // OpenTxnsDuring are the transactions that were open between two moments.
-func (t *T) OpenTxnsDuring(p model.Partition, from, to time.Time) []model.Pinned {
+func (t *T) OpenTxnsDuring(p model.Partition, from, to time.Time) []model.OpenTxn {
 	if t.unpinned {
 		return nil
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var out []model.Pinned
+	var out []model.OpenTxn
 	for _, pin := range t.stateLocked(p).openTxns {
 		if pin.openDuring(from, to) {
-			out = append(out, model.Pinned{ProducerID: pin.producerID, First: pin.first})
+			out = append(out, model.OpenTxn{ProducerID: pin.producerID, First: pin.first})
 		}
 	}
 	return out
@@ -161,11 +161,11 @@ func (t *T) reaches(p model.Partition, end int64) {
 }
 
 // tells takes in how far a leader says that the partition goes.
-func (t *T) tells(v *model.View) {
+func (t *T) tells(v *model.FetchObservation) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := t.stateLocked(v.Partition)
-	if v.HighW >= at.behind {
+	if v.HighWatermark >= at.behind {
 		at.behind = 0
 	}
 	at.told = max(at.told, endTold(v))
@@ -190,16 +190,16 @@ func (t *T) reachedEach(ps []model.Partition) (ends []int64) {
 // far the one before it had got. told is what was known when the request went
 // out. Only an answer to a request that named the leader's epoch is surely not
 // from another leader than the last; of others the metadata has to tell.
-func (t *T) lags(v *model.View, told int64) bool {
-	if v.ErrorCode != 0 || v.HighW >= told {
+func (t *T) lags(v *model.FetchObservation, told int64) bool {
+	if v.ErrorCode != 0 || v.HighWatermark >= told {
 		return false
 	}
-	if !v.Fenced() {
+	if !v.EpochValidated() {
 		t.RefreshLeader(v.Partition)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return v.HighW < t.stateLocked(v.Partition).behind
+	return v.HighWatermark < t.stateLocked(v.Partition).behind
 }
 
 // stillNew waits a moment for a new leader. After the deadline it reports false:
@@ -246,9 +246,9 @@ func epochSent(req *kmsg.FetchRequest, index int32) int32 {
 // SameLeaderEpoch reports whether one leader, in one epoch, surely gave both answers.
 // Brokers refuse a request that names another epoch than theirs; of requests
 // that cannot name one, it is known only if the epoch is the same to this day.
-func (t *T) SameLeaderEpoch(before, v *model.View) bool {
+func (t *T) SameLeaderEpoch(before, v *model.FetchObservation) bool {
 	switch {
-	case before.Fenced() && v.Fenced(), len(t.Features().Brokers) == 1:
+	case before.EpochValidated() && v.EpochValidated(), len(t.Features().Brokers) == 1:
 		return true
 	case v.LeaderEpoch < 0:
 		return false

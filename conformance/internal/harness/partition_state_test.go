@@ -175,7 +175,7 @@ func TestABuriedPartitionIsForgotten(t *testing.T) {
 	tr := bare()
 	w := tr.writer("x", 7)
 	w.pin(p0, 0, w.TxnStart)
-	tr.recordFetch(&model.View{Partition: p0, HighW: 9})
+	tr.recordFetch(&model.FetchObservation{Partition: p0, HighWatermark: 9})
 	tr.MarkDeleted(p0)
 	require.Negative(t, tr.stable(p0), "nothing is open in the new topic")
 	require.Len(t, slices.Collect(maps.Keys(tr.partitionStates)), 2)

@@ -36,8 +36,8 @@ func (w *Producer) TryWrite(p model.Partition, n int) Response {
 }
 
 // NextBatch is the producer's next batch for a partition.
-func (w *Producer) NextBatch(p model.Partition, values [][]byte) model.Write {
-	b := model.Write{
+func (w *Producer) NextBatch(p model.Partition, values [][]byte) model.ProduceBatch {
+	b := model.ProduceBatch{
 		ProducerID: w.ID, Epoch: w.Epoch, BaseSequence: -1, Transactional: w.Transactional(),
 		Values: values, Keys: w.Keys, Codec: w.Codec, Timestamp: w.Timestamp,
 	}
@@ -59,7 +59,7 @@ func (w *Producer) NewValues(n int) [][]byte {
 }
 
 // TrySend sends a batch as it stands.
-func (w *Producer) TrySend(p model.Partition, b model.Write) Response {
+func (w *Producer) TrySend(p model.Partition, b model.ProduceBatch) Response {
 	raw, err := b.Encode()
 	if err != nil {
 		w.T.Inconclusivef("encoding a batch: %v", err)
@@ -87,7 +87,7 @@ func (w *Producer) TrySend(p model.Partition, b model.Write) Response {
 // that an attempt was refused after which the batch may be in the log all the
 // same; if it ends so, the partition is never quiet again. Without a producer
 // ID the log is looked at first, as the broker would not know the batch again.
-func (w *Producer) attempts(p model.Partition, b model.Write, raw []byte) (r Response, repeated bool) {
+func (w *Producer) attempts(p model.Partition, b model.ProduceBatch, raw []byte) (r Response, repeated bool) {
 	from := w.T.reached(p)
 	defer func() {
 		if repeated && !r.OK() {
@@ -110,14 +110,14 @@ func (w *Producer) attempts(p model.Partition, b model.Write, raw []byte) (r Res
 
 // onlyOnce stops the script if a batch without a producer ID is in the log
 // twice, for which no broker is to blame.
-func (t *T) onlyOnce(p model.Partition, b model.Write) {
+func (t *T) onlyOnce(p model.Partition, b model.ProduceBatch) {
 	if len(t.copies(p, b, 0)) > 1 {
 		t.Inconclusivef("produce to %s: an attempt that was refused was written all the same, so that the batch is there twice", p)
 	}
 }
 
 // copies are the base offsets of a batch in the log, from an offset on.
-func (t *T) copies(p model.Partition, b model.Write, from int64) (bases []int64) {
+func (t *T) copies(p model.Partition, b model.ProduceBatch, from int64) (bases []int64) {
 	for _, found := range t.ScanBatches(p) {
 		records, err := found.Records()
 		if err == nil && found.Base >= from &&

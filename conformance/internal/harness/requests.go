@@ -140,7 +140,7 @@ func (t *T) metadataOf(broker int32, topic string, create bool) kmsg.MetadataRes
 		t.StopRequestFailed("metadata", e)
 	}
 	resp := e.Response.(*kmsg.MetadataResponse)
-	t.Client.Learn(resp)
+	t.Client.UpdateBrokers(resp)
 	if len(resp.Topics) == 0 {
 		return kmsg.MetadataResponseTopic{ErrorCode: kerr.UnknownTopicOrPartition.Code}
 	}
@@ -160,7 +160,7 @@ func (t *T) Coordinator(key string, kind int8) int32 {
 		switch {
 		case resp.ErrorCode == 0:
 			broker = resp.NodeID
-			t.Client.Learn(&kmsg.MetadataResponse{Brokers: []kmsg.MetadataResponseBroker{{NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port}}})
+			t.Client.UpdateBrokers(&kmsg.MetadataResponse{Brokers: []kmsg.MetadataResponseBroker{{NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port}}})
 		case !wire.IsRetriable(resp.ErrorCode):
 			t.StopRejected("find coordinator of "+key, req, resp.ErrorCode)
 		}
@@ -184,15 +184,15 @@ func (t *T) RecentExchanges(p model.Partition) []string {
 // SendAndDisconnect sends a request on a connection of its own, which it closes
 // without waiting for the answer.
 func (t *T) SendAndDisconnect(broker int32, req kmsg.Request) *wire.Exchange {
-	conn, err := t.Client.Fresh(t.Context(), broker)
+	conn, err := t.Client.Dial(t.Context(), broker)
 	if err != nil {
 		t.InconclusiveCausef(CauseOfError(err), "a connection to broker %d: %v", broker, err)
 	}
 	defer conn.Close()
-	e := conn.SendAndLeave(t.Context(), req)
+	e := conn.SendAndClose(t.Context(), req)
 	t.run.Resources.Observe(e)
 	t.RecordExchange(e)
-	if !errors.Is(e.Err, wire.ErrCut) {
+	if !errors.Is(e.Err, wire.ErrDisconnected) {
 		t.StopRequestFailed(kmsg.NameForKey(req.Key()), e)
 	}
 	return e

@@ -22,9 +22,9 @@ import (
 )
 
 // once is a damage of the first answer only.
-func once(key kmsg.Key, do func(*mutant.Call)) mutant.Damage {
+func once(key kmsg.Key, do func(*mutant.Call)) mutant.Fault {
 	done := false
-	return mutant.Damage{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
+	return mutant.Fault{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
 		if !done {
 			done = true
 			do(c)
@@ -59,7 +59,7 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 		})
 		t.Run("plain batch that shows late, "+code.Message, func(t *testing.T) {
 			refused, looks := false, 0
-			d := mutant.Damage{Keys: []kmsg.Key{kmsg.Produce, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
+			d := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 				if list, ok := c.Response.(*kmsg.ListOffsetsResponse); ok {
 					if looks++; looks <= 2 {
 						list.Topics[0].Partitions[0].Offset = 0
@@ -86,7 +86,7 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 	})
 	t.Run("refused, and not written", func(t *testing.T) {
 		refused := false
-		r, _ := harnesstest.RunWithFault(t, mutant.Damage{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *mutant.Call) {
+		r, _ := harnesstest.RunWithFault(t, mutant.Fault{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *mutant.Call) {
 			if refused {
 				return
 			}
@@ -104,7 +104,7 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
 	})
 	t.Run("refused until time is over", func(t *testing.T) {
-		d := mutant.Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: produceCode(kerr.RequestTimedOut.Code)}
+		d := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce}, Response: produceCode(kerr.RequestTimedOut.Code)}
 		r, _ := harnesstest.RunWithFault(t, d, harnesstest.ShortTimeouts, harnesstest.NewCase(writes))
 		require.Equal(t, harness.Inconclusive, r.Outcome)
 		require.Contains(t, r.Reason, "still REQUEST_TIMED_OUT")
@@ -115,7 +115,7 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 // A throttled Fetch is empty, whatever the partition holds.
 func TestThrottledAnswersAreNotJudged(t *testing.T) {
 	throttled := 0
-	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if throttled++; throttled%2 == 0 {
 			return
 		}
@@ -140,9 +140,9 @@ func TestThrottledAnswersAreNotJudged(t *testing.T) {
 // lagging has the last stable offset, and what it lets through, follow some
 // time after the marker: a time for each topic in turn, the last one for all
 // that come after.
-func lagging(lags ...time.Duration) mutant.Damage {
+func lagging(lags ...time.Duration) mutant.Fault {
 	since, lagOf := map[string]time.Time{}, map[string]time.Duration{}
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.FetchResponse)
 		if c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadUncommitted {
 			return
@@ -171,7 +171,7 @@ func settles(t *harness.T) {
 	t.TryWaitStable(p)
 	a := t.Fetch(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted})
 	t.WantLSO(a, 4)
-	t.Precondition(a.HighW == 4, "HW %d", a.HighW)
+	t.Precondition(a.HighWatermark == 4, "HW %d", a.HighWatermark)
 	t.WantDelivered(p, 0, 0, 1, 2)
 }
 
@@ -208,7 +208,7 @@ func TestSlowMarkersAreNotUnsafe(t *testing.T) {
 func TestColdClustersMayTakeTheirTime(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
-	d := mutant.Damage{Keys: []kmsg.Key{kmsg.FindCoordinator}, Response: func(c *mutant.Call) {
+	d := mutant.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Response: func(c *mutant.Call) {
 		if time.Since(begin) < 3*time.Second {
 			c.Response.(*kmsg.FindCoordinatorResponse).ErrorCode = kerr.CoordinatorNotAvailable.Code
 		}
@@ -238,7 +238,7 @@ func TestColdClustersMayCutConnections(t *testing.T) {
 func TestErrorsOfANewLeaderPass(t *testing.T) {
 	t.Parallel()
 	left := 3
-	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
+	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 		switch resp := c.Response.(type) {
 		case *kmsg.FetchResponse:
 			if p := &resp.Topics[0].Partitions[0]; left > 0 && c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadCommitted {
@@ -263,7 +263,7 @@ func TestErrorsOfANewLeaderPass(t *testing.T) {
 
 // Without the log nothing is known of the answers.
 func TestAnswersThatCannotBeJudgedAreNoPass(t *testing.T) {
-	d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadUncommitted {
 			c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode = kerr.UnknownServerError.Code
 		}
@@ -311,7 +311,7 @@ func TestMarkersMayComeTwice(t *testing.T) {
 		}, harness.Fail},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			r, _ := harnesstest.RunWithFault(t, mutant.Damage{}, nil, harnesstest.NewCase(func(t *harness.T) {
+			r, _ := harnesstest.RunWithFault(t, mutant.Fault{}, nil, harnesstest.NewCase(func(t *harness.T) {
 				p, w := t.NewPartition(), t.NewProducer()
 				w.Write(p, 1)
 				w.Abort()

@@ -27,7 +27,7 @@ func (r Response) HasError(set []*kerr.Error) bool {
 
 func (r Response) String() string {
 	switch {
-	case errors.Is(r.Err, wire.ErrCut):
+	case errors.Is(r.Err, wire.ErrDisconnected):
 		return "connection cut"
 	case errors.Is(r.Err, wire.ErrTimeout):
 		return "no answer in time"
@@ -84,7 +84,7 @@ var perhapsWritten = []*kerr.Error{
 // network may do that, now and then. A cluster that cuts where it should refuse
 // does so again.
 func (t *T) again(what string, r Response) Response {
-	if !errors.Is(r.Err, wire.ErrCut) {
+	if !errors.Is(r.Err, wire.ErrDisconnected) {
 		return r
 	}
 	return t.Retry(what, func() Response {

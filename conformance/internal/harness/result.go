@@ -32,8 +32,8 @@ type Finding struct {
 	// Fetches are those that an invariant was held against: one, or the one before
 	// it and the one that contradicts it. Ends are there where ListOffsets was held
 	// against an answer.
-	Fetches []*model.View
-	Ends    *model.Ends
+	Fetches []*model.FetchObservation
+	Ends    *model.EndOffsets
 
 	own             bool // an assertion of the scenario
 	late            bool // it may be for a bound on time alone
@@ -200,7 +200,7 @@ func OutcomeOf(s model.Severity) (outcome Outcome, bad bool) {
 		return Fail, true
 	case model.Warning:
 		return Warn, true
-	case model.Fact:
+	case model.Info:
 	}
 	return Pass, false
 }
@@ -219,7 +219,7 @@ const (
 
 // CauseOfError classifies a request that got no usable response.
 func CauseOfError(err error) string {
-	if errors.Is(err, wire.ErrUnreachable) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrCut) {
+	if errors.Is(err, wire.ErrUnreachable) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrDisconnected) {
 		return CauseUnavailable
 	}
 	return CauseStepFailed

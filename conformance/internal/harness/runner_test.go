@@ -158,7 +158,7 @@ func TestSecondChances(t *testing.T) {
 			w.Write(p, 1)
 			w.Commit()
 			if first {
-				t.WantAbortedTxns(t.FetchCommitted(p, 0), model.Entry{ProducerID: w.ID})
+				t.WantAbortedTxns(t.FetchCommitted(p, 0), model.AbortedTxn{ProducerID: w.ID})
 			}
 		}, 1, harness.Fail, ""},
 		{"LIVE, ended the other way once", harness.Live, func(t *harness.T, first bool) {
@@ -177,7 +177,7 @@ func TestSecondChances(t *testing.T) {
 		{"LIVE, an invariant broken once", harness.Live, func(t *harness.T, first bool) {
 			t.Expect(!first, nowhere, -1, "e", "late")
 			if first {
-				t.ReportViolation(nowhere, model.Breach{Invariant: "U3", Severity: model.Failure})
+				t.ReportViolation(nowhere, model.Violation{Invariant: "U3", Severity: model.Failure})
 			}
 		}, 1, harness.Fail, ""},
 		{"MUST, unsafe once", harness.Must, func(t *harness.T, first bool) { t.Expect(!first, nowhere, -1, "e", "unsafe") }, 1, harness.Fail, ""},
@@ -312,9 +312,9 @@ func TestInconclusiveResultsRecordCause(t *testing.T) {
 		want string
 	}{
 		"request timeout":       {requestFails(wire.ErrTimeout), harness.CauseUnavailable},
-		"closed connection":     {requestFails(wire.ErrCut), harness.CauseUnavailable},
+		"closed connection":     {requestFails(wire.ErrDisconnected), harness.CauseUnavailable},
 		"unreachable broker":    {requestFails(wire.ErrUnreachable), harness.CauseUnavailable},
-		"failed authentication": {requestFails(wire.ErrRefused), harness.CauseStepFailed},
+		"failed authentication": {requestFails(wire.ErrAuthentication), harness.CauseStepFailed},
 		"retriable error":       {func(t *harness.T) { t.StopRejected("x", nil, kerr.NotCoordinator.Code) }, harness.CauseUnavailable},
 		"non-retriable error":   {func(t *harness.T) { t.StopRejected("x", nil, kerr.UnknownServerError.Code) }, harness.CauseStepFailed},
 		"misleading reason":     {func(t *harness.T) { t.Inconclusivef("unreachable") }, harness.CauseStepFailed},
@@ -387,7 +387,7 @@ func TestFindingsShowWhatDecided(t *testing.T) {
 			t.FetchCommitted(p, 0)
 		}
 		t.Expect(false, p, 0, "a", "b")
-		v := *t.FetchCommitted(p, 0).View
+		v := *t.FetchCommitted(p, 0).FetchObservation
 		v.Batches = slices.Clone(v.Batches)
 		v.Batches[0].CRCValid = false
 		t.RecordFetch(&v)

@@ -55,7 +55,7 @@ type T struct {
 	topics          []string
 	partitionStates map[model.Partition]*partitionState
 	order           []model.Partition // of places
-	fetches         []*model.View
+	fetches         []*model.FetchObservation
 	trace           trace.Trace
 	cleaned         bool             // the log is compacted: answers are not held against it
 	late            bool             // see markLate
@@ -93,7 +93,7 @@ func (t *T) InconclusiveCausef(cause, format string, args ...any) {
 
 // StopRequestFailed ends the script for an exchange that had no answer.
 func (t *T) StopRequestFailed(what string, e *wire.Exchange) {
-	if errors.Is(e.Err, wire.ErrGarbage) && t.ctx.Err() == nil {
+	if errors.Is(e.Err, wire.ErrMalformed) && t.ctx.Err() == nil {
 		t.report(Finding{
 			Outcome: Fail, Offset: -1,
 			Requirement: "every answer is a Kafka answer",

@@ -187,7 +187,7 @@ func (t *T) Controller() int32 {
 	if e.Err != nil {
 		t.StopRequestFailed("metadata", e)
 	}
-	t.Client.Learn(e.Response.(*kmsg.MetadataResponse))
+	t.Client.UpdateBrokers(e.Response.(*kmsg.MetadataResponse))
 	return e.Response.(*kmsg.MetadataResponse).ControllerID
 }
 

@@ -22,8 +22,8 @@ const always = 1 << 30
 
 // brokerAway answers the first creations of topics as a cluster of which a
 // broker is dead or fenced.
-func brokerAway(times int) mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
+func brokerAway(times int) mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		if times--; times < 0 {
 			return
 		}
@@ -37,7 +37,7 @@ func brokerAway(times int) mutant.Damage {
 }
 
 // brokerAwayUnasked is brokerAway where no request makes topics.
-func brokerAwayUnasked() mutant.Damage {
+func brokerAwayUnasked() mutant.Fault {
 	damage := harnesstest.WithoutAPIs(kmsg.CreateTopics)
 	announced := damage.Response
 	damage.Keys = append(damage.Keys, kmsg.Metadata)
@@ -59,7 +59,7 @@ func brokerAwayUnasked() mutant.Damage {
 func TestBrokersAwayAreNoReasonToSkip(t *testing.T) {
 	t.Parallel()
 	for name, k := range map[string]struct {
-		damage mutant.Damage
+		damage mutant.Fault
 		want   harness.Outcome
 		reason string
 	}{
@@ -121,7 +121,7 @@ func TestSharedTopics(t *testing.T) {
 // A cluster is not whole again before the topics are that scenarios share.
 func TestSharedTopicsHaveToBeWholeToo(t *testing.T) {
 	t.Parallel()
-	short := mutant.Damage{Keys: []kmsg.Key{kmsg.Metadata}, Response: func(c *mutant.Call) {
+	short := mutant.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Response: func(c *mutant.Call) {
 		for _, topic := range c.Response.(*kmsg.MetadataResponse).Topics {
 			for i := range topic.Partitions {
 				if topic.Topic != nil && strings.Contains(*topic.Topic, "-shared-") {
@@ -183,8 +183,8 @@ func wantsAll(tr *harness.T, p model.Partition) {
 
 // refusingSettings answers creations of topics with a setting that a cluster does not
 // take, and notes the settings of each attempt.
-func refusingSettings(bad string, message *string, seen *[]map[string]string) mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
+func refusingSettings(bad string, message *string, seen *[]map[string]string) mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.CreateTopicsRequest)
 		settings := map[string]string{}
 		for _, s := range req.Topics[0].Configs {
@@ -275,7 +275,7 @@ func TestRefusedTopicIsTold(t *testing.T) {
 // Settings are a cluster's own business, and so is what administrators may do.
 func TestSettingsOfAScenarioMayBeDeclined(t *testing.T) {
 	t.Parallel()
-	declining := mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
+	declining := mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.CreateTopicsRequest)
 		if len(req.Topics[0].Configs) == 0 {
 			return

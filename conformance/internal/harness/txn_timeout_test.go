@@ -63,7 +63,7 @@ func TestAPartitionIsQuietAfterATimeout(t *testing.T) {
 // A log without what was written does not say how that ended. What was committed
 // has to be there.
 func TestNothingHasNoFate(t *testing.T) {
-	for want, outcome := range map[model.Fate]harness.Outcome{model.Aborted: harness.Inconclusive, model.Committed: harness.Fail} {
+	for want, outcome := range map[model.TxnOutcome]harness.Outcome{model.Aborted: harness.Inconclusive, model.Committed: harness.Fail} {
 		result := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
 			p := tr.NewPartition()
 			tr.WantTxnOutcome(tr.ReadLog(p), harness.ProducerIdentity{ID: 7, Epoch: 0}, want)
@@ -99,7 +99,7 @@ func TestWhatAbortedMustNotHoldReadersBack(t *testing.T) {
 
 // allowing is a cluster that allows no longer transactions than that, and does
 // not tell it. asked are the timeouts of all requests.
-func allowing(longest time.Duration, asked *[]time.Duration) mutant.Damage {
+func allowing(longest time.Duration, asked *[]time.Duration) mutant.Fault {
 	damage := harnesstest.WithoutAPIs(kmsg.DescribeConfigs)
 	announced := damage.Response
 	damage.Keys = append(damage.Keys, kmsg.InitProducerID)
@@ -176,8 +176,8 @@ func TestTransactionsThatOutliveWhatIsAllowed(t *testing.T) {
 }
 
 // notTelling is a cluster that keeps its settings from who asks.
-func notTelling() mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
+func notTelling() mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
 		resp := c.Request.(*kmsg.DescribeConfigsRequest).ResponseKind().(*kmsg.DescribeConfigsResponse)
 		resource := kmsg.NewDescribeConfigsResponseResource()
 		resource.ErrorCode = kerr.ClusterAuthorizationFailed.Code
@@ -188,8 +188,8 @@ func notTelling() mutant.Damage {
 
 // looking is a cluster that says how often it looks for transactions that timed
 // out; "": it does not say.
-func looking(every string) mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
+func looking(every string) mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.DescribeConfigsRequest)
 		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
 		resource := kmsg.NewDescribeConfigsResponseResource()

@@ -51,8 +51,8 @@ func (c *Checker) report(a Anomaly) {
 	}
 }
 
-// Tell records an anomaly that the caller detected.
-func (c *Checker) Tell(a Anomaly) {
+// Report records an anomaly that the caller detected.
+func (c *Checker) Report(a Anomaly) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.report(a)
@@ -69,18 +69,18 @@ func (c *Checker) Anomalies() (first []Anomaly, total int) {
 	return slices.Clone(c.anomalies), total
 }
 
-// Saw reports whether any of the named readers saw an anomaly. The log reader's
+// HasAnomaly reports whether any of the named readers saw an anomaly. The log reader's
 // name is "".
-func (c *Checker) Saw(readers ...string) bool {
+func (c *Checker) HasAnomaly(readers ...string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.ContainsFunc(c.anomalies, func(a Anomaly) bool { return slices.Contains(readers, a.Reader) })
 }
 
-// Unjudged returns the number of records left unchecked because their
+// Unchecked returns the number of records left unchecked because their
 // transactions were pruned, and the number of aborted records that the broker
 // hid at read_uncommitted.
-func (c *Checker) Unjudged() (unchecked, hidden int) {
+func (c *Checker) Unchecked() (unchecked, hidden int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.unchecked, c.hidden

@@ -22,7 +22,7 @@ type fixture struct {
 func newFixture() *fixture {
 	c := NewChecker(7, 2)
 	return &fixture{
-		c: c, log: c.Log(), r: c.Reader("r"), s: c.Reader("s"),
+		c: c, log: c.NewLogReader(), r: c.NewReader("r"), s: c.NewReader("s"),
 		txns: map[string]*Transaction{}, value: map[string][][]byte{},
 	}
 }
@@ -57,7 +57,7 @@ func (s *fixture) records(name string, partition int, base int64, which ...int) 
 // producer ID is the first letter of name.
 func (s *fixture) logged(name string, partition int, base int64) {
 	s.txns[name].Acknowledged(partition, base)
-	s.log.Logged(partition, int64(name[0]), s.records(name, partition, base))
+	s.log.ReadLog(partition, int64(name[0]), s.records(name, partition, base))
 }
 
 func (s *fixture) commit(name string, at time.Time) {
@@ -65,8 +65,8 @@ func (s *fixture) commit(name string, at time.Time) {
 	s.txns[name].Committed()
 }
 
-func (s *fixture) marked(name string, partition int, offset int64, outcome Fate) {
-	s.log.Marked(partition, int64(name[0]), offset, outcome)
+func (s *fixture) marked(name string, partition int, offset int64, outcome TxnOutcome) {
+	s.log.ReadMarker(partition, int64(name[0]), offset, outcome)
 }
 
 func (s *fixture) end() {
@@ -96,13 +96,13 @@ func TestAnomalies(t *testing.T) {
 		{"abort read by neither reader", func(s *fixture) {
 			s.begin("a", 1, Abort, 2)
 			s.logged("a", 0, 0)
-			s.txns["a"].Dead()
+			s.txns["a"].Aborting()
 			s.marked("a", 0, 2, Aborted)
 		}, nil, ""},
 		{"abort followed by a commit", func(s *fixture) {
 			s.begin("a", 1, Abort, 2)
 			s.logged("a", 0, 0)
-			s.txns["a"].Dead()
+			s.txns["a"].Aborting()
 			s.marked("a", 0, 2, Aborted)
 			s.begin("a2", 1, Commit, 1)
 			s.logged("a2", 0, 3)
@@ -114,11 +114,11 @@ func TestAnomalies(t *testing.T) {
 		{"aborted read, G1a", func(s *fixture) {
 			s.begin("a", 1, Abort, 2)
 			s.logged("a", 0, 0)
-			s.txns["a"].Dead()
+			s.txns["a"].Aborting()
 			s.r.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{AbortedRead}, "r"},
 		{"aborted read before the marker is seen", func(s *fixture) {
-			s.begin("a", 1, Leave, 1)
+			s.begin("a", 1, CommitAndDisconnect, 1)
 			s.logged("a", 0, 0)
 			s.txns["a"].Committing(t0)
 			s.r.Read(0, after, s.records("a", 0, 0))
@@ -127,7 +127,7 @@ func TestAnomalies(t *testing.T) {
 		{"aborted read of a planned commit", func(s *fixture) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
-			s.txns["a"].Dead()
+			s.txns["a"].Aborting()
 			s.marked("a", 0, 1, Aborted)
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{AbortedRead}, "s"},
@@ -157,11 +157,11 @@ func TestAnomalies(t *testing.T) {
 		}, nil, ""},
 		{"COMMIT marker for a fenced transaction", func(s *fixture) {
 			s.begin("a", 1, Zombie, 1)
-			s.txns["a"].Dead()
+			s.txns["a"].Aborting()
 			s.logged("a", 0, 0)
 			s.marked("a", 0, 1, Committed)
 			s.r.Read(0, after, s.records("a", 0, 0))
-		}, []Kind{AbortedRead, WrongCommit}, ""},
+		}, []Kind{AbortedRead, SpuriousCommit}, ""},
 		{"intermediate read, G1b", func(s *fixture) {
 			s.begin("a", 1, Commit, 3)
 			s.logged("a", 0, 0)
@@ -185,7 +185,7 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, after, all)
 		}, []Kind{Torn}, "r"},
 		{"torn between partitions", func(s *fixture) {
-			s.begin("a", 1, Leave, 1, 0, 1)
+			s.begin("a", 1, CommitAndDisconnect, 1, 0, 1)
 			s.txns["a"].Committing(t0)
 			s.logged("a", 0, 0)
 			s.logged("a", 1, 0)
@@ -195,12 +195,12 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{Torn}, ""},
 		{"torn within a partition by two markers", func(s *fixture) {
-			s.begin("a", 1, Leave, 2)
+			s.begin("a", 1, CommitAndDisconnect, 2)
 			s.txns["a"].Committing(t0)
-			s.log.Logged(0, 'a', s.records("a", 0, 0, 0, 1))
+			s.log.ReadLog(0, 'a', s.records("a", 0, 0, 0, 1))
 			s.marked("a", 0, 1, Aborted)
 			v := s.value["a0"][1]
-			s.log.Logged(0, 'a', []Record{{2, v}})
+			s.log.ReadLog(0, 'a', []Record{{2, v}})
 			s.marked("a", 0, 3, Committed)
 		}, []Kind{Lost, Moved, Torn}, ""},
 		{"seen in one partition and not yet in another", func(s *fixture) {
@@ -242,7 +242,7 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{Lost}, "r"},
 		{"skipped before the commit is known", func(s *fixture) {
-			s.begin("a", 1, Leave, 1)
+			s.begin("a", 1, CommitAndDisconnect, 1)
 			s.logged("a", 0, 0)
 			s.txns["a"].Committing(t0)
 			s.begin("a2", 1, Commit, 1)
@@ -256,21 +256,21 @@ func TestAnomalies(t *testing.T) {
 			s.begin("a", 1, Commit, 1)
 			s.txns["a"].Acknowledged(0, 5)
 			s.commit("a", t0)
-		}, []Kind{BrokenCommit, Lost}, ""},
+		}, []Kind{LostCommit, Lost}, ""},
 		{"acknowledged write missing before a later record", func(s *fixture) {
-			s.begin("a", 1, Plain, 1)
-			s.begin("a2", 1, Plain, 1)
+			s.begin("a", 1, NonTransactional, 1)
+			s.begin("a2", 1, NonTransactional, 1)
 			s.txns["a"].Committing(t0)
 			s.txns["a2"].Committing(t0)
-			s.log.Logged(0, -1, s.records("a2", 0, 1))
+			s.log.ReadLog(0, -1, s.records("a2", 0, 1))
 			s.txns["a"].Acknowledged(0, 0)
 			s.r.Read(0, after, s.records("a2", 0, 1))
 			s.s.Read(0, after, s.records("a2", 0, 1))
 		}, []Kind{Lost}, ""},
 		{"unacknowledged write never appears in the log", func(s *fixture) {
 			s.begin("a", 1, Crash, 1)
-			s.txns["a"].Dead()
-			s.begin("a2", 1, Plain, 1)
+			s.txns["a"].Aborting()
+			s.begin("a2", 1, NonTransactional, 1)
 			s.txns["a2"].Committing(t0)
 		}, nil, ""},
 		{"an acknowledged commit that was aborted", func(s *fixture) {
@@ -278,11 +278,11 @@ func TestAnomalies(t *testing.T) {
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
 			s.marked("a", 0, 1, Aborted)
-		}, []Kind{BrokenCommit}, ""},
+		}, []Kind{LostCommit}, ""},
 		{"aborted records that read_uncommitted hides", func(s *fixture) {
 			s.begin("a", 1, Abort, 1)
 			s.txns["a"].Acknowledged(0, 0)
-			s.txns["a"].Dead()
+			s.txns["a"].Aborting()
 			s.marked("a", 0, 1, Aborted)
 		}, nil, ""},
 		{"unacknowledged commit aborted, broker hides aborted records", func(s *fixture) {
@@ -304,18 +304,18 @@ func TestAnomalies(t *testing.T) {
 			s.begin("a", 1, Commit, 1)
 			s.logged("a", 0, 0)
 			s.commit("a", t0)
-			s.log.Logged(0, 'a', s.records("a", 0, 1))
+			s.log.ReadLog(0, 'a', s.records("a", 0, 1))
 			s.marked("a", 0, 2, Committed)
 			both := append(s.records("a", 0, 0), s.records("a", 0, 1)...)
 			s.r.Read(0, after, both)
 			s.s.Read(0, after, both)
 		}, []Kind{Duplicate}, ""},
 		{"nonmonotonic send", func(s *fixture) {
-			s.begin("a", 1, Plain, 1)
-			s.begin("a2", 1, Plain, 1)
+			s.begin("a", 1, NonTransactional, 1)
+			s.begin("a2", 1, NonTransactional, 1)
 			s.txns["a"].Committing(t0)
 			s.txns["a2"].Committing(t0)
-			s.log.Logged(0, -1, append(s.records("a2", 0, 0), s.records("a", 0, 1)...))
+			s.log.ReadLog(0, -1, append(s.records("a2", 0, 0), s.records("a", 0, 1)...))
 		}, []Kind{Duplicate, Lost}, ""},
 		{"nonmonotonic poll", func(s *fixture) {
 			s.begin("a", 1, Commit, 2)
@@ -327,35 +327,35 @@ func TestAnomalies(t *testing.T) {
 			s.s.Read(0, after, s.records("a", 0, 0))
 		}, []Kind{Backwards}, "r"},
 		{"inconsistent offsets of two readers", func(s *fixture) {
-			s.begin("a", 1, Plain, 1)
+			s.begin("a", 1, NonTransactional, 1)
 			s.txns["a"].Committing(t0)
 			s.r.Read(0, after, s.records("a", 0, 0))
 			s.s.Read(0, after, s.records("a", 0, 1))
-			s.log.Logged(0, -1, s.records("a", 0, 0))
+			s.log.ReadLog(0, -1, s.records("a", 0, 0))
 		}, []Kind{Moved}, "s"},
 		{"acknowledged at the wrong offset", func(s *fixture) {
-			s.begin("a", 1, Plain, 1)
+			s.begin("a", 1, NonTransactional, 1)
 			s.txns["a"].Committing(t0)
-			s.log.Logged(0, -1, s.records("a", 0, 4))
+			s.log.ReadLog(0, -1, s.records("a", 0, 4))
 			s.txns["a"].Acknowledged(0, 0)
 			s.r.Read(0, after, s.records("a", 0, 4))
 			s.s.Read(0, after, s.records("a", 0, 4))
 		}, []Kind{Moved}, ""},
 		{"garbage", func(s *fixture) { s.r.Read(0, after, []Record{{0, []byte("x")}}) }, []Kind{Garbage}, "r"},
 		{"a record of another run", func(s *fixture) {
-			s.begin("a", 1, Plain, 1)
-			v := Value{Run: 8, Producer: 1, Count: 1, Partitions: 1, Number: 1}
+			s.begin("a", 1, NonTransactional, 1)
+			v := Value{Run: 8, Producer: 1, Count: 1, Partitions: 1, Sequence: 1}
 			s.r.Read(0, after, []Record{{0, v.Encode(0)}})
 		}, []Kind{Garbage}, "r"},
 		{"a record of another partition", func(s *fixture) {
-			s.begin("a", 1, Plain, 1, 1)
+			s.begin("a", 1, NonTransactional, 1, 1)
 			s.txns["a"].Committing(t0)
 			s.r.Read(0, after, s.records("a", 1, 0))
 		}, []Kind{Garbage}, "r"},
 		{"a record that was not written yet", func(s *fixture) {
-			s.begin("a", 1, Plain, 1)
+			s.begin("a", 1, NonTransactional, 1)
 			s.txns["a"].Committing(t0)
-			v := Value{Run: 7, Producer: 1, Count: 1, Partitions: 1, Number: 9}
+			v := Value{Run: 7, Producer: 1, Count: 1, Partitions: 1, Sequence: 9}
 			s.r.Read(0, after, []Record{{0, v.Encode(0)}})
 		}, []Kind{Garbage}, "r"},
 	} {
@@ -370,7 +370,7 @@ func TestAnomalies(t *testing.T) {
 				require.Equal(t, k.by, found[0].Reader, "%v", found)
 			}
 			if len(k.want) > 0 {
-				require.True(t, s.c.Saw(found[0].Reader))
+				require.True(t, s.c.HasAnomaly(found[0].Reader))
 			}
 		})
 	}
@@ -380,16 +380,16 @@ func TestHiddenRecordsAreCounted(t *testing.T) {
 	s := newFixture()
 	s.begin("a", 1, Abort, 3)
 	s.txns["a"].Acknowledged(0, 0)
-	s.txns["a"].Dead()
+	s.txns["a"].Aborting()
 	s.end()
-	unchecked, hidden := s.c.Unjudged()
+	unchecked, hidden := s.c.Unchecked()
 	require.Zero(t, unchecked)
 	require.Equal(t, 3, hidden)
 }
 
 func TestStoredAnomaliesAreCapped(t *testing.T) {
 	c := NewChecker(7, 1)
-	r := c.Reader("r")
+	r := c.NewReader("r")
 	for i := range 50 {
 		r.Read(0, t0, []Record{{int64(i), nil}})
 	}
@@ -400,15 +400,15 @@ func TestStoredAnomaliesAreCapped(t *testing.T) {
 
 func TestLagTracksSlowestReader(t *testing.T) {
 	s := newFixture()
-	s.begin("a", 1, Plain, 5)
+	s.begin("a", 1, NonTransactional, 5)
 	s.txns["a"].Committing(t0)
 	s.txns["a"].Acknowledged(0, 0)
 	require.EqualValues(t, 5, s.c.Lag())
-	s.log.Logged(0, -1, s.records("a", 0, 0))
+	s.log.ReadLog(0, -1, s.records("a", 0, 0))
 	s.r.Read(0, t0, s.records("a", 0, 0, 0, 2))
-	s.s.Passed(0, 5)
+	s.s.Advance(0, 5)
 	require.EqualValues(t, 3, s.c.Lag())
-	s.r.Leave()
+	s.r.Close()
 	require.Zero(t, s.c.Lag())
 }
 
@@ -421,6 +421,6 @@ func TestDigests(t *testing.T) {
 		}
 	}
 	b.Add(9000, nil)
-	require.Empty(t, a.Differ(a))
-	require.Equal(t, []int64{1000, 9000}, a.Differ(b))
+	require.Empty(t, a.Diff(a))
+	require.Equal(t, []int64{1000, 9000}, a.Diff(b))
 }

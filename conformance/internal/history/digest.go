@@ -21,9 +21,9 @@ func (d Digests) Add(offset int64, value []byte) {
 	d[offset/digestBlock] += h.Sum64()
 }
 
-// Differ returns the first offset of each block in which d and other differ, in
+// Diff returns the first offset of each block in which d and other differ, in
 // ascending order.
-func (d Digests) Differ(other Digests) []int64 {
+func (d Digests) Diff(other Digests) []int64 {
 	var out []int64
 	for block, sum := range d {
 		if other[block] != sum {

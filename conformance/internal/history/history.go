@@ -29,19 +29,19 @@ type Kind string
 
 // Anomaly kinds.
 const (
-	AbortedRead  Kind = "aborted read"       // an aborted record was delivered (G1a)
-	EarlyRead    Kind = "early read"         // a record was delivered before its commit was sent
-	Lost         Kind = "lost record"        // a committed record was skipped
-	Torn         Kind = "torn transaction"   // only part of a transaction is visible
-	Duplicate    Kind = "duplicate"          // a producer's record is repeated or out of order
-	Backwards    Kind = "backwards"          // a reader's offset decreased
-	Moved        Kind = "moved record"       // a record's offset differs from an earlier read or its acknowledgement
-	Changed      Kind = "changed record"     // two reads of one offset differ
-	Garbage      Kind = "garbage"            // no producer wrote the record
-	WrongCommit  Kind = "wrong commit"       // a transaction has a COMMIT marker although no commit was sent
-	BrokenCommit Kind = "broken commit"      // an acknowledged commit was aborted or never applied
-	Stuck        Kind = "stuck"              // a reader or the LSO never reaches the end of the log
-	Bounds       Kind = "contradicted bound" // the LSO decreased or is inconsistent with the open transactions
+	AbortedRead    Kind = "aborted read"       // an aborted record was delivered (G1a)
+	EarlyRead      Kind = "early read"         // a record was delivered before its commit was sent
+	Lost           Kind = "lost record"        // a committed record was skipped
+	Torn           Kind = "torn transaction"   // only part of a transaction is visible
+	Duplicate      Kind = "duplicate"          // a producer's record is repeated or out of order
+	Backwards      Kind = "backwards"          // a reader's offset decreased
+	Moved          Kind = "moved record"       // a record's offset differs from an earlier read or its acknowledgement
+	Changed        Kind = "changed record"     // two reads of one offset differ
+	Garbage        Kind = "garbage"            // no producer wrote the record
+	SpuriousCommit Kind = "wrong commit"       // a transaction has a COMMIT marker although no commit was sent
+	LostCommit     Kind = "broken commit"      // an acknowledged commit was aborted or never applied
+	Stuck          Kind = "stuck"              // a reader or the LSO never reaches the end of the log
+	InvalidLSO     Kind = "contradicted bound" // the LSO decreased or is inconsistent with the open transactions
 )
 
 // Anomaly is an observed violation of read_committed semantics.
@@ -64,14 +64,14 @@ type Record struct {
 	Value  []byte
 }
 
-// Fate is a transaction's outcome in one partition, according to the log.
-type Fate int8
+// TxnOutcome is a transaction's outcome in one partition, according to the log.
+type TxnOutcome int8
 
 // Transaction outcomes. Undecided means that no marker has been read.
 const (
-	Undecided Fate = iota
+	Undecided TxnOutcome = iota
 	Committed
 	Aborted
 )
 
-func (f Fate) String() string { return [...]string{"undecided", "committed", "aborted"}[f] }
+func (f TxnOutcome) String() string { return [...]string{"undecided", "committed", "aborted"}[f] }

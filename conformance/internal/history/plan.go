@@ -13,13 +13,13 @@ type Ending uint8
 
 // Transaction endings.
 const (
-	Plain   Ending = iota // a write outside any transaction
-	Commit                // commit normally
-	Abort                 // abort normally
-	Abandon               // leave the transaction open until the transactional ID is reinitialized
-	Zombie                // like Abandon, but the fenced producer keeps writing
-	Crash                 // like Abandon, but with a write in flight
-	Leave                 // send the commit and disconnect; either outcome is valid if it is atomic
+	NonTransactional    Ending = iota // a write outside any transaction
+	Commit                            // commit normally
+	Abort                             // abort normally
+	Abandon                           // leave the transaction open until the transactional ID is reinitialized
+	Zombie                            // like Abandon, but the fenced producer keeps writing
+	Crash                             // like Abandon, but with a write in flight
+	CommitAndDisconnect               // send the commit and disconnect; either outcome is valid if it is atomic
 	numEndings
 )
 
@@ -28,19 +28,21 @@ func (e Ending) String() string {
 }
 
 // mayBeVisible reports whether a read_committed consumer may receive the records.
-func (e Ending) mayBeVisible() bool { return e == Plain || e == Commit || e == Leave }
+func (e Ending) mayBeVisible() bool {
+	return e == NonTransactional || e == Commit || e == CommitAndDisconnect
+}
 
 // Fault is a network fault applied to one request of a transaction.
 type Fault uint8
 
 // Network faults.
 const (
-	NoFault Fault = iota
-	Delay         // delay the request
-	Stall         // delay the response
-	Drop          // discard the response
-	Cut           // disconnect halfway through the request
-	Late          // deliver the request after the sender has disconnected
+	NoFault  Fault = iota
+	Delay          // delay the request
+	Stall          // delay the response
+	Drop           // discard the response
+	Truncate       // disconnect halfway through the request
+	Late           // deliver the request after the sender has disconnected
 	numFaults
 )
 
@@ -56,7 +58,7 @@ const (
 	OnAdd   Step = iota // the first AddPartitionsToTxn, if the producer sends any
 	OnWrite             // the last Produce
 	OnEnd               // EndTxn
-	OnBegin             // the next InitProducerId, if the producer is replaced
+	OnInit              // the next InitProducerId, if the producer is replaced
 	numSteps
 )
 
@@ -65,13 +67,13 @@ func (s Step) String() string { return [...]string{"add", "write", "end", "begin
 // Plan lists each producer's actions but does not fix their interleaving.
 type Plan struct {
 	Partitions int
-	Actors     []Actor
+	Producers  []Producer
 }
 
-// Actor is one producer and its transactions, in order.
-type Actor struct {
-	Old  bool // use the oldest transaction protocol that the cluster supports
-	Txns []Txn
+// Producer is one producer and its transactions, in order.
+type Producer struct {
+	OldProtocol bool // use the oldest transaction protocol that the cluster supports
+	Txns        []Txn
 }
 
 // Txn is a planned transaction or non-transactional batch.
@@ -89,36 +91,36 @@ type Write struct {
 	Pause              time.Duration
 }
 
-// Shape sets the size of a plan and the failures it includes.
-type Shape struct {
-	Partitions   int
-	Producers    int // number of transactional producers
-	Plain        int // number of non-transactional producers
-	Transactions int // per producer
-	Pause        time.Duration
-	Crashes      bool // producers crash, become zombies and are replaced
-	Faults       bool // inject network faults into transactional producers' requests
+// PlanConfig sets the size of a plan and the failures it includes.
+type PlanConfig struct {
+	Partitions       int
+	Producers        int // number of transactional producers
+	NonTransactional int // number of non-transactional producers
+	Transactions     int // per producer
+	Pause            time.Duration
+	Crashes          bool // producers crash, become zombies and are replaced
+	Faults           bool // inject network faults into transactional producers' requests
 }
 
 // NewPlan generates a plan. The same arguments always yield the same plan.
-func NewPlan(seed uint64, s Shape) Plan {
+func NewPlan(seed uint64, s PlanConfig) Plan {
 	r := rand.New(rand.NewPCG(seed, 0x72616e646f6d))
 	p := Plan{Partitions: s.Partitions}
-	for i := range s.Producers + s.Plain {
-		a := Actor{Old: i%2 == 1}
+	for i := range s.Producers + s.NonTransactional {
+		a := Producer{OldProtocol: i%2 == 1}
 		for range s.Transactions {
 			if i < s.Producers {
 				a.Txns = append(a.Txns, s.transaction(r))
 			} else {
-				a.Txns = append(a.Txns, Txn{Ending: Plain, Writes: []Write{s.write(r)}})
+				a.Txns = append(a.Txns, Txn{Ending: NonTransactional, Writes: []Write{s.write(r)}})
 			}
 		}
-		p.Actors = append(p.Actors, a)
+		p.Producers = append(p.Producers, a)
 	}
 	return p
 }
 
-func (s Shape) transaction(r *rand.Rand) Txn {
+func (s PlanConfig) transaction(r *rand.Rand) Txn {
 	t := Txn{Ending: s.ending(r)}
 	for range 1 + r.IntN(4) {
 		t.Writes = append(t.Writes, s.write(r))
@@ -126,14 +128,14 @@ func (s Shape) transaction(r *rand.Rand) Txn {
 	if s.Faults && r.IntN(3) == 0 {
 		t.Fault, t.On = 1+Fault(r.IntN(int(numFaults-1))), Step(r.IntN(int(numSteps)))
 		t.Wait = time.Duration(20+r.IntN(280)) * time.Millisecond
-		if t.On == OnBegin && t.Fault == Late {
+		if t.On == OnInit && t.Fault == Late {
 			t.Fault = Drop // a late InitProducerId would legitimately abort the producer's next transaction
 		}
 	}
 	return t
 }
 
-func (s Shape) write(r *rand.Rand) Write {
+func (s PlanConfig) write(r *rand.Rand) Write {
 	w := Write{Partition: r.IntN(s.Partitions), Records: 1 + r.IntN(4)}
 	if s.Pause > 0 {
 		w.Pause = time.Duration(r.Int64N(int64(s.Pause)))
@@ -144,7 +146,7 @@ func (s Shape) write(r *rand.Rand) Write {
 	return w
 }
 
-func (s Shape) ending(r *rand.Rand) Ending {
+func (s PlanConfig) ending(r *rand.Rand) Ending {
 	n := r.IntN(100)
 	switch {
 	case s.Crashes && n < 24:
@@ -158,7 +160,7 @@ func (s Shape) ending(r *rand.Rand) Ending {
 // Transactions returns the number of transactions and non-transactional batches.
 func (p Plan) Transactions() int {
 	n := 0
-	for _, a := range p.Actors {
+	for _, a := range p.Producers {
 		n += len(a.Txns)
 	}
 	return n
@@ -168,12 +170,12 @@ func (p Plan) Transactions() int {
 // changes [Plan.Hash].
 func (p Plan) String() string {
 	var b strings.Builder
-	for i, a := range p.Actors {
+	for i, a := range p.Producers {
 		if len(a.Txns) == 0 {
 			continue
 		}
 		fmt.Fprintf(&b, "producer %d", i)
-		if a.Old {
+		if a.OldProtocol {
 			b.WriteString(" (older protocol)")
 		}
 		b.WriteString(":")

@@ -26,7 +26,7 @@ func (s *fixture) runTxn(n int64, producer int, commit bool, readers ...*Reader)
 		}
 		return
 	}
-	s.txns["a"].Dead()
+	s.txns["a"].Aborting()
 	s.marked("a", 0, 3*n+2, Aborted)
 }
 
@@ -47,7 +47,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	s.end()
 	found, _ := s.c.Anomalies()
 	require.Empty(t, found)
-	unchecked, _ := s.c.Unjudged()
+	unchecked, _ := s.c.Unchecked()
 	require.Zero(t, unchecked)
 }
 
@@ -68,7 +68,7 @@ func TestAbortedPartsAreMerged(t *testing.T) {
 	}
 	st := s.c.streams[streamKey{1, 0}]
 	require.Less(t, len(st.parts), 2*minPruneParts)
-	v := Value{Run: 7, Producer: 1, Txn: 1, Ending: Commit, Count: 1, Partitions: 1, Number: 17}
+	v := Value{Run: 7, Producer: 1, Txn: 1, Ending: Commit, Count: 1, Partitions: 1, Sequence: 17}
 	s.r.Read(0, t0, []Record{{20_000, v.Encode(0)}})
 	found, _ := s.c.Anomalies()
 	require.Equal(t, []Kind{AbortedRead}, Signature(found))
@@ -83,7 +83,7 @@ func TestPrunedRecordsAreUnchecked(t *testing.T) {
 	}
 	require.LessOrEqual(t, len(s.c.streams[streamKey{1, 0}].parts), 2*maxParts)
 	s.runTxn(3*maxParts, 1, true, s.r, s.s)
-	unchecked, _ := s.c.Unjudged()
+	unchecked, _ := s.c.Unchecked()
 	require.Positive(t, unchecked)
 	found, all := s.c.Anomalies()
 	require.Equal(t, []Kind{Lost}, Signature(found), "retained parts are still checked")
@@ -92,9 +92,9 @@ func TestPrunedRecordsAreUnchecked(t *testing.T) {
 	for n := range int64(3 * maxParts) {
 		s.runTxn(n, 1, true, s.s)
 	}
-	v := Value{Run: 7, Producer: 1, Txn: 1, Ending: Commit, Count: 2, Partitions: 1, Number: 1}
+	v := Value{Run: 7, Producer: 1, Txn: 1, Ending: Commit, Count: 2, Partitions: 1, Sequence: 1}
 	s.r.Read(0, t0, []Record{{0, v.Encode(0)}})
-	unchecked, _ = s.c.Unjudged()
+	unchecked, _ = s.c.Unchecked()
 	require.Positive(t, unchecked)
 	found, _ = s.c.Anomalies()
 	require.Empty(t, found)

@@ -21,12 +21,12 @@ type Reader struct {
 	received int
 }
 
-// Reader registers a read_committed consumer that reads every partition from the
+// NewReader registers a read_committed consumer that reads every partition from the
 // start.
-func (c *Checker) Reader(name string) *Reader { return c.add(&Reader{name: name}) }
+func (c *Checker) NewReader(name string) *Reader { return c.add(&Reader{name: name}) }
 
-// Log registers the log reader. It must be called exactly once.
-func (c *Checker) Log() *Reader { return c.add(&Reader{isLog: true}) }
+// NewLogReader registers the log reader. It must be called exactly once.
+func (c *Checker) NewLogReader() *Reader { return c.add(&Reader{isLog: true}) }
 
 func (c *Checker) add(r *Reader) *Reader {
 	c.mu.Lock()
@@ -40,15 +40,15 @@ func (c *Checker) add(r *Reader) *Reader {
 	return r
 }
 
-// Leave excludes the reader from lag and pruning decisions.
-func (r *Reader) Leave() {
+// Close excludes the reader from lag and pruning decisions.
+func (r *Reader) Close() {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	r.closed = true
 }
 
-// Got returns the number of records that the reader has received.
-func (r *Reader) Got() int {
+// Received returns the number of records that the reader has received.
+func (r *Reader) Received() int {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	return r.received
@@ -70,8 +70,8 @@ func (r *Reader) Read(partition int, at time.Time, records []Record) {
 	}
 }
 
-// Passed records that the reader's position in partition has reached next.
-func (r *Reader) Passed(partition int, next int64) {
+// Advance records that the reader's position in partition has reached next.
+func (r *Reader) Advance(partition int, next int64) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	r.next[partition] = max(r.next[partition], next)
@@ -95,19 +95,19 @@ func (r *Reader) locate(partition int, record Record) (p *part, v Value) {
 	case err != nil:
 		c.report(Anomaly{Garbage, r.name, partition, record.Offset, "a value written by this workload", err.Error()})
 		return nil, v
-	case v.Run != c.run, st == nil, v.Partitions>>partition&1 == 0, v.Number >= st.next:
+	case v.Run != c.run, st == nil, v.Partitions>>partition&1 == 0, v.Sequence >= st.next:
 		c.report(Anomaly{Garbage, r.name, partition, record.Offset, "a record written to this partition by this workload", v.String() + ", which does not belong here"})
 		return nil, v
-	case v.Number <= r.last[key]:
+	case v.Sequence <= r.last[key]:
 		c.report(Anomaly{
 			Duplicate, r.name, partition, record.Offset,
-			fmt.Sprintf("a record of producer %d with a sequence number above %d", v.Producer, r.last[key]), fmt.Sprintf("%s, sequence number %d", v, v.Number),
+			fmt.Sprintf("a record of producer %d with a sequence number above %d", v.Producer, r.last[key]), fmt.Sprintf("%s, sequence number %d", v, v.Sequence),
 		})
 		return nil, v
 	}
-	r.checkGap(st, r.last[key], v.Number, record.Offset)
-	r.last[key] = v.Number
-	if p = st.find(v.Number); p == nil {
+	r.checkGap(st, r.last[key], v.Sequence, record.Offset)
+	r.last[key] = v.Sequence
+	if p = st.find(v.Sequence); p == nil {
 		c.unchecked++
 		return nil, v
 	}
@@ -120,10 +120,10 @@ func (r *Reader) locate(partition int, record Record) (p *part, v Value) {
 func (c *Checker) checkOffset(p *part, v Value, reader string, offset int64) {
 	for i := range p.batches {
 		b := &p.batches[i]
-		if v.Number < b.first || v.Number >= b.first+uint64(b.n) {
+		if v.Sequence < b.first || v.Sequence >= b.first+uint64(b.n) {
 			continue
 		}
-		base := offset - int64(v.Number-b.first)
+		base := offset - int64(v.Sequence-b.first)
 		switch {
 		case b.acked >= 0 && b.acked != base:
 			c.reportOnce(p, Moved, reader, offset, fmt.Sprintf("%s at offset %d, where it was acknowledged", v, offset-base+b.acked), fmt.Sprintf("offset %d", offset))
@@ -197,7 +197,7 @@ func (r *Reader) markMissing(p *part, from, to uint64) {
 // not lost. A batch whose commit was never acknowledged is assumed to be aborted
 // and hidden, unless the broker has returned other aborted records.
 func (c *Checker) checkMissing(p *part, b *batch) {
-	maybeAborted := p.txn.state == committing && p.txn.ending != Plain && p.inLog == 0 && !c.showsAborted
+	maybeAborted := p.txn.state == committing && p.txn.ending != NonTransactional && p.inLog == 0 && !c.showsAborted
 	if p.txn.state == aborting || p.outcome == Aborted || !p.txn.ending.mayBeVisible() || maybeAborted {
 		c.hidden += b.n
 		return
@@ -218,15 +218,15 @@ func (r *Reader) Finish(partition int, end int64) {
 		if r.isLog {
 			for _, p := range st.parts {
 				if p.txn.state == committed && p.outcome == Undecided {
-					r.c.reportOnce(p, BrokenCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "no marker before the end of the log")
+					r.c.reportOnce(p, LostCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "no marker before the end of the log")
 				}
 			}
 		}
 	}
 }
 
-// Logged passes one producer's records to the log reader, in offset order.
-func (r *Reader) Logged(partition int, producerID int64, records []Record) {
+// ReadLog passes one producer's records to the log reader, in offset order.
+func (r *Reader) ReadLog(partition int, producerID int64, records []Record) {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	open := r.open[partition]
@@ -236,7 +236,7 @@ func (r *Reader) Logged(partition int, producerID int64, records []Record) {
 			continue
 		}
 		p.inLog++
-		if p.txn.ending == Plain {
+		if p.txn.ending == NonTransactional {
 			p.outcome = Committed
 			r.c.checkPart(p)
 			continue
@@ -247,9 +247,9 @@ func (r *Reader) Logged(partition int, producerID int64, records []Record) {
 	}
 }
 
-// Marked passes a marker to the log reader. The outcome applies to all records
+// ReadMarker passes a marker to the log reader. The outcome applies to all records
 // that the producer wrote since its previous marker.
-func (r *Reader) Marked(partition int, producerID, offset int64, outcome Fate) {
+func (r *Reader) ReadMarker(partition int, producerID, offset int64, outcome TxnOutcome) {
 	c := r.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -265,9 +265,9 @@ func (r *Reader) Marked(partition int, producerID, offset int64, outcome Fate) {
 	delete(r.open[partition], producerID)
 }
 
-// Open reports whether the log reader has seen transactional records in
+// HasOpenTxn reports whether the log reader has seen transactional records in
 // partition that have no marker yet.
-func (r *Reader) Open(partition int) bool {
+func (r *Reader) HasOpenTxn(partition int) bool {
 	r.c.mu.Lock()
 	defer r.c.mu.Unlock()
 	return len(r.open[partition]) > 0

@@ -8,8 +8,8 @@ func Shrink(p Plan, fails func(Plan) bool) Plan {
 	if faultFree := p.withoutFaults(); faultFree.Hash() != p.Hash() && fails(faultFree) {
 		p = faultFree
 	}
-	producers := make([]int, 0, len(p.Actors))
-	for i, a := range p.Actors {
+	producers := make([]int, 0, len(p.Producers))
+	for i, a := range p.Producers {
 		if len(a.Txns) > 0 {
 			producers = append(producers, i)
 		}
@@ -30,9 +30,9 @@ func Shrink(p Plan, fails func(Plan) bool) Plan {
 	return p
 }
 
-// Often returns a predicate that calls run up to n times and reports whether r
+// FailsAtLeast returns a predicate that calls run up to n times and reports whether r
 // of the runs failed. Use it for timing-dependent failures.
-func Often(r, n int, run func(Plan) bool) func(Plan) bool {
+func FailsAtLeast(r, n int, run func(Plan) bool) func(Plan) bool {
 	return func(p Plan) bool {
 		failed := 0
 		for i := 0; i < n && failed < r && failed+n-i >= r; i++ {
@@ -79,10 +79,10 @@ func (p Plan) withoutFaults() Plan {
 }
 
 func (p Plan) withProducers(producers []int, keep []bool) Plan {
-	out := Plan{Partitions: p.Partitions, Actors: append([]Actor{}, p.Actors...)}
+	out := Plan{Partitions: p.Partitions, Producers: append([]Producer{}, p.Producers...)}
 	for i, at := range producers {
 		if !keep[i] {
-			out.Actors[at].Txns = nil // keep the other producers' indexes
+			out.Producers[at].Txns = nil // keep the other producers' indexes
 		}
 	}
 	return out
@@ -93,7 +93,7 @@ func (p Plan) withTransactions(keep []bool) Plan {
 }
 
 func (p Plan) writes() (n int) {
-	for _, a := range p.Actors {
+	for _, a := range p.Producers {
 		for _, t := range a.Txns {
 			n += len(t.Writes)
 		}
@@ -117,7 +117,7 @@ func (p Plan) withWrites(keep []bool) Plan {
 }
 
 func (p Plan) hasPauses() bool {
-	for _, a := range p.Actors {
+	for _, a := range p.Producers {
 		for _, t := range a.Txns {
 			for _, w := range t.Writes {
 				if w.Pause > 0 {
@@ -145,15 +145,15 @@ func (p Plan) withPauses(change func(*Write)) Plan {
 func (p Plan) filter(pick func(n int, t Txn) (Txn, bool)) Plan {
 	out := Plan{Partitions: p.Partitions}
 	n := 0
-	for _, a := range p.Actors {
-		b := Actor{Old: a.Old}
+	for _, a := range p.Producers {
+		b := Producer{OldProtocol: a.OldProtocol}
 		for _, t := range a.Txns {
 			if changed, ok := pick(n, t); ok {
 				b.Txns = append(b.Txns, changed)
 			}
 			n++
 		}
-		out.Actors = append(out.Actors, b)
+		out.Producers = append(out.Producers, b)
 	}
 	return out
 }

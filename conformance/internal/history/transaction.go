@@ -39,7 +39,7 @@ type part struct {
 	next        uint64 // sequence number of the next record to write
 	batches     []batch
 	inLog       int // number of records found in the log
-	outcome     Fate
+	outcome     TxnOutcome
 	skips       []readerOffset // readers that skipped all the records
 	deliveries  []readerOffset // readers that received at least one record
 	reported    []anomalyKey
@@ -99,7 +99,7 @@ func (c *Checker) Begin(producer, incarnation, number int, plan Txn) *Transactio
 	t := &Transaction{
 		c: c, producer: uint16(producer), incarnation: uint16(incarnation), number: uint32(number), ending: plan.Ending,
 	}
-	if plan.Ending == Plain {
+	if plan.Ending == NonTransactional {
 		t.number = 0
 	}
 	counts := make([]int, c.partitions)
@@ -146,7 +146,7 @@ func (t *Transaction) Values(partition, n, padding int) [][]byte {
 	for i := range out {
 		v := Value{
 			Run: t.c.run, Producer: t.producer, Incarnation: t.incarnation, Txn: t.number, Ending: t.ending,
-			Index: uint16(p.next - p.first), Count: uint16(p.last - p.first + 1), Partitions: t.bitmap, Number: p.next,
+			Index: uint16(p.next - p.first), Count: uint16(p.last - p.first + 1), Partitions: t.bitmap, Sequence: p.next,
 		}
 		out[i] = v.Encode(padding)
 		p.next++
@@ -179,8 +179,8 @@ func (t *Transaction) Committing(at time.Time) { t.setState(committing, at) }
 // Committed records that the commit or non-transactional write was acknowledged.
 func (t *Transaction) Committed() { t.setState(committed, time.Time{}) }
 
-// Dead records that no commit was or will be sent.
-func (t *Transaction) Dead() { t.setState(aborting, time.Time{}) }
+// Aborting records that no commit was or will be sent.
+func (t *Transaction) Aborting() { t.setState(aborting, time.Time{}) }
 
 func (t *Transaction) setState(state txnState, at time.Time) {
 	t.c.mu.Lock()
@@ -200,9 +200,9 @@ func (c *Checker) checkPart(p *part) {
 	t := p.txn
 	switch {
 	case t.state == committed && p.outcome == Aborted:
-		c.reportOnce(p, BrokenCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "an ABORT marker")
+		c.reportOnce(p, LostCommit, "", -1, "a COMMIT marker, because the commit was acknowledged", "an ABORT marker")
 	case t.state == aborting && p.outcome == Committed:
-		c.reportOnce(p, WrongCommit, "", -1, "no COMMIT marker, because no commit was sent", "a COMMIT marker")
+		c.reportOnce(p, SpuriousCommit, "", -1, "no COMMIT marker, because no commit was sent", "a COMMIT marker")
 	}
 	if t.state == committed || p.outcome == Committed && t.state != aborting {
 		for _, s := range p.skips {
@@ -222,7 +222,7 @@ func (c *Checker) checkPart(p *part) {
 }
 
 func (t *Transaction) String() string {
-	if t.ending == Plain {
+	if t.ending == NonTransactional {
 		return fmt.Sprintf("non-transactional batch of producer %d", t.producer)
 	}
 	return fmt.Sprintf("transaction %d of producer %d (plan: %s)", t.number, t.producer, t.ending)

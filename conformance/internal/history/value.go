@@ -20,7 +20,7 @@ type Value struct {
 	Index       uint16 // index among the transaction's records in this partition
 	Count       uint16 // number of the transaction's records in this partition
 	Partitions  uint64 // bit i is set if the transaction writes to partition i
-	Number      uint64 // sequence number per producer and partition, consecutive from 1
+	Sequence    uint64 // sequence number per producer and partition, consecutive from 1
 }
 
 // An encoded value consists of the magic number, the fields in order, padding,
@@ -45,7 +45,7 @@ func (v Value) Encode(padding int) []byte {
 	b = binary.BigEndian.AppendUint16(b, v.Index)
 	b = binary.BigEndian.AppendUint16(b, v.Count)
 	b = binary.BigEndian.AppendUint64(b, v.Partitions)
-	b = binary.BigEndian.AppendUint64(b, v.Number)
+	b = binary.BigEndian.AppendUint64(b, v.Sequence)
 	b = append(b, bytes.Repeat([]byte{'.'}, padding)...)
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
@@ -71,9 +71,9 @@ func Parse(b []byte) (v Value, err error) {
 		Index:       binary.BigEndian.Uint16(b[19:]),
 		Count:       binary.BigEndian.Uint16(b[21:]),
 		Partitions:  binary.BigEndian.Uint64(b[23:]),
-		Number:      binary.BigEndian.Uint64(b[31:]),
+		Sequence:    binary.BigEndian.Uint64(b[31:]),
 	}
-	if v.Ending >= numEndings || v.Index >= v.Count || v.Number == 0 {
+	if v.Ending >= numEndings || v.Index >= v.Count || v.Sequence == 0 {
 		return v, errors.New("value has out-of-range fields")
 	}
 	return v, nil
@@ -82,7 +82,7 @@ func Parse(b []byte) (v Value, err error) {
 // String describes the record for a report.
 func (v Value) String() string {
 	if v.Txn == 0 {
-		return fmt.Sprintf("record %d of producer %d", v.Number, v.Producer)
+		return fmt.Sprintf("record %d of producer %d", v.Sequence, v.Producer)
 	}
 	return fmt.Sprintf("record %d/%d in transaction %d of producer %d (plan: %s)", v.Index+1, v.Count, v.Txn, v.Producer, v.Ending)
 }

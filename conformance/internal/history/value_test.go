@@ -7,7 +7,7 @@ import (
 )
 
 func someValue() Value {
-	return Value{Run: 1, Producer: 2, Incarnation: 3, Txn: 4, Ending: Abort, Index: 5, Count: 6, Partitions: 7, Number: 8}
+	return Value{Run: 1, Producer: 2, Incarnation: 3, Txn: 4, Ending: Abort, Index: 5, Count: 6, Partitions: 7, Sequence: 8}
 }
 
 func TestValueRoundTrip(t *testing.T) {

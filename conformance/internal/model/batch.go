@@ -75,9 +75,9 @@ func (b *Batch) Transactional() bool { return b.Attributes&transactionalBit != 0
 // Control reports whether the batch holds a control record instead of data.
 func (b *Batch) Control() bool { return b.Attributes&controlBit != 0 }
 
-// AppendTime reports whether the timestamp type is LogAppendTime, in which case
+// LogAppendTime reports whether the timestamp type is LogAppendTime, in which case
 // every record has the batch's MaxTimestamp.
-func (b *Batch) AppendTime() bool { return b.Attributes&appendTimeBit != 0 }
+func (b *Batch) LogAppendTime() bool { return b.Attributes&appendTimeBit != 0 }
 
 // Codec returns the compression codec ID, or 0 if the batch is uncompressed.
 func (b *Batch) Codec() int8 { return int8(b.Attributes & codecBits) }
@@ -86,11 +86,11 @@ func (b *Batch) Codec() int8 { return int8(b.Attributes & codecBits) }
 type FormatError struct {
 	Position int   // byte position of the batch in the input
 	Offset   int64 // base offset of the batch, or -1 if unknown
-	What     string
+	Reason   string
 }
 
 func (p *FormatError) Error() string {
-	return fmt.Sprintf("byte %d, offset %d: %s", p.Position, p.Offset, p.What)
+	return fmt.Sprintf("byte %d, offset %d: %s", p.Position, p.Offset, p.Reason)
 }
 
 // Parse splits the record data of a Fetch response into batches. tail is the

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Write describes a batch to produce. Its fields are encoded without validation.
-type Write struct {
+// ProduceBatch describes a batch to produce. Its fields are encoded without validation.
+type ProduceBatch struct {
 	ProducerID    int64 // -1 for none
 	Epoch         int16
 	BaseSequence  int32
@@ -24,7 +24,7 @@ type Write struct {
 }
 
 // Encode returns the batch in the v2 wire format.
-func (w Write) Encode() ([]byte, error) {
+func (w ProduceBatch) Encode() ([]byte, error) {
 	if w.Timestamp.IsZero() {
 		w.Timestamp = time.Now()
 	}
@@ -57,7 +57,7 @@ func Seal(raw []byte) {
 	binary.BigEndian.PutUint32(raw[crcPos:], crc32.Checksum(raw[attributesPos:], castagnoli))
 }
 
-func (w Write) encodeRecords() (out []byte) {
+func (w ProduceBatch) encodeRecords() (out []byte) {
 	for i, value := range w.Values {
 		r := kmsg.NewRecord()
 		r.OffsetDelta, r.Value = int32(i), value

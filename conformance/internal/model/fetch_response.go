@@ -7,16 +7,16 @@ import (
 )
 
 // NewFetchObservation takes over what the answer itself says.
-func NewFetchObservation(p Partition, rp *kmsg.FetchResponseTopicPartition) *View {
-	v := &View{
+func NewFetchObservation(p Partition, rp *kmsg.FetchResponseTopicPartition) *FetchObservation {
+	v := &FetchObservation{
 		Partition: p, ErrorCode: rp.ErrorCode,
-		LogStartOffset: rp.LogStartOffset, LastStableOffset: rp.LastStableOffset, HighW: rp.HighWatermark,
-		ListNull: rp.AbortedTransactions == nil,
+		LogStartOffset: rp.LogStartOffset, LastStableOffset: rp.LastStableOffset, HighWatermark: rp.HighWatermark,
+		AbortedTxnsNull: rp.AbortedTransactions == nil,
 	}
 	for _, a := range rp.AbortedTransactions {
-		v.List = append(v.List, Entry{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
+		v.AbortedTxns = append(v.AbortedTxns, AbortedTxn{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
 	}
-	v.Batches, v.Tail, v.Problem = Parse(rp.RecordBatches)
+	v.Batches, v.PartialBytes, v.ParseErr = Parse(rp.RecordBatches)
 	return v
 }
 

@@ -21,8 +21,8 @@ func FuzzResponse(f *testing.F) {
 	for _, s := range scenarios {
 		f.Add(s.Records)
 	}
-	f.Add(batchtest.Data(0, 0).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32).Bytes())
-	f.Add(batchtest.Data(0, 0).Codec(batchtest.Zstd).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32).Bytes())
+	f.Add(batchtest.Data(0, 0).OverrideLastOffsetDelta(math.MaxInt32 - 1).OverrideCount(math.MaxInt32).Bytes())
+	f.Add(batchtest.Data(0, 0).Codec(batchtest.Zstd).OverrideLastOffsetDelta(math.MaxInt32 - 1).OverrideCount(math.MaxInt32).Bytes())
 	f.Add(batchAtMaxOffset().Bytes())
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		var before, after runtime.MemStats
@@ -65,9 +65,9 @@ func runAllRules(batches []model.Batch) {
 	}
 	end := batches[len(batches)-1].Last + 1
 	l := model.NewLog(partition, batches[0].Base, end, batches)
-	v := &model.View{
-		Partition: partition, Isolation: model.ReadCommitted, Version: 17, FetchOffset: batches[0].Base, Quiet: true,
-		LastStableOffset: end, HighW: end, Batches: batches, List: []model.Entry{{ProducerID: batches[0].ProducerID, FirstOffset: batches[0].Base}},
+	v := &model.FetchObservation{
+		Partition: partition, Isolation: model.ReadCommitted, Version: 17, FetchOffset: batches[0].Base, Quiescent: true,
+		LastStableOffset: end, HighWatermark: end, Batches: batches, AbortedTxns: []model.AbortedTxn{{ProducerID: batches[0].ProducerID, FirstOffset: batches[0].Base}},
 	}
 	violatedRules(v, l)
 	model.U9(l)

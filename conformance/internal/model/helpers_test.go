@@ -41,7 +41,7 @@ func logOf(t testing.TB, text string) *model.Log {
 }
 
 // responseOf builds a Fetch response from batchtest notation.
-func responseOf(t testing.TB, text string) *model.View {
+func responseOf(t testing.TB, text string) *model.FetchObservation {
 	t.Helper()
 	s := parse(t, text)
 	v := observationOf(s.Partition())
@@ -49,32 +49,32 @@ func responseOf(t testing.TB, text string) *model.View {
 	return v
 }
 
-func observationOf(p *kmsg.FetchResponseTopicPartition) *model.View {
-	v := &model.View{
+func observationOf(p *kmsg.FetchResponseTopicPartition) *model.FetchObservation {
+	v := &model.FetchObservation{
 		Partition: partition, Isolation: model.ReadCommitted, Version: 17,
-		LogStartOffset: p.LogStartOffset, LastStableOffset: p.LastStableOffset, HighW: p.HighWatermark,
-		ListNull: p.AbortedTransactions == nil,
+		LogStartOffset: p.LogStartOffset, LastStableOffset: p.LastStableOffset, HighWatermark: p.HighWatermark,
+		AbortedTxnsNull: p.AbortedTransactions == nil,
 	}
 	for _, a := range p.AbortedTransactions {
-		v.List = append(v.List, model.Entry{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
+		v.AbortedTxns = append(v.AbortedTxns, model.AbortedTxn{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
 	}
-	v.Batches, v.Tail, v.Problem = model.Parse(p.RecordBatches)
+	v.Batches, v.PartialBytes, v.ParseErr = model.Parse(p.RecordBatches)
 	return v
 }
 
 // violatedRules names the rules that v violates, in rule order: "U3" for a
 // failure, "U5 warning" or "U6 info" for the lower severities.
-func violatedRules(v *model.View, l *model.Log) (out []string) {
+func violatedRules(v *model.FetchObservation, l *model.Log) (out []string) {
 	for _, rule := range model.Rules {
 		if !rule.Applies(v) || rule.NeedsLog && l == nil {
 			continue
 		}
-		out = append(out, names(rule.Judge(v, l))...)
+		out = append(out, names(rule.Check(v, l))...)
 	}
 	return out
 }
 
-func names(violations []model.Breach) (out []string) {
+func names(violations []model.Violation) (out []string) {
 	for _, b := range violations {
 		name := b.Invariant
 		if b.Severity != model.Failure {
@@ -95,18 +95,18 @@ type ruleCase struct {
 	uncommitted,
 	quiescent bool
 	version int16 // defaults to 17
-	open    []model.Pinned
+	open    []model.OpenTxn
 	want    string // comma-separated violations
 }
 
-func (c ruleCase) observation(t testing.TB) *model.View {
+func (c ruleCase) observation(t testing.TB) *model.FetchObservation {
 	t.Helper()
 	text := c.response
 	if text == "" {
 		text = c.log
 	}
 	v := responseOf(t, text)
-	v.Quiet, v.Open = c.quiescent, c.open
+	v.Quiescent, v.OpenTxns = c.quiescent, c.open
 	if c.uncommitted {
 		v.Isolation = model.ReadUncommitted
 	}
@@ -121,19 +121,19 @@ func check(t *testing.T, cases []ruleCase) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			v, l := c.observation(t), logOf(t, c.log)
-			require.Equal(t, c.want, strings.Join(violatedRules(v, l), ", "), "log %s\nlist %s\n%s", l, model.ListString(v.List), explain(v, l))
+			require.Equal(t, c.want, strings.Join(violatedRules(v, l), ", "), "log %s\nlist %s\n%s", l, model.FormatAbortedTxns(v.AbortedTxns), explain(v, l))
 		})
 	}
 }
 
 // explain formats all violations for a failure message.
-func explain(v *model.View, l *model.Log) string {
+func explain(v *model.FetchObservation, l *model.Log) string {
 	var b strings.Builder
 	for _, rule := range model.Rules {
 		if !rule.Applies(v) || rule.NeedsLog && l == nil {
 			continue
 		}
-		for _, violation := range rule.Judge(v, l) {
+		for _, violation := range rule.Check(v, l) {
 			fmt.Fprintf(&b, "%s at %d: expected %s, observed %s\n", violation.Invariant, violation.Offset, violation.Expected, violation.Observed)
 		}
 	}

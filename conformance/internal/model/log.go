@@ -7,31 +7,31 @@ import (
 	"strings"
 )
 
-// Fate is the outcome of the transaction that a batch belongs to.
-type Fate int8
+// TxnOutcome is the outcome of the transaction that a batch belongs to.
+type TxnOutcome int8
 
 // Batch outcomes. Every control batch, including a marker, has outcome Control.
 const (
-	Plain Fate = iota
+	NonTransactional TxnOutcome = iota
 	Committed
 	Aborted
 	Open
 	Control
 )
 
-func (f Fate) String() string {
+func (f TxnOutcome) String() string {
 	return [...]string{"plain", "committed", "aborted", "open", "control"}[f]
 }
 
-// Run is the part of a transaction that was written to one partition.
-type Run struct {
+// Transaction is the part of a transaction that was written to one partition.
+type Transaction struct {
 	ProducerID  int64
 	Epoch       int16 // highest producer epoch of the data batches
 	First, Last int64 // offsets of the data, both inclusive
 	Marker      int64 // offset of the marker, or -1 if the transaction is open
 	MarkerEpoch int16
-	Fate        Fate  // Committed, Aborted or Open
-	Batches     []int // indexes into Log.Batches
+	Outcome     TxnOutcome // Committed, Aborted or Open
+	Batches     []int      // indexes into Log.Batches
 }
 
 // Log is the content of a partition, read at read_uncommitted.
@@ -41,22 +41,22 @@ type Log struct {
 	End       int64 // high watermark at the time of the read, exclusive
 	Batches   []Batch
 
-	// Whole is true if the log starts at the partition's first record, so the
+	// Complete is true if the log starts at the partition's first record, so the
 	// first batch of every transaction is known.
-	Whole bool
+	Complete bool
 
-	Runs     []Run           // ordered by first offset
-	outcomes []Fate          // parallel to Batches
-	txnIndex []int           // index into Transactions for each batch, or -1
-	markers  map[int64][]int // ascending indexes of commit and abort markers, by producer ID
+	Transactions []Transaction   // ordered by first offset
+	outcomes     []TxnOutcome    // parallel to Batches
+	txnIndex     []int           // index into Transactions for each batch, or -1
+	markers      map[int64][]int // ascending indexes of commit and abort markers, by producer ID
 }
 
 // NewLog groups batches into transactions and determines their outcomes. The
 // batches must be in offset order.
 func NewLog(p Partition, start, end int64, batches []Batch) *Log {
 	l := &Log{
-		Partition: p, Start: start, End: end, Batches: batches, Whole: start == 0,
-		outcomes: make([]Fate, len(batches)), txnIndex: make([]int, len(batches)), markers: map[int64][]int{},
+		Partition: p, Start: start, End: end, Batches: batches, Complete: start == 0,
+		outcomes: make([]TxnOutcome, len(batches)), txnIndex: make([]int, len(batches)), markers: map[int64][]int{},
 	}
 	open := map[int64]int{} // producer ID to transaction index
 	for i := range batches {
@@ -76,11 +76,11 @@ func (l *Log) extendTxn(i int, open map[int64]int) {
 	b := &l.Batches[i]
 	index, ok := open[b.ProducerID]
 	if !ok {
-		index = len(l.Runs)
+		index = len(l.Transactions)
 		open[b.ProducerID] = index
-		l.Runs = append(l.Runs, Run{ProducerID: b.ProducerID, Epoch: b.Epoch, First: b.Base, Marker: -1, Fate: Open})
+		l.Transactions = append(l.Transactions, Transaction{ProducerID: b.ProducerID, Epoch: b.Epoch, First: b.Base, Marker: -1, Outcome: Open})
 	}
-	txn := &l.Runs[index]
+	txn := &l.Transactions[index]
 	txn.Last, txn.Epoch = b.Last, max(txn.Epoch, b.Epoch)
 	txn.Batches = append(txn.Batches, i)
 	l.outcomes[i], l.txnIndex[i] = Open, index
@@ -97,50 +97,50 @@ func (l *Log) endTxn(i int, open map[int64]int) {
 		return
 	}
 	delete(open, b.ProducerID)
-	txn := &l.Runs[index]
-	txn.Marker, txn.MarkerEpoch, txn.Fate = b.Base, b.Epoch, Committed
+	txn := &l.Transactions[index]
+	txn.Marker, txn.MarkerEpoch, txn.Outcome = b.Base, b.Epoch, Committed
 	if b.Kind == AbortMarker {
-		txn.Fate = Aborted
+		txn.Outcome = Aborted
 	}
 	l.txnIndex[i] = index
 	for _, k := range txn.Batches {
-		l.outcomes[k] = txn.Fate
+		l.outcomes[k] = txn.Outcome
 	}
 }
 
-// Fate returns the outcome of batch i.
-func (l *Log) Fate(i int) Fate { return l.outcomes[i] }
+// Outcome returns the outcome of batch i.
+func (l *Log) Outcome(i int) TxnOutcome { return l.outcomes[i] }
 
-// Run returns the transaction that batch i belongs to or ends, or nil.
-func (l *Log) Run(i int) *Run {
+// Transaction returns the transaction that batch i belongs to or ends, or nil.
+func (l *Log) Transaction(i int) *Transaction {
 	if l.txnIndex[i] < 0 {
 		return nil
 	}
-	return &l.Runs[l.txnIndex[i]]
+	return &l.Transactions[l.txnIndex[i]]
 }
 
-// At returns the index of the first batch that ends at or after offset, or
+// Search returns the index of the first batch that ends at or after offset, or
 // len(l.Batches) if there is none.
-func (l *Log) At(offset int64) int {
+func (l *Log) Search(offset int64) int {
 	return sort.Search(len(l.Batches), func(i int) bool { return l.Batches[i].Last >= offset })
 }
 
 // Find returns the index of the batch with the given base offset.
 func (l *Log) Find(base int64) (int, bool) {
-	i := l.At(base)
+	i := l.Search(base)
 	return i, i < len(l.Batches) && l.Batches[i].Base == base
 }
 
 // containing returns the index of the batch that contains offset.
 func (l *Log) containing(offset int64) (int, bool) {
-	i := l.At(offset)
+	i := l.Search(offset)
 	return i, i < len(l.Batches) && l.Batches[i].Base <= offset
 }
 
 // openTxn returns the producer's open transaction, or nil.
-func (l *Log) openTxn(producerID int64) *Run {
-	for i := range l.Runs {
-		if txn := &l.Runs[i]; txn.ProducerID == producerID && txn.Fate == Open {
+func (l *Log) openTxn(producerID int64) *Transaction {
+	for i := range l.Transactions {
+		if txn := &l.Transactions[i]; txn.ProducerID == producerID && txn.Outcome == Open {
 			return txn
 		}
 	}
@@ -151,29 +151,29 @@ func (l *Log) openTxn(producerID int64) *Run {
 // the first offset of the oldest open transaction, or End if none is open. It is
 // never below Start.
 func (l *Log) LSO() int64 {
-	for _, txn := range l.Runs {
-		if txn.Fate == Open {
+	for _, txn := range l.Transactions {
+		if txn.Outcome == Open {
 			return max(txn.First, l.Start)
 		}
 	}
 	return l.End
 }
 
-// Visible returns the offsets of the committed and non-transactional records in
+// VisibleOffsets returns the offsets of the committed and non-transactional records in
 // [from, to).
-func (l *Log) Visible(from, to int64) ([]int64, error) {
-	return l.collect(from, to, func(f Fate) bool { return f == Plain || f == Committed })
+func (l *Log) VisibleOffsets(from, to int64) ([]int64, error) {
+	return l.collect(from, to, func(f TxnOutcome) bool { return f == NonTransactional || f == Committed })
 }
 
-// Records returns the offsets in [from, to) that a read_uncommitted consumer
+// DataOffsets returns the offsets in [from, to) that a read_uncommitted consumer
 // receives.
-func (l *Log) Records(from, to int64) ([]int64, error) {
-	return l.collect(from, to, func(f Fate) bool { return f != Control })
+func (l *Log) DataOffsets(from, to int64) ([]int64, error) {
+	return l.collect(from, to, func(f TxnOutcome) bool { return f != Control })
 }
 
-func (l *Log) collect(from, to int64, include func(Fate) bool) ([]int64, error) {
+func (l *Log) collect(from, to int64, include func(TxnOutcome) bool) ([]int64, error) {
 	var out []int64
-	for i := l.At(from); i < len(l.Batches) && l.Batches[i].Base < to; i++ {
+	for i := l.Search(from); i < len(l.Batches) && l.Batches[i].Base < to; i++ {
 		if !include(l.outcomes[i]) {
 			continue
 		}
@@ -190,27 +190,27 @@ func (l *Log) collect(from, to int64, include func(Fate) bool) ([]int64, error) 
 	return out, nil
 }
 
-// Needed returns the aborted transactions that a response containing all of
+// RequiredAborts returns the aborted transactions that a response containing all of
 // [from, to) must list: those with a batch in the range and a marker at or after
 // from.
-func (l *Log) Needed(from, to int64) []Entry {
-	return l.abortedTxns(from, func(txn *Run) bool {
+func (l *Log) RequiredAborts(from, to int64) []AbortedTxn {
+	return l.abortedTxns(from, func(txn *Transaction) bool {
 		k := sort.Search(len(txn.Batches), func(k int) bool { return l.Batches[txn.Batches[k]].Last >= from })
 		return k < len(txn.Batches) && l.Batches[txn.Batches[k]].Base < to
 	})
 }
 
-// NeededFor returns the aborted transactions that v must list: those with a
+// RequiredAbortsFor returns the aborted transactions that v must list: those with a
 // batch in v. A broker that omits a transaction's batches need not list it.
-func (l *Log) NeededFor(v *View) []Entry {
-	var out []Entry
-	seen := map[Entry]bool{}
+func (l *Log) RequiredAbortsFor(v *FetchObservation) []AbortedTxn {
+	var out []AbortedTxn
+	seen := map[AbortedTxn]bool{}
 	for i := range v.Batches {
 		index, ok := l.Find(v.Batches[i].Base)
-		if !ok || l.Fate(index) != Aborted || v.Batches[i].Last < v.FetchOffset {
+		if !ok || l.Outcome(index) != Aborted || v.Batches[i].Last < v.FetchOffset {
 			continue
 		}
-		if e := (Entry{l.Run(index).ProducerID, l.Run(index).First}); !seen[e] {
+		if e := (AbortedTxn{l.Transaction(index).ProducerID, l.Transaction(index).First}); !seen[e] {
 			seen[e] = true
 			out = append(out, e)
 		}
@@ -218,17 +218,17 @@ func (l *Log) NeededFor(v *View) []Entry {
 	return out
 }
 
-// Allowed returns the aborted transactions that a response for fetch offset from
+// AllowedAborts returns the aborted transactions that a response for fetch offset from
 // may list: all those with a marker at or after from.
-func (l *Log) Allowed(from int64) []Entry {
-	return l.abortedTxns(from, func(*Run) bool { return true })
+func (l *Log) AllowedAborts(from int64) []AbortedTxn {
+	return l.abortedTxns(from, func(*Transaction) bool { return true })
 }
 
-func (l *Log) abortedTxns(from int64, include func(*Run) bool) []Entry {
-	var out []Entry
-	for i := range l.Runs {
-		if txn := &l.Runs[i]; txn.Fate == Aborted && txn.Marker >= from && include(txn) {
-			out = append(out, Entry{txn.ProducerID, txn.First})
+func (l *Log) abortedTxns(from int64, include func(*Transaction) bool) []AbortedTxn {
+	var out []AbortedTxn
+	for i := range l.Transactions {
+		if txn := &l.Transactions[i]; txn.Outcome == Aborted && txn.Marker >= from && include(txn) {
+			out = append(out, AbortedTxn{txn.ProducerID, txn.First})
 		}
 	}
 	return out
@@ -254,9 +254,9 @@ func (l *Log) markersUpTo(producerID, offset int64) int {
 	return sort.Search(len(all), func(k int) bool { return l.Batches[all[k]].Base > offset })
 }
 
-// Over returns l extended with the deleted batches that an older snapshot of the
+// MergeOlder returns l extended with the deleted batches that an older snapshot of the
 // partition still has, so that earlier responses can be checked.
-func (l *Log) Over(older *Log) *Log {
+func (l *Log) MergeOlder(older *Log) *Log {
 	if older == nil || older.Start >= l.Start || older.End < l.Start {
 		return l // nothing was deleted, or there is a gap between the snapshots
 	}
@@ -267,16 +267,16 @@ func (l *Log) Over(older *Log) *Log {
 		}
 	}
 	merged := NewLog(l.Partition, older.Start, l.End, slices.Concat(deleted, l.Batches))
-	merged.Whole = older.Whole
+	merged.Complete = older.Complete
 	return merged
 }
 
 // String formats the log on one line, for example "0..2 aborted pid 7/0 | 3
 // abort marker pid 7/0 | 4 plain".
-func (l *Log) String() string { return l.Draw(0, len(l.Batches)) }
+func (l *Log) String() string { return l.FormatRange(0, len(l.Batches)) }
 
-// Draw is like String for the batches with indexes in [from, to).
-func (l *Log) Draw(from, to int) string {
+// FormatRange is like String for the batches with indexes in [from, to).
+func (l *Log) FormatRange(from, to int) string {
 	parts := make([]string, 0, to-from)
 	for i := max(from, 0); i < min(to, len(l.Batches)); i++ {
 		parts = append(parts, l.formatBatch(i))

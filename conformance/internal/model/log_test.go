@@ -57,7 +57,7 @@ func TestTransactionOutcomes(t *testing.T) {
 			l := logOf(t, c.log)
 			require.Equal(t, c.want, l.String())
 			require.Equal(t, c.lso, l.LSO())
-			visible, err := l.Visible(l.Start, l.End)
+			visible, err := l.VisibleOffsets(l.Start, l.End)
 			require.NoError(t, err)
 			require.Equal(t, c.visible, visible)
 		})
@@ -82,38 +82,38 @@ func TestMarkerEpoch(t *testing.T) {
 
 func TestRequiredAborts(t *testing.T) {
 	l := logOf(t, alternating)
-	first, second := model.Entry{ProducerID: 7, FirstOffset: 3}, model.Entry{ProducerID: 7, FirstOffset: 9}
-	require.Equal(t, []model.Entry{first, second}, l.Needed(0, 13))
-	require.Equal(t, []model.Entry{first}, l.Needed(0, 4))
-	require.Equal(t, []model.Entry{first}, l.Needed(5, 9))
-	require.Equal(t, []model.Entry(nil), l.Needed(6, 9), "the range contains only the marker")
-	require.Equal(t, []model.Entry{second}, l.Needed(7, 13))
-	require.Equal(t, []model.Entry(nil), l.Needed(0, 3))
+	first, second := model.AbortedTxn{ProducerID: 7, FirstOffset: 3}, model.AbortedTxn{ProducerID: 7, FirstOffset: 9}
+	require.Equal(t, []model.AbortedTxn{first, second}, l.RequiredAborts(0, 13))
+	require.Equal(t, []model.AbortedTxn{first}, l.RequiredAborts(0, 4))
+	require.Equal(t, []model.AbortedTxn{first}, l.RequiredAborts(5, 9))
+	require.Equal(t, []model.AbortedTxn(nil), l.RequiredAborts(6, 9), "the range contains only the marker")
+	require.Equal(t, []model.AbortedTxn{second}, l.RequiredAborts(7, 13))
+	require.Equal(t, []model.AbortedTxn(nil), l.RequiredAborts(0, 3))
 }
 
 func TestMergeOlderRestoresDeletedBatches(t *testing.T) {
 	older := logOf(t, "batch 0-1 producer=7 txn\nbatch 2\nabort 3 producer=7")
 	newer := logOf(t, "log-start 2\nbatch 2\nabort 3 producer=7\nbatch 4")
-	l := newer.Over(older)
+	l := newer.MergeOlder(older)
 	require.Equal(t, "0..1 aborted pid 7/0 | 2 plain | 3 abort marker pid 7/0 | 4 plain", l.String())
-	require.True(t, l.Whole)
+	require.True(t, l.Complete)
 	require.EqualValues(t, 0, l.Start)
 	require.EqualValues(t, 5, l.End)
 
 	t.Run("log start inside a batch", func(t *testing.T) {
 		newer := logOf(t, "log-start 1\nbatch 0-1 producer=7 txn\nbatch 2\nabort 3 producer=7\nbatch 4")
-		require.Equal(t, l.String(), newer.Over(older).String())
+		require.Equal(t, l.String(), newer.MergeOlder(older).String())
 	})
 	t.Run("all records deleted", func(t *testing.T) {
 		newer := logOf(t, "log-start 4\nhw 4")
-		require.Equal(t, older.String(), newer.Over(older).String())
+		require.Equal(t, older.String(), newer.MergeOlder(older).String())
 	})
 	t.Run("gap between snapshots", func(t *testing.T) {
 		newer := logOf(t, "log-start 6\nbatch 6")
-		require.Equal(t, "6 plain", newer.Over(older).String())
+		require.Equal(t, "6 plain", newer.MergeOlder(older).String())
 	})
-	t.Run("no older snapshot", func(t *testing.T) { require.Same(t, newer, newer.Over(nil)) })
-	t.Run("nothing was deleted", func(t *testing.T) { require.Same(t, older, older.Over(older)) })
+	t.Run("no older snapshot", func(t *testing.T) { require.Same(t, newer, newer.MergeOlder(nil)) })
+	t.Run("nothing was deleted", func(t *testing.T) { require.Same(t, older, older.MergeOlder(older)) })
 }
 
 // The Java consumer drops a producer's transactional batches from the listed
@@ -135,7 +135,7 @@ func TestDeliveredOffsets(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			v := responseOf(t, c.response)
-			got, err := model.Deliver(v.List, v.Batches, v.FetchOffset)
+			got, err := model.DeliveredOffsets(v.AbortedTxns, v.Batches, v.FetchOffset)
 			require.NoError(t, err)
 			require.Equal(t, c.want, got)
 		})
@@ -143,13 +143,13 @@ func TestDeliveredOffsets(t *testing.T) {
 }
 
 func TestFormatOffsets(t *testing.T) {
-	require.Equal(t, "none", model.Spans(nil))
-	require.Equal(t, "0..2 5 7..9", model.Spans([]int64{0, 1, 2, 5, 7, 8, 9}))
+	require.Equal(t, "none", model.FormatOffsets(nil))
+	require.Equal(t, "0..2 5 7..9", model.FormatOffsets([]int64{0, 1, 2, 5, 7, 8, 9}))
 	var many []int64
 	for i := range int64(40) {
 		many = append(many, 2*i)
 	}
-	require.Equal(t, "0 2 4 6 8 10 12 14 16 18 20 22 and 28 more", model.Spans(many))
+	require.Equal(t, "0 2 4 6 8 10 12 14 16 18 20 22 and 28 more", model.FormatOffsets(many))
 }
 
 func TestDifference(t *testing.T) {

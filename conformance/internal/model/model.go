@@ -37,20 +37,22 @@ type Partition struct {
 
 func (p Partition) String() string { return fmt.Sprintf("%s/%d", p.Topic, p.Index) }
 
-// Entry is an element of abortedTransactions in a Fetch response.
-type Entry struct {
+// AbortedTxn is an element of abortedTransactions in a Fetch response.
+type AbortedTxn struct {
 	ProducerID  int64 `json:"producer_id"`
 	FirstOffset int64 `json:"first_offset"`
 }
 
-func (e Entry) String() string { return fmt.Sprintf("{pid %d, first %d}", e.ProducerID, e.FirstOffset) }
+func (e AbortedTxn) String() string {
+	return fmt.Sprintf("{pid %d, first %d}", e.ProducerID, e.FirstOffset)
+}
 
 // maxAbortedTxnsShown limits the entries in a violation message. Without it, a
 // list with thousands of invalid entries would produce quadratic output.
 const maxAbortedTxnsShown = 16
 
-// ListString formats aborted transactions for a report, truncating long lists.
-func ListString(list []Entry) string {
+// FormatAbortedTxns formats aborted transactions for a report, truncating long lists.
+func FormatAbortedTxns(list []AbortedTxn) string {
 	parts := make([]string, 0, maxAbortedTxnsShown+1)
 	for i, e := range list {
 		if i == maxAbortedTxnsShown {

@@ -63,11 +63,11 @@ func TestOffsetsAreMonotonic(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			var h model.History
+			var h model.MonotonicityChecker
 			for i, a := range c.responses {
-				got, _ := h.Next(&model.View{
-					Partition: partition, Conn: a.conn, Broker: a.broker, LeaderEpoch: a.epoch, Isolation: a.isolation, ErrorCode: a.code, Follower: a.follower, Elected: a.elected,
-					LogStartOffset: a.start, LastStableOffset: a.lso, HighW: a.hw,
+				got, _ := h.Check(&model.FetchObservation{
+					Partition: partition, Conn: a.conn, Broker: a.broker, LeaderEpoch: a.epoch, Isolation: a.isolation, ErrorCode: a.code, Follower: a.follower, NewLeader: a.elected,
+					LogStartOffset: a.start, LastStableOffset: a.lso, HighWatermark: a.hw,
 				})
 				require.Equal(t, a.want, strings.Join(names(got), ", "), "response %d", i)
 			}
@@ -76,13 +76,13 @@ func TestOffsetsAreMonotonic(t *testing.T) {
 }
 
 func TestMonotonicityIsPerPartition(t *testing.T) {
-	var h model.History
-	_, compared := h.Next(&model.View{Partition: partition, HighW: 5})
+	var h model.MonotonicityChecker
+	_, compared := h.Check(&model.FetchObservation{Partition: partition, HighWatermark: 5})
 	require.False(t, compared)
 	other := model.Partition{Topic: "t", Index: 1}
-	got, compared := h.Next(&model.View{Partition: other, HighW: 1, Broker: 2})
+	got, compared := h.Check(&model.FetchObservation{Partition: other, HighWatermark: 1, Broker: 2})
 	require.False(t, compared)
 	require.Empty(t, got)
-	_, compared = h.Next(&model.View{Partition: partition, HighW: 5})
+	_, compared = h.Check(&model.FetchObservation{Partition: partition, HighWatermark: 5})
 	require.True(t, compared)
 }

@@ -8,9 +8,9 @@ const (
 	ReadCommitted   int8 = 1
 )
 
-// View is one partition of a Fetch response, together with the state that the
+// FetchObservation is one partition of a Fetch response, together with the state that the
 // checker knew at the time.
-type View struct {
+type FetchObservation struct {
 	Partition   Partition
 	Isolation   int8
 	Version     int16
@@ -18,34 +18,34 @@ type View struct {
 	Conn        uint64
 	Broker      int32 // node ID of the responding broker
 	Follower    bool  // the broker is not the leader in the checker's metadata
-	Elected     bool  // the checker saw this leader epoch begin
+	NewLeader   bool  // the checker saw this leader epoch begin
 	LeaderEpoch int32 // leader epoch known when the request was sent, or -1
 	Sent        time.Time
 	Received    time.Time
 	Throttled   bool
 
-	ErrorCode                               int16
-	LogStartOffset, LastStableOffset, HighW int64 // -1 if absent from this Fetch version
-	List                                    []Entry
-	ListNull                                bool
-	Batches                                 []Batch
-	Tail                                    int          // size of a trailing partial batch
-	Problem                                 *FormatError // first malformed batch, if any
-	Body                                    []byte       // raw body of the whole response
-	Shed                                    bool         // see [FetchObservation.Strip]
+	ErrorCode                                       int16
+	LogStartOffset, LastStableOffset, HighWatermark int64 // -1 if absent from this Fetch version
+	AbortedTxns                                     []AbortedTxn
+	AbortedTxnsNull                                 bool
+	Batches                                         []Batch
+	PartialBytes                                    int          // size of a trailing partial batch
+	ParseErr                                        *FormatError // first malformed batch, if any
+	Body                                            []byte       // raw body of the whole response
+	Stripped                                        bool         // see [FetchObservation.Strip]
 
-	// Quiet is true if no write or marker for the partition was in flight at any
+	// Quiescent is true if no write or marker for the partition was in flight at any
 	// time between the request and the response.
-	Quiet bool
+	Quiescent bool
 
-	// Open lists the transactions that had acknowledged data before the request
+	// OpenTxns lists the transactions that had acknowledged data before the request
 	// was sent and had not started to end when the response arrived.
-	Open []Pinned
+	OpenTxns []OpenTxn
 }
 
-// Pinned identifies an open transaction by its producer and the offset of its
+// OpenTxn identifies an open transaction by its producer and the offset of its
 // first acknowledged batch.
-type Pinned struct {
+type OpenTxn struct {
 	ProducerID int64
 	First      int64
 }
@@ -54,25 +54,27 @@ type Pinned struct {
 // (KIP-320).
 const minLeaderEpochVersion = 9
 
-// Fenced reports whether the request carried LeaderEpoch. If so, the response is
+// EpochValidated reports whether the request carried LeaderEpoch. If so, the response is
 // from that epoch, because a broker in any other epoch rejects the request.
-func (v *View) Fenced() bool { return v.Version >= minLeaderEpochVersion && v.LeaderEpoch >= 0 }
+func (v *FetchObservation) EpochValidated() bool {
+	return v.Version >= minLeaderEpochVersion && v.LeaderEpoch >= 0
+}
 
 // End returns the offset after the last batch, or the fetch offset if the
 // response has no batches.
-func (v *View) End() int64 {
+func (v *FetchObservation) End() int64 {
 	if len(v.Batches) == 0 {
 		return v.FetchOffset
 	}
 	return max(v.FetchOffset, v.Batches[len(v.Batches)-1].Last+1)
 }
 
-// Bounds returns a small copy of v for [MonotonicityChecker] to retain. The copy
+// Strip returns a small copy of v for [MonotonicityChecker] to retain. The copy
 // omits the raw bytes, the aborted transactions and all batches but the last,
 // and must not be passed to a [Rule].
-func (v *View) Bounds() *View {
+func (v *FetchObservation) Strip() *FetchObservation {
 	stripped := *v
-	stripped.Shed, stripped.Body, stripped.List, stripped.Batches, stripped.Problem = true, nil, nil, nil, nil
+	stripped.Stripped, stripped.Body, stripped.AbortedTxns, stripped.Batches, stripped.ParseErr = true, nil, nil, nil, nil
 	if n := len(v.Batches); n > 0 {
 		last := v.Batches[n-1]
 		last.Raw = nil

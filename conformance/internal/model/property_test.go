@@ -52,48 +52,48 @@ func drawLog(t *rapid.T) *model.Log {
 
 // drawValidResponse generates a correct broker's response, varying the number of
 // batches and of optional abortedTransactions entries.
-func drawValidResponse(t *rapid.T, l *model.Log, from int64, isolation int8) *model.View {
-	v := &model.View{
-		Partition: partition, Isolation: isolation, Version: 17, FetchOffset: from, Quiet: true,
-		LogStartOffset: l.Start, LastStableOffset: l.LSO(), HighW: l.End,
+func drawValidResponse(t *rapid.T, l *model.Log, from int64, isolation int8) *model.FetchObservation {
+	v := &model.FetchObservation{
+		Partition: partition, Isolation: isolation, Version: 17, FetchOffset: from, Quiescent: true,
+		LogStartOffset: l.Start, LastStableOffset: l.LSO(), HighWatermark: l.End,
 	}
 	bound := l.End
 	if isolation == model.ReadCommitted {
 		bound = l.LSO()
-		for _, r := range l.Runs {
-			if r.Fate == model.Open {
-				v.Open = append(v.Open, model.Pinned{ProducerID: r.ProducerID, First: r.First})
+		for _, r := range l.Transactions {
+			if r.Outcome == model.Open {
+				v.OpenTxns = append(v.OpenTxns, model.OpenTxn{ProducerID: r.ProducerID, First: r.First})
 			}
 		}
 	}
-	for i := l.At(from); i < len(l.Batches) && l.Batches[i].Last < bound; i++ {
+	for i := l.Search(from); i < len(l.Batches) && l.Batches[i].Last < bound; i++ {
 		v.Batches = append(v.Batches, l.Batches[i])
 	}
 	v.Batches = v.Batches[:rapid.IntRange(0, len(v.Batches)).Draw(t, "batches")]
 	if isolation == model.ReadUncommitted {
-		v.ListNull = true
+		v.AbortedTxnsNull = true
 		return v
 	}
 	upTo := max(v.End(), int64(rapid.IntRange(0, int(l.End)).Draw(t, "listed up to")))
-	var list []model.Run
-	for _, r := range l.Runs {
-		if r.Fate == model.Aborted && r.Marker >= from && r.First < upTo {
+	var list []model.Transaction
+	for _, r := range l.Transactions {
+		if r.Outcome == model.Aborted && r.Marker >= from && r.First < upTo {
 			list = append(list, r)
 		}
 	}
 	if rapid.Bool().Draw(t, "marker order") {
-		slices.SortFunc(list, func(a, b model.Run) int { return cmp.Compare(a.Marker, b.Marker) })
+		slices.SortFunc(list, func(a, b model.Transaction) int { return cmp.Compare(a.Marker, b.Marker) })
 	}
 	for _, r := range list {
-		v.List = append(v.List, model.Entry{ProducerID: r.ProducerID, FirstOffset: r.First})
+		v.AbortedTxns = append(v.AbortedTxns, model.AbortedTxn{ProducerID: r.ProducerID, FirstOffset: r.First})
 	}
-	v.ListNull = len(list) == 0 && rapid.Bool().Draw(t, "null")
+	v.AbortedTxnsNull = len(list) == 0 && rapid.Bool().Draw(t, "null")
 	return v
 }
 
 // trimmed returns the log after deleting the records below start.
 func trimmed(l *model.Log, start int64) *model.Log {
-	return model.NewLog(partition, start, l.End, l.Batches[l.At(start):])
+	return model.NewLog(partition, start, l.End, l.Batches[l.Search(start):])
 }
 
 func TestValidResponsesHaveNoViolations(t *testing.T) {
@@ -120,62 +120,62 @@ func TestValidResponsesHaveNoViolations(t *testing.T) {
 var faults = []struct {
 	name   string
 	want   []string // at least one must be reported
-	inject func(*rapid.T, *model.View, *model.Log) bool
+	inject func(*rapid.T, *model.FetchObservation, *model.Log) bool
 }{
-	{"required entry missing", []string{"U3"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
-		i, ok := oneOf(t, v.List, func(e model.Entry) bool { return isRequired(e, v, l) })
+	{"required entry missing", []string{"U3"}, func(t *rapid.T, v *model.FetchObservation, l *model.Log) bool {
+		i, ok := oneOf(t, v.AbortedTxns, func(e model.AbortedTxn) bool { return isRequired(e, v, l) })
 		if ok {
-			v.List = slices.Delete(v.List, i, i+1)
+			v.AbortedTxns = slices.Delete(v.AbortedTxns, i, i+1)
 		}
 		return ok
 	}},
-	{"duplicate entry", []string{"U5"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
-		i, ok := oneOf(t, v.List, func(model.Entry) bool { return true })
+	{"duplicate entry", []string{"U5"}, func(t *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
+		i, ok := oneOf(t, v.AbortedTxns, func(model.AbortedTxn) bool { return true })
 		if ok {
-			v.List = append(v.List, v.List[i])
+			v.AbortedTxns = append(v.AbortedTxns, v.AbortedTxns[i])
 		}
 		return ok
 	}},
-	{"entry aborted before the fetch offset", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
-		i, ok := oneOf(t, l.Runs, func(r model.Run) bool { return r.Fate == model.Aborted && r.Marker < v.FetchOffset })
-		return ok && addAbortedTxn(v, l.Runs[i].ProducerID, l.Runs[i].First)
+	{"entry aborted before the fetch offset", []string{"U4"}, func(t *rapid.T, v *model.FetchObservation, l *model.Log) bool {
+		i, ok := oneOf(t, l.Transactions, func(r model.Transaction) bool { return r.Outcome == model.Aborted && r.Marker < v.FetchOffset })
+		return ok && addAbortedTxn(v, l.Transactions[i].ProducerID, l.Transactions[i].First)
 	}},
-	{"committed transaction listed", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
-		i, ok := oneOf(t, l.Runs, func(r model.Run) bool { return r.Fate == model.Committed })
-		return ok && addAbortedTxn(v, l.Runs[i].ProducerID, l.Runs[i].First)
+	{"committed transaction listed", []string{"U4"}, func(t *rapid.T, v *model.FetchObservation, l *model.Log) bool {
+		i, ok := oneOf(t, l.Transactions, func(r model.Transaction) bool { return r.Outcome == model.Committed })
+		return ok && addAbortedTxn(v, l.Transactions[i].ProducerID, l.Transactions[i].First)
 	}},
-	{"open transaction listed", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
-		i, ok := oneOf(t, l.Runs, func(r model.Run) bool { return r.Fate == model.Open })
-		return ok && addAbortedTxn(v, l.Runs[i].ProducerID, l.Runs[i].First)
+	{"open transaction listed", []string{"U4"}, func(t *rapid.T, v *model.FetchObservation, l *model.Log) bool {
+		i, ok := oneOf(t, l.Transactions, func(r model.Transaction) bool { return r.Outcome == model.Open })
+		return ok && addAbortedTxn(v, l.Transactions[i].ProducerID, l.Transactions[i].First)
 	}},
-	{"unknown producer listed", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
+	{"unknown producer listed", []string{"U4"}, func(t *rapid.T, v *model.FetchObservation, l *model.Log) bool {
 		return addAbortedTxn(v, 6, int64(rapid.IntRange(0, int(l.End)-1).Draw(t, "first")))
 	}},
-	{"first offset off by one", []string{"U4"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
-		i, ok := oneOf(t, v.List, func(model.Entry) bool { return true })
+	{"first offset off by one", []string{"U4"}, func(t *rapid.T, v *model.FetchObservation, l *model.Log) bool {
+		i, ok := oneOf(t, v.AbortedTxns, func(model.AbortedTxn) bool { return true })
 		if ok {
-			v.List[i].FirstOffset += rapid.SampledFrom([]int64{-1, 1}).Draw(t, "by")
+			v.AbortedTxns[i].FirstOffset += rapid.SampledFrom([]int64{-1, 1}).Draw(t, "by")
 		}
-		return ok && v.List[i].FirstOffset < l.End
+		return ok && v.AbortedTxns[i].FirstOffset < l.End
 	}},
-	{"committed batch omitted", []string{"U13"}, func(t *rapid.T, v *model.View, l *model.Log) bool {
+	{"committed batch omitted", []string{"U13"}, func(t *rapid.T, v *model.FetchObservation, l *model.Log) bool {
 		i, ok := oneOf(t, v.Batches, func(b model.Batch) bool {
 			at, _ := l.Find(b.Base)
-			return (l.Fate(at) == model.Committed || l.Fate(at) == model.Plain) && b.Last+1 < v.End() && b.Last >= v.FetchOffset
+			return (l.Outcome(at) == model.Committed || l.Outcome(at) == model.NonTransactional) && b.Last+1 < v.End() && b.Last >= v.FetchOffset
 		})
 		if ok {
 			v.Batches = slices.Delete(v.Batches, i, i+1)
 		}
 		return ok
 	}},
-	{"duplicate batch", []string{"U7"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"duplicate batch", []string{"U7"}, func(t *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
 		i, ok := oneOf(t, v.Batches, func(model.Batch) bool { return true })
 		if ok {
 			v.Batches = slices.Insert(v.Batches, i, v.Batches[i])
 		}
 		return ok
 	}},
-	{"batches swapped", []string{"U7"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"batches swapped", []string{"U7"}, func(t *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
 		if len(v.Batches) < 2 {
 			return false
 		}
@@ -183,15 +183,15 @@ var faults = []struct {
 		v.Batches[i-1], v.Batches[i] = v.Batches[i], v.Batches[i-1]
 		return true
 	}},
-	{"batch beyond the LSO", []string{"U2"}, func(_ *rapid.T, v *model.View, l *model.Log) bool {
-		at := l.At(v.LastStableOffset)
+	{"batch beyond the LSO", []string{"U2"}, func(_ *rapid.T, v *model.FetchObservation, l *model.Log) bool {
+		at := l.Search(v.LastStableOffset)
 		if at == len(l.Batches) || v.FetchOffset > v.LastStableOffset {
 			return false
 		}
 		v.Batches = append(v.Batches, l.Batches[at])
 		return true
 	}},
-	{"marker type flipped", []string{"U11"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"marker type flipped", []string{"U11"}, func(t *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
 		return rewrite(t, v, func(b model.Batch) bool { return b.Kind == model.CommitMarker || b.Kind == model.AbortMarker }, func(b *model.Batch) {
 			entry := batchtest.Commit(b.Base, b.ProducerID)
 			if b.Kind == model.CommitMarker {
@@ -200,7 +200,7 @@ var faults = []struct {
 			b.Raw = entry.Epoch(b.Epoch).Bytes()
 		})
 	}},
-	{"corrupt record", []string{"U7", "U11", "U11 warning"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"corrupt record", []string{"U7", "U11", "U11 warning"}, func(t *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
 		return rewrite(t, v, func(b model.Batch) bool { return !b.Control() }, func(b *model.Batch) {
 			b.Raw[rapid.IntRange(61, len(b.Raw)-1).Draw(t, "byte")] ^= 0x20
 			if rapid.Bool().Draw(t, "recompute CRC") {
@@ -208,36 +208,36 @@ var faults = []struct {
 			}
 		})
 	}},
-	{"corrupt header", []string{"U7"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"corrupt header", []string{"U7"}, func(t *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
 		return rewrite(t, v, func(model.Batch) bool { return true }, func(b *model.Batch) {
 			b.Raw[rapid.IntRange(17, 60).Draw(t, "byte")] ^= 1
 		})
 	}},
-	{"wrong producer ID", []string{"U11"}, func(t *rapid.T, v *model.View, _ *model.Log) bool {
+	{"wrong producer ID", []string{"U11"}, func(t *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
 		return rewrite(t, v, func(model.Batch) bool { return true }, func(b *model.Batch) {
 			binary.BigEndian.PutUint64(b.Raw[43:], uint64(b.ProducerID+1))
 			model.Seal(b.Raw)
 		})
 	}},
-	{"LSO above the high watermark", []string{"U1"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
-		v.LastStableOffset = v.HighW + 1
+	{"LSO above the high watermark", []string{"U1"}, func(_ *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
+		v.LastStableOffset = v.HighWatermark + 1
 		return true
 	}},
-	{"LSO one too high", []string{"U2b"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
+	{"LSO one too high", []string{"U2b"}, func(_ *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
 		v.LastStableOffset++
-		return len(v.Open) > 0
+		return len(v.OpenTxns) > 0
 	}},
-	{"high watermark reported as LSO", []string{"U2b"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
-		v.LastStableOffset = v.HighW
-		return len(v.Open) > 0
+	{"high watermark reported as LSO", []string{"U2b"}, func(_ *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
+		v.LastStableOffset = v.HighWatermark
+		return len(v.OpenTxns) > 0
 	}},
-	{"LSO below the log start offset", []string{"U1"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
+	{"LSO below the log start offset", []string{"U1"}, func(_ *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
 		v.LastStableOffset, v.Batches = v.LogStartOffset-1, nil
 		return true
 	}},
-	{"aborted transactions at read_uncommitted", []string{"U6"}, func(_ *rapid.T, v *model.View, _ *model.Log) bool {
+	{"aborted transactions at read_uncommitted", []string{"U6"}, func(_ *rapid.T, v *model.FetchObservation, _ *model.Log) bool {
 		v.Isolation = model.ReadUncommitted
-		return len(v.List) > 0
+		return len(v.AbortedTxns) > 0
 	}},
 }
 
@@ -260,7 +260,7 @@ func TestInjectedFaultsAreDetected(t *testing.T) {
 							return
 						}
 					}
-					t.Fatalf("want one of %v, got %v: fetch at %d of %s, list %s", d.want, got, v.FetchOffset, l, model.ListString(v.List))
+					t.Fatalf("want one of %v, got %v: fetch at %d of %s, list %s", d.want, got, v.FetchOffset, l, model.FormatAbortedTxns(v.AbortedTxns))
 				}
 			})
 			require.NotZero(t, seen, "the fault applied to no generated log")
@@ -268,25 +268,25 @@ func TestInjectedFaultsAreDetected(t *testing.T) {
 	}
 }
 
-func isRequired(e model.Entry, v *model.View, l *model.Log) bool {
+func isRequired(e model.AbortedTxn, v *model.FetchObservation, l *model.Log) bool {
 	if len(v.Batches) == 0 {
 		return false
 	}
-	return slices.Contains(l.Needed(v.FetchOffset, v.End()), e)
+	return slices.Contains(l.RequiredAborts(v.FetchOffset, v.End()), e)
 }
 
 // addAbortedTxn lists a transaction and reports whether it was absent before.
-func addAbortedTxn(v *model.View, producerID, first int64) bool {
-	e := model.Entry{ProducerID: producerID, FirstOffset: first}
-	if slices.Contains(v.List, e) {
+func addAbortedTxn(v *model.FetchObservation, producerID, first int64) bool {
+	e := model.AbortedTxn{ProducerID: producerID, FirstOffset: first}
+	if slices.Contains(v.AbortedTxns, e) {
 		return false
 	}
-	v.List, v.ListNull = append(v.List, e), false
+	v.AbortedTxns, v.AbortedTxnsNull = append(v.AbortedTxns, e), false
 	return true
 }
 
 // rewrite modifies the bytes of one matching batch and parses it again.
-func rewrite(t *rapid.T, v *model.View, match func(model.Batch) bool, change func(*model.Batch)) bool {
+func rewrite(t *rapid.T, v *model.FetchObservation, match func(model.Batch) bool, change func(*model.Batch)) bool {
 	i, ok := oneOf(t, v.Batches, match)
 	if !ok {
 		return false
@@ -296,7 +296,7 @@ func rewrite(t *rapid.T, v *model.View, match func(model.Batch) bool, change fun
 	change(&changed)
 	reparsed, tail, parseErr := model.Parse(changed.Raw)
 	if parseErr != nil || tail > 0 {
-		v.Problem = &model.FormatError{Offset: changed.Base, What: "does not parse"}
+		v.ParseErr = &model.FormatError{Offset: changed.Base, Reason: "does not parse"}
 		v.Batches = v.Batches[:i]
 		return true
 	}

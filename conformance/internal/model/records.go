@@ -48,7 +48,7 @@ func (b *Batch) Records() ([]Record, error) {
 		}
 		minOffset = offset + 1
 		timestamp := b.BaseTimestamp + record.TimestampDelta64
-		if b.AppendTime() {
+		if b.LogAppendTime() {
 			timestamp = b.MaxTimestamp
 		}
 		records = append(records, Record{

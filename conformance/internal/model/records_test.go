@@ -46,7 +46,7 @@ func TestEncodeRoundTrip(t *testing.T) {
 	for _, codec := range []kgo.CompressionCodec{
 		kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
 	} {
-		w := model.Write{
+		w := model.ProduceBatch{
 			ProducerID: 7, Epoch: 3, BaseSequence: 5, Transactional: true, Codec: codec, Timestamp: now,
 			Values: [][]byte{[]byte("a"), nil, bytes.Repeat([]byte("c"), 1000)}, Keys: [][]byte{nil, []byte("k"), nil},
 		}
@@ -109,15 +109,15 @@ func TestParseRejectsImpossibleHeaders(t *testing.T) {
 		batch batchtest.Batch
 		want  string
 	}{
-		{"count exceeds the batch size", batchtest.Data(0, 0).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32), "header declares 2147483647 records in 19 bytes"},
-		{"count exceeds the decompression limit", batchtest.Data(0, 0).Codec(batchtest.Zstd).ClaimLastOffsetDelta(math.MaxInt32 - 1).ClaimCount(math.MaxInt32), "header declares 2147483647 records in 16777216 bytes"},
+		{"count exceeds the batch size", batchtest.Data(0, 0).OverrideLastOffsetDelta(math.MaxInt32 - 1).OverrideCount(math.MaxInt32), "header declares 2147483647 records in 19 bytes"},
+		{"count exceeds the decompression limit", batchtest.Data(0, 0).Codec(batchtest.Zstd).OverrideLastOffsetDelta(math.MaxInt32 - 1).OverrideCount(math.MaxInt32), "header declares 2147483647 records in 16777216 bytes"},
 		{"next offset overflows", batchAtMaxOffset(), "invalid last offset delta 0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, _, parseErr := model.Parse(c.batch.Bytes())
 			require.Empty(t, got)
 			require.NotNil(t, parseErr)
-			require.Equal(t, c.want, parseErr.What)
+			require.Equal(t, c.want, parseErr.Reason)
 		})
 	}
 }
@@ -125,7 +125,7 @@ func TestParseRejectsImpossibleHeaders(t *testing.T) {
 // Parse cannot verify the record count of a compressed batch, so Offsets must
 // return only the records that are present.
 func TestOffsetsDecodesCompressedBatches(t *testing.T) {
-	got, _, parseErr := model.Parse(batchtest.Data(5, 7).Codec(batchtest.Zstd).ClaimLastOffsetDelta(999_999).ClaimCount(1_000_000).Bytes())
+	got, _, parseErr := model.Parse(batchtest.Data(5, 7).Codec(batchtest.Zstd).OverrideLastOffsetDelta(999_999).OverrideCount(1_000_000).Bytes())
 	require.Nil(t, parseErr)
 	offsets, err := got[0].Offsets()
 	require.Error(t, err)

@@ -4,9 +4,9 @@ package model
 type Rule struct {
 	Name string
 	// Applies reports whether the invariant is relevant to a response.
-	Applies func(*View) bool
-	// Judge returns the violations. The log may be nil unless NeedsLog is set.
-	Judge    func(*View, *Log) []Breach
+	Applies func(*FetchObservation) bool
+	// Check returns the violations. The log may be nil unless NeedsLog is set.
+	Check    func(*FetchObservation, *Log) []Violation
 	NeedsLog bool
 }
 
@@ -15,26 +15,26 @@ type Rule struct {
 var Rules = []Rule{
 	{"U1", isQuiescent, withoutLog(U1), false},
 	{"U2", isQuiescent, withoutLog(U2), false},
-	{"U2b", func(v *View) bool { return isReadCommitted(v) && len(v.Open) > 0 }, withoutLog(U2b), false},
-	{"U3", func(v *View) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, U3, true},
-	{"U4", func(v *View) bool { return isReadCommitted(v) && len(v.List) > 0 }, U4, true},
-	{"U5", func(v *View) bool { return len(v.List) > 0 }, withoutLog(U5), false},
-	{"U6", func(v *View) bool { return v.Isolation == ReadUncommitted }, withoutLog(U6), false},
-	{"U7", func(v *View) bool { return len(v.Batches) > 0 || v.Problem != nil }, withoutLog(U7), false},
+	{"U2b", func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.OpenTxns) > 0 }, withoutLog(U2b), false},
+	{"U3", func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, U3, true},
+	{"U4", func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.AbortedTxns) > 0 }, U4, true},
+	{"U5", func(v *FetchObservation) bool { return len(v.AbortedTxns) > 0 }, withoutLog(U5), false},
+	{"U6", func(v *FetchObservation) bool { return v.Isolation == ReadUncommitted }, withoutLog(U6), false},
+	{"U7", func(v *FetchObservation) bool { return len(v.Batches) > 0 || v.ParseErr != nil }, withoutLog(U7), false},
 	{"U8", hasMarkers, withoutLog(U8), false},
-	{"U11", func(v *View) bool { return len(v.Batches) > 0 }, U11, true},
-	{"U13", func(v *View) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, U13, true},
+	{"U11", func(v *FetchObservation) bool { return len(v.Batches) > 0 }, U11, true},
+	{"U13", func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, U13, true},
 }
 
-func withoutLog(check func(*View) []Breach) func(*View, *Log) []Breach {
-	return func(v *View, _ *Log) []Breach { return check(v) }
+func withoutLog(check func(*FetchObservation) []Violation) func(*FetchObservation, *Log) []Violation {
+	return func(v *FetchObservation, _ *Log) []Violation { return check(v) }
 }
 
-func isQuiescent(v *View) bool { return v.Quiet }
+func isQuiescent(v *FetchObservation) bool { return v.Quiescent }
 
-func isReadCommitted(v *View) bool { return v.Isolation == ReadCommitted }
+func isReadCommitted(v *FetchObservation) bool { return v.Isolation == ReadCommitted }
 
-func hasMarkers(v *View) bool {
+func hasMarkers(v *FetchObservation) bool {
 	for i := range v.Batches {
 		if v.Batches[i].Control() {
 			return true
@@ -48,13 +48,13 @@ type Severity int8
 
 // Severities. Info is recorded but does not affect the outcome.
 const (
-	Fact Severity = iota
+	Info Severity = iota
 	Warning
 	Failure
 )
 
-// Breach describes a violated invariant.
-type Breach struct {
+// Violation describes a violated invariant.
+type Violation struct {
 	Invariant   string // U1 to U13
 	Severity    Severity
 	Offset      int64 // offending offset, or -1

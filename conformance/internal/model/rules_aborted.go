@@ -8,28 +8,28 @@ import (
 
 // U5 checks that abortedTransactions has no duplicates and that each producer's
 // entries are in ascending order.
-func U5(v *View) []Breach {
-	var out []Breach
-	seen := map[Entry]bool{}
+func U5(v *FetchObservation) []Violation {
+	var out []Violation
+	seen := map[AbortedTxn]bool{}
 	last := map[int64]int64{}
-	for _, e := range v.List {
+	for _, e := range v.AbortedTxns {
 		before, ok := last[e.ProducerID]
 		switch {
 		case seen[e]:
-			out = append(out, Breach{
+			out = append(out, Violation{
 				Invariant: "U5", Severity: Failure, Offset: e.FirstOffset,
 				Requirement: "abortedTransactions has no duplicate entries",
 				Consequence: "clients that queue the entries, such as kgo, drop the producer's next committed transaction",
 				Expected:    "one entry " + e.String(),
-				Observed:    ListString(v.List),
+				Observed:    FormatAbortedTxns(v.AbortedTxns),
 			})
 		case ok && e.FirstOffset < before:
-			out = append(out, Breach{
+			out = append(out, Violation{
 				Invariant: "U5", Severity: Warning, Offset: e.FirstOffset,
 				Requirement: "each producer's abortedTransactions entries are in ascending order",
 				Consequence: "clients that do not sort the entries may deliver aborted records",
 				Expected:    "ascending first offsets for pid " + fmt.Sprint(e.ProducerID),
-				Observed:    ListString(v.List),
+				Observed:    FormatAbortedTxns(v.AbortedTxns),
 			})
 		}
 		seen[e] = true
@@ -40,48 +40,48 @@ func U5(v *View) []Breach {
 
 // U6 checks that a read_uncommitted response lists no aborted transactions. An
 // empty list in place of null is only informational.
-func U6(v *View) []Breach {
-	if v.Isolation != ReadUncommitted || v.ListNull {
+func U6(v *FetchObservation) []Violation {
+	if v.Isolation != ReadUncommitted || v.AbortedTxnsNull {
 		return nil
 	}
-	b := Breach{
-		Invariant: "U6", Severity: Fact, Offset: -1,
+	b := Violation{
+		Invariant: "U6", Severity: Info, Offset: -1,
 		Requirement: "abortedTransactions is null at read_uncommitted",
 		Consequence: "clients that apply abortedTransactions at any isolation level, as kgo once did, drop records",
 		Expected:    "null",
-		Observed:    ListString(v.List),
+		Observed:    FormatAbortedTxns(v.AbortedTxns),
 	}
-	if len(v.List) > 0 {
+	if len(v.AbortedTxns) > 0 {
 		b.Severity = Failure
 	}
-	return []Breach{b}
+	return []Violation{b}
 }
 
 // U3 checks that abortedTransactions covers every aborted batch in the response.
-func U3(v *View, l *Log) []Breach {
+func U3(v *FetchObservation, l *Log) []Violation {
 	if v.Isolation != ReadCommitted {
 		return nil
 	}
 	firstOffsets := map[int64][]int64{}
-	for _, e := range v.List {
+	for _, e := range v.AbortedTxns {
 		firstOffsets[e.ProducerID] = append(firstOffsets[e.ProducerID], e.FirstOffset)
 	}
 	for _, all := range firstOffsets {
 		slices.Sort(all)
 	}
-	var out []Breach
+	var out []Violation
 	for i := range v.Batches {
 		b := &v.Batches[i]
 		at, ok := l.containing(b.Base)
-		if !ok || l.Fate(at) != Aborted || b.Last < v.FetchOffset || covered(firstOffsets[b.ProducerID], b, l) {
+		if !ok || l.Outcome(at) != Aborted || b.Last < v.FetchOffset || covered(firstOffsets[b.ProducerID], b, l) {
 			continue
 		}
-		txn := l.Run(at)
-		out = append(out, Breach{
+		txn := l.Transaction(at)
+		out = append(out, Violation{
 			Invariant: "U3", Severity: Failure, Offset: b.Base,
 			Requirement: "every aborted batch in a response is covered by an abortedTransactions entry",
 			Consequence: "clients deliver records of an aborted transaction",
-			Expected:    fmt.Sprintf("fetch at %d: an entry %s", v.FetchOffset, Entry{txn.ProducerID, txn.First}),
+			Expected:    fmt.Sprintf("fetch at %d: an entry %s", v.FetchOffset, AbortedTxn{txn.ProducerID, txn.First}),
 			Observed:    fmt.Sprintf("%s, but the response contains aborted batch %d..%d", listOrNull(v), b.Base, b.Last),
 		})
 	}
@@ -106,12 +106,12 @@ func covered(firstOffsets []int64, b *Batch, l *Log) bool {
 
 // U4 checks that every abortedTransactions entry matches a transaction whose
 // abort marker is at or after the fetch offset.
-func U4(v *View, l *Log) []Breach {
+func U4(v *FetchObservation, l *Log) []Violation {
 	if v.Isolation != ReadCommitted {
 		return nil
 	}
-	var out []Breach
-	for _, e := range v.List {
+	var out []Violation
+	for _, e := range v.AbortedTxns {
 		if e.FirstOffset >= l.End {
 			continue // beyond the log snapshot, so it cannot be checked
 		}
@@ -119,12 +119,12 @@ func U4(v *View, l *Log) []Breach {
 		if ok {
 			continue
 		}
-		out = append(out, Breach{
+		out = append(out, Violation{
 			Invariant: "U4", Severity: Failure, Offset: e.FirstOffset,
 			Requirement: "an abortedTransactions entry belongs to a transaction whose abort marker is at or after the fetch offset",
 			Consequence: "clients drop committed records of that producer until its next abort marker",
 			Expected:    fmt.Sprintf("fetch at %d: %s", v.FetchOffset, want),
-			Observed:    e.String() + " in " + ListString(v.List),
+			Observed:    e.String() + " in " + FormatAbortedTxns(v.AbortedTxns),
 		})
 	}
 	return out
@@ -132,10 +132,10 @@ func U4(v *View, l *Log) []Breach {
 
 // validateAbortedTxn reports whether e matches the transaction that the
 // producer's next marker aborts. If not, want describes the expected entry.
-func validateAbortedTxn(v *View, l *Log, e Entry) (want string, ok bool) {
+func validateAbortedTxn(v *FetchObservation, l *Log, e AbortedTxn) (want string, ok bool) {
 	none := fmt.Sprintf("no entry for pid %d", e.ProducerID)
 	startDeleted := e.FirstOffset < l.Start
-	if at, isBatch := l.Find(e.FirstOffset); startDeleted && l.Whole || isBatch && l.Batches[at].Control() {
+	if at, isBatch := l.Find(e.FirstOffset); startDeleted && l.Complete || isBatch && l.Batches[at].Control() {
 		return none, false
 	}
 	if startDeleted && v.FetchOffset < l.Start {
@@ -146,24 +146,24 @@ func validateAbortedTxn(v *View, l *Log, e Entry) (want string, ok bool) {
 		// The broker may have appended the marker above the high watermark of the
 		// log snapshot.
 		txn := l.openTxn(e.ProducerID)
-		return none, !v.Quiet && txn != nil && (startDeleted || txn.First == e.FirstOffset)
+		return none, !v.Quiescent && txn != nil && (startDeleted || txn.First == e.FirstOffset)
 	}
 	if l.Batches[m].Kind != AbortMarker || l.Batches[m].Base < v.FetchOffset {
 		return none, false
 	}
-	txn := l.Run(m)
+	txn := l.Transaction(m)
 	switch {
 	case startDeleted, txn != nil && txn.First == e.FirstOffset:
 		return "", true
 	case txn == nil:
 		return none, false // the marker's transaction has no data in this partition
 	}
-	return Entry{e.ProducerID, txn.First}.String(), false
+	return AbortedTxn{e.ProducerID, txn.First}.String(), false
 }
 
-func listOrNull(v *View) string {
-	if v.ListNull {
+func listOrNull(v *FetchObservation) string {
+	if v.AbortedTxnsNull {
 		return "null abortedTransactions"
 	}
-	return ListString(v.List)
+	return FormatAbortedTxns(v.AbortedTxns)
 }

@@ -56,25 +56,25 @@ func randomLog(r *rand.Rand, steps int) *Log {
 }
 
 // naiveRequiredAborts is a linear-scan reference for Log.RequiredAborts.
-func naiveRequiredAborts(l *Log, from, to int64) (out []Entry) {
-	for _, r := range l.Runs {
+func naiveRequiredAborts(l *Log, from, to int64) (out []AbortedTxn) {
+	for _, r := range l.Transactions {
 		inside := slices.ContainsFunc(r.Batches, func(i int) bool { return l.Batches[i].Last >= from && l.Batches[i].Base < to })
-		if r.Fate == Aborted && r.Marker >= from && inside {
-			out = append(out, Entry{r.ProducerID, r.First})
+		if r.Outcome == Aborted && r.Marker >= from && inside {
+			out = append(out, AbortedTxn{r.ProducerID, r.First})
 		}
 	}
 	return out
 }
 
 // naiveCovered is a linear-scan reference for covered.
-func naiveCovered(list []Entry, l *Log, i int) bool {
+func naiveCovered(list []AbortedTxn, l *Log, i int) bool {
 	before := int64(-1)
 	for k := range i {
 		if b := &l.Batches[k]; b.Kind == AbortMarker && b.ProducerID == l.Batches[i].ProducerID {
 			before = b.Base
 		}
 	}
-	return slices.ContainsFunc(list, func(e Entry) bool {
+	return slices.ContainsFunc(list, func(e AbortedTxn) bool {
 		return e.ProducerID == l.Batches[i].ProducerID && before < e.FirstOffset && e.FirstOffset <= l.Batches[i].Last
 	})
 }
@@ -85,7 +85,7 @@ func TestAbortedRulesMatchNaiveReference(t *testing.T) {
 		l := randomLog(r, 60)
 		from := r.Int64N(l.End)
 		to := from + 1 + r.Int64N(l.End-from)
-		require.Equal(t, naiveRequiredAborts(l, from, to), l.Needed(from, to), "[%d, %d) of %s", from, to, l)
+		require.Equal(t, naiveRequiredAborts(l, from, to), l.RequiredAborts(from, to), "[%d, %d) of %s", from, to, l)
 
 		var shown []Batch
 		for _, b := range l.Batches {
@@ -93,14 +93,14 @@ func TestAbortedRulesMatchNaiveReference(t *testing.T) {
 				shown = append(shown, b)
 			}
 		}
-		require.ElementsMatch(t, l.Needed(from, to), l.NeededFor(&View{FetchOffset: from, Batches: shown}))
+		require.ElementsMatch(t, l.RequiredAborts(from, to), l.RequiredAbortsFor(&FetchObservation{FetchOffset: from, Batches: shown}))
 
-		list := slices.DeleteFunc(l.Allowed(0), func(Entry) bool { return r.IntN(3) == 0 })
+		list := slices.DeleteFunc(l.AllowedAborts(0), func(AbortedTxn) bool { return r.IntN(3) == 0 })
 		r.Shuffle(len(list), func(i, k int) { list[i], list[k] = list[k], list[i] })
-		v := &View{Isolation: ReadCommitted, List: list, Batches: l.Batches}
+		v := &FetchObservation{Isolation: ReadCommitted, AbortedTxns: list, Batches: l.Batches}
 		var want []int64
 		for i := range l.Batches {
-			if l.Fate(i) == Aborted && !naiveCovered(list, l, i) {
+			if l.Outcome(i) == Aborted && !naiveCovered(list, l, i) {
 				want = append(want, l.Batches[i].Base)
 			}
 		}
@@ -108,7 +108,7 @@ func TestAbortedRulesMatchNaiveReference(t *testing.T) {
 		for _, b := range U3(v, l) {
 			got = append(got, b.Offset)
 		}
-		require.Equal(t, want, got, "log %s, aborted transactions %s", l, ListString(list))
+		require.Equal(t, want, got, "log %s, aborted transactions %s", l, FormatAbortedTxns(list))
 	}
 }
 
@@ -120,19 +120,19 @@ func TestRequiredAbortsSkipsGaps(t *testing.T) {
 	s.data(7, 1) // 5
 	s.end(7, AbortMarker)
 	l := s.log()
-	entry := []Entry{{7, 0}}
-	require.Equal(t, entry, l.Needed(0, 1))
-	require.Empty(t, l.Needed(1, 5))
-	require.Equal(t, entry, l.Needed(3, 6))
-	require.Empty(t, l.Needed(6, 7))
-	require.Empty(t, l.NeededFor(&View{Batches: l.Batches[1:2]}))
-	require.Equal(t, entry, l.Allowed(6))
-	require.Empty(t, l.Allowed(7))
+	entry := []AbortedTxn{{7, 0}}
+	require.Equal(t, entry, l.RequiredAborts(0, 1))
+	require.Empty(t, l.RequiredAborts(1, 5))
+	require.Equal(t, entry, l.RequiredAborts(3, 6))
+	require.Empty(t, l.RequiredAborts(6, 7))
+	require.Empty(t, l.RequiredAbortsFor(&FetchObservation{Batches: l.Batches[1:2]}))
+	require.Equal(t, entry, l.AllowedAborts(6))
+	require.Empty(t, l.AllowedAborts(7))
 }
 
 func TestFormatAbortedTxnsTruncates(t *testing.T) {
-	require.Equal(t, "[{pid 1, first 2}]", ListString([]Entry{{1, 2}}))
-	require.Contains(t, ListString(make([]Entry, 20)), "{pid 0, first 0} and 4 more]")
+	require.Equal(t, "[{pid 1, first 2}]", FormatAbortedTxns([]AbortedTxn{{1, 2}}))
+	require.Contains(t, FormatAbortedTxns(make([]AbortedTxn, 20)), "{pid 0, first 0} and 4 more]")
 }
 
 // abortedLog returns a log of n single-record aborted transactions from one
@@ -151,15 +151,15 @@ func abortedLog(n int) *Log {
 func TestAbortedRulesAreSubquadratic(t *testing.T) {
 	measure := func(n int) time.Duration {
 		l := abortedLog(n)
-		right := l.Allowed(0)
+		right := l.AllowedAborts(0)
 		wrong := slices.Clone(right)
 		for i := range wrong {
 			wrong[i].FirstOffset++
 		}
 		begin := time.Now()
-		for _, list := range [][]Entry{right, wrong, nil} {
-			v := &View{Isolation: ReadCommitted, List: list, Batches: l.Batches}
-			for _, rule := range []func(*View, *Log) []Breach{U3, U4, withoutLog(U5), U13} {
+		for _, list := range [][]AbortedTxn{right, wrong, nil} {
+			v := &FetchObservation{Isolation: ReadCommitted, AbortedTxns: list, Batches: l.Batches}
+			for _, rule := range []func(*FetchObservation, *Log) []Violation{U3, U4, withoutLog(U5), U13} {
 				rule(v, l)
 			}
 		}
@@ -175,12 +175,12 @@ func TestAbortedRulesAreSubquadratic(t *testing.T) {
 func BenchmarkAbortedRules(b *testing.B) {
 	for _, n := range []int{1000, 8000} {
 		l := abortedLog(n)
-		v := &View{Isolation: ReadCommitted, List: l.Allowed(0), Batches: l.Batches}
+		v := &FetchObservation{Isolation: ReadCommitted, AbortedTxns: l.AllowedAborts(0), Batches: l.Batches}
 		for _, rule := range Rules {
 			if rule.Name == "U3" || rule.Name == "U4" || rule.Name == "U5" || rule.Name == "U13" {
 				b.Run(fmt.Sprintf("rule=%s/entries=%d", rule.Name, n), func(b *testing.B) {
 					for b.Loop() {
-						rule.Judge(v, l)
+						rule.Check(v, l)
 					}
 				})
 			}

@@ -9,17 +9,17 @@ import (
 )
 
 // U7 checks that the batches are well formed and in offset order.
-func U7(v *View) []Breach {
-	violation := func(offset int64, expected, observed string) []Breach {
-		return []Breach{{
+func U7(v *FetchObservation) []Violation {
+	violation := func(offset int64, expected, observed string) []Violation {
+		return []Violation{{
 			Invariant: "U7", Severity: Failure, Offset: offset,
 			Requirement: "batches are well formed, are in offset order without overlap, and end at or after the fetch offset",
 			Consequence: "clients fail on the batch, read duplicates or skip records",
 			Expected:    expected, Observed: observed,
 		}}
 	}
-	if v.Problem != nil {
-		return violation(v.Problem.Offset, "v2 record batches", v.Problem.Error())
+	if v.ParseErr != nil {
+		return violation(v.ParseErr.Offset, "v2 record batches", v.ParseErr.Error())
 	}
 	next := v.FetchOffset
 	for i := range v.Batches {
@@ -41,15 +41,15 @@ func U7(v *View) []Breach {
 }
 
 // U8 checks the format of control batches.
-func U8(v *View) []Breach {
-	var out []Breach
+func U8(v *FetchObservation) []Violation {
+	var out []Violation
 	for i := range v.Batches {
 		b := &v.Batches[i]
 		if !b.Control() {
 			continue
 		}
 		if reason, severity := validateMarker(b); reason != "" {
-			out = append(out, Breach{
+			out = append(out, Violation{
 				Invariant: "U8", Severity: severity, Offset: b.Base,
 				Requirement: "a control batch has the attributes, single record, key and value that KIP-98 specifies",
 				Consequence: "clients that read these fields fail or misinterpret the marker",
@@ -72,7 +72,7 @@ func validateMarker(b *Batch) (reason string, severity Severity) {
 	case b.BaseSequence != -1:
 		return fmt.Sprintf("base sequence %d", b.BaseSequence), Failure
 	case b.Kind == EmptyControl:
-		return "", Fact
+		return "", Info
 	case b.Marker.KeyVersion != 0:
 		return fmt.Sprintf("key version %d", b.Marker.KeyVersion), Warning
 	case b.Kind == OtherControl:
@@ -80,21 +80,21 @@ func validateMarker(b *Batch) (reason string, severity Severity) {
 	case b.Marker.ValueLength < 6:
 		return fmt.Sprintf("value length %d", b.Marker.ValueLength), Warning
 	}
-	return "", Fact
+	return "", Info
 }
 
 // U11 checks that every batch in the response matches the log.
-func U11(v *View, l *Log) []Breach {
+func U11(v *FetchObservation, l *Log) []Violation {
 	for i := range v.Batches {
 		b := &v.Batches[i]
 		if b.Base < l.Start || b.Last >= l.End {
 			continue
 		}
 		severity, observed := compareWithLog(b, l)
-		if severity == Fact {
+		if severity == Info {
 			continue
 		}
-		return []Breach{{
+		return []Violation{{
 			Invariant: "U11", Severity: severity, Offset: b.Base,
 			Requirement: "records below the high watermark never change",
 			Consequence: "two reads of the same offset return different records",
@@ -113,7 +113,7 @@ func compareWithLog(b *Batch, l *Log) (Severity, string) {
 		return Failure, fmt.Sprintf("batch %d..%d is not in the log", b.Base, b.Last)
 	}
 	if bytes.Equal(b.Raw, l.Batches[first].Raw) {
-		return Fact, ""
+		return Info, ""
 	}
 	got, err := b.Records()
 	if err != nil {
@@ -151,13 +151,13 @@ func sameBytes(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b 
 
 // U9 checks that no marker has a lower producer epoch than the transaction it
 // ends.
-func U9(l *Log) []Breach {
-	var out []Breach
-	for _, txn := range l.Runs {
+func U9(l *Log) []Violation {
+	var out []Violation
+	for _, txn := range l.Transactions {
 		if txn.Marker < 0 || txn.MarkerEpoch >= txn.Epoch {
 			continue
 		}
-		out = append(out, Breach{
+		out = append(out, Violation{
 			Invariant: "U9", Severity: Failure, Offset: txn.Marker,
 			Requirement: "a marker's producer epoch is at least that of the transaction it ends",
 			Consequence: "a delayed marker ends a newer transaction, so committed data is lost or aborted data is exposed",

@@ -8,13 +8,13 @@ import (
 
 // U13 filters the response as the Java consumer would and compares the result
 // with the committed records in the log.
-func U13(v *View, l *Log) []Breach {
-	if v.Isolation != ReadCommitted || len(v.Batches) == 0 || v.Problem != nil || v.FetchOffset < l.Start {
+func U13(v *FetchObservation, l *Log) []Violation {
+	if v.Isolation != ReadCommitted || len(v.Batches) == 0 || v.ParseErr != nil || v.FetchOffset < l.Start {
 		return nil
 	}
 	end := min(v.End(), l.End)
-	got, err := Deliver(v.List, v.Batches, v.FetchOffset)
-	want, wantErr := l.Visible(v.FetchOffset, end)
+	got, err := DeliveredOffsets(v.AbortedTxns, v.Batches, v.FetchOffset)
+	want, wantErr := l.VisibleOffsets(v.FetchOffset, end)
 	if err != nil || wantErr != nil {
 		return nil // U7 and U11 report corrupt records
 	}
@@ -23,20 +23,20 @@ func U13(v *View, l *Log) []Breach {
 		return nil
 	}
 	extra, lost := Difference(got, want)
-	b := Breach{
+	b := Violation{
 		Invariant: "U13", Severity: Failure, Offset: firstOf(extra, lost),
 		Requirement: "a client that filters by abortedTransactions delivers exactly the committed records",
 		Consequence: "clients deliver aborted records or lose committed records",
-		Expected:    fmt.Sprintf("fetch at %d: offsets %s", v.FetchOffset, Spans(want)),
-		Observed:    fmt.Sprintf("offsets %s after filtering by %s", Spans(got), listOrNull(v)),
+		Expected:    fmt.Sprintf("fetch at %d: offsets %s", v.FetchOffset, FormatOffsets(want)),
+		Observed:    fmt.Sprintf("offsets %s after filtering by %s", FormatOffsets(got), listOrNull(v)),
 	}
 	if len(extra) > 0 {
-		b.Observed += "; not committed: " + Spans(extra)
+		b.Observed += "; not committed: " + FormatOffsets(extra)
 	}
 	if len(lost) > 0 {
-		b.Observed += "; lost: " + Spans(lost)
+		b.Observed += "; lost: " + FormatOffsets(lost)
 	}
-	return []Breach{b}
+	return []Violation{b}
 }
 
 // Difference returns the elements unique to each of two ascending slices.
@@ -60,8 +60,8 @@ func Difference(a, b []int64) (onlyA, onlyB []int64) {
 // maxRangesShown limits the offset ranges in a violation message.
 const maxRangesShown = 12
 
-// Spans formats ascending offsets as ranges, for example "0..2 5 7..9".
-func Spans(offsets []int64) string {
+// FormatOffsets formats ascending offsets as ranges, for example "0..2 5 7..9".
+func FormatOffsets(offsets []int64) string {
 	if len(offsets) == 0 {
 		return "none"
 	}
@@ -100,10 +100,10 @@ func firstOf(a, b []int64) int64 {
 	return min(a[0], b[0])
 }
 
-// Deliver returns the offsets that the Java consumer would deliver from a
+// DeliveredOffsets returns the offsets that the Java consumer would deliver from a
 // read_committed response. It follows Kafka's CompletedFetch.
-func Deliver(list []Entry, batches []Batch, fetchOffset int64) ([]int64, error) {
-	waiting := slices.SortedFunc(slices.Values(list), func(x, y Entry) int { return cmp.Compare(x.FirstOffset, y.FirstOffset) })
+func DeliveredOffsets(list []AbortedTxn, batches []Batch, fetchOffset int64) ([]int64, error) {
+	waiting := slices.SortedFunc(slices.Values(list), func(x, y AbortedTxn) int { return cmp.Compare(x.FirstOffset, y.FirstOffset) })
 	aborted := map[int64]bool{}
 	var out []int64
 	for i := range batches {

@@ -6,11 +6,11 @@ import (
 
 // U1 checks that log start offset <= LSO <= high watermark on a quiescent
 // partition.
-func U1(v *View) []Breach {
-	if !v.Quiet {
+func U1(v *FetchObservation) []Violation {
+	if !v.Quiescent {
 		return nil
 	}
-	start, lso, high := v.LogStartOffset, v.LastStableOffset, v.HighW
+	start, lso, high := v.LogStartOffset, v.LastStableOffset, v.HighWatermark
 	missing := high < 0 || v.Isolation == ReadCommitted && lso < 0 || v.Version >= 5 && start < 0
 	stable := lso
 	if v.Isolation == ReadUncommitted {
@@ -19,7 +19,7 @@ func U1(v *View) []Breach {
 	if !missing && start <= stable && stable <= high {
 		return nil
 	}
-	return []Breach{{
+	return []Violation{{
 		Invariant: "U1", Severity: Failure, Offset: lso,
 		Requirement: "log start offset <= last stable offset <= high watermark, and all three are reported",
 		Consequence: "clients compute wrong lag and end offsets, and consumers may wait forever",
@@ -30,17 +30,17 @@ func U1(v *View) []Breach {
 
 // U2 checks that a quiescent partition returns no batch at or above the LSO, or
 // the high watermark at read_uncommitted.
-func U2(v *View) []Breach {
-	if !v.Quiet {
+func U2(v *FetchObservation) []Violation {
+	if !v.Quiescent {
 		return nil
 	}
 	limit, name := v.LastStableOffset, "LSO"
 	if v.Isolation == ReadUncommitted {
-		limit, name = v.HighW, "HW"
+		limit, name = v.HighWatermark, "HW"
 	}
 	for i := range v.Batches {
 		if b := &v.Batches[i]; b.Last >= limit {
-			return []Breach{{
+			return []Violation{{
 				Invariant: "U2", Severity: Failure, Offset: b.Base,
 				Requirement: "a response contains no batch at or above the last stable offset (the high watermark at read_uncommitted)",
 				Consequence: "read_committed consumers receive records of transactions that may still abort",
@@ -54,16 +54,16 @@ func U2(v *View) []Breach {
 
 // U2b checks that neither the LSO nor the returned batches pass the first offset
 // of an open transaction. Unlike U2, it also applies under load.
-func U2b(v *View) []Breach {
+func U2b(v *FetchObservation) []Violation {
 	if v.Isolation != ReadCommitted {
 		return nil
 	}
-	var out []Breach
-	for _, open := range v.Open {
+	var out []Violation
+	for _, open := range v.OpenTxns {
 		if v.LogStartOffset > open.First {
 			continue
 		}
-		violation := Breach{
+		violation := Violation{
 			Invariant: "U2b", Severity: Failure, Offset: open.First,
 			Requirement: "while a transaction is open, nothing at or above its first offset is stable",
 			Consequence: "read_committed consumers receive records of a transaction that may still abort",
@@ -83,23 +83,23 @@ func U2b(v *View) []Breach {
 	return out
 }
 
-// Ends holds the end offsets that ListOffsets and Fetch reported for a quiescent
+// EndOffsets holds the end offsets that ListOffsets and Fetch reported for a quiescent
 // partition.
-type Ends struct {
-	Listed, ListedCommitted int64 // from ListOffsets
-	High, Stable            int64 // from Fetch
+type EndOffsets struct {
+	LatestUncommitted, LatestCommitted int64 // from ListOffsets
+	HighWatermark, LastStableOffset    int64 // from Fetch
 }
 
 // U12 checks that ListOffsets and Fetch report the same end offsets.
-func U12(e Ends) []Breach {
-	if e.Listed == e.High && e.ListedCommitted == e.Stable {
+func U12(e EndOffsets) []Violation {
+	if e.LatestUncommitted == e.HighWatermark && e.LatestCommitted == e.LastStableOffset {
 		return nil
 	}
-	return []Breach{{
-		Invariant: "U12", Severity: Failure, Offset: e.ListedCommitted,
+	return []Violation{{
+		Invariant: "U12", Severity: Failure, Offset: e.LatestCommitted,
 		Requirement: "the latest offset from ListOffsets is the last stable offset at read_committed and the high watermark at read_uncommitted",
 		Consequence: "end offsets and lag are wrong, and a consumer that reads to the end waits forever or stops early",
-		Expected:    fmt.Sprintf("latest %d at read_committed, %d at read_uncommitted", e.Stable, e.High),
-		Observed:    fmt.Sprintf("%d and %d", e.ListedCommitted, e.Listed),
+		Expected:    fmt.Sprintf("latest %d at read_committed, %d at read_uncommitted", e.LastStableOffset, e.HighWatermark),
+		Observed:    fmt.Sprintf("%d and %d", e.LatestCommitted, e.LatestUncommitted),
 	}}
 }

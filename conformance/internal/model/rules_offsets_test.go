@@ -28,7 +28,7 @@ func TestQuiescentPartitionOffsets(t *testing.T) {
 
 func TestUnstableRecordsAreDetected(t *testing.T) {
 	const log = "batch 0\nbatch 1 producer=7 txn\nbatch 2"
-	open := []model.Pinned{{ProducerID: 7, First: 1}}
+	open := []model.OpenTxn{{ProducerID: 7, First: 1}}
 	check(t, []ruleCase{
 		{name: "up to the LSO", log: log, response: "lso 1\nhw 3\nbatch 0", quiescent: true, open: open},
 		{name: "quiescent, batch at the LSO", log: "batch 0\nbatch 1", response: "lso 1\nhw 2\nbatch 0\nbatch 1", quiescent: true, want: "U2"},
@@ -40,7 +40,7 @@ func TestUnstableRecordsAreDetected(t *testing.T) {
 		{name: "HW reported as LSO", log: log, response: "lso 3\nhw 3\nbatch 0", open: open, want: "U2b"},
 		{name: "a record of an open transaction", log: log, response: "lso 1\nhw 3\nbatch 0\nbatch 1 producer=7 txn", open: open, want: "U2b, U13"},
 		{name: "non-transactional record after an open transaction", log: log, response: "lso 1\nhw 3\nfetch 2\nbatch 2", open: open, want: "U2b"},
-		{name: "LSO at the only known open transaction", log: log, response: "lso 2\nhw 3\nbatch 0", open: []model.Pinned{{ProducerID: 8, First: 2}}},
+		{name: "LSO at the only known open transaction", log: log, response: "lso 2\nhw 3\nbatch 0", open: []model.OpenTxn{{ProducerID: 8, First: 2}}},
 		{name: "an open transaction below the log start", log: log, response: "log-start 2\nlso 2\nhw 3\nfetch 2", open: open},
 		{name: "read_uncommitted ignores open transactions", log: log, response: "aborted null\nlso 3\nhw 3\n" + log, uncommitted: true, open: open},
 	})
@@ -49,14 +49,14 @@ func TestUnstableRecordsAreDetected(t *testing.T) {
 func TestListOffsetsMatchesFetch(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		ends model.Ends
+		ends model.EndOffsets
 		want []string
 	}{
-		{"no open transaction", model.Ends{Listed: 5, ListedCommitted: 5, High: 5, Stable: 5}, nil},
-		{"open transaction", model.Ends{Listed: 5, ListedCommitted: 3, High: 5, Stable: 3}, nil},
-		{"isolation ignored", model.Ends{Listed: 5, ListedCommitted: 5, High: 5, Stable: 3}, []string{"U12"}},
-		{"LSO at both isolation levels", model.Ends{Listed: 3, ListedCommitted: 3, High: 5, Stable: 3}, []string{"U12"}},
-		{"no offset at read_committed", model.Ends{Listed: 5, ListedCommitted: -1, High: 5, Stable: 5}, []string{"U12"}},
+		{"no open transaction", model.EndOffsets{LatestUncommitted: 5, LatestCommitted: 5, HighWatermark: 5, LastStableOffset: 5}, nil},
+		{"open transaction", model.EndOffsets{LatestUncommitted: 5, LatestCommitted: 3, HighWatermark: 5, LastStableOffset: 3}, nil},
+		{"isolation ignored", model.EndOffsets{LatestUncommitted: 5, LatestCommitted: 5, HighWatermark: 5, LastStableOffset: 3}, []string{"U12"}},
+		{"LSO at both isolation levels", model.EndOffsets{LatestUncommitted: 3, LatestCommitted: 3, HighWatermark: 5, LastStableOffset: 3}, []string{"U12"}},
+		{"no offset at read_committed", model.EndOffsets{LatestUncommitted: 5, LatestCommitted: -1, HighWatermark: 5, LastStableOffset: 5}, []string{"U12"}},
 	} {
 		t.Run(c.name, func(t *testing.T) { require.Equal(t, c.want, names(model.U12(c.ends))) })
 	}

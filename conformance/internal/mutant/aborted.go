@@ -14,23 +14,23 @@ import (
 var abortedListMutants = slices.Concat([]Mutant{
 	{
 		Number: 1, Name: "no aborted transactions", Kills: []string{"A-01", "A-02"},
-		Make: func() Damage { return onCommitted(func(f fetchPartition) { f.AbortedTransactions = nil }) },
+		NewFault: func() Fault { return onCommitted(func(f fetchPartition) { f.AbortedTransactions = nil }) },
 	},
 	{
 		Number: 2, Name: "first aborted transaction missing", Kills: []string{"A-01", "A-03", "A-04"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onAbortedList(func(list []abortedTxn) []abortedTxn { return list[1:] })
 		},
 	},
 	{
 		Number: 4, Name: "aborted transaction listed twice", Kills: []string{"A-01", "A-02", "A-05"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onAbortedList(func(list []abortedTxn) []abortedTxn { return append(list, list[len(list)-1]) })
 		},
 	},
 	{
 		Number: 5, Name: "aborted transactions in reverse order", Kills: []string{"A-05"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onAbortedList(func(list []abortedTxn) []abortedTxn {
 				slices.Reverse(list)
 				return list
@@ -39,11 +39,11 @@ var abortedListMutants = slices.Concat([]Mutant{
 	},
 	{
 		Number: 6, Name: "first offsets one too high", Kills: []string{"A-01", "A-03", "A-07"},
-		Make: func() Damage { return shiftFirstOffsets(+1) },
+		NewFault: func() Fault { return shiftFirstOffsets(+1) },
 	},
 	{
 		Number: 22, Name: "no aborted transactions in responses with over 64 batches", Kills: []string{"A-04", "A-07"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				if len(f.batches()) > 64 {
 					f.AbortedTransactions = nil
@@ -53,17 +53,17 @@ var abortedListMutants = slices.Concat([]Mutant{
 	},
 	{
 		Number: 141, Name: "last aborted transaction missing", Kills: []string{"A-01", "A-03", "A-04"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onAbortedList(func(list []abortedTxn) []abortedTxn { return list[:len(list)-1] })
 		},
 	},
 	{
 		Number: 142, Name: "first offsets one too low", Kills: []string{"A-01", "A-03"},
-		Make: func() Damage { return shiftFirstOffsets(-1) },
+		NewFault: func() Fault { return shiftFirstOffsets(-1) },
 	},
 	{
 		Number: 143, Name: "only one aborted transaction per producer", Kills: []string{"A-03", "A-07"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onAbortedList(func(list []abortedTxn) []abortedTxn {
 				seen := map[int64]bool{}
 				return slices.DeleteFunc(list, func(e abortedTxn) bool {
@@ -76,13 +76,13 @@ var abortedListMutants = slices.Concat([]Mutant{
 	},
 	{
 		Number: 144, Name: "at most 300 aborted transactions", Kills: []string{"A-07"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onAbortedList(func(list []abortedTxn) []abortedTxn { return list[:min(len(list), 300)] })
 		},
 	},
 	{
 		Number: 145, Name: "only transactions that start in the response are listed", Kills: []string{"A-08"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				batches := f.batches()
 				f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e abortedTxn) bool {
@@ -93,7 +93,7 @@ var abortedListMutants = slices.Concat([]Mutant{
 	},
 	{
 		Number: 153, Name: "no aborted transactions when MaxBytes truncates the response", Kills: []string{"A-08"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				batches := f.batches()
 				if n := len(batches); n > 0 && batches[n-1].Last+1 < f.LastStableOffset && f.limitedByMaxBytes {
@@ -106,7 +106,7 @@ var abortedListMutants = slices.Concat([]Mutant{
 
 // onAbortedList mutates non-empty abortedTransactions in read_committed
 // responses.
-func onAbortedList(mutate func([]abortedTxn) []abortedTxn) Damage {
+func onAbortedList(mutate func([]abortedTxn) []abortedTxn) Fault {
 	return onCommitted(func(f fetchPartition) {
 		if len(f.AbortedTransactions) > 0 {
 			f.AbortedTransactions = mutate(f.AbortedTransactions)
@@ -114,7 +114,7 @@ func onAbortedList(mutate func([]abortedTxn) []abortedTxn) Damage {
 	})
 }
 
-func shiftFirstOffsets(by int64) Damage {
+func shiftFirstOffsets(by int64) Fault {
 	return onAbortedList(func(list []abortedTxn) []abortedTxn {
 		for i := range list {
 			list[i].FirstOffset += by
@@ -128,11 +128,11 @@ func shiftFirstOffsets(by int64) Damage {
 var outcomeMutants = []Mutant{
 	{
 		Number: 3, Name: "aborted transaction listed until the producer's next marker", Kills: []string{"A-02", "A-03", "A-06"},
-		Make: func() Damage { return onCommittedWithLog(listStaleAborts) },
+		NewFault: func() Fault { return onCommittedWithLog(listStaleAborts) },
 	},
 	{
 		Number: 7, Name: "committed transaction listed as aborted", Kills: []string{"A-01", "A-02", "A-03", "A-04", "A-09"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommittedWithLog(func(f fetchPartition, batches []model.Batch, l *model.Log) {
 				if c := withOutcome(batches, l, model.Committed); len(c) > 0 {
 					f.addAborted(batches[c[0]].ProducerID, batches[c[0]].Base)
@@ -142,15 +142,15 @@ var outcomeMutants = []Mutant{
 	},
 	{
 		Number: 14, Name: "committed batch missing in the middle of a response", Kills: []string{"A-04", "A-08", "A-09"},
-		Make: func() Damage { return onCommittedWithLog(dropCommitted) },
+		NewFault: func() Fault { return onCommittedWithLog(dropCommitted) },
 	},
 	{
 		Number: 151, Name: "committed batch missing at both isolation levels", Kills: []string{"P-11"},
-		Make: loseBatch,
+		NewFault: loseBatch,
 	},
 	{
 		Number: 146, Name: "only transactions whose marker is in the response are listed", Kills: []string{"A-08"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommittedWithLog(func(f fetchPartition, batches []model.Batch, l *model.Log) {
 				end := int64(-1)
 				if n := len(batches); n > 0 {
@@ -165,7 +165,7 @@ var outcomeMutants = []Mutant{
 	},
 	{
 		Number: 147, Name: "fetch inside an aborted transaction lists another producer", Kills: []string{"A-09"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommittedWithLog(func(f fetchPartition, batches []model.Batch, l *model.Log) {
 				c := withOutcome(batches, l, model.Committed)
 				if len(withOutcome(batches, l, model.Aborted)) == 0 && len(f.AbortedTransactions) > 0 && len(c) > 0 {
@@ -176,7 +176,7 @@ var outcomeMutants = []Mutant{
 	},
 	{
 		Number: 148, Name: "fetch inside an aborted transaction returns only the last batch", Kills: []string{"A-09"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommittedWithLog(func(f fetchPartition, batches []model.Batch, l *model.Log) {
 				if len(withOutcome(batches, l, model.Aborted)) == 0 && len(f.AbortedTransactions) > 0 && len(batches) > 1 {
 					f.setBatches(batches[len(batches)-1:])
@@ -186,7 +186,7 @@ var outcomeMutants = []Mutant{
 	},
 	{
 		Number: 149, Name: "first offset taken from the second batch", Kills: []string{"A-03", "A-04"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommittedWithLog(func(f fetchPartition, _ []model.Batch, l *model.Log) {
 				for i := range f.AbortedTransactions {
 					e := &f.AbortedTransactions[i]
@@ -202,8 +202,8 @@ var outcomeMutants = []Mutant{
 // listStaleAborts keeps listing a transaction aborted before the fetch offset
 // until the fetch offset passes the producer's next marker.
 func listStaleAborts(f fetchPartition, _ []model.Batch, l *model.Log) {
-	for _, r := range l.Runs {
-		if r.Fate != model.Aborted || r.Marker >= f.fetchOffset {
+	for _, r := range l.Transactions {
+		if r.Outcome != model.Aborted || r.Marker >= f.fetchOffset {
 			continue
 		}
 		ended := slices.ContainsFunc(l.Markers(r.ProducerID), func(m int) bool {
@@ -226,15 +226,15 @@ func dropCommitted(f fetchPartition, batches []model.Batch, l *model.Log) {
 
 // loseBatch hides each partition's first committed batch after offset 2, unless
 // it is the only batch in the response.
-func loseBatch() Damage {
+func loseBatch() Fault {
 	seen, lost := firstSeenLogs{}, map[model.Partition]int64{}
 	return onFetch(func(f fetchPartition) {
 		batches := f.batches()
 		seen.observe(f.partition, batches)
 		l := seen.log(f.partition)
 		if _, chosen := lost[f.partition]; !chosen {
-			for i := l.At(3); i < len(l.Batches) && !chosen; i++ {
-				if chosen = l.Fate(i) == model.Committed; chosen {
+			for i := l.Search(3); i < len(l.Batches) && !chosen; i++ {
+				if chosen = l.Outcome(i) == model.Committed; chosen {
 					lost[f.partition] = l.Batches[i].Base
 				}
 			}
@@ -250,9 +250,9 @@ func loseBatch() Damage {
 }
 
 // withOutcome returns the indexes of the batches with the given outcome.
-func withOutcome(batches []model.Batch, l *model.Log, outcome model.Fate) (out []int) {
+func withOutcome(batches []model.Batch, l *model.Log, outcome model.TxnOutcome) (out []int) {
 	for i := range batches {
-		if at, ok := l.Find(batches[i].Base); ok && l.Fate(at) == outcome {
+		if at, ok := l.Find(batches[i].Base); ok && l.Outcome(at) == outcome {
 			out = append(out, i)
 		}
 	}
@@ -260,12 +260,12 @@ func withOutcome(batches []model.Batch, l *model.Log, outcome model.Fate) (out [
 }
 
 // txnOf returns the transaction that e refers to, or nil.
-func txnOf(l *model.Log, e abortedTxn) *model.Run {
+func txnOf(l *model.Log, e abortedTxn) *model.Transaction {
 	at, ok := l.Find(e.FirstOffset)
 	if !ok {
 		return nil
 	}
-	return l.Run(at)
+	return l.Transaction(at)
 }
 
 // abortRaceMutants can be detected only by fetching while transactions are open
@@ -273,13 +273,13 @@ func txnOf(l *model.Log, e abortedTxn) *model.Run {
 var abortRaceMutants = []Mutant{
 	{
 		Number: 44, Name: "no aborted transactions for 100 ms after an abort", Kills: []string{"A-10"},
-		Make: delayAbortedList,
+		NewFault: delayAbortedList,
 	},
 	{
 		Number: 150, Name: "every fifth Fetch ignores read_committed", Kills: []string{"A-10"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			n := 0
-			return Damage{
+			return Fault{
 				Keys: []kmsg.Key{kmsg.Fetch},
 				Request: func(c *Call) {
 					if req := c.Request.(*kmsg.FetchRequest); req.IsolationLevel == model.ReadCommitted {
@@ -293,15 +293,15 @@ var abortRaceMutants = []Mutant{
 	},
 	{
 		Number: 152, Name: "open transactions returned, aborted transactions listed", Kills: []string{"A-01", "A-10"},
-		Make: exposeOpenTxns,
+		NewFault: exposeOpenTxns,
 	},
 }
 
 // exposeOpenTxns serves read_committed fetches at read_uncommitted, with the
 // aborted transactions of the read_committed response.
-func exposeOpenTxns() Damage {
+func exposeOpenTxns() Fault {
 	lists := map[*Call]*kmsg.FetchResponse{}
-	return Damage{
+	return Fault{
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Request: func(c *Call) {
 			req := c.Request.(*kmsg.FetchRequest)
@@ -329,7 +329,7 @@ func exposeOpenTxns() Damage {
 
 // delayAbortedList omits abortedTransactions for 100 ms after an abort request,
 // and for 100 ms after its response.
-func delayAbortedList() Damage {
+func delayAbortedList() Fault {
 	var ready time.Time
 	observeEndTxn := func(c *Call) bool {
 		req, ok := c.Request.(*kmsg.EndTxnRequest)

@@ -10,15 +10,15 @@ import (
 var compactionMutants = []Mutant{
 	{
 		Number: 30, Name: "compaction lets an aborted value replace a committed value", Kills: []string{"S-03"},
-		Make: func() Damage { return onCompacted(dropOverwrittenByAbort) },
+		NewFault: func() Fault { return onCompacted(dropOverwrittenByAbort) },
 	},
 	{
 		Number: 242, Name: "compaction proceeds past an open transaction", Kills: []string{"S-10"},
-		Make: func() Damage { return onCompacted(compactPastLSO) },
+		NewFault: func() Fault { return onCompacted(compactPastLSO) },
 	},
 	{
 		Number: 248, Name: "compaction loses the aborted transaction index", Kills: []string{"S-03"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCompacted(func(f fetchPartition, _ []model.Batch, l *model.Log) {
 				if f.readCommitted {
 					f.restoreAborted(l)
@@ -29,13 +29,13 @@ var compactionMutants = []Mutant{
 	},
 	{
 		Number: 249, Name: "compaction removes abort markers before their records", Kills: []string{"S-04"},
-		Make: func() Damage { return onCompacted(dropAbortMarkers) },
+		NewFault: func() Fault { return onCompacted(dropAbortMarkers) },
 	},
 }
 
 // onCompacted mutates responses for partitions that have been compacted. mutate
 // receives the log as it was before compaction.
-func onCompacted(mutate func(fetchPartition, []model.Batch, *model.Log)) Damage {
+func onCompacted(mutate func(fetchPartition, []model.Batch, *model.Log)) Fault {
 	seen, compacted := firstSeenLogs{}, map[model.Partition]bool{}
 	return onFetch(func(f fetchPartition) {
 		batches := f.batches()
@@ -52,7 +52,7 @@ func onCompacted(mutate func(fetchPartition, []model.Batch, *model.Log)) Damage 
 func dropOverwrittenByAbort(f fetchPartition, batches []model.Batch, l *model.Log) {
 	aborted := map[string]int64{} // latest aborted offset by key
 	for i := range l.Batches {
-		if l.Fate(i) == model.Aborted {
+		if l.Outcome(i) == model.Aborted {
 			records, _ := l.Batches[i].Records()
 			for _, r := range records {
 				aborted[string(r.Key)] = r.Offset
@@ -62,7 +62,7 @@ func dropOverwrittenByAbort(f fetchPartition, batches []model.Batch, l *model.Lo
 	f.setBatches(slices.DeleteFunc(batches, func(b model.Batch) bool {
 		at, ok := l.Find(b.Base)
 		records, _ := b.Records()
-		return ok && l.Fate(at) == model.Committed && len(records) > 0 && !slices.ContainsFunc(records, func(r model.Record) bool {
+		return ok && l.Outcome(at) == model.Committed && len(records) > 0 && !slices.ContainsFunc(records, func(r model.Record) bool {
 			return aborted[string(r.Key)] < r.Offset
 		})
 	}))
@@ -73,7 +73,7 @@ func compactPastLSO(f fetchPartition, batches []model.Batch, l *model.Log) {
 	lso := l.LSO()
 	at := slices.IndexFunc(batches, func(b model.Batch) bool {
 		i, ok := l.Find(b.Base)
-		return ok && b.Base >= lso && l.Fate(i) == model.Committed
+		return ok && b.Base >= lso && l.Outcome(i) == model.Committed
 	})
 	if at >= 0 {
 		f.setBatches(slices.Delete(batches, at, at+1))

@@ -7,12 +7,12 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 var describeMutants = []Mutant{
 	{
 		Number: 169, Name: "DescribeProducers omits open transactions", Kills: []string{"D-01"},
-		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideTxnStartOffsets} },
+		NewFault: func() Fault { return Fault{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideTxnStartOffsets} },
 	},
 	{
 		Number: 170, Name: "DescribeTransactions always reports Empty", Kills: []string{"D-02"},
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.DescribeTransactions}, Response: func(c *Call) {
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.DescribeTransactions}, Response: func(c *Call) {
 				states := c.Response.(*kmsg.DescribeTransactionsResponse).TransactionStates
 				for i := range states {
 					states[i].State, states[i].Topics, states[i].StartTimestamp = "Empty", nil, -1
@@ -22,16 +22,16 @@ var describeMutants = []Mutant{
 	},
 	{
 		Number: 171, Name: "ListTransactions ignores filters", Kills: []string{"D-03"},
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.ListTransactions}, Request: func(c *Call) {
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, Request: func(c *Call) {
 				req := c.Request.(*kmsg.ListTransactionsRequest)
 				req.StateFilters, req.ProducerIDFilters, req.DurationFilterMillis, req.TransactionalIDPattern = nil, nil, -1, nil
 			}}
 		},
 	},
 	{
-		Number: 172, Name: "DescribeProducers hides the transaction at the LSO", Kills: []string{"D-04"}, Slow: 0.1,
-		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideTxnStartOffsets} },
+		Number: 172, Name: "DescribeProducers hides the transaction at the LSO", Kills: []string{"D-04"}, TimeoutScale: 0.1,
+		NewFault: func() Fault { return Fault{Keys: []kmsg.Key{kmsg.DescribeProducers}, Response: hideTxnStartOffsets} },
 	},
 }
 

@@ -10,7 +10,7 @@ import (
 var failoverMutants = []Mutant{
 	{
 		Number: 43, Name: "no aborted transactions after a leader change", Kills: []string{"R-01", "R-02"}, Brokers: 3,
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onOtherBroker(func(f fetchPartition, _ *model.Log) {
 				if f.readCommitted {
 					f.AbortedTransactions = nil
@@ -20,7 +20,7 @@ var failoverMutants = []Mutant{
 	},
 	{
 		Number: 250, Name: "new leader ignores open transactions", Kills: []string{"R-01"}, Brokers: 3,
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onOtherBroker(func(f fetchPartition, l *model.Log) {
 				if f.readCommitted && f.LastStableOffset < f.HighWatermark {
 					f.setLSO(l, f.HighWatermark)
@@ -30,34 +30,34 @@ var failoverMutants = []Mutant{
 	},
 	{
 		Number: 251, Name: "outcomes flipped after a leader change", Kills: []string{"R-01"}, Brokers: 3,
-		Make: flipAfterLeaderChange,
+		NewFault: flipAfterLeaderChange,
 	},
 	{
 		Number: 252, Name: "new leader loses committed batches", Kills: []string{"R-02"}, Brokers: 3,
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onOtherBroker(func(f fetchPartition, l *model.Log) {
 				f.removeBatches(func(b model.Batch) bool {
 					at, ok := l.Find(b.Base)
-					return ok && l.Fate(at) == model.Committed && b.Last+1 < l.End/2
+					return ok && l.Outcome(at) == model.Committed && b.Last+1 < l.End/2
 				})
 			})
 		},
 	},
 	{
 		Number: 253, Name: "new leader has different records", Kills: []string{"R-02"}, Brokers: 3,
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onOtherBroker(func(f fetchPartition, _ *model.Log) { mutateBatches(f, corruptValue) })
 		},
 	},
 	{
 		Number: 254, Name: "follower lists no aborted transactions", Kills: []string{"R-06"}, Brokers: 3,
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onOtherBroker(func(f fetchPartition, _ *model.Log) { f.AbortedTransactions = nil })
 		},
 	},
 	{
 		Number: 255, Name: "follower returns records up to the high watermark", Kills: []string{"R-06"}, Brokers: 3,
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onOtherBroker(func(f fetchPartition, l *model.Log) { f.setLSO(l, f.HighWatermark) })
 		},
 	},
@@ -65,9 +65,9 @@ var failoverMutants = []Mutant{
 
 // onOtherBroker is like onFetchWithLog but skips responses from the first broker
 // that served the partition.
-func onOtherBroker(mutate func(fetchPartition, *model.Log)) Damage {
+func onOtherBroker(mutate func(fetchPartition, *model.Log)) Fault {
 	seen, first := latestLogs{}, map[model.Partition]int32{}
-	return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *Call) {
+	return Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *Call) {
 		eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
 			l := seen.observe(f)
 			if _, known := first[f.partition]; !known {
@@ -82,7 +82,7 @@ func onOtherBroker(mutate func(fetchPartition, *model.Log)) Damage {
 
 // flipAfterLeaderChange flips the markers written after a partition's leader
 // changed and updates abortedTransactions accordingly.
-func flipAfterLeaderChange() Damage {
+func flipAfterLeaderChange() Fault {
 	since := map[model.Partition]int64{} // first high watermark reported by the new leader
 	fault := onOtherBroker(func(f fetchPartition, _ *model.Log) {
 		if _, known := since[f.partition]; !known {

@@ -16,17 +16,17 @@ var fencingMutants = slices.Concat(reinitMutants, zombieMutants, sequenceMutants
 
 // reinitMutants mishandle InitProducerId for an existing transactional ID.
 var reinitMutants = []Mutant{
-	{Number: 26, Name: "re-init does not abort", Kills: []string{"F-01", "F-03", "F-05"}, Make: neverFence},
-	{Number: 32, Name: "new data before the ABORT marker", Kills: []string{"F-01", "F-03"}, Make: delayAbortMarkers},
-	{Number: 182, Name: "acknowledged commit aborted by a re-init", Kills: []string{"F-04"}, Make: swallowCommits},
-	{Number: 183, Name: "re-init commits in some partitions", Kills: []string{"F-03", "F-04"}, Make: tearCoordinatorAborts},
-	{Number: 184, Name: "re-init accepts any epoch", Kills: []string{"F-05"}, Make: func() Damage {
-		return Damage{Keys: []kmsg.Key{kmsg.InitProducerID}, Request: func(c *Call) {
+	{Number: 26, Name: "re-init does not abort", Kills: []string{"F-01", "F-03", "F-05"}, NewFault: neverFence},
+	{Number: 32, Name: "new data before the ABORT marker", Kills: []string{"F-01", "F-03"}, NewFault: delayAbortMarkers},
+	{Number: 182, Name: "acknowledged commit aborted by a re-init", Kills: []string{"F-04"}, NewFault: swallowCommits},
+	{Number: 183, Name: "re-init commits in some partitions", Kills: []string{"F-03", "F-04"}, NewFault: tearCoordinatorAborts},
+	{Number: 184, Name: "re-init accepts any epoch", Kills: []string{"F-05"}, NewFault: func() Fault {
+		return Fault{Keys: []kmsg.Key{kmsg.InitProducerID}, Request: func(c *Call) {
 			req := c.Request.(*kmsg.InitProducerIDRequest)
 			req.ProducerID, req.ProducerEpoch = -1, -1
 		}}
 	}},
-	{Number: 185, Name: "re-init fences other IDs too", Kills: []string{"F-09"}, Make: fenceOthers},
+	{Number: 185, Name: "re-init fences other IDs too", Kills: []string{"F-09"}, NewFault: fenceOthers},
 }
 
 // visitProducer lets fn read and change a request's transactional ID and
@@ -58,10 +58,10 @@ var transactionKeys = []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, k
 
 // neverFence maps each InitProducerId to a new transactional ID on the broker,
 // so the previous producer is never fenced.
-func neverFence() Damage {
+func neverFence() Fault {
 	generations, original := map[string]int{}, map[string]string{} // init count by transactional ID; transactional ID by alias
 	aliases := map[int64]string{}                                  // producer ID to alias
-	return Damage{
+	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
 			if req, ok := c.Request.(*kmsg.InitProducerIDRequest); ok && req.TransactionalID != nil {
@@ -84,8 +84,8 @@ func neverFence() Damage {
 }
 
 // swallowCommits acknowledges commits without forwarding them to the broker.
-func swallowCommits() Damage {
-	return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *Call) {
+func swallowCommits() Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *Call) {
 		req := c.Request.(*kmsg.EndTxnRequest)
 		if !req.Commit {
 			return
@@ -98,9 +98,9 @@ func swallowCommits() Damage {
 
 // tearCoordinatorAborts turns aborts that the producer did not request into
 // commits in odd-numbered partitions.
-func tearCoordinatorAborts() Damage {
+func tearCoordinatorAborts() Fault {
 	requested := map[producerIDAndEpoch]bool{}
-	fault := Damage{Keys: []kmsg.Key{kmsg.Fetch, kmsg.EndTxn}}
+	fault := Fault{Keys: []kmsg.Key{kmsg.Fetch, kmsg.EndTxn}}
 	fault.Request = func(c *Call) {
 		if req, ok := c.Request.(*kmsg.EndTxnRequest); ok && !req.Commit {
 			requested[producerIDAndEpoch{req.ProducerID, req.ProducerEpoch}] = true
@@ -125,7 +125,7 @@ func tearCoordinatorAborts() Damage {
 }
 
 // delayAbortMarkers swaps an abort marker with the producer's next data batch.
-func delayAbortMarkers() Damage {
+func delayAbortMarkers() Fault {
 	return onFetch(func(f fetchPartition) {
 		batches := f.batches()
 		for i := 1; i < len(batches); i++ {
@@ -140,9 +140,9 @@ func delayAbortMarkers() Damage {
 }
 
 // fenceOthers makes a re-init also fence every other ID with an open transaction.
-func fenceOthers() Damage {
+func fenceOthers() Fault {
 	seen, open := map[string]bool{}, map[string]bool{}
-	return Damage{
+	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
 			switch req := c.Request.(type) {
@@ -178,9 +178,9 @@ func fence(c *Call, txnID string) bool {
 
 // zombieMutants mishandle requests from fenced producers.
 var zombieMutants = []Mutant{
-	{Number: 31, Name: "zombie's Produce and EndTxn accepted", Kills: []string{"F-02"}, Make: acceptZombies},
-	{Number: 181, Name: "zombie's Produce rejected but written", Kills: []string{"F-02"}, Make: writeRejectedBatches},
-	{Number: 191, Name: "late Produce acknowledged but not written", Kills: []string{"F-02", "T-02"}, Make: ackRejectedBatches},
+	{Number: 31, Name: "zombie's Produce and EndTxn accepted", Kills: []string{"F-02"}, NewFault: acceptZombies},
+	{Number: 181, Name: "zombie's Produce rejected but written", Kills: []string{"F-02"}, NewFault: writeRejectedBatches},
+	{Number: 191, Name: "late Produce acknowledged but not written", Kills: []string{"F-02", "T-02"}, NewFault: ackRejectedBatches},
 }
 
 // currentProducers tracks the producer ID and epoch of each transactional ID.
@@ -212,7 +212,7 @@ type surrogate struct {
 }
 
 // acceptZombies lets a fenced producer write and end transactions.
-func acceptZombies() Damage {
+func acceptZombies() Fault {
 	owners, surrogates := currentProducers{}, map[producerIDAndEpoch]*surrogate{}
 	surrogateFor := func(c *Call, txnID string, producer producerIDAndEpoch) *surrogate {
 		if surrogates[producer] == nil {
@@ -220,7 +220,7 @@ func acceptZombies() Damage {
 		}
 		return surrogates[producer]
 	}
-	return Damage{
+	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
 			visitProducer(c.Request, func(txnID *string, producer *producerIDAndEpoch) {
@@ -262,9 +262,9 @@ func newSurrogate(c *Call, txnID string) *surrogate {
 
 // writeRejectedBatches writes a zombie's batch but returns
 // INVALID_PRODUCER_EPOCH.
-func writeRejectedBatches() Damage {
+func writeRejectedBatches() Fault {
 	owners, written := currentProducers{}, map[kmsg.Request]bool{}
-	return Damage{
+	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
 			req, ok := c.Request.(*kmsg.ProduceRequest)
@@ -292,8 +292,8 @@ func writeRejectedBatches() Damage {
 
 // ackRejectedBatches replaces fencing and transaction state errors in Produce
 // responses with success.
-func ackRejectedBatches() Damage {
-	return Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
+func ackRejectedBatches() Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
 		eachProduceResult(c.Response.(*kmsg.ProduceResponse), func(p *kmsg.ProduceResponseTopicPartition) {
 			switch p.ErrorCode {
 			case kerr.InvalidProducerEpoch.Code, kerr.ProducerFenced.Code, kerr.InvalidTxnState.Code, kerr.TransactionAbortable.Code:

@@ -45,7 +45,7 @@ func (f fetchPartition) setLSO(l *model.Log, lso int64) {
 		end = batches[n-1].Last + 1
 	}
 	if end >= f.LastStableOffset {
-		for i := l.At(max(end, f.fetchOffset)); i < len(l.Batches) && l.Batches[i].Base < lso; i++ {
+		for i := l.Search(max(end, f.fetchOffset)); i < len(l.Batches) && l.Batches[i].Base < lso; i++ {
 			batches = append(batches, l.Batches[i])
 		}
 	}
@@ -53,7 +53,7 @@ func (f fetchPartition) setLSO(l *model.Log, lso int64) {
 	f.setBatches(batches)
 	f.LastStableOffset = lso
 	f.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
-	for _, e := range l.Needed(f.fetchOffset, lso) {
+	for _, e := range l.RequiredAborts(f.fetchOffset, lso) {
 		f.addAborted(e.ProducerID, e.FirstOffset)
 	}
 }
@@ -140,7 +140,7 @@ func (f fetchPartition) replaceBatches(match func(model.Batch) bool, rewrite fun
 // relistFlipped updates abortedTransactions for the flipped markers that match
 // selects.
 func (f fetchPartition) relistFlipped(l *model.Log, match func(l *model.Log, marker int) bool) {
-	for _, r := range l.Runs {
+	for _, r := range l.Transactions {
 		i, ok := l.Find(r.Marker)
 		if !ok || r.Marker < f.fetchOffset || !match(l, i) {
 			continue
@@ -148,7 +148,7 @@ func (f fetchPartition) relistFlipped(l *model.Log, match func(l *model.Log, mar
 		f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e abortedTxn) bool {
 			return e.ProducerID == r.ProducerID && e.FirstOffset == r.First
 		})
-		if r.Fate == model.Committed {
+		if r.Outcome == model.Committed {
 			f.addAborted(r.ProducerID, r.First)
 		}
 	}
@@ -170,11 +170,11 @@ func (f fetchPartition) removeFirstBatch(match func(b, prev *model.Batch) bool) 
 
 // restoreAborted restores the aborted records that compaction removed and
 // returns their transactions.
-func (f fetchPartition) restoreAborted(l *model.Log) (restored []*model.Run) {
+func (f fetchPartition) restoreAborted(l *model.Log) (restored []*model.Transaction) {
 	batches := f.batches()
 	end := batches[len(batches)-1].Last
-	for i := l.At(f.fetchOffset); i < len(l.Batches) && l.Batches[i].Base <= end; i++ {
-		if l.Fate(i) != model.Aborted {
+	for i := l.Search(f.fetchOffset); i < len(l.Batches) && l.Batches[i].Base <= end; i++ {
+		if l.Outcome(i) != model.Aborted {
 			continue
 		}
 		original := l.Batches[i]
@@ -187,7 +187,7 @@ func (f fetchPartition) restoreAborted(l *model.Log) (restored []*model.Run) {
 		default:
 			continue
 		}
-		restored = append(restored, l.Run(i))
+		restored = append(restored, l.Transaction(i))
 	}
 	f.setBatches(batches)
 	return restored
@@ -195,8 +195,8 @@ func (f fetchPartition) restoreAborted(l *model.Log) (restored []*model.Run) {
 
 // onFetch returns a fault that mutates every error-free partition of each Fetch
 // response.
-func onFetch(mutate func(fetchPartition)) Damage {
-	return Damage{
+func onFetch(mutate func(fetchPartition)) Fault {
+	return Fault{
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Response: func(c *Call) {
 			req := c.Request.(*kmsg.FetchRequest)
@@ -206,7 +206,7 @@ func onFetch(mutate func(fetchPartition)) Damage {
 }
 
 // onCommitted is like onFetch but applies only at read_committed.
-func onCommitted(mutate func(fetchPartition)) Damage {
+func onCommitted(mutate func(fetchPartition)) Fault {
 	return onFetch(func(f fetchPartition) {
 		if f.readCommitted {
 			mutate(f)
@@ -244,8 +244,8 @@ func eachFetched(req *kmsg.FetchRequest, resp *kmsg.FetchResponse, fn func(fetch
 
 // onCommittedCall is like onCommitted but also passes the Call, so that the
 // fault can send extra requests.
-func onCommittedCall(mutate func(*Call, fetchPartition)) Damage {
-	return Damage{
+func onCommittedCall(mutate func(*Call, fetchPartition)) Fault {
+	return Fault{
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Response: func(c *Call) {
 			eachFetched(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse), func(f fetchPartition) {
@@ -281,8 +281,8 @@ func mutateBatches(f fetchPartition, mutate func(b *model.Batch, raw []byte) boo
 }
 
 // onFetchResponse mutates whole Fetch responses.
-func onFetchResponse(mutate func(*kmsg.FetchRequest, *kmsg.FetchResponse)) Damage {
-	return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *Call) {
+func onFetchResponse(mutate func(*kmsg.FetchRequest, *kmsg.FetchResponse)) Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *Call) {
 		mutate(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse))
 	}}
 }

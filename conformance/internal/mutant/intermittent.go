@@ -11,7 +11,7 @@ import (
 var intermittentMutants = []Mutant{
 	{
 		Number: 260, Name: "aborted transaction missing in 1 of 200 responses", Kills: []string{"X-01"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return oneIn(200, func(f fetchPartition) bool {
 				if len(f.AbortedTransactions) == 0 {
 					return false
@@ -27,7 +27,7 @@ var intermittentMutants = []Mutant{
 	},
 	{
 		Number: 261, Name: "LSO one too high in 1 of 100 responses", Kills: []string{"X-01"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return oneIn(100, func(f fetchPartition) bool {
 				if f.LastStableOffset >= f.HighWatermark {
 					return false
@@ -39,7 +39,7 @@ var intermittentMutants = []Mutant{
 	},
 	{
 		Number: 262, Name: "committed batch missing in 1 of 1,000 responses", Kills: []string{"X-01"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return oneIn(1000, func(f fetchPartition) bool {
 				batches := f.batches()
 				for i := 0; i < len(batches)-1; i++ { // a consumer would refetch a missing last batch
@@ -52,12 +52,12 @@ var intermittentMutants = []Mutant{
 			})
 		},
 	},
-	{Number: 263, Name: "1 of 3 re-inits commits", Kills: []string{"X-02"}, Make: commitSomeReinits},
+	{Number: 263, Name: "1 of 3 re-inits commits", Kills: []string{"X-02"}, NewFault: commitSomeReinits},
 }
 
 // oneIn mutates every nth read_committed response. If mutate returns false, it
 // is tried again on the next response.
-func oneIn(n int, mutate func(fetchPartition) bool) Damage {
+func oneIn(n int, mutate func(fetchPartition) bool) Fault {
 	since := 0
 	return onCommitted(func(f fetchPartition) {
 		if since++; since >= n && mutate(f) {
@@ -68,9 +68,9 @@ func oneIn(n int, mutate func(fetchPartition) bool) Damage {
 
 // commitSomeReinits commits every third transaction that InitProducerId should
 // abort.
-func commitSomeReinits() Damage {
+func commitSomeReinits() Fault {
 	openTxns, n := map[string]producerIDAndEpoch{}, 0
-	return Damage{
+	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
 			switch req := c.Request.(type) {

@@ -14,30 +14,30 @@ const longPollMillis = 500
 // longPollMutants mishandle Fetch requests that wait for data.
 var longPollMutants = []Mutant{
 	{
-		Number: 19, Name: "ending a transaction does not wake a long poll", Kills: []string{"L-07", "L-08"}, Slow: 0.2,
-		Make: func() Damage {
+		Number: 19, Name: "ending a transaction does not wake a long poll", Kills: []string{"L-07", "L-08"}, TimeoutScale: 0.2,
+		NewFault: func() Fault {
 			return onLongPoll(func(_ *Call, req *kmsg.FetchRequest) { req.MinBytes = math.MaxInt32 }, nil)
 		},
 	},
 	{
 		Number: 20, Name: "long poll at the LSO returns immediately", Kills: []string{"L-09"}, Warns: []string{"L-06"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onLongPoll(func(_ *Call, req *kmsg.FetchRequest) { req.MaxWaitMillis = 1 }, nil)
 		},
 	},
 	{
 		Number: 21, Name: "no aborted transactions after a long poll", Kills: []string{"L-07"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onLongPoll(nil, func(_ *Call, f fetchPartition) { f.AbortedTransactions = nil })
 		},
 	},
 	{
 		Number: 125, Name: "expired long poll returns an unstable batch", Kills: []string{"L-06"},
-		Make: func() Damage { return onLongPoll(nil, leakOneBatch) },
+		NewFault: func() Fault { return onLongPoll(nil, leakOneBatch) },
 	},
 	{
 		Number: 128, Name: "unstable data satisfies MinBytes", Kills: []string{"L-09"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onLongPoll(func(c *Call, req *kmsg.FetchRequest) {
 				topic := req.Topics[0]
 				s := upstreamPartition{c, topic.Topic, topic.TopicID, topic.Partitions[0].Partition, req.Version}
@@ -51,9 +51,9 @@ var longPollMutants = []Mutant{
 
 // onLongPoll mutates read_committed fetches that must wait for MinBytes. Either
 // callback may be nil.
-func onLongPoll(request func(*Call, *kmsg.FetchRequest), response func(*Call, fetchPartition)) Damage {
+func onLongPoll(request func(*Call, *kmsg.FetchRequest), response func(*Call, fetchPartition)) Fault {
 	waits := map[*Call]bool{}
-	return Damage{
+	return Fault{
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Request: func(c *Call) {
 			req := c.Request.(*kmsg.FetchRequest)

@@ -15,7 +15,7 @@ var lsoMutants = slices.Concat(wrongLSOMutants, visibilityMutants, longPollMutan
 var wrongLSOMutants = []Mutant{
 	{
 		Number: 9, Name: "LSO one too high", Kills: []string{"L-01", "L-06"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				if f.LastStableOffset < f.HighWatermark {
 					f.LastStableOffset++
@@ -25,14 +25,14 @@ var wrongLSOMutants = []Mutant{
 	},
 	{
 		Number: 10, Name: "LSO is the high watermark", Kills: []string{"L-01", "L-02", "L-03"},
-		Make: func() Damage { return onCommitted(func(f fetchPartition) { f.LastStableOffset = f.HighWatermark }) },
+		NewFault: func() Fault { return onCommitted(func(f fetchPartition) { f.LastStableOffset = f.HighWatermark }) },
 	},
 	{
-		Number: 11, Name: "LSO frozen at the first transaction", Kills: []string{"L-02", "L-04"}, Slow: 0.2,
-		Make: func() Damage {
+		Number: 11, Name: "LSO frozen at the first transaction", Kills: []string{"L-02", "L-04"}, TimeoutScale: 0.2,
+		NewFault: func() Fault {
 			return overrideLSO(func(l *model.Log) int64 {
-				if len(l.Runs) > 0 {
-					return l.Runs[0].First
+				if len(l.Transactions) > 0 {
+					return l.Transactions[0].First
 				}
 				return l.End
 			})
@@ -40,7 +40,7 @@ var wrongLSOMutants = []Mutant{
 	},
 	{
 		Number: 12, Name: "LSO above the high watermark", Kills: []string{"L-01", "L-02"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				if f.LastStableOffset == f.HighWatermark {
 					f.LastStableOffset++
@@ -50,19 +50,19 @@ var wrongLSOMutants = []Mutant{
 	},
 	{
 		Number: 38, Name: "LSO at the newest open transaction", Kills: []string{"L-02"},
-		Make: func() Damage { return overrideLSO(newestOpen) },
+		NewFault: func() Fault { return overrideLSO(newestOpen) },
 	},
 	{
 		Number: 45, Name: "LSO and high watermark decrease", Kills: []string{"L-11"},
-		Make: staleEndOffsets,
+		NewFault: staleEndOffsets,
 	},
 	{
-		Number: 121, Name: "LSO advances only when no transaction is open", Kills: []string{"L-02", "L-14", "L-15"}, Slow: 0.2,
-		Make: func() Damage { return overrideLSO(overlapStart) },
+		Number: 121, Name: "LSO advances only when no transaction is open", Kills: []string{"L-02", "L-14", "L-15"}, TimeoutScale: 0.2,
+		NewFault: func() Fault { return overrideLSO(overlapStart) },
 	},
 	{
 		Number: 129, Name: "LSO is the high watermark in 1 of 10 responses", Kills: []string{"L-11"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			responses := 0
 			return overrideLSO(func(l *model.Log) int64 {
 				if responses++; responses%10 == 0 {
@@ -76,8 +76,8 @@ var wrongLSOMutants = []Mutant{
 
 // newestOpen returns the first offset of the newest open transaction, or l.End.
 func newestOpen(l *model.Log) int64 {
-	for _, r := range slices.Backward(l.Runs) {
-		if r.Fate == model.Open {
+	for _, r := range slices.Backward(l.Transactions) {
+		if r.Outcome == model.Open {
 			return r.First
 		}
 	}
@@ -107,7 +107,7 @@ func overlapStart(l *model.Log) int64 {
 
 // overrideLSO makes Fetch and ListOffsets responses consistent with the LSO that
 // the function computes.
-func overrideLSO(lso func(*model.Log) int64) Damage {
+func overrideLSO(lso func(*model.Log) int64) Fault {
 	fault := onCommittedCall(func(c *Call, f fetchPartition) {
 		s := upstreamOf(c, f)
 		l := s.log(f.HighWatermark)
@@ -134,7 +134,7 @@ func overrideLSO(lso func(*model.Log) int64) Damage {
 
 // staleEndOffsets gives every fifth response the LSO and high watermark of an
 // earlier response, as a stale cache would.
-func staleEndOffsets() Damage {
+func staleEndOffsets() Fault {
 	type key struct {
 		p         model.Partition
 		committed bool
@@ -155,27 +155,27 @@ func staleEndOffsets() Damage {
 var visibilityMutants = []Mutant{
 	{
 		Number: 13, Name: "one batch beyond the LSO", Kills: []string{"L-01", "L-03", "L-06"},
-		Make: func() Damage { return onCommittedCall(leakOneBatch) },
+		NewFault: func() Fault { return onCommittedCall(leakOneBatch) },
 	},
 	{
 		Number: 122, Name: "non-transactional records returned beyond the LSO", Kills: []string{"L-03"},
-		Make: func() Damage { return onCommittedCall(leakNonTransactional) },
+		NewFault: func() Fault { return onCommittedCall(leakNonTransactional) },
 	},
 	{
 		Number: 130, Name: "non-transactional records interleaved with a transaction are lost", Kills: []string{"L-03"},
-		Make: func() Damage { return onCommittedCall(dropInterleaved) },
+		NewFault: func() Fault { return onCommittedCall(dropInterleaved) },
 	},
 	{
-		Number: 48, Name: "AddPartitionsToTxn without data holds back the LSO", Kills: []string{"L-10"}, Slow: 0.2,
-		Make: holdLSOAtRegistration,
+		Number: 48, Name: "AddPartitionsToTxn without data holds back the LSO", Kills: []string{"L-10"}, TimeoutScale: 0.2,
+		NewFault: holdLSOAtRegistration,
 	},
 	{
 		Number: 124, Name: "empty aborted transaction is listed", Kills: []string{"L-10"},
-		Make: func() Damage { return onCommittedCall(listEmptyAborts) },
+		NewFault: func() Fault { return onCommittedCall(listEmptyAborts) },
 	},
 	{
-		Number: 127, Name: "responses stop before the first aborted batch", Kills: []string{"L-12"}, Slow: 0.2,
-		Make: func() Damage { return onCommittedCall(stopAtAborted) },
+		Number: 127, Name: "responses stop before the first aborted batch", Kills: []string{"L-12"}, TimeoutScale: 0.2,
+		NewFault: func() Fault { return onCommittedCall(stopAtAborted) },
 	},
 }
 
@@ -213,7 +213,7 @@ func leakNonTransactional(c *Call, f fetchPartition) {
 func dropInterleaved(c *Call, f fetchPartition) {
 	l := upstreamOf(c, f).log(f.LastStableOffset)
 	f.setBatches(slices.DeleteFunc(f.batches(), func(b model.Batch) bool {
-		return !b.Transactional() && slices.ContainsFunc(l.Runs, func(r model.Run) bool { return r.First < b.Base && b.Base < r.Marker })
+		return !b.Transactional() && slices.ContainsFunc(l.Transactions, func(r model.Transaction) bool { return r.First < b.Base && b.Base < r.Marker })
 	}))
 }
 
@@ -221,7 +221,7 @@ func dropInterleaved(c *Call, f fetchPartition) {
 func listEmptyAborts(c *Call, f fetchPartition) {
 	l := upstreamOf(c, f).log(f.LastStableOffset)
 	for i := range l.Batches {
-		if b := &l.Batches[i]; b.Kind == model.AbortMarker && l.Run(i) == nil && b.Base >= f.fetchOffset {
+		if b := &l.Batches[i]; b.Kind == model.AbortMarker && l.Transaction(i) == nil && b.Base >= f.fetchOffset {
 			f.addAborted(b.ProducerID, b.Base)
 		}
 	}
@@ -232,7 +232,7 @@ func stopAtAborted(c *Call, f fetchPartition) {
 	l := upstreamOf(c, f).log(f.LastStableOffset)
 	var kept []model.Batch
 	for _, b := range f.batches() {
-		if at, ok := l.Find(b.Base); ok && l.Fate(at) == model.Aborted {
+		if at, ok := l.Find(b.Base); ok && l.Outcome(at) == model.Aborted {
 			break
 		}
 		kept = append(kept, b)
@@ -247,7 +247,7 @@ type registrations struct {
 	names   map[[16]byte]string
 }
 
-func holdLSOAtRegistration() Damage {
+func holdLSOAtRegistration() Fault {
 	r := &registrations{offsets: map[string]map[model.Partition]int64{}, names: map[[16]byte]string{}}
 	fault := overrideLSO(func(l *model.Log) int64 { return min(l.LSO(), r.lowest(l.Partition, l.End)) })
 	override := fault.Response
@@ -308,22 +308,22 @@ func (r *registrations) lowest(p model.Partition, end int64) int64 {
 var listOffsetsMutants = []Mutant{
 	{
 		Number: 23, Name: "ListOffsets ignores the isolation level", Kills: []string{"L-05", "L-11"},
-		Make: func() Damage { return listUncommitted(func(int64) bool { return true }) },
+		NewFault: func() Fault { return listUncommitted(func(int64) bool { return true }) },
 	},
 	{
 		Number: 123, Name: "ListOffsets by timestamp ignores the isolation level", Warns: []string{"L-05"},
-		Make: func() Damage { return listUncommitted(func(timestamp int64) bool { return timestamp >= 0 }) },
+		NewFault: func() Fault { return listUncommitted(func(timestamp int64) bool { return timestamp >= 0 }) },
 	},
 	{
 		Number: 126, Name: "ListOffsets for the max timestamp ignores the isolation level", Warns: []string{"L-05"},
-		Make: func() Damage { return listUncommitted(func(timestamp int64) bool { return timestamp == -3 }) },
+		NewFault: func() Fault { return listUncommitted(func(timestamp int64) bool { return timestamp == -3 }) },
 	},
 }
 
 // listUncommitted switches ListOffsets requests with a matching timestamp to
 // read_uncommitted.
-func listUncommitted(match func(timestamp int64) bool) Damage {
-	return Damage{
+func listUncommitted(match func(timestamp int64) bool) Fault {
+	return Fault{
 		Keys: []kmsg.Key{kmsg.ListOffsets},
 		Request: func(c *Call) {
 			req := c.Request.(*kmsg.ListOffsetsRequest)

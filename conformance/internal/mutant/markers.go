@@ -22,7 +22,7 @@ var markerMutants = slices.Concat(endTxnMutants, describeMutants)
 var endTxnMutants = []Mutant{
 	{
 		Number: 16, Name: "no ABORT markers at read_committed", Kills: []string{"A-01", "M-02"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				f.removeBatches(func(b model.Batch) bool { return b.Kind == model.AbortMarker })
 			})
@@ -30,33 +30,33 @@ var endTxnMutants = []Mutant{
 	},
 	{
 		Number: 17, Name: "COMMIT and ABORT markers swapped", Kills: []string{"M-01", "M-02", "M-08"},
-		Make: func() Damage { return onFetch(func(f fetchPartition) { f.replaceBatches(isMarker, flipped) }) },
+		NewFault: func() Fault { return onFetch(func(f fetchPartition) { f.replaceBatches(isMarker, flipped) }) },
 	},
 	{
-		Number: 18, Name: "marker missing in one partition", Kills: []string{"M-02"}, Slow: markerTimeoutScale,
-		Make: func() Damage { return dropMarkers(model.CommitMarker, model.AbortMarker) },
+		Number: 18, Name: "marker missing in one partition", Kills: []string{"M-02"}, TimeoutScale: markerTimeoutScale,
+		NewFault: func() Fault { return dropMarkers(model.CommitMarker, model.AbortMarker) },
 	},
 	{
 		Number: 27, Name: "retried EndTxn flips the outcome", Kills: []string{"M-08"},
-		Make: flipOnRetry,
+		NewFault: flipOnRetry,
 	},
 	{
-		Number: 35, Name: "ABORT marker missing in one partition", Kills: []string{"M-02"}, Slow: markerTimeoutScale,
-		Make: func() Damage { return dropMarkers(model.AbortMarker) },
+		Number: 35, Name: "ABORT marker missing in one partition", Kills: []string{"M-02"}, TimeoutScale: markerTimeoutScale,
+		NewFault: func() Fault { return dropMarkers(model.AbortMarker) },
 	},
 	{
-		Number: 37, Name: "EndTxn acknowledged, not applied", Kills: []string{"M-02"}, Slow: markerTimeoutScale,
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Request: acknowledgeEnd}
+		Number: 37, Name: "EndTxn acknowledged, not applied", Kills: []string{"M-02"}, TimeoutScale: markerTimeoutScale,
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: acknowledgeEnd}
 		},
 	},
 	{
 		Number: 47, Name: "marker epoch below the data epoch", Kills: []string{"M-01"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetchWithLog(func(f fetchPartition, l *model.Log) {
 				f.replaceBatches(isMarker, func(b model.Batch) []byte {
 					i, ok := l.Find(b.Base)
-					if r := l.Run(i); ok && r != nil {
+					if r := l.Transaction(i); ok && r != nil {
 						return withEpoch(b, r.Epoch-1)
 					}
 					return b.Raw
@@ -66,12 +66,12 @@ var endTxnMutants = []Mutant{
 	},
 	{
 		Number: 161, Name: "Produce response offsets ignore markers", Kills: []string{"M-03"},
-		Make: ignoreMarkerOffsets,
+		NewFault: ignoreMarkerOffsets,
 	},
 	{
 		Number: 162, Name: "WriteTxnMarkers commits instead of aborting", Kills: []string{"M-05"},
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.WriteTxnMarkers}, Request: func(c *Call) {
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.WriteTxnMarkers}, Request: func(c *Call) {
 				for i := range c.Request.(*kmsg.WriteTxnMarkersRequest).Markers {
 					m := &c.Request.(*kmsg.WriteTxnMarkersRequest).Markers[i]
 					m.Committed = !m.Committed
@@ -81,8 +81,8 @@ var endTxnMutants = []Mutant{
 	},
 	{
 		Number: 163, Name: "WriteTxnMarkers never returns an error", Kills: []string{"M-06"},
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.WriteTxnMarkers}, Response: func(c *Call) {
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.WriteTxnMarkers}, Response: func(c *Call) {
 				for _, m := range c.Response.(*kmsg.WriteTxnMarkersResponse).Markers {
 					for _, t := range m.Topics {
 						for i := range t.Partitions {
@@ -95,18 +95,18 @@ var endTxnMutants = []Mutant{
 	},
 	{
 		Number: 164, Name: "opposite outcome in one partition", Kills: []string{"M-02", "M-09"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return flipMarkers(func(l *model.Log, i int) bool { return l.Partition.Index == faultyPartition })
 		},
 	},
 	{
 		Number: 165, Name: "markers without a value", Kills: []string{"M-01"},
-		Make: func() Damage { return onFetch(func(f fetchPartition) { f.replaceBatches(isMarker, withoutValue) }) },
+		NewFault: func() Fault { return onFetch(func(f fetchPartition) { f.replaceBatches(isMarker, withoutValue) }) },
 	},
 	{
 		Number: 166, Name: "EndTxn with the opposite outcome acknowledged", Kills: []string{"M-08"},
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
 				if r := c.Response.(*kmsg.EndTxnResponse); r.ErrorCode == invalidTxnState {
 					r.ErrorCode = 0
 				}
@@ -115,12 +115,12 @@ var endTxnMutants = []Mutant{
 	},
 	{
 		Number: 167, Name: "retried EndTxn bumps the epoch again", Kills: []string{"M-08"},
-		Second: true, Make: bumpOnRetry,
+		RequiresTV2: true, NewFault: bumpOnRetry,
 	},
 	{
-		Number: 168, Name: "WriteTxnMarkers acknowledged, not applied", Kills: []string{"M-05"}, Slow: markerTimeoutScale,
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.WriteTxnMarkers}, Request: acknowledgeMarkers}
+		Number: 168, Name: "WriteTxnMarkers acknowledged, not applied", Kills: []string{"M-05"}, TimeoutScale: markerTimeoutScale,
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.WriteTxnMarkers}, Request: acknowledgeMarkers}
 		},
 	},
 }
@@ -193,7 +193,7 @@ func newEndTxnTracker() *endTxnTracker {
 }
 
 // flipOnRetry makes a retried EndTxn flip the transaction's outcome.
-func flipOnRetry() Damage {
+func flipOnRetry() Fault {
 	state, retried := newEndTxnTracker(), map[int64][]int{} // transaction indexes by producer ID
 	fault := flipMarkers(func(l *model.Log, marker int) bool {
 		id := l.Batches[marker].ProducerID
@@ -215,9 +215,9 @@ func flipOnRetry() Damage {
 }
 
 // bumpOnRetry makes a retried EndTxn bump the epoch again.
-func bumpOnRetry() Damage {
+func bumpOnRetry() Fault {
 	state := newEndTxnTracker()
-	return Damage{Keys: []kmsg.Key{kmsg.EndTxn, kmsg.Produce}, Response: func(c *Call) {
+	return Fault{Keys: []kmsg.Key{kmsg.EndTxn, kmsg.Produce}, Response: func(c *Call) {
 		if state.observe(c) {
 			c.Response.(*kmsg.EndTxnResponse).ProducerEpoch++
 		}
@@ -226,9 +226,9 @@ func bumpOnRetry() Damage {
 
 // ignoreMarkerOffsets computes the base offsets in Produce responses as if
 // markers occupied no offsets.
-func ignoreMarkerOffsets() Damage {
+func ignoreMarkerOffsets() Fault {
 	written := map[model.Partition]int64{}
-	return Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
+	return Fault{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
 		req, resp := c.Request.(*kmsg.ProduceRequest), c.Response.(*kmsg.ProduceResponse)
 		for _, t := range resp.Topics {
 			for i := range t.Partitions {
@@ -262,7 +262,7 @@ func recordsFor(req *kmsg.ProduceRequest, to model.Partition) (n int64) {
 
 // dropMarkers replaces markers of the given kinds in faultyPartition with empty
 // control batches, so their transactions stay open.
-func dropMarkers(kinds ...model.Kind) Damage {
+func dropMarkers(kinds ...model.Kind) Fault {
 	missing := func(b model.Batch) bool { return slices.Contains(kinds, b.Kind) }
 	return onFetchWithLog(func(f fetchPartition, l *model.Log) {
 		if f.partition.Index != faultyPartition {
@@ -285,7 +285,7 @@ func dropMarkers(kinds ...model.Kind) Damage {
 
 // flipMarkers swaps COMMIT and ABORT in matching markers and updates
 // abortedTransactions accordingly.
-func flipMarkers(match func(l *model.Log, marker int) bool) Damage {
+func flipMarkers(match func(l *model.Log, marker int) bool) Fault {
 	return onFetchWithLog(func(f fetchPartition, l *model.Log) {
 		f.replaceBatches(isMarker, func(b model.Batch) []byte {
 			if i, ok := l.Find(b.Base); ok && match(l, i) {

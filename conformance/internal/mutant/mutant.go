@@ -13,18 +13,18 @@ type Mutant struct {
 	// Warns lists the scenarios that must warn, because the fault violates only a
 	// minor assertion in them.
 	Warns []string
-	// Readers routes only the consumers under test through the proxy, which
+	// ConsumerOnly routes only the consumers under test through the proxy, which
 	// simulates a consumer bug.
-	Readers bool
-	// Second is true if the fault is observable only with transaction version 2.
-	Second bool
+	ConsumerOnly bool
+	// RequiresTV2 is true if the fault is observable only with transaction version 2.
+	RequiresTV2 bool
 	// Brokers is the required cluster size. The default is 1.
 	Brokers int
-	// Slow multiplies the scenario timeouts, to speed up mutants that are detected
+	// TimeoutScale multiplies the scenario timeouts, to speed up mutants that are detected
 	// by a timeout. The default is 1.
-	Slow float64
-	// Make returns the fault with fresh state.
-	Make func() Damage
+	TimeoutScale float64
+	// NewFault returns the fault with fresh state.
+	NewFault func() Fault
 }
 
 // All returns every mutant, grouped by subject.

@@ -14,7 +14,7 @@ import (
 var protocolMutants = []Mutant{
 	{
 		Number: 8, Name: "aborted transactions listed at read_uncommitted", Kills: []string{"P-02"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetch(func(f fetchPartition) {
 				if f.readCommitted {
 					return
@@ -27,7 +27,7 @@ var protocolMutants = []Mutant{
 	},
 	{
 		Number: 15, Name: "first batch dropped if it starts before the fetch offset", Kills: []string{"P-04"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetch(func(f fetchPartition) {
 				if batches := f.batches(); len(batches) > 0 && batches[0].Base < f.fetchOffset {
 					f.setBatches(batches[1:])
@@ -37,8 +37,8 @@ var protocolMutants = []Mutant{
 	},
 	{
 		Number: 24, Name: "Produce always returns offset 0", Kills: []string{"P-11"},
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.Produce}, Response: func(c *Call) {
 				for i := range c.Response.(*kmsg.ProduceResponse).Topics {
 					topic := &c.Response.(*kmsg.ProduceResponse).Topics[i]
 					for k := range topic.Partitions {
@@ -52,7 +52,7 @@ var protocolMutants = []Mutant{
 	},
 	{
 		Number: 39, Name: "OFFSET_OUT_OF_RANGE between the LSO and the high watermark", Kills: []string{"P-05"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				if f.LastStableOffset < f.fetchOffset && f.fetchOffset <= f.HighWatermark {
 					f.ErrorCode, f.RecordBatches = kerr.OffsetOutOfRange.Code, nil
@@ -62,7 +62,7 @@ var protocolMutants = []Mutant{
 	},
 	{
 		Number: 40, Name: "no aborted transactions with topic IDs", Kills: []string{"P-06"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				if f.version >= 13 {
 					f.AbortedTransactions = nil
@@ -72,11 +72,11 @@ var protocolMutants = []Mutant{
 	},
 	{
 		Number: 42, Name: "aborted transactions of two partitions swapped", Kills: []string{"P-08"},
-		Make: func() Damage { return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: swapAbortedLists} },
+		NewFault: func() Fault { return Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: swapAbortedLists} },
 	},
 	{
 		Number: 101, Name: "only transactions whose marker is in the response are listed", Kills: []string{"P-09"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				ended := map[int64]bool{}
 				for _, b := range f.batches() {
@@ -94,11 +94,11 @@ var protocolMutants = []Mutant{
 	},
 	{
 		Number: 107, Name: "no error for an out-of-range offset", Kills: []string{"P-05"},
-		Make: hideOutOfRange,
+		NewFault: hideOutOfRange,
 	},
 	{
 		Number: 111, Name: "null instead of empty aborted transactions", Kills: []string{"P-03"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				if len(f.AbortedTransactions) == 0 {
 					f.AbortedTransactions = nil
@@ -110,13 +110,13 @@ var protocolMutants = []Mutant{
 
 // abortedIn returns the aborted transactions that have both data and a marker in
 // f.
-func abortedIn(f fetchPartition) []model.Entry {
+func abortedIn(f fetchPartition) []model.AbortedTxn {
 	batches := f.batches()
 	if len(batches) == 0 {
 		return nil
 	}
 	end := batches[len(batches)-1].Last + 1
-	return model.NewLog(f.partition, f.fetchOffset, end, batches).Needed(f.fetchOffset, end)
+	return model.NewLog(f.partition, f.fetchOffset, end, batches).RequiredAborts(f.fetchOffset, end)
 }
 
 // swapAbortedLists swaps the aborted transactions of each topic's first and last
@@ -136,13 +136,13 @@ func swapAbortedLists(c *Call) {
 
 // hideOutOfRange replaces OFFSET_OUT_OF_RANGE with an empty response that has
 // the last known log start offset, LSO and high watermark.
-func hideOutOfRange() Damage {
+func hideOutOfRange() Fault {
 	type bounds struct{ start, stable, high int64 }
 	last := map[model.Partition]bounds{}
 	healthy := onFetch(func(f fetchPartition) {
 		last[f.partition] = bounds{f.LogStartOffset, f.LastStableOffset, f.HighWatermark}
 	})
-	return Damage{Keys: healthy.Keys, Response: func(c *Call) {
+	return Fault{Keys: healthy.Keys, Response: func(c *Call) {
 		healthy.Response(c)
 		resp := c.Response.(*kmsg.FetchResponse)
 		for i := range resp.Topics {
@@ -162,13 +162,13 @@ func hideOutOfRange() Damage {
 var batchMutants = []Mutant{
 	{
 		Number: 46, Name: "record value altered", Kills: []string{"P-11"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetch(func(f fetchPartition) { mutateBatches(f, corruptValue) })
 		},
 	},
 	{
 		Number: 103, Name: "wrong codec in the batch attributes", Kills: []string{"P-10"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetch(func(f fetchPartition) {
 				mutateBatches(f, func(b *model.Batch, raw []byte) bool {
 					if b.Codec() == 0 {
@@ -182,7 +182,7 @@ var batchMutants = []Mutant{
 	},
 	{
 		Number: 104, Name: "compressed batches are not transactional", Kills: []string{"P-10"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetch(func(f fetchPartition) {
 				mutateBatches(f, func(b *model.Batch, raw []byte) bool {
 					if b.Codec() == 0 {
@@ -196,7 +196,7 @@ var batchMutants = []Mutant{
 	},
 	{
 		Number: 105, Name: "control batches have a CRC of 0", Kills: []string{"P-14"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetch(func(f fetchPartition) {
 				batches := f.batches()
 				for i := range batches {
@@ -227,7 +227,7 @@ func corruptValue(b *model.Batch, raw []byte) bool {
 var requestMutants = []Mutant{
 	{
 		Number: 41, Name: "incremental responses omit the partition", Kills: []string{"P-07"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if incremental(req) {
 					resp.Topics = nil
@@ -237,7 +237,7 @@ var requestMutants = []Mutant{
 	},
 	{
 		Number: 102, Name: "no data if the first batch exceeds PartitionMaxBytes", Kills: []string{"P-13", "P-09"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				eachFetched(req, resp, func(f fetchPartition) {
 					batches := f.batches()
@@ -250,7 +250,7 @@ var requestMutants = []Mutant{
 	},
 	{
 		Number: 106, Name: "no topics in the response if MaxWaitMillis is 0", Kills: []string{"P-15"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if req.MaxWaitMillis == 0 {
 					resp.Topics = nil
@@ -260,7 +260,7 @@ var requestMutants = []Mutant{
 	},
 	{
 		Number: 108, Name: "incremental responses omit aborted transactions", Kills: []string{"P-07"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if incremental(req) {
 					eachFetched(req, resp, func(f fetchPartition) { f.AbortedTransactions = nil })
@@ -270,8 +270,8 @@ var requestMutants = []Mutant{
 	},
 	{
 		Number: 109, Name: "no isolation in Fetch up to v11", Kills: []string{"P-06"},
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.Fetch}, Request: func(c *Call) {
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.Fetch}, Request: func(c *Call) {
 				if req := c.Request.(*kmsg.FetchRequest); req.Version <= 11 {
 					req.IsolationLevel = model.ReadUncommitted
 				}
@@ -280,8 +280,8 @@ var requestMutants = []Mutant{
 	},
 	{
 		Number: 110, Name: "no isolation in ListOffsets up to v5", Kills: []string{"P-06"},
-		Make: func() Damage {
-			return Damage{Keys: []kmsg.Key{kmsg.ListOffsets}, Request: func(c *Call) {
+		NewFault: func() Fault {
+			return Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Request: func(c *Call) {
 				if req := c.Request.(*kmsg.ListOffsetsRequest); req.Version <= 5 {
 					req.IsolationLevel = model.ReadUncommitted
 				}
@@ -290,7 +290,7 @@ var requestMutants = []Mutant{
 	},
 	{
 		Number: 112, Name: "incremental responses lose the first of several batches", Kills: []string{"P-07"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				if !incremental(req) {
 					return
@@ -305,7 +305,7 @@ var requestMutants = []Mutant{
 	},
 	{
 		Number: 113, Name: "first batch truncated at PartitionMaxBytes", Kills: []string{"P-13", "P-09"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetchResponse(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				eachFetched(req, resp, func(f fetchPartition) {
 					if limit := int(partitionMaxBytes(req, f.partition)); f.fetchOffset >= 0 && len(f.RecordBatches) > limit {

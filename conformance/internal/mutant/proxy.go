@@ -22,9 +22,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Damage modifies requests and responses to simulate one bug. Either callback
+// Fault modifies requests and responses to simulate one bug. Either callback
 // may be nil. The proxy never runs callbacks concurrently.
-type Damage struct {
+type Fault struct {
 	// Request may modify the request. If it sets Call.Response, the request is not
 	// forwarded to the broker.
 	Request func(*Call)
@@ -49,7 +49,7 @@ type Call struct {
 
 // Proxy is a fault-injecting Kafka proxy.
 type Proxy struct {
-	fault    Damage
+	fault    Fault
 	upstream *kgo.Client
 
 	faultMu sync.Mutex // serializes the fault's callbacks
@@ -63,7 +63,7 @@ type Proxy struct {
 }
 
 // New starts a proxy for the cluster at seeds. The caller must close it.
-func New(ctx context.Context, seeds []string, fault Damage) (*Proxy, error) {
+func New(ctx context.Context, seeds []string, fault Fault) (*Proxy, error) {
 	upstream, err := kgo.NewClient(kgo.SeedBrokers(seeds...))
 	if err != nil {
 		return nil, err

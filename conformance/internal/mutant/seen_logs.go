@@ -49,7 +49,7 @@ func (m firstSeenLogs) log(p model.Partition) *model.Log {
 
 // onCommittedWithLog is like onCommitted but also passes the log seen so far. It
 // relies on the checker reading the partition at read_uncommitted first.
-func onCommittedWithLog(mutate func(fetchPartition, []model.Batch, *model.Log)) Damage {
+func onCommittedWithLog(mutate func(fetchPartition, []model.Batch, *model.Log)) Fault {
 	seen := firstSeenLogs{}
 	return onFetch(func(f fetchPartition) {
 		batches := f.batches()
@@ -99,7 +99,7 @@ func (s latestLogs) observe(f fetchPartition) *model.Log {
 }
 
 // onFetchWithLog is like onFetch but also passes the log seen so far.
-func onFetchWithLog(mutate func(fetchPartition, *model.Log)) Damage {
+func onFetchWithLog(mutate func(fetchPartition, *model.Log)) Fault {
 	seen := latestLogs{}
 	return onFetch(func(f fetchPartition) { mutate(f, seen.observe(f)) })
 }

@@ -8,11 +8,11 @@ import (
 
 // sequenceMutants break idempotence.
 var sequenceMutants = []Mutant{
-	{Number: 25, Name: "duplicate batch appended", Kills: []string{"F-07"}, Make: func() Damage {
+	{Number: 25, Name: "duplicate batch appended", Kills: []string{"F-07"}, NewFault: func() Fault {
 		return repairSequences(func(sequence, next int32) bool { return sequence < next })
 	}},
-	{Number: 186, Name: "non-transactional batch accepted during a transaction", Kills: []string{"F-06"}, Make: func() Damage {
-		return Damage{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *Call) {
+	{Number: 186, Name: "non-transactional batch accepted during a transaction", Kills: []string{"F-06"}, NewFault: func() Fault {
+		return Fault{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *Call) {
 			eachProduced(c.Request.(*kmsg.ProduceRequest), func(s producedBatch) {
 				if !s.transactional() {
 					s.clearProducer()
@@ -20,10 +20,10 @@ var sequenceMutants = []Mutant{
 			})
 		}}
 	}},
-	{Number: 187, Name: "sequence gap accepted", Kills: []string{"F-08"}, Make: func() Damage {
+	{Number: 187, Name: "sequence gap accepted", Kills: []string{"F-08"}, NewFault: func() Fault {
 		return repairSequences(func(sequence, next int32) bool { return sequence > next })
 	}},
-	{Number: 190, Name: "duplicate acknowledged at the wrong offset", Kills: []string{"F-07"}, Make: ackDuplicatesAtEnd},
+	{Number: 190, Name: "duplicate acknowledged at the wrong offset", Kills: []string{"F-07"}, NewFault: ackDuplicatesAtEnd},
 }
 
 // sequenceKey is the scope of a sequence number.
@@ -44,9 +44,9 @@ func (n nextSequences) observe(c *Call) {
 
 // repairSequences gives matching batches the expected sequence number, so that
 // the broker accepts them.
-func repairSequences(match func(sequence, next int32) bool) Damage {
+func repairSequences(match func(sequence, next int32) bool) Fault {
 	next := nextSequences{}
-	return Damage{
+	return Fault{
 		Keys: []kmsg.Key{kmsg.Produce},
 		Request: func(c *Call) {
 			eachProduced(c.Request.(*kmsg.ProduceRequest), func(s producedBatch) {
@@ -61,9 +61,9 @@ func repairSequences(match func(sequence, next int32) bool) Damage {
 
 // ackDuplicatesAtEnd acknowledges a duplicate batch at the end of the log
 // instead of its original offset.
-func ackDuplicatesAtEnd() Damage {
+func ackDuplicatesAtEnd() Fault {
 	next, repeated := nextSequences{}, map[*kmsg.ProduceRequest]int32{}
-	return Damage{
+	return Fault{
 		Keys: []kmsg.Key{kmsg.Produce},
 		Request: func(c *Call) {
 			req := c.Request.(*kmsg.ProduceRequest)

@@ -13,7 +13,7 @@ import (
 var storageMutants = slices.Concat([]Mutant{
 	{
 		Number: 240, Name: "partly deleted aborted transaction is not listed", Kills: []string{"S-05"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommitted(func(f fetchPartition) {
 				f.AbortedTransactions = slices.DeleteFunc(f.AbortedTransactions, func(e abortedTxn) bool {
 					return e.FirstOffset < f.LogStartOffset
@@ -23,7 +23,7 @@ var storageMutants = slices.Concat([]Mutant{
 	},
 	{
 		Number: 241, Name: "OFFSET_OUT_OF_RANGE after all records are deleted", Kills: []string{"S-07"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onFetch(func(f fetchPartition) {
 				if f.LogStartOffset > 0 && f.LogStartOffset == f.HighWatermark {
 					f.ErrorCode = kerr.OffsetOutOfRange.Code
@@ -33,7 +33,7 @@ var storageMutants = slices.Concat([]Mutant{
 	},
 	{
 		Number: 243, Name: "partly deleted open transaction does not hold back the LSO", Kills: []string{"S-06"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommittedCall(func(c *Call, f fetchPartition) {
 				if f.LogStartOffset > 0 && f.LastStableOffset <= f.LogStartOffset {
 					f.LastStableOffset = f.HighWatermark
@@ -44,31 +44,31 @@ var storageMutants = slices.Concat([]Mutant{
 	},
 	{
 		Number: 244, Name: "transactions whose marker is more than a segment away are not listed", Kills: []string{"S-01"},
-		Make: func() Damage {
-			return omitAborted(func(f fetchPartition, end int64, r *model.Run, l *model.Log) bool {
+		NewFault: func() Fault {
+			return omitAborted(func(f fetchPartition, end int64, r *model.Transaction, l *model.Log) bool {
 				return exceedsSegment(l, end, r.Marker)
 			})
 		},
 	},
 	{
 		Number: 245, Name: "transactions that began more than a segment ago are not listed", Kills: []string{"S-02"},
-		Make: func() Damage {
-			return omitAborted(func(f fetchPartition, _ int64, r *model.Run, l *model.Log) bool {
+		NewFault: func() Fault {
+			return omitAborted(func(f fetchPartition, _ int64, r *model.Transaction, l *model.Log) bool {
 				return exceedsSegment(l, r.First, f.fetchOffset)
 			})
 		},
 	},
 	{
-		Number: 246, Name: "deleted topic's transaction holds back the recreated topic", Kills: []string{"S-09"}, Slow: 0.3,
-		Make: inheritLSO,
+		Number: 246, Name: "deleted topic's transaction holds back the recreated topic", Kills: []string{"S-09"}, TimeoutScale: 0.3,
+		NewFault: inheritLSO,
 	},
 	{
 		Number: 247, Name: "orphan marker ends every open transaction", Kills: []string{"S-09"},
-		Make: func() Damage {
+		NewFault: func() Fault {
 			return onCommittedCall(func(c *Call, f fetchPartition) {
 				l := upstreamOf(c, f).log(f.HighWatermark)
 				for i := range l.Batches {
-					if b := &l.Batches[i]; (b.Kind == model.AbortMarker || b.Kind == model.CommitMarker) && l.Run(i) == nil {
+					if b := &l.Batches[i]; (b.Kind == model.AbortMarker || b.Kind == model.CommitMarker) && l.Transaction(i) == nil {
 						f.LastStableOffset = f.HighWatermark
 						f.setBatches(slices.DeleteFunc(l.Batches, func(b model.Batch) bool { return b.Last < f.fetchOffset }))
 						return
@@ -85,7 +85,7 @@ const segmentBytes = 1 << 20
 // exceedsSegment reports whether the batches in [from, to) exceed segmentBytes.
 func exceedsSegment(l *model.Log, from, to int64) bool {
 	n := 0
-	for i := l.At(from); i < len(l.Batches) && l.Batches[i].Base < to; i++ {
+	for i := l.Search(from); i < len(l.Batches) && l.Batches[i].Base < to; i++ {
 		n += len(l.Batches[i].Raw)
 	}
 	return n > segmentBytes
@@ -93,7 +93,7 @@ func exceedsSegment(l *model.Log, from, to int64) bool {
 
 // omitAborted removes the aborted transactions that omit selects. end is the
 // offset after the last batch in the response.
-func omitAborted(omit func(f fetchPartition, end int64, r *model.Run, l *model.Log) bool) Damage {
+func omitAborted(omit func(f fetchPartition, end int64, r *model.Transaction, l *model.Log) bool) Fault {
 	return onCommittedWithLog(func(f fetchPartition, batches []model.Batch, l *model.Log) {
 		end := f.fetchOffset
 		if n := len(batches); n > 0 {
@@ -108,7 +108,7 @@ func omitAborted(omit func(f fetchPartition, end int64, r *model.Run, l *model.L
 
 // inheritLSO carries the LSO of a topic with an open transaction over to a
 // recreated topic with the same name.
-func inheritLSO() Damage {
+func inheritLSO() Fault {
 	type openTxn struct {
 		id    [16]byte
 		first int64

@@ -9,19 +9,19 @@ import (
 
 // timeoutMutants mishandle transaction timeouts.
 var timeoutMutants = []Mutant{
-	{Number: 33, Name: "timeout never fires", Kills: []string{"T-01"}, Slow: 0.1, Make: func() Damage {
+	{Number: 33, Name: "timeout never fires", Kills: []string{"T-01"}, TimeoutScale: 0.1, NewFault: func() Fault {
 		return rewriteTimeout(func(int32) int32 { return 600_000 })
 	}},
-	{Number: 34, Name: "timeout fires early", Kills: []string{"T-04"}, Make: func() Damage {
+	{Number: 34, Name: "timeout fires early", Kills: []string{"T-04"}, NewFault: func() Fault {
 		return rewriteTimeout(func(millis int32) int32 { return min(millis, 1000) })
 	}},
-	{Number: 36, Name: "late EndTxn accepted", Kills: []string{"T-02"}, Make: acceptLateCommits},
-	{Number: 188, Name: "timeout commits in some partitions", Kills: []string{"T-05"}, Make: tearCoordinatorAborts},
-	{Number: 189, Name: "invalid timeouts clamped instead of rejected", Kills: []string{"T-03"}, Make: func() Damage {
+	{Number: 36, Name: "late EndTxn accepted", Kills: []string{"T-02"}, NewFault: acceptLateCommits},
+	{Number: 188, Name: "timeout commits in some partitions", Kills: []string{"T-05"}, NewFault: tearCoordinatorAborts},
+	{Number: 189, Name: "invalid timeouts clamped instead of rejected", Kills: []string{"T-03"}, NewFault: func() Fault {
 		return rewriteTimeout(func(millis int32) int32 { return min(max(millis, 1000), 60_000) })
 	}},
-	{Number: 192, Name: "every second timeout commits", Kills: []string{"T-01"}, Make: commitSomeTimeouts},
-	{Number: 193, Name: "trailing abort holds back the LSO except in partition 0", Kills: []string{"T-05"}, Slow: 0.2, Make: func() Damage {
+	{Number: 192, Name: "every second timeout commits", Kills: []string{"T-01"}, NewFault: commitSomeTimeouts},
+	{Number: 193, Name: "trailing abort holds back the LSO except in partition 0", Kills: []string{"T-05"}, TimeoutScale: 0.2, NewFault: func() Fault {
 		return overrideLSO(func(l *model.Log) int64 {
 			if l.Partition.Index == 0 {
 				return l.LSO()
@@ -29,10 +29,10 @@ var timeoutMutants = []Mutant{
 			return abortedTail(l)
 		})
 	}},
-	{Number: 194, Name: "trailing abort holds back the LSO", Kills: []string{"T-02"}, Slow: 0.2, Make: func() Damage {
+	{Number: 194, Name: "trailing abort holds back the LSO", Kills: []string{"T-02"}, TimeoutScale: 0.2, NewFault: func() Fault {
 		return overrideLSO(abortedTail)
 	}},
-	{Number: 195, Name: "trailing abort holds back the LSO with TV2", Kills: []string{"V-03", "V-08"}, Slow: markerTimeoutScale, Second: true, Make: func() Damage {
+	{Number: 195, Name: "trailing abort holds back the LSO with TV2", Kills: []string{"V-03", "V-08"}, TimeoutScale: markerTimeoutScale, RequiresTV2: true, NewFault: func() Fault {
 		return overrideLSO(abortedTail)
 	}},
 }
@@ -40,18 +40,18 @@ var timeoutMutants = []Mutant{
 // abortedTail returns the first offset of the last transaction if the log ends
 // with its abort marker, and the correct LSO otherwise.
 func abortedTail(l *model.Log) int64 {
-	if n := len(l.Runs); n > 0 && l.Runs[n-1].Fate == model.Aborted && l.Runs[n-1].Marker == l.End-1 {
-		return l.Runs[n-1].First
+	if n := len(l.Transactions); n > 0 && l.Transactions[n-1].Outcome == model.Aborted && l.Transactions[n-1].Marker == l.End-1 {
+		return l.Transactions[n-1].First
 	}
 	return l.LSO()
 }
 
 // commitSomeTimeouts turns aborts into commits for every second producer with a
 // short transaction timeout. Those producers never send EndTxn.
-func commitSomeTimeouts() Damage {
+func commitSomeTimeouts() Fault {
 	n, flip := 0, map[int64]bool{}
 	match := func(producerID int64) bool { return flip[producerID] }
-	return Damage{Keys: []kmsg.Key{kmsg.InitProducerID, kmsg.Fetch}, Response: func(c *Call) {
+	return Fault{Keys: []kmsg.Key{kmsg.InitProducerID, kmsg.Fetch}, Response: func(c *Call) {
 		switch req := c.Request.(type) {
 		case *kmsg.InitProducerIDRequest:
 			resp := c.Response.(*kmsg.InitProducerIDResponse)
@@ -69,8 +69,8 @@ func commitSomeTimeouts() Damage {
 }
 
 // rewriteTimeout changes the transaction timeout in InitProducerId requests.
-func rewriteTimeout(change func(millis int32) int32) Damage {
-	return Damage{Keys: []kmsg.Key{kmsg.InitProducerID}, Request: func(c *Call) {
+func rewriteTimeout(change func(millis int32) int32) Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.InitProducerID}, Request: func(c *Call) {
 		req := c.Request.(*kmsg.InitProducerIDRequest)
 		req.TransactionTimeoutMillis = change(req.TransactionTimeoutMillis)
 	}}
@@ -78,10 +78,10 @@ func rewriteTimeout(change func(millis int32) int32) Damage {
 
 // acceptLateCommits acknowledges a commit that the broker rejected and shows the
 // transaction as committed in later fetches.
-func acceptLateCommits() Damage {
+func acceptLateCommits() Fault {
 	committed := map[int64]bool{}
 	match := func(producerID int64) bool { return committed[producerID] }
-	return Damage{
+	return Fault{
 		Keys: []kmsg.Key{kmsg.EndTxn, kmsg.Fetch},
 		Response: func(c *Call) {
 			switch req := c.Request.(type) {

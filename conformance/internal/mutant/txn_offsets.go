@@ -7,45 +7,45 @@ import (
 
 // txnOffsetMutants mishandle transactional offset commits.
 var txnOffsetMutants = []Mutant{
-	{Number: 28, Name: "pending offset visible", Kills: []string{"O-01", "O-03"}, Make: func() Damage {
+	{Number: 28, Name: "pending offset visible", Kills: []string{"O-01", "O-03"}, NewFault: func() Fault {
 		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
 			if pending, ok := tracker.pendingOffset(o.key); ok {
 				o.set(pending)
 			}
 		})
 	}},
-	{Number: 29, Name: "RequireStable ignored", Kills: []string{"O-01", "O-03"}, Make: func() Damage {
-		return Damage{Keys: []kmsg.Key{kmsg.OffsetFetch}, Request: func(c *Call) { c.Request.(*kmsg.OffsetFetchRequest).RequireStable = false }}
+	{Number: 29, Name: "RequireStable ignored", Kills: []string{"O-01", "O-03"}, NewFault: func() Fault {
+		return Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Request: func(c *Call) { c.Request.(*kmsg.OffsetFetchRequest).RequireStable = false }}
 	}},
-	{Number: 219, Name: "only the first transactional offset commit takes effect", Kills: []string{"O-09"}, Slow: 0.3, Make: func() Damage {
+	{Number: 219, Name: "only the first transactional offset commit takes effect", Kills: []string{"O-09"}, TimeoutScale: 0.3, NewFault: func() Fault {
 		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
 			if first, ok := tracker.first[o.key]; ok && !o.failed() {
 				o.set(first)
 			}
 		})
 	}},
-	{Number: 220, Name: "offsets of committed transactions lost", Kills: []string{"O-02", "O-08", "O-09"}, Slow: 0.3, Make: func() Damage {
+	{Number: 220, Name: "offsets of committed transactions lost", Kills: []string{"O-02", "O-08", "O-09"}, TimeoutScale: 0.3, NewFault: func() Fault {
 		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
 			if !o.failed() {
 				o.set(tracker.nonTxnOffset(o.key))
 			}
 		})
 	}},
-	{Number: 221, Name: "offsets of aborted transactions kept", Kills: []string{"O-02", "O-08"}, Make: func() Damage {
+	{Number: 221, Name: "offsets of aborted transactions kept", Kills: []string{"O-02", "O-08"}, NewFault: func() Fault {
 		return leakOffsets(func(e txnResult) bool { return e == aborted })
 	}},
-	{Number: 222, Name: "pending first offset reported as absent instead of unstable", Kills: []string{"O-03"}, Make: func() Damage {
+	{Number: 222, Name: "pending first offset reported as absent instead of unstable", Kills: []string{"O-03"}, NewFault: func() Fault {
 		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
 			if tracker.nonTxnOffset(o.key) == noOffset && *o.code == kerr.UnstableOffsetCommit.Code {
 				o.set(noOffset)
 			}
 		})
 	}},
-	{Number: 223, Name: "one pending offset makes the others unstable", Kills: []string{"O-04"}, Make: spreadUnstable},
-	{Number: 224, Name: "offset stays pending forever", Kills: []string{"O-05"}, Slow: 0.2, Make: func() Damage {
+	{Number: 223, Name: "one pending offset makes the others unstable", Kills: []string{"O-04"}, NewFault: spreadUnstable},
+	{Number: 224, Name: "offset stays pending forever", Kills: []string{"O-05"}, TimeoutScale: 0.2, NewFault: func() Fault {
 		return rewriteTimeout(func(int32) int32 { return 600_000 })
 	}},
-	{Number: 225, Name: "every second OffsetFetch returns the transaction's offset", Kills: []string{"O-06"}, Make: func() Damage {
+	{Number: 225, Name: "every second OffsetFetch returns the transaction's offset", Kills: []string{"O-06"}, NewFault: func() Fault {
 		n := 0
 		return onOffsetFetch(func(tracker *offsetTracker, o fetchedOffset) {
 			if offset, ok := tracker.committed[o.key]; ok && !o.failed() {
@@ -55,14 +55,14 @@ var txnOffsetMutants = []Mutant{
 			}
 		})
 	}},
-	{Number: 226, Name: "TxnOffsetCommit ignores group membership", Kills: []string{"O-07"}, Make: ignoreMembership},
-	{Number: 227, Name: "offsets of fenced transactions kept", Kills: []string{"O-08"}, Make: func() Damage {
+	{Number: 226, Name: "TxnOffsetCommit ignores group membership", Kills: []string{"O-07"}, NewFault: ignoreMembership},
+	{Number: 227, Name: "offsets of fenced transactions kept", Kills: []string{"O-08"}, NewFault: func() Fault {
 		return leakOffsets(func(e txnResult) bool { return e == fenced })
 	}},
-	{Number: 228, Name: "output of aborted transactions visible", Kills: []string{"O-08"}, Make: func() Damage {
+	{Number: 228, Name: "output of aborted transactions visible", Kills: []string{"O-08"}, NewFault: func() Fault {
 		return onCommitted(func(f fetchPartition) { f.AbortedTransactions = nil })
 	}},
-	{Number: 229, Name: "output of open transactions visible", Kills: []string{"O-08"}, Make: exposeOpenTxns},
+	{Number: 229, Name: "output of open transactions visible", Kills: []string{"O-08"}, NewFault: exposeOpenTxns},
 }
 
 // noOffset means that the group has no committed offset for a partition.
@@ -106,13 +106,13 @@ func newOffsetTracker() *offsetTracker {
 }
 
 // onOffsetFetch mutates OffsetFetch responses based on earlier commits.
-func onOffsetFetch(mutate func(*offsetTracker, fetchedOffset)) Damage {
+func onOffsetFetch(mutate func(*offsetTracker, fetchedOffset)) Fault {
 	return newOffsetTracker().fault(mutate)
 }
 
 // leakOffsets makes OffsetFetch return the offsets of the aborted or fenced
 // transactions that shouldLeak selects.
-func leakOffsets(shouldLeak func(txnResult) bool) Damage {
+func leakOffsets(shouldLeak func(txnResult) bool) Fault {
 	tracker := newOffsetTracker()
 	tracker.shouldLeak = shouldLeak
 	return tracker.fault(func(tracker *offsetTracker, o fetchedOffset) {
@@ -122,8 +122,8 @@ func leakOffsets(shouldLeak func(txnResult) bool) Damage {
 	})
 }
 
-func (tracker *offsetTracker) fault(mutate func(*offsetTracker, fetchedOffset)) Damage {
-	return Damage{Keys: offsetKeys, Response: func(c *Call) {
+func (tracker *offsetTracker) fault(mutate func(*offsetTracker, fetchedOffset)) Fault {
+	return Fault{Keys: offsetKeys, Response: func(c *Call) {
 		tracker.observe(c)
 		eachOffset(c, func(o fetchedOffset) { mutate(tracker, o) })
 	}}
@@ -232,8 +232,8 @@ func eachOffset(c *Call, fn func(fetchedOffset)) {
 }
 
 // spreadUnstable returns UNSTABLE_OFFSET_COMMIT for all partitions if any has it.
-func spreadUnstable() Damage {
-	return Damage{Keys: []kmsg.Key{kmsg.OffsetFetch}, Response: func(c *Call) {
+func spreadUnstable() Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Response: func(c *Call) {
 		unstable := false
 		eachOffset(c, func(o fetchedOffset) { unstable = unstable || *o.code == kerr.UnstableOffsetCommit.Code })
 		eachOffset(c, func(o fetchedOffset) {
@@ -245,8 +245,8 @@ func spreadUnstable() Damage {
 }
 
 // ignoreMembership clears group membership errors in TxnOffsetCommit responses.
-func ignoreMembership() Damage {
-	return Damage{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, Response: func(c *Call) {
+func ignoreMembership() Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, Response: func(c *Call) {
 		topics := c.Response.(*kmsg.TxnOffsetCommitResponse).Topics
 		for i := range topics {
 			for k := range topics[i].Partitions {

@@ -15,24 +15,24 @@ import (
 var txnV2Mutants = slices.Concat(txnV2EndMutants, txnV2ProduceMutants)
 
 var txnV2EndMutants = []Mutant{
-	{Number: 230, Name: "EndTxn accepts any epoch", Kills: []string{"V-03", "V-08"}, Second: true, Make: func() Damage { return applyStaleEndTxn(0) }},
-	{Number: 231, Name: "EndTxn with a stale epoch rejected but applied", Kills: []string{"V-03", "V-08"}, Second: true, Make: func() Damage {
+	{Number: 230, Name: "EndTxn accepts any epoch", Kills: []string{"V-03", "V-08"}, RequiresTV2: true, NewFault: func() Fault { return applyStaleEndTxn(0) }},
+	{Number: 231, Name: "EndTxn with a stale epoch rejected but applied", Kills: []string{"V-03", "V-08"}, RequiresTV2: true, NewFault: func() Fault {
 		return applyStaleEndTxn(kerr.ProducerFenced.Code)
 	}},
-	{Number: 232, Name: "EndTxn v5 returns the old epoch", Kills: []string{"V-04", "V-06"}, Second: true, Make: func() Damage {
+	{Number: 232, Name: "EndTxn v5 returns the old epoch", Kills: []string{"V-04", "V-06"}, RequiresTV2: true, NewFault: func() Fault {
 		return onEndTxnV5(func(req *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) { resp.ProducerEpoch = req.ProducerEpoch })
 	}},
-	{Number: 233, Name: "EndTxn v5 returns an unassigned epoch", Kills: []string{"V-04", "V-06"}, Second: true, Make: func() Damage {
+	{Number: 233, Name: "EndTxn v5 returns an unassigned epoch", Kills: []string{"V-04", "V-06"}, RequiresTV2: true, NewFault: func() Fault {
 		return onEndTxnV5(func(_ *kmsg.EndTxnRequest, resp *kmsg.EndTxnResponse) { resp.ProducerEpoch++ })
 	}},
-	{Number: 234, Name: "EndTxn up to v4 fences its own producer", Kills: []string{"V-09"}, Make: fenceAfterEndTxn},
+	{Number: 234, Name: "EndTxn up to v4 fences its own producer", Kills: []string{"V-09"}, NewFault: fenceAfterEndTxn},
 }
 
 // applyStaleEndTxn lets an EndTxn with a stale epoch end the current
 // transaction, and responds with the given error code.
-func applyStaleEndTxn(code int16) Damage {
+func applyStaleEndTxn(code int16) Fault {
 	owners, late := currentProducers{}, map[kmsg.Request]bool{}
-	return Damage{
+	return Fault{
 		Keys: []kmsg.Key{kmsg.InitProducerID, kmsg.EndTxn},
 		Request: func(c *Call) {
 			visitProducer(c.Request, func(txnID *string, producer *producerIDAndEpoch) {
@@ -51,8 +51,8 @@ func applyStaleEndTxn(code int16) Damage {
 }
 
 // onEndTxnV5 mutates successful EndTxn responses of v5 and later.
-func onEndTxnV5(change func(*kmsg.EndTxnRequest, *kmsg.EndTxnResponse)) Damage {
-	return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
+func onEndTxnV5(change func(*kmsg.EndTxnRequest, *kmsg.EndTxnResponse)) Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
 		if resp := c.Response.(*kmsg.EndTxnResponse); resp.ErrorCode == 0 && resp.Version >= 5 {
 			change(c.Request.(*kmsg.EndTxnRequest), resp)
 		}
@@ -61,8 +61,8 @@ func onEndTxnV5(change func(*kmsg.EndTxnRequest, *kmsg.EndTxnResponse)) Damage {
 
 // fenceAfterEndTxn bumps the epoch after EndTxn v4 and earlier, whose responses
 // cannot carry the new epoch.
-func fenceAfterEndTxn() Damage {
-	return Damage{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
+func fenceAfterEndTxn() Fault {
+	return Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Response: func(c *Call) {
 		if resp := c.Response.(*kmsg.EndTxnResponse); resp.ErrorCode != 0 || resp.Version >= 5 {
 			return
 		}
@@ -76,9 +76,9 @@ func fenceAfterEndTxn() Damage {
 }
 
 var txnV2ProduceMutants = []Mutant{
-	{Number: 235, Name: "write outside its transaction accepted as non-transactional", Kills: []string{"V-01", "V-02"}, Make: acceptStrayWrites},
-	{Number: 236, Name: "only the first of several writes adds its partition", Kills: []string{"V-05"}, Second: true, Make: func() Damage {
-		return Damage{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *Call) {
+	{Number: 235, Name: "write outside its transaction accepted as non-transactional", Kills: []string{"V-01", "V-02"}, NewFault: acceptStrayWrites},
+	{Number: 236, Name: "only the first of several writes adds its partition", Kills: []string{"V-05"}, RequiresTV2: true, NewFault: func() Fault {
+		return Fault{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *Call) {
 			req := c.Request.(*kmsg.ProduceRequest)
 			eachProduced(req, func(s producedBatch) {
 				if req.Version >= 12 && s.transactional() && s.partition.Index > 0 {
@@ -88,11 +88,11 @@ var txnV2ProduceMutants = []Mutant{
 			})
 		}}
 	}},
-	{Number: 237, Name: "no marker in an implicitly added partition", Kills: []string{"V-05"}, Slow: markerTimeoutScale, Second: true, Make: func() Damage {
+	{Number: 237, Name: "no marker in an implicitly added partition", Kills: []string{"V-05"}, TimeoutScale: markerTimeoutScale, RequiresTV2: true, NewFault: func() Fault {
 		return dropMarkers(model.CommitMarker, model.AbortMarker)
 	}},
-	{Number: 238, Name: "Produce v12 requires AddPartitionsToTxn", Kills: []string{"V-05"}, Second: true, Make: requireAddPartitions},
-	{Number: 239, Name: "unknown producer ID returned after epoch exhaustion", Kills: []string{"V-07"}, Make: unknownProducerID},
+	{Number: 238, Name: "Produce v12 requires AddPartitionsToTxn", Kills: []string{"V-05"}, RequiresTV2: true, NewFault: requireAddPartitions},
+	{Number: 239, Name: "unknown producer ID returned after epoch exhaustion", Kills: []string{"V-07"}, NewFault: unknownProducerID},
 }
 
 // addedPartitions tracks the partitions added by AddPartitionsToTxn to the open
@@ -118,9 +118,9 @@ func (m addedPartitions) observe(req kmsg.Request) {
 // acceptStrayWrites makes batches non-transactional if the broker would reject
 // them: those with a stale epoch and, before Produce v12, those for a partition
 // that was not added.
-func acceptStrayWrites() Damage {
+func acceptStrayWrites() Fault {
 	added, owners := addedPartitions{}, currentProducers{}
-	return Damage{
+	return Fault{
 		Keys: transactionKeys,
 		Request: func(c *Call) {
 			added.observe(c.Request)
@@ -142,9 +142,9 @@ func acceptStrayWrites() Damage {
 
 // requireAddPartitions rejects transactional writes to partitions that were not
 // added explicitly, at every Produce version.
-func requireAddPartitions() Damage {
+func requireAddPartitions() Fault {
 	added := addedPartitions{}
-	return Damage{Keys: transactionKeys, Request: func(c *Call) {
+	return Fault{Keys: transactionKeys, Request: func(c *Call) {
 		added.observe(c.Request)
 		req, ok := c.Request.(*kmsg.ProduceRequest)
 		if !ok || req.TransactionID == nil {
@@ -172,9 +172,9 @@ func produceError(req *kmsg.ProduceRequest, to model.Partition, code int16) *kms
 
 // unknownProducerID simulates epoch exhaustion after three InitProducerId
 // requests and then returns a producer ID that the broker does not know.
-func unknownProducerID() Damage {
+func unknownProducerID() Fault {
 	inits := map[string]int{}
-	return Damage{Keys: []kmsg.Key{kmsg.InitProducerID}, Response: func(c *Call) {
+	return Fault{Keys: []kmsg.Key{kmsg.InitProducerID}, Response: func(c *Call) {
 		req, resp := c.Request.(*kmsg.InitProducerIDRequest), c.Response.(*kmsg.InitProducerIDResponse)
 		if resp.ErrorCode != 0 || req.TransactionalID == nil {
 			return

@@ -21,12 +21,12 @@ type Kind uint8
 
 // Fault kinds.
 const (
-	None  Kind = iota
-	Delay      // delay the request
-	Stall      // delay the response
-	Drop       // deliver the request, discard the response and disconnect
-	Cut        // disconnect halfway through the request
-	Late       // disconnect the sender, then deliver the request after a delay
+	None     Kind = iota
+	Delay         // delay the request
+	Stall         // delay the response
+	Drop          // deliver the request, discard the response and disconnect
+	Truncate      // disconnect halfway through the request
+	Late          // disconnect the sender, then deliver the request after a delay
 )
 
 // Fault is a fault applied to one request.
@@ -88,8 +88,8 @@ func (n *Network) Every(key int16, period int, faults ...Fault) {
 	n.periodic = append(n.periodic, periodic{key: key, n: period, faults: faults})
 }
 
-// Done returns the number of faults injected so far.
-func (n *Network) Done() int {
+// Injected returns the number of faults injected so far.
+func (n *Network) Injected() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	all := 0
@@ -169,7 +169,7 @@ func (c *conn) Write(p []byte) (int, error) {
 		c.stall = f.Wait
 	case Drop:
 		c.drop = true
-	case Cut:
+	case Truncate:
 		c.disconnected = true
 		_, err := c.Conn.Write(p[:len(p)/2])
 		_ = c.Conn.Close()

@@ -67,7 +67,7 @@ func TestFaults(t *testing.T) {
 		{"delay", Fault{Delay, wait}, "one", true, true},
 		{"stall", Fault{Stall, wait}, "one", true, true},
 		{"drop", Fault{Kind: Drop}, "one", false, false},
-		{"cut", Fault{Kind: Cut}, "half", false, false},
+		{"cut", Fault{Kind: Truncate}, "half", false, false},
 		{"late", Fault{Late, wait}, "one", false, false},
 	} {
 		t.Run(k.name, func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestFaults(t *testing.T) {
 			}
 			n.Wait()
 			if k.fault.Kind != None {
-				require.Equal(t, 1, n.Done())
+				require.Equal(t, 1, n.Injected())
 			}
 		})
 	}
@@ -110,15 +110,15 @@ func TestFaults(t *testing.T) {
 
 func TestPeriodicFaults(t *testing.T) {
 	n := New(nil)
-	n.Every(1, 3, Fault{Kind: Drop}, Fault{Kind: Cut})
+	n.Every(1, 3, Fault{Kind: Drop}, Fault{Kind: Truncate})
 	var kinds []Kind
 	for range 9 {
 		kinds = append(kinds, n.take(request(1, "")).Kind)
 		require.Zero(t, n.take(request(2, "")))
 		require.Zero(t, n.take([]byte("not a request")))
 	}
-	require.Equal(t, []Kind{0, 0, Cut, 0, 0, Drop, 0, 0, Cut}, kinds)
-	n.Arm(0, "x", Fault{Kind: Cut})
+	require.Equal(t, []Kind{0, 0, Truncate, 0, 0, Drop, 0, 0, Truncate}, kinds)
+	n.Arm(0, "x", Fault{Kind: Truncate})
 	n.Disarm("x")
 	require.Zero(t, n.take(request(0, "x")))
 }

@@ -163,24 +163,24 @@ func describeAnswer(req kmsg.Request, resp kmsg.Response) string {
 const batchesShown = 16
 
 // FormatFetch is a partition of an answer to a Fetch in one line.
-func FormatFetch(v *model.View) string { return at(v.Received) + " " + viewWords(v) }
+func FormatFetch(v *model.FetchObservation) string { return at(v.Received) + " " + viewWords(v) }
 
-func viewWords(v *model.View) string {
+func viewWords(v *model.FetchObservation) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Fetch v%d isolation %d %s@%d: ", v.Version, v.Isolation, v.Partition, v.FetchOffset)
 	if v.ErrorCode != 0 {
 		b.WriteString(wire.ErrorName(v.ErrorCode) + " ")
 	}
-	fmt.Fprintf(&b, "start %d LSO %d HW %d", v.LogStartOffset, v.LastStableOffset, v.HighW)
-	if v.Shed {
+	fmt.Fprintf(&b, "start %d LSO %d HW %d", v.LogStartOffset, v.LastStableOffset, v.HighWatermark)
+	if v.Stripped {
 		b.WriteString("; nothing else was kept")
 		return b.String()
 	}
 	b.WriteString(" list ")
-	if v.ListNull {
+	if v.AbortedTxnsNull {
 		b.WriteString("null")
 	} else {
-		b.WriteString(listShown(v.List))
+		b.WriteString(listShown(v.AbortedTxns))
 	}
 	l := model.NewLog(v.Partition, v.FetchOffset, v.End(), v.Batches[:min(len(v.Batches), batchesShown)])
 	b.WriteString(" batches ")
@@ -188,8 +188,8 @@ func viewWords(v *model.View) string {
 	if more := len(v.Batches) - batchesShown; more > 0 {
 		fmt.Fprintf(&b, " and %d more", more)
 	}
-	if v.Tail > 0 {
-		fmt.Fprintf(&b, " and %d bytes of a cut one", v.Tail)
+	if v.PartialBytes > 0 {
+		fmt.Fprintf(&b, " and %d bytes of a cut one", v.PartialBytes)
 	}
 	if v.Throttled {
 		b.WriteString(" (throttled)")
@@ -197,11 +197,11 @@ func viewWords(v *model.View) string {
 	return b.String()
 }
 
-func listShown(list []model.Entry) string {
+func listShown(list []model.AbortedTxn) string {
 	if len(list) <= batchesShown {
-		return model.ListString(list)
+		return model.FormatAbortedTxns(list)
 	}
-	return fmt.Sprintf("%s and %d more", model.ListString(list[:batchesShown]), len(list)-batchesShown)
+	return fmt.Sprintf("%s and %d more", model.FormatAbortedTxns(list[:batchesShown]), len(list)-batchesShown)
 }
 
 // describeOffsetRequest is what a request about a group asks for, "" for other

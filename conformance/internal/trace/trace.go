@@ -26,7 +26,7 @@ const (
 // Step is an exchange, or one partition of an answer to a Fetch.
 type Step struct {
 	Exchange *wire.Exchange
-	Fetch    *model.View
+	Fetch    *model.FetchObservation
 }
 
 // Entry is a step in words, with those after it that were the same: scripts that

@@ -32,11 +32,11 @@ func (c *clock) exchange(req kmsg.Request, answer func(kmsg.Response)) Step {
 }
 
 func (c *clock) poll(p model.Partition, lso int64) Step {
-	return Step{Fetch: &model.View{Partition: p, Version: 12, Isolation: model.ReadCommitted, Received: c.tick(), LastStableOffset: lso, HighW: 9}}
+	return Step{Fetch: &model.FetchObservation{Partition: p, Version: 12, Isolation: model.ReadCommitted, Received: c.tick(), LastStableOffset: lso, HighWatermark: 9}}
 }
 
 func (c *clock) produce(t *testing.T, p model.Partition, sequence int32) Step {
-	raw, err := model.Write{ProducerID: 7, Epoch: 2, BaseSequence: sequence, Transactional: true, Values: [][]byte{{1}, {2}}}.Encode()
+	raw, err := model.ProduceBatch{ProducerID: 7, Epoch: 2, BaseSequence: sequence, Transactional: true, Values: [][]byte{{1}, {2}}}.Encode()
 	require.NoError(t, err)
 	req := kmsg.NewPtrProduceRequest()
 	req.Version, req.TransactionID = 11, kmsg.StringPtr("id")

@@ -92,7 +92,7 @@ func (c *Client) Conn(ctx context.Context, broker int32, lane string) (*Conn, er
 	if s.conn != nil && s.conn.usable() {
 		return s.conn, nil
 	}
-	conn, err := c.Fresh(ctx, broker)
+	conn, err := c.Dial(ctx, broker)
 	if err != nil {
 		return nil, err
 	}
@@ -103,8 +103,8 @@ func (c *Client) Conn(ctx context.Context, broker int32, lane string) (*Conn, er
 	return conn, nil
 }
 
-// Fresh opens a connection that belongs to no lane. The caller must close it.
-func (c *Client) Fresh(ctx context.Context, broker int32) (*Conn, error) {
+// Dial opens a connection that belongs to no lane. The caller must close it.
+func (c *Client) Dial(ctx context.Context, broker int32) (*Conn, error) {
 	addresses, err := c.addresses(broker)
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func (c *Client) Fresh(ctx context.Context, broker int32) (*Conn, error) {
 	for _, address := range addresses {
 		conn, err := connect(ctx, &c.config, broker, address, c.nextID.Add(1), c.negotiatedVersion())
 		if err == nil {
-			c.setNegotiatedVersion(conn.versions.Asked)
+			c.setNegotiatedVersion(conn.versions.RequestVersion)
 			return conn, nil
 		}
 		lastErr = err
@@ -136,18 +136,18 @@ func (c *Client) Do(ctx context.Context, broker int32, lane string, req kmsg.Req
 	if err != nil {
 		return &Exchange{Broker: broker, Request: req, Err: err}
 	}
-	return c.On(ctx, conn, req)
+	return c.DoOn(ctx, conn, req)
 }
 
-// On sends req on conn and passes the exchange to the observer.
-func (c *Client) On(ctx context.Context, conn *Conn, req kmsg.Request) *Exchange {
+// DoOn sends req on conn and passes the exchange to the observer.
+func (c *Client) DoOn(ctx context.Context, conn *Conn, req kmsg.Request) *Exchange {
 	e := conn.Do(ctx, req)
 	c.observe(e)
 	return e
 }
 
-// Learn records the broker addresses in a Metadata response.
-func (c *Client) Learn(resp *kmsg.MetadataResponse) {
+// UpdateBrokers records the broker addresses in a Metadata response.
+func (c *Client) UpdateBrokers(resp *kmsg.MetadataResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, b := range resp.Brokers {
@@ -183,8 +183,8 @@ func (c *Client) setNegotiatedVersion(version int16) {
 	c.negotiated = version
 }
 
-// IsUnknown reports whether the broker may have applied a request that failed
+// IsIndeterminate reports whether the broker may have applied a request that failed
 // with err.
-func IsUnknown(err error) bool {
-	return errors.Is(err, ErrCut) || errors.Is(err, ErrTimeout) || errors.Is(err, ErrGarbage)
+func IsIndeterminate(err error) bool {
+	return errors.Is(err, ErrDisconnected) || errors.Is(err, ErrTimeout) || errors.Is(err, ErrMalformed)
 }

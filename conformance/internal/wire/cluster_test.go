@@ -32,7 +32,7 @@ func TestConnectToCluster(t *testing.T) {
 		require.NoError(t, e.Err)
 		resp := e.Response.(*kmsg.MetadataResponse)
 		require.NotEmpty(t, resp.Brokers)
-		cl.Learn(resp)
+		cl.UpdateBrokers(resp)
 		require.NoError(t, cl.Do(t.Context(), resp.Brokers[0].NodeID, "a", metadataRequest()).Err)
 	})
 }
@@ -68,7 +68,7 @@ func TestConnectToSecuredCluster(t *testing.T) {
 		{"SCRAM-SHA-512", kafkatest.SASL, nil, []sasl.Mechanism{user.SHA512()}, nil},
 		{"fallback to the second mechanism", kafkatest.SASL, nil, []sasl.Mechanism{unsupportedMechanism{}, user.SHA512()}, nil},
 		{"unsupported mechanism", kafkatest.SASL, nil, []sasl.Mechanism{unsupportedMechanism{}}, kerr.UnsupportedSaslMechanism},
-		{"wrong password", kafkatest.SASLOverTLS, trusted, []sasl.Mechanism{wrong.SHA512()}, wire.ErrRefused},
+		{"wrong password", kafkatest.SASLOverTLS, trusted, []sasl.Mechanism{wrong.SHA512()}, wire.ErrAuthentication},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			opts := []kgo.Opt{kgo.SeedBrokers(c.ListenerAddrs(tc.listener)...), kgo.SASL(tc.sasl...)}
@@ -93,7 +93,7 @@ func TestReconnectBeforeSASLSessionExpires(t *testing.T) {
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	cl := clientFromKgo(t, kgo.SeedBrokers(c.ListenerAddrs(kafkatest.Expiring)...), kgo.SASL(c.User(t).SHA512()))
 	conns := map[uint64]bool{}
-	for begin := time.Now(); time.Since(begin) < 3*kafkatest.SessionLife; time.Sleep(50 * time.Millisecond) {
+	for begin := time.Now(); time.Since(begin) < 3*kafkatest.SessionLifetime; time.Sleep(50 * time.Millisecond) {
 		e := cl.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
 		require.NoError(t, e.Err)
 		conns[e.Conn] = true

@@ -65,7 +65,7 @@ func (c *Conn) probe() {
 	_ = c.socket.SetReadDeadline(time.Time{})
 	var timeout net.Error
 	if err != nil && (!errors.As(err, &timeout) || !timeout.Timeout()) {
-		c.fail(fmt.Errorf("%w: %w", ErrCut, err))
+		c.fail(fmt.Errorf("%w: %w", ErrDisconnected, err))
 	}
 }
 
@@ -88,14 +88,14 @@ func (c *Conn) Do(ctx context.Context, req kmsg.Request) *Exchange {
 	return e
 }
 
-// SendAndLeave sends req and closes the connection without reading the response.
+// SendAndClose sends req and closes the connection without reading the response.
 // The broker may or may not apply the request.
-func (c *Conn) SendAndLeave(ctx context.Context, req kmsg.Request) *Exchange {
+func (c *Conn) SendAndClose(ctx context.Context, req kmsg.Request) *Exchange {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.newExchange(req)
 	if e.Err = c.send(ctx, e); e.Err == nil {
-		e.Err = fmt.Errorf("%w: closed deliberately by the checker", ErrCut)
+		e.Err = fmt.Errorf("%w: closed deliberately by the checker", ErrDisconnected)
 	}
 	c.fail(e.Err)
 	return e
@@ -122,7 +122,7 @@ func (c *Conn) send(ctx context.Context, e *Exchange) error {
 	case ctx.Err() != nil:
 		return classify(ctx, ErrUnreachable, ctx.Err())
 	}
-	if !c.versions.Allow(e.Request.Key(), e.Request.GetVersion()) {
+	if !c.versions.Supports(e.Request.Key(), e.Request.GetVersion()) {
 		return fmt.Errorf("%w: %s v%d; the broker supports %s", ErrUnsupported,
 			kmsg.NameForKey(e.Request.Key()), e.Request.GetVersion(), c.versions.Describe(e.Request.Key()))
 	}
@@ -132,7 +132,7 @@ func (c *Conn) send(ctx context.Context, e *Exchange) error {
 	defer stop()
 	e.Sent = time.Now()
 	if _, err := c.socket.Write(frame); err != nil {
-		err = classify(ctx, ErrCut, err)
+		err = classify(ctx, ErrDisconnected, err)
 		c.fail(err)
 		return err
 	}
@@ -185,18 +185,18 @@ func (c *Conn) setDeadline(ctx context.Context, timeout time.Duration) (stop fun
 func (c *Conn) readFrame(ctx context.Context) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(c.reader, head[:]); err != nil {
-		return nil, classify(ctx, ErrCut, err)
+		return nil, classify(ctx, ErrDisconnected, err)
 	}
 	size := int32(binary.BigEndian.Uint32(head[:]))
-	if size < 4 || size > c.config.MaxAnswer {
+	if size < 4 || size > c.config.MaxResponseBytes {
 		return head[:], fmt.Errorf("%w: invalid frame size %d (%q)", errFrame, size, head[:])
 	}
 	body, err := io.ReadAll(io.LimitReader(c.reader, int64(size)))
 	if err != nil {
-		return body, classify(ctx, ErrCut, err)
+		return body, classify(ctx, ErrDisconnected, err)
 	}
 	if len(body) < int(size) {
-		return body, fmt.Errorf("%w: after %d of %d bytes", ErrCut, len(body), size)
+		return body, fmt.Errorf("%w: after %d of %d bytes", ErrDisconnected, len(body), size)
 	}
 	return body, nil
 }
@@ -204,7 +204,7 @@ func (c *Conn) readFrame(ctx context.Context) ([]byte, error) {
 // stripHeader validates the response header and returns the body.
 func (c *Conn) stripHeader(frame []byte, req kmsg.Request) ([]byte, error) {
 	if got := int32(binary.BigEndian.Uint32(frame)); got != c.correlation {
-		return frame, fmt.Errorf("%w: correlation ID %d, want %d", ErrGarbage, got, c.correlation)
+		return frame, fmt.Errorf("%w: correlation ID %d, want %d", ErrMalformed, got, c.correlation)
 	}
 	body := frame[4:]
 	// The ApiVersions response header is never flexible (KIP-511).
@@ -213,7 +213,7 @@ func (c *Conn) stripHeader(frame []byte, req kmsg.Request) ([]byte, error) {
 	}
 	rest, ok := skipTags(body)
 	if !ok {
-		return body, fmt.Errorf("%w: invalid tagged fields in the header", ErrGarbage)
+		return body, fmt.Errorf("%w: invalid tagged fields in the header", ErrMalformed)
 	}
 	return rest, nil
 }
@@ -244,7 +244,7 @@ func decode(req kmsg.Request, body []byte) (resp kmsg.Response, err error) {
 	resp = req.ResponseKind()
 	resp.SetVersion(req.GetVersion())
 	if err := resp.ReadFrom(body); err != nil {
-		return nil, fmt.Errorf("%w: %s v%d: %w", ErrGarbage, kmsg.NameForKey(req.Key()), req.GetVersion(), err)
+		return nil, fmt.Errorf("%w: %s v%d: %w", ErrMalformed, kmsg.NameForKey(req.Key()), req.GetVersion(), err)
 	}
 	return resp, nil
 }
@@ -273,8 +273,8 @@ type Exchange struct {
 	Err            error         // transport or decoding error
 }
 
-// Took returns the round-trip time.
-func (e *Exchange) Took() time.Duration { return e.Received.Sub(e.Sent) }
+// Latency returns the round-trip time.
+func (e *Exchange) Latency() time.Duration { return e.Received.Sub(e.Sent) }
 
 // ThrottleMillis returns the throttle time in the response, or 0.
 func (e *Exchange) ThrottleMillis() int32 {

@@ -28,7 +28,7 @@ func (e *unsupportedVersionError) Error() string {
 }
 
 // Unwrap returns ErrMalformed.
-func (e *unsupportedVersionError) Unwrap() error { return ErrGarbage }
+func (e *unsupportedVersionError) Unwrap() error { return ErrMalformed }
 
 // connect dials, negotiates versions and authenticates. maxVersion is the last
 // ApiVersions version that succeeded, or -1. Each SASL mechanism is tried on a
@@ -40,7 +40,7 @@ func connect(ctx context.Context, config *Config, broker int32, address string, 
 	}
 	for i, mechanism := range config.Mechanisms {
 		if i > 0 {
-			if c, err = negotiate(ctx, config, broker, address, id, c.versions.Asked); err != nil {
+			if c, err = negotiate(ctx, config, broker, address, id, c.versions.RequestVersion); err != nil {
 				return nil, err
 			}
 		}
@@ -72,11 +72,11 @@ func negotiate(ctx context.Context, config *Config, broker int32, address string
 				return c, nil
 			}
 			c.Close()
-			if !errors.Is(lastErr, ErrCut) || ctx.Err() != nil {
+			if !errors.Is(lastErr, ErrDisconnected) || ctx.Err() != nil {
 				break
 			}
 		}
-		fallBack := errors.Is(lastErr, ErrCut) || errors.Is(lastErr, ErrGarbage) && !errors.Is(lastErr, errFrame)
+		fallBack := errors.Is(lastErr, ErrDisconnected) || errors.Is(lastErr, ErrMalformed) && !errors.Is(lastErr, errFrame)
 		if !fallBack || ctx.Err() != nil {
 			return nil, lastErr
 		}
@@ -122,9 +122,9 @@ func (c *Conn) requestVersions(ctx context.Context, version int16) (Versions, er
 	}
 	versions, err := versionsOf(e.Response.(*kmsg.ApiVersionsResponse))
 	if err != nil {
-		return Versions{}, fmt.Errorf("%w: ApiVersions v%d: %w", ErrGarbage, version, err)
+		return Versions{}, fmt.Errorf("%w: ApiVersions v%d: %w", ErrMalformed, version, err)
 	}
-	versions.Asked = version
+	versions.RequestVersion = version
 	return versions, nil
 }
 
@@ -159,7 +159,7 @@ func (c *Conn) authenticate(ctx context.Context, mechanism sasl.Mechanism) error
 		}
 		resp := e.Response.(*kmsg.SASLAuthenticateResponse)
 		if code := kerr.ErrorForCode(resp.ErrorCode); code != nil {
-			return fmt.Errorf("%w: %w", ErrRefused, code)
+			return fmt.Errorf("%w: %w", ErrAuthentication, code)
 		}
 		if lifetime := resp.SessionLifetimeMillis; lifetime > 0 {
 			c.expires = time.Now().Add(time.Duration(lifetime) * time.Millisecond / 2)
@@ -170,7 +170,7 @@ func (c *Conn) authenticate(ctx context.Context, mechanism sasl.Mechanism) error
 		done, token, err = session.Challenge(resp.SASLAuthBytes)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %s: %w", ErrRefused, mechanism.Name(), err)
+		return fmt.Errorf("%w: %s: %w", ErrAuthentication, mechanism.Name(), err)
 	}
 	return nil
 }
@@ -185,7 +185,7 @@ func (c *Conn) handshake(ctx context.Context, mechanism sasl.Mechanism) error {
 		return e.Err
 	}
 	if code := kerr.ErrorForCode(e.Response.(*kmsg.SASLHandshakeResponse).ErrorCode); code != nil {
-		return fmt.Errorf("%w: %s: %w", ErrRefused, mechanism.Name(), code)
+		return fmt.Errorf("%w: %s: %w", ErrAuthentication, mechanism.Name(), code)
 	}
 	return nil
 }

@@ -12,9 +12,9 @@ type Range struct{ Min, Max int16 }
 
 // Versions holds the APIs and features that a broker advertises.
 type Versions struct {
-	Asked   int16 // version of the ApiVersions request that succeeded
-	Keys    map[int16]Range
-	Feature map[string]int16 // finalized features, such as transaction.version
+	RequestVersion int16 // version of the ApiVersions request that succeeded
+	Keys           map[int16]Range
+	Features       map[string]int16 // finalized features, such as transaction.version
 }
 
 // Has reports whether the broker supports any version of an API.
@@ -37,9 +37,9 @@ func (v Versions) Max(key, limit int16) int16 {
 	return newest
 }
 
-// Allow reports whether a request version may be sent. ApiVersions is always
+// Supports reports whether a request version may be sent. ApiVersions is always
 // allowed.
-func (v Versions) Allow(key, version int16) bool {
+func (v Versions) Supports(key, version int16) bool {
 	if key == int16(kmsg.ApiVersions) || v.Keys == nil && isSASL(key) {
 		return true
 	}
@@ -59,7 +59,7 @@ func (v Versions) Describe(key int16) string {
 // TransactionVersion returns the finalized level of transaction.version, or 1 if
 // the feature is absent or at level 0.
 func (v Versions) TransactionVersion() int16 {
-	return max(v.Feature["transaction.version"], 1)
+	return max(v.Features["transaction.version"], 1)
 }
 
 func isSASL(key int16) bool {
@@ -71,12 +71,12 @@ func versionsOf(resp *kmsg.ApiVersionsResponse) (Versions, error) {
 	if err := kerr.ErrorForCode(resp.ErrorCode); err != nil {
 		return Versions{}, err
 	}
-	v := Versions{Asked: resp.Version, Keys: map[int16]Range{}, Feature: map[string]int16{}}
+	v := Versions{RequestVersion: resp.Version, Keys: map[int16]Range{}, Features: map[string]int16{}}
 	for _, k := range resp.ApiKeys {
 		v.Keys[k.ApiKey] = Range{k.MinVersion, k.MaxVersion}
 	}
 	for _, f := range resp.FinalizedFeatures {
-		v.Feature[f.Name] = f.MaxVersionLevel
+		v.Features[f.Name] = f.MaxVersionLevel
 	}
 	return v, nil
 }

@@ -36,21 +36,21 @@ var (
 	// ErrUnreachable means that no connection was available. The request was not
 	// sent.
 	ErrUnreachable = errors.New("unreachable")
-	// ErrCut means that the connection closed before the full response arrived.
+	// ErrDisconnected means that the connection closed before the full response arrived.
 	// The broker may have applied the request.
-	ErrCut = errors.New("connection lost")
+	ErrDisconnected = errors.New("connection lost")
 	// ErrTimeout means that no response arrived in time. The broker may have
 	// applied the request.
 	ErrTimeout = errors.New("request timed out")
-	// ErrGarbage means that the response has an invalid size, correlation ID or
+	// ErrMalformed means that the response has an invalid size, correlation ID or
 	// encoding. Exchange.Bytes holds the data received.
-	ErrGarbage = errors.New("malformed response")
-	// ErrRefused means that SASL authentication failed.
-	ErrRefused = errors.New("authentication failed")
+	ErrMalformed = errors.New("malformed response")
+	// ErrAuthentication means that SASL authentication failed.
+	ErrAuthentication = errors.New("authentication failed")
 
 	// errFrame is an ErrMalformed caused by an invalid frame size, which suggests
 	// that the peer is not a Kafka broker.
-	errFrame = fmt.Errorf("%w", ErrGarbage)
+	errFrame = fmt.Errorf("%w", ErrMalformed)
 )
 
 // Config holds the connection settings for a cluster.
@@ -69,8 +69,8 @@ type Config struct {
 	// the broker, such as a Fetch's MaxWaitMillis. The default is 15 s.
 	Timeout time.Duration
 
-	// MaxAnswer limits the size of a response. The default is 100 MiB.
-	MaxAnswer int32
+	// MaxResponseBytes limits the size of a response. The default is 100 MiB.
+	MaxResponseBytes int32
 }
 
 const (
@@ -109,8 +109,8 @@ func (c Config) withDefaults() Config {
 	if c.Timeout <= 0 {
 		c.Timeout = defaultTimeout
 	}
-	if c.MaxAnswer <= 0 {
-		c.MaxAnswer = defaultMaxResponseBytes
+	if c.MaxResponseBytes <= 0 {
+		c.MaxResponseBytes = defaultMaxResponseBytes
 	}
 	if c.Dial == nil {
 		c.Dial = (&net.Dialer{}).DialContext

@@ -30,17 +30,17 @@ func TestExchangeErrors(t *testing.T) {
 	}{
 		{"valid response", metadata, nil, ""},
 		{"no response", func([]byte) ([]byte, bool) { return nil, true }, wire.ErrTimeout, ""},
-		{"disconnect", func([]byte) ([]byte, bool) { return nil, false }, wire.ErrCut, ""},
-		{"disconnect inside the size prefix", func([]byte) ([]byte, bool) { return []byte{0, 0}, false }, wire.ErrCut, ""},
-		{"disconnect inside the response", func(f []byte) ([]byte, bool) { a, _ := metadata(f); return a[:len(a)-1], false }, wire.ErrCut, ""},
+		{"disconnect", func([]byte) ([]byte, bool) { return nil, false }, wire.ErrDisconnected, ""},
+		{"disconnect inside the size prefix", func([]byte) ([]byte, bool) { return []byte{0, 0}, false }, wire.ErrDisconnected, ""},
+		{"disconnect inside the response", func(f []byte) ([]byte, bool) { a, _ := metadata(f); return a[:len(a)-1], false }, wire.ErrDisconnected, ""},
 		{"stall inside the response", func(f []byte) ([]byte, bool) { a, _ := metadata(f); return a[:len(a)-1], true }, wire.ErrTimeout, ""},
-		{"HTTP response", func([]byte) ([]byte, bool) { return []byte("HTTP/1.1 400 Bad Request\r\n"), true }, wire.ErrGarbage, "HTTP"},
-		{"size too large", func([]byte) ([]byte, bool) { return []byte{0x7f, 0xff, 0xff, 0xff}, true }, wire.ErrGarbage, "\x7f\xff\xff\xff"},
-		{"size too small", func([]byte) ([]byte, bool) { return []byte{0, 0, 0, 3, 1, 2, 3}, true }, wire.ErrGarbage, "\x00\x00\x00\x03"},
-		{"negative size", func([]byte) ([]byte, bool) { return []byte{0xff, 0xff, 0xff, 0xff}, true }, wire.ErrGarbage, "\xff\xff\xff\xff"},
-		{"wrong correlation ID", func(f []byte) ([]byte, bool) { a, _ := metadata(f); a[7]++; return a, true }, wire.ErrGarbage, ""},
-		{"malformed body", func(f []byte) ([]byte, bool) { return framed(f, []byte{0, 'a', 'b'}), true }, wire.ErrGarbage, "ab"},
-		{"malformed header", func(f []byte) ([]byte, bool) { return framed(f, []byte{9, 1, 200}), true }, wire.ErrGarbage, "\x09\x01\xc8"},
+		{"HTTP response", func([]byte) ([]byte, bool) { return []byte("HTTP/1.1 400 Bad Request\r\n"), true }, wire.ErrMalformed, "HTTP"},
+		{"size too large", func([]byte) ([]byte, bool) { return []byte{0x7f, 0xff, 0xff, 0xff}, true }, wire.ErrMalformed, "\x7f\xff\xff\xff"},
+		{"size too small", func([]byte) ([]byte, bool) { return []byte{0, 0, 0, 3, 1, 2, 3}, true }, wire.ErrMalformed, "\x00\x00\x00\x03"},
+		{"negative size", func([]byte) ([]byte, bool) { return []byte{0xff, 0xff, 0xff, 0xff}, true }, wire.ErrMalformed, "\xff\xff\xff\xff"},
+		{"wrong correlation ID", func(f []byte) ([]byte, bool) { a, _ := metadata(f); a[7]++; return a, true }, wire.ErrMalformed, ""},
+		{"malformed body", func(f []byte) ([]byte, bool) { return framed(f, []byte{0, 'a', 'b'}), true }, wire.ErrMalformed, "ab"},
+		{"malformed header", func(f []byte) ([]byte, bool) { return framed(f, []byte{9, 1, 200}), true }, wire.ErrMalformed, "\x09\x01\xc8"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -49,11 +49,11 @@ func TestExchangeErrors(t *testing.T) {
 			e := cl.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
 			if c.want == nil {
 				require.NoError(t, e.Err)
-				require.NotZero(t, e.Took())
+				require.NotZero(t, e.Latency())
 				return
 			}
 			require.ErrorIs(t, e.Err, c.want)
-			require.True(t, wire.IsUnknown(e.Err))
+			require.True(t, wire.IsIndeterminate(e.Err))
 			require.Nil(t, e.Response)
 			if c.bytes != "" {
 				require.Equal(t, c.bytes, string(e.Bytes))
@@ -125,9 +125,9 @@ func TestApiVersionsFallsBack(t *testing.T) {
 			cl := client(t, wire.Config{Seeds: []string{s.addr}})
 			conn, err := cl.Conn(t.Context(), wire.Bootstrap, "a")
 			require.NoError(t, err)
-			require.Equal(t, c.newest, conn.Versions().Asked)
+			require.Equal(t, c.newest, conn.Versions().RequestVersion)
 			require.Equal(t, c.dials, s.dials.Load())
-			require.NoError(t, cl.On(t.Context(), conn, metadataRequest()).Err)
+			require.NoError(t, cl.DoOn(t.Context(), conn, metadataRequest()).Err)
 
 			_, err = cl.Conn(t.Context(), wire.Bootstrap, "b")
 			require.NoError(t, err)
@@ -147,7 +147,7 @@ func TestApiVersionsRetriesAfterDisconnect(t *testing.T) {
 	})
 	conn, err := client(t, wire.Config{Seeds: []string{s.addr}}).Conn(t.Context(), wire.Bootstrap, "a")
 	require.NoError(t, err)
-	require.EqualValues(t, 4, conn.Versions().Asked)
+	require.EqualValues(t, 4, conn.Versions().RequestVersion)
 }
 
 func TestApiVersionsTimeout(t *testing.T) {
@@ -169,7 +169,7 @@ func TestSeedsAreTriedInOrder(t *testing.T) {
 	c = client(t, wire.Config{Seeds: []string{closedAddr}})
 	err = c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err
 	require.ErrorIs(t, err, wire.ErrUnreachable)
-	require.False(t, wire.IsUnknown(err))
+	require.False(t, wire.IsIndeterminate(err))
 	require.ErrorIs(t, c.Do(t.Context(), 7, "a", metadataRequest()).Err, wire.ErrUnreachable, "unknown broker ID")
 }
 
@@ -182,7 +182,7 @@ func TestContextInterruptsRequest(t *testing.T) {
 		go func() { <-received; cancel() }()
 		err := c.Do(ctx, wire.Bootstrap, "a", metadataRequest()).Err
 		require.ErrorIs(t, err, context.Canceled)
-		require.True(t, wire.IsUnknown(err), "the broker received the request")
+		require.True(t, wire.IsIndeterminate(err), "the broker received the request")
 	})
 	t.Run("deadline expires in flight", func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -197,7 +197,7 @@ func TestContextInterruptsRequest(t *testing.T) {
 		cancel()
 		err = conn.Do(ctx, metadataRequest()).Err
 		require.ErrorIs(t, err, context.Canceled)
-		require.False(t, wire.IsUnknown(err), "nothing was sent")
+		require.False(t, wire.IsIndeterminate(err), "nothing was sent")
 		again, err := c.Conn(t.Context(), wire.Bootstrap, "b")
 		require.NoError(t, err)
 		require.Same(t, conn, again, "the connection is still usable")
@@ -219,7 +219,7 @@ func TestLateCancelDoesNotAffectNextRequest(t *testing.T) {
 			conn, err = c.Conn(t.Context(), wire.Bootstrap, "a")
 			require.NoError(t, err)
 		}
-		require.NoError(t, c.On(t.Context(), conn, metadataRequest()).Err)
+		require.NoError(t, c.DoOn(t.Context(), conn, metadataRequest()).Err)
 		<-done
 	}
 }
@@ -229,10 +229,10 @@ func TestClose(t *testing.T) {
 	silent := func([]byte) ([]byte, bool) { received <- struct{}{}; return []byte{}, true }
 	t.Run("connection with a request in flight", func(t *testing.T) {
 		c := client(t, wire.Config{Seeds: []string{broker(t, silent).addr}})
-		conn, err := c.Fresh(t.Context(), wire.Bootstrap)
+		conn, err := c.Dial(t.Context(), wire.Bootstrap)
 		require.NoError(t, err)
 		go func() { <-received; conn.Close() }()
-		require.ErrorIs(t, conn.Do(t.Context(), metadataRequest()).Err, wire.ErrCut)
+		require.ErrorIs(t, conn.Do(t.Context(), metadataRequest()).Err, wire.ErrDisconnected)
 		require.ErrorIs(t, conn.Do(t.Context(), metadataRequest()).Err, wire.ErrUnreachable)
 	})
 	t.Run("idle lane connection", func(t *testing.T) {
@@ -243,16 +243,16 @@ func TestClose(t *testing.T) {
 		conn.Close()
 		err = conn.Do(t.Context(), metadataRequest()).Err
 		require.ErrorIs(t, err, wire.ErrUnreachable)
-		require.False(t, wire.IsUnknown(err), "nothing was sent")
+		require.False(t, wire.IsIndeterminate(err), "nothing was sent")
 		require.NoError(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err)
 		require.EqualValues(t, 2, s.dials.Load())
 	})
 	t.Run("client with a request in flight", func(t *testing.T) {
 		c := client(t, wire.Config{Seeds: []string{broker(t, silent).addr}})
 		go func() { <-received; c.Close() }()
-		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err, wire.ErrCut)
+		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err, wire.ErrDisconnected)
 		require.ErrorIs(t, c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err, wire.ErrUnreachable)
-		_, err := c.Fresh(t.Context(), wire.Bootstrap)
+		_, err := c.Dial(t.Context(), wire.Bootstrap)
 		require.ErrorIs(t, err, wire.ErrUnreachable)
 	})
 	t.Run("client while dialing", func(t *testing.T) {
@@ -272,10 +272,10 @@ func TestClose(t *testing.T) {
 func TestSendAndClose(t *testing.T) {
 	received := make(chan int16, 1)
 	c := client(t, wire.Config{Seeds: []string{broker(t, func(f []byte) ([]byte, bool) { received <- keyOf(f); return nil, true }).addr}})
-	conn, err := c.Fresh(t.Context(), wire.Bootstrap)
+	conn, err := c.Dial(t.Context(), wire.Bootstrap)
 	require.NoError(t, err)
-	e := conn.SendAndLeave(t.Context(), metadataRequest())
-	require.ErrorIs(t, e.Err, wire.ErrCut)
+	e := conn.SendAndClose(t.Context(), metadataRequest())
+	require.ErrorIs(t, e.Err, wire.ErrDisconnected)
 	require.Equal(t, kmsg.Metadata.Int16(), <-received)
 	require.ErrorIs(t, conn.Do(t.Context(), metadataRequest()).Err, wire.ErrUnreachable)
 }
@@ -327,7 +327,7 @@ func TestObserverSeesFailedExchange(t *testing.T) {
 	defer c.Close()
 	c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
 	require.Len(t, seen, 1)
-	require.True(t, errors.Is(seen[0], wire.ErrGarbage))
+	require.True(t, errors.Is(seen[0], wire.ErrMalformed))
 }
 
 // Brokers close idle connections (connections.max.idle.ms). The next request
@@ -373,7 +373,7 @@ func TestHTTPPortFailsFast(t *testing.T) {
 	c := client(t, wire.Config{Seeds: []string{l.Addr().String()}, ClientID: "rcc-check-0123456789ab"})
 	begin := time.Now()
 	err = c.Do(t.Context(), wire.Bootstrap, "a", metadataRequest()).Err
-	require.ErrorIs(t, err, wire.ErrGarbage)
+	require.ErrorIs(t, err, wire.ErrMalformed)
 	require.ErrorContains(t, err, `"HTTP"`)
 	require.Less(t, time.Since(begin), 3*time.Second)
 	require.EqualValues(t, 1, conns.Load())
@@ -400,12 +400,12 @@ func TestVersions(t *testing.T) {
 	require.EqualValues(t, -1, have(newest+1, newest+5).Max(fetch, math.MaxInt16))
 	require.EqualValues(t, -1, have(4, 12).Max(kmsg.Produce.Int16(), math.MaxInt16))
 
-	require.True(t, have(4, 12).Allow(fetch, 4))
-	require.False(t, have(4, 12).Allow(fetch, 3))
-	require.False(t, have(4, 12).Allow(fetch, 13))
+	require.True(t, have(4, 12).Supports(fetch, 4))
+	require.False(t, have(4, 12).Supports(fetch, 3))
+	require.False(t, have(4, 12).Supports(fetch, 13))
 	require.Equal(t, "v4 to v12", have(4, 12).Describe(fetch))
 	require.Equal(t, "none", have(4, 12).Describe(kmsg.Produce.Int16()))
 
 	require.EqualValues(t, 1, have(4, 12).TransactionVersion())
-	require.EqualValues(t, 2, wire.Versions{Feature: map[string]int16{"transaction.version": 2}}.TransactionVersion())
+	require.EqualValues(t, 2, wire.Versions{Features: map[string]int16{"transaction.version": 2}}.TransactionVersion())
 }

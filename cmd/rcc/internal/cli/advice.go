@@ -117,8 +117,8 @@ func (a *App) closedDuringSASL(err error) bool {
 
 func (a *App) tlsAdvice(err error) string {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		if a.Config.Authorities != "" {
-			return "check " + a.Config.Authorities + ": the broker's certificate is signed by a different CA"
+		if a.Config.CAProperty != "" {
+			return "check " + a.Config.CAProperty + ": the broker's certificate is signed by a different CA"
 		}
 		return "the broker's CA is not in the system trust store; set ssl.ca.location"
 	}

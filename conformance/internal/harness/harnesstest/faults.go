@@ -11,8 +11,8 @@ import (
 )
 
 // WithoutAPIs is a cluster that does not announce some requests.
-func WithoutAPIs(keys ...kmsg.Key) mutant.Damage {
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.ApiVersions}, Response: func(c *mutant.Call) {
+func WithoutAPIs(keys ...kmsg.Key) mutant.Fault {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.ApiVersions}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.ApiVersionsResponse)
 		resp.ApiKeys = slices.DeleteFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
 			return slices.Contains(keys, kmsg.Key(k.ApiKey))
@@ -22,7 +22,7 @@ func WithoutAPIs(keys ...kmsg.Key) mutant.Damage {
 
 // DelayedOffsetCommits has the offsets of a transaction pending for some time after its
 // end was acknowledged.
-func DelayedOffsetCommits(by time.Duration) mutant.Damage {
+func DelayedOffsetCommits(by time.Duration) mutant.Fault {
 	return EditOffsetsAfterEndTxn(by, func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
 		if stable {
 			p.ErrorCode, p.Offset = kerr.UnstableOffsetCommit.Code, -1
@@ -32,9 +32,9 @@ func DelayedOffsetCommits(by time.Duration) mutant.Damage {
 
 // EditOffsetsAfterEndTxn changes answers about a group for some time after the end of a
 // transaction with its offsets.
-func EditOffsetsAfterEndTxn(by time.Duration, change func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition)) mutant.Damage {
+func EditOffsetsAfterEndTxn(by time.Duration, change func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition)) mutant.Fault {
 	groups, until := map[string]string{}, map[string]time.Time{} // by transactional ID; by group
-	return mutant.Damage{Keys: []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.OffsetFetch}, Response: func(c *mutant.Call) {
+	return mutant.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.OffsetFetch}, Response: func(c *mutant.Call) {
 		switch req := c.Request.(type) {
 		case *kmsg.TxnOffsetCommitRequest:
 			groups[req.TransactionalID] = req.Group

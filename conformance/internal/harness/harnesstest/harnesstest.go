@@ -91,13 +91,13 @@ func RunCase(t *testing.T, c *kafkatest.Cluster, s *harness.Case) harness.Result
 }
 
 // RunWithFault runs a scenario on a fake cluster whose answers are changed on the way.
-func RunWithFault(t *testing.T, damage mutant.Damage, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
+func RunWithFault(t *testing.T, damage mutant.Fault, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
 	t.Helper()
 	return RunWithFaultOnBrokers(t, 1, damage, change, s)
 }
 
 // RunWithFaultOnBrokers is behind with some brokers.
-func RunWithFaultOnBrokers(t *testing.T, brokers int, damage mutant.Damage, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
+func RunWithFaultOnBrokers(t *testing.T, brokers int, damage mutant.Fault, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
 	t.Helper()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: brokers})
 	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)

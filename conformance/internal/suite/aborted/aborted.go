@@ -135,7 +135,7 @@ func startOffsetSweep(t *harness.T) {
 		a := shownOf(t, log, from)
 		t.WantValidAbortedTxns(a, log)
 		if from > 2 {
-			listed += len(a.List)
+			listed += len(a.AbortedTxns)
 		}
 		for len(visible) > 0 && visible[0] < from {
 			visible = visible[1:]
@@ -229,10 +229,10 @@ func orderAndDuplicates(t *harness.T) {
 // wantAscending asserts that the entries of each producer ascend.
 func wantAscending(t *harness.T, a harness.FetchResult) {
 	last := map[int64]int64{}
-	for i, e := range a.List {
+	for i, e := range a.AbortedTxns {
 		if before, ok := last[e.ProducerID]; ok && e.FirstOffset < before {
 			t.Expect(false, a.Partition, e.FirstOffset, fmt.Sprintf("%s: entries of pid %d ascend", a.DescribeRequest(), e.ProducerID),
-				fmt.Sprintf("entry %d of %d is %s, after first offset %d", i+1, len(a.List), e, before))
+				fmt.Sprintf("entry %d of %d is %s, after first offset %d", i+1, len(a.AbortedTxns), e, before))
 			return
 		}
 		last[e.ProducerID] = e.FirstOffset
@@ -251,7 +251,7 @@ func noStaleEntries(t *harness.T) {
 	b.WaitMarkers(w)
 	b.WantDelivered(0, harness.FetchSpec{})
 	l := b.VerifyLog()
-	for from := l.Runs[0].Marker + 1; from < l.End; from++ {
+	for from := l.Transactions[0].Marker + 1; from < l.End; from++ {
 		b.WantFetch(shownOf(t, l, from), l)
 	}
 }
@@ -259,8 +259,8 @@ func noStaleEntries(t *harness.T) {
 // shownOf is shown of a log. Where that has no record to give, what comes after a
 // longer wait counts: brokers may keep markers to themselves.
 func shownOf(t *harness.T, l *model.Log, offset int64) harness.FetchResult {
-	for i := l.At(offset); i < len(l.Batches); i++ {
-		if fate := l.Fate(i); fate == model.Plain || fate == model.Committed {
+	for i := l.Search(offset); i < len(l.Batches); i++ {
+		if fate := l.Outcome(i); fate == model.NonTransactional || fate == model.Committed {
 			return t.FetchVisible(l.Partition, offset, max(offset, l.Batches[i].Base))
 		}
 	}

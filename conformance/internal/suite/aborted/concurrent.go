@@ -128,7 +128,7 @@ func (r *race) lookAround(b *harness.ExpectedLog, places *rand.Rand) (out []harn
 // readingOf is what a client that follows the lists makes of an answer.
 func readingOf(b *harness.ExpectedLog, a harness.FetchResult) harness.FetchSample {
 	b.T.RequireReadable(a)
-	got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
+	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 	if err != nil {
 		b.T.Inconclusivef("reading %s at %d: %v", b.Partition, a.FetchOffset, err)
 	}
@@ -178,7 +178,7 @@ func wantReadings(b *harness.ExpectedLog, readings []harness.FetchSample) {
 		_, lost := model.Difference(r.Offsets, b.Visible(r.From, r.End))
 		if len(lost) > 0 {
 			b.T.Expect(false, b.Partition, lost[0], fmt.Sprintf("fetch at %d: every committed record below %d", r.From, r.End),
-				"not delivered: "+model.Spans(lost))
+				"not delivered: "+model.FormatOffsets(lost))
 		}
 	}
 }

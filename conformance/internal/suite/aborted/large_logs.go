@@ -46,7 +46,7 @@ func manyAborts(t *harness.T) {
 	l := b.VerifyLog()
 	answers := b.WantAllFetches(l, 0, wide)
 	b.WantAllFetches(l, l.End/2, wide)
-	t.Notef("%d aborted transactions, %d of them in the first answer's list", aborted, len(answers[0].List))
+	t.Notef("%d aborted transactions, %d of them in the first answer's list", aborted, len(answers[0].AbortedTxns))
 }
 
 // Sizes of the logs of.
@@ -77,7 +77,7 @@ func markerFarAhead(t *harness.T) {
 	for _, limit := range []harness.FetchSpec{{PartitionMaxBytes: harness.LargeFetchBytes}, {MaxBytes: harness.LargeFetchBytes}} {
 		far := 0
 		for _, a := range b.WantAllFetches(l, 0, limit) {
-			if covers(l, a, &l.Runs[0]) && harness.BytesBetween(l, a.End(), l.Runs[0].Marker) > farDistance {
+			if covers(l, a, &l.Transactions[0]) && harness.BytesBetween(l, a.End(), l.Transactions[0].Marker) > farDistance {
 				far++
 			}
 		}
@@ -86,8 +86,8 @@ func markerFarAhead(t *harness.T) {
 }
 
 // covers reports whether the log has data of a transaction where an answer is.
-func covers(l *model.Log, a harness.FetchResult, r *model.Run) bool {
-	return slices.Contains(l.Needed(a.FetchOffset, a.End()), model.Entry{ProducerID: r.ProducerID, FirstOffset: r.First})
+func covers(l *model.Log, a harness.FetchResult, r *model.Transaction) bool {
+	return slices.Contains(l.RequiredAborts(a.FetchOffset, a.End()), model.AbortedTxn{ProducerID: r.ProducerID, FirstOffset: r.First})
 }
 
 // windowInsideOnly reads between the only batch of an aborted transaction and
@@ -110,11 +110,11 @@ func windowInsideOnly(t *harness.T) {
 	l := b.VerifyLog()
 	inside, listed := 0, 0
 	for _, a := range b.WantAllFetches(l, first+1, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes}) {
-		if len(a.Batches) > 0 && a.End() <= l.Runs[0].Marker {
+		if len(a.Batches) > 0 && a.End() <= l.Transactions[0].Marker {
 			inside++
-			listed += len(a.List)
+			listed += len(a.AbortedTxns)
 		}
 	}
-	t.Precondition(inside > 0, "every answer from %d on reached the marker at %d", first+1, l.Runs[0].Marker)
+	t.Precondition(inside > 0, "every answer from %d on reached the marker at %d", first+1, l.Transactions[0].Marker)
 	t.Notef("of %d answers from inside an aborted transaction, without data of it, %d list it", inside, listed)
 }

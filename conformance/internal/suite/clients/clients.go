@@ -100,11 +100,11 @@ var Cases = []*harness.Case{
 // are open, and when all are ended and a plain record closes the log.
 func compareEverywhere(t *harness.T, isolation int8) {
 	ps := t.NewPartitions(partitionsOf(readerLogs))
-	seen := map[model.Fate]bool{}
+	seen := map[model.TxnOutcome]bool{}
 	compare := func(p model.Partition) {
 		w := t.ExpectedRecords(p, isolation)
-		for _, run := range w.Log.Runs {
-			seen[run.Fate] = true
+		for _, run := range w.Log.Transactions {
+			seen[run.Outcome] = true
 		}
 		t.CompareConsumersWith(w)
 	}

@@ -25,7 +25,7 @@ func leniency(t *harness.T) {
 	a := t.FetchCommitted(p, 0)
 	t.Precondition(a.End() == whole.End && aborted(whole.Log) == 1, "the log of %s is %s", p, whole.Log)
 	for _, fault := range faults {
-		answer := rawAnswer(a.View)
+		answer := rawAnswer(a.FetchObservation)
 		fault.damage(answer, whole.Log)
 		for _, c := range t.Options().Consumers {
 			if r, ok := c.(harness.Replayer); ok {
@@ -52,11 +52,11 @@ func replayed(r harness.Replayer, w harness.ExpectedRecords, answer *kmsg.FetchR
 }
 
 // rawAnswer makes an answer anew out of a view of it.
-func rawAnswer(v *model.View) *kmsg.FetchResponseTopicPartition {
+func rawAnswer(v *model.FetchObservation) *kmsg.FetchResponseTopicPartition {
 	out := kmsg.NewFetchResponseTopicPartition()
 	out.Partition = v.Partition.Index
-	out.HighWatermark, out.LastStableOffset, out.LogStartOffset = v.HighW, v.LastStableOffset, v.LogStartOffset
-	for _, e := range v.List {
+	out.HighWatermark, out.LastStableOffset, out.LogStartOffset = v.HighWatermark, v.LastStableOffset, v.LogStartOffset
+	for _, e := range v.AbortedTxns {
 		out.AbortedTransactions = append(out.AbortedTransactions, listEntry(e.ProducerID, e.FirstOffset))
 	}
 	for _, b := range v.Batches {
@@ -89,8 +89,8 @@ var faults = []fault{
 		}
 	}},
 	{"an entry for a committed transaction", func(a *kmsg.FetchResponseTopicPartition, l *model.Log) {
-		for _, r := range l.Runs {
-			if r.Fate == model.Committed {
+		for _, r := range l.Transactions {
+			if r.Outcome == model.Committed {
 				a.AbortedTransactions = append(a.AbortedTransactions, listEntry(r.ProducerID, r.First))
 			}
 		}
@@ -150,8 +150,8 @@ func followAudited(t *harness.T) {
 // aborted counts the aborted runs of a log.
 func aborted(l *model.Log) int {
 	n := 0
-	for _, r := range l.Runs {
-		if r.Fate == model.Aborted {
+	for _, r := range l.Transactions {
+		if r.Outcome == model.Aborted {
 			n++
 		}
 	}

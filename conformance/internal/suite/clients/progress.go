@@ -29,7 +29,7 @@ func lagAndEnd(t *harness.T) {
 	open.Write(p, 1)
 	t.WriteNonTransactional(p, 1)
 	w := t.ExpectedRecords(p, model.ReadCommitted)
-	t.Precondition(w.End < w.Log.End && len(w.Log.Runs) == 3, "the log of %s is %s", p, w.Log)
+	t.Precondition(w.End < w.Log.End && len(w.Log.Transactions) == 3, "the log of %s is %s", p, w.Log)
 
 	rs := t.OpenReaders(w.Assignment())
 	defer rs.Close()

@@ -16,9 +16,9 @@ func seekEverywhere(t *harness.T) {
 	p := t.NewPartition()
 	randomLog(t, p, seekedOffsets)
 	w := t.ExpectedRecords(p, model.ReadCommitted)
-	fates := map[model.Fate]bool{}
-	for _, run := range w.Log.Runs {
-		fates[run.Fate] = true
+	fates := map[model.TxnOutcome]bool{}
+	for _, run := range w.Log.Transactions {
+		fates[run.Outcome] = true
 	}
 	t.Precondition(fates[model.Committed] && fates[model.Aborted] && w.Log.End > seekedOffsets, "the log of %s is %s", p, w.Log)
 	order := t.Rand.Perm(int(w.End - w.Start))

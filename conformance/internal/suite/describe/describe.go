@@ -186,7 +186,7 @@ func startsAt(t *harness.T, p model.Partition, offset, id int64) bool {
 // markedFrom reports whether the transaction that begins at an offset has its
 // marker in the log.
 func markedFrom(t *harness.T, p model.Partition, offset int64) bool {
-	for _, r := range t.ReadLog(p).Runs {
+	for _, r := range t.ReadLog(p).Transactions {
 		if r.First == offset && r.Marker >= 0 {
 			return true
 		}

@@ -23,7 +23,7 @@ func TestAttemptsListTheirOwnTransactions(t *testing.T) {
 		tr.ExpectAs(harness.Live, !first, nowhere, -1, "in time", "late")
 		first = false
 	})
-	r, _ := harnesstest.RunWithFault(t, mutant.Damage{}, nil, s)
+	r, _ := harnesstest.RunWithFault(t, mutant.Fault{}, nil, s)
 	require.Equal(t, harness.Warn, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	require.True(t, r.Flaky)
 }

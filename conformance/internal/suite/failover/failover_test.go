@@ -63,7 +63,7 @@ func TestFollowersMayBeSlow(t *testing.T) {
 		{"its last stable offset stays", func(p *kmsg.FetchResponseTopicPartition) { p.LastStableOffset = 2 }, harness.Fail},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			d := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+			d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 				test.damage(&c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0])
 			}}
 			r, _ := harnesstest.RunWithFault(t, d, func(c *harness.Options) { c.TimeoutScale, c.AssertionsOnly = 0.1, true }, harnesstest.NewCase(func(t *harness.T) {

@@ -98,8 +98,8 @@ func caughtUp(t *harness.T, p model.Partition, spec harness.FetchSpec, lso int64
 		t.RequireReadable(a)
 		return a.LastStableOffset >= lso
 	}) {
-		if a.HighW < lso {
-			t.Inconclusivef("broker %d follows %s to %d within %s, where the leader is at %d: replicas may be slow", a.Broker, p, a.HighW, t.Scale(harness.SettleTimeout), lso)
+		if a.HighWatermark < lso {
+			t.Inconclusivef("broker %d follows %s to %d within %s, where the leader is at %d: replicas may be slow", a.Broker, p, a.HighWatermark, t.Scale(harness.SettleTimeout), lso)
 		}
 		t.ReportAs(harness.Live, p, a.LastStableOffset, fmt.Sprintf("LSO %d at the follower within %s", lso, t.Scale(harness.SettleTimeout)), fmt.Sprintf("LSO %d", a.LastStableOffset))
 		t.Stop(harness.Inconclusive, "the follower does not follow")

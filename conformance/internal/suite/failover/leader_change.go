@@ -111,7 +111,7 @@ const movedWindow = 2 << 10
 // wantSameRecords asserts that answers hold what the log did.
 func wantSameRecords(t *harness.T, l *model.Log, answers []harness.FetchResult) {
 	for _, a := range answers {
-		for _, b := range model.U11(a.View, l) {
+		for _, b := range model.U11(a.FetchObservation, l) {
 			if b.Severity == model.Failure {
 				t.Expect(false, l.Partition, b.Offset, fmt.Sprintf("%s at broker %d: %s", a.DescribeRequest(), a.Broker, b.Expected), b.Observed)
 				return
@@ -126,7 +126,7 @@ type deed struct {
 	gen   harness.ProducerIdentity
 	order []model.Partition
 	bases map[model.Partition][]int64 // of the batches that were acknowledged
-	fate  model.Fate                  // as it was acknowledged; Open: nobody knows
+	fate  model.TxnOutcome            // as it was acknowledged; Open: nobody knows
 }
 
 // newDeed begins a producer's next transaction.
@@ -203,7 +203,7 @@ func wantWholeDeed(t *harness.T, d *deed, logs map[model.Partition]*model.Log) {
 				fmt.Sprintf("the acknowledged batch of %s", d.gen), l.String()) {
 				return
 			}
-			fate := l.Fate(at)
+			fate := l.Outcome(at)
 			if want == model.Open {
 				want = fate // whatever it is, it is the same everywhere
 			}

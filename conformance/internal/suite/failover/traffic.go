@@ -170,7 +170,7 @@ func (r *trafficReader) follow(stop *atomic.Bool) {
 		from := r.position.Load()
 		a := t.Fetch(r.p, from, spec)
 		t.RequireReadable(a)
-		got, err := model.Deliver(a.List, a.Batches, from)
+		got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, from)
 		if err != nil {
 			t.Inconclusivef("reading %s at %d: %v", r.p, from, err)
 		}
@@ -209,7 +209,7 @@ func (l *traffic) wantSafe() {
 
 // wantSeen asserts what a reader got.
 func (l *traffic) wantSeen(log *model.Log, g harness.FetchSample) {
-	want, err := log.Visible(g.From, g.End)
+	want, err := log.VisibleOffsets(g.From, g.End)
 	if err != nil {
 		l.t.Inconclusivef("reading the log of %s: %v", log.Partition, err)
 	}

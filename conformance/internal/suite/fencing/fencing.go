@@ -35,7 +35,7 @@ var familyFFencing = []*harness.Case{
 				return
 			}
 			t.TryWaitStable(p)
-			t.WantAbortedTxns(t.FetchVisible(p, 0, written), model.Entry{ProducerID: old.ID, FirstOffset: first})
+			t.WantAbortedTxns(t.FetchVisible(p, 0, written), model.AbortedTxn{ProducerID: old.ID, FirstOffset: first})
 			t.WantDelivered(p, 0, written)
 		},
 	},
@@ -95,7 +95,7 @@ func zombieRejected(t *harness.T) {
 	first := heir.Write(p, 1)
 	high := t.HighWatermark(p)
 	l := t.ReadLog(p)
-	t.Precondition(slices.ContainsFunc(harness.DataBatches(l, heir.Identity()), func(i int) bool { return l.Fate(i) == model.Open }),
+	t.Precondition(slices.ContainsFunc(harness.DataBatches(l, heir.Identity()), func(i int) bool { return l.Outcome(i) == model.Open }),
 		"the log of %s is %s", p, l)
 	added := t.WantRejected(p, "AddPartitionsToTxn of a fenced producer", zombie.TryAddPartitions(p), harness.FencedEndTxnErrors)
 	written := t.WantRejected(p, "Produce of a fenced producer", zombie.TryWrite(p, 1), harness.FencedProduceErrors)
@@ -131,7 +131,7 @@ func independentIDs(t *harness.T) {
 	t.WaitMarker(p, written.ID, 1)
 	t.TryWaitStable(p)
 	l := t.ReadLog(p)
-	t.Precondition(len(harness.DataBatches(l, a.Identity())) == 1 && len(harness.DataBatches(l, written)) == 2 && l.Run(harness.DataBatches(l, a.Identity())[0]).Marker < r.BaseOffset,
+	t.Precondition(len(harness.DataBatches(l, a.Identity())) == 1 && len(harness.DataBatches(l, written)) == 2 && l.Transaction(harness.DataBatches(l, a.Identity())[0]).Marker < r.BaseOffset,
 		"the log of %s is %s", p, l)
 	t.WantTxnOutcome(l, written, model.Committed)
 	t.WantDelivered(p, 0, first, r.BaseOffset)
@@ -155,8 +155,8 @@ func wantAbortedBefore(t *harness.T, l *model.Log, old, heir harness.ProducerIde
 	if len(left) == 0 || len(written) == 0 {
 		t.Inconclusivef("the log of %s does not have what %s and %s wrote: %s", l.Partition, old, heir, l)
 	}
-	run, first := l.Run(left[0]), l.Batches[written[0]].Base
-	ok := run != nil && run.Fate == model.Aborted && run.Marker < first
+	run, first := l.Transaction(left[0]), l.Batches[written[0]].Base
+	ok := run != nil && run.Outcome == model.Aborted && run.Marker < first
 	return t.Expect(ok, l.Partition, l.Batches[left[0]].Base,
 		fmt.Sprintf("an abort marker for %s before %d, the first record of %s", old, first, heir), l.String())
 }

@@ -139,13 +139,13 @@ func raced(t *harness.T, n int, atMost time.Duration, do func()) harness.Interva
 
 // wantWhole asserts that a transaction has one outcome, and the acknowledged one.
 func wantWhole(t *harness.T, ps []model.Partition, logs [2]*model.Log, r round) (whole bool) {
-	var fates [2]model.Fate
+	var fates [2]model.TxnOutcome
 	for k, l := range logs {
 		at, ok := l.Find(r.value[k])
 		if !t.ExpectSafe(t.SafetyClass(), ok, ps[k], r.value[k], "the acknowledged record of "+r.gen.String(), "none at its offset") {
 			return false
 		}
-		fates[k] = l.Fate(at)
+		fates[k] = l.Outcome(at)
 	}
 	open := fates[0] == model.Open || fates[1] == model.Open
 	whole = t.ExpectTxnEnd(t.SafetyClass(), open, fates[0] == fates[1], ps[0], r.value[0],
@@ -202,7 +202,7 @@ func bumpInTransaction(t *harness.T) {
 	t.Precondition(len(harness.DataBatches(l, heirs)) == 1, "the log of %s is %s", p, l)
 	if wantAbortedBefore(t, l, old.Identity(), heirs) {
 		t.TryWaitStable(p)
-		t.WantAbortedTxns(t.FetchVisible(p, 0, written), model.Entry{ProducerID: old.ID, FirstOffset: first})
+		t.WantAbortedTxns(t.FetchVisible(p, 0, written), model.AbortedTxn{ProducerID: old.ID, FirstOffset: first})
 		t.WantDelivered(p, 0, written)
 	}
 }

@@ -85,7 +85,7 @@ func duplicates(t *harness.T, w *harness.Producer) {
 	if w.Transactional() && w.TxnVersion < harness.TV2 {
 		w.AddPartitions(p)
 	}
-	batches, bases := make([]model.Write, cached+1), make([]int64, cached+1)
+	batches, bases := make([]model.ProduceBatch, cached+1), make([]int64, cached+1)
 	for i := range batches {
 		batches[i] = w.NextBatch(p, w.NewValues(1))
 		r := w.TrySend(p, batches[i])

@@ -98,7 +98,7 @@ func afterEmptyOne(t *harness.T, w *harness.Producer, p model.Partition) {
 	fourth := w.Write(p, 1)
 	w.Abort()
 	if t.WantLSOAtHighWatermark(p) {
-		t.WantAbortedTxns(t.FetchVisible(p, 0, 0), model.Entry{ProducerID: w.ID, FirstOffset: fourth})
+		t.WantAbortedTxns(t.FetchVisible(p, 0, 0), model.AbortedTxn{ProducerID: w.ID, FirstOffset: fourth})
 		t.WantDelivered(p, 0, 0, 1, 2, second, second+1)
 	}
 }
@@ -123,7 +123,7 @@ func allAbortedTail(t *harness.T) {
 	if !t.WantLSOAtHighWatermark(p) {
 		return
 	}
-	end := t.FetchEndOffsets(p).HighW
+	end := t.FetchEndOffsets(p).HighWatermark
 	limit := t.Scale(5 * time.Second)
 	took, position := t.Stopwatch(), int64(0)
 	for position < end && took() <= limit {
@@ -132,7 +132,7 @@ func allAbortedTail(t *harness.T) {
 	t.Expect(position >= end, p, position, fmt.Sprintf("a reader's position at the high watermark %d within %s", end, limit),
 		fmt.Sprintf("position %d", position))
 	l := t.ReadLog(p)
-	t.Precondition(len(l.Runs) == 1 && l.Runs[0].Fate == model.Aborted, "the log of %s is %s", p, l)
+	t.Precondition(len(l.Transactions) == 1 && l.Transactions[0].Outcome == model.Aborted, "the log of %s is %s", p, l)
 }
 
 func endIsNotCompleteness(t *harness.T) {
@@ -141,7 +141,7 @@ func endIsNotCompleteness(t *harness.T) {
 	first := t2.Write(p, 2)
 	t2.Commit()
 	end, l := t.ListOffset(p, model.ReadCommitted, harness.LatestTimestamp), t.ReadLog(p)
-	t.Precondition(len(l.Runs) == 2 && l.Runs[0].Fate == model.Open && l.Runs[1].Fate == model.Committed, "the log of %s is %s", p, l)
+	t.Precondition(len(l.Transactions) == 2 && l.Transactions[0].Outcome == model.Open && l.Transactions[1].Outcome == model.Committed, "the log of %s is %s", p, l)
 	t.Notef("the records %d..%d are committed, and the latest offset at read_committed is %d: it is no bound of what is committed", first, first+1, end)
 	t1.Commit()
 }
@@ -155,7 +155,7 @@ func overlapEnded(t *harness.T) {
 	t.WantLSO(t.FetchCommitted(p, 0), 0)
 	older.Commit()
 	l := t.ReadLog(p)
-	t.Precondition(len(l.Runs) == 2 && l.Runs[0].Fate == model.Committed && l.Runs[1].Fate == model.Open, "the log of %s is %s", p, l)
+	t.Precondition(len(l.Transactions) == 2 && l.Transactions[0].Outcome == model.Committed && l.Transactions[1].Outcome == model.Open, "the log of %s is %s", p, l)
 	if t.WantEventualLSO(p, 2) {
 		a := t.FetchCommitted(p, 0)
 		t.WantLSO(a, 2)
@@ -193,8 +193,8 @@ const overlaps = 40
 // chained counts the transactions of a log that were committed after the one
 // behind them had begun.
 func chained(l *model.Log) (n int) {
-	for i := 1; i < len(l.Runs); i++ {
-		if before := l.Runs[i-1]; before.Fate == model.Committed && before.Marker > l.Runs[i].First {
+	for i := 1; i < len(l.Transactions); i++ {
+		if before := l.Transactions[i-1]; before.Outcome == model.Committed && before.Marker > l.Transactions[i].First {
 			n++
 		}
 	}

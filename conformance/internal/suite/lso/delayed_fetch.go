@@ -104,7 +104,7 @@ func (k *parked) idle(e *wire.Exchange) time.Duration {
 		return time.Duration(e.ThrottleMillis()) * time.Millisecond
 	case k.again && isEmpty(e):
 		k.t.ObserveFetch(k.p, k.offset, k.spec, e, false)
-		if e.Took() < early(k.spec.MaxWait) {
+		if e.Latency() < early(k.spec.MaxWait) {
 			k.empty.Add(1)
 		}
 		return harness.PollInterval
@@ -168,5 +168,5 @@ func (k *parked) take(e *wire.Exchange) (harness.FetchResult, bool) {
 		t.RefreshLeader(k.p)
 		return harness.FetchResult{}, false
 	}
-	return harness.FetchResult{View: v, Latency: e.Took()}, true
+	return harness.FetchResult{FetchObservation: v, Latency: e.Latency()}, true
 }

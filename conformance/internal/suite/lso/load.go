@@ -35,7 +35,7 @@ type load struct {
 	moves atomic.Int64 // of the last stable offset
 
 	// The sampler's alone.
-	history  model.History
+	history  model.MonotonicityChecker
 	position int64
 	lso      int64
 }
@@ -113,12 +113,12 @@ func (l *load) look(isolation int8, offset int64) {
 		l.over.Store(true)
 		return
 	}
-	before := l.history.Before(a.View)
-	breaches, _ := l.history.Next(a.View)
-	if len(breaches) > 0 && !l.t.SameLeaderEpoch(before, a.View) {
+	before := l.history.Previous(a.FetchObservation)
+	breaches, _ := l.history.Check(a.FetchObservation)
+	if len(breaches) > 0 && !l.t.SameLeaderEpoch(before, a.FetchObservation) {
 		breaches = nil // which is told when all answers are judged
 	}
-	breaches = append(breaches, model.U2b(a.View)...)
+	breaches = append(breaches, model.U2b(a.FetchObservation)...)
 	for _, b := range breaches {
 		l.t.Expect(false, l.p, b.Offset, b.Expected, b.Observed)
 		l.over.Store(true)
@@ -127,7 +127,7 @@ func (l *load) look(isolation int8, offset int64) {
 		return
 	}
 	l.position = a.End()
-	if len(a.Open) > 0 {
+	if len(a.OpenTxns) > 0 {
 		l.held.Add(1)
 	}
 	if a.LastStableOffset > l.lso {

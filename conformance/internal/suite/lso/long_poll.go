@@ -211,17 +211,17 @@ func parkedUntil(t *harness.T, poll *parked, a harness.FetchResult, moment time.
 // wantPassedOn asserts what a client hands out that follows the list of an
 // answer, and goes on after it up to the last stable offset.
 func wantPassedOn(t *harness.T, a harness.FetchResult, want ...int64) {
-	got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
-	if err != nil || a.Problem != nil {
+	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
+	if err != nil || a.ParseErr != nil {
 		unreadableBatches(t, a, err)
 	}
 	got = slices.Concat(got, t.DeliveredOffsets(a.Partition, a.End()))
-	t.WantOffsets(a.Partition, fmt.Sprintf("delivered at read_committed by the %s that waited, list %s, and after it", a.DescribeRequest(), model.ListString(a.List)), got, want)
+	t.WantOffsets(a.Partition, fmt.Sprintf("delivered at read_committed by the %s that waited, list %s, and after it", a.DescribeRequest(), model.FormatAbortedTxns(a.AbortedTxns)), got, want)
 }
 
 // unreadableBatches ends the script for an answer that cannot be followed.
 func unreadableBatches(t *harness.T, a harness.FetchResult, err error) {
-	if a.Problem != nil {
+	if a.ParseErr != nil {
 		t.StopCorrupt(a.Partition, a)
 	}
 	t.Inconclusivef("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
@@ -260,10 +260,10 @@ func longPollWokenByAbort(t *harness.T) bool {
 // wantSkipped asserts that a client that follows the list of an answer hands
 // out nothing of it, and returns where it reads on.
 func wantSkipped(t *harness.T, a harness.FetchResult) (position int64) {
-	got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
-	if err != nil || a.Problem != nil {
+	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
+	if err != nil || a.ParseErr != nil {
 		unreadableBatches(t, a, err)
 	}
-	t.ExpectAs(harness.Must, len(got) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": nothing to hand out", "offsets "+model.Spans(got))
+	t.ExpectAs(harness.Must, len(got) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": nothing to hand out", "offsets "+model.FormatOffsets(got))
 	return a.End()
 }

@@ -101,7 +101,7 @@ func oldestPins(t *harness.T) {
 	look := func(lso int64) {
 		a := t.FetchCommitted(p, 0)
 		t.WantLSO(a, lso)
-		t.Expect(a.End() <= lso, p, a.End(), "no batch from the last stable offset on", "batches up to "+model.Spans([]int64{a.End() - 1}))
+		t.Expect(a.End() <= lso, p, a.End(), "no batch from the last stable offset on", "batches up to "+model.FormatOffsets([]int64{a.End() - 1}))
 	}
 	t.WaitHighWatermark(p, 3)
 	look(0)
@@ -117,7 +117,7 @@ func oldestPins(t *harness.T) {
 		t.WantDelivered(p, 0, 1, 2)
 	}
 	l := t.ReadLog(p)
-	t.Precondition(len(l.Runs) == 3 && l.LSO() == l.End, "the log of %s is %s", p, l)
+	t.Precondition(len(l.Transactions) == 3 && l.LSO() == l.End, "the log of %s is %s", p, l)
 }
 
 func plainBehindOpen(t *harness.T) {
@@ -159,7 +159,7 @@ func advanceAfterEnd(t *harness.T) {
 	}
 	t.Notef("the last stable offset reached the high watermark at most %s after the answer to EndTxn", slowest.Round(time.Millisecond))
 	l := t.ReadLog(p)
-	t.Precondition(len(l.Runs) == 2 && l.LSO() == l.End, "the log of %s is %s", p, l)
+	t.Precondition(len(l.Transactions) == 2 && l.LSO() == l.End, "the log of %s is %s", p, l)
 }
 
 func listedByIsolation(t *harness.T) {
@@ -185,14 +185,14 @@ func listedByIsolation(t *harness.T) {
 	listedByTime(t, p)
 	w.Commit()
 	if t.WantLSOAtHighWatermark(p) {
-		t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.LatestTimestamp, t.FetchEndOffsets(p).HighW)
+		t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.LatestTimestamp, t.FetchEndOffsets(p).HighWatermark)
 	}
 }
 
 // listedByTime searches for the batches of a partition by their own timestamps,
 // which the broker may have set. The last one belongs to an open transaction.
 func listedByTime(t *harness.T, p model.Partition) {
-	raw := t.ReadBatches(p, 0, t.FetchEndOffsets(p).HighW)
+	raw := t.ReadBatches(p, 0, t.FetchEndOffsets(p).HighWatermark)
 	if len(raw) < 2 {
 		t.Notef("the broker packed batches together: no search by time")
 		return

@@ -30,8 +30,8 @@ type moving struct {
 	moved bool
 }
 
-func (m *moving) damage() mutant.Damage {
-	return mutant.Damage{
+func (m *moving) damage() mutant.Fault {
+	return mutant.Fault{
 		Keys:    []kmsg.Key{kmsg.ApiVersions, kmsg.Metadata, kmsg.Fetch, kmsg.ListOffsets},
 		Request: m.request, Response: m.response,
 	}
@@ -155,7 +155,7 @@ func TestNewLeadersMayLagBehind(t *testing.T) {
 // scenario nor than the run that somebody interrupts.
 func TestThrottlesOfParkedFetchesEndWithTheScenario(t *testing.T) {
 	t.Parallel()
-	parkedIsThrottled := mutant.Damage{Keys: []kmsg.Key{kmsg.Fetch}, Request: func(c *mutant.Call) {
+	parkedIsThrottled := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Request: func(c *mutant.Call) {
 		if req := c.Request.(*kmsg.FetchRequest); req.MaxWaitMillis == int32(parkedWait.Milliseconds()) {
 			c.Response = harnesstest.ThrottledFetchResponse(math.MaxInt32, req)
 		}

@@ -18,11 +18,11 @@ func markerShape(t *harness.T) {
 	w.Write(p, 1)
 	w.Abort()
 	l := t.ReadLog(p)
-	t.Precondition(len(l.Runs) == 2 && l.Runs[0].Marker >= 0 && l.Runs[1].Marker >= 0, "the log of %s is %s", p, l)
-	for k, want := range []model.Fate{model.Committed, model.Aborted} {
-		if k < len(l.Runs) && l.Runs[k].Marker >= 0 {
-			t.ExpectAs(harness.Must, l.Runs[k].Fate == want, p, l.Runs[k].Marker, "a marker of the "+want.String()+" transaction", l.Runs[k].Fate.String())
-			wantMarkerShape(t, l, &l.Runs[k])
+	t.Precondition(len(l.Transactions) == 2 && l.Transactions[0].Marker >= 0 && l.Transactions[1].Marker >= 0, "the log of %s is %s", p, l)
+	for k, want := range []model.TxnOutcome{model.Committed, model.Aborted} {
+		if k < len(l.Transactions) && l.Transactions[k].Marker >= 0 {
+			t.ExpectAs(harness.Must, l.Transactions[k].Outcome == want, p, l.Transactions[k].Marker, "a marker of the "+want.String()+" transaction", l.Transactions[k].Outcome.String())
+			wantMarkerShape(t, l, &l.Transactions[k])
 		}
 	}
 }
@@ -30,7 +30,7 @@ func markerShape(t *harness.T) {
 // wantMarkerShape asserts everything that a marker's batch and its record say. A
 // broker that stamps what is appended does so with markers too, a moment after
 // these were made.
-func wantMarkerShape(t *harness.T, l *model.Log, run *model.Run) {
+func wantMarkerShape(t *harness.T, l *model.Log, run *model.Transaction) {
 	i, _ := l.Find(run.Marker)
 	b := &l.Batches[i]
 	for _, c := range []struct {
@@ -48,7 +48,7 @@ func wantMarkerShape(t *harness.T, l *model.Log, run *model.Run) {
 		{harness.Should, b.Marker.KeyVersion == 0, "key version 0", b.Marker.KeyVersion},
 		{harness.Should, b.Marker.ValueLength >= 6, "a value of 6 bytes", b.Marker.ValueLength},
 		{harness.Should, b.Marker.ValueVersion == 0, "value version 0", b.Marker.ValueVersion},
-		{harness.Should, b.BaseTimestamp > 0 && (b.AppendTime() || b.BaseTimestamp == b.MaxTimestamp), "one timestamp", fmt.Sprintf("%d to %d", b.BaseTimestamp, b.MaxTimestamp)},
+		{harness.Should, b.BaseTimestamp > 0 && (b.LogAppendTime() || b.BaseTimestamp == b.MaxTimestamp), "one timestamp", fmt.Sprintf("%d to %d", b.BaseTimestamp, b.MaxTimestamp)},
 	} {
 		t.ExpectAs(c.class, c.ok, l.Partition, b.Base, fmt.Sprintf("%s at %d: %s", b.Kind, b.Base, c.expected), fmt.Sprint(c.observed))
 	}
@@ -131,7 +131,7 @@ func wantNextTo(t *harness.T, p model.Partition, marker, base int64) {
 	next := marker + 1
 	if base > next {
 		l := t.ReadLog(p)
-		for i := l.At(next); i < len(l.Batches) && l.Batches[i].Control() && l.Batches[i].Base < base; i++ {
+		for i := l.Search(next); i < len(l.Batches) && l.Batches[i].Control() && l.Batches[i].Base < base; i++ {
 			next = l.Batches[i].Last + 1
 		}
 	}
@@ -154,7 +154,7 @@ func markerDelivery(t *harness.T) {
 		}
 		from = a.End()
 	}
-	if t.Expect(slices.Equal(got, []int64{4, 5}), l.Partition, -1, "the markers at 4 and 5 at read_committed", "those at "+model.Spans(got)) {
+	if t.Expect(slices.Equal(got, []int64{4, 5}), l.Partition, -1, "the markers at 4 and 5 at read_committed", "those at "+model.FormatOffsets(got)) {
 		t.Notef("answers at read_committed hold the markers")
 	}
 }

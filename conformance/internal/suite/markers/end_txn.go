@@ -88,8 +88,8 @@ func commitAndLeave(t *harness.T) {
 
 // wantSameEnd asserts that what a transaction wrote ended alike everywhere, and
 // returns how.
-func wantSameEnd(t *harness.T, ps []model.Partition, bases map[model.Partition]int64) (one model.Fate, same bool) {
-	fates, lost := map[model.Fate]int{}, false
+func wantSameEnd(t *harness.T, ps []model.Partition, bases map[model.Partition]int64) (one model.TxnOutcome, same bool) {
+	fates, lost := map[model.TxnOutcome]int{}, false
 	for _, p := range ps {
 		l := t.ReadLog(p)
 		i, ok := l.Find(bases[p])
@@ -98,7 +98,7 @@ func wantSameEnd(t *harness.T, ps []model.Partition, bases map[model.Partition]i
 			lost = true
 			continue
 		}
-		one = l.Fate(i)
+		one = l.Outcome(i)
 		fates[one]++
 	}
 	same = t.ExpectTxnEnd(t.SafetyClass(), fates[model.Open] > 0, len(fates) == 1 && fates[model.Open] == 0, ps[0], bases[ps[0]],

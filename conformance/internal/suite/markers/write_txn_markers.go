@@ -37,7 +37,7 @@ func adminAbort(t *harness.T) {
 	}
 	t.WaitMarker(p, id, before+1)
 	t.Expect(t.TryWaitStable(p), p, first, "the last stable offset at the high watermark after the marker", "it stays below")
-	t.WantAbortedTxns(t.FetchVisible(p, 0, 0), model.Entry{ProducerID: id, FirstOffset: first})
+	t.WantAbortedTxns(t.FetchVisible(p, 0, 0), model.AbortedTxn{ProducerID: id, FirstOffset: first})
 	t.WantDelivered(p, 0, 0)
 	t.WithPossibleMarker(p, id, func() { w.EndTxn(false) })
 	last := w.Write(p, 1)

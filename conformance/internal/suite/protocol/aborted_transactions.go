@@ -19,7 +19,7 @@ func listsOfPartitions(t *harness.T) {
 	w.Write(ps[0], 1)
 	w.Write(ps[2], 1)
 	w.Abort()
-	own := []*model.Entry{{ProducerID: aborted, FirstOffset: 7}, nil, {ProducerID: aborted, FirstOffset: 0}}
+	own := []*model.AbortedTxn{{ProducerID: aborted, FirstOffset: 7}, nil, {ProducerID: aborted, FirstOffset: 0}}
 	ends := []int64{9, 2, 2}
 	ok := true
 	for i, p := range ps {
@@ -34,7 +34,7 @@ func listsOfPartitions(t *harness.T) {
 
 // readTogether reads partitions to their ends with one request for all of them
 // and asserts that each answer lists the partition's own entry, and only that.
-func readTogether(t *harness.T, ps []model.Partition, ends []int64, own []*model.Entry) {
+func readTogether(t *harness.T, ps []model.Partition, ends []int64, own []*model.AbortedTxn) {
 	at := make([]int64, len(ps))
 	deadline := t.WaitUntil(t.Scale(harness.SettleTimeout), "answers with all partitions", func() bool {
 		for i, a := range t.FetchPartitions(ps, at, harness.FetchSpec{Isolation: model.ReadCommitted}) {
@@ -50,9 +50,9 @@ func readTogether(t *harness.T, ps []model.Partition, ends []int64, own []*model
 
 // wantOwnEntry asserts that a list has the entry where its record is in view,
 // and nothing else.
-func wantOwnEntry(t *harness.T, a harness.FetchResult, own *model.Entry) {
-	var want []model.Entry
-	if own != nil && (batchAt(a.Batches, own.FirstOffset) != nil || slices.Contains(a.List, *own)) {
+func wantOwnEntry(t *harness.T, a harness.FetchResult, own *model.AbortedTxn) {
+	var want []model.AbortedTxn
+	if own != nil && (batchAt(a.Batches, own.FirstOffset) != nil || slices.Contains(a.AbortedTxns, *own)) {
 		want = append(want, *own)
 	}
 	t.WantAbortedTxns(a, want...)
@@ -70,15 +70,15 @@ func oneByteWalk(t *harness.T) {
 	interleaveMany(t, p)
 	t.TryWaitStable(p)
 	l := t.ReadLog(p)
-	outcomes := map[model.Fate]int{}
-	for _, r := range l.Runs {
-		outcomes[r.Fate]++
+	outcomes := map[model.TxnOutcome]int{}
+	for _, r := range l.Transactions {
+		outcomes[r.Outcome]++
 	}
-	t.Precondition(len(l.Runs) == walkedTransactions && outcomes[model.Committed] > 0 && outcomes[model.Aborted] > 0,
-		"%d transactions, %d of them committed and %d aborted", len(l.Runs), outcomes[model.Committed], outcomes[model.Aborted])
+	t.Precondition(len(l.Transactions) == walkedTransactions && outcomes[model.Committed] > 0 && outcomes[model.Aborted] > 0,
+		"%d transactions, %d of them committed and %d aborted", len(l.Transactions), outcomes[model.Committed], outcomes[model.Aborted])
 	answers := t.FetchRange(p, 0, l.LSO(), harness.FetchSpec{Isolation: model.ReadCommitted, PartitionMaxBytes: 1})
 	t.WantBatches(l, l.LSO(), model.ReadCommitted, "read with a limit of one byte", harness.BatchesOf(answers))
-	want, err := l.Visible(0, l.LSO())
+	want, err := l.VisibleOffsets(0, l.LSO())
 	if err != nil {
 		t.Inconclusivef("reading the log of %s: %v", p, err)
 	}
@@ -128,7 +128,7 @@ func sameLeader(t *harness.T, n int) []model.Partition {
 func deliveredIn(t *harness.T, answers []harness.FetchResult) []int64 {
 	var out []int64
 	for _, a := range answers {
-		got, err := model.Deliver(a.List, a.Batches, a.FetchOffset)
+		got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 		if err != nil {
 			t.Inconclusivef("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
 		}

@@ -99,7 +99,7 @@ func judgeCompressed(t *harness.T, p model.Partition, c codecUnderTest, fixed bo
 			}
 		}
 	}
-	want, err := l.Visible(0, l.LSO())
+	want, err := l.VisibleOffsets(0, l.LSO())
 	if err != nil {
 		t.Expect(false, p, -1, c.name+": records that can be read", err.Error())
 		return compressed
@@ -123,7 +123,7 @@ func wantCodec(t *harness.T, p model.Partition, b *model.Batch, want codecUnderT
 
 // sentBatch is a batch as it was sent, and the offset that was acknowledged.
 type sentBatch struct {
-	model.Write
+	model.ProduceBatch
 	base int64
 }
 

@@ -15,12 +15,12 @@ import (
 // A batch that cannot be read is noted where something was sent to, whatever span
 // its header claims.
 func TestUnreadableBatchesAreNotedWhereSomethingWasSent(t *testing.T) {
-	raw := batchtest.Data(3, 3).Payload([]byte("nothing to read")).ClaimLastOffsetDelta(math.MaxInt32 - 1).Bytes()
+	raw := batchtest.Data(3, 3).Payload([]byte("nothing to read")).OverrideLastOffsetDelta(math.MaxInt32 - 1).Bytes()
 	batches, _, problem := model.Parse(raw)
 	require.Nil(t, problem)
 	sent := []sentBatch{
-		{model.Write{Values: [][]byte{[]byte("before")}}, 2},
-		{model.Write{Values: [][]byte{[]byte("a"), []byte("b")}}, 1 << 20},
+		{model.ProduceBatch{Values: [][]byte{[]byte("before")}}, 2},
+		{model.ProduceBatch{Values: [][]byte{[]byte("a"), []byte("b")}}, 1 << 20},
 	}
 	at := placesOf(batches, sent)
 	require.ElementsMatch(t, []int64{3, 1 << 20, 1<<20 + 1}, slices.Collect(maps.Keys(at)))

@@ -46,7 +46,7 @@ func incrementalSession(t *harness.T) {
 	wantSessionIsLog(t, s, busy)
 	wantSessionIsLog(t, s, idle)
 	l := t.ReadLog(busy)
-	t.Precondition(len(l.Runs) == sessionRounds && s.rounds >= sessionRounds/2, "%d transactions, and %d incremental answers with batches", len(l.Runs), s.rounds)
+	t.Precondition(len(l.Transactions) == sessionRounds && s.rounds >= sessionRounds/2, "%d transactions, and %d incremental answers with batches", len(l.Transactions), s.rounds)
 	wantForgotten(t, s, busy, idle)
 	wantOldEpochRefused(t, s)
 }
@@ -62,7 +62,7 @@ func wantInSession(t *harness.T, s *session, p model.Partition, offset int64) bo
 func wantSessionIsLog(t *harness.T, s *session, p model.Partition) {
 	l := t.ReadLog(p)
 	t.WantBatches(l, l.LSO(), s.isolation, "read in a session", harness.BatchesOf(s.answers[p]))
-	want, err := l.Visible(0, l.LSO())
+	want, err := l.VisibleOffsets(0, l.LSO())
 	if err != nil {
 		t.Inconclusivef("reading the log of %s: %v", p, err)
 	}
@@ -246,8 +246,8 @@ func (s *session) take(e *wire.Exchange, rp *kmsg.FetchResponseTopicPartition, q
 	}
 	a := t.ObservePartition(p, s.position[p], rp, e, quiet(p))
 	a.LeaderEpoch = s.epochs[p] // also where this request did not repeat it
-	a.Elected = t.IsNewLeaderEpoch(p, a.LeaderEpoch)
-	if a.Problem != nil {
+	a.NewLeader = t.IsNewLeaderEpoch(p, a.LeaderEpoch)
+	if a.ParseErr != nil {
 		t.StopCorrupt(p, a)
 	}
 	if len(a.Batches) > 0 {

@@ -20,8 +20,8 @@ func uncommittedHasNoList(t *harness.T) {
 	t.WantBatches(t.ReadLog(l.Partition), 6, model.ReadUncommitted, "read", harness.BatchesOf(answers))
 	for _, a := range answers {
 		t.WantHighWatermark(a, 6)
-		t.Expect(len(a.List) == 0, l.Partition, a.FetchOffset, a.DescribeRequest()+": no list", "aborted "+model.ListString(a.List))
-		if !a.ListNull && len(a.List) == 0 {
+		t.Expect(len(a.AbortedTxns) == 0, l.Partition, a.FetchOffset, a.DescribeRequest()+": no list", "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
+		if !a.AbortedTxnsNull && len(a.AbortedTxns) == 0 {
 			t.NoteOnce("the list at read_uncommitted is empty, not null")
 		}
 	}
@@ -34,8 +34,8 @@ func emptyList(t *harness.T) {
 	t.TryWaitStable(p)
 	a, _ := t.FetchNonEmpty(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted})
 	t.Precondition(a.End() == 3, "the answer ends at %d", a.End())
-	t.ExpectAs(harness.Must, len(a.List) == 0, p, 0, a.DescribeRequest()+": no entries", "aborted "+model.ListString(a.List))
-	t.Expect(!a.ListNull, p, 0, a.DescribeRequest()+": an empty list", "null")
+	t.ExpectAs(harness.Must, len(a.AbortedTxns) == 0, p, 0, a.DescribeRequest()+": no entries", "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
+	t.Expect(!a.AbortedTxnsNull, p, 0, a.DescribeRequest()+": an empty list", "null")
 }
 
 // midBatchOffset is P-04.
@@ -60,7 +60,7 @@ func midBatchOffset(t *harness.T) {
 			first := &a.Batches[0]
 			expected := fmt.Sprintf("%s: begins with the batch that holds it", a.DescribeRequest())
 			t.Expect(first.Base <= from && from <= first.Last, p, from, expected, harness.FormatBatch(first))
-			whole := &l.Batches[l.At(from)]
+			whole := &l.Batches[l.Search(from)]
 			t.ExpectAs(harness.Should, harness.SameBatch(first, whole), p, from, a.DescribeRequest()+": begins with "+harness.FormatBatch(whole), harness.FormatBatch(first))
 			want := append(harness.OffsetRange(from, 10), harness.OffsetRange(11, 21)...)
 			t.WantOffsets(p, fmt.Sprintf("delivered at isolation level %d from %d on", isolation, from), deliveredIn(t, answers), want)

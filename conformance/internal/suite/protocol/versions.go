@@ -78,7 +78,7 @@ func versionFallback(t *harness.T) {
 		t.InconclusiveCausef(harness.CauseOfError(err), "connecting: %v", err)
 	}
 	t.Precondition(true, "")
-	asked := min(conn.Versions().Asked, t.Features().Versions.Asked)
+	asked := min(conn.Versions().RequestVersion, t.Features().Versions.RequestVersion)
 	t.Notef("ApiVersions v%d is answered", asked)
 	if asked < newestAsked {
 		t.Notef("above v%d it is not, up to v%d: the connection is cut, or nobody can read the answer", asked, newestAsked)
@@ -167,10 +167,10 @@ func sweepFetch(t *harness.T, l harness.InterleavedLog, log *model.Log, version 
 			t.Expect(a.LogStartOffset == 0, l.Partition, a.LogStartOffset, how+": log start offset 0", fmt.Sprint(a.LogStartOffset))
 		}
 	}
-	want, got := []model.Entry{{ProducerID: l.AbortedProducerID, FirstOffset: 2}}, harness.AbortedTxnsOf(stable)
+	want, got := []model.AbortedTxn{{ProducerID: l.AbortedProducerID, FirstOffset: 2}}, harness.AbortedTxnsOf(stable)
 	if batchAt(harness.BatchesOf(stable), 2) == nil && len(got) == 0 {
 		want = nil // the broker keeps aborted batches to itself
 	}
-	t.Expect(slices.Equal(got, want), l.Partition, 2, how+": aborted "+model.ListString(want), "aborted "+model.ListString(got))
+	t.Expect(slices.Equal(got, want), l.Partition, 2, how+": aborted "+model.FormatAbortedTxns(want), "aborted "+model.FormatAbortedTxns(got))
 	t.WantOffsets(l.Partition, how+" at read_committed: delivered", deliveredIn(t, stable), []int64{0, 1, 3})
 }

@@ -72,8 +72,8 @@ func (x *randomRun) sameAsTruth(i int, w harness.ExpectedRecords) {
 	for _, d := range w.Records {
 		want.Add(d.Offset, d.Value)
 	}
-	for _, from := range x.fetching.Digests(i).Differ(want) {
-		x.check.Tell(history.Anomaly{
+	for _, from := range x.fetching.Digests(i).Diff(want) {
+		x.check.Report(history.Anomaly{
 			Kind: history.Changed, Reader: fetchReader, Partition: i, Offset: from,
 			Expected: "the records that the log has in the end", Observed: fmt.Sprintf("others among the 1,000 offsets from %d on", from),
 		})
@@ -91,13 +91,13 @@ func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Ra
 		a, ok := x.t.FetchNonEmpty(x.ps[i], next, spec)
 		answers++
 		if !ok || a.End() <= next {
-			x.check.Tell(history.Anomaly{
+			x.check.Report(history.Anomaly{
 				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,
 				Expected: "records or markers below the last stable offset", Observed: a.DescribeEmpty() + ", where ordinary fetches get some",
 			})
 			return answers
 		}
-		records, err := harness.VisibleRecords(a.View)
+		records, err := harness.VisibleRecords(a.FetchObservation)
 		if err != nil {
 			x.t.Inconclusivef("reading %s at %d: %v", x.ps[i], next, err)
 		}
@@ -106,7 +106,7 @@ func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Ra
 	}
 	got = slices.DeleteFunc(got, func(d harness.Record) bool { return d.Offset >= w.End })
 	if d := w.From(from).Diff(got); d != nil {
-		x.check.Tell(history.Anomaly{
+		x.check.Report(history.Anomaly{
 			Kind: history.Changed, Reader: fetchReader, Partition: i, Offset: d.Offset,
 			Expected: fmt.Sprintf("from offset %d on what the log says is committed", from), Observed: d.Description,
 		})
@@ -182,7 +182,7 @@ func (x *randomRun) shrunk() string {
 	}
 	deadline := time.Now().Add(x.t.Scale(shrinkTime))
 	tried := 0
-	small := history.Shrink(x.done(), history.Often(1, shrinkTries, func(p history.Plan) bool {
+	small := history.Shrink(x.done(), history.FailsAtLeast(1, shrinkTries, func(p history.Plan) bool {
 		if time.Now().After(deadline) || x.t.Context().Err() != nil {
 			return false
 		}
@@ -217,7 +217,7 @@ const planLength = 600
 func planShown(p history.Plan) string {
 	text := strings.ReplaceAll(strings.TrimSpace(p.String()), "\n", "; ")
 	if len(text) > planLength {
-		return fmt.Sprintf("%d transactions of %d producers, too many to show", p.Transactions(), len(p.Actors))
+		return fmt.Sprintf("%d transactions of %d producers, too many to show", p.Transactions(), len(p.Producers))
 	}
 	return text
 }

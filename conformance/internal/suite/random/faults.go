@@ -13,13 +13,13 @@ import (
 // faultKinds are the faults of plans as the network has them.
 var faultKinds = map[history.Fault]netfault.Kind{
 	history.Delay: netfault.Delay, history.Stall: netfault.Stall, history.Drop: netfault.Drop,
-	history.Cut: netfault.Cut, history.Late: netfault.Late,
+	history.Truncate: netfault.Truncate, history.Late: netfault.Late,
 }
 
 // faultKeys are the requests of steps.
 var faultKeys = map[history.Step]kmsg.Key{
 	history.OnAdd: kmsg.AddPartitionsToTxn, history.OnWrite: kmsg.Produce,
-	history.OnEnd: kmsg.EndTxn, history.OnBegin: kmsg.InitProducerID,
+	history.OnEnd: kmsg.EndTxn, history.OnInit: kmsg.InitProducerID,
 }
 
 // arm has the plan's fault meet the next request of a step.
@@ -40,7 +40,7 @@ func (a *actor) disarm() {
 var readerFaults = []netfault.Fault{
 	{Kind: netfault.Drop},
 	{Kind: netfault.Stall, Wait: 150 * time.Millisecond},
-	{Kind: netfault.Cut},
+	{Kind: netfault.Truncate},
 	{Kind: netfault.Delay, Wait: 80 * time.Millisecond},
 }
 
@@ -73,7 +73,7 @@ func gentle(t history.Txn) history.Txn {
 	if t.Ending == history.Crash {
 		t.Ending = history.Abandon
 	}
-	if t.Ending == history.Leave {
+	if t.Ending == history.CommitAndDisconnect {
 		t.Ending = history.Commit
 	}
 	return t

@@ -20,8 +20,8 @@ type actor struct {
 }
 
 // name is a transactional ID for an actor, "" if it needs none.
-func (x *randomRun) name(a history.Actor) string {
-	if len(a.Txns) == 0 || a.Txns[0].Ending == history.Plain {
+func (x *randomRun) name(a history.Producer) string {
+	if len(a.Txns) == 0 || a.Txns[0].Ending == history.NonTransactional {
 		return ""
 	}
 	return x.t.NewTransactionalID()
@@ -33,7 +33,7 @@ const begins = 5
 // begin is a new producer for an actor, which ends what an older one left open.
 func (x *randomRun) begin(n int) *harness.Producer {
 	w := x.t.NewUninitializedProducer(x.names[n], harness.DefaultTxnTimeout)
-	if x.plan.Actors[n].Old {
+	if x.plan.Producers[n].OldProtocol {
 		w.TxnVersion = harness.TV1
 	}
 	for range begins {
@@ -48,7 +48,7 @@ func (x *randomRun) begin(n int) *harness.Producer {
 }
 
 // produce carries out what the plan has for an actor, as far as time allows.
-func (x *randomRun) produce(n int, plan history.Actor) {
+func (x *randomRun) produce(n int, plan history.Producer) {
 	if len(plan.Txns) == 0 {
 		return
 	}
@@ -88,8 +88,8 @@ func (a *actor) carryOut(plan history.Txn) {
 			a.crash(tx, w)
 			break
 		}
-		if !a.writes(tx, w, plan.Ending == history.Plain) {
-			tx.Dead()
+		if !a.writes(tx, w, plan.Ending == history.NonTransactional) {
+			tx.Aborting()
 			a.replace()
 			return
 		}
@@ -98,7 +98,7 @@ func (a *actor) carryOut(plan history.Txn) {
 		}
 	}
 	a.arm(plan, history.OnEnd)
-	a.arm(plan, history.OnBegin)
+	a.arm(plan, history.OnInit)
 	a.finish(tx, plan)
 }
 
@@ -151,7 +151,7 @@ func (a *actor) ends(commit bool) bool {
 // finish ends a transaction as its plan says.
 func (a *actor) finish(tx *history.Transaction, plan history.Txn) {
 	switch plan.Ending {
-	case history.Plain: // it counts as it is
+	case history.NonTransactional: // it counts as it is
 	case history.Commit:
 		tx.Committing(time.Now())
 		if a.ends(true) {
@@ -159,19 +159,19 @@ func (a *actor) finish(tx *history.Transaction, plan history.Txn) {
 			a.x.committed.Add(1)
 		}
 	case history.Abort:
-		tx.Dead()
+		tx.Aborting()
 		if a.ends(false) {
 			a.x.aborted.Add(1)
 		}
-	case history.Leave:
+	case history.CommitAndDisconnect:
 		tx.Committing(time.Now())
 		a.CommitAndDisconnect()
 		a.replace()
 	case history.Abandon, history.Crash:
-		tx.Dead()
+		tx.Aborting()
 		a.replace()
 	case history.Zombie:
-		tx.Dead()
+		tx.Aborting()
 		before := *a
 		before.Producer = twin(a.Producer)
 		a.replace()
@@ -215,7 +215,7 @@ func (a *actor) crash(tx *history.Transaction, w history.Write) {
 func (a *actor) writeOn(w history.Write, number int) {
 	p := a.x.ps[w.Partition]
 	tx := a.x.check.Begin(a.n, a.incarnation, number, history.Txn{Ending: history.Zombie, Writes: []history.Write{w}})
-	tx.Dead()
+	tx.Aborting()
 	if r := a.TrySend(p, a.NextBatch(p, tx.Values(w.Partition, w.Records, 0))); r.OK() {
 		tx.Acknowledged(w.Partition, r.BaseOffset)
 	}

@@ -20,7 +20,7 @@ var Cases = []*harness.Case{
 		Log:          "six producers with transactions and two without, interleaved at random in four partitions",
 		KnownBugs:    "Redpanda 21.10, where an abort beside a reader was enough; Bufstream 0.1.0, which lost acknowledged transactions in a healthy cluster; kfake of 2026-08, which committed what a zombie wrote",
 		TxnVersions:  harness.NewestTV,
-		Run:          func(t *harness.T) { judgeHistory(t, history.Shape{}) },
+		Run:          func(t *harness.T) { judgeHistory(t, history.PlanConfig{}) },
 	},
 	{
 		ID: "X-02", Name: "random-client-crash", Class: harness.Must, Profile: harness.Standard, Typical: 10 * time.Second, Limit: 3 * time.Minute,
@@ -30,7 +30,7 @@ var Cases = []*harness.Case{
 		Log:          "as X-01; a quarter of the transactions is left, by its producer, its connection, or both",
 		KnownBugs:    "Redpanda 3232, where one late ABORT marker covered several epochs; Redpanda 30003, where the last stable offset stayed for ever",
 		TxnVersions:  harness.NewestTV,
-		Run:          func(t *harness.T) { judgeHistory(t, history.Shape{Crashes: true}) },
+		Run:          func(t *harness.T) { judgeHistory(t, history.PlanConfig{Crashes: true}) },
 	},
 	{
 		ID: "X-03", Name: "random-network", Class: harness.Must, Profile: harness.Extended, Typical: 15 * time.Second, Limit: 4 * time.Minute,
@@ -40,7 +40,7 @@ var Cases = []*harness.Case{
 		Log:          "as X-02; a third of the transactions meets a fault, and so does one in six fetches of the clients",
 		KnownBugs:    "KAFKA-17754, which needs a client that says EndTxn again without a new epoch: V-03 has that, these producers do not; Bufstream 0.1.0, after short pauses",
 		TxnVersions:  harness.NewestTV, NetworkFaults: true,
-		Run: func(t *harness.T) { judgeHistory(t, history.Shape{Crashes: true, Faults: true}) },
+		Run: func(t *harness.T) { judgeHistory(t, history.PlanConfig{Crashes: true, Faults: true}) },
 	},
 	{
 		ID: "X-04", Name: "random-restarts", Class: harness.Must, Profile: harness.Destructive, Typical: 2 * time.Minute, Limit: 15 * time.Minute,
@@ -54,7 +54,7 @@ var Cases = []*harness.Case{
 		Run: func(t *harness.T) {
 			t.TolerateBrokerFaults()
 			t.AllowLateRequests()
-			judgeHistory(t, history.Shape{Crashes: true, Pause: outagePause})
+			judgeHistory(t, history.PlanConfig{Crashes: true, Pause: outagePause})
 		},
 	},
 	{

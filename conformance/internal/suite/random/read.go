@@ -46,9 +46,9 @@ func (x *randomRun) readLog(i int) {
 func (x *randomRun) logged(i int, b *model.Batch) {
 	switch {
 	case b.Kind == model.CommitMarker:
-		x.log.Marked(i, b.ProducerID, b.Base, history.Committed)
+		x.log.ReadMarker(i, b.ProducerID, b.Base, history.Committed)
 	case b.Kind == model.AbortMarker:
-		x.log.Marked(i, b.ProducerID, b.Base, history.Aborted)
+		x.log.ReadMarker(i, b.ProducerID, b.Base, history.Aborted)
 	case b.Control():
 	default:
 		records, err := b.Records()
@@ -59,7 +59,7 @@ func (x *randomRun) logged(i int, b *model.Batch) {
 		for k, r := range records {
 			all[k] = history.Record{Offset: r.Offset, Value: r.Value}
 		}
-		x.log.Logged(i, b.ProducerID, all)
+		x.log.ReadLog(i, b.ProducerID, all)
 	}
 }
 
@@ -74,7 +74,7 @@ func (x *randomRun) fetch(p model.Partition, offset int64, spec harness.FetchSpe
 	switch {
 	case a.ErrorCode != 0:
 		x.t.Inconclusivef("reading %s at %d: %s", p, offset, wire.ErrorName(a.ErrorCode))
-	case a.Problem != nil:
+	case a.ParseErr != nil:
 		x.t.StopCorrupt(p, a)
 	}
 	return a
@@ -87,7 +87,7 @@ func laneOf(what string, i int) string { return what + " " + string(rune('a'+i))
 func (x *randomRun) follow(i int, random *rand.Rand) {
 	p := x.ps[i]
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: laneOf("reader", i), MaxWait: historyWait}
-	var bounds model.History
+	var bounds model.MonotonicityChecker
 	deadline := time.Now()
 	for next := int64(0); !x.reached(i, next); {
 		spec.PartitionMaxBytes = 1 + random.Int32N(oddBytes)
@@ -99,7 +99,7 @@ func (x *randomRun) follow(i int, random *rand.Rand) {
 		if a.End() > next || !settled {
 			next, deadline = a.End(), time.Now().Add(x.t.Scale(harness.LongStallTimeout))
 		} else if time.Now().After(deadline) {
-			x.check.Tell(history.Anomaly{
+			x.check.Report(history.Anomaly{
 				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,
 				Expected: "records or markers: nothing is open", Observed: "none for " + harness.LongStallTimeout.String(),
 			})
@@ -110,7 +110,7 @@ func (x *randomRun) follow(i int, random *rand.Rand) {
 }
 
 func (x *randomRun) take(i int, a harness.FetchResult) {
-	records, err := harness.VisibleRecords(a.View)
+	records, err := harness.VisibleRecords(a.FetchObservation)
 	if err != nil {
 		x.t.Inconclusivef("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
 	}
@@ -118,17 +118,17 @@ func (x *randomRun) take(i int, a harness.FetchResult) {
 		x.answers.Add(1)
 	}
 	x.fetching.Read(i, a.Received, historyRecords(records))
-	x.fetching.Passed(i, a.End())
+	x.fetching.Advance(i, a.End())
 }
 
 // wantBounds holds the last stable offset of an answer against the transactions
 // that were open all the while, and against the answer before.
-func (x *randomRun) wantBounds(i int, a harness.FetchResult, bounds *model.History) {
-	breaches, _ := bounds.Next(a.View)
-	breaches = append(breaches, model.U2b(a.View)...)
+func (x *randomRun) wantBounds(i int, a harness.FetchResult, bounds *model.MonotonicityChecker) {
+	breaches, _ := bounds.Check(a.FetchObservation)
+	breaches = append(breaches, model.U2b(a.FetchObservation)...)
 	for _, b := range breaches {
-		x.check.Tell(history.Anomaly{
-			Kind: history.Bounds, Reader: fetchReader, Partition: i, Offset: b.Offset, Expected: b.Expected, Observed: b.Observed,
+		x.check.Report(history.Anomaly{
+			Kind: history.InvalidLSO, Reader: fetchReader, Partition: i, Offset: b.Offset, Expected: b.Expected, Observed: b.Observed,
 		})
 	}
 }
@@ -154,7 +154,7 @@ type randomReading struct {
 func (x *randomRun) openClients(clients []harness.Consumer) {
 	network := x.readerNetwork()
 	for _, c := range clients {
-		seen := x.check.Reader(clientReader(c))
+		seen := x.check.NewReader(clientReader(c))
 		for i, p := range x.ps {
 			a := harness.Assignment{Topic: p.Topic, Partition: p.Index, Committed: true}
 			if network != nil {
@@ -163,7 +163,7 @@ func (x *randomRun) openClients(clients []harness.Consumer) {
 			if r := x.t.OpenReader(c, a); r != nil {
 				x.clients = append(x.clients, &randomReading{Reader: r, x: x, i: i, seen: seen})
 			} else {
-				seen.Leave() // the scenario is not decided then
+				seen.Close() // the scenario is not decided then
 			}
 		}
 	}
@@ -200,7 +200,7 @@ func (r *randomReading) follow() {
 	})
 	r.feed()
 	if r.Failure != "" {
-		r.seen.Leave()
+		r.seen.Close()
 		return
 	}
 	r.seen.Finish(r.i, w[r.i].Log.End)

@@ -59,12 +59,12 @@ type randomRun struct {
 }
 
 // judgeHistory makes a plan of a shape, carries it out and judges it.
-func judgeHistory(t *harness.T, s history.Shape) {
-	s.Partitions, s.Producers, s.Plain = historyPartitions, historyProducers, historyPlain
+func judgeHistory(t *harness.T, s history.PlanConfig) {
+	s.Partitions, s.Producers, s.NonTransactional = historyPartitions, historyProducers, historyPlain
 	s.Transactions, s.Pause = historyTransactions, cmp.Or(s.Pause, historyPause)
 	plan := history.NewPlan(t.Rand.Uint64(), s)
 	t.Notef("seed %d makes plan %016x: %d producers, %d transactions and batches without one in %d partitions",
-		t.Options().Seed, plan.Hash(), len(plan.Actors), plan.Transactions(), plan.Partitions)
+		t.Options().Seed, plan.Hash(), len(plan.Producers), plan.Transactions(), plan.Partitions)
 	x := newRandomRun(t, plan)
 	if end := t.Try(func() { x.carryOut(t.Options().Consumers) }); end != nil {
 		x.tell(x.shown(planShown(plan)))
@@ -89,15 +89,15 @@ func (x *randomRun) goesOn() bool {
 // done is the part of the plan that was carried out.
 func (x *randomRun) done() history.Plan {
 	p := x.plan
-	p.Actors = slices.Clone(p.Actors)
-	for i := range p.Actors {
-		p.Actors[i].Txns = p.Actors[i].Txns[:x.did[i].Load()]
+	p.Producers = slices.Clone(p.Producers)
+	for i := range p.Producers {
+		p.Producers[i].Txns = p.Producers[i].Txns[:x.did[i].Load()]
 	}
 	return p
 }
 
 // witness says what has to have happened. What is found needs no more to be so.
-func (x *randomRun) witness(s history.Shape) {
+func (x *randomRun) witness(s history.PlanConfig) {
 	t, broken := x.t, x.broken()
 	t.Notef("%d transactions were committed, %d aborted, %d producers replaced; %d answers had records meanwhile",
 		x.committed.Load(), x.aborted.Load(), x.replaced.Load(), x.answers.Load())
@@ -111,13 +111,13 @@ func (x *randomRun) witness(s history.Shape) {
 		want("producers were replaced", x.replaced.Load(), leastReplaced)
 	}
 	if s.Faults {
-		t.Notef("%d requests of producers met a fault of the network", t.Network.Done())
-		want("requests met a fault of the network", int64(t.Network.Done()), leastFaults)
+		t.Notef("%d requests of producers met a fault of the network", t.Network.Injected())
+		want("requests met a fault of the network", int64(t.Network.Injected()), leastFaults)
 	}
 	if t.BrokerFaultsActive() {
 		want("outages were over while producers were at work", x.outages.Load(), x.outagesWanted())
 	}
-	unjudged, hidden := x.check.Unjudged()
+	unjudged, hidden := x.check.Unchecked()
 	t.Precondition(broken || unjudged == 0, "%d records could not be judged: readers were too far behind", unjudged)
 	if hidden > 0 {
 		t.Notef("%d records of aborted transactions are not shown at read_uncommitted", hidden)
@@ -128,10 +128,10 @@ func (x *randomRun) witness(s history.Shape) {
 func newRandomRun(t *harness.T, plan history.Plan) *randomRun {
 	x := &randomRun{
 		t: t, plan: plan, wild: t.Network != nil || t.BrokerFaultsActive(), begun: time.Now(), ps: t.NewPartitions(int32(plan.Partitions)),
-		did: make([]atomic.Int64, len(plan.Actors)), evidence: map[int][]string{},
+		did: make([]atomic.Int64, len(plan.Producers)), evidence: map[int][]string{},
 	}
 	x.check = history.NewChecker(x.number(), plan.Partitions)
-	x.log, x.fetching = x.check.Log(), x.check.Reader(fetchReader)
+	x.log, x.fetching = x.check.NewLogReader(), x.check.NewReader(fetchReader)
 	return x
 }
 
@@ -144,7 +144,7 @@ func (x *randomRun) carryOut(clients []harness.Consumer) {
 
 // producers are what the actors of the plan do.
 func (x *randomRun) producers() (all []func()) {
-	for n, a := range x.plan.Actors {
+	for n, a := range x.plan.Producers {
 		x.names = append(x.names, x.name(a))
 		x.producing.Add(1)
 		all = append(all, func() {
@@ -194,7 +194,7 @@ func (x *randomRun) stuck(partition int) {
 }
 
 // broken reports whether the cluster was seen to be wrong.
-func (x *randomRun) broken() bool { return x.check.Saw("", fetchReader) }
+func (x *randomRun) broken() bool { return x.check.HasAnomaly("", fetchReader) }
 
 // notice keeps the exchanges about a partition when something was found.
 func (x *randomRun) notice(i int) {

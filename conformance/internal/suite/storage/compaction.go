@@ -42,7 +42,7 @@ func compactionSafe(t *harness.T) {
 	left := 0
 	raw := t.ReadLog(c.Partition)
 	for i := range raw.Batches {
-		if at, ok := l.Find(raw.Batches[i].Base); ok && l.Fate(at) == model.Aborted {
+		if at, ok := l.Find(raw.Batches[i].Base); ok && l.Outcome(at) == model.Aborted {
 			left += int(raw.Batches[i].Count)
 		}
 	}
@@ -115,13 +115,13 @@ func (c *compacted) wantMarkersLast(l *model.Log) (gone int) {
 // that are still in a log while their marker is not, and how many abort markers
 // are gone in all.
 func unmarked(written, left *model.Log, records bool) (faults []harness.Mismatch, gone int) {
-	for _, r := range written.Runs {
+	for _, r := range written.Transactions {
 		m, ok := left.Find(r.Marker)
-		if r.Fate != model.Aborted || ok && left.Batches[m].Kind == model.AbortMarker {
+		if r.Outcome != model.Aborted || ok && left.Batches[m].Kind == model.AbortMarker {
 			continue
 		}
 		gone++
-		for i := left.At(r.First); i < len(left.Batches) && left.Batches[i].Base <= r.Last; i++ {
+		for i := left.Search(r.First); i < len(left.Batches) && left.Batches[i].Base <= r.Last; i++ {
 			if b := &left.Batches[i]; b.ProducerID == r.ProducerID && (b.Count > 0) == records {
 				what := fmt.Sprintf("batch %d..%d of pid %d with %d records, and no marker at %d", b.Base, b.Last, b.ProducerID, b.Count, r.Marker)
 				faults = append(faults, harness.Mismatch{Offset: b.Base, Description: what, Kind: harness.ExtraRecord, Truncated: false})
@@ -160,11 +160,11 @@ func compactWithOpen(t *harness.T) {
 
 // wantUntouched asserts that all records from an offset on are still there.
 func (c *compacted) wantUntouched(l *model.Log, from int64) {
-	want, err := l.Records(from, l.End)
+	want, err := l.DataOffsets(from, l.End)
 	if err != nil {
 		c.T.Inconclusivef("reading the log of %s: %v", c.Partition, err)
 	}
-	got, err := c.T.ReadLog(c.Partition).Records(from, l.End)
+	got, err := c.T.ReadLog(c.Partition).DataOffsets(from, l.End)
 	if err != nil {
 		c.T.Inconclusivef("reading %s: %v", c.Partition, err)
 	}
@@ -247,7 +247,7 @@ type latestValues struct {
 
 func (c *compacted) latestValues(l *model.Log) latestValues {
 	v := latestValues{ExpectedRecords: harness.ExpectedRecords{Log: l, End: l.LSO()}, at: map[int64]harness.Record{}, latest: map[string]int64{}}
-	offsets, err := l.Visible(0, v.End)
+	offsets, err := l.VisibleOffsets(0, v.End)
 	if err == nil {
 		v.Records, err = harness.RecordsAt(l.Batches, offsets)
 	}
@@ -307,7 +307,7 @@ func (c *compacted) handedOut() map[int64]harness.Record {
 	out := map[int64]harness.Record{}
 	start := c.T.ListOffset(c.Partition, model.ReadUncommitted, harness.EarliestTimestamp) // compaction may move it
 	c.T.ForEachStableFetch(c.Partition, start, harness.FetchSpec{Isolation: model.ReadCommitted}, func(a harness.FetchResult) {
-		records, err := harness.VisibleRecords(a.View)
+		records, err := harness.VisibleRecords(a.FetchObservation)
 		if err != nil {
 			c.T.Inconclusivef("reading %s at %d: %v", c.Partition, a.FetchOffset, err)
 		}

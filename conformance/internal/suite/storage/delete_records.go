@@ -29,7 +29,7 @@ func deleteInsideAborted(t *harness.T) {
 	b := t.NewExpectedLog()
 	w, other := b.NewProducer(), b.NewProducer()
 	other.WriteTxn(true, 2)
-	run := model.Entry{ProducerID: w.ID, FirstOffset: w.Write(2)}
+	run := model.AbortedTxn{ProducerID: w.ID, FirstOffset: w.Write(2)}
 	other.Write(1)
 	second := w.Write(3)
 	w.Write(1)
@@ -123,7 +123,7 @@ func emptiedLog(t *harness.T) {
 	for again := true; again; {
 		l := deleteBelow(t, b.Partition, end)
 		answers = []harness.FetchResult{t.FetchCommitted(b.Partition, end), t.FetchUncommitted(b.Partition, end)}
-		high := max(l.End, answers[0].HighW, answers[1].HighW)
+		high := max(l.End, answers[0].HighWatermark, answers[1].HighWatermark)
 		if again = t.OnlyDuplicateMarkers(b.Partition, end, high); again {
 			end = high
 		}

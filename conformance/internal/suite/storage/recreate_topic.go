@@ -16,7 +16,7 @@ func recreateTopic(t *harness.T, commit bool) {
 	w.Write(p, 2)
 	t.WaitHighWatermark(p, 2)
 	held := t.FetchCommitted(p, 0)
-	t.Precondition(held.LastStableOffset == 0 && held.HighW == 2, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighW)
+	t.Precondition(held.LastStableOffset == 0 && held.HighWatermark == 2, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighWatermark)
 	recreate(t, p)
 	t.WriteNonTransactional(p, 1)
 	other := t.NewProducer()

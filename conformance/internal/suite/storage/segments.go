@@ -33,7 +33,7 @@ func smallSegments(t *harness.T, configs ...string) (p model.Partition, size int
 type segmented struct {
 	*harness.ExpectedLog
 	size int
-	far  model.Entry // the transaction whose marker comes last
+	far  model.AbortedTxn // the transaction whose marker comes last
 	log  *model.Log
 }
 
@@ -73,7 +73,7 @@ func fill(a *harness.RecordingProducer, size int, then func()) {
 // markerInLaterSegment is S-01.
 func markerInLaterSegment(t *harness.T) {
 	s := newSegmented(t)
-	marker := s.log.Run(s.log.At(s.far.FirstOffset)).Marker
+	marker := s.log.Transaction(s.log.Search(s.far.FirstOffset)).Marker
 	far := 0
 	for _, limit := range []int32{1, harness.LargeFetchBytes} {
 		for _, a := range s.WantAllFetches(s.log, 0, harness.FetchSpec{PartitionMaxBytes: limit}) {

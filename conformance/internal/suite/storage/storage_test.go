@@ -159,7 +159,7 @@ func TestFaultsThatPass(t *testing.T) {
 func TestTopicsThatAreDeletedSlowly(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
-	lingers := mutant.Damage{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
+	lingers := mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.CreateTopicsRequest)
 		name := req.Topics[0].Topic
 		if seen[name]++; seen[name] == 2 || seen[name] == 3 { // made anew

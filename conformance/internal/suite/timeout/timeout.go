@@ -62,14 +62,14 @@ func timeoutAborts(t *harness.T) {
 	ps, w := silent(t, 1, t.Scale(harness.ShortTxnTimeout))
 	p, first := ps[0], int64(0)
 	held := t.FetchCommitted(p, 0)
-	t.Precondition(held.LastStableOffset == first && held.HighW > first, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighW)
+	t.Precondition(held.LastStableOffset == first && held.HighWatermark > first, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighWatermark)
 	var a harness.FetchResult
 	late := t.WaitTxnTimeout(w, w.TxnStart, func() bool {
 		a = t.Fetch(p, first, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Second})
 		return a.End() > first
 	})
 	if !t.Expect(late == "", p, first, "an abort marker by "+late,
-		fmt.Sprintf("LSO %d, HW %d after %v", a.LastStableOffset, a.HighW, time.Since(w.TxnStart).Round(time.Millisecond))) {
+		fmt.Sprintf("LSO %d, HW %d after %v", a.LastStableOffset, a.HighWatermark, time.Since(w.TxnStart).Round(time.Millisecond))) {
 		return
 	}
 	t.Notef("the last stable offset moved on %v after the transaction began, at a timeout of %v", time.Since(w.TxnStart).Round(100*time.Millisecond), w.TxnTimeout)
@@ -78,10 +78,10 @@ func timeoutAborts(t *harness.T) {
 	t.WantEventuallyStable(p)
 	l := t.ReadLog(p)
 	t.WantTxnOutcome(l, w.Identity(), model.Aborted)
-	for _, r := range l.Runs {
+	for _, r := range l.Transactions {
 		t.Notef("the marker of the timeout has epoch %+d against its data", r.MarkerEpoch-r.Epoch)
 	}
-	t.WantAbortedTxns(t.FetchCommitted(p, first), model.Entry{ProducerID: w.ID, FirstOffset: first})
+	t.WantAbortedTxns(t.FetchCommitted(p, first), model.AbortedTxn{ProducerID: w.ID, FirstOffset: first})
 	t.WantDelivered(p, 0)
 }
 

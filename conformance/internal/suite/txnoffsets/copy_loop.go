@@ -263,7 +263,7 @@ func (k *copier) read() []harness.Record {
 	for deadline := time.Now().Add(k.t.Scale(harness.SettleTimeout)); ; {
 		a := k.t.Fetch(k.in.Partition, k.position, spec)
 		k.t.RequireReadable(a)
-		records, err := harness.VisibleRecords(a.View)
+		records, err := harness.VisibleRecords(a.FetchObservation)
 		switch {
 		case err != nil:
 			k.t.Inconclusivef("reading %s at %d: %v", k.in.Partition, k.position, err)
@@ -317,7 +317,7 @@ func follow(t *harness.T, p model.Partition, written func() bool) (got []harness
 		all := written() // before the look, so that it sees all
 		a := t.Fetch(p, from, spec)
 		t.RequireReadable(a)
-		records, err := harness.VisibleRecords(a.View)
+		records, err := harness.VisibleRecords(a.FetchObservation)
 		if err != nil {
 			t.Inconclusivef("reading %s at %d: %v", p, from, err)
 		}

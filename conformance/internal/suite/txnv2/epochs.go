@@ -54,7 +54,7 @@ func epochBump(t *harness.T) {
 	}
 	t.TryWaitStable(p)
 	l := t.ReadLog(p)
-	t.Precondition(len(l.Runs) == 5, "the log of %s is %s", p, l)
+	t.Precondition(len(l.Transactions) == 5, "the log of %s is %s", p, l)
 	wantEpochsGrow(t, l)
 	t.WantDelivered(p, 0, visible...)
 }
@@ -62,9 +62,9 @@ func epochBump(t *harness.T) {
 // wantEpochsGrow asserts that each transaction in the log has a higher epoch
 // than the one of its producer before.
 func wantEpochsGrow(t *harness.T, l *model.Log) {
-	for i, r := range l.Runs {
-		if i > 0 && l.Runs[i-1].ProducerID == r.ProducerID && !t.Expect(r.Epoch > l.Runs[i-1].Epoch, l.Partition, r.First,
-			fmt.Sprintf("an epoch above %d", l.Runs[i-1].Epoch), l.String()) {
+	for i, r := range l.Transactions {
+		if i > 0 && l.Transactions[i-1].ProducerID == r.ProducerID && !t.Expect(r.Epoch > l.Transactions[i-1].Epoch, l.Partition, r.First,
+			fmt.Sprintf("an epoch above %d", l.Transactions[i-1].Epoch), l.String()) {
 			return
 		}
 	}
@@ -125,7 +125,7 @@ func emptyEnds(t *harness.T) {
 		}
 		t.TryWaitStable(p)
 		l := t.ReadLog(p)
-		t.Precondition(len(l.Runs) == 3, "the log of %s is %s", p, l)
+		t.Precondition(len(l.Transactions) == 3, "the log of %s is %s", p, l)
 		t.WantDelivered(p, 0, first, last)
 	}
 }
@@ -205,7 +205,7 @@ func exhaustEpochs(t *harness.T) {
 	t.TryWaitStable(p)
 	l := t.ReadLog(p)
 	t.Notef("%s: producer IDs %v, the last epoch %d", t.TxnVersion, ids, w.Epoch)
-	t.Precondition(len(l.Runs) == 2*epochsLeft, "the log of %s is %s", p, l)
+	t.Precondition(len(l.Transactions) == 2*epochsLeft, "the log of %s is %s", p, l)
 	t.Expect(len(ids) > 1, p, -1, fmt.Sprintf("another producer ID after epoch %d", lastEpoch), w.Identity().String())
 	wantEpochsGrow(t, l)
 	t.WantDelivered(p, 0, offsets...)

@@ -93,7 +93,7 @@ func lateProduce(t *harness.T) {
 	w.Commit()
 	t.TryWaitStable(p)
 	l := t.ReadLog(p)
-	t.Precondition(len(l.Runs) == 2, "the log of %s is %s", p, l)
+	t.Precondition(len(l.Transactions) == 2, "the log of %s is %s", p, l)
 	t.WantDelivered(p, 0, first, next)
 }
 
@@ -110,7 +110,7 @@ func wantLateEnded(w *harness.Producer, p model.Partition, late harness.Response
 	}
 	l := t.ReadLog(p)
 	if i, ok := l.Find(late.BaseOffset); ok {
-		t.ExpectAs(harness.Must, l.Fate(i) != model.Committed, p, late.BaseOffset, "the late batch not committed", l.String())
+		t.ExpectAs(harness.Must, l.Outcome(i) != model.Committed, p, late.BaseOffset, "the late batch not committed", l.String())
 	}
 }
 
@@ -172,8 +172,8 @@ func delayedEndExposed(t *harness.T, ps []model.Partition, w *harness.Producer, 
 	}
 	l := t.ReadLog(ps[0])
 	fate := model.Open
-	if len(l.Runs) > 1 {
-		fate = l.Runs[1].Fate
+	if len(l.Transactions) > 1 {
+		fate = l.Transactions[1].Outcome
 	}
 	what := "not exposed to KAFKA-17754: the next transaction was " + fate.String()
 	if fate == model.Committed {

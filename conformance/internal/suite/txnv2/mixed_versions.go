@@ -60,7 +60,7 @@ func mixedClients(t *harness.T) {
 	for _, p := range ps {
 		t.WantEventuallyStable(p) // an abort comes last
 		l := t.ReadLog(p)
-		t.Precondition(len(l.Runs) == 3*takeovers, "the log of %s is %s", p, l)
+		t.Precondition(len(l.Transactions) == 3*takeovers, "the log of %s is %s", p, l)
 		t.WantDelivered(p, 0, visible[p]...)
 	}
 }
