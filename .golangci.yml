@@ -19,7 +19,7 @@ linters:
     - usetesting
   settings:
     depguard:
-      rules: # who may import whom: the cores know nothing, the shell knows the cores through internal/pass
+      rules: # allowed imports of each package; see docs/architecture.md
         abortset:
           list-mode: strict
           files: ["**/abortset/*.go", "!$test"]
@@ -53,10 +53,45 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/internal/pass
+            - example.com/readcommitted/rcconsumer/internal/
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
-        rckgo: # kgo's names, with our consumer for its client
+        rcconsumer-notify:
+          list-mode: strict
+          files: ["**/rcconsumer/internal/notify/*.go", "!$test"]
+          allow: [$gostd]
+        rcconsumer-backoff:
+          list-mode: strict
+          files: ["**/rcconsumer/internal/backoff/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/rcconsumer/internal/notify
+        rcconsumer-leaves:
+          list-mode: strict
+          files: ["**/rcconsumer/internal/committrack/*.go", "**/rcconsumer/internal/fetchsession/*.go", "**/rcconsumer/internal/kgoopt/*.go", "**/rcconsumer/internal/monitor/*.go", "!$test"]
+          allow:
+            - $gostd
+            - github.com/twmb/franz-go/pkg/kerr
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/twmb/franz-go/pkg/kmsg
+        rcconsumer-subscription:
+          list-mode: strict
+          files: ["**/rcconsumer/internal/subscription/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/rcconsumer/internal/kgoopt
+            - github.com/twmb/franz-go/pkg/kgo
+        rcconsumer-fetchbuf:
+          list-mode: strict
+          files: ["**/rcconsumer/internal/fetchbuf/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/internal/pass
+            - example.com/readcommitted/rcconsumer/internal/notify
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/twmb/franz-go/pkg/kmsg
+        rckgo:
           list-mode: strict
           files: ["**/rckgo/*.go", "!$test"]
           allow:
@@ -68,7 +103,7 @@ linters:
           list-mode: strict
           files: ["**/rckgo/internal/generate/*.go", "!$test"]
           allow: [$gostd]
-        conformance: # the judge shares no code with what it judges
+        conformance: # the checker shares no code with the consumer
           list-mode: strict
           files: ["**/conformance/*.go", "!$test"]
           allow:
@@ -81,6 +116,51 @@ linters:
             - github.com/twmb/franz-go/pkg/kmsg
             - github.com/twmb/franz-go/pkg/kversion
             - github.com/twmb/franz-go/pkg/sasl
+        conformance-suites: # no family imports another
+          list-mode: strict
+          files: ["**/conformance/internal/suite/*/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/conformance/internal/harness$
+            - example.com/readcommitted/conformance/internal/history
+            - example.com/readcommitted/conformance/internal/model
+            - example.com/readcommitted/conformance/internal/netfault
+            - example.com/readcommitted/conformance/internal/wire
+            - github.com/twmb/franz-go/pkg/kerr
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/twmb/franz-go/pkg/kmsg
+        conformance-harness:
+          list-mode: strict
+          files: ["**/conformance/internal/harness/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/conformance/internal/cluster
+            - example.com/readcommitted/conformance/internal/model
+            - example.com/readcommitted/conformance/internal/netfault
+            - example.com/readcommitted/conformance/internal/trace
+            - example.com/readcommitted/conformance/internal/wire
+            - github.com/twmb/franz-go/pkg/kerr
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/twmb/franz-go/pkg/kmsg
+        conformance-harnesstest:
+          list-mode: strict
+          files: ["**/conformance/internal/harness/harnesstest/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/conformance/internal/harness
+            - example.com/readcommitted/conformance/internal/mutant
+            - example.com/readcommitted/internal/kafkatest
+            - github.com/stretchr/testify/require
+            - github.com/twmb/franz-go/pkg/
+        conformance-cluster-trace:
+          list-mode: strict
+          files: ["**/conformance/internal/cluster/*.go", "**/conformance/internal/trace/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/conformance/internal/model
+            - example.com/readcommitted/conformance/internal/wire
+            - github.com/twmb/franz-go/pkg/kerr
+            - github.com/twmb/franz-go/pkg/kmsg
         conformance-model:
           list-mode: strict
           files: ["**/conformance/internal/model/*.go", "!$test"]
@@ -93,6 +173,7 @@ linters:
           files: ["**/conformance/internal/wire/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/conformance/internal/model
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
@@ -106,7 +187,7 @@ linters:
           list-mode: strict
           files: ["**/conformance/internal/netfault/*.go", "!$test"]
           allow: [$gostd]
-        conformance-mutant: # it damages, and must not be mended by what it tests
+        conformance-mutant: # independent of the harness that it tests
           list-mode: strict
           files: ["**/conformance/internal/mutant/*.go", "!$test"]
           allow:
@@ -115,7 +196,7 @@ linters:
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
-        batchtest: # fixtures are encoded by others than the code they test
+        batchtest:
           list-mode: lax
           files: ["**/internal/batchtest/*.go", "!$test"]
           deny:
@@ -127,6 +208,89 @@ linters:
               desc: fixtures must not be made by the code under test
             - pkg: example.com/readcommitted/rcconsumer
               desc: fixtures must not be made by the code under test
+        rcc:
+          list-mode: strict
+          files: ["**/cmd/rcc/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/
+            - github.com/spf13/
+        rcc-check: # no command imports another
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/check/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/checkreport
+            - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/conformance
+            - example.com/readcommitted/internal/localkafka
+            - example.com/readcommitted/internal/picture
+            - example.com/readcommitted/rcconsumer
+            - github.com/spf13/
+            - github.com/twmb/franz-go/pkg/
+            - golang.org/x/time/rate
+        rcc-consume-demo:
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/consume/*.go", "**/cmd/rcc/internal/demo/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/internal/picture
+            - example.com/readcommitted/rcconsumer
+            - github.com/schollz/progressbar/v3
+            - github.com/spf13/
+            - github.com/twmb/franz-go/pkg/
+        rcc-checkreport:
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/checkreport/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/conformance
+            - example.com/readcommitted/internal/picture
+            - github.com/jstemmer/go-junit-report/v2
+            - go.yaml.in/yaml/v3
+        rcc-cli:
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/cli/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/internal/clientconf
+            - example.com/readcommitted/internal/picture
+            - github.com/spf13/
+            - github.com/twmb/franz-go/pkg/
+            - golang.org/x/term
+        rcc-clitest:
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/clitest/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/conformance
+            - github.com/stretchr/testify/require
+        localkafka-capture:
+          list-mode: strict
+          files: ["**/internal/localkafka/*.go", "**/internal/kafkatest/capture/*.go", "!$test"]
+          allow:
+            - $gostd
+            - github.com/twmb/franz-go/pkg/kbin
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/twmb/franz-go/pkg/kmsg
+        kafkatest:
+          list-mode: strict
+          files: ["**/internal/kafkatest/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/internal/localkafka
+            - example.com/readcommitted/internal/tlstest
+            - github.com/stretchr/testify/require
+            - github.com/twmb/franz-go/pkg/
+            - go.uber.org/goleak
+        tlstest:
+          list-mode: strict
+          files: ["**/internal/tlstest/*.go", "!$test"]
+          allow:
+            - $gostd
+            - github.com/stretchr/testify/require
         clientconf:
           list-mode: strict
           files: ["**/internal/clientconf/*.go", "!$test"]
@@ -141,8 +305,12 @@ linters:
           allow: [$gostd]
         library:
           list-mode: lax
-          files: ["!$test", "!**/internal/kafkatest/*.go", "!**/internal/batchtest/*.go", "!**/internal/tlstest/*.go"]
+          files: ["!$test", "!**/internal/kafkatest/*.go", "!**/internal/batchtest/*.go", "!**/internal/tlstest/*.go", "!**/clitest/*.go", "!**/harnesstest/*.go"]
           deny:
+            - pkg: example.com/readcommitted/cmd/rcc/internal/clitest
+              desc: test helpers are for tests
+            - pkg: example.com/readcommitted/conformance/internal/harness/harnesstest
+              desc: test helpers are for tests
             - pkg: example.com/readcommitted/internal/batchtest
               desc: fixture builders are for tests
             - pkg: example.com/readcommitted/internal/kafkatest
