@@ -310,7 +310,7 @@ func TestCheckDetectsLineBasedServerQuickly(t *testing.T) {
 	begin := time.Now()
 	code, stdout, stderr := runCheck(t.Context(), "-b", port.address)
 	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
-	require.Contains(t, stderr, "error: non-Kafka response from "+port.address+`: unreadable answer: a size of 1213486160 bytes ("HTTP")`)
+	require.Contains(t, stderr, "error: non-Kafka response from "+port.address+`: malformed response: invalid frame size 1213486160 ("HTTP")`)
 	require.Less(t, time.Since(begin), 5*time.Second)
 }
 
