@@ -181,7 +181,7 @@ func TestSkipDetailAppearsInEveryFormat(t *testing.T) {
 func TestSummarySuggestsSlowAfterTimeouts(t *testing.T) {
 	r := sampleWithTerms(conformance.Terms{})
 	require.NotContains(t, r.summaryLine(), "hit timeouts")
-	r.Results[2].Reason = "EndTxn: no answer in time"
+	r.Results[2].Cause = conformance.CauseUnavailable
 	require.Contains(t, r.summaryLine(), "1 inconclusive (1 of 6 hit timeouts or unavailable brokers: try --slow 3, or check the brokers); ")
 	r.Under.Slow = 2
 	require.Contains(t, r.summaryLine(), "--slow 6")
