@@ -7,15 +7,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ACL is leave to do something with one kind of resource, as Kafka's ACLs
-// name it: an operation such as Read on a topic, group, transactional-id or
-// cluster.
+// ACL is an operation, such as Read, on a Kafka resource type.
 type ACL struct {
 	Resource  string
 	Operation string
 }
 
-// The resources.
+// ACL resource types.
 const (
 	ResourceTopic           = "topic"
 	ResourceGroup           = "group"
@@ -23,9 +21,8 @@ const (
 	ResourceCluster         = "cluster"
 )
 
-// RequiredACLs are the rights that a request needs, without those that others of
-// its resource contain: who may read, write, delete or alter something may
-// describe it.
+// RequiredACLs maps each API to the ACLs it requires. It omits Describe where
+// Read, Write, Delete or Alter implies it.
 var RequiredACLs = map[string][]ACL{
 	"CreateTopics":               {{ResourceTopic, "Create"}},
 	"DeleteTopics":               {{ResourceTopic, "Delete"}},
@@ -56,20 +53,21 @@ var RequiredACLs = map[string][]ACL{
 	"ListPartitionReassignments": {{ResourceCluster, "Describe"}},
 }
 
-// resourceOf are the resources that error codes speak of.
+// resourceOf maps authorization error codes to resource types.
 var resourceOf = map[int16]string{
 	kerr.TopicAuthorizationFailed.Code: ResourceTopic, kerr.GroupAuthorizationFailed.Code: ResourceGroup,
 	kerr.TransactionalIDAuthorizationFailed.Code: ResourceTransactionalID, kerr.ClusterAuthorizationFailed.Code: ResourceCluster,
 }
 
-// rightMissed says which right a refused request lacks, as far as that is known:
-// requests without an entry in RequiredACLs ask for a description.
+// rightMissed returns a message suffix naming the ACL that a denied request
+// lacks, or "" if code is not an authorization error. APIs absent from
+// RequiredACLs require Describe.
 func rightMissed(req kmsg.Request, code int16) string {
 	resource := resourceOf[code]
 	if resource == "" {
 		return ""
 	}
-	operation := "a right"
+	operation := "an ACL"
 	if req != nil {
 		rights, known := RequiredACLs[requestName(req)]
 		if !known {
@@ -84,8 +82,8 @@ func rightMissed(req kmsg.Request, code int16) string {
 	return ", needs " + operation + " on the " + resource
 }
 
-// DescribeBrokerConfigs is a DescribeConfigs for a broker, which takes another right
-// than one for a topic.
+// DescribeBrokerConfigs is the RequiredACLs key for DescribeConfigs on a broker,
+// which requires a different ACL than on a topic.
 const DescribeBrokerConfigs = "DescribeConfigs:broker"
 
 func requestName(req kmsg.Request) string {

@@ -10,13 +10,13 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Expect holds an assertion of the scenario; a miss weighs as its class says.
-// offset is the offending one, -1 for none. The script goes on.
+// Expect reports a finding of the scenario's class unless ok, and returns ok. It
+// does not stop the scenario. offset is the offending offset, or -1.
 func (t *T) Expect(ok bool, p model.Partition, offset int64, expected, observed string) bool {
 	return t.ExpectAs(t.Case.Class, ok, p, offset, expected, observed)
 }
 
-// ExpectAs is expect for a part of the scenario that weighs less, or more.
+// ExpectAs is like Expect with an explicit class.
 func (t *T) ExpectAs(class Class, ok bool, p model.Partition, offset int64, expected, observed string) bool {
 	if !ok {
 		t.ReportAs(class, p, offset, expected, observed)
@@ -24,9 +24,8 @@ func (t *T) ExpectAs(class Class, ok bool, p model.Partition, offset int64, expe
 	return ok
 }
 
-// SafetyClass is the class of what readers get, and of how transactions ended: where
-// a scenario is about the time that something takes, that has to be right at
-// once all the same.
+// SafetyClass returns the class for assertions on delivered records and
+// transaction outcomes. These are Must even in a Live scenario.
 func (t *T) SafetyClass() Class {
 	if t.Case.Class == Live {
 		return Must
@@ -34,8 +33,8 @@ func (t *T) SafetyClass() Class {
 	return t.Case.Class
 }
 
-// ExpectSafe is ExpectAs for what nothing that comes late explains: that an
-// acknowledged record is there, and that nothing is given out that must not be.
+// ExpectSafe is like ExpectAs for safety violations, which no delay can explain:
+// a lost acknowledged record, or a delivered record that must stay hidden.
 func (t *T) ExpectSafe(class Class, ok bool, p model.Partition, offset int64, expected, observed string) bool {
 	if !ok {
 		f := t.finding(p, offset, expected, observed)
@@ -45,8 +44,8 @@ func (t *T) ExpectSafe(class Class, ok bool, p model.Partition, offset int64, ex
 	return ok
 }
 
-// ExpectTxnEnd is ExpectSafe for how transactions ended; a marker that is not there
-// may come late.
+// ExpectTxnEnd asserts a transaction outcome. It acts as ExpectSafe unless the
+// transaction is still open, in which case the marker may just be late.
 func (t *T) ExpectTxnEnd(class Class, open, ok bool, p model.Partition, offset int64, expected, observed string) bool {
 	if open {
 		return t.ExpectAs(class, ok, p, offset, expected, observed)
@@ -54,19 +53,20 @@ func (t *T) ExpectTxnEnd(class Class, open, ok bool, p model.Partition, offset i
 	return t.ExpectSafe(class, ok, p, offset, expected, observed)
 }
 
-// reportShort is ReportAs for what is less than there has to be, and no other:
-// after a bound was over, that alone explains it.
+// reportShort is like ReportAs for a result that is correct but incomplete. An
+// earlier timeout fully explains such a finding.
 func (t *T) reportShort(class Class, p model.Partition, offset int64, expected, observed string) {
 	f := t.finding(p, offset, expected, observed)
 	f.short = true
 	t.ReportFinding(class, f)
 }
 
+// ReportAs reports a finding of the given class.
 func (t *T) ReportAs(class Class, p model.Partition, offset int64, expected, observed string) {
 	t.ReportFinding(class, t.finding(p, offset, expected, observed))
 }
 
-// finding is one about what the scenario requires.
+// finding returns a finding for the scenario's requirement.
 func (t *T) finding(p model.Partition, offset int64, expected, observed string) Finding {
 	return Finding{
 		Requirement: t.Case.Requirement, Consequence: t.Case.Consequence,
@@ -75,8 +75,8 @@ func (t *T) finding(p model.Partition, offset int64, expected, observed string) 
 	}
 }
 
-// ReportFinding reports what an assertion of the scenario missed. It weighs as a class
-// says.
+// ReportFinding reports a failed assertion as a failure, warning or note,
+// depending on class.
 func (t *T) ReportFinding(class Class, f Finding) {
 	late := t.isLate()
 	f.own, f.late = true, class == Live || late && f.short
@@ -93,12 +93,12 @@ func (t *T) ReportFinding(class Class, f Finding) {
 	t.report(f)
 }
 
-// DescribeRequest names a Fetch in a line of evidence.
+// DescribeRequest formats the Fetch request for use in a finding.
 func (a FetchResult) DescribeRequest() string {
 	return fmt.Sprintf("fetch(isolation %d, offset %d)", a.Isolation, a.FetchOffset)
 }
 
-// WantLSO asserts the last stable offset of an answer.
+// WantLSO asserts the LSO of a Fetch response.
 func (t *T) WantLSO(a FetchResult, want int64) bool {
 	if a.LastStableOffset == want {
 		return true
@@ -112,21 +112,20 @@ func (t *T) WantLSO(a FetchResult, want int64) bool {
 	return false
 }
 
-// WantHighWatermark asserts the high watermark of an answer.
+// WantHighWatermark asserts the high watermark of a Fetch response.
 func (t *T) WantHighWatermark(a FetchResult, want int64) {
 	t.Expect(a.HighWatermark == want || t.OnlyDuplicateMarkers(a.Partition, want, a.HighWatermark), a.Partition, a.HighWatermark,
 		fmt.Sprintf("%s: HW %d", a.DescribeRequest(), want), fmt.Sprintf("HW %d", a.HighWatermark))
 }
 
-// WantNoError asserts that an answer has no error.
+// WantNoError asserts that a Fetch response has no error code.
 func (t *T) WantNoError(a FetchResult) bool {
 	return t.Expect(a.ErrorCode == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": no error", wire.ErrorName(a.ErrorCode))
 }
 
-// WantBatchesUpTo asserts how far an answer's batches reach: want is one past the last
-// offset; the fetch offset stands for none. An answer that does not get as far is
-// continued by others: brokers end it where they like, and storage may need
-// longer than a short wait.
+// WantBatchesUpTo asserts that the batches end at want, exclusive. Pass the
+// fetch offset to expect none. If the response ends earlier, it keeps fetching,
+// because brokers may return less data and storage may be slow.
 func (t *T) WantBatchesUpTo(a FetchResult, want int64) {
 	end, spec := a.End(), FetchSpec{Isolation: a.Isolation}
 	for deadline := time.Now().Add(t.Scale(SettleTimeout)); a.ErrorCode == 0 && end < want && time.Now().Before(deadline); {
@@ -143,9 +142,9 @@ func (t *T) WantBatchesUpTo(a FetchResult, want int64) {
 		fmt.Sprintf("%s: batches up to %d, exclusive", a.DescribeRequest(), want), fmt.Sprintf("batches up to %d", end))
 }
 
-// WantAbortedTxns asserts that the list of an answer holds these entries and no
-// others, each once, in any order. One that stands for no data of the answer may
-// be missing: brokers trim the list, and answers end where they like.
+// WantAbortedTxns asserts that a response lists exactly these aborted
+// transactions, in any order. A transaction with no data in the response may be
+// missing, because brokers may trim the list or return less data.
 func (t *T) WantAbortedTxns(a FetchResult, want ...model.AbortedTxn) bool {
 	left := slices.Clone(want)
 	ok := true
@@ -161,7 +160,8 @@ func (t *T) WantAbortedTxns(a FetchResult, want ...model.AbortedTxn) bool {
 		a.DescribeRequest()+": aborted "+model.FormatAbortedTxns(want), "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
 }
 
-// HasDataOf reports whether the answer holds data that the entry is in force for.
+// HasDataOf reports whether the response contains data of the aborted
+// transaction e.
 func (a FetchResult) HasDataOf(e model.AbortedTxn) bool {
 	for i := range a.Batches {
 		b := &a.Batches[i]
@@ -180,12 +180,12 @@ func compareEntries(a, b model.AbortedTxn) int {
 	return cmp.Or(cmp.Compare(a.ProducerID, b.ProducerID), cmp.Compare(a.FirstOffset, b.FirstOffset))
 }
 
-// WantOffsets asserts offsets that were delivered.
+// WantOffsets asserts that the delivered offsets equal want.
 func (t *T) WantOffsets(p model.Partition, what string, got, want []int64) {
 	t.WantOffsetsAs(t.SafetyClass(), p, what, got, want)
 }
 
-// WantOffsetsAs is WantOffsets with a weight of its own.
+// WantOffsetsAs is like WantOffsets with an explicit class.
 func (t *T) WantOffsetsAs(class Class, p model.Partition, what string, got, want []int64) {
 	if slices.Equal(got, want) {
 		return
@@ -195,39 +195,39 @@ func (t *T) WantOffsetsAs(class Class, p model.Partition, what string, got, want
 	switch {
 	case len(extra) > 0:
 		t.ExpectSafe(class, false, p, extra[0], expected, observed)
-	case len(got) < len(want) && slices.Equal(got, want[:len(got)]): // as far as the last stable offset is
+	case len(got) < len(want) && slices.Equal(got, want[:len(got)]): // the LSO may be lagging
 		t.reportShort(class, p, lost[0], expected, observed)
 	case len(lost) > 0:
 		t.ReportAs(class, p, lost[0], expected, observed)
-	default: // in another order
+	default: // out of order
 		t.ExpectSafe(class, false, p, -1, expected, observed)
 	}
 }
 
-// WantDelivered asserts what a client that follows the lists gets at
-// read_committed from an offset on.
+// WantDelivered asserts the offsets that a read_committed consumer starting at
+// from would deliver.
 func (t *T) WantDelivered(p model.Partition, from int64, want ...int64) {
-	t.WantOffsets(p, fmt.Sprintf("delivered at read_committed from %d on", from), t.DeliveredOffsets(p, from), want)
+	t.WantOffsets(p, fmt.Sprintf("delivered at read_committed from offset %d", from), t.DeliveredOffsets(p, from), want)
 }
 
-// WantCommitted asserts that a client that follows the lists gets from an
-// offset on what the log says is committed, and returns the log. It asserts that
-// the last stable offset comes to where the log says.
+// WantCommitted asserts that the LSO reaches the value derived from the log, and
+// that a read_committed consumer starting at from would deliver exactly the
+// committed records. It returns the log.
 func (t *T) WantCommitted(p model.Partition, from int64) *model.Log {
 	l := t.ReadLog(p)
 	if !t.WaitLSOCondition(SettleTimeout, p, func() bool { return t.LSO(p) >= l.LSO() }) {
-		t.ReportAs(t.LivenessClass(), p, l.LSO(), fmt.Sprintf("LSO %d, as the log says, within %v", l.LSO(), t.Scale(SettleTimeout)), fmt.Sprintf("LSO %d", t.LSO(p)))
+		t.ReportAs(t.LivenessClass(), p, l.LSO(), fmt.Sprintf("LSO %d (derived from the log) within %v", l.LSO(), t.Scale(SettleTimeout)), fmt.Sprintf("LSO %d", t.LSO(p)))
 	}
 	got := t.DeliveredOffsets(p, from)
 	want, err := l.VisibleOffsets(from, l.LSO())
 	if err != nil {
 		t.Inconclusivef("reading the log of %s: %v", p, err)
 	}
-	t.WantOffsets(p, fmt.Sprintf("delivered at read_committed from %d on, as the log says", from), got, want)
+	t.WantOffsets(p, fmt.Sprintf("delivered at read_committed from offset %d, according to the log", from), got, want)
 	return l
 }
 
-// OffsetRange are the offsets in [from, to).
+// OffsetRange returns the offsets in [from, to).
 func OffsetRange(from, to int64) []int64 {
 	var out []int64
 	for ; from < to; from++ {
@@ -236,7 +236,7 @@ func OffsetRange(from, to int64) []int64 {
 	return out
 }
 
-// LivenessClass is how much it weighs that something does not come in time.
+// LivenessClass returns the class for findings caused by a timeout.
 func (t *T) LivenessClass() Class {
 	if t.Case.Class.Required() {
 		return Live
@@ -244,9 +244,9 @@ func (t *T) LivenessClass() Class {
 	return Should
 }
 
-// WantTxnOutcomes asserts how the transactions of a producer ended in a partition, and
-// that no marker says otherwise. A marker that repeats the one before is legal:
-// coordinators write again what they had no answer to.
+// WantTxnOutcomes asserts the outcomes of a producer's transactions in a
+// partition, and that no marker contradicts them. Duplicate markers are legal
+// because coordinators retry unacknowledged WriteTxnMarkers requests.
 func (t *T) WantTxnOutcomes(p model.Partition, id int64, want ...model.TxnOutcome) {
 	l := t.ReadLog(p)
 	got := []model.TxnOutcome{}
@@ -256,13 +256,13 @@ func (t *T) WantTxnOutcomes(p model.Partition, id int64, want ...model.TxnOutcom
 		}
 	}
 	t.Precondition(len(got) == len(want), "the log of %s is %s", p, l)
-	t.Expect(fmt.Sprint(got) == fmt.Sprint(want), p, -1, fmt.Sprintf("transactions that ended as %v", want), fmt.Sprint(got))
+	t.Expect(fmt.Sprint(got) == fmt.Sprint(want), p, -1, fmt.Sprintf("transaction outcomes %v", want), fmt.Sprint(got))
 	var last model.Kind
 	for _, i := range l.Markers(id) {
 		b := &l.Batches[i]
 		if l.Transaction(i) == nil {
-			t.Expect(b.Kind == last, p, b.Base, fmt.Sprintf("no other marker after a %s", last), b.Kind.String())
-			t.NoteOnce("a marker came twice in one partition")
+			t.Expect(b.Kind == last, p, b.Base, fmt.Sprintf("no conflicting marker after the %s", last), b.Kind.String())
+			t.NoteOnce("a partition has a duplicate marker")
 		}
 		last = b.Kind
 	}

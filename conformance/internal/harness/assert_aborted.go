@@ -7,16 +7,15 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// WantValidAbortedTxns asserts the list of an answer at read_committed: an entry for each
-// aborted transaction of which it shows a batch, none for any other transaction
-// than an aborted one whose marker is not below the fetch offset, and none
-// twice. Entries of aborted transactions without data in view are a broker's
-// own business.
+// WantValidAbortedTxns checks the aborted transactions of a read_committed
+// response against the log. Every aborted transaction with a batch in the
+// response must be listed. Others may be listed if their abort marker is at or
+// after the fetch offset. None may be listed twice.
 func (t *T) WantValidAbortedTxns(a FetchResult, l *model.Log) {
 	t.WantValidAbortedTxnsAs(t.Case.Class, a, l)
 }
 
-// WantValidAbortedTxnsAs is WantValidAbortedTxns with a weight of its own.
+// WantValidAbortedTxnsAs is like WantValidAbortedTxns with an explicit class.
 func (t *T) WantValidAbortedTxnsAs(class Class, a FetchResult, l *model.Log) {
 	t.RequireReadable(a)
 	f := faultsOf(a.AbortedTxns, l.AllowedAborts(a.FetchOffset), l.RequiredAbortsFor(a.FetchObservation))
@@ -26,17 +25,17 @@ func (t *T) WantValidAbortedTxnsAs(class Class, a FetchResult, l *model.Log) {
 		}
 		observed := "aborted " + model.FormatAbortedTxns(a.AbortedTxns)
 		if more := len(offending) - 1; more > 0 {
-			observed = fmt.Sprintf("%s; the same of %d more", observed, more)
+			observed = fmt.Sprintf("%s; %d more affected", observed, more)
 		}
 		first := offending[0]
 		t.ExpectAs(class, false, a.Partition, first.FirstOffset, a.DescribeRequest()+": "+fmt.Sprintf(expected, first), observed)
 	}
-	none(f.wrong, "no entry %s: no abort marker at or after the fetch offset ends a transaction that begins there")
-	none(f.twice, "entry %s once")
-	none(f.missing, "an entry %s: its aborted data is in view")
+	none(f.wrong, "no aborted transaction %s: no transaction starting there has an abort marker at or after the fetch offset")
+	none(f.twice, "aborted transaction %s listed once")
+	none(f.missing, "aborted transaction %s listed, because the response contains its data")
 }
 
-// listFaults are the entries of a list that are not as they should be.
+// listFaults holds the errors found in a list of aborted transactions.
 type listFaults struct{ wrong, twice, missing []model.AbortedTxn }
 
 func faultsOf(list, allowed, needed []model.AbortedTxn) (f listFaults) {
@@ -61,7 +60,8 @@ func faultsOf(list, allowed, needed []model.AbortedTxn) (f listFaults) {
 	return f
 }
 
-// RequireReadable ends the script at an answer that says nothing of the log.
+// RequireReadable stops the scenario if the response has an error code or
+// corrupt batches.
 func (t *T) RequireReadable(a FetchResult) {
 	if a.ErrorCode != 0 {
 		t.Inconclusivef("reading %s at %d: %s", a.Partition, a.FetchOffset, wire.ErrorName(a.ErrorCode))

@@ -8,24 +8,24 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// ExpectConsumer is expect for what a reader under judgement does. A miss is a
-// finding about the reader, and never about the cluster.
+// ExpectConsumer is like Expect but attributes the finding to a consumer under
+// test instead of the cluster.
 func (t *T) ExpectConsumer(c Consumer, ok bool, p model.Partition, offset int64, expected, observed string) {
 	if !ok {
 		t.weighReader(SubjectConsumer(c.Name()), t.Case.Class, p, offset, expected, observed)
 	}
 }
 
-// Scenarios that are about something else may have readers read what they
-// wrote. This is what is asked of these then.
+// Requirement and consequence for consumer findings in scenarios that primarily
+// test something else.
 const (
-	ConsumerRequirement = "a reader hands out exactly what its isolation level shows of the log, in order, with its bytes"
-	readerConsequence   = "applications work on aborted records, or never see committed ones"
+	ConsumerRequirement = "a consumer returns exactly the records visible at its isolation level, in order and unmodified"
+	readerConsequence   = "applications process aborted records or miss committed ones"
 )
 
-// weighReader reports a finding that came from reading with clients, about one
-// of them or about the cluster that misled them. It weighs as a class says; if
-// that is not the scenario's, the requirement is not, either.
+// weighReader reports a finding about a consumer, or about the cluster that
+// misled it. The finding cites ConsumerRequirement unless the scenario is in
+// family C and has the given class.
 func (t *T) weighReader(subject Subject, class Class, p model.Partition, offset int64, expected, observed string) {
 	f := Finding{
 		Subject: subject, Requirement: t.Case.Requirement, Consequence: t.Case.Consequence,
@@ -38,12 +38,12 @@ func (t *T) weighReader(subject Subject, class Class, p model.Partition, offset 
 	t.ReportFinding(class, f)
 }
 
-// CompareConsumers holds what each client delivers of a whole partition at an
-// isolation level, and its bytes, against the log. Any scenario may call it for
-// any partition that nobody writes to meanwhile.
+// CompareConsumers reads a whole partition with each consumer under test and
+// compares offsets, keys and values with the log. Any scenario may call it,
+// provided that the partition is not written to during the call.
 //
-// The comparison is at its sharpest when the last record of the log is one that
-// the readers get: there is nothing to wait for after it.
+// The check is most precise when the log ends with a visible record, because
+// there is then no need to wait for extra records.
 func (t *T) CompareConsumers(p model.Partition, isolation int8) {
 	if len(t.run.options.Consumers) == 0 {
 		return
@@ -51,20 +51,22 @@ func (t *T) CompareConsumers(p model.Partition, isolation int8) {
 	t.CompareConsumersWith(t.ExpectedRecords(p, isolation))
 }
 
-// CompareConsumersWith is CompareConsumers for readers that begin where the truth does.
+// CompareConsumersWith is like CompareConsumers for the given expected records
+// and their start offset.
 func (t *T) CompareConsumersWith(w ExpectedRecords) {
 	rs := t.OpenReaders(w.Assignment())
 	defer rs.Close()
 	rs.Each(t, func(r *Reader) {
 		if r.ReadAll(w); r.Failure == "" {
-			r.Poll(glancing) // a reader may begin anew
+			r.Poll(glancing) // catch a consumer that rewinds
 		}
 	})
 	t.CheckReaders(w, rs)
 }
 
-// CheckReaders tells apart who is at fault where readers did not get the
-// truth: the cluster, if its answers contradict the log, and else the reader.
+// CheckReaders reports readers that did not return the expected records. It
+// attributes a mismatch to the cluster if Fetch responses contradict the log,
+// and to the consumer otherwise.
 func (t *T) CheckReaders(w ExpectedRecords, rs Readers) {
 	j := ConsumerCheck{T: t, Expected: w, Readers: rs}
 	for _, r := range rs {
@@ -78,25 +80,25 @@ func (t *T) CheckReaders(w ExpectedRecords, rs Readers) {
 	}
 }
 
-// ConsumerCheck is about several readings of one truth.
+// ConsumerCheck compares several readers with the same expected records.
 type ConsumerCheck struct {
 	T        *T
 	Expected ExpectedRecords
 	Readers  Readers
 
-	asked  bool       // the cluster's own answers were looked at
-	faults []Mismatch // in these
+	asked  bool       // whether the Fetch responses have been checked
+	faults []Mismatch // mismatches between those responses and the log
 }
 
-// ClusterAtFault looks for faults in the cluster's own answers that can lead a
-// reader to a difference of a kind. There is a finding about the cluster then,
-// and a reader may have made of the answers what it likes.
+// ClusterAtFault reports whether incorrect Fetch responses could explain a
+// consumer mismatch of the given kind. The first call checks the responses and
+// reports a cluster finding if any is incorrect.
 func (j *ConsumerCheck) ClusterAtFault(of MismatchKind) bool {
 	if !j.asked {
 		j.asked, j.faults = true, j.T.wrongAnswers(j.Expected)
 		if len(j.faults) > 0 {
 			first := j.faults[0]
-			j.weigh(SubjectCluster, Must, first.Offset, "answers to Fetch that agree with the log", first.Description)
+			j.weigh(SubjectCluster, Must, first.Offset, "Fetch responses consistent with the log", first.Description)
 		}
 	}
 	return slices.ContainsFunc(j.faults, func(d Mismatch) bool { return d.Kind == of || d.Kind == OtherMismatch || of == OtherMismatch })
@@ -104,66 +106,66 @@ func (j *ConsumerCheck) ClusterAtFault(of MismatchKind) bool {
 
 func (j *ConsumerCheck) differs(r *Reader, d *Mismatch) {
 	if j.ClusterAtFault(d.Kind) {
-		j.T.Notef("client %s: %s, by answers that are wrong", r.Consumer.Name(), d.Description)
+		j.T.Notef("client %s: %s, caused by incorrect Fetch responses", r.Consumer.Name(), d.Description)
 		return
 	}
 	j.weigh(SubjectConsumer(r.Consumer.Name()), Must, d.Offset, j.expected(), d.Description)
 }
 
-// CheckStopped judges a reader that did not get to the end although it was right as
-// far as it got. Looking at the cluster's answers also shows that it answers.
+// CheckStopped reports a reader that returned correct records but stopped early.
+// Checking the Fetch responses first also confirms that the cluster is available.
 func (j *ConsumerCheck) CheckStopped(r *Reader) {
 	if j.ClusterAtFault(OtherMismatch) {
-		j.T.Notef("client %s, by answers that are wrong: %s", r.Consumer.Name(), r.Failure)
+		j.T.Notef("client %s, given incorrect Fetch responses: %s", r.Consumer.Name(), r.Failure)
 		return
 	}
 	class, at := Must, max(r.NextOffset(), j.Expected.Start)
 	switch {
-	case r.stalled && j.T.throttled() > 0: // and so may it have been
-		j.T.markConsumerUnchecked("client %s got to offset %d only, while the cluster throttles", r.Consumer.Name(), at)
+	case r.stalled && j.T.throttled() > 0: // the consumer may have been throttled too
+		j.T.markConsumerUnchecked("client %s only reached offset %d while the cluster was throttling", r.Consumer.Name(), at)
 		return
 	case r.stalled:
-		class = Live // how long is long enough is a matter of the machine, too
+		class = Live // a slow machine can cause a stall
 	}
 	j.weigh(SubjectConsumer(r.Consumer.Name()), class, at, j.expected(), fmt.Sprintf("after offset %d: %s", at-1, r.Failure))
 }
 
-// weigh reports a finding, with what every reader got.
+// weigh reports a finding that includes the offsets each reader returned.
 func (j *ConsumerCheck) weigh(subject Subject, class Class, offset int64, expected, observed string) {
-	j.T.weighReader(subject, class, j.Expected.Log.Partition, offset, expected, observed+"; readers got "+j.views())
+	j.T.weighReader(subject, class, j.Expected.Log.Partition, offset, expected, observed+"; consumers returned "+j.views())
 }
 
-// The client's own audit of the broker: what it says is looked into.
+// Requirement and consequence for anomalies that a consumer reports itself.
 const (
-	AnomalyRequirement = "what a reader hands out agrees with the markers that come after it"
-	AnomalyConsequence = "the broker's lists told the reader something else than the log, or its filter is wrong"
+	AnomalyRequirement = "the records a consumer returns are consistent with the markers that follow them"
+	AnomalyConsequence = "the broker's aborted transactions contradict the log, or the consumer filters incorrectly"
 )
 
-// CheckAnomalies judges the contradictions that a reader noticed itself.
+// CheckAnomalies reports a finding for each anomaly that the consumer detected.
 func (j *ConsumerCheck) CheckAnomalies(r *Reader) {
 	for _, anomaly := range r.State.Anomalies {
 		f := Finding{
 			Subject: SubjectConsumer(r.Consumer.Name()), Outcome: Fail, Requirement: AnomalyRequirement, Consequence: AnomalyConsequence,
 			Topic: j.Expected.Log.Partition.Topic, Partition: j.Expected.Log.Partition.Index, Offset: j.Expected.Start,
-			Expected: "no contradiction: the checker sees none in the same partition", Observed: anomaly,
+			Expected: "no anomaly, because the checker found none in this partition", Observed: anomaly,
 		}
 		if j.ClusterAtFault(OtherMismatch) {
-			f.Subject, f.Expected = SubjectCluster, "no contradiction"
+			f.Subject, f.Expected = SubjectCluster, "no anomaly"
 		}
 		j.T.report(f)
 	}
 }
 
-// expected is what every reader has to get.
+// expected describes the records that every reader must return.
 func (j *ConsumerCheck) expected() string {
 	level := "read_uncommitted"
 	if j.Expected.isolation == model.ReadCommitted {
 		level = "read_committed"
 	}
-	return fmt.Sprintf("at %s from %d on: offsets %s, as in the log", level, j.Expected.Start, FormatOffsets(j.Expected.Records))
+	return fmt.Sprintf("at %s from offset %d: offsets %s, as in the log", level, j.Expected.Start, FormatOffsets(j.Expected.Records))
 }
 
-// views are what all readers got, side by side.
+// views formats the offsets that each reader returned.
 func (j *ConsumerCheck) views() string {
 	var views []string
 	for _, r := range j.Readers {
@@ -172,6 +174,7 @@ func (j *ConsumerCheck) views() string {
 	return strings.Join(views, "; ")
 }
 
+// FormatOffsets formats the offsets of records.
 func FormatOffsets(records []Record) string {
 	offsets := make([]int64, len(records))
 	for i, d := range records {

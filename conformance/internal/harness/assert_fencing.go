@@ -11,8 +11,8 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// ProducerIdentity is what one producer wrote under: the same transactional ID, taken
-// over, has another.
+// ProducerIdentity is a producer ID and epoch. It distinguishes successive
+// producers with the same transactional ID.
 type ProducerIdentity struct {
 	ID    int64
 	Epoch int16
@@ -20,15 +20,16 @@ type ProducerIdentity struct {
 
 func (g ProducerIdentity) String() string { return fmt.Sprintf("pid %d/%d", g.ID, g.Epoch) }
 
+// Identity returns the current producer ID and epoch.
 func (w *Producer) Identity() ProducerIdentity { return ProducerIdentity{w.ID, w.Epoch} }
 
-// Fence takes over the producer's transactional ID, which fences it and aborts
-// what it left open.
+// Fence returns a new producer with the same transactional ID. This fences w and
+// aborts its open transaction.
 func (w *Producer) Fence() *Producer {
 	return w.T.NewProducerWithID(w.TransactionalID, DefaultTxnTimeout)
 }
 
-// DataBatches are the indexes of what a generation wrote.
+// DataBatches returns the indexes of the data batches that g wrote.
 func DataBatches(l *model.Log, g ProducerIdentity) []int {
 	var out []int
 	for i := range l.Batches {
@@ -39,8 +40,8 @@ func DataBatches(l *model.Log, g ProducerIdentity) []int {
 	return out
 }
 
-// WantRejected asserts that the cluster does not take what a producer must not
-// do. An error that is not one of set is odd, and no more.
+// WantRejected asserts that the cluster rejected an illegal request. An error
+// code outside set is only a warning.
 func (t *T) WantRejected(p model.Partition, what string, r Response, set []*kerr.Error) bool {
 	r = t.again(what, r)
 	switch {
@@ -51,15 +52,15 @@ func (t *T) WantRejected(p model.Partition, what string, r Response, set []*kerr
 		if _, wrote := r.Exchange.Request.(*kmsg.ProduceRequest); wrote {
 			at = r.BaseOffset
 		}
-		return t.ExpectSafe(t.Case.Class, false, p, at, what+": refused", "accepted")
+		return t.ExpectSafe(t.Case.Class, false, p, at, what+": rejected", "accepted")
 	case !r.HasError(set):
 		t.ExpectAs(Should, false, p, -1, what+": one of "+namesOf(set), r.String())
 	}
 	return true
 }
 
-// WantAccepted asserts that the cluster takes a request that others must not have
-// fenced. Errors of another kind decide nothing.
+// WantAccepted asserts that a request did not fail with one of the given fencing
+// errors. Any other error stops the scenario without a finding.
 func (t *T) WantAccepted(p model.Partition, what string, r Response, fences []*kerr.Error) bool {
 	if r.HasError(fences) {
 		return t.Expect(false, p, -1, what+": accepted", r.String())
@@ -70,22 +71,24 @@ func (t *T) WantAccepted(p model.Partition, what string, r Response, fences []*k
 	return true
 }
 
-// WantLogEnd asserts that nothing was written to a partition.
+// WantLogEnd asserts that the high watermark is still want, ignoring duplicate
+// markers.
 func (t *T) WantLogEnd(p model.Partition, want int64, after string) bool {
 	high := t.HighWatermark(p)
 	return t.Expect(high == want || t.OnlyDuplicateMarkers(p, want, high), p, want, fmt.Sprintf("HW %d after %s", want, after), fmt.Sprintf("HW %d", high))
 }
 
-// WantTxnOutcome asserts what became of every batch of a generation, which has written
-// some. Logs that do not show what was aborted leave that open.
+// WantTxnOutcome asserts the outcome of every batch that g wrote. If the log has
+// no such batch, the assertion fails for a commit and is otherwise inconclusive,
+// because a broker may hide aborted data.
 func (t *T) WantTxnOutcome(l *model.Log, g ProducerIdentity, want model.TxnOutcome) {
 	data := DataBatches(l, g)
 	switch {
 	case len(data) > 0:
 	case want == model.Committed:
-		t.ExpectAs(t.SafetyClass(), false, l.Partition, -1, "what "+g.String()+" committed", "nothing of it in "+l.String())
+		t.ExpectAs(t.SafetyClass(), false, l.Partition, -1, "the records that "+g.String()+" committed", "none of them in "+l.String())
 	default:
-		t.Inconclusivef("the log of %s does not have what %s wrote: %s", l.Partition, g, l)
+		t.Inconclusivef("the log of %s has no batches from %s: %s", l.Partition, g, l)
 	}
 	for _, i := range data {
 		if !t.ExpectAs(t.SafetyClass(), l.Outcome(i) == want, l.Partition, l.Batches[i].Base, fmt.Sprintf("%s is %s", g, want), l.String()) {

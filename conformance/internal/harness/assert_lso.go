@@ -9,13 +9,12 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// LSOTimeout bounds how long the last stable offset may take to follow a
-// marker that is in the log already.
+// LSOTimeout is the time allowed for the LSO to advance once a marker is in the
+// log.
 const LSOTimeout = 3 * time.Second
 
-// WantEventualLSO asserts that the last stable offset comes to stand at want. One
-// above it is a breach of safety at once; one below is a breach of progress,
-// and only if it stays.
+// WantEventualLSO asserts that the LSO reaches want. A higher LSO is an
+// immediate safety violation. An LSO that stays lower is a liveness violation.
 func (t *T) WantEventualLSO(p model.Partition, want int64) bool {
 	lso := int64(-1)
 	came := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
@@ -30,9 +29,8 @@ func (t *T) WantEventualLSO(p model.Partition, want int64) bool {
 	return t.ExpectAs(Must, lso == want, p, lso, expected, observed)
 }
 
-// WantLSOAtHighWatermark asserts that nothing of a partition is held back, as far as it
-// goes at the moment: another marker may come at any time, as coordinators may
-// write one twice.
+// WantLSOAtHighWatermark asserts that the LSO reaches the current high
+// watermark. A duplicate marker may advance the high watermark at any time.
 func (t *T) WantLSOAtHighWatermark(p model.Partition) bool {
 	lso, high := int64(-1), int64(-1)
 	came := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
@@ -49,8 +47,9 @@ func (t *T) WantLSOAtHighWatermark(p model.Partition) bool {
 	return t.ExpectAs(Must, lso <= high, p, lso, fmt.Sprintf("an LSO not above HW %d", high), observed)
 }
 
-// FetchEndOffsets asks for the bounds of a partition that has its first records, by a
-// Fetch: ListOffsets is judged by it.
+// FetchEndOffsets gets the LSO and high watermark of a partition whose log
+// starts at offset 0. It uses Fetch so that ListOffsets can be checked against
+// the result.
 func (t *T) FetchEndOffsets(p model.Partition) FetchResult {
 	a := t.Fetch(p, 0, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond, PartitionMaxBytes: 1})
 	if a.ErrorCode == kerr.OffsetOutOfRange.Code {
@@ -59,35 +58,35 @@ func (t *T) FetchEndOffsets(p model.Partition) FetchResult {
 	return a
 }
 
-// WaitHighWatermark waits until a partition shows what was acknowledged up to an offset:
-// readers may learn of it later than the producer.
+// WaitHighWatermark waits until the high watermark reaches end. Records may
+// become readable some time after they are acknowledged.
 func (t *T) WaitHighWatermark(p model.Partition, end int64) {
 	high := int64(-1)
 	if !t.WaitUntil(t.Scale(SettleTimeout), "the acknowledged records of "+p.String(), func() bool {
 		high = t.FetchEndOffsets(p).HighWatermark
 		return high >= end
 	}) {
-		t.ReportAs(Live, p, high, fmt.Sprintf("the acknowledged records up to %d, exclusive, below the high watermark within 10 s", end), fmt.Sprintf("HW %d", high))
-		t.Stop(Inconclusive, "readers do not get what was acknowledged in "+p.String())
+		t.ReportAs(Live, p, high, fmt.Sprintf("a high watermark of at least %d, covering the acknowledged records, within 10 s", end), fmt.Sprintf("HW %d", high))
+		t.Stop(Inconclusive, "acknowledged records are not readable in "+p.String())
 	}
 }
 
-// WantNoBatches asserts that an answer holds no batch.
+// WantNoBatches asserts that a response contains no batches.
 func (t *T) WantNoBatches(a FetchResult) {
 	t.ExpectAs(Must, len(a.Batches) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": no batch",
 		fmt.Sprintf("batches up to %d", a.End()))
 }
 
-// WantOpenTxnsHidden asserts that an answer goes no further than the transactions
-// that were open all the while.
+// WantOpenTxnsHidden asserts that a response does not extend into a transaction
+// that was open throughout the request.
 func (t *T) WantOpenTxnsHidden(a FetchResult) {
 	for _, b := range model.U2b(a.FetchObservation) {
 		t.ReportAs(Must, a.Partition, b.Offset, b.Expected, b.Observed)
 	}
 }
 
-// Stopwatch measures from now on, without the time for which brokers asked the
-// client to wait.
+// Stopwatch returns a function that reports the time elapsed since this call,
+// excluding broker throttle time.
 func (t *T) Stopwatch() func() time.Duration {
 	begin, before := time.Now(), t.throttled()
 	return func() time.Duration { return time.Since(begin) - (t.throttled() - before) }
@@ -99,34 +98,35 @@ func (t *T) throttled() time.Duration {
 	return t.result.Throttled
 }
 
-// WaitStable waits until nothing of a partition is held back. What a reader gets
-// says nothing before: without it the script ends.
+// WaitStable waits until the LSO equals the high watermark. On timeout it stops
+// the scenario as inconclusive, because reads would be incomplete.
 func (t *T) WaitStable(p model.Partition) {
 	if !t.TryWaitStable(p) {
 		t.Inconclusivef("the last stable offset of %s stays below the high watermark", p)
 	}
 }
 
-// TryWaitStable waits until nothing of a partition is held back, and reports whether
-// that came. Only where nothing is open.
+// TryWaitStable reports whether the LSO reaches the high watermark in time. The
+// partition must have no open transactions.
 func (t *T) TryWaitStable(p model.Partition) bool {
 	return t.WaitLSOCondition(SettleTimeout, p, func() bool { return t.LSO(p) == t.HighWatermark(p) })
 }
 
-// WantEventuallyStable asserts that nothing of a partition is held back once everything in
-// it has ended. Without it, a reader who gets nothing of what was aborted proves
-// nothing: it may not get that far.
+// WantEventuallyStable asserts that the LSO reaches the high watermark after all
+// transactions have ended. Without this check, a stuck LSO could be mistaken for
+// correct filtering of aborted records.
 func (t *T) WantEventuallyStable(p model.Partition) bool {
 	if t.TryWaitStable(p) {
 		return true
 	}
 	lso := t.LSO(p)
-	t.ReportAs(t.LivenessClass(), p, lso, fmt.Sprintf("the last stable offset at the high watermark within %v: every transaction has ended", t.Scale(SettleTimeout)),
+	t.ReportAs(t.LivenessClass(), p, lso, fmt.Sprintf("the last stable offset at the high watermark within %v, because every transaction has ended", t.Scale(SettleTimeout)),
 		fmt.Sprintf("LSO %d, HW %d", lso, t.HighWatermark(p)))
 	return false
 }
 
-// WaitLSOCondition waits for something about the last stable offset.
+// WaitLSOCondition reports whether a condition on the LSO becomes true in time.
+// A timeout marks the scenario as late.
 func (t *T) WaitLSOCondition(limit time.Duration, p model.Partition, condition func() bool) bool {
 	ok := t.WaitUntil(t.Scale(limit), "the last stable offset of "+p.String(), condition)
 	if !ok {
@@ -135,7 +135,7 @@ func (t *T) WaitLSOCondition(limit time.Duration, p model.Partition, condition f
 	return ok
 }
 
-// TryWaitLSO waits until the last stable offset is where it has to be.
+// TryWaitLSO reports whether the LSO becomes lso in time.
 func (t *T) TryWaitLSO(p model.Partition, lso int64) bool {
 	return t.WaitLSOCondition(SettleTimeout, p, func() bool { return t.LSO(p) == lso })
 }

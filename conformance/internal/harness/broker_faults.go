@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// What a hook does to a broker.
+// Actions that the hook performs on a broker.
 const (
 	ActionKill   = "kill"
 	ActionStop   = "stop"
@@ -23,11 +23,11 @@ const (
 	ActionResume = "resume"
 )
 
-// hookLimit bounds one action of the hook.
+// hookLimit is the timeout for one hook action.
 const hookLimit = 2 * time.Minute
 
-// hook has something done to a broker. It is never cut short by the end of a
-// scenario or of the run: half of an action would leave nobody knows what.
+// hook runs a hook action. It ignores cancellation of ctx, because an
+// interrupted action would leave the broker in an unknown state.
 func (r *Runner) hook(ctx context.Context, action string, broker int32) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(float64(hookLimit)*max(r.options.TimeoutScale, 1)))
 	defer cancel()
@@ -37,13 +37,13 @@ func (r *Runner) hook(ctx context.Context, action string, broker int32) error {
 	return nil
 }
 
-// RunHook does something to a broker. From the first time on, the scenario takes it
-// for ordinary that brokers do not answer. If the hook fails, the script ends.
+// RunHook runs a hook action on a broker and stops the scenario if it fails. It
+// implies TolerateBrokerFaults.
 func (t *T) RunHook(action string, broker int32) {
 	t.TolerateBrokerFaults()
 	undone := action == ActionStart || action == ActionResume
 	if !undone {
-		t.noteDown(broker, action) // whatever becomes of it
+		t.noteDown(broker, action) // even a failed action may take the broker down
 	}
 	if err := t.run.hook(t.ctx, action, broker); err != nil {
 		t.Inconclusivef("%v", err)
@@ -53,7 +53,8 @@ func (t *T) RunHook(action string, broker int32) {
 	}
 }
 
-// noteDown remembers what was done to a broker; "" when it is undone.
+// noteDown records the action that took a broker down. An empty action marks the
+// broker as up.
 func (t *T) noteDown(broker int32, action string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -69,16 +70,16 @@ func (t *T) noteDown(broker int32, action string) {
 	}
 }
 
-// downNow are the brokers that a hook took away, and how.
+// downNow returns the brokers that are down, each with the action that caused it.
 func (t *T) downNow() map[int32]string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.down)
 }
 
-// restore has every broker run again that the script left stopped or paused,
-// however the script ended, and waits until these answer. What did not work
-// stands in the report among the things left behind.
+// restore starts or resumes every broker that the scenario left down, regardless
+// of its outcome, and waits for each to accept connections. Brokers that stay
+// down are reported as leftovers.
 func (t *T) restore() {
 	left := t.downNow()
 	ctx := context.WithoutCancel(t.ctx)
@@ -89,18 +90,18 @@ func (t *T) restore() {
 		}
 		limit, err := hookLimit, t.run.hook(ctx, undo, broker)
 		if err != nil {
-			limit = glance // perhaps it had never been away
+			limit = glance // the broker may never have gone down
 		}
 		answers := t.run.answersAgain(ctx, broker, time.Duration(float64(limit)*max(t.run.options.TimeoutScale, 1)))
 		if err = cmp.Or(err, answers); answers != nil {
-			t.run.reportBrokerDown(fmt.Sprintf("broker %d, after the %s of %s: %v", broker, left[broker], t.Case.ID, err))
+			t.run.reportBrokerDown(fmt.Sprintf("broker %d, after %s in %s: %v", broker, left[broker], t.Case.ID, err))
 			continue
 		}
 		t.noteDown(broker, "")
 	}
 }
 
-// answersAgain waits until a broker lets clients in.
+// answersAgain waits until a broker accepts connections.
 func (r *Runner) answersAgain(ctx context.Context, broker int32, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -113,10 +114,10 @@ func (r *Runner) answersAgain(ctx context.Context, broker int32, limit time.Dura
 	}
 }
 
-// glance bounds a look at whether a broker answers.
+// glance is the timeout for one connection attempt.
 const glance = 2 * time.Second
 
-// answersNow is nil if a broker answers a client that comes anew.
+// answersNow returns nil if the broker accepts a new connection.
 func (r *Runner) answersNow(ctx context.Context, broker int32) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(glance)*max(r.options.TimeoutScale, 1)))
 	defer cancel()
@@ -137,32 +138,31 @@ func (r *Runner) reportBrokerDown(message string) {
 // Ping returns nil if the broker accepts a new connection.
 func (t *T) Ping(broker int32) error { return t.run.answersNow(t.ctx, broker) }
 
-// While brokers come and go, everything may take longer: until a broker is held
-// for dead, until its partitions have other leaders, until markers have their
-// replicas. Brokers of default settings need 9 s for the first alone.
+// roughPatience multiplies timeouts during broker faults, to allow for failure
+// detection, leader election and marker replication. With default broker
+// settings, failure detection alone takes 9 s.
 const roughPatience = 6
 
-// roughAnswer bounds an exchange while brokers come and go, beside what its
-// request lets the broker wait: one that is paused never answers.
+// roughAnswer is the request timeout during broker faults, added to the
+// request's own wait time. A paused broker never responds.
 const roughAnswer = 5 * time.Second
 
-// TolerateBrokerFaults has the scenario take it for ordinary that brokers do not
-// answer.
+// TolerateBrokerFaults makes the rest of the scenario treat unresponsive brokers
+// as expected.
 func (t *T) TolerateBrokerFaults() {
 	if !t.BrokerFaultsActive() {
-		t.Controller() // so that every broker's address is known
+		t.Controller() // load every broker's address
 		t.brokerFaultsActive.Store(true)
 	}
 }
 
-// outage reports whether an exchange had no answer for a reason that passes
-// with time, because brokers come and go.
+// outage reports whether err is a transient transport error during broker faults.
 func (t *T) outage(err error) bool {
 	return t.BrokerFaultsActive() && t.ctx.Err() == nil &&
 		(errors.Is(err, wire.ErrDisconnected) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrUnreachable))
 }
 
-// exchange sends one request on a lane of the trial.
+// exchange sends one request on the connection named by lane.
 func (t *T) exchange(broker int32, lane string, wait time.Duration, req kmsg.Request) *wire.Exchange {
 	if !t.BrokerFaultsActive() {
 		return t.Client.Do(t.ctx, broker, lane, req)
@@ -175,8 +175,8 @@ func (t *T) exchange(broker int32, lane string, wait time.Duration, req kmsg.Req
 	return t.Client.Do(ctx, t.somebody(), lane, req)
 }
 
-// somebody is a broker to ask what any broker knows: not one that a hook took
-// away, and another one each time that one did not answer.
+// somebody picks a broker that the hook has not taken down. It rotates to the
+// next broker after each failed request.
 func (t *T) somebody() int32 {
 	down := t.downNow()
 	up := slices.DeleteFunc(slices.Clone(t.Features().Brokers), func(b int32) bool { return down[b] != "" })
@@ -186,10 +186,11 @@ func (t *T) somebody() int32 {
 	return up[int(t.turns.Load())%len(up)]
 }
 
-// anybody sends a request that any broker answers, until one does.
+// anybody sends a request that any broker can serve, trying brokers until one
+// responds.
 func (t *T) anybody(lane string, req kmsg.Request) *wire.Exchange {
 	var e *wire.Exchange
-	t.WaitUntil(t.Scale(SettleTimeout), "a broker that answers", func() bool {
+	t.WaitUntil(t.Scale(SettleTimeout), "a response from any broker", func() bool {
 		e = t.exchange(wire.Bootstrap, lane, 0, req)
 		if t.outage(e.Err) {
 			t.turns.Add(1)
@@ -200,20 +201,20 @@ func (t *T) anybody(lane string, req kmsg.Request) *wire.Exchange {
 	return e
 }
 
-// DisableBroker stops a broker in some way, and ends the script if it answers all
-// the same.
+// DisableBroker kills, stops or pauses a broker. It stops the scenario if the
+// broker keeps responding.
 func (t *T) DisableBroker(action string, broker int32) {
 	t.RunHook(action, broker)
-	gone := t.WaitUntil(t.Scale(LSOTimeout), fmt.Sprintf("the end of broker %d", broker), func() bool {
+	gone := t.WaitUntil(t.Scale(LSOTimeout), fmt.Sprintf("the outage of broker %d", broker), func() bool {
 		return t.Ping(broker) != nil
 	})
-	t.Precondition(gone, "broker %d answers after the %s of the hook", broker, action)
+	t.Precondition(gone, "broker %d still responds after the hook's %s action", broker, action)
 	if !gone {
-		t.Inconclusivef("broker %d answers after the %s of the hook", broker, action)
+		t.Inconclusivef("broker %d still responds after the hook's %s action", broker, action)
 	}
 }
 
-// RestoreBroker undoes DisableBroker, and waits until the cluster is whole.
+// RestoreBroker undoes DisableBroker and waits until the cluster is healthy.
 func (t *T) RestoreBroker(broker int32) {
 	action := ActionStart
 	if t.downNow()[broker] == ActionPause {
@@ -223,23 +224,24 @@ func (t *T) RestoreBroker(broker int32) {
 	t.WaitClusterHealthy()
 }
 
-// ReplicaSyncTimeout bounds the time until replicas follow again, beside roughPatience.
+// ReplicaSyncTimeout is the time allowed for replicas to rejoin the ISR, before
+// scaling by brokerFaultTimeoutScale.
 const ReplicaSyncTimeout = 20 * time.Second
 
-// WaitClusterHealthy waits until every broker is there, and every partition of the trial has
-// a leader and all of its replicas in sync. Transactions themselves lie in a
-// topic of the cluster's own, which is looked at if it may be.
+// WaitClusterHealthy waits until every broker is up and every partition of the
+// scenario has a leader and a full ISR. It also checks the transaction state
+// topic if its metadata is accessible.
 func (t *T) WaitClusterHealthy() {
 	why := ""
-	if !t.WaitUntil(t.Scale(ReplicaSyncTimeout), "a whole cluster", func() bool {
+	if !t.WaitUntil(t.Scale(ReplicaSyncTimeout), "a healthy cluster", func() bool {
 		why = t.clusterProblem()
 		return why == ""
 	}) {
-		t.InconclusiveCausef(CauseUnavailable, "the cluster does not become whole again: %s", why)
+		t.InconclusiveCausef(CauseUnavailable, "the cluster did not recover: %s", why)
 	}
 }
 
-// transactionLog is the topic in which Apache Kafka keeps transactions.
+// transactionLog is the topic in which Apache Kafka stores transaction state.
 const transactionLog = "__transaction_state"
 
 func (t *T) clusterProblem() string {
@@ -250,7 +252,7 @@ func (t *T) clusterProblem() string {
 	}
 	t.mu.Lock()
 	topics := append(slices.Clone(t.topics), transactionLog)
-	for _, p := range t.order { // of topics that scenarios share
+	for _, p := range t.order { // includes partitions of shared topics
 		topics = append(topics, p.Topic)
 	}
 	t.mu.Unlock()

@@ -7,41 +7,41 @@ import (
 	"example.com/readcommitted/conformance/internal/cluster"
 )
 
-// Case is one situation and what is required in it.
+// Case defines a scenario and the requirement that it checks.
 type Case struct {
-	ID      string // A-02; the letter is the family
-	Name    string // start-offset-sweep
+	ID      string // such as A-02; the letter is the family
+	Name    string // such as start-offset-sweep
 	Class   Class
 	Profile Profile // the smallest profile that runs it
 
-	Requirement  string // one sentence: what the cluster must do
-	Consequence  string // one sentence: what users suffer otherwise
-	Precondition string // what proves that the situation existed
-	Log          string // the situation, drawn; "" if there is no single one
-	KnownBugs    string // bugs of this kind that real brokers had, "" for none known
+	Requirement  string // the required behaviour, in one sentence
+	Consequence  string // the user impact of a violation, in one sentence
+	Precondition string // evidence that the scenario reached the state under test
+	Log          string // a sketch of the log, or "" if it varies
+	KnownBugs    string // related bugs in real brokers, if any
 
-	Typical time.Duration // on a local broker
-	Limit   time.Duration // after which it is inconclusive; 0: 60 s
+	Typical time.Duration // typical duration on a local broker
+	Limit   time.Duration // timeout, after which the result is inconclusive; 0 means 60 s
 
 	Requires    []Prerequisite
 	TxnVersions TxnVersions
-	// Exclusive: it measures time, so that nothing runs beside it.
+	// Exclusive makes a timing-sensitive scenario run alone.
 	Exclusive bool
-	// DedicatedTopics: it does something to whole topics, such as deleting one, so that
-	// it never shares one with others.
+	// DedicatedTopics disables topic sharing, for a scenario that alters or
+	// deletes topics.
 	DedicatedTopics bool
-	// NetworkFaults: its connections are those of a network that fails when told to.
+	// NetworkFaults routes the scenario's connections through a fault injector.
 	NetworkFaults bool
 	Run           func(*T)
 }
 
-// defaultLimit bounds a scenario that names no limit of its own.
+// defaultLimit is the default for Case.Limit.
 const defaultLimit = time.Minute
 
-// Family is the letter of the scenario's family.
+// Family returns the letter of the scenario's family.
 func (s *Case) Family() string { return s.ID[:1] }
 
-// DescribePrerequisites are what the cluster or the run must have, in words.
+// DescribePrerequisites returns a description of each prerequisite.
 func (s *Case) DescribePrerequisites() []string {
 	var out []string
 	if s.TxnVersions == OnlyTV2 {
@@ -64,24 +64,25 @@ func (s *Case) NeedsAdmin() bool {
 	return slices.ContainsFunc(s.Requires, func(n Prerequisite) bool { return n.what == RequiresAdmin.what })
 }
 
-// Implemented reports whether the scenario can run anywhere, and is not only listed.
+// Implemented reports whether the scenario is runnable rather than a placeholder.
 func (s *Case) Implemented() bool {
 	return !slices.ContainsFunc(s.Requires, func(n Prerequisite) bool {
 		return n.missing(&cluster.Features{TV2: true}, &Options{}) == ReasonNotImplemented
 	})
 }
 
-// TxnVersions says for which versions of the protocol a scenario runs.
+// TxnVersions selects the transaction versions that a scenario runs with.
 type TxnVersions int8
 
+// Transaction version selections.
 const (
-	EachTV TxnVersions = iota // once for each that the cluster has
+	EachTV TxnVersions = iota // once per version that the cluster supports
 	OnlyTV1
 	OnlyTV2
-	NewestTV // once, with the newest: it has no transactions, or the protocol does not matter
+	NewestTV // once, for scenarios that do not depend on the version
 )
 
-// of are the levels to run, given the newest that the cluster has.
+// of returns the versions to run, given the newest that the cluster supports.
 func (l TxnVersions) of(newest TxnVersion) []TxnVersion {
 	switch {
 	case l == OnlyTV1:

@@ -5,35 +5,36 @@ import (
 	"slices"
 )
 
-// Class is how much a scenario's requirement weighs.
+// Class is the severity of a scenario's requirement.
 type Class string
 
-// The classes. An upper bound on time is Live, never Must.
+// Requirement classes. A time limit is always Live, never Must.
 const (
-	Must   Class = "MUST"   // safety: a miss is a failure
-	Live   Class = "LIVE"   // progress within a bound: tried again once with the bound doubled
-	Should Class = "SHOULD" // parity with Apache Kafka: a miss is a warning
-	Info   Class = "INFO"   // records a fact
+	Must   Class = "MUST"   // safety; a violation is a failure
+	Live   Class = "LIVE"   // liveness; retried once with doubled timeouts
+	Should Class = "SHOULD" // parity with Apache Kafka; a violation is a warning
+	Info   Class = "INFO"   // informational
 )
 
-// Required reports whether a run has to decide scenarios of this class.
+// Required reports whether scenarios of this class must have a conclusive result.
 func (c Class) Required() bool { return c == Must || c == Live }
 
-// Outcome is what a scenario came to.
+// Outcome is the result of a scenario.
 type Outcome string
 
-// The outcomes.
+// Scenario outcomes.
 const (
 	Pass         Outcome = "PASS"
 	Fail         Outcome = "FAIL"
 	Warn         Outcome = "WARN"
 	Skip         Outcome = "SKIP"
-	Inconclusive Outcome = "INCONCLUSIVE" // nothing was decided; never a pass
+	Inconclusive Outcome = "INCONCLUSIVE" // undecided; never treated as a pass
 )
 
-// rank orders outcomes when one scenario has several: the last one counts.
+// rank orders outcomes by severity.
 var rank = map[Outcome]int{Skip: 0, Pass: 1, Warn: 2, Inconclusive: 3, Fail: 4}
 
+// Worse returns the more severe of two outcomes.
 func Worse(a, b Outcome) Outcome {
 	if rank[b] > rank[a] {
 		return b
@@ -41,12 +42,12 @@ func Worse(a, b Outcome) Outcome {
 	return a
 }
 
-// Profile is a set of scenarios. Smoke, Standard and Extended each contain the
-// ones before. Destructive are those that need a hook to the brokers, and Soak
-// those that need hours, and nothing else.
+// Profile is a set of scenarios. Standard includes Smoke, and Extended includes
+// Standard. Destructive contains only the scenarios that need a broker hook, and
+// Soak only those that take hours.
 type Profile string
 
-// The profiles.
+// Scenario profiles.
 const (
 	Smoke       Profile = "smoke"
 	Standard    Profile = "standard"
@@ -55,10 +56,10 @@ const (
 	Soak        Profile = "soak"
 )
 
-// profiles are all profiles, the smallest first.
+// profiles lists all profiles, smallest first.
 var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak}
 
-// Includes reports whether a profile runs a scenario whose smallest one is of.
+// Includes reports whether p runs the scenarios of the given profile.
 func (p Profile) Includes(of Profile) bool {
 	if p == Destructive || p == Soak {
 		return of == p
@@ -66,12 +67,12 @@ func (p Profile) Includes(of Profile) bool {
 	return slices.Index(profiles, of) <= slices.Index(profiles, p)
 }
 
-// TxnVersion is the version of the transaction protocol that a scenario's producers
-// speak: 1 with AddPartitionsToTxn and EndTxn up to v4, 2 with Produce v12 and
-// EndTxn v5 (KIP-890).
+// TxnVersion is the transaction protocol version that a scenario's producers
+// use. Version 1 uses AddPartitionsToTxn and EndTxn up to v4. Version 2 uses
+// Produce v12 and EndTxn v5 (KIP-890).
 type TxnVersion int16
 
-// The levels.
+// Transaction versions.
 const (
 	TV1 TxnVersion = 1
 	TV2 TxnVersion = 2
@@ -79,14 +80,14 @@ const (
 
 func (l TxnVersion) String() string { return fmt.Sprintf("TV%d", int16(l)) }
 
-// Subject is what a finding is about.
+// Subject is the component that a finding is attributed to.
 type Subject string
 
-// Subjects. That of a client is Client and its name.
+// Fixed subjects. See also [SubjectConsumer].
 const (
 	SubjectCluster Subject = "cluster"
 	SubjectChecker Subject = "checker"
 )
 
-// SubjectConsumer is the subject of a finding about a reader under judgement.
+// SubjectConsumer returns the subject for a consumer under test.
 func SubjectConsumer(name string) Subject { return Subject("client " + name) }

@@ -13,30 +13,30 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// topicDefaults are what scenarios count on, and what a cluster may have set
-// otherwise for topics that do not say: records stay and need no keys, batches
-// keep their size, and their time may be past.
+// topicDefaults overrides cluster defaults that could break scenarios. Records
+// must be retained, need no key, not be recompressed, and may have old
+// timestamps.
 var topicDefaults = map[string]string{
 	"cleanup.policy":                  "delete",
 	"retention.ms":                    "-1",
 	"retention.bytes":                 "-1",
 	"compression.type":                "producer",
-	"message.timestamp.before.max.ms": "31536000000", // a year; the default would leave its predecessor in force
+	"message.timestamp.before.max.ms": "31536000000", // one year; the default would defer to the deprecated config
 }
 
-// compactionDefaults are the same for topics that are compacted.
+// compactionDefaults extends topicDefaults for compacted topics.
 var compactionDefaults = map[string]string{
 	"min.compaction.lag.ms": "0",
 	"max.compaction.lag.ms": "9223372036854775807",
 }
 
-// topicSettings are what a new topic is asked to have.
+// topicSettings holds the configs to request for a new topic.
 type topicSettings struct {
-	fixed   map[string]string // by the user and the scenario
-	refused map[string]bool   // names of defaults to leave out
+	fixed   map[string]string // set by the user or the scenario
+	refused map[string]bool   // defaults that the cluster rejected
 }
 
-// defaults are those that are neither overruled nor refused.
+// defaults returns the default configs that are neither overridden nor rejected.
 func (s *topicSettings) defaults() map[string]string {
 	all := maps.Clone(topicDefaults)
 	if strings.Contains(s.fixed["cleanup.policy"], "compact") {
@@ -49,7 +49,7 @@ func (s *topicSettings) defaults() map[string]string {
 	return all
 }
 
-// configs are the settings as they go into a request.
+// configs returns the configs for a CreateTopics request.
 func (s *topicSettings) configs() (out []kmsg.CreateTopicsRequestTopicConfig) {
 	values := s.defaults()
 	maps.Copy(values, s.fixed)
@@ -61,8 +61,8 @@ func (s *topicSettings) configs() (out []kmsg.CreateTopicsRequestTopicConfig) {
 	return out
 }
 
-// yield leaves out the defaults that a cluster's refusal names, or all of them
-// if it names none, and returns which; nil if there were none.
+// yield drops the defaults named in a broker's error message, or all defaults if
+// it names none. It returns the dropped names, or nil if no defaults were left.
 func (s *topicSettings) yield(refusal string) (names []string) {
 	all := slices.Sorted(maps.Keys(s.defaults()))
 	for _, name := range all {
@@ -79,13 +79,14 @@ func (s *topicSettings) yield(refusal string) (names []string) {
 	return names
 }
 
-// refusedDefaults remembers for a run which defaults the cluster does not take.
+// refusedDefaults records the default configs that the cluster rejected during a
+// run.
 type refusedDefaults struct {
 	mu    sync.Mutex
 	names map[string]bool
 }
 
-// known is a copy.
+// known returns a copy of the rejected names.
 func (r *refusedDefaults) known() map[string]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -94,7 +95,7 @@ func (r *refusedDefaults) known() map[string]bool {
 	return out
 }
 
-// learn adds those without which a topic was created.
+// learn records the defaults that had to be dropped to create a topic.
 func (r *refusedDefaults) learn(names map[string]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,8 +105,8 @@ func (r *refusedDefaults) learn(names map[string]bool) {
 	maps.Copy(r.names, names)
 }
 
-// BrokerConfig is a numeric setting of a broker; ok is false if the cluster
-// does not tell it, and withheld says that it takes a right to be told.
+// BrokerConfig returns a numeric broker config. ok is false if the value is
+// unavailable, and denied is true if the cause is a missing ACL.
 func (t *T) BrokerConfig(broker int32, name string) (value int64, ok, withheld bool) {
 	if t.Features().MaxVersion(kmsg.DescribeConfigs, 4) < 0 {
 		return 0, false, false
@@ -123,34 +124,35 @@ func (t *T) BrokerConfig(broker int32, name string) (value int64, ok, withheld b
 	return value, err == nil, false
 }
 
-// TopicConfig is a setting of a topic as it is in force. Where the cluster
-// does not tell it, it is as good as refused, and the script ends.
+// TopicConfig returns the effective value of a topic config. If the cluster does
+// not report it, the scenario is skipped as if the config had been rejected.
 func (t *T) TopicConfig(topic, name string) string {
 	told, e := t.setting(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
 	if e.Err != nil {
-		t.StopRequestFailed("describe the settings of "+topic, e)
+		t.StopRequestFailed("DescribeConfigs for "+topic, e)
 	}
 	for _, r := range e.Response.(*kmsg.DescribeConfigsResponse).Resources {
 		if r.ErrorCode != 0 {
-			t.skipIfDeclined("describe the settings of "+topic, e.Request, r.ErrorCode)
+			t.skipIfDeclined("DescribeConfigs for "+topic, e.Request, r.ErrorCode)
 		}
 	}
 	if told == nil {
-		t.Notef("the cluster does not tell %s of a topic", name)
-		t.Skip(ReasonConfigRejected, "the cluster does not tell "+name+" of a topic")
+		t.Notef("the cluster does not report %s for topics", name)
+		t.Skip(ReasonConfigRejected, "the cluster does not report "+name+" for topics")
 	}
 	return *told
 }
 
-// SkipConfigMismatch ends the script: a topic did not get the setting that was asked
-// for.
+// SkipConfigMismatch skips the scenario because a topic config differs from the
+// requested value.
 func (t *T) SkipConfigMismatch(name, told, asked string) {
-	what := fmt.Sprintf("%s of a new topic is %s where %s was asked for", name, told, asked)
+	what := fmt.Sprintf("%s of a new topic is %s instead of the requested %s", name, told, asked)
 	t.Notef("%s", what)
 	t.Skip(ReasonConfigRejected, what)
 }
 
-// setting asks a broker for a setting of a resource, nil if it does not tell.
+// setting sends DescribeConfigs for one config. The value is nil if the broker
+// does not report it.
 func (t *T) setting(broker int32, kind kmsg.ConfigResourceType, of, name string) (value *string, e *wire.Exchange) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = t.APIVersion(kmsg.DescribeConfigs, 4)

@@ -13,80 +13,80 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Consumer is a reader under judgement, such as a consumer library. Scenarios of
-// family C compare what it delivers with the log.
+// Consumer is a consumer implementation under test. Scenarios in family C
+// compare the records it returns with the log.
 type Consumer interface {
-	// Name names the client in reports.
+	// Name identifies the consumer in reports.
 	Name() string
-	// Open begins to read.
+	// Open starts consuming the assigned partition.
 	Open(ctx context.Context, from Assignment) (ConsumerSession, error)
 }
 
-// Assignment is what a client is to read.
+// Assignment specifies the partition to consume and how to consume it.
 type Assignment struct {
 	Topic     string
 	Partition int32
-	Offset    int64 // where to begin
-	Committed bool  // at read_committed, else at read_uncommitted
+	Offset    int64 // start offset
+	Committed bool  // read_committed if true, otherwise read_uncommitted
 
-	// Dial makes the client's connections, TLS included; nil: it makes them
-	// itself.
+	// Dial opens the consumer's connections, including TLS. If nil, the consumer
+	// uses its own dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// MaxWait is how long a Fetch may wait at the broker for something to come;
-	// 0: as long as the client has it by default.
+	// MaxWait is the maximum wait time of Fetch requests. Zero means the
+	// consumer's default.
 	MaxWait time.Duration
 }
 
-// ConsumerSession is a client that reads one partition.
+// ConsumerSession consumes one partition.
 type ConsumerSession interface {
-	// Next waits for records and returns some of them, in order; none, and no
-	// error, if the context ended first. The records stay as they are.
+	// Next waits for records and returns them in order. It returns no records and
+	// no error if ctx ends first. The session must not modify returned records.
 	Next(ctx context.Context) ([]Record, error)
-	// State is where the reader stands, as it says itself.
+	// State returns the consumer's self-reported progress.
 	State() ConsumerState
-	// Close ends the reading.
+	// Close ends the session.
 	Close()
 }
 
-// Record is a record as a client handed it out.
+// Record is a record returned by a consumer.
 type Record struct {
 	Offset     int64
 	Key, Value []byte
 }
 
-// ConsumerState is where a reader stands, as it says itself; -1 for what a client does
-// not tell.
+// ConsumerState is a consumer's self-reported progress. Unreported values are -1.
 type ConsumerState struct {
-	Position int64 // one past what it has passed, invisible batches included
-	End      int64 // the end offset that it measures its lag by
+	Position int64 // next offset to consume; advances past filtered batches too
+	End      int64 // end offset used to compute Lag
 	Lag      int64
 
-	// Anomalies are contradictions in the broker's answers that it noticed.
+	// Anomalies lists the inconsistencies that the consumer detected in broker
+	// responses.
 	Anomalies []string
 }
 
-// Seeker is a [ConsumerSession] that can go to another offset without being opened
-// anew. Scenarios that begin at many offsets use it where it is there.
+// Seeker is a [ConsumerSession] that can seek without being reopened. Scenarios
+// that try many start offsets use it if available.
 type Seeker interface {
 	ConsumerSession
 
-	// SeekTo makes the next record the one at offset, or the first one after it.
-	// Nothing that was on its way from before is handed out any more.
+	// SeekTo moves to the first record at or after offset. It discards buffered
+	// and in-flight records.
 	SeekTo(offset int64)
 }
 
-// Replayer is a [Consumer] that can be given an answer to a Fetch by hand.
+// Replayer is a [Consumer] that can process a supplied Fetch response.
 type Replayer interface {
 	Consumer
 
-	// Replay returns what the client would hand out of one partition of an
-	// answer that it got for a Fetch at from.Offset. It must not change the
-	// answer.
-	Replay(from Assignment, answer *kmsg.FetchResponseTopicPartition) ([]Record, error)
+	// Replay returns the records that the consumer would deliver from one
+	// partition of the response to a Fetch at from.Offset. It must not modify the
+	// response.
+	Replay(from Assignment, resp *kmsg.FetchResponseTopicPartition) ([]Record, error)
 }
 
-// Reader is one client that reads one partition.
+// Reader polls a consumer session and collects its records.
 type Reader struct {
 	t         *T
 	Consumer  Consumer
@@ -95,35 +95,36 @@ type Reader struct {
 
 	Records []Record
 	State   ConsumerState
-	said    error  // by the last call, nil if that went well
-	Failure string // why it hands out nothing more
-	stalled bool   // because it stands still, and says nothing
+	said    error  // error from the last poll, if any
+	Failure string // why the reader stopped, or ""
+	stalled bool   // stopped making progress without an error
 }
 
 const (
-	// StallTimeout is how long a reader may stand still although there is more to get.
+	// StallTimeout is how long a reader may make no progress while records are
+	// available.
 	StallTimeout = 10 * time.Second
-	// LongStallTimeout is the same where time is not what is judged.
+	// LongStallTimeout replaces StallTimeout in scenarios that do not test timing.
 	LongStallTimeout = 3 * StallTimeout
-	// erring is how long a reader may say errors before that counts: readers may
-	// say what they go on to try again.
+	// erring is how long a reader may return errors before it fails. Consumers may
+	// surface errors that they then retry.
 	erring = 5 * time.Second
-	// LingerTime is how long a reader is watched that should hand out nothing
-	// more, and glancing if there is nothing more in the log either.
+	// LingerTime is how long to keep polling a reader that should return no more
+	// records. shortLingerTime applies if the log has no more data either.
 	LingerTime = 250 * time.Millisecond
 	glancing   = 50 * time.Millisecond
-	// pulling bounds one wait for records. A reader that fetches while it is
-	// waited for, and not before, needs time for that.
+	// pulling caps the timeout of one poll. It must be long enough for a consumer
+	// that fetches only while it is polled.
 	pulling = 2 * time.Second
 )
 
-// unlimited is more records than any scenario writes: a reader that hands out
-// more goes round in circles.
+// unlimited exceeds the record count of any scenario. A reader that returns more
+// is looping.
 const unlimited = 100_000
 
-// OpenReader begins to read with a client; nil if it is not to be judged: because it
-// cannot be opened, which leaves the scenario undecided, or because enough was
-// found against it already, and one that stands still takes long each time.
+// OpenReader opens a session of c. It returns nil if Open fails, which makes the
+// scenario inconclusive. It also returns nil if c has reached the finding limit,
+// to avoid waiting repeatedly for a stalled consumer.
 func (t *T) OpenReader(c Consumer, a Assignment) *Reader {
 	if t.convicted(c) {
 		return nil
@@ -152,13 +153,13 @@ func (t *T) convicted(c Consumer) bool {
 	return found >= findingsShown
 }
 
-// Close ends the reading. What was handed out is not judged by it.
+// Close closes the session. It does not check the returned records.
 func (r *Reader) Close() {
 	_ = CallConsumer(func() error { r.Session.Close(); return nil })
 }
 
-// Poll takes what the client hands out within a moment, and reports whether it
-// got on.
+// Poll polls once with the given timeout and reports whether the consumer made
+// progress.
 func (r *Reader) Poll(limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(r.t.ctx, limit)
 	defer cancel()
@@ -181,31 +182,31 @@ func (r *Reader) Poll(limit time.Duration) bool {
 	return len(fresh) > 0 || r.State.Position != before
 }
 
-// PollUntil pulls until a condition holds, and reports whether it came to that. A
-// client that stands still for limit is in trouble, and one that only says
-// errors is so earlier.
+// PollUntil polls until done returns true, and reports whether the reader got
+// there without failing. The reader fails after making no progress for the given
+// timeout, or sooner if it keeps returning errors.
 func (r *Reader) PollUntil(limit time.Duration, done func() bool) bool {
 	stood := time.Duration(0)
 	for wait := PollInterval; r.Failure == "" && !done(); wait = min(2*wait, pulling) {
 		begin := time.Now()
 		moved := r.Poll(wait)
-		stood += min(time.Since(begin), 2*wait) // more is the machine's, not the reader's
+		stood += min(time.Since(begin), 2*wait) // do not charge scheduling delays to the consumer
 		if moved {
 			stood, wait = 0, PollInterval
 		}
 		switch {
 		case len(r.Records) > unlimited:
-			r.Failure = fmt.Sprintf("more than %d records were handed out", unlimited)
+			r.Failure = fmt.Sprintf("more than %d records were returned", unlimited)
 		case r.said != nil && stood > r.t.Scale(min(limit, erring)):
 			r.Failure = r.said.Error()
 		case stood > r.t.Scale(limit):
-			r.stalled, r.Failure = true, fmt.Sprintf("nothing was handed out for %v", stood.Round(time.Millisecond))
+			r.stalled, r.Failure = true, fmt.Sprintf("no records were returned for %v", stood.Round(time.Millisecond))
 		}
 	}
 	return r.Failure == ""
 }
 
-// NextOffset is one past the highest offset that was handed out.
+// NextOffset returns the highest returned offset plus one.
 func (r *Reader) NextOffset() int64 {
 	next := int64(0)
 	for _, d := range r.Records {
@@ -214,8 +215,8 @@ func (r *Reader) NextOffset() int64 {
 	return next
 }
 
-// ReadAll reads to the last record of the truth, and on for a moment if the log
-// has more than the reader should hand out.
+// ReadAll polls up to the last expected record. It then lingers if the log has
+// further data that the reader must not return.
 func (r *Reader) ReadAll(w ExpectedRecords) {
 	if !r.PollUntil(LongStallTimeout, func() bool { return r.NextOffset() > w.LastOffset() }) || w.closed() {
 		return
@@ -223,6 +224,7 @@ func (r *Reader) ReadAll(w ExpectedRecords) {
 	r.Linger()
 }
 
+// Linger polls for LingerTime to catch unexpected records.
 func (r *Reader) Linger() {
 	end := time.Now().Add(r.t.Scale(LingerTime))
 	for left := time.Until(end); r.Failure == "" && left > 0; left = time.Until(end) {
@@ -230,10 +232,10 @@ func (r *Reader) Linger() {
 	}
 }
 
-// Readers are several clients that read the same partition.
+// Readers is a set of readers of the same partition.
 type Readers []*Reader
 
-// OpenReaders begins to read with every client.
+// OpenReaders opens a reader for each consumer under test.
 func (t *T) OpenReaders(a Assignment) (rs Readers) {
 	for _, c := range t.Options().Consumers {
 		if r := t.OpenReader(c, a); r != nil {
@@ -243,7 +245,7 @@ func (t *T) OpenReaders(a Assignment) (rs Readers) {
 	return rs
 }
 
-// Each does something with every reading, side by side.
+// Each calls do for every reader concurrently.
 func (rs Readers) Each(t *T, do func(*Reader)) {
 	functions := make([]func(), len(rs))
 	for i, r := range rs {
@@ -252,13 +254,14 @@ func (rs Readers) Each(t *T, do func(*Reader)) {
 	t.Concurrently(functions...)
 }
 
+// Close closes every reader.
 func (rs Readers) Close() {
 	for _, r := range rs {
 		r.Close()
 	}
 }
 
-// panicError is a panic of a client.
+// panicError is a panic recovered from a consumer.
 type panicError struct {
 	cause any
 	stack []byte
@@ -266,7 +269,7 @@ type panicError struct {
 
 func (e *panicError) Error() string { return fmt.Sprintf("panic: %v\n%s", e.cause, e.stack) }
 
-// CallConsumer calls into a client. A panic is an error of the client's.
+// CallConsumer runs consumer code and converts a panic to an error.
 func CallConsumer(call func() error) (err error) {
 	defer func() {
 		if cause := recover(); cause != nil {

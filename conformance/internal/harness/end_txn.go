@@ -9,17 +9,17 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// AddPartitions makes partitions part of the transaction (TV1) without writing to them.
+// AddPartitions adds partitions to the transaction (TV1) without writing to them.
 func (w *Producer) AddPartitions(ps ...model.Partition) {
 	if r := w.TryAddPartitions(ps...); !r.OK() {
 		r.Stop(w.T, "AddPartitionsToTxn")
 	}
 }
 
-// TryAddPartitions is add, for answers that a script wants to see.
+// TryAddPartitions is like AddPartitions but returns the response, even on error.
 func (w *Producer) TryAddPartitions(ps ...model.Partition) Response {
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
-	req.Version = w.T.APIVersion(kmsg.AddPartitionsToTxn, 3) // above are for brokers
+	req.Version = w.T.APIVersion(kmsg.AddPartitionsToTxn, 3) // later versions are broker-only
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = w.TransactionalID, w.ID, w.Epoch
 	for _, p := range ps {
 		topic := kmsg.NewAddPartitionsToTxnRequestTopic()
@@ -52,12 +52,13 @@ func (w *Producer) TryAddPartitions(ps ...model.Partition) Response {
 	return r
 }
 
-// Commit ends the transaction and waits until its markers are in the log.
+// Commit commits the transaction and waits for its markers.
 func (w *Producer) Commit() { w.Finish(true) }
 
-// Abort is commit's opposite.
+// Abort aborts the transaction and waits for its markers.
 func (w *Producer) Abort() { w.Finish(false) }
 
+// Finish commits or aborts the transaction and waits for its markers.
 func (w *Producer) Finish(commit bool) {
 	id, inside := w.ID, w.TxnPartitions()
 	before := map[model.Partition]int{}
@@ -70,14 +71,14 @@ func (w *Producer) Finish(commit bool) {
 	}
 }
 
-// EndTxn ends the transaction; the markers may come later.
+// EndTxn ends the transaction without waiting for its markers.
 func (w *Producer) EndTxn(commit bool) {
 	if r := w.TryEndTxn(commit); !r.OK() {
 		r.Stop(w.T, "EndTxn")
 	}
 }
 
-// TryEndTxn is end, for answers that a script wants to see.
+// TryEndTxn is like EndTxn but returns the response, even on error.
 func (w *Producer) TryEndTxn(commit bool) Response {
 	req := w.EndTxnRequest(commit)
 	w.T.MarkTxnEnding(w.TransactionalID)
@@ -90,6 +91,7 @@ func (w *Producer) TryEndTxn(commit bool) Response {
 	return r
 }
 
+// EndTxnRequest builds an EndTxn request for the current transaction.
 func (w *Producer) EndTxnRequest(commit bool) *kmsg.EndTxnRequest {
 	req := kmsg.NewPtrEndTxnRequest()
 	req.Version = w.T.APIVersion(kmsg.EndTxn, 4)
@@ -100,7 +102,8 @@ func (w *Producer) EndTxnRequest(commit bool) *kmsg.EndTxnRequest {
 	return req
 }
 
-// ended takes over what the answer says of the next transaction.
+// ended resets the producer for the next transaction, adopting the producer ID
+// and epoch from an EndTxn v5+ response.
 func (w *Producer) ended(resp *kmsg.EndTxnResponse) {
 	w.txn++
 	if resp.Version >= 5 && resp.ProducerID >= 0 {
@@ -113,8 +116,8 @@ func (w *Producer) ended(resp *kmsg.EndTxnResponse) {
 	clear(w.groups)
 }
 
-// MarkTxnEnding notes that a request goes out which may end the open transactions
-// of a transactional ID, in all their partitions.
+// MarkTxnEnding records that a request about to be sent may end the open
+// transaction of a transactional ID in all its partitions.
 func (t *T) MarkTxnEnding(name string) {
 	if name == "" {
 		return
@@ -138,20 +141,20 @@ func (t *T) MarkTxnEnding(name string) {
 	}
 }
 
-// WaitMarker waits until the n-th marker of a producer is in the log, and the
-// last stable offset with it where it has to be.
+// WaitMarker waits until a producer's nth marker is in the log and the LSO has
+// advanced accordingly.
 func (t *T) WaitMarker(p model.Partition, producerID int64, n int) {
 	if !t.WaitUntil(t.Scale(SettleTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, producerID) >= n }) {
-		t.ReportAs(Live, p, -1, "a marker of each ended transaction in every partition it touched, within 10 s",
-			"no marker of the producer came")
-		t.Stop(Inconclusive, "a transaction that was ended has no marker in "+p.String())
+		t.ReportAs(Live, p, -1, "a marker in every partition of an ended transaction within 10 s",
+			"no marker for the producer")
+		t.Stop(Inconclusive, "an ended transaction has no marker in "+p.String())
 	}
 	t.MarkTxnComplete(p, producerID)
 }
 
-// MarkTxnComplete notes that a producer's transaction is over in a partition. It is
-// quiet again once the last stable offset has followed; if that does not come,
-// the partition stays unquiet, and the script will see why.
+// MarkTxnComplete records that a producer's transaction is complete in a
+// partition. The partition becomes idle only if the LSO advances in time.
+// Reporting a stuck LSO is left to the scenario.
 func (t *T) MarkTxnComplete(p model.Partition, producerID int64) {
 	t.mu.Lock()
 	at := t.stateLocked(p)
@@ -172,35 +175,36 @@ func (t *T) MarkTxnComplete(p model.Partition, producerID int64) {
 	at.unended -= over
 }
 
-// PropagationTimeout bounds the wait for a last stable offset whose marker is in the log.
+// PropagationTimeout limits the wait for the LSO to advance once a marker is in
+// the log.
 const PropagationTimeout = 2 * time.Second
 
 func (t *T) follows(p model.Partition) bool {
 	return t.WaitLSOCondition(PropagationTimeout, p, func() bool { return t.followed(p) })
 }
 
-// followed reports whether the last stable offset is where the transactions
-// that are still open let it be.
+// followed reports whether the LSO has advanced as far as the open transactions
+// allow.
 func (t *T) followed(p model.Partition) bool {
-	// Others may write meanwhile: what has to be stable comes first.
+	// Compute the target before reading the LSO, because other producers may be
+	// writing.
 	high, want := t.HighWatermark(p), t.stable(p)
 	lso := t.LSO(p)
 	return want < 0 && lso >= high || want >= 0 && lso >= want
 }
 
-// TrySendEndTxn sends an EndTxn whose answer changes nothing of what the producer
-// believes.
+// TrySendEndTxn sends an EndTxn request without updating the producer's state.
 func (w *Producer) TrySendEndTxn(req *kmsg.EndTxnRequest) Response {
 	r := w.T.Retry("EndTxn", func() Response {
 		return ResponseOf(w.T.Do(w.Coordinator(), w.lane(), req))
 	})
 	if r.Err == nil && wire.IsRetriable(r.Code) {
-		w.T.InconclusiveCausef(CauseUnavailable, "EndTxn sent again: %s for too long", r)
+		w.T.InconclusiveCausef(CauseUnavailable, "resent EndTxn: still %s after retries", r)
 	}
 	return r
 }
 
-// SendEndTxn is TrySendEndTxn for who needs an answer.
+// SendEndTxn is like TrySendEndTxn but stops the scenario if it gets no response.
 func (w *Producer) SendEndTxn(req *kmsg.EndTxnRequest) Response {
 	r := w.T.again("EndTxn", w.TrySendEndTxn(req))
 	if r.Err != nil {
@@ -209,7 +213,7 @@ func (w *Producer) SendEndTxn(req *kmsg.EndTxnRequest) Response {
 	return r
 }
 
-// CommitAndDisconnect sends the commit on a connection of its own and closes that.
+// CommitAndDisconnect sends a commit on a dedicated connection and closes it.
 func (w *Producer) CommitAndDisconnect() {
 	t, req := w.T, w.EndTxnRequest(true)
 	broker := w.Coordinator()
@@ -218,6 +222,7 @@ func (w *Producer) CommitAndDisconnect() {
 	t.Precondition(!e.Sent.IsZero(), "the commit was not sent")
 }
 
+// TxnOutcomeOf returns Committed if commit is true, and Aborted otherwise.
 func TxnOutcomeOf(commit bool) model.TxnOutcome {
 	if commit {
 		return model.Committed

@@ -10,42 +10,44 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// ExpectedLog is what the producers of a scenario know of one partition: what they
-// wrote and how they ended it. It holds whatever the cluster says at either
-// isolation level. Several authors may write side by side.
+// ExpectedLog records the writes and transaction outcomes of a scenario's
+// producers in one partition, independently of any Fetch response. Producers may
+// use it concurrently.
 type ExpectedLog struct {
 	T         *T
 	Partition model.Partition
 
 	mu    sync.Mutex
 	Txns  []*ExpectedTxn
-	plain []int64 // offsets without a transaction
+	plain []int64 // offsets of non-transactional records
 }
 
-// ExpectedTxn is one transaction as its producer told the cluster.
+// ExpectedTxn is a transaction as recorded by its producer.
 type ExpectedTxn struct {
 	producerID int64
 	Offsets    []int64
 	Outcome    model.TxnOutcome // Open until its producer ends it
-	EndSent    time.Time        // just before the end was first sent
+	EndSent    time.Time        // taken just before the first EndTxn request
 }
 
-// RecordingProducer is a producer that keeps a book.
+// RecordingProducer is a producer that records its transactions in an
+// ExpectedLog.
 type RecordingProducer struct {
 	*Producer
 	Log     *ExpectedLog
-	OpenTxn *ExpectedTxn  // nil: no transaction
-	ends    map[int64]int // transactions ended, by producer ID
+	OpenTxn *ExpectedTxn  // nil between transactions
+	ends    map[int64]int // number of ended transactions by producer ID
 }
 
-// NewExpectedLog begins a book about a new partition.
+// NewExpectedLog returns an empty ExpectedLog for a new partition.
 func (t *T) NewExpectedLog() *ExpectedLog { return &ExpectedLog{T: t, Partition: t.NewPartition()} }
 
-// NewProducer is a new transactional producer.
+// NewProducer returns a new transactional producer that records to the log.
 func (b *ExpectedLog) NewProducer() *RecordingProducer {
 	return &RecordingProducer{Producer: b.T.NewProducer(), Log: b, ends: map[int64]int{}}
 }
 
+// NewProducers calls NewProducer n times.
 func (b *ExpectedLog) NewProducers(n int) []*RecordingProducer {
 	out := make([]*RecordingProducer, n)
 	for i := range out {
@@ -77,12 +79,13 @@ func (a *RecordingProducer) Write(n int) int64 {
 	return base
 }
 
-// Commit ends the transaction and waits for the marker.
+// Commit commits the transaction and waits for its markers.
 func (a *RecordingProducer) Commit() { a.Finish(true) }
 
-// Abort is commit's opposite.
+// Abort aborts the transaction and waits for its markers.
 func (a *RecordingProducer) Abort() { a.Finish(false) }
 
+// Finish commits or aborts the transaction and waits for its markers.
 func (a *RecordingProducer) Finish(commit bool) {
 	a.close(commit)
 	a.Producer.Finish(commit)
@@ -94,7 +97,7 @@ func (a *RecordingProducer) FinishNoWait(commit bool) {
 	a.EndTxn(commit)
 }
 
-// WriteTxn is a whole transaction of batches with so many records each.
+// WriteTxn writes batches with the given record counts, then commits or aborts.
 func (a *RecordingProducer) WriteTxn(commit bool, batches ...int) {
 	for _, n := range batches {
 		a.Write(n)
@@ -113,8 +116,8 @@ func (a *RecordingProducer) close(commit bool) {
 	a.OpenTxn = nil
 }
 
-// WaitMarkers waits for the markers of all transactions that authors ended, and until
-// nothing is held back.
+// WaitMarkers waits for the markers of all transactions that the producers
+// ended, then for the LSO to reach the high watermark.
 func (b *ExpectedLog) WaitMarkers(authors ...*RecordingProducer) {
 	for _, w := range authors {
 		w.WaitMarkers()
@@ -122,14 +125,14 @@ func (b *ExpectedLog) WaitMarkers(authors ...*RecordingProducer) {
 	b.T.WaitStable(b.Partition)
 }
 
-// WaitMarkers waits for the markers of all transactions that the author ended.
+// WaitMarkers waits for the markers of all transactions that the producer ended.
 func (a *RecordingProducer) WaitMarkers() {
 	for id, n := range a.ends {
 		a.Log.T.WaitMarker(a.Log.Partition, id, n)
 	}
 }
 
-// Visible are the offsets in [from, to) that are plain or committed.
+// Visible returns the non-transactional and committed offsets in [from, to).
 func (b *ExpectedLog) Visible(from, to int64) []int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -151,7 +154,7 @@ func (b *ExpectedLog) Visible(from, to int64) []int64 {
 	return out
 }
 
-// Count is how many transactions came to a fate.
+// Count returns the number of transactions with the given outcome.
 func (b *ExpectedLog) Count(fate model.TxnOutcome) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -164,9 +167,9 @@ func (b *ExpectedLog) Count(fate model.TxnOutcome) int {
 	return n
 }
 
-// Diff says where a log does not hold what the book says was written and
-// ended, "" if it does. That something ended the other way is none of it, see
-// [ExpectedLog.otherwise].
+// Diff describes the first difference between l and the expected transactions,
+// or returns "". It does not distinguish commits from aborts; see
+// [ExpectedLog.wrongOutcomes].
 func (b *ExpectedLog) Diff(l *model.Log) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -195,8 +198,8 @@ func runsByEntry(l *model.Log) map[model.AbortedTxn]*model.Transaction {
 	return out
 }
 
-// otherwise are the transactions that ended the other way than the cluster
-// acknowledged.
+// otherwise returns the transactions whose outcome in l is the opposite of the
+// acknowledged one.
 func (b *ExpectedLog) otherwise(l *model.Log) (out []*model.Transaction) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -210,33 +213,33 @@ func (b *ExpectedLog) otherwise(l *model.Log) (out []*model.Transaction) {
 	return out
 }
 
-// VerifyLog is the partition's log, which has to be what the book says: that is
-// the witness of every scenario with a book. How a transaction ended is no
-// witness, but what the cluster has acknowledged.
+// VerifyLog reads the partition's log, compares it with the expected log and
+// returns it. A difference in layout fails the scenario's precondition. An
+// outcome other than the acknowledged one is a safety violation.
 func (b *ExpectedLog) VerifyLog() *model.Log {
 	l := b.T.ReadLog(b.Partition)
 	what := b.Diff(l)
 	b.T.Precondition(what == "", "the log of %s has %s", b.Partition, what)
 	if what != "" {
-		b.T.Inconclusivef("the log of %s is not as it was written: %s", b.Partition, what)
+		b.T.Inconclusivef("the log of %s does not match the produced data: %s", b.Partition, what)
 	}
 	for _, run := range b.otherwise(l) {
-		b.T.ExpectSafe(Must, false, b.Partition, run.First, "a transaction ends as its producer was told", fmt.Sprintf("pid %d %d..%d %s", run.ProducerID, run.First, run.Last, run.Outcome))
+		b.T.ExpectSafe(Must, false, b.Partition, run.First, "the transaction outcome that EndTxn acknowledged", fmt.Sprintf("pid %d %d..%d %s", run.ProducerID, run.First, run.Last, run.Outcome))
 	}
 	return l
 }
 
-// WantDelivered asserts that a client which follows the lists gets what the
-// book says is committed, from an offset on. Only of a partition at rest.
+// WantDelivered asserts that a read_committed consumer starting at from would
+// deliver exactly the visible offsets. The partition must be idle.
 func (b *ExpectedLog) WantDelivered(from int64, spec FetchSpec) {
 	spec.Isolation = model.ReadCommitted
 	got := b.T.deliveredBy(b.Partition, from, spec)
-	what := fmt.Sprintf("delivered at read_committed from %d on, as written and committed", from)
+	what := fmt.Sprintf("delivered at read_committed from offset %d, as written and committed", from)
 	b.T.WantOffsets(b.Partition, what, got, b.Visible(from, math.MaxInt64))
 }
 
-// WantFetch asserts the list of an answer, and what a client that follows it
-// makes of the batches beside it.
+// WantFetch asserts a response's aborted transactions and the offsets that a
+// consumer would deliver from it.
 func (b *ExpectedLog) WantFetch(a FetchResult, l *model.Log) {
 	b.T.WantValidAbortedTxns(a, l)
 	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
@@ -247,8 +250,8 @@ func (b *ExpectedLog) WantFetch(a FetchResult, l *model.Log) {
 	b.T.WantOffsets(b.Partition, what, got, b.Visible(a.FetchOffset, a.End()))
 }
 
-// WantAllFetches asserts every answer on the way from an offset to the log's end, and
-// returns the answers.
+// WantAllFetches fetches from an offset to the end of the log, checks each
+// response with WantFetch and returns the responses.
 func (b *ExpectedLog) WantAllFetches(l *model.Log, from int64, spec FetchSpec) []FetchResult {
 	spec.Isolation = model.ReadCommitted
 	var out []FetchResult
@@ -261,7 +264,7 @@ func (b *ExpectedLog) WantAllFetches(l *model.Log, from int64, spec FetchSpec) [
 			from = next
 			deadline = time.Now().Add(b.T.Scale(SettleTimeout))
 		} else if spec.MaxWait = LongMaxWait; time.Now().After(deadline) {
-			b.T.Inconclusivef("reading %s: nothing at offset %d, below %d", b.Partition, from, l.End)
+			b.T.Inconclusivef("reading %s: no data at offset %d, below end offset %d", b.Partition, from, l.End)
 		}
 	}
 	return out

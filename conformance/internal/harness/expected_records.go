@@ -10,18 +10,19 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// ExpectedRecords is what a partition has to give a reader, by its log.
+// ExpectedRecords holds the records that a consumer must return, derived from
+// the log.
 type ExpectedRecords struct {
 	Log       *model.Log
 	isolation int8
-	Start     int64    // where the reader begins
-	End       int64    // the bound of the isolation level, exclusive
-	Records   []Record // in [start, end)
+	Start     int64    // the consumer's start offset
+	End       int64    // LSO or high watermark, depending on the isolation level
+	Records   []Record // visible records in [Start, End)
 }
 
-// ExpectedRecords reads the log of a partition and works out what it has to give, once
-// the last stable offset is where the log has it. Nothing may be written to the
-// partition until it was used.
+// ExpectedRecords reads a partition's log and returns its visible records. At
+// read_committed it waits for the broker's LSO to match the log. The partition
+// must not be written to while the result is in use.
 func (t *T) ExpectedRecords(p model.Partition, isolation int8) ExpectedRecords {
 	l := t.ReadLog(p)
 	w := ExpectedRecords{Log: l, isolation: isolation, Start: l.Start, End: l.End}
@@ -29,7 +30,7 @@ func (t *T) ExpectedRecords(p model.Partition, isolation int8) ExpectedRecords {
 	if isolation == model.ReadCommitted {
 		w.End, visible = l.LSO(), l.VisibleOffsets
 		if !t.TryWaitLSO(p, w.End) {
-			t.Inconclusivef("the last stable offset of %s does not get to %d, where its log has it", p, w.End)
+			t.Inconclusivef("the last stable offset of %s did not reach %d, the value derived from the log", p, w.End)
 		}
 	}
 	offsets, err := visible(w.Start, w.End)
@@ -42,21 +43,21 @@ func (t *T) ExpectedRecords(p model.Partition, isolation int8) ExpectedRecords {
 	return w
 }
 
-// From is the part of the truth that a reader gets who begins at an offset.
+// From returns the expected records for a consumer that starts at offset.
 func (w ExpectedRecords) From(offset int64) ExpectedRecords {
 	at, _ := slices.BinarySearchFunc(w.Records, offset, func(d Record, o int64) int { return int(d.Offset - o) })
 	w.Start, w.Records = offset, w.Records[at:]
 	return w
 }
 
-// closed reports whether the log ends with a record that the reader gets: a
-// reader that got it can get nothing more.
+// closed reports whether the log ends with a visible record.
 func (w ExpectedRecords) closed() bool {
 	n := len(w.Records)
 	return n > 0 && w.Records[n-1].Offset == w.Log.End-1
 }
 
-// LastOffset is the offset of the last record to get, below start if there is none.
+// LastOffset returns the offset of the last expected record, or Start-1 if there
+// is none.
 func (w ExpectedRecords) LastOffset() int64 {
 	if len(w.Records) == 0 {
 		return w.Start - 1
@@ -64,7 +65,7 @@ func (w ExpectedRecords) LastOffset() int64 {
 	return w.Records[len(w.Records)-1].Offset
 }
 
-// Assignment is what a reader has to be told to get the truth.
+// Assignment returns the assignment that should yield the expected records.
 func (w ExpectedRecords) Assignment() Assignment {
 	return Assignment{
 		Topic: w.Log.Partition.Topic, Partition: w.Log.Partition.Index,
@@ -72,36 +73,37 @@ func (w ExpectedRecords) Assignment() Assignment {
 	}
 }
 
-// Mismatch is a place where what was handed out, or was answered, is not the
-// truth.
+// Mismatch is a difference between the expected records and a consumer's output
+// or a Fetch response.
 type Mismatch struct {
 	Offset      int64
-	Description string // as a clause
+	Description string // a clause for use in messages
 	Kind        MismatchKind
-	Truncated   bool // it is where the records that were handed out end
+	Truncated   bool // the returned records end before Offset
 }
 
-// MismatchKind tells differences apart by what can have caused them.
+// MismatchKind classifies mismatches by their possible causes.
 type MismatchKind int8
 
+// Mismatch kinds.
 const (
-	ExtraRecord   MismatchKind = iota // or an answer that leads to that: aborted data without an entry
-	MissingRecord                     // or an answer that leads to that: an entry for committed data
-	OtherMismatch                     // something that can lead to anything
+	ExtraRecord   MismatchKind = iota // also a response that omits an aborted transaction
+	MissingRecord                     // also a response that lists committed data as aborted
+	OtherMismatch                     // may cause, or be caused by, any other kind
 )
 
-// Diff compares what was handed out with the truth; nil if they are equal.
+// Diff returns the first mismatch between got and the expected records, or nil.
 func (w ExpectedRecords) Diff(got []Record) *Mismatch {
 	for i, d := range got {
 		switch {
 		case i > 0 && d.Offset <= got[i-1].Offset:
 			return &Mismatch{d.Offset, fmt.Sprintf("offset %d comes after offset %d", d.Offset, got[i-1].Offset), OtherMismatch, false}
 		case i == len(w.Records) || d.Offset < w.Records[i].Offset:
-			return &Mismatch{d.Offset, fmt.Sprintf("offset %d, %s, is handed out", d.Offset, w.DescribeOffset(d.Offset)), ExtraRecord, false}
+			return &Mismatch{d.Offset, fmt.Sprintf("offset %d, %s, is returned", d.Offset, w.DescribeOffset(d.Offset)), ExtraRecord, false}
 		case d.Offset > w.Records[i].Offset:
 			return w.missing(w.Records[i].Offset, false)
 		case !EqualNullable(d.Key, w.Records[i].Key) || !EqualNullable(d.Value, w.Records[i].Value):
-			return &Mismatch{d.Offset, fmt.Sprintf("offset %d has another key or value", d.Offset), OtherMismatch, false}
+			return &Mismatch{d.Offset, fmt.Sprintf("offset %d has a different key or value", d.Offset), OtherMismatch, false}
 		}
 	}
 	if len(got) < len(w.Records) {
@@ -114,24 +116,24 @@ func (w ExpectedRecords) missing(offset int64, short bool) *Mismatch {
 	return &Mismatch{offset, fmt.Sprintf("offset %d, %s, is missing", offset, w.DescribeOffset(offset)), MissingRecord, short}
 }
 
-// DescribeOffset what the log says of an offset.
+// DescribeOffset describes the status of an offset in the log.
 func (w ExpectedRecords) DescribeOffset(offset int64) string {
 	at := w.Log.Search(offset)
 	switch {
 	case offset < w.Start:
-		return "before the offset asked for"
+		return "before the requested offset"
 	case at == len(w.Log.Batches) || w.Log.Batches[at].Base > offset:
-		return "where the log has nothing"
+		return "not in the log"
 	case offset >= w.End:
-		return fmt.Sprintf("%s and at or above the bound %d", w.Log.Outcome(at), w.End)
+		return fmt.Sprintf("%s and at or above end offset %d", w.Log.Outcome(at), w.End)
 	}
 	return w.Log.Outcome(at).String()
 }
 
-// EqualNullable compares bytes; nothing is not the same as no bytes.
+// EqualNullable is like bytes.Equal but distinguishes nil from empty.
 func EqualNullable(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
-// RecordsAt are the records at some offsets, ascending.
+// RecordsAt returns the records at the given offsets, which must be ascending.
 func RecordsAt(batches []model.Batch, offsets []int64) ([]Record, error) {
 	out := make([]Record, 0, len(offsets))
 	for i := range batches {
@@ -153,14 +155,14 @@ func RecordsAt(batches []model.Batch, offsets []int64) ([]Record, error) {
 	return out, nil
 }
 
-// answerShapes are the limits with which answers are looked at that some reader
-// may have got: large ones, small ones, and ones that the limit of the whole
-// request cuts, which is another rule in a broker than that of the partition.
+// answerShapes covers the size limits that a consumer may have used: large,
+// small per partition, and small per request. Brokers apply the last two limits
+// differently.
 var answerShapes = []FetchSpec{{}, {PartitionMaxBytes: 1}, {MaxBytes: 1 << 20}}
 
-// wrongAnswers looks for faults in the cluster: it fetches what the truth spans,
-// in answers of several shapes, and holds each against the log. None: a reader
-// that believes the answers gets the truth.
+// wrongAnswers fetches the expected range with several size limits and checks
+// each response against the log. If it finds no mismatch, a correct consumer
+// would return the expected records.
 func (t *T) wrongAnswers(w ExpectedRecords) (faults []Mismatch) {
 	for _, spec := range answerShapes {
 		spec.Isolation = w.isolation
@@ -190,7 +192,7 @@ func (t *T) wrongAnswersBy(w ExpectedRecords, spec FetchSpec) (faults []Mismatch
 		if a.End() > from {
 			from, deadline = a.End(), time.Now().Add(t.Scale(SettleTimeout))
 		} else if time.Now().After(deadline) {
-			return append(faults, Mismatch{from, fmt.Sprintf("nothing comes at offset %d, below the bound %d", from, w.End), MissingRecord, true})
+			return append(faults, Mismatch{from, fmt.Sprintf("no data is returned at offset %d, below end offset %d", from, w.End), MissingRecord, true})
 		}
 	}
 	if d := w.Diff(got); d != nil {
@@ -199,8 +201,8 @@ func (t *T) wrongAnswersBy(w ExpectedRecords, spec FetchSpec) (faults []Mismatch
 	return faults
 }
 
-// VisibleRecords are the records that a reader gets of an answer whose list it
-// believes.
+// VisibleRecords returns the records of a response after filtering by its
+// aborted transactions.
 func VisibleRecords(v *model.FetchObservation) ([]Record, error) {
 	offsets, err := model.DeliveredOffsets(v.AbortedTxns, v.Batches, v.FetchOffset)
 	if err != nil {
@@ -209,11 +211,11 @@ func VisibleRecords(v *model.FetchObservation) ([]Record, error) {
 	return RecordsAt(v.Batches, offsets)
 }
 
-// AbortedTxnMismatches holds the list of one answer against the log.
+// AbortedTxnMismatches checks a response's aborted transactions against the log.
 func AbortedTxnMismatches(a FetchResult, w ExpectedRecords) (faults []Mismatch) {
 	if a.Isolation == model.ReadUncommitted {
 		if len(a.AbortedTxns) > 0 {
-			faults = append(faults, Mismatch{a.FetchOffset, "a list at read_uncommitted: " + model.FormatAbortedTxns(a.AbortedTxns), MissingRecord, false})
+			faults = append(faults, Mismatch{a.FetchOffset, "aborted transactions at read_uncommitted: " + model.FormatAbortedTxns(a.AbortedTxns), MissingRecord, false})
 		}
 		return faults
 	}

@@ -12,44 +12,44 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// FetchSpec is a Fetch for one partition, beyond partition and offset. The zero
-// value of a field means what its comment says.
+// FetchSpec holds the optional parameters of a Fetch request. Zero values select
+// the defaults.
 type FetchSpec struct {
-	Isolation         int8          // model.ReadUncommitted
-	Version           int16         // the newest that is shared
-	MaxWait           time.Duration // 20 ms: some brokers answer a wait of 0 without looking
-	ZeroWait          bool          // send a wait of 0 all the same
-	MinBytes          int32         // 1
-	MaxBytes          int32         // 50 MiB
-	PartitionMaxBytes int32         // 8 MiB
-	Lane              string        // "fetch"
-	Broker            int32         // 0: the leader; else the node ID + 1
+	Isolation         int8          // default model.ReadUncommitted
+	Version           int16         // default: the newest that both sides support
+	MaxWait           time.Duration // default 20 ms; with 0, some brokers respond without reading the log
+	ZeroWait          bool          // force a MaxWait of 0
+	MinBytes          int32         // default 1
+	MaxBytes          int32         // default 50 MiB
+	PartitionMaxBytes int32         // default 8 MiB
+	Lane              string        // connection name; default "fetch"
+	Broker            int32         // node ID + 1, or 0 for the leader
 	Rack              string
 }
 
-// Defaults of a FetchSpec.
+// FetchSpec defaults.
 const (
 	defaultMaxWait           = 20 * time.Millisecond
 	defaultMaxBytes          = 50 << 20
 	defaultPartitionMaxBytes = 8 << 20
 )
 
-// FetchResult is one partition of an answer to a Fetch.
+// FetchResult is one partition of a Fetch response.
 type FetchResult struct {
 	*model.FetchObservation
 	Latency time.Duration
-	absent  bool // the partition is not in the answer, whose error code is that of the whole
+	absent  bool // the response omits the partition; ErrorCode is the top-level code
 }
 
-// DescribeEmpty says what came instead of a batch.
+// DescribeEmpty describes a response that has no complete batch.
 func (a FetchResult) DescribeEmpty() string {
 	switch {
 	case a.absent:
-		return fmt.Sprintf("an answer without the partition (error %s)", wire.ErrorName(a.ErrorCode))
+		return fmt.Sprintf("a response without the partition (error %s)", wire.ErrorName(a.ErrorCode))
 	case a.ErrorCode != 0:
 		return wire.ErrorName(a.ErrorCode)
 	}
-	return fmt.Sprintf("no batch, %d bytes of one", a.PartialBytes)
+	return fmt.Sprintf("no batch, %d bytes of a partial batch", a.PartialBytes)
 }
 
 // FetchCommitted fetches at read_committed.
@@ -62,9 +62,9 @@ func (t *T) FetchUncommitted(p model.Partition, offset int64) FetchResult {
 	return t.Fetch(p, offset, FetchSpec{Isolation: model.ReadUncommitted})
 }
 
-// Fetch sends a Fetch, again if the broker throttles or does not lead, or leads
-// since a moment only, and keeps the answer to be judged. Errors of the partition that do not pass are
-// in the answer.
+// Fetch sends a Fetch request and records the response for the invariant checks.
+// It retries if the broker throttles, is not the leader, or is a new leader that
+// still lags. The result carries non-retriable partition errors.
 func (t *T) Fetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
 	a := t.tryFetch(p, offset, spec)
 	if a.absent {
@@ -73,7 +73,7 @@ func (t *T) Fetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
 	return a
 }
 
-// tryFetch is fetch for who has a use for an answer without the partition.
+// tryFetch is like Fetch but accepts a response that omits the partition.
 func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
 	deadline := time.Now().Add(t.Scale(SettleTimeout))
 	for {
@@ -88,7 +88,7 @@ func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResul
 			t.StopRequestFailed("fetch of "+p.String(), e)
 		}
 		if e.Throttled() {
-			t.Sleep(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of a throttle")
+			t.Sleep(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of the throttle time")
 			continue
 		}
 		v := t.ObserveFetch(p, offset, spec, e, quiet)
@@ -104,7 +104,7 @@ func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResul
 			t.StopRejected("fetch of "+p.String(), kmsg.NewPtrFetchRequest(), v.ErrorCode)
 		}
 		if spec.Broker == 0 && v.Follower {
-			continue // it lost its office meanwhile
+			continue // leadership moved during the request
 		}
 		if spec.Broker == 0 && t.lags(v, told) && t.stillNew(p, deadline) {
 			continue
@@ -113,20 +113,21 @@ func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResul
 	}
 }
 
-// MissingPartitionResult is an answer in which the partition asked for is not.
+// MissingPartitionResult returns the result for a response that omits the
+// requested partition.
 func MissingPartitionResult(e *wire.Exchange, p model.Partition, offset int64, spec FetchSpec) FetchResult {
 	resp := e.Response.(*kmsg.FetchResponse)
 	v := &model.FetchObservation{Partition: p, Isolation: spec.Isolation, FetchOffset: offset, Version: resp.Version, ErrorCode: resp.ErrorCode}
 	return FetchResult{FetchObservation: v, Latency: e.Latency(), absent: true}
 }
 
-// fetchOnce sends a Fetch. quiet says whether nothing was happening to the
-// partition all the while.
+// fetchOnce sends one Fetch request. idle reports whether the partition was idle
+// throughout.
 func (t *T) fetchOnce(p model.Partition, offset int64, spec FetchSpec) (e *wire.Exchange, quiet bool) {
 	req := t.FetchRequest(p, offset, spec)
 	broker := spec.Broker - 1
 	if spec.Broker == 0 {
-		broker = t.Leader(p) // after the epoch: a newer leader refuses it, while followers answer too
+		broker = t.Leader(p) // read after the epoch: a newer leader rejects a stale epoch, but a follower would serve the fetch
 	}
 	lane := spec.Lane
 	if lane == "" {
@@ -141,8 +142,9 @@ func (t *T) fetchOnce(p model.Partition, offset int64, spec FetchSpec) (e *wire.
 	return e, quietBefore && quietAfter && before == after
 }
 
+// FetchRequest builds a sessionless Fetch request for one partition.
 func (t *T) FetchRequest(p model.Partition, offset int64, spec FetchSpec) *kmsg.FetchRequest {
-	t.Leader(p) // so that its epoch is known
+	t.Leader(p) // load the leader epoch
 	req := kmsg.NewPtrFetchRequest()
 	req.Version = spec.Version
 	if spec.Version == 0 {
@@ -168,7 +170,8 @@ func (t *T) FetchRequest(p model.Partition, offset int64, spec FetchSpec) *kmsg.
 	return req
 }
 
-// MaxFetchVersion is the newest version for a topic: from v13 on it needs an ID.
+// MaxFetchVersion returns the highest usable Fetch version for p. Versions 13
+// and later require a topic ID.
 func (t *T) MaxFetchVersion(p model.Partition) int16 {
 	if t.TopicID(p) == ([16]byte{}) {
 		return 12
@@ -176,7 +179,7 @@ func (t *T) MaxFetchVersion(p model.Partition) int16 {
 	return AnyVersion
 }
 
-// TopicID is the ID of a partition's topic, zero if the cluster has none.
+// TopicID returns the ID of p's topic, or zero if the cluster has no topic IDs.
 func (t *T) TopicID(p model.Partition) [16]byte {
 	t.mu.Lock()
 	id := t.stateLocked(p).topicID
@@ -191,7 +194,8 @@ func (t *T) TopicID(p model.Partition) [16]byte {
 	return id
 }
 
-// ObserveFetch makes a view of the one partition asked for, and keeps it to be judged.
+// ObserveFetch records a single-partition Fetch response for the invariant
+// checks. It returns nil unless the response has exactly one partition.
 func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wire.Exchange, quiet bool) *model.FetchObservation {
 	resp := e.Response.(*kmsg.FetchResponse)
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
@@ -212,9 +216,10 @@ func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wir
 	return v
 }
 
-// recordFetch remembers a view, to be judged when the script has ended. What is not held
-// against the log is judged at once instead, so that its bytes need not be kept:
-// scripts that wait for a cleaner read the whole log again and again.
+// recordFetch saves an observation to check when the scenario ends. If the log
+// is being cleaned, the observation cannot be compared with it, so it is checked
+// immediately and its bytes are dropped. This saves memory in scenarios that
+// reread the log while waiting for the cleaner.
 func (t *T) recordFetch(v *model.FetchObservation) {
 	t.remember(trace.Step{Fetch: v})
 	t.mu.Lock()
@@ -229,13 +234,13 @@ func (t *T) recordFetch(v *model.FetchObservation) {
 	t.fetches = append(t.fetches, v)
 }
 
-// FetchPartitions fetches partitions of one topic that one broker leads in one
-// request, again if the broker throttles or does not lead. The answers come in
-// the order of the partitions.
+// FetchPartitions fetches partitions with the same topic and leader in one
+// request. It retries if the broker throttles or is not the leader. The results
+// are in the order of ps.
 func (t *T) FetchPartitions(ps []model.Partition, offsets []int64, spec FetchSpec) []FetchResult {
 	var out []FetchResult
 	var why, cause string
-	if !t.WaitUntil(t.Scale(SettleTimeout), "an answer with several partitions", func() bool {
+	if !t.WaitUntil(t.Scale(SettleTimeout), "a multi-partition Fetch response", func() bool {
 		req := t.fetchEachRequest(ps, offsets, spec)
 		quiet, told := t.WatchIdle(ps), t.reachedEach(ps)
 		e := t.DoUnthrottled(t.Leader(ps[0]), "fetch", req)
@@ -249,24 +254,24 @@ func (t *T) FetchPartitions(ps []model.Partition, offsets []int64, spec FetchSpe
 			}
 			a := t.ObservePartition(p, offsets[i], rp, e, quiet(p))
 			if a.Follower {
-				why, cause = "no one broker leads them", CauseStepFailed
+				why, cause = "the partitions have different leaders", CauseStepFailed
 				return false
 			}
 			if t.lags(a.FetchObservation, told[i]) {
-				why, cause = "the high watermark of a new leader stays behind", CauseStepFailed
+				why, cause = "the new leader's high watermark did not catch up", CauseStepFailed
 				return false
 			}
 			out = append(out, a)
 		}
 		return true
 	}) {
-		t.InconclusiveCausef(cause, "fetch of several partitions at once: %s", why)
+		t.InconclusiveCausef(cause, "multi-partition fetch: %s", why)
 	}
 	return out
 }
 
-// DoUnthrottled sends a request that may be repeated until the answer is not a
-// throttled one.
+// DoUnthrottled repeats an idempotent request until the response is not
+// throttled.
 func (t *T) DoUnthrottled(broker int32, lane string, req kmsg.Request) *wire.Exchange {
 	for {
 		e := t.Do(broker, lane, req)
@@ -276,12 +281,12 @@ func (t *T) DoUnthrottled(broker int32, lane string, req kmsg.Request) *wire.Exc
 		if !e.Throttled() {
 			return e
 		}
-		t.Sleep(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of a throttle")
+		t.Sleep(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of the throttle time")
 	}
 }
 
-// ObservePartition makes an answer of one partition of an exchange, and keeps it to be
-// judged.
+// ObservePartition is like ObserveFetch for one partition of a multi-partition
+// response.
 func (t *T) ObservePartition(p model.Partition, offset int64, rp *kmsg.FetchResponseTopicPartition, e *wire.Exchange, quiet bool) FetchResult {
 	alone, resp := *e, *e.Response.(*kmsg.FetchResponse)
 	topic := kmsg.NewFetchResponseTopic()
@@ -303,8 +308,8 @@ func (t *T) fetchEachRequest(ps []model.Partition, offsets []int64, spec FetchSp
 	return req
 }
 
-// WatchIdle returns a function that tells, later, whether nothing happened to
-// a partition since.
+// WatchIdle returns a function that reports whether a partition has been idle
+// since this call.
 func (t *T) WatchIdle(ps []model.Partition) func(model.Partition) bool {
 	type look struct {
 		changes int
@@ -321,7 +326,8 @@ func (t *T) WatchIdle(ps []model.Partition) func(model.Partition) bool {
 	}
 }
 
-// DescribeFetchError says why a partition of an answer is of no use.
+// DescribeFetchError describes a failed or missing (nil) partition of a Fetch
+// response. code is the top-level error code.
 func DescribeFetchError(rp *kmsg.FetchResponseTopicPartition, code int16) (why, cause string) {
 	if rp != nil {
 		return wire.ErrorName(rp.ErrorCode), CauseOfCode(rp.ErrorCode)

@@ -11,25 +11,25 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// harmless reports whether an error code says nothing against the way in which was
-// asked: it passes with time, a right is missing, or the log holds what older
-// versions cannot carry (KIP-110).
+// harmless reports whether an error is no evidence against the fetch under test:
+// a retriable error, a missing ACL, or data that older Fetch versions cannot
+// carry (KIP-110).
 func harmless(code int16) bool {
 	return wire.IsRetriable(code) || refusal(code) == ReasonNotAuthorized ||
 		code == kerr.UnsupportedCompressionType.Code || code == kerr.UnsupportedForMessageFormat.Code
 }
 
-// MaxLaggingFetches is how often an ordinary fetch has to show data that another way
-// to read does not, before that counts as never. Counting looks instead of
-// seconds is fair to clusters that are slow with both.
+// MaxLaggingFetches is the number of ordinary fetches that must return data
+// before a read that returns none is considered stuck. Unlike a timeout, a count
+// does not penalize uniformly slow clusters.
 const MaxLaggingFetches = 20
 
-// LongMaxWait is how long a Fetch may wait after one that came back empty although
-// there is something: storage may need longer than a short wait.
+// LongMaxWait is the max wait for retrying an unexpectedly empty Fetch. It
+// allows for slow storage.
 const LongMaxWait = 500 * time.Millisecond
 
-// KeepsUpWithFetch calls advance until it gets past an offset, and reports whether it
-// did before ordinary fetches had shown data at the offset often enough.
+// KeepsUpWithFetch calls advance until it returns true. It gives up and returns
+// false once MaxLaggingFetches ordinary fetches have returned data at offset.
 func (t *T) KeepsUpWithFetch(p model.Partition, offset int64, isolation int8, advance func() bool) bool {
 	deadline := time.Now().Add(t.Scale(SettleTimeout))
 	for shown := 0; !advance(); {
@@ -50,15 +50,15 @@ func (t *T) KeepsUpWithFetch(p model.Partition, offset int64, isolation int8, ad
 	return true
 }
 
-// FetchNonEmpty is fetch, again until the answer holds batches. ok is false if
-// ordinary fetches do and this one never does.
+// FetchNonEmpty repeats Fetch until the response has batches. ok is false if
+// only ordinary fetches return any.
 func (t *T) FetchNonEmpty(p model.Partition, offset int64, spec FetchSpec) (a FetchResult, ok bool) {
 	return t.filledInside(p, offset, offset, spec)
 }
 
-// filledInside is filled from inside a batch, where ordinary fetches from its
-// base offset show that there is something. An error in place of batches counts
-// as none; one that came and went leaves the script undecided.
+// filledInside is like FetchNonEmpty for an offset inside a batch; the ordinary
+// fetches start at base. An error response is treated as empty. An error
+// followed by batches makes the scenario inconclusive.
 func (t *T) filledInside(p model.Partition, base, offset int64, spec FetchSpec) (a FetchResult, ok bool) {
 	refused := ""
 	ok = t.KeepsUpWithFetch(p, base, spec.Isolation, func() bool {
@@ -81,10 +81,9 @@ func (t *T) filledInside(p model.Partition, base, offset int64, spec FetchSpec) 
 	return a, ok
 }
 
-// FetchVisible is committed, again until the answer holds batches where it has to: the
-// log has a record to give from the offset on, below the last stable offset that
-// the answer itself tells. Storage may need longer than a short wait, and what is
-// empty proves no list.
+// FetchVisible is like FetchCommitted but retries an empty response whose LSO is
+// above record, the offset of a visible record. Slow storage can cause such a
+// response, and its aborted transactions cannot be verified.
 func (t *T) FetchVisible(p model.Partition, offset, record int64) FetchResult {
 	a := t.FetchCommitted(p, offset)
 	if len(a.Batches) > 0 || a.ErrorCode != 0 || a.ParseErr != nil || a.LastStableOffset <= record {
@@ -97,23 +96,22 @@ func (t *T) FetchVisible(p model.Partition, offset, record int64) FetchResult {
 	return a
 }
 
-// FetchRange are those of a reader that fetches its way from an offset to
-// another, exclusive; each holds batches. A reader who gets stuck is a finding
-// and ends the script.
+// FetchRange fetches [from, to) and returns the non-empty responses. If fetching
+// gets stuck, it reports a finding and stops the scenario.
 func (t *T) FetchRange(p model.Partition, from, to int64, spec FetchSpec) []FetchResult {
 	return t.FetchRangeMidBatch(p, from, from, to, spec)
 }
 
-// FetchRangeMidBatch is answers of a reader that begins inside a batch with a base
-// offset.
+// FetchRangeMidBatch is like FetchRange for a start offset inside the batch that
+// begins at base.
 func (t *T) FetchRangeMidBatch(p model.Partition, base, from, to int64, spec FetchSpec) []FetchResult {
 	var out []FetchResult
 	for from < to {
 		a, ok := t.filledInside(p, base, from, spec)
 		if !ok || a.End() <= from {
 			t.Expect(false, p, from, fmt.Sprintf("%s in v%d with a limit of %d bytes: a batch", a.DescribeRequest(), a.Version, cmp.Or(spec.PartitionMaxBytes, defaultPartitionMaxBytes)),
-				a.DescribeEmpty()+", where ordinary fetches get one")
-			t.Stop(Inconclusive, "the reader cannot get past an offset")
+				a.DescribeEmpty()+", although ordinary fetches return a batch")
+			t.Stop(Inconclusive, "fetching is stuck at one offset")
 		}
 		out = append(out, a)
 		from = a.End()
@@ -122,7 +120,7 @@ func (t *T) FetchRangeMidBatch(p model.Partition, base, from, to int64, spec Fet
 	return out
 }
 
-// BatchesOf are the batches of consecutive answers.
+// BatchesOf concatenates the batches of consecutive responses.
 func BatchesOf(answers []FetchResult) []model.Batch {
 	var out []model.Batch
 	for _, a := range answers {
@@ -131,7 +129,7 @@ func BatchesOf(answers []FetchResult) []model.Batch {
 	return out
 }
 
-// AbortedTxnsOf are the entries of consecutive answers, each once.
+// AbortedTxnsOf returns the distinct aborted transactions of the responses.
 func AbortedTxnsOf(answers []FetchResult) []model.AbortedTxn {
 	var out []model.AbortedTxn
 	seen := map[model.AbortedTxn]bool{}
@@ -146,10 +144,9 @@ func AbortedTxnsOf(answers []FetchResult) []model.AbortedTxn {
 	return out
 }
 
-// WantBatches asserts that batches read one way are those of the log up to an
-// offset, exclusive: the same ranges, producers, epochs and kinds. A broker may
-// keep from readers at read_committed what no application gets: aborted batches
-// and markers.
+// WantBatches asserts that got matches the log's batches below offset to in
+// offset range, producer, epoch and kind. At read_committed a broker may omit
+// aborted batches and markers, which applications never see.
 func (t *T) WantBatches(l *model.Log, to int64, isolation int8, how string, got []model.Batch) {
 	how = fmt.Sprintf("%s at isolation level %d", how, isolation)
 	for i := range l.Batches {
@@ -176,13 +173,13 @@ func (t *T) WantBatches(l *model.Log, to int64, isolation int8, how string, got 
 	}
 }
 
-// SameBatch compares what decides over a batch's visibility.
+// SameBatch compares the batch fields that determine visibility.
 func SameBatch(a, b *model.Batch) bool {
 	return a.Base == b.Base && a.Last == b.Last && a.ProducerID == b.ProducerID && a.Epoch == b.Epoch &&
 		a.Kind == b.Kind && a.Transactional() == b.Transactional()
 }
 
-// FormatBatch is a batch in a line of evidence.
+// FormatBatch formats a batch for use in a finding.
 func FormatBatch(b *model.Batch) string {
 	kind := b.Kind.String()
 	if !b.Control() && b.Transactional() {

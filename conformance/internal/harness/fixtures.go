@@ -6,11 +6,11 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// InterleavedLog is a log that many scenarios use: two transactions that
-// overlap, one of them aborted, and a plain record between them.
+// InterleavedLog is a shared fixture with two overlapping transactions, one of
+// them aborted, and a non-transactional record.
 type InterleavedLog struct {
 	Partition                              model.Partition
-	committedProducerID, AbortedProducerID int64 // producer IDs
+	committedProducerID, AbortedProducerID int64
 }
 
 // WriteInterleavedLog writes 0..1 p1 | 2 p2 | 3 plain | 4 abort p2 | 5 commit p1, and
@@ -28,10 +28,10 @@ func (t *T) WriteInterleavedLog() InterleavedLog {
 	ok := l.End == 6 && len(l.Transactions) == 2 && l.Transactions[0].Outcome != model.Open && l.Transactions[1].Marker == 4
 	t.Precondition(ok, "the log of %s is %s", p, l)
 	if !ok {
-		t.Inconclusivef("the log of %s is not as it was written: %s", p, l)
+		t.Inconclusivef("the log of %s does not match the produced data: %s", p, l)
 	}
 	t.ExpectSafe(Must, l.Transactions[0].Outcome == model.Committed && l.Transactions[1].Outcome == model.Aborted, p, 0,
-		"transactions end as their producers were told", l.String())
+		"the transaction outcomes that EndTxn acknowledged", l.String())
 	return out
 }
 
@@ -42,7 +42,7 @@ const (
 	LargeFetchBytes    = 256 << 10 // fetch size in bytes
 )
 
-// BytesBetween is how many bytes the log has between two offsets.
+// BytesBetween returns the size of the batches between two offsets.
 func BytesBetween(l *model.Log, from, to int64) int {
 	n := 0
 	for i := l.Search(from); i < l.Search(to); i++ {
@@ -51,10 +51,11 @@ func BytesBetween(l *model.Log, from, to int64) int {
 	return n
 }
 
+// Interval is a time range.
 type Interval struct{ Start, End time.Time }
 
-// FetchSample is what a reader made of one answer: the offsets that it delivered
-// from a range of the log, and when it had the answer.
+// FetchSample holds the offset range, delivered offsets and arrival time of one
+// Fetch response.
 type FetchSample struct {
 	From, End int64
 	Offsets   []int64

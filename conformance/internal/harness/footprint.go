@@ -10,17 +10,18 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Footprint is what a scenario makes on a cluster and asks of it.
+// Footprint describes the resources that a scenario creates and the APIs that it
+// uses.
 type Footprint struct {
 	Topics           int
 	Partitions       int
 	TransactionalIDs int
 	Groups           int
-	Bytes            int64 // of record batches sent
+	Bytes            int64 // total size of produced batches
 	Requests         []string
 }
 
-// Add counts another footprint in.
+// Add merges o into f.
 func (f *Footprint) Add(o Footprint) {
 	f.Topics += o.Topics
 	f.Partitions += o.Partitions
@@ -30,10 +31,10 @@ func (f *Footprint) Add(o Footprint) {
 	f.Requests = slices.Compact(slices.Sorted(slices.Values(slices.Concat(f.Requests, o.Requests))))
 }
 
-// steps counts what the requests of a trial make.
+// steps derives a Footprint from a scenario's requests.
 type steps struct {
 	mu       sync.Mutex
-	topics   map[string]int32 // partitions by name
+	topics   map[string]int32 // partition count by topic
 	ids      map[string]bool
 	groups   map[string]bool
 	bytes    int64
@@ -44,7 +45,7 @@ func newSteps() *steps {
 	return &steps{topics: map[string]int32{}, ids: map[string]bool{}, groups: map[string]bool{}, requests: map[string]bool{}}
 }
 
-// watch is called with every exchange.
+// watch adds one request to the footprint.
 func (s *steps) watch(e *wire.Exchange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

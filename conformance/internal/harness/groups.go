@@ -11,14 +11,14 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Group is a consumer group of the trial's own. It has no members unless a
-// script lets one join: offsets need none.
+// Group is a consumer group owned by one scenario. It starts empty, because
+// committing offsets does not require members.
 type Group struct {
 	T    *T
 	Name string
 }
 
-// NewGroup is a new consumer group. The cluster hears of it by its first request.
+// NewGroup returns a group with a unique name. It sends no request.
 func (t *T) NewGroup() *Group {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -26,20 +26,19 @@ func (t *T) NewGroup() *Group {
 	return &Group{T: t, Name: fmt.Sprintf("%s%s-g%d", t.Options().Prefix, t.label(), t.names)}
 }
 
-// coordinator is the broker that keeps the group's offsets.
 func (g *Group) coordinator() int32 { return g.T.Coordinator(g.Name, wire.GroupCoordinator) }
 
-// lane keeps the group's requests on a connection of its own.
+// lane names the group's dedicated connection.
 func (g *Group) lane() string { return "group " + g.Name }
 
-// Versions of requests about offsets: above these, a topic ID stands for the
-// name; below, offsets were not Kafka's own.
+// Version limits of the offset APIs. Later versions use topic IDs instead of
+// names, and OffsetFetch v0 reads offsets from ZooKeeper.
 const (
 	commitLimit           = 9
 	offsetsLimit          = 9
 	MinOffsetFetchVersion = 1
-	RequireStableVersion  = 7 // from here on, only stable offsets may be asked for (KIP-447)
-	txnCommitLimit1       = 4 // TV1; from the next one on, brokers add the group by themselves
+	RequireStableVersion  = 7 // first OffsetFetch version with RequireStable (KIP-447)
+	txnCommitLimit1       = 4 // later versions add the group to the transaction implicitly
 	txnCommitLimit2       = 5
 )
 
@@ -61,7 +60,7 @@ func (g *Group) Commit(p model.Partition, offset int64) {
 		}
 		resp := e.Response.(*kmsg.OffsetCommitResponse)
 		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			g.T.Inconclusivef("commit an offset of %s: an answer without the partition", p)
+			g.T.Inconclusivef("OffsetCommit for %s: the response omits the partition", p)
 		}
 		return Response{Exchange: e, Code: resp.Topics[0].Partitions[0].ErrorCode}
 	})
@@ -70,30 +69,30 @@ func (g *Group) Commit(p model.Partition, offset int64) {
 	}
 }
 
-// SupportsRequireStable reports whether the cluster can be asked for stable offsets only.
+// SupportsRequireStable reports whether OffsetFetch supports RequireStable.
 func (t *T) SupportsRequireStable() bool {
 	return t.Features().Supports(kmsg.OffsetFetch, RequireStableVersion)
 }
 
-// Offset asks for the group's offset in one partition.
+// Offset fetches the group's committed offset for one partition.
 func (g *Group) Offset(p model.Partition, stable bool) wire.GroupOffset {
 	return g.Offsets(stable, p)[0]
 }
 
-// Offsets asks for the group's offsets in partitions of one topic, in one
-// request, again if the answer is throttled or passes. stable asks for none
-// that a transaction may change still.
+// Offsets fetches the group's committed offsets for partitions of one topic in a
+// single request, retrying on throttling and retriable errors. stable sets
+// RequireStable.
 func (g *Group) Offsets(stable bool, ps ...model.Partition) []wire.GroupOffset {
 	t := g.T
 	req := g.offsetsRequest(stable, ps)
 	out := make([]wire.GroupOffset, len(ps))
-	if !t.WaitUntil(t.Scale(SettleTimeout), "an answer to OffsetFetch", func() bool {
+	if !t.WaitUntil(t.Scale(SettleTimeout), "an OffsetFetch response", func() bool {
 		e := t.DoUnthrottled(g.coordinator(), g.lane(), req)
 		found := wire.ParseOffsetFetch(e.Response.(*kmsg.OffsetFetchResponse))
 		for i, p := range ps {
 			o, ok := found.Lookup(p)
 			if !ok {
-				t.Inconclusivef("offset fetch of %s: an answer without %s", g.Name, p)
+				t.Inconclusivef("OffsetFetch of %s: the response omits %s", g.Name, p)
 			}
 			if refusal(o.Code) != "" {
 				t.StopRejected("OffsetFetch of "+g.Name, kmsg.NewPtrOffsetFetchRequest(), o.Code)
@@ -105,7 +104,7 @@ func (g *Group) Offsets(stable bool, ps ...model.Partition) []wire.GroupOffset {
 		}
 		return true
 	}) {
-		t.InconclusiveCausef(CauseUnavailable, "offset fetch of %s: no coordinator answers", g.Name)
+		t.InconclusiveCausef(CauseUnavailable, "OffsetFetch of %s: the coordinator is unavailable", g.Name)
 	}
 	return out
 }
@@ -134,15 +133,15 @@ func (g *Group) offsetsRequest(stable bool, ps []model.Partition) *kmsg.OffsetFe
 	return req
 }
 
-// CommitOffset makes an offset of a group part of the transaction.
+// CommitOffset commits a group offset as part of the transaction.
 func (w *Producer) CommitOffset(g *Group, p model.Partition, offset int64) {
 	if r := w.TryCommitOffset(g, p, offset, nil); !r.OK() {
 		r.Stop(w.T, "TxnOffsetCommit of "+g.Name)
 	}
 }
 
-// TryCommitOffset is CommitOffset, for answers that a script wants to see.
-// member is who commits; nil: nobody who is in the group.
+// TryCommitOffset is like CommitOffset but returns the response, even on error.
+// If member is nil, the request has no member ID or generation.
 func (w *Producer) TryCommitOffset(g *Group, p model.Partition, offset int64, member *Member) Response {
 	req := w.offsetRequest(g, p, offset)
 	if member != nil {
@@ -159,7 +158,7 @@ func (w *Producer) TryCommitOffset(g *Group, p model.Partition, offset int64, me
 		}
 		resp := e.Response.(*kmsg.TxnOffsetCommitResponse)
 		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			w.T.Inconclusivef("commit an offset of %s in a transaction: an answer without the partition", p)
+			w.T.Inconclusivef("TxnOffsetCommit for %s: the response omits the partition", p)
 		}
 		return Response{Exchange: e, Code: resp.Topics[0].Partitions[0].ErrorCode}
 	})
@@ -184,7 +183,7 @@ func (w *Producer) offsetRequest(g *Group, p model.Partition, offset int64) *kms
 	return req
 }
 
-// addOffsets makes a group part of the transaction (TV1).
+// addOffsets adds a group to the transaction (TV1).
 func (w *Producer) addOffsets(g *Group) {
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
 	req.Version = w.T.APIVersion(kmsg.AddOffsetsToTxn, 4)
@@ -204,25 +203,25 @@ func (w *Producer) addOffsets(g *Group) {
 	w.groups[g] = true
 }
 
-// WithinTxnTimeout reports whether the broker cannot have ended the open transaction by
-// itself yet.
+// WithinTxnTimeout reports whether the open transaction is too recent to have
+// timed out.
 func (w *Producer) WithinTxnTimeout() bool { return w.expiry().After(time.Now()) }
 
-// Member is a member of a group, in one generation of it.
+// Member is a group member in a specific generation.
 type Member struct {
 	Group      *Group
 	ID         string
 	Generation int32
-	InstanceID *string // of a static member; nil: it is none
+	InstanceID *string // nil unless the member is static
 }
 
-// sessionTimeout is for how long a member that says nothing stays in its group.
-// Brokers allow no shorter one by default.
+// sessionTimeout is the shortest group session timeout that brokers allow by
+// default.
 const sessionTimeout = 6 * time.Second
 
-// JoinStatic makes a static member join the group, which has no other members, for
-// the partitions of a topic, and waits until the generation is complete. One
-// that joins as an instance that is there already replaces it.
+// JoinStatic joins an otherwise empty group as a static member subscribed to p's
+// topic, and completes the rebalance. It replaces any member with the same
+// instance ID.
 func (g *Group) JoinStatic(instance string, p model.Partition) *Member {
 	req := g.joinRequest(instance, p)
 	r := g.T.Retry("JoinGroup", func() Response {
@@ -255,7 +254,8 @@ func (g *Group) joinRequest(instance string, p model.Partition) *kmsg.JoinGroupR
 	return req
 }
 
-// sync takes the partition, as the only member and so the leader of the group.
+// sync sends SyncGroup. As the only member, and so the leader, m assigns p to
+// itself.
 func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 	req := kmsg.NewPtrSyncGroupRequest()
 	req.Version = m.Group.T.APIVersion(kmsg.SyncGroup, 5)
@@ -283,9 +283,9 @@ func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 	}
 }
 
-// Leave takes the instance out of the group, so that the group can be deleted.
-// It may be deferred: it does what it can in a script that was stopped, too. If
-// that is nothing, the session of the member ends by itself.
+// Leave removes the member so that the group can be deleted. It works after the
+// scenario has stopped, so it can be deferred. It ignores errors because the
+// member's session expires anyway.
 func (m *Member) Leave() {
 	t := m.Group.T
 	req := kmsg.NewPtrLeaveGroupRequest()
