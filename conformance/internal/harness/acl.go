@@ -69,11 +69,11 @@ func rightMissed(req kmsg.Request, code int16) string {
 	}
 	operation := "an ACL"
 	if req != nil {
-		rights, known := RequiredACLs[requestName(req)]
+		acls, known := RequiredACLs[requestName(req)]
 		if !known {
 			operation = "Describe"
 		}
-		for _, r := range rights {
+		for _, r := range acls {
 			if r.Resource == resource {
 				operation = r.Operation
 			}

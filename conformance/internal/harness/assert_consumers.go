@@ -93,7 +93,7 @@ type ConsumerCheck struct {
 // ClusterAtFault reports whether incorrect Fetch responses could explain a
 // consumer mismatch of the given kind. The first call checks the responses and
 // reports a cluster finding if any is incorrect.
-func (j *ConsumerCheck) ClusterAtFault(of MismatchKind) bool {
+func (j *ConsumerCheck) ClusterAtFault(kind MismatchKind) bool {
 	if !j.asked {
 		j.asked, j.faults = true, j.T.wrongAnswers(j.Expected)
 		if len(j.faults) > 0 {
@@ -101,7 +101,7 @@ func (j *ConsumerCheck) ClusterAtFault(of MismatchKind) bool {
 			j.weigh(SubjectCluster, Must, first.Offset, "Fetch responses consistent with the log", first.Description)
 		}
 	}
-	return slices.ContainsFunc(j.faults, func(d Mismatch) bool { return d.Kind == of || d.Kind == OtherMismatch || of == OtherMismatch })
+	return slices.ContainsFunc(j.faults, func(d Mismatch) bool { return d.Kind == kind || d.Kind == OtherMismatch || kind == OtherMismatch })
 }
 
 func (j *ConsumerCheck) differs(r *Reader, d *Mismatch) {

@@ -17,12 +17,12 @@ const LSOTimeout = 3 * time.Second
 // immediate safety violation. An LSO that stays lower is a liveness violation.
 func (t *T) WantEventualLSO(p model.Partition, want int64) bool {
 	lso := int64(-1)
-	came := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
+	reached := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
 		lso = t.FetchEndOffsets(p).LastStableOffset
 		return lso >= want
 	})
 	expected, observed := fmt.Sprintf("LSO %d", want), fmt.Sprintf("LSO %d", lso)
-	if !came {
+	if !reached {
 		t.ReportAs(Live, p, lso, fmt.Sprintf("%s within %s", expected, t.Scale(LSOTimeout)), observed)
 		return false
 	}
@@ -33,13 +33,13 @@ func (t *T) WantEventualLSO(p model.Partition, want int64) bool {
 // watermark. A duplicate marker may advance the high watermark at any time.
 func (t *T) WantLSOAtHighWatermark(p model.Partition) bool {
 	lso, high := int64(-1), int64(-1)
-	came := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
+	reached := t.WaitUntil(t.Scale(LSOTimeout), "the last stable offset of "+p.String(), func() bool {
 		a := t.FetchEndOffsets(p)
 		lso, high = a.LastStableOffset, a.HighWatermark
 		return lso >= high
 	})
 	observed := fmt.Sprintf("LSO %d", lso)
-	if !came {
+	if !reached {
 		t.ReportAs(Live, p, lso, fmt.Sprintf("LSO %d, the high watermark, within %s", high, t.Scale(LSOTimeout)), observed)
 		return false
 	}

@@ -92,8 +92,8 @@ func (t *T) restore() {
 		if err != nil {
 			limit = glance // the broker may never have gone down
 		}
-		answers := t.run.answersAgain(ctx, broker, time.Duration(float64(limit)*max(t.run.options.TimeoutScale, 1)))
-		if err = cmp.Or(err, answers); answers != nil {
+		pingErr := t.run.answersAgain(ctx, broker, time.Duration(float64(limit)*max(t.run.options.TimeoutScale, 1)))
+		if err = cmp.Or(err, pingErr); pingErr != nil {
 			t.run.reportBrokerDown(fmt.Sprintf("broker %d, after %s in %s: %v", broker, left[broker], t.Case.ID, err))
 			continue
 		}

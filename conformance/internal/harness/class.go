@@ -60,11 +60,11 @@ const (
 var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak}
 
 // Includes reports whether p runs the scenarios of the given profile.
-func (p Profile) Includes(of Profile) bool {
+func (p Profile) Includes(other Profile) bool {
 	if p == Destructive || p == Soak {
-		return of == p
+		return other == p
 	}
-	return slices.Index(profiles, of) <= slices.Index(profiles, p)
+	return slices.Index(profiles, other) <= slices.Index(profiles, p)
 }
 
 // TxnVersion is the transaction protocol version that a scenario's producers

@@ -43,8 +43,8 @@ func (s *topicSettings) defaults() map[string]string {
 		maps.Copy(all, compactionDefaults)
 	}
 	maps.DeleteFunc(all, func(name, _ string) bool {
-		_, overruled := s.fixed[name]
-		return overruled || s.refused[name]
+		_, overridden := s.fixed[name]
+		return overridden || s.refused[name]
 	})
 	return all
 }
@@ -107,27 +107,27 @@ func (r *refusedDefaults) learn(names map[string]bool) {
 
 // BrokerConfig returns a numeric broker config. ok is false if the value is
 // unavailable, and denied is true if the cause is a missing ACL.
-func (t *T) BrokerConfig(broker int32, name string) (value int64, ok, withheld bool) {
+func (t *T) BrokerConfig(broker int32, name string) (value int64, ok, denied bool) {
 	if t.Features().MaxVersion(kmsg.DescribeConfigs, 4) < 0 {
 		return 0, false, false
 	}
-	told, e := t.setting(broker, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)), name)
+	actual, e := t.setting(broker, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)), name)
 	if e.Err != nil {
 		return 0, false, false
 	}
-	if told == nil {
+	if actual == nil {
 		return 0, false, slices.ContainsFunc(e.Response.(*kmsg.DescribeConfigsResponse).Resources, func(r kmsg.DescribeConfigsResponseResource) bool {
 			return refusal(r.ErrorCode) == ReasonNotAuthorized
 		})
 	}
-	value, err := strconv.ParseInt(*told, 10, 64)
+	value, err := strconv.ParseInt(*actual, 10, 64)
 	return value, err == nil, false
 }
 
 // TopicConfig returns the effective value of a topic config. If the cluster does
 // not report it, the scenario is skipped as if the config had been rejected.
 func (t *T) TopicConfig(topic, name string) string {
-	told, e := t.setting(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
+	actual, e := t.setting(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
 	if e.Err != nil {
 		t.StopRequestFailed("DescribeConfigs for "+topic, e)
 	}
@@ -136,28 +136,28 @@ func (t *T) TopicConfig(topic, name string) string {
 			t.skipIfDeclined("DescribeConfigs for "+topic, e.Request, r.ErrorCode)
 		}
 	}
-	if told == nil {
+	if actual == nil {
 		t.Notef("the cluster does not report %s for topics", name)
 		t.Skip(ReasonConfigRejected, "the cluster does not report "+name+" for topics")
 	}
-	return *told
+	return *actual
 }
 
 // SkipConfigMismatch skips the scenario because a topic config differs from the
 // requested value.
-func (t *T) SkipConfigMismatch(name, told, asked string) {
-	what := fmt.Sprintf("%s of a new topic is %s instead of the requested %s", name, told, asked)
+func (t *T) SkipConfigMismatch(name, actual, requested string) {
+	what := fmt.Sprintf("%s of a new topic is %s instead of the requested %s", name, actual, requested)
 	t.Notef("%s", what)
 	t.Skip(ReasonConfigRejected, what)
 }
 
 // setting sends DescribeConfigs for one config. The value is nil if the broker
 // does not report it.
-func (t *T) setting(broker int32, kind kmsg.ConfigResourceType, of, name string) (value *string, e *wire.Exchange) {
+func (t *T) setting(broker int32, kind kmsg.ConfigResourceType, resourceName, name string) (value *string, e *wire.Exchange) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = t.APIVersion(kmsg.DescribeConfigs, 4)
 	resource := kmsg.NewDescribeConfigsRequestResource()
-	resource.ResourceType, resource.ResourceName, resource.ConfigNames = kind, of, []string{name}
+	resource.ResourceType, resource.ResourceName, resource.ConfigNames = kind, resourceName, []string{name}
 	req.Resources = append(req.Resources, resource)
 	e = t.Do(broker, "admin", req)
 	if e.Err != nil {

@@ -186,21 +186,21 @@ func (r *Reader) Poll(limit time.Duration) bool {
 // there without failing. The reader fails after making no progress for the given
 // timeout, or sooner if it keeps returning errors.
 func (r *Reader) PollUntil(limit time.Duration, done func() bool) bool {
-	stood := time.Duration(0)
+	stalledFor := time.Duration(0)
 	for wait := PollInterval; r.Failure == "" && !done(); wait = min(2*wait, pulling) {
 		begin := time.Now()
 		moved := r.Poll(wait)
-		stood += min(time.Since(begin), 2*wait) // do not charge scheduling delays to the consumer
+		stalledFor += min(time.Since(begin), 2*wait) // do not charge scheduling delays to the consumer
 		if moved {
-			stood, wait = 0, PollInterval
+			stalledFor, wait = 0, PollInterval
 		}
 		switch {
 		case len(r.Records) > unlimited:
 			r.Failure = fmt.Sprintf("more than %d records were returned", unlimited)
-		case r.said != nil && stood > r.t.Scale(min(limit, erring)):
+		case r.said != nil && stalledFor > r.t.Scale(min(limit, erring)):
 			r.Failure = r.said.Error()
-		case stood > r.t.Scale(limit):
-			r.stalled, r.Failure = true, fmt.Sprintf("no records were returned for %v", stood.Round(time.Millisecond))
+		case stalledFor > r.t.Scale(limit):
+			r.stalled, r.Failure = true, fmt.Sprintf("no records were returned for %v", stalledFor.Round(time.Millisecond))
 		}
 	}
 	return r.Failure == ""

@@ -27,7 +27,7 @@ func (w *Producer) TryAddPartitions(ps ...model.Partition) Response {
 		req.Topics = append(req.Topics, topic)
 	}
 	w.MarkTxnStarted()
-	leave := w.MarkPartitionsAdded(ps...)
+	undo := w.MarkPartitionsAdded(ps...)
 	r := w.T.Retry("AddPartitionsToTxn", func() Response {
 		e := w.T.Do(w.Coordinator(), w.lane(), req)
 		if e.Err != nil {
@@ -47,7 +47,7 @@ func (w *Producer) TryAddPartitions(ps ...model.Partition) Response {
 		w.Added[p] = w.Added[p] || r.OK()
 	}
 	if r.Err == nil && !r.OK() {
-		leave()
+		undo()
 	}
 	return r
 }
@@ -60,13 +60,13 @@ func (w *Producer) Abort() { w.Finish(false) }
 
 // Finish commits or aborts the transaction and waits for its markers.
 func (w *Producer) Finish(commit bool) {
-	id, inside := w.ID, w.TxnPartitions()
+	id, partitions := w.ID, w.TxnPartitions()
 	before := map[model.Partition]int{}
-	for _, p := range inside {
+	for _, p := range partitions {
 		before[p] = w.T.CountMarkers(p, id)
 	}
 	w.EndTxn(commit)
-	for _, p := range inside {
+	for _, p := range partitions {
 		w.T.WaitMarker(p, id, before[p]+1)
 	}
 }
@@ -130,12 +130,12 @@ func (t *T) MarkTxnEnding(name string) {
 	}
 	t.endings[name] = now
 	for _, p := range t.order {
-		at := t.partitionStates[p]
-		for _, pin := range at.openTxns {
-			if pin.ended.IsZero() && !pin.marked && pin.name == name {
-				pin.ended = now
-				at.changes++
-				at.unended++
+		state := t.partitionStates[p]
+		for _, txn := range state.openTxns {
+			if txn.ended.IsZero() && !txn.marked && txn.name == name {
+				txn.ended = now
+				state.changes++
+				state.unended++
 			}
 		}
 	}
@@ -157,22 +157,22 @@ func (t *T) WaitMarker(p model.Partition, producerID int64, n int) {
 // Reporting a stuck LSO is left to the scenario.
 func (t *T) MarkTxnComplete(p model.Partition, producerID int64) {
 	t.mu.Lock()
-	at := t.stateLocked(p)
-	over := 0
-	for _, pin := range at.openTxns {
-		if pin.producerID == producerID && !pin.marked && !pin.ended.IsZero() {
-			pin.marked = true
-			over++
+	state := t.stateLocked(p)
+	completed := 0
+	for _, txn := range state.openTxns {
+		if txn.producerID == producerID && !txn.marked && !txn.ended.IsZero() {
+			txn.marked = true
+			completed++
 		}
 	}
 	t.mu.Unlock()
-	if over > 0 && !t.follows(p) {
+	if completed > 0 && !t.follows(p) {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at.changes++
-	at.unended -= over
+	state.changes++
+	state.unended -= completed
 }
 
 // PropagationTimeout limits the wait for the LSO to advance once a marker is in

@@ -118,8 +118,8 @@ func (a *RecordingProducer) close(commit bool) {
 
 // WaitMarkers waits for the markers of all transactions that the producers
 // ended, then for the LSO to reach the high watermark.
-func (b *ExpectedLog) WaitMarkers(authors ...*RecordingProducer) {
-	for _, w := range authors {
+func (b *ExpectedLog) WaitMarkers(producers ...*RecordingProducer) {
+	for _, w := range producers {
 		w.WaitMarkers()
 	}
 	b.T.WaitStable(b.Partition)
@@ -155,12 +155,12 @@ func (b *ExpectedLog) Visible(from, to int64) []int64 {
 }
 
 // Count returns the number of transactions with the given outcome.
-func (b *ExpectedLog) Count(fate model.TxnOutcome) int {
+func (b *ExpectedLog) Count(outcome model.TxnOutcome) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := 0
 	for _, r := range b.Txns {
-		if r.Outcome == fate {
+		if r.Outcome == outcome {
 			n++
 		}
 	}
@@ -223,8 +223,8 @@ func (b *ExpectedLog) VerifyLog() *model.Log {
 	if what != "" {
 		b.T.Inconclusivef("the log of %s does not match the produced data: %s", b.Partition, what)
 	}
-	for _, run := range b.otherwise(l) {
-		b.T.ExpectSafe(Must, false, b.Partition, run.First, "the transaction outcome that EndTxn acknowledged", fmt.Sprintf("pid %d %d..%d %s", run.ProducerID, run.First, run.Last, run.Outcome))
+	for _, txn := range b.otherwise(l) {
+		b.T.ExpectSafe(Must, false, b.Partition, txn.First, "the transaction outcome that EndTxn acknowledged", fmt.Sprintf("pid %d %d..%d %s", txn.ProducerID, txn.First, txn.Last, txn.Outcome))
 	}
 	return l
 }

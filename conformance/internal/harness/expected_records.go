@@ -219,8 +219,8 @@ func AbortedTxnMismatches(a FetchResult, w ExpectedRecords) (faults []Mismatch) 
 		}
 		return faults
 	}
-	add := func(leadsTo MismatchKind, breaches []model.Violation) {
-		for _, b := range breaches {
+	add := func(leadsTo MismatchKind, violations []model.Violation) {
+		for _, b := range violations {
 			if b.Severity == model.Failure {
 				what := fmt.Sprintf("%s: expected %s, observed %s", a.DescribeRequest(), b.Expected, b.Observed)
 				faults = append(faults, Mismatch{b.Offset, what, leadsTo, false})

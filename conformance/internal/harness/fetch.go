@@ -77,8 +77,8 @@ func (t *T) Fetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
 func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
 	deadline := time.Now().Add(t.Scale(SettleTimeout))
 	for {
-		told := t.reached(p)
-		e, quiet := t.fetchOnce(p, offset, spec)
+		seen := t.reached(p)
+		e, idle := t.fetchOnce(p, offset, spec)
 		if t.outage(e.Err) && time.Now().Before(deadline) {
 			t.Sleep(wire.RetryBackoff, "a leader of "+p.String())
 			t.RefreshLeader(p)
@@ -91,7 +91,7 @@ func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResul
 			t.Sleep(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of the throttle time")
 			continue
 		}
-		v := t.ObserveFetch(p, offset, spec, e, quiet)
+		v := t.ObserveFetch(p, offset, spec, e, idle)
 		if v == nil {
 			return MissingPartitionResult(e, p, offset, spec)
 		}
@@ -106,7 +106,7 @@ func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResul
 		if spec.Broker == 0 && v.Follower {
 			continue // leadership moved during the request
 		}
-		if spec.Broker == 0 && t.lags(v, told) && t.stillNew(p, deadline) {
+		if spec.Broker == 0 && t.lags(v, seen) && t.stillNew(p, deadline) {
 			continue
 		}
 		return FetchResult{FetchObservation: v, Latency: e.Latency()}
@@ -123,7 +123,7 @@ func MissingPartitionResult(e *wire.Exchange, p model.Partition, offset int64, s
 
 // fetchOnce sends one Fetch request. idle reports whether the partition was idle
 // throughout.
-func (t *T) fetchOnce(p model.Partition, offset int64, spec FetchSpec) (e *wire.Exchange, quiet bool) {
+func (t *T) fetchOnce(p model.Partition, offset int64, spec FetchSpec) (e *wire.Exchange, idle bool) {
 	req := t.FetchRequest(p, offset, spec)
 	broker := spec.Broker - 1
 	if spec.Broker == 0 {
@@ -133,13 +133,13 @@ func (t *T) fetchOnce(p model.Partition, offset int64, spec FetchSpec) (e *wire.
 	if lane == "" {
 		lane = "fetch"
 	}
-	before, quietBefore := t.idleState(p)
+	before, idleBefore := t.idleState(p)
 	e = t.exchange(broker, lane, time.Duration(req.MaxWaitMillis)*time.Millisecond, req)
-	after, quietAfter := t.idleState(p)
+	after, idleAfter := t.idleState(p)
 	if e.Err != nil || e.Throttled() {
 		t.RecordExchange(e)
 	}
-	return e, quietBefore && quietAfter && before == after
+	return e, idleBefore && idleAfter && before == after
 }
 
 // FetchRequest builds a sessionless Fetch request for one partition.
@@ -196,7 +196,7 @@ func (t *T) TopicID(p model.Partition) [16]byte {
 
 // ObserveFetch records a single-partition Fetch response for the invariant
 // checks. It returns nil unless the response has exactly one partition.
-func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wire.Exchange, quiet bool) *model.FetchObservation {
+func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wire.Exchange, idle bool) *model.FetchObservation {
 	resp := e.Response.(*kmsg.FetchResponse)
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return nil
@@ -204,7 +204,7 @@ func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wir
 	rp := &resp.Topics[0].Partitions[0]
 	v := model.NewFetchObservation(p, rp)
 	v.Isolation, v.FetchOffset, v.Version = spec.Isolation, offset, resp.Version
-	v.Conn, v.Sent, v.Received, v.Throttled, v.Quiescent = e.Conn, e.Sent, e.Received, e.Throttled(), quiet
+	v.Conn, v.Sent, v.Received, v.Throttled, v.Quiescent = e.Conn, e.Sent, e.Received, e.Throttled(), idle
 	v.Broker, v.LeaderEpoch, v.Body = e.Broker, epochSent(e.Request.(*kmsg.FetchRequest), p.Index), e.Bytes
 	v.OpenTxns = t.OpenTxnsDuring(p, e.Sent, e.Received)
 	v.NewLeader = t.IsNewLeaderEpoch(p, v.LeaderEpoch)
@@ -242,7 +242,7 @@ func (t *T) FetchPartitions(ps []model.Partition, offsets []int64, spec FetchSpe
 	var why, cause string
 	if !t.WaitUntil(t.Scale(SettleTimeout), "a multi-partition Fetch response", func() bool {
 		req := t.fetchEachRequest(ps, offsets, spec)
-		quiet, told := t.WatchIdle(ps), t.reachedEach(ps)
+		idle, seen := t.WatchIdle(ps), t.reachedEach(ps)
 		e := t.DoUnthrottled(t.Leader(ps[0]), "fetch", req)
 		out = out[:0]
 		for i, p := range ps {
@@ -252,12 +252,12 @@ func (t *T) FetchPartitions(ps []model.Partition, offsets []int64, spec FetchSpe
 				t.RefreshLeader(p)
 				return false
 			}
-			a := t.ObservePartition(p, offsets[i], rp, e, quiet(p))
+			a := t.ObservePartition(p, offsets[i], rp, e, idle(p))
 			if a.Follower {
 				why, cause = "the partitions have different leaders", CauseStepFailed
 				return false
 			}
-			if t.lags(a.FetchObservation, told[i]) {
+			if t.lags(a.FetchObservation, seen[i]) {
 				why, cause = "the new leader's high watermark did not catch up", CauseStepFailed
 				return false
 			}
@@ -287,14 +287,14 @@ func (t *T) DoUnthrottled(broker int32, lane string, req kmsg.Request) *wire.Exc
 
 // ObservePartition is like ObserveFetch for one partition of a multi-partition
 // response.
-func (t *T) ObservePartition(p model.Partition, offset int64, rp *kmsg.FetchResponseTopicPartition, e *wire.Exchange, quiet bool) FetchResult {
+func (t *T) ObservePartition(p model.Partition, offset int64, rp *kmsg.FetchResponseTopicPartition, e *wire.Exchange, idle bool) FetchResult {
 	alone, resp := *e, *e.Response.(*kmsg.FetchResponse)
 	topic := kmsg.NewFetchResponseTopic()
 	topic.Partitions = append(topic.Partitions, *rp)
 	resp.Topics = []kmsg.FetchResponseTopic{topic}
 	alone.Response = &resp
 	spec := FetchSpec{Isolation: e.Request.(*kmsg.FetchRequest).IsolationLevel}
-	return FetchResult{FetchObservation: t.ObserveFetch(p, offset, spec, &alone, quiet), Latency: e.Latency()}
+	return FetchResult{FetchObservation: t.ObserveFetch(p, offset, spec, &alone, idle), Latency: e.Latency()}
 }
 
 func (t *T) fetchEachRequest(ps []model.Partition, offsets []int64, spec FetchSpec) *kmsg.FetchRequest {

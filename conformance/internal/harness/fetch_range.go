@@ -121,19 +121,19 @@ func (t *T) FetchRangeMidBatch(p model.Partition, base, from, to int64, spec Fet
 }
 
 // BatchesOf concatenates the batches of consecutive responses.
-func BatchesOf(answers []FetchResult) []model.Batch {
+func BatchesOf(results []FetchResult) []model.Batch {
 	var out []model.Batch
-	for _, a := range answers {
+	for _, a := range results {
 		out = append(out, a.Batches...)
 	}
 	return out
 }
 
 // AbortedTxnsOf returns the distinct aborted transactions of the responses.
-func AbortedTxnsOf(answers []FetchResult) []model.AbortedTxn {
+func AbortedTxnsOf(results []FetchResult) []model.AbortedTxn {
 	var out []model.AbortedTxn
 	seen := map[model.AbortedTxn]bool{}
-	for _, a := range answers {
+	for _, a := range results {
 		for _, e := range a.AbortedTxns {
 			if !seen[e] {
 				seen[e] = true
@@ -158,7 +158,7 @@ func (t *T) WantBatches(l *model.Log, to int64, isolation int8, how string, got 
 			got = got[1:]
 			continue
 		}
-		if fate := l.Outcome(i); isolation == model.ReadCommitted && (fate == model.Aborted || fate == model.Control) {
+		if outcome := l.Outcome(i); isolation == model.ReadCommitted && (outcome == model.Aborted || outcome == model.Control) {
 			continue
 		}
 		observed := "none"

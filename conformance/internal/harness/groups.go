@@ -124,12 +124,12 @@ func (g *Group) offsetsRequest(stable bool, ps []model.Partition) *kmsg.OffsetFe
 		req.Topics = append(req.Topics, topic)
 		return req
 	}
-	of := kmsg.NewOffsetFetchRequestGroup()
-	of.Group = g.Name
+	group := kmsg.NewOffsetFetchRequestGroup()
+	group.Group = g.Name
 	topic := kmsg.NewOffsetFetchRequestGroupTopic()
 	topic.Topic, topic.Partitions = ps[0].Topic, indexes
-	of.Topics = append(of.Topics, topic)
-	req.Groups = append(req.Groups, of)
+	group.Topics = append(group.Topics, topic)
+	req.Groups = append(req.Groups, group)
 	return req
 }
 
@@ -246,10 +246,10 @@ func (g *Group) joinRequest(instance string, p model.Partition) *kmsg.JoinGroupR
 	req.Group, req.InstanceID, req.ProtocolType = g.Name, &instance, "consumer"
 	req.SessionTimeoutMillis = int32(sessionTimeout.Milliseconds())
 	req.RebalanceTimeoutMillis = req.SessionTimeoutMillis
-	wants := kmsg.NewConsumerMemberMetadata()
-	wants.Topics = []string{p.Topic}
+	subscription := kmsg.NewConsumerMemberMetadata()
+	subscription.Topics = []string{p.Topic}
 	protocol := kmsg.NewJoinGroupRequestProtocol()
-	protocol.Name, protocol.Metadata = "range", wants.AppendTo(nil)
+	protocol.Name, protocol.Metadata = "range", subscription.AppendTo(nil)
 	req.Protocols = append(req.Protocols, protocol)
 	return req
 }
@@ -263,12 +263,12 @@ func (m *Member) sync(joined *kmsg.JoinGroupResponse, p model.Partition) {
 	kind := "consumer"
 	req.ProtocolType, req.Protocol = &kind, joined.Protocol
 	if joined.LeaderID == m.ID {
-		gets := kmsg.NewConsumerMemberAssignment()
+		assignment := kmsg.NewConsumerMemberAssignment()
 		topic := kmsg.NewConsumerMemberAssignmentTopic()
 		topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
-		gets.Topics = append(gets.Topics, topic)
+		assignment.Topics = append(assignment.Topics, topic)
 		assigned := kmsg.NewSyncGroupRequestGroupAssignment()
-		assigned.MemberID, assigned.MemberAssignment = m.ID, gets.AppendTo(nil)
+		assigned.MemberID, assigned.MemberAssignment = m.ID, assignment.AppendTo(nil)
 		req.GroupAssignment = append(req.GroupAssignment, assigned)
 	}
 	r := m.Group.T.Retry("SyncGroup", func() Response {
