@@ -11,11 +11,12 @@ import (
 	"example.com/readcommitted/conformance/internal/trace"
 )
 
-// drawnAround is how many batches are drawn before and after the offending one.
+// drawnAround is the number of batches shown before and after the offending
+// batch.
 const drawnAround = 12
 
-// judge holds every answer of the trial against the invariants, and adds the
-// evidence to what was found.
+// judge checks every Fetch response against the invariants and attaches evidence
+// to the findings.
 func (t *T) judge() {
 	logs := map[model.Partition]*model.Log{}
 	unread, cause := "", ""
@@ -36,11 +37,11 @@ func (t *T) judge() {
 	}
 	t.illustrate(logs)
 	if unread != "" && !t.run.options.AssertionsOnly {
-		t.InconclusiveCausef(cmp.Or(cause, CauseStepFailed), "its answers could not be judged: %s", unread)
+		t.InconclusiveCausef(cmp.Or(cause, CauseStepFailed), "could not check the invariants: %s", unread)
 	}
 }
 
-// judgeable are the partitions that still exist.
+// judgeable returns the partitions that still exist.
 func (t *T) judgeable() []model.Partition {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -53,8 +54,8 @@ func (t *T) judgeable() []model.Partition {
 	return out
 }
 
-// finalLog reads a partition as it is at the end of the trial. If that does not
-// work, only rules that need no log are applied.
+// finalLog reads a partition at the end of the scenario. If the read fails, only
+// the rules that need no log are applied.
 func (t *T) finalLog(p model.Partition) (l *model.Log, end *Stop) {
 	end = t.Try(func() {
 		told := t.toldEnd(p)
@@ -64,8 +65,8 @@ func (t *T) finalLog(p model.Partition) (l *model.Log, end *Stop) {
 	return l, end
 }
 
-// toldEnd is the highest end that an answer told of. The high watermark of a
-// new leader may be lower for a moment.
+// toldEnd returns the highest end offset in any Fetch response. A new leader's
+// high watermark may briefly be lower.
 func (t *T) toldEnd(p model.Partition) (end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -84,8 +85,8 @@ func endTold(v *model.FetchObservation) int64 {
 	return max(v.End(), v.HighWatermark)
 }
 
-// judgeViews returns what cannot be judged for not knowing who led, "" for
-// nothing.
+// judgeViews checks the recorded Fetch responses. If an undetected leader change
+// could explain a violation, it returns a description instead of reporting it.
 func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
 	t.mu.Lock()
 	views := slices.Clone(t.fetches)
@@ -131,7 +132,7 @@ func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
 	return unsure
 }
 
-// judgeAlone applies the rules over single answers that need no log.
+// judgeAlone applies the single-response rules that need no log.
 func (t *T) judgeAlone(v *model.FetchObservation) {
 	if t.run.options.AssertionsOnly || v.Throttled || v.ErrorCode != 0 {
 		return
@@ -141,14 +142,15 @@ func (t *T) judgeAlone(v *model.FetchObservation) {
 	}
 }
 
-// inOrder are views in the order in which they came: those who read on one
-// connection side by side may have kept them in another.
+// inOrder sorts fetches by receive time. Goroutines that share a connection may
+// record them out of order.
 func inOrder(views []*model.FetchObservation) []*model.FetchObservation {
 	return slices.SortedStableFunc(slices.Values(views), func(a, b *model.FetchObservation) int { return a.Received.Compare(b.Received) })
 }
 
-// judgeEnds holds ListOffsets against Fetch, if the partition is quiet. It
-// returns what cannot be judged for not knowing who led.
+// judgeEnds compares the end offsets from ListOffsets and Fetch if the partition
+// is idle. If an undetected leader change could explain a mismatch, it returns a
+// description instead of reporting it.
 func (t *T) judgeEnds(p model.Partition) (unsure string) {
 	before, quietBefore := t.idleState(p)
 	ends := model.EndOffsets{LatestUncommitted: t.HighWatermark(p), LatestCommitted: t.ListOffset(p, model.ReadCommitted, LatestTimestamp)}
@@ -168,13 +170,13 @@ func (t *T) judgeEnds(p model.Partition) (unsure string) {
 	return ""
 }
 
-// unsureOf says of a breach that another leader may be behind it.
+// unsureOf describes a violation that a leader change could explain.
 func unsureOf(p model.Partition, b model.Violation) string {
-	return fmt.Sprintf("%s: expected %s, observed %s, perhaps of another leader in between", p, b.Expected, b.Observed)
+	return fmt.Sprintf("%s: expected %s, observed %s, but the leader may have changed", p, b.Expected, b.Observed)
 }
 
-// rules applies the rules over single answers; only those that need no log, if
-// the log was cleaned since or does not reach as far as the answer.
+// rules applies the single-response rules. It skips those that need the log if
+// the log is missing, is compacted or ends before the response does.
 func (t *T) rules(v *model.FetchObservation, l *model.Log) []model.Violation {
 	var out []model.Violation
 	for _, rule := range model.Rules {
@@ -196,8 +198,8 @@ func (t *T) count(invariant string) {
 	t.result.InvariantChecks[invariant]++
 }
 
-// reportViolation turns a breach into a finding. views are the answers that it rests on,
-// the one that is wrong last; none: the log alone is.
+// reportViolation reports a violation as a finding. fetches are the evidence,
+// with the offending response last; there are none if the log itself is invalid.
 func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.EndOffsets, views ...*model.FetchObservation) {
 	outcome, bad := OutcomeOf(b.Severity)
 	if !bad {
@@ -215,8 +217,8 @@ func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.En
 	t.report(f)
 }
 
-// decidedBefore are lines of what decided over a partition before answers came,
-// and of the answers.
+// decidedBefore returns trace lines for the writes to a partition that preceded
+// the fetches, then for the fetches.
 func (t *T) decidedBefore(p model.Partition, views []*model.FetchObservation) []string {
 	t.mu.Lock()
 	out := t.trace.WritesBefore(p, views[len(views)-1].Received)
@@ -227,7 +229,7 @@ func (t *T) decidedBefore(p model.Partition, views []*model.FetchObservation) []
 	return out
 }
 
-// NoteOnce records a fact that many answers may show.
+// NoteOnce adds a note to the result unless it repeats an earlier one.
 func (t *T) NoteOnce(fact string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -239,7 +241,7 @@ func (t *T) NoteOnce(fact string) {
 	t.result.Notes = append(t.result.Notes, fact)
 }
 
-// illustrate draws the log around each finding, and keeps what it rests on.
+// illustrate adds a log excerpt to each finding and keeps the logs as evidence.
 func (t *T) illustrate(logs map[model.Partition]*model.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

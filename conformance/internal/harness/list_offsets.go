@@ -9,52 +9,54 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Timestamps that ListOffsets takes for something else (KIP-79, KIP-734).
+// Special ListOffsets timestamps (KIP-79, KIP-734).
 const (
 	LatestTimestamp   int64 = -1
 	EarliestTimestamp int64 = -2
 	MaxTimestamp      int64 = -3
 )
 
-// ListOffset asks for an offset by time. It answers -1 where no record qualifies.
+// ListOffset returns the offset for a timestamp, or -1 if no record matches.
 func (t *T) ListOffset(p model.Partition, isolation int8, timestamp int64) int64 {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.Version = t.APIVersion(kmsg.ListOffsets, AnyVersion)
 	return t.listAt(p, isolation, timestamp, req.Version)
 }
 
-// listAt is list in a version.
+// listAt is like ListOffset but uses the given request version.
 func (t *T) listAt(p model.Partition, isolation int8, timestamp int64, version int16) int64 {
 	a := t.TryListOffset(p, isolation, timestamp, version)
 	if !a.OK() {
-		t.Inconclusivef("list offsets of %s: %s", p, a)
+		t.Inconclusivef("ListOffsets for %s: %s", p, a)
 	}
 	return a.Offset
 }
 
-// ListOffsetsResult is one partition of an answer to ListOffsets.
+// ListOffsetsResult is one partition of a ListOffsets response.
 type ListOffsetsResult struct {
 	Offset int64
 	code   int16
-	absent bool // the partition is not in the answer
+	absent bool // the response omits the partition
 }
 
+// OK reports whether the request succeeded.
 func (a ListOffsetsResult) OK() bool { return a.code == 0 && !a.absent }
 
 func (a ListOffsetsResult) String() string {
 	switch {
 	case a.absent:
-		return "an answer without the partition"
+		return "a response without the partition"
 	case a.code != 0:
 		return wire.ErrorName(a.code)
 	}
 	return fmt.Sprint(a.Offset)
 }
 
-// TryListOffset is listAt for who has a use for errors that do not pass.
+// TryListOffset is like [T.ListOffset] but uses the given request version and
+// returns non-retriable errors that the scenario may assert on.
 func (t *T) TryListOffset(p model.Partition, isolation int8, timestamp int64, version int16) (a ListOffsetsResult) {
 	req := listRequest(p, isolation, timestamp, version)
-	if !t.WaitUntil(t.Scale(SettleTimeout), "an answer to ListOffsets", func() bool {
+	if !t.WaitUntil(t.Scale(SettleTimeout), "a ListOffsets response", func() bool {
 		leader := t.Leader(p)
 		req.Topics[0].Partitions[0].CurrentLeaderEpoch = t.LeaderEpoch(p)
 		e := t.Do(leader, "list", req)
@@ -63,7 +65,7 @@ func (t *T) TryListOffset(p model.Partition, isolation int8, timestamp int64, ve
 			return false
 		}
 		if e.Err != nil {
-			t.StopRequestFailed("list offsets of "+p.String(), e)
+			t.StopRequestFailed("ListOffsets for "+p.String(), e)
 		}
 		a = listedIn(e.Response.(*kmsg.ListOffsetsResponse))
 		if wire.IsRetriable(a.code) {
@@ -71,11 +73,11 @@ func (t *T) TryListOffset(p model.Partition, isolation int8, timestamp int64, ve
 			return false
 		}
 		if harmless(a.code) {
-			t.StopRejected("list offsets of "+p.String(), kmsg.NewPtrListOffsetsRequest(), a.code)
+			t.StopRejected("ListOffsets for "+p.String(), kmsg.NewPtrListOffsetsRequest(), a.code)
 		}
 		return true
 	}) {
-		t.InconclusiveCausef(CauseUnavailable, "list offsets of %s: no leader answers", p)
+		t.InconclusiveCausef(CauseUnavailable, "ListOffsets for %s: leader unavailable", p)
 	}
 	return a
 }
@@ -101,18 +103,18 @@ func listRequest(p model.Partition, isolation int8, timestamp int64, version int
 	return req
 }
 
-// HighWatermark is the end of a partition.
+// HighWatermark returns the latest offset of a partition at read_uncommitted.
 func (t *T) HighWatermark(p model.Partition) int64 {
 	return t.ListOffset(p, model.ReadUncommitted, LatestTimestamp)
 }
 
-// WantListOffset asserts an answer to ListOffsets. A broker may lag behind what it
-// acknowledged, so that it is asked again before it is judged.
+// WantListOffset asserts the result of ListOffsets. It retries while the offset
+// is too low, because a broker may lag its acknowledgements.
 func (t *T) WantListOffset(p model.Partition, class Class, isolation int8, timestamp, want int64) {
 	got := int64(-1)
 	t.WaitUntil(t.Scale(LSOTimeout), "an offset of "+p.String(), func() bool {
 		got = t.ListOffset(p, isolation, timestamp)
 		return got >= want
 	})
-	t.ExpectAs(class, got == want, p, got, fmt.Sprintf("list(isolation %d, time %d): %d", isolation, timestamp, want), fmt.Sprint(got))
+	t.ExpectAs(class, got == want, p, got, fmt.Sprintf("ListOffsets(isolation %d, timestamp %d): %d", isolation, timestamp, want), fmt.Sprint(got))
 }

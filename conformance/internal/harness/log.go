@@ -10,8 +10,9 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// LSO is the last stable offset as an answer to a Fetch gives it, -1 if only an
-// error comes. A new leader's high watermark may be lower for a moment.
+// LSO returns the last stable offset from a Fetch response, or -1 on an error
+// code. It retries OFFSET_OUT_OF_RANGE, because a new leader's high watermark
+// may briefly be lower.
 func (t *T) LSO(p model.Partition) int64 {
 	lso := int64(-1)
 	t.WaitUntil(t.Scale(PropagationTimeout), "the last stable offset of "+p.String(), func() bool {
@@ -28,12 +29,11 @@ func (t *T) LSO(p model.Partition) int64 {
 	return lso
 }
 
-// patient is how long a Fetch may wait after one that came back empty although
-// there is something: storage may need longer than a short wait.
+// patient is the Fetch max wait after an unexpectedly empty response. Slow
+// storage may need longer than the default.
 const patient = 500 * time.Millisecond
 
-// ReadBatches reads a partition at read_uncommitted from an offset up to another,
-// exclusive, and returns the batches.
+// ReadBatches returns the batches in [from, to), read at read_uncommitted.
 func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 	var out []model.Batch
 	spec := FetchSpec{Isolation: model.ReadUncommitted}
@@ -57,26 +57,26 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 		if from > before {
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
 		} else if spec.MaxWait = patient; time.Now().After(deadline) {
-			t.Inconclusivef("reading %s: nothing at offset %d, below %d", p, from, to)
+			t.Inconclusivef("reading %s: no data at offset %d, below end offset %d", p, from, to)
 		}
 	}
 	return out
 }
 
-// StopCorrupt ends the script: bytes that do not parse are a finding, and
-// nothing else can be said.
+// StopCorrupt reports unparsable record batches as a failure and stops the
+// scenario.
 func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 	t.report(Finding{
 		Outcome: Fail, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.ParseErr.Offset,
-		Requirement: "what a Fetch answers are batches of format v2",
+		Requirement: "a Fetch response contains valid v2 record batches",
 		Consequence: "no client can read the partition",
 		Expected:    "batches", Observed: a.ParseErr.Error(), Fetches: []*model.FetchObservation{a.FetchObservation},
 	})
 	t.Inconclusivef("reading %s: %v", p, a.ParseErr)
 }
 
-// ReadLog reads the whole partition anew at read_uncommitted, up to the high
-// watermark of this moment, and works out what became of each transaction.
+// ReadLog reads the whole partition at read_uncommitted, up to the current high
+// watermark, and determines each transaction's outcome.
 func (t *T) ReadLog(p model.Partition) *model.Log {
 	start, end := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp), t.HighWatermark(p)
 	t.begins(p, start)
@@ -86,14 +86,13 @@ func (t *T) ReadLog(p model.Partition) *model.Log {
 	return l.MergeOlder(t.stateLocked(p).before)
 }
 
-// begins notes where the log of a partition begins by now.
 func (t *T) begins(p model.Partition, start int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.stateLocked(p).start = start
 }
 
-// keepLog remembers what the partition holds, before records of it go.
+// keepLog saves a copy of the log before records are deleted.
 func (t *T) keepLog(p model.Partition) {
 	l := t.ReadLog(p)
 	t.mu.Lock()
@@ -101,9 +100,9 @@ func (t *T) keepLog(p model.Partition) {
 	t.stateLocked(p).before = l
 }
 
-// OnlyDuplicateMarkers reports whether a partition has nothing between two offsets but
-// markers of transactions that had ended before: a coordinator whose request was
-// written, and refused all the same, sends it again at any time.
+// OnlyDuplicateMarkers reports whether [from, to) holds only markers of
+// transactions that had already ended. A coordinator may resend a marker at any
+// time if WriteTxnMarkers returned an error after the append.
 func (t *T) OnlyDuplicateMarkers(p model.Partition, from, to int64) bool {
 	var l *model.Log
 	t.Try(func() { l = t.ReadLog(p) })
@@ -115,7 +114,8 @@ func (t *T) OnlyDuplicateMarkers(p model.Partition, from, to int64) bool {
 		!slices.ContainsFunc(l.Batches, func(b model.Batch) bool { return inside(b.Last) && !b.Control() })
 }
 
-// ScanBatches reads what is new in a partition and returns all of it.
+// ScanBatches returns all batches of a partition, fetching only those appended
+// since the last call.
 func (t *T) ScanBatches(p model.Partition) []model.Batch {
 	t.mu.Lock()
 	at := t.stateLocked(p)
@@ -135,7 +135,7 @@ func (t *T) ScanBatches(p model.Partition) []model.Batch {
 	return at.scanned[:len(at.scanned):len(at.scanned)]
 }
 
-// CountMarkers counts the markers of a producer in a partition.
+// CountMarkers returns the number of a producer's markers in a partition.
 func (t *T) CountMarkers(p model.Partition, producerID int64) int {
 	n := 0
 	for _, b := range t.ScanBatches(p) {
@@ -146,13 +146,14 @@ func (t *T) CountMarkers(p model.Partition, producerID int64) int {
 	return n
 }
 
-// DeliveredOffsets is what a client that follows the lists gets at read_committed,
-// from an offset up to the last stable offset.
+// DeliveredOffsets returns the offsets that a read_committed consumer would
+// deliver between from and the LSO, given the aborted transactions that the
+// broker reports.
 func (t *T) DeliveredOffsets(p model.Partition, from int64) []int64 {
 	return t.deliveredBy(p, from, FetchSpec{Isolation: model.ReadCommitted})
 }
 
-// deliveredBy is delivered with other limits of the Fetch.
+// deliveredBy is like DeliveredOffsets but uses the given Fetch parameters.
 func (t *T) deliveredBy(p model.Partition, from int64, spec FetchSpec) []int64 {
 	var out []int64
 	t.ForEachStableFetch(p, from, spec, func(a FetchResult) {
@@ -165,8 +166,8 @@ func (t *T) deliveredBy(p model.Partition, from int64, spec FetchSpec) []int64 {
 	return out
 }
 
-// ForEachStableFetch goes through the answers from an offset up to the last stable
-// offset.
+// ForEachStableFetch fetches from an offset up to the LSO and calls visit with
+// each response.
 func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, take func(FetchResult)) {
 	end := t.LSO(p)
 	if end < 0 {
@@ -186,8 +187,8 @@ func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, ta
 			from = next
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
 		} else if spec.MaxWait = max(spec.MaxWait, patient); time.Now().After(deadline) {
-			t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "nothing at an offset below it")
-			t.Stop(Inconclusive, "the reader cannot get past an offset")
+			t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "no data at an offset below the LSO")
+			t.Stop(Inconclusive, "the consumer is stuck at an offset")
 		}
 	}
 }

@@ -9,51 +9,50 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// partitionState is what a trial knows of one partition while it runs. The trial's mutex
-// guards all of it.
+// partitionState tracks one partition during a scenario. T.mu guards all fields.
 type partitionState struct {
 	leader      int32
-	leaderEpoch int32 // -1: not known
-	firstEpoch  int32 // of a leader that was known
-	told        int64 // how far the partition is known to go, exclusive
-	behind      int64 // what a new leader's high watermark has to reach; 0: it has
+	leaderEpoch int32 // -1 if unknown
+	firstEpoch  int32 // first leader epoch observed
+	told        int64 // highest end offset observed
+	behind      int64 // high watermark that a new leader must reach; 0 once reached
 	topicID     [16]byte
 	gone        bool // the topic was deleted
 
-	// changes counts the writes begun, so that two looks can tell whether
-	// anything happened in between.
+	// changes increases with every write and leader change, so equal values mean
+	// that the partition did not change in between.
 	changes  int
-	inFlight int  // writes without an answer yet
-	unended  int  // transactions asked to end whose markers were not seen
-	unknown  bool // a write ended without an answer: nothing is quiet any more
+	inFlight int  // writes awaiting a response
+	unended  int  // ending transactions whose markers have not been seen
+	unknown  bool // a write's outcome is unknown, so the partition is never idle again
 
 	openTxns []*openTxn
-	written  map[int64]int64 // by producer ID, the base offset of its newest batch
+	written  map[int64]int64 // base offset of the latest batch, by producer ID
 
-	scanned []model.Batch // what was read at read_uncommitted so far, from offset 0 on
-	next    int64         // where that goes on
+	scanned []model.Batch // batches read by ScanBatches
+	next    int64         // offset at which ScanBatches resumes
 
-	before  *model.Log // read before records were deleted, see [T.keepLog]
-	deleted int64      // below which the script had records deleted
-	start   int64      // where the log began when it was read last
+	before  *model.Log // the log before records were deleted
+	deleted int64      // highest offset passed to DeleteRecords
+	start   int64      // last observed log start offset
 }
 
-// openTxn is a transaction that holds the last stable offset of one partition, or
-// may come to hold it.
+// openTxn is a transaction that holds back a partition's LSO, or will once it
+// writes.
 type openTxn struct {
 	producerID int64
-	name       string    // transactional ID
-	empty      bool      // part of the transaction, and nothing is acknowledged yet
+	name       string
+	empty      bool      // the partition was added, but no batch is acknowledged yet
 	first      int64     // offset of the first acknowledged batch
-	acked      time.Time // when the acknowledgement came
-	ended      time.Time // when something was first sent that may end it
-	expires    time.Time // when the broker may end it by itself
-	cut        bool      // that is sooner than the script counts on
-	marked     bool      // its marker was seen in the log
+	acked      time.Time // when the first batch was acknowledged
+	ended      time.Time // when the first request that may end the transaction was sent
+	expires    time.Time // earliest time at which the transaction may time out
+	cut        bool      // the timeout is shorter than the scenario requested
+	marked     bool      // the marker was seen in the log
 }
 
-// openDuring reports whether the transaction was open all the time between two
-// moments: nobody had begun to end it.
+// openDuring reports whether the transaction was certainly open for the whole
+// interval.
 func (p *openTxn) openDuring(from, to time.Time) bool {
 	return !p.empty && p.acked.Before(from) && (p.ended.IsZero() || p.ended.After(to)) && p.expires.After(to)
 }
@@ -68,8 +67,8 @@ func (t *T) stateLocked(p model.Partition) *partitionState {
 	return at
 }
 
-// idleState reports whether nothing is happening to a partition, and a number
-// that is the same later only if nothing happened in between.
+// idleState returns a partition's change counter and reports whether the
+// partition is idle.
 func (t *T) idleState(p model.Partition) (changes int, quiet bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,7 +76,7 @@ func (t *T) idleState(p model.Partition) (changes int, quiet bool) {
 	return at.changes, at.inFlight == 0 && at.unended == 0 && at.behind == 0 && !at.unknown && !at.expiringLocked(time.Now())
 }
 
-// expiringLocked reports whether the broker may end a transaction by itself.
+// expiringLocked reports whether an open transaction may have timed out.
 func (p *partitionState) expiringLocked(now time.Time) bool {
 	for _, pin := range p.openTxns {
 		if !pin.marked && !pin.expires.After(now) {
@@ -87,7 +86,7 @@ func (p *partitionState) expiringLocked(now time.Time) bool {
 	return false
 }
 
-// OpenTxnsDuring are the transactions that were open between two moments.
+// OpenTxnsDuring returns the transactions that were open for the whole interval.
 func (t *T) OpenTxnsDuring(p model.Partition, from, to time.Time) []model.OpenTxn {
 	if t.unpinned {
 		return nil
@@ -103,8 +102,8 @@ func (t *T) OpenTxnsDuring(p model.Partition, from, to time.Time) []model.OpenTx
 	return out
 }
 
-// stable is where the last stable offset has to be by what the trial knows: at
-// the oldest transaction without a marker, -1 if there is none.
+// stable returns the expected LSO: the first offset of the oldest transaction
+// without a marker, or -1 if there is none.
 func (t *T) stable(p model.Partition) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -117,15 +116,15 @@ func (t *T) stable(p model.Partition) int64 {
 	return lowest
 }
 
-// LeaderEpoch is the newest that anybody named, -1 for none.
+// LeaderEpoch returns the latest known leader epoch, or -1.
 func (t *T) LeaderEpoch(p model.Partition) int32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.stateLocked(p).leaderEpoch
 }
 
-// inside is the pin of a producer's transaction as it was at a moment: one that
-// nobody had begun to end by then.
+// inside returns the producer's transaction that was not yet ending at the given
+// time, or nil.
 func (p *partitionState) inside(producerID int64, at time.Time) *openTxn {
 	for _, pin := range p.openTxns {
 		if pin.producerID == producerID && !pin.marked && (pin.ended.IsZero() || pin.ended.After(at)) {
@@ -135,11 +134,12 @@ func (p *partitionState) inside(producerID int64, at time.Time) *openTxn {
 	return nil
 }
 
-// A new leader starts with a high watermark that may be lower than the one
-// before had told of, until its followers have fetched from it once. That is
-// held against nobody: what it answers until then is asked for again.
+// A new leader's high watermark may be lower than its predecessor's until its
+// followers have fetched from it. This is legal, so fetches are retried until
+// the leader catches up.
 
-// setLeader notes who leads the partition. alone says that no other broker could.
+// setLeader records the leader and its epoch. Without an epoch it assumes a
+// leader change, unless the cluster has a single broker.
 func (p *partitionState) setLeader(leader, epoch int32, alone bool) {
 	if leader != p.leader || epoch != p.leaderEpoch || epoch < 0 && !alone {
 		p.behind = p.told
@@ -151,8 +151,7 @@ func (p *partitionState) setLeader(leader, epoch int32, alone bool) {
 	p.leader, p.leaderEpoch = leader, epoch
 }
 
-// reaches notes that the partition is known to go as far as an offset,
-// exclusive.
+// reaches raises the partition's known end offset to at least end.
 func (t *T) reaches(p model.Partition, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,7 +159,7 @@ func (t *T) reaches(p model.Partition, end int64) {
 	at.told = max(at.told, end)
 }
 
-// tells takes in how far a leader says that the partition goes.
+// tells records the end offsets in a leader's Fetch response.
 func (t *T) tells(v *model.FetchObservation) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,14 +170,14 @@ func (t *T) tells(v *model.FetchObservation) {
 	at.told = max(at.told, endTold(v))
 }
 
-// reached is how far the partition is known to go.
+// reached returns the highest end offset observed for a partition.
 func (t *T) reached(p model.Partition) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.stateLocked(p).told
 }
 
-// reachedEach is reached for several partitions.
+// reachedEach returns the highest end offset observed for each partition.
 func (t *T) reachedEach(ps []model.Partition) (ends []int64) {
 	for _, p := range ps {
 		ends = append(ends, t.reached(p))
@@ -186,10 +185,10 @@ func (t *T) reachedEach(ps []model.Partition) (ends []int64) {
 	return ends
 }
 
-// lags reports whether an answer came from a leader that does not know yet how
-// far the one before it had got. told is what was known when the request went
-// out. Only an answer to a request that named the leader's epoch is surely not
-// from another leader than the last; of others the metadata has to tell.
+// lags reports whether a response came from a new leader whose high watermark
+// has not caught up. knownEnd is the end offset known when the request was sent.
+// Unless the broker validated the leader epoch, it refreshes the metadata to
+// detect a leader change.
 func (t *T) lags(v *model.FetchObservation, told int64) bool {
 	if v.ErrorCode != 0 || v.HighWatermark >= told {
 		return false
@@ -202,8 +201,8 @@ func (t *T) lags(v *model.FetchObservation, told int64) bool {
 	return v.HighWatermark < t.stateLocked(v.Partition).behind
 }
 
-// stillNew waits a moment for a new leader. After the deadline it reports false:
-// what the leader says counts as it stands, from then on.
+// stillNew backs off once to let a new leader catch up. After the deadline it
+// returns false, and the leader's responses are checked as they are.
 func (t *T) stillNew(p model.Partition, deadline time.Time) bool {
 	if time.Now().Before(deadline) {
 		t.Sleep(wire.RetryBackoff, "the high watermark of a new leader of "+p.String())
@@ -216,7 +215,7 @@ func (t *T) stillNew(p model.Partition, deadline time.Time) bool {
 	return false
 }
 
-// leads reports whether a broker leads, as far as is known.
+// leads reports whether broker is the leader or the leader is unknown.
 func (t *T) leads(broker int32, p model.Partition) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -224,14 +223,14 @@ func (t *T) leads(broker int32, p model.Partition) bool {
 	return leader < 0 || leader == broker
 }
 
-// IsNewLeaderEpoch reports whether a leader epoch began while the trial looked on.
+// IsNewLeaderEpoch reports whether a leader epoch began during the scenario.
 func (t *T) IsNewLeaderEpoch(p model.Partition, epoch int32) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return epoch > t.stateLocked(p).firstEpoch
 }
 
-// epochSent is the leader epoch that a Fetch named for a partition, -1 for none.
+// epochSent returns a partition's CurrentLeaderEpoch in a Fetch request, or -1.
 func epochSent(req *kmsg.FetchRequest, index int32) int32 {
 	for i := range req.Topics {
 		for _, partition := range req.Topics[i].Partitions {
@@ -243,9 +242,9 @@ func epochSent(req *kmsg.FetchRequest, index int32) int32 {
 	return -1
 }
 
-// SameLeaderEpoch reports whether one leader, in one epoch, surely gave both answers.
-// Brokers refuse a request that names another epoch than theirs; of requests
-// that cannot name one, it is known only if the epoch is the same to this day.
+// SameLeaderEpoch reports whether both responses certainly came from the same
+// leader epoch. Brokers reject a request with the wrong epoch. For requests
+// without an epoch, it checks that the epoch is still current.
 func (t *T) SameLeaderEpoch(before, v *model.FetchObservation) bool {
 	switch {
 	case before.EpochValidated() && v.EpochValidated(), len(t.Features().Brokers) == 1:
@@ -256,14 +255,14 @@ func (t *T) SameLeaderEpoch(before, v *model.FetchObservation) bool {
 	same := false
 	t.Try(func() {
 		t.RefreshLeader(v.Partition)
-		t.HighWatermark(v.Partition) // refused, if the metadata is old
+		t.HighWatermark(v.Partition) // rejected and retried if the metadata is stale
 		same = t.LeaderEpoch(v.Partition) == v.LeaderEpoch
 	})
 	return same
 }
 
-// MarkDeleted puts what is known of a partition aside: its topic is gone, and one of
-// the same name may come.
+// MarkDeleted moves the state of a deleted partition to another key, so that the
+// topic name can be reused.
 func (t *T) MarkDeleted(p model.Partition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -10,11 +10,11 @@ import (
 	"example.com/readcommitted/conformance/internal/cluster"
 )
 
-// Prerequisite is something that a scenario cannot do without.
+// Prerequisite is a cluster feature or run option that a scenario requires.
 type Prerequisite struct {
 	what    string
 	api     string                                            // name of the required API, if any
-	missing func(*cluster.Features, *Options) (reason string) // "" if it is there
+	missing func(*cluster.Features, *Options) (reason string) // returns "" if the prerequisite is met
 }
 
 // DescribedAs returns the same prerequisite with another description.
@@ -23,7 +23,7 @@ func (n Prerequisite) DescribedAs(description string) Prerequisite {
 	return n
 }
 
-// Reasons for which scenarios are skipped, as reports have them.
+// Reason codes of skipped scenarios.
 const (
 	ReasonUnsupportedAPI = "api-absent"
 	ReasonNotAuthorized  = "not-authorised"
@@ -36,10 +36,10 @@ const (
 	ReasonProfile        = "profile"
 	ReasonNoClient       = "no-client"
 	ReasonMaxTime        = "max-time"
-	ReasonNotImplemented = "not-built" // the catalogue has it, this checker does not
+	ReasonNotImplemented = "not-built" // in the catalogue but not implemented
 )
 
-// RequiresAPI is the need of a request in a version.
+// RequiresAPI requires support for an API at the given version or later.
 func RequiresAPI(key kmsg.Key, least int16) Prerequisite {
 	return Prerequisite{
 		what: fmt.Sprintf("%s v%d", key.Name(), least),
@@ -53,7 +53,7 @@ func RequiresAPI(key kmsg.Key, least int16) Prerequisite {
 	}
 }
 
-// RequiresBrokers is the need of several brokers.
+// RequiresBrokers requires at least n brokers.
 func RequiresBrokers(n int) Prerequisite {
 	return Prerequisite{
 		what: fmt.Sprintf("%d brokers", n),
@@ -66,12 +66,13 @@ func RequiresBrokers(n int) Prerequisite {
 	}
 }
 
-// NotImplemented is the need of something that this checker cannot bring about: the
-// scenario is listed, and never run.
+// NotImplemented requires a condition that the checker cannot create. The
+// scenario is listed but never run.
 func NotImplemented(what string) Prerequisite {
 	return Prerequisite{what: what, missing: func(*cluster.Features, *Options) string { return ReasonNotImplemented }}
 }
 
+// Prerequisites without parameters.
 var (
 	needTV2 = Prerequisite{what: "transaction.version 2", missing: func(f *cluster.Features, _ *Options) string {
 		if f.TV2 {
@@ -79,19 +80,19 @@ var (
 		}
 		return ReasonNoTV2
 	}}
-	RequiresHook = Prerequisite{what: "a hook to the brokers", missing: func(_ *cluster.Features, c *Options) string {
+	RequiresHook = Prerequisite{what: "a broker hook", missing: func(_ *cluster.Features, c *Options) string {
 		if c.Hook != nil {
 			return ""
 		}
 		return ReasonNoHook
 	}}
-	RequiresAdmin = Prerequisite{what: "leave to use admin requests", missing: func(_ *cluster.Features, c *Options) string {
+	RequiresAdmin = Prerequisite{what: "permission to send admin requests", missing: func(_ *cluster.Features, c *Options) string {
 		if c.AllowAdmin {
 			return ""
 		}
 		return ReasonNoAdmin
 	}}
-	RequiresConsumer = Prerequisite{what: "a client to judge", missing: func(_ *cluster.Features, c *Options) string {
+	RequiresConsumer = Prerequisite{what: "a consumer under test", missing: func(_ *cluster.Features, c *Options) string {
 		if len(c.Consumers) > 0 {
 			return ""
 		}
@@ -99,13 +100,14 @@ var (
 	}}
 )
 
-// isOfConfig reports whether a reason to skip lies in the configuration.
+// isOfConfig reports whether a skip reason comes from the checker or its options
+// rather than the cluster.
 func isOfConfig(reason string) bool {
 	return slices.Contains([]string{ReasonNoHook, ReasonNoAdmin, ReasonNoClient, ReasonProfile, ReasonNotImplemented}, reason)
 }
 
-// refusal is the reason for a SKIP that an error code may stand for, "" for codes
-// that are none. Whether it does depends on what was asked, see [T.StopRejected].
+// refusal returns the skip reason for an error code, or "" if there is none.
+// Whether the scenario is skipped depends on the request; see [T.StopRejected].
 func refusal(code int16) string {
 	switch code {
 	case kerr.ClusterAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code, kerr.GroupAuthorizationFailed.Code,

@@ -13,11 +13,11 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Write sends a batch of n records, as part of the transaction if the producer
-// has them, and returns its base offset.
+// Write produces a batch of n records, in the current transaction if the
+// producer is transactional, and returns the base offset.
 func (w *Producer) Write(p model.Partition, n int) int64 { return w.WriteValues(p, w.NewValues(n)) }
 
-// WriteValues is write for records with these values.
+// WriteValues is like Write but uses the given record values.
 func (w *Producer) WriteValues(p model.Partition, values [][]byte) int64 {
 	if w.Transactional() && w.TxnVersion < TV2 && !w.Added[p] {
 		w.AddPartitions(p)
@@ -29,13 +29,12 @@ func (w *Producer) WriteValues(p model.Partition, values [][]byte) int64 {
 	return r.BaseOffset
 }
 
-// TryWrite is write without AddPartitionsToTxn, for answers that a script wants
-// to see.
+// TryWrite is like Write but omits AddPartitionsToTxn and returns the response.
 func (w *Producer) TryWrite(p model.Partition, n int) Response {
 	return w.TrySend(p, w.NextBatch(p, w.NewValues(n)))
 }
 
-// NextBatch is the producer's next batch for a partition.
+// NextBatch builds the producer's next batch for a partition.
 func (w *Producer) NextBatch(p model.Partition, values [][]byte) model.ProduceBatch {
 	b := model.ProduceBatch{
 		ProducerID: w.ID, Epoch: w.Epoch, BaseSequence: -1, Transactional: w.Transactional(),
@@ -47,7 +46,7 @@ func (w *Producer) NextBatch(p model.Partition, values [][]byte) model.ProduceBa
 	return b
 }
 
-// NewValues are values that nobody wrote before.
+// NewValues returns n unique record values.
 func (w *Producer) NewValues(n int) [][]byte {
 	out := make([][]byte, n)
 	for i := range out {
@@ -58,7 +57,7 @@ func (w *Producer) NewValues(n int) [][]byte {
 	return out
 }
 
-// TrySend sends a batch as it stands.
+// TrySend produces a batch unmodified and returns the response.
 func (w *Producer) TrySend(p model.Partition, b model.ProduceBatch) Response {
 	raw, err := b.Encode()
 	if err != nil {
@@ -66,7 +65,7 @@ func (w *Producer) TrySend(p model.Partition, b model.ProduceBatch) Response {
 	}
 	w.MarkTxnStarted()
 	if w.Transactional() && w.TxnVersion >= TV2 {
-		w.MarkPartitionsAdded(p) // brokers add the partition, whatever becomes of the batch
+		w.MarkPartitionsAdded(p) // the broker adds the partition even if the append fails
 	}
 	sent := time.Now()
 	r, repeated := w.attempts(p, b, raw)
@@ -83,10 +82,11 @@ func (w *Producer) TrySend(p model.Partition, b model.ProduceBatch) Response {
 	return r
 }
 
-// attempts sends a batch until the cluster takes or refuses it. repeated says
-// that an attempt was refused after which the batch may be in the log all the
-// same; if it ends so, the partition is never quiet again. Without a producer
-// ID the log is looked at first, as the broker would not know the batch again.
+// attempts sends a batch until it succeeds or fails with a non-retriable error.
+// maybeWritten reports that a failed attempt may have appended the batch; unless
+// a retry succeeds, the write is then marked indeterminate. Brokers cannot
+// deduplicate a batch without a producer ID, so the log is searched before such
+// a batch is resent.
 func (w *Producer) attempts(p model.Partition, b model.ProduceBatch, raw []byte) (r Response, repeated bool) {
 	from := w.T.reached(p)
 	defer func() {
@@ -108,15 +108,15 @@ func (w *Producer) attempts(p model.Partition, b model.ProduceBatch, raw []byte)
 	return r, repeated
 }
 
-// onlyOnce stops the script if a batch without a producer ID is in the log
-// twice, for which no broker is to blame.
+// onlyOnce stops the scenario if a retry duplicated a non-idempotent batch,
+// which is legal broker behaviour.
 func (t *T) onlyOnce(p model.Partition, b model.ProduceBatch) {
 	if len(t.copies(p, b, 0)) > 1 {
-		t.Inconclusivef("produce to %s: an attempt that was refused was written all the same, so that the batch is there twice", p)
+		t.Inconclusivef("produce to %s: a failed attempt was appended, so the retry duplicated the batch", p)
 	}
 }
 
-// copies are the base offsets of a batch in the log, from an offset on.
+// copies returns the base offset of each copy of a batch at or after from.
 func (t *T) copies(p model.Partition, b model.ProduceBatch, from int64) (bases []int64) {
 	for _, found := range t.ScanBatches(p) {
 		records, err := found.Records()
@@ -128,8 +128,8 @@ func (t *T) copies(p model.Partition, b model.ProduceBatch, from int64) (bases [
 	return bases
 }
 
-// produce is one attempt. One that had no answer may have been written, and may
-// still be: the partition is never quiet again.
+// produce sends one Produce request. A request without a response may be
+// appended at any time, so the partition is never considered idle again.
 func (w *Producer) produce(p model.Partition, raw []byte) Response {
 	req := w.ProduceRequest(p, raw)
 	w.T.BeginWrite(p)
@@ -143,7 +143,7 @@ func (w *Producer) produce(p model.Partition, raw []byte) Response {
 	}
 	resp := e.Response.(*kmsg.ProduceResponse)
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		w.T.Inconclusivef("produce to %s: an answer without the partition", p)
+		w.T.Inconclusivef("produce to %s: response omits the partition", p)
 	}
 	rp := resp.Topics[0].Partitions[0]
 	if wire.IsRetriable(rp.ErrorCode) {
@@ -155,6 +155,7 @@ func (w *Producer) produce(p model.Partition, raw []byte) Response {
 	return Response{Exchange: e, Code: rp.ErrorCode, BaseOffset: rp.BaseOffset}
 }
 
+// ProduceRequest builds an acks=all Produce request for an encoded batch.
 func (w *Producer) ProduceRequest(p model.Partition, raw []byte) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.Version = w.T.APIVersion(kmsg.Produce, w.MaxProduceVersion())
@@ -171,8 +172,8 @@ func (w *Producer) ProduceRequest(p model.Partition, raw []byte) *kmsg.ProduceRe
 	return req
 }
 
-// MaxProduceVersion is the newest version of the producer's level; above 12 a topic
-// ID stands for the name.
+// MaxProduceVersion returns the highest Produce version for the producer's
+// transaction version. Versions above 12 require topic IDs.
 func (w *Producer) MaxProduceVersion() int16 {
 	if w.TxnVersion >= TV2 {
 		return 12
@@ -180,8 +181,8 @@ func (w *Producer) MaxProduceVersion() int16 {
 	return 11
 }
 
-// pin notes that the transaction holds the last stable offset from here on,
-// unless the batch, sent at a moment, is an older one that was sent again.
+// pin records that the transaction holds back the LSO at base. It ignores
+// duplicates of earlier batches.
 func (w *Producer) pin(p model.Partition, base int64, sent time.Time) {
 	t := w.T
 	t.mu.Lock()
@@ -202,8 +203,8 @@ func (w *Producer) pin(p model.Partition, base int64, sent time.Time) {
 	pin.empty, pin.first, pin.acked = false, base, time.Now()
 }
 
-// newPin adds a pin that holds nothing yet. If something was sent already that
-// may end the transaction, it may end this part of it too.
+// newPin tracks a transaction that has no records in the partition yet. Any
+// request already sent to end the transaction applies to this partition too.
 func (w *Producer) newPin(at *partitionState) *openTxn {
 	pin := &openTxn{producerID: w.ID, name: w.TransactionalID, empty: true, expires: w.expiry(), cut: w.cut}
 	at.openTxns = append(at.openTxns, pin)
@@ -215,8 +216,8 @@ func (w *Producer) newPin(at *partitionState) *openTxn {
 	return pin
 }
 
-// MarkPartitionsAdded notes that partitions are part of the transaction from here on, and
-// returns how to take that back.
+// MarkPartitionsAdded records that the partitions joined the transaction. It
+// returns a function that undoes this.
 func (w *Producer) MarkPartitionsAdded(ps ...model.Partition) (leave func()) {
 	t := w.T
 	t.mu.Lock()
@@ -237,26 +238,26 @@ func (w *Producer) MarkPartitionsAdded(ps ...model.Partition) (leave func()) {
 	}
 }
 
-// MarkTxnStarted notes when the open transaction began, at the latest.
+// MarkTxnStarted sets TxnStart unless it is already set.
 func (w *Producer) MarkTxnStarted() {
 	if w.TxnStart.IsZero() {
 		w.TxnStart = time.Now()
 	}
 }
 
-// expiry is when the broker may end the open transaction by itself: its clock
-// began when it got the first request of the transaction, and need not go as
-// this one does.
+// expiry returns the earliest time at which the open transaction may time out.
+// The coordinator's timer starts at the first request; a 10% margin allows for
+// clock drift.
 func (w *Producer) expiry() time.Time { return w.TxnStart.Add(w.TxnTimeout / 10 * 9) }
 
-// MarkWriteIndeterminate notes that nobody can tell whether something was written.
+// MarkWriteIndeterminate records that the outcome of a write is unknown.
 func (t *T) MarkWriteIndeterminate(p model.Partition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.stateLocked(p).unknown = true
 }
 
-// nextValue numbers the values of the trial.
+// nextValue returns the scenario's next record number.
 func (t *T) nextValue() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,7 +265,7 @@ func (t *T) nextValue() int {
 	return t.values
 }
 
-// BeginWrite notes that something is being written to a partition.
+// BeginWrite records that a write to a partition is in flight.
 func (t *T) BeginWrite(p model.Partition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -273,7 +274,8 @@ func (t *T) BeginWrite(p model.Partition) {
 	at.inFlight++
 }
 
-// EndWrite notes that it is over.
+// EndWrite records the end of a write. Any error but [wire.ErrUnreachable] makes
+// the write indeterminate.
 func (t *T) EndWrite(p model.Partition, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

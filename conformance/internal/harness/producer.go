@@ -13,44 +13,44 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Producer is a producer that does exactly as it is told: one request for each
-// batch, nothing repeated but what did not take effect, nothing in the
-// background. Its fields may be changed to make it lie.
+// Producer is a synchronous protocol-level producer. It sends one request per
+// batch, retries only failed requests and does no background work. Scenarios may
+// change its fields to send invalid requests.
 type Producer struct {
 	T               *T
-	TransactionalID string // transactional ID, "" for one that only has a producer ID
+	TransactionalID string // "" if non-transactional
 	TxnVersion      TxnVersion
 	TxnTimeout      time.Duration
-	ExactTimeout    bool // the timeout is what it is, whatever the cluster allows
-	cut             bool // the timeout is shorter than it was to be, as the cluster does not allow that
+	ExactTimeout    bool // never reduce TxnTimeout to the cluster's maximum
+	cut             bool // TxnTimeout was reduced to fit the cluster's maximum
 
 	ID       int64
 	Epoch    int16
-	Sequence map[model.Partition]int32 // of the next batch
-	Added    map[model.Partition]bool  // of the open transaction
-	Written  map[model.Partition]bool  // in the open transaction
-	groups   map[*Group]bool           // whose offsets are part of the open transaction
+	Sequence map[model.Partition]int32 // base sequence of the next batch
+	Added    map[model.Partition]bool  // partitions added to the open transaction
+	Written  map[model.Partition]bool  // partitions written in the open transaction
+	groups   map[*Group]bool           // groups added to the open transaction
 
-	LaneSuffix string // keeps its requests apart from those of another producer of its name
+	LaneSuffix string // separates the connections of producers that share a transactional ID
 
-	TxnStart    time.Time // the open transaction; zero: nothing of it was sent yet
+	TxnStart    time.Time // start of the open transaction; zero before its first request
 	txn, values int       // numbers of the next transaction and the last value
 	Codec       kgo.CompressionCodec
-	Keys        [][]byte  // of the next batch; nil: none
+	Keys        [][]byte  // record keys of the next batch, or nil
 	Padding     int       // bytes added to each value
-	Timestamp   time.Time // of the next batches; zero: now
+	Timestamp   time.Time // batch timestamp; zero means the current time
 }
 
-// DefaultTxnTimeout is a transaction timeout that no scenario outlives.
+// DefaultTxnTimeout is a transaction timeout longer than any scenario.
 const DefaultTxnTimeout = 5 * time.Minute
 
-// NewProducer makes a transactional producer of the trial's level under a new
-// transactional ID.
+// NewProducer returns an initialized producer with a new transactional ID and
+// the scenario's transaction version.
 func (t *T) NewProducer() *Producer {
 	return t.NewProducerWithID(t.NewTransactionalID(), DefaultTxnTimeout)
 }
 
-// NewTransactionalID is a transactional ID that nobody has used.
+// NewTransactionalID returns an unused transactional ID.
 func (t *T) NewTransactionalID() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,15 +58,16 @@ func (t *T) NewTransactionalID() string {
 	return fmt.Sprintf("%s%d", t.TransactionalIDPrefix(), t.names)
 }
 
-// NewProducerWithID makes a producer under a transactional ID, which ends what an
-// older one of that ID left open.
+// NewProducerWithID returns an initialized producer with the given transactional
+// ID. This fences any earlier producer with that ID and ends its open
+// transaction.
 func (t *T) NewProducerWithID(name string, timeout time.Duration) *Producer {
 	w := t.NewUninitializedProducer(name, timeout)
 	w.Init()
 	return w
 }
 
-// NewUninitializedProducer is a producer that has not asked for its producer ID yet.
+// NewUninitializedProducer returns a producer that has not sent InitProducerId.
 func (t *T) NewUninitializedProducer(name string, timeout time.Duration) *Producer {
 	return &Producer{
 		T: t, TransactionalID: name, TxnVersion: t.TxnVersion, TxnTimeout: timeout, ID: -1, Epoch: -1,
@@ -84,7 +85,8 @@ func (t *T) WriteNonTransactional(p model.Partition, n int) {
 // Transactional reports whether the producer writes in transactions.
 func (w *Producer) Transactional() bool { return w.TransactionalID != "" }
 
-// Coordinator is who ends the producer's transactions.
+// Coordinator returns the transaction coordinator, or [wire.Bootstrap] for a
+// non-transactional producer.
 func (w *Producer) Coordinator() int32 {
 	if !w.Transactional() {
 		return wire.Bootstrap
@@ -92,22 +94,22 @@ func (w *Producer) Coordinator() int32 {
 	return w.T.Coordinator(w.TransactionalID, wire.TxnCoordinator)
 }
 
-// lane keeps the producer's requests to coordinators on a connection of its own.
+// lane names the producer's dedicated coordinator connection.
 func (w *Producer) lane() string { return "txn " + w.TransactionalID + w.LaneSuffix }
 
-// Init asks for the producer ID and the epoch.
+// Init obtains a producer ID and epoch, or stops the scenario.
 func (w *Producer) Init() {
 	if r := w.TryInit(); !r.OK() {
 		r.Stop(w.T, "InitProducerId")
 	}
 }
 
-// TryInit is init, for answers that a script wants to see.
+// TryInit is like Init but returns the response.
 func (w *Producer) TryInit() Response { return w.TryInitAs(-1, -1) }
 
-// TryInitAs is TryInit by a producer that says which producer ID and epoch it
-// has (KIP-360), -1 for none. Where the cluster does not allow its timeout, it
-// has a shorter one from then on.
+// TryInitAs is like TryInit but sends a current producer ID and epoch (KIP-360),
+// or -1 for none. It reduces a TxnTimeout that the cluster rejects, unless
+// ExactTimeout is set.
 func (w *Producer) TryInitAs(id int64, epoch int16) Response {
 	if w.ExactTimeout {
 		return w.initOnce(id, epoch)
@@ -141,10 +143,11 @@ func (w *Producer) initOnce(id int64, epoch int16) Response {
 	return r
 }
 
-// initLimit keeps a producer of TV1 below the version that is made for TV2.
+// initLimit returns the highest InitProducerId version to send.
 func (w *Producer) initLimit() int16 { return 5 }
 
-// begin takes over a new epoch, in which sequences begin at 0.
+// begin adopts a new producer ID and epoch and resets the sequences and
+// transaction state.
 func (w *Producer) begin(id int64, epoch int16) {
 	w.ID, w.Epoch, w.TxnStart = id, epoch, time.Time{}
 	clear(w.Sequence)
@@ -153,12 +156,12 @@ func (w *Producer) begin(id int64, epoch int16) {
 	clear(w.groups)
 }
 
-// TxnPartitions are the partitions of the open transaction, in order.
+// TxnPartitions returns the sorted partitions of the open transaction.
 func (w *Producer) TxnPartitions() []model.Partition {
 	return slices.SortedFunc(maps.Keys(w.Added), model.ComparePartitions)
 }
 
-// TransactionalIDPrefix begins the names of the trial's transactional IDs.
+// TransactionalIDPrefix returns the prefix of the scenario's transactional IDs.
 func (t *T) TransactionalIDPrefix() string {
 	return t.Options().Prefix + t.label() + "-x"
 }

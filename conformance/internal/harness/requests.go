@@ -16,8 +16,9 @@ import (
 // PollInterval is the initial interval at which a condition is polled.
 const PollInterval = 10 * time.Millisecond
 
-// Do sends one request on a lane of the trial and remembers the exchange. What
-// any broker may answer is asked again while brokers come and go.
+// Do sends a request on the connection named by lane and traces the exchange.
+// While broker faults are active, requests to [wire.Bootstrap] are retried on
+// other brokers.
 func (t *T) Do(broker int32, lane string, req kmsg.Request) *wire.Exchange {
 	var e *wire.Exchange
 	if broker == wire.Bootstrap && t.BrokerFaultsActive() {
@@ -39,20 +40,20 @@ func (t *T) remember(s trace.Step) {
 	}
 }
 
-// APIVersion is the newest version of a request that all brokers share, up to
-// limit. Without one the scenario is skipped.
+// APIVersion returns the highest version of an API, up to limit, that all
+// brokers support. It skips the scenario if there is none.
 func (t *T) APIVersion(key kmsg.Key, limit int16) int16 {
 	v := t.Features().MaxVersion(key, limit)
 	if v < 0 {
-		t.Skip(ReasonUnsupportedAPI, "the cluster has no "+key.Name())
+		t.Skip(ReasonUnsupportedAPI, "the cluster does not support "+key.Name())
 	}
 	return v
 }
 
-// AnyVersion is no limit to a version.
+// AnyVersion is the [T.APIVersion] limit that allows every version.
 const AnyVersion = math.MaxInt16
 
-// Sleep waits a moment, or stops the script when it is out of time.
+// Sleep pauses for d. It stops the scenario if the context ends first.
 func (t *T) Sleep(d time.Duration, waitsFor string) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -63,8 +64,7 @@ func (t *T) Sleep(d time.Duration, waitsFor string) {
 	}
 }
 
-// WaitUntil calls a condition again and again until it holds or limit is over, and
-// reports which.
+// WaitUntil polls a condition and reports whether it became true within limit.
 func (t *T) WaitUntil(limit time.Duration, what string, condition func() bool) bool {
 	deadline := time.Now().Add(limit)
 	for wait := PollInterval; !condition(); wait = min(2*wait, 10*PollInterval) {
@@ -76,11 +76,11 @@ func (t *T) WaitUntil(limit time.Duration, what string, condition func() bool) b
 	return true
 }
 
-// SettleTimeout bounds how long anything may take that a broker does after its
-// answer, such as writing markers.
+// SettleTimeout limits the wait for asynchronous broker work, such as writing
+// markers.
 const SettleTimeout = 10 * time.Second
 
-// Leader is the broker that leads a partition.
+// Leader returns a partition's leader, from the cache if possible.
 func (t *T) Leader(p model.Partition) int32 {
 	t.mu.Lock()
 	leader := t.stateLocked(p).leader
@@ -91,14 +91,15 @@ func (t *T) Leader(p model.Partition) int32 {
 	return t.RefreshLeader(p)
 }
 
-// RefreshLeader asks anew who leads a partition, and waits until somebody does.
+// RefreshLeader polls Metadata until the partition has a leader and returns that
+// leader.
 func (t *T) RefreshLeader(p model.Partition) int32 {
 	leader, epoch := int32(-1), int32(-1)
 	var id [16]byte
 	if !t.WaitUntil(t.Scale(SettleTimeout), "a leader of "+p.String(), func() bool {
 		topic := t.TopicMetadata(p.Topic)
 		if refusal(topic.ErrorCode) == ReasonNotAuthorized {
-			t.StopRejected("metadata of "+p.Topic, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
+			t.StopRejected("Metadata for "+p.Topic, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
 		}
 		for _, partition := range topic.Partitions {
 			if partition.Partition == p.Index && partition.ErrorCode == 0 {
@@ -117,17 +118,17 @@ func (t *T) RefreshLeader(p model.Partition) int32 {
 	return leader
 }
 
-// TopicMetadata asks for the metadata of a topic.
+// TopicMetadata requests a topic's metadata from any broker.
 func (t *T) TopicMetadata(topic string) kmsg.MetadataResponseTopic {
 	return t.TopicMetadataFrom(wire.Bootstrap, topic)
 }
 
-// TopicMetadataFrom is describe by one broker.
+// TopicMetadataFrom requests a topic's metadata from the given broker.
 func (t *T) TopicMetadataFrom(broker int32, topic string) kmsg.MetadataResponseTopic {
 	return t.metadataOf(broker, topic, false)
 }
 
-// metadataOf is TopicMetadataFrom, and may have the broker make the topic.
+// metadataOf requests a topic's metadata, optionally allowing auto-creation.
 func (t *T) metadataOf(broker int32, topic string, create bool) kmsg.MetadataResponseTopic {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version = t.APIVersion(kmsg.Metadata, 12)
@@ -147,14 +148,14 @@ func (t *T) metadataOf(broker int32, topic string, create bool) kmsg.MetadataRes
 	return resp.Topics[0]
 }
 
-// Coordinator is the broker that coordinates a transactional ID or a group.
+// Coordinator returns the coordinator of a transactional ID or group.
 func (t *T) Coordinator(key string, kind int8) int32 {
 	req := t.Features().FindCoordinatorRequest(key, kind)
 	broker := int32(-1)
 	if !t.WaitUntil(t.Scale(SettleTimeout), "the coordinator of "+key, func() bool {
 		e := t.Do(wire.Bootstrap, "metadata", req)
 		if e.Err != nil {
-			t.StopRequestFailed("find coordinator", e)
+			t.StopRequestFailed("FindCoordinator", e)
 		}
 		resp := e.Response.(*kmsg.FindCoordinatorResponse)
 		switch {
@@ -162,7 +163,7 @@ func (t *T) Coordinator(key string, kind int8) int32 {
 			broker = resp.NodeID
 			t.Client.UpdateBrokers(&kmsg.MetadataResponse{Brokers: []kmsg.MetadataResponseBroker{{NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port}}})
 		case !wire.IsRetriable(resp.ErrorCode):
-			t.StopRejected("find coordinator of "+key, req, resp.ErrorCode)
+			t.StopRejected("FindCoordinator for "+key, req, resp.ErrorCode)
 		}
 		return broker >= 0
 	}) {
@@ -181,12 +182,12 @@ func (t *T) RecentExchanges(p model.Partition) []string {
 	return t.trace.Last(trace.MaxEvidenceLines, p)
 }
 
-// SendAndDisconnect sends a request on a connection of its own, which it closes
-// without waiting for the answer.
+// SendAndDisconnect sends a request on a new connection and closes the
+// connection without reading the response.
 func (t *T) SendAndDisconnect(broker int32, req kmsg.Request) *wire.Exchange {
 	conn, err := t.Client.Dial(t.Context(), broker)
 	if err != nil {
-		t.InconclusiveCausef(CauseOfError(err), "a connection to broker %d: %v", broker, err)
+		t.InconclusiveCausef(CauseOfError(err), "connecting to broker %d: %v", broker, err)
 	}
 	defer conn.Close()
 	e := conn.SendAndClose(t.Context(), req)

@@ -10,17 +10,18 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Response is how the cluster took a request.
+// Response is the outcome of a request.
 type Response struct {
 	Exchange   *wire.Exchange
 	Code       int16
-	BaseOffset int64 // of a Produce: the base offset
-	Err        error // there was no answer
+	BaseOffset int64 // Produce only
+	Err        error // set if no valid response arrived
 }
 
+// OK reports whether the request succeeded.
 func (r Response) OK() bool { return r.Err == nil && r.Code == 0 }
 
-// HasError reports whether the answer is one of some errors.
+// HasError reports whether the error code is in set.
 func (r Response) HasError(set []*kerr.Error) bool {
 	return r.Err == nil && slices.ContainsFunc(set, func(e *kerr.Error) bool { return e.Code == r.Code })
 }
@@ -28,16 +29,16 @@ func (r Response) HasError(set []*kerr.Error) bool {
 func (r Response) String() string {
 	switch {
 	case errors.Is(r.Err, wire.ErrDisconnected):
-		return "connection cut"
+		return "connection lost"
 	case errors.Is(r.Err, wire.ErrTimeout):
-		return "no answer in time"
+		return "request timed out"
 	case r.Err != nil:
 		return r.Err.Error()
 	}
 	return wire.ErrorName(r.Code)
 }
 
-// Stop ends the script, which needs another answer than this one.
+// Stop stops the scenario because the request failed or was rejected.
 func (r Response) Stop(t *T, what string) {
 	if r.Err != nil {
 		t.StopRequestFailed(what, r.Exchange)
@@ -45,7 +46,7 @@ func (r Response) Stop(t *T, what string) {
 	t.StopRejected(what, r.request(), r.Code)
 }
 
-// request is what was answered, nil if that is not known.
+// request returns the request, or nil if it is unknown.
 func (r Response) request() kmsg.Request {
 	if r.Exchange == nil {
 		return nil
@@ -53,8 +54,8 @@ func (r Response) request() kmsg.Request {
 	return r.Exchange.Request
 }
 
-// SkipOrStop is unusable for requests that a cluster may decline, see
-// [T.skipIfDeclined].
+// SkipOrStop is like Stop but skips the scenario if the cluster declined an
+// optional request.
 func (r Response) SkipOrStop(t *T, what string) {
 	if r.Err != nil {
 		t.StopRequestFailed(what, r.Exchange)
@@ -62,8 +63,8 @@ func (r Response) SkipOrStop(t *T, what string) {
 	t.skipIfDeclined(what, r.request(), r.Code)
 }
 
-// Errors with which a cluster may refuse what a producer must not do. Any of a
-// set is accepted.
+// Errors with which a cluster may reject an illegal producer request. Any error
+// in a set is accepted.
 var (
 	FencedProduceErrors = []*kerr.Error{
 		kerr.InvalidProducerEpoch, kerr.ProducerFenced, kerr.InvalidTxnState, kerr.TransactionAbortable, kerr.OutOfOrderSequenceNumber,
@@ -74,15 +75,15 @@ var (
 	PartitionNotAddedErrors = []*kerr.Error{kerr.InvalidTxnState, kerr.TransactionAbortable, kerr.InvalidProducerEpoch}
 )
 
-// perhapsWritten are the errors of a Produce whose batch may be in the log: a
-// leader that lost its office, or replicas that did not follow in time.
+// perhapsWritten lists the Produce errors after which the batch may be in the
+// log, such as lost leadership or a replication timeout.
 var perhapsWritten = []*kerr.Error{
 	kerr.NotLeaderForPartition, kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend, kerr.KafkaStorageError,
 }
 
-// again sends a request once more whose connection was cut before the answer: a
-// network may do that, now and then. A cluster that cuts where it should refuse
-// does so again.
+// again resends a request whose connection was lost. This distinguishes a
+// network failure from a broker that always disconnects instead of returning an
+// error.
 func (t *T) again(what string, r Response) Response {
 	if !errors.Is(r.Err, wire.ErrDisconnected) {
 		return r
@@ -92,13 +93,13 @@ func (t *T) again(what string, r Response) Response {
 	})
 }
 
-// ResponseOf is what became of a producer's request about one partition, or about
-// none.
+// ResponseOf extracts the outcome of a producer request for at most one
+// partition.
 func ResponseOf(e *wire.Exchange) Response {
 	if e.Err != nil {
 		return Response{Exchange: e, Err: e.Err}
 	}
-	r := Response{Exchange: e, Code: kerr.UnknownServerError.Code} // of an answer without the partition
+	r := Response{Exchange: e, Code: kerr.UnknownServerError.Code} // if the response omits the partition
 	switch resp := e.Response.(type) {
 	case *kmsg.InitProducerIDResponse:
 		r.Code = resp.ErrorCode
@@ -126,9 +127,8 @@ func ResponseOf(e *wire.Exchange) Response {
 	return r
 }
 
-// Retry sends something again while the cluster says that it will pass, or
-// does not answer because brokers come and go. That it does not pass in time
-// decides nothing.
+// Retry repeats attempt after retriable errors and injected broker outages. It
+// stops the scenario as inconclusive after the scaled [SettleTimeout].
 func (t *T) Retry(what string, attempt func() Response) Response {
 	var r Response
 	if !t.WaitUntil(t.Scale(SettleTimeout), what, func() bool {
@@ -143,5 +143,6 @@ func (t *T) Retry(what string, attempt func() Response) Response {
 	return r
 }
 
-// FencedInitErrors is how a cluster may refuse an epoch that is not the newest.
+// FencedInitErrors lists the errors with which InitProducerId may reject a stale
+// epoch.
 var FencedInitErrors = []*kerr.Error{kerr.ProducerFenced, kerr.InvalidProducerEpoch, kerr.InvalidProducerIDMapping}

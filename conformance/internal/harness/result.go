@@ -11,10 +11,10 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Finding is one thing that is not as required, with the evidence for it.
+// Finding is a violated requirement and its evidence.
 type Finding struct {
 	Subject     Subject
-	Outcome     Outcome // FAIL or WARN; INCONCLUSIVE if its situation was not seen
+	Outcome     Outcome // FAIL or WARN; INCONCLUSIVE if unconfirmed or a precondition was not met
 	Invariant   string  // U1 to U13, "" for the scenario's own assertion
 	TxnVersion  string  // TV1 or TV2
 	Requirement string  // one sentence
@@ -22,54 +22,54 @@ type Finding struct {
 	Expected    string
 	Observed    string
 	Topic       string
-	Partition   int32    // of Topic
-	Offset      int64    // the offending one, -1 for none
-	Log         string   // the partition, drawn
-	Exchanges   []string // the answers before it, decoded, the newest last
-	Bytes       []byte   // of an answer that nobody can read
-	Repeated    int      // how many more like it there were
+	Partition   int32
+	Offset      int64    // offending offset, or -1
+	Log         string   // formatted log excerpt
+	Exchanges   []string // preceding requests and responses, oldest first
+	Bytes       []byte   // raw bytes of a malformed response
+	Repeated    int      // number of similar findings omitted
 
-	// Fetches are those that an invariant was held against: one, or the one before
-	// it and the one that contradicts it. Ends are there where ListOffsets was held
-	// against an answer.
+	// Fetches holds the response that violated an invariant, preceded by any
+	// earlier response that it contradicts. Ends is set if ListOffsets was
+	// compared with Fetch.
 	Fetches []*model.FetchObservation
 	Ends    *model.EndOffsets
 
-	own             bool // an assertion of the scenario
-	late            bool // it may be for a bound on time alone
-	doubtful        bool // a bound on time was over before, which may explain it
-	SafetyViolation bool // nothing that comes late explains it
-	short           bool // it is just what comes of something late
+	own             bool // from a scenario assertion, not an invariant
+	late            bool // may be only a timeout
+	doubtful        bool // an earlier timeout may explain the finding
+	SafetyViolation bool // no delay can explain the finding
+	short           bool // a delay would produce exactly this finding
 }
 
-// Result is what became of one scenario.
+// Result is the result of one scenario.
 type Result struct {
 	ID          string
 	Name        string
 	Class       Class
 	Outcome     Outcome
-	Reason      string // of SKIP, INCONCLUSIVE, and a WARN without a finding
-	Detail      string // of a SKIP: what was refused or is not there, in words
+	Reason      string // set for SKIP, INCONCLUSIVE, and WARN without a finding
+	Detail      string // human-readable explanation of a SKIP
 	Cause       string // why the result is INCONCLUSIVE: one of the Cause constants
 	Duration    time.Duration
-	TxnVersions []string // the protocol versions that it ran with
-	Notes       []string // observed and legal
-	Flaky       bool     // the cluster missed bounds on time, and not when they were doubled
+	TxnVersions []string // transaction versions tested
+	Notes       []string // legal behaviour worth reporting
+	Flaky       bool     // the cluster timed out, but not with doubled timeouts
 	Findings    []Finding
-	Throttled   time.Duration // what the brokers asked the client to wait
+	Throttled   time.Duration // total throttle time
 	Seed        uint64
 
-	// Footprint is what it made on the cluster.
+	// Footprint is the scenario's resource usage on the cluster.
 	Footprint *Footprint
 
-	// Logs are those of the partitions of findings, as far as they are kept.
+	// Logs holds the logs of partitions with findings, up to maxLogs per attempt.
 	Logs []*model.Log
 
-	// InvariantChecks counts the answers that each invariant was held against.
+	// InvariantChecks is the number of times each invariant was checked.
 	InvariantChecks map[string]int
 }
 
-// FullReason is the reason with its detail.
+// FullReason returns Reason followed by Detail, if any.
 func (r *Result) FullReason() string {
 	if r.Detail == "" {
 		return r.Reason
@@ -77,11 +77,10 @@ func (r *Result) FullReason() string {
 	return r.Reason + ": " + r.Detail
 }
 
-// findingsShown bounds the findings of one kind in one scenario; the others
-// are counted.
+// findingsShown limits the similar findings kept per scenario.
 const findingsShown = 3
 
-// add keeps a finding, or counts it with those like it.
+// add appends a finding, or increments Repeated if enough similar ones are kept.
 func (r *Result) add(f Finding) {
 	same := 0
 	for i := range r.Findings {
@@ -96,8 +95,8 @@ func (r *Result) add(f Finding) {
 	r.Findings = append(r.Findings, f)
 }
 
-// missedInTime is what was observed if the result is a failure for bounds on
-// time alone, and "" otherwise.
+// missedInTime returns the first failure's Observed text if timeouts could
+// explain every failure, and "" otherwise.
 func (r *Result) missedInTime() (observed string) {
 	for i := range r.Findings {
 		switch f := &r.Findings[i]; {
@@ -110,9 +109,8 @@ func (r *Result) missedInTime() (observed string) {
 	return observed
 }
 
-// doubtful are the failures that a bound that was over may explain, lowered:
-// they are no proof. Where nothing explains them in the end, they are no trifle
-// either.
+// doubtful returns the failures that an earlier timeout may explain, downgraded
+// to INCONCLUSIVE because they can be neither confirmed nor dismissed.
 func (r *Result) doubtful() (out []Finding) {
 	for _, f := range r.Findings {
 		if f.doubtful && f.Outcome == Fail {
@@ -123,8 +121,9 @@ func (r *Result) doubtful() (out []Finding) {
 	return out
 }
 
-// unwitnessed lowers what the scenario's own assertions missed: in a situation
-// that did not exist they say nothing. Invariants hold in every situation.
+// unwitnessed makes the scenario's failed assertions inconclusive after an unmet
+// precondition. Invariants have no preconditions, so their findings are
+// unchanged.
 func (r *Result) unwitnessed() {
 	for i := range r.Findings {
 		if f := &r.Findings[i]; f.own {
@@ -133,14 +132,15 @@ func (r *Result) unwitnessed() {
 	}
 }
 
-// settle works out the outcome from what was found.
+// settle raises the outcome to that of the worst finding.
 func (r *Result) settle() {
 	for i := range r.Findings {
 		r.Outcome = Worse(r.Outcome, r.Findings[i].Outcome)
 	}
 }
 
-// HasFinding reports whether a finding with this outcome is about a subject.
+// HasFinding reports whether there is a finding with the given subject and
+// outcome.
 func (r *Result) HasFinding(subject Subject, outcome Outcome) bool {
 	for i := range r.Findings {
 		if r.Findings[i].Subject == subject && r.Findings[i].Outcome == outcome {
@@ -150,7 +150,7 @@ func (r *Result) HasFinding(subject Subject, outcome Outcome) bool {
 	return false
 }
 
-// merge adds what became of one level.
+// merge adds the result of one transaction version.
 func (r *Result) merge(level TxnVersion, of Result) {
 	switch {
 	case len(r.TxnVersions) == 0, r.Outcome != of.Outcome && Worse(r.Outcome, of.Outcome) == of.Outcome:
@@ -186,14 +186,16 @@ func (r *Result) merge(level TxnVersion, of Result) {
 	}
 }
 
-// skippedAt keeps, as a fact, why levels were skipped where another one was not.
+// skippedAt keeps the skip reason as a note when only some transaction versions
+// were skipped.
 func (r *Result) skippedAt(levels []string) {
 	if r.Outcome == Skip && len(levels) > 0 {
 		r.Notes = append(r.Notes, fmt.Sprintf("skipped at %s: %s", strings.Join(levels, " and "), r.FullReason()))
 	}
 }
 
-// OutcomeOf is what a breach comes to; bad is false for one that is only a fact.
+// OutcomeOf maps a violation's severity to an outcome. bad is false for
+// [model.Info].
 func OutcomeOf(s model.Severity) (outcome Outcome, bad bool) {
 	switch s {
 	case model.Failure:

@@ -9,17 +9,17 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// stillThere ends the script if the log begins above an offset by now: what a
-// reader gets there says nothing of the cluster then.
+// stillThere stops the scenario as inconclusive if offset is below the log start
+// offset.
 func (t *T) stillThere(p model.Partition, offset int64) {
 	if start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp); start > offset {
-		t.Inconclusivef("reading %s at %d: its log begins at %d by now", p, offset, start)
+		t.Inconclusivef("reading %s at %d: the log start offset advanced to %d", p, offset, start)
 	}
 }
 
-// kept is the witness of every scenario that its records stayed until they were
-// looked at. A log that begins higher than the script made it begin has lost
-// some: rightly if the topic's settings say so, and then nothing is missed.
+// kept checks the precondition, common to all scenarios, that retention deleted
+// no records. It is unmet if the log start offset advanced unexpectedly and the
+// topic's configs could explain that.
 func (t *T) kept(p model.Partition) {
 	t.mu.Lock()
 	at := t.stateLocked(p)
@@ -29,12 +29,12 @@ func (t *T) kept(p model.Partition) {
 		return
 	}
 	if why := t.mayDelete(p.Topic); why != "" {
-		t.Precondition(false, "the log of %s begins at %d by now: %s", p, start, why)
+		t.Precondition(false, "the log start offset of %s advanced to %d: %s", p, start, why)
 	}
 }
 
-// mayDelete is the setting of a topic for which the cluster may delete records
-// by itself, "" if it has none.
+// mayDelete describes the topic config that may let retention delete records, or
+// returns "".
 func (t *T) mayDelete(topic string) (why string) {
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
 		var told *string
@@ -45,7 +45,7 @@ func (t *T) mayDelete(topic string) (why string) {
 		})
 		switch {
 		case told == nil:
-			return "the cluster does not tell its " + name
+			return "the cluster does not report " + name
 		case *told != topicDefaults[name]:
 			return fmt.Sprintf("its %s is %s", name, *told)
 		}
@@ -53,8 +53,8 @@ func (t *T) mayDelete(topic string) (why string) {
 	return ""
 }
 
-// DeleteRecords deletes what lies below an offset. What the partition held is
-// remembered, so that answers given before can still be judged.
+// DeleteRecords deletes the records below an offset. It saves the log first, so
+// that earlier responses can still be checked.
 func (t *T) DeleteRecords(p model.Partition, below int64) {
 	t.keepLog(p)
 	t.deletes(p, below)
@@ -67,11 +67,11 @@ func (t *T) DeleteRecords(p model.Partition, below int64) {
 	topic.Partitions = append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
 	if r := t.Retry("DeleteRecords", func() Response { return t.deleteOnce(p, req) }); !r.OK() {
-		r.SkipOrStop(t, "DeleteRecords of "+p.String())
+		r.SkipOrStop(t, "DeleteRecords for "+p.String())
 	}
 }
 
-// deletes notes that records below an offset are about to be deleted.
+// deletes records the offset of an upcoming DeleteRecords request.
 func (t *T) deletes(p model.Partition, below int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -88,7 +88,7 @@ func (t *T) deleteOnce(p model.Partition, req *kmsg.DeleteRecordsRequest) Respon
 	}
 	resp := e.Response.(*kmsg.DeleteRecordsResponse)
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		t.Inconclusivef("delete records of %s: an answer without the partition", p)
+		t.Inconclusivef("DeleteRecords for %s: response omits the partition", p)
 	}
 	code := resp.Topics[0].Partitions[0].ErrorCode
 	if wire.IsRetriable(code) {

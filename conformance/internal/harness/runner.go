@@ -20,7 +20,7 @@ import (
 
 // Options configure a [Runner]. The caller validates them and applies defaults.
 type Options struct {
-	// ClientOpts say how to reach the cluster: seeds, TLS, SASL.
+	// ClientOpts holds the connection options: seed brokers, TLS and SASL.
 	ClientOpts []kgo.Opt
 
 	// Prefix starts the name of every topic, group and transactional ID of the run.
@@ -28,49 +28,49 @@ type Options struct {
 
 	Profile Profile // some scenarios scale their workload by it
 
-	Consumers []Consumer // readers to judge beside the cluster
+	Consumers []Consumer // consumers under test
 
-	Seed         uint64  // of everything random; 0 is a seed too
-	TimeoutScale float64 // scales every bound on time
-	Parallel     int     // scenarios at once
+	Seed         uint64  // random seed; 0 is valid
+	TimeoutScale float64 // multiplies every timeout
+	Parallel     int     // maximum number of concurrent scenarios
 
-	// MaxTime ends the run; what has not begun by then is skipped. 0: no limit.
+	// MaxTime is the time after which remaining scenarios are skipped. Zero means
+	// no limit.
 	MaxTime time.Duration
 
-	Keep        bool              // leave topics behind
-	TopicConfig map[string]string // for every topic that has no other value for the key
-	AllowAdmin  bool              // run what needs rights on the whole cluster
+	Keep        bool              // skip cleanup
+	TopicConfig map[string]string // default topic configs, which scenarios may override
+	AllowAdmin  bool              // run scenarios that need cluster ACLs
 
-	// ReuseTopics makes scenarios take partitions of few topics with many, instead
-	// of topics of their own; not those that want a topic with settings of its own,
-	// or do something to a whole topic.
+	// ReuseTopics allocates partitions from a few large shared topics. Scenarios
+	// that set topic configs or act on a whole topic still get dedicated topics.
 	ReuseTopics bool
 
-	// Hook does something to a broker: kill, stop, start, pause, resume. It
-	// returns when that is done; its context gives it two minutes, and does not
-	// end with the run. One call at a time. Every broker that a scenario took
-	// away is brought back at the scenario's end, however that comes. nil:
-	// scenarios that need it are skipped.
+	// Hook applies an action (kill, stop, start, pause or resume) to a broker and
+	// returns when it is complete. Its context has a two-minute timeout and is not
+	// canceled with the run. Calls are serialized. Brokers are restored after each
+	// scenario, however it ends. If Hook is nil, scenarios that need it are
+	// skipped.
 	Hook func(ctx context.Context, action string, broker int32) error
 
-	// AssertionsOnly leaves the invariants out, to measure what the scenarios
-	// themselves find.
+	// AssertionsOnly disables the invariants, to measure the scenario assertions
+	// alone.
 	AssertionsOnly bool
-	// NoShrinking leaves out the search for a smaller plan that fails too.
+	// NoShrinking disables the search for a smaller failing plan.
 	NoShrinking bool
 }
 
-// Runner is one run of the checker.
+// Runner runs scenarios against one cluster.
 type Runner struct {
 	options   Options
 	wire      wire.Config
-	client    *wire.Client // for the probe and for cleaning up
+	client    *wire.Client // used for probing and cleanup
 	Features  *cluster.Features
 	Resources *cluster.Resources
 	Admin     *cluster.Admin
 	shared    shared
 	refused   refusedDefaults
-	longest   atomic.Int64 // transaction timeout that is allowed, in nanoseconds, if it is below one that was asked for
+	longest   atomic.Int64 // transaction timeout accepted after a longer one was rejected, in nanoseconds, or 0
 
 	mu          sync.Mutex
 	brokersDown []string // brokers that the hook failed to restore, with the error
@@ -90,7 +90,8 @@ func (r *Runner) Run(ctx context.Context, cases []*Case, observe func(index int,
 	return append(left, r.brokersDown...)
 }
 
-// answerLimit bounds an exchange, beside what its request lets the broker wait.
+// answerLimit is the request timeout, excluding any wait that the request itself
+// allows.
 const answerLimit = 15 * time.Second
 
 // NewRunner connects to the cluster and probes its features.
@@ -110,8 +111,7 @@ func NewRunner(ctx context.Context, config Options) (*Runner, error) {
 	return r, nil
 }
 
-// all runs scenarios, several at a time, and those that measure time alone
-// after the others.
+// all runs the scenarios in parallel, then the exclusive ones sequentially.
 func (r *Runner) all(ctx context.Context, scenarios []*Case, observe func(int, *Result)) {
 	begin := time.Now()
 	var observing sync.Mutex
@@ -145,11 +145,11 @@ func (r *Runner) all(ctx context.Context, scenarios []*Case, observe func(int, *
 	}
 }
 
-// interrupted is the reason of what was not decided before the run was stopped.
+// interrupted is the reason given for scenarios left unfinished by a canceled
+// run.
 const interrupted = "interrupted"
 
-// one decides a scenario: at each level that it has, and once more with double
-// bounds if only time was missed.
+// one runs a scenario at each of its transaction versions and merges the results.
 func (r *Runner) one(ctx context.Context, s *Case, begin time.Time) Result {
 	result := Result{ID: s.ID, Name: s.Name, Class: s.Class, Seed: r.options.Seed}
 	switch reason, what := r.lacks(s); {
@@ -172,10 +172,10 @@ func (r *Runner) one(ctx context.Context, s *Case, begin time.Time) Result {
 	return result
 }
 
-// runWithRetry gives a scenario that failed for its bounds on time alone a second
-// chance, with the bounds doubled: a busy machine misses bounds too. What is
-// skipped then has not had it. What was missed after a bound was over, and was
-// no matter of time itself, is not made up for by it.
+// runWithRetry reruns a scenario with doubled timeouts if timeouts could explain
+// all its failures, as on a busy machine. Unless the retry fails too, the result
+// is inconclusive if the retry is skipped or if other assertions failed after a
+// timeout in the first attempt.
 func (r *Runner) runWithRetry(ctx context.Context, s *Case, level TxnVersion) Result {
 	first := r.RunAttempt(ctx, s, level, 1)
 	missed := first.missedInTime()
@@ -185,34 +185,34 @@ func (r *Runner) runWithRetry(ctx context.Context, s *Case, level TxnVersion) Re
 	second := r.RunAttempt(ctx, s, level, 2)
 	second.Duration += first.Duration
 	second.Footprint.Add(*first.Footprint)
-	second.Notes = append(second.Notes, "at first: "+missed)
+	second.Notes = append(second.Notes, "first attempt: "+missed)
 	second.Flaky = first.HasFinding(SubjectCluster, Fail) && !second.HasFinding(SubjectCluster, Fail)
 	doubtful := first.doubtful()
 	switch {
 	case second.Outcome == Fail:
 		return second
 	case second.Outcome == Skip:
-		second.Outcome, second.Reason = Inconclusive, "missed its bounds, and could not be tried again: "+second.Reason
+		second.Outcome, second.Reason = Inconclusive, "timed out, and the retry was skipped: "+second.Reason
 		second.Cause = CauseUnconfirmed
 	case second.Outcome == Inconclusive:
 	case len(doubtful) > 0:
-		second.Outcome, second.Reason, second.Detail = Inconclusive, "missed after a bound was over, and not again with its bounds doubled", ""
+		second.Outcome, second.Reason, second.Detail = Inconclusive, "an assertion failed after a timeout but passed with doubled timeouts", ""
 		second.Cause = CauseUnconfirmed
 	default:
-		second.Outcome, second.Reason, second.Detail = Warn, "flaky: passed with its bounds doubled", ""
+		second.Outcome, second.Reason, second.Detail = Warn, "flaky: passed with doubled timeouts", ""
 	}
 	second.Findings = append(second.Findings, doubtful...)
 	return second
 }
 
-// SkipReason is the reason for which a scenario cannot run here, "" if it can.
+// SkipReason returns the reason why a scenario cannot run, or "" if it can.
 func (r *Runner) SkipReason(s *Case) string {
 	reason, _ := r.lacks(s)
 	return reason
 }
 
-// lacks is missing, with what it is that the cluster does not have; what the run
-// does not have, its reason says.
+// lacks returns the skip reason of the first unmet prerequisite and, for a
+// missing cluster feature, a description.
 func (r *Runner) lacks(s *Case) (reason, what string) {
 	if s.TxnVersions == OnlyTV2 && !r.Features.TV2 {
 		return ReasonNoTV2, ""
@@ -222,7 +222,7 @@ func (r *Runner) lacks(s *Case) (reason, what string) {
 		case isOfConfig(reason):
 			return reason, ""
 		case reason != "":
-			return reason, "it needs " + n.what
+			return reason, "requires " + n.what
 		}
 	}
 	return "", ""
@@ -260,7 +260,7 @@ func (r *Runner) RunAttempt(ctx context.Context, s *Case, level TxnVersion, atte
 	return t.result
 }
 
-// seedOf gives each scenario random numbers of its own, whatever else runs.
+// seedOf derives a seed that is independent of which other scenarios run.
 func seedOf(id string, level TxnVersion) uint64 {
 	h := fnv.New64a()
 	_, _ = fmt.Fprintf(h, "%s %d", id, level)

@@ -24,46 +24,46 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// T is one scenario as it runs, at one protocol level: what its script
-// calls. Methods that cannot go on end the script, as those of testing.T do, so
-// that a script reads straight down; see [T.Stop].
+// T is the state of one scenario attempt at one transaction version. Like
+// testing.T.Fatal, its methods stop the scenario when they cannot continue, so
+// scenario bodies need no error handling; see [T.Stop].
 //
-// A script may use several goroutines through [T.Concurrently] only.
+// A scenario may start goroutines only through [T.Concurrently].
 type T struct {
-	ctx          context.Context //nolint:containedctx // the life of one script
+	ctx          context.Context //nolint:containedctx // scoped to one scenario
 	run          *Runner
 	Case         *Case
 	TxnVersion   TxnVersion
 	Client       *wire.Client
 	Rand         *rand.Rand
-	attempt      int               // 1, or 2 for a second chance with new names and bounds doubled
-	timeoutScale float64           // scales bounds on time
-	Network      *netfault.Network // of a scenario that is faulty, nil for others
+	attempt      int // 1, or 2 for the retry with new resource names and doubled timeouts
+	timeoutScale float64
+	Network      *netfault.Network // nil unless Case.NetworkFaults is set
 
-	brokerFaultsActive atomic.Bool  // brokers come and go: see [T.RunHook]
-	turns              atomic.Int32 // of brokers that are asked what any of them knows
+	brokerFaultsActive atomic.Bool  // see [T.RunHook]
+	turns              atomic.Int32 // round-robin counter for requests to any broker
 
 	mu              sync.Mutex
 	result          Result
 	witnessed       bool
-	missing         string               // what a witness did not see
+	missing         string               // description of the first unmet precondition
 	missingCause    string               // cause code of the unmet precondition
-	unjudged        string               // why a reader was not judged
-	names           int                  // of transactional IDs so far
-	values          int                  // written so far
-	endings         map[string]time.Time // by transactional ID, when something was last sent that may end its transaction
+	unjudged        string               // why a consumer under test was not checked
+	names           int                  // number of transactional IDs allocated
+	values          int                  // number of record values generated
+	endings         map[string]time.Time // time of the last request that may end a transaction, by transactional ID
 	topics          []string
 	partitionStates map[model.Partition]*partitionState
-	order           []model.Partition // of places
+	order           []model.Partition // keys of partitionStates in insertion order
 	fetches         []*model.FetchObservation
 	trace           trace.Trace
-	cleaned         bool             // the log is compacted: answers are not held against it
+	cleaned         bool             // see [T.MarkCompacted]
 	late            bool             // see markLate
-	unpinned        bool             // what was sent to begin a transaction may come late, and end another one
-	down            map[int32]string // brokers that the hook took away, and how
+	unpinned        bool             // see [T.AllowLateRequests]
+	down            map[int32]string // hook action that took each broker down
 }
 
-// Stop ends a script from within. It never leaves the package.
+// Stop is the panic value that stops a scenario. [T.Try] recovers it.
 type Stop struct {
 	Outcome Outcome
 	Reason  string
@@ -71,17 +71,17 @@ type Stop struct {
 	Cause   string // see [Result.Cause]
 }
 
-// Stop ends the script with an outcome, on top of what was found so far.
+// Stop stops the scenario with an outcome. Earlier findings are kept.
 func (t *T) Stop(outcome Outcome, reason string) {
 	panic(Stop{Outcome: outcome, Reason: reason, Cause: CauseStepFailed})
 }
 
-// Skip ends the script: the cluster cannot do, or refuses, what it needs.
+// Skip stops the scenario because the cluster lacks or denies a required feature.
 func (t *T) Skip(reason, detail string) {
 	panic(Stop{Outcome: Skip, Reason: reason, Detail: detail})
 }
 
-// Inconclusivef ends the script: what it needs did not work.
+// Inconclusivef stops the scenario as inconclusive because a step failed.
 func (t *T) Inconclusivef(format string, args ...any) {
 	t.InconclusiveCausef(CauseStepFailed, format, args...)
 }
@@ -91,27 +91,28 @@ func (t *T) InconclusiveCausef(cause, format string, args ...any) {
 	panic(Stop{Outcome: Inconclusive, Reason: fmt.Sprintf(format, args...), Cause: cause})
 }
 
-// StopRequestFailed ends the script for an exchange that had no answer.
+// StopRequestFailed stops the scenario after a request got no valid response. It
+// reports a malformed response as a failure.
 func (t *T) StopRequestFailed(what string, e *wire.Exchange) {
 	if errors.Is(e.Err, wire.ErrMalformed) && t.ctx.Err() == nil {
 		t.report(Finding{
 			Outcome: Fail, Offset: -1,
-			Requirement: "every answer is a Kafka answer",
+			Requirement: "every response conforms to the Kafka protocol",
 			Consequence: "no client can use the cluster",
-			Expected:    "an answer to " + what,
+			Expected:    "a response to " + what,
 			Observed:    e.Err.Error(), Bytes: e.Bytes[:min(len(e.Bytes), evidenceBytes)],
 		})
 	}
 	t.InconclusiveCausef(CauseOfError(e.Err), "%s: %v", what, e.Err)
 }
 
-// evidenceBytes bounds the bytes of one answer in a report.
+// evidenceBytes limits the raw response bytes in a finding.
 const evidenceBytes = 4096
 
-// StopRejected ends the script for an error code that it has no use for. A cluster
-// that announces a request and then refuses it has not said that it has no such
-// thing: nothing is decided. What it does not announce no script asks for. req
-// is the request that was refused, nil if that is not known.
+// StopRejected stops the scenario after an unexpected error code. An
+// authorization error skips the scenario. Any other error is inconclusive,
+// because scenarios use only APIs that the cluster advertises. req is the
+// rejected request, or nil if unknown.
 func (t *T) StopRejected(what string, req kmsg.Request, code int16) {
 	if refusal(code) == ReasonNotAuthorized {
 		t.Skip(ReasonNotAuthorized, what+": "+wire.ErrorName(code)+rightMissed(req, code))
@@ -119,9 +120,9 @@ func (t *T) StopRejected(what string, req kmsg.Request, code int16) {
 	t.InconclusiveCausef(CauseOfCode(code), "%s: %v", what, kerr.ErrorForCode(code))
 }
 
-// skipIfDeclined is refused for what clusters announce and may decline all the same:
-// administrators' requests, and settings of a scenario's own topics. Whether
-// they do shows only when it is tried.
+// skipIfDeclined is like StopRejected but also skips on unsupported-feature and
+// config errors. It is for admin requests and topic configs, which a cluster may
+// decline even though it advertises the API.
 func (t *T) skipIfDeclined(what string, req kmsg.Request, code int16) {
 	if reason := refusal(code); reason != "" {
 		t.Skip(reason, what+": "+wire.ErrorName(code)+rightMissed(req, code))
@@ -129,15 +130,15 @@ func (t *T) skipIfDeclined(what string, req kmsg.Request, code int16) {
 	t.StopRejected(what, req, code)
 }
 
-// Notef records something that is legal and worth knowing.
+// Notef adds a note about legal behaviour to the result.
 func (t *T) Notef(format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.result.Notes = append(t.result.Notes, fmt.Sprintf(format, args...))
 }
 
-// Precondition says what proves that the scenario's situation existed, and whether
-// it was seen. Every script has to call it.
+// Precondition records whether the situation under test occurred. Every scenario
+// must call it.
 func (t *T) Precondition(ok bool, format string, args ...any) {
 	t.PreconditionCause(CausePrecondition, ok, format, args...)
 }
@@ -152,8 +153,8 @@ func (t *T) PreconditionCause(cause string, ok bool, format string, args ...any)
 	}
 }
 
-// markConsumerUnchecked says why a reader was not judged. What was found about the cluster
-// stands all the same.
+// markConsumerUnchecked records why a consumer under test was not checked.
+// Findings about the cluster remain valid.
 func (t *T) markConsumerUnchecked(format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -162,8 +163,8 @@ func (t *T) markConsumerUnchecked(format string, args ...any) {
 	}
 }
 
-// Scale is a bound on time, scaled for slow clusters, for second attempts, and
-// while brokers come and go.
+// Scale scales a timeout for slow clusters, second attempts and active broker
+// faults.
 func (t *T) Scale(d time.Duration) time.Duration {
 	patience := t.timeoutScale
 	if t.BrokerFaultsActive() {
@@ -172,9 +173,9 @@ func (t *T) Scale(d time.Duration) time.Duration {
 	return time.Duration(float64(d) * patience)
 }
 
-// Concurrently runs functions side by side and returns when all have ended. If one
-// stops the script, the others' context ends, so that their next step stops them
-// too; the first cause counts. It must not be called within itself.
+// Concurrently runs the functions in parallel and waits for them. If one stops
+// the scenario, the context is canceled so that the others stop at their next
+// step, and the first stop is propagated. Calls must not be nested.
 func (t *T) Concurrently(functions ...func()) {
 	whole := t.ctx
 	ctx, cancel := context.WithCancel(whole)
@@ -210,7 +211,7 @@ func (t *T) Concurrently(functions ...func()) {
 	}
 }
 
-// crash is a panic of another goroutine, with where it happened.
+// crash is a panic recovered from another goroutine, with its stack.
 type crash struct {
 	cause any
 	stack []byte
@@ -218,8 +219,8 @@ type crash struct {
 
 func (c crash) String() string { return fmt.Sprintf("%v\n%s", c.cause, c.stack) }
 
-// markLate notes that a bound on time was over: what the script misses from here
-// on may be for that alone.
+// markLate records that a timeout expired, which may explain later assertion
+// failures.
 func (t *T) markLate() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -232,7 +233,7 @@ func (t *T) isLate() bool {
 	return t.late
 }
 
-// play runs the script and everything that is judged after it.
+// play runs the scenario body, checks the invariants and computes the result.
 func (t *T) play() {
 	begin := time.Now()
 	defer func() { t.result.Duration = time.Since(begin) }()
@@ -245,8 +246,8 @@ func (t *T) play() {
 	t.conclude(end)
 }
 
-// Try runs a part of the trial and returns how it was stopped, nil if it
-// ran to its end.
+// Try calls part and returns the [Stop] that ended it, or nil if it returned
+// normally.
 func (t *T) Try(part func()) (end *Stop) {
 	defer func() {
 		switch cause := recover().(type) {
@@ -256,7 +257,7 @@ func (t *T) Try(part func()) (end *Stop) {
 		default:
 			t.report(Finding{
 				Subject: SubjectChecker, Outcome: Warn, Offset: -1,
-				Requirement: "the checker does not fail",
+				Requirement: "the checker does not panic",
 				Expected:    "a verdict", Observed: fmt.Sprintf("panic: %v\n%s", cause, debug.Stack()),
 			})
 			end = &Stop{Outcome: Inconclusive, Reason: fmt.Sprintf("the checker failed: %v", cause), Cause: CauseChecker}
@@ -266,7 +267,7 @@ func (t *T) Try(part func()) (end *Stop) {
 	return nil
 }
 
-// conclude works out the outcome.
+// conclude computes the outcome.
 func (t *T) conclude(end *Stop) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -276,9 +277,9 @@ func (t *T) conclude(end *Stop) {
 	case end != nil:
 		r.Outcome, r.Reason, r.Detail, r.Cause = end.Outcome, end.Reason, end.Detail, end.Cause
 	case t.missing != "":
-		r.Outcome, r.Reason, r.Cause = Inconclusive, "no witness: "+t.missing, t.missingCause
+		r.Outcome, r.Reason, r.Cause = Inconclusive, "precondition not met: "+t.missing, t.missingCause
 	case !t.witnessed:
-		r.Outcome, r.Reason, r.Cause = Inconclusive, "no witness", CausePrecondition
+		r.Outcome, r.Reason, r.Cause = Inconclusive, "no precondition was checked", CausePrecondition
 	case t.unjudged != "":
 		r.Outcome, r.Reason, r.Cause = Inconclusive, t.unjudged, CauseClient
 	}
@@ -287,7 +288,7 @@ func (t *T) conclude(end *Stop) {
 		r.Cause = cmp.Or(r.Cause, t.missingCause)
 	}
 	if r.Outcome == Inconclusive && errors.Is(t.ctx.Err(), context.DeadlineExceeded) {
-		r.Reason, r.Cause = "out of time: "+r.Reason, CauseTimeLimit
+		r.Reason, r.Cause = "time limit exceeded: "+r.Reason, CauseTimeLimit
 	}
 	r.settle()
 	if r.Outcome != Inconclusive {
@@ -295,7 +296,7 @@ func (t *T) conclude(end *Stop) {
 	}
 }
 
-// report keeps a finding.
+// report adds a finding to the result.
 func (t *T) report(f Finding) {
 	if f.Subject == "" {
 		f.Subject = SubjectCluster

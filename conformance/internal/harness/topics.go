@@ -14,13 +14,13 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// NewPartition makes a topic with one partition.
+// NewPartition returns one unused partition; see [T.NewPartitions].
 func (t *T) NewPartition(configs ...string) model.Partition {
 	return t.NewPartitions(1, configs...)[0]
 }
 
-// NewPartitions makes a topic with n partitions, each with a leader. configs are
-// topic configurations, as key=value.
+// NewPartitions returns n unused partitions of a new or shared topic, each with
+// a leader. configs are topic configs in key=value form.
 func (t *T) NewPartitions(n int32, configs ...string) []model.Partition {
 	if t.Options().ReuseTopics && len(configs) == 0 && !t.Case.DedicatedTopics {
 		out := t.sharedPartitions(n)
@@ -47,8 +47,8 @@ func (t *T) newTopicName() string {
 	return name
 }
 
-// label tells the names of what the trial makes from those of other trials, the
-// first attempt at the same scenario included: what that left must not be met.
+// label returns the part of resource names that is unique to this scenario,
+// transaction version and attempt.
 func (t *T) label() string {
 	label := t.Case.ID + "-" + t.TxnVersion.String()
 	if t.attempt > 1 {
@@ -61,7 +61,8 @@ func (t *T) create(name string, partitions int32, configs []string) {
 	t.CreateTopic(name, partitions, configs, false)
 }
 
-// CreateTopic makes a topic; anew says that one of that name was deleted just now.
+// CreateTopic creates a topic. Set recreate if a topic with that name was just
+// deleted.
 func (t *T) CreateTopic(name string, partitions int32, configs []string, anew bool) {
 	if !t.Features().Supports(kmsg.CreateTopics, 0) {
 		t.createByAsking(name, partitions, configs)
@@ -87,18 +88,17 @@ func (t *T) CreateTopic(name string, partitions int32, configs []string, anew bo
 	t.run.refused.learn(settings.refused)
 }
 
-// creation is what to make of the answers to CreateTopics.
+// creation controls the handling of CreateTopics errors.
 type creation struct {
-	own  bool // settings are the scenario's own, which a cluster may decline
-	anew bool // the topic may still be there: brokers with ZooKeeper delete it from their metadata first
+	own  bool // the scenario set configs, which the cluster may reject
+	anew bool // the old topic may still exist: ZooKeeper brokers remove it from metadata first
 }
 
-// untilCreated sends the request to whoever is asked first: brokers hand it on
-// to the controller, and those that do not say so. Defaults that are refused are
-// left out.
+// untilCreated sends CreateTopics to any broker, and to the controller after
+// NOT_CONTROLLER. If default configs are rejected, it retries without them.
 func (t *T) untilCreated(req *kmsg.CreateTopicsRequest, settings *topicSettings, how creation) {
 	broker, again, code := wire.Bootstrap, false, int16(0)
-	if !t.WaitUntil(t.Scale(SettleTimeout), "the creation of a topic", func() bool {
+	if !t.WaitUntil(t.Scale(SettleTimeout), "topic creation", func() bool {
 		req.Topics[0].Configs = settings.configs()
 		e := t.Do(broker, "admin", req)
 		if e.Err != nil {
@@ -106,7 +106,7 @@ func (t *T) untilCreated(req *kmsg.CreateTopicsRequest, settings *topicSettings,
 		}
 		resp := e.Response.(*kmsg.CreateTopicsResponse)
 		if len(resp.Topics) != 1 {
-			t.Inconclusivef("create topic: an answer with %d topics", len(resp.Topics))
+			t.Inconclusivef("create topic: response has %d topics", len(resp.Topics))
 		}
 		made := &resp.Topics[0]
 		switch code = made.ErrorCode; {
@@ -122,14 +122,14 @@ func (t *T) untilCreated(req *kmsg.CreateTopicsRequest, settings *topicSettings,
 		default:
 			t.refusedTopic(req, made, settings, how.own)
 		}
-		again = true // an attempt may have been carried out in spite of its error
+		again = true // the failed attempt may have created the topic
 		return false
 	}) {
 		t.notCreated(code)
 	}
 }
 
-// yields gives up defaults that a cluster may have refused a topic for, and
+// yields drops the default configs that may have caused a CreateTopics error and
 // reports whether there were any.
 func (t *T) yields(settings *topicSettings, answer *kmsg.CreateTopicsResponseTopic) bool {
 	if refusal(answer.ErrorCode) == ReasonNotAuthorized || answer.ErrorCode == kerr.TopicAlreadyExists.Code {
@@ -141,17 +141,17 @@ func (t *T) yields(settings *topicSettings, answer *kmsg.CreateTopicsResponseTop
 	}
 	names := settings.yield(message)
 	if len(names) > 0 {
-		t.Notef("a topic with %s is refused: %s %s", strings.Join(names, ", "), wire.ErrorName(answer.ErrorCode), message)
+		t.Notef("a topic with %s was rejected: %s %s", strings.Join(names, ", "), wire.ErrorName(answer.ErrorCode), message)
 	}
 	return len(names) > 0
 }
 
-// brokerText bounds what is told of a broker's own words.
+// brokerText limits the length of a quoted broker error message.
 const brokerText = 300
 
-// refusedTopic ends the script for a topic that may not be made: with the
-// settings that are not the checker's defaults, and the broker's words, which name
-// the one that it does not take. own says that some are the scenario's.
+// refusedTopic stops the scenario after CreateTopics was rejected. It reports
+// the explicit configs and the broker's message, which names the invalid one.
+// customConfigs is true if the scenario set any of them.
 func (t *T) refusedTopic(req *kmsg.CreateTopicsRequest, answer *kmsg.CreateTopicsResponseTopic, settings *topicSettings, own bool) {
 	what, reason := "create topic "+req.Topics[0].Topic, refusal(answer.ErrorCode)
 	if reason == ReasonNotAuthorized {
@@ -170,18 +170,20 @@ func (t *T) refusedTopic(req *kmsg.CreateTopicsRequest, answer *kmsg.CreateTopic
 	t.Inconclusivef("%s", what)
 }
 
-// creationPasses reports whether the error of a creation passes with time. That
-// of too few brokers does: nothing asks for more replicas than the probe found
-// brokers, so one of these is away, which is no reason to skip anything.
+// creationPasses reports whether a topic creation error is retriable. That
+// includes INVALID_REPLICATION_FACTOR: the factor never exceeds the probed
+// broker count, so a broker must be temporarily down.
 func creationPasses(code int16) bool {
 	return wire.IsRetriable(code) || code == kerr.InvalidReplicationFactor.Code
 }
 
-// notCreated ends the script for the last answer before its time was over.
+// notCreated stops the scenario after topic creation timed out with the given
+// last error.
 func (t *T) notCreated(code int16) {
 	t.InconclusiveCausef(CauseUnavailable, "the topic was not created in time: %v", kerr.ErrorForCode(code))
 }
 
+// Controller returns the controller ID from a Metadata response.
 func (t *T) Controller() int32 {
 	e := t.Do(wire.Bootstrap, "metadata", t.Features().BrokerMetadataRequest())
 	if e.Err != nil {
@@ -197,22 +199,22 @@ func setDefault(m map[string]string, key, value string) {
 	}
 }
 
-// SharedPartitions is how many a topic has that scenarios share, see
+// SharedPartitions is the minimum partition count of a shared topic; see
 // [Options.ReuseTopics].
 const SharedPartitions = 100
 
-// shared hands out partitions of topics that scenarios share, each once: for
-// clusters that allow few topics.
+// shared allocates each partition of the shared topics once, for clusters that
+// limit the number of topics.
 type shared struct {
 	mu     sync.Mutex
 	topic  string
-	next   int32 // the first partition of topic that nobody has
+	next   int32 // first unallocated partition
 	size   int32
-	topics int // made so far
+	topics int // number of topics created
 }
 
-// sharedPartitions are n partitions of one topic of the run that no trial had
-// before. The topic is made if there is none with so many left.
+// sharedPartitions allocates n unused partitions of one shared topic. It creates
+// a topic if too few remain.
 func (t *T) sharedPartitions(n int32) []model.Partition {
 	s := &t.run.shared
 	s.mu.Lock()
@@ -220,7 +222,7 @@ func (t *T) sharedPartitions(n int32) []model.Partition {
 	if s.next+n > s.size {
 		name := fmt.Sprintf("%sx-00-shared-%d", t.Options().Prefix, s.topics)
 		s.topics++
-		s.size = 0 // if it cannot be made, the next one who asks tries again
+		s.size = 0 // if creation fails, the next caller retries
 		t.create(name, max(n, SharedPartitions), nil)
 		s.topic, s.next, s.size = name, 0, max(n, SharedPartitions)
 	}
@@ -232,17 +234,17 @@ func (t *T) sharedPartitions(n int32) []model.Partition {
 	return out
 }
 
-// createByAsking makes a topic where no request does: brokers without
-// CreateTopics make one that somebody asks for, as they like it.
+// createByAsking auto-creates a topic with the broker's defaults through
+// Metadata, for clusters without CreateTopics.
 func (t *T) createByAsking(name string, partitions int32, configs []string) {
 	if len(configs) > 0 {
-		t.Skip(ReasonUnsupportedAPI, "the cluster has no CreateTopics, for a topic with "+strings.Join(configs, " "))
+		t.Skip(ReasonUnsupportedAPI, "the cluster does not support CreateTopics, required for a topic with "+strings.Join(configs, " "))
 	}
 	var topic kmsg.MetadataResponseTopic
-	t.WaitUntil(t.Scale(SettleTimeout), "a topic that is made when it is asked for", func() bool {
+	t.WaitUntil(t.Scale(SettleTimeout), "topic auto-creation", func() bool {
 		topic = t.metadataOf(wire.Bootstrap, name, true)
 		if topic.ErrorCode != 0 && !creationPasses(topic.ErrorCode) {
-			t.StopRejected("metadata of "+name, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
+			t.StopRejected("Metadata for "+name, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
 		}
 		return topic.ErrorCode == 0
 	})
@@ -250,6 +252,6 @@ func (t *T) createByAsking(name string, partitions int32, configs []string) {
 	case topic.ErrorCode == kerr.InvalidReplicationFactor.Code:
 		t.notCreated(topic.ErrorCode)
 	case topic.ErrorCode != 0 || len(topic.Partitions) < int(partitions):
-		t.Skip(ReasonUnsupportedAPI, "the cluster has no CreateTopics, and makes no topic that is asked for as it has to be")
+		t.Skip(ReasonUnsupportedAPI, "the cluster does not support CreateTopics and did not auto-create a suitable topic")
 	}
 }

@@ -10,10 +10,11 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// ActiveProducer is a producer as DescribeProducers gives it.
+// ActiveProducer is a producer in a DescribeProducers response.
 type ActiveProducer = kmsg.DescribeProducersResponseTopicPartitionActiveProducer
 
-// ActiveProducers are the producers that a partition's leader knows.
+// ActiveProducers sends DescribeProducers to a partition's leader and returns
+// the producers.
 func (t *T) ActiveProducers(p model.Partition) []ActiveProducer {
 	req := kmsg.NewPtrDescribeProducersRequest()
 	req.Version = t.APIVersion(kmsg.DescribeProducers, 0)
@@ -28,7 +29,7 @@ func (t *T) ActiveProducers(p model.Partition) []ActiveProducer {
 		}
 		resp := e.Response.(*kmsg.DescribeProducersResponse)
 		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			t.Inconclusivef("describe producers of %s: an answer without the partition", p)
+			t.Inconclusivef("DescribeProducers for %s: response omits the partition", p)
 		}
 		rp := resp.Topics[0].Partitions[0]
 		if wire.IsRetriable(rp.ErrorCode) {
@@ -38,12 +39,13 @@ func (t *T) ActiveProducers(p model.Partition) []ActiveProducer {
 		return Response{Exchange: e, Code: rp.ErrorCode}
 	})
 	if !r.OK() {
-		r.SkipOrStop(t, "DescribeProducers of "+p.String())
+		r.SkipOrStop(t, "DescribeProducers for "+p.String())
 	}
 	return out
 }
 
-// ActiveProducer is one of them; nil if the leader does not know it.
+// ActiveProducer returns the partition's active producer with the given ID, or
+// nil.
 func (t *T) ActiveProducer(p model.Partition, id int64) *ActiveProducer {
 	for _, a := range t.ActiveProducers(p) {
 		if a.ProducerID == id {
@@ -57,16 +59,16 @@ func (t *T) ActiveProducer(p model.Partition, id int64) *ActiveProducer {
 type AdminMarker struct {
 	ProducerID       int64
 	Epoch            int16
-	CoordinatorEpoch int32 // epoch of the coordinator
+	CoordinatorEpoch int32
 }
 
-// markerVersion is the newest WriteTxnMarkers that says nothing of the
-// transaction's protocol: with that of v2, brokers want an epoch above the
-// data's (KIP-1228).
+// markerVersion is the last WriteTxnMarkers version without a transaction
+// version field. For TV2 markers, brokers require an epoch above that of the
+// data (KIP-1228).
 const markerVersion = 1
 
-// TryAbortMarker writes an ABORT marker into a partition. Whether the
-// transaction is over then, the caller has to find out.
+// TryAbortMarker writes an ABORT marker to a partition. The caller must check
+// whether the transaction ended.
 func (t *T) TryAbortMarker(p model.Partition, m AdminMarker) Response {
 	req := kmsg.NewPtrWriteTxnMarkersRequest()
 	req.Version = t.APIVersion(kmsg.WriteTxnMarkers, markerVersion)
@@ -96,7 +98,7 @@ func (t *T) writeMarker(p model.Partition, req *kmsg.WriteTxnMarkersRequest) Res
 	}
 	resp := e.Response.(*kmsg.WriteTxnMarkersResponse)
 	if len(resp.Markers) != 1 || len(resp.Markers[0].Topics) != 1 || len(resp.Markers[0].Topics[0].Partitions) != 1 {
-		t.Inconclusivef("write a marker to %s: an answer without the partition", p)
+		t.Inconclusivef("WriteTxnMarkers to %s: response omits the partition", p)
 	}
 	rp := resp.Markers[0].Topics[0].Partitions[0]
 	if wire.IsRetriable(rp.ErrorCode) {
@@ -105,8 +107,8 @@ func (t *T) writeMarker(p model.Partition, req *kmsg.WriteTxnMarkersRequest) Res
 	return Response{Exchange: e, Code: rp.ErrorCode}
 }
 
-// ending notes that something goes out which may end a producer's transaction
-// in one partition.
+// ending records that the next request may end a producer's transaction in one
+// partition.
 func (t *T) ending(p model.Partition, producerID int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -120,13 +122,12 @@ func (t *T) ending(p model.Partition, producerID int64) {
 	}
 }
 
-// errMaybeLater says that something may still be written to a partition, which
-// therefore is never quiet again.
-var errMaybeLater = errors.New("something may still be written")
+// errMaybeLater makes EndWrite mark a write as indeterminate.
+var errMaybeLater = errors.New("a marker may still be written")
 
-// WithPossibleMarker does something after which the coordinator may, or may
-// not, write another marker of a producer into a partition where nothing of it
-// is open, and gives that marker a moment to come.
+// WithPossibleMarker calls do, which may make the coordinator write an extra
+// marker for a producer with no open transaction in p. It then waits briefly for
+// that marker.
 func (t *T) WithPossibleMarker(p model.Partition, producerID int64, do func()) {
 	before := t.CountMarkers(p, producerID)
 	t.BeginWrite(p)
