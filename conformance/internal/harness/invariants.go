@@ -19,25 +19,25 @@ const drawnAround = 12
 // to the findings.
 func (t *T) judge() {
 	logs := map[model.Partition]*model.Log{}
-	unread, cause := "", ""
+	unchecked, cause := "", ""
 	for _, p := range t.judgeable() {
 		l, end := t.finalLog(p)
 		if end == nil {
 			logs[p] = l
 		} else {
-			unread, cause = cmp.Or(unread, end.Reason), cmp.Or(cause, end.Cause)
+			unchecked, cause = cmp.Or(unchecked, end.Reason), cmp.Or(cause, end.Cause)
 			t.Try(func() { t.begins(p, t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)) })
 		}
 		t.kept(p)
 	}
 	if !t.run.options.AssertionsOnly {
-		if unsure := t.judgeViews(logs); unread == "" {
-			unread = unsure
+		if unconfirmed := t.judgeViews(logs); unchecked == "" {
+			unchecked = unconfirmed
 		}
 	}
 	t.illustrate(logs)
-	if unread != "" && !t.run.options.AssertionsOnly {
-		t.InconclusiveCausef(cmp.Or(cause, CauseStepFailed), "could not check the invariants: %s", unread)
+	if unchecked != "" && !t.run.options.AssertionsOnly {
+		t.InconclusiveCausef(cmp.Or(cause, CauseStepFailed), "could not check the invariants: %s", unchecked)
 	}
 }
 
@@ -58,8 +58,8 @@ func (t *T) judgeable() []model.Partition {
 // the rules that need no log are applied.
 func (t *T) finalLog(p model.Partition) (l *model.Log, end *Stop) {
 	end = t.Try(func() {
-		told := t.toldEnd(p)
-		t.WaitUntil(t.Scale(PropagationTimeout), "the high watermark of "+p.String(), func() bool { return t.HighWatermark(p) >= told })
+		knownEnd := t.toldEnd(p)
+		t.WaitUntil(t.Scale(PropagationTimeout), "the high watermark of "+p.String(), func() bool { return t.HighWatermark(p) >= knownEnd })
 		l = t.ReadLog(p)
 	})
 	return l, end
@@ -87,26 +87,26 @@ func endTold(v *model.FetchObservation) int64 {
 
 // judgeViews checks the recorded Fetch responses. If an undetected leader change
 // could explain a violation, it returns a description instead of reporting it.
-func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
+func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unconfirmed string) {
 	t.mu.Lock()
-	views := slices.Clone(t.fetches)
+	fetches := slices.Clone(t.fetches)
 	t.mu.Unlock()
-	views = inOrder(views)
+	fetches = inOrder(fetches)
 	var history model.MonotonicityChecker
-	for _, v := range views {
+	for _, v := range fetches {
 		if v.Throttled {
 			continue
 		}
 		before := history.Previous(v)
-		breaches, compared := history.Check(v)
-		if len(breaches) > 0 && !t.SameLeaderEpoch(before, v) {
-			unsure = unsureOf(v.Partition, breaches[0])
-			breaches, compared = nil, false
+		violations, compared := history.Check(v)
+		if len(violations) > 0 && !t.SameLeaderEpoch(before, v) {
+			unconfirmed = unsureOf(v.Partition, violations[0])
+			violations, compared = nil, false
 		}
 		if compared {
 			t.count("U10")
 		}
-		for _, b := range breaches {
+		for _, b := range violations {
 			t.reportViolation(v.Partition, b, nil, before, v)
 		}
 		if v.ErrorCode != 0 || v.Stripped {
@@ -125,11 +125,11 @@ func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unsure string) {
 		}
 		t.Try(func() {
 			if why := t.judgeEnds(p); why != "" {
-				unsure = why
+				unconfirmed = why
 			}
 		})
 	}
-	return unsure
+	return unconfirmed
 }
 
 // judgeAlone applies the single-response rules that need no log.
@@ -144,27 +144,27 @@ func (t *T) judgeAlone(v *model.FetchObservation) {
 
 // inOrder sorts fetches by receive time. Goroutines that share a connection may
 // record them out of order.
-func inOrder(views []*model.FetchObservation) []*model.FetchObservation {
-	return slices.SortedStableFunc(slices.Values(views), func(a, b *model.FetchObservation) int { return a.Received.Compare(b.Received) })
+func inOrder(fetches []*model.FetchObservation) []*model.FetchObservation {
+	return slices.SortedStableFunc(slices.Values(fetches), func(a, b *model.FetchObservation) int { return a.Received.Compare(b.Received) })
 }
 
 // judgeEnds compares the end offsets from ListOffsets and Fetch if the partition
 // is idle. If an undetected leader change could explain a mismatch, it returns a
 // description instead of reporting it.
-func (t *T) judgeEnds(p model.Partition) (unsure string) {
-	before, quietBefore := t.idleState(p)
+func (t *T) judgeEnds(p model.Partition) (unconfirmed string) {
+	before, idleBefore := t.idleState(p)
 	ends := model.EndOffsets{LatestUncommitted: t.HighWatermark(p), LatestCommitted: t.ListOffset(p, model.ReadCommitted, LatestTimestamp)}
 	a := t.Fetch(p, ends.LatestUncommitted, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
 	ends.HighWatermark, ends.LastStableOffset = a.HighWatermark, a.LastStableOffset
-	if after, quiet := t.idleState(p); !quietBefore || !quiet || before != after || a.ErrorCode != 0 {
+	if after, idle := t.idleState(p); !idleBefore || !idle || before != after || a.ErrorCode != 0 {
 		return ""
 	}
-	breaches := model.U12(ends)
-	if len(breaches) > 0 && !t.SameLeaderEpoch(a.FetchObservation, a.FetchObservation) {
-		return unsureOf(p, breaches[0])
+	violations := model.U12(ends)
+	if len(violations) > 0 && !t.SameLeaderEpoch(a.FetchObservation, a.FetchObservation) {
+		return unsureOf(p, violations[0])
 	}
 	t.count("U12")
-	for _, b := range breaches {
+	for _, b := range violations {
 		t.reportViolation(p, b, &ends, a.FetchObservation)
 	}
 	return ""
@@ -200,7 +200,7 @@ func (t *T) count(invariant string) {
 
 // reportViolation reports a violation as a finding. fetches are the evidence,
 // with the offending response last; there are none if the log itself is invalid.
-func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.EndOffsets, views ...*model.FetchObservation) {
+func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.EndOffsets, fetches ...*model.FetchObservation) {
 	outcome, bad := OutcomeOf(b.Severity)
 	if !bad {
 		t.NoteOnce(b.Invariant + ": " + b.Requirement + "; observed " + b.Observed)
@@ -209,36 +209,36 @@ func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.En
 	f := Finding{
 		Invariant: b.Invariant, Requirement: b.Requirement, Consequence: b.Consequence, Outcome: outcome,
 		Expected: b.Expected, Observed: b.Observed, Topic: p.Topic, Partition: p.Index, Offset: b.Offset,
-		Ends: ends, Fetches: views,
+		Ends: ends, Fetches: fetches,
 	}
-	if ends == nil && len(views) > 0 {
-		f.Exchanges = t.decidedBefore(p, views)
+	if ends == nil && len(fetches) > 0 {
+		f.Exchanges = t.decidedBefore(p, fetches)
 	}
 	t.report(f)
 }
 
 // decidedBefore returns trace lines for the writes to a partition that preceded
 // the fetches, then for the fetches.
-func (t *T) decidedBefore(p model.Partition, views []*model.FetchObservation) []string {
+func (t *T) decidedBefore(p model.Partition, fetches []*model.FetchObservation) []string {
 	t.mu.Lock()
-	out := t.trace.WritesBefore(p, views[len(views)-1].Received)
+	out := t.trace.WritesBefore(p, fetches[len(fetches)-1].Received)
 	t.mu.Unlock()
-	for _, v := range views {
+	for _, v := range fetches {
 		out = append(out, trace.FormatFetch(v))
 	}
 	return out
 }
 
 // NoteOnce adds a note to the result unless it repeats an earlier one.
-func (t *T) NoteOnce(fact string) {
+func (t *T) NoteOnce(note string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, known := range t.result.Notes {
-		if strings.HasPrefix(known, fact[:min(len(fact), len(known))]) {
+		if strings.HasPrefix(known, note[:min(len(note), len(known))]) {
 			return
 		}
 	}
-	t.result.Notes = append(t.result.Notes, fact)
+	t.result.Notes = append(t.result.Notes, note)
 }
 
 // illustrate adds a log excerpt to each finding and keeps the logs as evidence.

@@ -118,8 +118,8 @@ func (t *T) OnlyDuplicateMarkers(p model.Partition, from, to int64) bool {
 // since the last call.
 func (t *T) ScanBatches(p model.Partition) []model.Batch {
 	t.mu.Lock()
-	at := t.stateLocked(p)
-	next := at.next
+	state := t.stateLocked(p)
+	next := state.next
 	t.mu.Unlock()
 	start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)
 	t.begins(p, start)
@@ -127,12 +127,12 @@ func (t *T) ScanBatches(p model.Partition) []model.Batch {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, b := range fresh {
-		if b.Base >= at.next {
-			at.scanned = append(at.scanned, b)
-			at.next = b.Last + 1
+		if b.Base >= state.next {
+			state.scanned = append(state.scanned, b)
+			state.next = b.Last + 1
 		}
 	}
-	return at.scanned[:len(at.scanned):len(at.scanned)]
+	return state.scanned[:len(state.scanned):len(state.scanned)]
 }
 
 // CountMarkers returns the number of a producer's markers in a partition.
@@ -168,7 +168,7 @@ func (t *T) deliveredBy(p model.Partition, from int64, spec FetchSpec) []int64 {
 
 // ForEachStableFetch fetches from an offset up to the LSO and calls visit with
 // each response.
-func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, take func(FetchResult)) {
+func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, visit func(FetchResult)) {
 	end := t.LSO(p)
 	if end < 0 {
 		t.Inconclusivef("%s has no last stable offset", p)
@@ -182,7 +182,7 @@ func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, ta
 		if a.ParseErr != nil {
 			t.StopCorrupt(p, a)
 		}
-		take(a)
+		visit(a)
 		if next := a.End(); next > from {
 			from = next
 			deadline = time.Now().Add(t.Scale(SettleTimeout))

@@ -69,7 +69,7 @@ func (t *T) stateLocked(p model.Partition) *partitionState {
 
 // idleState returns a partition's change counter and reports whether the
 // partition is idle.
-func (t *T) idleState(p model.Partition) (changes int, quiet bool) {
+func (t *T) idleState(p model.Partition) (changes int, idle bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := t.stateLocked(p)
@@ -78,8 +78,8 @@ func (t *T) idleState(p model.Partition) (changes int, quiet bool) {
 
 // expiringLocked reports whether an open transaction may have timed out.
 func (p *partitionState) expiringLocked(now time.Time) bool {
-	for _, pin := range p.openTxns {
-		if !pin.marked && !pin.expires.After(now) {
+	for _, txn := range p.openTxns {
+		if !txn.marked && !txn.expires.After(now) {
 			return true
 		}
 	}
@@ -94,9 +94,9 @@ func (t *T) OpenTxnsDuring(p model.Partition, from, to time.Time) []model.OpenTx
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var out []model.OpenTxn
-	for _, pin := range t.stateLocked(p).openTxns {
-		if pin.openDuring(from, to) {
-			out = append(out, model.OpenTxn{ProducerID: pin.producerID, First: pin.first})
+	for _, txn := range t.stateLocked(p).openTxns {
+		if txn.openDuring(from, to) {
+			out = append(out, model.OpenTxn{ProducerID: txn.producerID, First: txn.first})
 		}
 	}
 	return out
@@ -108,9 +108,9 @@ func (t *T) stable(p model.Partition) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	lowest := int64(-1)
-	for _, pin := range t.stateLocked(p).openTxns {
-		if !pin.marked && !pin.empty && (lowest < 0 || pin.first < lowest) {
-			lowest = pin.first
+	for _, txn := range t.stateLocked(p).openTxns {
+		if !txn.marked && !txn.empty && (lowest < 0 || txn.first < lowest) {
+			lowest = txn.first
 		}
 	}
 	return lowest
@@ -126,9 +126,9 @@ func (t *T) LeaderEpoch(p model.Partition) int32 {
 // inside returns the producer's transaction that was not yet ending at the given
 // time, or nil.
 func (p *partitionState) inside(producerID int64, at time.Time) *openTxn {
-	for _, pin := range p.openTxns {
-		if pin.producerID == producerID && !pin.marked && (pin.ended.IsZero() || pin.ended.After(at)) {
-			return pin
+	for _, txn := range p.openTxns {
+		if txn.producerID == producerID && !txn.marked && (txn.ended.IsZero() || txn.ended.After(at)) {
+			return txn
 		}
 	}
 	return nil
@@ -140,8 +140,8 @@ func (p *partitionState) inside(producerID int64, at time.Time) *openTxn {
 
 // setLeader records the leader and its epoch. Without an epoch it assumes a
 // leader change, unless the cluster has a single broker.
-func (p *partitionState) setLeader(leader, epoch int32, alone bool) {
-	if leader != p.leader || epoch != p.leaderEpoch || epoch < 0 && !alone {
+func (p *partitionState) setLeader(leader, epoch int32, singleBroker bool) {
+	if leader != p.leader || epoch != p.leaderEpoch || epoch < 0 && !singleBroker {
 		p.behind = p.told
 		p.changes++
 	}
@@ -189,8 +189,8 @@ func (t *T) reachedEach(ps []model.Partition) (ends []int64) {
 // has not caught up. knownEnd is the end offset known when the request was sent.
 // Unless the broker validated the leader epoch, it refreshes the metadata to
 // detect a leader change.
-func (t *T) lags(v *model.FetchObservation, told int64) bool {
-	if v.ErrorCode != 0 || v.HighWatermark >= told {
+func (t *T) lags(v *model.FetchObservation, knownEnd int64) bool {
+	if v.ErrorCode != 0 || v.HighWatermark >= knownEnd {
 		return false
 	}
 	if !v.EpochValidated() {
@@ -266,18 +266,18 @@ func (t *T) SameLeaderEpoch(before, v *model.FetchObservation) bool {
 func (t *T) MarkDeleted(p model.Partition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	grave := model.Partition{Topic: p.Topic + " (deleted)", Index: p.Index}
+	deletedKey := model.Partition{Topic: p.Topic + " (deleted)", Index: p.Index}
 	for i := range t.order {
 		if t.order[i] == p {
-			t.order[i] = grave
+			t.order[i] = deletedKey
 		}
 	}
-	t.partitionStates[grave] = t.partitionStates[p]
-	t.partitionStates[grave].gone = true
+	t.partitionStates[deletedKey] = t.partitionStates[p]
+	t.partitionStates[deletedKey].gone = true
 	delete(t.partitionStates, p)
 	for _, v := range t.fetches {
 		if v.Partition == p {
-			v.Partition = grave
+			v.Partition = deletedKey
 		}
 	}
 }

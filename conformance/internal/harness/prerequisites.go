@@ -40,12 +40,12 @@ const (
 )
 
 // RequiresAPI requires support for an API at the given version or later.
-func RequiresAPI(key kmsg.Key, least int16) Prerequisite {
+func RequiresAPI(key kmsg.Key, minVersion int16) Prerequisite {
 	return Prerequisite{
-		what: fmt.Sprintf("%s v%d", key.Name(), least),
+		what: fmt.Sprintf("%s v%d", key.Name(), minVersion),
 		api:  key.Name(),
 		missing: func(f *cluster.Features, _ *Options) string {
-			if f.Supports(key, least) {
+			if f.Supports(key, minVersion) {
 				return ""
 			}
 			return ReasonUnsupportedAPI

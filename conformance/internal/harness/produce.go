@@ -68,8 +68,8 @@ func (w *Producer) TrySend(p model.Partition, b model.ProduceBatch) Response {
 		w.MarkPartitionsAdded(p) // the broker adds the partition even if the append fails
 	}
 	sent := time.Now()
-	r, repeated := w.attempts(p, b, raw)
-	if r.OK() && repeated && w.ID < 0 {
+	r, maybeWritten := w.attempts(p, b, raw)
+	if r.OK() && maybeWritten && w.ID < 0 {
 		w.T.onlyOnce(p, b)
 	}
 	if r.OK() && w.ID >= 0 {
@@ -87,25 +87,25 @@ func (w *Producer) TrySend(p model.Partition, b model.ProduceBatch) Response {
 // a retry succeeds, the write is then marked indeterminate. Brokers cannot
 // deduplicate a batch without a producer ID, so the log is searched before such
 // a batch is resent.
-func (w *Producer) attempts(p model.Partition, b model.ProduceBatch, raw []byte) (r Response, repeated bool) {
+func (w *Producer) attempts(p model.Partition, b model.ProduceBatch, raw []byte) (r Response, maybeWritten bool) {
 	from := w.T.reached(p)
 	defer func() {
-		if repeated && !r.OK() {
+		if maybeWritten && !r.OK() {
 			w.T.MarkWriteIndeterminate(p)
 		}
 	}()
 	r = w.T.Retry("Produce to "+p.String(), func() Response {
-		if repeated && w.ID < 0 {
+		if maybeWritten && w.ID < 0 {
 			if bases := w.T.copies(p, b, from); len(bases) > 0 {
 				r = Response{Exchange: r.Exchange, BaseOffset: bases[0]}
 				return r
 			}
 		}
 		r = w.produce(p, raw)
-		repeated = repeated || r.HasError(perhapsWritten)
+		maybeWritten = maybeWritten || r.HasError(perhapsWritten)
 		return r
 	})
-	return r, repeated
+	return r, maybeWritten
 }
 
 // onlyOnce stops the scenario if a retry duplicated a non-idempotent batch,
@@ -187,53 +187,53 @@ func (w *Producer) pin(p model.Partition, base int64, sent time.Time) {
 	t := w.T
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := t.stateLocked(p)
-	if newest, any := at.written[w.ID]; base < 0 || any && base <= newest {
+	state := t.stateLocked(p)
+	if newest, ok := state.written[w.ID]; base < 0 || ok && base <= newest {
 		return
 	}
-	at.written[w.ID] = base
+	state.written[w.ID] = base
 	if w.Written[p] {
 		return
 	}
 	w.Written[p] = true
-	pin := at.inside(w.ID, sent)
-	if pin == nil || !pin.empty {
-		pin = w.newPin(at)
+	txn := state.inside(w.ID, sent)
+	if txn == nil || !txn.empty {
+		txn = w.newPin(state)
 	}
-	pin.empty, pin.first, pin.acked = false, base, time.Now()
+	txn.empty, txn.first, txn.acked = false, base, time.Now()
 }
 
 // newPin tracks a transaction that has no records in the partition yet. Any
 // request already sent to end the transaction applies to this partition too.
-func (w *Producer) newPin(at *partitionState) *openTxn {
-	pin := &openTxn{producerID: w.ID, name: w.TransactionalID, empty: true, expires: w.expiry(), cut: w.cut}
-	at.openTxns = append(at.openTxns, pin)
+func (w *Producer) newPin(state *partitionState) *openTxn {
+	txn := &openTxn{producerID: w.ID, name: w.TransactionalID, empty: true, expires: w.expiry(), cut: w.cut}
+	state.openTxns = append(state.openTxns, txn)
 	if ended := w.T.endings[w.TransactionalID]; ended.After(w.TxnStart) {
-		pin.ended = ended
-		at.changes++
-		at.unended++
+		txn.ended = ended
+		state.changes++
+		state.unended++
 	}
-	return pin
+	return txn
 }
 
 // MarkPartitionsAdded records that the partitions joined the transaction. It
 // returns a function that undoes this.
-func (w *Producer) MarkPartitionsAdded(ps ...model.Partition) (leave func()) {
+func (w *Producer) MarkPartitionsAdded(ps ...model.Partition) (undo func()) {
 	t := w.T
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	fresh := map[*openTxn]bool{}
 	for _, p := range ps {
-		if at := t.stateLocked(p); at.inside(w.ID, w.TxnStart) == nil {
-			fresh[w.newPin(at)] = true
+		if state := t.stateLocked(p); state.inside(w.ID, w.TxnStart) == nil {
+			fresh[w.newPin(state)] = true
 		}
 	}
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		for _, p := range ps {
-			at := t.stateLocked(p)
-			at.openTxns = slices.DeleteFunc(at.openTxns, func(pin *openTxn) bool { return fresh[pin] && pin.empty && pin.ended.IsZero() })
+			state := t.stateLocked(p)
+			state.openTxns = slices.DeleteFunc(state.openTxns, func(txn *openTxn) bool { return fresh[txn] && txn.empty && txn.ended.IsZero() })
 		}
 	}
 }
@@ -269,9 +269,9 @@ func (t *T) nextValue() int {
 func (t *T) BeginWrite(p model.Partition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := t.stateLocked(p)
-	at.changes++
-	at.inFlight++
+	state := t.stateLocked(p)
+	state.changes++
+	state.inFlight++
 }
 
 // EndWrite records the end of a write. Any error but [wire.ErrUnreachable] makes
@@ -279,7 +279,7 @@ func (t *T) BeginWrite(p model.Partition) {
 func (t *T) EndWrite(p model.Partition, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := t.stateLocked(p)
-	at.inFlight--
-	at.unknown = at.unknown || err != nil && !errors.Is(err, wire.ErrUnreachable)
+	state := t.stateLocked(p)
+	state.inFlight--
+	state.unknown = state.unknown || err != nil && !errors.Is(err, wire.ErrUnreachable)
 }

@@ -31,10 +31,10 @@ func (t *T) Do(broker int32, lane string, req kmsg.Request) *wire.Exchange {
 }
 
 func (t *T) remember(s trace.Step) {
-	words := s.Entry()
+	entry := s.Entry()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.trace.Add(words)
+	t.trace.Add(entry)
 	if s.Exchange != nil {
 		t.result.Throttled += time.Duration(s.Exchange.ThrottleMillis()) * time.Millisecond
 	}
@@ -112,9 +112,9 @@ func (t *T) RefreshLeader(p model.Partition) int32 {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := t.stateLocked(p)
-	at.setLeader(leader, epoch, len(t.Features().Brokers) == 1)
-	at.topicID = id
+	state := t.stateLocked(p)
+	state.setLeader(leader, epoch, len(t.Features().Brokers) == 1)
+	state.topicID = id
 	return leader
 }
 

@@ -151,46 +151,46 @@ func (r *Result) HasFinding(subject Subject, outcome Outcome) bool {
 }
 
 // merge adds the result of one transaction version.
-func (r *Result) merge(level TxnVersion, of Result) {
+func (r *Result) merge(version TxnVersion, other Result) {
 	switch {
-	case len(r.TxnVersions) == 0, r.Outcome != of.Outcome && Worse(r.Outcome, of.Outcome) == of.Outcome:
+	case len(r.TxnVersions) == 0, r.Outcome != other.Outcome && Worse(r.Outcome, other.Outcome) == other.Outcome:
 		r.skippedAt(r.TxnVersions)
-		r.Outcome, r.Reason, r.Detail, r.Cause = of.Outcome, of.Reason, of.Detail, of.Cause
-	case r.Reason == "" && of.Outcome == r.Outcome:
-		r.Reason, r.Detail, r.Cause = of.Reason, of.Detail, of.Cause
-	case of.Outcome != r.Outcome:
-		of.skippedAt([]string{level.String()})
+		r.Outcome, r.Reason, r.Detail, r.Cause = other.Outcome, other.Reason, other.Detail, other.Cause
+	case r.Reason == "" && other.Outcome == r.Outcome:
+		r.Reason, r.Detail, r.Cause = other.Reason, other.Detail, other.Cause
+	case other.Outcome != r.Outcome:
+		other.skippedAt([]string{version.String()})
 	}
-	r.TxnVersions = append(r.TxnVersions, level.String())
-	r.Flaky = r.Flaky || of.Flaky
-	r.Duration += of.Duration
-	r.Throttled += of.Throttled
-	if of.Footprint != nil {
+	r.TxnVersions = append(r.TxnVersions, version.String())
+	r.Flaky = r.Flaky || other.Flaky
+	r.Duration += other.Duration
+	r.Throttled += other.Throttled
+	if other.Footprint != nil {
 		if r.Footprint == nil {
 			r.Footprint = &Footprint{}
 		}
-		r.Footprint.Add(*of.Footprint)
+		r.Footprint.Add(*other.Footprint)
 	}
-	for _, f := range of.Notes {
+	for _, f := range other.Notes {
 		if !slices.Contains(r.Notes, f) {
 			r.Notes = append(r.Notes, f)
 		}
 	}
-	r.Findings = append(r.Findings, of.Findings...)
-	r.Logs = append(r.Logs, of.Logs...)
+	r.Findings = append(r.Findings, other.Findings...)
+	r.Logs = append(r.Logs, other.Logs...)
 	if r.InvariantChecks == nil {
 		r.InvariantChecks = map[string]int{}
 	}
-	for k, n := range of.InvariantChecks {
+	for k, n := range other.InvariantChecks {
 		r.InvariantChecks[k] += n
 	}
 }
 
 // skippedAt keeps the skip reason as a note when only some transaction versions
 // were skipped.
-func (r *Result) skippedAt(levels []string) {
-	if r.Outcome == Skip && len(levels) > 0 {
-		r.Notes = append(r.Notes, fmt.Sprintf("skipped at %s: %s", strings.Join(levels, " and "), r.FullReason()))
+func (r *Result) skippedAt(versions []string) {
+	if r.Outcome == Skip && len(versions) > 0 {
+		r.Notes = append(r.Notes, fmt.Sprintf("skipped at %s: %s", strings.Join(versions, " and "), r.FullReason()))
 	}
 }
 

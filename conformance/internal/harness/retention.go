@@ -22,10 +22,10 @@ func (t *T) stillThere(p model.Partition, offset int64) {
 // topic's configs could explain that.
 func (t *T) kept(p model.Partition) {
 	t.mu.Lock()
-	at := t.stateLocked(p)
-	start, deleted, cleaned := at.start, at.deleted, t.cleaned
+	state := t.stateLocked(p)
+	start, deleted, compacted := state.start, state.deleted, t.cleaned
 	t.mu.Unlock()
-	if cleaned || start <= deleted {
+	if compacted || start <= deleted {
 		return
 	}
 	if why := t.mayDelete(p.Topic); why != "" {
@@ -37,17 +37,17 @@ func (t *T) kept(p model.Partition) {
 // returns "".
 func (t *T) mayDelete(topic string) (why string) {
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
-		var told *string
+		var value *string
 		t.Try(func() {
 			if t.Features().Supports(kmsg.DescribeConfigs, 0) {
-				told, _ = t.setting(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
+				value, _ = t.setting(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
 			}
 		})
 		switch {
-		case told == nil:
+		case value == nil:
 			return "the cluster does not report " + name
-		case *told != topicDefaults[name]:
-			return fmt.Sprintf("its %s is %s", name, *told)
+		case *value != topicDefaults[name]:
+			return fmt.Sprintf("its %s is %s", name, *value)
 		}
 	}
 	return ""
@@ -75,8 +75,8 @@ func (t *T) DeleteRecords(p model.Partition, below int64) {
 func (t *T) deletes(p model.Partition, below int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := t.stateLocked(p)
-	at.deleted = max(at.deleted, below)
+	state := t.stateLocked(p)
+	state.deleted = max(state.deleted, below)
 }
 
 func (t *T) deleteOnce(p model.Partition, req *kmsg.DeleteRecordsRequest) Response {

@@ -96,13 +96,13 @@ const answerLimit = 15 * time.Second
 
 // NewRunner connects to the cluster and probes its features.
 func NewRunner(ctx context.Context, config Options) (*Runner, error) {
-	how, err := wire.FromKgo(config.ClientOpts...)
+	wireConfig, err := wire.FromKgo(config.ClientOpts...)
 	if err != nil {
 		return nil, err
 	}
-	how.Timeout = time.Duration(float64(answerLimit) * max(config.TimeoutScale, 1))
-	r := &Runner{options: config, wire: how, Resources: cluster.NewResources(config.Prefix)}
-	r.client = wire.New(how, nil)
+	wireConfig.Timeout = time.Duration(float64(answerLimit) * max(config.TimeoutScale, 1))
+	r := &Runner{options: config, wire: wireConfig, Resources: cluster.NewResources(config.Prefix)}
+	r.client = wire.New(wireConfig, nil)
 	if r.Features, err = cluster.Probe(ctx, r.client); err != nil {
 		r.client.Close()
 		return nil, err
@@ -152,9 +152,9 @@ const interrupted = "interrupted"
 // one runs a scenario at each of its transaction versions and merges the results.
 func (r *Runner) one(ctx context.Context, s *Case, begin time.Time) Result {
 	result := Result{ID: s.ID, Name: s.Name, Class: s.Class, Seed: r.options.Seed}
-	switch reason, what := r.lacks(s); {
+	switch reason, detail := r.lacks(s); {
 	case reason != "":
-		result.Outcome, result.Reason, result.Detail = Skip, reason, what
+		result.Outcome, result.Reason, result.Detail = Skip, reason, detail
 		return result
 	case ctx.Err() != nil:
 		result.Outcome, result.Reason, result.Cause = Inconclusive, interrupted, CauseInterrupted
@@ -163,8 +163,8 @@ func (r *Runner) one(ctx context.Context, s *Case, begin time.Time) Result {
 		result.Outcome, result.Reason = Skip, ReasonMaxTime
 		return result
 	}
-	for _, level := range s.TxnVersions.of(NewestTxnVersion(r.Features)) {
-		result.merge(level, r.runWithRetry(ctx, s, level))
+	for _, version := range s.TxnVersions.of(NewestTxnVersion(r.Features)) {
+		result.merge(version, r.runWithRetry(ctx, s, version))
 	}
 	if ctx.Err() != nil && result.Outcome == Inconclusive {
 		result.Reason, result.Detail, result.Cause = interrupted, "", CauseInterrupted
@@ -176,18 +176,18 @@ func (r *Runner) one(ctx context.Context, s *Case, begin time.Time) Result {
 // all its failures, as on a busy machine. Unless the retry fails too, the result
 // is inconclusive if the retry is skipped or if other assertions failed after a
 // timeout in the first attempt.
-func (r *Runner) runWithRetry(ctx context.Context, s *Case, level TxnVersion) Result {
-	first := r.RunAttempt(ctx, s, level, 1)
+func (r *Runner) runWithRetry(ctx context.Context, s *Case, version TxnVersion) Result {
+	first := r.RunAttempt(ctx, s, version, 1)
 	missed := first.missedInTime()
 	if missed == "" || ctx.Err() != nil {
 		return first
 	}
-	second := r.RunAttempt(ctx, s, level, 2)
+	second := r.RunAttempt(ctx, s, version, 2)
 	second.Duration += first.Duration
 	second.Footprint.Add(*first.Footprint)
 	second.Notes = append(second.Notes, "first attempt: "+missed)
 	second.Flaky = first.HasFinding(SubjectCluster, Fail) && !second.HasFinding(SubjectCluster, Fail)
-	doubtful := first.doubtful()
+	unconfirmed := first.doubtful()
 	switch {
 	case second.Outcome == Fail:
 		return second
@@ -195,13 +195,13 @@ func (r *Runner) runWithRetry(ctx context.Context, s *Case, level TxnVersion) Re
 		second.Outcome, second.Reason = Inconclusive, "timed out, and the retry was skipped: "+second.Reason
 		second.Cause = CauseUnconfirmed
 	case second.Outcome == Inconclusive:
-	case len(doubtful) > 0:
+	case len(unconfirmed) > 0:
 		second.Outcome, second.Reason, second.Detail = Inconclusive, "an assertion failed after a timeout but passed with doubled timeouts", ""
 		second.Cause = CauseUnconfirmed
 	default:
 		second.Outcome, second.Reason, second.Detail = Warn, "flaky: passed with doubled timeouts", ""
 	}
-	second.Findings = append(second.Findings, doubtful...)
+	second.Findings = append(second.Findings, unconfirmed...)
 	return second
 }
 
@@ -213,7 +213,7 @@ func (r *Runner) SkipReason(s *Case) string {
 
 // lacks returns the skip reason of the first unmet prerequisite and, for a
 // missing cluster feature, a description.
-func (r *Runner) lacks(s *Case) (reason, what string) {
+func (r *Runner) lacks(s *Case) (reason, detail string) {
 	if s.TxnVersions == OnlyTV2 && !r.Features.TV2 {
 		return ReasonNoTV2, ""
 	}
@@ -229,27 +229,27 @@ func (r *Runner) lacks(s *Case) (reason, what string) {
 }
 
 // RunAttempt runs a scenario once.
-func (r *Runner) RunAttempt(ctx context.Context, s *Case, level TxnVersion, attempt int) Result {
+func (r *Runner) RunAttempt(ctx context.Context, s *Case, version TxnVersion, attempt int) Result {
 	limit := s.Limit
 	if limit == 0 {
 		limit = defaultLimit
 	}
-	patience := float64(attempt) * r.options.TimeoutScale
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(limit)*patience))
+	scale := float64(attempt) * r.options.TimeoutScale
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(limit)*scale))
 	defer cancel()
 	t := &T{
-		ctx: ctx, run: r, Case: s, TxnVersion: level, attempt: attempt, timeoutScale: patience,
-		Rand:            rand.New(rand.NewPCG(r.options.Seed, seedOf(s.ID, level))),
+		ctx: ctx, run: r, Case: s, TxnVersion: version, attempt: attempt, timeoutScale: scale,
+		Rand:            rand.New(rand.NewPCG(r.options.Seed, seedOf(s.ID, version))),
 		partitionStates: map[model.Partition]*partitionState{},
 	}
 	steps := newSteps()
-	how := r.wire
+	wireConfig := r.wire
 	if s.NetworkFaults {
-		t.Network = netfault.New(how.Dial)
-		how.Dial = t.Network.Dial
+		t.Network = netfault.New(wireConfig.Dial)
+		wireConfig.Dial = t.Network.Dial
 		defer t.Network.Wait()
 	}
-	t.Client = wire.New(how, func(e *wire.Exchange) {
+	t.Client = wire.New(wireConfig, func(e *wire.Exchange) {
 		steps.watch(e)
 		r.Resources.Observe(e)
 	})
@@ -261,9 +261,9 @@ func (r *Runner) RunAttempt(ctx context.Context, s *Case, level TxnVersion, atte
 }
 
 // seedOf derives a seed that is independent of which other scenarios run.
-func seedOf(id string, level TxnVersion) uint64 {
+func seedOf(id string, version TxnVersion) uint64 {
 	h := fnv.New64a()
-	_, _ = fmt.Fprintf(h, "%s %d", id, level)
+	_, _ = fmt.Fprintf(h, "%s %d", id, version)
 	return h.Sum64()
 }
 

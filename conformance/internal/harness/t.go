@@ -166,19 +166,19 @@ func (t *T) markConsumerUnchecked(format string, args ...any) {
 // Scale scales a timeout for slow clusters, second attempts and active broker
 // faults.
 func (t *T) Scale(d time.Duration) time.Duration {
-	patience := t.timeoutScale
+	scale := t.timeoutScale
 	if t.BrokerFaultsActive() {
-		patience *= roughPatience
+		scale *= roughPatience
 	}
-	return time.Duration(float64(d) * patience)
+	return time.Duration(float64(d) * scale)
 }
 
 // Concurrently runs the functions in parallel and waits for them. If one stops
 // the scenario, the context is canceled so that the others stop at their next
 // step, and the first stop is propagated. Calls must not be nested.
 func (t *T) Concurrently(functions ...func()) {
-	whole := t.ctx
-	ctx, cancel := context.WithCancel(whole)
+	parent := t.ctx
+	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	t.ctx = ctx
 	var wg sync.WaitGroup
@@ -205,7 +205,7 @@ func (t *T) Concurrently(functions ...func()) {
 		})
 	}
 	wg.Wait()
-	t.ctx = whole
+	t.ctx = parent
 	if cause != nil {
 		panic(cause)
 	}
@@ -240,8 +240,8 @@ func (t *T) play() {
 	end := t.Try(func() { t.Case.Run(t) })
 	t.outlived()
 	t.restore()
-	if judging := t.Try(t.judge); end == nil {
-		end = judging
+	if checkStop := t.Try(t.judge); end == nil {
+		end = checkStop
 	}
 	t.conclude(end)
 }

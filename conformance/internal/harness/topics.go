@@ -63,7 +63,7 @@ func (t *T) create(name string, partitions int32, configs []string) {
 
 // CreateTopic creates a topic. Set recreate if a topic with that name was just
 // deleted.
-func (t *T) CreateTopic(name string, partitions int32, configs []string, anew bool) {
+func (t *T) CreateTopic(name string, partitions int32, configs []string, recreate bool) {
 	if !t.Features().Supports(kmsg.CreateTopics, 0) {
 		t.createByAsking(name, partitions, configs)
 		return
@@ -84,7 +84,7 @@ func (t *T) CreateTopic(name string, partitions int32, configs []string, anew bo
 		settings.fixed[key] = value
 	}
 	req.Topics = append(req.Topics, topic)
-	t.untilCreated(req, settings, creation{own: len(configs) > 0, anew: anew})
+	t.untilCreated(req, settings, creation{own: len(configs) > 0, anew: recreate})
 	t.run.refused.learn(settings.refused)
 }
 
@@ -96,8 +96,8 @@ type creation struct {
 
 // untilCreated sends CreateTopics to any broker, and to the controller after
 // NOT_CONTROLLER. If default configs are rejected, it retries without them.
-func (t *T) untilCreated(req *kmsg.CreateTopicsRequest, settings *topicSettings, how creation) {
-	broker, again, code := wire.Bootstrap, false, int16(0)
+func (t *T) untilCreated(req *kmsg.CreateTopicsRequest, settings *topicSettings, opts creation) {
+	broker, retried, code := wire.Bootstrap, false, int16(0)
 	if !t.WaitUntil(t.Scale(SettleTimeout), "topic creation", func() bool {
 		req.Topics[0].Configs = settings.configs()
 		e := t.Do(broker, "admin", req)
@@ -108,21 +108,21 @@ func (t *T) untilCreated(req *kmsg.CreateTopicsRequest, settings *topicSettings,
 		if len(resp.Topics) != 1 {
 			t.Inconclusivef("create topic: response has %d topics", len(resp.Topics))
 		}
-		made := &resp.Topics[0]
-		switch code = made.ErrorCode; {
-		case code == 0, code == kerr.TopicAlreadyExists.Code && again:
+		result := &resp.Topics[0]
+		switch code = result.ErrorCode; {
+		case code == 0, code == kerr.TopicAlreadyExists.Code && retried:
 			return true
-		case code == kerr.TopicAlreadyExists.Code && how.anew:
+		case code == kerr.TopicAlreadyExists.Code && opts.anew:
 			return false
 		case code == kerr.NotController.Code:
 			broker = t.Controller()
 		case creationPasses(code):
-		case t.yields(settings, made):
+		case t.yields(settings, result):
 			return false
 		default:
-			t.refusedTopic(req, made, settings, how.own)
+			t.refusedTopic(req, result, settings, opts.own)
 		}
-		again = true // the failed attempt may have created the topic
+		retried = true // the failed attempt may have created the topic
 		return false
 	}) {
 		t.notCreated(code)
@@ -131,17 +131,17 @@ func (t *T) untilCreated(req *kmsg.CreateTopicsRequest, settings *topicSettings,
 
 // yields drops the default configs that may have caused a CreateTopics error and
 // reports whether there were any.
-func (t *T) yields(settings *topicSettings, answer *kmsg.CreateTopicsResponseTopic) bool {
-	if refusal(answer.ErrorCode) == ReasonNotAuthorized || answer.ErrorCode == kerr.TopicAlreadyExists.Code {
+func (t *T) yields(settings *topicSettings, result *kmsg.CreateTopicsResponseTopic) bool {
+	if refusal(result.ErrorCode) == ReasonNotAuthorized || result.ErrorCode == kerr.TopicAlreadyExists.Code {
 		return false
 	}
 	message := ""
-	if answer.ErrorMessage != nil {
-		message = *answer.ErrorMessage
+	if result.ErrorMessage != nil {
+		message = *result.ErrorMessage
 	}
 	names := settings.yield(message)
 	if len(names) > 0 {
-		t.Notef("a topic with %s was rejected: %s %s", strings.Join(names, ", "), wire.ErrorName(answer.ErrorCode), message)
+		t.Notef("a topic with %s was rejected: %s %s", strings.Join(names, ", "), wire.ErrorName(result.ErrorCode), message)
 	}
 	return len(names) > 0
 }
@@ -152,19 +152,19 @@ const brokerText = 300
 // refusedTopic stops the scenario after CreateTopics was rejected. It reports
 // the explicit configs and the broker's message, which names the invalid one.
 // customConfigs is true if the scenario set any of them.
-func (t *T) refusedTopic(req *kmsg.CreateTopicsRequest, answer *kmsg.CreateTopicsResponseTopic, settings *topicSettings, own bool) {
-	what, reason := "create topic "+req.Topics[0].Topic, refusal(answer.ErrorCode)
+func (t *T) refusedTopic(req *kmsg.CreateTopicsRequest, result *kmsg.CreateTopicsResponseTopic, settings *topicSettings, customConfigs bool) {
+	what, reason := "create topic "+req.Topics[0].Topic, refusal(result.ErrorCode)
 	if reason == ReasonNotAuthorized {
-		t.StopRejected(what, req, answer.ErrorCode)
+		t.StopRejected(what, req, result.ErrorCode)
 	}
 	for i, key := range slices.Sorted(maps.Keys(settings.fixed)) {
 		what += [2]string{" with ", ", "}[min(i, 1)] + key + "=" + settings.fixed[key]
 	}
-	what += ": " + wire.ErrorName(answer.ErrorCode)
-	if answer.ErrorMessage != nil && *answer.ErrorMessage != "" {
-		what += fmt.Sprintf(": %.*s", brokerText, *answer.ErrorMessage)
+	what += ": " + wire.ErrorName(result.ErrorCode)
+	if result.ErrorMessage != nil && *result.ErrorMessage != "" {
+		what += fmt.Sprintf(": %.*s", brokerText, *result.ErrorMessage)
 	}
-	if own && reason != "" {
+	if customConfigs && reason != "" {
 		t.Skip(reason, what)
 	}
 	t.Inconclusivef("%s", what)

@@ -112,12 +112,12 @@ func (t *T) writeMarker(p model.Partition, req *kmsg.WriteTxnMarkersRequest) Res
 func (t *T) ending(p model.Partition, producerID int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := t.stateLocked(p)
-	for _, pin := range at.openTxns {
-		if pin.producerID == producerID && !pin.marked && pin.ended.IsZero() {
-			pin.ended = time.Now()
-			at.changes++
-			at.unended++
+	state := t.stateLocked(p)
+	for _, txn := range state.openTxns {
+		if txn.producerID == producerID && !txn.marked && txn.ended.IsZero() {
+			txn.ended = time.Now()
+			state.changes++
+			state.unended++
 		}
 	}
 }
@@ -132,10 +132,10 @@ func (t *T) WithPossibleMarker(p model.Partition, producerID int64, do func()) {
 	before := t.CountMarkers(p, producerID)
 	t.BeginWrite(p)
 	do()
-	came := t.WaitUntil(t.Scale(PropagationTimeout), "another marker in "+p.String(), func() bool {
+	appeared := t.WaitUntil(t.Scale(PropagationTimeout), "another marker in "+p.String(), func() bool {
 		return t.CountMarkers(p, producerID) > before && t.followed(p)
 	})
-	if came {
+	if appeared {
 		t.EndWrite(p, nil)
 		return
 	}

@@ -52,10 +52,10 @@ func (w *Producer) shorten() bool {
 func (t *T) outlived() {
 	t.mu.Lock()
 	found, now, name := len(t.result.Findings) > 0, time.Now(), ""
-	for _, at := range t.partitionStates {
-		for _, pin := range at.openTxns {
-			if pin.cut && pin.expires.Before(now) && (pin.ended.IsZero() || pin.expires.Before(pin.ended)) {
-				name = pin.name
+	for _, state := range t.partitionStates {
+		for _, txn := range state.openTxns {
+			if txn.cut && txn.expires.Before(now) && (txn.ended.IsZero() || txn.expires.Before(txn.ended)) {
+				name = txn.name
 			}
 		}
 	}
@@ -86,26 +86,26 @@ const (
 // producer's timed-out transaction. It returns "" on success, or else a
 // description of how long it waited. It stops the scenario if the cleanup
 // interval exceeds the time left or ACLs prevent reading the interval.
-func (t *T) WaitTxnTimeout(w *Producer, began time.Time, sign func() bool) (late string) {
+func (t *T) WaitTxnTimeout(w *Producer, began time.Time, aborted func() bool) (late string) {
 	slack := t.Scale(abortSlack)
-	if t.WaitUntil(time.Until(began.Add(w.TxnTimeout+slack)), "the transaction to time out", sign) {
+	if t.WaitUntil(time.Until(began.Add(w.TxnTimeout+slack)), "the transaction to time out", aborted) {
 		return ""
 	}
-	millis, told, withheld := t.BrokerConfig(w.Coordinator(), abortIntervalConfig)
-	if withheld {
+	millis, known, denied := t.BrokerConfig(w.Coordinator(), abortIntervalConfig)
+	if denied {
 		t.Inconclusivef("the cluster has not aborted a transaction %v after its timeout of %v, and reading %s requires DescribeConfigs on the cluster",
 			slack, w.TxnTimeout, abortIntervalConfig)
 	}
 	more := time.Duration(millis)*time.Millisecond - usualLook
 	switch end := time.Now().Add(more); {
-	case !told:
+	case !known:
 		return fmt.Sprintf("%v after the timeout of %v (the cluster does not report %s)", slack, w.TxnTimeout, abortIntervalConfig)
 	case more <= 0:
 		return fmt.Sprintf("%v after the timeout of %v", slack, w.TxnTimeout)
 	case t.endsBefore(end.Add(usualLook)):
 		t.Inconclusivef("the cluster checks for timed-out transactions every %v (%s), which exceeds the scenario's time limit", usualLook+more, abortIntervalConfig)
 	}
-	if t.WaitUntil(more, "the transaction to time out", sign) {
+	if t.WaitUntil(more, "the transaction to time out", aborted) {
 		return ""
 	}
 	return fmt.Sprintf("%v after the timeout of %v, with a cleanup interval of %v", slack+more, w.TxnTimeout, usualLook+more)
@@ -121,14 +121,14 @@ func (t *T) endsBefore(moment time.Time) bool {
 // timed-out transaction and all its partitions have markers. It stops the
 // scenario if that takes too long.
 func (t *T) WaitTimeoutAbort(w *Producer) {
-	inside := w.TxnPartitions()
-	if late := t.WaitTxnTimeout(w, w.TxnStart, func() bool { return t.CountMarkers(inside[0], w.ID) > 0 }); late != "" {
+	partitions := w.TxnPartitions()
+	if late := t.WaitTxnTimeout(w, w.TxnStart, func() bool { return t.CountMarkers(partitions[0], w.ID) > 0 }); late != "" {
 		t.Inconclusivef("the cluster had not ended the transaction %s", late)
 	}
 	age := time.Since(w.TxnStart)
 	t.Precondition(age >= w.TxnTimeout, "the marker appeared %v after the transaction began, with a timeout of %v", age, w.TxnTimeout)
 	t.MarkTxnEnding(w.TransactionalID)
-	for _, p := range inside {
+	for _, p := range partitions {
 		t.WaitMarker(p, w.ID, 1)
 	}
 }
