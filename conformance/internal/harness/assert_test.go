@@ -9,10 +9,10 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-func TestProfilesContainOneAnotherButForTwo(t *testing.T) {
+func TestProfileIncludes(t *testing.T) {
 	for _, p := range []Profile{Destructive, Soak} {
 		for _, of := range profiles {
-			require.Equal(t, p == of, p.Includes(of), "%s of %s", p, of)
+			require.Equal(t, p == of, p.Includes(of), "%s includes %s", p, of)
 		}
 	}
 	require.True(t, Extended.Includes(Smoke))
@@ -21,7 +21,7 @@ func TestProfilesContainOneAnotherButForTwo(t *testing.T) {
 	require.False(t, Extended.Includes(Destructive))
 }
 
-func TestListsThatAreWanted(t *testing.T) {
+func TestWantAbortedTxns(t *testing.T) {
 	log := batchtest.Log{
 		batchtest.Data(0, 1).Txn(7), batchtest.Data(2, 2).Txn(8), batchtest.Data(3, 3),
 		batchtest.Abort(4, 8), batchtest.Data(5, 5).Txn(8), batchtest.Commit(6, 8), batchtest.Abort(7, 7),
@@ -29,23 +29,23 @@ func TestListsThatAreWanted(t *testing.T) {
 	seven, eight := model.AbortedTxn{ProducerID: 7, FirstOffset: 0}, model.AbortedTxn{ProducerID: 8, FirstOffset: 2}
 	for _, c := range []struct {
 		name     string
-		from, to int // batches that the answer has
+		from, to int // range of batches in the response
 		list     []model.AbortedTxn
 		want     []model.AbortedTxn
 		ok       bool
 	}{
 		{"exact", 0, 7, []model.AbortedTxn{seven, eight}, []model.AbortedTxn{seven, eight}, true},
-		{"another order", 0, 7, []model.AbortedTxn{eight, seven}, []model.AbortedTxn{seven, eight}, true},
+		{"different order", 0, 7, []model.AbortedTxn{eight, seven}, []model.AbortedTxn{seven, eight}, true},
 		{"one missing", 0, 7, []model.AbortedTxn{seven}, []model.AbortedTxn{seven, eight}, false},
 		{"all missing", 0, 7, nil, []model.AbortedTxn{seven, eight}, false},
-		{"one twice", 0, 7, []model.AbortedTxn{seven, eight, seven}, []model.AbortedTxn{seven, eight}, false},
-		{"one too many", 0, 7, []model.AbortedTxn{seven, eight}, []model.AbortedTxn{seven}, false},
-		{"one too many, of none", 5, 7, []model.AbortedTxn{eight}, nil, false},
+		{"duplicate", 0, 7, []model.AbortedTxn{seven, eight, seven}, []model.AbortedTxn{seven, eight}, false},
+		{"one extra", 0, 7, []model.AbortedTxn{seven, eight}, []model.AbortedTxn{seven}, false},
+		{"one listed, none expected", 5, 7, []model.AbortedTxn{eight}, nil, false},
 		{"none", 5, 7, nil, nil, true},
 		{"beyond the data, listed", 0, 1, []model.AbortedTxn{seven, eight}, []model.AbortedTxn{seven, eight}, true},
 		{"beyond the data, trimmed", 0, 1, []model.AbortedTxn{seven}, []model.AbortedTxn{seven, eight}, true},
-		{"only its marker in the answer, trimmed", 3, 7, nil, []model.AbortedTxn{eight}, true},
-		{"only its marker in the answer, listed", 3, 7, []model.AbortedTxn{eight}, []model.AbortedTxn{eight}, true},
+		{"marker only, trimmed", 3, 7, nil, []model.AbortedTxn{eight}, true},
+		{"marker only, listed", 3, 7, []model.AbortedTxn{eight}, []model.AbortedTxn{eight}, true},
 		{"shifted", 0, 7, []model.AbortedTxn{seven, {ProducerID: 8, FirstOffset: 3}}, []model.AbortedTxn{seven, eight}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -59,7 +59,7 @@ func TestListsThatAreWanted(t *testing.T) {
 	}
 }
 
-func TestBookDiffersFromALogThatSaysOtherwise(t *testing.T) {
+func TestExpectedLogDiff(t *testing.T) {
 	b := &ExpectedLog{Txns: []*ExpectedTxn{
 		{producerID: 7, Offsets: []int64{0, 1, 3}, Outcome: model.Aborted},
 		{producerID: 8, Offsets: []int64{2}, Outcome: model.Committed},
@@ -75,11 +75,11 @@ func TestBookDiffersFromALogThatSaysOtherwise(t *testing.T) {
 		change func(*model.Log)
 		want   string
 	}{
-		{"the same", func(*model.Log) {}, ""},
+		{"equal", func(*model.Log) {}, ""},
 		{"one missing", func(l *model.Log) { l.Transactions = l.Transactions[:1] }, "1 transactions, not 2"},
-		{"another begin", func(l *model.Log) { l.Transactions[1].First = 1 }, "no transaction of pid 8 that begins at 2"},
-		{"another end", func(l *model.Log) { l.Transactions[0].Last = 1 }, "pid 7 0..1 aborted, not 0..3 aborted"},
-		{"another fate", func(l *model.Log) { l.Transactions[1].Outcome = model.Open }, "pid 8 2..2 open, not 2..2 committed"},
+		{"different first offset", func(l *model.Log) { l.Transactions[1].First = 1 }, "no transaction of pid 8 that begins at 2"},
+		{"different last offset", func(l *model.Log) { l.Transactions[0].Last = 1 }, "pid 7 0..1 aborted, not 0..3 aborted"},
+		{"different outcome", func(l *model.Log) { l.Transactions[1].Outcome = model.Open }, "pid 8 2..2 open, not 2..2 committed"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -90,7 +90,7 @@ func TestBookDiffersFromALogThatSaysOtherwise(t *testing.T) {
 	}
 }
 
-func TestBookKnowsWhatIsVisible(t *testing.T) {
+func TestExpectedLogVisible(t *testing.T) {
 	b := &ExpectedLog{plain: []int64{4}, Txns: []*ExpectedTxn{
 		{Offsets: []int64{0, 1}, Outcome: model.Aborted},
 		{Offsets: []int64{5, 2}, Outcome: model.Committed},
@@ -101,7 +101,7 @@ func TestBookKnowsWhatIsVisible(t *testing.T) {
 	require.Equal(t, 1, b.Count(model.Aborted))
 }
 
-func TestFaultsOfAList(t *testing.T) {
+func TestAbortedTxnListDiff(t *testing.T) {
 	a, b, c := model.AbortedTxn{ProducerID: 1}, model.AbortedTxn{ProducerID: 2, FirstOffset: 5}, model.AbortedTxn{ProducerID: 1, FirstOffset: 9}
 	list := func(entries ...model.AbortedTxn) []model.AbortedTxn { return entries }
 	require.Equal(t, listFaults{}, faultsOf(list(b, a), list(a, b, c), list(a)))
@@ -110,8 +110,9 @@ func TestFaultsOfAList(t *testing.T) {
 	require.Equal(t, listFaults{missing: list(a, b)}, faultsOf(nil, list(a, b), list(a, b)))
 }
 
-// truthOf is 0 plain | 1 p7 aborted | 2 plain | 3 abort p7 | 4 plain, and open
-// data from 5 on.
+// sampleExpectedRecords returns the read_committed records of a log with
+// non-transactional records at offsets 0, 2 and 4, an aborted record at 1, its
+// abort marker at 3, and an open transaction at 5.
 func truthOf(t *testing.T) ExpectedRecords {
 	t.Helper()
 	var batches []model.Batch
@@ -141,7 +142,7 @@ func truthOf(t *testing.T) ExpectedRecords {
 	return w
 }
 
-func TestDifferencesFromTheTruth(t *testing.T) {
+func TestExpectedRecordsDiff(t *testing.T) {
 	w := truthOf(t)
 	record := func(offset int64) Record { return Record{Offset: offset, Value: []byte{byte('a' + offset)}} }
 	for _, test := range []struct {
@@ -153,18 +154,18 @@ func TestDifferencesFromTheTruth(t *testing.T) {
 		kind   MismatchKind
 		short  bool
 	}{
-		{"an aborted record", 0, []Record{record(0), record(1), record(2), record(4)}, 1, "offset 1, aborted, is handed out", ExtraRecord, false},
-		{"a marker", 0, []Record{record(0), record(2), record(3), record(4)}, 3, "offset 3, control, is handed out", ExtraRecord, false},
-		{"an open record", 0, []Record{record(0), record(2), record(4), record(5)}, 5, "offset 5, open and at or above the bound 5, is handed out", ExtraRecord, false},
-		{"an offset the log has not", 0, []Record{record(0), record(2), record(4), record(9)}, 9, "offset 9, where the log has nothing, is handed out", ExtraRecord, false},
-		{"a record before the start", 1, []Record{record(0), record(2), record(4)}, 0, "offset 0, before the offset asked for, is handed out", ExtraRecord, false},
-		{"a lost record", 0, []Record{record(0), record(4)}, 2, "offset 2, plain, is missing", MissingRecord, false},
-		{"an early end", 0, []Record{record(0), record(2)}, 4, "offset 4, plain, is missing", MissingRecord, true},
+		{"aborted record", 0, []Record{record(0), record(1), record(2), record(4)}, 1, "offset 1, aborted, is handed out", ExtraRecord, false},
+		{"control record", 0, []Record{record(0), record(2), record(3), record(4)}, 3, "offset 3, control, is handed out", ExtraRecord, false},
+		{"record of an open transaction", 0, []Record{record(0), record(2), record(4), record(5)}, 5, "offset 5, open and at or above the bound 5, is handed out", ExtraRecord, false},
+		{"offset not in the log", 0, []Record{record(0), record(2), record(4), record(9)}, 9, "offset 9, where the log has nothing, is handed out", ExtraRecord, false},
+		{"record before the start offset", 1, []Record{record(0), record(2), record(4)}, 0, "offset 0, before the offset asked for, is handed out", ExtraRecord, false},
+		{"missing record", 0, []Record{record(0), record(4)}, 2, "offset 2, plain, is missing", MissingRecord, false},
+		{"missing last record", 0, []Record{record(0), record(2)}, 4, "offset 4, plain, is missing", MissingRecord, true},
 		{"nothing", 0, nil, 0, "offset 0, plain, is missing", MissingRecord, true},
-		{"a record twice", 0, []Record{record(0), record(0), record(2), record(4)}, 0, "offset 0 comes after offset 0", OtherMismatch, false},
+		{"duplicate record", 0, []Record{record(0), record(0), record(2), record(4)}, 0, "offset 0 comes after offset 0", OtherMismatch, false},
 		{"records out of order", 0, []Record{record(0), record(2), record(0)}, 0, "offset 0 comes after offset 2", OtherMismatch, false},
-		{"another value", 0, []Record{{Offset: 0, Value: []byte("z")}, record(2), record(4)}, 0, "offset 0 has another key or value", OtherMismatch, false},
-		{"no key for null", 0, []Record{{Offset: 0, Key: []byte{}, Value: []byte("a")}, record(2), record(4)}, 0, "offset 0 has another key or value", OtherMismatch, false},
+		{"different value", 0, []Record{{Offset: 0, Value: []byte("z")}, record(2), record(4)}, 0, "offset 0 has another key or value", OtherMismatch, false},
+		{"empty key instead of null", 0, []Record{{Offset: 0, Key: []byte{}, Value: []byte("a")}, record(2), record(4)}, 0, "offset 0 has another key or value", OtherMismatch, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			require.Equal(t, &Mismatch{test.offset, test.what, test.kind, test.short}, w.From(test.from).Diff(test.got))

@@ -15,18 +15,18 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// Whatever ends a script, the brokers that it took away run again.
-func TestBrokersRunAgainHoweverAScriptEnds(t *testing.T) {
+// Brokers that a scenario disabled are restarted however the scenario ends.
+func TestDisabledBrokersAreRestored(t *testing.T) {
 	for name, k := range map[string]struct {
 		after func(*harness.T)
 		want  harness.Outcome
 	}{
-		"to its end":  {func(t *harness.T) { t.Precondition(true, "") }, harness.Pass},
-		"undecided":   {func(t *harness.T) { t.Inconclusivef("no") }, harness.Inconclusive},
-		"skipped":     {func(t *harness.T) { t.Skip(harness.ReasonConfigRejected, "") }, harness.Skip},
-		"by a panic":  {func(*harness.T) { panic("oh") }, harness.Inconclusive},
-		"interrupted": {func(t *harness.T) { t.Sleep(time.Minute, "the end") }, harness.Inconclusive},
-		"side by side": {func(t *harness.T) {
+		"completed":    {func(t *harness.T) { t.Precondition(true, "") }, harness.Pass},
+		"inconclusive": {func(t *harness.T) { t.Inconclusivef("no") }, harness.Inconclusive},
+		"skipped":      {func(t *harness.T) { t.Skip(harness.ReasonConfigRejected, "") }, harness.Skip},
+		"panicked":     {func(*harness.T) { panic("oh") }, harness.Inconclusive},
+		"interrupted":  {func(t *harness.T) { t.Sleep(time.Minute, "the end") }, harness.Inconclusive},
+		"stopped during concurrent steps": {func(t *harness.T) {
 			t.Concurrently(func() { t.DisableBroker(harness.ActionStop, 2) }, func() { t.Inconclusivef("no") })
 		}, harness.Inconclusive},
 	} {
@@ -50,10 +50,10 @@ func TestBrokersRunAgainHoweverAScriptEnds(t *testing.T) {
 	}
 }
 
-func TestScenariosWhoseHookFailsAreUndecided(t *testing.T) {
+func TestHookFailureIsInconclusive(t *testing.T) {
 	for name, k := range map[string]struct{ fails, reason, left string }{
-		"taking away": {fails: "kill 1", reason: "the hook could not kill broker 1: exit status 1: no such machine"}, // it never was away
-		"bringing back": {
+		"kill fails": {fails: "kill 1", reason: "the hook could not kill broker 1: exit status 1: no such machine"}, // the broker never went down
+		"start fails": {
 			fails: "start 1", reason: "the hook could not start broker 1: exit status 1: no such machine",
 			left: "broker 1, after the kill of T-01: the hook could not start broker 1: exit status 1: no such machine",
 		},
@@ -74,9 +74,9 @@ func TestScenariosWhoseHookFailsAreUndecided(t *testing.T) {
 	}
 }
 
-// While one goroutine asks, another one learns of a new leader. The old one
-// answers all the same, as a follower.
-func TestWhoLostItsOfficeIsNotTakenForTheLeader(t *testing.T) {
+// One goroutine can discover a new leader while another has a Fetch in flight.
+// The former leader still responds, as a follower, with a stale high watermark.
+func TestFetchIgnoresFormerLeader(t *testing.T) {
 	t.Parallel()
 	var tr *harness.T
 	moved := false
@@ -92,7 +92,7 @@ func TestWhoLostItsOfficeIsNotTakenForTheLeader(t *testing.T) {
 		tr = t
 		t.WriteNonTransactional(p, 3)
 		t.WantHighWatermark(t.FetchUncommitted(p, 0), 3)
-		t.Precondition(moved, "nothing moved")
+		t.Precondition(moved, "the leader did not change")
 	}))
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }

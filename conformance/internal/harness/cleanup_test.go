@@ -17,11 +17,11 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// Members that a stopped script leaves behind keep a group from being deleted
-// until their session is over.
-func TestGroupsAreRemoved(t *testing.T) {
+// A stopped scenario can leave members in a group. They block the group's
+// deletion until their sessions time out.
+func TestCleanupDeletesGroups(t *testing.T) {
 	t.Parallel()
-	for name, leave := range map[string]bool{"whose member left": true, "whose member was cut off": false} {
+	for name, leave := range map[string]bool{"member left": true, "member did not leave": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := kafkatest.Fake(t, kafkatest.Config{})
@@ -32,9 +32,9 @@ func TestGroupsAreRemoved(t *testing.T) {
 					defer m.Leave()
 				}
 				w.CommitOffset(g, p, 1)
-				t.Inconclusivef("it is stopped")
+				t.Inconclusivef("stopped by the test")
 			}))
-			require.Equal(t, "it is stopped", r.Reason)
+			require.Equal(t, "stopped by the test", r.Reason)
 			groups, err := c.Admin().ListGroups(t.Context())
 			require.NoError(t, err)
 			require.Empty(t, groups)
@@ -43,7 +43,7 @@ func TestGroupsAreRemoved(t *testing.T) {
 	}
 }
 
-func TestTopicsOfSomebodyElseAreLeftAlone(t *testing.T) {
+func TestCleanupKeepsPreexistingTopic(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	id := harnesstest.RunID(t)
 	_, err := c.Admin().CreateTopic(t.Context(), 1, 1, nil, "rcconf-"+id+"-t-01-tv1-0")
@@ -59,7 +59,7 @@ func TestTopicsOfSomebodyElseAreLeftAlone(t *testing.T) {
 	require.Len(t, topics.Names(), 1)
 }
 
-func TestEverythingIsRemoved(t *testing.T) {
+func TestCleanupRemovesCreatedResources(t *testing.T) {
 	t.Parallel()
 	leaves := func(then func(*harness.T)) *harness.Case {
 		return harnesstest.NewCase(func(t *harness.T) {
@@ -70,10 +70,10 @@ func TestEverythingIsRemoved(t *testing.T) {
 		})
 	}
 	for name, then := range map[string]func(*harness.T){
-		"at the end":     func(*harness.T) {},
-		"after a panic":  func(*harness.T) { panic("oh") },
-		"when it stops":  func(t *harness.T) { t.Inconclusivef("x") },
-		"after its time": func(t *harness.T) { t.Sleep(time.Hour, "the end") },
+		"after completion":           func(*harness.T) {},
+		"after a panic":              func(*harness.T) { panic("oh") },
+		"after an inconclusive stop": func(t *harness.T) { t.Inconclusivef("x") },
+		"after the time limit":       func(t *harness.T) { t.Sleep(time.Hour, "the end") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := kafkatest.Fake(t, kafkatest.Config{})
@@ -92,7 +92,7 @@ func TestEverythingIsRemoved(t *testing.T) {
 		require.Empty(t, report.Left)
 		nothingLeft(t, c)
 	})
-	t.Run("unless it is to be kept", func(t *testing.T) {
+	t.Run("unless Keep is set", func(t *testing.T) {
 		c := kafkatest.Fake(t, kafkatest.Config{})
 		harnesstest.Run(t.Context(), t, c, func(c *harness.Options) { c.Keep = true }, leaves(func(*harness.T) {}))
 		topics, err := c.Admin().ListTopics(t.Context())
@@ -113,8 +113,8 @@ func nothingLeft(t *testing.T, c *kafkatest.Cluster) {
 	require.Empty(t, open)
 }
 
-// A cluster that cannot delete topics is not asked again and again.
-func TestWhatCannotBeRemovedIsNamed(t *testing.T) {
+// Cleanup does not keep retrying if the cluster does not support DeleteTopics.
+func TestCleanupReportsUndeletableTopic(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
 	_, report := harnesstest.RunWithFault(t, harnesstest.WithoutAPIs(kmsg.DeleteTopics), nil, harnesstest.NewCase(writes))
@@ -123,8 +123,7 @@ func TestWhatCannotBeRemovedIsNamed(t *testing.T) {
 	require.Less(t, time.Since(begin), 8*time.Second)
 }
 
-// Topics and groups go with few requests, and once each.
-func TestCleanUpTakesFewRequests(t *testing.T) {
+func TestCleanupBatchesDeletions(t *testing.T) {
 	t.Parallel()
 	requests := map[kmsg.Key]int{}
 	count := mutant.Fault{
@@ -145,8 +144,9 @@ func TestCleanUpTakesFewRequests(t *testing.T) {
 	require.Equal(t, 1, requests[kmsg.DeleteGroups])
 }
 
-// A creation that was refused leaves nothing behind, whatever a deletion would say.
-func TestWhatWasRefusedIsNotLeftBehind(t *testing.T) {
+// A rejected CreateTopics request creates nothing, so cleanup neither deletes
+// nor reports the topic.
+func TestCleanupSkipsRejectedTopic(t *testing.T) {
 	t.Parallel()
 	deletions := 0
 	_, report := harnesstest.RunWithFault(t, mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics, kmsg.DeleteTopics}, Request: func(c *mutant.Call) {
@@ -164,8 +164,9 @@ func TestWhatWasRefusedIsNotLeftBehind(t *testing.T) {
 	require.Zero(t, deletions)
 }
 
-// Of a cluster that went away only that is named which it may still have.
-func TestADeadClusterHasWhatItTook(t *testing.T) {
+// If the cluster becomes unreachable, the report lists only resources that may
+// exist, not names that were allocated but never used.
+func TestCleanupWithUnreachableCluster(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Fault{})

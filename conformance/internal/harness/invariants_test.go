@@ -10,7 +10,8 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// wide is a view of a batch of so many bytes at an offset.
+// fetchOfSize returns a Fetch observation with one record at offset, whose value
+// has size bytes.
 func wide(t *testing.T, offset int64, size int) *model.FetchObservation {
 	t.Helper()
 	raw, err := model.ProduceBatch{ProducerID: 7, BaseSequence: 0, Transactional: true, Values: [][]byte{bytes.Repeat([]byte{'.'}, size)}}.Encode()
@@ -24,7 +25,8 @@ func wide(t *testing.T, offset int64, size int) *model.FetchObservation {
 	}
 }
 
-// bytesKept are those of all answers that a trial holds on to.
+// retainedBytes returns the size of the record data retained for all Fetch
+// responses.
 func (t *T) bytesKept() (n int) {
 	for _, v := range t.fetches {
 		n += len(v.Body)
@@ -35,9 +37,10 @@ func (t *T) bytesKept() (n int) {
 	return n
 }
 
-// A trial that waits for a cleaner reads the log again and again, and keeps none
-// of it; one whose answers are held against the log keeps them.
-func TestAnswersThatNoLogIsHeldAgainstAreNotKept(t *testing.T) {
+// A scenario that waits for the log cleaner reads the log repeatedly, so its
+// record data is discarded. Other scenarios retain the data to check it against
+// the log.
+func TestFetchDataIsDiscardedForCleanedLogs(t *testing.T) {
 	cleaned, held := bare(), bare()
 	cleaned.cleaned = true
 	for offset := range int64(100) {
@@ -52,8 +55,9 @@ func TestAnswersThatNoLogIsHeldAgainstAreNotKept(t *testing.T) {
 	require.Empty(t, cleaned.result.Findings)
 }
 
-// What is not kept is judged all the same, and what was wrong is kept.
-func TestAnswersThatAreNotKeptAreJudged(t *testing.T) {
+// Responses are checked before their data is discarded, and a response that
+// violates an invariant is retained as evidence.
+func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 	tr := bare()
 	tr.cleaned = true
 	tr.recordFetch(wide(t, 5, 10))
@@ -82,8 +86,8 @@ func TestAnswersThatAreNotKeptAreJudged(t *testing.T) {
 	require.Contains(t, tr.result.Findings[0].Exchanges[0], "HW 6; nothing else was kept")
 }
 
-// Goroutines on one connection keep their answers in any order.
-func TestAnswersAreJudgedInTheirOrder(t *testing.T) {
+// Goroutines that share a connection may record their responses in any order.
+func TestFetchesAreCheckedInReceiveOrder(t *testing.T) {
 	tr := bare()
 	now := time.Now()
 	for _, n := range []int64{2, 1, 3} {
@@ -101,23 +105,21 @@ func TestAnswersAreJudgedInTheirOrder(t *testing.T) {
 	require.Len(t, tr.result.Findings, 2)
 }
 
-// Answers that reach beyond the log are not held against it.
-func TestAnswersBeyondTheLog(t *testing.T) {
+func TestFetchPastLogEndIsNotCheckedAgainstLog(t *testing.T) {
 	tr := bare()
 	raw, err := model.ProduceBatch{ProducerID: 7, BaseSequence: 0, Transactional: true, Values: [][]byte{{1}}}.Encode()
 	require.NoError(t, err)
 	batches, _, problem := model.Parse(raw)
 	require.Nil(t, problem)
-	l := model.NewLog(p0, 0, 1, batches) // its marker at 1 is not below the high watermark yet
+	l := model.NewLog(p0, 0, 1, batches) // the marker at offset 1 is not yet below the high watermark
 	v := &model.FetchObservation{Partition: p0, Isolation: model.ReadCommitted, LastStableOffset: 2, HighWatermark: 2, Batches: batches}
 	require.Empty(t, tr.rules(v, l))
 	v.LastStableOffset, v.HighWatermark = 1, 1
 	require.NotEmpty(t, tr.rules(v, l))
 }
 
-// Answers of one connection that were kept in another order than they came
-// are no step back.
-func TestViewsAreJudgedInTheOrderInWhichTheyCame(t *testing.T) {
+// Responses recorded out of order must not look like offsets moving backwards.
+func TestFetchesSortByReceiveTime(t *testing.T) {
 	now := time.Now()
 	first := &model.FetchObservation{Conn: 1, HighWatermark: 5, LastStableOffset: 5, Received: now}
 	second := &model.FetchObservation{Conn: 1, HighWatermark: 9, LastStableOffset: 9, Received: now.Add(1)}
@@ -127,5 +129,5 @@ func TestViewsAreJudgedInTheOrderInWhichTheyCame(t *testing.T) {
 		breaches, _ := history.Check(v)
 		require.Empty(t, breaches)
 	}
-	require.Equal(t, second, views[0], "the order in which they were kept is not touched")
+	require.Equal(t, second, views[0], "sorting must not modify its input")
 }

@@ -13,14 +13,13 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// Producers that overlap in every way, and readers that share connections: no
-// invariant may blame a correct cluster for any of it.
-func TestNothingIsBlamedUnderLoad(t *testing.T) {
+// A correct cluster violates no invariant when transactions interleave at random
+// and fetches share connections.
+func TestNoFalsePositivesUnderLoad(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { nothingIsBlamed(t, c, nil) })
 }
 
-// Leaders move all the while, and come back.
-func TestNothingIsBlamedWhileLeadersMove(t *testing.T) {
+func TestNoFalsePositivesDuringLeaderChanges(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
 	nothingIsBlamed(t, c, func(t *harness.T, ps []model.Partition, end time.Time) {
@@ -28,13 +27,13 @@ func TestNothingIsBlamedWhileLeadersMove(t *testing.T) {
 			for _, p := range ps {
 				_ = c.Fake().MoveTopicPartition(p.Topic, p.Index, n)
 			}
-			t.Sleep(100*time.Millisecond, "the next move")
+			t.Sleep(100*time.Millisecond, "the next leader change")
 		}
 	})
 }
 
-// nothingIsBlamed runs producers and readers, and something beside them if it
-// is not nil.
+// requirePassUnderLoad produces and fetches concurrently and requires the
+// scenario to pass. If background is not nil, it runs alongside the load.
 func nothingIsBlamed(t *testing.T, c *kafkatest.Cluster, beside func(*harness.T, []model.Partition, time.Time)) {
 	t.Helper()
 	s := harnesstest.NewCase(func(t *harness.T) {
@@ -73,7 +72,7 @@ func writeAtRandom(t *harness.T, ps []model.Partition, seed uint64, end time.Tim
 	w := t.NewProducer()
 	for first := true; first || time.Now().Before(end); first = false {
 		if w.TxnVersion < harness.TV2 && rnd.IntN(3) == 0 {
-			w.AddPartitions(ps...) // perhaps with nothing written to one of them
+			w.AddPartitions(ps...) // a partition may be added but never written to
 		}
 		for range 1 + rnd.IntN(3) {
 			w.Write(ps[rnd.IntN(len(ps))], 1+rnd.IntN(3))
@@ -91,7 +90,7 @@ func writeAtRandom(t *harness.T, ps []model.Partition, seed uint64, end time.Tim
 			w.Commit()
 		}
 		if rnd.IntN(8) == 0 {
-			short := t.NewProducerWithID(t.NewTransactionalID(), 500*time.Millisecond) // and the broker has to end it
+			short := t.NewProducerWithID(t.NewTransactionalID(), 500*time.Millisecond) // left open for the coordinator to abort
 			short.Write(ps[rnd.IntN(len(ps))], 1)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// bare is a trial without a cluster, for what it notes about partitions.
+// newOfflineT returns a T that tracks partition state but has no cluster.
 func bare() *T {
 	return &T{
 		run: &Runner{}, Case: &Case{ID: "T-01", Class: Must}, partitionStates: map[model.Partition]*partitionState{},
@@ -20,7 +20,7 @@ func bare() *T {
 
 var p0 = model.Partition{Topic: "t", Index: 0}
 
-// writer is a producer in the midst of a transaction.
+// producerInTxn returns a producer with an ongoing transaction.
 func (t *T) writer(name string, id int64) *Producer {
 	w := t.NewUninitializedProducer(name, time.Minute)
 	w.begin(id, 0)
@@ -36,27 +36,28 @@ func pinned(t *T) (firsts []int64) {
 	return firsts
 }
 
-func TestOpenTransactionsPin(t *testing.T) {
+func TestOpenTxnsHoldBackLSO(t *testing.T) {
 	tr := bare()
 	a, b := tr.writer("a", 7), tr.writer("b", 8)
 	a.pin(p0, 3, time.Now())
 	b.pin(p0, 5, time.Now())
 	a.pin(p0, 6, time.Now())
-	require.Equal(t, []int64{3, 5}, pinned(tr), "each by its first batch")
+	require.Equal(t, []int64{3, 5}, pinned(tr), "each transaction starts at its first batch")
 	require.EqualValues(t, 3, tr.stable(p0))
 
 	before, quiet := tr.idleState(p0)
 	require.True(t, quiet)
 	tr.MarkTxnEnding("a")
 	require.Equal(t, []int64{5}, pinned(tr))
-	require.EqualValues(t, 3, tr.stable(p0), "until its marker is there")
+	require.EqualValues(t, 3, tr.stable(p0), "the LSO stays until the marker is written")
 	after, quiet := tr.idleState(p0)
-	require.False(t, quiet, "a marker is on its way")
+	require.False(t, quiet, "a marker is in flight")
 	require.NotEqual(t, before, after)
 }
 
-// What was open at some time of an exchange, but not all the time, says nothing.
-func TestOpenAllTheTime(t *testing.T) {
+// A transaction constrains a response only if it was open for the whole round
+// trip.
+func TestOpenDuringRequiresWholeInterval(t *testing.T) {
 	at := time.Now()
 	later := func(n int) time.Time { return at.Add(time.Duration(n) * time.Second) }
 	p := openTxn{acked: later(1), ended: later(5), expires: later(60)}
@@ -68,23 +69,23 @@ func TestOpenAllTheTime(t *testing.T) {
 	}
 	p.ended = time.Time{}
 	require.True(t, p.openDuring(later(2), later(59)))
-	require.False(t, p.openDuring(later(2), later(60)), "the broker may have ended it")
+	require.False(t, p.openDuring(later(2), later(60)), "the transaction may have timed out")
 	p.empty = true
 	require.False(t, p.openDuring(later(2), later(4)))
 }
 
-// The broker's clock for a transaction starts with the first request of it.
-func TestExpiryCountsFromTheStart(t *testing.T) {
+// The transaction timeout runs from the transaction's first request.
+func TestNearlyExpiredTxnIsNotAssumedOpen(t *testing.T) {
 	tr := bare()
 	w := tr.writer("a", 7)
 	w.TxnStart = time.Now().Add(-58 * time.Second)
 	w.pin(p0, 3, time.Now())
-	require.Empty(t, pinned(tr), "the minute is as good as over")
+	require.Empty(t, pinned(tr), "the timeout has almost elapsed")
 	_, quiet := tr.idleState(p0)
 	require.False(t, quiet)
 }
 
-func TestOldBatchesPinNothing(t *testing.T) {
+func TestDuplicateBatchesOpenNoTxn(t *testing.T) {
 	tr := bare()
 	w := tr.writer("a", 7)
 	w.pin(p0, 3, time.Now())
@@ -94,15 +95,16 @@ func TestOldBatchesPinNothing(t *testing.T) {
 	w.MarkTxnStarted()
 	w.pin(p0, 3, time.Now())
 	w.pin(p0, 4, time.Now())
-	require.Empty(t, pinned(tr), "a repeated batch is where it was")
+	require.Empty(t, pinned(tr), "a duplicate batch keeps its original offset")
 	w.pin(p0, -1, time.Now())
-	require.Empty(t, pinned(tr), "the broker did not say where it is")
+	require.Empty(t, pinned(tr), "the broker returned no offset")
 	w.pin(p0, 9, time.Now())
 	require.Equal(t, []int64{9}, pinned(tr))
 }
 
-// A write that was under way when the end was sent may be part of what ended.
-func TestWritesThatCrossTheEnd(t *testing.T) {
+// A write that was in flight when EndTxn was sent may belong to the ended
+// transaction.
+func TestWriteConcurrentWithEndTxn(t *testing.T) {
 	tr := bare()
 	w := tr.writer("a", 7)
 	sent := time.Now()
@@ -122,8 +124,9 @@ func TestWritesThatCrossTheEnd(t *testing.T) {
 	require.Empty(t, pinned(tr))
 }
 
-// A partition may get a marker although nothing was written to it.
-func TestEmptyRegistrations(t *testing.T) {
+// A partition added to a transaction may get a marker even if no record was
+// written to it.
+func TestPartitionAddedWithoutWrites(t *testing.T) {
 	tr := bare()
 	w := tr.writer("a", 7)
 	leave := w.MarkPartitionsAdded(p0)
@@ -133,20 +136,20 @@ func TestEmptyRegistrations(t *testing.T) {
 	require.True(t, quiet)
 	tr.MarkTxnEnding("a")
 	_, quiet = tr.idleState(p0)
-	require.False(t, quiet, "the marker takes an offset")
+	require.False(t, quiet, "the marker occupies an offset")
 	leave()
 	_, quiet = tr.idleState(p0)
-	require.False(t, quiet, "too late to take it back")
+	require.False(t, quiet, "undo has no effect after EndTxn")
 
 	other := model.Partition{Topic: "t", Index: 1}
 	w = tr.writer("b", 8)
 	w.MarkPartitionsAdded(other)()
 	tr.MarkTxnEnding("b")
 	_, quiet = tr.idleState(other)
-	require.True(t, quiet, "the broker refused the registration")
+	require.True(t, quiet, "the coordinator rejected AddPartitionsToTxn")
 }
 
-func TestDataTakesTheRegistrationOver(t *testing.T) {
+func TestAddPartitionsAndWriteTrackOneTxn(t *testing.T) {
 	tr := bare()
 	w := tr.writer("a", 7)
 	w.MarkPartitionsAdded(p0)
@@ -156,7 +159,7 @@ func TestDataTakesTheRegistrationOver(t *testing.T) {
 	require.Equal(t, []int64{3}, pinned(tr))
 }
 
-func TestUnknownWritesAreNeverQuiet(t *testing.T) {
+func TestUnresolvedWritePreventsIdle(t *testing.T) {
 	tr := bare()
 	tr.BeginWrite(p0)
 	_, quiet := tr.idleState(p0)
@@ -169,16 +172,16 @@ func TestUnknownWritesAreNeverQuiet(t *testing.T) {
 	require.False(t, quiet)
 }
 
-// A topic that is made anew begins anew for the checker too.
-func TestABuriedPartitionIsForgotten(t *testing.T) {
+// A recreated topic must not inherit the state of the deleted topic.
+func TestMarkDeletedResetsPartitionState(t *testing.T) {
 	t.Parallel()
 	tr := bare()
 	w := tr.writer("x", 7)
 	w.pin(p0, 0, w.TxnStart)
 	tr.recordFetch(&model.FetchObservation{Partition: p0, HighWatermark: 9})
 	tr.MarkDeleted(p0)
-	require.Negative(t, tr.stable(p0), "nothing is open in the new topic")
+	require.Negative(t, tr.stable(p0), "the new topic has no open transaction")
 	require.Len(t, slices.Collect(maps.Keys(tr.partitionStates)), 2)
 	require.NotEqual(t, p0, tr.fetches[0].Partition)
-	require.Empty(t, tr.judgeable(), "the old topic cannot be read any more")
+	require.Empty(t, tr.judgeable(), "the deleted topic cannot be read")
 }

@@ -21,7 +21,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// once is a damage of the first answer only.
+// editFirstResponse returns a fault that modifies only the first response of an
+// API.
 func once(key kmsg.Key, do func(*mutant.Call)) mutant.Fault {
 	done := false
 	return mutant.Fault{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
@@ -39,7 +40,8 @@ func produceCode(code int16) func(*mutant.Call) {
 	}
 }
 
-// writes one plain batch and one of a transaction.
+// writeAndCommit is a scenario body that writes one non-transactional batch and
+// commits one transactional batch.
 func writes(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	t.WriteNonTransactional(p, 1)
@@ -47,17 +49,17 @@ func writes(t *harness.T) {
 	w.Commit()
 	_, quiet := t.IdleState(p)
 	l := t.ReadLog(p)
-	t.Precondition(quiet && len(l.Batches) == 3, "quiet %v, %s", quiet, l)
+	t.Precondition(quiet && len(l.Batches) == 3, "idle %v, %s", quiet, l)
 }
 
-func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
+func TestProduceWithAmbiguousError(t *testing.T) {
 	t.Parallel()
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend} {
-		t.Run("plain batch, "+code.Message, func(t *testing.T) {
+		t.Run("non-transactional batch, "+code.Message, func(t *testing.T) {
 			r, _ := harnesstest.RunWithFault(t, once(kmsg.Produce, produceCode(code.Code)), nil, harnesstest.NewCase(writes))
 			require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 		})
-		t.Run("plain batch that shows late, "+code.Message, func(t *testing.T) {
+		t.Run("non-transactional batch visible late, "+code.Message, func(t *testing.T) {
 			refused, looks := false, 0
 			d := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 				if list, ok := c.Response.(*kmsg.ListOffsetsResponse); ok {
@@ -84,7 +86,7 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 		}))
 		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
 	})
-	t.Run("refused, and not written", func(t *testing.T) {
+	t.Run("rejected and not written", func(t *testing.T) {
 		refused := false
 		r, _ := harnesstest.RunWithFault(t, mutant.Fault{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *mutant.Call) {
 			if refused {
@@ -103,7 +105,7 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 		}}, nil, harnesstest.NewCase(writes))
 		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
 	})
-	t.Run("refused until time is over", func(t *testing.T) {
+	t.Run("retries time out", func(t *testing.T) {
 		d := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce}, Response: produceCode(kerr.RequestTimedOut.Code)}
 		r, _ := harnesstest.RunWithFault(t, d, harnesstest.ShortTimeouts, harnesstest.NewCase(writes))
 		require.Equal(t, harness.Inconclusive, r.Outcome)
@@ -112,8 +114,8 @@ func TestAttemptsThatWereWrittenAllTheSame(t *testing.T) {
 	})
 }
 
-// A throttled Fetch is empty, whatever the partition holds.
-func TestThrottledAnswersAreNotJudged(t *testing.T) {
+// A throttled Fetch response is empty even if the partition has records.
+func TestThrottledFetchesAreNotChecked(t *testing.T) {
 	throttled := 0
 	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if throttled++; throttled%2 == 0 {
@@ -137,9 +139,9 @@ func TestThrottledAnswersAreNotJudged(t *testing.T) {
 	require.GreaterOrEqual(t, r.Throttled, 60*time.Millisecond)
 }
 
-// lagging has the last stable offset, and what it lets through, follow some
-// time after the marker: a time for each topic in turn, the last one for all
-// that come after.
+// laggingLSO returns a fault that holds back the LSO and the read_committed
+// records for some time after a marker is written. Each topic takes the next
+// duration in lags, and the last duration applies to all remaining topics.
 func lagging(lags ...time.Duration) mutant.Fault {
 	since, lagOf := map[string]time.Time{}, map[string]time.Duration{}
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
@@ -175,13 +177,13 @@ func settles(t *harness.T) {
 	t.WantDelivered(p, 0, 0, 1, 2)
 }
 
-func TestSlowMarkersAreNotUnsafe(t *testing.T) {
+func TestLaggingLSOIsALivenessFailure(t *testing.T) {
 	t.Parallel()
 	t.Run("in time", func(t *testing.T) {
 		r, _ := harnesstest.RunWithFault(t, lagging(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(settles))
 		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	})
-	t.Run("in time, and nobody waits for it", func(t *testing.T) {
+	t.Run("in time, without an explicit wait", func(t *testing.T) {
 		r, _ := harnesstest.RunWithFault(t, lagging(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(func(t *harness.T) {
 			p, w := t.NewPartition(), t.NewProducer()
 			t.WriteNonTransactional(p, 1)
@@ -203,9 +205,9 @@ func TestSlowMarkersAreNotUnsafe(t *testing.T) {
 	})
 }
 
-// A cluster that has just started makes its internal topics first, which takes
-// longer than anything that a scenario waits for.
-func TestColdClustersMayTakeTheirTime(t *testing.T) {
+// A newly started cluster must first create its internal topics, which takes
+// longer than a scenario's usual timeouts.
+func TestColdStartWaitsForCoordinator(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
 	d := mutant.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Response: func(c *mutant.Call) {
@@ -217,8 +219,8 @@ func TestColdClustersMayTakeTheirTime(t *testing.T) {
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }
 
-// Who is asked too early may also leave.
-func TestColdClustersMayCutConnections(t *testing.T) {
+// A broker that is still starting may close the connection instead of responding.
+func TestColdStartRetriesDisconnects(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	cuts := 0
@@ -233,9 +235,9 @@ func TestColdClustersMayCutConnections(t *testing.T) {
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }
 
-// A reader may be told that an offset is out of range while a new leader's high
-// watermark is behind.
-func TestErrorsOfANewLeaderPass(t *testing.T) {
+// A new leader may return OFFSET_OUT_OF_RANGE or OFFSET_NOT_AVAILABLE until its
+// high watermark catches up.
+func TestNewLeaderErrorsAreRetried(t *testing.T) {
 	t.Parallel()
 	left := 3
 	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
@@ -261,8 +263,8 @@ func TestErrorsOfANewLeaderPass(t *testing.T) {
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }
 
-// Without the log nothing is known of the answers.
-func TestAnswersThatCannotBeJudgedAreNoPass(t *testing.T) {
+// Fetch responses cannot be verified if the log cannot be read.
+func TestUnreadableLogIsInconclusive(t *testing.T) {
 	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadUncommitted {
 			c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode = kerr.UnknownServerError.Code
@@ -278,9 +280,9 @@ func TestAnswersThatCannotBeJudgedAreNoPass(t *testing.T) {
 	require.Contains(t, r.Reason, "its answers could not be judged")
 }
 
-// A plain batch of a book that was refused and written all the same is in the
-// log once, and the book knows where.
-func TestBooksKnowPlainBatchesThatWereRefused(t *testing.T) {
+// If a non-transactional batch is appended despite a Produce error, it is not
+// written again, and ExpectedLog records its offsets.
+func TestExpectedLogTracksAmbiguousWrite(t *testing.T) {
 	t.Parallel()
 	r, _ := harnesstest.RunWithFault(t, once(kmsg.Produce, produceCode(kerr.NotLeaderForPartition.Code)), nil, harnesstest.NewCase(func(t *harness.T) {
 		b := t.NewExpectedLog()
@@ -292,20 +294,20 @@ func TestBooksKnowPlainBatchesThatWereRefused(t *testing.T) {
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }
 
-// Coordinators may write a marker again, at any time after. Nothing else may
-// come.
-func TestMarkersMayComeTwice(t *testing.T) {
+// A coordinator may write a duplicate marker at any later time. Any other batch
+// past the expected log end offset is a failure.
+func TestDuplicateMarkersAreTolerated(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
 		more func(*harness.T, *harness.Producer, model.Partition)
 		want harness.Outcome
 	}{
-		{"the marker again", func(t *harness.T, w *harness.Producer, p model.Partition) {
+		{"duplicate marker", func(t *harness.T, w *harness.Producer, p model.Partition) {
 			t.TryAbortMarker(p, harness.AdminMarker{ProducerID: w.ID, Epoch: w.Epoch})
 		}, harness.Pass},
-		{"a record", func(t *harness.T, _ *harness.Producer, p model.Partition) { t.WriteNonTransactional(p, 1) }, harness.Fail},
-		{"the end of another transaction", func(t *harness.T, w *harness.Producer, p model.Partition) {
+		{"extra record", func(t *harness.T, _ *harness.Producer, p model.Partition) { t.WriteNonTransactional(p, 1) }, harness.Fail},
+		{"extra transaction", func(t *harness.T, w *harness.Producer, p model.Partition) {
 			w.Write(p, 1)
 			w.Abort()
 		}, harness.Fail},
@@ -319,7 +321,7 @@ func TestMarkersMayComeTwice(t *testing.T) {
 				test.more(t, w, p)
 				high := t.HighWatermark(p)
 				t.Precondition(high > 2, "HW %d", high)
-				t.WantLogEnd(p, 2, "what nobody wrote")
+				t.WantLogEnd(p, 2, "an unexpected batch")
 				t.WantHighWatermark(t.FetchUncommitted(p, 0), 2)
 			}))
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
@@ -327,7 +329,8 @@ func TestMarkersMayComeTwice(t *testing.T) {
 	}
 }
 
-// cutting cuts connections on which a request with a key is sent, so often.
+// disconnectingConn closes itself after sending a request with the given API
+// key, if any disconnects remain.
 type cutting struct {
 	net.Conn
 	key  kmsg.Key
@@ -342,7 +345,8 @@ func (c cutting) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// cutter dials connections that are cut at a request with a key, so often.
+// disconnectingDialer returns a dialer whose connections close after sending a
+// request with the given API key, up to remaining times in total.
 func cutter(key kmsg.Key, left *atomic.Int64) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
@@ -353,8 +357,8 @@ func cutter(key kmsg.Key, left *atomic.Int64) func(context.Context, string, stri
 	}
 }
 
-// cutOff runs a script over connections that it may have cut at an EndTxn, as
-// often as it says.
+// runWithEndTxnDisconnects runs a scenario body. The body sets the counter to
+// the number of EndTxn requests that should lose their connection.
 func cutOff(t *testing.T, script func(t *harness.T, left *atomic.Int64)) harness.Result {
 	t.Helper()
 	var left atomic.Int64
@@ -364,8 +368,8 @@ func cutOff(t *testing.T, script func(t *harness.T, left *atomic.Int64)) harness
 	}, harnesstest.NewCase(func(t *harness.T) { script(t, &left) })).Results[0]
 }
 
-// A connection that is cut now and then is not the cluster's answer.
-func TestRequestsWhoseConnectionIsCut(t *testing.T) {
+// An occasional disconnect is retried, not treated as a rejection.
+func TestRequestIsRetriedAfterDisconnect(t *testing.T) {
 	t.Parallel()
 	for _, k := range []struct {
 		name string
@@ -392,8 +396,8 @@ func TestRequestsWhoseConnectionIsCut(t *testing.T) {
 	}
 }
 
-// An end that is said again, and gets no answer, was not refused.
-func TestEndsWithoutAnAnswerDecideNothing(t *testing.T) {
+// A repeated EndTxn that gets no response is not treated as rejected.
+func TestEndTxnWithoutResponseIsInconclusive(t *testing.T) {
 	t.Parallel()
 	r := cutOff(t, func(t *harness.T, left *atomic.Int64) {
 		p, w := t.NewPartition(), t.NewProducer()

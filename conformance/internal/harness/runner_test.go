@@ -25,7 +25,7 @@ func as(class harness.Class, s *harness.Case) *harness.Case { s.Class = class; r
 
 var nowhere = model.Partition{}
 
-func TestOutcomesOfScripts(t *testing.T) {
+func TestScenarioOutcomes(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	seen := func(t *harness.T) { t.Precondition(true, "") }
 	miss := func(class harness.Class) func(*harness.T) {
@@ -37,30 +37,30 @@ func TestOutcomesOfScripts(t *testing.T) {
 		want   harness.Outcome
 		reason string
 	}{
-		{"nothing missed", harnesstest.NewCase(seen), harness.Pass, ""},
-		{"no witness called", harnesstest.NewCase(func(*harness.T) {}), harness.Inconclusive, "no witness"},
-		{"no witness seen", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "the log is %s", "empty") }), harness.Inconclusive, "no witness: the log is empty"},
-		{"one of two witnesses not seen", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "x"); t.Precondition(true, "") }), harness.Inconclusive, "no witness: x"},
-		{"a miss without a witness", harnesstest.NewCase(func(t *harness.T) { t.Expect(false, nowhere, -1, "e", "o"); t.Precondition(false, "x") }), harness.Inconclusive, "no witness: x"},
-		{"MUST missed", harnesstest.NewCase(miss(harness.Must)), harness.Fail, ""},
-		{"SHOULD missed", harnesstest.NewCase(miss(harness.Should)), harness.Warn, ""},
-		{"INFO missed", harnesstest.NewCase(miss(harness.Info)), harness.Pass, ""},
-		{"SHOULD missed by its class", as(harness.Should, harnesstest.NewCase(func(t *harness.T) { seen(t); t.Expect(false, nowhere, -1, "e", "o") })), harness.Warn, ""},
+		{"no failed assertion", harnesstest.NewCase(seen), harness.Pass, ""},
+		{"no precondition checked", harnesstest.NewCase(func(*harness.T) {}), harness.Inconclusive, "no witness"},
+		{"unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "the log is %s", "empty") }), harness.Inconclusive, "no witness: the log is empty"},
+		{"one of two preconditions unmet", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "x"); t.Precondition(true, "") }), harness.Inconclusive, "no witness: x"},
+		{"failure with an unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Expect(false, nowhere, -1, "e", "o"); t.Precondition(false, "x") }), harness.Inconclusive, "no witness: x"},
+		{"MUST assertion fails", harnesstest.NewCase(miss(harness.Must)), harness.Fail, ""},
+		{"SHOULD assertion fails", harnesstest.NewCase(miss(harness.Should)), harness.Warn, ""},
+		{"INFO assertion fails", harnesstest.NewCase(miss(harness.Info)), harness.Pass, ""},
+		{"assertion fails in a SHOULD scenario", as(harness.Should, harnesstest.NewCase(func(t *harness.T) { seen(t); t.Expect(false, nowhere, -1, "e", "o") })), harness.Warn, ""},
 		{"skipped", harnesstest.NewCase(func(t *harness.T) { t.Skip(harness.ReasonConfigRejected, "x") }), harness.Skip, harness.ReasonConfigRejected},
-		{"skipped after a miss", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.Skip(harness.ReasonConfigRejected, "x") }), harness.Fail, harness.ReasonConfigRejected},
-		{"undecided", harnesstest.NewCase(func(t *harness.T) { t.Inconclusivef("it is %d", 7) }), harness.Inconclusive, "it is 7"},
-		{"undecided after a miss", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.Inconclusivef("x") }), harness.Fail, "x"},
-		{"a reader that is not judged", harnesstest.NewCase(func(t *harness.T) { seen(t); t.MarkConsumerUnchecked("client x") }), harness.Inconclusive, "client x"},
-		{"a miss of the cluster, and a reader that is not judged", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.MarkConsumerUnchecked("client x") }), harness.Fail, "client x"},
-		{"undecided after a warning", harnesstest.NewCase(func(t *harness.T) { miss(harness.Should)(t); t.Inconclusivef("x") }), harness.Inconclusive, "x"},
-		{"not allowed", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("create topic", nil, kerr.TopicAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
+		{"skipped after a failure", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.Skip(harness.ReasonConfigRejected, "x") }), harness.Fail, harness.ReasonConfigRejected},
+		{"inconclusive", harnesstest.NewCase(func(t *harness.T) { t.Inconclusivef("it is %d", 7) }), harness.Inconclusive, "it is 7"},
+		{"inconclusive after a failure", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.Inconclusivef("x") }), harness.Fail, "x"},
+		{"unchecked consumer", harnesstest.NewCase(func(t *harness.T) { seen(t); t.MarkConsumerUnchecked("client x") }), harness.Inconclusive, "client x"},
+		{"cluster failure and unchecked consumer", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.MarkConsumerUnchecked("client x") }), harness.Fail, "client x"},
+		{"inconclusive after a warning", harnesstest.NewCase(func(t *harness.T) { miss(harness.Should)(t); t.Inconclusivef("x") }), harness.Inconclusive, "x"},
+		{"not authorized", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("create topic", nil, kerr.TopicAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
 		{"declined by a policy", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("create topic", kerr.PolicyViolation.Code) }), harness.Skip, harness.ReasonConfigRejected},
-		{"declined without a right", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("x", kerr.ClusterAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
-		{"declined for something else", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("x", kerr.UnknownServerError.Code) }), harness.Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
-		{"refused by a policy", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("create topic", nil, kerr.PolicyViolation.Code) }), harness.Inconclusive, "create topic: POLICY_VIOLATION"},
-		{"refused although it is announced", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("x", nil, kerr.UnsupportedVersion.Code) }), harness.Inconclusive, "x: UNSUPPORTED_VERSION"},
-		{"refused for something else", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("x", nil, kerr.UnknownServerError.Code) }), harness.Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
-		{"a request that the cluster does not have", harnesstest.NewCase(func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }), harness.Skip, harness.ReasonUnsupportedAPI},
+		{"declined for a missing ACL", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("x", kerr.ClusterAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
+		{"declined with another error", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("x", kerr.UnknownServerError.Code) }), harness.Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
+		{"rejected by a policy", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("create topic", nil, kerr.PolicyViolation.Code) }), harness.Inconclusive, "create topic: POLICY_VIOLATION"},
+		{"advertised version rejected", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("x", nil, kerr.UnsupportedVersion.Code) }), harness.Inconclusive, "x: UNSUPPORTED_VERSION"},
+		{"rejected with another error", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("x", nil, kerr.UnknownServerError.Code) }), harness.Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
+		{"unsupported API", harnesstest.NewCase(func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }), harness.Skip, harness.ReasonUnsupportedAPI},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			r := harnesstest.RunCase(t, c, k.s)
@@ -71,12 +71,12 @@ func TestOutcomesOfScripts(t *testing.T) {
 	}
 }
 
-func TestPanicsAreTheCheckersOwn(t *testing.T) {
+func TestPanicIsAttributedToChecker(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for name, script := range map[string]func(*harness.T){
-		"in the script":        func(*harness.T) { panic("oh") },
-		"in one of several":    func(t *harness.T) { t.Concurrently(func() { panic("oh") }, func() { t.Sleep(time.Minute, "the end") }) },
-		"after the assertions": func(t *harness.T) { t.Precondition(true, ""); t.CorruptFetches() },
+		"in the scenario body":    func(*harness.T) { panic("oh") },
+		"in a concurrent step":    func(t *harness.T) { t.Concurrently(func() { panic("oh") }, func() { t.Sleep(time.Minute, "the end") }) },
+		"in the invariant checks": func(t *harness.T) { t.Precondition(true, ""); t.CorruptFetches() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := harnesstest.RunCase(t, c, harnesstest.NewCase(script))
@@ -84,12 +84,12 @@ func TestPanicsAreTheCheckersOwn(t *testing.T) {
 			require.Len(t, r.Findings, 1)
 			require.Equal(t, harness.SubjectChecker, r.Findings[0].Subject)
 			require.False(t, r.HasFinding(harness.SubjectCluster, harness.Fail))
-			require.Contains(t, r.Findings[0].Observed, "conformance/", "the stack says where")
+			require.Contains(t, r.Findings[0].Observed, "conformance/", "the finding must include the stack trace")
 		})
 	}
 }
 
-func TestDeadlines(t *testing.T) {
+func TestTimeLimitIsInconclusive(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	s := harnesstest.NewCase(func(t *harness.T) { t.Precondition(true, ""); t.Sleep(time.Minute, "the end") })
@@ -101,7 +101,7 @@ func TestDeadlines(t *testing.T) {
 	require.Less(t, r.Duration, 30*time.Second)
 }
 
-func TestFindingsOfOneKindAreCounted(t *testing.T) {
+func TestRepeatedFindingsAreCollapsed(t *testing.T) {
 	r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(func(t *harness.T) {
 		t.Precondition(true, "")
 		for range 10 {
@@ -117,9 +117,9 @@ func TestFindingsOfOneKindAreCounted(t *testing.T) {
 	require.Equal(t, map[harness.Outcome]int{harness.Fail: 10, harness.Warn: 10}, count)
 }
 
-// What only missed its bounds is tried again with the bounds doubled. What is
-// unsafe is not.
-func TestSecondChances(t *testing.T) {
+// A scenario whose failures may be due to slowness is retried with doubled
+// timeouts. A safety violation is never retried.
+func TestScenarioRetryPolicy(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, k := range []struct {
@@ -130,15 +130,15 @@ func TestSecondChances(t *testing.T) {
 		want   harness.Outcome
 		reason string
 	}{
-		{"LIVE, in time the second time", harness.Live, func(t *harness.T, first bool) { t.Expect(!first, nowhere, -1, "e", "late") }, 2, harness.Warn, "flaky"},
+		{"LIVE, in time on retry", harness.Live, func(t *harness.T, first bool) { t.Expect(!first, nowhere, -1, "e", "late") }, 2, harness.Warn, "flaky"},
 		{"LIVE, late both times", harness.Live, func(t *harness.T, _ bool) { t.Expect(false, nowhere, -1, "e", "late") }, 2, harness.Fail, ""},
-		{"LIVE, undecided the second time", harness.Live, func(t *harness.T, first bool) {
+		{"LIVE, inconclusive on retry", harness.Live, func(t *harness.T, first bool) {
 			t.Expect(!first, nowhere, -1, "e", "late")
 			if !first {
 				t.Inconclusivef("x")
 			}
 		}, 2, harness.Inconclusive, "x"},
-		{"LIVE, skipped the second time", harness.Live, func(t *harness.T, first bool) {
+		{"LIVE, skipped on retry", harness.Live, func(t *harness.T, first bool) {
 			t.Expect(!first, nowhere, -1, "e", "late")
 			if !first {
 				t.Skip(harness.ReasonConfigRejected, "x")
@@ -146,14 +146,14 @@ func TestSecondChances(t *testing.T) {
 		}, 2, harness.Inconclusive, "could not be tried again: config-refused"},
 		{"LIVE, in time", harness.Live, func(*harness.T, bool) {}, 1, harness.Pass, ""},
 		{"LIVE, unsafe once", harness.Live, func(t *harness.T, first bool) { t.ExpectAs(harness.Must, !first, nowhere, -1, "e", "unsafe") }, 1, harness.Fail, ""},
-		{"LIVE, something delivered once that was not to be", harness.Live, func(t *harness.T, first bool) {
+		{"LIVE, extra record once", harness.Live, func(t *harness.T, first bool) {
 			p := t.NewPartition()
 			t.WriteNonTransactional(p, 1)
 			if first {
 				t.WantDelivered(p, 0)
 			}
 		}, 1, harness.Fail, ""},
-		{"LIVE, an entry missing once", harness.Live, func(t *harness.T, first bool) {
+		{"LIVE, aborted transaction missing once", harness.Live, func(t *harness.T, first bool) {
 			p, w := t.NewPartition(), t.NewProducer()
 			w.Write(p, 1)
 			w.Commit()
@@ -161,7 +161,7 @@ func TestSecondChances(t *testing.T) {
 				t.WantAbortedTxns(t.FetchCommitted(p, 0), model.AbortedTxn{ProducerID: w.ID})
 			}
 		}, 1, harness.Fail, ""},
-		{"LIVE, ended the other way once", harness.Live, func(t *harness.T, first bool) {
+		{"LIVE, wrong transaction outcome once", harness.Live, func(t *harness.T, first bool) {
 			p, w := t.NewPartition(), t.NewProducer()
 			w.Write(p, 1)
 			gen := w.Identity()
@@ -174,32 +174,32 @@ func TestSecondChances(t *testing.T) {
 			t.Expect(!first, nowhere, -1, "e", "late")
 			t.ExpectAs(harness.Must, !first, nowhere, -1, "e", "unsafe")
 		}, 1, harness.Fail, ""},
-		{"LIVE, an invariant broken once", harness.Live, func(t *harness.T, first bool) {
+		{"LIVE, invariant violated once", harness.Live, func(t *harness.T, first bool) {
 			t.Expect(!first, nowhere, -1, "e", "late")
 			if first {
 				t.ReportViolation(nowhere, model.Violation{Invariant: "U3", Severity: model.Failure})
 			}
 		}, 1, harness.Fail, ""},
 		{"MUST, unsafe once", harness.Must, func(t *harness.T, first bool) { t.Expect(!first, nowhere, -1, "e", "unsafe") }, 1, harness.Fail, ""},
-		{"MUST, a part about time late once", harness.Must, func(t *harness.T, first bool) { t.ExpectAs(harness.Live, !first, nowhere, -1, "e", "late") }, 2, harness.Warn, "flaky"},
-		{"MUST, missed after a bound was over", harness.Must, func(t *harness.T, first bool) {
+		{"MUST, liveness assertion fails once", harness.Must, func(t *harness.T, first bool) { t.ExpectAs(harness.Live, !first, nowhere, -1, "e", "late") }, 2, harness.Warn, "flaky"},
+		{"MUST, failure after a timeout", harness.Must, func(t *harness.T, first bool) {
 			if first {
 				t.MarkLate()
 			}
 			t.Expect(!first, nowhere, -1, "e", "o")
 		}, 2, harness.Inconclusive, "not again with its bounds doubled"},
-		{"MUST, missed after a bound was over, and skipped the second time", harness.Must, func(t *harness.T, first bool) {
+		{"MUST, failure after a timeout, skipped on retry", harness.Must, func(t *harness.T, first bool) {
 			if !first {
 				t.Skip(harness.ReasonConfigRejected, "x")
 			}
 			t.MarkLate()
 			t.Expect(false, nowhere, -1, "e", "o")
 		}, 2, harness.Inconclusive, "could not be tried again: config-refused"},
-		{"MUST, unsafe after a bound was over", harness.Must, func(t *harness.T, first bool) {
+		{"MUST, unsafe after a timeout", harness.Must, func(t *harness.T, first bool) {
 			t.MarkLate()
 			t.ExpectSafe(harness.Must, !first, nowhere, -1, "e", "o")
 		}, 1, harness.Fail, ""},
-		{"MUST, something given out after a bound was over that was not to be", harness.Must, func(t *harness.T, first bool) {
+		{"MUST, extra record after a timeout", harness.Must, func(t *harness.T, first bool) {
 			p := t.NewPartition()
 			t.WriteNonTransactional(p, 1)
 			t.MarkLate()
@@ -207,7 +207,7 @@ func TestSecondChances(t *testing.T) {
 				t.WantDelivered(p, 0)
 			}
 		}, 1, harness.Fail, ""},
-		{"MUST, something not given out after a bound was over", harness.Must, func(t *harness.T, first bool) {
+		{"MUST, first record missing after a timeout", harness.Must, func(t *harness.T, first bool) {
 			p := t.NewPartition()
 			t.WriteNonTransactional(p, 2)
 			if first {
@@ -215,7 +215,7 @@ func TestSecondChances(t *testing.T) {
 				t.WantOffsets(p, "delivered", []int64{1}, []int64{0, 1})
 			}
 		}, 2, harness.Inconclusive, "not again with its bounds doubled"},
-		{"MUST, nothing more given out from an offset on after a bound was over", harness.Must, func(t *harness.T, first bool) {
+		{"MUST, last record missing after a timeout", harness.Must, func(t *harness.T, first bool) {
 			p := t.NewPartition()
 			t.WriteNonTransactional(p, 1)
 			if first {
@@ -223,7 +223,7 @@ func TestSecondChances(t *testing.T) {
 				t.WantDelivered(p, 0, 0, 1)
 			}
 		}, 2, harness.Warn, "flaky"},
-		{"MUST, the last stable offset too low after a bound was over", harness.Must, func(t *harness.T, first bool) {
+		{"MUST, LSO too low after a timeout", harness.Must, func(t *harness.T, first bool) {
 			p := t.NewPartition()
 			t.WriteNonTransactional(p, 1)
 			if first {
@@ -231,7 +231,7 @@ func TestSecondChances(t *testing.T) {
 				t.WantLSO(t.FetchCommitted(p, 0), 2)
 			}
 		}, 2, harness.Warn, "flaky"},
-		{"MUST, the last stable offset too high after a bound was over", harness.Must, func(t *harness.T, first bool) {
+		{"MUST, LSO too high after a timeout", harness.Must, func(t *harness.T, first bool) {
 			p := t.NewPartition()
 			t.WriteNonTransactional(p, 2)
 			if first {
@@ -257,17 +257,17 @@ func TestSecondChances(t *testing.T) {
 				require.True(t, strings.HasPrefix(r.Notes[0], "at first: "), r.Notes)
 			}
 			require.Equal(t, k.runs == 2 && k.want != harness.Fail, r.Flaky)
-			if strings.Contains(k.name, "after a bound was over") && k.want == harness.Inconclusive {
-				require.Len(t, r.Findings, 1, "the evidence stays")
+			if strings.Contains(k.name, "after a timeout") && k.want == harness.Inconclusive {
+				require.Len(t, r.Findings, 1, "the first attempt's finding must be kept")
 				require.Equal(t, harness.Inconclusive, r.Findings[0].Outcome)
 			}
 		})
 	}
 }
 
-func TestReasonsForWhichNothingRuns(t *testing.T) {
+func TestReasonsForNotRunningScenario(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	never := func(*harness.T) { panic("it must not run") }
+	never := func(*harness.T) { panic("the scenario must not run") }
 	with := func(n harness.Prerequisite) *harness.Case {
 		s := harnesstest.NewCase(never)
 		s.Requires = []harness.Prerequisite{n}
@@ -279,12 +279,12 @@ func TestReasonsForWhichNothingRuns(t *testing.T) {
 		s      *harness.Case
 		want   string
 	}{
-		{"no such request", nil, with(harness.RequiresAPI(kmsg.Fetch, 99)), harness.ReasonUnsupportedAPI},
+		{"unsupported API", nil, with(harness.RequiresAPI(kmsg.Fetch, 99)), harness.ReasonUnsupportedAPI},
 		{"too few brokers", nil, with(harness.RequiresBrokers(2)), harness.ReasonFewBrokers},
 		{"no hook", nil, with(harness.RequiresHook), harness.ReasonNoHook},
-		{"no leave", nil, with(harness.RequiresAdmin), harness.ReasonNoAdmin},
-		{"no client", nil, with(harness.RequiresConsumer), harness.ReasonNoClient},
-		{"no time left", func(c *harness.Options) { c.MaxTime = time.Nanosecond }, harnesstest.NewCase(never), harness.ReasonMaxTime},
+		{"admin operations not allowed", nil, with(harness.RequiresAdmin), harness.ReasonNoAdmin},
+		{"no consumer under test", nil, with(harness.RequiresConsumer), harness.ReasonNoClient},
+		{"MaxTime exceeded", func(c *harness.Options) { c.MaxTime = time.Nanosecond }, harnesstest.NewCase(never), harness.ReasonMaxTime},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			r := harnesstest.Run(t.Context(), t, c, k.change, k.s).Results[0]
@@ -333,8 +333,8 @@ func TestInconclusiveResultsRecordCause(t *testing.T) {
 	}
 }
 
-// twice runs a script as a MUST scenario and returns the names of the topics
-// that its attempts made.
+// runAttempts runs body as a MUST scenario and returns the result and the topic
+// that each attempt created.
 func twice(t *testing.T, script func(t *harness.T, p model.Partition, attempt int)) (r harness.Result, topics []string) {
 	t.Helper()
 	c := kafkatest.Fake(t, kafkatest.Config{})
@@ -348,7 +348,7 @@ func twice(t *testing.T, script func(t *harness.T, p model.Partition, attempt in
 	return r, topics
 }
 
-func TestMissedBoundsGetASecondAttemptOnTopicsOfItsOwn(t *testing.T) {
+func TestLivenessFailureIsRetriedOnNewTopic(t *testing.T) {
 	r, topics := twice(t, func(t *harness.T, p model.Partition, attempt int) {
 		t.ExpectAs(harness.Live, attempt == 2, p, -1, "in time", "late")
 	})
@@ -363,20 +363,20 @@ func TestMissedBoundsGetASecondAttemptOnTopicsOfItsOwn(t *testing.T) {
 	require.Len(t, topics, 2)
 }
 
-// What a slow machine does not explain counts at once, in a scenario about time
-// too.
-func TestOtherMissesGetNoSecondAttempt(t *testing.T) {
+// A failure that a slow machine cannot explain is final, even if a liveness
+// assertion also failed.
+func TestSafetyFailureIsNotRetried(t *testing.T) {
 	r, topics := twice(t, func(t *harness.T, p model.Partition, attempt int) {
 		t.ExpectAs(harness.Live, attempt == 2, p, -1, "in time", "late")
-		t.ExpectAs(harness.Must, attempt == 2, p, -1, "nothing", "an aborted record")
+		t.ExpectAs(harness.Must, attempt == 2, p, -1, "nothing", "aborted record")
 	})
 	require.Equal(t, harness.Fail, r.Outcome)
 	require.Len(t, topics, 1)
 }
 
-// What decided stands below what a script missed after a wait, and before the
-// answer that an invariant found wrong.
-func TestFindingsShowWhatDecided(t *testing.T) {
+// Repeated fetches must not push the requests that wrote the log out of the
+// evidence, either for a failed assertion or for an invariant violation.
+func TestFindingsIncludeRelevantRequests(t *testing.T) {
 	t.Parallel()
 	r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(func(t *harness.T) {
 		t.Precondition(true, "")
@@ -403,42 +403,42 @@ func TestFindingsShowWhatDecided(t *testing.T) {
 	require.Contains(t, strings.Join(r.Findings[0].Exchanges, "\n"), " times since ")
 }
 
-// A reason is a code that files rely on; what was refused, and which right it
-// takes, stands beside it.
-func TestSkippedWithADetail(t *testing.T) {
+// Reason is a stable, machine-read code. Detail names the rejected request and
+// the ACL that it requires.
+func TestSkipDetail(t *testing.T) {
 	for _, k := range []struct {
 		name           string
 		script         func(*harness.T)
 		reason, detail string
 	}{
 		{
-			"a right on a topic",
+			"topic ACL",
 			func(t *harness.T) {
 				t.StopRejected("Produce to x/0", kmsg.NewPtrProduceRequest(), kerr.TopicAuthorizationFailed.Code)
 			},
 			harness.ReasonNotAuthorized, "Produce to x/0: TOPIC_AUTHORIZATION_FAILED, needs Write on the topic",
 		},
 		{
-			"the other right of a request",
+			"second ACL of a request",
 			func(t *harness.T) {
 				t.StopRejected("AddOffsetsToTxn", kmsg.NewPtrAddOffsetsToTxnRequest(), kerr.GroupAuthorizationFailed.Code)
 			},
 			harness.ReasonNotAuthorized, "AddOffsetsToTxn: GROUP_AUTHORIZATION_FAILED, needs Read on the group",
 		},
 		{
-			"a request that only asks",
+			"read-only request",
 			func(t *harness.T) {
 				t.StopRejected("metadata of x", kmsg.NewPtrMetadataRequest(), kerr.TopicAuthorizationFailed.Code)
 			},
 			harness.ReasonNotAuthorized, "metadata of x: TOPIC_AUTHORIZATION_FAILED, needs Describe on the topic",
 		},
 		{
-			"a request that is not known",
+			"unknown request",
 			func(t *harness.T) { t.StopRejected("x", nil, kerr.ClusterAuthorizationFailed.Code) },
 			harness.ReasonNotAuthorized, "x: CLUSTER_AUTHORIZATION_FAILED, needs a right on the cluster",
 		},
-		{"no such request", func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }, harness.ReasonUnsupportedAPI, "the cluster has no Fetch"},
-		{"another setting", func(t *harness.T) { t.SkipConfigMismatch("a", "1", "2") }, harness.ReasonConfigRejected, "a of a new topic is 1 where 2 was asked for"},
+		{"unsupported API", func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }, harness.ReasonUnsupportedAPI, "the cluster has no Fetch"},
+		{"config mismatch", func(t *harness.T) { t.SkipConfigMismatch("a", "1", "2") }, harness.ReasonConfigRejected, "a of a new topic is 1 where 2 was asked for"},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(k.script))

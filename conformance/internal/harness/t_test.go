@@ -8,14 +8,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// playing is a trial without a cluster that can be stopped.
+// newRunningT is like newOfflineT, but the T has a context, so it can wait and
+// be stopped.
 func playing(t *testing.T) *T {
 	tr := bare()
 	tr.ctx = t.Context()
 	return tr
 }
 
-func TestTogetherWaitsForAll(t *testing.T) {
+func TestConcurrentlyWaitsForAll(t *testing.T) {
 	tr := playing(t)
 	var a, b bool
 	require.Nil(t, tr.Try(func() { tr.Concurrently(func() { a = true }, func() { b = true }) }))
@@ -23,37 +24,37 @@ func TestTogetherWaitsForAll(t *testing.T) {
 	require.NoError(t, tr.ctx.Err())
 }
 
-func TestTogetherTheFirstCauseCounts(t *testing.T) {
+func TestConcurrentlyReportsFirstStop(t *testing.T) {
 	tr := playing(t)
 	begin := time.Now()
 	end := tr.Try(func() {
 		tr.Concurrently(
-			func() { tr.Sleep(time.Minute, "the other") },
+			func() { tr.Sleep(time.Minute, "cancellation") },
 			func() { tr.Skip(ReasonConfigRejected, "x") },
-			func() { tr.WaitUntil(time.Minute, "the other", func() bool { return false }) },
+			func() { tr.WaitUntil(time.Minute, "cancellation", func() bool { return false }) },
 		)
 	})
 	require.Less(t, time.Since(begin), 30*time.Second)
 	require.Equal(t, &Stop{Outcome: Skip, Reason: ReasonConfigRejected, Detail: "x"}, end)
-	require.NoError(t, tr.ctx.Err(), "the script itself may go on to its judgement")
+	require.NoError(t, tr.ctx.Err(), "the scenario's context must stay valid for the final checks")
 }
 
-func TestUntilLooksOnceMoreAfterItsPause(t *testing.T) {
+func TestWaitUntilChecksAfterLastSleep(t *testing.T) {
 	tr := playing(t)
 	looks := 0
 	require.True(t, tr.WaitUntil(time.Nanosecond, "x", func() bool { looks++; time.Sleep(time.Millisecond); return true }))
 	require.Equal(t, 1, looks)
-	require.True(t, tr.WaitUntil(5*time.Millisecond, "x", func() bool { looks++; return looks == 3 }), "it became true in the last pause")
+	require.True(t, tr.WaitUntil(5*time.Millisecond, "x", func() bool { looks++; return looks == 3 }), "the condition became true during the last sleep")
 	require.False(t, tr.WaitUntil(time.Millisecond, "x", func() bool { return false }))
 }
 
-// The second attempt must not find what the first one left open.
-func TestASecondAttemptHasNamesOfItsOwn(t *testing.T) {
+// The second attempt must not see transactions that the first left open.
+func TestRetryUsesNewNames(t *testing.T) {
 	first, second := &T{Case: &Case{ID: "T-01"}, TxnVersion: TV1}, &T{Case: &Case{ID: "T-01"}, TxnVersion: TV1, attempt: 2}
 	require.NotEqual(t, first.label(), second.label())
 }
 
-func TestLevelsAreMerged(t *testing.T) {
+func TestMergeResultsAcrossTxnVersions(t *testing.T) {
 	pass, fail := Result{Outcome: Pass}, Result{Outcome: Fail, Findings: []Finding{{Outcome: Fail}}}
 	skip := Result{Outcome: Skip, Reason: ReasonConfigRejected}
 	undecided, flaky := Result{Outcome: Inconclusive, Reason: "cut"}, Result{Outcome: Warn, Reason: "flaky"}
@@ -65,15 +66,15 @@ func TestLevelsAreMerged(t *testing.T) {
 		fact        string
 	}{
 		{"both pass", pass, pass, Pass, "", ""},
-		{"the first fails", fail, pass, Fail, "", ""},
-		{"the second fails", pass, fail, Fail, "", ""},
-		{"a failure outweighs what is undecided", undecided, fail, Fail, "", ""},
-		{"the other way round", fail, undecided, Fail, "", ""},
-		{"undecided is not a pass", pass, undecided, Inconclusive, "cut", ""},
-		{"undecided outweighs a warning", undecided, flaky, Inconclusive, "cut", ""},
+		{"TV1 fails", fail, pass, Fail, "", ""},
+		{"TV2 fails", pass, fail, Fail, "", ""},
+		{"inconclusive then fail", undecided, fail, Fail, "", ""},
+		{"fail then inconclusive", fail, undecided, Fail, "", ""},
+		{"pass then inconclusive", pass, undecided, Inconclusive, "cut", ""},
+		{"inconclusive then warn", undecided, flaky, Inconclusive, "cut", ""},
 		{"both skipped", skip, skip, Skip, ReasonConfigRejected, ""},
-		{"the first skipped", skip, pass, Pass, "", "skipped at TV1: config-refused"},
-		{"the second skipped", pass, skip, Pass, "", "skipped at TV2: config-refused"},
+		{"TV1 skipped", skip, pass, Pass, "", "skipped at TV1: config-refused"},
+		{"TV2 skipped", pass, skip, Pass, "", "skipped at TV2: config-refused"},
 		{"flaky", pass, flaky, Warn, "flaky", ""},
 	} {
 		t.Run(k.name, func(t *testing.T) {

@@ -17,11 +17,11 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// always is more often than anything is tried.
+// always exceeds any number of retries.
 const always = 1 << 30
 
-// brokerAway answers the first creations of topics as a cluster of which a
-// broker is dead or fenced.
+// brokerDown returns a fault that fails the given number of CreateTopics
+// requests with INVALID_REPLICATION_FACTOR, as if a broker were down or fenced.
 func brokerAway(times int) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		if times--; times < 0 {
@@ -36,7 +36,8 @@ func brokerAway(times int) mutant.Fault {
 	}}
 }
 
-// brokerAwayUnasked is brokerAway where no request makes topics.
+// brokerDownAutoCreate is like brokerDown(always) for a cluster that lacks
+// CreateTopics and auto-creates topics on Metadata requests.
 func brokerAwayUnasked() mutant.Fault {
 	damage := harnesstest.WithoutAPIs(kmsg.CreateTopics)
 	announced := damage.Response
@@ -54,18 +55,18 @@ func brokerAwayUnasked() mutant.Fault {
 	return damage
 }
 
-// A broker that is away keeps topics from being made. That excuses no cluster
-// from being judged: it is waited for, and nothing is decided without it.
-func TestBrokersAwayAreNoReasonToSkip(t *testing.T) {
+// Topic creation fails while a broker is down. The harness waits for the broker,
+// and the result is inconclusive if the broker does not return.
+func TestBrokerDownDoesNotSkipScenario(t *testing.T) {
 	t.Parallel()
 	for name, k := range map[string]struct {
 		damage mutant.Fault
 		want   harness.Outcome
 		reason string
 	}{
-		"for a moment":              {brokerAway(1), harness.Pass, ""},
-		"always":                    {brokerAway(always), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
-		"where nobody makes topics": {brokerAwayUnasked(), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
+		"briefly":                  {brokerAway(1), harness.Pass, ""},
+		"always":                   {brokerAway(always), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
+		"with topic auto-creation": {brokerAwayUnasked(), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -76,8 +77,8 @@ func TestBrokersAwayAreNoReasonToSkip(t *testing.T) {
 	}
 }
 
-// Scenarios that share topics have partitions of their own, each once; those
-// that want settings, or do something to whole topics, have topics of their own.
+// Each partition of a shared topic is allocated only once. Scenarios that set
+// topic configs or operate on whole topics get dedicated topics.
 func TestSharedTopics(t *testing.T) {
 	t.Parallel()
 	topics := map[string]bool{}
@@ -109,7 +110,7 @@ func TestSharedTopics(t *testing.T) {
 		}
 	}
 	levels := len(report.Results[0].TxnVersions)
-	require.Equal(t, levels, shared, "%v", topics) // 80 of 100 partitions at each level
+	require.Equal(t, levels, shared, "%v", topics) // each transaction version uses 80 of a topic's 100 partitions
 	require.Len(t, topics, shared+4*levels)
 	require.Len(t, partitions, 240*levels)
 	for p, n := range partitions {
@@ -118,8 +119,8 @@ func TestSharedTopics(t *testing.T) {
 	require.Empty(t, report.Left)
 }
 
-// A cluster is not whole again before the topics are that scenarios share.
-func TestSharedTopicsHaveToBeWholeToo(t *testing.T) {
+// A cluster has not recovered until the shared topics have a full ISR too.
+func TestClusterHealthIncludesSharedTopics(t *testing.T) {
 	t.Parallel()
 	short := mutant.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Response: func(c *mutant.Call) {
 		for _, topic := range c.Response.(*kmsg.MetadataResponse).Topics {
@@ -141,9 +142,9 @@ func TestSharedTopicsHaveToBeWholeToo(t *testing.T) {
 	require.Contains(t, missing, "in sync []")
 }
 
-// What a cluster deletes because a topic's settings say so, no scenario misses.
-// Where they do not say so, it is lost.
-func TestRecordsThatAClusterDeletes(t *testing.T) {
+// Missing records make a scenario inconclusive if the topic's retention configs
+// can explain them. Otherwise they are data loss.
+func TestRecordsDeletedByRetention(t *testing.T) {
 	t.Parallel()
 	anHour := map[string]string{"retention.ms": "3600000"}
 	stable := func(tr *harness.T, p model.Partition) { tr.WantEventualLSO(p, 3) }
@@ -153,10 +154,10 @@ func TestRecordsThatAClusterDeletes(t *testing.T) {
 		want     harness.Outcome
 		reason   string
 	}{
-		"by its time":                {anHour, wantsAll, harness.Inconclusive, "begins at 2 by now: its retention.ms is 3600000"},
-		"by its size":                {map[string]string{"retention.bytes": "1000"}, wantsAll, harness.Inconclusive, "begins at 2 by now: its retention.bytes is 1000"},
-		"for no reason":              {nil, wantsAll, harness.Fail, ""},
-		"while its bounds are asked": {anHour, stable, harness.Inconclusive, "at 0: its log begins at 2 by now"},
+		"time-based retention":      {anHour, wantsAll, harness.Inconclusive, "begins at 2 by now: its retention.ms is 3600000"},
+		"size-based retention":      {map[string]string{"retention.bytes": "1000"}, wantsAll, harness.Inconclusive, "begins at 2 by now: its retention.bytes is 1000"},
+		"no retention limit":        {nil, wantsAll, harness.Fail, ""},
+		"while waiting for the LSO": {anHour, stable, harness.Inconclusive, "at 0: its log begins at 2 by now"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -181,8 +182,9 @@ func wantsAll(tr *harness.T, p model.Partition) {
 	tr.WantOffsets(p, "in the log", []int64{tr.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)}, []int64{0})
 }
 
-// refusingSettings answers creations of topics with a setting that a cluster does not
-// take, and notes the settings of each attempt.
+// rejectTopicConfig returns a fault that fails CreateTopics with INVALID_CONFIG
+// if the request sets the config named bad. It appends each request's configs to
+// seen.
 func refusingSettings(bad string, message *string, seen *[]map[string]string) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.CreateTopicsRequest)
@@ -202,9 +204,9 @@ func refusingSettings(bad string, message *string, seen *[]map[string]string) mu
 	}}
 }
 
-// Topics are asked to keep what scenarios write, as it was written. A cluster
-// that does not take that gets topics without it.
-func TestTopicsHaveSettingsOfTheirOwn(t *testing.T) {
+// Topics get default configs that preserve records as they were written. If the
+// cluster rejects a default, the topic is created without it.
+func TestDefaultTopicConfigs(t *testing.T) {
 	t.Parallel()
 	twice := func(tr *harness.T) {
 		tr.NewPartition()
@@ -216,13 +218,13 @@ func TestTopicsHaveSettingsOfTheirOwn(t *testing.T) {
 		message *string
 		users   map[string]string
 		want    harness.Outcome
-		sizes   []int // of the settings of each attempt
+		sizes   []int // number of configs in each CreateTopics request
 	}{
-		"all are taken":         {"x", nil, nil, harness.Pass, []int{5, 7}},
-		"one is refused":        {"retention.ms", kmsg.StringPtr("Unknown topic config name: retention.ms"), nil, harness.Pass, []int{5, 4, 6}},
-		"something is refused":  {"retention.ms", nil, nil, harness.Pass, []int{5, 0, 3}},
-		"the user's wins":       {"x", nil, map[string]string{"retention.ms": "1", "segment.ms": "2"}, harness.Pass, []int{6, 8}},
-		"the user's is refused": {"segment.ms", nil, map[string]string{"segment.ms": "2"}, harness.Inconclusive, []int{6, 1}},
+		"all accepted":                  {"x", nil, nil, harness.Pass, []int{5, 7}},
+		"error names the config":        {"retention.ms", kmsg.StringPtr("Unknown topic config name: retention.ms"), nil, harness.Pass, []int{5, 4, 6}},
+		"error names no config":         {"retention.ms", nil, nil, harness.Pass, []int{5, 0, 3}},
+		"user config overrides default": {"x", nil, map[string]string{"retention.ms": "1", "segment.ms": "2"}, harness.Pass, []int{6, 8}},
+		"user config rejected":          {"segment.ms", nil, map[string]string{"segment.ms": "2"}, harness.Inconclusive, []int{6, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -242,9 +244,9 @@ func TestTopicsHaveSettingsOfTheirOwn(t *testing.T) {
 	}
 }
 
-// A topic that the cluster does not make as it has to be: its settings and the
-// broker's words are told.
-func TestRefusedTopicIsTold(t *testing.T) {
+// If topic creation is rejected, the skip detail gives either the configs and
+// the broker's error message, or the missing ACL.
+func TestRejectedTopicSkipDetail(t *testing.T) {
 	for _, k := range []struct {
 		err    *kerr.Error
 		reason string
@@ -272,8 +274,8 @@ func TestRefusedTopicIsTold(t *testing.T) {
 	}
 }
 
-// Settings are a cluster's own business, and so is what administrators may do.
-func TestSettingsOfAScenarioMayBeDeclined(t *testing.T) {
+// A conforming cluster may restrict topic configs by policy.
+func TestTopicPolicyViolationSkipsScenario(t *testing.T) {
 	t.Parallel()
 	declining := mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.CreateTopicsRequest)

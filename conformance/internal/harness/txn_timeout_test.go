@@ -15,10 +15,10 @@ import (
 	"example.com/readcommitted/conformance/internal/mutant"
 )
 
-// A broker counts from the first partition that a transaction has, and not from
-// the acknowledgement of a batch: from its timeout on, nothing may be said of
-// the last stable offset.
-func TestATransactionExpiresByItsBeginning(t *testing.T) {
+// The coordinator starts the transaction timeout when the first partition is
+// added, not when a batch is acknowledged. After the timeout, the transaction no
+// longer constrains the LSO.
+func TestTxnExpiryIsMeasuredFromStart(t *testing.T) {
 	for _, level := range []harness.TxnVersion{harness.TV1, harness.TV2} {
 		result := harnesstest.RunOnce(t, level, func(tr *harness.T) {
 			ps, w := tr.NewPartitions(2), tr.NewProducerWithID(tr.NewTransactionalID(), time.Minute)
@@ -40,9 +40,9 @@ func TestATransactionExpiresByItsBeginning(t *testing.T) {
 	}
 }
 
-// Once the marker of a transaction that timed out was seen, the partition is
-// quiet again, so that its ends are judged.
-func TestAPartitionIsQuietAfterATimeout(t *testing.T) {
+// Once the abort marker of a timed-out transaction is observed, the partition is
+// idle again and its end offsets are checked.
+func TestPartitionIsIdleAfterTimeoutAbort(t *testing.T) {
 	result := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
 		p, w := tr.NewPartition(), tr.NewProducerWithID(tr.NewTransactionalID(), 200*time.Millisecond)
 		w.Write(p, 1)
@@ -50,7 +50,7 @@ func TestAPartitionIsQuietAfterATimeout(t *testing.T) {
 		require.True(t, quiet, "before the timeout")
 		tr.Sleep(210*time.Millisecond, "the timeout")
 		_, quiet = tr.IdleState(p)
-		require.False(t, quiet, "when the broker may abort")
+		require.False(t, quiet, "while the coordinator may abort")
 		tr.WaitTimeoutAbort(w)
 		_, quiet = tr.IdleState(p)
 		require.True(t, quiet, "after the marker")
@@ -60,9 +60,9 @@ func TestAPartitionIsQuietAfterATimeout(t *testing.T) {
 	require.Equal(t, 1, result.InvariantChecks["U12"])
 }
 
-// A log without what was written does not say how that ended. What was committed
-// has to be there.
-func TestNothingHasNoFate(t *testing.T) {
+// If the log lacks a transaction's records, an abort cannot be verified. Missing
+// committed records are a failure.
+func TestWantTxnOutcomeWithoutRecords(t *testing.T) {
 	for want, outcome := range map[model.TxnOutcome]harness.Outcome{model.Aborted: harness.Inconclusive, model.Committed: harness.Fail} {
 		result := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
 			p := tr.NewPartition()
@@ -72,11 +72,12 @@ func TestNothingHasNoFate(t *testing.T) {
 	}
 }
 
-// Who gets nothing of what was aborted may not have got that far.
-func TestWhatAbortedMustNotHoldReadersBack(t *testing.T) {
+// Receiving no aborted records proves nothing unless the LSO has advanced past
+// them.
+func TestLSOMustAdvanceAfterAbort(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]func(*harness.T, model.Partition){
-		"settled":   func(t *harness.T, p model.Partition) { t.WantEventuallyStable(p) },
+		"stable":    func(t *harness.T, p model.Partition) { t.WantEventuallyStable(p) },
 		"committed": func(t *harness.T, p model.Partition) { t.WantCommitted(p, 1) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -97,8 +98,9 @@ func TestWhatAbortedMustNotHoldReadersBack(t *testing.T) {
 	}
 }
 
-// allowing is a cluster that allows no longer transactions than that, and does
-// not tell it. asked are the timeouts of all requests.
+// maxTxnTimeout returns a fault that rejects transaction timeouts above limit
+// and disables DescribeConfigs, which hides the limit. It appends the timeout of
+// each InitProducerId request to requested.
 func allowing(longest time.Duration, asked *[]time.Duration) mutant.Fault {
 	damage := harnesstest.WithoutAPIs(kmsg.DescribeConfigs)
 	announced := damage.Response
@@ -124,7 +126,7 @@ func allowing(longest time.Duration, asked *[]time.Duration) mutant.Fault {
 	return damage
 }
 
-func TestTimeoutsThatAClusterDoesNotAllow(t *testing.T) {
+func TestRejectedTxnTimeoutIsLowered(t *testing.T) {
 	for longest, asked := range map[time.Duration][]time.Duration{
 		time.Minute:      {5 * time.Minute, time.Minute, time.Minute, time.Minute, time.Minute},
 		20 * time.Second: {5 * time.Minute, time.Minute, 30 * time.Second, 15 * time.Second, 15 * time.Second, time.Minute, 30 * time.Second, 15 * time.Second},
@@ -134,7 +136,7 @@ func TestTimeoutsThatAClusterDoesNotAllow(t *testing.T) {
 			r, report := harnesstest.RunWithFault(t, allowing(longest, &all), nil, harnesstest.NewCase(func(tr *harness.T) {
 				tr.Precondition(true, "")
 				w := tr.NewProducer()
-				require.True(t, tr.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout).TryInit().OK(), "of who asks for the answer")
+				require.True(t, tr.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout).TryInit().OK(), "TryInit must also use an accepted timeout")
 				p := tr.NewPartition()
 				w = tr.NewProducerWithID(w.TransactionalID, harness.DefaultTxnTimeout)
 				w.Write(p, 1)
@@ -147,18 +149,19 @@ func TestTimeoutsThatAClusterDoesNotAllow(t *testing.T) {
 	}
 }
 
-// Where transactions may not last as long as scenarios count on, the cluster
-// may have ended one in between, and what is missed then says nothing.
-func TestTransactionsThatOutliveWhatIsAllowed(t *testing.T) {
+// If the cluster allows a shorter transaction timeout than the scenario
+// requested, the coordinator may abort a transaction early. A failed assertion
+// is then inconclusive.
+func TestTxnOutlivesLoweredTimeout(t *testing.T) {
 	t.Parallel()
 	for name, k := range map[string]struct {
-		timeout time.Duration // that the script counts on
+		timeout time.Duration // transaction timeout that the scenario requests
 		missed  bool
 		want    harness.Outcome
 	}{
-		"something is missed":                   {harness.DefaultTxnTimeout, true, harness.Inconclusive},
-		"nothing is missed":                     {harness.DefaultTxnTimeout, false, harness.Pass},
-		"the script counted on no more than it": {cluster.MinTxnTimeout, true, harness.Fail},
+		"assertion fails":         {harness.DefaultTxnTimeout, true, harness.Inconclusive},
+		"assertion holds":         {harness.DefaultTxnTimeout, false, harness.Pass},
+		"timeout was not lowered": {cluster.MinTxnTimeout, true, harness.Fail},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -167,7 +170,7 @@ func TestTransactionsThatOutliveWhatIsAllowed(t *testing.T) {
 				tr.Precondition(true, "")
 				p, w := tr.NewPartition(), tr.NewProducerWithID(tr.NewTransactionalID(), k.timeout)
 				w.Write(p, 1)
-				tr.Sleep(cluster.MinTxnTimeout, "the end of a timeout")
+				tr.Sleep(cluster.MinTxnTimeout, "the transaction timeout")
 				tr.Expect(!k.missed, p, -1, "e", "o")
 			}))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
@@ -175,7 +178,8 @@ func TestTransactionsThatOutliveWhatIsAllowed(t *testing.T) {
 	}
 }
 
-// notTelling is a cluster that keeps its settings from who asks.
+// denyDescribeConfigs returns a fault that fails DescribeConfigs with
+// CLUSTER_AUTHORIZATION_FAILED.
 func notTelling() mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
 		resp := c.Request.(*kmsg.DescribeConfigsRequest).ResponseKind().(*kmsg.DescribeConfigsResponse)
@@ -186,8 +190,9 @@ func notTelling() mutant.Fault {
 	}}
 }
 
-// looking is a cluster that says how often it looks for transactions that timed
-// out; "": it does not say.
+// reportAbortInterval returns a fault that makes DescribeConfigs report the
+// given interval between scans for timed-out transactions. An empty interval
+// omits the config.
 func looking(every string) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.DescribeConfigsRequest)
@@ -204,28 +209,29 @@ func looking(every string) mutant.Fault {
 	}}
 }
 
-// notToYou stands for an interval that a right is needed to know.
+// intervalDenied marks a test case in which the client lacks the ACL to read the
+// abort interval.
 const notToYou = "withheld"
 
-// A coordinator is waited for as long as its settings let it take, if the
-// scenario has the time.
-func TestCoordinatorsThatLookRarely(t *testing.T) {
+// The wait for a timeout abort grows with the coordinator's abort interval, as
+// long as it fits the scenario's time limit.
+func TestWaitTxnTimeoutUsesAbortInterval(t *testing.T) {
 	t.Parallel()
 	const timeout = 10 * time.Millisecond
 	for name, k := range map[string]struct {
-		every string        // or notToYou
-		after time.Duration // the sign comes
+		every string        // abort interval in milliseconds, or intervalDenied
+		after time.Duration // delay until the abort is observed
 		want  harness.Outcome
 		what  string
 	}{
-		"told to others only":                    {notToYou, time.Hour, harness.Inconclusive, "is told to those with DescribeConfigs"},
-		"told to others only, in time":           {notToYou, 100 * time.Millisecond, harness.Pass, ""},
-		"in time":                                {"10000", 100 * time.Millisecond, harness.Pass, ""},
-		"late":                                   {"10000", time.Hour, harness.Fail, "200ms after the timeout of 10ms"},
-		"by the next look":                       {"12000", time.Second, harness.Pass, ""},
-		"later than the next look":               {"10500", time.Hour, harness.Fail, "700ms after the timeout of 10ms, at looks every 10.5s"},
-		"looks that the script does not outlive": {"600000", time.Hour, harness.Inconclusive, "every 10m0s (" + harness.AbortIntervalConfig + ")"},
-		"nothing is told":                        {"", time.Hour, harness.Fail, "(the cluster does not tell its " + harness.AbortIntervalConfig + ")"},
+		"DescribeConfigs denied":          {notToYou, time.Hour, harness.Inconclusive, "is told to those with DescribeConfigs"},
+		"DescribeConfigs denied, in time": {notToYou, 100 * time.Millisecond, harness.Pass, ""},
+		"in time":                         {"10000", 100 * time.Millisecond, harness.Pass, ""},
+		"late":                            {"10000", time.Hour, harness.Fail, "200ms after the timeout of 10ms"},
+		"by the next scan":                {"12000", time.Second, harness.Pass, ""},
+		"after the next scan":             {"10500", time.Hour, harness.Fail, "700ms after the timeout of 10ms, at looks every 10.5s"},
+		"interval exceeds the time limit": {"600000", time.Hour, harness.Inconclusive, "every 10m0s (" + harness.AbortIntervalConfig + ")"},
+		"interval not reported":           {"", time.Hour, harness.Fail, "(the cluster does not tell its " + harness.AbortIntervalConfig + ")"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -233,7 +239,7 @@ func TestCoordinatorsThatLookRarely(t *testing.T) {
 				tr.Precondition(true, "")
 				w, began := tr.NewUninitializedProducer(tr.NewTransactionalID(), timeout), time.Now()
 				late := tr.WaitTxnTimeout(w, began, func() bool { return time.Since(began) >= k.after })
-				tr.Expect(late == "", nowhere, -1, "the end by "+late, "none")
+				tr.Expect(late == "", nowhere, -1, "an abort by "+late, "none")
 			})
 			s.Limit = time.Hour
 			settings := looking(k.every)

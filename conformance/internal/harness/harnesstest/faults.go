@@ -10,7 +10,8 @@ import (
 	"example.com/readcommitted/conformance/internal/mutant"
 )
 
-// WithoutAPIs is a cluster that does not announce some requests.
+// WithoutAPIs returns a fault that removes the given APIs from ApiVersions
+// responses.
 func WithoutAPIs(keys ...kmsg.Key) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.ApiVersions}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.ApiVersionsResponse)
@@ -20,8 +21,8 @@ func WithoutAPIs(keys ...kmsg.Key) mutant.Fault {
 	}}
 }
 
-// DelayedOffsetCommits has the offsets of a transaction pending for some time after its
-// end was acknowledged.
+// DelayedOffsetCommits returns a fault that keeps a transaction's offset commits
+// pending for the given duration after EndTxn is acknowledged.
 func DelayedOffsetCommits(by time.Duration) mutant.Fault {
 	return EditOffsetsAfterEndTxn(by, func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
 		if stable {
@@ -30,10 +31,12 @@ func DelayedOffsetCommits(by time.Duration) mutant.Fault {
 	})
 }
 
-// EditOffsetsAfterEndTxn changes answers about a group for some time after the end of a
-// transaction with its offsets.
+// EditOffsetsAfterEndTxn returns a fault that modifies a group's OffsetFetch
+// responses for the given duration after a transaction with offsets for that
+// group ends. It calls edit for each partition, with the request's RequireStable
+// flag.
 func EditOffsetsAfterEndTxn(by time.Duration, change func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition)) mutant.Fault {
-	groups, until := map[string]string{}, map[string]time.Time{} // by transactional ID; by group
+	groups, until := map[string]string{}, map[string]time.Time{} // group by transactional ID; deadline by group
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.OffsetFetch}, Response: func(c *mutant.Call) {
 		switch req := c.Request.(type) {
 		case *kmsg.TxnOffsetCommitRequest:
@@ -55,7 +58,8 @@ func EditOffsetsAfterEndTxn(by time.Duration, change func(stable bool, p *kmsg.O
 	}}
 }
 
-// ThrottledFetchResponse is an answer with nothing, and a throttle of some milliseconds.
+// ThrottledFetchResponse returns a response to req with no records and the given
+// throttle time.
 func ThrottledFetchResponse(millis int32, req *kmsg.FetchRequest) *kmsg.FetchResponse {
 	resp := kmsg.NewPtrFetchResponse()
 	resp.ThrottleMillis = millis

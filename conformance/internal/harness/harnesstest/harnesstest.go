@@ -18,8 +18,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// together is how many tests run at a time: they wait for brokers far more
-// than they compute, so that the number of processors is no measure.
+// defaultParallel is the default for -test.parallel. The tests mostly wait for
+// brokers, so the number of CPUs is a poor default.
 const together = "6"
 
 // Main runs the tests of a package with a higher default for -test.parallel.
@@ -60,7 +60,8 @@ func Find(t *testing.T, cases []*harness.Case, id string) *harness.Case {
 	return new(*cases[i])
 }
 
-// Run runs scenarios of a test's own as a whole run.
+// Run runs the given scenarios on a cluster, including cleanup. If configure is
+// not nil, it modifies the default options.
 func Run(ctx context.Context, t *testing.T, c *kafkatest.Cluster, change func(*harness.Options), scenarios ...*harness.Case) *Report {
 	t.Helper()
 	config := options(t, c)
@@ -90,13 +91,14 @@ func RunCase(t *testing.T, c *kafkatest.Cluster, s *harness.Case) harness.Result
 	return report.Results[0]
 }
 
-// RunWithFault runs a scenario on a fake cluster whose answers are changed on the way.
+// RunWithFault runs a scenario on a one-broker fake cluster, through a proxy
+// that injects the fault.
 func RunWithFault(t *testing.T, damage mutant.Fault, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
 	t.Helper()
 	return RunWithFaultOnBrokers(t, 1, damage, change, s)
 }
 
-// RunWithFaultOnBrokers is behind with some brokers.
+// RunWithFaultOnBrokers is like [RunWithFault] with the given number of brokers.
 func RunWithFaultOnBrokers(t *testing.T, brokers int, damage mutant.Fault, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
 	t.Helper()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: brokers})
@@ -112,7 +114,7 @@ func RunWithFaultOnBrokers(t *testing.T, brokers int, damage mutant.Fault, chang
 	return report.Results[0], report
 }
 
-// RunOnce runs a script against a fake broker, once.
+// RunOnce runs a scenario body on a fake broker, without retrying it.
 func RunOnce(t *testing.T, level harness.TxnVersion, script func(*harness.T)) harness.Result {
 	t.Helper()
 	r, err := harness.NewRunner(t.Context(), options(t, kafkatest.Fake(t, kafkatest.Config{})))
@@ -125,12 +127,12 @@ func RunOnce(t *testing.T, level harness.TxnVersion, script func(*harness.T)) ha
 	return r.RunAttempt(t.Context(), s, level, 1)
 }
 
-// NewCase is a MUST scenario with a script, at one level.
+// NewCase returns a MUST scenario that runs body with transaction version 1 only.
 func NewCase(script func(*harness.T)) *harness.Case {
 	return &harness.Case{ID: "T-01", Name: "test", Class: harness.Must, Requirement: "r", Consequence: "c", TxnVersions: harness.OnlyTV1, Run: script}
 }
 
-// ShortTimeouts makes every bound on time a tenth of what it is.
+// ShortTimeouts scales all timeouts to one tenth.
 func ShortTimeouts(c *harness.Options) { c.TimeoutScale = 0.1 }
 
 // RunID returns a unique run ID.

@@ -18,19 +18,20 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// FakeHook takes brokers of a fake cluster away and brings them back, and keeps
-// note of what it was asked for.
+// FakeHook stops, starts, pauses and resumes the brokers of a fake cluster, and
+// records its calls.
 type FakeHook struct {
 	c     *kafkatest.Cluster
 	ports map[int32]int
 
 	mu          sync.Mutex
 	Calls       []string
-	FailingCall string                 // an action and a broker that it cannot do
-	conns       map[string][]*fakeConn // by address
-	still       map[string]bool        // addresses of brokers that stand still
+	FailingCall string                 // call that returns an error, such as "kill 1"
+	conns       map[string][]*fakeConn // keyed by broker address
+	still       map[string]bool        // keyed by broker address
 }
 
+// NewFakeHook returns a hook that controls the brokers of the fake cluster c.
 func NewFakeHook(t *testing.T, c *kafkatest.Cluster) *FakeHook {
 	t.Helper()
 	h := &FakeHook{c: c, ports: map[int32]int{}, conns: map[string][]*fakeConn{}, still: map[string]bool{}}
@@ -42,8 +43,9 @@ func NewFakeHook(t *testing.T, c *kafkatest.Cluster) *FakeHook {
 	return h
 }
 
-// Install has a run go through the hook. Brokers in this process keep their
-// connections when they go, so these are cut from here.
+// Install adds the hook and its dialer to the options. A fake broker leaves its
+// connections open when it is removed, so the hook closes them on the client
+// side.
 func (h *FakeHook) Install(c *harness.Options) {
 	c.Hook, c.ClientOpts = h.Do, append(c.ClientOpts, h.Dialer())
 }
@@ -79,7 +81,8 @@ func (h *FakeHook) address(broker int32) string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(h.ports[broker]))
 }
 
-// stand has a broker stand still, or go on with what it was sent meanwhile.
+// setPaused pauses or resumes a broker. A resumed broker receives the requests
+// sent during the pause.
 func (h *FakeHook) stand(broker int32, still bool) {
 	address := h.address(broker)
 	h.mu.Lock()
@@ -91,6 +94,7 @@ func (h *FakeHook) stand(broker int32, still bool) {
 	}
 }
 
+// Do records the call and applies the action to the broker.
 func (h *FakeHook) Do(ctx context.Context, action string, broker int32) error {
 	call := fmt.Sprintf("%s %d", action, broker)
 	h.mu.Lock()
@@ -112,6 +116,7 @@ func (h *FakeHook) Do(ctx context.Context, action string, broker int32) error {
 	return nil
 }
 
+// RequireAllRunning fails the test unless every broker accepts connections.
 func (h *FakeHook) RequireAllRunning(t *testing.T) {
 	t.Helper()
 	for broker, port := range h.ports {
@@ -121,14 +126,14 @@ func (h *FakeHook) RequireAllRunning(t *testing.T) {
 	}
 }
 
-// fakeConn is a connection to a broker that may stand still: it takes what is
-// sent, as a socket does, and carries it out when it goes on, also if the client
-// has left.
+// fakeConn is a connection to a broker that can be paused. Like a socket, it
+// buffers writes during the pause and delivers them on resume, even if the
+// client has closed the connection.
 type fakeConn struct {
 	net.Conn
 
 	mu       sync.Mutex
-	changed  chan struct{} // closed, and made anew, when one of the following changes
+	changed  chan struct{} // closed and replaced to wake blocked reads
 	still    bool
 	left     bool
 	taken    []byte
@@ -169,7 +174,8 @@ func (c *fakeConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// Read waits until the broker goes on, as long as its caller wants to.
+// Read blocks while the broker is paused, unless the deadline passes or the
+// connection is closed.
 func (c *fakeConn) Read(b []byte) (int, error) {
 	for {
 		c.mu.Lock()
@@ -187,8 +193,8 @@ func (c *fakeConn) Read(b []byte) (int, error) {
 	}
 }
 
-// happens waits for an event, and reports whether it came before the deadline;
-// zero: none.
+// waitForEvent reports whether the event occurs before the deadline. A zero
+// deadline means no timeout.
 func happens(event <-chan struct{}, deadline time.Time) bool {
 	if deadline.IsZero() {
 		<-event

@@ -11,20 +11,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Who reads from a broker that stands still is woken by what ends the wait, and
-// at that moment.
-func TestReadersOfABrokerThatStandsStillAreWoken(t *testing.T) {
+func TestPausedReadWakesImmediately(t *testing.T) {
 	const moment = 1003 * time.Millisecond
 	for name, k := range map[string]struct {
 		happens func(c *fakeConn, broker net.Conn)
 		want    error
 	}{
-		"it goes on": {func(c *fakeConn, broker net.Conn) {
-			go func() { _, _ = io.CopyN(broker, broker, 1) }() // its answer is what it was sent meanwhile
+		"broker resumes": {func(c *fakeConn, broker net.Conn) {
+			go func() { _, _ = io.CopyN(broker, broker, 1) }() // echo the byte sent during the pause
 			c.stand(false)
 		}, nil},
-		"the deadline is moved to now": {func(c *fakeConn, _ net.Conn) { _ = c.SetDeadline(time.Now()) }, os.ErrDeadlineExceeded},
-		"the client leaves":            {func(c *fakeConn, _ net.Conn) { _ = c.Close() }, net.ErrClosed},
+		"deadline set to now": {func(c *fakeConn, _ net.Conn) { _ = c.SetDeadline(time.Now()) }, os.ErrDeadlineExceeded},
+		"client closes":       {func(c *fakeConn, _ net.Conn) { _ = c.Close() }, net.ErrClosed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -44,7 +42,7 @@ func TestReadersOfABrokerThatStandsStillAreWoken(t *testing.T) {
 	}
 }
 
-func TestReadersOfABrokerThatStandsStillKeepTheirDeadline(t *testing.T) {
+func TestPausedReadTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner, broker := net.Pipe()
 		defer func() { _, _ = inner.Close(), broker.Close() }()
