@@ -11,8 +11,8 @@ import (
 
 func TestProfileIncludes(t *testing.T) {
 	for _, p := range []Profile{Destructive, Soak} {
-		for _, of := range profiles {
-			require.Equal(t, p == of, p.Includes(of), "%s includes %s", p, of)
+		for _, other := range profiles {
+			require.Equal(t, p == other, p.Includes(other), "%s includes %s", p, other)
 		}
 	}
 	require.True(t, Extended.Includes(Smoke))
@@ -51,7 +51,7 @@ func TestWantAbortedTxns(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			batches, _, problem := model.Parse(log.Bytes())
 			require.Nil(t, problem)
-			tr := bare()
+			tr := newOfflineT()
 			a := FetchResult{FetchObservation: &model.FetchObservation{Partition: p0, AbortedTxns: c.list, Batches: batches[c.from:c.to]}}
 			require.Equal(t, c.ok, tr.WantAbortedTxns(a, c.want...))
 			require.Equal(t, c.ok, len(tr.result.Findings) == 0)
@@ -64,7 +64,7 @@ func TestExpectedLogDiff(t *testing.T) {
 		{producerID: 7, Offsets: []int64{0, 1, 3}, Outcome: model.Aborted},
 		{producerID: 8, Offsets: []int64{2}, Outcome: model.Committed},
 	}}
-	runs := func() []model.Transaction {
+	txns := func() []model.Transaction {
 		return []model.Transaction{
 			{ProducerID: 7, First: 0, Last: 3, Outcome: model.Aborted},
 			{ProducerID: 8, First: 2, Last: 2, Outcome: model.Committed},
@@ -83,7 +83,7 @@ func TestExpectedLogDiff(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			l := &model.Log{Transactions: runs()}
+			l := &model.Log{Transactions: txns()}
 			tt.change(l)
 			require.Equal(t, tt.want, b.Diff(l))
 		})
@@ -113,7 +113,7 @@ func TestAbortedTxnListDiff(t *testing.T) {
 // sampleExpectedRecords returns the read_committed records of a log with
 // non-transactional records at offsets 0, 2 and 4, an aborted record at 1, its
 // abort marker at 3, and an open transaction at 5.
-func truthOf(t *testing.T) ExpectedRecords {
+func sampleExpectedRecords(t *testing.T) ExpectedRecords {
 	t.Helper()
 	var batches []model.Batch
 	offset := int64(0)
@@ -143,16 +143,16 @@ func truthOf(t *testing.T) ExpectedRecords {
 }
 
 func TestExpectedRecordsDiff(t *testing.T) {
-	w := truthOf(t)
+	w := sampleExpectedRecords(t)
 	record := func(offset int64) Record { return Record{Offset: offset, Value: []byte{byte('a' + offset)}} }
 	for _, test := range []struct {
-		name   string
-		from   int64
-		got    []Record
-		offset int64
-		what   string
-		kind   MismatchKind
-		short  bool
+		name    string
+		from    int64
+		got     []Record
+		offset  int64
+		message string
+		kind    MismatchKind
+		short   bool
 	}{
 		{"aborted record", 0, []Record{record(0), record(1), record(2), record(4)}, 1, "offset 1, aborted, is handed out", ExtraRecord, false},
 		{"control record", 0, []Record{record(0), record(2), record(3), record(4)}, 3, "offset 3, control, is handed out", ExtraRecord, false},
@@ -168,7 +168,7 @@ func TestExpectedRecordsDiff(t *testing.T) {
 		{"empty key instead of null", 0, []Record{{Offset: 0, Key: []byte{}, Value: []byte("a")}, record(2), record(4)}, 0, "offset 0 has another key or value", OtherMismatch, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			require.Equal(t, &Mismatch{test.offset, test.what, test.kind, test.short}, w.From(test.from).Diff(test.got))
+			require.Equal(t, &Mismatch{test.offset, test.message, test.kind, test.short}, w.From(test.from).Diff(test.got))
 		})
 	}
 	require.Nil(t, w.Diff([]Record{record(0), record(2), record(4)}))

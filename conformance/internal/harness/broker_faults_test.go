@@ -80,14 +80,14 @@ func TestFetchIgnoresFormerLeader(t *testing.T) {
 	t.Parallel()
 	var tr *harness.T
 	moved := false
-	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+	fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if p := &c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0]; p.HighWatermark == 3 && !moved {
 			moved = true
 			p.HighWatermark, p.LastStableOffset, p.RecordBatches = 1, 1, nil
 			tr.RotateLeader(tr.FirstPartition())
 		}
 	}}
-	r, _ := harnesstest.RunWithFaultOnBrokers(t, 3, d, nil, harnesstest.NewCase(func(t *harness.T) {
+	r, _ := harnesstest.RunWithFaultOnBrokers(t, 3, fault, nil, harnesstest.NewCase(func(t *harness.T) {
 		p := t.NewPartition()
 		tr = t
 		t.WriteNonTransactional(p, 3)

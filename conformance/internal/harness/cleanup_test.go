@@ -61,7 +61,7 @@ func TestCleanupKeepsPreexistingTopic(t *testing.T) {
 
 func TestCleanupRemovesCreatedResources(t *testing.T) {
 	t.Parallel()
-	leaves := func(then func(*harness.T)) *harness.Case {
+	caseWithOpenTxn := func(then func(*harness.T)) *harness.Case {
 		return harnesstest.NewCase(func(t *harness.T) {
 			p, w := t.NewPartition(), t.NewProducer()
 			w.Write(p, 1)
@@ -77,31 +77,31 @@ func TestCleanupRemovesCreatedResources(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := kafkatest.Fake(t, kafkatest.Config{})
-			s := leaves(then)
+			s := caseWithOpenTxn(then)
 			s.Limit = time.Second
 			report := harnesstest.Run(t.Context(), t, c, nil, s)
 			require.Empty(t, report.Left)
-			nothingLeft(t, c)
+			requireCleanCluster(t, c)
 		})
 	}
 	t.Run("after the run was interrupted", func(t *testing.T) {
 		c := kafkatest.Fake(t, kafkatest.Config{})
 		ctx, cancel := context.WithCancel(t.Context())
-		report := harnesstest.Run(ctx, t, c, nil, leaves(func(t *harness.T) { cancel(); t.Sleep(time.Hour, "the end") }))
+		report := harnesstest.Run(ctx, t, c, nil, caseWithOpenTxn(func(t *harness.T) { cancel(); t.Sleep(time.Hour, "the end") }))
 		require.Equal(t, harness.Inconclusive, report.Results[0].Outcome)
 		require.Empty(t, report.Left)
-		nothingLeft(t, c)
+		requireCleanCluster(t, c)
 	})
 	t.Run("unless Keep is set", func(t *testing.T) {
 		c := kafkatest.Fake(t, kafkatest.Config{})
-		harnesstest.Run(t.Context(), t, c, func(c *harness.Options) { c.Keep = true }, leaves(func(*harness.T) {}))
+		harnesstest.Run(t.Context(), t, c, func(c *harness.Options) { c.Keep = true }, caseWithOpenTxn(func(*harness.T) {}))
 		topics, err := c.Admin().ListTopics(t.Context())
 		require.NoError(t, err)
 		require.Len(t, topics.Names(), 1)
 	})
 }
 
-func nothingLeft(t *testing.T, c *kafkatest.Cluster) {
+func requireCleanCluster(t *testing.T, c *kafkatest.Cluster) {
 	t.Helper()
 	topics, err := c.Admin().ListTopics(t.Context())
 	require.NoError(t, err)
@@ -117,7 +117,7 @@ func nothingLeft(t *testing.T, c *kafkatest.Cluster) {
 func TestCleanupReportsUndeletableTopic(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
-	_, report := harnesstest.RunWithFault(t, harnesstest.WithoutAPIs(kmsg.DeleteTopics), nil, harnesstest.NewCase(writes))
+	_, report := harnesstest.RunWithFault(t, harnesstest.WithoutAPIs(kmsg.DeleteTopics), nil, harnesstest.NewCase(writeAndCommit))
 	require.Len(t, report.Left, 1)
 	require.Contains(t, report.Left[0], "topic rcconf-")
 	require.Less(t, time.Since(begin), 8*time.Second)
@@ -172,11 +172,11 @@ func TestCleanupWithUnreachableCluster(t *testing.T) {
 	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Fault{})
 	require.NoError(t, err)
 	t.Cleanup(proxy.Close)
-	through := func(config *harness.Options) {
+	useProxy := func(config *harness.Options) {
 		config.ClientOpts, config.TimeoutScale = []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, 0.1
 	}
 	var topic, id string
-	report := harnesstest.Run(t.Context(), t, c, through, harnesstest.NewCase(func(t *harness.T) {
+	report := harnesstest.Run(t.Context(), t, c, useProxy, harnesstest.NewCase(func(t *harness.T) {
 		t.NewTransactionalID()
 		t.NewGroup()
 		t.NewTopicName()

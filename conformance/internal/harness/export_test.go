@@ -17,9 +17,10 @@ func (t *T) ReportViolation(p model.Partition, b model.Violation) { t.reportViol
 func (t *T) IdleState(p model.Partition) (int, bool)              { return t.idleState(p) }
 func (t *T) MarkLate()                                            { t.markLate() }
 func (t *T) SkipIfDeclined(step string, code int16)               { t.skipIfDeclined(step, nil, code) }
-func (t *T) MarkConsumerUnchecked(reason string)                  { t.markConsumerUnchecked("%s", reason) }
-func (t *T) NewTopicName() string                                 { return t.newTopicName() }
-func (t *T) FirstPartition() model.Partition                      { return t.order[0] }
+
+func (t *T) MarkConsumerUnchecked(reason string) { t.markConsumerUnchecked("%s", reason) }
+func (t *T) NewTopicName() string                { return t.newTopicName() }
+func (t *T) FirstPartition() model.Partition     { return t.order[0] }
 
 // CorruptFetches makes the invariant checks panic.
 func (t *T) CorruptFetches() { t.fetches = append(t.fetches, nil, nil) }

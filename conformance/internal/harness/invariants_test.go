@@ -12,7 +12,7 @@ import (
 
 // fetchOfSize returns a Fetch observation with one record at offset, whose value
 // has size bytes.
-func wide(t *testing.T, offset int64, size int) *model.FetchObservation {
+func fetchOfSize(t *testing.T, offset int64, size int) *model.FetchObservation {
 	t.Helper()
 	raw, err := model.ProduceBatch{ProducerID: 7, BaseSequence: 0, Transactional: true, Values: [][]byte{bytes.Repeat([]byte{'.'}, size)}}.Encode()
 	require.NoError(t, err)
@@ -27,7 +27,7 @@ func wide(t *testing.T, offset int64, size int) *model.FetchObservation {
 
 // retainedBytes returns the size of the record data retained for all Fetch
 // responses.
-func (t *T) bytesKept() (n int) {
+func (t *T) retainedBytes() (n int) {
 	for _, v := range t.fetches {
 		n += len(v.Body)
 		for i := range v.Batches {
@@ -41,14 +41,14 @@ func (t *T) bytesKept() (n int) {
 // record data is discarded. Other scenarios retain the data to check it against
 // the log.
 func TestFetchDataIsDiscardedForCleanedLogs(t *testing.T) {
-	cleaned, held := bare(), bare()
+	cleaned, retained := newOfflineT(), newOfflineT()
 	cleaned.cleaned = true
 	for offset := range int64(100) {
-		cleaned.recordFetch(wide(t, offset, 1<<16))
-		held.recordFetch(wide(t, offset, 1<<16))
+		cleaned.recordFetch(fetchOfSize(t, offset, 1<<16))
+		retained.recordFetch(fetchOfSize(t, offset, 1<<16))
 	}
-	require.Zero(t, cleaned.bytesKept())
-	require.Greater(t, held.bytesKept(), 100<<16)
+	require.Zero(t, cleaned.retainedBytes())
+	require.Greater(t, retained.retainedBytes(), 100<<16)
 	require.Len(t, cleaned.fetches, 100)
 	require.EqualValues(t, 100, cleaned.fetches[99].End())
 	require.Equal(t, 100, cleaned.result.InvariantChecks["U7"])
@@ -58,13 +58,13 @@ func TestFetchDataIsDiscardedForCleanedLogs(t *testing.T) {
 // Responses are checked before their data is discarded, and a response that
 // violates an invariant is retained as evidence.
 func TestDiscardedFetchesAreStillChecked(t *testing.T) {
-	tr := bare()
+	tr := newOfflineT()
 	tr.cleaned = true
-	tr.recordFetch(wide(t, 5, 10))
-	bad := wide(t, 6, 10)
+	tr.recordFetch(fetchOfSize(t, 5, 10))
+	bad := fetchOfSize(t, 6, 10)
 	bad.Batches[0].CRCValid = false
 	tr.recordFetch(bad)
-	failed := wide(t, 7, 10)
+	failed := fetchOfSize(t, 7, 10)
 	failed.ErrorCode, failed.Batches[0].CRCValid = 1, false
 	tr.recordFetch(failed)
 	tr.judgeViews(nil)
@@ -77,10 +77,10 @@ func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 	require.Equal(t, []string{"U7"}, found, "%+v", tr.result.Findings)
 	require.NotNil(t, tr.result.Findings[0].Fetches[0].Body)
 
-	tr = bare()
+	tr = newOfflineT()
 	tr.cleaned = true
-	tr.recordFetch(wide(t, 5, 10))
-	tr.recordFetch(wide(t, 3, 10))
+	tr.recordFetch(fetchOfSize(t, 5, 10))
+	tr.recordFetch(fetchOfSize(t, 3, 10))
 	tr.judgeViews(nil)
 	require.Equal(t, "U10", tr.result.Findings[0].Invariant)
 	require.Contains(t, tr.result.Findings[0].Exchanges[0], "HW 6; nothing else was kept")
@@ -88,7 +88,7 @@ func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 
 // Goroutines that share a connection may record their responses in any order.
 func TestFetchesAreCheckedInReceiveOrder(t *testing.T) {
-	tr := bare()
+	tr := newOfflineT()
 	now := time.Now()
 	for _, n := range []int64{2, 1, 3} {
 		tr.recordFetch(&model.FetchObservation{Partition: p0, Version: 12, HighWatermark: n, Received: now.Add(time.Duration(n))})
@@ -97,7 +97,7 @@ func TestFetchesAreCheckedInReceiveOrder(t *testing.T) {
 	require.Empty(t, tr.result.Findings)
 	require.Equal(t, 2, tr.result.InvariantChecks["U10"])
 
-	tr = bare()
+	tr = newOfflineT()
 	for _, n := range []int64{2, 1, 3} {
 		tr.recordFetch(&model.FetchObservation{Partition: p0, Version: 12, HighWatermark: n, Received: now.Add(time.Duration(-n))})
 	}
@@ -106,7 +106,7 @@ func TestFetchesAreCheckedInReceiveOrder(t *testing.T) {
 }
 
 func TestFetchPastLogEndIsNotCheckedAgainstLog(t *testing.T) {
-	tr := bare()
+	tr := newOfflineT()
 	raw, err := model.ProduceBatch{ProducerID: 7, BaseSequence: 0, Transactional: true, Values: [][]byte{{1}}}.Encode()
 	require.NoError(t, err)
 	batches, _, problem := model.Parse(raw)
@@ -123,11 +123,11 @@ func TestFetchesSortByReceiveTime(t *testing.T) {
 	now := time.Now()
 	first := &model.FetchObservation{Conn: 1, HighWatermark: 5, LastStableOffset: 5, Received: now}
 	second := &model.FetchObservation{Conn: 1, HighWatermark: 9, LastStableOffset: 9, Received: now.Add(1)}
-	views := []*model.FetchObservation{second, first}
+	fetches := []*model.FetchObservation{second, first}
 	var history model.MonotonicityChecker
-	for _, v := range inOrder(views) {
-		breaches, _ := history.Check(v)
-		require.Empty(t, breaches)
+	for _, v := range inOrder(fetches) {
+		violations, _ := history.Check(v)
+		require.Empty(t, violations)
 	}
-	require.Equal(t, second, views[0], "sorting must not modify its input")
+	require.Equal(t, second, fetches[0], "sorting must not modify its input")
 }

@@ -16,13 +16,13 @@ import (
 // A correct cluster violates no invariant when transactions interleave at random
 // and fetches share connections.
 func TestNoFalsePositivesUnderLoad(t *testing.T) {
-	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { nothingIsBlamed(t, c, nil) })
+	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { requirePassUnderLoad(t, c, nil) })
 }
 
 func TestNoFalsePositivesDuringLeaderChanges(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-	nothingIsBlamed(t, c, func(t *harness.T, ps []model.Partition, end time.Time) {
+	requirePassUnderLoad(t, c, func(t *harness.T, ps []model.Partition, end time.Time) {
 		for n := int32(0); time.Now().Before(end); n = (n + 1) % 3 {
 			for _, p := range ps {
 				_ = c.Fake().MoveTopicPartition(p.Topic, p.Index, n)
@@ -34,14 +34,14 @@ func TestNoFalsePositivesDuringLeaderChanges(t *testing.T) {
 
 // requirePassUnderLoad produces and fetches concurrently and requires the
 // scenario to pass. If background is not nil, it runs alongside the load.
-func nothingIsBlamed(t *testing.T, c *kafkatest.Cluster, beside func(*harness.T, []model.Partition, time.Time)) {
+func requirePassUnderLoad(t *testing.T, c *kafkatest.Cluster, background func(*harness.T, []model.Partition, time.Time)) {
 	t.Helper()
 	s := harnesstest.NewCase(func(t *harness.T) {
 		ps := t.NewPartitions(2)
 		end := time.Now().Add(2 * time.Second)
 		var all []func()
-		if beside != nil {
-			all = append(all, func() { beside(t, ps, end) })
+		if background != nil {
+			all = append(all, func() { background(t, ps, end) })
 		}
 		for i := range 4 {
 			all = append(all, func() { writeAtRandom(t, ps, uint64(i), end) })

@@ -12,7 +12,7 @@ import (
 )
 
 // newOfflineT returns a T that tracks partition state but has no cluster.
-func bare() *T {
+func newOfflineT() *T {
 	return &T{
 		run: &Runner{}, Case: &Case{ID: "T-01", Class: Must}, partitionStates: map[model.Partition]*partitionState{},
 	}
@@ -21,37 +21,37 @@ func bare() *T {
 var p0 = model.Partition{Topic: "t", Index: 0}
 
 // producerInTxn returns a producer with an ongoing transaction.
-func (t *T) writer(name string, id int64) *Producer {
+func (t *T) producerInTxn(name string, id int64) *Producer {
 	w := t.NewUninitializedProducer(name, time.Minute)
 	w.begin(id, 0)
 	w.MarkTxnStarted()
 	return w
 }
 
-func pinned(t *T) (firsts []int64) {
+func openTxnOffsets(t *T) (offsets []int64) {
 	now := time.Now()
 	for _, open := range t.OpenTxnsDuring(p0, now, now) {
-		firsts = append(firsts, open.First)
+		offsets = append(offsets, open.First)
 	}
-	return firsts
+	return offsets
 }
 
 func TestOpenTxnsHoldBackLSO(t *testing.T) {
-	tr := bare()
-	a, b := tr.writer("a", 7), tr.writer("b", 8)
+	tr := newOfflineT()
+	a, b := tr.producerInTxn("a", 7), tr.producerInTxn("b", 8)
 	a.pin(p0, 3, time.Now())
 	b.pin(p0, 5, time.Now())
 	a.pin(p0, 6, time.Now())
-	require.Equal(t, []int64{3, 5}, pinned(tr), "each transaction starts at its first batch")
+	require.Equal(t, []int64{3, 5}, openTxnOffsets(tr), "each transaction starts at its first batch")
 	require.EqualValues(t, 3, tr.stable(p0))
 
-	before, quiet := tr.idleState(p0)
-	require.True(t, quiet)
+	before, idle := tr.idleState(p0)
+	require.True(t, idle)
 	tr.MarkTxnEnding("a")
-	require.Equal(t, []int64{5}, pinned(tr))
+	require.Equal(t, []int64{5}, openTxnOffsets(tr))
 	require.EqualValues(t, 3, tr.stable(p0), "the LSO stays until the marker is written")
-	after, quiet := tr.idleState(p0)
-	require.False(t, quiet, "a marker is in flight")
+	after, idle := tr.idleState(p0)
+	require.False(t, idle, "a marker is in flight")
 	require.NotEqual(t, before, after)
 }
 
@@ -76,18 +76,18 @@ func TestOpenDuringRequiresWholeInterval(t *testing.T) {
 
 // The transaction timeout runs from the transaction's first request.
 func TestNearlyExpiredTxnIsNotAssumedOpen(t *testing.T) {
-	tr := bare()
-	w := tr.writer("a", 7)
+	tr := newOfflineT()
+	w := tr.producerInTxn("a", 7)
 	w.TxnStart = time.Now().Add(-58 * time.Second)
 	w.pin(p0, 3, time.Now())
-	require.Empty(t, pinned(tr), "the timeout has almost elapsed")
-	_, quiet := tr.idleState(p0)
-	require.False(t, quiet)
+	require.Empty(t, openTxnOffsets(tr), "the timeout has almost elapsed")
+	_, idle := tr.idleState(p0)
+	require.False(t, idle)
 }
 
 func TestDuplicateBatchesOpenNoTxn(t *testing.T) {
-	tr := bare()
-	w := tr.writer("a", 7)
+	tr := newOfflineT()
+	w := tr.producerInTxn("a", 7)
 	w.pin(p0, 3, time.Now())
 	w.pin(p0, 4, time.Now())
 	tr.MarkTxnEnding("a")
@@ -95,88 +95,88 @@ func TestDuplicateBatchesOpenNoTxn(t *testing.T) {
 	w.MarkTxnStarted()
 	w.pin(p0, 3, time.Now())
 	w.pin(p0, 4, time.Now())
-	require.Empty(t, pinned(tr), "a duplicate batch keeps its original offset")
+	require.Empty(t, openTxnOffsets(tr), "a duplicate batch keeps its original offset")
 	w.pin(p0, -1, time.Now())
-	require.Empty(t, pinned(tr), "the broker returned no offset")
+	require.Empty(t, openTxnOffsets(tr), "the broker returned no offset")
 	w.pin(p0, 9, time.Now())
-	require.Equal(t, []int64{9}, pinned(tr))
+	require.Equal(t, []int64{9}, openTxnOffsets(tr))
 }
 
 // A write that was in flight when EndTxn was sent may belong to the ended
 // transaction.
 func TestWriteConcurrentWithEndTxn(t *testing.T) {
-	tr := bare()
-	w := tr.writer("a", 7)
+	tr := newOfflineT()
+	w := tr.producerInTxn("a", 7)
 	sent := time.Now()
 	time.Sleep(time.Millisecond)
 	tr.MarkTxnEnding("a")
 	w.pin(p0, 3, sent)
-	require.Empty(t, pinned(tr))
-	_, quiet := tr.idleState(p0)
-	require.False(t, quiet)
+	require.Empty(t, openTxnOffsets(tr))
+	_, idle := tr.idleState(p0)
+	require.False(t, idle)
 
-	w = tr.writer("b", 8)
+	w = tr.producerInTxn("b", 8)
 	w.MarkPartitionsAdded(p0)
 	sent = time.Now()
 	time.Sleep(time.Millisecond)
 	tr.MarkTxnEnding("b")
 	w.pin(p0, 5, sent)
-	require.Empty(t, pinned(tr))
+	require.Empty(t, openTxnOffsets(tr))
 }
 
 // A partition added to a transaction may get a marker even if no record was
 // written to it.
 func TestPartitionAddedWithoutWrites(t *testing.T) {
-	tr := bare()
-	w := tr.writer("a", 7)
-	leave := w.MarkPartitionsAdded(p0)
-	require.Empty(t, pinned(tr))
+	tr := newOfflineT()
+	w := tr.producerInTxn("a", 7)
+	undo := w.MarkPartitionsAdded(p0)
+	require.Empty(t, openTxnOffsets(tr))
 	require.EqualValues(t, -1, tr.stable(p0))
-	_, quiet := tr.idleState(p0)
-	require.True(t, quiet)
+	_, idle := tr.idleState(p0)
+	require.True(t, idle)
 	tr.MarkTxnEnding("a")
-	_, quiet = tr.idleState(p0)
-	require.False(t, quiet, "the marker occupies an offset")
-	leave()
-	_, quiet = tr.idleState(p0)
-	require.False(t, quiet, "undo has no effect after EndTxn")
+	_, idle = tr.idleState(p0)
+	require.False(t, idle, "the marker occupies an offset")
+	undo()
+	_, idle = tr.idleState(p0)
+	require.False(t, idle, "undo has no effect after EndTxn")
 
 	other := model.Partition{Topic: "t", Index: 1}
-	w = tr.writer("b", 8)
+	w = tr.producerInTxn("b", 8)
 	w.MarkPartitionsAdded(other)()
 	tr.MarkTxnEnding("b")
-	_, quiet = tr.idleState(other)
-	require.True(t, quiet, "the coordinator rejected AddPartitionsToTxn")
+	_, idle = tr.idleState(other)
+	require.True(t, idle, "the coordinator rejected AddPartitionsToTxn")
 }
 
 func TestAddPartitionsAndWriteTrackOneTxn(t *testing.T) {
-	tr := bare()
-	w := tr.writer("a", 7)
+	tr := newOfflineT()
+	w := tr.producerInTxn("a", 7)
 	w.MarkPartitionsAdded(p0)
 	w.pin(p0, 3, time.Now())
 	w.MarkPartitionsAdded(p0)
 	require.Len(t, tr.partitionStates[p0].openTxns, 1)
-	require.Equal(t, []int64{3}, pinned(tr))
+	require.Equal(t, []int64{3}, openTxnOffsets(tr))
 }
 
 func TestUnresolvedWritePreventsIdle(t *testing.T) {
-	tr := bare()
+	tr := newOfflineT()
 	tr.BeginWrite(p0)
-	_, quiet := tr.idleState(p0)
-	require.False(t, quiet)
+	_, idle := tr.idleState(p0)
+	require.False(t, idle)
 	tr.EndWrite(p0, nil)
-	_, quiet = tr.idleState(p0)
-	require.True(t, quiet)
+	_, idle = tr.idleState(p0)
+	require.True(t, idle)
 	tr.MarkWriteIndeterminate(p0)
-	_, quiet = tr.idleState(p0)
-	require.False(t, quiet)
+	_, idle = tr.idleState(p0)
+	require.False(t, idle)
 }
 
 // A recreated topic must not inherit the state of the deleted topic.
 func TestMarkDeletedResetsPartitionState(t *testing.T) {
 	t.Parallel()
-	tr := bare()
-	w := tr.writer("x", 7)
+	tr := newOfflineT()
+	w := tr.producerInTxn("x", 7)
 	w.pin(p0, 0, w.TxnStart)
 	tr.recordFetch(&model.FetchObservation{Partition: p0, HighWatermark: 9})
 	tr.MarkDeleted(p0)

@@ -23,7 +23,7 @@ import (
 
 // editFirstResponse returns a fault that modifies only the first response of an
 // API.
-func once(key kmsg.Key, do func(*mutant.Call)) mutant.Fault {
+func editFirstResponse(key kmsg.Key, do func(*mutant.Call)) mutant.Fault {
 	done := false
 	return mutant.Fault{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
 		if !done {
@@ -33,7 +33,7 @@ func once(key kmsg.Key, do func(*mutant.Call)) mutant.Fault {
 	}}
 }
 
-func produceCode(code int16) func(*mutant.Call) {
+func setProduceError(code int16) func(*mutant.Call) {
 	return func(c *mutant.Call) {
 		p := &c.Response.(*kmsg.ProduceResponse).Topics[0].Partitions[0]
 		p.ErrorCode, p.BaseOffset = code, -1
@@ -42,42 +42,42 @@ func produceCode(code int16) func(*mutant.Call) {
 
 // writeAndCommit is a scenario body that writes one non-transactional batch and
 // commits one transactional batch.
-func writes(t *harness.T) {
+func writeAndCommit(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	t.WriteNonTransactional(p, 1)
 	w.Write(p, 2)
 	w.Commit()
-	_, quiet := t.IdleState(p)
+	_, idle := t.IdleState(p)
 	l := t.ReadLog(p)
-	t.Precondition(quiet && len(l.Batches) == 3, "idle %v, %s", quiet, l)
+	t.Precondition(idle && len(l.Batches) == 3, "idle %v, %s", idle, l)
 }
 
 func TestProduceWithAmbiguousError(t *testing.T) {
 	t.Parallel()
 	for _, code := range []*kerr.Error{kerr.NotLeaderForPartition, kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend} {
 		t.Run("non-transactional batch, "+code.Message, func(t *testing.T) {
-			r, _ := harnesstest.RunWithFault(t, once(kmsg.Produce, produceCode(code.Code)), nil, harnesstest.NewCase(writes))
+			r, _ := harnesstest.RunWithFault(t, editFirstResponse(kmsg.Produce, setProduceError(code.Code)), nil, harnesstest.NewCase(writeAndCommit))
 			require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 		})
 		t.Run("non-transactional batch visible late, "+code.Message, func(t *testing.T) {
-			refused, looks := false, 0
-			d := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
+			rejected, listCalls := false, 0
+			fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 				if list, ok := c.Response.(*kmsg.ListOffsetsResponse); ok {
-					if looks++; looks <= 2 {
+					if listCalls++; listCalls <= 2 {
 						list.Topics[0].Partitions[0].Offset = 0
 					}
-				} else if !refused {
-					refused = true
-					produceCode(code.Code)(c)
+				} else if !rejected {
+					rejected = true
+					setProduceError(code.Code)(c)
 				}
 			}}
-			r, _ := harnesstest.RunWithFault(t, d, nil, harnesstest.NewCase(writes))
+			r, _ := harnesstest.RunWithFault(t, fault, nil, harnesstest.NewCase(writeAndCommit))
 			require.Equal(t, harness.Inconclusive, r.Outcome, harnesstest.FormatFindings(r))
 			require.Contains(t, r.Reason, "the batch is there twice")
 		})
 	}
 	t.Run("batch with a producer ID", func(t *testing.T) {
-		r, _ := harnesstest.RunWithFault(t, once(kmsg.Produce, produceCode(kerr.NotEnoughReplicasAfterAppend.Code)), nil, harnesstest.NewCase(func(t *harness.T) {
+		r, _ := harnesstest.RunWithFault(t, editFirstResponse(kmsg.Produce, setProduceError(kerr.NotEnoughReplicasAfterAppend.Code)), nil, harnesstest.NewCase(func(t *harness.T) {
 			p, w := t.NewPartition(), t.NewProducer()
 			w.Write(p, 2)
 			w.Commit()
@@ -87,12 +87,12 @@ func TestProduceWithAmbiguousError(t *testing.T) {
 		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
 	})
 	t.Run("rejected and not written", func(t *testing.T) {
-		refused := false
+		rejected := false
 		r, _ := harnesstest.RunWithFault(t, mutant.Fault{Keys: []kmsg.Key{kmsg.Produce}, Request: func(c *mutant.Call) {
-			if refused {
+			if rejected {
 				return
 			}
-			refused = true
+			rejected = true
 			req := c.Request.(*kmsg.ProduceRequest)
 			resp := req.ResponseKind().(*kmsg.ProduceResponse)
 			topic := kmsg.NewProduceResponseTopic()
@@ -102,12 +102,12 @@ func TestProduceWithAmbiguousError(t *testing.T) {
 			topic.Partitions = append(topic.Partitions, p)
 			resp.Topics = append(resp.Topics, topic)
 			c.Response = resp
-		}}, nil, harnesstest.NewCase(writes))
+		}}, nil, harnesstest.NewCase(writeAndCommit))
 		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
 	})
 	t.Run("retries time out", func(t *testing.T) {
-		d := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce}, Response: produceCode(kerr.RequestTimedOut.Code)}
-		r, _ := harnesstest.RunWithFault(t, d, harnesstest.ShortTimeouts, harnesstest.NewCase(writes))
+		fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce}, Response: setProduceError(kerr.RequestTimedOut.Code)}
+		r, _ := harnesstest.RunWithFault(t, fault, harnesstest.ShortTimeouts, harnesstest.NewCase(writeAndCommit))
 		require.Equal(t, harness.Inconclusive, r.Outcome)
 		require.Contains(t, r.Reason, "still REQUEST_TIMED_OUT")
 		require.Equal(t, harness.CauseUnavailable, r.Cause)
@@ -117,7 +117,7 @@ func TestProduceWithAmbiguousError(t *testing.T) {
 // A throttled Fetch response is empty even if the partition has records.
 func TestThrottledFetchesAreNotChecked(t *testing.T) {
 	throttled := 0
-	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+	fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if throttled++; throttled%2 == 0 {
 			return
 		}
@@ -130,8 +130,8 @@ func TestThrottledFetchesAreNotChecked(t *testing.T) {
 			}
 		}
 	}}
-	r, _ := harnesstest.RunWithFault(t, d, nil, harnesstest.NewCase(func(t *harness.T) {
-		writes(t)
+	r, _ := harnesstest.RunWithFault(t, fault, nil, harnesstest.NewCase(func(t *harness.T) {
+		writeAndCommit(t)
 		p := t.FirstPartition()
 		t.WantDelivered(p, 0, 0, 1, 2)
 	}))
@@ -142,7 +142,7 @@ func TestThrottledFetchesAreNotChecked(t *testing.T) {
 // laggingLSO returns a fault that holds back the LSO and the read_committed
 // records for some time after a marker is written. Each topic takes the next
 // duration in lags, and the last duration applies to all remaining topics.
-func lagging(lags ...time.Duration) mutant.Fault {
+func laggingLSO(lags ...time.Duration) mutant.Fault {
 	since, lagOf := map[string]time.Time{}, map[string]time.Duration{}
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.FetchResponse)
@@ -165,7 +165,7 @@ func lagging(lags ...time.Duration) mutant.Fault {
 	}}
 }
 
-func settles(t *harness.T) {
+func commitAndCheckLSO(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	t.WriteNonTransactional(p, 1)
 	w.Write(p, 2)
@@ -180,11 +180,11 @@ func settles(t *harness.T) {
 func TestLaggingLSOIsALivenessFailure(t *testing.T) {
 	t.Parallel()
 	t.Run("in time", func(t *testing.T) {
-		r, _ := harnesstest.RunWithFault(t, lagging(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(settles))
+		r, _ := harnesstest.RunWithFault(t, laggingLSO(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(commitAndCheckLSO))
 		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	})
 	t.Run("in time, without an explicit wait", func(t *testing.T) {
-		r, _ := harnesstest.RunWithFault(t, lagging(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(func(t *harness.T) {
+		r, _ := harnesstest.RunWithFault(t, laggingLSO(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(func(t *harness.T) {
 			p, w := t.NewPartition(), t.NewProducer()
 			t.WriteNonTransactional(p, 1)
 			w.Write(p, 2)
@@ -195,12 +195,12 @@ func TestLaggingLSOIsALivenessFailure(t *testing.T) {
 		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	})
 	t.Run("late once", func(t *testing.T) {
-		r, _ := harnesstest.RunWithFault(t, lagging(time.Hour, 0), harnesstest.ShortTimeouts, harnesstest.NewCase(settles))
+		r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour, 0), harnesstest.ShortTimeouts, harnesstest.NewCase(commitAndCheckLSO))
 		require.Equal(t, harness.Warn, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 		require.Contains(t, r.Reason, "flaky")
 	})
 	t.Run("never", func(t *testing.T) {
-		r, _ := harnesstest.RunWithFault(t, lagging(time.Hour), harnesstest.ShortTimeouts, harnesstest.NewCase(settles))
+		r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour), harnesstest.ShortTimeouts, harnesstest.NewCase(commitAndCheckLSO))
 		require.Equal(t, harness.Fail, r.Outcome)
 	})
 }
@@ -210,12 +210,12 @@ func TestLaggingLSOIsALivenessFailure(t *testing.T) {
 func TestColdStartWaitsForCoordinator(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
-	d := mutant.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Response: func(c *mutant.Call) {
+	fault := mutant.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Response: func(c *mutant.Call) {
 		if time.Since(begin) < 3*time.Second {
 			c.Response.(*kmsg.FindCoordinatorResponse).ErrorCode = kerr.CoordinatorNotAvailable.Code
 		}
 	}}
-	r, _ := harnesstest.RunWithFault(t, d, harnesstest.ShortTimeouts, harnesstest.NewCase(writes))
+	r, _ := harnesstest.RunWithFault(t, fault, harnesstest.ShortTimeouts, harnesstest.NewCase(writeAndCommit))
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }
 
@@ -223,15 +223,15 @@ func TestColdStartWaitsForCoordinator(t *testing.T) {
 func TestColdStartRetriesDisconnects(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	cuts := 0
+	disconnects := 0
 	c.Fake().ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
 		c.Fake().KeepControl()
-		if cuts++; cuts == 5 {
+		if disconnects++; disconnects == 5 {
 			c.Fake().DropControl()
 		}
 		return nil, errors.New("the broker is not ready"), true
 	})
-	r := harnesstest.Run(t.Context(), t, c, harnesstest.ShortTimeouts, harnesstest.NewCase(writes)).Results[0]
+	r := harnesstest.Run(t.Context(), t, c, harnesstest.ShortTimeouts, harnesstest.NewCase(writeAndCommit)).Results[0]
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }
 
@@ -239,22 +239,22 @@ func TestColdStartRetriesDisconnects(t *testing.T) {
 // high watermark catches up.
 func TestNewLeaderErrorsAreRetried(t *testing.T) {
 	t.Parallel()
-	left := 3
-	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
+	remaining := 3
+	fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch, kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 		switch resp := c.Response.(type) {
 		case *kmsg.FetchResponse:
-			if p := &resp.Topics[0].Partitions[0]; left > 0 && c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadCommitted {
-				left--
+			if p := &resp.Topics[0].Partitions[0]; remaining > 0 && c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadCommitted {
+				remaining--
 				p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.RecordBatches = kerr.OffsetOutOfRange.Code, -1, -1, nil
 			}
 		case *kmsg.ListOffsetsResponse:
-			if p := &resp.Topics[0].Partitions[0]; left == 2 {
-				left--
+			if p := &resp.Topics[0].Partitions[0]; remaining == 2 {
+				remaining--
 				p.ErrorCode, p.Offset = kerr.OffsetNotAvailable.Code, -1
 			}
 		}
 	}}
-	r, _ := harnesstest.RunWithFault(t, d, nil, harnesstest.NewCase(func(t *harness.T) {
+	r, _ := harnesstest.RunWithFault(t, fault, nil, harnesstest.NewCase(func(t *harness.T) {
 		p := t.NewPartition()
 		t.WriteNonTransactional(p, 3)
 		t.Precondition(true, "")
@@ -265,12 +265,12 @@ func TestNewLeaderErrorsAreRetried(t *testing.T) {
 
 // Fetch responses cannot be verified if the log cannot be read.
 func TestUnreadableLogIsInconclusive(t *testing.T) {
-	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+	fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		if c.Request.(*kmsg.FetchRequest).IsolationLevel == model.ReadUncommitted {
 			c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode = kerr.UnknownServerError.Code
 		}
 	}}
-	r, _ := harnesstest.RunWithFault(t, d, nil, harnesstest.NewCase(func(t *harness.T) {
+	r, _ := harnesstest.RunWithFault(t, fault, nil, harnesstest.NewCase(func(t *harness.T) {
 		p := t.NewPartition()
 		t.WriteNonTransactional(p, 1)
 		t.FetchCommitted(p, 0)
@@ -284,7 +284,7 @@ func TestUnreadableLogIsInconclusive(t *testing.T) {
 // written again, and ExpectedLog records its offsets.
 func TestExpectedLogTracksAmbiguousWrite(t *testing.T) {
 	t.Parallel()
-	r, _ := harnesstest.RunWithFault(t, once(kmsg.Produce, produceCode(kerr.NotLeaderForPartition.Code)), nil, harnesstest.NewCase(func(t *harness.T) {
+	r, _ := harnesstest.RunWithFault(t, editFirstResponse(kmsg.Produce, setProduceError(kerr.NotLeaderForPartition.Code)), nil, harnesstest.NewCase(func(t *harness.T) {
 		b := t.NewExpectedLog()
 		b.WriteNonTransactional(2)
 		b.WriteNonTransactional(1)
@@ -331,15 +331,15 @@ func TestDuplicateMarkersAreTolerated(t *testing.T) {
 
 // disconnectingConn closes itself after sending a request with the given API
 // key, if any disconnects remain.
-type cutting struct {
+type disconnectingConn struct {
 	net.Conn
-	key  kmsg.Key
-	left *atomic.Int64
+	key       kmsg.Key
+	remaining *atomic.Int64
 }
 
-func (c cutting) Write(b []byte) (int, error) {
+func (c disconnectingConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
-	if len(b) >= 6 && binary.BigEndian.Uint16(b[4:]) == uint16(c.key) && c.left.Add(-1) >= 0 { //nolint:gosec // keys are small
+	if len(b) >= 6 && binary.BigEndian.Uint16(b[4:]) == uint16(c.key) && c.remaining.Add(-1) >= 0 { //nolint:gosec // keys are small
 		_ = c.Close()
 	}
 	return n, err
@@ -347,34 +347,34 @@ func (c cutting) Write(b []byte) (int, error) {
 
 // disconnectingDialer returns a dialer whose connections close after sending a
 // request with the given API key, up to remaining times in total.
-func cutter(key kmsg.Key, left *atomic.Int64) func(context.Context, string, string) (net.Conn, error) {
+func disconnectingDialer(key kmsg.Key, remaining *atomic.Int64) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
-		return cutting{conn, key, left}, nil
+		return disconnectingConn{conn, key, remaining}, nil
 	}
 }
 
 // runWithEndTxnDisconnects runs a scenario body. The body sets the counter to
 // the number of EndTxn requests that should lose their connection.
-func cutOff(t *testing.T, script func(t *harness.T, left *atomic.Int64)) harness.Result {
+func runWithEndTxnDisconnects(t *testing.T, body func(t *harness.T, remaining *atomic.Int64)) harness.Result {
 	t.Helper()
-	var left atomic.Int64
+	var remaining atomic.Int64
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	return harnesstest.Run(t.Context(), t, c, func(config *harness.Options) {
-		config.ClientOpts = []kgo.Opt{kgo.SeedBrokers(c.Addrs()...), kgo.Dialer(cutter(kmsg.EndTxn, &left))}
-	}, harnesstest.NewCase(func(t *harness.T) { script(t, &left) })).Results[0]
+		config.ClientOpts = []kgo.Opt{kgo.SeedBrokers(c.Addrs()...), kgo.Dialer(disconnectingDialer(kmsg.EndTxn, &remaining))}
+	}, harnesstest.NewCase(func(t *harness.T) { body(t, &remaining) })).Results[0]
 }
 
 // An occasional disconnect is retried, not treated as a rejection.
 func TestRequestIsRetriedAfterDisconnect(t *testing.T) {
 	t.Parallel()
 	for _, k := range []struct {
-		name string
-		cuts int64
-		want harness.Outcome
+		name        string
+		disconnects int64
+		want        harness.Outcome
 	}{
 		{"never", 0, harness.Pass},
 		{"once", 1, harness.Pass},
@@ -382,14 +382,14 @@ func TestRequestIsRetriedAfterDisconnect(t *testing.T) {
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			t.Parallel()
-			r := cutOff(t, func(t *harness.T, left *atomic.Int64) {
+			r := runWithEndTxnDisconnects(t, func(t *harness.T, remaining *atomic.Int64) {
 				p, w := t.NewPartition(), t.NewProducer()
 				w.Write(p, 1)
 				w.Fence()
 				t.Precondition(true, "")
-				left.Store(k.cuts)
+				remaining.Store(k.disconnects)
 				t.WantRejected(p, "EndTxn of a fenced producer", w.TryEndTxn(true), harness.FencedEndTxnErrors)
-				left.Store(0)
+				remaining.Store(0)
 			})
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 		})
@@ -399,14 +399,14 @@ func TestRequestIsRetriedAfterDisconnect(t *testing.T) {
 // A repeated EndTxn that gets no response is not treated as rejected.
 func TestEndTxnWithoutResponseIsInconclusive(t *testing.T) {
 	t.Parallel()
-	r := cutOff(t, func(t *harness.T, left *atomic.Int64) {
+	r := runWithEndTxnDisconnects(t, func(t *harness.T, remaining *atomic.Int64) {
 		p, w := t.NewPartition(), t.NewProducer()
 		w.Write(p, 1)
 		same := w.EndTxnRequest(true)
 		w.Commit()
 		t.Precondition(true, "")
-		left.Store(1000)
-		defer left.Store(0)
+		remaining.Store(1000)
+		defer remaining.Store(0)
 		w.SendEndTxn(same)
 	})
 	require.Equal(t, harness.Inconclusive, r.Outcome, harnesstest.FormatFindings(r))

@@ -21,15 +21,15 @@ import (
 
 func TestMain(m *testing.M) { harnesstest.Main(m) }
 
-func as(class harness.Class, s *harness.Case) *harness.Case { s.Class = class; return s }
+func withClass(class harness.Class, s *harness.Case) *harness.Case { s.Class = class; return s }
 
-var nowhere = model.Partition{}
+var noPartition = model.Partition{}
 
 func TestScenarioOutcomes(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	seen := func(t *harness.T) { t.Precondition(true, "") }
-	miss := func(class harness.Class) func(*harness.T) {
-		return func(t *harness.T) { seen(t); t.ExpectAs(class, false, nowhere, -1, "e", "o") }
+	meetPrecondition := func(t *harness.T) { t.Precondition(true, "") }
+	failAs := func(class harness.Class) func(*harness.T) {
+		return func(t *harness.T) { meetPrecondition(t); t.ExpectAs(class, false, noPartition, -1, "e", "o") }
 	}
 	for _, k := range []struct {
 		name   string
@@ -37,22 +37,22 @@ func TestScenarioOutcomes(t *testing.T) {
 		want   harness.Outcome
 		reason string
 	}{
-		{"no failed assertion", harnesstest.NewCase(seen), harness.Pass, ""},
+		{"no failed assertion", harnesstest.NewCase(meetPrecondition), harness.Pass, ""},
 		{"no precondition checked", harnesstest.NewCase(func(*harness.T) {}), harness.Inconclusive, "no witness"},
 		{"unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "the log is %s", "empty") }), harness.Inconclusive, "no witness: the log is empty"},
 		{"one of two preconditions unmet", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "x"); t.Precondition(true, "") }), harness.Inconclusive, "no witness: x"},
-		{"failure with an unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Expect(false, nowhere, -1, "e", "o"); t.Precondition(false, "x") }), harness.Inconclusive, "no witness: x"},
-		{"MUST assertion fails", harnesstest.NewCase(miss(harness.Must)), harness.Fail, ""},
-		{"SHOULD assertion fails", harnesstest.NewCase(miss(harness.Should)), harness.Warn, ""},
-		{"INFO assertion fails", harnesstest.NewCase(miss(harness.Info)), harness.Pass, ""},
-		{"assertion fails in a SHOULD scenario", as(harness.Should, harnesstest.NewCase(func(t *harness.T) { seen(t); t.Expect(false, nowhere, -1, "e", "o") })), harness.Warn, ""},
+		{"failure with an unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Expect(false, noPartition, -1, "e", "o"); t.Precondition(false, "x") }), harness.Inconclusive, "no witness: x"},
+		{"MUST assertion fails", harnesstest.NewCase(failAs(harness.Must)), harness.Fail, ""},
+		{"SHOULD assertion fails", harnesstest.NewCase(failAs(harness.Should)), harness.Warn, ""},
+		{"INFO assertion fails", harnesstest.NewCase(failAs(harness.Info)), harness.Pass, ""},
+		{"assertion fails in a SHOULD scenario", withClass(harness.Should, harnesstest.NewCase(func(t *harness.T) { meetPrecondition(t); t.Expect(false, noPartition, -1, "e", "o") })), harness.Warn, ""},
 		{"skipped", harnesstest.NewCase(func(t *harness.T) { t.Skip(harness.ReasonConfigRejected, "x") }), harness.Skip, harness.ReasonConfigRejected},
-		{"skipped after a failure", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.Skip(harness.ReasonConfigRejected, "x") }), harness.Fail, harness.ReasonConfigRejected},
+		{"skipped after a failure", harnesstest.NewCase(func(t *harness.T) { failAs(harness.Must)(t); t.Skip(harness.ReasonConfigRejected, "x") }), harness.Fail, harness.ReasonConfigRejected},
 		{"inconclusive", harnesstest.NewCase(func(t *harness.T) { t.Inconclusivef("it is %d", 7) }), harness.Inconclusive, "it is 7"},
-		{"inconclusive after a failure", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.Inconclusivef("x") }), harness.Fail, "x"},
-		{"unchecked consumer", harnesstest.NewCase(func(t *harness.T) { seen(t); t.MarkConsumerUnchecked("client x") }), harness.Inconclusive, "client x"},
-		{"cluster failure and unchecked consumer", harnesstest.NewCase(func(t *harness.T) { miss(harness.Must)(t); t.MarkConsumerUnchecked("client x") }), harness.Fail, "client x"},
-		{"inconclusive after a warning", harnesstest.NewCase(func(t *harness.T) { miss(harness.Should)(t); t.Inconclusivef("x") }), harness.Inconclusive, "x"},
+		{"inconclusive after a failure", harnesstest.NewCase(func(t *harness.T) { failAs(harness.Must)(t); t.Inconclusivef("x") }), harness.Fail, "x"},
+		{"unchecked consumer", harnesstest.NewCase(func(t *harness.T) { meetPrecondition(t); t.MarkConsumerUnchecked("client x") }), harness.Inconclusive, "client x"},
+		{"cluster failure and unchecked consumer", harnesstest.NewCase(func(t *harness.T) { failAs(harness.Must)(t); t.MarkConsumerUnchecked("client x") }), harness.Fail, "client x"},
+		{"inconclusive after a warning", harnesstest.NewCase(func(t *harness.T) { failAs(harness.Should)(t); t.Inconclusivef("x") }), harness.Inconclusive, "x"},
 		{"not authorized", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("create topic", nil, kerr.TopicAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
 		{"declined by a policy", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("create topic", kerr.PolicyViolation.Code) }), harness.Skip, harness.ReasonConfigRejected},
 		{"declined for a missing ACL", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("x", kerr.ClusterAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
@@ -73,13 +73,13 @@ func TestScenarioOutcomes(t *testing.T) {
 
 func TestPanicIsAttributedToChecker(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	for name, script := range map[string]func(*harness.T){
+	for name, body := range map[string]func(*harness.T){
 		"in the scenario body":    func(*harness.T) { panic("oh") },
 		"in a concurrent step":    func(t *harness.T) { t.Concurrently(func() { panic("oh") }, func() { t.Sleep(time.Minute, "the end") }) },
 		"in the invariant checks": func(t *harness.T) { t.Precondition(true, ""); t.CorruptFetches() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := harnesstest.RunCase(t, c, harnesstest.NewCase(script))
+			r := harnesstest.RunCase(t, c, harnesstest.NewCase(body))
 			require.Equal(t, harness.Inconclusive, r.Outcome)
 			require.Len(t, r.Findings, 1)
 			require.Equal(t, harness.SubjectChecker, r.Findings[0].Subject)
@@ -105,8 +105,8 @@ func TestRepeatedFindingsAreCollapsed(t *testing.T) {
 	r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(func(t *harness.T) {
 		t.Precondition(true, "")
 		for range 10 {
-			t.Expect(false, nowhere, -1, "e", "o")
-			t.ExpectAs(harness.Should, false, nowhere, -1, "e", "o")
+			t.Expect(false, noPartition, -1, "e", "o")
+			t.ExpectAs(harness.Should, false, noPartition, -1, "e", "o")
 		}
 	}))
 	require.Len(t, r.Findings, 6)
@@ -125,27 +125,27 @@ func TestScenarioRetryPolicy(t *testing.T) {
 	for _, k := range []struct {
 		name   string
 		class  harness.Class
-		script func(t *harness.T, first bool)
+		body   func(t *harness.T, first bool)
 		runs   int
 		want   harness.Outcome
 		reason string
 	}{
-		{"LIVE, in time on retry", harness.Live, func(t *harness.T, first bool) { t.Expect(!first, nowhere, -1, "e", "late") }, 2, harness.Warn, "flaky"},
-		{"LIVE, late both times", harness.Live, func(t *harness.T, _ bool) { t.Expect(false, nowhere, -1, "e", "late") }, 2, harness.Fail, ""},
+		{"LIVE, in time on retry", harness.Live, func(t *harness.T, first bool) { t.Expect(!first, noPartition, -1, "e", "late") }, 2, harness.Warn, "flaky"},
+		{"LIVE, late both times", harness.Live, func(t *harness.T, _ bool) { t.Expect(false, noPartition, -1, "e", "late") }, 2, harness.Fail, ""},
 		{"LIVE, inconclusive on retry", harness.Live, func(t *harness.T, first bool) {
-			t.Expect(!first, nowhere, -1, "e", "late")
+			t.Expect(!first, noPartition, -1, "e", "late")
 			if !first {
 				t.Inconclusivef("x")
 			}
 		}, 2, harness.Inconclusive, "x"},
 		{"LIVE, skipped on retry", harness.Live, func(t *harness.T, first bool) {
-			t.Expect(!first, nowhere, -1, "e", "late")
+			t.Expect(!first, noPartition, -1, "e", "late")
 			if !first {
 				t.Skip(harness.ReasonConfigRejected, "x")
 			}
 		}, 2, harness.Inconclusive, "could not be tried again: config-refused"},
 		{"LIVE, in time", harness.Live, func(*harness.T, bool) {}, 1, harness.Pass, ""},
-		{"LIVE, unsafe once", harness.Live, func(t *harness.T, first bool) { t.ExpectAs(harness.Must, !first, nowhere, -1, "e", "unsafe") }, 1, harness.Fail, ""},
+		{"LIVE, unsafe once", harness.Live, func(t *harness.T, first bool) { t.ExpectAs(harness.Must, !first, noPartition, -1, "e", "unsafe") }, 1, harness.Fail, ""},
 		{"LIVE, extra record once", harness.Live, func(t *harness.T, first bool) {
 			p := t.NewPartition()
 			t.WriteNonTransactional(p, 1)
@@ -171,33 +171,33 @@ func TestScenarioRetryPolicy(t *testing.T) {
 			}
 		}, 1, harness.Fail, ""},
 		{"LIVE, late and unsafe once", harness.Live, func(t *harness.T, first bool) {
-			t.Expect(!first, nowhere, -1, "e", "late")
-			t.ExpectAs(harness.Must, !first, nowhere, -1, "e", "unsafe")
+			t.Expect(!first, noPartition, -1, "e", "late")
+			t.ExpectAs(harness.Must, !first, noPartition, -1, "e", "unsafe")
 		}, 1, harness.Fail, ""},
 		{"LIVE, invariant violated once", harness.Live, func(t *harness.T, first bool) {
-			t.Expect(!first, nowhere, -1, "e", "late")
+			t.Expect(!first, noPartition, -1, "e", "late")
 			if first {
-				t.ReportViolation(nowhere, model.Violation{Invariant: "U3", Severity: model.Failure})
+				t.ReportViolation(noPartition, model.Violation{Invariant: "U3", Severity: model.Failure})
 			}
 		}, 1, harness.Fail, ""},
-		{"MUST, unsafe once", harness.Must, func(t *harness.T, first bool) { t.Expect(!first, nowhere, -1, "e", "unsafe") }, 1, harness.Fail, ""},
-		{"MUST, liveness assertion fails once", harness.Must, func(t *harness.T, first bool) { t.ExpectAs(harness.Live, !first, nowhere, -1, "e", "late") }, 2, harness.Warn, "flaky"},
+		{"MUST, unsafe once", harness.Must, func(t *harness.T, first bool) { t.Expect(!first, noPartition, -1, "e", "unsafe") }, 1, harness.Fail, ""},
+		{"MUST, liveness assertion fails once", harness.Must, func(t *harness.T, first bool) { t.ExpectAs(harness.Live, !first, noPartition, -1, "e", "late") }, 2, harness.Warn, "flaky"},
 		{"MUST, failure after a timeout", harness.Must, func(t *harness.T, first bool) {
 			if first {
 				t.MarkLate()
 			}
-			t.Expect(!first, nowhere, -1, "e", "o")
+			t.Expect(!first, noPartition, -1, "e", "o")
 		}, 2, harness.Inconclusive, "not again with its bounds doubled"},
 		{"MUST, failure after a timeout, skipped on retry", harness.Must, func(t *harness.T, first bool) {
 			if !first {
 				t.Skip(harness.ReasonConfigRejected, "x")
 			}
 			t.MarkLate()
-			t.Expect(false, nowhere, -1, "e", "o")
+			t.Expect(false, noPartition, -1, "e", "o")
 		}, 2, harness.Inconclusive, "could not be tried again: config-refused"},
 		{"MUST, unsafe after a timeout", harness.Must, func(t *harness.T, first bool) {
 			t.MarkLate()
-			t.ExpectSafe(harness.Must, !first, nowhere, -1, "e", "o")
+			t.ExpectSafe(harness.Must, !first, noPartition, -1, "e", "o")
 		}, 1, harness.Fail, ""},
 		{"MUST, extra record after a timeout", harness.Must, func(t *harness.T, first bool) {
 			p := t.NewPartition()
@@ -242,16 +242,16 @@ func TestScenarioRetryPolicy(t *testing.T) {
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			runs := 0
-			var bounds []time.Duration
-			r := harnesstest.RunCase(t, c, as(k.class, harnesstest.NewCase(func(t *harness.T) {
+			var timeouts []time.Duration
+			r := harnesstest.RunCase(t, c, withClass(k.class, harnesstest.NewCase(func(t *harness.T) {
 				runs++
-				bounds = append(bounds, t.Scale(time.Second))
+				timeouts = append(timeouts, t.Scale(time.Second))
 				t.Precondition(true, "")
-				k.script(t, runs == 1)
+				k.body(t, runs == 1)
 			})))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			require.Contains(t, r.Reason, k.reason)
-			require.Equal(t, []time.Duration{time.Second, 2 * time.Second}[:k.runs], bounds)
+			require.Equal(t, []time.Duration{time.Second, 2 * time.Second}[:k.runs], timeouts)
 			if k.want == harness.Warn {
 				require.Empty(t, r.Findings)
 				require.True(t, strings.HasPrefix(r.Notes[0], "at first: "), r.Notes)
@@ -322,7 +322,7 @@ func TestInconclusiveResultsRecordCause(t *testing.T) {
 		"unchecked consumer":    {func(t *harness.T) { t.Precondition(true, ""); t.MarkConsumerUnchecked("x") }, harness.CauseClient},
 		"panic":                 {func(*harness.T) { panic("x") }, harness.CauseChecker},
 		"skip after a downgraded finding": {func(t *harness.T) {
-			t.Expect(false, nowhere, -1, "e", "o")
+			t.Expect(false, noPartition, -1, "e", "o")
 			t.Precondition(false, "x")
 			t.Skip(harness.ReasonConfigRejected, "x")
 		}, harness.CausePrecondition},
@@ -335,28 +335,28 @@ func TestInconclusiveResultsRecordCause(t *testing.T) {
 
 // runAttempts runs body as a MUST scenario and returns the result and the topic
 // that each attempt created.
-func twice(t *testing.T, script func(t *harness.T, p model.Partition, attempt int)) (r harness.Result, topics []string) {
+func runAttempts(t *testing.T, body func(t *harness.T, p model.Partition, attempt int)) (r harness.Result, topics []string) {
 	t.Helper()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	s := &harness.Case{ID: "Z-01", Class: harness.Must, TxnVersions: harness.OnlyTV1, Run: func(t *harness.T) {
 		t.Precondition(true, "")
 		p := t.NewPartition()
 		topics = append(topics, p.Topic)
-		script(t, p, len(topics))
+		body(t, p, len(topics))
 	}}
 	r = harnesstest.RunCase(t, c, s)
 	return r, topics
 }
 
 func TestLivenessFailureIsRetriedOnNewTopic(t *testing.T) {
-	r, topics := twice(t, func(t *harness.T, p model.Partition, attempt int) {
+	r, topics := runAttempts(t, func(t *harness.T, p model.Partition, attempt int) {
 		t.ExpectAs(harness.Live, attempt == 2, p, -1, "in time", "late")
 	})
 	require.Equal(t, harness.Warn, r.Outcome)
 	require.Len(t, topics, 2)
 	require.NotEqual(t, topics[0], topics[1])
 
-	r, topics = twice(t, func(t *harness.T, p model.Partition, _ int) {
+	r, topics = runAttempts(t, func(t *harness.T, p model.Partition, _ int) {
 		t.ExpectAs(harness.Live, false, p, -1, "in time", "late")
 	})
 	require.Equal(t, harness.Fail, r.Outcome)
@@ -366,7 +366,7 @@ func TestLivenessFailureIsRetriedOnNewTopic(t *testing.T) {
 // A failure that a slow machine cannot explain is final, even if a liveness
 // assertion also failed.
 func TestSafetyFailureIsNotRetried(t *testing.T) {
-	r, topics := twice(t, func(t *harness.T, p model.Partition, attempt int) {
+	r, topics := runAttempts(t, func(t *harness.T, p model.Partition, attempt int) {
 		t.ExpectAs(harness.Live, attempt == 2, p, -1, "in time", "late")
 		t.ExpectAs(harness.Must, attempt == 2, p, -1, "nothing", "aborted record")
 	})
@@ -408,7 +408,7 @@ func TestFindingsIncludeRelevantRequests(t *testing.T) {
 func TestSkipDetail(t *testing.T) {
 	for _, k := range []struct {
 		name           string
-		script         func(*harness.T)
+		body           func(*harness.T)
 		reason, detail string
 	}{
 		{
@@ -441,7 +441,7 @@ func TestSkipDetail(t *testing.T) {
 		{"config mismatch", func(t *harness.T) { t.SkipConfigMismatch("a", "1", "2") }, harness.ReasonConfigRejected, "a of a new topic is 1 where 2 was asked for"},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(k.script))
+			r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(k.body))
 			require.Equal(t, harness.Skip, r.Outcome)
 			require.Equal(t, k.reason, r.Reason)
 			require.Equal(t, k.detail, r.Detail)

@@ -10,14 +10,14 @@ import (
 
 // newRunningT is like newOfflineT, but the T has a context, so it can wait and
 // be stopped.
-func playing(t *testing.T) *T {
-	tr := bare()
+func newRunningT(t *testing.T) *T {
+	tr := newOfflineT()
 	tr.ctx = t.Context()
 	return tr
 }
 
 func TestConcurrentlyWaitsForAll(t *testing.T) {
-	tr := playing(t)
+	tr := newRunningT(t)
 	var a, b bool
 	require.Nil(t, tr.Try(func() { tr.Concurrently(func() { a = true }, func() { b = true }) }))
 	require.True(t, a && b)
@@ -25,7 +25,7 @@ func TestConcurrentlyWaitsForAll(t *testing.T) {
 }
 
 func TestConcurrentlyReportsFirstStop(t *testing.T) {
-	tr := playing(t)
+	tr := newRunningT(t)
 	begin := time.Now()
 	end := tr.Try(func() {
 		tr.Concurrently(
@@ -40,11 +40,11 @@ func TestConcurrentlyReportsFirstStop(t *testing.T) {
 }
 
 func TestWaitUntilChecksAfterLastSleep(t *testing.T) {
-	tr := playing(t)
-	looks := 0
-	require.True(t, tr.WaitUntil(time.Nanosecond, "x", func() bool { looks++; time.Sleep(time.Millisecond); return true }))
-	require.Equal(t, 1, looks)
-	require.True(t, tr.WaitUntil(5*time.Millisecond, "x", func() bool { looks++; return looks == 3 }), "the condition became true during the last sleep")
+	tr := newRunningT(t)
+	checks := 0
+	require.True(t, tr.WaitUntil(time.Nanosecond, "x", func() bool { checks++; time.Sleep(time.Millisecond); return true }))
+	require.Equal(t, 1, checks)
+	require.True(t, tr.WaitUntil(5*time.Millisecond, "x", func() bool { checks++; return checks == 3 }), "the condition became true during the last sleep")
 	require.False(t, tr.WaitUntil(time.Millisecond, "x", func() bool { return false }))
 }
 
@@ -57,21 +57,21 @@ func TestRetryUsesNewNames(t *testing.T) {
 func TestMergeResultsAcrossTxnVersions(t *testing.T) {
 	pass, fail := Result{Outcome: Pass}, Result{Outcome: Fail, Findings: []Finding{{Outcome: Fail}}}
 	skip := Result{Outcome: Skip, Reason: ReasonConfigRejected}
-	undecided, flaky := Result{Outcome: Inconclusive, Reason: "cut"}, Result{Outcome: Warn, Reason: "flaky"}
+	inconclusive, flaky := Result{Outcome: Inconclusive, Reason: "cut"}, Result{Outcome: Warn, Reason: "flaky"}
 	for _, k := range []struct {
 		name        string
 		first, then Result
 		want        Outcome
 		reason      string
-		fact        string
+		note        string
 	}{
 		{"both pass", pass, pass, Pass, "", ""},
 		{"TV1 fails", fail, pass, Fail, "", ""},
 		{"TV2 fails", pass, fail, Fail, "", ""},
-		{"inconclusive then fail", undecided, fail, Fail, "", ""},
-		{"fail then inconclusive", fail, undecided, Fail, "", ""},
-		{"pass then inconclusive", pass, undecided, Inconclusive, "cut", ""},
-		{"inconclusive then warn", undecided, flaky, Inconclusive, "cut", ""},
+		{"inconclusive then fail", inconclusive, fail, Fail, "", ""},
+		{"fail then inconclusive", fail, inconclusive, Fail, "", ""},
+		{"pass then inconclusive", pass, inconclusive, Inconclusive, "cut", ""},
+		{"inconclusive then warn", inconclusive, flaky, Inconclusive, "cut", ""},
 		{"both skipped", skip, skip, Skip, ReasonConfigRejected, ""},
 		{"TV1 skipped", skip, pass, Pass, "", "skipped at TV1: config-refused"},
 		{"TV2 skipped", pass, skip, Pass, "", "skipped at TV2: config-refused"},
@@ -84,7 +84,7 @@ func TestMergeResultsAcrossTxnVersions(t *testing.T) {
 			require.Equal(t, k.want, r.Outcome)
 			require.Equal(t, k.reason, r.Reason)
 			require.Equal(t, []string{"TV1", "TV2"}, r.TxnVersions)
-			require.Equal(t, k.fact, strings.Join(r.Notes, ","))
+			require.Equal(t, k.note, strings.Join(r.Notes, ","))
 		})
 	}
 }

@@ -22,7 +22,7 @@ const always = 1 << 30
 
 // brokerDown returns a fault that fails the given number of CreateTopics
 // requests with INVALID_REPLICATION_FACTOR, as if a broker were down or fenced.
-func brokerAway(times int) mutant.Fault {
+func brokerDown(times int) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		if times--; times < 0 {
 			return
@@ -38,21 +38,21 @@ func brokerAway(times int) mutant.Fault {
 
 // brokerDownAutoCreate is like brokerDown(always) for a cluster that lacks
 // CreateTopics and auto-creates topics on Metadata requests.
-func brokerAwayUnasked() mutant.Fault {
-	damage := harnesstest.WithoutAPIs(kmsg.CreateTopics)
-	announced := damage.Response
-	damage.Keys = append(damage.Keys, kmsg.Metadata)
-	damage.Response = func(c *mutant.Call) {
+func brokerDownAutoCreate() mutant.Fault {
+	fault := harnesstest.WithoutAPIs(kmsg.CreateTopics)
+	editAPIVersions := fault.Response
+	fault.Keys = append(fault.Keys, kmsg.Metadata)
+	fault.Response = func(c *mutant.Call) {
 		resp, ok := c.Response.(*kmsg.MetadataResponse)
 		if !ok {
-			announced(c)
+			editAPIVersions(c)
 			return
 		}
 		for i := range resp.Topics {
 			resp.Topics[i].ErrorCode = kerr.InvalidReplicationFactor.Code
 		}
 	}
-	return damage
+	return fault
 }
 
 // Topic creation fails while a broker is down. The harness waits for the broker,
@@ -60,17 +60,17 @@ func brokerAwayUnasked() mutant.Fault {
 func TestBrokerDownDoesNotSkipScenario(t *testing.T) {
 	t.Parallel()
 	for name, k := range map[string]struct {
-		damage mutant.Fault
+		fault  mutant.Fault
 		want   harness.Outcome
 		reason string
 	}{
-		"briefly":                  {brokerAway(1), harness.Pass, ""},
-		"always":                   {brokerAway(always), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
-		"with topic auto-creation": {brokerAwayUnasked(), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
+		"briefly":                  {brokerDown(1), harness.Pass, ""},
+		"always":                   {brokerDown(always), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
+		"with topic auto-creation": {brokerDownAutoCreate(), harness.Inconclusive, "the topic was not created in time: INVALID_REPLICATION_FACTOR"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r, _ := harnesstest.RunWithFault(t, k.damage, harnesstest.ShortTimeouts, harnesstest.NewCase(writes))
+			r, _ := harnesstest.RunWithFault(t, k.fault, harnesstest.ShortTimeouts, harnesstest.NewCase(writeAndCommit))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			require.Contains(t, r.Reason, k.reason)
 		})
@@ -94,12 +94,12 @@ func TestSharedTopics(t *testing.T) {
 			}
 		}
 	}
-	set := harnesstest.NewCase(use("retention.ms=7777777"))
-	set.ID = "T-03"
-	own := harnesstest.NewCase(use())
-	own.ID, own.DedicatedTopics = "T-02", true
+	configured := harnesstest.NewCase(use("retention.ms=7777777"))
+	configured.ID = "T-03"
+	dedicated := harnesstest.NewCase(use())
+	dedicated.ID, dedicated.DedicatedTopics = "T-02", true
 	report := harnesstest.Run(t.Context(), t, kafkatest.Fake(t, kafkatest.Config{}), func(c *harness.Options) { c.ReuseTopics, c.Parallel = true, 1 },
-		harnesstest.NewCase(use()), set, own)
+		harnesstest.NewCase(use()), configured, dedicated)
 	for _, r := range report.Results {
 		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
 	}
@@ -109,10 +109,10 @@ func TestSharedTopics(t *testing.T) {
 			shared++
 		}
 	}
-	levels := len(report.Results[0].TxnVersions)
-	require.Equal(t, levels, shared, "%v", topics) // each transaction version uses 80 of a topic's 100 partitions
-	require.Len(t, topics, shared+4*levels)
-	require.Len(t, partitions, 240*levels)
+	txnVersions := len(report.Results[0].TxnVersions)
+	require.Equal(t, txnVersions, shared, "%v", topics) // each transaction version uses 80 of a topic's 100 partitions
+	require.Len(t, topics, shared+4*txnVersions)
+	require.Len(t, partitions, 240*txnVersions)
 	for p, n := range partitions {
 		require.Equal(t, 1, n, p)
 	}
@@ -122,7 +122,7 @@ func TestSharedTopics(t *testing.T) {
 // A cluster has not recovered until the shared topics have a full ISR too.
 func TestClusterHealthIncludesSharedTopics(t *testing.T) {
 	t.Parallel()
-	short := mutant.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Response: func(c *mutant.Call) {
+	emptyISR := mutant.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Response: func(c *mutant.Call) {
 		for _, topic := range c.Response.(*kmsg.MetadataResponse).Topics {
 			for i := range topic.Partitions {
 				if topic.Topic != nil && strings.Contains(*topic.Topic, "-shared-") {
@@ -131,15 +131,15 @@ func TestClusterHealthIncludesSharedTopics(t *testing.T) {
 			}
 		}
 	}}
-	missing := ""
-	r, _ := harnesstest.RunWithFault(t, short, func(c *harness.Options) { c.ReuseTopics = true }, harnesstest.NewCase(func(tr *harness.T) {
+	problem := ""
+	r, _ := harnesstest.RunWithFault(t, emptyISR, func(c *harness.Options) { c.ReuseTopics = true }, harnesstest.NewCase(func(tr *harness.T) {
 		tr.WriteNonTransactional(tr.NewPartition(), 1)
-		missing = tr.ClusterProblem()
+		problem = tr.ClusterProblem()
 		tr.Precondition(true, "")
 	}))
 	require.Equal(t, harness.Pass, r.Outcome, r.Reason)
-	require.Contains(t, missing, "-shared-")
-	require.Contains(t, missing, "in sync []")
+	require.Contains(t, problem, "-shared-")
+	require.Contains(t, problem, "in sync []")
 }
 
 // Missing records make a scenario inconclusive if the topic's retention configs
@@ -150,13 +150,13 @@ func TestRecordsDeletedByRetention(t *testing.T) {
 	stable := func(tr *harness.T, p model.Partition) { tr.WantEventualLSO(p, 3) }
 	for name, k := range map[string]struct {
 		settings map[string]string
-		look     func(*harness.T, model.Partition)
+		check    func(*harness.T, model.Partition)
 		want     harness.Outcome
 		reason   string
 	}{
-		"time-based retention":      {anHour, wantsAll, harness.Inconclusive, "begins at 2 by now: its retention.ms is 3600000"},
-		"size-based retention":      {map[string]string{"retention.bytes": "1000"}, wantsAll, harness.Inconclusive, "begins at 2 by now: its retention.bytes is 1000"},
-		"no retention limit":        {nil, wantsAll, harness.Fail, ""},
+		"time-based retention":      {anHour, wantLogStartZero, harness.Inconclusive, "begins at 2 by now: its retention.ms is 3600000"},
+		"size-based retention":      {map[string]string{"retention.bytes": "1000"}, wantLogStartZero, harness.Inconclusive, "begins at 2 by now: its retention.bytes is 1000"},
+		"no retention limit":        {nil, wantLogStartZero, harness.Fail, ""},
 		"while waiting for the LSO": {anHour, stable, harness.Inconclusive, "at 0: its log begins at 2 by now"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestRecordsDeletedByRetention(t *testing.T) {
 				below.AddOffset(p.Topic, p.Index, 2, -1)
 				_, err := c.Admin().DeleteRecords(t.Context(), below)
 				require.NoError(t, err)
-				k.look(tr, p)
+				k.check(tr, p)
 			})).Results[0]
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			require.Contains(t, r.Reason, k.reason)
@@ -178,14 +178,14 @@ func TestRecordsDeletedByRetention(t *testing.T) {
 	}
 }
 
-func wantsAll(tr *harness.T, p model.Partition) {
+func wantLogStartZero(tr *harness.T, p model.Partition) {
 	tr.WantOffsets(p, "in the log", []int64{tr.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)}, []int64{0})
 }
 
 // rejectTopicConfig returns a fault that fails CreateTopics with INVALID_CONFIG
 // if the request sets the config named bad. It appends each request's configs to
 // seen.
-func refusingSettings(bad string, message *string, seen *[]map[string]string) mutant.Fault {
+func rejectTopicConfig(bad string, message *string, seen *[]map[string]string) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.CreateTopicsRequest)
 		settings := map[string]string{}
@@ -208,17 +208,17 @@ func refusingSettings(bad string, message *string, seen *[]map[string]string) mu
 // cluster rejects a default, the topic is created without it.
 func TestDefaultTopicConfigs(t *testing.T) {
 	t.Parallel()
-	twice := func(tr *harness.T) {
+	createTwoTopics := func(tr *harness.T) {
 		tr.NewPartition()
 		tr.NewPartition("cleanup.policy=compact")
 		tr.Precondition(true, "")
 	}
 	for name, k := range map[string]struct {
-		bad     string
-		message *string
-		users   map[string]string
-		want    harness.Outcome
-		sizes   []int // number of configs in each CreateTopics request
+		bad         string
+		message     *string
+		userConfigs map[string]string
+		want        harness.Outcome
+		sizes       []int // number of configs in each CreateTopics request
 	}{
 		"all accepted":                  {"x", nil, nil, harness.Pass, []int{5, 7}},
 		"error names the config":        {"retention.ms", kmsg.StringPtr("Unknown topic config name: retention.ms"), nil, harness.Pass, []int{5, 4, 6}},
@@ -229,12 +229,12 @@ func TestDefaultTopicConfigs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var seen []map[string]string
-			r, _ := harnesstest.RunWithFault(t, refusingSettings(k.bad, k.message, &seen), func(c *harness.Options) { c.TopicConfig = k.users }, harnesstest.NewCase(twice))
+			r, _ := harnesstest.RunWithFault(t, rejectTopicConfig(k.bad, k.message, &seen), func(c *harness.Options) { c.TopicConfig = k.userConfigs }, harnesstest.NewCase(createTwoTopics))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			var sizes []int
 			for _, s := range seen {
 				sizes = append(sizes, len(s))
-				for name, value := range k.users {
+				for name, value := range k.userConfigs {
 					require.Equal(t, value, s[name])
 				}
 			}

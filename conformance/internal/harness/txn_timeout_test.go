@@ -19,8 +19,8 @@ import (
 // added, not when a batch is acknowledged. After the timeout, the transaction no
 // longer constrains the LSO.
 func TestTxnExpiryIsMeasuredFromStart(t *testing.T) {
-	for _, level := range []harness.TxnVersion{harness.TV1, harness.TV2} {
-		result := harnesstest.RunOnce(t, level, func(tr *harness.T) {
+	for _, version := range []harness.TxnVersion{harness.TV1, harness.TV2} {
+		result := harnesstest.RunOnce(t, version, func(tr *harness.T) {
 			ps, w := tr.NewPartitions(2), tr.NewProducerWithID(tr.NewTransactionalID(), time.Minute)
 			w.Write(ps[0], 1)
 			began := time.Now()
@@ -36,7 +36,7 @@ func TestTxnExpiryIsMeasuredFromStart(t *testing.T) {
 			require.WithinRange(t, tr.TxnExpiry(ps[0], 1), began.Add(30*time.Second), time.Now().Add(time.Minute))
 			w.Commit()
 		})
-		require.Equal(t, harness.Pass, result.Outcome, "%s %s", level, result.Reason)
+		require.Equal(t, harness.Pass, result.Outcome, "%s %s", version, result.Reason)
 	}
 }
 
@@ -46,14 +46,14 @@ func TestPartitionIsIdleAfterTimeoutAbort(t *testing.T) {
 	result := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
 		p, w := tr.NewPartition(), tr.NewProducerWithID(tr.NewTransactionalID(), 200*time.Millisecond)
 		w.Write(p, 1)
-		_, quiet := tr.IdleState(p)
-		require.True(t, quiet, "before the timeout")
+		_, idle := tr.IdleState(p)
+		require.True(t, idle, "before the timeout")
 		tr.Sleep(210*time.Millisecond, "the timeout")
-		_, quiet = tr.IdleState(p)
-		require.False(t, quiet, "while the coordinator may abort")
+		_, idle = tr.IdleState(p)
+		require.False(t, idle, "while the coordinator may abort")
 		tr.WaitTimeoutAbort(w)
-		_, quiet = tr.IdleState(p)
-		require.True(t, quiet, "after the marker")
+		_, idle = tr.IdleState(p)
+		require.True(t, idle, "after the marker")
 		require.True(t, tr.TryWaitStable(p))
 	})
 	require.Equal(t, harness.Pass, result.Outcome, result.Reason)
@@ -76,7 +76,7 @@ func TestWantTxnOutcomeWithoutRecords(t *testing.T) {
 // them.
 func TestLSOMustAdvanceAfterAbort(t *testing.T) {
 	t.Parallel()
-	for name, script := range map[string]func(*harness.T, model.Partition){
+	for name, body := range map[string]func(*harness.T, model.Partition){
 		"stable":    func(t *harness.T, p model.Partition) { t.WantEventuallyStable(p) },
 		"committed": func(t *harness.T, p model.Partition) { t.WantCommitted(p, 1) },
 	} {
@@ -88,11 +88,11 @@ func TestLSOMustAdvanceAfterAbort(t *testing.T) {
 				w.Write(p, 2)
 				w.Abort()
 				t.Precondition(true, "")
-				script(t, p)
+				body(t, p)
 			}
-			r, _ := harnesstest.RunWithFault(t, lagging(time.Hour), harnesstest.ShortTimeouts, harnesstest.NewCase(aborts))
+			r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour), harnesstest.ShortTimeouts, harnesstest.NewCase(aborts))
 			require.Equal(t, harness.Fail, r.Outcome, r.Reason)
-			r, _ = harnesstest.RunWithFault(t, lagging(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(aborts))
+			r, _ = harnesstest.RunWithFault(t, laggingLSO(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(aborts))
 			require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 		})
 	}
@@ -101,39 +101,39 @@ func TestLSOMustAdvanceAfterAbort(t *testing.T) {
 // maxTxnTimeout returns a fault that rejects transaction timeouts above limit
 // and disables DescribeConfigs, which hides the limit. It appends the timeout of
 // each InitProducerId request to requested.
-func allowing(longest time.Duration, asked *[]time.Duration) mutant.Fault {
-	damage := harnesstest.WithoutAPIs(kmsg.DescribeConfigs)
-	announced := damage.Response
-	damage.Keys = append(damage.Keys, kmsg.InitProducerID)
-	damage.Response = func(c *mutant.Call) {
+func maxTxnTimeout(limit time.Duration, requested *[]time.Duration) mutant.Fault {
+	fault := harnesstest.WithoutAPIs(kmsg.DescribeConfigs)
+	editAPIVersions := fault.Response
+	fault.Keys = append(fault.Keys, kmsg.InitProducerID)
+	fault.Response = func(c *mutant.Call) {
 		if _, ok := c.Response.(*kmsg.ApiVersionsResponse); ok {
-			announced(c)
+			editAPIVersions(c)
 		}
 	}
-	damage.Request = func(c *mutant.Call) {
+	fault.Request = func(c *mutant.Call) {
 		req, ok := c.Request.(*kmsg.InitProducerIDRequest)
 		if !ok {
 			return
 		}
 		timeout := time.Duration(req.TransactionTimeoutMillis) * time.Millisecond
-		*asked = append(*asked, timeout)
-		if timeout > longest {
+		*requested = append(*requested, timeout)
+		if timeout > limit {
 			resp := req.ResponseKind().(*kmsg.InitProducerIDResponse)
 			resp.ErrorCode = kerr.InvalidTransactionTimeout.Code
 			c.Response = resp
 		}
 	}
-	return damage
+	return fault
 }
 
 func TestRejectedTxnTimeoutIsLowered(t *testing.T) {
-	for longest, asked := range map[time.Duration][]time.Duration{
+	for limit, requested := range map[time.Duration][]time.Duration{
 		time.Minute:      {5 * time.Minute, time.Minute, time.Minute, time.Minute, time.Minute},
 		20 * time.Second: {5 * time.Minute, time.Minute, 30 * time.Second, 15 * time.Second, 15 * time.Second, time.Minute, 30 * time.Second, 15 * time.Second},
 	} {
-		t.Run(longest.String(), func(t *testing.T) {
+		t.Run(limit.String(), func(t *testing.T) {
 			var all []time.Duration
-			r, report := harnesstest.RunWithFault(t, allowing(longest, &all), nil, harnesstest.NewCase(func(tr *harness.T) {
+			r, report := harnesstest.RunWithFault(t, maxTxnTimeout(limit, &all), nil, harnesstest.NewCase(func(tr *harness.T) {
 				tr.Precondition(true, "")
 				w := tr.NewProducer()
 				require.True(t, tr.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout).TryInit().OK(), "TryInit must also use an accepted timeout")
@@ -144,7 +144,7 @@ func TestRejectedTxnTimeoutIsLowered(t *testing.T) {
 			}))
 			require.Equal(t, harness.Pass, r.Outcome, r.Reason)
 			require.Empty(t, report.Left)
-			require.ElementsMatch(t, asked, all[:len(asked)], "%v", all)
+			require.ElementsMatch(t, requested, all[:len(requested)], "%v", all)
 		})
 	}
 }
@@ -156,7 +156,7 @@ func TestTxnOutlivesLoweredTimeout(t *testing.T) {
 	t.Parallel()
 	for name, k := range map[string]struct {
 		timeout time.Duration // transaction timeout that the scenario requests
-		missed  bool
+		fails   bool
 		want    harness.Outcome
 	}{
 		"assertion fails":         {harness.DefaultTxnTimeout, true, harness.Inconclusive},
@@ -166,12 +166,12 @@ func TestTxnOutlivesLoweredTimeout(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var all []time.Duration
-			r, _ := harnesstest.RunWithFault(t, allowing(cluster.MinTxnTimeout, &all), nil, harnesstest.NewCase(func(tr *harness.T) {
+			r, _ := harnesstest.RunWithFault(t, maxTxnTimeout(cluster.MinTxnTimeout, &all), nil, harnesstest.NewCase(func(tr *harness.T) {
 				tr.Precondition(true, "")
 				p, w := tr.NewPartition(), tr.NewProducerWithID(tr.NewTransactionalID(), k.timeout)
 				w.Write(p, 1)
 				tr.Sleep(cluster.MinTxnTimeout, "the transaction timeout")
-				tr.Expect(!k.missed, p, -1, "e", "o")
+				tr.Expect(!k.fails, p, -1, "e", "o")
 			}))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 		})
@@ -180,7 +180,7 @@ func TestTxnOutlivesLoweredTimeout(t *testing.T) {
 
 // denyDescribeConfigs returns a fault that fails DescribeConfigs with
 // CLUSTER_AUTHORIZATION_FAILED.
-func notTelling() mutant.Fault {
+func denyDescribeConfigs() mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
 		resp := c.Request.(*kmsg.DescribeConfigsRequest).ResponseKind().(*kmsg.DescribeConfigsResponse)
 		resource := kmsg.NewDescribeConfigsResponseResource()
@@ -193,15 +193,15 @@ func notTelling() mutant.Fault {
 // reportAbortInterval returns a fault that makes DescribeConfigs report the
 // given interval between scans for timed-out transactions. An empty interval
 // omits the config.
-func looking(every string) mutant.Fault {
+func reportAbortInterval(interval string) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.DescribeConfigsRequest)
 		resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
 		resource := kmsg.NewDescribeConfigsResponseResource()
 		resource.ResourceType, resource.ResourceName = req.Resources[0].ResourceType, req.Resources[0].ResourceName
-		if every != "" {
+		if interval != "" {
 			config := kmsg.NewDescribeConfigsResponseResourceConfig()
-			config.Name, config.Value = harness.AbortIntervalConfig, &every
+			config.Name, config.Value = harness.AbortIntervalConfig, &interval
 			resource.Configs = append(resource.Configs, config)
 		}
 		resp.Resources = append(resp.Resources, resource)
@@ -211,7 +211,7 @@ func looking(every string) mutant.Fault {
 
 // intervalDenied marks a test case in which the client lacks the ACL to read the
 // abort interval.
-const notToYou = "withheld"
+const intervalDenied = "withheld"
 
 // The wait for a timeout abort grows with the coordinator's abort interval, as
 // long as it fits the scenario's time limit.
@@ -219,13 +219,13 @@ func TestWaitTxnTimeoutUsesAbortInterval(t *testing.T) {
 	t.Parallel()
 	const timeout = 10 * time.Millisecond
 	for name, k := range map[string]struct {
-		every string        // abort interval in milliseconds, or intervalDenied
-		after time.Duration // delay until the abort is observed
-		want  harness.Outcome
-		what  string
+		interval string        // abort interval in milliseconds, or intervalDenied
+		after    time.Duration // delay until the abort is observed
+		want     harness.Outcome
+		message  string
 	}{
-		"DescribeConfigs denied":          {notToYou, time.Hour, harness.Inconclusive, "is told to those with DescribeConfigs"},
-		"DescribeConfigs denied, in time": {notToYou, 100 * time.Millisecond, harness.Pass, ""},
+		"DescribeConfigs denied":          {intervalDenied, time.Hour, harness.Inconclusive, "is told to those with DescribeConfigs"},
+		"DescribeConfigs denied, in time": {intervalDenied, 100 * time.Millisecond, harness.Pass, ""},
 		"in time":                         {"10000", 100 * time.Millisecond, harness.Pass, ""},
 		"late":                            {"10000", time.Hour, harness.Fail, "200ms after the timeout of 10ms"},
 		"by the next scan":                {"12000", time.Second, harness.Pass, ""},
@@ -239,16 +239,16 @@ func TestWaitTxnTimeoutUsesAbortInterval(t *testing.T) {
 				tr.Precondition(true, "")
 				w, began := tr.NewUninitializedProducer(tr.NewTransactionalID(), timeout), time.Now()
 				late := tr.WaitTxnTimeout(w, began, func() bool { return time.Since(began) >= k.after })
-				tr.Expect(late == "", nowhere, -1, "an abort by "+late, "none")
+				tr.Expect(late == "", noPartition, -1, "an abort by "+late, "none")
 			})
 			s.Limit = time.Hour
-			settings := looking(k.every)
-			if k.every == notToYou {
-				settings = notTelling()
+			settings := reportAbortInterval(k.interval)
+			if k.interval == intervalDenied {
+				settings = denyDescribeConfigs()
 			}
 			r, _ := harnesstest.RunWithFault(t, settings, func(c *harness.Options) { c.TimeoutScale = 0.01 }, s)
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
-			require.Contains(t, r.Reason+harnesstest.FormatFindings(r), k.what)
+			require.Contains(t, r.Reason+harnesstest.FormatFindings(r), k.message)
 		})
 	}
 }

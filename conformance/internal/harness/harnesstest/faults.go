@@ -23,8 +23,8 @@ func WithoutAPIs(keys ...kmsg.Key) mutant.Fault {
 
 // DelayedOffsetCommits returns a fault that keeps a transaction's offset commits
 // pending for the given duration after EndTxn is acknowledged.
-func DelayedOffsetCommits(by time.Duration) mutant.Fault {
-	return EditOffsetsAfterEndTxn(by, func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
+func DelayedOffsetCommits(duration time.Duration) mutant.Fault {
+	return EditOffsetsAfterEndTxn(duration, func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
 		if stable {
 			p.ErrorCode, p.Offset = kerr.UnstableOffsetCommit.Code, -1
 		}
@@ -35,21 +35,21 @@ func DelayedOffsetCommits(by time.Duration) mutant.Fault {
 // responses for the given duration after a transaction with offsets for that
 // group ends. It calls edit for each partition, with the request's RequireStable
 // flag.
-func EditOffsetsAfterEndTxn(by time.Duration, change func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition)) mutant.Fault {
+func EditOffsetsAfterEndTxn(duration time.Duration, edit func(stable bool, p *kmsg.OffsetFetchResponseGroupTopicPartition)) mutant.Fault {
 	groups, until := map[string]string{}, map[string]time.Time{} // group by transactional ID; deadline by group
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn, kmsg.OffsetFetch}, Response: func(c *mutant.Call) {
 		switch req := c.Request.(type) {
 		case *kmsg.TxnOffsetCommitRequest:
 			groups[req.TransactionalID] = req.Group
 		case *kmsg.EndTxnRequest:
-			until[groups[req.TransactionalID]] = time.Now().Add(by)
+			until[groups[req.TransactionalID]] = time.Now().Add(duration)
 		case *kmsg.OffsetFetchRequest:
 			resp := c.Response.(*kmsg.OffsetFetchResponse)
 			for g := range resp.Groups {
 				for i := range resp.Groups[g].Topics {
 					for k := range resp.Groups[g].Topics[i].Partitions {
 						if time.Now().Before(until[resp.Groups[g].Group]) {
-							change(req.RequireStable, &resp.Groups[g].Topics[i].Partitions[k])
+							edit(req.RequireStable, &resp.Groups[g].Topics[i].Partitions[k])
 						}
 					}
 				}

@@ -20,7 +20,7 @@ import (
 
 // defaultParallel is the default for -test.parallel. The tests mostly wait for
 // brokers, so the number of CPUs is a poor default.
-const together = "6"
+const defaultParallel = "6"
 
 // Main runs the tests of a package with a higher default for -test.parallel.
 func Main(m *testing.M) {
@@ -28,7 +28,7 @@ func Main(m *testing.M) {
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
 	if !given {
-		if err := flag.Set("test.parallel", together); err != nil {
+		if err := flag.Set("test.parallel", defaultParallel); err != nil {
 			panic(err)
 		}
 	}
@@ -62,11 +62,11 @@ func Find(t *testing.T, cases []*harness.Case, id string) *harness.Case {
 
 // Run runs the given scenarios on a cluster, including cleanup. If configure is
 // not nil, it modifies the default options.
-func Run(ctx context.Context, t *testing.T, c *kafkatest.Cluster, change func(*harness.Options), scenarios ...*harness.Case) *Report {
+func Run(ctx context.Context, t *testing.T, c *kafkatest.Cluster, configure func(*harness.Options), scenarios ...*harness.Case) *Report {
 	t.Helper()
 	config := options(t, c)
-	if change != nil {
-		change(&config)
+	if configure != nil {
+		configure(&config)
 	}
 	r, err := harness.NewRunner(t.Context(), config)
 	require.NoError(t, err)
@@ -93,43 +93,43 @@ func RunCase(t *testing.T, c *kafkatest.Cluster, s *harness.Case) harness.Result
 
 // RunWithFault runs a scenario on a one-broker fake cluster, through a proxy
 // that injects the fault.
-func RunWithFault(t *testing.T, damage mutant.Fault, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
+func RunWithFault(t *testing.T, fault mutant.Fault, configure func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
 	t.Helper()
-	return RunWithFaultOnBrokers(t, 1, damage, change, s)
+	return RunWithFaultOnBrokers(t, 1, fault, configure, s)
 }
 
 // RunWithFaultOnBrokers is like [RunWithFault] with the given number of brokers.
-func RunWithFaultOnBrokers(t *testing.T, brokers int, damage mutant.Fault, change func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
+func RunWithFaultOnBrokers(t *testing.T, brokers int, fault mutant.Fault, configure func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
 	t.Helper()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: brokers})
-	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
+	proxy, err := mutant.New(t.Context(), c.Addrs(), fault)
 	require.NoError(t, err)
 	t.Cleanup(proxy.Close)
 	report := Run(t.Context(), t, c, func(config *harness.Options) {
 		config.ClientOpts = []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}
-		if change != nil {
-			change(config)
+		if configure != nil {
+			configure(config)
 		}
 	}, s)
 	return report.Results[0], report
 }
 
 // RunOnce runs a scenario body on a fake broker, without retrying it.
-func RunOnce(t *testing.T, level harness.TxnVersion, script func(*harness.T)) harness.Result {
+func RunOnce(t *testing.T, version harness.TxnVersion, body func(*harness.T)) harness.Result {
 	t.Helper()
 	r, err := harness.NewRunner(t.Context(), options(t, kafkatest.Fake(t, kafkatest.Config{})))
 	require.NoError(t, err)
 	defer r.Close()
 	s := &harness.Case{ID: "Z-00", Class: harness.Must, Run: func(t *harness.T) {
 		t.Precondition(true, "")
-		script(t)
+		body(t)
 	}}
-	return r.RunAttempt(t.Context(), s, level, 1)
+	return r.RunAttempt(t.Context(), s, version, 1)
 }
 
 // NewCase returns a MUST scenario that runs body with transaction version 1 only.
-func NewCase(script func(*harness.T)) *harness.Case {
-	return &harness.Case{ID: "T-01", Name: "test", Class: harness.Must, Requirement: "r", Consequence: "c", TxnVersions: harness.OnlyTV1, Run: script}
+func NewCase(body func(*harness.T)) *harness.Case {
+	return &harness.Case{ID: "T-01", Name: "test", Class: harness.Must, Requirement: "r", Consequence: "c", TxnVersions: harness.OnlyTV1, Run: body}
 }
 
 // ShortTimeouts scales all timeouts to one tenth.

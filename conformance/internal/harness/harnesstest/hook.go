@@ -28,13 +28,13 @@ type FakeHook struct {
 	Calls       []string
 	FailingCall string                 // call that returns an error, such as "kill 1"
 	conns       map[string][]*fakeConn // keyed by broker address
-	still       map[string]bool        // keyed by broker address
+	paused      map[string]bool        // keyed by broker address
 }
 
 // NewFakeHook returns a hook that controls the brokers of the fake cluster c.
 func NewFakeHook(t *testing.T, c *kafkatest.Cluster) *FakeHook {
 	t.Helper()
-	h := &FakeHook{c: c, ports: map[int32]int{}, conns: map[string][]*fakeConn{}, still: map[string]bool{}}
+	h := &FakeHook{c: c, ports: map[int32]int{}, conns: map[string][]*fakeConn{}, paused: map[string]bool{}}
 	brokers, err := c.Admin().ListBrokers(t.Context())
 	require.NoError(t, err)
 	for _, b := range brokers {
@@ -59,7 +59,7 @@ func (h *FakeHook) Dialer() kgo.Opt {
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		conn := newFakeConn(inner, h.still[address])
+		conn := newFakeConn(inner, h.paused[address])
 		h.conns[address] = append(h.conns[address], conn)
 		return conn, nil
 	})
@@ -83,14 +83,14 @@ func (h *FakeHook) address(broker int32) string {
 
 // setPaused pauses or resumes a broker. A resumed broker receives the requests
 // sent during the pause.
-func (h *FakeHook) stand(broker int32, still bool) {
+func (h *FakeHook) setPaused(broker int32, paused bool) {
 	address := h.address(broker)
 	h.mu.Lock()
-	h.still[address] = still
+	h.paused[address] = paused
 	conns := h.conns[address]
 	h.mu.Unlock()
 	for _, conn := range conns {
-		conn.stand(still)
+		conn.setPaused(paused)
 	}
 }
 
@@ -112,7 +112,7 @@ func (h *FakeHook) Do(ctx context.Context, action string, broker int32) error {
 		_, _, err := h.c.Fake().AddNode(broker, h.ports[broker])
 		return err
 	}
-	h.stand(broker, action == harness.ActionPause)
+	h.setPaused(broker, action == harness.ActionPause)
 	return nil
 }
 
@@ -134,41 +134,41 @@ type fakeConn struct {
 
 	mu       sync.Mutex
 	changed  chan struct{} // closed and replaced to wake blocked reads
-	still    bool
-	left     bool
-	taken    []byte
+	paused   bool
+	closed   bool
+	buffered []byte
 	deadline time.Time
 }
 
-func newFakeConn(inner net.Conn, still bool) *fakeConn {
-	return &fakeConn{Conn: inner, changed: make(chan struct{}), still: still}
+func newFakeConn(inner net.Conn, paused bool) *fakeConn {
+	return &fakeConn{Conn: inner, changed: make(chan struct{}), paused: paused}
 }
 
-func (c *fakeConn) changedLocked() {
+func (c *fakeConn) broadcastLocked() {
 	close(c.changed)
 	c.changed = make(chan struct{})
 }
 
-func (c *fakeConn) stand(still bool) {
+func (c *fakeConn) setPaused(paused bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.still = still
-	if !still {
+	c.paused = paused
+	if !paused {
 		_ = c.SetWriteDeadline(time.Time{})
-		_, _ = c.Conn.Write(c.taken)
-		c.taken = nil
-		if c.left {
+		_, _ = c.Conn.Write(c.buffered)
+		c.buffered = nil
+		if c.closed {
 			time.AfterFunc(time.Second, func() { _ = c.Conn.Close() })
 		}
 	}
-	c.changedLocked()
+	c.broadcastLocked()
 }
 
 func (c *fakeConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.still {
-		c.taken = append(c.taken, b...)
+	if c.paused {
+		c.buffered = append(c.buffered, b...)
 		return len(b), nil
 	}
 	return c.Conn.Write(b)
@@ -179,15 +179,15 @@ func (c *fakeConn) Write(b []byte) (int, error) {
 func (c *fakeConn) Read(b []byte) (int, error) {
 	for {
 		c.mu.Lock()
-		still, left, changed, deadline := c.still, c.left, c.changed, c.deadline
+		paused, closed, changed, deadline := c.paused, c.closed, c.changed, c.deadline
 		c.mu.Unlock()
 		switch {
-		case !still:
+		case !paused:
 			return c.Conn.Read(b)
-		case left:
+		case closed:
 			return 0, net.ErrClosed
 		}
-		if !happens(changed, deadline) {
+		if !waitForEvent(changed, deadline) {
 			return 0, os.ErrDeadlineExceeded
 		}
 	}
@@ -195,7 +195,7 @@ func (c *fakeConn) Read(b []byte) (int, error) {
 
 // waitForEvent reports whether the event occurs before the deadline. A zero
 // deadline means no timeout.
-func happens(event <-chan struct{}, deadline time.Time) bool {
+func waitForEvent(event <-chan struct{}, deadline time.Time) bool {
 	if deadline.IsZero() {
 		<-event
 		return true
@@ -212,15 +212,15 @@ func (c *fakeConn) SetDeadline(at time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.deadline = at
-	c.changedLocked()
+	c.broadcastLocked()
 	return c.Conn.SetDeadline(at)
 }
 
 func (c *fakeConn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.left = true; c.still {
-		c.changedLocked()
+	if c.closed = true; c.paused {
+		c.broadcastLocked()
 		return nil
 	}
 	return c.Conn.Close()

@@ -12,14 +12,14 @@ import (
 )
 
 func TestPausedReadWakesImmediately(t *testing.T) {
-	const moment = 1003 * time.Millisecond
+	const delay = 1003 * time.Millisecond
 	for name, k := range map[string]struct {
-		happens func(c *fakeConn, broker net.Conn)
+		trigger func(c *fakeConn, broker net.Conn)
 		want    error
 	}{
 		"broker resumes": {func(c *fakeConn, broker net.Conn) {
 			go func() { _, _ = io.CopyN(broker, broker, 1) }() // echo the byte sent during the pause
-			c.stand(false)
+			c.setPaused(false)
 		}, nil},
 		"deadline set to now": {func(c *fakeConn, _ net.Conn) { _ = c.SetDeadline(time.Now()) }, os.ErrDeadlineExceeded},
 		"client closes":       {func(c *fakeConn, _ net.Conn) { _ = c.Close() }, net.ErrClosed},
@@ -33,10 +33,10 @@ func TestPausedReadWakesImmediately(t *testing.T) {
 				require.NoError(t, err)
 				require.NoError(t, c.SetDeadline(time.Now().Add(time.Minute)))
 				begin := time.Now()
-				time.AfterFunc(moment, func() { k.happens(c, broker) })
+				time.AfterFunc(delay, func() { k.trigger(c, broker) })
 				_, err = c.Read(make([]byte, 1))
 				require.ErrorIs(t, err, k.want)
-				require.Equal(t, moment, time.Since(begin))
+				require.Equal(t, delay, time.Since(begin))
 			})
 		})
 	}
