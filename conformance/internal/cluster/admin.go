@@ -30,8 +30,8 @@ func NewAdmin(client *wire.Client, f *Features, created *Resources, timeoutScale
 // retryTimeout limits the retries of one request, before scaling.
 const retryTimeout = 10 * time.Second
 
-// SendToCoordinator sends a request to whoever coordinates a transactional ID or a
-// group, until it is taken. code is the error code of an answer.
+// SendToCoordinator sends req to the coordinator of a transactional ID or group,
+// retrying retriable errors. code extracts the error code from a response.
 func (a *Admin) SendToCoordinator(ctx context.Context, key string, kind int8, req kmsg.Request, code func(kmsg.Response) int16) error {
 	find := a.features.FindCoordinatorRequest(key, kind)
 	return a.untilTaken(ctx, a.bound(retryTimeout), func() (int16, error) {
@@ -50,7 +50,7 @@ func (a *Admin) SendToCoordinator(ctx context.Context, key string, kind int8, re
 	})
 }
 
-// controller is the broker that deletes topics.
+// controller refreshes the broker list and returns the controller's ID.
 func (a *Admin) controller(ctx context.Context) (int32, error) {
 	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.BrokerMetadataRequest())
 	if e.Err != nil {
@@ -61,14 +61,14 @@ func (a *Admin) controller(ctx context.Context) (int32, error) {
 	return resp.ControllerID, nil
 }
 
-// bound is a bound on time, scaled for slow clusters.
+// scale multiplies a timeout by timeoutScale.
 func (a *Admin) bound(d time.Duration) time.Duration {
 	return time.Duration(float64(d) * a.timeoutScale)
 }
 
-// untilTaken does something again, no longer than limit, while the error passes
-// with time; broken connections do too. What a cluster does not have, it will
-// not have later.
+// retry calls attempt until it succeeds or limit expires. It retries connection
+// errors and retriable error codes, but not unsupported APIs or authentication
+// failures.
 func (a *Admin) untilTaken(ctx context.Context, limit time.Duration, attempt func() (int16, error)) error {
 	deadline := time.Now().Add(limit)
 	for {
@@ -90,14 +90,15 @@ func (a *Admin) untilTaken(ctx context.Context, limit time.Duration, attempt fun
 	}
 }
 
-// coldStart bounds how long a cluster may take until it has coordinators: the
-// first question for one makes it create its internal topics.
+// coordinatorStartupTimeout allows a new cluster to create its internal topics,
+// which it does on the first FindCoordinator request.
 const coldStart = time.Minute
 
-// WaitForCoordinators waits until the cluster has coordinators, so that no scenario's time
-// goes by with that. What else may be wrong with them is for scenarios to say.
+// WaitForCoordinators waits for the transaction and group coordinators, so that
+// their startup does not use up a scenario's time limit. It ignores errors; the
+// scenarios report them.
 func (a *Admin) WaitForCoordinators(ctx context.Context) {
-	limit := max(coldStart, a.bound(coldStart)) // starting takes its time for whoever is in a hurry too
+	limit := max(coldStart, a.bound(coldStart)) // never scaled down
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for _, kind := range []int8{wire.TxnCoordinator, wire.GroupCoordinator} {
@@ -112,9 +113,10 @@ func (a *Admin) WaitForCoordinators(ctx context.Context) {
 	}
 }
 
+// ListTopics returns the names of all topics.
 func (a *Admin) ListTopics(ctx context.Context) ([]string, error) {
 	req := kmsg.NewPtrMetadataRequest()
-	req.Version = a.features.MaxVersion(kmsg.Metadata, 12) // no list of topics: all
+	req.Version = a.features.MaxVersion(kmsg.Metadata, 12) // a null topic list requests all topics
 	e := a.client.Do(ctx, wire.Bootstrap, "cleanup", req)
 	if e.Err != nil {
 		return nil, e.Err
@@ -128,7 +130,8 @@ func (a *Admin) ListTopics(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
-// ListGroups asks every broker: each knows those that it coordinates.
+// ListGroups returns the IDs of all groups. It queries every broker, because
+// each lists only the groups it coordinates.
 func (a *Admin) ListGroups(ctx context.Context) ([]string, error) {
 	req := kmsg.NewPtrListGroupsRequest()
 	req.Version = a.features.MaxVersion(kmsg.ListGroups, 4)
@@ -141,7 +144,8 @@ func (a *Admin) ListGroups(ctx context.Context) ([]string, error) {
 	})
 }
 
-// ListOpenTransactions are the IDs that have one; others only wait to expire.
+// ListOpenTransactions returns the transactional IDs in state Ongoing. Other IDs
+// expire without cleanup.
 func (a *Admin) ListOpenTransactions(ctx context.Context) ([]string, error) {
 	req := kmsg.NewPtrListTransactionsRequest()
 	req.Version = a.features.MaxVersion(kmsg.ListTransactions, 0)
@@ -157,7 +161,7 @@ func (a *Admin) ListOpenTransactions(ctx context.Context) ([]string, error) {
 
 func (a *Admin) ofEveryBroker(ctx context.Context, req kmsg.Request, names func(kmsg.Response) ([]string, int16)) ([]string, error) {
 	if req.GetVersion() < 0 {
-		return nil, fmt.Errorf("the cluster has no %s", kmsg.NameForKey(req.Key()))
+		return nil, fmt.Errorf("the cluster does not support %s", kmsg.NameForKey(req.Key()))
 	}
 	var out []string
 	var failed error

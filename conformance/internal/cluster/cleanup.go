@@ -18,33 +18,32 @@ import (
 // concurrentAborts is the number of transactional IDs that are cleaned up in parallel.
 const concurrentAborts = 8
 
-// Transaction timeouts for clusters that do not allow the usual one: the first
-// that is tried, and the least.
+// FallbackTxnTimeout and MinTxnTimeout are the first and the smallest
+// transaction timeout to try if a cluster rejects the default.
 const (
 	FallbackTxnTimeout = time.Minute
 	MinTxnTimeout      = time.Second
 )
 
-// The removal of what a run made may take a minute, and this for each thing.
+// The cleanup timeout grows with the number of resources.
 const (
 	cleaning     = time.Minute
 	cleaningEach = 500 * time.Millisecond
 )
 
-// cleaningLimit bounds the removal of so many things.
 func (a *Admin) cleaningLimit(things int) time.Duration {
 	limit := cleaning + time.Duration(things)*cleaningEach
 	return max(limit, a.bound(limit))
 }
 
-// CleanUp ends the transactions that are still open, by taking over every
-// transactional ID, and then deletes groups and topics. It returns what could
-// not be removed.
+// CleanUp aborts open transactions by re-initializing every transactional ID,
+// then deletes groups and topics. It returns a description of each resource it
+// could not remove.
 func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 	ids, groups, topics := a.made.all()
 	ctx, cancel := context.WithTimeout(ctx, a.cleaningLimit(len(ids)+len(groups)+len(topics)))
 	defer cancel()
-	if err := a.answers(ctx); err != nil { // nothing of it would work, each after a wait of its own
+	if err := a.answers(ctx); err != nil { // fail fast instead of timing out on every resource
 		for kind, names := range map[string][]string{"transactional ID": ids, "group": groups, "topic": topics} {
 			for _, name := range names {
 				left = append(left, fmt.Sprintf("%s %s: %v", kind, name, err))
@@ -80,7 +79,6 @@ func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 	return left
 }
 
-// answers waits until the cluster answers at all.
 func (a *Admin) answers(ctx context.Context) error {
 	return a.untilTaken(ctx, a.bound(retryTimeout), func() (int16, error) {
 		_, err := a.controller(ctx)
@@ -88,7 +86,8 @@ func (a *Admin) answers(ctx context.Context) error {
 	})
 }
 
-// takeOver re-initializes a transactional ID, which aborts what is open.
+// fenceProducer re-initializes a transactional ID, which aborts its open
+// transaction.
 func (a *Admin) takeOver(ctx context.Context, id string) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version = a.features.MaxVersion(kmsg.InitProducerID, 5)
@@ -104,18 +103,19 @@ func (a *Admin) takeOver(ctx context.Context, id string) error {
 	}
 }
 
-// deletedAtOnce bounds the topics or groups that one request deletes.
+// deleteBatchSize is the maximum number of topics or groups in one delete
+// request.
 const deletedAtOnce = 50
 
-// deletion asks once for the removal of things, and returns the error code of each
-// that the answer is about. An error says why there was no answer, or not all.
+// A deleteFunc makes one attempt to delete the named resources and returns the
+// error code of each resource in the response. If it returns an error, the codes
+// may be incomplete.
 type deletion func(ctx context.Context, names []string) (map[string]int16, error)
 
-// errUntold is what became of a thing that an answer does not name.
-var errUntold = errors.New("the answer does not name it")
+var errUntold = errors.New("missing from the response")
 
-// deleteAll deletes things, many with one request. It returns what is still there,
-// and why.
+// deleteAll deletes resources in batches. It returns the error for each one it
+// could not delete.
 func (a *Admin) deleteAll(ctx context.Context, names []string, ask deletion) (left map[string]error) {
 	left = map[string]error{}
 	for size := deletedAtOnce; len(names) > 0; {
@@ -129,13 +129,13 @@ func (a *Admin) deleteAll(ctx context.Context, names []string, ask deletion) (le
 	return left
 }
 
-// tooMany reports whether fewer things in a request may help.
+// shouldSplitBatch reports whether a smaller batch may avoid err.
 func tooMany(err error) bool {
 	return errors.Is(err, wire.ErrTimeout) || errors.Is(err, kerr.RequestTimedOut) || errors.Is(err, errUntold)
 }
 
-// deleteSome asks for the removal of things, again while that may help, and returns
-// those for which it may help later. All that is still there is in left.
+// deleteBatch deletes one batch with retries and records every failure in left.
+// It returns the names that are still worth retrying.
 func (a *Admin) deleteSome(ctx context.Context, names []string, ask deletion, left map[string]error) (waiting []string, err error) {
 	for deadline := time.Now().Add(a.bound(retryTimeout)); ; time.Sleep(wire.RetryBackoff) {
 		codes, asking := ask(ctx, names)
@@ -154,8 +154,9 @@ func (a *Admin) deleteSome(ctx context.Context, names []string, ask deletion, le
 	}
 }
 
-// sift keeps those of names for which asking again may help, with an error that is
-// the reason of one. asking is why some have no code.
+// filterRetriable updates left with the results of one attempt. It returns the
+// names to retry and the error of the last of them. reqErr applies to names that
+// have no code.
 func sift(names []string, codes map[string]int16, asking error, left map[string]error) (waiting []string, err error) {
 	for _, name := range names {
 		code, told := codes[name]
@@ -170,7 +171,7 @@ func sift(names []string, codes map[string]int16, asking error, left map[string]
 		default:
 			left[name] = errUntold
 		}
-		// The session of a member that was cut off ends by itself.
+		// NON_EMPTY_GROUP clears when the session of a disconnected member expires.
 		if !told || wire.IsRetriable(code) || code == kerr.NotController.Code || code == kerr.NonEmptyGroup.Code {
 			waiting, err = append(waiting, name), left[name]
 		}
@@ -178,9 +179,9 @@ func sift(names []string, codes map[string]int16, asking error, left map[string]
 	return waiting, err
 }
 
-// deleteTopics is a deletion.
+// deleteTopics returns a deleteFunc for topics.
 func (a *Admin) deleteTopics() deletion {
-	broker := wire.Bootstrap // brokers hand it on to the controller, and those that do not say so
+	broker := wire.Bootstrap // brokers forward to the controller or return NOT_CONTROLLER
 	return func(ctx context.Context, names []string) (map[string]int16, error) {
 		req := a.features.DeleteTopicsRequest(names...)
 		e := a.client.Do(ctx, broker, "cleanup", req)
@@ -208,7 +209,8 @@ func (a *Admin) deleteTopics() deletion {
 	}
 }
 
-// deleteGroups is a deletion. It asks each coordinator for those that are its own.
+// deleteGroups is the deleteFunc for groups. It sends one request per
+// coordinator.
 func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]int16, error) {
 	codes := map[string]int16{}
 	at, err := a.coordinators(ctx, names, codes)
@@ -231,8 +233,8 @@ func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]in
 	return codes, nil
 }
 
-// coordinators are groups by the broker that coordinates them. The error codes of
-// those of which that is not told are in codes.
+// groupsByCoordinator maps each coordinator's broker ID to its groups. It
+// records the error codes of failed lookups in codes.
 func (a *Admin) coordinators(ctx context.Context, groups []string, codes map[string]int16) (map[int32][]string, error) {
 	at := map[int32][]string{}
 	keep := func(name string, broker int32, code int16) {

@@ -14,8 +14,8 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// deleter is a cluster that deletes as answer says; it notes how many things each
-// request named.
+// fakeDeleter simulates a cluster's handling of delete requests and records the
+// size of each request.
 type deleter struct {
 	there    map[string]bool
 	requests []int
@@ -36,22 +36,22 @@ func (d *deleter) delete(names ...string) map[string]int16 {
 	return codes
 }
 
-func TestManyAreDeletedWithOneRequest(t *testing.T) {
+func TestDeleteAllBatchesRequests(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		answer   func(d *deleter, names []string) (map[string]int16, error)
 		left     map[string]error
-		requests int // at most
+		requests int // upper bound
 	}{
 		{"all", func(d *deleter, names []string) (map[string]int16, error) { return d.delete(names...), nil }, nil, 3},
-		{"all but one that may not", func(d *deleter, names []string) (map[string]int16, error) {
+		{"one unauthorized", func(d *deleter, names []string) (map[string]int16, error) {
 			codes := d.delete(names...)
 			if slices.Contains(names, "n-007") {
 				codes["n-007"], d.there["n-007"] = kerr.TopicAuthorizationFailed.Code, true
 			}
 			return codes, nil
 		}, map[string]error{"n-007": kerr.TopicAuthorizationFailed}, 3},
-		{"one only later", func(d *deleter, names []string) (map[string]int16, error) {
+		{"one succeeds on retry", func(d *deleter, names []string) (map[string]int16, error) {
 			first := slices.Contains(names, "n-006")
 			codes := d.delete(names...)
 			if first {
@@ -59,26 +59,26 @@ func TestManyAreDeletedWithOneRequest(t *testing.T) {
 			}
 			return codes, nil
 		}, nil, 4},
-		{"one never", func(d *deleter, names []string) (map[string]int16, error) {
+		{"one fails every retry", func(d *deleter, names []string) (map[string]int16, error) {
 			codes := d.delete(names...)
 			if slices.Contains(names, "n-007") {
 				codes["n-007"], d.there["n-007"] = kerr.NonEmptyGroup.Code, true
 			}
 			return codes, nil
 		}, map[string]error{"n-007": kerr.NonEmptyGroup}, 1000},
-		{"many take too long", func(d *deleter, names []string) (map[string]int16, error) {
-			d.delete(names[0]) // carried out all the same
+		{"large batches time out", func(d *deleter, names []string) (map[string]int16, error) {
+			d.delete(names[0]) // takes effect even if the request times out
 			if len(names) > 10 {
 				return nil, fmt.Errorf("request: %w", wire.ErrTimeout)
 			}
 			return d.delete(names...), nil
 		}, nil, 50},
-		{"only the first is looked at", func(d *deleter, names []string) (map[string]int16, error) { return d.delete(names[0]), nil }, nil, 130},
-		{"no answer names anything", func(d *deleter, names []string) (map[string]int16, error) {
+		{"broker deletes only the first name", func(d *deleter, names []string) (map[string]int16, error) { return d.delete(names[0]), nil }, nil, 130},
+		{"empty responses", func(d *deleter, names []string) (map[string]int16, error) {
 			d.delete(names...)
 			return nil, nil
 		}, nil, 130},
-		{"nothing of the kind", func(*deleter, []string) (map[string]int16, error) {
+		{"unsupported API", func(*deleter, []string) (map[string]int16, error) {
 			return nil, wire.ErrUnsupported
 		}, map[string]error{"n-000": wire.ErrUnsupported, "n-119": wire.ErrUnsupported}, 3},
 	} {
@@ -90,7 +90,7 @@ func TestManyAreDeletedWithOneRequest(t *testing.T) {
 			}
 			r := &Admin{timeoutScale: 0.02}
 			left := r.deleteAll(t.Context(), slices.Sorted(maps.Keys(d.there)), d.ask)
-			require.Equal(t, slices.Sorted(maps.Keys(d.there)), slices.Sorted(maps.Keys(left)), "what is told is what is there")
+			require.Equal(t, slices.Sorted(maps.Keys(d.there)), slices.Sorted(maps.Keys(left)), "reported leftovers must match the remaining resources")
 			for name, want := range c.left {
 				require.ErrorIs(t, left[name], want)
 			}
@@ -99,8 +99,7 @@ func TestManyAreDeletedWithOneRequest(t *testing.T) {
 	}
 }
 
-// A clean-up that is out of time names everything that is still there.
-func TestWhatTheCleanUpHadNoTimeForIsNamed(t *testing.T) {
+func TestDeleteAllReportsLeftoversOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	d := &deleter{there: map[string]bool{"a": true, "b": true}, answer: func(*deleter, []string) (map[string]int16, error) {
 		cancel()
@@ -111,7 +110,7 @@ func TestWhatTheCleanUpHadNoTimeForIsNamed(t *testing.T) {
 	require.Len(t, d.requests, 1)
 }
 
-func TestCleanUpHasTheTimeThatItTakes(t *testing.T) {
+func TestCleanupTimeoutScaling(t *testing.T) {
 	slow := &Admin{timeoutScale: 3}
 	require.Equal(t, 3*(time.Minute+100*time.Second), slow.cleaningLimit(200))
 	fast := &Admin{timeoutScale: 0.1}

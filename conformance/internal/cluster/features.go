@@ -14,46 +14,51 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Features are what a probe of the cluster found. They decide what is skipped.
+// Features describes a cluster's capabilities, which determine the scenarios to
+// skip.
 type Features struct {
-	Versions  wire.Versions // the requests that every broker has, in the versions that every broker has
+	Versions  wire.Versions // API versions that all brokers support
 	Brokers   []int32
 	ClusterID string
 	TV2       bool // transaction version 2 (KIP-890) is usable
 }
 
-// MaxVersion is the newest version of a request that all brokers share, up to limit;
-// -1 without one.
+// MaxVersion returns the highest version of an API, up to limit, that all
+// brokers support, or -1 if there is none.
 func (f *Features) MaxVersion(key kmsg.Key, limit int16) int16 {
 	return f.Versions.Max(int16(key), limit)
 }
 
-// Supports reports whether all brokers have a request in some version >= least.
+// Supports reports whether all brokers support an API at minVersion or later.
 func (f *Features) Supports(key kmsg.Key, least int16) bool {
 	return f.MaxVersion(key, math.MaxInt16) >= least
 }
 
-// errNoTransactions says that there is nothing to judge.
+// missingAPIError reports that the cluster lacks an API that the checker
+// requires.
 type missingAPIError struct{ what string }
 
-func (e *missingAPIError) Error() string { return "the cluster cannot be judged: it has no " + e.what }
+func (e *missingAPIError) Error() string {
+	return "cannot check the cluster: it does not support " + e.what
+}
 
-// BrokerError says that one broker of a cluster cannot be asked, while another
-// one names it in its metadata.
+// BrokerError reports a failure to connect to a broker listed in the cluster's
+// metadata.
 type BrokerError struct {
 	ID      int32
-	Address string // host:port, as the cluster names it
+	Address string // advertised host:port
 	Err     error
 }
 
 func (e *BrokerError) Error() string {
-	return fmt.Sprintf("the cluster names broker %d at %s: %v", e.ID, e.Address, e.Err)
+	return fmt.Sprintf("broker %d advertised at %s: %v", e.ID, e.Address, e.Err)
 }
 
-// Unwrap is for [errors.Is].
+// Unwrap returns the underlying error.
 func (e *BrokerError) Unwrap() error { return e.Err }
 
-// Probe asks every broker what it can do.
+// Probe connects to every broker and returns the features that all of them
+// support.
 func Probe(ctx context.Context, client *wire.Client) (*Features, error) {
 	conn, err := client.Conn(ctx, wire.Bootstrap, "probe")
 	if err != nil {
@@ -85,7 +90,6 @@ func Probe(ctx context.Context, client *wire.Client) (*Features, error) {
 	return f, f.check()
 }
 
-// check refuses clusters about which nothing can be said.
 func (f *Features) check() error {
 	for _, n := range []struct {
 		key   kmsg.Key
@@ -113,15 +117,17 @@ func intersect(a, b wire.Versions) wire.Versions {
 	return out
 }
 
-// FindCoordinatorRequest asks who coordinates a transactional ID or a group.
+// FindCoordinatorRequest builds a FindCoordinator request for one transactional
+// ID or group.
 func (f *Features) FindCoordinatorRequest(key string, kind int8) *kmsg.FindCoordinatorRequest {
 	req := kmsg.NewPtrFindCoordinatorRequest()
-	req.Version = f.MaxVersion(kmsg.FindCoordinator, 3) // one key in a request
+	req.Version = f.MaxVersion(kmsg.FindCoordinator, 3) // last version with a single key
 	req.CoordinatorKey, req.CoordinatorType = key, kind
 	return req
 }
 
-// findCoordinators is FindCoordinatorRequest for many, which takes version 4.
+// batchFindCoordinatorRequest builds a FindCoordinator request for several keys,
+// which requires v4.
 func (f *Features) findCoordinators(keys []string, kind int8) *kmsg.FindCoordinatorRequest {
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version = f.MaxVersion(kmsg.FindCoordinator, 4)
@@ -129,18 +135,19 @@ func (f *Features) findCoordinators(keys []string, kind int8) *kmsg.FindCoordina
 	return req
 }
 
-// DeleteTopicsRequest asks for the removal of topics.
+// DeleteTopicsRequest builds a DeleteTopics request for the named topics.
 func (f *Features) DeleteTopicsRequest(names ...string) *kmsg.DeleteTopicsRequest {
 	req := kmsg.NewPtrDeleteTopicsRequest()
-	req.Version = f.MaxVersion(kmsg.DeleteTopics, 5) // by name in one field
+	req.Version = f.MaxVersion(kmsg.DeleteTopics, 5) // last version with TopicNames
 	req.TimeoutMillis, req.TopicNames = 10_000, names
 	return req
 }
 
-// BrokerMetadataRequest asks for the brokers and the controller, and for no topic.
+// BrokerMetadataRequest builds a Metadata request for only the brokers and the
+// controller.
 func (f *Features) BrokerMetadataRequest() *kmsg.MetadataRequest {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version = f.MaxVersion(kmsg.Metadata, 12)
-	req.Topics = []kmsg.MetadataRequestTopic{} // none; null would be all
+	req.Topics = []kmsg.MetadataRequestTopic{} // empty requests no topics; null requests all
 	return req
 }

@@ -11,10 +11,10 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Resources is what a run has made on the cluster, or may have made: the answer never
-// came. See [Resources.Observe].
+// Resources tracks the topics, transactional IDs and groups that a run created,
+// including those whose request had an unknown outcome. See [Resources.Observe].
 type Resources struct {
-	prefix string // of the run's names
+	prefix string // name prefix of the run's resources
 
 	mu     sync.Mutex
 	topics []string
@@ -22,27 +22,31 @@ type Resources struct {
 	groups []string
 }
 
+// NewResources returns a tracker for resources whose names start with prefix.
 func NewResources(prefix string) *Resources { return &Resources{prefix: prefix} }
 
+// AddTopic registers a topic for cleanup.
 func (m *Resources) AddTopic(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.topics = append(m.topics, name)
 }
 
+// AddTransactionalID registers a transactional ID for cleanup.
 func (m *Resources) AddTransactionalID(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.ids = append(m.ids, id)
 }
 
+// AddGroup registers a group for cleanup.
 func (m *Resources) AddGroup(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.groups = append(m.groups, name)
 }
 
-// all is everything that was made, each once.
+// all returns the tracked names, sorted and deduplicated.
 func (m *Resources) all() (ids, groups, topics []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -50,9 +54,9 @@ func (m *Resources) all() (ids, groups, topics []string) {
 	return once(m.ids), once(m.groups), once(m.topics)
 }
 
-// nothingMade are the errors with which a broker says that it made nothing.
-// Others leave that open: a coordinator that could not replicate a new ID in time
-// says COORDINATOR_NOT_AVAILABLE, and has it all the same.
+// notCreatedCodes are the error codes that guarantee that a request created
+// nothing. Other codes are ambiguous. For example, a coordinator that fails to
+// replicate a new ID in time returns COORDINATOR_NOT_AVAILABLE but keeps the ID.
 var nothingMade = []int16{
 	kerr.TopicAuthorizationFailed.Code, kerr.GroupAuthorizationFailed.Code, kerr.ClusterAuthorizationFailed.Code,
 	kerr.TransactionalIDAuthorizationFailed.Code, kerr.TopicAlreadyExists.Code, kerr.InvalidConfig.Code,
@@ -63,11 +67,11 @@ var nothingMade = []int16{
 
 func nothingMadeBy(code int16) bool { return slices.Contains(nothingMade, code) }
 
-// Observe is called with every exchange of a trial. What its request may have made
-// is noted, unless the answer says that nothing was made.
+// Observe tracks the resources that a request may have created, unless the
+// response rules that out. It is called for every exchange of a scenario.
 func (m *Resources) Observe(e *wire.Exchange) {
 	if e.Sent.IsZero() {
-		return // nobody heard of it
+		return // the request was never sent
 	}
 	switch req := e.Request.(type) {
 	case *kmsg.CreateTopicsRequest:
@@ -99,7 +103,8 @@ func (m *Resources) Observe(e *wire.Exchange) {
 
 func (m *Resources) ours(name string) bool { return strings.HasPrefix(name, m.prefix) }
 
-// created notes topics of a creation; resp is nil without an answer.
+// observeCreateTopics tracks the requested topics. resp is nil if no response
+// arrived.
 func (m *Resources) created(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 	codes := map[string]int16{}
 	if resp != nil {
@@ -114,7 +119,8 @@ func (m *Resources) created(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 	}
 }
 
-// asked notes topics that brokers may make because somebody asks for them.
+// observeMetadata tracks the topics that a Metadata request may have
+// auto-created.
 func (m *Resources) asked(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	if !req.AllowAutoTopicCreation {
 		return
@@ -134,8 +140,8 @@ func (m *Resources) asked(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse
 	}
 }
 
-// noneCommitted reports whether a coordinator took none of the offsets: the first
-// one that it takes makes the group.
+// noneCommitted reports whether the coordinator definitely rejected every
+// offset. Any accepted offset creates the group.
 func noneCommitted(resp kmsg.Response) bool {
 	var codes []int16
 	switch resp := resp.(type) {

@@ -11,7 +11,8 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// exchanges of every kind that makes something, the answer with a code.
+// creatingExchanges returns an exchange for each API that can create a resource.
+// The responses carry the given error code.
 func creating(topic, id, group string, code int16, answered bool) []*wire.Exchange {
 	create, created := kmsg.NewPtrCreateTopicsRequest(), kmsg.NewPtrCreateTopicsResponse()
 	create.Topics = append(create.Topics, kmsg.CreateTopicsRequestTopic{Topic: topic})
@@ -47,8 +48,8 @@ func creating(topic, id, group string, code int16, answered bool) []*wire.Exchan
 	return all
 }
 
-// Only what was refused for certain was not made.
-func TestWhatMayHaveBeenMadeIsNoted(t *testing.T) {
+// Only a definite rejection proves that a request created nothing.
+func TestObserveTracksPossiblyCreatedResources(t *testing.T) {
 	for name, tt := range map[string]struct {
 		code     int16
 		answered bool
@@ -56,12 +57,12 @@ func TestWhatMayHaveBeenMadeIsNoted(t *testing.T) {
 		prefix   string
 		made     bool
 	}{
-		"made":                      {answered: true, prefix: "rcconf-x-", made: true},
-		"no answer":                 {prefix: "rcconf-x-", made: true},
-		"an error that says little": {code: kerr.CoordinatorNotAvailable.Code, answered: true, prefix: "rcconf-x-", made: true},
-		"refused":                   {code: kerr.TopicAuthorizationFailed.Code, answered: true, prefix: "rcconf-x-"},
-		"never sent":                {unsent: true, prefix: "rcconf-x-"},
-		"another's name":            {answered: true, prefix: "orders-"},
+		"created":          {answered: true, prefix: "rcconf-x-", made: true},
+		"no response":      {prefix: "rcconf-x-", made: true},
+		"ambiguous error":  {code: kerr.CoordinatorNotAvailable.Code, answered: true, prefix: "rcconf-x-", made: true},
+		"rejected":         {code: kerr.TopicAuthorizationFailed.Code, answered: true, prefix: "rcconf-x-"},
+		"never sent":       {unsent: true, prefix: "rcconf-x-"},
+		"different prefix": {answered: true, prefix: "orders-"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := NewResources("rcconf-x-")

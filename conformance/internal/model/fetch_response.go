@@ -6,7 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// NewFetchObservation takes over what the answer itself says.
+// NewFetchObservation converts one partition of a Fetch response. The caller
+// sets the fields that describe the request.
 func NewFetchObservation(p Partition, rp *kmsg.FetchResponseTopicPartition) *FetchObservation {
 	v := &FetchObservation{
 		Partition: p, ErrorCode: rp.ErrorCode,
@@ -20,8 +21,8 @@ func NewFetchObservation(p Partition, rp *kmsg.FetchResponseTopicPartition) *Fet
 	return v
 }
 
-// FindPartition is a partition in an answer about one topic, nil if it is not
-// there.
+// FindPartition returns a partition of a single-topic Fetch response, or nil if
+// it is missing.
 func FindPartition(resp *kmsg.FetchResponse, index int32) *kmsg.FetchResponseTopicPartition {
 	for i := range resp.Topics {
 		for k := range resp.Topics[i].Partitions {
@@ -33,6 +34,7 @@ func FindPartition(resp *kmsg.FetchResponse, index int32) *kmsg.FetchResponseTop
 	return nil
 }
 
+// ComparePartitions orders partitions by topic, then by index.
 func ComparePartitions(a, b Partition) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Index, b.Index))
 }

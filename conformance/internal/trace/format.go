@@ -12,7 +12,7 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// describe is an exchange other than a Fetch in words, without its time.
+// describe formats a non-Fetch exchange, without a timestamp.
 func describe(e *wire.Exchange) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s v%d to broker %d", kmsg.NameForKey(e.Request.Key()), e.Request.GetVersion(), e.Broker)
@@ -28,7 +28,7 @@ func describe(e *wire.Exchange) string {
 	return b.String()
 }
 
-// describeRequest is what a request asks for, with a space before it.
+// describeRequest formats a request's parameters, with a leading space.
 func describeRequest(req kmsg.Request) string {
 	switch req := req.(type) {
 	case *kmsg.EndTxnRequest:
@@ -83,7 +83,7 @@ func describeProduce(req *kmsg.ProduceRequest) string {
 	return words.String()
 }
 
-// batchSent is a batch on its way to the cluster.
+// formatBatch formats a record batch of a Produce request.
 func batchSent(b *model.Batch) string {
 	kind := "plain"
 	switch {
@@ -114,7 +114,7 @@ func describeMarkers(req *kmsg.WriteTxnMarkersRequest) string {
 	return words.String()
 }
 
-// describeAnswer is what an answer says, with a colon before it.
+// describeResponse formats a response, with a leading colon.
 func describeAnswer(req kmsg.Request, resp kmsg.Response) string {
 	var words several
 	words.before = ": "
@@ -159,10 +159,11 @@ func describeAnswer(req kmsg.Request, resp kmsg.Response) string {
 	return words.String()
 }
 
-// batchesShown bounds the batches of one answer in its line.
+// maxBatches limits the batches and the aborted transactions shown for a Fetch
+// response.
 const batchesShown = 16
 
-// FormatFetch is a partition of an answer to a Fetch in one line.
+// FormatFetch formats one partition of a Fetch response as a single line.
 func FormatFetch(v *model.FetchObservation) string { return at(v.Received) + " " + viewWords(v) }
 
 func viewWords(v *model.FetchObservation) string {
@@ -173,7 +174,7 @@ func viewWords(v *model.FetchObservation) string {
 	}
 	fmt.Fprintf(&b, "start %d LSO %d HW %d", v.LogStartOffset, v.LastStableOffset, v.HighWatermark)
 	if v.Stripped {
-		b.WriteString("; nothing else was kept")
+		b.WriteString("; details not retained")
 		return b.String()
 	}
 	b.WriteString(" list ")
@@ -189,7 +190,7 @@ func viewWords(v *model.FetchObservation) string {
 		fmt.Fprintf(&b, " and %d more", more)
 	}
 	if v.PartialBytes > 0 {
-		fmt.Fprintf(&b, " and %d bytes of a cut one", v.PartialBytes)
+		fmt.Fprintf(&b, " and %d bytes of a partial batch", v.PartialBytes)
 	}
 	if v.Throttled {
 		b.WriteString(" (throttled)")
@@ -204,8 +205,8 @@ func listShown(list []model.AbortedTxn) string {
 	return fmt.Sprintf("%s and %d more", model.FormatAbortedTxns(list[:batchesShown]), len(list)-batchesShown)
 }
 
-// describeOffsetRequest is what a request about a group asks for, "" for other
-// requests.
+// describeOffsetRequest formats a consumer group request. It returns "" for
+// other requests.
 func describeOffsetRequest(req kmsg.Request) string {
 	var b strings.Builder
 	switch req := req.(type) {
@@ -242,8 +243,8 @@ func describeOffsetRequest(req kmsg.Request) string {
 	return b.String()
 }
 
-// describeOffsetAnswer is the answer to a request about a group, "" for other
-// answers.
+// describeOffsetResponse formats a consumer group response. It returns "" for
+// other responses.
 func describeOffsetAnswer(resp kmsg.Response) string {
 	var b strings.Builder
 	switch resp := resp.(type) {

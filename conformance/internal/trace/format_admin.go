@@ -11,12 +11,12 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// manyShown bounds the parts of one exchange in its line.
+// maxItems limits the items that an itemList prints.
 const manyShown = 8
 
-// several are the parts of an exchange, bounded.
+// itemList formats a list, truncated to maxItems.
 type several struct {
-	before string // each; a space if it is empty
+	before string // precedes each item; defaults to a space
 	parts  []string
 }
 
@@ -47,13 +47,13 @@ func spaced(ps []model.Partition) string {
 	return words.String()
 }
 
-// describeAdminRequest is what a request asks for that looks at the cluster or
-// changes it, "" for other requests.
+// describeAdminRequest formats a metadata or admin request. For other requests
+// it lists their partitions, if any.
 func describeAdminRequest(req kmsg.Request) string {
 	var words several
 	switch req := req.(type) {
 	case *kmsg.FindCoordinatorRequest:
-		words.add("of %s", req.CoordinatorKey)
+		words.add("for %s", req.CoordinatorKey)
 	case *kmsg.MetadataRequest:
 		for _, topic := range req.Topics {
 			words.add("%s", topicName(topic.Topic))
@@ -102,12 +102,13 @@ func configsShown(configs []kmsg.CreateTopicsRequestTopicConfig) string {
 
 func topicName(name *string) string {
 	if name == nil {
-		return "a topic by its ID"
+		return "(topic ID)"
 	}
 	return *name
 }
 
-// describeAdminAnswer is the answer to such a request, "" for other answers.
+// describeAdminResponse formats a metadata or admin response. It returns "" for
+// other responses.
 func describeAdminAnswer(resp kmsg.Response) string {
 	words := several{before: ": "}
 	switch resp := resp.(type) {
@@ -151,8 +152,8 @@ func leadersShown(partitions []kmsg.MetadataResponseTopicPartition) string {
 	return words.String()
 }
 
-// describeDescription is an answer that describes producers, transactions or
-// settings, "" for other answers.
+// describeStateResponse formats a response about producers, transactions,
+// configs, leader elections or reassignments. It returns "" for other responses.
 func describeDescription(resp kmsg.Response) string {
 	words := several{before: ": "}
 	switch resp := resp.(type) {

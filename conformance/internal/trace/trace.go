@@ -13,51 +13,54 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// MaxEvidenceLines is how many exchanges stand below a finding.
+// MaxEvidenceLines is the maximum number of exchanges shown with a finding.
 const MaxEvidenceLines = 12
 
 const (
-	// traced bounds the steps that a trial remembers for its evidence.
+	// retainedEntries is the number of entries that a Trace keeps after an
+	// eviction.
 	traced = 200
-	// polledTogether bounds the different steps of one wait.
+	// dedupWindow is the number of recent entries searched for a duplicate.
 	polledTogether = 8
 )
 
-// Step is an exchange, or one partition of an answer to a Fetch.
+// Step is an exchange, or one partition of a Fetch response.
 type Step struct {
 	Exchange *wire.Exchange
 	Fetch    *model.FetchObservation
 }
 
-// Entry is a step in words, with those after it that were the same: scripts that
-// wait ask the same again and again.
+// Entry is a formatted step. Identical steps, which polling loops produce, share
+// one entry.
 type Entry struct {
-	number      int // rises
+	number      int // increases with each added step
 	first, last time.Time
 	times       int
 	words       string
-	about       []model.Partition // none: no partition in particular
-	decides     kmsg.Key          // the request, if it changes what readers get; -1 if not
+	about       []model.Partition // empty if the request is not partition-specific
+	decides     kmsg.Key          // API key of a state-changing request, otherwise readOnly
 }
 
-// polls is the key of what changes nothing.
+// readOnly is the writeKey of a request that changes no state.
 const polls kmsg.Key = -1
 
-// deciding are the requests that decide what readers get.
+// writeAPIs are the APIs that change state visible to consumers.
 var deciding = []kmsg.Key{
 	kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.AddOffsetsToTxn, kmsg.Produce, kmsg.TxnOffsetCommit, kmsg.OffsetCommit,
 	kmsg.EndTxn, kmsg.WriteTxnMarkers, kmsg.DeleteRecords, kmsg.CreateTopics, kmsg.DeleteTopics, kmsg.JoinGroup,
 }
 
-// lastOfEach are those of which the last one stands in every evidence.
+// pinnedAPIs are the APIs whose latest request is always included in the
+// evidence.
 var lastOfEach = []kmsg.Key{kmsg.InitProducerID, kmsg.AddPartitionsToTxn, kmsg.Produce, kmsg.EndTxn, kmsg.WriteTxnMarkers, kmsg.DeleteRecords}
 
+// Entry formats the step as a trace entry.
 func (s Step) Entry() Entry {
 	if s.Fetch != nil {
 		return Entry{first: s.Fetch.Received, last: s.Fetch.Received, times: 1, words: viewWords(s.Fetch), about: []model.Partition{s.Fetch.Partition}, decides: polls}
 	}
 	e, when := s.Exchange, s.Exchange.Sent
-	if when.IsZero() { // there was no connection
+	if when.IsZero() { // the connection failed
 		when = time.Now()
 	}
 	out := Entry{first: when, last: when, times: 1, words: describe(e), about: partitionsIn(e.Request), decides: polls}
@@ -76,24 +79,26 @@ func (s *Entry) String() string {
 
 func at(t time.Time) string { return t.Format("15:04:05.000") }
 
-// tells reports whether a step says something of a partition, or may do so.
+// relevantTo reports whether the entry may concern p. The zero partition matches
+// every entry.
 func (s *Entry) tells(p model.Partition) bool {
 	return len(s.about) == 0 || p == (model.Partition{}) || slices.Contains(s.about, p)
 }
 
-// Trace remembers a trial's last steps, and the last ones that decided anything.
+// Trace holds a scenario's recent steps and its latest state-changing requests.
 type Trace struct {
 	steps  []Entry
 	number int
-	older  map[lasting]Entry // what is not in steps any more
+	older  map[lasting]Entry // latest pinned entries evicted from steps
 }
 
-// lasting is a kind of deciding step, of a partition if it names any.
+// pinKey identifies a pinned entry by API and, optionally, partition.
 type lasting struct {
 	key       kmsg.Key
 	partition model.Partition
 }
 
+// Add appends an entry, merging it with a recent duplicate if there is one.
 func (t *Trace) Add(s Entry) {
 	t.number++
 	s.number = t.number
@@ -108,8 +113,8 @@ func (t *Trace) Add(s Entry) {
 	}
 }
 
-// same is the step that a new one repeats: one of the last few, with nothing
-// between that decides anything; -1 for none.
+// findDuplicate returns the index of a recent entry with the same text as s, or
+// -1. The search stops at a state-changing request.
 func (t *Trace) same(s *Entry) int {
 	for i := len(t.steps) - 1; i >= max(0, len(t.steps)-polledTogether); i-- {
 		if before := &t.steps[i]; before.words == s.words {
@@ -121,7 +126,7 @@ func (t *Trace) same(s *Entry) int {
 	return -1
 }
 
-// forget drops the oldest steps.
+// evict drops the n oldest entries but saves the latest pinned ones.
 func (t *Trace) forget(n int) {
 	if t.older == nil {
 		t.older = map[lasting]Entry{}
@@ -138,8 +143,8 @@ func (t *Trace) forget(n int) {
 	t.steps = slices.Clone(t.steps[n:])
 }
 
-// decided is the last step of each kind in lastOfEach that tells of a partition, of
-// those up to a moment.
+// lastWrites returns, for each of pinnedAPIs, the latest entry relevant to p up
+// to the given time.
 func (t *Trace) decided(p model.Partition, until time.Time) []Entry {
 	var out []Entry
 	for _, key := range lastOfEach {
@@ -161,14 +166,14 @@ func (t *Trace) decided(p model.Partition, until time.Time) []Entry {
 	return inTurn(out)
 }
 
-// inTurn are steps in the order in which they were last seen.
+// sortedBySeq returns the entries ordered by their last occurrence.
 func inTurn(steps []Entry) []Entry {
 	return slices.SortedFunc(slices.Values(steps), func(a, b Entry) int { return cmp.Compare(a.number, b.number) })
 }
 
-// Last are up to n of the newest steps that tell of a partition, as lines, the
-// newest last. Those that decided are among them, however long ago that was: most
-// of what was seen since is one who waits.
+// Last formats up to n recent steps relevant to p, oldest first. It includes the
+// latest state-changing requests regardless of age, because later steps are
+// mostly polling.
 func (t *Trace) Last(n int, p model.Partition) []string {
 	out := t.decided(p, time.Now())
 	has := func(s *Entry) bool {
@@ -205,8 +210,8 @@ func (t *Trace) WritesBefore(p model.Partition, until time.Time) []string {
 	return lines(t.decided(p, until))
 }
 
-// partitionsIn are those that a request names, none for a request that is about
-// none, or about whole topics.
+// partitionsIn returns the partitions in a request, or nil if the request is not
+// partition-specific.
 func partitionsIn(req kmsg.Request) (out []model.Partition) {
 	add := func(topic string, index int32) { out = append(out, model.Partition{Topic: topic, Index: index}) }
 	each := func(topic string, indexes []int32) {

@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// clock gives each exchange of a test a time of its own.
+// clock builds steps with distinct timestamps.
 type clock struct{ now time.Time }
 
 func (c *clock) tick() time.Time {
@@ -88,7 +88,7 @@ func evidenceFrom(steps ...Step) []string {
 	return t.Last(MaxEvidenceLines, p0)
 }
 
-func TestExchangesSayWhatDecides(t *testing.T) {
+func TestFormatTransactionExchanges(t *testing.T) {
 	var c clock
 	require.Equal(t, []string{
 		"12:00:01.000 InitProducerID v4 to broker 1 id timeout 60000 ms: NONE pid 7/2",
@@ -99,7 +99,7 @@ func TestExchangesSayWhatDecides(t *testing.T) {
 	}, evidenceFrom(c.init(-1), c.init(7), c.add(p0, kerr.TransactionAbortable.Code), c.produce(t, p0, 4), c.end()))
 }
 
-func TestAdminExchangesSayWhatDecides(t *testing.T) {
+func TestFormatAdminExchanges(t *testing.T) {
 	var c clock
 	topic := kmsg.StringPtr("t")
 	for _, k := range []struct {
@@ -160,7 +160,7 @@ func TestAdminExchangesSayWhatDecides(t *testing.T) {
 		{
 			&kmsg.FindCoordinatorRequest{CoordinatorKey: "id"},
 			func(r kmsg.Response) { r.(*kmsg.FindCoordinatorResponse).NodeID = 3 },
-			"FindCoordinator v0 to broker 1 of id: NONE broker 3",
+			"FindCoordinator v0 to broker 1 for id: NONE broker 3",
 		},
 		{
 			&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: topic}}},
@@ -176,8 +176,7 @@ func TestAdminExchangesSayWhatDecides(t *testing.T) {
 	}
 }
 
-// Everything that an exchange can be about is bounded.
-func TestExchangesAboutManyAreShort(t *testing.T) {
+func TestFormatTruncatesLongLists(t *testing.T) {
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
 	for i := range 1000 {
 		req.Topics = append(req.Topics, kmsg.AddPartitionsToTxnRequestTopic{Topic: "t", Partitions: []int32{int32(i)}})
@@ -185,9 +184,8 @@ func TestExchangesAboutManyAreShort(t *testing.T) {
 	require.Contains(t, describeRequest(req), "t/7 and 992 more")
 }
 
-// One who waits takes a line for each thing that was the same all the while, and
-// does not push out what decided.
-func TestPollsAreOneLine(t *testing.T) {
+// Identical polls share one line and do not displace state-changing requests.
+func TestRepeatedPollsAreCollapsed(t *testing.T) {
 	var c clock
 	steps := []Step{c.init(-1), c.add(p0, 0), c.produce(t, p0, 0), c.end()}
 	for range 3 * traced {
@@ -204,8 +202,7 @@ func TestPollsAreOneLine(t *testing.T) {
 	require.Contains(t, got[5], "LSO 9 HW 9")
 }
 
-// However much came since, the last of each kind stands there.
-func TestWhatDecidedIsNotForgotten(t *testing.T) {
+func TestLastWritesSurviveEviction(t *testing.T) {
 	var c clock
 	other := model.Partition{Topic: "t", Index: 1}
 	steps := []Step{c.init(-1), c.add(p0, 0), c.produce(t, p0, 0), c.end()}

@@ -9,19 +9,19 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Kinds of coordinators.
+// Coordinator types in FindCoordinator requests.
 const (
 	GroupCoordinator int8 = 0
 	TxnCoordinator   int8 = 1
 )
 
-// GroupOffset is what a coordinator says of a group's offset in one partition.
+// GroupOffset is the OffsetFetch result for one partition.
 type GroupOffset struct {
-	Offset int64 // -1: none
+	Offset int64 // NoOffset if none is committed
 	Code   int16
 }
 
-// NoOffset is the offset of a partition that has none.
+// NoOffset means that a partition has no committed offset.
 const NoOffset int64 = -1
 
 func (o GroupOffset) String() string {
@@ -34,23 +34,24 @@ func (o GroupOffset) String() string {
 	return fmt.Sprintf("offset %d", o.Offset)
 }
 
-// Is reports whether the answer is this offset, and no error. A group that does
-// not exist has none.
+// Is reports whether o has the given offset and no error. GROUP_ID_NOT_FOUND
+// matches [NoOffset].
 func (o GroupOffset) Is(offset int64) bool {
 	return o.Offset == offset && (o.Code == 0 || offset == NoOffset && o.Code == kerr.GroupIDNotFound.Code)
 }
 
-// Unstable reports whether the answer is that a transaction is pending.
+// Unstable reports whether a transactional offset commit is pending
+// (UNSTABLE_OFFSET_COMMIT).
 func (o GroupOffset) Unstable() bool { return o.Code == kerr.UnstableOffsetCommit.Code }
 
-// GroupOffsets are the offsets in an answer about one group.
+// GroupOffsets is the OffsetFetch result for one group.
 type GroupOffsets struct {
-	Code       int16 // of the whole group
+	Code       int16 // group-level error code
 	Partitions map[model.Partition]GroupOffset
 }
 
-// Lookup is what is said of a partition; an error of the whole group is one of
-// each of its partitions.
+// Lookup returns the result for p. A group-level error applies to every
+// partition.
 func (f GroupOffsets) Lookup(p model.Partition) (o GroupOffset, ok bool) {
 	if f.Code != 0 {
 		return GroupOffset{NoOffset, f.Code}, true
@@ -59,7 +60,7 @@ func (f GroupOffsets) Lookup(p model.Partition) (o GroupOffset, ok bool) {
 	return o, ok
 }
 
-// ParseOffsetFetch reads an answer of any version.
+// ParseOffsetFetch converts a single-group OffsetFetch response of any version.
 func ParseOffsetFetch(resp *kmsg.OffsetFetchResponse) GroupOffsets {
 	f := GroupOffsets{resp.ErrorCode, map[model.Partition]GroupOffset{}}
 	for _, topic := range resp.Topics {

@@ -10,15 +10,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-func TestOffsetsInAnswersOfEveryVersion(t *testing.T) {
+func TestParseOffsetFetch(t *testing.T) {
 	p, q := model.Partition{Topic: "t"}, model.Partition{Topic: "t", Index: 1}
-	old := kmsg.NewPtrOffsetFetchResponse()
-	old.Topics = []kmsg.OffsetFetchResponseTopic{{Topic: "t", Partitions: []kmsg.OffsetFetchResponseTopicPartition{{Offset: 7}, {Partition: 1, Offset: -1, ErrorCode: 88}}}}
-	young := kmsg.NewPtrOffsetFetchResponse()
-	young.Groups = []kmsg.OffsetFetchResponseGroup{{Group: "g", Topics: []kmsg.OffsetFetchResponseGroupTopic{
+	legacy := kmsg.NewPtrOffsetFetchResponse()
+	legacy.Topics = []kmsg.OffsetFetchResponseTopic{{Topic: "t", Partitions: []kmsg.OffsetFetchResponseTopicPartition{{Offset: 7}, {Partition: 1, Offset: -1, ErrorCode: 88}}}}
+	batched := kmsg.NewPtrOffsetFetchResponse()
+	batched.Groups = []kmsg.OffsetFetchResponseGroup{{Group: "g", Topics: []kmsg.OffsetFetchResponseGroupTopic{
 		{Topic: "t", Partitions: []kmsg.OffsetFetchResponseGroupTopicPartition{{Offset: 7}, {Partition: 1, Offset: -1, ErrorCode: 88}}},
 	}}}
-	for _, resp := range []*kmsg.OffsetFetchResponse{old, young} {
+	for _, resp := range []*kmsg.OffsetFetchResponse{legacy, batched} {
 		o, ok := ParseOffsetFetch(resp).Lookup(p)
 		require.True(t, ok)
 		require.True(t, o.Is(7))
@@ -26,13 +26,13 @@ func TestOffsetsInAnswersOfEveryVersion(t *testing.T) {
 		o, ok = ParseOffsetFetch(resp).Lookup(q)
 		require.True(t, ok)
 		require.True(t, o.Unstable())
-		require.False(t, o.Is(-1), "an error is no offset")
+		require.False(t, o.Is(-1), "an error must not match NoOffset")
 		_, ok = ParseOffsetFetch(resp).Lookup(model.Partition{Topic: "u"})
 		require.False(t, ok)
 	}
-	young.Groups[0].ErrorCode = kerr.GroupIDNotFound.Code
-	o, ok := ParseOffsetFetch(young).Lookup(p)
+	batched.Groups[0].ErrorCode = kerr.GroupIDNotFound.Code
+	o, ok := ParseOffsetFetch(batched).Lookup(p)
 	require.True(t, ok)
 	require.Equal(t, "GROUP_ID_NOT_FOUND, offset -1", o.String())
-	require.True(t, o.Is(NoOffset), "a group that is not there has no offset")
+	require.True(t, o.Is(NoOffset), "GROUP_ID_NOT_FOUND must match NoOffset")
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// retriableCodes are the error codes of things that pass with time.
 var retriableCodes = []int16{
 	kerr.UnknownTopicOrPartition.Code, kerr.LeaderNotAvailable.Code, kerr.NotLeaderForPartition.Code,
 	kerr.CoordinatorLoadInProgress.Code, kerr.CoordinatorNotAvailable.Code, kerr.NotCoordinator.Code,
@@ -18,12 +17,13 @@ var retriableCodes = []int16{
 	kerr.OffsetNotAvailable.Code, kerr.ReplicaNotAvailable.Code, kerr.KafkaStorageError.Code,
 }
 
+// IsRetriable reports whether an error code is transient.
 func IsRetriable(code int16) bool { return slices.Contains(retriableCodes, code) }
 
 // RetryBackoff is the delay before a request is retried.
 const RetryBackoff = 50 * time.Millisecond
 
-// ErrorName is an error code as people know it.
+// ErrorName returns the protocol name of an error code, such as NOT_COORDINATOR.
 func ErrorName(code int16) string {
 	if code == 0 {
 		return "NONE"

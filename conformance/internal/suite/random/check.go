@@ -12,15 +12,16 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// How much is read again when all is at rest: faults that come now and then
-// need answers to come in. A slow cluster gets through less.
+// Limits for rereading the final log. Detecting an intermittent fault takes many
+// fetches; a slow cluster reaches the time limit first.
 const (
 	rereadAnswers = 3000
 	rereadTime    = 15 * time.Second
-	rereadGlance  = 100 // answers, for a plan that is tried
+	rereadGlance  = 100 // per candidate plan while shrinking
 )
 
-// reread reads the partitions anew, in some answers from random offsets on.
+// reread reads the partitions again from random offsets, using about the given
+// number of fetches in total.
 func (x *randomRun) reread(answers int) {
 	limit := time.Now().Add(x.t.Scale(rereadTime))
 	var all []func()
@@ -36,13 +37,14 @@ func (x *randomRun) reread(answers int) {
 	x.t.Concurrently(all...)
 }
 
-// shown is what each finding says of the history, with its plan as text.
+// summary returns the description of the run that is appended to each finding.
 func (x *randomRun) shown(plan string) string {
 	_, all := x.check.Anomalies()
-	return fmt.Sprintf("%d anomalies in all, with seed %d, plan %016x: %s", all, x.t.Options().Seed, x.plan.Hash(), plan)
+	return fmt.Sprintf("%d anomalies in total, seed %d, plan %016x: %s", all, x.t.Options().Seed, x.plan.Hash(), plan)
 }
 
-// judge reports what was found.
+// reportAnomalies reports the anomalies of the cluster and of the consumers
+// under test.
 func (x *randomRun) judge(shown string) {
 	x.tell(shown)
 	found, _ := x.check.Anomalies()
@@ -52,7 +54,6 @@ func (x *randomRun) judge(shown string) {
 	}
 }
 
-// tell reports what was found about the cluster.
 func (x *randomRun) tell(shown string) {
 	found, _ := x.check.Anomalies()
 	for _, a := range found {
@@ -62,11 +63,11 @@ func (x *randomRun) tell(shown string) {
 	}
 }
 
-// sameAsTruth holds what readers got while producers were at work against what
-// the log says at the end.
+// checkDigests compares the records read while producers were running with the
+// final log.
 func (x *randomRun) sameAsTruth(i int, w harness.ExpectedRecords) {
 	if x.broken() {
-		return // and so are the digests
+		return // the digests are unreliable after an anomaly
 	}
 	want := history.Digests{}
 	for _, d := range w.Records {
@@ -75,13 +76,13 @@ func (x *randomRun) sameAsTruth(i int, w harness.ExpectedRecords) {
 	for _, from := range x.fetching.Digests(i).Diff(want) {
 		x.check.Report(history.Anomaly{
 			Kind: history.Changed, Reader: fetchReader, Partition: i, Offset: from,
-			Expected: "the records that the log has in the end", Observed: fmt.Sprintf("others among the 1,000 offsets from %d on", from),
+			Expected: "the records in the final log", Observed: fmt.Sprintf("different records in the 1,000 offsets starting at %d", from),
 		})
 	}
 }
 
-// rereadFrom reads a partition at rest from a random offset on, in answers of odd
-// sizes, and returns how many.
+// rereadFrom reads a settled partition from a random offset with random fetch
+// sizes. It returns the number of fetches.
 func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Rand) (answers int) {
 	from := w.Start + random.Int64N(w.End-w.Start)
 	var got []harness.Record
@@ -93,7 +94,7 @@ func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Ra
 		if !ok || a.End() <= next {
 			x.check.Report(history.Anomaly{
 				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,
-				Expected: "records or markers below the last stable offset", Observed: a.DescribeEmpty() + ", where ordinary fetches get some",
+				Expected: "records or markers below the last stable offset", Observed: a.DescribeEmpty() + ", although default-size fetches return data",
 			})
 			return answers
 		}
@@ -108,14 +109,14 @@ func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Ra
 	if d := w.From(from).Diff(got); d != nil {
 		x.check.Report(history.Anomaly{
 			Kind: history.Changed, Reader: fetchReader, Partition: i, Offset: d.Offset,
-			Expected: fmt.Sprintf("from offset %d on what the log says is committed", from), Observed: d.Description,
+			Expected: fmt.Sprintf("the log's committed records from offset %d", from), Observed: d.Description,
 		})
 	}
 	return answers
 }
 
-// clientOf is the name of the client that a reader's name stands for, "" for
-// the checker's own.
+// consumerName extracts the name of the consumer under test from a reader name.
+// It returns "" for the checker's readers.
 func clientOf(reader string) string {
 	if name, ok := strings.CutPrefix(reader, clientPrefix); ok {
 		return name
@@ -123,8 +124,8 @@ func clientOf(reader string) string {
 	return ""
 }
 
-// judgeClients reports what clients got of a partition, if the cluster's own
-// answers do not explain it.
+// reportConsumerAnomalies reports the consumers' anomalies in partition i,
+// unless incorrect broker responses explain them.
 func (x *randomRun) judgeClients(i int, found []history.Anomaly, shown string) {
 	j := harness.ConsumerCheck{T: x.t, Expected: x.truths[i]}
 	for _, r := range x.clients {
@@ -137,7 +138,7 @@ func (x *randomRun) judgeClients(i int, found []history.Anomaly, shown string) {
 		switch {
 		case name == "" || a.Partition != i:
 		case x.broken() || j.ClusterAtFault(harness.OtherMismatch):
-			x.t.NoteOnce(fmt.Sprintf("client %s: %s, by answers that are wrong", name, a.Kind))
+			x.t.NoteOnce(fmt.Sprintf("client %s: %s, caused by incorrect broker responses", name, a.Kind))
 		default:
 			x.report(harness.SubjectConsumer(name), a, shown)
 		}
@@ -150,7 +151,7 @@ func (x *randomRun) judgeClients(i int, found []history.Anomaly, shown string) {
 	}
 }
 
-// report makes a finding of an anomaly.
+// report records an anomaly as a finding.
 func (x *randomRun) report(subject harness.Subject, a history.Anomaly, shown string) {
 	class, stuck := harness.Must, a.Kind == history.Stuck
 	if stuck {
@@ -165,15 +166,16 @@ func (x *randomRun) report(subject harness.Subject, a history.Anomaly, shown str
 	})
 }
 
-// How long a smaller plan is looked for, and how often one is tried: what
-// depends on time does not fail always.
+// The time limit for shrinking a plan, and the attempts per candidate.
+// Timing-dependent failures do not reproduce on every attempt.
 const (
 	shrinkTime  = 20 * time.Second
 	shrinkTries = 3
 )
 
-// shrunk is the plan as a finding shows it: the smallest that was found to fail
-// in the same way, "" if nothing failed.
+// shrinkPlan formats the smallest plan found to reproduce the first cluster
+// anomaly. It formats the original plan if there is no such anomaly or shrinking
+// is disabled.
 func (x *randomRun) shrunk() string {
 	found, _ := x.check.Anomalies()
 	found = slices.DeleteFunc(found, func(a history.Anomaly) bool { return clientOf(a.Reader) != "" })
@@ -189,12 +191,12 @@ func (x *randomRun) shrunk() string {
 		tried++
 		return failsAs(x.t, p, found[0].Kind)
 	}))
-	return fmt.Sprintf("%s (%d of %d transactions, after %d tries to do with fewer)",
+	return fmt.Sprintf("%s (%d of %d transactions, after %d shrink attempts)",
 		planShown(small), small.Transactions(), x.plan.Transactions(), tried)
 }
 
-// failsAs carries out a plan and reports whether an anomaly of a kind comes of
-// it.
+// reproduces executes p and reports whether it causes an anomaly of the given
+// kind.
 func failsAs(t *harness.T, p history.Plan, kind history.Kind) bool {
 	var x *randomRun
 	t.Try(func() {
@@ -211,13 +213,13 @@ func failsAs(t *harness.T, p history.Plan, kind history.Kind) bool {
 	return slices.Contains(history.Signature(found), kind)
 }
 
-// planLength bounds a plan in a line of evidence.
+// maxPlanLength is the length in bytes of the longest plan printed in a finding.
 const planLength = 600
 
 func planShown(p history.Plan) string {
 	text := strings.ReplaceAll(strings.TrimSpace(p.String()), "\n", "; ")
 	if len(text) > planLength {
-		return fmt.Sprintf("%d transactions of %d producers, too many to show", p.Transactions(), len(p.Producers))
+		return fmt.Sprintf("%d transactions from %d producers, too many to show", p.Transactions(), len(p.Producers))
 	}
 	return text
 }

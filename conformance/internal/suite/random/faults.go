@@ -10,33 +10,34 @@ import (
 	"example.com/readcommitted/conformance/internal/netfault"
 )
 
-// faultKinds are the faults of plans as the network has them.
+// faultKinds maps planned faults to network faults.
 var faultKinds = map[history.Fault]netfault.Kind{
 	history.Delay: netfault.Delay, history.Stall: netfault.Stall, history.Drop: netfault.Drop,
 	history.Truncate: netfault.Truncate, history.Late: netfault.Late,
 }
 
-// faultKeys are the requests of steps.
+// faultKeys maps transaction steps to API keys.
 var faultKeys = map[history.Step]kmsg.Key{
 	history.OnAdd: kmsg.AddPartitionsToTxn, history.OnWrite: kmsg.Produce,
 	history.OnEnd: kmsg.EndTxn, history.OnInit: kmsg.InitProducerID,
 }
 
-// arm has the plan's fault meet the next request of a step.
+// arm injects the planned fault, if it targets step, into that step's next
+// request.
 func (a *actor) arm(plan history.Txn, step history.Step) {
 	if a.T.Network != nil && plan.Fault != history.NoFault && plan.On == step {
 		a.T.Network.Arm(int16(faultKeys[step]), a.TransactionalID, netfault.Fault{Kind: faultKinds[plan.Fault], Wait: plan.Wait})
 	}
 }
 
-// disarm takes back a fault whose request was not sent.
+// disarm cancels a fault whose request was never sent.
 func (a *actor) disarm() {
 	if a.T.Network != nil {
 		a.T.Network.Disarm(a.TransactionalID)
 	}
 }
 
-// readerFaults are what readers under judgement meet, one in some fetches.
+// consumerFaults are injected into the fetches of the consumers under test.
 var readerFaults = []netfault.Fault{
 	{Kind: netfault.Drop},
 	{Kind: netfault.Stall, Wait: 150 * time.Millisecond},
@@ -44,10 +45,11 @@ var readerFaults = []netfault.Fault{
 	{Kind: netfault.Delay, Wait: 80 * time.Millisecond},
 }
 
-// readerFaultOneIn is how many of their fetches one is that fails.
+// consumerFaultInterval is the number of fetches per injected fault.
 const readerFaultOneIn = 6
 
-// readerNetwork is the network of readers under judgement; nil where all works.
+// consumerNetwork returns the faulty network for the consumers under test, or
+// nil if the scenario injects no faults.
 func (x *randomRun) readerNetwork() *netfault.Network {
 	if !x.wild {
 		return nil
@@ -57,18 +59,18 @@ func (x *randomRun) readerNetwork() *netfault.Network {
 	return n
 }
 
-// Sizes of X-04.
+// Timing of X-04.
 const (
-	outagePause = 600 * time.Millisecond // instead of historyPause: producers are to be at work all the while
-	outageCalm  = 3 * time.Second        // between two outages
-	outageTime  = 4 * time.Second        // of one
+	outagePause = 600 * time.Millisecond // replaces historyPause so that producers outlast the outages
+	outageCalm  = 3 * time.Second
+	outageTime  = 4 * time.Second
 )
 
-// outageActions are what happens to one broker after the other.
+// outageActions are applied in order, each to the next broker.
 var outageActions = []string{harness.ActionPause, harness.ActionStop, harness.ActionKill}
 
-// gentle is what a transaction comes to while brokers come and go: there is
-// nobody whose connection could be left on purpose.
+// withoutDisconnects replaces endings that deliberately drop a connection,
+// because the broker may be unreachable during an outage.
 func gentle(t history.Txn) history.Txn {
 	if t.Ending == history.Crash {
 		t.Ending = history.Abandon
@@ -86,7 +88,8 @@ func (x *randomRun) outagesWanted() int64 {
 	return int64(len(outageActions))
 }
 
-// outage is what happens to brokers, nothing in other scenarios.
+// outageTasks returns the task that injects broker outages, or nil if the
+// scenario has none.
 func (x *randomRun) outage() []func() {
 	if !x.t.BrokerFaultsActive() {
 		return nil
@@ -94,17 +97,17 @@ func (x *randomRun) outage() []func() {
 	return []func(){x.disturb}
 }
 
-// disturb takes one broker after the other away while producers are at work,
-// and brings it back.
+// injectOutages disables and restores one broker at a time while the producers
+// run.
 func (x *randomRun) disturb() {
 	t := x.t
 	brokers := t.Features().Brokers
 	first := t.Rand.IntN(len(brokers))
 	for i, action := range outageActions {
-		t.Sleep(outageCalm, "producers and readers at work")
+		t.Sleep(outageCalm, "producers and consumers to make progress")
 		broker := brokers[(first+i)%len(brokers)]
 		t.DisableBroker(action, broker)
-		t.Sleep(outageTime, "a broker that is away")
+		t.Sleep(outageTime, "the end of a broker outage")
 		t.RestoreBroker(broker)
 		x.outages.Add(1)
 	}

@@ -10,16 +10,17 @@ import (
 	"example.com/readcommitted/conformance/internal/history"
 )
 
-// actor is a producer of a plan as it acts.
+// An actor executes the transactions of one producer in a plan.
 type actor struct {
 	*harness.Producer
 	x           *randomRun
-	n           int // in the plan
+	n           int // index in the plan's producers
 	incarnation int
-	number      int // of the newest transaction
+	number      int // number of the latest transaction
 }
 
-// name is a transactional ID for an actor, "" if it needs none.
+// newTransactionalID returns a transactional ID for a, or "" if it runs no
+// transactions.
 func (x *randomRun) name(a history.Producer) string {
 	if len(a.Txns) == 0 || a.Txns[0].Ending == history.NonTransactional {
 		return ""
@@ -27,10 +28,12 @@ func (x *randomRun) name(a history.Producer) string {
 	return x.t.NewTransactionalID()
 }
 
-// begins is how often a producer asks for its ID while the network fails.
+// initAttempts is the number of InitProducerId failures tolerated under fault
+// injection.
 const begins = 5
 
-// begin is a new producer for an actor, which ends what an older one left open.
+// initProducer initializes a new producer for actor n, which aborts any
+// transaction that its predecessor left open.
 func (x *randomRun) begin(n int) *harness.Producer {
 	w := x.t.NewUninitializedProducer(x.names[n], harness.DefaultTxnTimeout)
 	if x.plan.Producers[n].OldProtocol {
@@ -47,7 +50,8 @@ func (x *randomRun) begin(n int) *harness.Producer {
 	return w
 }
 
-// produce carries out what the plan has for an actor, as far as time allows.
+// produce executes the transactions of actor n until they are done or the run
+// ends.
 func (x *randomRun) produce(n int, plan history.Producer) {
 	if len(plan.Txns) == 0 {
 		return
@@ -62,18 +66,17 @@ func (x *randomRun) produce(n int, plan history.Producer) {
 			txn = gentle(txn)
 		}
 		if a.carryOut(txn); x.t.BrokerFaultsActive() && a.Transactional() {
-			a.replace() // what was sent again may come late, and has an older epoch then
+			a.replace() // bump the epoch to fence retried requests that arrive late
 		}
 	}
 }
 
-// keepPace waits while readers are far behind: what is remembered for them is
-// bounded.
+// waitForReaders blocks while the readers lag too far, because the checker
+// retains limited history.
 func (x *randomRun) keepPace() {
-	x.t.WaitUntil(x.t.Scale(harness.LongStallTimeout), "readers to follow", func() bool { return x.check.Lag() <= historyLag || x.broken() })
+	x.t.WaitUntil(x.t.Scale(harness.LongStallTimeout), "consumers to catch up", func() bool { return x.check.Lag() <= historyLag || x.broken() })
 }
 
-// carryOut does one transaction of the plan.
 func (a *actor) carryOut(plan history.Txn) {
 	a.number++
 	tx := a.x.check.Begin(a.n, a.incarnation, a.number, plan)
@@ -102,8 +105,8 @@ func (a *actor) carryOut(plan history.Txn) {
 	a.finish(tx, plan)
 }
 
-// writes sends one batch, and reports whether it was taken. It has to be, where
-// the network works.
+// writeBatch sends one batch and reports whether the broker accepted it. Without
+// fault injection, a failure stops the scenario.
 func (a *actor) writes(tx *history.Transaction, w history.Write, plain bool) bool {
 	p := a.x.ps[w.Partition]
 	if a.Transactional() && a.TxnVersion < harness.TV2 && !a.Added[p] {
@@ -118,7 +121,7 @@ func (a *actor) writes(tx *history.Transaction, w history.Write, plain bool) boo
 	switch r := a.TrySend(p, a.NextBatch(p, values)); {
 	case r.OK():
 		tx.Acknowledged(w.Partition, r.BaseOffset)
-	case r.HasError([]*kerr.Error{kerr.DuplicateSequenceNumber}): // it is there, and nobody says where
+	case r.HasError([]*kerr.Error{kerr.DuplicateSequenceNumber}): // already written, at an unknown offset
 		a.Sequence[p] += int32(w.Records)
 	default:
 		return a.lost(r, "Produce to "+p.String())
@@ -129,8 +132,9 @@ func (a *actor) writes(tx *history.Transaction, w history.Write, plain bool) boo
 	return true
 }
 
-// lost is what a request comes to that did not work: nobody knows, where the
-// network fails.
+// requestFailed handles a failed request and returns false. A transactional
+// producer under fault injection continues with an unknown outcome; otherwise
+// the scenario stops.
 func (a *actor) lost(r harness.Response, what string) bool {
 	if !a.x.wild || !a.Transactional() {
 		r.Stop(a.T, what)
@@ -138,7 +142,8 @@ func (a *actor) lost(r harness.Response, what string) bool {
 	return false
 }
 
-// ends ends the transaction, and reports whether that is known to have worked.
+// endTxn sends EndTxn and reports whether it was acknowledged. If not, it
+// replaces the producer.
 func (a *actor) ends(commit bool) bool {
 	if r := a.TryEndTxn(commit); !r.OK() {
 		a.lost(r, "EndTxn")
@@ -148,10 +153,10 @@ func (a *actor) ends(commit bool) bool {
 	return true
 }
 
-// finish ends a transaction as its plan says.
+// finish ends a transaction as planned.
 func (a *actor) finish(tx *history.Transaction, plan history.Txn) {
 	switch plan.Ending {
-	case history.NonTransactional: // it counts as it is
+	case history.NonTransactional: // nothing to end
 	case history.Commit:
 		tx.Committing(time.Now())
 		if a.ends(true) {
@@ -180,20 +185,20 @@ func (a *actor) finish(tx *history.Transaction, plan history.Txn) {
 	}
 }
 
-// replace begins anew under the same ID.
+// replace starts a new producer with the same transactional ID.
 func (a *actor) replace() {
 	a.Producer = a.x.begin(a.n)
 	a.incarnation++
 	a.x.replaced.Add(1)
 }
 
-// crash sends a batch from a connection that ends before the answer.
+// crash sends a batch and disconnects before the response arrives.
 func (a *actor) crash(tx *history.Transaction, w history.Write) {
 	t, p := a.T, a.x.ps[w.Partition]
 	if a.TxnVersion < harness.TV2 && !a.Added[p] {
 		if r := a.TryAddPartitions(p); !r.OK() {
 			a.lost(r, "AddPartitionsToTxn")
-			return // without a write: it is gone all the same
+			return // crash without writing
 		}
 	}
 	raw, err := a.NextBatch(p, tx.Values(w.Partition, w.Records, 0)).Encode()
@@ -210,8 +215,8 @@ func (a *actor) crash(tx *history.Transaction, w history.Write) {
 	t.EndWrite(p, nil)
 }
 
-// writeOn is what a producer does that does not know that it was replaced. A
-// cluster refuses it; one that does not is found out by what readers get.
+// writeAsZombie writes with a fenced producer. If the cluster wrongly accepts
+// the write, the checks on consumed records detect it.
 func (a *actor) writeOn(w history.Write, number int) {
 	p := a.x.ps[w.Partition]
 	tx := a.x.check.Begin(a.n, a.incarnation, number, history.Txn{Ending: history.Zombie, Writes: []history.Write{w}})
@@ -224,8 +229,7 @@ func (a *actor) writeOn(w history.Write, number int) {
 	}
 }
 
-// twin is a producer that knows the same and learns nothing of what the other
-// one does.
+// cloneProducer returns an independent copy of w's state, for use as a zombie.
 func twin(w *harness.Producer) *harness.Producer {
 	other := *w
 	other.Sequence, other.Added, other.Written = maps.Clone(w.Sequence), maps.Clone(w.Added), maps.Clone(w.Written)

@@ -10,16 +10,16 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Names and limits of the readers of a history.
+// Reader settings.
 const (
-	fetchReader  = "fetch" // it follows the lists of raw answers
+	fetchReader  = "fetch" // name of the reader that filters raw Fetch responses
 	historyWait  = 50 * time.Millisecond
 	historyBytes = 64 << 10
-	oddBytes     = 3000 // no limit of the odd ones is above
+	oddBytes     = 3000 // upper bound of the random PartitionMaxBytes
 	clientPull   = 200 * time.Millisecond
 )
 
-// ownReaders read every partition at both isolation levels.
+// readerTasks returns tasks that read every partition at both isolation levels.
 func (x *randomRun) ownReaders() (all []func()) {
 	for i := range x.ps {
 		random := rand.New(rand.NewPCG(x.t.Rand.Uint64(), uint64(i)))
@@ -63,12 +63,14 @@ func (x *randomRun) logged(i int, b *model.Batch) {
 	}
 }
 
-// reached reports whether a reader has all of a partition behind it.
+// reachedEnd reports whether next is at or past the final end offset of
+// partition i.
 func (x *randomRun) reached(i int, next int64) bool {
 	return x.settled.Load() && next >= x.truths[i].Log.End
 }
 
-// fetch is a Fetch that has to be answered.
+// fetch sends a Fetch and stops the scenario on an error code or a corrupt
+// response.
 func (x *randomRun) fetch(p model.Partition, offset int64, spec harness.FetchSpec) harness.FetchResult {
 	a := x.t.Fetch(p, offset, spec)
 	switch {
@@ -82,8 +84,8 @@ func (x *randomRun) fetch(p model.Partition, offset int64, spec harness.FetchSpe
 
 func laneOf(what string, i int) string { return what + " " + string(rune('a'+i)) }
 
-// follow reads a partition at read_committed in answers of odd sizes, and
-// follows their lists as the Java client does.
+// readCommitted reads a partition at read_committed with random fetch sizes and
+// filters aborted transactions as the Java client does.
 func (x *randomRun) follow(i int, random *rand.Rand) {
 	p := x.ps[i]
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: laneOf("reader", i), MaxWait: historyWait}
@@ -101,7 +103,7 @@ func (x *randomRun) follow(i int, random *rand.Rand) {
 		} else if time.Now().After(deadline) {
 			x.check.Report(history.Anomaly{
 				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,
-				Expected: "records or markers: nothing is open", Observed: "none for " + harness.LongStallTimeout.String(),
+				Expected: "records or markers, because no transaction is open", Observed: "none for " + harness.LongStallTimeout.String(),
 			})
 			return
 		}
@@ -121,8 +123,8 @@ func (x *randomRun) take(i int, a harness.FetchResult) {
 	x.fetching.Advance(i, a.End())
 }
 
-// wantBounds holds the last stable offset of an answer against the transactions
-// that were open all the while, and against the answer before.
+// checkLSO checks a response's last stable offset against the previous response
+// and against the transactions that were open throughout the fetch.
 func (x *randomRun) wantBounds(i int, a harness.FetchResult, bounds *model.MonotonicityChecker) {
 	breaches, _ := bounds.Check(a.FetchObservation)
 	breaches = append(breaches, model.U2b(a.FetchObservation)...)
@@ -141,16 +143,16 @@ func historyRecords(records []harness.Record) []history.Record {
 	return out
 }
 
-// randomReading is a reader under judgement that reads one partition.
+// partitionConsumer is a consumer under test assigned to one partition.
 type randomReading struct {
 	*harness.Reader
 	x    *randomRun
 	i    int
 	seen *history.Reader
-	fed  int // records that were judged
+	fed  int // number of records passed to the checker
 }
 
-// openClients begins to read every partition with every client.
+// openConsumers starts every consumer under test on every partition.
 func (x *randomRun) openClients(clients []harness.Consumer) {
 	network := x.readerNetwork()
 	for _, c := range clients {
@@ -163,13 +165,13 @@ func (x *randomRun) openClients(clients []harness.Consumer) {
 			if r := x.t.OpenReader(c, a); r != nil {
 				x.clients = append(x.clients, &randomReading{Reader: r, x: x, i: i, seen: seen})
 			} else {
-				seen.Close() // the scenario is not decided then
+				seen.Close() // the scenario is inconclusive
 			}
 		}
 	}
 }
 
-// clientPrefix begins the names of readers under judgement.
+// clientPrefix prefixes the reader names of the consumers under test.
 const clientPrefix = "client "
 
 func clientReader(c harness.Consumer) string { return clientPrefix + c.Name() }
@@ -187,7 +189,7 @@ func (x *randomRun) closeClients() {
 	}
 }
 
-// follow reads until the last record that there is to get.
+// consume polls until it has received the last expected record.
 func (r *randomReading) follow() {
 	for !r.x.settled.Load() && r.Failure == "" {
 		r.Poll(clientPull)
@@ -206,7 +208,7 @@ func (r *randomReading) follow() {
 	r.seen.Finish(r.i, w[r.i].Log.End)
 }
 
-// feed judges what was handed out since the last time.
+// checkNewRecords passes the records returned since the last call to the checker.
 func (r *randomReading) feed() {
 	fresh := r.Records[r.fed:]
 	r.fed = len(r.Records)

@@ -14,56 +14,57 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Sizes of the histories of family X.
+// Sizes and limits of the generated histories.
 const (
 	historyPartitions   = 4
 	historyProducers    = 6
 	historyPlain        = 2
-	historyTransactions = 120 // of each producer
+	historyTransactions = 120 // per producer
 	historyPause        = 16 * time.Millisecond
-	historyTime         = 15 * time.Second // a slow cluster gets through less of its plan
-	historyAtMost       = 90 * time.Second // where it takes long to see enough
-	historyLag          = 2000             // offsets that readers may be behind
+	historyTime         = 15 * time.Second // a slow cluster executes only part of the plan
+	historyAtMost       = 90 * time.Second // applies until minCommitted and minAborted are reached
+	historyLag          = 2000             // in offsets
 
 	leastCommitted = 60
 	leastAborted   = 30
 	leastReplaced  = 10
 	leastFaults    = 20
-	leastAnswers   = 20 // with records, while producers were at work
+	leastAnswers   = 20 // fetches that returned records while producers were running
 )
 
-// randomRun is a plan that is carried out.
+// randomRun is one execution of a plan.
 type randomRun struct {
 	t     *harness.T
 	plan  history.Plan
-	names []string // transactional IDs by actor, "" for those without
+	names []string // by actor; "" if non-transactional
 	ps    []model.Partition
 	check *history.Checker
 	begun time.Time
-	wild  bool // the network fails, or brokers do
+	wild  bool // network or broker faults are injected
 
-	log, fetching *history.Reader  // the checker's own, at both levels
-	clients       []*randomReading // of readers under judgement
+	log, fetching *history.Reader  // the checker's read_uncommitted and read_committed readers
+	clients       []*randomReading // consumers under test
 
 	producing sync.WaitGroup
-	settled   atomic.Bool               // producers are through, and truths are known
-	truths    []harness.ExpectedRecords // by partition, from settled on
+	settled   atomic.Bool               // producers have finished and expected is set
+	truths    []harness.ExpectedRecords // by partition; valid once settled
 
 	committed, aborted, replaced, answers atomic.Int64
 
-	did     []atomic.Int64 // transactions by actor
-	outages atomic.Int64   // that were over while producers were at work
+	did     []atomic.Int64 // transaction count by actor
+	outages atomic.Int64   // completed broker outages
 
 	mu       sync.Mutex
-	evidence map[int][]string // by partition, the exchanges before something was found
+	evidence map[int][]string // exchanges that preceded the first anomaly, by partition
 }
 
-// judgeHistory makes a plan of a shape, carries it out and judges it.
+// checkRandomHistory generates a plan from s, executes it and reports any
+// anomalies.
 func judgeHistory(t *harness.T, s history.PlanConfig) {
 	s.Partitions, s.Producers, s.NonTransactional = historyPartitions, historyProducers, historyPlain
 	s.Transactions, s.Pause = historyTransactions, cmp.Or(s.Pause, historyPause)
 	plan := history.NewPlan(t.Rand.Uint64(), s)
-	t.Notef("seed %d makes plan %016x: %d producers, %d transactions and batches without one in %d partitions",
+	t.Notef("seed %d generated plan %016x: %d producers, %d transactions and non-transactional batches, %d partitions",
 		t.Options().Seed, plan.Hash(), len(plan.Producers), plan.Transactions(), plan.Partitions)
 	x := newRandomRun(t, plan)
 	if end := t.Try(func() { x.carryOut(t.Options().Consumers) }); end != nil {
@@ -75,7 +76,7 @@ func judgeHistory(t *harness.T, s history.PlanConfig) {
 	x.judge(x.shown(x.shrunk()))
 }
 
-// goesOn reports whether producers have time to go on with the plan, and reason.
+// shouldContinue reports whether the producers should start another transaction.
 func (x *randomRun) goesOn() bool {
 	ran := time.Since(x.begun)
 	enough := x.committed.Load() >= leastCommitted && x.aborted.Load() >= leastAborted
@@ -86,7 +87,7 @@ func (x *randomRun) goesOn() bool {
 	return !x.broken() && (atLeast || ran < x.t.Scale(historyAtMost) && !enough)
 }
 
-// done is the part of the plan that was carried out.
+// executedPlan returns the part of the plan that was executed.
 func (x *randomRun) done() history.Plan {
 	p := x.plan
 	p.Producers = slices.Clone(p.Producers)
@@ -96,35 +97,36 @@ func (x *randomRun) done() history.Plan {
 	return p
 }
 
-// witness says what has to have happened. What is found needs no more to be so.
+// checkPreconditions verifies that the run had enough activity to be conclusive.
+// A run that found a cluster anomaly is always conclusive.
 func (x *randomRun) witness(s history.PlanConfig) {
 	t, broken := x.t, x.broken()
-	t.Notef("%d transactions were committed, %d aborted, %d producers replaced; %d answers had records meanwhile",
+	t.Notef("%d transactions were committed, %d aborted, %d producers replaced; %d concurrent fetches returned records",
 		x.committed.Load(), x.aborted.Load(), x.replaced.Load(), x.answers.Load())
 	want := func(what string, n, least int64) {
-		t.Precondition(broken || n >= least, "%d %s, of at least %d", n, what, least)
+		t.Precondition(broken || n >= least, "%d %s, need at least %d", n, what, least)
 	}
 	want("transactions were committed", x.committed.Load(), leastCommitted)
 	want("transactions were aborted", x.aborted.Load(), leastAborted)
-	want("answers had records while producers were at work", x.answers.Load(), leastAnswers)
+	want("fetches returned records while producers were running", x.answers.Load(), leastAnswers)
 	if s.Crashes || s.Faults {
 		want("producers were replaced", x.replaced.Load(), leastReplaced)
 	}
 	if s.Faults {
-		t.Notef("%d requests of producers met a fault of the network", t.Network.Injected())
-		want("requests met a fault of the network", int64(t.Network.Injected()), leastFaults)
+		t.Notef("%d producer requests hit a network fault", t.Network.Injected())
+		want("requests hit a network fault", int64(t.Network.Injected()), leastFaults)
 	}
 	if t.BrokerFaultsActive() {
-		want("outages were over while producers were at work", x.outages.Load(), x.outagesWanted())
+		want("outages completed while producers were running", x.outages.Load(), x.outagesWanted())
 	}
 	unjudged, hidden := x.check.Unchecked()
-	t.Precondition(broken || unjudged == 0, "%d records could not be judged: readers were too far behind", unjudged)
+	t.Precondition(broken || unjudged == 0, "%d records were not checked because consumers lagged too far", unjudged)
 	if hidden > 0 {
-		t.Notef("%d records of aborted transactions are not shown at read_uncommitted", hidden)
+		t.Notef("%d records of aborted transactions were not returned at read_uncommitted", hidden)
 	}
 }
 
-// newRandomRun is a plan that is about to be carried out, with partitions of its own.
+// newRandomRun prepares to execute plan on newly created partitions.
 func newRandomRun(t *harness.T, plan history.Plan) *randomRun {
 	x := &randomRun{
 		t: t, plan: plan, wild: t.Network != nil || t.BrokerFaultsActive(), begun: time.Now(), ps: t.NewPartitions(int32(plan.Partitions)),
@@ -135,14 +137,14 @@ func newRandomRun(t *harness.T, plan history.Plan) *randomRun {
 	return x
 }
 
-// carryOut runs producers and readers until all is written and read.
+// execute runs the producers and readers until all records are written and read.
 func (x *randomRun) carryOut(clients []harness.Consumer) {
 	x.openClients(clients)
 	defer x.closeClients()
 	x.t.Concurrently(slices.Concat(x.producers(), x.ownReaders(), x.clientReaders(), x.outage(), []func(){x.settle})...)
 }
 
-// producers are what the actors of the plan do.
+// producerTasks returns one task for each producer in the plan.
 func (x *randomRun) producers() (all []func()) {
 	for n, a := range x.plan.Producers {
 		x.names = append(x.names, x.name(a))
@@ -155,15 +157,15 @@ func (x *randomRun) producers() (all []func()) {
 	return all
 }
 
-// number tells this history's records from those of any other.
+// runID distinguishes this run's records from those of other runs.
 func (x *randomRun) number() uint64 {
 	h := fnv.New64a()
 	_, _ = fmt.Fprint(h, x.ps[0].Topic)
 	return h.Sum64()
 }
 
-// settle ends what is left open once the producers are through, and works out
-// what there is to be read.
+// settle waits for the producers, aborts any open transactions and computes the
+// expected records.
 func (x *randomRun) settle() {
 	x.producing.Wait()
 	t := x.t
@@ -184,19 +186,19 @@ func (x *randomRun) settle() {
 	x.settled.Store(true)
 }
 
-// stuck ends the history: nothing is open any more, and something holds records
-// back all the same.
+// stopStuckLSO reports an LSO that stays below the high watermark with no open
+// transaction, and stops the scenario.
 func (x *randomRun) stuck(partition int) {
 	p := x.ps[partition]
 	high, lso := x.t.HighWatermark(p), x.t.LSO(p)
-	x.t.ReportAs(harness.Live, p, lso, fmt.Sprintf("LSO %d, the high watermark, within %s: no transaction is open", high, x.t.Scale(harness.SettleTimeout)), fmt.Sprintf("LSO %d", lso))
-	x.t.Stop(harness.Inconclusive, "records of "+p.String()+" stay held back")
+	x.t.ReportAs(harness.Live, p, lso, fmt.Sprintf("LSO %d (the high watermark) within %s, because no transaction is open", high, x.t.Scale(harness.SettleTimeout)), fmt.Sprintf("LSO %d", lso))
+	x.t.Stop(harness.Inconclusive, "the LSO of "+p.String()+" is stuck")
 }
 
-// broken reports whether the cluster was seen to be wrong.
 func (x *randomRun) broken() bool { return x.check.HasAnomaly("", fetchReader) }
 
-// notice keeps the exchanges about a partition when something was found.
+// captureEvidence saves the recent exchanges of partition i once a cluster
+// anomaly is found.
 func (x *randomRun) notice(i int) {
 	if !x.broken() {
 		return

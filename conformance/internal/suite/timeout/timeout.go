@@ -18,41 +18,41 @@ import (
 var Cases = []*harness.Case{
 	{
 		ID: "T-01", Name: "coordinator-timeout-abort", Class: harness.Live, Profile: harness.Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute,
-		Requirement:  "a transaction whose producer is silent is aborted within 20 s after its timeout, or as late as the coordinator says that it looks",
-		Consequence:  "one crashed producer holds every reader at read_committed back for ever",
-		Precondition: "the last stable offset stood at the transaction before its timeout was over",
+		Requirement:  "an idle producer's transaction is aborted within 20 s of its timeout, or within the coordinator's reported cleanup interval",
+		Consequence:  "one crashed producer blocks all read_committed consumers indefinitely",
+		Precondition: "the last stable offset was the transaction's first offset before the timeout expired",
 		Log:          "0 open | 1 abort, by the coordinator",
-		KnownBugs:    "Tansu 0.6.0, where a transaction never times out",
+		KnownBugs:    "Tansu 0.6.0: transactions never time out",
 		Exclusive:    true, Run: timeoutAborts,
 	},
 	{
 		ID: "T-02", Name: "late-end-rejected", Class: harness.Must, Profile: harness.Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute,
-		Requirement:  "the producer of a transaction that timed out and was aborted can neither commit it nor go on in it",
-		Consequence:  "an application believes that it committed what no reader will see",
-		Precondition: "the abort marker was in the log before the producer tried",
-		Log:          "0 written | 1 abort, by the coordinator | refused: EndTxn and Produce",
+		Requirement:  "a producer can neither commit nor write to a transaction that was aborted on timeout",
+		Consequence:  "an application believes it committed records that no consumer will see",
+		Precondition: "the abort marker was in the log before the producer sent EndTxn and Produce",
+		Log:          "0 written | 1 abort, by the coordinator | rejected: EndTxn and Produce",
 		Exclusive:    true, Run: lateEnd,
 	},
 	{
 		ID: "T-03", Name: "timeout-validation", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "a timeout that is not positive, or longer than the cluster allows, is refused",
-		Consequence:  "a transaction lives as long as one careless producer likes, and holds readers back",
-		Precondition: "the cluster answered both requests",
+		Requirement:  "InitProducerId rejects a transaction timeout that is not positive or exceeds the cluster's maximum",
+		Consequence:  "one misconfigured producer can keep a transaction open and block consumers indefinitely",
+		Precondition: "the cluster responded to both requests",
 		Run:          oddTimeouts,
 	},
 	{
 		ID: "T-04", Name: "not-too-early", Class: harness.Must, Profile: harness.Standard, Typical: 9 * time.Second, Limit: 2 * time.Minute,
-		Requirement:  "a transaction can be committed for as long as its timeout is not over",
+		Requirement:  "a transaction can be committed until its timeout expires",
 		Consequence:  "slow but correct producers lose their transactions",
-		Precondition: "the transaction was open for 8 s, and its commit was answered before its timeout of 30 s",
+		Precondition: "the transaction was open for 8 s, and the EndTxn response arrived within the 30 s timeout",
 		Log:          "0 open for 8 s | 1 commit",
 		Exclusive:    true, Run: notTooEarly,
 	},
 	{
 		ID: "T-05", Name: "timeout-multi-partition", Class: harness.Must, Profile: harness.Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute,
-		Requirement:  "a transaction that times out is aborted in every partition that it touched",
-		Consequence:  "half of a transaction is visible, or readers of one partition wait for ever",
-		Precondition: "the first abort marker came after the timeout was over",
+		Requirement:  "a transaction that times out is aborted in all of its partitions",
+		Consequence:  "a transaction is partially visible, or consumers of one partition block indefinitely",
+		Precondition: "the first abort marker appeared after the timeout expired",
 		Log:          "six partitions: 0 written | 1 abort, by the coordinator",
 		Exclusive:    true, Run: timeoutEverywhere,
 	},
@@ -72,14 +72,14 @@ func timeoutAborts(t *harness.T) {
 		fmt.Sprintf("LSO %d, HW %d after %v", a.LastStableOffset, a.HighWatermark, time.Since(w.TxnStart).Round(time.Millisecond))) {
 		return
 	}
-	t.Notef("the last stable offset moved on %v after the transaction began, at a timeout of %v", time.Since(w.TxnStart).Round(100*time.Millisecond), w.TxnTimeout)
+	t.Notef("the last stable offset advanced %v after the transaction began (timeout %v)", time.Since(w.TxnStart).Round(100*time.Millisecond), w.TxnTimeout)
 	t.MarkTxnEnding(w.TransactionalID)
 	t.WaitMarker(p, w.ID, 1)
 	t.WantEventuallyStable(p)
 	l := t.ReadLog(p)
 	t.WantTxnOutcome(l, w.Identity(), model.Aborted)
 	for _, r := range l.Transactions {
-		t.Notef("the marker of the timeout has epoch %+d against its data", r.MarkerEpoch-r.Epoch)
+		t.Notef("the abort marker's epoch is %+d relative to the transaction's data", r.MarkerEpoch-r.Epoch)
 	}
 	t.WantAbortedTxns(t.FetchCommitted(p, first), model.AbortedTxn{ProducerID: w.ID, FirstOffset: first})
 	t.WantDelivered(p, 0)
@@ -92,11 +92,11 @@ func lateEnd(t *harness.T) {
 	t.TryWaitStable(p)
 	high, late := t.HighWatermark(p), w.Identity()
 	t.Precondition(high == 2, "the log of %s ends at %d", p, high)
-	if !t.WantRejected(p, "EndTxn of a transaction that timed out", w.TryEndTxn(true), harness.FencedEndTxnErrors) {
+	if !t.WantRejected(p, "EndTxn for a timed-out transaction", w.TryEndTxn(true), harness.FencedEndTxnErrors) {
 		return
 	}
-	t.WantRejected(p, "Produce of a transaction that timed out", w.TryWrite(p, 1), harness.FencedProduceErrors)
-	t.WantLogEnd(p, high, "what the producer tried too late")
+	t.WantRejected(p, "Produce for a timed-out transaction", w.TryWrite(p, 1), harness.FencedProduceErrors)
+	t.WantLogEnd(p, high, "the producer's late requests")
 	t.WantTxnOutcome(t.ReadLog(p), late, model.Aborted)
 	if t.WantEventuallyStable(p) {
 		t.WantDelivered(p, 0)
@@ -118,22 +118,22 @@ func oddTimeouts(t *harness.T) {
 	}
 	switch allowed, told, _ := t.BrokerConfig(t.Coordinator(id, wire.TxnCoordinator), "transaction.max.timeout.ms"); {
 	case told && allowed >= math.MaxInt32:
-		t.Notef("transaction.max.timeout.ms is %d: no timeout is longer than the cluster allows", allowed)
+		t.Notef("transaction.max.timeout.ms is %d, so no timeout can exceed it", allowed)
 	case told:
 		t.Notef("transaction.max.timeout.ms is %d", allowed)
 		refused(allowed+1, ask(allowed+1))
 	default:
-		if r := ask(math.MaxInt32); r.OK() { // which the cluster may allow
-			t.Notef("transaction.max.timeout.ms is not told, and a timeout of %d ms was accepted", math.MaxInt32)
+		if r := ask(math.MaxInt32); r.OK() { // the unknown maximum may allow this
+			t.Notef("transaction.max.timeout.ms is unknown, and a timeout of %d ms was accepted", math.MaxInt32)
 		} else {
 			refused(math.MaxInt32, r)
 		}
 	}
 	refused(0, ask(0))
-	t.PreconditionCause(harness.CauseUnavailable, answered, "no answer")
+	t.PreconditionCause(harness.CauseUnavailable, answered, "no response")
 }
 
-// Of T-04: how long the transaction may last, and how long it does.
+// T-04's transaction timeout, and the time for which its transaction stays open.
 const (
 	longTimeout = 30 * time.Second
 	heldOpen    = 8 * time.Second
@@ -143,10 +143,10 @@ func notTooEarly(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducerWithID(t.NewTransactionalID(), t.Scale(longTimeout))
 	first, gen := w.Write(p, 1), w.Identity()
 	for time.Since(w.TxnStart) < heldOpen {
-		t.Sleep(heldOpen/16, "the age of a transaction")
+		t.Sleep(heldOpen/16, "the transaction to age")
 		marked, age := t.CountMarkers(p, w.ID) > 0, time.Since(w.TxnStart)
 		if !inTime(w, age) || !t.Expect(!marked, p, first, fmt.Sprintf("no marker before the timeout of %v", w.TxnTimeout),
-			fmt.Sprintf("one within %v", age.Round(time.Millisecond))) {
+			fmt.Sprintf("a marker within %v", age.Round(time.Millisecond))) {
 			return
 		}
 	}
@@ -155,7 +155,7 @@ func notTooEarly(t *harness.T) {
 	if !inTime(w, time.Since(began)) {
 		return
 	}
-	if !t.WantAccepted(p, fmt.Sprintf("EndTxn after %v, at a timeout of %v", time.Since(began).Round(time.Millisecond), w.TxnTimeout), r, harness.FencedEndTxnErrors) {
+	if !t.WantAccepted(p, fmt.Sprintf("EndTxn after %v with a transaction timeout of %v", time.Since(began).Round(time.Millisecond), w.TxnTimeout), r, harness.FencedEndTxnErrors) {
 		return
 	}
 	t.WaitMarker(p, gen.ID, 1)
@@ -164,8 +164,8 @@ func notTooEarly(t *harness.T) {
 	t.WantDelivered(p, 0, first)
 }
 
-// inTime is the witness of T-04: a machine so slow that the timeout is over
-// decides nothing.
+// withinTimeout checks the precondition of T-04. The result is inconclusive if
+// the machine is so slow that the transaction timeout expires.
 func inTime(w *harness.Producer, age time.Duration) bool {
 	w.T.Precondition(age < w.TxnTimeout, "the transaction was %v old", age.Round(time.Millisecond))
 	return age < w.TxnTimeout
@@ -180,15 +180,15 @@ func timeoutEverywhere(t *harness.T) {
 	}
 	for _, p := range ps {
 		if !t.WantEventuallyStable(p) {
-			return // the others would say the same, and take long
+			return // avoid waiting for the same failure on every partition
 		}
 		t.WantDelivered(p, 0)
 	}
 }
 
-// silent opens a transaction in the partitions of a new topic, one record in
-// each, whose producer will be silent. Where a machine is so slow that the
-// timeout is over before all of it is written, it starts anew with a longer one.
+// openIdleTxn creates a topic and opens a transaction with one record in each
+// partition. If the transaction times out during the writes, as it can on a slow
+// machine, openIdleTxn starts over with a longer timeout.
 func silent(t *harness.T, partitions int32, timeout time.Duration) ([]model.Partition, *harness.Producer) {
 	for {
 		ps, w := t.NewPartitions(partitions), t.NewProducerWithID(t.NewTransactionalID(), timeout)
@@ -199,8 +199,8 @@ func silent(t *harness.T, partitions int32, timeout time.Duration) ([]model.Part
 	}
 }
 
-// fills writes a record to each partition, and reports whether that came before
-// the timeout.
+// writeToAll writes one record to each partition and reports whether it finished
+// before the transaction timed out.
 func fills(w *harness.Producer, ps []model.Partition) bool {
 	for _, p := range ps {
 		if w.TxnVersion < harness.TV2 {
