@@ -17,14 +17,14 @@ import (
 type Admin struct {
 	client       *wire.Client
 	features     *Features
-	made         *Resources
+	created      *Resources
 	timeoutScale float64
 }
 
 // NewAdmin returns an Admin that cleans up the given resources. It multiplies its
 // timeouts by timeoutScale.
 func NewAdmin(client *wire.Client, f *Features, created *Resources, timeoutScale float64) *Admin {
-	return &Admin{client: client, features: f, made: created, timeoutScale: timeoutScale}
+	return &Admin{client: client, features: f, created: created, timeoutScale: timeoutScale}
 }
 
 // retryTimeout limits the retries of one request, before scaling.
@@ -34,7 +34,7 @@ const retryTimeout = 10 * time.Second
 // retrying retriable errors. code extracts the error code from a response.
 func (a *Admin) SendToCoordinator(ctx context.Context, key string, kind int8, req kmsg.Request, code func(kmsg.Response) int16) error {
 	find := a.features.FindCoordinatorRequest(key, kind)
-	return a.untilTaken(ctx, a.bound(retryTimeout), func() (int16, error) {
+	return a.retry(ctx, a.scale(retryTimeout), func() (int16, error) {
 		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", find)
 		if e.Err != nil {
 			return 0, e.Err
@@ -62,14 +62,14 @@ func (a *Admin) controller(ctx context.Context) (int32, error) {
 }
 
 // scale multiplies a timeout by timeoutScale.
-func (a *Admin) bound(d time.Duration) time.Duration {
+func (a *Admin) scale(d time.Duration) time.Duration {
 	return time.Duration(float64(d) * a.timeoutScale)
 }
 
 // retry calls attempt until it succeeds or limit expires. It retries connection
 // errors and retriable error codes, but not unsupported APIs or authentication
 // failures.
-func (a *Admin) untilTaken(ctx context.Context, limit time.Duration, attempt func() (int16, error)) error {
+func (a *Admin) retry(ctx context.Context, limit time.Duration, attempt func() (int16, error)) error {
 	deadline := time.Now().Add(limit)
 	for {
 		code, err := attempt()
@@ -92,18 +92,18 @@ func (a *Admin) untilTaken(ctx context.Context, limit time.Duration, attempt fun
 
 // coordinatorStartupTimeout allows a new cluster to create its internal topics,
 // which it does on the first FindCoordinator request.
-const coldStart = time.Minute
+const coordinatorStartupTimeout = time.Minute
 
 // WaitForCoordinators waits for the transaction and group coordinators, so that
 // their startup does not use up a scenario's time limit. It ignores errors; the
 // scenarios report them.
 func (a *Admin) WaitForCoordinators(ctx context.Context) {
-	limit := max(coldStart, a.bound(coldStart)) // never scaled down
+	limit := max(coordinatorStartupTimeout, a.scale(coordinatorStartupTimeout)) // never scaled down
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for _, kind := range []int8{wire.TxnCoordinator, wire.GroupCoordinator} {
-		find := a.features.FindCoordinatorRequest(a.made.prefix+"first", kind)
-		_ = a.untilTaken(ctx, limit, func() (int16, error) {
+		find := a.features.FindCoordinatorRequest(a.created.prefix+"first", kind)
+		_ = a.retry(ctx, limit, func() (int16, error) {
 			e := a.client.Do(ctx, wire.Bootstrap, "metadata", find)
 			if e.Err != nil {
 				return 0, e.Err
@@ -135,7 +135,7 @@ func (a *Admin) ListTopics(ctx context.Context) ([]string, error) {
 func (a *Admin) ListGroups(ctx context.Context) ([]string, error) {
 	req := kmsg.NewPtrListGroupsRequest()
 	req.Version = a.features.MaxVersion(kmsg.ListGroups, 4)
-	return a.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
+	return a.listFromAllBrokers(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
 		groups := resp.(*kmsg.ListGroupsResponse)
 		for _, g := range groups.Groups {
 			names = append(names, g.Group)
@@ -150,7 +150,7 @@ func (a *Admin) ListOpenTransactions(ctx context.Context) ([]string, error) {
 	req := kmsg.NewPtrListTransactionsRequest()
 	req.Version = a.features.MaxVersion(kmsg.ListTransactions, 0)
 	req.StateFilters = []string{"Ongoing"}
-	return a.ofEveryBroker(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
+	return a.listFromAllBrokers(ctx, req, func(resp kmsg.Response) (names []string, code int16) {
 		list := resp.(*kmsg.ListTransactionsResponse)
 		for _, t := range list.TransactionStates {
 			names = append(names, t.TransactionalID)
@@ -159,7 +159,7 @@ func (a *Admin) ListOpenTransactions(ctx context.Context) ([]string, error) {
 	})
 }
 
-func (a *Admin) ofEveryBroker(ctx context.Context, req kmsg.Request, names func(kmsg.Response) ([]string, int16)) ([]string, error) {
+func (a *Admin) listFromAllBrokers(ctx context.Context, req kmsg.Request, names func(kmsg.Response) ([]string, int16)) ([]string, error) {
 	if req.GetVersion() < 0 {
 		return nil, fmt.Errorf("the cluster does not support %s", kmsg.NameForKey(req.Key()))
 	}

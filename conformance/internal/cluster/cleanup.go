@@ -27,23 +27,23 @@ const (
 
 // The cleanup timeout grows with the number of resources.
 const (
-	cleaning     = time.Minute
-	cleaningEach = 500 * time.Millisecond
+	cleanupBaseTimeout        = time.Minute
+	cleanupTimeoutPerResource = 500 * time.Millisecond
 )
 
-func (a *Admin) cleaningLimit(things int) time.Duration {
-	limit := cleaning + time.Duration(things)*cleaningEach
-	return max(limit, a.bound(limit))
+func (a *Admin) cleanupTimeout(resources int) time.Duration {
+	limit := cleanupBaseTimeout + time.Duration(resources)*cleanupTimeoutPerResource
+	return max(limit, a.scale(limit))
 }
 
 // CleanUp aborts open transactions by re-initializing every transactional ID,
 // then deletes groups and topics. It returns a description of each resource it
 // could not remove.
 func (a *Admin) CleanUp(ctx context.Context) (left []string) {
-	ids, groups, topics := a.made.all()
-	ctx, cancel := context.WithTimeout(ctx, a.cleaningLimit(len(ids)+len(groups)+len(topics)))
+	ids, groups, topics := a.created.all()
+	ctx, cancel := context.WithTimeout(ctx, a.cleanupTimeout(len(ids)+len(groups)+len(topics)))
 	defer cancel()
-	if err := a.answers(ctx); err != nil { // fail fast instead of timing out on every resource
+	if err := a.waitReachable(ctx); err != nil { // fail fast instead of timing out on every resource
 		for kind, names := range map[string][]string{"transactional ID": ids, "group": groups, "topic": topics} {
 			for _, name := range names {
 				left = append(left, fmt.Sprintf("%s %s: %v", kind, name, err))
@@ -58,7 +58,7 @@ func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			if err := a.takeOver(ctx, id); err != nil {
+			if err := a.fenceProducer(ctx, id); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				left = append(left, fmt.Sprintf("transactional ID %s: %v", id, err))
@@ -69,18 +69,18 @@ func (a *Admin) CleanUp(ctx context.Context) (left []string) {
 	for _, kind := range []struct {
 		name  string
 		names []string
-		ask   deletion
+		del   deleteFunc
 	}{{"group", groups, a.deleteGroups}, {"topic", topics, a.deleteTopics()}} {
-		still := a.deleteAll(ctx, kind.names, kind.ask)
-		for _, name := range slices.Sorted(maps.Keys(still)) {
-			left = append(left, fmt.Sprintf("%s %s: %v", kind.name, name, still[name]))
+		failed := a.deleteAll(ctx, kind.names, kind.del)
+		for _, name := range slices.Sorted(maps.Keys(failed)) {
+			left = append(left, fmt.Sprintf("%s %s: %v", kind.name, name, failed[name]))
 		}
 	}
 	return left
 }
 
-func (a *Admin) answers(ctx context.Context) error {
-	return a.untilTaken(ctx, a.bound(retryTimeout), func() (int16, error) {
+func (a *Admin) waitReachable(ctx context.Context) error {
+	return a.retry(ctx, a.scale(retryTimeout), func() (int16, error) {
 		_, err := a.controller(ctx)
 		return 0, err
 	})
@@ -88,7 +88,7 @@ func (a *Admin) answers(ctx context.Context) error {
 
 // fenceProducer re-initializes a transactional ID, which aborts its open
 // transaction.
-func (a *Admin) takeOver(ctx context.Context, id string) error {
+func (a *Admin) fenceProducer(ctx context.Context, id string) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version = a.features.MaxVersion(kmsg.InitProducerID, 5)
 	req.TransactionalID, req.ProducerID, req.ProducerEpoch = &id, -1, -1
@@ -105,49 +105,49 @@ func (a *Admin) takeOver(ctx context.Context, id string) error {
 
 // deleteBatchSize is the maximum number of topics or groups in one delete
 // request.
-const deletedAtOnce = 50
+const deleteBatchSize = 50
 
 // A deleteFunc makes one attempt to delete the named resources and returns the
 // error code of each resource in the response. If it returns an error, the codes
 // may be incomplete.
-type deletion func(ctx context.Context, names []string) (map[string]int16, error)
+type deleteFunc func(ctx context.Context, names []string) (map[string]int16, error)
 
-var errUntold = errors.New("missing from the response")
+var errNotInResponse = errors.New("missing from the response")
 
 // deleteAll deletes resources in batches. It returns the error for each one it
 // could not delete.
-func (a *Admin) deleteAll(ctx context.Context, names []string, ask deletion) (left map[string]error) {
+func (a *Admin) deleteAll(ctx context.Context, names []string, del deleteFunc) (left map[string]error) {
 	left = map[string]error{}
-	for size := deletedAtOnce; len(names) > 0; {
-		some := names[:min(size, len(names))]
-		names = names[len(some):]
-		waiting, err := a.deleteSome(ctx, some, ask, left)
-		if len(some) > 1 && tooMany(err) && ctx.Err() == nil {
-			names, size = slices.Concat(waiting, names), max(1, len(some)/4)
+	for size := deleteBatchSize; len(names) > 0; {
+		batch := names[:min(size, len(names))]
+		names = names[len(batch):]
+		pending, err := a.deleteBatch(ctx, batch, del, left)
+		if len(batch) > 1 && shouldSplitBatch(err) && ctx.Err() == nil {
+			names, size = slices.Concat(pending, names), max(1, len(batch)/4)
 		}
 	}
 	return left
 }
 
 // shouldSplitBatch reports whether a smaller batch may avoid err.
-func tooMany(err error) bool {
-	return errors.Is(err, wire.ErrTimeout) || errors.Is(err, kerr.RequestTimedOut) || errors.Is(err, errUntold)
+func shouldSplitBatch(err error) bool {
+	return errors.Is(err, wire.ErrTimeout) || errors.Is(err, kerr.RequestTimedOut) || errors.Is(err, errNotInResponse)
 }
 
 // deleteBatch deletes one batch with retries and records every failure in left.
 // It returns the names that are still worth retrying.
-func (a *Admin) deleteSome(ctx context.Context, names []string, ask deletion, left map[string]error) (waiting []string, err error) {
-	for deadline := time.Now().Add(a.bound(retryTimeout)); ; time.Sleep(wire.RetryBackoff) {
-		codes, asking := ask(ctx, names)
+func (a *Admin) deleteBatch(ctx context.Context, names []string, del deleteFunc, left map[string]error) (pending []string, err error) {
+	for deadline := time.Now().Add(a.scale(retryTimeout)); ; time.Sleep(wire.RetryBackoff) {
+		codes, reqErr := del(ctx, names)
 		before := len(names)
-		names, err = sift(names, codes, asking, left)
+		names, err = filterRetriable(names, codes, reqErr, left)
 		switch {
 		case len(names) == 0, errors.Is(err, wire.ErrUnsupported), errors.Is(err, wire.ErrAuthentication):
 			return nil, err
-		case errors.Is(err, wire.ErrTimeout), errors.Is(err, errUntold):
+		case errors.Is(err, wire.ErrTimeout), errors.Is(err, errNotInResponse):
 			return names, err
 		case len(names) < before:
-			deadline = time.Now().Add(a.bound(retryTimeout))
+			deadline = time.Now().Add(a.scale(retryTimeout))
 		case time.Now().After(deadline), ctx.Err() != nil:
 			return names, err
 		}
@@ -157,30 +157,30 @@ func (a *Admin) deleteSome(ctx context.Context, names []string, ask deletion, le
 // filterRetriable updates left with the results of one attempt. It returns the
 // names to retry and the error of the last of them. reqErr applies to names that
 // have no code.
-func sift(names []string, codes map[string]int16, asking error, left map[string]error) (waiting []string, err error) {
+func filterRetriable(names []string, codes map[string]int16, reqErr error, left map[string]error) (pending []string, err error) {
 	for _, name := range names {
-		code, told := codes[name]
+		code, hasCode := codes[name]
 		switch {
-		case told && code == 0, !told && asking == nil && len(names) == 1:
+		case hasCode && code == 0, !hasCode && reqErr == nil && len(names) == 1:
 			delete(left, name)
 			continue
-		case told:
+		case hasCode:
 			left[name] = kerr.ErrorForCode(code)
-		case asking != nil:
-			left[name] = asking
+		case reqErr != nil:
+			left[name] = reqErr
 		default:
-			left[name] = errUntold
+			left[name] = errNotInResponse
 		}
 		// NON_EMPTY_GROUP clears when the session of a disconnected member expires.
-		if !told || wire.IsRetriable(code) || code == kerr.NotController.Code || code == kerr.NonEmptyGroup.Code {
-			waiting, err = append(waiting, name), left[name]
+		if !hasCode || wire.IsRetriable(code) || code == kerr.NotController.Code || code == kerr.NonEmptyGroup.Code {
+			pending, err = append(pending, name), left[name]
 		}
 	}
-	return waiting, err
+	return pending, err
 }
 
 // deleteTopics returns a deleteFunc for topics.
-func (a *Admin) deleteTopics() deletion {
+func (a *Admin) deleteTopics() deleteFunc {
 	broker := wire.Bootstrap // brokers forward to the controller or return NOT_CONTROLLER
 	return func(ctx context.Context, names []string) (map[string]int16, error) {
 		req := a.features.DeleteTopicsRequest(names...)
@@ -213,11 +213,11 @@ func (a *Admin) deleteTopics() deletion {
 // coordinator.
 func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]int16, error) {
 	codes := map[string]int16{}
-	at, err := a.coordinators(ctx, names, codes)
+	byBroker, err := a.groupsByCoordinator(ctx, names, codes)
 	if err != nil {
 		return codes, err
 	}
-	for broker, groups := range at {
+	for broker, groups := range byBroker {
 		req := kmsg.NewPtrDeleteGroupsRequest()
 		req.Version, req.Groups = a.features.MaxVersion(kmsg.DeleteGroups, 2), groups
 		e := a.client.Do(ctx, broker, "cleanup", req)
@@ -235,24 +235,24 @@ func (a *Admin) deleteGroups(ctx context.Context, names []string) (map[string]in
 
 // groupsByCoordinator maps each coordinator's broker ID to its groups. It
 // records the error codes of failed lookups in codes.
-func (a *Admin) coordinators(ctx context.Context, groups []string, codes map[string]int16) (map[int32][]string, error) {
-	at := map[int32][]string{}
+func (a *Admin) groupsByCoordinator(ctx context.Context, groups []string, codes map[string]int16) (map[int32][]string, error) {
+	byBroker := map[int32][]string{}
 	keep := func(name string, broker int32, code int16) {
 		if code != 0 {
 			codes[name] = code
 			return
 		}
-		at[broker] = append(at[broker], name)
+		byBroker[broker] = append(byBroker[broker], name)
 	}
 	if a.features.Supports(kmsg.FindCoordinator, 4) {
-		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.findCoordinators(groups, wire.GroupCoordinator))
+		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.batchFindCoordinatorRequest(groups, wire.GroupCoordinator))
 		if e.Err != nil {
 			return nil, e.Err
 		}
 		for _, c := range e.Response.(*kmsg.FindCoordinatorResponse).Coordinators {
 			keep(c.Key, c.NodeID, c.ErrorCode)
 		}
-		return at, nil
+		return byBroker, nil
 	}
 	for _, name := range groups {
 		e := a.client.Do(ctx, wire.Bootstrap, "cleanup", a.features.FindCoordinatorRequest(name, wire.GroupCoordinator))
@@ -262,5 +262,5 @@ func (a *Admin) coordinators(ctx context.Context, groups []string, codes map[str
 		c := e.Response.(*kmsg.FindCoordinatorResponse)
 		keep(name, c.NodeID, c.ErrorCode)
 	}
-	return at, nil
+	return byBroker, nil
 }

@@ -16,22 +16,22 @@ import (
 
 // fakeDeleter simulates a cluster's handling of delete requests and records the
 // size of each request.
-type deleter struct {
-	there    map[string]bool
+type fakeDeleter struct {
+	existing map[string]bool
 	requests []int
-	answer   func(d *deleter, names []string) (map[string]int16, error)
+	respond  func(d *fakeDeleter, names []string) (map[string]int16, error)
 }
 
-func (d *deleter) ask(_ context.Context, names []string) (map[string]int16, error) {
+func (d *fakeDeleter) handle(_ context.Context, names []string) (map[string]int16, error) {
 	d.requests = append(d.requests, len(names))
-	return d.answer(d, names)
+	return d.respond(d, names)
 }
 
-func (d *deleter) delete(names ...string) map[string]int16 {
+func (d *fakeDeleter) delete(names ...string) map[string]int16 {
 	codes := map[string]int16{}
 	for _, name := range names {
 		codes[name] = 0
-		delete(d.there, name)
+		delete(d.existing, name)
 	}
 	return codes
 }
@@ -39,58 +39,58 @@ func (d *deleter) delete(names ...string) map[string]int16 {
 func TestDeleteAllBatchesRequests(t *testing.T) {
 	for _, c := range []struct {
 		name     string
-		answer   func(d *deleter, names []string) (map[string]int16, error)
+		respond  func(d *fakeDeleter, names []string) (map[string]int16, error)
 		left     map[string]error
 		requests int // upper bound
 	}{
-		{"all", func(d *deleter, names []string) (map[string]int16, error) { return d.delete(names...), nil }, nil, 3},
-		{"one unauthorized", func(d *deleter, names []string) (map[string]int16, error) {
+		{"all", func(d *fakeDeleter, names []string) (map[string]int16, error) { return d.delete(names...), nil }, nil, 3},
+		{"one unauthorized", func(d *fakeDeleter, names []string) (map[string]int16, error) {
 			codes := d.delete(names...)
 			if slices.Contains(names, "n-007") {
-				codes["n-007"], d.there["n-007"] = kerr.TopicAuthorizationFailed.Code, true
+				codes["n-007"], d.existing["n-007"] = kerr.TopicAuthorizationFailed.Code, true
 			}
 			return codes, nil
 		}, map[string]error{"n-007": kerr.TopicAuthorizationFailed}, 3},
-		{"one succeeds on retry", func(d *deleter, names []string) (map[string]int16, error) {
+		{"one succeeds on retry", func(d *fakeDeleter, names []string) (map[string]int16, error) {
 			first := slices.Contains(names, "n-006")
 			codes := d.delete(names...)
 			if first {
-				codes["n-007"], d.there["n-007"] = kerr.NonEmptyGroup.Code, true
+				codes["n-007"], d.existing["n-007"] = kerr.NonEmptyGroup.Code, true
 			}
 			return codes, nil
 		}, nil, 4},
-		{"one fails every retry", func(d *deleter, names []string) (map[string]int16, error) {
+		{"one fails every retry", func(d *fakeDeleter, names []string) (map[string]int16, error) {
 			codes := d.delete(names...)
 			if slices.Contains(names, "n-007") {
-				codes["n-007"], d.there["n-007"] = kerr.NonEmptyGroup.Code, true
+				codes["n-007"], d.existing["n-007"] = kerr.NonEmptyGroup.Code, true
 			}
 			return codes, nil
 		}, map[string]error{"n-007": kerr.NonEmptyGroup}, 1000},
-		{"large batches time out", func(d *deleter, names []string) (map[string]int16, error) {
+		{"large batches time out", func(d *fakeDeleter, names []string) (map[string]int16, error) {
 			d.delete(names[0]) // takes effect even if the request times out
 			if len(names) > 10 {
 				return nil, fmt.Errorf("request: %w", wire.ErrTimeout)
 			}
 			return d.delete(names...), nil
 		}, nil, 50},
-		{"broker deletes only the first name", func(d *deleter, names []string) (map[string]int16, error) { return d.delete(names[0]), nil }, nil, 130},
-		{"empty responses", func(d *deleter, names []string) (map[string]int16, error) {
+		{"broker deletes only the first name", func(d *fakeDeleter, names []string) (map[string]int16, error) { return d.delete(names[0]), nil }, nil, 130},
+		{"empty responses", func(d *fakeDeleter, names []string) (map[string]int16, error) {
 			d.delete(names...)
 			return nil, nil
 		}, nil, 130},
-		{"unsupported API", func(*deleter, []string) (map[string]int16, error) {
+		{"unsupported API", func(*fakeDeleter, []string) (map[string]int16, error) {
 			return nil, wire.ErrUnsupported
 		}, map[string]error{"n-000": wire.ErrUnsupported, "n-119": wire.ErrUnsupported}, 3},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			d := &deleter{there: map[string]bool{}, answer: c.answer}
+			d := &fakeDeleter{existing: map[string]bool{}, respond: c.respond}
 			for i := range 120 {
-				d.there[fmt.Sprintf("n-%03d", i)] = true
+				d.existing[fmt.Sprintf("n-%03d", i)] = true
 			}
 			r := &Admin{timeoutScale: 0.02}
-			left := r.deleteAll(t.Context(), slices.Sorted(maps.Keys(d.there)), d.ask)
-			require.Equal(t, slices.Sorted(maps.Keys(d.there)), slices.Sorted(maps.Keys(left)), "reported leftovers must match the remaining resources")
+			left := r.deleteAll(t.Context(), slices.Sorted(maps.Keys(d.existing)), d.handle)
+			require.Equal(t, slices.Sorted(maps.Keys(d.existing)), slices.Sorted(maps.Keys(left)), "reported leftovers must match the remaining resources")
 			for name, want := range c.left {
 				require.ErrorIs(t, left[name], want)
 			}
@@ -101,18 +101,18 @@ func TestDeleteAllBatchesRequests(t *testing.T) {
 
 func TestDeleteAllReportsLeftoversOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	d := &deleter{there: map[string]bool{"a": true, "b": true}, answer: func(*deleter, []string) (map[string]int16, error) {
+	d := &fakeDeleter{existing: map[string]bool{"a": true, "b": true}, respond: func(*fakeDeleter, []string) (map[string]int16, error) {
 		cancel()
 		return nil, wire.ErrTimeout
 	}}
 	r := &Admin{timeoutScale: 1}
-	require.Len(t, r.deleteAll(ctx, []string{"a", "b"}, d.ask), 2)
+	require.Len(t, r.deleteAll(ctx, []string{"a", "b"}, d.handle), 2)
 	require.Len(t, d.requests, 1)
 }
 
 func TestCleanupTimeoutScaling(t *testing.T) {
 	slow := &Admin{timeoutScale: 3}
-	require.Equal(t, 3*(time.Minute+100*time.Second), slow.cleaningLimit(200))
+	require.Equal(t, 3*(time.Minute+100*time.Second), slow.cleanupTimeout(200))
 	fast := &Admin{timeoutScale: 0.1}
-	require.Equal(t, time.Minute, fast.cleaningLimit(0))
+	require.Equal(t, time.Minute, fast.cleanupTimeout(0))
 }

@@ -30,16 +30,16 @@ func (f *Features) MaxVersion(key kmsg.Key, limit int16) int16 {
 }
 
 // Supports reports whether all brokers support an API at minVersion or later.
-func (f *Features) Supports(key kmsg.Key, least int16) bool {
-	return f.MaxVersion(key, math.MaxInt16) >= least
+func (f *Features) Supports(key kmsg.Key, minVersion int16) bool {
+	return f.MaxVersion(key, math.MaxInt16) >= minVersion
 }
 
 // missingAPIError reports that the cluster lacks an API that the checker
 // requires.
-type missingAPIError struct{ what string }
+type missingAPIError struct{ api string }
 
 func (e *missingAPIError) Error() string {
-	return "cannot check the cluster: it does not support " + e.what
+	return "cannot check the cluster: it does not support " + e.api
 }
 
 // BrokerError reports a failure to connect to a broker listed in the cluster's
@@ -87,16 +87,16 @@ func Probe(ctx context.Context, client *wire.Client) (*Features, error) {
 		f.Versions = intersect(f.Versions, conn.Versions())
 	}
 	f.TV2 = f.Versions.TransactionVersion() >= 2 && f.Supports(kmsg.EndTxn, 5) && f.Supports(kmsg.Produce, 12)
-	return f, f.check()
+	return f, f.checkRequiredAPIs()
 }
 
-func (f *Features) check() error {
+func (f *Features) checkRequiredAPIs() error {
 	for _, n := range []struct {
-		key   kmsg.Key
-		least int16
+		key        kmsg.Key
+		minVersion int16
 	}{{kmsg.Fetch, 4}, {kmsg.Produce, 3}, {kmsg.ListOffsets, 2}, {kmsg.InitProducerID, 0}, {kmsg.AddPartitionsToTxn, 0}, {kmsg.EndTxn, 0}, {kmsg.FindCoordinator, 1}} {
-		if !f.Supports(n.key, n.least) {
-			return &missingAPIError{fmt.Sprintf("%s v%d", n.key.Name(), n.least)}
+		if !f.Supports(n.key, n.minVersion) {
+			return &missingAPIError{fmt.Sprintf("%s v%d", n.key.Name(), n.minVersion)}
 		}
 	}
 	return nil
@@ -128,7 +128,7 @@ func (f *Features) FindCoordinatorRequest(key string, kind int8) *kmsg.FindCoord
 
 // batchFindCoordinatorRequest builds a FindCoordinator request for several keys,
 // which requires v4.
-func (f *Features) findCoordinators(keys []string, kind int8) *kmsg.FindCoordinatorRequest {
+func (f *Features) batchFindCoordinatorRequest(keys []string, kind int8) *kmsg.FindCoordinatorRequest {
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version = f.MaxVersion(kmsg.FindCoordinator, 4)
 	req.CoordinatorKeys, req.CoordinatorType = keys, kind

@@ -50,14 +50,14 @@ func (m *Resources) AddGroup(name string) {
 func (m *Resources) all() (ids, groups, topics []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	once := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
-	return once(m.ids), once(m.groups), once(m.topics)
+	unique := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+	return unique(m.ids), unique(m.groups), unique(m.topics)
 }
 
 // notCreatedCodes are the error codes that guarantee that a request created
 // nothing. Other codes are ambiguous. For example, a coordinator that fails to
 // replicate a new ID in time returns COORDINATOR_NOT_AVAILABLE but keeps the ID.
-var nothingMade = []int16{
+var notCreatedCodes = []int16{
 	kerr.TopicAuthorizationFailed.Code, kerr.GroupAuthorizationFailed.Code, kerr.ClusterAuthorizationFailed.Code,
 	kerr.TransactionalIDAuthorizationFailed.Code, kerr.TopicAlreadyExists.Code, kerr.InvalidConfig.Code,
 	kerr.PolicyViolation.Code, kerr.InvalidPartitions.Code, kerr.InvalidReplicationFactor.Code,
@@ -65,7 +65,7 @@ var nothingMade = []int16{
 	kerr.ThrottlingQuotaExceeded.Code, kerr.CoordinatorLoadInProgress.Code,
 }
 
-func nothingMadeBy(code int16) bool { return slices.Contains(nothingMade, code) }
+func notCreated(code int16) bool { return slices.Contains(notCreatedCodes, code) }
 
 // Observe tracks the resources that a request may have created, unless the
 // response rules that out. It is called for every exchange of a scenario.
@@ -76,36 +76,36 @@ func (m *Resources) Observe(e *wire.Exchange) {
 	switch req := e.Request.(type) {
 	case *kmsg.CreateTopicsRequest:
 		resp, _ := e.Response.(*kmsg.CreateTopicsResponse)
-		m.created(req, resp)
+		m.observeCreateTopics(req, resp)
 	case *kmsg.MetadataRequest:
 		resp, _ := e.Response.(*kmsg.MetadataResponse)
-		m.asked(req, resp)
+		m.observeMetadata(req, resp)
 	case *kmsg.InitProducerIDRequest:
 		resp, ok := e.Response.(*kmsg.InitProducerIDResponse)
-		if id := req.TransactionalID; id != nil && m.ours(*id) && (!ok || !nothingMadeBy(resp.ErrorCode)) {
+		if id := req.TransactionalID; id != nil && m.owns(*id) && (!ok || !notCreated(resp.ErrorCode)) {
 			m.AddTransactionalID(*id)
 		}
 	case *kmsg.JoinGroupRequest:
 		resp, ok := e.Response.(*kmsg.JoinGroupResponse)
-		if m.ours(req.Group) && (!ok || !nothingMadeBy(resp.ErrorCode)) {
+		if m.owns(req.Group) && (!ok || !notCreated(resp.ErrorCode)) {
 			m.AddGroup(req.Group)
 		}
 	case *kmsg.OffsetCommitRequest:
-		if m.ours(req.Group) && !noneCommitted(e.Response) {
+		if m.owns(req.Group) && !noneCommitted(e.Response) {
 			m.AddGroup(req.Group)
 		}
 	case *kmsg.TxnOffsetCommitRequest:
-		if m.ours(req.Group) && !noneCommitted(e.Response) {
+		if m.owns(req.Group) && !noneCommitted(e.Response) {
 			m.AddGroup(req.Group)
 		}
 	}
 }
 
-func (m *Resources) ours(name string) bool { return strings.HasPrefix(name, m.prefix) }
+func (m *Resources) owns(name string) bool { return strings.HasPrefix(name, m.prefix) }
 
 // observeCreateTopics tracks the requested topics. resp is nil if no response
 // arrived.
-func (m *Resources) created(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
+func (m *Resources) observeCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 	codes := map[string]int16{}
 	if resp != nil {
 		for _, t := range resp.Topics {
@@ -113,7 +113,7 @@ func (m *Resources) created(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 		}
 	}
 	for _, t := range req.Topics {
-		if m.ours(t.Topic) && !nothingMadeBy(codes[t.Topic]) {
+		if m.owns(t.Topic) && !notCreated(codes[t.Topic]) {
 			m.AddTopic(t.Topic)
 		}
 	}
@@ -121,7 +121,7 @@ func (m *Resources) created(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopi
 
 // observeMetadata tracks the topics that a Metadata request may have
 // auto-created.
-func (m *Resources) asked(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+func (m *Resources) observeMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
 	if !req.AllowAutoTopicCreation {
 		return
 	}
@@ -134,7 +134,7 @@ func (m *Resources) asked(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse
 		}
 	}
 	for _, t := range req.Topics {
-		if t.Topic != nil && m.ours(*t.Topic) && !nothingMadeBy(codes[*t.Topic]) {
+		if t.Topic != nil && m.owns(*t.Topic) && !notCreated(codes[*t.Topic]) {
 			m.AddTopic(*t.Topic)
 		}
 	}
@@ -158,5 +158,5 @@ func noneCommitted(resp kmsg.Response) bool {
 			}
 		}
 	}
-	return len(codes) > 0 && !slices.ContainsFunc(codes, func(code int16) bool { return !nothingMadeBy(code) })
+	return len(codes) > 0 && !slices.ContainsFunc(codes, func(code int16) bool { return !notCreated(code) })
 }

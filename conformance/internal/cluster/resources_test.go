@@ -13,14 +13,14 @@ import (
 
 // creatingExchanges returns an exchange for each API that can create a resource.
 // The responses carry the given error code.
-func creating(topic, id, group string, code int16, answered bool) []*wire.Exchange {
+func creatingExchanges(topic, id, group string, code int16, responded bool) []*wire.Exchange {
 	create, created := kmsg.NewPtrCreateTopicsRequest(), kmsg.NewPtrCreateTopicsResponse()
 	create.Topics = append(create.Topics, kmsg.CreateTopicsRequestTopic{Topic: topic})
 	created.Topics = append(created.Topics, kmsg.CreateTopicsResponseTopic{Topic: topic, ErrorCode: code})
-	ask, asked := kmsg.NewPtrMetadataRequest(), kmsg.NewPtrMetadataResponse()
-	ask.AllowAutoTopicCreation = true
-	ask.Topics = append(ask.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
-	asked.Topics = append(asked.Topics, kmsg.MetadataResponseTopic{Topic: &topic, ErrorCode: code})
+	metadataReq, metadataResp := kmsg.NewPtrMetadataRequest(), kmsg.NewPtrMetadataResponse()
+	metadataReq.AllowAutoTopicCreation = true
+	metadataReq.Topics = append(metadataReq.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
+	metadataResp.Topics = append(metadataResp.Topics, kmsg.MetadataResponseTopic{Topic: &topic, ErrorCode: code})
 	init, inited := kmsg.NewPtrInitProducerIDRequest(), kmsg.NewPtrInitProducerIDResponse()
 	init.TransactionalID, inited.ErrorCode = &id, code
 	join, joined := kmsg.NewPtrJoinGroupRequest(), kmsg.NewPtrJoinGroupResponse()
@@ -33,7 +33,7 @@ func creating(topic, id, group string, code int16, answered bool) []*wire.Exchan
 	doneInTxn.Topics = append(doneInTxn.Topics, kmsg.TxnOffsetCommitResponseTopic{Partitions: []kmsg.TxnOffsetCommitResponseTopicPartition{{ErrorCode: code}}})
 	all := []*wire.Exchange{
 		{Request: create, Response: created},
-		{Request: ask, Response: asked},
+		{Request: metadataReq, Response: metadataResp},
 		{Request: init, Response: inited},
 		{Request: join, Response: joined},
 		{Request: commit, Response: committed},
@@ -41,7 +41,7 @@ func creating(topic, id, group string, code int16, answered bool) []*wire.Exchan
 	}
 	for _, e := range all {
 		e.Sent = time.Now()
-		if !answered {
+		if !responded {
 			e.Response, e.Err = nil, wire.ErrTimeout
 		}
 	}
@@ -51,29 +51,29 @@ func creating(topic, id, group string, code int16, answered bool) []*wire.Exchan
 // Only a definite rejection proves that a request created nothing.
 func TestObserveTracksPossiblyCreatedResources(t *testing.T) {
 	for name, tt := range map[string]struct {
-		code     int16
-		answered bool
-		unsent   bool
-		prefix   string
-		made     bool
+		code      int16
+		responded bool
+		unsent    bool
+		prefix    string
+		tracked   bool
 	}{
-		"created":          {answered: true, prefix: "rcconf-x-", made: true},
-		"no response":      {prefix: "rcconf-x-", made: true},
-		"ambiguous error":  {code: kerr.CoordinatorNotAvailable.Code, answered: true, prefix: "rcconf-x-", made: true},
-		"rejected":         {code: kerr.TopicAuthorizationFailed.Code, answered: true, prefix: "rcconf-x-"},
+		"created":          {responded: true, prefix: "rcconf-x-", tracked: true},
+		"no response":      {prefix: "rcconf-x-", tracked: true},
+		"ambiguous error":  {code: kerr.CoordinatorNotAvailable.Code, responded: true, prefix: "rcconf-x-", tracked: true},
+		"rejected":         {code: kerr.TopicAuthorizationFailed.Code, responded: true, prefix: "rcconf-x-"},
 		"never sent":       {unsent: true, prefix: "rcconf-x-"},
-		"different prefix": {answered: true, prefix: "orders-"},
+		"different prefix": {responded: true, prefix: "orders-"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := NewResources("rcconf-x-")
-			for _, e := range creating(tt.prefix+"t", tt.prefix+"i", tt.prefix+"g", tt.code, tt.answered) {
+			for _, e := range creatingExchanges(tt.prefix+"t", tt.prefix+"i", tt.prefix+"g", tt.code, tt.responded) {
 				if tt.unsent {
 					e.Sent = time.Time{}
 				}
 				m.Observe(e)
 			}
 			ids, groups, topics := m.all()
-			if !tt.made {
+			if !tt.tracked {
 				require.Empty(t, append(append(ids, groups...), topics...))
 				return
 			}

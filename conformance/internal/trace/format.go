@@ -21,7 +21,7 @@ func describe(e *wire.Exchange) string {
 		fmt.Fprintf(&b, ": %v", e.Err)
 		return b.String()
 	}
-	b.WriteString(describeAnswer(e.Request, e.Response))
+	b.WriteString(describeResponse(e.Request, e.Response))
 	if e.Throttled() {
 		fmt.Fprintf(&b, " (throttled %d ms)", e.ThrottleMillis())
 	}
@@ -34,7 +34,7 @@ func describeRequest(req kmsg.Request) string {
 	case *kmsg.EndTxnRequest:
 		return fmt.Sprintf(" %s pid %d/%d commit %v", req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit)
 	case *kmsg.AddPartitionsToTxnRequest:
-		return fmt.Sprintf(" %s pid %d/%d%s", req.TransactionalID, req.ProducerID, req.ProducerEpoch, spaced(partitionsIn(req)))
+		return fmt.Sprintf(" %s pid %d/%d%s", req.TransactionalID, req.ProducerID, req.ProducerEpoch, formatPartitions(partitionsIn(req)))
 	case *kmsg.InitProducerIDRequest:
 		return describeInit(req)
 	case *kmsg.ProduceRequest:
@@ -42,49 +42,49 @@ func describeRequest(req kmsg.Request) string {
 	case *kmsg.WriteTxnMarkersRequest:
 		return describeMarkers(req)
 	}
-	if words := describeAdminRequest(req); words != "" {
-		return words
+	if out := describeAdminRequest(req); out != "" {
+		return out
 	}
 	return describeOffsetRequest(req)
 }
 
 func describeInit(req *kmsg.InitProducerIDRequest) string {
-	words := ""
+	out := ""
 	if req.TransactionalID != nil {
-		words = " " + *req.TransactionalID
+		out = " " + *req.TransactionalID
 	}
 	if req.ProducerID >= 0 || req.ProducerEpoch >= 0 {
-		words += fmt.Sprintf(" pid %d/%d", req.ProducerID, req.ProducerEpoch)
+		out += fmt.Sprintf(" pid %d/%d", req.ProducerID, req.ProducerEpoch)
 	}
 	if req.TransactionalID != nil {
-		words += fmt.Sprintf(" timeout %d ms", req.TransactionTimeoutMillis)
+		out += fmt.Sprintf(" timeout %d ms", req.TransactionTimeoutMillis)
 	}
-	return words
+	return out
 }
 
 func describeProduce(req *kmsg.ProduceRequest) string {
-	var words several
+	var out itemList
 	for _, topic := range req.Topics {
 		for _, p := range topic.Partitions {
-			word := fmt.Sprintf("%s/%d", topic.Topic, p.Partition)
+			item := fmt.Sprintf("%s/%d", topic.Topic, p.Partition)
 			batches, tail, problem := model.Parse(p.Records)
 			for i := range batches {
-				word += " " + batchSent(&batches[i])
+				item += " " + formatBatch(&batches[i])
 			}
 			if tail > 0 || problem != nil || len(batches) == 0 {
-				word += fmt.Sprintf(" %d bytes", len(p.Records))
+				item += fmt.Sprintf(" %d bytes", len(p.Records))
 			}
-			words.add("%s", word)
+			out.add("%s", item)
 		}
 	}
 	if req.TransactionID != nil {
-		return " " + *req.TransactionID + words.String()
+		return " " + *req.TransactionID + out.String()
 	}
-	return words.String()
+	return out.String()
 }
 
 // formatBatch formats a record batch of a Produce request.
-func batchSent(b *model.Batch) string {
+func formatBatch(b *model.Batch) string {
 	kind := "plain"
 	switch {
 	case b.Control():
@@ -101,72 +101,74 @@ func batchSent(b *model.Batch) string {
 }
 
 func describeMarkers(req *kmsg.WriteTxnMarkersRequest) string {
-	var words several
+	var out itemList
 	for _, m := range req.Markers {
-		word := fmt.Sprintf("pid %d/%d commit %v coordinator epoch %d", m.ProducerID, m.ProducerEpoch, m.Committed, m.CoordinatorEpoch)
+		item := fmt.Sprintf("pid %d/%d commit %v coordinator epoch %d", m.ProducerID, m.ProducerEpoch, m.Committed, m.CoordinatorEpoch)
 		for _, topic := range m.Topics {
 			for _, p := range topic.Partitions {
-				word += fmt.Sprintf(" %s/%d", topic.Topic, p)
+				item += fmt.Sprintf(" %s/%d", topic.Topic, p)
 			}
 		}
-		words.add("%s", word)
+		out.add("%s", item)
 	}
-	return words.String()
+	return out.String()
 }
 
 // describeResponse formats a response, with a leading colon.
-func describeAnswer(req kmsg.Request, resp kmsg.Response) string {
-	var words several
-	words.before = ": "
+func describeResponse(req kmsg.Request, resp kmsg.Response) string {
+	var out itemList
+	out.prefix = ": "
 	switch resp := resp.(type) {
 	case *kmsg.EndTxnResponse:
-		words.add("%s pid %d/%d", wire.ErrorName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
+		out.add("%s pid %d/%d", wire.ErrorName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
 	case *kmsg.InitProducerIDResponse:
-		words.add("%s pid %d/%d", wire.ErrorName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
+		out.add("%s pid %d/%d", wire.ErrorName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
 	case *kmsg.ProduceResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				words.add("partition %d %s base offset %d", p.Partition, wire.ErrorName(p.ErrorCode), p.BaseOffset)
+				out.add("partition %d %s base offset %d", p.Partition, wire.ErrorName(p.ErrorCode), p.BaseOffset)
 			}
 		}
 	case *kmsg.AddPartitionsToTxnResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				words.add("%s/%d %s", topic.Topic, p.Partition, wire.ErrorName(p.ErrorCode))
+				out.add("%s/%d %s", topic.Topic, p.Partition, wire.ErrorName(p.ErrorCode))
 			}
 		}
 	case *kmsg.WriteTxnMarkersResponse:
 		for _, m := range resp.Markers {
 			for _, topic := range m.Topics {
 				for _, p := range topic.Partitions {
-					words.add("pid %d %s/%d %s", m.ProducerID, topic.Topic, p.Partition, wire.ErrorName(p.ErrorCode))
+					out.add("pid %d %s/%d %s", m.ProducerID, topic.Topic, p.Partition, wire.ErrorName(p.ErrorCode))
 				}
 			}
 		}
 	case *kmsg.ListOffsetsResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				words.add("%s/%d isolation %d %s offset %d", topic.Topic, p.Partition,
+				out.add("%s/%d isolation %d %s offset %d", topic.Topic, p.Partition,
 					req.(*kmsg.ListOffsetsRequest).IsolationLevel, wire.ErrorName(p.ErrorCode), p.Offset)
 			}
 		}
 	default:
-		if admin := describeAdminAnswer(resp); admin != "" {
+		if admin := describeAdminResponse(resp); admin != "" {
 			return admin
 		}
-		return describeOffsetAnswer(resp)
+		return describeOffsetResponse(resp)
 	}
-	return words.String()
+	return out.String()
 }
 
 // maxBatches limits the batches and the aborted transactions shown for a Fetch
 // response.
-const batchesShown = 16
+const maxBatches = 16
 
 // FormatFetch formats one partition of a Fetch response as a single line.
-func FormatFetch(v *model.FetchObservation) string { return at(v.Received) + " " + viewWords(v) }
+func FormatFetch(v *model.FetchObservation) string {
+	return formatTime(v.Received) + " " + describeFetch(v)
+}
 
-func viewWords(v *model.FetchObservation) string {
+func describeFetch(v *model.FetchObservation) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Fetch v%d isolation %d %s@%d: ", v.Version, v.Isolation, v.Partition, v.FetchOffset)
 	if v.ErrorCode != 0 {
@@ -181,12 +183,12 @@ func viewWords(v *model.FetchObservation) string {
 	if v.AbortedTxnsNull {
 		b.WriteString("null")
 	} else {
-		b.WriteString(listShown(v.AbortedTxns))
+		b.WriteString(formatAbortedTxns(v.AbortedTxns))
 	}
-	l := model.NewLog(v.Partition, v.FetchOffset, v.End(), v.Batches[:min(len(v.Batches), batchesShown)])
+	l := model.NewLog(v.Partition, v.FetchOffset, v.End(), v.Batches[:min(len(v.Batches), maxBatches)])
 	b.WriteString(" batches ")
 	b.WriteString(strings.ReplaceAll(l.String(), "open ", "transactional "))
-	if more := len(v.Batches) - batchesShown; more > 0 {
+	if more := len(v.Batches) - maxBatches; more > 0 {
 		fmt.Fprintf(&b, " and %d more", more)
 	}
 	if v.PartialBytes > 0 {
@@ -198,11 +200,11 @@ func viewWords(v *model.FetchObservation) string {
 	return b.String()
 }
 
-func listShown(list []model.AbortedTxn) string {
-	if len(list) <= batchesShown {
+func formatAbortedTxns(list []model.AbortedTxn) string {
+	if len(list) <= maxBatches {
 		return model.FormatAbortedTxns(list)
 	}
-	return fmt.Sprintf("%s and %d more", model.FormatAbortedTxns(list[:batchesShown]), len(list)-batchesShown)
+	return fmt.Sprintf("%s and %d more", model.FormatAbortedTxns(list[:maxBatches]), len(list)-maxBatches)
 }
 
 // describeOffsetRequest formats a consumer group request. It returns "" for
@@ -245,7 +247,7 @@ func describeOffsetRequest(req kmsg.Request) string {
 
 // describeOffsetResponse formats a consumer group response. It returns "" for
 // other responses.
-func describeOffsetAnswer(resp kmsg.Response) string {
+func describeOffsetResponse(resp kmsg.Response) string {
 	var b strings.Builder
 	switch resp := resp.(type) {
 	case *kmsg.AddOffsetsToTxnResponse:

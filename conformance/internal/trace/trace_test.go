@@ -25,9 +25,9 @@ func (c *clock) tick() time.Time {
 	return c.now
 }
 
-func (c *clock) exchange(req kmsg.Request, answer func(kmsg.Response)) Step {
+func (c *clock) exchange(req kmsg.Request, respond func(kmsg.Response)) Step {
 	resp := req.ResponseKind()
-	answer(resp)
+	respond(resp)
 	return Step{Exchange: &wire.Exchange{Broker: 1, Sent: c.tick(), Request: req, Response: resp}}
 }
 
@@ -46,11 +46,11 @@ func (c *clock) produce(t *testing.T, p model.Partition, sequence int32) Step {
 	topic.Topic, topic.Partitions = p.Topic, append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
 	return c.exchange(req, func(r kmsg.Response) {
-		done := kmsg.NewProduceResponseTopicPartition()
-		done.Partition, done.BaseOffset = p.Index, 5
-		of := kmsg.NewProduceResponseTopic()
-		of.Topic, of.Partitions = p.Topic, append(of.Partitions, done)
-		r.(*kmsg.ProduceResponse).Topics = append(r.(*kmsg.ProduceResponse).Topics, of)
+		respPartition := kmsg.NewProduceResponseTopicPartition()
+		respPartition.Partition, respPartition.BaseOffset = p.Index, 5
+		respTopic := kmsg.NewProduceResponseTopic()
+		respTopic.Topic, respTopic.Partitions = p.Topic, append(respTopic.Partitions, respPartition)
+		r.(*kmsg.ProduceResponse).Topics = append(r.(*kmsg.ProduceResponse).Topics, respTopic)
 	})
 }
 
@@ -65,10 +65,10 @@ func (c *clock) add(p model.Partition, code int16) Step {
 	})
 }
 
-func (c *clock) init(named int64) Step {
+func (c *clock) init(producerID int64) Step {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version, req.TransactionalID, req.TransactionTimeoutMillis = 4, kmsg.StringPtr("id"), 60_000
-	req.ProducerID, req.ProducerEpoch = named, int16(min(named, 1))
+	req.ProducerID, req.ProducerEpoch = producerID, int16(min(producerID, 1))
 	return c.exchange(req, func(r kmsg.Response) {
 		r.(*kmsg.InitProducerIDResponse).ProducerID, r.(*kmsg.InitProducerIDResponse).ProducerEpoch = 7, 2
 	})
@@ -103,9 +103,9 @@ func TestFormatAdminExchanges(t *testing.T) {
 	var c clock
 	topic := kmsg.StringPtr("t")
 	for _, k := range []struct {
-		req    kmsg.Request
-		answer func(kmsg.Response)
-		want   string
+		req     kmsg.Request
+		respond func(kmsg.Response)
+		want    string
 	}{
 		{
 			&kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{{
@@ -172,7 +172,7 @@ func TestFormatAdminExchanges(t *testing.T) {
 			"Metadata v0 to broker 1 t: t NONE 0 led by 2 in epoch 5 1 LEADER_NOT_AVAILABLE",
 		},
 	} {
-		require.Equal(t, k.want, describe(c.exchange(k.req, k.answer).Exchange))
+		require.Equal(t, k.want, describe(c.exchange(k.req, k.respond).Exchange))
 	}
 }
 
@@ -188,14 +188,14 @@ func TestFormatTruncatesLongLists(t *testing.T) {
 func TestRepeatedPollsAreCollapsed(t *testing.T) {
 	var c clock
 	steps := []Step{c.init(-1), c.add(p0, 0), c.produce(t, p0, 0), c.end()}
-	for range 3 * traced {
+	for range 3 * retainedEntries {
 		steps = append(steps, c.poll(p0, 5), c.poll(model.Partition{Topic: "t", Index: 1}, 9))
 	}
 	steps = append(steps, c.poll(p0, 9))
 	got := evidenceFrom(steps...)
 	require.Len(t, got, 6, strings.Join(got, "\n"))
-	for i, word := range []string{"InitProducerID", "AddPartitionsToTxn", "Produce", "EndTxn"} {
-		require.Contains(t, got[i], word)
+	for i, item := range []string{"InitProducerID", "AddPartitionsToTxn", "Produce", "EndTxn"} {
+		require.Contains(t, got[i], item)
 	}
 	require.Contains(t, got[4], "LSO 5 HW 9")
 	require.Contains(t, got[4], "(600 times since 12:00:05.000)")
@@ -206,14 +206,14 @@ func TestLastWritesSurviveEviction(t *testing.T) {
 	var c clock
 	other := model.Partition{Topic: "t", Index: 1}
 	steps := []Step{c.init(-1), c.add(p0, 0), c.produce(t, p0, 0), c.end()}
-	for i := range 3 * traced {
+	for i := range 3 * retainedEntries {
 		steps = append(steps, c.poll(p0, int64(i)), c.produce(t, other, int32(i)))
 	}
 	got := evidenceFrom(steps...)
-	for i, word := range []string{"InitProducerID", "AddPartitionsToTxn", "Produce v11 to broker 1 id t/0 transactional pid 7/2 sequence 0", "EndTxn"} {
-		require.Contains(t, got[i], word)
+	for i, item := range []string{"InitProducerID", "AddPartitionsToTxn", "Produce v11 to broker 1 id t/0 transactional pid 7/2 sequence 0", "EndTxn"} {
+		require.Contains(t, got[i], item)
 	}
-	require.Contains(t, got[len(got)-1], fmt.Sprintf("LSO %d", 3*traced-1))
+	require.Contains(t, got[len(got)-1], fmt.Sprintf("LSO %d", 3*retainedEntries-1))
 	require.LessOrEqual(t, len(got), MaxEvidenceLines)
 	require.NotContains(t, strings.Join(got, "\n"), "t/1")
 }

@@ -15,21 +15,21 @@ import (
 // Limits for rereading the final log. Detecting an intermittent fault takes many
 // fetches; a slow cluster reaches the time limit first.
 const (
-	rereadAnswers = 3000
-	rereadTime    = 15 * time.Second
-	rereadGlance  = 100 // per candidate plan while shrinking
+	rereadFetches       = 3000
+	rereadTime          = 15 * time.Second
+	shrinkRereadFetches = 100 // per candidate plan while shrinking
 )
 
 // reread reads the partitions again from random offsets, using about the given
 // number of fetches in total.
-func (x *randomRun) reread(answers int) {
+func (x *randomRun) reread(fetches int) {
 	limit := time.Now().Add(x.t.Scale(rereadTime))
 	var all []func()
-	for i, w := range x.truths {
+	for i, w := range x.expected {
 		random := rand.New(rand.NewPCG(x.t.Rand.Uint64(), uint64(i)))
 		all = append(all, func() {
-			x.sameAsTruth(i, w)
-			for n := 0; n < answers/len(x.ps) && w.End > w.Start && !x.broken() && time.Now().Before(limit); {
+			x.checkDigests(i, w)
+			for n := 0; n < fetches/len(x.ps) && w.End > w.Start && !x.hasClusterAnomaly() && time.Now().Before(limit); {
 				n += x.rereadFrom(i, w, random)
 			}
 		})
@@ -38,42 +38,42 @@ func (x *randomRun) reread(answers int) {
 }
 
 // summary returns the description of the run that is appended to each finding.
-func (x *randomRun) shown(plan string) string {
+func (x *randomRun) summary(plan string) string {
 	_, all := x.check.Anomalies()
 	return fmt.Sprintf("%d anomalies in total, seed %d, plan %016x: %s", all, x.t.Options().Seed, x.plan.Hash(), plan)
 }
 
 // reportAnomalies reports the anomalies of the cluster and of the consumers
 // under test.
-func (x *randomRun) judge(shown string) {
-	x.tell(shown)
+func (x *randomRun) reportAnomalies(summary string) {
+	x.reportClusterAnomalies(summary)
 	found, _ := x.check.Anomalies()
 	for i := range x.ps {
-		x.judgeClients(i, found, shown)
-		x.t.CompareConsumersWith(x.truths[i])
+		x.reportConsumerAnomalies(i, found, summary)
+		x.t.CompareConsumersWith(x.expected[i])
 	}
 }
 
-func (x *randomRun) tell(shown string) {
+func (x *randomRun) reportClusterAnomalies(summary string) {
 	found, _ := x.check.Anomalies()
 	for _, a := range found {
-		if clientOf(a.Reader) == "" {
-			x.report(harness.SubjectCluster, a, shown)
+		if consumerName(a.Reader) == "" {
+			x.report(harness.SubjectCluster, a, summary)
 		}
 	}
 }
 
 // checkDigests compares the records read while producers were running with the
 // final log.
-func (x *randomRun) sameAsTruth(i int, w harness.ExpectedRecords) {
-	if x.broken() {
+func (x *randomRun) checkDigests(i int, w harness.ExpectedRecords) {
+	if x.hasClusterAnomaly() {
 		return // the digests are unreliable after an anomaly
 	}
 	want := history.Digests{}
 	for _, d := range w.Records {
 		want.Add(d.Offset, d.Value)
 	}
-	for _, from := range x.fetching.Digests(i).Diff(want) {
+	for _, from := range x.committedReader.Digests(i).Diff(want) {
 		x.check.Report(history.Anomaly{
 			Kind: history.Changed, Reader: fetchReader, Partition: i, Offset: from,
 			Expected: "the records in the final log", Observed: fmt.Sprintf("different records in the 1,000 offsets starting at %d", from),
@@ -83,20 +83,20 @@ func (x *randomRun) sameAsTruth(i int, w harness.ExpectedRecords) {
 
 // rereadFrom reads a settled partition from a random offset with random fetch
 // sizes. It returns the number of fetches.
-func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Rand) (answers int) {
+func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Rand) (fetches int) {
 	from := w.Start + random.Int64N(w.End-w.Start)
 	var got []harness.Record
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: laneOf("reread", i)}
 	for next := from; next < w.End; {
-		spec.PartitionMaxBytes = 1 + random.Int32N(oddBytes)
+		spec.PartitionMaxBytes = 1 + random.Int32N(maxRandomFetchBytes)
 		a, ok := x.t.FetchNonEmpty(x.ps[i], next, spec)
-		answers++
+		fetches++
 		if !ok || a.End() <= next {
 			x.check.Report(history.Anomaly{
 				Kind: history.Stuck, Reader: fetchReader, Partition: i, Offset: next,
 				Expected: "records or markers below the last stable offset", Observed: a.DescribeEmpty() + ", although default-size fetches return data",
 			})
-			return answers
+			return fetches
 		}
 		records, err := harness.VisibleRecords(a.FetchObservation)
 		if err != nil {
@@ -112,12 +112,12 @@ func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Ra
 			Expected: fmt.Sprintf("the log's committed records from offset %d", from), Observed: d.Description,
 		})
 	}
-	return answers
+	return fetches
 }
 
 // consumerName extracts the name of the consumer under test from a reader name.
 // It returns "" for the checker's readers.
-func clientOf(reader string) string {
+func consumerName(reader string) string {
 	if name, ok := strings.CutPrefix(reader, clientPrefix); ok {
 		return name
 	}
@@ -126,21 +126,21 @@ func clientOf(reader string) string {
 
 // reportConsumerAnomalies reports the consumers' anomalies in partition i,
 // unless incorrect broker responses explain them.
-func (x *randomRun) judgeClients(i int, found []history.Anomaly, shown string) {
-	j := harness.ConsumerCheck{T: x.t, Expected: x.truths[i]}
-	for _, r := range x.clients {
+func (x *randomRun) reportConsumerAnomalies(i int, found []history.Anomaly, summary string) {
+	j := harness.ConsumerCheck{T: x.t, Expected: x.expected[i]}
+	for _, r := range x.consumers {
 		if r.i == i {
 			j.Readers = append(j.Readers, r.Reader)
 		}
 	}
 	for _, a := range found {
-		name := clientOf(a.Reader)
+		name := consumerName(a.Reader)
 		switch {
 		case name == "" || a.Partition != i:
-		case x.broken() || j.ClusterAtFault(harness.OtherMismatch):
+		case x.hasClusterAnomaly() || j.ClusterAtFault(harness.OtherMismatch):
 			x.t.NoteOnce(fmt.Sprintf("client %s: %s, caused by incorrect broker responses", name, a.Kind))
 		default:
-			x.report(harness.SubjectConsumer(name), a, shown)
+			x.report(harness.SubjectConsumer(name), a, summary)
 		}
 	}
 	for _, r := range j.Readers {
@@ -152,7 +152,7 @@ func (x *randomRun) judgeClients(i int, found []history.Anomaly, shown string) {
 }
 
 // report records an anomaly as a finding.
-func (x *randomRun) report(subject harness.Subject, a history.Anomaly, shown string) {
+func (x *randomRun) report(subject harness.Subject, a history.Anomaly, summary string) {
 	class, stuck := harness.Must, a.Kind == history.Stuck
 	if stuck {
 		class = harness.Live
@@ -161,7 +161,7 @@ func (x *randomRun) report(subject harness.Subject, a history.Anomaly, shown str
 	x.t.ReportFinding(class, harness.Finding{
 		Subject: subject, Requirement: x.t.Case.Requirement, Consequence: x.t.Case.Consequence,
 		Topic: p.Topic, Partition: p.Index, Offset: a.Offset, Expected: a.Expected,
-		Observed: fmt.Sprintf("%s: %s; %s", a.Kind, a.Observed, shown), Exchanges: x.evidence[a.Partition],
+		Observed: fmt.Sprintf("%s: %s; %s", a.Kind, a.Observed, summary), Exchanges: x.evidence[a.Partition],
 		SafetyViolation: !stuck,
 	})
 }
@@ -176,34 +176,34 @@ const (
 // shrinkPlan formats the smallest plan found to reproduce the first cluster
 // anomaly. It formats the original plan if there is no such anomaly or shrinking
 // is disabled.
-func (x *randomRun) shrunk() string {
+func (x *randomRun) shrinkPlan() string {
 	found, _ := x.check.Anomalies()
-	found = slices.DeleteFunc(found, func(a history.Anomaly) bool { return clientOf(a.Reader) != "" })
+	found = slices.DeleteFunc(found, func(a history.Anomaly) bool { return consumerName(a.Reader) != "" })
 	if len(found) == 0 || x.t.Options().NoShrinking {
-		return planShown(x.plan)
+		return formatPlan(x.plan)
 	}
 	deadline := time.Now().Add(x.t.Scale(shrinkTime))
 	tried := 0
-	small := history.Shrink(x.done(), history.FailsAtLeast(1, shrinkTries, func(p history.Plan) bool {
+	small := history.Shrink(x.executedPlan(), history.FailsAtLeast(1, shrinkTries, func(p history.Plan) bool {
 		if time.Now().After(deadline) || x.t.Context().Err() != nil {
 			return false
 		}
 		tried++
-		return failsAs(x.t, p, found[0].Kind)
+		return reproduces(x.t, p, found[0].Kind)
 	}))
 	return fmt.Sprintf("%s (%d of %d transactions, after %d shrink attempts)",
-		planShown(small), small.Transactions(), x.plan.Transactions(), tried)
+		formatPlan(small), small.Transactions(), x.plan.Transactions(), tried)
 }
 
 // reproduces executes p and reports whether it causes an anomaly of the given
 // kind.
-func failsAs(t *harness.T, p history.Plan, kind history.Kind) bool {
+func reproduces(t *harness.T, p history.Plan, kind history.Kind) bool {
 	var x *randomRun
 	t.Try(func() {
 		x = newRandomRun(t, p)
-		x.carryOut(nil)
-		if !x.broken() {
-			x.reread(rereadGlance)
+		x.execute(nil)
+		if !x.hasClusterAnomaly() {
+			x.reread(shrinkRereadFetches)
 		}
 	})
 	if x == nil {
@@ -214,11 +214,11 @@ func failsAs(t *harness.T, p history.Plan, kind history.Kind) bool {
 }
 
 // maxPlanLength is the length in bytes of the longest plan printed in a finding.
-const planLength = 600
+const maxPlanLength = 600
 
-func planShown(p history.Plan) string {
+func formatPlan(p history.Plan) string {
 	text := strings.ReplaceAll(strings.TrimSpace(p.String()), "\n", "; ")
-	if len(text) > planLength {
+	if len(text) > maxPlanLength {
 		return fmt.Sprintf("%d transactions from %d producers, too many to show", p.Transactions(), len(p.Producers))
 	}
 	return text

@@ -38,7 +38,7 @@ func (a *actor) disarm() {
 }
 
 // consumerFaults are injected into the fetches of the consumers under test.
-var readerFaults = []netfault.Fault{
+var consumerFaults = []netfault.Fault{
 	{Kind: netfault.Drop},
 	{Kind: netfault.Stall, Wait: 150 * time.Millisecond},
 	{Kind: netfault.Truncate},
@@ -46,24 +46,24 @@ var readerFaults = []netfault.Fault{
 }
 
 // consumerFaultInterval is the number of fetches per injected fault.
-const readerFaultOneIn = 6
+const consumerFaultInterval = 6
 
 // consumerNetwork returns the faulty network for the consumers under test, or
 // nil if the scenario injects no faults.
-func (x *randomRun) readerNetwork() *netfault.Network {
-	if !x.wild {
+func (x *randomRun) consumerNetwork() *netfault.Network {
+	if !x.faultsEnabled {
 		return nil
 	}
 	n := netfault.New(x.t.WireConfig().Dial)
-	n.Every(int16(kmsg.Fetch), readerFaultOneIn, readerFaults...)
+	n.Every(int16(kmsg.Fetch), consumerFaultInterval, consumerFaults...)
 	return n
 }
 
 // Timing of X-04.
 const (
-	outagePause = 600 * time.Millisecond // replaces historyPause so that producers outlast the outages
-	outageCalm  = 3 * time.Second
-	outageTime  = 4 * time.Second
+	outagePause        = 600 * time.Millisecond // replaces historyPause so that producers outlast the outages
+	timeBetweenOutages = 3 * time.Second
+	outageDuration     = 4 * time.Second
 )
 
 // outageActions are applied in order, each to the next broker.
@@ -71,7 +71,7 @@ var outageActions = []string{harness.ActionPause, harness.ActionStop, harness.Ac
 
 // withoutDisconnects replaces endings that deliberately drop a connection,
 // because the broker may be unreachable during an outage.
-func gentle(t history.Txn) history.Txn {
+func withoutDisconnects(t history.Txn) history.Txn {
 	if t.Ending == history.Crash {
 		t.Ending = history.Abandon
 	}
@@ -90,24 +90,24 @@ func (x *randomRun) outagesWanted() int64 {
 
 // outageTasks returns the task that injects broker outages, or nil if the
 // scenario has none.
-func (x *randomRun) outage() []func() {
+func (x *randomRun) outageTasks() []func() {
 	if !x.t.BrokerFaultsActive() {
 		return nil
 	}
-	return []func(){x.disturb}
+	return []func(){x.injectOutages}
 }
 
 // injectOutages disables and restores one broker at a time while the producers
 // run.
-func (x *randomRun) disturb() {
+func (x *randomRun) injectOutages() {
 	t := x.t
 	brokers := t.Features().Brokers
 	first := t.Rand.IntN(len(brokers))
 	for i, action := range outageActions {
-		t.Sleep(outageCalm, "producers and consumers to make progress")
+		t.Sleep(timeBetweenOutages, "producers and consumers to make progress")
 		broker := brokers[(first+i)%len(brokers)]
 		t.DisableBroker(action, broker)
-		t.Sleep(outageTime, "the end of a broker outage")
+		t.Sleep(outageDuration, "the end of a broker outage")
 		t.RestoreBroker(broker)
 		x.outages.Add(1)
 	}

@@ -21,7 +21,7 @@ type actor struct {
 
 // newTransactionalID returns a transactional ID for a, or "" if it runs no
 // transactions.
-func (x *randomRun) name(a history.Producer) string {
+func (x *randomRun) newTransactionalID(a history.Producer) string {
 	if len(a.Txns) == 0 || a.Txns[0].Ending == history.NonTransactional {
 		return ""
 	}
@@ -30,17 +30,17 @@ func (x *randomRun) name(a history.Producer) string {
 
 // initAttempts is the number of InitProducerId failures tolerated under fault
 // injection.
-const begins = 5
+const initAttempts = 5
 
 // initProducer initializes a new producer for actor n, which aborts any
 // transaction that its predecessor left open.
-func (x *randomRun) begin(n int) *harness.Producer {
-	w := x.t.NewUninitializedProducer(x.names[n], harness.DefaultTxnTimeout)
+func (x *randomRun) initProducer(n int) *harness.Producer {
+	w := x.t.NewUninitializedProducer(x.transactionalIDs[n], harness.DefaultTxnTimeout)
 	if x.plan.Producers[n].OldProtocol {
 		w.TxnVersion = harness.TV1
 	}
-	for range begins {
-		if !x.wild || w.TryInit().OK() {
+	for range initAttempts {
+		if !x.faultsEnabled || w.TryInit().OK() {
 			break
 		}
 	}
@@ -56,16 +56,16 @@ func (x *randomRun) produce(n int, plan history.Producer) {
 	if len(plan.Txns) == 0 {
 		return
 	}
-	a := &actor{Producer: x.begin(n), x: x, n: n}
+	a := &actor{Producer: x.initProducer(n), x: x, n: n}
 	for _, txn := range plan.Txns {
-		if x.keepPace(); !x.goesOn() {
+		if x.waitForReaders(); !x.shouldContinue() {
 			return
 		}
-		x.did[n].Add(1)
+		x.executed[n].Add(1)
 		if x.t.BrokerFaultsActive() {
-			txn = gentle(txn)
+			txn = withoutDisconnects(txn)
 		}
-		if a.carryOut(txn); x.t.BrokerFaultsActive() && a.Transactional() {
+		if a.runTxn(txn); x.t.BrokerFaultsActive() && a.Transactional() {
 			a.replace() // bump the epoch to fence retried requests that arrive late
 		}
 	}
@@ -73,11 +73,11 @@ func (x *randomRun) produce(n int, plan history.Producer) {
 
 // waitForReaders blocks while the readers lag too far, because the checker
 // retains limited history.
-func (x *randomRun) keepPace() {
-	x.t.WaitUntil(x.t.Scale(harness.LongStallTimeout), "consumers to catch up", func() bool { return x.check.Lag() <= historyLag || x.broken() })
+func (x *randomRun) waitForReaders() {
+	x.t.WaitUntil(x.t.Scale(harness.LongStallTimeout), "consumers to catch up", func() bool { return x.check.Lag() <= maxReaderLag || x.hasClusterAnomaly() })
 }
 
-func (a *actor) carryOut(plan history.Txn) {
+func (a *actor) runTxn(plan history.Txn) {
 	a.number++
 	tx := a.x.check.Begin(a.n, a.incarnation, a.number, plan)
 	last := len(plan.Writes) - 1
@@ -91,7 +91,7 @@ func (a *actor) carryOut(plan history.Txn) {
 			a.crash(tx, w)
 			break
 		}
-		if !a.writes(tx, w, plan.Ending == history.NonTransactional) {
+		if !a.writeBatch(tx, w, plan.Ending == history.NonTransactional) {
 			tx.Aborting()
 			a.replace()
 			return
@@ -107,11 +107,11 @@ func (a *actor) carryOut(plan history.Txn) {
 
 // writeBatch sends one batch and reports whether the broker accepted it. Without
 // fault injection, a failure stops the scenario.
-func (a *actor) writes(tx *history.Transaction, w history.Write, plain bool) bool {
+func (a *actor) writeBatch(tx *history.Transaction, w history.Write, plain bool) bool {
 	p := a.x.ps[w.Partition]
 	if a.Transactional() && a.TxnVersion < harness.TV2 && !a.Added[p] {
 		if r := a.TryAddPartitions(p); !r.OK() {
-			return a.lost(r, "AddPartitionsToTxn")
+			return a.requestFailed(r, "AddPartitionsToTxn")
 		}
 	}
 	values := tx.Values(w.Partition, w.Records, a.number%61)
@@ -124,7 +124,7 @@ func (a *actor) writes(tx *history.Transaction, w history.Write, plain bool) boo
 	case r.HasError([]*kerr.Error{kerr.DuplicateSequenceNumber}): // already written, at an unknown offset
 		a.Sequence[p] += int32(w.Records)
 	default:
-		return a.lost(r, "Produce to "+p.String())
+		return a.requestFailed(r, "Produce to "+p.String())
 	}
 	if plain {
 		tx.Committed()
@@ -135,8 +135,8 @@ func (a *actor) writes(tx *history.Transaction, w history.Write, plain bool) boo
 // requestFailed handles a failed request and returns false. A transactional
 // producer under fault injection continues with an unknown outcome; otherwise
 // the scenario stops.
-func (a *actor) lost(r harness.Response, what string) bool {
-	if !a.x.wild || !a.Transactional() {
+func (a *actor) requestFailed(r harness.Response, what string) bool {
+	if !a.x.faultsEnabled || !a.Transactional() {
 		r.Stop(a.T, what)
 	}
 	return false
@@ -144,9 +144,9 @@ func (a *actor) lost(r harness.Response, what string) bool {
 
 // endTxn sends EndTxn and reports whether it was acknowledged. If not, it
 // replaces the producer.
-func (a *actor) ends(commit bool) bool {
+func (a *actor) endTxn(commit bool) bool {
 	if r := a.TryEndTxn(commit); !r.OK() {
-		a.lost(r, "EndTxn")
+		a.requestFailed(r, "EndTxn")
 		a.replace()
 		return false
 	}
@@ -159,13 +159,13 @@ func (a *actor) finish(tx *history.Transaction, plan history.Txn) {
 	case history.NonTransactional: // nothing to end
 	case history.Commit:
 		tx.Committing(time.Now())
-		if a.ends(true) {
+		if a.endTxn(true) {
 			tx.Committed()
 			a.x.committed.Add(1)
 		}
 	case history.Abort:
 		tx.Aborting()
-		if a.ends(false) {
+		if a.endTxn(false) {
 			a.x.aborted.Add(1)
 		}
 	case history.CommitAndDisconnect:
@@ -178,16 +178,16 @@ func (a *actor) finish(tx *history.Transaction, plan history.Txn) {
 	case history.Zombie:
 		tx.Aborting()
 		before := *a
-		before.Producer = twin(a.Producer)
+		before.Producer = cloneProducer(a.Producer)
 		a.replace()
 		a.number++
-		before.writeOn(plan.Writes[0], a.number)
+		before.writeAsZombie(plan.Writes[0], a.number)
 	}
 }
 
 // replace starts a new producer with the same transactional ID.
 func (a *actor) replace() {
-	a.Producer = a.x.begin(a.n)
+	a.Producer = a.x.initProducer(a.n)
 	a.incarnation++
 	a.x.replaced.Add(1)
 }
@@ -197,7 +197,7 @@ func (a *actor) crash(tx *history.Transaction, w history.Write) {
 	t, p := a.T, a.x.ps[w.Partition]
 	if a.TxnVersion < harness.TV2 && !a.Added[p] {
 		if r := a.TryAddPartitions(p); !r.OK() {
-			a.lost(r, "AddPartitionsToTxn")
+			a.requestFailed(r, "AddPartitionsToTxn")
 			return // crash without writing
 		}
 	}
@@ -217,7 +217,7 @@ func (a *actor) crash(tx *history.Transaction, w history.Write) {
 
 // writeAsZombie writes with a fenced producer. If the cluster wrongly accepts
 // the write, the checks on consumed records detect it.
-func (a *actor) writeOn(w history.Write, number int) {
+func (a *actor) writeAsZombie(w history.Write, number int) {
 	p := a.x.ps[w.Partition]
 	tx := a.x.check.Begin(a.n, a.incarnation, number, history.Txn{Ending: history.Zombie, Writes: []history.Write{w}})
 	tx.Aborting()
@@ -230,7 +230,7 @@ func (a *actor) writeOn(w history.Write, number int) {
 }
 
 // cloneProducer returns an independent copy of w's state, for use as a zombie.
-func twin(w *harness.Producer) *harness.Producer {
+func cloneProducer(w *harness.Producer) *harness.Producer {
 	other := *w
 	other.Sequence, other.Added, other.Written = maps.Clone(w.Sequence), maps.Clone(w.Added), maps.Clone(w.Written)
 	other.LaneSuffix = " zombie"

@@ -22,7 +22,7 @@ var Cases = []*harness.Case{
 		KnownBugs: "Redpanda 21.10: triggered by an abort concurrent with a read; Bufstream 0.1.0: lost acknowledged " +
 			"transactions in a healthy cluster; kfake of 2026-08: committed a zombie producer's writes",
 		TxnVersions: harness.NewestTV,
-		Run:         func(t *harness.T) { judgeHistory(t, history.PlanConfig{}) },
+		Run:         func(t *harness.T) { checkRandomHistory(t, history.PlanConfig{}) },
 	},
 	{
 		ID: "X-02", Name: "random-client-crash", Class: harness.Must, Profile: harness.Standard, Typical: 10 * time.Second, Limit: 3 * time.Minute,
@@ -32,7 +32,7 @@ var Cases = []*harness.Case{
 		Log:          "as X-01; a quarter of the transactions lose their producer, their connection, or both",
 		KnownBugs:    "Redpanda 3232: one late ABORT marker covered several epochs; Redpanda 30003: the last stable offset was stuck permanently",
 		TxnVersions:  harness.NewestTV,
-		Run:          func(t *harness.T) { judgeHistory(t, history.PlanConfig{Crashes: true}) },
+		Run:          func(t *harness.T) { checkRandomHistory(t, history.PlanConfig{Crashes: true}) },
 	},
 	{
 		ID: "X-03", Name: "random-network", Class: harness.Must, Profile: harness.Extended, Typical: 15 * time.Second, Limit: 4 * time.Minute,
@@ -42,7 +42,7 @@ var Cases = []*harness.Case{
 		Log:          "as X-02; faults affect a third of the transactions and one in six consumer fetches",
 		KnownBugs:    "KAFKA-17754: requires retrying EndTxn without an epoch bump, which V-03 does and this scenario does not; Bufstream 0.1.0: triggered by short pauses",
 		TxnVersions:  harness.NewestTV, NetworkFaults: true,
-		Run: func(t *harness.T) { judgeHistory(t, history.PlanConfig{Crashes: true, Faults: true}) },
+		Run: func(t *harness.T) { checkRandomHistory(t, history.PlanConfig{Crashes: true, Faults: true}) },
 	},
 	{
 		ID: "X-04", Name: "random-restarts", Class: harness.Must, Profile: harness.Destructive, Typical: 2 * time.Minute, Limit: 15 * time.Minute,
@@ -56,7 +56,7 @@ var Cases = []*harness.Case{
 		Run: func(t *harness.T) {
 			t.TolerateBrokerFaults()
 			t.AllowLateRequests()
-			judgeHistory(t, history.PlanConfig{Crashes: true, Pause: outagePause})
+			checkRandomHistory(t, history.PlanConfig{Crashes: true, Pause: outagePause})
 		},
 	},
 	{

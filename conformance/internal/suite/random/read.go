@@ -12,18 +12,18 @@ import (
 
 // Reader settings.
 const (
-	fetchReader  = "fetch" // name of the reader that filters raw Fetch responses
-	historyWait  = 50 * time.Millisecond
-	historyBytes = 64 << 10
-	oddBytes     = 3000 // upper bound of the random PartitionMaxBytes
-	clientPull   = 200 * time.Millisecond
+	fetchReader         = "fetch" // name of the reader that filters raw Fetch responses
+	historyWait         = 50 * time.Millisecond
+	historyBytes        = 64 << 10
+	maxRandomFetchBytes = 3000 // upper bound of the random PartitionMaxBytes
+	pollTimeout         = 200 * time.Millisecond
 )
 
 // readerTasks returns tasks that read every partition at both isolation levels.
-func (x *randomRun) ownReaders() (all []func()) {
+func (x *randomRun) readerTasks() (all []func()) {
 	for i := range x.ps {
 		random := rand.New(rand.NewPCG(x.t.Rand.Uint64(), uint64(i)))
-		all = append(all, func() { x.readLog(i) }, func() { x.follow(i, random) })
+		all = append(all, func() { x.readLog(i) }, func() { x.readCommitted(i, random) })
 	}
 	return all
 }
@@ -32,18 +32,18 @@ func (x *randomRun) ownReaders() (all []func()) {
 func (x *randomRun) readLog(i int) {
 	p := x.ps[i]
 	spec := harness.FetchSpec{Isolation: model.ReadUncommitted, Lane: laneOf("log", i), MaxWait: historyWait, PartitionMaxBytes: historyBytes}
-	for next := int64(0); !x.reached(i, next); {
+	for next := int64(0); !x.reachedEnd(i, next); {
 		a := x.fetch(p, next, spec)
 		for k := range a.Batches {
-			x.logged(i, &a.Batches[k])
+			x.checkLogBatch(i, &a.Batches[k])
 		}
-		x.notice(i)
+		x.captureEvidence(i)
 		next = a.End()
 	}
-	x.log.Finish(i, x.truths[i].Log.End)
+	x.log.Finish(i, x.expected[i].Log.End)
 }
 
-func (x *randomRun) logged(i int, b *model.Batch) {
+func (x *randomRun) checkLogBatch(i int, b *model.Batch) {
 	switch {
 	case b.Kind == model.CommitMarker:
 		x.log.ReadMarker(i, b.ProducerID, b.Base, history.Committed)
@@ -65,8 +65,8 @@ func (x *randomRun) logged(i int, b *model.Batch) {
 
 // reachedEnd reports whether next is at or past the final end offset of
 // partition i.
-func (x *randomRun) reached(i int, next int64) bool {
-	return x.settled.Load() && next >= x.truths[i].Log.End
+func (x *randomRun) reachedEnd(i int, next int64) bool {
+	return x.settled.Load() && next >= x.expected[i].Log.End
 }
 
 // fetch sends a Fetch and stops the scenario on an error code or a corrupt
@@ -86,18 +86,18 @@ func laneOf(what string, i int) string { return what + " " + string(rune('a'+i))
 
 // readCommitted reads a partition at read_committed with random fetch sizes and
 // filters aborted transactions as the Java client does.
-func (x *randomRun) follow(i int, random *rand.Rand) {
+func (x *randomRun) readCommitted(i int, random *rand.Rand) {
 	p := x.ps[i]
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: laneOf("reader", i), MaxWait: historyWait}
 	var bounds model.MonotonicityChecker
 	deadline := time.Now()
-	for next := int64(0); !x.reached(i, next); {
-		spec.PartitionMaxBytes = 1 + random.Int32N(oddBytes)
+	for next := int64(0); !x.reachedEnd(i, next); {
+		spec.PartitionMaxBytes = 1 + random.Int32N(maxRandomFetchBytes)
 		settled := x.settled.Load()
 		a := x.fetch(p, next, spec)
-		x.wantBounds(i, a, &bounds)
-		x.take(i, a)
-		x.notice(i)
+		x.checkLSO(i, a, &bounds)
+		x.checkRecords(i, a)
+		x.captureEvidence(i)
 		if a.End() > next || !settled {
 			next, deadline = a.End(), time.Now().Add(x.t.Scale(harness.LongStallTimeout))
 		} else if time.Now().After(deadline) {
@@ -108,27 +108,27 @@ func (x *randomRun) follow(i int, random *rand.Rand) {
 			return
 		}
 	}
-	x.fetching.Finish(i, x.truths[i].Log.End)
+	x.committedReader.Finish(i, x.expected[i].Log.End)
 }
 
-func (x *randomRun) take(i int, a harness.FetchResult) {
+func (x *randomRun) checkRecords(i int, a harness.FetchResult) {
 	records, err := harness.VisibleRecords(a.FetchObservation)
 	if err != nil {
 		x.t.Inconclusivef("reading %s at %d: %v", a.Partition, a.FetchOffset, err)
 	}
 	if len(records) > 0 && !x.settled.Load() {
-		x.answers.Add(1)
+		x.fetches.Add(1)
 	}
-	x.fetching.Read(i, a.Received, historyRecords(records))
-	x.fetching.Advance(i, a.End())
+	x.committedReader.Read(i, a.Received, historyRecords(records))
+	x.committedReader.Advance(i, a.End())
 }
 
 // checkLSO checks a response's last stable offset against the previous response
 // and against the transactions that were open throughout the fetch.
-func (x *randomRun) wantBounds(i int, a harness.FetchResult, bounds *model.MonotonicityChecker) {
-	breaches, _ := bounds.Check(a.FetchObservation)
-	breaches = append(breaches, model.U2b(a.FetchObservation)...)
-	for _, b := range breaches {
+func (x *randomRun) checkLSO(i int, a harness.FetchResult, bounds *model.MonotonicityChecker) {
+	violations, _ := bounds.Check(a.FetchObservation)
+	violations = append(violations, model.U2b(a.FetchObservation)...)
+	for _, b := range violations {
 		x.check.Report(history.Anomaly{
 			Kind: history.InvalidLSO, Reader: fetchReader, Partition: i, Offset: b.Offset, Expected: b.Expected, Observed: b.Observed,
 		})
@@ -144,18 +144,18 @@ func historyRecords(records []harness.Record) []history.Record {
 }
 
 // partitionConsumer is a consumer under test assigned to one partition.
-type randomReading struct {
+type partitionConsumer struct {
 	*harness.Reader
-	x    *randomRun
-	i    int
-	seen *history.Reader
-	fed  int // number of records passed to the checker
+	x       *randomRun
+	i       int
+	seen    *history.Reader
+	checked int // number of records passed to the checker
 }
 
 // openConsumers starts every consumer under test on every partition.
-func (x *randomRun) openClients(clients []harness.Consumer) {
-	network := x.readerNetwork()
-	for _, c := range clients {
+func (x *randomRun) openConsumers(consumers []harness.Consumer) {
+	network := x.consumerNetwork()
+	for _, c := range consumers {
 		seen := x.check.NewReader(clientReader(c))
 		for i, p := range x.ps {
 			a := harness.Assignment{Topic: p.Topic, Partition: p.Index, Committed: true}
@@ -163,7 +163,7 @@ func (x *randomRun) openClients(clients []harness.Consumer) {
 				a.Dial = network.Dial
 			}
 			if r := x.t.OpenReader(c, a); r != nil {
-				x.clients = append(x.clients, &randomReading{Reader: r, x: x, i: i, seen: seen})
+				x.consumers = append(x.consumers, &partitionConsumer{Reader: r, x: x, i: i, seen: seen})
 			} else {
 				seen.Close() // the scenario is inconclusive
 			}
@@ -176,31 +176,31 @@ const clientPrefix = "client "
 
 func clientReader(c harness.Consumer) string { return clientPrefix + c.Name() }
 
-func (x *randomRun) clientReaders() (all []func()) {
-	for _, r := range x.clients {
-		all = append(all, r.follow)
+func (x *randomRun) consumerTasks() (all []func()) {
+	for _, r := range x.consumers {
+		all = append(all, r.consume)
 	}
 	return all
 }
 
-func (x *randomRun) closeClients() {
-	for _, r := range x.clients {
+func (x *randomRun) closeConsumers() {
+	for _, r := range x.consumers {
 		r.Close()
 	}
 }
 
 // consume polls until it has received the last expected record.
-func (r *randomReading) follow() {
+func (r *partitionConsumer) consume() {
 	for !r.x.settled.Load() && r.Failure == "" {
-		r.Poll(clientPull)
-		r.feed()
+		r.Poll(pollTimeout)
+		r.checkNewRecords()
 	}
-	w := r.x.truths
+	w := r.x.expected
 	r.PollUntil(harness.LongStallTimeout, func() bool {
-		r.feed()
+		r.checkNewRecords()
 		return r.NextOffset() > w[r.i].LastOffset()
 	})
-	r.feed()
+	r.checkNewRecords()
 	if r.Failure != "" {
 		r.seen.Close()
 		return
@@ -209,8 +209,8 @@ func (r *randomReading) follow() {
 }
 
 // checkNewRecords passes the records returned since the last call to the checker.
-func (r *randomReading) feed() {
-	fresh := r.Records[r.fed:]
-	r.fed = len(r.Records)
+func (r *partitionConsumer) checkNewRecords() {
+	fresh := r.Records[r.checked:]
+	r.checked = len(r.Records)
 	r.seen.Read(r.i, time.Now(), historyRecords(fresh))
 }

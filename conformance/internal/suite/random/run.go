@@ -16,43 +16,43 @@ import (
 
 // Sizes and limits of the generated histories.
 const (
-	historyPartitions   = 4
-	historyProducers    = 6
-	historyPlain        = 2
-	historyTransactions = 120 // per producer
-	historyPause        = 16 * time.Millisecond
-	historyTime         = 15 * time.Second // a slow cluster executes only part of the plan
-	historyAtMost       = 90 * time.Second // applies until minCommitted and minAborted are reached
-	historyLag          = 2000             // in offsets
+	historyPartitions       = 4
+	historyProducers        = 6
+	historyNonTransactional = 2
+	historyTransactions     = 120 // per producer
+	historyPause            = 16 * time.Millisecond
+	historyTime             = 15 * time.Second // a slow cluster executes only part of the plan
+	maxHistoryTime          = 90 * time.Second // applies until minCommitted and minAborted are reached
+	maxReaderLag            = 2000             // in offsets
 
-	leastCommitted = 60
-	leastAborted   = 30
-	leastReplaced  = 10
-	leastFaults    = 20
-	leastAnswers   = 20 // fetches that returned records while producers were running
+	minCommitted = 60
+	minAborted   = 30
+	minReplaced  = 10
+	minFaults    = 20
+	minFetches   = 20 // fetches that returned records while producers were running
 )
 
 // randomRun is one execution of a plan.
 type randomRun struct {
-	t     *harness.T
-	plan  history.Plan
-	names []string // by actor; "" if non-transactional
-	ps    []model.Partition
-	check *history.Checker
-	begun time.Time
-	wild  bool // network or broker faults are injected
+	t                *harness.T
+	plan             history.Plan
+	transactionalIDs []string // by actor; "" if non-transactional
+	ps               []model.Partition
+	check            *history.Checker
+	begun            time.Time
+	faultsEnabled    bool // network or broker faults are injected
 
-	log, fetching *history.Reader  // the checker's read_uncommitted and read_committed readers
-	clients       []*randomReading // consumers under test
+	log, committedReader *history.Reader      // the checker's read_uncommitted and read_committed readers
+	consumers            []*partitionConsumer // consumers under test
 
 	producing sync.WaitGroup
 	settled   atomic.Bool               // producers have finished and expected is set
-	truths    []harness.ExpectedRecords // by partition; valid once settled
+	expected  []harness.ExpectedRecords // by partition; valid once settled
 
-	committed, aborted, replaced, answers atomic.Int64
+	committed, aborted, replaced, fetches atomic.Int64
 
-	did     []atomic.Int64 // transaction count by actor
-	outages atomic.Int64   // completed broker outages
+	executed []atomic.Int64 // transaction count by actor
+	outages  atomic.Int64   // completed broker outages
 
 	mu       sync.Mutex
 	evidence map[int][]string // exchanges that preceded the first anomaly, by partition
@@ -60,67 +60,67 @@ type randomRun struct {
 
 // checkRandomHistory generates a plan from s, executes it and reports any
 // anomalies.
-func judgeHistory(t *harness.T, s history.PlanConfig) {
-	s.Partitions, s.Producers, s.NonTransactional = historyPartitions, historyProducers, historyPlain
+func checkRandomHistory(t *harness.T, s history.PlanConfig) {
+	s.Partitions, s.Producers, s.NonTransactional = historyPartitions, historyProducers, historyNonTransactional
 	s.Transactions, s.Pause = historyTransactions, cmp.Or(s.Pause, historyPause)
 	plan := history.NewPlan(t.Rand.Uint64(), s)
 	t.Notef("seed %d generated plan %016x: %d producers, %d transactions and non-transactional batches, %d partitions",
 		t.Options().Seed, plan.Hash(), len(plan.Producers), plan.Transactions(), plan.Partitions)
 	x := newRandomRun(t, plan)
-	if end := t.Try(func() { x.carryOut(t.Options().Consumers) }); end != nil {
-		x.tell(x.shown(planShown(plan)))
+	if end := t.Try(func() { x.execute(t.Options().Consumers) }); end != nil {
+		x.reportClusterAnomalies(x.summary(formatPlan(plan)))
 		end.Propagate()
 	}
-	x.witness(s)
-	x.reread(rereadAnswers)
-	x.judge(x.shown(x.shrunk()))
+	x.checkPreconditions(s)
+	x.reread(rereadFetches)
+	x.reportAnomalies(x.summary(x.shrinkPlan()))
 }
 
 // shouldContinue reports whether the producers should start another transaction.
-func (x *randomRun) goesOn() bool {
+func (x *randomRun) shouldContinue() bool {
 	ran := time.Since(x.begun)
-	enough := x.committed.Load() >= leastCommitted && x.aborted.Load() >= leastAborted
+	enough := x.committed.Load() >= minCommitted && x.aborted.Load() >= minAborted
 	atLeast := ran < x.t.Scale(historyTime)
 	if x.t.BrokerFaultsActive() {
 		atLeast = x.outages.Load() < x.outagesWanted()
 	}
-	return !x.broken() && (atLeast || ran < x.t.Scale(historyAtMost) && !enough)
+	return !x.hasClusterAnomaly() && (atLeast || ran < x.t.Scale(maxHistoryTime) && !enough)
 }
 
 // executedPlan returns the part of the plan that was executed.
-func (x *randomRun) done() history.Plan {
+func (x *randomRun) executedPlan() history.Plan {
 	p := x.plan
 	p.Producers = slices.Clone(p.Producers)
 	for i := range p.Producers {
-		p.Producers[i].Txns = p.Producers[i].Txns[:x.did[i].Load()]
+		p.Producers[i].Txns = p.Producers[i].Txns[:x.executed[i].Load()]
 	}
 	return p
 }
 
 // checkPreconditions verifies that the run had enough activity to be conclusive.
 // A run that found a cluster anomaly is always conclusive.
-func (x *randomRun) witness(s history.PlanConfig) {
-	t, broken := x.t, x.broken()
+func (x *randomRun) checkPreconditions(s history.PlanConfig) {
+	t, broken := x.t, x.hasClusterAnomaly()
 	t.Notef("%d transactions were committed, %d aborted, %d producers replaced; %d concurrent fetches returned records",
-		x.committed.Load(), x.aborted.Load(), x.replaced.Load(), x.answers.Load())
-	want := func(what string, n, least int64) {
-		t.Precondition(broken || n >= least, "%d %s, need at least %d", n, what, least)
+		x.committed.Load(), x.aborted.Load(), x.replaced.Load(), x.fetches.Load())
+	want := func(what string, n, minimum int64) {
+		t.Precondition(broken || n >= minimum, "%d %s, need at least %d", n, what, minimum)
 	}
-	want("transactions were committed", x.committed.Load(), leastCommitted)
-	want("transactions were aborted", x.aborted.Load(), leastAborted)
-	want("fetches returned records while producers were running", x.answers.Load(), leastAnswers)
+	want("transactions were committed", x.committed.Load(), minCommitted)
+	want("transactions were aborted", x.aborted.Load(), minAborted)
+	want("fetches returned records while producers were running", x.fetches.Load(), minFetches)
 	if s.Crashes || s.Faults {
-		want("producers were replaced", x.replaced.Load(), leastReplaced)
+		want("producers were replaced", x.replaced.Load(), minReplaced)
 	}
 	if s.Faults {
 		t.Notef("%d producer requests hit a network fault", t.Network.Injected())
-		want("requests hit a network fault", int64(t.Network.Injected()), leastFaults)
+		want("requests hit a network fault", int64(t.Network.Injected()), minFaults)
 	}
 	if t.BrokerFaultsActive() {
 		want("outages completed while producers were running", x.outages.Load(), x.outagesWanted())
 	}
-	unjudged, hidden := x.check.Unchecked()
-	t.Precondition(broken || unjudged == 0, "%d records were not checked because consumers lagged too far", unjudged)
+	unchecked, hidden := x.check.Unchecked()
+	t.Precondition(broken || unchecked == 0, "%d records were not checked because consumers lagged too far", unchecked)
 	if hidden > 0 {
 		t.Notef("%d records of aborted transactions were not returned at read_uncommitted", hidden)
 	}
@@ -129,25 +129,25 @@ func (x *randomRun) witness(s history.PlanConfig) {
 // newRandomRun prepares to execute plan on newly created partitions.
 func newRandomRun(t *harness.T, plan history.Plan) *randomRun {
 	x := &randomRun{
-		t: t, plan: plan, wild: t.Network != nil || t.BrokerFaultsActive(), begun: time.Now(), ps: t.NewPartitions(int32(plan.Partitions)),
-		did: make([]atomic.Int64, len(plan.Producers)), evidence: map[int][]string{},
+		t: t, plan: plan, faultsEnabled: t.Network != nil || t.BrokerFaultsActive(), begun: time.Now(), ps: t.NewPartitions(int32(plan.Partitions)),
+		executed: make([]atomic.Int64, len(plan.Producers)), evidence: map[int][]string{},
 	}
-	x.check = history.NewChecker(x.number(), plan.Partitions)
-	x.log, x.fetching = x.check.NewLogReader(), x.check.NewReader(fetchReader)
+	x.check = history.NewChecker(x.runID(), plan.Partitions)
+	x.log, x.committedReader = x.check.NewLogReader(), x.check.NewReader(fetchReader)
 	return x
 }
 
 // execute runs the producers and readers until all records are written and read.
-func (x *randomRun) carryOut(clients []harness.Consumer) {
-	x.openClients(clients)
-	defer x.closeClients()
-	x.t.Concurrently(slices.Concat(x.producers(), x.ownReaders(), x.clientReaders(), x.outage(), []func(){x.settle})...)
+func (x *randomRun) execute(consumers []harness.Consumer) {
+	x.openConsumers(consumers)
+	defer x.closeConsumers()
+	x.t.Concurrently(slices.Concat(x.producerTasks(), x.readerTasks(), x.consumerTasks(), x.outageTasks(), []func(){x.settle})...)
 }
 
 // producerTasks returns one task for each producer in the plan.
-func (x *randomRun) producers() (all []func()) {
+func (x *randomRun) producerTasks() (all []func()) {
 	for n, a := range x.plan.Producers {
-		x.names = append(x.names, x.name(a))
+		x.transactionalIDs = append(x.transactionalIDs, x.newTransactionalID(a))
 		x.producing.Add(1)
 		all = append(all, func() {
 			defer x.producing.Done()
@@ -158,7 +158,7 @@ func (x *randomRun) producers() (all []func()) {
 }
 
 // runID distinguishes this run's records from those of other runs.
-func (x *randomRun) number() uint64 {
+func (x *randomRun) runID() uint64 {
 	h := fnv.New64a()
 	_, _ = fmt.Fprint(h, x.ps[0].Topic)
 	return h.Sum64()
@@ -172,35 +172,35 @@ func (x *randomRun) settle() {
 	if t.Network != nil {
 		t.Network.Wait()
 	}
-	for n, name := range x.names {
+	for n, name := range x.transactionalIDs {
 		if name != "" {
-			x.begin(n)
+			x.initProducer(n)
 		}
 	}
 	for i, p := range x.ps {
 		if !t.TryWaitStable(p) {
-			x.stuck(i)
+			x.stopStuckLSO(i)
 		}
-		x.truths = append(x.truths, t.ExpectedRecords(p, model.ReadCommitted))
+		x.expected = append(x.expected, t.ExpectedRecords(p, model.ReadCommitted))
 	}
 	x.settled.Store(true)
 }
 
 // stopStuckLSO reports an LSO that stays below the high watermark with no open
 // transaction, and stops the scenario.
-func (x *randomRun) stuck(partition int) {
+func (x *randomRun) stopStuckLSO(partition int) {
 	p := x.ps[partition]
 	high, lso := x.t.HighWatermark(p), x.t.LSO(p)
 	x.t.ReportAs(harness.Live, p, lso, fmt.Sprintf("LSO %d (the high watermark) within %s, because no transaction is open", high, x.t.Scale(harness.SettleTimeout)), fmt.Sprintf("LSO %d", lso))
 	x.t.Stop(harness.Inconclusive, "the LSO of "+p.String()+" is stuck")
 }
 
-func (x *randomRun) broken() bool { return x.check.HasAnomaly("", fetchReader) }
+func (x *randomRun) hasClusterAnomaly() bool { return x.check.HasAnomaly("", fetchReader) }
 
 // captureEvidence saves the recent exchanges of partition i once a cluster
 // anomaly is found.
-func (x *randomRun) notice(i int) {
-	if !x.broken() {
+func (x *randomRun) captureEvidence(i int) {
+	if !x.hasClusterAnomaly() {
 		return
 	}
 	x.mu.Lock()

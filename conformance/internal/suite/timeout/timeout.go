@@ -31,14 +31,14 @@ var Cases = []*harness.Case{
 		Consequence:  "an application believes it committed records that no consumer will see",
 		Precondition: "the abort marker was in the log before the producer sent EndTxn and Produce",
 		Log:          "0 written | 1 abort, by the coordinator | rejected: EndTxn and Produce",
-		Exclusive:    true, Run: lateEnd,
+		Exclusive:    true, Run: lateEndRejected,
 	},
 	{
 		ID: "T-03", Name: "timeout-validation", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "InitProducerId rejects a transaction timeout that is not positive or exceeds the cluster's maximum",
 		Consequence:  "one misconfigured producer can keep a transaction open and block consumers indefinitely",
 		Precondition: "the cluster responded to both requests",
-		Run:          oddTimeouts,
+		Run:          invalidTimeouts,
 	},
 	{
 		ID: "T-04", Name: "not-too-early", Class: harness.Must, Profile: harness.Standard, Typical: 9 * time.Second, Limit: 2 * time.Minute,
@@ -54,12 +54,12 @@ var Cases = []*harness.Case{
 		Consequence:  "a transaction is partially visible, or consumers of one partition block indefinitely",
 		Precondition: "the first abort marker appeared after the timeout expired",
 		Log:          "six partitions: 0 written | 1 abort, by the coordinator",
-		Exclusive:    true, Run: timeoutEverywhere,
+		Exclusive:    true, Run: timeoutAbortsAllPartitions,
 	},
 }
 
 func timeoutAborts(t *harness.T) {
-	ps, w := silent(t, 1, t.Scale(harness.ShortTxnTimeout))
+	ps, w := openIdleTxn(t, 1, t.Scale(harness.ShortTxnTimeout))
 	p, first := ps[0], int64(0)
 	held := t.FetchCommitted(p, 0)
 	t.Precondition(held.LastStableOffset == first && held.HighWatermark > first, "%s: LSO %d, HW %d", held.DescribeRequest(), held.LastStableOffset, held.HighWatermark)
@@ -85,8 +85,8 @@ func timeoutAborts(t *harness.T) {
 	t.WantDelivered(p, 0)
 }
 
-func lateEnd(t *harness.T) {
-	ps, w := silent(t, 1, t.Scale(harness.ShortTxnTimeout))
+func lateEndRejected(t *harness.T) {
+	ps, w := openIdleTxn(t, 1, t.Scale(harness.ShortTxnTimeout))
 	p := ps[0]
 	t.WaitTimeoutAbort(w)
 	t.TryWaitStable(p)
@@ -103,34 +103,34 @@ func lateEnd(t *harness.T) {
 	}
 }
 
-func oddTimeouts(t *harness.T) {
+func invalidTimeouts(t *harness.T) {
 	id := t.NewTransactionalID()
-	answered := true
-	ask := func(millis int64) harness.Response {
+	responded := true
+	initWithTimeout := func(millis int64) harness.Response {
 		w := t.NewUninitializedProducer(id, time.Duration(millis)*time.Millisecond)
 		w.ExactTimeout = true
 		r := w.TryInit()
-		answered = answered && r.Err == nil
+		responded = responded && r.Err == nil
 		return r
 	}
-	refused := func(millis int64, r harness.Response) {
+	wantRejected := func(millis int64, r harness.Response) {
 		t.WantRejected(model.Partition{}, fmt.Sprintf("InitProducerId with a timeout of %d ms", millis), r, []*kerr.Error{kerr.InvalidTransactionTimeout})
 	}
-	switch allowed, told, _ := t.BrokerConfig(t.Coordinator(id, wire.TxnCoordinator), "transaction.max.timeout.ms"); {
-	case told && allowed >= math.MaxInt32:
+	switch allowed, known, _ := t.BrokerConfig(t.Coordinator(id, wire.TxnCoordinator), "transaction.max.timeout.ms"); {
+	case known && allowed >= math.MaxInt32:
 		t.Notef("transaction.max.timeout.ms is %d, so no timeout can exceed it", allowed)
-	case told:
+	case known:
 		t.Notef("transaction.max.timeout.ms is %d", allowed)
-		refused(allowed+1, ask(allowed+1))
+		wantRejected(allowed+1, initWithTimeout(allowed+1))
 	default:
-		if r := ask(math.MaxInt32); r.OK() { // the unknown maximum may allow this
+		if r := initWithTimeout(math.MaxInt32); r.OK() { // the unknown maximum may allow this
 			t.Notef("transaction.max.timeout.ms is unknown, and a timeout of %d ms was accepted", math.MaxInt32)
 		} else {
-			refused(math.MaxInt32, r)
+			wantRejected(math.MaxInt32, r)
 		}
 	}
-	refused(0, ask(0))
-	t.PreconditionCause(harness.CauseUnavailable, answered, "no response")
+	wantRejected(0, initWithTimeout(0))
+	t.PreconditionCause(harness.CauseUnavailable, responded, "no response")
 }
 
 // T-04's transaction timeout, and the time for which its transaction stays open.
@@ -145,14 +145,14 @@ func notTooEarly(t *harness.T) {
 	for time.Since(w.TxnStart) < heldOpen {
 		t.Sleep(heldOpen/16, "the transaction to age")
 		marked, age := t.CountMarkers(p, w.ID) > 0, time.Since(w.TxnStart)
-		if !inTime(w, age) || !t.Expect(!marked, p, first, fmt.Sprintf("no marker before the timeout of %v", w.TxnTimeout),
+		if !withinTimeout(w, age) || !t.Expect(!marked, p, first, fmt.Sprintf("no marker before the timeout of %v", w.TxnTimeout),
 			fmt.Sprintf("a marker within %v", age.Round(time.Millisecond))) {
 			return
 		}
 	}
 	began := w.TxnStart
 	r := w.TryEndTxn(true)
-	if !inTime(w, time.Since(began)) {
+	if !withinTimeout(w, time.Since(began)) {
 		return
 	}
 	if !t.WantAccepted(p, fmt.Sprintf("EndTxn after %v with a transaction timeout of %v", time.Since(began).Round(time.Millisecond), w.TxnTimeout), r, harness.FencedEndTxnErrors) {
@@ -166,13 +166,13 @@ func notTooEarly(t *harness.T) {
 
 // withinTimeout checks the precondition of T-04. The result is inconclusive if
 // the machine is so slow that the transaction timeout expires.
-func inTime(w *harness.Producer, age time.Duration) bool {
+func withinTimeout(w *harness.Producer, age time.Duration) bool {
 	w.T.Precondition(age < w.TxnTimeout, "the transaction was %v old", age.Round(time.Millisecond))
 	return age < w.TxnTimeout
 }
 
-func timeoutEverywhere(t *harness.T) {
-	ps, w := silent(t, 6, t.Scale(2*harness.ShortTxnTimeout))
+func timeoutAbortsAllPartitions(t *harness.T) {
+	ps, w := openIdleTxn(t, 6, t.Scale(2*harness.ShortTxnTimeout))
 	gen := w.Identity()
 	t.WaitTimeoutAbort(w)
 	for _, p := range ps {
@@ -189,10 +189,10 @@ func timeoutEverywhere(t *harness.T) {
 // openIdleTxn creates a topic and opens a transaction with one record in each
 // partition. If the transaction times out during the writes, as it can on a slow
 // machine, openIdleTxn starts over with a longer timeout.
-func silent(t *harness.T, partitions int32, timeout time.Duration) ([]model.Partition, *harness.Producer) {
+func openIdleTxn(t *harness.T, partitions int32, timeout time.Duration) ([]model.Partition, *harness.Producer) {
 	for {
 		ps, w := t.NewPartitions(partitions), t.NewProducerWithID(t.NewTransactionalID(), timeout)
-		if fills(w, ps) {
+		if writeToAll(w, ps) {
 			return ps, w
 		}
 		timeout *= 4
@@ -201,7 +201,7 @@ func silent(t *harness.T, partitions int32, timeout time.Duration) ([]model.Part
 
 // writeToAll writes one record to each partition and reports whether it finished
 // before the transaction timed out.
-func fills(w *harness.Producer, ps []model.Partition) bool {
+func writeToAll(w *harness.Producer, ps []model.Partition) bool {
 	for _, p := range ps {
 		if w.TxnVersion < harness.TV2 {
 			if r := w.TryAddPartitions(p); !r.OK() {
