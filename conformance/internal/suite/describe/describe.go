@@ -15,12 +15,12 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Cases are the scenarios of family D: what a cluster says of its transactions (KIP-664).
+// Cases lists the scenarios of family D.
 var Cases = []*harness.Case{
 	{
 		ID: "D-01", Name: "describe-producers", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "DescribeProducers gives an open transaction by its first offset, which is the last stable offset, and none after its end",
-		Consequence:  "what holds readers back cannot be found, or is looked for where it is not",
+		Requirement:  "DescribeProducers reports the first offset of an open transaction, which equals the LSO, and reports no transaction once it has ended",
+		Consequence:  "operators cannot locate the transaction that blocks consumers",
 		Precondition: "read_uncommitted shows the open transaction's records",
 		Log:          "0..6 plain | 7..8 committed | 9 commit",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DescribeProducers, 0)},
@@ -28,8 +28,8 @@ var Cases = []*harness.Case{
 	},
 	{
 		ID: "D-02", Name: "describe-transaction", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "DescribeTransactions gives an open transaction as Ongoing, with its partitions and its start, and says afterwards how it ended or that there is none",
-		Consequence:  "nobody can tell who holds readers back, or since when",
+		Requirement:  "DescribeTransactions reports an open transaction as Ongoing, with its partitions and start time, and afterwards reports its outcome or Empty",
+		Consequence:  "operators cannot determine which producer blocks consumers, or since when",
 		Precondition: "all writes of the transaction were acknowledged",
 		Log:          "in 3 of 4 partitions: 0 committed | 1 commit | 2 aborted | 3 abort",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DescribeTransactions, 0)},
@@ -38,7 +38,7 @@ var Cases = []*harness.Case{
 	{
 		ID: "D-03", Name: "list-transactions", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "ListTransactions filters by state, producer ID, duration and pattern",
-		Consequence:  "tools that look for hanging transactions miss them, or accuse others",
+		Consequence:  "tools that search for hanging transactions miss them or report the wrong ones",
 		Precondition: "all three transactional IDs are listed by their producer IDs",
 		Log:          "0 committed | 1 commit | 2 open",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.ListTransactions, 0)},
@@ -46,10 +46,10 @@ var Cases = []*harness.Case{
 	},
 	{
 		ID: "D-04", Name: "pinned-implies-explained", Class: harness.Live, Profile: harness.Standard, Typical: time.Second, Limit: 5 * time.Minute,
-		Requirement:  "a last stable offset below the high watermark is explained by a transaction that the cluster names, or passes within 45 s",
-		Consequence:  "readers are held back for ever, and nobody is to blame (a hanging transaction)",
+		Requirement:  "an LSO below the high watermark corresponds to a transaction that the cluster reports, or advances within 45 s",
+		Consequence:  "a hanging transaction blocks consumers indefinitely and cannot be traced to a producer",
 		Precondition: "the last stable offset was below the high watermark",
-		Log:          "0 plain | 1 open, then committed | 2 open, then taken over",
+		Log:          "0 plain | 1 open, then committed | 2 open, then fenced",
 		KnownBugs:    "hanging transactions before KIP-890",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DescribeProducers, 0), harness.RequiresAPI(kmsg.DescribeTransactions, 0)},
 		TxnVersions:  harness.NewestTV,
@@ -57,8 +57,7 @@ var Cases = []*harness.Case{
 	},
 }
 
-// describedProducers looks at a transaction with DescribeProducers before and
-// after its end.
+// describedProducers checks DescribeProducers before and after a commit.
 func describedProducers(t *harness.T) {
 	p := t.NewPartition()
 	t.WriteNonTransactional(p, 7)
@@ -68,23 +67,23 @@ func describedProducers(t *harness.T) {
 	all := t.FetchUncommitted(p, 0)
 	t.Precondition(all.End() == first+2, "read_uncommitted of %s ends at %d", p, all.End())
 	a := t.ActiveProducer(p, id)
-	if t.Expect(a != nil, p, first, fmt.Sprintf("pid %d in DescribeProducers", id), "no such") {
+	if t.Expect(a != nil, p, first, fmt.Sprintf("pid %d in DescribeProducers", id), "not listed") {
 		t.Expect(a.CurrentTxnStartOffset == first && lso == first, p, first,
-			fmt.Sprintf("the transaction from %d on, which is the last stable offset", first),
-			fmt.Sprintf("one from %d on, LSO %d", a.CurrentTxnStartOffset, lso))
+			fmt.Sprintf("transaction start offset and LSO both %d", first),
+			fmt.Sprintf("start offset %d, LSO %d", a.CurrentTxnStartOffset, lso))
 		t.Expect(a.ProducerEpoch == int32(w.Epoch), p, first, fmt.Sprintf("producer epoch %d", w.Epoch), fmt.Sprint(a.ProducerEpoch))
-		t.Notef("%s: of an open transaction of two records DescribeProducers gives last sequence %d, coordinator epoch %d", t.TxnVersion, a.LastSequence, a.CoordinatorEpoch)
+		t.Notef("%s: for an open transaction with two records, DescribeProducers returns last sequence %d, coordinator epoch %d", t.TxnVersion, a.LastSequence, a.CoordinatorEpoch)
 	}
 	w.Commit()
 	t.WantEventuallyStable(p)
 	if a = t.ActiveProducer(p, id); a != nil {
-		t.Expect(a.CurrentTxnStartOffset < 0, p, a.CurrentTxnStartOffset, "no transaction of the producer after its end",
-			fmt.Sprintf("one from %d on", a.CurrentTxnStartOffset))
+		t.Expect(a.CurrentTxnStartOffset < 0, p, a.CurrentTxnStartOffset, "no open transaction after the commit",
+			fmt.Sprintf("an open transaction starting at %d", a.CurrentTxnStartOffset))
 	}
 }
 
-// describedTransactions looks at two transactions with DescribeTransactions
-// before and after their ends.
+// describedTransactions checks DescribeTransactions before and after a commit
+// and an abort.
 func describedTransactions(t *harness.T) {
 	ps, w := t.NewPartitions(4), t.NewProducer()
 	for _, commit := range []bool{true, false} {
@@ -98,7 +97,8 @@ func describedTransactions(t *harness.T) {
 	}
 }
 
-// wantOngoing asserts what the coordinator says of an open transaction.
+// wantOngoing asserts that the coordinator describes w's open transaction
+// correctly.
 func wantOngoing(w *harness.Producer, inside []model.Partition) {
 	t, at := w.T, inside[0]
 	s := describeTransaction(t, w.TransactionalID)
@@ -107,7 +107,7 @@ func wantOngoing(w *harness.Producer, inside []model.Partition) {
 		fmt.Sprintf("pid %d/%d", w.ID, w.Epoch), fmt.Sprintf("pid %d/%d", s.ProducerID, s.ProducerEpoch))
 	t.Expect(time.Duration(s.TimeoutMillis)*time.Millisecond == w.TxnTimeout, at, -1,
 		fmt.Sprintf("a timeout of %s", w.TxnTimeout), fmt.Sprintf("%d ms", s.TimeoutMillis))
-	t.Expect(s.StartTimestamp > 0, at, -1, "when it began", fmt.Sprint(s.StartTimestamp))
+	t.Expect(s.StartTimestamp > 0, at, -1, "a start timestamp", fmt.Sprint(s.StartTimestamp))
 	var got []int32
 	for _, topic := range s.Topics {
 		if topic.Topic == at.Topic {
@@ -123,8 +123,8 @@ func wantOngoing(w *harness.Producer, inside []model.Partition) {
 		fmt.Sprintf("%v, in %d topics", got, len(s.Topics)))
 }
 
-// wantEnded asserts that the coordinator says how a transaction ended, or that
-// there is none.
+// wantEnded asserts that the coordinator eventually reports the transaction's
+// outcome or the state Empty.
 func wantEnded(w *harness.Producer, p model.Partition, commit bool) {
 	complete := "CompleteAbort"
 	if commit {
@@ -136,15 +136,15 @@ func wantEnded(w *harness.Producer, p model.Partition, commit bool) {
 		return state == complete || state == stateEmpty
 	})
 	w.T.Expect(ok, p, -1, "state "+complete+" or Empty after the markers", state)
-	w.T.NoteOnce(fmt.Sprintf("%s: a transaction that ended is %s", w.T.TxnVersion, state))
+	w.T.NoteOnce(fmt.Sprintf("%s: a completed transaction has state %s", w.T.TxnVersion, state))
 }
 
-// explained bounds how long a last stable offset may stay below the high
-// watermark without a reason: a marker may wait for replicas for 30 s.
+// explained limits how long the LSO may stay below the high watermark without a
+// matching transaction. A marker write can wait 30 s for replicas.
 const explained = 45 * time.Second
 
-// explainedPins holds a last stable offset back and lets it go, by a commit and
-// by a takeover.
+// explainedPins blocks the LSO twice, releasing it first with a commit and then
+// by fencing the producer.
 func explainedPins(t *harness.T) {
 	p, name := t.NewPartition(), t.NewTransactionalID()
 	t.WriteNonTransactional(p, 1)
@@ -160,24 +160,24 @@ func explainedPins(t *harness.T) {
 	}
 }
 
-// wantExplained asserts that the last stable offset is at the high watermark,
-// or where the cluster says that an open transaction of this ID begins, or
-// where one begins whose marker is in the log.
+// wantExplained asserts that the LSO equals the high watermark or the first
+// offset of a transaction. That transaction must either be reported as open for
+// the given transactional ID or have its marker in the log.
 func wantExplained(t *harness.T, p model.Partition, name string) {
 	observed := ""
-	ok := t.WaitUntil(t.Scale(explained), "a reason for the last stable offset of "+p.String(), func() bool {
+	ok := t.WaitUntil(t.Scale(explained), "a transaction that accounts for the LSO of "+p.String(), func() bool {
 		lso, high := t.LSO(p), t.HighWatermark(p)
 		s := describeTransaction(t, name)
 		observed = fmt.Sprintf("LSO %d, HW %d, %s is %s with pid %d", lso, high, name, s.State, s.ProducerID)
 		return lso >= high || startsAt(t, p, lso, s.ProducerID) && s.unfinished() || markedFrom(t, p, lso)
 	})
 	if !t.Expect(ok, p, t.LSO(p), "a transaction that begins at the last stable offset", observed) {
-		t.Stop(harness.Fail, "the last stable offset stays and nobody says why")
+		t.Stop(harness.Fail, "the LSO does not advance, and no reported transaction accounts for it")
 	}
 }
 
-// startsAt reports whether the leader knows an open transaction of a producer
-// that begins at an offset, or at the log's start if it began before.
+// startsAt reports whether the leader lists an open transaction for producer id
+// that starts at offset. A start below the log start offset is clamped to it.
 func startsAt(t *harness.T, p model.Partition, offset, id int64) bool {
 	a := t.ActiveProducer(p, id)
 	return a != nil && a.CurrentTxnStartOffset >= 0 && max(a.CurrentTxnStartOffset, t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)) == offset
@@ -194,8 +194,8 @@ func markedFrom(t *harness.T, p model.Partition, offset int64) bool {
 	return false
 }
 
-// listedTransactions has three transactional IDs in three states and asks for
-// some of them at a time.
+// listedTransactions applies each ListTransactions filter to three transactional
+// IDs in different states.
 func listedTransactions(t *harness.T) {
 	p := t.NewPartition()
 	ended, idle, open := t.NewProducer(), t.NewProducer(), t.NewProducer()
@@ -212,27 +212,28 @@ func listedTransactions(t *harness.T) {
 	list("state Ongoing", transactionFilter{states: []string{stateOngoing}}, open)
 	t.WaitUntil(t.Scale(harness.SettleTimeout), "the end of a transaction", func() bool { return !describedUnfinished(t, ended) })
 	list("states Empty and CompleteCommit", transactionFilter{states: []string{stateEmpty, stateCompleteCommit}}, ended, idle)
-	list("state and producer ID of different ones", transactionFilter{states: []string{stateOngoing}, ids: []int64{idle.ID}})
+	list("a state and a producer ID that match different transactions", transactionFilter{states: []string{stateOngoing}, ids: []int64{idle.ID}})
 	if t.Features().Supports(kmsg.ListTransactions, 1) {
-		t.Sleep(2*shortest, "a transaction of some duration")
+		t.Sleep(2*shortest, "a transaction older than the duration filter")
 		list("Ongoing for longer than 20 ms", transactionFilter{states: []string{stateOngoing}, longer: shortest}, open)
 		list("Ongoing for longer than an hour", transactionFilter{states: []string{stateOngoing}, longer: time.Hour})
 	}
 	if t.Features().Supports(kmsg.ListTransactions, 2) {
-		list("the pattern of one name", transactionFilter{pattern: regexp.QuoteMeta(idle.TransactionalID)}, idle)
-		list("a pattern that begins all names", transactionFilter{pattern: regexp.QuoteMeta(t.TransactionalIDPrefix()) + ".*"}, ended, idle, open)
+		list("a pattern that matches one ID", transactionFilter{pattern: regexp.QuoteMeta(idle.TransactionalID)}, idle)
+		list("a prefix pattern that matches all IDs", transactionFilter{pattern: regexp.QuoteMeta(t.TransactionalIDPrefix()) + ".*"}, ended, idle, open)
 	}
 	open.Abort()
 }
 
-// shortest is a duration that a transaction soon has.
+// shortest is a duration filter that an open transaction quickly exceeds.
 const shortest = 20 * time.Millisecond
 
 func describedUnfinished(t *harness.T, w *harness.Producer) bool {
 	return t.Features().Supports(kmsg.DescribeTransactions, 0) && describeTransaction(t, w.TransactionalID).unfinished()
 }
 
-// wantInTransactionList asserts which of the trial's transactional IDs are listed.
+// wantInTransactionList asserts that got contains exactly the transactional IDs
+// of the producers in want.
 func wantInTransactionList(t *harness.T, p model.Partition, what string, got map[string]string, want ...*harness.Producer) {
 	var names []string
 	for _, w := range want {

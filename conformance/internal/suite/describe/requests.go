@@ -10,12 +10,12 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// States of transactions, as coordinators name them (KIP-664).
+// Transaction states reported by the coordinator (KIP-664).
 const (
 	stateOngoing        = "Ongoing"
 	stateEmpty          = "Empty"
 	stateCompleteCommit = "CompleteCommit"
-	statesUnfinished    = "Prepare" // what the names of the others begin with
+	statesUnfinished    = "Prepare" // prefix of PrepareCommit, PrepareAbort and PrepareEpochFence
 )
 
 // transactionState is a transaction as its coordinator describes it.
@@ -23,12 +23,13 @@ type transactionState struct {
 	kmsg.DescribeTransactionsResponseTransactionState
 }
 
-// unfinished reports whether the transaction may hold partitions back.
+// unfinished reports whether the transaction can still block the LSO.
 func (s transactionState) unfinished() bool {
 	return s.State == stateOngoing || strings.HasPrefix(s.State, statesUnfinished)
 }
 
-// describeTransaction asks the coordinator what a transactional ID does.
+// describeTransaction fetches the state of a transactional ID from its
+// coordinator.
 func describeTransaction(t *harness.T, name string) transactionState {
 	req := kmsg.NewPtrDescribeTransactionsRequest()
 	req.Version = t.APIVersion(kmsg.DescribeTransactions, 0)
@@ -41,19 +42,19 @@ func describeTransaction(t *harness.T, name string) transactionState {
 		}
 		resp := e.Response.(*kmsg.DescribeTransactionsResponse)
 		if len(resp.TransactionStates) != 1 {
-			t.Inconclusivef("describe transaction %s: an answer with %d", name, len(resp.TransactionStates))
+			t.Inconclusivef("describe transaction %s: response contains %d transaction states, expected 1", name, len(resp.TransactionStates))
 		}
 		out = transactionState{resp.TransactionStates[0]}
 		return harness.Response{Exchange: e, Code: out.ErrorCode}
 	})
 	if !r.OK() {
-		r.SkipOrStop(t, "DescribeTransactions of "+name)
+		r.SkipOrStop(t, "DescribeTransactions for "+name)
 	}
 	return out
 }
 
-// transactionFilter is what ListTransactions is asked for; zero values ask for
-// everything.
+// transactionFilter holds the filters of a ListTransactions request. Zero values
+// match everything.
 type transactionFilter struct {
 	states  []string
 	ids     []int64
@@ -74,8 +75,8 @@ func (f transactionFilter) request(version int16) *kmsg.ListTransactionsRequest 
 	return req
 }
 
-// listTransactions asks every broker for the transactional IDs that it
-// coordinates, and returns the states of the trial's own.
+// listTransactions sends ListTransactions to every broker and returns the states
+// of the transactional IDs that belong to t.
 func listTransactions(t *harness.T, f transactionFilter) map[string]string {
 	req := f.request(t.APIVersion(kmsg.ListTransactions, harness.AnyVersion))
 	states := map[string]string{}

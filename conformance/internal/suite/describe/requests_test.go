@@ -11,8 +11,8 @@ import (
 	"example.com/readcommitted/conformance/internal/mutant"
 )
 
-// A second attempt does not meet the transactional IDs of the first.
-func TestAttemptsListTheirOwnTransactions(t *testing.T) {
+// A retried scenario does not see the transactional IDs of its first attempt.
+func TestListTransactionsExcludesEarlierAttempts(t *testing.T) {
 	t.Parallel()
 	first := true
 	s := harnesstest.NewCase(func(tr *harness.T) {

@@ -11,17 +11,17 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Cases are the scenarios of family F: fencing and idempotence.
+// Cases lists the scenarios of family F.
 var Cases = slices.Concat(familyFFencing, familyFInit, familyFSequences)
 
 var familyFFencing = []*harness.Case{
 	{
 		ID: "F-01", Name: "reinit-aborts-open", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
-		Requirement:  "who takes over a transactional ID finds the transaction of its predecessor aborted",
-		Consequence:  "records of a producer that crashed are committed by its successor, or hold readers back until a timeout",
-		Precondition: "the log holds a record of each generation",
+		Requirement:  "initializing a new producer with the same transactional ID aborts the previous producer's open transaction",
+		Consequence:  "a crashed producer's records are committed by its successor, or block consumers until the transaction times out",
+		Precondition: "the log contains a record from each producer generation",
 		Log:          "0 old generation | 1 abort | 2 new generation | 3 commit",
-		KnownBugs:    "the mock cluster of librdkafka, whose old transaction goes on; kfake until 2026, whose old records were committed with the new ones",
+		KnownBugs:    "librdkafka's mock cluster keeps the old transaction open; kfake until 2026 committed the old records with the new ones",
 		Run: func(t *harness.T) {
 			p, old := t.NewPartition(), t.NewProducer()
 			first := old.Write(p, 1)
@@ -41,18 +41,18 @@ var familyFFencing = []*harness.Case{
 	},
 	{
 		ID: "F-02", Name: "zombie-rejected", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
-		Requirement:  "a producer whose transactional ID was taken over can neither write nor add partitions nor end a transaction",
-		Consequence:  "two instances of one application write side by side, and either ends what the other has not finished",
-		Precondition: "the new generation's transaction was open while the old one tried",
+		Requirement:  "a fenced producer cannot write, add partitions or end a transaction",
+		Consequence:  "two instances of an application write concurrently, and each can end the other's unfinished transaction",
+		Precondition: "the new producer's transaction was open while the fenced producer sent its requests",
 		Log:          "0 old generation | 1 abort | 2 new generation | 3 abort | 4 new generation | 5 commit",
-		KnownBugs:    "the mock cluster of librdkafka; Tansu 0.6.0 cuts the connection of a fenced EndTxn",
+		KnownBugs:    "librdkafka's mock cluster; Tansu 0.6.0 closes the connection on EndTxn from a fenced producer",
 		Run:          zombieRejected,
 	},
 	{
 		ID: "F-03", Name: "abort-marker-before-new-data", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "in every partition the abort marker of the old generation precedes the first record of the new one",
-		Consequence:  "the late marker aborts records of the new generation, or its commit takes in the old ones",
-		Precondition: "each partition's log holds a record of each generation",
+		Requirement:  "in every partition, the fenced producer's abort marker precedes the new producer's first record",
+		Consequence:  "a late marker aborts the new producer's records, or the new producer's commit includes the old records",
+		Precondition: "each partition contains a record from each producer generation",
 		Log:          "six partitions: 0 old generation | 1 abort | 2 new generation | 3 commit",
 		KnownBugs:    "kfake until 2026",
 		Run: func(t *harness.T) {
@@ -79,10 +79,10 @@ var familyFFencing = []*harness.Case{
 	},
 	{
 		ID: "F-09", Name: "independent-ids", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "taking over one transactional ID does nothing to the transaction of another",
-		Consequence:  "the restart of one application aborts what another is doing",
-		Precondition: "the log holds both transactions, which overlap, and the takeover came between them",
-		Log:          "0 a | 1 b | 2 abort of a, by a takeover | 3 b | 4 commit of b",
+		Requirement:  "fencing one transactional ID does not affect the transaction of another",
+		Consequence:  "restarting one application aborts another application's transaction",
+		Precondition: "the log contains two overlapping transactions, and one producer was fenced between the other's writes",
+		Log:          "0 a | 1 b | 2 abort of a, by fencing | 3 b | 4 commit of b",
 		Run:          independentIDs,
 	},
 }
@@ -97,12 +97,12 @@ func zombieRejected(t *harness.T) {
 	l := t.ReadLog(p)
 	t.Precondition(slices.ContainsFunc(harness.DataBatches(l, heir.Identity()), func(i int) bool { return l.Outcome(i) == model.Open }),
 		"the log of %s is %s", p, l)
-	added := t.WantRejected(p, "AddPartitionsToTxn of a fenced producer", zombie.TryAddPartitions(p), harness.FencedEndTxnErrors)
-	written := t.WantRejected(p, "Produce of a fenced producer", zombie.TryWrite(p, 1), harness.FencedProduceErrors)
-	ended := t.WantRejected(p, "EndTxn of a fenced producer", zombie.TryEndTxn(true), harness.FencedEndTxnErrors)
-	still := t.WantLogEnd(p, high, "what a fenced producer tried")
+	added := t.WantRejected(p, "AddPartitionsToTxn from a fenced producer", zombie.TryAddPartitions(p), harness.FencedEndTxnErrors)
+	written := t.WantRejected(p, "Produce from a fenced producer", zombie.TryWrite(p, 1), harness.FencedProduceErrors)
+	ended := t.WantRejected(p, "EndTxn from a fenced producer", zombie.TryEndTxn(true), harness.FencedEndTxnErrors)
+	still := t.WantLogEnd(p, high, "a fenced producer's requests")
 	if held := t.WantLSO(t.FetchCommitted(p, 0), first); !added || !written || !ended || !still || !held {
-		return // what comes now depends on what the zombie did
+		return // the remaining checks assume that the zombie had no effect
 	}
 	heir.Abort()
 	last := heir.Write(p, 1)
@@ -118,13 +118,13 @@ func independentIDs(t *harness.T) {
 	a.Fence()
 	t.WaitMarker(p, a.ID, 1)
 	r := b.TryWrite(p, 1)
-	if !t.WantAccepted(p, "Produce of another transactional ID", r, harness.FencedProduceErrors) {
+	if !t.WantAccepted(p, "Produce for another transactional ID", r, harness.FencedProduceErrors) {
 		t.Precondition(true, "")
 		return
 	}
 	written := b.Identity()
 	end := b.TryEndTxn(true)
-	if !t.WantAccepted(p, "EndTxn of another transactional ID", end, harness.FencedEndTxnErrors) {
+	if !t.WantAccepted(p, "EndTxn for another transactional ID", end, harness.FencedEndTxnErrors) {
 		t.Precondition(true, "")
 		return
 	}
@@ -137,23 +137,23 @@ func independentIDs(t *harness.T) {
 	t.WantDelivered(p, 0, first, r.BaseOffset)
 }
 
-// awaitSuccession waits until the markers that have to be in the log are, after
-// an heir has ended its transaction, and reads it.
+// awaitSuccession waits for the markers expected once the successor has ended
+// its transaction, then reads the log.
 func awaitSuccession(t *harness.T, p model.Partition, old, heir harness.ProducerIdentity) *model.Log {
 	if old.ID == heir.ID {
 		t.WaitMarker(p, heir.ID, 2)
 	} else {
-		t.WaitMarker(p, heir.ID, 1) // the old one's may be missing: that is what is judged
+		t.WaitMarker(p, heir.ID, 1) // the fenced producer's marker may be missing; the caller checks that
 	}
 	return t.ReadLog(p)
 }
 
-// wantAbortedBefore asserts that what a generation left open was aborted before
-// its heir's first record.
+// wantAbortedBefore asserts that the fenced producer's open transaction was
+// aborted before its successor's first record.
 func wantAbortedBefore(t *harness.T, l *model.Log, old, heir harness.ProducerIdentity) bool {
 	left, written := harness.DataBatches(l, old), harness.DataBatches(l, heir)
 	if len(left) == 0 || len(written) == 0 {
-		t.Inconclusivef("the log of %s does not have what %s and %s wrote: %s", l.Partition, old, heir, l)
+		t.Inconclusivef("the log of %s is missing records written by %s or %s: %s", l.Partition, old, heir, l)
 	}
 	run, first := l.Transaction(left[0]), l.Batches[written[0]].Base
 	ok := run != nil && run.Outcome == model.Aborted && run.Marker < first

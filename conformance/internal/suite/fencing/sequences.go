@@ -14,41 +14,42 @@ import (
 var familyFSequences = []*harness.Case{
 	{
 		ID: "F-06", Name: "plain-batch-in-open-txn", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "a batch outside the transaction is refused while its producer has one open in the partition",
-		Consequence:  "records of a producer are visible or not by chance: clients drop them with the transaction, or do not",
+		Requirement:  "a non-transactional batch is rejected while its producer has an open transaction in the partition",
+		Consequence:  "visibility of the records is unpredictable, because clients may or may not discard them with the transaction",
 		Precondition: "the producer's transaction was open",
 		Log:          "0 open | the plain batch | commit",
 		Run:          plainInTransaction,
 	},
 	{
 		ID: "F-07", Name: "duplicate-batch", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
-		Requirement:  "a batch that is sent again is in the log once, and its answer names that place",
-		Consequence:  "readers get records twice after any lost answer",
-		Precondition: "six batches with ascending sequences are in the log",
-		Log:          "0..5 one batch each | sent again: 5, 4, 2, 1, 0",
-		KnownBugs:    "Redpanda 3039, an error to the repetition of a batch that was there; the mock cluster of librdkafka appends it again",
+		Requirement:  "a retried batch is appended only once, and the response returns its original offset",
+		Consequence:  "consumers receive duplicates whenever a Produce response is lost",
+		Precondition: "the log contains six batches with ascending sequence numbers",
+		Log:          "0..5 one batch each | retried: 5, 4, 2, 1, 0",
+		KnownBugs:    "Redpanda 3039, where retrying an appended batch returned an error; librdkafka's mock cluster appends the batch again",
 		Run: func(t *harness.T) {
 			duplicates(t, t.NewProducer())
 			w := t.NewUninitializedProducer("", 0)
 			if r := w.TryInit(); r.OK() {
 				duplicates(t, w)
 			} else {
-				t.Notef("a producer without transactions gets no producer ID: %s", r)
+				t.Notef("InitProducerId failed for a non-transactional producer: %s", r)
 			}
 		},
 	},
 	{
 		ID: "F-08", Name: "sequence-gap", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "a batch whose sequence does not follow the last one is refused and not appended",
-		Consequence:  "a batch that was lost on its way is missing in the middle, and nobody notices",
+		Requirement:  "a batch with an out-of-order sequence number is rejected and not appended",
+		Consequence:  "a batch lost in flight leaves an undetected gap in the data",
 		Precondition: "the batch before the gap is in the log",
-		Log:          "0 sequence 0 | refused: sequence 2 | 1 sequence 1 | 2 commit",
-		KnownBugs:    "the mock cluster of librdkafka",
+		Log:          "0 sequence 0 | rejected: sequence 2 | 1 sequence 1 | 2 commit",
+		KnownBugs:    "librdkafka's mock cluster",
 		Run:          sequenceGap,
 	},
 }
 
-// plainTwin is the producer without its transaction, at the same sequences.
+// plainTwin returns a non-transactional producer with w's producer ID, epoch and
+// sequence numbers.
 func plainTwin(w *harness.Producer) *harness.Producer {
 	return &harness.Producer{T: w.T, TxnVersion: w.TxnVersion, ID: w.ID, Epoch: w.Epoch, Sequence: maps.Clone(w.Sequence)}
 }
@@ -59,25 +60,25 @@ func plainInTransaction(t *harness.T) {
 	high := t.HighWatermark(p)
 	twin := plainTwin(w)
 	r := twin.TryWrite(p, 1)
-	t.Precondition(t.LSO(p) == 0, "the last stable offset of %s is not at the transaction", p)
-	if t.WantRejected(p, "a plain batch of a producer with an open transaction", r, harness.FencedProduceErrors) {
-		t.WantLogEnd(p, high, "a plain batch that was refused")
+	t.Precondition(t.LSO(p) == 0, "the LSO of %s is not at the start of the open transaction", p)
+	if t.WantRejected(p, "a non-transactional batch from a producer with an open transaction", r, harness.FencedProduceErrors) {
+		t.WantLogEnd(p, high, "a rejected non-transactional batch")
 		w.Commit()
 		t.TryWaitStable(p)
 		t.WantDelivered(p, 0, 0)
 	}
 }
 
-// repeated is how a cluster may refuse what it has already; none of these made
-// it append the batch again.
+// Errors that a broker may return for a duplicate or out-of-order batch. Each
+// means that the batch was not appended.
 var (
 	repeated    = []*kerr.Error{kerr.DuplicateSequenceNumber}
 	repeatedOld = []*kerr.Error{kerr.DuplicateSequenceNumber, kerr.OutOfOrderSequenceNumber, kerr.TransactionAbortable}
 	gapRefused  = []*kerr.Error{kerr.OutOfOrderSequenceNumber, kerr.TransactionAbortable}
 )
 
-// cached is how many of a producer's last batches a broker knows by their
-// sequences.
+// cached is the number of recent batches per producer that a broker tracks for
+// deduplication.
 const cached = 5
 
 func duplicates(t *harness.T, w *harness.Producer) {
@@ -100,7 +101,7 @@ func duplicates(t *harness.T, w *harness.Producer) {
 	for _, i := range []int{5, 4, 2, 1, 0} {
 		wantRepeated(t, p, i, w.TrySend(p, batches[i]), bases[i])
 	}
-	t.WantLogEnd(p, high, "batches that were there already")
+	t.WantLogEnd(p, high, "duplicate batches")
 	if w.Transactional() {
 		w.EndTxn(true)
 		t.WaitMarker(p, written.ID, 1)
@@ -111,16 +112,16 @@ func duplicates(t *harness.T, w *harness.Producer) {
 	t.WantDelivered(p, 0, bases...)
 }
 
-// wantRepeated asserts the answer to batch i of a producer when it came again.
+// wantRepeated checks the response to a retry of batch i.
 func wantRepeated(t *harness.T, p model.Partition, i int, r harness.Response, base int64) {
-	what := fmt.Sprintf("Produce of a batch that is at %d", base)
+	what := fmt.Sprintf("Produce retry of the batch at %d", base)
 	switch refusals := repeated; {
-	case r.OK() && r.BaseOffset < 0: // clients take it for an unknown offset
+	case r.OK() && r.BaseOffset < 0: // clients treat this as an unknown offset
 		t.ExpectAs(harness.Should, false, p, base, fmt.Sprintf("%s: base offset %d", what, base), "no base offset")
 	case r.OK():
 		t.Expect(r.BaseOffset == base, p, r.BaseOffset, fmt.Sprintf("%s: base offset %d", what, base), fmt.Sprintf("base offset %d", r.BaseOffset))
 	default:
-		if i == 0 { // five others came after it
+		if i == 0 { // evicted from the broker's cache by five later batches
 			refusals = repeatedOld
 		}
 		t.WantRejected(p, what, r, refusals)
@@ -134,10 +135,10 @@ func sequenceGap(t *harness.T) {
 	t.Precondition(high == 1, "the log of %s ends at %d", p, high)
 	early := w.NextBatch(p, w.NewValues(1))
 	early.BaseSequence++
-	if !t.WantRejected(p, "Produce of a batch that leaves a sequence out", w.TrySend(p, early), gapRefused) {
+	if !t.WantRejected(p, "Produce with a sequence gap", w.TrySend(p, early), gapRefused) {
 		return
 	}
-	if !t.WantLogEnd(p, high, "a batch that was refused") {
+	if !t.WantLogEnd(p, high, "a rejected batch") {
 		return
 	}
 	next := w.Write(p, 1)

@@ -8,8 +8,9 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// markerShape looks at one marker of each type. The producer has an epoch above
-// 0, so that a marker can be below it.
+// markerShape checks the format of a commit marker and an abort marker. It
+// raises the producer epoch above 0 so that a marker with too low an epoch is
+// detectable.
 func markerShape(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	w.Init()
@@ -21,15 +22,15 @@ func markerShape(t *harness.T) {
 	t.Precondition(len(l.Transactions) == 2 && l.Transactions[0].Marker >= 0 && l.Transactions[1].Marker >= 0, "the log of %s is %s", p, l)
 	for k, want := range []model.TxnOutcome{model.Committed, model.Aborted} {
 		if k < len(l.Transactions) && l.Transactions[k].Marker >= 0 {
-			t.ExpectAs(harness.Must, l.Transactions[k].Outcome == want, p, l.Transactions[k].Marker, "a marker of the "+want.String()+" transaction", l.Transactions[k].Outcome.String())
+			t.ExpectAs(harness.Must, l.Transactions[k].Outcome == want, p, l.Transactions[k].Marker, "a marker for the "+want.String()+" transaction", l.Transactions[k].Outcome.String())
 			wantMarkerShape(t, l, &l.Transactions[k])
 		}
 	}
 }
 
-// wantMarkerShape asserts everything that a marker's batch and its record say. A
-// broker that stamps what is appended does so with markers too, a moment after
-// these were made.
+// wantMarkerShape checks the fields of a marker's control batch and record. With
+// LogAppendTime, the broker stamps a marker shortly after creating it, so the
+// base and max timestamps may differ.
 func wantMarkerShape(t *harness.T, l *model.Log, run *model.Transaction) {
 	i, _ := l.Find(run.Marker)
 	b := &l.Batches[i]
@@ -39,23 +40,24 @@ func wantMarkerShape(t *harness.T, l *model.Log, run *model.Transaction) {
 		expected string
 		observed any
 	}{
-		{harness.Must, b.CRCValid, "a valid CRC", "another one"},
+		{harness.Must, b.CRCValid, "a valid CRC", "a CRC mismatch"},
 		{harness.Must, b.Transactional(), "the transactional bit", fmt.Sprintf("attributes %#x", b.Attributes)},
-		{harness.Must, b.Count == 1 && b.Last == b.Base, "one record in one offset", fmt.Sprintf("%d records in %d..%d", b.Count, b.Base, b.Last)},
+		{harness.Must, b.Count == 1 && b.Last == b.Base, "one record at one offset", fmt.Sprintf("%d records in %d..%d", b.Count, b.Base, b.Last)},
 		{harness.Must, b.BaseSequence == -1, "base sequence -1", b.BaseSequence},
-		{harness.Must, b.Epoch >= run.Epoch, fmt.Sprintf("epoch >= %d, which the data has", run.Epoch), b.Epoch},
+		{harness.Must, b.Epoch >= run.Epoch, fmt.Sprintf("epoch >= the data epoch %d", run.Epoch), b.Epoch},
 		{harness.Should, b.Codec() == 0, "no compression", b.Codec()},
 		{harness.Should, b.Marker.KeyVersion == 0, "key version 0", b.Marker.KeyVersion},
 		{harness.Should, b.Marker.ValueLength >= 6, "a value of 6 bytes", b.Marker.ValueLength},
 		{harness.Should, b.Marker.ValueVersion == 0, "value version 0", b.Marker.ValueVersion},
-		{harness.Should, b.BaseTimestamp > 0 && (b.LogAppendTime() || b.BaseTimestamp == b.MaxTimestamp), "one timestamp", fmt.Sprintf("%d to %d", b.BaseTimestamp, b.MaxTimestamp)},
+		{harness.Should, b.BaseTimestamp > 0 && (b.LogAppendTime() || b.BaseTimestamp == b.MaxTimestamp), "equal, positive base and max timestamps", fmt.Sprintf("%d to %d", b.BaseTimestamp, b.MaxTimestamp)},
 	} {
 		t.ExpectAs(c.class, c.ok, l.Partition, b.Base, fmt.Sprintf("%s at %d: %s", b.Kind, b.Base, c.expected), fmt.Sprint(c.observed))
 	}
-	t.NoteOnce(fmt.Sprintf("%s: a marker's epoch is the data's + %d", t.TxnVersion, b.Epoch-run.Epoch))
+	t.NoteOnce(fmt.Sprintf("%s: marker epoch = data epoch + %d", t.TxnVersion, b.Epoch-run.Epoch))
 }
 
-// universalMarkers ends three transactions over the same partitions.
+// universalMarkers runs three transactions over the same partitions and checks
+// that only those partitions receive markers.
 func universalMarkers(t *harness.T) {
 	inside, outside := split(t.NewPartitions(12))
 	w, bases := t.NewProducer(), map[model.Partition][]int64{}
@@ -73,12 +75,12 @@ func universalMarkers(t *harness.T) {
 	}
 	for _, p := range outside {
 		l := t.ReadLog(p)
-		t.Expect(len(l.Batches) == 0, p, 0, "nothing in a partition that no transaction touched", l.String())
+		t.Expect(len(l.Batches) == 0, p, 0, "no batches in a partition that was in no transaction", l.String())
 	}
 }
 
-// split leaves four partitions out, not all of one leader where leaders take
-// turns.
+// split excludes four partitions, chosen so that they do not all share a leader
+// under round-robin assignment.
 func split(ps []model.Partition) (inside, outside []model.Partition) {
 	for i, p := range ps {
 		if slices.Contains([]int{2, 4, 7, 9}, i) {
@@ -90,8 +92,9 @@ func split(ps []model.Partition) (inside, outside []model.Partition) {
 	return inside, outside
 }
 
-// markerOffsets writes after markers. A broker whose markers take no offset is
-// none that clients cannot live with.
+// markerOffsets checks the offset of the first write after a marker. Clients can
+// tolerate a broker whose markers occupy no offset, so that is only a SHOULD
+// violation.
 func markerOffsets(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	for _, commit := range []bool{true, false} {
@@ -99,11 +102,11 @@ func markerOffsets(t *harness.T) {
 		id, before := w.ID, t.CountMarkers(p, w.ID)
 		w.EndTxn(commit)
 		if !t.TryWaitStable(p) {
-			t.Inconclusivef("a transaction that was ended stays open in %s", p)
+			t.Inconclusivef("a transaction is still open in %s after EndTxn", p)
 		}
 		if t.CountMarkers(p, id) == before {
 			t.Precondition(true, "")
-			t.ExpectAs(harness.Should, false, p, -1, "a marker in the log", "a transaction that ended without one")
+			t.ExpectAs(harness.Should, false, p, -1, "a marker in the log", "the transaction ended without a marker")
 			return
 		}
 		t.WaitMarker(p, id, before+1)
@@ -114,19 +117,19 @@ func markerOffsets(t *harness.T) {
 	}
 }
 
-// lastMarker is the offset of a producer's newest marker.
+// lastMarker returns the offset of a producer's latest marker.
 func lastMarker(t *harness.T, p model.Partition, id int64) int64 {
 	l := t.ReadLog(p)
 	all := l.Markers(id)
 	t.Precondition(len(all) > 0, "the log of %s is %s", p, l)
 	if len(all) == 0 {
-		t.Inconclusivef("the marker in %s is gone", p)
+		t.Inconclusivef("the marker is no longer in %s", p)
 	}
 	return l.Batches[all[len(all)-1]].Base
 }
 
-// wantNextTo asserts that an acknowledged batch begins right after a marker, or
-// after others that repeat it.
+// wantNextTo asserts that an acknowledged batch starts immediately after a
+// marker and any duplicates of that marker.
 func wantNextTo(t *harness.T, p model.Partition, marker, base int64) {
 	next := marker + 1
 	if base > next {
@@ -138,7 +141,7 @@ func wantNextTo(t *harness.T, p model.Partition, marker, base int64) {
 	t.Expect(base == next, p, base, fmt.Sprintf("a batch after the marker at %d acknowledged at %d", marker, next), fmt.Sprintf("acknowledged at %d", base))
 }
 
-// markerDelivery records if readers at read_committed are sent the markers.
+// markerDelivery records whether read_committed Fetch responses include markers.
 func markerDelivery(t *harness.T) {
 	l := t.WriteInterleavedLog()
 	var got []int64
@@ -150,11 +153,11 @@ func markerDelivery(t *harness.T) {
 			}
 		}
 		if a.End() <= from {
-			break // the rest are markers that it does not show
+			break // the broker omits the remaining markers
 		}
 		from = a.End()
 	}
-	if t.Expect(slices.Equal(got, []int64{4, 5}), l.Partition, -1, "the markers at 4 and 5 at read_committed", "those at "+model.FormatOffsets(got)) {
-		t.Notef("answers at read_committed hold the markers")
+	if t.Expect(slices.Equal(got, []int64{4, 5}), l.Partition, -1, "the markers at 4 and 5 at read_committed", "markers at "+model.FormatOffsets(got)) {
+		t.Notef("read_committed Fetch responses include the markers")
 	}
 }

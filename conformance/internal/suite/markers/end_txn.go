@@ -9,8 +9,8 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// endRetry ends a transaction, says so twice again, and then says the opposite.
-// Nothing but the first may count.
+// endRetry ends a transaction, retries the EndTxn twice, then requests the
+// opposite outcome. Only the first request may take effect.
 func endRetry(t *harness.T, commit bool) {
 	p, w := t.NewPartition(), t.NewProducer()
 	first, id := w.Write(p, 2), w.ID
@@ -21,8 +21,8 @@ func endRetry(t *harness.T, commit bool) {
 	t.WaitMarker(p, id, before+1)
 	wantRepeated(w, p, same)
 	r := w.SendEndTxn(other)
-	t.ExpectSafe(harness.Must, !r.OK(), p, first, fmt.Sprintf("EndTxn (commit %v) of a transaction that ended otherwise: refused", !commit), r.String())
-	t.ExpectAs(harness.Should, r.OK() || r.HasError(harness.FencedEndTxnErrors), p, first, "INVALID_TXN_STATE or an error of fenced producers", r.String())
+	t.ExpectSafe(harness.Must, !r.OK(), p, first, fmt.Sprintf("EndTxn (commit %v) after the opposite outcome: rejected", !commit), r.String())
+	t.ExpectAs(harness.Should, r.OK() || r.HasError(harness.FencedEndTxnErrors), p, first, "INVALID_TXN_STATE or a fencing error", r.String())
 	last := w.Write(p, 1)
 	w.Commit()
 	t.TryWaitStable(p)
@@ -34,25 +34,25 @@ func endRetry(t *harness.T, commit bool) {
 	}
 }
 
-// wantRepeated sends an EndTxn that was carried out once more. A client that
-// lost the first answer needs this one; one that is refused instead at least
-// knows that it knows nothing.
+// wantRepeated asserts that a retry of a completed EndTxn succeeds, as a client
+// that lost the first response needs. A rejection is only a SHOULD violation,
+// because it leaves the outcome unknown rather than wrong.
 func wantRepeated(w *harness.Producer, p model.Partition, req *kmsg.EndTxnRequest) {
 	r := w.SendEndTxn(req)
-	if !w.T.ExpectAs(harness.Should, r.OK(), p, -1, "EndTxn sent again: NONE", r.String()) || req.Version < 5 {
+	if !w.T.ExpectAs(harness.Should, r.OK(), p, -1, "retried EndTxn: NONE", r.String()) || req.Version < 5 {
 		return
 	}
 	resp := r.Exchange.Response.(*kmsg.EndTxnResponse)
 	w.T.ExpectSafe(w.T.SafetyClass(), resp.ProducerID == w.ID && resp.ProducerEpoch == w.Epoch, p, -1,
-		fmt.Sprintf("EndTxn sent again: pid %d/%d, as at first", w.ID, w.Epoch),
+		fmt.Sprintf("retried EndTxn: pid %d/%d, as in the first response", w.ID, w.Epoch),
 		fmt.Sprintf("pid %d/%d", resp.ProducerID, resp.ProducerEpoch))
 }
 
-// leavings is how many commits are sent by a client that leaves.
+// leavings is the number of commit-and-disconnect rounds.
 const leavings = 3
 
-// commitAndLeave commits from connections that end before the answer, and has
-// another producer of the same ID decide what is left.
+// commitAndLeave sends commits and disconnects before each response. It then
+// fences the producer to resolve any transaction that is still open.
 func commitAndLeave(t *harness.T) {
 	ps, name := t.NewPartitions(4), t.NewTransactionalID()
 	visible, committed, whole := map[model.Partition][]int64{}, 0, true
@@ -63,8 +63,8 @@ func commitAndLeave(t *harness.T) {
 			bases[p], before[p] = w.Write(p, 1), t.CountMarkers(p, w.ID)
 		}
 		w.CommitAndDisconnect()
-		if n == leavings-1 && committed == 0 { // whoever takes over may have been faster so far
-			t.WaitUntil(t.Scale(harness.PropagationTimeout), "a commit whose client left", func() bool { return t.CountMarkers(ps[0], w.ID) > before[ps[0]] })
+		if n == leavings-1 && committed == 0 { // InitProducerId may have overtaken every commit so far
+			t.WaitUntil(t.Scale(harness.PropagationTimeout), "a disconnected client's commit", func() bool { return t.CountMarkers(ps[0], w.ID) > before[ps[0]] })
 		}
 		t.NewProducerWithID(name, harness.DefaultTxnTimeout)
 		for _, p := range ps {
@@ -79,15 +79,15 @@ func commitAndLeave(t *harness.T) {
 			}
 		}
 	}
-	t.Precondition(!whole || committed > 0, "none of %d commits whose clients left was carried out", leavings)
+	t.Precondition(!whole || committed > 0, "none of %d commits from disconnected clients took effect", leavings)
 	for _, p := range ps {
-		t.WantEventuallyStable(p) // an abort may have come last
+		t.WantEventuallyStable(p) // the last transaction may have been aborted
 		t.WantDelivered(p, 0, visible[p]...)
 	}
 }
 
-// wantSameEnd asserts that what a transaction wrote ended alike everywhere, and
-// returns how.
+// wantSameEnd asserts that a transaction has the same outcome in all partitions,
+// and returns that outcome.
 func wantSameEnd(t *harness.T, ps []model.Partition, bases map[model.Partition]int64) (one model.TxnOutcome, same bool) {
 	fates, lost := map[model.TxnOutcome]int{}, false
 	for _, p := range ps {
@@ -102,7 +102,7 @@ func wantSameEnd(t *harness.T, ps []model.Partition, bases map[model.Partition]i
 		fates[one]++
 	}
 	same = t.ExpectTxnEnd(t.SafetyClass(), fates[model.Open] > 0, len(fates) == 1 && fates[model.Open] == 0, ps[0], bases[ps[0]],
-		"one outcome in all partitions of a transaction", fmt.Sprint(fates))
-	t.Notef("%s: a commit whose client left was %s", t.TxnVersion, one)
+		"the same outcome in all partitions of a transaction", fmt.Sprint(fates))
+	t.Notef("%s: the client disconnected after sending a commit, and the transaction was %s", t.TxnVersion, one)
 	return one, same && !lost
 }

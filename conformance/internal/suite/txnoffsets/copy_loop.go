@@ -17,29 +17,29 @@ import (
 var familyOLoop = []*harness.Case{
 	{
 		ID: "O-08", Name: "read-process-write", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, Limit: 4 * time.Minute,
-		Requirement:  "workers that copy their input in transactions, and go on at the group's offsets after aborts and crashes, copy each record exactly once",
-		Consequence:  "results are doubled or missing, which transactions were to prevent",
+		Requirement:  "workers that copy their input in transactions, and resume from the group's offsets after aborts and crashes, copy each record exactly once",
+		Consequence:  "results are duplicated or lost despite the use of transactions",
 		Precondition: "enough transactions were committed, aborted, and left open by a crash",
-		Log:          "three inputs: committed and aborted records | two outputs: each committed record once, for readers during and after it",
-		KnownBugs:    "Tansu 0.6.0 and the mock cluster of librdkafka, where workers do input again",
+		Log:          "three inputs: committed and aborted records | two outputs: each committed record once, read during and after the copy",
+		KnownBugs:    "Tansu 0.6.0 and librdkafka's mock cluster, where workers reprocess input",
 		Requires:     offsetNeeds(harness.RequireStableVersion), Run: readProcessWrite,
 	},
 }
 
-// Sizes of O-08.
+// Workload parameters for O-08.
 const (
 	copiers   = 3
-	copyRuns  = 8  // transactions in each input, every fourth of them aborted
-	copyMost  = 10 // records in one transaction of a worker
+	copyRuns  = 8  // transactions per input; every fourth is aborted
+	copyMost  = 10 // maximum records per worker transaction
 	copyBytes = 4 << 10
-	copyLeast = 3 // commits, aborts and crashes of all workers, each
+	copyLeast = 3 // minimum each of commits, aborts and crashes, across all workers
 	copyTime  = 30 * time.Second
 
 	copyRunsExtended = 112
 	copyMostExtended = 40
 )
 
-// copying is what the workers of O-08 share.
+// copying is the state shared by the workers of O-08.
 type copying struct {
 	t       *harness.T
 	g       *harness.Group
@@ -83,15 +83,16 @@ func readProcessWrite(t *harness.T) {
 	for i := range c.out {
 		c.out[i].after = follow(t, c.out[i].p, func() bool { return true })
 	}
-	c.wantEachOnce("a reader during it", want, func(o outputOf) []harness.Record { return o.during })
-	c.wantEachOnce("a reader after it", want, func(o outputOf) []harness.Record { return o.after })
+	c.wantEachOnce("a consumer reading during the copy", want, func(o outputOf) []harness.Record { return o.during })
+	c.wantEachOnce("a consumer reading after the copy", want, func(o outputOf) []harness.Record { return o.after })
 	for _, w := range workers {
 		w.wantPosition("at the end")
 	}
 }
 
-// witness is that enough happened, or that a worker met the wrong offset before
-// that: then its transactions had ended as the finding says.
+// witness requires enough commits, aborts and crashes. A worker that fetched a
+// wrong group offset also satisfies the precondition, because that finding is
+// conclusive.
 func (c *copying) witness(workers []*copier) {
 	if slices.ContainsFunc(workers, func(k *copier) bool { return k.astray > 0 }) {
 		c.t.Precondition(true, "")
@@ -102,7 +103,7 @@ func (c *copying) witness(workers []*copier) {
 	}
 }
 
-// workers prepare one input for each of them.
+// workers creates the workers and fills an input partition for each.
 func (c *copying) workers() []*copier {
 	workers := make([]*copier, copiers)
 	var all []func()
@@ -126,14 +127,15 @@ func (c *copying) workers() []*copier {
 	return workers
 }
 
-// wantEachOnce asserts that one reader of the outputs got each copy once.
+// wantEachOnce asserts that a consumer of the outputs received each copy in want
+// exactly once, and nothing else.
 func (c *copying) wantEachOnce(who string, want []string, read func(outputOf) []harness.Record) {
-	seen := map[string]string{} // where a copy was first
+	seen := map[string]string{} // location of each copy's first occurrence
 	for _, o := range c.out {
 		for _, d := range read(o) {
 			value, place := string(d.Value), fmt.Sprintf("%s@%d", o.p, d.Offset)
 			if first, twice := seen[value]; twice {
-				c.t.Expect(false, o.p, d.Offset, who+" gets each record's copy once", fmt.Sprintf("the copy of %s is at %s and at %s", value, first, place))
+				c.t.Expect(false, o.p, d.Offset, who+" receives each copied record once", fmt.Sprintf("the copy of %s is at %s and at %s", value, first, place))
 				continue
 			}
 			seen[value] = place
@@ -141,16 +143,17 @@ func (c *copying) wantEachOnce(who string, want []string, read func(outputOf) []
 	}
 	for _, value := range want {
 		if _, ok := seen[value]; !ok {
-			c.t.Expect(false, c.out[0].p, -1, who+" gets each record's copy", fmt.Sprintf("the copy of %s, which was committed, is missing", value))
+			c.t.Expect(false, c.out[0].p, -1, who+" receives every copied record", fmt.Sprintf("the copy of %s, which was committed, is missing", value))
 		}
 		delete(seen, value)
 	}
 	for value, place := range seen {
-		c.t.Expect(false, c.out[0].p, -1, who+" gets copies that were committed, and no others", fmt.Sprintf("%s has the copy of %s", place, value))
+		c.t.Expect(false, c.out[0].p, -1, who+" receives only committed copies", fmt.Sprintf("%s has the copy of %s", place, value))
 	}
 }
 
-// outputOf is a partition that workers copy to, and what its readers got.
+// outputOf is an output partition and the records consumed from it during and
+// after the copy.
 type outputOf struct {
 	p             model.Partition
 	during, after []harness.Record
@@ -161,17 +164,17 @@ type copier struct {
 	*copying
 	index int
 	in    *harness.ExpectedLog
-	end   int64 // of its input: one past the last committed record
+	end   int64 // offset after the input's last committed record
 	w     *harness.Producer
 	rand  *rand.Rand
 
-	position int64 // where the next transaction begins
-	done     int64 // where the group has to be, by the transactions that were committed
-	astray   int   // times that the group was somewhere else
+	position int64 // input offset at which the next transaction starts
+	done     int64 // expected group offset, given the committed transactions
+	astray   int   // number of times the group offset was wrong
 }
 
-// straying is how often a worker follows an offset that is wrong, for what
-// comes of it to be seen in the output.
+// straying is the number of wrong group offsets after which a worker stops.
+// Until then it resumes from them, so that their effect shows in the output.
 const straying = 3
 
 func (c *copying) copier(index int, in *harness.ExpectedLog) *copier {
@@ -181,31 +184,32 @@ func (c *copying) copier(index int, in *harness.ExpectedLog) *copier {
 	}
 }
 
-// course is what becomes of one transaction of a worker.
+// course is the way a worker's transaction ends.
 type course int8
 
 const (
 	thenCommit course = iota
-	thenAbort         // and the worker goes on at the group's offset
-	crashEarly        // with records written, before the offset
-	crashLate         // with the offset pending
-	crashAfter        // right after its commit was acknowledged
+	thenAbort         // abort, then resume from the group offset
+	crashEarly        // crash after writing records, before TxnOffsetCommit
+	crashLate         // crash with the offset pending
+	crashAfter        // crash right after the commit is acknowledged
 )
 
-// courses are as likely as they are often here.
+// courses is sampled uniformly, so repeated entries are more likely.
 var courses = []course{
 	thenCommit, thenCommit, thenCommit, thenCommit, thenCommit, thenCommit,
 	thenAbort, thenAbort, crashEarly, crashLate, crashAfter,
 }
 
-// copyAll copies the input to its end, as far as time allows.
+// copyAll copies until the input ends, the deadline passes or too many group
+// offsets were wrong.
 func (k *copier) copyAll() {
 	for k.position < k.end && k.astray < straying && time.Now().Before(k.until) {
 		k.copySome(courses[k.rand.IntN(len(courses))])
 	}
 }
 
-// copySome is one transaction.
+// copySome copies a few records in one transaction.
 func (k *copier) copySome(how course) {
 	next := k.write(k.read())
 	if how != crashEarly {
@@ -242,15 +246,15 @@ func (c course) String() string {
 		return "was aborted"
 	case crashEarly, crashLate:
 	}
-	return "a crash left open, and a new instance took over"
+	return "was left open by a crash and fenced by a new instance"
 }
 
-// wantPosition asks for the group's offset, goes there, and asserts that it is
-// where the worker's committed transactions have left it.
+// wantPosition seeks to the group's offset and asserts that it matches the
+// worker's last committed transaction.
 func (k *copier) wantPosition(when string) bool {
 	got := settledOffset(k.g, k.in.Partition)
 	if got.Code != 0 && !got.Is(wire.NoOffset) {
-		k.t.StopRejected("OffsetFetch of "+k.g.Name, kmsg.NewPtrOffsetFetchRequest(), got.Code)
+		k.t.StopRejected("OffsetFetch for "+k.g.Name, kmsg.NewPtrOffsetFetchRequest(), got.Code)
 	}
 	k.position = max(got.Offset, 0)
 	return k.t.Expect(got.Is(k.done), k.in.Partition, -1,
@@ -272,13 +276,13 @@ func (k *copier) read() []harness.Record {
 		case a.End() > k.position:
 			k.position = a.End() // aborted records and markers
 		case time.Now().After(deadline):
-			k.t.Inconclusivef("reading %s: nothing at offset %d, below the last committed record", k.in.Partition, k.position)
+			k.t.Inconclusivef("reading %s: no data at offset %d, below the last committed record", k.in.Partition, k.position)
 		}
 	}
 }
 
-// write writes a copy of each record, half of them to each output, and returns
-// where the input goes on.
+// write distributes copies of the records across the outputs and returns the
+// next input offset.
 func (k *copier) write(records []harness.Record) (next int64) {
 	values := make([][][]byte, len(k.out))
 	for _, d := range records {
@@ -294,10 +298,11 @@ func (k *copier) write(records []harness.Record) (next int64) {
 	return next
 }
 
-// copyOf is the copy of a record of the input.
+// copyOf returns the output value for the input record at offset.
 func (k *copier) copyOf(offset int64) string { return fmt.Sprintf("%s@%d", k.in.Partition, offset) }
 
-// wantedCopies are those of all records that the workers have behind them.
+// wantedCopies returns the output values for all visible input records below the
+// workers' committed offsets.
 func wantedCopies(workers []*copier) []string {
 	var want []string
 	for _, k := range workers {
@@ -308,13 +313,13 @@ func wantedCopies(workers []*copier) []string {
 	return want
 }
 
-// follow reads a partition at read_committed from its beginning, until
-// everything is written and everything that was is behind it.
+// follow reads a partition at read_committed from offset 0 until written returns
+// true and the position reaches the high watermark.
 func follow(t *harness.T, p model.Partition, written func() bool) (got []harness.Record) {
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: "follower of " + p.String(), MaxWait: 100 * time.Millisecond}
 	idle := time.Now()
 	for from := int64(0); ; {
-		all := written() // before the look, so that it sees all
+		all := written() // check first, so that the fetch sees every write
 		a := t.Fetch(p, from, spec)
 		t.RequireReadable(a)
 		records, err := harness.VisibleRecords(a.FetchObservation)
@@ -330,7 +335,7 @@ func follow(t *harness.T, p model.Partition, written func() bool) (got []harness
 		case !all:
 			idle = time.Now()
 		case time.Since(idle) > t.Scale(harness.SettleTimeout):
-			t.Inconclusivef("reading %s: nothing at offset %d, below the high watermark", p, from)
+			t.Inconclusivef("reading %s: no data at offset %d, below the high watermark", p, from)
 		}
 	}
 }

@@ -18,10 +18,10 @@ func pendingInvisible(t *harness.T) {
 	if t.SupportsRequireStable() {
 		stable = o.g.Offset(o.p, true)
 	} else {
-		t.Notef("the cluster cannot be asked for stable offsets only: it has no OffsetFetch v%d", harness.RequireStableVersion)
+		t.Notef("stable offsets cannot be requested: the cluster does not support OffsetFetch v%d", harness.RequireStableVersion)
 	}
 	t.Precondition(o.before.Is(plainOffset), "the group's offset was read back as %s", o.before)
-	t.Precondition(o.WithinTxnTimeout(), "the transaction's timeout of %v was over", o.TxnTimeout)
+	t.Precondition(o.WithinTxnTimeout(), "the transaction timeout of %v expired", o.TxnTimeout)
 	o.wantInvisible(harness.Must, loose)
 	if t.SupportsRequireStable() {
 		o.wantUnstable(stable)
@@ -43,9 +43,9 @@ func otherStable(t *harness.T) {
 	g.Commit(ps[1], plainOffset+1)
 	w.CommitOffset(g, ps[0], pendingOffset)
 	got := g.Offsets(true, ps...)
-	t.Precondition(got[0].Unstable(), "the partition with the pending offset: %s", got[0])
+	t.Precondition(got[0].Unstable(), "OffsetFetch returned %s for the partition with the pending offset", got[0])
 	t.Expect(got[1].Is(plainOffset+1), ps[1], -1,
-		fmt.Sprintf("OffsetFetch for stable offsets while one of another partition is pending: offset %d", plainOffset+1), got[1].String())
+		fmt.Sprintf("OffsetFetch for stable offsets while another partition's offset is pending: offset %d", plainOffset+1), got[1].String())
 	w.EndTxn(false)
 }
 
@@ -64,15 +64,15 @@ func pendingTimesOut(t *harness.T) {
 		fmt.Sprintf("%s after %v", got, age.Round(time.Millisecond))) {
 		return
 	}
-	t.Precondition(age >= o.TxnTimeout, "the offset was stable %v after the transaction began, at a timeout of %v", age, o.TxnTimeout)
-	t.Notef("the offset was stable %v after the transaction began, at a timeout of %v", age.Round(100*time.Millisecond), o.TxnTimeout)
-	t.ExpectAs(harness.Must, got.Is(plainOffset), o.p, -1, fmt.Sprintf("OffsetFetch after the timeout of a transaction with %d: offset %d", o.value, plainOffset), got.String())
+	t.Precondition(age >= o.TxnTimeout, "the offset became stable %v after the transaction began (timeout %v)", age, o.TxnTimeout)
+	t.Notef("the offset became stable %v after the transaction began (timeout %v)", age.Round(100*time.Millisecond), o.TxnTimeout)
+	t.ExpectAs(harness.Must, got.Is(plainOffset), o.p, -1, fmt.Sprintf("OffsetFetch after a transaction with offset %d timed out: offset %d", o.value, plainOffset), got.String())
 }
 
-// pendingBriefly makes an offset pending in a transaction with a timeout, or a
-// longer one where a machine is too slow to see it so before the timeout is
-// over; nil if the cluster does not show it, which leaves the script without
-// its witness.
+// pendingBriefly creates a pending offset in a transaction with the given
+// timeout. If the timeout expires before the offset is observed, it retries with
+// a longer one. If the cluster does not report the offset as pending, it fails
+// the precondition and returns nil.
 func pendingBriefly(t *harness.T, timeout time.Duration) *pending {
 	for ; ; timeout *= 4 {
 		o := pendingSoon(t, plainOffset, t.NewProducerWithID(t.NewTransactionalID(), timeout))
@@ -100,19 +100,19 @@ func offsetsByEnd(t *harness.T) {
 	}
 }
 
-// firstOffset is the first one of the groups of O-09.
+// firstOffset is the first offset that each group in O-09 commits.
 const firstOffset int64 = 7
 
 func firstOffsets(t *harness.T) {
 	p, w, other := t.NewPartition(), t.NewProducer(), t.NewProducer()
 	for i, beside := range []func(){
 		func() {},
-		func() { w.Write(p, 1) }, // as loops that copy records do it
-		func() { // while somebody else's transaction is open in the same partition
+		func() { w.Write(p, 1) }, // with a record, as in a read-process-write loop
+		func() { // another producer's transaction is open in the same partition
 			other.Write(p, 1)
 			w.Write(p, 1)
 		},
-		func() { // which ends in between
+		func() { // the other transaction ends during this one
 			w.Write(p, 1)
 			other.EndTxn(true)
 		},
@@ -125,13 +125,12 @@ func firstOffsets(t *harness.T) {
 			return
 		}
 		if i == 0 {
-			o.next() // whatever comes of it, the other groups are worth a look
+			o.next() // check the remaining groups even if this fails
 		}
 	}
 }
 
-// next has the producer go on in its group, as loops do: another transaction
-// with the offset after the one that the group has.
+// next commits the following offset for the same group in a new transaction.
 func (o *pending) next() {
 	o.before = wire.GroupOffset{Offset: o.value}
 	o.value++
@@ -139,7 +138,7 @@ func (o *pending) next() {
 	o.finish(true)
 }
 
-// Offsets of O-06.
+// Offsets committed by O-06.
 const (
 	orderPending int64 = 50
 	orderPlain   int64 = 60
@@ -152,9 +151,9 @@ func plainAfterPending(t *harness.T) {
 	open := w.WithinTxnTimeout()
 	w.EndTxn(true)
 	got := settledOffset(g, p)
-	t.Precondition(open, "the transaction's timeout of %v was over before its end", w.TxnTimeout)
+	t.Precondition(open, "the transaction timeout of %v expired before EndTxn", w.TxnTimeout)
 	if !t.ExpectAs(harness.Must, got.Is(orderPending) || got.Is(orderPlain), p, -1,
-		fmt.Sprintf("OffsetFetch after %d was pending, %d committed outside, and the transaction committed: one of them", orderPending, orderPlain), got.String()) {
+		fmt.Sprintf("OffsetFetch after TxnOffsetCommit of %d, OffsetCommit of %d and EndTxn(commit): either offset", orderPending, orderPlain), got.String()) {
 		return
 	}
 	for range 3 {
@@ -163,21 +162,21 @@ func plainAfterPending(t *harness.T) {
 			if again.Code != 0 {
 				class = harness.Should
 			}
-			t.ExpectAs(class, again == got, p, -1, fmt.Sprintf("OffsetFetch, asked again: %s", got), again.String())
+			t.ExpectAs(class, again == got, p, -1, fmt.Sprintf("repeated OffsetFetch: %s", got), again.String())
 		}
 	}
-	t.Notef("of an offset committed outside a transaction while one was pending, and that one, %s stays after the commit", which(got.Offset))
+	t.Notef("after TxnOffsetCommit, OffsetCommit and EndTxn(commit), the group keeps %s", which(got.Offset))
 }
 
 func which(offset int64) string {
 	if offset == orderPlain {
-		return "the one from outside"
+		return "the non-transactional offset"
 	}
-	return "the one of the transaction"
+	return "the transactional offset"
 }
 
-// staleMember are the errors with which a cluster may refuse the offsets of who
-// is not in the group.
+// staleMember lists the errors that a cluster may return for TxnOffsetCommit
+// from a stale or unknown member.
 var staleMember = []*kerr.Error{kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.FencedInstanceID}
 
 func staleMembers(t *harness.T) {
@@ -187,48 +186,48 @@ func staleMembers(t *harness.T) {
 	defer func() { m.Leave() }()
 	right := w.TryCommitOffset(g, p, pendingOffset, m)
 	if !right.OK() {
-		right.Stop(t, "TxnOffsetCommit of a member of "+g.Name)
+		right.Stop(t, "TxnOffsetCommit from a member of "+g.Name)
 	}
 	t.Precondition(true, "")
 	refused := func(what string, by *harness.Member) {
-		t.WantRejected(p, "TxnOffsetCommit of "+what, w.TryCommitOffset(g, p, pendingOffset+1, by), staleMember)
+		t.WantRejected(p, "TxnOffsetCommit from "+what, w.TryCommitOffset(g, p, pendingOffset+1, by), staleMember)
 	}
 	refused("another generation", &harness.Member{Group: g, ID: m.ID, Generation: m.Generation + 1, InstanceID: m.InstanceID})
-	refused("a member that the group does not have", &harness.Member{Group: g, ID: "nobody", Generation: m.Generation, InstanceID: nil})
+	refused("an unknown member", &harness.Member{Group: g, ID: "nobody", Generation: m.Generation, InstanceID: nil})
 	old := m
 	m = g.JoinStatic(instance, p)
 	if old.ID == m.ID {
-		t.Notef("a static member that joins anew keeps its member ID")
+		t.Notef("a static member keeps its member ID when it rejoins")
 	} else {
-		refused("a member that was replaced", old)
+		refused("a replaced member", old)
 	}
 	w.EndTxn(false)
 }
 
-// pending is an offset of a group in an open transaction.
+// pending is a group offset sent in a transaction that is still open.
 type pending struct {
 	*harness.Producer
 	g      *harness.Group
 	p      model.Partition
-	before wire.GroupOffset // what the group had, as it was read back
+	before wire.GroupOffset // the group's offset before the transaction
 	value  int64
 }
 
-// Offsets of groups: committed outside a transaction, and in one.
+// The non-transactional and transactional offsets that the scenarios commit.
 const (
 	plainOffset   int64 = 42
 	pendingOffset int64 = 77
 )
 
-// pendingAfter makes a group with an offset, NoOffset for none, and then
-// another one in an open transaction.
+// pendingAfter creates a group with the given committed offset (NoOffset for
+// none), then sends pendingOffset in a transaction that it leaves open.
 func pendingAfter(t *harness.T, plain int64) *pending {
 	o := pendingSoon(t, plain, t.NewProducer())
 	o.CommitOffset(o.g, o.p, o.value)
 	return o
 }
 
-// pendingSoon is pendingAfter up to the point where the transaction begins.
+// pendingSoon is like newPendingCommit but does not start the transaction.
 func pendingSoon(t *harness.T, plain int64, w *harness.Producer) *pending {
 	o := &pending{Producer: w, g: t.NewGroup(), p: t.NewPartition(), before: wire.GroupOffset{Offset: wire.NoOffset}, value: pendingOffset}
 	if plain != wire.NoOffset {
@@ -238,22 +237,23 @@ func pendingSoon(t *harness.T, plain int64, w *harness.Producer) *pending {
 	return o
 }
 
-// wantInvisible asserts an answer that was not to wait for a stable offset:
-// what the group had before.
+// wantInvisible asserts that an OffsetFetch without RequireStable returned the
+// group's previous offset.
 func (o *pending) wantInvisible(class harness.Class, got wire.GroupOffset) {
 	expected := fmt.Sprintf("OffsetFetch while %d is pending: %s", o.value, o.before)
 	switch {
 	case got.Is(o.value):
 		o.T.ReportAs(harness.Must, o.p, -1, expected, got.String())
-	case got.Code != 0: // it gives nothing away, and keeps nobody from asking for stable offsets
+	case got.Code != 0: // an error neither leaks the pending offset nor prevents a RequireStable fetch
 		o.T.ExpectAs(harness.Should, false, o.p, -1, expected, got.String())
 	default:
 		o.T.ExpectAs(class, got == o.before, o.p, -1, expected, got.String())
 	}
 }
 
-// wantUnstable asserts an answer to who wants stable offsets only. Errors of
-// another kind keep a consumer from going on, and no more.
+// wantUnstable asserts that an OffsetFetch with RequireStable returned
+// UNSTABLE_OFFSET_COMMIT. Any other error only blocks the consumer, so it is a
+// SHOULD violation.
 func (o *pending) wantUnstable(got wire.GroupOffset) {
 	expected := fmt.Sprintf("OffsetFetch for stable offsets while %d is pending: UNSTABLE_OFFSET_COMMIT, offset -1", o.value)
 	class := harness.Should
@@ -263,8 +263,7 @@ func (o *pending) wantUnstable(got wire.GroupOffset) {
 	o.T.ExpectAs(class, got.Unstable() && got.Offset == wire.NoOffset, o.p, -1, expected, got.String())
 }
 
-// finish ends the transaction, and asserts the offset that the group comes to
-// have.
+// finish ends the transaction and checks the group's resulting offset.
 func (o *pending) finish(commit bool) bool {
 	want, end := o.before.Offset, "an abort"
 	if commit {
@@ -272,13 +271,13 @@ func (o *pending) finish(commit bool) bool {
 	}
 	open := o.WithinTxnTimeout()
 	o.EndTxn(commit)
-	o.T.Precondition(open, "the transaction's timeout of %v was over before its end", o.TxnTimeout)
-	return wantOffset(o.g, o.p, o.before.Offset, want, fmt.Sprintf("%s of a transaction with %d", end, o.value))
+	o.T.Precondition(open, "the transaction timeout of %v expired before EndTxn", o.TxnTimeout)
+	return wantOffset(o.g, o.p, o.before.Offset, want, fmt.Sprintf("%s of a transaction with offset %d", end, o.value))
 }
 
-// wantOffset asserts the offset that a group comes to have after the end of a
-// transaction. Until the end has taken effect, the group may have the one that
-// it had before, and who asks for stable offsets is told that it is pending.
+// wantOffset asserts that the group's offset becomes want after a transaction
+// ends. Until EndTxn takes effect, OffsetFetch may return the previous offset or
+// UNSTABLE_OFFSET_COMMIT.
 func wantOffset(g *harness.Group, p model.Partition, before, want int64, after string) bool {
 	t := g.T
 	var got wire.GroupOffset
@@ -296,8 +295,8 @@ func wantOffset(g *harness.Group, p model.Partition, before, want int64, after s
 	return false
 }
 
-// settledOffset waits until no offset of a partition is pending, and returns
-// the group's.
+// settledOffset waits until the group has no pending offset for p, then returns
+// its committed offset.
 func settledOffset(g *harness.Group, p model.Partition) wire.GroupOffset {
 	t := g.T
 	var got wire.GroupOffset

@@ -11,7 +11,7 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-func TestCopiesAreCounted(t *testing.T) {
+func TestWantEachOnce(t *testing.T) {
 	copies := func(values ...string) (out []harness.Record) {
 		for i, v := range values {
 			out = append(out, harness.Record{Offset: int64(i), Value: []byte(v)})
@@ -24,16 +24,16 @@ func TestCopiesAreCounted(t *testing.T) {
 		first, second []harness.Record
 		want          []string
 	}{
-		{"each once", copies("a", "b"), copies("c"), nil},
-		{"one twice in a partition", copies("a", "b", "a"), copies("c"), []string{"the copy of a is at out/0@0 and at out/0@2"}},
-		{"one in both", copies("a", "b"), copies("c", "b"), []string{"the copy of b is at out/0@1 and at out/1@1"}},
-		{"one missing", copies("a"), copies("c"), []string{"the copy of b, which was committed, is missing"}},
-		{"one too many", copies("a", "b"), copies("c", "d"), []string{"out/1@1 has the copy of d"}},
+		{"exactly once", copies("a", "b"), copies("c"), nil},
+		{"duplicate within a partition", copies("a", "b", "a"), copies("c"), []string{"the copy of a is at out/0@0 and at out/0@2"}},
+		{"duplicate across partitions", copies("a", "b"), copies("c", "b"), []string{"the copy of b is at out/0@1 and at out/1@1"}},
+		{"missing copy", copies("a"), copies("c"), []string{"the copy of b, which was committed, is missing"}},
+		{"unexpected copy", copies("a", "b"), copies("c", "d"), []string{"out/1@1 has the copy of d"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			r := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
 				c := &copying{t: tr, out: []outputOf{{p: out[0], after: test.first}, {p: out[1], after: test.second}}}
-				c.wantEachOnce("a reader", []string{"a", "b", "c"}, func(o outputOf) []harness.Record { return o.after })
+				c.wantEachOnce("a consumer", []string{"a", "b", "c"}, func(o outputOf) []harness.Record { return o.after })
 			})
 			var got []string
 			for _, f := range r.Findings {
@@ -44,11 +44,12 @@ func TestCopiesAreCounted(t *testing.T) {
 	}
 }
 
-// A pending offset that stays pending is a matter of progress, and tried again.
-func TestOffsetsThatStayPending(t *testing.T) {
+// An offset that stays pending is a liveness violation, so the scenario is
+// retried.
+func TestStuckPendingOffsetIsRetried(t *testing.T) {
 	t.Parallel()
 	patient := *harnesstest.Find(t, Cases, "O-09")
-	patient.Limit = 5 * time.Minute // on busy machines, waiting for each of its ends is not all that takes time
+	patient.Limit = 5 * time.Minute // allow for a busy machine on top of the wait after each EndTxn
 	r, _ := harnesstest.RunWithFault(t, harnesstest.DelayedOffsetCommits(1500*time.Millisecond), harnesstest.ShortTimeouts, &patient)
 	require.Equal(t, harness.Warn, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	require.Contains(t, r.Reason, "flaky")

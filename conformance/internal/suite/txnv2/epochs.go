@@ -12,15 +12,16 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// lastEpoch is the highest epoch that a producer is given; then it gets another
-// producer ID.
+// lastEpoch is the highest epoch that a producer receives before it is assigned
+// a new producer ID.
 const lastEpoch = math.MaxInt16 - 1
 
-// wantBump asserts what the answer to an EndTxn says of the next transaction.
+// wantBump asserts that an EndTxn response carries a higher epoch or a new
+// producer ID.
 func wantBump(w *harness.Producer, p model.Partition, before harness.ProducerIdentity, r harness.Response) bool {
 	t, resp := w.T, r.Exchange.Response.(*kmsg.EndTxnResponse)
 	next := harness.ProducerIdentity{ID: resp.ProducerID, Epoch: resp.ProducerEpoch}
-	expected, observed := fmt.Sprintf("EndTxn of %s: pid %d/%d", before, before.ID, before.Epoch+1), next.String()
+	expected, observed := fmt.Sprintf("EndTxn for %s: pid %d/%d", before, before.ID, before.Epoch+1), next.String()
 	fresh := next.ID >= 0 && next.Epoch >= 0 && (next.ID != before.ID || next.Epoch > before.Epoch)
 	if !t.Expect(fresh, p, -1, expected, observed) {
 		return false
@@ -30,15 +31,15 @@ func wantBump(w *harness.Producer, p model.Partition, before harness.ProducerIde
 	return true
 }
 
-// epochBump runs transactions one after another, each with what the end of the
-// one before gave.
+// epochBump runs consecutive transactions, each with the producer ID and epoch
+// returned by the previous EndTxn.
 func epochBump(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	var visible []int64
 	for i := range 5 {
 		before, marked, commit := w.Identity(), t.CountMarkers(p, w.ID), i%2 == 0
 		r := w.TryWrite(p, 1)
-		if !t.WantAccepted(p, fmt.Sprintf("Produce of %s, as the last EndTxn gave it", before), r, harness.FencedProduceErrors) {
+		if !t.WantAccepted(p, fmt.Sprintf("Produce with %s from the previous EndTxn response", before), r, harness.FencedProduceErrors) {
 			t.Precondition(true, "")
 			return
 		}
@@ -46,7 +47,7 @@ func epochBump(t *harness.T) {
 			visible = append(visible, r.BaseOffset)
 		}
 		end := w.TryEndTxn(commit)
-		if !t.WantAccepted(p, "EndTxn of "+before.String(), end, harness.FencedEndTxnErrors) || !wantBump(w, p, before, end) {
+		if !t.WantAccepted(p, "EndTxn for "+before.String(), end, harness.FencedEndTxnErrors) || !wantBump(w, p, before, end) {
 			t.Precondition(true, "")
 			return
 		}
@@ -59,8 +60,8 @@ func epochBump(t *harness.T) {
 	t.WantDelivered(p, 0, visible...)
 }
 
-// wantEpochsGrow asserts that each transaction in the log has a higher epoch
-// than the one of its producer before.
+// wantEpochsGrow asserts that the epoch increases between a producer's
+// consecutive transactions.
 func wantEpochsGrow(t *harness.T, l *model.Log) {
 	for i, r := range l.Transactions {
 		if i > 0 && l.Transactions[i-1].ProducerID == r.ProducerID && !t.Expect(r.Epoch > l.Transactions[i-1].Epoch, l.Partition, r.First,
@@ -70,8 +71,8 @@ func wantEpochsGrow(t *harness.T, l *model.Log) {
 	}
 }
 
-// implicitAdd runs an aborted transaction and a committed one over partitions
-// that nobody adds.
+// implicitAdd aborts one transaction and commits another, both without
+// AddPartitionsToTxn.
 func implicitAdd(t *harness.T) {
 	ps, w := t.NewPartitions(5), t.NewProducer()
 	inside, outside, id := ps[:4], ps[4], w.ID
@@ -79,7 +80,7 @@ func implicitAdd(t *harness.T) {
 	for _, commit := range []bool{false, true} {
 		for _, p := range inside {
 			r := w.TryWrite(p, 1)
-			if !t.WantAccepted(p, "Produce v12 to a partition that nobody added", r, harness.PartitionNotAddedErrors) {
+			if !t.WantAccepted(p, "Produce v12 without AddPartitionsToTxn", r, harness.PartitionNotAddedErrors) {
 				t.Precondition(true, "")
 				return
 			}
@@ -101,22 +102,22 @@ func implicitAdd(t *harness.T) {
 		t.WantDelivered(p, 0, bases[p][1])
 	}
 	l := t.ReadLog(outside)
-	t.Expect(len(l.Batches) == 0, outside, 0, "nothing in a partition that no transaction touched", l.String())
+	t.Expect(len(l.Batches) == 0, outside, 0, "no batches in a partition that was in no transaction", l.String())
 }
 
-// emptyEnds ends transactions that have nothing: the first of a producer, one
-// after a commit and one after an abort.
+// emptyEnds ends an empty transaction after InitProducerId, after a commit and
+// after an abort.
 func emptyEnds(t *harness.T) {
 	for _, commit := range []bool{false, true} {
 		p, w := t.NewPartition(), t.NewProducer()
-		if !emptyEnd(w, p, commit, "its first") {
+		if !emptyEnd(w, p, commit, "after InitProducerId") {
 			return
 		}
 		first, ok := goesOn(w, p, true)
-		if !ok || !emptyEnd(w, p, commit, "the one after a commit") {
+		if !ok || !emptyEnd(w, p, commit, "after a commit") {
 			return
 		}
-		if _, ok = goesOn(w, p, false); !ok || !emptyEnd(w, p, commit, "the one after an abort") {
+		if _, ok = goesOn(w, p, false); !ok || !emptyEnd(w, p, commit, "after an abort") {
 			return
 		}
 		last, ok := goesOn(w, p, true)
@@ -134,7 +135,7 @@ func emptyEnds(t *harness.T) {
 func emptyEnd(w *harness.Producer, p model.Partition, commit bool, which string) bool {
 	t, before := w.T, w.Identity()
 	r := w.TryEndTxn(commit)
-	what := fmt.Sprintf("EndTxn (commit %v) of an empty transaction, %s", commit, which)
+	what := fmt.Sprintf("EndTxn (commit %v) for an empty transaction %s", commit, which)
 	switch {
 	case r.OK():
 		t.Precondition(true, "")
@@ -151,14 +152,15 @@ func emptyEnd(w *harness.Producer, p model.Partition, commit bool, which string)
 	return false
 }
 
-// goesOn runs a transaction of one record, which nothing may have fenced.
+// goesOn runs a one-record transaction and asserts that the producer is not
+// fenced.
 func goesOn(w *harness.Producer, p model.Partition, commit bool) (base int64, ok bool) {
 	t, before, marked := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
 	r := w.TryWrite(p, 1)
-	if !t.WantAccepted(p, fmt.Sprintf("Produce of %s after an empty transaction", before), r, harness.FencedProduceErrors) {
+	if !t.WantAccepted(p, fmt.Sprintf("Produce for %s after an empty transaction", before), r, harness.FencedProduceErrors) {
 		return 0, false
 	}
-	if !t.WantAccepted(p, fmt.Sprintf("EndTxn of %s after an empty transaction", before), w.TryEndTxn(commit), harness.FencedEndTxnErrors) {
+	if !t.WantAccepted(p, fmt.Sprintf("EndTxn for %s after an empty transaction", before), w.TryEndTxn(commit), harness.FencedEndTxnErrors) {
 		return 0, false
 	}
 	t.WaitMarker(p, before.ID, marked+1)
@@ -168,20 +170,20 @@ func goesOn(w *harness.Producer, p model.Partition, commit bool) (base int64, ok
 var familyVEpochs = []*harness.Case{
 	{
 		ID: "V-07", Name: "epoch-exhaustion", Class: harness.Must, Profile: harness.Soak, Typical: 4 * time.Minute, Limit: 30 * time.Minute,
-		Requirement:  "a producer whose epochs are used up gets another producer ID and goes on",
-		Consequence:  "a producer that has run for long enough fences itself, or its epochs begin anew and nobody can tell old requests from new ones",
-		Precondition: "the producer ID changed, and the log holds the transactions before and after that",
+		Requirement:  "a producer that exhausts its epochs receives a new producer ID and continues",
+		Consequence:  "a long-running producer fences itself, or its epoch wraps around and old requests become indistinguishable from new ones",
+		Precondition: "the producer ID changed, and the log contains the transactions from before and after the change",
 		Log:          "epoch 32759: 0 committed | 1 commit | epoch 32760: 2 committed | 3 commit | and so on, beyond the last epoch",
-		KnownBugs:    "KAFKA-18660, where the epoch after the last one was not handled",
+		KnownBugs:    "KAFKA-18660, where epoch overflow was not handled",
 		Run:          exhaustEpochs,
 	},
 }
 
-// epochsLeft is how many epochs before the last one the transactions begin.
+// epochsLeft is the number of epochs that remain when the transactions start.
 const epochsLeft = 8
 
-// exhaustEpochs takes a transactional ID over until its epochs are nearly used
-// up, and then runs transactions, each in a new epoch, past that.
+// exhaustEpochs repeats InitProducerId until the epoch is nearly exhausted, then
+// runs one transaction per epoch across the overflow.
 func exhaustEpochs(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	for old := w.Identity(); w.ID == old.ID && w.Epoch < lastEpoch-epochsLeft; old = w.Identity() {
@@ -204,15 +206,15 @@ func exhaustEpochs(t *harness.T) {
 	}
 	t.TryWaitStable(p)
 	l := t.ReadLog(p)
-	t.Notef("%s: producer IDs %v, the last epoch %d", t.TxnVersion, ids, w.Epoch)
+	t.Notef("%s: producer IDs %v, final epoch %d", t.TxnVersion, ids, w.Epoch)
 	t.Precondition(len(l.Transactions) == 2*epochsLeft, "the log of %s is %s", p, l)
 	t.Expect(len(ids) > 1, p, -1, fmt.Sprintf("another producer ID after epoch %d", lastEpoch), w.Identity().String())
 	wantEpochsGrow(t, l)
 	t.WantDelivered(p, 0, offsets...)
 }
 
-// wantNext takes the transactional ID over, which has to give an epoch that
-// nobody had.
+// wantNext asserts that InitProducerId returns a higher epoch or a new producer
+// ID.
 func wantNext(w *harness.Producer, p model.Partition, old harness.ProducerIdentity) bool {
 	if !w.T.WantAccepted(p, "InitProducerId after "+old.String(), w.TryInit(), harness.FencedInitErrors) {
 		return false
@@ -220,19 +222,19 @@ func wantNext(w *harness.Producer, p model.Partition, old harness.ProducerIdenti
 	return w.T.Expect(w.Epoch >= 0 && (w.ID != old.ID || w.Epoch > old.Epoch), p, -1, "an epoch above "+old.String()+", or another producer ID", w.Identity().String())
 }
 
-// runsInNewEpoch commits a transaction of one record and begins a new epoch. ok
-// is false if the producer was fenced on the way.
+// runsInNewEpoch commits a one-record transaction and bumps the epoch. ok is
+// false if the producer was fenced or the bump failed.
 func runsInNewEpoch(w *harness.Producer, p model.Partition) (base int64, ok bool) {
 	t, before, marked := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
-	if w.TxnVersion < harness.TV2 && !t.WantAccepted(p, "AddPartitionsToTxn of "+before.String(), w.TryAddPartitions(p), harness.FencedEndTxnErrors) {
+	if w.TxnVersion < harness.TV2 && !t.WantAccepted(p, "AddPartitionsToTxn for "+before.String(), w.TryAddPartitions(p), harness.FencedEndTxnErrors) {
 		return 0, false
 	}
 	r := w.TryWrite(p, 1)
-	if !t.WantAccepted(p, "Produce of "+before.String(), r, harness.FencedProduceErrors) {
+	if !t.WantAccepted(p, "Produce for "+before.String(), r, harness.FencedProduceErrors) {
 		return 0, false
 	}
 	end := w.TryEndTxn(true)
-	if !t.WantAccepted(p, "EndTxn of "+before.String(), end, harness.FencedEndTxnErrors) {
+	if !t.WantAccepted(p, "EndTxn for "+before.String(), end, harness.FencedEndTxnErrors) {
 		return 0, false
 	}
 	t.WaitMarker(p, before.ID, marked+1)

@@ -8,15 +8,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// unregisteredWrites writes without AddPartitionsToTxn: outside a transaction,
-// and then within one that has another partition.
+// unregisteredWrites writes without AddPartitionsToTxn, first with no open
+// transaction and then with a transaction open in another partition.
 func unregisteredWrites(t *harness.T) {
 	ps, w := t.NewPartitions(2), t.NewProducer()
 	if !wantUnregistered(w, ps[0], "with no transaction open") {
 		return
 	}
 	first, id := w.Write(ps[0], 1), w.ID
-	if !wantUnregistered(w, ps[1], "with a transaction open elsewhere") {
+	if !wantUnregistered(w, ps[1], "with a transaction open in another partition") {
 		return
 	}
 	w.Commit()
@@ -25,31 +25,32 @@ func unregisteredWrites(t *harness.T) {
 	t.WantDelivered(ps[0], 0, first)
 }
 
-// wantUnregistered asserts that a write to a partition is refused which no
-// transaction has. One that is accepted is removed.
+// wantUnregistered asserts that a write to a partition outside the transaction
+// is rejected. If the broker accepts the write, wantUnregisteredRejected aborts
+// it.
 func wantUnregistered(w *harness.Producer, p model.Partition, when string) bool {
 	t, high := w.T, w.T.HighWatermark(p)
 	what := fmt.Sprintf("Produce v%d to a partition that is not part of the transaction, %s", t.APIVersion(0, w.MaxProduceVersion()), when)
 	r := w.TryWrite(p, 1)
 	if !r.OK() {
-		return t.WantRejected(p, what, r, harness.PartitionNotAddedErrors) && t.WantLogEnd(p, high, "a write that was refused")
+		return t.WantRejected(p, what, r, harness.PartitionNotAddedErrors) && t.WantLogEnd(p, high, "a rejected write")
 	}
 	t.Precondition(true, "")
 	observed := "accepted as part of the transaction"
 	switch {
 	case abortReaches(w, p):
 	case t.LSO(p) > r.BaseOffset:
-		observed = "accepted, in no transaction"
+		observed = "accepted outside any transaction"
 	default:
 		observed = "accepted, and an abort by the coordinator does not end it: the transaction hangs"
 	}
-	t.Expect(false, p, r.BaseOffset, what+": refused", observed)
+	t.Expect(false, p, r.BaseOffset, what+": rejected", observed)
 	freed(w, p)
 	return false
 }
 
-// abortReaches aborts what the coordinator knows of, and reports whether that
-// ends what the producer wrote to a partition.
+// abortReaches aborts through the coordinator and reports whether a marker
+// reaches p.
 func abortReaches(w *harness.Producer, p model.Partition) bool {
 	t, before := w.T, w.T.CountMarkers(p, w.ID)
 	id := w.ID
@@ -59,20 +60,20 @@ func abortReaches(w *harness.Producer, p model.Partition) bool {
 	return t.WaitUntil(t.Scale(harness.PropagationTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, id) > before })
 }
 
-// freed ends what a producer may have left hanging in a partition: with the
-// partition in a transaction, the abort puts a marker there.
+// freed aborts any transaction that w left hanging in p. Adding p to a
+// transaction first makes the coordinator write the abort marker there.
 func freed(w *harness.Producer, p model.Partition) {
 	w.AddPartitions(p)
 	w.Abort()
-	w.T.ExpectAs(harness.Live, w.T.TryWaitStable(p), p, -1, "the last stable offset at the high watermark after AddPartitionsToTxn and EndTxn(abort)", "it stays below")
+	w.T.ExpectAs(harness.Live, w.T.TryWaitStable(p), p, -1, "the last stable offset at the high watermark after AddPartitionsToTxn and EndTxn(abort)", "the LSO stays below the high watermark")
 }
 
-// lateTimeout is long for a transaction of one record, and short for somebody
-// who waits until it is over.
+// lateTimeout is long enough for a one-record transaction and short enough to
+// wait out.
 const lateTimeout = 10 * time.Second
 
-// lateProduce sends a batch of a transaction that has ended, as if the network
-// had kept it.
+// lateProduce sends a batch after its transaction has ended, simulating a
+// network delay.
 func lateProduce(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducerWithID(t.NewTransactionalID(), t.Scale(lateTimeout))
 	first, late := w.Write(p, 1), w.NextBatch(p, w.NewValues(1))
@@ -81,11 +82,11 @@ func lateProduce(t *harness.T) {
 	r := w.TrySend(p, late)
 	if r.OK() {
 		t.Precondition(true, "")
-		t.Expect(false, p, r.BaseOffset, "Produce of a transaction that has ended: refused", "accepted")
+		t.Expect(false, p, r.BaseOffset, "Produce for a completed transaction: rejected", "accepted")
 		wantLateEnded(w, p, r)
 		return
 	}
-	if !t.WantRejected(p, "Produce of a transaction that has ended", r, harness.FencedProduceErrors) || !t.WantLogEnd(p, high, "a batch that came late") {
+	if !t.WantRejected(p, "Produce for a completed transaction", r, harness.FencedProduceErrors) || !t.WantLogEnd(p, high, "a late batch") {
 		t.Precondition(true, "")
 		return
 	}
@@ -97,15 +98,15 @@ func lateProduce(t *harness.T) {
 	t.WantDelivered(p, 0, first, next)
 }
 
-// wantLateEnded asserts that a late batch which was accepted does not hold
-// readers back for longer than the transaction's timeout, and that the commit
-// before it does not make it visible.
+// wantLateEnded asserts that an accepted late batch blocks the LSO only until
+// the transaction times out, and that the preceding commit does not make it
+// visible.
 func wantLateEnded(w *harness.Producer, p model.Partition, late harness.Response) {
 	t := w.T
 	began := time.Now()
 	t.MarkTxnEnding(w.TransactionalID)
 	over := t.WaitTxnTimeout(w, began, func() bool { return t.LSO(p) > late.BaseOffset })
-	if !t.ExpectAs(harness.Live, over == "", p, late.BaseOffset, "the transaction that the late batch began ended by "+over, "the last stable offset stays at the batch") {
+	if !t.ExpectAs(harness.Live, over == "", p, late.BaseOffset, "the end of the late batch's transaction by "+over, "the last stable offset stays at the batch") {
 		freed(w, p)
 	}
 	l := t.ReadLog(p)
@@ -114,8 +115,8 @@ func wantLateEnded(w *harness.Producer, p model.Partition, late harness.Response
 	}
 }
 
-// delayedEnd sends the commit of a transaction once more while the next one is
-// half written, and then aborts that.
+// delayedEnd resends a transaction's commit midway through the next transaction,
+// then aborts the second transaction.
 func delayedEnd(t *harness.T) {
 	ps, w := t.NewPartitions(2), t.NewProducer()
 	id, visible := w.ID, w.Write(ps[0], 1)
@@ -125,7 +126,7 @@ func delayedEnd(t *harness.T) {
 	held := t.FetchCommitted(ps[0], 0)
 	t.Precondition(held.LastStableOffset == first, "%s: LSO %d, not %d", held.DescribeRequest(), held.LastStableOffset, first)
 	if w.TxnVersion < harness.TV2 {
-		t.MarkTxnEnding(w.TransactionalID) // nobody can tell that it is not meant
+		t.MarkTxnEnding(w.TransactionalID) // the broker cannot detect that the request is stale
 	}
 	late := *w
 	late.LaneSuffix = " late"
@@ -134,16 +135,16 @@ func delayedEnd(t *harness.T) {
 		delayedEndExposed(t, ps, w, id, r)
 		return
 	}
-	what := "EndTxn of a transaction that had ended"
-	if r.OK() { // as long as it changes nothing, it told the truth
-		t.ExpectAs(harness.Should, false, ps[0], first, what+": refused", "accepted")
+	what := "EndTxn for a completed transaction"
+	if r.OK() { // success is accurate provided that the request has no effect
+		t.ExpectAs(harness.Should, false, ps[0], first, what+": rejected", "accepted")
 	} else {
 		t.WantRejected(ps[0], what, r, harness.FencedEndTxnErrors)
 	}
 	t.WantLSO(t.FetchCommitted(ps[0], 0), first)
 	before := w.Identity()
-	if other := w.TryWrite(ps[1], 1); !t.WantAccepted(ps[1], "Produce after an EndTxn of the transaction before", other, harness.FencedProduceErrors) ||
-		!t.WantAccepted(ps[0], "EndTxn(abort) after an EndTxn of the transaction before", w.TryEndTxn(false), harness.FencedEndTxnErrors) {
+	if other := w.TryWrite(ps[1], 1); !t.WantAccepted(ps[1], "Produce after a stale EndTxn", other, harness.FencedProduceErrors) ||
+		!t.WantAccepted(ps[0], "EndTxn(abort) after a stale EndTxn", w.TryEndTxn(false), harness.FencedEndTxnErrors) {
 		return
 	}
 	t.WaitMarker(ps[0], before.ID, 2)
@@ -157,15 +158,15 @@ func delayedEnd(t *harness.T) {
 	t.WantDelivered(ps[1], 0)
 }
 
-// delayedEndExposed goes on where the protocol has no means against a delayed
-// EndTxn, and records what became of the transaction.
+// delayedEndExposed finishes the scenario below transaction version 2, where the
+// protocol cannot detect a delayed EndTxn, and records the transaction's outcome.
 func delayedEndExposed(t *harness.T, ps []model.Partition, w *harness.Producer, id int64, r harness.Response) {
 	add, rest := w.TryAddPartitions(ps[1]), harness.Response{}
 	if add.OK() {
 		rest = w.TryWrite(ps[1], 1)
 	}
 	end := w.TryEndTxn(false)
-	w.Fence() // ends what may still be open
+	w.Fence() // abort any transaction that is still open
 	t.WaitMarker(ps[0], id, 2)
 	if add.OK() && rest.OK() {
 		t.WaitMarker(ps[1], id, 1)
@@ -179,5 +180,5 @@ func delayedEndExposed(t *harness.T, ps []model.Partition, w *harness.Producer, 
 	if fate == model.Committed {
 		what = "exposed to KAFKA-17754: half of the next transaction was committed"
 	}
-	t.Notef("%s: %s; the EndTxn(commit) that came late: %s, then AddPartitionsToTxn: %s, Produce: %s, EndTxn(abort): %s", t.TxnVersion, what, r, add, rest, end)
+	t.Notef("%s: %s; delayed EndTxn(commit): %s, then AddPartitionsToTxn: %s, Produce: %s, EndTxn(abort): %s", t.TxnVersion, what, r, add, rest, end)
 }

@@ -7,23 +7,23 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// sameEpoch runs transactions of one producer one after another.
+// sameEpoch runs consecutive transactions with the same producer epoch.
 func sameEpoch(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	gen, visible := w.Identity(), []int64{w.Write(p, 1)}
 	w.Commit()
-	t.Precondition(t.CountMarkers(p, gen.ID) > 0, "no marker of the first transaction in %s", p)
+	t.Precondition(t.CountMarkers(p, gen.ID) > 0, "no marker for the first transaction in %s", p)
 	for i, commit := range []bool{true, false, true} {
 		which := fmt.Sprintf("transaction %d of %s", i+2, gen)
-		if !t.WantAccepted(p, "AddPartitionsToTxn of "+which, w.TryAddPartitions(p), harness.FencedEndTxnErrors) {
+		if !t.WantAccepted(p, "AddPartitionsToTxn for "+which, w.TryAddPartitions(p), harness.FencedEndTxnErrors) {
 			return
 		}
 		r := w.TryWrite(p, 1)
-		if !t.WantAccepted(p, "Produce of "+which, r, harness.FencedProduceErrors) {
+		if !t.WantAccepted(p, "Produce for "+which, r, harness.FencedProduceErrors) {
 			return
 		}
 		marked := t.CountMarkers(p, gen.ID)
-		if !t.WantAccepted(p, "EndTxn of "+which, w.TryEndTxn(commit), harness.FencedEndTxnErrors) {
+		if !t.WantAccepted(p, "EndTxn for "+which, w.TryEndTxn(commit), harness.FencedEndTxnErrors) {
 			return
 		}
 		t.WaitMarker(p, gen.ID, marked+1)
@@ -36,8 +36,8 @@ func sameEpoch(t *harness.T) {
 	t.WantDelivered(p, 0, visible...)
 }
 
-// takeovers is how often a transactional ID goes from one kind of producer to
-// the other.
+// takeovers is the number of times the transactional ID switches between TV1 and
+// TV2 producers.
 const takeovers = 4
 
 func mixedClients(t *harness.T) {
@@ -58,16 +58,17 @@ func mixedClients(t *harness.T) {
 		old = heir
 	}
 	for _, p := range ps {
-		t.WantEventuallyStable(p) // an abort comes last
+		t.WantEventuallyStable(p) // the last transaction is aborted
 		l := t.ReadLog(p)
 		t.Precondition(len(l.Transactions) == 3*takeovers, "the log of %s is %s", p, l)
 		t.WantDelivered(p, 0, visible[p]...)
 	}
 }
 
-// succeeded leaves a transaction open and has a producer of the other kind take
-// the ID over, which then aborts one of its own while the old one tries to
-// commit. ok is false if something was missed that decides what comes next.
+// succeeded leaves a transaction open and fences w with a producer of the other
+// transaction version. The successor writes and aborts a transaction, during
+// which w tries to write and commit. ok is false if a failed check prevents
+// further rounds.
 func succeeded(w *harness.Producer, ps []model.Partition) (heir *harness.Producer, ok bool) {
 	t, marked := w.T, markersIn(w, ps)
 	for _, p := range ps {
@@ -81,7 +82,7 @@ func succeeded(w *harness.Producer, ps []model.Partition) (heir *harness.Produce
 	}
 	marked = markersIn(heir, ps)
 	heir.Write(ps[0], 1)
-	who := fmt.Sprintf("of a producer of %s whose ID one of %s took over", w.TxnVersion, heir.TxnVersion)
+	who := fmt.Sprintf("from a %s producer fenced by a %s producer", w.TxnVersion, heir.TxnVersion)
 	written := t.WantRejected(ps[1], "Produce "+who, w.TryWrite(ps[1], 1), harness.FencedProduceErrors)
 	ended := t.WantRejected(ps[0], "EndTxn "+who, w.TryEndTxn(true), harness.FencedEndTxnErrors)
 	return heir, written && ended && abortsWhole(heir, ps, marked)
@@ -96,11 +97,11 @@ func markersIn(w *harness.Producer, ps []model.Partition) []int {
 	return out
 }
 
-// abortsWhole writes the rest of a transaction and aborts it; nobody may have
-// ended it before.
+// abortsWhole writes the rest of the transaction and aborts it, asserting that
+// the fenced producer has not ended it.
 func abortsWhole(w *harness.Producer, ps []model.Partition, marked []int) bool {
 	t, before := w.T, w.Identity()
-	who := fmt.Sprintf(" of %s after its predecessor's attempts", before)
+	who := fmt.Sprintf(" for %s after the fenced producer's requests", before)
 	if w.TxnVersion < harness.TV2 && !t.WantAccepted(ps[1], "AddPartitionsToTxn"+who, w.TryAddPartitions(ps[1]), harness.FencedEndTxnErrors) {
 		return false
 	}
