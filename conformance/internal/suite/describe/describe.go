@@ -24,7 +24,7 @@ var Cases = []*harness.Case{
 		Precondition: "read_uncommitted shows the open transaction's records",
 		Log:          "0..6 plain | 7..8 committed | 9 commit",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DescribeProducers, 0)},
-		Run:          describedProducers,
+		Run:          checkDescribeProducers,
 	},
 	{
 		ID: "D-02", Name: "describe-transaction", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
@@ -33,7 +33,7 @@ var Cases = []*harness.Case{
 		Precondition: "all writes of the transaction were acknowledged",
 		Log:          "in 3 of 4 partitions: 0 committed | 1 commit | 2 aborted | 3 abort",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DescribeTransactions, 0)},
-		Run:          describedTransactions,
+		Run:          checkDescribeTransactions,
 	},
 	{
 		ID: "D-03", Name: "list-transactions", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
@@ -42,7 +42,7 @@ var Cases = []*harness.Case{
 		Precondition: "all three transactional IDs are listed by their producer IDs",
 		Log:          "0 committed | 1 commit | 2 open",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.ListTransactions, 0)},
-		Run:          listedTransactions,
+		Run:          checkListTransactions,
 	},
 	{
 		ID: "D-04", Name: "pinned-implies-explained", Class: harness.Live, Profile: harness.Standard, Typical: time.Second, Limit: 5 * time.Minute,
@@ -53,12 +53,12 @@ var Cases = []*harness.Case{
 		KnownBugs:    "hanging transactions before KIP-890",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.DescribeProducers, 0), harness.RequiresAPI(kmsg.DescribeTransactions, 0)},
 		TxnVersions:  harness.NewestTV,
-		Run:          explainedPins,
+		Run:          checkBlockedLSO,
 	},
 }
 
-// describedProducers checks DescribeProducers before and after a commit.
-func describedProducers(t *harness.T) {
+// checkDescribeProducers checks DescribeProducers before and after a commit.
+func checkDescribeProducers(t *harness.T) {
 	p := t.NewPartition()
 	t.WriteNonTransactional(p, 7)
 	w := t.NewProducer()
@@ -82,9 +82,9 @@ func describedProducers(t *harness.T) {
 	}
 }
 
-// describedTransactions checks DescribeTransactions before and after a commit
+// checkDescribeTransactions checks DescribeTransactions before and after a commit
 // and an abort.
-func describedTransactions(t *harness.T) {
+func checkDescribeTransactions(t *harness.T) {
 	ps, w := t.NewPartitions(4), t.NewProducer()
 	for _, commit := range []bool{true, false} {
 		for _, p := range ps[:3] {
@@ -139,13 +139,13 @@ func wantEnded(w *harness.Producer, p model.Partition, commit bool) {
 	w.T.NoteOnce(fmt.Sprintf("%s: a completed transaction has state %s", w.T.TxnVersion, state))
 }
 
-// explained limits how long the LSO may stay below the high watermark without a
+// unexplainedLSOTimeout limits how long the LSO may stay below the high watermark without a
 // matching transaction. A marker write can wait 30 s for replicas.
-const explained = 45 * time.Second
+const unexplainedLSOTimeout = 45 * time.Second
 
-// explainedPins blocks the LSO twice, releasing it first with a commit and then
+// checkBlockedLSO blocks the LSO twice, releasing it first with a commit and then
 // by fencing the producer.
-func explainedPins(t *harness.T) {
+func checkBlockedLSO(t *harness.T) {
 	p, name := t.NewPartition(), t.NewTransactionalID()
 	t.WriteNonTransactional(p, 1)
 	w := t.NewProducerWithID(name, harness.DefaultTxnTimeout)
@@ -153,39 +153,39 @@ func explainedPins(t *harness.T) {
 		w.Write(p, 1)
 		lso, high := t.LSO(p), t.HighWatermark(p)
 		t.Precondition(lso < high, "the last stable offset of %s is at the high watermark %d", p, high)
-		wantExplained(t, p, name)
+		wantLSOExplained(t, p, name)
 		end()
-		t.WaitUntil(t.Scale(explained), "the last stable offset of "+p.String(), func() bool { return t.LSO(p) == t.HighWatermark(p) })
-		wantExplained(t, p, name)
+		t.WaitUntil(t.Scale(unexplainedLSOTimeout), "the last stable offset of "+p.String(), func() bool { return t.LSO(p) == t.HighWatermark(p) })
+		wantLSOExplained(t, p, name)
 	}
 }
 
-// wantExplained asserts that the LSO equals the high watermark or the first
+// wantLSOExplained asserts that the LSO equals the high watermark or the first
 // offset of a transaction. That transaction must either be reported as open for
 // the given transactional ID or have its marker in the log.
-func wantExplained(t *harness.T, p model.Partition, name string) {
+func wantLSOExplained(t *harness.T, p model.Partition, name string) {
 	observed := ""
-	ok := t.WaitUntil(t.Scale(explained), "a transaction that accounts for the LSO of "+p.String(), func() bool {
+	ok := t.WaitUntil(t.Scale(unexplainedLSOTimeout), "a transaction that accounts for the LSO of "+p.String(), func() bool {
 		lso, high := t.LSO(p), t.HighWatermark(p)
 		s := describeTransaction(t, name)
 		observed = fmt.Sprintf("LSO %d, HW %d, %s is %s with pid %d", lso, high, name, s.State, s.ProducerID)
-		return lso >= high || startsAt(t, p, lso, s.ProducerID) && s.unfinished() || markedFrom(t, p, lso)
+		return lso >= high || openTxnStartsAt(t, p, lso, s.ProducerID) && s.unfinished() || txnHasMarker(t, p, lso)
 	})
 	if !t.Expect(ok, p, t.LSO(p), "a transaction that begins at the last stable offset", observed) {
 		t.Stop(harness.Fail, "the LSO does not advance, and no reported transaction accounts for it")
 	}
 }
 
-// startsAt reports whether the leader lists an open transaction for producer id
+// openTxnStartsAt reports whether the leader lists an open transaction for producer id
 // that starts at offset. A start below the log start offset is clamped to it.
-func startsAt(t *harness.T, p model.Partition, offset, id int64) bool {
+func openTxnStartsAt(t *harness.T, p model.Partition, offset, id int64) bool {
 	a := t.ActiveProducer(p, id)
 	return a != nil && a.CurrentTxnStartOffset >= 0 && max(a.CurrentTxnStartOffset, t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)) == offset
 }
 
-// markedFrom reports whether the transaction that begins at an offset has its
+// txnHasMarker reports whether the transaction that begins at an offset has its
 // marker in the log.
-func markedFrom(t *harness.T, p model.Partition, offset int64) bool {
+func txnHasMarker(t *harness.T, p model.Partition, offset int64) bool {
 	for _, r := range t.ReadLog(p).Transactions {
 		if r.First == offset && r.Marker >= 0 {
 			return true
@@ -194,9 +194,9 @@ func markedFrom(t *harness.T, p model.Partition, offset int64) bool {
 	return false
 }
 
-// listedTransactions applies each ListTransactions filter to three transactional
+// checkListTransactions applies each ListTransactions filter to three transactional
 // IDs in different states.
-func listedTransactions(t *harness.T) {
+func checkListTransactions(t *harness.T) {
 	p := t.NewPartition()
 	ended, idle, open := t.NewProducer(), t.NewProducer(), t.NewProducer()
 	endedID := ended.ID
@@ -204,19 +204,19 @@ func listedTransactions(t *harness.T) {
 	ended.Commit()
 	open.Write(p, 1)
 	t.Precondition(true, "")
-	list := func(what string, f transactionFilter, want ...*harness.Producer) {
-		wantInTransactionList(t, p, what, listTransactions(t, f), want...)
+	list := func(filterDesc string, f transactionFilter, want ...*harness.Producer) {
+		wantInTransactionList(t, p, filterDesc, listTransactions(t, f), want...)
 	}
 	list("three producer IDs", transactionFilter{ids: []int64{endedID, idle.ID, open.ID}}, ended, idle, open)
 	list("one producer ID", transactionFilter{ids: []int64{open.ID}}, open)
 	list("state Ongoing", transactionFilter{states: []string{stateOngoing}}, open)
-	t.WaitUntil(t.Scale(harness.SettleTimeout), "the end of a transaction", func() bool { return !describedUnfinished(t, ended) })
+	t.WaitUntil(t.Scale(harness.SettleTimeout), "the end of a transaction", func() bool { return !txnUnfinished(t, ended) })
 	list("states Empty and CompleteCommit", transactionFilter{states: []string{stateEmpty, stateCompleteCommit}}, ended, idle)
 	list("a state and a producer ID that match different transactions", transactionFilter{states: []string{stateOngoing}, ids: []int64{idle.ID}})
 	if t.Features().Supports(kmsg.ListTransactions, 1) {
-		t.Sleep(2*shortest, "a transaction older than the duration filter")
-		list("Ongoing for longer than 20 ms", transactionFilter{states: []string{stateOngoing}, longer: shortest}, open)
-		list("Ongoing for longer than an hour", transactionFilter{states: []string{stateOngoing}, longer: time.Hour})
+		t.Sleep(2*shortDuration, "a transaction older than the duration filter")
+		list("Ongoing for longer than 20 ms", transactionFilter{states: []string{stateOngoing}, minDuration: shortDuration}, open)
+		list("Ongoing for longer than an hour", transactionFilter{states: []string{stateOngoing}, minDuration: time.Hour})
 	}
 	if t.Features().Supports(kmsg.ListTransactions, 2) {
 		list("a pattern that matches one ID", transactionFilter{pattern: regexp.QuoteMeta(idle.TransactionalID)}, idle)
@@ -225,21 +225,21 @@ func listedTransactions(t *harness.T) {
 	open.Abort()
 }
 
-// shortest is a duration filter that an open transaction quickly exceeds.
-const shortest = 20 * time.Millisecond
+// shortDuration is a duration filter that an open transaction quickly exceeds.
+const shortDuration = 20 * time.Millisecond
 
-func describedUnfinished(t *harness.T, w *harness.Producer) bool {
+func txnUnfinished(t *harness.T, w *harness.Producer) bool {
 	return t.Features().Supports(kmsg.DescribeTransactions, 0) && describeTransaction(t, w.TransactionalID).unfinished()
 }
 
 // wantInTransactionList asserts that got contains exactly the transactional IDs
 // of the producers in want.
-func wantInTransactionList(t *harness.T, p model.Partition, what string, got map[string]string, want ...*harness.Producer) {
+func wantInTransactionList(t *harness.T, p model.Partition, filterDesc string, got map[string]string, want ...*harness.Producer) {
 	var names []string
 	for _, w := range want {
 		names = append(names, w.TransactionalID)
 	}
 	slices.Sort(names)
 	t.Expect(slices.Equal(slices.Sorted(maps.Keys(got)), names), p, -1,
-		fmt.Sprintf("ListTransactions by %s: %v", what, names), fmt.Sprint(got))
+		fmt.Sprintf("ListTransactions by %s: %v", filterDesc, names), fmt.Sprint(got))
 }

@@ -15,7 +15,7 @@ const (
 	stateOngoing        = "Ongoing"
 	stateEmpty          = "Empty"
 	stateCompleteCommit = "CompleteCommit"
-	statesUnfinished    = "Prepare" // prefix of PrepareCommit, PrepareAbort and PrepareEpochFence
+	statePreparePrefix  = "Prepare" // prefix of PrepareCommit, PrepareAbort and PrepareEpochFence
 )
 
 // transactionState is a transaction as its coordinator describes it.
@@ -25,7 +25,7 @@ type transactionState struct {
 
 // unfinished reports whether the transaction can still block the LSO.
 func (s transactionState) unfinished() bool {
-	return s.State == stateOngoing || strings.HasPrefix(s.State, statesUnfinished)
+	return s.State == stateOngoing || strings.HasPrefix(s.State, statePreparePrefix)
 }
 
 // describeTransaction fetches the state of a transactional ID from its
@@ -56,18 +56,18 @@ func describeTransaction(t *harness.T, name string) transactionState {
 // transactionFilter holds the filters of a ListTransactions request. Zero values
 // match everything.
 type transactionFilter struct {
-	states  []string
-	ids     []int64
-	longer  time.Duration // v1
-	pattern string        // v2
+	states      []string
+	ids         []int64
+	minDuration time.Duration // v1
+	pattern     string        // v2
 }
 
 func (f transactionFilter) request(version int16) *kmsg.ListTransactionsRequest {
 	req := kmsg.NewPtrListTransactionsRequest()
 	req.Version = version
 	req.StateFilters, req.ProducerIDFilters, req.DurationFilterMillis = f.states, f.ids, -1
-	if f.longer > 0 {
-		req.DurationFilterMillis = f.longer.Milliseconds()
+	if f.minDuration > 0 {
+		req.DurationFilterMillis = f.minDuration.Milliseconds()
 	}
 	if f.pattern != "" {
 		req.TransactionalIDPattern = &f.pattern

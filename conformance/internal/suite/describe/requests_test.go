@@ -19,8 +19,8 @@ func TestListTransactionsExcludesEarlierAttempts(t *testing.T) {
 		tr.Precondition(true, "")
 		w := tr.NewProducer()
 		names := listTransactions(tr, transactionFilter{})
-		tr.ExpectAs(harness.Must, len(names) == 1 && names[w.TransactionalID] != "", nowhere, -1, w.TransactionalID+" only", "others")
-		tr.ExpectAs(harness.Live, !first, nowhere, -1, "in time", "late")
+		tr.ExpectAs(harness.Must, len(names) == 1 && names[w.TransactionalID] != "", noPartition, -1, w.TransactionalID+" only", "others")
+		tr.ExpectAs(harness.Live, !first, noPartition, -1, "in time", "late")
 		first = false
 	})
 	r, _ := harnesstest.RunWithFault(t, mutant.Fault{}, nil, s)
@@ -28,4 +28,4 @@ func TestListTransactionsExcludesEarlierAttempts(t *testing.T) {
 	require.True(t, r.Flaky)
 }
 
-var nowhere = model.Partition{}
+var noPartition = model.Partition{}

@@ -12,9 +12,9 @@ import (
 )
 
 // Cases lists the scenarios of family F.
-var Cases = slices.Concat(familyFFencing, familyFInit, familyFSequences)
+var Cases = slices.Concat(fencingCases, initProducerIDCases, sequenceCases)
 
-var familyFFencing = []*harness.Case{
+var fencingCases = []*harness.Case{
 	{
 		ID: "F-01", Name: "reinit-aborts-open", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
 		Requirement:  "initializing a new producer with the same transactional ID aborts the previous producer's open transaction",
@@ -25,13 +25,13 @@ var familyFFencing = []*harness.Case{
 		Run: func(t *harness.T) {
 			p, old := t.NewPartition(), t.NewProducer()
 			first := old.Write(p, 1)
-			heir := old.Fence()
-			written := heir.Write(p, 1)
-			heirs := heir.Identity()
-			heir.EndTxn(true)
-			l := awaitSuccession(t, p, old.Identity(), heirs)
-			t.Precondition(len(harness.DataBatches(l, old.Identity())) == 1 && len(harness.DataBatches(l, heirs)) == 1, "the log of %s is %s", p, l)
-			if !wantAbortedBefore(t, l, old.Identity(), heirs) {
+			successor := old.Fence()
+			written := successor.Write(p, 1)
+			successorID := successor.Identity()
+			successor.EndTxn(true)
+			l := readLogAfterFencing(t, p, old.Identity(), successorID)
+			t.Precondition(len(harness.DataBatches(l, old.Identity())) == 1 && len(harness.DataBatches(l, successorID)) == 1, "the log of %s is %s", p, l)
+			if !wantAbortedBefore(t, l, old.Identity(), successorID) {
 				return
 			}
 			t.TryWaitStable(p)
@@ -60,17 +60,17 @@ var familyFFencing = []*harness.Case{
 			for _, p := range ps {
 				old.Write(p, 1)
 			}
-			heir := old.Fence()
+			successor := old.Fence()
 			written := make([]int64, len(ps))
 			for i, p := range ps {
-				written[i] = heir.Write(p, 1)
+				written[i] = successor.Write(p, 1)
 			}
-			heirs := heir.Identity()
-			heir.EndTxn(true)
+			successorID := successor.Identity()
+			successor.EndTxn(true)
 			for i, p := range ps {
-				l := awaitSuccession(t, p, old.Identity(), heirs)
-				t.Precondition(len(harness.DataBatches(l, old.Identity())) == 1 && len(harness.DataBatches(l, heirs)) == 1, "the log of %s is %s", p, l)
-				if wantAbortedBefore(t, l, old.Identity(), heirs) {
+				l := readLogAfterFencing(t, p, old.Identity(), successorID)
+				t.Precondition(len(harness.DataBatches(l, old.Identity())) == 1 && len(harness.DataBatches(l, successorID)) == 1, "the log of %s is %s", p, l)
+				if wantAbortedBefore(t, l, old.Identity(), successorID) {
 					t.TryWaitStable(p)
 					t.WantDelivered(p, 0, written[i])
 				}
@@ -90,23 +90,23 @@ var familyFFencing = []*harness.Case{
 func zombieRejected(t *harness.T) {
 	p, zombie := t.NewPartition(), t.NewProducer()
 	zombie.Write(p, 1)
-	heir := zombie.Fence()
+	successor := zombie.Fence()
 	t.WaitMarker(p, zombie.ID, 1)
-	first := heir.Write(p, 1)
+	first := successor.Write(p, 1)
 	high := t.HighWatermark(p)
 	l := t.ReadLog(p)
-	t.Precondition(slices.ContainsFunc(harness.DataBatches(l, heir.Identity()), func(i int) bool { return l.Outcome(i) == model.Open }),
+	t.Precondition(slices.ContainsFunc(harness.DataBatches(l, successor.Identity()), func(i int) bool { return l.Outcome(i) == model.Open }),
 		"the log of %s is %s", p, l)
 	added := t.WantRejected(p, "AddPartitionsToTxn from a fenced producer", zombie.TryAddPartitions(p), harness.FencedEndTxnErrors)
 	written := t.WantRejected(p, "Produce from a fenced producer", zombie.TryWrite(p, 1), harness.FencedProduceErrors)
 	ended := t.WantRejected(p, "EndTxn from a fenced producer", zombie.TryEndTxn(true), harness.FencedEndTxnErrors)
-	still := t.WantLogEnd(p, high, "a fenced producer's requests")
-	if held := t.WantLSO(t.FetchCommitted(p, 0), first); !added || !written || !ended || !still || !held {
+	unchanged := t.WantLogEnd(p, high, "a fenced producer's requests")
+	if held := t.WantLSO(t.FetchCommitted(p, 0), first); !added || !written || !ended || !unchanged || !held {
 		return // the remaining checks assume that the zombie had no effect
 	}
-	heir.Abort()
-	last := heir.Write(p, 1)
-	heir.Commit()
+	successor.Abort()
+	last := successor.Write(p, 1)
+	successor.Commit()
 	t.TryWaitStable(p)
 	t.WantDelivered(p, 0, last)
 }
@@ -137,26 +137,26 @@ func independentIDs(t *harness.T) {
 	t.WantDelivered(p, 0, first, r.BaseOffset)
 }
 
-// awaitSuccession waits for the markers expected once the successor has ended
+// readLogAfterFencing waits for the markers expected once the successor has ended
 // its transaction, then reads the log.
-func awaitSuccession(t *harness.T, p model.Partition, old, heir harness.ProducerIdentity) *model.Log {
-	if old.ID == heir.ID {
-		t.WaitMarker(p, heir.ID, 2)
+func readLogAfterFencing(t *harness.T, p model.Partition, old, successor harness.ProducerIdentity) *model.Log {
+	if old.ID == successor.ID {
+		t.WaitMarker(p, successor.ID, 2)
 	} else {
-		t.WaitMarker(p, heir.ID, 1) // the fenced producer's marker may be missing; the caller checks that
+		t.WaitMarker(p, successor.ID, 1) // the fenced producer's marker may be missing; the caller checks that
 	}
 	return t.ReadLog(p)
 }
 
 // wantAbortedBefore asserts that the fenced producer's open transaction was
 // aborted before its successor's first record.
-func wantAbortedBefore(t *harness.T, l *model.Log, old, heir harness.ProducerIdentity) bool {
-	left, written := harness.DataBatches(l, old), harness.DataBatches(l, heir)
+func wantAbortedBefore(t *harness.T, l *model.Log, old, successor harness.ProducerIdentity) bool {
+	left, written := harness.DataBatches(l, old), harness.DataBatches(l, successor)
 	if len(left) == 0 || len(written) == 0 {
-		t.Inconclusivef("the log of %s is missing records written by %s or %s: %s", l.Partition, old, heir, l)
+		t.Inconclusivef("the log of %s is missing records written by %s or %s: %s", l.Partition, old, successor, l)
 	}
-	run, first := l.Transaction(left[0]), l.Batches[written[0]].Base
-	ok := run != nil && run.Outcome == model.Aborted && run.Marker < first
+	txn, first := l.Transaction(left[0]), l.Batches[written[0]].Base
+	ok := txn != nil && txn.Outcome == model.Aborted && txn.Marker < first
 	return t.Expect(ok, l.Partition, l.Batches[left[0]].Base,
-		fmt.Sprintf("an abort marker for %s before %d, the first record of %s", old, first, heir), l.String())
+		fmt.Sprintf("an abort marker for %s before %d, the first record of %s", old, first, successor), l.String())
 }

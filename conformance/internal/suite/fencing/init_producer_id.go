@@ -12,15 +12,15 @@ import (
 
 // Limits on the race between EndTxn and InitProducerId.
 const (
-	raceRounds = 50
-	raceEnough = 10               // stop once each request has won this often
-	raceTime   = 20 * time.Second // doubled while one request has never won
+	raceRounds     = 50
+	raceTargetWins = 10               // stop once each request has won this often
+	raceTime       = 20 * time.Second // doubled while one request has never won
 
-	raceLate  = 2 * time.Millisecond // initial maximum delay of either request
-	raceLater = 4                    // multiplies the delay of a request that has always won
+	raceDelay       = 2 * time.Millisecond // initial maximum delay of either request
+	raceDelayFactor = 4                    // multiplies the delay of a request that has always won
 )
 
-var familyFInit = []*harness.Case{
+var initProducerIDCases = []*harness.Case{
 	{
 		ID: "F-04", Name: "reinit-during-prepare-commit", Class: harness.Must, Profile: harness.Standard, Typical: 10 * time.Second, Limit: 2 * time.Minute,
 		Requirement:  "a transaction stays atomic if its producer is fenced during the commit, and is committed if EndTxn was acknowledged",
@@ -45,91 +45,91 @@ var familyFInit = []*harness.Case{
 
 // round is one round of a race between an EndTxn and an InitProducerId.
 type round struct {
-	gen    harness.ProducerIdentity
-	value  [2]int64         // acknowledged offset in each partition
-	answer harness.Response // EndTxn response
+	producer harness.ProducerIdentity
+	offsets  [2]int64         // acknowledged offset in each partition
+	resp     harness.Response // EndTxn response
 }
 
 func reinitDuringEnd(t *harness.T) {
 	ps, w := t.NewPartitions(2), t.NewProducer()
 	var rounds []round
-	overlapped, taken, begin := 0, 0, time.Now()
-	late := headStarts{raceLate, raceLate}
+	overlapped, acked, begin := 0, 0, time.Now()
+	delays := raceDelays{raceDelay, raceDelay}
 	for range raceRounds {
-		r, heir, overlap := endAgainstTakeover(t, ps, w, len(rounds), late)
+		r, successor, overlap := raceCommitWithInit(t, ps, w, len(rounds), delays)
 		rounds = append(rounds, r)
 		if overlap {
 			overlapped++
 		}
-		if r.answer.OK() {
-			taken++
+		if r.resp.OK() {
+			acked++
 		}
-		rarer := min(taken, len(rounds)-taken)
-		if ran := time.Since(begin); rarer >= raceEnough || rarer > 0 && ran > t.Scale(raceTime) || ran > 2*t.Scale(raceTime) {
+		rarer := min(acked, len(rounds)-acked)
+		if ran := time.Since(begin); rarer >= raceTargetWins || rarer > 0 && ran > t.Scale(raceTime) || ran > 2*t.Scale(raceTime) {
 			break
 		}
-		late = late.next(taken, len(rounds))
-		w = heir
+		delays = delays.next(acked, len(rounds))
+		w = successor
 	}
-	t.Notef("%d of %d commits were acknowledged while racing with InitProducerId", taken, len(rounds))
+	t.Notef("%d of %d commits were acknowledged while racing with InitProducerId", acked, len(rounds))
 	t.Precondition(overlapped > 0, "EndTxn and InitProducerId did not overlap in any of %d rounds", len(rounds))
 	var logs [2]*model.Log
 	for k, p := range ps {
 		if t.ExpectAs(harness.Live, t.TryWaitStable(p), p, -1, "a marker for every transaction", "the last stable offset stays below the high watermark") {
-			t.MarkTxnComplete(p, rounds[0].gen.ID)
+			t.MarkTxnComplete(p, rounds[0].producer.ID)
 		}
 		logs[k] = t.WantCommitted(p, 0)
 	}
-	whole := true
+	atomic := true
 	for _, r := range rounds {
-		whole = wantWhole(t, ps, logs, r) && whole
+		atomic = wantAtomic(t, ps, logs, r) && atomic
 	}
 	cause := harness.CausePrecondition
-	if err := rounds[len(rounds)-1].answer.Err; err != nil {
+	if err := rounds[len(rounds)-1].resp.Err; err != nil {
 		cause = harness.CauseOfError(err)
 	}
 	// An atomicity violation is conclusive even if the same request won every
 	// round.
-	t.PreconditionCause(cause, !whole || taken > 0 && taken < len(rounds), "%d of %d commits were acknowledged; the last response was %s",
-		taken, len(rounds), rounds[len(rounds)-1].answer)
+	t.PreconditionCause(cause, !atomic || acked > 0 && acked < len(rounds), "%d of %d commits were acknowledged; the last response was %s",
+		acked, len(rounds), rounds[len(rounds)-1].resp)
 }
 
-// headStarts holds the maximum delay before each of the racing requests.
-type headStarts struct{ end, takeover time.Duration }
+// raceDelays holds the maximum delay before each of the racing requests.
+type raceDelays struct{ end, takeover time.Duration }
 
 // next returns the delays for the next round. It increases the delay of a
 // request that has won every round, so that the other can win.
-func (h headStarts) next(taken, rounds int) headStarts {
-	out := headStarts{raceLate, raceLate}
-	if taken == rounds {
-		out.end = min(raceLater*h.end, 2*time.Second)
+func (h raceDelays) next(acked, rounds int) raceDelays {
+	out := raceDelays{raceDelay, raceDelay}
+	if acked == rounds {
+		out.end = min(raceDelayFactor*h.end, 2*time.Second)
 	}
-	if taken == 0 {
-		out.takeover = min(raceLater*h.takeover, 2*time.Second)
+	if acked == 0 {
+		out.takeover = min(raceDelayFactor*h.takeover, 2*time.Second)
 	}
 	return out
 }
 
-// endAgainstTakeover writes a record to each of two partitions, then races the
+// raceCommitWithInit writes a record to each of two partitions, then races the
 // commit against InitProducerId for the same transactional ID.
-func endAgainstTakeover(t *harness.T, ps []model.Partition, w *harness.Producer, n int, late headStarts) (r round, heir *harness.Producer, overlap bool) {
-	r = round{gen: w.Identity()}
+func raceCommitWithInit(t *harness.T, ps []model.Partition, w *harness.Producer, n int, delays raceDelays) (r round, successor *harness.Producer, overlap bool) {
+	r = round{producer: w.Identity()}
 	for k, p := range ps {
-		r.value[k] = w.Write(p, 1)
+		r.offsets[k] = w.Write(p, 1)
 	}
-	heir = t.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout)
-	heir.LaneSuffix = fmt.Sprintf(" %d", n%2) // do not share the old producer's connections
-	var ending, taking harness.Interval
+	successor = t.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout)
+	successor.LaneSuffix = fmt.Sprintf(" %d", n%2) // do not share the old producer's connections
+	var ending, initializing harness.Interval
 	t.Concurrently(
-		func() { ending = raced(t, n, late.end, func() { r.answer = w.TryEndTxn(true) }) },
-		func() { taking = raced(t, n, late.takeover, heir.Init) },
+		func() { ending = runWithJitter(t, n, delays.end, func() { r.resp = w.TryEndTxn(true) }) },
+		func() { initializing = runWithJitter(t, n, delays.takeover, successor.Init) },
 	)
-	return r, heir, ending.Start.Before(taking.End) && taking.Start.Before(ending.End)
+	return r, successor, ending.Start.Before(initializing.End) && initializing.Start.Before(ending.End)
 }
 
-// raced runs do and returns its start and end times. In two of every three
+// runWithJitter runs do and returns its start and end times. In two of every three
 // rounds it first sleeps for a random delay.
-func raced(t *harness.T, n int, atMost time.Duration, do func()) harness.Interval {
+func runWithJitter(t *harness.T, n int, atMost time.Duration, do func()) harness.Interval {
 	if n%3 > 0 {
 		t.Sleep(t.RandomDelay(atMost), "a random delay before the request")
 	}
@@ -138,25 +138,25 @@ func raced(t *harness.T, n int, atMost time.Duration, do func()) harness.Interva
 	return harness.Interval{Start: begin, End: time.Now()}
 }
 
-// wantWhole asserts that a transaction has the same outcome in both partitions,
+// wantAtomic asserts that a transaction has the same outcome in both partitions,
 // and is committed if EndTxn was acknowledged.
-func wantWhole(t *harness.T, ps []model.Partition, logs [2]*model.Log, r round) (whole bool) {
-	var fates [2]model.TxnOutcome
+func wantAtomic(t *harness.T, ps []model.Partition, logs [2]*model.Log, r round) (atomic bool) {
+	var outcomes [2]model.TxnOutcome
 	for k, l := range logs {
-		at, ok := l.Find(r.value[k])
-		if !t.ExpectSafe(t.SafetyClass(), ok, ps[k], r.value[k], "the acknowledged record of "+r.gen.String(), "no record at that offset") {
+		at, ok := l.Find(r.offsets[k])
+		if !t.ExpectSafe(t.SafetyClass(), ok, ps[k], r.offsets[k], "the acknowledged record of "+r.producer.String(), "no record at that offset") {
 			return false
 		}
-		fates[k] = l.Outcome(at)
+		outcomes[k] = l.Outcome(at)
 	}
-	open := fates[0] == model.Open || fates[1] == model.Open
-	whole = t.ExpectTxnEnd(t.SafetyClass(), open, fates[0] == fates[1], ps[0], r.value[0],
-		fmt.Sprintf("%s with the same outcome in both partitions", r.gen), fmt.Sprintf("%s, and %s at %d of %s", fates[0], fates[1], r.value[1], ps[1]))
+	open := outcomes[0] == model.Open || outcomes[1] == model.Open
+	atomic = t.ExpectTxnEnd(t.SafetyClass(), open, outcomes[0] == outcomes[1], ps[0], r.offsets[0],
+		fmt.Sprintf("%s with the same outcome in both partitions", r.producer), fmt.Sprintf("%s, and %s at %d of %s", outcomes[0], outcomes[1], r.offsets[1], ps[1]))
 	for k := range ps {
-		whole = t.Expect(!r.answer.OK() || fates[k] == model.Committed, ps[k], r.value[k],
-			r.gen.String()+" committed, as acknowledged", fates[k].String()) && whole
+		atomic = t.Expect(!r.resp.OK() || outcomes[k] == model.Committed, ps[k], r.offsets[k],
+			r.producer.String()+" committed, as acknowledged", outcomes[k].String()) && atomic
 	}
-	return whole
+	return atomic
 }
 
 // staleBump bumps the epoch twice, then attempts a bump from the original epoch.
@@ -188,21 +188,21 @@ func staleBump(t *harness.T) {
 func bumpInTransaction(t *harness.T) {
 	p, old := t.NewPartition(), t.NewProducer()
 	first := old.Write(p, 1)
-	heir := t.NewUninitializedProducer(old.TransactionalID, harness.DefaultTxnTimeout)
-	r := heir.TryInitAs(old.ID, old.Epoch)
+	successor := t.NewUninitializedProducer(old.TransactionalID, harness.DefaultTxnTimeout)
+	r := successor.TryInitAs(old.ID, old.Epoch)
 	switch {
 	case r.HasError(harness.FencedInitErrors):
 		t.Notef("InitProducerId with the epoch of an open transaction: %s", r)
-		heir.Init()
+		successor.Init()
 	case !r.OK():
 		r.Stop(t, "InitProducerId with the epoch of an open transaction")
 	}
-	written := heir.Write(p, 1)
-	heirs := heir.Identity()
-	heir.EndTxn(true)
-	l := awaitSuccession(t, p, old.Identity(), heirs)
-	t.Precondition(len(harness.DataBatches(l, heirs)) == 1, "the log of %s is %s", p, l)
-	if wantAbortedBefore(t, l, old.Identity(), heirs) {
+	written := successor.Write(p, 1)
+	successorID := successor.Identity()
+	successor.EndTxn(true)
+	l := readLogAfterFencing(t, p, old.Identity(), successorID)
+	t.Precondition(len(harness.DataBatches(l, successorID)) == 1, "the log of %s is %s", p, l)
+	if wantAbortedBefore(t, l, old.Identity(), successorID) {
 		t.TryWaitStable(p)
 		t.WantAbortedTxns(t.FetchVisible(p, 0, written), model.AbortedTxn{ProducerID: old.ID, FirstOffset: first})
 		t.WantDelivered(p, 0, written)

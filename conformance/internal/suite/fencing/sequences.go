@@ -11,14 +11,14 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-var familyFSequences = []*harness.Case{
+var sequenceCases = []*harness.Case{
 	{
 		ID: "F-06", Name: "plain-batch-in-open-txn", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "a non-transactional batch is rejected while its producer has an open transaction in the partition",
 		Consequence:  "visibility of the records is unpredictable, because clients may or may not discard them with the transaction",
 		Precondition: "the producer's transaction was open",
 		Log:          "0 open | the plain batch | commit",
-		Run:          plainInTransaction,
+		Run:          nonTransactionalWriteInTxn,
 	},
 	{
 		ID: "F-07", Name: "duplicate-batch", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
@@ -48,17 +48,17 @@ var familyFSequences = []*harness.Case{
 	},
 }
 
-// plainTwin returns a non-transactional producer with w's producer ID, epoch and
+// nonTransactionalClone returns a non-transactional producer with w's producer ID, epoch and
 // sequence numbers.
-func plainTwin(w *harness.Producer) *harness.Producer {
+func nonTransactionalClone(w *harness.Producer) *harness.Producer {
 	return &harness.Producer{T: w.T, TxnVersion: w.TxnVersion, ID: w.ID, Epoch: w.Epoch, Sequence: maps.Clone(w.Sequence)}
 }
 
-func plainInTransaction(t *harness.T) {
+func nonTransactionalWriteInTxn(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	w.Write(p, 1)
 	high := t.HighWatermark(p)
-	twin := plainTwin(w)
+	twin := nonTransactionalClone(w)
 	r := twin.TryWrite(p, 1)
 	t.Precondition(t.LSO(p) == 0, "the LSO of %s is not at the start of the open transaction", p)
 	if t.WantRejected(p, "a non-transactional batch from a producer with an open transaction", r, harness.FencedProduceErrors) {
@@ -72,21 +72,21 @@ func plainInTransaction(t *harness.T) {
 // Errors that a broker may return for a duplicate or out-of-order batch. Each
 // means that the batch was not appended.
 var (
-	repeated    = []*kerr.Error{kerr.DuplicateSequenceNumber}
-	repeatedOld = []*kerr.Error{kerr.DuplicateSequenceNumber, kerr.OutOfOrderSequenceNumber, kerr.TransactionAbortable}
-	gapRefused  = []*kerr.Error{kerr.OutOfOrderSequenceNumber, kerr.TransactionAbortable}
+	duplicateErrors        = []*kerr.Error{kerr.DuplicateSequenceNumber}
+	evictedDuplicateErrors = []*kerr.Error{kerr.DuplicateSequenceNumber, kerr.OutOfOrderSequenceNumber, kerr.TransactionAbortable}
+	sequenceGapErrors      = []*kerr.Error{kerr.OutOfOrderSequenceNumber, kerr.TransactionAbortable}
 )
 
-// cached is the number of recent batches per producer that a broker tracks for
+// cachedBatches is the number of recent batches per producer that a broker tracks for
 // deduplication.
-const cached = 5
+const cachedBatches = 5
 
 func duplicates(t *harness.T, w *harness.Producer) {
 	p := t.NewPartition()
 	if w.Transactional() && w.TxnVersion < harness.TV2 {
 		w.AddPartitions(p)
 	}
-	batches, bases := make([]model.ProduceBatch, cached+1), make([]int64, cached+1)
+	batches, bases := make([]model.ProduceBatch, cachedBatches+1), make([]int64, cachedBatches+1)
 	for i := range batches {
 		batches[i] = w.NextBatch(p, w.NewValues(1))
 		r := w.TrySend(p, batches[i])
@@ -96,10 +96,10 @@ func duplicates(t *harness.T, w *harness.Producer) {
 		bases[i] = r.BaseOffset
 	}
 	high := t.HighWatermark(p)
-	t.Precondition(high == cached+1, "the log of %s ends at %d", p, high)
+	t.Precondition(high == cachedBatches+1, "the log of %s ends at %d", p, high)
 	written := w.Identity()
 	for _, i := range []int{5, 4, 2, 1, 0} {
-		wantRepeated(t, p, i, w.TrySend(p, batches[i]), bases[i])
+		wantDeduplicated(t, p, i, w.TrySend(p, batches[i]), bases[i])
 	}
 	t.WantLogEnd(p, high, "duplicate batches")
 	if w.Transactional() {
@@ -112,19 +112,19 @@ func duplicates(t *harness.T, w *harness.Producer) {
 	t.WantDelivered(p, 0, bases...)
 }
 
-// wantRepeated checks the response to a retry of batch i.
-func wantRepeated(t *harness.T, p model.Partition, i int, r harness.Response, base int64) {
+// wantDeduplicated checks the response to a retry of batch i.
+func wantDeduplicated(t *harness.T, p model.Partition, i int, r harness.Response, base int64) {
 	what := fmt.Sprintf("Produce retry of the batch at %d", base)
-	switch refusals := repeated; {
+	switch allowed := duplicateErrors; {
 	case r.OK() && r.BaseOffset < 0: // clients treat this as an unknown offset
 		t.ExpectAs(harness.Should, false, p, base, fmt.Sprintf("%s: base offset %d", what, base), "no base offset")
 	case r.OK():
 		t.Expect(r.BaseOffset == base, p, r.BaseOffset, fmt.Sprintf("%s: base offset %d", what, base), fmt.Sprintf("base offset %d", r.BaseOffset))
 	default:
 		if i == 0 { // evicted from the broker's cache by five later batches
-			refusals = repeatedOld
+			allowed = evictedDuplicateErrors
 		}
-		t.WantRejected(p, what, r, refusals)
+		t.WantRejected(p, what, r, allowed)
 	}
 }
 
@@ -135,7 +135,7 @@ func sequenceGap(t *harness.T) {
 	t.Precondition(high == 1, "the log of %s ends at %d", p, high)
 	early := w.NextBatch(p, w.NewValues(1))
 	early.BaseSequence++
-	if !t.WantRejected(p, "Produce with a sequence gap", w.TrySend(p, early), gapRefused) {
+	if !t.WantRejected(p, "Produce with a sequence gap", w.TrySend(p, early), sequenceGapErrors) {
 		return
 	}
 	if !t.WantLogEnd(p, high, "a rejected batch") {

@@ -31,8 +31,8 @@ func markerShape(t *harness.T) {
 // wantMarkerShape checks the fields of a marker's control batch and record. With
 // LogAppendTime, the broker stamps a marker shortly after creating it, so the
 // base and max timestamps may differ.
-func wantMarkerShape(t *harness.T, l *model.Log, run *model.Transaction) {
-	i, _ := l.Find(run.Marker)
+func wantMarkerShape(t *harness.T, l *model.Log, txn *model.Transaction) {
+	i, _ := l.Find(txn.Marker)
 	b := &l.Batches[i]
 	for _, c := range []struct {
 		class    harness.Class
@@ -44,7 +44,7 @@ func wantMarkerShape(t *harness.T, l *model.Log, run *model.Transaction) {
 		{harness.Must, b.Transactional(), "the transactional bit", fmt.Sprintf("attributes %#x", b.Attributes)},
 		{harness.Must, b.Count == 1 && b.Last == b.Base, "one record at one offset", fmt.Sprintf("%d records in %d..%d", b.Count, b.Base, b.Last)},
 		{harness.Must, b.BaseSequence == -1, "base sequence -1", b.BaseSequence},
-		{harness.Must, b.Epoch >= run.Epoch, fmt.Sprintf("epoch >= the data epoch %d", run.Epoch), b.Epoch},
+		{harness.Must, b.Epoch >= txn.Epoch, fmt.Sprintf("epoch >= the data epoch %d", txn.Epoch), b.Epoch},
 		{harness.Should, b.Codec() == 0, "no compression", b.Codec()},
 		{harness.Should, b.Marker.KeyVersion == 0, "key version 0", b.Marker.KeyVersion},
 		{harness.Should, b.Marker.ValueLength >= 6, "a value of 6 bytes", b.Marker.ValueLength},
@@ -53,7 +53,7 @@ func wantMarkerShape(t *harness.T, l *model.Log, run *model.Transaction) {
 	} {
 		t.ExpectAs(c.class, c.ok, l.Partition, b.Base, fmt.Sprintf("%s at %d: %s", b.Kind, b.Base, c.expected), fmt.Sprint(c.observed))
 	}
-	t.NoteOnce(fmt.Sprintf("%s: marker epoch = data epoch + %d", t.TxnVersion, b.Epoch-run.Epoch))
+	t.NoteOnce(fmt.Sprintf("%s: marker epoch = data epoch + %d", t.TxnVersion, b.Epoch-txn.Epoch))
 }
 
 // universalMarkers runs three transactions over the same partitions and checks
@@ -112,7 +112,7 @@ func markerOffsets(t *harness.T) {
 		t.WaitMarker(p, id, before+1)
 		marker := lastMarker(t, p, id)
 		base := w.Write(p, 1)
-		wantNextTo(t, p, marker, base)
+		wantBatchAfterMarker(t, p, marker, base)
 		w.Commit()
 	}
 }
@@ -128,9 +128,9 @@ func lastMarker(t *harness.T, p model.Partition, id int64) int64 {
 	return l.Batches[all[len(all)-1]].Base
 }
 
-// wantNextTo asserts that an acknowledged batch starts immediately after a
+// wantBatchAfterMarker asserts that an acknowledged batch starts immediately after a
 // marker and any duplicates of that marker.
-func wantNextTo(t *harness.T, p model.Partition, marker, base int64) {
+func wantBatchAfterMarker(t *harness.T, p model.Partition, marker, base int64) {
 	next := marker + 1
 	if base > next {
 		l := t.ReadLog(p)

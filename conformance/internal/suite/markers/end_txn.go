@@ -17,9 +17,9 @@ func endRetry(t *harness.T, commit bool) {
 	same, other := w.EndTxnRequest(commit), w.EndTxnRequest(!commit)
 	before := t.CountMarkers(p, id)
 	w.EndTxn(commit)
-	wantRepeated(w, p, same)
+	wantEndTxnRetrySucceeds(w, p, same)
 	t.WaitMarker(p, id, before+1)
-	wantRepeated(w, p, same)
+	wantEndTxnRetrySucceeds(w, p, same)
 	r := w.SendEndTxn(other)
 	t.ExpectSafe(harness.Must, !r.OK(), p, first, fmt.Sprintf("EndTxn (commit %v) after the opposite outcome: rejected", !commit), r.String())
 	t.ExpectAs(harness.Should, r.OK() || r.HasError(harness.FencedEndTxnErrors), p, first, "INVALID_TXN_STATE or a fencing error", r.String())
@@ -34,10 +34,10 @@ func endRetry(t *harness.T, commit bool) {
 	}
 }
 
-// wantRepeated asserts that a retry of a completed EndTxn succeeds, as a client
+// wantEndTxnRetrySucceeds asserts that a retry of a completed EndTxn succeeds, as a client
 // that lost the first response needs. A rejection is only a SHOULD violation,
 // because it leaves the outcome unknown rather than wrong.
-func wantRepeated(w *harness.Producer, p model.Partition, req *kmsg.EndTxnRequest) {
+func wantEndTxnRetrySucceeds(w *harness.Producer, p model.Partition, req *kmsg.EndTxnRequest) {
 	r := w.SendEndTxn(req)
 	if !w.T.ExpectAs(harness.Should, r.OK(), p, -1, "retried EndTxn: NONE", r.String()) || req.Version < 5 {
 		return
@@ -48,48 +48,48 @@ func wantRepeated(w *harness.Producer, p model.Partition, req *kmsg.EndTxnReques
 		fmt.Sprintf("pid %d/%d", resp.ProducerID, resp.ProducerEpoch))
 }
 
-// leavings is the number of commit-and-disconnect rounds.
-const leavings = 3
+// disconnectRounds is the number of commit-and-disconnect rounds.
+const disconnectRounds = 3
 
-// commitAndLeave sends commits and disconnects before each response. It then
+// commitAndDisconnect sends commits and disconnects before each response. It then
 // fences the producer to resolve any transaction that is still open.
-func commitAndLeave(t *harness.T) {
+func commitAndDisconnect(t *harness.T) {
 	ps, name := t.NewPartitions(4), t.NewTransactionalID()
-	visible, committed, whole := map[model.Partition][]int64{}, 0, true
-	for n := range leavings {
+	visible, committed, atomic := map[model.Partition][]int64{}, 0, true
+	for n := range disconnectRounds {
 		w := t.NewProducerWithID(name, harness.DefaultTxnTimeout)
 		bases, before := map[model.Partition]int64{}, map[model.Partition]int{}
 		for _, p := range ps {
 			bases[p], before[p] = w.Write(p, 1), t.CountMarkers(p, w.ID)
 		}
 		w.CommitAndDisconnect()
-		if n == leavings-1 && committed == 0 { // InitProducerId may have overtaken every commit so far
+		if n == disconnectRounds-1 && committed == 0 { // InitProducerId may have overtaken every commit so far
 			t.WaitUntil(t.Scale(harness.PropagationTimeout), "a disconnected client's commit", func() bool { return t.CountMarkers(ps[0], w.ID) > before[ps[0]] })
 		}
 		t.NewProducerWithID(name, harness.DefaultTxnTimeout)
 		for _, p := range ps {
 			t.WaitMarker(p, w.ID, before[p]+1)
 		}
-		fate, same := wantSameEnd(t, ps, bases)
-		whole = whole && same
-		if fate == model.Committed {
+		outcome, same := wantSameOutcome(t, ps, bases)
+		atomic = atomic && same
+		if outcome == model.Committed {
 			committed++
 			for _, p := range ps {
 				visible[p] = append(visible[p], bases[p])
 			}
 		}
 	}
-	t.Precondition(!whole || committed > 0, "none of %d commits from disconnected clients took effect", leavings)
+	t.Precondition(!atomic || committed > 0, "none of %d commits from disconnected clients took effect", disconnectRounds)
 	for _, p := range ps {
 		t.WantEventuallyStable(p) // the last transaction may have been aborted
 		t.WantDelivered(p, 0, visible[p]...)
 	}
 }
 
-// wantSameEnd asserts that a transaction has the same outcome in all partitions,
+// wantSameOutcome asserts that a transaction has the same outcome in all partitions,
 // and returns that outcome.
-func wantSameEnd(t *harness.T, ps []model.Partition, bases map[model.Partition]int64) (one model.TxnOutcome, same bool) {
-	fates, lost := map[model.TxnOutcome]int{}, false
+func wantSameOutcome(t *harness.T, ps []model.Partition, bases map[model.Partition]int64) (outcome model.TxnOutcome, same bool) {
+	outcomes, lost := map[model.TxnOutcome]int{}, false
 	for _, p := range ps {
 		l := t.ReadLog(p)
 		i, ok := l.Find(bases[p])
@@ -98,11 +98,11 @@ func wantSameEnd(t *harness.T, ps []model.Partition, bases map[model.Partition]i
 			lost = true
 			continue
 		}
-		one = l.Outcome(i)
-		fates[one]++
+		outcome = l.Outcome(i)
+		outcomes[outcome]++
 	}
-	same = t.ExpectTxnEnd(t.SafetyClass(), fates[model.Open] > 0, len(fates) == 1 && fates[model.Open] == 0, ps[0], bases[ps[0]],
-		"the same outcome in all partitions of a transaction", fmt.Sprint(fates))
-	t.Notef("%s: the client disconnected after sending a commit, and the transaction was %s", t.TxnVersion, one)
-	return one, same && !lost
+	same = t.ExpectTxnEnd(t.SafetyClass(), outcomes[model.Open] > 0, len(outcomes) == 1 && outcomes[model.Open] == 0, ps[0], bases[ps[0]],
+		"the same outcome in all partitions of a transaction", fmt.Sprint(outcomes))
+	t.Notef("%s: the client disconnected after sending a commit, and the transaction was %s", t.TxnVersion, outcome)
+	return outcome, same && !lost
 }

@@ -72,7 +72,7 @@ var Cases = []*harness.Case{
 		Precondition: "the broker responded to WriteTxnMarkers",
 		Log:          "0 committed | 1 commit | 2 abort for an unknown producer",
 		Requires:     []harness.Prerequisite{harness.RequiresAPI(kmsg.WriteTxnMarkers, 0), harness.RequiresAdmin},
-		Run:          foreignMarker,
+		Run:          unknownProducerMarker,
 	},
 	{
 		ID: "M-08", Name: "end-retry", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
@@ -93,6 +93,6 @@ var Cases = []*harness.Case{
 		Consequence:  "a transaction is committed in one partition and aborted in another",
 		Precondition: "each EndTxn was sent, its connection closed without reading the response, and the producer then fenced; at least one commit took effect",
 		Log:          "in 4 partitions, in each round: data | marker",
-		Run:          commitAndLeave,
+		Run:          commitAndDisconnect,
 	},
 }

@@ -74,8 +74,8 @@ func staleMarkers(t *harness.T) {
 	lowEpoch, lowCoordinator := m, m
 	lowEpoch.Epoch--
 	lowCoordinator.CoordinatorEpoch--
-	if wantStale(t, p, "stale producer epoch", lowEpoch, kerr.InvalidProducerEpoch) &&
-		wantStale(t, p, "stale coordinator epoch", lowCoordinator, kerr.TransactionCoordinatorFenced) {
+	if wantMarkerRejected(t, p, "stale producer epoch", lowEpoch, kerr.InvalidProducerEpoch) &&
+		wantMarkerRejected(t, p, "stale coordinator epoch", lowCoordinator, kerr.TransactionCoordinatorFenced) {
 		a := t.FetchCommitted(p, 0)
 		t.WantHighWatermark(a, high)
 		t.WantLSO(a, first)
@@ -85,25 +85,25 @@ func staleMarkers(t *harness.T) {
 	t.WantDelivered(p, 0, 0)
 }
 
-// wantStale asserts that the marker is rejected with want. It reports whether
+// wantMarkerRejected asserts that the marker is rejected with want. It reports whether
 // the marker was rejected with any error.
-func wantStale(t *harness.T, p model.Partition, what string, m harness.AdminMarker, want *kerr.Error) (refused bool) {
+func wantMarkerRejected(t *harness.T, p model.Partition, what string, m harness.AdminMarker, want *kerr.Error) (rejected bool) {
 	r := t.TryAbortMarker(p, m)
 	t.Expect(r.Code == want.Code, p, -1, "WriteTxnMarkers with a "+what+": "+want.Message, r.String())
 	return !r.OK()
 }
 
-// nobody is far above any sequentially allocated producer ID.
-const nobody = int64(1) << 60
+// unknownProducerIDBase is far above any sequentially allocated producer ID.
+const unknownProducerIDBase = int64(1) << 60
 
-// foreignMarker writes a marker for an unallocated producer ID.
-func foreignMarker(t *harness.T) {
+// unknownProducerMarker writes a marker for an unallocated producer ID.
+func unknownProducerMarker(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	w.Write(p, 1)
 	w.Commit()
 	t.TryWaitStable(p)
 	var r harness.Response
-	id := nobody + t.Rand.Int64N(1<<40)
+	id := unknownProducerIDBase + t.Rand.Int64N(1<<40)
 	t.WithPossibleMarker(p, id, func() { r = t.TryAbortMarker(p, harness.AdminMarker{ProducerID: id}) })
 	t.PreconditionCause(harness.CauseUnavailable, r.Exchange != nil, "no response")
 	t.Notef("%s: WriteTxnMarkers for an unknown producer ID returned %s; markers in the log: %d", t.TxnVersion, r, t.CountMarkers(p, id))

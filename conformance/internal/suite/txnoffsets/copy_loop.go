@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-var familyOLoop = []*harness.Case{
+var copyLoopCases = []*harness.Case{
 	{
 		ID: "O-08", Name: "read-process-write", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, Limit: 4 * time.Minute,
 		Requirement:  "workers that copy their input in transactions, and resume from the group's offsets after aborts and crashes, copy each record exactly once",
@@ -22,46 +22,46 @@ var familyOLoop = []*harness.Case{
 		Precondition: "enough transactions were committed, aborted, and left open by a crash",
 		Log:          "three inputs: committed and aborted records | two outputs: each committed record once, read during and after the copy",
 		KnownBugs:    "Tansu 0.6.0 and librdkafka's mock cluster, where workers reprocess input",
-		Requires:     offsetNeeds(harness.RequireStableVersion), Run: readProcessWrite,
+		Requires:     offsetPrerequisites(harness.RequireStableVersion), Run: readProcessWrite,
 	},
 }
 
 // Workload parameters for O-08.
 const (
-	copiers   = 3
-	copyRuns  = 8  // transactions per input; every fourth is aborted
-	copyMost  = 10 // maximum records per worker transaction
-	copyBytes = 4 << 10
-	copyLeast = 3 // minimum each of commits, aborts and crashes, across all workers
-	copyTime  = 30 * time.Second
+	copiers       = 3
+	inputTxns     = 8  // transactions per input; every fourth is aborted
+	maxTxnRecords = 10 // maximum records per worker transaction
+	copyBytes     = 4 << 10
+	minPerOutcome = 3 // minimum each of commits, aborts and crashes, across all workers
+	copyTime      = 30 * time.Second
 
-	copyRunsExtended = 112
-	copyMostExtended = 40
+	inputTxnsExtended     = 112
+	maxTxnRecordsExtended = 40
 )
 
-// copying is the state shared by the workers of O-08.
-type copying struct {
-	t       *harness.T
-	g       *harness.Group
-	out     []outputOf
-	runs    int
-	most    int
-	until   time.Time
-	working atomic.Int32
+// copyJob is the state shared by the workers of O-08.
+type copyJob struct {
+	t          *harness.T
+	g          *harness.Group
+	out        []output
+	txns       int
+	maxRecords int
+	deadline   time.Time
+	working    atomic.Int32
 
 	commits, aborts, crashes atomic.Int32
 }
 
 func readProcessWrite(t *harness.T) {
-	c := &copying{t: t, g: t.NewGroup(), runs: copyRuns, most: copyMost}
+	c := &copyJob{t: t, g: t.NewGroup(), txns: inputTxns, maxRecords: maxTxnRecords}
 	if t.Options().Profile.Includes(harness.Extended) {
-		c.runs, c.most = copyRunsExtended, copyMostExtended
+		c.txns, c.maxRecords = inputTxnsExtended, maxTxnRecordsExtended
 	}
 	for _, p := range t.NewPartitions(2) {
-		c.out = append(c.out, outputOf{p: p})
+		c.out = append(c.out, output{p: p})
 	}
 	workers := c.workers()
-	c.until = time.Now().Add(t.Scale(copyTime))
+	c.deadline = time.Now().Add(t.Scale(copyTime))
 	c.working.Store(copiers)
 	var all []func()
 	for _, w := range workers {
@@ -75,7 +75,7 @@ func readProcessWrite(t *harness.T) {
 		all = append(all, func() { o.during = follow(t, o.p, func() bool { return c.working.Load() == 0 }) })
 	}
 	t.Concurrently(all...)
-	c.witness(workers)
+	c.checkPrecondition(workers)
 
 	want := wantedCopies(workers)
 	t.Notef("%d records were copied in %d transactions; %d others were aborted, and %d left open by a crash",
@@ -83,28 +83,28 @@ func readProcessWrite(t *harness.T) {
 	for i := range c.out {
 		c.out[i].after = follow(t, c.out[i].p, func() bool { return true })
 	}
-	c.wantEachOnce("a consumer reading during the copy", want, func(o outputOf) []harness.Record { return o.during })
-	c.wantEachOnce("a consumer reading after the copy", want, func(o outputOf) []harness.Record { return o.after })
+	c.wantEachOnce("a consumer reading during the copy", want, func(o output) []harness.Record { return o.during })
+	c.wantEachOnce("a consumer reading after the copy", want, func(o output) []harness.Record { return o.after })
 	for _, w := range workers {
 		w.wantPosition("at the end")
 	}
 }
 
-// witness requires enough commits, aborts and crashes. A worker that fetched a
+// checkPrecondition requires enough commits, aborts and crashes. A worker that fetched a
 // wrong group offset also satisfies the precondition, because that finding is
 // conclusive.
-func (c *copying) witness(workers []*copier) {
-	if slices.ContainsFunc(workers, func(k *copier) bool { return k.astray > 0 }) {
+func (c *copyJob) checkPrecondition(workers []*copier) {
+	if slices.ContainsFunc(workers, func(k *copier) bool { return k.wrongOffsets > 0 }) {
 		c.t.Precondition(true, "")
 		return
 	}
 	for what, n := range map[string]int32{"committed": c.commits.Load(), "aborted": c.aborts.Load(), "left open by a crash": c.crashes.Load()} {
-		c.t.Precondition(n >= copyLeast, "only %d transactions were %s in %v", n, what, c.t.Scale(copyTime))
+		c.t.Precondition(n >= minPerOutcome, "only %d transactions were %s in %v", n, what, c.t.Scale(copyTime))
 	}
 }
 
 // workers creates the workers and fills an input partition for each.
-func (c *copying) workers() []*copier {
+func (c *copyJob) workers() []*copier {
 	workers := make([]*copier, copiers)
 	var all []func()
 	for i := range workers {
@@ -112,9 +112,9 @@ func (c *copying) workers() []*copier {
 		workers[i] = c.copier(i, b)
 		a := b.NewProducer()
 		all = append(all, func() {
-			for n := range c.runs {
-				a.Write(c.most)
-				a.Write(c.most)
+			for n := range c.txns {
+				a.Write(c.maxRecords)
+				a.Write(c.maxRecords)
 				a.FinishNoWait(n%4 != 2)
 			}
 			b.WaitMarkers(a)
@@ -129,74 +129,74 @@ func (c *copying) workers() []*copier {
 
 // wantEachOnce asserts that a consumer of the outputs received each copy in want
 // exactly once, and nothing else.
-func (c *copying) wantEachOnce(who string, want []string, read func(outputOf) []harness.Record) {
+func (c *copyJob) wantEachOnce(consumer string, want []string, read func(output) []harness.Record) {
 	seen := map[string]string{} // location of each copy's first occurrence
 	for _, o := range c.out {
 		for _, d := range read(o) {
-			value, place := string(d.Value), fmt.Sprintf("%s@%d", o.p, d.Offset)
+			value, location := string(d.Value), fmt.Sprintf("%s@%d", o.p, d.Offset)
 			if first, twice := seen[value]; twice {
-				c.t.Expect(false, o.p, d.Offset, who+" receives each copied record once", fmt.Sprintf("the copy of %s is at %s and at %s", value, first, place))
+				c.t.Expect(false, o.p, d.Offset, consumer+" receives each copied record once", fmt.Sprintf("the copy of %s is at %s and at %s", value, first, location))
 				continue
 			}
-			seen[value] = place
+			seen[value] = location
 		}
 	}
 	for _, value := range want {
 		if _, ok := seen[value]; !ok {
-			c.t.Expect(false, c.out[0].p, -1, who+" receives every copied record", fmt.Sprintf("the copy of %s, which was committed, is missing", value))
+			c.t.Expect(false, c.out[0].p, -1, consumer+" receives every copied record", fmt.Sprintf("the copy of %s, which was committed, is missing", value))
 		}
 		delete(seen, value)
 	}
-	for value, place := range seen {
-		c.t.Expect(false, c.out[0].p, -1, who+" receives only committed copies", fmt.Sprintf("%s has the copy of %s", place, value))
+	for value, location := range seen {
+		c.t.Expect(false, c.out[0].p, -1, consumer+" receives only committed copies", fmt.Sprintf("%s has the copy of %s", location, value))
 	}
 }
 
-// outputOf is an output partition and the records consumed from it during and
+// output is an output partition and the records consumed from it during and
 // after the copy.
-type outputOf struct {
+type output struct {
 	p             model.Partition
 	during, after []harness.Record
 }
 
 // copier is a worker that copies one input.
 type copier struct {
-	*copying
+	*copyJob
 	index int
 	in    *harness.ExpectedLog
 	end   int64 // offset after the input's last committed record
 	w     *harness.Producer
 	rand  *rand.Rand
 
-	position int64 // input offset at which the next transaction starts
-	done     int64 // expected group offset, given the committed transactions
-	astray   int   // number of times the group offset was wrong
+	position     int64 // input offset at which the next transaction starts
+	committed    int64 // expected group offset, given the committed transactions
+	wrongOffsets int   // number of times the group offset was wrong
 }
 
-// straying is the number of wrong group offsets after which a worker stops.
+// maxWrongOffsets is the number of wrong group offsets after which a worker stops.
 // Until then it resumes from them, so that their effect shows in the output.
-const straying = 3
+const maxWrongOffsets = 3
 
-func (c *copying) copier(index int, in *harness.ExpectedLog) *copier {
+func (c *copyJob) copier(index int, in *harness.ExpectedLog) *copier {
 	return &copier{
-		copying: c, index: index, in: in, w: c.t.NewProducer(), done: wire.NoOffset,
+		copyJob: c, index: index, in: in, w: c.t.NewProducer(), committed: wire.NoOffset,
 		rand: rand.New(rand.NewPCG(c.t.Rand.Uint64(), uint64(index))),
 	}
 }
 
-// course is the way a worker's transaction ends.
-type course int8
+// txnEnding is the way a worker's transaction ends.
+type txnEnding int8
 
 const (
-	thenCommit course = iota
-	thenAbort         // abort, then resume from the group offset
-	crashEarly        // crash after writing records, before TxnOffsetCommit
-	crashLate         // crash with the offset pending
-	crashAfter        // crash right after the commit is acknowledged
+	thenCommit txnEnding = iota
+	thenAbort            // abort, then resume from the group offset
+	crashEarly           // crash after writing records, before TxnOffsetCommit
+	crashLate            // crash with the offset pending
+	crashAfter           // crash right after the commit is acknowledged
 )
 
-// courses is sampled uniformly, so repeated entries are more likely.
-var courses = []course{
+// txnEndings is sampled uniformly, so repeated entries are more likely.
+var txnEndings = []txnEnding{
 	thenCommit, thenCommit, thenCommit, thenCommit, thenCommit, thenCommit,
 	thenAbort, thenAbort, crashEarly, crashLate, crashAfter,
 }
@@ -204,13 +204,13 @@ var courses = []course{
 // copyAll copies until the input ends, the deadline passes or too many group
 // offsets were wrong.
 func (k *copier) copyAll() {
-	for k.position < k.end && k.astray < straying && time.Now().Before(k.until) {
-		k.copySome(courses[k.rand.IntN(len(courses))])
+	for k.position < k.end && k.wrongOffsets < maxWrongOffsets && time.Now().Before(k.deadline) {
+		k.copySome(txnEndings[k.rand.IntN(len(txnEndings))])
 	}
 }
 
 // copySome copies a few records in one transaction.
-func (k *copier) copySome(how course) {
+func (k *copier) copySome(how txnEnding) {
 	next := k.write(k.read())
 	if how != crashEarly {
 		k.w.CommitOffset(k.g, k.in.Partition, next)
@@ -219,7 +219,7 @@ func (k *copier) copySome(how course) {
 	case thenCommit:
 		k.w.EndTxn(true)
 		k.commits.Add(1)
-		k.position, k.done = next, next
+		k.position, k.committed = next, next
 		return
 	case thenAbort:
 		k.w.EndTxn(false)
@@ -227,18 +227,18 @@ func (k *copier) copySome(how course) {
 	case crashAfter:
 		k.w.EndTxn(true)
 		k.commits.Add(1)
-		k.done = next
+		k.committed = next
 		k.w = k.w.Fence()
 	case crashEarly, crashLate:
 		k.crashes.Add(1)
 		k.w = k.w.Fence()
 	}
 	if !k.wantPosition("after a transaction that " + how.String()) {
-		k.astray++
+		k.wrongOffsets++
 	}
 }
 
-func (c course) String() string {
+func (c txnEnding) String() string {
 	switch c {
 	case thenCommit, crashAfter:
 		return "was committed"
@@ -252,13 +252,13 @@ func (c course) String() string {
 // wantPosition seeks to the group's offset and asserts that it matches the
 // worker's last committed transaction.
 func (k *copier) wantPosition(when string) bool {
-	got := settledOffset(k.g, k.in.Partition)
+	got := waitStableOffset(k.g, k.in.Partition)
 	if got.Code != 0 && !got.Is(wire.NoOffset) {
 		k.t.StopRejected("OffsetFetch for "+k.g.Name, kmsg.NewPtrOffsetFetchRequest(), got.Code)
 	}
 	k.position = max(got.Offset, 0)
-	return k.t.Expect(got.Is(k.done), k.in.Partition, -1,
-		fmt.Sprintf("%s, OffsetFetch: %s, as committed", when, wire.GroupOffset{Offset: k.done}), got.String())
+	return k.t.Expect(got.Is(k.committed), k.in.Partition, -1,
+		fmt.Sprintf("%s, OffsetFetch: %s, as committed", when, wire.GroupOffset{Offset: k.committed}), got.String())
 }
 
 // read returns the next few records of the input.
@@ -272,7 +272,7 @@ func (k *copier) read() []harness.Record {
 		case err != nil:
 			k.t.Inconclusivef("reading %s at %d: %v", k.in.Partition, k.position, err)
 		case len(records) > 0:
-			return records[:min(len(records), 1+k.rand.IntN(k.most))]
+			return records[:min(len(records), 1+k.rand.IntN(k.maxRecords))]
 		case a.End() > k.position:
 			k.position = a.End() // aborted records and markers
 		case time.Now().After(deadline):
@@ -306,7 +306,7 @@ func (k *copier) copyOf(offset int64) string { return fmt.Sprintf("%s@%d", k.in.
 func wantedCopies(workers []*copier) []string {
 	var want []string
 	for _, k := range workers {
-		for _, offset := range k.in.Visible(0, k.done) {
+		for _, offset := range k.in.Visible(0, k.committed) {
 			want = append(want, k.copyOf(offset))
 		}
 	}

@@ -12,8 +12,8 @@ import (
 )
 
 func pendingInvisible(t *harness.T) {
-	o := pendingAfter(t, plainOffset)
-	loose := o.g.Offset(o.p, false)
+	o := newPendingCommit(t, plainOffset)
+	unguarded := o.g.Offset(o.p, false)
 	var stable wire.GroupOffset
 	if t.SupportsRequireStable() {
 		stable = o.g.Offset(o.p, true)
@@ -22,7 +22,7 @@ func pendingInvisible(t *harness.T) {
 	}
 	t.Precondition(o.before.Is(plainOffset), "the group's offset was read back as %s", o.before)
 	t.Precondition(o.WithinTxnTimeout(), "the transaction timeout of %v expired", o.TxnTimeout)
-	o.wantInvisible(harness.Must, loose)
+	o.wantInvisible(harness.Must, unguarded)
 	if t.SupportsRequireStable() {
 		o.wantUnstable(stable)
 	}
@@ -30,9 +30,9 @@ func pendingInvisible(t *harness.T) {
 }
 
 func firstPending(t *harness.T) {
-	o := pendingAfter(t, wire.NoOffset)
-	loose, stable := o.g.Offset(o.p, false), o.g.Offset(o.p, true)
-	o.wantInvisible(harness.Should, loose)
+	o := newPendingCommit(t, wire.NoOffset)
+	unguarded, stable := o.g.Offset(o.p, false), o.g.Offset(o.p, true)
+	o.wantInvisible(harness.Should, unguarded)
 	o.wantUnstable(stable)
 	o.finish(false)
 }
@@ -50,7 +50,7 @@ func otherStable(t *harness.T) {
 }
 
 func pendingTimesOut(t *harness.T) {
-	o := pendingBriefly(t, t.Scale(harness.ShortTxnTimeout))
+	o := pendingWithTimeout(t, t.Scale(harness.ShortTxnTimeout))
 	if o == nil {
 		return
 	}
@@ -69,13 +69,13 @@ func pendingTimesOut(t *harness.T) {
 	t.ExpectAs(harness.Must, got.Is(plainOffset), o.p, -1, fmt.Sprintf("OffsetFetch after a transaction with offset %d timed out: offset %d", o.value, plainOffset), got.String())
 }
 
-// pendingBriefly creates a pending offset in a transaction with the given
+// pendingWithTimeout creates a pending offset in a transaction with the given
 // timeout. If the timeout expires before the offset is observed, it retries with
 // a longer one. If the cluster does not report the offset as pending, it fails
 // the precondition and returns nil.
-func pendingBriefly(t *harness.T, timeout time.Duration) *pending {
+func pendingWithTimeout(t *harness.T, timeout time.Duration) *pendingCommit {
 	for ; ; timeout *= 4 {
-		o := pendingSoon(t, plainOffset, t.NewProducerWithID(t.NewTransactionalID(), timeout))
+		o := preparePendingCommit(t, plainOffset, t.NewProducerWithID(t.NewTransactionalID(), timeout))
 		if r := o.TryCommitOffset(o.g, o.p, o.value, nil); !r.OK() {
 			o.RequireTimedOut("TxnOffsetCommit", r)
 			continue
@@ -92,9 +92,9 @@ func pendingBriefly(t *harness.T, timeout time.Duration) *pending {
 	}
 }
 
-func offsetsByEnd(t *harness.T) {
+func offsetsAfterEndTxn(t *harness.T) {
 	for _, commit := range []bool{true, false} {
-		o := pendingAfter(t, plainOffset)
+		o := newPendingCommit(t, plainOffset)
 		t.Precondition(o.before.Is(plainOffset), "the group's offset was read back as %s", o.before)
 		o.finish(commit)
 	}
@@ -105,7 +105,7 @@ const firstOffset int64 = 7
 
 func firstOffsets(t *harness.T) {
 	p, w, other := t.NewPartition(), t.NewProducer(), t.NewProducer()
-	for i, beside := range []func(){
+	for i, setup := range []func(){
 		func() {},
 		func() { w.Write(p, 1) }, // with a record, as in a read-process-write loop
 		func() { // another producer's transaction is open in the same partition
@@ -117,9 +117,9 @@ func firstOffsets(t *harness.T) {
 			other.EndTxn(true)
 		},
 	} {
-		o := pendingSoon(t, wire.NoOffset, w)
+		o := preparePendingCommit(t, wire.NoOffset, w)
 		o.value = firstOffset
-		beside()
+		setup()
 		o.CommitOffset(o.g, o.p, o.value)
 		if !o.finish(true) {
 			return
@@ -131,7 +131,7 @@ func firstOffsets(t *harness.T) {
 }
 
 // next commits the following offset for the same group in a new transaction.
-func (o *pending) next() {
+func (o *pendingCommit) next() {
 	o.before = wire.GroupOffset{Offset: o.value}
 	o.value++
 	o.CommitOffset(o.g, o.p, o.value)
@@ -150,7 +150,7 @@ func plainAfterPending(t *harness.T) {
 	g.Commit(p, orderPlain)
 	open := w.WithinTxnTimeout()
 	w.EndTxn(true)
-	got := settledOffset(g, p)
+	got := waitStableOffset(g, p)
 	t.Precondition(open, "the transaction timeout of %v expired before EndTxn", w.TxnTimeout)
 	if !t.ExpectAs(harness.Must, got.Is(orderPending) || got.Is(orderPlain), p, -1,
 		fmt.Sprintf("OffsetFetch after TxnOffsetCommit of %d, OffsetCommit of %d and EndTxn(commit): either offset", orderPending, orderPlain), got.String()) {
@@ -165,47 +165,47 @@ func plainAfterPending(t *harness.T) {
 			t.ExpectAs(class, again == got, p, -1, fmt.Sprintf("repeated OffsetFetch: %s", got), again.String())
 		}
 	}
-	t.Notef("after TxnOffsetCommit, OffsetCommit and EndTxn(commit), the group keeps %s", which(got.Offset))
+	t.Notef("after TxnOffsetCommit, OffsetCommit and EndTxn(commit), the group keeps %s", describeOffset(got.Offset))
 }
 
-func which(offset int64) string {
+func describeOffset(offset int64) string {
 	if offset == orderPlain {
 		return "the non-transactional offset"
 	}
 	return "the transactional offset"
 }
 
-// staleMember lists the errors that a cluster may return for TxnOffsetCommit
+// staleMemberErrors lists the errors that a cluster may return for TxnOffsetCommit
 // from a stale or unknown member.
-var staleMember = []*kerr.Error{kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.FencedInstanceID}
+var staleMemberErrors = []*kerr.Error{kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.FencedInstanceID}
 
 func staleMembers(t *harness.T) {
 	p, g, w := t.NewPartition(), t.NewGroup(), t.NewProducer()
 	const instance = "a"
 	m := g.JoinStatic(instance, p)
 	defer func() { m.Leave() }()
-	right := w.TryCommitOffset(g, p, pendingOffset, m)
-	if !right.OK() {
-		right.Stop(t, "TxnOffsetCommit from a member of "+g.Name)
+	valid := w.TryCommitOffset(g, p, pendingOffset, m)
+	if !valid.OK() {
+		valid.Stop(t, "TxnOffsetCommit from a member of "+g.Name)
 	}
 	t.Precondition(true, "")
-	refused := func(what string, by *harness.Member) {
-		t.WantRejected(p, "TxnOffsetCommit from "+what, w.TryCommitOffset(g, p, pendingOffset+1, by), staleMember)
+	wantRejected := func(what string, by *harness.Member) {
+		t.WantRejected(p, "TxnOffsetCommit from "+what, w.TryCommitOffset(g, p, pendingOffset+1, by), staleMemberErrors)
 	}
-	refused("another generation", &harness.Member{Group: g, ID: m.ID, Generation: m.Generation + 1, InstanceID: m.InstanceID})
-	refused("an unknown member", &harness.Member{Group: g, ID: "nobody", Generation: m.Generation, InstanceID: nil})
+	wantRejected("another generation", &harness.Member{Group: g, ID: m.ID, Generation: m.Generation + 1, InstanceID: m.InstanceID})
+	wantRejected("an unknown member", &harness.Member{Group: g, ID: "nobody", Generation: m.Generation, InstanceID: nil})
 	old := m
 	m = g.JoinStatic(instance, p)
 	if old.ID == m.ID {
 		t.Notef("a static member keeps its member ID when it rejoins")
 	} else {
-		refused("a replaced member", old)
+		wantRejected("a replaced member", old)
 	}
 	w.EndTxn(false)
 }
 
-// pending is a group offset sent in a transaction that is still open.
-type pending struct {
+// pendingCommit is a group offset sent in a transaction that is still open.
+type pendingCommit struct {
 	*harness.Producer
 	g      *harness.Group
 	p      model.Partition
@@ -219,17 +219,17 @@ const (
 	pendingOffset int64 = 77
 )
 
-// pendingAfter creates a group with the given committed offset (NoOffset for
+// newPendingCommit creates a group with the given committed offset (NoOffset for
 // none), then sends pendingOffset in a transaction that it leaves open.
-func pendingAfter(t *harness.T, plain int64) *pending {
-	o := pendingSoon(t, plain, t.NewProducer())
+func newPendingCommit(t *harness.T, plain int64) *pendingCommit {
+	o := preparePendingCommit(t, plain, t.NewProducer())
 	o.CommitOffset(o.g, o.p, o.value)
 	return o
 }
 
-// pendingSoon is like newPendingCommit but does not start the transaction.
-func pendingSoon(t *harness.T, plain int64, w *harness.Producer) *pending {
-	o := &pending{Producer: w, g: t.NewGroup(), p: t.NewPartition(), before: wire.GroupOffset{Offset: wire.NoOffset}, value: pendingOffset}
+// preparePendingCommit is like newPendingCommit but does not start the transaction.
+func preparePendingCommit(t *harness.T, plain int64, w *harness.Producer) *pendingCommit {
+	o := &pendingCommit{Producer: w, g: t.NewGroup(), p: t.NewPartition(), before: wire.GroupOffset{Offset: wire.NoOffset}, value: pendingOffset}
 	if plain != wire.NoOffset {
 		o.g.Commit(o.p, plain)
 		o.before = o.g.Offset(o.p, false)
@@ -239,7 +239,7 @@ func pendingSoon(t *harness.T, plain int64, w *harness.Producer) *pending {
 
 // wantInvisible asserts that an OffsetFetch without RequireStable returned the
 // group's previous offset.
-func (o *pending) wantInvisible(class harness.Class, got wire.GroupOffset) {
+func (o *pendingCommit) wantInvisible(class harness.Class, got wire.GroupOffset) {
 	expected := fmt.Sprintf("OffsetFetch while %d is pending: %s", o.value, o.before)
 	switch {
 	case got.Is(o.value):
@@ -254,7 +254,7 @@ func (o *pending) wantInvisible(class harness.Class, got wire.GroupOffset) {
 // wantUnstable asserts that an OffsetFetch with RequireStable returned
 // UNSTABLE_OFFSET_COMMIT. Any other error only blocks the consumer, so it is a
 // SHOULD violation.
-func (o *pending) wantUnstable(got wire.GroupOffset) {
+func (o *pendingCommit) wantUnstable(got wire.GroupOffset) {
 	expected := fmt.Sprintf("OffsetFetch for stable offsets while %d is pending: UNSTABLE_OFFSET_COMMIT, offset -1", o.value)
 	class := harness.Should
 	if got.Code == 0 {
@@ -264,7 +264,7 @@ func (o *pending) wantUnstable(got wire.GroupOffset) {
 }
 
 // finish ends the transaction and checks the group's resulting offset.
-func (o *pending) finish(commit bool) bool {
+func (o *pendingCommit) finish(commit bool) bool {
 	want, end := o.before.Offset, "an abort"
 	if commit {
 		want, end = o.value, "a commit"
@@ -295,9 +295,9 @@ func wantOffset(g *harness.Group, p model.Partition, before, want int64, after s
 	return false
 }
 
-// settledOffset waits until the group has no pending offset for p, then returns
+// waitStableOffset waits until the group has no pending offset for p, then returns
 // its committed offset.
-func settledOffset(g *harness.Group, p model.Partition) wire.GroupOffset {
+func waitStableOffset(g *harness.Group, p model.Partition) wire.GroupOffset {
 	t := g.T
 	var got wire.GroupOffset
 	if !t.WaitUntil(t.Scale(harness.SettleTimeout), "a stable offset of "+g.Name, func() bool {

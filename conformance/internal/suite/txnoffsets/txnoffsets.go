@@ -13,17 +13,17 @@ import (
 )
 
 // Cases lists the scenarios of family O.
-var Cases = slices.SortedFunc(slices.Values(slices.Concat(familyOPending, familyOEnd, familyOLoop)), func(a, b *harness.Case) int { return cmp.Compare(a.ID, b.ID) })
+var Cases = slices.SortedFunc(slices.Values(slices.Concat(pendingOffsetCases, endTxnCases, copyLoopCases)), func(a, b *harness.Case) int { return cmp.Compare(a.ID, b.ID) })
 
-// offsetNeeds returns the APIs that transactional offset commits require,
+// offsetPrerequisites returns the APIs that transactional offset commits require,
 // including the given minimum OffsetFetch version.
-func offsetNeeds(fetched int16) []harness.Prerequisite {
+func offsetPrerequisites(offsetFetchVersion int16) []harness.Prerequisite {
 	return []harness.Prerequisite{
-		harness.RequiresAPI(kmsg.AddOffsetsToTxn, 0), harness.RequiresAPI(kmsg.TxnOffsetCommit, 0), harness.RequiresAPI(kmsg.OffsetCommit, 2), harness.RequiresAPI(kmsg.OffsetFetch, fetched),
+		harness.RequiresAPI(kmsg.AddOffsetsToTxn, 0), harness.RequiresAPI(kmsg.TxnOffsetCommit, 0), harness.RequiresAPI(kmsg.OffsetCommit, 2), harness.RequiresAPI(kmsg.OffsetFetch, offsetFetchVersion),
 	}
 }
 
-var familyOPending = []*harness.Case{
+var pendingOffsetCases = []*harness.Case{
 	{
 		ID: "O-01", Name: "pending-invisible", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
 		Requirement:  "OffsetFetch does not return a pending transactional offset, and returns UNSTABLE_OFFSET_COMMIT if stable offsets are required",
@@ -31,7 +31,7 @@ var familyOPending = []*harness.Case{
 		Precondition: "offset 42 was read back before 77 was pending, and the transaction stayed open until both responses arrived",
 		Log:          "group: 42 committed | 77 in an open transaction",
 		KnownBugs:    "Krabka 0.4.0, Tansu 0.6.0 and librdkafka's mock cluster do not report that an offset is pending",
-		Requires:     offsetNeeds(harness.MinOffsetFetchVersion), Run: pendingInvisible,
+		Requires:     offsetPrerequisites(harness.MinOffsetFetchVersion), Run: pendingInvisible,
 	},
 	{
 		ID: "O-03", Name: "first-ever-pending", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
@@ -40,7 +40,7 @@ var familyOPending = []*harness.Case{
 		Precondition: "the offset was accepted, and the transaction stayed open until the responses arrived",
 		Log:          "group: 77 in an open transaction, its first offset | abort",
 		KnownBugs:    "kfake reports that the group does not exist; Krabka 0.4.0 and Tansu 0.6.0 report no offset",
-		Requires:     offsetNeeds(harness.RequireStableVersion), Run: firstPending,
+		Requires:     offsetPrerequisites(harness.RequireStableVersion), Run: firstPending,
 	},
 	{
 		ID: "O-04", Name: "other-partition-stable", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
@@ -49,7 +49,7 @@ var familyOPending = []*harness.Case{
 		Precondition: "the same response reported the partition with the pending offset as unstable",
 		Log:          "group: p0 at 42, p1 at 43 | p0 at 77 in an open transaction",
 		KnownBugs:    "kfake, where all partitions of the group are unstable",
-		Requires:     offsetNeeds(harness.RequireStableVersion), Run: otherStable,
+		Requires:     offsetPrerequisites(harness.RequireStableVersion), Run: otherStable,
 	},
 	{
 		ID: "O-05", Name: "pending-released-by-timeout", Class: harness.Live, Profile: harness.Standard, Typical: 12 * time.Second, Limit: 2 * time.Minute,
@@ -58,7 +58,7 @@ var familyOPending = []*harness.Case{
 		Precondition: "the offset was pending before the timeout and stayed pending until it expired",
 		Log:          "group: 42 committed | 77 in a transaction that times out",
 		KnownBugs:    "Tansu 0.6.0, where a transaction never times out",
-		Requires:     offsetNeeds(harness.RequireStableVersion), Run: pendingTimesOut,
+		Requires:     offsetPrerequisites(harness.RequireStableVersion), Run: pendingTimesOut,
 	},
 	{
 		ID: "O-07", Name: "stale-member", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
@@ -71,7 +71,7 @@ var familyOPending = []*harness.Case{
 	},
 }
 
-var familyOEnd = []*harness.Case{
+var endTxnCases = []*harness.Case{
 	{
 		ID: "O-02", Name: "commit-and-abort", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "a transactional offset takes effect when the transaction commits, and never if it aborts",
@@ -79,7 +79,7 @@ var familyOEnd = []*harness.Case{
 		Precondition: "each transaction stayed open until EndTxn was sent, and EndTxn was acknowledged",
 		Log:          "group a: 42 committed | 77 in a transaction | commit; group b: the same | abort",
 		KnownBugs:    "librdkafka's mock cluster loses the offsets of committed transactions",
-		Requires:     offsetNeeds(harness.MinOffsetFetchVersion), Run: offsetsByEnd,
+		Requires:     offsetPrerequisites(harness.MinOffsetFetchVersion), Run: offsetsAfterEndTxn,
 	},
 	{
 		ID: "O-06", Name: "plain-vs-pending-order", Class: harness.Info, Profile: harness.Standard, Typical: time.Second,
@@ -88,7 +88,7 @@ var familyOEnd = []*harness.Case{
 		Precondition: "the transaction was open during the non-transactional OffsetCommit, and EndTxn was acknowledged",
 		Log:          "group: 50 in a transaction | 60 committed outside | commit of the transaction",
 		KnownBugs:    "brokers differ in which offset they keep",
-		Requires:     offsetNeeds(harness.RequireStableVersion), Run: plainAfterPending,
+		Requires:     offsetPrerequisites(harness.RequireStableVersion), Run: plainAfterPending,
 	},
 	{
 		ID: "O-09", Name: "offsets-survive-commit", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
@@ -99,6 +99,6 @@ var familyOEnd = []*harness.Case{
 			"for 7 with a record, and with an overlapping transaction, open or ended",
 		KnownBugs: "librdkafka's mock cluster always loses the offset; Tansu 0.6.0 loses the next transaction's " +
 			"offset, and the first offset if another transaction is open in the same partition",
-		Requires: offsetNeeds(harness.MinOffsetFetchVersion), Run: firstOffsets,
+		Requires: offsetPrerequisites(harness.MinOffsetFetchVersion), Run: firstOffsets,
 	},
 }

@@ -32,8 +32,8 @@ func TestWantEachOnce(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			r := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
-				c := &copying{t: tr, out: []outputOf{{p: out[0], after: test.first}, {p: out[1], after: test.second}}}
-				c.wantEachOnce("a consumer", []string{"a", "b", "c"}, func(o outputOf) []harness.Record { return o.after })
+				c := &copyJob{t: tr, out: []output{{p: out[0], after: test.first}, {p: out[1], after: test.second}}}
+				c.wantEachOnce("a consumer", []string{"a", "b", "c"}, func(o output) []harness.Record { return o.after })
 			})
 			var got []string
 			for _, f := range r.Findings {
@@ -48,11 +48,11 @@ func TestWantEachOnce(t *testing.T) {
 // retried.
 func TestStuckPendingOffsetIsRetried(t *testing.T) {
 	t.Parallel()
-	patient := *harnesstest.Find(t, Cases, "O-09")
-	patient.Limit = 5 * time.Minute // allow for a busy machine on top of the wait after each EndTxn
-	r, _ := harnesstest.RunWithFault(t, harnesstest.DelayedOffsetCommits(1500*time.Millisecond), harnesstest.ShortTimeouts, &patient)
+	scenario := *harnesstest.Find(t, Cases, "O-09")
+	scenario.Limit = 5 * time.Minute // allow for a busy machine on top of the wait after each EndTxn
+	r, _ := harnesstest.RunWithFault(t, harnesstest.DelayedOffsetCommits(1500*time.Millisecond), harnesstest.ShortTimeouts, &scenario)
 	require.Equal(t, harness.Warn, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	require.Contains(t, r.Reason, "flaky")
-	r, _ = harnesstest.RunWithFault(t, harnesstest.DelayedOffsetCommits(time.Hour), harnesstest.ShortTimeouts, &patient)
+	r, _ = harnesstest.RunWithFault(t, harnesstest.DelayedOffsetCommits(time.Hour), harnesstest.ShortTimeouts, &scenario)
 	require.Equal(t, harness.Fail, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }

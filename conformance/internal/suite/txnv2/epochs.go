@@ -37,7 +37,7 @@ func epochBump(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	var visible []int64
 	for i := range 5 {
-		before, marked, commit := w.Identity(), t.CountMarkers(p, w.ID), i%2 == 0
+		before, markersBefore, commit := w.Identity(), t.CountMarkers(p, w.ID), i%2 == 0
 		r := w.TryWrite(p, 1)
 		if !t.WantAccepted(p, fmt.Sprintf("Produce with %s from the previous EndTxn response", before), r, harness.FencedProduceErrors) {
 			t.Precondition(true, "")
@@ -51,7 +51,7 @@ func epochBump(t *harness.T) {
 			t.Precondition(true, "")
 			return
 		}
-		t.WaitMarker(p, before.ID, marked+1)
+		t.WaitMarker(p, before.ID, markersBefore+1)
 	}
 	t.TryWaitStable(p)
 	l := t.ReadLog(p)
@@ -113,14 +113,14 @@ func emptyEnds(t *harness.T) {
 		if !emptyEnd(w, p, commit, "after InitProducerId") {
 			return
 		}
-		first, ok := goesOn(w, p, true)
+		first, ok := wantTxnAccepted(w, p, true)
 		if !ok || !emptyEnd(w, p, commit, "after a commit") {
 			return
 		}
-		if _, ok = goesOn(w, p, false); !ok || !emptyEnd(w, p, commit, "after an abort") {
+		if _, ok = wantTxnAccepted(w, p, false); !ok || !emptyEnd(w, p, commit, "after an abort") {
 			return
 		}
-		last, ok := goesOn(w, p, true)
+		last, ok := wantTxnAccepted(w, p, true)
 		if !ok {
 			return
 		}
@@ -152,10 +152,10 @@ func emptyEnd(w *harness.Producer, p model.Partition, commit bool, which string)
 	return false
 }
 
-// goesOn runs a one-record transaction and asserts that the producer is not
+// wantTxnAccepted runs a one-record transaction and asserts that the producer is not
 // fenced.
-func goesOn(w *harness.Producer, p model.Partition, commit bool) (base int64, ok bool) {
-	t, before, marked := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
+func wantTxnAccepted(w *harness.Producer, p model.Partition, commit bool) (base int64, ok bool) {
+	t, before, markersBefore := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
 	r := w.TryWrite(p, 1)
 	if !t.WantAccepted(p, fmt.Sprintf("Produce for %s after an empty transaction", before), r, harness.FencedProduceErrors) {
 		return 0, false
@@ -163,11 +163,11 @@ func goesOn(w *harness.Producer, p model.Partition, commit bool) (base int64, ok
 	if !t.WantAccepted(p, fmt.Sprintf("EndTxn for %s after an empty transaction", before), w.TryEndTxn(commit), harness.FencedEndTxnErrors) {
 		return 0, false
 	}
-	t.WaitMarker(p, before.ID, marked+1)
+	t.WaitMarker(p, before.ID, markersBefore+1)
 	return r.BaseOffset, true
 }
 
-var familyVEpochs = []*harness.Case{
+var epochCases = []*harness.Case{
 	{
 		ID: "V-07", Name: "epoch-exhaustion", Class: harness.Must, Profile: harness.Soak, Typical: 4 * time.Minute, Limit: 30 * time.Minute,
 		Requirement:  "a producer that exhausts its epochs receives a new producer ID and continues",
@@ -187,14 +187,14 @@ const epochsLeft = 8
 func exhaustEpochs(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	for old := w.Identity(); w.ID == old.ID && w.Epoch < lastEpoch-epochsLeft; old = w.Identity() {
-		if !wantNext(w, p, old) {
+		if !wantInitBump(w, p, old) {
 			t.Precondition(true, "")
 			return
 		}
 	}
 	ids, offsets := []int64{w.ID}, []int64{}
 	for range 2 * epochsLeft {
-		base, ok := runsInNewEpoch(w, p)
+		base, ok := commitAndBump(w, p)
 		if !ok {
 			t.Precondition(true, "")
 			return
@@ -213,19 +213,19 @@ func exhaustEpochs(t *harness.T) {
 	t.WantDelivered(p, 0, offsets...)
 }
 
-// wantNext asserts that InitProducerId returns a higher epoch or a new producer
+// wantInitBump asserts that InitProducerId returns a higher epoch or a new producer
 // ID.
-func wantNext(w *harness.Producer, p model.Partition, old harness.ProducerIdentity) bool {
+func wantInitBump(w *harness.Producer, p model.Partition, old harness.ProducerIdentity) bool {
 	if !w.T.WantAccepted(p, "InitProducerId after "+old.String(), w.TryInit(), harness.FencedInitErrors) {
 		return false
 	}
 	return w.T.Expect(w.Epoch >= 0 && (w.ID != old.ID || w.Epoch > old.Epoch), p, -1, "an epoch above "+old.String()+", or another producer ID", w.Identity().String())
 }
 
-// runsInNewEpoch commits a one-record transaction and bumps the epoch. ok is
+// commitAndBump commits a one-record transaction and bumps the epoch. ok is
 // false if the producer was fenced or the bump failed.
-func runsInNewEpoch(w *harness.Producer, p model.Partition) (base int64, ok bool) {
-	t, before, marked := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
+func commitAndBump(w *harness.Producer, p model.Partition) (base int64, ok bool) {
+	t, before, markersBefore := w.T, w.Identity(), w.T.CountMarkers(p, w.ID)
 	if w.TxnVersion < harness.TV2 && !t.WantAccepted(p, "AddPartitionsToTxn for "+before.String(), w.TryAddPartitions(p), harness.FencedEndTxnErrors) {
 		return 0, false
 	}
@@ -237,9 +237,9 @@ func runsInNewEpoch(w *harness.Producer, p model.Partition) (base int64, ok bool
 	if !t.WantAccepted(p, "EndTxn for "+before.String(), end, harness.FencedEndTxnErrors) {
 		return 0, false
 	}
-	t.WaitMarker(p, before.ID, marked+1)
+	t.WaitMarker(p, before.ID, markersBefore+1)
 	if w.TxnVersion < harness.TV2 {
-		return r.BaseOffset, wantNext(w, p, before)
+		return r.BaseOffset, wantInitBump(w, p, before)
 	}
 	return r.BaseOffset, wantBump(w, p, before, end)
 }

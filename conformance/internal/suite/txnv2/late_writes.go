@@ -12,11 +12,11 @@ import (
 // transaction and then with a transaction open in another partition.
 func unregisteredWrites(t *harness.T) {
 	ps, w := t.NewPartitions(2), t.NewProducer()
-	if !wantUnregistered(w, ps[0], "with no transaction open") {
+	if !wantUnregisteredRejected(w, ps[0], "with no transaction open") {
 		return
 	}
 	first, id := w.Write(ps[0], 1), w.ID
-	if !wantUnregistered(w, ps[1], "with a transaction open in another partition") {
+	if !wantUnregisteredRejected(w, ps[1], "with a transaction open in another partition") {
 		return
 	}
 	w.Commit()
@@ -25,10 +25,10 @@ func unregisteredWrites(t *harness.T) {
 	t.WantDelivered(ps[0], 0, first)
 }
 
-// wantUnregistered asserts that a write to a partition outside the transaction
+// wantUnregisteredRejected asserts that a write to a partition outside the transaction
 // is rejected. If the broker accepts the write, wantUnregisteredRejected aborts
 // it.
-func wantUnregistered(w *harness.Producer, p model.Partition, when string) bool {
+func wantUnregisteredRejected(w *harness.Producer, p model.Partition, when string) bool {
 	t, high := w.T, w.T.HighWatermark(p)
 	what := fmt.Sprintf("Produce v%d to a partition that is not part of the transaction, %s", t.APIVersion(0, w.MaxProduceVersion()), when)
 	r := w.TryWrite(p, 1)
@@ -45,7 +45,7 @@ func wantUnregistered(w *harness.Producer, p model.Partition, when string) bool 
 		observed = "accepted, and an abort by the coordinator does not end it: the transaction hangs"
 	}
 	t.Expect(false, p, r.BaseOffset, what+": rejected", observed)
-	freed(w, p)
+	abortHangingTxn(w, p)
 	return false
 }
 
@@ -60,9 +60,9 @@ func abortReaches(w *harness.Producer, p model.Partition) bool {
 	return t.WaitUntil(t.Scale(harness.PropagationTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, id) > before })
 }
 
-// freed aborts any transaction that w left hanging in p. Adding p to a
+// abortHangingTxn aborts any transaction that w left hanging in p. Adding p to a
 // transaction first makes the coordinator write the abort marker there.
-func freed(w *harness.Producer, p model.Partition) {
+func abortHangingTxn(w *harness.Producer, p model.Partition) {
 	w.AddPartitions(p)
 	w.Abort()
 	w.T.ExpectAs(harness.Live, w.T.TryWaitStable(p), p, -1, "the last stable offset at the high watermark after AddPartitionsToTxn and EndTxn(abort)", "the LSO stays below the high watermark")
@@ -107,7 +107,7 @@ func wantLateEnded(w *harness.Producer, p model.Partition, late harness.Response
 	t.MarkTxnEnding(w.TransactionalID)
 	over := t.WaitTxnTimeout(w, began, func() bool { return t.LSO(p) > late.BaseOffset })
 	if !t.ExpectAs(harness.Live, over == "", p, late.BaseOffset, "the end of the late batch's transaction by "+over, "the last stable offset stays at the batch") {
-		freed(w, p)
+		abortHangingTxn(w, p)
 	}
 	l := t.ReadLog(p)
 	if i, ok := l.Find(late.BaseOffset); ok {
@@ -172,12 +172,12 @@ func delayedEndExposed(t *harness.T, ps []model.Partition, w *harness.Producer, 
 		t.WaitMarker(ps[1], id, 1)
 	}
 	l := t.ReadLog(ps[0])
-	fate := model.Open
+	outcome := model.Open
 	if len(l.Transactions) > 1 {
-		fate = l.Transactions[1].Outcome
+		outcome = l.Transactions[1].Outcome
 	}
-	what := "not exposed to KAFKA-17754: the next transaction was " + fate.String()
-	if fate == model.Committed {
+	what := "not exposed to KAFKA-17754: the next transaction was " + outcome.String()
+	if outcome == model.Committed {
 		what = "exposed to KAFKA-17754: half of the next transaction was committed"
 	}
 	t.Notef("%s: %s; delayed EndTxn(commit): %s, then AddPartitionsToTxn: %s, Produce: %s, EndTxn(abort): %s", t.TxnVersion, what, r, add, rest, end)

@@ -22,11 +22,11 @@ func sameEpoch(t *harness.T) {
 		if !t.WantAccepted(p, "Produce for "+which, r, harness.FencedProduceErrors) {
 			return
 		}
-		marked := t.CountMarkers(p, gen.ID)
+		markersBefore := t.CountMarkers(p, gen.ID)
 		if !t.WantAccepted(p, "EndTxn for "+which, w.TryEndTxn(commit), harness.FencedEndTxnErrors) {
 			return
 		}
-		t.WaitMarker(p, gen.ID, marked+1)
+		t.WaitMarker(p, gen.ID, markersBefore+1)
 		if commit {
 			visible = append(visible, r.BaseOffset)
 		}
@@ -50,12 +50,12 @@ func mixedClients(t *harness.T) {
 			visible[p] = append(visible[p], old.Write(p, 1))
 		}
 		old.Commit()
-		heir, ok := succeeded(old, ps)
+		successor, ok := fenceWithOtherVersion(old, ps)
 		if !ok {
 			t.Precondition(true, "")
 			return
 		}
-		old = heir
+		old = successor
 	}
 	for _, p := range ps {
 		t.WantEventuallyStable(p) // the last transaction is aborted
@@ -65,31 +65,31 @@ func mixedClients(t *harness.T) {
 	}
 }
 
-// succeeded leaves a transaction open and fences w with a producer of the other
+// fenceWithOtherVersion leaves a transaction open and fences w with a producer of the other
 // transaction version. The successor writes and aborts a transaction, during
 // which w tries to write and commit. ok is false if a failed check prevents
 // further rounds.
-func succeeded(w *harness.Producer, ps []model.Partition) (heir *harness.Producer, ok bool) {
-	t, marked := w.T, markersIn(w, ps)
+func fenceWithOtherVersion(w *harness.Producer, ps []model.Partition) (successor *harness.Producer, ok bool) {
+	t, markersBefore := w.T, markerCounts(w, ps)
 	for _, p := range ps {
 		w.Write(p, 1)
 	}
-	heir = t.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout)
-	heir.TxnVersion = harness.TV1 + harness.TV2 - w.TxnVersion
-	heir.Init()
+	successor = t.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout)
+	successor.TxnVersion = harness.TV1 + harness.TV2 - w.TxnVersion
+	successor.Init()
 	for i, p := range ps {
-		t.WaitMarker(p, w.ID, marked[i]+1)
+		t.WaitMarker(p, w.ID, markersBefore[i]+1)
 	}
-	marked = markersIn(heir, ps)
-	heir.Write(ps[0], 1)
-	who := fmt.Sprintf("from a %s producer fenced by a %s producer", w.TxnVersion, heir.TxnVersion)
-	written := t.WantRejected(ps[1], "Produce "+who, w.TryWrite(ps[1], 1), harness.FencedProduceErrors)
-	ended := t.WantRejected(ps[0], "EndTxn "+who, w.TryEndTxn(true), harness.FencedEndTxnErrors)
-	return heir, written && ended && abortsWhole(heir, ps, marked)
+	markersBefore = markerCounts(successor, ps)
+	successor.Write(ps[0], 1)
+	suffix := fmt.Sprintf("from a %s producer fenced by a %s producer", w.TxnVersion, successor.TxnVersion)
+	written := t.WantRejected(ps[1], "Produce "+suffix, w.TryWrite(ps[1], 1), harness.FencedProduceErrors)
+	ended := t.WantRejected(ps[0], "EndTxn "+suffix, w.TryEndTxn(true), harness.FencedEndTxnErrors)
+	return successor, written && ended && finishAndAbort(successor, ps, markersBefore)
 }
 
-// markersIn counts the producer's markers in each partition.
-func markersIn(w *harness.Producer, ps []model.Partition) []int {
+// markerCounts counts the producer's markers in each partition.
+func markerCounts(w *harness.Producer, ps []model.Partition) []int {
 	out := make([]int, len(ps))
 	for i, p := range ps {
 		out[i] = w.T.CountMarkers(p, w.ID)
@@ -97,20 +97,20 @@ func markersIn(w *harness.Producer, ps []model.Partition) []int {
 	return out
 }
 
-// abortsWhole writes the rest of the transaction and aborts it, asserting that
+// finishAndAbort writes the rest of the transaction and aborts it, asserting that
 // the fenced producer has not ended it.
-func abortsWhole(w *harness.Producer, ps []model.Partition, marked []int) bool {
+func finishAndAbort(w *harness.Producer, ps []model.Partition, markersBefore []int) bool {
 	t, before := w.T, w.Identity()
-	who := fmt.Sprintf(" for %s after the fenced producer's requests", before)
-	if w.TxnVersion < harness.TV2 && !t.WantAccepted(ps[1], "AddPartitionsToTxn"+who, w.TryAddPartitions(ps[1]), harness.FencedEndTxnErrors) {
+	suffix := fmt.Sprintf(" for %s after the fenced producer's requests", before)
+	if w.TxnVersion < harness.TV2 && !t.WantAccepted(ps[1], "AddPartitionsToTxn"+suffix, w.TryAddPartitions(ps[1]), harness.FencedEndTxnErrors) {
 		return false
 	}
-	if !t.WantAccepted(ps[1], "Produce"+who, w.TryWrite(ps[1], 1), harness.FencedProduceErrors) ||
-		!t.WantAccepted(ps[0], "EndTxn(abort)"+who, w.TryEndTxn(false), harness.FencedEndTxnErrors) {
+	if !t.WantAccepted(ps[1], "Produce"+suffix, w.TryWrite(ps[1], 1), harness.FencedProduceErrors) ||
+		!t.WantAccepted(ps[0], "EndTxn(abort)"+suffix, w.TryEndTxn(false), harness.FencedEndTxnErrors) {
 		return false
 	}
 	for i, p := range ps {
-		t.WaitMarker(p, before.ID, marked[i]+1)
+		t.WaitMarker(p, before.ID, markersBefore[i]+1)
 	}
 	return true
 }

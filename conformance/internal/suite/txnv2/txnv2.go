@@ -11,9 +11,9 @@ import (
 
 // Cases lists the scenarios of family V. They cover both parts of KIP-890:
 // partition verification and transaction version 2.
-var Cases = slices.Concat(familyVLate, familyVSecond, familyVEpochs, familyVMixed)
+var Cases = slices.Concat(lateWriteCases, tv2Cases, epochCases, mixedVersionCases)
 
-var familyVLate = []*harness.Case{
+var lateWriteCases = []*harness.Case{
 	{
 		ID: "V-01", Name: "unregistered-write", Class: harness.Should, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "a transactional write to a partition that was not added to the transaction is rejected",
@@ -43,7 +43,7 @@ var familyVLate = []*harness.Case{
 	},
 }
 
-var familyVSecond = []*harness.Case{
+var tv2Cases = []*harness.Case{
 	{
 		ID: "V-04", Name: "epoch-bump", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second,
 		Requirement:  "each EndTxn returns a new epoch or producer ID that is valid for the next transaction",
@@ -72,7 +72,7 @@ var familyVSecond = []*harness.Case{
 	},
 }
 
-var familyVMixed = []*harness.Case{
+var mixedVersionCases = []*harness.Case{
 	{
 		ID: "V-08", Name: "mixed-clients", Class: harness.Must, Profile: harness.Standard, Typical: 3 * time.Second, Limit: 2 * time.Minute,
 		Requirement:  "transactions v1 and v2 producers that share a transactional ID fence each other, and their transactions stay atomic",
