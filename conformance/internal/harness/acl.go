@@ -59,10 +59,10 @@ var resourceOf = map[int16]string{
 	kerr.TransactionalIDAuthorizationFailed.Code: ResourceTransactionalID, kerr.ClusterAuthorizationFailed.Code: ResourceCluster,
 }
 
-// rightMissed returns a message suffix naming the ACL that a denied request
+// missingACLHint returns a message suffix naming the ACL that a denied request
 // lacks, or "" if code is not an authorization error. APIs absent from
 // RequiredACLs require Describe.
-func rightMissed(req kmsg.Request, code int16) string {
+func missingACLHint(req kmsg.Request, code int16) string {
 	resource := resourceOf[code]
 	if resource == "" {
 		return ""

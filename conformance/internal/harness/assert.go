@@ -53,11 +53,11 @@ func (t *T) ExpectTxnEnd(class Class, open, ok bool, p model.Partition, offset i
 	return t.ExpectSafe(class, ok, p, offset, expected, observed)
 }
 
-// reportShort is like ReportAs for a result that is correct but incomplete. An
+// reportIncomplete is like ReportAs for a result that is correct but incomplete. An
 // earlier timeout fully explains such a finding.
-func (t *T) reportShort(class Class, p model.Partition, offset int64, expected, observed string) {
+func (t *T) reportIncomplete(class Class, p model.Partition, offset int64, expected, observed string) {
 	f := t.finding(p, offset, expected, observed)
-	f.short = true
+	f.explainedByDelay = true
 	t.ReportFinding(class, f)
 }
 
@@ -79,8 +79,8 @@ func (t *T) finding(p model.Partition, offset int64, expected, observed string) 
 // depending on class.
 func (t *T) ReportFinding(class Class, f Finding) {
 	late := t.isLate()
-	f.own, f.late = true, class == Live || late && f.short
-	f.doubtful = late && !f.late && !f.SafetyViolation
+	f.fromAssertion, f.late = true, class == Live || late && f.explainedByDelay
+	f.afterTimeout = late && !f.late && !f.SafetyViolation
 	switch class {
 	case Must, Live:
 		f.Outcome = Fail
@@ -105,7 +105,7 @@ func (t *T) WantLSO(a FetchResult, want int64) bool {
 	}
 	report := t.ReportAs
 	if a.LastStableOffset < want {
-		report = t.reportShort
+		report = t.reportIncomplete
 	}
 	report(t.Case.Class, a.Partition, a.LastStableOffset,
 		fmt.Sprintf("%s: LSO %d", a.DescribeRequest(), want), fmt.Sprintf("LSO %d", a.LastStableOffset))
@@ -155,7 +155,7 @@ func (t *T) WantAbortedTxns(a FetchResult, want ...model.AbortedTxn) bool {
 		}
 	}
 	ok = ok && !slices.ContainsFunc(left, a.HasDataOf)
-	want = slices.SortedFunc(slices.Values(want), compareEntries)
+	want = slices.SortedFunc(slices.Values(want), compareAbortedTxns)
 	return t.ExpectAs(t.SafetyClass(), ok, a.Partition, a.FetchOffset,
 		a.DescribeRequest()+": aborted "+model.FormatAbortedTxns(want), "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
 }
@@ -176,7 +176,7 @@ func (a FetchResult) HasDataOf(e model.AbortedTxn) bool {
 	return false
 }
 
-func compareEntries(a, b model.AbortedTxn) int {
+func compareAbortedTxns(a, b model.AbortedTxn) int {
 	return cmp.Or(cmp.Compare(a.ProducerID, b.ProducerID), cmp.Compare(a.FirstOffset, b.FirstOffset))
 }
 
@@ -196,7 +196,7 @@ func (t *T) WantOffsetsAs(class Class, p model.Partition, what string, got, want
 	case len(extra) > 0:
 		t.ExpectSafe(class, false, p, extra[0], expected, observed)
 	case len(got) < len(want) && slices.Equal(got, want[:len(got)]): // the LSO may be lagging
-		t.reportShort(class, p, lost[0], expected, observed)
+		t.reportIncomplete(class, p, lost[0], expected, observed)
 	case len(lost) > 0:
 		t.ReportAs(class, p, lost[0], expected, observed)
 	default: // out of order

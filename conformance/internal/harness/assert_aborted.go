@@ -18,7 +18,7 @@ func (t *T) WantValidAbortedTxns(a FetchResult, l *model.Log) {
 // WantValidAbortedTxnsAs is like WantValidAbortedTxns with an explicit class.
 func (t *T) WantValidAbortedTxnsAs(class Class, a FetchResult, l *model.Log) {
 	t.RequireReadable(a)
-	f := faultsOf(a.AbortedTxns, l.AllowedAborts(a.FetchOffset), l.RequiredAbortsFor(a.FetchObservation))
+	f := diffAbortedTxns(a.AbortedTxns, l.AllowedAborts(a.FetchOffset), l.RequiredAbortsFor(a.FetchObservation))
 	none := func(offending []model.AbortedTxn, expected string) {
 		if len(offending) == 0 {
 			return
@@ -35,10 +35,10 @@ func (t *T) WantValidAbortedTxnsAs(class Class, a FetchResult, l *model.Log) {
 	none(f.missing, "aborted transaction %s listed, because the response contains its data")
 }
 
-// listFaults holds the errors found in a list of aborted transactions.
-type listFaults struct{ wrong, twice, missing []model.AbortedTxn }
+// abortedTxnDiff holds the errors found in a list of aborted transactions.
+type abortedTxnDiff struct{ wrong, twice, missing []model.AbortedTxn }
 
-func faultsOf(list, allowed, needed []model.AbortedTxn) (f listFaults) {
+func diffAbortedTxns(list, allowed, needed []model.AbortedTxn) (f abortedTxnDiff) {
 	known, seen := map[model.AbortedTxn]bool{}, map[model.AbortedTxn]bool{}
 	for _, e := range allowed {
 		known[e] = true

@@ -12,7 +12,7 @@ import (
 // test instead of the cluster.
 func (t *T) ExpectConsumer(c Consumer, ok bool, p model.Partition, offset int64, expected, observed string) {
 	if !ok {
-		t.weighReader(SubjectConsumer(c.Name()), t.Case.Class, p, offset, expected, observed)
+		t.reportConsumerFinding(SubjectConsumer(c.Name()), t.Case.Class, p, offset, expected, observed)
 	}
 }
 
@@ -20,20 +20,20 @@ func (t *T) ExpectConsumer(c Consumer, ok bool, p model.Partition, offset int64,
 // test something else.
 const (
 	ConsumerRequirement = "a consumer returns exactly the records visible at its isolation level, in order and unmodified"
-	readerConsequence   = "applications process aborted records or miss committed ones"
+	consumerConsequence = "applications process aborted records or miss committed ones"
 )
 
-// weighReader reports a finding about a consumer, or about the cluster that
+// reportConsumerFinding reports a finding about a consumer, or about the cluster that
 // misled it. The finding cites ConsumerRequirement unless the scenario is in
 // family C and has the given class.
-func (t *T) weighReader(subject Subject, class Class, p model.Partition, offset int64, expected, observed string) {
+func (t *T) reportConsumerFinding(subject Subject, class Class, p model.Partition, offset int64, expected, observed string) {
 	f := Finding{
 		Subject: subject, Requirement: t.Case.Requirement, Consequence: t.Case.Consequence,
 		Topic: p.Topic, Partition: p.Index, Offset: offset,
 		Expected: expected, Observed: observed,
 	}
 	if t.Case.Family() != "C" || t.Case.Class != class {
-		f.Requirement, f.Consequence = ConsumerRequirement, readerConsequence
+		f.Requirement, f.Consequence = ConsumerRequirement, consumerConsequence
 	}
 	t.ReportFinding(class, f)
 }
@@ -58,7 +58,7 @@ func (t *T) CompareConsumersWith(w ExpectedRecords) {
 	defer rs.Close()
 	rs.Each(t, func(r *Reader) {
 		if r.ReadAll(w); r.Failure == "" {
-			r.Poll(glancing) // catch a consumer that rewinds
+			r.Poll(shortLingerTime) // catch a consumer that rewinds
 		}
 	})
 	t.CheckReaders(w, rs)
@@ -74,7 +74,7 @@ func (t *T) CheckReaders(w ExpectedRecords, rs Readers) {
 		case r.Failure != "" && (d == nil || d.Truncated):
 			j.CheckStopped(r)
 		case d != nil:
-			j.differs(r, d)
+			j.reportMismatch(r, d)
 		}
 		j.CheckAnomalies(r)
 	}
@@ -86,30 +86,30 @@ type ConsumerCheck struct {
 	Expected ExpectedRecords
 	Readers  Readers
 
-	asked  bool       // whether the Fetch responses have been checked
-	faults []Mismatch // mismatches between those responses and the log
+	clusterChecked bool       // whether the Fetch responses have been checked
+	faults         []Mismatch // mismatches between those responses and the log
 }
 
 // ClusterAtFault reports whether incorrect Fetch responses could explain a
 // consumer mismatch of the given kind. The first call checks the responses and
 // reports a cluster finding if any is incorrect.
 func (j *ConsumerCheck) ClusterAtFault(kind MismatchKind) bool {
-	if !j.asked {
-		j.asked, j.faults = true, j.T.wrongAnswers(j.Expected)
+	if !j.clusterChecked {
+		j.clusterChecked, j.faults = true, j.T.fetchMismatches(j.Expected)
 		if len(j.faults) > 0 {
 			first := j.faults[0]
-			j.weigh(SubjectCluster, Must, first.Offset, "Fetch responses consistent with the log", first.Description)
+			j.report(SubjectCluster, Must, first.Offset, "Fetch responses consistent with the log", first.Description)
 		}
 	}
 	return slices.ContainsFunc(j.faults, func(d Mismatch) bool { return d.Kind == kind || d.Kind == OtherMismatch || kind == OtherMismatch })
 }
 
-func (j *ConsumerCheck) differs(r *Reader, d *Mismatch) {
+func (j *ConsumerCheck) reportMismatch(r *Reader, d *Mismatch) {
 	if j.ClusterAtFault(d.Kind) {
 		j.T.Notef("client %s: %s, caused by incorrect Fetch responses", r.Consumer.Name(), d.Description)
 		return
 	}
-	j.weigh(SubjectConsumer(r.Consumer.Name()), Must, d.Offset, j.expected(), d.Description)
+	j.report(SubjectConsumer(r.Consumer.Name()), Must, d.Offset, j.expected(), d.Description)
 }
 
 // CheckStopped reports a reader that returned correct records but stopped early.
@@ -127,12 +127,12 @@ func (j *ConsumerCheck) CheckStopped(r *Reader) {
 	case r.stalled:
 		class = Live // a slow machine can cause a stall
 	}
-	j.weigh(SubjectConsumer(r.Consumer.Name()), class, at, j.expected(), fmt.Sprintf("after offset %d: %s", at-1, r.Failure))
+	j.report(SubjectConsumer(r.Consumer.Name()), class, at, j.expected(), fmt.Sprintf("after offset %d: %s", at-1, r.Failure))
 }
 
-// weigh reports a finding that includes the offsets each reader returned.
-func (j *ConsumerCheck) weigh(subject Subject, class Class, offset int64, expected, observed string) {
-	j.T.weighReader(subject, class, j.Expected.Log.Partition, offset, expected, observed+"; consumers returned "+j.views())
+// report reports a finding that includes the offsets each reader returned.
+func (j *ConsumerCheck) report(subject Subject, class Class, offset int64, expected, observed string) {
+	j.T.reportConsumerFinding(subject, class, j.Expected.Log.Partition, offset, expected, observed+"; consumers returned "+j.formatReturned())
 }
 
 // Requirement and consequence for anomalies that a consumer reports itself.
@@ -165,8 +165,8 @@ func (j *ConsumerCheck) expected() string {
 	return fmt.Sprintf("at %s from offset %d: offsets %s, as in the log", level, j.Expected.Start, FormatOffsets(j.Expected.Records))
 }
 
-// views formats the offsets that each reader returned.
-func (j *ConsumerCheck) views() string {
+// formatReturned formats the offsets that each reader returned.
+func (j *ConsumerCheck) formatReturned() string {
 	var views []string
 	for _, r := range j.Readers {
 		views = append(views, fmt.Sprintf("%s: %s", r.Consumer.Name(), FormatOffsets(r.Records)))

@@ -43,9 +43,9 @@ func DataBatches(l *model.Log, g ProducerIdentity) []int {
 // WantRejected asserts that the cluster rejected an illegal request. An error
 // code outside set is only a warning.
 func (t *T) WantRejected(p model.Partition, what string, r Response, set []*kerr.Error) bool {
-	r = t.again(what, r)
+	r = t.resendIfDisconnected(what, r)
 	switch {
-	case r.Err != nil && !errors.Is(r.Err, wire.ErrDisconnected), r.Err == nil && wire.IsRetriable(r.Code), refusal(r.Code) != "":
+	case r.Err != nil && !errors.Is(r.Err, wire.ErrDisconnected), r.Err == nil && wire.IsRetriable(r.Code), skipReasonOf(r.Code) != "":
 		r.Stop(t, what)
 	case r.OK():
 		at := int64(-1)
@@ -54,7 +54,7 @@ func (t *T) WantRejected(p model.Partition, what string, r Response, set []*kerr
 		}
 		return t.ExpectSafe(t.Case.Class, false, p, at, what+": rejected", "accepted")
 	case !r.HasError(set):
-		t.ExpectAs(Should, false, p, -1, what+": one of "+namesOf(set), r.String())
+		t.ExpectAs(Should, false, p, -1, what+": one of "+formatErrorNames(set), r.String())
 	}
 	return true
 }
@@ -97,7 +97,7 @@ func (t *T) WantTxnOutcome(l *model.Log, g ProducerIdentity, want model.TxnOutco
 	}
 }
 
-func namesOf(set []*kerr.Error) string {
+func formatErrorNames(set []*kerr.Error) string {
 	out := ""
 	for i, e := range set {
 		if i > 0 {

@@ -53,7 +53,7 @@ func (t *T) WantLSOAtHighWatermark(p model.Partition) bool {
 func (t *T) FetchEndOffsets(p model.Partition) FetchResult {
 	a := t.Fetch(p, 0, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond, PartitionMaxBytes: 1})
 	if a.ErrorCode == kerr.OffsetOutOfRange.Code {
-		t.stillThere(p, 0)
+		t.requireRetained(p, 0)
 	}
 	return a
 }

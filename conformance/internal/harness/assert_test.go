@@ -91,7 +91,7 @@ func TestExpectedLogDiff(t *testing.T) {
 }
 
 func TestExpectedLogVisible(t *testing.T) {
-	b := &ExpectedLog{plain: []int64{4}, Txns: []*ExpectedTxn{
+	b := &ExpectedLog{nonTransactional: []int64{4}, Txns: []*ExpectedTxn{
 		{Offsets: []int64{0, 1}, Outcome: model.Aborted},
 		{Offsets: []int64{5, 2}, Outcome: model.Committed},
 		{Offsets: []int64{6}, Outcome: model.Open},
@@ -104,10 +104,10 @@ func TestExpectedLogVisible(t *testing.T) {
 func TestAbortedTxnListDiff(t *testing.T) {
 	a, b, c := model.AbortedTxn{ProducerID: 1}, model.AbortedTxn{ProducerID: 2, FirstOffset: 5}, model.AbortedTxn{ProducerID: 1, FirstOffset: 9}
 	list := func(entries ...model.AbortedTxn) []model.AbortedTxn { return entries }
-	require.Equal(t, listFaults{}, faultsOf(list(b, a), list(a, b, c), list(a)))
-	require.Equal(t, listFaults{wrong: list(c)}, faultsOf(list(a, c), list(a, b), list(a)))
-	require.Equal(t, listFaults{twice: list(a, a)}, faultsOf(list(a, a, b, a), list(a, b), list(a, b)))
-	require.Equal(t, listFaults{missing: list(a, b)}, faultsOf(nil, list(a, b), list(a, b)))
+	require.Equal(t, abortedTxnDiff{}, diffAbortedTxns(list(b, a), list(a, b, c), list(a)))
+	require.Equal(t, abortedTxnDiff{wrong: list(c)}, diffAbortedTxns(list(a, c), list(a, b), list(a)))
+	require.Equal(t, abortedTxnDiff{twice: list(a, a)}, diffAbortedTxns(list(a, a, b, a), list(a, b), list(a, b)))
+	require.Equal(t, abortedTxnDiff{missing: list(a, b)}, diffAbortedTxns(nil, list(a, b), list(a, b)))
 }
 
 // sampleExpectedRecords returns the read_committed records of a log with
@@ -174,5 +174,5 @@ func TestExpectedRecordsDiff(t *testing.T) {
 	require.Nil(t, w.Diff([]Record{record(0), record(2), record(4)}))
 	require.Nil(t, w.From(3).Diff([]Record{record(4)}))
 	require.Nil(t, w.From(5).Diff(nil))
-	require.False(t, w.closed())
+	require.False(t, w.endsWithVisibleRecord())
 }

@@ -23,13 +23,13 @@ const (
 	ActionResume = "resume"
 )
 
-// hookLimit is the timeout for one hook action.
-const hookLimit = 2 * time.Minute
+// hookTimeout is the timeout for one hook action.
+const hookTimeout = 2 * time.Minute
 
 // hook runs a hook action. It ignores cancellation of ctx, because an
 // interrupted action would leave the broker in an unknown state.
 func (r *Runner) hook(ctx context.Context, action string, broker int32) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(float64(hookLimit)*max(r.options.TimeoutScale, 1)))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(float64(hookTimeout)*max(r.options.TimeoutScale, 1)))
 	defer cancel()
 	if err := r.options.Hook(ctx, action, broker); err != nil {
 		return fmt.Errorf("the hook could not %s broker %d: %w", action, broker, err)
@@ -43,19 +43,19 @@ func (t *T) RunHook(action string, broker int32) {
 	t.TolerateBrokerFaults()
 	undone := action == ActionStart || action == ActionResume
 	if !undone {
-		t.noteDown(broker, action) // even a failed action may take the broker down
+		t.setBrokerDown(broker, action) // even a failed action may take the broker down
 	}
 	if err := t.run.hook(t.ctx, action, broker); err != nil {
 		t.Inconclusivef("%v", err)
 	}
 	if undone {
-		t.noteDown(broker, "")
+		t.setBrokerDown(broker, "")
 	}
 }
 
-// noteDown records the action that took a broker down. An empty action marks the
+// setBrokerDown records the action that took a broker down. An empty action marks the
 // broker as up.
-func (t *T) noteDown(broker int32, action string) {
+func (t *T) setBrokerDown(broker int32, action string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.down == nil {
@@ -70,43 +70,43 @@ func (t *T) noteDown(broker int32, action string) {
 	}
 }
 
-// downNow returns the brokers that are down, each with the action that caused it.
-func (t *T) downNow() map[int32]string {
+// downBrokers returns the brokers that are down, each with the action that caused it.
+func (t *T) downBrokers() map[int32]string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.down)
 }
 
-// restore starts or resumes every broker that the scenario left down, regardless
+// restoreBrokers starts or resumes every broker that the scenario left down, regardless
 // of its outcome, and waits for each to accept connections. Brokers that stay
 // down are reported as leftovers.
-func (t *T) restore() {
-	left := t.downNow()
+func (t *T) restoreBrokers() {
+	left := t.downBrokers()
 	ctx := context.WithoutCancel(t.ctx)
 	for _, broker := range slices.Sorted(maps.Keys(left)) {
 		undo := ActionStart
 		if left[broker] == ActionPause {
 			undo = ActionResume
 		}
-		limit, err := hookLimit, t.run.hook(ctx, undo, broker)
+		limit, err := hookTimeout, t.run.hook(ctx, undo, broker)
 		if err != nil {
-			limit = glance // the broker may never have gone down
+			limit = pingTimeout // the broker may never have gone down
 		}
-		pingErr := t.run.answersAgain(ctx, broker, time.Duration(float64(limit)*max(t.run.options.TimeoutScale, 1)))
+		pingErr := t.run.waitBrokerUp(ctx, broker, time.Duration(float64(limit)*max(t.run.options.TimeoutScale, 1)))
 		if err = cmp.Or(err, pingErr); pingErr != nil {
 			t.run.reportBrokerDown(fmt.Sprintf("broker %d, after %s in %s: %v", broker, left[broker], t.Case.ID, err))
 			continue
 		}
-		t.noteDown(broker, "")
+		t.setBrokerDown(broker, "")
 	}
 }
 
-// answersAgain waits until a broker accepts connections.
-func (r *Runner) answersAgain(ctx context.Context, broker int32, limit time.Duration) error {
+// waitBrokerUp waits until a broker accepts connections.
+func (r *Runner) waitBrokerUp(ctx context.Context, broker int32, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for {
-		err := r.answersNow(ctx, broker)
+		err := r.ping(ctx, broker)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
@@ -114,12 +114,12 @@ func (r *Runner) answersAgain(ctx context.Context, broker int32, limit time.Dura
 	}
 }
 
-// glance is the timeout for one connection attempt.
-const glance = 2 * time.Second
+// pingTimeout is the timeout for one connection attempt.
+const pingTimeout = 2 * time.Second
 
-// answersNow returns nil if the broker accepts a new connection.
-func (r *Runner) answersNow(ctx context.Context, broker int32) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(glance)*max(r.options.TimeoutScale, 1)))
+// ping returns nil if the broker accepts a new connection.
+func (r *Runner) ping(ctx context.Context, broker int32) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(float64(pingTimeout)*max(r.options.TimeoutScale, 1)))
 	defer cancel()
 	conn, err := r.client.Dial(ctx, broker)
 	if err != nil {
@@ -136,16 +136,16 @@ func (r *Runner) reportBrokerDown(message string) {
 }
 
 // Ping returns nil if the broker accepts a new connection.
-func (t *T) Ping(broker int32) error { return t.run.answersNow(t.ctx, broker) }
+func (t *T) Ping(broker int32) error { return t.run.ping(t.ctx, broker) }
 
-// roughPatience multiplies timeouts during broker faults, to allow for failure
+// brokerFaultTimeoutScale multiplies timeouts during broker faults, to allow for failure
 // detection, leader election and marker replication. With default broker
 // settings, failure detection alone takes 9 s.
-const roughPatience = 6
+const brokerFaultTimeoutScale = 6
 
-// roughAnswer is the request timeout during broker faults, added to the
+// brokerFaultRequestTimeout is the request timeout during broker faults, added to the
 // request's own wait time. A paused broker never responds.
-const roughAnswer = 5 * time.Second
+const brokerFaultRequestTimeout = 5 * time.Second
 
 // TolerateBrokerFaults makes the rest of the scenario treat unresponsive brokers
 // as expected.
@@ -156,8 +156,8 @@ func (t *T) TolerateBrokerFaults() {
 	}
 }
 
-// outage reports whether err is a transient transport error during broker faults.
-func (t *T) outage(err error) bool {
+// isExpectedOutage reports whether err is a transient transport error during broker faults.
+func (t *T) isExpectedOutage(err error) bool {
 	return t.BrokerFaultsActive() && t.ctx.Err() == nil &&
 		(errors.Is(err, wire.ErrDisconnected) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrUnreachable))
 }
@@ -167,33 +167,33 @@ func (t *T) exchange(broker int32, lane string, wait time.Duration, req kmsg.Req
 	if !t.BrokerFaultsActive() {
 		return t.Client.Do(t.ctx, broker, lane, req)
 	}
-	ctx, cancel := context.WithTimeout(t.ctx, wait+time.Duration(float64(roughAnswer)*t.timeoutScale))
+	ctx, cancel := context.WithTimeout(t.ctx, wait+time.Duration(float64(brokerFaultRequestTimeout)*t.timeoutScale))
 	defer cancel()
 	if broker != wire.Bootstrap {
 		return t.Client.Do(ctx, broker, lane, req)
 	}
-	return t.Client.Do(ctx, t.somebody(), lane, req)
+	return t.Client.Do(ctx, t.pickBroker(), lane, req)
 }
 
-// somebody picks a broker that the hook has not taken down. It rotates to the
+// pickBroker picks a broker that the hook has not taken down. It rotates to the
 // next broker after each failed request.
-func (t *T) somebody() int32 {
-	down := t.downNow()
+func (t *T) pickBroker() int32 {
+	down := t.downBrokers()
 	up := slices.DeleteFunc(slices.Clone(t.Features().Brokers), func(b int32) bool { return down[b] != "" })
 	if len(up) == 0 {
 		return wire.Bootstrap
 	}
-	return up[int(t.turns.Load())%len(up)]
+	return up[int(t.nextBroker.Load())%len(up)]
 }
 
-// anybody sends a request that any broker can serve, trying brokers until one
+// sendToAnyBroker sends a request that any broker can serve, trying brokers until one
 // responds.
-func (t *T) anybody(lane string, req kmsg.Request) *wire.Exchange {
+func (t *T) sendToAnyBroker(lane string, req kmsg.Request) *wire.Exchange {
 	var e *wire.Exchange
 	t.WaitUntil(t.Scale(SettleTimeout), "a response from any broker", func() bool {
 		e = t.exchange(wire.Bootstrap, lane, 0, req)
-		if t.outage(e.Err) {
-			t.turns.Add(1)
+		if t.isExpectedOutage(e.Err) {
+			t.nextBroker.Add(1)
 			return false
 		}
 		return true
@@ -217,7 +217,7 @@ func (t *T) DisableBroker(action string, broker int32) {
 // RestoreBroker undoes DisableBroker and waits until the cluster is healthy.
 func (t *T) RestoreBroker(broker int32) {
 	action := ActionStart
-	if t.downNow()[broker] == ActionPause {
+	if t.downBrokers()[broker] == ActionPause {
 		action = ActionResume
 	}
 	t.RunHook(action, broker)

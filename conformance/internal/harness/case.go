@@ -45,10 +45,10 @@ func (s *Case) Family() string { return s.ID[:1] }
 func (s *Case) DescribePrerequisites() []string {
 	var out []string
 	if s.TxnVersions == OnlyTV2 {
-		out = append(out, needTV2.what)
+		out = append(out, requiresTV2.description)
 	}
 	for _, n := range s.Requires {
-		out = append(out, n.what)
+		out = append(out, n.description)
 	}
 	return out
 }
@@ -56,12 +56,12 @@ func (s *Case) DescribePrerequisites() []string {
 // NeedsHook reports whether the scenario stops, kills or pauses brokers,
 // for which it needs [Options.Hook].
 func (s *Case) NeedsHook() bool {
-	return slices.ContainsFunc(s.Requires, func(n Prerequisite) bool { return n.what == RequiresHook.what })
+	return slices.ContainsFunc(s.Requires, func(n Prerequisite) bool { return n.description == RequiresHook.description })
 }
 
 // NeedsAdmin reports whether the scenario needs [Options.AllowAdmin].
 func (s *Case) NeedsAdmin() bool {
-	return slices.ContainsFunc(s.Requires, func(n Prerequisite) bool { return n.what == RequiresAdmin.what })
+	return slices.ContainsFunc(s.Requires, func(n Prerequisite) bool { return n.description == RequiresAdmin.description })
 }
 
 // Implemented reports whether the scenario is runnable rather than a placeholder.
@@ -82,8 +82,8 @@ const (
 	NewestTV // once, for scenarios that do not depend on the version
 )
 
-// of returns the versions to run, given the newest that the cluster supports.
-func (l TxnVersions) of(newest TxnVersion) []TxnVersion {
+// resolve returns the versions to run, given the newest that the cluster supports.
+func (l TxnVersions) resolve(newest TxnVersion) []TxnVersion {
 	switch {
 	case l == OnlyTV1:
 		return []TxnVersion{TV1}
@@ -100,7 +100,7 @@ func (l TxnVersions) of(newest TxnVersion) []TxnVersion {
 // SkipReason returns the reason why the options alone rule the scenario out, or "".
 func (s *Case) SkipReason(options *Options) string {
 	for _, n := range s.Requires {
-		if reason := n.missing(&cluster.Features{TV2: true}, options); isOfConfig(reason) {
+		if reason := n.missing(&cluster.Features{TV2: true}, options); isConfigReason(reason) {
 			return reason
 		}
 	}

@@ -32,8 +32,8 @@ var compactionDefaults = map[string]string{
 
 // topicSettings holds the configs to request for a new topic.
 type topicSettings struct {
-	fixed   map[string]string // set by the user or the scenario
-	refused map[string]bool   // defaults that the cluster rejected
+	fixed    map[string]string // set by the user or the scenario
+	rejected map[string]bool   // defaults that the cluster rejected
 }
 
 // defaults returns the default configs that are neither overridden nor rejected.
@@ -44,7 +44,7 @@ func (s *topicSettings) defaults() map[string]string {
 	}
 	maps.DeleteFunc(all, func(name, _ string) bool {
 		_, overridden := s.fixed[name]
-		return overridden || s.refused[name]
+		return overridden || s.rejected[name]
 	})
 	return all
 }
@@ -61,9 +61,9 @@ func (s *topicSettings) configs() (out []kmsg.CreateTopicsRequestTopicConfig) {
 	return out
 }
 
-// yield drops the defaults named in a broker's error message, or all defaults if
+// dropDefaults drops the defaults named in a broker's error message, or all defaults if
 // it names none. It returns the dropped names, or nil if no defaults were left.
-func (s *topicSettings) yield(refusal string) (names []string) {
+func (s *topicSettings) dropDefaults(refusal string) (names []string) {
 	all := slices.Sorted(maps.Keys(s.defaults()))
 	for _, name := range all {
 		if strings.Contains(refusal, name) {
@@ -74,20 +74,20 @@ func (s *topicSettings) yield(refusal string) (names []string) {
 		names = all
 	}
 	for _, name := range names {
-		s.refused[name] = true
+		s.rejected[name] = true
 	}
 	return names
 }
 
-// refusedDefaults records the default configs that the cluster rejected during a
+// rejectedDefaults records the default configs that the cluster rejected during a
 // run.
-type refusedDefaults struct {
+type rejectedDefaults struct {
 	mu    sync.Mutex
 	names map[string]bool
 }
 
-// known returns a copy of the rejected names.
-func (r *refusedDefaults) known() map[string]bool {
+// snapshot returns a copy of the rejected names.
+func (r *rejectedDefaults) snapshot() map[string]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := map[string]bool{}
@@ -95,8 +95,8 @@ func (r *refusedDefaults) known() map[string]bool {
 	return out
 }
 
-// learn records the defaults that had to be dropped to create a topic.
-func (r *refusedDefaults) learn(names map[string]bool) {
+// add records the defaults that had to be dropped to create a topic.
+func (r *rejectedDefaults) add(names map[string]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.names == nil {
@@ -111,13 +111,13 @@ func (t *T) BrokerConfig(broker int32, name string) (value int64, ok, denied boo
 	if t.Features().MaxVersion(kmsg.DescribeConfigs, 4) < 0 {
 		return 0, false, false
 	}
-	actual, e := t.setting(broker, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)), name)
+	actual, e := t.describeConfig(broker, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)), name)
 	if e.Err != nil {
 		return 0, false, false
 	}
 	if actual == nil {
 		return 0, false, slices.ContainsFunc(e.Response.(*kmsg.DescribeConfigsResponse).Resources, func(r kmsg.DescribeConfigsResponseResource) bool {
-			return refusal(r.ErrorCode) == ReasonNotAuthorized
+			return skipReasonOf(r.ErrorCode) == ReasonNotAuthorized
 		})
 	}
 	value, err := strconv.ParseInt(*actual, 10, 64)
@@ -127,7 +127,7 @@ func (t *T) BrokerConfig(broker int32, name string) (value int64, ok, denied boo
 // TopicConfig returns the effective value of a topic config. If the cluster does
 // not report it, the scenario is skipped as if the config had been rejected.
 func (t *T) TopicConfig(topic, name string) string {
-	actual, e := t.setting(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
+	actual, e := t.describeConfig(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
 	if e.Err != nil {
 		t.StopRequestFailed("DescribeConfigs for "+topic, e)
 	}
@@ -151,9 +151,9 @@ func (t *T) SkipConfigMismatch(name, actual, requested string) {
 	t.Skip(ReasonConfigRejected, what)
 }
 
-// setting sends DescribeConfigs for one config. The value is nil if the broker
+// describeConfig sends DescribeConfigs for one config. The value is nil if the broker
 // does not report it.
-func (t *T) setting(broker int32, kind kmsg.ConfigResourceType, resourceName, name string) (value *string, e *wire.Exchange) {
+func (t *T) describeConfig(broker int32, kind kmsg.ConfigResourceType, resourceName, name string) (value *string, e *wire.Exchange) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = t.APIVersion(kmsg.DescribeConfigs, 4)
 	resource := kmsg.NewDescribeConfigsRequestResource()

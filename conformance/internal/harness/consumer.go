@@ -95,7 +95,7 @@ type Reader struct {
 
 	Records []Record
 	State   ConsumerState
-	said    error  // error from the last poll, if any
+	lastErr error  // error from the last poll, if any
 	Failure string // why the reader stopped, or ""
 	stalled bool   // stopped making progress without an error
 }
@@ -106,27 +106,27 @@ const (
 	StallTimeout = 10 * time.Second
 	// LongStallTimeout replaces StallTimeout in scenarios that do not test timing.
 	LongStallTimeout = 3 * StallTimeout
-	// erring is how long a reader may return errors before it fails. Consumers may
+	// errorGracePeriod is how long a reader may return errors before it fails. Consumers may
 	// surface errors that they then retry.
-	erring = 5 * time.Second
+	errorGracePeriod = 5 * time.Second
 	// LingerTime is how long to keep polling a reader that should return no more
 	// records. shortLingerTime applies if the log has no more data either.
-	LingerTime = 250 * time.Millisecond
-	glancing   = 50 * time.Millisecond
-	// pulling caps the timeout of one poll. It must be long enough for a consumer
+	LingerTime      = 250 * time.Millisecond
+	shortLingerTime = 50 * time.Millisecond
+	// maxPollTimeout caps the timeout of one poll. It must be long enough for a consumer
 	// that fetches only while it is polled.
-	pulling = 2 * time.Second
+	maxPollTimeout = 2 * time.Second
 )
 
-// unlimited exceeds the record count of any scenario. A reader that returns more
+// maxReaderRecords exceeds the record count of any scenario. A reader that returns more
 // is looping.
-const unlimited = 100_000
+const maxReaderRecords = 100_000
 
 // OpenReader opens a session of c. It returns nil if Open fails, which makes the
 // scenario inconclusive. It also returns nil if c has reached the finding limit,
 // to avoid waiting repeatedly for a stalled consumer.
 func (t *T) OpenReader(c Consumer, a Assignment) *Reader {
-	if t.convicted(c) {
+	if t.reachedFindingLimit(c) {
 		return nil
 	}
 	r := &Reader{t: t, Consumer: c, Partition: model.Partition{Topic: a.Topic, Index: a.Partition}, State: ConsumerState{Position: -1, End: -1, Lag: -1}}
@@ -141,7 +141,7 @@ func (t *T) OpenReader(c Consumer, a Assignment) *Reader {
 	return r
 }
 
-func (t *T) convicted(c Consumer) bool {
+func (t *T) reachedFindingLimit(c Consumer) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	found := 0
@@ -150,7 +150,7 @@ func (t *T) convicted(c Consumer) bool {
 			found++
 		}
 	}
-	return found >= findingsShown
+	return found >= maxSimilarFindings
 }
 
 // Close closes the session. It does not check the returned records.
@@ -165,7 +165,7 @@ func (r *Reader) Poll(limit time.Duration) bool {
 	defer cancel()
 	before := r.State.Position
 	var fresh []Record
-	r.said = CallConsumer(func() (err error) {
+	r.lastErr = CallConsumer(func() (err error) {
 		fresh, err = r.Session.Next(ctx)
 		r.State = r.Session.State()
 		return err
@@ -174,9 +174,9 @@ func (r *Reader) Poll(limit time.Duration) bool {
 	switch panicked := (*panicError)(nil); {
 	case r.t.ctx.Err() != nil:
 		r.t.Inconclusivef("reading %s with %s: %v", r.Partition, r.Consumer.Name(), r.t.ctx.Err())
-	case errors.As(r.said, &panicked):
-		r.Failure = r.said.Error()
-	case r.said != nil:
+	case errors.As(r.lastErr, &panicked):
+		r.Failure = r.lastErr.Error()
+	case r.lastErr != nil:
 		r.t.Sleep(limit, r.Consumer.Name())
 	}
 	return len(fresh) > 0 || r.State.Position != before
@@ -187,7 +187,7 @@ func (r *Reader) Poll(limit time.Duration) bool {
 // timeout, or sooner if it keeps returning errors.
 func (r *Reader) PollUntil(limit time.Duration, done func() bool) bool {
 	stalledFor := time.Duration(0)
-	for wait := PollInterval; r.Failure == "" && !done(); wait = min(2*wait, pulling) {
+	for wait := PollInterval; r.Failure == "" && !done(); wait = min(2*wait, maxPollTimeout) {
 		begin := time.Now()
 		moved := r.Poll(wait)
 		stalledFor += min(time.Since(begin), 2*wait) // do not charge scheduling delays to the consumer
@@ -195,10 +195,10 @@ func (r *Reader) PollUntil(limit time.Duration, done func() bool) bool {
 			stalledFor, wait = 0, PollInterval
 		}
 		switch {
-		case len(r.Records) > unlimited:
-			r.Failure = fmt.Sprintf("more than %d records were returned", unlimited)
-		case r.said != nil && stalledFor > r.t.Scale(min(limit, erring)):
-			r.Failure = r.said.Error()
+		case len(r.Records) > maxReaderRecords:
+			r.Failure = fmt.Sprintf("more than %d records were returned", maxReaderRecords)
+		case r.lastErr != nil && stalledFor > r.t.Scale(min(limit, errorGracePeriod)):
+			r.Failure = r.lastErr.Error()
 		case stalledFor > r.t.Scale(limit):
 			r.stalled, r.Failure = true, fmt.Sprintf("no records were returned for %v", stalledFor.Round(time.Millisecond))
 		}
@@ -218,7 +218,7 @@ func (r *Reader) NextOffset() int64 {
 // ReadAll polls up to the last expected record. It then lingers if the log has
 // further data that the reader must not return.
 func (r *Reader) ReadAll(w ExpectedRecords) {
-	if !r.PollUntil(LongStallTimeout, func() bool { return r.NextOffset() > w.LastOffset() }) || w.closed() {
+	if !r.PollUntil(LongStallTimeout, func() bool { return r.NextOffset() > w.LastOffset() }) || w.endsWithVisibleRecord() {
 		return
 	}
 	r.Linger()

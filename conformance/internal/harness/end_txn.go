@@ -86,7 +86,7 @@ func (w *Producer) TryEndTxn(commit bool) Response {
 		return ResponseOf(w.T.Do(w.Coordinator(), w.lane(), req))
 	})
 	if r.OK() {
-		w.ended(r.Exchange.Response.(*kmsg.EndTxnResponse))
+		w.handleEndTxn(r.Exchange.Response.(*kmsg.EndTxnResponse))
 	}
 	return r
 }
@@ -102,12 +102,12 @@ func (w *Producer) EndTxnRequest(commit bool) *kmsg.EndTxnRequest {
 	return req
 }
 
-// ended resets the producer for the next transaction, adopting the producer ID
+// handleEndTxn resets the producer for the next transaction, adopting the producer ID
 // and epoch from an EndTxn v5+ response.
-func (w *Producer) ended(resp *kmsg.EndTxnResponse) {
+func (w *Producer) handleEndTxn(resp *kmsg.EndTxnResponse) {
 	w.txn++
 	if resp.Version >= 5 && resp.ProducerID >= 0 {
-		w.begin(resp.ProducerID, resp.ProducerEpoch)
+		w.startEpoch(resp.ProducerID, resp.ProducerEpoch)
 		return
 	}
 	w.TxnStart = time.Time{}
@@ -132,10 +132,10 @@ func (t *T) MarkTxnEnding(name string) {
 	for _, p := range t.order {
 		state := t.partitionStates[p]
 		for _, txn := range state.openTxns {
-			if txn.ended.IsZero() && !txn.marked && txn.name == name {
+			if txn.ended.IsZero() && !txn.marked && txn.transactionalID == name {
 				txn.ended = now
 				state.changes++
-				state.unended++
+				state.pendingMarkers++
 			}
 		}
 	}
@@ -166,29 +166,29 @@ func (t *T) MarkTxnComplete(p model.Partition, producerID int64) {
 		}
 	}
 	t.mu.Unlock()
-	if completed > 0 && !t.follows(p) {
+	if completed > 0 && !t.waitLSOCaughtUp(p) {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	state.changes++
-	state.unended -= completed
+	state.pendingMarkers -= completed
 }
 
 // PropagationTimeout limits the wait for the LSO to advance once a marker is in
 // the log.
 const PropagationTimeout = 2 * time.Second
 
-func (t *T) follows(p model.Partition) bool {
-	return t.WaitLSOCondition(PropagationTimeout, p, func() bool { return t.followed(p) })
+func (t *T) waitLSOCaughtUp(p model.Partition) bool {
+	return t.WaitLSOCondition(PropagationTimeout, p, func() bool { return t.lsoCaughtUp(p) })
 }
 
-// followed reports whether the LSO has advanced as far as the open transactions
+// lsoCaughtUp reports whether the LSO has advanced as far as the open transactions
 // allow.
-func (t *T) followed(p model.Partition) bool {
+func (t *T) lsoCaughtUp(p model.Partition) bool {
 	// Compute the target before reading the LSO, because other producers may be
 	// writing.
-	high, want := t.HighWatermark(p), t.stable(p)
+	high, want := t.HighWatermark(p), t.expectedLSO(p)
 	lso := t.LSO(p)
 	return want < 0 && lso >= high || want >= 0 && lso >= want
 }
@@ -206,7 +206,7 @@ func (w *Producer) TrySendEndTxn(req *kmsg.EndTxnRequest) Response {
 
 // SendEndTxn is like TrySendEndTxn but stops the scenario if it gets no response.
 func (w *Producer) SendEndTxn(req *kmsg.EndTxnRequest) Response {
-	r := w.T.again("EndTxn", w.TrySendEndTxn(req))
+	r := w.T.resendIfDisconnected("EndTxn", w.TrySendEndTxn(req))
 	if r.Err != nil {
 		r.Stop(w.T, "EndTxn")
 	}

@@ -17,9 +17,9 @@ type ExpectedLog struct {
 	T         *T
 	Partition model.Partition
 
-	mu    sync.Mutex
-	Txns  []*ExpectedTxn
-	plain []int64 // offsets of non-transactional records
+	mu               sync.Mutex
+	Txns             []*ExpectedTxn
+	nonTransactional []int64 // offsets of non-transactional records
 }
 
 // ExpectedTxn is a transaction as recorded by its producer.
@@ -34,9 +34,9 @@ type ExpectedTxn struct {
 // ExpectedLog.
 type RecordingProducer struct {
 	*Producer
-	Log     *ExpectedLog
-	OpenTxn *ExpectedTxn  // nil between transactions
-	ends    map[int64]int // number of ended transactions by producer ID
+	Log       *ExpectedLog
+	OpenTxn   *ExpectedTxn  // nil between transactions
+	endedTxns map[int64]int // number of ended transactions by producer ID
 }
 
 // NewExpectedLog returns an empty ExpectedLog for a new partition.
@@ -44,7 +44,7 @@ func (t *T) NewExpectedLog() *ExpectedLog { return &ExpectedLog{T: t, Partition:
 
 // NewProducer returns a new transactional producer that records to the log.
 func (b *ExpectedLog) NewProducer() *RecordingProducer {
-	return &RecordingProducer{Producer: b.T.NewProducer(), Log: b, ends: map[int64]int{}}
+	return &RecordingProducer{Producer: b.T.NewProducer(), Log: b, endedTxns: map[int64]int{}}
 }
 
 // NewProducers calls NewProducer n times.
@@ -62,7 +62,7 @@ func (b *ExpectedLog) WriteNonTransactional(n int) {
 	base := w.Write(b.Partition, n)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.plain = append(b.plain, OffsetRange(base, base+int64(n))...)
+	b.nonTransactional = append(b.nonTransactional, OffsetRange(base, base+int64(n))...)
 }
 
 // Write adds a batch of n records to the transaction and returns its base
@@ -87,13 +87,13 @@ func (a *RecordingProducer) Abort() { a.Finish(false) }
 
 // Finish commits or aborts the transaction and waits for its markers.
 func (a *RecordingProducer) Finish(commit bool) {
-	a.close(commit)
+	a.recordOutcome(commit)
 	a.Producer.Finish(commit)
 }
 
 // FinishNoWait ends the transaction without waiting for the marker; see [RecordingProducer.WaitMarkers].
 func (a *RecordingProducer) FinishNoWait(commit bool) {
-	a.close(commit)
+	a.recordOutcome(commit)
 	a.EndTxn(commit)
 }
 
@@ -105,8 +105,8 @@ func (a *RecordingProducer) WriteTxn(commit bool, batches ...int) {
 	a.Finish(commit)
 }
 
-func (a *RecordingProducer) close(commit bool) {
-	a.ends[a.ID]++
+func (a *RecordingProducer) recordOutcome(commit bool) {
+	a.endedTxns[a.ID]++
 	a.Log.mu.Lock()
 	defer a.Log.mu.Unlock()
 	a.OpenTxn.Outcome, a.OpenTxn.EndSent = model.Aborted, time.Now()
@@ -127,7 +127,7 @@ func (b *ExpectedLog) WaitMarkers(producers ...*RecordingProducer) {
 
 // WaitMarkers waits for the markers of all transactions that the producer ended.
 func (a *RecordingProducer) WaitMarkers() {
-	for id, n := range a.ends {
+	for id, n := range a.endedTxns {
 		a.Log.T.WaitMarker(a.Log.Partition, id, n)
 	}
 }
@@ -144,7 +144,7 @@ func (b *ExpectedLog) Visible(from, to int64) []int64 {
 		}
 		return out
 	}
-	out := inside(b.plain)
+	out := inside(b.nonTransactional)
 	for _, r := range b.Txns {
 		if r.Outcome == model.Committed {
 			out = append(out, inside(r.Offsets)...)
@@ -176,7 +176,7 @@ func (b *ExpectedLog) Diff(l *model.Log) string {
 	if len(l.Transactions) != len(b.Txns) {
 		return fmt.Sprintf("%d transactions, not %d", len(l.Transactions), len(b.Txns))
 	}
-	logged := runsByEntry(l)
+	logged := indexTransactions(l)
 	for _, r := range b.Txns {
 		first, last := r.Offsets[0], r.Offsets[len(r.Offsets)-1]
 		in := logged[model.AbortedTxn{ProducerID: r.producerID, FirstOffset: first}]
@@ -190,7 +190,7 @@ func (b *ExpectedLog) Diff(l *model.Log) string {
 	return ""
 }
 
-func runsByEntry(l *model.Log) map[model.AbortedTxn]*model.Transaction {
+func indexTransactions(l *model.Log) map[model.AbortedTxn]*model.Transaction {
 	out := map[model.AbortedTxn]*model.Transaction{}
 	for i := range l.Transactions {
 		out[model.AbortedTxn{ProducerID: l.Transactions[i].ProducerID, FirstOffset: l.Transactions[i].First}] = &l.Transactions[i]
@@ -198,12 +198,12 @@ func runsByEntry(l *model.Log) map[model.AbortedTxn]*model.Transaction {
 	return out
 }
 
-// otherwise returns the transactions whose outcome in l is the opposite of the
+// wrongOutcomes returns the transactions whose outcome in l is the opposite of the
 // acknowledged one.
-func (b *ExpectedLog) otherwise(l *model.Log) (out []*model.Transaction) {
+func (b *ExpectedLog) wrongOutcomes(l *model.Log) (out []*model.Transaction) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	logged := runsByEntry(l)
+	logged := indexTransactions(l)
 	for _, r := range b.Txns {
 		in := logged[model.AbortedTxn{ProducerID: r.producerID, FirstOffset: r.Offsets[0]}]
 		if in != nil && in.Outcome != model.Open && r.Outcome != model.Open && in.Outcome != r.Outcome {
@@ -223,7 +223,7 @@ func (b *ExpectedLog) VerifyLog() *model.Log {
 	if what != "" {
 		b.T.Inconclusivef("the log of %s does not match the produced data: %s", b.Partition, what)
 	}
-	for _, txn := range b.otherwise(l) {
+	for _, txn := range b.wrongOutcomes(l) {
 		b.T.ExpectSafe(Must, false, b.Partition, txn.First, "the transaction outcome that EndTxn acknowledged", fmt.Sprintf("pid %d %d..%d %s", txn.ProducerID, txn.First, txn.Last, txn.Outcome))
 	}
 	return l
@@ -233,7 +233,7 @@ func (b *ExpectedLog) VerifyLog() *model.Log {
 // deliver exactly the visible offsets. The partition must be idle.
 func (b *ExpectedLog) WantDelivered(from int64, spec FetchSpec) {
 	spec.Isolation = model.ReadCommitted
-	got := b.T.deliveredBy(b.Partition, from, spec)
+	got := b.T.deliveredOffsetsWith(b.Partition, from, spec)
 	what := fmt.Sprintf("delivered at read_committed from offset %d, as written and committed", from)
 	b.T.WantOffsets(b.Partition, what, got, b.Visible(from, math.MaxInt64))
 }

@@ -50,8 +50,8 @@ func (w ExpectedRecords) From(offset int64) ExpectedRecords {
 	return w
 }
 
-// closed reports whether the log ends with a visible record.
-func (w ExpectedRecords) closed() bool {
+// endsWithVisibleRecord reports whether the log ends with a visible record.
+func (w ExpectedRecords) endsWithVisibleRecord() bool {
 	n := len(w.Records)
 	return n > 0 && w.Records[n-1].Offset == w.Log.End-1
 }
@@ -155,23 +155,23 @@ func RecordsAt(batches []model.Batch, offsets []int64) ([]Record, error) {
 	return out, nil
 }
 
-// answerShapes covers the size limits that a consumer may have used: large,
+// fetchSizeVariants covers the size limits that a consumer may have used: large,
 // small per partition, and small per request. Brokers apply the last two limits
 // differently.
-var answerShapes = []FetchSpec{{}, {PartitionMaxBytes: 1}, {MaxBytes: 1 << 20}}
+var fetchSizeVariants = []FetchSpec{{}, {PartitionMaxBytes: 1}, {MaxBytes: 1 << 20}}
 
-// wrongAnswers fetches the expected range with several size limits and checks
+// fetchMismatches fetches the expected range with several size limits and checks
 // each response against the log. If it finds no mismatch, a correct consumer
 // would return the expected records.
-func (t *T) wrongAnswers(w ExpectedRecords) (faults []Mismatch) {
-	for _, spec := range answerShapes {
+func (t *T) fetchMismatches(w ExpectedRecords) (faults []Mismatch) {
+	for _, spec := range fetchSizeVariants {
 		spec.Isolation = w.isolation
-		faults = append(faults, t.wrongAnswersBy(w, spec)...)
+		faults = append(faults, t.fetchMismatchesWith(w, spec)...)
 	}
 	return faults
 }
 
-func (t *T) wrongAnswersBy(w ExpectedRecords, spec FetchSpec) (faults []Mismatch) {
+func (t *T) fetchMismatchesWith(w ExpectedRecords, spec FetchSpec) (faults []Mismatch) {
 	var got []Record
 	p := w.Log.Partition
 	deadline := time.Now().Add(t.Scale(SettleTimeout))

@@ -77,9 +77,9 @@ func (t *T) Fetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
 func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResult {
 	deadline := time.Now().Add(t.Scale(SettleTimeout))
 	for {
-		seen := t.reached(p)
+		seen := t.knownEnd(p)
 		e, idle := t.fetchOnce(p, offset, spec)
-		if t.outage(e.Err) && time.Now().Before(deadline) {
+		if t.isExpectedOutage(e.Err) && time.Now().Before(deadline) {
 			t.Sleep(wire.RetryBackoff, "a leader of "+p.String())
 			t.RefreshLeader(p)
 			continue
@@ -100,13 +100,13 @@ func (t *T) tryFetch(p model.Partition, offset int64, spec FetchSpec) FetchResul
 			t.RefreshLeader(p)
 			continue
 		}
-		if refusal(v.ErrorCode) == ReasonNotAuthorized {
+		if skipReasonOf(v.ErrorCode) == ReasonNotAuthorized {
 			t.StopRejected("fetch of "+p.String(), kmsg.NewPtrFetchRequest(), v.ErrorCode)
 		}
 		if spec.Broker == 0 && v.Follower {
 			continue // leadership moved during the request
 		}
-		if spec.Broker == 0 && t.lags(v, seen) && t.stillNew(p, deadline) {
+		if spec.Broker == 0 && t.leaderCatchingUp(v, seen) && t.backOffForNewLeader(p, deadline) {
 			continue
 		}
 		return FetchResult{FetchObservation: v, Latency: e.Latency()}
@@ -208,10 +208,10 @@ func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wir
 	v.Broker, v.LeaderEpoch, v.Body = e.Broker, epochSent(e.Request.(*kmsg.FetchRequest), p.Index), e.Bytes
 	v.OpenTxns = t.OpenTxnsDuring(p, e.Sent, e.Received)
 	v.NewLeader = t.IsNewLeaderEpoch(p, v.LeaderEpoch)
-	v.Follower = spec.Broker != 0 || !t.leads(e.Broker, p)
+	v.Follower = spec.Broker != 0 || !t.mayBeLeader(e.Broker, p)
 	t.recordFetch(v)
 	if !v.Follower && v.ErrorCode == 0 && !v.Throttled {
-		t.tells(v)
+		t.observeEndOffsets(v)
 	}
 	return v
 }
@@ -221,12 +221,12 @@ func (t *T) ObserveFetch(p model.Partition, offset int64, spec FetchSpec, e *wir
 // immediately and its bytes are dropped. This saves memory in scenarios that
 // reread the log while waiting for the cleaner.
 func (t *T) recordFetch(v *model.FetchObservation) {
-	t.remember(trace.Step{Fetch: v})
+	t.recordStep(trace.Step{Fetch: v})
 	t.mu.Lock()
-	cleaned := t.cleaned
+	cleaned := t.compacted
 	t.mu.Unlock()
 	if cleaned {
-		t.judgeAlone(v)
+		t.checkWithoutLog(v)
 		v = v.Strip()
 	}
 	t.mu.Lock()
@@ -241,8 +241,8 @@ func (t *T) FetchPartitions(ps []model.Partition, offsets []int64, spec FetchSpe
 	var out []FetchResult
 	var why, cause string
 	if !t.WaitUntil(t.Scale(SettleTimeout), "a multi-partition Fetch response", func() bool {
-		req := t.fetchEachRequest(ps, offsets, spec)
-		idle, seen := t.WatchIdle(ps), t.reachedEach(ps)
+		req := t.multiFetchRequest(ps, offsets, spec)
+		idle, seen := t.WatchIdle(ps), t.knownEnds(ps)
 		e := t.DoUnthrottled(t.Leader(ps[0]), "fetch", req)
 		out = out[:0]
 		for i, p := range ps {
@@ -257,7 +257,7 @@ func (t *T) FetchPartitions(ps []model.Partition, offsets []int64, spec FetchSpe
 				why, cause = "the partitions have different leaders", CauseStepFailed
 				return false
 			}
-			if t.lags(a.FetchObservation, seen[i]) {
+			if t.leaderCatchingUp(a.FetchObservation, seen[i]) {
 				why, cause = "the new leader's high watermark did not catch up", CauseStepFailed
 				return false
 			}
@@ -297,7 +297,7 @@ func (t *T) ObservePartition(p model.Partition, offset int64, rp *kmsg.FetchResp
 	return FetchResult{FetchObservation: t.ObserveFetch(p, offset, spec, &alone, idle), Latency: e.Latency()}
 }
 
-func (t *T) fetchEachRequest(ps []model.Partition, offsets []int64, spec FetchSpec) *kmsg.FetchRequest {
+func (t *T) multiFetchRequest(ps []model.Partition, offsets []int64, spec FetchSpec) *kmsg.FetchRequest {
 	req := t.FetchRequest(ps[0], offsets[0], spec)
 	topic := &req.Topics[0]
 	for i, p := range ps[1:] {

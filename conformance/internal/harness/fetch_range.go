@@ -11,11 +11,11 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// harmless reports whether an error is no evidence against the fetch under test:
+// isInconclusiveFetchError reports whether an error is no evidence against the fetch under test:
 // a retriable error, a missing ACL, or data that older Fetch versions cannot
 // carry (KIP-110).
-func harmless(code int16) bool {
-	return wire.IsRetriable(code) || refusal(code) == ReasonNotAuthorized ||
+func isInconclusiveFetchError(code int16) bool {
+	return wire.IsRetriable(code) || skipReasonOf(code) == ReasonNotAuthorized ||
 		code == kerr.UnsupportedCompressionType.Code || code == kerr.UnsupportedForMessageFormat.Code
 }
 
@@ -53,19 +53,19 @@ func (t *T) KeepsUpWithFetch(p model.Partition, offset int64, isolation int8, ad
 // FetchNonEmpty repeats Fetch until the response has batches. ok is false if
 // only ordinary fetches return any.
 func (t *T) FetchNonEmpty(p model.Partition, offset int64, spec FetchSpec) (a FetchResult, ok bool) {
-	return t.filledInside(p, offset, offset, spec)
+	return t.fetchNonEmptyMidBatch(p, offset, offset, spec)
 }
 
-// filledInside is like FetchNonEmpty for an offset inside a batch; the ordinary
+// fetchNonEmptyMidBatch is like FetchNonEmpty for an offset inside a batch; the ordinary
 // fetches start at base. An error response is treated as empty. An error
 // followed by batches makes the scenario inconclusive.
-func (t *T) filledInside(p model.Partition, base, offset int64, spec FetchSpec) (a FetchResult, ok bool) {
+func (t *T) fetchNonEmptyMidBatch(p model.Partition, base, offset int64, spec FetchSpec) (a FetchResult, ok bool) {
 	refused := ""
 	ok = t.KeepsUpWithFetch(p, base, spec.Isolation, func() bool {
 		a = t.tryFetch(p, offset, spec)
 		if a.absent || a.ErrorCode != 0 {
 			refused = a.DescribeEmpty()
-			if harmless(a.ErrorCode) {
+			if isInconclusiveFetchError(a.ErrorCode) {
 				t.InconclusiveCausef(CauseOfCode(a.ErrorCode), "reading %s at %d: %s", p, offset, refused)
 			}
 		}
@@ -107,7 +107,7 @@ func (t *T) FetchRange(p model.Partition, from, to int64, spec FetchSpec) []Fetc
 func (t *T) FetchRangeMidBatch(p model.Partition, base, from, to int64, spec FetchSpec) []FetchResult {
 	var out []FetchResult
 	for from < to {
-		a, ok := t.filledInside(p, base, from, spec)
+		a, ok := t.fetchNonEmptyMidBatch(p, base, from, spec)
 		if !ok || a.End() <= from {
 			t.Expect(false, p, from, fmt.Sprintf("%s in v%d with a limit of %d bytes: a batch", a.DescribeRequest(), a.Version, cmp.Or(spec.PartitionMaxBytes, defaultPartitionMaxBytes)),
 				a.DescribeEmpty()+", although ordinary fetches return a batch")

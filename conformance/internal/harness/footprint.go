@@ -31,8 +31,8 @@ func (f *Footprint) Add(o Footprint) {
 	f.Requests = slices.Compact(slices.Sorted(slices.Values(slices.Concat(f.Requests, o.Requests))))
 }
 
-// steps derives a Footprint from a scenario's requests.
-type steps struct {
+// footprintRecorder derives a Footprint from a scenario's requests.
+type footprintRecorder struct {
 	mu       sync.Mutex
 	topics   map[string]int32 // partition count by topic
 	ids      map[string]bool
@@ -41,12 +41,12 @@ type steps struct {
 	requests map[string]bool
 }
 
-func newSteps() *steps {
-	return &steps{topics: map[string]int32{}, ids: map[string]bool{}, groups: map[string]bool{}, requests: map[string]bool{}}
+func newFootprintRecorder() *footprintRecorder {
+	return &footprintRecorder{topics: map[string]int32{}, ids: map[string]bool{}, groups: map[string]bool{}, requests: map[string]bool{}}
 }
 
-// watch adds one request to the footprint.
-func (s *steps) watch(e *wire.Exchange) {
+// record adds one request to the footprint.
+func (s *footprintRecorder) record(e *wire.Exchange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requests[requestName(e.Request)] = true
@@ -76,7 +76,7 @@ func (s *steps) watch(e *wire.Exchange) {
 	}
 }
 
-func (s *steps) footprint() Footprint {
+func (s *footprintRecorder) footprint() Footprint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := Footprint{

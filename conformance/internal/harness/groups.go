@@ -34,18 +34,18 @@ func (g *Group) lane() string { return "group " + g.Name }
 // Version limits of the offset APIs. Later versions use topic IDs instead of
 // names, and OffsetFetch v0 reads offsets from ZooKeeper.
 const (
-	commitLimit           = 9
-	offsetsLimit          = 9
-	MinOffsetFetchVersion = 1
-	RequireStableVersion  = 7 // first OffsetFetch version with RequireStable (KIP-447)
-	txnCommitLimit1       = 4 // later versions add the group to the transaction implicitly
-	txnCommitLimit2       = 5
+	maxOffsetCommitVersion = 9
+	maxOffsetFetchVersion  = 9
+	MinOffsetFetchVersion  = 1
+	RequireStableVersion   = 7 // first OffsetFetch version with RequireStable (KIP-447)
+	maxTxnOffsetCommitTV1  = 4 // later versions add the group to the transaction implicitly
+	maxTxnOffsetCommitTV2  = 5
 )
 
 // Commit commits an offset outside any transaction.
 func (g *Group) Commit(p model.Partition, offset int64) {
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Version = g.T.APIVersion(kmsg.OffsetCommit, commitLimit)
+	req.Version = g.T.APIVersion(kmsg.OffsetCommit, maxOffsetCommitVersion)
 	req.Group = g.Name
 	partition := kmsg.NewOffsetCommitRequestTopicPartition()
 	partition.Partition, partition.Offset = p.Index, offset
@@ -84,7 +84,7 @@ func (g *Group) Offset(p model.Partition, stable bool) wire.GroupOffset {
 // RequireStable.
 func (g *Group) Offsets(stable bool, ps ...model.Partition) []wire.GroupOffset {
 	t := g.T
-	req := g.offsetsRequest(stable, ps)
+	req := g.offsetFetchRequest(stable, ps)
 	out := make([]wire.GroupOffset, len(ps))
 	if !t.WaitUntil(t.Scale(SettleTimeout), "an OffsetFetch response", func() bool {
 		e := t.DoUnthrottled(g.coordinator(), g.lane(), req)
@@ -94,7 +94,7 @@ func (g *Group) Offsets(stable bool, ps ...model.Partition) []wire.GroupOffset {
 			if !ok {
 				t.Inconclusivef("OffsetFetch of %s: the response omits %s", g.Name, p)
 			}
-			if refusal(o.Code) != "" {
+			if skipReasonOf(o.Code) != "" {
 				t.StopRejected("OffsetFetch of "+g.Name, kmsg.NewPtrOffsetFetchRequest(), o.Code)
 			}
 			if wire.IsRetriable(o.Code) {
@@ -109,9 +109,9 @@ func (g *Group) Offsets(stable bool, ps ...model.Partition) []wire.GroupOffset {
 	return out
 }
 
-func (g *Group) offsetsRequest(stable bool, ps []model.Partition) *kmsg.OffsetFetchRequest {
+func (g *Group) offsetFetchRequest(stable bool, ps []model.Partition) *kmsg.OffsetFetchRequest {
 	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Version = g.T.APIVersion(kmsg.OffsetFetch, offsetsLimit)
+	req.Version = g.T.APIVersion(kmsg.OffsetFetch, maxOffsetFetchVersion)
 	req.RequireStable = stable
 	var indexes []int32
 	for _, p := range ps {
@@ -143,11 +143,11 @@ func (w *Producer) CommitOffset(g *Group, p model.Partition, offset int64) {
 // TryCommitOffset is like CommitOffset but returns the response, even on error.
 // If member is nil, the request has no member ID or generation.
 func (w *Producer) TryCommitOffset(g *Group, p model.Partition, offset int64, member *Member) Response {
-	req := w.offsetRequest(g, p, offset)
+	req := w.txnOffsetCommitRequest(g, p, offset)
 	if member != nil {
 		req.Generation, req.MemberID, req.InstanceID = member.Generation, member.ID, member.InstanceID
 	}
-	if req.Version <= txnCommitLimit1 && !w.groups[g] {
+	if req.Version <= maxTxnOffsetCommitTV1 && !w.groups[g] {
 		w.addOffsets(g)
 	}
 	w.MarkTxnStarted()
@@ -166,11 +166,11 @@ func (w *Producer) TryCommitOffset(g *Group, p model.Partition, offset int64, me
 	return r
 }
 
-func (w *Producer) offsetRequest(g *Group, p model.Partition, offset int64) *kmsg.TxnOffsetCommitRequest {
+func (w *Producer) txnOffsetCommitRequest(g *Group, p model.Partition, offset int64) *kmsg.TxnOffsetCommitRequest {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.Version = w.T.APIVersion(kmsg.TxnOffsetCommit, txnCommitLimit1)
+	req.Version = w.T.APIVersion(kmsg.TxnOffsetCommit, maxTxnOffsetCommitTV1)
 	if w.TxnVersion >= TV2 {
-		req.Version = w.T.APIVersion(kmsg.TxnOffsetCommit, txnCommitLimit2)
+		req.Version = w.T.APIVersion(kmsg.TxnOffsetCommit, maxTxnOffsetCommitTV2)
 	}
 	req.TransactionalID, req.Group = w.TransactionalID, g.Name
 	req.ProducerID, req.ProducerEpoch = w.ID, w.Epoch

@@ -11,43 +11,43 @@ import (
 	"example.com/readcommitted/conformance/internal/trace"
 )
 
-// drawnAround is the number of batches shown before and after the offending
+// excerptBatches is the number of batches shown before and after the offending
 // batch.
-const drawnAround = 12
+const excerptBatches = 12
 
-// judge checks every Fetch response against the invariants and attaches evidence
+// checkInvariants checks every Fetch response against the invariants and attaches evidence
 // to the findings.
-func (t *T) judge() {
+func (t *T) checkInvariants() {
 	logs := map[model.Partition]*model.Log{}
 	unchecked, cause := "", ""
-	for _, p := range t.judgeable() {
+	for _, p := range t.livePartitions() {
 		l, end := t.finalLog(p)
 		if end == nil {
 			logs[p] = l
 		} else {
 			unchecked, cause = cmp.Or(unchecked, end.Reason), cmp.Or(cause, end.Cause)
-			t.Try(func() { t.begins(p, t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)) })
+			t.Try(func() { t.setLogStart(p, t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)) })
 		}
-		t.kept(p)
+		t.checkRetention(p)
 	}
 	if !t.run.options.AssertionsOnly {
-		if unconfirmed := t.judgeViews(logs); unchecked == "" {
+		if unconfirmed := t.checkFetches(logs); unchecked == "" {
 			unchecked = unconfirmed
 		}
 	}
-	t.illustrate(logs)
+	t.attachLogs(logs)
 	if unchecked != "" && !t.run.options.AssertionsOnly {
 		t.InconclusiveCausef(cmp.Or(cause, CauseStepFailed), "could not check the invariants: %s", unchecked)
 	}
 }
 
-// judgeable returns the partitions that still exist.
-func (t *T) judgeable() []model.Partition {
+// livePartitions returns the partitions that still exist.
+func (t *T) livePartitions() []model.Partition {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var out []model.Partition
 	for _, p := range t.order {
-		if !t.partitionStates[p].gone && t.partitionStates[p].leader >= 0 {
+		if !t.partitionStates[p].topicDeleted && t.partitionStates[p].leader >= 0 {
 			out = append(out, p)
 		}
 	}
@@ -58,40 +58,40 @@ func (t *T) judgeable() []model.Partition {
 // the rules that need no log are applied.
 func (t *T) finalLog(p model.Partition) (l *model.Log, end *Stop) {
 	end = t.Try(func() {
-		knownEnd := t.toldEnd(p)
+		knownEnd := t.maxReportedEnd(p)
 		t.WaitUntil(t.Scale(PropagationTimeout), "the high watermark of "+p.String(), func() bool { return t.HighWatermark(p) >= knownEnd })
 		l = t.ReadLog(p)
 	})
 	return l, end
 }
 
-// toldEnd returns the highest end offset in any Fetch response. A new leader's
+// maxReportedEnd returns the highest end offset in any Fetch response. A new leader's
 // high watermark may briefly be lower.
-func (t *T) toldEnd(p model.Partition) (end int64) {
+func (t *T) maxReportedEnd(p model.Partition) (end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, v := range t.fetches {
 		if v.Partition == p && v.ErrorCode == 0 {
-			end = max(end, endTold(v))
+			end = max(end, reportedEnd(v))
 		}
 	}
 	return end
 }
 
-func endTold(v *model.FetchObservation) int64 {
+func reportedEnd(v *model.FetchObservation) int64 {
 	if v.Isolation == model.ReadCommitted {
 		return max(v.End(), v.HighWatermark, v.LastStableOffset)
 	}
 	return max(v.End(), v.HighWatermark)
 }
 
-// judgeViews checks the recorded Fetch responses. If an undetected leader change
+// checkFetches checks the recorded Fetch responses. If an undetected leader change
 // could explain a violation, it returns a description instead of reporting it.
-func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unconfirmed string) {
+func (t *T) checkFetches(logs map[model.Partition]*model.Log) (unconfirmed string) {
 	t.mu.Lock()
 	fetches := slices.Clone(t.fetches)
 	t.mu.Unlock()
-	fetches = inOrder(fetches)
+	fetches = sortByReceived(fetches)
 	var history model.MonotonicityChecker
 	for _, v := range fetches {
 		if v.Throttled {
@@ -100,11 +100,11 @@ func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unconfirmed string)
 		before := history.Previous(v)
 		violations, compared := history.Check(v)
 		if len(violations) > 0 && !t.SameLeaderEpoch(before, v) {
-			unconfirmed = unsureOf(v.Partition, violations[0])
+			unconfirmed = describeUnconfirmed(v.Partition, violations[0])
 			violations, compared = nil, false
 		}
 		if compared {
-			t.count("U10")
+			t.countCheck("U10")
 		}
 		for _, b := range violations {
 			t.reportViolation(v.Partition, b, nil, before, v)
@@ -112,19 +112,19 @@ func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unconfirmed string)
 		if v.ErrorCode != 0 || v.Stripped {
 			continue
 		}
-		for _, b := range t.rules(v, logs[v.Partition]) {
+		for _, b := range t.applyRules(v, logs[v.Partition]) {
 			t.reportViolation(v.Partition, b, nil, v)
 		}
 	}
 	for p, l := range logs {
 		if len(l.Transactions) > 0 {
-			t.count("U9")
+			t.countCheck("U9")
 		}
 		for _, b := range model.U9(l) {
 			t.reportViolation(p, b, nil)
 		}
 		t.Try(func() {
-			if why := t.judgeEnds(p); why != "" {
+			if why := t.checkEndOffsets(p); why != "" {
 				unconfirmed = why
 			}
 		})
@@ -132,26 +132,26 @@ func (t *T) judgeViews(logs map[model.Partition]*model.Log) (unconfirmed string)
 	return unconfirmed
 }
 
-// judgeAlone applies the single-response rules that need no log.
-func (t *T) judgeAlone(v *model.FetchObservation) {
+// checkWithoutLog applies the single-response rules that need no log.
+func (t *T) checkWithoutLog(v *model.FetchObservation) {
 	if t.run.options.AssertionsOnly || v.Throttled || v.ErrorCode != 0 {
 		return
 	}
-	for _, b := range t.rules(v, nil) {
+	for _, b := range t.applyRules(v, nil) {
 		t.reportViolation(v.Partition, b, nil, v)
 	}
 }
 
-// inOrder sorts fetches by receive time. Goroutines that share a connection may
+// sortByReceived sorts fetches by receive time. Goroutines that share a connection may
 // record them out of order.
-func inOrder(fetches []*model.FetchObservation) []*model.FetchObservation {
+func sortByReceived(fetches []*model.FetchObservation) []*model.FetchObservation {
 	return slices.SortedStableFunc(slices.Values(fetches), func(a, b *model.FetchObservation) int { return a.Received.Compare(b.Received) })
 }
 
-// judgeEnds compares the end offsets from ListOffsets and Fetch if the partition
+// checkEndOffsets compares the end offsets from ListOffsets and Fetch if the partition
 // is idle. If an undetected leader change could explain a mismatch, it returns a
 // description instead of reporting it.
-func (t *T) judgeEnds(p model.Partition) (unconfirmed string) {
+func (t *T) checkEndOffsets(p model.Partition) (unconfirmed string) {
 	before, idleBefore := t.idleState(p)
 	ends := model.EndOffsets{LatestUncommitted: t.HighWatermark(p), LatestCommitted: t.ListOffset(p, model.ReadCommitted, LatestTimestamp)}
 	a := t.Fetch(p, ends.LatestUncommitted, FetchSpec{Isolation: model.ReadCommitted, MaxWait: time.Millisecond})
@@ -161,35 +161,35 @@ func (t *T) judgeEnds(p model.Partition) (unconfirmed string) {
 	}
 	violations := model.U12(ends)
 	if len(violations) > 0 && !t.SameLeaderEpoch(a.FetchObservation, a.FetchObservation) {
-		return unsureOf(p, violations[0])
+		return describeUnconfirmed(p, violations[0])
 	}
-	t.count("U12")
+	t.countCheck("U12")
 	for _, b := range violations {
 		t.reportViolation(p, b, &ends, a.FetchObservation)
 	}
 	return ""
 }
 
-// unsureOf describes a violation that a leader change could explain.
-func unsureOf(p model.Partition, b model.Violation) string {
+// describeUnconfirmed describes a violation that a leader change could explain.
+func describeUnconfirmed(p model.Partition, b model.Violation) string {
 	return fmt.Sprintf("%s: expected %s, observed %s, but the leader may have changed", p, b.Expected, b.Observed)
 }
 
-// rules applies the single-response rules. It skips those that need the log if
+// applyRules applies the single-response rules. It skips those that need the log if
 // the log is missing, is compacted or ends before the response does.
-func (t *T) rules(v *model.FetchObservation, l *model.Log) []model.Violation {
+func (t *T) applyRules(v *model.FetchObservation, l *model.Log) []model.Violation {
 	var out []model.Violation
 	for _, rule := range model.Rules {
-		if !rule.Applies(v) || rule.NeedsLog && (l == nil || t.cleaned || endTold(v) > l.End) {
+		if !rule.Applies(v) || rule.NeedsLog && (l == nil || t.compacted || reportedEnd(v) > l.End) {
 			continue
 		}
 		out = append(out, rule.Check(v, l)...)
-		t.count(rule.Name)
+		t.countCheck(rule.Name)
 	}
 	return out
 }
 
-func (t *T) count(invariant string) {
+func (t *T) countCheck(invariant string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.result.InvariantChecks == nil {
@@ -212,14 +212,14 @@ func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.En
 		Ends: ends, Fetches: fetches,
 	}
 	if ends == nil && len(fetches) > 0 {
-		f.Exchanges = t.decidedBefore(p, fetches)
+		f.Exchanges = t.traceEvidence(p, fetches)
 	}
 	t.report(f)
 }
 
-// decidedBefore returns trace lines for the writes to a partition that preceded
+// traceEvidence returns trace lines for the writes to a partition that preceded
 // the fetches, then for the fetches.
-func (t *T) decidedBefore(p model.Partition, fetches []*model.FetchObservation) []string {
+func (t *T) traceEvidence(p model.Partition, fetches []*model.FetchObservation) []string {
 	t.mu.Lock()
 	out := t.trace.WritesBefore(p, fetches[len(fetches)-1].Received)
 	t.mu.Unlock()
@@ -241,8 +241,8 @@ func (t *T) NoteOnce(note string) {
 	t.result.Notes = append(t.result.Notes, note)
 }
 
-// illustrate adds a log excerpt to each finding and keeps the logs as evidence.
-func (t *T) illustrate(logs map[model.Partition]*model.Log) {
+// attachLogs adds a log excerpt to each finding and keeps the logs as evidence.
+func (t *T) attachLogs(logs map[model.Partition]*model.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := range t.result.Findings {
@@ -253,7 +253,7 @@ func (t *T) illustrate(logs map[model.Partition]*model.Log) {
 			if f.Offset >= 0 {
 				at = l.Search(f.Offset)
 			}
-			f.Log = l.FormatRange(at-drawnAround, at+drawnAround)
+			f.Log = l.FormatRange(at-excerptBatches, at+excerptBatches)
 		}
 	}
 	t.result.keepLogs(logs)
@@ -263,9 +263,9 @@ func (t *T) illustrate(logs map[model.Partition]*model.Log) {
 func (t *T) MarkCompacted() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.cleaned = true
+	t.compacted = true
 }
 
 // AllowLateRequests disables the checks that rely on knowing which transactions are
 // open, because a delayed request may end one. Call it before starting goroutines.
-func (t *T) AllowLateRequests() { t.unpinned = true }
+func (t *T) AllowLateRequests() { t.lateRequestsAllowed = true }

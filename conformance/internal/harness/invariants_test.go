@@ -42,7 +42,7 @@ func (t *T) retainedBytes() (n int) {
 // the log.
 func TestFetchDataIsDiscardedForCleanedLogs(t *testing.T) {
 	cleaned, retained := newOfflineT(), newOfflineT()
-	cleaned.cleaned = true
+	cleaned.compacted = true
 	for offset := range int64(100) {
 		cleaned.recordFetch(fetchOfSize(t, offset, 1<<16))
 		retained.recordFetch(fetchOfSize(t, offset, 1<<16))
@@ -59,7 +59,7 @@ func TestFetchDataIsDiscardedForCleanedLogs(t *testing.T) {
 // violates an invariant is retained as evidence.
 func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 	tr := newOfflineT()
-	tr.cleaned = true
+	tr.compacted = true
 	tr.recordFetch(fetchOfSize(t, 5, 10))
 	bad := fetchOfSize(t, 6, 10)
 	bad.Batches[0].CRCValid = false
@@ -67,8 +67,8 @@ func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 	failed := fetchOfSize(t, 7, 10)
 	failed.ErrorCode, failed.Batches[0].CRCValid = 1, false
 	tr.recordFetch(failed)
-	tr.judgeViews(nil)
-	tr.illustrate(nil)
+	tr.checkFetches(nil)
+	tr.attachLogs(nil)
 	require.Equal(t, 2, tr.result.InvariantChecks["U7"])
 	var found []string
 	for _, f := range tr.result.Findings {
@@ -78,10 +78,10 @@ func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 	require.NotNil(t, tr.result.Findings[0].Fetches[0].Body)
 
 	tr = newOfflineT()
-	tr.cleaned = true
+	tr.compacted = true
 	tr.recordFetch(fetchOfSize(t, 5, 10))
 	tr.recordFetch(fetchOfSize(t, 3, 10))
-	tr.judgeViews(nil)
+	tr.checkFetches(nil)
 	require.Equal(t, "U10", tr.result.Findings[0].Invariant)
 	require.Contains(t, tr.result.Findings[0].Exchanges[0], "HW 6; nothing else was kept")
 }
@@ -93,7 +93,7 @@ func TestFetchesAreCheckedInReceiveOrder(t *testing.T) {
 	for _, n := range []int64{2, 1, 3} {
 		tr.recordFetch(&model.FetchObservation{Partition: p0, Version: 12, HighWatermark: n, Received: now.Add(time.Duration(n))})
 	}
-	tr.judgeViews(nil)
+	tr.checkFetches(nil)
 	require.Empty(t, tr.result.Findings)
 	require.Equal(t, 2, tr.result.InvariantChecks["U10"])
 
@@ -101,7 +101,7 @@ func TestFetchesAreCheckedInReceiveOrder(t *testing.T) {
 	for _, n := range []int64{2, 1, 3} {
 		tr.recordFetch(&model.FetchObservation{Partition: p0, Version: 12, HighWatermark: n, Received: now.Add(time.Duration(-n))})
 	}
-	tr.judgeViews(nil)
+	tr.checkFetches(nil)
 	require.Len(t, tr.result.Findings, 2)
 }
 
@@ -113,9 +113,9 @@ func TestFetchPastLogEndIsNotCheckedAgainstLog(t *testing.T) {
 	require.Nil(t, problem)
 	l := model.NewLog(p0, 0, 1, batches) // the marker at offset 1 is not yet below the high watermark
 	v := &model.FetchObservation{Partition: p0, Isolation: model.ReadCommitted, LastStableOffset: 2, HighWatermark: 2, Batches: batches}
-	require.Empty(t, tr.rules(v, l))
+	require.Empty(t, tr.applyRules(v, l))
 	v.LastStableOffset, v.HighWatermark = 1, 1
-	require.NotEmpty(t, tr.rules(v, l))
+	require.NotEmpty(t, tr.applyRules(v, l))
 }
 
 // Responses recorded out of order must not look like offsets moving backwards.
@@ -125,7 +125,7 @@ func TestFetchesSortByReceiveTime(t *testing.T) {
 	second := &model.FetchObservation{Conn: 1, HighWatermark: 9, LastStableOffset: 9, Received: now.Add(1)}
 	fetches := []*model.FetchObservation{second, first}
 	var history model.MonotonicityChecker
-	for _, v := range inOrder(fetches) {
+	for _, v := range sortByReceived(fetches) {
 		violations, _ := history.Check(v)
 		require.Empty(t, violations)
 	}

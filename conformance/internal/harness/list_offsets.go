@@ -20,11 +20,11 @@ const (
 func (t *T) ListOffset(p model.Partition, isolation int8, timestamp int64) int64 {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.Version = t.APIVersion(kmsg.ListOffsets, AnyVersion)
-	return t.listAt(p, isolation, timestamp, req.Version)
+	return t.listOffsetAtVersion(p, isolation, timestamp, req.Version)
 }
 
-// listAt is like ListOffset but uses the given request version.
-func (t *T) listAt(p model.Partition, isolation int8, timestamp int64, version int16) int64 {
+// listOffsetAtVersion is like ListOffset but uses the given request version.
+func (t *T) listOffsetAtVersion(p model.Partition, isolation int8, timestamp int64, version int16) int64 {
 	a := t.TryListOffset(p, isolation, timestamp, version)
 	if !a.OK() {
 		t.Inconclusivef("ListOffsets for %s: %s", p, a)
@@ -60,19 +60,19 @@ func (t *T) TryListOffset(p model.Partition, isolation int8, timestamp int64, ve
 		leader := t.Leader(p)
 		req.Topics[0].Partitions[0].CurrentLeaderEpoch = t.LeaderEpoch(p)
 		e := t.Do(leader, "list", req)
-		if t.outage(e.Err) {
+		if t.isExpectedOutage(e.Err) {
 			t.RefreshLeader(p)
 			return false
 		}
 		if e.Err != nil {
 			t.StopRequestFailed("ListOffsets for "+p.String(), e)
 		}
-		a = listedIn(e.Response.(*kmsg.ListOffsetsResponse))
+		a = parseListOffsets(e.Response.(*kmsg.ListOffsetsResponse))
 		if wire.IsRetriable(a.code) {
 			t.RefreshLeader(p)
 			return false
 		}
-		if harmless(a.code) {
+		if isInconclusiveFetchError(a.code) {
 			t.StopRejected("ListOffsets for "+p.String(), kmsg.NewPtrListOffsetsRequest(), a.code)
 		}
 		return true
@@ -82,7 +82,7 @@ func (t *T) TryListOffset(p model.Partition, isolation int8, timestamp int64, ve
 	return a
 }
 
-func listedIn(resp *kmsg.ListOffsetsResponse) ListOffsetsResult {
+func parseListOffsets(resp *kmsg.ListOffsetsResponse) ListOffsetsResult {
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 		return ListOffsetsResult{Offset: -1, absent: true}
 	}

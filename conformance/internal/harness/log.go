@@ -22,16 +22,16 @@ func (t *T) LSO(p model.Partition) int64 {
 		case 0:
 			lso = a.LastStableOffset
 		case kerr.OffsetOutOfRange.Code:
-			t.stillThere(p, end)
+			t.requireRetained(p, end)
 		}
 		return a.ErrorCode != kerr.OffsetOutOfRange.Code
 	})
 	return lso
 }
 
-// patient is the Fetch max wait after an unexpectedly empty response. Slow
+// retryMaxWait is the Fetch max wait after an unexpectedly empty response. Slow
 // storage may need longer than the default.
-const patient = 500 * time.Millisecond
+const retryMaxWait = 500 * time.Millisecond
 
 // ReadBatches returns the batches in [from, to), read at read_uncommitted.
 func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
@@ -56,7 +56,7 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 		spec.MaxWait = 0
 		if from > before {
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
-		} else if spec.MaxWait = patient; time.Now().After(deadline) {
+		} else if spec.MaxWait = retryMaxWait; time.Now().After(deadline) {
 			t.Inconclusivef("reading %s: no data at offset %d, below end offset %d", p, from, to)
 		}
 	}
@@ -79,25 +79,25 @@ func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 // watermark, and determines each transaction's outcome.
 func (t *T) ReadLog(p model.Partition) *model.Log {
 	start, end := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp), t.HighWatermark(p)
-	t.begins(p, start)
+	t.setLogStart(p, start)
 	l := model.NewLog(p, start, end, t.ReadBatches(p, start, end))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return l.MergeOlder(t.stateLocked(p).before)
+	return l.MergeOlder(t.stateLocked(p).snapshot)
 }
 
-func (t *T) begins(p model.Partition, start int64) {
+func (t *T) setLogStart(p model.Partition, start int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.stateLocked(p).start = start
+	t.stateLocked(p).logStart = start
 }
 
-// keepLog saves a copy of the log before records are deleted.
-func (t *T) keepLog(p model.Partition) {
+// snapshotLog saves a copy of the log before records are deleted.
+func (t *T) snapshotLog(p model.Partition) {
 	l := t.ReadLog(p)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.stateLocked(p).before = l
+	t.stateLocked(p).snapshot = l
 }
 
 // OnlyDuplicateMarkers reports whether [from, to) holds only markers of
@@ -122,7 +122,7 @@ func (t *T) ScanBatches(p model.Partition) []model.Batch {
 	next := state.next
 	t.mu.Unlock()
 	start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp)
-	t.begins(p, start)
+	t.setLogStart(p, start)
 	fresh := t.ReadBatches(p, max(next, start), t.HighWatermark(p))
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -150,11 +150,11 @@ func (t *T) CountMarkers(p model.Partition, producerID int64) int {
 // deliver between from and the LSO, given the aborted transactions that the
 // broker reports.
 func (t *T) DeliveredOffsets(p model.Partition, from int64) []int64 {
-	return t.deliveredBy(p, from, FetchSpec{Isolation: model.ReadCommitted})
+	return t.deliveredOffsetsWith(p, from, FetchSpec{Isolation: model.ReadCommitted})
 }
 
-// deliveredBy is like DeliveredOffsets but uses the given Fetch parameters.
-func (t *T) deliveredBy(p model.Partition, from int64, spec FetchSpec) []int64 {
+// deliveredOffsetsWith is like DeliveredOffsets but uses the given Fetch parameters.
+func (t *T) deliveredOffsetsWith(p model.Partition, from int64, spec FetchSpec) []int64 {
 	var out []int64
 	t.ForEachStableFetch(p, from, spec, func(a FetchResult) {
 		got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
@@ -186,7 +186,7 @@ func (t *T) ForEachStableFetch(p model.Partition, from int64, spec FetchSpec, vi
 		if next := a.End(); next > from {
 			from = next
 			deadline = time.Now().Add(t.Scale(SettleTimeout))
-		} else if spec.MaxWait = max(spec.MaxWait, patient); time.Now().After(deadline) {
+		} else if spec.MaxWait = max(spec.MaxWait, retryMaxWait); time.Now().After(deadline) {
 			t.ReportAs(Live, p, from, "data at every offset below the last stable offset", "no data at an offset below the LSO")
 			t.Stop(Inconclusive, "the consumer is stuck at an offset")
 		}

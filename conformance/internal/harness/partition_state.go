@@ -11,20 +11,20 @@ import (
 
 // partitionState tracks one partition during a scenario. T.mu guards all fields.
 type partitionState struct {
-	leader      int32
-	leaderEpoch int32 // -1 if unknown
-	firstEpoch  int32 // first leader epoch observed
-	told        int64 // highest end offset observed
-	behind      int64 // high watermark that a new leader must reach; 0 once reached
-	topicID     [16]byte
-	gone        bool // the topic was deleted
+	leader        int32
+	leaderEpoch   int32 // -1 if unknown
+	firstEpoch    int32 // first leader epoch observed
+	knownEnd      int64 // highest end offset observed
+	catchUpOffset int64 // high watermark that a new leader must reach; 0 once reached
+	topicID       [16]byte
+	topicDeleted  bool // the topic was deleted
 
 	// changes increases with every write and leader change, so equal values mean
 	// that the partition did not change in between.
-	changes  int
-	inFlight int  // writes awaiting a response
-	unended  int  // ending transactions whose markers have not been seen
-	unknown  bool // a write's outcome is unknown, so the partition is never idle again
+	changes        int
+	inFlight       int  // writes awaiting a response
+	pendingMarkers int  // ending transactions whose markers have not been seen
+	indeterminate  bool // a write's outcome is unknown, so the partition is never idle again
 
 	openTxns []*openTxn
 	written  map[int64]int64 // base offset of the latest batch, by producer ID
@@ -32,23 +32,23 @@ type partitionState struct {
 	scanned []model.Batch // batches read by ScanBatches
 	next    int64         // offset at which ScanBatches resumes
 
-	before  *model.Log // the log before records were deleted
-	deleted int64      // highest offset passed to DeleteRecords
-	start   int64      // last observed log start offset
+	snapshot     *model.Log // the log before records were deleted
+	deletedBelow int64      // highest offset passed to DeleteRecords
+	logStart     int64      // last observed log start offset
 }
 
 // openTxn is a transaction that holds back a partition's LSO, or will once it
 // writes.
 type openTxn struct {
-	producerID int64
-	name       string
-	empty      bool      // the partition was added, but no batch is acknowledged yet
-	first      int64     // offset of the first acknowledged batch
-	acked      time.Time // when the first batch was acknowledged
-	ended      time.Time // when the first request that may end the transaction was sent
-	expires    time.Time // earliest time at which the transaction may time out
-	cut        bool      // the timeout is shorter than the scenario requested
-	marked     bool      // the marker was seen in the log
+	producerID      int64
+	transactionalID string
+	empty           bool      // the partition was added, but no batch is acknowledged yet
+	first           int64     // offset of the first acknowledged batch
+	acked           time.Time // when the first batch was acknowledged
+	ended           time.Time // when the first request that may end the transaction was sent
+	expires         time.Time // earliest time at which the transaction may time out
+	timeoutReduced  bool      // the timeout is shorter than the scenario requested
+	marked          bool      // the marker was seen in the log
 }
 
 // openDuring reports whether the transaction was certainly open for the whole
@@ -73,7 +73,7 @@ func (t *T) idleState(p model.Partition) (changes int, idle bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := t.stateLocked(p)
-	return at.changes, at.inFlight == 0 && at.unended == 0 && at.behind == 0 && !at.unknown && !at.expiringLocked(time.Now())
+	return at.changes, at.inFlight == 0 && at.pendingMarkers == 0 && at.catchUpOffset == 0 && !at.indeterminate && !at.expiringLocked(time.Now())
 }
 
 // expiringLocked reports whether an open transaction may have timed out.
@@ -88,7 +88,7 @@ func (p *partitionState) expiringLocked(now time.Time) bool {
 
 // OpenTxnsDuring returns the transactions that were open for the whole interval.
 func (t *T) OpenTxnsDuring(p model.Partition, from, to time.Time) []model.OpenTxn {
-	if t.unpinned {
+	if t.lateRequestsAllowed {
 		return nil
 	}
 	t.mu.Lock()
@@ -102,9 +102,9 @@ func (t *T) OpenTxnsDuring(p model.Partition, from, to time.Time) []model.OpenTx
 	return out
 }
 
-// stable returns the expected LSO: the first offset of the oldest transaction
+// expectedLSO returns the expected LSO: the first offset of the oldest transaction
 // without a marker, or -1 if there is none.
-func (t *T) stable(p model.Partition) int64 {
+func (t *T) expectedLSO(p model.Partition) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	lowest := int64(-1)
@@ -123,9 +123,9 @@ func (t *T) LeaderEpoch(p model.Partition) int32 {
 	return t.stateLocked(p).leaderEpoch
 }
 
-// inside returns the producer's transaction that was not yet ending at the given
+// findOpenTxn returns the producer's transaction that was not yet ending at the given
 // time, or nil.
-func (p *partitionState) inside(producerID int64, at time.Time) *openTxn {
+func (p *partitionState) findOpenTxn(producerID int64, at time.Time) *openTxn {
 	for _, txn := range p.openTxns {
 		if txn.producerID == producerID && !txn.marked && (txn.ended.IsZero() || txn.ended.After(at)) {
 			return txn
@@ -142,7 +142,7 @@ func (p *partitionState) inside(producerID int64, at time.Time) *openTxn {
 // leader change, unless the cluster has a single broker.
 func (p *partitionState) setLeader(leader, epoch int32, singleBroker bool) {
 	if leader != p.leader || epoch != p.leaderEpoch || epoch < 0 && !singleBroker {
-		p.behind = p.told
+		p.catchUpOffset = p.knownEnd
 		p.changes++
 	}
 	if p.firstEpoch < 0 {
@@ -151,45 +151,45 @@ func (p *partitionState) setLeader(leader, epoch int32, singleBroker bool) {
 	p.leader, p.leaderEpoch = leader, epoch
 }
 
-// reaches raises the partition's known end offset to at least end.
-func (t *T) reaches(p model.Partition, end int64) {
+// advanceKnownEnd raises the partition's known end offset to at least end.
+func (t *T) advanceKnownEnd(p model.Partition, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := t.stateLocked(p)
-	at.told = max(at.told, end)
+	at.knownEnd = max(at.knownEnd, end)
 }
 
-// tells records the end offsets in a leader's Fetch response.
-func (t *T) tells(v *model.FetchObservation) {
+// observeEndOffsets records the end offsets in a leader's Fetch response.
+func (t *T) observeEndOffsets(v *model.FetchObservation) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := t.stateLocked(v.Partition)
-	if v.HighWatermark >= at.behind {
-		at.behind = 0
+	if v.HighWatermark >= at.catchUpOffset {
+		at.catchUpOffset = 0
 	}
-	at.told = max(at.told, endTold(v))
+	at.knownEnd = max(at.knownEnd, reportedEnd(v))
 }
 
-// reached returns the highest end offset observed for a partition.
-func (t *T) reached(p model.Partition) int64 {
+// knownEnd returns the highest end offset observed for a partition.
+func (t *T) knownEnd(p model.Partition) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.stateLocked(p).told
+	return t.stateLocked(p).knownEnd
 }
 
-// reachedEach returns the highest end offset observed for each partition.
-func (t *T) reachedEach(ps []model.Partition) (ends []int64) {
+// knownEnds returns the highest end offset observed for each partition.
+func (t *T) knownEnds(ps []model.Partition) (ends []int64) {
 	for _, p := range ps {
-		ends = append(ends, t.reached(p))
+		ends = append(ends, t.knownEnd(p))
 	}
 	return ends
 }
 
-// lags reports whether a response came from a new leader whose high watermark
+// leaderCatchingUp reports whether a response came from a new leader whose high watermark
 // has not caught up. knownEnd is the end offset known when the request was sent.
 // Unless the broker validated the leader epoch, it refreshes the metadata to
 // detect a leader change.
-func (t *T) lags(v *model.FetchObservation, knownEnd int64) bool {
+func (t *T) leaderCatchingUp(v *model.FetchObservation, knownEnd int64) bool {
 	if v.ErrorCode != 0 || v.HighWatermark >= knownEnd {
 		return false
 	}
@@ -198,12 +198,12 @@ func (t *T) lags(v *model.FetchObservation, knownEnd int64) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return v.HighWatermark < t.stateLocked(v.Partition).behind
+	return v.HighWatermark < t.stateLocked(v.Partition).catchUpOffset
 }
 
-// stillNew backs off once to let a new leader catch up. After the deadline it
+// backOffForNewLeader backs off once to let a new leader catch up. After the deadline it
 // returns false, and the leader's responses are checked as they are.
-func (t *T) stillNew(p model.Partition, deadline time.Time) bool {
+func (t *T) backOffForNewLeader(p model.Partition, deadline time.Time) bool {
 	if time.Now().Before(deadline) {
 		t.Sleep(wire.RetryBackoff, "the high watermark of a new leader of "+p.String())
 		return true
@@ -211,12 +211,12 @@ func (t *T) stillNew(p model.Partition, deadline time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	at := t.stateLocked(p)
-	at.behind, at.told = 0, 0
+	at.catchUpOffset, at.knownEnd = 0, 0
 	return false
 }
 
-// leads reports whether broker is the leader or the leader is unknown.
-func (t *T) leads(broker int32, p model.Partition) bool {
+// mayBeLeader reports whether broker is the leader or the leader is unknown.
+func (t *T) mayBeLeader(broker int32, p model.Partition) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	leader := t.stateLocked(p).leader
@@ -273,7 +273,7 @@ func (t *T) MarkDeleted(p model.Partition) {
 		}
 	}
 	t.partitionStates[deletedKey] = t.partitionStates[p]
-	t.partitionStates[deletedKey].gone = true
+	t.partitionStates[deletedKey].topicDeleted = true
 	delete(t.partitionStates, p)
 	for _, v := range t.fetches {
 		if v.Partition == p {

@@ -12,14 +12,14 @@ import (
 
 // Prerequisite is a cluster feature or run option that a scenario requires.
 type Prerequisite struct {
-	what    string
-	api     string                                            // name of the required API, if any
-	missing func(*cluster.Features, *Options) (reason string) // returns "" if the prerequisite is met
+	description string
+	api         string                                            // name of the required API, if any
+	missing     func(*cluster.Features, *Options) (reason string) // returns "" if the prerequisite is met
 }
 
 // DescribedAs returns the same prerequisite with another description.
 func (n Prerequisite) DescribedAs(description string) Prerequisite {
-	n.what = description
+	n.description = description
 	return n
 }
 
@@ -42,8 +42,8 @@ const (
 // RequiresAPI requires support for an API at the given version or later.
 func RequiresAPI(key kmsg.Key, minVersion int16) Prerequisite {
 	return Prerequisite{
-		what: fmt.Sprintf("%s v%d", key.Name(), minVersion),
-		api:  key.Name(),
+		description: fmt.Sprintf("%s v%d", key.Name(), minVersion),
+		api:         key.Name(),
 		missing: func(f *cluster.Features, _ *Options) string {
 			if f.Supports(key, minVersion) {
 				return ""
@@ -56,7 +56,7 @@ func RequiresAPI(key kmsg.Key, minVersion int16) Prerequisite {
 // RequiresBrokers requires at least n brokers.
 func RequiresBrokers(n int) Prerequisite {
 	return Prerequisite{
-		what: fmt.Sprintf("%d brokers", n),
+		description: fmt.Sprintf("%d brokers", n),
 		missing: func(f *cluster.Features, _ *Options) string {
 			if len(f.Brokers) >= n {
 				return ""
@@ -69,30 +69,30 @@ func RequiresBrokers(n int) Prerequisite {
 // NotImplemented requires a condition that the checker cannot create. The
 // scenario is listed but never run.
 func NotImplemented(what string) Prerequisite {
-	return Prerequisite{what: what, missing: func(*cluster.Features, *Options) string { return ReasonNotImplemented }}
+	return Prerequisite{description: what, missing: func(*cluster.Features, *Options) string { return ReasonNotImplemented }}
 }
 
 // Prerequisites without parameters.
 var (
-	needTV2 = Prerequisite{what: "transaction.version 2", missing: func(f *cluster.Features, _ *Options) string {
+	requiresTV2 = Prerequisite{description: "transaction.version 2", missing: func(f *cluster.Features, _ *Options) string {
 		if f.TV2 {
 			return ""
 		}
 		return ReasonNoTV2
 	}}
-	RequiresHook = Prerequisite{what: "a broker hook", missing: func(_ *cluster.Features, c *Options) string {
+	RequiresHook = Prerequisite{description: "a broker hook", missing: func(_ *cluster.Features, c *Options) string {
 		if c.Hook != nil {
 			return ""
 		}
 		return ReasonNoHook
 	}}
-	RequiresAdmin = Prerequisite{what: "permission to send admin requests", missing: func(_ *cluster.Features, c *Options) string {
+	RequiresAdmin = Prerequisite{description: "permission to send admin requests", missing: func(_ *cluster.Features, c *Options) string {
 		if c.AllowAdmin {
 			return ""
 		}
 		return ReasonNoAdmin
 	}}
-	RequiresConsumer = Prerequisite{what: "a consumer under test", missing: func(_ *cluster.Features, c *Options) string {
+	RequiresConsumer = Prerequisite{description: "a consumer under test", missing: func(_ *cluster.Features, c *Options) string {
 		if len(c.Consumers) > 0 {
 			return ""
 		}
@@ -100,15 +100,15 @@ var (
 	}}
 )
 
-// isOfConfig reports whether a skip reason comes from the checker or its options
+// isConfigReason reports whether a skip reason comes from the checker or its options
 // rather than the cluster.
-func isOfConfig(reason string) bool {
+func isConfigReason(reason string) bool {
 	return slices.Contains([]string{ReasonNoHook, ReasonNoAdmin, ReasonNoClient, ReasonProfile, ReasonNotImplemented}, reason)
 }
 
-// refusal returns the skip reason for an error code, or "" if there is none.
+// skipReasonOf returns the skip reason for an error code, or "" if there is none.
 // Whether the scenario is skipped depends on the request; see [T.StopRejected].
-func refusal(code int16) string {
+func skipReasonOf(code int16) string {
 	switch code {
 	case kerr.ClusterAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code, kerr.GroupAuthorizationFailed.Code,
 		kerr.TransactionalIDAuthorizationFailed.Code:

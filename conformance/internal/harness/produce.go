@@ -68,27 +68,27 @@ func (w *Producer) TrySend(p model.Partition, b model.ProduceBatch) Response {
 		w.MarkPartitionsAdded(p) // the broker adds the partition even if the append fails
 	}
 	sent := time.Now()
-	r, maybeWritten := w.attempts(p, b, raw)
+	r, maybeWritten := w.produceWithRetry(p, b, raw)
 	if r.OK() && maybeWritten && w.ID < 0 {
-		w.T.onlyOnce(p, b)
+		w.T.requireNoDuplicate(p, b)
 	}
 	if r.OK() && w.ID >= 0 {
 		w.Sequence[p] = b.BaseSequence + int32(len(b.Values))
 	}
 	if r.OK() && w.Transactional() {
 		w.Added[p] = true
-		w.pin(p, r.BaseOffset, sent)
+		w.trackWrite(p, r.BaseOffset, sent)
 	}
 	return r
 }
 
-// attempts sends a batch until it succeeds or fails with a non-retriable error.
+// produceWithRetry sends a batch until it succeeds or fails with a non-retriable error.
 // maybeWritten reports that a failed attempt may have appended the batch; unless
 // a retry succeeds, the write is then marked indeterminate. Brokers cannot
 // deduplicate a batch without a producer ID, so the log is searched before such
 // a batch is resent.
-func (w *Producer) attempts(p model.Partition, b model.ProduceBatch, raw []byte) (r Response, maybeWritten bool) {
-	from := w.T.reached(p)
+func (w *Producer) produceWithRetry(p model.Partition, b model.ProduceBatch, raw []byte) (r Response, maybeWritten bool) {
+	from := w.T.knownEnd(p)
 	defer func() {
 		if maybeWritten && !r.OK() {
 			w.T.MarkWriteIndeterminate(p)
@@ -96,28 +96,28 @@ func (w *Producer) attempts(p model.Partition, b model.ProduceBatch, raw []byte)
 	}()
 	r = w.T.Retry("Produce to "+p.String(), func() Response {
 		if maybeWritten && w.ID < 0 {
-			if bases := w.T.copies(p, b, from); len(bases) > 0 {
+			if bases := w.T.findCopies(p, b, from); len(bases) > 0 {
 				r = Response{Exchange: r.Exchange, BaseOffset: bases[0]}
 				return r
 			}
 		}
 		r = w.produce(p, raw)
-		maybeWritten = maybeWritten || r.HasError(perhapsWritten)
+		maybeWritten = maybeWritten || r.HasError(indeterminateErrors)
 		return r
 	})
 	return r, maybeWritten
 }
 
-// onlyOnce stops the scenario if a retry duplicated a non-idempotent batch,
+// requireNoDuplicate stops the scenario if a retry duplicated a non-idempotent batch,
 // which is legal broker behaviour.
-func (t *T) onlyOnce(p model.Partition, b model.ProduceBatch) {
-	if len(t.copies(p, b, 0)) > 1 {
+func (t *T) requireNoDuplicate(p model.Partition, b model.ProduceBatch) {
+	if len(t.findCopies(p, b, 0)) > 1 {
 		t.Inconclusivef("produce to %s: a failed attempt was appended, so the retry duplicated the batch", p)
 	}
 }
 
-// copies returns the base offset of each copy of a batch at or after from.
-func (t *T) copies(p model.Partition, b model.ProduceBatch, from int64) (bases []int64) {
+// findCopies returns the base offset of each copy of a batch at or after from.
+func (t *T) findCopies(p model.Partition, b model.ProduceBatch, from int64) (bases []int64) {
 	for _, found := range t.ScanBatches(p) {
 		records, err := found.Records()
 		if err == nil && found.Base >= from &&
@@ -136,7 +136,7 @@ func (w *Producer) produce(p model.Partition, raw []byte) Response {
 	e := w.T.Do(w.T.Leader(p), "produce "+w.TransactionalID+w.LaneSuffix, req)
 	w.T.EndWrite(p, e.Err)
 	if e.Err != nil {
-		if w.T.outage(e.Err) {
+		if w.T.isExpectedOutage(e.Err) {
 			w.T.RefreshLeader(p)
 		}
 		return Response{Exchange: e, Err: e.Err}
@@ -150,7 +150,7 @@ func (w *Producer) produce(p model.Partition, raw []byte) Response {
 		w.T.RefreshLeader(p)
 	}
 	if rp.ErrorCode == 0 {
-		w.T.reaches(p, rp.BaseOffset+1)
+		w.T.advanceKnownEnd(p, rp.BaseOffset+1)
 	}
 	return Response{Exchange: e, Code: rp.ErrorCode, BaseOffset: rp.BaseOffset}
 }
@@ -181,9 +181,9 @@ func (w *Producer) MaxProduceVersion() int16 {
 	return 11
 }
 
-// pin records that the transaction holds back the LSO at base. It ignores
+// trackWrite records that the transaction holds back the LSO at base. It ignores
 // duplicates of earlier batches.
-func (w *Producer) pin(p model.Partition, base int64, sent time.Time) {
+func (w *Producer) trackWrite(p model.Partition, base int64, sent time.Time) {
 	t := w.T
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -196,22 +196,22 @@ func (w *Producer) pin(p model.Partition, base int64, sent time.Time) {
 		return
 	}
 	w.Written[p] = true
-	txn := state.inside(w.ID, sent)
+	txn := state.findOpenTxn(w.ID, sent)
 	if txn == nil || !txn.empty {
-		txn = w.newPin(state)
+		txn = w.newOpenTxn(state)
 	}
 	txn.empty, txn.first, txn.acked = false, base, time.Now()
 }
 
-// newPin tracks a transaction that has no records in the partition yet. Any
+// newOpenTxn tracks a transaction that has no records in the partition yet. Any
 // request already sent to end the transaction applies to this partition too.
-func (w *Producer) newPin(state *partitionState) *openTxn {
-	txn := &openTxn{producerID: w.ID, name: w.TransactionalID, empty: true, expires: w.expiry(), cut: w.cut}
+func (w *Producer) newOpenTxn(state *partitionState) *openTxn {
+	txn := &openTxn{producerID: w.ID, transactionalID: w.TransactionalID, empty: true, expires: w.expiry(), timeoutReduced: w.timeoutReduced}
 	state.openTxns = append(state.openTxns, txn)
 	if ended := w.T.endings[w.TransactionalID]; ended.After(w.TxnStart) {
 		txn.ended = ended
 		state.changes++
-		state.unended++
+		state.pendingMarkers++
 	}
 	return txn
 }
@@ -224,8 +224,8 @@ func (w *Producer) MarkPartitionsAdded(ps ...model.Partition) (undo func()) {
 	defer t.mu.Unlock()
 	fresh := map[*openTxn]bool{}
 	for _, p := range ps {
-		if state := t.stateLocked(p); state.inside(w.ID, w.TxnStart) == nil {
-			fresh[w.newPin(state)] = true
+		if state := t.stateLocked(p); state.findOpenTxn(w.ID, w.TxnStart) == nil {
+			fresh[w.newOpenTxn(state)] = true
 		}
 	}
 	return func() {
@@ -254,7 +254,7 @@ func (w *Producer) expiry() time.Time { return w.TxnStart.Add(w.TxnTimeout / 10 
 func (t *T) MarkWriteIndeterminate(p model.Partition) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.stateLocked(p).unknown = true
+	t.stateLocked(p).indeterminate = true
 }
 
 // nextValue returns the scenario's next record number.
@@ -281,5 +281,5 @@ func (t *T) EndWrite(p model.Partition, err error) {
 	defer t.mu.Unlock()
 	state := t.stateLocked(p)
 	state.inFlight--
-	state.unknown = state.unknown || err != nil && !errors.Is(err, wire.ErrUnreachable)
+	state.indeterminate = state.indeterminate || err != nil && !errors.Is(err, wire.ErrUnreachable)
 }

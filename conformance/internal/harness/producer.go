@@ -22,7 +22,7 @@ type Producer struct {
 	TxnVersion      TxnVersion
 	TxnTimeout      time.Duration
 	ExactTimeout    bool // never reduce TxnTimeout to the cluster's maximum
-	cut             bool // TxnTimeout was reduced to fit the cluster's maximum
+	timeoutReduced  bool // TxnTimeout was reduced to fit the cluster's maximum
 
 	ID       int64
 	Epoch    int16
@@ -114,11 +114,11 @@ func (w *Producer) TryInitAs(id int64, epoch int16) Response {
 	if w.ExactTimeout {
 		return w.initOnce(id, epoch)
 	}
-	w.allowed()
+	w.capTxnTimeout()
 	r := w.initOnce(id, epoch)
-	for r.HasError(tooLong) && w.shorten() {
+	for r.HasError(invalidTimeoutErrors) && w.reduceTxnTimeout() {
 		if r = w.initOnce(id, epoch); r.OK() {
-			w.T.run.longest.Store(int64(w.TxnTimeout))
+			w.T.run.maxTxnTimeout.Store(int64(w.TxnTimeout))
 		}
 	}
 	return r
@@ -126,7 +126,7 @@ func (w *Producer) TryInitAs(id int64, epoch int16) Response {
 
 func (w *Producer) initOnce(id int64, epoch int16) Response {
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.Version = w.T.APIVersion(kmsg.InitProducerID, w.initLimit())
+	req.Version = w.T.APIVersion(kmsg.InitProducerID, w.maxInitVersion())
 	req.TransactionTimeoutMillis = int32(w.TxnTimeout.Milliseconds())
 	if w.Transactional() {
 		req.TransactionalID = &w.TransactionalID
@@ -138,17 +138,17 @@ func (w *Producer) initOnce(id int64, epoch int16) Response {
 	})
 	if r.OK() {
 		resp := r.Exchange.Response.(*kmsg.InitProducerIDResponse)
-		w.begin(resp.ProducerID, resp.ProducerEpoch)
+		w.startEpoch(resp.ProducerID, resp.ProducerEpoch)
 	}
 	return r
 }
 
-// initLimit returns the highest InitProducerId version to send.
-func (w *Producer) initLimit() int16 { return 5 }
+// maxInitVersion returns the highest InitProducerId version to send.
+func (w *Producer) maxInitVersion() int16 { return 5 }
 
-// begin adopts a new producer ID and epoch and resets the sequences and
+// startEpoch adopts a new producer ID and epoch and resets the sequences and
 // transaction state.
-func (w *Producer) begin(id int64, epoch int16) {
+func (w *Producer) startEpoch(id int64, epoch int16) {
 	w.ID, w.Epoch, w.TxnStart = id, epoch, time.Time{}
 	clear(w.Sequence)
 	clear(w.Added)

@@ -22,7 +22,7 @@ const PollInterval = 10 * time.Millisecond
 func (t *T) Do(broker int32, lane string, req kmsg.Request) *wire.Exchange {
 	var e *wire.Exchange
 	if broker == wire.Bootstrap && t.BrokerFaultsActive() {
-		e = t.anybody(lane, req)
+		e = t.sendToAnyBroker(lane, req)
 	} else {
 		e = t.exchange(broker, lane, 0, req)
 	}
@@ -30,7 +30,7 @@ func (t *T) Do(broker int32, lane string, req kmsg.Request) *wire.Exchange {
 	return e
 }
 
-func (t *T) remember(s trace.Step) {
+func (t *T) recordStep(s trace.Step) {
 	entry := s.Entry()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,7 +98,7 @@ func (t *T) RefreshLeader(p model.Partition) int32 {
 	var id [16]byte
 	if !t.WaitUntil(t.Scale(SettleTimeout), "a leader of "+p.String(), func() bool {
 		topic := t.TopicMetadata(p.Topic)
-		if refusal(topic.ErrorCode) == ReasonNotAuthorized {
+		if skipReasonOf(topic.ErrorCode) == ReasonNotAuthorized {
 			t.StopRejected("Metadata for "+p.Topic, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
 		}
 		for _, partition := range topic.Partitions {
@@ -173,7 +173,7 @@ func (t *T) Coordinator(key string, kind int8) int32 {
 }
 
 // RecordExchange adds a request and its response to the trace.
-func (t *T) RecordExchange(e *wire.Exchange) { t.remember(trace.Step{Exchange: e}) }
+func (t *T) RecordExchange(e *wire.Exchange) { t.recordStep(trace.Step{Exchange: e}) }
 
 // RecentExchanges returns the latest trace lines about a partition.
 func (t *T) RecentExchanges(p model.Partition) []string {

@@ -75,16 +75,16 @@ var (
 	PartitionNotAddedErrors = []*kerr.Error{kerr.InvalidTxnState, kerr.TransactionAbortable, kerr.InvalidProducerEpoch}
 )
 
-// perhapsWritten lists the Produce errors after which the batch may be in the
+// indeterminateErrors lists the Produce errors after which the batch may be in the
 // log, such as lost leadership or a replication timeout.
-var perhapsWritten = []*kerr.Error{
+var indeterminateErrors = []*kerr.Error{
 	kerr.NotLeaderForPartition, kerr.RequestTimedOut, kerr.NotEnoughReplicasAfterAppend, kerr.KafkaStorageError,
 }
 
-// again resends a request whose connection was lost. This distinguishes a
+// resendIfDisconnected resends a request whose connection was lost. This distinguishes a
 // network failure from a broker that always disconnects instead of returning an
 // error.
-func (t *T) again(what string, r Response) Response {
+func (t *T) resendIfDisconnected(what string, r Response) Response {
 	if !errors.Is(r.Err, wire.ErrDisconnected) {
 		return r
 	}
@@ -134,7 +134,7 @@ func (t *T) Retry(what string, attempt func() Response) Response {
 	if !t.WaitUntil(t.Scale(SettleTimeout), what, func() bool {
 		r = attempt()
 		if r.Err != nil {
-			return !t.outage(r.Err)
+			return !t.isExpectedOutage(r.Err)
 		}
 		return !wire.IsRetriable(r.Code)
 	}) {

@@ -35,11 +35,11 @@ type Finding struct {
 	Fetches []*model.FetchObservation
 	Ends    *model.EndOffsets
 
-	own             bool // from a scenario assertion, not an invariant
-	late            bool // may be only a timeout
-	doubtful        bool // an earlier timeout may explain the finding
-	SafetyViolation bool // no delay can explain the finding
-	short           bool // a delay would produce exactly this finding
+	fromAssertion    bool // from a scenario assertion, not an invariant
+	late             bool // may be only a timeout
+	afterTimeout     bool // an earlier timeout may explain the finding
+	SafetyViolation  bool // no delay can explain the finding
+	explainedByDelay bool // a delay would produce exactly this finding
 }
 
 // Result is the result of one scenario.
@@ -77,8 +77,8 @@ func (r *Result) FullReason() string {
 	return r.Reason + ": " + r.Detail
 }
 
-// findingsShown limits the similar findings kept per scenario.
-const findingsShown = 3
+// maxSimilarFindings limits the similar findings kept per scenario.
+const maxSimilarFindings = 3
 
 // add appends a finding, or increments Repeated if enough similar ones are kept.
 func (r *Result) add(f Finding) {
@@ -86,7 +86,7 @@ func (r *Result) add(f Finding) {
 	for i := range r.Findings {
 		g := &r.Findings[i]
 		if g.Invariant == f.Invariant && g.Requirement == f.Requirement && g.Subject == f.Subject && g.Outcome == f.Outcome {
-			if same++; same == findingsShown {
+			if same++; same == maxSimilarFindings {
 				g.Repeated++
 				return
 			}
@@ -95,12 +95,12 @@ func (r *Result) add(f Finding) {
 	r.Findings = append(r.Findings, f)
 }
 
-// missedInTime returns the first failure's Observed text if timeouts could
+// timeoutFailure returns the first failure's Observed text if timeouts could
 // explain every failure, and "" otherwise.
-func (r *Result) missedInTime() (observed string) {
+func (r *Result) timeoutFailure() (observed string) {
 	for i := range r.Findings {
 		switch f := &r.Findings[i]; {
-		case f.Outcome == Fail && !f.late && !f.doubtful:
+		case f.Outcome == Fail && !f.late && !f.afterTimeout:
 			return ""
 		case f.Outcome == Fail && observed == "":
 			observed = f.Observed
@@ -109,11 +109,11 @@ func (r *Result) missedInTime() (observed string) {
 	return observed
 }
 
-// doubtful returns the failures that an earlier timeout may explain, downgraded
+// unconfirmedFindings returns the failures that an earlier timeout may explain, downgraded
 // to INCONCLUSIVE because they can be neither confirmed nor dismissed.
-func (r *Result) doubtful() (out []Finding) {
+func (r *Result) unconfirmedFindings() (out []Finding) {
 	for _, f := range r.Findings {
-		if f.doubtful && f.Outcome == Fail {
+		if f.afterTimeout && f.Outcome == Fail {
 			f.Outcome = Inconclusive
 			out = append(out, f)
 		}
@@ -121,19 +121,19 @@ func (r *Result) doubtful() (out []Finding) {
 	return out
 }
 
-// unwitnessed makes the scenario's failed assertions inconclusive after an unmet
+// downgradeAssertions makes the scenario's failed assertions inconclusive after an unmet
 // precondition. Invariants have no preconditions, so their findings are
 // unchanged.
-func (r *Result) unwitnessed() {
+func (r *Result) downgradeAssertions() {
 	for i := range r.Findings {
-		if f := &r.Findings[i]; f.own {
+		if f := &r.Findings[i]; f.fromAssertion {
 			f.Outcome = Inconclusive
 		}
 	}
 }
 
-// settle raises the outcome to that of the worst finding.
-func (r *Result) settle() {
+// updateOutcome raises the outcome to that of the worst finding.
+func (r *Result) updateOutcome() {
 	for i := range r.Findings {
 		r.Outcome = Worse(r.Outcome, r.Findings[i].Outcome)
 	}
@@ -154,12 +154,12 @@ func (r *Result) HasFinding(subject Subject, outcome Outcome) bool {
 func (r *Result) merge(version TxnVersion, other Result) {
 	switch {
 	case len(r.TxnVersions) == 0, r.Outcome != other.Outcome && Worse(r.Outcome, other.Outcome) == other.Outcome:
-		r.skippedAt(r.TxnVersions)
+		r.noteSkipped(r.TxnVersions)
 		r.Outcome, r.Reason, r.Detail, r.Cause = other.Outcome, other.Reason, other.Detail, other.Cause
 	case r.Reason == "" && other.Outcome == r.Outcome:
 		r.Reason, r.Detail, r.Cause = other.Reason, other.Detail, other.Cause
 	case other.Outcome != r.Outcome:
-		other.skippedAt([]string{version.String()})
+		other.noteSkipped([]string{version.String()})
 	}
 	r.TxnVersions = append(r.TxnVersions, version.String())
 	r.Flaky = r.Flaky || other.Flaky
@@ -186,9 +186,9 @@ func (r *Result) merge(version TxnVersion, other Result) {
 	}
 }
 
-// skippedAt keeps the skip reason as a note when only some transaction versions
+// noteSkipped keeps the skip reason as a note when only some transaction versions
 // were skipped.
-func (r *Result) skippedAt(versions []string) {
+func (r *Result) noteSkipped(versions []string) {
 	if r.Outcome == Skip && len(versions) > 0 {
 		r.Notes = append(r.Notes, fmt.Sprintf("skipped at %s: %s", strings.Join(versions, " and "), r.FullReason()))
 	}

@@ -9,38 +9,38 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// stillThere stops the scenario as inconclusive if offset is below the log start
+// requireRetained stops the scenario as inconclusive if offset is below the log start
 // offset.
-func (t *T) stillThere(p model.Partition, offset int64) {
+func (t *T) requireRetained(p model.Partition, offset int64) {
 	if start := t.ListOffset(p, model.ReadUncommitted, EarliestTimestamp); start > offset {
 		t.Inconclusivef("reading %s at %d: the log start offset advanced to %d", p, offset, start)
 	}
 }
 
-// kept checks the precondition, common to all scenarios, that retention deleted
+// checkRetention checks the precondition, common to all scenarios, that retention deleted
 // no records. It is unmet if the log start offset advanced unexpectedly and the
 // topic's configs could explain that.
-func (t *T) kept(p model.Partition) {
+func (t *T) checkRetention(p model.Partition) {
 	t.mu.Lock()
 	state := t.stateLocked(p)
-	start, deleted, compacted := state.start, state.deleted, t.cleaned
+	start, deleted, compacted := state.logStart, state.deletedBelow, t.compacted
 	t.mu.Unlock()
 	if compacted || start <= deleted {
 		return
 	}
-	if why := t.mayDelete(p.Topic); why != "" {
+	if why := t.retentionReason(p.Topic); why != "" {
 		t.Precondition(false, "the log start offset of %s advanced to %d: %s", p, start, why)
 	}
 }
 
-// mayDelete describes the topic config that may let retention delete records, or
+// retentionReason describes the topic config that may let retention delete records, or
 // returns "".
-func (t *T) mayDelete(topic string) (why string) {
+func (t *T) retentionReason(topic string) (why string) {
 	for _, name := range []string{"retention.ms", "retention.bytes"} {
 		var value *string
 		t.Try(func() {
 			if t.Features().Supports(kmsg.DescribeConfigs, 0) {
-				value, _ = t.setting(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
+				value, _ = t.describeConfig(wire.Bootstrap, kmsg.ConfigResourceTypeTopic, topic, name)
 			}
 		})
 		switch {
@@ -56,8 +56,8 @@ func (t *T) mayDelete(topic string) (why string) {
 // DeleteRecords deletes the records below an offset. It saves the log first, so
 // that earlier responses can still be checked.
 func (t *T) DeleteRecords(p model.Partition, below int64) {
-	t.keepLog(p)
-	t.deletes(p, below)
+	t.snapshotLog(p)
+	t.markDeletedBelow(p, below)
 	req := kmsg.NewPtrDeleteRecordsRequest()
 	req.Version, req.TimeoutMillis = t.APIVersion(kmsg.DeleteRecords, AnyVersion), 10_000
 	partition := kmsg.NewDeleteRecordsRequestTopicPartition()
@@ -71,12 +71,12 @@ func (t *T) DeleteRecords(p model.Partition, below int64) {
 	}
 }
 
-// deletes records the offset of an upcoming DeleteRecords request.
-func (t *T) deletes(p model.Partition, below int64) {
+// markDeletedBelow records the offset of an upcoming DeleteRecords request.
+func (t *T) markDeletedBelow(p model.Partition, below int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	state := t.stateLocked(p)
-	state.deleted = max(state.deleted, below)
+	state.deletedBelow = max(state.deletedBelow, below)
 }
 
 func (t *T) deleteOnce(p model.Partition, req *kmsg.DeleteRecordsRequest) Response {

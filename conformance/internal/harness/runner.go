@@ -62,15 +62,15 @@ type Options struct {
 
 // Runner runs scenarios against one cluster.
 type Runner struct {
-	options   Options
-	wire      wire.Config
-	client    *wire.Client // used for probing and cleanup
-	Features  *cluster.Features
-	Resources *cluster.Resources
-	Admin     *cluster.Admin
-	shared    shared
-	refused   refusedDefaults
-	longest   atomic.Int64 // transaction timeout accepted after a longer one was rejected, in nanoseconds, or 0
+	options       Options
+	wire          wire.Config
+	client        *wire.Client // used for probing and cleanup
+	Features      *cluster.Features
+	Resources     *cluster.Resources
+	Admin         *cluster.Admin
+	shared        partitionPool
+	refused       rejectedDefaults
+	maxTxnTimeout atomic.Int64 // transaction timeout accepted after a longer one was rejected, in nanoseconds, or 0
 
 	mu          sync.Mutex
 	brokersDown []string // brokers that the hook failed to restore, with the error
@@ -83,16 +83,16 @@ func (r *Runner) Run(ctx context.Context, cases []*Case, observe func(index int,
 	if slices.ContainsFunc(cases, func(s *Case) bool { return r.SkipReason(s) == "" }) {
 		r.Admin.WaitForCoordinators(ctx)
 	}
-	r.all(ctx, cases, observe)
+	r.runCases(ctx, cases, observe)
 	if !r.options.Keep {
 		left = r.Admin.CleanUp(context.WithoutCancel(ctx))
 	}
 	return append(left, r.brokersDown...)
 }
 
-// answerLimit is the request timeout, excluding any wait that the request itself
+// requestTimeout is the request timeout, excluding any wait that the request itself
 // allows.
-const answerLimit = 15 * time.Second
+const requestTimeout = 15 * time.Second
 
 // NewRunner connects to the cluster and probes its features.
 func NewRunner(ctx context.Context, config Options) (*Runner, error) {
@@ -100,7 +100,7 @@ func NewRunner(ctx context.Context, config Options) (*Runner, error) {
 	if err != nil {
 		return nil, err
 	}
-	wireConfig.Timeout = time.Duration(float64(answerLimit) * max(config.TimeoutScale, 1))
+	wireConfig.Timeout = time.Duration(float64(requestTimeout) * max(config.TimeoutScale, 1))
 	r := &Runner{options: config, wire: wireConfig, Resources: cluster.NewResources(config.Prefix)}
 	r.client = wire.New(wireConfig, nil)
 	if r.Features, err = cluster.Probe(ctx, r.client); err != nil {
@@ -111,8 +111,8 @@ func NewRunner(ctx context.Context, config Options) (*Runner, error) {
 	return r, nil
 }
 
-// all runs the scenarios in parallel, then the exclusive ones sequentially.
-func (r *Runner) all(ctx context.Context, scenarios []*Case, observe func(int, *Result)) {
+// runCases runs the scenarios in parallel, then the exclusive ones sequentially.
+func (r *Runner) runCases(ctx context.Context, scenarios []*Case, observe func(int, *Result)) {
 	begin := time.Now()
 	var observing sync.Mutex
 	notify := func(i int, result *Result) {
@@ -122,7 +122,7 @@ func (r *Runner) all(ctx context.Context, scenarios []*Case, observe func(int, *
 	}
 	one := func(i int) {
 		notify(i, nil)
-		result := r.one(ctx, scenarios[i], begin)
+		result := r.runCase(ctx, scenarios[i], begin)
 		notify(i, &result)
 	}
 	var wg sync.WaitGroup
@@ -149,10 +149,10 @@ func (r *Runner) all(ctx context.Context, scenarios []*Case, observe func(int, *
 // run.
 const interrupted = "interrupted"
 
-// one runs a scenario at each of its transaction versions and merges the results.
-func (r *Runner) one(ctx context.Context, s *Case, begin time.Time) Result {
+// runCase runs a scenario at each of its transaction versions and merges the results.
+func (r *Runner) runCase(ctx context.Context, s *Case, begin time.Time) Result {
 	result := Result{ID: s.ID, Name: s.Name, Class: s.Class, Seed: r.options.Seed}
-	switch reason, detail := r.lacks(s); {
+	switch reason, detail := r.unmetPrerequisite(s); {
 	case reason != "":
 		result.Outcome, result.Reason, result.Detail = Skip, reason, detail
 		return result
@@ -163,7 +163,7 @@ func (r *Runner) one(ctx context.Context, s *Case, begin time.Time) Result {
 		result.Outcome, result.Reason = Skip, ReasonMaxTime
 		return result
 	}
-	for _, version := range s.TxnVersions.of(NewestTxnVersion(r.Features)) {
+	for _, version := range s.TxnVersions.resolve(NewestTxnVersion(r.Features)) {
 		result.merge(version, r.runWithRetry(ctx, s, version))
 	}
 	if ctx.Err() != nil && result.Outcome == Inconclusive {
@@ -178,7 +178,7 @@ func (r *Runner) one(ctx context.Context, s *Case, begin time.Time) Result {
 // timeout in the first attempt.
 func (r *Runner) runWithRetry(ctx context.Context, s *Case, version TxnVersion) Result {
 	first := r.RunAttempt(ctx, s, version, 1)
-	missed := first.missedInTime()
+	missed := first.timeoutFailure()
 	if missed == "" || ctx.Err() != nil {
 		return first
 	}
@@ -187,7 +187,7 @@ func (r *Runner) runWithRetry(ctx context.Context, s *Case, version TxnVersion) 
 	second.Footprint.Add(*first.Footprint)
 	second.Notes = append(second.Notes, "first attempt: "+missed)
 	second.Flaky = first.HasFinding(SubjectCluster, Fail) && !second.HasFinding(SubjectCluster, Fail)
-	unconfirmed := first.doubtful()
+	unconfirmed := first.unconfirmedFindings()
 	switch {
 	case second.Outcome == Fail:
 		return second
@@ -207,22 +207,22 @@ func (r *Runner) runWithRetry(ctx context.Context, s *Case, version TxnVersion) 
 
 // SkipReason returns the reason why a scenario cannot run, or "" if it can.
 func (r *Runner) SkipReason(s *Case) string {
-	reason, _ := r.lacks(s)
+	reason, _ := r.unmetPrerequisite(s)
 	return reason
 }
 
-// lacks returns the skip reason of the first unmet prerequisite and, for a
+// unmetPrerequisite returns the skip reason of the first unmet prerequisite and, for a
 // missing cluster feature, a description.
-func (r *Runner) lacks(s *Case) (reason, detail string) {
+func (r *Runner) unmetPrerequisite(s *Case) (reason, detail string) {
 	if s.TxnVersions == OnlyTV2 && !r.Features.TV2 {
 		return ReasonNoTV2, ""
 	}
 	for _, n := range s.Requires {
 		switch reason := n.missing(r.Features, &r.options); {
-		case isOfConfig(reason):
+		case isConfigReason(reason):
 			return reason, ""
 		case reason != "":
-			return reason, "requires " + n.what
+			return reason, "requires " + n.description
 		}
 	}
 	return "", ""
@@ -242,7 +242,7 @@ func (r *Runner) RunAttempt(ctx context.Context, s *Case, version TxnVersion, at
 		Rand:            rand.New(rand.NewPCG(r.options.Seed, seedOf(s.ID, version))),
 		partitionStates: map[model.Partition]*partitionState{},
 	}
-	steps := newSteps()
+	steps := newFootprintRecorder()
 	wireConfig := r.wire
 	if s.NetworkFaults {
 		t.Network = netfault.New(wireConfig.Dial)
@@ -250,11 +250,11 @@ func (r *Runner) RunAttempt(ctx context.Context, s *Case, version TxnVersion, at
 		defer t.Network.Wait()
 	}
 	t.Client = wire.New(wireConfig, func(e *wire.Exchange) {
-		steps.watch(e)
+		steps.record(e)
 		r.Resources.Observe(e)
 	})
 	defer t.Client.Close()
-	t.play()
+	t.execute()
 	footprint := steps.footprint()
 	t.result.Footprint = &footprint
 	return t.result

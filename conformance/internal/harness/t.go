@@ -41,26 +41,26 @@ type T struct {
 	Network      *netfault.Network // nil unless Case.NetworkFaults is set
 
 	brokerFaultsActive atomic.Bool  // see [T.RunHook]
-	turns              atomic.Int32 // round-robin counter for requests to any broker
+	nextBroker         atomic.Int32 // round-robin counter for requests to any broker
 
-	mu              sync.Mutex
-	result          Result
-	witnessed       bool
-	missing         string               // description of the first unmet precondition
-	missingCause    string               // cause code of the unmet precondition
-	unjudged        string               // why a consumer under test was not checked
-	names           int                  // number of transactional IDs allocated
-	values          int                  // number of record values generated
-	endings         map[string]time.Time // time of the last request that may end a transaction, by transactional ID
-	topics          []string
-	partitionStates map[model.Partition]*partitionState
-	order           []model.Partition // keys of partitionStates in insertion order
-	fetches         []*model.FetchObservation
-	trace           trace.Trace
-	cleaned         bool             // see [T.MarkCompacted]
-	late            bool             // see markLate
-	unpinned        bool             // see [T.AllowLateRequests]
-	down            map[int32]string // hook action that took each broker down
+	mu                  sync.Mutex
+	result              Result
+	preconditionChecked bool
+	unmetPrecondition   string               // description of the first unmet precondition
+	unmetCause          string               // cause code of the unmet precondition
+	uncheckedReason     string               // why a consumer under test was not checked
+	names               int                  // number of transactional IDs allocated
+	values              int                  // number of record values generated
+	endings             map[string]time.Time // time of the last request that may end a transaction, by transactional ID
+	topics              []string
+	partitionStates     map[model.Partition]*partitionState
+	order               []model.Partition // keys of partitionStates in insertion order
+	fetches             []*model.FetchObservation
+	trace               trace.Trace
+	compacted           bool             // see [T.MarkCompacted]
+	late                bool             // see markLate
+	lateRequestsAllowed bool             // see [T.AllowLateRequests]
+	down                map[int32]string // hook action that took each broker down
 }
 
 // Stop is the panic value that stops a scenario. [T.Try] recovers it.
@@ -114,8 +114,8 @@ const evidenceBytes = 4096
 // because scenarios use only APIs that the cluster advertises. req is the
 // rejected request, or nil if unknown.
 func (t *T) StopRejected(what string, req kmsg.Request, code int16) {
-	if refusal(code) == ReasonNotAuthorized {
-		t.Skip(ReasonNotAuthorized, what+": "+wire.ErrorName(code)+rightMissed(req, code))
+	if skipReasonOf(code) == ReasonNotAuthorized {
+		t.Skip(ReasonNotAuthorized, what+": "+wire.ErrorName(code)+missingACLHint(req, code))
 	}
 	t.InconclusiveCausef(CauseOfCode(code), "%s: %v", what, kerr.ErrorForCode(code))
 }
@@ -124,8 +124,8 @@ func (t *T) StopRejected(what string, req kmsg.Request, code int16) {
 // config errors. It is for admin requests and topic configs, which a cluster may
 // decline even though it advertises the API.
 func (t *T) skipIfDeclined(what string, req kmsg.Request, code int16) {
-	if reason := refusal(code); reason != "" {
-		t.Skip(reason, what+": "+wire.ErrorName(code)+rightMissed(req, code))
+	if reason := skipReasonOf(code); reason != "" {
+		t.Skip(reason, what+": "+wire.ErrorName(code)+missingACLHint(req, code))
 	}
 	t.StopRejected(what, req, code)
 }
@@ -147,9 +147,9 @@ func (t *T) Precondition(ok bool, format string, args ...any) {
 func (t *T) PreconditionCause(cause string, ok bool, format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.witnessed = true
-	if !ok && t.missing == "" {
-		t.missing, t.missingCause = fmt.Sprintf(format, args...), cause
+	t.preconditionChecked = true
+	if !ok && t.unmetPrecondition == "" {
+		t.unmetPrecondition, t.unmetCause = fmt.Sprintf(format, args...), cause
 	}
 }
 
@@ -158,8 +158,8 @@ func (t *T) PreconditionCause(cause string, ok bool, format string, args ...any)
 func (t *T) markConsumerUnchecked(format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.unjudged == "" {
-		t.unjudged = fmt.Sprintf(format, args...)
+	if t.uncheckedReason == "" {
+		t.uncheckedReason = fmt.Sprintf(format, args...)
 	}
 }
 
@@ -168,7 +168,7 @@ func (t *T) markConsumerUnchecked(format string, args ...any) {
 func (t *T) Scale(d time.Duration) time.Duration {
 	scale := t.timeoutScale
 	if t.BrokerFaultsActive() {
-		scale *= roughPatience
+		scale *= brokerFaultTimeoutScale
 	}
 	return time.Duration(float64(d) * scale)
 }
@@ -233,14 +233,14 @@ func (t *T) isLate() bool {
 	return t.late
 }
 
-// play runs the scenario body, checks the invariants and computes the result.
-func (t *T) play() {
+// execute runs the scenario body, checks the invariants and computes the result.
+func (t *T) execute() {
 	begin := time.Now()
 	defer func() { t.result.Duration = time.Since(begin) }()
 	end := t.Try(func() { t.Case.Run(t) })
-	t.outlived()
-	t.restore()
-	if checkStop := t.Try(t.judge); end == nil {
+	t.checkReducedTimeouts()
+	t.restoreBrokers()
+	if checkStop := t.Try(t.checkInvariants); end == nil {
 		end = checkStop
 	}
 	t.conclude(end)
@@ -276,21 +276,21 @@ func (t *T) conclude(end *Stop) {
 	switch {
 	case end != nil:
 		r.Outcome, r.Reason, r.Detail, r.Cause = end.Outcome, end.Reason, end.Detail, end.Cause
-	case t.missing != "":
-		r.Outcome, r.Reason, r.Cause = Inconclusive, "precondition not met: "+t.missing, t.missingCause
-	case !t.witnessed:
+	case t.unmetPrecondition != "":
+		r.Outcome, r.Reason, r.Cause = Inconclusive, "precondition not met: "+t.unmetPrecondition, t.unmetCause
+	case !t.preconditionChecked:
 		r.Outcome, r.Reason, r.Cause = Inconclusive, "no precondition was checked", CausePrecondition
-	case t.unjudged != "":
-		r.Outcome, r.Reason, r.Cause = Inconclusive, t.unjudged, CauseClient
+	case t.uncheckedReason != "":
+		r.Outcome, r.Reason, r.Cause = Inconclusive, t.uncheckedReason, CauseClient
 	}
-	if t.missing != "" {
-		r.unwitnessed()
-		r.Cause = cmp.Or(r.Cause, t.missingCause)
+	if t.unmetPrecondition != "" {
+		r.downgradeAssertions()
+		r.Cause = cmp.Or(r.Cause, t.unmetCause)
 	}
 	if r.Outcome == Inconclusive && errors.Is(t.ctx.Err(), context.DeadlineExceeded) {
 		r.Reason, r.Cause = "time limit exceeded: "+r.Reason, CauseTimeLimit
 	}
-	r.settle()
+	r.updateOutcome()
 	if r.Outcome != Inconclusive {
 		r.Cause = ""
 	}

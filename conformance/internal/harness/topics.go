@@ -65,7 +65,7 @@ func (t *T) create(name string, partitions int32, configs []string) {
 // deleted.
 func (t *T) CreateTopic(name string, partitions int32, configs []string, recreate bool) {
 	if !t.Features().Supports(kmsg.CreateTopics, 0) {
-		t.createByAsking(name, partitions, configs)
+		t.autoCreateTopic(name, partitions, configs)
 		return
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
@@ -74,7 +74,7 @@ func (t *T) CreateTopic(name string, partitions int32, configs []string, recreat
 	topic := kmsg.NewCreateTopicsRequestTopic()
 	topic.Topic, topic.NumPartitions = name, partitions
 	topic.ReplicationFactor = int16(min(3, len(t.Features().Brokers)))
-	settings := &topicSettings{fixed: map[string]string{}, refused: t.run.refused.known()}
+	settings := &topicSettings{fixed: map[string]string{}, rejected: t.run.refused.snapshot()}
 	maps.Copy(settings.fixed, t.Options().TopicConfig)
 	if topic.ReplicationFactor == 3 {
 		setDefault(settings.fixed, "min.insync.replicas", "2")
@@ -84,19 +84,19 @@ func (t *T) CreateTopic(name string, partitions int32, configs []string, recreat
 		settings.fixed[key] = value
 	}
 	req.Topics = append(req.Topics, topic)
-	t.untilCreated(req, settings, creation{own: len(configs) > 0, anew: recreate})
-	t.run.refused.learn(settings.refused)
+	t.createWithRetry(req, settings, createOptions{customConfigs: len(configs) > 0, recreate: recreate})
+	t.run.refused.add(settings.rejected)
 }
 
-// creation controls the handling of CreateTopics errors.
-type creation struct {
-	own  bool // the scenario set configs, which the cluster may reject
-	anew bool // the old topic may still exist: ZooKeeper brokers remove it from metadata first
+// createOptions controls the handling of CreateTopics errors.
+type createOptions struct {
+	customConfigs bool // the scenario set configs, which the cluster may reject
+	recreate      bool // the old topic may still exist: ZooKeeper brokers remove it from metadata first
 }
 
-// untilCreated sends CreateTopics to any broker, and to the controller after
+// createWithRetry sends CreateTopics to any broker, and to the controller after
 // NOT_CONTROLLER. If default configs are rejected, it retries without them.
-func (t *T) untilCreated(req *kmsg.CreateTopicsRequest, settings *topicSettings, opts creation) {
+func (t *T) createWithRetry(req *kmsg.CreateTopicsRequest, settings *topicSettings, opts createOptions) {
 	broker, retried, code := wire.Bootstrap, false, int16(0)
 	if !t.WaitUntil(t.Scale(SettleTimeout), "topic creation", func() bool {
 		req.Topics[0].Configs = settings.configs()
@@ -112,48 +112,48 @@ func (t *T) untilCreated(req *kmsg.CreateTopicsRequest, settings *topicSettings,
 		switch code = result.ErrorCode; {
 		case code == 0, code == kerr.TopicAlreadyExists.Code && retried:
 			return true
-		case code == kerr.TopicAlreadyExists.Code && opts.anew:
+		case code == kerr.TopicAlreadyExists.Code && opts.recreate:
 			return false
 		case code == kerr.NotController.Code:
 			broker = t.Controller()
-		case creationPasses(code):
-		case t.yields(settings, result):
+		case isRetriableCreateError(code):
+		case t.dropRejectedDefaults(settings, result):
 			return false
 		default:
-			t.refusedTopic(req, result, settings, opts.own)
+			t.stopTopicRejected(req, result, settings, opts.customConfigs)
 		}
 		retried = true // the failed attempt may have created the topic
 		return false
 	}) {
-		t.notCreated(code)
+		t.stopCreateTimedOut(code)
 	}
 }
 
-// yields drops the default configs that may have caused a CreateTopics error and
+// dropRejectedDefaults drops the default configs that may have caused a CreateTopics error and
 // reports whether there were any.
-func (t *T) yields(settings *topicSettings, result *kmsg.CreateTopicsResponseTopic) bool {
-	if refusal(result.ErrorCode) == ReasonNotAuthorized || result.ErrorCode == kerr.TopicAlreadyExists.Code {
+func (t *T) dropRejectedDefaults(settings *topicSettings, result *kmsg.CreateTopicsResponseTopic) bool {
+	if skipReasonOf(result.ErrorCode) == ReasonNotAuthorized || result.ErrorCode == kerr.TopicAlreadyExists.Code {
 		return false
 	}
 	message := ""
 	if result.ErrorMessage != nil {
 		message = *result.ErrorMessage
 	}
-	names := settings.yield(message)
+	names := settings.dropDefaults(message)
 	if len(names) > 0 {
 		t.Notef("a topic with %s was rejected: %s %s", strings.Join(names, ", "), wire.ErrorName(result.ErrorCode), message)
 	}
 	return len(names) > 0
 }
 
-// brokerText limits the length of a quoted broker error message.
-const brokerText = 300
+// maxBrokerMessage limits the length of a quoted broker error message.
+const maxBrokerMessage = 300
 
-// refusedTopic stops the scenario after CreateTopics was rejected. It reports
+// stopTopicRejected stops the scenario after CreateTopics was rejected. It reports
 // the explicit configs and the broker's message, which names the invalid one.
 // customConfigs is true if the scenario set any of them.
-func (t *T) refusedTopic(req *kmsg.CreateTopicsRequest, result *kmsg.CreateTopicsResponseTopic, settings *topicSettings, customConfigs bool) {
-	what, reason := "create topic "+req.Topics[0].Topic, refusal(result.ErrorCode)
+func (t *T) stopTopicRejected(req *kmsg.CreateTopicsRequest, result *kmsg.CreateTopicsResponseTopic, settings *topicSettings, customConfigs bool) {
+	what, reason := "create topic "+req.Topics[0].Topic, skipReasonOf(result.ErrorCode)
 	if reason == ReasonNotAuthorized {
 		t.StopRejected(what, req, result.ErrorCode)
 	}
@@ -162,7 +162,7 @@ func (t *T) refusedTopic(req *kmsg.CreateTopicsRequest, result *kmsg.CreateTopic
 	}
 	what += ": " + wire.ErrorName(result.ErrorCode)
 	if result.ErrorMessage != nil && *result.ErrorMessage != "" {
-		what += fmt.Sprintf(": %.*s", brokerText, *result.ErrorMessage)
+		what += fmt.Sprintf(": %.*s", maxBrokerMessage, *result.ErrorMessage)
 	}
 	if customConfigs && reason != "" {
 		t.Skip(reason, what)
@@ -170,16 +170,16 @@ func (t *T) refusedTopic(req *kmsg.CreateTopicsRequest, result *kmsg.CreateTopic
 	t.Inconclusivef("%s", what)
 }
 
-// creationPasses reports whether a topic creation error is retriable. That
+// isRetriableCreateError reports whether a topic creation error is retriable. That
 // includes INVALID_REPLICATION_FACTOR: the factor never exceeds the probed
 // broker count, so a broker must be temporarily down.
-func creationPasses(code int16) bool {
+func isRetriableCreateError(code int16) bool {
 	return wire.IsRetriable(code) || code == kerr.InvalidReplicationFactor.Code
 }
 
-// notCreated stops the scenario after topic creation timed out with the given
+// stopCreateTimedOut stops the scenario after topic creation timed out with the given
 // last error.
-func (t *T) notCreated(code int16) {
+func (t *T) stopCreateTimedOut(code int16) {
 	t.InconclusiveCausef(CauseUnavailable, "the topic was not created in time: %v", kerr.ErrorForCode(code))
 }
 
@@ -203,9 +203,9 @@ func setDefault(m map[string]string, key, value string) {
 // [Options.ReuseTopics].
 const SharedPartitions = 100
 
-// shared allocates each partition of the shared topics once, for clusters that
+// partitionPool allocates each partition of the shared topics once, for clusters that
 // limit the number of topics.
-type shared struct {
+type partitionPool struct {
 	mu     sync.Mutex
 	topic  string
 	next   int32 // first unallocated partition
@@ -234,23 +234,23 @@ func (t *T) sharedPartitions(n int32) []model.Partition {
 	return out
 }
 
-// createByAsking auto-creates a topic with the broker's defaults through
+// autoCreateTopic auto-creates a topic with the broker's defaults through
 // Metadata, for clusters without CreateTopics.
-func (t *T) createByAsking(name string, partitions int32, configs []string) {
+func (t *T) autoCreateTopic(name string, partitions int32, configs []string) {
 	if len(configs) > 0 {
 		t.Skip(ReasonUnsupportedAPI, "the cluster does not support CreateTopics, required for a topic with "+strings.Join(configs, " "))
 	}
 	var topic kmsg.MetadataResponseTopic
 	t.WaitUntil(t.Scale(SettleTimeout), "topic auto-creation", func() bool {
 		topic = t.metadataOf(wire.Bootstrap, name, true)
-		if topic.ErrorCode != 0 && !creationPasses(topic.ErrorCode) {
+		if topic.ErrorCode != 0 && !isRetriableCreateError(topic.ErrorCode) {
 			t.StopRejected("Metadata for "+name, kmsg.NewPtrMetadataRequest(), topic.ErrorCode)
 		}
 		return topic.ErrorCode == 0
 	})
 	switch {
 	case topic.ErrorCode == kerr.InvalidReplicationFactor.Code:
-		t.notCreated(topic.ErrorCode)
+		t.stopCreateTimedOut(topic.ErrorCode)
 	case topic.ErrorCode != 0 || len(topic.Partitions) < int(partitions):
 		t.Skip(ReasonUnsupportedAPI, "the cluster does not support CreateTopics and did not auto-create a suitable topic")
 	}

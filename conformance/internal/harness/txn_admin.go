@@ -78,12 +78,12 @@ func (t *T) TryAbortMarker(p model.Partition, m AdminMarker) Response {
 	topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
 	marker.Topics = append(marker.Topics, topic)
 	req.Markers = append(req.Markers, marker)
-	t.ending(p, m.ProducerID)
+	t.markEndingIn(p, m.ProducerID)
 	t.BeginWrite(p)
 	r := t.Retry("WriteTxnMarkers", func() Response { return t.writeMarker(p, req) })
 	t.EndWrite(p, r.Err)
-	if reason := refusal(r.Code); r.Err == nil && reason != "" {
-		t.Skip(reason, "WriteTxnMarkers to "+p.String()+": "+wire.ErrorName(r.Code)+rightMissed(req, r.Code))
+	if reason := skipReasonOf(r.Code); r.Err == nil && reason != "" {
+		t.Skip(reason, "WriteTxnMarkers to "+p.String()+": "+wire.ErrorName(r.Code)+missingACLHint(req, r.Code))
 	}
 	if r.Err != nil {
 		t.StopRequestFailed("WriteTxnMarkers", r.Exchange)
@@ -107,9 +107,9 @@ func (t *T) writeMarker(p model.Partition, req *kmsg.WriteTxnMarkersRequest) Res
 	return Response{Exchange: e, Code: rp.ErrorCode}
 }
 
-// ending records that the next request may end a producer's transaction in one
+// markEndingIn records that the next request may end a producer's transaction in one
 // partition.
-func (t *T) ending(p model.Partition, producerID int64) {
+func (t *T) markEndingIn(p model.Partition, producerID int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	state := t.stateLocked(p)
@@ -117,13 +117,13 @@ func (t *T) ending(p model.Partition, producerID int64) {
 		if txn.producerID == producerID && !txn.marked && txn.ended.IsZero() {
 			txn.ended = time.Now()
 			state.changes++
-			state.unended++
+			state.pendingMarkers++
 		}
 	}
 }
 
-// errMaybeLater makes EndWrite mark a write as indeterminate.
-var errMaybeLater = errors.New("a marker may still be written")
+// errMarkerPending makes EndWrite mark a write as indeterminate.
+var errMarkerPending = errors.New("a marker may still be written")
 
 // WithPossibleMarker calls do, which may make the coordinator write an extra
 // marker for a producer with no open transaction in p. It then waits briefly for
@@ -133,11 +133,11 @@ func (t *T) WithPossibleMarker(p model.Partition, producerID int64, do func()) {
 	t.BeginWrite(p)
 	do()
 	appeared := t.WaitUntil(t.Scale(PropagationTimeout), "another marker in "+p.String(), func() bool {
-		return t.CountMarkers(p, producerID) > before && t.followed(p)
+		return t.CountMarkers(p, producerID) > before && t.lsoCaughtUp(p)
 	})
 	if appeared {
 		t.EndWrite(p, nil)
 		return
 	}
-	t.EndWrite(p, errMaybeLater)
+	t.EndWrite(p, errMarkerPending)
 }

@@ -18,19 +18,19 @@ const (
 	abortSlack      = 20 * time.Second
 )
 
-// tooLong lists the errors that reject a transaction timeout.
-var tooLong = []*kerr.Error{kerr.InvalidTransactionTimeout}
+// invalidTimeoutErrors lists the errors that reject a transaction timeout.
+var invalidTimeoutErrors = []*kerr.Error{kerr.InvalidTransactionTimeout}
 
-// allowed caps TxnTimeout at the cluster's maximum, if known.
-func (w *Producer) allowed() {
-	if longest := time.Duration(w.T.run.longest.Load()); longest > 0 && w.TxnTimeout > longest {
-		w.TxnTimeout, w.cut = longest, true
+// capTxnTimeout caps TxnTimeout at the cluster's maximum, if known.
+func (w *Producer) capTxnTimeout() {
+	if longest := time.Duration(w.T.run.maxTxnTimeout.Load()); longest > 0 && w.TxnTimeout > longest {
+		w.TxnTimeout, w.timeoutReduced = longest, true
 	}
 }
 
-// shorten reduces a rejected TxnTimeout to transaction.max.timeout.ms, or else
+// reduceTxnTimeout reduces a rejected TxnTimeout to transaction.max.timeout.ms, or else
 // to the next fallback value. It reports whether the timeout decreased.
-func (w *Producer) shorten() bool {
+func (w *Producer) reduceTxnTimeout() bool {
 	before := w.TxnTimeout
 	allowed, ok, _ := w.T.BrokerConfig(w.Coordinator(), "transaction.max.timeout.ms")
 	switch limit := time.Duration(allowed) * time.Millisecond; {
@@ -43,25 +43,25 @@ func (w *Producer) shorten() bool {
 	default:
 		w.TxnTimeout = max(before/2, cluster.MinTxnTimeout)
 	}
-	w.cut = true
+	w.timeoutReduced = true
 	return w.TxnTimeout < before
 }
 
-// outlived records an unmet precondition if there are findings and a transaction
+// checkReducedTimeouts records an unmet precondition if there are findings and a transaction
 // may have expired because its timeout had to be reduced.
-func (t *T) outlived() {
+func (t *T) checkReducedTimeouts() {
 	t.mu.Lock()
 	found, now, name := len(t.result.Findings) > 0, time.Now(), ""
 	for _, state := range t.partitionStates {
 		for _, txn := range state.openTxns {
-			if txn.cut && txn.expires.Before(now) && (txn.ended.IsZero() || txn.expires.Before(txn.ended)) {
-				name = txn.name
+			if txn.timeoutReduced && txn.expires.Before(now) && (txn.ended.IsZero() || txn.expires.Before(txn.ended)) {
+				name = txn.transactionalID
 			}
 		}
 	}
 	t.mu.Unlock()
 	if found && name != "" {
-		t.Precondition(false, "a transaction of %s may have exceeded the cluster's maximum timeout of %v", name, time.Duration(t.run.longest.Load()))
+		t.Precondition(false, "a transaction of %s may have exceeded the cluster's maximum timeout of %v", name, time.Duration(t.run.maxTxnTimeout.Load()))
 	}
 }
 
@@ -78,8 +78,8 @@ func (w *Producer) RequireTimedOut(what string, r Response) bool {
 // The broker config for how often Apache Kafka checks for timed-out
 // transactions, and its default, which abortSlack covers.
 const (
-	abortIntervalConfig = "transaction.abort.timed.out.transaction.cleanup.interval.ms"
-	usualLook           = 10 * time.Second
+	abortIntervalConfig  = "transaction.abort.timed.out.transaction.cleanup.interval.ms"
+	defaultAbortInterval = 10 * time.Second
 )
 
 // WaitTxnTimeout polls aborted until the coordinator should have aborted the
@@ -96,19 +96,19 @@ func (t *T) WaitTxnTimeout(w *Producer, began time.Time, aborted func() bool) (l
 		t.Inconclusivef("the cluster has not aborted a transaction %v after its timeout of %v, and reading %s requires DescribeConfigs on the cluster",
 			slack, w.TxnTimeout, abortIntervalConfig)
 	}
-	more := time.Duration(millis)*time.Millisecond - usualLook
+	more := time.Duration(millis)*time.Millisecond - defaultAbortInterval
 	switch end := time.Now().Add(more); {
 	case !known:
 		return fmt.Sprintf("%v after the timeout of %v (the cluster does not report %s)", slack, w.TxnTimeout, abortIntervalConfig)
 	case more <= 0:
 		return fmt.Sprintf("%v after the timeout of %v", slack, w.TxnTimeout)
-	case t.endsBefore(end.Add(usualLook)):
-		t.Inconclusivef("the cluster checks for timed-out transactions every %v (%s), which exceeds the scenario's time limit", usualLook+more, abortIntervalConfig)
+	case t.endsBefore(end.Add(defaultAbortInterval)):
+		t.Inconclusivef("the cluster checks for timed-out transactions every %v (%s), which exceeds the scenario's time limit", defaultAbortInterval+more, abortIntervalConfig)
 	}
 	if t.WaitUntil(more, "the transaction to time out", aborted) {
 		return ""
 	}
-	return fmt.Sprintf("%v after the timeout of %v, with a cleanup interval of %v", slack+more, w.TxnTimeout, usualLook+more)
+	return fmt.Sprintf("%v after the timeout of %v, with a cleanup interval of %v", slack+more, w.TxnTimeout, defaultAbortInterval+more)
 }
 
 // endsBefore reports whether the scenario's deadline precedes the given time.
