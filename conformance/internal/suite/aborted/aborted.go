@@ -10,15 +10,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Cases are the scenarios of family A: the list of aborted transactions.
+// Cases lists the scenarios of family A (aborted transactions).
 var Cases = []*harness.Case{
 	{
 		ID: "A-01", Name: "single-abort", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
-		Requirement:  "an answer at read_committed lists the aborted transaction whose records it holds, and no other",
-		Consequence:  "clients hand out records of an aborted transaction, or drop committed ones",
-		Precondition: "the log holds a committed run, an aborted one of three records, and a committed one",
+		Requirement:  "a read_committed Fetch response lists the aborted transaction whose records it contains, and no other",
+		Consequence:  "consumers deliver aborted records or drop committed records",
+		Precondition: "the log contains an aborted transaction of three records between two committed transactions",
 		Log:          "0 committed | 1 commit | 2..4 aborted | 5 abort | 6 committed | 7 commit",
-		KnownBugs:    "brokers whose list is always empty (Tansu 0.6.0); KoP 1283 and 1856, when the abort came 75 ms after the data",
+		KnownBugs:    "Tansu 0.6.0 never lists aborted transactions; KoP 1283 and 1856, when the abort came 75 ms after the data",
 		Run: func(t *harness.T) {
 			for _, delay := range []time.Duration{0, 100 * time.Millisecond} {
 				singleAbort(t, delay)
@@ -27,81 +27,83 @@ var Cases = []*harness.Case{
 	},
 	{
 		ID: "A-02", Name: "start-offset-sweep", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
-		Requirement:  "an entry is listed at every fetch offset up to the last aborted record, and at none after the abort marker",
-		Consequence:  "clients that begin inside a transaction hand out aborted records, or drop committed ones",
-		Precondition: "the log is as drawn",
+		Requirement:  "an aborted transaction is listed at every fetch offset up to its last record, and never after its abort marker",
+		Consequence:  "consumers that start inside a transaction deliver aborted records or drop committed records",
+		Precondition: "the log has the expected layout",
 		Log:          "0..1 p1 committed | 2 p2 aborted | 3 plain | 4 abort p2 | 5 commit p1",
 		Run:          startOffsetSweep,
 	},
 	{
 		ID: "A-03", Name: "same-pid-alternating", Class: harness.Must, Profile: harness.Smoke, Typical: 2 * time.Second,
-		Requirement:  "of one producer's transactions exactly the aborted ones are listed, each with its own first offset",
-		Consequence:  "clients hand out an aborted transaction of the producer, or drop the committed one after it",
-		Precondition: "the log holds the producer's six transactions as they were ended",
+		Requirement:  "when a producer alternates commits and aborts, exactly its aborted transactions are listed, each with the correct first offset",
+		Consequence:  "consumers deliver an aborted transaction or drop the producer's next committed transaction",
+		Precondition: "the log contains the producer's six transactions with the requested outcomes",
 		Log:          "one producer: committed | aborted | committed | aborted | aborted | committed, of 1 to 5 records each",
 		Run:          alternating,
 	},
 	{
 		ID: "A-04", Name: "interleaved-20", Class: harness.Must, Profile: harness.Standard, Typical: 4 * time.Second,
-		Requirement:  "among many transactions that overlap, the list picks exactly the aborted ones, whatever part of the log is read",
-		Consequence:  "clients hand out aborted records or drop committed ones wherever several producers write",
-		Precondition: "the log holds the batches of 20 producers, of which ten commit and ten abort at the end",
-		KnownBugs:    "AutoMQ 754, where the list was cut short",
+		Requirement:  "when many transactions overlap, Fetch lists exactly the aborted ones in every range of the log",
+		Consequence:  "consumers deliver aborted records or drop committed records in partitions with several producers",
+		Precondition: "the log contains batches from 20 producers; ten commit their last transaction and ten abort it",
+		KnownBugs:    "AutoMQ 754: the aborted transactions list was truncated",
 		Limit:        5 * time.Minute,
 		Run:          interleavedMany,
 	},
 	{
 		ID: "A-05", Name: "order-and-duplicates", Class: harness.Should, Profile: harness.Standard, Typical: 4 * time.Second,
-		Requirement:  "a long list holds each aborted transaction once, and the entries of one producer ascend",
-		Consequence:  "clients that walk the list in its order hand out aborted records, and those that count entries drop a committed transaction",
-		Precondition: "the log holds a hundred aborted transactions of two producers",
-		KnownBugs:    "lists that were put together from two places, the older part last",
+		Requirement:  "a long aborted transactions list has no duplicates, and each producer's entries are in ascending offset order",
+		Consequence:  "consumers that rely on the order deliver aborted records, and consumers that count entries drop a committed transaction",
+		Precondition: "the log contains 100 aborted transactions from two producers",
+		KnownBugs:    "brokers that concatenate the list from two sources, with the older entries last",
 		Limit:        5 * time.Minute,
 		Run:          orderAndDuplicates,
 	},
 	{
 		ID: "A-06", Name: "no-stale-entries", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second,
-		Requirement:  "after its abort marker a transaction is never listed again",
-		Consequence:  "clients drop committed records of that producer until its next abort marker, which may never come",
-		Precondition: "the log holds an aborted transaction and fifty committed ones of the same producer after it",
+		Requirement:  "a transaction is never listed as aborted at fetch offsets after its abort marker",
+		Consequence:  "consumers drop the producer's committed records until its next abort marker, which may never be written",
+		Precondition: "the log contains an aborted transaction followed by 50 committed transactions from the same producer",
 		Log:          "0 aborted | 1 abort | 2 committed | 3 commit | 4 committed | 5 commit | ...",
 		Limit:        5 * time.Minute,
 		Run:          noStaleEntries,
 	},
 	{
 		ID: "A-07", Name: "many-aborts", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second,
-		Requirement:  "a wide answer lists every aborted transaction in it, however many there are",
-		Consequence:  "clients hand out the records of those transactions for which the list had no room",
-		Precondition: "the log holds at least 200 aborted transactions of one record each, and a committed one",
-		KnownBugs:    "lists with a limit, or taken from one segment only",
+		Requirement:  "a large Fetch response lists every aborted transaction it contains, regardless of their number",
+		Consequence:  "consumers deliver records of the aborted transactions that were omitted",
+		Precondition: "the log contains at least 200 single-record aborted transactions and one committed transaction",
+		KnownBugs:    "brokers that cap the list or build it from a single segment",
 		Limit:        15 * time.Minute,
 		Run:          manyAborts,
 	},
 	{
 		ID: "A-08", Name: "marker-far-ahead", Class: harness.Must, Profile: harness.Standard, Typical: 4 * time.Second,
-		Requirement:  "an answer lists an aborted transaction of which it holds data also where the abort marker lies megabytes later",
-		Consequence:  "clients with usual limits hand out the records of long aborted transactions",
-		Precondition: "answers held data of a transaction whose marker lay more than 4 MB behind their end",
+		Requirement:  "a Fetch response with records of an aborted transaction lists that transaction even if the abort marker is megabytes later",
+		Consequence:  "consumers with typical fetch sizes deliver records of long aborted transactions",
+		Precondition: "Fetch responses contained records of the transaction and ended more than 4 MB before its marker",
 		Log:          "aborted | 1 MB committed | aborted | 1 MB committed | ... | abort",
-		KnownBugs:    "AutoMQ 754; Redpanda 3001, 3115, 5381 and 7819: the list came from the wrong place; kfake of 2026-09, where a request's MaxBytes ends the answer",
-		Limit:        2 * time.Minute,
-		Run:          markerFarAhead,
+		KnownBugs: "AutoMQ 754; Redpanda 3001, 3115, 5381 and 7819: aborted transactions were looked up in the wrong " +
+			"place; kfake as of 2026-09, when the request's MaxBytes truncates the response",
+		Limit: 2 * time.Minute,
+		Run:   markerFarAhead,
 	},
 	{
 		ID: "A-09", Name: "window-inside-only", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second,
-		Requirement:  "an answer from inside an aborted transaction, without data of it, gives all committed records there; the entry may be listed",
-		Consequence:  "clients drop records of other producers that lie between the first record and the marker of an aborted transaction",
-		Precondition: "answers began after the transaction's only batch and ended before its marker",
+		Requirement: "a Fetch response between an aborted transaction's last record and its marker returns all " +
+			"committed records in that range; listing the transaction is optional",
+		Consequence:  "consumers drop other producers' records between the first record and the marker of an aborted transaction",
+		Precondition: "Fetch responses started after the transaction's only batch and ended before its marker",
 		Log:          "aborted | 1 MB committed and plain | abort",
-		KnownBugs:    "brokers that filter what they answer and took too much (Bufstream 0.1.0)",
+		KnownBugs:    "broker-side filtering that removes too many records (Bufstream 0.1.0)",
 		Run:          windowInsideOnly,
 	},
 	{
 		ID: "A-10", Name: "abort-under-concurrent-read", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second,
-		Requirement:  "readers that follow the lists while transactions end get no aborted record, none before its commit was sent, and all committed ones",
-		Consequence:  "applications act on records that were never committed, or miss committed ones, whenever they keep up with the producers",
-		Precondition: "readers had answers with data while transactions were being ended",
-		KnownBugs:    "Redpanda 10671 and 21.10.1; lists that were ready only some time after the abort",
+		Requirement:  "consumers that fetch while transactions are ending receive every committed record, no aborted record, and no record before its commit is sent",
+		Consequence:  "applications that keep up with the producers process uncommitted records or miss committed records",
+		Precondition: "consumers received non-empty Fetch responses while transactions were ending",
+		KnownBugs:    "Redpanda 10671 and 21.10.1; brokers that list a transaction as aborted only some time after the abort",
 		Limit:        3 * time.Minute,
 		Run:          concurrentReads,
 	},
@@ -115,7 +117,7 @@ func singleAbort(t *harness.T, delay time.Duration) {
 	if delay > 0 {
 		t.Sleep(delay, "the abort")
 		open := t.FetchVisible(b.Partition, 0, 0)
-		t.Expect(open.End() <= first, b.Partition, first, fmt.Sprintf("%s: nothing from %d on, where a transaction is open", open.DescribeRequest(), first),
+		t.Expect(open.End() <= first, b.Partition, first, fmt.Sprintf("%s: no records at or after offset %d, where a transaction is open", open.DescribeRequest(), first),
 			fmt.Sprintf("batches up to %d", open.End()))
 	}
 	w.Abort()
@@ -142,10 +144,11 @@ func startOffsetSweep(t *harness.T) {
 		}
 		t.WantDelivered(l.Partition, from, visible...)
 	}
-	t.Notef("between the last record of an aborted transaction and its marker, %d of 2 fetch offsets list it", listed)
+	t.Notef("an aborted transaction is listed at %d of the 2 fetch offsets between its last record and its marker", listed)
 }
 
-// alternating reads one producer's transactions from every offset.
+// alternating implements A-03. It reads one producer's transactions from every
+// offset.
 func alternating(t *harness.T) {
 	b := t.NewExpectedLog()
 	w := b.NewProducer()
@@ -164,14 +167,14 @@ func alternating(t *harness.T) {
 	}
 }
 
-// Sizes of A-04.
+// Parameters of A-04.
 const (
 	interleavedProducers = 20
 	interleavedSteps     = 160
 )
 
-// interleavedMany lets producers write and end at random; in the end each has
-// a transaction open, which every other one aborts.
+// interleavedMany implements A-04. Producers write and end transactions at
+// random. Each then writes a last batch, after which half commit and half abort.
 func interleavedMany(t *harness.T) {
 	b := t.NewExpectedLog()
 	authors := b.NewProducers(interleavedProducers)
@@ -202,36 +205,38 @@ func interleavedMany(t *harness.T) {
 	}
 }
 
-// orderAndDuplicates looks at the order inside long lists of two producers.
+// orderAndDuplicates implements A-05. It checks the order of long aborted
+// transactions lists from two producers.
 func orderAndDuplicates(t *harness.T) {
-	const aborts = 50 // of each producer
+	const aborts = 50 // per producer
 	b := t.NewExpectedLog()
 	authors := b.NewProducers(2)
 	for i := range 2 * aborts {
 		w := authors[i%2]
 		w.Write(1 + i%3)
-		if i%2 == 1 { // the two overlap, and end in the order of their begin or against it
+		if i%2 == 1 { // the two transactions overlap; alternate which ends first
 			authors[i/2%2].FinishNoWait(false)
 			authors[1-i/2%2].FinishNoWait(false)
 		}
 	}
 	b.WaitMarkers(authors...)
-	b.WriteNonTransactional(1) // so that there is something to give at each offset
+	b.WriteNonTransactional(1) // ensures a visible record after every fetch offset
 	t.WaitStable(b.Partition)
 	l := b.VerifyLog()
 	for _, from := range []int64{0, l.End / 4, l.End / 2, l.End - 4} {
 		a := shownOf(t, l, from)
-		t.WantValidAbortedTxnsAs(harness.Must, a, l) // readers cannot bear a missing entry, or one twice
+		t.WantValidAbortedTxnsAs(harness.Must, a, l) // a missing or duplicate entry breaks consumers
 		wantAscending(t, a)
 	}
 }
 
-// wantAscending asserts that the entries of each producer ascend.
+// wantAscending asserts that each producer's aborted transactions are listed in
+// ascending offset order.
 func wantAscending(t *harness.T, a harness.FetchResult) {
 	last := map[int64]int64{}
 	for i, e := range a.AbortedTxns {
 		if before, ok := last[e.ProducerID]; ok && e.FirstOffset < before {
-			t.Expect(false, a.Partition, e.FirstOffset, fmt.Sprintf("%s: entries of pid %d ascend", a.DescribeRequest(), e.ProducerID),
+			t.Expect(false, a.Partition, e.FirstOffset, fmt.Sprintf("%s: aborted transactions of pid %d in ascending order", a.DescribeRequest(), e.ProducerID),
 				fmt.Sprintf("entry %d of %d is %s, after first offset %d", i+1, len(a.AbortedTxns), e, before))
 			return
 		}
@@ -239,7 +244,8 @@ func wantAscending(t *harness.T, a harness.FetchResult) {
 	}
 }
 
-// noStaleEntries reads from every offset behind an aborted transaction.
+// noStaleEntries implements A-06. It fetches from every offset after an abort
+// marker.
 func noStaleEntries(t *harness.T) {
 	b := t.NewExpectedLog()
 	w := b.NewProducer()
@@ -256,8 +262,9 @@ func noStaleEntries(t *harness.T) {
 	}
 }
 
-// shownOf is shown of a log. Where that has no record to give, what comes after a
-// longer wait counts: brokers may keep markers to themselves.
+// shownOf fetches from offset at read_committed, using FetchVisible if l has a
+// visible record at or after offset. Otherwise it retries an empty response once
+// with a longer MaxWait and accepts the result, because brokers may omit markers.
 func shownOf(t *harness.T, l *model.Log, offset int64) harness.FetchResult {
 	for i := l.Search(offset); i < len(l.Batches); i++ {
 		if fate := l.Outcome(i); fate == model.NonTransactional || fate == model.Committed {

@@ -10,17 +10,17 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Sizes of A-10.
+// Parameters of A-10.
 const (
 	raceWriters = 4
 	raceEach    = 75
-	raceLeast   = 40 // transactions of all writers, for a slow cluster
-	raceReads   = 10 // answers with data while transactions were being ended
+	raceLeast   = 40 // minimum transactions in total; allows for slow clusters
+	raceReads   = 10 // minimum non-empty responses while transactions are ending
 	raceBytes   = 2 << 10
 )
 
-// concurrentReads reads while transactions end: one reader follows the end of
-// the log, another looks at small pieces all over it.
+// concurrentReads implements A-10. While transactions end, one consumer tails
+// the log and another fetches small ranges at random offsets.
 func concurrentReads(t *harness.T) {
 	b := t.NewExpectedLog()
 	var race race
@@ -43,14 +43,14 @@ func concurrentReads(t *harness.T) {
 
 	ended := b.Count(model.Committed) + b.Count(model.Aborted)
 	t.Precondition(ended >= raceLeast, "only %d transactions ended in %v", ended, t.Scale(30*time.Second))
-	t.Precondition(duringEnds(b, following) >= raceReads, "the readers had %d answers with data while transactions were ending", duringEnds(b, following))
+	t.Precondition(duringEnds(b, following) >= raceReads, "the consumers received only %d non-empty responses while transactions were ending", duringEnds(b, following))
 	wantReadings(b, append(following, looking...))
 	b.VerifyLog()
 }
 
-// planned is one transaction to come.
+// planned describes a transaction to write.
 type planned struct {
-	batches []int // records in each
+	batches []int // record count of each batch
 	commit  bool
 }
 
@@ -65,7 +65,8 @@ func planOf(r *rand.Rand, n int) []planned {
 	return out
 }
 
-// follow carries out a plan, as far as time allows, and waits for the markers.
+// follow writes the planned transactions until the deadline, then waits for
+// their markers.
 func follow(a *harness.RecordingProducer, plan []planned, limit time.Time) {
 	for _, p := range plan {
 		if time.Now().After(limit) {
@@ -79,22 +80,22 @@ func follow(a *harness.RecordingProducer, plan []planned, limit time.Time) {
 	a.WaitMarkers()
 }
 
-// race is what the writers and readers of A-10 share.
+// race is the state shared by the producers and consumers of A-10.
 type race struct {
-	writing  atomic.Int32 // writers at work
-	position atomic.Int64 // of the reader that follows the end
-	over     atomic.Bool  // that reader is through
+	writing  atomic.Int32 // number of producers still running
+	position atomic.Int64 // the tailing consumer's position
+	over     atomic.Bool  // the tailing consumer has finished
 }
 
-// followTo reads from the beginning until the writers have ended and everything
-// they wrote is behind it.
+// followTo consumes from offset 0 until all producers have finished and the
+// position reaches the high watermark.
 func (r *race) followTo(b *harness.ExpectedLog) (out []harness.FetchSample) {
 	defer r.over.Store(true)
 	t := b.T
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: "follower", MaxWait: 100 * time.Millisecond}
 	idle := time.Now()
 	for {
-		written := r.writing.Load() == 0 // before the look, so that it sees all
+		written := r.writing.Load() == 0 // read before the Fetch so that no write is missed
 		from := r.position.Load()
 		a := t.Fetch(b.Partition, from, spec)
 		out = append(out, readingOf(b, a))
@@ -107,17 +108,17 @@ func (r *race) followTo(b *harness.ExpectedLog) (out []harness.FetchSample) {
 		case !written:
 			idle = time.Now()
 		case time.Since(idle) > t.Scale(harness.SettleTimeout):
-			t.Inconclusivef("reading %s: nothing at offset %d, below the high watermark", b.Partition, from)
+			t.Inconclusivef("reading %s: no data at offset %d, which is below the high watermark", b.Partition, from)
 		}
 	}
 }
 
-// lookAround reads pieces of what the other reader has behind it, until that
-// one is through.
+// lookAround fetches small ranges at random offsets below the tailing consumer's
+// position until that consumer finishes.
 func (r *race) lookAround(b *harness.ExpectedLog, places *rand.Rand) (out []harness.FetchSample) {
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: "looker", PartitionMaxBytes: raceBytes}
 	for !r.over.Load() {
-		b.T.Sleep(5*time.Millisecond, "records to look at")
+		b.T.Sleep(5*time.Millisecond, "records to sample")
 		if end := r.position.Load(); end > 0 {
 			out = append(out, readingOf(b, b.T.Fetch(b.Partition, places.Int64N(end), spec)))
 		}
@@ -125,7 +126,8 @@ func (r *race) lookAround(b *harness.ExpectedLog, places *rand.Rand) (out []harn
 	return out
 }
 
-// readingOf is what a client that follows the lists makes of an answer.
+// readingOf returns the offsets that a read_committed consumer delivers from a
+// Fetch response, as a sample.
 func readingOf(b *harness.ExpectedLog, a harness.FetchResult) harness.FetchSample {
 	b.T.RequireReadable(a)
 	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
@@ -135,8 +137,8 @@ func readingOf(b *harness.ExpectedLog, a harness.FetchResult) harness.FetchSampl
 	return harness.FetchSample{From: a.FetchOffset, End: a.End(), Offsets: got, Received: a.Received}
 }
 
-// duringEnds counts the readings with data between the first and the last end
-// of a transaction.
+// duringEnds returns the number of non-empty samples received between the first
+// and the last EndTxn request.
 func duringEnds(b *harness.ExpectedLog, readings []harness.FetchSample) int {
 	var first, last time.Time
 	for _, r := range b.Txns {
@@ -159,7 +161,8 @@ func duringEnds(b *harness.ExpectedLog, readings []harness.FetchSample) int {
 	return n
 }
 
-// wantReadings asserts what readers got while transactions ended.
+// wantReadings asserts that each sample has exactly the committed records in its
+// range, and that no record arrived before its commit was sent.
 func wantReadings(b *harness.ExpectedLog, readings []harness.FetchSample) {
 	whose := map[int64]*harness.ExpectedTxn{}
 	for _, r := range b.Txns {
@@ -171,7 +174,7 @@ func wantReadings(b *harness.ExpectedLog, readings []harness.FetchSample) {
 		for _, o := range r.Offsets {
 			if what := verdict(whose[o], r.Received); what != "" {
 				b.T.Expect(false, b.Partition, o, fmt.Sprintf("fetch at %d: only committed records", r.From),
-					fmt.Sprintf("the record at %d was delivered, %s", o, what))
+					fmt.Sprintf("the record at offset %d was delivered %s", o, what))
 				break
 			}
 		}
@@ -183,18 +186,18 @@ func wantReadings(b *harness.ExpectedLog, readings []harness.FetchSample) {
 	}
 }
 
-// verdict is what is wrong with a delivered record, "" for nothing. The answer
-// was there at a certain time.
+// verdict explains why a record of transaction r should not have been delivered
+// at the given time. It returns "" if the delivery was valid.
 func verdict(r *harness.ExpectedTxn, at time.Time) string {
 	switch {
 	case r == nil:
-		return "which nobody wrote"
+		return "but never produced"
 	case r.Outcome == model.Open:
-		return "of a transaction that nobody ended"
+		return "from a transaction that never ended"
 	case r.Outcome == model.Aborted && at.Before(r.EndSent):
-		return fmt.Sprintf("of a transaction that was aborted %v later", r.EndSent.Sub(at))
+		return fmt.Sprintf("from a transaction that was aborted %v later", r.EndSent.Sub(at))
 	case r.Outcome == model.Aborted:
-		return "of an aborted transaction"
+		return "from an aborted transaction"
 	case at.Before(r.EndSent):
 		return fmt.Sprintf("%v before its commit was sent", r.EndSent.Sub(at))
 	}

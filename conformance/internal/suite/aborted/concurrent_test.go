@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-func TestVerdictOnADeliveredRecord(t *testing.T) {
+func TestDeliveryViolation(t *testing.T) {
 	ended := time.Now()
 	before, after := ended.Add(-time.Millisecond), ended.Add(time.Millisecond)
 	committed := &harness.ExpectedTxn{Outcome: model.Committed, EndSent: ended}
@@ -22,12 +22,12 @@ func TestVerdictOnADeliveredRecord(t *testing.T) {
 		want string
 	}{
 		{"committed", committed, after, ""},
-		{"at the moment of the commit", committed, ended, ""},
+		{"at commit time", committed, ended, ""},
 		{"early", committed, before, "1ms before its commit was sent"},
-		{"aborted", aborted, after, "of an aborted transaction"},
-		{"aborted later", aborted, before, "of a transaction that was aborted 1ms later"},
-		{"open", &harness.ExpectedTxn{Outcome: model.Open}, after, "of a transaction that nobody ended"},
-		{"unknown", nil, after, "which nobody wrote"},
+		{"aborted", aborted, after, "from an aborted transaction"},
+		{"aborted later", aborted, before, "from a transaction that was aborted 1ms later"},
+		{"open", &harness.ExpectedTxn{Outcome: model.Open}, after, "from a transaction that never ended"},
+		{"unknown", nil, after, "but never produced"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) { require.Equal(t, tt.want, verdict(tt.run, tt.at)) })

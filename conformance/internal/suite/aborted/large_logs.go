@@ -8,17 +8,17 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Sizes of A-07.
+// Parameters of A-07.
 const (
 	manyWriters  = 10
-	manyEach     = 200  // aborted transactions of each writer
-	manySoakEach = 6000 // the same in a soak
-	manyLeast    = 200  // of all, for a slow cluster
+	manyEach     = 200  // aborted transactions per producer
+	manySoakEach = 6000 // per producer in the soak profile
+	manyLeast    = 200  // minimum total; allows for slow clusters
 	manyBytes    = 32 << 20
 )
 
-// manyAborts reads thousands of aborted transactions in one answer. A cluster
-// that is slow at ending them gets fewer.
+// manyAborts implements A-07. It fetches thousands of aborted transactions in
+// one response, or fewer if the cluster is slow to abort them.
 func manyAborts(t *harness.T) {
 	b := t.NewExpectedLog()
 	each, limit := manyEach, time.Minute
@@ -46,17 +46,18 @@ func manyAborts(t *harness.T) {
 	l := b.VerifyLog()
 	answers := b.WantAllFetches(l, 0, wide)
 	b.WantAllFetches(l, l.End/2, wide)
-	t.Notef("%d aborted transactions, %d of them in the first answer's list", aborted, len(answers[0].AbortedTxns))
+	t.Notef("%d aborted transactions, %d of them listed in the first response", aborted, len(answers[0].AbortedTxns))
 }
 
-// Sizes of the logs of.
+// Log sizes for.
 const (
 	farBatches  = 128
 	farDistance = 4 << 20 // bytes between the end of a response and the marker
 )
 
-// markerFarAhead reads a transaction in windows that end long before its
-// marker, because of the partition's limit or because of the whole answer's.
+// markerFarAhead implements A-08. It limits responses, first by
+// PartitionMaxBytes and then by MaxBytes, so that they end long before the abort
+// marker.
 func markerFarAhead(t *harness.T) {
 	b := t.NewExpectedLog()
 	w, other := b.NewProducer(), b.NewProducer()
@@ -81,17 +82,18 @@ func markerFarAhead(t *harness.T) {
 				far++
 			}
 		}
-		t.Precondition(far > 0, "no answer over data of the transaction ended %d bytes before its marker", farDistance)
+		t.Precondition(far > 0, "no response with records of the transaction ended more than %d bytes before its marker", farDistance)
 	}
 }
 
-// covers reports whether the log has data of a transaction where an answer is.
+// covers reports whether the offset range of response a includes records of the
+// aborted transaction r.
 func covers(l *model.Log, a harness.FetchResult, r *model.Transaction) bool {
 	return slices.Contains(l.RequiredAborts(a.FetchOffset, a.End()), model.AbortedTxn{ProducerID: r.ProducerID, FirstOffset: r.First})
 }
 
-// windowInsideOnly reads between the only batch of an aborted transaction and
-// its marker.
+// windowInsideOnly implements A-09. It fetches between the only batch of an
+// aborted transaction and its marker.
 func windowInsideOnly(t *harness.T) {
 	b := t.NewExpectedLog()
 	w, other := b.NewProducer(), b.NewProducer()
@@ -115,6 +117,6 @@ func windowInsideOnly(t *harness.T) {
 			listed += len(a.AbortedTxns)
 		}
 	}
-	t.Precondition(inside > 0, "every answer from %d on reached the marker at %d", first+1, l.Transactions[0].Marker)
-	t.Notef("of %d answers from inside an aborted transaction, without data of it, %d list it", inside, listed)
+	t.Precondition(inside > 0, "every response from offset %d onward reached the marker at %d", first+1, l.Transactions[0].Marker)
+	t.Notef("of %d responses between an aborted transaction's last record and its marker, %d list the transaction", inside, listed)
 }

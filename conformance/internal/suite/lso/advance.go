@@ -8,57 +8,57 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// stableMoves are the scenarios on how the last stable offset moves on.
+// stableMoves lists the scenarios that check how the LSO advances.
 var stableMoves = []*harness.Case{
 	{
 		ID: "L-10", Name: "empty-registration", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, TxnVersions: harness.OnlyTV1,
-		Requirement:  "a transaction that a partition belongs to without a record in it holds nothing back there, and leaves no entry in the list",
-		Consequence:  "readers wait for a transaction that has nothing for them, or drop later records of its producer",
-		Precondition: "AddPartitionsToTxn was answered without an error",
+		Requirement:  "a transaction that adds a partition but writes no records to it does not block its last stable offset and is not listed as aborted",
+		Consequence:  "consumers wait for an empty transaction or drop later records from its producer",
+		Precondition: "AddPartitionsToTxn succeeded",
 		Log:          "0..1 plain | t1 registered | 2 plain | abort t1 | t2 committed | empty t3 committed | t4 aborted",
-		KnownBugs:    "librdkafka lost committed messages behind the marker of such a transaction",
+		KnownBugs:    "librdkafka lost committed messages after the marker of an empty transaction",
 		Run:          emptyRegistration,
 	},
 	{
 		ID: "L-11", Name: "lso-under-load", Class: harness.Must, Profile: harness.Standard, Typical: loadTime, Limit: 3 * time.Minute,
-		Requirement:  "while producers write, commit and abort, the last stable offset stays at or below every open transaction, and neither it nor the high watermark ever goes back",
-		Consequence:  "readers get undecided records, or positions and lag go back",
+		Requirement:  "under concurrent writes, commits and aborts, the last stable offset never passes an open transaction, and neither it nor the high watermark decreases",
+		Consequence:  "consumers receive records of open transactions, or positions and lag move backward",
 		Precondition: "samples were taken while transactions were open",
-		KnownBugs:    "Redpanda 10671: a bound ahead of what was applied",
+		KnownBugs:    "Redpanda 10671: the last stable offset was ahead of the applied state",
 		Run:          stableUnderLoad,
 	},
 	{
 		ID: "L-12", Name: "all-aborted-tail", Class: harness.Live, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "a reader gets through 1,000 aborted records with nothing after them to the high watermark within 5 s",
-		Consequence:  "readers stand still, and their lag never goes away",
+		Requirement:  "a consumer skips 1,000 aborted records at the end of the log and reaches the high watermark within 5 s",
+		Consequence:  "consumers stall and their lag never reaches zero",
 		Precondition: "the log ends with the abort marker",
 		Log:          "0..999 aborted | 1000 abort",
 		Run:          allAbortedTail,
 	},
 	{
 		ID: "L-13", Name: "end-offset-is-not-completeness", Class: harness.Info, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "the latest offset at read_committed says nothing of committed records above an open transaction",
-		Consequence:  "who takes it for the end of what is committed misses records",
-		Precondition: "the log holds a committed transaction above the open one",
+		Requirement:  "the latest offset at read_committed does not cover committed records that follow an open transaction",
+		Consequence:  "applications that treat the latest offset as the end of all committed data miss records",
+		Precondition: "the log contains a committed transaction after an open transaction",
 		Log:          "0 t1, open | 1..2 t2 | 3 commit t2",
 		Run:          endIsNotCompleteness,
 	},
 	{
 		ID: "L-14", Name: "overlap-ended", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "once the older of two transactions that overlap has ended, the last stable offset moves to the younger one",
-		Consequence:  "committed records are hidden while any transaction that overlapped is open",
-		Precondition: "the older transaction's marker is in the log, and the younger one's is not",
+		Requirement:  "when the older of two overlapping transactions ends, the last stable offset advances to the first offset of the newer one",
+		Consequence:  "committed records stay hidden while any overlapping transaction is open",
+		Precondition: "the log contains the older transaction's marker but not the newer transaction's",
 		Log:          "0 p | 1 plain | 2 q, open | 3 commit p",
-		KnownBugs:    "Tansu 0.6.0 and Krabka 0.4.0 stay at 0",
+		KnownBugs:    "Tansu 0.6.0 and Krabka 0.4.0 keep the last stable offset at 0",
 		Run:          overlapEnded,
 	},
 	{
 		ID: "L-15", Name: "no-starvation", Class: harness.Live, Profile: harness.Standard, Typical: 4 * time.Second,
-		Requirement:  "the last stable offset moves on after each commit though another transaction is open at any time",
-		Consequence:  "readers get nothing for as long as short transactions overlap",
-		Precondition: "at each look one transaction had its marker and the next was open",
+		Requirement:  "the last stable offset advances after each commit even if another transaction is always open",
+		Consequence:  "consumers receive no records as long as short transactions keep overlapping",
+		Precondition: "at each check, one transaction had its marker and the next was open",
 		Log:          "p and q in turn: each commits after the other has begun, 20 times each",
-		KnownBugs:    "Tansu 0.6.0 and Krabka 0.4.0 stay at 0 for the whole chain",
+		KnownBugs:    "Tansu 0.6.0 and Krabka 0.4.0 keep the last stable offset at 0 throughout",
 		Run:          noStarvation,
 	},
 }
@@ -67,7 +67,7 @@ func emptyRegistration(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	t.WriteNonTransactional(p, 2)
 	w.AddPartitions(p)
-	t.Precondition(w.Added[p], "%s does not belong to the transaction", p)
+	t.Precondition(w.Added[p], "%s was not added to the transaction", p)
 	t.WriteNonTransactional(p, 1)
 	t.WaitHighWatermark(p, 3)
 	if !t.WantEventualLSO(p, 3) {
@@ -83,8 +83,8 @@ func emptyRegistration(t *harness.T) {
 	afterEmptyOne(t, w, p)
 }
 
-// afterEmptyOne goes on with a producer whose transaction without records was
-// aborted: nothing of it may stick to what comes later.
+// afterEmptyOne asserts that an aborted empty transaction does not affect the
+// producer's later transactions.
 func afterEmptyOne(t *harness.T, w *harness.Producer, p model.Partition) {
 	second := w.Write(p, 2)
 	w.Commit()
@@ -103,15 +103,15 @@ func afterEmptyOne(t *harness.T, w *harness.Producer, p model.Partition) {
 	}
 }
 
-// endEmpty ends a transaction that wrote nothing to a partition. Without the
-// marker nobody misses a thing, so that its absence is only worth a warning.
+// endEmpty ends a transaction that wrote no records to p. A missing marker does
+// not affect consumers, so it is only a warning.
 func endEmpty(t *harness.T, w *harness.Producer, p model.Partition, commit bool) {
 	before := t.CountMarkers(p, w.ID)
-	t.BeginWrite(p) // a marker is on its way
+	t.BeginWrite(p) // the marker is an in-flight write
 	defer t.EndWrite(p, nil)
 	w.EndTxn(commit)
 	came := t.WaitUntil(t.Scale(harness.SettleTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, w.ID) > before })
-	t.ExpectAs(harness.Should, came, p, -1, "a marker in every partition of the transaction, also where it wrote nothing", "none within 10 s")
+	t.ExpectAs(harness.Should, came, p, -1, "a marker in every partition of the transaction, including partitions without records", "none within 10 s")
 }
 
 func allAbortedTail(t *harness.T) {
@@ -129,7 +129,7 @@ func allAbortedTail(t *harness.T) {
 	for position < end && took() <= limit {
 		position = wantSkipped(t, t.FetchCommitted(p, position))
 	}
-	t.Expect(position >= end, p, position, fmt.Sprintf("a reader's position at the high watermark %d within %s", end, limit),
+	t.Expect(position >= end, p, position, fmt.Sprintf("the consumer position at the high watermark %d within %s", end, limit),
 		fmt.Sprintf("position %d", position))
 	l := t.ReadLog(p)
 	t.Precondition(len(l.Transactions) == 1 && l.Transactions[0].Outcome == model.Aborted, "the log of %s is %s", p, l)
@@ -142,7 +142,7 @@ func endIsNotCompleteness(t *harness.T) {
 	t2.Commit()
 	end, l := t.ListOffset(p, model.ReadCommitted, harness.LatestTimestamp), t.ReadLog(p)
 	t.Precondition(len(l.Transactions) == 2 && l.Transactions[0].Outcome == model.Open && l.Transactions[1].Outcome == model.Committed, "the log of %s is %s", p, l)
-	t.Notef("the records %d..%d are committed, and the latest offset at read_committed is %d: it is no bound of what is committed", first, first+1, end)
+	t.Notef("records %d..%d are committed but the latest offset at read_committed is %d, so it is not an upper bound on committed records", first, first+1, end)
 	t1.Commit()
 }
 
@@ -181,17 +181,18 @@ func noStarvation(t *harness.T) {
 	}
 	ending.Commit()
 	l := t.ReadLog(p)
-	t.Precondition(chained(l) >= ended, "of %d transactions that ended, %d did so with another one open: the log of %s is %s", ended, chained(l), p, l)
+	t.Precondition(chained(l) >= ended, "%d transactions ended, but only %d while another was open: the log of %s is %s", ended, chained(l), p, l)
 	if stable {
 		t.WantLSOAtHighWatermark(p)
 	}
 }
 
-// overlaps is how often L-15 begins a transaction before another one ends.
+// overlaps is the number of times L-15 begins a transaction before the previous
+// one ends.
 const overlaps = 40
 
-// chained counts the transactions of a log that were committed after the one
-// behind them had begun.
+// chained returns the number of transactions in l that committed after the next
+// transaction began.
 func chained(l *model.Log) (n int) {
 	for i := 1; i < len(l.Transactions); i++ {
 		if before := l.Transactions[i-1]; before.Outcome == model.Committed && before.Marker > l.Transactions[i].First {

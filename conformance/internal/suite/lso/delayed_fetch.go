@@ -13,31 +13,31 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// parked is a Fetch that waits at the broker while the script goes on. The
-// script has to close it.
+// parked is a Fetch that waits at the broker while the scenario continues. The
+// caller must close it.
 type parked struct {
 	t      *harness.T
 	p      model.Partition
 	offset int64
 	spec   harness.FetchSpec
-	again  bool // after an empty answer
+	again  bool // resend the Fetch after an empty response
 
-	ctx     context.Context //nolint:containedctx // the life of the requests
+	ctx     context.Context //nolint:containedctx // bounds the lifetime of the requests
 	cancel  context.CancelFunc
-	answers chan *wire.Exchange // at most one is on its way
+	answers chan *wire.Exchange // at most one request is in flight
 	running sync.WaitGroup
 
-	empty     atomic.Int64 // answers without a batch so far that came early
-	throttled atomic.Bool  // for now: the Fetch is sent anew when that is over
+	empty     atomic.Int64 // number of empty responses received before MaxWait
+	throttled atomic.Bool  // true while waiting out a throttle before resending
 }
 
-// park sends a Fetch on a connection of its own and does not wait.
+// park sends a Fetch asynchronously on a dedicated connection.
 func park(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec) *parked {
 	return parkFor(t, p, offset, spec, false)
 }
 
-// parkForData is park with a Fetch that is sent anew after each empty answer,
-// as readers do.
+// parkForData is like startFetch but resends the Fetch after each empty
+// response, as a consumer does.
 func parkForData(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec) *parked {
 	return parkFor(t, p, offset, spec, true)
 }
@@ -51,8 +51,8 @@ func parkFor(t *harness.T, p model.Partition, offset int64, spec harness.FetchSp
 
 func (k *parked) send() {
 	req, broker := k.t.FetchRequest(k.p, k.offset, k.spec), k.t.Leader(k.p)
-	if _, err := k.t.Client.Conn(k.ctx, broker, "parked"); err != nil { // so that the request goes out at once
-		k.t.InconclusiveCausef(harness.CauseOfError(err), "a connection to broker %d: %v", broker, err)
+	if _, err := k.t.Client.Conn(k.ctx, broker, "parked"); err != nil { // connect first so that the request is sent immediately
+		k.t.InconclusiveCausef(harness.CauseOfError(err), "connecting to broker %d: %v", broker, err)
 	}
 	k.running.Go(func() {
 		for {
@@ -71,8 +71,8 @@ func (k *parked) send() {
 	})
 }
 
-// rests waits before the Fetch is sent anew, and reports whether it still is to
-// be: a broker may throttle for longer than anything goes on.
+// rests waits before the Fetch is resent and returns false if it is canceled
+// first. A throttle time can outlast the whole run.
 func (k *parked) rests(wait time.Duration) bool {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -84,19 +84,19 @@ func (k *parked) rests(wait time.Duration) bool {
 	}
 }
 
-// settleIn gives the broker time to take the Fetch up: more where it answers
-// slowly.
+// settleIn gives the broker time to start waiting on the Fetch. The delay grows
+// with the broker's latency.
 func (k *parked) settleIn() {
 	begin := time.Now()
 	k.t.LSO(k.p)
-	k.t.Sleep(max(parkedFor, 2*time.Since(begin)), "the broker to park a fetch")
+	k.t.Sleep(max(parkedFor, 2*time.Since(begin)), "the Fetch to reach the broker")
 }
 
-// parkedFor is how long a Fetch waits at least before anything happens.
+// parkedFor is the minimum time that a Fetch waits before the scenario continues.
 const parkedFor = 300 * time.Millisecond
 
-// idle is how long to wait before the Fetch is sent anew, 0 if the answer is
-// one for the script.
+// idle returns the delay before the Fetch is resent, or 0 if the response should
+// go to the scenario.
 func (k *parked) idle(e *wire.Exchange) time.Duration {
 	switch {
 	case e.Throttled():
@@ -112,7 +112,7 @@ func (k *parked) idle(e *wire.Exchange) time.Duration {
 	return 0
 }
 
-// isEmpty reports whether an answer says that there is nothing yet.
+// isEmpty reports whether e is a successful, unthrottled Fetch without batches.
 func isEmpty(e *wire.Exchange) bool {
 	resp, ok := e.Response.(*kmsg.FetchResponse)
 	if !ok || e.Throttled() || resp.ErrorCode != 0 || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
@@ -122,14 +122,14 @@ func isEmpty(e *wire.Exchange) bool {
 	return rp.ErrorCode == 0 && len(rp.RecordBatches) == 0
 }
 
-// close gives up on an answer that has not come.
+// close cancels the Fetch and waits for its goroutine to exit.
 func (k *parked) close() {
 	k.cancel()
 	k.running.Wait()
 }
 
-// answer waits for the answer; false if none came in time. The time that a
-// change of leader takes does not count, nor do throttles, whenever they began.
+// answer waits for the response and returns false on timeout. A leader change or
+// a throttle restarts the timeout, even if the throttle began before the call.
 func (k *parked) answer(limit time.Duration) (harness.FetchResult, bool) {
 	for watch := k.t.Stopwatch(); ; {
 		select {
@@ -140,7 +140,7 @@ func (k *parked) answer(limit time.Duration) (harness.FetchResult, bool) {
 			k.send()
 			watch = k.t.Stopwatch()
 		case <-k.t.Context().Done():
-			k.t.Inconclusivef("waiting for the answer to a fetch of %s: %v", k.p, k.t.Context().Err())
+			k.t.Inconclusivef("waiting for a Fetch response for %s: %v", k.p, k.t.Context().Err())
 		case <-time.After(harness.PollInterval):
 			switch {
 			case k.throttled.Load():
@@ -152,7 +152,8 @@ func (k *parked) answer(limit time.Duration) (harness.FetchResult, bool) {
 	}
 }
 
-// take makes a view of an exchange, false if it has to be repeated.
+// take converts an exchange to a FetchResult. It returns false if the Fetch must
+// be retried.
 func (k *parked) take(e *wire.Exchange) (harness.FetchResult, bool) {
 	t := k.t
 	if e.Err != nil {

@@ -10,31 +10,31 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// What L-11 puts on a partition. The bounds on its producers and on the bytes
-// of a sample bound the memory that it takes.
+// Parameters of L-11. The limits on producers and sample size bound its memory
+// use.
 const (
 	loadTime         = 10 * time.Second
-	loadAtMost       = 60 * time.Second // where it takes long to see enough
-	loadSamples      = 20               // with a transaction open, that are enough
+	loadAtMost       = 60 * time.Second // upper limit if there are too few samples after loadTime
+	loadSamples      = 20               // required samples with an open transaction
 	loadProducers    = 8
-	loadTransactions = 300 // of one producer
+	loadTransactions = 300 // per producer
 	sampleEvery      = 10 * time.Millisecond
 	sampleBytes      = 16 << 10
 )
 
-// load is the partition of L-11, its producers and its sampler.
+// load is the state shared by the producers and the sampler of L-11.
 type load struct {
 	t     *harness.T
 	p     model.Partition
 	begun time.Time
-	over  atomic.Bool // a breach was seen, or something does not work
+	over  atomic.Bool // set after a violation or an error
 
-	committed, aborted atomic.Int64 // transactions
+	committed, aborted atomic.Int64 // transaction totals
 
-	held  atomic.Int64 // samples with a transaction open all the while
-	moves atomic.Int64 // of the last stable offset
+	held  atomic.Int64 // samples with a transaction open throughout the request
+	moves atomic.Int64 // number of times the LSO advanced
 
-	// The sampler's alone.
+	// Only the sampler goroutine uses these fields.
 	history  model.MonotonicityChecker
 	position int64
 	lso      int64
@@ -49,11 +49,11 @@ func stableUnderLoad(t *harness.T) {
 	}
 	l.begun = time.Now()
 	t.Concurrently(functions...)
-	// A breach ends it early, and needs no more samples to be one.
-	t.Precondition(l.over.Load() || l.sawEnough(), "of %s %d samples were taken with a transaction open", l.p, l.held.Load())
-	t.Notef("%d commits and %d aborts, %d samples with a transaction open, %d moves of the last stable offset",
+	// A violation stops the load early and is valid regardless of the sample count.
+	t.Precondition(l.over.Load() || l.sawEnough(), "%s: only %d samples were taken with a transaction open", l.p, l.held.Load())
+	t.Notef("%d commits and %d aborts, %d samples with a transaction open, %d LSO advances",
 		l.committed.Load(), l.aborted.Load(), l.held.Load(), l.moves.Load())
-	t.ExpectAs(harness.Live, t.TryWaitStable(l.p), l.p, t.LSO(l.p), "the last stable offset at the high watermark once everything is ended", "below it after 10 s")
+	t.ExpectAs(harness.Live, t.TryWaitStable(l.p), l.p, t.LSO(l.p), "the LSO at the high watermark after all transactions ended", "LSO below the high watermark after 10 s")
 }
 
 func (l *load) sawEnough() bool { return l.held.Load() >= loadSamples }
@@ -63,7 +63,8 @@ func (l *load) goesOn() bool {
 	return !l.over.Load() && (ran < loadTime || ran < loadAtMost && !l.sawEnough())
 }
 
-// stopIfBroken ends the load with the goroutine that cannot go on.
+// stopIfBroken stops the other goroutines if the calling goroutine panics. It
+// must be deferred.
 func (l *load) stopIfBroken() {
 	if cause := recover(); cause != nil {
 		l.over.Store(true)
@@ -90,11 +91,11 @@ func (l *load) produce(w *harness.Producer, random *rand.Rand) {
 }
 
 func (l *load) rest(random *rand.Rand) {
-	l.t.Sleep(time.Duration(random.IntN(20))*time.Millisecond, "the next step of a producer")
+	l.t.Sleep(time.Duration(random.IntN(20))*time.Millisecond, "the producer's next step")
 }
 
-// sample looks at the partition at read_committed, and every fifth time in the
-// other ways too.
+// sample fetches repeatedly at read_committed. Every fifth iteration also checks
+// a read_uncommitted Fetch and ListOffsets.
 func (l *load) sample() {
 	defer l.stopIfBroken()
 	for n := 0; l.goesOn(); n++ {
@@ -116,7 +117,7 @@ func (l *load) look(isolation int8, offset int64) {
 	before := l.history.Previous(a.FetchObservation)
 	breaches, _ := l.history.Check(a.FetchObservation)
 	if len(breaches) > 0 && !l.t.SameLeaderEpoch(before, a.FetchObservation) {
-		breaches = nil // which is told when all answers are judged
+		breaches = nil // left to the final invariant check of all responses
 	}
 	breaches = append(breaches, model.U2b(a.FetchObservation)...)
 	for _, b := range breaches {
@@ -136,14 +137,14 @@ func (l *load) look(isolation int8, offset int64) {
 	}
 }
 
-// list holds the latest offset at read_committed against the transactions that
-// were open all the while.
+// list asserts that the latest offset at read_committed does not pass any
+// transaction that was open throughout the request.
 func (l *load) list() {
 	before := time.Now()
 	listed := l.t.ListOffset(l.p, model.ReadCommitted, harness.LatestTimestamp)
 	for _, open := range l.t.OpenTxnsDuring(l.p, before, time.Now()) {
 		if !l.t.Expect(listed <= open.First, l.p, listed,
-			fmt.Sprintf("a latest offset at read_committed <= %d (pid %d has been open there since before the request)", open.First, open.ProducerID),
+			fmt.Sprintf("a latest offset at read_committed <= %d (the first offset of pid %d's transaction, open since before the request)", open.First, open.ProducerID),
 			fmt.Sprint(listed)) {
 			l.over.Store(true)
 		}

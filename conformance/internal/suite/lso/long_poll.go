@@ -9,57 +9,58 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// stableWaits are the scenarios on fetches that wait at the last stable offset.
+// stableWaits lists the scenarios that check long polling at the LSO.
 var stableWaits = []*harness.Case{
 	{
 		ID: "L-06", Name: "fetch-at-lso-waits", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, Exclusive: true,
-		Requirement:  "a fetch at the last stable offset below an open transaction waits, and then answers nothing",
-		Consequence:  "readers get undecided records, or ask again and again without a pause",
-		Precondition: "read_uncommitted shows records from the fetch offset on",
+		Requirement:  "while a transaction is open, a Fetch at the last stable offset waits for MaxWait and returns no records",
+		Consequence:  "consumers receive records of open transactions or fetch in a busy loop",
+		Precondition: "a read_uncommitted Fetch returns records at the fetch offset",
 		Log:          "0..2 plain | 3..4 open; the fetch begins at 3",
 		Run:          fetchAtStableWaits,
 	},
 	{
 		ID: "L-07", Name: "long-poll-woken-by-end", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, Exclusive: true,
-		Requirement:  "a fetch that waits at the last stable offset is answered soon after it moves, and what it answers comes with the list of aborted transactions",
-		Consequence:  "readers hand out records of an aborted transaction, or get decided ones late",
-		Precondition: "the fetch was sent before the transactions were ended",
+		Requirement:  "a Fetch waiting at the last stable offset completes soon after that offset advances, and the response lists the aborted transactions",
+		Consequence:  "consumers deliver aborted records or receive committed records late",
+		Precondition: "the Fetch was sent before the transactions ended",
 		Log:          "0 plain | 1..2 t1 | 3 t2 | 4 abort t2 | 5 commit t1; the fetch begins at 1 and both end while it waits",
-		KnownBugs:    "KAFKA-5376: a delayed fetch lost the list",
+		KnownBugs:    "KAFKA-5376: a delayed fetch omitted the aborted transactions",
 		Run:          func(t *harness.T) { parkedInTime(t, longPollWokenByEnd) },
 	},
 	{
 		ID: "L-08", Name: "long-poll-woken-by-abort", Class: harness.Live, Profile: harness.Standard, Typical: time.Second, Exclusive: true,
-		Requirement:  "a reader that waits at the last stable offset gets past a transaction that is aborted, with nothing after it",
-		Consequence:  "readers stand still, and their lag never goes away",
+		Requirement:  "a consumer waiting at the last stable offset advances past an aborted transaction at the end of the log",
+		Consequence:  "consumers stall and their lag never reaches zero",
 		Precondition: "the transaction was aborted after the fetch was sent",
 		Log:          "0 plain | 1..2 t1 | 3 abort; the fetch begins at 1 and t1 ends while it waits",
 		Run:          func(t *harness.T) { parkedInTime(t, longPollWokenByAbort) },
 	},
 	{
 		ID: "L-09", Name: "minbytes-counts-stable", Class: harness.Should, Profile: harness.Standard, Typical: 2 * time.Second, Exclusive: true,
-		Requirement:  "MinBytes counts only what a reader at read_committed may get",
-		Consequence:  "readers ask again and again without a pause while a transaction is open",
-		Precondition: "read_uncommitted shows more bytes than MinBytes from the fetch offset on",
+		Requirement:  "at read_committed, only data below the last stable offset satisfies MinBytes",
+		Consequence:  "consumers fetch in a busy loop while a transaction is open",
+		Precondition: "a read_uncommitted Fetch returns more than MinBytes at the fetch offset",
 		Log:          "0 plain, small | 1 open, of 1 kB",
 		Run:          minBytesCountsStable,
 	},
 }
 
 const (
-	fetchWait   = 700 * time.Millisecond // MaxWait of a fetch that is not to be woken
-	parkedWait  = 10 * time.Second       // MaxWait of one that is, at least: see longPoll
-	wakesWithin = 2 * time.Second        // after the last stable offset was seen to move
-	waitTries   = 3                      // a fetch may be answered early for reasons of its own
-	restless    = 5                      // empty answers of a broker that lets no fetch wait
+	fetchWait   = 700 * time.Millisecond // MaxWait of a Fetch that should expire
+	parkedWait  = 10 * time.Second       // minimum MaxWait of a Fetch that should be woken; see longPollMaxWait
+	wakesWithin = 2 * time.Second        // response timeout after the LSO is seen to advance
+	waitTries   = 3                      // a Fetch may complete early for unrelated reasons
+	restless    = 5                      // this many early empty responses mean the broker does not long-poll
 )
 
-// longPoll is MaxWait of a fetch that is to be woken. Bounds on time do not reach
-// it, however they are scaled: the answer of a broker that wakes no fetch comes
-// after MaxWait, too late for any of them.
+// longPoll returns the MaxWait of a Fetch that should be woken. It exceeds
+// wakeupTimeout at every timeout scale, so a broker that responds only after
+// MaxWait always fails.
 func longPoll(t *harness.T) time.Duration { return max(parkedWait, t.Scale(parkedWait)) }
 
-// early is the time before which an answer did not wait.
+// early returns the latency below which a response is considered not to have
+// waited for maxWait.
 func early(maxWait time.Duration) time.Duration { return maxWait * 9 / 10 }
 
 func fetchAtStableWaits(t *harness.T) {
@@ -67,7 +68,7 @@ func fetchAtStableWaits(t *harness.T) {
 	t.WriteNonTransactional(p, 3)
 	w.Write(p, 2)
 	t.WaitHighWatermark(p, 5)
-	t.Precondition(t.FetchUncommitted(p, 3).End() == 5, "read_uncommitted of %s has nothing at 3", p)
+	t.Precondition(t.FetchUncommitted(p, 3).End() == 5, "a read_uncommitted Fetch of %s did not return the records at offset 3", p)
 	if !t.WantEventualLSO(p, 3) {
 		return
 	}
@@ -78,14 +79,14 @@ func fetchAtStableWaits(t *harness.T) {
 		t.WantOpenTxnsHidden(a)
 	})
 	limit := t.Scale(3 * fetchWait)
-	t.ExpectAs(harness.Live, waited <= limit, p, 3, fmt.Sprintf("an answer after MaxWait %s, at the latest after %s", fetchWait, limit),
+	t.ExpectAs(harness.Live, waited <= limit, p, 3, fmt.Sprintf("a response after MaxWait %s and within %s", fetchWait, limit),
 		fmt.Sprintf("after %s", waited))
 	w.Abort()
 }
 
-// waits fetches until one answer waited for MaxWait, which no answer that comes
-// early may keep it from, and returns how long that one took. If all come
-// early, that is worth a warning: readers have no other pause.
+// waits fetches until a response takes MaxWait, up to waitTries times, and
+// returns the last latency. It calls check on every response. It warns if all
+// responses are early, because consumers rely on MaxWait to avoid a busy loop.
 func waits(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec, judge func(harness.FetchResult)) (took time.Duration) {
 	for range waitTries {
 		a := t.Fetch(p, offset, spec)
@@ -94,7 +95,7 @@ func waits(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec
 			return took
 		}
 	}
-	t.ExpectAs(harness.Should, false, p, offset, fmt.Sprintf("an answer after MaxWait %s", spec.MaxWait), fmt.Sprintf("%d answers in a row that came early, the last after %s", waitTries, took))
+	t.ExpectAs(harness.Should, false, p, offset, fmt.Sprintf("a response after MaxWait %s", spec.MaxWait), fmt.Sprintf("%d consecutive early responses, the last after %s", waitTries, took))
 	return took
 }
 
@@ -109,18 +110,19 @@ func minBytesCountsStable(t *harness.T) {
 		return
 	}
 	raw := t.FetchUncommitted(p, 0)
-	t.Precondition(bytesOf(raw.Batches) >= 1000, "read_uncommitted of %s shows %d bytes", p, bytesOf(raw.Batches))
+	t.Precondition(bytesOf(raw.Batches) >= 1000, "a read_uncommitted Fetch of %s returned only %d bytes", p, bytesOf(raw.Batches))
 	if small := bytesOf(raw.Batches[:min(1, len(raw.Batches))]); small >= 500 {
-		t.Inconclusivef("a plain record takes %d bytes in %s", small, p)
+		t.Inconclusivef("one non-transactional record takes %d bytes in %s, which already satisfies MinBytes", small, p)
 	}
-	for _, from := range []int64{0, 1} { // with something to give, and with nothing
+	for _, from := range []int64{0, 1} { // with and without stable data to return
 		waits(t, p, from, spec, heldBackAt(t, 1))
 	}
 	grows(t, p, w, spec)
 	w.Commit()
 }
 
-// heldBackAt judges an answer below an open transaction.
+// heldBackAt returns a function that asserts that a response has no error and no
+// records at or above lso.
 func heldBackAt(t *harness.T, lso int64) func(harness.FetchResult) {
 	return func(a harness.FetchResult) {
 		t.WantNoError(a)
@@ -128,8 +130,8 @@ func heldBackAt(t *harness.T, lso int64) func(harness.FetchResult) {
 	}
 }
 
-// grows lets more undecided bytes come while a fetch waits at the last stable
-// offset: they must not wake it.
+// grows appends to an open transaction while a Fetch waits at the LSO, and
+// asserts that the write does not wake the Fetch.
 func grows(t *harness.T, p model.Partition, w *harness.Producer, spec harness.FetchSpec) {
 	var took time.Duration
 	for range waitTries {
@@ -139,14 +141,14 @@ func grows(t *harness.T, p model.Partition, w *harness.Producer, spec harness.Fe
 		a, ok := poll.answer(t.Scale(harness.SettleTimeout))
 		poll.close()
 		if !ok {
-			t.InconclusiveCausef(harness.CauseUnavailable, "a fetch of %s with MaxWait %s was not answered within %s", p, spec.MaxWait, t.Scale(harness.SettleTimeout))
+			t.InconclusiveCausef(harness.CauseUnavailable, "a Fetch of %s with MaxWait %s got no response within %s", p, spec.MaxWait, t.Scale(harness.SettleTimeout))
 		}
 		heldBackAt(t, 1)(a)
 		if took = a.Latency; took >= early(spec.MaxWait) {
 			return
 		}
 	}
-	t.ExpectAs(harness.Should, false, p, 1, "no answer before MaxWait while undecided bytes come", fmt.Sprintf("an answer after %s", took))
+	t.ExpectAs(harness.Should, false, p, 1, "no response before MaxWait while only an open transaction writes", fmt.Sprintf("a response after %s", took))
 }
 
 func bytesOf(batches []model.Batch) (n int) {
@@ -156,8 +158,8 @@ func bytesOf(batches []model.Batch) (n int) {
 	return n
 }
 
-// parkedInTime makes a situation again that did not come about, since the Fetch was
-// too late to wait for the end: a busy machine needs several attempts.
+// parkedInTime retries attempt until its Fetch was already waiting when the
+// transaction ended. A busy machine may need several attempts.
 func parkedInTime(t *harness.T, situation func(*harness.T) (waited bool)) {
 	for range waitTries {
 		if situation(t) {
@@ -165,7 +167,7 @@ func parkedInTime(t *harness.T, situation func(*harness.T) (waited bool)) {
 			return
 		}
 	}
-	t.Precondition(false, "the fetch that was answered with data was sent after the end, or waited for MaxWait, %d times", waitTries)
+	t.Precondition(false, "in all %d attempts, the Fetch that returned data was sent after EndTxn or waited for the full MaxWait", waitTries)
 }
 
 func longPollWokenByEnd(t *harness.T) bool {
@@ -181,14 +183,14 @@ func longPollWokenByEnd(t *harness.T) bool {
 	defer poll.close()
 	poll.settleIn()
 	t2.Abort()
-	poll.settleIn() // again, if it was answered with nothing
+	poll.settleIn() // the Fetch may have been resent after an empty response
 	ending := time.Now()
 	t1.Commit()
 	if !t.WantLSOAtHighWatermark(p) {
 		return true
 	}
 	a, ok := poll.answer(t.Scale(wakesWithin))
-	if !t.ExpectAs(harness.Live, ok, p, 1, fmt.Sprintf("an answer with data within %s after the last stable offset moved", t.Scale(wakesWithin)), "none") {
+	if !t.ExpectAs(harness.Live, ok, p, 1, fmt.Sprintf("a response with data within %s after the LSO advanced", t.Scale(wakesWithin)), "none") {
 		return true
 	}
 	t.WantNoError(a)
@@ -197,29 +199,29 @@ func longPollWokenByEnd(t *harness.T) bool {
 	return parkedUntil(t, poll, a, ending)
 }
 
-// parkedUntil reports whether the answer was asked for before a moment and came
-// before MaxWait, after which it comes without anything that wakes it; or the
-// broker lets no fetch wait anyway.
+// parkedUntil reports whether the Fetch was sent before endTxnAt and completed
+// before MaxWait, which shows that it was woken. It also returns true if the
+// broker does not long-poll at all.
 func parkedUntil(t *harness.T, poll *parked, a harness.FetchResult, moment time.Time) bool {
 	n := poll.empty.Load()
 	if n > 0 {
-		t.Notef("%d empty answers before MaxWait came before the one with data", n)
+		t.Notef("%d empty responses arrived before MaxWait, followed by a response with data", n)
 	}
 	return a.Sent.Before(moment) && a.Latency < early(poll.spec.MaxWait) || n >= restless
 }
 
-// wantPassedOn asserts what a client hands out that follows the list of an
-// answer, and goes on after it up to the last stable offset.
+// wantPassedOn asserts the offsets that a read_committed consumer delivers from
+// response a and from further fetches up to the LSO.
 func wantPassedOn(t *harness.T, a harness.FetchResult, want ...int64) {
 	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 	if err != nil || a.ParseErr != nil {
 		unreadableBatches(t, a, err)
 	}
 	got = slices.Concat(got, t.DeliveredOffsets(a.Partition, a.End()))
-	t.WantOffsets(a.Partition, fmt.Sprintf("delivered at read_committed by the %s that waited, list %s, and after it", a.DescribeRequest(), model.FormatAbortedTxns(a.AbortedTxns)), got, want)
+	t.WantOffsets(a.Partition, fmt.Sprintf("delivered at read_committed from the delayed %s (aborted %s) and later fetches", a.DescribeRequest(), model.FormatAbortedTxns(a.AbortedTxns)), got, want)
 }
 
-// unreadableBatches ends the script for an answer that cannot be followed.
+// unreadableBatches stops the scenario because a response cannot be decoded.
 func unreadableBatches(t *harness.T, a harness.FetchResult, err error) {
 	if a.ParseErr != nil {
 		t.StopCorrupt(a.Partition, a)
@@ -252,18 +254,18 @@ func longPollWokenByAbort(t *harness.T) bool {
 		}
 		a = t.FetchCommitted(p, position)
 	}
-	t.Expect(position >= 4, p, position, fmt.Sprintf("a position of 4, after the abort marker, within %s after the last stable offset moved", t.Scale(wakesWithin)),
+	t.Expect(position >= 4, p, position, fmt.Sprintf("position 4, past the abort marker, within %s after the LSO advanced", t.Scale(wakesWithin)),
 		fmt.Sprintf("position %d", position))
 	return waited
 }
 
-// wantSkipped asserts that a client that follows the list of an answer hands
-// out nothing of it, and returns where it reads on.
+// wantSkipped asserts that a read_committed consumer delivers no records from
+// response a. It returns the next fetch offset.
 func wantSkipped(t *harness.T, a harness.FetchResult) (position int64) {
 	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 	if err != nil || a.ParseErr != nil {
 		unreadableBatches(t, a, err)
 	}
-	t.ExpectAs(harness.Must, len(got) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": nothing to hand out", "offsets "+model.FormatOffsets(got))
+	t.ExpectAs(harness.Must, len(got) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": no records delivered", "offsets "+model.FormatOffsets(got))
 	return a.End()
 }

@@ -13,52 +13,52 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Cases are the scenarios of family L: the last stable offset.
+// Cases lists the scenarios of family L (last stable offset).
 var Cases = slices.Concat(stableStands, stableWaits, stableMoves)
 
-// stableStands are the scenarios on where the last stable offset stands.
+// stableStands lists the scenarios that check the value of the LSO.
 var stableStands = []*harness.Case{
 	{
 		ID: "L-01", Name: "open-pins-lso", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
-		Requirement:  "the last stable offset stands at the first record of an open transaction, and readers at read_committed get nothing from there on",
-		Consequence:  "readers get records of a transaction that may still be aborted",
-		Precondition: "read_uncommitted shows the open transaction's records",
+		Requirement:  "the last stable offset is the first offset of an open transaction, and read_committed consumers receive no records at or above it",
+		Consequence:  "consumers receive records of a transaction that may still abort",
+		Precondition: "a read_uncommitted Fetch returns the open transaction's records",
 		Log:          "0..2 plain | 3..4 open",
-		KnownBugs:    "Tansu 689, whose bound was the end of the log",
+		KnownBugs:    "Tansu 689: reads were bounded by the log end offset",
 		Run:          openPins,
 	},
 	{
 		ID: "L-02", Name: "min-of-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "the last stable offset is the first offset of the oldest transaction that is still open",
-		Consequence:  "readers get undecided records, or wait for transactions that have ended",
-		Precondition: "each transaction's marker was in the log before the next look",
+		Consequence:  "consumers receive records of open transactions or wait for transactions that have ended",
+		Precondition: "each transaction's marker was in the log before the next check",
 		Log:          "0 t1 | 1 t2 | 2 t3 | then t2 commits, t1 aborts and t3 commits, in that order",
-		KnownBugs:    "Tansu 0.6.0 and Krabka 0.4.0 stay at the first of several that overlap",
+		KnownBugs:    "Tansu 0.6.0 and Krabka 0.4.0 keep the last stable offset at the first of several overlapping transactions",
 		Run:          oldestPins,
 	},
 	{
 		ID: "L-03", Name: "plain-behind-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "records without a transaction that come after an open one are withheld with it, and delivered once it has ended",
-		Consequence:  "readers see records out of order, or lose those that were behind a transaction",
-		Precondition: "read_uncommitted shows the plain records while the transaction is open",
+		Requirement:  "non-transactional records that follow an open transaction are withheld until it ends, and then delivered",
+		Consequence:  "consumers receive records out of order or lose the records that follow a transaction",
+		Precondition: "a read_uncommitted Fetch returns the non-transactional records while the transaction is open",
 		Log:          "0 open | 1..100 plain",
 		Run:          plainBehindOpen,
 	},
 	{
 		ID: "L-04", Name: "advance-after-end", Class: harness.Live, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "the last stable offset reaches the high watermark within 10 s after the only open transaction was ended",
-		Consequence:  "readers wait for records that are decided",
-		Precondition: "the log holds the marker of each transaction",
+		Requirement:  "the last stable offset reaches the high watermark within 10 s after the only open transaction ends",
+		Consequence:  "consumers wait for transactions that have already ended",
+		Precondition: "the log contains each transaction's marker",
 		Log:          "0..1 t1 | 2 commit | 3..4 t2 | 5 abort",
 		Run:          advanceAfterEnd,
 	},
 	{
 		ID: "L-05", Name: "listoffsets-isolation", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
-		Requirement:  "ListOffsets at read_committed answers no offset at or above the last stable one: latest is that offset, and a search by time finds nothing beyond it",
-		Consequence:  "end offsets and lag are wrong, and a reader that reads to the end waits for a transaction to end",
-		Precondition: "read_uncommitted shows the open transaction's records",
+		Requirement:  "ListOffsets at read_committed returns the last stable offset as the latest offset, and a timestamp lookup finds no record at or above it",
+		Consequence:  "end offsets and lag are wrong, and a consumer that reads to the end offset blocks on an open transaction",
+		Precondition: "a read_uncommitted Fetch returns the open transaction's records",
 		Log:          "0 | 1 | 2 plain, each a second later | 3..4 open, later still",
-		KnownBugs:    "Krabka 0.4.0 answers the high watermark; Tansu 0.6.0 too low an offset, and undecided ones by time",
+		KnownBugs:    "Krabka 0.4.0 returns the high watermark; Tansu 0.6.0 returns too low an offset, and its timestamp lookups find records of open transactions",
 		Run:          listedByIsolation,
 	},
 }
@@ -82,7 +82,7 @@ func openPins(t *harness.T) {
 	}
 	t.WantBatchesUpTo(t.FetchUncommitted(p, 0), 5)
 	all := t.ReadBatches(p, 0, 5)
-	t.Precondition(len(all) > 0 && all[len(all)-1].Last == 4, "read_uncommitted of %s does not show both batches", p)
+	t.Precondition(len(all) > 0 && all[len(all)-1].Last == 4, "a read_uncommitted Fetch of %s did not return both batches", p)
 	w.Write(p, 1)
 	t.WaitHighWatermark(p, 6)
 	t.WantLSO(t.FetchCommitted(p, 0), 3)
@@ -101,7 +101,7 @@ func oldestPins(t *harness.T) {
 	look := func(lso int64) {
 		a := t.FetchCommitted(p, 0)
 		t.WantLSO(a, lso)
-		t.Expect(a.End() <= lso, p, a.End(), "no batch from the last stable offset on", "batches up to "+model.FormatOffsets([]int64{a.End() - 1}))
+		t.Expect(a.End() <= lso, p, a.End(), "no batch at or above the LSO", "batches up to "+model.FormatOffsets([]int64{a.End() - 1}))
 	}
 	t.WaitHighWatermark(p, 3)
 	look(0)
@@ -109,7 +109,7 @@ func oldestPins(t *harness.T) {
 	look(0)
 	t1.Abort()
 	if !t.WantEventualLSO(p, 2) {
-		return // what comes later would say the same, and take long
+		return // the remaining checks would fail the same way, slowly
 	}
 	look(2)
 	t3.Commit()
@@ -133,7 +133,7 @@ func plainBehindOpen(t *harness.T) {
 		t.WantNoBatches(a)
 	}
 	raw := t.ReadBatches(p, 0, 101)
-	t.Precondition(raw[len(raw)-1].Last == 100, "read_uncommitted of %s ends at %d", p, raw[len(raw)-1].Last)
+	t.Precondition(raw[len(raw)-1].Last == 100, "a read_uncommitted Fetch of %s ends at offset %d", p, raw[len(raw)-1].Last)
 	w.Commit()
 	if t.WantLSOAtHighWatermark(p) {
 		t.WantDelivered(p, 0, harness.OffsetRange(0, 101)...)
@@ -151,13 +151,13 @@ func advanceAfterEnd(t *harness.T) {
 		if !t.TryWaitStable(p) {
 			t.Precondition(true, "")
 			t.Expect(false, p, t.LSO(p), "the last stable offset at the high watermark",
-				fmt.Sprintf("below it %v after EndTxn was answered, %d markers of it in the log", t.Scale(harness.SettleTimeout), t.CountMarkers(p, id)-before))
+				fmt.Sprintf("LSO below the high watermark %v after the EndTxn response, with %d markers for the transaction in the log", t.Scale(harness.SettleTimeout), t.CountMarkers(p, id)-before))
 			return
 		}
 		slowest = max(slowest, took())
 		t.WaitMarker(p, id, before+1)
 	}
-	t.Notef("the last stable offset reached the high watermark at most %s after the answer to EndTxn", slowest.Round(time.Millisecond))
+	t.Notef("the last stable offset reached the high watermark at most %s after the EndTxn response", slowest.Round(time.Millisecond))
 	l := t.ReadLog(p)
 	t.Precondition(len(l.Transactions) == 2 && l.LSO() == l.End, "the log of %s is %s", p, l)
 }
@@ -174,7 +174,7 @@ func listedByIsolation(t *harness.T) {
 	w.Timestamp = begin.Add(10 * time.Second)
 	w.Write(p, 2)
 	t.WaitHighWatermark(p, 5)
-	t.Precondition(t.FetchUncommitted(p, 3).End() == 5, "read_uncommitted of %s has nothing at 3", p)
+	t.Precondition(t.FetchUncommitted(p, 3).End() == 5, "a read_uncommitted Fetch of %s did not return the records at offset 3", p)
 	if !t.WantEventualLSO(p, 3) {
 		return
 	}
@@ -189,29 +189,30 @@ func listedByIsolation(t *harness.T) {
 	}
 }
 
-// listedByTime searches for the batches of a partition by their own timestamps,
-// which the broker may have set. The last one belongs to an open transaction.
+// listedByTime checks ListOffsets timestamp lookups. It uses the stored batch
+// timestamps because the broker may have overwritten the producer's. The last
+// batch must belong to an open transaction.
 func listedByTime(t *harness.T, p model.Partition) {
 	raw := t.ReadBatches(p, 0, t.FetchEndOffsets(p).HighWatermark)
 	if len(raw) < 2 {
-		t.Notef("the broker packed batches together: no search by time")
+		t.Notef("skipped timestamp lookups because the broker merged the batches")
 		return
 	}
 	before, open := raw[len(raw)-2], raw[len(raw)-1]
 	at := before.MaxTimestamp + 1
 	if found := t.ListOffset(p, model.ReadUncommitted, at); at > open.MaxTimestamp || found != open.Base {
-		t.Notef("a search by time at read_uncommitted finds offset %d, not the open transaction at %d: none at read_committed", found, open.Base)
+		t.Notef("a timestamp lookup at read_uncommitted returned offset %d, not the open transaction at %d; skipped the read_committed lookups", found, open.Base)
 		return
 	}
 	t.WantListOffset(p, harness.Should, model.ReadCommitted, before.MaxTimestamp, t.ListOffset(p, model.ReadUncommitted, before.MaxTimestamp))
-	wantDecided(t, p, at, open.Base, "a search by time")
+	wantDecided(t, p, at, open.Base, "a timestamp lookup")
 	if t.Features().Supports(kmsg.ListOffsets, 7) {
-		wantDecided(t, p, harness.MaxTimestamp, open.Base, "the search for the largest timestamp")
+		wantDecided(t, p, harness.MaxTimestamp, open.Base, "a MAX_TIMESTAMP lookup")
 	}
 }
 
-// wantDecided asserts that a search at read_committed does not find what is at
-// or above the last stable offset. Apache Kafka answers -1.
+// wantDecided asserts that a timestamp lookup at read_committed returns no
+// offset at or above the LSO. Apache Kafka returns -1.
 func wantDecided(t *harness.T, p model.Partition, timestamp, lso int64, what string) {
 	got := t.ListOffset(p, model.ReadCommitted, timestamp)
 	t.ExpectAs(harness.Should, got < lso, p, got, fmt.Sprintf("%s at read_committed: -1, or an offset below %d", what, lso), fmt.Sprint(got))

@@ -16,15 +16,15 @@ import (
 
 func TestMain(m *testing.M) { harnesstest.Main(m) }
 
-// moving is a cluster whose leaders move once an answer told of 5 records: the
-// next answers of the new leader have a lower high watermark.
+// moving simulates a leader election after the first Fetch response with a high
+// watermark of 5. The new leader initially reports a lower high watermark.
 type moving struct {
-	stays  bool  // the watermark goes back all the same
-	newest int16 // version of Fetch; 0: any
-	mute   bool  // the metadata has no epochs
-	says   bool  // the first Fetch is refused
-	lag    int   // answers
-	loses  bool  // the watermark stays where it is after the move
+	stays  bool  // lower the high watermark without an election
+	newest int16 // maximum Fetch version; 0 means no limit
+	mute   bool  // Metadata responses omit leader epochs
+	says   bool  // fail one request with NOT_LEADER_OR_FOLLOWER after the election
+	lag    int   // number of responses with the lower high watermark
+	loses  bool  // the high watermark never recovers
 
 	epoch int32
 	moved bool
@@ -37,7 +37,7 @@ func (m *moving) damage() mutant.Fault {
 	}
 }
 
-// request refuses what names another epoch, as brokers do.
+// request rejects requests with a stale leader epoch, as a broker does.
 func (m *moving) request(c *mutant.Call) {
 	switch req := c.Request.(type) {
 	case *kmsg.FetchRequest:
@@ -116,26 +116,25 @@ func (m *moving) answer(p *kmsg.FetchResponseTopicPartition) {
 	}
 }
 
-// After an election the high watermark may be lower for a moment. No scenario
-// and no invariant holds that against the cluster, also if the leader is the
-// one of before.
-func TestNewLeadersMayLagBehind(t *testing.T) {
+// The high watermark may drop briefly after an election, even if the same broker
+// is re-elected. No scenario or invariant may report that as a failure.
+func TestHighWatermarkMayLagAfterElection(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
 		m      moving
-		one    bool // there is one broker
+		one    bool
 		want   harness.Outcome
 		reason string
 	}{
-		{"the epoch in the request tells", moving{lag: 2}, false, harness.Pass, ""},
-		{"the leader says that it does not lead", moving{lag: 2, says: true}, false, harness.Pass, ""},
-		{"an old Fetch names no epoch", moving{lag: 2, newest: 8}, false, harness.Inconclusive, "perhaps of another leader"},
-		{"nobody knows of epochs", moving{lag: 2, mute: true}, false, harness.Inconclusive, "perhaps of another leader"},
-		{"nobody knows of epochs, and one broker has all", moving{lag: 2, mute: true, stays: true}, true, harness.Fail, ""},
-		{"the same leader in the same epoch", moving{lag: 2, stays: true}, false, harness.Fail, ""},
-		{"the same leader, by the metadata", moving{lag: 2, stays: true, newest: 8}, false, harness.Fail, ""},
-		{"what was acknowledged does not come back", moving{loses: true}, false, harness.Fail, ""},
+		{"fenced leader epoch", moving{lag: 2}, false, harness.Pass, ""},
+		{"not-leader error", moving{lag: 2, says: true}, false, harness.Pass, ""},
+		{"old Fetch version without leader epoch", moving{lag: 2, newest: 8}, false, harness.Inconclusive, "perhaps of another leader"},
+		{"no leader epochs", moving{lag: 2, mute: true}, false, harness.Inconclusive, "perhaps of another leader"},
+		{"no leader epochs, single broker", moving{lag: 2, mute: true, stays: true}, true, harness.Fail, ""},
+		{"same leader and epoch", moving{lag: 2, stays: true}, false, harness.Fail, ""},
+		{"same leader according to Metadata", moving{lag: 2, stays: true, newest: 8}, false, harness.Fail, ""},
+		{"acknowledged records lost", moving{loses: true}, false, harness.Fail, ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			brokers := 3
@@ -151,9 +150,9 @@ func TestNewLeadersMayLagBehind(t *testing.T) {
 	}
 }
 
-// A throttle may be longer than anything goes on. It ends neither later than the
-// scenario nor than the run that somebody interrupts.
-func TestThrottlesOfParkedFetchesEndWithTheScenario(t *testing.T) {
+// A throttle time can outlast the whole run. The wait must end when the scenario
+// times out or the run is interrupted.
+func TestScenarioTimeoutCancelsThrottledFetch(t *testing.T) {
 	t.Parallel()
 	parkedIsThrottled := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Request: func(c *mutant.Call) {
 		if req := c.Request.(*kmsg.FetchRequest); req.MaxWaitMillis == int32(parkedWait.Milliseconds()) {
@@ -167,7 +166,7 @@ func TestThrottlesOfParkedFetchesEndWithTheScenario(t *testing.T) {
 			s.Limit = 10 * time.Second
 			r, _ := harnesstest.RunWithFault(t, parkedIsThrottled, nil, s)
 			require.Equal(t, harness.Inconclusive, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
-			require.Contains(t, r.Reason, "waiting for the answer to a fetch")
+			require.Contains(t, r.Reason, "waiting for a Fetch response")
 			require.Less(t, r.Duration, time.Minute)
 		})
 	}

@@ -7,9 +7,7 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Scripts of family P about lists in answers that hold little, or much.
-
-// listsOfPartitions is P-08.
+// listsOfPartitions implements P-08.
 func listsOfPartitions(t *harness.T) {
 	ps, w := sameLeader(t, 3), t.NewProducer()
 	w.Write(ps[1], 1)
@@ -26,17 +24,18 @@ func listsOfPartitions(t *harness.T) {
 		t.TryWaitStable(p)
 		ok = ok && t.HighWatermark(p) == ends[i]
 	}
-	t.Precondition(ok, "the partitions do not end at %v", ends)
+	t.Precondition(ok, "the partitions' high watermarks are not %v", ends)
 	if ok {
 		readTogether(t, ps, ends, own)
 	}
 }
 
-// readTogether reads partitions to their ends with one request for all of them
-// and asserts that each answer lists the partition's own entry, and only that.
+// readTogether reads ps to their end offsets with multi-partition Fetch
+// requests. It asserts that each partition lists only its expected aborted
+// transaction.
 func readTogether(t *harness.T, ps []model.Partition, ends []int64, own []*model.AbortedTxn) {
 	at := make([]int64, len(ps))
-	deadline := t.WaitUntil(t.Scale(harness.SettleTimeout), "answers with all partitions", func() bool {
+	deadline := t.WaitUntil(t.Scale(harness.SettleTimeout), "multi-partition fetches to reach the end offsets", func() bool {
 		for i, a := range t.FetchPartitions(ps, at, harness.FetchSpec{Isolation: model.ReadCommitted}) {
 			wantOwnEntry(t, a, own[i])
 			at[i] = a.End()
@@ -44,12 +43,12 @@ func readTogether(t *harness.T, ps []model.Partition, ends []int64, own []*model
 		return slices.Equal(at, ends)
 	})
 	if !deadline {
-		t.Inconclusivef("reading several partitions at once got to %v, not to %v", at, ends)
+		t.Inconclusivef("multi-partition fetches reached offsets %v, expected %v", at, ends)
 	}
 }
 
-// wantOwnEntry asserts that a list has the entry where its record is in view,
-// and nothing else.
+// wantOwnEntry asserts that a response lists no aborted transaction other than
+// the expected one, which is required if the response contains its first batch.
 func wantOwnEntry(t *harness.T, a harness.FetchResult, own *model.AbortedTxn) {
 	var want []model.AbortedTxn
 	if own != nil && (batchAt(a.Batches, own.FirstOffset) != nil || slices.Contains(a.AbortedTxns, *own)) {
@@ -58,13 +57,13 @@ func wantOwnEntry(t *harness.T, a harness.FetchResult, own *model.AbortedTxn) {
 	t.WantAbortedTxns(a, want...)
 }
 
-// Numbers of P-09.
+// Parameters of P-09.
 const (
 	walkedProducers    = 5
 	walkedTransactions = 50
 )
 
-// oneByteWalk is P-09.
+// oneByteWalk implements P-09.
 func oneByteWalk(t *harness.T) {
 	p := t.NewPartition()
 	interleaveMany(t, p)
@@ -83,12 +82,11 @@ func oneByteWalk(t *harness.T) {
 		t.Inconclusivef("reading the log of %s: %v", p, err)
 	}
 	t.WantOffsets(p, "delivered with a limit of one byte", deliveredIn(t, answers), want)
-	t.Notef("%d answers for %d batches", len(answers), len(l.Batches))
+	t.Notef("%d responses for %d batches", len(answers), len(l.Batches))
 }
 
-// interleaveMany writes transactions that overlap: producers end their
-// transactions in turn, by chance with a commit or an abort, while others have
-// theirs open.
+// interleaveMany writes overlapping transactions. Producers take turns to commit
+// or abort at random while other transactions are open.
 func interleaveMany(t *harness.T, p model.Partition) {
 	ws := make([]*harness.Producer, walkedProducers)
 	for i := range ws {
@@ -96,7 +94,7 @@ func interleaveMany(t *harness.T, p model.Partition) {
 	}
 	for k := range walkedTransactions {
 		for _, i := range t.Rand.Perm(walkedProducers)[:2] {
-			if last := walkedTransactions - walkedProducers + i; k < last { // it will end once more
+			if last := walkedTransactions - walkedProducers + i; k < last { // this producer has a turn left to end the transaction
 				ws[i].Write(p, 1+t.Rand.IntN(2))
 			}
 		}
@@ -109,8 +107,8 @@ func interleaveMany(t *harness.T, p model.Partition) {
 	}
 }
 
-// sameLeader makes a topic and returns n of its partitions that one broker
-// leads, so that one request can ask for all of them.
+// sameLeader creates a topic and returns n partitions with the same leader, so
+// that one request can fetch all of them.
 func sameLeader(t *harness.T, n int) []model.Partition {
 	led := map[int32][]model.Partition{}
 	for _, p := range t.NewPartitions(int32(n * len(t.Features().Brokers))) {
@@ -123,8 +121,8 @@ func sameLeader(t *harness.T, n int) []model.Partition {
 	return nil
 }
 
-// deliveredIn are the offsets that a client which follows the lists gets from
-// consecutive answers.
+// deliveredIn returns the offsets that a consumer delivers from consecutive
+// responses after filtering out aborted transactions.
 func deliveredIn(t *harness.T, answers []harness.FetchResult) []int64 {
 	var out []int64
 	for _, a := range answers {

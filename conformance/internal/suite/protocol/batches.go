@@ -12,14 +12,11 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Scripts of family P about what becomes of a producer's bytes.
-
-// codecUnderTest is a compression codec by the name that topic configurations
-// have for it.
+// codecUnderTest is a compression codec and its compression.type name.
 type codecUnderTest struct {
 	name  string
 	codec kgo.CompressionCodec
-	bits  int8 // in a batch's attributes
+	bits  int8 // codec ID in the batch attributes
 }
 
 var codecs = []codecUnderTest{
@@ -29,8 +26,8 @@ var codecs = []codecUnderTest{
 	{"zstd", kgo.ZstdCompression(), 4},
 }
 
-// compressionMatrix is P-10: each codec as producers use it, and as the topic
-// asks for it.
+// compressionMatrix implements P-10. It tests each codec with producer-side and
+// with topic-level compression.
 func compressionMatrix(t *harness.T) {
 	compressed := 0
 	for _, c := range codecs {
@@ -54,8 +51,9 @@ func compressionMatrix(t *harness.T) {
 	t.Precondition(compressed > 0, "no batch in any log was compressed")
 }
 
-// notTried goes on without what the cluster refused; anything else ends the
-// script, a missing right too, which says nothing about the cluster.
+// notTried adds a note for a setting that the cluster rejected. Any other stop
+// ends the scenario. That includes a missing ACL, which does not show whether
+// the cluster supports the setting.
 func notTried(t *harness.T, end *harness.Stop, what string) {
 	if end.Outcome != harness.Skip || end.Reason == harness.ReasonNotAuthorized {
 		end.Propagate()
@@ -63,8 +61,8 @@ func notTried(t *harness.T, end *harness.Stop, what string) {
 	t.Notef("%s: %s", what, end.Reason)
 }
 
-// compressedLog writes 0..1 p1 | 2 p2 | 3 abort p2 | 4 commit p1 and judges
-// how it reads. It returns how many batches are compressed.
+// compressedLog writes 0..1 p1 | 2 p2 | 3 abort p2 | 4 commit p1, reads it back
+// and verifies it. It returns the number of compressed batches.
 func compressedLog(t *harness.T, p model.Partition, c codecUnderTest, codec kgo.CompressionCodec, fixed bool) int {
 	w1, w2 := t.NewProducer(), t.NewProducer()
 	var sent []sentBatch
@@ -101,7 +99,7 @@ func judgeCompressed(t *harness.T, p model.Partition, c codecUnderTest, fixed bo
 	}
 	want, err := l.VisibleOffsets(0, l.LSO())
 	if err != nil {
-		t.Expect(false, p, -1, c.name+": records that can be read", err.Error())
+		t.Expect(false, p, -1, c.name+": decodable records", err.Error())
 		return compressed
 	}
 	answers := t.FetchRange(p, 0, l.LSO(), harness.FetchSpec{Isolation: model.ReadCommitted})
@@ -109,26 +107,28 @@ func judgeCompressed(t *harness.T, p model.Partition, c codecUnderTest, fixed bo
 	return compressed
 }
 
-// wantCodec looks at which codec a batch has. What clients read does not depend
-// on it: brokers may compress anew, and some do not know the setting.
+// wantCodec checks a batch's codec. A mismatch is at most a warning because it
+// does not change the records: brokers may recompress, and some ignore
+// compression.type.
 func wantCodec(t *harness.T, p model.Partition, b *model.Batch, want codecUnderTest, fixed bool) {
 	switch {
 	case b.Codec() == want.bits:
 	case fixed:
-		t.NoteOnce("the codec that compression.type names is not applied")
+		t.NoteOnce("the broker does not apply the codec set in compression.type")
 	default:
-		t.ExpectAs(harness.Should, false, p, b.Base, fmt.Sprintf("codec %d, %s, as it was sent", want.bits, want.name), fmt.Sprintf("codec %d", b.Codec()))
+		t.ExpectAs(harness.Should, false, p, b.Base, fmt.Sprintf("codec %d (%s), as produced", want.bits, want.name), fmt.Sprintf("codec %d", b.Codec()))
 	}
 }
 
-// sentBatch is a batch as it was sent, and the offset that was acknowledged.
+// sentBatch is a produced batch and its acknowledged base offset.
 type sentBatch struct {
 	model.ProduceBatch
 	base int64
 }
 
-// trySent is tryWrite for scripts that look at the bytes afterwards; it makes
-// the partition part of the transaction first where that is to be done.
+// trySent produces n records and returns the batch for later comparison. It
+// first adds the partition to the transaction if the transaction version
+// requires that.
 func trySent(w *harness.Producer, p model.Partition, n int) (sentBatch, harness.Response) {
 	if w.Transactional() && w.TxnVersion < harness.TV2 && !w.Added[p] {
 		w.AddPartitions(p)
@@ -142,15 +142,16 @@ func (s sentBatch) String() string {
 	return fmt.Sprintf("%d records of pid %d/%d, transactional %v", len(s.Values), s.ProducerID, s.Epoch, s.Transactional)
 }
 
-// changed says what is not as it was sent, "" if nothing is.
+// changed describes the first difference between s and the fetched records, or
+// returns "" if they match.
 func (s sentBatch) changed(at map[int64]placed) string {
 	for i, value := range s.Values {
 		offset := s.base + int64(i)
 		switch r := at[offset]; {
 		case r.batch == nil:
-			return fmt.Sprintf("nothing at offset %d", offset)
+			return fmt.Sprintf("no record at offset %d", offset)
 		case r.err != nil:
-			return fmt.Sprintf("records at offset %d that cannot be read: %v", offset, r.err)
+			return fmt.Sprintf("undecodable records at offset %d: %v", offset, r.err)
 		case r.batch.ProducerID != s.ProducerID || r.batch.Epoch != s.Epoch || r.batch.Transactional() != s.Transactional || r.batch.Control():
 			return harness.FormatBatch(r.batch)
 		case !bytes.Equal(r.value, value):
@@ -160,19 +161,19 @@ func (s sentBatch) changed(at map[int64]placed) string {
 	return ""
 }
 
-// shortened is a value as evidence shows it.
+// shortened truncates a record value for use in a finding.
 func shortened(value []byte) []byte { return value[:min(len(value), 60)] }
 
-// placed is what lies at an offset.
+// placed is the record fetched at one offset.
 type placed struct {
 	batch *model.Batch
 	value []byte
-	err   error // the batch's records cannot be read
+	err   error // set if the batch's records cannot be decoded
 }
 
-// placesOf are the records of batches by their offsets. Of a batch that cannot be
-// read there are its base and what was sent to offsets within: its header may
-// claim billions.
+// placesOf indexes the records of batches by offset. An undecodable batch is
+// indexed only at its base offset and at the produced offsets in its range,
+// because its header may span billions of offsets.
 func placesOf(batches []model.Batch, sent []sentBatch) map[int64]placed {
 	out := map[int64]placed{}
 	for i := range batches {
@@ -200,8 +201,7 @@ func noteUnreadable(at map[int64]placed, b *model.Batch, sent []sentBatch, err e
 	}
 }
 
-// wantAsSent asserts that what was sent lies, unchanged, where it was
-// acknowledged.
+// wantAsSent asserts that s is stored unchanged at its acknowledged offset.
 func wantAsSent(t *harness.T, p model.Partition, s sentBatch, what string, at map[int64]placed) {
 	observed := s.changed(at)
 	if observed == "" {
@@ -209,13 +209,13 @@ func wantAsSent(t *harness.T, p model.Partition, s sentBatch, what string, at ma
 	}
 	for offset, r := range at {
 		if bytes.Equal(r.value, s.Values[0]) && offset != s.base {
-			observed += fmt.Sprintf("; its first record lies at %d", offset)
+			observed += fmt.Sprintf("; the batch's first record is at offset %d", offset)
 		}
 	}
-	t.Expect(false, p, s.base, fmt.Sprintf("%s: %s from the acknowledged offset %d on", what, s, s.base), observed)
+	t.Expect(false, p, s.base, fmt.Sprintf("%s: %s, starting at the acknowledged offset %d", what, s, s.base), observed)
 }
 
-// batchAt is the batch with a base offset, nil for none.
+// batchAt returns the batch with the given base offset, or nil.
 func batchAt(batches []model.Batch, base int64) *model.Batch {
 	for i := range batches {
 		if batches[i].Base == base {
@@ -225,13 +225,13 @@ func batchAt(batches []model.Batch, base int64) *model.Batch {
 	return nil
 }
 
-// Numbers of P-11.
+// Parameters of P-11.
 const (
 	acknowledged = 200
-	perEnd       = 20 // batches between the ends of transactions
+	perEnd       = 20 // batches between EndTxn requests
 )
 
-// acknowledgedOffsets is P-11.
+// acknowledgedOffsets implements P-11.
 func acknowledgedOffsets(t *harness.T) {
 	p := t.NewPartition()
 	sent, ok := writeAcknowledged(t, p)
@@ -246,8 +246,8 @@ func acknowledgedOffsets(t *harness.T) {
 	}
 }
 
-// writeAcknowledged writes batches of several producers, one after the other,
-// so that what is acknowledged has to ascend.
+// writeAcknowledged sends batches from several producers sequentially and
+// asserts that the acknowledged offsets increase.
 func writeAcknowledged(t *harness.T, p model.Partition) (sent []sentBatch, ok bool) {
 	ws := []*harness.Producer{t.NewProducer(), t.NewProducer(), t.NewProducer()}
 	next := int64(0)

@@ -12,9 +12,9 @@ import (
 	"example.com/readcommitted/internal/batchtest"
 )
 
-// A batch that cannot be read is noted where something was sent to, whatever span
-// its header claims.
-func TestUnreadableBatchesAreNotedWhereSomethingWasSent(t *testing.T) {
+// An undecodable batch is indexed at its base offset and the produced offsets,
+// regardless of the range in its header.
+func TestUndecodableBatchIndexIsBounded(t *testing.T) {
 	raw := batchtest.Data(3, 3).Payload([]byte("nothing to read")).OverrideLastOffsetDelta(math.MaxInt32 - 1).Bytes()
 	batches, _, problem := model.Parse(raw)
 	require.Nil(t, problem)
@@ -24,6 +24,6 @@ func TestUnreadableBatchesAreNotedWhereSomethingWasSent(t *testing.T) {
 	}
 	at := placesOf(batches, sent)
 	require.ElementsMatch(t, []int64{3, 1 << 20, 1<<20 + 1}, slices.Collect(maps.Keys(at)))
-	require.Contains(t, sent[0].changed(at), "nothing at offset 2")
-	require.Contains(t, sent[1].changed(at), "records at offset 1048576 that cannot be read")
+	require.Contains(t, sent[0].changed(at), "no record at offset 2")
+	require.Contains(t, sent[1].changed(at), "undecodable records at offset 1048576")
 }

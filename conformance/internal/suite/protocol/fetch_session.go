@@ -13,10 +13,11 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// sessionRounds is how many transactions end while the session of P-07 reads.
+// sessionRounds is the number of transactions that end during the fetch session
+// of P-07.
 const sessionRounds = 20
 
-// incrementalSession is P-07.
+// incrementalSession implements P-07.
 func incrementalSession(t *harness.T) {
 	ps := sameLeader(t, 2)
 	busy, idle := ps[0], ps[1]
@@ -26,10 +27,10 @@ func incrementalSession(t *harness.T) {
 	s := openSession(t, model.ReadCommitted, busy, idle)
 	s.next()
 	if s.id == 0 {
-		t.Notef("the broker keeps no fetch session")
-		t.Skip(harness.ReasonUnsupportedAPI, "the broker keeps no fetch session")
+		t.Notef("the broker did not create a fetch session")
+		t.Skip(harness.ReasonUnsupportedAPI, "the broker did not create a fetch session")
 	}
-	t.Precondition(true, "") // the session; what it read is witnessed below
+	t.Precondition(true, "") // a session exists; the rest of the precondition is checked below
 	for round := range sessionRounds {
 		w.Write(busy, 1+round%3)
 		if round%2 == 0 {
@@ -46,19 +47,19 @@ func incrementalSession(t *harness.T) {
 	wantSessionIsLog(t, s, busy)
 	wantSessionIsLog(t, s, idle)
 	l := t.ReadLog(busy)
-	t.Precondition(len(l.Transactions) == sessionRounds && s.rounds >= sessionRounds/2, "%d transactions, and %d incremental answers with batches", len(l.Transactions), s.rounds)
+	t.Precondition(len(l.Transactions) == sessionRounds && s.rounds >= sessionRounds/2, "%d transactions and %d non-empty incremental responses", len(l.Transactions), s.rounds)
 	wantForgotten(t, s, busy, idle)
 	wantOldEpochRefused(t, s)
 }
 
-// wantInSession asserts that the session gets to an offset.
+// wantInSession asserts that the session's position in p reaches offset.
 func wantInSession(t *harness.T, s *session, p model.Partition, offset int64) bool {
 	return t.Expect(s.readTo(p, offset), p, s.position[p],
-		fmt.Sprintf("an incremental answer with the batches from %d on", s.position[p]),
-		"none, where fetches without a session get them")
+		fmt.Sprintf("an incremental response with batches from offset %d", s.position[p]),
+		"no batches, although sessionless fetches return them")
 }
 
-// wantSessionIsLog asserts that what the session got is what the log holds.
+// wantSessionIsLog asserts that the batches fetched in the session match the log.
 func wantSessionIsLog(t *harness.T, s *session, p model.Partition) {
 	l := t.ReadLog(p)
 	t.WantBatches(l, l.LSO(), s.isolation, "read in a session", harness.BatchesOf(s.answers[p]))
@@ -69,8 +70,8 @@ func wantSessionIsLog(t *harness.T, s *session, p model.Partition) {
 	t.WantOffsets(p, "delivered in a session", deliveredIn(t, s.answers[p]), want)
 }
 
-// wantForgotten takes a partition out of the session and asserts that answers
-// do not bring it any more.
+// wantForgotten removes idle from the session and asserts that later responses
+// omit it.
 func wantForgotten(t *harness.T, s *session, busy, idle model.Partition) {
 	s.forget(idle)
 	s.next()
@@ -80,8 +81,8 @@ func wantForgotten(t *harness.T, s *session, busy, idle model.Partition) {
 	wantInSession(t, s, busy, t.HighWatermark(busy))
 }
 
-// wantOldEpochRefused asserts that the epoch of the session counts: a request
-// that comes twice, or late, is not taken for the next one.
+// wantOldEpochRefused asserts that the broker rejects a stale session epoch, so
+// that a duplicate or delayed request is not mistaken for the next one.
 func wantOldEpochRefused(t *harness.T, s *session) {
 	if s.epoch < 3 {
 		return
@@ -90,29 +91,29 @@ func wantOldEpochRefused(t *harness.T, s *session) {
 	req.SessionEpoch = s.epoch - 2
 	e := t.DoUnthrottled(t.Leader(s.partitions[0]), "session", req)
 	code := e.Response.(*kmsg.FetchResponse).ErrorCode
-	t.ExpectAs(harness.Should, code != 0, s.partitions[0], -1, "an error for an epoch of the session that is over", wire.ErrorName(code))
+	t.ExpectAs(harness.Should, code != 0, s.partitions[0], -1, "an error for a stale fetch session epoch", wire.ErrorName(code))
 }
 
-// session is a fetch session (KIP-227) over partitions of one topic that one
-// broker leads: after a first full request only what changed is said, and the
-// broker answers only with what changed.
+// session is a fetch session (KIP-227) for partitions with the same topic and
+// leader. After the first full request, requests and responses carry only the
+// partitions that changed.
 type session struct {
 	t          *harness.T
 	isolation  int8
 	partitions []model.Partition
 	position   map[model.Partition]int64
-	answers    map[model.Partition][]harness.FetchResult // those that held batches
+	answers    map[model.Partition][]harness.FetchResult // non-empty responses only
 
-	id, epoch int32 // epoch 0: the next request is a full one
+	id, epoch int32 // epoch 0 makes the next request a full fetch
 	told      map[model.Partition]int64
-	epochs    map[model.Partition]int32 // of the leader, as told
-	forgotten []model.Partition         // to be said in the next request
+	epochs    map[model.Partition]int32 // leader epochs last sent
+	forgotten []model.Partition         // partitions to remove in the next request
 	restarts  int
-	rounds    int // incremental answers with batches
+	rounds    int // number of non-empty incremental responses
 }
 
-// sessionRestarts bounds how often a broker may end a session: it may whenever
-// its cache is full.
+// sessionRestarts limits how often a session is re-created. A broker may evict a
+// session whenever its cache is full.
 const sessionRestarts = 10
 
 func openSession(t *harness.T, isolation int8, ps ...model.Partition) *session {
@@ -127,7 +128,7 @@ func openSession(t *harness.T, isolation int8, ps ...model.Partition) *session {
 	return s
 }
 
-// request is full, or says what changed since the last one.
+// request builds the next full or incremental Fetch request.
 func (s *session) request() *kmsg.FetchRequest {
 	base := s.partitions[0]
 	req := s.t.FetchRequest(base, 0, harness.FetchSpec{Isolation: s.isolation, MaxWait: harness.LongMaxWait})
@@ -157,8 +158,8 @@ func (s *session) request() *kmsg.FetchRequest {
 	return req
 }
 
-// next asks until the broker gives an answer that says something, and takes it
-// in: positions move, and what came is kept to be judged.
+// next fetches until it gets an unthrottled response without a top-level error.
+// It advances the positions and saves the results for verification.
 func (s *session) next() {
 	t := s.t
 	for {
@@ -175,12 +176,12 @@ func (s *session) next() {
 		full := s.epoch == 0
 		s.advance(resp.SessionID)
 		if e.Throttled() {
-			// The epoch has advanced on both sides all the same, but a full
-			// answer without partitions says nothing of those asked for.
+			// A throttled response still advances the epoch on both sides. A throttled
+			// full response omits the requested partitions, so repeat the full fetch.
 			if full && s.id != 0 {
 				s.restart(s.id)
 			}
-			t.Sleep(time.Duration(e.ThrottleMillis())*time.Millisecond, "the end of a throttle")
+			t.Sleep(time.Duration(e.ThrottleMillis())*time.Millisecond, "the throttle time to elapse")
 			continue
 		}
 		for i := range resp.Topics {
@@ -192,8 +193,8 @@ func (s *session) next() {
 	}
 }
 
-// advance goes on to the next epoch of the session, or begins anew if the
-// broker ended it.
+// advance increments the session epoch, or restarts the session if the broker
+// closed it.
 func (s *session) advance(id int32) {
 	for _, p := range s.partitions {
 		s.told[p] = s.position[p]
@@ -206,7 +207,8 @@ func (s *session) advance(id int32) {
 	s.id, s.epoch = id, s.epoch+1
 }
 
-// failed begins anew after errors with which a broker ends a session.
+// failed restarts the session after a session error or a retriable error. Any
+// other error stops the scenario.
 func (s *session) failed(code int16) {
 	switch {
 	case code == kerr.FetchSessionIDNotFound.Code:
@@ -222,17 +224,17 @@ func (s *session) failed(code int16) {
 func (s *session) restart(id int32) {
 	s.id, s.epoch = id, 0
 	if s.restarts++; s.restarts > sessionRestarts {
-		s.t.Inconclusivef("the broker ended the fetch session %d times", s.restarts)
+		s.t.Inconclusivef("the fetch session had to be restarted %d times", s.restarts)
 	}
 }
 
-// take takes in one partition of an answer.
+// take processes one partition of a Fetch response.
 func (s *session) take(e *wire.Exchange, rp *kmsg.FetchResponseTopicPartition, quiet func(model.Partition) bool) {
 	t := s.t
 	at := slices.IndexFunc(s.partitions, func(p model.Partition) bool { return p.Index == rp.Partition })
 	if at < 0 {
 		p := model.Partition{Topic: s.partitions[0].Topic, Index: rp.Partition}
-		t.ExpectAs(harness.Should, false, p, -1, "an answer with partitions of the session only", "partition "+p.String())
+		t.ExpectAs(harness.Should, false, p, -1, "a response with only the session's partitions", "partition "+p.String())
 		return
 	}
 	p := s.partitions[at]
@@ -245,7 +247,7 @@ func (s *session) take(e *wire.Exchange, rp *kmsg.FetchResponseTopicPartition, q
 		return
 	}
 	a := t.ObservePartition(p, s.position[p], rp, e, quiet(p))
-	a.LeaderEpoch = s.epochs[p] // also where this request did not repeat it
+	a.LeaderEpoch = s.epochs[p] // applies even if this request omitted the partition
 	a.NewLeader = t.IsNewLeaderEpoch(p, a.LeaderEpoch)
 	if a.ParseErr != nil {
 		t.StopCorrupt(p, a)
@@ -259,8 +261,8 @@ func (s *session) take(e *wire.Exchange, rp *kmsg.FetchResponseTopicPartition, q
 	}
 }
 
-// readTo fetches until a partition's position is at an offset, and reports
-// whether it got there as long as ordinary fetches could.
+// readTo fetches until the position of p reaches offset. It returns false if the
+// session stalls while sessionless fetches return data.
 func (s *session) readTo(p model.Partition, offset int64) bool {
 	for s.position[p] < offset {
 		at := s.position[p]
@@ -271,7 +273,7 @@ func (s *session) readTo(p model.Partition, offset int64) bool {
 	return true
 }
 
-// forget takes a partition out of the session.
+// forget removes p from the session.
 func (s *session) forget(p model.Partition) {
 	s.partitions = slices.DeleteFunc(s.partitions, func(q model.Partition) bool { return q == p })
 	s.forgotten = append(s.forgotten, p)

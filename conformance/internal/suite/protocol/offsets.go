@@ -11,34 +11,32 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Scripts of family P about what an answer holds at an offset.
-
-// uncommittedHasNoList is P-02.
+// uncommittedHasNoList implements P-02.
 func uncommittedHasNoList(t *harness.T) {
 	l := t.WriteInterleavedLog()
 	answers := t.FetchRange(l.Partition, 0, 6, harness.FetchSpec{Isolation: model.ReadUncommitted})
 	t.WantBatches(t.ReadLog(l.Partition), 6, model.ReadUncommitted, "read", harness.BatchesOf(answers))
 	for _, a := range answers {
 		t.WantHighWatermark(a, 6)
-		t.Expect(len(a.AbortedTxns) == 0, l.Partition, a.FetchOffset, a.DescribeRequest()+": no list", "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
+		t.Expect(len(a.AbortedTxns) == 0, l.Partition, a.FetchOffset, a.DescribeRequest()+": no aborted transactions", "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
 		if !a.AbortedTxnsNull && len(a.AbortedTxns) == 0 {
-			t.NoteOnce("the list at read_uncommitted is empty, not null")
+			t.NoteOnce("the aborted transactions list at read_uncommitted is empty, not null")
 		}
 	}
 }
 
-// emptyList is P-03.
+// emptyList implements P-03.
 func emptyList(t *harness.T) {
 	p := t.NewPartition()
 	t.WriteNonTransactional(p, 3)
 	t.TryWaitStable(p)
 	a, _ := t.FetchNonEmpty(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted})
-	t.Precondition(a.End() == 3, "the answer ends at %d", a.End())
-	t.ExpectAs(harness.Must, len(a.AbortedTxns) == 0, p, 0, a.DescribeRequest()+": no entries", "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
-	t.Expect(!a.AbortedTxnsNull, p, 0, a.DescribeRequest()+": an empty list", "null")
+	t.Precondition(a.End() == 3, "the response ends at offset %d", a.End())
+	t.ExpectAs(harness.Must, len(a.AbortedTxns) == 0, p, 0, a.DescribeRequest()+": no aborted transactions", "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
+	t.Expect(!a.AbortedTxnsNull, p, 0, a.DescribeRequest()+": an empty aborted transactions list", "null")
 }
 
-// midBatchOffset is P-04.
+// midBatchOffset implements P-04.
 func midBatchOffset(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	for range 2 {
@@ -50,7 +48,7 @@ func midBatchOffset(t *harness.T) {
 	ok := l.End == 22 && len(l.Batches) == 4 && l.Batches[0].Last == 9
 	t.Precondition(ok, "the log of %s is %s", p, l)
 	if !ok {
-		t.Inconclusivef("the log of %s is not as it was written: %s", p, l)
+		t.Inconclusivef("the log of %s does not match the produced records: %s", p, l)
 	}
 	for _, isolation := range []int8{model.ReadCommitted, model.ReadUncommitted} {
 		for from := range int64(10) {
@@ -58,17 +56,17 @@ func midBatchOffset(t *harness.T) {
 			answers := t.FetchRangeMidBatch(p, 0, from, 22, spec)
 			a := answers[0]
 			first := &a.Batches[0]
-			expected := fmt.Sprintf("%s: begins with the batch that holds it", a.DescribeRequest())
+			expected := fmt.Sprintf("%s: begins with the batch that contains the fetch offset", a.DescribeRequest())
 			t.Expect(first.Base <= from && from <= first.Last, p, from, expected, harness.FormatBatch(first))
 			whole := &l.Batches[l.Search(from)]
 			t.ExpectAs(harness.Should, harness.SameBatch(first, whole), p, from, a.DescribeRequest()+": begins with "+harness.FormatBatch(whole), harness.FormatBatch(first))
 			want := append(harness.OffsetRange(from, 10), harness.OffsetRange(11, 21)...)
-			t.WantOffsets(p, fmt.Sprintf("delivered at isolation level %d from %d on", isolation, from), deliveredIn(t, answers), want)
+			t.WantOffsets(p, fmt.Sprintf("delivered at isolation level %d from offset %d", isolation, from), deliveredIn(t, answers), want)
 		}
 	}
 }
 
-// boundaryOffsets is P-05.
+// boundaryOffsets implements P-05.
 func boundaryOffsets(t *harness.T) {
 	p := t.NewPartition()
 	t.WriteNonTransactional(p, 1)
@@ -80,7 +78,7 @@ func boundaryOffsets(t *harness.T) {
 		ok = wantNoData(t, t.FetchCommitted(p, offset)) && ok
 	}
 	if !ok {
-		t.Precondition(true, "") // the transaction is open; what follows would only take long
+		t.Precondition(true, "") // the transaction is open; skip the slow remaining checks
 		return
 	}
 	wantOutside(t, t.FetchCommitted(p, 6))
@@ -99,23 +97,23 @@ func boundaryOffsets(t *harness.T) {
 	w.Commit()
 }
 
-// wantNoData asserts an answer without an error and without data.
+// wantNoData asserts that a response has no error and no batches.
 func wantNoData(t *harness.T, a harness.FetchResult) bool {
 	return t.WantNoError(a) && t.Expect(len(a.Batches) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": no data", fmt.Sprintf("data up to %d", a.End()))
 }
 
-// wantOutside asserts that an answer says that its offset is not in the log.
+// wantOutside asserts that a response has the error OFFSET_OUT_OF_RANGE.
 func wantOutside(t *harness.T, a harness.FetchResult) {
 	class := t.Case.Class
 	if a.ErrorCode != 0 {
-		class = harness.Should // refused, if for another reason
+		class = harness.Should // a different error code is only a warning
 	}
 	t.ExpectAs(class, a.ErrorCode == kerr.OffsetOutOfRange.Code, a.Partition, a.FetchOffset,
 		a.DescribeRequest()+": "+kerr.OffsetOutOfRange.Message, wire.ErrorName(a.ErrorCode))
 }
 
-// uncommittedShowsAll is P-12. It must not wait for a marker: where
-// read_uncommitted hides things, none would come.
+// uncommittedShowsAll implements P-12. It must not wait for the marker, which a
+// broker that filters at read_uncommitted would never return.
 func uncommittedShowsAll(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	t.WriteNonTransactional(p, 1)
@@ -124,7 +122,7 @@ func uncommittedShowsAll(t *harness.T) {
 	w.EndTxn(false)
 	over := t.TryWaitStable(p)
 	high := t.HighWatermark(p)
-	t.Precondition(over && high > 3, "the last stable offset of %s followed: %v, and the high watermark is %d", p, over, high)
+	t.Precondition(over && high > 3, "the LSO of %s reached the high watermark: %v; the high watermark is %d", p, over, high)
 	if !over || high < 3 {
 		return
 	}
@@ -144,11 +142,11 @@ func uncommittedShowsAll(t *harness.T) {
 		}
 		from = a.End()
 	}
-	t.Expect(records == 2, p, 1, "2 aborted records at read_uncommitted", fmt.Sprintf("%d: what aborted cannot be seen in the log", records))
-	t.Expect(markers == 1, p, 3, "a marker at read_uncommitted", fmt.Sprintf("%d: how transactions ended cannot be seen in the log", markers))
+	t.Expect(records == 2, p, 1, "2 aborted records at read_uncommitted", fmt.Sprintf("%d: aborted records are not visible in the log", records))
+	t.Expect(markers == 1, p, 3, "a marker at read_uncommitted", fmt.Sprintf("%d: transaction outcomes are not visible in the log", markers))
 }
 
-// smallLimit is P-13.
+// smallLimit implements P-13.
 func smallLimit(t *harness.T) {
 	p := t.NewPartition()
 	for range 3 {
@@ -158,9 +156,9 @@ func smallLimit(t *harness.T) {
 	for _, isolation := range []int8{model.ReadCommitted, model.ReadUncommitted} {
 		for offset := range int64(6) {
 			wide, _ := t.FetchNonEmpty(p, offset, harness.FetchSpec{Isolation: isolation})
-			t.Precondition(len(wide.Batches) > 0, "nothing at offset %d of %s", offset, p)
+			t.Precondition(len(wide.Batches) > 0, "no data at offset %d of %s", offset, p)
 			a, ok := t.FetchNonEmpty(p, offset, harness.FetchSpec{Isolation: isolation, PartitionMaxBytes: 1})
-			expected := a.DescribeRequest() + " with a limit of one byte: begins with the batch that holds the offset, whole"
+			expected := a.DescribeRequest() + " with a limit of one byte: begins with the complete batch that contains the fetch offset"
 			if !t.Expect(ok, p, offset, expected, a.DescribeEmpty()) {
 				return
 			}
@@ -170,7 +168,7 @@ func smallLimit(t *harness.T) {
 	}
 }
 
-// controlBatchCRC is P-14.
+// controlBatchCRC implements P-14.
 func controlBatchCRC(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	w.Write(p, 1)
@@ -185,22 +183,22 @@ func controlBatchCRC(t *harness.T) {
 				continue
 			}
 			seen[b.Kind] = true
-			t.Expect(b.CRCValid, p, b.Base, "a valid CRC", fmt.Sprintf("that of the %s at %d is wrong, at isolation level %d", b.Kind, b.Base, isolation))
+			t.Expect(b.CRCValid, p, b.Base, "a valid CRC", fmt.Sprintf("an invalid CRC in the %s at offset %d, isolation level %d", b.Kind, b.Base, isolation))
 		}
 	}
 	t.Precondition(seen[model.CommitMarker] && seen[model.AbortMarker], "the log of %s is %s", p, t.ReadLog(p))
 }
 
-// zeroWaits is how often P-15 asks without waiting.
+// zeroWaits is the maximum number of fetches with a MaxWait of 0 in P-15.
 const zeroWaits = 5
 
-// zeroWait is P-15.
+// zeroWait implements P-15.
 func zeroWait(t *harness.T) {
 	p := t.NewPartition()
 	t.WriteNonTransactional(p, 3)
 	t.TryWaitStable(p)
 	a, _ := t.FetchNonEmpty(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted})
-	t.Precondition(a.End() == 3, "the answer ends at %d", a.End())
+	t.Precondition(a.End() == 3, "the response ends at offset %d", a.End())
 	observed := ""
 	for tries := 0; tries < zeroWaits; {
 		req := t.FetchRequest(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted, ZeroWait: true})
@@ -211,7 +209,7 @@ func zeroWait(t *harness.T) {
 			t.WaitHighWatermark(p, 3)
 			continue
 		case rp == nil:
-			observed = "an answer without the topic"
+			observed = "a response without the topic"
 		case len(rp.RecordBatches) > 0:
 			return
 		default:
@@ -219,5 +217,5 @@ func zeroWait(t *harness.T) {
 		}
 		tries++
 	}
-	t.Expect(false, p, 0, "fetch with a MaxWait of 0: the records", observed)
+	t.Expect(false, p, 0, "fetch with a MaxWait of 0: the available records", observed)
 }

@@ -11,17 +11,15 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Scripts of family P about versions of requests.
-
-// toldKeys are the requests whose versions P-01 records: those that decide what
-// can be judged.
+// toldKeys lists the APIs whose versions P-01 reports. They determine which
+// scenarios can run.
 var toldKeys = []kmsg.Key{
 	kmsg.Produce, kmsg.Fetch, kmsg.ListOffsets, kmsg.OffsetFetch, kmsg.InitProducerID, kmsg.AddPartitionsToTxn,
 	kmsg.AddOffsetsToTxn, kmsg.EndTxn, kmsg.WriteTxnMarkers, kmsg.TxnOffsetCommit, kmsg.DeleteRecords,
 	kmsg.DescribeProducers, kmsg.DescribeTransactions, kmsg.ListTransactions,
 }
 
-// capabilities is P-01.
+// capabilities implements P-01.
 func capabilities(t *harness.T) {
 	f := t.Features()
 	t.Precondition(len(f.Brokers) > 0, "no broker")
@@ -32,20 +30,20 @@ func capabilities(t *harness.T) {
 	limits(t)
 }
 
-// toldLimits are settings of a broker that bound what scenarios can do.
+// toldLimits lists the broker configs that constrain the scenarios.
 var toldLimits = []string{
 	"transaction.max.timeout.ms", "transaction.abort.timed.out.transaction.cleanup.interval.ms", "transactional.id.expiration.ms",
 	"transaction.partition.verification.enable", "message.max.bytes", "log.segment.bytes", "replica.lag.time.max.ms",
 }
 
-// limits records the settings of one broker, where it tells them.
+// limits adds notes with the first broker's reportedConfigs, if they can be read.
 func limits(t *harness.T) {
 	if len(t.Features().Brokers) == 0 || !t.Features().Supports(kmsg.DescribeConfigs, 0) {
-		t.Notef("the brokers do not tell their settings: no DescribeConfigs")
+		t.Notef("cannot read broker configs: DescribeConfigs is not supported")
 		return
 	}
 	broker := t.Features().Brokers[0]
-	t.Controller() // learns the addresses
+	t.Controller() // loads the broker addresses
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.Version = t.APIVersion(kmsg.DescribeConfigs, harness.AnyVersion)
 	resource := kmsg.NewDescribeConfigsRequestResource()
@@ -53,12 +51,12 @@ func limits(t *harness.T) {
 	req.Resources = append(req.Resources, resource)
 	e := t.Do(broker, "admin", req)
 	if e.Err != nil {
-		t.Notef("the brokers do not tell their settings: %v", e.Err)
+		t.Notef("cannot read broker configs: %v", e.Err)
 		return
 	}
 	for _, r := range e.Response.(*kmsg.DescribeConfigsResponse).Resources {
 		if r.ErrorCode != 0 {
-			t.Notef("the brokers do not tell their settings: %s", wire.ErrorName(r.ErrorCode))
+			t.Notef("cannot read broker configs: %s", wire.ErrorName(r.ErrorCode))
 		}
 		for _, c := range r.Configs {
 			if slices.Contains(toldLimits, c.Name) && c.Value != nil {
@@ -68,10 +66,10 @@ func limits(t *harness.T) {
 	}
 }
 
-// newestAsked is the version of ApiVersions that a connection asks in first.
+// newestAsked is the ApiVersions version that a new connection tries first.
 const newestAsked = 4
 
-// versionFallback is P-16.
+// versionFallback implements P-16.
 func versionFallback(t *harness.T) {
 	conn, err := t.Client.Conn(t.Context(), wire.Bootstrap, "metadata")
 	if err != nil {
@@ -79,19 +77,19 @@ func versionFallback(t *harness.T) {
 	}
 	t.Precondition(true, "")
 	asked := min(conn.Versions().RequestVersion, t.Features().Versions.RequestVersion)
-	t.Notef("ApiVersions v%d is answered", asked)
+	t.Notef("the brokers respond to ApiVersions v%d", asked)
 	if asked < newestAsked {
-		t.Notef("above v%d it is not, up to v%d: the connection is cut, or nobody can read the answer", asked, newestAsked)
+		t.Notef("ApiVersions above v%d (tried up to v%d) fails with a closed connection or a malformed response", asked, newestAsked)
 	}
 }
 
-// versionSweep is P-06.
+// versionSweep implements P-06.
 func versionSweep(t *harness.T) {
 	l := t.WriteInterleavedLog()
 	w := t.NewProducer()
 	w.Write(l.Partition, 1)
 	if !t.TryWaitLSO(l.Partition, 6) {
-		t.Inconclusivef("the last stable offset of %s is not at the open transaction", l.Partition)
+		t.Inconclusivef("the LSO of %s is not the first offset of the open transaction", l.Partition)
 	}
 	log := t.ReadLog(l.Partition)
 	for version := range sharedVersions(t, kmsg.Fetch, 4, t.MaxFetchVersion(l.Partition)) {
@@ -103,7 +101,8 @@ func versionSweep(t *harness.T) {
 	w.Commit()
 }
 
-// sweepList asks for the bounds of the log of P-06 in one version.
+// sweepList checks the earliest and latest offsets of the P-06 log with one
+// ListOffsets version.
 func sweepList(t *harness.T, p model.Partition, version int16) {
 	for _, want := range []struct {
 		isolation       int8
@@ -118,14 +117,14 @@ func sweepList(t *harness.T, p model.Partition, version int16) {
 		ok := t.Expect(got.OK() && got.Offset == want.want, p, got.Offset,
 			fmt.Sprintf("ListOffsets v%d, isolation level %d, timestamp %d: %d", version, want.isolation, want.timestamp, want.want), got.String())
 		if !ok && !got.OK() {
-			return // the others would say the same, and take long
+			return // the remaining queries would fail the same way, slowly
 		}
 	}
 }
 
-// listedIfEver is what a version of ListOffsets answers: an error only if the
-// newest version has an offset, again and again, and this one never does. An
-// error that came and went leaves the script undecided.
+// listedIfEver sends ListOffsets at the given version. It returns an error
+// result only if that version fails on every attempt while the newest version
+// succeeds. A transient error makes the scenario inconclusive.
 func listedIfEver(t *harness.T, p model.Partition, isolation int8, timestamp int64, version int16) (a harness.ListOffsetsResult) {
 	refused := ""
 	for range harness.MaxLaggingFetches {
@@ -137,13 +136,13 @@ func listedIfEver(t *harness.T, p model.Partition, isolation int8, timestamp int
 		t.Sleep(wire.RetryBackoff, "an offset of "+p.String())
 	}
 	if a.OK() && refused != "" {
-		t.Inconclusivef("list offsets of %s in v%d: %s, and then an offset", p, version, refused)
+		t.Inconclusivef("ListOffsets for %s at v%d returned %s, then succeeded on retry", p, version, refused)
 	}
 	return a
 }
 
-// sharedVersions are the versions of a request from least to limit that all
-// brokers and the checker have.
+// sharedVersions iterates over the versions of an API in the given inclusive
+// range that the checker and all brokers support.
 func sharedVersions(t *harness.T, key kmsg.Key, least, limit int16) func(func(int16) bool) {
 	from := max(least, t.Features().Versions.Keys[int16(key)].Min)
 	to := t.APIVersion(key, limit)
@@ -153,7 +152,7 @@ func sharedVersions(t *harness.T, key kmsg.Key, least, limit int16) func(func(in
 	}
 }
 
-// sweepFetch reads the log of P-06 in one version.
+// sweepFetch checks the P-06 log with one Fetch version.
 func sweepFetch(t *harness.T, l harness.InterleavedLog, log *model.Log, version int16) {
 	how := fmt.Sprintf("Fetch v%d", version)
 	all := t.FetchRange(l.Partition, 0, 7, harness.FetchSpec{Isolation: model.ReadUncommitted, Version: version})
@@ -163,13 +162,13 @@ func sweepFetch(t *harness.T, l harness.InterleavedLog, log *model.Log, version 
 	for _, a := range stable {
 		t.WantLSO(a, 6)
 		t.WantHighWatermark(a, 7)
-		if version >= 5 { // older ones do not carry it
+		if version >= 5 { // v5 added the log start offset
 			t.Expect(a.LogStartOffset == 0, l.Partition, a.LogStartOffset, how+": log start offset 0", fmt.Sprint(a.LogStartOffset))
 		}
 	}
 	want, got := []model.AbortedTxn{{ProducerID: l.AbortedProducerID, FirstOffset: 2}}, harness.AbortedTxnsOf(stable)
 	if batchAt(harness.BatchesOf(stable), 2) == nil && len(got) == 0 {
-		want = nil // the broker keeps aborted batches to itself
+		want = nil // the broker filters out aborted batches
 	}
 	t.Expect(slices.Equal(got, want), l.Partition, 2, how+": aborted "+model.FormatAbortedTxns(want), "aborted "+model.FormatAbortedTxns(got))
 	t.WantOffsets(l.Partition, how+" at read_committed: delivered", deliveredIn(t, stable), []int64{0, 1, 3})
