@@ -125,7 +125,7 @@ func singleAbort(t *harness.T, delay time.Duration) {
 	t.WaitStable(b.Partition)
 	b.WantDelivered(0, harness.FetchSpec{})
 	l := b.VerifyLog()
-	b.WantFetch(shownOf(t, l, 0), l)
+	b.WantFetch(fetchFrom(t, l, 0), l)
 }
 
 func startOffsetSweep(t *harness.T) {
@@ -134,7 +134,7 @@ func startOffsetSweep(t *harness.T) {
 	visible := []int64{0, 1, 3}
 	listed := 0
 	for from := range int64(7) {
-		a := shownOf(t, log, from)
+		a := fetchFrom(t, log, from)
 		t.WantValidAbortedTxns(a, log)
 		if from > 2 {
 			listed += len(a.AbortedTxns)
@@ -163,7 +163,7 @@ func alternating(t *harness.T) {
 	b.WantDelivered(0, harness.FetchSpec{})
 	l := b.VerifyLog()
 	for from := range l.End {
-		b.WantFetch(shownOf(t, l, from), l)
+		b.WantFetch(fetchFrom(t, l, from), l)
 	}
 }
 
@@ -177,9 +177,9 @@ const (
 // random. Each then writes a last batch, after which half commit and half abort.
 func interleavedMany(t *harness.T) {
 	b := t.NewExpectedLog()
-	authors := b.NewProducers(interleavedProducers)
+	producers := b.NewProducers(interleavedProducers)
 	for range interleavedSteps {
-		w := authors[t.Rand.IntN(len(authors))]
+		w := producers[t.Rand.IntN(len(producers))]
 		switch k := t.Rand.IntN(10); {
 		case k == 0:
 			b.WriteNonTransactional(1 + t.Rand.IntN(2))
@@ -189,19 +189,19 @@ func interleavedMany(t *harness.T) {
 			w.FinishNoWait(t.Rand.IntN(2) == 0)
 		}
 	}
-	for _, w := range authors {
+	for _, w := range producers {
 		w.Write(1)
 	}
-	for i, w := range authors {
+	for i, w := range producers {
 		w.FinishNoWait(i%2 == 0)
 	}
-	b.WaitMarkers(authors...)
+	b.WaitMarkers(producers...)
 	b.WantDelivered(0, harness.FetchSpec{})
 	l := b.VerifyLog()
 	b.WantAllFetches(l, 0, harness.FetchSpec{})
 	b.WantAllFetches(l, 0, harness.FetchSpec{PartitionMaxBytes: 400})
 	for range interleavedProducers {
-		b.WantFetch(shownOf(t, l, t.Rand.Int64N(l.End)), l)
+		b.WantFetch(fetchFrom(t, l, t.Rand.Int64N(l.End)), l)
 	}
 }
 
@@ -210,21 +210,21 @@ func interleavedMany(t *harness.T) {
 func orderAndDuplicates(t *harness.T) {
 	const aborts = 50 // per producer
 	b := t.NewExpectedLog()
-	authors := b.NewProducers(2)
+	producers := b.NewProducers(2)
 	for i := range 2 * aborts {
-		w := authors[i%2]
+		w := producers[i%2]
 		w.Write(1 + i%3)
 		if i%2 == 1 { // the two transactions overlap; alternate which ends first
-			authors[i/2%2].FinishNoWait(false)
-			authors[1-i/2%2].FinishNoWait(false)
+			producers[i/2%2].FinishNoWait(false)
+			producers[1-i/2%2].FinishNoWait(false)
 		}
 	}
-	b.WaitMarkers(authors...)
+	b.WaitMarkers(producers...)
 	b.WriteNonTransactional(1) // ensures a visible record after every fetch offset
 	t.WaitStable(b.Partition)
 	l := b.VerifyLog()
 	for _, from := range []int64{0, l.End / 4, l.End / 2, l.End - 4} {
-		a := shownOf(t, l, from)
+		a := fetchFrom(t, l, from)
 		t.WantValidAbortedTxnsAs(harness.Must, a, l) // a missing or duplicate entry breaks consumers
 		wantAscending(t, a)
 	}
@@ -258,16 +258,16 @@ func noStaleEntries(t *harness.T) {
 	b.WantDelivered(0, harness.FetchSpec{})
 	l := b.VerifyLog()
 	for from := l.Transactions[0].Marker + 1; from < l.End; from++ {
-		b.WantFetch(shownOf(t, l, from), l)
+		b.WantFetch(fetchFrom(t, l, from), l)
 	}
 }
 
-// shownOf fetches from offset at read_committed, using FetchVisible if l has a
+// fetchFrom fetches from offset at read_committed, using FetchVisible if l has a
 // visible record at or after offset. Otherwise it retries an empty response once
 // with a longer MaxWait and accepts the result, because brokers may omit markers.
-func shownOf(t *harness.T, l *model.Log, offset int64) harness.FetchResult {
+func fetchFrom(t *harness.T, l *model.Log, offset int64) harness.FetchResult {
 	for i := l.Search(offset); i < len(l.Batches); i++ {
-		if fate := l.Outcome(i); fate == model.NonTransactional || fate == model.Committed {
+		if outcome := l.Outcome(i); outcome == model.NonTransactional || outcome == model.Committed {
 			return t.FetchVisible(l.Partition, offset, max(offset, l.Batches[i].Base))
 		}
 	}

@@ -12,11 +12,11 @@ import (
 
 // Parameters of A-10.
 const (
-	raceWriters = 4
-	raceEach    = 75
-	raceLeast   = 40 // minimum transactions in total; allows for slow clusters
-	raceReads   = 10 // minimum non-empty responses while transactions are ending
-	raceBytes   = 2 << 10
+	raceProducers       = 4
+	raceTxnsPerProducer = 75
+	raceMinTxns         = 40 // minimum transactions in total; allows for slow clusters
+	raceMinResponses    = 10 // minimum non-empty responses while transactions are ending
+	raceBytes           = 2 << 10
 )
 
 // concurrentReads implements A-10. While transactions end, one consumer tails
@@ -24,38 +24,38 @@ const (
 func concurrentReads(t *harness.T) {
 	b := t.NewExpectedLog()
 	var race race
-	race.writing.Add(raceWriters)
+	race.writing.Add(raceProducers)
 	limit := time.Now().Add(t.Scale(30 * time.Second))
 	var all []func()
-	for _, w := range b.NewProducers(raceWriters) {
-		plan := planOf(t.Rand, raceEach)
+	for _, w := range b.NewProducers(raceProducers) {
+		plan := randomPlan(t.Rand, raceTxnsPerProducer)
 		all = append(all, func() {
 			defer race.writing.Add(-1)
-			follow(w, plan, limit)
+			runPlan(w, plan, limit)
 		})
 	}
-	var following, looking []harness.FetchSample
-	places := rand.New(rand.NewPCG(t.Rand.Uint64(), 0))
+	var tailSamples, randomSamples []harness.FetchSample
+	rng := rand.New(rand.NewPCG(t.Rand.Uint64(), 0))
 	all = append(all,
-		func() { following = race.followTo(b) },
-		func() { looking = race.lookAround(b, places) })
+		func() { tailSamples = race.tail(b) },
+		func() { randomSamples = race.sampleRandomOffsets(b, rng) })
 	t.Concurrently(all...)
 
 	ended := b.Count(model.Committed) + b.Count(model.Aborted)
-	t.Precondition(ended >= raceLeast, "only %d transactions ended in %v", ended, t.Scale(30*time.Second))
-	t.Precondition(duringEnds(b, following) >= raceReads, "the consumers received only %d non-empty responses while transactions were ending", duringEnds(b, following))
-	wantReadings(b, append(following, looking...))
+	t.Precondition(ended >= raceMinTxns, "only %d transactions ended in %v", ended, t.Scale(30*time.Second))
+	t.Precondition(countSamplesDuringEndTxns(b, tailSamples) >= raceMinResponses, "the consumers received only %d non-empty responses while transactions were ending", countSamplesDuringEndTxns(b, tailSamples))
+	wantValidSamples(b, append(tailSamples, randomSamples...))
 	b.VerifyLog()
 }
 
-// planned describes a transaction to write.
-type planned struct {
+// plannedTxn describes a transaction to write.
+type plannedTxn struct {
 	batches []int // record count of each batch
 	commit  bool
 }
 
-func planOf(r *rand.Rand, n int) []planned {
-	out := make([]planned, n)
+func randomPlan(r *rand.Rand, n int) []plannedTxn {
+	out := make([]plannedTxn, n)
 	for i := range out {
 		out[i].commit = r.IntN(2) == 0
 		for range 1 + r.IntN(3) {
@@ -65,11 +65,11 @@ func planOf(r *rand.Rand, n int) []planned {
 	return out
 }
 
-// follow writes the planned transactions until the deadline, then waits for
+// runPlan writes the planned transactions until the deadline, then waits for
 // their markers.
-func follow(a *harness.RecordingProducer, plan []planned, limit time.Time) {
+func runPlan(a *harness.RecordingProducer, plan []plannedTxn, deadline time.Time) {
 	for _, p := range plan {
-		if time.Now().After(limit) {
+		if time.Now().After(deadline) {
 			break
 		}
 		for _, n := range p.batches {
@@ -84,13 +84,13 @@ func follow(a *harness.RecordingProducer, plan []planned, limit time.Time) {
 type race struct {
 	writing  atomic.Int32 // number of producers still running
 	position atomic.Int64 // the tailing consumer's position
-	over     atomic.Bool  // the tailing consumer has finished
+	done     atomic.Bool  // the tailing consumer has finished
 }
 
-// followTo consumes from offset 0 until all producers have finished and the
+// tail consumes from offset 0 until all producers have finished and the
 // position reaches the high watermark.
-func (r *race) followTo(b *harness.ExpectedLog) (out []harness.FetchSample) {
-	defer r.over.Store(true)
+func (r *race) tail(b *harness.ExpectedLog) (out []harness.FetchSample) {
+	defer r.done.Store(true)
 	t := b.T
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: "follower", MaxWait: 100 * time.Millisecond}
 	idle := time.Now()
@@ -98,7 +98,7 @@ func (r *race) followTo(b *harness.ExpectedLog) (out []harness.FetchSample) {
 		written := r.writing.Load() == 0 // read before the Fetch so that no write is missed
 		from := r.position.Load()
 		a := t.Fetch(b.Partition, from, spec)
-		out = append(out, readingOf(b, a))
+		out = append(out, newSample(b, a))
 		switch {
 		case a.End() > from:
 			r.position.Store(a.End())
@@ -113,22 +113,22 @@ func (r *race) followTo(b *harness.ExpectedLog) (out []harness.FetchSample) {
 	}
 }
 
-// lookAround fetches small ranges at random offsets below the tailing consumer's
+// sampleRandomOffsets fetches small ranges at random offsets below the tailing consumer's
 // position until that consumer finishes.
-func (r *race) lookAround(b *harness.ExpectedLog, places *rand.Rand) (out []harness.FetchSample) {
+func (r *race) sampleRandomOffsets(b *harness.ExpectedLog, rng *rand.Rand) (out []harness.FetchSample) {
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: "looker", PartitionMaxBytes: raceBytes}
-	for !r.over.Load() {
+	for !r.done.Load() {
 		b.T.Sleep(5*time.Millisecond, "records to sample")
 		if end := r.position.Load(); end > 0 {
-			out = append(out, readingOf(b, b.T.Fetch(b.Partition, places.Int64N(end), spec)))
+			out = append(out, newSample(b, b.T.Fetch(b.Partition, rng.Int64N(end), spec)))
 		}
 	}
 	return out
 }
 
-// readingOf returns the offsets that a read_committed consumer delivers from a
+// newSample returns the offsets that a read_committed consumer delivers from a
 // Fetch response, as a sample.
-func readingOf(b *harness.ExpectedLog, a harness.FetchResult) harness.FetchSample {
+func newSample(b *harness.ExpectedLog, a harness.FetchResult) harness.FetchSample {
 	b.T.RequireReadable(a)
 	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 	if err != nil {
@@ -137,9 +137,9 @@ func readingOf(b *harness.ExpectedLog, a harness.FetchResult) harness.FetchSampl
 	return harness.FetchSample{From: a.FetchOffset, End: a.End(), Offsets: got, Received: a.Received}
 }
 
-// duringEnds returns the number of non-empty samples received between the first
+// countSamplesDuringEndTxns returns the number of non-empty samples received between the first
 // and the last EndTxn request.
-func duringEnds(b *harness.ExpectedLog, readings []harness.FetchSample) int {
+func countSamplesDuringEndTxns(b *harness.ExpectedLog, samples []harness.FetchSample) int {
 	var first, last time.Time
 	for _, r := range b.Txns {
 		if r.Outcome == model.Open {
@@ -153,7 +153,7 @@ func duringEnds(b *harness.ExpectedLog, readings []harness.FetchSample) int {
 		}
 	}
 	n := 0
-	for _, r := range readings {
+	for _, r := range samples {
 		if r.End > r.From && r.Received.After(first) && r.Received.Before(last) {
 			n++
 		}
@@ -161,20 +161,20 @@ func duringEnds(b *harness.ExpectedLog, readings []harness.FetchSample) int {
 	return n
 }
 
-// wantReadings asserts that each sample has exactly the committed records in its
+// wantValidSamples asserts that each sample has exactly the committed records in its
 // range, and that no record arrived before its commit was sent.
-func wantReadings(b *harness.ExpectedLog, readings []harness.FetchSample) {
-	whose := map[int64]*harness.ExpectedTxn{}
+func wantValidSamples(b *harness.ExpectedLog, samples []harness.FetchSample) {
+	txnByOffset := map[int64]*harness.ExpectedTxn{}
 	for _, r := range b.Txns {
 		for _, o := range r.Offsets {
-			whose[o] = r
+			txnByOffset[o] = r
 		}
 	}
-	for _, r := range readings {
+	for _, r := range samples {
 		for _, o := range r.Offsets {
-			if what := verdict(whose[o], r.Received); what != "" {
+			if violation := deliveryViolation(txnByOffset[o], r.Received); violation != "" {
 				b.T.Expect(false, b.Partition, o, fmt.Sprintf("fetch at %d: only committed records", r.From),
-					fmt.Sprintf("the record at offset %d was delivered %s", o, what))
+					fmt.Sprintf("the record at offset %d was delivered %s", o, violation))
 				break
 			}
 		}
@@ -186,9 +186,9 @@ func wantReadings(b *harness.ExpectedLog, readings []harness.FetchSample) {
 	}
 }
 
-// verdict explains why a record of transaction r should not have been delivered
+// deliveryViolation explains why a record of transaction r should not have been delivered
 // at the given time. It returns "" if the delivery was valid.
-func verdict(r *harness.ExpectedTxn, at time.Time) string {
+func deliveryViolation(r *harness.ExpectedTxn, at time.Time) string {
 	switch {
 	case r == nil:
 		return "but never produced"

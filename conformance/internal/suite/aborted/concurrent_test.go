@@ -30,6 +30,6 @@ func TestDeliveryViolation(t *testing.T) {
 		{"unknown", nil, after, "but never produced"},
 	}
 	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) { require.Equal(t, tt.want, verdict(tt.run, tt.at)) })
+		t.Run(tt.name, func(t *testing.T) { require.Equal(t, tt.want, deliveryViolation(tt.run, tt.at)) })
 	}
 }

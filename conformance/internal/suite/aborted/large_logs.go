@@ -10,24 +10,24 @@ import (
 
 // Parameters of A-07.
 const (
-	manyWriters  = 10
-	manyEach     = 200  // aborted transactions per producer
-	manySoakEach = 6000 // per producer in the soak profile
-	manyLeast    = 200  // minimum total; allows for slow clusters
-	manyBytes    = 32 << 20
+	manyProducers           = 10
+	manyTxnsPerProducer     = 200  // aborted transactions per producer
+	manySoakTxnsPerProducer = 6000 // per producer in the soak profile
+	manyMinTxns             = 200  // minimum total; allows for slow clusters
+	manyBytes               = 32 << 20
 )
 
 // manyAborts implements A-07. It fetches thousands of aborted transactions in
 // one response, or fewer if the cluster is slow to abort them.
 func manyAborts(t *harness.T) {
 	b := t.NewExpectedLog()
-	each, limit := manyEach, time.Minute
+	each, limit := manyTxnsPerProducer, time.Minute
 	if t.Options().Profile == harness.Soak {
-		each, limit = manySoakEach, 10*time.Minute
+		each, limit = manySoakTxnsPerProducer, 10*time.Minute
 	}
 	deadline := time.Now().Add(t.Scale(limit))
 	var all []func()
-	for _, w := range b.NewProducers(manyWriters) {
+	for _, w := range b.NewProducers(manyProducers) {
 		all = append(all, func() {
 			for k := 0; k < each && time.Now().Before(deadline); k++ {
 				w.Write(1)
@@ -38,15 +38,15 @@ func manyAborts(t *harness.T) {
 	}
 	t.Concurrently(all...)
 	aborted := b.Count(model.Aborted)
-	t.Precondition(aborted >= manyLeast, "only %d transactions were aborted in %v", aborted, t.Scale(limit))
+	t.Precondition(aborted >= manyMinTxns, "only %d transactions were aborted in %v", aborted, t.Scale(limit))
 	b.NewProducer().WriteTxn(true, 1)
 	t.WaitStable(b.Partition)
 	wide := harness.FetchSpec{PartitionMaxBytes: manyBytes}
 	b.WantDelivered(0, wide)
 	l := b.VerifyLog()
-	answers := b.WantAllFetches(l, 0, wide)
+	responses := b.WantAllFetches(l, 0, wide)
 	b.WantAllFetches(l, l.End/2, wide)
-	t.Notef("%d aborted transactions, %d of them listed in the first response", aborted, len(answers[0].AbortedTxns))
+	t.Notef("%d aborted transactions, %d of them listed in the first response", aborted, len(responses[0].AbortedTxns))
 }
 
 // Log sizes for.

@@ -8,8 +8,8 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// stableMoves lists the scenarios that check how the LSO advances.
-var stableMoves = []*harness.Case{
+// advanceCases lists the scenarios that check how the LSO advances.
+var advanceCases = []*harness.Case{
 	{
 		ID: "L-10", Name: "empty-registration", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, TxnVersions: harness.OnlyTV1,
 		Requirement:  "a transaction that adds a partition but writes no records to it does not block its last stable offset and is not listed as aborted",
@@ -25,7 +25,7 @@ var stableMoves = []*harness.Case{
 		Consequence:  "consumers receive records of open transactions, or positions and lag move backward",
 		Precondition: "samples were taken while transactions were open",
 		KnownBugs:    "Redpanda 10671: the last stable offset was ahead of the applied state",
-		Run:          stableUnderLoad,
+		Run:          lsoUnderLoad,
 	},
 	{
 		ID: "L-12", Name: "all-aborted-tail", Class: harness.Live, Profile: harness.Standard, Typical: time.Second,
@@ -80,12 +80,12 @@ func emptyRegistration(t *harness.T) {
 		return
 	}
 	t.WantAbortedTxns(t.FetchVisible(p, 0, 0))
-	afterEmptyOne(t, w, p)
+	checkAfterEmptyTxn(t, w, p)
 }
 
-// afterEmptyOne asserts that an aborted empty transaction does not affect the
+// checkAfterEmptyTxn asserts that an aborted empty transaction does not affect the
 // producer's later transactions.
-func afterEmptyOne(t *harness.T, w *harness.Producer, p model.Partition) {
+func checkAfterEmptyTxn(t *harness.T, w *harness.Producer, p model.Partition) {
 	second := w.Write(p, 2)
 	w.Commit()
 	if !t.WantLSOAtHighWatermark(p) {
@@ -110,8 +110,8 @@ func endEmpty(t *harness.T, w *harness.Producer, p model.Partition, commit bool)
 	t.BeginWrite(p) // the marker is an in-flight write
 	defer t.EndWrite(p, nil)
 	w.EndTxn(commit)
-	came := t.WaitUntil(t.Scale(harness.SettleTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, w.ID) > before })
-	t.ExpectAs(harness.Should, came, p, -1, "a marker in every partition of the transaction, including partitions without records", "none within 10 s")
+	found := t.WaitUntil(t.Scale(harness.SettleTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, w.ID) > before })
+	t.ExpectAs(harness.Should, found, p, -1, "a marker in every partition of the transaction, including partitions without records", "none within 10 s")
 }
 
 func allAbortedTail(t *harness.T) {
@@ -181,7 +181,7 @@ func noStarvation(t *harness.T) {
 	}
 	ending.Commit()
 	l := t.ReadLog(p)
-	t.Precondition(chained(l) >= ended, "%d transactions ended, but only %d while another was open: the log of %s is %s", ended, chained(l), p, l)
+	t.Precondition(countOverlappingCommits(l) >= ended, "%d transactions ended, but only %d while another was open: the log of %s is %s", ended, countOverlappingCommits(l), p, l)
 	if stable {
 		t.WantLSOAtHighWatermark(p)
 	}
@@ -191,9 +191,9 @@ func noStarvation(t *harness.T) {
 // one ends.
 const overlaps = 40
 
-// chained returns the number of transactions in l that committed after the next
+// countOverlappingCommits returns the number of transactions in l that committed after the next
 // transaction began.
-func chained(l *model.Log) (n int) {
+func countOverlappingCommits(l *model.Log) (n int) {
 	for i := 1; i < len(l.Transactions); i++ {
 		if before := l.Transactions[i-1]; before.Outcome == model.Committed && before.Marker > l.Transactions[i].First {
 			n++

@@ -13,99 +13,99 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// parked is a Fetch that waits at the broker while the scenario continues. The
+// delayedFetch is a Fetch that waits at the broker while the scenario continues. The
 // caller must close it.
-type parked struct {
-	t      *harness.T
-	p      model.Partition
-	offset int64
-	spec   harness.FetchSpec
-	again  bool // resend the Fetch after an empty response
+type delayedFetch struct {
+	t          *harness.T
+	p          model.Partition
+	offset     int64
+	spec       harness.FetchSpec
+	retryEmpty bool // resend the Fetch after an empty response
 
-	ctx     context.Context //nolint:containedctx // bounds the lifetime of the requests
-	cancel  context.CancelFunc
-	answers chan *wire.Exchange // at most one request is in flight
-	running sync.WaitGroup
+	ctx       context.Context //nolint:containedctx // bounds the lifetime of the requests
+	cancel    context.CancelFunc
+	responses chan *wire.Exchange // at most one request is in flight
+	running   sync.WaitGroup
 
 	empty     atomic.Int64 // number of empty responses received before MaxWait
 	throttled atomic.Bool  // true while waiting out a throttle before resending
 }
 
-// park sends a Fetch asynchronously on a dedicated connection.
-func park(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec) *parked {
-	return parkFor(t, p, offset, spec, false)
+// startFetch sends a Fetch asynchronously on a dedicated connection.
+func startFetch(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec) *delayedFetch {
+	return newDelayedFetch(t, p, offset, spec, false)
 }
 
-// parkForData is like startFetch but resends the Fetch after each empty
+// startFetchUntilData is like startFetch but resends the Fetch after each empty
 // response, as a consumer does.
-func parkForData(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec) *parked {
-	return parkFor(t, p, offset, spec, true)
+func startFetchUntilData(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec) *delayedFetch {
+	return newDelayedFetch(t, p, offset, spec, true)
 }
 
-func parkFor(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec, again bool) *parked {
-	k := &parked{t: t, p: p, offset: offset, spec: spec, again: again, answers: make(chan *wire.Exchange, 1)}
-	k.ctx, k.cancel = context.WithCancel(t.Context())
-	k.send()
-	return k
+func newDelayedFetch(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec, retryEmpty bool) *delayedFetch {
+	f := &delayedFetch{t: t, p: p, offset: offset, spec: spec, retryEmpty: retryEmpty, responses: make(chan *wire.Exchange, 1)}
+	f.ctx, f.cancel = context.WithCancel(t.Context())
+	f.send()
+	return f
 }
 
-func (k *parked) send() {
-	req, broker := k.t.FetchRequest(k.p, k.offset, k.spec), k.t.Leader(k.p)
-	if _, err := k.t.Client.Conn(k.ctx, broker, "parked"); err != nil { // connect first so that the request is sent immediately
-		k.t.InconclusiveCausef(harness.CauseOfError(err), "connecting to broker %d: %v", broker, err)
+func (f *delayedFetch) send() {
+	req, broker := f.t.FetchRequest(f.p, f.offset, f.spec), f.t.Leader(f.p)
+	if _, err := f.t.Client.Conn(f.ctx, broker, "parked"); err != nil { // connect first so that the request is sent immediately
+		f.t.InconclusiveCausef(harness.CauseOfError(err), "connecting to broker %d: %v", broker, err)
 	}
-	k.running.Go(func() {
+	f.running.Go(func() {
 		for {
-			e := k.t.Client.Do(k.ctx, broker, "parked", req)
-			wait := k.idle(e)
+			e := f.t.Client.Do(f.ctx, broker, "parked", req)
+			wait := f.retryDelay(e)
 			if wait == 0 {
-				k.answers <- e
+				f.responses <- e
 				return
 			}
-			k.throttled.Store(e.Throttled())
-			if !k.rests(wait) {
+			f.throttled.Store(e.Throttled())
+			if !f.backoff(wait) {
 				return
 			}
-			k.throttled.Store(false)
+			f.throttled.Store(false)
 		}
 	})
 }
 
-// rests waits before the Fetch is resent and returns false if it is canceled
+// backoff waits before the Fetch is resent and returns false if it is canceled
 // first. A throttle time can outlast the whole run.
-func (k *parked) rests(wait time.Duration) bool {
+func (f *delayedFetch) backoff(wait time.Duration) bool {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {
-	case <-k.ctx.Done():
+	case <-f.ctx.Done():
 		return false
 	case <-timer.C:
 		return true
 	}
 }
 
-// settleIn gives the broker time to start waiting on the Fetch. The delay grows
+// waitUntilPending gives the broker time to start waiting on the Fetch. The delay grows
 // with the broker's latency.
-func (k *parked) settleIn() {
+func (f *delayedFetch) waitUntilPending() {
 	begin := time.Now()
-	k.t.LSO(k.p)
-	k.t.Sleep(max(parkedFor, 2*time.Since(begin)), "the Fetch to reach the broker")
+	f.t.LSO(f.p)
+	f.t.Sleep(max(minPendingTime, 2*time.Since(begin)), "the Fetch to reach the broker")
 }
 
-// parkedFor is the minimum time that a Fetch waits before the scenario continues.
-const parkedFor = 300 * time.Millisecond
+// minPendingTime is the minimum time that a Fetch waits before the scenario continues.
+const minPendingTime = 300 * time.Millisecond
 
-// idle returns the delay before the Fetch is resent, or 0 if the response should
+// retryDelay returns the delay before the Fetch is resent, or 0 if the response should
 // go to the scenario.
-func (k *parked) idle(e *wire.Exchange) time.Duration {
+func (f *delayedFetch) retryDelay(e *wire.Exchange) time.Duration {
 	switch {
 	case e.Throttled():
-		k.t.RecordExchange(e)
+		f.t.RecordExchange(e)
 		return time.Duration(e.ThrottleMillis()) * time.Millisecond
-	case k.again && isEmpty(e):
-		k.t.ObserveFetch(k.p, k.offset, k.spec, e, false)
-		if e.Latency() < early(k.spec.MaxWait) {
-			k.empty.Add(1)
+	case f.retryEmpty && isEmpty(e):
+		f.t.ObserveFetch(f.p, f.offset, f.spec, e, false)
+		if e.Latency() < earlyThreshold(f.spec.MaxWait) {
+			f.empty.Add(1)
 		}
 		return harness.PollInterval
 	}
@@ -123,50 +123,50 @@ func isEmpty(e *wire.Exchange) bool {
 }
 
 // close cancels the Fetch and waits for its goroutine to exit.
-func (k *parked) close() {
-	k.cancel()
-	k.running.Wait()
+func (f *delayedFetch) close() {
+	f.cancel()
+	f.running.Wait()
 }
 
-// answer waits for the response and returns false on timeout. A leader change or
+// await waits for the response and returns false on timeout. A leader change or
 // a throttle restarts the timeout, even if the throttle began before the call.
-func (k *parked) answer(limit time.Duration) (harness.FetchResult, bool) {
-	for watch := k.t.Stopwatch(); ; {
+func (f *delayedFetch) await(limit time.Duration) (harness.FetchResult, bool) {
+	for watch := f.t.Stopwatch(); ; {
 		select {
-		case e := <-k.answers:
-			if a, ok := k.take(e); ok {
+		case e := <-f.responses:
+			if a, ok := f.toResult(e); ok {
 				return a, true
 			}
-			k.send()
-			watch = k.t.Stopwatch()
-		case <-k.t.Context().Done():
-			k.t.Inconclusivef("waiting for a Fetch response for %s: %v", k.p, k.t.Context().Err())
+			f.send()
+			watch = f.t.Stopwatch()
+		case <-f.t.Context().Done():
+			f.t.Inconclusivef("waiting for a Fetch response for %s: %v", f.p, f.t.Context().Err())
 		case <-time.After(harness.PollInterval):
 			switch {
-			case k.throttled.Load():
-				watch = k.t.Stopwatch()
-			case watch() > limit && len(k.answers) == 0:
+			case f.throttled.Load():
+				watch = f.t.Stopwatch()
+			case watch() > limit && len(f.responses) == 0:
 				return harness.FetchResult{}, false
 			}
 		}
 	}
 }
 
-// take converts an exchange to a FetchResult. It returns false if the Fetch must
+// toResult converts an exchange to a FetchResult. It returns false if the Fetch must
 // be retried.
-func (k *parked) take(e *wire.Exchange) (harness.FetchResult, bool) {
-	t := k.t
+func (f *delayedFetch) toResult(e *wire.Exchange) (harness.FetchResult, bool) {
+	t := f.t
 	if e.Err != nil {
 		t.RecordExchange(e)
-		t.StopRequestFailed("fetch of "+k.p.String(), e)
+		t.StopRequestFailed("fetch of "+f.p.String(), e)
 	}
-	v := t.ObserveFetch(k.p, k.offset, k.spec, e, false)
+	v := t.ObserveFetch(f.p, f.offset, f.spec, e, false)
 	if v == nil {
-		a := harness.MissingPartitionResult(e, k.p, k.offset, k.spec)
-		t.InconclusiveCausef(harness.CauseOfCode(a.ErrorCode), "fetch of %s: %s", k.p, a.DescribeEmpty())
+		a := harness.MissingPartitionResult(e, f.p, f.offset, f.spec)
+		t.InconclusiveCausef(harness.CauseOfCode(a.ErrorCode), "fetch of %s: %s", f.p, a.DescribeEmpty())
 	}
 	if wire.IsRetriable(v.ErrorCode) {
-		t.RefreshLeader(k.p)
+		t.RefreshLeader(f.p)
 		return harness.FetchResult{}, false
 	}
 	return harness.FetchResult{FetchObservation: v, Latency: e.Latency()}, true

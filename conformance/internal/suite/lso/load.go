@@ -14,7 +14,7 @@ import (
 // use.
 const (
 	loadTime         = 10 * time.Second
-	loadAtMost       = 60 * time.Second // upper limit if there are too few samples after loadTime
+	maxLoadTime      = 60 * time.Second // upper limit if there are too few samples after loadTime
 	loadSamples      = 20               // required samples with an open transaction
 	loadProducers    = 8
 	loadTransactions = 300 // per producer
@@ -24,15 +24,15 @@ const (
 
 // load is the state shared by the producers and the sampler of L-11.
 type load struct {
-	t     *harness.T
-	p     model.Partition
-	begun time.Time
-	over  atomic.Bool // set after a violation or an error
+	t       *harness.T
+	p       model.Partition
+	begun   time.Time
+	stopped atomic.Bool // set after a violation or an error
 
 	committed, aborted atomic.Int64 // transaction totals
 
-	held  atomic.Int64 // samples with a transaction open throughout the request
-	moves atomic.Int64 // number of times the LSO advanced
+	openSamples atomic.Int64 // samples with a transaction open throughout the request
+	advances    atomic.Int64 // number of times the LSO advanced
 
 	// Only the sampler goroutine uses these fields.
 	history  model.MonotonicityChecker
@@ -40,7 +40,7 @@ type load struct {
 	lso      int64
 }
 
-func stableUnderLoad(t *harness.T) {
+func lsoUnderLoad(t *harness.T) {
 	l := &load{t: t, p: t.NewPartition()}
 	functions := []func(){l.sample}
 	for range loadProducers {
@@ -50,34 +50,34 @@ func stableUnderLoad(t *harness.T) {
 	l.begun = time.Now()
 	t.Concurrently(functions...)
 	// A violation stops the load early and is valid regardless of the sample count.
-	t.Precondition(l.over.Load() || l.sawEnough(), "%s: only %d samples were taken with a transaction open", l.p, l.held.Load())
+	t.Precondition(l.stopped.Load() || l.hasEnoughSamples(), "%s: only %d samples were taken with a transaction open", l.p, l.openSamples.Load())
 	t.Notef("%d commits and %d aborts, %d samples with a transaction open, %d LSO advances",
-		l.committed.Load(), l.aborted.Load(), l.held.Load(), l.moves.Load())
+		l.committed.Load(), l.aborted.Load(), l.openSamples.Load(), l.advances.Load())
 	t.ExpectAs(harness.Live, t.TryWaitStable(l.p), l.p, t.LSO(l.p), "the LSO at the high watermark after all transactions ended", "LSO below the high watermark after 10 s")
 }
 
-func (l *load) sawEnough() bool { return l.held.Load() >= loadSamples }
+func (l *load) hasEnoughSamples() bool { return l.openSamples.Load() >= loadSamples }
 
-func (l *load) goesOn() bool {
+func (l *load) running() bool {
 	ran := time.Since(l.begun)
-	return !l.over.Load() && (ran < loadTime || ran < loadAtMost && !l.sawEnough())
+	return !l.stopped.Load() && (ran < loadTime || ran < maxLoadTime && !l.hasEnoughSamples())
 }
 
-// stopIfBroken stops the other goroutines if the calling goroutine panics. It
+// stopOnPanic stops the other goroutines if the calling goroutine panics. It
 // must be deferred.
-func (l *load) stopIfBroken() {
+func (l *load) stopOnPanic() {
 	if cause := recover(); cause != nil {
-		l.over.Store(true)
+		l.stopped.Store(true)
 		panic(cause)
 	}
 }
 
 func (l *load) produce(w *harness.Producer, random *rand.Rand) {
-	defer l.stopIfBroken()
-	for n := 0; n < loadTransactions && l.goesOn(); n++ {
+	defer l.stopOnPanic()
+	for n := 0; n < loadTransactions && l.running(); n++ {
 		for range 1 + random.IntN(3) {
 			w.Write(l.p, 1+random.IntN(3))
-			l.rest(random)
+			l.pause(random)
 		}
 		commit := random.IntN(4) > 0
 		w.EndTxn(commit)
@@ -86,67 +86,67 @@ func (l *load) produce(w *harness.Producer, random *rand.Rand) {
 		} else {
 			l.aborted.Add(1)
 		}
-		l.rest(random)
+		l.pause(random)
 	}
 }
 
-func (l *load) rest(random *rand.Rand) {
+func (l *load) pause(random *rand.Rand) {
 	l.t.Sleep(time.Duration(random.IntN(20))*time.Millisecond, "the producer's next step")
 }
 
 // sample fetches repeatedly at read_committed. Every fifth iteration also checks
 // a read_uncommitted Fetch and ListOffsets.
 func (l *load) sample() {
-	defer l.stopIfBroken()
-	for n := 0; l.goesOn(); n++ {
-		l.look(model.ReadCommitted, l.position)
+	defer l.stopOnPanic()
+	for n := 0; l.running(); n++ {
+		l.checkFetch(model.ReadCommitted, l.position)
 		if n%5 == 4 {
-			l.look(model.ReadUncommitted, l.position)
-			l.list()
+			l.checkFetch(model.ReadUncommitted, l.position)
+			l.checkListOffsets()
 		}
 		l.t.Sleep(sampleEvery, "the next sample")
 	}
 }
 
-func (l *load) look(isolation int8, offset int64) {
+func (l *load) checkFetch(isolation int8, offset int64) {
 	a := l.t.Fetch(l.p, offset, harness.FetchSpec{Isolation: isolation, Lane: "sampler", PartitionMaxBytes: sampleBytes})
 	if !l.t.WantNoError(a) {
-		l.over.Store(true)
+		l.stopped.Store(true)
 		return
 	}
 	before := l.history.Previous(a.FetchObservation)
-	breaches, _ := l.history.Check(a.FetchObservation)
-	if len(breaches) > 0 && !l.t.SameLeaderEpoch(before, a.FetchObservation) {
-		breaches = nil // left to the final invariant check of all responses
+	violations, _ := l.history.Check(a.FetchObservation)
+	if len(violations) > 0 && !l.t.SameLeaderEpoch(before, a.FetchObservation) {
+		violations = nil // left to the final invariant check of all responses
 	}
-	breaches = append(breaches, model.U2b(a.FetchObservation)...)
-	for _, b := range breaches {
+	violations = append(violations, model.U2b(a.FetchObservation)...)
+	for _, b := range violations {
 		l.t.Expect(false, l.p, b.Offset, b.Expected, b.Observed)
-		l.over.Store(true)
+		l.stopped.Store(true)
 	}
 	if isolation == model.ReadUncommitted {
 		return
 	}
 	l.position = a.End()
 	if len(a.OpenTxns) > 0 {
-		l.held.Add(1)
+		l.openSamples.Add(1)
 	}
 	if a.LastStableOffset > l.lso {
 		l.lso = a.LastStableOffset
-		l.moves.Add(1)
+		l.advances.Add(1)
 	}
 }
 
-// list asserts that the latest offset at read_committed does not pass any
+// checkListOffsets asserts that the latest offset at read_committed does not pass any
 // transaction that was open throughout the request.
-func (l *load) list() {
+func (l *load) checkListOffsets() {
 	before := time.Now()
 	listed := l.t.ListOffset(l.p, model.ReadCommitted, harness.LatestTimestamp)
 	for _, open := range l.t.OpenTxnsDuring(l.p, before, time.Now()) {
 		if !l.t.Expect(listed <= open.First, l.p, listed,
 			fmt.Sprintf("a latest offset at read_committed <= %d (the first offset of pid %d's transaction, open since before the request)", open.First, open.ProducerID),
 			fmt.Sprint(listed)) {
-			l.over.Store(true)
+			l.stopped.Store(true)
 		}
 	}
 }

@@ -9,15 +9,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// stableWaits lists the scenarios that check long polling at the LSO.
-var stableWaits = []*harness.Case{
+// longPollCases lists the scenarios that check long polling at the LSO.
+var longPollCases = []*harness.Case{
 	{
 		ID: "L-06", Name: "fetch-at-lso-waits", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, Exclusive: true,
 		Requirement:  "while a transaction is open, a Fetch at the last stable offset waits for MaxWait and returns no records",
 		Consequence:  "consumers receive records of open transactions or fetch in a busy loop",
 		Precondition: "a read_uncommitted Fetch returns records at the fetch offset",
 		Log:          "0..2 plain | 3..4 open; the fetch begins at 3",
-		Run:          fetchAtStableWaits,
+		Run:          fetchAtLSOWaits,
 	},
 	{
 		ID: "L-07", Name: "long-poll-woken-by-end", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second, Exclusive: true,
@@ -26,7 +26,7 @@ var stableWaits = []*harness.Case{
 		Precondition: "the Fetch was sent before the transactions ended",
 		Log:          "0 plain | 1..2 t1 | 3 t2 | 4 abort t2 | 5 commit t1; the fetch begins at 1 and both end while it waits",
 		KnownBugs:    "KAFKA-5376: a delayed fetch omitted the aborted transactions",
-		Run:          func(t *harness.T) { parkedInTime(t, longPollWokenByEnd) },
+		Run:          func(t *harness.T) { retryUntilWoken(t, longPollWokenByEnd) },
 	},
 	{
 		ID: "L-08", Name: "long-poll-woken-by-abort", Class: harness.Live, Profile: harness.Standard, Typical: time.Second, Exclusive: true,
@@ -34,7 +34,7 @@ var stableWaits = []*harness.Case{
 		Consequence:  "consumers stall and their lag never reaches zero",
 		Precondition: "the transaction was aborted after the fetch was sent",
 		Log:          "0 plain | 1..2 t1 | 3 abort; the fetch begins at 1 and t1 ends while it waits",
-		Run:          func(t *harness.T) { parkedInTime(t, longPollWokenByAbort) },
+		Run:          func(t *harness.T) { retryUntilWoken(t, longPollWokenByAbort) },
 	},
 	{
 		ID: "L-09", Name: "minbytes-counts-stable", Class: harness.Should, Profile: harness.Standard, Typical: 2 * time.Second, Exclusive: true,
@@ -47,23 +47,25 @@ var stableWaits = []*harness.Case{
 }
 
 const (
-	fetchWait   = 700 * time.Millisecond // MaxWait of a Fetch that should expire
-	parkedWait  = 10 * time.Second       // minimum MaxWait of a Fetch that should be woken; see longPollMaxWait
-	wakesWithin = 2 * time.Second        // response timeout after the LSO is seen to advance
-	waitTries   = 3                      // a Fetch may complete early for unrelated reasons
-	restless    = 5                      // this many early empty responses mean the broker does not long-poll
+	fetchWait           = 700 * time.Millisecond // MaxWait of a Fetch that should expire
+	minLongPollWait     = 10 * time.Second       // minimum MaxWait of a Fetch that should be woken; see longPollMaxWait
+	wakeupTimeout       = 2 * time.Second        // response timeout after the LSO is seen to advance
+	waitTries           = 3                      // a Fetch may complete early for unrelated reasons
+	noLongPollThreshold = 5                      // this many early empty responses mean the broker does not long-poll
 )
 
-// longPoll returns the MaxWait of a Fetch that should be woken. It exceeds
+// longPollMaxWait returns the MaxWait of a Fetch that should be woken. It exceeds
 // wakeupTimeout at every timeout scale, so a broker that responds only after
 // MaxWait always fails.
-func longPoll(t *harness.T) time.Duration { return max(parkedWait, t.Scale(parkedWait)) }
+func longPollMaxWait(t *harness.T) time.Duration {
+	return max(minLongPollWait, t.Scale(minLongPollWait))
+}
 
-// early returns the latency below which a response is considered not to have
+// earlyThreshold returns the latency below which a response is considered not to have
 // waited for maxWait.
-func early(maxWait time.Duration) time.Duration { return maxWait * 9 / 10 }
+func earlyThreshold(maxWait time.Duration) time.Duration { return maxWait * 9 / 10 }
 
-func fetchAtStableWaits(t *harness.T) {
+func fetchAtLSOWaits(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	t.WriteNonTransactional(p, 3)
 	w.Write(p, 2)
@@ -72,7 +74,7 @@ func fetchAtStableWaits(t *harness.T) {
 	if !t.WantEventualLSO(p, 3) {
 		return
 	}
-	waited := waits(t, p, 3, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: fetchWait}, func(a harness.FetchResult) {
+	waited := wantFullWait(t, p, 3, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: fetchWait}, func(a harness.FetchResult) {
 		t.WantNoError(a)
 		t.WantLSO(a, 3)
 		t.WantNoBatches(a)
@@ -84,14 +86,14 @@ func fetchAtStableWaits(t *harness.T) {
 	w.Abort()
 }
 
-// waits fetches until a response takes MaxWait, up to waitTries times, and
+// wantFullWait fetches until a response takes MaxWait, up to waitTries times, and
 // returns the last latency. It calls check on every response. It warns if all
 // responses are early, because consumers rely on MaxWait to avoid a busy loop.
-func waits(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec, judge func(harness.FetchResult)) (took time.Duration) {
+func wantFullWait(t *harness.T, p model.Partition, offset int64, spec harness.FetchSpec, check func(harness.FetchResult)) (took time.Duration) {
 	for range waitTries {
 		a := t.Fetch(p, offset, spec)
-		judge(a)
-		if took = a.Latency; took >= early(spec.MaxWait) {
+		check(a)
+		if took = a.Latency; took >= earlyThreshold(spec.MaxWait) {
 			return took
 		}
 	}
@@ -115,36 +117,36 @@ func minBytesCountsStable(t *harness.T) {
 		t.Inconclusivef("one non-transactional record takes %d bytes in %s, which already satisfies MinBytes", small, p)
 	}
 	for _, from := range []int64{0, 1} { // with and without stable data to return
-		waits(t, p, from, spec, heldBackAt(t, 1))
+		wantFullWait(t, p, from, spec, wantBelowLSO(t, 1))
 	}
-	grows(t, p, w, spec)
+	wantNoWakeupOnOpenWrite(t, p, w, spec)
 	w.Commit()
 }
 
-// heldBackAt returns a function that asserts that a response has no error and no
+// wantBelowLSO returns a function that asserts that a response has no error and no
 // records at or above lso.
-func heldBackAt(t *harness.T, lso int64) func(harness.FetchResult) {
+func wantBelowLSO(t *harness.T, lso int64) func(harness.FetchResult) {
 	return func(a harness.FetchResult) {
 		t.WantNoError(a)
 		t.ExpectAs(harness.Must, a.End() <= lso, a.Partition, a.End(), fmt.Sprintf("%s: batches up to %d, exclusive", a.DescribeRequest(), lso), fmt.Sprintf("batches up to %d", a.End()))
 	}
 }
 
-// grows appends to an open transaction while a Fetch waits at the LSO, and
+// wantNoWakeupOnOpenWrite appends to an open transaction while a Fetch waits at the LSO, and
 // asserts that the write does not wake the Fetch.
-func grows(t *harness.T, p model.Partition, w *harness.Producer, spec harness.FetchSpec) {
+func wantNoWakeupOnOpenWrite(t *harness.T, p model.Partition, w *harness.Producer, spec harness.FetchSpec) {
 	var took time.Duration
 	for range waitTries {
-		poll := park(t, p, 1, spec)
-		poll.settleIn()
+		poll := startFetch(t, p, 1, spec)
+		poll.waitUntilPending()
 		w.Write(p, 1)
-		a, ok := poll.answer(t.Scale(harness.SettleTimeout))
+		a, ok := poll.await(t.Scale(harness.SettleTimeout))
 		poll.close()
 		if !ok {
 			t.InconclusiveCausef(harness.CauseUnavailable, "a Fetch of %s with MaxWait %s got no response within %s", p, spec.MaxWait, t.Scale(harness.SettleTimeout))
 		}
-		heldBackAt(t, 1)(a)
-		if took = a.Latency; took >= early(spec.MaxWait) {
+		wantBelowLSO(t, 1)(a)
+		if took = a.Latency; took >= earlyThreshold(spec.MaxWait) {
 			return
 		}
 	}
@@ -158,11 +160,11 @@ func bytesOf(batches []model.Batch) (n int) {
 	return n
 }
 
-// parkedInTime retries attempt until its Fetch was already waiting when the
+// retryUntilWoken retries attempt until its Fetch was already waiting when the
 // transaction ended. A busy machine may need several attempts.
-func parkedInTime(t *harness.T, situation func(*harness.T) (waited bool)) {
+func retryUntilWoken(t *harness.T, attempt func(*harness.T) (waited bool)) {
 	for range waitTries {
-		if situation(t) {
+		if attempt(t) {
 			t.Precondition(true, "")
 			return
 		}
@@ -179,50 +181,50 @@ func longPollWokenByEnd(t *harness.T) bool {
 	if !t.WantEventualLSO(p, 1) {
 		return true
 	}
-	poll := parkForData(t, p, 1, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: longPoll(t)})
+	poll := startFetchUntilData(t, p, 1, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: longPollMaxWait(t)})
 	defer poll.close()
-	poll.settleIn()
+	poll.waitUntilPending()
 	t2.Abort()
-	poll.settleIn() // the Fetch may have been resent after an empty response
+	poll.waitUntilPending() // the Fetch may have been resent after an empty response
 	ending := time.Now()
 	t1.Commit()
 	if !t.WantLSOAtHighWatermark(p) {
 		return true
 	}
-	a, ok := poll.answer(t.Scale(wakesWithin))
-	if !t.ExpectAs(harness.Live, ok, p, 1, fmt.Sprintf("a response with data within %s after the LSO advanced", t.Scale(wakesWithin)), "none") {
+	a, ok := poll.await(t.Scale(wakeupTimeout))
+	if !t.ExpectAs(harness.Live, ok, p, 1, fmt.Sprintf("a response with data within %s after the LSO advanced", t.Scale(wakeupTimeout)), "none") {
 		return true
 	}
 	t.WantNoError(a)
 	t.WantOpenTxnsHidden(a)
-	wantPassedOn(t, a, 1, 2)
-	return parkedUntil(t, poll, a, ending)
+	wantDeliveredFrom(t, a, 1, 2)
+	return wasWoken(t, poll, a, ending)
 }
 
-// parkedUntil reports whether the Fetch was sent before endTxnAt and completed
+// wasWoken reports whether the Fetch was sent before endTxnAt and completed
 // before MaxWait, which shows that it was woken. It also returns true if the
 // broker does not long-poll at all.
-func parkedUntil(t *harness.T, poll *parked, a harness.FetchResult, moment time.Time) bool {
+func wasWoken(t *harness.T, poll *delayedFetch, a harness.FetchResult, endTxnAt time.Time) bool {
 	n := poll.empty.Load()
 	if n > 0 {
 		t.Notef("%d empty responses arrived before MaxWait, followed by a response with data", n)
 	}
-	return a.Sent.Before(moment) && a.Latency < early(poll.spec.MaxWait) || n >= restless
+	return a.Sent.Before(endTxnAt) && a.Latency < earlyThreshold(poll.spec.MaxWait) || n >= noLongPollThreshold
 }
 
-// wantPassedOn asserts the offsets that a read_committed consumer delivers from
+// wantDeliveredFrom asserts the offsets that a read_committed consumer delivers from
 // response a and from further fetches up to the LSO.
-func wantPassedOn(t *harness.T, a harness.FetchResult, want ...int64) {
+func wantDeliveredFrom(t *harness.T, a harness.FetchResult, want ...int64) {
 	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 	if err != nil || a.ParseErr != nil {
-		unreadableBatches(t, a, err)
+		stopUndecodable(t, a, err)
 	}
 	got = slices.Concat(got, t.DeliveredOffsets(a.Partition, a.End()))
 	t.WantOffsets(a.Partition, fmt.Sprintf("delivered at read_committed from the delayed %s (aborted %s) and later fetches", a.DescribeRequest(), model.FormatAbortedTxns(a.AbortedTxns)), got, want)
 }
 
-// unreadableBatches stops the scenario because a response cannot be decoded.
-func unreadableBatches(t *harness.T, a harness.FetchResult, err error) {
+// stopUndecodable stops the scenario because a response cannot be decoded.
+func stopUndecodable(t *harness.T, a harness.FetchResult, err error) {
 	if a.ParseErr != nil {
 		t.StopCorrupt(a.Partition, a)
 	}
@@ -237,24 +239,24 @@ func longPollWokenByAbort(t *harness.T) bool {
 	if !t.WantEventualLSO(p, 1) {
 		return true
 	}
-	poll := parkForData(t, p, 1, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: longPoll(t)})
+	poll := startFetchUntilData(t, p, 1, harness.FetchSpec{Isolation: model.ReadCommitted, MaxWait: longPollMaxWait(t)})
 	defer poll.close()
-	poll.settleIn()
+	poll.waitUntilPending()
 	ending := time.Now()
 	w.Abort()
 	if !t.WantLSOAtHighWatermark(p) {
 		return true
 	}
 	took := t.Stopwatch()
-	a, ok := poll.answer(t.Scale(wakesWithin))
-	waited, position := !ok || parkedUntil(t, poll, a, ending), int64(1)
+	a, ok := poll.await(t.Scale(wakeupTimeout))
+	waited, position := !ok || wasWoken(t, poll, a, ending), int64(1)
 	for ok {
-		if position = wantSkipped(t, a); position >= 4 || took() > t.Scale(wakesWithin) {
+		if position = wantSkipped(t, a); position >= 4 || took() > t.Scale(wakeupTimeout) {
 			break
 		}
 		a = t.FetchCommitted(p, position)
 	}
-	t.Expect(position >= 4, p, position, fmt.Sprintf("position 4, past the abort marker, within %s after the LSO advanced", t.Scale(wakesWithin)),
+	t.Expect(position >= 4, p, position, fmt.Sprintf("position 4, past the abort marker, within %s after the LSO advanced", t.Scale(wakeupTimeout)),
 		fmt.Sprintf("position %d", position))
 	return waited
 }
@@ -264,7 +266,7 @@ func longPollWokenByAbort(t *harness.T) bool {
 func wantSkipped(t *harness.T, a harness.FetchResult) (position int64) {
 	got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 	if err != nil || a.ParseErr != nil {
-		unreadableBatches(t, a, err)
+		stopUndecodable(t, a, err)
 	}
 	t.ExpectAs(harness.Must, len(got) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": no records delivered", "offsets "+model.FormatOffsets(got))
 	return a.End()

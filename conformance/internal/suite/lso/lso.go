@@ -14,10 +14,10 @@ import (
 )
 
 // Cases lists the scenarios of family L (last stable offset).
-var Cases = slices.Concat(stableStands, stableWaits, stableMoves)
+var Cases = slices.Concat(basicCases, longPollCases, advanceCases)
 
-// stableStands lists the scenarios that check the value of the LSO.
-var stableStands = []*harness.Case{
+// basicCases lists the scenarios that check the value of the LSO.
+var basicCases = []*harness.Case{
 	{
 		ID: "L-01", Name: "open-pins-lso", Class: harness.Must, Profile: harness.Smoke, Typical: time.Second,
 		Requirement:  "the last stable offset is the first offset of an open transaction, and read_committed consumers receive no records at or above it",
@@ -25,7 +25,7 @@ var stableStands = []*harness.Case{
 		Precondition: "a read_uncommitted Fetch returns the open transaction's records",
 		Log:          "0..2 plain | 3..4 open",
 		KnownBugs:    "Tansu 689: reads were bounded by the log end offset",
-		Run:          openPins,
+		Run:          openTxnBlocksLSO,
 	},
 	{
 		ID: "L-02", Name: "min-of-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
@@ -34,7 +34,7 @@ var stableStands = []*harness.Case{
 		Precondition: "each transaction's marker was in the log before the next check",
 		Log:          "0 t1 | 1 t2 | 2 t3 | then t2 commits, t1 aborts and t3 commits, in that order",
 		KnownBugs:    "Tansu 0.6.0 and Krabka 0.4.0 keep the last stable offset at the first of several overlapping transactions",
-		Run:          oldestPins,
+		Run:          oldestTxnBlocksLSO,
 	},
 	{
 		ID: "L-03", Name: "plain-behind-open", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
@@ -42,7 +42,7 @@ var stableStands = []*harness.Case{
 		Consequence:  "consumers receive records out of order or lose the records that follow a transaction",
 		Precondition: "a read_uncommitted Fetch returns the non-transactional records while the transaction is open",
 		Log:          "0 open | 1..100 plain",
-		Run:          plainBehindOpen,
+		Run:          nonTransactionalAfterOpenTxn,
 	},
 	{
 		ID: "L-04", Name: "advance-after-end", Class: harness.Live, Profile: harness.Standard, Typical: time.Second,
@@ -59,11 +59,11 @@ var stableStands = []*harness.Case{
 		Precondition: "a read_uncommitted Fetch returns the open transaction's records",
 		Log:          "0 | 1 | 2 plain, each a second later | 3..4 open, later still",
 		KnownBugs:    "Krabka 0.4.0 returns the high watermark; Tansu 0.6.0 returns too low an offset, and its timestamp lookups find records of open transactions",
-		Run:          listedByIsolation,
+		Run:          listOffsetsIsolation,
 	},
 }
 
-func openPins(t *harness.T) {
+func openTxnBlocksLSO(t *harness.T) {
 	p := t.NewPartition()
 	t.WriteNonTransactional(p, 3)
 	w := t.NewProducer()
@@ -92,26 +92,26 @@ func openPins(t *harness.T) {
 	}
 }
 
-func oldestPins(t *harness.T) {
+func oldestTxnBlocksLSO(t *harness.T) {
 	p := t.NewPartition()
 	t1, t2, t3 := t.NewProducer(), t.NewProducer(), t.NewProducer()
 	for _, w := range []*harness.Producer{t1, t2, t3} {
 		w.Write(p, 1)
 	}
-	look := func(lso int64) {
+	check := func(lso int64) {
 		a := t.FetchCommitted(p, 0)
 		t.WantLSO(a, lso)
 		t.Expect(a.End() <= lso, p, a.End(), "no batch at or above the LSO", "batches up to "+model.FormatOffsets([]int64{a.End() - 1}))
 	}
 	t.WaitHighWatermark(p, 3)
-	look(0)
+	check(0)
 	t2.Commit()
-	look(0)
+	check(0)
 	t1.Abort()
 	if !t.WantEventualLSO(p, 2) {
 		return // the remaining checks would fail the same way, slowly
 	}
-	look(2)
+	check(2)
 	t3.Commit()
 	if t.WantLSOAtHighWatermark(p) {
 		t.WantDelivered(p, 0, 1, 2)
@@ -120,7 +120,7 @@ func oldestPins(t *harness.T) {
 	t.Precondition(len(l.Transactions) == 3 && l.LSO() == l.End, "the log of %s is %s", p, l)
 }
 
-func plainBehindOpen(t *harness.T) {
+func nonTransactionalAfterOpenTxn(t *harness.T) {
 	p, w := t.NewPartition(), t.NewProducer()
 	w.Write(p, 1)
 	for range 20 {
@@ -162,7 +162,7 @@ func advanceAfterEnd(t *harness.T) {
 	t.Precondition(len(l.Transactions) == 2 && l.LSO() == l.End, "the log of %s is %s", p, l)
 }
 
-func listedByIsolation(t *harness.T) {
+func listOffsetsIsolation(t *harness.T) {
 	p := t.NewPartition()
 	begin := time.Now().Add(-time.Minute)
 	for n := range 3 {
@@ -182,17 +182,17 @@ func listedByIsolation(t *harness.T) {
 	t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.LatestTimestamp, 3)
 	t.WantListOffset(p, harness.Must, model.ReadUncommitted, harness.EarliestTimestamp, 0)
 	t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.EarliestTimestamp, 0)
-	listedByTime(t, p)
+	checkTimestampLookups(t, p)
 	w.Commit()
 	if t.WantLSOAtHighWatermark(p) {
 		t.WantListOffset(p, harness.Must, model.ReadCommitted, harness.LatestTimestamp, t.FetchEndOffsets(p).HighWatermark)
 	}
 }
 
-// listedByTime checks ListOffsets timestamp lookups. It uses the stored batch
+// checkTimestampLookups checks ListOffsets timestamp lookups. It uses the stored batch
 // timestamps because the broker may have overwritten the producer's. The last
 // batch must belong to an open transaction.
-func listedByTime(t *harness.T, p model.Partition) {
+func checkTimestampLookups(t *harness.T, p model.Partition) {
 	raw := t.ReadBatches(p, 0, t.FetchEndOffsets(p).HighWatermark)
 	if len(raw) < 2 {
 		t.Notef("skipped timestamp lookups because the broker merged the batches")
@@ -205,15 +205,15 @@ func listedByTime(t *harness.T, p model.Partition) {
 		return
 	}
 	t.WantListOffset(p, harness.Should, model.ReadCommitted, before.MaxTimestamp, t.ListOffset(p, model.ReadUncommitted, before.MaxTimestamp))
-	wantDecided(t, p, at, open.Base, "a timestamp lookup")
+	wantLookupBelowLSO(t, p, at, open.Base, "a timestamp lookup")
 	if t.Features().Supports(kmsg.ListOffsets, 7) {
-		wantDecided(t, p, harness.MaxTimestamp, open.Base, "a MAX_TIMESTAMP lookup")
+		wantLookupBelowLSO(t, p, harness.MaxTimestamp, open.Base, "a MAX_TIMESTAMP lookup")
 	}
 }
 
-// wantDecided asserts that a timestamp lookup at read_committed returns no
+// wantLookupBelowLSO asserts that a timestamp lookup at read_committed returns no
 // offset at or above the LSO. Apache Kafka returns -1.
-func wantDecided(t *harness.T, p model.Partition, timestamp, lso int64, what string) {
+func wantLookupBelowLSO(t *harness.T, p model.Partition, timestamp, lso int64, what string) {
 	got := t.ListOffset(p, model.ReadCommitted, timestamp)
 	t.ExpectAs(harness.Should, got < lso, p, got, fmt.Sprintf("%s at read_committed: -1, or an offset below %d", what, lso), fmt.Sprint(got))
 }

@@ -7,8 +7,8 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// listsOfPartitions implements P-08.
-func listsOfPartitions(t *harness.T) {
+// multiPartitionAbortedTxns implements P-08.
+func multiPartitionAbortedTxns(t *harness.T) {
 	ps, w := sameLeader(t, 3), t.NewProducer()
 	w.Write(ps[1], 1)
 	w.Commit()
@@ -17,7 +17,7 @@ func listsOfPartitions(t *harness.T) {
 	w.Write(ps[0], 1)
 	w.Write(ps[2], 1)
 	w.Abort()
-	own := []*model.AbortedTxn{{ProducerID: aborted, FirstOffset: 7}, nil, {ProducerID: aborted, FirstOffset: 0}}
+	expected := []*model.AbortedTxn{{ProducerID: aborted, FirstOffset: 7}, nil, {ProducerID: aborted, FirstOffset: 0}}
 	ends := []int64{9, 2, 2}
 	ok := true
 	for i, p := range ps {
@@ -26,33 +26,33 @@ func listsOfPartitions(t *harness.T) {
 	}
 	t.Precondition(ok, "the partitions' high watermarks are not %v", ends)
 	if ok {
-		readTogether(t, ps, ends, own)
+		checkMultiPartitionFetch(t, ps, ends, expected)
 	}
 }
 
-// readTogether reads ps to their end offsets with multi-partition Fetch
+// checkMultiPartitionFetch reads ps to their end offsets with multi-partition Fetch
 // requests. It asserts that each partition lists only its expected aborted
 // transaction.
-func readTogether(t *harness.T, ps []model.Partition, ends []int64, own []*model.AbortedTxn) {
+func checkMultiPartitionFetch(t *harness.T, ps []model.Partition, ends []int64, expected []*model.AbortedTxn) {
 	at := make([]int64, len(ps))
-	deadline := t.WaitUntil(t.Scale(harness.SettleTimeout), "multi-partition fetches to reach the end offsets", func() bool {
+	done := t.WaitUntil(t.Scale(harness.SettleTimeout), "multi-partition fetches to reach the end offsets", func() bool {
 		for i, a := range t.FetchPartitions(ps, at, harness.FetchSpec{Isolation: model.ReadCommitted}) {
-			wantOwnEntry(t, a, own[i])
+			wantOnlyAbortedTxn(t, a, expected[i])
 			at[i] = a.End()
 		}
 		return slices.Equal(at, ends)
 	})
-	if !deadline {
+	if !done {
 		t.Inconclusivef("multi-partition fetches reached offsets %v, expected %v", at, ends)
 	}
 }
 
-// wantOwnEntry asserts that a response lists no aborted transaction other than
+// wantOnlyAbortedTxn asserts that a response lists no aborted transaction other than
 // the expected one, which is required if the response contains its first batch.
-func wantOwnEntry(t *harness.T, a harness.FetchResult, own *model.AbortedTxn) {
+func wantOnlyAbortedTxn(t *harness.T, a harness.FetchResult, expected *model.AbortedTxn) {
 	var want []model.AbortedTxn
-	if own != nil && (batchAt(a.Batches, own.FirstOffset) != nil || slices.Contains(a.AbortedTxns, *own)) {
-		want = append(want, *own)
+	if expected != nil && (batchAt(a.Batches, expected.FirstOffset) != nil || slices.Contains(a.AbortedTxns, *expected)) {
+		want = append(want, *expected)
 	}
 	t.WantAbortedTxns(a, want...)
 }
@@ -75,14 +75,14 @@ func oneByteWalk(t *harness.T) {
 	}
 	t.Precondition(len(l.Transactions) == walkedTransactions && outcomes[model.Committed] > 0 && outcomes[model.Aborted] > 0,
 		"%d transactions, %d of them committed and %d aborted", len(l.Transactions), outcomes[model.Committed], outcomes[model.Aborted])
-	answers := t.FetchRange(p, 0, l.LSO(), harness.FetchSpec{Isolation: model.ReadCommitted, PartitionMaxBytes: 1})
-	t.WantBatches(l, l.LSO(), model.ReadCommitted, "read with a limit of one byte", harness.BatchesOf(answers))
+	responses := t.FetchRange(p, 0, l.LSO(), harness.FetchSpec{Isolation: model.ReadCommitted, PartitionMaxBytes: 1})
+	t.WantBatches(l, l.LSO(), model.ReadCommitted, "read with a limit of one byte", harness.BatchesOf(responses))
 	want, err := l.VisibleOffsets(0, l.LSO())
 	if err != nil {
 		t.Inconclusivef("reading the log of %s: %v", p, err)
 	}
-	t.WantOffsets(p, "delivered with a limit of one byte", deliveredIn(t, answers), want)
-	t.Notef("%d responses for %d batches", len(answers), len(l.Batches))
+	t.WantOffsets(p, "delivered with a limit of one byte", deliveredOffsets(t, responses), want)
+	t.Notef("%d responses for %d batches", len(responses), len(l.Batches))
 }
 
 // interleaveMany writes overlapping transactions. Producers take turns to commit
@@ -121,11 +121,11 @@ func sameLeader(t *harness.T, n int) []model.Partition {
 	return nil
 }
 
-// deliveredIn returns the offsets that a consumer delivers from consecutive
+// deliveredOffsets returns the offsets that a consumer delivers from consecutive
 // responses after filtering out aborted transactions.
-func deliveredIn(t *harness.T, answers []harness.FetchResult) []int64 {
+func deliveredOffsets(t *harness.T, responses []harness.FetchResult) []int64 {
 	var out []int64
-	for _, a := range answers {
+	for _, a := range responses {
 		got, err := model.DeliveredOffsets(a.AbortedTxns, a.Batches, a.FetchOffset)
 		if err != nil {
 			t.Inconclusivef("reading %s at %d: %v", a.Partition, a.FetchOffset, err)

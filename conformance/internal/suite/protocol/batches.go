@@ -35,26 +35,26 @@ func compressionMatrix(t *harness.T) {
 			t.Notef("zstd: %s", harness.ReasonUnsupportedAPI)
 			continue
 		}
-		for _, fixed := range []bool{false, true} {
+		for _, topicLevel := range []bool{false, true} {
 			setting, codec := "compression.type=producer", c.codec
-			if fixed {
+			if topicLevel {
 				setting, codec = "compression.type="+c.name, kgo.NoCompression()
 			}
 			var p model.Partition
 			if end := t.Try(func() { p = t.NewPartition(setting) }); end != nil {
-				notTried(t, end, setting)
+				noteUnsupported(t, end, setting)
 				continue
 			}
-			compressed += compressedLog(t, p, c, codec, fixed)
+			compressed += compressedLog(t, p, c, codec, topicLevel)
 		}
 	}
 	t.Precondition(compressed > 0, "no batch in any log was compressed")
 }
 
-// notTried adds a note for a setting that the cluster rejected. Any other stop
+// noteUnsupported adds a note for a setting that the cluster rejected. Any other stop
 // ends the scenario. That includes a missing ACL, which does not show whether
 // the cluster supports the setting.
-func notTried(t *harness.T, end *harness.Stop, what string) {
+func noteUnsupported(t *harness.T, end *harness.Stop, what string) {
 	if end.Outcome != harness.Skip || end.Reason == harness.ReasonNotAuthorized {
 		end.Propagate()
 	}
@@ -63,12 +63,12 @@ func notTried(t *harness.T, end *harness.Stop, what string) {
 
 // compressedLog writes 0..1 p1 | 2 p2 | 3 abort p2 | 4 commit p1, reads it back
 // and verifies it. It returns the number of compressed batches.
-func compressedLog(t *harness.T, p model.Partition, c codecUnderTest, codec kgo.CompressionCodec, fixed bool) int {
+func compressedLog(t *harness.T, p model.Partition, c codecUnderTest, codec kgo.CompressionCodec, topicLevel bool) int {
 	w1, w2 := t.NewProducer(), t.NewProducer()
 	var sent []sentBatch
 	for i, w := range []*harness.Producer{w1, w2} {
 		w.Codec, w.Padding = codec, 300
-		b, r := trySent(w, p, 2-i)
+		b, r := tryProduce(w, p, 2-i)
 		if r.HasError([]*kerr.Error{kerr.UnsupportedCompressionType}) {
 			t.Notef("%s: %s", c.name, r)
 			w1.TryEndTxn(false)
@@ -82,16 +82,16 @@ func compressedLog(t *harness.T, p model.Partition, c codecUnderTest, codec kgo.
 	w2.Abort()
 	w1.Commit()
 	t.TryWaitStable(p)
-	return judgeCompressed(t, p, c, fixed, sent)
+	return verifyCompressed(t, p, c, topicLevel, sent)
 }
 
-func judgeCompressed(t *harness.T, p model.Partition, c codecUnderTest, fixed bool, sent []sentBatch) (compressed int) {
+func verifyCompressed(t *harness.T, p model.Partition, c codecUnderTest, topicLevel bool, sent []sentBatch) (compressed int) {
 	l := t.ReadLog(p)
-	at := placesOf(harness.BatchesOf(t.FetchRange(p, 0, l.End, harness.FetchSpec{Isolation: model.ReadUncommitted})), sent)
+	at := indexByOffset(harness.BatchesOf(t.FetchRange(p, 0, l.End, harness.FetchSpec{Isolation: model.ReadUncommitted})), sent)
 	for _, s := range sent {
 		wantAsSent(t, p, s, c.name, at)
 		if b := at[s.base].batch; b != nil {
-			wantCodec(t, p, b, c, fixed)
+			wantCodec(t, p, b, c, topicLevel)
 			if b.Codec() != 0 {
 				compressed++
 			}
@@ -102,18 +102,18 @@ func judgeCompressed(t *harness.T, p model.Partition, c codecUnderTest, fixed bo
 		t.Expect(false, p, -1, c.name+": decodable records", err.Error())
 		return compressed
 	}
-	answers := t.FetchRange(p, 0, l.LSO(), harness.FetchSpec{Isolation: model.ReadCommitted})
-	t.WantOffsets(p, c.name+": delivered", deliveredIn(t, answers), want)
+	responses := t.FetchRange(p, 0, l.LSO(), harness.FetchSpec{Isolation: model.ReadCommitted})
+	t.WantOffsets(p, c.name+": delivered", deliveredOffsets(t, responses), want)
 	return compressed
 }
 
 // wantCodec checks a batch's codec. A mismatch is at most a warning because it
 // does not change the records: brokers may recompress, and some ignore
 // compression.type.
-func wantCodec(t *harness.T, p model.Partition, b *model.Batch, want codecUnderTest, fixed bool) {
+func wantCodec(t *harness.T, p model.Partition, b *model.Batch, want codecUnderTest, topicLevel bool) {
 	switch {
 	case b.Codec() == want.bits:
-	case fixed:
+	case topicLevel:
 		t.NoteOnce("the broker does not apply the codec set in compression.type")
 	default:
 		t.ExpectAs(harness.Should, false, p, b.Base, fmt.Sprintf("codec %d (%s), as produced", want.bits, want.name), fmt.Sprintf("codec %d", b.Codec()))
@@ -126,10 +126,10 @@ type sentBatch struct {
 	base int64
 }
 
-// trySent produces n records and returns the batch for later comparison. It
+// tryProduce produces n records and returns the batch for later comparison. It
 // first adds the partition to the transaction if the transaction version
 // requires that.
-func trySent(w *harness.Producer, p model.Partition, n int) (sentBatch, harness.Response) {
+func tryProduce(w *harness.Producer, p model.Partition, n int) (sentBatch, harness.Response) {
 	if w.Transactional() && w.TxnVersion < harness.TV2 && !w.Added[p] {
 		w.AddPartitions(p)
 	}
@@ -142,9 +142,9 @@ func (s sentBatch) String() string {
 	return fmt.Sprintf("%d records of pid %d/%d, transactional %v", len(s.Values), s.ProducerID, s.Epoch, s.Transactional)
 }
 
-// changed describes the first difference between s and the fetched records, or
+// diff describes the first difference between s and the fetched records, or
 // returns "" if they match.
-func (s sentBatch) changed(at map[int64]placed) string {
+func (s sentBatch) diff(at map[int64]fetchedRecord) string {
 	for i, value := range s.Values {
 		offset := s.base + int64(i)
 		switch r := at[offset]; {
@@ -155,55 +155,55 @@ func (s sentBatch) changed(at map[int64]placed) string {
 		case r.batch.ProducerID != s.ProducerID || r.batch.Epoch != s.Epoch || r.batch.Transactional() != s.Transactional || r.batch.Control():
 			return harness.FormatBatch(r.batch)
 		case !bytes.Equal(r.value, value):
-			return fmt.Sprintf("the value %q at offset %d instead of %q", shortened(r.value), offset, shortened(value))
+			return fmt.Sprintf("the value %q at offset %d instead of %q", truncateValue(r.value), offset, truncateValue(value))
 		}
 	}
 	return ""
 }
 
-// shortened truncates a record value for use in a finding.
-func shortened(value []byte) []byte { return value[:min(len(value), 60)] }
+// truncateValue truncates a record value for use in a finding.
+func truncateValue(value []byte) []byte { return value[:min(len(value), 60)] }
 
-// placed is the record fetched at one offset.
-type placed struct {
+// fetchedRecord is the record fetched at one offset.
+type fetchedRecord struct {
 	batch *model.Batch
 	value []byte
 	err   error // set if the batch's records cannot be decoded
 }
 
-// placesOf indexes the records of batches by offset. An undecodable batch is
+// indexByOffset indexes the records of batches by offset. An undecodable batch is
 // indexed only at its base offset and at the produced offsets in its range,
 // because its header may span billions of offsets.
-func placesOf(batches []model.Batch, sent []sentBatch) map[int64]placed {
-	out := map[int64]placed{}
+func indexByOffset(batches []model.Batch, sent []sentBatch) map[int64]fetchedRecord {
+	out := map[int64]fetchedRecord{}
 	for i := range batches {
 		b := &batches[i]
 		records, err := b.Records()
 		if err != nil {
-			noteUnreadable(out, b, sent, err)
+			indexUndecodable(out, b, sent, err)
 			continue
 		}
 		for _, r := range records {
-			out[r.Offset] = placed{batch: b, value: r.Value}
+			out[r.Offset] = fetchedRecord{batch: b, value: r.Value}
 		}
 	}
 	return out
 }
 
-func noteUnreadable(at map[int64]placed, b *model.Batch, sent []sentBatch, err error) {
-	at[b.Base] = placed{batch: b, err: err}
+func indexUndecodable(at map[int64]fetchedRecord, b *model.Batch, sent []sentBatch, err error) {
+	at[b.Base] = fetchedRecord{batch: b, err: err}
 	for _, s := range sent {
 		for i := range s.Values {
 			if offset := s.base + int64(i); b.Base <= offset && offset <= b.Last {
-				at[offset] = placed{batch: b, err: err}
+				at[offset] = fetchedRecord{batch: b, err: err}
 			}
 		}
 	}
 }
 
 // wantAsSent asserts that s is stored unchanged at its acknowledged offset.
-func wantAsSent(t *harness.T, p model.Partition, s sentBatch, what string, at map[int64]placed) {
-	observed := s.changed(at)
+func wantAsSent(t *harness.T, p model.Partition, s sentBatch, what string, at map[int64]fetchedRecord) {
+	observed := s.diff(at)
 	if observed == "" {
 		return
 	}
@@ -227,20 +227,20 @@ func batchAt(batches []model.Batch, base int64) *model.Batch {
 
 // Parameters of P-11.
 const (
-	acknowledged = 200
-	perEnd       = 20 // batches between EndTxn requests
+	ackedBatches     = 200
+	batchesPerEndTxn = 20 // batches between EndTxn requests
 )
 
 // acknowledgedOffsets implements P-11.
 func acknowledgedOffsets(t *harness.T) {
 	p := t.NewPartition()
 	sent, ok := writeAcknowledged(t, p)
-	t.Precondition(len(sent) == acknowledged || !ok, "%d batches were acknowledged", len(sent))
+	t.Precondition(len(sent) == ackedBatches || !ok, "%d batches were acknowledged", len(sent))
 	if !ok {
 		return
 	}
 	t.TryWaitStable(p)
-	at := placesOf(harness.BatchesOf(t.FetchRange(p, 0, t.HighWatermark(p), harness.FetchSpec{Isolation: model.ReadUncommitted})), sent)
+	at := indexByOffset(harness.BatchesOf(t.FetchRange(p, 0, t.HighWatermark(p), harness.FetchSpec{Isolation: model.ReadUncommitted})), sent)
 	for _, s := range sent {
 		wantAsSent(t, p, s, "acknowledged", at)
 	}
@@ -251,9 +251,9 @@ func acknowledgedOffsets(t *harness.T) {
 func writeAcknowledged(t *harness.T, p model.Partition) (sent []sentBatch, ok bool) {
 	ws := []*harness.Producer{t.NewProducer(), t.NewProducer(), t.NewProducer()}
 	next := int64(0)
-	for k := range acknowledged {
+	for k := range ackedBatches {
 		w := ws[t.Rand.IntN(len(ws))]
-		b, r := trySent(w, p, 1+t.Rand.IntN(3))
+		b, r := tryProduce(w, p, 1+t.Rand.IntN(3))
 		if !r.OK() {
 			r.Stop(t, "Produce to "+p.String())
 		}
@@ -262,7 +262,7 @@ func writeAcknowledged(t *harness.T, p model.Partition) (sent []sentBatch, ok bo
 			return sent, false
 		}
 		next = b.base + int64(len(b.Values))
-		if (k+1)%perEnd == 0 {
+		if (k+1)%batchesPerEndTxn == 0 {
 			w.Finish(t.Rand.IntN(2) == 0)
 		}
 	}

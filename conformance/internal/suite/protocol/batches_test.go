@@ -22,8 +22,8 @@ func TestUndecodableBatchIndexIsBounded(t *testing.T) {
 		{model.ProduceBatch{Values: [][]byte{[]byte("before")}}, 2},
 		{model.ProduceBatch{Values: [][]byte{[]byte("a"), []byte("b")}}, 1 << 20},
 	}
-	at := placesOf(batches, sent)
+	at := indexByOffset(batches, sent)
 	require.ElementsMatch(t, []int64{3, 1 << 20, 1<<20 + 1}, slices.Collect(maps.Keys(at)))
-	require.Contains(t, sent[0].changed(at), "no record at offset 2")
-	require.Contains(t, sent[1].changed(at), "undecodable records at offset 1048576")
+	require.Contains(t, sent[0].diff(at), "no record at offset 2")
+	require.Contains(t, sent[1].diff(at), "undecodable records at offset 1048576")
 }

@@ -44,12 +44,12 @@ func incrementalSession(t *harness.T) {
 		}
 	}
 	wantInSession(t, s, idle, 2)
-	wantSessionIsLog(t, s, busy)
-	wantSessionIsLog(t, s, idle)
+	wantSessionMatchesLog(t, s, busy)
+	wantSessionMatchesLog(t, s, idle)
 	l := t.ReadLog(busy)
 	t.Precondition(len(l.Transactions) == sessionRounds && s.rounds >= sessionRounds/2, "%d transactions and %d non-empty incremental responses", len(l.Transactions), s.rounds)
 	wantForgotten(t, s, busy, idle)
-	wantOldEpochRefused(t, s)
+	wantStaleEpochRejected(t, s)
 }
 
 // wantInSession asserts that the session's position in p reaches offset.
@@ -59,15 +59,15 @@ func wantInSession(t *harness.T, s *session, p model.Partition, offset int64) bo
 		"no batches, although sessionless fetches return them")
 }
 
-// wantSessionIsLog asserts that the batches fetched in the session match the log.
-func wantSessionIsLog(t *harness.T, s *session, p model.Partition) {
+// wantSessionMatchesLog asserts that the batches fetched in the session match the log.
+func wantSessionMatchesLog(t *harness.T, s *session, p model.Partition) {
 	l := t.ReadLog(p)
-	t.WantBatches(l, l.LSO(), s.isolation, "read in a session", harness.BatchesOf(s.answers[p]))
+	t.WantBatches(l, l.LSO(), s.isolation, "read in a session", harness.BatchesOf(s.responses[p]))
 	want, err := l.VisibleOffsets(0, l.LSO())
 	if err != nil {
 		t.Inconclusivef("reading the log of %s: %v", p, err)
 	}
-	t.WantOffsets(p, "delivered in a session", deliveredIn(t, s.answers[p]), want)
+	t.WantOffsets(p, "delivered in a session", deliveredOffsets(t, s.responses[p]), want)
 }
 
 // wantForgotten removes idle from the session and asserts that later responses
@@ -81,9 +81,9 @@ func wantForgotten(t *harness.T, s *session, busy, idle model.Partition) {
 	wantInSession(t, s, busy, t.HighWatermark(busy))
 }
 
-// wantOldEpochRefused asserts that the broker rejects a stale session epoch, so
+// wantStaleEpochRejected asserts that the broker rejects a stale session epoch, so
 // that a duplicate or delayed request is not mistaken for the next one.
-func wantOldEpochRefused(t *harness.T, s *session) {
+func wantStaleEpochRejected(t *harness.T, s *session) {
 	if s.epoch < 3 {
 		return
 	}
@@ -102,24 +102,24 @@ type session struct {
 	isolation  int8
 	partitions []model.Partition
 	position   map[model.Partition]int64
-	answers    map[model.Partition][]harness.FetchResult // non-empty responses only
+	responses  map[model.Partition][]harness.FetchResult // non-empty responses only
 
-	id, epoch int32 // epoch 0 makes the next request a full fetch
-	told      map[model.Partition]int64
-	epochs    map[model.Partition]int32 // leader epochs last sent
-	forgotten []model.Partition         // partitions to remove in the next request
-	restarts  int
-	rounds    int // number of non-empty incremental responses
+	id, epoch   int32 // epoch 0 makes the next request a full fetch
+	sentOffsets map[model.Partition]int64
+	epochs      map[model.Partition]int32 // leader epochs last sent
+	forgotten   []model.Partition         // partitions to remove in the next request
+	restarts    int
+	rounds      int // number of non-empty incremental responses
 }
 
-// sessionRestarts limits how often a session is re-created. A broker may evict a
+// maxSessionRestarts limits how often a session is re-created. A broker may evict a
 // session whenever its cache is full.
-const sessionRestarts = 10
+const maxSessionRestarts = 10
 
 func openSession(t *harness.T, isolation int8, ps ...model.Partition) *session {
 	s := &session{
 		t: t, isolation: isolation, partitions: slices.Clone(ps),
-		position: map[model.Partition]int64{}, answers: map[model.Partition][]harness.FetchResult{}, told: map[model.Partition]int64{},
+		position: map[model.Partition]int64{}, responses: map[model.Partition][]harness.FetchResult{}, sentOffsets: map[model.Partition]int64{},
 		epochs: map[model.Partition]int32{},
 	}
 	for _, p := range ps {
@@ -137,8 +137,8 @@ func (s *session) request() *kmsg.FetchRequest {
 	blank := topic.Partitions[0]
 	topic.Partitions = nil
 	for _, p := range s.partitions {
-		told, ok := s.told[p]
-		if epoch := s.t.LeaderEpoch(p); s.epoch == 0 || !ok || told != s.position[p] || epoch != s.epochs[p] {
+		sent, ok := s.sentOffsets[p]
+		if epoch := s.t.LeaderEpoch(p); s.epoch == 0 || !ok || sent != s.position[p] || epoch != s.epochs[p] {
 			s.epochs[p] = epoch
 			blank.Partition, blank.FetchOffset, blank.CurrentLeaderEpoch = p.Index, s.position[p], epoch
 			topic.Partitions = append(topic.Partitions, blank)
@@ -170,7 +170,7 @@ func (s *session) next() {
 		}
 		resp := e.Response.(*kmsg.FetchResponse)
 		if resp.ErrorCode != 0 {
-			s.failed(resp.ErrorCode)
+			s.handleError(resp.ErrorCode)
 			continue
 		}
 		full := s.epoch == 0
@@ -186,7 +186,7 @@ func (s *session) next() {
 		}
 		for i := range resp.Topics {
 			for k := range resp.Topics[i].Partitions {
-				s.take(e, &resp.Topics[i].Partitions[k], quiet)
+				s.handlePartition(e, &resp.Topics[i].Partitions[k], quiet)
 			}
 		}
 		return
@@ -197,7 +197,7 @@ func (s *session) next() {
 // closed it.
 func (s *session) advance(id int32) {
 	for _, p := range s.partitions {
-		s.told[p] = s.position[p]
+		s.sentOffsets[p] = s.position[p]
 	}
 	s.forgotten = nil
 	if id == 0 {
@@ -207,9 +207,9 @@ func (s *session) advance(id int32) {
 	s.id, s.epoch = id, s.epoch+1
 }
 
-// failed restarts the session after a session error or a retriable error. Any
+// handleError restarts the session after a session error or a retriable error. Any
 // other error stops the scenario.
-func (s *session) failed(code int16) {
+func (s *session) handleError(code int16) {
 	switch {
 	case code == kerr.FetchSessionIDNotFound.Code:
 		s.restart(0)
@@ -223,13 +223,13 @@ func (s *session) failed(code int16) {
 
 func (s *session) restart(id int32) {
 	s.id, s.epoch = id, 0
-	if s.restarts++; s.restarts > sessionRestarts {
+	if s.restarts++; s.restarts > maxSessionRestarts {
 		s.t.Inconclusivef("the fetch session had to be restarted %d times", s.restarts)
 	}
 }
 
-// take processes one partition of a Fetch response.
-func (s *session) take(e *wire.Exchange, rp *kmsg.FetchResponseTopicPartition, quiet func(model.Partition) bool) {
+// handlePartition processes one partition of a Fetch response.
+func (s *session) handlePartition(e *wire.Exchange, rp *kmsg.FetchResponseTopicPartition, quiet func(model.Partition) bool) {
 	t := s.t
 	at := slices.IndexFunc(s.partitions, func(p model.Partition) bool { return p.Index == rp.Partition })
 	if at < 0 {
@@ -256,7 +256,7 @@ func (s *session) take(e *wire.Exchange, rp *kmsg.FetchResponseTopicPartition, q
 		if e.Request.(*kmsg.FetchRequest).SessionEpoch > 0 {
 			s.rounds++
 		}
-		s.answers[p] = append(s.answers[p], a)
+		s.responses[p] = append(s.responses[p], a)
 		s.position[p] = a.End()
 	}
 }
@@ -277,5 +277,5 @@ func (s *session) readTo(p model.Partition, offset int64) bool {
 func (s *session) forget(p model.Partition) {
 	s.partitions = slices.DeleteFunc(s.partitions, func(q model.Partition) bool { return q == p })
 	s.forgotten = append(s.forgotten, p)
-	delete(s.told, p)
+	delete(s.sentOffsets, p)
 }

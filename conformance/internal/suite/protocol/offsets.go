@@ -14,9 +14,9 @@ import (
 // uncommittedHasNoList implements P-02.
 func uncommittedHasNoList(t *harness.T) {
 	l := t.WriteInterleavedLog()
-	answers := t.FetchRange(l.Partition, 0, 6, harness.FetchSpec{Isolation: model.ReadUncommitted})
-	t.WantBatches(t.ReadLog(l.Partition), 6, model.ReadUncommitted, "read", harness.BatchesOf(answers))
-	for _, a := range answers {
+	responses := t.FetchRange(l.Partition, 0, 6, harness.FetchSpec{Isolation: model.ReadUncommitted})
+	t.WantBatches(t.ReadLog(l.Partition), 6, model.ReadUncommitted, "read", harness.BatchesOf(responses))
+	for _, a := range responses {
 		t.WantHighWatermark(a, 6)
 		t.Expect(len(a.AbortedTxns) == 0, l.Partition, a.FetchOffset, a.DescribeRequest()+": no aborted transactions", "aborted "+model.FormatAbortedTxns(a.AbortedTxns))
 		if !a.AbortedTxnsNull && len(a.AbortedTxns) == 0 {
@@ -53,15 +53,15 @@ func midBatchOffset(t *harness.T) {
 	for _, isolation := range []int8{model.ReadCommitted, model.ReadUncommitted} {
 		for from := range int64(10) {
 			spec := harness.FetchSpec{Isolation: isolation}
-			answers := t.FetchRangeMidBatch(p, 0, from, 22, spec)
-			a := answers[0]
+			responses := t.FetchRangeMidBatch(p, 0, from, 22, spec)
+			a := responses[0]
 			first := &a.Batches[0]
 			expected := fmt.Sprintf("%s: begins with the batch that contains the fetch offset", a.DescribeRequest())
 			t.Expect(first.Base <= from && from <= first.Last, p, from, expected, harness.FormatBatch(first))
 			whole := &l.Batches[l.Search(from)]
 			t.ExpectAs(harness.Should, harness.SameBatch(first, whole), p, from, a.DescribeRequest()+": begins with "+harness.FormatBatch(whole), harness.FormatBatch(first))
 			want := append(harness.OffsetRange(from, 10), harness.OffsetRange(11, 21)...)
-			t.WantOffsets(p, fmt.Sprintf("delivered at isolation level %d from offset %d", isolation, from), deliveredIn(t, answers), want)
+			t.WantOffsets(p, fmt.Sprintf("delivered at isolation level %d from offset %d", isolation, from), deliveredOffsets(t, responses), want)
 		}
 	}
 }
@@ -81,16 +81,16 @@ func boundaryOffsets(t *harness.T) {
 		t.Precondition(true, "") // the transaction is open; skip the slow remaining checks
 		return
 	}
-	wantOutside(t, t.FetchCommitted(p, 6))
-	wantOutside(t, t.FetchUncommitted(p, 6))
+	wantOutOfRange(t, t.FetchCommitted(p, 6))
+	wantOutOfRange(t, t.FetchUncommitted(p, 6))
 	t.DeleteRecords(p, 1)
 	start := t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)
 	t.Precondition(start == 1, "the earliest offset of %s is %d", p, start)
 	if start != 1 {
 		return
 	}
-	wantOutside(t, t.FetchCommitted(p, 0))
-	wantOutside(t, t.FetchUncommitted(p, 0))
+	wantOutOfRange(t, t.FetchCommitted(p, 0))
+	wantOutOfRange(t, t.FetchUncommitted(p, 0))
 	for _, a := range t.FetchRange(p, 1, 2, harness.FetchSpec{Isolation: model.ReadCommitted}) {
 		t.WantBatchesUpTo(a, 2)
 	}
@@ -102,8 +102,8 @@ func wantNoData(t *harness.T, a harness.FetchResult) bool {
 	return t.WantNoError(a) && t.Expect(len(a.Batches) == 0, a.Partition, a.FetchOffset, a.DescribeRequest()+": no data", fmt.Sprintf("data up to %d", a.End()))
 }
 
-// wantOutside asserts that a response has the error OFFSET_OUT_OF_RANGE.
-func wantOutside(t *harness.T, a harness.FetchResult) {
+// wantOutOfRange asserts that a response has the error OFFSET_OUT_OF_RANGE.
+func wantOutOfRange(t *harness.T, a harness.FetchResult) {
 	class := t.Case.Class
 	if a.ErrorCode != 0 {
 		class = harness.Should // a different error code is only a warning
@@ -120,10 +120,10 @@ func uncommittedShowsAll(t *harness.T) {
 	w.Write(p, 2)
 	id := w.ID
 	w.EndTxn(false)
-	over := t.TryWaitStable(p)
+	stable := t.TryWaitStable(p)
 	high := t.HighWatermark(p)
-	t.Precondition(over && high > 3, "the LSO of %s reached the high watermark: %v; the high watermark is %d", p, over, high)
-	if !over || high < 3 {
+	t.Precondition(stable && high > 3, "the LSO of %s reached the high watermark: %v; the high watermark is %d", p, stable, high)
+	if !stable || high < 3 {
 		return
 	}
 	records, markers := 0, 0

@@ -82,7 +82,7 @@ var Cases = []*harness.Case{
 		Consequence:  "consumers deliver aborted records in one partition and drop committed records in another",
 		Precondition: "one producer aborted in two of three partitions, at different offsets",
 		Log:          "p0: 0..6 plain | 7 aborted | 8 abort; p1: 0 committed | 1 commit; p2: 0 aborted | 1 abort",
-		Run:          listsOfPartitions,
+		Run:          multiPartitionAbortedTxns,
 	},
 	{
 		ID: "P-09", Name: "one-byte-walk", Class: harness.Must, Profile: harness.Standard, Typical: 3 * time.Second, Limit: 5 * time.Minute,

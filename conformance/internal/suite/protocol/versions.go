@@ -11,9 +11,9 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// toldKeys lists the APIs whose versions P-01 reports. They determine which
+// reportedAPIs lists the APIs whose versions P-01 reports. They determine which
 // scenarios can run.
-var toldKeys = []kmsg.Key{
+var reportedAPIs = []kmsg.Key{
 	kmsg.Produce, kmsg.Fetch, kmsg.ListOffsets, kmsg.OffsetFetch, kmsg.InitProducerID, kmsg.AddPartitionsToTxn,
 	kmsg.AddOffsetsToTxn, kmsg.EndTxn, kmsg.WriteTxnMarkers, kmsg.TxnOffsetCommit, kmsg.DeleteRecords,
 	kmsg.DescribeProducers, kmsg.DescribeTransactions, kmsg.ListTransactions,
@@ -24,20 +24,20 @@ func capabilities(t *harness.T) {
 	f := t.Features()
 	t.Precondition(len(f.Brokers) > 0, "no broker")
 	t.Notef("%d brokers, transactions up to %s (transaction.version %d)", len(f.Brokers), harness.NewestTxnVersion(f), f.Versions.TransactionVersion())
-	for _, key := range toldKeys {
+	for _, key := range reportedAPIs {
 		t.Notef("%s: %s", key.Name(), f.Versions.Describe(int16(key)))
 	}
-	limits(t)
+	noteBrokerConfigs(t)
 }
 
-// toldLimits lists the broker configs that constrain the scenarios.
-var toldLimits = []string{
+// reportedConfigs lists the broker configs that constrain the scenarios.
+var reportedConfigs = []string{
 	"transaction.max.timeout.ms", "transaction.abort.timed.out.transaction.cleanup.interval.ms", "transactional.id.expiration.ms",
 	"transaction.partition.verification.enable", "message.max.bytes", "log.segment.bytes", "replica.lag.time.max.ms",
 }
 
-// limits adds notes with the first broker's reportedConfigs, if they can be read.
-func limits(t *harness.T) {
+// noteBrokerConfigs adds notes with the first broker's reportedConfigs, if they can be read.
+func noteBrokerConfigs(t *harness.T) {
 	if len(t.Features().Brokers) == 0 || !t.Features().Supports(kmsg.DescribeConfigs, 0) {
 		t.Notef("cannot read broker configs: DescribeConfigs is not supported")
 		return
@@ -59,15 +59,15 @@ func limits(t *harness.T) {
 			t.Notef("cannot read broker configs: %s", wire.ErrorName(r.ErrorCode))
 		}
 		for _, c := range r.Configs {
-			if slices.Contains(toldLimits, c.Name) && c.Value != nil {
+			if slices.Contains(reportedConfigs, c.Name) && c.Value != nil {
 				t.Notef("%s=%s", c.Name, *c.Value)
 			}
 		}
 	}
 }
 
-// newestAsked is the ApiVersions version that a new connection tries first.
-const newestAsked = 4
+// initialAPIVersionsVersion is the ApiVersions version that a new connection tries first.
+const initialAPIVersionsVersion = 4
 
 // versionFallback implements P-16.
 func versionFallback(t *harness.T) {
@@ -76,10 +76,10 @@ func versionFallback(t *harness.T) {
 		t.InconclusiveCausef(harness.CauseOfError(err), "connecting: %v", err)
 	}
 	t.Precondition(true, "")
-	asked := min(conn.Versions().RequestVersion, t.Features().Versions.RequestVersion)
-	t.Notef("the brokers respond to ApiVersions v%d", asked)
-	if asked < newestAsked {
-		t.Notef("ApiVersions above v%d (tried up to v%d) fails with a closed connection or a malformed response", asked, newestAsked)
+	version := min(conn.Versions().RequestVersion, t.Features().Versions.RequestVersion)
+	t.Notef("the brokers respond to ApiVersions v%d", version)
+	if version < initialAPIVersionsVersion {
+		t.Notef("ApiVersions above v%d (tried up to v%d) fails with a closed connection or a malformed response", version, initialAPIVersionsVersion)
 	}
 }
 
@@ -96,14 +96,14 @@ func versionSweep(t *harness.T) {
 		sweepFetch(t, l, log, version)
 	}
 	for version := range sharedVersions(t, kmsg.ListOffsets, 2, harness.AnyVersion) {
-		sweepList(t, l.Partition, version)
+		sweepListOffsets(t, l.Partition, version)
 	}
 	w.Commit()
 }
 
-// sweepList checks the earliest and latest offsets of the P-06 log with one
+// sweepListOffsets checks the earliest and latest offsets of the P-06 log with one
 // ListOffsets version.
-func sweepList(t *harness.T, p model.Partition, version int16) {
+func sweepListOffsets(t *harness.T, p model.Partition, version int16) {
 	for _, want := range []struct {
 		isolation       int8
 		timestamp, want int64
@@ -113,7 +113,7 @@ func sweepList(t *harness.T, p model.Partition, version int16) {
 		{model.ReadUncommitted, harness.EarliestTimestamp, 0},
 		{model.ReadCommitted, harness.EarliestTimestamp, 0},
 	} {
-		got := listedIfEver(t, p, want.isolation, want.timestamp, version)
+		got := listOffsetWithRetry(t, p, want.isolation, want.timestamp, version)
 		ok := t.Expect(got.OK() && got.Offset == want.want, p, got.Offset,
 			fmt.Sprintf("ListOffsets v%d, isolation level %d, timestamp %d: %d", version, want.isolation, want.timestamp, want.want), got.String())
 		if !ok && !got.OK() {
@@ -122,21 +122,21 @@ func sweepList(t *harness.T, p model.Partition, version int16) {
 	}
 }
 
-// listedIfEver sends ListOffsets at the given version. It returns an error
+// listOffsetWithRetry sends ListOffsets at the given version. It returns an error
 // result only if that version fails on every attempt while the newest version
 // succeeds. A transient error makes the scenario inconclusive.
-func listedIfEver(t *harness.T, p model.Partition, isolation int8, timestamp int64, version int16) (a harness.ListOffsetsResult) {
-	refused := ""
+func listOffsetWithRetry(t *harness.T, p model.Partition, isolation int8, timestamp int64, version int16) (a harness.ListOffsetsResult) {
+	lastErr := ""
 	for range harness.MaxLaggingFetches {
 		if a = t.TryListOffset(p, isolation, timestamp, version); a.OK() {
 			break
 		}
-		refused = a.String()
+		lastErr = a.String()
 		t.ListOffset(p, isolation, timestamp)
 		t.Sleep(wire.RetryBackoff, "an offset of "+p.String())
 	}
-	if a.OK() && refused != "" {
-		t.Inconclusivef("ListOffsets for %s at v%d returned %s, then succeeded on retry", p, version, refused)
+	if a.OK() && lastErr != "" {
+		t.Inconclusivef("ListOffsets for %s at v%d returned %s, then succeeded on retry", p, version, lastErr)
 	}
 	return a
 }
@@ -171,5 +171,5 @@ func sweepFetch(t *harness.T, l harness.InterleavedLog, log *model.Log, version 
 		want = nil // the broker filters out aborted batches
 	}
 	t.Expect(slices.Equal(got, want), l.Partition, 2, how+": aborted "+model.FormatAbortedTxns(want), "aborted "+model.FormatAbortedTxns(got))
-	t.WantOffsets(l.Partition, how+" at read_committed: delivered", deliveredIn(t, stable), []int64{0, 1, 3})
+	t.WantOffsets(l.Partition, how+" at read_committed: delivered", deliveredOffsets(t, stable), []int64{0, 1, 3})
 }
