@@ -9,78 +9,80 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Cases are the scenarios of family C: readers, judged beside the cluster. A reader that does not get what
-// the log has is at fault, unless the cluster's answers are wrong; then the
-// finding is about the cluster.
+// Cases lists the scenarios of family C. If a consumer's records differ from the
+// log, the finding is attributed to the consumer, or to the cluster if its
+// responses were incorrect.
 var Cases = []*harness.Case{
 	{
 		ID: "C-01", Name: "three-way-compare", Class: harness.Must, Profile: harness.Smoke, Typical: 4 * time.Second, Limit: 3 * time.Minute,
-		Requirement:  "a reader at read_committed hands out exactly the committed records of the log, in order, with their bytes",
-		Consequence:  "applications work on aborted records, or never see committed ones",
-		Precondition: "the logs hold committed, aborted and open transactions",
-		Log:          "one partition for each of: overlapping runs, one producer with many ends, codecs, an open tail, an aborted tail, empty registrations, several partitions, markers in a later answer, null keys and values",
-		KnownBugs:    "brod 659 (an aborted transaction between two committed ones), librdkafka 3020 (aborted and compressed), kafka-go 1332 (the list ignored)",
-		Requires:     []harness.Prerequisite{harness.RequiresConsumer},
-		Run:          func(t *harness.T) { compareEverywhere(t, model.ReadCommitted) },
+		Requirement:  "a read_committed consumer returns exactly the committed records of the log, in order and unmodified",
+		Consequence:  "applications process aborted records or miss committed records",
+		Precondition: "the logs contain committed, aborted and open transactions",
+		Log: "a separate log for each of: interleaved transactions, many transactions of one producer, codecs, an open tail, an " +
+			"aborted tail, empty transactions, several partitions, markers in a later response, null keys and values",
+		KnownBugs: "brod 659 (an aborted transaction between two committed ones), librdkafka 3020 " +
+			"(compressed aborted batches), kafka-go 1332 (aborted transactions ignored)",
+		Requires: []harness.Prerequisite{harness.RequiresConsumer},
+		Run:      func(t *harness.T) { compareEverywhere(t, model.ReadCommitted) },
 	},
 	{
 		ID: "C-02", Name: "iso0-compare", Class: harness.Must, Profile: harness.Standard, Typical: 4 * time.Second, Limit: 3 * time.Minute,
-		Requirement:  "a reader at read_uncommitted hands out every record of the log and no marker, in order, with their bytes",
-		Consequence:  "tools that look at the whole log miss records, or take markers for records",
-		Precondition: "the logs hold committed, aborted and open transactions",
-		Log:          "as C-01",
-		KnownBugs:    "kafka-go 659: markers handed out as records",
+		Requirement:  "a read_uncommitted consumer returns every data record of the log, in order and unmodified, and no markers",
+		Consequence:  "tools that read the whole log miss records or treat markers as records",
+		Precondition: "the logs contain committed, aborted and open transactions",
+		Log:          "as in C-01",
+		KnownBugs:    "kafka-go 659: markers were returned as records",
 		Requires:     []harness.Prerequisite{harness.RequiresConsumer},
 		Run:          func(t *harness.T) { compareEverywhere(t, model.ReadUncommitted) },
 	},
 	{
 		ID: "C-03", Name: "seek-everywhere", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, Limit: 5 * time.Minute,
-		Requirement:  "a reader that begins at any offset hands out the same records from there on",
-		Consequence:  "a restart or a seek loses records, or hands out aborted ones",
-		Precondition: "300 offsets with committed and aborted transactions of several batches",
-		Log:          "random: three producers whose transactions overlap, and plain records",
-		KnownBugs:    "platformatic/kafka 391, which crashed where reading was resumed at an abort marker",
+		Requirement:  "a consumer that starts at any offset returns exactly the committed records at or after that offset",
+		Consequence:  "after a restart or a seek, the consumer loses records or returns aborted records",
+		Precondition: "the log spans 300 offsets, with committed and aborted multi-batch transactions",
+		Log:          "random: interleaved transactions of three producers, and non-transactional records",
+		KnownBugs:    "platformatic/kafka 391: crashed when resuming at an abort marker",
 		TxnVersions:  harness.NewestTV,
 		Requires:     []harness.Prerequisite{harness.RequiresConsumer},
 		Run:          seekEverywhere,
 	},
 	{
 		ID: "C-04", Name: "lag-and-end", Class: harness.Should, Profile: harness.Standard, Typical: time.Second, Limit: 2 * time.Minute,
-		Requirement:  "a reader's end offset is the last stable offset, its position passes what it never hands out, and its lag is the difference",
-		Consequence:  "lag never reaches zero, or is zero while there is something to read",
-		Precondition: "a transaction was open behind an aborted one",
+		Requirement:  "a consumer's end offset is the LSO, its position advances past markers and aborted records, and its lag is the end offset minus the position",
+		Consequence:  "lag never reaches zero, or is zero while records remain unread",
+		Precondition: "an open transaction followed an aborted transaction",
 		Log:          "0..1 committed | 2 commit | 3..5 aborted | 6 abort | 7 open | 8 plain",
-		KnownBugs:    "librdkafka 2539: lag stays at 1, the marker",
+		KnownBugs:    "librdkafka 2539: lag stays at 1 because of the marker",
 		TxnVersions:  harness.NewestTV,
 		Requires:     []harness.Prerequisite{harness.RequiresConsumer, needTelling},
 		Run:          lagAndEnd,
 	},
 	{
 		ID: "C-05", Name: "start-at-marker", Class: harness.Must, Profile: harness.Standard, Typical: time.Second, Limit: 2 * time.Minute,
-		Requirement:  "a reader that begins at a marker goes on with the next committed record",
-		Consequence:  "a group whose commit passed a record but not the marker behind it cannot go on",
-		Precondition: "the log has a commit marker, and an abort marker",
-		Log:          "0 committed | 1 commit | 2 aborted | 3 abort | 4 abort of nothing | 5 plain | 6 committed | 7 commit",
-		KnownBugs:    "platformatic/kafka 391 (crashed at an abort marker), kafkajs 403 (never left the last marker)",
+		Requirement:  "a consumer that starts at a marker continues with the next committed record",
+		Consequence:  "a consumer group whose committed offset points at a marker makes no progress",
+		Precondition: "the log contains a commit marker and an abort marker",
+		Log:          "0 committed | 1 commit | 2 aborted | 3 abort | 4 abort of an empty transaction | 5 plain | 6 committed | 7 commit",
+		KnownBugs:    "platformatic/kafka 391 (crashed at an abort marker), kafkajs 403 (never advanced past the last marker)",
 		Requires:     []harness.Prerequisite{harness.RequiresConsumer},
 		Run:          startAtMarker,
 	},
 	{
 		ID: "C-06", Name: "progress-watchdog", Class: harness.Live, Profile: harness.Standard, Typical: 3 * time.Second, Limit: 3 * time.Minute,
-		Requirement:  "a reader below the last stable offset never stands still for 10 s",
-		Consequence:  "a partition is not read any more, and nothing says so",
-		Precondition: "records were committed behind many markers, and more while the reader waited at the end",
+		Requirement:  "a consumer positioned below the LSO never stalls for 10 s",
+		Consequence:  "consumption of a partition stops without an error",
+		Precondition: "records were committed after many markers, and again while the consumer waited at the end of the log",
 		Log:          "0 plain | 40 aborted transactions | plain, and then one transaction after another",
-		KnownBugs:    "kafkajs 1257 and Sarama before June 2018, which did not move over answers without a record for them",
+		KnownBugs:    "kafkajs 1257, and Sarama before June 2018: the position did not advance past a response with no visible records",
 		Exclusive:    true,
 		Requires:     []harness.Prerequisite{harness.RequiresConsumer},
 		Run:          progressWatchdog,
 	},
 	{
 		ID: "C-07", Name: "leniency", Class: harness.Info, Profile: harness.Standard, Typical: time.Second,
-		Requirement:  "what readers make of answers that are wrong in a known way",
-		Consequence:  "none: it tells which faults of a broker a reader forgives",
-		Precondition: "a right answer with committed and aborted runs was recorded",
+		Requirement:  "reports how consumers handle known kinds of incorrect Fetch response",
+		Consequence:  "none; the result shows which broker faults a consumer tolerates",
+		Precondition: "a correct Fetch response with committed and aborted transactions was recorded",
 		TxnVersions:  harness.NewestTV,
 		Requires:     []harness.Prerequisite{harness.RequiresConsumer},
 		Run:          leniency,
@@ -89,15 +91,17 @@ var Cases = []*harness.Case{
 		ID: "C-08", Name: "self-audit", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, Limit: 2 * time.Minute,
 		Requirement:  harness.AnomalyRequirement,
 		Consequence:  harness.AnomalyConsequence,
-		Precondition: "the markers of aborted transactions came after data of others, and after megabytes",
-		Log:          "one producer with 20 transactions, each ended otherwise than the one before, beside one that stays open for all of them; then markers in a later answer than their data",
-		Requires:     []harness.Prerequisite{harness.RequiresConsumer},
-		Run:          selfAudit,
+		Precondition: "abort markers were separated from their records by other producers' records and by megabytes of data",
+		Log: "one producer alternately commits and aborts 20 transactions while another keeps a " +
+			"transaction open; then markers in a later response than their records",
+		Requires: []harness.Prerequisite{harness.RequiresConsumer},
+		Run:      selfAudit,
 	},
 }
 
-// compareEverywhere compares the readers on every layout: while transactions
-// are open, and when all are ended and a plain record closes the log.
+// compareEverywhere runs C-01 or C-02. It checks the consumers against every log
+// layout, first while transactions are open, then after all have ended and a
+// non-transactional record has been appended.
 func compareEverywhere(t *harness.T, isolation int8) {
 	ps := t.NewPartitions(partitionsOf(readerLogs))
 	seen := map[model.TxnOutcome]bool{}
@@ -122,7 +126,7 @@ func compareEverywhere(t *harness.T, isolation int8) {
 			compare(p)
 		}
 	}
-	t.Precondition(seen[model.Committed] && seen[model.Aborted] && seen[model.Open], "the logs do not show committed, aborted and open transactions")
+	t.Precondition(seen[model.Committed] && seen[model.Aborted] && seen[model.Open], "the logs lack a committed, an aborted or an open transaction")
 }
 
 func partitionsOf(logs []readerLog) int32 {

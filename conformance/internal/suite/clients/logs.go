@@ -10,15 +10,16 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// readerLog is one layout of a log that readers get wrong.
+// readerLog is a log layout that consumers tend to mishandle.
 type readerLog struct {
 	partitions int
-	// write writes the log. Where that leaves transactions open, or ends in
-	// aborted data, it returns what closes the log.
+	// write produces the log. If the log ends with open transactions or aborted
+	// records, write returns a function that ends any open transactions. Otherwise
+	// it returns nil.
 	write func(t *harness.T, ps []model.Partition) (closing func())
 }
 
-// readerLogs are the layouts that readers are compared on.
+// readerLogs lists the layouts of C-01 and C-02.
 var readerLogs = []readerLog{
 	{1, interleavedRuns},
 	{1, oneProducerManyEnds},
@@ -31,7 +32,8 @@ var readerLogs = []readerLog{
 	{1, oddRecords},
 }
 
-// interleavedRuns is 0..1 p1 | 2 p2 | 3 plain | 4 p1 | 5 abort p2 | 6 commit p1.
+// interleavedRuns writes 0..1 p1 | 2 p2 | 3 plain | 4 p1 | 5 abort p2 | 6 commit
+// p1.
 func interleavedRuns(t *harness.T, ps []model.Partition) func() {
 	w1, w2 := t.NewProducer(), t.NewProducer()
 	w1.Write(ps[0], 2)
@@ -43,8 +45,8 @@ func interleavedRuns(t *harness.T, ps []model.Partition) func() {
 	return nil
 }
 
-// oneProducerManyEnds commits and aborts under one producer ID, where an entry
-// that a reader keeps for too long takes committed records with it.
+// oneProducerManyEnds commits and aborts under one producer ID. A consumer that
+// still treats the ID as aborted after the marker drops committed records.
 func oneProducerManyEnds(t *harness.T, ps []model.Partition) func() {
 	w := t.NewProducer()
 	for i, commits := range []bool{true, false, false, true, false, true, true} {
@@ -54,8 +56,8 @@ func oneProducerManyEnds(t *harness.T, ps []model.Partition) func() {
 	return nil
 }
 
-// everyCodec has a committed and an aborted batch of each codec that the
-// cluster takes.
+// everyCodec writes a committed and an aborted batch with each compression codec
+// that the cluster accepts.
 func everyCodec(t *harness.T, ps []model.Partition) func() {
 	keep, drop := t.NewProducer(), t.NewProducer()
 	for _, codec := range []kgo.CompressionCodec{
@@ -69,7 +71,7 @@ func everyCodec(t *harness.T, ps []model.Partition) func() {
 			r := w.TryWrite(ps[0], 3)
 			switch {
 			case r.HasError([]*kerr.Error{kerr.UnsupportedCompressionType, kerr.UnsupportedForMessageFormat}):
-				t.Notef("the cluster refuses batches of a codec: %s", r)
+				t.Notef("the cluster rejected a compression codec: %s", r)
 			case !r.OK():
 				r.Stop(t, "Produce to "+ps[0].String())
 			}
@@ -80,8 +82,8 @@ func everyCodec(t *harness.T, ps []model.Partition) func() {
 	return nil
 }
 
-// openTail ends in two open transactions, with ended ones and plain records
-// above their first records.
+// openTail leaves two transactions open, with a committed transaction and a
+// non-transactional record above the LSO.
 func openTail(t *harness.T, ps []model.Partition) func() {
 	w, commits, aborts := t.NewProducer(), t.NewProducer(), t.NewProducer()
 	w.Write(ps[0], 2)
@@ -99,7 +101,7 @@ func openTail(t *harness.T, ps []model.Partition) func() {
 	}
 }
 
-// abortedTail ends in aborted data and its marker.
+// abortedTail writes a log that ends with aborted records and their marker.
 func abortedTail(t *harness.T, ps []model.Partition) func() {
 	t.WriteNonTransactional(ps[0], 2)
 	w := t.NewProducer()
@@ -109,7 +111,7 @@ func abortedTail(t *harness.T, ps []model.Partition) func() {
 	return func() {}
 }
 
-// emptyRegistrations has markers of transactions that wrote nothing.
+// emptyRegistrations aborts one empty transaction and commits another.
 func emptyRegistrations(t *harness.T, ps []model.Partition) func() {
 	t.WriteNonTransactional(ps[0], 1)
 	for _, commits := range []bool{false, true} {
@@ -119,19 +121,19 @@ func emptyRegistrations(t *harness.T, ps []model.Partition) func() {
 	return nil
 }
 
-// endUnwritten ends a transaction that a partition was added to and that wrote
-// nothing there. Whether that leaves a marker is another scenario's question.
+// endUnwritten adds p to a transaction and ends the transaction without
+// producing. It does not require a marker; another scenario checks that.
 func endUnwritten(t *harness.T, p model.Partition, commits bool) {
 	w := t.NewProducer()
 	w.AddPartitions(p)
 	id, before := w.ID, t.CountMarkers(p, w.ID)
-	t.BeginWrite(p) // a marker may be on its way
+	t.BeginWrite(p) // a marker may be in flight
 	defer t.EndWrite(p, nil)
 	w.EndTxn(commits)
 	t.WaitUntil(t.Scale(2*time.Second), "a marker", func() bool { return t.CountMarkers(p, id) > before })
 }
 
-// severalPartitions aborts one transaction and commits another, both over all
+// severalPartitions aborts one transaction and commits another. Both span all
 // partitions.
 func severalPartitions(t *harness.T, ps []model.Partition) func() {
 	keep, drop := t.NewProducer(), t.NewProducer()
@@ -145,12 +147,12 @@ func severalPartitions(t *harness.T, ps []model.Partition) func() {
 	return nil
 }
 
-// farBytes is the size of one batch where markers come in a later answer than
-// the data: clients ask for about a megabyte of a partition at a time.
+// farBytes is the batch size used to push a marker into a later response than
+// its records. Clients typically fetch about 1 MB per partition.
 const farBytes = 300_000
 
-// markersFarBehind has aborted data whose marker does not fit into the same
-// answer, with committed records between.
+// markersFarBehind interleaves aborted and committed records until the abort
+// marker no longer fits in the first Fetch response.
 func markersFarBehind(t *harness.T, ps []model.Partition) func() {
 	keep, drop := t.NewProducer(), t.NewProducer()
 	drop.Padding = farBytes
@@ -166,7 +168,7 @@ func markersFarBehind(t *harness.T, ps []model.Partition) func() {
 	return nil
 }
 
-// oddRecords has null and empty keys and values.
+// oddRecords writes null and empty keys and values.
 func oddRecords(t *harness.T, ps []model.Partition) func() {
 	for _, commits := range []bool{true, false, true} {
 		w := t.NewProducer()

@@ -10,8 +10,8 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// leniency gives every reader the same answers by hand, right ones and wrong
-// ones, and records what each makes of them.
+// leniency runs C-07. It replays correct and incorrect Fetch responses to every
+// consumer that supports replay, and notes each result.
 func leniency(t *harness.T) {
 	p := t.NewPartition()
 	w, other := t.NewProducer(), t.NewProducer()
@@ -35,7 +35,7 @@ func leniency(t *harness.T) {
 	}
 }
 
-// replayed is what one reader makes of an answer, in words.
+// replayed replays a response to r and describes the result.
 func replayed(r harness.Replayer, w harness.ExpectedRecords, answer *kmsg.FetchResponseTopicPartition) string {
 	var got []harness.Record
 	err := harness.CallConsumer(func() (err error) {
@@ -44,14 +44,14 @@ func replayed(r harness.Replayer, w harness.ExpectedRecords, answer *kmsg.FetchR
 	})
 	switch d := w.Diff(got); {
 	case err != nil:
-		return fmt.Sprintf("client %s hands out %s and then says: %v", r.Name(), harness.FormatOffsets(got), err)
+		return fmt.Sprintf("client %s returned %s and then failed: %v", r.Name(), harness.FormatOffsets(got), err)
 	case d != nil:
-		return fmt.Sprintf("client %s hands out %s: %s", r.Name(), harness.FormatOffsets(got), d.Description)
+		return fmt.Sprintf("client %s returned %s: %s", r.Name(), harness.FormatOffsets(got), d.Description)
 	}
-	return fmt.Sprintf("client %s hands out what the log has", r.Name())
+	return fmt.Sprintf("client %s returned the expected records", r.Name())
 }
 
-// rawAnswer makes an answer anew out of a view of it.
+// rawAnswer rebuilds a Fetch partition response from an observation.
 func rawAnswer(v *model.FetchObservation) *kmsg.FetchResponseTopicPartition {
 	out := kmsg.NewFetchResponseTopicPartition()
 	out.Partition = v.Partition.Index
@@ -71,41 +71,43 @@ func listEntry(producerID, first int64) kmsg.FetchResponseTopicPartitionAbortedT
 	return e
 }
 
-// fault is one way in which an answer can be wrong.
+// fault is a named modification of a Fetch response.
 type fault struct {
 	name   string
 	damage func(a *kmsg.FetchResponseTopicPartition, l *model.Log)
 }
 
 var faults = []fault{
-	{"a right answer", func(*kmsg.FetchResponseTopicPartition, *model.Log) {}},
-	{"no list", func(a *kmsg.FetchResponseTopicPartition, _ *model.Log) { a.AbortedTransactions = nil }},
-	{"every entry twice", func(a *kmsg.FetchResponseTopicPartition, _ *model.Log) {
+	{"correct response", func(*kmsg.FetchResponseTopicPartition, *model.Log) {}},
+	{"aborted transactions omitted", func(a *kmsg.FetchResponseTopicPartition, _ *model.Log) { a.AbortedTransactions = nil }},
+	{"aborted transactions listed twice", func(a *kmsg.FetchResponseTopicPartition, _ *model.Log) {
 		a.AbortedTransactions = slices.Concat(a.AbortedTransactions, a.AbortedTransactions)
 	}},
-	{"entries that begin one offset late", func(a *kmsg.FetchResponseTopicPartition, _ *model.Log) {
+	{"aborted transactions start one offset late", func(a *kmsg.FetchResponseTopicPartition, _ *model.Log) {
 		for i := range a.AbortedTransactions {
 			a.AbortedTransactions[i].FirstOffset++
 		}
 	}},
-	{"an entry for a committed transaction", func(a *kmsg.FetchResponseTopicPartition, l *model.Log) {
+	{"committed transactions listed as aborted", func(a *kmsg.FetchResponseTopicPartition, l *model.Log) {
 		for _, r := range l.Transactions {
 			if r.Outcome == model.Committed {
 				a.AbortedTransactions = append(a.AbortedTransactions, listEntry(r.ProducerID, r.First))
 			}
 		}
 	}},
-	{"a batch that is cut off at the end", func(a *kmsg.FetchResponseTopicPartition, l *model.Log) {
+	{"truncated last batch", func(a *kmsg.FetchResponseTopicPartition, l *model.Log) {
 		a.RecordBatches = append(a.RecordBatches, l.Batches[0].Raw[:len(l.Batches[0].Raw)-1]...)
 	}},
 }
 
-// auditedEnds is how often one producer ends a transaction under audit.
+// auditedEnds is the number of transactions that the alternating producer runs
+// in C-08.
 const auditedEnds = 20
 
-// selfAudit gives readers that compare deliveries with markers much to compare:
-// runs of one producer that end now this way and now that, some of them while
-// the reader waits in the middle, and data far in front of its marker.
+// selfAudit runs C-08, which exercises consumers that verify delivered records
+// against markers. One producer alternates commits and aborts, in part while the
+// consumers are tailing the log, and some records precede their marker by a long
+// distance.
 func selfAudit(t *harness.T) {
 	ps := t.NewPartitions(2)
 	w, beside := t.NewProducer(), t.NewProducer()
@@ -121,13 +123,13 @@ func selfAudit(t *harness.T) {
 		w := t.ExpectedRecords(p, model.ReadCommitted)
 		t.Precondition(aborted(w.Log) > 0, "the log of %s is %s", p, w.Log)
 		t.CompareConsumersWith(w)
-		t.CompareConsumers(p, model.ReadUncommitted) // without a list there is nothing to contradict
+		t.CompareConsumers(p, model.ReadUncommitted) // read_uncommitted lists no aborted transactions, so expect no anomalies
 	}
 	followAudited(t)
 }
 
-// followAudited lets readers be at the end each time that a transaction ends,
-// so that every answer of theirs begins somewhere else.
+// followAudited has the consumers catch up after each round of transactions, so
+// that every fetch starts at a different offset.
 func followAudited(t *harness.T) {
 	p, w, beside := t.NewPartition(), t.NewProducer(), t.NewProducer()
 	t.WriteNonTransactional(p, 1)
@@ -147,7 +149,7 @@ func followAudited(t *harness.T) {
 	t.CheckReaders(now, rs)
 }
 
-// aborted counts the aborted runs of a log.
+// aborted returns the number of aborted transactions in l.
 func aborted(l *model.Log) int {
 	n := 0
 	for _, r := range l.Transactions {

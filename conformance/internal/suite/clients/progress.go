@@ -9,16 +9,17 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// needTelling is the need of a client that says where it stands. Whether it
-// does shows only when it reads.
-var needTelling = harness.RequiresConsumer.DescribedAs("a client that tells its position")
+// needTelling requires a consumer that reports its position. The scenario can
+// verify that only after the consumer has started reading.
+var needTelling = harness.RequiresConsumer.DescribedAs("a client that reports its position")
 
-// telling is how long a reader may take to hear of an end: some ask every 5 s.
+// telling is how long a consumer may take to report a new end offset. Some
+// clients refresh it every 5 s.
 const telling = 6 * time.Second
 
-// lagAndEnd holds what readers say of themselves against the log: when they
-// have read to an open transaction, when that has ended and they have not read
-// on, and when they have.
+// lagAndEnd runs C-04. It checks each consumer's position, end offset and lag
+// three times: at an open transaction, after the commit but before the next
+// poll, and after catching up.
 func lagAndEnd(t *harness.T) {
 	p := t.NewPartition()
 	keep, drop, open := t.NewProducer(), t.NewProducer(), t.NewProducer()
@@ -51,14 +52,14 @@ func lagAndEnd(t *harness.T) {
 	t.CheckReaders(after, rs)
 }
 
-// tells reports whether the client says where it stands.
+// tells reports whether the consumer exposes its position, end offset or lag.
 func tells(r *harness.Reader) bool {
 	return r.State.Position >= 0 || r.State.End >= 0 || r.State.Lag >= 0
 }
 
-// wantState asserts what a reader that has read to the end says of itself, as
-// far as it says anything. It may take a while to say so, during which it is
-// read from.
+// wantState asserts the position, end offset and lag of a consumer that has
+// caught up, ignoring unreported values. It polls until the values match or the
+// wait times out.
 func wantState(t *harness.T, r *harness.Reader, position, end int64) {
 	told := func() bool {
 		return agrees(r.State.Position, position) && agrees(r.State.End, end) && agrees(r.State.Lag, end-position)
@@ -67,41 +68,41 @@ func wantState(t *harness.T, r *harness.Reader, position, end int64) {
 		r.Poll(harness.LingerTime)
 	}
 	if !tells(r) {
-		t.NoteOnce("client " + r.Consumer.Name() + " does not tell its position, end offset or lag")
+		t.NoteOnce("client " + r.Consumer.Name() + " does not report its position, end offset or lag")
 	}
 	want := harness.ConsumerState{Position: position, End: end, Lag: end - position}
 	t.ExpectConsumer(r.Consumer, told(), r.Partition, r.State.Position, stateString(want), stateString(r.State))
 }
 
-// wantConsistent asserts what a reader says of itself that could read on and
-// was not asked to. It may not have heard of the new end.
+// wantConsistent asserts the state of a consumer that has not been polled since
+// the LSO advanced. Its end offset may be stale.
 func wantConsistent(t *harness.T, r *harness.Reader, position, end int64) {
 	t.WaitUntil(t.Scale(harness.LingerTime), "the end offset", func() bool {
-		_ = harness.CallConsumer(func() error { r.State = r.Session.State(); return nil }) // the next call tells
+		_ = harness.CallConsumer(func() error { r.State = r.Session.State(); return nil }) // the next call reports any failure
 		return r.State.End < 0 || r.State.End == end
 	})
 	s := r.State
 	ok := agrees(s.Position, position) && (s.End < 0 || position <= s.End && s.End <= end) &&
 		(s.Lag < 0 || s.End < 0 || s.Lag == s.End-position)
 	t.ExpectConsumer(r.Consumer, ok, r.Partition, s.Position,
-		fmt.Sprintf("position %d, end from there up to %d, and the lag between them", position, end), stateString(s))
+		fmt.Sprintf("position %d, end offset between the position and %d, and lag equal to their difference", position, end), stateString(s))
 }
 
-// agrees compares something that a reader may not tell.
+// agrees reports whether a value equals want or is unreported (negative).
 func agrees(told, want int64) bool { return told < 0 || told == want }
 
 func stateString(s harness.ConsumerState) string {
 	return fmt.Sprintf("position %d, end %d, lag %d", s.Position, s.End, s.Lag)
 }
 
-// Sizes of what the watchdog watches.
+// Parameters of C-06.
 const (
 	markersInARow = 40
 	livePieces    = 6
 )
 
-// progressWatchdog lets readers pass a long stretch that holds nothing for
-// them, and then follow transactions as they end.
+// progressWatchdog runs C-06. The consumers must skip a long series of aborted
+// transactions and then keep up with new transactions.
 func progressWatchdog(t *harness.T) {
 	p := t.NewPartition()
 	t.WriteNonTransactional(p, 1)
@@ -127,17 +128,17 @@ func progressWatchdog(t *harness.T) {
 	t.Precondition(markers > 0 && t.HighWatermark(p) > 2*markersInARow, "the log of %s has %d markers", p, markers)
 }
 
-// judgeProgress judges what readers handed out on the way, all but those that
-// did not get to the end, which was judged. What only a fetch that waits is
-// answered wrongly shows nowhere else.
+// judgeProgress checks the records that the consumers returned while tailing the
+// log. It skips failed consumers, which keepUp has already reported. No other
+// check detects a fault that affects only long-polling fetches.
 func judgeProgress(t *harness.T, w harness.ExpectedRecords, rs harness.Readers) {
 	rs = slices.DeleteFunc(slices.Clone(rs), func(r *harness.Reader) bool { return r.Failure != "" })
 	rs.Each(t, func(r *harness.Reader) { r.ReadAll(w) })
 	t.CheckReaders(w, rs)
 }
 
-// keepUp reads on with all readers until each is at the end: by the position
-// that it tells, else by what it handed out.
+// keepUp polls every consumer until it has returned the last expected record and
+// its position, if reported, has reached the end offset.
 func keepUp(t *harness.T, w harness.ExpectedRecords, rs harness.Readers) {
 	well := map[*harness.Reader]bool{}
 	for _, r := range rs {

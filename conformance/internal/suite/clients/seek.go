@@ -8,10 +8,10 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// seekedOffsets is how long the log is that readers begin at every offset of.
+// seekedOffsets is the minimum number of offsets in the log of C-03.
 const seekedOffsets = 300
 
-// seekEverywhere reads a log from each of its offsets.
+// seekEverywhere runs C-03. It consumes a log starting from each of its offsets.
 func seekEverywhere(t *harness.T) {
 	p := t.NewPartition()
 	randomLog(t, p, seekedOffsets)
@@ -30,15 +30,16 @@ func seekEverywhere(t *harness.T) {
 }
 
 const (
-	// mostDifferent is how many offsets may go wrong before a reader is given up.
+	// mostDifferent is the number of failed start offsets after which C-03 stops
+	// testing a consumer.
 	mostDifferent = 3
-	// soon is a short wait at the broker: some readers take up a seek only when
-	// the answer has come that they wait for.
+	// soon is a short fetch.max.wait.ms. Some consumers apply a seek only after
+	// the in-flight fetch completes.
 	soon = 20 * time.Millisecond
 )
 
-// seekWith reads from every offset with one client, in one session if that can
-// seek. The order is none, so that most seeks go far.
+// seekWith consumes from every offset with c, reusing one session if it supports
+// seeking. The order is random so that most seeks are long.
 func seekWith(t *harness.T, c harness.Consumer, whole harness.ExpectedRecords, order []int) {
 	var r *harness.Reader
 	defer func() {
@@ -65,8 +66,8 @@ func seekWith(t *harness.T, c harness.Consumer, whole harness.ExpectedRecords, o
 	}
 }
 
-// begin makes a session begin at another offset: the one that is open, if it
-// can seek, else a new one. nil if the client cannot be opened.
+// begin returns a reader positioned at w.Start. It seeks r if possible and
+// otherwise opens a new reader. It returns nil if the consumer cannot be opened.
 func begin(t *harness.T, r *harness.Reader, c harness.Consumer, w harness.ExpectedRecords) *harness.Reader {
 	if r != nil {
 		if s, ok := r.Session.(harness.Seeker); ok {
@@ -83,8 +84,9 @@ func begin(t *harness.T, r *harness.Reader, c harness.Consumer, w harness.Expect
 	return t.OpenReader(c, a)
 }
 
-// randomLog writes at least n offsets of overlapping transactions and plain
-// records, ends them all, and closes the log with a plain record.
+// randomLog writes at least n offsets of interleaved transactions and
+// non-transactional records. It then ends all transactions and appends a
+// non-transactional record.
 func randomLog(t *harness.T, p model.Partition, n int) {
 	writers := []*harness.Producer{t.NewProducer(), t.NewProducer(), t.NewProducer()}
 	for written := 0; written < n; {
@@ -108,8 +110,8 @@ func randomLog(t *harness.T, p model.Partition, n int) {
 	t.WriteNonTransactional(p, 1)
 }
 
-// startAtMarker begins at each marker of a log, and at the last one also while
-// there is nothing behind it.
+// startAtMarker runs C-05. It starts the consumers at each marker of a log,
+// including a marker that is the last batch.
 func startAtMarker(t *harness.T) {
 	p := t.NewPartition()
 	w1, w2 := t.NewProducer(), t.NewProducer()
@@ -137,8 +139,8 @@ func startAtMarker(t *harness.T) {
 	}
 }
 
-// waitAtMarker begins at the last marker, which nothing follows, and writes a
-// plain record when the readers have been there for a moment.
+// waitAtMarker starts the consumers at a marker at the end of the log, polls
+// briefly, then writes a non-transactional record that they must return.
 func waitAtMarker(t *harness.T, p model.Partition) {
 	before := t.ExpectedRecords(p, model.ReadCommitted).From(t.HighWatermark(p) - 1)
 	rs := t.OpenReaders(before.Assignment())

@@ -10,19 +10,19 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// longestTimeout is for transactions that stay open while brokers restart. It
-// is below the limit that brokers have by default, of 15 minutes.
+// longestTimeout is the timeout of transactions that stay open during broker
+// restarts. It is below the default transaction.max.timeout.ms of 15 minutes.
 const longestTimeout = 14 * time.Minute
 
-// Sizes of R-03.
+// Parameters of R-03.
 const (
-	movedEnds   = 10 // transactions that end in one move
-	movedTries  = 60 // IDs to try for as many that one broker coordinates
+	movedEnds   = 10 // transactions ended during one coordinator failover
+	movedTries  = 60 // transactional IDs tried to find enough with one coordinator
 	movedWithin = 1500 * time.Millisecond
 )
 
-// coordinatorMoves ends transactions while their coordinator is stopped, and
-// then while another one is killed.
+// coordinatorMoves runs R-03. It ends transactions while their coordinator is
+// being stopped, then repeats with a coordinator that is killed.
 func coordinatorMoves(t *harness.T) {
 	t.TolerateBrokerFaults()
 	ps := t.NewPartitions(3)
@@ -43,11 +43,11 @@ func coordinatorMoves(t *harness.T) {
 		}
 		wantWholeDeed(t, d, logs)
 	}
-	t.Notef("%d of %d ends were acknowledged", acked, len(all))
+	t.Notef("%d of %d EndTxn requests were acknowledged", acked, len(all))
 }
 
-// endsDuringMove has several transactions of one coordinator end while that is
-// taken away.
+// endsDuringMove ends several transactions while the hook applies action to
+// their shared coordinator.
 func endsDuringMove(t *harness.T, ps []model.Partition, action string) []*deed {
 	victim, crew := coordinated(t, movedEnds)
 	deeds := make([]*deed, len(crew))
@@ -64,12 +64,12 @@ func endsDuringMove(t *harness.T, ps []model.Partition, action string) []*deed {
 		over = time.Now()
 	}}
 	for i, d := range deeds {
-		commit, late := i%3 > 0, time.Duration(0) // with the hook; others anywhere after it
+		commit, late := i%3 > 0, time.Duration(0) // half start with the hook, half after a random delay
 		if i%2 > 0 {
 			late = time.Duration(t.Rand.Int64N(int64(movedWithin)))
 		}
 		steps = append(steps, func() {
-			t.Sleep(late, "a moment of the move")
+			t.Sleep(late, "a random point in the failover")
 			spans[i].Start = time.Now()
 			d.end(commit)
 			spans[i].End = time.Now()
@@ -82,10 +82,10 @@ func endsDuringMove(t *harness.T, ps []model.Partition, action string) []*deed {
 			during++
 		}
 	}
-	t.Precondition(during > 0, "no end was on its way while broker %d went away", victim)
-	t.Notef("%d ends were on their way while their coordinator went away by %s", during, action)
+	t.Precondition(during > 0, "no EndTxn request was in flight while broker %d went down", victim)
+	t.Notef("%d EndTxn requests were in flight during the coordinator %s", during, action)
 	now := crew[0].Coordinator()
-	t.Precondition(now != victim, "broker %d still coordinates %s", now, crew[0].TransactionalID)
+	t.Precondition(now != victim, "broker %d is still the coordinator for %s", now, crew[0].TransactionalID)
 	t.RestoreBroker(victim)
 	for _, d := range deeds {
 		for _, p := range d.order {
@@ -95,7 +95,8 @@ func endsDuringMove(t *harness.T, ps []model.Partition, action string) []*deed {
 	return deeds
 }
 
-// coordinated are n producers that one broker coordinates.
+// coordinated returns a broker and n producers that have it as their transaction
+// coordinator.
 func coordinated(t *harness.T, n int) (broker int32, crew []*harness.Producer) {
 	byBroker := map[int32][]string{}
 	for range movedTries {
@@ -113,23 +114,23 @@ func coordinated(t *harness.T, n int) (broker int32, crew []*harness.Producer) {
 	return -1, nil
 }
 
-// killRounds is how often R-05 kills a leader.
+// killRounds is the number of times R-05 kills a leader.
 const killRounds = 10
 
-// killAfterAck kills a leader as soon as a commit is acknowledged.
+// killAfterAck runs R-05. It kills a leader as soon as a commit is acknowledged.
 func killAfterAck(t *harness.T) {
 	t.TolerateBrokerFaults()
 	ps, name := t.NewPartitions(3), t.NewTransactionalID()
 	for _, p := range ps {
 		if n := len(holders(t, p)); n < 3 {
 			t.Notef("%s has %d replicas", p, n)
-			t.Skip(harness.ReasonFewBrokers, fmt.Sprintf("%s has %d replicas, it needs 3", p, n))
+			t.Skip(harness.ReasonFewBrokers, fmt.Sprintf("%s has %d replicas; the scenario needs 3", p, n))
 		}
 	}
 	t.WaitClusterHealthy()
 	var all []*deed
 	for n := range killRounds {
-		w := t.NewProducerWithID(name, longestTimeout) // a new epoch: late copies of older requests are refused
+		w := t.NewProducerWithID(name, longestTimeout) // the new epoch fences delayed requests
 		d := newDeed(t, w)
 		for _, p := range ps {
 			d.write(p)
@@ -144,14 +145,15 @@ func killAfterAck(t *harness.T) {
 		if d.fate != model.Committed {
 			t.Inconclusivef("the commit of round %d was not acknowledged", n)
 		}
-		// A coordinator without replicas writes its markers only when it is back.
-		early := t.WaitUntil(t.Scale(harness.SettleTimeout), "the markers of a commit", func() bool {
+		// If the killed broker is the coordinator and its state is not replicated,
+		// the markers are written only after it restarts.
+		early := t.WaitUntil(t.Scale(harness.SettleTimeout), "the commit markers", func() bool {
 			return !slices.ContainsFunc(ps, func(p model.Partition) bool { return t.CountMarkers(p, d.gen.ID) <= before[p] })
 		})
 		if early {
 			wantDone(t, d)
 		} else {
-			t.Notef("round %d: the markers did not come while broker %d was away", n, victim)
+			t.Notef("round %d: the markers were not written while broker %d was down", n, victim)
 		}
 		t.RestoreBroker(victim)
 		for _, p := range ps {
@@ -164,14 +166,15 @@ func killAfterAck(t *harness.T) {
 	}
 }
 
-// Of R-07: how long a leader stands still, and how soon everything has to go on
-// after that.
+// Parameters of R-07: how long the leader is paused, and how long producers and
+// consumers may take to recover.
 const (
 	standStill = 20 * time.Second
 	goesOn     = time.Minute
 )
 
-// pausedLeader has producers and readers at work while a leader stands still.
+// pausedLeader runs R-07. It pauses a leader while producers and consumers are
+// running.
 func pausedLeader(t *harness.T) {
 	within := t.Scale(goesOn)
 	t.TolerateBrokerFaults()
@@ -183,11 +186,11 @@ func pausedLeader(t *harness.T) {
 	steps := []func(){func() {
 		defer stop.Store(true)
 		victim := t.Leader(ps[0])
-		t.Sleep(time.Second, "producers and readers at work")
+		t.Sleep(time.Second, "producers and consumers to start")
 		t.DisableBroker(harness.ActionPause, victim)
-		t.Sleep(standStill, "a leader that stands still")
-		t.Precondition(t.Ping(victim) != nil, "broker %d answered while it was paused", victim)
-		t.Notef("%d transactions ended before and while broker %d stood still", load.ended(), victim)
+		t.Sleep(standStill, "the end of the leader pause")
+		t.Precondition(t.Ping(victim) != nil, "broker %d responded while it was paused", victim)
+		t.Notef("%d transactions ended before broker %d was resumed", load.ended(), victim)
 		t.RunHook(harness.ActionResume, victim)
 		resumed = time.Now()
 		load.awaitProgress(resumed, within)
@@ -203,7 +206,8 @@ func pausedLeader(t *harness.T) {
 	load.wantSafe()
 }
 
-// restartWhileOpen restarts every broker while two transactions are open.
+// restartWhileOpen runs R-04. It restarts every broker while two transactions
+// are open.
 func restartWhileOpen(t *harness.T) {
 	t.TolerateBrokerFaults()
 	ps := t.NewPartitions(3)
@@ -249,8 +253,9 @@ func restartWhileOpen(t *harness.T) {
 	}
 }
 
-// wantStillOpen asserts that transactions hold their partitions back. Where
-// nobody else could take over from a broker that is gone, nobody is asked.
+// wantStillOpen asserts that the open transactions still hold back the LSO of
+// their partitions. It does nothing if available is false, which means that no
+// broker can take over from the stopped one.
 func wantStillOpen(t *harness.T, deeds []*deed, first map[model.Partition]int64, answered bool) {
 	if !answered {
 		return
@@ -259,16 +264,17 @@ func wantStillOpen(t *harness.T, deeds []*deed, first map[model.Partition]int64,
 		t.WantEventualLSO(p, at)
 		a := t.FetchCommitted(p, 0)
 		t.WantOpenTxnsHidden(a)
-		t.ExpectAs(harness.Must, a.End() <= at, p, at, fmt.Sprintf("%s: nothing from %d on, where a transaction is open", a.DescribeRequest(), at),
+		t.ExpectAs(harness.Must, a.End() <= at, p, at, fmt.Sprintf("%s: no batches at or after offset %d, where an open transaction starts", a.DescribeRequest(), at),
 			fmt.Sprintf("batches up to %d", a.End()))
 	}
 	for _, d := range deeds {
 		age := time.Since(d.TxnStart)
-		t.Precondition(age < d.TxnTimeout, "a transaction was %v old, at a timeout of %v", age.Round(time.Second), d.TxnTimeout)
+		t.Precondition(age < d.TxnTimeout, "a transaction was open for %v, exceeding its timeout of %v", age.Round(time.Second), d.TxnTimeout)
 	}
 }
 
-// restartEmptyOpen restarts brokers that know of transactions without a record.
+// restartEmptyOpen runs R-08. It restarts the partition leader and the
+// coordinators of two open transactions that have no records.
 func restartEmptyOpen(t *harness.T) {
 	t.TolerateBrokerFaults()
 	p := t.NewPartition()
@@ -287,7 +293,7 @@ func restartEmptyOpen(t *harness.T) {
 	t.WaitMarker(p, id, 1)
 	unused.EndTxn(false)
 	t.WaitMarker(p, unused.ID, 1)
-	t.Expect(t.TryWaitStable(p), p, -1, "the last stable offset at the high watermark with nothing open", fmt.Sprintf("LSO %d, HW %d", t.LSO(p), t.HighWatermark(p)))
+	t.Expect(t.TryWaitStable(p), p, -1, "LSO equal to the high watermark when no transaction is open", fmt.Sprintf("LSO %d, HW %d", t.LSO(p), t.HighWatermark(p)))
 	t.WantDelivered(p, 0, at)
 	last := t.NewProducer()
 	end := last.Write(p, 1)

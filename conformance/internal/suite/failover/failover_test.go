@@ -18,18 +18,18 @@ import (
 
 func TestMain(m *testing.M) { harnesstest.Main(m) }
 
-// Producers and readers that get no answer go on: whether that takes too long is
-// judged elsewhere. What nobody can go on with ends the script.
-func TestTrafficKeepsOn(t *testing.T) {
+// Producers and consumers retry after a timeout, because progress is checked
+// separately. A non-retriable error stops the scenario.
+func TestTrafficRetriesOnlyTransientErrors(t *testing.T) {
 	for _, k := range []struct {
 		name  string
 		step  func(tr *harness.T)
 		tries int
 		end   *harness.Stop
 	}{
-		{"without an answer", func(tr *harness.T) { tr.Inconclusivef("no answer in time") }, 3, nil},
-		{"without a right", func(tr *harness.T) { tr.Skip(harness.ReasonNotAuthorized, "x") }, 1, &harness.Stop{Outcome: harness.Skip, Reason: harness.ReasonNotAuthorized, Detail: "x"}},
-		{"with a fault of the checker's own", func(*harness.T) { panic("oh") }, 1, &harness.Stop{Outcome: harness.Inconclusive, Reason: "the checker failed: oh", Cause: harness.CauseChecker}},
+		{"timeout", func(tr *harness.T) { tr.Inconclusivef("request timed out") }, 3, nil},
+		{"missing ACL", func(tr *harness.T) { tr.Skip(harness.ReasonNotAuthorized, "x") }, 1, &harness.Stop{Outcome: harness.Skip, Reason: harness.ReasonNotAuthorized, Detail: "x"}},
+		{"checker panic", func(*harness.T) { panic("oh") }, 1, &harness.Stop{Outcome: harness.Inconclusive, Reason: "the checker failed: oh", Cause: harness.CauseChecker}},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			var stop atomic.Bool
@@ -50,17 +50,18 @@ func TestTrafficKeepsOn(t *testing.T) {
 	}
 }
 
-// Replication may be slow, or throttled. What a follower has, it has to give.
-func TestFollowersMayBeSlow(t *testing.T) {
+// Replication may be slow or throttled, but a follower must serve the records
+// that it has replicated.
+func TestSlowFollowerIsInconclusive(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
 		damage func(*kmsg.FetchResponseTopicPartition)
 		want   harness.Outcome
 	}{
-		{"nothing is late", func(*kmsg.FetchResponseTopicPartition) {}, harness.Pass},
-		{"the follower lags", func(p *kmsg.FetchResponseTopicPartition) { p.HighWatermark, p.LastStableOffset = 2, 2 }, harness.Inconclusive},
-		{"its last stable offset stays", func(p *kmsg.FetchResponseTopicPartition) { p.LastStableOffset = 2 }, harness.Fail},
+		{"follower in sync", func(*kmsg.FetchResponseTopicPartition) {}, harness.Pass},
+		{"follower lags", func(p *kmsg.FetchResponseTopicPartition) { p.HighWatermark, p.LastStableOffset = 2, 2 }, harness.Inconclusive},
+		{"follower LSO stuck", func(p *kmsg.FetchResponseTopicPartition) { p.LastStableOffset = 2 }, harness.Fail},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
@@ -74,14 +75,13 @@ func TestFollowersMayBeSlow(t *testing.T) {
 			}))
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			if test.want == harness.Inconclusive {
-				require.Contains(t, r.Reason, "follows")
+				require.Contains(t, r.Reason, "replication may be slow")
 			}
 		})
 	}
 }
 
-// A hook that does nothing proves nothing.
-func TestHooksThatDoNothingDecideNothing(t *testing.T) {
+func TestNoOpHookIsInconclusive(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
 	for _, s := range brokersGone {
 		t.Run(s.ID, func(t *testing.T) {
@@ -98,19 +98,20 @@ func TestHooksThatDoNothingDecideNothing(t *testing.T) {
 	}
 }
 
-// A cluster in this process loses and gets brokers too. R-04 is left out: one of
-// these brokers is the controller, and no other one takes over from it.
-func TestScenariosWithAHookOnAFakeCluster(t *testing.T) {
+// The in-process cluster can also stop and restart brokers. R-04 is omitted
+// because it restarts the controller, and the fake cluster has no controller
+// failover.
+func TestHookScenariosPassOnFakeCluster(t *testing.T) {
 	for _, id := range []string{"R-03", "R-05", "R-07", "R-08"} {
 		t.Run(id, func(t *testing.T) {
 			if id == "R-07" && os.Getenv("KAFKA_TEST") == "" {
-				t.Skip("a broker stands still for 20 s: set KAFKA_TEST=local")
+				t.Skip("pauses a broker for 20 s; set KAFKA_TEST=local to run")
 			}
 			t.Parallel()
 			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
 			h := harnesstest.NewFakeHook(t, c)
 			once := *harnesstest.Find(t, Cases, id)
-			once.TxnVersions = harness.OnlyTV1 // the topic of a second one might need the controller
+			once.TxnVersions = harness.OnlyTV1 // a second run might need the controller to create its topic
 			r := harnesstest.Run(t.Context(), t, c, func(c *harness.Options) {
 				h.Install(c)
 				c.Keep = true

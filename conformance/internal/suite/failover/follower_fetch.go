@@ -10,7 +10,8 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// followerRead reads from a follower while a transaction is open, and after it.
+// followerRead runs R-06. It fetches from a follower while a transaction is open
+// and again after the commit.
 func followerRead(t *harness.T) {
 	b := t.NewExpectedLog()
 	w, other := b.NewProducer(), b.NewProducer()
@@ -23,20 +24,21 @@ func followerRead(t *harness.T) {
 	b.WriteNonTransactional(1)
 	a := caughtUp(t, b.Partition, spec, first)
 	t.Expect(a.LastStableOffset == first && a.End() == first, b.Partition, first,
-		fmt.Sprintf("%s at the follower: LSO %d and batches up to there", a.DescribeRequest(), first), fmt.Sprintf("LSO %d, batches up to %d", a.LastStableOffset, a.End()))
+		fmt.Sprintf("%s on the follower: LSO %d and all batches below it", a.DescribeRequest(), first), fmt.Sprintf("LSO %d, batches up to %d", a.LastStableOffset, a.End()))
 	b.WantFetch(a, t.ReadLog(b.Partition))
 	w.Commit()
 	t.WaitStable(b.Partition)
 	l := b.VerifyLog()
 	caughtUp(t, b.Partition, spec, l.End)
 	for _, a := range b.WantAllFetches(l, 0, spec) {
-		t.Precondition(a.Broker == spec.Broker-1, "%s was answered by broker %d", a.DescribeRequest(), a.Broker)
+		t.Precondition(a.Broker == spec.Broker-1, "%s was served by broker %d", a.DescribeRequest(), a.Broker)
 	}
 	b.WantDelivered(0, spec)
 }
 
-// nearFollower is a Fetch as clients send it that the leader sent to a follower.
-// Without one the scenario is skipped.
+// nearFollower returns the FetchSpec of a consumer that the leader has
+// redirected to a follower. It skips the scenario if the leader chooses no
+// preferred read replica.
 func nearFollower(t *harness.T, p model.Partition) harness.FetchSpec {
 	racks := racks(t)
 	replicas := replicas(t, p)
@@ -46,7 +48,7 @@ func nearFollower(t *harness.T, p model.Partition) harness.FetchSpec {
 			continue
 		}
 		named := int32(-1)
-		t.WaitUntil(t.Scale(harness.PropagationTimeout), "a replica near a reader", func() bool {
+		t.WaitUntil(t.Scale(harness.PropagationTimeout), "a preferred read replica", func() bool {
 			named = preferredReplica(t, p, rack)
 			return named >= 0
 		})
@@ -54,11 +56,11 @@ func nearFollower(t *harness.T, p model.Partition) harness.FetchSpec {
 			return harness.FetchSpec{Isolation: model.ReadCommitted, Broker: named + 1, Rack: rack, Lane: "follower", MaxWait: harness.LongMaxWait}
 		}
 	}
-	t.Skip(harness.ReasonNoFollower, "no broker was named as nearer to a reader of a rack than the leader of "+p.String())
+	t.Skip(harness.ReasonNoFollower, "no follower was chosen as the preferred read replica of "+p.String())
 	return harness.FetchSpec{}
 }
 
-// racks are those of the brokers that have one.
+// racks returns the rack of each broker that has one.
 func racks(t *harness.T) map[int32]string {
 	e := t.DoUnthrottled(wire.Bootstrap, "metadata", t.Features().BrokerMetadataRequest())
 	out := map[int32]string{}
@@ -70,8 +72,8 @@ func racks(t *harness.T) map[int32]string {
 	return out
 }
 
-// preferredReplica is who the leader sends a reader in a rack to, -1 for nobody
-// (KIP-392).
+// preferredReplica returns the leader's preferred read replica for a consumer in
+// rack, or -1 if there is none (KIP-392).
 func preferredReplica(t *harness.T, p model.Partition, rack string) int32 {
 	req := t.FetchRequest(p, 0, harness.FetchSpec{Isolation: model.ReadCommitted, Rack: rack})
 	e := t.DoUnthrottled(t.Leader(p), "fetch", req)
@@ -79,7 +81,7 @@ func preferredReplica(t *harness.T, p model.Partition, rack string) int32 {
 	switch {
 	case rp == nil || rp.ErrorCode != 0 && !wire.IsRetriable(rp.ErrorCode):
 		why, cause := harness.DescribeFetchError(rp, e.Response.(*kmsg.FetchResponse).ErrorCode)
-		t.InconclusiveCausef(cause, "fetch of %s with a rack: %s", p, why)
+		t.InconclusiveCausef(cause, "fetch of %s with a rack ID: %s", p, why)
 	case rp.ErrorCode != 0:
 		t.RefreshLeader(p)
 	default:
@@ -88,9 +90,10 @@ func preferredReplica(t *harness.T, p model.Partition, rack string) int32 {
 	return -1
 }
 
-// caughtUp waits until a follower's last stable offset is where the leader has
-// it. Its answer is from the beginning of the partition. A follower may be slow,
-// or throttled; one that has the records has to let readers have them.
+// caughtUp waits until the follower's LSO reaches lso and returns its response
+// to a fetch from offset 0. A slow or throttled follower makes the scenario
+// inconclusive. A follower that has the records but does not advance its LSO
+// violates liveness.
 func caughtUp(t *harness.T, p model.Partition, spec harness.FetchSpec, lso int64) harness.FetchResult {
 	var a harness.FetchResult
 	if !t.WaitUntil(t.Scale(harness.SettleTimeout), "a follower of "+p.String(), func() bool {
@@ -99,11 +102,11 @@ func caughtUp(t *harness.T, p model.Partition, spec harness.FetchSpec, lso int64
 		return a.LastStableOffset >= lso
 	}) {
 		if a.HighWatermark < lso {
-			t.Inconclusivef("broker %d follows %s to %d within %s, where the leader is at %d: replicas may be slow", a.Broker, p, a.HighWatermark, t.Scale(harness.SettleTimeout), lso)
+			t.Inconclusivef("follower %d replicated %s only to offset %d within %s, but the leader is at %d; replication may be slow", a.Broker, p, a.HighWatermark, t.Scale(harness.SettleTimeout), lso)
 		}
-		t.ReportAs(harness.Live, p, a.LastStableOffset, fmt.Sprintf("LSO %d at the follower within %s", lso, t.Scale(harness.SettleTimeout)), fmt.Sprintf("LSO %d", a.LastStableOffset))
-		t.Stop(harness.Inconclusive, "the follower does not follow")
+		t.ReportAs(harness.Live, p, a.LastStableOffset, fmt.Sprintf("LSO %d on the follower within %s", lso, t.Scale(harness.SettleTimeout)), fmt.Sprintf("LSO %d", a.LastStableOffset))
+		t.Stop(harness.Inconclusive, "the follower's LSO did not advance")
 	}
-	t.Precondition(len(a.Batches) > 0, "the follower of %s answers without batches", p)
+	t.Precondition(len(a.Batches) > 0, "the follower of %s returned no batches", p)
 	return a
 }

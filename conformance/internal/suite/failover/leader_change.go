@@ -12,8 +12,8 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// movedWhileOpen moves the leader of one of a transaction's two partitions
-// before it goes on there, and again before it ends.
+// movedWhileOpen runs R-01 with a commit or an abort. It moves the leader of one
+// of a transaction's two partitions between two writes, and again before EndTxn.
 func movedWhileOpen(t *harness.T, commit bool) {
 	ps, w := t.NewPartitions(2), t.NewProducer()
 	replicas := replicas(t, ps[0])
@@ -35,8 +35,8 @@ func movedWhileOpen(t *harness.T, commit bool) {
 	wantDone(t, d)
 }
 
-// moveOpen moves a partition's leader, and asserts that a transaction holds the
-// partition back from its first record on.
+// moveOpen moves the leader of p and asserts that the LSO stays at first, the
+// first offset of an open transaction.
 func moveOpen(t *harness.T, p model.Partition, to int32, first int64) {
 	end := t.HighWatermark(p)
 	moveLeader(t, p, to)
@@ -44,18 +44,19 @@ func moveOpen(t *harness.T, p model.Partition, to int32, first int64) {
 	t.WantEventualLSO(p, first)
 	a := t.FetchCommitted(p, 0)
 	t.WantOpenTxnsHidden(a)
-	t.ExpectAs(harness.Must, a.End() <= first, p, first, fmt.Sprintf("%s at broker %d: nothing from %d on, where a transaction is open", a.DescribeRequest(), to, first),
+	t.ExpectAs(harness.Must, a.End() <= first, p, first, fmt.Sprintf("%s on broker %d: no batches at or after offset %d, where an open transaction starts", a.DescribeRequest(), to, first),
 		fmt.Sprintf("batches up to %d", a.End()))
-	t.Precondition(a.Broker == to, "%s was answered by broker %d, not by %d", a.DescribeRequest(), a.Broker, to)
+	t.Precondition(a.Broker == to, "%s was served by broker %d instead of broker %d", a.DescribeRequest(), a.Broker, to)
 }
 
-// Sizes of R-02.
+// Parameters of R-02.
 const (
 	movedWriters = 4
-	movedEach    = 50 // aborted transactions of each writer
+	movedEach    = 50
 )
 
-// movedAfterAborts reads the same log from each replica as it leads.
+// movedAfterAborts runs R-02. It makes each replica the leader in turn and reads
+// the log from it.
 func movedAfterAborts(t *harness.T) {
 	b := t.NewExpectedLog()
 	replicas := replicas(t, b.Partition)
@@ -86,7 +87,8 @@ func movedAfterAborts(t *harness.T) {
 	}
 }
 
-// wantSame asserts that a new leader gives what the log was before.
+// wantSame asserts that the new leader serves l, the log as read before the
+// leader change.
 func wantSame(b *harness.ExpectedLog, l *model.Log, leader int32) {
 	t := b.T
 	if !t.WantEventualLSO(b.Partition, l.End) {
@@ -100,48 +102,50 @@ func wantSame(b *harness.ExpectedLog, l *model.Log, leader int32) {
 	b.WantAllFetches(l, l.End/2, harness.FetchSpec{PartitionMaxBytes: movedWindow})
 	b.WantDelivered(0, harness.FetchSpec{})
 	for _, a := range append(raw, listed...) {
-		t.Precondition(a.Broker == leader, "%s was answered by broker %d, not by %d", a.DescribeRequest(), a.Broker, leader)
+		t.Precondition(a.Broker == leader, "%s was served by broker %d instead of broker %d", a.DescribeRequest(), a.Broker, leader)
 	}
 	t.Notef("broker %d lists %d aborted transactions", leader, len(harness.AbortedTxnsOf(listed)))
 }
 
-// movedWindow makes a reader take many answers for the log of R-02, in bytes.
+// movedWindow is a partition fetch limit, in bytes, small enough that reading
+// the log of R-02 takes many fetches.
 const movedWindow = 2 << 10
 
-// wantSameRecords asserts that answers hold what the log did.
+// wantSameRecords asserts that the records in the responses match l.
 func wantSameRecords(t *harness.T, l *model.Log, answers []harness.FetchResult) {
 	for _, a := range answers {
 		for _, b := range model.U11(a.FetchObservation, l) {
 			if b.Severity == model.Failure {
-				t.Expect(false, l.Partition, b.Offset, fmt.Sprintf("%s at broker %d: %s", a.DescribeRequest(), a.Broker, b.Expected), b.Observed)
+				t.Expect(false, l.Partition, b.Offset, fmt.Sprintf("%s on broker %d: %s", a.DescribeRequest(), a.Broker, b.Expected), b.Observed)
 				return
 			}
 		}
 	}
 }
 
-// deed is a transaction over several partitions as its producer knows it.
+// deed is the producer's view of a multi-partition transaction.
 type deed struct {
 	*harness.Producer
 	gen   harness.ProducerIdentity
 	order []model.Partition
-	bases map[model.Partition][]int64 // of the batches that were acknowledged
-	fate  model.TxnOutcome            // as it was acknowledged; Open: nobody knows
+	bases map[model.Partition][]int64 // base offsets of acknowledged batches
+	fate  model.TxnOutcome            // acknowledged outcome, or Open if unknown
 }
 
-// newDeed begins a producer's next transaction.
+// newDeed starts tracking the next transaction of w.
 func newDeed(t *harness.T, w *harness.Producer) *deed {
 	return &deed{Producer: w, gen: w.Identity(), bases: map[model.Partition][]int64{}, fate: model.Open}
 }
 
-// write is [Producer.Write] of one record, with a note of it.
+// write produces one record to p, and tracks and returns its offset.
 func (d *deed) write(p model.Partition) int64 {
 	base := d.Producer.Write(p, 1)
 	d.note(p, base)
 	return base
 }
 
-// tryWrite is write, for answers that a script wants to see.
+// tryWrite is like write but returns the response instead of stopping the
+// scenario on an error.
 func (d *deed) tryWrite(p model.Partition) harness.Response {
 	r := d.Producer.TryWrite(p, 1)
 	if r.OK() {
@@ -157,8 +161,8 @@ func (d *deed) note(p model.Partition, base int64) {
 	d.bases[p] = append(d.bases[p], base)
 }
 
-// end ends the transaction. If that is refused, whoever takes over the ID finds
-// out what became of it.
+// end commits or aborts the transaction. If EndTxn is rejected, the outcome
+// stays unknown and end fences the producer to complete the transaction.
 func (d *deed) end(commit bool) {
 	r := d.TryEndTxn(commit)
 	switch {
@@ -171,8 +175,9 @@ func (d *deed) end(commit bool) {
 	}
 }
 
-// cutShort ends what its producer was refused to go on with: clean failures are
-// legal where leaders move. Other errors end the script.
+// cutShort completes the transaction after a rejected request by fencing its
+// producer. A transaction may fail cleanly during a leader change, with a
+// fencing error or UNKNOWN_PRODUCER_ID. Any other error stops the scenario.
 func (d *deed) cutShort(what string, r harness.Response) {
 	if !r.HasError(harness.FencedProduceErrors) && !r.HasError(harness.FencedEndTxnErrors) && r.Code != kerr.UnknownProducerID.Code {
 		r.Stop(d.T, what)
@@ -181,9 +186,8 @@ func (d *deed) cutShort(what string, r harness.Response) {
 	d.Fence()
 }
 
-// wantDone asserts that a transaction is whole: every acknowledged batch is
-// there, with one outcome, which is the acknowledged one, and readers get what
-// the logs say from there on.
+// wantDone asserts that the transaction is atomic and that read_committed
+// fetches from its first offsets match the logs.
 func wantDone(t *harness.T, d *deed) {
 	logs := map[model.Partition]*model.Log{}
 	for _, p := range d.order {
@@ -192,7 +196,9 @@ func wantDone(t *harness.T, d *deed) {
 	wantWholeDeed(t, d, logs)
 }
 
-// wantWholeDeed is wantDone for logs that were read already.
+// wantWholeDeed asserts that logs contain every acknowledged batch of the
+// transaction, all with the same outcome. If EndTxn was acknowledged, the
+// outcome must match it.
 func wantWholeDeed(t *harness.T, d *deed, logs map[model.Partition]*model.Log) {
 	want := d.fate
 	for _, p := range d.order {
@@ -205,45 +211,45 @@ func wantWholeDeed(t *harness.T, d *deed, logs map[model.Partition]*model.Log) {
 			}
 			fate := l.Outcome(at)
 			if want == model.Open {
-				want = fate // whatever it is, it is the same everywhere
+				want = fate // either outcome is valid if all batches share it
 			}
 			open := fate == model.Open || want == model.Open
-			if !t.ExpectTxnEnd(harness.Must, open, fate == want && fate != model.Open, p, base, fmt.Sprintf("%s is %s as a whole", d.gen, want),
-				fmt.Sprintf("%s at %d of %s", fate, base, p)) {
+			if !t.ExpectTxnEnd(harness.Must, open, fate == want && fate != model.Open, p, base, fmt.Sprintf("the whole transaction of %s is %s", d.gen, want),
+				fmt.Sprintf("%s at offset %d of %s", fate, base, p)) {
 				return
 			}
 		}
 	}
 }
 
-// adminWait is how long a broker may take over a change of the cluster.
-const adminWait = 10_000 // ms
+// adminWait is the timeout of reassignment and election requests.
+const adminWait = 10_000
 
-// moveLeader makes another replica lead a partition: it becomes the preferred
-// one, and that one is elected.
+// moveLeader makes a replica the preferred leader of p and triggers elections
+// until it is the leader.
 func moveLeader(t *harness.T, p model.Partition, to int32) {
 	prefer(t, p, to)
-	if !t.WaitUntil(t.Scale(harness.ReplicaSyncTimeout), "another leader of "+p.String(), func() bool {
+	if !t.WaitUntil(t.Scale(harness.ReplicaSyncTimeout), "a new leader of "+p.String(), func() bool {
 		elect(t, p)
 		return t.RefreshLeader(p) == to
 	}) {
-		t.Inconclusivef("%s is led by broker %d, although %d is the preferred replica and was elected", p, t.Leader(p), to)
+		t.Inconclusivef("the leader of %s is still broker %d after a preferred leader election for broker %d", p, t.Leader(p), to)
 	}
 }
 
-// replicas are the brokers that hold a partition, the leader first. Without a
-// second one the scenario is skipped.
+// replicas returns the replicas of p, leader first. It skips the scenario if
+// there is only one.
 func replicas(t *harness.T, p model.Partition) []int32 {
 	leader := t.RefreshLeader(p)
 	all := slices.DeleteFunc(holders(t, p), func(b int32) bool { return b == leader })
 	if len(all) == 0 {
 		t.Notef("%s has one replica", p)
-		t.Skip(harness.ReasonFewBrokers, p.String()+" has one replica, it needs 2")
+		t.Skip(harness.ReasonFewBrokers, p.String()+" has one replica; the scenario needs 2")
 	}
 	return append([]int32{leader}, all...)
 }
 
-// holders are the brokers that hold a partition.
+// holders returns the replicas of p in assignment order.
 func holders(t *harness.T, p model.Partition) []int32 {
 	for _, partition := range t.TopicMetadata(p.Topic).Partitions {
 		if partition.Partition == p.Index {
@@ -253,7 +259,8 @@ func holders(t *harness.T, p model.Partition) []int32 {
 	return nil
 }
 
-// prefer puts a replica first. The others stay, so that nothing is copied.
+// prefer moves a replica to the front of the assignment of p. The replica set
+// does not change, so no data is copied.
 func prefer(t *harness.T, p model.Partition, first int32) {
 	order := []int32{first}
 	for _, b := range replicas(t, p) {
@@ -281,12 +288,12 @@ func prefer(t *harness.T, p model.Partition, first int32) {
 		return r.ErrorCode
 	})
 	if !r.OK() {
-		r.SkipOrStop(t, "AlterPartitionReassignments of "+p.String())
+		r.SkipOrStop(t, "AlterPartitionReassignments for "+p.String())
 	}
 }
 
-// elect has the preferred replica of a partition elected. That it leads
-// already, or cannot yet, is no error here.
+// elect triggers a preferred leader election for p. It ignores
+// ELECTION_NOT_NEEDED and PREFERRED_LEADER_NOT_AVAILABLE.
 func elect(t *harness.T, p model.Partition) {
 	req := kmsg.NewPtrElectLeadersRequest()
 	req.Version, req.TimeoutMillis = t.APIVersion(kmsg.ElectLeaders, harness.AnyVersion), adminWait
@@ -305,12 +312,13 @@ func elect(t *harness.T, p model.Partition) {
 		return r.ErrorCode
 	})
 	if !r.OK() && !r.HasError([]*kerr.Error{kerr.ElectionNotNeeded, kerr.PreferredLeaderNotAvailable}) {
-		r.SkipOrStop(t, "ElectLeaders of "+p.String())
+		r.SkipOrStop(t, "ElectLeaders for "+p.String())
 	}
 }
 
-// byController sends a request to whoever is asked first: brokers hand it on to
-// the controller, and those that do not say so. code is the answer's error code.
+// byController sends req to the bootstrap broker, which normally forwards it to
+// the controller. After NOT_CONTROLLER it retries on the controller. code
+// extracts the error code from a response.
 func byController(t *harness.T, what string, req kmsg.Request, code func(kmsg.Response) int16) harness.Response {
 	broker := wire.Bootstrap
 	return t.Retry(what, func() harness.Response {
@@ -321,9 +329,9 @@ func byController(t *harness.T, what string, req kmsg.Request, code func(kmsg.Re
 		r := harness.Response{Exchange: e, Code: code(e.Response)}
 		switch r.Code {
 		case kerr.NotController.Code:
-			broker, r.Code = t.Controller(), kerr.RequestTimedOut.Code // again, there
+			broker, r.Code = t.Controller(), kerr.RequestTimedOut.Code // retry on the controller
 		case kerr.ReassignmentInProgress.Code:
-			r.Code = kerr.RequestTimedOut.Code // again, later
+			r.Code = kerr.RequestTimedOut.Code // retry after a backoff
 		}
 		return r
 	})

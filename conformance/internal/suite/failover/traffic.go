@@ -11,7 +11,8 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// traffic is producers and readers at work while brokers come and go.
+// traffic is a workload of producers and consumers that runs during broker
+// faults.
 type traffic struct {
 	t       *harness.T
 	ps      []model.Partition
@@ -19,7 +20,6 @@ type traffic struct {
 	readers []*trafficReader
 }
 
-// trafficWriters is how many producers there are.
 const trafficWriters = 3
 
 func newTraffic(t *harness.T, ps []model.Partition) *traffic {
@@ -33,7 +33,7 @@ func newTraffic(t *harness.T, ps []model.Partition) *traffic {
 	return l
 }
 
-// trafficWriter writes transactions over two partitions, one after the other.
+// trafficWriter runs consecutive transactions that each write to two partitions.
 type trafficWriter struct {
 	traffic *traffic
 	name    string
@@ -41,22 +41,22 @@ type trafficWriter struct {
 
 	mu    sync.Mutex
 	deeds []*deed
-	begun []time.Time // of each
+	begun []time.Time // start time of each transaction
 }
 
-// work writes until it is told to stop. Each transaction has an epoch of its
-// own: what was sent for an older one and comes late is refused.
+// work runs transactions until stop is set. Each transaction uses a new producer
+// epoch, which fences delayed requests from earlier transactions.
 func (w *trafficWriter) work(stop *atomic.Bool) {
 	n := 0
 	w.traffic.keepOn(stop, func() { w.transact(n); n++ })
 }
 
-// transact is one transaction.
+// transact runs the producer's nth transaction.
 func (w *trafficWriter) transact(n int) {
 	t, begun := w.traffic.t, time.Now()
 	p := t.NewProducerWithID(w.name, longestTimeout)
 	d := newDeed(t, p)
-	defer func() { // what stops in between is known as far as it got
+	defer func() { // record the transaction even if it stops partway
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.deeds, w.begun = append(w.deeds, d), append(w.begun, begun)
@@ -73,9 +73,8 @@ func (w *trafficWriter) transact(n int) {
 	}
 }
 
-// keepOn does something again and again until it is told to stop. That a step
-// gets no answer decides nothing: whether all goes on in time is asked in the
-// end, see awaitProgress.
+// keepOn repeats step until stop is set. It continues after an inconclusive
+// step, such as a timeout, because awaitProgress checks liveness separately.
 func (l *traffic) keepOn(stop *atomic.Bool, step func()) {
 	t := l.t
 	for !stop.Load() {
@@ -86,12 +85,13 @@ func (l *traffic) keepOn(stop *atomic.Bool, step func()) {
 		if end.Outcome != harness.Inconclusive || end.Cause == harness.CauseChecker || t.Context().Err() != nil {
 			end.Propagate()
 		}
-		t.NoteOnce("producers or readers went on after a step without an answer")
+		t.NoteOnce("a producer or consumer retried after a failed request")
 		t.Sleep(wire.RetryBackoff, "another attempt")
 	}
 }
 
-// tryJoinAndWrite is write, for answers that a script wants to see.
+// tryJoinAndWrite is like tryWrite but first sends AddPartitionsToTxn if the
+// transaction version requires it.
 func (d *deed) tryJoinAndWrite(p model.Partition) harness.Response {
 	if d.TxnVersion < harness.TV2 {
 		if r := d.TryAddPartitions(p); !r.OK() {
@@ -101,7 +101,7 @@ func (d *deed) tryJoinAndWrite(p model.Partition) harness.Response {
 	return d.tryWrite(p)
 }
 
-// ended is how many transactions were over so far.
+// ended returns the number of transaction attempts that have finished.
 func (l *traffic) ended() (n int) {
 	for _, w := range l.writers {
 		w.mu.Lock()
@@ -111,8 +111,8 @@ func (l *traffic) ended() (n int) {
 	return n
 }
 
-// committedSince is a batch of a transaction that a writer began after a moment
-// and whose commit was acknowledged.
+// committedSince returns a transaction that started after the given time and
+// whose commit was acknowledged.
 func (w *trafficWriter) committedSince(at time.Time) (d *deed, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -124,30 +124,31 @@ func (w *trafficWriter) committedSince(at time.Time) (d *deed, ok bool) {
 	return nil, false
 }
 
-// awaitProgress asserts that every writer commits something new within a bound,
-// and every reader gets past it.
+// awaitProgress asserts that, within the timeout, every producer commits a new
+// transaction and the consumers read past it.
 func (l *traffic) awaitProgress(since time.Time, within time.Duration) {
 	t := l.t
 	why := ""
-	went := t.WaitUntil(within-time.Since(since), "producers and readers that go on", func() bool {
+	went := t.WaitUntil(within-time.Since(since), "producers and consumers to make progress", func() bool {
 		why = l.stuck(since)
 		return why == ""
 	})
-	t.ExpectAs(harness.Live, went, l.ps[0], -1, fmt.Sprintf("every producer commits, and every reader gets it, within %v", within), why)
-	t.Notef("everything went on %v after the leader did", time.Since(since).Round(100*time.Millisecond))
+	t.ExpectAs(harness.Live, went, l.ps[0], -1, fmt.Sprintf("every producer commits a transaction and the consumers receive it within %v", within), why)
+	t.Notef("waited %v for producers and consumers to recover after the leader resumed", time.Since(since).Round(100*time.Millisecond))
 }
 
-// stuck says who does not go on, "" for nobody.
+// stuck describes the first producer or consumer that has made no progress since
+// the given time. It returns "" if there is none.
 func (l *traffic) stuck(since time.Time) string {
 	for _, w := range l.writers {
 		d, ok := w.committedSince(since)
 		if !ok {
-			return "no new commit of " + w.name
+			return "no new commit by " + w.name
 		}
 		for _, r := range l.readers {
 			for _, base := range d.bases[r.p] {
 				if at := r.position.Load(); at <= base {
-					return fmt.Sprintf("the reader of %s is at %d, below the record at %d that was committed", r.p, at, base)
+					return fmt.Sprintf("the consumer of %s is at offset %d and has not read the committed record at offset %d", r.p, at, base)
 				}
 			}
 		}
@@ -155,7 +156,7 @@ func (l *traffic) stuck(since time.Time) string {
 	return ""
 }
 
-// trafficReader follows a partition as a client at read_committed does.
+// trafficReader tails a partition like a read_committed consumer.
 type trafficReader struct {
 	traffic  *traffic
 	p        model.Partition
@@ -181,13 +182,13 @@ func (r *trafficReader) follow(stop *atomic.Bool) {
 	})
 }
 
-// wantSafe asserts, after everything, that each transaction is whole, and that
-// readers got what is committed and nothing else.
+// wantSafe asserts that every transaction is atomic and that the consumers
+// received exactly the committed records. Call it after the workload has stopped.
 func (l *traffic) wantSafe() {
 	t := l.t
 	logs := map[model.Partition]*model.Log{}
 	for _, w := range l.writers {
-		t.NewUninitializedProducer(w.name, longestTimeout).Init() // ends what is open
+		t.NewUninitializedProducer(w.name, longestTimeout).Init() // aborts any open transaction
 	}
 	for _, p := range l.ps {
 		t.WaitStable(p)
@@ -207,11 +208,12 @@ func (l *traffic) wantSafe() {
 	}
 }
 
-// wantSeen asserts what a reader got.
+// wantSeen asserts that a fetch delivered exactly the visible offsets in its
+// range.
 func (l *traffic) wantSeen(log *model.Log, g harness.FetchSample) {
 	want, err := log.VisibleOffsets(g.From, g.End)
 	if err != nil {
 		l.t.Inconclusivef("reading the log of %s: %v", log.Partition, err)
 	}
-	l.t.WantOffsetsAs(harness.Must, log.Partition, fmt.Sprintf("delivered from %d on up to %d, as the log says", g.From, g.End), g.Offsets, want)
+	l.t.WantOffsetsAs(harness.Must, log.Partition, fmt.Sprintf("records delivered from offset %d up to %d", g.From, g.End), g.Offsets, want)
 }

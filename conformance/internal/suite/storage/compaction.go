@@ -11,13 +11,14 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// keepMarkers and dropMarkers say how long markers outlive what they ended.
+// Topic configs that set how long a marker is retained after its transaction's
+// records are removed.
 const (
 	keepMarkers = "delete.retention.ms=86400000"
 	dropMarkers = "delete.retention.ms=1"
 )
 
-// compactionSafe is S-03.
+// compactionSafe runs S-03.
 func compactionSafe(t *harness.T) {
 	c := newCompacted(t, keepMarkers)
 	first, second, late, aborting := c.NewProducer(), c.NewProducer(), c.NewProducer(), c.NewProducers(5)
@@ -49,8 +50,8 @@ func compactionSafe(t *harness.T) {
 	t.Notef("%d aborted records are still in the log after compaction", left)
 }
 
-// abortTogether lets each author change ten keys, and aborts all of them one
-// right after the other: their markers come back to back.
+// abortTogether has each producer update ten keys, then aborts all the
+// transactions so that their markers are adjacent.
 func (c *compacted) abortTogether(authors []*harness.RecordingProducer) {
 	for i, a := range authors {
 		change(a, 10*i+1, 10*i+10)
@@ -63,12 +64,12 @@ func (c *compacted) abortTogether(authors []*harness.RecordingProducer) {
 	}
 }
 
-// expiryRounds is how often S-04 gives the cleaner new work at most. Apache Kafka
-// takes the records in the first round, notices in the second that the marker
-// ends nothing any more, and takes it in the third.
+// expiryRounds is the maximum number of cleaning rounds that S-04 triggers.
+// Apache Kafka removes the records in the first round, finds the marker obsolete
+// in the second and removes it in the third.
 const expiryRounds = 6
 
-// markersExpire is S-04.
+// markersExpire runs S-04.
 func markersExpire(t *harness.T) {
 	c := newCompacted(t, dropMarkers)
 	w, aborting := c.NewProducer(), c.NewProducers(5)
@@ -77,7 +78,7 @@ func markersExpire(t *harness.T) {
 		change(w, 1, 50)
 		w.Commit()
 		c.abortTogether(aborting)
-		for i, a := range aborting { // a producer's last batch keeps its place
+		for i, a := range aborting { // the cleaner retains each producer's last batch
 			change(a, i+1, i+1)
 			a.Commit()
 		}
@@ -90,12 +91,12 @@ func markersExpire(t *harness.T) {
 			break
 		}
 	}
-	t.Precondition(gone > 0, "no abort marker of %s is gone after %d rounds", c.Partition, expiryRounds)
-	t.Notef("%d abort markers are gone", gone)
+	t.Precondition(gone > 0, "no abort marker was removed from %s in %d rounds", c.Partition, expiryRounds)
+	t.Notef("%d abort markers were removed", gone)
 }
 
-// wantMarkersLast asserts that what is left of each aborted transaction still
-// has its marker, and returns how many abort markers are gone.
+// wantMarkersLast asserts that every remaining aborted batch still has its
+// marker. It returns the number of abort markers removed.
 func (c *compacted) wantMarkersLast(l *model.Log) (gone int) {
 	look := func(records bool) func() []harness.Mismatch {
 		return func() (faults []harness.Mismatch) {
@@ -103,17 +104,17 @@ func (c *compacted) wantMarkersLast(l *model.Log) (gone int) {
 			return faults
 		}
 	}
-	if c.wantNone(harness.Must, "an abort marker behind every aborted record", look(true)) {
+	if c.wantNone(harness.Must, "an abort marker after every aborted record", look(true)) {
 		for _, f := range look(false)() {
-			c.T.ReportAs(harness.Should, c.Partition, f.Offset, "an abort marker behind every batch of an aborted transaction", f.Description)
+			c.T.ReportAs(harness.Should, c.Partition, f.Offset, "an abort marker after every batch of an aborted transaction", f.Description)
 		}
 	}
 	return gone
 }
 
-// unmarked are the batches of aborted transactions, with or without records,
-// that are still in a log while their marker is not, and how many abort markers
-// are gone in all.
+// unmarked returns the aborted batches that remain after their marker was
+// removed, and the total number of abort markers removed. It reports non-empty
+// batches if records is true, and empty batches otherwise.
 func unmarked(written, left *model.Log, records bool) (faults []harness.Mismatch, gone int) {
 	for _, r := range written.Transactions {
 		m, ok := left.Find(r.Marker)
@@ -131,7 +132,7 @@ func unmarked(written, left *model.Log, records bool) (faults []harness.Mismatch
 	return faults, gone
 }
 
-// compactWithOpen is S-10.
+// compactWithOpen runs S-10.
 func compactWithOpen(t *harness.T) {
 	c := newCompacted(t, keepMarkers)
 	w, keeps, drops := c.NewProducer(), c.NewProducer(), c.NewProducer()
@@ -158,7 +159,7 @@ func compactWithOpen(t *harness.T) {
 	c.wantCleaned(harness.Must, c.asWritten())
 }
 
-// wantUntouched asserts that all records from an offset on are still there.
+// wantUntouched asserts that no record at or after the given offset was removed.
 func (c *compacted) wantUntouched(l *model.Log, from int64) {
 	want, err := l.DataOffsets(from, l.End)
 	if err != nil {
@@ -168,23 +169,23 @@ func (c *compacted) wantUntouched(l *model.Log, from int64) {
 	if err != nil {
 		c.T.Inconclusivef("reading %s: %v", c.Partition, err)
 	}
-	c.T.WantOffsets(c.Partition, fmt.Sprintf("at read_uncommitted from %d on, where a transaction is open", from), got, want)
+	c.T.WantOffsets(c.Partition, fmt.Sprintf("read_uncommitted from offset %d, where an open transaction starts", from), got, want)
 }
 
-// compacted is the book of a partition that the cluster compacts while it is
-// being written and read.
+// compacted is the expected log of a partition that is compacted during the
+// scenario.
 type compacted struct {
 	*harness.ExpectedLog
-	size   int                        // of a segment
-	filler *harness.RecordingProducer // whose records make segments full
+	size   int                        // segment size in bytes
+	filler *harness.RecordingProducer // writes padding to roll segments
 }
 
-// untilCleaned bounds how long the script waits for a cleaner, which sleeps 15 s
-// between its rounds in Apache Kafka.
+// untilCleaned limits the wait for the log cleaner, which sleeps 15 s between
+// rounds in Apache Kafka.
 const untilCleaned = 2 * time.Minute
 
-// newCompacted makes a partition that is compacted soon. A cluster that does not
-// compact is skipped.
+// newCompacted creates a partition configured for prompt compaction. It skips
+// the scenario if the cluster does not support compaction.
 func newCompacted(t *harness.T, configs ...string) *compacted {
 	p, size := smallSegments(t, append(configs, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")...)
 	if policy := t.TopicConfig(p.Topic, "cleanup.policy"); !strings.Contains(policy, "compact") {
@@ -199,11 +200,11 @@ func newCompacted(t *harness.T, configs ...string) *compacted {
 	return c
 }
 
-// keyPrefix begins the keys of which compaction must leave the right values.
+// keyPrefix distinguishes the keys under test from filler keys.
 const keyPrefix = "k"
 
-// change writes a new value for each of the keys first to last, in batches of
-// ten. It reads each of them back, before a cleaner can take it.
+// change writes a new value for the keys first through last, in batches of ten.
+// It reads each batch back before the cleaner can remove it.
 func change(a *harness.RecordingProducer, first, last int) {
 	for ; first <= last; first += 10 {
 		a.Keys = nil
@@ -215,34 +216,34 @@ func change(a *harness.RecordingProducer, first, last int) {
 	}
 }
 
-// roll begins a new segment, and leaves what was written before to the cleaner.
+// roll forces a new segment, which makes earlier records eligible for compaction.
 func (c *compacted) roll() {
 	fill(c.filler, c.size, func() { c.T.ScanBatches(c.Partition) })
 	c.filler.Commit()
 }
 
-// asWritten is the log as it was before any of it was cleaned. All of it was
-// read when it was new.
+// asWritten returns the log as it was before compaction, built from the batches
+// read back after each write.
 func (c *compacted) asWritten() *model.Log {
 	batches := c.T.ScanBatches(c.Partition)
 	l := model.NewLog(c.Partition, 0, c.T.HighWatermark(c.Partition), batches)
 	what := c.Diff(l)
 	c.T.Precondition(what == "", "the log of %s had %s", c.Partition, what)
 	if what != "" {
-		c.T.Inconclusivef("the log of %s was not as it was written: %s", c.Partition, what)
+		c.T.Inconclusivef("the log of %s does not match the produced records: %s", c.Partition, what)
 	}
 	if !c.T.WaitLSOCondition(harness.SettleTimeout, c.Partition, func() bool { return c.T.LSO(c.Partition) >= l.LSO() }) {
-		c.T.Inconclusivef("the last stable offset of %s does not get to %d", c.Partition, l.LSO())
+		c.T.Inconclusivef("the LSO of %s did not reach %d", c.Partition, l.LSO())
 	}
 	return l
 }
 
-// latestValues are the records of a log that readers at read_committed get, and
-// which of them are the last of their key.
+// latestValues indexes the records visible at read_committed by offset and by
+// key.
 type latestValues struct {
 	harness.ExpectedRecords
 	at     map[int64]harness.Record
-	latest map[string]int64 // by key
+	latest map[string]int64 // offset of each key's last committed record
 }
 
 func (c *compacted) latestValues(l *model.Log) latestValues {
@@ -260,17 +261,17 @@ func (c *compacted) latestValues(l *model.Log) latestValues {
 	return v
 }
 
-// faults are the differences between what a reader got and what it may get of a
-// log that is compacted: only committed records, as they were written, and the
-// last one of each key among them.
+// faults returns the mismatches in the records consumed from a compacted log.
+// The records must be committed and unmodified, and must include the last record
+// of each key.
 func (v latestValues) faults(got map[int64]harness.Record) (faults []harness.Mismatch) {
 	for offset, d := range got {
 		was, visible := v.at[offset]
 		switch {
 		case !visible:
-			faults = append(faults, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d of key %s, %s, is handed out", offset, d.Key, v.DescribeOffset(offset)), Kind: harness.ExtraRecord, Truncated: false})
+			faults = append(faults, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d of key %s, %s, was returned", offset, d.Key, v.DescribeOffset(offset)), Kind: harness.ExtraRecord, Truncated: false})
 		case !harness.EqualNullable(d.Key, was.Key) || !harness.EqualNullable(d.Value, was.Value):
-			faults = append(faults, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d has another key or value", offset), Kind: harness.OtherMismatch, Truncated: false})
+			faults = append(faults, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d has a different key or value", offset), Kind: harness.OtherMismatch, Truncated: false})
 		}
 	}
 	for key, offset := range v.latest {
@@ -281,8 +282,8 @@ func (v latestValues) faults(got map[int64]harness.Record) (faults []harness.Mis
 	return faults
 }
 
-// superseded counts the records of keys that were followed by newer ones: those
-// that a reader did not get any more, and those that it still got.
+// superseded returns the number of superseded records that compaction removed
+// and the number that remain in got. It ignores filler records.
 func (v latestValues) superseded(got map[int64]harness.Record) (gone, left int) {
 	for _, d := range v.Records {
 		if v.latest[string(d.Key)] == d.Offset || !strings.HasPrefix(string(d.Key), keyPrefix) {
@@ -297,15 +298,16 @@ func (v latestValues) superseded(got map[int64]harness.Record) (gone, left int) 
 	return gone, left
 }
 
-// lacks reports whether a reader did not get everything that it may get.
+// lacks reports whether any committed record is missing from got.
 func (v latestValues) lacks(got map[int64]harness.Record) bool {
 	return slices.ContainsFunc(v.Records, func(d harness.Record) bool { _, ok := got[d.Offset]; return !ok })
 }
 
-// handedOut is what a reader gets at read_committed that believes the answers.
+// handedOut returns, by offset, the records that a read_committed consumer would
+// deliver given the broker's Fetch responses.
 func (c *compacted) handedOut() map[int64]harness.Record {
 	out := map[int64]harness.Record{}
-	start := c.T.ListOffset(c.Partition, model.ReadUncommitted, harness.EarliestTimestamp) // compaction may move it
+	start := c.T.ListOffset(c.Partition, model.ReadUncommitted, harness.EarliestTimestamp) // compaction may advance the log start offset
 	c.T.ForEachStableFetch(c.Partition, start, harness.FetchSpec{Isolation: model.ReadCommitted}, func(a harness.FetchResult) {
 		records, err := harness.VisibleRecords(a.FetchObservation)
 		if err != nil {
@@ -318,13 +320,14 @@ func (c *compacted) handedOut() map[int64]harness.Record {
 	return out
 }
 
-// wantCleaned asserts, again and again until the cleaner has taken all that is
-// superseded, that a reader gets what it has to. cleaned says that the cleaner
-// was there, which is the witness, and right that nothing was wrong.
+// wantCleaned checks the visible records repeatedly until the cleaner has
+// removed all superseded records or the wait times out. It reports whether the
+// cleaner ran, which is the scenario's precondition, and whether the records
+// were correct.
 func (c *compacted) wantCleaned(class harness.Class, l *model.Log) (cleaned, right bool) {
 	v, got, begun := c.latestValues(l), map[int64]harness.Record{}, time.Now()
 	for wait := 10 * harness.PollInterval; ; wait = min(2*wait, 5*time.Second) {
-		right = c.wantNone(class, "at read_committed only committed records, and the last one of each key", func() []harness.Mismatch {
+		right = c.wantNone(class, "only committed records at read_committed, including the last record of each key", func() []harness.Mismatch {
 			got = c.handedOut()
 			return v.faults(got)
 		})
@@ -334,18 +337,19 @@ func (c *compacted) wantCleaned(class harness.Class, l *model.Log) (cleaned, rig
 			break
 		}
 		if time.Since(begun) > c.T.Scale(untilCleaned) {
-			c.T.Notef("%d superseded records were taken and %d left within %v", gone, left, c.T.Scale(untilCleaned))
+			c.T.Notef("%d superseded records were removed and %d remained after %v", gone, left, c.T.Scale(untilCleaned))
 			break
 		}
-		c.T.Sleep(wait, "the cleaner")
+		c.T.Sleep(wait, "the log cleaner")
 	}
-	c.T.Precondition(cleaned, "nothing of %s was compacted within %v", c.Partition, time.Since(begun).Round(time.Second))
+	c.T.Precondition(cleaned, "%s was not compacted within %v", c.Partition, time.Since(begun).Round(time.Second))
 	return cleaned, right
 }
 
-// wantNone asserts that a look shows no fault. One that is there in a second
-// look too weighs as a class says. One that is gone then weighs less: a reader
-// may have begun in a segment that the cleaner was replacing.
+// wantNone asserts that check finds no mismatch. A mismatch that a second check
+// confirms is reported with the given class. A transient mismatch is reported as
+// Should, because the read may have started in a segment that the cleaner was
+// replacing.
 func (c *compacted) wantNone(class harness.Class, expected string, look func() []harness.Mismatch) bool {
 	faults := look()
 	if len(faults) == 0 {
@@ -361,7 +365,7 @@ func (c *compacted) wantNone(class harness.Class, expected string, look func() [
 		c.T.ReportAs(class, c.Partition, f.Offset, expected, f.Description)
 	}
 	if len(again) == 0 {
-		c.T.ReportAs(harness.Should, c.Partition, faults[0].Offset, expected+", also while it is being compacted", faults[0].Description+", once")
+		c.T.ReportAs(harness.Should, c.Partition, faults[0].Offset, expected+", even during compaction", faults[0].Description+" (transient)")
 	}
 	return len(again) == 0
 }

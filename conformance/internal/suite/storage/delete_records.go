@@ -7,24 +7,24 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// deleteBelow deletes what lies below an offset, and waits until the log starts
-// there: that is the witness of what is asked then. It returns the log, with
-// what was deleted.
+// deleteBelow deletes the records below offset and waits for the log start
+// offset to reach it, which is a precondition of the checks that follow. It
+// returns the log, including the deleted batches.
 func deleteBelow(t *harness.T, p model.Partition, offset int64) *model.Log {
 	t.DeleteRecords(p, offset)
 	start := int64(-1)
-	moved := t.WaitUntil(t.Scale(harness.PropagationTimeout), "the log start of "+p.String(), func() bool {
+	moved := t.WaitUntil(t.Scale(harness.PropagationTimeout), "the log start offset of "+p.String(), func() bool {
 		start = t.ListOffset(p, model.ReadUncommitted, harness.EarliestTimestamp)
 		return start == offset
 	})
-	t.Precondition(moved, "the earliest offset of %s is %d after everything below %d was deleted", p, start, offset)
+	t.Precondition(moved, "the log start offset of %s is %d after DeleteRecords up to offset %d", p, start, offset)
 	if !moved {
-		t.Inconclusivef("records were deleted below %d, and %s starts at %d", offset, p, start)
+		t.Inconclusivef("records below offset %d were deleted, but the log start offset of %s is %d", offset, p, start)
 	}
 	return t.ReadLog(p)
 }
 
-// deleteInsideAborted is S-05.
+// deleteInsideAborted runs S-05.
 func deleteInsideAborted(t *harness.T) {
 	b := t.NewExpectedLog()
 	w, other := b.NewProducer(), b.NewProducer()
@@ -42,34 +42,35 @@ func deleteInsideAborted(t *harness.T) {
 		l := deleteBelow(t, b.Partition, below)
 		a := t.FetchCommitted(b.Partition, below)
 		wantStart(t, a, below)
-		t.Precondition(a.HasDataOf(run), "%s of %s has no record of the transaction", a.DescribeRequest(), b.Partition)
+		t.Precondition(a.HasDataOf(run), "%s of %s returned no record of the transaction", a.DescribeRequest(), b.Partition)
 		wantAgreement(t, a, l)
 		b.WantDelivered(below, harness.FetchSpec{})
 		b.WantDelivered(below, harness.FetchSpec{PartitionMaxBytes: 1})
 	}
-	l := deleteBelow(t, b.Partition, second+4) // all of its records, and not its marker
+	l := deleteBelow(t, b.Partition, second+4) // deletes all aborted records but keeps the marker
 	wantAgreement(t, t.FetchCommitted(b.Partition, second+4), l)
 	b.WantDelivered(second+4, harness.FetchSpec{})
 }
 
-// wantStart asserts the log start offset of an answer, which old versions do
-// not carry.
+// wantStart asserts the log start offset of a Fetch response, unless its version
+// lacks the field.
 func wantStart(t *harness.T, a harness.FetchResult, want int64) {
 	t.Expect(a.LogStartOffset == want || a.LogStartOffset < 0, a.Partition, a.LogStartOffset,
 		fmt.Sprintf("%s: log start %d", a.DescribeRequest(), want), fmt.Sprintf("log start %d", a.LogStartOffset))
 }
 
-// wantAgreement asserts that the list of an answer covers all aborted data in it
-// and says nothing wrong. Unlike [T.WantValidAbortedTxns] it leaves open with which first
-// offset a transaction is listed whose beginning is gone.
+// wantAgreement asserts that the aborted transactions of a response cover all
+// its aborted records and do not contradict the log. Unlike
+// [harness.T.WantValidAbortedTxns], it does not require a particular first
+// offset for a transaction whose start was deleted.
 func wantAgreement(t *harness.T, a harness.FetchResult, l *model.Log) {
 	t.RequireReadable(a)
 	for _, fault := range harness.AbortedTxnMismatches(a, harness.ExpectedRecords{Log: l}) {
-		t.Expect(false, a.Partition, fault.Offset, "an answer to Fetch that agrees with the log", fault.Description)
+		t.Expect(false, a.Partition, fault.Offset, "a Fetch response that matches the log", fault.Description)
 	}
 }
 
-// deletePastOpen is S-06 with one of the two ends.
+// deletePastOpen runs S-06 with a commit or an abort.
 func deletePastOpen(t *harness.T, commit bool) {
 	p, w := t.NewPartition(), t.NewProducer()
 	w.Write(p, 2)
@@ -81,7 +82,7 @@ func deletePastOpen(t *harness.T, commit bool) {
 		deleteBelow(t, p, below)
 		a := t.FetchCommitted(p, below)
 		t.WantNoError(a)
-		t.Expect(a.LastStableOffset >= below, p, a.LastStableOffset, fmt.Sprintf("%s: LSO >= the log start %d", a.DescribeRequest(), below),
+		t.Expect(a.LastStableOffset >= below, p, a.LastStableOffset, fmt.Sprintf("%s: LSO >= log start offset %d", a.DescribeRequest(), below),
 			fmt.Sprintf("LSO %d", a.LastStableOffset))
 		t.WantHighWatermark(a, third+3)
 		t.WantNoBatches(a)
@@ -89,7 +90,7 @@ func deletePastOpen(t *harness.T, commit bool) {
 	deleteIntoOpenBatch(t, p, third+1)
 	gen := w.Identity()
 	w.Finish(commit)
-	if !t.ExpectAs(harness.Live, t.TryWaitStable(p), p, t.LSO(p), "the last stable offset at the high watermark after the end", "below it after 10 s") {
+	if !t.ExpectAs(harness.Live, t.TryWaitStable(p), p, t.LSO(p), "LSO equal to the high watermark after the transaction ends", "LSO below the high watermark after 10 s") {
 		return
 	}
 	t.WantTxnOutcome(t.ReadLog(p), gen, harness.TxnOutcomeOf(commit))
@@ -100,18 +101,18 @@ func deletePastOpen(t *harness.T, commit bool) {
 	t.WantDelivered(p, third+1, left...)
 }
 
-// deleteIntoOpenBatch deletes up to inside a batch of an open transaction, and
-// records where the last stable offset is then: Apache Kafka 4.4.0 leaves it at
-// the batch's base offset, below the log start. No Fetch at read_committed must
-// look at that, which the invariants would not let pass.
+// deleteIntoOpenBatch moves the log start offset into a batch of an open
+// transaction and adds a note if the LSO is then below it. Apache Kafka 4.4.0
+// leaves the LSO at the batch's base offset. Do not fetch at read_committed in
+// this state, because the response would violate the invariants.
 func deleteIntoOpenBatch(t *harness.T, p model.Partition, below int64) {
 	deleteBelow(t, p, below)
 	if lso := t.ListOffset(p, model.ReadCommitted, harness.LatestTimestamp); lso < below {
-		t.Notef("the last stable offset is %d where the log starts at %d, inside a batch of an open transaction", lso, below)
+		t.Notef("LSO %d is below log start offset %d, which is inside a batch of an open transaction", lso, below)
 	}
 }
 
-// emptiedLog is S-07.
+// emptiedLog runs S-07.
 func emptiedLog(t *harness.T) {
 	b := t.NewExpectedLog()
 	w, other := b.NewProducer(), b.NewProducer()

@@ -10,7 +10,7 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// recreateTopic is S-09 with one of the two ends of the old transaction.
+// recreateTopic runs S-09 with a commit or an abort of the old transaction.
 func recreateTopic(t *harness.T, commit bool) {
 	p, w := t.NewPartition(), t.NewProducer()
 	w.Write(p, 2)
@@ -30,14 +30,14 @@ func recreateTopic(t *harness.T, commit bool) {
 	if r.Err != nil {
 		r.Stop(t, "EndTxn")
 	}
-	t.ExpectAs(harness.Should, r.OK() || r.HasError(harness.FencedEndTxnErrors), p, -1, "EndTxn of a transaction whose topic was deleted: NONE, or that there is none", r.String())
-	t.Notef("the end of a transaction whose topic was deleted is answered with %s, and %d markers of it are in the new topic", r, t.CountMarkers(p, id))
+	t.ExpectAs(harness.Should, r.OK() || r.HasError(harness.FencedEndTxnErrors), p, -1, "EndTxn after the topic was deleted: NONE, or an error indicating that the transaction no longer exists", r.String())
+	t.Notef("EndTxn after the topic was deleted returned %s and wrote %d markers to the new topic", r, t.CountMarkers(p, id))
 	if !t.WantEventualLSO(p, 1) {
 		return
 	}
 	t.WantOpenTxnsHidden(t.FetchCommitted(p, 0))
 	other.Commit()
-	w.Init() // the partition knows nothing of the sequence so far
+	w.Init() // reset sequence numbers, since the new partition has no producer state
 	last := w.Write(p, 1)
 	w.Commit()
 	if !t.WantLSOAtHighWatermark(p) {
@@ -47,7 +47,7 @@ func recreateTopic(t *harness.T, commit bool) {
 	t.WantDelivered(p, 0, 0, 1, last)
 }
 
-// recreate deletes a partition's topic and makes it anew under the same name.
+// recreate deletes the topic of p and creates a new one with the same name.
 func recreate(t *harness.T, p model.Partition) {
 	before := t.TopicID(p)
 	deleteTopic(t, p.Topic)
@@ -55,15 +55,15 @@ func recreate(t *harness.T, p model.Partition) {
 	t.CreateTopic(p.Topic, 1, nil, true)
 	t.RefreshLeader(p)
 	after := t.TopicID(p)
-	t.Precondition(before == [16]byte{} || after != before, "topic %s has its ID of before", p.Topic)
+	t.Precondition(before == [16]byte{} || after != before, "recreated topic %s kept its old topic ID", p.Topic)
 	if t.Features().Supports(kmsg.Metadata, 10) {
 		knownEverywhere(t, p.Topic, after)
 	}
 	high := t.HighWatermark(p)
-	t.Precondition(high == 0, "the new topic %s ends at %d", p.Topic, high)
+	t.Precondition(high == 0, "recreated topic %s has high watermark %d", p.Topic, high)
 }
 
-// deleteTopic deletes a topic and waits until its name is free.
+// deleteTopic deletes a topic and waits until Metadata no longer lists it.
 func deleteTopic(t *harness.T, name string) {
 	req := t.Features().DeleteTopicsRequest(name)
 	t.APIVersion(kmsg.DeleteTopics, 5)
@@ -75,36 +75,36 @@ func deleteTopic(t *harness.T, name string) {
 		}
 		resp := e.Response.(*kmsg.DeleteTopicsResponse)
 		if len(resp.Topics) != 1 {
-			t.Inconclusivef("delete topic: an answer with %d topics", len(resp.Topics))
+			t.Inconclusivef("the DeleteTopics response has %d topics, expected 1", len(resp.Topics))
 		}
 		switch code := resp.Topics[0].ErrorCode; code {
-		case kerr.UnknownTopicOrPartition.Code: // an attempt before was carried out
+		case kerr.UnknownTopicOrPartition.Code: // an earlier attempt succeeded
 			return harness.Response{Exchange: e}
 		case kerr.NotController.Code:
 			broker = t.Controller()
-			return harness.Response{Exchange: e, Code: kerr.RequestTimedOut.Code} // try again
+			return harness.Response{Exchange: e, Code: kerr.RequestTimedOut.Code} // retry on the new controller
 		default:
 			return harness.Response{Exchange: e, Code: code}
 		}
 	})
 	if !r.OK() {
-		r.SkipOrStop(t, "DeleteTopics of "+name)
+		r.SkipOrStop(t, "DeleteTopics for "+name)
 	}
-	if !t.WaitUntil(t.Scale(harness.SettleTimeout), "the end of topic "+name, func() bool {
+	if !t.WaitUntil(t.Scale(harness.SettleTimeout), "the deletion of topic "+name, func() bool {
 		return t.TopicMetadata(name).ErrorCode == kerr.UnknownTopicOrPartition.Code
 	}) {
-		t.Inconclusivef("topic %s is still there after it was deleted", name)
+		t.Inconclusivef("topic %s still exists after DeleteTopics", name)
 	}
 }
 
-// knownEverywhere waits until every broker names a topic's ID: one that is late
-// would still take records for an older topic of that name.
+// knownEverywhere waits until every broker reports the given topic ID. A broker
+// with stale metadata would still append records to the deleted topic.
 func knownEverywhere(t *harness.T, topic string, id [16]byte) {
 	for _, broker := range t.Features().Brokers {
-		if !t.WaitUntil(t.Scale(harness.SettleTimeout), fmt.Sprintf("broker %d to know topic %s", broker, topic), func() bool {
+		if !t.WaitUntil(t.Scale(harness.SettleTimeout), fmt.Sprintf("broker %d to report topic %s", broker, topic), func() bool {
 			return t.TopicMetadataFrom(broker, topic).TopicID == id
 		}) {
-			t.Inconclusivef("broker %d does not name the new topic %s", broker, topic)
+			t.Inconclusivef("broker %d does not report the new ID of topic %s", broker, topic)
 		}
 	}
 }

@@ -8,15 +8,16 @@ import (
 )
 
 // smallSegment is the smallest segment.bytes that every version of Apache Kafka
-// takes.
+// accepts.
 const smallSegment = 1 << 20
 
-// largestSegment bounds the segments of a cluster that has a minimum of its
-// own: three of them are written.
+// largestSegment is the largest usable segment.bytes if a cluster enforces a
+// higher minimum. It is limited because a scenario writes three segments.
 const largestSegment = 4 * smallSegment
 
-// smallSegments makes a partition with small segments, and returns their size.
-// A cluster that has none is skipped.
+// smallSegments creates a partition with small segments and returns it with the
+// segment size. It skips the scenario if the cluster does not allow small
+// segments.
 func smallSegments(t *harness.T, configs ...string) (p model.Partition, size int) {
 	p = t.NewPartition(append(configs, "segment.bytes="+strconv.Itoa(smallSegment))...)
 	told := t.TopicConfig(p.Topic, "segment.bytes")
@@ -28,12 +29,12 @@ func smallSegments(t *harness.T, configs ...string) (p model.Partition, size int
 }
 
 // segmented is a log of more than three segments. One transaction has records
-// in each of them but the last, where its abort marker is; another one that is
-// aborted fills a segment.
+// throughout the log and its abort marker in the last segment. A second aborted
+// transaction fills a whole segment.
 type segmented struct {
 	*harness.ExpectedLog
 	size int
-	far  model.AbortedTxn // the transaction whose marker comes last
+	far  model.AbortedTxn // the transaction that spans the log
 	log  *model.Log
 }
 
@@ -60,7 +61,7 @@ func newSegmented(t *harness.T) segmented {
 	return s
 }
 
-// fill writes batches of more bytes than a segment has, with a call after each.
+// fill writes more than size bytes, running the callback after each batch.
 func fill(a *harness.RecordingProducer, size int, then func()) {
 	a.Padding = harness.LargeRecordPadding
 	for range size/(harness.LargeBatchRecords*harness.LargeRecordPadding) + 2 {
@@ -70,7 +71,7 @@ func fill(a *harness.RecordingProducer, size int, then func()) {
 	a.Padding = 0
 }
 
-// markerInLaterSegment is S-01.
+// markerInLaterSegment runs S-01.
 func markerInLaterSegment(t *harness.T) {
 	s := newSegmented(t)
 	marker := s.log.Transaction(s.log.Search(s.far.FirstOffset)).Marker
@@ -82,12 +83,12 @@ func markerInLaterSegment(t *harness.T) {
 			}
 		}
 	}
-	t.Precondition(far > 0, "no answer with data of the transaction ends %d bytes before its marker", 2*s.size)
+	t.Precondition(far > 0, "no response with records of the transaction ends more than %d bytes before its marker", 2*s.size)
 	s.WantDelivered(0, harness.FetchSpec{PartitionMaxBytes: harness.LargeFetchBytes})
-	t.Notef("segment.bytes is %d; %d answers end two segments and more before the marker of a transaction in them", s.size, far)
+	t.Notef("segment.bytes is %d; %d responses with records of the transaction end more than two segments before its marker", s.size, far)
 }
 
-// fetchSpansSegments is S-02.
+// fetchSpansSegments runs S-02.
 func fetchSpansSegments(t *harness.T) {
 	s := newSegmented(t)
 	whole := harness.BytesBetween(s.log, 0, s.log.End)
@@ -99,7 +100,7 @@ func fetchSpansSegments(t *harness.T) {
 	}
 }
 
-// everyBytes are offsets about so many bytes apart.
+// everyBytes returns offsets spaced roughly the given number of bytes apart.
 func (s *segmented) everyBytes(apart int) (offsets []int64) {
 	n := 0
 	for i := range s.log.Batches {

@@ -16,7 +16,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// logOf is a log of hand-made batches, from offset 0 on.
+// logOf builds a log that starts at offset 0 from the given batches.
 func logOf(t *testing.T, batches ...batchtest.Batch) *model.Log {
 	t.Helper()
 	var log batchtest.Log
@@ -28,7 +28,7 @@ func logOf(t *testing.T, batches ...batchtest.Batch) *model.Log {
 	return model.NewLog(p0, 0, parsed[len(parsed)-1].Last+1, parsed)
 }
 
-// keyed is a batch of one record.
+// keyed returns a batch with one record.
 func keyed(offset int64, key, value string) batchtest.Batch {
 	return batchtest.Data(offset, offset).Each(func(r batchtest.Record) batchtest.Record {
 		r.Key, r.Value = []byte(key), []byte(value)
@@ -36,7 +36,7 @@ func keyed(offset int64, key, value string) batchtest.Batch {
 	})
 }
 
-func TestFaultsOfACompactedLog(t *testing.T) {
+func TestCompactedLogMismatches(t *testing.T) {
 	t.Parallel()
 	l := logOf(t,
 		keyed(0, "k1", "old").Txn(7), batchtest.Commit(1, 7),
@@ -68,10 +68,10 @@ func TestFaultsOfACompactedLog(t *testing.T) {
 	}{
 		{"not compacted", got(0, 2, 3), nil, 0, 1},
 		{"compacted", got(2, 3), nil, 1, 0},
-		{"an aborted value", got(2, 3, 5), []string{"offset 5 of key k1, aborted, is handed out"}, 1, 0},
-		{"an open value", got(2, 3, 7), []string{"offset 7 of key k1, open and at or above the bound 7, is handed out"}, 1, 0},
-		{"a value superseded by an aborted one", got(0, 3), []string{"offset 2, the last committed value of key k1, is missing"}, 0, 1},
-		{"another value", altered, []string{"offset 3 has another key or value"}, 1, 0},
+		{"aborted value", got(2, 3, 5), []string{"offset 5 of key k1, aborted, was returned"}, 1, 0},
+		{"uncommitted value", got(2, 3, 7), []string{"offset 7 of key k1, open and at or above the bound 7, was returned"}, 1, 0},
+		{"committed value superseded by an aborted value", got(0, 3), []string{"offset 2, the last committed value of key k1, is missing"}, 0, 1},
+		{"modified value", altered, []string{"offset 3 has a different key or value"}, 1, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var whats []string
@@ -85,7 +85,7 @@ func TestFaultsOfACompactedLog(t *testing.T) {
 	}
 }
 
-func TestAbortedBatchesWithoutTheirMarker(t *testing.T) {
+func TestOrphanedAbortedBatches(t *testing.T) {
 	t.Parallel()
 	data, abort := batchtest.Data(0, 1).Txn(7), batchtest.Abort(2, 7)
 	end := []batchtest.Batch{batchtest.Data(3, 3).Txn(7), batchtest.Commit(4, 7)}
@@ -97,14 +97,14 @@ func TestAbortedBatchesWithoutTheirMarker(t *testing.T) {
 		faults  []int64
 		gone    int
 	}{
-		{"nothing is gone", []batchtest.Batch{data, abort}, true, nil, 0},
-		{"the records are gone", []batchtest.Batch{abort}, true, nil, 0},
-		{"both are gone", nil, true, nil, 1},
-		{"the marker is gone", []batchtest.Batch{data}, true, []int64{0}, 1},
-		{"the marker is empty", []batchtest.Batch{data, batchtest.EmptyControl(2, 7)}, true, []int64{0}, 1},
-		{"some records are left", []batchtest.Batch{data.Keep(1)}, true, []int64{0}, 1},
-		{"no records are left, and none are asked for", []batchtest.Batch{batchtest.Empty(0, 1).Txn(7)}, true, nil, 1},
-		{"no records are left", []batchtest.Batch{batchtest.Empty(0, 1).Txn(7)}, false, []int64{0}, 1},
+		{"nothing removed", []batchtest.Batch{data, abort}, true, nil, 0},
+		{"records removed", []batchtest.Batch{abort}, true, nil, 0},
+		{"records and marker removed", nil, true, nil, 1},
+		{"marker removed", []batchtest.Batch{data}, true, []int64{0}, 1},
+		{"marker emptied", []batchtest.Batch{data, batchtest.EmptyControl(2, 7)}, true, []int64{0}, 1},
+		{"some records remain", []batchtest.Batch{data.Keep(1)}, true, []int64{0}, 1},
+		{"empty batch ignored", []batchtest.Batch{batchtest.Empty(0, 1).Txn(7)}, true, nil, 1},
+		{"empty batch reported", []batchtest.Batch{batchtest.Empty(0, 1).Txn(7)}, false, []int64{0}, 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			faults, gone := unmarked(written, logOf(t, append(slices.Clone(test.left), end...)...), test.records)
@@ -118,9 +118,9 @@ func TestAbortedBatchesWithoutTheirMarker(t *testing.T) {
 	}
 }
 
-// A fault that is not there any more at a second look is not the cluster's
-// failure: a cleaner was at work.
-func TestFaultsThatPass(t *testing.T) {
+// A mismatch that disappears on the second read is only a warning, because the
+// cleaner may have been replacing a segment.
+func TestTransientMismatchWarns(t *testing.T) {
 	t.Parallel()
 	fault := func(offset int64) []harness.Mismatch {
 		return []harness.Mismatch{{Offset: offset, Description: "what"}}
@@ -131,9 +131,9 @@ func TestFaultsThatPass(t *testing.T) {
 		want  []harness.Outcome
 	}{
 		{"none", [][]harness.Mismatch{nil}, nil},
-		{"one that stays", [][]harness.Mismatch{fault(3), fault(3)}, []harness.Outcome{harness.Fail}},
-		{"one that passes", [][]harness.Mismatch{fault(3), nil}, []harness.Outcome{harness.Warn}},
-		{"one that passes while another comes", [][]harness.Mismatch{fault(3), fault(4)}, []harness.Outcome{harness.Warn}},
+		{"persistent", [][]harness.Mismatch{fault(3), fault(3)}, []harness.Outcome{harness.Fail}},
+		{"transient", [][]harness.Mismatch{fault(3), nil}, []harness.Outcome{harness.Warn}},
+		{"two different transient mismatches", [][]harness.Mismatch{fault(3), fault(4)}, []harness.Outcome{harness.Warn}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			n := -1
@@ -154,15 +154,15 @@ func TestFaultsThatPass(t *testing.T) {
 	}
 }
 
-// A topic that was deleted may stay for a moment where nobody sees it, and its
-// name is not free before.
-func TestTopicsThatAreDeletedSlowly(t *testing.T) {
+// CreateTopics may briefly return TOPIC_ALREADY_EXISTS for a deleted topic that
+// Metadata no longer lists.
+func TestRecreateWaitsForSlowDeletion(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
 	lingers := mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.CreateTopicsRequest)
 		name := req.Topics[0].Topic
-		if seen[name]++; seen[name] == 2 || seen[name] == 3 { // made anew
+		if seen[name]++; seen[name] == 2 || seen[name] == 3 { // the first two attempts to recreate the topic
 			resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 			topic := kmsg.NewCreateTopicsResponseTopic()
 			topic.Topic, topic.ErrorCode = name, kerr.TopicAlreadyExists.Code
@@ -179,8 +179,9 @@ func TestTopicsThatAreDeletedSlowly(t *testing.T) {
 	require.Equal(t, harness.Pass, r.Outcome, r.Reason)
 }
 
-// What a script deletes by itself is no reason not to judge.
-func TestRecordsThatAScriptDeletes(t *testing.T) {
+// Records that the scenario deletes are not mistaken for retention, which would
+// make the result inconclusive.
+func TestDeleteRecordsDoesNotMaskFailure(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) {
 		config.TopicConfig = map[string]string{"retention.ms": "3600000"}
