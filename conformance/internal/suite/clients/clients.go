@@ -23,7 +23,7 @@ var Cases = []*harness.Case{
 		KnownBugs: "brod 659 (an aborted transaction between two committed ones), librdkafka 3020 " +
 			"(compressed aborted batches), kafka-go 1332 (aborted transactions ignored)",
 		Requires: []harness.Prerequisite{harness.RequiresConsumer},
-		Run:      func(t *harness.T) { compareEverywhere(t, model.ReadCommitted) },
+		Run:      func(t *harness.T) { compareAllLayouts(t, model.ReadCommitted) },
 	},
 	{
 		ID: "C-02", Name: "iso0-compare", Class: harness.Must, Profile: harness.Standard, Typical: 4 * time.Second, Limit: 3 * time.Minute,
@@ -33,7 +33,7 @@ var Cases = []*harness.Case{
 		Log:          "as in C-01",
 		KnownBugs:    "kafka-go 659: markers were returned as records",
 		Requires:     []harness.Prerequisite{harness.RequiresConsumer},
-		Run:          func(t *harness.T) { compareEverywhere(t, model.ReadUncommitted) },
+		Run:          func(t *harness.T) { compareAllLayouts(t, model.ReadUncommitted) },
 	},
 	{
 		ID: "C-03", Name: "seek-everywhere", Class: harness.Must, Profile: harness.Standard, Typical: 5 * time.Second, Limit: 5 * time.Minute,
@@ -54,7 +54,7 @@ var Cases = []*harness.Case{
 		Log:          "0..1 committed | 2 commit | 3..5 aborted | 6 abort | 7 open | 8 plain",
 		KnownBugs:    "librdkafka 2539: lag stays at 1 because of the marker",
 		TxnVersions:  harness.NewestTV,
-		Requires:     []harness.Prerequisite{harness.RequiresConsumer, needTelling},
+		Requires:     []harness.Prerequisite{harness.RequiresConsumer, requiresPosition},
 		Run:          lagAndEnd,
 	},
 	{
@@ -99,29 +99,29 @@ var Cases = []*harness.Case{
 	},
 }
 
-// compareEverywhere runs C-01 or C-02. It checks the consumers against every log
+// compareAllLayouts runs C-01 or C-02. It checks the consumers against every log
 // layout, first while transactions are open, then after all have ended and a
 // non-transactional record has been appended.
-func compareEverywhere(t *harness.T, isolation int8) {
-	ps := t.NewPartitions(partitionsOf(readerLogs))
+func compareAllLayouts(t *harness.T, isolation int8) {
+	ps := t.NewPartitions(partitionsOf(logLayouts))
 	seen := map[model.TxnOutcome]bool{}
 	compare := func(p model.Partition) {
 		w := t.ExpectedRecords(p, isolation)
-		for _, run := range w.Log.Transactions {
-			seen[run.Outcome] = true
+		for _, txn := range w.Log.Transactions {
+			seen[txn.Outcome] = true
 		}
 		t.CompareConsumersWith(w)
 	}
-	for _, l := range readerLogs {
-		mine := ps[:l.partitions]
+	for _, l := range logLayouts {
+		partitions := ps[:l.partitions]
 		ps = ps[l.partitions:]
-		if closing := l.write(t, mine); closing != nil {
-			for _, p := range mine {
+		if finish := l.write(t, partitions); finish != nil {
+			for _, p := range partitions {
 				compare(p)
 			}
-			closing()
+			finish()
 		}
-		for _, p := range mine {
+		for _, p := range partitions {
 			t.WriteNonTransactional(p, 1)
 			compare(p)
 		}
@@ -129,7 +129,7 @@ func compareEverywhere(t *harness.T, isolation int8) {
 	t.Precondition(seen[model.Committed] && seen[model.Aborted] && seen[model.Open], "the logs lack a committed, an aborted or an open transaction")
 }
 
-func partitionsOf(logs []readerLog) int32 {
+func partitionsOf(logs []logLayout) int32 {
 	n := 0
 	for _, l := range logs {
 		n += l.partitions

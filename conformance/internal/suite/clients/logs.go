@@ -10,31 +10,31 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// readerLog is a log layout that consumers tend to mishandle.
-type readerLog struct {
+// logLayout is a log layout that consumers tend to mishandle.
+type logLayout struct {
 	partitions int
 	// write produces the log. If the log ends with open transactions or aborted
 	// records, write returns a function that ends any open transactions. Otherwise
 	// it returns nil.
-	write func(t *harness.T, ps []model.Partition) (closing func())
+	write func(t *harness.T, ps []model.Partition) (finish func())
 }
 
-// readerLogs lists the layouts of C-01 and C-02.
-var readerLogs = []readerLog{
-	{1, interleavedRuns},
-	{1, oneProducerManyEnds},
+// logLayouts lists the layouts of C-01 and C-02.
+var logLayouts = []logLayout{
+	{1, interleavedTxns},
+	{1, oneProducerManyTxns},
 	{1, everyCodec},
 	{1, openTail},
 	{1, abortedTail},
-	{1, emptyRegistrations},
+	{1, emptyTxns},
 	{3, severalPartitions},
-	{1, markersFarBehind},
-	{1, oddRecords},
+	{1, distantMarkers},
+	{1, nullAndEmptyRecords},
 }
 
-// interleavedRuns writes 0..1 p1 | 2 p2 | 3 plain | 4 p1 | 5 abort p2 | 6 commit
+// interleavedTxns writes 0..1 p1 | 2 p2 | 3 plain | 4 p1 | 5 abort p2 | 6 commit
 // p1.
-func interleavedRuns(t *harness.T, ps []model.Partition) func() {
+func interleavedTxns(t *harness.T, ps []model.Partition) func() {
 	w1, w2 := t.NewProducer(), t.NewProducer()
 	w1.Write(ps[0], 2)
 	w2.Write(ps[0], 1)
@@ -45,9 +45,9 @@ func interleavedRuns(t *harness.T, ps []model.Partition) func() {
 	return nil
 }
 
-// oneProducerManyEnds commits and aborts under one producer ID. A consumer that
+// oneProducerManyTxns commits and aborts under one producer ID. A consumer that
 // still treats the ID as aborted after the marker drops committed records.
-func oneProducerManyEnds(t *harness.T, ps []model.Partition) func() {
+func oneProducerManyTxns(t *harness.T, ps []model.Partition) func() {
 	w := t.NewProducer()
 	for i, commits := range []bool{true, false, false, true, false, true, true} {
 		w.Write(ps[0], 1+i%3)
@@ -111,19 +111,19 @@ func abortedTail(t *harness.T, ps []model.Partition) func() {
 	return func() {}
 }
 
-// emptyRegistrations aborts one empty transaction and commits another.
-func emptyRegistrations(t *harness.T, ps []model.Partition) func() {
+// emptyTxns aborts one empty transaction and commits another.
+func emptyTxns(t *harness.T, ps []model.Partition) func() {
 	t.WriteNonTransactional(ps[0], 1)
 	for _, commits := range []bool{false, true} {
-		endUnwritten(t, ps[0], commits)
+		endEmptyTxn(t, ps[0], commits)
 		t.WriteNonTransactional(ps[0], 1)
 	}
 	return nil
 }
 
-// endUnwritten adds p to a transaction and ends the transaction without
+// endEmptyTxn adds p to a transaction and ends the transaction without
 // producing. It does not require a marker; another scenario checks that.
-func endUnwritten(t *harness.T, p model.Partition, commits bool) {
+func endEmptyTxn(t *harness.T, p model.Partition, commits bool) {
 	w := t.NewProducer()
 	w.AddPartitions(p)
 	id, before := w.ID, t.CountMarkers(p, w.ID)
@@ -147,15 +147,15 @@ func severalPartitions(t *harness.T, ps []model.Partition) func() {
 	return nil
 }
 
-// farBytes is the batch size used to push a marker into a later response than
+// largeBatchBytes is the batch size used to push a marker into a later response than
 // its records. Clients typically fetch about 1 MB per partition.
-const farBytes = 300_000
+const largeBatchBytes = 300_000
 
-// markersFarBehind interleaves aborted and committed records until the abort
+// distantMarkers interleaves aborted and committed records until the abort
 // marker no longer fits in the first Fetch response.
-func markersFarBehind(t *harness.T, ps []model.Partition) func() {
+func distantMarkers(t *harness.T, ps []model.Partition) func() {
 	keep, drop := t.NewProducer(), t.NewProducer()
-	drop.Padding = farBytes
+	drop.Padding = largeBatchBytes
 	for range 5 {
 		drop.Write(ps[0], 1)
 		keep.Write(ps[0], 2)
@@ -168,8 +168,8 @@ func markersFarBehind(t *harness.T, ps []model.Partition) func() {
 	return nil
 }
 
-// oddRecords writes null and empty keys and values.
-func oddRecords(t *harness.T, ps []model.Partition) func() {
+// nullAndEmptyRecords writes null and empty keys and values.
+func nullAndEmptyRecords(t *harness.T, ps []model.Partition) func() {
 	for _, commits := range []bool{true, false, true} {
 		w := t.NewProducer()
 		if w.TxnVersion < harness.TV2 {

@@ -21,25 +21,25 @@ func leniency(t *harness.T) {
 		w.Finish(commits)
 	}
 	other.Commit()
-	whole := t.ExpectedRecords(p, model.ReadCommitted)
+	expected := t.ExpectedRecords(p, model.ReadCommitted)
 	a := t.FetchCommitted(p, 0)
-	t.Precondition(a.End() == whole.End && aborted(whole.Log) == 1, "the log of %s is %s", p, whole.Log)
+	t.Precondition(a.End() == expected.End && countAborted(expected.Log) == 1, "the log of %s is %s", p, expected.Log)
 	for _, fault := range faults {
-		answer := rawAnswer(a.FetchObservation)
-		fault.damage(answer, whole.Log)
+		resp := rebuildResponse(a.FetchObservation)
+		fault.inject(resp, expected.Log)
 		for _, c := range t.Options().Consumers {
 			if r, ok := c.(harness.Replayer); ok {
-				t.Notef("%s: %s", fault.name, replayed(r, whole, answer))
+				t.Notef("%s: %s", fault.name, describeReplay(r, expected, resp))
 			}
 		}
 	}
 }
 
-// replayed replays a response to r and describes the result.
-func replayed(r harness.Replayer, w harness.ExpectedRecords, answer *kmsg.FetchResponseTopicPartition) string {
+// describeReplay replays a response to r and describes the result.
+func describeReplay(r harness.Replayer, w harness.ExpectedRecords, resp *kmsg.FetchResponseTopicPartition) string {
 	var got []harness.Record
 	err := harness.CallConsumer(func() (err error) {
-		got, err = r.Replay(w.Assignment(), answer)
+		got, err = r.Replay(w.Assignment(), resp)
 		return err
 	})
 	switch d := w.Diff(got); {
@@ -51,13 +51,13 @@ func replayed(r harness.Replayer, w harness.ExpectedRecords, answer *kmsg.FetchR
 	return fmt.Sprintf("client %s returned the expected records", r.Name())
 }
 
-// rawAnswer rebuilds a Fetch partition response from an observation.
-func rawAnswer(v *model.FetchObservation) *kmsg.FetchResponseTopicPartition {
+// rebuildResponse rebuilds a Fetch partition response from an observation.
+func rebuildResponse(v *model.FetchObservation) *kmsg.FetchResponseTopicPartition {
 	out := kmsg.NewFetchResponseTopicPartition()
 	out.Partition = v.Partition.Index
 	out.HighWatermark, out.LastStableOffset, out.LogStartOffset = v.HighWatermark, v.LastStableOffset, v.LogStartOffset
 	for _, e := range v.AbortedTxns {
-		out.AbortedTransactions = append(out.AbortedTransactions, listEntry(e.ProducerID, e.FirstOffset))
+		out.AbortedTransactions = append(out.AbortedTransactions, abortedTxn(e.ProducerID, e.FirstOffset))
 	}
 	for _, b := range v.Batches {
 		out.RecordBatches = append(out.RecordBatches, b.Raw...)
@@ -65,7 +65,7 @@ func rawAnswer(v *model.FetchObservation) *kmsg.FetchResponseTopicPartition {
 	return &out
 }
 
-func listEntry(producerID, first int64) kmsg.FetchResponseTopicPartitionAbortedTransaction {
+func abortedTxn(producerID, first int64) kmsg.FetchResponseTopicPartitionAbortedTransaction {
 	e := kmsg.NewFetchResponseTopicPartitionAbortedTransaction()
 	e.ProducerID, e.FirstOffset = producerID, first
 	return e
@@ -74,7 +74,7 @@ func listEntry(producerID, first int64) kmsg.FetchResponseTopicPartitionAbortedT
 // fault is a named modification of a Fetch response.
 type fault struct {
 	name   string
-	damage func(a *kmsg.FetchResponseTopicPartition, l *model.Log)
+	inject func(a *kmsg.FetchResponseTopicPartition, l *model.Log)
 }
 
 var faults = []fault{
@@ -91,7 +91,7 @@ var faults = []fault{
 	{"committed transactions listed as aborted", func(a *kmsg.FetchResponseTopicPartition, l *model.Log) {
 		for _, r := range l.Transactions {
 			if r.Outcome == model.Committed {
-				a.AbortedTransactions = append(a.AbortedTransactions, listEntry(r.ProducerID, r.First))
+				a.AbortedTransactions = append(a.AbortedTransactions, abortedTxn(r.ProducerID, r.First))
 			}
 		}
 	}},
@@ -100,9 +100,9 @@ var faults = []fault{
 	}},
 }
 
-// auditedEnds is the number of transactions that the alternating producer runs
+// auditedTxns is the number of transactions that the alternating producer runs
 // in C-08.
-const auditedEnds = 20
+const auditedTxns = 20
 
 // selfAudit runs C-08, which exercises consumers that verify delivered records
 // against markers. One producer alternates commits and aborts, in part while the
@@ -110,38 +110,38 @@ const auditedEnds = 20
 // distance.
 func selfAudit(t *harness.T) {
 	ps := t.NewPartitions(2)
-	w, beside := t.NewProducer(), t.NewProducer()
-	for i := range auditedEnds {
-		beside.Write(ps[0], 1)
+	w, other := t.NewProducer(), t.NewProducer()
+	for i := range auditedTxns {
+		other.Write(ps[0], 1)
 		w.Write(ps[0], 1+i%4)
 		w.Finish(i%2 == 0)
 	}
-	beside.Abort()
-	markersFarBehind(t, ps[1:])
+	other.Abort()
+	distantMarkers(t, ps[1:])
 	for _, p := range ps {
 		t.WriteNonTransactional(p, 1)
 		w := t.ExpectedRecords(p, model.ReadCommitted)
-		t.Precondition(aborted(w.Log) > 0, "the log of %s is %s", p, w.Log)
+		t.Precondition(countAborted(w.Log) > 0, "the log of %s is %s", p, w.Log)
 		t.CompareConsumersWith(w)
 		t.CompareConsumers(p, model.ReadUncommitted) // read_uncommitted lists no aborted transactions, so expect no anomalies
 	}
-	followAudited(t)
+	auditWhileTailing(t)
 }
 
-// followAudited has the consumers catch up after each round of transactions, so
+// auditWhileTailing has the consumers catch up after each round of transactions, so
 // that every fetch starts at a different offset.
-func followAudited(t *harness.T) {
-	p, w, beside := t.NewPartition(), t.NewProducer(), t.NewProducer()
+func auditWhileTailing(t *harness.T) {
+	p, w, other := t.NewPartition(), t.NewProducer(), t.NewProducer()
 	t.WriteNonTransactional(p, 1)
 	begin := t.ExpectedRecords(p, model.ReadCommitted)
 	rs := t.OpenReaders(begin.Assignment())
 	defer rs.Close()
 	var now harness.ExpectedRecords
-	for i := range auditedEnds / 4 {
-		beside.Write(p, 1)
+	for i := range auditedTxns / 4 {
+		other.Write(p, 1)
 		w.Write(p, 2)
 		w.Finish(i%2 == 1)
-		beside.Finish(i%2 == 0)
+		other.Finish(i%2 == 0)
 		t.WriteNonTransactional(p, 1)
 		now = t.ExpectedRecords(p, model.ReadCommitted)
 		rs.Each(t, func(r *harness.Reader) { r.ReadAll(now) })
@@ -149,8 +149,8 @@ func followAudited(t *harness.T) {
 	t.CheckReaders(now, rs)
 }
 
-// aborted returns the number of aborted transactions in l.
-func aborted(l *model.Log) int {
+// countAborted returns the number of aborted transactions in l.
+func countAborted(l *model.Log) int {
 	n := 0
 	for _, r := range l.Transactions {
 		if r.Outcome == model.Aborted {

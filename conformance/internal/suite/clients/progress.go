@@ -9,13 +9,13 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// needTelling requires a consumer that reports its position. The scenario can
+// requiresPosition requires a consumer that reports its position. The scenario can
 // verify that only after the consumer has started reading.
-var needTelling = harness.RequiresConsumer.DescribedAs("a client that reports its position")
+var requiresPosition = harness.RequiresConsumer.DescribedAs("a client that reports its position")
 
-// telling is how long a consumer may take to report a new end offset. Some
+// stateTimeout is how long a consumer may take to report a new end offset. Some
 // clients refresh it every 5 s.
-const telling = 6 * time.Second
+const stateTimeout = 6 * time.Second
 
 // lagAndEnd runs C-04. It checks each consumer's position, end offset and lag
 // three times: at an open transaction, after the commit but before the next
@@ -39,7 +39,7 @@ func lagAndEnd(t *harness.T) {
 		wantState(t, r, w.End, w.End)
 	})
 	t.CheckReaders(w, rs)
-	if len(rs) > 0 && !slices.ContainsFunc(rs, tells) {
+	if len(rs) > 0 && !slices.ContainsFunc(rs, reportsState) {
 		t.Skip(harness.ReasonNoClient, "")
 	}
 	open.Commit()
@@ -52,8 +52,8 @@ func lagAndEnd(t *harness.T) {
 	t.CheckReaders(after, rs)
 }
 
-// tells reports whether the consumer exposes its position, end offset or lag.
-func tells(r *harness.Reader) bool {
+// reportsState reports whether the consumer exposes its position, end offset or lag.
+func reportsState(r *harness.Reader) bool {
 	return r.State.Position >= 0 || r.State.End >= 0 || r.State.Lag >= 0
 }
 
@@ -61,17 +61,17 @@ func tells(r *harness.Reader) bool {
 // caught up, ignoring unreported values. It polls until the values match or the
 // wait times out.
 func wantState(t *harness.T, r *harness.Reader, position, end int64) {
-	told := func() bool {
-		return agrees(r.State.Position, position) && agrees(r.State.End, end) && agrees(r.State.Lag, end-position)
+	matches := func() bool {
+		return equalOrUnreported(r.State.Position, position) && equalOrUnreported(r.State.End, end) && equalOrUnreported(r.State.Lag, end-position)
 	}
-	for deadline := time.Now().Add(t.Scale(telling)); r.Failure == "" && !told() && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(t.Scale(stateTimeout)); r.Failure == "" && !matches() && time.Now().Before(deadline); {
 		r.Poll(harness.LingerTime)
 	}
-	if !tells(r) {
+	if !reportsState(r) {
 		t.NoteOnce("client " + r.Consumer.Name() + " does not report its position, end offset or lag")
 	}
 	want := harness.ConsumerState{Position: position, End: end, Lag: end - position}
-	t.ExpectConsumer(r.Consumer, told(), r.Partition, r.State.Position, stateString(want), stateString(r.State))
+	t.ExpectConsumer(r.Consumer, matches(), r.Partition, r.State.Position, stateString(want), stateString(r.State))
 }
 
 // wantConsistent asserts the state of a consumer that has not been polled since
@@ -82,14 +82,14 @@ func wantConsistent(t *harness.T, r *harness.Reader, position, end int64) {
 		return r.State.End < 0 || r.State.End == end
 	})
 	s := r.State
-	ok := agrees(s.Position, position) && (s.End < 0 || position <= s.End && s.End <= end) &&
+	ok := equalOrUnreported(s.Position, position) && (s.End < 0 || position <= s.End && s.End <= end) &&
 		(s.Lag < 0 || s.End < 0 || s.Lag == s.End-position)
 	t.ExpectConsumer(r.Consumer, ok, r.Partition, s.Position,
 		fmt.Sprintf("position %d, end offset between the position and %d, and lag equal to their difference", position, end), stateString(s))
 }
 
-// agrees reports whether a value equals want or is unreported (negative).
-func agrees(told, want int64) bool { return told < 0 || told == want }
+// equalOrUnreported reports whether a value equals want or is unreported (negative).
+func equalOrUnreported(got, want int64) bool { return got < 0 || got == want }
 
 func stateString(s harness.ConsumerState) string {
 	return fmt.Sprintf("position %d, end %d, lag %d", s.Position, s.End, s.Lag)
@@ -98,7 +98,7 @@ func stateString(s harness.ConsumerState) string {
 // Parameters of C-06.
 const (
 	markersInARow = 40
-	livePieces    = 6
+	liveTxns      = 6
 )
 
 // progressWatchdog runs C-06. The consumers must skip a long series of aborted
@@ -117,21 +117,21 @@ func progressWatchdog(t *harness.T) {
 	defer rs.Close()
 	keepUp(t, begin, rs)
 	end := begin
-	for i := range livePieces {
+	for i := range liveTxns {
 		w.Write(p, 2)
 		w.Finish(i%2 == 0)
 		end = t.ExpectedRecords(p, model.ReadCommitted)
 		keepUp(t, end, rs)
 	}
-	judgeProgress(t, end, rs)
+	checkTailedRecords(t, end, rs)
 	markers := len(t.ReadLog(p).Markers(w.ID))
 	t.Precondition(markers > 0 && t.HighWatermark(p) > 2*markersInARow, "the log of %s has %d markers", p, markers)
 }
 
-// judgeProgress checks the records that the consumers returned while tailing the
+// checkTailedRecords checks the records that the consumers returned while tailing the
 // log. It skips failed consumers, which keepUp has already reported. No other
 // check detects a fault that affects only long-polling fetches.
-func judgeProgress(t *harness.T, w harness.ExpectedRecords, rs harness.Readers) {
+func checkTailedRecords(t *harness.T, w harness.ExpectedRecords, rs harness.Readers) {
 	rs = slices.DeleteFunc(slices.Clone(rs), func(r *harness.Reader) bool { return r.Failure != "" })
 	rs.Each(t, func(r *harness.Reader) { r.ReadAll(w) })
 	t.CheckReaders(w, rs)
@@ -140,9 +140,9 @@ func judgeProgress(t *harness.T, w harness.ExpectedRecords, rs harness.Readers) 
 // keepUp polls every consumer until it has returned the last expected record and
 // its position, if reported, has reached the end offset.
 func keepUp(t *harness.T, w harness.ExpectedRecords, rs harness.Readers) {
-	well := map[*harness.Reader]bool{}
+	healthy := map[*harness.Reader]bool{}
 	for _, r := range rs {
-		well[r] = r.Failure == ""
+		healthy[r] = r.Failure == ""
 	}
 	rs.Each(t, func(r *harness.Reader) {
 		r.PollUntil(harness.StallTimeout, func() bool {
@@ -151,7 +151,7 @@ func keepUp(t *harness.T, w harness.ExpectedRecords, rs harness.Readers) {
 	})
 	j := harness.ConsumerCheck{T: t, Expected: w, Readers: rs}
 	for _, r := range rs {
-		if well[r] && r.Failure != "" {
+		if healthy[r] && r.Failure != "" {
 			j.CheckStopped(r)
 			j.CheckAnomalies(r)
 		}

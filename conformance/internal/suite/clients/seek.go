@@ -8,19 +8,19 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// seekedOffsets is the minimum number of offsets in the log of C-03.
-const seekedOffsets = 300
+// seekLogLength is the minimum number of offsets in the log of C-03.
+const seekLogLength = 300
 
 // seekEverywhere runs C-03. It consumes a log starting from each of its offsets.
 func seekEverywhere(t *harness.T) {
 	p := t.NewPartition()
-	randomLog(t, p, seekedOffsets)
+	randomLog(t, p, seekLogLength)
 	w := t.ExpectedRecords(p, model.ReadCommitted)
-	fates := map[model.TxnOutcome]bool{}
-	for _, run := range w.Log.Transactions {
-		fates[run.Outcome] = true
+	outcomes := map[model.TxnOutcome]bool{}
+	for _, txn := range w.Log.Transactions {
+		outcomes[txn.Outcome] = true
 	}
-	t.Precondition(fates[model.Committed] && fates[model.Aborted] && w.Log.End > seekedOffsets, "the log of %s is %s", p, w.Log)
+	t.Precondition(outcomes[model.Committed] && outcomes[model.Aborted] && w.Log.End > seekLogLength, "the log of %s is %s", p, w.Log)
 	order := t.Rand.Perm(int(w.End - w.Start))
 	var functions []func()
 	for _, c := range t.Options().Consumers {
@@ -30,17 +30,17 @@ func seekEverywhere(t *harness.T) {
 }
 
 const (
-	// mostDifferent is the number of failed start offsets after which C-03 stops
+	// maxSeekFailures is the number of failed start offsets after which C-03 stops
 	// testing a consumer.
-	mostDifferent = 3
-	// soon is a short fetch.max.wait.ms. Some consumers apply a seek only after
+	maxSeekFailures = 3
+	// seekMaxWait is a short fetch.max.wait.ms. Some consumers apply a seek only after
 	// the in-flight fetch completes.
-	soon = 20 * time.Millisecond
+	seekMaxWait = 20 * time.Millisecond
 )
 
 // seekWith consumes from every offset with c, reusing one session if it supports
 // seeking. The order is random so that most seeks are long.
-func seekWith(t *harness.T, c harness.Consumer, whole harness.ExpectedRecords, order []int) {
+func seekWith(t *harness.T, c harness.Consumer, expected harness.ExpectedRecords, order []int) {
 	var r *harness.Reader
 	defer func() {
 		if r != nil {
@@ -49,8 +49,8 @@ func seekWith(t *harness.T, c harness.Consumer, whole harness.ExpectedRecords, o
 	}()
 	wrong := 0
 	for _, k := range order {
-		w := whole.From(whole.Start + int64(k))
-		if r = begin(t, r, c, w); r == nil {
+		w := expected.From(expected.Start + int64(k))
+		if r = seekOrReopen(t, r, c, w); r == nil {
 			return
 		}
 		r.ReadAll(w)
@@ -60,15 +60,15 @@ func seekWith(t *harness.T, c harness.Consumer, whole harness.ExpectedRecords, o
 		t.CheckReaders(w, harness.Readers{r})
 		r.Close()
 		r = nil
-		if wrong++; wrong == mostDifferent {
+		if wrong++; wrong == maxSeekFailures {
 			return
 		}
 	}
 }
 
-// begin returns a reader positioned at w.Start. It seeks r if possible and
+// seekOrReopen returns a reader positioned at w.Start. It seeks r if possible and
 // otherwise opens a new reader. It returns nil if the consumer cannot be opened.
-func begin(t *harness.T, r *harness.Reader, c harness.Consumer, w harness.ExpectedRecords) *harness.Reader {
+func seekOrReopen(t *harness.T, r *harness.Reader, c harness.Consumer, w harness.ExpectedRecords) *harness.Reader {
 	if r != nil {
 		if s, ok := r.Session.(harness.Seeker); ok {
 			r.Records = nil
@@ -80,7 +80,7 @@ func begin(t *harness.T, r *harness.Reader, c harness.Consumer, w harness.Expect
 		r.Close()
 	}
 	a := w.Assignment()
-	a.MaxWait = soon
+	a.MaxWait = seekMaxWait
 	return t.OpenReader(c, a)
 }
 
@@ -119,7 +119,7 @@ func startAtMarker(t *harness.T) {
 	w1.Commit()
 	w2.Write(p, 1)
 	w2.Abort()
-	endUnwritten(t, p, false)
+	endEmptyTxn(t, p, false)
 	t.WriteNonTransactional(p, 1)
 	w1.Write(p, 1)
 	w1.Commit()

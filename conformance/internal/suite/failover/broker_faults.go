@@ -10,15 +10,15 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// longestTimeout is the timeout of transactions that stay open during broker
+// longTxnTimeout is the timeout of transactions that stay open during broker
 // restarts. It is below the default transaction.max.timeout.ms of 15 minutes.
-const longestTimeout = 14 * time.Minute
+const longTxnTimeout = 14 * time.Minute
 
 // Parameters of R-03.
 const (
-	movedEnds   = 10 // transactions ended during one coordinator failover
-	movedTries  = 60 // transactional IDs tried to find enough with one coordinator
-	movedWithin = 1500 * time.Millisecond
+	failoverTxns   = 10 // transactions ended during one coordinator failover
+	maxIDAttempts  = 60 // transactional IDs tried to find enough with one coordinator
+	maxEndTxnDelay = 1500 * time.Millisecond
 )
 
 // coordinatorMoves runs R-03. It ends transactions while their coordinator is
@@ -27,9 +27,9 @@ func coordinatorMoves(t *harness.T) {
 	t.TolerateBrokerFaults()
 	ps := t.NewPartitions(3)
 	t.WaitClusterHealthy()
-	var all []*deed
+	var all []*trackedTxn
 	for _, action := range []string{harness.ActionStop, harness.ActionKill} {
-		all = append(all, endsDuringMove(t, ps, action)...)
+		all = append(all, endTxnsDuringFailover(t, ps, action)...)
 	}
 	acked := 0
 	logs := map[model.Partition]*model.Log{}
@@ -37,80 +37,80 @@ func coordinatorMoves(t *harness.T) {
 		t.WaitStable(p)
 		logs[p] = t.WantCommitted(p, 0)
 	}
-	for _, d := range all {
-		if d.fate != model.Open {
+	for _, txn := range all {
+		if txn.outcome != model.Open {
 			acked++
 		}
-		wantWholeDeed(t, d, logs)
+		wantAtomic(t, txn, logs)
 	}
 	t.Notef("%d of %d EndTxn requests were acknowledged", acked, len(all))
 }
 
-// endsDuringMove ends several transactions while the hook applies action to
+// endTxnsDuringFailover ends several transactions while the hook applies action to
 // their shared coordinator.
-func endsDuringMove(t *harness.T, ps []model.Partition, action string) []*deed {
-	victim, crew := coordinated(t, movedEnds)
-	deeds := make([]*deed, len(crew))
-	for i, w := range crew {
-		deeds[i] = newDeed(t, w)
-		deeds[i].write(ps[i%3])
-		deeds[i].write(ps[(i+1)%3])
+func endTxnsDuringFailover(t *harness.T, ps []model.Partition, action string) []*trackedTxn {
+	victim, producers := producersSharingCoordinator(t, failoverTxns)
+	txns := make([]*trackedTxn, len(producers))
+	for i, w := range producers {
+		txns[i] = newTrackedTxn(t, w)
+		txns[i].write(ps[i%3])
+		txns[i].write(ps[(i+1)%3])
 	}
-	var begun, over time.Time
-	spans := make([]harness.Interval, len(deeds))
+	var started, finished time.Time
+	spans := make([]harness.Interval, len(txns))
 	steps := []func(){func() {
-		begun = time.Now()
+		started = time.Now()
 		t.DisableBroker(action, victim)
-		over = time.Now()
+		finished = time.Now()
 	}}
-	for i, d := range deeds {
-		commit, late := i%3 > 0, time.Duration(0) // half start with the hook, half after a random delay
+	for i, txn := range txns {
+		commit, delay := i%3 > 0, time.Duration(0) // half start with the hook, half after a random delay
 		if i%2 > 0 {
-			late = time.Duration(t.Rand.Int64N(int64(movedWithin)))
+			delay = time.Duration(t.Rand.Int64N(int64(maxEndTxnDelay)))
 		}
 		steps = append(steps, func() {
-			t.Sleep(late, "a random point in the failover")
+			t.Sleep(delay, "a random point in the failover")
 			spans[i].Start = time.Now()
-			d.end(commit)
+			txn.end(commit)
 			spans[i].End = time.Now()
 		})
 	}
 	t.Concurrently(steps...)
 	during := 0
 	for _, s := range spans {
-		if s.Start.Before(over) && s.End.After(begun) {
+		if s.Start.Before(finished) && s.End.After(started) {
 			during++
 		}
 	}
 	t.Precondition(during > 0, "no EndTxn request was in flight while broker %d went down", victim)
 	t.Notef("%d EndTxn requests were in flight during the coordinator %s", during, action)
-	now := crew[0].Coordinator()
-	t.Precondition(now != victim, "broker %d is still the coordinator for %s", now, crew[0].TransactionalID)
+	coordinator := producers[0].Coordinator()
+	t.Precondition(coordinator != victim, "broker %d is still the coordinator for %s", coordinator, producers[0].TransactionalID)
 	t.RestoreBroker(victim)
-	for _, d := range deeds {
-		for _, p := range d.order {
-			t.WaitMarker(p, d.gen.ID, 1)
+	for _, txn := range txns {
+		for _, p := range txn.partitions {
+			t.WaitMarker(p, txn.identity.ID, 1)
 		}
 	}
-	return deeds
+	return txns
 }
 
-// coordinated returns a broker and n producers that have it as their transaction
+// producersSharingCoordinator returns a broker and n producers that have it as their transaction
 // coordinator.
-func coordinated(t *harness.T, n int) (broker int32, crew []*harness.Producer) {
+func producersSharingCoordinator(t *harness.T, n int) (broker int32, producers []*harness.Producer) {
 	byBroker := map[int32][]string{}
-	for range movedTries {
+	for range maxIDAttempts {
 		name := t.NewTransactionalID()
-		broker := t.NewUninitializedProducer(name, longestTimeout).Coordinator()
+		broker := t.NewUninitializedProducer(name, longTxnTimeout).Coordinator()
 		if byBroker[broker] = append(byBroker[broker], name); len(byBroker[broker]) < n {
 			continue
 		}
 		for _, name := range byBroker[broker] {
-			crew = append(crew, t.NewProducerWithID(name, longestTimeout))
+			producers = append(producers, t.NewProducerWithID(name, longTxnTimeout))
 		}
-		return broker, crew
+		return broker, producers
 	}
-	t.Inconclusivef("no broker coordinates %d of %d new transactional IDs", n, movedTries)
+	t.Inconclusivef("no broker coordinates %d of %d new transactional IDs", n, maxIDAttempts)
 	return -1, nil
 }
 
@@ -122,61 +122,61 @@ func killAfterAck(t *harness.T) {
 	t.TolerateBrokerFaults()
 	ps, name := t.NewPartitions(3), t.NewTransactionalID()
 	for _, p := range ps {
-		if n := len(holders(t, p)); n < 3 {
+		if n := len(assignedReplicas(t, p)); n < 3 {
 			t.Notef("%s has %d replicas", p, n)
 			t.Skip(harness.ReasonFewBrokers, fmt.Sprintf("%s has %d replicas; the scenario needs 3", p, n))
 		}
 	}
 	t.WaitClusterHealthy()
-	var all []*deed
+	var all []*trackedTxn
 	for n := range killRounds {
-		w := t.NewProducerWithID(name, longestTimeout) // the new epoch fences delayed requests
-		d := newDeed(t, w)
+		w := t.NewProducerWithID(name, longTxnTimeout) // the new epoch fences delayed requests
+		txn := newTrackedTxn(t, w)
 		for _, p := range ps {
-			d.write(p)
+			txn.write(p)
 		}
 		victim := t.Leader(ps[n%len(ps)])
 		before := map[model.Partition]int{}
 		for _, p := range ps {
-			before[p] = t.CountMarkers(p, d.gen.ID)
+			before[p] = t.CountMarkers(p, txn.identity.ID)
 		}
-		d.end(true)
+		txn.end(true)
 		t.DisableBroker(harness.ActionKill, victim)
-		if d.fate != model.Committed {
+		if txn.outcome != model.Committed {
 			t.Inconclusivef("the commit of round %d was not acknowledged", n)
 		}
 		// If the killed broker is the coordinator and its state is not replicated,
 		// the markers are written only after it restarts.
 		early := t.WaitUntil(t.Scale(harness.SettleTimeout), "the commit markers", func() bool {
-			return !slices.ContainsFunc(ps, func(p model.Partition) bool { return t.CountMarkers(p, d.gen.ID) <= before[p] })
+			return !slices.ContainsFunc(ps, func(p model.Partition) bool { return t.CountMarkers(p, txn.identity.ID) <= before[p] })
 		})
 		if early {
-			wantDone(t, d)
+			wantTxnComplete(t, txn)
 		} else {
 			t.Notef("round %d: the markers were not written while broker %d was down", n, victim)
 		}
 		t.RestoreBroker(victim)
 		for _, p := range ps {
-			t.WaitMarker(p, d.gen.ID, before[p]+1)
+			t.WaitMarker(p, txn.identity.ID, before[p]+1)
 		}
-		all = append(all, d)
+		all = append(all, txn)
 	}
-	for _, d := range all {
-		wantDone(t, d)
+	for _, txn := range all {
+		wantTxnComplete(t, txn)
 	}
 }
 
 // Parameters of R-07: how long the leader is paused, and how long producers and
 // consumers may take to recover.
 const (
-	standStill = 20 * time.Second
-	goesOn     = time.Minute
+	pauseDuration   = 20 * time.Second
+	recoveryTimeout = time.Minute
 )
 
 // pausedLeader runs R-07. It pauses a leader while producers and consumers are
 // running.
 func pausedLeader(t *harness.T) {
-	within := t.Scale(goesOn)
+	within := t.Scale(recoveryTimeout)
 	t.TolerateBrokerFaults()
 	ps := t.NewPartitions(3)
 	t.WaitClusterHealthy()
@@ -188,7 +188,7 @@ func pausedLeader(t *harness.T) {
 		victim := t.Leader(ps[0])
 		t.Sleep(time.Second, "producers and consumers to start")
 		t.DisableBroker(harness.ActionPause, victim)
-		t.Sleep(standStill, "the end of the leader pause")
+		t.Sleep(pauseDuration, "the end of the leader pause")
 		t.Precondition(t.Ping(victim) != nil, "broker %d responded while it was paused", victim)
 		t.Notef("%d transactions ended before broker %d was resumed", load.ended(), victim)
 		t.RunHook(harness.ActionResume, victim)
@@ -211,53 +211,53 @@ func pausedLeader(t *harness.T) {
 func restartWhileOpen(t *harness.T) {
 	t.TolerateBrokerFaults()
 	ps := t.NewPartitions(3)
-	var deeds []*deed
+	var txns []*trackedTxn
 	first := map[model.Partition]int64{}
 	for _, p := range ps {
 		t.WriteNonTransactional(p, 1)
 	}
 	for range 2 {
-		d := newDeed(t, t.NewProducerWithID(t.NewTransactionalID(), longestTimeout))
+		txn := newTrackedTxn(t, t.NewProducerWithID(t.NewTransactionalID(), longTxnTimeout))
 		for _, p := range ps {
-			at := d.write(p)
+			at := txn.write(p)
 			if _, known := first[p]; !known {
 				first[p] = at
 			}
 		}
-		deeds = append(deeds, d)
+		txns = append(txns, txn)
 	}
 	for _, p := range ps {
 		t.WriteNonTransactional(p, 1)
 		t.WantEventualLSO(p, first[p])
 	}
 	t.WaitClusterHealthy()
-	answered := len(t.Features().Brokers) > 2 && !slices.ContainsFunc(ps, func(p model.Partition) bool { return len(holders(t, p)) < 2 })
+	available := len(t.Features().Brokers) > 2 && !slices.ContainsFunc(ps, func(p model.Partition) bool { return len(assignedReplicas(t, p)) < 2 })
 	for _, broker := range t.Features().Brokers {
 		t.DisableBroker(harness.ActionStop, broker)
-		wantStillOpen(t, deeds, first, answered)
+		wantStillOpen(t, txns, first, available)
 		t.RestoreBroker(broker)
-		wantStillOpen(t, deeds, first, true)
+		wantStillOpen(t, txns, first, true)
 	}
-	for i, d := range deeds {
-		d.write(ps[0])
-		d.end(i == 0)
+	for i, txn := range txns {
+		txn.write(ps[0])
+		txn.end(i == 0)
 		for _, p := range ps {
-			t.WaitMarker(p, d.gen.ID, 1)
+			t.WaitMarker(p, txn.identity.ID, 1)
 		}
 	}
 	for _, p := range ps {
 		t.WaitStable(p)
 	}
-	for _, d := range deeds {
-		wantDone(t, d)
+	for _, txn := range txns {
+		wantTxnComplete(t, txn)
 	}
 }
 
 // wantStillOpen asserts that the open transactions still hold back the LSO of
 // their partitions. It does nothing if available is false, which means that no
 // broker can take over from the stopped one.
-func wantStillOpen(t *harness.T, deeds []*deed, first map[model.Partition]int64, answered bool) {
-	if !answered {
+func wantStillOpen(t *harness.T, txns []*trackedTxn, first map[model.Partition]int64, available bool) {
+	if !available {
 		return
 	}
 	for p, at := range first {
@@ -267,9 +267,9 @@ func wantStillOpen(t *harness.T, deeds []*deed, first map[model.Partition]int64,
 		t.ExpectAs(harness.Must, a.End() <= at, p, at, fmt.Sprintf("%s: no batches at or after offset %d, where an open transaction starts", a.DescribeRequest(), at),
 			fmt.Sprintf("batches up to %d", a.End()))
 	}
-	for _, d := range deeds {
-		age := time.Since(d.TxnStart)
-		t.Precondition(age < d.TxnTimeout, "a transaction was open for %v, exceeding its timeout of %v", age.Round(time.Second), d.TxnTimeout)
+	for _, txn := range txns {
+		age := time.Since(txn.TxnStart)
+		t.Precondition(age < txn.TxnTimeout, "a transaction was open for %v, exceeding its timeout of %v", age.Round(time.Second), txn.TxnTimeout)
 	}
 }
 
@@ -278,13 +278,13 @@ func wantStillOpen(t *harness.T, deeds []*deed, first map[model.Partition]int64,
 func restartEmptyOpen(t *harness.T) {
 	t.TolerateBrokerFaults()
 	p := t.NewPartition()
-	used, unused := t.NewProducerWithID(t.NewTransactionalID(), longestTimeout), t.NewProducerWithID(t.NewTransactionalID(), longestTimeout)
+	used, unused := t.NewProducerWithID(t.NewTransactionalID(), longTxnTimeout), t.NewProducerWithID(t.NewTransactionalID(), longTxnTimeout)
 	used.AddPartitions(p)
 	unused.AddPartitions(p)
 	t.WaitClusterHealthy()
-	concerned := []int32{t.Leader(p), used.Coordinator(), unused.Coordinator()}
-	slices.Sort(concerned)
-	for _, broker := range slices.Compact(concerned) {
+	brokers := []int32{t.Leader(p), used.Coordinator(), unused.Coordinator()}
+	slices.Sort(brokers)
+	for _, broker := range slices.Compact(brokers) {
 		t.DisableBroker(harness.ActionStop, broker)
 		t.RestoreBroker(broker)
 	}

@@ -13,16 +13,16 @@ import (
 )
 
 // Cases lists the scenarios of family R, sorted by ID.
-var Cases = slices.SortedFunc(slices.Values(slices.Concat(movedLeaders, brokersGone)), func(a, b *harness.Case) int {
+var Cases = slices.SortedFunc(slices.Values(slices.Concat(replicaCases, brokerFaultCases)), func(a, b *harness.Case) int {
 	return cmp.Compare(a.ID, b.ID)
 })
 
-// needMoves lists the prerequisites for moving partition leadership.
-var needMoves = []harness.Prerequisite{harness.RequiresBrokers(2), harness.RequiresAPI(kmsg.AlterPartitionAssignments, 0), harness.RequiresAPI(kmsg.ElectLeaders, 0), harness.RequiresAdmin}
+// leaderMovePrerequisites lists the prerequisites for moving partition leadership.
+var leaderMovePrerequisites = []harness.Prerequisite{harness.RequiresBrokers(2), harness.RequiresAPI(kmsg.AlterPartitionAssignments, 0), harness.RequiresAPI(kmsg.ElectLeaders, 0), harness.RequiresAdmin}
 
-// movedLeaders lists the scenarios that need no hook. They move leaders, if at
+// replicaCases lists the scenarios that need no hook. They move leaders, if at
 // all, through the admin APIs.
-var movedLeaders = []*harness.Case{
+var replicaCases = []*harness.Case{
 	{
 		ID: "R-01", Name: "leader-move-open", Class: harness.Must, Profile: harness.Extended, Typical: 4 * time.Second, Limit: 2 * time.Minute,
 		Requirement:  "a transaction that is open during a leader change holds back the LSO on the new leader and ends atomically",
@@ -30,10 +30,10 @@ var movedLeaders = []*harness.Case{
 		Precondition: "another broker became leader and served fetches while the transaction was open",
 		Log:          "two partitions, the leader of the first moves at each bar: plain, open | open | commit, then the same with an abort",
 		KnownBugs:    "Redpanda 21.10.1 lost transactional writes across a leader change; Redpanda 10671",
-		Requires:     needMoves,
+		Requires:     leaderMovePrerequisites,
 		Run: func(t *harness.T) {
 			for _, commit := range []bool{true, false} {
-				movedWhileOpen(t, commit)
+				leaderMoveWhileOpen(t, commit)
 			}
 		},
 	},
@@ -44,8 +44,8 @@ var movedLeaders = []*harness.Case{
 		Precondition: "every replica became leader and served its whole log",
 		Log:          "0..1 p1 committed | 2 p2 aborted | 3 plain | 4 abort p2 | 5 commit p1 | 200 aborted transactions | 1 committed",
 		KnownBugs:    "Redpanda 5751 and 7819: aborted transactions and records were read from different sources",
-		Requires:     needMoves,
-		Run:          movedAfterAborts,
+		Requires:     leaderMovePrerequisites,
+		Run:          leaderMoveAfterAborts,
 	},
 	{
 		ID: "R-06", Name: "follower-read", Class: harness.Should, Profile: harness.Extended, Typical: 2 * time.Second,
@@ -58,9 +58,9 @@ var movedLeaders = []*harness.Case{
 	},
 }
 
-// brokersGone lists the scenarios that need a hook to stop, kill or pause
+// brokerFaultCases lists the scenarios that need a hook to stop, kill or pause
 // brokers.
-var brokersGone = []*harness.Case{
+var brokerFaultCases = []*harness.Case{
 	{
 		ID: "R-03", Name: "coordinator-move", Class: harness.Must, Profile: harness.Destructive, Typical: 40 * time.Second, Limit: 8 * time.Minute,
 		Requirement:  "a transaction that ends during a coordinator failover is atomic and has the acknowledged outcome",

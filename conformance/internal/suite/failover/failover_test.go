@@ -37,7 +37,7 @@ func TestTrafficRetriesOnlyTransientErrors(t *testing.T) {
 			var end *harness.Stop
 			harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
 				end = tr.Try(func() {
-					(&traffic{t: tr}).keepOn(&stop, func() {
+					(&traffic{t: tr}).repeatUntil(&stop, func() {
 						tries++
 						stop.Store(tries == 3)
 						k.step(tr)
@@ -56,7 +56,7 @@ func TestSlowFollowerIsInconclusive(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
-		damage func(*kmsg.FetchResponseTopicPartition)
+		inject func(*kmsg.FetchResponseTopicPartition)
 		want   harness.Outcome
 	}{
 		{"follower in sync", func(*kmsg.FetchResponseTopicPartition) {}, harness.Pass},
@@ -64,14 +64,14 @@ func TestSlowFollowerIsInconclusive(t *testing.T) {
 		{"follower LSO stuck", func(p *kmsg.FetchResponseTopicPartition) { p.LastStableOffset = 2 }, harness.Fail},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
-				test.damage(&c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0])
+			fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
+				test.inject(&c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0])
 			}}
-			r, _ := harnesstest.RunWithFault(t, d, func(c *harness.Options) { c.TimeoutScale, c.AssertionsOnly = 0.1, true }, harnesstest.NewCase(func(t *harness.T) {
+			r, _ := harnesstest.RunWithFault(t, fault, func(c *harness.Options) { c.TimeoutScale, c.AssertionsOnly = 0.1, true }, harnesstest.NewCase(func(t *harness.T) {
 				p := t.NewPartition()
 				t.WriteNonTransactional(p, 3)
 				t.Precondition(true, "")
-				caughtUp(t, p, harness.FetchSpec{Isolation: model.ReadCommitted, Broker: t.Leader(p) + 1}, 3)
+				waitFollowerLSO(t, p, harness.FetchSpec{Isolation: model.ReadCommitted, Broker: t.Leader(p) + 1}, 3)
 			}))
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			if test.want == harness.Inconclusive {
@@ -83,7 +83,7 @@ func TestSlowFollowerIsInconclusive(t *testing.T) {
 
 func TestNoOpHookIsInconclusive(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-	for _, s := range brokersGone {
+	for _, s := range brokerFaultCases {
 		t.Run(s.ID, func(t *testing.T) {
 			t.Parallel()
 			report := harnesstest.Run(t.Context(), t, c, func(c *harness.Options) {

@@ -19,27 +19,27 @@ func followerRead(t *harness.T) {
 	other.WriteTxn(false, 2)
 	b.WriteNonTransactional(1)
 	t.WaitStable(b.Partition)
-	spec := nearFollower(t, b.Partition)
+	spec := followerFetchSpec(t, b.Partition)
 	first := w.Write(1)
 	b.WriteNonTransactional(1)
-	a := caughtUp(t, b.Partition, spec, first)
+	a := waitFollowerLSO(t, b.Partition, spec, first)
 	t.Expect(a.LastStableOffset == first && a.End() == first, b.Partition, first,
 		fmt.Sprintf("%s on the follower: LSO %d and all batches below it", a.DescribeRequest(), first), fmt.Sprintf("LSO %d, batches up to %d", a.LastStableOffset, a.End()))
 	b.WantFetch(a, t.ReadLog(b.Partition))
 	w.Commit()
 	t.WaitStable(b.Partition)
 	l := b.VerifyLog()
-	caughtUp(t, b.Partition, spec, l.End)
+	waitFollowerLSO(t, b.Partition, spec, l.End)
 	for _, a := range b.WantAllFetches(l, 0, spec) {
 		t.Precondition(a.Broker == spec.Broker-1, "%s was served by broker %d", a.DescribeRequest(), a.Broker)
 	}
 	b.WantDelivered(0, spec)
 }
 
-// nearFollower returns the FetchSpec of a consumer that the leader has
+// followerFetchSpec returns the FetchSpec of a consumer that the leader has
 // redirected to a follower. It skips the scenario if the leader chooses no
 // preferred read replica.
-func nearFollower(t *harness.T, p model.Partition) harness.FetchSpec {
+func followerFetchSpec(t *harness.T, p model.Partition) harness.FetchSpec {
 	racks := racks(t)
 	replicas := replicas(t, p)
 	for _, b := range replicas[1:] {
@@ -47,13 +47,13 @@ func nearFollower(t *harness.T, p model.Partition) harness.FetchSpec {
 		if rack == "" || rack == racks[replicas[0]] {
 			continue
 		}
-		named := int32(-1)
+		preferred := int32(-1)
 		t.WaitUntil(t.Scale(harness.PropagationTimeout), "a preferred read replica", func() bool {
-			named = preferredReplica(t, p, rack)
-			return named >= 0
+			preferred = preferredReplica(t, p, rack)
+			return preferred >= 0
 		})
-		if named >= 0 && named != replicas[0] {
-			return harness.FetchSpec{Isolation: model.ReadCommitted, Broker: named + 1, Rack: rack, Lane: "follower", MaxWait: harness.LongMaxWait}
+		if preferred >= 0 && preferred != replicas[0] {
+			return harness.FetchSpec{Isolation: model.ReadCommitted, Broker: preferred + 1, Rack: rack, Lane: "follower", MaxWait: harness.LongMaxWait}
 		}
 	}
 	t.Skip(harness.ReasonNoFollower, "no follower was chosen as the preferred read replica of "+p.String())
@@ -90,11 +90,11 @@ func preferredReplica(t *harness.T, p model.Partition, rack string) int32 {
 	return -1
 }
 
-// caughtUp waits until the follower's LSO reaches lso and returns its response
+// waitFollowerLSO waits until the follower's LSO reaches lso and returns its response
 // to a fetch from offset 0. A slow or throttled follower makes the scenario
 // inconclusive. A follower that has the records but does not advance its LSO
 // violates liveness.
-func caughtUp(t *harness.T, p model.Partition, spec harness.FetchSpec, lso int64) harness.FetchResult {
+func waitFollowerLSO(t *harness.T, p model.Partition, spec harness.FetchSpec, lso int64) harness.FetchResult {
 	var a harness.FetchResult
 	if !t.WaitUntil(t.Scale(harness.SettleTimeout), "a follower of "+p.String(), func() bool {
 		a = t.Fetch(p, 0, spec)

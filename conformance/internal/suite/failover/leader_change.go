@@ -12,32 +12,32 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// movedWhileOpen runs R-01 with a commit or an abort. It moves the leader of one
+// leaderMoveWhileOpen runs R-01 with a commit or an abort. It moves the leader of one
 // of a transaction's two partitions between two writes, and again before EndTxn.
-func movedWhileOpen(t *harness.T, commit bool) {
+func leaderMoveWhileOpen(t *harness.T, commit bool) {
 	ps, w := t.NewPartitions(2), t.NewProducer()
 	replicas := replicas(t, ps[0])
 	t.WriteNonTransactional(ps[0], 1)
-	d := newDeed(t, w)
-	first := d.write(ps[0])
-	d.write(ps[1])
-	moveOpen(t, ps[0], replicas[1], first)
-	if r := d.tryWrite(ps[0]); !r.OK() {
-		d.cutShort("Produce to "+ps[0].String()+" after its leader moved", r)
+	txn := newTrackedTxn(t, w)
+	first := txn.write(ps[0])
+	txn.write(ps[1])
+	moveLeaderAndCheckLSO(t, ps[0], replicas[1], first)
+	if r := txn.tryWrite(ps[0]); !r.OK() {
+		txn.abandon("Produce to "+ps[0].String()+" after its leader moved", r)
 	} else {
-		moveOpen(t, ps[0], replicas[len(replicas)-1], first)
-		moveOpen(t, ps[0], replicas[0], first)
-		d.end(commit)
+		moveLeaderAndCheckLSO(t, ps[0], replicas[len(replicas)-1], first)
+		moveLeaderAndCheckLSO(t, ps[0], replicas[0], first)
+		txn.end(commit)
 	}
 	for _, p := range ps {
-		t.WaitMarker(p, d.gen.ID, 1)
+		t.WaitMarker(p, txn.identity.ID, 1)
 	}
-	wantDone(t, d)
+	wantTxnComplete(t, txn)
 }
 
-// moveOpen moves the leader of p and asserts that the LSO stays at first, the
+// moveLeaderAndCheckLSO moves the leader of p and asserts that the LSO stays at first, the
 // first offset of an open transaction.
-func moveOpen(t *harness.T, p model.Partition, to int32, first int64) {
+func moveLeaderAndCheckLSO(t *harness.T, p model.Partition, to int32, first int64) {
 	end := t.HighWatermark(p)
 	moveLeader(t, p, to)
 	t.WaitHighWatermark(p, end)
@@ -51,13 +51,13 @@ func moveOpen(t *harness.T, p model.Partition, to int32, first int64) {
 
 // Parameters of R-02.
 const (
-	movedWriters = 4
-	movedEach    = 50
+	abortingProducers = 4
+	abortsPerProducer = 50
 )
 
-// movedAfterAborts runs R-02. It makes each replica the leader in turn and reads
+// leaderMoveAfterAborts runs R-02. It makes each replica the leader in turn and reads
 // the log from it.
-func movedAfterAborts(t *harness.T) {
+func leaderMoveAfterAborts(t *harness.T) {
 	b := t.NewExpectedLog()
 	replicas := replicas(t, b.Partition)
 	p1, p2 := b.NewProducer(), b.NewProducer()
@@ -67,9 +67,9 @@ func movedAfterAborts(t *harness.T) {
 	p2.Abort()
 	p1.Commit()
 	var all []func()
-	for _, w := range b.NewProducers(movedWriters) {
+	for _, w := range b.NewProducers(abortingProducers) {
 		all = append(all, func() {
-			for range movedEach {
+			for range abortsPerProducer {
 				w.Write(1)
 				w.FinishNoWait(false)
 			}
@@ -83,23 +83,23 @@ func movedAfterAborts(t *harness.T) {
 	for _, to := range append(replicas[1:], replicas[0]) {
 		moveLeader(t, b.Partition, to)
 		t.WaitHighWatermark(b.Partition, l.End)
-		wantSame(b, l, to)
+		wantSameLog(b, l, to)
 	}
 }
 
-// wantSame asserts that the new leader serves l, the log as read before the
+// wantSameLog asserts that the new leader serves l, the log as read before the
 // leader change.
-func wantSame(b *harness.ExpectedLog, l *model.Log, leader int32) {
+func wantSameLog(b *harness.ExpectedLog, l *model.Log, leader int32) {
 	t := b.T
 	if !t.WantEventualLSO(b.Partition, l.End) {
 		return
 	}
-	wide := harness.FetchSpec{Isolation: model.ReadUncommitted}
-	raw := t.FetchRange(b.Partition, 0, l.End, wide)
+	uncommitted := harness.FetchSpec{Isolation: model.ReadUncommitted}
+	raw := t.FetchRange(b.Partition, 0, l.End, uncommitted)
 	t.WantBatches(l, l.End, model.ReadUncommitted, fmt.Sprintf("broker %d", leader), harness.BatchesOf(raw))
 	wantSameRecords(t, l, raw)
 	listed := b.WantAllFetches(l, 0, harness.FetchSpec{})
-	b.WantAllFetches(l, l.End/2, harness.FetchSpec{PartitionMaxBytes: movedWindow})
+	b.WantAllFetches(l, l.End/2, harness.FetchSpec{PartitionMaxBytes: smallFetchBytes})
 	b.WantDelivered(0, harness.FetchSpec{})
 	for _, a := range append(raw, listed...) {
 		t.Precondition(a.Broker == leader, "%s was served by broker %d instead of broker %d", a.DescribeRequest(), a.Broker, leader)
@@ -107,13 +107,13 @@ func wantSame(b *harness.ExpectedLog, l *model.Log, leader int32) {
 	t.Notef("broker %d lists %d aborted transactions", leader, len(harness.AbortedTxnsOf(listed)))
 }
 
-// movedWindow is a partition fetch limit, in bytes, small enough that reading
+// smallFetchBytes is a partition fetch limit, in bytes, small enough that reading
 // the log of R-02 takes many fetches.
-const movedWindow = 2 << 10
+const smallFetchBytes = 2 << 10
 
 // wantSameRecords asserts that the records in the responses match l.
-func wantSameRecords(t *harness.T, l *model.Log, answers []harness.FetchResult) {
-	for _, a := range answers {
+func wantSameRecords(t *harness.T, l *model.Log, responses []harness.FetchResult) {
+	for _, a := range responses {
 		for _, b := range model.U11(a.FetchObservation, l) {
 			if b.Severity == model.Failure {
 				t.Expect(false, l.Partition, b.Offset, fmt.Sprintf("%s on broker %d: %s", a.DescribeRequest(), a.Broker, b.Expected), b.Observed)
@@ -123,114 +123,114 @@ func wantSameRecords(t *harness.T, l *model.Log, answers []harness.FetchResult) 
 	}
 }
 
-// deed is the producer's view of a multi-partition transaction.
-type deed struct {
+// trackedTxn is the producer's view of a multi-partition transaction.
+type trackedTxn struct {
 	*harness.Producer
-	gen   harness.ProducerIdentity
-	order []model.Partition
-	bases map[model.Partition][]int64 // base offsets of acknowledged batches
-	fate  model.TxnOutcome            // acknowledged outcome, or Open if unknown
+	identity   harness.ProducerIdentity
+	partitions []model.Partition
+	bases      map[model.Partition][]int64 // base offsets of acknowledged batches
+	outcome    model.TxnOutcome            // acknowledged outcome, or Open if unknown
 }
 
-// newDeed starts tracking the next transaction of w.
-func newDeed(t *harness.T, w *harness.Producer) *deed {
-	return &deed{Producer: w, gen: w.Identity(), bases: map[model.Partition][]int64{}, fate: model.Open}
+// newTrackedTxn starts tracking the next transaction of w.
+func newTrackedTxn(t *harness.T, w *harness.Producer) *trackedTxn {
+	return &trackedTxn{Producer: w, identity: w.Identity(), bases: map[model.Partition][]int64{}, outcome: model.Open}
 }
 
 // write produces one record to p, and tracks and returns its offset.
-func (d *deed) write(p model.Partition) int64 {
-	base := d.Producer.Write(p, 1)
-	d.note(p, base)
+func (txn *trackedTxn) write(p model.Partition) int64 {
+	base := txn.Producer.Write(p, 1)
+	txn.trackBatch(p, base)
 	return base
 }
 
 // tryWrite is like write but returns the response instead of stopping the
 // scenario on an error.
-func (d *deed) tryWrite(p model.Partition) harness.Response {
-	r := d.Producer.TryWrite(p, 1)
+func (txn *trackedTxn) tryWrite(p model.Partition) harness.Response {
+	r := txn.Producer.TryWrite(p, 1)
 	if r.OK() {
-		d.note(p, r.BaseOffset)
+		txn.trackBatch(p, r.BaseOffset)
 	}
 	return r
 }
 
-func (d *deed) note(p model.Partition, base int64) {
-	if d.bases[p] == nil {
-		d.order = append(d.order, p)
+func (txn *trackedTxn) trackBatch(p model.Partition, base int64) {
+	if txn.bases[p] == nil {
+		txn.partitions = append(txn.partitions, p)
 	}
-	d.bases[p] = append(d.bases[p], base)
+	txn.bases[p] = append(txn.bases[p], base)
 }
 
 // end commits or aborts the transaction. If EndTxn is rejected, the outcome
 // stays unknown and end fences the producer to complete the transaction.
-func (d *deed) end(commit bool) {
-	r := d.TryEndTxn(commit)
+func (txn *trackedTxn) end(commit bool) {
+	r := txn.TryEndTxn(commit)
 	switch {
 	case !r.OK():
-		d.cutShort("EndTxn", r)
+		txn.abandon("EndTxn", r)
 	case commit:
-		d.fate = model.Committed
+		txn.outcome = model.Committed
 	default:
-		d.fate = model.Aborted
+		txn.outcome = model.Aborted
 	}
 }
 
-// cutShort completes the transaction after a rejected request by fencing its
+// abandon completes the transaction after a rejected request by fencing its
 // producer. A transaction may fail cleanly during a leader change, with a
 // fencing error or UNKNOWN_PRODUCER_ID. Any other error stops the scenario.
-func (d *deed) cutShort(what string, r harness.Response) {
+func (txn *trackedTxn) abandon(op string, r harness.Response) {
 	if !r.HasError(harness.FencedProduceErrors) && !r.HasError(harness.FencedEndTxnErrors) && r.Code != kerr.UnknownProducerID.Code {
-		r.Stop(d.T, what)
+		r.Stop(txn.T, op)
 	}
-	d.T.Notef("%s: %s", what, r)
-	d.Fence()
+	txn.T.Notef("%s: %s", op, r)
+	txn.Fence()
 }
 
-// wantDone asserts that the transaction is atomic and that read_committed
+// wantTxnComplete asserts that the transaction is atomic and that read_committed
 // fetches from its first offsets match the logs.
-func wantDone(t *harness.T, d *deed) {
+func wantTxnComplete(t *harness.T, txn *trackedTxn) {
 	logs := map[model.Partition]*model.Log{}
-	for _, p := range d.order {
-		logs[p] = t.WantCommitted(p, d.bases[p][0])
+	for _, p := range txn.partitions {
+		logs[p] = t.WantCommitted(p, txn.bases[p][0])
 	}
-	wantWholeDeed(t, d, logs)
+	wantAtomic(t, txn, logs)
 }
 
-// wantWholeDeed asserts that logs contain every acknowledged batch of the
+// wantAtomic asserts that logs contain every acknowledged batch of the
 // transaction, all with the same outcome. If EndTxn was acknowledged, the
 // outcome must match it.
-func wantWholeDeed(t *harness.T, d *deed, logs map[model.Partition]*model.Log) {
-	want := d.fate
-	for _, p := range d.order {
+func wantAtomic(t *harness.T, txn *trackedTxn, logs map[model.Partition]*model.Log) {
+	want := txn.outcome
+	for _, p := range txn.partitions {
 		l := logs[p]
-		for _, base := range d.bases[p] {
+		for _, base := range txn.bases[p] {
 			at, ok := l.Find(base)
-			if !t.ExpectSafe(harness.Must, ok && l.Batches[at].ProducerID == d.gen.ID && !l.Batches[at].Control(), p, base,
-				fmt.Sprintf("the acknowledged batch of %s", d.gen), l.String()) {
+			if !t.ExpectSafe(harness.Must, ok && l.Batches[at].ProducerID == txn.identity.ID && !l.Batches[at].Control(), p, base,
+				fmt.Sprintf("the acknowledged batch of %s", txn.identity), l.String()) {
 				return
 			}
-			fate := l.Outcome(at)
+			outcome := l.Outcome(at)
 			if want == model.Open {
-				want = fate // either outcome is valid if all batches share it
+				want = outcome // either outcome is valid if all batches share it
 			}
-			open := fate == model.Open || want == model.Open
-			if !t.ExpectTxnEnd(harness.Must, open, fate == want && fate != model.Open, p, base, fmt.Sprintf("the whole transaction of %s is %s", d.gen, want),
-				fmt.Sprintf("%s at offset %d of %s", fate, base, p)) {
+			open := outcome == model.Open || want == model.Open
+			if !t.ExpectTxnEnd(harness.Must, open, outcome == want && outcome != model.Open, p, base, fmt.Sprintf("the whole transaction of %s is %s", txn.identity, want),
+				fmt.Sprintf("%s at offset %d of %s", outcome, base, p)) {
 				return
 			}
 		}
 	}
 }
 
-// adminWait is the timeout of reassignment and election requests.
-const adminWait = 10_000
+// adminTimeoutMillis is the timeout of reassignment and election requests.
+const adminTimeoutMillis = 10_000
 
 // moveLeader makes a replica the preferred leader of p and triggers elections
 // until it is the leader.
 func moveLeader(t *harness.T, p model.Partition, to int32) {
-	prefer(t, p, to)
+	setPreferredLeader(t, p, to)
 	if !t.WaitUntil(t.Scale(harness.ReplicaSyncTimeout), "a new leader of "+p.String(), func() bool {
-		elect(t, p)
+		electPreferredLeader(t, p)
 		return t.RefreshLeader(p) == to
 	}) {
 		t.Inconclusivef("the leader of %s is still broker %d after a preferred leader election for broker %d", p, t.Leader(p), to)
@@ -241,7 +241,7 @@ func moveLeader(t *harness.T, p model.Partition, to int32) {
 // there is only one.
 func replicas(t *harness.T, p model.Partition) []int32 {
 	leader := t.RefreshLeader(p)
-	all := slices.DeleteFunc(holders(t, p), func(b int32) bool { return b == leader })
+	all := slices.DeleteFunc(assignedReplicas(t, p), func(b int32) bool { return b == leader })
 	if len(all) == 0 {
 		t.Notef("%s has one replica", p)
 		t.Skip(harness.ReasonFewBrokers, p.String()+" has one replica; the scenario needs 2")
@@ -249,8 +249,8 @@ func replicas(t *harness.T, p model.Partition) []int32 {
 	return append([]int32{leader}, all...)
 }
 
-// holders returns the replicas of p in assignment order.
-func holders(t *harness.T, p model.Partition) []int32 {
+// assignedReplicas returns the replicas of p in assignment order.
+func assignedReplicas(t *harness.T, p model.Partition) []int32 {
 	for _, partition := range t.TopicMetadata(p.Topic).Partitions {
 		if partition.Partition == p.Index {
 			return slices.Clone(partition.Replicas)
@@ -259,9 +259,9 @@ func holders(t *harness.T, p model.Partition) []int32 {
 	return nil
 }
 
-// prefer moves a replica to the front of the assignment of p. The replica set
+// setPreferredLeader moves a replica to the front of the assignment of p. The replica set
 // does not change, so no data is copied.
-func prefer(t *harness.T, p model.Partition, first int32) {
+func setPreferredLeader(t *harness.T, p model.Partition, first int32) {
 	order := []int32{first}
 	for _, b := range replicas(t, p) {
 		if b != first {
@@ -269,14 +269,14 @@ func prefer(t *harness.T, p model.Partition, first int32) {
 		}
 	}
 	req := kmsg.NewPtrAlterPartitionAssignmentsRequest()
-	req.Version, req.TimeoutMillis = t.APIVersion(kmsg.AlterPartitionAssignments, harness.AnyVersion), adminWait
+	req.Version, req.TimeoutMillis = t.APIVersion(kmsg.AlterPartitionAssignments, harness.AnyVersion), adminTimeoutMillis
 	partition := kmsg.NewAlterPartitionAssignmentsRequestTopicPartition()
 	partition.Partition, partition.Replicas = p.Index, order
 	topic := kmsg.NewAlterPartitionAssignmentsRequestTopic()
 	topic.Topic = p.Topic
 	topic.Partitions = append(topic.Partitions, partition)
 	req.Topics = append(req.Topics, topic)
-	r := byController(t, "AlterPartitionReassignments", req, func(resp kmsg.Response) int16 {
+	r := sendToController(t, "AlterPartitionReassignments", req, func(resp kmsg.Response) int16 {
 		r := resp.(*kmsg.AlterPartitionAssignmentsResponse)
 		for _, topic := range r.Topics {
 			for _, partition := range topic.Partitions {
@@ -292,15 +292,15 @@ func prefer(t *harness.T, p model.Partition, first int32) {
 	}
 }
 
-// elect triggers a preferred leader election for p. It ignores
+// electPreferredLeader triggers a preferred leader election for p. It ignores
 // ELECTION_NOT_NEEDED and PREFERRED_LEADER_NOT_AVAILABLE.
-func elect(t *harness.T, p model.Partition) {
+func electPreferredLeader(t *harness.T, p model.Partition) {
 	req := kmsg.NewPtrElectLeadersRequest()
-	req.Version, req.TimeoutMillis = t.APIVersion(kmsg.ElectLeaders, harness.AnyVersion), adminWait
+	req.Version, req.TimeoutMillis = t.APIVersion(kmsg.ElectLeaders, harness.AnyVersion), adminTimeoutMillis
 	topic := kmsg.NewElectLeadersRequestTopic()
 	topic.Topic, topic.Partitions = p.Topic, []int32{p.Index}
 	req.Topics = append(req.Topics, topic)
-	r := byController(t, "ElectLeaders", req, func(resp kmsg.Response) int16 {
+	r := sendToController(t, "ElectLeaders", req, func(resp kmsg.Response) int16 {
 		r := resp.(*kmsg.ElectLeadersResponse)
 		for _, topic := range r.Topics {
 			for _, partition := range topic.Partitions {
@@ -316,12 +316,12 @@ func elect(t *harness.T, p model.Partition) {
 	}
 }
 
-// byController sends req to the bootstrap broker, which normally forwards it to
+// sendToController sends req to the bootstrap broker, which normally forwards it to
 // the controller. After NOT_CONTROLLER it retries on the controller. code
 // extracts the error code from a response.
-func byController(t *harness.T, what string, req kmsg.Request, code func(kmsg.Response) int16) harness.Response {
+func sendToController(t *harness.T, op string, req kmsg.Request, code func(kmsg.Response) int16) harness.Response {
 	broker := wire.Bootstrap
-	return t.Retry(what, func() harness.Response {
+	return t.Retry(op, func() harness.Response {
 		e := t.Do(broker, "admin", req)
 		if e.Err != nil {
 			return harness.Response{Exchange: e, Err: e.Err}

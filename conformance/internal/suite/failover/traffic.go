@@ -39,43 +39,43 @@ type trafficWriter struct {
 	name    string
 	first   int
 
-	mu    sync.Mutex
-	deeds []*deed
-	begun []time.Time // start time of each transaction
+	mu         sync.Mutex
+	txns       []*trackedTxn
+	startTimes []time.Time // start time of each transaction
 }
 
 // work runs transactions until stop is set. Each transaction uses a new producer
 // epoch, which fences delayed requests from earlier transactions.
 func (w *trafficWriter) work(stop *atomic.Bool) {
 	n := 0
-	w.traffic.keepOn(stop, func() { w.transact(n); n++ })
+	w.traffic.repeatUntil(stop, func() { w.transact(n); n++ })
 }
 
 // transact runs the producer's nth transaction.
 func (w *trafficWriter) transact(n int) {
-	t, begun := w.traffic.t, time.Now()
-	p := t.NewProducerWithID(w.name, longestTimeout)
-	d := newDeed(t, p)
+	t, started := w.traffic.t, time.Now()
+	p := t.NewProducerWithID(w.name, longTxnTimeout)
+	txn := newTrackedTxn(t, p)
 	defer func() { // record the transaction even if it stops partway
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.deeds, w.begun = append(w.deeds, d), append(w.begun, begun)
+		w.txns, w.startTimes = append(w.txns, txn), append(w.startTimes, started)
 	}()
 	for k := range 2 {
 		to := w.traffic.ps[(w.first+n+k)%len(w.traffic.ps)]
-		if r := d.tryJoinAndWrite(to); !r.OK() {
-			d.cutShort("Produce to "+to.String(), r)
+		if r := txn.tryAddAndWrite(to); !r.OK() {
+			txn.abandon("Produce to "+to.String(), r)
 			break
 		}
 	}
-	if len(d.order) == 2 {
-		d.end(n%3 > 0)
+	if len(txn.partitions) == 2 {
+		txn.end(n%3 > 0)
 	}
 }
 
-// keepOn repeats step until stop is set. It continues after an inconclusive
+// repeatUntil repeats step until stop is set. It continues after an inconclusive
 // step, such as a timeout, because awaitProgress checks liveness separately.
-func (l *traffic) keepOn(stop *atomic.Bool, step func()) {
+func (l *traffic) repeatUntil(stop *atomic.Bool, step func()) {
 	t := l.t
 	for !stop.Load() {
 		end := t.Try(step)
@@ -90,22 +90,22 @@ func (l *traffic) keepOn(stop *atomic.Bool, step func()) {
 	}
 }
 
-// tryJoinAndWrite is like tryWrite but first sends AddPartitionsToTxn if the
+// tryAddAndWrite is like tryWrite but first sends AddPartitionsToTxn if the
 // transaction version requires it.
-func (d *deed) tryJoinAndWrite(p model.Partition) harness.Response {
-	if d.TxnVersion < harness.TV2 {
-		if r := d.TryAddPartitions(p); !r.OK() {
+func (txn *trackedTxn) tryAddAndWrite(p model.Partition) harness.Response {
+	if txn.TxnVersion < harness.TV2 {
+		if r := txn.TryAddPartitions(p); !r.OK() {
 			return r
 		}
 	}
-	return d.tryWrite(p)
+	return txn.tryWrite(p)
 }
 
 // ended returns the number of transaction attempts that have finished.
 func (l *traffic) ended() (n int) {
 	for _, w := range l.writers {
 		w.mu.Lock()
-		n += len(w.deeds)
+		n += len(w.txns)
 		w.mu.Unlock()
 	}
 	return n
@@ -113,12 +113,12 @@ func (l *traffic) ended() (n int) {
 
 // committedSince returns a transaction that started after the given time and
 // whose commit was acknowledged.
-func (w *trafficWriter) committedSince(at time.Time) (d *deed, ok bool) {
+func (w *trafficWriter) committedSince(at time.Time) (txn *trackedTxn, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for i := range w.deeds {
-		if w.begun[i].After(at) && w.deeds[i].fate == model.Committed {
-			return w.deeds[i], true
+	for i := range w.txns {
+		if w.startTimes[i].After(at) && w.txns[i].outcome == model.Committed {
+			return w.txns[i], true
 		}
 	}
 	return nil, false
@@ -129,24 +129,24 @@ func (w *trafficWriter) committedSince(at time.Time) (d *deed, ok bool) {
 func (l *traffic) awaitProgress(since time.Time, within time.Duration) {
 	t := l.t
 	why := ""
-	went := t.WaitUntil(within-time.Since(since), "producers and consumers to make progress", func() bool {
-		why = l.stuck(since)
+	progressed := t.WaitUntil(within-time.Since(since), "producers and consumers to make progress", func() bool {
+		why = l.describeStall(since)
 		return why == ""
 	})
-	t.ExpectAs(harness.Live, went, l.ps[0], -1, fmt.Sprintf("every producer commits a transaction and the consumers receive it within %v", within), why)
+	t.ExpectAs(harness.Live, progressed, l.ps[0], -1, fmt.Sprintf("every producer commits a transaction and the consumers receive it within %v", within), why)
 	t.Notef("waited %v for producers and consumers to recover after the leader resumed", time.Since(since).Round(100*time.Millisecond))
 }
 
-// stuck describes the first producer or consumer that has made no progress since
+// describeStall describes the first producer or consumer that has made no progress since
 // the given time. It returns "" if there is none.
-func (l *traffic) stuck(since time.Time) string {
+func (l *traffic) describeStall(since time.Time) string {
 	for _, w := range l.writers {
-		d, ok := w.committedSince(since)
+		txn, ok := w.committedSince(since)
 		if !ok {
 			return "no new commit by " + w.name
 		}
 		for _, r := range l.readers {
-			for _, base := range d.bases[r.p] {
+			for _, base := range txn.bases[r.p] {
 				if at := r.position.Load(); at <= base {
 					return fmt.Sprintf("the consumer of %s is at offset %d and has not read the committed record at offset %d", r.p, at, base)
 				}
@@ -167,7 +167,7 @@ type trafficReader struct {
 func (r *trafficReader) follow(stop *atomic.Bool) {
 	t := r.traffic.t
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: "follower " + r.p.String(), MaxWait: harness.LongMaxWait}
-	r.traffic.keepOn(stop, func() {
+	r.traffic.repeatUntil(stop, func() {
 		from := r.position.Load()
 		a := t.Fetch(r.p, from, spec)
 		t.RequireReadable(a)
@@ -188,7 +188,7 @@ func (l *traffic) wantSafe() {
 	t := l.t
 	logs := map[model.Partition]*model.Log{}
 	for _, w := range l.writers {
-		t.NewUninitializedProducer(w.name, longestTimeout).Init() // aborts any open transaction
+		t.NewUninitializedProducer(w.name, longTxnTimeout).Init() // aborts any open transaction
 	}
 	for _, p := range l.ps {
 		t.WaitStable(p)
@@ -197,8 +197,8 @@ func (l *traffic) wantSafe() {
 		l.wantSeen(logs[p], end)
 	}
 	for _, w := range l.writers {
-		for _, d := range w.deeds {
-			wantWholeDeed(t, d, logs)
+		for _, txn := range w.txns {
+			wantAtomic(t, txn, logs)
 		}
 	}
 	for _, r := range l.readers {

@@ -22,22 +22,22 @@ const (
 func compactionSafe(t *harness.T) {
 	c := newCompacted(t, keepMarkers)
 	first, second, late, aborting := c.NewProducer(), c.NewProducer(), c.NewProducer(), c.NewProducers(5)
-	change(first, 1, 50)
+	updateKeys(first, 1, 50)
 	first.Commit()
 	c.abortTogether(aborting)
-	change(second, 1, 25)
+	updateKeys(second, 1, 25)
 	second.Commit()
-	change(late, 20, 34)
+	updateKeys(late, 20, 34)
 	c.roll()
 	late.Abort()
 	c.abortTogether(aborting)
-	change(first, 40, 44)
+	updateKeys(first, 40, 44)
 	first.Commit()
-	change(second, 45, 50)
+	updateKeys(second, 45, 50)
 	second.Abort()
 	c.roll()
 	l := c.asWritten()
-	if cleaned, right := c.wantCleaned(harness.Must, l); !cleaned || !right {
+	if cleaned, correct := c.wantCleaned(harness.Must, l); !cleaned || !correct {
 		return
 	}
 	left := 0
@@ -52,14 +52,14 @@ func compactionSafe(t *harness.T) {
 
 // abortTogether has each producer update ten keys, then aborts all the
 // transactions so that their markers are adjacent.
-func (c *compacted) abortTogether(authors []*harness.RecordingProducer) {
-	for i, a := range authors {
-		change(a, 10*i+1, 10*i+10)
+func (c *compacted) abortTogether(producers []*harness.RecordingProducer) {
+	for i, a := range producers {
+		updateKeys(a, 10*i+1, 10*i+10)
 	}
-	for _, a := range authors {
+	for _, a := range producers {
 		a.FinishNoWait(false)
 	}
-	for _, a := range authors {
+	for _, a := range producers {
 		a.WaitMarkers()
 	}
 }
@@ -73,63 +73,63 @@ const expiryRounds = 6
 func markersExpire(t *harness.T) {
 	c := newCompacted(t, dropMarkers)
 	w, aborting := c.NewProducer(), c.NewProducers(5)
-	gone := 0
+	removed := 0
 	for range expiryRounds {
-		change(w, 1, 50)
+		updateKeys(w, 1, 50)
 		w.Commit()
 		c.abortTogether(aborting)
 		for i, a := range aborting { // the cleaner retains each producer's last batch
-			change(a, i+1, i+1)
+			updateKeys(a, i+1, i+1)
 			a.Commit()
 		}
 		c.roll()
 		l := c.asWritten()
-		if cleaned, right := c.wantCleaned(harness.Must, l); !cleaned || !right {
+		if cleaned, correct := c.wantCleaned(harness.Must, l); !cleaned || !correct {
 			return
 		}
-		if gone = c.wantMarkersLast(l); gone > 0 {
+		if removed = c.wantMarkersLast(l); removed > 0 {
 			break
 		}
 	}
-	t.Precondition(gone > 0, "no abort marker was removed from %s in %d rounds", c.Partition, expiryRounds)
-	t.Notef("%d abort markers were removed", gone)
+	t.Precondition(removed > 0, "no abort marker was removed from %s in %d rounds", c.Partition, expiryRounds)
+	t.Notef("%d abort markers were removed", removed)
 }
 
 // wantMarkersLast asserts that every remaining aborted batch still has its
 // marker. It returns the number of abort markers removed.
-func (c *compacted) wantMarkersLast(l *model.Log) (gone int) {
-	look := func(records bool) func() []harness.Mismatch {
-		return func() (faults []harness.Mismatch) {
-			faults, gone = unmarked(l, c.T.ReadLog(c.Partition), records)
-			return faults
+func (c *compacted) wantMarkersLast(l *model.Log) (removed int) {
+	check := func(records bool) func() []harness.Mismatch {
+		return func() (mismatches []harness.Mismatch) {
+			mismatches, removed = orphanedBatches(l, c.T.ReadLog(c.Partition), records)
+			return mismatches
 		}
 	}
-	if c.wantNone(harness.Must, "an abort marker after every aborted record", look(true)) {
-		for _, f := range look(false)() {
+	if c.wantNoMismatch(harness.Must, "an abort marker after every aborted record", check(true)) {
+		for _, f := range check(false)() {
 			c.T.ReportAs(harness.Should, c.Partition, f.Offset, "an abort marker after every batch of an aborted transaction", f.Description)
 		}
 	}
-	return gone
+	return removed
 }
 
-// unmarked returns the aborted batches that remain after their marker was
+// orphanedBatches returns the aborted batches that remain after their marker was
 // removed, and the total number of abort markers removed. It reports non-empty
 // batches if records is true, and empty batches otherwise.
-func unmarked(written, left *model.Log, records bool) (faults []harness.Mismatch, gone int) {
+func orphanedBatches(written, left *model.Log, records bool) (mismatches []harness.Mismatch, removed int) {
 	for _, r := range written.Transactions {
 		m, ok := left.Find(r.Marker)
 		if r.Outcome != model.Aborted || ok && left.Batches[m].Kind == model.AbortMarker {
 			continue
 		}
-		gone++
+		removed++
 		for i := left.Search(r.First); i < len(left.Batches) && left.Batches[i].Base <= r.Last; i++ {
 			if b := &left.Batches[i]; b.ProducerID == r.ProducerID && (b.Count > 0) == records {
-				what := fmt.Sprintf("batch %d..%d of pid %d with %d records, and no marker at %d", b.Base, b.Last, b.ProducerID, b.Count, r.Marker)
-				faults = append(faults, harness.Mismatch{Offset: b.Base, Description: what, Kind: harness.ExtraRecord, Truncated: false})
+				description := fmt.Sprintf("batch %d..%d of pid %d with %d records, and no marker at %d", b.Base, b.Last, b.ProducerID, b.Count, r.Marker)
+				mismatches = append(mismatches, harness.Mismatch{Offset: b.Base, Description: description, Kind: harness.ExtraRecord, Truncated: false})
 			}
 		}
 	}
-	return faults, gone
+	return mismatches, removed
 }
 
 // compactWithOpen runs S-10.
@@ -137,14 +137,14 @@ func compactWithOpen(t *harness.T) {
 	c := newCompacted(t, keepMarkers)
 	w, keeps, drops := c.NewProducer(), c.NewProducer(), c.NewProducer()
 	for range 2 {
-		change(w, 1, 20)
+		updateKeys(w, 1, 20)
 		w.Commit()
 	}
 	c.roll()
-	change(keeps, 1, 10)
-	change(drops, 11, 20)
+	updateKeys(keeps, 1, 10)
+	updateKeys(drops, 11, 20)
 	for range 2 {
-		change(w, 21, 40)
+		updateKeys(w, 21, 40)
 		w.Commit()
 	}
 	c.roll()
@@ -180,9 +180,9 @@ type compacted struct {
 	filler *harness.RecordingProducer // writes padding to roll segments
 }
 
-// untilCleaned limits the wait for the log cleaner, which sleeps 15 s between
+// cleanerTimeout limits the wait for the log cleaner, which sleeps 15 s between
 // rounds in Apache Kafka.
-const untilCleaned = 2 * time.Minute
+const cleanerTimeout = 2 * time.Minute
 
 // newCompacted creates a partition configured for prompt compaction. It skips
 // the scenario if the cluster does not support compaction.
@@ -203,9 +203,9 @@ func newCompacted(t *harness.T, configs ...string) *compacted {
 // keyPrefix distinguishes the keys under test from filler keys.
 const keyPrefix = "k"
 
-// change writes a new value for the keys first through last, in batches of ten.
+// updateKeys writes a new value for the keys first through last, in batches of ten.
 // It reads each batch back before the cleaner can remove it.
-func change(a *harness.RecordingProducer, first, last int) {
+func updateKeys(a *harness.RecordingProducer, first, last int) {
 	for ; first <= last; first += 10 {
 		a.Keys = nil
 		for k := first; k <= min(last, first+9); k++ {
@@ -227,10 +227,10 @@ func (c *compacted) roll() {
 func (c *compacted) asWritten() *model.Log {
 	batches := c.T.ScanBatches(c.Partition)
 	l := model.NewLog(c.Partition, 0, c.T.HighWatermark(c.Partition), batches)
-	what := c.Diff(l)
-	c.T.Precondition(what == "", "the log of %s had %s", c.Partition, what)
-	if what != "" {
-		c.T.Inconclusivef("the log of %s does not match the produced records: %s", c.Partition, what)
+	description := c.Diff(l)
+	c.T.Precondition(description == "", "the log of %s had %s", c.Partition, description)
+	if description != "" {
+		c.T.Inconclusivef("the log of %s does not match the produced records: %s", c.Partition, description)
 	}
 	if !c.T.WaitLSOCondition(harness.SettleTimeout, c.Partition, func() bool { return c.T.LSO(c.Partition) >= l.LSO() }) {
 		c.T.Inconclusivef("the LSO of %s did not reach %d", c.Partition, l.LSO())
@@ -261,30 +261,30 @@ func (c *compacted) latestValues(l *model.Log) latestValues {
 	return v
 }
 
-// faults returns the mismatches in the records consumed from a compacted log.
+// mismatches returns the mismatches in the records consumed from a compacted log.
 // The records must be committed and unmodified, and must include the last record
 // of each key.
-func (v latestValues) faults(got map[int64]harness.Record) (faults []harness.Mismatch) {
+func (v latestValues) mismatches(got map[int64]harness.Record) (mismatches []harness.Mismatch) {
 	for offset, d := range got {
 		was, visible := v.at[offset]
 		switch {
 		case !visible:
-			faults = append(faults, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d of key %s, %s, was returned", offset, d.Key, v.DescribeOffset(offset)), Kind: harness.ExtraRecord, Truncated: false})
+			mismatches = append(mismatches, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d of key %s, %s, was returned", offset, d.Key, v.DescribeOffset(offset)), Kind: harness.ExtraRecord, Truncated: false})
 		case !harness.EqualNullable(d.Key, was.Key) || !harness.EqualNullable(d.Value, was.Value):
-			faults = append(faults, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d has a different key or value", offset), Kind: harness.OtherMismatch, Truncated: false})
+			mismatches = append(mismatches, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d has a different key or value", offset), Kind: harness.OtherMismatch, Truncated: false})
 		}
 	}
 	for key, offset := range v.latest {
 		if _, ok := got[offset]; !ok {
-			faults = append(faults, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d, the last committed value of key %s, is missing", offset, key), Kind: harness.MissingRecord, Truncated: false})
+			mismatches = append(mismatches, harness.Mismatch{Offset: offset, Description: fmt.Sprintf("offset %d, the last committed value of key %s, is missing", offset, key), Kind: harness.MissingRecord, Truncated: false})
 		}
 	}
-	return faults
+	return mismatches
 }
 
 // superseded returns the number of superseded records that compaction removed
 // and the number that remain in got. It ignores filler records.
-func (v latestValues) superseded(got map[int64]harness.Record) (gone, left int) {
+func (v latestValues) superseded(got map[int64]harness.Record) (removed, left int) {
 	for _, d := range v.Records {
 		if v.latest[string(d.Key)] == d.Offset || !strings.HasPrefix(string(d.Key), keyPrefix) {
 			continue
@@ -292,10 +292,10 @@ func (v latestValues) superseded(got map[int64]harness.Record) (gone, left int) 
 		if _, ok := got[d.Offset]; ok {
 			left++
 		} else {
-			gone++
+			removed++
 		}
 	}
-	return gone, left
+	return removed, left
 }
 
 // lacks reports whether any committed record is missing from got.
@@ -303,9 +303,9 @@ func (v latestValues) lacks(got map[int64]harness.Record) bool {
 	return slices.ContainsFunc(v.Records, func(d harness.Record) bool { _, ok := got[d.Offset]; return !ok })
 }
 
-// handedOut returns, by offset, the records that a read_committed consumer would
+// visibleRecords returns, by offset, the records that a read_committed consumer would
 // deliver given the broker's Fetch responses.
-func (c *compacted) handedOut() map[int64]harness.Record {
+func (c *compacted) visibleRecords() map[int64]harness.Record {
 	out := map[int64]harness.Record{}
 	start := c.T.ListOffset(c.Partition, model.ReadUncommitted, harness.EarliestTimestamp) // compaction may advance the log start offset
 	c.T.ForEachStableFetch(c.Partition, start, harness.FetchSpec{Isolation: model.ReadCommitted}, func(a harness.FetchResult) {
@@ -324,48 +324,48 @@ func (c *compacted) handedOut() map[int64]harness.Record {
 // removed all superseded records or the wait times out. It reports whether the
 // cleaner ran, which is the scenario's precondition, and whether the records
 // were correct.
-func (c *compacted) wantCleaned(class harness.Class, l *model.Log) (cleaned, right bool) {
+func (c *compacted) wantCleaned(class harness.Class, l *model.Log) (cleaned, correct bool) {
 	v, got, begun := c.latestValues(l), map[int64]harness.Record{}, time.Now()
 	for wait := 10 * harness.PollInterval; ; wait = min(2*wait, 5*time.Second) {
-		right = c.wantNone(class, "only committed records at read_committed, including the last record of each key", func() []harness.Mismatch {
-			got = c.handedOut()
-			return v.faults(got)
+		correct = c.wantNoMismatch(class, "only committed records at read_committed, including the last record of each key", func() []harness.Mismatch {
+			got = c.visibleRecords()
+			return v.mismatches(got)
 		})
-		gone, left := v.superseded(got)
-		cleaned = gone > 0 || !right && v.lacks(got)
-		if !right || left == 0 {
+		removed, left := v.superseded(got)
+		cleaned = removed > 0 || !correct && v.lacks(got)
+		if !correct || left == 0 {
 			break
 		}
-		if time.Since(begun) > c.T.Scale(untilCleaned) {
-			c.T.Notef("%d superseded records were removed and %d remained after %v", gone, left, c.T.Scale(untilCleaned))
+		if time.Since(begun) > c.T.Scale(cleanerTimeout) {
+			c.T.Notef("%d superseded records were removed and %d remained after %v", removed, left, c.T.Scale(cleanerTimeout))
 			break
 		}
 		c.T.Sleep(wait, "the log cleaner")
 	}
 	c.T.Precondition(cleaned, "%s was not compacted within %v", c.Partition, time.Since(begun).Round(time.Second))
-	return cleaned, right
+	return cleaned, correct
 }
 
-// wantNone asserts that check finds no mismatch. A mismatch that a second check
+// wantNoMismatch asserts that check finds no mismatch. A mismatch that a second check
 // confirms is reported with the given class. A transient mismatch is reported as
 // Should, because the read may have started in a segment that the cleaner was
 // replacing.
-func (c *compacted) wantNone(class harness.Class, expected string, look func() []harness.Mismatch) bool {
-	faults := look()
-	if len(faults) == 0 {
+func (c *compacted) wantNoMismatch(class harness.Class, expected string, check func() []harness.Mismatch) bool {
+	mismatches := check()
+	if len(mismatches) == 0 {
 		return true
 	}
 	first := map[int64]bool{}
-	for _, f := range faults {
+	for _, f := range mismatches {
 		first[f.Offset] = true
 	}
-	again := slices.DeleteFunc(look(), func(f harness.Mismatch) bool { return !first[f.Offset] })
+	again := slices.DeleteFunc(check(), func(f harness.Mismatch) bool { return !first[f.Offset] })
 	slices.SortFunc(again, func(a, b harness.Mismatch) int { return cmp.Compare(a.Offset, b.Offset) })
 	for _, f := range again {
 		c.T.ReportAs(class, c.Partition, f.Offset, expected, f.Description)
 	}
 	if len(again) == 0 {
-		c.T.ReportAs(harness.Should, c.Partition, faults[0].Offset, expected+", even during compaction", faults[0].Description+" (transient)")
+		c.T.ReportAs(harness.Should, c.Partition, mismatches[0].Offset, expected+", even during compaction", mismatches[0].Description+" (transient)")
 	}
 	return len(again) == 0
 }

@@ -41,29 +41,29 @@ func deleteInsideAborted(t *harness.T) {
 	for _, below := range []int64{second, second + 1, second + 3} {
 		l := deleteBelow(t, b.Partition, below)
 		a := t.FetchCommitted(b.Partition, below)
-		wantStart(t, a, below)
+		wantLogStartOffset(t, a, below)
 		t.Precondition(a.HasDataOf(run), "%s of %s returned no record of the transaction", a.DescribeRequest(), b.Partition)
-		wantAgreement(t, a, l)
+		wantAbortedTxnsMatchLog(t, a, l)
 		b.WantDelivered(below, harness.FetchSpec{})
 		b.WantDelivered(below, harness.FetchSpec{PartitionMaxBytes: 1})
 	}
 	l := deleteBelow(t, b.Partition, second+4) // deletes all aborted records but keeps the marker
-	wantAgreement(t, t.FetchCommitted(b.Partition, second+4), l)
+	wantAbortedTxnsMatchLog(t, t.FetchCommitted(b.Partition, second+4), l)
 	b.WantDelivered(second+4, harness.FetchSpec{})
 }
 
-// wantStart asserts the log start offset of a Fetch response, unless its version
+// wantLogStartOffset asserts the log start offset of a Fetch response, unless its version
 // lacks the field.
-func wantStart(t *harness.T, a harness.FetchResult, want int64) {
+func wantLogStartOffset(t *harness.T, a harness.FetchResult, want int64) {
 	t.Expect(a.LogStartOffset == want || a.LogStartOffset < 0, a.Partition, a.LogStartOffset,
 		fmt.Sprintf("%s: log start %d", a.DescribeRequest(), want), fmt.Sprintf("log start %d", a.LogStartOffset))
 }
 
-// wantAgreement asserts that the aborted transactions of a response cover all
+// wantAbortedTxnsMatchLog asserts that the aborted transactions of a response cover all
 // its aborted records and do not contradict the log. Unlike
 // [harness.T.WantValidAbortedTxns], it does not require a particular first
 // offset for a transaction whose start was deleted.
-func wantAgreement(t *harness.T, a harness.FetchResult, l *model.Log) {
+func wantAbortedTxnsMatchLog(t *harness.T, a harness.FetchResult, l *model.Log) {
 	t.RequireReadable(a)
 	for _, fault := range harness.AbortedTxnMismatches(a, harness.ExpectedRecords{Log: l}) {
 		t.Expect(false, a.Partition, fault.Offset, "a Fetch response that matches the log", fault.Description)
@@ -120,20 +120,20 @@ func emptiedLog(t *harness.T) {
 	w.WriteTxn(false, 2)
 	t.WaitStable(b.Partition)
 	end := b.VerifyLog().End
-	var answers []harness.FetchResult
+	var responses []harness.FetchResult
 	for again := true; again; {
 		l := deleteBelow(t, b.Partition, end)
-		answers = []harness.FetchResult{t.FetchCommitted(b.Partition, end), t.FetchUncommitted(b.Partition, end)}
-		high := max(l.End, answers[0].HighWatermark, answers[1].HighWatermark)
+		responses = []harness.FetchResult{t.FetchCommitted(b.Partition, end), t.FetchUncommitted(b.Partition, end)}
+		high := max(l.End, responses[0].HighWatermark, responses[1].HighWatermark)
 		if again = t.OnlyDuplicateMarkers(b.Partition, end, high); again {
 			end = high
 		}
 	}
-	for _, a := range answers {
+	for _, a := range responses {
 		if !t.WantNoError(a) {
 			continue
 		}
-		wantStart(t, a, end)
+		wantLogStartOffset(t, a, end)
 		t.WantHighWatermark(a, end)
 		t.WantNoBatches(a)
 		if a.Isolation == model.ReadCommitted {
@@ -149,5 +149,5 @@ func emptiedLog(t *harness.T) {
 	w.WriteTxn(false, 1)
 	t.WaitStable(b.Partition)
 	b.WantDelivered(end, harness.FetchSpec{})
-	wantAgreement(t, t.FetchCommitted(b.Partition, end), t.ReadLog(b.Partition))
+	wantAbortedTxnsMatchLog(t, t.FetchCommitted(b.Partition, end), t.ReadLog(b.Partition))
 }

@@ -57,7 +57,7 @@ func recreate(t *harness.T, p model.Partition) {
 	after := t.TopicID(p)
 	t.Precondition(before == [16]byte{} || after != before, "recreated topic %s kept its old topic ID", p.Topic)
 	if t.Features().Supports(kmsg.Metadata, 10) {
-		knownEverywhere(t, p.Topic, after)
+		waitTopicID(t, p.Topic, after)
 	}
 	high := t.HighWatermark(p)
 	t.Precondition(high == 0, "recreated topic %s has high watermark %d", p.Topic, high)
@@ -97,9 +97,9 @@ func deleteTopic(t *harness.T, name string) {
 	}
 }
 
-// knownEverywhere waits until every broker reports the given topic ID. A broker
+// waitTopicID waits until every broker reports the given topic ID. A broker
 // with stale metadata would still append records to the deleted topic.
-func knownEverywhere(t *harness.T, topic string, id [16]byte) {
+func waitTopicID(t *harness.T, topic string, id [16]byte) {
 	for _, broker := range t.Features().Brokers {
 		if !t.WaitUntil(t.Scale(harness.SettleTimeout), fmt.Sprintf("broker %d to report topic %s", broker, topic), func() bool {
 			return t.TopicMetadataFrom(broker, topic).TopicID == id

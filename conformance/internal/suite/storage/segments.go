@@ -20,10 +20,10 @@ const largestSegment = 4 * smallSegment
 // segments.
 func smallSegments(t *harness.T, configs ...string) (p model.Partition, size int) {
 	p = t.NewPartition(append(configs, "segment.bytes="+strconv.Itoa(smallSegment))...)
-	told := t.TopicConfig(p.Topic, "segment.bytes")
-	size, err := strconv.Atoi(told)
+	value := t.TopicConfig(p.Topic, "segment.bytes")
+	size, err := strconv.Atoi(value)
 	if err != nil || size <= 0 || size > largestSegment {
-		t.SkipConfigMismatch("segment.bytes", told, strconv.Itoa(smallSegment))
+		t.SkipConfigMismatch("segment.bytes", value, strconv.Itoa(smallSegment))
 	}
 	return p, size
 }
@@ -33,9 +33,9 @@ func smallSegments(t *harness.T, configs ...string) (p model.Partition, size int
 // transaction fills a whole segment.
 type segmented struct {
 	*harness.ExpectedLog
-	size int
-	far  model.AbortedTxn // the transaction that spans the log
-	log  *model.Log
+	size    int
+	longTxn model.AbortedTxn // the transaction that spans the log
+	log     *model.Log
 }
 
 func newSegmented(t *harness.T) segmented {
@@ -44,10 +44,10 @@ func newSegmented(t *harness.T) segmented {
 	far, near, filler := s.NewProducer(), s.NewProducer(), s.NewProducer()
 	near.WriteTxn(false, 2)
 	near.WriteTxn(true, 1)
-	s.far.ProducerID = far.ID
+	s.longTxn.ProducerID = far.ID
 	for i := range 3 {
 		if base := far.Write(1 + i); i == 0 {
-			s.far.FirstOffset = base
+			s.longTxn.FirstOffset = base
 		}
 		near.WriteTxn(i == 1, 1)
 		fill(filler, size, func() {})
@@ -62,11 +62,11 @@ func newSegmented(t *harness.T) segmented {
 }
 
 // fill writes more than size bytes, running the callback after each batch.
-func fill(a *harness.RecordingProducer, size int, then func()) {
+func fill(a *harness.RecordingProducer, size int, afterBatch func()) {
 	a.Padding = harness.LargeRecordPadding
 	for range size/(harness.LargeBatchRecords*harness.LargeRecordPadding) + 2 {
 		a.Write(harness.LargeBatchRecords)
-		then()
+		afterBatch()
 	}
 	a.Padding = 0
 }
@@ -74,11 +74,11 @@ func fill(a *harness.RecordingProducer, size int, then func()) {
 // markerInLaterSegment runs S-01.
 func markerInLaterSegment(t *harness.T) {
 	s := newSegmented(t)
-	marker := s.log.Transaction(s.log.Search(s.far.FirstOffset)).Marker
+	marker := s.log.Transaction(s.log.Search(s.longTxn.FirstOffset)).Marker
 	far := 0
 	for _, limit := range []int32{1, harness.LargeFetchBytes} {
 		for _, a := range s.WantAllFetches(s.log, 0, harness.FetchSpec{PartitionMaxBytes: limit}) {
-			if a.HasDataOf(s.far) && harness.BytesBetween(s.log, a.End(), marker) > 2*s.size {
+			if a.HasDataOf(s.longTxn) && harness.BytesBetween(s.log, a.End(), marker) > 2*s.size {
 				far++
 			}
 		}
@@ -95,13 +95,13 @@ func fetchSpansSegments(t *harness.T) {
 	t.Precondition(whole > 3*s.size, "the log of %s has %d bytes", s.Partition, whole)
 	s.WantDelivered(0, harness.FetchSpec{})
 	s.WantAllFetches(s.log, 0, harness.FetchSpec{})
-	for _, from := range s.everyBytes(s.size / 2) {
+	for _, from := range s.offsetsEvery(s.size / 2) {
 		s.WantAllFetches(s.log, from, harness.FetchSpec{})
 	}
 }
 
-// everyBytes returns offsets spaced roughly the given number of bytes apart.
-func (s *segmented) everyBytes(apart int) (offsets []int64) {
+// offsetsEvery returns offsets spaced roughly the given number of bytes apart.
+func (s *segmented) offsetsEvery(apart int) (offsets []int64) {
 	n := 0
 	for i := range s.log.Batches {
 		if n += len(s.log.Batches[i].Raw); n >= apart {

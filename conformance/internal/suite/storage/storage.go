@@ -15,11 +15,11 @@ import (
 // Cases lists the scenarios of family S, sorted by ID. Segment layout,
 // compaction and deletion must not change the visibility of the remaining
 // records.
-var Cases = slices.SortedFunc(slices.Values(slices.Concat(storageSegments, storageCleaned, storageDeleted)),
+var Cases = slices.SortedFunc(slices.Values(slices.Concat(segmentCases, compactionCases, deletionCases)),
 	func(a, b *harness.Case) int { return cmp.Compare(a.ID, b.ID) })
 
-// storageSegments lists the scenarios for multi-segment logs.
-var storageSegments = []*harness.Case{
+// segmentCases lists the scenarios for multi-segment logs.
+var segmentCases = []*harness.Case{
 	{
 		ID: "S-01", Name: "marker-in-later-segment", Class: harness.Must, Profile: harness.Standard, Typical: 2 * time.Second, Limit: 3 * time.Minute,
 		Requirement:  "a Fetch response with records of an aborted transaction lists that transaction, even if the abort marker is two segments later",
@@ -50,9 +50,9 @@ var storageSegments = []*harness.Case{
 	},
 }
 
-// storageCleaned lists the scenarios for compacted logs. Their duration depends
+// compactionCases lists the scenarios for compacted logs. Their duration depends
 // on the log cleaner's schedule.
-var storageCleaned = []*harness.Case{
+var compactionCases = []*harness.Case{
 	{
 		ID: "S-03", Name: "compaction-safe", Class: harness.Must, Profile: harness.Extended, Typical: 20 * time.Second, Limit: 5 * time.Minute,
 		Requirement:  "after compaction, a read_committed consumer receives the last committed value of each key and no aborted value",
@@ -83,8 +83,8 @@ var storageCleaned = []*harness.Case{
 	},
 }
 
-// storageDeleted lists the scenarios for record and topic deletion.
-var storageDeleted = []*harness.Case{
+// deletionCases lists the scenarios for record and topic deletion.
+var deletionCases = []*harness.Case{
 	{
 		ID: "S-05", Name: "deleterecords-mid-aborted", Class: harness.Must, Profile: harness.Standard, Typical: time.Second,
 		Requirement:  "after DeleteRecords removes the start of an aborted transaction, Fetch responses still list the transaction as aborted",

@@ -74,13 +74,13 @@ func TestCompactedLogMismatches(t *testing.T) {
 		{"modified value", altered, []string{"offset 3 has a different key or value"}, 1, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			var whats []string
-			for _, f := range v.faults(test.got) {
-				whats = append(whats, f.Description)
+			var descriptions []string
+			for _, f := range v.mismatches(test.got) {
+				descriptions = append(descriptions, f.Description)
 			}
-			require.ElementsMatch(t, test.faults, whats)
-			gone, left := v.superseded(test.got)
-			require.Equal(t, []int{test.gone, test.left}, []int{gone, left})
+			require.ElementsMatch(t, test.faults, descriptions)
+			removed, left := v.superseded(test.got)
+			require.Equal(t, []int{test.gone, test.left}, []int{removed, left})
 		})
 	}
 }
@@ -107,13 +107,13 @@ func TestOrphanedAbortedBatches(t *testing.T) {
 		{"empty batch reported", []batchtest.Batch{batchtest.Empty(0, 1).Txn(7)}, false, []int64{0}, 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			faults, gone := unmarked(written, logOf(t, append(slices.Clone(test.left), end...)...), test.records)
+			mismatches, removed := orphanedBatches(written, logOf(t, append(slices.Clone(test.left), end...)...), test.records)
 			var at []int64
-			for _, f := range faults {
+			for _, f := range mismatches {
 				at = append(at, f.Offset)
 			}
 			require.Equal(t, test.faults, at)
-			require.Equal(t, test.gone, gone)
+			require.Equal(t, test.gone, removed)
 		})
 	}
 }
@@ -127,7 +127,7 @@ func TestTransientMismatchWarns(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name  string
-		looks [][]harness.Mismatch
+		reads [][]harness.Mismatch
 		want  []harness.Outcome
 	}{
 		{"none", [][]harness.Mismatch{nil}, nil},
@@ -139,9 +139,9 @@ func TestTransientMismatchWarns(t *testing.T) {
 			n := -1
 			r := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
 				c := &compacted{ExpectedLog: &harness.ExpectedLog{T: tr, Partition: p0}}
-				c.wantNone(harness.Must, "nothing", func() []harness.Mismatch {
+				c.wantNoMismatch(harness.Must, "nothing", func() []harness.Mismatch {
 					n++
-					return test.looks[n]
+					return test.reads[n]
 				})
 			})
 			var got []harness.Outcome
@@ -149,7 +149,7 @@ func TestTransientMismatchWarns(t *testing.T) {
 				got = append(got, f.Outcome)
 			}
 			require.Equal(t, test.want, got)
-			require.Equal(t, len(test.looks)-1, n)
+			require.Equal(t, len(test.reads)-1, n)
 		})
 	}
 }
