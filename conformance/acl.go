@@ -7,31 +7,30 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
-// Right is leave to do something with one kind of resource, as Kafka's ACLs
-// name it: an operation such as Read on a topic, group, transactional-id or
-// cluster.
+// Right is an ACL operation, such as Read, on a resource type: topic, group,
+// transactional-id or cluster.
 type Right struct {
 	Resource  string `json:"resource"`
 	Operation string `json:"operation"`
 }
 
-// alternatives are the operations that newer brokers take in place of others:
-// Alter for WriteTxnMarkers, since Kafka 3.8 (KIP-1037).
+// alternatives maps an ACL to another operation that newer brokers also accept.
+// Since Kafka 3.8, Alter authorizes WriteTxnMarkers (KIP-1037).
 var alternatives = map[Right]string{{harness.ResourceCluster, "ClusterAction"}: "Alter"}
 
-// RightNeeded is a right and what is lost without it.
+// RightNeeded is an ACL that a run needs, with the scenarios that depend on it.
 type RightNeeded struct {
 	Right
-	// Or is another operation on the resource that newer brokers take in its
-	// place, "" for none: who may do that loses nothing there.
+	// Or is another operation on the resource that newer brokers accept instead,
+	// or "" if there is none.
 	Or string `json:"or,omitempty"`
-	// Without are the scenarios that are skipped, or not decided, without the
-	// right. Empty: the run only leaves more behind, or tells less.
+	// Without lists the scenarios that are skipped or inconclusive without the
+	// ACL. If it is empty, the ACL affects only cleanup or the report's detail.
 	Without []string `json:"scenarios"`
 }
 
-// Rights are the rights that a run needs on names that begin with
-// [NamePrefix], and on the cluster.
+// Rights returns the ACLs that the run needs on the cluster and on resources
+// prefixed with [NamePrefix].
 func (e *Examination) Rights() []RightNeeded {
 	var out []RightNeeded
 	add := func(r Right, id string) {
@@ -49,14 +48,14 @@ func (e *Examination) Rights() []RightNeeded {
 		for _, request := range f.Requests {
 			for _, r := range harness.RequiredACLs[request] {
 				if request == harness.DescribeBrokerConfigs {
-					add(Right(r), "") // the scenario goes on without
+					add(Right(r), "") // optional for the scenario
 					continue
 				}
 				add(Right(r), s.ID)
 			}
 		}
 		if f.Groups > 0 {
-			add(Right{harness.ResourceGroup, "Delete"}, "") // to clean up
+			add(Right{harness.ResourceGroup, "Delete"}, "") // for cleanup
 		}
 		add(Right{harness.ResourceTopic, "Delete"}, "")
 	}

@@ -21,14 +21,14 @@ import (
 	"example.com/readcommitted/conformance/internal/suite/txnv2"
 )
 
-// families are the scenarios by family, in the order in which they are listed.
+// families holds the scenarios of each family, in catalogue order.
 var families = [][]*harness.Case{
 	protocol.Cases, lso.Cases, aborted.Cases, markers.Cases, describe.Cases, fencing.Cases,
 	timeout.Cases, txnv2.Cases, txnoffsets.Cases, storage.Cases, failover.Cases, clients.Cases, random.Cases,
 }
 
-// Scenarios are all scenarios, in the order of the catalogue: family by family,
-// and by number. Do not change them.
+// Scenarios returns all scenarios in catalogue order: by family, then by number.
+// The caller must not modify them.
 func Scenarios() []*Scenario { return slices.Clone(catalogue) }
 
 var catalogue = newCatalogue()
@@ -47,12 +47,13 @@ func newCatalogue() []*Scenario {
 	return all
 }
 
-// OfProfile are the scenarios that a profile runs.
+// OfProfile returns the scenarios that profile p runs.
 func OfProfile(p Profile) []*Scenario {
 	return slices.DeleteFunc(Scenarios(), func(s *Scenario) bool { return !p.includes(s.Profile) })
 }
 
-// Find is the scenario with an ID, in any case; nil if there is none.
+// Find returns the scenario with the given ID, ignoring case, or nil if there is
+// none.
 func Find(id string) *Scenario {
 	for _, s := range Scenarios() {
 		if strings.EqualFold(s.ID, id) {
@@ -62,7 +63,7 @@ func Find(id string) *Scenario {
 	return nil
 }
 
-// matches reports whether a selector, an ID or a family, means the scenario.
+// matches reports whether selector is the scenario's ID or family letter.
 func (s *Scenario) matches(selector string) bool {
 	return strings.EqualFold(s.ID, selector) || strings.EqualFold(s.Family(), selector)
 }
@@ -71,7 +72,6 @@ func knownSelector(selector string) bool {
 	return slices.ContainsFunc(Scenarios(), func(s *Scenario) bool { return s.matches(selector) })
 }
 
-// familyNames say what the scenarios of a letter are about.
 var familyNames = map[string]string{
 	"P": "protocol shape",
 	"L": "last stable offset",
@@ -88,5 +88,6 @@ var familyNames = map[string]string{
 	"X": "random histories",
 }
 
-// FamilyName says what the scenarios of a family are about.
+// FamilyName returns the title of the family with the given letter, or "" if the
+// letter is unknown.
 func FamilyName(letter string) string { return familyNames[letter] }

@@ -7,38 +7,39 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
-// Class is how much a scenario's requirement weighs.
+// Class is the requirement level of a scenario.
 type Class string
 
-// The classes. An upper bound on time is Live, never Must.
+// Scenario classes. A requirement with a deadline is Live, never Must.
 const (
-	Must   Class = "MUST"   // safety: a miss is a failure
-	Live   Class = "LIVE"   // progress within a bound: tried again once with the bound doubled
-	Should Class = "SHOULD" // parity with Apache Kafka: a miss is a warning
-	Info   Class = "INFO"   // records a fact
+	Must   Class = "MUST"   // safety; a violation is a failure
+	Live   Class = "LIVE"   // liveness; retried once with the timeout doubled
+	Should Class = "SHOULD" // parity with Apache Kafka; a violation is a warning
+	Info   Class = "INFO"   // records an observation
 )
 
-// Required reports whether a run has to decide scenarios of this class.
+// Required reports whether scenarios of this class must reach a conclusive
+// outcome.
 func (c Class) Required() bool { return harness.Class(c).Required() }
 
-// Outcome is what a scenario came to.
+// Outcome is the status of a finished scenario or of a finding.
 type Outcome string
 
-// The outcomes.
+// Possible outcomes.
 const (
 	Pass         Outcome = "PASS"
 	Fail         Outcome = "FAIL"
 	Warn         Outcome = "WARN"
 	Skip         Outcome = "SKIP"
-	Inconclusive Outcome = "INCONCLUSIVE" // nothing was decided; never a pass
+	Inconclusive Outcome = "INCONCLUSIVE" // the check could not be completed; never treated as a pass
 )
 
-// Profile is a set of scenarios. Smoke, Standard and Extended each contain the
-// ones before. Destructive are those that need a hook to the brokers, and Soak
-// those that need hours, and nothing else.
+// Profile is a named set of scenarios. Standard includes Smoke, and Extended
+// includes Standard. Destructive contains only the scenarios that need
+// [Config.Hook], and Soak only those that run for hours.
 type Profile string
 
-// The profiles.
+// Available profiles.
 const (
 	Smoke       Profile = "smoke"
 	Standard    Profile = "standard"
@@ -47,10 +48,10 @@ const (
 	Soak        Profile = "soak"
 )
 
-// Profiles are all profiles, the smallest first.
+// Profiles lists all profiles, starting with the smallest.
 var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak}
 
-// ParseProfile finds a profile by its name.
+// ParseProfile returns the profile with the given name, ignoring case.
 func ParseProfile(name string) (Profile, error) {
 	for _, p := range Profiles {
 		if strings.EqualFold(string(p), name) {
@@ -60,12 +61,12 @@ func ParseProfile(name string) (Profile, error) {
 	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive or soak", name)
 }
 
-// Level is the version of the transaction protocol that a scenario's producers
-// speak: 1 with AddPartitionsToTxn and EndTxn up to v4, 2 with Produce v12 and
+// Level is the transaction version that a scenario's producers use. Version 1
+// uses AddPartitionsToTxn and EndTxn up to v4. Version 2 uses Produce v12 and
 // EndTxn v5 (KIP-890).
 type Level int16
 
-// The levels.
+// Transaction versions.
 const (
 	TV1 Level = 1
 	TV2 Level = 2
@@ -73,16 +74,16 @@ const (
 
 func (l Level) String() string { return harness.TxnVersion(l).String() }
 
-// Subject is what a finding is about.
+// Subject identifies the component at fault in a finding.
 type Subject string
 
-// Subjects. That of a client is Client and its name.
+// Fixed subjects. See [OfClient] for consumers under test.
 const (
 	OfCluster Subject = "cluster"
 	OfChecker Subject = "checker"
 )
 
-// OfClient is the subject of a finding about a reader under judgement.
+// OfClient returns the subject for the named consumer under test.
 func OfClient(name string) Subject { return Subject(harness.SubjectConsumer(name)) }
 
 // includes reports whether p runs the scenarios whose smallest profile is other.

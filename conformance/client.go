@@ -8,75 +8,78 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Client is a reader under judgement, such as a consumer library. Scenarios of
-// family C compare what it delivers with the log.
+// Client is a consumer under test. The scenarios of family C compare the records
+// it delivers with the partition's log.
 type Client interface {
-	// Name names the client in reports.
+	// Name identifies the client in reports.
 	Name() string
-	// Open begins to read.
+	// Open starts consuming the assigned partition.
 	Open(ctx context.Context, from Assignment) (Session, error)
 }
 
-// Assignment is what a client is to read.
+// Assignment specifies the partition that a [Client] consumes and its fetch
+// settings.
 type Assignment struct {
 	Topic     string
 	Partition int32
-	Offset    int64 // where to begin
-	Committed bool  // at read_committed, else at read_uncommitted
+	Offset    int64 // first offset to fetch
+	Committed bool  // true for read_committed, false for read_uncommitted
 
-	// Dial makes the client's connections, TLS included; nil: it makes them
-	// itself.
+	// Dial opens the client's connections, including any TLS handshake. If it is
+	// nil, the client uses its own dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// MaxWait is how long a Fetch may wait at the broker for something to come;
-	// 0: as long as the client has it by default.
+	// MaxWait is how long the broker may hold a Fetch request (fetch.max.wait.ms).
+	// Zero selects the client's default.
 	MaxWait time.Duration
 }
 
-// Session is a client that reads one partition.
+// Session is an open consumer of one partition.
 type Session interface {
-	// Next waits for records and returns some of them, in order; none, and no
-	// error, if the context ended first. The records stay as they are.
+	// Next blocks until records are available and returns them in offset order. If
+	// ctx is done first, it returns no records and a nil error. The session must
+	// not modify records after returning them.
 	Next(ctx context.Context) ([]Delivered, error)
-	// State is where the reader stands, as it says itself.
+	// State returns the consumer's self-reported progress.
 	State() State
-	// Close ends the reading.
+	// Close stops the consumer.
 	Close()
 }
 
-// Delivered is a record as a client handed it out.
+// Delivered is a record returned by a consumer under test.
 type Delivered struct {
 	Offset     int64
 	Key, Value []byte
 }
 
-// State is where a reader stands, as it says itself; -1 for what a client does
-// not tell.
+// State is a consumer's self-reported progress. A value that the consumer does
+// not expose is -1.
 type State struct {
-	Position int64 // one past what it has passed, invisible batches included
-	End      int64 // the end offset that it measures its lag by
+	Position int64 // next offset to consume; advances past aborted and control batches
+	End      int64 // end offset from which Lag is computed
 	Lag      int64
 
-	// Anomalies are contradictions in the broker's answers that it noticed.
+	// Anomalies lists the inconsistencies that the consumer detected in broker
+	// responses.
 	Anomalies []string
 }
 
-// Seeker is a [Session] that can go to another offset without being opened
-// anew. Scenarios that begin at many offsets use it where it is there.
+// Seeker is a [Session] that can seek without being reopened. Scenarios that
+// read from many start offsets use it when available.
 type Seeker interface {
 	Session
 
-	// SeekTo makes the next record the one at offset, or the first one after it.
-	// Nothing that was on its way from before is handed out any more.
+	// SeekTo positions the session at the first record at or after offset. Records
+	// from earlier fetches, buffered or in flight, must be discarded.
 	SeekTo(offset int64)
 }
 
-// Replayer is a [Client] that can be given an answer to a Fetch by hand.
+// Replayer is a [Client] that can process a Fetch response supplied by the
+// checker.
 type Replayer interface {
 	Client
 
-	// Replay returns what the client would hand out of one partition of an
-	// answer that it got for a Fetch at from.Offset. It must not change the
-	// answer.
-	Replay(from Assignment, answer *kmsg.FetchResponseTopicPartition) ([]Delivered, error)
+	// Replay returns the records that the client would deliver from resp, one
+	// partition of the response to a Fetch at from.Offset. It must not modify resp.
+	Replay(from Assignment, resp *kmsg.FetchResponseTopicPartition) ([]Delivered, error)
 }

@@ -1,27 +1,53 @@
-// Package conformance judges whether a cluster honours read_committed.
+// Package conformance checks whether a Kafka cluster implements read_committed
+// correctly.
 //
-// A scenario makes one situation with producers that it drives by hand (a
-// transaction left open, an abort whose marker comes megabytes later, a zombie
-// that writes on) and states what every answer of the cluster must say then.
-// Beside that, each answer to a Fetch in each scenario is held against the
-// invariants U1 to U13. The reference is the partition's log, read whole at
-// read_uncommitted, where markers say how each transaction ended, and what the
-// scenario's own producers know. No code of the consumer in this repository is
-// used: readers under judgement come in through [Client].
+// [Run] runs a set of scenarios and returns a [Report]. Each [Scenario] uses raw
+// protocol requests to set up one situation, such as an open transaction, an
+// abort marker megabytes after its data, or a fenced producer that keeps
+// writing. It then asserts on the cluster's responses.
 //
-// # Verdicts
+// Expected results come from the writes of the scenario's producers and from a
+// full read_uncommitted read of the partition, whose markers give the outcome of
+// each transaction. The checker shares no code with this module's consumer. To
+// test a consumer, implement [Client].
 //
-// A scenario passes only if it saw its situation happen, by a witness that it
-// names; otherwise it is inconclusive, and so it is when the cluster did not
-// answer. What a cluster cannot do, or must not be asked to, is skipped with a
-// reason that a probe of its features gave, never the name of its vendor.
+// # Invariants
 //
-// # What a run touches
+// Every Fetch response in every scenario is also checked against these
+// invariants:
 //
-// Only topics, groups and transactional IDs whose names begin with the run's
-// prefix. All of them are removed at the end; transactional IDs are ended and
-// expire on the brokers by themselves.
+//   - U1: log start offset <= last stable offset (LSO) <= high watermark.
+//   - U2: no batch is returned at or above the end offset of the isolation
+//     level.
+//   - U2b: an open transaction holds back the LSO and all later records.
+//   - U3: every aborted batch returned is covered by abortedTransactions.
+//   - U4: every listed transaction was aborted at or after the fetch offset.
+//   - U5: abortedTransactions has no duplicates and is ordered per producer.
+//   - U6: read_uncommitted responses list no aborted transactions.
+//   - U7: batches are well formed and in offset order.
+//   - U8: control batches follow KIP-98.
+//   - U9: a marker's producer epoch is at least that of its transaction.
+//   - U10: the log start offset, LSO and high watermark never decrease.
+//   - U11: records below the high watermark never change.
+//   - U12: ListOffsets and Fetch report the same end offsets.
+//   - U13: the Java consumer's filter returns exactly the committed records.
 //
-// Brokers are stopped, killed and paused only through [Config.Hook], one at a
-// time. Each of them runs again when its scenario ends, however that ends.
+// # Outcomes
+//
+// A scenario passes only if it confirms that the situation under test occurred
+// (see [Scenario.Witness]). Otherwise, or if the cluster does not respond, the
+// result is [Inconclusive]. A scenario that the cluster does not support or the
+// configuration does not allow is skipped with a reason. Support is determined
+// by probing features, never by vendor name.
+//
+// # Effects on the cluster
+//
+// A run modifies only topics, groups and transactional IDs whose names start
+// with [Config.Prefix]. Afterwards it ends its open transactions and deletes its
+// groups and topics (but see [Config.Keep]). The brokers expire the
+// transactional IDs.
+//
+// Brokers are stopped, killed or paused only through [Config.Hook], one at a
+// time. Each broker is restored when the scenario ends, regardless of the
+// outcome.
 package conformance

@@ -12,55 +12,57 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Answer is an answer to a Fetch as it came, with what was known of the moment:
-// enough to judge it again, see [Report.Replay].
+// Answer is a recorded Fetch response, with the context that [Report.Replay]
+// needs to check it again.
 type Answer struct {
-	Version     int16     `json:"version"` // of the Fetch
+	Version     int16     `json:"version"` // Fetch API version
 	Isolation   int8      `json:"isolation"`
 	FetchOffset int64     `json:"fetch_offset"`
 	Broker      int32     `json:"broker"`
 	Conn        uint64    `json:"connection"`
-	LeaderEpoch int32     `json:"leader_epoch"` // of the partition, -1: not known
+	LeaderEpoch int32     `json:"leader_epoch"` // -1 if unknown
 	Sent        time.Time `json:"sent"`
 	Received    time.Time `json:"received"`
 
-	// Quiet says that nothing was happening to the partition all the while, and
-	// Open are the transactions that were open all the while.
+	// Quiet reports whether the partition was idle from Sent to Received. Open
+	// lists the transactions that were open throughout that interval.
 	Quiet bool              `json:"quiet"`
 	Open  []OpenTransaction `json:"open,omitempty"`
 
-	// Body is the whole answer behind its header, compressed by gzip; nil if it
-	// is too large to be kept, or one of very many.
+	// Body is the gzip-compressed response without its header. It is nil if the
+	// response exceeded the limit on the size or number of saved responses.
 	Body []byte `json:"body_gzip,omitempty"`
 }
 
-// OpenTransaction is one by the offset of its first batch in a partition.
+// OpenTransaction identifies an open transaction by its producer ID and its
+// first offset in a partition.
 type OpenTransaction struct {
 	ProducerID  int64 `json:"producer_id"`
 	FirstOffset int64 `json:"first_offset"`
 }
 
-// ListedEnds are the latest offsets that ListOffsets gave.
+// ListedEnds holds the latest offset that ListOffsets returned for each
+// isolation level.
 type ListedEnds struct {
 	Uncommitted int64 `json:"read_uncommitted"`
 	Committed   int64 `json:"read_committed"`
 }
 
-// PartitionLog is a partition as it was read at read_uncommitted, at the end of
-// its scenario.
+// PartitionLog is the content of a partition, read at read_uncommitted when its
+// scenario ended.
 type PartitionLog struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Start     int64  `json:"log_start_offset"`
 	End       int64  `json:"high_watermark"`
-	Whole     bool   `json:"whole"`                  // it begins where the partition began
-	Batches   []byte `json:"batches_gzip,omitempty"` // nil if they are too many to be kept
+	Whole     bool   `json:"whole"`                  // no records are missing from the start of the log
+	Batches   []byte `json:"batches_gzip,omitempty"` // gzip-compressed; nil if too large to save
 }
 
-// keptBytes bounds one answer, or one log, in a report.
+// keptBytes limits the compressed size of each response or log in a report.
 const keptBytes = 1 << 20
 
-// evidenceOf is a view as reports keep it.
+// evidenceOf converts a Fetch observation to its report form.
 func evidenceOf(v *model.FetchObservation) Answer {
 	a := Answer{
 		Version: v.Version, Isolation: v.Isolation, FetchOffset: v.FetchOffset, Broker: v.Broker, Conn: v.Conn,
@@ -90,11 +92,11 @@ func (r *Result) log(p model.Partition) *PartitionLog {
 	return &r.Logs[i]
 }
 
-// packed compresses bytes; nil if they are too many all the same.
+// packed gzips raw. It returns nil if the result exceeds maxEvidenceBytes.
 func packed(raw []byte) []byte {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
-	_, _ = w.Write(raw) // to memory
+	_, _ = w.Write(raw) // writes to a bytes.Buffer cannot fail
 	_ = w.Close()
 	if b.Len() > keptBytes {
 		return nil
@@ -102,7 +104,7 @@ func packed(raw []byte) []byte {
 	return b.Bytes()
 }
 
-// unpackedBytes bounds what the bytes of a report may grow to.
+// unpackedBytes limits the decompressed size of a saved response or log.
 const unpackedBytes = 128 << 20
 
 func unpacked(kept []byte) ([]byte, error) {
@@ -113,7 +115,7 @@ func unpacked(kept []byte) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(r, unpackedBytes))
 }
 
-// view is the answer as the rules take it.
+// view decodes partition p of the saved response for invariant checks.
 func (a *Answer) view(p model.Partition) (*model.FetchObservation, error) {
 	body, err := unpacked(a.Body)
 	if err != nil {
@@ -137,7 +139,7 @@ func (a *Answer) view(p model.Partition) (*model.FetchObservation, error) {
 	return v, nil
 }
 
-// model is the log as the rules take it.
+// model decodes the saved log for invariant checks.
 func (l *PartitionLog) model() (*model.Log, error) {
 	raw, err := unpacked(l.Batches)
 	if err != nil {

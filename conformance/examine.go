@@ -7,22 +7,23 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
-// Examination says what a run would do.
+// Examination is the result of a dry run. It lists the scenarios that would run
+// or be skipped.
 type Examination struct {
-	Cluster   *Cluster // nil: it was not asked
+	Cluster   *Cluster // nil if the cluster was not probed
 	Scenarios []Examined
 
 	config Config
 }
 
-// Examined is a scenario that a run has chosen.
+// Examined is a selected scenario in an [Examination].
 type Examined struct {
 	*Scenario
-	Skipped string // the reason for which it would be skipped here, "" if it would run
+	Skipped string // skip reason, or "" if the scenario would run
 }
 
-// Outline is an examination that asks no cluster: it knows only the reasons to
-// skip that lie in the configuration.
+// Outline is like [Examine] but does not contact the cluster, so it reports only
+// the skip reasons that follow from config.
 func Outline(config Config) (*Examination, error) {
 	config = config.withDefaults()
 	if err := config.validateChoice(); err != nil {
@@ -35,8 +36,9 @@ func Outline(config Config) (*Examination, error) {
 	return e, nil
 }
 
-// Examine asks a cluster what it can do, changes nothing, and says what a run
-// would do there. Its errors are those of [Run].
+// Examine performs a dry run. It probes the cluster's features without modifying
+// the cluster and reports which scenarios would run. It returns the same errors
+// as [Run].
 func Examine(ctx context.Context, config Config) (*Examination, error) {
 	config = config.withDefaults()
 	r, err := connect(ctx, config)
@@ -52,7 +54,7 @@ func Examine(ctx context.Context, config Config) (*Examination, error) {
 	return e, nil
 }
 
-// Running are the scenarios that would run.
+// Running returns the scenarios that would not be skipped.
 func (e *Examination) Running() []*Scenario {
 	var out []*Scenario
 	for _, x := range e.Scenarios {
@@ -63,7 +65,7 @@ func (e *Examination) Running() []*Scenario {
 	return out
 }
 
-// Time is about how long the run takes on a cluster nearby, were there no
+// Time estimates the run's duration on a low-latency cluster, ignoring
 // [Config.MaxTime].
 func (e *Examination) Time() time.Duration {
 	var together, longest, alone time.Duration
@@ -78,8 +80,8 @@ func (e *Examination) Time() time.Duration {
 	return alone + max(longest, together/time.Duration(e.config.Parallel))
 }
 
-// Makes is what the run would make, as far as that was measured; unmeasured
-// are the scenarios of which it is not known.
+// Makes returns the total footprint of the run and the IDs of the scenarios
+// whose footprint has not been measured.
 func (e *Examination) Makes() (total Footprint, unmeasured []string) {
 	var sum harness.Footprint
 	for _, s := range e.Running() {

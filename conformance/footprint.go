@@ -7,23 +7,24 @@ import (
 	"sync"
 )
 
-// Footprint is what a scenario makes on a cluster and asks of it.
+// Footprint describes the resources that a scenario creates and the APIs that it
+// calls.
 type Footprint struct {
 	Topics           int      `json:"topics"`
 	Partitions       int      `json:"partitions"`
 	TransactionalIDs int      `json:"transactional_ids"`
 	Groups           int      `json:"groups"`
-	Bytes            int64    `json:"bytes"` // of record batches sent
+	Bytes            int64    `json:"bytes"` // total size of the produced record batches
 	Requests         []string `json:"requests,omitempty"`
 }
 
-// footprintsFile holds what each scenario made when it was measured, on a
-// cluster that has both levels. TestFootprintsAreKnown writes it.
+// footprintsFile holds each scenario's footprint, measured on a cluster that
+// supports both transaction versions. TestFootprintsAreKnown generates it.
 //
 //go:embed footprints.txt
 var footprintsFile string
 
-// noRequests stands for none in that file.
+// noRequests denotes an empty request list in footprints.txt.
 const noRequests = "-"
 
 var footprints = sync.OnceValue(func() map[string]Footprint {
@@ -45,8 +46,8 @@ var footprints = sync.OnceValue(func() map[string]Footprint {
 	return out
 })
 
-// Footprint is what the scenario makes, as it was measured. Without a measure,
-// ok is false, and only requests are named that it cannot do without.
+// Footprint returns the scenario's measured footprint. If there is no
+// measurement, ok is false and f lists only the APIs that the scenario requires.
 func (s *Scenario) Footprint() (f Footprint, ok bool) {
 	if f, ok = footprints()[s.ID]; ok {
 		return f, true

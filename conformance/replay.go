@@ -9,26 +9,24 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Replayed is a finding of a saved report that was judged again, without a
-// cluster.
+// Replayed is the result of rechecking a saved finding offline.
 type Replayed struct {
 	Result  *Result
 	Finding *Finding
 
-	// Outcome is FAIL or WARN if the finding stands, PASS if this version finds
-	// nothing wrong with the same answer, and SKIP, with the reason, if it cannot
-	// be judged from the report.
+	// Outcome is FAIL or WARN if the finding is reproduced, and PASS if this
+	// version of the checker accepts the saved response. It is SKIP, with Reason
+	// set, if the finding cannot be checked from the report.
 	Outcome  Outcome
 	Reason   string
-	Observed string // by this version, if it stands
+	Observed string // this version's description of the violation, if reproduced
 }
 
-// errNotThere says that evidence lacks what the finding is about.
-var errNotThere = errors.New("the partition is not in the answer that was kept")
+var errNotThere = errors.New("partition not found")
 
-// Replay judges the findings of a saved report about the cluster again, from the
-// answers and logs that it kept. Only invariants can be: what a scenario asserts
-// of its own takes another run.
+// Replay rechecks the report's findings about the cluster, using the saved
+// responses and logs. Only invariant violations can be replayed; scenario
+// assertions require a new run.
 func (r *Report) Replay() []Replayed {
 	var out []Replayed
 	for i := range r.Results {
@@ -55,10 +53,10 @@ func (r *Report) Replay() []Replayed {
 	return out
 }
 
-// again applies the invariant of a finding to its evidence.
+// again checks the finding's invariant against the saved evidence.
 func (r *Result) again(f *Finding) ([]model.Violation, error) {
 	if f.Invariant == "" {
-		return nil, errors.New("an assertion of the scenario: only another run can tell")
+		return nil, errors.New("scenario assertions require a new run")
 	}
 	l, err := r.keptLog(f)
 	if err != nil {
@@ -66,7 +64,7 @@ func (r *Result) again(f *Finding) ([]model.Violation, error) {
 	}
 	if f.Invariant == "U9" {
 		if l == nil {
-			return nil, errors.New("the log was not kept")
+			return nil, errors.New("the log was not saved")
 		}
 		return model.U9(l), nil
 	}
@@ -75,7 +73,7 @@ func (r *Result) again(f *Finding) ([]model.Violation, error) {
 	case err != nil:
 		return nil, err
 	case len(views) == 0:
-		return nil, errors.New("no answer was kept")
+		return nil, errors.New("no response was saved")
 	}
 	now := views[len(views)-1]
 	switch {
@@ -90,7 +88,7 @@ func (r *Result) again(f *Finding) ([]model.Violation, error) {
 	return byRule(f.Invariant, now, l)
 }
 
-// byRule applies a rule over single answers.
+// byRule checks the named invariant against a single response.
 func byRule(name string, v *model.FetchObservation, l *model.Log) ([]model.Violation, error) {
 	i := slices.IndexFunc(model.Rules, func(rule model.Rule) bool { return rule.Name == name })
 	if i < 0 {
@@ -98,7 +96,7 @@ func byRule(name string, v *model.FetchObservation, l *model.Log) ([]model.Viola
 	}
 	switch rule := model.Rules[i]; {
 	case rule.NeedsLog && l == nil:
-		return nil, errors.New("the log was not kept")
+		return nil, errors.New("the log was not saved")
 	case !rule.Applies(v):
 		return nil, nil
 	default:
@@ -110,18 +108,19 @@ func (f *Finding) keptViews() ([]*model.FetchObservation, error) {
 	var out []*model.FetchObservation
 	for i := range f.Answers {
 		if f.Answers[i].Body == nil {
-			return nil, errors.New("an answer was not kept: it was too large, or one of very many")
+			return nil, errors.New("a response was not saved because it exceeded the size or count limit")
 		}
 		v, err := f.Answers[i].view(model.Partition{Topic: f.Topic, Index: f.Partition})
 		if err != nil {
-			return nil, fmt.Errorf("the answer that was kept: %w", err)
+			return nil, fmt.Errorf("decoding the saved response: %w", err)
 		}
 		out = append(out, v)
 	}
 	return out, nil
 }
 
-// keptLog is the log of a finding's partition, nil if none was kept.
+// keptLog returns the saved log of the finding's partition, or nil if there is
+// none.
 func (r *Result) keptLog(f *Finding) (*model.Log, error) {
 	kept := r.log(model.Partition{Topic: f.Topic, Index: f.Partition})
 	if kept == nil || kept.Batches == nil {
@@ -129,7 +128,7 @@ func (r *Result) keptLog(f *Finding) (*model.Log, error) {
 	}
 	l, err := kept.model()
 	if err != nil {
-		return nil, fmt.Errorf("the log that was kept: %w", err)
+		return nil, fmt.Errorf("decoding the saved log: %w", err)
 	}
 	return l, nil
 }

@@ -11,15 +11,15 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
-// ReportSchema names the JSON form of Report. Within a major version fields are
-// only added.
+// ReportSchema identifies the JSON schema of [Report]. Within a major version,
+// fields are only added.
 const ReportSchema = "readcommitted.check/1"
 
-// SuiteVersion names this set of scenarios. It changes when a scenario is added
-// or a requirement changes.
+// SuiteVersion is the version of the scenario catalogue. It changes when a
+// scenario is added or a requirement changes.
 const SuiteVersion = "0.1"
 
-// Report is what a run found.
+// Report holds the results of a run.
 type Report struct {
 	Schema   string        `json:"schema"`
 	Suite    string        `json:"suite_version"`
@@ -32,25 +32,25 @@ type Report struct {
 	Cluster  Cluster       `json:"cluster"`
 	Results  []Result      `json:"results"`
 
-	// Judged counts the answers that each invariant was held against.
+	// Judged maps each invariant to the number of responses checked against it.
 	Judged map[string]int `json:"judged"`
-	// Left is what the run made and could not remove.
+	// Left lists the resources that the run failed to clean up.
 	Left []string `json:"left_behind,omitempty"`
 }
 
-// Cluster is what a probe found the cluster to be.
+// Cluster describes the brokers and features of the cluster under test.
 type Cluster struct {
 	ID       string           `json:"id"`
 	Brokers  []int32          `json:"brokers"`
-	Level    string           `json:"transaction_level"` // the newest, TV1 or TV2
-	Versions map[string]Span  `json:"api_versions"`      // by request, what all brokers share
+	Level    string           `json:"transaction_level"` // highest supported transaction version: TV1 or TV2
+	Versions map[string]Span  `json:"api_versions"`      // versions that all brokers support, by API name
 	Features map[string]int16 `json:"finalized_features,omitempty"`
-	// ApiVersions is the version of that request which the brokers answered; a
-	// low one says that they do not take newer ones as they should.
+	// ApiVersions is the ApiVersions request version that the brokers accepted. A
+	// low value indicates that they mishandle newer versions.
 	ApiVersions int16 `json:"api_versions_version"`
 }
 
-// Span is a range of versions, both inclusive.
+// Span is an inclusive range of API versions.
 type Span struct {
 	Min int16 `json:"min"`
 	Max int16 `json:"max"`
@@ -75,7 +75,7 @@ func (r *Report) finish() {
 	}
 }
 
-// Count is how many scenarios came to an outcome.
+// Count returns the number of scenarios with the given outcome.
 func (r *Report) Count(outcome Outcome) int {
 	n := 0
 	for i := range r.Results {
@@ -86,20 +86,20 @@ func (r *Report) Count(outcome Outcome) int {
 	return n
 }
 
-// Invariants are the names of the invariants that were applied, in order.
+// Invariants returns the sorted names of the invariants that were checked.
 func (r *Report) Invariants() []string { return slices.Sorted(maps.Keys(r.Judged)) }
 
-// Conditions are what a report was made under: they decide what its verdicts are
-// worth.
+// Conditions records the [Config] settings that affect how a report should be
+// interpreted.
 type Conditions struct {
-	Slow        float64           `json:"slow"` // scales every bound on time
+	Slow        float64           `json:"slow"` // multiplier for all timeouts
 	Parallel    int               `json:"parallel"`
 	MaxTime     time.Duration     `json:"max_time_ns,omitempty"`
 	TopicConfig map[string]string `json:"topic_config,omitempty"`
 	ReuseTopics bool              `json:"reuse_topics"`
 	AllowAdmin  bool              `json:"allow_admin"`
 	Hook        bool              `json:"hook"`
-	Clients     []string          `json:"judged_clients,omitempty"` // by name
+	Clients     []string          `json:"judged_clients,omitempty"` // names of the consumers under test
 }
 
 func (c *Config) conditions() Conditions {
@@ -113,7 +113,7 @@ func (c *Config) conditions() Conditions {
 	return out
 }
 
-// describeCluster is what reports say of the cluster.
+// describeCluster converts probed features to their report form.
 func describeCluster(f *cluster.Features) Cluster {
 	c := Cluster{
 		ID: f.ClusterID, Brokers: f.Brokers, Level: harness.NewestTxnVersion(f).String(),

@@ -6,34 +6,34 @@ import (
 	"time"
 )
 
-// Result is what became of one scenario.
+// Result holds the outcome and findings of one scenario.
 type Result struct {
 	ID        string        `json:"id"`
 	Name      string        `json:"name"`
 	Class     Class         `json:"class"`
 	Outcome   Outcome       `json:"outcome"`
-	Reason    string        `json:"reason,omitempty"` // of SKIP, INCONCLUSIVE, and a WARN without a finding
-	Detail    string        `json:"detail,omitempty"` // of a SKIP: what was refused or is not there, in words
+	Reason    string        `json:"reason,omitempty"` // set for SKIP, INCONCLUSIVE, and WARN without a finding
+	Detail    string        `json:"detail,omitempty"` // human-readable explanation of a SKIP
 	Cause     string        `json:"cause,omitempty"`  // why the result is INCONCLUSIVE: one of the Cause constants
 	Duration  time.Duration `json:"duration_ns"`
-	Levels    []string      `json:"levels,omitempty"`       // the protocol versions that it ran with
-	Facts     []string      `json:"observations,omitempty"` // observed and legal
-	Flaky     bool          `json:"flaky,omitempty"`        // the cluster missed bounds on time, and not when they were doubled
+	Levels    []string      `json:"levels,omitempty"`       // transaction versions tested
+	Facts     []string      `json:"observations,omitempty"` // observations of permitted behaviour
+	Flaky     bool          `json:"flaky,omitempty"`        // timed out, then passed with doubled timeouts
 	Findings  []Finding     `json:"findings,omitempty"`
-	Throttled time.Duration `json:"throttled_ns,omitempty"` // what the brokers asked the client to wait
+	Throttled time.Duration `json:"throttled_ns,omitempty"` // throttle time imposed by the brokers
 	Seed      uint64        `json:"seed"`
 
-	// Made is what it made on the cluster.
+	// Made describes the resources that the scenario created.
 	Made *Footprint `json:"made,omitempty"`
 
-	// Logs are those of the partitions of findings, as far as they are kept.
+	// Logs holds the saved logs of partitions that have findings.
 	Logs []PartitionLog `json:"logs,omitempty"`
 
-	// Judged counts the answers that each invariant was held against.
+	// Judged maps each invariant to the number of responses checked against it.
 	Judged map[string]int `json:"judged,omitempty"`
 }
 
-// Reasons for which scenarios are skipped, as reports have them.
+// Skip reasons, as stored in [Result.Reason].
 const (
 	ReasonAbsent        = "api-absent"
 	ReasonNotAuthorized = "not-authorised"
@@ -46,7 +46,7 @@ const (
 	ReasonProfile       = "profile"
 	ReasonNoClient      = "no-client"
 	ReasonMaxTime       = "max-time"
-	ReasonNotBuilt      = "not-built" // the catalogue has it, this checker does not
+	ReasonNotBuilt      = "not-built" // the scenario is catalogued but not implemented
 )
 
 // Causes of an inconclusive result, as stored in [Result.Cause].
@@ -61,7 +61,7 @@ const (
 	CauseStepFailed   = "step-failed"  // any other failure of a step, such as a non-retriable error
 )
 
-// Why is the reason with its detail.
+// Why returns Reason, followed by Detail if it is set.
 func (r *Result) Why() string {
 	if r.Detail == "" {
 		return r.Reason
@@ -69,7 +69,7 @@ func (r *Result) Why() string {
 	return r.Reason + ": " + r.Detail
 }
 
-// Of reports whether a finding with this outcome is about a subject.
+// Of reports whether the result has a finding with the given subject and outcome.
 func (r *Result) Of(subject Subject, outcome Outcome) bool {
 	for i := range r.Findings {
 		if r.Findings[i].Subject == subject && r.Findings[i].Outcome == outcome {
@@ -79,7 +79,8 @@ func (r *Result) Of(subject Subject, outcome Outcome) bool {
 	return false
 }
 
-// Decided reports whether the scenario said something about the cluster.
+// Decided reports whether the outcome is conclusive, that is, neither [Skip] nor
+// [Inconclusive].
 func (r *Result) Decided() bool { return r.Outcome != Skip && r.Outcome != Inconclusive }
 
 // Unanswered reports whether the result is inconclusive because the cluster was
@@ -106,27 +107,27 @@ var legacyUnavailablePhrases = []string{
 	"OFFSET_NOT_AVAILABLE", "REPLICA_NOT_AVAILABLE", "KAFKA_STORAGE_ERROR",
 }
 
-// Finding is one thing that is not as required, with the evidence for it.
+// Finding describes a violated requirement and the evidence for it.
 type Finding struct {
 	Subject     Subject  `json:"subject"`
-	Outcome     Outcome  `json:"outcome"`             // FAIL or WARN; INCONCLUSIVE if its situation was not seen
-	Invariant   string   `json:"invariant,omitempty"` // U1 to U13, "" for the scenario's own assertion
+	Outcome     Outcome  `json:"outcome"`             // FAIL or WARN; INCONCLUSIVE if the precondition was not met
+	Invariant   string   `json:"invariant,omitempty"` // U1 to U13, or "" for a scenario assertion
 	Level       string   `json:"level,omitempty"`     // TV1 or TV2
 	Requirement string   `json:"requirement"`         // one sentence
 	Consequence string   `json:"consequence"`         // one sentence
 	Expected    string   `json:"expected"`
 	Observed    string   `json:"observed"`
 	Topic       string   `json:"topic,omitempty"`
-	Partition   int32    `json:"partition"`           // of Topic
-	Offset      int64    `json:"offset"`              // the offending one, -1 for none
-	Log         string   `json:"log,omitempty"`       // the partition, drawn
-	Exchanges   []string `json:"exchanges,omitempty"` // the answers before it, decoded, the newest last
-	Bytes       []byte   `json:"bytes,omitempty"`     // of an answer that nobody can read
-	Repeated    int      `json:"repeated,omitempty"`  // how many more like it there were
+	Partition   int32    `json:"partition"`           // valid only if Topic is set
+	Offset      int64    `json:"offset"`              // offset of the violation, or -1
+	Log         string   `json:"log,omitempty"`       // text diagram of the partition's log
+	Exchanges   []string `json:"exchanges,omitempty"` // preceding responses, decoded, oldest first
+	Bytes       []byte   `json:"bytes,omitempty"`     // raw bytes of a malformed response
+	Repeated    int      `json:"repeated,omitempty"`  // number of additional similar findings
 
-	// Answers are those that an invariant was held against: one, or the one before
-	// it and the one that contradicts it. Ends are there where ListOffsets was held
-	// against an answer.
+	// Answers holds the Fetch response that violated the invariant, preceded by
+	// the earlier response that it contradicts, if any. Ends is set if the
+	// response was compared with ListOffsets.
 	Answers []Answer    `json:"answers,omitempty"`
 	Ends    *ListedEnds `json:"listed_ends,omitempty"`
 }

@@ -9,10 +9,10 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Run judges the cluster. The report is there, as far as it got, even with an
-// error, which says why the cluster could not be judged at all: unreachable, or
-// without what a judgement needs. A context that ends stops the run; what it
-// made is removed all the same.
+// Run runs the selected scenarios against the cluster. It returns an error and
+// no report if config is invalid or the initial probe fails, for example because
+// the cluster is unreachable or lacks a required API. If ctx is done after the
+// probe, Run stops early, cleans up and returns the results so far.
 func Run(ctx context.Context, config Config) (*Report, error) {
 	config = config.withDefaults()
 	r, err := connect(ctx, config)
@@ -36,7 +36,8 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 	return report, nil
 }
 
-// connect validates a configuration that has its defaults, and probes the cluster.
+// connect validates config and probes the cluster. Defaults must already be
+// applied.
 func connect(ctx context.Context, config Config) (*harness.Runner, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -48,11 +49,11 @@ func connect(ctx context.Context, config Config) (*harness.Runner, error) {
 	return r, err
 }
 
-// BrokerError says that one broker of a cluster cannot be asked, while another
-// one names it in its metadata.
+// BrokerError reports a failed request to a broker that is listed in the
+// cluster's metadata.
 type BrokerError struct {
 	ID      int32
-	Address string // host:port, as the cluster names it
+	Address string // advertised host:port
 	Err     error
 }
 
@@ -60,15 +61,15 @@ func (e *BrokerError) Error() string {
 	return (*cluster.BrokerError)(e).Error()
 }
 
-// Unwrap is for [errors.Is].
+// Unwrap returns the underlying error.
 func (e *BrokerError) Unwrap() error { return e.Err }
 
-// IsUnreachable reports whether an error of Run says that the cluster did not
-// answer, rather than that it cannot be judged.
+// IsUnreachable reports whether an error from [Run] is a connection failure,
+// disconnect or request timeout.
 func IsUnreachable(err error) bool {
 	return errors.Is(err, wire.ErrUnreachable) || errors.Is(err, wire.ErrTimeout) || errors.Is(err, wire.ErrDisconnected)
 }
 
-// IsUnreadable reports whether an error of Run says that what answered is no
-// Kafka broker.
+// IsUnreadable reports whether an error from [Run] was caused by a malformed
+// response, which suggests that the server is not a Kafka broker.
 func IsUnreadable(err error) bool { return errors.Is(err, wire.ErrMalformed) }

@@ -6,26 +6,26 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
-// Scenario is one situation and what is required in it.
+// Scenario describes one conformance test case.
 type Scenario struct {
-	ID      string // A-02; the letter is the family
-	Name    string // start-offset-sweep
+	ID      string // for example "A-02"; the letter is the family
+	Name    string // for example "start-offset-sweep"
 	Class   Class
 	Profile Profile // the smallest profile that runs it
 
-	Requirement string // one sentence: what the cluster must do
-	Consequence string // one sentence: what users suffer otherwise
-	Witness     string // what proves that the situation existed
-	Log         string // the situation, drawn; "" if there is no single one
-	Known       string // bugs of this kind that real brokers had, "" for none known
+	Requirement string // required behaviour, in one sentence
+	Consequence string // user impact of a violation, in one sentence
+	Witness     string // precondition that shows the situation under test occurred
+	Log         string // text diagram of the log, or "" if the layout varies
+	Known       string // related bugs in real brokers, or "" if none are known
 
-	Typical time.Duration // on a local broker
-	Limit   time.Duration // after which it is inconclusive; 0: 60 s
+	Typical time.Duration // typical duration on a local broker
+	Limit   time.Duration // time limit after which the result is inconclusive; 0 means 60 s
 
 	impl harness.Case
 }
 
-// Family is the letter of the scenario's family.
+// Family returns the letter of the scenario's family.
 func (s *Scenario) Family() string { return s.ID[:1] }
 
 // Needs describes the scenario's prerequisites on the cluster and the configuration.
@@ -38,5 +38,6 @@ func (s *Scenario) TakesBrokersAway() bool { return s.impl.NeedsHook() }
 // NeedsAdmin reports whether the scenario needs [Config.AllowAdmin].
 func (s *Scenario) NeedsAdmin() bool { return s.impl.NeedsAdmin() }
 
-// Built reports whether the scenario is implemented. Others are always skipped.
+// Built reports whether the scenario is implemented. Unimplemented scenarios are
+// always skipped.
 func (s *Scenario) Built() bool { return s.impl.Implemented() }

@@ -2,36 +2,38 @@ package conformance
 
 import "slices"
 
-// Terms say what a report is held against.
+// Terms are the acceptance criteria for [Report.Judge].
 type Terms struct {
-	Require []string // IDs or families that have to be decided, beside what has to be anyway
-	Strict  bool     // a warning counts as a failure
+	Require []string // additional scenario IDs or families that must be conclusive
+	Strict  bool     // treat warnings as failures
 
-	// KnownFailing are scenarios that are expected not to pass, by ID, with the
-	// reason. One that passes is a failure too: then the list is out of date.
+	// KnownFailing maps the IDs of scenarios that are not expected to pass to the
+	// reason. An unexpected pass is a failure, because it means the list is out of
+	// date.
 	KnownFailing map[string]string
-	// MayPass are IDs of KnownFailing that pass now and then, which is no failure.
+	// MayPass lists the IDs in KnownFailing that fail intermittently and are
+	// allowed to pass.
 	MayPass []string
 }
 
-// Verdict is what a report comes to. The lists are IDs, in the order of the
-// catalogue.
+// Verdict is the evaluation of a report against [Terms]. Each list holds
+// scenario IDs in catalogue order.
 type Verdict struct {
-	Failed    []string `json:"failed"`          // with findings about the cluster that nobody expected
-	Expected  []string `json:"known_failing"`   // known to fail, and did not pass
-	Passed    []string `json:"unexpected_pass"` // known to fail, and passed
-	Undecided []string `json:"undecided"`       // required, and not decided
-	Nothing   bool     `json:"nothing_decided"` // no scenario was, or none of those that weigh
+	Failed    []string `json:"failed"`          // unexpected failures of the cluster
+	Expected  []string `json:"known_failing"`   // in KnownFailing and did not pass
+	Passed    []string `json:"unexpected_pass"` // in KnownFailing but passed
+	Undecided []string `json:"undecided"`       // required, but skipped or inconclusive
+	Nothing   bool     `json:"nothing_decided"` // no scenario, or no MUST or LIVE scenario selected, was conclusive
 }
 
-// Findings reports whether the cluster, or the list of what is known of it, is
-// not as it should be.
+// Findings reports whether any scenario failed or passed unexpectedly.
 func (v Verdict) Findings() bool { return len(v.Failed)+len(v.Passed) > 0 }
 
-// Judged reports whether everything was decided that had to be.
+// Judged reports whether the run was conclusive: Undecided is empty and Nothing
+// is false.
 func (v Verdict) Judged() bool { return !v.Nothing && len(v.Undecided) == 0 }
 
-// Judge holds a report against terms.
+// Judge evaluates the report against terms.
 func (r *Report) Judge(terms Terms) Verdict {
 	v := Verdict{Failed: []string{}, Expected: []string{}, Passed: []string{}, Undecided: []string{}, Nothing: r.nothing()}
 	for i := range r.Results {
@@ -52,9 +54,8 @@ func (r *Report) Judge(terms Terms) Verdict {
 	return v
 }
 
-// nothing reports whether no scenario was decided that says something about the
-// cluster: facts and warnings are no verdict where scenarios of more weight
-// were to be run.
+// nothing reports whether the report has no conclusive result. If the run
+// includes Must or Live scenarios, only those are considered.
 func (r *Report) nothing() bool {
 	weighs := slices.ContainsFunc(r.Results, func(result Result) bool { return result.Class.Required() })
 	return !slices.ContainsFunc(r.Results, func(result Result) bool {
@@ -62,8 +63,8 @@ func (r *Report) nothing() bool {
 	})
 }
 
-// failed reports whether the result speaks against the cluster. What was found
-// about clients and about the checker itself does not.
+// failed reports whether the cluster failed the scenario. It ignores findings
+// about consumers and the checker.
 func (r *Result) failed(strict bool) bool {
 	if r.Of(OfCluster, Fail) {
 		return true
@@ -71,9 +72,9 @@ func (r *Result) failed(strict bool) bool {
 	return strict && (r.Of(OfCluster, Warn) || r.Flaky)
 }
 
-// undecided reports whether the result leaves open what has to be decided: by
-// its class, unless the cluster's features or the profile rule it out, or
-// because somebody asks for it.
+// undecided reports whether a required scenario was skipped or inconclusive. A
+// scenario is required if it matches require, or if its class is required and it
+// was not skipped as inapplicable.
 func (r *Result) undecided(require []string) bool {
 	if r.Decided() {
 		return false
@@ -84,8 +85,9 @@ func (r *Result) undecided(require []string) bool {
 	return r.Class.Required() && (r.Outcome != Skip || !excused(r.Reason))
 }
 
-// excused reports whether a reason to skip says that the cluster or the run has
-// no such thing, rather than that the run was kept from looking.
+// excused reports whether a skip reason means that the scenario does not apply
+// to the cluster or configuration. Missing ACLs and an expired MaxTime do not
+// qualify.
 func excused(reason string) bool {
 	return reason != ReasonNotAuthorized && reason != ReasonMaxTime
 }
