@@ -13,9 +13,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// fromStorage adds to a damage that what has to be read from storage does not
-// come within a wait: a Fetch at read_committed that waits less is answered
-// empty, with the bounds of the log.
+// fromStorage wraps a fault to simulate slow storage. A read_committed Fetch
+// whose MaxWait is less than wait returns the log's offsets but no records.
 func fromStorage(wait time.Duration, other mutant.Fault) mutant.Fault {
 	short := func(c *mutant.Call) bool {
 		req, ok := c.Request.(*kmsg.FetchRequest)
@@ -41,21 +40,22 @@ func fromStorage(wait time.Duration, other mutant.Fault) mutant.Fault {
 	}
 }
 
-// Scenarios about lists have to see answers that hold something.
+// listing holds the scenarios that need non-empty responses to check
+// abortedTransactions.
 var listing = []string{"A-01", "A-02", "A-03", "A-04", "A-05", "A-06", "F-01", "L-01", "L-10"}
 
-// What an empty answer says about lists is nothing: a cluster that answers
-// short fetches empty has its lists judged all the same.
-func TestListsAreJudgedWhereShortFetchesAreEmpty(t *testing.T) {
+// Scenarios must check abortedTransactions even if fetches with a short MaxWait
+// return no records.
+func TestAbortedTxnFaultsDetectedWithSlowStorage(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
-		number int // of a mutant
+		number int // mutant number
 		ids    []string
 	}{
-		{"entries that stay", 3, []string{"A-02", "A-03", "A-06"}},
+		{"stale entries", 3, []string{"A-02", "A-03", "A-06"}},
 		{"entries in reverse order", 5, []string{"A-05"}},
-		{"entries twice", 4, []string{"A-01", "A-02", "A-05", "F-01", "L-10"}},
+		{"duplicate entries", 4, []string{"A-01", "A-02", "A-05", "F-01", "L-10"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -67,23 +67,22 @@ func TestListsAreJudgedWhereShortFetchesAreEmpty(t *testing.T) {
 	}
 }
 
-func TestStorageMayTakeItsTime(t *testing.T) {
+func TestSlowStoragePasses(t *testing.T) {
 	t.Parallel()
 	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(harness.LongMaxWait, mutant.Fault{}), listing...).Results {
 		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 	}
 }
 
-// Where nothing ever comes, nothing is said about lists.
-func TestListsOfEmptyAnswersAreNotPassed(t *testing.T) {
+func TestOnlyEmptyResponsesIsInconclusive(t *testing.T) {
 	t.Parallel()
 	report := runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(time.Hour, mutant.Fault{}), Config{Select: []string{"A-05"}, Slow: 0.3})
 	require.Equal(t, Inconclusive, report.Results[0].Outcome, formatFindings(report.Results[0]))
 }
 
-// How a transaction ended is what the cluster acknowledged, and no matter of a
-// scenario's situation.
-func TestAnEndThatWentTheOtherWayIsAFailure(t *testing.T) {
+// A marker that contradicts the acknowledged EndTxn is a failure, not an unmet
+// precondition.
+func TestInvertedTxnOutcomeFails(t *testing.T) {
 	t.Parallel()
 	for _, id := range []string{"A-01", "A-03", "A-04", "A-10", "A-02"} {
 		t.Run(id, func(t *testing.T) {
@@ -94,8 +93,7 @@ func TestAnEndThatWentTheOtherWayIsAFailure(t *testing.T) {
 	}
 }
 
-// turnedEnds is a cluster that aborts what is to be committed, and the other
-// way round, and says that all went well.
+// turnedEnds swaps commit and abort in every EndTxn request.
 func turnedEnds() mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.EndTxnRequest)

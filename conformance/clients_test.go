@@ -13,7 +13,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// judgeReader runs scenarios of family C with one reader.
+// judgeReader runs scenarios with a fake consumer that has the given bug.
 func judgeReader(t *testing.T, c *kafkatest.Cluster, f flaw, scenarios ...string) []Result {
 	t.Helper()
 	report, err := Run(t.Context(), Config{
@@ -25,7 +25,8 @@ func judgeReader(t *testing.T, c *kafkatest.Cluster, f flaw, scenarios ...string
 	return report.Results
 }
 
-// patienceWith is short for a reader that keeps others waiting.
+// patienceWith returns a small timeout scale for bugs that make scenarios wait
+// for a timeout.
 func patienceWith(f flaw) float64 {
 	switch f {
 	case stops, misleads, crashes:
@@ -35,8 +36,8 @@ func patienceWith(f flaw) float64 {
 	}
 }
 
-// On real brokers, TestNothingFailsBehindAProxyWithoutDamage has one.
-func TestARightReaderPasses(t *testing.T) {
+// TestStandardProfilePassesThroughProxy covers this on real brokers.
+func TestCorrectConsumerPasses(t *testing.T) {
 	t.Parallel()
 	results := judgeReader(t, kafkatest.Fake(t, kafkatest.Config{}), "", "C")
 	for _, r := range results {
@@ -47,9 +48,7 @@ func TestARightReaderPasses(t *testing.T) {
 	}
 }
 
-// What is wrong with a reader is said of the reader: nothing is found against
-// the cluster.
-func TestAWrongReaderIsAtFaultAndNotTheCluster(t *testing.T) {
+func TestConsumerBugsAreAttributedToConsumer(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, test := range []struct {
@@ -81,9 +80,9 @@ func TestAWrongReaderIsAtFaultAndNotTheCluster(t *testing.T) {
 	}
 }
 
-// Any family may have readers read what it wrote. What they do wrong does not
-// count against that scenario's own requirement.
-func TestReadersOfOtherFamiliesLogs(t *testing.T) {
+// A scenario of any family can check consumers. Such findings cite the consumer
+// requirement instead of the scenario's.
+func TestCompareConsumersOutsideFamilyC(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, f := range []flaw{"", leaks} {
 		r, err := connect(t.Context(), Config{
@@ -93,7 +92,7 @@ func TestReadersOfOtherFamiliesLogs(t *testing.T) {
 		require.NoError(t, err)
 		defer r.Close()
 		result := newResult(r.RunAttempt(t.Context(), &harness.Case{
-			ID: "M-99", Class: harness.Info, Requirement: "something else",
+			ID: "M-99", Class: harness.Info, Requirement: "unrelated requirement",
 			Run: func(t *harness.T) {
 				l := t.WriteInterleavedLog()
 				t.CompareConsumers(l.Partition, model.ReadCommitted)
@@ -113,7 +112,7 @@ func TestReadersOfOtherFamiliesLogs(t *testing.T) {
 	}
 }
 
-func TestAReaderThatCannotBeOpenedIsNotJudged(t *testing.T) {
+func TestConsumerOpenFailureIsInconclusive(t *testing.T) {
 	for _, r := range judgeReader(t, kafkatest.Fake(t, kafkatest.Config{}), absent, "C-01", "C-03", "C-06") {
 		require.Equal(t, Inconclusive, r.Outcome, r.ID)
 		require.Contains(t, r.Reason, "client fake cannot be opened: no such client", r.ID)
@@ -121,7 +120,7 @@ func TestAReaderThatCannotBeOpenedIsNotJudged(t *testing.T) {
 	}
 }
 
-func TestReadersAreSkippedWithoutClients(t *testing.T) {
+func TestConsumerScenariosSkippedWithoutClients(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"C"}})
 	require.NoError(t, err)

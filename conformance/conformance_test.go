@@ -11,8 +11,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// What takes a minute is run behind a proxy, by TestNothingFailsBehindAProxyWithoutDamage.
-func TestNoScenarioFailsOnGoodClusters(t *testing.T) {
+// TestStandardProfilePassesThroughProxy covers the slower standard profile.
+func TestSmokeProfilePasses(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		report, err := conformance.Run(t.Context(), conformance.Config{
 			Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: "test0001", Profile: conformance.Smoke,
@@ -27,7 +27,7 @@ func TestNoScenarioFailsOnGoodClusters(t *testing.T) {
 			text, err := json.MarshalIndent(r, "", " ")
 			require.NoError(t, err)
 			t.Logf("%s", text)
-			// The fake cluster has deviations of its own.
+			// kfake has known deviations from Kafka.
 			if c.Fake() == nil && r.Outcome != conformance.Warn {
 				t.Errorf("%s: %s %s", r.ID, r.Outcome, r.Reason)
 			}

@@ -13,7 +13,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// refusing answers a request that the cluster announces with an error.
+// refusing sets an error code in every response of the given API.
 func refusing(key kmsg.Key, code int16) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
 		switch resp := c.Response.(type) {
@@ -42,9 +42,9 @@ func refusing(key kmsg.Key, code int16) mutant.Fault {
 	}}
 }
 
-// A cluster that announces transactions and then refuses them is not one that
-// has none: what it has to do with them stays open, which is no pass.
-func TestAnnouncedRequestsThatAreRefusedExcuseNothing(t *testing.T) {
+// If the cluster advertises an API and then rejects it, the scenario must not be
+// skipped as unsupported.
+func TestRejectedAdvertisedAPIIsInconclusive(t *testing.T) {
 	t.Parallel()
 	for _, key := range []kmsg.Key{
 		kmsg.InitProducerID, kmsg.EndTxn, kmsg.AddPartitionsToTxn, kmsg.CreateTopics, kmsg.Produce, kmsg.ListOffsets, kmsg.Fetch,
@@ -63,9 +63,9 @@ func TestAnnouncedRequestsThatAreRefusedExcuseNothing(t *testing.T) {
 	}
 }
 
-// An EndTxn that is carried out and answered with an error shows neither that
-// what is acknowledged is committed nor that a takeover fences.
-func TestCommitsThatNobodyAcknowledgesAreNoWitness(t *testing.T) {
+// An EndTxn that takes effect but returns an error verifies neither acknowledged
+// commits nor fencing.
+func TestUnacknowledgedCommitsAreInconclusive(t *testing.T) {
 	t.Parallel()
 	unknown := refusing(kmsg.EndTxn, kerr.UnknownServerError.Code)
 	r, _ := runWithFault(t, unknown, func(c *Config) { c.Slow = 0.03 }, "F-04")
@@ -73,8 +73,8 @@ func TestCommitsThatNobodyAcknowledgesAreNoWitness(t *testing.T) {
 	require.Contains(t, r.Reason, "commits were acknowledged, the last was answered with UNKNOWN_SERVER_ERROR")
 }
 
-// Commits that are never carried out are whole, and show nothing.
-func TestCommitsThatAreLostAreNoWitness(t *testing.T) {
+// Commits that never take effect are trivially atomic, so they verify nothing.
+func TestDroppedCommitsAreInconclusive(t *testing.T) {
 	t.Parallel()
 	lost := mutant.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) {
 		c.Response = c.Request.ResponseKind()
@@ -84,9 +84,9 @@ func TestCommitsThatAreLostAreNoWitness(t *testing.T) {
 	require.Contains(t, r.Reason, "no witness: none of 3 commits whose clients left was carried out")
 }
 
-// A scenario that goes on where the cluster refuses one of several topics does
-// not do so for want of a right: then nothing is known of the others.
-func TestARightThatIsMissingForTopicsIsToldAsSuch(t *testing.T) {
+// P-10 continues if the config of one topic is rejected, but an authorization
+// failure skips the whole scenario.
+func TestTopicAuthorizationFailureSkipsScenario(t *testing.T) {
 	t.Parallel()
 	for name, code := range map[string]int16{
 		ReasonNotAuthorized: kerr.TopicAuthorizationFailed.Code,
@@ -114,8 +114,9 @@ func TestARightThatIsMissingForTopicsIsToldAsSuch(t *testing.T) {
 	}
 }
 
-// Who may not ask what a cluster allows cannot hold against it that it does.
-func TestTheLongestTimeoutMayBeAllowed(t *testing.T) {
+// A broker may allow the largest transaction timeout. T-03 must pass even if it
+// cannot read transaction.max.timeout.ms.
+func TestMaxTransactionTimeoutMayBeAllowed(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{
 		kfake.BrokerConfigs(map[string]string{"transaction.max.timeout.ms": "2147483647"}),
@@ -126,7 +127,7 @@ func TestTheLongestTimeoutMayBeAllowed(t *testing.T) {
 			resp.Resources[i].ErrorCode, resp.Resources[i].Configs = kerr.ClusterAuthorizationFailed.Code, nil
 		}
 	}}
-	for name, damage := range map[string]mutant.Fault{"told": {}, "not told": secret} {
+	for name, damage := range map[string]mutant.Fault{"DescribeConfigs allowed": {}, "DescribeConfigs denied": secret} {
 		t.Run(name, func(t *testing.T) {
 			r := runThrough(t, c, damage, "T-03").Results[0]
 			require.Equal(t, Pass, r.Outcome, formatFindings(r))

@@ -27,7 +27,7 @@ func newAdmin(t *testing.T, opts []kgo.Opt) *kadm.Client {
 	return kadm.NewClient(client)
 }
 
-func TestRunIDTellsItsAge(t *testing.T) {
+func TestRunIDEncodesStartTime(t *testing.T) {
 	at := time.Now().Add(-7 * time.Hour).Truncate(time.Second)
 	id := runIDAt(at)
 	require.Regexp(t, regexp.MustCompile(`^[0-9a-f]{12}$`), id)
@@ -46,8 +46,7 @@ func TestRunIDTellsItsAge(t *testing.T) {
 	}
 }
 
-// What is examined is what a run then does.
-func TestExaminationForetellsWhatIsSkipped(t *testing.T) {
+func TestExaminePredictsSkips(t *testing.T) {
 	config := Config{Options: newFake(t), RunID: NewRunID(), Profile: Smoke}
 	examination, err := Examine(t.Context(), config)
 	require.NoError(t, err)
@@ -65,7 +64,7 @@ func TestExaminationForetellsWhatIsSkipped(t *testing.T) {
 	require.NotEmpty(t, examination.Rights())
 }
 
-func TestOutlineAsksNobody(t *testing.T) {
+func TestOutlineNeedsNoCluster(t *testing.T) {
 	outline, err := Outline(Config{Select: []string{"a"}})
 	require.NoError(t, err)
 	require.Nil(t, outline.Cluster)
@@ -74,14 +73,12 @@ func TestOutlineAsksNobody(t *testing.T) {
 	require.ErrorContains(t, err, `"Z-99"`)
 }
 
-// A required scenario is part of the run, whatever is selected.
 func TestRequiredScenariosAreSelected(t *testing.T) {
 	outline, err := Outline(Config{Select: []string{"A-01"}, Require: []string{"L-02"}})
 	require.NoError(t, err)
 	require.Len(t, outline.Scenarios, 2)
 }
 
-// Leftovers go by their whole names and their age; nothing else is touched.
 func TestLeftoversAreFoundByNameAndAge(t *testing.T) {
 	opts := newFake(t)
 	admin := newAdmin(t, opts)
@@ -130,7 +127,7 @@ func TestLeftoversAreFoundByNameAndAge(t *testing.T) {
 	require.Empty(t, again.Found)
 }
 
-func TestWhatAScenarioNeedsToRun(t *testing.T) {
+func TestScenarioPrerequisites(t *testing.T) {
 	require.True(t, Find("R-04").TakesBrokersAway())
 	require.True(t, Find("M-07").NeedsAdmin())
 	require.False(t, Find("A-01").NeedsAdmin())

@@ -13,25 +13,25 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// flaw is what is wrong with a reader in tests.
+// flaw is a bug injected into fakeConsumer. The zero value means no bug.
 type flaw string
 
 const (
-	leaks    flaw = "hands out aborted records"
+	leaks    flaw = "returns aborted records"
 	loses    flaw = "loses a committed record"
 	stops    flaw = "stops at a marker"
-	repeats  flaw = "hands out a record twice"
-	circles  flaw = "begins anew at the end"
+	repeats  flaw = "returns a record twice"
+	circles  flaw = "rewinds at the LSO"
 	alters   flaw = "alters a value"
 	crashes  flaw = "crashes at a marker"
 	panics   flaw = "panics at a marker"
-	misleads flaw = "tells the high watermark for its end"
-	accuses  flaw = "sees contradictions that are none"
+	misleads flaw = "reports the high watermark as its end offset"
+	accuses  flaw = "reports false anomalies"
 	absent   flaw = "cannot be opened"
 )
 
-// fakeReader is a reader for tests: the Java rule over raw answers, with a flaw
-// or none.
+// fakeReader is a Client that applies the Java consumer's filter to raw Fetch
+// responses, with an optional bug.
 type fakeReader struct {
 	seeds []string
 	flaw  flaw
@@ -78,7 +78,7 @@ type fakeSession struct {
 	state     State
 	stopped   bool
 	handed    int
-	handedOut map[int64]bool // producer IDs since their last marker
+	handedOut map[int64]bool // producer IDs with records delivered since their last marker
 }
 
 func (s *fakeSession) find(ctx context.Context) error {
@@ -137,7 +137,7 @@ func (s *fakeSession) request() *kmsg.FetchRequest {
 	return req
 }
 
-// take applies the rule to one answer, and the flaw to what comes of it.
+// take filters one response and applies the bug to the resulting records.
 func (s *fakeSession) take(answer *kmsg.FetchResponseTopicPartition) ([]Delivered, error) {
 	v := model.NewFetchObservation(model.Partition{Topic: s.from.Topic, Index: s.from.Partition}, answer)
 	switch {
@@ -171,7 +171,8 @@ func (s *fakeSession) tell(v *model.FetchObservation) {
 	s.state.Lag = s.state.End - s.state.Position
 }
 
-// audit compares what is handed out with the markers behind it.
+// audit records an anomaly if an abort marker follows delivered records of the
+// same transaction.
 func (s *fakeSession) audit(v *model.FetchObservation, offsets []int64) {
 	for i := range v.Batches {
 		b := &v.Batches[i]

@@ -14,9 +14,9 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// The answer of a broker that wakes no fetch comes after MaxWait: patience with a
-// slow cluster must not reach as far.
-func TestPollsThatAreNeverWokenAreNoticedWithMuchPatience(t *testing.T) {
+// A broker that never wakes a delayed fetch still responds after MaxWait, so
+// scaled timeouts must stay below MaxWait.
+func TestMissedFetchWakeupDetectedWithLongTimeouts(t *testing.T) {
 	t.Parallel()
 	for _, id := range []string{"L-07", "L-08"} {
 		t.Run(id, func(t *testing.T) {
@@ -33,7 +33,8 @@ func TestPollsThatAreNeverWokenAreNoticedWithMuchPatience(t *testing.T) {
 	}
 }
 
-// throttling answers every third Fetch with nothing, as a quota makes a broker do.
+// throttling returns an empty response to every third Fetch, like a broker that
+// enforces a quota.
 func throttling() mutant.Fault {
 	answers := 0
 	return mutant.Fault{
@@ -46,12 +47,13 @@ func throttling() mutant.Fault {
 	}
 }
 
-// slow lets every answer of some requests come late.
+// slow delays every response of the given APIs.
 func slow(by time.Duration, keys ...kmsg.Key) mutant.Fault {
 	return mutant.Fault{Keys: keys, Response: func(*mutant.Call) { time.Sleep(by) }}
 }
 
-// following lets the last stable offset come late, and with it the records.
+// following delays each LSO advance and withholds records at or above the
+// delayed LSO.
 func following(by time.Duration) mutant.Fault {
 	type seen struct {
 		lso int64
@@ -86,9 +88,8 @@ func following(by time.Duration) mutant.Fault {
 	}}
 }
 
-// What Apache Kafka may do under quotas or load, and what brokers may do whose
-// last stable offset follows by itself, is no breach.
-func TestSlowAndThrottlingClustersAreNotBlamed(t *testing.T) {
+// Throttling, latency and an LSO that advances asynchronously are all legal.
+func TestSlowAndThrottledClustersPass(t *testing.T) {
 	t.Parallel()
 	few := []string{"L-02", "L-07", "L-14"}
 	for _, c := range []struct {
@@ -97,9 +98,9 @@ func TestSlowAndThrottlingClustersAreNotBlamed(t *testing.T) {
 		scenarios []string
 	}{
 		{"throttling", throttling(), []string{"L-01", "L-02", "L-04", "L-05", "L-06", "L-07", "L-08", "L-09", "L-10", "L-12", "L-14"}},
-		{"following", following(200 * time.Millisecond), []string{"L-01", "L-02", "L-03", "L-04", "L-05", "L-06", "L-07", "L-08", "L-10", "L-12", "L-14"}},
-		{"slow to answer", slow(20*time.Millisecond, kmsg.Fetch, kmsg.ListOffsets), few},
-		{"slow to end", slow(200*time.Millisecond, kmsg.EndTxn), few},
+		{"lagging LSO", following(200 * time.Millisecond), []string{"L-01", "L-02", "L-03", "L-04", "L-05", "L-06", "L-07", "L-08", "L-10", "L-12", "L-14"}},
+		{"slow Fetch and ListOffsets", slow(20*time.Millisecond, kmsg.Fetch, kmsg.ListOffsets), few},
+		{"slow EndTxn", slow(200*time.Millisecond, kmsg.EndTxn), few},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			report := runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), c.damage, Config{Select: c.scenarios})
@@ -110,8 +111,7 @@ func TestSlowAndThrottlingClustersAreNotBlamed(t *testing.T) {
 	}
 }
 
-// An end that never comes is what L-04 is about.
-func TestAnEndThatNeverComesIsAFailure(t *testing.T) {
+func TestTransactionThatNeverCompletesFails(t *testing.T) {
 	t.Parallel()
 	r, _ := runWithFault(t, damageOf(t, 37), func(c *Config) { c.Slow, c.assertionsOnly = 0.05, true }, "L-04")
 	require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))

@@ -35,7 +35,8 @@ func runAttempt(t *testing.T, r *harness.Runner, id string, attempt int) Result 
 	return newResult(r.RunAttempt(t.Context(), &Find(id).impl, harness.TV1, attempt))
 }
 
-// runWithFault runs a scenario on a fake cluster whose answers are changed on the way.
+// runWithFault runs a scenario on a fake cluster through a proxy that injects
+// fault.
 func runWithFault(t *testing.T, damage mutant.Fault, change func(*Config), id string) (Result, *Report) {
 	t.Helper()
 	proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), damage)
@@ -45,7 +46,7 @@ func runWithFault(t *testing.T, damage mutant.Fault, change func(*Config), id st
 	return report.Results[0], report
 }
 
-// shortTimeouts makes every bound on time a tenth of what it is.
+// shortTimeouts divides all timeouts by ten.
 func shortTimeouts(c *Config) { c.Slow = 0.1 }
 
 func formatFindings(r Result) string {
@@ -57,15 +58,15 @@ func formatFindings(r Result) string {
 	return b.String()
 }
 
-// runThrough runs scenarios against a cluster behind a damage. The invariants
-// are off: they would notice most damages in any scenario, and what is asked is
-// whether the scenario itself does.
+// runThrough runs scenarios through a proxy that injects fault. It disables the
+// invariants, which would detect most faults in any scenario, to test the
+// scenarios' assertions alone.
 func runThrough(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, scenarios ...string) *Report {
 	t.Helper()
 	return runBehind(t, c, damage, Config{Select: scenarios})
 }
 
-// runBehind is runThrough with more settings than which scenarios to run.
+// runBehind is like runProxied but takes a full Config.
 func runBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, config Config) *Report {
 	t.Helper()
 	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
@@ -74,8 +75,8 @@ func runBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, config C
 	return runVia(t, proxy.Addrs(), proxy.Addrs(), config)
 }
 
-// runReadersBehind is runBehind where only the readers under judgement meet the
-// damage.
+// runReadersBehind is like runProxiedConfig but injects the fault only into the
+// consumer's connections.
 func runReadersBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, config Config) *Report {
 	t.Helper()
 	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
@@ -84,8 +85,8 @@ func runReadersBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, c
 	return runVia(t, c.Addrs(), proxy.Addrs(), config)
 }
 
-// runVia runs scenarios with a right reader that takes another way to the
-// cluster than the checker.
+// runVia runs scenarios with separate seed brokers for the checker and for a
+// correct consumer.
 func runVia(t *testing.T, checker, readers []string, config Config) *Report {
 	t.Helper()
 	config.Options, config.RunID = []kgo.Opt{kgo.SeedBrokers(checker...)}, harnesstest.RunID(t)
@@ -96,7 +97,7 @@ func runVia(t *testing.T, checker, readers []string, config Config) *Report {
 	return report
 }
 
-// damageOf is the damage of a mutant, by its number.
+// damageOf returns the fault of the mutant with the given number.
 func damageOf(t *testing.T, number int) mutant.Fault {
 	t.Helper()
 	for _, m := range mutant.All() {
@@ -108,7 +109,7 @@ func damageOf(t *testing.T, number int) mutant.Fault {
 	return mutant.Fault{}
 }
 
-// in is the scenario's result in a report.
+// in returns the scenario's result in report.
 func (s *Scenario) in(report *Report) *Result {
 	i := slices.IndexFunc(report.Results, func(r Result) bool { return r.ID == s.ID })
 	return &report.Results[i]

@@ -14,8 +14,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// Scenarios that need admin requests run only where these are allowed.
-func TestMarkersAreRightOnGoodClusters(t *testing.T) {
+// AllowAdmin is set because some of these scenarios send admin requests.
+func TestMarkerAndDescribeScenariosPass(t *testing.T) {
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		report, err := Run(t.Context(), Config{
 			Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"M", "D"}, AllowAdmin: true,
@@ -25,7 +25,7 @@ func TestMarkersAreRightOnGoodClusters(t *testing.T) {
 		for _, r := range report.Results {
 			want := Pass
 			if c.Fake() != nil && r.ID == "M-06" {
-				want = Fail // kfake writes whatever marker it is told to
+				want = Fail // kfake does not validate WriteTxnMarkers requests
 			}
 			t.Log(r.ID, r.Outcome, r.Reason, r.Duration, r.Facts)
 			require.Equal(t, want, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
@@ -33,8 +33,8 @@ func TestMarkersAreRightOnGoodClusters(t *testing.T) {
 	})
 }
 
-// stamped gives markers a largest timestamp after their own one, as brokers do
-// that stamp what is appended, and some attributes.
+// stamped sets attribute bits on each marker and moves its max timestamp past
+// its base timestamp, as LogAppendTime does.
 func stamped(attributes byte) mutant.Fault {
 	return answering(func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
@@ -50,15 +50,15 @@ func stamped(attributes byte) mutant.Fault {
 	}).damage()
 }
 
-func TestMarkersMayBeStampedWhenTheyAreAppended(t *testing.T) {
+func TestMarkersMayUseLogAppendTime(t *testing.T) {
 	const appendTime = 1 << 3 // KIP-32
 	for _, c := range []struct {
 		name       string
 		attributes byte
 		want       Outcome
 	}{
-		{"by the broker", appendTime, Pass},
-		{"with the producer's time", 0, Warn},
+		{"LogAppendTime", appendTime, Pass},
+		{"CreateTime", 0, Warn},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), stamped(c.attributes), "M-01").Results[0]
@@ -70,37 +70,35 @@ func TestMarkersMayBeStampedWhenTheyAreAppended(t *testing.T) {
 	}
 }
 
-// A broker that does not ask the coordinator about a transaction's partitions
-// lets transactions hang. Both scenarios about that notice, and free what they
-// made hang.
-func TestHangingTransactionsAreNoticedAndFreed(t *testing.T) {
+// Transactions can hang on a broker that does not verify partitions with the
+// coordinator. V-01 and V-02 must detect the hang and clean it up.
+func TestHangingTransactionsAreDetectedAndCleanedUp(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Real(t, kafkatest.Config{Settings: kafkatest.HangSettings()})
 	r, err := connect(t.Context(), Config{
 		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t),
-		Slow: 0.3, // a hang is noticed by waiting in vain
+		Slow: 0.3, // detecting a hang takes a full timeout
 	}.withDefaults())
 	require.NoError(t, err)
 	defer r.Close()
 	defer func() { require.Empty(t, r.Admin.CleanUp(t.Context())) }()
-	for range 2 { // a broker that has just begun may be slower than that allows
+	for range 2 { // warm up: a new broker may exceed the short timeouts
 		runAttempt(t, r, "V-09", 5)
 	}
 
 	unregistered := runAttempt(t, r, "V-01", 1)
 	require.Equal(t, Warn, unregistered.Outcome, "%s\n%s", unregistered.Reason, formatFindings(unregistered))
-	require.Len(t, unregistered.Findings, 1, "and it was freed")
+	require.Len(t, unregistered.Findings, 1, "an extra finding means that cleanup failed")
 	require.Contains(t, unregistered.Findings[0].Observed, "the transaction hangs")
 
 	late := runAttempt(t, r, "V-02", 1)
 	require.Equal(t, Fail, late.Outcome, "%s\n%s", late.Reason, formatFindings(late))
-	require.Len(t, late.Findings, 2, "and it was freed")
+	require.Len(t, late.Findings, 2, "an extra finding means that cleanup failed")
 	require.Equal(t, "accepted", late.Findings[0].Observed)
 	require.Equal(t, "the last stable offset stays at the batch", late.Findings[1].Observed)
 }
 
-// What ListTransactions does not find is what D-03 is about.
-func TestListsOfTransactionsThatAreNotFound(t *testing.T) {
+func TestEmptyListTransactionsWarns(t *testing.T) {
 	t.Parallel()
 	nobody := mutant.Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, Response: func(c *mutant.Call) {
 		c.Response.(*kmsg.ListTransactionsResponse).TransactionStates = nil

@@ -17,7 +17,8 @@ import (
 
 var mutantNamed = flag.String("mutants.only", "", "comma-separated `numbers` of the mutants to run")
 
-// runMutant runs scenarios behind a mutant, for whoever is to meet it.
+// runMutant runs scenarios with the mutant's fault, which affects only the
+// consumer if m.ConsumerOnly is set.
 func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Config) *Report {
 	t.Helper()
 	config.Slow = m.TimeoutScale
@@ -27,8 +28,7 @@ func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Confi
 	return runBehind(t, c, m.NewFault(), config)
 }
 
-// A checker that passes a broken cluster is worth nothing: each damage has to
-// be noticed by the scenarios that are named for it.
+// Every scenario in a mutant's Kills and Warns lists must detect its fault.
 func TestMutantsAreKilled(t *testing.T) {
 	clusters := map[int]*kafkatest.Cluster{}
 	for _, m := range mutant.All() {
@@ -38,7 +38,7 @@ func TestMutantsAreKilled(t *testing.T) {
 		c := clusters[m.Brokers]
 		t.Run(fmt.Sprintf("%02d %s", m.Number, m.Name), func(t *testing.T) {
 			if !chosen(m.Number) {
-				t.Skip("not among -mutants.only")
+				t.Skip("not selected by -mutants.only")
 			}
 			t.Parallel()
 			requireKilled(t, c, m)
@@ -46,8 +46,7 @@ func TestMutantsAreKilled(t *testing.T) {
 	}
 }
 
-// brokersFor is the cluster of mutants that need n brokers: these are in racks
-// of their own, for readers that look for one near them.
+// brokersFor configures n brokers in separate racks, to allow follower fetching.
 func brokersFor(n int) kafkatest.Config {
 	config := kafkatest.Config{Nodes: n}
 	for i := range n {
@@ -61,7 +60,7 @@ func requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
 	config := Config{Select: slices.Concat(m.Kills, m.Warns)}
 	report := runMutant(t, c, m, config)
 	if m.RequiresTV2 && report.Cluster.Level != TV2.String() {
-		t.Skip("the cluster has no transactions v2, which alone show this damage")
+		t.Skip("this mutant requires transaction version 2")
 	}
 	require.Len(t, report.Results, len(config.Select))
 	for _, r := range report.Results {
@@ -73,7 +72,7 @@ func requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
 	}
 }
 
-// killed reports whether a result says that the cluster is broken.
+// killed reports whether the scenario detected a fault.
 func killed(r Result) bool {
 	return r.Outcome == Fail || r.Outcome == Warn && r.Class == Should
 }
@@ -90,21 +89,20 @@ func chosen(number int) bool {
 	return false
 }
 
-// Every number from 1 on is taken once: mutants are known by it.
-func TestMutantsAreNumbered(t *testing.T) {
+func TestMutantNumbersAndScenariosAreValid(t *testing.T) {
 	seen := map[int]string{}
 	for _, m := range mutant.All() {
-		require.Empty(t, seen[m.Number], "%d is both %q and %q", m.Number, seen[m.Number], m.Name)
+		require.Empty(t, seen[m.Number], "mutant number %d is used by both %q and %q", m.Number, seen[m.Number], m.Name)
 		seen[m.Number] = m.Name
 		for _, id := range slices.Concat(m.Kills, m.Warns) {
-			require.NotNil(t, Find(id), "mutant %d kills %s", m.Number, id)
+			require.NotNil(t, Find(id), "mutant %d lists unknown scenario %s", m.Number, id)
 		}
 	}
 }
 
-// An undamaged proxy changes nothing, and a correct cluster breaks nothing: all
-// of the profile standard, the invariants and a right reader included.
-func TestNothingFailsBehindAProxyWithoutDamage(t *testing.T) {
+// This is the control for the mutant tests. It injects no fault, enables the
+// invariants and uses a correct consumer.
+func TestStandardProfilePassesThroughProxy(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{})
 	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Fault{})
 	require.NoError(t, err)
@@ -119,7 +117,7 @@ func TestNothingFailsBehindAProxyWithoutDamage(t *testing.T) {
 	require.Empty(t, report.Left)
 }
 
-func TestNothingFailsBehindAProxyOfSeveralBrokers(t *testing.T) {
+func TestMultiBrokerScenariosPassThroughProxy(t *testing.T) {
 	requireHarmless(t, runThrough(t, kafkatest.Real(t, brokersFor(3)), mutant.Fault{}, "R-01", "R-02", "R-06"), Pass)
 }
 
@@ -130,9 +128,9 @@ func requireHarmless(t *testing.T, report *Report, legal ...Outcome) {
 	}
 }
 
-// A reader whose answers are damaged is a broken reader to the checker, which
-// sees right ones: each scenario notices, and says nothing against the cluster.
-func TestBrokenReadersAreNoticed(t *testing.T) {
+// If only the consumer receives faulty responses, scenarios must attribute the
+// failure to the consumer.
+func TestConsumerOnlyMutantsAreKilled(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {
@@ -145,7 +143,7 @@ func TestBrokenReadersAreNoticed(t *testing.T) {
 				require.True(t, killed(r), "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
 				require.True(t, r.Of(OfClient("fake"), r.Outcome), "%s\n%s", r.ID, formatFindings(r))
 				for _, f := range r.Findings {
-					if f.Subject == OfCluster { // kfake has no list where the limit of the whole request cuts an answer
+					if f.Subject == OfCluster { // kfake omits abortedTransactions when the request's MaxBytes truncates a response
 						require.Contains(t, f.Observed, "observed null abortedTransactions, but the response contains aborted batch", "%s\n%s", r.ID, formatFindings(r))
 					}
 				}
@@ -154,9 +152,7 @@ func TestBrokenReadersAreNoticed(t *testing.T) {
 	}
 }
 
-// Where the cluster's own answers are wrong, readers that believe them are not
-// at fault.
-func TestReadersAreNotBlamedForTheCluster(t *testing.T) {
+func TestClusterFaultsAreAttributedToCluster(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {

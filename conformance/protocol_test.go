@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// answering is a broker that answers each Fetch in a way of its own.
+// answering modifies a Fetch response in place.
 type answering func(*kmsg.FetchRequest, *kmsg.FetchResponse)
 
 func (a answering) damage() mutant.Fault {
@@ -23,7 +23,7 @@ func (a answering) damage() mutant.Fault {
 	}}
 }
 
-// every calls do for each n-th answer that is meant.
+// every applies edit to the response of every nth matching request.
 func every(n int, meant func(*kmsg.FetchRequest) bool, do answering) answering {
 	count := 0
 	return func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
@@ -38,8 +38,7 @@ func every(n int, meant func(*kmsg.FetchRequest) bool, do answering) answering {
 
 func inSession(req *kmsg.FetchRequest) bool { return req.SessionEpoch > 0 }
 
-// What brokers may choose must not be held against them.
-func TestWhatAnAnswerMayLookLikeIsNoFinding(t *testing.T) {
+func TestLegalFetchVariationsDoNotFail(t *testing.T) {
 	t.Parallel()
 	sessions := []string{"P-07"}
 	for _, test := range []struct {
@@ -54,18 +53,18 @@ func TestWhatAnAnswerMayLookLikeIsNoFinding(t *testing.T) {
 			Pass,
 		},
 		{
-			"keeps no session", func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.SessionID = 0 },
+			"creates no sessions", func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.SessionID = 0 },
 			sessions, Skip,
 		},
 		{
-			"ends sessions", every(11, inSession, func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.SessionID = 0 }),
+			"closes sessions", every(11, inSession, func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.SessionID = 0 }),
 			sessions, Pass,
 		},
-		{"forgets sessions", every(11, inSession, forgotten), sessions, Pass},
-		{"forgets every session", every(1, inSession, forgotten), sessions, Inconclusive},
-		{"answers with one batch", short, []string{"P-02", "P-04", "P-05", "P-06", "P-07", "P-08", "P-09", "P-10", "P-11", "P-13", "P-14"}, Pass},
-		{"lists in another order", reversed, []string{"P-06", "P-07", "P-08", "P-09", "P-10"}, Pass},
-		{"keeps aborted batches to itself", filtering, []string{"P-02", "P-06", "P-07", "P-08", "P-10"}, Pass},
+		{"evicts sessions", every(11, inSession, forgotten), sessions, Pass},
+		{"evicts every session", every(1, inSession, forgotten), sessions, Inconclusive},
+		{"returns one batch", short, []string{"P-02", "P-04", "P-05", "P-06", "P-07", "P-08", "P-09", "P-10", "P-11", "P-13", "P-14"}, Pass},
+		{"reorders abortedTransactions", reversed, []string{"P-06", "P-07", "P-08", "P-09", "P-10"}, Pass},
+		{"filters aborted batches", filtering, []string{"P-02", "P-06", "P-07", "P-08", "P-10"}, Pass},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := kafkatest.Fake(t, kafkatest.Config{})
@@ -76,7 +75,7 @@ func TestWhatAnAnswerMayLookLikeIsNoFinding(t *testing.T) {
 	}
 }
 
-// throttled is what a broker answers that throttles the client: nothing.
+// throttled empties the response and sets a throttle time.
 func throttled(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	resp.ThrottleMillis = 3
 	if req.SessionEpoch >= 0 {
@@ -86,12 +85,13 @@ func throttled(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) { p.RecordBatches, p.AbortedTransactions = nil, nil })
 }
 
-// forgotten is what a broker answers that has thrown the session away.
+// forgotten fails the response with FETCH_SESSION_ID_NOT_FOUND.
 func forgotten(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	resp.ErrorCode, resp.SessionID, resp.Topics = kerr.FetchSessionIDNotFound.Code, 0, nil
 }
 
-// reversed keeps the order that the entries of one producer must have.
+// reversed sorts abortedTransactions by descending producer ID, preserving the
+// required order within each producer.
 func reversed(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
 		slices.SortStableFunc(p.AbortedTransactions, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
@@ -100,7 +100,8 @@ func reversed(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	})
 }
 
-// short ends an answer after its first batch, and lists what that needs.
+// short truncates the response to its first batch and trims abortedTransactions
+// to match.
 func short(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
 		batches, _, _ := model.Parse(p.RecordBatches)
@@ -114,7 +115,8 @@ func short(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	})
 }
 
-// filtering leaves out of an answer what its list says is aborted, and the list.
+// filtering removes aborted batches from the response and clears
+// abortedTransactions.
 func filtering(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	if req.IsolationLevel != model.ReadCommitted {
 		return
@@ -146,8 +148,7 @@ func eachPartition(resp *kmsg.FetchResponse, do func(*kmsg.FetchResponseTopicPar
 	}
 }
 
-// refusedFetch answers a Fetch that is meant with an error of the partition, in
-// place of batches.
+// refusedFetch fails matching Fetch requests with a partition-level error.
 func refusedFetch(code *kerr.Error, meant func(*kmsg.FetchRequest) bool) mutant.Fault {
 	return answering(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		if meant(req) {
@@ -158,7 +159,7 @@ func refusedFetch(code *kerr.Error, meant func(*kmsg.FetchRequest) bool) mutant.
 	}).damage()
 }
 
-// refusedWhole answers a Fetch that is meant with an error of the whole answer.
+// refusedWhole fails matching Fetch requests with a top-level error.
 func refusedWhole(code int16, meant func(*kmsg.FetchRequest) bool) mutant.Fault {
 	return answering(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		if meant(req) {
@@ -167,7 +168,7 @@ func refusedWhole(code int16, meant func(*kmsg.FetchRequest) bool) mutant.Fault 
 	}).damage()
 }
 
-// refusedList answers a version of ListOffsets with an error.
+// refusedList fails ListOffsets requests of the given version.
 func refusedList(code *kerr.Error, version int16) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 		if resp := c.Response.(*kmsg.ListOffsetsResponse); resp.Version == version {
@@ -180,7 +181,7 @@ func refusedList(code *kerr.Error, version int16) mutant.Fault {
 func inOldVersion(req *kmsg.FetchRequest) bool { return req.Version == 9 }
 
 func withLimitOfOne(req *kmsg.FetchRequest) bool {
-	return req.Topics[0].Partitions[0].PartitionMaxBytes == 1 && req.MaxWaitMillis > 1 // one that asks for bounds waits 1 ms
+	return req.Topics[0].Partitions[0].PartitionMaxBytes == 1 && req.MaxWaitMillis > 1 // end offset probes use a MaxWait of 1 ms
 }
 
 func insideFirstBatch(req *kmsg.FetchRequest) bool {
@@ -188,7 +189,7 @@ func insideFirstBatch(req *kmsg.FetchRequest) bool {
 	return 0 < offset && offset < 10
 }
 
-// first says whether a Fetch is the first that is meant.
+// first returns a predicate that accepts only the first matching request.
 func first(meant func(*kmsg.FetchRequest) bool) func(*kmsg.FetchRequest) bool {
 	seen := false
 	return func(req *kmsg.FetchRequest) bool {
@@ -200,9 +201,9 @@ func first(meant func(*kmsg.FetchRequest) bool) func(*kmsg.FetchRequest) bool {
 	}
 }
 
-// An error where others get data is an answer like any other, and a wrong one;
-// unless it passes, or says nothing of the cluster.
-func TestErrorsInPlaceOfData(t *testing.T) {
+// An error response to a valid request is a failure, unless the error is
+// transient or has a legitimate cause such as a missing ACL.
+func TestErrorResponsesToValidRequests(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
@@ -211,17 +212,17 @@ func TestErrorsInPlaceOfData(t *testing.T) {
 		want   Outcome
 		says   string
 	}{
-		{"small limits", refusedFetch(kerr.MessageTooLarge, withLimitOfOne), "P-13", Fail, "MESSAGE_TOO_LARGE"},
-		{"small limits, for a walk", refusedFetch(kerr.MessageTooLarge, withLimitOfOne), "P-09", Fail, "MESSAGE_TOO_LARGE"},
-		{"a version of Fetch", refusedFetch(kerr.UnknownServerError, inOldVersion), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
-		{"a version of Fetch, as a whole", refusedWhole(kerr.UnsupportedVersion.Code, inOldVersion), "P-06", Fail, "UNSUPPORTED_VERSION"},
-		{"a version of Fetch, without an error", refusedWhole(0, inOldVersion), "P-06", Fail, "an answer without the partition"},
-		{"a version of ListOffsets", refusedList(kerr.UnknownServerError, 4), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
+		{"small byte limit", refusedFetch(kerr.MessageTooLarge, withLimitOfOne), "P-13", Fail, "MESSAGE_TOO_LARGE"},
+		{"small byte limit during a log scan", refusedFetch(kerr.MessageTooLarge, withLimitOfOne), "P-09", Fail, "MESSAGE_TOO_LARGE"},
+		{"Fetch v9 partition error", refusedFetch(kerr.UnknownServerError, inOldVersion), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
+		{"Fetch v9 top-level error", refusedWhole(kerr.UnsupportedVersion.Code, inOldVersion), "P-06", Fail, "UNSUPPORTED_VERSION"},
+		{"Fetch v9 missing partition", refusedWhole(0, inOldVersion), "P-06", Fail, "an answer without the partition"},
+		{"ListOffsets v4 error", refusedList(kerr.UnknownServerError, 4), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
 		{"offsets inside a batch", refusedFetch(kerr.OffsetOutOfRange, insideFirstBatch), "P-04", Fail, "OFFSET_OUT_OF_RANGE"},
-		{"small limits, once", refusedFetch(kerr.MessageTooLarge, first(withLimitOfOne)), "P-13", Inconclusive, "MESSAGE_TOO_LARGE"},
-		{"a version of Fetch that cannot carry the codec", refusedFetch(kerr.UnsupportedCompressionType, inOldVersion), "P-06", Inconclusive, "UNSUPPORTED_COMPRESSION_TYPE"},
-		{"a version of Fetch for want of a right", refusedFetch(kerr.TopicAuthorizationFailed, inOldVersion), "P-06", Skip, ReasonNotAuthorized},
-		{"a version of Fetch, for a moment", refusedFetch(kerr.NotLeaderForPartition, first(inOldVersion)), "P-06", Pass, ""},
+		{"small byte limit rejected once", refusedFetch(kerr.MessageTooLarge, first(withLimitOfOne)), "P-13", Inconclusive, "MESSAGE_TOO_LARGE"},
+		{"Fetch v9 unsupported codec", refusedFetch(kerr.UnsupportedCompressionType, inOldVersion), "P-06", Inconclusive, "UNSUPPORTED_COMPRESSION_TYPE"},
+		{"Fetch v9 missing ACL", refusedFetch(kerr.TopicAuthorizationFailed, inOldVersion), "P-06", Skip, ReasonNotAuthorized},
+		{"Fetch v9 retriable error", refusedFetch(kerr.NotLeaderForPartition, first(inOldVersion)), "P-06", Pass, ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -236,8 +237,9 @@ func TestErrorsInPlaceOfData(t *testing.T) {
 	}
 }
 
-// A broker may answer with one batch at a time, and list what these need.
-func TestShortAnswersAreLegal(t *testing.T) {
+// A broker may return one batch per response and list only the aborted
+// transactions that start at or before it.
+func TestSingleBatchResponsesPass(t *testing.T) {
 	t.Parallel()
 	d := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		p := &c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0]

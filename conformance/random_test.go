@@ -16,8 +16,7 @@ import (
 
 var historySeed = flag.Uint64("histories.seed", 1, "`seed` of the random histories")
 
-// Random histories blame nobody on a correct cluster.
-func TestRandomHistoriesOnGoodClusters(t *testing.T) {
+func TestRandomHistoriesPass(t *testing.T) {
 	t.Parallel()
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		for _, id := range []string{"X-01", "X-02", "X-03"} {
@@ -35,8 +34,7 @@ func TestRandomHistoriesOnGoodClusters(t *testing.T) {
 	})
 }
 
-// Faults that come now and then are found, in one history.
-func TestRareFaultsAreFound(t *testing.T) {
+func TestOneHistoryDetectsIntermittentFaults(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {
@@ -53,9 +51,9 @@ func TestRareFaultsAreFound(t *testing.T) {
 	}
 }
 
-// A fault that does not depend on chance comes down to a transaction or two,
-// and the finding says with which seed to have it again.
-func TestPlansThatFailAreMadeSmaller(t *testing.T) {
+// A deterministic failure shrinks to a few transactions, and the finding
+// includes the seed that reproduces it.
+func TestFailingPlansAreShrunk(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {
@@ -76,8 +74,7 @@ func TestPlansThatFailAreMadeSmaller(t *testing.T) {
 	}
 }
 
-// A reader that is broken is blamed, and the cluster is not.
-func TestRandomHistoriesBlameBrokenReaders(t *testing.T) {
+func TestRandomHistoriesDetectConsumerBugs(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, f := range []flaw{leaks, loses, repeats, alters} {
@@ -94,8 +91,8 @@ func TestRandomHistoriesBlameBrokenReaders(t *testing.T) {
 	}
 }
 
-// Brokers that stand still, stop and are killed are no fault of the cluster.
-func TestRandomHistoriesWhileBrokersComeAndGo(t *testing.T) {
+// Pausing, stopping and killing brokers must not cause findings.
+func TestRandomHistoriesPassWithBrokerFaults(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
 	h := harnesstest.NewFakeHook(t, c)
@@ -106,6 +103,7 @@ func TestRandomHistoriesWhileBrokersComeAndGo(t *testing.T) {
 	r := report.Results[0]
 	t.Log(r.Duration, r.Facts)
 	require.Equal(t, Pass, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
-	// What it made may stay: the controller of a fake cluster does not come back.
+	// report.Left is not checked, because the fake cluster's controller does not
+	// recover and cleanup may fail.
 	h.RequireAllRunning(t)
 }

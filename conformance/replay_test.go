@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// saved is a report as it comes back from a file.
+// saved returns the report after a JSON round trip.
 func saved(t *testing.T, report *Report) *Report {
 	t.Helper()
 	text, err := json.Marshal(report)
@@ -25,15 +25,14 @@ func saved(t *testing.T, report *Report) *Report {
 	return out
 }
 
-// The damages that this test tries are those of the catalogue, and control
-// batches without a CRC: the others break the same invariants.
+// The replay test uses the core mutants and the one that zeroes control batch
+// CRCs. The other mutants violate the same invariants.
 const (
 	lastOfCatalogue = 48
 	crcOfZero       = 105
 )
 
-// Whatever an invariant finds is found again in what the report keeps of it.
-func TestFindingsOfInvariantsAreFoundAgain(t *testing.T) {
+func TestReplayReproducesInvariantViolations(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	found := map[string]bool{}
@@ -56,27 +55,26 @@ func TestFindingsOfInvariantsAreFoundAgain(t *testing.T) {
 					continue
 				}
 				found[f.Invariant] = true
-				require.Equal(t, f.Outcome, again.Outcome, "%s of %s: %s, now %s%s\n%s", f.Invariant, again.Result.ID, f.Observed, again.Observed, again.Reason, f.Exchanges)
+				require.Equal(t, f.Outcome, again.Outcome, "%s in %s: originally %s, on replay %s%s\n%s", f.Invariant, again.Result.ID, f.Observed, again.Observed, again.Reason, f.Exchanges)
 			}
 		})
 	}
 	for _, name := range []string{"U1", "U2b", "U3", "U4", "U5", "U7", "U9", "U10", "U12", "U13"} {
-		require.True(t, found[name], "no damage broke %s: %v", name, found)
+		require.True(t, found[name], "no mutant violated %s: %v", name, found)
 	}
 }
 
-// What the report does not have cannot be judged, and is no pass.
-func TestWhatWasNotKeptIsNotJudged(t *testing.T) {
+func TestReplaySkipsFindingsWithoutEvidence(t *testing.T) {
 	t.Parallel()
 	answer := Answer{Version: 12, Isolation: model.ReadCommitted, Body: packed([]byte("nonsense"))}
 	for name, f := range map[string]Finding{
-		"of the scenario's own":  {},
-		"without an answer":      {Invariant: "U5"},
-		"an answer too large":    {Invariant: "U5", Answers: []Answer{{}}},
-		"an unreadable answer":   {Invariant: "U5", Answers: []Answer{answer}},
-		"bytes that are no gzip": {Invariant: "U5", Answers: []Answer{{Body: []byte("nonsense")}}},
-		"without a log":          {Invariant: "U9"},
-		"an unknown invariant":   {Invariant: "U99", Answers: []Answer{evidenceOf(&model.FetchObservation{})}},
+		"scenario assertion": {},
+		"no response":        {Invariant: "U5"},
+		"oversized response": {Invariant: "U5", Answers: []Answer{{}}},
+		"malformed response": {Invariant: "U5", Answers: []Answer{answer}},
+		"invalid gzip":       {Invariant: "U5", Answers: []Answer{{Body: []byte("nonsense")}}},
+		"no log":             {Invariant: "U9"},
+		"unknown invariant":  {Invariant: "U99", Answers: []Answer{evidenceOf(&model.FetchObservation{})}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f.Subject, f.Outcome = OfCluster, Fail
@@ -91,8 +89,7 @@ func TestWhatWasNotKeptIsNotJudged(t *testing.T) {
 	require.Empty(t, (&Report{Results: []Result{{Findings: []Finding{about}}}}).Replay())
 }
 
-// A finding is gone where this version finds nothing wrong with the answer.
-func TestFindingsCanBeGone(t *testing.T) {
+func TestReplayClearsFindingIfResponseIsValid(t *testing.T) {
 	t.Parallel()
 	resp := kmsg.NewPtrFetchResponse()
 	resp.Version = 12
@@ -106,7 +103,7 @@ func TestFindingsCanBeGone(t *testing.T) {
 	for name, tt := range map[string]struct {
 		entries int
 		want    Outcome
-	}{"an entry twice": {3, Fail}, "each entry once": {2, Pass}} {
+	}{"duplicate entry": {3, Fail}, "unique entries": {2, Pass}} {
 		t.Run(name, func(t *testing.T) {
 			partition := partition
 			partition.AbortedTransactions = partition.AbortedTransactions[:tt.entries]

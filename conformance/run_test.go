@@ -16,13 +16,12 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// Why a cluster cannot be judged at all is told apart.
-func TestClustersThatCannotBeJudged(t *testing.T) {
+func TestRunStartupErrors(t *testing.T) {
 	run := func(ctx context.Context, addrs ...string) error {
 		_, err := Run(ctx, Config{Options: []kgo.Opt{kgo.SeedBrokers(addrs...)}, RunID: harnesstest.RunID(t)})
 		return err
 	}
-	t.Run("nobody there", func(t *testing.T) {
+	t.Run("unreachable", func(t *testing.T) {
 		require.True(t, IsUnreachable(run(t.Context(), "127.0.0.1:1")))
 	})
 	t.Run("interrupted", func(t *testing.T) {
@@ -41,17 +40,17 @@ func TestClustersThatCannotBeJudged(t *testing.T) {
 		require.ErrorContains(t, err, "cannot be judged: it has no EndTxn v0")
 		require.False(t, IsUnreachable(err))
 	})
-	t.Run("a run ID that is none", func(t *testing.T) {
+	t.Run("invalid run ID", func(t *testing.T) {
 		_, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers("127.0.0.1:1")}, RunID: "X"})
 		require.ErrorContains(t, err, "run ID")
 	})
-	t.Run("a scenario that is none", func(t *testing.T) {
+	t.Run("unknown scenario", func(t *testing.T) {
 		_, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers("127.0.0.1:1")}, RunID: harnesstest.RunID(t), Select: []string{"Q-1"}})
 		require.ErrorContains(t, err, `"Q-1" is neither a scenario nor a family`)
 	})
 }
 
-func TestReportsSayWhatTheyWereMadeUnder(t *testing.T) {
+func TestReportRecordsConditions(t *testing.T) {
 	t.Parallel()
 	config := map[string]string{"retention.ms": "-1"}
 	report := runScenario(t, kafkatest.Fake(t, kafkatest.Config{}).Addrs(), func(c *Config) {
@@ -63,9 +62,9 @@ func TestReportsSayWhatTheyWereMadeUnder(t *testing.T) {
 	require.Equal(t, Conditions{Slow: 1, Parallel: DefaultParallel}, report.Under)
 }
 
-// A run on a cluster that goes away decides nothing more, ends, and passes
-// nothing that it did not see.
-func TestRunEndsWhenItsClusterDies(t *testing.T) {
+// Scenarios that start after the cluster shuts down must be inconclusive or
+// skipped.
+func TestRunEndsAfterClusterShutdown(t *testing.T) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
 	require.NoError(t, err)
 	defer cluster.Close()
@@ -89,8 +88,7 @@ func TestRunEndsWhenItsClusterDies(t *testing.T) {
 	require.False(t, report.Judge(Terms{}).Judged())
 }
 
-// A cluster that answers garbage, or never, is an error and no report.
-func TestBrokersThatSpeakNoKafkaAreNotJudged(t *testing.T) {
+func TestRunFailsOnNonKafkaServer(t *testing.T) {
 	for name, answer := range map[string]string{"garbage": "HTTP/1.1 400 Bad Request\r\n\r\n", "silence": ""} {
 		t.Run(name, func(t *testing.T) {
 			listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -117,9 +115,9 @@ func TestBrokersThatSpeakNoKafkaAreNotJudged(t *testing.T) {
 	}
 }
 
-// What a cluster does not have is named; what the run does not have, its code
-// says.
-func TestNeedsAreNamed(t *testing.T) {
+// Detail is set for a missing cluster prerequisite. For a missing Config
+// setting, the reason code is enough.
+func TestSkipDetailNamesPrerequisite(t *testing.T) {
 	report, err := Run(t.Context(), Config{Options: newFake(t), RunID: NewRunID(), Select: []string{"R-04", "R-02"}, AllowAdmin: true})
 	require.NoError(t, err)
 	for _, r := range report.Results {
@@ -133,21 +131,21 @@ func TestNeedsAreNamed(t *testing.T) {
 	}
 }
 
-// Where no request makes topics they are made by asking for them, if the
-// cluster does that; what cannot be removed is told.
-func TestTopicsThatAreMadeByAskingForThem(t *testing.T) {
+// Without CreateTopics and DeleteTopics, the run relies on topic auto-creation
+// and reports the topics as leftovers.
+func TestTopicAutoCreationFallback(t *testing.T) {
 	t.Parallel()
 	damage := harnesstest.WithoutAPIs(kmsg.CreateTopics, kmsg.DeleteTopics)
-	t.Run("made", func(t *testing.T) {
+	t.Run("enabled", func(t *testing.T) {
 		c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.AllowAutoTopicCreation(), kfake.DefaultNumPartitions(3)}})
 		report := runThrough(t, c, damage, "A-01", "M-02")
 		require.Equal(t, Pass, Find("A-01").in(report).Outcome, Find("A-01").in(report).Reason)
 		require.NotEmpty(t, report.Left)
-		few := Find("M-02").in(report) // wants 12 partitions
+		few := Find("M-02").in(report) // needs 12 partitions
 		require.Equal(t, Skip, few.Outcome)
 		require.Equal(t, ReasonAbsent, few.Reason)
 	})
-	t.Run("not made", func(t *testing.T) {
+	t.Run("disabled", func(t *testing.T) {
 		r, _ := runWithFault(t, damage, shortTimeouts, "A-01")
 		require.Equal(t, Skip, r.Outcome)
 		require.Equal(t, ReasonAbsent, r.Reason)

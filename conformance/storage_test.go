@@ -10,8 +10,9 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// Scenarios that wait for a cleaner are in no profile that other tests run.
-func TestCompactedLogsAreRightOnGoodClusters(t *testing.T) {
+// These scenarios wait for the log cleaner, so the profiles that other tests run
+// exclude them.
+func TestCompactionScenariosPass(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Real(t, kafkatest.Config{})
 	report, err := Run(t.Context(), Config{
@@ -25,8 +26,7 @@ func TestCompactedLogsAreRightOnGoodClusters(t *testing.T) {
 	}
 }
 
-// What a checker cannot judge it lists, and never runs.
-func TestScenariosThatAreNotBuiltAreListed(t *testing.T) {
+func TestUnimplementedScenariosAreSkipped(t *testing.T) {
 	t.Parallel()
 	outline, err := Outline(Config{Select: []string{"S-08", "X-05"}})
 	require.NoError(t, err)

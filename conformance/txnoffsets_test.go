@@ -15,27 +15,25 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// firstOffset is the first one of the groups of O-09.
+// firstOffset is the first offset that O-09 commits for each group.
 const firstOffset int64 = 7
 
-// What kfake does otherwise than Kafka, and nothing else.
-func TestOffsetsInTransactionsOnAFakeCluster(t *testing.T) {
+// Only kfake's known deviations from Kafka may cause warnings.
+func TestTxnOffsetScenariosOnFakeCluster(t *testing.T) {
 	t.Parallel()
 	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), mutant.Fault{}, "O").Results {
 		want := Pass
 		switch r.ID {
-		case "O-03": // no such group, while its first offset is pending
+		case "O-03": // kfake reports an unknown group while its first offset is pending
 			want = Warn
-		case "O-04": // one pending offset makes all of the group unstable
+		case "O-04": // in kfake, one pending offset makes all the group's offsets unstable
 			want = Warn
 		}
 		require.Equal(t, want, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 	}
 }
 
-// A checker that passes a cluster which loses the offsets of transactions is
-// worth nothing to loops that rest on them.
-func TestLostOffsetsAreNoticed(t *testing.T) {
+func TestLostTxnOffsetsAreDetected(t *testing.T) {
 	t.Parallel()
 	for _, m := range mutant.All() {
 		if m.Number != 219 && m.Number != 220 {
@@ -47,8 +45,9 @@ func TestLostOffsetsAreNoticed(t *testing.T) {
 	}
 }
 
-// applyingUnseen is DelayedOffsetCommits by a cluster that does not say so: it gives
-// what it had before, in O-09 nothing or the offset of the transaction before.
+// applyingUnseen is like harnesstest.DelayedOffsetCommits, but returns the
+// previous offset instead of an error. In O-09 that is the previous
+// transaction's offset, or none.
 func applyingUnseen(by time.Duration) mutant.Fault {
 	return harnesstest.EditOffsetsAfterEndTxn(by, func(_ bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
 		if p.Offset--; p.Offset < firstOffset {
@@ -57,7 +56,8 @@ func applyingUnseen(by time.Duration) mutant.Fault {
 	})
 }
 
-// failingNow and then answers a request about offsets with an error that passes.
+// failingNow fails every third AddOffsetsToTxn or OffsetFetch request with a
+// retriable error.
 func failingNow(code *kerr.Error) mutant.Fault {
 	n := 0
 	return mutant.Fault{
@@ -84,7 +84,8 @@ func failingNow(code *kerr.Error) mutant.Fault {
 	}
 }
 
-// oldOffsetFetch is a cluster that cannot be asked for stable offsets only.
+// oldOffsetFetch advertises only the OffsetFetch versions that lack
+// RequireStable.
 func oldOffsetFetch() mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.ApiVersions}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.ApiVersionsResponse)
@@ -96,21 +97,20 @@ func oldOffsetFetch() mutant.Fault {
 	}}
 }
 
-// What a right cluster may do, if not all of them do it.
-func TestOffsetsThatTakeTheirTimeAreRight(t *testing.T) {
+func TestLegalOffsetCommitVariationsPass(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name      string
 		damage    mutant.Fault
 		scenarios []string
 	}{
-		{"late, in a loop", harnesstest.DelayedOffsetCommits(20 * time.Millisecond), []string{"O-08"}},
-		{"late", harnesstest.DelayedOffsetCommits(200 * time.Millisecond), []string{"O-02", "O-06", "O-09"}},
-		{"late, and not said so", applyingUnseen(200 * time.Millisecond), []string{"O-09"}},
-		{"moving", failingNow(kerr.NotCoordinator), []string{"O-01", "O-02", "O-06", "O-07", "O-09"}},
-		{"busy", failingNow(kerr.CoordinatorLoadInProgress), []string{"O-01", "O-02", "O-09"}},
+		{"delayed commits in a loop", harnesstest.DelayedOffsetCommits(20 * time.Millisecond), []string{"O-08"}},
+		{"delayed commits", harnesstest.DelayedOffsetCommits(200 * time.Millisecond), []string{"O-02", "O-06", "O-09"}},
+		{"stale offsets without an error", applyingUnseen(200 * time.Millisecond), []string{"O-09"}},
+		{"coordinator moves", failingNow(kerr.NotCoordinator), []string{"O-01", "O-02", "O-06", "O-07", "O-09"}},
+		{"coordinator loading", failingNow(kerr.CoordinatorLoadInProgress), []string{"O-01", "O-02", "O-09"}},
 		{"slow", slow(20*time.Millisecond, kmsg.OffsetFetch, kmsg.TxnOffsetCommit), []string{"O-01", "O-02", "O-05", "O-07", "O-09"}},
-		{"old", oldOffsetFetch(), []string{"O-01", "O-02", "O-09"}},
+		{"no RequireStable", oldOffsetFetch(), []string{"O-01", "O-02", "O-09"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -121,7 +121,7 @@ func TestOffsetsThatTakeTheirTimeAreRight(t *testing.T) {
 	}
 }
 
-func TestWhatNeedsStableOffsetsIsSkippedWithoutThem(t *testing.T) {
+func TestScenariosSkippedWithoutRequireStable(t *testing.T) {
 	t.Parallel()
 	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), oldOffsetFetch(), "O-03", "O-04", "O-05", "O-06", "O-08").Results {
 		require.Equal(t, Skip, r.Outcome, r.ID)

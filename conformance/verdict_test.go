@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// finding is one about a subject.
+// finding returns a slice that holds a single finding.
 func finding(subject Subject, outcome Outcome) []Finding {
 	return []Finding{{Subject: subject, Outcome: outcome, Offset: -1}}
 }
@@ -23,91 +23,91 @@ func TestVerdictFollowsFromResults(t *testing.T) {
 	}{
 		{name: "pass", result: Result{ID: "L-01", Class: Must, Outcome: Pass}, judged: true},
 		{
-			name:   "failure of the cluster",
+			name:   "cluster failure",
 			result: Result{ID: "L-01", Class: Must, Outcome: Fail, Findings: finding(OfCluster, Fail)},
 			want:   Verdict{Failed: []string{"L-01"}}, findings: true, judged: true,
 		},
 		{
-			name:   "an invariant's failure in a scenario that only should",
+			name:   "invariant violation in a SHOULD scenario",
 			result: Result{ID: "P-03", Class: Should, Outcome: Fail, Findings: finding(OfCluster, Fail)},
 			want:   Verdict{Failed: []string{"P-03"}}, findings: true, judged: true,
 		},
-		{name: "failure of a client", result: Result{ID: "C-01", Class: Must, Outcome: Fail, Findings: finding(OfClient("kgo"), Fail)}, judged: true},
+		{name: "client failure", result: Result{ID: "C-01", Class: Must, Outcome: Fail, Findings: finding(OfClient("kgo"), Fail)}, judged: true},
 		{
-			name:   "failure of the checker",
+			name:   "checker failure",
 			result: Result{ID: "L-01", Class: Must, Outcome: Inconclusive, Findings: finding(OfChecker, Warn)},
 			want:   Verdict{Undecided: []string{"L-01"}},
 		},
 		{name: "warning", result: Result{ID: "P-03", Class: Should, Outcome: Warn, Findings: finding(OfCluster, Warn)}, judged: true},
 		{
-			name:   "warning, strictly",
+			name:   "warning in strict mode",
 			result: Result{ID: "P-03", Class: Should, Outcome: Warn, Findings: finding(OfCluster, Warn)},
 			terms:  Terms{Strict: true}, want: Verdict{Failed: []string{"P-03"}}, findings: true, judged: true,
 		},
 		{
-			name:   "flaky, strictly",
+			name:   "flaky in strict mode",
 			result: Result{ID: "L-04", Class: Live, Outcome: Warn, Reason: "flaky", Flaky: true},
 			terms:  Terms{Strict: true}, want: Verdict{Failed: []string{"L-04"}}, findings: true, judged: true,
 		},
 		{
-			name:   "warning about a client, strictly",
+			name:   "client warning in strict mode",
 			result: Result{ID: "C-04", Class: Should, Outcome: Warn, Findings: finding(OfClient("kgo"), Warn)},
 			terms:  Terms{Strict: true}, judged: true,
 		},
 		{
-			name:   "required, not decided",
+			name:   "MUST scenario inconclusive",
 			result: Result{ID: "L-01", Class: Must, Outcome: Inconclusive},
 			want:   Verdict{Undecided: []string{"L-01"}},
 		},
-		{name: "not required, not decided", result: Result{ID: "P-03", Class: Should, Outcome: Inconclusive}, judged: true},
+		{name: "SHOULD scenario inconclusive", result: Result{ID: "P-03", Class: Should, Outcome: Inconclusive}, judged: true},
 		{
-			name:   "a failure beside what was not decided",
-			result: Result{ID: "L-01", Class: Must, Outcome: Fail, Reason: "a step did not work", Findings: finding(OfCluster, Fail)},
+			name:   "failure in an incomplete scenario",
+			result: Result{ID: "L-01", Class: Must, Outcome: Fail, Reason: "a step failed", Findings: finding(OfCluster, Fail)},
 			want:   Verdict{Failed: []string{"L-01"}}, findings: true, judged: true,
 		},
-		{name: "the cluster has no such thing", result: Result{ID: "V-04", Class: Must, Outcome: Skip, Reason: ReasonNoLevel}, judged: true},
+		{name: "unsupported feature", result: Result{ID: "V-04", Class: Must, Outcome: Skip, Reason: ReasonNoLevel}, judged: true},
 		{
-			name:   "a right is missing",
+			name:   "missing ACL",
 			result: Result{ID: "L-01", Class: Must, Outcome: Skip, Reason: ReasonNotAuthorized},
 			want:   Verdict{Undecided: []string{"L-01"}},
 		},
 		{
-			name:   "out of time",
+			name:   "MaxTime exceeded",
 			result: Result{ID: "L-01", Class: Must, Outcome: Skip, Reason: ReasonMaxTime},
 			want:   Verdict{Undecided: []string{"L-01"}},
 		},
 		{
-			name:   "asked for, and skipped",
+			name:   "required ID skipped",
 			result: Result{ID: "P-03", Class: Should, Outcome: Skip, Reason: ReasonAbsent},
 			terms:  Terms{Require: []string{"p-03"}}, want: Verdict{Undecided: []string{"P-03"}},
 		},
 		{
-			name:   "its family is asked for",
+			name:   "required family inconclusive",
 			result: Result{ID: "P-03", Class: Info, Outcome: Inconclusive},
 			terms:  Terms{Require: []string{"P"}}, want: Verdict{Undecided: []string{"P-03"}},
 		},
 		{
-			name:   "known to fail, and fails",
+			name:   "known failure fails",
 			result: Result{ID: "L-01", Class: Must, Outcome: Fail, Findings: finding(OfCluster, Fail)},
 			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}}, want: Verdict{Expected: []string{"L-01"}}, judged: true,
 		},
 		{
-			name:   "known to fail, and cannot be decided",
+			name:   "known failure is inconclusive",
 			result: Result{ID: "L-01", Class: Must, Outcome: Inconclusive},
 			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}}, want: Verdict{Expected: []string{"L-01"}}, judged: true,
 		},
 		{
-			name:   "known to fail, and passes",
+			name:   "known failure passes",
 			result: Result{ID: "L-01", Class: Must, Outcome: Pass},
 			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}}, want: Verdict{Passed: []string{"L-01"}}, findings: true, judged: true,
 		},
 		{
-			name:   "known to fail, and passes now and then",
+			name:   "known failure in MayPass passes",
 			result: Result{ID: "L-01", Class: Must, Outcome: Pass},
 			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}, MayPass: []string{"L-01"}}, judged: true,
 		},
 		{
-			name:   "known to fail, and not part of the run",
+			name:   "known failure not selected",
 			result: Result{ID: "L-01", Class: Must, Outcome: Pass},
 			terms:  Terms{KnownFailing: map[string]string{"L-02": ""}}, judged: true,
 		},
@@ -125,9 +125,9 @@ func TestVerdictFollowsFromResults(t *testing.T) {
 	}
 }
 
-// What the cluster does not have excuses scenarios, but not all of those that
-// weigh: facts alone are no pass. Who asks for facts gets them.
-func TestFactsAloneAreNoPass(t *testing.T) {
+// If every MUST and LIVE scenario is skipped, INFO results do not make the run
+// conclusive. A run that selects only INFO scenarios is conclusive.
+func TestInfoResultsDoNotReplaceRequiredResults(t *testing.T) {
 	fact, absent := Result{ID: "P-01", Class: Info, Outcome: Pass}, Result{ID: "V-04", Class: Must, Outcome: Skip, Reason: ReasonNoLevel}
 	require.True(t, (&Report{Results: []Result{fact}}).Judge(Terms{}).Judged())
 	verdict := (&Report{Results: []Result{fact, absent}}).Judge(Terms{})
@@ -138,8 +138,7 @@ func TestFactsAloneAreNoPass(t *testing.T) {
 	require.True(t, (&Report{Results: []Result{fact, absent, in}}).Judge(Terms{}).Judged())
 }
 
-// A run that decided nothing says nothing, whatever was known before.
-func TestNothingDecidedIsNoPass(t *testing.T) {
+func TestVerdictNeedsAConclusiveResult(t *testing.T) {
 	report := &Report{Results: []Result{
 		{ID: "R-04", Class: Must, Outcome: Skip, Reason: ReasonNoHook},
 		{ID: "L-01", Class: Must, Outcome: Inconclusive},
