@@ -13,9 +13,9 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// fromStorage wraps a fault to simulate slow storage. A read_committed Fetch
+// slowStorage wraps a fault to simulate slow storage. A read_committed Fetch
 // whose MaxWait is less than wait returns the log's offsets but no records.
-func fromStorage(wait time.Duration, other mutant.Fault) mutant.Fault {
+func slowStorage(wait time.Duration, other mutant.Fault) mutant.Fault {
 	short := func(c *mutant.Call) bool {
 		req, ok := c.Request.(*kmsg.FetchRequest)
 		return ok && req.IsolationLevel == model.ReadCommitted && time.Duration(req.MaxWaitMillis)*time.Millisecond < wait
@@ -40,9 +40,9 @@ func fromStorage(wait time.Duration, other mutant.Fault) mutant.Fault {
 	}
 }
 
-// listing holds the scenarios that need non-empty responses to check
+// abortedTxnScenarios holds the scenarios that need non-empty responses to check
 // abortedTransactions.
-var listing = []string{"A-01", "A-02", "A-03", "A-04", "A-05", "A-06", "F-01", "L-01", "L-10"}
+var abortedTxnScenarios = []string{"A-01", "A-02", "A-03", "A-04", "A-05", "A-06", "F-01", "L-01", "L-10"}
 
 // Scenarios must check abortedTransactions even if fetches with a short MaxWait
 // return no records.
@@ -59,8 +59,8 @@ func TestAbortedTxnFaultsDetectedWithSlowStorage(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			damage := fromStorage(harness.LongMaxWait, damageOf(t, test.number))
-			for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), damage, test.ids...).Results {
+			fault := slowStorage(harness.LongMaxWait, mutantFault(t, test.number))
+			for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), fault, test.ids...).Results {
 				require.True(t, killed(r), "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
 			}
 		})
@@ -69,14 +69,14 @@ func TestAbortedTxnFaultsDetectedWithSlowStorage(t *testing.T) {
 
 func TestSlowStoragePasses(t *testing.T) {
 	t.Parallel()
-	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(harness.LongMaxWait, mutant.Fault{}), listing...).Results {
+	for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), slowStorage(harness.LongMaxWait, mutant.Fault{}), abortedTxnScenarios...).Results {
 		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 	}
 }
 
 func TestOnlyEmptyResponsesIsInconclusive(t *testing.T) {
 	t.Parallel()
-	report := runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), fromStorage(time.Hour, mutant.Fault{}), Config{Select: []string{"A-05"}, Slow: 0.3})
+	report := runProxiedConfig(t, kafkatest.Fake(t, kafkatest.Config{}), slowStorage(time.Hour, mutant.Fault{}), Config{Select: []string{"A-05"}, Slow: 0.3})
 	require.Equal(t, Inconclusive, report.Results[0].Outcome, formatFindings(report.Results[0]))
 }
 
@@ -87,14 +87,14 @@ func TestInvertedTxnOutcomeFails(t *testing.T) {
 	for _, id := range []string{"A-01", "A-03", "A-04", "A-10", "A-02"} {
 		t.Run(id, func(t *testing.T) {
 			t.Parallel()
-			r, _ := runWithFault(t, turnedEnds(), func(c *Config) { c.assertionsOnly = true }, id)
+			r, _ := runWithFault(t, invertEndTxn(), func(c *Config) { c.assertionsOnly = true }, id)
 			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 		})
 	}
 }
 
-// turnedEnds swaps commit and abort in every EndTxn request.
-func turnedEnds() mutant.Fault {
+// invertEndTxn swaps commit and abort in every EndTxn request.
+func invertEndTxn() mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) {
 		req := c.Request.(*kmsg.EndTxnRequest)
 		req.Commit = !req.Commit

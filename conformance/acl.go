@@ -14,9 +14,9 @@ type Right struct {
 	Operation string `json:"operation"`
 }
 
-// alternatives maps an ACL to another operation that newer brokers also accept.
+// alternativeOperations maps an ACL to another operation that newer brokers also accept.
 // Since Kafka 3.8, Alter authorizes WriteTxnMarkers (KIP-1037).
-var alternatives = map[Right]string{{harness.ResourceCluster, "ClusterAction"}: "Alter"}
+var alternativeOperations = map[Right]string{{harness.ResourceCluster, "ClusterAction"}: "Alter"}
 
 // RightNeeded is an ACL that a run needs, with the scenarios that depend on it.
 type RightNeeded struct {
@@ -37,7 +37,7 @@ func (e *Examination) Rights() []RightNeeded {
 		i := slices.IndexFunc(out, func(n RightNeeded) bool { return n.Right == r })
 		if i < 0 {
 			i = len(out)
-			out = append(out, RightNeeded{Right: r, Or: alternatives[r], Without: []string{}})
+			out = append(out, RightNeeded{Right: r, Or: alternativeOperations[r], Without: []string{}})
 		}
 		if id != "" && !slices.Contains(out[i].Without, id) {
 			out[i].Without = append(out[i].Without, id)

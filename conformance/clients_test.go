@@ -13,23 +13,23 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// judgeReader runs scenarios with a fake consumer that has the given bug.
-func judgeReader(t *testing.T, c *kafkatest.Cluster, f flaw, scenarios ...string) []Result {
+// runWithConsumer runs scenarios with a fake consumer that has the given bug.
+func runWithConsumer(t *testing.T, c *kafkatest.Cluster, f consumerBug, scenarios ...string) []Result {
 	t.Helper()
 	report, err := Run(t.Context(), Config{
 		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: scenarios,
-		Clients: []Client{&fakeReader{seeds: c.Addrs(), flaw: f}}, Slow: patienceWith(f),
+		Clients: []Client{&fakeConsumer{seeds: c.Addrs(), bug: f}}, Slow: timeoutScaleFor(f),
 	})
 	require.NoError(t, err)
 	require.Empty(t, report.Left)
 	return report.Results
 }
 
-// patienceWith returns a small timeout scale for bugs that make scenarios wait
+// timeoutScaleFor returns a small timeout scale for bugs that make scenarios wait
 // for a timeout.
-func patienceWith(f flaw) float64 {
+func timeoutScaleFor(f consumerBug) float64 {
 	switch f {
-	case stops, misleads, crashes:
+	case stopsAtMarker, wrongEndOffset, failsAtMarker:
 		return 0.1
 	default:
 		return 3 // a busy machine starts brokers slowly
@@ -39,7 +39,7 @@ func patienceWith(f flaw) float64 {
 // TestStandardProfilePassesThroughProxy covers this on real brokers.
 func TestCorrectConsumerPasses(t *testing.T) {
 	t.Parallel()
-	results := judgeReader(t, kafkatest.Fake(t, kafkatest.Config{}), "", "C")
+	results := runWithConsumer(t, kafkatest.Fake(t, kafkatest.Config{}), "", "C")
 	for _, r := range results {
 		t.Log(r.ID, r.Outcome, r.Duration.Round(time.Millisecond), r.Reason, r.Facts)
 	}
@@ -52,24 +52,24 @@ func TestConsumerBugsAreAttributedToConsumer(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, test := range []struct {
-		flaw      flaw
+		bug       consumerBug
 		scenarios []string
 		outcome   Outcome
 	}{
-		{leaks, []string{"C-01", "C-03", "C-05", "C-06"}, Fail},
-		{loses, []string{"C-01", "C-02", "C-03", "C-06"}, Fail},
-		{repeats, []string{"C-01", "C-02", "C-03", "C-05", "C-06"}, Fail},
-		{circles, []string{"C-01", "C-02", "C-05"}, Fail},
-		{alters, []string{"C-01", "C-02", "C-03"}, Fail},
-		{crashes, []string{"C-05"}, Fail},
-		{panics, []string{"C-02", "C-05"}, Fail},
-		{stops, []string{"C-05", "C-06"}, Fail},
-		{misleads, []string{"C-04"}, Warn},
-		{accuses, []string{"C-06", "C-08"}, Fail},
+		{leaksAborted, []string{"C-01", "C-03", "C-05", "C-06"}, Fail},
+		{losesRecord, []string{"C-01", "C-02", "C-03", "C-06"}, Fail},
+		{duplicatesRecord, []string{"C-01", "C-02", "C-03", "C-05", "C-06"}, Fail},
+		{rewindsAtEnd, []string{"C-01", "C-02", "C-05"}, Fail},
+		{altersValue, []string{"C-01", "C-02", "C-03"}, Fail},
+		{failsAtMarker, []string{"C-05"}, Fail},
+		{panicsAtMarker, []string{"C-02", "C-05"}, Fail},
+		{stopsAtMarker, []string{"C-05", "C-06"}, Fail},
+		{wrongEndOffset, []string{"C-04"}, Warn},
+		{falseAnomalies, []string{"C-06", "C-08"}, Fail},
 	} {
-		t.Run(string(test.flaw), func(t *testing.T) {
+		t.Run(string(test.bug), func(t *testing.T) {
 			t.Parallel()
-			for _, r := range judgeReader(t, c, test.flaw, test.scenarios...) {
+			for _, r := range runWithConsumer(t, c, test.bug, test.scenarios...) {
 				require.Equal(t, test.outcome, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 				require.True(t, r.Of("client fake", test.outcome), "%s\n%s", r.ID, formatFindings(r))
 				for _, f := range r.Findings {
@@ -84,10 +84,10 @@ func TestConsumerBugsAreAttributedToConsumer(t *testing.T) {
 // requirement instead of the scenario's.
 func TestCompareConsumersOutsideFamilyC(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	for _, f := range []flaw{"", leaks} {
+	for _, f := range []consumerBug{"", leaksAborted} {
 		r, err := connect(t.Context(), Config{
 			Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t),
-			Clients: []Client{&fakeReader{seeds: c.Addrs(), flaw: f}},
+			Clients: []Client{&fakeConsumer{seeds: c.Addrs(), bug: f}},
 		}.withDefaults())
 		require.NoError(t, err)
 		defer r.Close()
@@ -113,7 +113,7 @@ func TestCompareConsumersOutsideFamilyC(t *testing.T) {
 }
 
 func TestConsumerOpenFailureIsInconclusive(t *testing.T) {
-	for _, r := range judgeReader(t, kafkatest.Fake(t, kafkatest.Config{}), absent, "C-01", "C-03", "C-06") {
+	for _, r := range runWithConsumer(t, kafkatest.Fake(t, kafkatest.Config{}), failsToOpen, "C-01", "C-03", "C-06") {
 		require.Equal(t, Inconclusive, r.Outcome, r.ID)
 		require.Contains(t, r.Reason, "client fake cannot be opened: no such client", r.ID)
 		require.Empty(t, r.Findings, r.ID)

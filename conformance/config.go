@@ -68,7 +68,7 @@ type Event struct {
 	Result   *Result // nil when the scenario starts
 }
 
-var runIDs = regexp.MustCompile(`^[a-z0-9]{8,32}$`)
+var runIDPattern = regexp.MustCompile(`^[a-z0-9]{8,32}$`)
 
 func (c Config) withDefaults() Config {
 	if c.Profile == "" {
@@ -87,17 +87,17 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) validate() error {
-	if !runIDs.MatchString(c.RunID) {
+	if !runIDPattern.MatchString(c.RunID) {
 		return fmt.Errorf("run ID %q: want 8 to 32 lower-case letters and digits", c.RunID)
 	}
 	if len(c.Options) == 0 {
 		return errors.New("no connection options: set Config.Options")
 	}
-	return c.validateChoice()
+	return c.validateSelectors()
 }
 
-// validateChoice checks that Select and Require name known scenarios or families.
-func (c Config) validateChoice() error {
+// validateSelectors checks that Select and Require name known scenarios or families.
+func (c Config) validateSelectors() error {
 	for _, selectors := range [][]string{c.Select, c.Require} {
 		for _, s := range selectors {
 			if !knownSelector(s) {

@@ -44,7 +44,7 @@ func newResult(r harness.Result) Result {
 		Reason: r.Reason, Detail: r.Detail, Cause: r.Cause, Duration: r.Duration,
 		Levels: r.TxnVersions, Facts: r.Notes, Flaky: r.Flaky, Throttled: r.Throttled, Seed: r.Seed,
 		Made: (*Footprint)(r.Footprint), Judged: r.InvariantChecks,
-		Findings: convertAll(r.Findings, newFinding), Logs: convertAll(r.Logs, evidenceLog),
+		Findings: convertAll(r.Findings, newFinding), Logs: convertAll(r.Logs, encodeLog),
 	}
 }
 
@@ -53,7 +53,7 @@ func newFinding(f harness.Finding) Finding {
 		Subject: Subject(f.Subject), Outcome: Outcome(f.Outcome), Invariant: f.Invariant, Level: f.TxnVersion,
 		Requirement: f.Requirement, Consequence: f.Consequence, Expected: f.Expected, Observed: f.Observed,
 		Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Repeated: f.Repeated,
-		Log: f.Log, Exchanges: f.Exchanges, Bytes: f.Bytes, Answers: convertAll(f.Fetches, evidenceOf),
+		Log: f.Log, Exchanges: f.Exchanges, Bytes: f.Bytes, Answers: convertAll(f.Fetches, encodeResponse),
 	}
 	if f.Ends != nil {
 		out.Ends = &ListedEnds{Uncommitted: f.Ends.LatestUncommitted, Committed: f.Ends.LatestCommitted}

@@ -94,7 +94,7 @@ type stubSeeker struct {
 func (s *stubSeeker) SeekTo(offset int64) { s.offset = offset }
 
 func TestAdaptersPreserveOptionalInterfaces(t *testing.T) {
-	require.Implements(t, (*harness.Replayer)(nil), adaptClient(&fakeReader{}))
+	require.Implements(t, (*harness.Replayer)(nil), adaptClient(&fakeConsumer{}))
 	require.NotImplements(t, (*harness.Replayer)(nil), adaptClient(stubClient{}))
 
 	session, err := adaptClient(stubClient{session: &fakeSession{}}).Open(t.Context(), harness.Assignment{})

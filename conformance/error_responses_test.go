@@ -13,8 +13,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// refusing sets an error code in every response of the given API.
-func refusing(key kmsg.Key, code int16) mutant.Fault {
+// failAPI sets an error code in every response of the given API.
+func failAPI(key kmsg.Key, code int16) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{key}, Response: func(c *mutant.Call) {
 		switch resp := c.Response.(type) {
 		case *kmsg.InitProducerIDResponse:
@@ -52,7 +52,7 @@ func TestRejectedAdvertisedAPIIsInconclusive(t *testing.T) {
 		for _, code := range []*kerr.Error{kerr.UnsupportedVersion, kerr.PolicyViolation, kerr.InvalidConfig} {
 			t.Run(key.Name()+" "+code.Message, func(t *testing.T) {
 				t.Parallel()
-				r, report := runWithFault(t, refusing(key, code.Code), shortTimeouts, "A-01")
+				r, report := runWithFault(t, failAPI(key, code.Code), shortTimeouts, "A-01")
 				require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 				require.Contains(t, r.Reason, code.Message)
 				verdict := report.Judge(Terms{})
@@ -67,7 +67,7 @@ func TestRejectedAdvertisedAPIIsInconclusive(t *testing.T) {
 // commits nor fencing.
 func TestUnacknowledgedCommitsAreInconclusive(t *testing.T) {
 	t.Parallel()
-	unknown := refusing(kmsg.EndTxn, kerr.UnknownServerError.Code)
+	unknown := failAPI(kmsg.EndTxn, kerr.UnknownServerError.Code)
 	r, _ := runWithFault(t, unknown, func(c *Config) { c.Slow = 0.03 }, "F-04")
 	require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 	require.Contains(t, r.Reason, "commits were acknowledged, the last was answered with UNKNOWN_SERVER_ERROR")
@@ -102,7 +102,7 @@ func TestTopicAuthorizationFailureSkipsScenario(t *testing.T) {
 					}
 				}
 			}}
-			r := runThrough(t, c, gzip, "P-10").Results[0]
+			r := runProxied(t, c, gzip, "P-10").Results[0]
 			if name == ReasonRefused {
 				require.Equal(t, Pass, r.Outcome, r.Reason)
 				require.Contains(t, r.Facts, "compression.type=gzip: "+ReasonRefused)
@@ -121,15 +121,15 @@ func TestMaxTransactionTimeoutMayBeAllowed(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{
 		kfake.BrokerConfigs(map[string]string{"transaction.max.timeout.ms": "2147483647"}),
 	}})
-	secret := mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Response: func(c *mutant.Call) {
+	denied := mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.DescribeConfigsResponse)
 		for i := range resp.Resources {
 			resp.Resources[i].ErrorCode, resp.Resources[i].Configs = kerr.ClusterAuthorizationFailed.Code, nil
 		}
 	}}
-	for name, damage := range map[string]mutant.Fault{"DescribeConfigs allowed": {}, "DescribeConfigs denied": secret} {
+	for name, fault := range map[string]mutant.Fault{"DescribeConfigs allowed": {}, "DescribeConfigs denied": denied} {
 		t.Run(name, func(t *testing.T) {
-			r := runThrough(t, c, damage, "T-03").Results[0]
+			r := runProxied(t, c, fault, "T-03").Results[0]
 			require.Equal(t, Pass, r.Outcome, formatFindings(r))
 			require.NotEmpty(t, r.Facts)
 		})

@@ -59,14 +59,14 @@ type PartitionLog struct {
 	Batches   []byte `json:"batches_gzip,omitempty"` // gzip-compressed; nil if too large to save
 }
 
-// keptBytes limits the compressed size of each response or log in a report.
-const keptBytes = 1 << 20
+// maxEvidenceBytes limits the compressed size of each response or log in a report.
+const maxEvidenceBytes = 1 << 20
 
-// evidenceOf converts a Fetch observation to its report form.
-func evidenceOf(v *model.FetchObservation) Answer {
+// encodeResponse converts a Fetch observation to its report form.
+func encodeResponse(v *model.FetchObservation) Answer {
 	a := Answer{
 		Version: v.Version, Isolation: v.Isolation, FetchOffset: v.FetchOffset, Broker: v.Broker, Conn: v.Conn,
-		LeaderEpoch: v.LeaderEpoch, Sent: v.Sent, Received: v.Received, Quiet: v.Quiescent, Body: packed(v.Body),
+		LeaderEpoch: v.LeaderEpoch, Sent: v.Sent, Received: v.Received, Quiet: v.Quiescent, Body: compress(v.Body),
 	}
 	for _, o := range v.OpenTxns {
 		a.Open = append(a.Open, OpenTransaction{o.ProducerID, o.First})
@@ -74,17 +74,17 @@ func evidenceOf(v *model.FetchObservation) Answer {
 	return a
 }
 
-func evidenceLog(l *model.Log) PartitionLog {
+func encodeLog(l *model.Log) PartitionLog {
 	var raw []byte
 	for i := range l.Batches {
 		raw = append(raw, l.Batches[i].Raw...)
 	}
 	return PartitionLog{
-		Topic: l.Partition.Topic, Partition: l.Partition.Index, Start: l.Start, End: l.End, Whole: l.Complete, Batches: packed(raw),
+		Topic: l.Partition.Topic, Partition: l.Partition.Index, Start: l.Start, End: l.End, Whole: l.Complete, Batches: compress(raw),
 	}
 }
 
-func (r *Result) log(p model.Partition) *PartitionLog {
+func (r *Result) findLog(p model.Partition) *PartitionLog {
 	i := slices.IndexFunc(r.Logs, func(l PartitionLog) bool { return l.Topic == p.Topic && l.Partition == p.Index })
 	if i < 0 {
 		return nil
@@ -92,32 +92,32 @@ func (r *Result) log(p model.Partition) *PartitionLog {
 	return &r.Logs[i]
 }
 
-// packed gzips raw. It returns nil if the result exceeds maxEvidenceBytes.
-func packed(raw []byte) []byte {
+// compress gzips raw. It returns nil if the result exceeds maxEvidenceBytes.
+func compress(raw []byte) []byte {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
 	_, _ = w.Write(raw) // writes to a bytes.Buffer cannot fail
 	_ = w.Close()
-	if b.Len() > keptBytes {
+	if b.Len() > maxEvidenceBytes {
 		return nil
 	}
 	return b.Bytes()
 }
 
-// unpackedBytes limits the decompressed size of a saved response or log.
-const unpackedBytes = 128 << 20
+// maxDecompressedBytes limits the decompressed size of a saved response or log.
+const maxDecompressedBytes = 128 << 20
 
-func unpacked(kept []byte) ([]byte, error) {
-	r, err := gzip.NewReader(bytes.NewReader(kept))
+func decompress(compressed []byte) ([]byte, error) {
+	r, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(io.LimitReader(r, unpackedBytes))
+	return io.ReadAll(io.LimitReader(r, maxDecompressedBytes))
 }
 
-// view decodes partition p of the saved response for invariant checks.
-func (a *Answer) view(p model.Partition) (*model.FetchObservation, error) {
-	body, err := unpacked(a.Body)
+// decode decodes partition p of the saved response for invariant checks.
+func (a *Answer) decode(p model.Partition) (*model.FetchObservation, error) {
+	body, err := decompress(a.Body)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +128,7 @@ func (a *Answer) view(p model.Partition) (*model.FetchObservation, error) {
 	}
 	rp := model.FindPartition(resp, p.Index)
 	if rp == nil {
-		return nil, errNotThere
+		return nil, errPartitionNotFound
 	}
 	v := model.NewFetchObservation(p, rp)
 	v.Isolation, v.FetchOffset, v.Version, v.Conn, v.Broker, v.LeaderEpoch = a.Isolation, a.FetchOffset, a.Version, a.Conn, a.Broker, a.LeaderEpoch
@@ -139,15 +139,15 @@ func (a *Answer) view(p model.Partition) (*model.FetchObservation, error) {
 	return v, nil
 }
 
-// model decodes the saved log for invariant checks.
-func (l *PartitionLog) model() (*model.Log, error) {
-	raw, err := unpacked(l.Batches)
+// decode decodes the saved log for invariant checks.
+func (l *PartitionLog) decode() (*model.Log, error) {
+	raw, err := decompress(l.Batches)
 	if err != nil {
 		return nil, err
 	}
-	batches, _, problem := model.Parse(raw)
-	if problem != nil {
-		return nil, problem
+	batches, _, parseErr := model.Parse(raw)
+	if parseErr != nil {
+		return nil, parseErr
 	}
 	out := model.NewLog(model.Partition{Topic: l.Topic, Index: l.Partition}, l.Start, l.End, batches)
 	out.Complete = l.Whole

@@ -26,7 +26,7 @@ type Examined struct {
 // the skip reasons that follow from config.
 func Outline(config Config) (*Examination, error) {
 	config = config.withDefaults()
-	if err := config.validateChoice(); err != nil {
+	if err := config.validateSelectors(); err != nil {
 		return nil, err
 	}
 	e, options := &Examination{config: config}, config.harnessOptions()
@@ -68,16 +68,16 @@ func (e *Examination) Running() []*Scenario {
 // Time estimates the run's duration on a low-latency cluster, ignoring
 // [Config.MaxTime].
 func (e *Examination) Time() time.Duration {
-	var together, longest, alone time.Duration
+	var concurrent, longest, exclusive time.Duration
 	for _, s := range e.Running() {
 		if s.impl.Exclusive {
-			alone += s.Typical
+			exclusive += s.Typical
 			continue
 		}
-		together += s.Typical
+		concurrent += s.Typical
 		longest = max(longest, s.Typical)
 	}
-	return alone + max(longest, together/time.Duration(e.config.Parallel))
+	return exclusive + max(longest, concurrent/time.Duration(e.config.Parallel))
 }
 
 // Makes returns the total footprint of the run and the IDs of the scenarios

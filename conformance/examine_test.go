@@ -33,7 +33,7 @@ func TestRunIDEncodesStartTime(t *testing.T) {
 	require.Regexp(t, regexp.MustCompile(`^[0-9a-f]{12}$`), id)
 	require.NoError(t, Config{Options: []kgo.Opt{kgo.SeedBrokers("x:1")}, RunID: id}.validate())
 	for _, rest := range []string{"a-01-tv1-0", "A-01-TV2-x3", "O-08"} {
-		got, ok := began(NamePrefix + id + "-" + rest)
+		got, ok := runStartTime(NamePrefix + id + "-" + rest)
 		require.True(t, ok, rest)
 		require.True(t, got.Equal(at))
 	}
@@ -41,7 +41,7 @@ func TestRunIDEncodesStartTime(t *testing.T) {
 		"orders", "rcconf-", "rcconf-" + id, "rcconf-" + id + "-orders", "my-rcconf-" + id + "-a-01-tv1-0",
 		"rcconf-" + id + "0-a-01-tv1-0", "rcconf-zzzzzzzz0000-a-01-tv1-0", "rcconf-" + id + "-a-01 x",
 	} {
-		_, ok := began(name)
+		_, ok := runStartTime(name)
 		require.False(t, ok, name)
 	}
 }

@@ -13,34 +13,34 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// flaw is a bug injected into fakeConsumer. The zero value means no bug.
-type flaw string
+// consumerBug is a bug injected into fakeConsumer. The zero value means no bug.
+type consumerBug string
 
 const (
-	leaks    flaw = "returns aborted records"
-	loses    flaw = "loses a committed record"
-	stops    flaw = "stops at a marker"
-	repeats  flaw = "returns a record twice"
-	circles  flaw = "rewinds at the LSO"
-	alters   flaw = "alters a value"
-	crashes  flaw = "crashes at a marker"
-	panics   flaw = "panics at a marker"
-	misleads flaw = "reports the high watermark as its end offset"
-	accuses  flaw = "reports false anomalies"
-	absent   flaw = "cannot be opened"
+	leaksAborted     consumerBug = "returns aborted records"
+	losesRecord      consumerBug = "loses a committed record"
+	stopsAtMarker    consumerBug = "stops at a marker"
+	duplicatesRecord consumerBug = "returns a record twice"
+	rewindsAtEnd     consumerBug = "rewinds at the LSO"
+	altersValue      consumerBug = "alters a value"
+	failsAtMarker    consumerBug = "crashes at a marker"
+	panicsAtMarker   consumerBug = "panics at a marker"
+	wrongEndOffset   consumerBug = "reports the high watermark as its end offset"
+	falseAnomalies   consumerBug = "reports false anomalies"
+	failsToOpen      consumerBug = "cannot be opened"
 )
 
-// fakeReader is a Client that applies the Java consumer's filter to raw Fetch
+// fakeConsumer is a Client that applies the Java consumer's filter to raw Fetch
 // responses, with an optional bug.
-type fakeReader struct {
+type fakeConsumer struct {
 	seeds []string
-	flaw  flaw
+	bug   consumerBug
 }
 
-func (f *fakeReader) Name() string { return "fake" }
+func (f *fakeConsumer) Name() string { return "fake" }
 
-func (f *fakeReader) Open(ctx context.Context, from Assignment) (Session, error) {
-	if f.flaw == absent {
+func (f *fakeConsumer) Open(ctx context.Context, from Assignment) (Session, error) {
+	if f.bug == failsToOpen {
 		return nil, errors.New("no such client")
 	}
 	opts := []kgo.Opt{kgo.SeedBrokers(f.seeds...)}
@@ -52,36 +52,36 @@ func (f *fakeReader) Open(ctx context.Context, from Assignment) (Session, error)
 		return nil, err
 	}
 	s := &fakeSession{
-		flaw: f.flaw, client: client, from: from, life: ctx,
-		state: State{Position: from.Offset, End: -1, Lag: -1}, handedOut: map[int64]bool{},
+		bug: f.bug, client: client, from: from, ctx: ctx,
+		state: State{Position: from.Offset, End: -1, Lag: -1}, deliveredPIDs: map[int64]bool{},
 	}
-	if err := s.find(ctx); err != nil {
+	if err := s.findLeader(ctx); err != nil {
 		client.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-func (f *fakeReader) Replay(from Assignment, answer *kmsg.FetchResponseTopicPartition) ([]Delivered, error) {
-	s := &fakeSession{flaw: f.flaw, from: from, handedOut: map[int64]bool{}}
-	return s.take(answer)
+func (f *fakeConsumer) Replay(from Assignment, resp *kmsg.FetchResponseTopicPartition) ([]Delivered, error) {
+	s := &fakeSession{bug: f.bug, from: from, deliveredPIDs: map[int64]bool{}}
+	return s.process(resp)
 }
 
 type fakeSession struct {
-	life    context.Context //nolint:containedctx // a Fetch outlives the call that began it
-	flaw    flaw
+	ctx     context.Context //nolint:containedctx // a Fetch outlives the call that began it
+	bug     consumerBug
 	client  *kgo.Client
 	from    Assignment
 	leader  int32
 	topicID [16]byte
 
-	state     State
-	stopped   bool
-	handed    int
-	handedOut map[int64]bool // producer IDs with records delivered since their last marker
+	state         State
+	stopped       bool
+	delivered     int
+	deliveredPIDs map[int64]bool // producer IDs with records delivered since their last marker
 }
 
-func (s *fakeSession) find(ctx context.Context) error {
+func (s *fakeSession) findLeader(ctx context.Context) error {
 	req := kmsg.NewPtrMetadataRequest()
 	topic := kmsg.NewMetadataRequestTopic()
 	topic.Topic = &s.from.Topic
@@ -105,7 +105,7 @@ func (s *fakeSession) Next(ctx context.Context) ([]Delivered, error) {
 			<-ctx.Done()
 			break
 		}
-		resp, err := s.client.Broker(int(s.leader)).Request(s.life, s.request())
+		resp, err := s.client.Broker(int(s.leader)).Request(s.ctx, s.request())
 		if err != nil {
 			return nil, err
 		}
@@ -113,7 +113,7 @@ func (s *fakeSession) Next(ctx context.Context) ([]Delivered, error) {
 		if len(topics) == 0 {
 			continue
 		}
-		got, err := s.take(&topics[0].Partitions[0])
+		got, err := s.process(&topics[0].Partitions[0])
 		if len(got) > 0 || err != nil {
 			return got, err
 		}
@@ -137,16 +137,16 @@ func (s *fakeSession) request() *kmsg.FetchRequest {
 	return req
 }
 
-// take filters one response and applies the bug to the resulting records.
-func (s *fakeSession) take(answer *kmsg.FetchResponseTopicPartition) ([]Delivered, error) {
-	v := model.NewFetchObservation(model.Partition{Topic: s.from.Topic, Index: s.from.Partition}, answer)
+// process filters one response and applies the bug to the resulting records.
+func (s *fakeSession) process(resp *kmsg.FetchResponseTopicPartition) ([]Delivered, error) {
+	v := model.NewFetchObservation(model.Partition{Topic: s.from.Topic, Index: s.from.Partition}, resp)
 	switch {
 	case v.ErrorCode != 0:
 		return nil, errors.New(wire.ErrorName(v.ErrorCode))
 	case v.ParseErr != nil:
 		return nil, v.ParseErr
 	}
-	if !s.from.Committed || s.flaw == leaks {
+	if !s.from.Committed || s.bug == leaksAborted {
 		v.AbortedTxns = nil
 	}
 	v.FetchOffset = s.state.Position
@@ -158,63 +158,63 @@ func (s *fakeSession) take(answer *kmsg.FetchResponseTopicPartition) ([]Delivere
 	if err != nil {
 		return nil, err
 	}
-	s.tell(v)
-	s.audit(v, offsets)
-	return s.spoil(v, convertAll(got, func(r harness.Record) Delivered { return Delivered(r) }))
+	s.updateState(v)
+	s.detectAnomalies(v, offsets)
+	return s.applyBug(v, convertAll(got, func(r harness.Record) Delivered { return Delivered(r) }))
 }
 
-func (s *fakeSession) tell(v *model.FetchObservation) {
+func (s *fakeSession) updateState(v *model.FetchObservation) {
 	s.state.Position, s.state.End = v.End(), v.LastStableOffset
-	if !s.from.Committed || s.flaw == misleads {
+	if !s.from.Committed || s.bug == wrongEndOffset {
 		s.state.End = v.HighWatermark
 	}
 	s.state.Lag = s.state.End - s.state.Position
 }
 
-// audit records an anomaly if an abort marker follows delivered records of the
+// detectAnomalies records an anomaly if an abort marker follows delivered records of the
 // same transaction.
-func (s *fakeSession) audit(v *model.FetchObservation, offsets []int64) {
+func (s *fakeSession) detectAnomalies(v *model.FetchObservation, offsets []int64) {
 	for i := range v.Batches {
 		b := &v.Batches[i]
 		switch {
-		case b.Kind == model.AbortMarker && s.handedOut[b.ProducerID] && s.from.Committed && s.flaw != leaks,
-			b.Kind == model.CommitMarker && s.flaw == accuses:
+		case b.Kind == model.AbortMarker && s.deliveredPIDs[b.ProducerID] && s.from.Committed && s.bug != leaksAborted,
+			b.Kind == model.CommitMarker && s.bug == falseAnomalies:
 			s.state.Anomalies = append(s.state.Anomalies, fmt.Sprintf("leaked %s@%d pid %d", v.Partition, b.Base, b.ProducerID))
 		}
 		if b.Control() {
-			delete(s.handedOut, b.ProducerID)
+			delete(s.deliveredPIDs, b.ProducerID)
 		}
 		for _, o := range offsets {
 			if b.Transactional() && !b.Control() && b.Base <= o && o <= b.Last {
-				s.handedOut[b.ProducerID] = true
+				s.deliveredPIDs[b.ProducerID] = true
 			}
 		}
 	}
 }
 
-func (s *fakeSession) spoil(v *model.FetchObservation, got []Delivered) ([]Delivered, error) {
+func (s *fakeSession) applyBug(v *model.FetchObservation, got []Delivered) ([]Delivered, error) {
 	marker := int64(-1)
 	for i := range v.Batches {
 		if marker < 0 && v.Batches[i].Control() {
 			marker = v.Batches[i].Base
 		}
 	}
-	before := s.handed
-	s.handed += len(got)
+	before := s.delivered
+	s.delivered += len(got)
 	switch {
-	case s.flaw == loses && before == 0 && len(got) > 1:
+	case s.bug == losesRecord && before == 0 && len(got) > 1:
 		return got[1:], nil
-	case s.flaw == repeats && before == 0 && len(got) > 0:
+	case s.bug == duplicatesRecord && before == 0 && len(got) > 0:
 		return append([]Delivered{got[0]}, got...), nil
-	case s.flaw == circles && v.End() == v.LastStableOffset:
+	case s.bug == rewindsAtEnd && v.End() == v.LastStableOffset:
 		s.state.Position = s.from.Offset
-	case s.flaw == alters && len(got) > 0 && len(got[0].Value) > 0:
+	case s.bug == altersValue && len(got) > 0 && len(got[0].Value) > 0:
 		got[0].Value = append([]byte("x"), got[0].Value[1:]...)
-	case s.flaw == crashes && marker >= 0:
+	case s.bug == failsAtMarker && marker >= 0:
 		return nil, errors.New("no records in batch")
-	case s.flaw == panics && marker >= 0:
+	case s.bug == panicsAtMarker && marker >= 0:
 		panic("index out of range")
-	case s.flaw == stops && marker >= 0:
+	case s.bug == stopsAtMarker && marker >= 0:
 		s.stopped = true
 		kept := got[:0]
 		for _, d := range got {

@@ -23,7 +23,7 @@ type Leftover struct {
 }
 
 // RunID returns the ID of the run that created the resource.
-func (l Leftover) RunID() string { return madeNames.FindStringSubmatch(l.Name)[1] }
+func (l Leftover) RunID() string { return resourceNamePattern.FindStringSubmatch(l.Name)[1] }
 
 // Leftovers holds the leftover resources that are visible to the connected
 // principal.
@@ -32,7 +32,7 @@ type Leftovers struct {
 	Younger []Leftover // resources of more recent runs, which may still be active
 	Hints   []string   // errors from listing resources
 
-	run *harness.Runner
+	runner *harness.Runner
 }
 
 // FindLeftovers finds the resources of runs that started more than age ago. It
@@ -43,7 +43,7 @@ func FindLeftovers(ctx context.Context, opts []kgo.Opt, age time.Duration) (*Lef
 	if err != nil {
 		return nil, err
 	}
-	l := &Leftovers{run: r}
+	l := &Leftovers{runner: r}
 	now := time.Now()
 	for _, kind := range []struct {
 		name string
@@ -58,7 +58,7 @@ func FindLeftovers(ctx context.Context, opts []kgo.Opt, age time.Duration) (*Lef
 			l.Hints = append(l.Hints, fmt.Sprintf("%ss cannot be listed: %v", kind.name, err))
 		}
 		for _, name := range slices.Sorted(slices.Values(names)) {
-			at, ok := began(name)
+			at, ok := runStartTime(name)
 			switch f := (Leftover{Kind: kind.name, Name: name, Began: at.UTC()}); {
 			case !ok || at.After(now):
 			case at.Before(now.Add(-age)):
@@ -77,18 +77,18 @@ func (l *Leftovers) Remove(ctx context.Context) (left []string) {
 	for _, f := range l.Found {
 		switch f.Kind {
 		case "topic":
-			l.run.Resources.AddTopic(f.Name)
+			l.runner.Resources.AddTopic(f.Name)
 		case "group":
-			l.run.Resources.AddGroup(f.Name)
+			l.runner.Resources.AddGroup(f.Name)
 		default:
-			l.run.Resources.AddTransactionalID(f.Name)
+			l.runner.Resources.AddTransactionalID(f.Name)
 		}
 	}
-	return l.run.Admin.CleanUp(ctx)
+	return l.runner.Admin.CleanUp(ctx)
 }
 
 // Close closes the connections to the cluster.
-func (l *Leftovers) Close() { l.run.Close() }
+func (l *Leftovers) Close() { l.runner.Close() }
 
 // NewRunID returns a run ID of twelve hexadecimal digits: eight for the current
 // Unix time in seconds, then four random ones. A run's age can therefore be
@@ -101,14 +101,14 @@ func runIDAt(at time.Time) string {
 	return fmt.Sprintf("%08x%s", uint32(at.Unix()), hex.EncodeToString(random[:]))
 }
 
-// madeNames matches the topics, groups and transactional IDs of runs that use
+// resourceNamePattern matches the topics, groups and transactional IDs of runs that use
 // [NewRunID]: prefix, run ID, scenario ID and an optional suffix.
-var madeNames = regexp.MustCompile(`^` + NamePrefix + `(([0-9a-f]{8})[0-9a-f]{4})-[A-Za-z]-[0-9]{2}(-[A-Za-z0-9._-]*)?$`)
+var resourceNamePattern = regexp.MustCompile(`^` + NamePrefix + `(([0-9a-f]{8})[0-9a-f]{4})-[A-Za-z]-[0-9]{2}(-[A-Za-z0-9._-]*)?$`)
 
-// began returns the start time of the run that created the named resource. ok is
+// runStartTime returns the start time of the run that created the named resource. ok is
 // false if the name is not in the checker's format.
-func began(name string) (at time.Time, ok bool) {
-	m := madeNames.FindStringSubmatch(name)
+func runStartTime(name string) (at time.Time, ok bool) {
+	m := resourceNamePattern.FindStringSubmatch(name)
 	if m == nil {
 		return time.Time{}, false
 	}

@@ -21,7 +21,7 @@ func TestMissedFetchWakeupDetectedWithLongTimeouts(t *testing.T) {
 	for _, id := range []string{"L-07", "L-08"} {
 		t.Run(id, func(t *testing.T) {
 			t.Parallel()
-			proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), damageOf(t, 19))
+			proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), mutantFault(t, 19))
 			require.NoError(t, err)
 			t.Cleanup(proxy.Close)
 			run, err := connect(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t), Slow: 5}.withDefaults())
@@ -36,25 +36,25 @@ func TestMissedFetchWakeupDetectedWithLongTimeouts(t *testing.T) {
 // throttling returns an empty response to every third Fetch, like a broker that
 // enforces a quota.
 func throttling() mutant.Fault {
-	answers := 0
+	fetches := 0
 	return mutant.Fault{
 		Keys: []kmsg.Key{kmsg.Fetch},
 		Request: func(c *mutant.Call) {
-			if answers++; answers%3 == 0 {
+			if fetches++; fetches%3 == 0 {
 				c.Response = harnesstest.ThrottledFetchResponse(50, c.Request.(*kmsg.FetchRequest))
 			}
 		},
 	}
 }
 
-// slow delays every response of the given APIs.
-func slow(by time.Duration, keys ...kmsg.Key) mutant.Fault {
-	return mutant.Fault{Keys: keys, Response: func(*mutant.Call) { time.Sleep(by) }}
+// delayResponses delays every response of the given APIs.
+func delayResponses(delay time.Duration, keys ...kmsg.Key) mutant.Fault {
+	return mutant.Fault{Keys: keys, Response: func(*mutant.Call) { time.Sleep(delay) }}
 }
 
-// following delays each LSO advance and withholds records at or above the
+// laggingLSO delays each LSO advance and withholds records at or above the
 // delayed LSO.
-func following(by time.Duration) mutant.Fault {
+func laggingLSO(delay time.Duration) mutant.Fault {
 	type seen struct {
 		lso int64
 		at  time.Time
@@ -72,7 +72,7 @@ func following(by time.Duration) mutant.Fault {
 				known[name] = append(known[name], seen{p.LastStableOffset, time.Now()})
 				p.LastStableOffset = known[name][0].lso
 				for _, s := range known[name] {
-					if time.Since(s.at) >= by {
+					if time.Since(s.at) >= delay {
 						p.LastStableOffset = max(p.LastStableOffset, s.lso)
 					}
 				}
@@ -94,16 +94,16 @@ func TestSlowAndThrottledClustersPass(t *testing.T) {
 	few := []string{"L-02", "L-07", "L-14"}
 	for _, c := range []struct {
 		name      string
-		damage    mutant.Fault
+		fault     mutant.Fault
 		scenarios []string
 	}{
 		{"throttling", throttling(), []string{"L-01", "L-02", "L-04", "L-05", "L-06", "L-07", "L-08", "L-09", "L-10", "L-12", "L-14"}},
-		{"lagging LSO", following(200 * time.Millisecond), []string{"L-01", "L-02", "L-03", "L-04", "L-05", "L-06", "L-07", "L-08", "L-10", "L-12", "L-14"}},
-		{"slow Fetch and ListOffsets", slow(20*time.Millisecond, kmsg.Fetch, kmsg.ListOffsets), few},
-		{"slow EndTxn", slow(200*time.Millisecond, kmsg.EndTxn), few},
+		{"lagging LSO", laggingLSO(200 * time.Millisecond), []string{"L-01", "L-02", "L-03", "L-04", "L-05", "L-06", "L-07", "L-08", "L-10", "L-12", "L-14"}},
+		{"slow Fetch and ListOffsets", delayResponses(20*time.Millisecond, kmsg.Fetch, kmsg.ListOffsets), few},
+		{"slow EndTxn", delayResponses(200*time.Millisecond, kmsg.EndTxn), few},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			report := runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), c.damage, Config{Select: c.scenarios})
+			report := runProxiedConfig(t, kafkatest.Fake(t, kafkatest.Config{}), c.fault, Config{Select: c.scenarios})
 			for _, r := range report.Results {
 				require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 			}
@@ -113,6 +113,6 @@ func TestSlowAndThrottledClustersPass(t *testing.T) {
 
 func TestTransactionThatNeverCompletesFails(t *testing.T) {
 	t.Parallel()
-	r, _ := runWithFault(t, damageOf(t, 37), func(c *Config) { c.Slow, c.assertionsOnly = 0.05, true }, "L-04")
+	r, _ := runWithFault(t, mutantFault(t, 37), func(c *Config) { c.Slow, c.assertionsOnly = 0.05, true }, "L-04")
 	require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 }

@@ -37,9 +37,9 @@ func runAttempt(t *testing.T, r *harness.Runner, id string, attempt int) Result 
 
 // runWithFault runs a scenario on a fake cluster through a proxy that injects
 // fault.
-func runWithFault(t *testing.T, damage mutant.Fault, change func(*Config), id string) (Result, *Report) {
+func runWithFault(t *testing.T, fault mutant.Fault, change func(*Config), id string) (Result, *Report) {
 	t.Helper()
-	proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), damage)
+	proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), fault)
 	require.NoError(t, err)
 	t.Cleanup(proxy.Close)
 	report := runScenario(t, proxy.Addrs(), change, id)
@@ -58,47 +58,47 @@ func formatFindings(r Result) string {
 	return b.String()
 }
 
-// runThrough runs scenarios through a proxy that injects fault. It disables the
+// runProxied runs scenarios through a proxy that injects fault. It disables the
 // invariants, which would detect most faults in any scenario, to test the
 // scenarios' assertions alone.
-func runThrough(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, scenarios ...string) *Report {
+func runProxied(t *testing.T, c *kafkatest.Cluster, fault mutant.Fault, scenarios ...string) *Report {
 	t.Helper()
-	return runBehind(t, c, damage, Config{Select: scenarios})
+	return runProxiedConfig(t, c, fault, Config{Select: scenarios})
 }
 
-// runBehind is like runProxied but takes a full Config.
-func runBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, config Config) *Report {
+// runProxiedConfig is like runProxied but takes a full Config.
+func runProxiedConfig(t *testing.T, c *kafkatest.Cluster, fault mutant.Fault, config Config) *Report {
 	t.Helper()
-	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
+	proxy, err := mutant.New(t.Context(), c.Addrs(), fault)
 	require.NoError(t, err)
 	defer proxy.Close()
-	return runVia(t, proxy.Addrs(), proxy.Addrs(), config)
+	return runWithSeeds(t, proxy.Addrs(), proxy.Addrs(), config)
 }
 
-// runReadersBehind is like runProxiedConfig but injects the fault only into the
+// runProxiedConsumer is like runProxiedConfig but injects the fault only into the
 // consumer's connections.
-func runReadersBehind(t *testing.T, c *kafkatest.Cluster, damage mutant.Fault, config Config) *Report {
+func runProxiedConsumer(t *testing.T, c *kafkatest.Cluster, fault mutant.Fault, config Config) *Report {
 	t.Helper()
-	proxy, err := mutant.New(t.Context(), c.Addrs(), damage)
+	proxy, err := mutant.New(t.Context(), c.Addrs(), fault)
 	require.NoError(t, err)
 	defer proxy.Close()
-	return runVia(t, c.Addrs(), proxy.Addrs(), config)
+	return runWithSeeds(t, c.Addrs(), proxy.Addrs(), config)
 }
 
-// runVia runs scenarios with separate seed brokers for the checker and for a
+// runWithSeeds runs scenarios with separate seed brokers for the checker and for a
 // correct consumer.
-func runVia(t *testing.T, checker, readers []string, config Config) *Report {
+func runWithSeeds(t *testing.T, checker, consumer []string, config Config) *Report {
 	t.Helper()
 	config.Options, config.RunID = []kgo.Opt{kgo.SeedBrokers(checker...)}, harnesstest.RunID(t)
-	config.Clients = []Client{&fakeReader{seeds: readers}}
+	config.Clients = []Client{&fakeConsumer{seeds: consumer}}
 	config.assertionsOnly, config.noShrinking, config.AllowAdmin = true, true, true
 	report, err := Run(t.Context(), config)
 	require.NoError(t, err)
 	return report
 }
 
-// damageOf returns the fault of the mutant with the given number.
-func damageOf(t *testing.T, number int) mutant.Fault {
+// mutantFault returns the fault of the mutant with the given number.
+func mutantFault(t *testing.T, number int) mutant.Fault {
 	t.Helper()
 	for _, m := range mutant.All() {
 		if m.Number == number {
@@ -109,8 +109,8 @@ func damageOf(t *testing.T, number int) mutant.Fault {
 	return mutant.Fault{}
 }
 
-// in returns the scenario's result in report.
-func (s *Scenario) in(report *Report) *Result {
+// resultIn returns the scenario's result in report.
+func (s *Scenario) resultIn(report *Report) *Result {
 	i := slices.IndexFunc(report.Results, func(r Result) bool { return r.ID == s.ID })
 	return &report.Results[i]
 }

@@ -33,10 +33,10 @@ func TestMarkerAndDescribeScenariosPass(t *testing.T) {
 	})
 }
 
-// stamped sets attribute bits on each marker and moves its max timestamp past
+// restampMarkers sets attribute bits on each marker and moves its max timestamp past
 // its base timestamp, as LogAppendTime does.
-func stamped(attributes byte) mutant.Fault {
-	return answering(func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+func restampMarkers(attributes byte) mutant.Fault {
+	return fetchEditor(func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 		eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
 			batches, _, _ := model.Parse(p.RecordBatches)
 			for _, b := range batches {
@@ -47,7 +47,7 @@ func stamped(attributes byte) mutant.Fault {
 				}
 			}
 		})
-	}).damage()
+	}).fault()
 }
 
 func TestMarkersMayUseLogAppendTime(t *testing.T) {
@@ -61,7 +61,7 @@ func TestMarkersMayUseLogAppendTime(t *testing.T) {
 		{"CreateTime", 0, Warn},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), stamped(c.attributes), "M-01").Results[0]
+			r := runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), restampMarkers(c.attributes), "M-01").Results[0]
 			require.Equal(t, c.want, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 			for _, f := range r.Findings {
 				require.Contains(t, f.Expected, "one timestamp")
@@ -100,10 +100,10 @@ func TestHangingTransactionsAreDetectedAndCleanedUp(t *testing.T) {
 
 func TestEmptyListTransactionsWarns(t *testing.T) {
 	t.Parallel()
-	nobody := mutant.Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, Response: func(c *mutant.Call) {
+	emptyList := mutant.Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, Response: func(c *mutant.Call) {
 		c.Response.(*kmsg.ListTransactionsResponse).TransactionStates = nil
 	}}
-	r, _ := runWithFault(t, nobody, func(c *Config) { c.Slow = 0.1 }, "D-03")
+	r, _ := runWithFault(t, emptyList, func(c *Config) { c.Slow = 0.1 }, "D-03")
 	require.Equal(t, Warn, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 	require.True(t, r.Of(OfCluster, Warn))
 }

@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-var mutantNamed = flag.String("mutants.only", "", "comma-separated `numbers` of the mutants to run")
+var onlyMutants = flag.String("mutants.only", "", "comma-separated `numbers` of the mutants to run")
 
 // runMutant runs scenarios with the mutant's fault, which affects only the
 // consumer if m.ConsumerOnly is set.
@@ -23,21 +23,21 @@ func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Confi
 	t.Helper()
 	config.Slow = m.TimeoutScale
 	if m.ConsumerOnly {
-		return runReadersBehind(t, c, m.NewFault(), config)
+		return runProxiedConsumer(t, c, m.NewFault(), config)
 	}
-	return runBehind(t, c, m.NewFault(), config)
+	return runProxiedConfig(t, c, m.NewFault(), config)
 }
 
 // Every scenario in a mutant's Kills and Warns lists must detect its fault.
 func TestMutantsAreKilled(t *testing.T) {
 	clusters := map[int]*kafkatest.Cluster{}
 	for _, m := range mutant.All() {
-		if chosen(m.Number) && clusters[m.Brokers] == nil {
+		if mutantSelected(m.Number) && clusters[m.Brokers] == nil {
 			clusters[m.Brokers] = kafkatest.Real(t, brokersFor(m.Brokers))
 		}
 		c := clusters[m.Brokers]
 		t.Run(fmt.Sprintf("%02d %s", m.Number, m.Name), func(t *testing.T) {
-			if !chosen(m.Number) {
+			if !mutantSelected(m.Number) {
 				t.Skip("not selected by -mutants.only")
 			}
 			t.Parallel()
@@ -64,11 +64,11 @@ func requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
 	}
 	require.Len(t, report.Results, len(config.Select))
 	for _, r := range report.Results {
-		noticed := killed(r)
+		detected := killed(r)
 		if slices.Contains(m.Warns, r.ID) {
-			noticed = r.Outcome == Warn
+			detected = r.Outcome == Warn
 		}
-		require.True(t, noticed, "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
+		require.True(t, detected, "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
 	}
 }
 
@@ -77,11 +77,11 @@ func killed(r Result) bool {
 	return r.Outcome == Fail || r.Outcome == Warn && r.Class == Should
 }
 
-func chosen(number int) bool {
-	if *mutantNamed == "" {
+func mutantSelected(number int) bool {
+	if *onlyMutants == "" {
 		return true
 	}
-	for n := range strings.SplitSeq(*mutantNamed, ",") {
+	for n := range strings.SplitSeq(*onlyMutants, ",") {
 		if n == fmt.Sprint(number) {
 			return true
 		}
@@ -109,19 +109,19 @@ func TestStandardProfilePassesThroughProxy(t *testing.T) {
 	defer proxy.Close()
 	report, err := Run(t.Context(), Config{
 		Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t),
-		Clients: []Client{&fakeReader{seeds: proxy.Addrs()}}, AllowAdmin: true,
+		Clients: []Client{&fakeConsumer{seeds: proxy.Addrs()}}, AllowAdmin: true,
 	})
 	require.NoError(t, err)
 	t.Log(report.Judged)
-	requireHarmless(t, report, Pass, Skip)
+	requireOutcomes(t, report, Pass, Skip)
 	require.Empty(t, report.Left)
 }
 
 func TestMultiBrokerScenariosPassThroughProxy(t *testing.T) {
-	requireHarmless(t, runThrough(t, kafkatest.Real(t, brokersFor(3)), mutant.Fault{}, "R-01", "R-02", "R-06"), Pass)
+	requireOutcomes(t, runProxied(t, kafkatest.Real(t, brokersFor(3)), mutant.Fault{}, "R-01", "R-02", "R-06"), Pass)
 }
 
-func requireHarmless(t *testing.T, report *Report, legal ...Outcome) {
+func requireOutcomes(t *testing.T, report *Report, legal ...Outcome) {
 	t.Helper()
 	for _, r := range report.Results {
 		require.Contains(t, legal, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
@@ -139,7 +139,7 @@ func TestConsumerOnlyMutantsAreKilled(t *testing.T) {
 		}
 		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
 			t.Parallel()
-			for _, r := range runReadersBehind(t, c, m.NewFault(), Config{Select: m.Kills}).Results {
+			for _, r := range runProxiedConsumer(t, c, m.NewFault(), Config{Select: m.Kills}).Results {
 				require.True(t, killed(r), "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
 				require.True(t, r.Of(OfClient("fake"), r.Outcome), "%s\n%s", r.ID, formatFindings(r))
 				for _, f := range r.Findings {
@@ -160,7 +160,7 @@ func TestClusterFaultsAreAttributedToCluster(t *testing.T) {
 			continue
 		}
 		t.Run(m.Name, func(t *testing.T) {
-			for _, r := range runThrough(t, c, m.NewFault(), "C-01", "C-03", "C-05", "C-06", "C-08").Results {
+			for _, r := range runProxied(t, c, m.NewFault(), "C-01", "C-03", "C-05", "C-06", "C-08").Results {
 				for _, f := range r.Findings {
 					require.Equal(t, OfCluster, f.Subject, "%s\n%s", r.ID, formatFindings(r))
 				}

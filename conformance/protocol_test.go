@@ -14,24 +14,24 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// answering modifies a Fetch response in place.
-type answering func(*kmsg.FetchRequest, *kmsg.FetchResponse)
+// fetchEditor modifies a Fetch response in place.
+type fetchEditor func(*kmsg.FetchRequest, *kmsg.FetchResponse)
 
-func (a answering) damage() mutant.Fault {
+func (a fetchEditor) fault() mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 		a(c.Request.(*kmsg.FetchRequest), c.Response.(*kmsg.FetchResponse))
 	}}
 }
 
-// every applies edit to the response of every nth matching request.
-func every(n int, meant func(*kmsg.FetchRequest) bool, do answering) answering {
+// everyNth applies edit to the response of every nth matching request.
+func everyNth(n int, match func(*kmsg.FetchRequest) bool, edit fetchEditor) fetchEditor {
 	count := 0
 	return func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-		if !meant(req) {
+		if !match(req) {
 			return
 		}
 		if count++; count%n == 0 {
-			do(req, resp)
+			edit(req, resp)
 		}
 	}
 }
@@ -43,12 +43,12 @@ func TestLegalFetchVariationsDoNotFail(t *testing.T) {
 	sessions := []string{"P-07"}
 	for _, test := range []struct {
 		name      string
-		broker    answering
+		broker    fetchEditor
 		scenarios []string
 		want      Outcome
 	}{
 		{
-			"throttles", every(3, func(req *kmsg.FetchRequest) bool { return req.Version >= 5 }, throttled),
+			"throttles", everyNth(3, func(req *kmsg.FetchRequest) bool { return req.Version >= 5 }, throttled),
 			[]string{"P-02", "P-04", "P-05", "P-06", "P-07", "P-08", "P-09", "P-10", "P-11", "P-13", "P-14", "P-15"},
 			Pass,
 		},
@@ -57,18 +57,18 @@ func TestLegalFetchVariationsDoNotFail(t *testing.T) {
 			sessions, Skip,
 		},
 		{
-			"closes sessions", every(11, inSession, func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.SessionID = 0 }),
+			"closes sessions", everyNth(11, inSession, func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { resp.SessionID = 0 }),
 			sessions, Pass,
 		},
-		{"evicts sessions", every(11, inSession, forgotten), sessions, Pass},
-		{"evicts every session", every(1, inSession, forgotten), sessions, Inconclusive},
-		{"returns one batch", short, []string{"P-02", "P-04", "P-05", "P-06", "P-07", "P-08", "P-09", "P-10", "P-11", "P-13", "P-14"}, Pass},
-		{"reorders abortedTransactions", reversed, []string{"P-06", "P-07", "P-08", "P-09", "P-10"}, Pass},
-		{"filters aborted batches", filtering, []string{"P-02", "P-06", "P-07", "P-08", "P-10"}, Pass},
+		{"evicts sessions", everyNth(11, inSession, evictSession), sessions, Pass},
+		{"evicts every session", everyNth(1, inSession, evictSession), sessions, Inconclusive},
+		{"returns one batch", firstBatchOnly, []string{"P-02", "P-04", "P-05", "P-06", "P-07", "P-08", "P-09", "P-10", "P-11", "P-13", "P-14"}, Pass},
+		{"reorders abortedTransactions", reorderAbortedTxns, []string{"P-06", "P-07", "P-08", "P-09", "P-10"}, Pass},
+		{"filters aborted batches", dropAbortedBatches, []string{"P-02", "P-06", "P-07", "P-08", "P-10"}, Pass},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := kafkatest.Fake(t, kafkatest.Config{})
-			for _, r := range runThrough(t, c, test.broker.damage(), test.scenarios...).Results {
+			for _, r := range runProxied(t, c, test.broker.fault(), test.scenarios...).Results {
 				require.Equal(t, test.want, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 			}
 		})
@@ -85,14 +85,14 @@ func throttled(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) { p.RecordBatches, p.AbortedTransactions = nil, nil })
 }
 
-// forgotten fails the response with FETCH_SESSION_ID_NOT_FOUND.
-func forgotten(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+// evictSession fails the response with FETCH_SESSION_ID_NOT_FOUND.
+func evictSession(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	resp.ErrorCode, resp.SessionID, resp.Topics = kerr.FetchSessionIDNotFound.Code, 0, nil
 }
 
-// reversed sorts abortedTransactions by descending producer ID, preserving the
+// reorderAbortedTxns sorts abortedTransactions by descending producer ID, preserving the
 // required order within each producer.
-func reversed(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+func reorderAbortedTxns(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
 		slices.SortStableFunc(p.AbortedTransactions, func(a, b kmsg.FetchResponseTopicPartitionAbortedTransaction) int {
 			return cmp.Compare(b.ProducerID, a.ProducerID)
@@ -100,9 +100,9 @@ func reversed(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	})
 }
 
-// short truncates the response to its first batch and trims abortedTransactions
+// firstBatchOnly truncates the response to its first batch and trims abortedTransactions
 // to match.
-func short(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+func firstBatchOnly(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
 		batches, _, _ := model.Parse(p.RecordBatches)
 		if len(batches) == 0 {
@@ -115,9 +115,9 @@ func short(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	})
 }
 
-// filtering removes aborted batches from the response and clears
+// dropAbortedBatches removes aborted batches from the response and clears
 // abortedTransactions.
-func filtering(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+func dropAbortedBatches(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	if req.IsolationLevel != model.ReadCommitted {
 		return
 	}
@@ -148,28 +148,28 @@ func eachPartition(resp *kmsg.FetchResponse, do func(*kmsg.FetchResponseTopicPar
 	}
 }
 
-// refusedFetch fails matching Fetch requests with a partition-level error.
-func refusedFetch(code *kerr.Error, meant func(*kmsg.FetchRequest) bool) mutant.Fault {
-	return answering(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-		if meant(req) {
+// fetchPartitionError fails matching Fetch requests with a partition-level error.
+func fetchPartitionError(code *kerr.Error, match func(*kmsg.FetchRequest) bool) mutant.Fault {
+	return fetchEditor(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+		if match(req) {
 			eachPartition(resp, func(p *kmsg.FetchResponseTopicPartition) {
 				p.ErrorCode, p.RecordBatches, p.AbortedTransactions = code.Code, nil, nil
 			})
 		}
-	}).damage()
+	}).fault()
 }
 
-// refusedWhole fails matching Fetch requests with a top-level error.
-func refusedWhole(code int16, meant func(*kmsg.FetchRequest) bool) mutant.Fault {
-	return answering(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-		if meant(req) {
+// fetchTopLevelError fails matching Fetch requests with a top-level error.
+func fetchTopLevelError(code int16, match func(*kmsg.FetchRequest) bool) mutant.Fault {
+	return fetchEditor(func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+		if match(req) {
 			resp.ErrorCode, resp.Topics = code, nil
 		}
-	}).damage()
+	}).fault()
 }
 
-// refusedList fails ListOffsets requests of the given version.
-func refusedList(code *kerr.Error, version int16) mutant.Fault {
+// listOffsetsError fails ListOffsets requests of the given version.
+func listOffsetsError(code *kerr.Error, version int16) mutant.Fault {
 	return mutant.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Response: func(c *mutant.Call) {
 		if resp := c.Response.(*kmsg.ListOffsetsResponse); resp.Version == version {
 			p := &resp.Topics[0].Partitions[0]
@@ -178,9 +178,9 @@ func refusedList(code *kerr.Error, version int16) mutant.Fault {
 	}}
 }
 
-func inOldVersion(req *kmsg.FetchRequest) bool { return req.Version == 9 }
+func isFetchV9(req *kmsg.FetchRequest) bool { return req.Version == 9 }
 
-func withLimitOfOne(req *kmsg.FetchRequest) bool {
+func hasOneByteLimit(req *kmsg.FetchRequest) bool {
 	return req.Topics[0].Partitions[0].PartitionMaxBytes == 1 && req.MaxWaitMillis > 1 // end offset probes use a MaxWait of 1 ms
 }
 
@@ -189,11 +189,11 @@ func insideFirstBatch(req *kmsg.FetchRequest) bool {
 	return 0 < offset && offset < 10
 }
 
-// first returns a predicate that accepts only the first matching request.
-func first(meant func(*kmsg.FetchRequest) bool) func(*kmsg.FetchRequest) bool {
+// firstMatch returns a predicate that accepts only the first matching request.
+func firstMatch(match func(*kmsg.FetchRequest) bool) func(*kmsg.FetchRequest) bool {
 	seen := false
 	return func(req *kmsg.FetchRequest) bool {
-		if seen || !meant(req) {
+		if seen || !match(req) {
 			return false
 		}
 		seen = true
@@ -206,32 +206,32 @@ func first(meant func(*kmsg.FetchRequest) bool) func(*kmsg.FetchRequest) bool {
 func TestErrorResponsesToValidRequests(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		name   string
-		damage mutant.Fault
-		id     string
-		want   Outcome
-		says   string
+		name     string
+		fault    mutant.Fault
+		id       string
+		want     Outcome
+		wantText string
 	}{
-		{"small byte limit", refusedFetch(kerr.MessageTooLarge, withLimitOfOne), "P-13", Fail, "MESSAGE_TOO_LARGE"},
-		{"small byte limit during a log scan", refusedFetch(kerr.MessageTooLarge, withLimitOfOne), "P-09", Fail, "MESSAGE_TOO_LARGE"},
-		{"Fetch v9 partition error", refusedFetch(kerr.UnknownServerError, inOldVersion), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
-		{"Fetch v9 top-level error", refusedWhole(kerr.UnsupportedVersion.Code, inOldVersion), "P-06", Fail, "UNSUPPORTED_VERSION"},
-		{"Fetch v9 missing partition", refusedWhole(0, inOldVersion), "P-06", Fail, "an answer without the partition"},
-		{"ListOffsets v4 error", refusedList(kerr.UnknownServerError, 4), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
-		{"offsets inside a batch", refusedFetch(kerr.OffsetOutOfRange, insideFirstBatch), "P-04", Fail, "OFFSET_OUT_OF_RANGE"},
-		{"small byte limit rejected once", refusedFetch(kerr.MessageTooLarge, first(withLimitOfOne)), "P-13", Inconclusive, "MESSAGE_TOO_LARGE"},
-		{"Fetch v9 unsupported codec", refusedFetch(kerr.UnsupportedCompressionType, inOldVersion), "P-06", Inconclusive, "UNSUPPORTED_COMPRESSION_TYPE"},
-		{"Fetch v9 missing ACL", refusedFetch(kerr.TopicAuthorizationFailed, inOldVersion), "P-06", Skip, ReasonNotAuthorized},
-		{"Fetch v9 retriable error", refusedFetch(kerr.NotLeaderForPartition, first(inOldVersion)), "P-06", Pass, ""},
+		{"small byte limit", fetchPartitionError(kerr.MessageTooLarge, hasOneByteLimit), "P-13", Fail, "MESSAGE_TOO_LARGE"},
+		{"small byte limit during a log scan", fetchPartitionError(kerr.MessageTooLarge, hasOneByteLimit), "P-09", Fail, "MESSAGE_TOO_LARGE"},
+		{"Fetch v9 partition error", fetchPartitionError(kerr.UnknownServerError, isFetchV9), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
+		{"Fetch v9 top-level error", fetchTopLevelError(kerr.UnsupportedVersion.Code, isFetchV9), "P-06", Fail, "UNSUPPORTED_VERSION"},
+		{"Fetch v9 missing partition", fetchTopLevelError(0, isFetchV9), "P-06", Fail, "an answer without the partition"},
+		{"ListOffsets v4 error", listOffsetsError(kerr.UnknownServerError, 4), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
+		{"offsets inside a batch", fetchPartitionError(kerr.OffsetOutOfRange, insideFirstBatch), "P-04", Fail, "OFFSET_OUT_OF_RANGE"},
+		{"small byte limit rejected once", fetchPartitionError(kerr.MessageTooLarge, firstMatch(hasOneByteLimit)), "P-13", Inconclusive, "MESSAGE_TOO_LARGE"},
+		{"Fetch v9 unsupported codec", fetchPartitionError(kerr.UnsupportedCompressionType, isFetchV9), "P-06", Inconclusive, "UNSUPPORTED_COMPRESSION_TYPE"},
+		{"Fetch v9 missing ACL", fetchPartitionError(kerr.TopicAuthorizationFailed, isFetchV9), "P-06", Skip, ReasonNotAuthorized},
+		{"Fetch v9 retriable error", fetchPartitionError(kerr.NotLeaderForPartition, firstMatch(isFetchV9)), "P-06", Pass, ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			r := runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), test.damage, test.id).Results[0]
+			r := runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), test.fault, test.id).Results[0]
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 			if test.want == Fail {
-				require.Contains(t, r.Findings[0].Observed, test.says)
+				require.Contains(t, r.Findings[0].Observed, test.wantText)
 			} else {
-				require.Contains(t, r.Reason, test.says)
+				require.Contains(t, r.Reason, test.wantText)
 			}
 		})
 	}

@@ -23,7 +23,7 @@ func TestRandomHistoriesPass(t *testing.T) {
 			t.Run(id, func(t *testing.T) {
 				t.Parallel()
 				report := runScenario(t, c.Addrs(), func(config *Config) {
-					config.Clients, config.Seed = []Client{&fakeReader{seeds: c.Addrs()}}, *historySeed
+					config.Clients, config.Seed = []Client{&fakeConsumer{seeds: c.Addrs()}}, *historySeed
 				}, id)
 				r := report.Results[0]
 				t.Log(r.Duration, r.Facts, r.Judged)
@@ -43,7 +43,7 @@ func TestOneHistoryDetectsIntermittentFaults(t *testing.T) {
 		}
 		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
 			t.Parallel()
-			r := runBehind(t, c, m.NewFault(), Config{Select: m.Kills, Seed: *historySeed}).Results[0]
+			r := runProxiedConfig(t, c, m.NewFault(), Config{Select: m.Kills, Seed: *historySeed}).Results[0]
 			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 			require.True(t, r.Of(OfCluster, Fail), formatFindings(r))
 			t.Log(r.Duration)
@@ -77,11 +77,11 @@ func TestFailingPlansAreShrunk(t *testing.T) {
 func TestRandomHistoriesDetectConsumerBugs(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
-	for _, f := range []flaw{leaks, loses, repeats, alters} {
+	for _, f := range []consumerBug{leaksAborted, losesRecord, duplicatesRecord, altersValue} {
 		t.Run(string(f), func(t *testing.T) {
 			t.Parallel()
 			report := runScenario(t, c.Addrs(), func(config *Config) {
-				config.Clients = []Client{&fakeReader{seeds: c.Addrs(), flaw: f}}
+				config.Clients = []Client{&fakeConsumer{seeds: c.Addrs(), bug: f}}
 			}, "X-01")
 			r := report.Results[0]
 			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))

@@ -22,7 +22,7 @@ type Replayed struct {
 	Observed string // this version's description of the violation, if reproduced
 }
 
-var errNotThere = errors.New("partition not found")
+var errPartitionNotFound = errors.New("partition not found")
 
 // Replay rechecks the report's findings about the cluster, using the saved
 // responses and logs. Only invariant violations can be replayed; scenario
@@ -36,29 +36,29 @@ func (r *Report) Replay() []Replayed {
 			if f.Subject != OfCluster || f.Outcome != Fail && f.Outcome != Warn {
 				continue
 			}
-			again := Replayed{Result: result, Finding: f, Outcome: Pass}
-			breaches, err := result.again(f)
+			replayed := Replayed{Result: result, Finding: f, Outcome: Pass}
+			violations, err := result.recheck(f)
 			if err != nil {
-				again.Outcome, again.Reason = Skip, err.Error()
+				replayed.Outcome, replayed.Reason = Skip, err.Error()
 			}
-			for _, b := range breaches {
-				current := harness.Outcome(again.Outcome)
+			for _, b := range violations {
+				current := harness.Outcome(replayed.Outcome)
 				if outcome, bad := harness.OutcomeOf(b.Severity); bad && b.Invariant == f.Invariant && harness.Worse(current, outcome) != current {
-					again.Outcome, again.Observed = Outcome(outcome), b.Observed
+					replayed.Outcome, replayed.Observed = Outcome(outcome), b.Observed
 				}
 			}
-			out = append(out, again)
+			out = append(out, replayed)
 		}
 	}
 	return out
 }
 
-// again checks the finding's invariant against the saved evidence.
-func (r *Result) again(f *Finding) ([]model.Violation, error) {
+// recheck checks the finding's invariant against the saved evidence.
+func (r *Result) recheck(f *Finding) ([]model.Violation, error) {
 	if f.Invariant == "" {
 		return nil, errors.New("scenario assertions require a new run")
 	}
-	l, err := r.keptLog(f)
+	l, err := r.savedLog(f)
 	if err != nil {
 		return nil, err
 	}
@@ -68,28 +68,28 @@ func (r *Result) again(f *Finding) ([]model.Violation, error) {
 		}
 		return model.U9(l), nil
 	}
-	views, err := f.keptViews()
+	responses, err := f.savedResponses()
 	switch {
 	case err != nil:
 		return nil, err
-	case len(views) == 0:
+	case len(responses) == 0:
 		return nil, errors.New("no response was saved")
 	}
-	now := views[len(views)-1]
+	last := responses[len(responses)-1]
 	switch {
 	case f.Ends != nil:
-		return model.U12(model.EndOffsets{LatestUncommitted: f.Ends.Uncommitted, LatestCommitted: f.Ends.Committed, HighWatermark: now.HighWatermark, LastStableOffset: now.LastStableOffset}), nil
-	case len(views) > 1:
+		return model.U12(model.EndOffsets{LatestUncommitted: f.Ends.Uncommitted, LatestCommitted: f.Ends.Committed, HighWatermark: last.HighWatermark, LastStableOffset: last.LastStableOffset}), nil
+	case len(responses) > 1:
 		var h model.MonotonicityChecker
-		h.Check(views[0])
-		breaches, _ := h.Check(now)
-		return breaches, nil
+		h.Check(responses[0])
+		violations, _ := h.Check(last)
+		return violations, nil
 	}
-	return byRule(f.Invariant, now, l)
+	return checkRule(f.Invariant, last, l)
 }
 
-// byRule checks the named invariant against a single response.
-func byRule(name string, v *model.FetchObservation, l *model.Log) ([]model.Violation, error) {
+// checkRule checks the named invariant against a single response.
+func checkRule(name string, v *model.FetchObservation, l *model.Log) ([]model.Violation, error) {
 	i := slices.IndexFunc(model.Rules, func(rule model.Rule) bool { return rule.Name == name })
 	if i < 0 {
 		return nil, fmt.Errorf("this version has no invariant %s", name)
@@ -104,13 +104,13 @@ func byRule(name string, v *model.FetchObservation, l *model.Log) ([]model.Viola
 	}
 }
 
-func (f *Finding) keptViews() ([]*model.FetchObservation, error) {
+func (f *Finding) savedResponses() ([]*model.FetchObservation, error) {
 	var out []*model.FetchObservation
 	for i := range f.Answers {
 		if f.Answers[i].Body == nil {
 			return nil, errors.New("a response was not saved because it exceeded the size or count limit")
 		}
-		v, err := f.Answers[i].view(model.Partition{Topic: f.Topic, Index: f.Partition})
+		v, err := f.Answers[i].decode(model.Partition{Topic: f.Topic, Index: f.Partition})
 		if err != nil {
 			return nil, fmt.Errorf("decoding the saved response: %w", err)
 		}
@@ -119,14 +119,14 @@ func (f *Finding) keptViews() ([]*model.FetchObservation, error) {
 	return out, nil
 }
 
-// keptLog returns the saved log of the finding's partition, or nil if there is
+// savedLog returns the saved log of the finding's partition, or nil if there is
 // none.
-func (r *Result) keptLog(f *Finding) (*model.Log, error) {
-	kept := r.log(model.Partition{Topic: f.Topic, Index: f.Partition})
-	if kept == nil || kept.Batches == nil {
+func (r *Result) savedLog(f *Finding) (*model.Log, error) {
+	stored := r.findLog(model.Partition{Topic: f.Topic, Index: f.Partition})
+	if stored == nil || stored.Batches == nil {
 		return nil, nil
 	}
-	l, err := kept.model()
+	l, err := stored.decode()
 	if err != nil {
 		return nil, fmt.Errorf("decoding the saved log: %w", err)
 	}

@@ -15,8 +15,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// saved returns the report after a JSON round trip.
-func saved(t *testing.T, report *Report) *Report {
+// jsonRoundTrip returns the report after a JSON round trip.
+func jsonRoundTrip(t *testing.T, report *Report) *Report {
 	t.Helper()
 	text, err := json.Marshal(report)
 	require.NoError(t, err)
@@ -28,8 +28,8 @@ func saved(t *testing.T, report *Report) *Report {
 // The replay test uses the core mutants and the one that zeroes control batch
 // CRCs. The other mutants violate the same invariants.
 const (
-	lastOfCatalogue = 48
-	crcOfZero       = 105
+	lastCoreMutant = 48
+	zeroCRCMutant  = 105
 )
 
 func TestReplayReproducesInvariantViolations(t *testing.T) {
@@ -37,7 +37,7 @@ func TestReplayReproducesInvariantViolations(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	found := map[string]bool{}
 	for _, m := range mutant.All() {
-		if m.ConsumerOnly || m.Brokers > 1 || m.TimeoutScale > 0 || m.Number > lastOfCatalogue && m.Number != crcOfZero {
+		if m.ConsumerOnly || m.Brokers > 1 || m.TimeoutScale > 0 || m.Number > lastCoreMutant && m.Number != zeroCRCMutant {
 			continue
 		}
 		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
@@ -48,14 +48,14 @@ func TestReplayReproducesInvariantViolations(t *testing.T) {
 				Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"A-01", "L-05"}, Slow: 0.05,
 			})
 			require.NoError(t, err)
-			for _, again := range saved(t, report).Replay() {
-				f := again.Finding
+			for _, replayed := range jsonRoundTrip(t, report).Replay() {
+				f := replayed.Finding
 				if f.Invariant == "" {
-					require.Equal(t, Skip, again.Outcome)
+					require.Equal(t, Skip, replayed.Outcome)
 					continue
 				}
 				found[f.Invariant] = true
-				require.Equal(t, f.Outcome, again.Outcome, "%s in %s: originally %s, on replay %s%s\n%s", f.Invariant, again.Result.ID, f.Observed, again.Observed, again.Reason, f.Exchanges)
+				require.Equal(t, f.Outcome, replayed.Outcome, "%s in %s: originally %s, on replay %s%s\n%s", f.Invariant, replayed.Result.ID, f.Observed, replayed.Observed, replayed.Reason, f.Exchanges)
 			}
 		})
 	}
@@ -66,27 +66,27 @@ func TestReplayReproducesInvariantViolations(t *testing.T) {
 
 func TestReplaySkipsFindingsWithoutEvidence(t *testing.T) {
 	t.Parallel()
-	answer := Answer{Version: 12, Isolation: model.ReadCommitted, Body: packed([]byte("nonsense"))}
+	evidence := Answer{Version: 12, Isolation: model.ReadCommitted, Body: compress([]byte("nonsense"))}
 	for name, f := range map[string]Finding{
 		"scenario assertion": {},
 		"no response":        {Invariant: "U5"},
 		"oversized response": {Invariant: "U5", Answers: []Answer{{}}},
-		"malformed response": {Invariant: "U5", Answers: []Answer{answer}},
+		"malformed response": {Invariant: "U5", Answers: []Answer{evidence}},
 		"invalid gzip":       {Invariant: "U5", Answers: []Answer{{Body: []byte("nonsense")}}},
 		"no log":             {Invariant: "U9"},
-		"unknown invariant":  {Invariant: "U99", Answers: []Answer{evidenceOf(&model.FetchObservation{})}},
+		"unknown invariant":  {Invariant: "U99", Answers: []Answer{encodeResponse(&model.FetchObservation{})}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f.Subject, f.Outcome = OfCluster, Fail
 			report := &Report{Results: []Result{{Findings: []Finding{f}}}}
-			again := report.Replay()
-			require.Len(t, again, 1)
-			require.Equal(t, Skip, again[0].Outcome)
-			require.NotEmpty(t, again[0].Reason)
+			replayed := report.Replay()
+			require.Len(t, replayed, 1)
+			require.Equal(t, Skip, replayed[0].Outcome)
+			require.NotEmpty(t, replayed[0].Reason)
 		})
 	}
-	about := Finding{Subject: OfClient("kgo"), Outcome: Fail}
-	require.Empty(t, (&Report{Results: []Result{{Findings: []Finding{about}}}}).Replay())
+	clientFinding := Finding{Subject: OfClient("kgo"), Outcome: Fail}
+	require.Empty(t, (&Report{Results: []Result{{Findings: []Finding{clientFinding}}}}).Replay())
 }
 
 func TestReplayClearsFindingIfResponseIsValid(t *testing.T) {
@@ -109,10 +109,10 @@ func TestReplayClearsFindingIfResponseIsValid(t *testing.T) {
 			partition.AbortedTransactions = partition.AbortedTransactions[:tt.entries]
 			topic.Partitions = []kmsg.FetchResponseTopicPartition{partition}
 			resp.Topics = []kmsg.FetchResponseTopic{topic}
-			answer := Answer{Version: 12, Isolation: model.ReadCommitted, Body: packed(resp.AppendTo(nil))}
-			f := Finding{Subject: OfCluster, Outcome: Fail, Invariant: "U5", Answers: []Answer{answer}}
-			again := (&Report{Results: []Result{{Findings: []Finding{f}}}}).Replay()
-			require.Equal(t, tt.want, again[0].Outcome, again[0].Reason)
+			evidence := Answer{Version: 12, Isolation: model.ReadCommitted, Body: compress(resp.AppendTo(nil))}
+			f := Finding{Subject: OfCluster, Outcome: Fail, Invariant: "U5", Answers: []Answer{evidence}}
+			replayed := (&Report{Results: []Result{{Findings: []Finding{f}}}}).Replay()
+			require.Equal(t, tt.want, replayed[0].Outcome, replayed[0].Reason)
 		})
 	}
 }

@@ -89,7 +89,7 @@ func TestRunEndsAfterClusterShutdown(t *testing.T) {
 }
 
 func TestRunFailsOnNonKafkaServer(t *testing.T) {
-	for name, answer := range map[string]string{"garbage": "HTTP/1.1 400 Bad Request\r\n\r\n", "silence": ""} {
+	for name, response := range map[string]string{"garbage": "HTTP/1.1 400 Bad Request\r\n\r\n", "silence": ""} {
 		t.Run(name, func(t *testing.T) {
 			listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 			require.NoError(t, err)
@@ -102,7 +102,7 @@ func TestRunFailsOnNonKafkaServer(t *testing.T) {
 					}
 					go func() {
 						_, _ = conn.Read(make([]byte, 1024))
-						_, _ = conn.Write([]byte(answer))
+						_, _ = conn.Write([]byte(response))
 					}()
 				}
 			}()
@@ -135,18 +135,18 @@ func TestSkipDetailNamesPrerequisite(t *testing.T) {
 // and reports the topics as leftovers.
 func TestTopicAutoCreationFallback(t *testing.T) {
 	t.Parallel()
-	damage := harnesstest.WithoutAPIs(kmsg.CreateTopics, kmsg.DeleteTopics)
+	fault := harnesstest.WithoutAPIs(kmsg.CreateTopics, kmsg.DeleteTopics)
 	t.Run("enabled", func(t *testing.T) {
 		c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.AllowAutoTopicCreation(), kfake.DefaultNumPartitions(3)}})
-		report := runThrough(t, c, damage, "A-01", "M-02")
-		require.Equal(t, Pass, Find("A-01").in(report).Outcome, Find("A-01").in(report).Reason)
+		report := runProxied(t, c, fault, "A-01", "M-02")
+		require.Equal(t, Pass, Find("A-01").resultIn(report).Outcome, Find("A-01").resultIn(report).Reason)
 		require.NotEmpty(t, report.Left)
-		few := Find("M-02").in(report) // needs 12 partitions
-		require.Equal(t, Skip, few.Outcome)
-		require.Equal(t, ReasonAbsent, few.Reason)
+		skipped := Find("M-02").resultIn(report) // needs 12 partitions
+		require.Equal(t, Skip, skipped.Outcome)
+		require.Equal(t, ReasonAbsent, skipped.Reason)
 	})
 	t.Run("disabled", func(t *testing.T) {
-		r, _ := runWithFault(t, damage, shortTimeouts, "A-01")
+		r, _ := runWithFault(t, fault, shortTimeouts, "A-01")
 		require.Equal(t, Skip, r.Outcome)
 		require.Equal(t, ReasonAbsent, r.Reason)
 	})

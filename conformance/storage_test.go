@@ -37,5 +37,5 @@ func TestUnimplementedScenariosAreSkipped(t *testing.T) {
 	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"S-08"}})
 	require.NoError(t, err)
 	require.Equal(t, Skip, report.Results[0].Outcome)
-	require.True(t, excused(report.Results[0].Reason))
+	require.True(t, notApplicable(report.Results[0].Reason))
 }

@@ -21,7 +21,7 @@ const firstOffset int64 = 7
 // Only kfake's known deviations from Kafka may cause warnings.
 func TestTxnOffsetScenariosOnFakeCluster(t *testing.T) {
 	t.Parallel()
-	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), mutant.Fault{}, "O").Results {
+	for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), mutant.Fault{}, "O").Results {
 		want := Pass
 		switch r.ID {
 		case "O-03": // kfake reports an unknown group while its first offset is pending
@@ -39,26 +39,26 @@ func TestLostTxnOffsetsAreDetected(t *testing.T) {
 		if m.Number != 219 && m.Number != 220 {
 			continue
 		}
-		for _, r := range runBehind(t, kafkatest.Fake(t, kafkatest.Config{}), m.NewFault(), Config{Select: m.Kills, Slow: m.TimeoutScale}).Results {
+		for _, r := range runProxiedConfig(t, kafkatest.Fake(t, kafkatest.Config{}), m.NewFault(), Config{Select: m.Kills, Slow: m.TimeoutScale}).Results {
 			require.Equal(t, Fail, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 		}
 	}
 }
 
-// applyingUnseen is like harnesstest.DelayedOffsetCommits, but returns the
+// staleOffsets is like harnesstest.DelayedOffsetCommits, but returns the
 // previous offset instead of an error. In O-09 that is the previous
 // transaction's offset, or none.
-func applyingUnseen(by time.Duration) mutant.Fault {
-	return harnesstest.EditOffsetsAfterEndTxn(by, func(_ bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
+func staleOffsets(delay time.Duration) mutant.Fault {
+	return harnesstest.EditOffsetsAfterEndTxn(delay, func(_ bool, p *kmsg.OffsetFetchResponseGroupTopicPartition) {
 		if p.Offset--; p.Offset < firstOffset {
 			p.Offset = wire.NoOffset
 		}
 	})
 }
 
-// failingNow fails every third AddOffsetsToTxn or OffsetFetch request with a
+// intermittentOffsetErrors fails every third AddOffsetsToTxn or OffsetFetch request with a
 // retriable error.
-func failingNow(code *kerr.Error) mutant.Fault {
+func intermittentOffsetErrors(code *kerr.Error) mutant.Fault {
 	n := 0
 	return mutant.Fault{
 		Keys: []kmsg.Key{kmsg.AddOffsetsToTxn, kmsg.OffsetFetch},
@@ -101,20 +101,20 @@ func TestLegalOffsetCommitVariationsPass(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name      string
-		damage    mutant.Fault
+		fault     mutant.Fault
 		scenarios []string
 	}{
 		{"delayed commits in a loop", harnesstest.DelayedOffsetCommits(20 * time.Millisecond), []string{"O-08"}},
 		{"delayed commits", harnesstest.DelayedOffsetCommits(200 * time.Millisecond), []string{"O-02", "O-06", "O-09"}},
-		{"stale offsets without an error", applyingUnseen(200 * time.Millisecond), []string{"O-09"}},
-		{"coordinator moves", failingNow(kerr.NotCoordinator), []string{"O-01", "O-02", "O-06", "O-07", "O-09"}},
-		{"coordinator loading", failingNow(kerr.CoordinatorLoadInProgress), []string{"O-01", "O-02", "O-09"}},
-		{"slow", slow(20*time.Millisecond, kmsg.OffsetFetch, kmsg.TxnOffsetCommit), []string{"O-01", "O-02", "O-05", "O-07", "O-09"}},
+		{"stale offsets without an error", staleOffsets(200 * time.Millisecond), []string{"O-09"}},
+		{"coordinator moves", intermittentOffsetErrors(kerr.NotCoordinator), []string{"O-01", "O-02", "O-06", "O-07", "O-09"}},
+		{"coordinator loading", intermittentOffsetErrors(kerr.CoordinatorLoadInProgress), []string{"O-01", "O-02", "O-09"}},
+		{"slow", delayResponses(20*time.Millisecond, kmsg.OffsetFetch, kmsg.TxnOffsetCommit), []string{"O-01", "O-02", "O-05", "O-07", "O-09"}},
 		{"no RequireStable", oldOffsetFetch(), []string{"O-01", "O-02", "O-09"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), c.damage, c.scenarios...).Results {
+			for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), c.fault, c.scenarios...).Results {
 				require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 			}
 		})
@@ -123,7 +123,7 @@ func TestLegalOffsetCommitVariationsPass(t *testing.T) {
 
 func TestScenariosSkippedWithoutRequireStable(t *testing.T) {
 	t.Parallel()
-	for _, r := range runThrough(t, kafkatest.Fake(t, kafkatest.Config{}), oldOffsetFetch(), "O-03", "O-04", "O-05", "O-06", "O-08").Results {
+	for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), oldOffsetFetch(), "O-03", "O-04", "O-05", "O-06", "O-08").Results {
 		require.Equal(t, Skip, r.Outcome, r.ID)
 		require.Equal(t, ReasonAbsent, r.Reason, r.ID)
 	}

@@ -35,7 +35,7 @@ func (v Verdict) Judged() bool { return !v.Nothing && len(v.Undecided) == 0 }
 
 // Judge evaluates the report against terms.
 func (r *Report) Judge(terms Terms) Verdict {
-	v := Verdict{Failed: []string{}, Expected: []string{}, Passed: []string{}, Undecided: []string{}, Nothing: r.nothing()}
+	v := Verdict{Failed: []string{}, Expected: []string{}, Passed: []string{}, Undecided: []string{}, Nothing: r.noConclusiveResult()}
 	for i := range r.Results {
 		result := &r.Results[i]
 		_, known := terms.KnownFailing[result.ID]
@@ -54,12 +54,12 @@ func (r *Report) Judge(terms Terms) Verdict {
 	return v
 }
 
-// nothing reports whether the report has no conclusive result. If the run
+// noConclusiveResult reports whether the report has no conclusive result. If the run
 // includes Must or Live scenarios, only those are considered.
-func (r *Report) nothing() bool {
-	weighs := slices.ContainsFunc(r.Results, func(result Result) bool { return result.Class.Required() })
+func (r *Report) noConclusiveResult() bool {
+	hasRequired := slices.ContainsFunc(r.Results, func(result Result) bool { return result.Class.Required() })
 	return !slices.ContainsFunc(r.Results, func(result Result) bool {
-		return result.Decided() && (result.Class.Required() || !weighs)
+		return result.Decided() && (result.Class.Required() || !hasRequired)
 	})
 }
 
@@ -82,12 +82,12 @@ func (r *Result) undecided(require []string) bool {
 	if slices.ContainsFunc(require, (&Scenario{ID: r.ID}).matches) {
 		return true
 	}
-	return r.Class.Required() && (r.Outcome != Skip || !excused(r.Reason))
+	return r.Class.Required() && (r.Outcome != Skip || !notApplicable(r.Reason))
 }
 
-// excused reports whether a skip reason means that the scenario does not apply
+// notApplicable reports whether a skip reason means that the scenario does not apply
 // to the cluster or configuration. Missing ACLs and an expired MaxTime do not
 // qualify.
-func excused(reason string) bool {
+func notApplicable(reason string) bool {
 	return reason != ReasonNotAuthorized && reason != ReasonMaxTime
 }

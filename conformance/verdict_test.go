@@ -14,58 +14,58 @@ func finding(subject Subject, outcome Outcome) []Finding {
 func TestVerdictFollowsFromResults(t *testing.T) {
 	passed := Result{ID: "A-01", Class: Must, Outcome: Pass}
 	for _, tt := range []struct {
-		name     string
-		result   Result
-		terms    Terms
-		want     Verdict
-		findings bool
-		judged   bool
+		name       string
+		result     Result
+		terms      Terms
+		want       Verdict
+		findings   bool
+		conclusive bool
 	}{
-		{name: "pass", result: Result{ID: "L-01", Class: Must, Outcome: Pass}, judged: true},
+		{name: "pass", result: Result{ID: "L-01", Class: Must, Outcome: Pass}, conclusive: true},
 		{
 			name:   "cluster failure",
 			result: Result{ID: "L-01", Class: Must, Outcome: Fail, Findings: finding(OfCluster, Fail)},
-			want:   Verdict{Failed: []string{"L-01"}}, findings: true, judged: true,
+			want:   Verdict{Failed: []string{"L-01"}}, findings: true, conclusive: true,
 		},
 		{
 			name:   "invariant violation in a SHOULD scenario",
 			result: Result{ID: "P-03", Class: Should, Outcome: Fail, Findings: finding(OfCluster, Fail)},
-			want:   Verdict{Failed: []string{"P-03"}}, findings: true, judged: true,
+			want:   Verdict{Failed: []string{"P-03"}}, findings: true, conclusive: true,
 		},
-		{name: "client failure", result: Result{ID: "C-01", Class: Must, Outcome: Fail, Findings: finding(OfClient("kgo"), Fail)}, judged: true},
+		{name: "client failure", result: Result{ID: "C-01", Class: Must, Outcome: Fail, Findings: finding(OfClient("kgo"), Fail)}, conclusive: true},
 		{
 			name:   "checker failure",
 			result: Result{ID: "L-01", Class: Must, Outcome: Inconclusive, Findings: finding(OfChecker, Warn)},
 			want:   Verdict{Undecided: []string{"L-01"}},
 		},
-		{name: "warning", result: Result{ID: "P-03", Class: Should, Outcome: Warn, Findings: finding(OfCluster, Warn)}, judged: true},
+		{name: "warning", result: Result{ID: "P-03", Class: Should, Outcome: Warn, Findings: finding(OfCluster, Warn)}, conclusive: true},
 		{
 			name:   "warning in strict mode",
 			result: Result{ID: "P-03", Class: Should, Outcome: Warn, Findings: finding(OfCluster, Warn)},
-			terms:  Terms{Strict: true}, want: Verdict{Failed: []string{"P-03"}}, findings: true, judged: true,
+			terms:  Terms{Strict: true}, want: Verdict{Failed: []string{"P-03"}}, findings: true, conclusive: true,
 		},
 		{
 			name:   "flaky in strict mode",
 			result: Result{ID: "L-04", Class: Live, Outcome: Warn, Reason: "flaky", Flaky: true},
-			terms:  Terms{Strict: true}, want: Verdict{Failed: []string{"L-04"}}, findings: true, judged: true,
+			terms:  Terms{Strict: true}, want: Verdict{Failed: []string{"L-04"}}, findings: true, conclusive: true,
 		},
 		{
 			name:   "client warning in strict mode",
 			result: Result{ID: "C-04", Class: Should, Outcome: Warn, Findings: finding(OfClient("kgo"), Warn)},
-			terms:  Terms{Strict: true}, judged: true,
+			terms:  Terms{Strict: true}, conclusive: true,
 		},
 		{
 			name:   "MUST scenario inconclusive",
 			result: Result{ID: "L-01", Class: Must, Outcome: Inconclusive},
 			want:   Verdict{Undecided: []string{"L-01"}},
 		},
-		{name: "SHOULD scenario inconclusive", result: Result{ID: "P-03", Class: Should, Outcome: Inconclusive}, judged: true},
+		{name: "SHOULD scenario inconclusive", result: Result{ID: "P-03", Class: Should, Outcome: Inconclusive}, conclusive: true},
 		{
 			name:   "failure in an incomplete scenario",
 			result: Result{ID: "L-01", Class: Must, Outcome: Fail, Reason: "a step failed", Findings: finding(OfCluster, Fail)},
-			want:   Verdict{Failed: []string{"L-01"}}, findings: true, judged: true,
+			want:   Verdict{Failed: []string{"L-01"}}, findings: true, conclusive: true,
 		},
-		{name: "unsupported feature", result: Result{ID: "V-04", Class: Must, Outcome: Skip, Reason: ReasonNoLevel}, judged: true},
+		{name: "unsupported feature", result: Result{ID: "V-04", Class: Must, Outcome: Skip, Reason: ReasonNoLevel}, conclusive: true},
 		{
 			name:   "missing ACL",
 			result: Result{ID: "L-01", Class: Must, Outcome: Skip, Reason: ReasonNotAuthorized},
@@ -89,27 +89,27 @@ func TestVerdictFollowsFromResults(t *testing.T) {
 		{
 			name:   "known failure fails",
 			result: Result{ID: "L-01", Class: Must, Outcome: Fail, Findings: finding(OfCluster, Fail)},
-			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}}, want: Verdict{Expected: []string{"L-01"}}, judged: true,
+			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}}, want: Verdict{Expected: []string{"L-01"}}, conclusive: true,
 		},
 		{
 			name:   "known failure is inconclusive",
 			result: Result{ID: "L-01", Class: Must, Outcome: Inconclusive},
-			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}}, want: Verdict{Expected: []string{"L-01"}}, judged: true,
+			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}}, want: Verdict{Expected: []string{"L-01"}}, conclusive: true,
 		},
 		{
 			name:   "known failure passes",
 			result: Result{ID: "L-01", Class: Must, Outcome: Pass},
-			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}}, want: Verdict{Passed: []string{"L-01"}}, findings: true, judged: true,
+			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}}, want: Verdict{Passed: []string{"L-01"}}, findings: true, conclusive: true,
 		},
 		{
 			name:   "known failure in MayPass passes",
 			result: Result{ID: "L-01", Class: Must, Outcome: Pass},
-			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}, MayPass: []string{"L-01"}}, judged: true,
+			terms:  Terms{KnownFailing: map[string]string{"L-01": ""}, MayPass: []string{"L-01"}}, conclusive: true,
 		},
 		{
 			name:   "known failure not selected",
 			result: Result{ID: "L-01", Class: Must, Outcome: Pass},
-			terms:  Terms{KnownFailing: map[string]string{"L-02": ""}}, judged: true,
+			terms:  Terms{KnownFailing: map[string]string{"L-02": ""}}, conclusive: true,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestVerdictFollowsFromResults(t *testing.T) {
 			require.ElementsMatch(t, tt.want.Passed, got.Passed)
 			require.ElementsMatch(t, tt.want.Undecided, got.Undecided)
 			require.Equal(t, tt.findings, got.Findings())
-			require.Equal(t, tt.judged, got.Judged())
+			require.Equal(t, tt.conclusive, got.Judged())
 		})
 	}
 }
@@ -128,14 +128,14 @@ func TestVerdictFollowsFromResults(t *testing.T) {
 // If every MUST and LIVE scenario is skipped, INFO results do not make the run
 // conclusive. A run that selects only INFO scenarios is conclusive.
 func TestInfoResultsDoNotReplaceRequiredResults(t *testing.T) {
-	fact, absent := Result{ID: "P-01", Class: Info, Outcome: Pass}, Result{ID: "V-04", Class: Must, Outcome: Skip, Reason: ReasonNoLevel}
-	require.True(t, (&Report{Results: []Result{fact}}).Judge(Terms{}).Judged())
-	verdict := (&Report{Results: []Result{fact, absent}}).Judge(Terms{})
+	info, absent := Result{ID: "P-01", Class: Info, Outcome: Pass}, Result{ID: "V-04", Class: Must, Outcome: Skip, Reason: ReasonNoLevel}
+	require.True(t, (&Report{Results: []Result{info}}).Judge(Terms{}).Judged())
+	verdict := (&Report{Results: []Result{info, absent}}).Judge(Terms{})
 	require.Empty(t, verdict.Undecided)
 	require.True(t, verdict.Nothing)
 	require.False(t, verdict.Judged())
-	in := Result{ID: "L-04", Class: Live, Outcome: Warn}
-	require.True(t, (&Report{Results: []Result{fact, absent, in}}).Judge(Terms{}).Judged())
+	live := Result{ID: "L-04", Class: Live, Outcome: Warn}
+	require.True(t, (&Report{Results: []Result{info, absent, live}}).Judge(Terms{}).Judged())
 }
 
 func TestVerdictNeedsAConclusiveResult(t *testing.T) {
@@ -168,7 +168,7 @@ func TestUnansweredPrefersCauseToReason(t *testing.T) {
 		CauseUnconfirmed: false, CauseClient: false, CauseChecker: false, CauseStepFailed: false,
 	} {
 		for _, reason := range []string{"x", "unreachable"} {
-			report := saved(t, &Report{Results: []Result{{Outcome: Inconclusive, Cause: cause, Reason: reason}}})
+			report := jsonRoundTrip(t, &Report{Results: []Result{{Outcome: Inconclusive, Cause: cause, Reason: reason}}})
 			require.Equal(t, want, report.Results[0].Unanswered(), "cause %s, reason %s", cause, reason)
 		}
 	}
