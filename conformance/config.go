@@ -35,7 +35,7 @@ type Config struct {
 	// are skipped. Zero means no limit.
 	MaxTime time.Duration
 
-	Keep        bool              // do not delete topics after the run
+	Keep        bool              // skip cleanup, leaving topics and groups on the cluster
 	TopicConfig map[string]string // default configs for created topics; scenarios may override them
 	AllowAdmin  bool              // run scenarios that need cluster-level ACLs
 

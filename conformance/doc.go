@@ -44,7 +44,7 @@
 //
 // A run modifies only topics, groups and transactional IDs whose names start
 // with [Config.Prefix]. Afterwards it ends its open transactions and deletes its
-// groups and topics (but see [Config.Keep]). The brokers expire the
+// groups and topics, unless [Config.Keep] is set. The brokers expire the
 // transactional IDs.
 //
 // Brokers are stopped, killed or paused only through [Config.Hook], one at a
