@@ -70,7 +70,7 @@ func TestUnacknowledgedCommitsAreInconclusive(t *testing.T) {
 	unknown := failAPI(kmsg.EndTxn, kerr.UnknownServerError.Code)
 	r, _ := runWithFault(t, unknown, func(c *Config) { c.Slow = 0.03 }, "F-04")
 	require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
-	require.Contains(t, r.Reason, "commits were acknowledged, the last was answered with UNKNOWN_SERVER_ERROR")
+	require.Contains(t, r.Reason, "commits were acknowledged; the last response was UNKNOWN_SERVER_ERROR")
 }
 
 // Commits that never take effect are trivially atomic, so they verify nothing.
@@ -81,7 +81,7 @@ func TestDroppedCommitsAreInconclusive(t *testing.T) {
 	}}
 	r, _ := runWithFault(t, lost, shortTimeouts, "M-09")
 	require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
-	require.Contains(t, r.Reason, "no witness: none of 3 commits whose clients left was carried out")
+	require.Contains(t, r.Reason, "precondition not met: none of 3 commits from disconnected clients took effect")
 }
 
 // P-10 continues if the config of one topic is rejected, but an authorization

@@ -64,7 +64,7 @@ func TestMarkersMayUseLogAppendTime(t *testing.T) {
 			r := runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), restampMarkers(c.attributes), "M-01").Results[0]
 			require.Equal(t, c.want, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 			for _, f := range r.Findings {
-				require.Contains(t, f.Expected, "one timestamp")
+				require.Contains(t, f.Expected, "equal, positive base and max timestamps")
 			}
 		})
 	}

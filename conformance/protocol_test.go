@@ -216,7 +216,7 @@ func TestErrorResponsesToValidRequests(t *testing.T) {
 		{"small byte limit during a log scan", fetchPartitionError(kerr.MessageTooLarge, hasOneByteLimit), "P-09", Fail, "MESSAGE_TOO_LARGE"},
 		{"Fetch v9 partition error", fetchPartitionError(kerr.UnknownServerError, isFetchV9), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
 		{"Fetch v9 top-level error", fetchTopLevelError(kerr.UnsupportedVersion.Code, isFetchV9), "P-06", Fail, "UNSUPPORTED_VERSION"},
-		{"Fetch v9 missing partition", fetchTopLevelError(0, isFetchV9), "P-06", Fail, "an answer without the partition"},
+		{"Fetch v9 missing partition", fetchTopLevelError(0, isFetchV9), "P-06", Fail, "a response without the partition"},
 		{"ListOffsets v4 error", listOffsetsError(kerr.UnknownServerError, 4), "P-06", Fail, "UNKNOWN_SERVER_ERROR"},
 		{"offsets inside a batch", fetchPartitionError(kerr.OffsetOutOfRange, insideFirstBatch), "P-04", Fail, "OFFSET_OUT_OF_RANGE"},
 		{"small byte limit rejected once", fetchPartitionError(kerr.MessageTooLarge, firstMatch(hasOneByteLimit)), "P-13", Inconclusive, "MESSAGE_TOO_LARGE"},

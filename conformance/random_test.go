@@ -70,7 +70,7 @@ func TestFailingPlansAreShrunk(t *testing.T) {
 		require.Empty(t, report.Left)
 		r := report.Results[0]
 		require.True(t, r.Of(OfCluster, Fail), "%s\n%s", r.Reason, formatFindings(r))
-		require.Regexp(t, regexp.MustCompile(`aborted read: .* with seed 77, plan [0-9a-f]{16}: producer \d.* abort \([1-4] of 960 transactions, after \d+ tries to do with fewer\)`), formatFindings(r))
+		require.Regexp(t, regexp.MustCompile(`aborted read: .* in total, seed 77, plan [0-9a-f]{16}: producer \d.* abort \([1-4] of 960 transactions, after \d+ shrink attempts\)`), formatFindings(r))
 	}
 }
 

@@ -37,7 +37,7 @@ func TestRunStartupErrors(t *testing.T) {
 		require.NoError(t, err)
 		t.Cleanup(proxy.Close)
 		err = run(t.Context(), proxy.Addrs()...)
-		require.ErrorContains(t, err, "cannot be judged: it has no EndTxn v0")
+		require.ErrorContains(t, err, "cannot check the cluster: it does not support EndTxn v0")
 		require.False(t, IsUnreachable(err))
 	})
 	t.Run("invalid run ID", func(t *testing.T) {

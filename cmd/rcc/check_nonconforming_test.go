@@ -151,7 +151,7 @@ func TestLibrdkafkaMockFails(t *testing.T) {
 		{"aborted data is visible", "A-01", "offsets 0 2..4 6"},
 		{"uncommitted data is visible", "L-01", "LSO 5"},
 		{"producers are not fenced", "F-01", "open pid"},
-		{"markers have no CRC", "M-01", "another one"},
+		{"markers have no CRC", "M-01", "a CRC mismatch"},
 		{"transactional offset commits are lost", "O-09", "no offset"},
 	})
 }

@@ -170,7 +170,7 @@ func TestCheckReportsMalformedResponseWithBytes(t *testing.T) {
 	})
 	code, stdout, stderr := runCheck(t.Context(), "run", "L-01", "--yes", "-b", cluster.ListenAddrs()[0])
 	require.Equal(t, cli.ExitFindings, code, stdout+stderr)
-	require.Contains(t, stdout, "every answer is a Kafka answer")
+	require.Contains(t, stdout, "every response conforms to the Kafka protocol")
 	require.Regexp(t, `bytes +\d+, beginning with [0-9a-f]*ffffffff6e6f6e73656e7365`, stdout)
 	require.Empty(t, topicNames(t, cluster))
 }
@@ -246,7 +246,7 @@ func TestCheckNamesUnreachableBroker(t *testing.T) {
 	})
 	code, stdout, stderr := runCheck(t.Context(), "run", "--yes", "-b", cluster.ListenAddrs()[0])
 	require.Equal(t, cli.ExitUndecided, code, stdout+stderr)
-	require.Contains(t, stderr, "error: the cluster names broker 7 at 127.0.0.1:1: unreachable: ")
+	require.Contains(t, stderr, "error: broker 7 advertised at 127.0.0.1:1: unreachable: ")
 	require.Contains(t, stderr, "refused\nrcc: check the host and port: nothing is listening there\n")
 }
 

@@ -55,7 +55,7 @@ func TestHookFailureIsInconclusive(t *testing.T) {
 		"kill fails": {fails: "kill 1", reason: "the hook could not kill broker 1: exit status 1: no such machine"}, // the broker never went down
 		"start fails": {
 			fails: "start 1", reason: "the hook could not start broker 1: exit status 1: no such machine",
-			left: "broker 1, after the kill of T-01: the hook could not start broker 1: exit status 1: no such machine",
+			left: "broker 1, after kill in T-01: the hook could not start broker 1: exit status 1: no such machine",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

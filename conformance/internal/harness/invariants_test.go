@@ -83,7 +83,7 @@ func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 	tr.recordFetch(fetchOfSize(t, 3, 10))
 	tr.checkFetches(nil)
 	require.Equal(t, "U10", tr.result.Findings[0].Invariant)
-	require.Contains(t, tr.result.Findings[0].Exchanges[0], "HW 6; nothing else was kept")
+	require.Contains(t, tr.result.Findings[0].Exchanges[0], "HW 6; details not retained")
 }
 
 // Goroutines that share a connection may record their responses in any order.

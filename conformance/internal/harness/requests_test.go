@@ -73,7 +73,7 @@ func TestProduceWithAmbiguousError(t *testing.T) {
 			}}
 			r, _ := harnesstest.RunWithFault(t, fault, nil, harnesstest.NewCase(writeAndCommit))
 			require.Equal(t, harness.Inconclusive, r.Outcome, harnesstest.FormatFindings(r))
-			require.Contains(t, r.Reason, "the batch is there twice")
+			require.Contains(t, r.Reason, "the retry duplicated the batch")
 		})
 	}
 	t.Run("batch with a producer ID", func(t *testing.T) {
@@ -277,7 +277,7 @@ func TestUnreadableLogIsInconclusive(t *testing.T) {
 		t.Precondition(true, "")
 	}))
 	require.Equal(t, harness.Inconclusive, r.Outcome)
-	require.Contains(t, r.Reason, "its answers could not be judged")
+	require.Contains(t, r.Reason, "could not check the invariants")
 }
 
 // If a non-transactional batch is appended despite a Produce error, it is not

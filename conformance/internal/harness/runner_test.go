@@ -38,10 +38,10 @@ func TestScenarioOutcomes(t *testing.T) {
 		reason string
 	}{
 		{"no failed assertion", harnesstest.NewCase(meetPrecondition), harness.Pass, ""},
-		{"no precondition checked", harnesstest.NewCase(func(*harness.T) {}), harness.Inconclusive, "no witness"},
-		{"unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "the log is %s", "empty") }), harness.Inconclusive, "no witness: the log is empty"},
-		{"one of two preconditions unmet", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "x"); t.Precondition(true, "") }), harness.Inconclusive, "no witness: x"},
-		{"failure with an unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Expect(false, noPartition, -1, "e", "o"); t.Precondition(false, "x") }), harness.Inconclusive, "no witness: x"},
+		{"no precondition checked", harnesstest.NewCase(func(*harness.T) {}), harness.Inconclusive, "no precondition was checked"},
+		{"unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "the log is %s", "empty") }), harness.Inconclusive, "precondition not met: the log is empty"},
+		{"one of two preconditions unmet", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "x"); t.Precondition(true, "") }), harness.Inconclusive, "precondition not met: x"},
+		{"failure with an unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Expect(false, noPartition, -1, "e", "o"); t.Precondition(false, "x") }), harness.Inconclusive, "precondition not met: x"},
 		{"MUST assertion fails", harnesstest.NewCase(failAs(harness.Must)), harness.Fail, ""},
 		{"SHOULD assertion fails", harnesstest.NewCase(failAs(harness.Should)), harness.Warn, ""},
 		{"INFO assertion fails", harnesstest.NewCase(failAs(harness.Info)), harness.Pass, ""},
@@ -97,7 +97,7 @@ func TestTimeLimitIsInconclusive(t *testing.T) {
 	r := harnesstest.RunCase(t, c, s)
 	require.Equal(t, harness.Inconclusive, r.Outcome)
 	require.Equal(t, harness.CauseTimeLimit, r.Cause)
-	require.Contains(t, r.Reason, "out of time: waiting for the end")
+	require.Contains(t, r.Reason, "time limit exceeded: waiting for the end")
 	require.Less(t, r.Duration, 30*time.Second)
 }
 
@@ -143,7 +143,7 @@ func TestScenarioRetryPolicy(t *testing.T) {
 			if !first {
 				t.Skip(harness.ReasonConfigRejected, "x")
 			}
-		}, 2, harness.Inconclusive, "could not be tried again: config-refused"},
+		}, 2, harness.Inconclusive, "the retry was skipped: config-refused"},
 		{"LIVE, in time", harness.Live, func(*harness.T, bool) {}, 1, harness.Pass, ""},
 		{"LIVE, unsafe once", harness.Live, func(t *harness.T, first bool) { t.ExpectAs(harness.Must, !first, noPartition, -1, "e", "unsafe") }, 1, harness.Fail, ""},
 		{"LIVE, extra record once", harness.Live, func(t *harness.T, first bool) {
@@ -187,14 +187,14 @@ func TestScenarioRetryPolicy(t *testing.T) {
 				t.MarkLate()
 			}
 			t.Expect(!first, noPartition, -1, "e", "o")
-		}, 2, harness.Inconclusive, "not again with its bounds doubled"},
+		}, 2, harness.Inconclusive, "failed after a timeout but passed with doubled timeouts"},
 		{"MUST, failure after a timeout, skipped on retry", harness.Must, func(t *harness.T, first bool) {
 			if !first {
 				t.Skip(harness.ReasonConfigRejected, "x")
 			}
 			t.MarkLate()
 			t.Expect(false, noPartition, -1, "e", "o")
-		}, 2, harness.Inconclusive, "could not be tried again: config-refused"},
+		}, 2, harness.Inconclusive, "the retry was skipped: config-refused"},
 		{"MUST, unsafe after a timeout", harness.Must, func(t *harness.T, first bool) {
 			t.MarkLate()
 			t.ExpectSafe(harness.Must, !first, noPartition, -1, "e", "o")
@@ -214,7 +214,7 @@ func TestScenarioRetryPolicy(t *testing.T) {
 				t.MarkLate()
 				t.WantOffsets(p, "delivered", []int64{1}, []int64{0, 1})
 			}
-		}, 2, harness.Inconclusive, "not again with its bounds doubled"},
+		}, 2, harness.Inconclusive, "failed after a timeout but passed with doubled timeouts"},
 		{"MUST, last record missing after a timeout", harness.Must, func(t *harness.T, first bool) {
 			p := t.NewPartition()
 			t.WriteNonTransactional(p, 1)
@@ -238,7 +238,7 @@ func TestScenarioRetryPolicy(t *testing.T) {
 				t.MarkLate()
 				t.WantLSO(t.FetchCommitted(p, 0), 1)
 			}
-		}, 2, harness.Inconclusive, "not again with its bounds doubled"},
+		}, 2, harness.Inconclusive, "failed after a timeout but passed with doubled timeouts"},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			runs := 0
@@ -254,7 +254,7 @@ func TestScenarioRetryPolicy(t *testing.T) {
 			require.Equal(t, []time.Duration{time.Second, 2 * time.Second}[:k.runs], timeouts)
 			if k.want == harness.Warn {
 				require.Empty(t, r.Findings)
-				require.True(t, strings.HasPrefix(r.Notes[0], "at first: "), r.Notes)
+				require.True(t, strings.HasPrefix(r.Notes[0], "first attempt: "), r.Notes)
 			}
 			require.Equal(t, k.runs == 2 && k.want != harness.Fail, r.Flaky)
 			if strings.Contains(k.name, "after a timeout") && k.want == harness.Inconclusive {
@@ -435,10 +435,10 @@ func TestSkipDetail(t *testing.T) {
 		{
 			"unknown request",
 			func(t *harness.T) { t.StopRejected("x", nil, kerr.ClusterAuthorizationFailed.Code) },
-			harness.ReasonNotAuthorized, "x: CLUSTER_AUTHORIZATION_FAILED, needs a right on the cluster",
+			harness.ReasonNotAuthorized, "x: CLUSTER_AUTHORIZATION_FAILED, needs an ACL on the cluster",
 		},
-		{"unsupported API", func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }, harness.ReasonUnsupportedAPI, "the cluster has no Fetch"},
-		{"config mismatch", func(t *harness.T) { t.SkipConfigMismatch("a", "1", "2") }, harness.ReasonConfigRejected, "a of a new topic is 1 where 2 was asked for"},
+		{"unsupported API", func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }, harness.ReasonUnsupportedAPI, "the cluster does not support Fetch"},
+		{"config mismatch", func(t *harness.T) { t.SkipConfigMismatch("a", "1", "2") }, harness.ReasonConfigRejected, "a of a new topic is 1 instead of the requested 2"},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(k.body))

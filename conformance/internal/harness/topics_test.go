@@ -154,10 +154,10 @@ func TestRecordsDeletedByRetention(t *testing.T) {
 		want     harness.Outcome
 		reason   string
 	}{
-		"time-based retention":      {anHour, wantLogStartZero, harness.Inconclusive, "begins at 2 by now: its retention.ms is 3600000"},
-		"size-based retention":      {map[string]string{"retention.bytes": "1000"}, wantLogStartZero, harness.Inconclusive, "begins at 2 by now: its retention.bytes is 1000"},
+		"time-based retention":      {anHour, wantLogStartZero, harness.Inconclusive, "advanced to 2: its retention.ms is 3600000"},
+		"size-based retention":      {map[string]string{"retention.bytes": "1000"}, wantLogStartZero, harness.Inconclusive, "advanced to 2: its retention.bytes is 1000"},
 		"no retention limit":        {nil, wantLogStartZero, harness.Fail, ""},
-		"while waiting for the LSO": {anHour, stable, harness.Inconclusive, "at 0: its log begins at 2 by now"},
+		"while waiting for the LSO": {anHour, stable, harness.Inconclusive, "at 0: the log start offset advanced to 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

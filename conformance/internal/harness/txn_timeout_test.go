@@ -224,14 +224,14 @@ func TestWaitTxnTimeoutUsesAbortInterval(t *testing.T) {
 		want     harness.Outcome
 		message  string
 	}{
-		"DescribeConfigs denied":          {intervalDenied, time.Hour, harness.Inconclusive, "is told to those with DescribeConfigs"},
+		"DescribeConfigs denied":          {intervalDenied, time.Hour, harness.Inconclusive, "requires DescribeConfigs"},
 		"DescribeConfigs denied, in time": {intervalDenied, 100 * time.Millisecond, harness.Pass, ""},
 		"in time":                         {"10000", 100 * time.Millisecond, harness.Pass, ""},
 		"late":                            {"10000", time.Hour, harness.Fail, "200ms after the timeout of 10ms"},
 		"by the next scan":                {"12000", time.Second, harness.Pass, ""},
-		"after the next scan":             {"10500", time.Hour, harness.Fail, "700ms after the timeout of 10ms, at looks every 10.5s"},
+		"after the next scan":             {"10500", time.Hour, harness.Fail, "700ms after the timeout of 10ms, with a cleanup interval of 10.5s"},
 		"interval exceeds the time limit": {"600000", time.Hour, harness.Inconclusive, "every 10m0s (" + harness.AbortIntervalConfig + ")"},
-		"interval not reported":           {"", time.Hour, harness.Fail, "(the cluster does not tell its " + harness.AbortIntervalConfig + ")"},
+		"interval not reported":           {"", time.Hour, harness.Fail, "(the cluster does not report " + harness.AbortIntervalConfig + ")"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -92,7 +92,7 @@ func TestNoOpHookIsInconclusive(t *testing.T) {
 			}, s)
 			r := report.Results[0]
 			require.Equal(t, harness.Inconclusive, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
-			require.Contains(t, r.Reason, "of the hook")
+			require.Contains(t, r.Reason, "still responds after the hook's")
 			require.Empty(t, report.Left)
 		})
 	}

@@ -129,8 +129,8 @@ func TestHighWatermarkMayLagAfterElection(t *testing.T) {
 	}{
 		{"fenced leader epoch", electionFault{lag: 2}, false, harness.Pass, ""},
 		{"not-leader error", electionFault{lag: 2, notLeaderOnce: true}, false, harness.Pass, ""},
-		{"old Fetch version without leader epoch", electionFault{lag: 2, maxFetchVersion: 8}, false, harness.Inconclusive, "perhaps of another leader"},
-		{"no leader epochs", electionFault{lag: 2, noEpochs: true}, false, harness.Inconclusive, "perhaps of another leader"},
+		{"old Fetch version without leader epoch", electionFault{lag: 2, maxFetchVersion: 8}, false, harness.Inconclusive, "the leader may have changed"},
+		{"no leader epochs", electionFault{lag: 2, noEpochs: true}, false, harness.Inconclusive, "the leader may have changed"},
 		{"no leader epochs, single broker", electionFault{lag: 2, noEpochs: true, noElection: true}, true, harness.Fail, ""},
 		{"same leader and epoch", electionFault{lag: 2, noElection: true}, false, harness.Fail, ""},
 		{"same leader according to Metadata", electionFault{lag: 2, noElection: true, maxFetchVersion: 8}, false, harness.Fail, ""},

@@ -69,7 +69,7 @@ func TestCompactedLogMismatches(t *testing.T) {
 		{"not compacted", got(0, 2, 3), nil, 0, 1},
 		{"compacted", got(2, 3), nil, 1, 0},
 		{"aborted value", got(2, 3, 5), []string{"offset 5 of key k1, aborted, was returned"}, 1, 0},
-		{"uncommitted value", got(2, 3, 7), []string{"offset 7 of key k1, open and at or above the bound 7, was returned"}, 1, 0},
+		{"uncommitted value", got(2, 3, 7), []string{"offset 7 of key k1, open and at or above end offset 7, was returned"}, 1, 0},
 		{"committed value superseded by an aborted value", got(0, 3), []string{"offset 2, the last committed value of key k1, is missing"}, 0, 1},
 		{"modified value", altered, []string{"offset 3 has a different key or value"}, 1, 0},
 	} {
