@@ -58,8 +58,10 @@ func endTxnsDuringFailover(t *harness.T, ps []model.Partition, action string) []
 	}
 	var started, finished time.Time
 	spans := make([]harness.Interval, len(txns))
+	hookStarted := make(chan struct{})
 	steps := []func(){func() {
 		started = time.Now()
+		close(hookStarted)
 		t.DisableBroker(action, victim)
 		finished = time.Now()
 	}}
@@ -69,6 +71,7 @@ func endTxnsDuringFailover(t *harness.T, ps []model.Partition, action string) []
 			delay = time.Duration(t.Rand.Int64N(int64(maxEndTxnDelay)))
 		}
 		steps = append(steps, func() {
+			<-hookStarted
 			t.Sleep(delay, "a random point in the failover")
 			spans[i].Start = time.Now()
 			txn.end(commit)

@@ -112,12 +112,45 @@ func TestHookScenariosPassOnFakeCluster(t *testing.T) {
 			h := harnesstest.NewFakeHook(t, c)
 			once := *harnesstest.Find(t, Cases, id)
 			once.TxnVersions = harness.OnlyTV1 // a second run might need the controller to create its topic
-			r := harnesstest.Run(t.Context(), t, c, func(c *harness.Options) {
-				h.Install(c)
-				c.Keep = true
+			r := harnesstest.Run(t.Context(), t, c, func(o *harness.Options) {
+				h.Install(o)
+				o.Keep = true
+				if id == "R-03" {
+					stopAfterEndTxn(c, o)
+				}
 			}, &once).Results[0]
 			require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			h.RequireAllRunning(t)
 		})
+	}
+}
+
+// stopAfterEndTxn delays each broker shutdown until an EndTxn request arrives. R-03
+// needs the two to overlap, and a kfake broker stops so quickly that it can be gone
+// before any producer goroutine is scheduled.
+func stopAfterEndTxn(c *kafkatest.Cluster, o *harness.Options) {
+	arrived := make(chan struct{}, 1)
+	c.Fake().ControlKey(int16(kmsg.EndTxn), func(kmsg.Request) (kmsg.Response, error, bool) {
+		select {
+		case arrived <- struct{}{}:
+		default:
+		}
+		return nil, nil, false
+	})
+	hook := o.Hook
+	o.Hook = func(ctx context.Context, action string, broker int32) error {
+		if action == harness.ActionStart {
+			select {
+			case <-arrived: // left over from the finished round
+			default:
+			}
+			return hook(ctx, action, broker)
+		}
+		select {
+		case <-arrived:
+			return hook(ctx, action, broker)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 }
