@@ -38,6 +38,7 @@ func timeoutScaleFor(f consumerBug) float64 {
 
 // TestStandardProfilePassesThroughProxy covers this on real brokers.
 func TestCorrectConsumerPasses(t *testing.T) {
+	kafkatest.LocalTier(t, "runs all consumer scenarios")
 	t.Parallel()
 	results := runWithConsumer(t, kafkatest.Fake(t, kafkatest.Config{}), "", "C")
 	for _, r := range results {
@@ -49,6 +50,7 @@ func TestCorrectConsumerPasses(t *testing.T) {
 }
 
 func TestConsumerBugsAreAttributedToConsumer(t *testing.T) {
+	kafkatest.LocalTier(t, "runs many scenarios for each fault")
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, test := range []struct {

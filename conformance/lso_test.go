@@ -17,6 +17,7 @@ import (
 // A broker that never wakes a delayed fetch still responds after MaxWait, so
 // scaled timeouts must stay below MaxWait.
 func TestMissedFetchWakeupDetectedWithLongTimeouts(t *testing.T) {
+	kafkatest.LocalTier(t, "waits for scenario timeouts")
 	t.Parallel()
 	for _, id := range []string{"L-07", "L-08"} {
 		t.Run(id, func(t *testing.T) {
@@ -90,6 +91,7 @@ func laggingLSO(delay time.Duration) mutant.Fault {
 
 // Throttling, latency and an LSO that advances asynchronously are all legal.
 func TestSlowAndThrottledClustersPass(t *testing.T) {
+	kafkatest.LocalTier(t, "runs many scenarios for each fault")
 	t.Parallel()
 	few := []string{"L-02", "L-07", "L-14"}
 	for _, c := range []struct {

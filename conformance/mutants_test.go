@@ -131,6 +131,7 @@ func requireOutcomes(t *testing.T, report *Report, legal ...Outcome) {
 // If only the consumer receives faulty responses, scenarios must attribute the
 // failure to the consumer.
 func TestConsumerOnlyMutantsAreKilled(t *testing.T) {
+	kafkatest.LocalTier(t, "runs many scenarios for each fault")
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {
@@ -153,6 +154,7 @@ func TestConsumerOnlyMutantsAreKilled(t *testing.T) {
 }
 
 func TestClusterFaultsAreAttributedToCluster(t *testing.T) {
+	kafkatest.LocalTier(t, "runs many scenarios for each fault")
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {

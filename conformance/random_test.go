@@ -17,6 +17,7 @@ import (
 var historySeed = flag.Uint64("histories.seed", 1, "`seed` of the random histories")
 
 func TestRandomHistoriesPass(t *testing.T) {
+	kafkatest.LocalTier(t, "runs full-size random histories")
 	t.Parallel()
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		for _, id := range []string{"X-01", "X-02", "X-03"} {
@@ -35,6 +36,7 @@ func TestRandomHistoriesPass(t *testing.T) {
 }
 
 func TestOneHistoryDetectsIntermittentFaults(t *testing.T) {
+	kafkatest.LocalTier(t, "runs full-size random histories")
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {
@@ -75,6 +77,7 @@ func TestFailingPlansAreShrunk(t *testing.T) {
 }
 
 func TestRandomHistoriesDetectConsumerBugs(t *testing.T) {
+	kafkatest.LocalTier(t, "runs full-size random histories")
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, f := range []consumerBug{leaksAborted, losesRecord, duplicatesRecord, altersValue} {
@@ -93,6 +96,7 @@ func TestRandomHistoriesDetectConsumerBugs(t *testing.T) {
 
 // Pausing, stopping and killing brokers must not cause findings.
 func TestRandomHistoriesPassWithBrokerFaults(t *testing.T) {
+	kafkatest.LocalTier(t, "runs full-size random histories")
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
 	h := harnesstest.NewFakeHook(t, c)

@@ -34,6 +34,7 @@ func TestTxnOffsetScenariosOnFakeCluster(t *testing.T) {
 }
 
 func TestLostTxnOffsetsAreDetected(t *testing.T) {
+	kafkatest.LocalTier(t, "waits for scenario timeouts")
 	t.Parallel()
 	for _, m := range mutant.All() {
 		if m.Number != 219 && m.Number != 220 {

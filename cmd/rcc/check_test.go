@@ -20,6 +20,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/internal/localkafka"
 )
 
@@ -224,9 +225,7 @@ func TestFailingHookIsInconclusive(t *testing.T) {
 
 // --local needs neither an address nor confirmation.
 func TestRealCheckLocalCluster(t *testing.T) {
-	if os.Getenv("KAFKA_TEST") != "local" {
-		t.Skip("starts brokers: run with KAFKA_TEST=local")
-	}
+	kafkatest.LocalTier(t, "starts brokers")
 	version := cmp.Or(os.Getenv("KAFKA_VERSION"), localkafka.DefaultVersion)
 	report := filepath.Join(t.TempDir(), "r.json")
 	begin := time.Now()

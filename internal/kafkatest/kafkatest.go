@@ -101,6 +101,14 @@ func Real(t testing.TB, config Config) *Cluster {
 	return nil
 }
 
+// LocalTier skips a slow test unless KAFKA_TEST=local is set, as it is in CI.
+func LocalTier(t testing.TB, reason string) {
+	t.Helper()
+	if os.Getenv("KAFKA_TEST") != "local" {
+		t.Skip(reason + ": run with KAFKA_TEST=local")
+	}
+}
+
 // Fake returns a kfake cluster that is closed when the test ends. It uses only
 // config.Nodes and config.Fake.
 func Fake(t testing.TB, config Config) *Cluster {

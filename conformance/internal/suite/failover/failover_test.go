@@ -2,7 +2,6 @@ package failover
 
 import (
 	"context"
-	"os"
 	"sync/atomic"
 	"testing"
 
@@ -104,8 +103,8 @@ func TestNoOpHookIsInconclusive(t *testing.T) {
 func TestHookScenariosPassOnFakeCluster(t *testing.T) {
 	for _, id := range []string{"R-03", "R-05", "R-07", "R-08"} {
 		t.Run(id, func(t *testing.T) {
-			if id == "R-07" && os.Getenv("KAFKA_TEST") == "" {
-				t.Skip("pauses a broker for 20 s; set KAFKA_TEST=local to run")
+			if id == "R-07" {
+				kafkatest.LocalTier(t, "pauses a broker for 20 s")
 			}
 			t.Parallel()
 			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})

@@ -12,6 +12,7 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 func TestMain(m *testing.M) { harnesstest.Main(m) }
@@ -153,6 +154,7 @@ func TestHighWatermarkMayLagAfterElection(t *testing.T) {
 // A throttle time can outlast the whole run. The wait must end when the scenario
 // times out or the run is interrupted.
 func TestScenarioTimeoutCancelsThrottledFetch(t *testing.T) {
+	kafkatest.LocalTier(t, "waits for scenario timeouts")
 	t.Parallel()
 	throttleLongPoll := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Request: func(c *mutant.Call) {
 		if req := c.Request.(*kmsg.FetchRequest); req.MaxWaitMillis == int32(minLongPollWait.Milliseconds()) {

@@ -9,6 +9,7 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 func TestWantEachOnce(t *testing.T) {
@@ -47,6 +48,7 @@ func TestWantEachOnce(t *testing.T) {
 // An offset that stays pending is a liveness violation, so the scenario is
 // retried.
 func TestStuckPendingOffsetIsRetried(t *testing.T) {
+	kafkatest.LocalTier(t, "waits for scenario timeouts")
 	t.Parallel()
 	scenario := *harnesstest.Find(t, Cases, "O-09")
 	scenario.Limit = 5 * time.Minute // allow for a busy machine on top of the wait after each EndTxn
