@@ -1,6 +1,7 @@
 package programs
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -19,7 +20,7 @@ type program struct {
 	name         string // directory
 	style        string // value of the -style flag
 	group        bool   // commits group offsets
-	partial      bool   // consumes only a subset of the records
+	subset       int    // number of records consumed, if not all
 	keepsMarkers bool   // keeps control records, so kgo also commits past markers
 	exactOffsets bool   // commits the last record's offset plus one in both variants
 
@@ -42,7 +43,7 @@ func programs() []program {
 		{name: "polling"},
 		{name: "runtimecontrol"},
 		{name: "clienthooks"},
-		{name: "offsets", partial: true},
+		{name: "offsets", subset: 221},
 		{name: "patterns", group: true, keepsMarkers: true},
 		{name: "service", group: true},
 		{name: "shared", group: true},
@@ -155,7 +156,7 @@ func (r *result) requireCommitted(t *testing.T, data *fixture) {
 		return
 	}
 	for v, out := range r.got {
-		if r.program.partial {
+		if r.program.subset > 0 {
 			for key, lines := range out.deduplicated() {
 				require.Subset(t, data.lines()[key], lines, "records printed by %s", v)
 			}
@@ -197,7 +198,7 @@ func (p program) args(data *fixture, group, target string) []string {
 		"-group", group,
 		"-output", target,
 		"-style", p.style,
-		"-records", strconv.Itoa(data.count()),
+		"-records", strconv.Itoa(cmp.Or(p.subset, data.count())),
 	}
 }
 

@@ -52,8 +52,12 @@ func main() {
 		log.Fatal(err)
 	}
 	defer client.Close()
-	for {
-		wait, stop := context.WithTimeout(ctx, 4*job.Quiet)
+	for printed := 0; ; {
+		timeout := job.Limit
+		if printed >= job.Records {
+			timeout = 4 * job.Quiet
+		}
+		wait, stop := context.WithTimeout(ctx, timeout)
 		fetches := client.PollFetches(wait)
 		stop()
 		if errors.Is(fetches.Err0(), context.DeadlineExceeded) {
@@ -62,6 +66,7 @@ func main() {
 		for _, e := range fetches.Errors() {
 			fmt.Printf("# partition error: %v\n", e.Err)
 		}
+		printed += fetches.NumRecords()
 		fetches.EachRecord(func(r *kgo.Record) {
 			fmt.Printf("%s %d %d %s %s\n", r.Topic, r.Partition, r.Offset, r.Key, r.Value)
 		})
