@@ -212,7 +212,7 @@ func (p *partition) handleUnknownEpochLocked() {
 	p.reset.diverged, p.reset.epoch = true, epoch
 }
 
-var errDiverging = errors.New("Fetch response has an unusable diverging epoch")
+var errDiverging = errors.New("the Fetch response has an unusable diverging epoch")
 
 // handleDivergingEpochLocked handles a diverging epoch in a Fetch response.
 // Brokers normally send one only to replicas, but it still indicates a

@@ -52,7 +52,7 @@ func endTxnsDuringFailover(t *harness.T, ps []model.Partition, action string) []
 	victim, producers := producersSharingCoordinator(t, failoverTxns)
 	txns := make([]*trackedTxn, len(producers))
 	for i, w := range producers {
-		txns[i] = newTrackedTxn(t, w)
+		txns[i] = newTrackedTxn(w)
 		txns[i].write(ps[i%3])
 		txns[i].write(ps[(i+1)%3])
 	}
@@ -134,7 +134,7 @@ func killAfterAck(t *harness.T) {
 	var all []*trackedTxn
 	for n := range killRounds {
 		w := t.NewProducerWithID(name, longTxnTimeout) // the new epoch fences delayed requests
-		txn := newTrackedTxn(t, w)
+		txn := newTrackedTxn(w)
 		for _, p := range ps {
 			txn.write(p)
 		}
@@ -220,7 +220,7 @@ func restartWhileOpen(t *harness.T) {
 		t.WriteNonTransactional(p, 1)
 	}
 	for range 2 {
-		txn := newTrackedTxn(t, t.NewProducerWithID(t.NewTransactionalID(), longTxnTimeout))
+		txn := newTrackedTxn(t.NewProducerWithID(t.NewTransactionalID(), longTxnTimeout))
 		for _, p := range ps {
 			at := txn.write(p)
 			if _, known := first[p]; !known {

@@ -18,7 +18,7 @@ func leaderMoveWhileOpen(t *harness.T, commit bool) {
 	ps, w := t.NewPartitions(2), t.NewProducer()
 	replicas := replicas(t, ps[0])
 	t.WriteNonTransactional(ps[0], 1)
-	txn := newTrackedTxn(t, w)
+	txn := newTrackedTxn(w)
 	first := txn.write(ps[0])
 	txn.write(ps[1])
 	moveLeaderAndCheckLSO(t, ps[0], replicas[1], first)
@@ -133,13 +133,13 @@ type trackedTxn struct {
 }
 
 // newTrackedTxn starts tracking the next transaction of w.
-func newTrackedTxn(t *harness.T, w *harness.Producer) *trackedTxn {
+func newTrackedTxn(w *harness.Producer) *trackedTxn {
 	return &trackedTxn{Producer: w, identity: w.Identity(), bases: map[model.Partition][]int64{}, outcome: model.Open}
 }
 
 // write produces one record to p, and tracks and returns its offset.
 func (txn *trackedTxn) write(p model.Partition) int64 {
-	base := txn.Producer.Write(p, 1)
+	base := txn.Write(p, 1)
 	txn.trackBatch(p, base)
 	return base
 }
@@ -147,7 +147,7 @@ func (txn *trackedTxn) write(p model.Partition) int64 {
 // tryWrite is like write but returns the response instead of stopping the
 // scenario on an error.
 func (txn *trackedTxn) tryWrite(p model.Partition) harness.Response {
-	r := txn.Producer.TryWrite(p, 1)
+	r := txn.TryWrite(p, 1)
 	if r.OK() {
 		txn.trackBatch(p, r.BaseOffset)
 	}

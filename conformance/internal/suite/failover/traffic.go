@@ -55,7 +55,7 @@ func (w *trafficWriter) work(stop *atomic.Bool) {
 func (w *trafficWriter) transact(n int) {
 	t, started := w.traffic.t, time.Now()
 	p := t.NewProducerWithID(w.name, longTxnTimeout)
-	txn := newTrackedTxn(t, p)
+	txn := newTrackedTxn(p)
 	defer func() { // record the transaction even if it stops partway
 		w.mu.Lock()
 		defer w.mu.Unlock()
