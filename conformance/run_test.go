@@ -125,7 +125,7 @@ func TestSkipDetailNamesPrerequisite(t *testing.T) {
 			require.Empty(t, r.Detail)
 		}
 		if r.Reason == ReasonFewBrokers {
-			require.Regexp(t, `^it needs \d brokers$`, r.Detail)
+			require.Regexp(t, `^requires \d brokers$`, r.Detail)
 		}
 		require.Equal(t, Skip, r.Outcome, r.ID)
 	}
