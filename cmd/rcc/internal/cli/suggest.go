@@ -50,6 +50,8 @@ func FlagError(cmd *cobra.Command, err error) error {
 	switch {
 	case errors.As(err, &choice):
 		usage.Hint = DidYouMean(choice.Suggestion)
+	case errors.As(err, &value) && value.GetFlag().Value.Type() == "bool":
+		usage.Err = fmt.Errorf("invalid argument %q for --%s: want true or false", value.GetValue(), value.GetFlag().Name)
 	case errors.As(err, &value) && (errors.Is(err, strconv.ErrSyntax) || errors.Is(err, strconv.ErrRange)):
 		usage.Err = fmt.Errorf("invalid argument %q for --%s: want a number", value.GetValue(), value.GetFlag().Name)
 	case errors.As(err, &missing):
