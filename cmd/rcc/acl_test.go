@@ -107,6 +107,7 @@ func requireFailure(t *testing.T, stderr, want, advice string) {
 }
 
 func TestRevokedACLEndsRead(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name    string
 		args    []string

@@ -103,6 +103,7 @@ func restrictedRealUser(c *kafkatest.SecuredCluster) restrictedUser {
 }
 
 func TestCheckNeedsPlannedACLs(t *testing.T) {
+	t.Parallel()
 	requirePlanACLs(t, restrictedFakeUser, aclScenarios)
 }
 

@@ -39,15 +39,12 @@ func newKfake(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
 	return cluster
 }
 
-// ignoreEndTxn makes the cluster acknowledge EndTxn without ending the
-// transaction.
-func ignoreEndTxn(cluster *kfake.Cluster) {
+// commitAborts makes the cluster commit the transactions that producers abort.
+func commitAborts(cluster *kfake.Cluster) {
 	cluster.ControlKey(int16(kmsg.EndTxn), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
-		end := req.(*kmsg.EndTxnRequest)
-		resp := end.ResponseKind().(*kmsg.EndTxnResponse)
-		resp.ProducerID, resp.ProducerEpoch = end.ProducerID, end.ProducerEpoch+1
-		return resp, nil, true
+		req.(*kmsg.EndTxnRequest).Commit = true
+		return nil, nil, false
 	})
 }
 
@@ -56,17 +53,17 @@ func ignoreEndTxn(cluster *kfake.Cluster) {
 func TestCheckFailsBrokenCluster(t *testing.T) {
 	t.Parallel()
 	cluster := newKfake(t)
-	ignoreEndTxn(cluster)
+	commitAborts(cluster)
 	dir := t.TempDir()
 	known, report, junit := filepath.Join(dir, "known.txt"), filepath.Join(dir, "r.json"), filepath.Join(dir, "r.xml")
-	require.NoError(t, os.WriteFile(known, []byte("A-01 # acks only\n"), 0o600))
-	args := []string{"run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0], "--slow", "0.1"}
+	require.NoError(t, os.WriteFile(known, []byte("A-01 # never aborts\n"), 0o600))
+	args := []string{"run", "A-01", "--yes", "-b", cluster.ListenAddrs()[0], "--slow", "2"}
 
 	code, stdout, stderr := runCheck(t.Context(), append(args, "--report", report, "--report", junit)...)
 	require.Equal(t, cli.ExitFindings, code, stdout+stderr)
 	require.Contains(t, stdout, "FAIL A-01 single-abort  MUST")
 	require.Contains(t, stdout, ": FAILED, A-01 failed; 0 pass, 1 fail")
-	require.Contains(t, stdout, "repeat       rcc check run A-01 -b "+cluster.ListenAddrs()[0]+" --slow 0.1 --seed ")
+	require.Contains(t, stdout, "repeat       rcc check run A-01 -b "+cluster.ListenAddrs()[0]+" --slow 2 --seed ")
 	require.NotContains(t, stderr, "error")
 	text, err := os.ReadFile(junit)
 	require.NoError(t, err)
@@ -79,7 +76,7 @@ func TestCheckFailsBrokenCluster(t *testing.T) {
 
 	code, stdout, stderr = runCheck(t.Context(), append(args, "--known-failing", known)...)
 	require.Equal(t, cli.ExitOK, code, stdout+stderr)
-	require.Contains(t, stdout, "known to fail: acks only")
+	require.Contains(t, stdout, "known to fail: never aborts")
 	require.Contains(t, stdout, ": PASSED; known failures: A-01; ")
 	require.Empty(t, topicNames(t, cluster))
 }
@@ -110,6 +107,7 @@ func TestInterruptedCheckCleansUp(t *testing.T) {
 }
 
 func TestCheckIsInconclusiveWhenClusterStops(t *testing.T) {
+	t.Parallel()
 	cluster := newKfake(t)
 	seen := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Count: -1, Observe: true})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -259,6 +257,7 @@ func TestCheckWithWrongPassword(t *testing.T) {
 }
 
 func TestReuseTopicsCreatesOneTopic(t *testing.T) {
+	t.Parallel()
 	cluster := newKfake(t, kfake.NumBrokers(2))
 	var created []string
 	cluster.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
@@ -293,6 +292,7 @@ func TestTopicConfigAppliesToEveryTopic(t *testing.T) {
 }
 
 func TestCheckWithRateLimit(t *testing.T) {
+	t.Parallel()
 	cluster := newKfake(t)
 	code, stdout, stderr := runCheck(t.Context(), "run", "A-02", "C-05", "--yes", "--rate", "1", "-b", cluster.ListenAddrs()[0])
 	require.Equal(t, cli.ExitOK, code, stdout+stderr)

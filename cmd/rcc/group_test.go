@@ -66,6 +66,7 @@ func (m *consumeRun) waitForStderr(t *testing.T, text string) {
 // Two members share the partitions. When one leaves, the other resumes at its
 // committed offsets, so every record is printed exactly once.
 func TestMembersShareAndTakeOver(t *testing.T) {
+	t.Parallel()
 	const partitions = 4
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, "orders"))
 	require.NoError(t, err)
@@ -157,6 +158,7 @@ func TestBoundedMemberWaitsForAssignment(t *testing.T) {
 // partitions that it had finished. It prints duplicates rather than leave
 // records uncommitted.
 func TestFencedMemberResumesAtCommittedOffset(t *testing.T) {
+	t.Parallel()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(2, "orders"))
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)

@@ -22,22 +22,25 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/cmd/rcc/internal/demo"
+	"example.com/readcommitted/internal/kafkatest"
 )
 
 func TestMain(m *testing.M) {
+	kafkatest.RaiseParallelism()
 	testscript.Main(m, map[string]func(){"rcc": func() { os.Exit(realMain()) }})
 }
 
 // The scripts run rcc as a subprocess against an in-process broker. The
 // functions below implement the custom script commands.
 func TestScripts(t *testing.T) {
+	t.Parallel()
 	unignoreSIGHUP(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata",
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 		UpdateScripts:       *clitest.Update,
-		Deadline:            time.Now().Add(2 * time.Minute),
+		Deadline:            time.Now().Add(10 * time.Minute),
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("GORACE", "atexit_sleep_ms=0") // avoids a one-second exit delay under -race
 			env.Values[scriptEnvKey{}] = &scriptEnv{scripts: make(map[string]*demo.Script)}

@@ -3,10 +3,13 @@ package kafkatest
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -269,4 +272,12 @@ func isTransport(err error) bool {
 func neverSent(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
+}
+
+// RaiseParallelism raises the default of -test.parallel for a package whose tests
+// mostly wait. Call it from TestMain, before the flags are parsed.
+func RaiseParallelism() {
+	if err := flag.Set("test.parallel", strconv.Itoa(max(6, runtime.GOMAXPROCS(0)))); err != nil {
+		panic(err)
+	}
 }
