@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"sync"
 	"time"
@@ -172,8 +173,11 @@ func (n *Node) launch() error {
 		return fmt.Errorf("localkafka: %w", err)
 	}
 	defer func() { _ = log.Close() }() // the broker has its own descriptor
-	args := append(n.cluster.javaArgs(), "-Xms128m", "-Xmx384m", "kafka.Kafka", n.settingsFile())
-	cmd := exec.Command(n.cluster.java, args...)
+	args := append(n.cluster.javaArgs(), "-Xms128m", "-Xmx384m")
+	if runtime.GOOS == "linux" {
+		args = append(args, "-XX:+UseTransparentHugePages")
+	}
+	cmd := exec.Command(n.cluster.java, append(args, "kafka.Kafka", n.settingsFile())...)
 	cmd.Dir = n.dir
 	cmd.Stdout, cmd.Stderr = log, log
 	proc, err := n.cluster.supervisor.start(cmd)

@@ -27,6 +27,8 @@ func (n *Node) settings() map[string]string {
 		"group.initial.rebalance.delay.ms": "0",
 		"log.cleaner.backoff.ms":           "200",
 		"log.cleaner.dedupe.buffer.size":   "4194304", // the default allocates 128 MiB at startup
+		"num.io.threads":                   "3",
+		"num.network.threads":              "2",
 		"offsets.topic.num.partitions":     count,
 		"offsets.topic.replication.factor": count,
 		// Limits the wait for a paused controller, which blocks producer ID
