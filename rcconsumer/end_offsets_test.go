@@ -59,6 +59,9 @@ func TestEndOffsetsStayFreshWithoutFetches(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 				stub := stubDefaultLog(env)
 				stub.handler = test.script
+				if test.name == "idle with a long FetchMaxWait" {
+					stub.hw = stub.lso
+				}
 				from := kgo.NewOffset().At(test.start)
 				if test.name == "stopped" {
 					from = kgo.NoResetOffset().At(test.start)

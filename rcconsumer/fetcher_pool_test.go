@@ -72,7 +72,7 @@ func TestFetcherStopsWhenBrokerIsRemoved(t *testing.T) {
 		eventually(t, "the new leader", func() bool { return len(env.fetchesAt(stub, 1)) > 0 })
 		require.Equal(t, 2, fetcherCount(), "the old leader keeps its fetcher while it is in the cluster")
 		topo.removed.Store(0)
-		eventuallyWithin(t, testTimeout, "the old leader's fetcher to stop", func() bool { return fetcherCount() == 1 })
+		require.Eventually(t, func() bool { return fetcherCount() == 1 }, testTimeout, 5*time.Second, "the old leader's fetcher must stop")
 		env.appendLog(stub, singleRecordBatches(5, 9)...)
 		require.Equal(t, offsetRange(5, 9), readOffsets(t, c, 5))
 

@@ -47,6 +47,9 @@ func TestSteadyStatesDoNotBusyLoop(t *testing.T) {
 			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
 				stub := stubDefaultLog(env)
 				stub.handler = test.script
+				if test.name == "idle at the end" {
+					stub.hw = stub.lso
+				}
 				env.consumer(startAt(test.start))
 				time.Sleep(10 * time.Second)
 				require.LessOrEqual(t, env.fetchesDuring(10*time.Second), test.most)

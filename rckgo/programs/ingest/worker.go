@@ -32,7 +32,7 @@ type worker struct {
 	queue   []*kgo.Record
 	paused  bool
 	session int64
-	seq     int64 // records taken from the queue in this session
+	seq     int64 // records taken from the queue since the assignment
 }
 
 func newWorker(tp topicPartition, client fetchControl, dest *sink, limit int) *worker {
