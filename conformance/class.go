@@ -36,7 +36,7 @@ const (
 
 // Profile is a named set of scenarios. Standard includes Smoke, and Extended
 // includes Standard. Destructive contains only the scenarios that need
-// [Config.Hook], and Soak only those that run for hours.
+// [Config.Hook], and Soak only the long-running ones.
 type Profile string
 
 // Available profiles.

@@ -16,7 +16,7 @@ const rootHelp = `rcc reads Kafka topics at read_committed and shows which recor
 dropped or held back by open transactions. It also checks brokers for conformance.
 
 Data goes to stdout and everything else to stderr. Control characters in records
-are escaped.
+are escaped, unless -f writes to a file or pipe.
 
 -F reads client properties from a file, like kcat -F or Java's --command-config,
 and -X sets a single property. Both accept librdkafka and Java client names.

@@ -38,7 +38,8 @@ Exit codes of run, in order of precedence:
   0    passed
 
 A scenario is required if --require names it, or if it is selected, has class
-MUST or LIVE, and the cluster supports the features that it needs.`
+MUST or LIVE, is implemented, and has its prerequisites: cluster features,
+enough brokers, --hook or --allow-admin.`
 
 // planFlags holds the flags that check, plan, list and run share.
 type planFlags struct {

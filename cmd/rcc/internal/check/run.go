@@ -23,10 +23,10 @@ const runHelp = `Run conformance scenarios against a cluster.
 Arguments are scenario IDs (A-02) or families (A). Without arguments, --profile
 selects the scenarios:
   smoke        the scenarios that catch the most bugs; takes seconds
-  standard     all that need no second broker, hook or --allow-admin
+  standard     most that need no second broker, hook or --allow-admin
   extended     standard, plus storage, leader changes and network faults
   destructive  kills and pauses brokers; needs --hook or --local VERSION
-  soak         long-running scenarios; takes hours
+  soak         long-running scenarios; takes minutes
 
 Without --yes, rcc prints the plan and prompts for confirmation on the terminal.
 --local starts temporary brokers, and implies --yes and --allow-admin.
