@@ -166,6 +166,7 @@ linters:
           files: ["**/conformance/internal/model/*.go", "!$test"]
           allow:
             - $gostd
+            - github.com/klauspost/compress/zstd
             - github.com/twmb/franz-go/pkg/kgo # codecs
             - github.com/twmb/franz-go/pkg/kmsg
         conformance-wire:

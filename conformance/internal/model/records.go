@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/klauspost/compress/zstd"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -133,10 +134,29 @@ var decompressor = sync.OnceValue(func() kgo.Decompressor {
 	return client.OptValue(kgo.WithDecompressor).(kgo.Decompressor)
 })
 
-func decompress(raw []byte, codec int8) ([]byte, error) {
-	plain, err := decompressor().Decompress(raw, kgo.CompressionCodecType(codec))
+func decompress(raw []byte, codec int8) (plain []byte, err error) {
+	if kind := kgo.CompressionCodecType(codec); kind == kgo.CodecZstd {
+		plain, err = decompressZstd(raw)
+	} else {
+		plain, err = decompressor().Decompress(raw, kind)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("codec %d: %w", codec, err)
 	}
 	return plain, nil
+}
+
+// decompressZstd uses a decoder of its own. kgo pools zstd decoders and closes them
+// in a finalizer, and both are fatal for a decoder created in a synctest bubble.
+func decompressZstd(raw []byte) ([]byte, error) {
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderLowmem(true), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxDecompressed))
+	if err != nil {
+		return nil, err
+	}
+	defer decoder.Close()
+	plain, err := decoder.DecodeAll(raw, nil)
+	if errors.Is(err, zstd.ErrDecoderSizeExceeded) {
+		return nil, fmt.Errorf("%w: %w", kgo.ErrMaxDecompress, err)
+	}
+	return plain, err
 }
