@@ -1,7 +1,8 @@
 // Package kafkatest provides real and fake Kafka clusters for tests, with
 // helpers to create topics, write transactions and wait for cluster state.
 //
-// [Fake] starts kfake in-process. [Real] depends on the environment:
+// [Fake] starts kfake in-process, and [Virtual] does so on virtual time.
+// [Real] depends on the environment:
 //
 //   - KAFKA_TEST=local starts Apache Kafka brokers on loopback. Tests in one
 //     binary share brokers if their configurations are equal. The brokers stop
@@ -21,6 +22,7 @@ package kafkatest
 
 import (
 	"context"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -67,6 +69,10 @@ type Config struct {
 	// Fake holds additional kfake options for [Fake].
 	Fake []kfake.Opt
 
+	// Latency is the one-way network delay for [Virtual]. The default is 1 ms. A
+	// higher value saves CPU time in tests that send requests for a fixed duration.
+	Latency time.Duration
+
 	listeners map[string]string // set by [Secured]
 	tiered    bool              // set by [Tiered]
 }
@@ -77,8 +83,9 @@ type Cluster struct {
 	local   *localkafka.Cluster
 	private bool // local is not shared with other tests
 	fake    *kfake.Cluster
-	opts    []kgo.Opt   // applied to every client
-	client  *kgo.Client // for setup, waits and non-transactional writes
+	network *virtualNetwork // set by [Virtual]
+	opts    []kgo.Opt       // applied to every client
+	client  *kgo.Client     // for setup, waits and non-transactional writes
 	admin   *kadm.Client
 }
 
@@ -113,11 +120,16 @@ func LocalTier(t testing.TB, reason string) {
 // config.Nodes and config.Fake.
 func Fake(t testing.TB, config Config) *Cluster {
 	t.Helper()
+	return Attach(t, startFake(t, config))
+}
+
+func startFake(t testing.TB, config Config) *kfake.Cluster {
+	t.Helper()
 	opts := append([]kfake.Opt{kfake.NumBrokers(max(config.Nodes, 1))}, config.Fake...)
 	fake, err := kfake.NewCluster(opts...)
 	require.NoError(t, err)
 	t.Cleanup(fake.Close)
-	return Attach(t, fake)
+	return fake
 }
 
 // Attach wraps a kfake cluster that the caller starts and closes. Every client
@@ -139,6 +151,29 @@ func Each(t *testing.T, config Config, test func(*testing.T, *Cluster)) {
 // Addrs returns the brokers' host:port addresses.
 func (c *Cluster) Addrs() []string { return c.addrs }
 
+// Options returns the options that connect a kgo client to the cluster.
+func (c *Cluster) Options() []kgo.Opt {
+	return slices.Concat([]kgo.Opt{kgo.SeedBrokers(c.addrs...)}, c.opts)
+}
+
+// Dial connects to an address on the network of a [Virtual] cluster, or otherwise
+// on the host's network.
+func (c *Cluster) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if c.network != nil {
+		return c.network.dial(ctx, network, address)
+	}
+	return (&net.Dialer{}).DialContext(ctx, network, address)
+}
+
+// Listen listens on a free loopback port that [Cluster.Dial] can reach.
+func (c *Cluster) Listen() (net.Listener, error) {
+	listen := net.Listen
+	if c.network != nil {
+		listen = c.network.listen
+	}
+	return listen("tcp", "127.0.0.1:0")
+}
+
 // Local returns the local broker processes, or nil for a fake or external
 // cluster. Set [Config.Control] before stopping a broker.
 func (c *Cluster) Local() *localkafka.Cluster { return c.local }
@@ -149,7 +184,7 @@ func (c *Cluster) Fake() *kfake.Cluster { return c.fake }
 // Client returns a new kgo client that is closed when the test ends.
 func (c *Cluster) Client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	client, err := kgo.NewClient(slices.Concat([]kgo.Opt{kgo.SeedBrokers(c.addrs...)}, c.opts, opts)...)
+	client, err := kgo.NewClient(slices.Concat(c.Options(), opts)...)
 	require.NoError(t, err)
 	t.Cleanup(client.Close)
 	return client

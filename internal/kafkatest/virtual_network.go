@@ -1,0 +1,207 @@
+package kafkatest
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const acceptBacklog = 1024
+
+// virtualNetwork is an in-memory network for a synctest bubble. Unlike
+// kfake.VirtualNetwork, it assigns ports, buffers writes and has latency.
+type virtualNetwork struct {
+	// latency delays each dial and write. Without it, the clock would never advance
+	// in a loop that sends requests until a deadline.
+	latency time.Duration
+
+	mu        sync.Mutex
+	listeners map[string]*virtualListener // by address
+	lastPort  uint16
+}
+
+func (n *virtualNetwork) listen(network, address string) (net.Listener, error) {
+	addr, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return nil, err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if addr.Port() == 0 {
+		n.lastPort++
+		addr = netip.AddrPortFrom(addr.Addr(), n.lastPort)
+	}
+	l := &virtualListener{network: n, addr: net.TCPAddrFromAddrPort(addr), backlog: make(chan net.Conn, acceptBacklog)}
+	if n.listeners[addr.String()] != nil {
+		return nil, &net.OpError{Op: "listen", Net: network, Addr: l.addr, Err: syscall.EADDRINUSE}
+	}
+	n.listeners[addr.String()] = l
+	return l, nil
+}
+
+func (n *virtualNetwork) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	time.Sleep(n.latency)
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	l := n.listeners[address]
+	if l == nil || len(l.backlog) == acceptBacklog {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+	}
+	client, server := n.newConn(&net.TCPAddr{IP: l.addr.IP}), n.newConn(l.addr)
+	client.peer, server.peer = server, client
+	l.backlog <- server
+	return client, nil
+}
+
+type virtualListener struct {
+	network *virtualNetwork
+	addr    *net.TCPAddr
+	backlog chan net.Conn // sends and close require network.mu
+}
+
+func (l *virtualListener) Addr() net.Addr { return l.addr }
+
+func (l *virtualListener) Accept() (net.Conn, error) {
+	conn, ok := <-l.backlog
+	if !ok {
+		return nil, net.ErrClosed
+	}
+	return conn, nil
+}
+
+func (l *virtualListener) Close() error {
+	l.network.mu.Lock()
+	defer l.network.mu.Unlock()
+	if l.network.listeners[l.addr.String()] != l {
+		return net.ErrClosed
+	}
+	delete(l.network.listeners, l.addr.String())
+	close(l.backlog)
+	for conn := range l.backlog {
+		_ = conn.Close()
+	}
+	return nil
+}
+
+// virtualConn is one end of a connection. Writes never block, and the peer
+// receives them even if this end closes first.
+type virtualConn struct {
+	addr    net.Addr
+	peer    *virtualConn
+	latency time.Duration
+
+	mu                          sync.Mutex
+	changed                     sync.Cond
+	incoming                    []segment
+	closed, peerClosed          bool
+	readDeadline, writeDeadline time.Time
+}
+
+// segment is the unread part of one write.
+type segment struct {
+	data    []byte
+	arrival time.Time
+}
+
+func (n *virtualNetwork) newConn(addr net.Addr) *virtualConn {
+	c := &virtualConn{addr: addr, latency: n.latency}
+	c.changed.L = &c.mu
+	return c
+}
+
+func (c *virtualConn) Read(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for {
+		switch {
+		case c.closed:
+			return 0, net.ErrClosed
+		case timeReached(c.readDeadline):
+			return 0, os.ErrDeadlineExceeded
+		case len(c.incoming) == 0 && c.peerClosed:
+			return 0, io.EOF
+		case len(c.incoming) > 0 && timeReached(c.incoming[0].arrival):
+			first := &c.incoming[0]
+			n := copy(p, first.data)
+			if first.data = first.data[n:]; len(first.data) == 0 {
+				c.incoming = c.incoming[1:]
+			}
+			return n, nil
+		}
+		c.waitLocked()
+	}
+}
+
+// waitLocked waits for an update, the next arrival or the read deadline.
+func (c *virtualConn) waitLocked() {
+	until := c.readDeadline
+	if len(c.incoming) > 0 && (until.IsZero() || c.incoming[0].arrival.Before(until)) {
+		until = c.incoming[0].arrival
+	}
+	if !until.IsZero() {
+		timer := time.AfterFunc(time.Until(until), func() { c.update(func() {}) })
+		defer timer.Stop()
+	}
+	c.changed.Wait()
+}
+
+// update applies a change and wakes blocked reads.
+func (c *virtualConn) update(change func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change()
+	c.changed.Broadcast()
+}
+
+func (c *virtualConn) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	closed, deadline := c.closed, c.writeDeadline
+	c.mu.Unlock()
+	switch {
+	case closed:
+		return 0, net.ErrClosed
+	case timeReached(deadline):
+		return 0, os.ErrDeadlineExceeded
+	case len(p) > 0:
+		s := segment{bytes.Clone(p), time.Now().Add(c.latency)}
+		c.peer.update(func() { c.peer.incoming = append(c.peer.incoming, s) })
+	}
+	return len(p), nil
+}
+
+func (c *virtualConn) Close() error {
+	c.update(func() { c.closed = true })
+	c.peer.update(func() { c.peer.peerClosed = true })
+	return nil
+}
+
+func (c *virtualConn) LocalAddr() net.Addr { return c.addr }
+
+func (c *virtualConn) RemoteAddr() net.Addr { return c.peer.addr }
+
+func (c *virtualConn) SetDeadline(at time.Time) error {
+	c.update(func() { c.readDeadline, c.writeDeadline = at, at })
+	return nil
+}
+
+func (c *virtualConn) SetReadDeadline(at time.Time) error {
+	c.update(func() { c.readDeadline = at })
+	return nil
+}
+
+func (c *virtualConn) SetWriteDeadline(at time.Time) error {
+	c.update(func() { c.writeDeadline = at })
+	return nil
+}
+
+// timeReached reports whether at is set and is not in the future.
+func timeReached(at time.Time) bool { return !at.IsZero() && !time.Now().Before(at) }
