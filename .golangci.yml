@@ -134,6 +134,7 @@ linters:
           files: ["**/conformance/internal/harness/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/conformance/internal/chanlock
             - example.com/readcommitted/conformance/internal/cluster
             - example.com/readcommitted/conformance/internal/model
             - example.com/readcommitted/conformance/internal/netfault
@@ -174,6 +175,7 @@ linters:
           files: ["**/conformance/internal/wire/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/conformance/internal/chanlock
             - example.com/readcommitted/conformance/internal/model
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
@@ -184,6 +186,10 @@ linters:
           list-mode: strict
           files: ["**/conformance/internal/history/*.go", "!$test"]
           allow: [$gostd]
+        conformance-chanlock:
+          list-mode: strict
+          files: ["**/conformance/internal/chanlock/*.go", "!$test"]
+          allow: [$gostd]
         conformance-netfault:
           list-mode: strict
           files: ["**/conformance/internal/netfault/*.go", "!$test"]
@@ -193,6 +199,7 @@ linters:
           files: ["**/conformance/internal/mutant/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/conformance/internal/chanlock
             - example.com/readcommitted/conformance/internal/model
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo

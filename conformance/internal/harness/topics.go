@@ -5,11 +5,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/conformance/internal/chanlock"
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/wire"
 )
@@ -206,7 +206,7 @@ const SharedPartitions = 100
 // partitionPool allocates each partition of the shared topics once, for clusters that
 // limit the number of topics.
 type partitionPool struct {
-	mu     sync.Mutex
+	mu     chanlock.Mutex // held while a topic is created
 	topic  string
 	next   int32 // first unallocated partition
 	size   int32

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/chanlock"
 )
 
 // Client keeps one connection per broker and lane. A lane is an arbitrary name
@@ -34,7 +36,7 @@ type laneKey struct {
 
 // connSlot holds a lane's connection and serializes attempts to dial it.
 type connSlot struct {
-	mu   sync.Mutex
+	mu   chanlock.Mutex
 	conn *Conn
 }
 

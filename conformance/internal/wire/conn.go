@@ -8,11 +8,12 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/chanlock"
 )
 
 // Conn is an authenticated connection to one broker.
@@ -25,7 +26,7 @@ type Conn struct {
 	versions Versions
 	closed   atomic.Bool // set by Close
 
-	mu          sync.Mutex // held for a whole exchange
+	mu          chanlock.Mutex // held for a whole exchange
 	socket      net.Conn
 	reader      *bufio.Reader
 	correlation int32
