@@ -10,7 +10,6 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/mutant"
-	"example.com/readcommitted/internal/kafkatest"
 )
 
 // slowStorage wraps a fault to simulate slow storage. A read_committed Fetch
@@ -60,7 +59,7 @@ func TestAbortedTxnFaultsDetectedWithSlowStorage(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			fault := slowStorage(harness.LongMaxWait, mutantFault(t, test.number))
-			for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), fault, test.ids...).Results {
+			for _, r := range runProxied(t, fault, test.ids...).Results {
 				require.True(t, killed(r), "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
 			}
 		})
@@ -69,14 +68,14 @@ func TestAbortedTxnFaultsDetectedWithSlowStorage(t *testing.T) {
 
 func TestSlowStoragePasses(t *testing.T) {
 	t.Parallel()
-	for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), slowStorage(harness.LongMaxWait, mutant.Fault{}), abortedTxnScenarios...).Results {
+	for _, r := range runProxied(t, slowStorage(harness.LongMaxWait, mutant.Fault{}), abortedTxnScenarios...).Results {
 		require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 	}
 }
 
 func TestOnlyEmptyResponsesIsInconclusive(t *testing.T) {
 	t.Parallel()
-	report := runProxiedConfig(t, kafkatest.Fake(t, kafkatest.Config{}), slowStorage(time.Hour, mutant.Fault{}), Config{Select: []string{"A-05"}, Slow: 0.3})
+	report := runProxied(t, slowStorage(time.Hour, mutant.Fault{}), "A-05")
 	require.Equal(t, Inconclusive, report.Results[0].Outcome, formatFindings(report.Results[0]))
 }
 

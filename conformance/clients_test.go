@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
@@ -14,33 +13,25 @@ import (
 )
 
 // runWithConsumer runs scenarios with a fake consumer that has the given bug.
-func runWithConsumer(t *testing.T, c *kafkatest.Cluster, f consumerBug, scenarios ...string) []Result {
+func runWithConsumer(t *testing.T, f consumerBug, scenarios ...string) (results []Result) {
 	t.Helper()
-	report, err := Run(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: scenarios,
-		Clients: []Client{&fakeConsumer{seeds: c.Addrs(), bug: f}}, Slow: timeoutScaleFor(f),
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		report, err := Run(t.Context(), Config{
+			Options: c.Options(), RunID: harnesstest.RunID(t), Select: scenarios,
+			Clients: []Client{&fakeConsumer{opts: c.Options(), bug: f}},
+		})
+		require.NoError(t, err)
+		require.Empty(t, report.Left)
+		results = report.Results
 	})
-	require.NoError(t, err)
-	require.Empty(t, report.Left)
-	return report.Results
-}
-
-// timeoutScaleFor returns a small timeout scale for bugs that make scenarios wait
-// for a timeout.
-func timeoutScaleFor(f consumerBug) float64 {
-	switch f {
-	case stopsAtMarker, wrongEndOffset, failsAtMarker:
-		return 0.1
-	default:
-		return 3 // a busy machine starts brokers slowly
-	}
+	return results
 }
 
 // TestStandardProfilePassesThroughProxy covers this on real brokers.
 func TestCorrectConsumerPasses(t *testing.T) {
 	kafkatest.LocalTier(t, "runs all consumer scenarios")
 	t.Parallel()
-	results := runWithConsumer(t, kafkatest.Fake(t, kafkatest.Config{}), "", "C")
+	results := runWithConsumer(t, "", "C")
 	for _, r := range results {
 		t.Log(r.ID, r.Outcome, r.Duration.Round(time.Millisecond), r.Reason, r.Facts)
 	}
@@ -52,7 +43,6 @@ func TestCorrectConsumerPasses(t *testing.T) {
 func TestConsumerBugsAreAttributedToConsumer(t *testing.T) {
 	kafkatest.LocalTier(t, "runs many scenarios for each fault")
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, test := range []struct {
 		bug       consumerBug
 		scenarios []string
@@ -71,7 +61,7 @@ func TestConsumerBugsAreAttributedToConsumer(t *testing.T) {
 	} {
 		t.Run(string(test.bug), func(t *testing.T) {
 			t.Parallel()
-			for _, r := range runWithConsumer(t, c, test.bug, test.scenarios...) {
+			for _, r := range runWithConsumer(t, test.bug, test.scenarios...) {
 				require.Equal(t, test.outcome, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 				require.True(t, r.Of("client fake", test.outcome), "%s\n%s", r.ID, formatFindings(r))
 				for _, f := range r.Findings {
@@ -85,37 +75,38 @@ func TestConsumerBugsAreAttributedToConsumer(t *testing.T) {
 // A scenario of any family can check consumers. Such findings cite the consumer
 // requirement instead of the scenario's.
 func TestCompareConsumersOutsideFamilyC(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{})
-	for _, f := range []consumerBug{"", leaksAborted} {
-		r, err := connect(t.Context(), Config{
-			Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t),
-			Clients: []Client{&fakeConsumer{seeds: c.Addrs(), bug: f}},
-		}.withDefaults())
-		require.NoError(t, err)
-		defer r.Close()
-		result := newResult(r.RunAttempt(t.Context(), &harness.Case{
-			ID: "M-99", Class: harness.Info, Requirement: "unrelated requirement",
-			Run: func(t *harness.T) {
-				l := t.WriteInterleavedLog()
-				t.CompareConsumers(l.Partition, model.ReadCommitted)
-				t.CompareConsumers(l.Partition, model.ReadUncommitted)
-			},
-		}, harness.TV1, 1))
-		if f == "" {
-			require.Equal(t, Pass, result.Outcome, "%s\n%s", result.Reason, formatFindings(result))
-			continue
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		for _, f := range []consumerBug{"", leaksAborted} {
+			r, err := connect(t.Context(), Config{
+				Options: c.Options(), RunID: harnesstest.RunID(t),
+				Clients: []Client{&fakeConsumer{opts: c.Options(), bug: f}},
+			}.withDefaults())
+			require.NoError(t, err)
+			defer r.Close()
+			result := newResult(r.RunAttempt(t.Context(), &harness.Case{
+				ID: "M-99", Class: harness.Info, Requirement: "unrelated requirement",
+				Run: func(t *harness.T) {
+					l := t.WriteInterleavedLog()
+					t.CompareConsumers(l.Partition, model.ReadCommitted)
+					t.CompareConsumers(l.Partition, model.ReadUncommitted)
+				},
+			}, harness.TV1, 1))
+			if f == "" {
+				require.Equal(t, Pass, result.Outcome, "%s\n%s", result.Reason, formatFindings(result))
+				continue
+			}
+			require.Equal(t, Fail, result.Outcome)
+			require.Len(t, result.Findings, 1)
+			require.Equal(t, OfClient("fake"), result.Findings[0].Subject)
+			require.Equal(t, harness.ConsumerRequirement, result.Findings[0].Requirement)
+			require.Equal(t, int64(2), result.Findings[0].Offset)
+			require.False(t, result.Of(OfCluster, Fail))
 		}
-		require.Equal(t, Fail, result.Outcome)
-		require.Len(t, result.Findings, 1)
-		require.Equal(t, OfClient("fake"), result.Findings[0].Subject)
-		require.Equal(t, harness.ConsumerRequirement, result.Findings[0].Requirement)
-		require.Equal(t, int64(2), result.Findings[0].Offset)
-		require.False(t, result.Of(OfCluster, Fail))
-	}
+	})
 }
 
 func TestConsumerOpenFailureIsInconclusive(t *testing.T) {
-	for _, r := range runWithConsumer(t, kafkatest.Fake(t, kafkatest.Config{}), failsToOpen, "C-01", "C-03", "C-06") {
+	for _, r := range runWithConsumer(t, failsToOpen, "C-01", "C-03", "C-06") {
 		require.Equal(t, Inconclusive, r.Outcome, r.ID)
 		require.Contains(t, r.Reason, "client fake cannot be opened: no such client", r.ID)
 		require.Empty(t, r.Findings, r.ID)
@@ -123,11 +114,12 @@ func TestConsumerOpenFailureIsInconclusive(t *testing.T) {
 }
 
 func TestConsumerScenariosSkippedWithoutClients(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{})
-	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"C"}})
-	require.NoError(t, err)
-	for _, r := range report.Results {
-		require.Equal(t, Skip, r.Outcome, r.ID)
-		require.Equal(t, ReasonNoClient, r.Reason, r.ID)
-	}
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		report, err := Run(t.Context(), Config{Options: c.Options(), RunID: harnesstest.RunID(t), Select: []string{"C"}})
+		require.NoError(t, err)
+		for _, r := range report.Results {
+			require.Equal(t, Skip, r.Outcome, r.ID)
+			require.Equal(t, ReasonNoClient, r.Reason, r.ID)
+		}
+	})
 }

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/kafkatest"
@@ -13,9 +12,9 @@ import (
 
 // TestStandardProfilePassesThroughProxy covers the slower standard profile.
 func TestSmokeProfilePasses(t *testing.T) {
-	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		report, err := conformance.Run(t.Context(), conformance.Config{
-			Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: "test0001", Profile: conformance.Smoke,
+			Options: c.Options(), RunID: "test0001", Profile: conformance.Smoke,
 		})
 		require.NoError(t, err)
 		require.Empty(t, report.Left)

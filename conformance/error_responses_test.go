@@ -52,7 +52,7 @@ func TestRejectedAdvertisedAPIIsInconclusive(t *testing.T) {
 		for _, code := range []*kerr.Error{kerr.UnsupportedVersion, kerr.PolicyViolation, kerr.InvalidConfig} {
 			t.Run(key.Name()+" "+code.Message, func(t *testing.T) {
 				t.Parallel()
-				r, report := runWithFault(t, failAPI(key, code.Code), shortTimeouts, "A-01")
+				r, report := runWithFault(t, failAPI(key, code.Code), nil, "A-01")
 				require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 				require.Contains(t, r.Reason, code.Message)
 				verdict := report.Judge(Terms{})
@@ -68,7 +68,7 @@ func TestRejectedAdvertisedAPIIsInconclusive(t *testing.T) {
 func TestUnacknowledgedCommitsAreInconclusive(t *testing.T) {
 	t.Parallel()
 	unknown := failAPI(kmsg.EndTxn, kerr.UnknownServerError.Code)
-	r, _ := runWithFault(t, unknown, func(c *Config) { c.Slow = 0.03 }, "F-04")
+	r, _ := runWithFault(t, unknown, nil, "F-04")
 	require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 	require.Contains(t, r.Reason, "commits were acknowledged; the last response was UNKNOWN_SERVER_ERROR")
 }
@@ -79,7 +79,7 @@ func TestDroppedCommitsAreInconclusive(t *testing.T) {
 	lost := mutant.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) {
 		c.Response = c.Request.ResponseKind()
 	}}
-	r, _ := runWithFault(t, lost, shortTimeouts, "M-09")
+	r, _ := runWithFault(t, lost, nil, "M-09")
 	require.Equal(t, Inconclusive, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 	require.Contains(t, r.Reason, "precondition not met: none of 3 commits from disconnected clients took effect")
 }
@@ -94,7 +94,6 @@ func TestTopicAuthorizationFailureSkipsScenario(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := kafkatest.Fake(t, kafkatest.Config{})
 			gzip := mutant.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Response: func(c *mutant.Call) {
 				for i, topic := range c.Request.(*kmsg.CreateTopicsRequest).Topics {
 					if slices.ContainsFunc(topic.Configs, func(c kmsg.CreateTopicsRequestTopicConfig) bool { return *c.Value == "gzip" }) {
@@ -102,7 +101,7 @@ func TestTopicAuthorizationFailureSkipsScenario(t *testing.T) {
 					}
 				}
 			}}
-			r := runProxied(t, c, gzip, "P-10").Results[0]
+			r := runProxied(t, gzip, "P-10").Results[0]
 			if name == ReasonRefused {
 				require.Equal(t, Pass, r.Outcome, r.Reason)
 				require.Contains(t, r.Facts, "compression.type=gzip: "+ReasonRefused)
@@ -118,9 +117,9 @@ func TestTopicAuthorizationFailureSkipsScenario(t *testing.T) {
 // cannot read transaction.max.timeout.ms.
 func TestMaxTransactionTimeoutMayBeAllowed(t *testing.T) {
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{
+	config := kafkatest.Config{Fake: []kfake.Opt{
 		kfake.BrokerConfigs(map[string]string{"transaction.max.timeout.ms": "2147483647"}),
-	}})
+	}}
 	denied := mutant.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Response: func(c *mutant.Call) {
 		resp := c.Response.(*kmsg.DescribeConfigsResponse)
 		for i := range resp.Resources {
@@ -129,9 +128,11 @@ func TestMaxTransactionTimeoutMayBeAllowed(t *testing.T) {
 	}}
 	for name, fault := range map[string]mutant.Fault{"DescribeConfigs allowed": {}, "DescribeConfigs denied": denied} {
 		t.Run(name, func(t *testing.T) {
-			r := runProxied(t, c, fault, "T-03").Results[0]
-			require.Equal(t, Pass, r.Outcome, formatFindings(r))
-			require.NotEmpty(t, r.Facts)
+			kafkatest.Virtual(t, config, func(t *testing.T, c *kafkatest.Cluster) {
+				r := runProxiedConfig(t, c, fault, Config{Select: []string{"T-03"}}).Results[0]
+				require.Equal(t, Pass, r.Outcome, formatFindings(r))
+				require.NotEmpty(t, r.Facts)
+			})
 		})
 	}
 }

@@ -7,25 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kafkatest"
 )
-
-func newFake(t *testing.T) []kgo.Opt {
-	t.Helper()
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
-	require.NoError(t, err)
-	t.Cleanup(cluster.Close)
-	return []kgo.Opt{kgo.SeedBrokers(cluster.ListenAddrs()...)}
-}
-
-func newAdmin(t *testing.T, opts []kgo.Opt) *kadm.Client {
-	t.Helper()
-	client, err := kgo.NewClient(opts...)
-	require.NoError(t, err)
-	t.Cleanup(client.Close)
-	return kadm.NewClient(client)
-}
 
 func TestRunIDEncodesStartTime(t *testing.T) {
 	at := time.Now().Add(-7 * time.Hour).Truncate(time.Second)
@@ -47,21 +32,23 @@ func TestRunIDEncodesStartTime(t *testing.T) {
 }
 
 func TestExaminePredictsSkips(t *testing.T) {
-	config := Config{Options: newFake(t), RunID: NewRunID(), Profile: Smoke}
-	examination, err := Examine(t.Context(), config)
-	require.NoError(t, err)
-	require.NotNil(t, examination.Cluster)
-	report, err := Run(t.Context(), config)
-	require.NoError(t, err)
-	require.Len(t, report.Results, len(examination.Scenarios))
-	for i, x := range examination.Scenarios {
-		require.Equal(t, x.ID, report.Results[i].ID)
-		if x.Skipped != "" {
-			require.Equal(t, x.Skipped, report.Results[i].Reason, x.ID)
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		config := Config{Options: c.Options(), RunID: NewRunID(), Profile: Smoke}
+		examination, err := Examine(t.Context(), config)
+		require.NoError(t, err)
+		require.NotNil(t, examination.Cluster)
+		report, err := Run(t.Context(), config)
+		require.NoError(t, err)
+		require.Len(t, report.Results, len(examination.Scenarios))
+		for i, x := range examination.Scenarios {
+			require.Equal(t, x.ID, report.Results[i].ID)
+			if x.Skipped != "" {
+				require.Equal(t, x.Skipped, report.Results[i].Reason, x.ID)
+			}
 		}
-	}
-	require.Positive(t, examination.Time())
-	require.NotEmpty(t, examination.Rights())
+		require.Positive(t, examination.Time())
+		require.NotEmpty(t, examination.Rights())
+	})
 }
 
 func TestOutlineNeedsNoCluster(t *testing.T) {
@@ -80,51 +67,53 @@ func TestRequiredScenariosAreSelected(t *testing.T) {
 }
 
 func TestLeftoversAreFoundByNameAndAge(t *testing.T) {
-	opts := newFake(t)
-	admin := newAdmin(t, opts)
-	old, young := runIDAt(time.Now().Add(-7*time.Hour)), NewRunID()
-	for _, topic := range []string{
-		"orders", "rcconf-orders", "rcconf-" + old, "rcconf-test0001-a-01-tv1-0",
-		"rcconf-" + old + "-a-01-tv1-0", "rcconf-" + young + "-a-01-tv1-0",
-	} {
-		_, err := admin.CreateTopic(t.Context(), 1, 1, nil, topic)
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		opts := c.Options()
+		admin := c.Admin()
+		old, young := runIDAt(time.Now().Add(-7*time.Hour)), NewRunID()
+		for _, topic := range []string{
+			"orders", "rcconf-orders", "rcconf-" + old, "rcconf-test0001-a-01-tv1-0",
+			"rcconf-" + old + "-a-01-tv1-0", "rcconf-" + young + "-a-01-tv1-0",
+		} {
+			_, err := admin.CreateTopic(t.Context(), 1, 1, nil, topic)
+			require.NoError(t, err)
+		}
+		group := "rcconf-" + old + "-o-01-g1"
+		offsets := kadm.Offsets{}
+		offsets.AddOffset("orders", 0, 0, -1)
+		_, err := admin.CommitOffsets(t.Context(), group, offsets)
 		require.NoError(t, err)
-	}
-	group := "rcconf-" + old + "-o-01-g1"
-	offsets := kadm.Offsets{}
-	offsets.AddOffset("orders", 0, 0, -1)
-	_, err := admin.CommitOffsets(t.Context(), group, offsets)
-	require.NoError(t, err)
 
-	producer, err := kgo.NewClient(append(opts, kgo.TransactionalID("rcconf-"+old+"-A-01-TV1-x1"))...)
-	require.NoError(t, err)
-	defer producer.Close()
-	require.NoError(t, producer.BeginTransaction())
-	require.NoError(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "orders", Value: []byte("open")}).FirstErr())
+		producer, err := kgo.NewClient(append(opts, kgo.TransactionalID("rcconf-"+old+"-A-01-TV1-x1"))...)
+		require.NoError(t, err)
+		defer producer.Close()
+		require.NoError(t, producer.BeginTransaction())
+		require.NoError(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "orders", Value: []byte("open")}).FirstErr())
 
-	l, err := FindLeftovers(t.Context(), opts, 6*time.Hour)
-	require.NoError(t, err)
-	defer l.Close()
-	var found []string
-	for _, f := range l.Found {
-		found = append(found, f.Kind+" "+f.Name)
-	}
-	require.Equal(t, []string{
-		"transactional ID rcconf-" + old + "-A-01-TV1-x1", "group " + group, "topic rcconf-" + old + "-a-01-tv1-0",
-	}, found)
-	require.Len(t, l.Younger, 1)
-	require.Equal(t, young, l.Younger[0].RunID())
+		l, err := FindLeftovers(t.Context(), opts, 6*time.Hour)
+		require.NoError(t, err)
+		defer l.Close()
+		var found []string
+		for _, f := range l.Found {
+			found = append(found, f.Kind+" "+f.Name)
+		}
+		require.Equal(t, []string{
+			"transactional ID rcconf-" + old + "-A-01-TV1-x1", "group " + group, "topic rcconf-" + old + "-a-01-tv1-0",
+		}, found)
+		require.Len(t, l.Younger, 1)
+		require.Equal(t, young, l.Younger[0].RunID())
 
-	require.Empty(t, l.Remove(t.Context()))
-	topics, err := admin.ListTopics(t.Context())
-	require.NoError(t, err)
-	require.ElementsMatch(t, []string{
-		"orders", "rcconf-orders", "rcconf-" + old, "rcconf-test0001-a-01-tv1-0", "rcconf-" + young + "-a-01-tv1-0",
-	}, topics.Names())
-	again, err := FindLeftovers(t.Context(), opts, 6*time.Hour)
-	require.NoError(t, err)
-	defer again.Close()
-	require.Empty(t, again.Found)
+		require.Empty(t, l.Remove(t.Context()))
+		topics, err := admin.ListTopics(t.Context())
+		require.NoError(t, err)
+		require.ElementsMatch(t, []string{
+			"orders", "rcconf-orders", "rcconf-" + old, "rcconf-test0001-a-01-tv1-0", "rcconf-" + young + "-a-01-tv1-0",
+		}, topics.Names())
+		again, err := FindLeftovers(t.Context(), opts, 6*time.Hour)
+		require.NoError(t, err)
+		defer again.Close()
+		require.Empty(t, again.Found)
+	})
 }
 
 func TestScenarioPrerequisites(t *testing.T) {

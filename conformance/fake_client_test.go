@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -33,8 +34,8 @@ const (
 // fakeConsumer is a Client that applies the Java consumer's filter to raw Fetch
 // responses, with an optional bug.
 type fakeConsumer struct {
-	seeds []string
-	bug   consumerBug
+	opts []kgo.Opt
+	bug  consumerBug
 }
 
 func (f *fakeConsumer) Name() string { return "fake" }
@@ -43,7 +44,7 @@ func (f *fakeConsumer) Open(ctx context.Context, from Assignment) (Session, erro
 	if f.bug == failsToOpen {
 		return nil, errors.New("no such client")
 	}
-	opts := []kgo.Opt{kgo.SeedBrokers(f.seeds...)}
+	opts := slices.Clone(f.opts)
 	if from.Dial != nil {
 		opts = append(opts, kgo.Dialer(from.Dial))
 	}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
@@ -17,19 +16,18 @@ import (
 // A broker that never wakes a delayed fetch still responds after MaxWait, so
 // scaled timeouts must stay below MaxWait.
 func TestMissedFetchWakeupDetectedWithLongTimeouts(t *testing.T) {
-	kafkatest.LocalTier(t, "waits for scenario timeouts")
 	t.Parallel()
 	for _, id := range []string{"L-07", "L-08"} {
 		t.Run(id, func(t *testing.T) {
 			t.Parallel()
-			proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), mutantFault(t, 19))
-			require.NoError(t, err)
-			t.Cleanup(proxy.Close)
-			run, err := connect(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t), Slow: 5}.withDefaults())
-			require.NoError(t, err)
-			defer run.Close()
-			r := runAttempt(t, run, id, 1) // a second attempt would take twice as long
-			require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				proxy := harnesstest.NewProxy(t, c, mutantFault(t, 19))
+				run, err := connect(t.Context(), Config{Options: proxy.Options(), RunID: harnesstest.RunID(t), Slow: 5}.withDefaults())
+				require.NoError(t, err)
+				defer run.Close()
+				r := runAttempt(t, run, id, 1)
+				require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
+			})
 		})
 	}
 }
@@ -91,7 +89,6 @@ func laggingLSO(delay time.Duration) mutant.Fault {
 
 // Throttling, latency and an LSO that advances asynchronously are all legal.
 func TestSlowAndThrottledClustersPass(t *testing.T) {
-	kafkatest.LocalTier(t, "runs many scenarios for each fault")
 	t.Parallel()
 	few := []string{"L-02", "L-07", "L-14"}
 	for _, c := range []struct {
@@ -105,7 +102,7 @@ func TestSlowAndThrottledClustersPass(t *testing.T) {
 		{"slow EndTxn", delayResponses(200*time.Millisecond, kmsg.EndTxn), few},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			report := runProxiedConfig(t, kafkatest.Fake(t, kafkatest.Config{}), c.fault, Config{Select: c.scenarios})
+			report := runProxied(t, c.fault, c.scenarios...)
 			for _, r := range report.Results {
 				require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 			}
@@ -115,6 +112,6 @@ func TestSlowAndThrottledClustersPass(t *testing.T) {
 
 func TestTransactionThatNeverCompletesFails(t *testing.T) {
 	t.Parallel()
-	r, _ := runWithFault(t, mutantFault(t, 37), func(c *Config) { c.Slow, c.assertionsOnly = 0.05, true }, "L-04")
+	r, _ := runWithFault(t, mutantFault(t, 37), func(c *Config) { c.assertionsOnly = true }, "L-04")
 	require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 }

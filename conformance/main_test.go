@@ -18,9 +18,9 @@ import (
 func TestMain(m *testing.M) { harnesstest.Main(m) }
 
 // runScenario runs one scenario of the catalogue. change, if not nil, edits the configuration.
-func runScenario(t *testing.T, seeds []string, change func(*Config), id string) *Report {
+func runScenario(t *testing.T, opts []kgo.Opt, change func(*Config), id string) *Report {
 	t.Helper()
-	config := Config{Options: []kgo.Opt{kgo.SeedBrokers(seeds...)}, RunID: harnesstest.RunID(t), Select: []string{id}}
+	config := Config{Options: opts, RunID: harnesstest.RunID(t), Select: []string{id}}
 	if change != nil {
 		change(&config)
 	}
@@ -36,18 +36,15 @@ func runAttempt(t *testing.T, r *harness.Runner, id string, attempt int) Result 
 }
 
 // runWithFault runs a scenario on a fake cluster through a proxy that injects
-// fault.
+// fault. It runs on virtual time.
 func runWithFault(t *testing.T, fault mutant.Fault, change func(*Config), id string) (Result, *Report) {
 	t.Helper()
-	proxy, err := mutant.New(t.Context(), kafkatest.Fake(t, kafkatest.Config{}).Addrs(), fault)
-	require.NoError(t, err)
-	t.Cleanup(proxy.Close)
-	report := runScenario(t, proxy.Addrs(), change, id)
+	var report *Report
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		report = runScenario(t, harnesstest.NewProxy(t, c, fault).Options(), change, id)
+	})
 	return report.Results[0], report
 }
-
-// shortTimeouts divides all timeouts by ten.
-func shortTimeouts(c *Config) { c.Slow = 0.1 }
 
 func formatFindings(r Result) string {
 	var b strings.Builder
@@ -58,39 +55,38 @@ func formatFindings(r Result) string {
 	return b.String()
 }
 
-// runProxied runs scenarios through a proxy that injects fault. It disables the
-// invariants, which would detect most faults in any scenario, to test the
-// scenarios' assertions alone.
-func runProxied(t *testing.T, c *kafkatest.Cluster, fault mutant.Fault, scenarios ...string) *Report {
+// runProxied is like runProxiedConfig on a new fake cluster, on virtual time.
+func runProxied(t *testing.T, fault mutant.Fault, scenarios ...string) (report *Report) {
 	t.Helper()
-	return runProxiedConfig(t, c, fault, Config{Select: scenarios})
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		report = runProxiedConfig(t, c, fault, Config{Select: scenarios})
+	})
+	return report
 }
 
-// runProxiedConfig is like runProxied but takes a full Config.
+// runProxiedConfig runs scenarios through a proxy that injects fault. It disables
+// the invariants, which would detect most faults in any scenario, to test the
+// scenarios' assertions alone.
 func runProxiedConfig(t *testing.T, c *kafkatest.Cluster, fault mutant.Fault, config Config) *Report {
 	t.Helper()
-	proxy, err := mutant.New(t.Context(), c.Addrs(), fault)
-	require.NoError(t, err)
-	defer proxy.Close()
-	return runWithSeeds(t, proxy.Addrs(), proxy.Addrs(), config)
+	proxy := harnesstest.NewProxy(t, c, fault)
+	return runWithOptions(t, proxy.Options(), proxy.Options(), config)
 }
 
 // runProxiedConsumer is like runProxiedConfig but injects the fault only into the
 // consumer's connections.
 func runProxiedConsumer(t *testing.T, c *kafkatest.Cluster, fault mutant.Fault, config Config) *Report {
 	t.Helper()
-	proxy, err := mutant.New(t.Context(), c.Addrs(), fault)
-	require.NoError(t, err)
-	defer proxy.Close()
-	return runWithSeeds(t, c.Addrs(), proxy.Addrs(), config)
+	proxy := harnesstest.NewProxy(t, c, fault)
+	return runWithOptions(t, c.Options(), proxy.Options(), config)
 }
 
-// runWithSeeds runs scenarios with separate seed brokers for the checker and for a
-// correct consumer.
-func runWithSeeds(t *testing.T, checker, consumer []string, config Config) *Report {
+// runWithOptions runs scenarios with separate client options for the checker and
+// for a correct consumer.
+func runWithOptions(t *testing.T, checker, consumer []kgo.Opt, config Config) *Report {
 	t.Helper()
-	config.Options, config.RunID = []kgo.Opt{kgo.SeedBrokers(checker...)}, harnesstest.RunID(t)
-	config.Clients = []Client{&fakeConsumer{seeds: consumer}}
+	config.Options, config.RunID = checker, harnesstest.RunID(t)
+	config.Clients = []Client{&fakeConsumer{opts: consumer}}
 	config.assertionsOnly, config.noShrinking, config.AllowAdmin = true, true, true
 	report, err := Run(t.Context(), config)
 	require.NoError(t, err)

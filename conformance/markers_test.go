@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
@@ -16,9 +15,9 @@ import (
 
 // AllowAdmin is set because some of these scenarios send admin requests.
 func TestMarkerAndDescribeScenariosPass(t *testing.T) {
-	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		report, err := Run(t.Context(), Config{
-			Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"M", "D"}, AllowAdmin: true,
+			Options: c.Options(), RunID: harnesstest.RunID(t), Select: []string{"M", "D"}, AllowAdmin: true,
 		})
 		require.NoError(t, err)
 		require.Empty(t, report.Left)
@@ -61,7 +60,7 @@ func TestMarkersMayUseLogAppendTime(t *testing.T) {
 		{"CreateTime", 0, Warn},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), restampMarkers(c.attributes), "M-01").Results[0]
+			r := runProxied(t, restampMarkers(c.attributes), "M-01").Results[0]
 			require.Equal(t, c.want, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 			for _, f := range r.Findings {
 				require.Contains(t, f.Expected, "equal, positive base and max timestamps")
@@ -76,7 +75,7 @@ func TestHangingTransactionsAreDetectedAndCleanedUp(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Real(t, kafkatest.Config{Settings: kafkatest.HangSettings()})
 	r, err := connect(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t),
+		Options: c.Options(), RunID: harnesstest.RunID(t),
 		Slow: 0.3, // detecting a hang takes a full timeout
 	}.withDefaults())
 	require.NoError(t, err)
@@ -103,7 +102,7 @@ func TestEmptyListTransactionsWarns(t *testing.T) {
 	emptyList := mutant.Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, Response: func(c *mutant.Call) {
 		c.Response.(*kmsg.ListTransactionsResponse).TransactionStates = nil
 	}}
-	r, _ := runWithFault(t, emptyList, func(c *Config) { c.Slow = 0.1 }, "D-03")
+	r, _ := runWithFault(t, emptyList, nil, "D-03")
 	require.Equal(t, Warn, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 	require.True(t, r.Of(OfCluster, Warn))
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
@@ -104,12 +103,10 @@ func TestMutantNumbersAndScenariosAreValid(t *testing.T) {
 // invariants and uses a correct consumer.
 func TestStandardProfilePassesThroughProxy(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{})
-	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Fault{})
-	require.NoError(t, err)
-	defer proxy.Close()
+	proxy := harnesstest.NewProxy(t, c, mutant.Fault{})
 	report, err := Run(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t),
-		Clients: []Client{&fakeConsumer{seeds: proxy.Addrs()}}, AllowAdmin: true,
+		Options: proxy.Options(), RunID: harnesstest.RunID(t),
+		Clients: []Client{&fakeConsumer{opts: proxy.Options()}}, AllowAdmin: true,
 	})
 	require.NoError(t, err)
 	t.Log(report.Judged)
@@ -118,7 +115,7 @@ func TestStandardProfilePassesThroughProxy(t *testing.T) {
 }
 
 func TestMultiBrokerScenariosPassThroughProxy(t *testing.T) {
-	requireOutcomes(t, runProxied(t, kafkatest.Real(t, brokersFor(3)), mutant.Fault{}, "R-01", "R-02", "R-06"), Pass)
+	requireOutcomes(t, runProxiedConfig(t, kafkatest.Real(t, brokersFor(3)), mutant.Fault{}, Config{Select: []string{"R-01", "R-02", "R-06"}}), Pass)
 }
 
 func requireOutcomes(t *testing.T, report *Report, legal ...Outcome) {
@@ -133,22 +130,23 @@ func requireOutcomes(t *testing.T, report *Report, legal ...Outcome) {
 func TestConsumerOnlyMutantsAreKilled(t *testing.T) {
 	kafkatest.LocalTier(t, "runs many scenarios for each fault")
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {
 		if !m.ConsumerOnly {
 			continue
 		}
 		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
 			t.Parallel()
-			for _, r := range runProxiedConsumer(t, c, m.NewFault(), Config{Select: m.Kills}).Results {
-				require.True(t, killed(r), "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
-				require.True(t, r.Of(OfClient("fake"), r.Outcome), "%s\n%s", r.ID, formatFindings(r))
-				for _, f := range r.Findings {
-					if f.Subject == OfCluster { // kfake omits abortedTransactions when the request's MaxBytes truncates a response
-						require.Contains(t, f.Observed, "observed null abortedTransactions, but the response contains aborted batch", "%s\n%s", r.ID, formatFindings(r))
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				for _, r := range runProxiedConsumer(t, c, m.NewFault(), Config{Select: m.Kills}).Results {
+					require.True(t, killed(r), "%s: %s %s\n%s", r.ID, r.Outcome, r.Reason, formatFindings(r))
+					require.True(t, r.Of(OfClient("fake"), r.Outcome), "%s\n%s", r.ID, formatFindings(r))
+					for _, f := range r.Findings {
+						if f.Subject == OfCluster { // kfake omits abortedTransactions when the request's MaxBytes truncates a response
+							require.Contains(t, f.Observed, "observed null abortedTransactions, but the response contains aborted batch", "%s\n%s", r.ID, formatFindings(r))
+						}
 					}
 				}
-			}
+			})
 		})
 	}
 }
@@ -156,13 +154,12 @@ func TestConsumerOnlyMutantsAreKilled(t *testing.T) {
 func TestClusterFaultsAreAttributedToCluster(t *testing.T) {
 	kafkatest.LocalTier(t, "runs many scenarios for each fault")
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, m := range mutant.All() {
 		if m.Number != 1 && m.Number != 4 {
 			continue
 		}
 		t.Run(m.Name, func(t *testing.T) {
-			for _, r := range runProxied(t, c, m.NewFault(), "C-01", "C-03", "C-05", "C-06", "C-08").Results {
+			for _, r := range runProxied(t, m.NewFault(), "C-01", "C-03", "C-05", "C-06", "C-08").Results {
 				for _, f := range r.Findings {
 					require.Equal(t, OfCluster, f.Subject, "%s\n%s", r.ID, formatFindings(r))
 				}

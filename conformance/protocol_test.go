@@ -68,8 +68,7 @@ func TestLegalFetchVariationsDoNotFail(t *testing.T) {
 		{"filters aborted batches", dropAbortedBatches, []string{"P-02", "P-06", "P-07", "P-08", "P-10"}, Pass},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c := kafkatest.Fake(t, kafkatest.Config{})
-			for _, r := range runProxied(t, c, test.broker.fault(), test.scenarios...).Results {
+			for _, r := range runProxied(t, test.broker.fault(), test.scenarios...).Results {
 				require.Equal(t, test.want, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 			}
 		})
@@ -227,7 +226,7 @@ func TestErrorResponsesToValidRequests(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			r := runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), test.fault, test.id).Results[0]
+			r := runProxied(t, test.fault, test.id).Results[0]
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 			if test.want == Fail {
 				require.Contains(t, r.Findings[0].Observed, test.wantText)

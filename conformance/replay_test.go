@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
@@ -34,29 +33,28 @@ const (
 
 func TestReplayReproducesInvariantViolations(t *testing.T) {
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	found := map[string]bool{}
 	for _, m := range mutant.All() {
 		if m.ConsumerOnly || m.Brokers > 1 || m.TimeoutScale > 0 || m.Number > lastCoreMutant && m.Number != zeroCRCMutant {
 			continue
 		}
 		t.Run(fmt.Sprintf("%d %s", m.Number, m.Name), func(t *testing.T) {
-			proxy, err := mutant.New(t.Context(), c.Addrs(), m.NewFault())
-			require.NoError(t, err)
-			defer proxy.Close()
-			report, err := Run(t.Context(), Config{
-				Options: []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"A-01", "L-05"}, Slow: 0.05,
-			})
-			require.NoError(t, err)
-			for _, replayed := range jsonRoundTrip(t, report).Replay() {
-				f := replayed.Finding
-				if f.Invariant == "" {
-					require.Equal(t, Skip, replayed.Outcome)
-					continue
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				proxy := harnesstest.NewProxy(t, c, m.NewFault())
+				report, err := Run(t.Context(), Config{
+					Options: proxy.Options(), RunID: harnesstest.RunID(t), Select: []string{"A-01", "L-05"},
+				})
+				require.NoError(t, err)
+				for _, replayed := range jsonRoundTrip(t, report).Replay() {
+					f := replayed.Finding
+					if f.Invariant == "" {
+						require.Equal(t, Skip, replayed.Outcome)
+						continue
+					}
+					found[f.Invariant] = true
+					require.Equal(t, f.Outcome, replayed.Outcome, "%s in %s: originally %s, on replay %s%s\n%s", f.Invariant, replayed.Result.ID, f.Observed, replayed.Observed, replayed.Reason, f.Exchanges)
 				}
-				found[f.Invariant] = true
-				require.Equal(t, f.Outcome, replayed.Outcome, "%s in %s: originally %s, on replay %s%s\n%s", f.Invariant, replayed.Result.ID, f.Observed, replayed.Observed, replayed.Reason, f.Exchanges)
-			}
+			})
 		})
 	}
 	for _, name := range []string{"U1", "U2b", "U3", "U4", "U5", "U7", "U9", "U10", "U12", "U13"} {

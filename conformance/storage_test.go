@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/internal/kafkatest"
@@ -16,7 +15,7 @@ func TestCompactionScenariosPass(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Real(t, kafkatest.Config{})
 	report, err := Run(t.Context(), Config{
-		Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"S-03", "S-04", "S-10"},
+		Options: c.Options(), RunID: harnesstest.RunID(t), Select: []string{"S-03", "S-04", "S-10"},
 	})
 	require.NoError(t, err)
 	require.Empty(t, report.Left)
@@ -33,9 +32,10 @@ func TestUnimplementedScenariosAreSkipped(t *testing.T) {
 	for _, s := range outline.Scenarios {
 		require.Equal(t, ReasonNotBuilt, s.Skipped)
 	}
-	c := kafkatest.Fake(t, kafkatest.Config{})
-	report, err := Run(t.Context(), Config{Options: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, RunID: harnesstest.RunID(t), Select: []string{"S-08"}})
-	require.NoError(t, err)
-	require.Equal(t, Skip, report.Results[0].Outcome)
-	require.True(t, notApplicable(report.Results[0].Reason))
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		report, err := Run(t.Context(), Config{Options: c.Options(), RunID: harnesstest.RunID(t), Select: []string{"S-08"}})
+		require.NoError(t, err)
+		require.Equal(t, Skip, report.Results[0].Outcome)
+		require.True(t, notApplicable(report.Results[0].Reason))
+	})
 }

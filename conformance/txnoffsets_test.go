@@ -12,7 +12,6 @@ import (
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/conformance/internal/wire"
-	"example.com/readcommitted/internal/kafkatest"
 )
 
 // firstOffset is the first offset that O-09 commits for each group.
@@ -21,7 +20,7 @@ const firstOffset int64 = 7
 // Only kfake's known deviations from Kafka may cause warnings.
 func TestTxnOffsetScenariosOnFakeCluster(t *testing.T) {
 	t.Parallel()
-	for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), mutant.Fault{}, "O").Results {
+	for _, r := range runProxied(t, mutant.Fault{}, "O").Results {
 		want := Pass
 		switch r.ID {
 		case "O-03": // kfake reports an unknown group while its first offset is pending
@@ -34,13 +33,12 @@ func TestTxnOffsetScenariosOnFakeCluster(t *testing.T) {
 }
 
 func TestLostTxnOffsetsAreDetected(t *testing.T) {
-	kafkatest.LocalTier(t, "waits for scenario timeouts")
 	t.Parallel()
 	for _, m := range mutant.All() {
 		if m.Number != 219 && m.Number != 220 {
 			continue
 		}
-		for _, r := range runProxiedConfig(t, kafkatest.Fake(t, kafkatest.Config{}), m.NewFault(), Config{Select: m.Kills, Slow: m.TimeoutScale}).Results {
+		for _, r := range runProxied(t, m.NewFault(), m.Kills...).Results {
 			require.Equal(t, Fail, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 		}
 	}
@@ -115,7 +113,7 @@ func TestLegalOffsetCommitVariationsPass(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), c.fault, c.scenarios...).Results {
+			for _, r := range runProxied(t, c.fault, c.scenarios...).Results {
 				require.Equal(t, Pass, r.Outcome, "%s: %s\n%s", r.ID, r.Reason, formatFindings(r))
 			}
 		})
@@ -124,7 +122,7 @@ func TestLegalOffsetCommitVariationsPass(t *testing.T) {
 
 func TestScenariosSkippedWithoutRequireStable(t *testing.T) {
 	t.Parallel()
-	for _, r := range runProxied(t, kafkatest.Fake(t, kafkatest.Config{}), oldOffsetFetch(), "O-03", "O-04", "O-05", "O-06", "O-08").Results {
+	for _, r := range runProxied(t, oldOffsetFetch(), "O-03", "O-04", "O-05", "O-06", "O-08").Results {
 		require.Equal(t, Skip, r.Outcome, r.ID)
 		require.Equal(t, ReasonAbsent, r.Reason, r.ID)
 	}

@@ -31,21 +31,22 @@ func TestDisabledBrokersAreRestored(t *testing.T) {
 		}, harness.Inconclusive},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-			h := harnesstest.NewFakeHook(t, c)
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			report := harnesstest.Run(ctx, t, c, h.Install, harnesstest.NewCase(func(t *harness.T) {
-				t.DisableBroker(harness.ActionKill, 1)
-				if name == "interrupted" {
-					cancel()
-				}
-				k.after(t)
-			}))
-			require.Equal(t, k.want, report.Results[0].Outcome, report.Results[0].Reason)
-			require.Empty(t, report.Left)
-			require.Contains(t, h.Calls, "start 1")
-			h.RequireAllRunning(t)
+			kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+				h := harnesstest.NewFakeHook(t, c)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				report := harnesstest.Run(ctx, t, c, h.Install, harnesstest.NewCase(func(t *harness.T) {
+					t.DisableBroker(harness.ActionKill, 1)
+					if name == "interrupted" {
+						cancel()
+					}
+					k.after(t)
+				}))
+				require.Equal(t, k.want, report.Results[0].Outcome, report.Results[0].Reason)
+				require.Empty(t, report.Left)
+				require.Contains(t, h.Calls, "start 1")
+				h.RequireAllRunning(t)
+			})
 		})
 	}
 }
@@ -59,17 +60,18 @@ func TestHookFailureIsInconclusive(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-			h := harnesstest.NewFakeHook(t, c)
-			h.FailingCall = k.fails
-			report := harnesstest.Run(t.Context(), t, c, h.Install, harnesstest.NewCase(func(t *harness.T) {
-				t.DisableBroker(harness.ActionKill, 1)
-				t.RestoreBroker(1)
-				t.Precondition(true, "")
-			}))
-			require.Equal(t, harness.Inconclusive, report.Results[0].Outcome)
-			require.Equal(t, k.reason, report.Results[0].Reason)
-			require.Equal(t, k.left, strings.Join(report.Left, ", "))
+			kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+				h := harnesstest.NewFakeHook(t, c)
+				h.FailingCall = k.fails
+				report := harnesstest.Run(t.Context(), t, c, h.Install, harnesstest.NewCase(func(t *harness.T) {
+					t.DisableBroker(harness.ActionKill, 1)
+					t.RestoreBroker(1)
+					t.Precondition(true, "")
+				}))
+				require.Equal(t, harness.Inconclusive, report.Results[0].Outcome)
+				require.Equal(t, k.reason, report.Results[0].Reason)
+				require.Equal(t, k.left, strings.Join(report.Left, ", "))
+			})
 		})
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/harness"
@@ -24,39 +23,41 @@ func TestCleanupDeletesGroups(t *testing.T) {
 	for name, leave := range map[string]bool{"member left": true, "member did not leave": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := kafkatest.Fake(t, kafkatest.Config{})
-			r := harnesstest.RunCase(t, c, harnesstest.NewCase(func(t *harness.T) {
-				p, g, w := t.NewPartition(), t.NewGroup(), t.NewProducer()
-				m := g.JoinStatic("a", p)
-				if leave {
-					defer m.Leave()
-				}
-				w.CommitOffset(g, p, 1)
-				t.Inconclusivef("stopped by the test")
-			}))
-			require.Equal(t, "stopped by the test", r.Reason)
-			groups, err := c.Admin().ListGroups(t.Context())
-			require.NoError(t, err)
-			require.Empty(t, groups)
-			require.Equal(t, 1, r.Footprint.Groups)
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				r := harnesstest.RunCaseOn(t, c, harnesstest.NewCase(func(t *harness.T) {
+					p, g, w := t.NewPartition(), t.NewGroup(), t.NewProducer()
+					m := g.JoinStatic("a", p)
+					if leave {
+						defer m.Leave()
+					}
+					w.CommitOffset(g, p, 1)
+					t.Inconclusivef("stopped by the test")
+				}))
+				require.Equal(t, "stopped by the test", r.Reason)
+				groups, err := c.Admin().ListGroups(t.Context())
+				require.NoError(t, err)
+				require.Empty(t, groups)
+				require.Equal(t, 1, r.Footprint.Groups)
+			})
 		})
 	}
 }
 
 func TestCleanupKeepsPreexistingTopic(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{})
-	id := harnesstest.RunID(t)
-	_, err := c.Admin().CreateTopic(t.Context(), 1, 1, nil, "rcconf-"+id+"-t-01-tv1-0")
-	require.NoError(t, err)
-	r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) { config.Prefix = harnesstest.NamePrefix + id + "-" }, harnesstest.NewCase(func(t *harness.T) {
-		t.NewPartition()
-		t.Precondition(true, "")
-	})).Results[0]
-	require.Equal(t, harness.Inconclusive, r.Outcome)
-	require.Contains(t, r.Reason, "TOPIC_ALREADY_EXISTS")
-	topics, err := c.Admin().ListTopics(t.Context())
-	require.NoError(t, err)
-	require.Len(t, topics.Names(), 1)
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		id := harnesstest.RunID(t)
+		_, err := c.Admin().CreateTopic(t.Context(), 1, 1, nil, "rcconf-"+id+"-t-01-tv1-0")
+		require.NoError(t, err)
+		r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) { config.Prefix = harnesstest.NamePrefix + id + "-" }, harnesstest.NewCase(func(t *harness.T) {
+			t.NewPartition()
+			t.Precondition(true, "")
+		})).Results[0]
+		require.Equal(t, harness.Inconclusive, r.Outcome)
+		require.Contains(t, r.Reason, "TOPIC_ALREADY_EXISTS")
+		topics, err := c.Admin().ListTopics(t.Context())
+		require.NoError(t, err)
+		require.Len(t, topics.Names(), 1)
+	})
 }
 
 func TestCleanupRemovesCreatedResources(t *testing.T) {
@@ -76,28 +77,31 @@ func TestCleanupRemovesCreatedResources(t *testing.T) {
 		"after the time limit":       func(t *harness.T) { t.Sleep(time.Hour, "the end") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := kafkatest.Fake(t, kafkatest.Config{})
-			s := caseWithOpenTxn(then)
-			s.Limit = time.Second
-			report := harnesstest.Run(t.Context(), t, c, nil, s)
-			require.Empty(t, report.Left)
-			requireCleanCluster(t, c)
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				s := caseWithOpenTxn(then)
+				s.Limit = time.Second
+				report := harnesstest.Run(t.Context(), t, c, nil, s)
+				require.Empty(t, report.Left)
+				requireCleanCluster(t, c)
+			})
 		})
 	}
 	t.Run("after the run was interrupted", func(t *testing.T) {
-		c := kafkatest.Fake(t, kafkatest.Config{})
-		ctx, cancel := context.WithCancel(t.Context())
-		report := harnesstest.Run(ctx, t, c, nil, caseWithOpenTxn(func(t *harness.T) { cancel(); t.Sleep(time.Hour, "the end") }))
-		require.Equal(t, harness.Inconclusive, report.Results[0].Outcome)
-		require.Empty(t, report.Left)
-		requireCleanCluster(t, c)
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			ctx, cancel := context.WithCancel(t.Context())
+			report := harnesstest.Run(ctx, t, c, nil, caseWithOpenTxn(func(t *harness.T) { cancel(); t.Sleep(time.Hour, "the end") }))
+			require.Equal(t, harness.Inconclusive, report.Results[0].Outcome)
+			require.Empty(t, report.Left)
+			requireCleanCluster(t, c)
+		})
 	})
 	t.Run("unless Keep is set", func(t *testing.T) {
-		c := kafkatest.Fake(t, kafkatest.Config{})
-		harnesstest.Run(t.Context(), t, c, func(c *harness.Options) { c.Keep = true }, caseWithOpenTxn(func(*harness.T) {}))
-		topics, err := c.Admin().ListTopics(t.Context())
-		require.NoError(t, err)
-		require.Len(t, topics.Names(), 1)
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			harnesstest.Run(t.Context(), t, c, func(c *harness.Options) { c.Keep = true }, caseWithOpenTxn(func(*harness.T) {}))
+			topics, err := c.Admin().ListTopics(t.Context())
+			require.NoError(t, err)
+			require.Len(t, topics.Names(), 1)
+		})
 	})
 }
 
@@ -116,11 +120,14 @@ func requireCleanCluster(t *testing.T, c *kafkatest.Cluster) {
 // Cleanup does not keep retrying if the cluster does not support DeleteTopics.
 func TestCleanupReportsUndeletableTopic(t *testing.T) {
 	t.Parallel()
-	begin := time.Now()
-	_, report := harnesstest.RunWithFault(t, harnesstest.WithoutAPIs(kmsg.DeleteTopics), nil, harnesstest.NewCase(writeAndCommit))
-	require.Len(t, report.Left, 1)
-	require.Contains(t, report.Left[0], "topic rcconf-")
-	require.Less(t, time.Since(begin), 8*time.Second)
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		proxy := harnesstest.NewProxy(t, c, harnesstest.WithoutAPIs(kmsg.DeleteTopics))
+		begin := time.Now()
+		report := harnesstest.Run(t.Context(), t, c, func(o *harness.Options) { o.ClientOpts = proxy.Options() }, harnesstest.NewCase(writeAndCommit))
+		require.Len(t, report.Left, 1)
+		require.Contains(t, report.Left[0], "topic rcconf-")
+		require.Less(t, time.Since(begin), 8*time.Second)
+	})
 }
 
 func TestCleanupBatchesDeletions(t *testing.T) {
@@ -168,24 +175,23 @@ func TestCleanupSkipsRejectedTopic(t *testing.T) {
 // exist, not names that were allocated but never used.
 func TestCleanupWithUnreachableCluster(t *testing.T) {
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{})
-	proxy, err := mutant.New(t.Context(), c.Addrs(), mutant.Fault{})
-	require.NoError(t, err)
-	t.Cleanup(proxy.Close)
-	useProxy := func(config *harness.Options) {
-		config.ClientOpts, config.TimeoutScale = []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}, 0.1
-	}
-	var topic, id string
-	report := harnesstest.Run(t.Context(), t, c, useProxy, harnesstest.NewCase(func(t *harness.T) {
-		t.NewTransactionalID()
-		t.NewGroup()
-		t.NewTopicName()
-		p, w := t.NewPartition(), t.NewProducer()
-		w.Write(p, 1)
-		topic, id = p.Topic, w.TransactionalID
-		proxy.Close()
-	}))
-	require.Len(t, report.Left, 2, "%v", report.Left)
-	require.Contains(t, report.Left[0], "topic "+topic)
-	require.Contains(t, report.Left[1], "transactional ID "+id)
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		proxy := harnesstest.NewProxy(t, c, mutant.Fault{})
+		useProxy := func(config *harness.Options) {
+			config.ClientOpts = proxy.Options()
+		}
+		var topic, id string
+		report := harnesstest.Run(t.Context(), t, c, useProxy, harnesstest.NewCase(func(t *harness.T) {
+			t.NewTransactionalID()
+			t.NewGroup()
+			t.NewTopicName()
+			p, w := t.NewPartition(), t.NewProducer()
+			w.Write(p, 1)
+			topic, id = p.Topic, w.TransactionalID
+			proxy.Close()
+		}))
+		require.Len(t, report.Left, 2, "%v", report.Left)
+		require.Contains(t, report.Left[0], "topic "+topic)
+		require.Contains(t, report.Left[1], "transactional ID "+id)
+	})
 }

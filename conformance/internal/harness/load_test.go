@@ -16,19 +16,20 @@ import (
 // A correct cluster violates no invariant when transactions interleave at random
 // and fetches share connections.
 func TestNoFalsePositivesUnderLoad(t *testing.T) {
-	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { requirePassUnderLoad(t, c, nil) })
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { requirePassUnderLoad(t, c, nil) })
 }
 
 func TestNoFalsePositivesDuringLeaderChanges(t *testing.T) {
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-	requirePassUnderLoad(t, c, func(t *harness.T, ps []model.Partition, end time.Time) {
-		for n := int32(0); time.Now().Before(end); n = (n + 1) % 3 {
-			for _, p := range ps {
-				_ = c.Fake().MoveTopicPartition(p.Topic, p.Index, n)
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+		requirePassUnderLoad(t, c, func(t *harness.T, ps []model.Partition, end time.Time) {
+			for n := int32(0); time.Now().Before(end); n = (n + 1) % 3 {
+				for _, p := range ps {
+					_ = c.Fake().MoveTopicPartition(p.Topic, p.Index, n)
+				}
+				t.Sleep(100*time.Millisecond, "the next leader change")
 			}
-			t.Sleep(100*time.Millisecond, "the next leader change")
-		}
+		})
 	})
 }
 
@@ -61,7 +62,7 @@ func requirePassUnderLoad(t *testing.T, c *kafkatest.Cluster, background func(*h
 		}
 	})
 	s.TxnVersions = harness.EachTV
-	r := harnesstest.RunCase(t, c, s)
+	r := harnesstest.RunCaseOn(t, c, s)
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	require.NotZero(t, r.InvariantChecks["U10"])
 	t.Log(r.InvariantChecks)

@@ -107,7 +107,7 @@ func TestProduceWithAmbiguousError(t *testing.T) {
 	})
 	t.Run("retries time out", func(t *testing.T) {
 		fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Produce}, Response: setProduceError(kerr.RequestTimedOut.Code)}
-		r, _ := harnesstest.RunWithFault(t, fault, harnesstest.ShortTimeouts, harnesstest.NewCase(writeAndCommit))
+		r, _ := harnesstest.RunWithFault(t, fault, nil, harnesstest.NewCase(writeAndCommit))
 		require.Equal(t, harness.Inconclusive, r.Outcome)
 		require.Contains(t, r.Reason, "still REQUEST_TIMED_OUT")
 		require.Equal(t, harness.CauseUnavailable, r.Cause)
@@ -180,11 +180,11 @@ func commitAndCheckLSO(t *harness.T) {
 func TestLaggingLSOIsALivenessFailure(t *testing.T) {
 	t.Parallel()
 	t.Run("in time", func(t *testing.T) {
-		r, _ := harnesstest.RunWithFault(t, laggingLSO(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(commitAndCheckLSO))
+		r, _ := harnesstest.RunWithFault(t, laggingLSO(4*time.Second), nil, harnesstest.NewCase(commitAndCheckLSO))
 		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	})
 	t.Run("in time, without an explicit wait", func(t *testing.T) {
-		r, _ := harnesstest.RunWithFault(t, laggingLSO(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(func(t *harness.T) {
+		r, _ := harnesstest.RunWithFault(t, laggingLSO(4*time.Second), nil, harnesstest.NewCase(func(t *harness.T) {
 			p, w := t.NewPartition(), t.NewProducer()
 			t.WriteNonTransactional(p, 1)
 			w.Write(p, 2)
@@ -195,12 +195,12 @@ func TestLaggingLSOIsALivenessFailure(t *testing.T) {
 		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	})
 	t.Run("late once", func(t *testing.T) {
-		r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour, 0), harnesstest.ShortTimeouts, harnesstest.NewCase(commitAndCheckLSO))
+		r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour, 0), nil, harnesstest.NewCase(commitAndCheckLSO))
 		require.Equal(t, harness.Warn, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 		require.Contains(t, r.Reason, "flaky")
 	})
 	t.Run("never", func(t *testing.T) {
-		r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour), harnesstest.ShortTimeouts, harnesstest.NewCase(commitAndCheckLSO))
+		r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour), nil, harnesstest.NewCase(commitAndCheckLSO))
 		require.Equal(t, harness.Fail, r.Outcome)
 	})
 }
@@ -209,30 +209,34 @@ func TestLaggingLSOIsALivenessFailure(t *testing.T) {
 // longer than a scenario's usual timeouts.
 func TestColdStartWaitsForCoordinator(t *testing.T) {
 	t.Parallel()
-	begin := time.Now()
+	var begin time.Time
 	fault := mutant.Fault{Keys: []kmsg.Key{kmsg.FindCoordinator}, Response: func(c *mutant.Call) {
-		if time.Since(begin) < 3*time.Second {
+		if begin.IsZero() {
+			begin = time.Now()
+		}
+		if time.Since(begin) < 3*harness.SettleTimeout {
 			c.Response.(*kmsg.FindCoordinatorResponse).ErrorCode = kerr.CoordinatorNotAvailable.Code
 		}
 	}}
-	r, _ := harnesstest.RunWithFault(t, fault, harnesstest.ShortTimeouts, harnesstest.NewCase(writeAndCommit))
+	r, _ := harnesstest.RunWithFault(t, fault, nil, harnesstest.NewCase(writeAndCommit))
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }
 
 // A broker that is still starting may close the connection instead of responding.
 func TestColdStartRetriesDisconnects(t *testing.T) {
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{})
-	disconnects := 0
-	c.Fake().ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
-		c.Fake().KeepControl()
-		if disconnects++; disconnects == 5 {
-			c.Fake().DropControl()
-		}
-		return nil, errors.New("the broker is not ready"), true
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		disconnects := 0
+		c.Fake().ControlKey(int16(kmsg.FindCoordinator), func(kmsg.Request) (kmsg.Response, error, bool) {
+			c.Fake().KeepControl()
+			if disconnects++; disconnects == 5 {
+				c.Fake().DropControl()
+			}
+			return nil, errors.New("the broker is not ready"), true
+		})
+		r := harnesstest.Run(t.Context(), t, c, nil, harnesstest.NewCase(writeAndCommit)).Results[0]
+		require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	})
-	r := harnesstest.Run(t.Context(), t, c, harnesstest.ShortTimeouts, harnesstest.NewCase(writeAndCommit)).Results[0]
-	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }
 
 // A new leader may return OFFSET_OUT_OF_RANGE or OFFSET_NOT_AVAILABLE until its
@@ -347,9 +351,9 @@ func (c disconnectingConn) Write(b []byte) (int, error) {
 
 // disconnectingDialer returns a dialer whose connections close after sending a
 // request with the given API key, up to remaining times in total.
-func disconnectingDialer(key kmsg.Key, remaining *atomic.Int64) func(context.Context, string, string) (net.Conn, error) {
+func disconnectingDialer(c *kafkatest.Cluster, key kmsg.Key, remaining *atomic.Int64) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
+		conn, err := c.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
@@ -359,13 +363,15 @@ func disconnectingDialer(key kmsg.Key, remaining *atomic.Int64) func(context.Con
 
 // runWithEndTxnDisconnects runs a scenario body. The body sets the counter to
 // the number of EndTxn requests that should lose their connection.
-func runWithEndTxnDisconnects(t *testing.T, body func(t *harness.T, remaining *atomic.Int64)) harness.Result {
+func runWithEndTxnDisconnects(t *testing.T, body func(t *harness.T, remaining *atomic.Int64)) (result harness.Result) {
 	t.Helper()
 	var remaining atomic.Int64
-	c := kafkatest.Fake(t, kafkatest.Config{})
-	return harnesstest.Run(t.Context(), t, c, func(config *harness.Options) {
-		config.ClientOpts = []kgo.Opt{kgo.SeedBrokers(c.Addrs()...), kgo.Dialer(disconnectingDialer(kmsg.EndTxn, &remaining))}
-	}, harnesstest.NewCase(func(t *harness.T) { body(t, &remaining) })).Results[0]
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		result = harnesstest.Run(t.Context(), t, c, func(config *harness.Options) {
+			config.ClientOpts = append(config.ClientOpts, kgo.Dialer(disconnectingDialer(c, kmsg.EndTxn, &remaining)))
+		}, harnesstest.NewCase(func(t *harness.T) { body(t, &remaining) })).Results[0]
+	})
+	return result
 }
 
 // An occasional disconnect is retried, not treated as a rejection.

@@ -26,7 +26,6 @@ func withClass(class harness.Class, s *harness.Case) *harness.Case { s.Class = c
 var noPartition = model.Partition{}
 
 func TestScenarioOutcomes(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	meetPrecondition := func(t *harness.T) { t.Precondition(true, "") }
 	failAs := func(class harness.Class) func(*harness.T) {
 		return func(t *harness.T) { meetPrecondition(t); t.ExpectAs(class, false, noPartition, -1, "e", "o") }
@@ -63,7 +62,7 @@ func TestScenarioOutcomes(t *testing.T) {
 		{"unsupported API", harnesstest.NewCase(func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }), harness.Skip, harness.ReasonUnsupportedAPI},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			r := harnesstest.RunCase(t, c, k.s)
+			r := harnesstest.RunCase(t, k.s)
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			require.Contains(t, r.Reason, k.reason)
 			require.Equal(t, k.reason == "", r.Reason == "")
@@ -72,14 +71,13 @@ func TestScenarioOutcomes(t *testing.T) {
 }
 
 func TestPanicIsAttributedToChecker(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	for name, body := range map[string]func(*harness.T){
 		"in the scenario body":    func(*harness.T) { panic("oh") },
 		"in a concurrent step":    func(t *harness.T) { t.Concurrently(func() { panic("oh") }, func() { t.Sleep(time.Minute, "the end") }) },
 		"in the invariant checks": func(t *harness.T) { t.Precondition(true, ""); t.CorruptFetches() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := harnesstest.RunCase(t, c, harnesstest.NewCase(body))
+			r := harnesstest.RunCase(t, harnesstest.NewCase(body))
 			require.Equal(t, harness.Inconclusive, r.Outcome)
 			require.Len(t, r.Findings, 1)
 			require.Equal(t, harness.SubjectChecker, r.Findings[0].Subject)
@@ -91,10 +89,9 @@ func TestPanicIsAttributedToChecker(t *testing.T) {
 
 func TestTimeLimitIsInconclusive(t *testing.T) {
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	s := harnesstest.NewCase(func(t *harness.T) { t.Precondition(true, ""); t.Sleep(time.Minute, "the end") })
 	s.Limit = 100 * time.Millisecond
-	r := harnesstest.RunCase(t, c, s)
+	r := harnesstest.RunCase(t, s)
 	require.Equal(t, harness.Inconclusive, r.Outcome)
 	require.Equal(t, harness.CauseTimeLimit, r.Cause)
 	require.Contains(t, r.Reason, "time limit exceeded: waiting for the end")
@@ -102,7 +99,7 @@ func TestTimeLimitIsInconclusive(t *testing.T) {
 }
 
 func TestRepeatedFindingsAreCollapsed(t *testing.T) {
-	r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(func(t *harness.T) {
+	r := harnesstest.RunCase(t, harnesstest.NewCase(func(t *harness.T) {
 		t.Precondition(true, "")
 		for range 10 {
 			t.Expect(false, noPartition, -1, "e", "o")
@@ -121,7 +118,6 @@ func TestRepeatedFindingsAreCollapsed(t *testing.T) {
 // timeouts. A safety violation is never retried.
 func TestScenarioRetryPolicy(t *testing.T) {
 	t.Parallel()
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	for _, k := range []struct {
 		name   string
 		class  harness.Class
@@ -243,7 +239,7 @@ func TestScenarioRetryPolicy(t *testing.T) {
 		t.Run(k.name, func(t *testing.T) {
 			runs := 0
 			var timeouts []time.Duration
-			r := harnesstest.RunCase(t, c, withClass(k.class, harnesstest.NewCase(func(t *harness.T) {
+			r := harnesstest.RunCase(t, withClass(k.class, harnesstest.NewCase(func(t *harness.T) {
 				runs++
 				timeouts = append(timeouts, t.Scale(time.Second))
 				t.Precondition(true, "")
@@ -266,7 +262,6 @@ func TestScenarioRetryPolicy(t *testing.T) {
 }
 
 func TestReasonsForNotRunningScenario(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	never := func(*harness.T) { panic("the scenario must not run") }
 	with := func(n harness.Prerequisite) *harness.Case {
 		s := harnesstest.NewCase(never)
@@ -274,36 +269,41 @@ func TestReasonsForNotRunningScenario(t *testing.T) {
 		return s
 	}
 	for _, k := range []struct {
-		name   string
-		change func(*harness.Options)
-		s      *harness.Case
-		want   string
+		name string
+		s    *harness.Case
+		want string
 	}{
-		{"unsupported API", nil, with(harness.RequiresAPI(kmsg.Fetch, 99)), harness.ReasonUnsupportedAPI},
-		{"too few brokers", nil, with(harness.RequiresBrokers(2)), harness.ReasonFewBrokers},
-		{"no hook", nil, with(harness.RequiresHook), harness.ReasonNoHook},
-		{"admin operations not allowed", nil, with(harness.RequiresAdmin), harness.ReasonNoAdmin},
-		{"no consumer under test", nil, with(harness.RequiresConsumer), harness.ReasonNoClient},
-		{"MaxTime exceeded", func(c *harness.Options) { c.MaxTime = time.Nanosecond }, harnesstest.NewCase(never), harness.ReasonMaxTime},
+		{"unsupported API", with(harness.RequiresAPI(kmsg.Fetch, 99)), harness.ReasonUnsupportedAPI},
+		{"too few brokers", with(harness.RequiresBrokers(2)), harness.ReasonFewBrokers},
+		{"no hook", with(harness.RequiresHook), harness.ReasonNoHook},
+		{"admin operations not allowed", with(harness.RequiresAdmin), harness.ReasonNoAdmin},
+		{"no consumer under test", with(harness.RequiresConsumer), harness.ReasonNoClient},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			r := harnesstest.Run(t.Context(), t, c, k.change, k.s).Results[0]
+			r := harnesstest.RunCase(t, k.s)
 			require.Equal(t, harness.Skip, r.Outcome)
 			require.Equal(t, k.want, r.Reason)
 		})
 	}
+	t.Run("MaxTime exceeded", func(t *testing.T) {
+		slow := harnesstest.NewCase(func(t *harness.T) { t.Sleep(2*time.Second, "MaxTime") })
+		r := harnesstest.RunOnFake(t, func(o *harness.Options) { o.MaxTime, o.Parallel = time.Second, 1 }, slow, harnesstest.NewCase(never)).Results[1]
+		require.Equal(t, harness.Skip, r.Outcome)
+		require.Equal(t, harness.ReasonMaxTime, r.Reason)
+	})
 	t.Run("interrupted", func(t *testing.T) {
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		r := harnesstest.Run(ctx, t, c, nil, harnesstest.NewCase(never)).Results[0]
-		require.Equal(t, harness.Inconclusive, r.Outcome)
-		require.Equal(t, "interrupted", r.Reason)
-		require.Equal(t, harness.CauseInterrupted, r.Cause)
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			r := harnesstest.Run(ctx, t, c, nil, harnesstest.NewCase(never)).Results[0]
+			require.Equal(t, harness.Inconclusive, r.Outcome)
+			require.Equal(t, "interrupted", r.Reason)
+			require.Equal(t, harness.CauseInterrupted, r.Cause)
+		})
 	})
 }
 
 func TestInconclusiveResultsRecordCause(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	requestFails := func(err error) func(*harness.T) {
 		return func(t *harness.T) { t.StopRequestFailed("x", &wire.Exchange{Err: err}) }
 	}
@@ -328,7 +328,7 @@ func TestInconclusiveResultsRecordCause(t *testing.T) {
 		}, harness.CausePrecondition},
 	} {
 		t.Run(name, func(t *testing.T) {
-			require.Equal(t, test.want, harnesstest.RunCase(t, c, harnesstest.NewCase(test.body)).Cause)
+			require.Equal(t, test.want, harnesstest.RunCase(t, harnesstest.NewCase(test.body)).Cause)
 		})
 	}
 }
@@ -337,14 +337,13 @@ func TestInconclusiveResultsRecordCause(t *testing.T) {
 // that each attempt created.
 func runAttempts(t *testing.T, body func(t *harness.T, p model.Partition, attempt int)) (r harness.Result, topics []string) {
 	t.Helper()
-	c := kafkatest.Fake(t, kafkatest.Config{})
 	s := &harness.Case{ID: "Z-01", Class: harness.Must, TxnVersions: harness.OnlyTV1, Run: func(t *harness.T) {
 		t.Precondition(true, "")
 		p := t.NewPartition()
 		topics = append(topics, p.Topic)
 		body(t, p, len(topics))
 	}}
-	r = harnesstest.RunCase(t, c, s)
+	r = harnesstest.RunCase(t, s)
 	return r, topics
 }
 
@@ -378,7 +377,7 @@ func TestSafetyFailureIsNotRetried(t *testing.T) {
 // evidence, either for a failed assertion or for an invariant violation.
 func TestFindingsIncludeRelevantRequests(t *testing.T) {
 	t.Parallel()
-	r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(func(t *harness.T) {
+	r := harnesstest.RunCase(t, harnesstest.NewCase(func(t *harness.T) {
 		t.Precondition(true, "")
 		p, w := t.NewPartition(), t.NewProducer()
 		w.Write(p, 2)
@@ -441,7 +440,7 @@ func TestSkipDetail(t *testing.T) {
 		{"config mismatch", func(t *harness.T) { t.SkipConfigMismatch("a", "1", "2") }, harness.ReasonConfigRejected, "a of a new topic is 1 instead of the requested 2"},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			r := harnesstest.RunCase(t, kafkatest.Fake(t, kafkatest.Config{}), harnesstest.NewCase(k.body))
+			r := harnesstest.RunCase(t, harnesstest.NewCase(k.body))
 			require.Equal(t, harness.Skip, r.Outcome)
 			require.Equal(t, k.reason, r.Reason)
 			require.Equal(t, k.detail, r.Detail)

@@ -3,6 +3,7 @@ package harness
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -25,27 +26,31 @@ func TestConcurrentlyWaitsForAll(t *testing.T) {
 }
 
 func TestConcurrentlyReportsFirstStop(t *testing.T) {
-	tr := newRunningT(t)
-	begin := time.Now()
-	end := tr.Try(func() {
-		tr.Concurrently(
-			func() { tr.Sleep(time.Minute, "cancellation") },
-			func() { tr.Skip(ReasonConfigRejected, "x") },
-			func() { tr.WaitUntil(time.Minute, "cancellation", func() bool { return false }) },
-		)
+	synctest.Test(t, func(t *testing.T) {
+		tr := newRunningT(t)
+		begin := time.Now()
+		end := tr.Try(func() {
+			tr.Concurrently(
+				func() { tr.Sleep(time.Minute, "cancellation") },
+				func() { tr.Skip(ReasonConfigRejected, "x") },
+				func() { tr.WaitUntil(time.Minute, "cancellation", func() bool { return false }) },
+			)
+		})
+		require.Less(t, time.Since(begin), 30*time.Second)
+		require.Equal(t, &Stop{Outcome: Skip, Reason: ReasonConfigRejected, Detail: "x"}, end)
+		require.NoError(t, tr.ctx.Err(), "the scenario's context must stay valid for the final checks")
 	})
-	require.Less(t, time.Since(begin), 30*time.Second)
-	require.Equal(t, &Stop{Outcome: Skip, Reason: ReasonConfigRejected, Detail: "x"}, end)
-	require.NoError(t, tr.ctx.Err(), "the scenario's context must stay valid for the final checks")
 }
 
 func TestWaitUntilChecksAfterLastSleep(t *testing.T) {
-	tr := newRunningT(t)
-	checks := 0
-	require.True(t, tr.WaitUntil(time.Nanosecond, "x", func() bool { checks++; time.Sleep(time.Millisecond); return true }))
-	require.Equal(t, 1, checks)
-	require.True(t, tr.WaitUntil(5*time.Millisecond, "x", func() bool { checks++; return checks == 3 }), "the condition became true during the last sleep")
-	require.False(t, tr.WaitUntil(time.Millisecond, "x", func() bool { return false }))
+	synctest.Test(t, func(t *testing.T) {
+		tr := newRunningT(t)
+		checks := 0
+		require.True(t, tr.WaitUntil(time.Nanosecond, "x", func() bool { checks++; time.Sleep(time.Millisecond); return true }))
+		require.Equal(t, 1, checks)
+		require.True(t, tr.WaitUntil(5*time.Millisecond, "x", func() bool { checks++; return checks == 3 }), "the condition became true during the last sleep")
+		require.False(t, tr.WaitUntil(time.Millisecond, "x", func() bool { return false }))
+	})
 }
 
 // The second attempt must not see transactions that the first left open.

@@ -70,7 +70,7 @@ func TestBrokerDownDoesNotSkipScenario(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r, _ := harnesstest.RunWithFault(t, k.fault, harnesstest.ShortTimeouts, harnesstest.NewCase(writeAndCommit))
+			r, _ := harnesstest.RunWithFault(t, k.fault, nil, harnesstest.NewCase(writeAndCommit))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			require.Contains(t, r.Reason, k.reason)
 		})
@@ -98,7 +98,7 @@ func TestSharedTopics(t *testing.T) {
 	configured.ID = "T-03"
 	dedicated := harnesstest.NewCase(use())
 	dedicated.ID, dedicated.DedicatedTopics = "T-02", true
-	report := harnesstest.Run(t.Context(), t, kafkatest.Fake(t, kafkatest.Config{}), func(c *harness.Options) { c.ReuseTopics, c.Parallel = true, 1 },
+	report := harnesstest.RunOnFake(t, func(c *harness.Options) { c.ReuseTopics, c.Parallel = true, 1 },
 		harnesstest.NewCase(use()), configured, dedicated)
 	for _, r := range report.Results {
 		require.Equal(t, harness.Pass, r.Outcome, r.Reason)
@@ -161,19 +161,20 @@ func TestRecordsDeletedByRetention(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := kafkatest.Fake(t, kafkatest.Config{})
-			r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) { config.TopicConfig = k.settings }, harnesstest.NewCase(func(tr *harness.T) {
-				p := tr.NewPartition()
-				tr.WriteNonTransactional(p, 3)
-				tr.Precondition(true, "")
-				below := kadm.Offsets{}
-				below.AddOffset(p.Topic, p.Index, 2, -1)
-				_, err := c.Admin().DeleteRecords(t.Context(), below)
-				require.NoError(t, err)
-				k.check(tr, p)
-			})).Results[0]
-			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
-			require.Contains(t, r.Reason, k.reason)
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) { config.TopicConfig = k.settings }, harnesstest.NewCase(func(tr *harness.T) {
+					p := tr.NewPartition()
+					tr.WriteNonTransactional(p, 3)
+					tr.Precondition(true, "")
+					below := kadm.Offsets{}
+					below.AddOffset(p.Topic, p.Index, 2, -1)
+					_, err := c.Admin().DeleteRecords(t.Context(), below)
+					require.NoError(t, err)
+					k.check(tr, p)
+				})).Results[0]
+				require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+				require.Contains(t, r.Reason, k.reason)
+			})
 		})
 	}
 }
@@ -255,22 +256,23 @@ func TestRejectedTopicSkipDetail(t *testing.T) {
 		{kerr.InvalidConfig, harness.ReasonConfigRejected, "-0 with segment.bytes=7: INVALID_CONFIG: segment.bytes is too small"},
 		{kerr.TopicAuthorizationFailed, harness.ReasonNotAuthorized, "-0: TOPIC_AUTHORIZATION_FAILED, needs Create on the topic"},
 	} {
-		c := kafkatest.Fake(t, kafkatest.Config{})
-		c.Fake().ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
-			c.Fake().KeepControl()
-			resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
-			topic := kmsg.NewCreateTopicsResponseTopic()
-			topic.Topic, topic.ErrorCode = req.(*kmsg.CreateTopicsRequest).Topics[0].Topic, k.err.Code
-			topic.ErrorMessage = kmsg.StringPtr("segment.bytes is too small")
-			resp.Topics = append(resp.Topics, topic)
-			return resp, nil, true
+		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			c.Fake().ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
+				c.Fake().KeepControl()
+				resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
+				topic := kmsg.NewCreateTopicsResponseTopic()
+				topic.Topic, topic.ErrorCode = req.(*kmsg.CreateTopicsRequest).Topics[0].Topic, k.err.Code
+				topic.ErrorMessage = kmsg.StringPtr("segment.bytes is too small")
+				resp.Topics = append(resp.Topics, topic)
+				return resp, nil, true
+			})
+			report := harnesstest.Run(t.Context(), t, c, nil, harnesstest.NewCase(func(t *harness.T) { t.NewPartition("segment.bytes=7") }))
+			r := report.Results[0]
+			require.Equal(t, harness.Skip, r.Outcome, r.Reason)
+			require.Equal(t, k.reason, r.Reason)
+			require.Contains(t, r.Detail, "create topic rcconf-")
+			require.Contains(t, r.Detail, k.detail)
 		})
-		report := harnesstest.Run(t.Context(), t, c, nil, harnesstest.NewCase(func(t *harness.T) { t.NewPartition("segment.bytes=7") }))
-		r := report.Results[0]
-		require.Equal(t, harness.Skip, r.Outcome, r.Reason)
-		require.Equal(t, k.reason, r.Reason)
-		require.Contains(t, r.Detail, "create topic rcconf-")
-		require.Contains(t, r.Detail, k.detail)
 	}
 }
 

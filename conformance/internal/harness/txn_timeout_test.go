@@ -90,9 +90,9 @@ func TestLSOMustAdvanceAfterAbort(t *testing.T) {
 				t.Precondition(true, "")
 				body(t, p)
 			}
-			r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour), harnesstest.ShortTimeouts, harnesstest.NewCase(aborts))
+			r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour), nil, harnesstest.NewCase(aborts))
 			require.Equal(t, harness.Fail, r.Outcome, r.Reason)
-			r, _ = harnesstest.RunWithFault(t, laggingLSO(400*time.Millisecond), harnesstest.ShortTimeouts, harnesstest.NewCase(aborts))
+			r, _ = harnesstest.RunWithFault(t, laggingLSO(4*time.Second), nil, harnesstest.NewCase(aborts))
 			require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 		})
 	}
@@ -225,11 +225,11 @@ func TestWaitTxnTimeoutUsesAbortInterval(t *testing.T) {
 		message  string
 	}{
 		"DescribeConfigs denied":          {intervalDenied, time.Hour, harness.Inconclusive, "requires DescribeConfigs"},
-		"DescribeConfigs denied, in time": {intervalDenied, 100 * time.Millisecond, harness.Pass, ""},
-		"in time":                         {"10000", 100 * time.Millisecond, harness.Pass, ""},
-		"late":                            {"10000", time.Hour, harness.Fail, "200ms after the timeout of 10ms"},
-		"by the next scan":                {"12000", time.Second, harness.Pass, ""},
-		"after the next scan":             {"10500", time.Hour, harness.Fail, "700ms after the timeout of 10ms, with a cleanup interval of 10.5s"},
+		"DescribeConfigs denied, in time": {intervalDenied, 10 * time.Second, harness.Pass, ""},
+		"in time":                         {"10000", 10 * time.Second, harness.Pass, ""},
+		"late":                            {"10000", time.Hour, harness.Fail, "20s after the timeout of 10ms"},
+		"by the next scan":                {"12000", 21 * time.Second, harness.Pass, ""},
+		"after the next scan":             {"10500", time.Hour, harness.Fail, "20.5s after the timeout of 10ms, with a cleanup interval of 10.5s"},
 		"interval exceeds the time limit": {"600000", time.Hour, harness.Inconclusive, "every 10m0s (" + harness.AbortIntervalConfig + ")"},
 		"interval not reported":           {"", time.Hour, harness.Fail, "(the cluster does not report " + harness.AbortIntervalConfig + ")"},
 	} {
@@ -241,12 +241,12 @@ func TestWaitTxnTimeoutUsesAbortInterval(t *testing.T) {
 				late := tr.WaitTxnTimeout(w, began, func() bool { return time.Since(began) >= k.after })
 				tr.Expect(late == "", noPartition, -1, "an abort by "+late, "none")
 			})
-			s.Limit = time.Hour
+			s.Limit = 2 * time.Minute
 			settings := reportAbortInterval(k.interval)
 			if k.interval == intervalDenied {
 				settings = denyDescribeConfigs()
 			}
-			r, _ := harnesstest.RunWithFault(t, settings, func(c *harness.Options) { c.TimeoutScale = 0.01 }, s)
+			r, _ := harnesstest.RunWithFault(t, settings, nil, s)
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			require.Contains(t, r.Reason+harnesstest.FormatFindings(r), k.message)
 		})

@@ -20,6 +20,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/conformance/internal/chanlock"
 )
 
 // Fault modifies requests and responses to simulate one bug. Either callback
@@ -47,12 +49,20 @@ type Call struct {
 	pending pending
 }
 
+// Cluster is the cluster behind a proxy, and the network that both are on.
+type Cluster interface {
+	Addrs() []string
+	Dial(ctx context.Context, network, address string) (net.Conn, error)
+	Listen() (net.Listener, error)
+}
+
 // Proxy is a fault-injecting Kafka proxy.
 type Proxy struct {
+	cluster  Cluster
 	fault    Fault
 	upstream *kgo.Client
 
-	faultMu sync.Mutex // serializes the fault's callbacks
+	faultMu chanlock.Mutex // serializes the fault's callbacks
 
 	mu        sync.Mutex
 	listeners map[int32]net.Listener
@@ -62,14 +72,14 @@ type Proxy struct {
 	running   sync.WaitGroup
 }
 
-// New starts a proxy for the cluster at seeds. The caller must close it.
-func New(ctx context.Context, seeds []string, fault Fault) (*Proxy, error) {
-	upstream, err := kgo.NewClient(kgo.SeedBrokers(seeds...))
+// New starts a proxy for the cluster. The caller must close it.
+func New(ctx context.Context, cluster Cluster, fault Fault) (*Proxy, error) {
+	upstream, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addrs()...), kgo.Dialer(cluster.Dial))
 	if err != nil {
 		return nil, err
 	}
 	p := &Proxy{
-		fault: fault, upstream: upstream,
+		cluster: cluster, fault: fault, upstream: upstream,
 		listeners: map[int32]net.Listener{}, addresses: map[int32]string{}, open: map[net.Conn]bool{},
 	}
 	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, upstream)
@@ -86,15 +96,15 @@ func New(ctx context.Context, seeds []string, fault Fault) (*Proxy, error) {
 	return p, nil
 }
 
-// Addrs returns the proxy's listen addresses.
-func (p *Proxy) Addrs() []string {
+// Options returns the options that connect a kgo client through the proxy.
+func (p *Proxy) Options() []kgo.Opt {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var out []string
+	var seeds []string
 	for _, l := range p.listeners {
-		out = append(out, l.Addr().String())
+		seeds = append(seeds, l.Addr().String())
 	}
-	return out
+	return []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(p.cluster.Dial)}
 }
 
 // Close stops the proxy and closes all its connections.
@@ -124,7 +134,7 @@ func (p *Proxy) listenFor(broker int32, host string, port int32) (net.Addr, erro
 	if p.closed {
 		return nil, errors.New("the proxy is closed")
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := p.cluster.Listen()
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +152,7 @@ func (p *Proxy) accept(broker int32, l net.Listener) {
 		p.mu.Lock()
 		address := p.addresses[broker]
 		p.mu.Unlock()
-		server, err := net.Dial("tcp", address)
+		server, err := p.cluster.Dial(context.Background(), "tcp", address)
 		if err != nil || !p.track(client, server) {
 			_ = client.Close()
 			continue

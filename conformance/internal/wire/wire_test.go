@@ -44,24 +44,29 @@ func TestExchangeErrors(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := broker(t, c.handler)
-			cl := client(t, wire.Config{Seeds: []string{s.addr}, Timeout: 500 * time.Millisecond})
-			e := cl.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
-			if c.want == nil {
-				require.NoError(t, e.Err)
-				require.NotZero(t, e.Latency())
-				return
-			}
-			require.ErrorIs(t, e.Err, c.want)
-			require.True(t, wire.IsIndeterminate(e.Err))
-			require.Nil(t, e.Response)
-			if c.bytes != "" {
-				require.Equal(t, c.bytes, string(e.Bytes))
-			}
-			// The failed connection must be replaced.
-			first := s.dials.Load()
-			_ = cl.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
-			require.Greater(t, s.dials.Load(), first)
+			synctest.Test(t, func(t *testing.T) {
+				config, dials := inMemory(withVersions(func(f []byte) ([]byte, bool) {
+					time.Sleep(time.Millisecond) // makes the latency measurable
+					return c.handler(f)
+				}))
+				cl := client(t, config)
+				e := cl.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
+				if c.want == nil {
+					require.NoError(t, e.Err)
+					require.NotZero(t, e.Latency())
+					return
+				}
+				require.ErrorIs(t, e.Err, c.want)
+				require.True(t, wire.IsIndeterminate(e.Err))
+				require.Nil(t, e.Response)
+				if c.bytes != "" {
+					require.Equal(t, c.bytes, string(e.Bytes))
+				}
+				// The failed connection must be replaced.
+				first := dials.Load()
+				_ = cl.Do(t.Context(), wire.Bootstrap, "a", metadataRequest())
+				require.Greater(t, dials.Load(), first)
+			})
 		})
 	}
 }

@@ -26,20 +26,54 @@ import (
 
 // TestRealCheckLocalCluster runs the client scenarios on real brokers.
 func TestBothClientsPassClientScenarios(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{})
-	opts := []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}
-	report, err := conformance.Run(t.Context(), conformance.Config{
-		Options: opts, RunID: conformance.NewRunID(), Select: []string{"C"}, Clients: clientsUnderTest(opts),
-		Slow: 3, // tolerate a loaded machine
+	decompressor := newExternalDecompressor(t)
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		clients := clientsUnderTest(c.Options())
+		for _, client := range clients {
+			if k, ok := client.(*kgoClient); ok {
+				k.opts = append(c.Options(), kgo.WithDecompressor(decompressor))
+			}
+		}
+		report, err := conformance.Run(t.Context(), conformance.Config{
+			Options: c.Options(), RunID: conformance.NewRunID(), Select: []string{"C"}, Clients: clients,
+		})
+		require.NoError(t, err)
+		require.Empty(t, report.Left)
+		for _, r := range report.Results {
+			t.Log(r.ID, r.Outcome, r.Duration.Round(time.Millisecond), r.Reason, strings.Join(r.Facts, "\n  "))
+		}
+		for _, r := range report.Results {
+			require.Equal(t, conformance.Pass, r.Outcome, "%s: %s %+v", r.ID, r.Reason, r.Findings)
+		}
 	})
-	require.NoError(t, err)
-	require.Empty(t, report.Left)
-	for _, r := range report.Results {
-		t.Log(r.ID, r.Outcome, r.Duration.Round(time.Millisecond), r.Reason, strings.Join(r.Facts, "\n  "))
-	}
-	for _, r := range report.Results {
-		require.Equal(t, conformance.Pass, r.Outcome, "%s: %s %+v", r.ID, r.Reason, r.Findings)
-	}
+}
+
+// externalDecompressor runs kgo's default decompressor on a goroutine outside the
+// synctest bubble, because its zstd decoders must not be created in one.
+type externalDecompressor struct {
+	inner kgo.Decompressor
+	calls chan func()
+	done  chan struct{}
+}
+
+// newExternalDecompressor must be called outside the bubble.
+func newExternalDecompressor(t *testing.T) *externalDecompressor {
+	t.Helper()
+	d := &externalDecompressor{kgo.DefaultDecompressor(), make(chan func()), make(chan struct{})}
+	go func() {
+		for call := range d.calls {
+			call()
+			d.done <- struct{}{}
+		}
+	}()
+	t.Cleanup(func() { close(d.calls) })
+	return d
+}
+
+func (d *externalDecompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (plain []byte, err error) {
+	d.calls <- func() { plain, err = d.inner.Decompress(src, codec) }
+	<-d.done
+	return plain, err
 }
 
 func TestLeftoversAreGroupedByReason(t *testing.T) {

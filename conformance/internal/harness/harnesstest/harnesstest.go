@@ -1,4 +1,5 @@
-// Package harnesstest runs scenarios against fake clusters in tests.
+// Package harnesstest runs scenarios against fake clusters in tests. The helpers
+// that start their own cluster run on virtual time; see [kafkatest.Virtual].
 package harnesstest
 
 import (
@@ -11,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/mutant"
@@ -47,7 +47,7 @@ type Report struct {
 func options(t *testing.T, c *kafkatest.Cluster) harness.Options {
 	t.Helper()
 	return harness.Options{
-		ClientOpts: []kgo.Opt{kgo.SeedBrokers(c.Addrs()...)}, Prefix: NamePrefix + RunID(t) + "-",
+		ClientOpts: c.Options(), Prefix: NamePrefix + RunID(t) + "-",
 		Profile: harness.Standard, TimeoutScale: 1, Parallel: 8,
 	}
 }
@@ -83,8 +83,26 @@ func Run(ctx context.Context, t *testing.T, c *kafkatest.Cluster, configure func
 	return report
 }
 
-// RunCase runs one scenario on a cluster and returns its result.
-func RunCase(t *testing.T, c *kafkatest.Cluster, s *harness.Case) harness.Result {
+// RunOnFake is like [Run] on a new one-broker fake cluster.
+func RunOnFake(t *testing.T, configure func(*harness.Options), scenarios ...*harness.Case) (report *Report) {
+	t.Helper()
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		report = Run(t.Context(), t, c, configure, scenarios...)
+	})
+	return report
+}
+
+// RunCase is like [RunCaseOn] on a new one-broker fake cluster.
+func RunCase(t *testing.T, s *harness.Case) (result harness.Result) {
+	t.Helper()
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		result = RunCaseOn(t, c, s)
+	})
+	return result
+}
+
+// RunCaseOn runs one scenario on a cluster and returns its result.
+func RunCaseOn(t *testing.T, c *kafkatest.Cluster, s *harness.Case) harness.Result {
 	t.Helper()
 	report := Run(t.Context(), t, c, nil, s)
 	require.Empty(t, report.Left)
@@ -101,30 +119,33 @@ func RunWithFault(t *testing.T, fault mutant.Fault, configure func(*harness.Opti
 // RunWithFaultOnBrokers is like [RunWithFault] with the given number of brokers.
 func RunWithFaultOnBrokers(t *testing.T, brokers int, fault mutant.Fault, configure func(*harness.Options), s *harness.Case) (harness.Result, *Report) {
 	t.Helper()
-	c := kafkatest.Fake(t, kafkatest.Config{Nodes: brokers})
-	proxy, err := mutant.New(t.Context(), c.Addrs(), fault)
-	require.NoError(t, err)
-	t.Cleanup(proxy.Close)
-	report := Run(t.Context(), t, c, func(config *harness.Options) {
-		config.ClientOpts = []kgo.Opt{kgo.SeedBrokers(proxy.Addrs()...)}
-		if configure != nil {
-			configure(config)
-		}
-	}, s)
+	var report *Report
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: brokers}, func(t *testing.T, c *kafkatest.Cluster) {
+		proxy := NewProxy(t, c, fault)
+		report = Run(t.Context(), t, c, func(config *harness.Options) {
+			config.ClientOpts = proxy.Options()
+			if configure != nil {
+				configure(config)
+			}
+		}, s)
+	})
 	return report.Results[0], report
 }
 
 // RunOnce runs a scenario body on a fake broker, without retrying it.
-func RunOnce(t *testing.T, version harness.TxnVersion, body func(*harness.T)) harness.Result {
+func RunOnce(t *testing.T, version harness.TxnVersion, body func(*harness.T)) (result harness.Result) {
 	t.Helper()
-	r, err := harness.NewRunner(t.Context(), options(t, kafkatest.Fake(t, kafkatest.Config{})))
-	require.NoError(t, err)
-	defer r.Close()
-	s := &harness.Case{ID: "Z-00", Class: harness.Must, Run: func(t *harness.T) {
-		t.Precondition(true, "")
-		body(t)
-	}}
-	return r.RunAttempt(t.Context(), s, version, 1)
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		r, err := harness.NewRunner(t.Context(), options(t, c))
+		require.NoError(t, err)
+		defer r.Close()
+		s := &harness.Case{ID: "Z-00", Class: harness.Must, Run: func(t *harness.T) {
+			t.Precondition(true, "")
+			body(t)
+		}}
+		result = r.RunAttempt(t.Context(), s, version, 1)
+	})
+	return result
 }
 
 // NewCase returns a MUST scenario that runs body with transaction version 1 only.
@@ -132,8 +153,14 @@ func NewCase(body func(*harness.T)) *harness.Case {
 	return &harness.Case{ID: "T-01", Name: "test", Class: harness.Must, Requirement: "r", Consequence: "c", TxnVersions: harness.OnlyTV1, Run: body}
 }
 
-// ShortTimeouts scales all timeouts to one tenth.
-func ShortTimeouts(c *harness.Options) { c.TimeoutScale = 0.1 }
+// NewProxy starts a proxy that injects the fault. It is closed when the test ends.
+func NewProxy(t *testing.T, c *kafkatest.Cluster, fault mutant.Fault) *mutant.Proxy {
+	t.Helper()
+	proxy, err := mutant.New(t.Context(), c, fault)
+	require.NoError(t, err)
+	t.Cleanup(proxy.Close)
+	return proxy
+}
 
 // RunID returns a unique run ID.
 func RunID(t *testing.T) string {

@@ -53,7 +53,7 @@ func (h *FakeHook) Install(c *harness.Options) {
 // Dialer returns an option that lets the hook close and pause the client's connections.
 func (h *FakeHook) Dialer() kgo.Opt {
 	return kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		inner, err := (&net.Dialer{}).DialContext(ctx, network, address)
+		inner, err := h.c.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
@@ -119,8 +119,8 @@ func (h *FakeHook) Do(ctx context.Context, action string, broker int32) error {
 // RequireAllRunning fails the test unless every broker accepts connections.
 func (h *FakeHook) RequireAllRunning(t *testing.T) {
 	t.Helper()
-	for broker, port := range h.ports {
-		conn, err := net.Dial("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+	for broker := range h.ports {
+		conn, err := h.c.Dial(t.Context(), "tcp", h.address(broker))
 		require.NoError(t, err, "broker %d", broker)
 		require.NoError(t, conn.Close())
 	}

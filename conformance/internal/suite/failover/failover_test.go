@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -66,7 +67,7 @@ func TestSlowFollowerIsInconclusive(t *testing.T) {
 			fault := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Response: func(c *mutant.Call) {
 				test.inject(&c.Response.(*kmsg.FetchResponse).Topics[0].Partitions[0])
 			}}
-			r, _ := harnesstest.RunWithFault(t, fault, func(c *harness.Options) { c.TimeoutScale, c.AssertionsOnly = 0.1, true }, harnesstest.NewCase(func(t *harness.T) {
+			r, _ := harnesstest.RunWithFault(t, fault, func(c *harness.Options) { c.AssertionsOnly = true }, harnesstest.NewCase(func(t *harness.T) {
 				p := t.NewPartition()
 				t.WriteNonTransactional(p, 3)
 				t.Precondition(true, "")
@@ -81,18 +82,18 @@ func TestSlowFollowerIsInconclusive(t *testing.T) {
 }
 
 func TestNoOpHookIsInconclusive(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
 	for _, s := range brokerFaultCases {
 		t.Run(s.ID, func(t *testing.T) {
 			t.Parallel()
-			report := harnesstest.Run(t.Context(), t, c, func(c *harness.Options) {
-				c.Hook = func(context.Context, string, int32) error { return nil }
-				c.TimeoutScale = 0.1
-			}, s)
-			r := report.Results[0]
-			require.Equal(t, harness.Inconclusive, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
-			require.Contains(t, r.Reason, "still responds after the hook's")
-			require.Empty(t, report.Left)
+			kafkatest.Virtual(t, kafkatest.Config{Nodes: 3, Latency: 25 * time.Millisecond}, func(t *testing.T, c *kafkatest.Cluster) {
+				report := harnesstest.Run(t.Context(), t, c, func(c *harness.Options) {
+					c.Hook = func(context.Context, string, int32) error { return nil }
+				}, s)
+				r := report.Results[0]
+				require.Equal(t, harness.Inconclusive, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+				require.Contains(t, r.Reason, "still responds after the hook's")
+				require.Empty(t, report.Left)
+			})
 		})
 	}
 }
@@ -103,23 +104,21 @@ func TestNoOpHookIsInconclusive(t *testing.T) {
 func TestHookScenariosPassOnFakeCluster(t *testing.T) {
 	for _, id := range []string{"R-03", "R-05", "R-07", "R-08"} {
 		t.Run(id, func(t *testing.T) {
-			if id == "R-07" {
-				kafkatest.LocalTier(t, "pauses a broker for 20 s")
-			}
 			t.Parallel()
-			c := kafkatest.Fake(t, kafkatest.Config{Nodes: 3})
-			h := harnesstest.NewFakeHook(t, c)
-			once := *harnesstest.Find(t, Cases, id)
-			once.TxnVersions = harness.OnlyTV1 // a second run might need the controller to create its topic
-			r := harnesstest.Run(t.Context(), t, c, func(o *harness.Options) {
-				h.Install(o)
-				o.Keep = true
-				if id == "R-03" {
-					stopAfterEndTxn(c, o)
-				}
-			}, &once).Results[0]
-			require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
-			h.RequireAllRunning(t)
+			kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, c *kafkatest.Cluster) {
+				h := harnesstest.NewFakeHook(t, c)
+				once := *harnesstest.Find(t, Cases, id)
+				once.TxnVersions = harness.OnlyTV1 // a second run might need the controller to create its topic
+				r := harnesstest.Run(t.Context(), t, c, func(o *harness.Options) {
+					h.Install(o)
+					o.Keep = true
+					if id == "R-03" {
+						stopAfterEndTxn(c, o)
+					}
+				}, &once).Results[0]
+				require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
+				h.RequireAllRunning(t)
+			})
 		})
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
-	"example.com/readcommitted/internal/kafkatest"
 )
 
 func TestMain(m *testing.M) { harnesstest.Main(m) }
@@ -143,7 +142,7 @@ func TestHighWatermarkMayLagAfterElection(t *testing.T) {
 				brokers = 1
 			}
 			m := test.m
-			r, _ := harnesstest.RunWithFaultOnBrokers(t, brokers, m.fault(), func(c *harness.Options) { c.TimeoutScale = 0.3 }, harnesstest.NewCase(openTxnBlocksLSO))
+			r, _ := harnesstest.RunWithFaultOnBrokers(t, brokers, m.fault(), nil, harnesstest.NewCase(openTxnBlocksLSO))
 			require.True(t, m.moved)
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 			require.Contains(t, r.Reason, test.reason)
@@ -154,7 +153,6 @@ func TestHighWatermarkMayLagAfterElection(t *testing.T) {
 // A throttle time can outlast the whole run. The wait must end when the scenario
 // times out or the run is interrupted.
 func TestScenarioTimeoutCancelsThrottledFetch(t *testing.T) {
-	kafkatest.LocalTier(t, "waits for scenario timeouts")
 	t.Parallel()
 	throttleLongPoll := mutant.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Request: func(c *mutant.Call) {
 		if req := c.Request.(*kmsg.FetchRequest); req.MaxWaitMillis == int32(minLongPollWait.Milliseconds()) {

@@ -13,7 +13,6 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/internal/batchtest"
-	"example.com/readcommitted/internal/kafkatest"
 )
 
 // logOf builds a log that starts at offset 0 from the given batches.
@@ -182,8 +181,7 @@ func TestRecreateWaitsForSlowDeletion(t *testing.T) {
 // Records that the scenario deletes are not mistaken for retention, which would
 // make the result inconclusive.
 func TestDeleteRecordsDoesNotMaskFailure(t *testing.T) {
-	c := kafkatest.Fake(t, kafkatest.Config{})
-	r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) {
+	r := harnesstest.RunOnFake(t, func(config *harness.Options) {
 		config.TopicConfig = map[string]string{"retention.ms": "3600000"}
 	}, harnesstest.NewCase(func(tr *harness.T) {
 		p := tr.NewPartition()

@@ -9,7 +9,6 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/model"
-	"example.com/readcommitted/internal/kafkatest"
 )
 
 func TestWantEachOnce(t *testing.T) {
@@ -48,13 +47,12 @@ func TestWantEachOnce(t *testing.T) {
 // An offset that stays pending is a liveness violation, so the scenario is
 // retried.
 func TestStuckPendingOffsetIsRetried(t *testing.T) {
-	kafkatest.LocalTier(t, "waits for scenario timeouts")
 	t.Parallel()
 	scenario := *harnesstest.Find(t, Cases, "O-09")
-	scenario.Limit = 5 * time.Minute // allow for a busy machine on top of the wait after each EndTxn
-	r, _ := harnesstest.RunWithFault(t, harnesstest.DelayedOffsetCommits(1500*time.Millisecond), harnesstest.ShortTimeouts, &scenario)
+	scenario.Limit = time.Hour // allow for the wait after each EndTxn
+	r, _ := harnesstest.RunWithFault(t, harnesstest.DelayedOffsetCommits(15*time.Second), nil, &scenario)
 	require.Equal(t, harness.Warn, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 	require.Contains(t, r.Reason, "flaky")
-	r, _ = harnesstest.RunWithFault(t, harnesstest.DelayedOffsetCommits(time.Hour), harnesstest.ShortTimeouts, &scenario)
+	r, _ = harnesstest.RunWithFault(t, harnesstest.DelayedOffsetCommits(time.Hour), nil, &scenario)
 	require.Equal(t, harness.Fail, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
 }
