@@ -123,3 +123,9 @@ func TestScenarioPrerequisites(t *testing.T) {
 	require.True(t, Find("R-04").Built())
 	require.False(t, Find("S-08").Built())
 }
+
+func TestForeignLeftoverHasNoRunID(t *testing.T) {
+	for _, name := range []string{"", "orders", "rcconf-test0001-a-01-tv1-0"} {
+		require.Empty(t, Leftover{Name: name}.RunID(), name)
+	}
+}

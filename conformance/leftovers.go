@@ -22,8 +22,15 @@ type Leftover struct {
 	Began time.Time `json:"run_began"`
 }
 
-// RunID returns the ID of the run that created the resource.
-func (l Leftover) RunID() string { return resourceNamePattern.FindStringSubmatch(l.Name)[1] }
+// RunID returns the ID of the run that created the resource, or "" if the name is
+// not that of a resource whose run used [NewRunID].
+func (l Leftover) RunID() string {
+	m := resourceNamePattern.FindStringSubmatch(l.Name)
+	if m == nil {
+		return ""
+	}
+	return m[1]
+}
 
 // Leftovers holds the leftover resources that are visible to the connected
 // principal.
