@@ -88,6 +88,16 @@ func TestLeftoversAreGroupedByReason(t *testing.T) {
 		"rcc: left behind: group g: NON_EMPTY_GROUP: it is not empty\n", errs.String())
 }
 
+func TestCleanupClientIDHasRunID(t *testing.T) {
+	a := cli.NewApp(nil, io.Discard, io.Discard)
+	a.Brokers = kafkatest.Fake(t, kafkatest.Config{}).Addrs()
+	require.NoError(t, cleanup(t.Context(), a, defaultAge, false))
+	client, err := kgo.NewClient(a.ClientOptions("check", a.Brokers)...)
+	require.NoError(t, err)
+	defer client.Close()
+	require.Regexp(t, `^rcc-check-[0-9a-f]+$`, client.OptValue(kgo.ClientID))
+}
+
 func TestShellHook(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "out")
 	hook := shellHook("echo {action} {broker} >> " + file)

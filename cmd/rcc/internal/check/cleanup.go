@@ -61,7 +61,7 @@ func cleanup(ctx context.Context, a *cli.App, age time.Duration, yes bool) error
 	if err := a.LoadConfig(); err != nil {
 		return err
 	}
-	var config conformance.Config
+	config := conformance.Config{RunID: conformance.NewRunID()} // for client.id
 	seeds, err := useSeeds(a, &config, 0)
 	if err != nil {
 		return err
