@@ -115,3 +115,35 @@ func TestTransactionThatNeverCompletesFails(t *testing.T) {
 	r, _ := runWithFault(t, mutantFault(t, 37), func(c *Config) { c.assertionsOnly = true }, "L-04")
 	require.Equal(t, Fail, r.Outcome, "%s\n%s", r.Reason, formatFindings(r))
 }
+
+func TestFindingsReportScaledTimeout(t *testing.T) {
+	t.Parallel()
+	editPartitions := func(edit func(*kmsg.FetchResponseTopicPartition)) mutant.Fault {
+		return fetchEditor(func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) { eachPartition(resp, edit) }).fault()
+	}
+	stuckHighWatermark := editPartitions(func(p *kmsg.FetchResponseTopicPartition) { p.HighWatermark = 0 })
+	stuckLSO := editPartitions(func(p *kmsg.FetchResponseTopicPartition) { p.LastStableOffset = p.LogStartOffset })
+	droppedEndTxn := mutant.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Request: func(c *mutant.Call) { c.Response = c.Request.ResponseKind() }}
+	for _, test := range []struct {
+		name     string
+		fault    mutant.Fault
+		id, want string
+	}{
+		{"high watermark", stuckHighWatermark, "S-06", "covering the acknowledged records, within 30s"},
+		{"marker", droppedEndTxn, "A-01", "of an ended transaction within 30s"},
+		{"marker without records", droppedEndTxn, "L-10", "none within 30s"},
+		{"LSO after load", stuckLSO, "L-11", "LSO below the high watermark after 30s"},
+		{"LSO after DeleteRecords", stuckLSO, "S-06", "LSO below the high watermark after 30s"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			kafkatest.Virtual(t, kafkatest.Config{Latency: 20 * time.Millisecond}, func(t *testing.T, c *kafkatest.Cluster) {
+				proxy := harnesstest.NewProxy(t, c, test.fault)
+				run, err := connect(t.Context(), Config{Options: proxy.Options(), RunID: harnesstest.RunID(t), Slow: 3, assertionsOnly: true}.withDefaults())
+				require.NoError(t, err)
+				defer run.Close()
+				r := runAttempt(t, run, test.id, 1)
+				require.Contains(t, formatFindings(r), test.want, r.Reason)
+			})
+		})
+	}
+}

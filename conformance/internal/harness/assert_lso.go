@@ -66,7 +66,8 @@ func (t *T) WaitHighWatermark(p model.Partition, end int64) {
 		high = t.FetchEndOffsets(p).HighWatermark
 		return high >= end
 	}) {
-		t.ReportAs(Live, p, high, fmt.Sprintf("a high watermark of at least %d, covering the acknowledged records, within 10 s", end), fmt.Sprintf("HW %d", high))
+		t.ReportAs(Live, p, high, fmt.Sprintf("a high watermark of at least %d, covering the acknowledged records, within %s", end, t.Scale(SettleTimeout)),
+			fmt.Sprintf("HW %d", high))
 		t.Stop(Inconclusive, "acknowledged records are not readable in "+p.String())
 	}
 }

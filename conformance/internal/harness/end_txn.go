@@ -145,7 +145,7 @@ func (t *T) MarkTxnEnding(name string) {
 // advanced accordingly.
 func (t *T) WaitMarker(p model.Partition, producerID int64, n int) {
 	if !t.WaitUntil(t.Scale(SettleTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, producerID) >= n }) {
-		t.ReportAs(Live, p, -1, "a marker in every partition of an ended transaction within 10 s",
+		t.ReportAs(Live, p, -1, "a marker in every partition of an ended transaction within "+t.Scale(SettleTimeout).String(),
 			"no marker for the producer")
 		t.Stop(Inconclusive, "an ended transaction has no marker in "+p.String())
 	}

@@ -111,7 +111,8 @@ func endEmpty(t *harness.T, w *harness.Producer, p model.Partition, commit bool)
 	defer t.EndWrite(p, nil)
 	w.EndTxn(commit)
 	found := t.WaitUntil(t.Scale(harness.SettleTimeout), "a marker in "+p.String(), func() bool { return t.CountMarkers(p, w.ID) > before })
-	t.ExpectAs(harness.Should, found, p, -1, "a marker in every partition of the transaction, including partitions without records", "none within 10 s")
+	t.ExpectAs(harness.Should, found, p, -1, "a marker in every partition of the transaction, including partitions without records",
+		"none within "+t.Scale(harness.SettleTimeout).String())
 }
 
 func allAbortedTail(t *harness.T) {

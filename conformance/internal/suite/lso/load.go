@@ -53,7 +53,8 @@ func lsoUnderLoad(t *harness.T) {
 	t.Precondition(l.stopped.Load() || l.hasEnoughSamples(), "%s: only %d samples were taken with a transaction open", l.p, l.openSamples.Load())
 	t.Notef("%d commits and %d aborts, %d samples with a transaction open, %d LSO advances",
 		l.committed.Load(), l.aborted.Load(), l.openSamples.Load(), l.advances.Load())
-	t.ExpectAs(harness.Live, t.TryWaitStable(l.p), l.p, t.LSO(l.p), "the LSO at the high watermark after all transactions ended", "LSO below the high watermark after 10 s")
+	t.ExpectAs(harness.Live, t.TryWaitStable(l.p), l.p, t.LSO(l.p), "the LSO at the high watermark after all transactions ended",
+		"LSO below the high watermark after "+t.Scale(harness.SettleTimeout).String())
 }
 
 func (l *load) hasEnoughSamples() bool { return l.openSamples.Load() >= loadSamples }

@@ -90,7 +90,8 @@ func deletePastOpen(t *harness.T, commit bool) {
 	deleteIntoOpenBatch(t, p, third+1)
 	gen := w.Identity()
 	w.Finish(commit)
-	if !t.ExpectAs(harness.Live, t.TryWaitStable(p), p, t.LSO(p), "LSO equal to the high watermark after the transaction ends", "LSO below the high watermark after 10 s") {
+	if !t.ExpectAs(harness.Live, t.TryWaitStable(p), p, t.LSO(p), "LSO equal to the high watermark after the transaction ends",
+		"LSO below the high watermark after "+t.Scale(harness.SettleTimeout).String()) {
 		return
 	}
 	t.WantTxnOutcome(t.ReadLog(p), gen, harness.TxnOutcomeOf(commit))
