@@ -58,8 +58,8 @@ type Config struct {
 	// assertionsOnly disables the invariants, so that tests can exercise the
 	// scenarios' assertions alone.
 	assertionsOnly bool
-	// noShrinking disables the shrinking of failing random plans.
-	noShrinking bool
+	// failFast ends a scenario at its first failed run; see harness.Options.
+	failFast bool
 }
 
 // Event reports that a scenario started or finished.

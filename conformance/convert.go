@@ -26,7 +26,7 @@ func (c Config) harnessOptions() harness.Options {
 		Consumers: convertAll(c.Clients, adaptClient),
 		Seed:      c.Seed, TimeoutScale: c.Slow, Parallel: c.Parallel, MaxTime: c.MaxTime,
 		Keep: c.Keep, TopicConfig: c.TopicConfig, AllowAdmin: c.AllowAdmin, ReuseTopics: c.ReuseTopics, Hook: c.Hook,
-		AssertionsOnly: c.assertionsOnly, NoShrinking: c.noShrinking,
+		AssertionsOnly: c.assertionsOnly, FailFast: c.failFast,
 	}
 }
 

@@ -67,7 +67,7 @@ func TestConversionsSetEveryField(t *testing.T) {
 	})
 	options := Config{
 		Options: []kgo.Opt{}, Clients: []Client{stubClient{}}, Seed: 1, MaxTime: 1, TopicConfig: map[string]string{},
-		Keep: true, AllowAdmin: true, ReuseTopics: true, assertionsOnly: true, noShrinking: true,
+		Keep: true, AllowAdmin: true, ReuseTopics: true, assertionsOnly: true, failFast: true,
 		Hook: func(context.Context, string, int32) error { return nil },
 	}.withDefaults().harnessOptions()
 	for _, v := range []reflect.Value{

@@ -15,7 +15,10 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-func TestMain(m *testing.M) { harnesstest.Main(m) }
+func TestMain(m *testing.M) {
+	kafkatest.RaiseParallelism()
+	m.Run()
+}
 
 // runScenario runs one scenario of the catalogue. change, if not nil, edits the configuration.
 func runScenario(t *testing.T, opts []kgo.Opt, change func(*Config), id string) *Report {
@@ -87,7 +90,7 @@ func runWithOptions(t *testing.T, checker, consumer []kgo.Opt, config Config) *R
 	t.Helper()
 	config.Options, config.RunID = checker, harnesstest.RunID(t)
 	config.Clients = []Client{&fakeConsumer{opts: consumer}}
-	config.assertionsOnly, config.noShrinking, config.AllowAdmin = true, true, true
+	config.assertionsOnly, config.failFast, config.AllowAdmin = true, true, true
 	report, err := Run(t.Context(), config)
 	require.NoError(t, err)
 	return report

@@ -3,6 +3,7 @@ package conformance
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -29,25 +30,31 @@ func runMutant(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant, config Confi
 
 // Every scenario in a mutant's Kills and Warns lists must detect its fault.
 func TestMutantsAreKilled(t *testing.T) {
-	clusters := map[int]*kafkatest.Cluster{}
+	byBrokers := map[int][]mutant.Mutant{}
 	for _, m := range mutant.All() {
-		if mutantSelected(m.Number) && clusters[m.Brokers] == nil {
-			clusters[m.Brokers] = kafkatest.Real(t, brokersFor(m.Brokers))
+		if mutantSelected(m.Number) {
+			byBrokers[m.Brokers] = append(byBrokers[m.Brokers], m)
 		}
-		c := clusters[m.Brokers]
-		t.Run(fmt.Sprintf("%02d %s", m.Number, m.Name), func(t *testing.T) {
-			if !mutantSelected(m.Number) {
-				t.Skip("not selected by -mutants.only")
+	}
+	for _, brokers := range slices.Sorted(maps.Keys(byBrokers)) {
+		t.Run(fmt.Sprintf("brokers=%d", max(brokers, 1)), func(t *testing.T) {
+			c := kafkatest.Real(t, brokersFor(brokers))
+			if brokers > 1 { // the control; TestStandardProfilePassesThroughProxy covers one broker
+				requireOutcomes(t, runProxiedConfig(t, c, mutant.Fault{}, Config{Select: []string{"R-01", "R-02", "R-06"}}), Pass)
 			}
-			t.Parallel()
-			requireKilled(t, c, m)
+			for _, m := range byBrokers[brokers] {
+				t.Run(fmt.Sprintf("%02d %s", m.Number, m.Name), func(t *testing.T) {
+					t.Parallel()
+					requireKilled(t, c, m)
+				})
+			}
 		})
 	}
 }
 
 // brokersFor configures n brokers in separate racks, to allow follower fetching.
 func brokersFor(n int) kafkatest.Config {
-	config := kafkatest.Config{Nodes: n}
+	config := kafkatest.Config{Nodes: n, Private: n > 1} // idle brokers use CPU too
 	for i := range n {
 		config.Racks = append(config.Racks, fmt.Sprintf("rack-%d", i+1))
 	}
@@ -112,10 +119,6 @@ func TestStandardProfilePassesThroughProxy(t *testing.T) {
 	t.Log(report.Judged)
 	requireOutcomes(t, report, Pass, Skip)
 	require.Empty(t, report.Left)
-}
-
-func TestMultiBrokerScenariosPassThroughProxy(t *testing.T) {
-	requireOutcomes(t, runProxiedConfig(t, kafkatest.Real(t, brokersFor(3)), mutant.Fault{}, Config{Select: []string{"R-01", "R-02", "R-06"}}), Pass)
 }
 
 func requireOutcomes(t *testing.T, report *Report, legal ...Outcome) {

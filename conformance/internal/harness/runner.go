@@ -56,8 +56,9 @@ type Options struct {
 	// AssertionsOnly disables the invariants, to measure the scenario assertions
 	// alone.
 	AssertionsOnly bool
-	// NoShrinking disables the search for a smaller failing plan.
-	NoShrinking bool
+	// FailFast skips work that cannot change a failed outcome: further transaction
+	// versions, and the search for a smaller failing plan.
+	FailFast bool
 }
 
 // Runner runs scenarios against one cluster.
@@ -165,6 +166,9 @@ func (r *Runner) runCase(ctx context.Context, s *Case, begin time.Time) Result {
 	}
 	for _, version := range s.TxnVersions.resolve(NewestTxnVersion(r.Features)) {
 		result.merge(version, r.runWithRetry(ctx, s, version))
+		if r.options.FailFast && result.Outcome == Fail {
+			break
+		}
 	}
 	if ctx.Err() != nil && result.Outcome == Inconclusive {
 		result.Reason, result.Detail, result.Cause = interrupted, "", CauseInterrupted

@@ -19,8 +19,6 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-func TestMain(m *testing.M) { harnesstest.Main(m) }
-
 func withClass(class harness.Class, s *harness.Case) *harness.Case { s.Class = class; return s }
 
 var noPartition = model.Partition{}

@@ -4,9 +4,7 @@ package harnesstest
 
 import (
 	"context"
-	"flag"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -17,23 +15,6 @@ import (
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/internal/kafkatest"
 )
-
-// defaultParallel is the default for -test.parallel. The tests mostly wait for
-// brokers, so the number of CPUs is a poor default.
-const defaultParallel = "6"
-
-// Main runs the tests of a package with a higher default for -test.parallel.
-func Main(m *testing.M) {
-	flag.Parse()
-	given := false
-	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
-	if !given {
-		if err := flag.Set("test.parallel", defaultParallel); err != nil {
-			panic(err)
-		}
-	}
-	os.Exit(m.Run())
-}
 
 // NamePrefix starts the names of the resources that [Run] creates.
 const NamePrefix = "rcconf-"

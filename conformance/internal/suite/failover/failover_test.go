@@ -16,8 +16,6 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-func TestMain(m *testing.M) { harnesstest.Main(m) }
-
 // Producers and consumers retry after a timeout, because progress is checked
 // separately. A non-retriable error stops the scenario.
 func TestTrafficRetriesOnlyTransientErrors(t *testing.T) {

@@ -14,8 +14,6 @@ import (
 	"example.com/readcommitted/conformance/internal/mutant"
 )
 
-func TestMain(m *testing.M) { harnesstest.Main(m) }
-
 // electionFault simulates a leader election after the first Fetch response with a high
 // watermark of 5. The new leader initially reports a lower high watermark.
 type electionFault struct {

@@ -179,7 +179,7 @@ const (
 func (x *randomRun) shrinkPlan() string {
 	found, _ := x.check.Anomalies()
 	found = slices.DeleteFunc(found, func(a history.Anomaly) bool { return consumerName(a.Reader) != "" })
-	if len(found) == 0 || x.t.Options().NoShrinking {
+	if len(found) == 0 || x.t.Options().FailFast {
 		return formatPlan(x.plan)
 	}
 	deadline := time.Now().Add(x.t.Scale(shrinkTime))
