@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -32,7 +31,9 @@ func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 	defer s.Close(t.Context())
 	require.NoError(t, s.Run(t.Context(), demo.Steps...))
 
-	for level, until := range map[string]string{"read_committed": "stable", "read_uncommitted": "hw"} {
+	// read_committed comes first, while the script's last transaction is still open.
+	for _, tt := range [][3]string{{"read_committed", "stable", "16"}, {"read_uncommitted", "hw", "38"}} {
+		level, until, count := tt[0], tt[1], tt[2]
 		t.Run(level, func(t *testing.T) {
 			var out, errs bytes.Buffer
 			code := run(t.Context(), []string{
@@ -41,10 +42,11 @@ func TestRealConsumeAgreesWithConsoleConsumer(t *testing.T) {
 			}, nil, &out, &errs)
 			require.Equal(t, cli.ExitOK, code, errs.String())
 
-			// The console consumer cannot stop at an offset, so it stops on a timeout.
+			// The console consumer cannot stop at an offset, so it stops after the
+			// number of records that the script makes visible.
 			want, err := cluster.Local().Tool(t.Context(), "org.apache.kafka.tools.consumer.ConsoleConsumer",
 				"--bootstrap-server", cluster.Addrs()[0], "--topic", topic, "--from-beginning",
-				"--isolation-level", level, "--timeout-ms", strconv.Itoa(int(4*time.Second/time.Millisecond)))
+				"--isolation-level", level, "--max-messages", count, "--timeout-ms", "60000")
 			require.NoError(t, err)
 			require.NotEmpty(t, want)
 			require.Equal(t, want, out.String())

@@ -292,7 +292,7 @@ func TestRealPropertiesFileWorksWithJavaClient(t *testing.T) {
 			}
 			javaOutput, err := s.Local().Tool(t.Context(), "org.apache.kafka.tools.consumer.ConsoleConsumer",
 				"--bootstrap-server", s.ListenerAddrs(l.listener)[0], "--topic", s.topic, "--from-beginning", "--group", group,
-				"--isolation-level", "read_committed", "--max-messages", "1", "--timeout-ms", "20000", flag, file)
+				"--isolation-level", "read_committed", "--max-messages", "1", "--timeout-ms", "60000", flag, file)
 			require.NoError(t, err)
 			require.Equal(t, javaOutput, stdout)
 			require.Equal(t, "committed\n", stdout)
