@@ -1,0 +1,65 @@
+package recycle
+
+import (
+	"math/bits"
+	"sync/atomic"
+)
+
+// classBits divides each power of two into 16 size classes, so that a buffer
+// wastes at most 1/16 of its size.
+const classBits = 4
+
+// Buffers is a pool of byte buffers. The zero value is ready for concurrent use.
+type Buffers struct {
+	classes [32 << classBits]List[Buffer]
+}
+
+// Buffer is a reference-counted byte slice. If a reference is never released,
+// the garbage collector frees the buffer. Its methods do nothing on nil.
+type Buffer struct {
+	Bytes []byte
+	refs  atomic.Int32
+	list  *List[Buffer]
+}
+
+// Get returns a buffer of size bytes with undefined contents and one reference.
+func (p *Buffers) Get(size int32) *Buffer {
+	shift := max(0, bits.Len32(uint32(size))-classBits-1)
+	list := &p.classes[shift<<classBits+int(size>>shift)]
+	b := list.Get()
+	if b.list == nil {
+		b.Bytes, b.list = make([]byte, size|(1<<shift-1)), list
+	}
+	b.Bytes = b.Bytes[:size]
+	b.refs.Store(1)
+	return b
+}
+
+// Retain adds a reference.
+func (b *Buffer) Retain() {
+	if b != nil {
+		b.refs.Add(1)
+	}
+}
+
+// Release drops a reference. The last one returns the buffer to its pool.
+func (b *Buffer) Release() {
+	if b != nil && b.refs.Add(-1) == 0 {
+		Poison(b.Bytes)
+		b.list.Put(b)
+	}
+}
+
+// PoisonByte is the value that Poison writes.
+const PoisonByte = 0xdb
+
+// Poison overwrites released memory if [Poisoning] is true.
+func Poison(b []byte) {
+	if !Poisoning || len(b) == 0 {
+		return
+	}
+	b[0] = PoisonByte
+	for n := 1; n < len(b); n *= 2 {
+		copy(b[n:], b[:n])
+	}
+}

@@ -1,0 +1,6 @@
+//go:build race || rcpoison
+
+package recycle
+
+// Poisoning is true in builds with -race or -tags rcpoison.
+const Poisoning = true
