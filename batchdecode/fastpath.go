@@ -1,35 +1,39 @@
 package batchdecode
 
-// nextFast decodes the next record in the common case of no headers and no varint
-// wider than 28 bits. For any other record, including a corrupt one, it returns
-// false without advancing, and the caller falls back to nextSlow. It may modify
-// r either way.
+// nextFast decodes the next record if it is valid and has no varint wider than
+// 28 bits. Otherwise it returns false without advancing, and the caller falls
+// back to nextSlow. It may modify r either way.
 //
-// It halves the cost per record by keeping the position in a register and not
-// tracking field names.
+// It keeps the position in a register and does not track field names. After a
+// failure the position is -1, which makes all later reads fail.
 func (it *Records) nextFast(r *Record) bool {
 	length, at := fastVarint(it.section, it.at)
-	if at < 0 || length < 0 || length > len(it.section)-at {
+	if at < 0 || length <= 0 || length > len(it.section)-at {
 		return false
 	}
 	b := it.section[:at+length]
-	if at >= len(b) {
-		return false
-	}
 	r.Attributes = int8(b[at])
 	timestampDelta, at := fastVarint(b, at+1)
 	delta, at := fastVarint(b, at)
-	r.Key, at = fastBytes(b, at)
-	r.Value, at = fastBytes(b, at)
+	n, at := fastVarint(b, at)
+	r.Key, at = fastBytes(b, at, n)
+	n, at = fastVarint(b, at)
+	r.Value, at = fastBytes(b, at, n)
+	r.headerCount, at = fastVarint(b, at)
+	if r.headerCount > 0 {
+		r.headers = b[at:len(b):len(b)]
+		at = skipHeaders(b, at, r.headerCount)
+	} else if r.headers != nil {
+		r.headers = nil
+	}
 	switch {
-	case at < 0 || at != len(b)-1 || b[at] != 0: // the last byte must be a header count of 0
+	case at != len(b) || r.headerCount < 0:
 		return false
 	case delta <= int(it.previousDelta) || delta > int(it.lastDelta):
 		return false
 	case it.read == it.count-1 && len(b) < len(it.section):
 		return false
 	}
-	r.headers, r.headerCount = nil, 0
 	r.Offset = it.baseOffset + int64(delta)
 	r.Timestamp = it.baseTimestamp + int64(timestampDelta)
 	if it.logAppendTime {
@@ -41,14 +45,41 @@ func (it *Records) nextFast(r *Record) bool {
 	return true
 }
 
+// skipHeaders returns the position after count headers. If they are invalid, the
+// result is outside b.
+func skipHeaders(b []byte, at, count int) int {
+	for range count {
+		var n int
+		if n, at = fastVarint(b, at); at < 0 || n < 0 {
+			return -1
+		}
+		n, at = fastVarint(b, at+n)
+		at += max(n, 0)
+	}
+	return at
+}
+
+// nextHeader reads the header at b[at:]. next is the position after it, or -1 on
+// failure.
+func nextHeader(b []byte, at int) (key, value []byte, next int) {
+	n, next := fastVarint(b, at)
+	key, next = fastBytes(b, next, n)
+	n, next = fastVarint(b, next)
+	if value, next = fastBytes(b, next, n); next >= 0 {
+		return key, value, next
+	}
+	c := cursor{b: b, at: at}
+	if key, value = c.bytes("header key length"), c.bytes("header value length"); c.err != nil {
+		return nil, nil, -1
+	}
+	return key, value, c.at
+}
+
 // fastVarint reads a zigzag-encoded varint of at most 28 bits. next is the
-// position after it, or -1 on failure or if at is -1.
+// position after it. On failure, or if at is -1, it returns 0 and -1.
 func fastVarint(b []byte, at int) (value, next int) {
 	u := uint(0)
-	for shift := 0; shift < 28; shift += 7 {
-		if uint(at) >= uint(len(b)) {
-			return 0, -1
-		}
+	for shift := uint(0); shift < 28 && uint(at) < uint(len(b)); shift += 7 {
 		c := b[at]
 		at++
 		u |= uint(c&0x7f) << shift
@@ -59,10 +90,9 @@ func fastVarint(b []byte, at int) (value, next int) {
 	return 0, -1
 }
 
-// fastBytes reads a length-prefixed byte slice, which is nil if the length is
-// negative. next is the position after it, or -1 on failure or if at is -1.
-func fastBytes(b []byte, at int) (value []byte, next int) {
-	n, at := fastVarint(b, at)
+// fastBytes reads n bytes, or nil if n is negative. next is the position after
+// them, or -1 on failure or if at is -1.
+func fastBytes(b []byte, at, n int) (value []byte, next int) {
 	switch {
 	case at < 0 || n > len(b)-at:
 		return nil, -1

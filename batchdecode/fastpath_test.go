@@ -28,11 +28,10 @@ func randomSection(random *rand.Rand, count int) []byte {
 		r := number([]byte{byte(random.IntN(2))}, random.Int64N(1<<20)-1<<19)
 		r = number(r, int64(i))
 		r = bytes(bytes(r))
-		if headers := random.IntN(6) - 4; headers > 0 {
-			r = number(r, int64(headers))
-			r = bytes(append(r, 2, 'k'))
-		} else {
-			r = number(r, 0)
+		headers := max(0, random.IntN(6)-2)
+		r = number(r, int64(headers))
+		for range headers {
+			r = bytes(append(number(r, 1), 'k'))
 		}
 		if rare() {
 			r = append(r, 0)
@@ -69,7 +68,7 @@ func TestFastPathMatchesSlowPath(t *testing.T) {
 					break
 				}
 			} else {
-				fastCount++
+				fastCount += min(1, r.headerCount)
 			}
 			require.True(t, slow.nextSlow(&want))
 			want.headers = want.headers[:len(want.headers):len(want.headers)]
@@ -84,6 +83,6 @@ func TestFastPathMatchesSlowPath(t *testing.T) {
 			failed++
 		}
 	}
-	require.Greater(t, fastCount, 20_000)
+	require.Greater(t, fastCount, 10_000, "records with headers on the fast path")
 	require.Greater(t, failed, 1_000)
 }

@@ -3,6 +3,7 @@ package batchdecode
 import (
 	"errors"
 	"fmt"
+	"iter"
 )
 
 // minRecordLen is the minimum size of a record: one byte each for the length and
@@ -46,15 +47,24 @@ func (r *Record) HeaderCount() int { return r.headerCount }
 // result. Headers alias the same bytes as Key and Value. It cannot fail: the
 // headers were validated when the record was read.
 func (r *Record) AppendHeaders(dst []Header) []Header {
-	c := cursor{b: r.headers}
-	for range r.headerCount {
-		h := Header{Key: c.bytes("header key length"), Value: c.bytes("header value length")}
-		if c.err != nil { // the caller overwrote the bytes
-			break
-		}
-		dst = append(dst, h)
+	for key, value := range r.Headers() {
+		dst = append(dst, Header{Key: key, Value: value})
 	}
 	return dst
+}
+
+// Headers iterates over the keys and values that [Record.AppendHeaders] returns.
+func (r *Record) Headers() iter.Seq2[[]byte, []byte] {
+	return func(yield func(key, value []byte) bool) {
+		at := 0
+		for range r.headerCount {
+			key, value, next := nextHeader(r.headers, at)
+			if next < 0 || !yield(key, value) { // decoding fails only if the caller overwrote the bytes
+				return
+			}
+			at = next
+		}
+	}
 }
 
 // Records iterates over the records of one batch:
