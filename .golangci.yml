@@ -37,6 +37,10 @@ linters:
             - github.com/klauspost/compress
             - github.com/pierrec/lz4/v4
             - github.com/twmb/franz-go/pkg/kgo
+        recycle:
+          list-mode: strict
+          files: ["**/internal/recycle/*.go", "!$test"]
+          allow: [$gostd]
         pass:
           list-mode: strict
           files: ["**/internal/pass/*.go", "!$test"]
@@ -45,6 +49,7 @@ linters:
             - example.com/readcommitted/abortset
             - example.com/readcommitted/batchdecode
             - example.com/readcommitted/internal/codec
+            - example.com/readcommitted/internal/recycle
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
         rcconsumer:
@@ -53,6 +58,7 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/internal/pass
+            - example.com/readcommitted/internal/recycle
             - example.com/readcommitted/rcconsumer/internal/
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
@@ -88,6 +94,7 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/internal/pass
+            - example.com/readcommitted/internal/recycle
             - example.com/readcommitted/rcconsumer/internal/notify
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg

@@ -204,6 +204,9 @@ func (c *config) compile() error {
 	if len(c.unsupported) > 0 {
 		return fmt.Errorf("unsupported options: %s", strings.Join(c.unsupported, "; "))
 	}
+	if c.reuseRecords && len(c.pools) > 0 {
+		return errors.New("ReuseRecords cannot be combined with WithPools")
+	}
 	if err := c.checkCallbacks(); err != nil {
 		return err
 	}

@@ -23,13 +23,15 @@ import (
 //   - metadata.run refreshes metadata and routes partitions to fetchers.
 //   - fetcher.run, one per broker, sends Fetch requests, scans the batch headers
 //     and buffers the visible batches.
+//   - runDecoder, up to four, decodes compressed batches ahead of polls. It ends
+//     when it runs out of work or memory.
 //   - resetter.run resets and validates offsets, and endOffsetRefresher.run
 //     refreshes end offsets. Like WaitStable, both start a short-lived goroutine
 //     for each leader that they query.
 //   - committer.run auto-commits, and pollTimer.run enforces MaxPollInterval. They
 //     run only in a group.
 //
-// Polls decompress and decode batches on the application's goroutine. kgo calls the
+// Polls decode the remaining batches on the application's goroutine. kgo calls the
 // group callbacks, the commit callbacks and the monitor on its own goroutines. Close
 // also waits for reporter.hookWG and, after closing kgo, for Consumer.clientWG.
 //
@@ -40,7 +42,7 @@ import (
 //  1. pollTimer.mu, stableWait.mu
 //  2. partition.mu
 //  3. Consumer.mu
-//  4. fetcher.mu, pollQueue.mu, endOffsetRefresher.mu
+//  4. fetcher.mu, pollQueue.mu, decodeQueue.mu, endOffsetRefresher.mu
 //  5. all other locks, including those of the internal packages
 //
 // For example, route holds partition.mu, Consumer.mu and fetcher.mu together. The
@@ -48,8 +50,8 @@ import (
 // that no other goroutine can reach yet. pollTimer, groupTopics and rebalanceGate
 // call into kgo with their locks held.
 //
-// A method whose name ends in Locked requires its receiver's lock, except that
-// Consumer.decodeLocked requires the partition's. Hooks run with no lock held: code
+// A method whose name ends in Locked requires its receiver's lock, or the lock of
+// its partition argument if it has one. Hooks run with no lock held: code
 // under partition.mu collects pendingEvents, and dispatch delivers them afterwards.
 //
 // See docs/architecture.md for the path of a fetch.
@@ -69,6 +71,7 @@ type Consumer struct {
 	monitor       *monitor.Monitor
 	report        *reporter
 	budget        *fetchbuf.Budget
+	chunks        *fetchbuf.ChunkPool // nil without ReuseRecords
 	limits        fetchLimits
 	pauses        subscription.Pauses
 	origins       origins
@@ -76,7 +79,6 @@ type Consumer struct {
 	resetter      *resetter
 	listThrottles backoff.Throttles // for ListOffsets requests
 	endOffsets    *endOffsetRefresher
-	fetch         fetchFunc
 
 	mu           sync.Mutex
 	sub          subscription.State
@@ -97,8 +99,9 @@ type Consumer struct {
 
 	authFailureReported monitor.AtomicTime // see reportAuthFailure
 
-	pollQueue  pollQueue
-	lsoChanged notify.Broadcaster // wakes WaitStable
+	decodeQueue decodeQueue
+	pollQueue   pollQueue
+	lsoChanged  notify.Broadcaster // wakes WaitStable
 }
 
 // New creates a consumer and starts fetching. opts may mix kgo's options with
@@ -159,7 +162,9 @@ func newConsumer(cfg config) *Consumer {
 	c.meta = newMetadata(c)
 	c.resetter = newResetter(c)
 	c.endOffsets = newEndOffsetRefresher(c)
-	c.fetch = c.fetchThroughKgo
+	if cfg.reuseRecords {
+		c.chunks = new(fetchbuf.ChunkPool)
+	}
 	return c
 }
 

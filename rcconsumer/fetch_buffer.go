@@ -68,11 +68,8 @@ func (p *partition) advanceLocked() (moved bool) {
 	before := p.pos.Next
 	for len(p.queue) > 0 {
 		cf := p.queue[0]
-		if cf.Decoded.HasRecords() {
-			break
-		}
 		if len(cf.Batches) > 0 {
-			k := cf.Batches[0]
+			k := &cf.Batches[0]
 			epoch := k.EpochBefore
 			if epoch < 0 { // an offset gap; the previous batch was in another response
 				epoch = p.pos.NextEpoch
@@ -117,22 +114,6 @@ func (p *partition) deliverableLocked() bool {
 	return len(p.queue) > 0 && !p.queue[0].Empty()
 }
 
-// recordReturnedLocked updates the position, statistics and commit tracker for
-// records returned from one batch.
-func (p *partition) recordReturnedLocked(d *fetchbuf.DecodedBatch, records []*kgo.Record) {
-	last := records[len(records)-1]
-	p.stats.addDelivered(d.Source, len(records), d.Unread)
-	d.Unread = false
-	p.lastTimestamp = last.Timestamp
-	if p.cfg.group != "" && !d.Source.Control { // markers need no acknowledgement
-		p.tracker.AddReturned(records[0].Offset, last.Offset, last.LeaderEpoch, d.Source.EpochBefore)
-	}
-	p.advanceToLocked(last.Offset+1, last.LeaderEpoch)
-	if !d.HasRecords() {
-		p.advanceToLocked(d.Source.Batch.LastOffset()+1, last.LeaderEpoch)
-	}
-}
-
 // headLocked returns the first buffered fetch, or nil.
 func (p *partition) headLocked() *fetchbuf.CompletedFetch {
 	if len(p.queue) == 0 {
@@ -141,8 +122,8 @@ func (p *partition) headLocked() *fetchbuf.CompletedFetch {
 	return p.queue[0]
 }
 
-// midBatchLocked reports whether a decoded batch has records left.
-func (p *partition) midBatchLocked() bool { return len(p.queue) > 0 && p.queue[0].Decoded.HasRecords() }
+// midChunkLocked reports whether an open chunk has records left.
+func (p *partition) midChunkLocked() bool { return len(p.queue) > 0 && p.queue[0].HasOpenChunk() }
 
 // lastResetIndexLocked returns the queue index of the last offset reset, or -1.
 func (p *partition) lastResetIndexLocked() int {
@@ -183,7 +164,7 @@ func (p *partition) dropUnreadLocked() (offset int64, epoch int32) {
 }
 
 // BufferedFetchRecords returns the number of records that were fetched but not
-// yet returned. Until a poll decodes a batch, the number comes from the batch
+// yet returned. Until a batch is decoded, the number comes from the batch
 // header and includes any records before the start offset. Aborted records and
 // transaction markers are excluded.
 func (c *Consumer) BufferedFetchRecords() int64 {
@@ -198,8 +179,10 @@ func (c *Consumer) BufferedFetchRecords() int64 {
 
 func (p *partition) bufferedLocked() (n int64) {
 	for _, cf := range p.queue {
-		n += int64(len(cf.Decoded.Records))
-		for _, k := range cf.Batches {
+		for _, chunk := range cf.Chunks {
+			n += int64(len(chunk.Records))
+		}
+		for _, k := range cf.Undecoded() {
 			n += int64(max(1, k.Batch.RecordCount())) // message formats v0 and v1 have no record count
 		}
 	}
@@ -277,8 +260,8 @@ func (p *partition) evictLocked() {
 	p.fetchFromLocked(from, epoch)
 }
 
-// trimDecoded drops partly returned batches until the buffer is within its limit.
-// Several exist only after pauses, concurrent polls or abandoned loops.
+// trimDecoded drops chunks until the buffer is within its limit. They accumulate
+// after pauses, concurrent polls or abandoned loops.
 func (c *Consumer) trimDecoded() {
 	if !c.budget.TooMuchDecoded() {
 		return
@@ -293,16 +276,19 @@ func (c *Consumer) trimDecoded() {
 	}
 }
 
-// dropDecodedLocked frees the decoded batch. A later poll decodes the remaining
-// records again.
+// dropDecodedLocked frees the chunks. A later poll decodes the remaining records
+// again.
 func (p *partition) dropDecodedLocked() {
-	if p.polling || !p.midBatchLocked() {
+	if p.polling {
 		return
 	}
-	cf := p.queue[0]
-	d := cf.Decoded
-	d.Source.From = max(d.Source.From, p.pos.Next)
-	cf.Batches, cf.Decoded, cf.Resumed = slices.Insert(cf.Batches, 0, d.Source), fetchbuf.DecodedBatch{}, !d.Unread
-	p.budget.AddDecoded(-d.Bytes)
-	p.report.discardRecords(d.Records)
+	for _, cf := range p.queue {
+		if len(cf.Chunks) == 0 {
+			continue
+		}
+		if cf.Resumed {
+			cf.Batches[0].From = max(cf.Batches[0].From, p.pos.Next)
+		}
+		p.report.discardRecords(cf.DropChunks(p.budget))
+	}
 }

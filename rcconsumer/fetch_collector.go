@@ -1,24 +1,44 @@
 package rcconsumer
 
 import (
+	"math"
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 )
 
-// maxPollBytes is the approximate limit on the memory of the records that one
-// poll decodes.
-const maxPollBytes = 16 << 20
+// Approximate limits on the memory of the records that one poll returns. Reused
+// memory is fastest while it fits the CPU cache.
+const (
+	maxPollBytes       = 16 << 20
+	maxReusedPollBytes = 1 << 20
+)
+
+// pollLimit returns the capacity of a poll.
+func (c *config) pollLimit(maxRecords int) fetchbuf.Limit {
+	limit := fetchbuf.Limit{Records: maxRecords, Bytes: min(maxPollBytes, c.bufferBytes)}
+	if maxRecords <= 0 {
+		limit.Records = math.MaxInt
+	}
+	if c.reuseRecords {
+		limit.Bytes = min(limit.Bytes, maxReusedPollBytes)
+	}
+	return limit
+}
 
 // take collects the result of one poll.
 func (c *Consumer) take(maxRecords int) kgo.Fetches {
 	var fetch kgo.Fetch
+	var scratch [2]polledPartition
+	polled := c.takePartitions(scratch[:0], c.cfg.pollLimit(maxRecords))
 	topics := make(map[string]int)
-	for _, out := range c.takePartitions(maxRecords) {
+	for i := range polled {
+		out := &polled[i]
 		c.notifyPolls(out.p, out.more, false)
-		if out.more && out.midBatch {
-			c.pollQueue.swapMidBatch(out.p)
+		if out.more && out.midChunk {
+			c.pollQueue.midChunk.Store(out.p)
 		}
 		if len(out.fetched.Records) > 0 && c.group != nil {
 			c.pollQueue.addProcessing(out.p)
@@ -26,32 +46,33 @@ func (c *Consumer) take(maxRecords int) kgo.Fetches {
 		if len(out.fetched.Records) == 0 && out.fetched.Err == nil {
 			continue
 		}
-		i, ok := topics[out.p.topic]
+		at, ok := topics[out.p.topic]
 		if !ok {
-			i = len(fetch.Topics)
-			topics[out.p.topic] = i
+			at = len(fetch.Topics)
+			topics[out.p.topic] = at
 			fetch.Topics = append(fetch.Topics, kgo.FetchTopic{Topic: out.p.topic, TopicID: out.topicID})
 		}
-		fetch.Topics[i].Partitions = append(fetch.Topics[i].Partitions, out.fetched)
+		fetch.Topics[at].Partitions = append(fetch.Topics[at].Partitions, out.fetched)
 	}
 	fetches := kgo.Fetches(c.pollQueue.takeInjected())
 	if len(fetch.Topics) > 0 {
-		fetches = append(kgo.Fetches{fetch}, fetches...)
+		fetches = slices.Insert(fetches, 0, fetch)
 	}
 	return fetches
 }
 
-// takePartitions first finishes the batch that the previous poll began, so that
-// only one batch at a time stays decoded. Then each ready partition gets one turn.
-func (c *Consumer) takePartitions(maxRecords int) (polled []polledPartition) {
-	limit := takeLimit{records: maxRecords, bytes: min(maxPollBytes, c.cfg.bufferBytes)}
-	resumed := c.pollQueue.swapMidBatch(nil)
+// takePartitions first finishes the chunk that the previous poll began, so that
+// only one chunk at a time stays open. Then each ready partition gets one turn.
+func (c *Consumer) takePartitions(polled []polledPartition, limit fetchbuf.Limit) []polledPartition {
+	resumed := c.pollQueue.midChunk.Swap(nil)
 	if resumed != nil {
 		polled = append(polled, polledPartition{p: resumed})
-		c.takeFrom(&polled[0], &limit, maxRecords, true)
+		if c.takeFrom(&polled[0], &limit, true); limit.Reached() {
+			return polled
+		}
 	}
 	visited := make(map[*partition]int)
-	for !limit.reached(maxRecords) {
+	for !limit.Reached() {
 		p := c.pollQueue.next()
 		if p == nil {
 			break
@@ -66,19 +87,9 @@ func (c *Consumer) takePartitions(maxRecords int) (polled []polledPartition) {
 			polled = append(polled, polledPartition{p: p})
 		}
 		visited[p] = i
-		c.takeFrom(&polled[i], &limit, maxRecords, false)
+		c.takeFrom(&polled[i], &limit, false)
 	}
 	return polled
-}
-
-// takeLimit is the remaining capacity of a poll.
-type takeLimit struct {
-	records int
-	bytes   int64
-}
-
-func (l *takeLimit) reached(maxRecords int) bool {
-	return maxRecords > 0 && l.records <= 0 || l.bytes <= 0
 }
 
 // polledPartition is one partition's part of a poll.
@@ -87,14 +98,18 @@ type polledPartition struct {
 	fetched  kgo.FetchPartition
 	topicID  [16]byte
 	more     bool // records or an error remain for a later poll
-	midBatch bool // the poll ended inside a decoded batch
+	midChunk bool // the poll ended inside a chunk
 }
 
-// takeFrom adds a partition's buffered records to out, batch by batch. With
-// finishOnly it decodes no further batch.
-func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords int, finishOnly bool) {
+// takeFrom adds a partition's buffered records to out, chunk by chunk. With
+// finishOnly it opens no further chunk.
+func (c *Consumer) takeFrom(out *polledPartition, limit *fetchbuf.Limit, finishOnly bool) {
 	p, fp := out.p, &out.fetched
 	fp.Partition = p.id
+	parts := make([][]*kgo.Record, 0, 8)
+	if len(fp.Records) > 0 {
+		parts = append(parts, fp.Records)
+	}
 	p.mu.Lock()
 	if p.polling { // the concurrent poll requeues the partition when it finishes
 		p.mu.Unlock()
@@ -102,29 +117,42 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *takeLimit, maxRecords i
 	}
 	p.polling = true
 	before, head := p.pos.Next, p.headLocked()
-	for !limit.reached(maxRecords) && !c.pauses.IsPaused(p.topic, p.id) {
-		if finishOnly && !p.midBatchLocked() || !c.decodeLocked(p) {
+	for !limit.Reached() && !c.pauses.IsPaused(p.topic, p.id) {
+		if !p.midChunkLocked() && (finishOnly || !c.prepareHeadLocked(p, *limit)) {
 			break
 		}
 		cf := p.queue[0]
 		fp.HighWatermark, fp.LastStableOffset, fp.LogStartOffset = cf.HighWatermark, cf.LastStableOffset, cf.LogStartOffset
-		if !cf.Decoded.HasRecords() {
-			if len(fp.Records) == 0 {
+		if !cf.HasRecords() {
+			if len(parts) == 0 {
 				fp.Err = p.takeErrorLocked(cf)
 			}
 			break // an error that follows records is returned by the next poll
 		}
-		fp.Records = p.takeRecordsLocked(fp.Records, limit, maxRecords)
+		parts = append(parts, p.takeRecordsLocked(limit))
 	}
-	p.polling = false
-	out.topicID, out.midBatch = p.topicID, p.midBatchLocked()
+	out.topicID, out.midChunk = p.topicID, p.midChunkLocked()
 	out.more = p.deliverableLocked() && !c.pauses.IsPaused(p.topic, p.id)
-	moved := p.pos.Next != before && len(fp.Records) == 0 // a decoded batch had no records to return
-	room := p.headLocked() != head
-	p.mu.Unlock()
+	moved := p.pos.Next != before && len(parts) == 0 // a decoded batch had no records to return
+	c.endTurnAndUnlock(p, head, !finishOnly)
 	c.notifyPolls(p, false, moved)
+	fp.Records = p.chunks.Concat(parts)
+}
+
+// endTurnAndUnlock ends a poll's turn at p, and resumes fetching and decoding.
+// head was the first buffered fetch before the turn.
+func (c *Consumer) endTurnAndUnlock(p *partition, head *fetchbuf.CompletedFetch, openedChunk bool) {
+	p.polling = false
+	room := p.headLocked() != head
+	if openedChunk {
+		c.queueDecodeLocked(p)
+	}
+	p.mu.Unlock()
 	if room {
 		c.bufferFreed(p)
+	}
+	if openedChunk {
+		c.decodeAhead()
 	}
 }
 
@@ -136,26 +164,23 @@ func (p *partition) takeErrorLocked(cf *fetchbuf.CompletedFetch) error {
 	return err
 }
 
-// takeRecordsLocked moves records from the decoded batch to dst. It releases
-// p.mu while it calls hooks.
-func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRecords int) []*kgo.Record {
-	d := &p.queue[0].Decoded
-	n := len(d.Records)
-	if maxRecords > 0 {
-		n = min(n, limit.records)
+// takeRecordsLocked removes records from the open chunk and subtracts them from
+// limit. It releases p.mu while it calls hooks.
+func (p *partition) takeRecordsLocked(limit *fetchbuf.Limit) []*kgo.Record {
+	cf := p.queue[0]
+	chunk := cf.Chunks[0]
+	n := min(len(chunk.Records), limit.Records)
+	records := chunk.Records[:n:n]
+	chunk.Records = chunk.Records[n:]
+	limit.Records -= n
+	if n > 0 {
+		p.tracker.BeginProcessing(p.commitPositionLocked())
+		p.lastTimestamp = records[n-1].Timestamp
 	}
-	p.tracker.BeginProcessing(p.commitPositionLocked())
-	records := d.Records[:n:n]
-	d.Records = d.Records[n:]
-	limit.records -= n
-	if !d.HasRecords() {
-		limit.bytes -= d.Bytes
-		p.budget.AddDecoded(-d.Bytes)
-		d.Bytes = 0
-	}
-	p.recordReturnedLocked(d, records)
-	if !d.HasRecords() {
-		*d = fetchbuf.DecodedBatch{}
+	p.recordReturnedLocked(cf, records)
+	if len(chunk.Counts) == 0 {
+		limit.Bytes -= chunk.Size
+		p.chunks.Retire(cf.RemoveChunk(p.budget))
 	}
 	if p.report.wantsRecords {
 		p.mu.Unlock()
@@ -163,111 +188,28 @@ func (p *partition) takeRecordsLocked(dst []*kgo.Record, limit *takeLimit, maxRe
 		p.mu.Lock()
 	}
 	p.advanceLocked()
-	if dst == nil && n == cap(records) {
-		return records // avoid a copy in the common case of a single batch
-	}
-	return append(dst, records...)
+	return records
 }
 
-// decodeLocked ensures that the buffer starts with a decoded batch or an error,
-// and returns false if it has neither. The caller holds p.mu. The lock is
-// released during decoding, and the result is discarded if the generation
-// changes meanwhile.
-func (c *Consumer) decodeLocked(p *partition) bool {
-	for {
-		p.advanceLocked()
-		if len(p.queue) == 0 {
-			return false
+// recordReturnedLocked updates the position, statistics and commit tracker for
+// records taken from the open chunk, and removes the batches that they finish.
+func (p *partition) recordReturnedLocked(cf *fetchbuf.CompletedFetch, records []*kgo.Record) {
+	for chunk := cf.Chunks[0]; len(chunk.Counts) > 0; cf.RemoveBatch() {
+		k := &cf.Batches[0]
+		epoch := k.Batch.PartitionLeaderEpoch()
+		if n := min(len(records), chunk.Counts[0]); n > 0 {
+			last := records[n-1].Offset
+			p.stats.addDelivered(k, n, !cf.Resumed)
+			if p.cfg.group != "" && !k.Control { // markers need no acknowledgement
+				p.tracker.AddReturned(records[0].Offset, last, epoch, k.EpochBefore)
+			}
+			p.advanceToLocked(last+1, epoch)
+			records, cf.Resumed = records[n:], true
+			chunk.Counts[0] -= n
 		}
-		cf := p.queue[0]
-		if cf.Decoded.HasRecords() {
-			return true
+		if chunk.Counts[0] > 0 {
+			return
 		}
-		if len(cf.Batches) == 0 {
-			return cf.Err != nil
-		}
-		k, gen, topic := cf.Batches[0], p.gen, p.recordTopicLocked()
-		p.mu.Unlock()
-		c.trimDecoded()
-		records, size, err := c.decode(p, k, topic, cf.Broker)
-		p.mu.Lock()
-		if p.gen != gen {
-			p.discardDecodedLocked(records)
-			continue // a seek or an eviction may have removed the batch
-		}
-		if err != nil {
-			p.decodeFailedLocked(cf, k, err)
-			return true
-		}
-		cf.Batches = cf.Batches[1:]
-		if len(records) == 0 { // all below the fetch offset, or compacted away
-			p.advanceToLocked(k.Batch.LastOffset()+1, k.Batch.PartitionLeaderEpoch())
-			continue
-		}
-		cf.Decoded = fetchbuf.DecodedBatch{Records: records, Source: k, Unread: !cf.Resumed, Bytes: size}
-		cf.Resumed = false
-		p.budget.AddDecoded(size)
-		return true
+		p.advanceToLocked(k.Batch.LastOffset()+1, epoch)
 	}
-}
-
-// discardDecodedLocked disposes of records that became stale during decoding. It
-// releases p.mu while it does so.
-func (p *partition) discardDecodedLocked(records []*kgo.Record) {
-	p.mu.Unlock()
-	defer p.mu.Lock()
-	if p.report.wantsRecords {
-		p.report.unbuffered(records, false)
-		return
-	}
-	p.report.discardRecords(records)
-}
-
-// decode decodes one batch and returns its records and the memory that they keep
-// reachable. The caller holds no lock.
-func (c *Consumer) decode(p *partition, k pass.Kept, topic string, broker int32) (records []*kgo.Record, size int64, err error) {
-	d := pass.Decoder{
-		Topic: topic, Partition: p.id,
-		Custom: p.cfg.decompressor, MaxBatchBytes: p.cfg.maxDecompressed, Pools: p.cfg.pools,
-	}
-	// Records from the middle of a batch keep the whole batch reachable.
-	partial := k.From > k.Batch.BaseOffset() || k.Batch.Magic() < 2
-	var metrics *kgo.FetchBatchMetrics
-	if partial || p.report.wantsRead {
-		m := new(kgo.FetchBatchMetrics)
-		metrics, d.Read = m, func(read kgo.FetchBatchMetrics) { *m = read }
-	}
-	if records, err = d.Append(make([]*kgo.Record, 0, k.SizeHint()), k); err != nil {
-		return nil, 0, err
-	}
-	size = fetchbuf.RecordsSize(records)
-	if partial {
-		size = max(size, int64(metrics.UncompressedBytes)+fetchbuf.RecordOverhead*int64(metrics.NumRecords))
-	}
-	if p.report.wantsRead {
-		p.report.batchRead(c.brokerMetadata(broker), p.topic, p.id, *metrics)
-	}
-	if p.report.wantsRecords {
-		p.report.buffered(records)
-	}
-	return records, size, nil
-}
-
-// decodeFailedLocked replaces the buffered data with the error of an undecodable
-// batch, and rewinds the fetch offset to that batch.
-func (p *partition) decodeFailedLocked(cf *fetchbuf.CompletedFetch, k pass.Kept, err error) {
-	p.clearBufferLocked()
-	p.state = stateFetching
-	p.fetchFromLocked(max(p.pos.Next, k.First()), p.pos.NextEpoch)
-	wrapped := p.batchError(err)
-	if pass.IsTooLarge(err) {
-		p.stopWithErrorLocked(wrapped) // a retry cannot succeed
-	} else {
-		p.recordDecodeFailureLocked(p.fetchOffset, wrapped)
-		p.backOffAtOffsetLocked()
-	}
-	p.appendLocked(&fetchbuf.CompletedFetch{
-		End: -1, EndEpoch: -1, Err: wrapped,
-		HighWatermark: cf.HighWatermark, LastStableOffset: cf.LastStableOffset, LogStartOffset: cf.LogStartOffset,
-	})
 }

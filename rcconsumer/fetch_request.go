@@ -8,16 +8,15 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/recycle"
 )
 
-// fetchFunc sends one Fetch to a broker and waits for the response. The fetcher
-// calls release, if not nil, when it no longer needs the response's memory.
-type fetchFunc func(ctx context.Context, broker int32, req kmsg.Request) (resp *kmsg.FetchResponse, release func(), err error)
-
-// fetchThroughKgo uses kgo's single fetch connection to the broker. A broker
-// serves a connection's requests one at a time, so callers keep only one Fetch
-// in flight per broker. Cancelling ctx closes the connection.
-func (c *Consumer) fetchThroughKgo(ctx context.Context, broker int32, req kmsg.Request) (*kmsg.FetchResponse, func(), error) {
+// sendFetch uses kgo's single fetch connection to the broker. A broker serves a
+// connection's requests one at a time, so callers keep only one Fetch in flight
+// per broker. Cancelling ctx closes the connection. The buffer is nil unless the
+// response is in reusable memory.
+func (c *Consumer) sendFetch(ctx context.Context, broker int32, req kmsg.Request) (*kmsg.FetchResponse, *recycle.Buffer, error) {
 	resp, err := c.cl.Broker(int(broker)).Request(ctx, req)
 	if err != nil {
 		return nil, nil, err

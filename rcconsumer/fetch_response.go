@@ -95,6 +95,7 @@ func (f *fetcher) handleResponse(pl *fetchPlan, resp *kmsg.FetchResponse, l *fet
 			}
 		}
 	}
+	f.c.decodeAhead()
 	f.rotate(served)
 	if pl.probe {
 		pl.targets[0].cancelProbeIfOmitted()
@@ -114,6 +115,7 @@ func (c *Consumer) handlePartitionResponse(pr *partitionResponse) fetchResult {
 	p.mu.Lock()
 	o := p.handleResponseLocked(pr, c.isKnownBroker, &ev)
 	ev.ready = p.deliverableLocked()
+	c.queueDecodeLocked(p)
 	p.mu.Unlock()
 	c.dispatch(p, &ev)
 	return o
@@ -173,7 +175,7 @@ func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchRe
 	}
 	cf := &fetchbuf.CompletedFetch{
 		Batches: res.Kept, End: res.Next, EndEpoch: res.NextEpoch, Lease: pr.lease, Bytes: len(pr.part.RecordBatches),
-		Broker:        pr.broker,
+		Broker: pr.broker, DecodeAhead: p.cfg.shouldDecodeAhead(&res),
 		HighWatermark: pr.part.HighWatermark, LastStableOffset: pr.part.LastStableOffset, LogStartOffset: pr.part.LogStartOffset,
 	}
 	pr.lease.Retain()

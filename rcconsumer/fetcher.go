@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/fetchsession"
@@ -198,7 +199,7 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	req := pl.request(&f.c.cfg, int32(maxBytes), f.c.limits.partition.Load(), wait)
 	inSession := f.prepareSession(pl, req)
 	sent := time.Now()
-	resp, release, err := f.roundTrip(ctx, req, wait)
+	resp, memory, err := f.roundTrip(ctx, req, wait)
 	reconnecting := f.interrupted // kgo may still have been closing the connection
 	f.interrupted = ctx.Err() != nil
 	if err != nil {
@@ -211,7 +212,7 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	}
 	f.retries = 0
 	defer f.applyThrottle(time.Now(), time.Duration(resp.ThrottleMillis)*time.Millisecond)
-	if !f.buffer(resp, l, maxBytes, release) {
+	if !f.buffer(resp, l, maxBytes, memory) {
 		f.session.Discard(resp)
 		return
 	}
@@ -233,33 +234,30 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	f.pace(progressed, pl.skippedFull, wait, time.Since(sent))
 }
 
-func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, func(), error) {
+func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
 	defer f.longPolls.end()
 	f.beginRequest(wait + lateResponseGrace)
 	defer f.endRequest()
 	defer f.c.meta.refreshAfter(wait + metadataRefreshGrace)() // the leader may have moved or died
-	return f.c.fetch(ctx, f.id, req)
+	return f.c.sendFetch(ctx, f.id, req)
 }
 
 // buffer charges a response to the budget. It returns false if the response does
 // not fit; the next request then reserves enough for it.
-func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested int64, release func()) bool {
-	if release == nil {
-		release = func() {}
-	}
+func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested int64, memory *recycle.Buffer) bool {
 	size := fetchbuf.RetainedSize(resp)
 	f.expectedBytes = 0
 	if fetchbuf.Oversized(size, requested) {
 		f.expectedBytes = size
 	}
 	if f.discarded = !l.Fill(size, f.discarded); f.discarded {
-		release()
+		memory.Release()
 		return false
 	}
 	f.responses.Add(1)
 	f.responseBytes.Add(size)
+	l.Buffer = memory
 	l.OnRelease = func() {
-		release()
 		f.responses.Add(-1)
 		f.responseBytes.Add(-size)
 		f.wakeup()

@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/pass"
 )
 
 // Hook is a value that implements at least one hook interface of this package or
@@ -189,9 +191,7 @@ func (r *reporter) discardRecords(records []*kgo.Record) {
 		r.hookWG.Go(func() { r.unbuffered(records, false) })
 		return
 	}
-	for _, rec := range records {
-		rec.Recycle()
-	}
+	pass.Recycle(records)
 }
 
 func slogLevel(l kgo.LogLevel) slog.Level {

@@ -57,9 +57,6 @@ func (p *partition) lastFetchedTimestampLocked() time.Time {
 		if n := len(cf.Batches); n > 0 {
 			return time.UnixMilli(cf.Batches[n-1].Batch.MaxTimestamp())
 		}
-		if n := len(cf.Decoded.Records); n > 0 {
-			return cf.Decoded.Records[n-1].Timestamp
-		}
 	}
 	return p.lastTimestamp
 }

@@ -22,6 +22,7 @@ const DefaultBufferBytes = 128 << 20
 type ownOptions struct {
 	bufferBytes       int64
 	returnOnProgress  bool
+	reuseRecords      bool
 	hooks             []Hook // hooks that implement an interface of this package, in option order
 	slog              *slog.Logger
 	anomalyPolicy     AnomalyPolicy
@@ -69,6 +70,22 @@ func BufferBytes(n int64) kgo.Opt {
 		o.bufferBytes = n
 		return nil
 	})
+}
+
+// ReuseRecords makes the consumer reuse the memory of returned records, so that
+// it allocates nothing per record or batch. A record, its key, value and headers,
+// and the slices in kgo.Fetches are valid only until the next poll starts, on any
+// goroutine. Each step of [Consumer.Records] counts as a poll. Strings stay valid.
+//
+// Finish with the records before polling again: mark or commit them, wait for
+// any Produce call that uses their bytes, and copy the data that you keep. A stale
+// record may hold a later record's data and offset. To expose such mistakes,
+// builds with -race or -tags rcpoison overwrite released memory.
+//
+// Polls must not run concurrently, and each returns at most about 1 MB. The
+// option cannot be combined with kgo.WithPools.
+func ReuseRecords() kgo.Opt {
+	return newOption("ReuseRecords", func(o *ownOptions) error { o.reuseRecords = true; return nil })
 }
 
 // ReturnOnProgress makes a poll also return when a position advances past
@@ -274,6 +291,8 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 		return c.bufferBytes, true
 	case "ReturnOnProgress":
 		return c.returnOnProgress, true
+	case "ReuseRecords":
+		return c.reuseRecords, true
 	case "WithSlog":
 		return c.slog, true
 	case "OnAnomalyDo":

@@ -33,6 +33,7 @@ type partitionDeps struct {
 	cfg     *config
 	limits  *fetchLimits
 	budget  *fetchbuf.Budget
+	chunks  *fetchbuf.ChunkPool // nil without ReuseRecords
 	pauses  *subscription.Pauses
 	origins *origins
 	report  *reporter
@@ -44,7 +45,8 @@ type partition struct {
 	id    int32
 	partitionDeps
 
-	ready bool // listed in pollQueue.ready; guarded by pollQueue.mu
+	ready        bool // listed in pollQueue.ready; guarded by pollQueue.mu
+	decodeQueued bool // listed in decodeQueue.parts; guarded by decodeQueue.mu
 
 	mu sync.Mutex
 	// The rest is guarded by mu.
@@ -86,6 +88,7 @@ type partition struct {
 	queuedBytes int       // record bytes in queue
 	queuedSince time.Time // when queue became non-empty
 	polling     bool      // a poll is taking from queue
+	decoded     sync.Cond // signalled when the decoding of a chunk ends
 
 	pos             Position
 	heldSince       time.Time // when an open transaction began to block the current LSO
@@ -114,6 +117,7 @@ func newPartition(deps partitionDeps, topic string, id int32, start kgoopt.Offse
 		Next: -1, NextEpoch: -1, LogStartOffset: -1, LastStableOffset: -1, HighWatermark: -1, Committed: -1,
 		readUncommitted: deps.cfg.readUncommitted,
 	}
+	p.decoded.L = &p.mu
 	p.tracker = committrack.New(committrack.NoOffset)
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -17,10 +18,10 @@ type pollQueue struct {
 	mu         sync.Mutex
 	ready      []*partition
 	injected   []kgo.Fetch
-	moved      bool               // a position moved since the last takeMoved
-	processing []*partition       // group partitions with records in the latest poll
-	midBatch   *partition         // the latest poll ended inside one of its batches
-	changed    notify.Broadcaster // wakes blocked polls
+	moved      bool                      // a position moved since the last takeMoved
+	processing []*partition              // group partitions with records in the latest poll
+	midChunk   atomic.Pointer[partition] // the latest poll ended inside one of its chunks
+	changed    notify.Broadcaster        // wakes blocked polls
 }
 
 // addLocked appends a partition to ready and reports whether it was missing.
@@ -110,6 +111,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	c.beginPoll()
 	defer c.endPoll()
 	c.endProcessing()
+	c.chunks.Recycle()
 	if ctx != nil && ctx.Err() != nil {
 		return kgo.NewErrFetch(ctx.Err())
 	}
@@ -194,13 +196,6 @@ func (q *pollQueue) next() *partition {
 	q.ready[0], p.ready = nil, false
 	q.ready = q.ready[1:]
 	return p
-}
-
-func (q *pollQueue) swapMidBatch(p *partition) (previous *partition) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	previous, q.midBatch = q.midBatch, p
-	return previous
 }
 
 // endProcessing makes the records of the previous poll eligible for auto-commit.

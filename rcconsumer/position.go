@@ -206,8 +206,8 @@ func (p *partition) lag(now time.Time) PartitionLag {
 func (p *partition) oldestTimestampLocked() (ms int64, buffered bool) {
 	for _, cf := range p.queue {
 		switch {
-		case cf.Decoded.HasRecords():
-			return cf.Decoded.Records[0].Timestamp.UnixMilli(), true
+		case len(cf.Chunks) > 0 && len(cf.Chunks[0].Records) > 0:
+			return cf.Chunks[0].Records[0].Timestamp.UnixMilli(), true
 		case len(cf.Batches) > 0:
 			return firstTimestamp(cf.Batches[0]), true
 		}
@@ -246,7 +246,7 @@ func (s *PartitionStats) addScan(c pass.Counts, fetched int) {
 
 // addDelivered adds records returned from a batch. The batch and its bytes are
 // added only with its first records.
-func (s *PartitionStats) addDelivered(k pass.Kept, records int, first bool) {
+func (s *PartitionStats) addDelivered(k *pass.Kept, records int, first bool) {
 	if k.Control || records == 0 {
 		return
 	}

@@ -69,9 +69,9 @@ func ProcessFetchPartition(o PassOptions, rp *kmsg.FetchResponseTopicPartition) 
 
 // decodeAll decodes the kept batches of a scan and stops at the first error.
 func decodeAll(o PassOptions, fp *kgo.FetchPartition, res pass.Result, stats *PartitionStats) (next int64, err error) {
-	d := pass.Decoder{
-		Topic: o.Topic, Partition: o.Partition, Custom: o.Decompressor, MaxBatchBytes: int(o.MaxDecompressBatchBytes),
-	}
+	d := pass.NewDecoder(o.Topic, o.Partition)
+	defer d.Release()
+	d.Custom, d.MaxBatchBytes = o.Decompressor, int(o.MaxDecompressBatchBytes)
 	total := 0
 	for _, k := range res.Kept {
 		total += k.SizeHint()
@@ -85,7 +85,7 @@ func decodeAll(o PassOptions, fp *kgo.FetchPartition, res pass.Result, stats *Pa
 		if err != nil {
 			return k.First(), err
 		}
-		stats.addDelivered(k, len(fp.Records)-before, true)
+		stats.addDelivered(&k, len(fp.Records)-before, true)
 	}
 	return res.Next, nil
 }

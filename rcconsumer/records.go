@@ -3,8 +3,11 @@ package rcconsumer
 import (
 	"context"
 	"iter"
+	"math"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 )
 
 // Records returns an unbounded iterator over the consumed records. Each
@@ -84,6 +87,7 @@ func (it *recordIterator) poll() (*kgo.Record, error) {
 	}()
 	it.c.report.pollStart(it.ctx)
 	it.endProcessing()
+	it.c.chunks.Recycle()
 	for {
 		changed := it.c.pollQueue.changed.Wait()
 		if it.c.ctx.Err() != nil {
@@ -180,7 +184,7 @@ func (it *recordIterator) setLast(r *kgo.Record) {
 	}
 }
 
-// takeFirst decodes the next batch of a partition and takes its first record, or
+// takeFirst opens the next chunk of a partition and takes its first record, or
 // takes the error that comes first.
 func (it *recordIterator) takeFirst(p *partition) (r *kgo.Record, err error) {
 	p.mu.Lock()
@@ -190,37 +194,33 @@ func (it *recordIterator) takeFirst(p *partition) (r *kgo.Record, err error) {
 	}
 	p.polling = true
 	before, head := p.pos.Next, p.headLocked()
-	if !it.c.pauses.IsPaused(p.topic, p.id) && it.c.decodeLocked(p) {
-		if cf := p.queue[0]; cf.Decoded.HasRecords() {
-			it.turnRemaining -= cf.Decoded.Bytes
-			r = p.takeRecordsLocked(nil, &takeLimit{records: 1}, 1)[0]
+	limit := fetchbuf.Limit{Records: math.MaxInt, Bytes: min(chunkBytes, it.c.budget.DecoderShare()+1)}
+	if !it.c.pauses.IsPaused(p.topic, p.id) && it.c.prepareHeadLocked(p, limit) {
+		if cf := p.queue[0]; cf.HasRecords() {
+			it.turnRemaining -= cf.Chunks[0].Size
+			r = p.takeRecordsLocked(&fetchbuf.Limit{Records: 1})[0]
 		} else {
 			err = p.takeErrorLocked(cf)
 		}
 	}
-	p.polling = false
 	more := p.deliverableLocked()
 	moved := p.pos.Next != before && r == nil
-	room := p.headLocked() != head
-	p.mu.Unlock()
+	it.c.endTurnAndUnlock(p, head, true)
 	// Other polls must see the partition too: the loop may end or block at any step.
 	it.c.notifyPolls(p, more && !it.c.pauses.IsPaused(p.topic, p.id), moved)
-	if room {
-		it.c.bufferFreed(p)
-	}
 	return r, err
 }
 
-// takeOne returns the next record of the decoded batch, or nil.
+// takeOne returns the next record of the open chunk, or nil.
 func (c *Consumer) takeOne(p *partition) *kgo.Record {
 	p.mu.Lock()
-	if p.polling || !p.midBatchLocked() || p.pauses.IsPaused(p.topic, p.id) {
+	if p.polling || !p.midChunkLocked() || p.pauses.IsPaused(p.topic, p.id) {
 		p.mu.Unlock()
 		return nil
 	}
 	head := p.headLocked()
 	p.tracker.EndProcessing() // the previous record has been processed
-	r := p.takeRecordsLocked(nil, &takeLimit{records: 1}, 1)[0]
+	r := p.takeRecordsLocked(&fetchbuf.Limit{Records: 1})[0]
 	room := p.headLocked() != head
 	p.mu.Unlock()
 	if room {

@@ -3,6 +3,7 @@ package pass
 import (
 	"errors"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -34,15 +35,42 @@ type Decoder struct {
 	Pools []kgo.Pool
 	// Read, if not nil, is called for every decoded batch.
 	Read func(kgo.FetchBatchMetrics)
+	// Arena, if not nil, supplies the memory for the records of v2 batches.
+	Arena *Arena
 
-	iter    batchdecode.Records
-	tee     teeDecompressor
-	headers []batchdecode.Header // reused for each record
+	size int64 // see Size
+	tee  teeDecompressor
+	keys headerKeys
 }
+
+var decoders sync.Pool
+
+// NewDecoder returns a decoder that may have header keys cached from earlier use.
+func NewDecoder(topic string, partition int32) *Decoder {
+	d, ok := decoders.Get().(*Decoder)
+	if !ok {
+		d = new(Decoder)
+	}
+	d.Topic, d.Partition = topic, partition
+	return d
+}
+
+// Release makes d available to NewDecoder.
+func (d *Decoder) Release() {
+	d.Custom, d.MaxBatchBytes, d.Pools, d.Read, d.Arena = nil, 0, nil, nil, nil
+	decoders.Put(d)
+}
+
+// Size returns the memory that the records of the last batch keep reachable, in
+// bytes.
+func (d *Decoder) Size() int64 { return d.size }
 
 // slabRecords is the maximum number of records per allocation. The record count
 // in a batch header is untrusted and must not size an allocation by itself.
 const slabRecords = 1024
+
+// slabHeaders is the maximum number of headers allocated in advance.
+const slabHeaders = 512
 
 // Append decodes the records of k and appends those at or above k.From to dst.
 // On error it returns dst unchanged, so a corrupt batch is never partially
@@ -57,36 +85,71 @@ func (d *Decoder) Append(dst []*kgo.Record, k Kept) ([]*kgo.Record, error) {
 	if len(d.Pools) > 0 {
 		return d.appendPooled(dst, k)
 	}
-	var err error
-	tee := &d.tee
-	*tee = teeDecompressor{inner: d.decompressor()}
-	if d.iter, err = k.Batch.Records(tee, d.maxBytes()); err != nil {
+	d.tee.inner = d.decompressor()
+	records, err := k.Batch.Records(&d.tee, d.maxBytes())
+	decompressed := d.tee.out
+	d.tee = teeDecompressor{}
+	if err != nil {
 		return dst, err
 	}
-	defer func() { d.iter, d.tee = batchdecode.Records{}, teeDecompressor{} }() // do not retain the batch
+	d.size = int64(max(len(decompressed), len(k.Batch.Payload())))
+	kept := d.appendRecords(dst, &records, &k)
+	if err := records.Err(); err != nil {
+		clear(kept[len(dst):])
+		return dst, err
+	}
+	d.reportMetrics(k, decompressed)
+	return kept, nil
+}
 
-	kept, left := dst, d.iter.Remaining()
-	proto := d.prototype(k)
-	var slab []kgo.Record
-	var r batchdecode.Record
-	for d.iter.Next(&r) {
+// appendRecords converts the records of one batch. A slab never spans batches, so
+// a record that the application retains keeps no other batch's records alive.
+//
+// It assigns fields individually because copying a struct would trigger the
+// garbage collector's bulk write barrier.
+func (d *Decoder) appendRecords(dst []*kgo.Record, records *batchdecode.Records, k *Kept) []*kgo.Record {
+	b := k.Batch
+	attrs, producerID, producerEpoch, leaderEpoch := attrsOf(b), b.ProducerID(), b.ProducerEpoch(), b.PartitionLeaderEpoch()
+	var (
+		r       batchdecode.Record
+		slab    []kgo.Record
+		headers []kgo.RecordHeader
+	)
+	millis, timestamp := int64(0), time.UnixMilli(0)
+	for records.Next(&r) {
 		if r.Offset < k.From {
 			continue
 		}
 		if len(slab) == 0 {
-			slab = make([]kgo.Record, max(1, min(slabRecords, left)))
+			slab = d.Arena.newRecords(min(slabRecords, records.Remaining()+1))
+			d.size += int64(len(slab)) * RecordSize
+		}
+		if r.Timestamp != millis {
+			millis, timestamp = r.Timestamp, time.UnixMilli(r.Timestamp)
 		}
 		rec := &slab[0]
-		slab, left = slab[1:], left-1
-		d.fill(rec, &proto, &r)
-		kept = append(kept, rec)
+		rec.Key, rec.Value, rec.Timestamp, rec.Topic = r.Key, r.Value, timestamp, d.Topic
+		rec.Partition, rec.Attrs, rec.Offset = d.Partition, attrs, r.Offset
+		rec.ProducerID, rec.ProducerEpoch, rec.LeaderEpoch = producerID, producerEpoch, leaderEpoch
+		if n := r.HeaderCount(); n > 0 {
+			if n > len(headers) { // assume that the following records have as many
+				headers = d.Arena.newHeaders(n * max(1, min(len(slab), slabHeaders/n)))
+				d.size += int64(len(headers)) * headerSize
+			}
+			rec.Headers, headers = headers[:n:n], headers[n:]
+			d.fillHeaders(rec.Headers, &r)
+		}
+		slab, dst = slab[1:], append(dst, rec)
 	}
-	if err := d.iter.Err(); err != nil {
-		clear(kept[len(dst):])
-		return dst, err
+	return dst
+}
+
+func (d *Decoder) fillHeaders(dst []kgo.RecordHeader, r *batchdecode.Record) {
+	i := 0
+	for key, value := range r.Headers() {
+		dst[i].Key, dst[i].Value = d.keys.intern(i, key), value
+		i++
 	}
-	d.reportMetrics(k, tee.out)
-	return kept, nil
 }
 
 // reportMetrics calls d.Read for a decoded batch. As in kgo, the sizes exclude the batch
@@ -110,7 +173,7 @@ func (d *Decoder) decompressor() batchdecode.Decompressor {
 	if d.Custom != nil {
 		return codec.FromKgo(d.Custom)
 	}
-	return sharedCodec
+	return d.Arena
 }
 
 func (d *Decoder) maxBytes() int {
@@ -123,51 +186,15 @@ func (d *Decoder) maxBytes() int {
 	return DefaultMaxBatchBytes
 }
 
-// prototype returns a record with the fields shared by all records of the batch.
-func (d *Decoder) prototype(k Kept) kgo.Record {
-	b := k.Batch
+func attrsOf(b batchdecode.Batch) kgo.RecordAttrs {
 	opts := kgo.RecordAttrsOpts{Transactional: b.IsTransactional(), Control: b.IsControl()}
 	if c, err := b.Codec(); err == nil {
-		opts.Codec = kgoCodecs[c]
+		opts.Codec = kgo.CompressionCodecType(c) // both use Kafka's numbers
 	}
 	if b.IsLogAppendTime() {
 		opts.TimestampType = 1
 	}
-	return kgo.Record{
-		Topic:         d.Topic,
-		Partition:     d.Partition,
-		Attrs:         kgo.NewRecordAttrs(opts),
-		ProducerID:    b.ProducerID(),
-		ProducerEpoch: b.ProducerEpoch(),
-		LeaderEpoch:   b.PartitionLeaderEpoch(),
-	}
-}
-
-var kgoCodecs = map[batchdecode.Codec]kgo.CompressionCodecType{
-	batchdecode.CodecNone:   kgo.CodecNone,
-	batchdecode.CodecGzip:   kgo.CodecGzip,
-	batchdecode.CodecSnappy: kgo.CodecSnappy,
-	batchdecode.CodecLZ4:    kgo.CodecLz4,
-	batchdecode.CodecZstd:   kgo.CodecZstd,
-}
-
-// fill populates the zeroed record rec. It assigns fields individually because
-// copying the struct would trigger the garbage collector's bulk write barrier.
-func (d *Decoder) fill(rec, proto *kgo.Record, r *batchdecode.Record) {
-	rec.Topic, rec.Partition, rec.Attrs = proto.Topic, proto.Partition, proto.Attrs
-	rec.ProducerID, rec.ProducerEpoch, rec.LeaderEpoch = proto.ProducerID, proto.ProducerEpoch, proto.LeaderEpoch
-	rec.Offset = r.Offset
-	rec.Timestamp = time.UnixMilli(r.Timestamp)
-	rec.Key, rec.Value = r.Key, r.Value
-	if r.HeaderCount() == 0 {
-		return
-	}
-	d.headers = r.AppendHeaders(d.headers[:0])
-	rec.Headers = make([]kgo.RecordHeader, len(d.headers))
-	for i, h := range d.headers {
-		rec.Headers[i] = kgo.RecordHeader{Key: string(h.Key), Value: h.Value}
-	}
-	clear(d.headers)
+	return kgo.NewRecordAttrs(opts)
 }
 
 // minRecordBytes is the size of the smallest record.

@@ -38,7 +38,7 @@ func (d *Decoder) appendLegacy(dst []*kgo.Record, k Kept) ([]*kgo.Record, error)
 	if k.Batch.IsLogAppendTime() {
 		// The broker stamps only the wrapper of a compressed message set. The
 		// Java client applies that time to the inner messages; kgo does not.
-		attrs, appended := d.prototype(k).Attrs, time.UnixMilli(k.Batch.MaxTimestamp())
+		attrs, appended := attrsOf(k.Batch), time.UnixMilli(k.Batch.MaxTimestamp())
 		for _, r := range out[len(dst):] {
 			r.Attrs, r.Timestamp = attrs, appended
 		}
@@ -63,21 +63,29 @@ func (d *Decoder) appendThroughKgo(dst []*kgo.Record, k Kept, decompressor kgo.D
 	rp := kmsg.NewFetchResponseTopicPartition()
 	rp.Partition = d.Partition
 	rp.RecordBatches = b.Bytes()
-	fp, next := kgo.ProcessFetchPartition(opts, &rp, decompressor, d.Read)
+	fp, next := kgo.ProcessFetchPartition(opts, &rp, decompressor, func(m kgo.FetchBatchMetrics) {
+		d.size = int64(m.UncompressedBytes) + int64(m.NumRecords)*RecordSize
+		if d.Read != nil {
+			d.Read(m)
+		}
+	})
 	if fp.Err != nil {
-		recycle(fp.Records)
+		Recycle(fp.Records)
 		return dst, wrapKgoError(b, fp.Err)
 	}
 	if next <= b.LastOffset() && b.LastOffset() >= k.From {
-		recycle(fp.Records)
+		Recycle(fp.Records)
 		return dst, wrapKgoError(b, fmt.Errorf("%w: fewer records than declared", batchdecode.ErrCorrupt))
 	}
 	if n := len(fp.Records); n > 0 && fp.Records[n-1].Offset > b.LastOffset() {
 		// The next fetch starts after the wrapper's offset, so records above it
 		// would be delivered twice.
 		last := fp.Records[n-1].Offset
-		recycle(fp.Records)
+		Recycle(fp.Records)
 		return dst, wrapKgoError(b, fmt.Errorf("%w: offset %d in a message set that ends at %d", batchdecode.ErrCorrupt, last, b.LastOffset()))
+	}
+	for _, r := range fp.Records {
+		d.size += int64(len(r.Headers)) * headerSize
 	}
 	return append(dst, fp.Records...), nil
 }
@@ -142,7 +150,7 @@ func putBytes(pool kgo.PoolDecompressBytes, buf []byte) {
 type pooledCodec struct{ pool kgo.PoolDecompressBytes }
 
 func (p pooledCodec) Decompress(c batchdecode.Codec, src []byte, limit int) ([]byte, error) {
-	buf := p.pool.GetDecompressBytes(src, kgoCodecs[c])
+	buf := p.pool.GetDecompressBytes(src, kgo.CompressionCodecType(c))
 	out, err := sharedCodec.DecompressInto(buf, c, src, limit)
 	if err != nil || len(out) == 0 {
 		putBytes(p.pool, buf)
@@ -177,7 +185,8 @@ func (d copyingDecompressor) Decompress(src []byte, c kgo.CompressionCodecType) 
 	return bytes.Clone(out), nil
 }
 
-func recycle(records []*kgo.Record) {
+// Recycle returns the memory of records to their pools, if they have any.
+func Recycle(records []*kgo.Record) {
 	for _, r := range records {
 		r.Recycle()
 	}
@@ -201,10 +210,5 @@ func wrapKgoError(b batchdecode.Batch, err error) error {
 type builtinDecompressor struct{ limit int }
 
 func (d builtinDecompressor) Decompress(src []byte, c kgo.CompressionCodecType) ([]byte, error) {
-	for batchCodec, kgoCodec := range kgoCodecs {
-		if kgoCodec == c {
-			return sharedCodec.Decompress(batchCodec, src, d.limit)
-		}
-	}
-	return nil, fmt.Errorf("%w: compression codec %d", batchdecode.ErrUnsupported, c)
+	return sharedCodec.Decompress(batchdecode.Codec(c), src, d.limit)
 }

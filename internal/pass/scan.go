@@ -83,6 +83,8 @@ type Result struct {
 	Aborted   []batchdecode.Batch // aborted batches, if Options.Aborted is set
 	Anomalies []abortset.Anomaly  // valid until the next Scan
 
+	CompressedBytes int // size of the kept v2 batches that are compressed
+
 	Complete  int   // number of complete batches
 	Next      int64 // next fetch offset, never below Options.Offset
 	NextEpoch int32 // partition leader epoch of the last complete batch; -1 if unknown or none
@@ -182,7 +184,7 @@ func (s *scratch) readHeaders(o Options, records []byte) error {
 	last := int64(-1)
 	for len(records) > 0 {
 		b, rest, err := next(records)
-		if errors.Is(err, batchdecode.ErrTruncated) {
+		if err != nil && errors.Is(err, batchdecode.ErrTruncated) {
 			return nil
 		}
 		if err != nil {
@@ -311,6 +313,9 @@ func (r *Result) add(o Options, b batchdecode.Batch, kind abortset.Kind, v abort
 	case abortset.Deliver:
 	}
 	if shouldKeep(o, b, v) {
+		if c, _ := b.Codec(); c != batchdecode.CodecNone {
+			r.CompressedBytes += len(b.Payload())
+		}
 		control := kind != abortset.Plain && kind != abortset.Transactional
 		r.Kept = append(r.Kept, Kept{Batch: b, From: r.Next, Control: control, skipCRC: o.SkipCRC, EpochBefore: r.NextEpoch})
 	}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
@@ -151,6 +152,23 @@ func (b *Budget) TooMuchDecoded() bool {
 	return b.decoded > 0 && b.exceedsLocked(0)
 }
 
+// maxAheadBytes limits the records that are decoded ahead of polls, if a tenth of
+// the budget is more.
+const maxAheadBytes = 16 << 20
+
+// maxDecoders is the number of goroutines that share that memory.
+const maxDecoders = 4
+
+// DecoderShare returns the size of the largest chunk that may be decoded ahead.
+func (b *Budget) DecoderShare() int64 { return min(b.limit/10, maxAheadBytes) / maxDecoders }
+
+// CanDecodeAhead reports whether there is memory for n more chunks.
+func (b *Budget) CanDecodeAhead(n int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.decoded <= int64(maxDecoders-n)*b.DecoderShare() && !b.exceedsLocked(int64(n)*b.DecoderShare())
+}
+
 // Full reports whether there is no room to fetch more.
 func (b *Budget) Full() bool {
 	b.mu.Lock()
@@ -175,7 +193,8 @@ type Lease struct {
 	budget    *Budget
 	bytes     int64
 	large     bool
-	OnRelease func() // called when the last reference is released; may be nil
+	Buffer    *recycle.Buffer // the memory of the response if it is reusable, otherwise nil
+	OnRelease func()          // called when the last reference is released; may be nil
 	refs      atomic.Int32
 }
 
@@ -236,6 +255,7 @@ func (l *Lease) Release() {
 	b.responses--
 	b.wakeLocked()
 	b.mu.Unlock()
+	l.Buffer.Release()
 	if l.OnRelease != nil {
 		l.OnRelease()
 	}

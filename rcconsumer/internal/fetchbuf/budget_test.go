@@ -19,8 +19,8 @@ func TestResponseIsBufferedUntilLastRelease(t *testing.T) {
 	require.True(t, l.Fill(95, false))
 	l.OnRelease = func() { releases++ }
 	l.Retain()
-	cf := CompletedFetch{Lease: l, Decoded: DecodedBatch{Bytes: 5}}
-	b.AddDecoded(5)
+	cf := CompletedFetch{Lease: l}
+	cf.AddChunk(&Chunk{Charged: 5}, b)
 
 	l.Release()
 	require.EqualValues(t, 100, b.Buffered())

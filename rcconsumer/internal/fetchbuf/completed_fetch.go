@@ -2,6 +2,7 @@ package fetchbuf
 
 import (
 	"encoding/binary"
+	"slices"
 	"unsafe"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -30,35 +31,58 @@ type CompletedFetch struct {
 
 	Lease    *Lease // nil if no bytes are held
 	Bytes    int    // record bytes of this partition in the response
-	Decoded  DecodedBatch
-	Extended bool // End and Bytes include later responses that had nothing to return
-	Resumed  bool // some records of Batches[0] were returned before an eviction
+	Extended bool   // End and Bytes include later responses that had nothing to return
+	Resumed  bool   // some records of Batches[0] were returned
+
+	Chunks      []*Chunk // the decoded form of Batches[:decoded]
+	decoded     int
+	DecodeErr   error // the error of Batches[decoded], if known
+	Decoding    bool  // a goroutine is decoding the next chunk
+	DecodeAhead bool  // a background goroutine may do so
+	Drops       int   // calls of DropChunks; a change invalidates the chunk being decoded
 }
 
-// DecodedBatch holds the remaining records of the batch that polls are returning.
-type DecodedBatch struct {
-	Records []*kgo.Record
-	Source  pass.Kept
-	Unread  bool  // no record has been returned yet
-	Bytes   int64 // charged to the budget
+// Undecoded returns the batches that are in no chunk.
+func (cf *CompletedFetch) Undecoded() []pass.Kept { return cf.Batches[cf.decoded:] }
+
+// HasOpenChunk reports whether polls are returning the records of Chunks[0].
+func (cf *CompletedFetch) HasOpenChunk() bool { return len(cf.Chunks) > 0 && cf.Chunks[0].Open }
+
+// AddChunk buffers a chunk that was decoded from the start of Undecoded.
+func (cf *CompletedFetch) AddChunk(c *Chunk, b *Budget) {
+	cf.Chunks = append(cf.Chunks, c)
+	cf.decoded += len(c.Counts)
+	b.AddDecoded(c.Charged)
 }
 
-// HasRecords reports whether any decoded records remain.
-func (d *DecodedBatch) HasRecords() bool { return len(d.Records) > 0 }
+// RemoveBatch removes the first batch after its records were returned.
+func (cf *CompletedFetch) RemoveBatch() {
+	c := cf.Chunks[0]
+	cf.Batches, c.Counts, cf.Resumed = cf.Batches[1:], c.Counts[1:], false
+	cf.decoded--
+}
 
-// RecordOverhead is the size of a kgo.Record and a pointer to it, in bytes.
-const RecordOverhead = 168
+// RemoveChunk removes and returns the first chunk.
+func (cf *CompletedFetch) RemoveChunk(b *Budget) *Chunk {
+	c := cf.Chunks[0]
+	cf.Chunks = slices.Delete(cf.Chunks, 0, 1)
+	cf.decoded -= len(c.Counts)
+	b.AddDecoded(-c.Charged)
+	return c
+}
 
-// RecordsSize returns the memory that decoded records hold, in bytes.
-func RecordsSize(records []*kgo.Record) int64 {
-	var n int64
-	for _, r := range records {
-		n += RecordOverhead + int64(len(r.Key)+len(r.Value))
-		for _, h := range r.Headers {
-			n += int64(len(h.Key)+len(h.Value)) + 40
-		}
+// DropChunks frees the decoded records but keeps their batches. It returns the
+// rest of the open chunk, which the caller must recycle or pass to hooks.
+func (cf *CompletedFetch) DropChunks(b *Budget) (unbuffered []*kgo.Record) {
+	if cf.HasOpenChunk() {
+		unbuffered = cf.Chunks[0].Records
 	}
-	return n
+	for len(cf.Chunks) > 0 {
+		cf.RemoveChunk(b)
+	}
+	cf.DecodeErr, cf.DecodeAhead = nil, false
+	cf.Drops++
+	return unbuffered
 }
 
 // Sizes in a Fetch response, in bytes.
@@ -101,10 +125,8 @@ func countBatches(b []byte) (n int) {
 	return n
 }
 
-// HasRecords reports whether any batches or decoded records remain.
-func (cf *CompletedFetch) HasRecords() bool {
-	return len(cf.Batches) > 0 || cf.Decoded.HasRecords()
-}
+// HasRecords reports whether any batches remain.
+func (cf *CompletedFetch) HasRecords() bool { return len(cf.Batches) > 0 }
 
 // Empty reports whether neither records nor an error remain.
 func (cf *CompletedFetch) Empty() bool { return !cf.HasRecords() && cf.Err == nil }
@@ -114,12 +136,9 @@ func (cf *CompletedFetch) OnlyError() bool {
 	return cf.Err != nil && !cf.Reset && !cf.HasRecords()
 }
 
-// Discard releases all memory to the budget and returns the remaining decoded
-// records, which the caller must recycle or pass to hooks.
+// Discard is like DropChunks, but also releases the response.
 func (cf *CompletedFetch) Discard(b *Budget) (unbuffered []*kgo.Record) {
-	unbuffered = cf.Decoded.Records
-	b.AddDecoded(-cf.Decoded.Bytes)
-	cf.Decoded = DecodedBatch{}
+	unbuffered = cf.DropChunks(b)
 	cf.ReleaseResponse()
 	return unbuffered
 }

@@ -1,0 +1,156 @@
+package fetchbuf
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/recycle"
+)
+
+// Chunk holds the decoded records of consecutive batches of a CompletedFetch.
+// Decoding by chunk spreads the cost of locks and accounting over many batches.
+type Chunk struct {
+	Records []*kgo.Record           // not yet returned
+	Counts  []int                   // the number of Records in each unfinished batch
+	Metrics []kgo.FetchBatchMetrics // one per batch, if a hook needs them
+	Size    int64                   // memory of the records, in bytes
+	Charged int64                   // Size plus unused arena memory
+	Open    bool                    // a poll has passed the chunk to the hooks
+
+	memory *chunkMemory // nil unless records are reused
+}
+
+// chunkMemory is the reusable memory of a Chunk.
+type chunkMemory struct {
+	arena    pass.Arena
+	records  []*kgo.Record
+	counts   []int
+	response *recycle.Buffer // uncompressed records alias it
+}
+
+// Limit bounds a chunk or a poll.
+type Limit struct {
+	Records int
+	Bytes   int64
+}
+
+// Reached reports whether no capacity remains.
+func (l Limit) Reached() bool { return l.Records <= 0 || l.Bytes <= 0 }
+
+// Decode decodes the first batch, and then further ones that fit the record
+// limit until the byte limit is reached. On error, the chunk holds the batches
+// before the failed one.
+func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err error) {
+	batches, records := fit(batches, limit)
+	m := c.memory
+	if m != nil {
+		d.Arena, c.Records, c.Counts = &m.arena, m.records[:0], m.counts[:0]
+	}
+	c.Records, c.Counts = slices.Grow(c.Records, records), slices.Grow(c.Counts, len(batches))
+	for i := 0; i < len(batches) && c.Size < limit.Bytes && len(c.Records) < limit.Records; i++ {
+		before := len(c.Records)
+		if c.Records, err = d.Append(c.Records, batches[i]); err != nil {
+			break
+		}
+		c.Counts = append(c.Counts, len(c.Records)-before)
+		c.Size += d.Size()
+	}
+	c.Charged = c.Size
+	if m != nil {
+		m.records, m.counts = c.Records, c.Counts
+		c.Charged += m.arena.Unused()
+	}
+	return err
+}
+
+// fit returns the batches that may fit limit, judging by their headers, and an
+// estimate of their record count.
+func fit(batches []pass.Kept, limit Limit) (_ []pass.Kept, records int) {
+	for i := range batches {
+		k := &batches[i]
+		limit.Records -= max(1, int(k.Batch.RecordCount()))
+		if i > 0 && (limit.Records < 0 || limit.Bytes <= 0) {
+			return batches[:i], records
+		}
+		hint := k.SizeHint()
+		records += hint
+		limit.Bytes -= int64(len(k.Batch.Payload())) + int64(hint)*pass.RecordSize
+	}
+	return batches, records
+}
+
+// ChunkPool reuses the memory of chunks. A nil pool leaves it to the garbage
+// collector, and so does any pool for a chunk that is never retired.
+type ChunkPool struct {
+	free recycle.List[Chunk]
+
+	mu      sync.Mutex
+	retired []*Chunk
+	joined  []*kgo.Record // backs the results of Concat
+}
+
+// Get returns an empty chunk for batches of the given response.
+func (p *ChunkPool) Get(response *recycle.Buffer) *Chunk {
+	if p == nil {
+		return new(Chunk)
+	}
+	c := p.free.Get()
+	if c.memory == nil {
+		c.memory = new(chunkMemory)
+	}
+	response.Retain()
+	c.memory.response = response
+	return c
+}
+
+// Retire takes a chunk whose records have all been returned. They stay valid
+// until Recycle.
+func (p *ChunkPool) Retire(c *Chunk) {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.retired = append(p.retired, c)
+}
+
+// Concat joins slices of records. The result stays valid until Recycle.
+func (p *ChunkPool) Concat(parts [][]*kgo.Record) []*kgo.Record {
+	if len(parts) == 1 {
+		return parts[0]
+	}
+	if p == nil || len(parts) == 0 {
+		return slices.Concat(parts...)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	start := len(p.joined)
+	for _, part := range parts {
+		p.joined = append(p.joined, part...)
+	}
+	return slices.Clip(p.joined[start:])
+}
+
+// Recycle makes the memory of the retired chunks available again.
+func (p *ChunkPool) Recycle() {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.retired {
+		m := c.memory
+		clear(m.records)
+		m.arena.Reset()
+		m.response.Release()
+		m.response = nil
+		*c = Chunk{memory: m, Metrics: c.Metrics[:0]}
+		p.free.Put(c)
+	}
+	clear(p.retired)
+	clear(p.joined)
+	p.retired, p.joined = p.retired[:0], p.joined[:0]
+}
