@@ -101,7 +101,7 @@ func TestOmittedPartitionIsFreshOnlyIfLSOIsUnchanged(t *testing.T) {
 			p.updateEndOffsetsLocked(0, 0, test.lso, test.hw)
 			old := time.Now().Add(-time.Hour)
 			p.pos.UpdatedAt = old
-			p.handleUnchangedLocked(0, &pendingEvents{})
+			p.handleUnchangedLocked(0, time.Now(), &pendingEvents{})
 			require.Equal(t, test.fresh, p.pos.UpdatedAt.After(old))
 		})
 	}

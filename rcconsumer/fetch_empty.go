@@ -109,7 +109,7 @@ func (target *fetchTarget) cancelProbeIfOmitted() {
 
 // handleUnchanged handles the partitions that an incremental response omits.
 func (f *fetcher) handleUnchanged(pl *fetchPlan, resp *kmsg.FetchResponse) {
-	total := recordBytes(resp)
+	total, now := recordBytes(resp), time.Now()
 	for i := range pl.targets {
 		target := &pl.targets[i]
 		if target.handled {
@@ -119,7 +119,7 @@ func (f *fetcher) handleUnchanged(pl *fetchPlan, resp *kmsg.FetchResponse) {
 		target.p.mu.Lock()
 		if target.p.gen == target.gen {
 			target.p.fetchSucceededLocked(resp.Version)
-			target.p.handleUnchangedLocked(total, &ev)
+			target.p.handleUnchangedLocked(total, now, &ev)
 		}
 		target.p.mu.Unlock()
 		f.c.dispatch(target.p, &ev)
@@ -133,9 +133,9 @@ func (f *fetcher) handleUnchanged(pl *fetchPlan, resp *kmsg.FetchResponse) {
 // LSO is unchanged too, or the response would have had records. At
 // read_uncommitted, an LSO below the high watermark may have moved, so it is
 // left to endOffsetRefresher.
-func (p *partition) handleUnchangedLocked(total int, ev *pendingEvents) {
+func (p *partition) handleUnchangedLocked(total int, now time.Time, ev *pendingEvents) {
 	if stable := p.pos.LastStableOffset; stable >= 0 && (stable == p.pos.HighWatermark || !p.pos.readUncommitted) {
-		p.pos.UpdatedAt = time.Now()
+		p.pos.UpdatedAt = now
 	}
 	p.retry.attempts = 0
 	p.failures.fetch.Reset()

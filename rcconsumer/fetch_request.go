@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/recycle"
+	"example.com/readcommitted/rcconsumer/internal/fetchsession"
 )
 
 // sendFetch uses kgo's single fetch connection to the broker. A broker serves a
@@ -34,7 +35,6 @@ type fetchTarget struct {
 	topicID [16]byte
 
 	fromFollower bool
-	omitRack     bool // keeps the leader from redirecting to a follower
 	handled      bool // the response included this partition
 }
 
@@ -44,15 +44,31 @@ type fetchPlan struct {
 	skippedFull bool      // a partition was skipped because its buffer is full
 	expectsData bool      // a fetch offset is below its end offset
 	probe       bool      // see tailProbe
+	omitRack    bool      // keeps the leader from redirecting to a follower
+	byName      bool      // a topic ID is unknown
 	nextRetry   time.Time // earliest end of a skipped partition's backoff; zero if none
 }
 
-func (pl *fetchPlan) index(version int16) map[partitionKey]*fetchTarget {
-	index := make(map[partitionKey]*fetchTarget, len(pl.targets))
+// index returns a superset of the targets that resp includes. An incremental
+// response lists few of them.
+func (pl *fetchPlan) index(resp *kmsg.FetchResponse) map[partitionKey]*fetchTarget {
+	const buckets = 1024
+	var listed [buckets]bool
+	n := 0
+	for _, t := range resp.Topics {
+		for i := range t.Partitions {
+			listed[uint32(t.Partitions[i].Partition)%buckets] = true
+		}
+		n += len(t.Partitions)
+	}
+	index := make(map[partitionKey]*fetchTarget, min(n, len(pl.targets)))
 	for i := range pl.targets {
 		target := &pl.targets[i]
+		if !listed[uint32(target.p.id)%buckets] {
+			continue
+		}
 		k := partitionKey{partition: target.p.id}
-		if version >= 13 {
+		if resp.Version >= 13 {
 			k.topicID = target.topicID
 		} else {
 			k.topic = target.p.topic
@@ -74,38 +90,42 @@ func (f namedFetch) Timeout() int32      { return f.MaxWaitMillis } // kgo adds 
 func (f namedFetch) SetTimeout(ms int32) { f.MaxWaitMillis = ms }
 
 // request builds a Fetch for at most maxBytes in total and maxPartBytes per
-// partition.
-func (pl *fetchPlan) request(cfg *config, maxBytes, maxPartBytes int32, wait time.Duration) kmsg.Request {
+// partition. session may be nil.
+func (pl *fetchPlan) request(cfg *config, session *fetchsession.Session, maxBytes, maxPartBytes int32, wait time.Duration) kmsg.Request {
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis = int32(wait.Milliseconds())
 	req.MinBytes = cfg.minBytes
 	req.MaxBytes = maxBytes
-	if !slices.ContainsFunc(pl.targets, func(w fetchTarget) bool { return w.omitRack }) {
+	if !pl.omitRack {
 		req.Rack = cfg.rack
 	}
 	if !cfg.readUncommitted {
 		req.IsolationLevel = isolationCommitted
 	}
-	haveIDs := true
-	at := make(map[string]int)
-	for _, w := range pl.targets {
-		i, ok := at[w.p.topic]
-		if !ok {
-			i = len(req.Topics)
-			at[w.p.topic] = i
-			t := kmsg.NewFetchRequestTopic()
-			t.Topic, t.TopicID = w.p.topic, w.topicID
-			req.Topics = append(req.Topics, t)
-			haveIDs = haveIDs && w.topicID != [16]byte{}
-		}
-		p := kmsg.NewFetchRequestTopicPartition()
-		p.Partition = w.p.id
-		p.CurrentLeaderEpoch = w.epoch
-		p.FetchOffset = w.offset
-		p.PartitionMaxBytes = min(maxPartBytes, maxBytes)
-		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
+	if session != nil {
+		session.Begin(req)
+		defer session.Finish(req)
 	}
-	if !haveIDs {
+	topics := make(map[string]int)
+	p := kmsg.NewFetchRequestTopicPartition()
+	p.PartitionMaxBytes = min(maxPartBytes, maxBytes)
+	for i := range pl.targets {
+		target := &pl.targets[i]
+		p.Partition, p.CurrentLeaderEpoch, p.FetchOffset = target.p.id, target.epoch, target.offset
+		if session != nil && !session.Add(target.p.topic, target.topicID, &p) {
+			continue
+		}
+		at, ok := topics[target.p.topic]
+		if !ok || !pl.byName && req.Topics[at].TopicID != target.topicID { // partitions adopt the ID of a recreated topic one by one
+			at = len(req.Topics)
+			topics[target.p.topic] = at
+			t := kmsg.NewFetchRequestTopic()
+			t.Topic, t.TopicID = target.p.topic, target.topicID
+			req.Topics = append(req.Topics, t)
+		}
+		req.Topics[at].Partitions = append(req.Topics[at].Partitions, p)
+	}
+	if pl.byName {
 		return namedFetch{req}
 	}
 	return req
@@ -148,54 +168,59 @@ func (pl *fetchPlan) idleTime(now time.Time) time.Duration {
 	return pl.nextRetry.Sub(now)
 }
 
-// plan selects the partitions for the next request.
+// plan selects the partitions for the next request. It reuses the memory of the
+// previous plan.
 func (f *fetcher) plan(now time.Time) fetchPlan {
-	var pl fetchPlan
-	for _, p := range f.partitions() {
+	f.mu.Lock()
+	f.planParts = append(f.planParts[:0], f.parts...)
+	f.mu.Unlock()
+	f.planTargets = slices.Grow(f.planTargets[:0], len(f.planParts))
+	pl := fetchPlan{targets: f.planTargets}
+	for _, p := range f.planParts {
 		p.mu.Lock()
 		expired := p.expireReadReplicaLocked(now)
-		target, probing := p.fetchTargetLocked(f.id, now, &pl)
+		p.addToPlanLocked(f.id, now, &pl)
 		p.mu.Unlock()
 		if expired {
 			f.c.route(p)
 		}
-		switch {
-		case target.p == nil:
-		case probing:
-			return fetchPlan{targets: []fetchTarget{target}, probe: true}
-		default:
-			pl.targets = append(pl.targets, target)
+		if pl.probe {
+			break
 		}
 	}
 	return pl
 }
 
-// fetchTargetLocked returns the partition's entry for the next request. If the
-// partition has to wait, it returns a zero target and records the reason in pl.
-func (p *partition) fetchTargetLocked(broker int32, now time.Time, pl *fetchPlan) (target fetchTarget, probing bool) {
+// addToPlanLocked adds the partition to pl, or records why it has to wait. A due
+// probe replaces the plan.
+func (p *partition) addToPlanLocked(broker int32, now time.Time, pl *fetchPlan) {
 	if p.sourceLocked() != broker {
-		return target, false
+		return
 	}
 	p.planned = false
 	switch {
 	case !p.fetchableLocked():
-		return target, false
+		return
 	case p.backoffUntil.After(now):
 		if pl.nextRetry.IsZero() || p.backoffUntil.Before(pl.nextRetry) {
 			pl.nextRetry = p.backoffUntil
 		}
-		return target, false
+		return
 	case !p.hasRoomLocked():
 		pl.skippedFull = true
-		return target, false
+		return
 	}
 	p.planned, p.plannedGen = true, p.gen
 	pl.expectsData = pl.expectsData || p.fetchOffset < p.pos.end() && p.emptyResponses == 0
-	return fetchTarget{
+	if p.probe.due {
+		*pl = fetchPlan{probe: true}
+	}
+	pl.omitRack = pl.omitRack || p.leader == broker && p.followersSuspendedLocked(now)
+	pl.byName = pl.byName || p.topicID == noTopicID
+	pl.targets = append(pl.targets, fetchTarget{
 		p: p, gen: p.gen, offset: p.fetchOffset, epoch: p.leaderEpoch, topicID: p.topicID,
-		lag:          max(0, p.pos.HighWatermark-p.fetchOffset),
-		fromFollower: p.leader != broker, omitRack: p.leader == broker && p.followersSuspendedLocked(now),
-	}, p.probe.due
+		lag: max(0, p.pos.HighWatermark-p.fetchOffset), fromFollower: p.leader != broker,
+	})
 }
 
 // fetchableLocked reports whether the partition has a valid offset and is not paused.

@@ -66,7 +66,7 @@ func recordBytes(resp *kmsg.FetchResponse) int {
 func (f *fetcher) handleResponse(pl *fetchPlan, resp *kmsg.FetchResponse, l *fetchbuf.Lease) (progressed bool) {
 	scanner, _ := scanners.Get().(*pass.Scanner)
 	defer scanners.Put(scanner)
-	index := pl.index(resp.Version)
+	index := pl.index(resp)
 	served := make(map[*partition]bool)
 	total, refresh := recordBytes(resp), false
 	for i := range resp.Topics {

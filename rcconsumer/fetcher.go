@@ -42,10 +42,12 @@ type fetcher struct {
 
 	// Used only by the run goroutine:
 	session            fetchsession.Session
-	retries            int       // consecutive failed requests
-	fastEmptyResponses int       // consecutive empty responses that returned early
-	notBefore          time.Time // earliest next request, after a throttle, failure or fast empty response
-	pacedUntil         time.Time // earliest next request while a partition's buffer is full
+	planParts          []*partition  // scratch memory
+	planTargets        []fetchTarget // scratch memory
+	retries            int           // consecutive failed requests
+	fastEmptyResponses int           // consecutive empty responses that returned early
+	notBefore          time.Time     // earliest next request, after a throttle, failure or fast empty response
+	pacedUntil         time.Time     // earliest next request while a partition's buffer is full
 	logLimiter         backoff.LogLimiter
 	expectedBytes      int64 // size of the last response if it was oversized, otherwise 0
 	discarded          bool  // the last response did not fit the buffer
@@ -99,16 +101,15 @@ func (f *fetcher) rotate(served map[*partition]bool) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	slices.SortStableFunc(f.parts, func(p, q *partition) int {
-		switch {
-		case served[p] == served[q]:
-			return 0
-		case served[q]:
-			return -1
-		default:
-			return 1
+	waiting, moved := f.parts[:0], f.planParts[:0]
+	for _, p := range f.parts {
+		if served[p] {
+			moved = append(moved, p)
+		} else {
+			waiting = append(waiting, p)
 		}
-	})
+	}
+	f.parts = append(waiting, moved...)
 }
 
 func (f *fetcher) run(ctx context.Context) {
@@ -196,8 +197,8 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	if !pl.expectsData || f.c.cfg.minBytes > 1 {
 		wait = f.longPolls.begin(wait, cancel)
 	}
-	req := pl.request(&f.c.cfg, int32(maxBytes), f.c.limits.partition.Load(), wait)
-	inSession := f.prepareSession(pl, req)
+	session := f.sessionFor(pl)
+	req := pl.request(&f.c.cfg, session, int32(maxBytes), f.c.limits.partition.Load(), wait)
 	sent := time.Now()
 	resp, memory, err := f.roundTrip(ctx, req, wait)
 	reconnecting := f.interrupted // kgo may still have been closing the connection
@@ -225,10 +226,10 @@ func (f *fetcher) fetch(ctx context.Context, pl *fetchPlan, l *fetchbuf.Lease, m
 	}
 	f.failures.Reset()
 	progressed := f.handleResponse(pl, resp, l)
-	if resp.ThrottleMillis == 0 && (!inSession || f.session.IsFull()) {
+	if resp.ThrottleMillis == 0 && (session == nil || f.session.IsFull()) {
 		pl.recordOmitted()
 	}
-	if inSession {
+	if session != nil {
 		f.updateSession(pl, resp)
 	}
 	f.pace(progressed, pl.skippedFull, wait, time.Since(sent))
@@ -274,14 +275,13 @@ const (
 	lateResponseGrace = 5 * time.Second
 )
 
-// prepareSession adds the request to the fetch session, if it qualifies.
-func (f *fetcher) prepareSession(pl *fetchPlan, req kmsg.Request) (inSession bool) {
-	full, withIDs := req.(*kmsg.FetchRequest)
-	if !withIDs || pl.probe || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.targets), time.Now()) {
-		return false // a sessionless request does not affect an existing session
+// sessionFor returns the fetch session if the plan qualifies for it, or nil. A
+// sessionless request does not affect an existing session.
+func (f *fetcher) sessionFor(pl *fetchPlan) *fetchsession.Session {
+	if pl.byName || pl.probe || f.c.cfg.noSessions || !f.session.ShouldUse(len(pl.targets), time.Now()) {
+		return nil
 	}
-	f.session.Prepare(full)
-	return true
+	return &f.session
 }
 
 // updateSession advances the fetch session and handles the partitions that the

@@ -20,28 +20,34 @@ const minPartitions = 100
 // declines to create one.
 const retryAfterRefusal = time.Minute
 
-// Session mirrors the broker's state of one fetch session. Callers always build
-// a full request, and Prepare removes the unchanged partitions, so a session can
-// be reset at any time. The zero value is ready to use. A Session is not safe
-// for concurrent use.
+// Session mirrors the broker's state of one fetch session. For each request,
+// callers pass every partition to Add, between Begin and Finish, so a session can
+// be reset at any time. They then call HandleResponse, Reset or Discard. The zero
+// value is ready to use. A Session is not safe for concurrent use.
 type Session struct {
 	id            int32 // 0 if there is no session
 	epoch         int32 // epoch of the next request; 0 closes session id and creates a new one
-	sent          map[partitionID]fetchParams
-	pending       map[partitionID]fetchParams // replaces sent if the request in flight succeeds
-	full          bool                        // the request in flight is a full fetch
-	losses        int                         // consecutive session errors
-	disabledUntil time.Time                   // see retryAfterRefusal
+	topics        map[[16]byte]*cachedTopic
+	last          *cachedTopic // the topic of the previous Add
+	full          bool         // the request in flight is a full fetch
+	losses        int          // consecutive session errors
+	disabledUntil time.Time    // see retryAfterRefusal
 }
 
-type partitionID struct {
-	topicID   [16]byte
-	partition int32
+type cachedTopic struct {
+	name       string
+	id         [16]byte
+	partitions map[int32]*cachedPartition
+	added      int // partitions in the current request
+}
+
+type cachedPartition struct {
+	params fetchParams
+	epoch  int32 // session epoch of the last request that had the partition
 }
 
 // fetchParams holds the values that the broker caches for a partition.
 type fetchParams struct {
-	topic           string
 	offset          int64
 	epoch, maxBytes int32
 }
@@ -58,51 +64,59 @@ func (s *Session) ShouldUse(n int, now time.Time) bool {
 	return s.epoch > 0 || n >= minPartitions && !s.disabledUntil.After(now)
 }
 
-// Prepare sets the session ID and epoch of req, and makes it incremental if the
-// session is established.
-func (s *Session) Prepare(req *kmsg.FetchRequest) {
-	s.pending = make(map[partitionID]fetchParams)
+// Begin sets the session ID and epoch of req.
+func (s *Session) Begin(req *kmsg.FetchRequest) {
 	req.SessionID, req.SessionEpoch = s.id, s.epoch
-	s.full = s.epoch == 0
-	topics := req.Topics[:0]
-	for _, t := range req.Topics {
-		changed := t.Partitions[:0]
-		for _, p := range t.Partitions {
-			id := partitionID{t.TopicID, p.Partition}
-			params := fetchParams{t.Topic, p.FetchOffset, p.CurrentLeaderEpoch, p.PartitionMaxBytes}
-			if prev, ok := s.sent[id]; s.full || !ok || prev != params {
-				changed = append(changed, p)
-			}
-			s.pending[id] = params
-		}
-		if t.Partitions = changed; len(changed) > 0 {
-			topics = append(topics, t)
-		}
-	}
-	req.Topics = topics
-	if !s.full {
-		req.ForgottenTopics = s.forgotten()
+	if s.full, s.last = s.epoch == 0, nil; s.full {
+		s.topics = make(map[[16]byte]*cachedTopic)
 	}
 }
 
-// forgotten returns the session's partitions that the pending request omits.
-func (s *Session) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
-	index := make(map[[16]byte]int)
-	for id, params := range s.sent {
-		if _, ok := s.pending[id]; ok {
-			continue
+// Add keeps a partition in the session, and reports whether the request must
+// list it.
+func (s *Session) Add(topic string, topicID [16]byte, p *kmsg.FetchRequestTopicPartition) (changed bool) {
+	if s.last == nil || s.last.id != topicID {
+		if s.last = s.topics[topicID]; s.last == nil {
+			s.last = &cachedTopic{name: topic, id: topicID, partitions: make(map[int32]*cachedPartition)}
+			s.topics[topicID] = s.last
 		}
-		i, ok := index[id.topicID]
-		if !ok {
-			i = len(topics)
-			index[id.topicID] = i
-			t := kmsg.NewFetchRequestForgottenTopic()
-			t.Topic, t.TopicID = params.topic, id.topicID
-			topics = append(topics, t)
-		}
-		topics[i].Partitions = append(topics[i].Partitions, id.partition)
 	}
-	return topics
+	s.last.added++
+	params := fetchParams{p.FetchOffset, p.CurrentLeaderEpoch, p.PartitionMaxBytes}
+	cached := s.last.partitions[p.Partition]
+	if cached == nil {
+		s.last.partitions[p.Partition] = &cachedPartition{params, s.epoch}
+		return true
+	}
+	changed = cached.params != params
+	cached.params, cached.epoch = params, s.epoch
+	return changed
+}
+
+// Finish makes req remove the partitions that were not added from the session.
+func (s *Session) Finish(req *kmsg.FetchRequest) {
+	for _, t := range s.topics {
+		if t.added < len(t.partitions) {
+			req.ForgottenTopics = append(req.ForgottenTopics, t.forget(s.epoch))
+		}
+		if t.added == 0 {
+			delete(s.topics, t.id)
+		}
+		t.added = 0
+	}
+}
+
+// forget removes the partitions that the request of the given epoch lacks.
+func (t *cachedTopic) forget(epoch int32) kmsg.FetchRequestForgottenTopic {
+	forgotten := kmsg.NewFetchRequestForgottenTopic()
+	forgotten.Topic, forgotten.TopicID = t.name, t.id
+	for id, p := range t.partitions {
+		if p.epoch != epoch {
+			forgotten.Partitions = append(forgotten.Partitions, id)
+			delete(t.partitions, id)
+		}
+	}
+	return forgotten
 }
 
 // HandleResponse advances the session after a response with no top-level error.
@@ -112,7 +126,7 @@ func (s *Session) HandleResponse(resp *kmsg.FetchResponse, now time.Time) {
 		*s = Session{disabledUntil: now.Add(retryAfterRefusal)}
 		return
 	}
-	s.id, s.sent = resp.SessionID, s.pending
+	s.id = resp.SessionID
 	if s.epoch++; s.epoch <= 0 { // the epoch wraps around to 1
 		s.epoch = 1
 	}
@@ -125,7 +139,7 @@ func (s *Session) Reset(err error) (retryNow bool) {
 	if errors.Is(err, kerr.FetchSessionIDNotFound) {
 		s.id = 0
 	}
-	s.epoch, s.sent = 0, nil
+	s.epoch = 0
 	if !lost {
 		return false
 	}

@@ -12,11 +12,15 @@ import (
 // prepare returns the session's request for partitions 0, 1, ... at the offsets.
 func prepare(s *Session, offsets ...int64) *kmsg.FetchRequest {
 	topic := kmsg.FetchRequestTopic{Topic: "t", TopicID: [16]byte{1}}
+	req := new(kmsg.FetchRequest)
+	s.Begin(req)
 	for id, offset := range offsets {
-		topic.Partitions = append(topic.Partitions, kmsg.FetchRequestTopicPartition{Partition: int32(id), FetchOffset: offset})
+		if p := (kmsg.FetchRequestTopicPartition{Partition: int32(id), FetchOffset: offset}); s.Add(topic.Topic, topic.TopicID, &p) {
+			topic.Partitions = append(topic.Partitions, p)
+			req.Topics = []kmsg.FetchRequestTopic{topic}
+		}
 	}
-	req := &kmsg.FetchRequest{Topics: []kmsg.FetchRequestTopic{topic}}
-	s.Prepare(req)
+	s.Finish(req)
 	return req
 }
 
