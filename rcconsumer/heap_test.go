@@ -102,18 +102,25 @@ func (o *orderCheck) readTo(t *testing.T, c directClient, total int) {
 	}
 }
 
-func TestReturnedResponsesAreNotRetained(t *testing.T) {
+func TestReturnedResponsesAreNotRetained(t *testing.T) { inBothModes(t, testResponsesAreNotRetained) }
+
+func testResponsesAreNotRetained(t *testing.T, mode kgo.Opt) {
 	withSerialEnv(t, 1, 10, func(t *testing.T, env *testEnv) {
 		meter := env.stubAll(10, func(p int32) batchtest.Log { return batchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
-		c := env.consumer(meter.opts()...)
+		c := env.consumer(meter.opts(mode)...)
 		for o := new(orderCheck); o.total < 55*6; env.sleep(time.Second) {
 			o.poll(t, c, 20)
+		}
+		if c.OptValue(rcconsumer.ReuseRecords) == true {
+			requireEmptyPoll(t, c, time.Second)
 		}
 		require.Less(t, meter.live(), int64(mib))
 	})
 }
 
-func TestBufferBytesBoundsTheLiveHeap(t *testing.T) {
+func TestBufferBytesBoundsTheLiveHeap(t *testing.T) { inBothModes(t, testLiveHeapBound) }
+
+func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
 	const limit = 4 * mib
 	for name, test := range map[string]struct {
 		brokers          int
@@ -125,13 +132,14 @@ func TestBufferBytesBoundsTheLiveHeap(t *testing.T) {
 	}{
 		"compressed batches":          {1, 40, 1, 100, 9000, batchtest.Zstd, false},
 		"paused inside each batch":    {1, 40, 1, 100, 9000, batchtest.Zstd, true},
+		"decoded ahead":               {2, 20, 60, 10, 2000, batchtest.Snappy, false},
 		"tiny batches":                {4, 8, 8000, 1, 0, batchtest.None, false},
 		"large batches, many brokers": {8, 8, 2, 200, 7000, batchtest.None, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSerialEnv(t, test.brokers, test.partitions, func(t *testing.T, env *testEnv) {
 				meter := env.stubAll(test.partitions, func(int32) batchtest.Log { return batchesOf(test.batches, test.records, test.size, test.codec) })
-				c := env.consumer(meter.opts(rcconsumer.BufferBytes(limit))...)
+				c := env.consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
 				var o orderCheck
 				for range 35 {
 					if p := o.poll(t, c, 10); test.pause {

@@ -48,6 +48,7 @@ func TestNewRejectsUnsupportedOptions(t *testing.T) {
 		{"BufferBytes", []kgo.Opt{rcconsumer.BufferBytes(0)}},
 		{"OnAnomalyDo", []kgo.Opt{rcconsumer.OnAnomalyDo(7)}},
 		{"WithHooks", []kgo.Opt{rcconsumer.WithHooks(struct{}{})}},
+		{"ReuseRecords", []kgo.Opt{rcconsumer.ReuseRecords(), kgo.WithPools(new(allKindsPool))}},
 		{"hook", []kgo.Opt{kgo.WithHooks(struct{}{})}},                // validated by kgo
 		{"max fetch wait", []kgo.Opt{kgo.FetchMaxWait(-time.Second)}}, // validated by kgo
 		{"regular expression", []kgo.Opt{kgo.ConsumeTopics("("), kgo.ConsumeRegex()}},

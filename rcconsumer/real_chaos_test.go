@@ -124,8 +124,12 @@ func (x *chaos) startReaders() []chaosReader {
 	readers := []chaosReader{
 		x.startDirect("direct", 0),
 		x.startDirect("small buffer", 50, kgo.FetchMaxPartitionBytes(5_000), rcconsumer.BufferBytes(50_000)),
+		x.startDirect("ReuseRecords", 0, rcconsumer.ReuseRecords()),
 		uncommitted,
 		x.startGroup("group"),
+	}
+	if *chaosFor > 0 {
+		readers = append(readers, x.startGroup("group-reuse", rcconsumer.ReuseRecords()))
 	}
 	if *chaosFor > 0 && !strings.HasPrefix(x.local().Version(), "3.") {
 		readers = append(readers, x.startGroup("group-848", kgo.ServerSideBalancer(), kgo.Balancers(kgo.StickyBalancer()))) // KIP-848

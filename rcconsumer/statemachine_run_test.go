@@ -131,6 +131,9 @@ func (m *smMachine) newMember(name string) *smMember {
 	if m.config.bufferBytes > 0 {
 		opts = append(opts, rcconsumer.BufferBytes(m.config.bufferBytes))
 	}
+	if m.config.reuse {
+		opts = append(opts, rcconsumer.ReuseRecords())
+	}
 	if m.config.maxFetches >= 0 {
 		opts = append(opts, kgo.MaxConcurrentFetches(m.config.maxFetches))
 	}
@@ -212,7 +215,13 @@ func (m *smMachine) pollMember(c *smMember, n int) {
 		}
 	}
 	fetches.EachRecord(func(r *kgo.Record) { m.checkDelivery(c, r) })
-	c.held = append(c.held, fetches.Records()...)
+	for r := range fetches.RecordsAll() {
+		if m.config.reuse {
+			r = new(*r)
+			r.Value = slices.Clone(r.Value)
+		}
+		c.held = append(c.held, r)
+	}
 	if m.config.commitMode == smGreedy {
 		m.acknowledgeRecords(fetches.Records()...)
 	}

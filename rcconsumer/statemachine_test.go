@@ -130,6 +130,7 @@ type smConfig struct {
 	oneBatch    bool  // one batch per Fetch response
 	startEmpty  bool  // no records before the first step
 	realClock   bool
+	reuse       bool // ReuseRecords
 }
 
 // allowsTwoMembers reports whether a join may wait for another member. During a
@@ -148,6 +149,7 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 		maxFetches:  rapid.SampledFrom([]int{-1, 1, 0}).Draw(t, "MaxConcurrentFetches"),
 		oneBatch:    rapid.Bool().Draw(t, "one batch per response"),
 		startEmpty:  rapid.IntRange(0, 3).Draw(t, "start") == 3,
+		reuse:       rapid.Bool().Draw(t, "ReuseRecords"),
 	}
 }
 

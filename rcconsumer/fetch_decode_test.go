@@ -1,0 +1,210 @@
+package rcconsumer_test
+
+import (
+	"bytes"
+	"context"
+	"math/rand/v2"
+	"runtime"
+	"runtime/debug"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/recycle"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// inBothModes runs a test with and without ReuseRecords.
+func inBothModes(t *testing.T, test func(t *testing.T, mode kgo.Opt)) {
+	t.Helper()
+	t.Run("default", func(t *testing.T) { test(t, kgo.WithHooks()) })
+	t.Run("ReuseRecords", func(t *testing.T) { test(t, rcconsumer.ReuseRecords()) })
+}
+
+// noise is incompressible data.
+var noise = func() []byte {
+	b := make([]byte, 64<<10)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b)
+	return b
+}()
+
+func noiseValue(offset int64) []byte { return noise[offset*401%60_000:][:400] }
+
+// noiseBatch returns records with a noiseValue and a header.
+func noiseBatch(first, last int64, codec batchtest.Codec) batchtest.Batch {
+	return batchtest.Data(first, last).Codec(codec).Each(func(r batchtest.Record) batchtest.Record {
+		r.Value, r.Headers = noiseValue(r.Offset), []kmsg.Header{{Key: "trace", Value: r.Key}}
+		return r
+	})
+}
+
+// noiseLog returns batches of ten records.
+func noiseLog(records int64, codec batchtest.Codec) (log batchtest.Log) {
+	for first := int64(0); first < records; first += 10 {
+		log = append(log, noiseBatch(first, first+9, codec))
+	}
+	return log
+}
+
+func isNoiseRecord(r *kgo.Record, offset int64) bool {
+	return r.Offset == offset && bytes.Equal(r.Value, noiseValue(offset)) && r.Context == nil &&
+		len(r.Headers) == 1 && r.Headers[0].Key == "trace" && bytes.Equal(r.Headers[0].Value, batchtest.Key(offset))
+}
+
+func TestCompressedBatchesAreDecodedAheadWithinBudget(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		const limit = 8 * mib
+		env.stub(0, batchesOf(400, 10, 1000, batchtest.Snappy)...)
+		hook := countingHook{written: map[int16]int{}}
+		c := env.consumer(startAt(0), rcconsumer.BufferBytes(limit), kgo.WithHooks(&hook))
+		env.sleep(time.Second)
+		decoded := c.BufferedFetchBytes() - c.Stats()[topic][0].FetchedBytes
+		require.Greater(t, decoded, int64(limit/20))
+		require.Less(t, decoded, int64(limit/10))
+		require.EqualValues(t, 4000, c.BufferedFetchRecords())
+		require.Zero(t, position(c).Next)
+		hook.locked(func() { require.Zero(t, hook.buffered, "hooks run in polls") })
+		require.Equal(t, offsetRange(0, 3999), readOffsets(t, c, 4000))
+	})
+}
+
+func TestDecodingAheadStopsAtCorruptBatch(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, append(noiseLog(1000, batchtest.Snappy), noiseBatch(1000, 1009, batchtest.Snappy).Trailing(1), batchtest.Data(1010, 1019))...)
+		c := env.consumer(startAt(0))
+		env.sleep(time.Second)
+		require.Equal(t, offsetRange(0, 999), readOffsets(t, c, 1000))
+		var corrupt *rcconsumer.BatchError
+		require.ErrorAs(t, poll(c, testTimeout).Err(), &corrupt)
+		require.EqualValues(t, 1000, corrupt.BaseOffset)
+		require.EqualValues(t, 1000, position(c).Next)
+	})
+}
+
+func TestRecordsDecodedAheadOfTruncationErrorCanBeCommitted(t *testing.T) {
+	withAcks(t, func(t *testing.T, env *testEnv, opts []kgo.Opt, ack ackFunc) {
+		stub := env.stub(0)
+		env.replaceLog(stub, 0, epochLog(4, 0, 99))
+		setLeaders := env.stubLeaders([2]int32{0, 4})
+		env.stubEpochEnds(epochEnds{4: epochEnd(4, 60)})
+		c := env.consumer(append(opts, fastMetadata...)...)
+		read(t, c, 100)
+		env.replaceLog(stub, 5, epochLog(4, 0, 59), batchtest.Log{noiseBatch(60, 119, batchtest.Snappy).LeaderEpoch(5)})
+		setLeaders([2]int32{0, 5})
+		eventually(t, "the replacement records", func() bool { return c.BufferedFetchRecords() == 60 })
+		synctest.Wait()
+		require.NoError(t, ack(c, collectRecords(t, c, 60)[39]))
+		require.EqualValues(t, 100, env.committed(0))
+	})
+}
+
+// Seeks, evictions and further fetches race with decoding, and must not affect
+// the records of the last poll.
+func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
+	const end = 3000
+	codecs := []batchtest.Codec{batchtest.None, batchtest.Snappy, batchtest.Zstd}
+	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		withEnv(t, 2, 3, func(t *testing.T, env *testEnv) {
+			for p, codec := range codecs {
+				env.stub(int32(p), noiseLog(end, codec)...)
+			}
+			hook := countingHook{written: map[int16]int{}}
+			c := env.consumer(mode, kgo.ConsumeTopics(topic), kgo.FetchMaxPartitionBytes(100_000), rcconsumer.BufferBytes(2*mib), kgo.WithHooks(&hook))
+			env.sleep(time.Second)
+			random := rand.New(rand.NewPCG(1, 2))
+			var next [3]int64
+			for range 400 {
+				ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+				fetches := c.PollRecords(ctx, []int{0, 1, 7, 95}[random.IntN(4)])
+				cancel()
+				require.NoError(t, fetches.Err())
+				p, to := random.Int32N(3), random.Int64N(end/2)
+				action := random.IntN(4)
+				if next[p] > end*2/3 {
+					action = 0
+				}
+				switch action {
+				case 0:
+					c.SetOffsets(map[string]map[int32]kgo.EpochOffset{topic: {p: {Epoch: -1, Offset: to}}})
+				case 1:
+					rcconsumer.Evict(c, topic, p)
+				}
+				if random.IntN(2) == 0 {
+					env.sleep(50 * time.Millisecond)
+				}
+				for r := range fetches.RecordsAll() {
+					require.True(t, isNoiseRecord(r, next[r.Partition]), "partition %d, offset %d", r.Partition, next[r.Partition])
+					r.Context = t.Context()
+					next[r.Partition]++
+				}
+				if action == 0 {
+					next[p] = to
+				}
+			}
+			c.Close()
+			require.Equal(t, hook.buffered, hook.unbuffered)
+			require.Zero(t, c.BufferedFetchBytes())
+		})
+	})
+}
+
+func TestNextPollReleasesReusedRecords(t *testing.T) {
+	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.Snappy} {
+		t.Run(codec.String(), func(t *testing.T) {
+			defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection empties the free lists
+			withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				stub := env.stub(0, noiseBatch(0, 99, codec))
+				c := env.consumer(startAt(0), rcconsumer.ReuseRecords())
+				read(t, c, 100) // sizes the arena
+				requireEmptyPoll(t, c, time.Second)
+				env.appendLog(stub, noiseBatch(100, 199, codec))
+				r := read(t, c, 100)[0]
+				value := r.Value
+				require.True(t, isNoiseRecord(r, 100))
+				requireEmptyPoll(t, c, time.Second)
+				require.Zero(t, *r)
+				require.Equal(t, recycle.Poisoning, bytes.Count(value, []byte{recycle.PoisonByte}) == len(value))
+			})
+		})
+	}
+}
+
+// The count includes the allocations of kfake and of the requests.
+func TestAllocationsPerBatch(t *testing.T) {
+	if raceDetector {
+		t.Skip("the race detector empties pools at random")
+	}
+	const records, batches = 50_000, 5_000
+	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.Snappy} {
+		log := noiseLog(records, codec)
+		inBothModes(t, func(t *testing.T, mode kgo.Opt) {
+			defer debug.SetGCPercent(debug.SetGCPercent(-1)) // kfake's garbage would empty the free lists
+			withSerialEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.stub(0, log...)
+				c := env.consumer(mode, startAt(0), kgo.FetchMaxPartitionBytes(8*mib), rcconsumer.BufferBytes(32*mib))
+				var before, after runtime.MemStats
+				for range 3 {
+					seek(c, 0)
+					env.sleep(time.Second)
+					runtime.ReadMemStats(&before)
+					for n := 0; n < records; {
+						n += c.PollFetches(t.Context()).NumRecords()
+					}
+					runtime.ReadMemStats(&after)
+				}
+				want := 3.0 // records, headers and decompressed bytes
+				if c.OptValue(rcconsumer.ReuseRecords) == true {
+					want = 0
+				}
+				got := float64(after.Mallocs-before.Mallocs) / batches
+				t.Logf("%s: %.2f allocations per batch", codec, got)
+				require.Less(t, got, want+0.5)
+			})
+		})
+	}
+}
