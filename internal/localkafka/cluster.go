@@ -64,6 +64,11 @@ type Config struct {
 	// because the storage plugin is compiled at start.
 	TieredStorage bool
 
+	// ProductionLike favours peak speed over startup time and footprint, for
+	// benchmarks: full JIT, G1 with a 1 GiB heap, and Kafka's default thread counts
+	// and background intervals.
+	ProductionLike bool
+
 	// FormatArgs holds additional arguments for StorageTool's format command, such
 	// as "--add-scram" and its value.
 	FormatArgs []string

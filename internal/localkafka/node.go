@@ -173,7 +173,7 @@ func (n *Node) launch() error {
 		return fmt.Errorf("localkafka: %w", err)
 	}
 	defer func() { _ = log.Close() }() // the broker has its own descriptor
-	args := append(n.cluster.javaArgs(), "-Xms128m", "-Xmx384m")
+	args := n.cluster.brokerArgs()
 	if runtime.GOOS == "linux" {
 		args = append(args, "-XX:+UseTransparentHugePages")
 	}

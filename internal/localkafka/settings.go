@@ -45,6 +45,12 @@ func (n *Node) settings() map[string]string {
 		// How often the coordinator looks for transactions past their timeout.
 		"transaction.abort.timed.out.transaction.cleanup.interval.ms": "500",
 	}
+	if n.cluster.config.ProductionLike {
+		delete(s, "log.cleaner.backoff.ms")
+		delete(s, "num.io.threads")
+		delete(s, "num.network.threads")
+		delete(s, "transaction.abort.timed.out.transaction.cleanup.interval.ms")
+	}
 	if n.cluster.config.TieredStorage {
 		maps.Copy(s, n.cluster.tieredSettings())
 	}

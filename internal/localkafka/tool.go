@@ -25,7 +25,7 @@ func (c *Cluster) Tool(ctx context.Context, class string, args ...string) (strin
 // RunTool is like [Cluster.Tool] but streams stdin, which may be nil, and stdout.
 func (c *Cluster) RunTool(ctx context.Context, stdin io.Reader, stdout io.Writer, class string, args ...string) error {
 	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, c.java, append(append(c.javaArgs(), "-Xmx256m", class), args...)...)
+	cmd := exec.CommandContext(ctx, c.java, append(append(c.fastStartArgs(), "-Xmx256m", class), args...)...)
 	cmd.Dir = c.dir
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, &stderr
 	proc, err := c.supervisor.start(cmd)
@@ -42,13 +42,42 @@ func (c *Cluster) RunTool(ctx context.Context, stdin io.Reader, stdout io.Writer
 	return fmt.Errorf("localkafka: %s: %w: %s", class, err, lastLines(stderr.Bytes(), 10))
 }
 
+// Java returns the java executable and a class path with the jars of a Kafka
+// version, which it downloads if necessary. If Java or Maven is missing, the
+// error wraps [ErrNotInstalled].
+func Java(ctx context.Context, version string) (java, classPath string, err error) {
+	config := Config{Version: version}.withDefaults()
+	if err := config.validate(); err != nil {
+		return "", "", err
+	}
+	if java, err = findJava(); err != nil {
+		return "", "", err
+	}
+	jars, err := fetchJars(ctx, config.Version, config.Log)
+	if err != nil {
+		return "", "", err
+	}
+	return java, filepath.Join(jars, "*"), nil
+}
+
+// brokerArgs returns a broker's JVM arguments.
+func (c *Cluster) brokerArgs() []string {
+	if c.config.ProductionLike {
+		return append(c.javaArgs(), "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-Xms1g", "-Xmx1g")
+	}
+	return append(c.fastStartArgs(), "-Xms128m", "-Xmx384m")
+}
+
+// fastStartArgs returns JVM arguments that favour startup time over peak speed.
+func (c *Cluster) fastStartArgs() []string {
+	return append(c.javaArgs(), "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
+}
+
 // javaArgs returns the JVM arguments common to brokers and tools.
 func (c *Cluster) javaArgs() []string {
 	return []string{
 		"-cp", filepath.Join(c.jars, "*") + string(os.PathListSeparator) + c.path(pluginDir),
 		"-Djava.io.tmpdir=" + c.dir, // so that lz4's unpacked native library is removed even after a kill
-		"-XX:+UseSerialGC",
-		"-XX:TieredStopAtLevel=1", // favour startup time over peak speed
 		"-Dlog4j2.configurationFile=" + filepath.Join(c.jars, "log4j2.properties"),
 		"-Dlog4j.configuration=file:" + filepath.Join(c.jars, "log4j.properties"),
 	}
