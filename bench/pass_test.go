@@ -8,10 +8,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/bench/internal/usage"
 	"example.com/readcommitted/rcconsumer"
 )
 
-// BenchmarkPass varies the codec, batch size and percentage of aborted
+// BenchmarkPass varies the codec, batch size, headers and percentage of aborted
 // transactions.
 func BenchmarkPass(b *testing.B) {
 	for _, c := range workloads() {
@@ -34,12 +35,12 @@ func compare(b *testing.B, rp *kmsg.FetchResponseTopicPartition) {
 		b.Run("impl="+im.name, func(b *testing.B) {
 			b.SetBytes(int64(len(rp.RecordBatches)))
 			b.ReportAllocs()
-			before := cpuTime()
+			before := usage.CPU()
 			for b.Loop() {
 				fp, next := im.pass(rp)
 				sink += sum(fp.Records) + next
 			}
-			b.ReportMetric(float64(cpuTime()-before)/float64(b.N), "cpu-ns/op")
+			b.ReportMetric(float64(usage.CPU()-before)/float64(b.N), "cpu-ns/op")
 		})
 	}
 }
@@ -54,10 +55,11 @@ func sum(records []*kgo.Record) (n int64) {
 
 func TestOutputMatchesKgo(t *testing.T) {
 	if raceDetector {
-		t.Skip("single-threaded test that takes minutes under the race detector")
+		t.Skip("shares no memory between goroutines and takes minutes under the race detector")
 	}
 	for _, c := range workloads() {
 		t.Run(c.String(), func(t *testing.T) {
+			t.Parallel()
 			delivered := requireSame(t, c.response())
 			require.Equal(t, c.aborted == 100, delivered == 0)
 		})

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/bench/internal/dataset"
 	"example.com/readcommitted/internal/batchtest"
 )
 
@@ -19,12 +20,17 @@ const (
 // workload is one combination of benchmark parameters.
 type workload struct {
 	codec   batchtest.Codec
-	records int // per batch
-	aborted int // percentage of transactions
+	records int  // per batch
+	aborted int  // percentage of transactions
+	headers bool // four on each record
 }
 
 func (c workload) String() string {
-	return fmt.Sprintf("codec=%s/records=%d/aborted=%d", c.codec, c.records, c.aborted)
+	name := fmt.Sprintf("codec=%s/records=%d/aborted=%d", c.codec, c.records, c.aborted)
+	if c.headers {
+		name += "/headers=4"
+	}
+	return name
 }
 
 // workloads returns the workloads whose responses list only the aborted transactions
@@ -34,9 +40,10 @@ func workloads() []workload {
 	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.LZ4, batchtest.Zstd, batchtest.ZstdStream} {
 		for _, records := range []int{1, 100} {
 			for _, aborted := range []int{0, 50, 90, 100} {
-				all = append(all, workload{codec, records, aborted})
+				all = append(all, workload{codec, records, aborted, false})
 			}
 		}
+		all = append(all, workload{codec: codec, records: 100, headers: true})
 	}
 	return all
 }
@@ -51,6 +58,7 @@ func (c workload) response() *kmsg.FetchResponseTopicPartition {
 		size   int
 		offset int64
 	)
+	values.headers = c.headers
 	for size < responseBytes {
 		round := 0
 		for txn := range txnsPerRound {
@@ -80,9 +88,12 @@ func (c workload) response() *kmsg.FetchResponseTopicPartition {
 
 // values generates record values that compress like small JSON documents: fixed
 // field names and words, with about 40% random digits.
-type values struct{ random *rand.Rand }
+type values struct {
+	random  *rand.Rand
+	headers bool
+}
 
-func newValues() *values { return &values{rand.New(rand.NewPCG(1, 2))} }
+func newValues() *values { return &values{random: rand.New(rand.NewPCG(1, 2))} }
 
 var words = []string{"pending", "shipped", "settled", "revoked", "created", "invoice", "payment", "account"}
 
@@ -106,6 +117,9 @@ func (v *values) batch(offset int64, n int) batchtest.Batch {
 			Timestamp: batchtest.Timestamp(at),
 			Key:       fmt.Appendf(nil, "%08d", at%1000),
 			Value:     v.next(at),
+		}
+		if v.headers {
+			records[i].Headers = dataset.TracingHeaders(v.random)
 		}
 	}
 	return batchtest.Data(offset, offset+int64(n)-1).With(records...)

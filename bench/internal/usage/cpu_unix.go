@@ -1,15 +1,15 @@
 //go:build unix
 
-package bench
+package usage
 
 import (
 	"syscall"
 	"time"
 )
 
-// cpuTime returns the user and system CPU time of the process, including garbage
+// CPU returns the user and system CPU time of the process, including garbage
 // collection.
-func cpuTime() time.Duration {
+func CPU() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		return 0

@@ -1,0 +1,111 @@
+// Package dataset defines the contents of the benchmark's topics. They are
+// deterministic, so the expected checksums are known without a consumer.
+package dataset
+
+import (
+	"fmt"
+	"hash/crc32"
+	"math/rand/v2"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/bench/internal/checksum"
+)
+
+// TxnBatches is the number of batches that a transaction writes to each partition.
+const TxnBatches = 10
+
+// poolBytes is the size of the distinct values that a topic repeats.
+const poolBytes = 2 << 20
+
+// Shape describes a topic.
+type Shape struct {
+	Partitions   int32
+	Records      int // in all partitions, aborted ones included, before rounding up
+	BatchRecords int
+	ValueBytes   int
+	Headers      bool // four on each record
+	Codec        string
+	Aborted      int // percentage of transactions; with 0 there are no transactions
+}
+
+// Scaled returns the shape with factor times as many records.
+func (s Shape) Scaled(factor float64) Shape {
+	s.Records = max(1, int(float64(s.Records)*factor))
+	return s
+}
+
+// Topic returns a name that differs between shapes.
+func (s Shape) Topic() string {
+	return fmt.Sprintf("compare-%s-%08x", s.Codec, crc32.ChecksumIEEE(fmt.Append(nil, s)))
+}
+
+// Batches returns the number of batches in each partition.
+func (s Shape) Batches() int {
+	unit := 1
+	if s.Aborted > 0 {
+		unit = 10 * TxnBatches // keeps the aborted percentage exact
+	}
+	return ((s.Records-1)/(int(s.Partitions)*s.BatchRecords*unit) + 1) * unit
+}
+
+// Offset returns the base offset of a batch. Offset(Batches()) is the end offset.
+func (s Shape) Offset(batch int) int64 {
+	markers := 0
+	if s.Aborted > 0 {
+		markers = batch / TxnBatches
+	}
+	return int64(batch*s.BatchRecords + markers)
+}
+
+// Committed reports whether a batch is delivered. Aborts are evenly spaced. The last
+// transaction commits, so a client has to read the whole topic.
+func (s Shape) Committed(batch int) bool {
+	fromEnd := (s.Batches() - 1 - batch) / TxnBatches
+	return (fromEnd+1)*s.Aborted/100 == fromEnd*s.Aborted/100
+}
+
+// Pool returns the distinct batches of the topic.
+func (s Shape) Pool() [][]kmsg.Record {
+	random := rand.New(rand.NewPCG(1, 2))
+	pool := make([][]kmsg.Record, s.poolSize())
+	for i := range pool {
+		for range s.BatchRecords {
+			r := kmsg.Record{Key: fmt.Appendf(nil, "%08x", random.Uint32()), Value: Value(random, s.ValueBytes)}
+			if s.Headers {
+				r.Headers = TracingHeaders(random)
+			}
+			pool[i] = append(pool[i], r)
+		}
+	}
+	return pool
+}
+
+func (s Shape) poolSize() int { return poolBytes/(s.BatchRecords*s.ValueBytes) + 1 }
+
+// PoolIndex returns the index in the pool of a partition's batch.
+func (s Shape) PoolIndex(partition int32, batch int) int {
+	return (int(partition)*s.Batches() + batch) % s.poolSize()
+}
+
+// Sums returns what a client must deliver and what a command-line tool must print.
+func (s Shape) Sums() (delivered, printed checksum.Sum) {
+	pool := s.Pool()
+	for batch := range s.Batches() {
+		if !s.Committed(batch) {
+			continue
+		}
+		base := s.Offset(batch)
+		for p := range s.Partitions {
+			for i, r := range pool[s.PoolIndex(p, batch)] {
+				c := checksum.Of(r.Key, r.Value)
+				for _, h := range r.Headers {
+					c = c.Header(len(h.Key), h.Value)
+				}
+				delivered.Add(p, base+int64(i), c)
+				printed.AddLine(r.Value)
+			}
+		}
+	}
+	return delivered, printed
+}

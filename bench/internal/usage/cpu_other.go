@@ -1,0 +1,8 @@
+//go:build !unix
+
+package usage
+
+import "time"
+
+// CPU returns 0, because this platform has no getrusage.
+func CPU() time.Duration { return 0 }

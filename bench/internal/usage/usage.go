@@ -1,0 +1,34 @@
+// Package usage reads the CPU time and memory use of processes.
+package usage
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+)
+
+// PeakKiB returns the peak resident memory of a running process, or 0 if it is
+// unknown. It reads VmHWM, because ru_maxrss is inherited from the parent.
+func PeakKiB(pid int) int64 {
+	kib, _ := strconv.ParseInt(strings.TrimSuffix(field(fmt.Sprintf("/proc/%d/status", pid), "VmHWM"), " kB"), 10, 64)
+	return kib
+}
+
+// Machine describes the hardware and the Go version.
+func Machine() string {
+	model := cmp.Or(field("/proc/cpuinfo", "model name"), "unknown CPU")
+	return fmt.Sprintf("%s, %d cores, %s/%s, %s", model, runtime.NumCPU(), runtime.GOOS, runtime.GOARCH, runtime.Version())
+}
+
+func field(file, name string) string {
+	text, _ := os.ReadFile(file) // only Linux has these files
+	for line := range strings.Lines(string(text)) {
+		if key, value, _ := strings.Cut(line, ":"); strings.TrimSpace(key) == name {
+			return strings.TrimSpace(value)
+		}
+	}
+	return ""
+}
