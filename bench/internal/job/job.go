@@ -1,0 +1,93 @@
+// Package job is the protocol between the benchmark and a client process, and its
+// client side in Go.
+//
+// A client reads a [Job] as one line from standard input and prints a [Report] as
+// one line of JSON. A tailing client first reads one record from each partition
+// and prints [Ready]. The values after those carry their send time.
+package job
+
+import (
+	"fmt"
+	"io"
+	"time"
+
+	"example.com/readcommitted/bench/internal/checksum"
+)
+
+// Fetch settings of all clients. They are the defaults of kgo and the Java client,
+// except that kgo waits 5 s.
+const (
+	FetchBytes     = 50 << 20
+	PartitionBytes = 1 << 20
+	FetchWait      = 500 * time.Millisecond
+)
+
+const (
+	// Ready is the line that a tailing client prints when it has caught up.
+	Ready = "ready"
+	// SentAt is the position in a tailed value of its send time, which is in
+	// little-endian Unix nanoseconds.
+	SentAt = 8
+	// HandlerRecords is the number of records for each wait of an I/O-bound handler.
+	HandlerRecords = 500
+	// HandlerWait is the length of that wait.
+	HandlerWait = time.Millisecond
+)
+
+// Mode is a way to consume.
+type Mode string
+
+// The modes.
+const (
+	Backlog Mode = "backlog" // as fast as possible
+	Handler Mode = "handler" // with a handler that waits on I/O
+	Group   Mode = "group"   // in a group, marking every record
+	Tail    Mode = "tail"    // while the records are produced
+	Print   Mode = "print"   // with a command-line tool
+)
+
+// Job tells a client what to read.
+type Job struct {
+	Mode       Mode
+	Brokers    string // separated by commas
+	Topic      string
+	Group      string // used only in Group mode
+	Partitions int32
+	Offset     int64 // where to start in each partition
+	Records    int64 // when to stop
+}
+
+// Line encodes the job.
+func (j Job) Line() string {
+	return fmt.Sprintln(j.Mode, j.Brokers, j.Topic, j.Group, j.Partitions, j.Offset, j.Records)
+}
+
+// Read decodes a job.
+func Read(r io.Reader) (j Job, err error) {
+	_, err = fmt.Fscanln(r, &j.Mode, &j.Brokers, &j.Topic, &j.Group, &j.Partitions, &j.Offset, &j.Records)
+	return j, err
+}
+
+// Report covers the time from just before the client's creation to the last record.
+type Report struct {
+	checksum.Sum
+	CPU     time.Duration `json:"cpu_ns"`
+	Wall    time.Duration `json:"wall_ns"`
+	PeakKiB int64         `json:"peak_kib"`
+	Median  time.Duration `json:"median_ns,omitempty"` // latency in Tail mode
+	P99     time.Duration `json:"p99_ns,omitempty"`
+}
+
+// Librdkafka returns the KEY=VALUE properties of all clients built on librdkafka.
+func Librdkafka() []string {
+	return []string{
+		"isolation.level=read_committed",
+		"check.crcs=true",
+		"auto.offset.reset=earliest",
+		"enable.auto.offset.store=false",
+		"fetch.queue.backoff.ms=10",
+		fmt.Sprint("fetch.max.bytes=", FetchBytes),
+		fmt.Sprint("max.partition.fetch.bytes=", PartitionBytes),
+		fmt.Sprint("fetch.wait.max.ms=", FetchWait.Milliseconds()),
+	}
+}
