@@ -2,5 +2,7 @@
 // identical input. It is a separate module so that the clients it compares
 // against do not become dependencies of the library.
 //
+// The command in cmd/compare measures whole clients against a real broker.
+//
 // See docs/performance.md in the repository for the method and results.
 package bench

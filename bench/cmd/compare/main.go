@@ -1,0 +1,99 @@
+// Command compare measures Kafka consumers end to end against a real broker. Run it
+// in the bench directory; -h lists the workloads and clients.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"example.com/readcommitted/bench/internal/fill"
+	"example.com/readcommitted/bench/internal/report"
+	"example.com/readcommitted/bench/internal/result"
+	"example.com/readcommitted/bench/internal/usage"
+	"example.com/readcommitted/internal/localkafka"
+)
+
+var started = time.Now()
+
+func main() {
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, "compare:", err)
+		os.Exit(1)
+	}
+}
+
+func run() (err error) {
+	o, err := parseOptions(os.Args[1:])
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(o.out, 0o755); err != nil {
+		return err
+	}
+	if o.render != "" {
+		return render(o.render, o.out)
+	}
+	if _, err := os.Stat("clients"); err != nil {
+		return fmt.Errorf("run this command in the bench directory: %w", err)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
+	c := &comparison{options: o, file: result.File{
+		Command: strings.Join(append([]string{"go run ./cmd/compare"}, os.Args[1:]...), " "),
+		Date:    started.Format(time.DateOnly),
+		Machine: usage.Machine(),
+		Broker:  "a broker that was already running",
+	}}
+	if c.brokers == "" {
+		cluster, startErr := localkafka.Start(ctx, localkafka.Config{ProductionLike: true, Log: os.Stderr})
+		if startErr != nil {
+			return startErr
+		}
+		defer func() { err = errors.Join(err, cluster.Close()) }()
+		c.brokers, c.file.Broker = cluster.Addrs()[0], "Apache Kafka "+cluster.Version()+" on the same machine"
+	}
+	if c.writer, err = fill.NewWriter(c.brokers); err != nil {
+		return err
+	}
+	defer c.writer.Close()
+	if err := c.fill(ctx); err != nil {
+		return err
+	}
+	if c.serve {
+		fmt.Printf("process %d is serving: -brokers %s\n", os.Getpid(), c.brokers)
+		<-ctx.Done()
+		return nil
+	}
+	path := filepath.Join(c.out, "compare.json")
+	if err := c.run(ctx, path); err != nil {
+		return err
+	}
+	return render(path, c.out)
+}
+
+// render prints the tables of a result file, and writes them and the chart to dir.
+func render(path, dir string) error {
+	f, err := result.Load(path)
+	if err != nil {
+		return err
+	}
+	text := report.Markdown(f)
+	fmt.Print(text)
+	progress("writing the tables and chart to " + dir)
+	return errors.Join(
+		os.WriteFile(filepath.Join(dir, "compare.md"), []byte(text), 0o644),
+		report.Chart(f, filepath.Join(dir, "compare.svg")),
+	)
+}
+
+func progress(text string) {
+	fmt.Fprintf(os.Stderr, "%4.0fs %s\n", time.Since(started).Seconds(), text)
+}

@@ -1,0 +1,69 @@
+package fill
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/bench/internal/dataset"
+)
+
+// Positions in a record batch, and its attribute bit for transactions.
+const (
+	lengthAt      = 8
+	crcAt         = 17
+	transactional = 0x10
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+var codecs = map[string]kgo.CompressionCodec{
+	"none":   kgo.NoCompression(),
+	"gzip":   kgo.GzipCompression(),
+	"snappy": kgo.SnappyCompression(),
+	"lz4":    kgo.Lz4Compression(),
+	"zstd":   kgo.ZstdCompression(),
+}
+
+// encodePool compresses the shape's distinct batches as kgo's producer does.
+func encodePool(s dataset.Shape) ([]kmsg.RecordBatch, error) {
+	compressor, err := kgo.DefaultCompressor(codecs[s.Codec])
+	if err != nil {
+		return nil, err
+	}
+	var pool []kmsg.RecordBatch
+	for _, records := range s.Pool() {
+		b := encode(records...)
+		if compressor != nil {
+			compressed, codec := compressor.Compress(new(bytes.Buffer), b.Records)
+			b.Records, b.Attributes = compressed, int16(codec)
+		}
+		pool = append(pool, b)
+	}
+	return pool, nil
+}
+
+func encode(records ...kmsg.Record) kmsg.RecordBatch {
+	n := int32(len(records))
+	b := kmsg.RecordBatch{Magic: 2, NumRecords: n, LastOffsetDelta: n - 1, ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1}
+	for i, r := range records {
+		r.OffsetDelta = int32(i)
+		r.Length = int32(len(r.AppendTo(nil)) - 1) // a length of 0 takes one byte
+		b.Records = r.AppendTo(b.Records)
+	}
+	return b
+}
+
+// seal sets the batch's timestamps, length and CRC.
+func seal(partition int32, b kmsg.RecordBatch) kmsg.ProduceRequestTopicPartition {
+	b.FirstTimestamp = time.Now().UnixMilli()
+	b.MaxTimestamp = b.FirstTimestamp
+	raw := b.AppendTo(nil)
+	binary.BigEndian.PutUint32(raw[lengthAt:], uint32(len(raw[lengthAt+4:])))
+	binary.BigEndian.PutUint32(raw[crcAt:], crc32.Checksum(raw[crcAt+4:], castagnoli))
+	return kmsg.ProduceRequestTopicPartition{Partition: partition, Records: raw}
+}

@@ -1,0 +1,57 @@
+// Package peer builds the compared clients and runs each in its own process.
+package peer
+
+import (
+	"example.com/readcommitted/bench/internal/dataset"
+	"example.com/readcommitted/bench/internal/job"
+	"example.com/readcommitted/bench/internal/workload"
+)
+
+// Peer is a client in one configuration.
+type Peer struct {
+	Name     string
+	Baseline string // the peer that its ratios refer to
+	GoHeap   bool   // can keep application data live
+	Resident bool   // one process runs all jobs, after a warm-up for each workload
+
+	scales   bool     // runs the scaling rows
+	slow     bool     // reads smaller backlogs
+	needs    []string // programs on the PATH
+	build    builder
+	toolArgs func(job.Job) []string // set for command-line tools
+
+	command []string
+	process *process
+}
+
+// All returns the peers, not yet built.
+func All() []*Peer {
+	return []*Peer{
+		{Name: "rc", Baseline: "kgo", GoHeap: true, scales: true, build: goProgram(".", "./clients/rc")},
+		{Name: "rc-reuse", Baseline: "kgo", GoHeap: true, scales: true, build: goProgram(".", "./clients/rc", "-reuse")},
+		{Name: "kgo", Baseline: "kgo", GoHeap: true, scales: true, build: goProgram(".", "./clients/kgo")},
+		{Name: "kgo-recycle", Baseline: "kgo", GoHeap: true, build: goProgram(".", "./clients/kgo", "-recycle")},
+		{Name: "sarama", Baseline: "kgo", GoHeap: true, build: goProgram(".", "./clients/sarama")},
+		{Name: "confluent", Baseline: "kgo", GoHeap: true, slow: true, needs: []string{"cc"}, build: confluentProgram},
+		{Name: "librdkafka", Baseline: "kgo", needs: []string{"cc"}, build: cProgram},
+		{Name: "java", Baseline: "kgo", Resident: true, needs: []string{"javac"}, build: javaProgram},
+		{Name: "rcc", Baseline: "kcat", toolArgs: rccArgs, build: goProgram("..", "./cmd/rcc", "consume")},
+		{Name: "kcat", Baseline: "kcat", toolArgs: kcatArgs, needs: []string{"kcat"}, build: kcatProgram()},
+		{Name: "rcc-json", Baseline: "kcat-json", toolArgs: rccArgs, build: goProgram("..", "./cmd/rcc", "consume", "-J")},
+		{Name: "kcat-json", Baseline: "kcat-json", toolArgs: kcatArgs, needs: []string{"kcat"}, build: kcatProgram("-J")},
+	}
+}
+
+// Runs reports whether the peer takes part in a workload.
+func (p *Peer) Runs(w workload.Workload) bool {
+	return (p.toolArgs != nil) == (w.Mode == job.Print) && (w.Base == "" || p.scales)
+}
+
+// Shape returns the topic that the peer reads. A slow peer reads a quarter as many
+// small records, because it would otherwise take most of the benchmark's time.
+func (p *Peer) Shape(w workload.Workload) dataset.Shape {
+	if p.slow && w.Mode != job.Tail && w.Shape.ValueBytes < 1000 && w.Shape.Aborted <= 50 {
+		return w.Shape.Scaled(0.25)
+	}
+	return w.Shape
+}
