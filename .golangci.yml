@@ -98,6 +98,15 @@ linters:
             - example.com/readcommitted/rcconsumer/internal/notify
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
+        rcconsumer-fetchtap:
+          list-mode: strict
+          files: ["**/rcconsumer/internal/fetchtap/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/internal/recycle
+            - example.com/readcommitted/rcconsumer/internal/kgoopt
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/twmb/franz-go/pkg/kmsg
         rckgo:
           list-mode: strict
           files: ["**/rckgo/*.go", "!$test"]

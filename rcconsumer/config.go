@@ -113,6 +113,9 @@ func defaultOptions() []kgo.Opt {
 // kgo from consuming, but leave it in charge of group membership.
 func (c *Consumer) overrideOptions() []kgo.Opt {
 	opts := []kgo.Opt{kgo.WithHooks(c.monitor)}
+	if c.tap != nil {
+		opts = append(opts, c.tap.Options()...)
+	}
 	if c.group != nil {
 		return append(opts, c.group.options()...)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/fetchtap"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/subscription"
@@ -72,6 +73,7 @@ type Consumer struct {
 	report        *reporter
 	budget        *fetchbuf.Budget
 	chunks        *fetchbuf.ChunkPool // nil without ReuseRecords
+	tap           *fetchtap.Tap       // nil without ReuseRecords
 	limits        fetchLimits
 	pauses        subscription.Pauses
 	origins       origins
@@ -163,7 +165,7 @@ func newConsumer(cfg config) *Consumer {
 	c.resetter = newResetter(c)
 	c.endOffsets = newEndOffsetRefresher(c)
 	if cfg.reuseRecords {
-		c.chunks = new(fetchbuf.ChunkPool)
+		c.chunks, c.tap = new(fetchbuf.ChunkPool), fetchtap.New(cfg.optionSource)
 	}
 	return c
 }

@@ -18,6 +18,9 @@ import (
 // per broker. Cancelling ctx closes the connection. The buffer is nil unless the
 // response is in reusable memory.
 func (c *Consumer) sendFetch(ctx context.Context, broker int32, req kmsg.Request) (*kmsg.FetchResponse, *recycle.Buffer, error) {
+	if c.tap != nil {
+		return c.tap.Fetch(ctx, c.cl.Broker(int(broker)), req)
+	}
 	resp, err := c.cl.Broker(int(broker)).Request(ctx, req)
 	if err != nil {
 		return nil, nil, err

@@ -84,6 +84,10 @@ func BufferBytes(n int64) kgo.Opt {
 //
 // Polls must not run concurrently, and each returns at most about 1 MB. The
 // option cannot be combined with kgo.WithPools.
+//
+// The consumer wraps kgo's connections to read large Fetch responses into its own
+// buffers. kgo's broker hooks do not count those bytes; [Consumer.Stats] does. The
+// net.Conn that hooks receive has a NetConn method that returns the original.
 func ReuseRecords() kgo.Opt {
 	return newOption("ReuseRecords", func(o *ownOptions) error { o.reuseRecords = true; return nil })
 }

@@ -30,6 +30,7 @@ func TestRealConsumeWithEachAuthMethod(t *testing.T) {
 		w.writeTxn(t, 0, abort, 4)
 		p.batch(t, 0, 1)
 	}
+	w.writeTxn(t, 0, commit, 3000) // large enough for the buffers of ReuseRecords
 	w.writeTxn(t, 0, abort, 3)
 	end := l.waitStable(t, 0)
 	want := l.visible(0, false, 0, end)
@@ -44,6 +45,9 @@ func TestRealConsumeWithEachAuthMethod(t *testing.T) {
 			require.Equal(t, want, newCollector(direct).pollTo(t, l.topic, 0, end))
 			require.Zero(t, direct.Stats()[l.topic][0].Anomalies)
 			rec.requireNoSecrets(t, auth.secrets)
+
+			reusing, _ := newRecordedConsumer(t, c, append(auth.opts, consumeFrom(l.topic, 0, exactly(0)), rcconsumer.ReuseRecords())...)
+			require.Equal(t, want, newCollector(reusing).pollTo(t, l.topic, 0, end))
 
 			member, rec := newRecordedConsumer(t, c, append(auth.opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(l.topic), kgo.DisableAutoCommit())...)
 			require.Equal(t, want, newCollector(member).pollTo(t, l.topic, 0, end))
