@@ -183,7 +183,7 @@ func (p *partition) bufferedLocked() (n int64) {
 			n += int64(len(chunk.Records))
 		}
 		for _, k := range cf.Undecoded() {
-			n += int64(max(1, k.Batch.RecordCount())) // message formats v0 and v1 have no record count
+			n += int64(max(1, k.Records)) // message formats v0 and v1 have no record count
 		}
 	}
 	return n

@@ -16,6 +16,9 @@ const (
 	maxReusedPollBytes = 1 << 20
 )
 
+// largeFetchBytes is the size of a fetch that takes up a partition's turn.
+const largeFetchBytes = 256 << 10
+
 // pollLimit returns the capacity of a poll.
 func (c *config) pollLimit(maxRecords int) fetchbuf.Limit {
 	limit := fetchbuf.Limit{Records: maxRecords, Bytes: min(maxPollBytes, c.bufferBytes)}
@@ -130,6 +133,9 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *fetchbuf.Limit, finishO
 			break // an error that follows records is returned by the next poll
 		}
 		parts = append(parts, p.takeRecordsLocked(limit))
+		if !cf.HasRecords() && cf.Bytes >= largeFetchBytes {
+			break // the response is freed only when its other partitions are finished
+		}
 	}
 	out.topicID, out.midChunk = p.topicID, p.midChunkLocked()
 	out.more = p.deliverableLocked() && !c.pauses.IsPaused(p.topic, p.id)
@@ -196,20 +202,19 @@ func (p *partition) takeRecordsLocked(limit *fetchbuf.Limit) []*kgo.Record {
 func (p *partition) recordReturnedLocked(cf *fetchbuf.CompletedFetch, records []*kgo.Record) {
 	for chunk := cf.Chunks[0]; len(chunk.Counts) > 0; cf.RemoveBatch() {
 		k := &cf.Batches[0]
-		epoch := k.Batch.PartitionLeaderEpoch()
 		if n := min(len(records), chunk.Counts[0]); n > 0 {
-			last := records[n-1].Offset
 			p.stats.addDelivered(k, n, !cf.Resumed)
 			if p.cfg.group != "" && !k.Control { // markers need no acknowledgement
-				p.tracker.AddReturned(records[0].Offset, last, epoch, k.EpochBefore)
+				p.tracker.AddReturned(records[0].Offset, records[n-1].Offset, k.Epoch, k.EpochBefore)
 			}
-			p.advanceToLocked(last+1, epoch)
+			if chunk.Counts[0] -= n; chunk.Counts[0] > 0 {
+				p.advanceToLocked(records[n-1].Offset+1, k.Epoch)
+			}
 			records, cf.Resumed = records[n:], true
-			chunk.Counts[0] -= n
 		}
 		if chunk.Counts[0] > 0 {
 			return
 		}
-		p.advanceToLocked(k.Batch.LastOffset()+1, epoch)
+		p.advanceToLocked(k.Last+1, k.Epoch)
 	}
 }

@@ -179,6 +179,7 @@ func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchRe
 		HighWatermark: pr.part.HighWatermark, LastStableOffset: pr.part.LastStableOffset, LogStartOffset: pr.part.LogStartOffset,
 	}
 	pr.lease.Retain()
+	pr.lease.ChargeIndex(pr.part.RecordBatches, res.Kept)
 	progressed := res.Next > p.fetchOffset
 	harmful := firstHarmful(res.Anomalies, pr.scanner)
 	if progressed {

@@ -203,15 +203,15 @@ const minRecordBytes = 7
 // SizeHint estimates the number of records in the batch, for use as a slice
 // capacity. It caps the declared count at slabRecords and at the number that
 // fits in the payload, assuming one record per byte if the payload is compressed.
-func (k Kept) SizeHint() int {
-	if k.Batch.Magic() < 2 {
+func (k *Kept) SizeHint() int {
+	if k.Records < 0 {
 		return 1
 	}
-	maxRecords := len(k.Batch.Payload())
-	if c, err := k.Batch.Codec(); err == nil && c == batchdecode.CodecNone {
+	maxRecords := len(k.Batch.Bytes()) - batchdecode.HeaderLen
+	if !k.compressed {
 		maxRecords /= minRecordBytes
 	}
-	return min(int(k.Batch.RecordCount()), slabRecords, maxRecords)
+	return min(int(k.Records), slabRecords, maxRecords)
 }
 
 // BatchOffsets returns the base and last offsets of the batch that caused err. Each

@@ -46,19 +46,26 @@ type Options struct {
 // Kept is a batch whose records are to be delivered. It aliases the scanned
 // bytes.
 type Kept struct {
-	Batch   batchdecode.Batch
-	From    int64 // lowest offset to deliver: the fetch offset, or the offset after the previous batch
-	Control bool  // a control batch, kept because Options.KeepControl was set
-	skipCRC bool  // Options.SkipCRC; v0 and v1 CRCs are checked during decoding
+	Batch batchdecode.Batch
+	From  int64 // lowest offset to deliver: the fetch offset, or the offset after the previous batch
 
 	// EpochBefore is the partition leader epoch of the previous batch. It is -1 if
 	// unknown, or if no earlier batch reaches the fetch offset.
 	EpochBefore int32
+
+	// Copies of header fields. Reading Batch again would miss the CPU cache.
+	Epoch      int32 // partition leader epoch
+	Last       int64 // last offset, inclusive
+	Records    int32 // declared count; -1 for message formats v0 and v1
+	compressed bool
+
+	Control bool // a control batch, kept because Options.KeepControl was set
+	skipCRC bool // Options.SkipCRC; v0 and v1 CRCs are checked during decoding
 }
 
 // First returns an inclusive lower bound on the offsets to deliver. A consumer
 // that resumes at this offset skips no records.
-func (k Kept) First() int64 {
+func (k *Kept) First() int64 {
 	if k.Batch.Magic() < 2 {
 		// A compressed wrapper carries the offset of its last message. The CRC is
 		// still unverified, so even a message that appears uncompressed may be a
@@ -107,9 +114,9 @@ type Scanner struct {
 }
 
 // Limits on scratch memory, in batches or aborted transactions. A batch takes
-// about 80 bytes.
+// about 110 bytes.
 const (
-	maxOwnedScratch  = 1 << 12 // kept by the Scanner
+	maxOwnedScratch  = 3 << 10 // kept by the Scanner
 	maxPooledScratch = 1 << 16 // kept in largeScratch
 )
 
@@ -119,7 +126,7 @@ var largeScratch sync.Pool
 
 // scratch is the working memory of one scan.
 type scratch struct {
-	batches  []batchdecode.Batch
+	batches  []Kept // all batches; From and EpochBefore are unset
 	headers  []abortset.Batch
 	list     []abortset.AbortedTransaction
 	response abortset.Response
@@ -161,13 +168,14 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	verdicts, anomalies := s.verdicts(o, list)
 	res.Anomalies = anomalies
 	res.Kept = make([]Kept, 0, s.countKept(o, verdicts))
-	for i, b := range s.batches {
-		if b.LastOffset() < o.Offset {
+	for i := range s.batches {
+		b := &s.batches[i]
+		if b.Last < o.Offset {
 			continue
 		}
-		res.add(o, b, s.headers[i].Kind, verdict(verdicts, s.headers, i))
-		res.Next = b.LastOffset() + 1
-		res.NextEpoch = b.PartitionLeaderEpoch()
+		res.add(&o, b, verdict(verdicts, s.headers, i))
+		res.Next = b.Last + 1
+		res.NextEpoch = b.Epoch
 	}
 	res.Anomalies = s.audit(o, verdicts, res.Anomalies)
 	clear(s.batches) // they alias the fetch response
@@ -197,14 +205,18 @@ func (s *scratch) readHeaders(o Options, records []byte) error {
 		if err != nil {
 			return err
 		}
-		s.batches = append(s.batches, b)
+		codec, _ := b.Codec() // decoding reports an unknown codec
+		last, records = b.LastOffset(), rest
+		s.batches = append(s.batches, Kept{
+			Batch: b, Epoch: b.PartitionLeaderEpoch(), Last: last, Records: b.RecordCount(), compressed: codec != batchdecode.CodecNone,
+			Control: kind != abortset.Plain && kind != abortset.Transactional, skipCRC: o.SkipCRC,
+		})
 		s.headers = append(s.headers, abortset.Batch{
 			BaseOffset: b.BaseOffset(),
-			LastOffset: b.LastOffset(),
+			LastOffset: last,
 			ProducerID: b.ProducerID(),
 			Kind:       kind,
 		})
-		last, records = b.LastOffset(), rest
 	}
 	return nil
 }
@@ -281,7 +293,7 @@ func verdict(verdicts []abortset.Verdict, headers []abortset.Batch, i int) abort
 func (s *scratch) countKept(o Options, verdicts []abortset.Verdict) int {
 	n := 0
 	for i := range s.batches {
-		if shouldKeep(o, s.batches[i], verdict(verdicts, s.headers, i)) {
+		if shouldKeep(&o, &s.batches[i], verdict(verdicts, s.headers, i)) {
 			n++
 		}
 	}
@@ -289,35 +301,35 @@ func (s *scratch) countKept(o Options, verdicts []abortset.Verdict) int {
 }
 
 // shouldKeep reports whether the batch may hold records to deliver.
-func shouldKeep(o Options, b batchdecode.Batch, v abortset.Verdict) bool {
-	if b.LastOffset() < o.Offset || b.Magic() == 2 && b.RecordCount() == 0 {
+func shouldKeep(o *Options, b *Kept, v abortset.Verdict) bool {
+	if b.Last < o.Offset || b.Records == 0 {
 		return false
 	}
 	return v == abortset.Deliver || v == abortset.Control && o.KeepControl
 }
 
 // add records a batch that ends at or above the fetch offset.
-func (r *Result) add(o Options, b batchdecode.Batch, kind abortset.Kind, v abortset.Verdict) {
-	size := int64(len(b.Bytes()))
+func (r *Result) add(o *Options, b *Kept, v abortset.Verdict) {
+	size := int64(len(b.Batch.Bytes()))
 	r.Counts.ScannedBytes += size
 	switch v {
 	case abortset.Drop:
 		r.Counts.AbortedBatches++
-		r.Counts.AbortedRecords += int64(b.RecordCount())
+		r.Counts.AbortedRecords += int64(b.Records)
 		r.Counts.AbortedBytes += size
 		if o.Aborted {
-			r.Aborted = append(r.Aborted, b)
+			r.Aborted = append(r.Aborted, b.Batch)
 		}
 	case abortset.Control:
 		r.Counts.ControlBatches++
 	case abortset.Deliver:
 	}
 	if shouldKeep(o, b, v) {
-		if c, _ := b.Codec(); c != batchdecode.CodecNone {
-			r.CompressedBytes += len(b.Payload())
+		if b.compressed && b.Records > 0 {
+			r.CompressedBytes += int(size)
 		}
-		control := kind != abortset.Plain && kind != abortset.Transactional
-		r.Kept = append(r.Kept, Kept{Batch: b, From: r.Next, Control: control, skipCRC: o.SkipCRC, EpochBefore: r.NextEpoch})
+		b.From, b.EpochBefore = r.Next, r.NextEpoch
+		r.Kept = append(r.Kept, *b)
 	}
 }
 

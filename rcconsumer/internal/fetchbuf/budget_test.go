@@ -4,6 +4,10 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/pass"
 )
 
 func reserve(t *testing.T, b *Budget, size int64) *Lease {
@@ -53,4 +57,23 @@ func TestOversizedResponseNeedsEmptyBufferOrForce(t *testing.T) {
 	require.True(t, reserve(t, b, 10).Fill(10, false))
 	require.False(t, reserve(t, b, 10).Fill(500, false))
 	require.True(t, reserve(t, b, 10).Fill(500, true))
+}
+
+func TestIndexEstimateIsCorrectedAfterScan(t *testing.T) {
+	var log batchtest.Log
+	for offset := range int64(1000) {
+		if batch := batchtest.Data(offset, offset); offset < 10 {
+			log = append(log, batch.Size(5000))
+		} else {
+			log = append(log, batch)
+		}
+	}
+	part := log.Partition(nil)
+	b := NewBudget(1<<20, -1)
+	l := reserve(t, b, 1<<20)
+	l.Fill(RetainedSize(&kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{*part}}}}), false)
+	l.ChargeIndex(part.RecordBatches, make([]pass.Kept, len(log)))
+	require.InDelta(t, len(part.RecordBatches)+len(log)*indexEntrySize, b.Buffered(), 500)
+	l.Release()
+	require.Zero(t, b.Buffered())
 }

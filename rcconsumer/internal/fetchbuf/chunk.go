@@ -71,13 +71,13 @@ func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err e
 func fit(batches []pass.Kept, limit Limit) (_ []pass.Kept, records int) {
 	for i := range batches {
 		k := &batches[i]
-		limit.Records -= max(1, int(k.Batch.RecordCount()))
+		limit.Records -= max(1, int(k.Records))
 		if i > 0 && (limit.Records < 0 || limit.Bytes <= 0) {
 			return batches[:i], records
 		}
 		hint := k.SizeHint()
 		records += hint
-		limit.Bytes -= int64(len(k.Batch.Payload())) + int64(hint)*pass.RecordSize
+		limit.Bytes -= int64(len(k.Batch.Bytes())) + int64(hint)*pass.RecordSize
 	}
 	return batches, records
 }

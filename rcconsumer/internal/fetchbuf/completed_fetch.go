@@ -94,8 +94,8 @@ const (
 )
 
 // RetainedSize returns the memory that a response occupies while it is buffered:
-// its bytes on the wire and the index of its batches. A response without records
-// is not buffered.
+// its bytes on the wire and the estimated index of its batches. A response without
+// records is not buffered.
 func RetainedSize(resp *kmsg.FetchResponse) int64 {
 	framing, data := 0, 0
 	for _, t := range resp.Topics {
@@ -103,7 +103,7 @@ func RetainedSize(resp *kmsg.FetchResponse) int64 {
 			rp := &t.Partitions[i]
 			framing += partitionHeaderSize + abortedEntrySize*len(rp.AbortedTransactions)
 			if len(rp.RecordBatches) > 0 {
-				data += len(rp.RecordBatches) + int(unsafe.Sizeof(CompletedFetch{})) + countBatches(rp.RecordBatches)*int(unsafe.Sizeof(pass.Kept{}))
+				data += len(rp.RecordBatches) + int(unsafe.Sizeof(CompletedFetch{})) + estimateBatches(rp.RecordBatches)*indexEntrySize
 			}
 		}
 	}
@@ -113,9 +113,16 @@ func RetainedSize(resp *kmsg.FetchResponse) int64 {
 	return int64(framing + data)
 }
 
-// countBatches follows the length fields. The scan validates them later.
-func countBatches(b []byte) (n int) {
-	for ; len(b) >= batchPrefixSize; n++ {
+const indexEntrySize = int(unsafe.Sizeof(pass.Kept{}))
+
+// estimateBatches extrapolates from the lengths of the first batches, because
+// each one that it reads is a cache miss. The scan validates them later.
+func estimateBatches(all []byte) (n int) {
+	const sample = 8
+	for b := all; len(b) >= batchPrefixSize; n++ {
+		if n == sample {
+			return len(all) / ((len(all) - len(b)) / n)
+		}
 		length := int(int32(binary.BigEndian.Uint32(b[batchLengthOffset:])))
 		if length <= 0 || length > len(b)-batchPrefixSize {
 			break
@@ -123,6 +130,17 @@ func countBatches(b []byte) (n int) {
 		b = b[batchPrefixSize+length:]
 	}
 	return n
+}
+
+// ChargeIndex replaces the estimate of RetainedSize for one partition's records
+// with the size of their index.
+func (l *Lease) ChargeIndex(records []byte, index []pass.Kept) {
+	if n := int64((cap(index) - estimateBatches(records)) * indexEntrySize); n != 0 {
+		l.budget.mu.Lock()
+		defer l.budget.mu.Unlock()
+		l.bytes += n
+		l.budget.held += n
+	}
 }
 
 // HasRecords reports whether any batches remain.
