@@ -1,7 +1,6 @@
 package rcconsumer
 
 import (
-	"math"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -16,6 +15,10 @@ const (
 	maxReusedPollBytes = 1 << 20
 )
 
+// defaultPollRecords limits a poll that has no limit of its own. The garbage
+// collector scans every live record, so larger polls cost more CPU per record.
+const defaultPollRecords = 10_000
+
 // largeFetchBytes is the size of a fetch that takes up a partition's turn.
 const largeFetchBytes = 256 << 10
 
@@ -23,7 +26,7 @@ const largeFetchBytes = 256 << 10
 func (c *config) pollLimit(maxRecords int) fetchbuf.Limit {
 	limit := fetchbuf.Limit{Records: maxRecords, Bytes: min(maxPollBytes, c.bufferBytes)}
 	if maxRecords <= 0 {
-		limit.Records = math.MaxInt
+		limit.Records = defaultPollRecords
 	}
 	if c.reuseRecords {
 		limit.Bytes = min(limit.Bytes, maxReusedPollBytes)
@@ -35,7 +38,9 @@ func (c *config) pollLimit(maxRecords int) fetchbuf.Limit {
 func (c *Consumer) take(maxRecords int) kgo.Fetches {
 	var fetch kgo.Fetch
 	var scratch [2]polledPartition
-	polled := c.takePartitions(scratch[:0], c.cfg.pollLimit(maxRecords))
+	limit := c.cfg.pollLimit(maxRecords)
+	c.budget.ExpectPoll(limit)
+	polled := c.takePartitions(scratch[:0], limit)
 	topics := make(map[string]int)
 	for i := range polled {
 		out := &polled[i]
@@ -132,7 +137,11 @@ func (c *Consumer) takeFrom(out *polledPartition, limit *fetchbuf.Limit, finishO
 			}
 			break // an error that follows records is returned by the next poll
 		}
+		ahead := cf.Chunks[0].Ahead
 		parts = append(parts, p.takeRecordsLocked(limit))
+		if ahead && cf.HasRecords() && len(cf.Chunks) == 0 {
+			break // other partitions may have records that are already decoded
+		}
 		if !cf.HasRecords() && cf.Bytes >= largeFetchBytes {
 			break // the response is freed only when its other partitions are finished
 		}

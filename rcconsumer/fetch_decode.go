@@ -78,6 +78,7 @@ func (c *Consumer) decodeChunkLocked(p *partition, cf *fetchbuf.CompletedFetch, 
 // openChunkLocked passes the first chunk to the hooks, with p.mu released.
 func (c *Consumer) openChunkLocked(p *partition, cf *fetchbuf.CompletedFetch) {
 	chunk, drops := cf.Chunks[0], cf.Drops
+	cf.Lease.MarkPolled()
 	if topic := p.recordTopicLocked(); len(chunk.Records) > 0 && !sameCopy(chunk.Records[0].Topic, topic) {
 		for _, r := range chunk.Records { // decoded before the position passed a truncation
 			r.Topic = topic
@@ -210,6 +211,7 @@ func (c *Consumer) decodeChunkAhead(p *partition) {
 	case err != nil, chunk.Charged > share:
 		cf.DecodeAhead = false // a poll decodes the large batch or reports the error
 	default:
+		chunk.Ahead = true
 		cf.AddChunk(chunk, p.budget)
 	}
 	c.queueDecodeLocked(p)

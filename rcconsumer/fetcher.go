@@ -39,6 +39,7 @@ type fetcher struct {
 	// Buffered responses of this broker:
 	responses     atomic.Int32
 	responseBytes atomic.Int64
+	unpolledBytes atomic.Int64 // responses that no poll has reached
 
 	// Used only by the run goroutine:
 	session            fetchsession.Session
@@ -171,11 +172,13 @@ func (f *fetcher) delay(pl *fetchPlan, now time.Time) time.Duration {
 // permitting.
 const minBacklog = 1 << 20
 
-// backlogged reports whether the fetcher is far enough ahead of the application:
-// one response of kgo.FetchMaxBytes is being polled and the next is buffered.
+// backlogged reports whether the fetcher is far enough ahead of the application.
+// As in kgo, it waits until a poll reaches the buffered response. It also waits
+// while kgo.FetchMaxBytes are buffered in several partly polled responses.
 func (f *fetcher) backlogged() bool {
-	return f.responses.Load() >= 2 && f.responseBytes.Load() >= max(minBacklog, int64(f.c.limits.response.Load())) &&
-		(f.c.pauses.Empty() || slices.ContainsFunc(f.partitions(), (*partition).pollable))
+	ahead := f.unpolledBytes.Load() >= minBacklog ||
+		f.responses.Load() >= 2 && f.responseBytes.Load() >= max(minBacklog, int64(f.c.limits.response.Load()))
+	return ahead && (f.c.pauses.Empty() || slices.ContainsFunc(f.partitions(), (*partition).pollable))
 }
 
 // maxRequestBytes returns the size limit of one Fetch. Each active fetcher gets
@@ -257,7 +260,13 @@ func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested 
 	}
 	f.responses.Add(1)
 	f.responseBytes.Add(size)
+	f.unpolledBytes.Add(size)
 	l.Buffer = memory
+	l.OnPolled = func() {
+		if f.unpolledBytes.Add(-size)+size >= minBacklog {
+			f.wakeup()
+		}
+	}
 	l.OnRelease = func() {
 		f.responses.Add(-1)
 		f.responseBytes.Add(-size)

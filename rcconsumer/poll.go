@@ -94,8 +94,8 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 
 // PollRecords waits for records or errors and returns at most maxRecords
 // records, in offset order within each partition. With a nil context it does not
-// wait. If maxRecords <= 0, the number is unlimited. To bound latency, one poll
-// decodes at most about 16 MB or [BufferBytes], whichever is less.
+// wait. If maxRecords <= 0, the limit is 10,000. One poll also returns at most
+// about 16 MB or [BufferBytes], whichever is less, and may leave records buffered.
 //
 // As in kgo, a done context or closed consumer yields a fetch with topic "",
 // partition -1 and the error ctx.Err() or kgo.ErrClientClosed. A partition error

@@ -24,10 +24,13 @@ type Budget struct {
 	slots    int   // requests in flight plus buffered responses
 	onDemand bool  // MaxConcurrentFetches(0): fetch only after an empty poll
 
+	pollRecords, pollBytes atomic.Int64 // the limit of the latest poll
+
 	mu        sync.Mutex
 	reserved  int64 // bytes reserved by requests in flight
 	held      int64 // bytes of responses and decoded batches
 	decoded   int64 // the part of held that is decoded batches
+	records   int   // in decoded batches
 	inFlight  int
 	responses int
 	waiters   []chan<- struct{} // wake channels of the waiting fetchers
@@ -127,15 +130,13 @@ func (b *Budget) RecordEmptyPoll() {
 	b.wakeLocked()
 }
 
-// AddDecoded charges the bytes of a decoded batch, or frees them if n is negative.
-func (b *Budget) AddDecoded(n int64) {
-	if n == 0 {
-		return
-	}
+// addDecoded charges a chunk of n bytes, or frees it if the values are negative.
+func (b *Budget) addDecoded(n int64, records int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.held += n
 	b.decoded += n
+	b.records += records
 	if n < 0 && b.responses < b.slots {
 		b.wakeLocked()
 	}
@@ -162,11 +163,24 @@ const maxDecoders = 4
 // DecoderShare returns the size of the largest chunk that may be decoded ahead.
 func (b *Budget) DecoderShare() int64 { return min(b.limit/10, maxAheadBytes) / maxDecoders }
 
-// CanDecodeAhead reports whether there is memory for n more chunks.
+// minAheadBytes is the size up to which records are decoded ahead of small polls.
+const minAheadBytes = 1 << 20
+
+// ExpectPoll makes the decoders prepare enough records for a poll of this size.
+func (b *Budget) ExpectPoll(l Limit) {
+	if b.pollRecords.Load() != int64(l.Records) {
+		b.pollRecords.Store(int64(l.Records))
+		b.pollBytes.Store(l.Bytes)
+	}
+}
+
+// CanDecodeAhead reports whether the next poll needs more records, and there is
+// memory for n more chunks.
 func (b *Budget) CanDecodeAhead(n int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.decoded <= int64(maxDecoders-n)*b.DecoderShare() && !b.exceedsLocked(int64(n)*b.DecoderShare())
+	needed := b.decoded < minAheadBytes || int64(b.records) < b.pollRecords.Load() && b.decoded < b.pollBytes.Load()
+	return needed && b.decoded <= int64(maxDecoders-n)*b.DecoderShare() && !b.exceedsLocked(int64(n)*b.DecoderShare())
 }
 
 // Full reports whether there is no room to fetch more.
@@ -195,6 +209,8 @@ type Lease struct {
 	large     bool
 	Buffer    *recycle.Buffer // the memory of the response if it is reusable, otherwise nil
 	OnRelease func()          // called when the last reference is released; may be nil
+	OnPolled  func()          // called once, when a poll reaches the response or it is released; may be nil
+	polled    atomic.Bool
 	refs      atomic.Int32
 }
 
@@ -241,6 +257,13 @@ func (l *Lease) Fill(size int64, force bool) bool {
 // Oversized reports whether a response exceeds its request by more than framing.
 func Oversized(size, requested int64) bool { return size-requested > requested/10 }
 
+// MarkPolled records that a poll has reached the response.
+func (l *Lease) MarkPolled() {
+	if !l.polled.Swap(true) && l.OnPolled != nil {
+		l.OnPolled()
+	}
+}
+
 // Retain adds a reference to the response.
 func (l *Lease) Retain() { l.refs.Add(1) }
 
@@ -256,6 +279,7 @@ func (l *Lease) Release() {
 	b.wakeLocked()
 	b.mu.Unlock()
 	l.Buffer.Release()
+	l.MarkPolled()
 	if l.OnRelease != nil {
 		l.OnRelease()
 	}

@@ -18,8 +18,10 @@ type Chunk struct {
 	Metrics []kgo.FetchBatchMetrics // one per batch, if a hook needs them
 	Size    int64                   // memory of the records, in bytes
 	Charged int64                   // Size plus unused arena memory
+	Ahead   bool                    // decoded by a background goroutine
 	Open    bool                    // a poll has passed the chunk to the hooks
 
+	total  int          // records, including returned ones
 	memory *chunkMemory // nil unless records are reused
 }
 
@@ -58,7 +60,7 @@ func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err e
 		c.Counts = append(c.Counts, len(c.Records)-before)
 		c.Size += d.Size()
 	}
-	c.Charged = c.Size
+	c.Charged, c.total = c.Size, len(c.Records)
 	if m != nil {
 		m.records, m.counts = c.Records, c.Counts
 		c.Charged += m.arena.Unused()

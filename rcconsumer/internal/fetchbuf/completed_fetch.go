@@ -52,7 +52,7 @@ func (cf *CompletedFetch) HasOpenChunk() bool { return len(cf.Chunks) > 0 && cf.
 func (cf *CompletedFetch) AddChunk(c *Chunk, b *Budget) {
 	cf.Chunks = append(cf.Chunks, c)
 	cf.decoded += len(c.Counts)
-	b.AddDecoded(c.Charged)
+	b.addDecoded(c.Charged, c.total)
 }
 
 // RemoveBatch removes the first batch after its records were returned.
@@ -67,7 +67,7 @@ func (cf *CompletedFetch) RemoveChunk(b *Budget) *Chunk {
 	c := cf.Chunks[0]
 	cf.Chunks = slices.Delete(cf.Chunks, 0, 1)
 	cf.decoded -= len(c.Counts)
-	b.AddDecoded(-c.Charged)
+	b.addDecoded(-c.Charged, -c.total)
 	return c
 }
 
