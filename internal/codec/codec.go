@@ -16,8 +16,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/klauspost/compress/zstd"
-
 	"example.com/readcommitted/batchdecode"
 )
 
@@ -31,7 +29,7 @@ var errEmpty = errors.New("compressed data is empty")
 // for concurrent use.
 type Decompressor struct {
 	gzip    pool[gzipReader]
-	zstd    *zstd.Decoder
+	zstd    *zstdDecoders
 	scratch pool[[]byte]
 }
 
@@ -39,13 +37,7 @@ var _ batchdecode.Decompressor = (*Decompressor)(nil)
 
 // New returns a Decompressor. It does not need to be closed.
 func New() *Decompressor {
-	// NewReader fails only on invalid options. Limits differ per call, so they are
-	// enforced through the capacity of the output buffer.
-	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(0), zstd.WithDecodeAllCapLimit(true))
-	if err != nil {
-		panic(err)
-	}
-	return &Decompressor{zstd: z}
+	return &Decompressor{zstd: newZstdDecoders()}
 }
 
 // Decompress returns the decompressed contents of src in a new slice, or src

@@ -6,6 +6,7 @@ package codec_test
 
 import (
 	"bytes"
+	"fmt"
 	"slices"
 	"testing"
 
@@ -62,5 +63,26 @@ func TestZstdHeaderCannotInflateMemory(t *testing.T) {
 			require.ErrorIs(t, err, tt.want)
 			require.Less(t, used, uint64(2*size))
 		})
+	}
+}
+
+func TestAllocationsPerBatch(t *testing.T) {
+	for _, p := range producers(t) {
+		for _, size := range batchSizes {
+			t.Run(fmt.Sprintf("%s/%d", p.name, size), func(t *testing.T) {
+				in := events(size)
+				src := p.compress(in)
+				for capacity, want := range map[int]float64{0: 1, size: 0, 2 << 20: 0} {
+					dst := make([]byte, capacity)
+					var out []byte
+					var err error
+					allocs := testing.AllocsPerRun(10, func() { out, err = d.DecompressInto(dst, p.codec, src, 0) })
+					require.NoError(t, err)
+					require.True(t, bytes.Equal(in, out))
+					require.Equal(t, want, allocs, "capacity %d", capacity)
+					require.LessOrEqual(t, cap(out), max(capacity, size+size/4))
+				}
+			})
+		}
 	}
 }

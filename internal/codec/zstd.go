@@ -44,8 +44,9 @@ type zstdSize struct {
 }
 
 // decompressZstd decodes directly into the result if the frames declare their
-// content size. Other frames, such as the Java producer's, are decoded into a
-// scratch buffer and copied, or measured first if they are large.
+// content size. Other frames, such as the Java producer's, are decoded into dst
+// if they fit. Otherwise they are decoded into a scratch buffer and copied, or
+// measured first if they are large.
 func (d *Decompressor) decompressZstd(dst, src []byte, limit int) ([]byte, error) {
 	size, err := measureZstd(src, uint64(limit))
 	switch {
@@ -55,6 +56,12 @@ func (d *Decompressor) decompressZstd(dst, src []byte, limit int) ([]byte, error
 		return nil, tooLarge(limit)
 	case size.exact, size.bound <= uint64(min(cap(dst), limit)):
 		return d.decodeZstd(dst, src, int(size.bound))
+	}
+	if room := min(cap(dst), limit); room > 0 {
+		// A full buffer has no distinct error, so any failure takes the general path.
+		if out, err := d.zstd.decodeAll(src, dst[:0:room]); err == nil && (len(out) == 0 || &out[0] == &dst[:1][0]) {
+			return dst[:len(out)], nil
+		}
 	}
 	maxSize := int(min(size.bound, uint64(limit)))
 	large := maxSize > maxSinglePass
@@ -86,7 +93,7 @@ func (d *Decompressor) decodeZstd(dst, src []byte, size int) ([]byte, error) {
 		}
 		dst = make([]byte, 0, size+zstdSlack)
 	}
-	return d.zstd.DecodeAll(src, dst)
+	return d.zstd.decodeAll(src, dst)
 }
 
 // growZstd decodes into scratch buffers of increasing size and copies the
@@ -103,7 +110,7 @@ func (d *Decompressor) growZstd(dst, src []byte, bound uint64, maxSize int) ([]b
 	for bufSize := max(minZstdBuffer, min(len(src), maxSize)*8); ; bufSize *= 8 {
 		bufSize = min(bufSize, maxSize)
 		buf = reserve(buf, bufSize+zstdSlack)
-		out, err := d.zstd.DecodeAll(src, buf[:0:bufSize+zstdSlack])
+		out, err := d.zstd.decodeAll(src, buf[:0:bufSize+zstdSlack])
 		full := err != nil && !errors.Is(err, zstd.ErrCRCMismatch)
 		switch {
 		case full && bufSize < maxSize:
