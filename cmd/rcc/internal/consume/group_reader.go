@@ -63,7 +63,7 @@ func (r *reader) addAssigned(ranges []offsetRange) {
 			p.done = p.empty()
 			resume[p.topic] = append(resume[p.topic], p.partition)
 		}
-		p.unassigned, p.marked, p.last = false, false, nil
+		p.unassigned, p.marked, p.unmarked = false, false, false
 		if rng.note != "" {
 			a.Warnf("%s", rng.note)
 		}
@@ -129,9 +129,9 @@ func (r *reader) markPrinted() {
 // has returned. If this assignment has had only markers and aborted records,
 // mark uses the position instead.
 func (r *reader) mark(p *partitionState) {
-	if p.last != nil {
-		r.member.consumer.MarkCommitRecords(p.last)
-		p.last, p.marked = nil, true
+	if p.unmarked {
+		r.member.consumer.MarkCommitRecords(&p.last)
+		p.unmarked, p.marked = false, true
 		return
 	}
 	pos, ok := r.source.Position(p.topic, p.partition)

@@ -18,7 +18,7 @@ type printer struct {
 	out     io.Writer
 	format  appendRecord
 	buf     []byte
-	pending []pendingRecord // records in buf, in order
+	pending []pendingRecord // records in buf, in order; flushed before the next poll
 }
 
 // pendingRecord is a record that is buffered but not yet written.
@@ -65,5 +65,8 @@ func (p *partitionState) recordPrinted(record *kgo.Record) {
 		return
 	}
 	p.printed++
-	p.last = record
+	// The consumer identifies a record's log by the address of its Topic string.
+	p.last.Topic, p.last.Partition = record.Topic, record.Partition
+	p.last.Offset, p.last.LeaderEpoch = record.Offset, record.LeaderEpoch
+	p.unmarked = true
 }

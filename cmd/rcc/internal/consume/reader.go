@@ -37,7 +37,10 @@ type partitionState struct {
 	printed, markers int64
 	done             bool
 
-	last *kgo.Record // last printed record that is not yet marked for commit
+	// last identifies the last printed record. It is a copy without the contents,
+	// because a polled record may be valid only until the next poll.
+	last     kgo.Record
+	unmarked bool // last is not yet marked for commit
 	assignmentState
 }
 
