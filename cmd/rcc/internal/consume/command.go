@@ -252,7 +252,7 @@ func logStall(a *cli.App, p *partitionState, pos rcconsumer.Position) {
 func chooseFormat(a *cli.App, f *consumeFlags) (appendRecord, error) {
 	switch {
 	case a.WantJSON():
-		return appendJSON, nil
+		return jsonAppender(), nil
 	case f.format != "":
 		return formatAppender(f.format, cli.IsTerminal(a.Stdout))
 	}

@@ -1,10 +1,13 @@
 package consume
 
 import (
+	"bytes"
 	"encoding/base64"
+	"encoding/binary"
 	"fmt"
+	"math/bits"
+	"slices"
 	"strconv"
-	"time"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -17,52 +20,74 @@ import (
 )
 
 // appendRecord appends a formatted record, including any line ending. p is the
-// fetched partition that contains r.
+// fetched partition that contains r. It is not safe for concurrent use.
 type appendRecord func(dst []byte, p *kgo.FetchPartition, r *kgo.Record) []byte
 
-// jsonTime is RFC 3339 in UTC with milliseconds, Kafka's resolution.
-const jsonTime = "2006-01-02T15:04:05.000Z07:00"
-
-// appendJSON appends the record as one line of JSON. Keys, values and headers
+// jsonAppender returns the format with one object a line. Keys, values and headers
 // are strings if they are valid UTF-8. Otherwise they are base64, and an extra
 // field names the encoding. Null is distinct from the empty string. A marker's
 // key and value are binary and always use base64.
-func appendJSON(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
+func jsonAppender() appendRecord { return new(jsonFormat).append }
+
+type jsonFormat struct {
+	partition    partitionCache
+	offset       offsetCache
+	time         timeCache
+	producer     producerFields
+	producerText []byte
+}
+
+// producerFields holds the fields that all records of a batch share.
+type producerFields struct {
+	id            int64
+	leaderEpoch   int32
+	epoch         int16
+	transactional bool
+}
+
+func (p producerFields) appendJSON(dst []byte) []byte {
+	dst = strconv.AppendInt(append(dst, `,"producer_id":`...), p.id, 10)
+	dst = strconv.AppendInt(append(dst, `,"producer_epoch":`...), int64(p.epoch), 10)
+	dst = strconv.AppendInt(append(dst, `,"leader_epoch":`...), int64(p.leaderEpoch), 10)
+	return strconv.AppendBool(append(dst, `,"transactional":`...), p.transactional)
+}
+
+func appendJSONPartition(dst []byte, r *kgo.Record) []byte {
+	dst = appendJSONString(append(dst, `{"topic":`...), []byte(r.Topic))
+	dst = strconv.AppendInt(append(dst, `,"partition":`...), int64(r.Partition), 10)
+	return append(dst, `,"offset":`...)
+}
+
+func (f *jsonFormat) append(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
 	marker := r.Attrs.IsControl()
-	dst = append(dst, `{"topic":`...)
-	dst = appendJSONString(dst, r.Topic)
-	dst = append(dst, `,"partition":`...)
-	dst = strconv.AppendInt(dst, int64(r.Partition), 10)
-	dst = append(dst, `,"offset":`...)
-	dst = strconv.AppendInt(dst, r.Offset, 10)
-	dst = append(dst, `,"timestamp":`...)
-	dst = appendJSONTime(dst, r.Timestamp)
-	dst = append(dst, ',')
-	dst = appendJSONBytes(dst, "key", r.Key, marker)
-	dst = append(dst, ',')
-	dst = appendJSONBytes(dst, "value", r.Value, marker)
+	dst = append(dst, f.partition.get(r, appendJSONPartition)...)
+	dst = f.offset.append(dst, r.Offset)
+	if hasTimestamp(r) {
+		dst = f.time.append(append(dst, `,"timestamp":"`...), r.Timestamp)
+		dst = append(dst, '"')
+	} else {
+		dst = append(dst, `,"timestamp":null`...)
+	}
+	dst = appendJSONBytes(append(dst, `,"key":`...), "key", r.Key, marker)
+	dst = appendJSONBytes(append(dst, `,"value":`...), "value", r.Value, marker)
 	dst = append(dst, `,"headers":[`...)
 	for i, h := range r.Headers {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		dst = append(dst, '{')
-		dst = appendJSONBytes(dst, "key", []byte(h.Key), false)
-		dst = append(dst, ',')
-		dst = appendJSONBytes(dst, "value", h.Value, false)
+		dst = appendJSONBytes(append(dst, `{"key":`...), "key", []byte(h.Key), false)
+		dst = appendJSONBytes(append(dst, `,"value":`...), "value", h.Value, false)
 		dst = append(dst, '}')
 	}
-	dst = append(dst, `],"producer_id":`...)
-	dst = strconv.AppendInt(dst, r.ProducerID, 10)
-	dst = append(dst, `,"producer_epoch":`...)
-	dst = strconv.AppendInt(dst, int64(r.ProducerEpoch), 10)
-	dst = append(dst, `,"leader_epoch":`...)
-	dst = strconv.AppendInt(dst, int64(r.LeaderEpoch), 10)
-	dst = append(dst, `,"transactional":`...)
-	dst = strconv.AppendBool(dst, r.Attrs.IsTransactional())
+	dst = append(dst, ']')
+	producer := producerFields{id: r.ProducerID, leaderEpoch: r.LeaderEpoch, epoch: r.ProducerEpoch, transactional: r.Attrs.IsTransactional()}
+	if f.producerText == nil || producer != f.producer {
+		f.producer, f.producerText = producer, producer.appendJSON(f.producerText[:0])
+	}
+	dst = append(dst, f.producerText...)
 	if marker {
 		dst = append(dst, `,"control":`...)
-		dst = appendJSONString(dst, controlType(r.Key))
+		dst = appendJSONString(dst, []byte(controlType(r.Key)))
 	}
 	return append(dst, "}\n"...)
 }
@@ -86,28 +111,19 @@ func controlType(key []byte) string {
 	}
 }
 
-// appendJSONTime appends t, or null if it is negative. Kafka uses -1 for "no
-// timestamp".
-func appendJSONTime(dst []byte, t time.Time) []byte {
-	if t.UnixMilli() < 0 {
-		return append(dst, "null"...)
-	}
-	dst = append(dst, '"')
-	dst = t.UTC().AppendFormat(dst, jsonTime)
-	return append(dst, '"')
-}
+// hasTimestamp reports whether r has a timestamp. Kafka uses -1 for none.
+func hasTimestamp(r *kgo.Record) bool { return r.Timestamp.UnixMilli() >= 0 }
 
-// appendJSONBytes appends "name":value, and "name_encoding":"base64" if the
-// bytes had to be encoded.
-func appendJSONBytes(dst []byte, name string, b []byte, binary bool) []byte {
-	dst = append(dst, '"')
-	dst = append(dst, name...)
-	dst = append(dst, `":`...)
+// appendJSONBytes appends the value of the named field, and
+// "name_encoding":"base64" if the bytes had to be encoded.
+func appendJSONBytes(dst []byte, name string, b []byte, encode bool) []byte {
 	switch {
 	case b == nil:
 		return append(dst, "null"...)
-	case !binary && utf8.Valid(b):
-		return appendJSONString(dst, string(b))
+	case !encode && picture.PrintableASCIILen(b) == len(b):
+		return append(appendJSONASCII(append(dst, '"'), b), '"')
+	case !encode && utf8.Valid(b):
+		return appendJSONString(dst, b)
 	}
 	dst = append(dst, '"')
 	dst = base64.StdEncoding.AppendEncode(dst, b)
@@ -119,12 +135,18 @@ func appendJSONBytes(dst []byte, name string, b []byte, binary bool) []byte {
 // appendJSONString appends s as a JSON string. It escapes all non-printable
 // runes, because C1 controls and bidirectional overrides are valid in JSON but
 // unsafe on a terminal.
-func appendJSONString(dst []byte, s string) []byte {
+func appendJSONString(dst []byte, s []byte) []byte {
 	dst = append(dst, '"')
-	for _, r := range s {
+	for len(s) > 0 {
+		if s[0] < utf8.RuneSelf {
+			n := picture.PrintableASCIILen(s)
+			if dst, s = appendJSONASCII(dst, s[:n]), s[n:]; len(s) == 0 {
+				break
+			}
+		}
+		r, size := utf8.DecodeRune(s)
+		s = s[size:]
 		switch {
-		case r == '"' || r == '\\':
-			dst = append(dst, '\\', byte(r))
 		case r == '\n':
 			dst = append(dst, `\n`...)
 		case r == '\r':
@@ -141,6 +163,40 @@ func appendJSONString(dst []byte, s string) []byte {
 		}
 	}
 	return append(dst, '"')
+}
+
+// appendJSONASCII appends printable ASCII, escaping quotes and backslashes.
+func appendJSONASCII(dst, s []byte) []byte {
+	if len(s) >= 32 && bytes.IndexByte(s, '"') < 0 && bytes.IndexByte(s, '\\') < 0 {
+		return append(dst, s...)
+	}
+	const eachByte = 0x0101010101010101
+	for ; len(s) >= 8; s = s[8:] {
+		word := binary.LittleEndian.Uint64(s)
+		// Adding 0x7f to a 7-bit value sets the top bit unless the value is zero.
+		notQuote := (word ^ '"'*eachByte) + 0x7f*eachByte
+		notBackslash := (word ^ '\\'*eachByte) + 0x7f*eachByte
+		const room = 24 // a word written after seven escaped bytes and a backslash
+		dst = slices.Grow(dst, room)
+		out := (*[room]byte)(dst[len(dst) : len(dst)+room])
+		binary.LittleEndian.PutUint64(out[:], word)
+		added := 0
+		for found := 0x80 * eachByte &^ (notQuote & notBackslash); found != 0; found &= found - 1 {
+			i := bits.TrailingZeros64(found) / 8
+			at := (i + added) & 15 // the mask avoids bounds checks
+			out[at] = '\\'
+			binary.LittleEndian.PutUint64(out[at+1:], word>>(8*i))
+			added++
+		}
+		dst = dst[:len(dst)+8+added]
+	}
+	for _, c := range s {
+		if c == '"' || c == '\\' {
+			dst = append(dst, '\\')
+		}
+		dst = append(dst, c)
+	}
+	return dst
 }
 
 func appendHexRune(dst []byte, r rune) []byte {
@@ -160,6 +216,11 @@ const (
 // key, value and headers, separated by tabs. The output is always printable. It
 // does not distinguish null from the string "null", so programs should use JSON.
 func textAppender(color bool) appendRecord {
+	var (
+		partition partitionCache
+		offset    offsetCache
+		time      timeCache
+	)
 	paint := func(dst []byte, code string) []byte {
 		if color {
 			dst = append(dst, code...)
@@ -168,17 +229,19 @@ func textAppender(color bool) appendRecord {
 	}
 	return func(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
 		dst = paint(dst, dim)
-		dst = appendText(dst, []byte(r.Topic))
-		dst = fmt.Appendf(dst, "/%d@%d\t", r.Partition, r.Offset)
-		if r.Timestamp.UnixMilli() >= 0 {
-			dst = r.Timestamp.UTC().AppendFormat(dst, jsonTime)
+		dst = append(dst, partition.get(r, appendTextPartition)...)
+		dst = append(offset.append(dst, r.Offset), '\t')
+		if hasTimestamp(r) {
+			dst = time.append(dst, r.Timestamp)
 		}
 		dst = append(dst, '\t')
 		dst = paint(dst, reset)
 		if r.Attrs.IsControl() {
 			kind := controlType(r.Key)
 			dst = paint(dst, markerColor(kind))
-			dst = fmt.Appendf(dst, "%s marker of producer %d epoch %d", kind, r.ProducerID, r.ProducerEpoch)
+			dst = append(dst, kind...)
+			dst = strconv.AppendInt(append(dst, " marker of producer "...), r.ProducerID, 10)
+			dst = strconv.AppendInt(append(dst, " epoch "...), int64(r.ProducerEpoch), 10)
 			return append(paint(dst, reset), '\n')
 		}
 		dst = append(appendText(dst, r.Key), '\t')
@@ -190,6 +253,11 @@ func textAppender(color bool) appendRecord {
 		}
 		return append(dst, '\n')
 	}
+}
+
+func appendTextPartition(dst []byte, r *kgo.Record) []byte {
+	dst = append(appendText(dst, []byte(r.Topic)), '/')
+	return append(strconv.AppendInt(dst, int64(r.Partition), 10), '@')
 }
 
 func markerColor(kind string) string {

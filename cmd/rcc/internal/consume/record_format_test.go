@@ -51,7 +51,7 @@ func TestJSONLine(t *testing.T) {
 		{"no timestamp", noTime, `{"topic":"orders","partition":3,"offset":17,"timestamp":null,"key":null,"value":null,"headers":[],` + rest + "false}\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			require.Equal(t, tt.want, string(appendJSON(nil, nil, tt.record)))
+			require.Equal(t, tt.want, string(jsonAppender()(nil, nil, tt.record)))
 		})
 	}
 }
@@ -72,7 +72,7 @@ func TestRecordLinesAreSafe(t *testing.T) {
 		value := rapid.SliceOf(rapid.Byte()).Draw(t, "value")
 		key := rapid.String().Draw(t, "key")
 		record := testRecord([]byte(key), value, kgo.RecordHeader{Key: rapid.String().Draw(t, "header"), Value: value})
-		line := appendJSON(nil, nil, record)
+		line := jsonAppender()(nil, nil, record)
 		var got struct {
 			Key, Value string
 			Encoding   string `json:"value_encoding"`
