@@ -206,6 +206,7 @@ func commonOptions(spec readSpec, markers bool) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		rcconsumer.ReturnOnProgress(),
+		rcconsumer.ReuseRecords(),
 	}
 	if markers {
 		opts = append(opts, kgo.KeepControlRecords())
