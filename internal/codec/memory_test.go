@@ -7,6 +7,7 @@ package codec_test
 import (
 	"bytes"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"testing"
 
@@ -67,6 +68,7 @@ func TestZstdHeaderCannotInflateMemory(t *testing.T) {
 }
 
 func TestAllocationsPerBatch(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection empties the pools
 	for _, p := range producers(t) {
 		for _, size := range batchSizes {
 			t.Run(fmt.Sprintf("%s/%d", p.name, size), func(t *testing.T) {

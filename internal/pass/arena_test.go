@@ -4,6 +4,7 @@ package pass_test
 
 import (
 	"fmt"
+	"runtime/debug"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,6 +16,7 @@ import (
 )
 
 func TestAllocationsPerBatch(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection empties the pools
 	batch := batchtest.Data(0, 99).Each(func(r batchtest.Record) batchtest.Record {
 		r.Headers = []kmsg.Header{{Key: "trace", Value: r.Key}, {Key: "span"}}
 		return r

@@ -35,6 +35,7 @@ type jsonFormat struct {
 	time         timeCache
 	producer     producerFields
 	producerText []byte
+	headerKey    []byte // reused, because converting a long key would allocate
 }
 
 // producerFields holds the fields that all records of a batch share.
@@ -75,7 +76,8 @@ func (f *jsonFormat) append(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		dst = appendJSONBytes(append(dst, `{"key":`...), "key", []byte(h.Key), false)
+		f.headerKey = append(slices.Grow(f.headerKey[:0], 1), h.Key...) // never nil, which would print null
+		dst = appendJSONBytes(append(dst, `{"key":`...), "key", f.headerKey, false)
 		dst = appendJSONBytes(append(dst, `,"value":`...), "value", h.Value, false)
 		dst = append(dst, '}')
 	}
