@@ -1,8 +1,6 @@
 package rcconsumer
 
 import (
-	"slices"
-
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
@@ -36,37 +34,38 @@ func (c *config) pollLimit(maxRecords int) fetchbuf.Limit {
 
 // take collects the result of one poll.
 func (c *Consumer) take(maxRecords int) kgo.Fetches {
-	var fetch kgo.Fetch
-	var scratch [2]polledPartition
+	var scratch [1]polledPartition
 	limit := c.cfg.pollLimit(maxRecords)
 	c.budget.ExpectPoll(limit)
 	polled := c.takePartitions(scratch[:0], limit)
-	topics := make(map[string]int)
+	injected := c.pollQueue.finishTake(polled, c.group != nil)
+	if len(polled) == 1 && !polled[0].empty() {
+		return append(polled[0].fetches(), injected...)
+	}
+	return append(groupByTopic(polled), injected...)
+}
+
+// groupByTopic returns one fetch with the partitions that are not empty, or nil.
+func groupByTopic(polled []polledPartition) kgo.Fetches {
+	var topics []kgo.FetchTopic
+	index := make(map[string]int)
 	for i := range polled {
 		out := &polled[i]
-		c.notifyPolls(out.p, out.more, false)
-		if out.more && out.midChunk {
-			c.pollQueue.midChunk.Store(out.p)
-		}
-		if len(out.fetched.Records) > 0 && c.group != nil {
-			c.pollQueue.addProcessing(out.p)
-		}
-		if len(out.fetched.Records) == 0 && out.fetched.Err == nil {
+		if out.empty() {
 			continue
 		}
-		at, ok := topics[out.p.topic]
+		at, ok := index[out.p.topic]
 		if !ok {
-			at = len(fetch.Topics)
-			topics[out.p.topic] = at
-			fetch.Topics = append(fetch.Topics, kgo.FetchTopic{Topic: out.p.topic, TopicID: out.topicID})
+			at = len(topics)
+			index[out.p.topic] = at
+			topics = append(topics, kgo.FetchTopic{Topic: out.p.topic, TopicID: out.topicID})
 		}
-		fetch.Topics[at].Partitions = append(fetch.Topics[at].Partitions, out.fetched)
+		topics[at].Partitions = append(topics[at].Partitions, out.fetched)
 	}
-	fetches := kgo.Fetches(c.pollQueue.takeInjected())
-	if len(fetch.Topics) > 0 {
-		fetches = slices.Insert(fetches, 0, fetch)
+	if len(topics) == 0 {
+		return nil
 	}
-	return fetches
+	return kgo.Fetches{{Topics: topics}}
 }
 
 // takePartitions first finishes the chunk that the previous poll began, so that
@@ -107,6 +106,23 @@ type polledPartition struct {
 	topicID  [16]byte
 	more     bool // records or an error remain for a later poll
 	midChunk bool // the poll ended inside a chunk
+}
+
+func (out *polledPartition) empty() bool {
+	return len(out.fetched.Records) == 0 && out.fetched.Err == nil
+}
+
+// fetches returns the result of a poll of one partition, in a single allocation.
+func (out *polledPartition) fetches() kgo.Fetches {
+	var all struct {
+		fetch     [1]kgo.Fetch
+		topic     [1]kgo.FetchTopic
+		partition [1]kgo.FetchPartition
+	}
+	all.partition[0] = out.fetched
+	all.topic[0].Topic, all.topic[0].TopicID, all.topic[0].Partitions = out.p.topic, out.topicID, all.partition[:]
+	all.fetch[0].Topics = all.topic[:]
+	return all.fetch[:]
 }
 
 // takeFrom adds a partition's buffered records to out, chunk by chunk. With

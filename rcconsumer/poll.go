@@ -124,8 +124,8 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 			return errs
 		}
 		fetches := c.takeGated(maxRecords)
-		moved := c.pollQueue.takeMoved() // always cleared: any return lets the application see the new positions
-		if len(fetches) > 0 || moved && c.cfg.returnOnProgress {
+		moved := c.cfg.returnOnProgress && c.pollQueue.takeMoved() // also cleared by a poll that returns records
+		if len(fetches) > 0 || moved {
 			return fetches
 		}
 		if ctx == nil {
@@ -177,9 +177,23 @@ func (q *pollQueue) takeMoved() bool {
 	return moved
 }
 
-func (q *pollQueue) takeInjected() []kgo.Fetch {
+// finishTake requeues the polled partitions that have more to return, and removes
+// and returns the injected errors.
+func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fetch {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	for i := range polled {
+		out := &polled[i]
+		if out.more && q.addLocked(out.p) {
+			q.changed.Broadcast()
+		}
+		if out.more && out.midChunk {
+			q.midChunk.Store(out.p)
+		}
+		if inGroup && len(out.fetched.Records) > 0 {
+			q.processing = append(q.processing, out.p)
+		}
+	}
 	injected := q.injected
 	q.injected = nil
 	return injected
