@@ -200,3 +200,33 @@ func TestIdleBrokerKeepsNoLargeReservation(t *testing.T) {
 		require.Less(t, time.Since(began), 100*time.Millisecond)
 	})
 }
+
+func TestLargeResponseDelaysNextFetchUntilPolledOrPaused(t *testing.T) {
+	for name, release := range map[string]func(*rcconsumer.Consumer){
+		"poll":  func(c *rcconsumer.Consumer) { c.PollRecords(context.Background(), 1) },
+		"pause": func(c *rcconsumer.Consumer) { c.PauseFetchPartitions(map[string][]int32{topic: {1}}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 2, func(t *testing.T, env *testEnv) {
+				log := batchesOf(25, 1, 100_000, batchtest.None)
+				env.stub(0, log...)
+				env.stub(1, log...)
+				c := env.consumer(kgo.ConsumeTopics(topic))
+				env.sleep(time.Second)
+				require.Equal(t, 1, env.fetchCount())
+				release(c)
+				env.sleep(time.Second)
+				require.Equal(t, 2, env.fetchCount())
+			})
+		})
+	}
+}
+
+func TestPollFetchesLimitsTheRecordCount(t *testing.T) {
+	withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+		env.stub(0, batchesOf(25, 1000, 0, batchtest.None)...)
+		c := env.consumer(startAt(0))
+		require.Equal(t, 10_000, c.PollFetches(t.Context()).NumRecords())
+		require.Equal(t, 15_000, c.PollRecords(t.Context(), 20_000).NumRecords())
+	})
+}

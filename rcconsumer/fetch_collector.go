@@ -27,7 +27,7 @@ func (c *config) pollLimit(maxRecords int) fetchbuf.Limit {
 		limit.Records = defaultPollRecords
 	}
 	if c.reuseRecords {
-		limit.Bytes = min(limit.Bytes, maxReusedPollBytes)
+		limit.Bytes = min(c.bufferBytes/20+1, maxReusedPollBytes) // the consumer keeps them until the next poll
 	}
 	return limit
 }
@@ -210,7 +210,7 @@ func (p *partition) takeRecordsLocked(limit *fetchbuf.Limit) []*kgo.Record {
 	}
 	p.recordReturnedLocked(cf, records)
 	if len(chunk.Counts) == 0 {
-		limit.Bytes -= chunk.Size
+		limit.Bytes -= chunk.Charged
 		p.chunks.Retire(cf.RemoveChunk(p.budget))
 	}
 	if p.report.wantsRecords {

@@ -52,12 +52,13 @@ func (c *Consumer) decodeChunkLocked(p *partition, cf *fetchbuf.CompletedFetch, 
 	d := pass.NewDecoder(p.recordTopicLocked(), p.id)
 	defer d.Release()
 	d.Custom, d.Pools, d.MaxBatchBytes = p.cfg.decompressor, p.cfg.pools, maxBatchBytes
-	batches, drops, chunk := cf.Undecoded(), cf.Drops, p.chunks.Get(cf.Lease.Buffer)
-	if p.report.wantsRead {
-		d.Read = func(m kgo.FetchBatchMetrics) { chunk.Metrics = append(chunk.Metrics, m) }
-	}
 	if p.cfg.reuseRecords {
 		limit.Bytes = min(limit.Bytes, chunkBytes) // arenas of equal size are interchangeable
+	}
+	batches, drops := cf.Undecoded(), cf.Drops
+	chunk := p.chunks.Get(cf.Lease.Buffer, batches, limit)
+	if p.report.wantsRead {
+		d.Read = func(m kgo.FetchBatchMetrics) { chunk.Metrics = append(chunk.Metrics, m) }
 	}
 	cf.Decoding = true
 	p.mu.Unlock()

@@ -176,7 +176,7 @@ const minBacklog = 1 << 20
 // As in kgo, it waits until a poll reaches the buffered response. It also waits
 // while kgo.FetchMaxBytes are buffered in several partly polled responses.
 func (f *fetcher) backlogged() bool {
-	ahead := f.unpolledBytes.Load() >= minBacklog ||
+	ahead := f.unpolledBytes.Load() >= minBacklog && f.c.pauses.Empty() || // polls never reach paused data
 		f.responses.Load() >= 2 && f.responseBytes.Load() >= max(minBacklog, int64(f.c.limits.response.Load()))
 	return ahead && (f.c.pauses.Empty() || slices.ContainsFunc(f.partitions(), (*partition).pollable))
 }
@@ -249,7 +249,7 @@ func (f *fetcher) roundTrip(ctx context.Context, req kmsg.Request, wait time.Dur
 // buffer charges a response to the budget. It returns false if the response does
 // not fit; the next request then reserves enough for it.
 func (f *fetcher) buffer(resp *kmsg.FetchResponse, l *fetchbuf.Lease, requested int64, memory *recycle.Buffer) bool {
-	size := fetchbuf.RetainedSize(resp)
+	size := l.RetainedSize(resp)
 	f.expectedBytes = 0
 	if fetchbuf.Oversized(size, requested) {
 		f.expectedBytes = size

@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"context"
+	"math/rand/v2"
 	"runtime"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/batchtest"
+	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -180,4 +182,118 @@ func TestFetchLimitsBoundTheLiveHeapAsInKgo(t *testing.T) {
 			})
 		})
 	}
+}
+
+func batchWithValue(first, n int64, v []byte, c batchtest.Codec) batchtest.Batch {
+	return batchtest.Data(first, first+n-1).Codec(c).Each(func(r batchtest.Record) batchtest.Record { r.Value = v; return r })
+}
+
+func TestHeapBoundWithUnevenBatchSizes(t *testing.T) {
+	kafkatest.LocalTier(t, "moves a lot of data")
+	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		withSerialEnv(t, 4, 4, func(t *testing.T, env *testEnv) {
+			const limit = 4 * mib
+			meter := env.stubAll(4, func(int32) batchtest.Log {
+				log := batchesOf(14000, 1, 0, batchtest.None)
+				log[0] = batchWithValue(0, 1, noise[:10000], batchtest.None)
+				return log
+			})
+			env.locked(func() { env.fetchDelay = 50 * time.Millisecond })
+			env.consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
+			live := meter.live()
+			require.Less(t, live, int64(limit*12/10+10000))
+		})
+	})
+}
+
+func TestHeapBoundWhileResponsesAreReplaced(t *testing.T) {
+	kafkatest.LocalTier(t, "moves a lot of data")
+	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		withSerialEnv(t, 3, 3, func(t *testing.T, env *testEnv) {
+			const limit = 16 * mib
+			meter := env.stubAll(3, func(int32) (log batchtest.Log) {
+				for i := range int64(400) {
+					log = append(log, batchWithValue(i, 1, noise[:40000], batchtest.Snappy))
+				}
+				return log
+			})
+			c := env.consumer(meter.opts(mode, rcconsumer.BufferBytes(limit), kgo.FetchMaxPartitionBytes(4*mib))...)
+			var o orderCheck
+			var worst int64
+			for o.total < 700 {
+				o.poll(t, c, 25)
+				worst = max(worst, meter.live())
+			}
+			require.Less(t, worst, int64(limit*12/10+40000))
+		})
+	})
+}
+
+// Each round, every partition gets one small record, and about two get 200 kB instead.
+func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
+	kafkatest.LocalTier(t, "moves a lot of data")
+	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		const limit, parts, rounds = 4 * mib, 200, 100
+		withSerialEnv(t, 1, parts, func(t *testing.T, env *testEnv) {
+			rnd, big := rand.New(rand.NewPCG(1, 1)), make([]byte, 200_000)
+			meter := env.stubAll(parts, func(int32) (log batchtest.Log) {
+				for i := range int64(rounds) {
+					v := big[:10]
+					if rnd.IntN(parts) < 2 {
+						v = big
+					}
+					log = append(log, batchWithValue(i, 1, v, batchtest.Snappy))
+				}
+				return log
+			})
+			show := func(n int64) {
+				env.locked(func() {
+					for _, s := range env.stubs {
+						s.lso, s.hw, s.fetches = n, n, nil
+					}
+					env.fetches = nil
+					close(env.changed)
+					env.changed = make(chan struct{})
+				})
+			}
+			show(0)
+			c := env.consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
+			var o orderCheck
+			for i := 1; i <= rounds; i++ {
+				show(int64(i))
+				env.sleep(time.Second)
+				o.readTo(t, c, i*parts)
+				require.Equal(t, i*parts, o.total)
+			}
+			live := meter.live()
+			require.Less(t, live, int64(limit*12/10+200_000))
+		})
+	})
+}
+
+func TestHeapBoundWithLegacyMessageSets(t *testing.T) {
+	kafkatest.LocalTier(t, "moves a lot of data")
+	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		withSerialEnv(t, 4, 4, func(t *testing.T, env *testEnv) {
+			const limit = 4 * mib
+			v := make([]byte, 7000)
+			meter := env.stubAll(4, func(int32) (log batchtest.Log) {
+				for i := int64(0); i < 4900; i += 7 {
+					var rs []batchtest.Record
+					for j := range int64(7) {
+						r := batchtest.At(i + j)
+						r.Value = v
+						rs = append(rs, r)
+					}
+					log = append(log, batchtest.MessageV1(i, i+6).With(rs...).Codec(batchtest.Snappy))
+				}
+				return log
+			})
+			c := env.consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
+			env.sleep(time.Second)
+			new(orderCheck).poll(t, c, 500)
+			live := meter.live()
+			require.Less(t, live, int64(limit*12/10+50000))
+		})
+	})
 }

@@ -70,7 +70,7 @@ func (a *Arena) Decompress(c batchdecode.Codec, src []byte, limit int) ([]byte, 
 // Limits on the size of a region, in bytes.
 const (
 	maxRegion     = 16 << 20
-	maxIdleRegion = 1 << 20 // a larger region is freed if most of it was not needed
+	maxIdleRegion = 16 << 10 // a larger region is freed if most of it was not needed
 )
 
 // region is a bump allocator.

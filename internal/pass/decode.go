@@ -208,7 +208,7 @@ func (k *Kept) SizeHint() int {
 		return 1
 	}
 	maxRecords := len(k.Batch.Bytes()) - batchdecode.HeaderLen
-	if !k.compressed {
+	if !k.Compressed {
 		maxRecords /= minRecordBytes
 	}
 	return min(int(k.Records), slabRecords, maxRecords)

@@ -57,7 +57,7 @@ type Kept struct {
 	Epoch      int32 // partition leader epoch
 	Last       int64 // last offset, inclusive
 	Records    int32 // declared count; -1 for message formats v0 and v1
-	compressed bool
+	Compressed bool
 
 	Control bool // a control batch, kept because Options.KeepControl was set
 	skipCRC bool // Options.SkipCRC; v0 and v1 CRCs are checked during decoding
@@ -208,7 +208,7 @@ func (s *scratch) readHeaders(o Options, records []byte) error {
 		codec, _ := b.Codec() // decoding reports an unknown codec
 		last, records = b.LastOffset(), rest
 		s.batches = append(s.batches, Kept{
-			Batch: b, Epoch: b.PartitionLeaderEpoch(), Last: last, Records: b.RecordCount(), compressed: codec != batchdecode.CodecNone,
+			Batch: b, Epoch: b.PartitionLeaderEpoch(), Last: last, Records: b.RecordCount(), Compressed: codec != batchdecode.CodecNone,
 			Control: kind != abortset.Plain && kind != abortset.Transactional, skipCRC: o.SkipCRC,
 		})
 		s.headers = append(s.headers, abortset.Batch{
@@ -325,7 +325,7 @@ func (r *Result) add(o *Options, b *Kept, v abortset.Verdict) {
 	case abortset.Deliver:
 	}
 	if shouldKeep(o, b, v) {
-		if b.compressed && b.Records > 0 {
+		if b.Compressed && b.Records > 0 {
 			r.CompressedBytes += int(size)
 		}
 		b.From, b.EpochBefore = r.Next, r.NextEpoch

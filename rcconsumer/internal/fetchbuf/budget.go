@@ -207,6 +207,7 @@ type Lease struct {
 	budget    *Budget
 	bytes     int64
 	large     bool
+	estimated bool            // see RetainedSize
 	Buffer    *recycle.Buffer // the memory of the response if it is reusable, otherwise nil
 	OnRelease func()          // called when the last reference is released; may be nil
 	OnPolled  func()          // called once, when a poll reaches the response or it is released; may be nil

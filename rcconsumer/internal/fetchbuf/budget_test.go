@@ -71,7 +71,7 @@ func TestIndexEstimateIsCorrectedAfterScan(t *testing.T) {
 	part := log.Partition(nil)
 	b := NewBudget(1<<20, -1)
 	l := reserve(t, b, 1<<20)
-	l.Fill(RetainedSize(&kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{*part}}}}), false)
+	l.Fill(l.RetainedSize(&kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{*part}}}}), false)
 	l.ChargeIndex(part.RecordBatches, make([]pass.Kept, len(log)))
 	require.InDelta(t, len(part.RecordBatches)+len(log)*indexEntrySize, b.Buffered(), 500)
 	l.Release()

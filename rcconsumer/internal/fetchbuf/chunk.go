@@ -1,6 +1,7 @@
 package fetchbuf
 
 import (
+	"math/bits"
 	"slices"
 	"sync"
 
@@ -27,6 +28,7 @@ type Chunk struct {
 
 // chunkMemory is the reusable memory of a Chunk.
 type chunkMemory struct {
+	class    int
 	arena    pass.Arena
 	records  []*kgo.Record
 	counts   []int
@@ -46,13 +48,13 @@ func (l Limit) Reached() bool { return l.Records <= 0 || l.Bytes <= 0 }
 // limit until the byte limit is reached. On error, the chunk holds the batches
 // before the failed one.
 func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err error) {
-	batches, records := fit(batches, limit)
+	batches, records, _ := fit(batches, limit)
 	m := c.memory
 	if m != nil {
 		d.Arena, c.Records, c.Counts = &m.arena, m.records[:0], m.counts[:0]
 	}
 	c.Records, c.Counts = slices.Grow(c.Records, records), slices.Grow(c.Counts, len(batches))
-	for i := 0; i < len(batches) && c.Size < limit.Bytes && len(c.Records) < limit.Records; i++ {
+	for i := 0; i < len(batches) && c.Size < limit.Bytes; i++ {
 		before := len(c.Records)
 		if c.Records, err = d.Append(c.Records, batches[i]); err != nil {
 			break
@@ -64,44 +66,51 @@ func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err e
 	if m != nil {
 		m.records, m.counts = c.Records, c.Counts
 		c.Charged += m.arena.Unused()
+		if d.Custom == nil && !slices.ContainsFunc(batches, func(k pass.Kept) bool { return !k.Compressed }) {
+			m.response.Release()
+			m.response = nil
+		}
 	}
 	return err
 }
 
-// fit returns the batches that may fit limit, judging by their headers, and an
-// estimate of their record count.
-func fit(batches []pass.Kept, limit Limit) (_ []pass.Kept, records int) {
+// fit returns the batches that may fit limit, judging by their headers, and
+// estimates of their record count and size. A poll then ends inside a chunk only
+// if it is a single batch. A legacy message has no count, so it stands alone.
+func fit(batches []pass.Kept, limit Limit) (_ []pass.Kept, records int, bytes int64) {
 	for i := range batches {
 		k := &batches[i]
-		limit.Records -= max(1, int(k.Records))
-		if i > 0 && (limit.Records < 0 || limit.Bytes <= 0) {
-			return batches[:i], records
+		if i > 0 && (int(k.Records) > limit.Records || bytes >= limit.Bytes || k.Records < 0 || batches[0].Records < 0) {
+			return batches[:i], records, bytes
 		}
+		limit.Records -= max(0, int(k.Records))
 		hint := k.SizeHint()
 		records += hint
-		limit.Bytes -= int64(len(k.Batch.Bytes())) + int64(hint)*pass.RecordSize
+		bytes += int64(len(k.Batch.Bytes())) + int64(hint)*pass.RecordSize
 	}
-	return batches, records
+	return batches, records, bytes
 }
 
 // ChunkPool reuses the memory of chunks. A nil pool leaves it to the garbage
 // collector, and so does any pool for a chunk that is never retired.
 type ChunkPool struct {
-	free recycle.List[Chunk]
+	free [32]recycle.List[Chunk] // by size class, so that a small chunk gets a small arena
 
 	mu      sync.Mutex
 	retired []*Chunk
 	joined  []*kgo.Record // backs the results of Concat
 }
 
-// Get returns an empty chunk for batches of the given response.
-func (p *ChunkPool) Get(response *recycle.Buffer) *Chunk {
+// Get returns an empty chunk for decoding batches of the given response.
+func (p *ChunkPool) Get(response *recycle.Buffer, batches []pass.Kept, limit Limit) *Chunk {
 	if p == nil {
 		return new(Chunk)
 	}
-	c := p.free.Get()
+	_, _, bytes := fit(batches, limit)
+	class := bits.Len64(uint64(bytes)) / 2
+	c := p.free[class].Get()
 	if c.memory == nil {
-		c.memory = new(chunkMemory)
+		c.memory = &chunkMemory{class: class}
 	}
 	response.Retain()
 	c.memory.response = response
@@ -150,7 +159,7 @@ func (p *ChunkPool) Recycle() {
 		m.response.Release()
 		m.response = nil
 		*c = Chunk{memory: m, Metrics: c.Metrics[:0]}
-		p.free.Put(c)
+		p.free[m.class].Put(c)
 	}
 	clear(p.retired)
 	clear(p.joined)

@@ -2,6 +2,7 @@ package fetchbuf
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 	"unsafe"
 
@@ -94,16 +95,28 @@ const (
 )
 
 // RetainedSize returns the memory that a response occupies while it is buffered:
-// its bytes on the wire and the estimated index of its batches. A response without
-// records is not buffered.
-func RetainedSize(resp *kmsg.FetchResponse) int64 {
+// its bytes on the wire and the index of its batches. A response without records
+// is not buffered.
+//
+// Each batch that it counts is a cache miss, so it extrapolates from a few if the
+// largest possible index would still fit the reservation.
+func (l *Lease) RetainedSize(resp *kmsg.FetchResponse) int64 {
+	l.estimated = true
+	size := retainedSize(resp, sampledBatches)
+	if size*(1+maxIndexRatio) > l.bytes {
+		l.estimated, size = false, retainedSize(resp, math.MaxInt)
+	}
+	return size
+}
+
+func retainedSize(resp *kmsg.FetchResponse, sample int) int64 {
 	framing, data := 0, 0
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
 			rp := &t.Partitions[i]
 			framing += partitionHeaderSize + abortedEntrySize*len(rp.AbortedTransactions)
 			if len(rp.RecordBatches) > 0 {
-				data += len(rp.RecordBatches) + int(unsafe.Sizeof(CompletedFetch{})) + estimateBatches(rp.RecordBatches)*indexEntrySize
+				data += len(rp.RecordBatches) + int(unsafe.Sizeof(CompletedFetch{})) + estimateBatches(rp.RecordBatches, sample)*indexEntrySize
 			}
 		}
 	}
@@ -113,12 +126,15 @@ func RetainedSize(resp *kmsg.FetchResponse) int64 {
 	return int64(framing + data)
 }
 
-const indexEntrySize = int(unsafe.Sizeof(pass.Kept{}))
+const (
+	indexEntrySize = int(unsafe.Sizeof(pass.Kept{}))
+	maxIndexRatio  = 3 // an index entry over the smallest message, rounded up
+	sampledBatches = 8
+)
 
-// estimateBatches extrapolates from the lengths of the first batches, because
-// each one that it reads is a cache miss. The scan validates them later.
-func estimateBatches(all []byte) (n int) {
-	const sample = 8
+// estimateBatches extrapolates from the lengths of up to sample batches. The scan
+// validates them later.
+func estimateBatches(all []byte, sample int) (n int) {
 	for b := all; len(b) >= batchPrefixSize; n++ {
 		if n == sample {
 			return len(all) / ((len(all) - len(b)) / n)
@@ -135,7 +151,10 @@ func estimateBatches(all []byte) (n int) {
 // ChargeIndex replaces the estimate of RetainedSize for one partition's records
 // with the size of their index.
 func (l *Lease) ChargeIndex(records []byte, index []pass.Kept) {
-	if n := int64((cap(index) - estimateBatches(records)) * indexEntrySize); n != 0 {
+	if !l.estimated {
+		return
+	}
+	if n := int64((cap(index) - estimateBatches(records, sampledBatches)) * indexEntrySize); n != 0 {
 		l.budget.mu.Lock()
 		defer l.budget.mu.Unlock()
 		l.bytes += n
