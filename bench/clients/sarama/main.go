@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"time"
@@ -45,6 +46,10 @@ func consume(j job.Job, m *job.Meter) error {
 	for p := range j.Partitions {
 		go func() {
 			partition, err := consumer.ConsumePartition(j.Topic, p, j.Offset)
+			for try := 0; try < 100 && errors.Is(err, sarama.ErrNotConnected); try++ { // another goroutine is opening the connection
+				time.Sleep(time.Millisecond)
+				partition, err = consumer.ConsumePartition(j.Topic, p, j.Offset)
+			}
 			if err != nil {
 				h.done <- err
 				return
