@@ -221,13 +221,14 @@ func TestFailingHookIsInconclusive(t *testing.T) {
 	require.NotContains(t, stderr, "left behind")
 }
 
-// --local needs neither an address nor confirmation.
+// --local needs neither an address nor confirmation. Family C and X-01 check the
+// built-in consumers; package conformance runs the whole standard profile.
 func TestRealCheckLocalCluster(t *testing.T) {
 	kafkatest.LocalTier(t, "starts brokers")
 	version := cmp.Or(os.Getenv("KAFKA_VERSION"), localkafka.DefaultVersion)
 	report := filepath.Join(t.TempDir(), "r.json")
 	begin := time.Now()
-	code, stdout, stderr := runCheck(t.Context(), "run", "--local", version, "--report", report)
+	code, stdout, stderr := runCheck(t.Context(), "run", "--local", version, "--profile", "smoke", "--require", "C", "--require", "X-01", "--report", report)
 	t.Logf("%s\n%s%s", time.Since(begin), stdout, stderr)
 	require.Equal(t, cli.ExitOK, code)
 	require.Contains(t, stdout, ": PASSED")
