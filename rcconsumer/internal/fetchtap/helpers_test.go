@@ -184,7 +184,7 @@ func (s script) compare(t *testing.T, version int16, req kmsg.Request, timeout t
 	return last, buf
 }
 
-// newCluster starts a broker that answers each Fetch with payload(MaxBytes).
+// newCluster starts a broker that responds to each Fetch with payload(MaxBytes).
 func newCluster(t *testing.T, opts ...kfake.Opt) kgo.Opt {
 	t.Helper()
 	cluster, err := kfake.NewCluster(append(opts, kfake.NumBrokers(1))...)
