@@ -208,3 +208,20 @@ func TestAllocationsPerBatch(t *testing.T) {
 		})
 	}
 }
+
+// Compaction left only records below the fetch offset in the first batch, and
+// decoding it exceeds the byte limit of a chunk.
+func TestLargeBatchWithNothingToReturnIsPassed(t *testing.T) {
+	inBothModes(t, func(t *testing.T, mode kgo.Opt) {
+		withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+			env.stub(0, batchtest.Data(0, 9).With(batchtest.Record{Value: make([]byte, 2*mib)}).Codec(batchtest.Zstd), batchtest.Data(10, 10))
+			opts := []kgo.Opt{mode, startAt(5), rcconsumer.BufferBytes(mib)}
+			require.Equal(t, []int64{10}, readOffsets(t, env.consumer(opts...), 1))
+			for r, err := range env.consumer(opts...).Records(t.Context()) {
+				require.NoError(t, err)
+				require.EqualValues(t, 10, r.Offset)
+				break
+			}
+		})
+	})
+}

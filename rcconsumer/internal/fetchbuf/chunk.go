@@ -54,7 +54,7 @@ func (c *Chunk) Decode(d *pass.Decoder, batches []pass.Kept, limit Limit) (err e
 		d.Arena, c.Records, c.Counts = &m.arena, m.records[:0], m.counts[:0]
 	}
 	c.Records, c.Counts = slices.Grow(c.Records, records), slices.Grow(c.Counts, len(batches))
-	for i := 0; i < len(batches) && c.Size < limit.Bytes; i++ {
+	for i := 0; i < len(batches) && (i == 0 || c.Size < limit.Bytes); i++ {
 		before := len(c.Records)
 		if c.Records, err = d.Append(c.Records, batches[i]); err != nil {
 			break
