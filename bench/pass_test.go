@@ -30,8 +30,8 @@ func BenchmarkList(b *testing.B) {
 // sink keeps the compiler from optimizing the results away.
 var sink int64
 
-func compare(b *testing.B, rp *kmsg.FetchResponseTopicPartition) {
-	for _, im := range impls() {
+func compare(b *testing.B, rp *kmsg.FetchResponseTopicPartition, others ...impl) {
+	for _, im := range append(impls(), others...) {
 		b.Run("impl="+im.name, func(b *testing.B) {
 			b.SetBytes(int64(len(rp.RecordBatches)))
 			b.ReportAllocs()
