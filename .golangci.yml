@@ -125,6 +125,7 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/conformance/internal/
+            - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/picture
             - github.com/twmb/franz-go/pkg/kadm
             - github.com/twmb/franz-go/pkg/kerr
@@ -248,6 +249,7 @@ linters:
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/conformance
             - example.com/readcommitted/internal/localkafka
+            - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/picture
             - example.com/readcommitted/rcconsumer
             - github.com/spf13/
@@ -259,6 +261,7 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/picture
             - example.com/readcommitted/rcconsumer
             - github.com/schollz/progressbar/v3
@@ -271,6 +274,7 @@ linters:
             - $gostd
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/conformance
+            - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/picture
             - github.com/jstemmer/go-junit-report/v2
             - go.yaml.in/yaml/v3
@@ -280,6 +284,7 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/internal/clientconf
+            - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/picture
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/
@@ -326,6 +331,10 @@ linters:
         picture:
           list-mode: strict
           files: ["**/internal/picture/*.go", "!$test"]
+          allow: [$gostd, example.com/readcommitted/internal/escape]
+        escape:
+          list-mode: strict
+          files: ["**/internal/escape/*.go", "!$test"]
           allow: [$gostd]
         library:
           list-mode: lax

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"example.com/readcommitted/internal/escape"
 )
 
 // marks draws a labelled caret under each marked offset. Marks in the same
@@ -17,7 +19,7 @@ func (p page) marks(marks []Mark) []string {
 		col := p.column(sorted[0].Offset)
 		var labels []string
 		for len(sorted) > 0 && p.column(sorted[0].Offset) == col {
-			labels = append(labels, fmt.Sprintf("%s %d", Printable(sorted[0].Name), sorted[0].Offset))
+			labels = append(labels, fmt.Sprintf("%s %d", escape.Printable(sorted[0].Name), sorted[0].Offset))
 			sorted = sorted[1:]
 		}
 		lines = p.placeLabel(lines, col, strings.Join(labels, ", "))

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"example.com/readcommitted/internal/escape"
 )
 
 // Options configures [Render].
@@ -69,7 +71,7 @@ func newPage(t Timeline, opts Options) page {
 	}
 	p.width = max(p.width, minWidth)
 	for _, row := range t.Rows {
-		p.nameWidth = max(p.nameWidth, min(maxName, p.width/3, utf8.RuneCountInString(Printable(row.Name))))
+		p.nameWidth = max(p.nameWidth, min(maxName, p.width/3, utf8.RuneCountInString(escape.Printable(row.Name))))
 	}
 	room := int64(p.width - p.nameWidth - gap - 1)
 	p.scale = 1
@@ -113,7 +115,7 @@ func (p page) column(offset int64) int {
 
 func (p page) title(t Timeline) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s/%d", Printable(t.Topic), t.Partition)
+	fmt.Fprintf(&b, "%s/%d", escape.Printable(t.Topic), t.Partition)
 	if t.EndOffset <= t.StartOffset {
 		fmt.Fprintf(&b, "   empty at offset %d\n", t.StartOffset)
 		return b.String()
@@ -132,7 +134,7 @@ func (p page) line(b *strings.Builder, name, drawing string) {
 	if drawing == "" && name == "" {
 		return
 	}
-	name = Printable(name)
+	name = escape.Printable(name)
 	if runes := []rune(name); len(runes) > p.nameWidth {
 		name = string(runes[:p.nameWidth-1]) + "~"
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"example.com/readcommitted/internal/escape"
 	"example.com/readcommitted/internal/picture"
 )
 
@@ -155,7 +156,7 @@ func TestRenderFitsWidth(t *testing.T) {
 			if i > 0 { // the title may overflow, to keep the topic name intact
 				require.LessOrEqual(t, utf8.RuneCountInString(line), width, line)
 			}
-			require.Equal(t, picture.Printable(line), line)
+			require.Equal(t, escape.Printable(line), line)
 		}
 	})
 }
@@ -173,7 +174,7 @@ func TestPrintableEscapesControlCharacters(t *testing.T) {
 		"real U+FFFD":    {"\ufffd", "\ufffd"},
 		"backslash kept": {`a\b`, `a\b`},
 	} {
-		t.Run(name, func(t *testing.T) { require.Equal(t, tt.want, picture.Printable(tt.in)) })
+		t.Run(name, func(t *testing.T) { require.Equal(t, tt.want, escape.Printable(tt.in)) })
 	}
-	require.Equal(t, "a\nb\\x1b", string(picture.AppendPrintable(nil, []byte("a\nb\x1b"), "\n")))
+	require.Equal(t, "a\nb\\x1b", string(escape.AppendPrintable(nil, []byte("a\nb\x1b"), "\n")))
 }

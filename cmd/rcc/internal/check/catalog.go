@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -92,7 +91,7 @@ func printList(ctx context.Context, a *cli.App, f *planFlags) error {
 	}
 	return a.WriteOutput(func(w io.Writer) error {
 		if a.WantJSON() {
-			return json.NewEncoder(w).Encode(list)
+			return cli.WriteJSON(w, list)
 		}
 		return writeList(w, list.Scenarios)
 	})
@@ -157,7 +156,7 @@ func printAbout(a *cli.App, args []string) error {
 	}
 	return a.WriteOutput(func(w io.Writer) error {
 		if a.WantJSON() {
-			return json.NewEncoder(w).Encode(struct {
+			return cli.WriteJSON(w, struct {
 				Schema    string            `json:"schema"`
 				Suite     string            `json:"suite_version"`
 				Scenarios []scenarioDetails `json:"scenarios"`

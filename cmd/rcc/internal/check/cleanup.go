@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"regexp"
@@ -119,7 +118,7 @@ func reportRecentLeftovers(a *cli.App, found *conformance.Leftovers, age time.Du
 func printLeftovers(a *cli.App, found []conformance.Leftover) error {
 	return a.WriteOutput(func(w io.Writer) error {
 		if a.WantJSON() {
-			return json.NewEncoder(w).Encode(struct {
+			return cli.WriteJSON(w, struct {
 				Schema string                 `json:"schema"`
 				Found  []conformance.Leftover `json:"found"`
 			}{cleanupSchema, append([]conformance.Leftover{}, found...)})

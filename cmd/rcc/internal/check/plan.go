@@ -2,7 +2,6 @@ package check
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -77,7 +76,7 @@ func printPlan(ctx context.Context, a *cli.App, f *planFlags) error {
 	plan := newPlan(a, examination, f, seeds, false)
 	return a.WriteOutput(func(w io.Writer) error {
 		if a.WantJSON() {
-			return json.NewEncoder(w).Encode(plan)
+			return cli.WriteJSON(w, plan)
 		}
 		_, err := io.WriteString(w, plan.text())
 		return err

@@ -11,7 +11,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 // runProgress displays the progress of a run: a bar per family on a terminal,
@@ -211,7 +211,7 @@ func (f *familyProgress) line() string {
 		line += fmt.Sprintf("  %d FAIL", f.failed)
 	}
 	if len(f.running) > 0 {
-		line += "  " + picture.Printable(strings.Join(f.running, " "))
+		line += "  " + escape.Printable(strings.Join(f.running, " "))
 	}
 	return line
 }

@@ -1,7 +1,6 @@
 package check
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 
@@ -49,7 +48,7 @@ func printReplay(a *cli.App, report *checkreport.Report) error {
 	r := checkreport.NewReplay(report)
 	err := a.WriteOutput(func(w io.Writer) error {
 		if a.WantJSON() {
-			return json.NewEncoder(w).Encode(r)
+			return cli.WriteJSON(w, r)
 		}
 		return r.WriteText(w)
 	})
@@ -82,7 +81,7 @@ func newMatrixCommand(a *cli.App) *cobra.Command {
 			}
 			return a.WriteOutput(func(w io.Writer) error {
 				if a.WantJSON() {
-					return json.NewEncoder(w).Encode(m)
+					return cli.WriteJSON(w, m)
 				}
 				return m.WriteText(w)
 			})

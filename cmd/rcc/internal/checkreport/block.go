@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 // Block formats named fields in two columns.
@@ -18,12 +18,12 @@ type Block struct {
 const nameWidth = 15
 
 // Line adds an unindented line.
-func (b *Block) Line(text string) { b.lines = append(b.lines, picture.Printable(text)) }
+func (b *Block) Line(text string) { b.lines = append(b.lines, escape.Printable(text)) }
 
 // Field adds a field with word-wrapped text. A positive limit truncates it to
 // that many lines. Empty fields are omitted.
 func (b *Block) Field(name, text string, limit int) {
-	b.Rows(name, Wrap(strings.Fields(picture.Printable(text)), " ", b.valueWidth()), limit)
+	b.Rows(name, Wrap(strings.Fields(escape.Printable(text)), " ", b.valueWidth()), limit)
 }
 
 // Log is like [Block.Field] for a log diagram, which it wraps between batches.
@@ -31,7 +31,7 @@ func (b *Block) Log(text string, limit int) {
 	if text == "" {
 		return
 	}
-	b.Rows("log", Wrap(strings.Split(picture.Printable(text), " | "), " | ", b.valueWidth()), limit)
+	b.Rows("log", Wrap(strings.Split(escape.Printable(text), " | "), " | ", b.valueWidth()), limit)
 }
 
 func (b *Block) valueWidth() int { return max(20, b.Width-nameWidth) }

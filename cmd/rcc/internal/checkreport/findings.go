@@ -7,7 +7,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 const (
@@ -121,7 +121,7 @@ const maxExchangeRows = 3
 func (b *Block) exchanges(f *conformance.Finding, limit int) {
 	var rows []string
 	for i := len(f.Exchanges) - 1; i >= 0; i-- {
-		text := picture.Printable(f.Exchanges[i])
+		text := escape.Printable(f.Exchanges[i])
 		if f.Topic != "" {
 			text = strings.ReplaceAll(text, f.Topic+"/", "partition ")
 		}

@@ -14,7 +14,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 // unexpectedPass is the JUnit status of a known-failing scenario that passed.
@@ -57,7 +57,7 @@ func (r *Report) suite(letter string) junit.Testsuite {
 		if p[1] == "" {
 			continue
 		}
-		suite.AddProperty(p[0], picture.Printable(p[1]))
+		suite.AddProperty(p[0], escape.Printable(p[1]))
 	}
 	var took time.Duration
 	for i := range r.Results {
@@ -77,26 +77,26 @@ func (r *Report) testcase(result *conformance.Result) junit.Testcase {
 	}
 	evidence := r.junitEvidence(result)
 	verdict := func(kind string) *junit.Result {
-		return &junit.Result{Message: picture.Printable(cmp.Or(result.Why(), firstObserved(result), kind)), Type: string(result.Class), Data: evidence}
+		return &junit.Result{Message: escape.Printable(cmp.Or(result.Why(), firstObserved(result), kind)), Type: string(result.Class), Data: evidence}
 	}
 	knownNote := r.knownFailingNote(result)
 	switch {
 	case knownNote != "" && result.Outcome == conformance.Pass:
 		tc.Status = unexpectedPass
-		tc.Failure = &junit.Result{Message: picture.Printable(knownNote + "; the run fails until it is removed"), Type: string(result.Class)}
+		tc.Failure = &junit.Result{Message: escape.Printable(knownNote + "; the run fails until it is removed"), Type: string(result.Class)}
 	case knownNote != "":
-		tc.Skipped = &junit.Result{Message: picture.Printable(knownNote), Type: string(result.Outcome), Data: evidence}
+		tc.Skipped = &junit.Result{Message: escape.Printable(knownNote), Type: string(result.Outcome), Data: evidence}
 	case result.Outcome == conformance.Fail, slices.Contains(r.Judgement.Failed, result.ID):
 		tc.Failure = verdict("failed")
 		if message := firstObserved(result); message != "" {
-			tc.Failure.Message = picture.Printable(message)
+			tc.Failure.Message = escape.Printable(message)
 		}
 	case result.Outcome == conformance.Inconclusive:
 		tc.Error = verdict("inconclusive")
 	case result.Outcome == conformance.Skip:
 		tc.Skipped = verdict("skipped")
 	case evidence != "" || result.Reason != "":
-		tc.SystemOut = &junit.Output{Data: picture.Printable(result.Why()) + evidence}
+		tc.SystemOut = &junit.Output{Data: escape.Printable(result.Why()) + evidence}
 	}
 	return tc
 }

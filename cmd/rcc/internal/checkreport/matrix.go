@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 // matrixSchema identifies the JSON output of rcc check matrix.
@@ -102,7 +102,7 @@ func (m *Matrix) WriteText(w io.Writer) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	row := func(cells []string) {
 		for i := range cells {
-			cells[i] = picture.Printable(cells[i])
+			cells[i] = escape.Printable(cells[i])
 		}
 		fmt.Fprintln(table, strings.Join(cells, "\t")) //nolint:errcheck // Flush returns the error
 	}

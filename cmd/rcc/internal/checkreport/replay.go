@@ -6,7 +6,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 // replaySchema identifies the JSON output of rcc check replay.
@@ -78,7 +78,7 @@ func (r *Replay) WriteText(w io.Writer) error {
 				line += "  " + cli.OneLine(detail)
 			}
 		}
-		if _, err := fmt.Fprintln(w, picture.Printable(line)); err != nil {
+		if _, err := fmt.Fprintln(w, escape.Printable(line)); err != nil {
 			return err
 		}
 	}
@@ -86,6 +86,6 @@ func (r *Replay) WriteText(w io.Writer) error {
 	if len(r.Findings) > 0 {
 		summary = fmt.Sprintf("%d stand, %d gone, %d not judged", r.standing, r.gone, r.unchecked)
 	}
-	_, err := fmt.Fprintf(w, "\nrcc check replay, suite %s, run %s of suite %s: %s\n", r.Suite, picture.Printable(r.RunID), picture.Printable(r.ReportSuite), summary)
+	_, err := fmt.Fprintf(w, "\nrcc check replay, suite %s, run %s of suite %s: %s\n", r.Suite, escape.Printable(r.RunID), escape.Printable(r.ReportSuite), summary)
 	return err
 }

@@ -9,7 +9,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 // DefaultWidth is the line width of output that does not go to a terminal.
@@ -33,7 +33,7 @@ func (r *Report) Text(style Style) string {
 		r.writeFindings(&b, &r.Results[i], style)
 	}
 	r.writeInvariants(&b, style)
-	b.WriteString("\n" + picture.Printable(r.Summary) + "\n")
+	b.WriteString("\n" + escape.Printable(r.Summary) + "\n")
 	return b.String()
 }
 
@@ -87,7 +87,7 @@ func ResultLine(r *conformance.Result, knownNote string, style Style) string {
 		}
 	}
 	if len(notes) > 0 {
-		line += "  " + picture.Printable(strings.Join(notes, "; "))
+		line += "  " + escape.Printable(strings.Join(notes, "; "))
 	}
 	return line
 }

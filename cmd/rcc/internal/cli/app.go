@@ -14,7 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"example.com/readcommitted/internal/clientconf"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 // App holds the streams, global flags and client configuration of one rcc
@@ -89,7 +89,7 @@ func (a *App) printHint(text string) {
 
 // printLine writes one line to stderr and ignores write errors.
 func (a *App) printLine(text string) {
-	_, _ = fmt.Fprintln(a.Stderr, "rcc: "+picture.Printable(text))
+	_, _ = fmt.Fprintln(a.Stderr, "rcc: "+escape.Printable(text))
 }
 
 // WriteOutput calls f with stdout and wraps its error in an [OutputError].

@@ -37,11 +37,20 @@ func (a *App) dialTimeout() time.Duration {
 	return cmp.Or(a.Config.DialTimeout, dialTimeout)
 }
 
-// Connect returns an admin client after verifying that a broker responds. kgo
-// would otherwise retry silently, whereas a CLI should fail fast and name the
-// address. Connect tries each address at most twice, so that a wrong password
-// does not lock the account.
+// Connect is like [App.Dial] but returns an admin client.
 func (a *App) Connect(ctx context.Context, seeds []string, opts []kgo.Opt) (*kadm.Client, error) {
+	client, err := a.Dial(ctx, seeds, opts)
+	if err != nil {
+		return nil, err
+	}
+	return kadm.NewClient(client), nil
+}
+
+// Dial returns a client after verifying that a broker responds. kgo
+// would otherwise retry silently, whereas a CLI should fail fast and name the
+// address. Dial tries each address at most twice, so that a wrong password
+// does not lock the account.
+func (a *App) Dial(ctx context.Context, seeds []string, opts []kgo.Opt) (*kgo.Client, error) {
 	if err := ValidateSeeds(seeds); err != nil {
 		return nil, err
 	}
@@ -61,7 +70,7 @@ func (a *App) Connect(ctx context.Context, seeds []string, opts []kgo.Opt) (*kad
 		return nil, a.ConnectError(seeds, err)
 	}
 	a.connState.responded.Store(true)
-	return kadm.NewClient(client), nil
+	return client, nil
 }
 
 // ValidateSeeds returns a usage error for the first malformed address. An

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 // appendRecord appends a formatted record, including any line ending. p is the
@@ -122,7 +122,7 @@ func appendJSONBytes(dst []byte, name string, b []byte, encode bool) []byte {
 	switch {
 	case b == nil:
 		return append(dst, "null"...)
-	case !encode && picture.PrintableASCIILen(b) == len(b):
+	case !encode && escape.PrintableASCIILen(b) == len(b):
 		return append(appendJSONASCII(append(dst, '"'), b), '"')
 	case !encode && utf8.Valid(b):
 		return appendJSONString(dst, b)
@@ -141,7 +141,7 @@ func appendJSONString(dst []byte, s []byte) []byte {
 	dst = append(dst, '"')
 	for len(s) > 0 {
 		if s[0] < utf8.RuneSelf {
-			n := picture.PrintableASCIILen(s)
+			n := escape.PrintableASCIILen(s)
 			if dst, s = appendJSONASCII(dst, s[:n]), s[n:]; len(s) == 0 {
 				break
 			}
@@ -276,7 +276,7 @@ func appendText(dst, b []byte) []byte {
 	if b == nil {
 		return append(dst, "null"...)
 	}
-	return picture.AppendPrintable(dst, b, "")
+	return escape.AppendPrintable(dst, b, "")
 }
 
 // formatAppender returns the format for a [kgo.NewRecordFormatter] layout. On a
@@ -293,6 +293,6 @@ func formatAppender(layout string, terminal bool) (appendRecord, error) {
 	var raw []byte
 	return func(dst []byte, p *kgo.FetchPartition, r *kgo.Record) []byte {
 		raw = formatter.AppendPartitionRecord(raw[:0], p, r)
-		return picture.AppendPrintable(dst, raw, "\n\t")
+		return escape.AppendPrintable(dst, raw, "\n\t")
 	}, nil
 }

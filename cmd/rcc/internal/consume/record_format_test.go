@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
-	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/internal/escape"
 )
 
 func testRecord(key, value []byte, headers ...kgo.RecordHeader) *kgo.Record {
@@ -88,7 +88,7 @@ func TestRecordLinesAreSafe(t *testing.T) {
 		for _, line := range [][]byte{line, text(nil, nil, record)} {
 			last := len(line) - 1
 			require.Equal(t, byte('\n'), line[last])
-			require.Equal(t, string(line[:last]), string(picture.AppendPrintable(nil, line[:last], "\t")))
+			require.Equal(t, string(line[:last]), string(escape.AppendPrintable(nil, line[:last], "\t")))
 		}
 	})
 }

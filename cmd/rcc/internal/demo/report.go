@@ -1,7 +1,6 @@
 package demo
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -159,7 +158,7 @@ func offsets(records []*kgo.Record) []int64 {
 // printReport writes the report to stdout as text or JSON.
 func printReport(a *cli.App, r Report) error {
 	if a.WantJSON() {
-		return a.WriteOutput(func(w io.Writer) error { return json.NewEncoder(w).Encode(r) })
+		return a.WriteOutput(func(w io.Writer) error { return cli.WriteJSON(w, r) })
 	}
 	var b strings.Builder
 	opts := picture.Options{Width: cli.TerminalWidth(a.Stdout), Color: a.UseColor(a.Stdout)}

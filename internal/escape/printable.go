@@ -1,4 +1,5 @@
-package picture
+// Package escape makes text from users and clusters safe for terminals and shells.
+package escape
 
 import (
 	"encoding/binary"
