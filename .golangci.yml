@@ -52,6 +52,15 @@ linters:
             - example.com/readcommitted/internal/recycle
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
+        txns:
+          list-mode: strict
+          files: ["**/internal/txns/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/internal/escape
+            - github.com/twmb/franz-go/pkg/kerr
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/twmb/franz-go/pkg/kmsg
         rcconsumer:
           list-mode: strict
           files: ["**/rcconsumer/*.go", "!$test"]
@@ -59,6 +68,7 @@ linters:
             - $gostd
             - example.com/readcommitted/internal/pass
             - example.com/readcommitted/internal/recycle
+            - example.com/readcommitted/internal/txns
             - example.com/readcommitted/rcconsumer/internal/
             - github.com/twmb/franz-go/pkg/kerr
             - github.com/twmb/franz-go/pkg/kgo
@@ -255,16 +265,16 @@ linters:
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/
             - golang.org/x/time/rate
-        rcc-consume-demo:
+        rcc-commands:
           list-mode: strict
-          files: ["**/cmd/rcc/internal/consume/*.go", "**/cmd/rcc/internal/demo/*.go", "!$test"]
+          files: ["**/cmd/rcc/internal/consume/*.go", "**/cmd/rcc/internal/demo/*.go", "**/cmd/rcc/internal/txn/*.go", "!$test"]
           allow:
             - $gostd
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/picture
+            - example.com/readcommitted/internal/txns
             - example.com/readcommitted/rcconsumer
-            - github.com/schollz/progressbar/v3
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/
         rcc-checkreport:
@@ -286,6 +296,7 @@ linters:
             - example.com/readcommitted/internal/clientconf
             - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/picture
+            - github.com/schollz/progressbar/v3
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/
             - golang.org/x/term

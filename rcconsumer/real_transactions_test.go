@@ -310,6 +310,10 @@ func TestRealPositionShowsHangingTransaction(t *testing.T) {
 	require.EqualValues(t, 5, pos.Next)
 	require.EqualValues(t, 5, pos.HeldBack())
 	require.Equal(t, first.StableSince, pos.StableSince, "the LSO has not moved")
+	blocked, err := consumer.Blocked(t.Context())
+	require.NoError(t, err)
+	require.Len(t, blocked, 1)
+	require.Equal(t, rcconsumer.VerdictHanging, blocked[0].Verdict, blocked[0])
 
 	cluster.WriteMarker(t, l.topic, 0, producerID, epoch, false)
 	l.addMarker(0)

@@ -83,7 +83,7 @@ func (c *SecuredCluster) waitLogin(t testing.TB, u User, done func(error) bool) 
 	}
 }
 
-// ACL is a permitted operation on a topic or group.
+// ACL is a permitted operation on a resource.
 type ACL struct {
 	resource kmsg.ACLResourceType
 	name     string
@@ -100,6 +100,16 @@ func OnGroup(op kadm.ACLOperation, group string) ACL {
 	return ACL{kmsg.ACLResourceTypeGroup, group, op}
 }
 
+// OnTransactionalID returns the ACL that allows op on a transactional ID.
+func OnTransactionalID(op kadm.ACLOperation, id string) ACL {
+	return ACL{kmsg.ACLResourceTypeTransactionalId, id, op}
+}
+
+// OnCluster returns the ACL that allows op on the cluster.
+func OnCluster(op kadm.ACLOperation) ACL {
+	return ACL{kmsg.ACLResourceTypeCluster, "kafka-cluster", op}
+}
+
 // String formats the ACL as Kafka's tools do.
 func (acl ACL) String() string { return fmt.Sprintf("%v %v:%s", acl.op, acl.resource, acl.name) }
 
@@ -107,10 +117,16 @@ func (acl ACL) String() string { return fmt.Sprintf("%v %v:%s", acl.op, acl.reso
 // filter.
 func (acl ACL) builder(user string) *kadm.ACLBuilder {
 	b := kadm.NewACLs().Allow("User:" + user).AllowHosts("*").Operations(acl.op).ResourcePatternType(kadm.ACLPatternLiteral)
-	if acl.resource == kmsg.ACLResourceTypeGroup {
+	switch acl.resource {
+	case kmsg.ACLResourceTypeGroup:
 		return b.Groups(acl.name)
+	case kmsg.ACLResourceTypeTransactionalId:
+		return b.TransactionalIDs(acl.name)
+	case kmsg.ACLResourceTypeCluster:
+		return b.Clusters()
+	default:
+		return b.Topics(acl.name)
 	}
-	return b.Topics(acl.name)
 }
 
 // Grant creates ACLs for a user and waits until the broker applies them.

@@ -1,0 +1,143 @@
+// Package txns finds open transactions, classifies them, and ends them safely. It
+// implements Consumer.Blocked and "rcc txn".
+//
+// It addresses each broker itself instead of using kadm, which caches metadata,
+// resends markers, and discards other partitions' results after an authorization
+// error.
+package txns
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+const (
+	// minAge is how long a transaction must be open to be reported. A busy partition
+	// nearly always has a younger one.
+	minAge = time.Second
+	// ConfirmAfter is the time between the observations of a hanging transaction.
+	ConfirmAfter = 5 * time.Second
+)
+
+// Inspector examines the transactions of a cluster.
+type Inspector struct {
+	Client *kgo.Client
+	// AssumeAllIDsVisible skips the check that the client may describe every
+	// transactional ID.
+	AssumeAllIDsVisible bool
+	// OnProgress, if set, receives the number of scanned partitions. Calls are serialized.
+	OnProgress func(done, total int)
+	// OnConfirm, if set, is called before the wait for ConfirmAfter.
+	OnConfirm func()
+}
+
+// Blocked returns one finding for each partition whose LSO stands still or cannot
+// be read. A nil scope is the whole cluster. If ctx ends, it returns the findings
+// so far and the context's error.
+func (in *Inspector) Blocked(ctx context.Context, scope []TopicPartition) ([]Finding, error) {
+	return in.inspect(ctx, query{scope: scope, progress: in.OnProgress})
+}
+
+// Open is like Blocked, but includes transactions that wait behind an older one.
+func (in *Inspector) Open(ctx context.Context, scope []TopicPartition) ([]Finding, error) {
+	return in.inspect(ctx, query{scope: scope, all: true, progress: in.OnProgress})
+}
+
+func (in *Inspector) inspect(ctx context.Context, q query) ([]Finding, error) {
+	found, err := in.observe(ctx, q)
+	if err != nil {
+		return nil, cmp.Or(ctx.Err(), err)
+	}
+	observed := time.Now()
+	found = in.recheck(ctx, found)
+	young := func(f Finding) bool { return f.LastStableOffset >= 0 && (f.Verdict == Unknown || f.Age < minAge) }
+	if wait := minAge - time.Since(observed); wait > 0 && slices.ContainsFunc(found, young) && sleep(ctx, wait) {
+		found = in.recheck(ctx, found)
+	}
+	if !slices.ContainsFunc(found, func(f Finding) bool { return f.untracked > 0 }) {
+		return found, ctx.Err()
+	}
+	if in.OnConfirm != nil {
+		in.OnConfirm()
+	}
+	if sleep(ctx, max(minAge, ConfirmAfter-time.Since(observed))) {
+		found = in.confirm(ctx, found)
+	}
+	return found, ctx.Err()
+}
+
+// confirm rechecks findings that were observed at least ConfirmAfter ago.
+func (in *Inspector) confirm(ctx context.Context, found []Finding) []Finding {
+	found = in.recheck(ctx, found)
+	for i := range found {
+		if f := &found[i]; f.untracked >= 2 {
+			f.Verdict, f.Reason = Hanging, "no coordinator will end it"
+		}
+	}
+	return found
+}
+
+// recheck classifies the findings and drops those that have ended. The leaders are
+// queried last, which proves that a transaction was open while the coordinators
+// responded.
+func (in *Inspector) recheck(ctx context.Context, found []Finding) []Finding {
+	var open []*Finding
+	for i := range found {
+		if found[i].ProducerID >= 0 {
+			open = append(open, &found[i])
+		}
+	}
+	if len(open) > 0 {
+		e := in.gather(ctx, open)
+		for _, f := range open {
+			e.classify(f, time.Now())
+		}
+	}
+	scope := partitionsOf(found, func(f Finding) bool { return f.LastStableOffset >= 0 })
+	if len(scope) == 0 {
+		return found
+	}
+	observed, err := in.observe(ctx, query{scope: scope, all: true})
+	current := make(map[TopicPartition][]Finding)
+	for _, f := range observed {
+		current[f.TopicPartition] = append(current[f.TopicPartition], f)
+	}
+	kept := found[:0]
+	for _, f := range found {
+		switch {
+		case f.LastStableOffset < 0:
+		case err != nil:
+			f = f.failed(err)
+		case !f.update(current[f.TopicPartition]):
+			continue
+		}
+		kept = append(kept, f)
+	}
+	return kept
+}
+
+// update applies a later observation of the partition, and reports whether the
+// transaction may still be open.
+func (f *Finding) update(current []Finding) bool {
+	for _, c := range current {
+		switch {
+		case f.ProducerID < 0: // only the LSO identifies the transaction
+			return c.LastStableOffset <= f.LastStableOffset
+		case c.err != nil:
+			*f = f.failed(c.err)
+			return true
+		case c.ProducerID == f.ProducerID && c.StartOffset == f.StartOffset:
+			if c.ProducerEpoch != f.ProducerEpoch { // not adopted, so that it is never confirmed
+				f.untracked = 0
+			}
+			f.Leader, f.LastStableOffset, f.HighWatermark = c.Leader, c.LastStableOffset, c.HighWatermark
+			f.LastTimestamp, f.lastSequence = c.LastTimestamp, c.lastSequence
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,126 @@
+package txns
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Abort rechecks a hanging transaction and writes its abort marker. It refuses any
+// other verdict: Kafka accepts a marker in a running transaction and later commits
+// the rest of it.
+func (in *Inspector) Abort(ctx context.Context, f Finding) error {
+	if f.Verdict != Hanging {
+		return fmt.Errorf("no marker written: the transaction is %s", f.Verdict)
+	}
+	switch current := in.confirm(ctx, []Finding{f}); {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case len(current) == 0:
+		return errors.New("no marker written: the transaction has ended")
+	case current[0].Verdict != Hanging:
+		return fmt.Errorf("no marker written: the verdict changed to %s (%s)", current[0].Verdict, current[0].Reason)
+	case current[0].lastSequence != f.lastSequence:
+		return errors.New("no marker written: the producer is still writing to the partition")
+	default:
+		return in.writeAbortMarker(ctx, current[0])
+	}
+}
+
+// writeAbortMarker never retries, because a second marker could land in the
+// producer's next transaction.
+func (in *Inspector) writeAbortMarker(ctx context.Context, f Finding) error {
+	marker := kmsg.NewWriteTxnMarkersRequestMarker()
+	marker.ProducerID, marker.ProducerEpoch = f.ProducerID, f.ProducerEpoch
+	marker.CoordinatorEpoch = max(0, f.CoordinatorEpoch) // a higher epoch would fence the coordinator
+	marker.Topics = []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: f.Topic, Partitions: []int32{f.Partition}}}
+	req := kmsg.NewPtrWriteTxnMarkersRequest()
+	req.Markers = append(req.Markers, marker)
+	resp, err := req.RequestWith(ctx, bounded(in.Client.Broker(int(f.Leader)).Request))
+	if err == nil {
+		err = errOmitted
+		if m := resp.Markers; len(m) > 0 && len(m[0].Topics) > 0 && len(m[0].Topics[0].Partitions) > 0 {
+			err = kerr.ErrorForCode(m[0].Topics[0].Partitions[0].ErrorCode)
+		}
+	}
+	err = wrap(kmsg.WriteTxnMarkers, f.Leader, err)
+	if code, ok := errors.AsType[*kerr.Error](err); err == nil || ok && !code.Retriable || errors.Is(err, errUnsupported) {
+		return err
+	}
+	return fmt.Errorf("the marker may or may not have been written: %w", err)
+}
+
+// AfterAbort returns the LSO of an aborted transaction's partition, and the next
+// transaction that holds it, if any.
+func (in *Inspector) AfterAbort(ctx context.Context, aborted Finding) (lso int64, next []Finding, err error) {
+	scope := []TopicPartition{aborted.TopicPartition}
+	if next, err = in.Blocked(ctx, scope); err != nil {
+		return -1, nil, err
+	}
+	if slices.ContainsFunc(next, func(f Finding) bool { return f.StartOffset == aborted.StartOffset }) {
+		return next[0].LastStableOffset, next, errors.New("the transaction is still open")
+	}
+	l := leader{id: aborted.Leader, send: in.broker(aborted.Leader)}
+	lsos := l.endOffsets(ctx, scope, readCommitted)
+	r := lsos.get(aborted.TopicPartition)
+	if r.err != nil {
+		return -1, next, wrap(kmsg.ListOffsets, l.id, r.err)
+	}
+	return r.value, next, nil
+}
+
+// Describe returns the coordinator's state of a transactional ID.
+func (in *Inspector) Describe(ctx context.Context, id string) (Transaction, error) {
+	states, err := describe(ctx, bounded(in.Client.Request), []string{id})
+	if err == nil {
+		err = kerr.ErrorForCode(states[0].ErrorCode)
+	}
+	if err != nil {
+		return Transaction{}, wrap(kmsg.DescribeTransactions, AnyBroker, err)
+	}
+	return newTransaction(states[0], AnyBroker), nil
+}
+
+// terminateTimeout limits the wait for a terminated transaction's markers.
+const terminateTimeout = 30 * time.Second
+
+// Terminate fences the producer of an ongoing transaction, so that the coordinator
+// aborts it in all partitions. It waits for the markers and returns the new state.
+// The producer may have committed first.
+func (in *Inspector) Terminate(ctx context.Context, t Transaction) (Transaction, error) {
+	deadline := time.Now().Add(terminateTimeout)
+	for current := t; ; {
+		unchanged := current.Ongoing() && current.ProducerEpoch == t.ProducerEpoch && current.Started.Equal(t.Started)
+		switch {
+		case !unchanged && !current.ending():
+			return current, nil
+		case time.Now().After(deadline):
+			return current, fmt.Errorf("the transaction is still in state %s after %s", current.State, terminateTimeout)
+		case unchanged: // fencing again after a change could hit a restarted producer
+			if err := in.fence(ctx, t); err != nil {
+				return current, err
+			}
+		}
+		sleep(ctx, retryBackoff)
+		var err error
+		if current, err = in.Describe(ctx, t.ID); err != nil {
+			return t, fmt.Errorf("the abort was requested, but its outcome is unknown: %w", cmp.Or(ctx.Err(), err))
+		}
+	}
+}
+
+func (in *Inspector) fence(ctx context.Context, t Transaction) error {
+	req := kmsg.NewPtrInitProducerIDRequest()
+	req.TransactionalID, req.TransactionTimeoutMillis = &t.ID, int32(min(t.Timeout, terminateTimeout).Milliseconds())
+	resp, err := req.RequestWith(ctx, bounded(in.Client.Request))
+	if err == nil && resp.ErrorCode != kerr.ConcurrentTransactions.Code { // the normal response once the abort has begun
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	return wrap(kmsg.InitProducerID, AnyBroker, err)
+}

@@ -1,0 +1,123 @@
+package txns
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	requestTimeout = 5 * time.Second
+	retryBackoff   = 250 * time.Millisecond
+	maxAttempts    = 3
+	batchSize      = 1000 // partitions or transactional IDs per request
+	maxInFlight    = 16   // brokers queried concurrently
+)
+
+var (
+	errTimeout     = fmt.Errorf("no response within %s", requestTimeout)
+	errOmitted     = errors.New("incomplete response")
+	errUnsupported = errors.New("the broker does not support this API")
+)
+
+// bounded limits each request to requestTimeout.
+type bounded func(context.Context, kmsg.Request) (kmsg.Response, error)
+
+func (send bounded) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, requestTimeout, errTimeout)
+	defer cancel()
+	resp, err := send(ctx, req)
+	switch {
+	case err == nil:
+		return resp, nil
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case strings.HasPrefix(err.Error(), "broker is too old"): // kgo does not export this error
+		return nil, errUnsupported
+	}
+	return nil, err
+}
+
+// broker sends requests to one broker, and retries connection errors.
+func (in *Inspector) broker(id int32) bounded { return in.Client.Broker(int(id)).RetriableRequest }
+
+// requiredACLs lists the ACL that Kafka checks for each request.
+var requiredACLs = map[kmsg.Key]string{
+	kmsg.Metadata:             "DESCRIBE on the topic",
+	kmsg.ListOffsets:          "DESCRIBE on the topic",
+	kmsg.DescribeProducers:    "READ on the topic",
+	kmsg.DescribeTransactions: "DESCRIBE on the transactional ID",
+	kmsg.DescribeACLs:         "DESCRIBE on the cluster",
+	kmsg.WriteTxnMarkers:      "ALTER or CLUSTER_ACTION on the cluster",
+	kmsg.InitProducerID:       "WRITE on the transactional ID",
+}
+
+// RequestError is a failed request. Its message names a missing ACL.
+type RequestError struct {
+	Key    kmsg.Key
+	Broker int32 // or AnyBroker
+	Err    error
+}
+
+// AnyBroker stands for a broker that kgo chose.
+const AnyBroker = -1
+
+func (e *RequestError) Unwrap() error { return e.Err }
+
+func (e *RequestError) Error() string {
+	request, cause := e.Key.Name(), e.Err.Error()
+	if e.Broker >= 0 {
+		request += fmt.Sprint(" to broker ", e.Broker)
+	}
+	if code, ok := errors.AsType[*kerr.Error](e.Err); ok {
+		cause = code.Message
+	}
+	if acl := requiredACLs[e.Key]; acl != "" && strings.HasSuffix(cause, "_AUTHORIZATION_FAILED") {
+		cause += ", missing ACL: " + acl
+	}
+	return request + ": " + cause
+}
+
+// wrap returns err as a RequestError, or nil.
+func wrap(key kmsg.Key, broker int32, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &RequestError{key, broker, err}
+}
+
+// eachBroker calls query for the brokers concurrently and concatenates the results.
+func eachBroker[T Finding | Transaction | string](brokers []int32, query func(int32) ([]T, error)) (all []T, first error) {
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	slots := make(chan struct{}, maxInFlight)
+	for _, id := range brokers {
+		slots <- struct{}{}
+		wg.Go(func() {
+			results, err := query(id)
+			<-slots
+			mu.Lock()
+			defer mu.Unlock()
+			if all = append(all, results...); first == nil {
+				first = err
+			}
+		})
+	}
+	wg.Wait()
+	return all, first
+}
+
+// sleep reports whether d passed before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
