@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -115,6 +116,8 @@ func TestOutputKeysAreStable(t *testing.T) {
 	require.NoError(t, client.ProduceSync(t.Context(), record).FirstErr())
 	require.NoError(t, client.EndTransaction(t.Context(), kgo.TryCommit))
 	brokers := " -b " + cluster.Addrs()[0]
+	held := cluster.Topic(t, kafkatest.TopicConfig{})
+	cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: "open", Timeout: 15 * time.Minute}).Produce(t, held, 0, kafkatest.Values("v"))
 
 	// The arguments make every optional key appear.
 	for name, tt := range map[string]struct {
@@ -130,6 +133,13 @@ func TestOutputKeysAreStable(t *testing.T) {
 		"replay":    {"check replay -J " + releasedReport, 3},
 		"matrix":    {"check matrix -J " + releasedReport, 0},
 		"statement": {"check statement --name n --version v --organization o --url u --contact c " + releasedReport, 3},
+
+		"txn-blocked":   {"txn blocked -J" + brokers, 3},
+		"txn-list":      {"txn list -J" + brokers, 0},
+		"txn-describe":  {"txn describe open nobody -J" + brokers, 1},
+		"txn-producers": {"txn producers -J " + held + brokers, 0},
+		"txn-abort":     {"txn abort -J " + held + "/0@0" + brokers, 1},
+		"txn-terminate": {"txn terminate open -J" + brokers, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out := requireExit(t, tt.code, strings.Fields(tt.args)...)

@@ -61,6 +61,7 @@ func TestScripts(t *testing.T) {
 			"occurrences": occurrences,
 			"committed":   committed,
 			"groupfault":  groupFault,
+			"waitfor":     waitFor,
 			"joined":      joined,
 		},
 	})
@@ -260,6 +261,16 @@ func deleteRecords(ts *testscript.TestScript, _ bool, args []string) {
 	offset, err := strconv.ParseInt(args[1], 10, 64)
 	ts.Check(err)
 	ts.Check(envOf(ts).cluster.DeleteRecords(args[0], 0, offset))
+}
+
+// waitfor FILE TEXT waits until a background command has written TEXT to FILE.
+func waitFor(ts *testscript.TestScript, _ bool, args []string) {
+	for deadline := time.Now().Add(kafkatest.Timeout); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+		if text, _ := os.ReadFile(ts.MkAbs(args[0])); strings.Contains(string(text), args[1]) {
+			return
+		}
+	}
+	ts.Fatalf("%s lacks %q:\n%s", args[0], args[1], ts.ReadFile(args[0]))
 }
 
 // occurrences FILE N TEXT checks that TEXT occurs N times in FILE.

@@ -10,6 +10,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/consume"
 	"example.com/readcommitted/cmd/rcc/internal/demo"
+	"example.com/readcommitted/cmd/rcc/internal/txn"
 )
 
 const rootHelp = `rcc reads Kafka topics at read_committed and shows which records are delivered,
@@ -27,8 +28,8 @@ Exit codes:
   0    success
   1    error
   2    usage error
-  3    rcc check found failures
-  4    rcc check reached no verdict
+  3    findings: a failed check, a blocked partition, or lag above the limit
+  4    no verdict: the evidence is incomplete
   130  interrupted`
 
 func newRootCommand(a *cli.App) *cobra.Command {
@@ -68,7 +69,7 @@ func newRootCommand(a *cli.App) *cobra.Command {
 	a.RegisterFlags(root.PersistentFlags())
 
 	root.SetHelpCommand(newHelpCommand(root))
-	root.AddCommand(consume.NewCommand(a), demo.NewCommand(a), check.NewCommand(a))
+	root.AddCommand(consume.NewCommand(a), demo.NewCommand(a), check.NewCommand(a), txn.NewCommand(a))
 	return root
 }
 

@@ -69,6 +69,8 @@ func (a *App) principal() string {
 func (a *App) aclAdvice(err error) string {
 	needs, demo := "", strings.HasSuffix(a.Command, " demo")
 	switch {
+	case strings.HasPrefix(a.Command, "rcc txn") && isAuthorizationError(err):
+		needs = "the ACL named above"
 	case strings.HasPrefix(a.Command, "rcc check") && isAuthorizationError(err):
 		needs = "the ACLs that rcc check plan lists"
 	case errors.Is(err, kerr.TopicAuthorizationFailed) && demo:

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
@@ -24,6 +25,7 @@ import (
 type App struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
+	stderrMu       sync.Mutex // serializes messages
 	getenv         func(string) string
 	RunID          string // random; part of every client.id and of the demo topic's name
 	Command        string // command path, such as "rcc consume"
@@ -89,6 +91,8 @@ func (a *App) printHint(text string) {
 
 // printLine writes one line to stderr and ignores write errors.
 func (a *App) printLine(text string) {
+	a.stderrMu.Lock()
+	defer a.stderrMu.Unlock()
 	_, _ = fmt.Fprintln(a.Stderr, "rcc: "+escape.Printable(text))
 }
 

@@ -44,7 +44,7 @@ type ExitCodeError struct{ Code int }
 
 func (e *ExitCodeError) Error() string { return fmt.Sprintf("exit code %d", e.Code) }
 
-// UndecidedError is an error that prevented rcc check from reaching a verdict.
+// UndecidedError is an error that prevented a command from reaching a verdict.
 type UndecidedError struct{ Err error }
 
 func (e *UndecidedError) Error() string { return e.Err.Error() }

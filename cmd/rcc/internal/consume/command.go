@@ -148,7 +148,13 @@ func consume(ctx context.Context, a *cli.App, f *consumeFlags, args []string) er
 // group.
 func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
 	opts := a.ClientOptions("consume", seeds)
-	ranges, err := lookUpRanges(ctx, a, seeds, opts, spec)
+	client, err := a.Dial(ctx, seeds, opts)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	blocked := newBlockedReporter(a, client, spec)
+	ranges, err := resolveRanges(ctx, kadm.NewClient(client), spec)
 	if err != nil {
 		return err
 	}
@@ -160,6 +166,7 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format appe
 	}
 	if !slices.ContainsFunc(ranges, func(rng offsetRange) bool { return !rng.empty() }) {
 		a.Infof("nothing to read")
+		blocked.reportEnd(ctx, ranges)
 		return nil
 	}
 	auth := &authWatcher{}
@@ -171,17 +178,7 @@ func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format appe
 	defer consumer.Close()
 	r := newReader(consumer, ranges, format, a.Stdout, f.count)
 	r.uncommitted, r.auth = spec.uncommitted, auth
-	return readAll(ctx, a, r)
-}
-
-// lookUpRanges connects to the cluster and resolves the bounds to offsets.
-func lookUpRanges(ctx context.Context, a *cli.App, seeds []string, opts []kgo.Opt, spec readSpec) ([]offsetRange, error) {
-	admin, err := a.Connect(ctx, seeds, opts)
-	if err != nil {
-		return nil, err
-	}
-	defer admin.Close()
-	return resolveRanges(ctx, admin, spec)
+	return readAll(ctx, a, r, blocked)
 }
 
 // readerOptions returns the options that assign the non-empty ranges to a
@@ -219,21 +216,22 @@ func commonOptions(spec readSpec, markers bool) []kgo.Opt {
 
 // readAll runs the reader with a progress bar. It prints the summary even after
 // an error or an interrupt.
-func readAll(ctx context.Context, a *cli.App, r *reader) error {
+func readAll(ctx context.Context, a *cli.App, r *reader, blocked *blockedReporter) error {
 	r.onStall = func(p *partitionState, pos rcconsumer.Position) { logStall(a, p, pos) }
 	r.onNoData = func(reason rcconsumer.Reason) { a.Infof("waiting: %s [%s]", reason.Text, reason.Cause) }
 	progress := newProgressBar(a, r.partitions)
-	if progress != nil {
-		r.progress = progress
-	}
+	r.progress = progress
+	stop := blocked.watch(ctx, r.source)
 	err := r.run(ctx)
-	if progress != nil {
-		progress.close()
-	}
+	stop()
+	progress.Close()
 	if r.member != nil {
 		err = finishGroupRead(ctx, a, r, err)
 	}
 	printSummary(a, r)
+	if err == nil {
+		blocked.reportEnd(ctx, r.finishedRanges())
+	}
 	return err
 }
 
@@ -262,11 +260,12 @@ func chooseFormat(a *cli.App, f *consumeFlags) (appendRecord, error) {
 
 func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
 	opts := a.ClientOptions("consume", seeds)
-	admin, err := a.Connect(ctx, seeds, opts)
+	client, err := a.Dial(ctx, seeds, opts)
 	if err != nil {
 		return err
 	}
-	defer admin.Close()
+	defer client.Close()
+	admin := kadm.NewClient(client)
 	if _, err := describeTopics(ctx, admin, spec.topics); err != nil {
 		return err
 	}
@@ -284,7 +283,7 @@ func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format ap
 	defer m.consumer.CloseAllowingRebalance()
 	r := newReader(m.consumer, nil, format, a.Stdout, f.count)
 	r.uncommitted, r.member, r.auth = spec.uncommitted, m, auth
-	return readAll(ctx, a, r)
+	return readAll(ctx, a, r, newBlockedReporter(a, client, spec))
 }
 
 // checkGroup sends an OffsetFetch, so that an authorization failure is reported

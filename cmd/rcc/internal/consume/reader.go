@@ -20,6 +20,7 @@ type source interface {
 	PauseFetchPartitions(topicPartitions map[string][]int32) map[string][]int32
 	Position(topic string, partition int32) (rcconsumer.Position, bool)
 	Stats() map[string]map[int32]rcconsumer.PartitionStats
+	Lag() []rcconsumer.PartitionLag
 	Health() rcconsumer.Health
 }
 
@@ -29,7 +30,7 @@ const (
 )
 
 // progress receives the number of offsets consumed, including markers and gaps.
-type progress interface{ set(offsets int64) }
+type progress interface{ Set(offsets int64) }
 
 // partitionState tracks the progress through one offset range.
 type partitionState struct {
@@ -254,7 +255,7 @@ func (r *reader) updateProgress() {
 		r.source.PauseFetchPartitions(pause)
 	}
 	if r.progress != nil {
-		r.progress.set(consumed)
+		r.progress.Set(consumed)
 	}
 }
 
@@ -265,6 +266,15 @@ func (r *reader) endOffset(pos rcconsumer.Position) int64 {
 		return pos.HighWatermark
 	}
 	return pos.LastStableOffset
+}
+
+func (r *reader) finishedRanges() (ranges []offsetRange) {
+	for _, p := range r.partitions {
+		if p.done {
+			ranges = append(ranges, p.offsetRange)
+		}
+	}
+	return ranges
 }
 
 func (r *reader) finished() bool {

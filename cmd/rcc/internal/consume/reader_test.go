@@ -28,6 +28,8 @@ type fakeSource struct {
 	health rcconsumer.Health
 }
 
+func (f *fakeSource) Lag() []rcconsumer.PartitionLag { return nil }
+
 func (f *fakeSource) Health() rcconsumer.Health { return f.health }
 
 // fakePoll is the result of one poll and the position after it.
@@ -132,7 +134,7 @@ func TestReadReportsNoDataOnceWhileRecordsArrive(t *testing.T) {
 	r := newReader(src, []offsetRange{{topic: "orders", until: 2}}, byOffset, io.Discard, 0)
 	r.stallAfter = 0
 	var stderr bytes.Buffer
-	require.NoError(t, readAll(t.Context(), cli.NewApp(nil, io.Discard, &stderr), r))
+	require.NoError(t, readAll(t.Context(), cli.NewApp(nil, io.Discard, &stderr), r, nil))
 	require.Contains(t, stderr.String(), "rcc: waiting: no data: orders/1 [no_data_below_end]\n")
 	require.Equal(t, 1, bytes.Count(stderr.Bytes(), []byte("waiting")))
 }

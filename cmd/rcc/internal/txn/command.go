@@ -1,0 +1,103 @@
+// Package txn implements "rcc txn", which presents the findings of package txns.
+package txn
+
+import (
+	"context"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/txns"
+)
+
+const help = `Find the transactions that block read_committed consumers, and end them safely.
+Start with "rcc txn blocked". Only abort and terminate change the cluster, and
+only with --yes.
+
+Verdicts:
+  running   open and within its timeout
+  late      past its timeout; the coordinator should abort it soon
+  ending    committed or aborted, but the marker is not yet written
+  prepared  part of a two-phase commit, which has no timeout
+  hanging   no coordinator tracks it, so it stays open until it is aborted
+  unknown   the evidence is incomplete; the reason is printed`
+
+// NewCommand returns the txn command.
+func NewCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "txn",
+		Short: "find and end the transactions that block consumers",
+		Long:  help,
+		Args:  cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return cli.UnknownCommand(cmd, args[0])
+			}
+			return cmd.Help()
+		},
+	}
+	s := &session{App: a}
+	cmd.AddCommand(s.blockedCommand(), s.hangingCommand(), s.listCommand(), s.describeCommand(), s.producersCommand(),
+		s.abortCommand(), s.terminateCommand())
+	return cmd
+}
+
+// session holds the state that the subcommands share.
+type session struct {
+	*cli.App
+	inspector txns.Inspector
+}
+
+const assumeFlag = "assume-all-ids-visible"
+
+func (s *session) registerAssume(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&s.inspector.AssumeAllIDsVisible, assumeFlag, false,
+		"trust that you may describe every transactional ID; if not, running transactions look hanging")
+}
+
+// connected calls run with an open client.
+func (s *session) connected(ctx context.Context, run func(context.Context) error) error {
+	if err := s.LoadConfig(); err != nil {
+		return err
+	}
+	seeds, err := s.Seeds()
+	if err != nil {
+		return err
+	}
+	if s.inspector.Client, err = s.Dial(ctx, seeds, s.ClientOptions("txn", seeds)); err != nil {
+		return err
+	}
+	defer s.inspector.Client.Close()
+	s.FlushNotes()
+	s.inspector.OnConfirm = func() { s.Infof("a transaction may be hanging; watching it for %s", txns.ConfirmAfter) }
+	return run(ctx)
+}
+
+// nextFlags returns the flags for the command that a finding suggests.
+func (s *session) nextFlags(f txns.Finding) []string {
+	if s.inspector.AssumeAllIDsVisible && (f.Verdict == txns.Hanging || f.Verdict == txns.Unknown) {
+		return append(s.ConnectionFlags(), "--"+assumeFlag)
+	}
+	return s.ConnectionFlags()
+}
+
+// document is the output of a subcommand.
+type document interface{ writeText(io.Writer) error }
+
+func (s *session) print(d document) error {
+	if s.WantJSON() {
+		return s.WriteOutput(func(w io.Writer) error { return cli.WriteJSON(w, d) })
+	}
+	return s.WriteOutput(d.writeText)
+}
+
+// finish prints d and returns outcome, which a closed pipe does not hide.
+func (s *session) finish(d document, outcome error) error {
+	if err := s.print(d); err != nil && !cli.IsClosedPipe(err) {
+		return err
+	}
+	return outcome
+}
+
+func schema(command string) string { return "readcommitted.txn." + command + "/1" }

@@ -1,0 +1,177 @@
+package txn
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/txns"
+)
+
+func (s *session) blockedCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "blocked [TOPIC[/PARTITION]...]",
+		Short: "show the transaction that holds back each partition",
+		Long: `Print a line for each partition whose last stable offset (LSO) has stood still
+for at least a second: the transaction, its verdict and the next command to run.
+The default is every topic that you may describe.
+
+The exit code is 3 if a partition is blocked, or else 4 if one could not be read.`,
+		Example: "  rcc txn blocked orders -b kafka-1:9092",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return s.scan(cmd, args, s.inspector.Blocked, func(f txns.Finding) bool { return f.LastStableOffset >= 0 })
+		},
+	}
+	s.registerAssume(cmd)
+	return cmd
+}
+
+func (s *session) hangingCommand() *cobra.Command {
+	var t target
+	var minutes uint32
+	cmd := &cobra.Command{
+		Use:     "hanging [TOPIC[/PARTITION]...]",
+		Aliases: []string{"find-hanging"},
+		Short:   "find transactions that no coordinator will end",
+		Long: `List hanging transactions, and those whose verdict is unknown. The default is
+every topic that you may describe, including __consumer_offsets.
+
+A transaction is hanging only if every broker lists its transactions without an
+error, no transactional ID is hidden from you, and it is seen twice, 5 s apart.
+
+The exit code is 3 if one is listed, or else 4 if a verdict is unknown.`,
+		Example: "  rcc txn hanging --max-transaction-timeout 0 -b kafka-1:9092",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return s.scan(cmd, t.appendTo(args), func(ctx context.Context, scope []txns.TopicPartition) ([]txns.Finding, error) {
+				found, err := s.inspector.Open(ctx, scope)
+				return s.keepHanging(found, minutes), err
+			}, isHanging)
+		},
+	}
+	cmd.Flags().Uint32Var(&minutes, "max-transaction-timeout", 15, "list only hanging transactions whose last record is older than `MINUTES`; 0 for all")
+	t.registerPartition(cmd)
+	s.registerAssume(cmd)
+	return cmd
+}
+
+func isHanging(f txns.Finding) bool { return f.Verdict == txns.Hanging }
+
+func (s *session) keepHanging(found []txns.Finding, minutes uint32) []txns.Finding {
+	found = slices.DeleteFunc(found, func(f txns.Finding) bool { return !isHanging(f) && f.Verdict != txns.Unknown })
+	all := len(found)
+	found = slices.DeleteFunc(found, func(f txns.Finding) bool { return isHanging(f) && f.Age >= 0 && f.Age.Minutes() < float64(minutes) })
+	if young := all - len(found); young > 0 {
+		s.Warnf("not listed: %s younger than %s; add --max-transaction-timeout 0",
+			cli.Plural(int64(young), "hanging transaction"), cli.Plural(int64(minutes), "minute"))
+	}
+	return found
+}
+
+type finder func(context.Context, []txns.TopicPartition) ([]txns.Finding, error)
+
+// scan prints the findings. Those that are not certain count as unknown.
+func (s *session) scan(cmd *cobra.Command, args []string, find finder, certain func(txns.Finding) bool) error {
+	scope, err := parseScope(args)
+	if err != nil {
+		return err
+	}
+	report := scanReport{Schema: schema(cmd.Name()), Findings: []finding{}}
+	s.inspector.OnProgress = s.progress(&report.Partitions)
+	var found []txns.Finding
+	err = s.connected(cmd.Context(), func(ctx context.Context) (err error) {
+		found, err = find(ctx, scope)
+		return err
+	})
+	if err != nil && len(found) == 0 {
+		return &cli.UndecidedError{Err: err}
+	}
+	var count int
+	for _, f := range found {
+		report.Findings = append(report.Findings, s.newFinding(f))
+		if certain(f) {
+			count++
+		}
+	}
+	defer s.Infof("scanned %s: %d %s, %d unknown", cli.Plural(int64(report.Partitions), "partition"), count, cmd.Name(), len(found)-count)
+	if count > 0 {
+		err = cmp.Or[error](err, &cli.ExitCodeError{Code: cli.ExitFindings})
+	} else if len(found) > 0 {
+		err = cmp.Or[error](err, &cli.ExitCodeError{Code: cli.ExitUndecided})
+	}
+	return s.finish(report, err)
+}
+
+// progress returns a callback that draws a progress bar and updates scanned.
+func (s *session) progress(scanned *int) func(done, total int) {
+	var bar *cli.ProgressBar
+	return func(done, total int) {
+		if *scanned = done; bar == nil {
+			bar = s.NewProgressBar(int64(total), "partitions")
+		}
+		if bar.Set(int64(done)); done == total {
+			bar.Close()
+		}
+	}
+}
+
+type scanReport struct {
+	Schema     string    `json:"schema"`
+	Partitions int       `json:"partitions_scanned"`
+	Findings   []finding `json:"findings"`
+}
+
+func (r scanReport) writeText(w io.Writer) error {
+	for _, f := range r.Findings {
+		if _, err := fmt.Fprintln(w, f.line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finding is the output form of a txns.Finding. Unknown numbers are -1.
+type finding struct {
+	Topic            string       `json:"topic"`
+	Partition        int32        `json:"partition"`
+	Leader           int32        `json:"leader"`
+	LastStableOffset int64        `json:"last_stable_offset"`
+	HighWatermark    int64        `json:"high_watermark"`
+	TransactionalID  string       `json:"transactional_id"`
+	ProducerID       int64        `json:"producer_id"`
+	ProducerEpoch    int16        `json:"producer_epoch"`
+	StartOffset      int64        `json:"start_offset"`
+	LastTimestamp    int64        `json:"last_timestamp"`
+	AgeMillis        int64        `json:"age_ms"`
+	TimeoutMillis    int64        `json:"timeout_ms"`
+	Coordinator      int32        `json:"coordinator"`
+	CoordinatorEpoch int32        `json:"coordinator_epoch"`
+	Verdict          txns.Verdict `json:"verdict"`
+	Reason           string       `json:"reason"`
+	NextCommand      string       `json:"next_command"`
+
+	line string
+}
+
+func (s *session) newFinding(f txns.Finding) finding {
+	flags := s.nextFlags(f)
+	return finding{
+		Topic: f.Topic, Partition: f.Partition, Leader: f.Leader, LastStableOffset: f.LastStableOffset, HighWatermark: f.HighWatermark,
+		TransactionalID: f.TransactionalID, ProducerID: f.ProducerID, ProducerEpoch: f.ProducerEpoch, StartOffset: f.StartOffset,
+		LastTimestamp: f.LastTimestamp, AgeMillis: millis(f.Age), TimeoutMillis: millis(f.Timeout),
+		Coordinator: f.Coordinator, CoordinatorEpoch: f.CoordinatorEpoch,
+		Verdict: f.Verdict, Reason: f.Reason, NextCommand: f.NextCommand(flags...), line: f.Line(flags...),
+	}
+}
+
+func millis(d time.Duration) int64 {
+	if d < 0 {
+		return -1
+	}
+	return d.Milliseconds()
+}
