@@ -277,6 +277,16 @@ linters:
             - example.com/readcommitted/rcconsumer
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/
+        rcc-lag:
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/lag/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/internal/escape
+            - example.com/readcommitted/internal/pass
+            - github.com/spf13/
+            - github.com/twmb/franz-go/pkg/
         rcc-checkreport:
           list-mode: strict
           files: ["**/cmd/rcc/internal/checkreport/*.go", "!$test"]

@@ -1,0 +1,181 @@
+// Package lag implements rcc lag, which reports the lag of consumer groups as a
+// read_committed consumer experiences it.
+package lag
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+)
+
+const help = `Show the lag of consumer groups at read_committed, whichever client they use.
+-g selects a group, topics select all groups that consume them, and both together
+select that group on those topics. rcc never joins a group or commits.
+
+READABLE is the number of offsets from the committed offset to the last stable
+offset (LSO). It is 0 if they hold only markers and aborted records, which rcc
+checks by reading up to the first deliverable record. HELD-BACK is the number of
+offsets from the LSO to the high watermark (HW), which wait for a transaction.
+
+Brokers omit groups and topics that you may not describe. In alerts, name both the
+group and its topics, so that a missing ACL is reported.
+
+The exit code is 3 if a group exceeds --max-readable, or else 4 if anything is
+unknown.`
+
+const (
+	watchInterval = 2 * time.Second
+	clearScreen   = "\x1b[H\x1b[J"
+	// responseTimeout leaves time to retry on another broker if one hangs.
+	responseTimeout = 4 * time.Second
+)
+
+type options struct {
+	group       string
+	topics      []string
+	watch       bool
+	maxReadable limit
+	classify    limit
+}
+
+// limit is a flag that holds a number of offsets, or off.
+type limit int64
+
+const off limit = -1
+
+func (*limit) Type() string { return "N|off" }
+
+func (l *limit) String() string {
+	if *l == off {
+		return "off"
+	}
+	return strconv.FormatInt(int64(*l), 10)
+}
+
+func (l *limit) Set(s string) error {
+	if s == "off" {
+		*l = off
+		return nil
+	}
+	n, err := strconv.ParseUint(s, 10, 63)
+	if err != nil {
+		return errors.New("expected a non-negative number or off")
+	}
+	*l = limit(n)
+	return nil
+}
+
+// NewCommand returns the rcc lag command.
+func NewCommand(a *cli.App) *cobra.Command {
+	o := options{maxReadable: off, classify: 10_000}
+	cmd := &cobra.Command{
+		Use:   "lag [-g GROUP] [TOPIC...]",
+		Short: "show the readable and held-back lag of consumer groups",
+		Long:  help,
+		Example: `  rcc lag -g billing
+  rcc lag orders --watch
+  rcc lag -g billing orders --max-readable 1000 -J`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o.topics = cli.Unique(args)
+			if err := o.validate(cmd.Flags().Changed("group")); err != nil {
+				return err
+			}
+			return run(cmd.Context(), a, o)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVarP(&o.group, "group", "g", "", "report only consumer group `GROUP`")
+	flags.BoolVar(&o.watch, "watch", false, "repeat every 2 seconds until interrupted")
+	flags.Var(&o.maxReadable, "max-readable", "exit with 3 if a group's total readable lag exceeds N")
+	flags.Var(&o.classify, "classify", "search at most N offsets per partition for a deliverable record")
+	return cmd
+}
+
+func (o options) validate(hasGroup bool) error {
+	for _, topic := range o.topics {
+		if err := cli.RejectBareProperty(topic); err != nil {
+			return err
+		}
+		if topic == "" || len(topic) > 249 {
+			return &cli.UsageError{Err: errors.New("a topic name must have 1 to 249 characters")}
+		}
+	}
+	switch {
+	case hasGroup && (o.group == "" || len(o.group) > math.MaxInt16):
+		return &cli.UsageError{Err: fmt.Errorf("--group must have 1 to %d bytes", math.MaxInt16)}
+	case !hasGroup && len(o.topics) == 0:
+		return &cli.UsageError{Err: errors.New("no group or topic given"), Hint: "pass -g GROUP, one or more topics, or both"}
+	}
+	return nil
+}
+
+func run(ctx context.Context, a *cli.App, o options) error {
+	if err := a.LoadConfig(); err != nil {
+		return err
+	}
+	seeds, err := a.Seeds()
+	if err != nil {
+		return err
+	}
+	opts := append([]kgo.Opt{kgo.RequestTimeoutOverhead(responseTimeout)}, a.ClientOptions("lag", seeds)...)
+	client, err := a.Dial(ctx, seeds, opts)
+	if err != nil {
+		return &cli.UndecidedError{Err: err}
+	}
+	defer client.Close()
+	a.FlushNotes()
+	if o.watch {
+		return watch(ctx, a, client, o)
+	}
+	r := measure(ctx, client, o)
+	err = writeReport(a, r, "", "")
+	if ctx.Err() != nil {
+		return cli.ErrInterrupted
+	}
+	if err != nil && !cli.IsClosedPipe(err) { // a closed pipe must not hide the verdict
+		return err
+	}
+	return &cli.ExitCodeError{Code: r.exitCode()}
+}
+
+// watch prints reports until it is interrupted or stdout fails.
+func watch(ctx context.Context, a *cli.App, client *kgo.Client, o options) error {
+	for {
+		r := measure(ctx, client, o)
+		if ctx.Err() != nil {
+			return cli.ErrInterrupted
+		}
+		header := r.Time.Format(time.RFC3339) + "\n"
+		if cli.IsTerminal(a.Stdout) {
+			header = clearScreen + header
+		}
+		if err := writeReport(a, r, header, "\n"); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return cli.ErrInterrupted
+		case <-time.After(watchInterval):
+		}
+	}
+}
+
+// writeReport prints r in one write. The header and footer apply only to text.
+func writeReport(a *cli.App, r report, header, footer string) error {
+	return a.WriteOutput(func(w io.Writer) error {
+		if a.WantJSON() {
+			return cli.WriteJSON(w, r)
+		}
+		_, err := io.WriteString(w, header+r.text(a.ConnectionFlags())+footer)
+		return err
+	})
+}
