@@ -10,6 +10,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/consume"
 	"example.com/readcommitted/cmd/rcc/internal/demo"
+	"example.com/readcommitted/cmd/rcc/internal/lag"
 	"example.com/readcommitted/cmd/rcc/internal/txn"
 )
 
@@ -69,7 +70,7 @@ func newRootCommand(a *cli.App) *cobra.Command {
 	a.RegisterFlags(root.PersistentFlags())
 
 	root.SetHelpCommand(newHelpCommand(root))
-	root.AddCommand(consume.NewCommand(a), demo.NewCommand(a), check.NewCommand(a), txn.NewCommand(a))
+	root.AddCommand(consume.NewCommand(a), demo.NewCommand(a), check.NewCommand(a), txn.NewCommand(a), lag.NewCommand(a))
 	return root
 }
 
