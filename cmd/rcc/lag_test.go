@@ -1,0 +1,135 @@
+package main
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// requireLag runs rcc lag and returns its output without column padding.
+func requireLag(t *testing.T, code int, connection []string, args ...string) string {
+	t.Helper()
+	var out strings.Builder
+	require.Equal(t, code, run(t.Context(), slices.Concat([]string{"lag"}, connection, args), nil, &out, &out), &out)
+	return regexp.MustCompile(" +").ReplaceAllString(out.String(), " ")
+}
+
+func lagBrokers(c *kafkatest.Cluster) []string { return []string{"-b", c.Addrs()[0]} }
+
+// lagCommit commits one offset per partition, starting at partition 0.
+func lagCommit(t *testing.T, c *kafkatest.Cluster, group, topic string, at ...int64) {
+	t.Helper()
+	var offsets kadm.Offsets
+	for partition, offset := range at {
+		offsets.AddOffset(topic, int32(partition), offset, -1)
+	}
+	require.NoError(t, c.Admin().CommitAllOffsets(t.Context(), group, offsets))
+}
+
+func TestLagAtEveryPosition(t *testing.T) {
+	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		topic, group := c.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
+		p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+		p.Produce(t, topic, 0, kafkatest.Values("0", "1", "2"))
+		p.Commit(t)
+		p.Produce(t, topic, 0, kafkatest.Values("4", "5"))
+		p.Abort(t)
+		p.Produce(t, topic, 0, kafkatest.Values("7", "8"))
+		defer p.Abort(t)
+		c.WaitLSO(t, topic, 0, 7)
+		c.DeleteRecords(t, topic, 0, 1)
+		for _, tt := range []struct {
+			commit   int64
+			classify string
+			code     int
+			want     string
+		}{
+			{0, "9", 3, "0 7 9 6 2 below log start"},
+			{2, "9223372036854775807", 3, "2 7 9 5 2 lagging\n"},
+			{3, "4", 0, "3 7 9 0 2 held back: 2 markers, 2 aborted records\n"},
+			{3, "3", 3, "3 7 9 4 2 unclassified: nothing deliverable below offset 6; raise"},
+			{3, "off", 3, "3 7 9 4 2 unclassified\n"},
+			{5, "9", 0, "5 7 9 0 2 held back: 1 marker, 1 aborted record\n"},
+			{7, "off", 0, "7 7 9 0 2 held back\n"},
+			{9, "9", 0, "9 7 9 0 2 above lso"},
+			{10, "9", 4, "10 7 9 - 2 unknown: the commit is above"},
+		} {
+			lagCommit(t, c, group, topic, tt.commit)
+			out := requireLag(t, tt.code, lagBrokers(c), "-g", group, "--max-readable", "0", "--classify", tt.classify)
+			require.Contains(t, out, topic+" 0 "+tt.want)
+			require.Contains(t, out, "rcc txn blocked "+topic+" -b ")
+		}
+		require.Contains(t, requireLag(t, 4, lagBrokers(c), "-g", kafkatest.Name(t)), "does not exist")
+	})
+}
+
+func TestLagOfKgoGroups(t *testing.T) {
+	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
+		defer cancel()
+		topic := c.Topic(t, kafkatest.TopicConfig{})
+		p := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+		p.Produce(t, topic, 0, kafkatest.Values("0", "1", "2"))
+		p.Commit(t)
+		c.WaitLSO(t, topic, 0, 4)
+		for _, protocol := range []kgo.Opt{kgo.ServerSideBalancer(), kgo.Balancers(kgo.RangeBalancer())} {
+			group := kafkatest.Name(t)
+			member := c.Client(t, protocol, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+			require.Equal(t, 3, member.PollFetches(ctx).NumRecords())
+			require.Contains(t, requireLag(t, 3, lagBrokers(c), topic, "--max-readable", "3"), group+" "+topic+" 0 - 4 4 4 0 no commit")
+			require.NoError(t, member.CommitUncommittedOffsets(ctx))
+			require.Contains(t, requireLag(t, 0, lagBrokers(c), "-g", group, "--max-readable", "0"), " 0 3 4 4 0 0 caught up: 1 marker\n")
+		}
+	})
+}
+
+func TestLagIgnoresPendingTransactionalOffsets(t *testing.T) {
+	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		topic, name := c.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
+		c.Produce(t, topic, 0, kafkatest.Values("0", "1"))
+		lagCommit(t, c, name, topic, 1)
+		p, client := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: name}), c.Client(t)
+		add := kmsg.AddOffsetsToTxnRequest{TransactionalID: name, Group: name, ProducerID: p.ID(), ProducerEpoch: p.Epoch()}
+		_, err := add.RequestWith(t.Context(), client)
+		require.NoError(t, err)
+		defer c.Fence(t, name)
+		commit := kmsg.TxnOffsetCommitRequest{
+			TransactionalID: name, Group: name, ProducerID: p.ID(), ProducerEpoch: p.Epoch(), Generation: -1,
+			Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, TopicID: c.TopicID(t, topic), Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 2}}}},
+		}
+		resp, err := commit.RequestWith(t.Context(), client)
+		require.NoError(t, err)
+		require.Zero(t, resp.Topics[0].Partitions[0].ErrorCode)
+		require.Contains(t, requireLag(t, 0, lagBrokers(c), "-g", name), " 0 1 2 2 1 0 lagging")
+	})
+}
+
+func TestRealLagWithMissingACLs(t *testing.T) {
+	c := kafkatest.Secured(t, kafkatest.Config{})
+	user, group := c.User(t), kafkatest.Name(t)
+	newTopic := func() string {
+		topic := c.Topic(t, kafkatest.TopicConfig{})
+		c.Produce(t, topic, 0, kafkatest.Values("0"))
+		lagCommit(t, c.Cluster, group, topic, 0)
+		return topic
+	}
+	read, describe, hidden := newTopic(), newTopic(), newTopic()
+	args := append(userArgs(c, user), "-g", group)
+	require.Contains(t, requireLag(t, 4, args), "GROUP_AUTHORIZATION_FAILED")
+
+	c.Grant(t, user.Name, kafkatest.OnGroup(kadm.OpDescribe, group), kafkatest.OnTopic(kadm.OpRead, read), kafkatest.OnTopic(kadm.OpDescribe, describe))
+	out := requireLag(t, 4, args, read, describe, hidden)
+	require.Contains(t, out, read+" 0 0 1 1 1 0 lagging")
+	require.Contains(t, out, describe+" 0 0 1 1 - 0 unknown: TOPIC_AUTHORIZATION_FAILED: grant READ")
+	require.Contains(t, out, hidden+" - - - - - - unknown: Metadata: TOPIC_AUTHORIZATION_FAILED")
+	require.NotContains(t, requireLag(t, 0, args, "--classify", "off"), hidden, "the broker omits the topic")
+}
