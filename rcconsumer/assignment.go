@@ -288,7 +288,10 @@ func (c *Consumer) ensurePartition(topic string, id int32, start kgoopt.Offset) 
 func (c *Consumer) ensurePartitionLocked(topic string, id int32, start kgoopt.Offset) *partition {
 	p := c.parts[topic][id]
 	if p == nil {
-		deps := partitionDeps{cfg: &c.cfg, limits: &c.limits, budget: c.budget, chunks: c.chunks, pauses: &c.pauses, origins: &c.origins, report: c.report}
+		deps := partitionDeps{
+			cfg: &c.cfg, limits: &c.limits, budget: c.budget, chunks: c.chunks,
+			pauses: &c.pauses, origins: &c.origins, report: c.report, totals: c.totals,
+		}
 		p = newPartition(deps, topic, id, start)
 		if c.parts[topic] == nil {
 			c.parts[topic] = make(map[int32]*partition)
@@ -344,6 +347,7 @@ func (c *Consumer) closePartition(p *partition) {
 	p.clearBufferLocked()
 	p.stopLocked()
 	p.closed = true
+	p.flushTotalsLocked()
 	p.mu.Unlock()
 	c.removeFromFetchers(p)
 	c.pollQueue.remove(p)

@@ -77,6 +77,7 @@ type Consumer struct {
 	limits        fetchLimits
 	pauses        subscription.Pauses
 	origins       origins
+	totals        *totals
 	meta          *metadata
 	resetter      *resetter
 	listThrottles backoff.Throttles // for ListOffsets requests
@@ -97,6 +98,7 @@ type Consumer struct {
 
 	polls          atomic.Int32       // polls in progress
 	pollEnded      monitor.AtomicTime // when the last poll returned
+	pollDelivered  monitor.AtomicTime // when the last poll with records returned
 	recordConsumed atomic.Bool        // Records yielded a record since the last flushActivity
 
 	authFailureReported monitor.AtomicTime // see reportAuthFailure
@@ -152,6 +154,7 @@ func newConsumer(cfg config) *Consumer {
 		parts:     make(map[string]map[int32]*partition),
 		fetchers:  make(map[int32]*fetcher),
 		closeDone: make(chan struct{}),
+		totals:    newTotals(),
 	}
 	c.monitor = monitor.New(c.onDialFailure)
 	c.limits.set(cfg.maxBytes, cfg.maxPartBytes)

@@ -165,6 +165,7 @@ func (p *partition) scanLocked(pr *partitionResponse, ev *pendingEvents) fetchRe
 	ev.aborted = batchInfos(res.Aborted)
 	ev.anomalies = p.anomaliesOf(res.Anomalies)
 	p.stats.Anomalies += int64(len(ev.anomalies))
+	p.totals.addScan(p.topic, &res)
 	if res.Err == nil && res.Next == p.fetchOffset && pr.broker == p.readReplica.id {
 		p.fallBackToLeaderLocked(p.noProgressError(len(pr.part.RecordBatches)), ev)
 		return fetchResult{served: true}

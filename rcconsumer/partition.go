@@ -37,6 +37,7 @@ type partitionDeps struct {
 	pauses  *subscription.Pauses
 	origins *origins
 	report  *reporter
+	totals  *totals
 }
 
 // partition is the state of one consumed partition.
@@ -96,6 +97,7 @@ type partition struct {
 	logVersion      uint64    // incremented to invalidate end offset requests in flight
 	startedAt       time.Time // when the partition was added, or initialized by its group
 	stats           PartitionStats
+	flushed         PartitionStats // stats at the last flushTotalsLocked
 	audit           pass.Audit
 	lastTimestamp   time.Time // timestamp of the last record returned since the last seek
 

@@ -109,7 +109,8 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches {
 	c.report.pollStart(ctx)
 	c.beginPoll()
-	defer c.endPoll()
+	delivered := false
+	defer func() { c.endPoll(delivered) }()
 	c.endProcessing()
 	c.chunks.Recycle()
 	if ctx != nil && ctx.Err() != nil {
@@ -126,6 +127,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 		fetches := c.takeGated(maxRecords)
 		moved := c.cfg.returnOnProgress && c.pollQueue.takeMoved() // also cleared by a poll that returns records
 		if len(fetches) > 0 || moved {
+			delivered = !fetches.Empty()
 			return fetches
 		}
 		if ctx == nil {
@@ -234,10 +236,18 @@ func (c *Consumer) beginPoll() {
 	c.suspendPollTimer()
 }
 
-func (c *Consumer) endPoll() {
+func (c *Consumer) endPoll(delivered bool) {
 	c.restartPollTimer()
-	c.pollEnded.Set(c.monitor.Start, time.Now())
+	c.recordPollEnd(delivered)
 	c.polls.Add(-1)
+}
+
+func (c *Consumer) recordPollEnd(delivered bool) {
+	now := time.Now()
+	c.pollEnded.Set(c.monitor.Start, now)
+	if delivered {
+		c.pollDelivered.Set(c.monitor.Start, now)
+	}
 }
 
 func (c *Consumer) suspendPollTimer() {
@@ -262,7 +272,7 @@ func (c *Consumer) markActivity() {
 
 func (c *Consumer) flushActivity() {
 	if c.recordConsumed.Swap(false) {
-		c.pollEnded.Set(c.monitor.Start, time.Now())
+		c.recordPollEnd(true)
 	}
 }
 

@@ -190,6 +190,10 @@ func (c *Consumer) Lag() []PartitionLag {
 func (p *partition) lag(now time.Time) PartitionLag {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	return p.lagLocked(now)
+}
+
+func (p *partition) lagLocked(now time.Time) PartitionLag {
 	l := PartitionLag{Topic: p.topic, Partition: p.id, Position: p.positionLocked()}
 	ms, buffered := p.oldestTimestampLocked()
 	switch {

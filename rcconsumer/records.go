@@ -78,11 +78,11 @@ func (it *recordIterator) next() (*kgo.Record, error) {
 }
 
 // poll is the slow path of next. It may decode a batch or block.
-func (it *recordIterator) poll() (*kgo.Record, error) {
+func (it *recordIterator) poll() (record *kgo.Record, _ error) {
 	it.c.polls.Add(1)
+	it.c.flushActivity()
 	defer func() {
-		it.c.markActivity()
-		it.c.flushActivity()
+		it.c.recordPollEnd(record != nil)
 		it.c.polls.Add(-1)
 	}()
 	it.c.report.pollStart(it.ctx)

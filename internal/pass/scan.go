@@ -84,6 +84,20 @@ type Counts struct {
 	ScannedBytes                                 int64
 }
 
+// Markers counts the transaction markers among the control batches. It is zero
+// under read_uncommitted, which does not decode them.
+type Markers struct{ Commit, Abort int64 }
+
+func (m *Markers) add(kind abortset.Kind) {
+	switch kind {
+	case abortset.Commit:
+		m.Commit++
+	case abortset.Abort:
+		m.Abort++
+	default:
+	}
+}
+
 // Result is the outcome of one scan.
 type Result struct {
 	Kept      []Kept
@@ -96,6 +110,7 @@ type Result struct {
 	Next      int64 // next fetch offset, never below Options.Offset
 	NextEpoch int32 // partition leader epoch of the last complete batch; -1 if unknown or none
 	Counts    Counts
+	Markers   Markers
 
 	// Err is the *batchdecode.Error that stopped the scan early, if any. The
 	// failing batch and all later ones are ignored, and Next does not advance past
@@ -174,6 +189,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 			continue
 		}
 		res.add(&o, b, verdict(verdicts, s.headers, i))
+		res.Markers.add(s.headers[i].Kind)
 		res.Next = b.Last + 1
 		res.NextEpoch = b.Epoch
 	}
