@@ -125,6 +125,13 @@ linters:
             - example.com/readcommitted/rcconsumer
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
+        rcprom:
+          list-mode: strict
+          files: ["**/rcprom/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/rcconsumer$
+            - github.com/prometheus/client_golang/prometheus$
         rckgo-generate:
           list-mode: strict
           files: ["**/rckgo/internal/generate/*.go", "!$test"]

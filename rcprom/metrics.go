@@ -1,0 +1,47 @@
+package rcprom
+
+import "github.com/prometheus/client_golang/prometheus"
+
+// metric describes a metric family, without its namespace and constant labels.
+type metric struct {
+	name, help string
+	valueType  prometheus.ValueType
+	labels     []string
+}
+
+func counter(name, help string, labels ...string) *metric {
+	return &metric{name, help, prometheus.CounterValue, labels}
+}
+
+func gauge(name, help string, labels ...string) *metric {
+	return &metric{name, help, prometheus.GaugeValue, labels}
+}
+
+var (
+	recordsDelivered = counter("records_delivered_total", "Records returned by polls.", "topic")
+	bytesDelivered   = counter("bytes_delivered_total", "Size on the wire of the batches returned by polls.", "topic")
+	recordsAborted   = counter("records_aborted_total", "Records of aborted transactions that were fetched and dropped.", "topic")
+	markers          = counter("txn_markers_total", "Transaction markers fetched at read_committed.", "topic", "result")
+	anomalies        = counter("anomalies_total", "Inconsistencies between a Fetch response's aborted transactions and the log's markers.", "rule")
+
+	// These names differ from kprom's buffered_fetch_*, so that both can share a namespace.
+	bufferedRecords = gauge("buffered_records", "Records fetched but not yet returned.")
+	bufferedBytes   = gauge("buffered_bytes", "Memory held by data that was fetched but not yet returned.")
+
+	lastPoll       = gauge("poll_last_success_timestamp_seconds", "Unix time at which a poll last returned records.")
+	ready          = gauge("ready", "1 if the consumer is able to consume, otherwise 0.")
+	live           = gauge("live", "0 if the consumer has stopped permanently, otherwise 1.")
+	causeAge       = gauge("health_cause_age_seconds", "How long a current health problem has lasted.", "cause")
+	causeResources = gauge("health_cause_resources", "Partitions, topics or brokers that a current health problem affects.", "cause")
+)
+
+func allMetrics() []*metric {
+	all := []*metric{
+		recordsDelivered, bytesDelivered, recordsAborted, markers, anomalies,
+		bufferedRecords, bufferedBytes, lastPoll, ready, live, causeAge, causeResources,
+	}
+	for _, g := range partitionGauges {
+		all = append(all, g.metric)
+	}
+	return all
+}
