@@ -117,6 +117,18 @@ linters:
             - example.com/readcommitted/rcconsumer/internal/kgoopt
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
+        rcconsumer-txncommit:
+          list-mode: strict
+          files: ["**/rcconsumer/internal/txncommit/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/rcconsumer/internal/kgoopt
+            - example.com/readcommitted/rcconsumer/internal/monitor
+            - example.com/readcommitted/rcconsumer/internal/notify
+            - github.com/twmb/franz-go/pkg/kerr
+            - github.com/twmb/franz-go/pkg/kgo
+            - github.com/twmb/franz-go/pkg/kmsg
+            - github.com/twmb/franz-go/pkg/kversion
         rckgo:
           list-mode: strict
           files: ["**/rckgo/*.go", "!$test"]

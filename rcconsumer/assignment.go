@@ -122,6 +122,7 @@ func (c *Consumer) dropTopicErrors(topics []string) {
 // purges the topics' producer state from the underlying kgo client.
 func (c *Consumer) PurgeTopicsFromClient(topics ...string) {
 	c.purge(topics)
+	c.session.recordPurge()
 	c.cl.PurgeTopicsFromClient(slices.Clone(topics)...)
 }
 
@@ -290,7 +291,7 @@ func (c *Consumer) ensurePartitionLocked(topic string, id int32, start kgoopt.Of
 	if p == nil {
 		deps := partitionDeps{
 			cfg: &c.cfg, limits: &c.limits, budget: c.budget, chunks: c.chunks,
-			pauses: &c.pauses, origins: &c.origins, report: c.report, totals: c.totals,
+			pauses: &c.pauses, origins: &c.origins, report: c.report, totals: c.totals, session: c.session,
 		}
 		p = newPartition(deps, topic, id, start)
 		if c.parts[topic] == nil {
@@ -346,6 +347,7 @@ func (c *Consumer) closePartition(p *partition) {
 	p.mu.Lock()
 	p.clearBufferLocked()
 	p.stopLocked()
+	p.session.recordRevokedLocked(p)
 	p.closed = true
 	p.flushTotalsLocked()
 	p.mu.Unlock()

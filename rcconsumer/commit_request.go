@@ -183,7 +183,7 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			// With this ID, the broker rejects the commit if the topic was recreated.
 			t.TopicID = cmp.Or(po.topicID, t.TopicID)
 			if po.derived {
-				po.p.keepCommitMetadata(rp)
+				rp.Metadata = cmp.Or(po.p.metadataToKeep(rp.Offset), rp.Metadata)
 			}
 		}
 	}
@@ -192,7 +192,7 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 			return err
 		}
 	}
-	cr.lookUpSuspectTopics(ctx)
+	cr.currentIDs = cr.committer.lookUpSuspectTopics(ctx, cr.offsets)
 	cr.keepOwned(req)
 	cr.restored, cr.sent = restored, slices.Clone(req.Topics)
 	return nil
@@ -200,26 +200,27 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 
 // lookUpSuspectTopics fetches the current IDs of topics that may have been
 // recreated. Before version 10, OffsetCommit has no topic ID for the broker to check.
-func (cr *commitRequest) lookUpSuspectTopics(ctx context.Context) {
+func (cm *committer) lookUpSuspectTopics(ctx context.Context, pending pendingOffsets) map[string][16]byte {
 	var topics []string
-	for k, po := range cr.offsets {
+	for k, po := range pending {
 		if po.topicID != noTopicID && po.p.topicIDSuspect() && !slices.Contains(topics, k.topic) {
 			topics = append(topics, k.topic)
 		}
 	}
 	if len(topics) == 0 {
-		return
+		return nil
 	}
-	resp, err := cr.committer.c.meta.request(ctx, topics, false)
+	resp, err := cm.c.meta.request(ctx, topics, false)
 	if err != nil {
-		return // without proof of a recreation, the commit proceeds
+		return nil // without proof of a recreation, the commit proceeds
 	}
-	cr.currentIDs = make(map[string][16]byte)
+	ids := make(map[string][16]byte)
 	for _, t := range resp.Topics {
 		if t.Topic != nil {
-			cr.currentIDs[*t.Topic] = t.TopicID
+			ids[*t.Topic] = t.TopicID
 		}
 	}
+	return ids
 }
 
 // restoreTopics adds the topics that kgo omitted, and returns their offsets. kgo
@@ -264,16 +265,17 @@ func (cr *commitRequest) dropKgoRejections(req *kmsg.OffsetCommitRequest, resp *
 	}
 }
 
-// keepCommitMetadata preserves the existing commit metadata if the commit only
+// metadataToKeep returns the existing commit metadata if a commit of offset only
 // advances past markers and aborted data. kgo would not send such a commit, so
 // applications do not expect the metadata to change.
-func (p *partition) keepCommitMetadata(rp *kmsg.OffsetCommitRequestTopicPartition) {
+func (p *partition) metadataToKeep(offset int64) *string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	committed := p.tracker.Committed()
-	if committed.Offset >= 0 && rp.Offset >= committed.Offset && rp.Offset <= p.extendCommitLocked(committed).Offset {
-		rp.Metadata = new(p.commitMetadata)
+	if committed.Offset >= 0 && offset >= committed.Offset && offset <= p.extendCommitLocked(committed).Offset {
+		return new(p.commitMetadata)
 	}
+	return nil
 }
 
 // setCommitMetadata records the metadata of the group's committed offset.

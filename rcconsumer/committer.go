@@ -235,7 +235,9 @@ func (cm *committer) run(ctx context.Context) {
 			return
 		}
 		cm.clearObsoleteFailure()
-		if cm.idle() {
+		if cm.c.session != nil {
+			cm.c.session.commitIdle(ctx)
+		} else if cm.idle() {
 			cm.autoCommit(ctx)
 		}
 	}
@@ -366,7 +368,8 @@ func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 // clearObsoleteFailure clears the commit failure once nothing is left to commit,
 // for example after the partitions were revoked.
 func (cm *committer) clearObsoleteFailure() {
-	if streak := cm.failures.Load(); streak.Active() && len(cm.uncommitted()) == 0 {
+	if streak := cm.failures.Load(); streak.Active() && len(cm.uncommitted()) == 0 &&
+		(cm.c.session == nil || time.Since(streak.Last) > monitor.FailureTTL) { // an abort also leaves nothing to commit
 		cm.failures.Reset()
 	}
 }

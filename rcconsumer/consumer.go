@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,7 +50,8 @@ import (
 // For example, route holds partition.mu, Consumer.mu and fetcher.mu together. The
 // one exception is newPartition, which runs under Consumer.mu and locks a partition
 // that no other goroutine can reach yet. pollTimer, groupTopics and rebalanceGate
-// call into kgo with their locks held.
+// call into kgo with their locks held. GroupTransactSession.busy precedes all levels
+// and is held across requests.
 //
 // A method whose name ends in Locked requires its receiver's lock, or the lock of
 // its partition argument if it has one. Hooks run with no lock held: code
@@ -68,7 +70,8 @@ type Consumer struct {
 	clientWG  sync.WaitGroup // goroutines that may block until the kgo client closes
 	closeDone chan struct{}  // closed when Close is done
 
-	group         *group // nil without a group
+	group         *group                // nil without a group
+	session       *GroupTransactSession // nil unless a session owns the consumer
 	monitor       *monitor.Monitor
 	report        *reporter
 	budget        *fetchbuf.Budget
@@ -133,19 +136,27 @@ type Consumer struct {
 //   - MetadataMinAge applies only to the underlying kgo client. After a
 //     failure, the consumer refreshes metadata immediately, at most ten times a
 //     second.
-//   - TransactionalID disables automatic commits, as in kgo.
+//   - TransactionalID disables automatic commits, as in kgo. To commit offsets
+//     in transactions, use [NewGroupTransactSession].
 func New(opts ...kgo.Opt) (*Consumer, error) {
 	cfg, err := readConfig(opts)
 	if err != nil {
 		return nil, err
 	}
 	c := newConsumer(cfg)
-	cl, err := kgo.NewClient(append(append(defaultOptions(), cfg.innerOptions()...), c.overrideOptions()...)...)
-	if err != nil {
+	if err := c.connect(); err != nil {
 		return nil, err
 	}
-	c.open(cl)
 	return c, nil
+}
+
+// connect creates the underlying kgo client and starts the consumer.
+func (c *Consumer) connect(extra ...kgo.Opt) error {
+	cl, err := kgo.NewClient(slices.Concat(defaultOptions(), c.cfg.innerOptions(), c.overrideOptions(), extra)...)
+	if err == nil {
+		c.open(cl)
+	}
+	return err
 }
 
 func newConsumer(cfg config) *Consumer {

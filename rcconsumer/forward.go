@@ -62,6 +62,7 @@ func (c *Consumer) EnsureProduceConnectionIsOpen(ctx context.Context, brokers ..
 // PurgeTopicsFromProducing calls [kgo.Client.PurgeTopicsFromProducing].
 // Consuming is unaffected.
 func (c *Consumer) PurgeTopicsFromProducing(topics ...string) {
+	c.session.recordPurge()
 	c.cl.PurgeTopicsFromProducing(topics...)
 }
 
@@ -71,7 +72,7 @@ func (c *Consumer) ProducerID(ctx context.Context) (id int64, epoch int16, err e
 }
 
 // BeginTransaction calls [kgo.Client.BeginTransaction]. Consumed offsets are not
-// added to the transaction.
+// added to the transaction; see [GroupTransactSession].
 func (c *Consumer) BeginTransaction() error { return c.cl.BeginTransaction() }
 
 // EndTransaction calls [kgo.Client.EndTransaction]. It commits no offsets.

@@ -112,9 +112,11 @@ func (g *group) onLost(ctx context.Context, _ *kgo.Client, removed map[string][]
 // unassign drops the partitions' buffered data, waits for active polls so that
 // positions are final, runs callback, and releases the partitions.
 func (g *group) unassign(removed []*partition, lost bool, callback func()) {
+	release := g.c.session.exclude()
 	for _, p := range removed {
 		p.revoke(lost)
 	}
+	release()
 	g.activePolls.wait()
 	callback()
 	for _, p := range g.c.allPartitions() {
@@ -135,6 +137,7 @@ func (p *partition) revoke(lost bool) {
 	defer p.mu.Unlock()
 	p.clearBufferLocked()
 	p.stopLocked()
+	p.session.recordRevokedLocked(p)
 	p.revoked = true
 	p.lost = lost
 }

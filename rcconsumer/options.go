@@ -31,6 +31,8 @@ type ownOptions struct {
 	maxPollInterval   time.Duration // 0 disables the limit
 	blockedAfter      time.Duration
 	callbacks
+
+	commitDespiteProduceErrors bool
 }
 
 // adjustFunc is the argument of kgo.AdjustFetchOffsetsFn.
@@ -297,6 +299,8 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 		return c.returnOnProgress, true
 	case "ReuseRecords":
 		return c.reuseRecords, true
+	case "CommitDespiteProduceErrors":
+		return c.commitDespiteProduceErrors, true
 	case "WithSlog":
 		return c.slog, true
 	case "OnAnomalyDo":

@@ -38,6 +38,7 @@ type partitionDeps struct {
 	origins *origins
 	report  *reporter
 	totals  *totals
+	session *GroupTransactSession // may be nil
 }
 
 // partition is the state of one consumed partition.

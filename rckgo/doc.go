@@ -28,9 +28,8 @@
 //     result of [rcconsumer.Consumer.Kgo].
 //   - Third-party hooks work unchanged. Hooks that take a *kgo.Client
 //     receive the underlying kgo client.
-//   - [GroupTransactSession] uses kgo's consumer.
-//     [NewGroupTransactSession] defaults to read_committed and rejects options
-//     that kgo would ignore.
+//   - [GroupTransactSession] uses kgo's consumer. Replace it with
+//     [TransactSession], and its constructor with [NewTransactSession].
 //
 // A client with no topics, partitions or group does not start the consumer, and
 // adds no goroutines or requests to kgo's.

@@ -107,6 +107,14 @@ func TestEveryClientMethodIsClassified(t *testing.T) {
 	require.Len(t, methods, seen, "kgo has removed a classified method")
 }
 
+func TestTransactSessionHasEveryMethod(t *testing.T) {
+	upstream, dropIn := reflect.ValueOf(new(kgo.GroupTransactSession)), reflect.ValueOf(new(rckgo.TransactSession))
+	for m := range upstream.Type().Methods() {
+		method := dropIn.MethodByName(m.Name)
+		require.True(t, method.IsValid() && sameType(upstream.Method(m.Index).Type(), method.Type()), m.Name)
+	}
+}
+
 // sameType reports whether two types are identical after replacing *kgo.Client
 // with *rckgo.Client.
 func sameType(upstream, dropIn reflect.Type) bool {

@@ -71,7 +71,7 @@ var consumerOptions = map[string]option{
 	"Balancers":                 {leftToKgo, kgo.Balancers(kgo.RangeBalancer()), inGroup, "", nil},
 	"GroupProtocol":             {leftToKgo, kgo.GroupProtocol("p"), inGroup, "", nil},
 	"HeartbeatInterval":         {honoured, kgo.HeartbeatInterval(time.Second), inGroup, "", nil},
-	"InstanceID":                {leftToKgo, kgo.InstanceID("i"), inGroup, "", nil},
+	"InstanceID":                {honoured, kgo.InstanceID("i"), inGroup, "", nil},
 	"RequireStableFetchOffsets": {leftToKgo, kgo.RequireStableFetchOffsets(), inGroup, "", nil}, //nolint:staticcheck // deprecated options must be classified too
 	"ServerSideBalancer":        {leftToKgo, kgo.ServerSideBalancer(), inGroup, "", nil},
 	"SessionTimeout":            {honoured, kgo.SessionTimeout(33 * time.Second), inGroup, "", nil},

@@ -10,19 +10,29 @@ import (
 
 // GroupTransactSession is an alias for [kgo.GroupTransactSession]. It uses kgo's
 // consumer and kgo's filtering of aborted records, and its Client method returns
-// a *kgo.Client.
+// a *kgo.Client. Prefer [TransactSession].
 type GroupTransactSession = kgo.GroupTransactSession
 
 // NewGroupTransactSession is like [kgo.NewGroupTransactSession], but the
-// isolation level defaults to read_committed.
+// isolation level defaults to read_committed. Prefer [NewTransactSession].
 //
 // Because the session uses a kgo client, it rejects options that apply only to a
 // [Client]: this package's callbacks, and rcconsumer's hooks and options. The
 // error names them. Hooks and callbacks from package kgo are supported.
 func NewGroupTransactSession(opts ...kgo.Opt) (*GroupTransactSession, error) {
 	if err := rcconsumer.CheckKgoOptions(opts...); err != nil {
-		return nil, fmt.Errorf("GroupTransactSession uses a kgo client; use callbacks from package kgo and remove rcconsumer options: %w", err)
+		return nil, fmt.Errorf("GroupTransactSession uses a kgo client; call NewTransactSession, or use callbacks from package kgo and remove rcconsumer options: %w", err)
 	}
 	committed := kgo.FetchIsolationLevel(kgo.ReadCommitted())
 	return kgo.NewGroupTransactSession(append([]kgo.Opt{committed}, opts...)...)
+}
+
+// TransactSession replaces [kgo.GroupTransactSession] and has all of its methods.
+// Its Client method returns a [Client].
+type TransactSession = rcconsumer.GroupTransactSession
+
+// NewTransactSession is like [kgo.NewGroupTransactSession] but returns a
+// [TransactSession]. See [rcconsumer.NewGroupTransactSession].
+func NewTransactSession(opts ...kgo.Opt) (*TransactSession, error) {
+	return rcconsumer.NewGroupTransactSession(opts...)
 }

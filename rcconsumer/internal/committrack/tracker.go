@@ -21,6 +21,11 @@ type Tracker struct {
 	beforePoll kgo.EpochOffset
 	processing bool
 
+	// rollback is the position before the first uncommitted record. It is valid
+	// while uncommitted is set.
+	rollback    kgo.EpochOffset
+	uncommitted bool
+
 	mark   kgo.EpochOffset
 	marked bool
 	// provisional is set while mark is only the target of a backward seek. A record
@@ -67,6 +72,9 @@ func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
 	}
 	t.markFloor = min(t.markFloor, at.Offset)
 	t.provisional = byUser && at.Offset <= t.returned.Offset
+	if at.Offset < t.rollback.Offset {
+		t.rollback = at
+	}
 	t.Start(at)
 	t.mark, t.marked = at, byUser
 	t.moves++
@@ -85,6 +93,7 @@ func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 	}
 	if to.Offset >= from {
 		t.beforePoll, t.processing, t.mayRewind = beforePoll, processing, mayRewind
+		t.rollback = to // the earlier records were deleted
 	}
 }
 
@@ -92,6 +101,9 @@ func (t *Tracker) Reset(from int64, to kgo.EpochOffset) {
 func (t *Tracker) BeginProcessing(next kgo.EpochOffset) {
 	if !t.processing {
 		t.beforePoll, t.processing = next, true
+	}
+	if !t.uncommitted {
+		t.rollback, t.uncommitted = next, true
 	}
 }
 
@@ -218,6 +230,7 @@ func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 		return
 	}
 	t.mayRewind, t.userSeek = false, false
+	t.rollback, t.uncommitted = at, at.Offset < t.returned.Offset
 	if t.marked && t.mark.Offset < at.Offset {
 		t.mark, t.provisional = at, false
 	}
@@ -226,6 +239,23 @@ func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 		t.beforePoll = at
 	}
 }
+
+// Rollback forgets the uncommitted records and returns the position before them. ok
+// is false if there are none.
+func (t *Tracker) Rollback() (to kgo.EpochOffset, ok bool) {
+	if ok, t.uncommitted = t.uncommitted, false; ok {
+		t.Start(t.rollback)
+	}
+	return t.rollback, ok
+}
+
+// Settle records a committed transaction. It matters if the returned records end at
+// the committed offset, because no offset is sent in that case.
+func (t *Tracker) Settle() { t.uncommitted = t.uncommitted && t.committed.Offset < t.returned.Offset }
+
+// Settled reports whether a commit of the position would acknowledge neither a
+// record nor a seek.
+func (t *Tracker) Settled() bool { return !t.uncommitted && !t.userSeek }
 
 // Committed returns the group's committed offset, or NoOffset.
 func (t *Tracker) Committed() kgo.EpochOffset { return t.committed }

@@ -25,14 +25,14 @@ func TestGeneratedFileIsUpToDate(t *testing.T) {
 func TestAllKgoNamesAreDeclared(t *testing.T) {
 	kgo, err := load("github.com/twmb/franz-go/pkg/kgo")
 	require.NoError(t, err)
-	var want []string
+	want := []string{"TransactSession", "NewTransactSession"} // the only additions
 	for _, id := range kgo.pkg.Scope().Names() {
 		if ast.IsExported(id) {
 			want = append(want, id)
 		}
 	}
 	require.Greater(t, len(want), 200)
-	require.Equal(t, want, slices.Sorted(maps.Keys(exportedNames(t, "../.."))))
+	require.ElementsMatch(t, want, slices.Collect(maps.Keys(exportedNames(t, "../.."))))
 }
 
 // exportedNames returns the exported names of package rckgo in dir.

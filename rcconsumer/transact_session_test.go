@@ -1,0 +1,333 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// etl is a session that copies a topic with the records a, b, c and a marker.
+type etl struct {
+	*rcconsumer.GroupTransactSession
+	t              *testing.T
+	cluster        *kafkatest.Cluster
+	in, out, group string
+	upstream       *kafkatest.Producer
+}
+
+func newETL(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *etl {
+	e := &etl{t: t, cluster: c, in: c.Topic(t, kafkatest.TopicConfig{}), out: c.Topic(t, kafkatest.TopicConfig{}), group: kafkatest.Name(t)}
+	e.upstream = c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+	e.upstream.Produce(t, e.in, 0, kafkatest.Values("a", "b", "c"))
+	e.upstream.Commit(t)
+	c.WaitLSO(t, e.in, 0, 4)
+	e.start(opts...)
+	return e
+}
+
+func (e *etl) start(opts ...kgo.Opt) {
+	s, err := rcconsumer.NewGroupTransactSession(slices.Concat(e.cluster.Options(), []kgo.Opt{
+		kgo.ConsumerGroup(e.group), kgo.TransactionalID(e.group), kgo.ConsumeTopics(e.in), kgo.DefaultProduceTopic(e.out),
+		kgo.AutoCommitInterval(time.Second),
+	}, opts)...)
+	require.NoError(e.t, err)
+	e.t.Cleanup(s.Close)
+	e.GroupTransactSession = s
+}
+
+func withETL(t *testing.T, test func(*testing.T, *etl), opts ...kgo.Opt) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { test(t, newETL(t, c, opts...)) })
+}
+
+// read begins a transaction and requires the next records to be the letters of want.
+func (e *etl) read(want string) {
+	e.t.Helper()
+	require.NoError(e.t, e.Begin())
+	ctx, cancel := context.WithTimeout(e.t.Context(), kafkatest.Timeout)
+	defer cancel()
+	got := ""
+	for len(got) < len(want) && ctx.Err() == nil {
+		e.PollRecords(ctx, len(want)-len(got)).EachRecord(func(r *kgo.Record) { got += string(r.Value) })
+	}
+	require.Equal(e.t, want, got)
+}
+
+func (e *etl) copy(want string) {
+	e.t.Helper()
+	e.read(want)
+	require.NoError(e.t, e.ProduceSync(e.t.Context(), kgo.StringRecord(want)).FirstErr())
+}
+
+func (e *etl) end(try kgo.TransactionEndTry, want bool, wantErr error) {
+	e.t.Helper()
+	committed, err := e.End(e.t.Context(), try)
+	require.ErrorIs(e.t, err, wantErr)
+	require.Equal(e.t, want, committed)
+}
+
+func (e *etl) commit() { e.t.Helper(); e.end(kgo.TryCommit, true, nil) }
+
+func (e *etl) waitCommitted(want int64) (metadata string) {
+	e.t.Helper()
+	kafkatest.Wait(e.t, fmt.Sprint("committed offset ", want), func(ctx context.Context) (string, bool) {
+		offsets, err := e.cluster.Admin().FetchOffsets(kadm.RequireStable(ctx), e.group)
+		o, _ := offsets.Lookup(e.in, 0)
+		metadata = o.Metadata
+		return fmt.Sprint(o, err), o.At == want
+	})
+	return metadata
+}
+
+// requireOutput reads the output with plain kgo, and requires a lag of 0.
+func (e *etl) requireOutput(want string) {
+	e.t.Helper()
+	e.waitCommitted(e.cluster.WaitEndOffsets(e.t, e.in, 1)[0])
+	e.cluster.Produce(e.t, e.out, 0, kafkatest.Values("."))
+	reader := e.cluster.Client(e.t, kgo.ConsumeTopics(e.out), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	got := ""
+	kafkatest.Wait(e.t, "the end of the output", func(ctx context.Context) (string, bool) {
+		reader.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got += string(r.Value) })
+		return got, got != "" && got[len(got)-1] == '.'
+	})
+	require.Equal(e.t, want+".", got)
+}
+
+func (e *etl) fail(key kmsg.Key, err *kerr.Error, count int) *kfake.FaultHandle {
+	return e.cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: err, Count: count})
+}
+
+// eachProtocol runs test on both clusters, with and without KIP-890.
+func eachProtocol(t *testing.T, test func(*testing.T, *kafkatest.Cluster, kgo.Opt)) {
+	for name, versions := range map[string]*kversion.Versions{"newest": kversion.Stable(), "3.9": kversion.V3_9_0()} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) { test(t, c, kgo.MaxVersions(versions)) })
+		})
+	}
+}
+
+func TestRealTransactSessionCommitsRewindsAndReachesZeroLag(t *testing.T) {
+	t.Parallel()
+	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := newETL(t, c, protocol)
+		e.copy("ab")
+		e.end(kgo.TryAbort, false, nil)
+		e.copy("a")
+		e.commit()
+		require.EqualValues(t, 1, e.Client().CommittedOffsets()[e.in][0].Offset)
+		e.read("b") // filtered out
+		e.commit()
+		e.waitCommitted(2)
+		e.copy("c")
+		e.end(kgo.TryAbort, false, nil)
+		e.copy("c")
+		e.commit()
+		require.Nil(t, e.Client().UncommittedOffsets())
+		e.upstream.Produce(t, e.in, 0, kafkatest.Values("x", "y"))
+		e.upstream.Abort(t)
+		e.requireOutput("ac")
+	})
+}
+
+func TestRealTransactSessionNeverCommitsWhenFencedOrTimedOut(t *testing.T) {
+	t.Parallel()
+	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := newETL(t, c, protocol, kgo.TransactionTimeout(3*time.Second))
+		for _, fault := range []func(){func() { c.WaitLSO(t, e.out, 0, 2) }, func() { c.Fence(t, e.group) }} {
+			e.copy("abc")
+			fault()
+			committed, err := e.End(t.Context(), kgo.TryCommit)
+			require.False(t, committed)
+			require.Error(t, err)
+			e.Close()
+			e.start(protocol)
+		}
+		e.copy("abc")
+		e.commit()
+		e.requireOutput("abc")
+	})
+}
+
+func TestTransactSessionAbortsAfterRevocation(t *testing.T) {
+	var revocations atomic.Int32
+	count := rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { revocations.Add(1) })
+	withETL(t, func(t *testing.T, e *etl) {
+		e.copy("abc")
+		for range 2 {
+			e.Client().ForceRebalance()
+			time.Sleep(10 * time.Second)
+		}
+		require.EqualValues(t, 2, revocations.Load())
+		e.end(kgo.TryCommit, false, nil)
+		e.copy("abc")
+		e.commit()
+		e.requireOutput("abc")
+	}, kgo.Balancers(kgo.RangeBalancer()), count)
+}
+
+func TestTransactSessionAbortsAfterLocalUnassignment(t *testing.T) {
+	for name, unassign := range map[string]func(*etl){
+		"MaxPollInterval": func(*etl) { time.Sleep(20 * time.Second) },
+		"purge":           func(e *etl) { e.Client().PurgeTopicsFromConsuming(e.in) },
+		"LeaveGroup":      func(e *etl) { e.Client().LeaveGroup() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withETL(t, func(_ *testing.T, e *etl) {
+				e.copy("abc")
+				unassign(e)
+				e.end(kgo.TryCommit, false, nil)
+			}, rcconsumer.MaxPollInterval(10*time.Second))
+		})
+	}
+}
+
+func TestTransactSessionIdleCommitSkipsPolledRecords(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.copy("a")
+		e.commit()
+		e.copy("bc")
+		time.Sleep(10 * time.Second)
+		require.EqualValues(t, 1, e.cluster.Fake().GroupInfo(e.group).Commits[e.in][0].Offset)
+	})
+}
+
+func TestTransactSessionAbortAfterSeek(t *testing.T) {
+	withETL(t, func(_ *testing.T, e *etl) {
+		seek := func(to int64) {
+			e.Client().SetOffsets(map[string]map[int32]kgo.EpochOffset{e.in: {0: {Epoch: -1, Offset: to}}})
+		}
+		e.read("b")
+		seek(3)
+		e.end(kgo.TryAbort, false, nil)
+		e.read("b")
+		seek(0)
+		e.end(kgo.TryAbort, false, nil)
+		e.read("ab")
+		e.commit()
+		seek(0)
+		e.read("ab") // ends at the committed offset
+		e.commit()
+		e.read("c")
+		e.end(kgo.TryAbort, false, nil)
+		e.read("c")
+	}, kgo.ConsumeStartOffset(kgo.NewOffset().At(1)))
+}
+
+func TestTransactSessionErrorResponses(t *testing.T) {
+	for _, tt := range []struct {
+		key       kmsg.Key
+		err       *kerr.Error
+		committed bool
+		want      error
+	}{
+		{kmsg.AddOffsetsToTxn, kerr.ConcurrentTransactions, true, nil},
+		{kmsg.TxnOffsetCommit, kerr.NotCoordinator, true, nil},
+		{kmsg.TxnOffsetCommit, kerr.IllegalGeneration, false, nil},
+		{kmsg.TxnOffsetCommit, kerr.TransactionAbortable, false, nil},
+		{kmsg.TxnOffsetCommit, kerr.GroupAuthorizationFailed, false, kerr.GroupAuthorizationFailed},
+		{kmsg.EndTxn, kerr.UnknownServerError, false, nil},
+	} {
+		t.Run(tt.key.Name()+" "+tt.err.Message, func(t *testing.T) {
+			withETL(t, func(t *testing.T, e *etl) {
+				e.copy("abc")
+				fault := e.fail(tt.key, tt.err, 1)
+				e.end(kgo.TryCommit, tt.committed, tt.want)
+				require.Equal(t, 1, fault.Hits())
+				if !tt.committed {
+					e.copy("abc")
+					e.commit()
+				}
+				e.requireOutput("abc")
+			}, kgo.MaxVersions(kversion.V3_9_0()))
+		})
+	}
+}
+
+func TestTransactSessionPinsTxnOffsetCommitVersion(t *testing.T) {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(kmsg.EndTxn.Int16(), 4) // disables KIP-890 in kgo
+	withETL(t, func(_ *testing.T, e *etl) {
+		e.cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, When: func(r kmsg.Request) bool { return r.GetVersion() != 4 }})
+		e.copy("abc")
+		e.commit()
+	}, kgo.MaxVersions(versions))
+}
+
+func TestTransactSessionAfterFailedRecord(t *testing.T) {
+	copyWithFailure := func(e *etl) {
+		e.copy("abc")
+		e.Produce(e.t.Context(), kgo.SliceRecord(make([]byte, 2000)), nil)
+	}
+	withETL(t, func(_ *testing.T, e *etl) {
+		copyWithFailure(e)
+		e.end(kgo.TryCommit, false, kerr.MessageTooLarge)
+		e.copy("abc")
+		e.commit()
+		e.requireOutput("abc")
+	}, kgo.MaxBufferedBytes(1000))
+	withETL(t, func(_ *testing.T, e *etl) {
+		copyWithFailure(e)
+		e.commit()
+		e.requireOutput("abc")
+	}, kgo.MaxBufferedBytes(1000), rcconsumer.CommitDespiteProduceErrors())
+}
+
+func TestTransactSessionAppliesPreTxnCommitFn(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		end := func(metadata string, veto error) {
+			committed, err := e.End(kgo.PreTxnCommitFnContext(t.Context(), func(req *kmsg.TxnOffsetCommitRequest) error {
+				req.Topics[0].Partitions[0].Metadata = &metadata
+				return veto
+			}), kgo.TryCommit)
+			require.ErrorIs(t, err, veto)
+			require.Equal(t, veto == nil, committed)
+		}
+		e.copy("a")
+		end("", errors.New("veto"))
+		e.copy("a")
+		end("", context.DeadlineExceeded)
+		e.copy("a")
+		end("with output", nil)
+		require.Equal(t, "with output", e.waitCommitted(1))
+		e.read("b")
+		end("without", nil)
+		require.Equal(t, "without", e.waitCommitted(2))
+	})
+}
+
+func TestTransactSessionVerifiesCommitAfterPurge(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.copy("abc")
+		e.Client().PurgeTopicsFromProducing(e.out)
+		committed, err := e.End(t.Context(), kgo.TryCommit)
+		require.ErrorContains(t, err, "purged")
+		require.False(t, committed)
+	})
+}
+
+func TestTransactSessionRejectsMisuse(t *testing.T) {
+	for _, opt := range []kgo.Opt{kgo.ConsumerGroup("g"), kgo.TransactionalID("t")} {
+		_, err := rcconsumer.NewGroupTransactSession(opt)
+		require.ErrorContains(t, err, "requires")
+	}
+	withETL(t, func(t *testing.T, e *etl) {
+		require.ErrorContains(t, e.Begin(), "KIP-447")
+		_, err := e.End(t.Context(), kgo.TryCommit)
+		require.ErrorContains(t, err, "Begin was not called")
+	}, kgo.MaxVersions(kversion.V2_4_0()))
+}
