@@ -63,7 +63,10 @@ func programs() []program {
 		commitStyle("uncommitted"),
 		withExactOffsets(commitStyle("kadm")),
 		{name: "producer", output: true, writesOnly: true},
-		withExactOffsets(program{name: "copier", group: true, output: true}),
+		{name: "copier", group: true, output: true, edits: []edit{
+			{"main.go", "kgo.NewGroupTransactSession", "kgo.NewTransactSession"},
+			{"main.go", "kgo.GroupTransactSession", "kgo.TransactSession"},
+		}},
 	}
 }
 
@@ -76,8 +79,7 @@ func commitStyle(style string) program {
 	}
 }
 
-// withExactOffsets flags a program that commits explicit offsets or commits
-// through kgo's consumer.
+// withExactOffsets flags a program that commits explicit offsets.
 func withExactOffsets(p program) program {
 	p.exactOffsets = true
 	return p

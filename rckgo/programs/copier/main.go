@@ -24,6 +24,7 @@ func main() {
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.TransactionalID(job.Group),
 		kgo.DefaultProduceTopic(job.Output),
+		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { log.Print("lost ", lost) }),
 	)
 	if err != nil {
 		log.Fatal(err)
@@ -55,7 +56,7 @@ func copyAll(ctx context.Context, session *kgo.GroupTransactSession, fetches kgo
 	if err := session.Begin(); err != nil {
 		return err
 	}
-	var first kgo.FirstErrPromise
+	first := kgo.AbortingFirstErrPromise(session.Client())
 	fetches.EachRecord(func(r *kgo.Record) {
 		session.Produce(ctx, &kgo.Record{Key: r.Key, Value: r.Value}, first.Promise())
 	})

@@ -1,0 +1,110 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"example.com/readcommitted/bench/internal/stats"
+	"example.com/readcommitted/bench/internal/usage"
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+const transactionsPerRun = 100
+
+// BenchmarkTransact copies a topic on a real broker with both sessions in each
+// iteration, in alternating order. It reports the medians of our figures over kgo's.
+func BenchmarkTransact(b *testing.B) {
+	c := kafkatest.Real(b, kafkatest.Config{})
+	for _, records := range []int{10, 1000} {
+		job := newCopyJob(b, c, records)
+		for i, versions := range []*kversion.Versions{kversion.V3_9_0(), kversion.Stable()} {
+			b.Run(fmt.Sprintf("records=%d/protocol=%d", records, i+1), func(b *testing.B) {
+				var rate, rateRatio, cpuRatio []float64
+				for oursFirst := false; b.Loop(); oursFirst = !oursFirst {
+					theirs, ours := job.run(b, oursFirst, versions), job.run(b, !oursFirst, versions)
+					if oursFirst {
+						theirs, ours = ours, theirs
+					}
+					rate, rateRatio, cpuRatio = append(rate, ours.rate), append(rateRatio, ours.rate/theirs.rate), append(cpuRatio, ours.cpu/theirs.cpu)
+				}
+				b.ReportMetric(stats.Percentile(rate, 50), "txn/s")
+				b.ReportMetric(stats.Percentile(rateRatio, 50), "rate/kgo")
+				b.ReportMetric(stats.Percentile(cpuRatio, 50), "cpu/kgo")
+			})
+		}
+	}
+}
+
+type copyJob struct {
+	cluster *kafkatest.Cluster
+	in, out string
+	records int // per transaction
+}
+
+func newCopyJob(b *testing.B, c *kafkatest.Cluster, records int) copyJob {
+	job := copyJob{c, c.Topic(b, kafkatest.TopicConfig{}), c.Topic(b, kafkatest.TopicConfig{}), records}
+	values := make([]string, records)
+	for i := range values {
+		values[i] = fmt.Sprintf("%010d", i) + strings.Repeat("v", valueBytes-10)
+	}
+	for range transactionsPerRun {
+		c.Produce(b, job.in, 0, kafkatest.Values(values...))
+	}
+	return job
+}
+
+type transactSession interface {
+	Begin() error
+	PollRecords(context.Context, int) kgo.Fetches
+	Produce(context.Context, *kgo.Record, func(*kgo.Record, error))
+	End(context.Context, kgo.TransactionEndTry) (bool, error)
+	Close()
+}
+
+func newSession(ours bool, opts []kgo.Opt) (transactSession, error) {
+	if ours {
+		return rcconsumer.NewGroupTransactSession(opts...)
+	}
+	return kgo.NewGroupTransactSession(opts...)
+}
+
+// copyResult has the rate after the first transaction, and the CPU time of all.
+type copyResult struct{ rate, cpu float64 }
+
+func (j copyJob) run(b *testing.B, ours bool, versions *kversion.Versions) copyResult {
+	group, cpuBefore := kafkatest.Name(b), usage.CPU()
+	s, err := newSession(ours, append(j.cluster.Options(), kgo.MaxVersions(versions), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.ConsumerGroup(group), kgo.TransactionalID(group), kgo.ConsumeTopics(j.in), kgo.DefaultProduceTopic(j.out)))
+	require.NoError(b, err)
+	defer s.Close()
+	j.copyOnce(b, s)
+	began := time.Now()
+	for range transactionsPerRun - 1 {
+		j.copyOnce(b, s)
+	}
+	return copyResult{(transactionsPerRun - 1) / time.Since(began).Seconds(), (usage.CPU() - cpuBefore).Seconds()}
+}
+
+func (j copyJob) copyOnce(b *testing.B, s transactSession) {
+	ctx := b.Context()
+	require.NoError(b, s.Begin())
+	var first kgo.FirstErrPromise
+	for left := j.records; left > 0; {
+		fetches := s.PollRecords(ctx, left)
+		require.NoError(b, fetches.Err())
+		left -= fetches.NumRecords()
+		fetches.EachRecord(func(r *kgo.Record) { s.Produce(ctx, kgo.SliceRecord(r.Value), first.Promise()) })
+	}
+	committed, err := s.End(ctx, kgo.TryCommit)
+	require.NoError(b, err)
+	require.NoError(b, first.Err())
+	require.True(b, committed)
+}
