@@ -138,7 +138,7 @@ func (p *partition) checkHealthLocked(now time.Time, paused bool, offsetsOverdue
 	}
 	if p.state == stateInitializing {
 		if !offsetsOverdue.IsZero() {
-			fs.add(CauseGroupOffsets, res, offsetsOverdue, "")
+			fs.add(CauseGroupOffsets, res, offsetsOverdue, "the coordinator may be unavailable, or a transaction open in __consumer_offsets")
 		}
 		return
 	}

@@ -11,6 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -58,7 +61,7 @@ func TestRealTxnVerdictsAndRepairs(t *testing.T) {
 
 	require.Equal(t, []string{"0 running", "1 late", "2 hanging"}, rcc.rows(t, 3, "blocked", "findings", "partition verdict"))
 	requireTransactionsCommandAgrees(t, c, rcc, topic)
-	require.Empty(t, rcc.run(t, 0, "hanging"), "younger than 15 minutes")
+	require.Contains(t, rcc.run(t, 0, "hanging -J"), `"findings":[],"omitted":1`, "younger than 15 minutes")
 
 	for _, refused := range []string{"/0@0", "/1@0", "/2@1"} {
 		rcc.run(t, 1, "abort --yes "+topic+refused)
@@ -140,4 +143,16 @@ func TestRealTxnHiddenIDsAreNeverHanging(t *testing.T) {
 	require.Contains(t, rcc.run(t, 4, "abort --yes "+topic+"/0@0"), "may be hidden")
 	require.Contains(t, rcc.run(t, 0, "abort --yes --assume-all-ids-visible "+topic+"/1@0"), "the LSO moved")
 	c.WaitHW(t, topic, 0, 1)
+}
+
+func TestConsumePointsToPendingOffsetCommit(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	c.Fake().Fault(kfake.Fault{
+		Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.CoordinatorLoadInProgress, Count: -1,
+		When: func(r kmsg.Request) bool { return r.(*kmsg.OffsetFetchRequest).RequireStable },
+	})
+	consume := startConsume(t, c.Topic(t, kafkatest.TopicConfig{}), "-g", "g", "-b", c.Addrs()[0])
+	consume.waitForStderr(t, "rcc txn blocked __consumer_offsets")
+	consume.stop()
 }

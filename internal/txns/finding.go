@@ -2,9 +2,12 @@ package txns
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/escape"
 )
@@ -60,7 +63,7 @@ func newFinding(tp TopicPartition, leader int32) Finding {
 	return Finding{
 		TopicPartition: tp, Leader: leader, LastStableOffset: -1, HighWatermark: -1,
 		ProducerID: -1, ProducerEpoch: -1, StartOffset: -1, LastTimestamp: -1, CoordinatorEpoch: -1,
-		Coordinator: -1, Timeout: -1, Age: -1, Verdict: Unknown,
+		Coordinator: -1, Timeout: -1, Age: -1, Verdict: Unknown, Reason: "not examined",
 	}
 }
 
@@ -108,11 +111,14 @@ func (f Finding) describeProducer() string {
 
 // Line returns the summary and the next command.
 func (f Finding) Line(flags ...string) string {
-	return f.Summary() + "; next: " + f.NextCommand(flags...)
+	if next := f.NextCommand(flags...); next != "" {
+		return f.Summary() + "; next: " + next
+	}
+	return f.Summary()
 }
 
-// NextCommand suggests a command line. Without --yes among the flags, the command
-// changes nothing.
+// NextCommand suggests a command line, or none if the partition does not exist.
+// Without --yes among the flags, the command changes nothing.
 func (f Finding) NextCommand(flags ...string) string {
 	switch f.Verdict {
 	case Running, Late:
@@ -122,6 +128,9 @@ func (f Finding) NextCommand(flags ...string) string {
 	case Hanging:
 		return Command("abort", fmt.Sprintf("%s@%d", f.Name(), f.StartOffset), flags...)
 	default:
+		if errors.Is(f.err, kerr.UnknownTopicOrPartition) {
+			return ""
+		}
 		return Command("blocked", f.Name(), flags...)
 	}
 }

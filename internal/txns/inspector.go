@@ -9,6 +9,7 @@ package txns
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -21,6 +22,8 @@ const (
 	minAge = time.Second
 	// ConfirmAfter is the time between the observations of a hanging transaction.
 	ConfirmAfter = 5 * time.Second
+	// maxPasses limits how many successive holders of an LSO are examined.
+	maxPasses = 20
 )
 
 // Inspector examines the transactions of a cluster.
@@ -52,6 +55,35 @@ func (in *Inspector) inspect(ctx context.Context, q query) ([]Finding, error) {
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), err)
 	}
+	highWatermarks := make(map[TopicPartition]int64)
+	for _, f := range found {
+		highWatermarks[f.TopicPartition] = f.HighWatermark
+	}
+	var decided []Finding
+	for passes := 1; err == nil && len(found) > 0; passes++ {
+		ended := make(map[TopicPartition]bool)
+		for _, f := range found {
+			ended[f.TopicPartition] = true
+		}
+		if passes <= maxPasses {
+			found = in.decide(ctx, found)
+		}
+		for _, f := range found {
+			delete(ended, f.TopicPartition)
+		}
+		if decided = append(decided, found...); len(ended) == 0 {
+			break
+		}
+		// A transaction that ended may have hidden another from the first observation.
+		found, err = in.observe(ctx, query{scope: slices.Collect(maps.Keys(ended)), all: q.all})
+		found = slices.DeleteFunc(found, func(f Finding) bool { return f.LastStableOffset >= highWatermarks[f.TopicPartition] })
+	}
+	slices.SortFunc(decided, compareFindings)
+	return decided, cmp.Or(ctx.Err(), err)
+}
+
+// decide adds verdicts to new findings, and drops those that end meanwhile.
+func (in *Inspector) decide(ctx context.Context, found []Finding) []Finding {
 	observed := time.Now()
 	found = in.recheck(ctx, found)
 	young := func(f Finding) bool { return f.LastStableOffset >= 0 && (f.Verdict == Unknown || f.Age < minAge) }
@@ -59,7 +91,7 @@ func (in *Inspector) inspect(ctx context.Context, q query) ([]Finding, error) {
 		found = in.recheck(ctx, found)
 	}
 	if !slices.ContainsFunc(found, func(f Finding) bool { return f.untracked > 0 }) {
-		return found, ctx.Err()
+		return found
 	}
 	if in.OnConfirm != nil {
 		in.OnConfirm()
@@ -67,7 +99,7 @@ func (in *Inspector) inspect(ctx context.Context, q query) ([]Finding, error) {
 	if sleep(ctx, max(minAge, ConfirmAfter-time.Since(observed))) {
 		found = in.confirm(ctx, found)
 	}
-	return found, ctx.Err()
+	return found
 }
 
 // confirm rechecks findings that were observed at least ConfirmAfter ago.

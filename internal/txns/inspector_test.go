@@ -82,6 +82,14 @@ func TestShortTransactionDoesNotBlock(t *testing.T) {
 	})
 }
 
+func TestNextHolderReplacesOneThatEnds(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.Producer(t, kafkatest.ProducerConfig{TransactionalID: "later"}).Produce(t, "orders", 0, kafkatest.Values("c"))
+		time.AfterFunc(minAge/2, func() { f.producer.Commit(t) })
+		require.Equal(t, "later", f.blocked(t, Running)[0].TransactionalID)
+	})
+}
+
 func TestHangingNeedsTwoObservations(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		forgotten, began := f.forget(), time.Now()

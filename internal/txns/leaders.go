@@ -142,7 +142,7 @@ func appendOpen(found []Finding, partition Finding, producers result[activeProdu
 	case producers.err != nil:
 		return append(found, partition.failed(wrap(kmsg.DescribeProducers, partition.Leader, producers.err)))
 	}
-	partition.Reason = "the leader lists no open transaction at the LSO; a marker may be waiting for replication"
+	partition.Reason = "the leader lists no open transaction at the LSO; its marker may be unreplicated, so check the in-sync replicas"
 	return append(found, partition)
 }
 

@@ -59,10 +59,7 @@ func (a *App) Dial(ctx context.Context, seeds []string, opts []kgo.Opt) (*kgo.Cl
 	if err != nil {
 		return nil, &UsageError{Err: fmt.Errorf("brokers %s: %w", strings.Join(seeds, ","), err)}
 	}
-	// Ping tries the seeds sequentially, and each one may time out.
-	pingCtx, cancel := context.WithTimeout(ctx, a.dialTimeout()*time.Duration(min(len(seeds), 3)))
-	defer cancel()
-	if err := client.Ping(pingCtx); err != nil {
+	if err := a.ping(ctx, client, seeds); err != nil {
 		client.Close()
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
@@ -71,6 +68,26 @@ func (a *App) Dial(ctx context.Context, seeds []string, opts []kgo.Opt) (*kgo.Cl
 	}
 	a.connState.responded.Store(true)
 	return client, nil
+}
+
+// maxPingTimeouts limits the wait for a cluster that does not respond.
+const maxPingTimeouts = 3
+
+// ping drops a seed after each timeout. kgo tries the seeds in order, so a broker
+// that accepts connections but never responds would hide the others.
+func (a *App) ping(ctx context.Context, client *kgo.Client, seeds []string) error {
+	for attempt := 1; ; attempt++ {
+		pingCtx, cancel := context.WithTimeout(ctx, a.dialTimeout())
+		err := client.Ping(pingCtx)
+		timedOut := errors.Is(pingCtx.Err(), context.DeadlineExceeded)
+		cancel()
+		if err == nil || !timedOut || attempt == min(len(seeds), maxPingTimeouts) {
+			return err
+		}
+		if err := client.UpdateSeedBrokers(seeds[attempt:]...); err != nil {
+			return err
+		}
+	}
 }
 
 // ValidateSeeds returns a usage error for the first malformed address. An

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/txns"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -185,6 +186,11 @@ func (m *membership) reportNoAssignment(r *reader) {
 		if !p.unassigned {
 			return
 		}
+	}
+	if len(r.source.Lag()) > 0 { // assigned, but not started
+		m.app.Infof("waiting: the offsets of group %s are unavailable; a transaction may hold them: %s", m.group,
+			txns.Command("blocked", "__consumer_offsets", m.app.ConnectionFlags()...))
+		return
 	}
 	m.app.Infof("waiting: group %s has assigned no partition to this member", m.group)
 }

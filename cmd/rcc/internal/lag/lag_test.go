@@ -162,3 +162,8 @@ func TestTextEscapesNames(t *testing.T) {
 	require.NotContains(t, text, "\x1b")
 	require.Contains(t, text, "rcc txn blocked -b k:1 -- '-a;b'\n")
 }
+
+func TestCommitAtLogStartAboveLSOIsHeldBack(t *testing.T) {
+	g := group{name: "g", commits: kadm.OffsetResponses{"t": {0: {Offset: kadm.Offset{At: 3}}}}}
+	require.Equal(t, heldBack, g.row(&partition{topic: "t", logStart: 3, lso: 2, hw: 5}).Status)
+}

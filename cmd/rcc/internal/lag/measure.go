@@ -115,9 +115,9 @@ func (g *group) row(p *partition) *row {
 		r.Status, r.Reason = belowLogStart, fmt.Sprintf("offsets below %d were deleted", p.logStart)
 	case commit.At > p.hw:
 		r.fail(errors.New("the commit is above the high watermark; the log may have been truncated or recreated"))
-	case commit.At > p.lso:
+	case commit.At > max(p.lso, p.logStart): // DeleteRecords inside a batch leaves the LSO below the log start
 		r.Status, r.Reason = aboveLSO, "the group uses read_uncommitted or was reset"
-	case commit.At == p.lso:
+	case commit.At >= p.lso:
 		r.Status = r.statusAtLSO()
 	default:
 		r.Status = unclassified

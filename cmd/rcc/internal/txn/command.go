@@ -47,6 +47,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 type session struct {
 	*cli.App
 	inspector txns.Inspector
+	tooYoung  int // hanging transactions that --max-transaction-timeout omitted
 }
 
 const assumeFlag = "assume-all-ids-visible"

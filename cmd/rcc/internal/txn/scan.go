@@ -66,9 +66,9 @@ func (s *session) keepHanging(found []txns.Finding, minutes uint32) []txns.Findi
 	found = slices.DeleteFunc(found, func(f txns.Finding) bool { return !isHanging(f) && f.Verdict != txns.Unknown })
 	all := len(found)
 	found = slices.DeleteFunc(found, func(f txns.Finding) bool { return isHanging(f) && f.Age >= 0 && f.Age.Minutes() < float64(minutes) })
-	if young := all - len(found); young > 0 {
+	if s.tooYoung = all - len(found); s.tooYoung > 0 {
 		s.Warnf("not listed: %s younger than %s; add --max-transaction-timeout 0",
-			cli.Plural(int64(young), "hanging transaction"), cli.Plural(int64(minutes), "minute"))
+			cli.Plural(int64(s.tooYoung), "hanging transaction"), cli.Plural(int64(minutes), "minute"))
 	}
 	return found
 }
@@ -91,6 +91,7 @@ func (s *session) scan(cmd *cobra.Command, args []string, find finder, certain f
 	if err != nil && len(found) == 0 {
 		return &cli.UndecidedError{Err: err}
 	}
+	report.Omitted = s.tooYoung
 	var count int
 	for _, f := range found {
 		report.Findings = append(report.Findings, s.newFinding(f))
@@ -124,6 +125,7 @@ type scanReport struct {
 	Schema     string    `json:"schema"`
 	Partitions int       `json:"partitions_scanned"`
 	Findings   []finding `json:"findings"`
+	Omitted    int       `json:"omitted,omitempty"`
 }
 
 func (r scanReport) writeText(w io.Writer) error {
