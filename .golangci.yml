@@ -52,6 +52,15 @@ linters:
             - example.com/readcommitted/internal/recycle
             - github.com/twmb/franz-go/pkg/kgo
             - github.com/twmb/franz-go/pkg/kmsg
+        segment:
+          list-mode: strict
+          files: ["**/segment/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/abortset
+            - example.com/readcommitted/batchdecode
+            - example.com/readcommitted/internal/pass
+            - github.com/twmb/franz-go/pkg/kgo
         txns:
           list-mode: strict
           files: ["**/internal/txns/*.go", "!$test"]
@@ -325,6 +334,7 @@ linters:
             - example.com/readcommitted/internal/clientconf
             - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/picture
+            - example.com/readcommitted/segment
             - github.com/schollz/progressbar/v3
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/

@@ -246,6 +246,9 @@ func offsetOrderError(b batchdecode.Batch, last int64) error {
 	}
 }
 
+// KindOf returns the role of b in a transaction.
+func KindOf(b batchdecode.Batch) (abortset.Kind, error) { return kindOf(b, false) }
+
 // kindOf classifies b for abortset. Like the Java client, it does not decode
 // control records under read_uncommitted.
 func kindOf(b batchdecode.Batch, readUncommitted bool) (abortset.Kind, error) {

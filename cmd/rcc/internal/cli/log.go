@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"errors"
+	"math"
+
+	"github.com/spf13/pflag"
+
+	"example.com/readcommitted/segment"
+)
+
+// LogFlags holds the flags of the commands that read a partition directory.
+type LogFlags struct {
+	startOffset int64
+	compacted   bool
+}
+
+// Register adds the flags to a flag set.
+func (f *LogFlags) Register(flags *pflag.FlagSet) {
+	flags.Int64Var(&f.startOffset, "log-start-offset", -1, "a directory's first `OFFSET`; 0 includes deleted records, -1 uses its checkpoint files")
+	flags.BoolVar(&f.compacted, "compacted", false, "treat all gaps between a directory's segments as compaction, not as missing files")
+}
+
+// OpenLog opens a partition directory, or .log files of one directory.
+func (a *App) OpenLog(f LogFlags, paths ...string) (*segment.Log, error) {
+	l, err := segment.Open(paths...)
+	if _, foreign := errors.AsType[*segment.FormatError](err); foreign {
+		err = &UndecidedError{Err: err}
+	}
+	if err != nil {
+		return nil, &HintError{Err: err, Hint: "pass a partition directory such as orders-0, or .log files from one"}
+	}
+	if f.compacted {
+		l.CleanedOffset = math.MaxInt64
+	}
+	if f.startOffset >= 0 {
+		l.StartOffset = max(f.startOffset, l.BaseOffset())
+	} else if l.StartOffset > l.BaseOffset() {
+		a.Infof("%s: offsets %d to %d are deleted but still on disk; --log-start-offset 0 includes them", paths[0], l.BaseOffset(), l.StartOffset-1)
+	}
+	if l.Partition < 0 {
+		a.Infof("the directory name %q is not TOPIC-PARTITION; using it as the topic, with partition -1", l.Topic)
+	}
+	return l, nil
+}
+
+// LogProblems prints the problems of partition directories to stderr.
+type LogProblems struct {
+	App            *App
+	Corrupt, Notes int64
+}
+
+// Report prints the first problems of each severity, and counts the rest.
+func (ps *LogProblems) Report(p segment.Problem) {
+	count, label := &ps.Notes, "warning"
+	if p.Corrupt {
+		count, label = &ps.Corrupt, "corrupt"
+	}
+	if *count++; *count <= maxProblems {
+		ps.App.Warnf("%s: %s", label, p)
+	} else if *count == maxProblems+1 {
+		ps.App.Warnf("%s: more are omitted; rcc segment verify lists them all", label)
+	}
+}
+
+// Err sets the exit code if a file is corrupt.
+func (ps *LogProblems) Err() error {
+	if ps.Corrupt > 0 {
+		return &ExitCodeError{Code: ExitFindings}
+	}
+	return nil
+}

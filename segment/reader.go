@@ -1,0 +1,206 @@
+package segment
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"math"
+
+	"example.com/readcommitted/batchdecode"
+)
+
+// Positions in a batch. The first three apply to all message formats.
+const (
+	lengthAt    = 8
+	logOverhead = 12 // the offset and length fields
+	magicAt     = 16
+	crcAt       = 17
+	lastDeltaAt = 23
+)
+
+const (
+	readSize = 256 << 10 // fits in a CPU cache
+	// maxUncheckedSize is the largest batch that is buffered before its CRC confirms
+	// its length.
+	maxUncheckedSize = 4 << 20
+)
+
+var (
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+	errCRC     = errors.New("CRC mismatch")
+)
+
+func int64At(b []byte, at int) int64 { return int64(binary.BigEndian.Uint64(b[at:])) }
+
+// batchReader reads the batches of one .log file.
+type batchReader struct {
+	file
+	next, limit int64 // bounds of the remaining offsets
+	active      bool  // the last segment, whose end may be unfinished
+	compacted   bool  // a batch showed that the segment was cleaned
+
+	position    int64
+	buf, window []byte // window is the part of buf from position on
+	batch       Batch
+}
+
+func newBatchReader(f file, base, limit int64, buf []byte) *batchReader {
+	return &batchReader{file: f, next: base, limit: limit, buf: buf}
+}
+
+// survey returns the offset after the segment's valid batches, and whether they were
+// compacted.
+func (s *logSegment) survey() (end int64, compacted bool) {
+	r := newBatchReader(s.log, s.base, math.MaxInt64, nil)
+	for {
+		if b, _ := r.read(); b == nil {
+			return r.next, r.compacted
+		}
+	}
+}
+
+// read returns the next batch or problem, or neither at the end. The batch is valid
+// until the next call.
+func (r *batchReader) read() (*Batch, *Problem) {
+	if r.err == nil && r.position >= r.size {
+		return nil, nil
+	}
+	if err := r.parse(); err != nil {
+		return nil, r.recover(err)
+	}
+	b := &r.batch
+	b.File, b.Position = r.path, r.position
+	r.compacted = r.compacted || b.FirstOffset > r.next || b.Compacted()
+	r.next = b.LastOffset() + 1
+	r.skip(int64(len(b.Bytes())))
+	return b, nil
+}
+
+// peek returns the next n bytes, or fewer at the end of the file or after an error.
+func (r *batchReader) peek(n int64) []byte {
+	left := max(0, r.size-r.position)
+	if n = min(n, left); n > int64(len(r.window)) && r.err == nil {
+		want := min(max(n, readSize), left)
+		if want > int64(len(r.buf)) {
+			r.buf = make([]byte, want)
+		}
+		kept := copy(r.buf, r.window)
+		read, err := r.f.ReadAt(r.buf[kept:want], r.position+int64(kept))
+		if r.window, r.err = r.buf[:kept+read], err; errors.Is(err, io.EOF) { // a broker trims a preallocated segment
+			r.size, r.err = r.position+int64(len(r.window)), nil
+		}
+	}
+	return r.window[:min(n, int64(len(r.window)))]
+}
+
+func (r *batchReader) skip(n int64) {
+	r.position, r.window = r.position+n, r.window[min(n, int64(len(r.window))):]
+}
+
+// declaredSize returns the size of the next batch according to its length field.
+func (r *batchReader) declaredSize() int64 {
+	header := r.peek(logOverhead)
+	if len(header) < logOverhead {
+		return logOverhead
+	}
+	return logOverhead + int64(binary.BigEndian.Uint32(header[lengthAt:]))
+}
+
+// parse decodes the batch at the position into r.batch.
+func (r *batchReader) parse() error {
+	size := r.declaredSize()
+	if size > r.size-r.position {
+		size = batchdecode.HeaderLen // enough to tell an invalid header from a truncated batch
+	} else if size > maxUncheckedSize && !r.crcMatches(size) {
+		return errCRC
+	}
+	raw, _, err := batchdecode.Next(r.peek(size))
+	if err == nil {
+		r.batch, err = NewBatch(raw)
+	}
+	switch b := &r.batch; {
+	case err != nil:
+		return err
+	case b.FirstOffset < r.next:
+		return fmt.Errorf("offsets out of order: the batch starts at %d, below %d", b.FirstOffset, r.next)
+	case b.LastOffset() >= r.limit:
+		return fmt.Errorf("offsets out of order: the batch ends at %d, beyond its segment", b.LastOffset())
+	}
+	return nil
+}
+
+// crcMatches checks the next size bytes as one batch, without buffering them.
+func (r *batchReader) crcMatches(size int64) bool {
+	header := r.peek(batchdecode.HeaderLen)
+	if len(header) < batchdecode.HeaderLen {
+		return false
+	}
+	at, hash := int64(crcAt), crc32.New(castagnoli)
+	if header[magicAt] < 2 {
+		at, hash = logOverhead, crc32.NewIEEE()
+	}
+	_, err := io.Copy(hash, io.NewSectionReader(r.f, r.position+at+crc32.Size, size-at-crc32.Size))
+	return err == nil && hash.Sum32() == binary.BigEndian.Uint32(header[at:])
+}
+
+// recover describes why the bytes at the position are no batch. It continues after
+// them only if their length field leads to a valid batch: a search could find one
+// inside a record's value.
+func (r *batchReader) recover(cause error) *Problem {
+	p := &Problem{File: r.path, Position: r.position}
+	size, left := r.declaredSize(), r.size-r.position
+	switch {
+	case r.err != nil:
+		p.Corrupt, p.Reason = true, r.err.Error()
+	case r.zerosFrom(r.position):
+		p.Reason = fmt.Sprintf("preallocated tail of %d zero bytes", left)
+	case r.active && r.isTorn(cause, size, left):
+		p.Reason = fmt.Sprintf("torn tail: the last batch is incomplete; %d bytes ignored", left)
+	default:
+		if r.skip(size); r.parse() == nil {
+			p.Corrupt, p.Reason, r.next = true, fmt.Sprintf("%v; %d bytes skipped", cause, size), r.batch.FirstOffset
+			return p
+		}
+		p.Corrupt, p.Reason = true, fmt.Sprintf("%v; the last %d bytes of the file are skipped", cause, left)
+	}
+	r.size, r.err = p.Position, nil
+	return p
+}
+
+// isTorn tells an unfinished write from corruption.
+func (r *batchReader) isTorn(cause error, size, left int64) bool {
+	if size < left { // the file may be preallocated, and may have been written meanwhile
+		again := newBatchReader(r.file, r.next, r.limit, nil)
+		again.position = r.position
+		return r.zerosFrom(r.position+size-1) || again.parse() == nil
+	}
+	rest := r.peek(maxUncheckedSize)
+	if !errors.Is(cause, batchdecode.ErrTruncated) || len(rest) < batchdecode.HeaderLen {
+		return errors.Is(cause, batchdecode.ErrTruncated)
+	}
+	// With a corrupt length, the batch ends at the next base offset or with the file.
+	next := binary.BigEndian.AppendUint64(nil, binary.BigEndian.Uint64(rest)+uint64(binary.BigEndian.Uint32(rest[lastDeltaAt:]))+1)
+	crc, want := uint32(0), binary.BigEndian.Uint32(rest[crcAt:])
+	for rest = rest[crcAt+crc32.Size:]; ; {
+		n := 1 + bytes.Index(rest[1:], next)
+		if n == 0 {
+			return int64At(r.window, 0) == r.next && !r.crcMatches(left)
+		}
+		if crc, rest = crc32.Update(crc, castagnoli, rest[:n]), rest[n:]; crc == want {
+			return false
+		}
+	}
+}
+
+func (r *batchReader) zerosFrom(position int64) bool {
+	buf, tail := make([]byte, 32<<10), io.NewSectionReader(r.f, position, max(0, r.size-position))
+	for {
+		n, err := tail.Read(buf)
+		if zeros := bytes.Count(buf[:n], []byte{0}) == n; !zeros || err != nil {
+			return zeros && errors.Is(err, io.EOF)
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package segment
+
+import (
+	"context"
+	"fmt"
+)
+
+// Verify is like [Log.Scan], but also recomputes the transaction index and reports
+// each difference with its effect on consumers. It accepts an entry that refers to
+// data that was compacted or deleted. Its memory grows only with the number of
+// producers and files.
+func (l *Log) Verify(ctx context.Context, v Visitor) (Summary, error) {
+	return l.newVerifyingScan(v, true).run(ctx)
+}
+
+func (l *Log) newVerifyingScan(v Visitor, strict bool) *scan {
+	c := &indexCheck{strict: strict, committedTo: make(map[int64]int64)}
+	c.scan = l.newScan(v.withTransaction(c.check))
+	c.scan.index = c
+	return c.scan
+}
+
+// indexCheck merges a segment's index with its abort markers. A nil check does
+// nothing.
+type indexCheck struct {
+	scan        *scan
+	strict      bool            // differences count as corruption
+	committedTo map[int64]int64 // the end of each producer's committed data
+
+	reader      *indexReader
+	next, limit int64 // bounds of the next entry's last offset
+	entry       IndexEntry
+	pending     bool // entry is valid and not yet matched
+}
+
+func (c *indexCheck) report(p *Problem) {
+	p.Corrupt = p.Corrupt && c.strict
+	c.scan.visitor.report(*p)
+}
+
+func (c *indexCheck) begin(segment int) {
+	if c != nil {
+		s := c.scan.segments[segment]
+		c.reader, c.next, c.limit = s.newIndexReader(), s.base, c.scan.limit(segment)
+		c.advance()
+	}
+}
+
+// advance moves to the next entry that is valid by itself.
+func (c *indexCheck) advance() {
+	for {
+		var problem *Problem
+		if c.entry, problem, c.pending = c.reader.read(); !c.pending {
+			return
+		}
+		if problem == nil {
+			problem = c.validate(c.entry)
+		}
+		if problem == nil {
+			c.next = c.entry.LastOffset + 1
+			return
+		}
+		c.report(problem)
+	}
+}
+
+func (c *indexCheck) validate(e IndexEntry) *Problem {
+	const effect = "consumers may receive aborted records or skip committed ones"
+	switch following := c.reader.peekLastOffset(); {
+	case e.FirstOffset < 0 || e.FirstOffset > e.LastOffset:
+		return e.problem(fmt.Sprintf("invalid range %d to %d", e.FirstOffset, e.LastOffset), effect)
+	case e.LastOffset < c.next, e.LastOffset >= c.limit, c.next <= following && following < e.LastOffset:
+		return e.problem(fmt.Sprintf("last offset %d is out of order or outside the segment", e.LastOffset), effect)
+	}
+	return nil
+}
+
+// skipTo drops the entries whose markers were unreadable.
+func (c *indexCheck) skipTo(offset int64) {
+	for c != nil && c.pending && c.entry.LastOffset < offset {
+		c.advance()
+	}
+}
+
+func (c *indexCheck) end() {
+	if c == nil {
+		return
+	}
+	r := c.scan.reader
+	if c.rejectBelow(r.next); !r.active && !c.scan.lostTail {
+		c.rejectBelow(c.limit)
+	}
+	if c.pending && !c.scan.lostTail {
+		c.report(&Problem{File: c.entry.File, Position: c.entry.Position, Reason: "entries beyond the end of the log; normal while a broker writes"})
+	}
+	c.skipTo(c.limit)
+}
+
+// rejectBelow reports the entries below offset, which matched no abort marker.
+func (c *indexCheck) rejectBelow(offset int64) {
+	for ; c.pending && c.entry.LastOffset < offset; c.advance() {
+		e := c.entry
+		c.report(e.problem(fmt.Sprintf("offset %d is no abort marker of producer %d", e.LastOffset, e.ProducerID), skipEffect(e)))
+	}
+}
+
+func skipEffect(e IndexEntry) string {
+	return fmt.Sprintf("consumers may skip committed records of producer %d from offset %d", e.ProducerID, e.FirstOffset)
+}
+
+func leakEffect(t *Transaction, last int64) string {
+	return fmt.Sprintf("consumers may receive aborted records of producer %d at offsets %d to %d", t.ProducerID, t.firstSeen, min(last, t.LastOffset))
+}
+
+func (c *indexCheck) check(t *Transaction) {
+	if t.Outcome == Committed && t.Records > 0 {
+		c.committedTo[t.ProducerID] = t.LastOffset + 1
+	}
+	if c.rejectBelow(t.MarkerOffset); t.Outcome != Aborted {
+		return
+	}
+	if c.pending && c.entry.LastOffset == t.MarkerOffset && c.entry.ProducerID == t.ProducerID {
+		c.compare(c.entry, t)
+		c.advance()
+	} else if t.Records > 0 {
+		at := IndexEntry{File: c.reader.path, Position: c.reader.position}
+		if c.pending {
+			at = c.entry
+		}
+		reason := fmt.Sprint("no entry for the abort marker at offset ", t.MarkerOffset)
+		if c.reader.err != nil {
+			at.Position, reason = -1, "the file is missing or unreadable, so there is "+reason
+		}
+		c.report(at.problem(reason, leakEffect(t, t.LastOffset)))
+	}
+}
+
+// compare accepts lower offsets than the recomputed ones if the log no longer has them.
+func (c *indexCheck) compare(e IndexEntry, t *Transaction) {
+	differs := func(field string, got, want int64, effect string) {
+		c.report(e.problem(fmt.Sprintf("the entry for the marker at offset %d has %s %d instead of %d", e.LastOffset, field, got, want), effect))
+	}
+	lastUnseen := c.scan.classifier.lastUnseen
+	switch {
+	case t.LastOffset >= 0 && e.FirstOffset > t.firstSeen:
+		differs("first offset", e.FirstOffset, t.FirstOffset, leakEffect(t, e.FirstOffset-1))
+	case e.FirstOffset < c.committedTo[e.ProducerID]:
+		differs("first offset", e.FirstOffset, t.FirstOffset, skipEffect(e))
+	case e.FirstOffset < t.FirstOffset && e.FirstOffset > lastUnseen:
+		differs("first offset", e.FirstOffset, t.FirstOffset, "no committed record is affected")
+	}
+	switch {
+	case e.LastStableOffset > t.LastStableOffset:
+		differs("LSO", e.LastStableOffset, t.LastStableOffset, "the broker may omit later entries, and consumers then receive aborted records")
+	case e.LastStableOffset < t.LastStableOffset && (e.LastStableOffset > lastUnseen || e.LastStableOffset < 0):
+		differs("LSO", e.LastStableOffset, t.LastStableOffset, "none; the broker searches more entries")
+	}
+}

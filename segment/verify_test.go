@@ -1,0 +1,58 @@
+package segment
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	bt "example.com/readcommitted/internal/batchtest"
+)
+
+func TestVerifyNamesEachDifference(t *testing.T) {
+	data := log(txn(1, 10, 10), bt.Commit(11, 1), txn(1, 12, 12), txn(2, 13, 13), txn(1, 14, 14), bt.Abort(15, 1), bt.Abort(16, 2), bt.Abort(17, 2))
+	second := index(2, 13, 16, 17)
+	const leak = "corrupt .*receive aborted records of producer 1 at offsets 12 to 14"
+	for name, tt := range map[string]struct {
+		first    []byte
+		problems string
+	}{
+		"equal":          {index(1, 12, 15, 13), ""},
+		"missing":        {nil, leak},
+		"late start":     {index(1, 14, 15, 13), "corrupt .* at byte 0: .*first offset 14 instead of 12.*offsets 12 to 13"},
+		"early start":    {index(1, 10, 15, 13), "corrupt .*skip committed records of producer 1 from offset 10"},
+		"harmless start": {index(1, 11, 15, 13), "corrupt .*no committed record"},
+		"high LSO":       {index(1, 12, 15, 16), "corrupt .*LSO 16 instead of 13.*receive aborted"},
+		"low LSO":        {index(1, 12, 15, 12), "corrupt .*effect: none"},
+		"deleted LSO":    {index(1, 12, 15, 4), ""},
+		"other producer": {index(9, 12, 15, 13), leak + "\ncorrupt .*no abort marker of producer 9"},
+		"commit marker":  {index(1, 10, 11, 12, 1, 12, 15, 13), "corrupt .*offset 11 is no abort marker.*skip committed"},
+		// KAFKA-15511
+		"below segment":    {index(1, 2, 5, 6), "corrupt .*outside the segment\n" + leak},
+		"not increasing":   {index(1, 12, 99, 13), "corrupt .*out of order\n" + leak},
+		"duplicate":        {index(1, 12, 15, 13, 1, 12, 15, 13), "corrupt .* at byte 34: .*out of order"},
+		"first above last": {index(1, 16, 15, 13), "corrupt .*invalid range\n" + leak},
+		"version 1":        {bt.Set(index(1, 12, 15, 13), 1, 1), "corrupt .*version 1\n" + leak},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := files{"10.log": data, "10.txnindex": append(tt.first, second...)}.open(t)
+			requireVerify(t, l, tt.problems)
+			offsets, _, _ := read(t, l)
+			require.Equal(t, []int64{10}, offsets)
+		})
+	}
+}
+
+func requireVerify(t *testing.T, l *Log, pattern string) {
+	t.Helper()
+	var ps problems
+	_, err := l.Verify(t.Context(), ps.visitor())
+	require.NoError(t, err)
+	ps.require(t, pattern)
+}
+
+func TestVerifyEndOfIndex(t *testing.T) {
+	data := log(bt.Data(0, 0), bt.Abort(5, 1)) // the aborted data was compacted
+	requireVerify(t, files{"0.log": data, "0.txnindex": append(index(1, 2, 5, 6), zeros(7)...)}.open(t), "corrupt .* at byte 34: incomplete entry of 7")
+	requireVerify(t, files{"0.log": data, "0.txnindex": index(1, 6, 7, 8)}.open(t), "note .*beyond the end")
+	requireVerify(t, files{"0.log": data, "0.txnindex": index(1, 6, 7, 8), "9.log": nil}.open(t), "corrupt .*no abort marker")
+}
