@@ -122,7 +122,6 @@ func (c *Consumer) dropTopicErrors(topics []string) {
 // purges the topics' producer state from the underlying kgo client.
 func (c *Consumer) PurgeTopicsFromClient(topics ...string) {
 	c.purge(topics)
-	c.session.recordPurge()
 	c.cl.PurgeTopicsFromClient(slices.Clone(topics)...)
 }
 

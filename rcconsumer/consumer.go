@@ -274,6 +274,9 @@ func (c *Consumer) Close() {
 		return
 	}
 	defer close(c.closeDone)
+	if c.session != nil {
+		defer time.AfterFunc(closeGrace, c.session.cancelClosing).Stop()
+	}
 	if c.group != nil {
 		defer c.group.limitCloseWait()()
 		c.group.close()

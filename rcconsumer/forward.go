@@ -62,7 +62,6 @@ func (c *Consumer) EnsureProduceConnectionIsOpen(ctx context.Context, brokers ..
 // PurgeTopicsFromProducing calls [kgo.Client.PurgeTopicsFromProducing].
 // Consuming is unaffected.
 func (c *Consumer) PurgeTopicsFromProducing(topics ...string) {
-	c.session.recordPurge()
 	c.cl.PurgeTopicsFromProducing(topics...)
 }
 

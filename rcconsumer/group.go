@@ -112,11 +112,13 @@ func (g *group) onLost(ctx context.Context, _ *kgo.Client, removed map[string][]
 // unassign drops the partitions' buffered data, waits for active polls so that
 // positions are final, runs callback, and releases the partitions.
 func (g *group) unassign(removed []*partition, lost bool, callback func()) {
-	release := g.c.session.exclude()
-	for _, p := range removed {
-		p.revoke(lost)
+	if g.c.session != nil {
+		g.c.session.revoke(removed, lost)
+	} else {
+		for _, p := range removed {
+			p.revoke(lost)
+		}
 	}
-	release()
 	g.activePolls.wait()
 	callback()
 	for _, p := range g.c.allPartitions() {

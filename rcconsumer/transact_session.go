@@ -20,8 +20,8 @@ var ErrTransactionOutcomeUnknown = errors.New("the outcome of the transaction is
 
 // CommitDespiteProduceErrors lets a [GroupTransactSession] commit a transaction in
 // which a record failed, as kgo does. Use it if the application handles every
-// failure, for example with a dead letter topic. By default End aborts, because
-// the commit would skip the failed record's input.
+// failure before it calls End, for example with a dead letter topic. By default End
+// aborts, because the commit would skip the failed record's input.
 func CommitDespiteProduceErrors() kgo.Opt {
 	return newOption("CommitDespiteProduceErrors", func(o *ownOptions) error { o.commitDespiteProduceErrors = true; return nil })
 }
@@ -33,13 +33,16 @@ type GroupTransactSession struct {
 	c            *Consumer
 	coordinator  *txncommit.Coordinator
 	output       txncommit.Output
+	inDoubt      txncommit.InDoubt
 	preCommitKey *string
 
 	transactionalID string
 	instanceID      *string // nil unless the member is static
 
 	revoked atomic.Bool // a partition was revoked since the last End
-	purged  atomic.Bool // a topic was purged from producing since the last End
+
+	closing       context.Context // ends closeGrace after Close begins
+	cancelClosing context.CancelFunc
 
 	// busy is held by End, idle commits and revocations. It is a channel so that End
 	// can stop waiting.
@@ -71,9 +74,10 @@ func NewGroupTransactSession(opts ...kgo.Opt) (*GroupTransactSession, error) {
 	if cfg.onLost == nil {
 		cfg.onLost = cfg.onRevoked
 	}
+	s.closing, s.cancelClosing = context.WithCancel(context.Background())
 	s.c = newConsumer(cfg)
 	s.c.session = s
-	if err := s.c.connect(kgo.WithHooks(&s.output)); err != nil {
+	if err := s.c.connect(kgo.WithHooks(&s.output, &s.inDoubt)); err != nil {
 		return nil, err
 	}
 	s.coordinator = txncommit.NewCoordinator(s.c.cl, cfg.group)
@@ -100,7 +104,7 @@ func (s *GroupTransactSession) Begin() error {
 
 // End commits or aborts the transaction and reports whether it committed. A commit
 // covers the produced records and all records polled since the previous End.
-// After an abort, polls return those records again.
+// After an abort, polls return those records again, and seeks are undone.
 //
 // With kgo.TryCommit, End still aborts if a partition was revoked since the
 // previous End, the offsets were refused, or a record failed (see
@@ -120,14 +124,12 @@ func (s *GroupTransactSession) End(ctx context.Context, commit kgo.TransactionEn
 	if err := s.flush(ctx, commit); err != nil {
 		return false, err
 	}
-	select {
-	case s.busy <- struct{}{}:
-		defer func() { <-s.busy }()
-	case <-ctx.Done():
+	if !s.lock(ctx.Done()) {
 		return false, ctx.Err()
 	}
-	t := transaction{s: s, c: s.c, purged: s.purged.Swap(false)}
-	t.produced, t.produceErr = s.output.Take()
+	defer s.unlock()
+	t := transaction{s: s, c: s.c}
+	t.written, t.produceErr = s.output.Take()
 	committed, err = t.end(ctx, commit)
 	if errors.Is(err, ErrTransactionOutcomeUnknown) {
 		s.unknown = err
@@ -157,8 +159,8 @@ func (s *GroupTransactSession) flush(ctx context.Context, commit kgo.Transaction
 	return s.output.Wait(ctx)
 }
 
-// endTransaction rewinds the partition if it returned records to a transaction that
-// did not commit. Other partitions keep their buffers.
+// endTransaction rewinds the partition if a transaction that did not commit polled or
+// sought it. Other partitions keep their buffers.
 func (p *partition) endTransaction(committed bool) (rewound bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -181,7 +183,11 @@ func (p *partition) endTransaction(committed bool) (rewound bool) {
 // commitIdle commits past the markers and aborted data of partitions that have no
 // uncommitted record.
 func (s *GroupTransactSession) commitIdle(ctx context.Context) {
-	defer s.exclude()()
+	if !s.lock(ctx.Done()) {
+		return
+	}
+	defer s.unlock()
+	s.restoreCommits(ctx)
 	if s.unknown != nil || time.Since(s.lastCommit) < s.c.cfg.commitInterval { // transactions commit every partition
 		return
 	}
@@ -192,27 +198,54 @@ func (s *GroupTransactSession) commitIdle(ctx context.Context) {
 	}), cm.autoCommitCallback())
 }
 
-// exclude waits for End, and blocks it until release is called. s may be nil.
-func (s *GroupTransactSession) exclude() (release func()) {
-	if s == nil {
-		return func() {}
+// restoreCommits resends the confirmed offsets while a delayed OffsetCommit may
+// overwrite them. The caller holds busy.
+func (s *GroupTransactSession) restoreCommits(ctx context.Context) {
+	if s.unknown != nil || !s.inDoubt.Active() {
+		return
 	}
-	s.busy <- struct{}{}
-	return func() { <-s.busy }
+	cm := &s.c.group.committer
+	pending := cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
+		return p.tracker.Committed(), !p.lost && p.tracker.Committed().Offset >= 0
+	})
+	for k, po := range pending {
+		po.moves = -1 // acknowledges no record and no seek
+		pending[k] = po
+	}
+	cm.commitSync(ctx, pending, cm.autoCommitCallback())
 }
+
+// closeGrace limits how long Close waits for a commit. The group's generation fences
+// one that is sent later.
+const closeGrace = 2 * time.Second
+
+// revoke waits for a running End before it revokes the partitions.
+func (s *GroupTransactSession) revoke(removed []*partition, lost bool) {
+	locked := s.lock(s.closing.Done())
+	for _, p := range removed {
+		p.revoke(lost)
+	}
+	if locked {
+		defer s.unlock()
+		s.restoreCommits(s.closing)
+	}
+}
+
+func (s *GroupTransactSession) lock(cancelled <-chan struct{}) bool {
+	select {
+	case s.busy <- struct{}{}:
+		return true
+	case <-cancelled:
+		return false
+	}
+}
+
+func (s *GroupTransactSession) unlock() { <-s.busy }
 
 // recordRevokedLocked aborts the transaction that may hold p's records. s may be nil.
 func (s *GroupTransactSession) recordRevokedLocked(p *partition) {
 	if s != nil && !p.revoked && !p.closed {
 		s.revoked.Store(true)
-	}
-}
-
-// recordPurge makes End verify its commit: kgo forgets that a purged topic is part
-// of the transaction, and may not commit it. s may be nil.
-func (s *GroupTransactSession) recordPurge() {
-	if s != nil {
-		s.purged.Store(true)
 	}
 }
 

@@ -217,7 +217,9 @@ func TestTransactSessionAbortAfterSeek(t *testing.T) {
 		e.read("b")
 		seek(0)
 		e.end(kgo.TryAbort, false, nil)
-		e.read("ab")
+		seek(2)
+		e.end(kgo.TryAbort, false, nil)
+		e.read("b")
 		e.commit()
 		seek(0)
 		e.read("ab") // ends at the committed offset
@@ -313,7 +315,7 @@ func TestTransactSessionAppliesPreTxnCommitFn(t *testing.T) {
 func TestTransactSessionVerifiesCommitAfterPurge(t *testing.T) {
 	withETL(t, func(t *testing.T, e *etl) {
 		e.copy("abc")
-		e.Client().PurgeTopicsFromProducing(e.out)
+		e.Client().Kgo().PurgeTopicsFromProducing(e.out)
 		committed, err := e.End(t.Context(), kgo.TryCommit)
 		require.ErrorContains(t, err, "purged")
 		require.False(t, committed)

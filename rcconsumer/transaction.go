@@ -20,9 +20,8 @@ type transaction struct {
 	s *GroupTransactSession
 	c *Consumer
 
-	produced   bool
+	written    *txncommit.Partition // nil if nothing was produced
 	produceErr error
-	purged     bool
 
 	offsets pendingOffsets
 	req     *kmsg.TxnOffsetCommitRequest
@@ -80,7 +79,7 @@ func (t *transaction) commit(ctx context.Context) error {
 	if err := t.prepare(ctx); err != nil {
 		return err
 	}
-	if !t.produced {
+	if t.written == nil {
 		return t.commitOffsetsOnly(ctx)
 	}
 	if err := t.s.coordinator.Commit(ctx, t.req); err != nil {
@@ -88,7 +87,7 @@ func (t *transaction) commit(ctx context.Context) error {
 	}
 	err := t.c.cl.EndTransaction(ctx, kgo.TryCommit)
 	refused := errors.Is(err, kerr.OperationNotAttempted) || errors.Is(err, kerr.TransactionAbortable)
-	if !refused && (err != nil || t.purged) {
+	if !refused && (err != nil || t.written.Purged(t.c.cl)) {
 		err = t.resolve(ctx, cmp.Or(err, errors.New("a topic was purged during the transaction")))
 	}
 	if err == nil {
@@ -192,6 +191,9 @@ func (t *transaction) commitOffsetsOnly(ctx context.Context) error {
 // commit took effect, and cause if it did not.
 func (t *transaction) resolve(ctx context.Context, cause error) error {
 	_ = t.abort(ctx) // its result says nothing about the earlier commit
+	if t.s.inDoubt.Active() {
+		return fmt.Errorf("%w: %w; an earlier OffsetCommit is also unconfirmed", ErrTransactionOutcomeUnknown, cause)
+	}
 	var changes []txncommit.Change
 	t.eachOffset(func(po pendingOffset, rp *kmsg.TxnOffsetCommitRequestTopicPartition) {
 		change := txncommit.Change{Topic: po.p.topic, Partition: po.p.id, From: po.p.position().Committed, To: rp.Offset}

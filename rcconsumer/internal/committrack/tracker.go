@@ -21,8 +21,8 @@ type Tracker struct {
 	beforePoll kgo.EpochOffset
 	processing bool
 
-	// rollback is the position before the first uncommitted record. It is valid
-	// while uncommitted is set.
+	// rollback is the position before the first uncommitted record or seek. It is
+	// valid while uncommitted is set.
 	rollback    kgo.EpochOffset
 	uncommitted bool
 
@@ -72,8 +72,11 @@ func (t *Tracker) Move(at kgo.EpochOffset, byUser bool) {
 	}
 	t.markFloor = min(t.markFloor, at.Offset)
 	t.provisional = byUser && at.Offset <= t.returned.Offset
-	if at.Offset < t.rollback.Offset {
+	switch {
+	case !byUser && at.Offset < t.rollback.Offset:
 		t.rollback = at
+	case byUser && !t.uncommitted && t.returned.Offset >= 0: // a seek before the start is the start
+		t.rollback, t.uncommitted = t.returned, true
 	}
 	t.Start(at)
 	t.mark, t.marked = at, byUser
@@ -240,11 +243,12 @@ func (t *Tracker) RecordCommit(at kgo.EpochOffset, moves int) {
 	}
 }
 
-// Rollback forgets the uncommitted records and returns the position before them. ok
-// is false if there are none.
+// Rollback forgets the uncommitted records and seeks, and returns the position before
+// them. ok is false if there are none.
 func (t *Tracker) Rollback() (to kgo.EpochOffset, ok bool) {
 	if ok, t.uncommitted = t.uncommitted, false; ok {
 		t.Start(t.rollback)
+		t.userSeek = false
 	}
 	return t.rollback, ok
 }

@@ -211,9 +211,12 @@ func IsTransient(err error) bool {
 	if errors.Is(err, kerr.UnknownTopicID) { // kgo also marks a recreated output topic as abortable
 		return false
 	}
-	return isUnavailable(err) || isOneOf(err,
-		kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.StaleMemberEpoch, kerr.GroupIDNotFound,
-		kerr.ConcurrentTransactions, kerr.OperationNotAttempted, kerr.TransactionAbortable, kerr.UnknownServerError)
+	return isUnavailable(err) || isFencedByGroup(err) ||
+		isOneOf(err, kerr.ConcurrentTransactions, kerr.OperationNotAttempted, kerr.TransactionAbortable, kerr.UnknownServerError)
+}
+
+func isFencedByGroup(err error) bool {
+	return isOneOf(err, kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.StaleMemberEpoch, kerr.GroupIDNotFound)
 }
 
 func isOneOf(err error, codes ...error) bool {
