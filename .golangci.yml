@@ -298,6 +298,7 @@ linters:
           files: ["**/cmd/rcc/internal/consume/*.go", "**/cmd/rcc/internal/demo/*.go", "**/cmd/rcc/internal/txn/*.go", "!$test"]
           allow:
             - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/recordfmt
             - example.com/readcommitted/cmd/rcc/internal/cli$
             - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/picture
@@ -346,6 +347,19 @@ linters:
             - $gostd
             - example.com/readcommitted/conformance
             - github.com/stretchr/testify/require
+            - github.com/twmb/franz-go/pkg/kgo
+        rcc-offline-recordfmt:
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/offline/*.go", "**/cmd/rcc/internal/recordfmt/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/cmd/rcc/internal/recordfmt
+            - example.com/readcommitted/internal/codec
+            - example.com/readcommitted/internal/escape
+            - example.com/readcommitted/segment
+            - github.com/spf13/
+            - github.com/twmb/franz-go/pkg/
         localkafka-capture:
           list-mode: strict
           files: ["**/internal/localkafka/*.go", "**/internal/kafkatest/capture/*.go", "!$test"]

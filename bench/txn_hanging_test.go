@@ -3,9 +3,6 @@ package bench
 import (
 	"fmt"
 	"net"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -13,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/bench/internal/usage"
 	"example.com/readcommitted/internal/kafkatest"
 )
 
@@ -37,32 +33,6 @@ func BenchmarkTxnHanging(b *testing.B) {
 		peak = max(peak, kib)
 	}
 	b.ReportMetric(float64(peak)*1024/1e6, "peak-MB")
-}
-
-func buildRcc(b *testing.B) string {
-	rcc := filepath.Join(b.TempDir(), "rcc")
-	output, err := exec.CommandContext(b.Context(), "go", "-C", "..", "build", "-o", rcc, "./cmd/rcc").CombinedOutput()
-	require.NoError(b, err, "%s", output)
-	return rcc
-}
-
-// runMeasured returns a command's output and peak resident memory. It samples the
-// running process, because a child's rusage includes the parent's peak.
-func runMeasured(b *testing.B, name string, args ...string) (output string, peakKiB int64) {
-	var text strings.Builder
-	cmd := exec.CommandContext(b.Context(), name, args...)
-	cmd.Stdout, cmd.Stderr = &text, &text
-	require.NoError(b, cmd.Start())
-	exited := make(chan error)
-	go func() { exited <- cmd.Wait() }()
-	for {
-		select {
-		case <-exited:
-			return text.String(), peakKiB
-		case <-time.After(10 * time.Millisecond):
-			peakKiB = max(peakKiB, usage.PeakKiB(cmd.Process.Pid))
-		}
-	}
 }
 
 func listenSlowly(network, address string) (net.Listener, error) {

@@ -11,6 +11,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/consume"
 	"example.com/readcommitted/cmd/rcc/internal/demo"
 	"example.com/readcommitted/cmd/rcc/internal/lag"
+	"example.com/readcommitted/cmd/rcc/internal/offline"
 	"example.com/readcommitted/cmd/rcc/internal/txn"
 )
 
@@ -29,7 +30,7 @@ Exit codes:
   0    success
   1    error
   2    usage error
-  3    findings: a failed check, a blocked partition, or lag above the limit
+  3    findings: a failed check, blocked partition, high lag or corrupt file
   4    no verdict: the evidence is incomplete
   130  interrupted`
 
@@ -70,7 +71,7 @@ func newRootCommand(a *cli.App) *cobra.Command {
 	a.RegisterFlags(root.PersistentFlags())
 
 	root.SetHelpCommand(newHelpCommand(root))
-	root.AddCommand(consume.NewCommand(a), demo.NewCommand(a), check.NewCommand(a), txn.NewCommand(a), lag.NewCommand(a))
+	root.AddCommand(consume.NewCommand(a), demo.NewCommand(a), check.NewCommand(a), txn.NewCommand(a), lag.NewCommand(a), offline.NewCommand(a))
 	return root
 }
 

@@ -115,3 +115,12 @@ func lastLines(b []byte, n int) string {
 	lines := strings.Split(strings.TrimSpace(string(b)), "\n")
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
+
+// DumpLogSegments returns the class name of that tool in Kafka 3.x or in
+// [DefaultVersion].
+func DumpLogSegments(version string) string {
+	if strings.HasPrefix(version, "3.") {
+		return "kafka.tools.DumpLogSegments"
+	}
+	return "org.apache.kafka.tools.DumpLogSegments"
+}

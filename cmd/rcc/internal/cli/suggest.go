@@ -106,6 +106,16 @@ func RejectBareProperty(word string) error {
 	return &UsageError{Err: fmt.Errorf("client property given without -X"), Hint: "put -X before each KEY=VALUE"}
 }
 
+// NewGroupCommand returns a command that only holds subcommands.
+func NewGroupCommand(name, short, long string) *cobra.Command {
+	return &cobra.Command{Use: name, Short: short, Long: long, Args: cobra.ArbitraryArgs, RunE: func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return UnknownCommand(cmd, args[0])
+		}
+		return cmd.Help()
+	}}
+}
+
 // UnknownCommand returns a usage error that lists root's subcommands and
 // suggests the one closest to word.
 func UnknownCommand(root *cobra.Command, word string) error {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/recordfmt"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -75,7 +76,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if f.group == "" && cmd.Flags().Changed("group") {
 				return &cli.UsageError{Err: fmt.Errorf("--group must not be empty")}
 			}
-			return f.validate(a, args)
+			return f.validate(args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := a.LoadConfig(); err != nil {
@@ -103,7 +104,7 @@ func (f *consumeFlags) register(flags *pflag.FlagSet) {
 }
 
 // validate checks the flags and arguments without connecting.
-func (f *consumeFlags) validate(a *cli.App, topics []string) error {
+func (f *consumeFlags) validate(topics []string) error {
 	for _, topic := range topics { // topic names cannot contain "="
 		if err := cli.RejectBareProperty(topic); err != nil {
 			return err
@@ -116,8 +117,6 @@ func (f *consumeFlags) validate(a *cli.App, topics []string) error {
 		return &cli.UsageError{Err: fmt.Errorf("topic name must not be empty")}
 	case f.group != "" && len(f.partitions.list) > 0:
 		return &cli.UsageError{Err: fmt.Errorf("--partitions and --group are mutually exclusive"), Hint: "the group assigns partitions; remove -p or -g"}
-	case f.format != "" && a.WantJSON():
-		return &cli.UsageError{Err: fmt.Errorf("--format and JSON output are mutually exclusive")}
 	case f.until.kind == atOffset && f.from.kind == atOffset && f.until.n < f.from.n:
 		return &cli.UsageError{Err: fmt.Errorf("--until %d is less than --from %d", f.until.n, f.from.n)}
 	}
@@ -125,7 +124,7 @@ func (f *consumeFlags) validate(a *cli.App, topics []string) error {
 }
 
 func consume(ctx context.Context, a *cli.App, f *consumeFlags, args []string) error {
-	format, err := chooseFormat(a, f)
+	format, err := recordfmt.Choose(a, f.format)
 	if err != nil {
 		return err
 	}
@@ -146,7 +145,7 @@ func consume(ctx context.Context, a *cli.App, f *consumeFlags, args []string) er
 
 // consumeRanges resolves the bounds and consumes the resulting ranges without a
 // group.
-func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
+func consumeRanges(ctx context.Context, a *cli.App, f *consumeFlags, format recordfmt.Append, seeds []string, spec readSpec) error {
 	opts := a.ClientOptions("consume", seeds)
 	client, err := a.Dial(ctx, seeds, opts)
 	if err != nil {
@@ -248,17 +247,7 @@ func logStall(a *cli.App, p *partitionState, pos rcconsumer.Position) {
 	a.Infof("waiting: %s is at offset %d, reading until %d", p.name(), pos.Next, p.until)
 }
 
-func chooseFormat(a *cli.App, f *consumeFlags) (appendRecord, error) {
-	switch {
-	case a.WantJSON():
-		return jsonAppender(), nil
-	case f.format != "":
-		return formatAppender(f.format, cli.IsTerminal(a.Stdout))
-	}
-	return textAppender(a.UseColor(a.Stdout)), nil
-}
-
-func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format appendRecord, seeds []string, spec readSpec) error {
+func consumeAsMember(ctx context.Context, a *cli.App, f *consumeFlags, format recordfmt.Append, seeds []string, spec readSpec) error {
 	opts := a.ClientOptions("consume", seeds)
 	client, err := a.Dial(ctx, seeds, opts)
 	if err != nil {

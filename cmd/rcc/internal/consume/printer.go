@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/recordfmt"
 )
 
 // FlushBytes is the amount of buffered output that triggers a write.
@@ -16,7 +17,7 @@ const FlushBytes = 64 << 10
 // write.
 type printer struct {
 	out     io.Writer
-	format  appendRecord
+	format  recordfmt.Append
 	buf     []byte
 	pending []pendingRecord // records in buf, in order; flushed before the next poll
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/recordfmt"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -71,7 +72,7 @@ type reader struct {
 }
 
 // newReader returns a reader of the ranges. A count of 0 means no limit.
-func newReader(src source, ranges []offsetRange, format appendRecord, out io.Writer, count int64) *reader {
+func newReader(src source, ranges []offsetRange, format recordfmt.Append, out io.Writer, count int64) *reader {
 	if count == 0 {
 		count = -1
 	}

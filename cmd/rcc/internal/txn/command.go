@@ -25,18 +25,7 @@ Verdicts:
 
 // NewCommand returns the txn command.
 func NewCommand(a *cli.App) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "txn",
-		Short: "find and end the transactions that block consumers",
-		Long:  help,
-		Args:  cobra.ArbitraryArgs,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return cli.UnknownCommand(cmd, args[0])
-			}
-			return cmd.Help()
-		},
-	}
+	cmd := cli.NewGroupCommand("txn", "find and end the transactions that block consumers", help)
 	s := &session{App: a}
 	cmd.AddCommand(s.blockedCommand(), s.hangingCommand(), s.listCommand(), s.describeCommand(), s.producersCommand(),
 		s.abortCommand(), s.terminateCommand())

@@ -1,9 +1,11 @@
-package consume
+// Package recordfmt formats records as text, JSON or a franz-go layout.
+package recordfmt
 
 import (
 	"bytes"
 	"encoding/base64"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/bits"
 	"slices"
@@ -19,15 +21,28 @@ import (
 	"example.com/readcommitted/internal/escape"
 )
 
-// appendRecord appends a formatted record, including any line ending. p is the
+// Append appends a formatted record, including any line ending. p is the
 // fetched partition that contains r. It is not safe for concurrent use.
-type appendRecord func(dst []byte, p *kgo.FetchPartition, r *kgo.Record) []byte
+type Append func(dst []byte, p *kgo.FetchPartition, r *kgo.Record) []byte
 
-// jsonAppender returns the format with one object a line. Keys, values and headers
+// Choose returns the format that the flags select. layout is the value of --format.
+func Choose(a *cli.App, layout string) (Append, error) {
+	switch {
+	case a.WantJSON() && layout != "":
+		return nil, &cli.UsageError{Err: errors.New("--format and JSON output are mutually exclusive")}
+	case a.WantJSON():
+		return JSON(), nil
+	case layout != "":
+		return formatAppender(layout, cli.IsTerminal(a.Stdout))
+	}
+	return Text(a.UseColor(a.Stdout)), nil
+}
+
+// JSON returns the format with one object a line. Keys, values and headers
 // are strings if they are valid UTF-8. Otherwise they are base64, and an extra
 // field names the encoding. Null is distinct from the empty string. A marker's
 // key and value are binary and always use base64.
-func jsonAppender() appendRecord { return new(jsonFormat).append }
+func JSON() Append { return new(jsonFormat).append }
 
 type jsonFormat struct {
 	partition    partitionCache
@@ -214,10 +229,10 @@ const (
 	reset = "\x1b[0m"
 )
 
-// textAppender returns the default format: topic/partition@offset, timestamp,
+// Text returns the default format: topic/partition@offset, timestamp,
 // key, value and headers, separated by tabs. The output is always printable. It
 // does not distinguish null from the string "null", so programs should use JSON.
-func textAppender(color bool) appendRecord {
+func Text(color bool) Append {
 	var (
 		partition partitionCache
 		offset    offsetCache
@@ -282,7 +297,7 @@ func appendText(dst, b []byte) []byte {
 // formatAppender returns the format for a [kgo.NewRecordFormatter] layout. On a
 // terminal, it escapes non-printable characters other than newlines and tabs.
 // Otherwise it writes bytes unchanged, so that binary layouts work.
-func formatAppender(layout string, terminal bool) (appendRecord, error) {
+func formatAppender(layout string, terminal bool) (Append, error) {
 	formatter, err := kgo.NewRecordFormatter(layout)
 	if err != nil {
 		return nil, &cli.UsageError{Err: fmt.Errorf("--format %s: %w", strconv.Quote(layout), err)}

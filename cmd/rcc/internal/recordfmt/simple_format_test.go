@@ -1,15 +1,19 @@
-package consume
+package recordfmt
 
 import (
 	"encoding/base64"
 	"fmt"
 	"strconv"
+	"testing"
 	"time"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
 )
 
 // These formats have no caches or fast paths. They define the expected output.
@@ -104,7 +108,7 @@ func simpleJSONString(dst []byte, s string) []byte {
 	return append(dst, '"')
 }
 
-func simpleTextAppender(color bool) appendRecord {
+func simpleTextAppender(color bool) Append {
 	paint := func(dst []byte, code string) []byte {
 		if color {
 			dst = append(dst, code...)
@@ -175,4 +179,37 @@ func simpleEscape(dst []byte, r rune) []byte {
 	default:
 		return fmt.Appendf(dst, `\U%08x`, r)
 	}
+}
+
+func FuzzFormatsMatchSimple(f *testing.F) {
+	for _, value := range clitest.SampleValues {
+		f.Add("orders", []byte(value), int64(999), int64(1767319445999), int16(1))
+	}
+	f.Add("\xff\U000e0041", []byte(`""""""""\\\\\\\\"#]~ `), int64(-1), int64(-1), int16(1000))
+	f.Add("", []byte{}, int64(0), int64(1<<60), int16(-1))
+	f.Fuzz(func(t *testing.T, name string, value []byte, offset, millis int64, step int16) {
+		for _, pair := range [][2]Append{
+			{simpleJSON, JSON()},
+			{simpleTextAppender(false), Text(false)},
+			{simpleTextAppender(true), Text(true)},
+		} {
+			r := &kgo.Record{Value: value, Offset: offset, Timestamp: time.UnixMilli(millis)}
+			var want, got []byte
+			for _, change := range []func(){
+				func() {},
+				func() { r.Topic = name },
+				func() { r.Partition += int32(step) },
+				func() { r.ProducerID = offset },
+				func() { r.ProducerEpoch += step },
+				func() { r.LeaderEpoch += int32(step) },
+				func() { r.Key, r.Headers = []byte(name), []kgo.RecordHeader{{Key: name, Value: value}, {}} },
+				func() { r.Attrs = clitest.Marker(nil).Attrs },
+			} {
+				change()
+				want, got = pair[0](want, nil, r), pair[1](got, nil, r)
+				r.Offset, r.Timestamp = r.Offset+int64(step), r.Timestamp.Add(time.Duration(step)*time.Millisecond)
+			}
+			require.Equal(t, string(want), string(got))
+		}
+	})
 }

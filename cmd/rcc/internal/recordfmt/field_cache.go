@@ -1,4 +1,4 @@
-package consume
+package recordfmt
 
 import (
 	"strconv"

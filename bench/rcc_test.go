@@ -1,0 +1,39 @@
+package bench
+
+import (
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/bench/internal/usage"
+)
+
+func buildRcc(b *testing.B) string {
+	rcc := filepath.Join(b.TempDir(), "rcc")
+	output, err := exec.CommandContext(b.Context(), "go", "-C", "..", "build", "-o", rcc, "./cmd/rcc").CombinedOutput()
+	require.NoError(b, err, "%s", output)
+	return rcc
+}
+
+// runMeasured returns a command's output and peak resident memory. It samples the
+// running process, because a child's rusage includes the parent's peak.
+func runMeasured(b *testing.B, name string, args ...string) (output string, peakKiB int64) {
+	var text strings.Builder
+	cmd := exec.CommandContext(b.Context(), name, args...)
+	cmd.Stdout, cmd.Stderr = &text, &text
+	require.NoError(b, cmd.Start())
+	exited := make(chan error)
+	go func() { exited <- cmd.Wait() }()
+	for {
+		select {
+		case <-exited:
+			return text.String(), peakKiB
+		case <-time.After(2 * time.Millisecond):
+			peakKiB = max(peakKiB, usage.PeakKiB(cmd.Process.Pid))
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package offline
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/segment"
+)
+
+func (s *session) verifyCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "verify PATH...",
+		Short: "check CRCs, offset order and the transaction index",
+		Long: `Check CRCs and offset order, recompute the transaction index from the log, and
+print each difference with its effect on consumers. Records are not decompressed,
+and the offset and time indexes are not checked.`,
+		Example: "  rcc segment verify /var/lib/kafka/data/orders-*",
+		RunE:    func(cmd *cobra.Command, args []string) error { return s.eachLog(cmd.Context(), args, s.verify, nil) },
+	}
+}
+
+func (s *session) verify(ctx context.Context, l *segment.Log) (segment.Summary, error) {
+	r := verifyLine{lineType: typed("summary"), partition: partitionOf(l)}
+	r.Segments, r.Bytes = l.Size()
+	bar, scanned := s.NewProgressBar(r.Bytes/1e6, "MB"), int64(0)
+	defer bar.Close()
+	summary, err := l.Verify(ctx, segment.Visitor{
+		Batch: func(b *segment.Batch, t *segment.Transaction) error {
+			if scanned += int64(len(b.Bytes())); r.Batches%256 == 0 {
+				bar.Set(scanned / 1e6)
+			}
+			if r.Batches++; t != nil && t.Outcome == segment.Aborted {
+				r.AbortMarkers++
+			}
+			return nil
+		},
+		Problem: func(p segment.Problem) {
+			severity, count := "warning", &r.Warnings
+			if p.Corrupt {
+				severity, count = "corrupt", &r.Corrupt
+			}
+			*count++
+			_ = s.print(problemLine{typed("problem"), location{p.File, p.Position}, severity, p.Reason, p.Effect, p}) // the next write repeats the error
+		},
+	})
+	if s.problems.Corrupt += r.Corrupt; err != nil {
+		return summary, err
+	}
+	r.StartOffset, r.LastStableOffset, r.EndOffset = summary.StartOffset, summary.LastStableOffset, summary.EndOffset
+	return summary, s.print(r)
+}
+
+type problemLine struct {
+	lineType
+	location
+	Severity string `json:"severity"`
+	Reason   string `json:"reason"`
+	Effect   string `json:"effect,omitempty"`
+
+	problem segment.Problem
+}
+
+func (l problemLine) String() string { return l.Severity + ": " + l.problem.String() }
+
+type verifyLine struct {
+	lineType
+	partition
+	Corrupt          int64 `json:"corrupt"`
+	Warnings         int64 `json:"warnings"`
+	Segments         int   `json:"segments"`
+	Bytes            int64 `json:"bytes"`
+	Batches          int64 `json:"batches"`
+	AbortMarkers     int64 `json:"abort_markers"`
+	StartOffset      int64 `json:"log_start_offset"`
+	LastStableOffset int64 `json:"last_stable_offset"`
+	EndOffset        int64 `json:"log_end_offset"`
+}
+
+func (l verifyLine) String() string {
+	return fmt.Sprintf("%s: %d corrupt, %s; %s, %s, %s; log start %d, LSO %d, log end %d", l.name(), l.Corrupt, cli.Plural(l.Warnings, "warning"),
+		cli.Plural(int64(l.Segments), "segment"), cli.FormatBytes(l.Bytes), cli.Plural(l.AbortMarkers, "abort marker"), l.StartOffset, l.LastStableOffset, l.EndOffset)
+}
