@@ -306,12 +306,34 @@ linters:
             - example.com/readcommitted/rcconsumer
             - github.com/spf13/
             - github.com/twmb/franz-go/pkg/
+        rcc-leader:
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/leader/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/cli$
+            - github.com/twmb/franz-go/pkg/
+        rcc-inspect:
+          list-mode: strict
+          files: ["**/cmd/rcc/internal/inspect/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/cmd/rcc/internal/leader
+            - example.com/readcommitted/batchdecode
+            - example.com/readcommitted/internal/escape
+            - example.com/readcommitted/internal/picture
+            - example.com/readcommitted/segment
+            - github.com/spf13/
+            - github.com/twmb/franz-go/pkg/
+            - golang.org/x/time/rate
         rcc-lag:
           list-mode: strict
           files: ["**/cmd/rcc/internal/lag/*.go", "!$test"]
           allow:
             - $gostd
             - example.com/readcommitted/cmd/rcc/internal/cli$
+            - example.com/readcommitted/cmd/rcc/internal/leader
             - example.com/readcommitted/internal/escape
             - example.com/readcommitted/internal/pass
             - github.com/spf13/

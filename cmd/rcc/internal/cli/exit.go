@@ -106,3 +106,11 @@ func (a *App) Exit(ctx context.Context, err error) int {
 	}
 	return ExitError
 }
+
+// WrapRequestError names the operation that failed. It returns nil if err is nil.
+func WrapRequestError(operation string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", operation, UnwrapAuthError(err))
+}

@@ -1,7 +1,6 @@
 package lag
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/pass"
 )
 
@@ -29,13 +29,13 @@ const (
 )
 
 // classifyAll searches the readable offsets of each row for a deliverable record.
-func classifyAll(ctx context.Context, client *kgo.Client, ts topics, rows []*row, maxOffsets int64) {
+func classifyAll(ctx context.Context, client *kgo.Client, ts leader.Topics, rows []*row, maxOffsets int64) {
 	byLeader := map[int32][]*tail{}
 	for _, r := range rows {
 		if orZero(r.Readable) > 0 {
-			p := ts[r.Topic].partitions[*r.Partition]
-			from := p.lso - *r.Readable
-			byLeader[p.leader] = append(byLeader[p.leader], &tail{row: r, partition: p, next: from, end: from + min(*r.Readable, maxOffsets)})
+			p := ts[r.Topic].Partitions[*r.Partition]
+			from := p.LSO - *r.Readable
+			byLeader[p.Leader] = append(byLeader[p.Leader], &tail{row: r, Partition: p, next: from, end: from + min(*r.Readable, maxOffsets)})
 		}
 	}
 	inParallel(slices.Collect(maps.Values(byLeader)), func(tails []*tail) {
@@ -47,7 +47,7 @@ func classifyAll(ctx context.Context, client *kgo.Client, ts topics, rows []*row
 
 // tail is a search for a deliverable record in the offsets [next, end).
 type tail struct {
-	*partition
+	*leader.Partition
 	row                     *row
 	next, end               int64
 	markers, aborted, bytes int64
@@ -63,7 +63,7 @@ func (t *tail) updateRow(err error) {
 	case err != nil:
 		r.fail(fmt.Errorf("reading offset %d: %w", t.next, err))
 	case t.found:
-	case t.next < t.lso:
+	case t.next < t.LSO:
 		verdict, reason = unclassified, fmt.Sprintf("nothing deliverable below offset %d; stopped after %s", t.next, cli.FormatBytes(t.bytes))
 		if t.next == t.end {
 			reason = fmt.Sprintf("nothing deliverable below offset %d; raise --classify", t.next)
@@ -83,7 +83,7 @@ func (t *tail) read(ctx context.Context, client *kgo.Client) error {
 	size, empty := int32(minFetchBytes), 0
 	for !t.found && t.next < t.end && t.bytes < maxTailBytes {
 		from := t.next
-		fetched, err := t.fetch(ctx, client, size)
+		fetched, err := t.Fetch(ctx, client, leader.ReadCommitted, t.next, size)
 		if err != nil {
 			return err
 		}
@@ -104,24 +104,6 @@ func (t *tail) read(ctx context.Context, client *kgo.Client) error {
 		}
 	}
 	return nil
-}
-
-func (t *tail) fetch(ctx context.Context, client *kgo.Client, size int32) (*kmsg.FetchResponseTopicPartition, error) {
-	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = t.index, t.next, size
-	req := kmsg.NewPtrFetchRequest()
-	req.IsolationLevel = readCommitted
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.topic, TopicID: t.topicID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
-	raw, err := client.Broker(int(t.leader)).RetriableRequest(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	resp := raw.(*kmsg.FetchResponse)
-	if resp.ErrorCode != 0 || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return nil, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), errOmitted)
-	}
-	fetched := &resp.Topics[0].Partitions[0]
-	return fetched, kerr.ErrorForCode(fetched.ErrorCode)
 }
 
 // scan accounts for the batches of a response that start below t.end.

@@ -27,7 +27,7 @@ checks by reading up to the first deliverable record. HELD-BACK is the number of
 offsets from the LSO to the high watermark (HW), which wait for a transaction.
 
 Brokers omit groups and topics that you may not describe. In alerts, name both the
-group and its topics, so that a missing ACL is reported.
+group and its leader.Topics, so that a missing ACL is reported.
 
 The exit code is 3 if a group exceeds --max-readable, or else 4 if anything is
 unknown.`

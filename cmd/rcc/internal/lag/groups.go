@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 )
 
 const offsetsTopic = "__consumer_offsets"
@@ -54,10 +54,10 @@ func listGroups(ctx context.Context, client *kgo.Client) (groups []*group, err e
 		}
 	}
 	// No broker lists the groups of an offline coordinator.
-	for _, p := range describeTopics(ctx, client, []string{offsetsTopic})[offsetsTopic].partitions {
-		err = cmp.Or(err, wrap(offsetsTopic, p.err))
+	for _, p := range leader.Describe(ctx, client, []string{offsetsTopic})[offsetsTopic].Partitions {
+		err = cmp.Or(err, cli.WrapRequestError(offsetsTopic, p.Err))
 	}
-	return groups, wrap("listing groups", err)
+	return groups, cli.WrapRequestError("listing groups", err)
 }
 
 // load fetches the commits, and finds the topics with a commit or assignment. It
@@ -67,10 +67,10 @@ func (g *group) load(ctx context.Context, admin *kadm.Client) (err error) {
 	defer cancel()
 	g.commits, err = admin.FetchOffsets(ctx, g.name)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return wrap("OffsetFetch", err)
+		return cli.WrapRequestError("OffsetFetch", err)
 	}
 	if _, ok := g.commits[""]; ok { // kgo could not resolve a topic ID
-		return wrap("OffsetFetch", kerr.UnknownTopicID)
+		return cli.WrapRequestError("OffsetFetch", kerr.UnknownTopicID)
 	}
 	assigned, err := assignment(ctx, admin, g.name)
 	g.topics = cli.Unique(slices.AppendSeq(assigned, maps.Keys(g.commits)))
@@ -82,7 +82,7 @@ func assignment(ctx context.Context, admin *kadm.Client, name string) ([]string,
 	classic, err := admin.DescribeGroups(ctx, name)
 	err = cmp.Or(err, classic[name].Err)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return nil, wrap("DescribeGroups", err)
+		return nil, cli.WrapRequestError("DescribeGroups", err)
 	}
 	// Brokers describe a KIP-848 group as missing, dead, or active without members.
 	if g := classic[name]; len(g.Members) > 0 || g.State == "Empty" {
@@ -97,13 +97,5 @@ func assignment(ctx context.Context, admin *kadm.Client, name string) ([]string,
 	if g := modern[name]; slices.Contains(assigned, "") { // the broker sent only topic IDs
 		assigned = g.SubscribedTopics()
 	}
-	return assigned, wrap("no classic group of this name; ConsumerGroupDescribe", err)
-}
-
-// wrap names the operation that failed. It returns nil if err is nil.
-func wrap(operation string, err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("%s: %w", operation, cli.UnwrapAuthError(err))
+	return assigned, cli.WrapRequestError("no classic group of this name; ConsumerGroupDescribe", err)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/batchtest"
 	"example.com/readcommitted/internal/kafkatest"
 )
@@ -73,9 +74,9 @@ func TestClassifyStopsAtTheByteLimit(t *testing.T) {
 		producer := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "tx"})
 		producer.Produce(t, topic, 0, kafkatest.Values(strings.Repeat("x", minFetchBytes)))
 		producer.Abort(t)
-		ts := describeTopics(t.Context(), client, []string{topic})
-		ts.loadOffsets(t.Context(), client)
-		search := tail{partition: ts[topic].partitions[0], row: &row{Status: unclassified}, end: 2, bytes: maxTailBytes - 1}
+		ts := leader.Describe(t.Context(), client, []string{topic})
+		ts.LoadOffsets(t.Context(), client)
+		search := tail{Partition: ts[topic].Partitions[0], row: &row{Status: unclassified}, end: 2, bytes: maxTailBytes - 1}
 		search.updateRow(search.read(t.Context(), client))
 		require.Contains(t, search.row.statusText(), "unclassified: nothing deliverable below offset 1; stopped after")
 	})
@@ -165,5 +166,5 @@ func TestTextEscapesNames(t *testing.T) {
 
 func TestCommitAtLogStartAboveLSOIsHeldBack(t *testing.T) {
 	g := group{name: "g", commits: kadm.OffsetResponses{"t": {0: {Offset: kadm.Offset{At: 3}}}}}
-	require.Equal(t, heldBack, g.row(&partition{topic: "t", logStart: 3, lso: 2, hw: 5}).Status)
+	require.Equal(t, heldBack, g.row(&leader.Partition{Topic: "t", LogStart: 3, LSO: 2, HW: 5}).Status)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 )
 
 const maxAttempts = 4
@@ -55,8 +56,8 @@ func sample(ctx context.Context, client *kgo.Client, o options) (rows []*row) {
 		names = append(names, g.topics...)
 	}
 	nobody := unconsumed(o, names)
-	ts := describeTopics(ctx, client, cli.Unique(append(names, nobody.topics...)))
-	ts.loadOffsets(ctx, client)
+	ts := leader.Describe(ctx, client, cli.Unique(append(names, nobody.topics...)))
+	ts.LoadOffsets(ctx, client)
 	for _, g := range append(groups, nobody) {
 		rows = append(rows, g.rows(ts)...)
 	}
@@ -79,45 +80,45 @@ func unconsumed(o options, consumed []string) *group {
 	return g
 }
 
-func (g *group) rows(ts topics) (rows []*row) {
+func (g *group) rows(ts leader.Topics) (rows []*row) {
 	if g.err != nil {
 		rows = append(rows, failedRow(g.name, "", g.err))
 	}
 	for _, name := range g.topics {
-		if err := ts[name].err; err != nil {
+		if err := ts[name].Err; err != nil {
 			rows = append(rows, failedRow(g.name, name, err))
 			continue
 		}
-		for _, p := range ts[name].partitions {
+		for _, p := range ts[name].Partitions {
 			rows = append(rows, g.row(p))
 		}
 	}
 	return rows
 }
 
-func (g *group) row(p *partition) *row {
-	r := &row{Group: g.name, Topic: p.topic, Partition: &p.index}
-	commit, ok := g.commits.Lookup(p.topic, p.index)
+func (g *group) row(p *leader.Partition) *row {
+	r := &row{Group: g.name, Topic: p.Topic, Partition: &p.Index}
+	commit, ok := g.commits.Lookup(p.Topic, p.Index)
 	if ok && commit.Err == nil && commit.At >= 0 {
 		r.Committed = &commit.At
 	}
-	if err := cmp.Or(p.err, wrap("OffsetFetch", commit.Err)); err != nil {
+	if err := cmp.Or(p.Err, cli.WrapRequestError("OffsetFetch", commit.Err)); err != nil {
 		return r.fail(err)
 	}
-	r.LogStart, r.LSO, r.HW, r.HeldBack = &p.logStart, &p.lso, &p.hw, new(p.hw-p.lso)
-	r.Readable = new(max(0, p.lso-max(p.logStart, commit.At)))
+	r.LogStart, r.LSO, r.HW, r.HeldBack = &p.LogStart, &p.LSO, &p.HW, new(p.HW-p.LSO)
+	r.Readable = new(max(0, p.LSO-max(p.LogStart, commit.At)))
 	switch {
 	case g.name == "":
 		r.Status, r.Readable = noGroup, nil
 	case r.Committed == nil:
 		r.Status, r.Reason = noCommit, "counted from the log start"
-	case commit.At < p.logStart:
-		r.Status, r.Reason = belowLogStart, fmt.Sprintf("offsets below %d were deleted", p.logStart)
-	case commit.At > p.hw:
+	case commit.At < p.LogStart:
+		r.Status, r.Reason = belowLogStart, fmt.Sprintf("offsets below %d were deleted", p.LogStart)
+	case commit.At > p.HW:
 		r.fail(errors.New("the commit is above the high watermark; the log may have been truncated or recreated"))
-	case commit.At > max(p.lso, p.logStart): // DeleteRecords inside a batch leaves the LSO below the log start
+	case commit.At > max(p.LSO, p.LogStart): // DeleteRecords inside a batch leaves the LSO below the log start
 		r.Status, r.Reason = aboveLSO, "the group uses read_uncommitted or was reset"
-	case commit.At >= p.lso:
+	case commit.At >= p.LSO:
 		r.Status = r.statusAtLSO()
 	default:
 		r.Status = unclassified
