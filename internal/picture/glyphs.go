@@ -7,16 +7,19 @@ import (
 
 // Each state has a distinct glyph, so the output is readable without colour.
 const (
-	glyphNone      = ' '
-	glyphPlain     = '#'
-	glyphCommitted = '='
-	glyphAborted   = 'x'
-	glyphOpen      = '.'
-	glyphGap       = '-'
-	glyphCommit    = 'C'
-	glyphAbort     = 'A'
-	glyphOther     = '?'
-	glyphMixed     = '*'
+	glyphNone       = ' '
+	glyphPlain      = '#'
+	glyphCommitted  = '='
+	glyphAborted    = 'x'
+	glyphOpen       = '.'
+	glyphGap        = '-'
+	glyphCommit     = 'C'
+	glyphAbort      = 'A'
+	glyphOther      = '?'
+	glyphMixed      = '*'
+	glyphUnknown    = '!'
+	glyphFewAborted = '~'
+	glyphTenths     = '1' // stands for 1 to 9
 )
 
 // glyph is a character with its legend label and ANSI colour.
@@ -36,6 +39,9 @@ var glyphs = []glyph{
 	{glyphOther, "other control record", "35"},
 	{glyphGap, "other producers", "2"},
 	{glyphMixed, "mixed outcomes", "1"},
+	{glyphUnknown, "unknown", "1;35"},
+	{glyphFewAborted, "under 5% aborted", "32"},
+	{glyphTenths, "to 9 tenths aborted", "31"},
 }
 
 // dataGlyph returns the glyph for the data records of a bar in state s.
@@ -49,6 +55,8 @@ func dataGlyph(s State) byte {
 		return glyphOpen
 	case Other:
 		return glyphOther
+	case Unknown:
+		return glyphUnknown
 	case Plain:
 		return glyphPlain
 	}
@@ -61,7 +69,7 @@ func markerGlyph(s State) byte {
 		return glyphCommit
 	case Aborted:
 		return glyphAbort
-	case Open, Other, Plain:
+	case Open, Other, Plain, Unknown:
 	}
 	return glyphOther
 }
@@ -130,9 +138,17 @@ func (p page) paint(cells []byte) string {
 	return b.String()
 }
 
+// legendGlyph returns the glyph under which the legend lists char.
+func legendGlyph(char byte) byte {
+	if '1' <= char && char <= '9' {
+		return glyphTenths
+	}
+	return char
+}
+
 func colored(s string, char byte) string {
 	for _, g := range glyphs {
-		if g.char == char {
+		if g.char == legendGlyph(char) {
 			return "\x1b[" + g.color + "m" + s + "\x1b[0m"
 		}
 	}

@@ -113,6 +113,9 @@ func (p page) column(offset int64) int {
 	return int((offset - p.start) / p.scale)
 }
 
+// offset returns the first offset of a column.
+func (p page) offset(col int) int64 { return p.start + int64(col)*p.scale }
+
 func (p page) title(t Timeline) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s/%d", escape.Printable(t.Topic), t.Partition)
@@ -153,11 +156,10 @@ func (p page) axis() string {
 	for step < int64(len(strconv.FormatInt(p.end, 10))+2) {
 		step += 10
 	}
-	step *= p.scale
 	line := []byte(strings.Repeat(" ", p.width-p.nameWidth-gap))
-	for offset := (p.start + step - 1) / step * step; offset < p.end; offset += step {
-		label := strconv.FormatInt(offset, 10)
-		if col := p.column(offset); col+len(label) <= len(line) {
+	for col := range p.cols {
+		label := strconv.FormatInt(p.offset(col), 10)
+		if p.offset(col)/p.scale%step == 0 && col+len(label) <= len(line) {
 			copy(line[col:], label)
 		}
 	}

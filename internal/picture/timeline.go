@@ -1,8 +1,11 @@
-// Package picture draws the transactions in a partition as a text timeline.
+// Package picture draws the transactions in a partition as a timeline.
 //
 // A [Builder] collects records and markers into a [Timeline], which can be
-// encoded as JSON or drawn with [Render]. The package does not access the clock,
-// the terminal or a broker, so its output is deterministic.
+// encoded as JSON or drawn with [Render]. For logs of any size, a [Folder] counts
+// them into a [Chart], which is drawn as text or SVG.
+//
+// The package does not access the clock, the terminal or a broker, so its output is
+// deterministic.
 package picture
 
 // TimelineSchema identifies the JSON schema of [Timeline]. Within a major
@@ -22,6 +25,7 @@ const (
 	Aborted   State = "aborted"
 	Open      State = "open"
 	Other     State = "other"
+	Unknown   State = "unknown" // the marker may have been lost
 )
 
 // Span is an inclusive range of offsets.
