@@ -1,0 +1,54 @@
+package inspect
+
+import (
+	"context"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/segment"
+)
+
+// directory is a source that reads segment files.
+type directory struct {
+	app      *cli.App
+	log      *segment.Log
+	throttle throttle
+	problems *cli.LogProblems
+	reported int // a second scan finds the same problems again
+}
+
+func (d *directory) info() origin {
+	return origin{topic: d.log.Topic, partition: d.log.Partition, start: d.log.StartOffset}
+}
+
+func (*directory) transactionalIDs(context.Context, []int64) map[int64]string { return nil }
+
+// scan starts at the first segment, because the LSO depends on earlier transactions.
+func (d *directory) scan(ctx context.Context, _ int64, v segment.Visitor) (segment.Summary, error) {
+	_, size := d.log.Size()
+	bar := d.app.NewProgressBar(size/1e6, "MB")
+	defer bar.Close()
+	read, problems := int64(0), 0
+	return d.log.Scan(ctx, segment.Visitor{
+		Transaction: v.Transaction,
+		Batch: func(b *segment.Batch, t *segment.Transaction) error {
+			before := read
+			if read += int64(len(b.Bytes())); read/1e6 > before/1e6 {
+				bar.Set(read / 1e6)
+			}
+			if err := d.throttle.wait(ctx, len(b.Bytes())); err != nil || v.Batch == nil {
+				return err
+			}
+			return v.Batch(b, t)
+		},
+		Problem: func(p segment.Problem) {
+			if problems++; problems > d.reported {
+				d.reported = problems
+				bar.Close()
+				d.problems.Report(p)
+			}
+			if v.Problem != nil {
+				v.Problem(p)
+			}
+		},
+	})
+}

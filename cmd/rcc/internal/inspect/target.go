@@ -1,0 +1,164 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
+)
+
+const targetHelp = `
+
+DIR is a partition directory or one .log file; it needs no broker. If an argument
+could be both and brokers are configured, write ./DIR or pass --live. A topic is
+read up to the high watermark (HW) that each partition has when its read begins.
+The exit code is 3 if a file is corrupt, and 4 if it has a foreign format.`
+
+const allPartitions = -1
+
+var topicArgument = regexp.MustCompile(`^([\w.-]{1,249})(?:/(\d{1,9}))?$`)
+
+// target is the argument and flags that select the sources.
+type target struct {
+	app      *cli.App
+	cmd      *cobra.Command
+	logFlags cli.LogFlags
+	rate     float64
+	live     bool
+
+	path, topic string // one is set
+	partition   int32
+	problems    cli.LogProblems
+}
+
+// newTarget adds the common flags, help and argument check to cmd.
+func newTarget(a *cli.App, cmd *cobra.Command) *target {
+	t := &target{app: a, cmd: cmd, partition: allPartitions, problems: cli.LogProblems{App: a}}
+	t.logFlags.Register(cmd.Flags())
+	cmd.Flags().Float64Var(&t.rate, "rate", 0, "limit reads to `MB/s`")
+	cmd.Flags().BoolVar(&t.live, "live", false, "read the topic even if a file of that name exists")
+	cmd.Long += targetHelp
+	cmd.Args = func(_ *cobra.Command, args []string) error {
+		if len(args) != 1 {
+			return usage("want one argument: rcc "+cmd.Use, "")
+		}
+		return nil
+	}
+	return t
+}
+
+func usage(text, hint string) error { return &cli.UsageError{Err: errors.New(text), Hint: hint} }
+
+// resolve decides whether arg is a topic or a path.
+func (t *target) resolve(arg string) error {
+	if math.IsNaN(t.rate) || t.rate != 0 && t.rate < 0.001 || t.rate > 1e6 {
+		return usage("--rate must be 0 for no limit, or 0.001 to 1000000", "")
+	}
+	if err := t.app.LoadConfig(); err != nil {
+		return err
+	}
+	m := topicArgument.FindStringSubmatch(arg)
+	isTopic := m != nil && m[1] != "." && m[1] != ".."
+	_, statErr := os.Lstat(arg)
+	isPath := !t.live && (statErr == nil || !isTopic && !errors.Is(statErr, os.ErrNotExist))
+	_, noBrokers := t.app.Seeds()
+	switch {
+	case isPath && isTopic && noBrokers == nil:
+		return usage(arg+" could be a topic or a path", "write ./"+arg+" for the path, or pass --live for the topic")
+	case isPath:
+		t.path = arg
+	case !isTopic && t.live:
+		return usage("--live needs TOPIC or TOPIC/PARTITION", "")
+	case !isTopic:
+		return cmp.Or(cli.RejectBareProperty(arg), usage(fmt.Sprintf("%.300q is neither TOPIC[/PARTITION] nor an existing path", arg), ""))
+	case t.cmd.Flags().Changed("log-start-offset") || t.cmd.Flags().Changed("compacted"):
+		return usage("--log-start-offset and --compacted need a directory, not the topic "+m[1], "")
+	case noBrokers != nil && !t.live:
+		return usage("no path "+arg+", and no broker address", "for a topic, pass -b HOST:PORT or set RCC_BROKERS")
+	default:
+		t.topic = m[1]
+		if partition, err := strconv.ParseInt(m[2], 10, 32); err == nil {
+			t.partition = int32(partition)
+		}
+	}
+	return nil
+}
+
+// each calls f for each source until it fails. If a live log changes under f, it
+// calls f again.
+func (t *target) each(ctx context.Context, f func(source) error) error {
+	if t.path == "" {
+		return t.eachLive(ctx, f)
+	}
+	t.app.Announce("reading %s from disk", t.path)
+	log, err := t.app.OpenLog(t.logFlags, t.path)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	return f(&directory{app: t.app, log: log, throttle: newThrottle(t.rate), problems: &t.problems})
+}
+
+func (t *target) eachLive(ctx context.Context, f func(source) error) error {
+	seeds, err := t.app.Seeds()
+	if err != nil {
+		return err
+	}
+	client, err := t.app.Dial(ctx, seeds, t.app.ClientOptions(t.cmd.Name(), seeds))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	t.app.Announce("reading topic %s at read_uncommitted", t.topic)
+	return t.eachPartition(ctx, client, f)
+}
+
+func (t *target) eachPartition(ctx context.Context, client *kgo.Client, f func(source) error) error {
+	topic := leader.Describe(ctx, client, []string{t.topic})[t.topic]
+	if topic.Err != nil {
+		return fmt.Errorf("topic %s: %w", t.topic, topic.Err)
+	}
+	indexes := slices.Sorted(maps.Keys(topic.Partitions))
+	if t.partition != allPartitions {
+		if topic.Partitions[t.partition] == nil {
+			return fmt.Errorf("topic %s has no partition %d; it has %s", t.topic, t.partition, cli.Plural(int64(len(indexes)), "partition"))
+		}
+		indexes = []int32{t.partition}
+	}
+	l := live{app: t.app, client: client, throttle: newThrottle(t.rate)}
+	for _, index := range indexes {
+		l.at = topic.Partitions[index]
+		if err := l.visit(ctx, f); err != nil {
+			return fmt.Errorf("%s/%d: %w", t.topic, index, err)
+		}
+	}
+	return nil
+}
+
+// report prints a document, and returns the error that sets the exit code.
+func report[Document interface{ text() string }](t *target, d Document) error {
+	err := t.app.WriteOutput(func(w io.Writer) error {
+		if t.app.WantJSON() {
+			return cli.WriteJSON(w, d)
+		}
+		_, err := io.WriteString(w, d.text())
+		return err
+	})
+	if err != nil && !cli.IsClosedPipe(err) { // a closed pipe must not hide corruption
+		return err
+	}
+	return t.problems.Err()
+}

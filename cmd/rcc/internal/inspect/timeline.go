@@ -1,0 +1,181 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/picture"
+	"example.com/readcommitted/segment"
+)
+
+const timelineHelp = `Draw the transactions of a partition by offset, with a row for each producer.
+
+If a column covers several offsets, it shows the share of aborted records, but any
+open record takes the whole cell. Open transactions get rows first, then the busiest
+producers; the others share a row. Use --from and --until to zoom in.`
+
+const minWidth, maxWidth = 40, 1000
+
+// timeline holds the flags and the result of rcc timeline.
+type timeline struct {
+	Schema string           `json:"schema"`
+	Charts []*picture.Chart `json:"partitions"`
+
+	app         *cli.App
+	from, until int64
+	rows, width int
+	svg, color  bool
+}
+
+// NewTimelineCommand returns the rcc timeline command.
+func NewTimelineCommand(a *cli.App) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "timeline TOPIC[/PARTITION] | DIR",
+		Short:   "draw the transactions of a partition, as text or SVG",
+		Long:    timelineHelp,
+		Example: "  rcc timeline orders/0 --from -50\n  rcc timeline /var/lib/kafka/orders-0 --svg > orders.svg",
+	}
+	t, tl, flags := newTarget(a, cmd), &timeline{Schema: "readcommitted.chart/1", app: a}, cmd.Flags()
+	flags.Int64VarP(&tl.from, "from", "o", 0, "start at `OFFSET`; -N is N offsets before the end")
+	flags.Int64VarP(&tl.until, "until", "e", 0, "stop before `OFFSET` (default: the end)")
+	flags.IntVar(&tl.rows, "rows", 10, "give at most `N` producers their own row")
+	flags.IntVar(&tl.width, "width", 0, "fit text and JSON to `N` characters (default: the terminal's width, or 80)")
+	flags.BoolVar(&tl.svg, "svg", false, "write an SVG image to stdout")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !flags.Changed("until") {
+			tl.until = math.MaxInt64
+		}
+		tl.width, tl.color = cmp.Or(tl.width, min(max(cli.TerminalWidth(a.Stdout), minWidth), maxWidth)), a.UseColor(a.Stdout)
+		if err := cmp.Or(tl.validate(), t.resolve(args[0])); err != nil {
+			return err
+		}
+		if err := t.each(cmd.Context(), func(s source) error { return tl.add(cmd.Context(), s) }); err != nil {
+			return err
+		}
+		return report(t, tl)
+	}
+	return cmd
+}
+
+func (tl *timeline) validate() error {
+	switch {
+	case tl.until <= max(0, tl.from):
+		return usage("--until must be positive and above --from", "")
+	case tl.rows < 1 || tl.rows > picture.MaxRows:
+		return usage(fmt.Sprintf("--rows must be 1 to %d", picture.MaxRows), "")
+	case tl.width < minWidth || tl.width > maxWidth:
+		return usage(fmt.Sprintf("--width must be %d to %d", minWidth, maxWidth), "")
+	case tl.svg && tl.app.WantJSON():
+		return usage("--svg and JSON output cannot be combined", "")
+	}
+	return nil
+}
+
+func (tl *timeline) text() string {
+	if tl.svg {
+		return picture.SVG(tl.Charts)
+	}
+	var texts []string
+	for _, c := range tl.Charts {
+		texts = append(texts, c.Text(tl.width, tl.color))
+	}
+	return strings.Join(texts, "\n")
+}
+
+func (tl *timeline) add(ctx context.Context, s source) error {
+	frame, err := tl.frame(ctx, s)
+	if err != nil {
+		return err
+	}
+	columns := picture.TextColumns(tl.width)
+	if tl.svg {
+		columns = picture.SVGColumns
+	}
+	f := picture.NewFolder(frame, columns, tl.rows)
+	if _, err := s.scan(ctx, frame.StartOffset, foldUntil(f, frame.EndOffset)); err != nil && !errors.Is(err, errDone) {
+		return err
+	}
+	chart := f.Chart()
+	nameLanes(ctx, s, chart.Lanes)
+	tl.Charts = append(tl.Charts, chart)
+	return ctx.Err()
+}
+
+// frame returns an empty chart of the window. It scans a directory to find its end.
+func (tl *timeline) frame(ctx context.Context, s source) (picture.Chart, error) {
+	o, from := s.info(), tl.from
+	if !o.live {
+		summary, err := s.scan(ctx, 0, segment.Visitor{})
+		if err != nil {
+			return picture.Chart{}, err
+		}
+		o.lso, o.hw = summary.LastStableOffset, summary.EndOffset
+	}
+	if from < 0 {
+		from += o.hw
+	}
+	if o.start < o.hw && max(from, o.start) >= min(tl.until, o.hw) {
+		tl.app.Warnf("%s/%d: --from and --until select none of its offsets, %d to %d", o.topic, o.partition, o.start, o.hw-1)
+	}
+	from = min(max(from, o.start), o.hw)
+	return picture.Chart{
+		Topic: o.topic, Partition: o.partition, StartOffset: from, EndOffset: max(from, min(tl.until, o.hw)),
+		Marks: []picture.Mark{{Name: "LSO", Offset: o.lso}, {Name: endName(o.live), Offset: o.hw}},
+	}, nil
+}
+
+// foldUntil reads past end only for the markers of transactions in the window.
+func foldUntil(f *picture.Folder, end int64) segment.Visitor {
+	return segment.Visitor{
+		Batch: func(b *segment.Batch, t *segment.Transaction) error {
+			switch {
+			case b.FirstOffset >= end && !f.Pending():
+				return errDone
+			case t == nil && b.IsControl():
+				return foldBatch(f, b, picture.Other)
+			case t == nil:
+				return foldBatch(f, b, picture.Plain)
+			case !b.IsControl():
+				return foldBatch(f, b, picture.Open)
+			}
+			return nil
+		},
+		Transaction: func(t *segment.Transaction) error {
+			f.End(t.ProducerID, picture.State(t.Outcome.String()), t.MarkerOffset)
+			return nil
+		},
+	}
+}
+
+// foldBatch decodes a compacted batch if the columns of its records are uncertain.
+func foldBatch(f *picture.Folder, b *segment.Batch, state picture.State) error {
+	if !b.Compacted() || !f.Splits(picture.Span{First: b.FirstOffset, Last: b.LastOffset()}) {
+		f.Add(picture.Span{First: b.FirstOffset, Last: min(b.FirstOffset+b.Count-1, b.LastOffset())}, b.ProducerID(), state)
+		return nil
+	}
+	records, err := b.Decode(0)
+	for _, r := range records {
+		f.Add(picture.Span{First: r.Offset, Last: r.Offset}, b.ProducerID(), state)
+	}
+	return err
+}
+
+func nameLanes(ctx context.Context, s source, lanes []*picture.Lane) {
+	var ids []int64
+	for _, l := range lanes {
+		if l.ProducerID >= 0 {
+			ids = append(ids, l.ProducerID)
+		}
+	}
+	names := s.transactionalIDs(ctx, ids)
+	for _, l := range lanes {
+		l.Name = cmp.Or(names[l.ProducerID], l.Name)
+	}
+}
