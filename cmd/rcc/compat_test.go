@@ -134,6 +134,10 @@ func TestOutputKeysAreStable(t *testing.T) {
 		"matrix":    {"check matrix -J " + releasedReport, 0},
 		"statement": {"check statement --name n --version v --organization o --url u --contact c " + releasedReport, 3},
 
+		"explain":  {"explain orders/0@0 -J" + brokers, 0},
+		"count":    {"count orders -J" + brokers, 0},
+		"timeline": {"timeline orders -J" + brokers, 0},
+
 		"txn-blocked":   {"txn blocked -J" + brokers, 3},
 		"txn-list":      {"txn list -J" + brokers, 0},
 		"txn-describe":  {"txn describe open nobody -J" + brokers, 1},

@@ -10,6 +10,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/consume"
 	"example.com/readcommitted/cmd/rcc/internal/demo"
+	"example.com/readcommitted/cmd/rcc/internal/inspect"
 	"example.com/readcommitted/cmd/rcc/internal/lag"
 	"example.com/readcommitted/cmd/rcc/internal/offline"
 	"example.com/readcommitted/cmd/rcc/internal/txn"
@@ -72,6 +73,7 @@ func newRootCommand(a *cli.App) *cobra.Command {
 
 	root.SetHelpCommand(newHelpCommand(root))
 	root.AddCommand(consume.NewCommand(a), demo.NewCommand(a), check.NewCommand(a), txn.NewCommand(a), lag.NewCommand(a), offline.NewCommand(a))
+	root.AddCommand(inspect.NewExplainCommand(a), inspect.NewCountCommand(a), inspect.NewTimelineCommand(a))
 	return root
 }
 
