@@ -26,8 +26,11 @@ func runMeasured(b *testing.B, name string, args ...string) (output string, peak
 	cmd := exec.CommandContext(b.Context(), name, args...)
 	cmd.Stdout, cmd.Stderr = &text, &text
 	require.NoError(b, cmd.Start())
-	exited := make(chan error)
-	go func() { exited <- cmd.Wait() }()
+	exited := make(chan struct{})
+	go func() {
+		_ = cmd.Wait() // callers check the output
+		close(exited)
+	}()
 	for {
 		select {
 		case <-exited:

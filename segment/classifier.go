@@ -184,7 +184,7 @@ func (c *Classifier) resume(offset int64, s snapshot) error {
 	for t := c.oldest; t != nil; {
 		lost := t
 		t = t.newer
-		if p, ok := s[lost.ProducerID]; ok && p.firstOffset <= lost.FirstOffset {
+		if s.has(lost) {
 			continue
 		}
 		c.remove(lost)
@@ -201,6 +201,17 @@ func (c *Classifier) resume(offset int64, s snapshot) error {
 		c.link(t)
 	}
 	return nil
+}
+
+// contradicts reports whether a later snapshot shows that an open transaction with
+// data has ended.
+func (c *Classifier) contradicts(s snapshot) bool {
+	for _, t := range c.open {
+		if s != nil && t.LastOffset >= 0 && !s.has(t) {
+			return true
+		}
+	}
+	return false
 }
 
 // compactedThrough drops the transactions without data. The cleaner stays below the

@@ -58,7 +58,7 @@ func (l *Log) openEntries(entries []os.DirEntry) error {
 		case base < replacedTo:
 			continue
 		case !has(".log"):
-			if len(l.segments) > 0 && !has(".log.deleted") && (has(".index") || has(".timeindex") || has(".txnindex")) {
+			if !has(".log.deleted") && (has(".index") || has(".timeindex") || has(".txnindex")) {
 				l.missing = append(l.missing, base)
 				l.problems = append(l.problems, Problem{File: l.path(base, log), Position: -1, Corrupt: true, Reason: "missing, although its index exists"})
 			}

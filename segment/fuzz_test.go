@@ -59,7 +59,7 @@ func FuzzIndexFile(f *testing.F) {
 }
 
 func FuzzSnapshotFile(f *testing.F) {
-	f.Add(snapshotOf(1, 3))
+	f.Add(snapshotOf(3))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s, err := parseSnapshot(bytes.NewReader(data), 5)
 		require.Equal(t, err != nil, s == nil)
@@ -70,10 +70,10 @@ func FuzzSnapshotFile(f *testing.F) {
 func FuzzCheckpointFile(f *testing.F) {
 	f.Add([]byte("0\n1\nt 0 57\n"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if offset, err := parseCheckpoint(bytes.NewReader(data), "t 0 "); offset != 0 {
+		if e, err := parseCheckpoint(bytes.NewReader(data), "t 0 "); e.offset != 0 {
 			require.NoError(t, err)
-			require.Positive(t, offset)
-			require.Contains(t, string(data), strconv.FormatInt(offset, 10))
+			require.Positive(t, e.offset)
+			require.Contains(t, string(data), strconv.FormatInt(e.offset, 10))
 		}
 	})
 }

@@ -82,6 +82,11 @@ func (s *logSegment) newIndexReader() *indexReader {
 	return newIndexReader(s.index)
 }
 
+// reopen continues in f, which has grown or appeared since the reader reached its end.
+func (r *indexReader) reopen(f file) {
+	r.file, r.in = f, bufio.NewReader(io.NewSectionReader(f.f, r.position, math.MaxInt64-r.position))
+}
+
 func (r *indexReader) each(yield func(IndexEntry, *Problem) bool) bool {
 	for {
 		if e, problem, ok := r.read(); !ok || !yield(e, problem) {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Log is the segments of one partition, as they were when it was opened. It keeps
@@ -43,10 +44,11 @@ type logSegment struct {
 
 // file is an open file, or the reason why it is not.
 type file struct {
-	path string
-	f    *os.File
-	size int64
-	err  error
+	path     string
+	f        *os.File
+	size     int64
+	modified time.Time
+	err      error
 }
 
 func openFile(path string) (f file) {
@@ -62,7 +64,7 @@ func openFile(path string) (f file) {
 		info, err = f.f.Stat()
 	}
 	if f.err = err; err == nil {
-		f.size = info.Size()
+		f.size, f.modified = info.Size(), info.ModTime()
 	}
 	return f
 }
@@ -145,7 +147,12 @@ func (l *Log) path(base int64, suffix string) string {
 }
 
 func (l *Log) openFiles(paths []string) error {
-	for _, path := range slices.Compact(slices.Sorted(slices.Values(paths))) {
+	seen := make(map[string]bool)
+	for _, path := range paths {
+		if seen[filepath.Base(path)] {
+			continue
+		}
+		seen[filepath.Base(path)] = true
 		s := &logSegment{log: openFile(path)}
 		if l.segments = append(l.segments, s); s.log.err != nil {
 			return s.log.err

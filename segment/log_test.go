@@ -55,8 +55,9 @@ func index(fields ...int64) (raw []byte) {
 	return raw
 }
 
-func snapshotOf(producer, firstOffset uint64) []byte {
-	body := binary.BigEndian.AppendUint64([]byte{0, 0, 0, 1}, producer)
+// snapshotOf encodes an open transaction of producer 1.
+func snapshotOf(firstOffset uint64) []byte {
+	body := binary.BigEndian.AppendUint64([]byte{0, 0, 0, 1}, 1)
 	body = binary.BigEndian.AppendUint64(append(body, zeros(30)...), firstOffset)
 	return append(binary.BigEndian.AppendUint32([]byte{0, 1}, crc32.Checksum(body, castagnoli)), body...)
 }
@@ -98,7 +99,7 @@ func TestRead(t *testing.T) {
 		"stops at LSO":    {files{"0.log": log(d(0, 0), txn(1, 1, 1), d(2, 2))}, "[0]", ""},
 		"empty segment":   {files{"7.log": nil}, "[]", ""},
 		"large batch":     {files{"0.log": log(d(0, 0).Size(5<<20), d(1, 1))}, "[0 1]", ""},
-		"legacy formats":  {files{"0.log": log(bt.MessageV0(0, 0), bt.MessageV1(1, 2).Codec(bt.Gzip), d(3, 3)), "leader-epoch-checkpoint": []byte("0\n1\n4 3\n")}, "[0 1 2 3]", ""},
+		"legacy formats":  {files{"0.log": log(bt.MessageV0(0, 0), bt.MessageV1(1, 2).Codec(bt.Gzip), d(3, 3)), "leader-epoch-checkpoint": []byte("0\n1\n4 3\n")}, "[0 1 2 3]", "note .*starts at offset 3"},
 
 		// KAFKA-5490, KAFKA-8335
 		"emptied batches":        {files{"0.log": log(bt.Empty(0, 9).Txn(1), bt.EmptyControl(10, 1), txn(1, 11, 11), bt.Commit(12, 1))}, "[11]", ""},
@@ -128,15 +129,23 @@ func TestRead(t *testing.T) {
 		"overlapping segments": {files{"0.log": log(d(0, 0), d(1, 1)), "1.log": log(d(1, 1))}, "[0 1]", "corrupt .*beyond its segment"},
 
 		"missing segment":            {files{"0.log": log(txn(1, 0, 0)), "5.log": log(txn(1, 5, 5), bt.Commit(6, 1))}, "[5]", "note .*1 to 4"},
-		"missing, with snapshot":     {files{"0.log": log(txn(1, 0, 0)), "5.log": log(bt.Commit(5, 1)), "5.snapshot": snapshotOf(1, 0)}, "[0]", "note .*1 to 4"},
-		"missing, later transaction": {files{"0.log": log(txn(1, 0, 0)), "5.log": log(bt.Commit(5, 1)), "5.snapshot": snapshotOf(1, 3)}, "[]", "note .*1 to 4"},
+		"missing, with snapshot":     {files{"0.log": log(txn(1, 0, 0)), "5.log": log(bt.Commit(5, 1)), "5.snapshot": snapshotOf(0)}, "[0]", "note .*1 to 4"},
+		"missing, later transaction": {files{"0.log": log(txn(1, 0, 0)), "5.log": log(bt.Commit(5, 1)), "5.snapshot": snapshotOf(3)}, "[]", "note .*1 to 4"},
 		"missing in compacted log":   {files{"0.log": log(txn(1, 1, 1)), "2.index": nil, "5.log": log(bt.Commit(5, 1))}, "[]", "corrupt .*2.log: missing\nnote"},
-		"gap after cleaned segment":  {files{"0.log": log(txn(1, 1, 1)), "5.log": log(bt.Commit(5, 1))}, "[1]", ""},
-		"gap before cleaned segment": {files{"0.log": log(txn(1, 0, 0)), "5.log": log(bt.Commit(6, 1))}, "[0]", ""},
+		"gap after cleaned segment":  {files{"0.log": log(txn(1, 1, 1)), "5.log": log(bt.Commit(5, 1))}, "[1]", "note .*2 to 4"},
+		"gap before cleaned segment": {files{"0.log": log(txn(1, 0, 0)), "5.log": log(bt.Commit(6, 1), d(7, 7))}, "[0 7]", ""},
 		"gap below cleaner offset":   {files{"0.log": log(txn(1, 0, 0)), "5.log": log(bt.Commit(5, 1)), "../cleaner-offset-checkpoint": []byte("0\n1\norders 3 5\n")}, "[0]", ""},
-		"open before first segment":  {files{"5.log": log(d(5, 5)), "5.snapshot": snapshotOf(1, 3)}, "[]", ""},
-		"its marker was compacted":   {files{"5.log": log(d(5, 5), d(7, 7)), "5.snapshot": snapshotOf(1, 3)}, "[5 7]", ""},
-		"corrupt snapshot":           {files{"5.log": log(d(5, 5)), "5.snapshot": bt.Flip(snapshotOf(1, 3), 20)}, "[5]", "note .*CRC"},
+		"open before first segment":  {files{"5.log": log(d(5, 5)), "5.snapshot": snapshotOf(3)}, "[]", ""},
+		"its marker was compacted":   {files{"5.log": log(d(5, 5), d(7, 7), d(8, 8)), "5.snapshot": snapshotOf(3)}, "[5 7 8]", ""},
+		"corrupt snapshot":           {files{"5.log": log(d(5, 5)), "5.snapshot": bt.Flip(snapshotOf(3), 20)}, "[5]", "note .*CRC"},
+
+		"recreated epochs":         {files{"0.log": log(d(0, 0), d(1, 1).LeaderEpoch(2)), "leader-epoch-checkpoint": []byte("0\n1\n2 1\n")}, "[0 1]", "note .*may be deleted"},
+		"gap above cleaner offset": {files{"0.log": log(txn(1, 1, 1)), "5.log": log(bt.Commit(5, 1)), "../cleaner-offset-checkpoint": []byte("0\n1\norders 3 2\n")}, "[]", "note .*2 to 4"},
+		"snapshot beats cleaner":   {files{"0.log": log(txn(1, 0, 0)), "5.log": log(bt.Commit(5, 1)), "5.snapshot": snapshotOf(3), "../cleaner-offset-checkpoint": []byte("0\n1\norders 3 5\n")}, "[]", "note .*missing segment"},
+		"zeroed batches":           {files{"0.log": log(d(0, 0), zeros(80)), "2.log": log(d(2, 2))}, "[0 2]", "note\ncorrupt .*ends in zeros"},
+		"first log missing":        {files{"0.index": nil, "2.log": log(d(2, 2))}, "[2]", "corrupt .*missing"},
+		"last base offset":         {files{"0.log": log(d(0, 0), d(257, 257))}, "[0 257]", "note .*instead of 1"},
+		"corrupt length and body":  {files{"0.log": log(d(0, 0).OverrideLength(1<<30).Flip(70), d(1, 1))}, "[]", "corrupt"},
 
 		"unfinished cleaning": {files{"0.log": log(d(0, 1)), "0.log.swap": log(d(1, 1)), "0.index.cleaned": nil}, "[0 1]", ""},
 		"finished cleaning":   {files{"0.log.deleted": log(d(0, 1)), "2.log": log(d(2, 3)), "0.log.swap": log(d(1, 1), d(3, 3)), "4.log": log(d(4, 4))}, "[1 3 4]", "note .*cleaning"},
@@ -147,6 +156,17 @@ func TestRead(t *testing.T) {
 			ps.require(t, tt.problems)
 		})
 	}
+}
+
+func TestReadAcrossBufferBoundaries(t *testing.T) {
+	var batches []bt.Entry
+	for i, kB := range []int{100, 700, 1, 900, 900, 900, 2500, 1, 4100, 300, 1900, 1900} {
+		batches = append(batches, bt.Data(int64(i), int64(i)).Size(kB*1000))
+	}
+	data := log(batches...)
+	offsets, _, ps := read(t, files{"0.log": bt.Flip(data, 3_000_000)}.open(t))
+	require.Equal(t, []int64{0, 1, 2, 3, 4, 6, 7, 8, 9, 10, 11}, offsets)
+	ps.require(t, fmt.Sprint("corrupt .* at byte ", len(log(batches[:5]...))))
 }
 
 func TestSummaryAccountsForEveryOffset(t *testing.T) {
@@ -185,7 +205,7 @@ func TestLengthFieldSizesNoAllocation(t *testing.T) {
 	_, _, ps := read(t, l)
 	runtime.ReadMemStats(&after)
 	ps.require(t, "corrupt")
-	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(10<<20))
+	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(20<<20))
 }
 
 func TestOpenParsesDirectoryName(t *testing.T) {

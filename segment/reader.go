@@ -41,9 +41,11 @@ type batchReader struct {
 	next, limit int64 // bounds of the remaining offsets
 	active      bool  // the last segment, whose end may be unfinished
 	compacted   bool  // a batch showed that the segment was cleaned
+	zeroTail    bool
 
 	position    int64
-	buf, window []byte // window is the part of buf from position on
+	buf, window []byte     // window holds the bytes from position on
+	ahead       *readAhead // may be nil
 	batch       Batch
 }
 
@@ -83,22 +85,39 @@ func (r *batchReader) read() (*Batch, *Problem) {
 func (r *batchReader) peek(n int64) []byte {
 	left := max(0, r.size-r.position)
 	if n = min(n, left); n > int64(len(r.window)) && r.err == nil {
-		want := min(max(n, readSize), left)
-		if want > int64(len(r.buf)) {
-			r.buf = make([]byte, want)
+		if r.ahead != nil {
+			r.window = r.ahead.extend(r.window, r.f, r.windowEnd())
 		}
-		kept := copy(r.buf, r.window)
-		read, err := r.f.ReadAt(r.buf[kept:want], r.position+int64(kept))
-		if r.window, r.err = r.buf[:kept+read], err; errors.Is(err, io.EOF) { // a broker trims a preallocated segment
-			r.size, r.err = r.position+int64(len(r.window)), nil
+		if n > int64(len(r.window)) {
+			r.fill(min(max(n, readSize), left))
+		}
+		if r.ahead != nil && r.windowEnd()+aheadSize <= r.size {
+			r.ahead.start(r.f, r.windowEnd())
 		}
 	}
 	return r.window[:min(n, int64(len(r.window)))]
 }
 
+func (r *batchReader) windowEnd() int64 { return r.position + int64(len(r.window)) }
+
+// fill extends the window to n bytes.
+func (r *batchReader) fill(n int64) {
+	if n > int64(len(r.buf)) {
+		r.buf = make([]byte, n)
+	}
+	kept := copy(r.buf, r.window)
+	read, err := r.f.ReadAt(r.buf[kept:n], r.windowEnd())
+	if r.window, r.err = r.buf[:kept+read], err; errors.Is(err, io.EOF) { // a broker trims a preallocated segment
+		r.size, r.err = r.windowEnd(), nil
+	}
+}
+
 func (r *batchReader) skip(n int64) {
 	r.position, r.window = r.position+n, r.window[min(n, int64(len(r.window))):]
 }
+
+// atEnd reports whether no batch follows the last one read, which stays valid.
+func (r *batchReader) atEnd() bool { return r.zerosFrom(r.position) }
 
 // declaredSize returns the size of the next batch according to its length field.
 func (r *batchReader) declaredSize() int64 {
@@ -156,10 +175,14 @@ func (r *batchReader) recover(cause error) *Problem {
 	case r.err != nil:
 		p.Corrupt, p.Reason = true, r.err.Error()
 	case r.zerosFrom(r.position):
+		r.zeroTail = true
 		p.Reason = fmt.Sprintf("preallocated tail of %d zero bytes", left)
 	case r.active && r.isTorn(cause, size, left):
 		p.Reason = fmt.Sprintf("torn tail: the last batch is incomplete; %d bytes ignored", left)
 	default:
+		if errors.Is(cause, batchdecode.ErrTruncated) {
+			cause = fmt.Errorf("truncated batch or corrupt length: %d bytes declared", size)
+		}
 		if r.skip(size); r.parse() == nil {
 			p.Corrupt, p.Reason, r.next = true, fmt.Sprintf("%v; %d bytes skipped", cause, size), r.batch.FirstOffset
 			return p
@@ -183,16 +206,13 @@ func (r *batchReader) isTorn(cause error, size, left int64) bool {
 	}
 	// With a corrupt length, the batch ends at the next base offset or with the file.
 	next := binary.BigEndian.AppendUint64(nil, binary.BigEndian.Uint64(rest)+uint64(binary.BigEndian.Uint32(rest[lastDeltaAt:]))+1)
-	crc, want := uint32(0), binary.BigEndian.Uint32(rest[crcAt:])
-	for rest = rest[crcAt+crc32.Size:]; ; {
-		n := 1 + bytes.Index(rest[1:], next)
-		if n == 0 {
-			return int64At(r.window, 0) == r.next && !r.crcMatches(left)
-		}
-		if crc, rest = crc32.Update(crc, castagnoli, rest[:n]), rest[n:]; crc == want {
+	for at := bytes.Index(rest, next); at >= 0; at = bytes.Index(rest, next) {
+		if _, _, err := batchdecode.Next(rest[at:]); err == nil {
 			return false
 		}
+		rest = rest[at+1:]
 	}
+	return int64At(r.window, 0) == r.next && !r.crcMatches(left)
 }
 
 func (r *batchReader) zerosFrom(position int64) bool {

@@ -17,8 +17,9 @@ type scan struct {
 	classifier *Classifier
 	snapshots  map[int64]snapshot
 	reader     *batchReader // of the current segment
-	lostTail   bool         // its end is unreadable
-	index      *indexCheck  // nil unless the index is verified
+	ahead      readAhead
+	lostTail   bool        // the current segment's end is unreadable
+	index      *indexCheck // nil unless the index is verified
 }
 
 func (l *Log) newScan(v Visitor) *scan {
@@ -26,6 +27,8 @@ func (l *Log) newScan(v Visitor) *scan {
 }
 
 func (s *scan) run(ctx context.Context) (Summary, error) {
+	defer s.index.close()
+	defer s.ahead.done.Wait()
 	for _, p := range s.problems {
 		s.visitor.report(p)
 	}
@@ -50,38 +53,49 @@ func (s *scan) run(ctx context.Context) (Summary, error) {
 // enter moves to segment i.
 func (s *scan) enter(i int) error {
 	seg := s.segments[i]
-	broken := i == 0 || s.reader.next < seg.base && (s.lostTail || s.reportGap(seg))
+	broken := i == 0 || s.reader.next < seg.base && (s.lostTail || s.checkGap(seg))
 	s.reader, s.lostTail = newBatchReader(seg.log, seg.base, s.limit(i), s.reader.buf), false
-	if s.reader.active = i == len(s.segments)-1; !broken {
+	if s.reader.ahead, s.reader.active = &s.ahead, i == len(s.segments)-1; !broken {
 		return nil
 	}
-	if _, loaded := s.snapshots[seg.base]; !loaded {
-		s.snapshots[seg.base] = s.snapshotAt(seg.base, s.visitor)
-	}
-	return s.classifier.resume(seg.base, s.snapshots[seg.base])
+	return s.classifier.resume(seg.base, s.snapshot(seg.base))
 }
 
-// reportGap reports the gap before next unless compaction explains it. The cleaner
-// keeps a marker as long as any of its data, so those gaps are harmless.
-func (s *scan) reportGap(next *logSegment) (reported bool) {
-	from := s.reader.next
-	if !slices.ContainsFunc(s.missing, func(base int64) bool { return from <= base && base < next.base }) {
-		if s.reader.compacted || next.base <= s.CleanedOffset {
+func (s *scan) snapshot(offset int64) snapshot {
+	if _, loaded := s.snapshots[offset]; !loaded {
+		s.snapshots[offset] = s.snapshotAt(offset, s.visitor)
+	}
+	return s.snapshots[offset]
+}
+
+// checkGap reports the gap before next unless compaction explains it, and returns
+// whether it may hide a marker. The cleaner keeps a marker as long as any of its data.
+func (s *scan) checkGap(next *logSegment) (broken bool) {
+	from, cause := s.reader.next, "a missing segment"
+	lost := s.classifier.contradicts(s.snapshot(next.base)) ||
+		slices.ContainsFunc(s.missing, func(base int64) bool { return from <= base && base < next.base })
+	if !lost {
+		if next.base <= s.CleanedOffset {
 			return false
 		}
 		if _, compacted := next.survey(); compacted {
 			return false
 		}
+		cause += ", or compaction"
+	}
+	if s.reader.zeroTail {
+		cause = "the previous segment ends in zeros"
 	}
 	s.visitor.report(Problem{
-		File: next.log.path, Position: -1,
-		Reason: fmt.Sprintf("offsets %d to %d before it are absent: a missing segment, or compaction", from, next.base-1),
+		File: next.log.path, Position: -1, Corrupt: s.reader.zeroTail,
+		Reason: fmt.Sprintf("offsets %d to %d before it are absent: %s", from, next.base-1, cause),
 	})
-	return true
+	return lost || s.reader.zeroTail || s.CleanedOffset > 0 || !s.reader.compacted
 }
 
 func (s *scan) readSegment(ctx context.Context) error {
 	for ctx.Err() == nil {
+		next, compacted := s.reader.next, s.reader.compacted
 		b, problem := s.reader.read()
 		if problem != nil {
 			s.visitor.report(*problem)
@@ -90,6 +104,9 @@ func (s *scan) readSegment(ctx context.Context) error {
 		}
 		if b == nil {
 			return nil
+		}
+		if b.FirstOffset > max(next, s.CleanedOffset) && s.reader.active && !compacted && s.reader.atEnd() { // no CRC or later batch confirms it
+			s.visitor.report(Problem{File: b.File, Position: b.Position, Reason: fmt.Sprintf("the last batch starts at offset %d instead of %d", b.FirstOffset, next)})
 		}
 		if s.lostTail {
 			s.lostTail = false

@@ -18,6 +18,11 @@ type openProducer struct {
 	firstOffset int64
 }
 
+func (s snapshot) has(t *Transaction) bool {
+	p, ok := s[t.ProducerID]
+	return ok && p.firstOffset <= t.FirstOffset
+}
+
 // snapshotAt returns nil unless a valid .snapshot file exists. A broker writes one
 // for each new segment.
 func (l *Log) snapshotAt(offset int64, v Visitor) (s snapshot) {

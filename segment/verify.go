@@ -3,6 +3,7 @@ package segment
 import (
 	"context"
 	"fmt"
+	"time"
 )
 
 // Verify is like [Log.Scan], but also recomputes the transaction index and reports
@@ -31,6 +32,7 @@ type indexCheck struct {
 	next, limit int64 // bounds of the next entry's last offset
 	entry       IndexEntry
 	pending     bool // entry is valid and not yet matched
+	reopened    file
 }
 
 func (c *indexCheck) report(p *Problem) {
@@ -119,6 +121,9 @@ func (c *indexCheck) check(t *Transaction) {
 	if c.rejectBelow(t.MarkerOffset); t.Outcome != Aborted {
 		return
 	}
+	if !c.pending && t.Records > 0 && c.scan.reader.active {
+		c.awaitEntry()
+	}
 	if c.pending && c.entry.LastOffset == t.MarkerOffset && c.entry.ProducerID == t.ProducerID {
 		c.compare(c.entry, t)
 		c.advance()
@@ -132,6 +137,33 @@ func (c *indexCheck) check(t *Transaction) {
 			at.Position, reason = -1, "the file is missing or unreadable, so there is "+reason
 		}
 		c.report(at.problem(reason, leakEffect(t, t.LastOffset)))
+	}
+}
+
+// maxIndexDelay limits the time between a running broker's writes of a marker and of
+// its index entry.
+const maxIndexDelay = time.Second
+
+// awaitEntry looks for a new entry in the index of the active segment.
+func (c *indexCheck) awaitEntry() {
+	for log, began := c.scan.reader, time.Now(); ; time.Sleep(maxIndexDelay / 100) {
+		info, err := log.f.Stat()
+		mayFollow := err == nil && max(time.Since(began), time.Since(info.ModTime())) < maxIndexDelay && log.atEnd()
+		c.close()
+		if c.reopened = openFile(c.reader.path); c.reopened.size >= c.reader.position+indexEntryLen {
+			c.reader.reopen(c.reopened)
+			c.advance()
+			return
+		}
+		if !mayFollow {
+			return
+		}
+	}
+}
+
+func (c *indexCheck) close() {
+	if c != nil {
+		c.reopened.close()
 	}
 }
 

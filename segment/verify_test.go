@@ -1,7 +1,11 @@
 package segment
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -51,8 +55,26 @@ func requireVerify(t *testing.T, l *Log, pattern string) {
 }
 
 func TestVerifyEndOfIndex(t *testing.T) {
-	data := log(bt.Data(0, 0), bt.Abort(5, 1)) // the aborted data was compacted
+	data := log(bt.Data(1, 1), bt.Abort(5, 1)) // the aborted data was compacted
 	requireVerify(t, files{"0.log": data, "0.txnindex": append(index(1, 2, 5, 6), zeros(7)...)}.open(t), "corrupt .* at byte 34: incomplete entry of 7")
 	requireVerify(t, files{"0.log": data, "0.txnindex": index(1, 6, 7, 8)}.open(t), "note .*beyond the end")
-	requireVerify(t, files{"0.log": data, "0.txnindex": index(1, 6, 7, 8), "9.log": nil}.open(t), "corrupt .*no abort marker")
+	requireVerify(t, files{"0.log": data, "0.txnindex": index(1, 6, 7, 8), "9.log": nil}.open(t), "corrupt .*no abort marker\nnote .*6 to 8")
+}
+
+func TestVerifyWaitsForEntryOfLastMarker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := files{"0.log": log(txn(1, 0, 0), bt.Abort(1, 1), zeros(99))}.open(t)
+		requireVerify(t, l, "corrupt .*no entry\nnote .*preallocated")
+		time.AfterFunc(maxIndexDelay/2, func() { require.NoError(t, os.WriteFile(l.path(0, ".txnindex"), index(1, 0, 1, 2), 0o600)) })
+		requireVerify(t, l, "note .*preallocated")
+	})
+}
+
+func TestLaterStartCheckpointOverridesEpochs(t *testing.T) {
+	dir := files{"0.log": log(bt.Data(0, 2)), "leader-epoch-checkpoint": []byte("0\n1\n0 2\n"), "../log-start-offset-checkpoint": []byte("0\n0\n")}.write(t, "t-0")
+	require.NoError(t, os.Chtimes(filepath.Join(dir, "leader-epoch-checkpoint"), time.Time{}, time.Now().Add(-time.Hour)))
+	l, err := Open(dir)
+	require.NoError(t, err)
+	defer l.Close()
+	require.Zero(t, l.StartOffset)
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"math"
+	"syscall"
 
 	"github.com/spf13/pflag"
 
@@ -18,14 +19,20 @@ type LogFlags struct {
 // Register adds the flags to a flag set.
 func (f *LogFlags) Register(flags *pflag.FlagSet) {
 	flags.Int64Var(&f.startOffset, "log-start-offset", -1, "a directory's first `OFFSET`; 0 includes deleted records, -1 uses its checkpoint files")
-	flags.BoolVar(&f.compacted, "compacted", false, "treat all gaps between a directory's segments as compaction, not as missing files")
+	flags.BoolVar(&f.compacted, "compacted", false, "trust that gaps between segments are compaction; if a file is missing, outcomes can be wrong")
 }
 
 // OpenLog opens a partition directory, or .log files of one directory.
 func (a *App) OpenLog(f LogFlags, paths ...string) (*segment.Log, error) {
+	if f.startOffset < -1 {
+		return nil, &UsageError{Err: errors.New("--log-start-offset must be an offset or -1")}
+	}
 	l, err := segment.Open(paths...)
 	if _, foreign := errors.AsType[*segment.FormatError](err); foreign {
 		err = &UndecidedError{Err: err}
+	}
+	if errors.Is(err, syscall.EMFILE) {
+		return nil, &HintError{Err: err, Hint: "each segment needs two open files; raise ulimit -n"}
 	}
 	if err != nil {
 		return nil, &HintError{Err: err, Hint: "pass a partition directory such as orders-0, or .log files from one"}
@@ -36,7 +43,7 @@ func (a *App) OpenLog(f LogFlags, paths ...string) (*segment.Log, error) {
 	if f.startOffset >= 0 {
 		l.StartOffset = max(f.startOffset, l.BaseOffset())
 	} else if l.StartOffset > l.BaseOffset() {
-		a.Infof("%s: offsets %d to %d are deleted but still on disk; --log-start-offset 0 includes them", paths[0], l.BaseOffset(), l.StartOffset-1)
+		a.Warnf("%s: offsets %d to %d are deleted but still on disk; --log-start-offset 0 includes them", paths[0], l.BaseOffset(), l.StartOffset-1)
 	}
 	if l.Partition < 0 {
 		a.Infof("the directory name %q is not TOPIC-PARTITION; using it as the topic, with partition -1", l.Topic)
@@ -48,6 +55,7 @@ func (a *App) OpenLog(f LogFlags, paths ...string) (*segment.Log, error) {
 type LogProblems struct {
 	App            *App
 	Corrupt, Notes int64
+	Undecided      bool // an outcome or a format is unknown
 }
 
 // Report prints the first problems of each severity, and counts the rest.
@@ -63,10 +71,13 @@ func (ps *LogProblems) Report(p segment.Problem) {
 	}
 }
 
-// Err sets the exit code if a file is corrupt.
+// Err sets the exit code if a file is corrupt or the result is undecided.
 func (ps *LogProblems) Err() error {
 	if ps.Corrupt > 0 {
 		return &ExitCodeError{Code: ExitFindings}
+	}
+	if ps.Undecided {
+		return &ExitCodeError{Code: ExitUndecided}
 	}
 	return nil
 }

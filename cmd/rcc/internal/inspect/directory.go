@@ -28,7 +28,7 @@ func (d *directory) scan(ctx context.Context, _ int64, v segment.Visitor) (segme
 	bar := d.app.NewProgressBar(size/1e6, "MB")
 	defer bar.Close()
 	read, problems := int64(0), 0
-	return d.log.Scan(ctx, segment.Visitor{
+	summary, err := d.log.Scan(ctx, segment.Visitor{
 		Transaction: v.Transaction,
 		Batch: func(b *segment.Batch, t *segment.Transaction) error {
 			before := read
@@ -51,4 +51,6 @@ func (d *directory) scan(ctx context.Context, _ int64, v segment.Visitor) (segme
 			}
 		},
 	})
+	d.problems.Undecided = d.problems.Undecided || summary.Unknown > 0
+	return summary, err
 }

@@ -37,10 +37,8 @@ func NewExplainCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			e.connectionFlags = a.ConnectionFlags()
-			if err := report(t, e); err != nil || e.Status != unknown {
-				return err
-			}
-			return &cli.ExitCodeError{Code: cli.ExitUndecided}
+			t.problems.Undecided = e.Status == unknown
+			return report(t, e)
 		})
 	}
 	return cmd

@@ -33,7 +33,7 @@ var reasons = map[status]string{
 	nonTransactional: "the record is not part of a transaction",
 	committed:        "its transaction was committed",
 	aborted:          "its transaction was aborted",
-	open:             "its transaction is still open",
+	open:             "its transaction is open at the end of this log",
 	unknown:          "the record or its marker may be in a corrupt or missing part of the log",
 	marker:           "it holds a control record, which consumers skip",
 	compacted:        "compaction removed the record",

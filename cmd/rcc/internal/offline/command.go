@@ -41,8 +41,7 @@ type session struct {
 	flags    cli.LogFlags
 	out      *bufio.Writer
 	problems cli.LogProblems
-
-	undecided, failed bool
+	failed   bool
 }
 
 // logAction processes one log.
@@ -66,6 +65,9 @@ func (s *session) eachLog(ctx context.Context, args []string, action logAction, 
 			s.report(ctx, &cli.OutputError{Err: writeErr})
 			break
 		}
+		if _, usage := errors.AsType[*cli.UsageError](err); usage {
+			return err
+		}
 		if ctx.Err() != nil {
 			return cli.ErrInterrupted
 		}
@@ -77,7 +79,7 @@ func (s *session) eachLog(ctx context.Context, args []string, action logAction, 
 // report prints err, if any, and records its exit code.
 func (s *session) report(ctx context.Context, err error) {
 	code := s.Exit(ctx, err)
-	s.undecided, s.failed = s.undecided || code == cli.ExitUndecided, s.failed || code != cli.ExitOK
+	s.problems.Undecided, s.failed = s.problems.Undecided || code == cli.ExitUndecided, s.failed || code != cli.ExitOK
 }
 
 func (s *session) process(ctx context.Context, paths []string, action logAction) error {
@@ -88,22 +90,17 @@ func (s *session) process(ctx context.Context, paths []string, action logAction)
 	defer l.Close()
 	summary, err := action(ctx, l)
 	if summary.Unknown > 0 {
-		s.undecided = true
+		s.problems.Undecided = true
 		s.Warnf("%s: the outcome of %s is unknown, because markers may be lost", partitionOf(l).name(), cli.Plural(summary.Unknown, "record"))
 	}
 	return err
 }
 
 func (s *session) exitCode() error {
-	switch {
-	case s.problems.Corrupt > 0:
-		return s.problems.Err()
-	case s.undecided:
-		return &cli.ExitCodeError{Code: cli.ExitUndecided}
-	case s.failed:
-		return &cli.ExitCodeError{Code: cli.ExitError}
+	if err := s.problems.Err(); err != nil || !s.failed {
+		return err
 	}
-	return nil
+	return &cli.ExitCodeError{Code: cli.ExitError}
 }
 
 func isIndex(path string) bool { return strings.HasSuffix(path, ".txnindex") }
@@ -114,11 +111,12 @@ func groupByDirectory(paths []string) (groups [][]string) {
 	byDirectory := make(map[string]int)
 	for _, path := range paths {
 		if info, err := os.Stat(path); err == nil && !info.IsDir() && strings.HasSuffix(path, ".log") {
-			if i, ok := byDirectory[filepath.Dir(path)]; ok {
+			dir, _ := filepath.Abs(filepath.Dir(path))
+			if i, ok := byDirectory[dir]; ok {
 				groups[i] = append(groups[i], path)
 				continue
 			}
-			byDirectory[filepath.Dir(path)] = len(groups)
+			byDirectory[dir] = len(groups)
 		}
 		groups = append(groups, []string{path})
 	}
