@@ -19,7 +19,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if runKilledApp() {
+	if runKilledApp() || runCopierApp() {
 		return
 	}
 	// The shared zstd encoder creates its channels on first use, which must happen

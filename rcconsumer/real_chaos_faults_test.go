@@ -156,10 +156,13 @@ func (x *chaos) leaderOf(partition int32) *localkafka.Node {
 }
 
 func (x *chaos) transactionCoordinator(f fault) *localkafka.Node {
-	id := x.load.TransactionalID(int(f.partition) % chaosTransactional)
+	return x.coordinator(x.admin.FindTxnCoordinators, x.load.TransactionalID(int(f.partition)%chaosTransactional))
+}
+
+func (x *chaos) coordinator(find func(context.Context, ...string) kadm.FindCoordinatorResponses, id string) *localkafka.Node {
 	var node int32
 	x.waitFor("the coordinator of "+id, time.Minute, func(ctx context.Context) (string, bool) {
-		found := x.admin.FindTxnCoordinators(ctx, id)[id]
+		found := find(ctx, id)[id]
 		node = found.NodeID
 		return fmt.Sprint(found.Err), found.Err == nil && node > 0
 	})

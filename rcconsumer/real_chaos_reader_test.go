@@ -294,14 +294,14 @@ func (g *groupReader) replaceMember() {
 
 // waitForCommits waits until the group has committed the end offsets, past any
 // markers and aborted records.
-func (g *groupReader) waitForCommits(ends map[int32]int64) {
-	g.x.waitFor("commits of "+g.group+" to reach the end offsets", stallLimit, func(ctx context.Context) (string, bool) {
-		offsets, err := g.x.admin.FetchOffsets(ctx, g.group)
+func (x *chaos) waitForCommits(group string, ends map[int32]int64) {
+	x.waitFor("commits of "+group+" to reach the end offsets", stallLimit, func(ctx context.Context) (string, bool) {
+		offsets, err := x.admin.FetchOffsets(ctx, group)
 		if err != nil {
 			return err.Error(), false
 		}
 		for p, end := range ends {
-			if o, ok := offsets.Lookup(g.x.topic, p); !ok || o.Err != nil || o.At != end {
+			if o, ok := offsets.Lookup(x.topic, p); !ok || o.Err != nil || o.At != end {
 				return fmt.Sprintf("partition %d: committed %d, end offset %d, %v", p, o.At, end, o.Err), false
 			}
 		}
@@ -320,14 +320,7 @@ func (x *chaos) groups() (all []*groupReader) {
 
 func (x *chaos) groupCoordinator(f fault) *localkafka.Node {
 	groups := x.groups()
-	group := groups[int(f.partition)%len(groups)].group
-	var node int32
-	x.waitFor("the coordinator of "+group, time.Minute, func(ctx context.Context) (string, bool) {
-		found := x.admin.FindGroupCoordinators(ctx, group)[group]
-		node = found.NodeID
-		return fmt.Sprint(found.Err), found.Err == nil && node > 0
-	})
-	return x.local().Node(int(node) - 1)
+	return x.coordinator(x.admin.FindGroupCoordinators, groups[int(f.partition)%len(groups)].group)
 }
 
 // groupHooks extends chaosHooks to count aborted records. Refetched records are

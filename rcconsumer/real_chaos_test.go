@@ -20,7 +20,7 @@ import (
 )
 
 var (
-	chaosFor  = flag.Duration("chaos", 0, "how long to inject faults of all kinds; 0 runs four short faults")
+	chaosFor  = flag.Duration("chaos", 0, "how long to inject faults of all kinds; 0 runs a few short faults")
 	chaosSeed = flag.Uint64("chaos-seed", 0, "seed for the chaos test's faults and load; 0 uses the clock")
 )
 
@@ -59,26 +59,37 @@ type faultRecord struct {
 	ongoing bool
 }
 
-func newChaos(t *testing.T) *chaos {
+func newChaos(t *testing.T, cluster *kafkatest.Cluster) *chaos {
 	t.Helper()
-	x := &chaos{t: t, fail: t.Errorf, seed: *chaosSeed, began: time.Now(), lsos: map[int32]int64{}}
+	x := &chaos{t: t, fail: t.Errorf, cluster: cluster, seed: *chaosSeed, began: time.Now(), lsos: map[int32]int64{}}
 	if x.seed == 0 {
 		x.seed = uint64(time.Now().UnixNano())
 	}
-	x.cluster = kafkatest.Real(t, kafkatest.Config{Nodes: chaosNodes, Control: true, Private: true})
 	x.client = adminClient(t, x.cluster.Addrs())
 	x.admin = kadm.NewClient(x.client)
-	x.topic = x.cluster.Topic(t, kafkatest.TopicConfig{
-		Partitions: chaosPartitions, Replication: chaosNodes,
-		Config: map[string]string{"min.insync.replicas": "2", "unclean.leader.election.enable": "false"},
-	})
+	x.topic = x.newTopic()
 	t.Logf("-chaos %v -chaos-seed %d, Apache Kafka %s", *chaosFor, x.seed, x.cluster.Local().Version())
 	return x
 }
 
-func TestRealChaosConsumedRecordsMatchLog(t *testing.T) {
+func (x *chaos) newTopic() string {
+	return x.cluster.Topic(x.t, kafkatest.TopicConfig{
+		Partitions: chaosPartitions, Replication: chaosNodes,
+		Config: map[string]string{"min.insync.replicas": "2", "unclean.leader.election.enable": "false"},
+	})
+}
+
+func TestRealChaos(t *testing.T) {
 	checkGoroutineLeaks(t)
-	x := newChaos(t)
+	cluster := kafkatest.Real(t, kafkatest.Config{
+		Nodes: chaosNodes, Control: true, Private: true,
+		Settings: map[string]string{"group.consumer.min.session.timeout.ms": "1000", "group.consumer.min.heartbeat.interval.ms": "100"},
+	})
+	t.Run("ExactlyOnce", func(t *testing.T) { newChaos(t, cluster).testExactlyOnce() })
+	t.Run("ConsumedRecordsMatchLog", func(t *testing.T) { newChaos(t, cluster).testReaders() })
+}
+
+func (x *chaos) testReaders() {
 	x.start()
 	if *chaosFor == 0 {
 		s := newSchedule(x.seed, chaosPartitions)
@@ -88,7 +99,7 @@ func TestRealChaosConsumedRecordsMatchLog(t *testing.T) {
 		x.inject(s.short(restartOne, time.Second))
 	} else {
 		s := newSchedule(x.seed, chaosPartitions, slices.Sorted(maps.Keys(injectors))...)
-		for time.Since(x.began) < *chaosFor && !t.Failed() {
+		for time.Since(x.began) < *chaosFor && !x.t.Failed() {
 			x.inject(s.next())
 		}
 	}
@@ -140,20 +151,26 @@ func (x *chaos) startReaders() []chaosReader {
 // inject injects a fault and waits for the replicas and readers to recover.
 func (x *chaos) inject(f fault) {
 	began := time.Now()
-	x.mu.Lock()
-	x.faults = append(x.faults, faultRecord{fault: f, lsos: maps.Clone(x.lsos), ongoing: true})
-	desc := fmt.Sprintf("#%d %s", len(x.faults), f.kind)
-	x.mu.Unlock()
-	injectors[f.kind](x, f)
-	x.cluster.WaitInSync(x.t)
-	x.mu.Lock()
-	x.faults[len(x.faults)-1].ongoing = false
-	x.mu.Unlock()
+	desc := x.during(f, func() { injectors[f.kind](x, f) })
 	ended := time.Now()
 	x.catchUp(desc)
 	x.t.Logf("%v %s %s: lasted %.1f s, readers caught up %.1f s later",
 		began.Format(time.TimeOnly), desc, f.details(), ended.Sub(began).Seconds(), time.Since(ended).Seconds())
 	x.sleep(f.cooldown)
+}
+
+// during records f as ongoing until inject returns and the replicas are in sync.
+func (x *chaos) during(f fault, inject func()) (desc string) {
+	x.mu.Lock()
+	x.faults = append(x.faults, faultRecord{fault: f, lsos: maps.Clone(x.lsos), ongoing: true})
+	desc = fmt.Sprintf("#%d %s", len(x.faults), f.kind)
+	x.mu.Unlock()
+	inject()
+	x.cluster.WaitInSync(x.t)
+	x.mu.Lock()
+	x.faults[len(x.faults)-1].ongoing = false
+	x.mu.Unlock()
+	return desc
 }
 
 // catchUp waits until every reader reaches the current LSOs.
@@ -197,7 +214,7 @@ func (x *chaos) finish() {
 	x.readers = append(x.readers, fresh)
 	x.catchUp("a new reader's start")
 	for _, g := range x.groups() {
-		g.waitForCommits(ends)
+		x.waitForCommits(g.group, ends)
 	}
 	x.stopWatching() // a stopped reader would look stalled
 	for _, r := range x.readers {

@@ -1,0 +1,316 @@
+//go:build unix
+
+package rcconsumer_test
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+const (
+	copierEnv            = "RCCONSUMER_TEST_COPIER" // a copierConfig in JSON
+	copierSessionTimeout = 6 * time.Second
+	copierHeartbeat      = 200 * time.Millisecond
+
+	// The broker rejects a key of this size, and kgo rejects one of twice the size.
+	oversizedKey = 2 << 20
+)
+
+var groupProtocols = map[string][]kgo.Opt{
+	"eager":       {kgo.Balancers(kgo.RangeBalancer())},
+	"cooperative": {kgo.Balancers(kgo.CooperativeStickyBalancer())},
+	"kip848":      {kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer()},
+}
+
+type copierConfig struct {
+	Brokers                  []string
+	In, Out, Group, Protocol string
+	ID                       string // transactional ID, and instance ID if Static
+	Static                   bool
+	Process                  int // unique in a run
+	Seed                     uint64
+}
+
+// holdPoint is where a transaction waits while the test injects a fault.
+type holdPoint string
+
+const (
+	beforeEnd     holdPoint = "before End"
+	beforeOffsets holdPoint = "before TxnOffsetCommit" // only the broker can still notice a rebalance
+	beforeEndTxn  holdPoint = "before EndTxn"          // the offsets are pending
+)
+
+// txnScript describes one transaction, which polls every assigned partition and
+// tries to commit. The copier reads scripts from its standard input.
+type txnScript struct {
+	Hold    holdPoint
+	Release bool // ends the hold instead of starting a transaction
+	Last    bool // exit afterwards
+
+	ShortTimeout, FailRecord                 bool
+	LoseRequests, LoseResponse, SkipRetrying bool // of EndTxn
+}
+
+// txnReport is the result of End.
+type txnReport struct {
+	Name                string
+	Records             int
+	Scripted, TryCommit bool
+	Committed, Unknown  bool
+	Err                 string
+
+	Revoked, EndTxnLost bool // what happened between the last poll and the end
+}
+
+// copierEvent is a line of the copier's standard output.
+type copierEvent struct {
+	Partitions *int   // the new size of the assignment
+	Producing  string // name of a transaction
+	Records    int    // that it will produce
+	Held       bool
+	Ended      *txnReport
+}
+
+func (e copierEvent) send() { must(0, json.NewEncoder(os.Stdout).Encode(e)) }
+
+// copierApp copies each input record to the same partition of the output topic.
+type copierApp struct {
+	copierConfig
+	r            *rand.Rand
+	session      *rcconsumer.GroupTransactSession
+	transactions int
+	scripts      chan txnScript
+	released     chan struct{}
+
+	script              atomic.Pointer[txnScript] // of the open transaction
+	loss                endTxnLoss
+	held, revoked, lost atomic.Bool
+
+	mu       sync.Mutex
+	assigned map[int32]bool
+}
+
+// runCopierApp runs a copier until its standard input ends, if this process is one.
+func runCopierApp() bool {
+	config := os.Getenv(copierEnv)
+	if config == "" {
+		return false
+	}
+	a := &copierApp{scripts: make(chan txnScript, 1), released: make(chan struct{}), assigned: map[int32]bool{}}
+	must(0, json.Unmarshal([]byte(config), &a.copierConfig))
+	a.r = rand.New(rand.NewPCG(a.Seed, uint64(a.Process)))
+	a.script.Store(&txnScript{})
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		a.readScripts()
+		cancel()
+		time.AfterFunc(kafkatest.Timeout, func() { panic("the copier did not stop") })
+	}()
+	a.run(ctx)
+	return true
+}
+
+func (a *copierApp) readScripts() {
+	defer close(a.released)
+	for in := json.NewDecoder(os.Stdin); in.More(); {
+		var script txnScript
+		if must(0, in.Decode(&script)); script.Release {
+			a.released <- struct{}{}
+		} else {
+			a.scripts <- script
+		}
+	}
+}
+
+func (a *copierApp) run(ctx context.Context) {
+	a.newSession()
+	defer func() { a.session.Close() }()
+	for {
+		var script txnScript
+		select {
+		case script = <-a.scripts:
+		default:
+		}
+		if script.ShortTimeout {
+			a.newSession(kgo.TransactionTimeout(time.Second))
+		}
+		err := a.transact(ctx, script)
+		if script.Last || ctx.Err() != nil {
+			return
+		}
+		if err != nil || script.ShortTimeout {
+			a.newSession()
+		}
+	}
+}
+
+func (a *copierApp) newSession(opts ...kgo.Opt) {
+	if a.session != nil {
+		a.session.Close()
+	}
+	if a.Static {
+		opts = append(opts, kgo.InstanceID(a.ID))
+	}
+	opts = append(opts, groupProtocols[a.Protocol]...)
+	a.session = must(rcconsumer.NewGroupTransactSession(append(opts,
+		kgo.SeedBrokers(a.Brokers...), kgo.ConsumeTopics(a.In), kgo.ConsumerGroup(a.Group), kgo.TransactionalID(a.ID), kgo.ClientID(a.ID),
+		kgo.DefaultProduceTopic(a.Out), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.SessionTimeout(copierSessionTimeout), kgo.HeartbeatInterval(copierHeartbeat), kgo.AutoCommitInterval(500*time.Millisecond),
+		kgo.ProducerBatchMaxBytes(2*oversizedKey), kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.Dialer(a.dial), kgo.RetryTimeoutFn(a.retryTimeout), rcconsumer.WithSlog(slog.Default()),
+		rcconsumer.OnPartitionsAssigned(a.onRebalance(true)), rcconsumer.OnPartitionsRevoked(a.onRebalance(false)),
+	)...))
+}
+
+func (a *copierApp) onRebalance(assigned bool) func(context.Context, *rcconsumer.Consumer, map[string][]int32) {
+	return func(_ context.Context, _ *rcconsumer.Consumer, changed map[string][]int32) {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		for _, p := range changed[a.In] {
+			if a.assigned[p] = true; !assigned {
+				delete(a.assigned, p)
+				a.revoked.Store(true)
+			}
+		}
+		copierEvent{Partitions: new(len(a.assigned))}.send()
+	}
+}
+
+// transact runs and reports one transaction. Without a script, one in five aborts.
+func (a *copierApp) transact(ctx context.Context, script txnScript) (err error) {
+	a.transactions++
+	report := txnReport{Name: fmt.Sprintf("%d.%d", a.Process, a.transactions), Scripted: script != txnScript{}}
+	report.TryCommit = report.Scripted || a.r.IntN(5) > 0
+	defer func() {
+		if err != nil {
+			report.Err, report.Unknown = err.Error(), errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown)
+		}
+		copierEvent{Ended: &report}.send()
+	}()
+	if err := a.session.Begin(); err != nil {
+		return fmt.Errorf("begin: %w", err)
+	}
+	records, err := a.poll(ctx, report.Scripted)
+	if err != nil {
+		return fmt.Errorf("poll: %w", err)
+	}
+	a.arm(script)
+	defer a.arm(txnScript{})
+	a.produce(report.Name, records)
+	report.Committed, err = a.session.End(kgo.PreTxnCommitFnContext(context.Background(), func(*kmsg.TxnOffsetCommitRequest) error {
+		a.hold(beforeOffsets)
+		return nil
+	}), kgo.TransactionEndTry(report.TryCommit))
+	report.Records, report.Revoked = len(records), a.revoked.Load()
+	report.EndTxnLost = a.lost.Load() || script.LoseResponse && !a.loss.responses.Load()
+	return err
+}
+
+func (a *copierApp) arm(script txnScript) {
+	a.script.Store(&script)
+	a.loss.requests.Store(script.LoseRequests)
+	a.loss.responses.Store(script.LoseResponse)
+	a.held.Store(false)
+	a.revoked.Store(false)
+	a.lost.Store(false)
+}
+
+// poll waits for records, so only the session's idle commit can pass the input's
+// last markers.
+func (a *copierApp) poll(ctx context.Context, everyPartition bool) (records []*kgo.Record, err error) {
+	for ctx.Err() == nil && (len(records) == 0 || everyPartition && !a.coversAssignment(records)) {
+		fetches := a.session.PollRecords(ctx, 1+a.r.IntN(500))
+		records = append(records, fetches.Records()...)
+		for _, e := range fetches.Errors() {
+			if errors.Is(e.Err, kerr.FencedInstanceID) {
+				return nil, e.Err
+			}
+			if _, rejoins := errors.AsType[*kgo.ErrGroupSession](e.Err); !rejoins && ctx.Err() == nil {
+				panic(e.Err)
+			}
+		}
+	}
+	return records, nil
+}
+
+func (a *copierApp) coversAssignment(records []*kgo.Record) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	missing := maps.Clone(a.assigned)
+	for _, r := range records {
+		delete(missing, r.Partition)
+	}
+	return len(missing) == 0
+}
+
+// produce writes "TRANSACTION OFFSET VALUE" for each record. Half of the
+// transactions continue to produce after a hold.
+func (a *copierApp) produce(txn string, records []*kgo.Record) {
+	if len(records) == 0 {
+		return
+	}
+	copierEvent{Producing: txn, Records: len(records)}.send()
+	script, chosen := a.script.Load(), min(a.r.IntN(2*len(records)), len(records)-1)
+	for i, r := range records {
+		out := &kgo.Record{Partition: r.Partition, Value: fmt.Appendf(nil, "%s %d %s", txn, r.Offset, r.Value)}
+		if i == chosen && script.FailRecord {
+			out.Key = make([]byte, (1+a.r.IntN(2))*oversizedKey)
+		}
+		a.session.Produce(context.Background(), out, nil)
+		if i == chosen && script.Hold == beforeEnd {
+			must(0, a.session.Client().Flush(context.Background()))
+			a.hold(beforeEnd)
+		}
+	}
+	time.Sleep(time.Duration(a.r.IntN(40)) * time.Millisecond) // simulated processing
+}
+
+func (a *copierApp) hold(at holdPoint) {
+	if a.script.Load().Hold == at && !a.held.Swap(true) {
+		copierEvent{Held: true}.send()
+		<-a.released
+	}
+}
+
+func (a *copierApp) retryTimeout(key int16) time.Duration {
+	if kmsg.Key(key) == kmsg.EndTxn && a.script.Load().SkipRetrying {
+		return time.Millisecond
+	}
+	return 30 * time.Second
+}
+
+func (a *copierApp) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	return copierConn{&endTxnConn{Conn: conn, loss: &a.loss}, a}, err
+}
+
+type copierConn struct {
+	net.Conn
+	a *copierApp
+}
+
+func (c copierConn) Write(request []byte) (int, error) {
+	if kmsg.Key(binary.BigEndian.Uint16(request[4:])) == kmsg.EndTxn {
+		c.a.hold(beforeEndTxn)
+		c.a.lost.Store(c.a.loss.requests.Load())
+	}
+	return c.Conn.Write(request)
+}

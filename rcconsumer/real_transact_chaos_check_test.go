@@ -1,0 +1,109 @@
+//go:build unix
+
+package rcconsumer_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/kafkatest"
+)
+
+// verifyOutput requires each committed input in the output once and in order.
+func (p *pipeline) verifyOutput(input map[int32]*kafkatest.PartitionLog) {
+	copied, visible := map[int32][]kafkatest.Entry{}, map[string]int{}
+	for _, line := range p.consumeOutput() {
+		var partition int32
+		var txn string
+		var e kafkatest.Entry
+		_, err := fmt.Sscanf(line, "Partition:%d %s %d %d/%d/%d", &partition, &txn, &e.Offset, &e.Writer, &e.Txn, &e.Index)
+		require.NoError(p.t, err, line)
+		copied[partition] = append(copied[partition], e)
+		visible[txn]++
+	}
+	v, written := deliveryResult{describe: func(int32, int64) string { return "to the input" }}, 0
+	for partition, log := range input {
+		v.check(partition, log.Records, false, []assignmentRun{{member: "the output", got: copied[partition]}})
+		written += len(log.Records)
+	}
+	p.t.Logf(`
+Apache Kafka %s, seed %d, %v, %d copier processes
+%s
+  input       %d records, including aborted ones
+  output      %d records: %d leaks, %d losses, %d out of order, %d duplicates
+  results     %v`,
+		p.local().Version(), p.seed, time.Since(p.began).Truncate(time.Second), len(p.started), p.faultCounts(),
+		written, v.delivered, v.leaks, v.losses, v.reorders, v.duplicates, p.verifyReports(visible))
+	require.Empty(p.t, strings.Join(v.lines, "\n"), "-chaos %v -chaos-seed %d", *chaosFor, p.seed)
+}
+
+// verifyReports compares End's results with the number of visible records of each
+// transaction. It returns how often each result occurred.
+func (p *pipeline) verifyReports(visible map[string]int) map[string]int {
+	counts := map[string]int{}
+	for _, c := range p.started {
+		for name, r := range c.reports {
+			want := 0
+			if r.Committed || r.Unknown && visible[name] > 0 {
+				want = r.Records
+			}
+			if visible[name] != want {
+				p.errorf("%d records are visible of transaction %+v", visible[name], r)
+			}
+			counts[r.outcome()]++
+		}
+	}
+	return counts
+}
+
+func (r txnReport) outcome() string {
+	switch {
+	case r.Committed:
+		return "committed"
+	case r.Unknown && r.Err == "":
+		return "killed"
+	case r.Unknown:
+		return "unknown"
+	case r.Err != "":
+		return "failed"
+	case r.TryCommit:
+		return "aborted-by-session"
+	}
+	return "aborted-on-request"
+}
+
+// consumeOutput returns the lines of Kafka's ConsoleConsumer. The tool cannot stop
+// at an offset, so it runs until it prints a sentinel from each partition.
+func (p *pipeline) consumeOutput() (lines []string) {
+	const sentinel = "end"
+	open := map[string]bool{}
+	for partition := range int32(chaosPartitions) {
+		p.cluster.Produce(p.t, p.out, partition, kafkatest.Values(sentinel))
+		open[fmt.Sprintf("Partition:%d\t%s", partition, sentinel)] = true
+	}
+	ctx, cancel := context.WithTimeout(p.t.Context(), recoveryLimit+*chaosFor/10)
+	defer cancel()
+	r, w := io.Pipe()
+	go func() {
+		w.CloseWithError(p.local().RunTool(ctx, nil, w, "org.apache.kafka.tools.consumer.ConsoleConsumer",
+			"--bootstrap-server", p.cluster.Addrs()[0], "--topic", p.out, "--from-beginning",
+			"--isolation-level", "read_committed", "--property", "print.partition=true"))
+	}()
+	s := bufio.NewScanner(r)
+	for s.Scan() {
+		if delete(open, s.Text()); len(open) == 0 {
+			cancel()
+		}
+		if strings.HasPrefix(s.Text(), "Partition:") && !strings.HasSuffix(s.Text(), sentinel) { // the tool also prints warnings
+			lines = append(lines, s.Text())
+		}
+	}
+	require.Empty(p.t, open, "ConsoleConsumer: %v", s.Err())
+	return lines
+}
