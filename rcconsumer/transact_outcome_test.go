@@ -84,10 +84,19 @@ func TestRealTransactSessionResolvesLostEndTxn(t *testing.T) {
 		e.commit()
 		require.False(t, loss.responses.Load(), "no response was dropped")
 
-		e.copy("bc")
-		loss.requests.Store(true)
-		e.end(kgo.TryCommit, false, nil)
-		loss.requests.Store(false)
+		for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+			e.copy("bc")
+			require.NoError(t, e.Client().Flush(t.Context()))
+			loss.requests.Store(true)
+			committed, err := e.End(t.Context(), try)
+			require.False(t, committed)
+			loss.requests.Store(false)
+			if err != nil { // Kafka 3.9 fences a producer whose epoch bump aborts
+				require.ErrorIs(t, err, kerr.ProducerFenced)
+				e.Close()
+				e.start()
+			}
+		}
 		e.copy("bc")
 		e.commit()
 		e.requireOutput("abc")

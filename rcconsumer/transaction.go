@@ -62,9 +62,18 @@ func (t *transaction) abort(ctx context.Context) error {
 	}
 	// The second call aborts by bumping the producer epoch.
 	if again := t.c.cl.EndTransaction(ctx, kgo.TryAbort); txncommit.IsTransient(err) {
-		return cmp.Or(again, ctx.Err())
+		return cmp.Or(again, t.fenced(ctx), ctx.Err())
 	}
 	return err
+}
+
+// fenced returns an error if an epoch bump fenced this producer. Kafka 3.9 does so
+// when the bump aborts an open transaction.
+func (t *transaction) fenced(ctx context.Context) error {
+	if _, _, err := t.c.cl.ProducerID(ctx); errors.Is(err, kerr.ProducerFenced) {
+		return fmt.Errorf("aborted after EndTxn failed: %w", err)
+	}
+	return nil
 }
 
 // commit returns nil if the transaction committed. After any error but
@@ -188,7 +197,7 @@ func (t *transaction) commitOffsetsOnly(ctx context.Context) error {
 }
 
 // resolve ends a transaction whose commit is unconfirmed. It returns nil if the
-// commit took effect, and cause if it did not.
+// commit took effect, and the reason if it did not.
 func (t *transaction) resolve(ctx context.Context, cause error) error {
 	_ = t.abort(ctx) // its result says nothing about the earlier commit
 	if t.s.inDoubt.Active() {
@@ -210,5 +219,5 @@ func (t *transaction) resolve(ctx context.Context, cause error) error {
 	case committed:
 		return nil
 	}
-	return cause
+	return cmp.Or(t.fenced(ctx), cause)
 }
