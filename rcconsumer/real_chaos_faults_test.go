@@ -79,14 +79,13 @@ var injectors = map[string]func(*chaos, fault){
 // schedule generates the faults of a long run. Each round has every kind once,
 // in random order.
 type schedule struct {
-	r          *rand.Rand
-	kinds      []string
-	partitions int32
-	round      []string
+	r     *rand.Rand
+	kinds []string
+	round []string
 }
 
-func newSchedule(seed uint64, partitions int32, kinds ...string) *schedule {
-	return &schedule{r: rand.New(rand.NewPCG(seed, 1<<32)), kinds: kinds, partitions: partitions}
+func newSchedule(seed uint64, kinds ...string) *schedule {
+	return &schedule{r: rand.New(rand.NewPCG(seed, 1<<32)), kinds: kinds}
 }
 
 func (s *schedule) next() fault {
@@ -111,14 +110,14 @@ func (s *schedule) next() fault {
 // short returns a fault of the given kind with a downtime below limit.
 func (s *schedule) short(kind string, limit time.Duration) fault {
 	return fault{
-		kind: kind, partition: s.r.Int32N(s.partitions), node: s.r.IntN(chaosNodes),
+		kind: kind, partition: s.r.Int32N(chaosPartitions), node: s.r.IntN(chaosNodes),
 		downtime: time.Duration(s.r.Int64N(int64(limit))).Truncate(time.Millisecond),
 	}
 }
 
 func TestChaosScheduleIsDeterministic(t *testing.T) {
 	take := func(seed uint64) (faults []fault, kinds []string) {
-		s := newSchedule(seed, 6, restartOne, killLeader, pauseLeader)
+		s := newSchedule(seed, restartOne, killLeader, pauseLeader)
 		for range 9 {
 			f := s.next()
 			faults, kinds = append(faults, f), append(kinds, f.kind)

@@ -92,13 +92,13 @@ func TestRealChaos(t *testing.T) {
 func (x *chaos) testReaders() {
 	x.start()
 	if *chaosFor == 0 {
-		s := newSchedule(x.seed, chaosPartitions)
+		s := newSchedule(x.seed)
 		x.inject(s.short(replaceMember, time.Second))
 		x.inject(s.short(killLeader, 3*time.Second))
 		x.inject(fault{kind: pauseLeader, partition: s.r.Int32N(chaosPartitions), downtime: 9 * time.Second})
 		x.inject(s.short(restartOne, time.Second))
 	} else {
-		s := newSchedule(x.seed, chaosPartitions, slices.Sorted(maps.Keys(injectors))...)
+		s := newSchedule(x.seed, slices.Sorted(maps.Keys(injectors))...)
 		for time.Since(x.began) < *chaosFor && !x.t.Failed() {
 			x.inject(s.next())
 		}

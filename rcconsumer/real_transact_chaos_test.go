@@ -42,7 +42,7 @@ func (x *chaos) testExactlyOnce() {
 	x.load = x.cluster.StartLoad(x.t, kafkatest.LoadConfig{
 		Topic: x.topic, Partitions: chaosPartitions, Transactional: 2, Plain: 1, Padding: 10, Pause: 50 * time.Millisecond, Seed: x.seed,
 	})
-	s := newSchedule(x.seed, chaosPartitions, slices.Sorted(maps.Keys(pipelineFaults))...)
+	s := newSchedule(x.seed, slices.Sorted(maps.Keys(pipelineFaults))...)
 	protocols := p.protocols()
 	s.r.Shuffle(len(protocols), func(i, j int) { protocols[i], protocols[j] = protocols[j], protocols[i] })
 	for _, protocol := range protocols {
