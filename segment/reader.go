@@ -44,8 +44,7 @@ type batchReader struct {
 	zeroTail    bool
 
 	position    int64
-	buf, window []byte     // window holds the bytes from position on
-	ahead       *readAhead // may be nil
+	buf, window []byte // window holds the bytes from position on
 	batch       Batch
 }
 
@@ -85,15 +84,7 @@ func (r *batchReader) read() (*Batch, *Problem) {
 func (r *batchReader) peek(n int64) []byte {
 	left := max(0, r.size-r.position)
 	if n = min(n, left); n > int64(len(r.window)) && r.err == nil {
-		if r.ahead != nil {
-			r.window = r.ahead.extend(r.window, r.f, r.windowEnd())
-		}
-		if n > int64(len(r.window)) {
-			r.fill(min(max(n, readSize), left))
-		}
-		if r.ahead != nil && r.windowEnd()+aheadSize <= r.size {
-			r.ahead.start(r.f, r.windowEnd())
-		}
+		r.fill(min(max(n, readSize), left))
 	}
 	return r.window[:min(n, int64(len(r.window)))]
 }

@@ -17,9 +17,8 @@ type scan struct {
 	classifier *Classifier
 	snapshots  map[int64]snapshot
 	reader     *batchReader // of the current segment
-	ahead      readAhead
-	lostTail   bool        // the current segment's end is unreadable
-	index      *indexCheck // nil unless the index is verified
+	lostTail   bool         // the current segment's end is unreadable
+	index      *indexCheck  // nil unless the index is verified
 }
 
 func (l *Log) newScan(v Visitor) *scan {
@@ -28,7 +27,6 @@ func (l *Log) newScan(v Visitor) *scan {
 
 func (s *scan) run(ctx context.Context) (Summary, error) {
 	defer s.index.close()
-	defer s.ahead.done.Wait()
 	for _, p := range s.problems {
 		s.visitor.report(p)
 	}
@@ -55,7 +53,7 @@ func (s *scan) enter(i int) error {
 	seg := s.segments[i]
 	broken := i == 0 || s.reader.next < seg.base && (s.lostTail || s.checkGap(seg))
 	s.reader, s.lostTail = newBatchReader(seg.log, seg.base, s.limit(i), s.reader.buf), false
-	if s.reader.ahead, s.reader.active = &s.ahead, i == len(s.segments)-1; !broken {
+	if s.reader.active = i == len(s.segments)-1; !broken {
 		return nil
 	}
 	return s.classifier.resume(seg.base, s.snapshot(seg.base))
