@@ -33,7 +33,7 @@ func BenchmarkVerifySpeed(b *testing.B) {
 	}
 	rcc, empty := buildRcc(b), filepath.Join(b.TempDir(), "00000000000000000000.log")
 	require.NoError(b, os.WriteFile(empty, nil, 0o600))
-	for _, records := range []int{10, 100, 1000} {
+	for _, records := range []int{1, 10, 100, 1000} {
 		b.Run(fmt.Sprint("records=", records), func(b *testing.B) {
 			const segments = 10
 			dir, files := writeLog(b, records, segments)
@@ -52,7 +52,7 @@ func BenchmarkVerifySpeed(b *testing.B) {
 func BenchmarkVerifyMemory(b *testing.B) {
 	kafkatest.LocalTier(b, "writes 5 GB")
 	rcc := buildRcc(b)
-	for _, segments := range []int{1, 50} {
+	for _, segments := range []int{1, 10, 50} {
 		b.Run(fmt.Sprint("MB=", segments*100), func(b *testing.B) {
 			dir, _ := writeLog(b, 10, segments)
 			var peak int64
