@@ -301,6 +301,7 @@ func randomProgram(seed uint64, steps int) func(*driver) {
 				}
 			case 7:
 				d.SetOffsets(epochOffsets(-1, r.Int64N(30)))
+				time.Sleep(settleTime) // after back-to-back seeks, kgo can fetch too late for the next poll
 				d.polled = nil
 			case 8:
 				d.commitRecords(d.polled...)
