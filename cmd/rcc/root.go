@@ -36,11 +36,8 @@ Exit codes:
   130  interrupted`
 
 func newRootCommand(a *cli.App) *cobra.Command {
-	root := &cobra.Command{
-		Use:   "rcc",
-		Short: "read Kafka topics at read_committed and check brokers for conformance",
-		Long:  rootHelp,
-		Example: `  rcc consume orders -b kafka-1:9093 -F client.properties
+	root := cli.NewGroupCommand("rcc", "read Kafka topics at read_committed and check brokers for conformance", rootHelp)
+	root.Example = `  rcc consume orders -b kafka-1:9093 -F client.properties
   rcc consume orders -F client.properties -X isolation.level=read_uncommitted
   rcc check -b kafka-1:9093 -F client.properties
 
@@ -50,18 +47,8 @@ func newRootCommand(a *cli.App) *cobra.Command {
     ssl.ca.location=/etc/kafka/ca.pem
     sasl.mechanism=SCRAM-SHA-256
     sasl.username=alice
-    sasl.password=...`,
-		Version:       version(),
-		Args:          cobra.ArbitraryArgs,
-		SilenceErrors: true,
-		SilenceUsage:  true,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return cli.UnknownCommand(cmd, args[0])
-			}
-			return cmd.Help()
-		},
-	}
+    sasl.password=...`
+	root.Version, root.SilenceErrors, root.SilenceUsage = version(), true, true
 	root.SetIn(a.Stdin)
 	root.SetOut(a.Stdout)
 	root.SetErr(a.Stderr)

@@ -40,7 +40,7 @@ func (b *blockedReporter) watch(ctx context.Context, src source) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		inspected := make(map[txns.TopicPartition]time.Time)
-		for sleep(ctx, time.Second) {
+		for cli.Sleep(ctx, time.Second) {
 			var scope []txns.TopicPartition
 			for _, l := range src.Lag() {
 				tp := txns.TopicPartition{Topic: l.Topic, Partition: l.Partition}

@@ -285,7 +285,7 @@ func checkGroup(ctx context.Context, admin *kadm.Client, group string) error {
 		if err == nil || errors.Is(err, kerr.GroupIDNotFound) { // joining creates the group
 			return nil
 		}
-		if !kerr.IsRetriable(err) || !sleep(ctx, retryBackoff) {
+		if !kerr.IsRetriable(err) || !cli.Sleep(ctx, retryBackoff) {
 			return fmt.Errorf("group %s: %w", group, cli.UnwrapAuthError(err))
 		}
 	}

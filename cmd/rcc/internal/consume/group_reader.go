@@ -162,7 +162,7 @@ func (r *reader) commitPrinted(ctx context.Context) error {
 			return nil
 		}
 		retriable := errors.Is(err, kerr.RebalanceInProgress) || kerr.IsRetriable(err)
-		if !retriable || !sleep(ctx, retryBackoff) {
+		if !retriable || !cli.Sleep(ctx, retryBackoff) {
 			return fmt.Errorf("group %s: final offset commit failed: %w", m.group, cli.UnwrapAuthError(err))
 		}
 	}

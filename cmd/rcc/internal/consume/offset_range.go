@@ -134,7 +134,7 @@ func (l *offsetLister) list(label string, list func(context.Context, ...string) 
 		if err = l.firstError(label, listed, err); err == nil {
 			return listed
 		}
-		if !kerr.IsRetriable(err) || !sleep(l.ctx, retryBackoff) {
+		if !kerr.IsRetriable(err) || !cli.Sleep(l.ctx, retryBackoff) {
 			l.err = err
 		}
 	}
@@ -158,18 +158,6 @@ func (l *offsetLister) firstError(label string, listed kadm.ListedOffsets, err e
 		return fmt.Errorf("%s of %s: %w", label, rng.name(), cli.UnwrapAuthError(err))
 	}
 	return nil
-}
-
-// sleep waits for d. It returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 func (l *offsetLister) listTime(b bound) kadm.ListedOffsets {

@@ -63,10 +63,7 @@ func (l *live) retry(ctx context.Context, request func(context.Context) error) e
 			l.app.Infof("%s/%d: retrying: %v", l.at.Topic, l.at.Index, err)
 		}
 		l.at.Err = err
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryBackoff):
-		}
+		cli.Sleep(ctx, retryBackoff)
 	}
 }
 

@@ -97,10 +97,8 @@ func (t *tail) read(ctx context.Context, client *kgo.Client) error {
 		if empty++; empty > emptyRetries {
 			return errors.New("the broker returns no data below the LSO; tiered storage may be slow or throttled")
 		}
-		select {
-		case <-ctx.Done():
+		if !cli.Sleep(ctx, emptyBackoff) {
 			return ctx.Err()
-		case <-time.After(emptyBackoff):
 		}
 	}
 	return nil
