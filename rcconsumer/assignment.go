@@ -122,7 +122,9 @@ func (c *Consumer) dropTopicErrors(topics []string) {
 // purges the topics' producer state from the underlying kgo client.
 func (c *Consumer) PurgeTopicsFromClient(topics ...string) {
 	c.purge(topics)
-	c.cl.PurgeTopicsFromClient(slices.Clone(topics)...)
+	for _, cl := range c.kgoClients() {
+		cl.PurgeTopicsFromClient(slices.Clone(topics)...)
+	}
 }
 
 // GetConsumeTopics returns the sorted names of the subscribed topics, whether or

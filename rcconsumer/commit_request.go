@@ -207,12 +207,18 @@ func (cm *committer) lookUpSuspectTopics(ctx context.Context, pending pendingOff
 			topics = append(topics, k.topic)
 		}
 	}
+	ids, _ := cm.currentTopicIDs(ctx, topics) // without proof of a recreation, the commit proceeds
+	return ids
+}
+
+// currentTopicIDs requests the topics' IDs. A missing topic has none.
+func (cm *committer) currentTopicIDs(ctx context.Context, topics []string) (map[string][16]byte, error) {
 	if len(topics) == 0 {
-		return nil
+		return nil, nil
 	}
 	resp, err := cm.c.meta.request(ctx, topics, false)
 	if err != nil {
-		return nil // without proof of a recreation, the commit proceeds
+		return nil, err
 	}
 	ids := make(map[string][16]byte)
 	for _, t := range resp.Topics {
@@ -220,7 +226,7 @@ func (cm *committer) lookUpSuspectTopics(ctx context.Context, pending pendingOff
 			ids[*t.Topic] = t.TopicID
 		}
 	}
-	return ids
+	return ids, nil
 }
 
 // restoreTopics adds the topics that kgo omitted, and returns their offsets. kgo

@@ -357,9 +357,6 @@ func (cm *committer) recordResult(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if err == nil {
 		err = firstCommitError(resp)
 	}
-	if s := cm.c.session; s != nil {
-		s.inDoubt.Observe(err)
-	}
 	switch {
 	case err == nil && len(req.Topics) > 0:
 		cm.failures.Reset()

@@ -304,13 +304,7 @@ func (c *config) innerOptions() []kgo.Opt {
 	if c.group == "" || !implements[kgo.HookPollStart](c.kgoHooks) {
 		return c.kgoOpts
 	}
-	opts := make([]kgo.Opt, 0, len(c.kgoOpts))
-	for _, opt := range c.kgoOpts {
-		if !kgoopt.SetsHooks(opt) { // hooks accumulate, so a later option cannot replace them
-			opts = append(opts, opt)
-		}
-	}
-	return append(opts, kgo.WithHooks(kgoopt.WithoutPollStart(c.kgoHooks)...))
+	return kgoopt.ReplaceHooks(c.kgoOpts, kgoopt.WithoutPollStart(c.kgoHooks))
 }
 
 // classifyHooks fills hooks and kgoHooks from allHooks. A hook may be in both.

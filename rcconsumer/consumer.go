@@ -50,8 +50,8 @@ import (
 // For example, route holds partition.mu, Consumer.mu and fetcher.mu together. The
 // one exception is newPartition, which runs under Consumer.mu and locks a partition
 // that no other goroutine can reach yet. pollTimer, groupTopics and rebalanceGate
-// call into kgo with their locks held. GroupTransactSession.busy precedes all levels
-// and is held across requests.
+// call into kgo with their locks held. GroupTransactSession.committing precedes all
+// levels and is held across requests.
 //
 // A method whose name ends in Locked requires its receiver's lock, or the lock of
 // its partition argument if it has one. Hooks run with no lock held: code
@@ -63,12 +63,16 @@ import (
 // [ReadUncommitted]. It is safe for concurrent use.
 type Consumer struct {
 	cfg       config
-	cl        *kgo.Client
+	cl        *kgo.Client     // consumes and runs the group protocol
+	closeKgo  func()          // closes cl, and then producerKgo if it differs
 	ctx       context.Context // cancelled by Close; stops the goroutines in wg
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup
 	clientWG  sync.WaitGroup // goroutines that may block until the kgo client closes
 	closeDone chan struct{}  // closed when Close is done
+
+	producer    recordProducer
+	producerKgo *kgo.Client // cl, except in a session
 
 	group         *group                // nil without a group
 	session       *GroupTransactSession // nil unless a session owns the consumer
@@ -144,19 +148,18 @@ func New(opts ...kgo.Opt) (*Consumer, error) {
 		return nil, err
 	}
 	c := newConsumer(cfg)
-	if err := c.connect(); err != nil {
+	cl, err := c.connect(cfg.innerOptions())
+	if err != nil {
 		return nil, err
 	}
+	c.producer, c.producerKgo, c.closeKgo = cl, cl, cl.Close
+	c.open(cl)
 	return c, nil
 }
 
-// connect creates the underlying kgo client and starts the consumer.
-func (c *Consumer) connect(extra ...kgo.Opt) error {
-	cl, err := kgo.NewClient(slices.Concat(defaultOptions(), c.cfg.innerOptions(), c.overrideOptions(), extra)...)
-	if err == nil {
-		c.open(cl)
-	}
-	return err
+// connect creates the underlying kgo client with the application's options.
+func (c *Consumer) connect(opts []kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(slices.Concat(defaultOptions(), opts, c.overrideOptions())...)
 }
 
 func newConsumer(cfg config) *Consumer {
@@ -241,7 +244,10 @@ func (c *Consumer) spawnIfOpen(fn func(context.Context)) bool {
 
 // Kgo returns the underlying kgo client, for producing and admin requests. Do
 // not use it to poll, mark or commit: it does not fetch and has no positions.
-func (c *Consumer) Kgo() *kgo.Client { return c.cl }
+//
+// In a [GroupTransactSession] it is the client that produces, which is not the
+// group member. Call the methods for groups and subscriptions on the Consumer.
+func (c *Consumer) Kgo() *kgo.Client { return c.producerKgo }
 
 // Ping returns nil if any broker is reachable, like kgo.Client.Ping. A nil
 // context stands for [Consumer.Context].
@@ -290,7 +296,7 @@ func (c *Consumer) Close() {
 		p.mu.Unlock()
 	}
 	c.report.hookWG.Wait()
-	c.cl.Close()
+	c.closeKgo()
 	c.clientWG.Wait()
 	eachHook(c.cfg.hooks, func(h HookClientClosed) { h.OnClientClosed(c) })
 }

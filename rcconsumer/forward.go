@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -12,18 +13,35 @@ import (
 // consume, produce and administer. Methods that depend on positions are never
 // forwarded, because the kgo client does not fetch.
 
+// recordProducer is the kgo client, or the gate of a session.
+type recordProducer interface {
+	Produce(context.Context, *kgo.Record, func(*kgo.Record, error))
+	TryProduce(context.Context, *kgo.Record, func(*kgo.Record, error))
+	ProduceSync(context.Context, ...*kgo.Record) kgo.ProduceResults
+	Flush(context.Context) error
+	AbortBufferedRecords(context.Context) error
+	UnsafeAbortBufferedRecords()
+	BufferedProduceRecords() int64
+	BufferedProduceBytes() int64
+}
+
+// kgoClients returns the underlying client, and a session's producer.
+func (c *Consumer) kgoClients() []*kgo.Client {
+	return slices.Compact([]*kgo.Client{c.cl, c.producerKgo})
+}
+
 // Produce calls [kgo.Client.Produce] on the underlying client.
 func (c *Consumer) Produce(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error)) {
-	c.cl.Produce(ctx, r, promise)
+	c.producer.Produce(ctx, r, promise)
 }
 
 // ProduceSync calls [kgo.Client.ProduceSync] on the underlying client.
 func (c *Consumer) ProduceSync(ctx context.Context, rs ...*kgo.Record) kgo.ProduceResults {
-	return c.cl.ProduceSync(ctx, rs...)
+	return c.producer.ProduceSync(ctx, rs...)
 }
 
 // Flush calls [kgo.Client.Flush] on the underlying client.
-func (c *Consumer) Flush(ctx context.Context) error { return c.cl.Flush(ctx) }
+func (c *Consumer) Flush(ctx context.Context) error { return c.producer.Flush(ctx) }
 
 // Request calls [kgo.Client.Request] on the underlying client.
 func (c *Consumer) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
@@ -32,51 +50,51 @@ func (c *Consumer) Request(ctx context.Context, req kmsg.Request) (kmsg.Response
 
 // TryProduce calls [kgo.Client.TryProduce] on the underlying client.
 func (c *Consumer) TryProduce(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error)) {
-	c.cl.TryProduce(ctx, r, promise)
+	c.producer.TryProduce(ctx, r, promise)
 }
 
 // BufferedProduceRecords calls [kgo.Client.BufferedProduceRecords] on the
 // underlying client.
-func (c *Consumer) BufferedProduceRecords() int64 { return c.cl.BufferedProduceRecords() }
+func (c *Consumer) BufferedProduceRecords() int64 { return c.producer.BufferedProduceRecords() }
 
 // BufferedProduceBytes calls [kgo.Client.BufferedProduceBytes] on the underlying
 // client.
-func (c *Consumer) BufferedProduceBytes() int64 { return c.cl.BufferedProduceBytes() }
+func (c *Consumer) BufferedProduceBytes() int64 { return c.producer.BufferedProduceBytes() }
 
 // AbortBufferedRecords calls [kgo.Client.AbortBufferedRecords]. Fetched records
 // are unaffected.
 func (c *Consumer) AbortBufferedRecords(ctx context.Context) error {
-	return c.cl.AbortBufferedRecords(ctx)
+	return c.producer.AbortBufferedRecords(ctx)
 }
 
 // UnsafeAbortBufferedRecords calls [kgo.Client.UnsafeAbortBufferedRecords].
 // Fetched records are unaffected.
-func (c *Consumer) UnsafeAbortBufferedRecords() { c.cl.UnsafeAbortBufferedRecords() }
+func (c *Consumer) UnsafeAbortBufferedRecords() { c.producer.UnsafeAbortBufferedRecords() }
 
 // EnsureProduceConnectionIsOpen calls [kgo.Client.EnsureProduceConnectionIsOpen]
 // on the underlying client.
 func (c *Consumer) EnsureProduceConnectionIsOpen(ctx context.Context, brokers ...int32) error {
-	return c.cl.EnsureProduceConnectionIsOpen(ctx, brokers...)
+	return c.producerKgo.EnsureProduceConnectionIsOpen(ctx, brokers...)
 }
 
 // PurgeTopicsFromProducing calls [kgo.Client.PurgeTopicsFromProducing].
 // Consuming is unaffected.
 func (c *Consumer) PurgeTopicsFromProducing(topics ...string) {
-	c.cl.PurgeTopicsFromProducing(topics...)
+	c.producerKgo.PurgeTopicsFromProducing(topics...)
 }
 
 // ProducerID calls [kgo.Client.ProducerID] on the underlying client.
 func (c *Consumer) ProducerID(ctx context.Context) (id int64, epoch int16, err error) {
-	return c.cl.ProducerID(ctx)
+	return c.producerKgo.ProducerID(ctx)
 }
 
 // BeginTransaction calls [kgo.Client.BeginTransaction]. Consumed offsets are not
 // added to the transaction; see [GroupTransactSession].
-func (c *Consumer) BeginTransaction() error { return c.cl.BeginTransaction() }
+func (c *Consumer) BeginTransaction() error { return c.producerKgo.BeginTransaction() }
 
 // EndTransaction calls [kgo.Client.EndTransaction]. It commits no offsets.
 func (c *Consumer) EndTransaction(ctx context.Context, commit kgo.TransactionEndTry) error {
-	return c.cl.EndTransaction(ctx, commit)
+	return c.producerKgo.EndTransaction(ctx, commit)
 }
 
 // EndAndBeginTransaction calls [kgo.Client.EndAndBeginTransaction]. It commits
@@ -84,7 +102,7 @@ func (c *Consumer) EndTransaction(ctx context.Context, commit kgo.TransactionEnd
 func (c *Consumer) EndAndBeginTransaction(
 	ctx context.Context, how kgo.EndBeginTxnHow, commit kgo.TransactionEndTry, onEnd func(context.Context, error) error,
 ) error {
-	return c.cl.EndAndBeginTransaction(ctx, how, commit, onEnd)
+	return c.producerKgo.EndAndBeginTransaction(ctx, how, commit, onEnd)
 }
 
 // RequestSharded calls [kgo.Client.RequestSharded] on the underlying client.
@@ -112,7 +130,14 @@ func (c *Consumer) SeedBrokers() []*kgo.Broker { return c.cl.SeedBrokers() }
 
 // UpdateSeedBrokers calls [kgo.Client.UpdateSeedBrokers] on the underlying
 // client.
-func (c *Consumer) UpdateSeedBrokers(addrs ...string) error { return c.cl.UpdateSeedBrokers(addrs...) }
+func (c *Consumer) UpdateSeedBrokers(addrs ...string) error {
+	for _, cl := range c.kgoClients() {
+		if err := cl.UpdateSeedBrokers(addrs...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // Context returns the underlying client's context. It is done after Close, or
 // when the kgo.WithContext context is done.
@@ -122,7 +147,9 @@ func (c *Consumer) Context() context.Context { return c.cl.Context() }
 // topics, like [kgo.Client.ForceMetadataRefresh].
 func (c *Consumer) ForceMetadataRefresh() {
 	c.meta.refresh()
-	c.cl.ForceMetadataRefresh()
+	for _, cl := range c.kgoClients() {
+		cl.ForceMetadataRefresh()
+	}
 }
 
 // PartitionLeader returns the cached leader and leader epoch of a partition that
@@ -137,7 +164,12 @@ func (c *Consumer) PartitionLeader(topic string, partition int32) (leader, leade
 			return leader, leaderEpoch, nil
 		}
 	}
-	return c.cl.PartitionLeader(topic, partition)
+	for _, cl := range c.kgoClients() {
+		if leader, leaderEpoch, err = cl.PartitionLeader(topic, partition); leader >= 0 || err != nil {
+			break
+		}
+	}
+	return leader, leaderEpoch, err
 }
 
 // MarkAcks does nothing, because share groups are unsupported. It exists for

@@ -79,10 +79,13 @@ func BufferBytes(n int64) kgo.Opt {
 // and the slices in kgo.Fetches are valid only until the next poll starts, on any
 // goroutine. Each step of [Consumer.Records] counts as a poll. Strings stay valid.
 //
-// Finish with the records before polling again: mark or commit them, wait for
-// any Produce call that uses their bytes, and copy the data that you keep. A stale
-// record may hold a later record's data and offset. To expose such mistakes,
-// builds with -race or -tags rcpoison overwrite released memory.
+// Finish with the records before polling again: mark or commit them, and copy the
+// data that you keep. A stale record may hold a later record's data and offset. To
+// expose such mistakes, builds with -race or -tags rcpoison overwrite released memory.
+//
+// Records may be produced through the same Consumer without a copy: it reuses no
+// memory while it has buffered output. In a [GroupTransactSession], records stay
+// valid until the first poll after End.
 //
 // Polls must not run concurrently, and each returns at most about 1 MB. The
 // option cannot be combined with kgo.WithPools.

@@ -112,7 +112,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	delivered := false
 	defer func() { c.endPoll(delivered) }()
 	c.endProcessing()
-	c.chunks.Recycle()
+	c.recycleRecords()
 	if ctx != nil && ctx.Err() != nil {
 		return kgo.NewErrFetch(ctx.Err())
 	}
@@ -137,6 +137,19 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 		if err := c.awaitChange(ctx, changed); err != nil {
 			return kgo.NewErrFetch(err)
 		}
+	}
+}
+
+// recycleRecords reuses the memory of the returned records under ReuseRecords. If
+// output may still refer to it, the garbage collector frees it instead.
+func (c *Consumer) recycleRecords() {
+	if c.chunks == nil {
+		return
+	}
+	if inTransaction := c.session != nil && c.session.polled.Swap(true); inTransaction || c.producer.BufferedProduceRecords() > 0 {
+		c.chunks.Abandon()
+	} else {
+		c.chunks.Recycle()
 	}
 }
 

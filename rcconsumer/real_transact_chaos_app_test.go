@@ -4,7 +4,6 @@ package rcconsumer_test
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,7 +45,8 @@ type copierConfig struct {
 	In, Out, Group, Protocol string
 	ID                       string // transactional ID, and instance ID if Static
 	Static                   bool
-	Process                  int // unique in a run
+	Replay                   bool // repeat some commit requests at random times
+	Process                  int  // unique in a run
 	Seed                     uint64
 }
 
@@ -53,6 +54,7 @@ type copierConfig struct {
 type holdPoint string
 
 const (
+	beforeOutput  holdPoint = "before the output" // the broker has no open transaction
 	beforeEnd     holdPoint = "before End"
 	beforeOffsets holdPoint = "before TxnOffsetCommit" // only the broker can still notice a rebalance
 	beforeEndTxn  holdPoint = "before EndTxn"          // the offsets are pending
@@ -65,14 +67,17 @@ type txnScript struct {
 	Release bool // ends the hold instead of starting a transaction
 	Last    bool // exit afterwards
 
-	ShortTimeout, FailRecord                 bool
-	LoseRequests, LoseResponse, SkipRetrying bool // of EndTxn
+	ShortTimeout, FailRecord, NoOutput bool
+	LoseRequests, LoseResponse         bool // of EndTxn; requests are lost until End returns
+	ShortDeadline                      bool // of End
+	Delay                              bool // lose and report the first commit request of each type
 }
 
 // txnReport is the result of End.
 type txnReport struct {
 	Name                string
-	Records             int
+	Records             int               // of the output
+	Skipped             map[int32][]int64 // input offsets, if there is no output
 	Scripted, TryCommit bool
 	Committed, Unknown  bool
 	Err                 string
@@ -82,9 +87,9 @@ type txnReport struct {
 
 // copierEvent is a line of the copier's standard output.
 type copierEvent struct {
-	Partitions *int   // the new size of the assignment
-	Producing  string // name of a transaction
-	Records    int    // that it will produce
+	Partitions *int       // the new size of the assignment
+	Producing  *txnReport // before the transaction has any effect
+	Delayed    *wireRequest
 	Held       bool
 	Ended      *txnReport
 }
@@ -101,11 +106,11 @@ type copierApp struct {
 	released     chan struct{}
 
 	script              atomic.Pointer[txnScript] // of the open transaction
-	loss                endTxnLoss
 	held, revoked, lost atomic.Bool
 
 	mu       sync.Mutex
 	assigned map[int32]bool
+	delayed  []kmsg.Key // in the open transaction
 }
 
 // runCopierApp runs a copier until its standard input ends, if this process is one.
@@ -169,13 +174,15 @@ func (a *copierApp) newSession(opts ...kgo.Opt) {
 	if a.Static {
 		opts = append(opts, kgo.InstanceID(a.ID))
 	}
+	w := &wire{dial: new(net.Dialer).DialContext}
+	w.set(a.onRequest)
 	opts = append(opts, groupProtocols[a.Protocol]...)
 	a.session = must(rcconsumer.NewGroupTransactSession(append(opts,
 		kgo.SeedBrokers(a.Brokers...), kgo.ConsumeTopics(a.In), kgo.ConsumerGroup(a.Group), kgo.TransactionalID(a.ID), kgo.ClientID(a.ID),
 		kgo.DefaultProduceTopic(a.Out), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(100*time.Millisecond),
 		kgo.SessionTimeout(copierSessionTimeout), kgo.HeartbeatInterval(copierHeartbeat), kgo.AutoCommitInterval(500*time.Millisecond),
 		kgo.ProducerBatchMaxBytes(2*oversizedKey), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.Dialer(a.dial), kgo.RetryTimeoutFn(a.retryTimeout), rcconsumer.WithSlog(slog.Default()),
+		w.option(), rcconsumer.WithSlog(slog.Default()),
 		rcconsumer.OnPartitionsAssigned(a.onRebalance(true)), rcconsumer.OnPartitionsRevoked(a.onRebalance(false)),
 	)...))
 }
@@ -194,7 +201,8 @@ func (a *copierApp) onRebalance(assigned bool) func(context.Context, *rcconsumer
 	}
 }
 
-// transact runs and reports one transaction. Without a script, one in five aborts.
+// transact runs and reports one transaction. Without a script, one in five aborts,
+// and one in five has no output.
 func (a *copierApp) transact(ctx context.Context, script txnScript) (err error) {
 	a.transactions++
 	report := txnReport{Name: fmt.Sprintf("%d.%d", a.Process, a.transactions), Scripted: script != txnScript{}}
@@ -214,20 +222,34 @@ func (a *copierApp) transact(ctx context.Context, script txnScript) (err error) 
 	}
 	a.arm(script)
 	defer a.arm(txnScript{})
-	a.produce(report.Name, records)
-	report.Committed, err = a.session.End(kgo.PreTxnCommitFnContext(context.Background(), func(*kmsg.TxnOffsetCommitRequest) error {
+	report.Records = len(records)
+	if script.NoOutput || !report.Scripted && a.r.IntN(5) == 0 {
+		report.Records, report.Skipped = 0, map[int32][]int64{}
+		for _, r := range records {
+			report.Skipped[r.Partition] = append(report.Skipped[r.Partition], r.Offset)
+		}
+	}
+	copierEvent{Producing: &report}.send()
+	a.hold(beforeOutput)
+	a.produce(report.Name, records[:report.Records])
+	endCtx, cancel := context.Background(), func() {}
+	if script.ShortDeadline {
+		endCtx, cancel = context.WithTimeout(endCtx, time.Second)
+	}
+	defer cancel()
+	report.Committed, err = a.session.End(kgo.PreTxnCommitFnContext(endCtx, func(*kmsg.TxnOffsetCommitRequest) error {
 		a.hold(beforeOffsets)
 		return nil
 	}), kgo.TransactionEndTry(report.TryCommit))
-	report.Records, report.Revoked = len(records), a.revoked.Load()
-	report.EndTxnLost = a.lost.Load() || script.LoseResponse && !a.loss.responses.Load()
+	report.Revoked, report.EndTxnLost = a.revoked.Load(), a.lost.Load()
 	return err
 }
 
 func (a *copierApp) arm(script txnScript) {
 	a.script.Store(&script)
-	a.loss.requests.Store(script.LoseRequests)
-	a.loss.responses.Store(script.LoseResponse)
+	a.mu.Lock()
+	a.delayed = nil
+	a.mu.Unlock()
 	a.held.Store(false)
 	a.revoked.Store(false)
 	a.lost.Store(false)
@@ -267,7 +289,6 @@ func (a *copierApp) produce(txn string, records []*kgo.Record) {
 	if len(records) == 0 {
 		return
 	}
-	copierEvent{Producing: txn, Records: len(records)}.send()
 	script, chosen := a.script.Load(), min(a.r.IntN(2*len(records)), len(records)-1)
 	for i, r := range records {
 		out := &kgo.Record{Partition: r.Partition, Value: fmt.Appendf(nil, "%s %d %s", txn, r.Offset, r.Value)}
@@ -290,27 +311,40 @@ func (a *copierApp) hold(at holdPoint) {
 	}
 }
 
-func (a *copierApp) retryTimeout(key int16) time.Duration {
-	if kmsg.Key(key) == kmsg.EndTxn && a.script.Load().SkipRetrying {
-		return time.Millisecond
+// commitKeys include OffsetCommit, which a session must never send.
+var commitKeys = []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.OffsetCommit, kmsg.EndTxn}
+
+// onRequest is the copier's wireRule.
+func (a *copierApp) onRequest(r wireRequest) (lose bool) {
+	script, dial := a.script.Load(), new(net.Dialer).DialContext
+	if !slices.Contains(commitKeys, r.key()) {
+		return false
 	}
-	return 30 * time.Second
-}
-
-func (a *copierApp) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, network, address)
-	return copierConn{&endTxnConn{Conn: conn, loss: &a.loss}, a}, err
-}
-
-type copierConn struct {
-	net.Conn
-	a *copierApp
-}
-
-func (c copierConn) Write(request []byte) (int, error) {
-	if kmsg.Key(binary.BigEndian.Uint16(request[4:])) == kmsg.EndTxn {
-		c.a.hold(beforeEndTxn)
-		c.a.lost.Store(c.a.loss.requests.Load())
+	if a.Replay && rand.IntN(10) == 0 {
+		time.AfterFunc(rand.N(time.Second), func() { _ = r.deliver(dial) }) // the broker may be down
 	}
-	return c.Conn.Write(request)
+	if script.Delay && a.firstOfType(r.key()) {
+		copierEvent{Delayed: &r}.send()
+		return true
+	}
+	if r.key() != kmsg.EndTxn {
+		return false
+	}
+	a.hold(beforeEndTxn)
+	switch {
+	case script.LoseRequests:
+		a.lost.Store(true)
+		return true
+	case script.LoseResponse && !a.lost.Swap(true):
+		return r.deliver(dial) == nil
+	}
+	return script.LoseResponse && script.ShortDeadline // the outcome stays unknown
+}
+
+func (a *copierApp) firstOfType(key kmsg.Key) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	first := !slices.Contains(a.delayed, key)
+	a.delayed = append(a.delayed, key)
+	return first
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,7 +16,8 @@ import (
 	"example.com/readcommitted/internal/kafkatest"
 )
 
-// verifyOutput requires each committed input in the output once and in order.
+// verifyOutput requires each committed input in the output once and in order, unless
+// a transaction without output consumed it.
 func (p *pipeline) verifyOutput(input map[int32]*kafkatest.PartitionLog) {
 	copied, visible := map[int32][]kafkatest.Entry{}, map[string]int{}
 	for _, line := range p.consumeOutput() {
@@ -29,7 +31,7 @@ func (p *pipeline) verifyOutput(input map[int32]*kafkatest.PartitionLog) {
 	}
 	v, written := deliveryResult{describe: func(int32, int64) string { return "to the input" }}, 0
 	for partition, log := range input {
-		v.check(partition, log.Records, false, []assignmentRun{{member: "the output", got: copied[partition]}})
+		v.check(partition, p.withoutSkipped(partition, log.Records, copied[partition]), false, []assignmentRun{{member: "the output", got: copied[partition]}})
 		written += len(log.Records)
 	}
 	p.t.Logf(`
@@ -41,6 +43,28 @@ Apache Kafka %s, seed %d, %v, %d copier processes
 		p.local().Version(), p.seed, time.Since(p.began).Truncate(time.Second), len(p.started), p.faultCounts(),
 		written, v.delivered, v.leaks, v.losses, v.reorders, v.duplicates, p.verifyReports(visible))
 	require.Empty(p.t, strings.Join(v.lines, "\n"), "-chaos %v -chaos-seed %d", *chaosFor, p.seed)
+}
+
+// withoutSkipped removes the input that committed transactions consumed without output.
+// One with an unknown outcome accounts for the records that no other does.
+func (p *pipeline) withoutSkipped(partition int32, input []kafkatest.LogRecord, output []kafkatest.Entry) []kafkatest.LogRecord {
+	skipped, maybe := map[int64]bool{}, map[int64]bool{}
+	for _, c := range p.started {
+		for _, r := range c.reports {
+			for _, offset := range r.Skipped[partition] {
+				if r.Committed && skipped[offset] {
+					p.errorf("partition %d offset %d was consumed again by transaction %s", partition, offset, r.Name)
+				}
+				skipped[offset], maybe[offset] = skipped[offset] || r.Committed, maybe[offset] || r.Unknown
+			}
+		}
+	}
+	for _, e := range output {
+		if delete(maybe, e.Offset); skipped[e.Offset] {
+			p.errorf("partition %d offset %d was both copied and consumed without output", partition, e.Offset)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(input), func(r kafkatest.LogRecord) bool { return skipped[r.Offset] || maybe[r.Offset] })
 }
 
 // verifyReports compares End's results with the number of visible records of each
@@ -64,6 +88,8 @@ func (p *pipeline) verifyReports(visible map[string]int) map[string]int {
 
 func (r txnReport) outcome() string {
 	switch {
+	case r.Committed && r.Records == 0:
+		return "committed-without-output"
 	case r.Committed:
 		return "committed"
 	case r.Unknown && r.Err == "":

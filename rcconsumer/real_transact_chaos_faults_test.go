@@ -5,6 +5,7 @@ package rcconsumer_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"syscall"
@@ -23,8 +24,10 @@ const (
 	pauseMember    = "SIGSTOP of a member"
 	fenceMember    = "paused member replaced"
 	loseRequests   = "EndTxn requests lost"
-	loseResponse   = "EndTxn response lost"
+	loseResponse   = "EndTxn responses lost"
 	retryEndTxn    = "EndTxn response lost and retried"
+	delayAndReplay = "commit requests delayed"
+	delayAndKill   = "commit requests delayed, then kill -9"
 	failRecord     = "failed record"
 	expireTxn      = "transaction timeout"
 )
@@ -41,12 +44,14 @@ var pipelineFaults = map[string]func(*pipeline, fault) (hit bool){
 	killGroup:       func(p *pipeline, f fault) bool { return p.killBroker(p.groupBroker(), f) },
 	killCoordinator: func(p *pipeline, f fault) bool { return p.killBroker(p.txnBroker(p.copiers[f.node]), f) },
 	loseRequests: func(p *pipeline, f fault) bool {
-		return p.loseEndTxn(f, txnScript{LoseRequests: true, SkipRetrying: true})
+		return p.loseEndTxn(f, txnScript{LoseRequests: true, ShortDeadline: true})
 	},
 	loseResponse: func(p *pipeline, f fault) bool {
-		return p.loseEndTxn(f, txnScript{LoseResponse: true, SkipRetrying: true})
+		return p.loseEndTxn(f, txnScript{LoseResponse: true, ShortDeadline: true})
 	},
-	retryEndTxn: func(p *pipeline, f fault) bool { return p.loseEndTxn(f, txnScript{LoseResponse: true}) },
+	retryEndTxn:    func(p *pipeline, f fault) bool { return p.loseEndTxn(f, txnScript{LoseResponse: true}) },
+	delayAndReplay: func(p *pipeline, f fault) bool { return p.delayCommit(f.node, f, false) },
+	delayAndKill:   func(p *pipeline, f fault) bool { return p.delayCommit(f.node, f, true) },
 	failRecord: func(p *pipeline, f fault) bool {
 		p.copiers[f.node].begin(txnScript{FailRecord: true})
 		return strings.Contains(p.copiers[f.node].result().Err, kerr.MessageTooLarge.Message)
@@ -57,6 +62,11 @@ var pipelineFaults = map[string]func(*pipeline, fault) (hit bool){
 func otherDynamic(i int) int { return 1 + i%2 }
 
 func holdAt(n int32) holdPoint { return []holdPoint{beforeEnd, beforeOffsets, beforeEndTxn}[n%3] }
+
+// heldScript holds a transaction at the fault's point. Some have no output.
+func heldScript(f fault) txnScript {
+	return txnScript{Hold: holdAt(f.partition), NoOutput: f.partition%6 >= 4}
+}
 
 // rebalance moves a partition whose records are in an open transaction. End runs
 // in the new generation, so the broker would accept the commit.
@@ -74,18 +84,21 @@ func (p *pipeline) rebalance(f fault) bool {
 }
 
 func (p *pipeline) killCopier(i int, f fault) bool {
-	c := p.copiers[i]
-	held := c.begin(txnScript{Hold: holdAt(f.partition)})
-	c.signal(syscall.SIGKILL)
-	<-c.exited
-	p.startMember(i)
+	held := p.copiers[i].begin(heldScript(f))
+	p.restart(i)
 	return held
+}
+
+func (p *pipeline) restart(i int) {
+	p.copiers[i].signal(syscall.SIGKILL)
+	<-p.copiers[i].exited
+	p.startMember(i)
 }
 
 // pause stops a copier until the others own its partitions.
 func (p *pipeline) pause(f fault) bool {
 	c := p.copiers[f.node]
-	held := c.begin(txnScript{Hold: holdAt(f.partition)})
+	held := c.begin(heldScript(f))
 	c.signal(syscall.SIGSTOP)
 	for _, other := range p.copiers {
 		other.waitFor("take over", func(s copierState) bool { return other == c || s.partitions > fairShare })
@@ -99,7 +112,8 @@ func (p *pipeline) pause(f fault) bool {
 // fence resumes a paused copier after a successor with its IDs has committed.
 func (p *pipeline) fence(f fault) bool {
 	zombie := p.copiers[f.node]
-	if !zombie.begin(txnScript{Hold: holdAt(f.partition), Last: true}) {
+	script := heldScript(f)
+	if script.Last = true; !zombie.begin(script) {
 		zombie.stop()
 		p.startMember(f.node)
 		return false
@@ -128,17 +142,47 @@ func (p *pipeline) expire(f fault) bool {
 	return true
 }
 
-// loseEndTxn expects the session to learn the outcome.
+// loseEndTxn expects the session to learn the outcome, unless End's deadline comes first.
 func (p *pipeline) loseEndTxn(f fault, script txnScript) bool {
+	script.NoOutput = f.partition%2 == 0
 	p.copiers[f.node].begin(script)
 	r := p.copiers[f.node].result()
-	return r.EndTxnLost && r.Committed == script.LoseResponse && !r.Unknown
+	return r.EndTxnLost && r.Committed != script.ShortDeadline && r.Unknown == script.ShortDeadline
+}
+
+// delayCommit delivers the first attempts of a commit after later ones have committed
+// output. Without KIP-890 a broker would accept them into an open transaction, so they
+// arrive between two.
+func (p *pipeline) delayCommit(i int, f fault, kill bool) bool {
+	c := p.copiers[i]
+	c.begin(txnScript{Delay: true, NoOutput: kill || f.partition%2 == 0})
+	committed, delayed := c.result().Committed, c.state().delayed
+	c.begin(txnScript{Hold: beforeEnd})
+	c.release()
+	committed = c.result().Committed && committed
+	hold := beforeOutput
+	if p.atLeastKafka4() {
+		hold = holdAt(f.partition)
+	}
+	held := c.begin(txnScript{Hold: hold})
+	if held {
+		for _, r := range delayed {
+			require.NoError(p.t, r.deliver(new(net.Dialer).DialContext))
+		}
+	}
+	if kill {
+		p.restart(i)
+	} else {
+		c.release()
+		c.result()
+	}
+	return committed && held && len(delayed) > 0
 }
 
 // killBroker kills a broker during a copier's transaction. The others keep running.
 func (p *pipeline) killBroker(node *localkafka.Node, f fault) bool {
 	c := p.copiers[f.node]
-	if !c.begin(txnScript{Hold: holdAt(f.partition), SkipRetrying: f.partition%2 == 0}) {
+	if !c.begin(heldScript(f)) {
 		return false
 	}
 	require.NoError(p.t, node.Kill())

@@ -36,7 +36,8 @@ type copierProcess struct {
 type copierState struct {
 	partitions, commits int
 	held                bool
-	scripted            txnReport // zero until the last script has ended
+	scripted            txnReport     // zero until the last script has ended
+	delayed             []wireRequest // by the last script
 }
 
 func (x *chaos) startCopier(config copierConfig) *copierProcess {
@@ -70,8 +71,11 @@ func (c *copierProcess) record(e copierEvent) {
 		c.current.partitions = *e.Partitions
 	case e.Held:
 		c.current.held = true
-	case e.Ended == nil: // stays unknown if the copier is killed
-		c.reports[e.Producing] = txnReport{Name: e.Producing, Records: e.Records, Unknown: true}
+	case e.Delayed != nil:
+		c.current.delayed = append(c.current.delayed, *e.Delayed)
+	case e.Producing != nil: // stays unknown if the copier is killed
+		e.Producing.Unknown = true
+		c.reports[e.Producing.Name] = *e.Producing
 	default:
 		c.reports[e.Ended.Name] = *e.Ended
 		if e.Ended.Committed {
@@ -109,7 +113,7 @@ func (c *copierProcess) waitForCommit(partitions int) {
 // begin runs a script until it is held or has ended, and reports which.
 func (c *copierProcess) begin(script txnScript) (held bool) {
 	c.mu.Lock()
-	c.current.held, c.current.scripted = false, txnReport{}
+	c.current.held, c.current.scripted, c.current.delayed = false, txnReport{}, nil
 	c.mu.Unlock()
 	require.NoError(c.x.t, json.NewEncoder(c.stdin).Encode(script))
 	return c.waitFor("run its script", func(s copierState) bool { return s.held || s.scripted.Scripted }).held

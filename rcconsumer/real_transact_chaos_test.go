@@ -53,7 +53,7 @@ func (x *chaos) testExactlyOnce() {
 		}
 	}
 	if *chaosFor == 0 {
-		for _, kind := range []string{loseRequests, loseResponse, failRecord, expireTxn, killStatic, pauseMember} {
+		for _, kind := range []string{loseRequests, loseResponse, delayAndKill, failRecord, expireTxn, killStatic, pauseMember} {
 			f := s.short(kind, 1)
 			f.node = otherDynamic(f.node) // with KIP-848, a static member's restart takes a session timeout
 			p.injectUntilHit(f)
@@ -63,9 +63,12 @@ func (x *chaos) testExactlyOnce() {
 	p.verifyOutput(p.drain())
 }
 
+// atLeastKafka4 reports whether the cluster has KIP-848 and KIP-890.
+func (p *pipeline) atLeastKafka4() bool { return !strings.HasPrefix(p.local().Version(), "3.") }
+
 func (p *pipeline) protocols() []string {
 	all := []string{"eager", "cooperative"}
-	if !strings.HasPrefix(p.local().Version(), "3.") {
+	if p.atLeastKafka4() {
 		all = append(all, "kip848")
 	}
 	if *chaosGroup == "" {
@@ -117,7 +120,7 @@ func (p *pipeline) setGroupTimeouts() {
 func (p *pipeline) startMember(i int) {
 	p.copiers[i] = p.startCopier(copierConfig{
 		Brokers: p.cluster.Addrs(), In: p.topic, Out: p.out, Group: p.group, Protocol: p.protocol,
-		ID: fmt.Sprintf("%s-%d", p.group, i), Static: i == staticCopier, Process: len(p.started), Seed: p.seed,
+		ID: fmt.Sprintf("%s-%d", p.group, i), Static: i == staticCopier, Replay: p.atLeastKafka4(), Process: len(p.started), Seed: p.seed,
 	})
 	p.started = append(p.started, p.copiers[i])
 }

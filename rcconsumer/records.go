@@ -87,7 +87,7 @@ func (it *recordIterator) poll() (record *kgo.Record, _ error) {
 	}()
 	it.c.report.pollStart(it.ctx)
 	it.endProcessing()
-	it.c.chunks.Recycle()
+	it.c.recycleRecords()
 	for {
 		changed := it.c.pollQueue.changed.Wait()
 		if it.c.ctx.Err() != nil {

@@ -4,9 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/txncommit"
 )
 
 // noTopicID represents an unknown topic ID.
@@ -106,7 +105,7 @@ func (p *partition) restartOffsetLocked() kgoopt.Offset {
 }
 
 func (p *partition) recreatedError() error {
-	return fmt.Errorf("topic %s partition %d: topic was deleted and recreated: %w", p.topic, p.id, kerr.UnknownTopicID)
+	return fmt.Errorf("topic %s partition %d: %w", p.topic, p.id, txncommit.ErrRecreated)
 }
 
 // fetchSucceededLocked records a Fetch response without an error.

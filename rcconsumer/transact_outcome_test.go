@@ -1,124 +1,288 @@
 package rcconsumer_test
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/binary"
-	"io"
-	"net"
+	"errors"
+	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
 
-// endTxnLoss drops EndTxn requests or their responses.
-type endTxnLoss struct{ requests, responses atomic.Bool }
-
-func (l *endTxnLoss) options(c *kafkatest.Cluster) []kgo.Opt {
-	return []kgo.Opt{
-		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := c.Dial(ctx, network, address)
-			return &endTxnConn{Conn: conn, loss: l}, err
-		}),
-		kgo.RetryTimeoutFn(func(key int16) time.Duration {
-			if key == kmsg.EndTxn.Int16() {
-				return time.Millisecond
-			}
-			return kafkatest.Timeout
-		}),
-	}
+// commitStep is the nth request with a key that End sends.
+type commitStep struct {
+	key kmsg.Key
+	nth int32
 }
 
-type endTxnConn struct {
-	net.Conn
-	loss     *endTxnLoss
-	dropID   atomic.Uint32 // correlation ID of the response to drop, plus 1
-	response bytes.Buffer
+// A transaction without output repeats the first two requests.
+var commitSteps = []commitStep{
+	{kmsg.AddOffsetsToTxn, 1}, {kmsg.TxnOffsetCommit, 1}, {kmsg.AddOffsetsToTxn, 2}, {kmsg.TxnOffsetCommit, 2}, {kmsg.EndTxn, 1},
 }
 
-func (c *endTxnConn) Write(request []byte) (int, error) {
-	if kmsg.Key(binary.BigEndian.Uint16(request[4:])) == kmsg.EndTxn {
-		if c.loss.requests.Load() {
-			return 0, io.EOF
-		}
-		if c.loss.responses.Load() {
-			c.dropID.Store(binary.BigEndian.Uint32(request[8:]) + 1)
-		}
-	}
-	return c.Conn.Write(request)
+// commitFault strikes at one step of End.
+type commitFault struct {
+	delivered bool // the request takes effect, but its response is lost
+	lasting   bool // later requests with its key are lost too
+	action    func(e *etl, cancel func())
+
+	mustCommit bool
+	slow       bool // waits for a timeout, so it needs virtual time
 }
 
-func (c *endTxnConn) Read(p []byte) (int, error) {
-	if c.response.Len() == 0 {
-		var header [8]byte // size and correlation ID
-		if _, err := io.ReadFull(c.Conn, header[:]); err != nil {
-			return 0, err
-		}
-		if binary.BigEndian.Uint32(header[4:])+1 == c.dropID.Load() {
-			c.loss.responses.Store(false)
-			return 0, io.EOF
-		}
-		c.response.Write(header[:])
-		if _, err := io.CopyN(&c.response, c.Conn, int64(binary.BigEndian.Uint32(header[:]))-4); err != nil {
-			return 0, err
-		}
-	}
-	return c.response.Read(p)
+var commitFaults = map[string]commitFault{
+	"request lost":            {mustCommit: true},
+	"response lost":           {delivered: true, mustCommit: true},
+	"outage":                  {lasting: true, slow: true},
+	"outage after the effect": {delivered: true, lasting: true, slow: true},
+	"cancelled":               {action: func(_ *etl, cancel func()) { cancel() }},
+	"cancelled in response":   {delivered: true, action: func(_ *etl, cancel func()) { cancel() }},
+	"fenced":                  {action: func(e *etl, _ func()) { e.cluster.Fence(e.t, e.group) }},
+	"fenced in response":      {delivered: true, action: func(e *etl, _ func()) { e.cluster.Fence(e.t, e.group) }},
+	"closed":                  {lasting: true, slow: true, action: func(e *etl, _ func()) { go e.Close() }},
+	"closed in response":      {delivered: true, lasting: true, slow: true, action: func(e *etl, _ func()) { go e.Close() }},
+	"rebalance":               {action: func(e *etl, _ func()) { e.Client().ForceRebalance() }},
+	"purged":                  {action: func(e *etl, _ func()) { e.Client().PurgeTopicsFromProducing(e.out) }},
+	"timed out":               {slow: true, action: func(*etl, func()) { time.Sleep(45 * time.Second) }},
+	"server error":            {delivered: true, slow: true, action: func(e *etl, _ func()) { e.fail(kmsg.EndTxn, kerr.UnknownServerError, 2) }},
 }
 
-func TestRealTransactSessionResolvesLostEndTxn(t *testing.T) {
-	t.Parallel()
-	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
-		var loss endTxnLoss
-		e := newETL(t, c, append(loss.options(c), protocol)...)
+// The transaction under test consumes "a".
+var transactionKinds = map[string]struct {
+	output  string
+	process func(*etl)
+}{
+	"output":    {"a", func(e *etl) { e.copy("a") }},
+	"no output": {"", func(e *etl) { e.read("a") }},
+	"failed record": {"a", func(e *etl) {
 		e.copy("a")
-		loss.responses.Store(true)
-		e.commit()
-		require.False(t, loss.responses.Load(), "no response was dropped")
+		e.Produce(e.t.Context(), kgo.SliceRecord(make([]byte, 2000)), nil)
+	}},
+}
 
-		for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
-			e.copy("bc")
-			require.NoError(t, e.Client().Flush(t.Context()))
-			loss.requests.Store(true)
-			committed, err := e.End(t.Context(), try)
-			require.False(t, committed)
-			loss.requests.Store(false)
-			if err != nil { // Kafka 3.9 fences a producer whose epoch bump aborts
-				require.ErrorIs(t, err, kerr.ProducerFenced)
-				e.Close()
-				e.start()
+// Every fault strikes every step of every kind of transaction. The pipeline then runs to
+// its end. Its output shows whether the transaction committed, and End must have said so.
+func TestRealTransactSessionReportsTrueOutcome(t *testing.T) {
+	t.Parallel()
+	for protocol, versions := range map[string]*kversion.Versions{"newest": kversion.Stable(), "3.9": kversion.V3_9_0()} {
+		for kind := range transactionKinds {
+			for name, fault := range commitFaults {
+				for _, step := range commitSteps {
+					if step.nth > 1 && kind == "output" || step.key == kmsg.AddOffsetsToTxn && protocol == "newest" {
+						continue
+					}
+					t.Run(fmt.Sprintf("%s/%s/%s/%s %d", protocol, kind, name, step.key.Name(), step.nth), func(t *testing.T) {
+						test := func(t *testing.T, c *kafkatest.Cluster) {
+							testOutcome(t, c, kgo.MaxVersions(versions), kind, step, fault)
+						}
+						if fault.slow || kind == "failed record" {
+							kafkatest.Virtual(t, kafkatest.Config{}, test)
+						} else {
+							kafkatest.EachVirtual(t, kafkatest.Config{}, test)
+						}
+					})
+				}
 			}
 		}
-		e.copy("bc")
-		e.commit()
-		e.requireOutput("abc")
+	}
+}
+
+func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind string, step commitStep, fault commitFault) {
+	opts := []kgo.Opt{
+		protocol, kgo.Balancers(kgo.RangeBalancer()), kgo.MaxBufferedBytes(1000), rcconsumer.CommitDespiteProduceErrors(),
+		kgo.AutoCommitInterval(time.Hour), kgo.RetryBackoffFn(func(n int) time.Duration { return time.Duration(n*n) * 5 * time.Millisecond }),
+	}
+	e := newETL(t, c, opts...)
+	transactionKinds[kind].process(e)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var seen atomic.Int32
+	struck := *e
+	e.wire.set(func(r wireRequest) bool {
+		if r.key() != step.key {
+			return false
+		}
+		if n := seen.Add(1); n != step.nth {
+			return n > step.nth && fault.lasting
+		}
+		if fault.delivered {
+			assert.NoError(t, r.deliver(c.Dial))
+		}
+		if fault.action != nil {
+			fault.action(&struck, cancel)
+		}
+		return true
 	})
+	began := time.Now()
+	committed, err := e.End(ctx, kgo.TryCommit)
+	require.Less(t, time.Since(began), 2*time.Minute+time.Second, "three steps of one transaction timeout")
+	require.GreaterOrEqual(t, seen.Load(), step.nth, "the fault did not strike")
+	require.False(t, committed && err != nil, err)
+	require.True(t, committed || !fault.mustCommit, err)
+	unknown := errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown)
+	e.wire.set(nil)
+
+	repeated := e.finishInUpperCase(opts)
+	if repeated {
+		e.requireOutput("ABC")
+	} else {
+		e.requireOutput(transactionKinds[kind].output + "BC")
+	}
+	if !unknown {
+		require.Equal(t, committed, !repeated, err)
+	}
+}
+
+// finishInUpperCase copies the rest of the input, and reports whether that includes the
+// first record. It keeps the session for as long as it works, even after an error.
+func (e *etl) finishInUpperCase(opts []kgo.Opt) (repeated bool) {
+	for range 5 {
+		committed, err := false, e.Begin()
+		if err == nil && e.Client().Context().Err() == nil {
+			values := e.poll(1)
+			repeated = values == "a"
+			values += e.poll(int('c' - values[0]))
+			e.Produce(e.t.Context(), kgo.StringRecord(strings.ToUpper(values)), nil)
+			if committed, err = e.End(e.t.Context(), kgo.TryCommit); committed {
+				return repeated
+			} else if err == nil {
+				continue
+			}
+		}
+		e.Close()
+		e.start(opts...)
+	}
+	require.FailNow(e.t, "the pipeline does not recover")
+	return false
 }
 
 func TestTransactSessionStopsIfOutcomeStaysUnknown(t *testing.T) {
-	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-		var loss endTxnLoss
-		e := newETL(t, c, loss.options(c)...)
+	withETL(t, func(t *testing.T, e *etl) {
 		e.copy("a")
-		loss.responses.Store(true)
-		fault := e.fail(kmsg.OffsetFetch, kerr.CoordinatorLoadInProgress, -1)
+		e.wire.lose(-1, kmsg.EndTxn)
+		began := time.Now()
 		e.end(kgo.TryCommit, false, rcconsumer.ErrTransactionOutcomeUnknown)
-		fault.Remove()
+		require.InDelta(t, time.Minute, time.Since(began), float64(time.Second))
+		e.wire.set(nil)
 		require.ErrorIs(t, e.Begin(), rcconsumer.ErrTransactionOutcomeUnknown)
 		e.end(kgo.TryAbort, false, rcconsumer.ErrTransactionOutcomeUnknown)
+	}, kgo.TransactionTimeout(time.Minute))
+}
 
-		e.Close()
-		e.start()
-		e.copy("bc")
+func TestTransactSessionEndIsBounded(t *testing.T) {
+	for _, key := range []kmsg.Key{kmsg.Produce, kmsg.EndTxn} {
+		for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+			for _, deadline := range []time.Duration{0, time.Second, 10 * time.Minute} {
+				t.Run(fmt.Sprintf("%s commit=%t deadline=%v", key.Name(), try, deadline), func(t *testing.T) {
+					withETL(t, func(t *testing.T, e *etl) {
+						e.read("a")
+						lost := e.wire.lose(-1, key)
+						e.Produce(t.Context(), kgo.StringRecord("a"), nil)
+						if key == kmsg.Produce {
+							<-lost
+						} else {
+							require.NoError(t, e.Client().Flush(t.Context()))
+						}
+						ctx, cancel := t.Context(), func() {}
+						if deadline > 0 {
+							ctx, cancel = context.WithTimeout(ctx, deadline)
+						}
+						defer cancel()
+						began := time.Now()
+						committed, err := e.End(ctx, try)
+						require.False(t, committed)
+						require.Equal(t, key == kmsg.EndTxn && try == kgo.TryCommit, errors.Is(err, rcconsumer.ErrTransactionOutcomeUnknown), err)
+						require.LessOrEqual(t, time.Since(began), cmp.Or(deadline, 80*time.Second)+time.Second)
+					})
+				})
+			}
+		}
+	}
+}
+
+// A plain error is final, even if End could not abort.
+func TestTransactSessionNeverCommitsAfterPlainError(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.read("a")
+		e.wire.lose(-1, kmsg.Produce)
+		e.Produce(t.Context(), kgo.StringRecord("lost"), nil)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := e.End(ctx, kgo.TryCommit)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.NotErrorIs(t, err, rcconsumer.ErrTransactionOutcomeUnknown)
+		e.wire.set(nil)
+		require.NoError(t, e.Client().Flush(t.Context()))
+		e.end(kgo.TryCommit, false, nil)
+		e.copy("abc")
 		e.commit()
 		e.requireOutput("abc")
 	})
+}
+
+func TestTransactSessionNoticesEndThroughClient(t *testing.T) {
+	for _, try := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+		withETL(t, func(t *testing.T, e *etl) {
+			e.copy("a")
+			require.NoError(t, e.Client().EndTransaction(t.Context(), !try))
+			require.NoError(t, e.Client().BeginTransaction())
+			e.end(try, false, rcconsumer.ErrTransactionOutcomeUnknown)
+		})
+	}
+}
+
+func TestTransactSessionCloseInterruptsEnd(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.copy("a")
+		e.fail(kmsg.TxnOffsetCommit, kerr.CoordinatorLoadInProgress, -1)
+		began := time.Now()
+		time.AfterFunc(time.Second, e.Close)
+		e.end(kgo.TryCommit, false, kgo.ErrClientClosed)
+		require.Less(t, time.Since(began), 5*time.Second)
+	})
+}
+
+// The first attempt to commit offsets without output arrives after a later commit,
+// and the process crashes.
+func TestRealTransactSessionIgnoresDelayedCommit(t *testing.T) {
+	t.Parallel()
+	for name, commit := range map[string]func(*etl){
+		"End":  func(e *etl) { e.cluster.Produce(e.t, e.in, 0, kafkatest.Values("x")); e.read("x"); e.commit() },
+		"idle": func(e *etl) { e.abortUpstream(); e.waitCommitted(6) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+				e := newETL(t, c, protocol, kgo.InstanceID("copier"))
+				e.copy("abc")
+				e.commit()
+				delayed := e.wire.lose(1, kmsg.TxnOffsetCommit, kmsg.OffsetCommit)
+				commit(e)
+				c.Produce(t, e.in, 0, kafkatest.Values("d", "z"))
+				e.copy("d")
+				e.commit()
+				e.waitCommitted(e.Client().CommittedOffsets()[e.in][0].Offset)
+				e.wire.set(func(r wireRequest) bool { return r.key() != kmsg.Heartbeat && r.key() != kmsg.ApiVersions })
+				require.NoError(t, (<-delayed).deliver(c.Dial))
+
+				e.start(protocol, kgo.InstanceID("copier"))
+				e.copy("z")
+				e.commit()
+				e.requireOutput("abcdz")
+			})
+		})
+	}
 }

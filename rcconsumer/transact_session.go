@@ -3,6 +3,8 @@ package rcconsumer
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +18,7 @@ import (
 // learn whether a transaction committed. Either assumption could duplicate or lose
 // records, so the session refuses further transactions. Close it and create a new
 // one, which resumes from the group's offsets.
-var ErrTransactionOutcomeUnknown = errors.New("the outcome of the transaction is unknown")
+var ErrTransactionOutcomeUnknown = txncommit.ErrOutcomeUnknown
 
 // CommitDespiteProduceErrors lets a [GroupTransactSession] commit a transaction in
 // which a record failed, as kgo does. Use it if the application handles every
@@ -31,26 +33,22 @@ func CommitDespiteProduceErrors() kgo.Opt {
 // [kgo.GroupTransactSession]. Do not poll or produce concurrently with Begin or End.
 type GroupTransactSession struct {
 	c            *Consumer
-	coordinator  *txncommit.Coordinator
-	output       txncommit.Output
-	inDoubt      txncommit.InDoubt
+	producer     *txncommit.Producer
 	preCommitKey *string
 
 	transactionalID string
 	instanceID      *string // nil unless the member is static
 
-	revoked atomic.Bool // a partition was revoked since the last End
+	revoked atomic.Bool // a revocation affected the current transaction
+	polled  atomic.Bool // under ReuseRecords, a poll has begun since the last End
 
 	closing       context.Context // ends closeGrace after Close begins
 	cancelClosing context.CancelFunc
 
-	// busy is held by End, idle commits and revocations. It is a channel so that End
-	// can stop waiting.
-	busy chan struct{}
-
-	open       bool      // between Begin and End
-	unknown    error     // wraps ErrTransactionOutcomeUnknown; written with busy held
-	lastCommit time.Time // guarded by busy
+	// committing is held by commits and revocations. It is a channel so that they can
+	// stop waiting.
+	committing chan struct{}
+	lastCommit time.Time // guarded by committing
 }
 
 // NewGroupTransactSession is like [New] but returns a session. It requires
@@ -61,7 +59,7 @@ func NewGroupTransactSession(opts ...kgo.Opt) (*GroupTransactSession, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &GroupTransactSession{busy: make(chan struct{}, 1), transactionalID: kgoopt.Value[string](cfg.optionSource, kgo.TransactionalID)}
+	s := &GroupTransactSession{committing: make(chan struct{}, 1), transactionalID: kgoopt.Value[string](cfg.optionSource, kgo.TransactionalID)}
 	if cfg.group == "" || s.transactionalID == "" {
 		return nil, errors.New("a transact session requires the options ConsumerGroup and TransactionalID")
 	}
@@ -77,12 +75,38 @@ func NewGroupTransactSession(opts ...kgo.Opt) (*GroupTransactSession, error) {
 	s.closing, s.cancelClosing = context.WithCancel(context.Background())
 	s.c = newConsumer(cfg)
 	s.c.session = s
-	if err := s.c.connect(kgo.WithHooks(&s.output, &s.inDoubt)); err != nil {
+	if err := s.connect(); err != nil {
 		return nil, err
 	}
-	s.coordinator = txncommit.NewCoordinator(s.c.cl, cfg.group)
 	return s, nil
 }
+
+// connect creates the producer and the group member. The producer comes first,
+// because it runs the OnNewClient hooks, in which plugins initialize themselves.
+func (s *GroupTransactSession) connect() (err error) {
+	c, cfg := s.c, &s.c.cfg
+	closeMember := func() {}
+	hooks := kgo.WithHooks(c.monitor, onClientClosed(func() { closeMember() })) // the application may close Kgo()
+	opts := slices.Concat([]kgo.Opt{hooks}, kgoopt.ProducerOptions(cfg.optionSource, cfg.innerOptions()))
+	if s.producer, err = txncommit.NewProducer(cfg.group, opts...); err != nil {
+		return err
+	}
+	c.producer, c.producerKgo = &s.producer.Gate, s.producer.Client()
+	member, err := c.connect(kgoopt.SecondClientOptions(cfg.optionSource, cfg.kgoOpts, cfg.kgoHooks))
+	if err != nil {
+		c.producerKgo.Close()
+		return err
+	}
+	closeMember = sync.OnceFunc(member.Close)
+	c.closeKgo = func() { closeMember(); c.producerKgo.Close() }
+	c.open(member)
+	return nil
+}
+
+// onClientClosed is a kgo.HookClientClosed.
+type onClientClosed func()
+
+func (fn onClientClosed) OnClientClosed(*kgo.Client) { fn() }
 
 // Client returns the session's consumer. Do not use it to commit offsets or to
 // begin or end transactions.
@@ -90,73 +114,74 @@ func (s *GroupTransactSession) Client() *Consumer { return s.c }
 
 // Begin begins a transaction. It fails if one is open, the producer is fenced, or
 // the brokers predate Kafka 2.5 (KIP-447).
-func (s *GroupTransactSession) Begin() error {
-	if s.unknown != nil {
-		return s.unknown
-	}
-	if err := s.coordinator.Negotiate(s.c.ctx); errors.Is(err, txncommit.ErrUnsupported) { // End retries other errors
-		return err
-	}
-	err := s.c.cl.BeginTransaction()
-	s.open = s.open || err == nil
-	return err
-}
+func (s *GroupTransactSession) Begin() error { return s.producer.Begin(s.c.ctx) }
 
 // End commits or aborts the transaction and reports whether it committed. A commit
-// covers the produced records and all records polled since the previous End.
-// After an abort, polls return those records again, and seeks are undone.
+// covers the produced records and all records polled since the previous End, even if
+// nothing was produced. After an abort, polls return those records again, and seeks
+// are undone.
 //
-// With kgo.TryCommit, End still aborts if a partition was revoked since the
-// previous End, the offsets were refused, or a record failed (see
-// [CommitDespiteProduceErrors]). It returns false and no error if a new transaction
-// can succeed. After an error, close the session: the producer may be fenced, or
-// the error may wrap [ErrTransactionOutcomeUnknown]. Cancel ctx only to shut down.
+// With kgo.TryCommit, End still aborts if a partition was revoked after one of its
+// records was polled or anything was produced, if the offsets were refused, or if a
+// record failed (see [CommitDespiteProduceErrors]). It returns false and no error if
+// a new transaction can succeed.
 //
-// If nothing was produced, the offsets are sent in an ordinary OffsetCommit, which
-// only the group's generation fences. kgo.PreTxnCommitFnContext applies either way.
+// After an error, close the session. If the error wraps
+// [ErrTransactionOutcomeUnknown], the transaction may have committed. After any other
+// it has not, and never will.
+//
+// Cancel ctx only to shut down. If ctx has no deadline, End limits the flush, the
+// commit and the abort each to kgo.TransactionTimeout or kgo.RetryTimeout, whichever
+// is longer.
 func (s *GroupTransactSession) End(ctx context.Context, commit kgo.TransactionEndTry) (committed bool, err error) {
-	if s.unknown != nil {
-		return false, s.unknown
-	}
 	if ctx == nil {
 		ctx = s.c.ctx
 	}
-	if err := s.flush(ctx, commit); err != nil {
+	if committed, err = s.end(ctx, commit); errors.Is(err, ErrTransactionOutcomeUnknown) {
 		return false, err
 	}
-	if !s.lock(ctx.Done()) {
-		return false, ctx.Err()
-	}
-	defer s.unlock()
-	t := transaction{s: s, c: s.c}
-	t.written, t.produceErr = s.output.Take()
-	committed, err = t.end(ctx, commit)
-	if errors.Is(err, ErrTransactionOutcomeUnknown) {
-		s.unknown = err
-		return false, err
-	}
-	if s.open = false; committed {
-		s.lastCommit = time.Now()
-	}
-	s.revoked.Store(false)
 	for _, p := range s.c.allPartitions() {
 		if p.endTransaction(committed) {
 			s.c.fetchNow(p)
 			s.c.resetter.wakeup()
 		}
 	}
+	s.revoked.Store(false)
+	s.polled.Store(false)
 	return committed, err
 }
 
-func (s *GroupTransactSession) flush(ctx context.Context, commit kgo.TransactionEndTry) error {
-	flush := s.c.cl.AbortBufferedRecords
-	if commit {
-		flush = s.c.cl.Flush
+func (s *GroupTransactSession) end(ctx context.Context, commit kgo.TransactionEndTry) (committed bool, err error) {
+	if err := s.producer.Err(); err != nil {
+		return false, err
 	}
-	if err := flush(ctx); err != nil {
-		return err
+	if err = s.producer.Seal(); !commit {
+		return false, s.producer.Abort(ctx)
 	}
-	return s.output.Wait(ctx)
+	t := transaction{s: s, c: s.c}
+	if err == nil {
+		err = t.commit(ctx)
+	}
+	if s.recordResult(err); err == nil || errors.Is(err, ErrTransactionOutcomeUnknown) {
+		return err == nil, err
+	}
+	if t.veto == nil && txncommit.IsTransient(err) && s.producer.Err() == nil {
+		err = ctx.Err()
+	}
+	return false, txncommit.Join(err, s.producer.Abort(ctx))
+}
+
+// recordResult logs the result of a commit and records it for Health.
+func (s *GroupTransactSession) recordResult(err error) {
+	switch failures := &s.c.group.committer.failures; {
+	case err == nil:
+		failures.Reset()
+	case errors.Is(err, errRevoked):
+		s.c.report.log(kgo.LogLevelInfo, "aborting the transaction because a partition was revoked", "group", s.c.cfg.group)
+	default:
+		failures.Fail(err, time.Now())
+		s.c.report.log(kgo.LogLevelWarn, "transaction commit failed", "group", s.c.cfg.group, "err", err)
+	}
 }
 
 // endTransaction rewinds the partition if a transaction that did not commit polled or
@@ -180,71 +205,37 @@ func (p *partition) endTransaction(committed bool) (rewound bool) {
 	return true
 }
 
-// commitIdle commits past the markers and aborted data of partitions that have no
-// uncommitted record.
-func (s *GroupTransactSession) commitIdle(ctx context.Context) {
-	if !s.lock(ctx.Done()) {
-		return
-	}
-	defer s.unlock()
-	s.restoreCommits(ctx)
-	if s.unknown != nil || time.Since(s.lastCommit) < s.c.cfg.commitInterval { // transactions commit every partition
-		return
-	}
-	cm := &s.c.group.committer
-	cm.commitSync(ctx, cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		at := p.commitPositionLocked()
-		return at, !p.revoked && p.tracker.Settled() && p.needsCommitLocked(at)
-	}), cm.autoCommitCallback())
-}
-
-// restoreCommits resends the confirmed offsets while a delayed OffsetCommit may
-// overwrite them. The caller holds busy.
-func (s *GroupTransactSession) restoreCommits(ctx context.Context) {
-	if s.unknown != nil || !s.inDoubt.Active() {
-		return
-	}
-	cm := &s.c.group.committer
-	pending := cm.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		return p.tracker.Committed(), !p.lost && p.tracker.Committed().Offset >= 0
-	})
-	for k, po := range pending {
-		po.moves = -1 // acknowledges no record and no seek
-		pending[k] = po
-	}
-	cm.commitSync(ctx, pending, cm.autoCommitCallback())
-}
-
-// closeGrace limits how long Close waits for a commit. The group's generation fences
-// one that is sent later.
+// closeGrace limits how long Close waits for a commit.
 const closeGrace = 2 * time.Second
 
-// revoke waits for a running End before it revokes the partitions.
+// revoke waits for a running commit before it revokes the partitions. If it stops
+// waiting, the group's generation fences a request that arrives late.
 func (s *GroupTransactSession) revoke(removed []*partition, lost bool) {
-	locked := s.lock(s.closing.Done())
+	ctx, cancel := context.WithTimeout(s.closing, s.producer.Limit())
+	defer cancel()
+	if s.lock(ctx) {
+		defer s.unlock()
+	}
 	for _, p := range removed {
 		p.revoke(lost)
 	}
-	if locked {
-		defer s.unlock()
-		s.restoreCommits(s.closing)
-	}
 }
 
-func (s *GroupTransactSession) lock(cancelled <-chan struct{}) bool {
+func (s *GroupTransactSession) lock(ctx context.Context) bool {
 	select {
-	case s.busy <- struct{}{}:
+	case s.committing <- struct{}{}:
 		return true
-	case <-cancelled:
+	case <-ctx.Done():
 		return false
 	}
 }
 
-func (s *GroupTransactSession) unlock() { <-s.busy }
+func (s *GroupTransactSession) unlock() { <-s.committing }
 
-// recordRevokedLocked aborts the transaction that may hold p's records. s may be nil.
+// recordRevokedLocked aborts the current transaction if it has records of p, or output
+// that may depend on earlier ones. s may be nil.
 func (s *GroupTransactSession) recordRevokedLocked(p *partition) {
-	if s != nil && !p.revoked && !p.closed {
+	if s != nil && !p.revoked && !p.closed && (p.tracker.Uncommitted() || s.producer.Used()) {
 		s.revoked.Store(true)
 	}
 }

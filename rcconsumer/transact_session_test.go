@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,6 +27,7 @@ type etl struct {
 	cluster        *kafkatest.Cluster
 	in, out, group string
 	upstream       *kafkatest.Producer
+	wire           *wire
 }
 
 func newETL(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *etl {
@@ -40,10 +40,12 @@ func newETL(t *testing.T, c *kafkatest.Cluster, opts ...kgo.Opt) *etl {
 	return e
 }
 
+// start replaces the session without closing it.
 func (e *etl) start(opts ...kgo.Opt) {
+	e.wire = &wire{dial: e.cluster.Dial}
 	s, err := rcconsumer.NewGroupTransactSession(slices.Concat(e.cluster.Options(), []kgo.Opt{
 		kgo.ConsumerGroup(e.group), kgo.TransactionalID(e.group), kgo.ConsumeTopics(e.in), kgo.DefaultProduceTopic(e.out),
-		kgo.AutoCommitInterval(time.Second),
+		kgo.AutoCommitInterval(time.Second), e.wire.option(),
 	}, opts)...)
 	require.NoError(e.t, err)
 	e.t.Cleanup(s.Close)
@@ -58,13 +60,17 @@ func withETL(t *testing.T, test func(*testing.T, *etl), opts ...kgo.Opt) {
 func (e *etl) read(want string) {
 	e.t.Helper()
 	require.NoError(e.t, e.Begin())
+	require.Equal(e.t, want, e.poll(len(want)))
+}
+
+// poll returns the values of the next n records.
+func (e *etl) poll(n int) (got string) {
 	ctx, cancel := context.WithTimeout(e.t.Context(), kafkatest.Timeout)
 	defer cancel()
-	got := ""
-	for len(got) < len(want) && ctx.Err() == nil {
-		e.PollRecords(ctx, len(want)-len(got)).EachRecord(func(r *kgo.Record) { got += string(r.Value) })
+	for len(got) < n && ctx.Err() == nil {
+		e.PollRecords(ctx, n-len(got)).EachRecord(func(r *kgo.Record) { got += string(r.Value) })
 	}
-	require.Equal(e.t, want, got)
+	return got
 }
 
 func (e *etl) copy(want string) {
@@ -163,49 +169,6 @@ func TestRealTransactSessionNeverCommitsWhenFencedOrTimedOut(t *testing.T) {
 	})
 }
 
-func TestTransactSessionAbortsAfterRevocation(t *testing.T) {
-	var revocations atomic.Int32
-	count := rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { revocations.Add(1) })
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("abc")
-		for range 2 {
-			e.Client().ForceRebalance()
-			time.Sleep(10 * time.Second)
-		}
-		require.EqualValues(t, 2, revocations.Load())
-		e.end(kgo.TryCommit, false, nil)
-		e.copy("abc")
-		e.commit()
-		e.requireOutput("abc")
-	}, kgo.Balancers(kgo.RangeBalancer()), count)
-}
-
-func TestTransactSessionAbortsAfterLocalUnassignment(t *testing.T) {
-	for name, unassign := range map[string]func(*etl){
-		"MaxPollInterval": func(*etl) { time.Sleep(20 * time.Second) },
-		"purge":           func(e *etl) { e.Client().PurgeTopicsFromConsuming(e.in) },
-		"LeaveGroup":      func(e *etl) { e.Client().LeaveGroup() },
-	} {
-		t.Run(name, func(t *testing.T) {
-			withETL(t, func(_ *testing.T, e *etl) {
-				e.copy("abc")
-				unassign(e)
-				e.end(kgo.TryCommit, false, nil)
-			}, rcconsumer.MaxPollInterval(10*time.Second))
-		})
-	}
-}
-
-func TestTransactSessionIdleCommitSkipsPolledRecords(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
-		e.copy("a")
-		e.commit()
-		e.copy("bc")
-		time.Sleep(10 * time.Second)
-		require.EqualValues(t, 1, e.cluster.Fake().GroupInfo(e.group).Commits[e.in][0].Offset)
-	})
-}
-
 func TestTransactSessionAbortAfterSeek(t *testing.T) {
 	withETL(t, func(_ *testing.T, e *etl) {
 		seek := func(to int64) {
@@ -238,26 +201,55 @@ func TestTransactSessionErrorResponses(t *testing.T) {
 		want      error
 	}{
 		{kmsg.AddOffsetsToTxn, kerr.ConcurrentTransactions, true, nil},
+		{kmsg.TxnOffsetCommit, kerr.ConcurrentTransactions, true, nil},
 		{kmsg.TxnOffsetCommit, kerr.NotCoordinator, true, nil},
+		{kmsg.TxnOffsetCommit, kerr.UnknownTopicOrPartition, true, nil},
+		{kmsg.TxnOffsetCommit, kerr.UnknownTopicID, true, nil},
 		{kmsg.TxnOffsetCommit, kerr.IllegalGeneration, false, nil},
 		{kmsg.TxnOffsetCommit, kerr.TransactionAbortable, false, nil},
 		{kmsg.TxnOffsetCommit, kerr.GroupAuthorizationFailed, false, kerr.GroupAuthorizationFailed},
-		{kmsg.EndTxn, kerr.UnknownServerError, false, nil},
+		{kmsg.EndTxn, kerr.UnknownServerError, true, nil},
+		{kmsg.EndTxn, kerr.TransactionAbortable, false, nil},
 	} {
-		t.Run(tt.key.Name()+" "+tt.err.Message, func(t *testing.T) {
-			withETL(t, func(t *testing.T, e *etl) {
-				e.copy("abc")
-				fault := e.fail(tt.key, tt.err, 1)
-				e.end(kgo.TryCommit, tt.committed, tt.want)
-				require.Equal(t, 1, fault.Hits())
-				if !tt.committed {
-					e.copy("abc")
+		for output, process := range map[string]func(*etl, string){"a": (*etl).copy, "": (*etl).read} {
+			t.Run(fmt.Sprintf("%s %s output=%q", tt.key.Name(), tt.err.Message, output), func(t *testing.T) {
+				withETL(t, func(t *testing.T, e *etl) {
+					process(e, "a")
+					fault := e.fail(tt.key, tt.err, 1)
+					e.end(kgo.TryCommit, tt.committed, tt.want)
+					require.Equal(t, 1, fault.Hits())
+					if !tt.committed {
+						process(e, "a")
+						e.commit()
+					}
+					e.read("b")
 					e.commit()
-				}
-				e.requireOutput("abc")
-			}, kgo.MaxVersions(kversion.V3_9_0()))
-		})
+					e.copy("c")
+					e.commit()
+					e.requireOutput(output + "c")
+				}, kgo.MaxVersions(kversion.V3_9_0()))
+			})
+		}
 	}
+}
+
+// A request that names its topic would commit the old offset in the new topic.
+func TestTransactSessionDoesNotRetryIntoRecreatedTopic(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.copy("abc")
+		e.Client().PauseFetchTopics(e.in) // so that only the commit notices
+		_, err := e.cluster.Admin().DeleteTopic(t.Context(), e.in)
+		require.NoError(t, err)
+		recreated := make(chan error, 1)
+		time.AfterFunc(100*time.Millisecond, func() {
+			_, err := e.cluster.Admin().CreateTopic(t.Context(), 1, 1, nil, e.in)
+			recreated <- err
+		})
+		e.fail(kmsg.TxnOffsetCommit, kerr.UnknownTopicOrPartition, 1)
+		e.end(kgo.TryCommit, false, kerr.UnknownTopicID)
+		require.NoError(t, <-recreated)
+		require.Empty(t, e.cluster.Fake().GroupInfo(e.group).Commits[e.in])
+	}, kgo.MaxVersions(kversion.V3_9_0()))
 }
 
 func TestTransactSessionPinsTxnOffsetCommitVersion(t *testing.T) {
@@ -312,13 +304,110 @@ func TestTransactSessionAppliesPreTxnCommitFn(t *testing.T) {
 	})
 }
 
-func TestTransactSessionVerifiesCommitAfterPurge(t *testing.T) {
-	withETL(t, func(t *testing.T, e *etl) {
+func TestRealTransactSessionAbortsAfterPurge(t *testing.T) {
+	t.Parallel()
+	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := newETL(t, c, protocol)
 		e.copy("abc")
 		e.Client().Kgo().PurgeTopicsFromProducing(e.out)
 		committed, err := e.End(t.Context(), kgo.TryCommit)
 		require.ErrorContains(t, err, "purged")
 		require.False(t, committed)
+		e.read("abc") // must not commit the record of the previous transaction
+		e.commit()
+		e.requireOutput("")
+	})
+}
+
+// After the purge, the second record has the sequence number of the first, and the
+// broker acknowledges it without writing it.
+func TestRealTransactSessionAbortsAfterDiscardedRecord(t *testing.T) {
+	t.Parallel()
+	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := newETL(t, c, protocol, rcconsumer.CommitDespiteProduceErrors())
+		e.copy("ab")
+		e.Client().PurgeTopicsFromProducing(e.out)
+		require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord("lost")).FirstErr())
+		committed, err := e.End(t.Context(), kgo.TryCommit)
+		require.ErrorContains(t, err, "a record is missing")
+		require.False(t, committed)
+	})
+}
+
+func TestRealTransactSessionLosesNothingAfterPurgeBetweenTransactions(t *testing.T) {
+	t.Parallel()
+	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := newETL(t, c, protocol)
+		for _, letter := range []string{"a", "b", "c"} {
+			e.copy(letter)
+			for committed, _ := e.End(t.Context(), kgo.TryCommit); !committed; committed, _ = e.End(t.Context(), kgo.TryCommit) {
+				e.copy(letter)
+			}
+			e.Client().PurgeTopicsFromProducing(e.out)
+		}
+		e.requireOutput("abc")
+	})
+}
+
+func TestTransactSessionProducesToRecreatedTopicAfterPurge(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.copy("a")
+		e.commit()
+		_, err := e.cluster.Admin().DeleteTopic(t.Context(), e.out)
+		require.NoError(t, err)
+		_, err = e.cluster.Admin().CreateTopic(t.Context(), 1, 1, nil, e.out)
+		require.NoError(t, err)
+		e.Client().PurgeTopicsFromProducing(e.out)
+		e.copy("bc")
+		e.commit()
+		e.requireOutput("bc")
+	}, kgo.MaxVersions(kversion.V3_9_0()))
+}
+
+func TestTransactSessionProtectsReusedRecords(t *testing.T) {
+	const letters = "abcdefgh"
+	for _, whilePolling := range []bool{true, false} {
+		withETL(t, func(t *testing.T, e *etl) {
+			e.read("abc")
+			e.commit()
+			require.NoError(t, e.Begin())
+			var kept []*kgo.Record
+			for _, letter := range letters {
+				e.cluster.Produce(t, e.in, 0, kafkatest.Values(string(letter)).With(kgo.GzipCompression()))
+				polled := e.PollFetches(t.Context()).Records()[0]
+				if polled.Topic = e.out; whilePolling {
+					e.Produce(t.Context(), polled, nil)
+				} else {
+					kept = append(kept, polled)
+				}
+			}
+			for _, r := range kept {
+				e.Produce(t.Context(), kgo.SliceRecord(r.Value), nil)
+			}
+			e.commit()
+			e.requireOutput(letters)
+		}, rcconsumer.ReuseRecords(), kgo.ManualFlushing())
+	}
+}
+
+func TestBufferedOutputProtectsReusedRecords(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.read("abc")
+		e.commit()
+		c, err := rcconsumer.New(append(e.cluster.Options(), kgo.ConsumeTopics(e.in), kgo.ConsumeStartOffset(kgo.NewOffset().At(4)),
+			kgo.DefaultProduceTopic(e.out), kgo.ManualFlushing(), rcconsumer.ReuseRecords())...)
+		require.NoError(t, err)
+		defer c.Close()
+		for _, letter := range "defg" {
+			e.cluster.Produce(t, e.in, 0, kafkatest.Values(string(letter)))
+			polled := c.PollFetches(t.Context()).Records()[0]
+			polled.Topic = e.out
+			c.Produce(t.Context(), polled, nil)
+		}
+		require.NoError(t, c.Flush(t.Context()))
+		e.read("defg")
+		e.commit()
+		e.requireOutput("defg")
 	})
 }
 

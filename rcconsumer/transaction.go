@@ -3,7 +3,6 @@ package rcconsumer
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -12,16 +11,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/txncommit"
 )
 
-// transaction is a session's transaction while End runs.
+// transaction selects the offsets of one of a session's transactions, and records
+// them once it has committed.
 type transaction struct {
 	s *GroupTransactSession
 	c *Consumer
-
-	written    *txncommit.Partition // nil if nothing was produced
-	produceErr error
 
 	offsets pendingOffsets
 	req     *kmsg.TxnOffsetCommitRequest
@@ -30,118 +28,100 @@ type transaction struct {
 
 var errRevoked = fmt.Errorf("a partition was revoked: %w", kerr.RebalanceInProgress)
 
-func (t *transaction) end(ctx context.Context, commit kgo.TransactionEndTry) (committed bool, err error) {
-	if !commit {
-		return false, t.abort(ctx)
+// commit commits the application's transaction. The caller aborts it after an error.
+func (t *transaction) commit(ctx context.Context) error {
+	switch failure, err := t.s.producer.Flush(ctx); {
+	case err != nil:
+		return err
+	case failure != nil && !t.c.cfg.commitDespiteProduceErrors:
+		return fmt.Errorf("aborted because a record failed (see CommitDespiteProduceErrors): %w", failure)
 	}
-	failures := &t.c.group.committer.failures
-	if err = t.commit(ctx); err == nil {
-		failures.Reset()
-		return true, nil
+	id, epoch, err := t.s.producer.ID(ctx)
+	if err != nil {
+		return err
 	}
-	if errors.Is(err, errRevoked) {
-		t.c.report.log(kgo.LogLevelInfo, "aborting the transaction because a partition was revoked", "group", t.c.cfg.group)
-		return false, t.abort(ctx)
+	if !t.s.lock(ctx) {
+		return ctx.Err()
 	}
-	failures.Fail(err, time.Now())
-	t.c.report.log(kgo.LogLevelWarn, "transaction commit failed", "group", t.c.cfg.group, "err", err)
-	if errors.Is(err, ErrTransactionOutcomeUnknown) {
-		return false, err
+	defer t.s.unlock()
+	if err := t.prepare(ctx, func(*partition) bool { return true }); err != nil {
+		return err
 	}
-	if t.veto == nil && txncommit.IsTransient(err) {
-		err = ctx.Err()
+	if t.s.revoked.Load() { // after prepare, so that the offsets belong to the assignment that was polled
+		return errRevoked
 	}
-	return false, errors.Join(err, t.abort(ctx))
-}
-
-// abort does nothing if the transaction has ended.
-func (t *transaction) abort(ctx context.Context) error {
-	err := t.c.cl.EndTransaction(ctx, kgo.TryAbort)
-	if err == nil {
-		return nil
+	t.req.ProducerID, t.req.ProducerEpoch = id, epoch
+	if fn, _ := ctx.Value(t.s.preCommitKey).(kgoopt.PreTxnCommitFn); fn != nil {
+		if t.veto = fn(t.req); t.veto != nil {
+			return t.veto
+		}
 	}
-	// The second call aborts by bumping the producer epoch.
-	if again := t.c.cl.EndTransaction(ctx, kgo.TryAbort); txncommit.IsTransient(err) {
-		return cmp.Or(again, t.fenced(ctx), ctx.Err())
+	if err := t.s.producer.Commit(ctx, txncommit.Offsets{Request: t.req, Verify: t.verifyTopics}); err != nil {
+		return err
 	}
-	return err
-}
-
-// fenced returns an error if an epoch bump fenced this producer. Kafka 3.9 does so
-// when the bump aborts an open transaction.
-func (t *transaction) fenced(ctx context.Context) error {
-	if _, _, err := t.c.cl.ProducerID(ctx); errors.Is(err, kerr.ProducerFenced) {
-		return fmt.Errorf("aborted after EndTxn failed: %w", err)
-	}
+	t.recordCommit()
+	t.s.lastCommit = time.Now()
 	return nil
 }
 
-// commit returns nil if the transaction committed. After any error but
-// ErrTransactionOutcomeUnknown, its records never become visible.
-func (t *transaction) commit(ctx context.Context) error {
-	switch {
-	case !t.s.open:
-		return errors.New("cannot commit: Begin was not called")
-	case t.produceErr != nil && !t.c.cfg.commitDespiteProduceErrors:
-		return fmt.Errorf("aborted because a record failed (see CommitDespiteProduceErrors): %w", t.produceErr)
+// commitIdle commits past the markers and aborted data of partitions that have no
+// uncommitted record.
+func (s *GroupTransactSession) commitIdle(ctx context.Context) {
+	cm := &s.c.group.committer
+	if err := s.producer.Err(); err != nil {
+		cm.failures.Fail(err, time.Now())
+		return
 	}
-	if err := t.prepare(ctx); err != nil {
-		return err
+	t := transaction{s: s, c: s.c}
+	if tried, err := t.commitIdle(ctx); tried {
+		req, resp := asOffsetCommit(t.req, err)
+		cm.recordResult(req, resp, err)
+		cm.autoCommitCallback()(s.c, req, resp, err)
 	}
-	if t.written == nil {
-		return t.commitOffsetsOnly(ctx)
-	}
-	if err := t.s.coordinator.Commit(ctx, t.req); err != nil {
-		return err
-	}
-	err := t.c.cl.EndTransaction(ctx, kgo.TryCommit)
-	refused := errors.Is(err, kerr.OperationNotAttempted) || errors.Is(err, kerr.TransactionAbortable)
-	if !refused && (err != nil || t.written.Purged(t.c.cl)) {
-		err = t.resolve(ctx, cmp.Or(err, errors.New("a topic was purged during the transaction")))
-	}
-	if err == nil {
-		t.eachOffset(func(po pendingOffset, rp *kmsg.TxnOffsetCommitRequestTopicPartition) {
-			po.p.recordCommit(po.at, po.moves)
-			po.p.setCommitMetadata(rp.Metadata)
-		})
-	}
-	return err
 }
 
-// prepare builds the offset commit. It reads the generation and the offsets before
-// it checks for revocations, so both belong to the assignment that was polled.
-func (t *transaction) prepare(ctx context.Context) (err error) {
-	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.TransactionalID, req.Group, req.InstanceID = t.s.transactionalID, t.c.cfg.group, t.s.instanceID
-	if req.ProducerID, req.ProducerEpoch, err = t.c.cl.ProducerID(ctx); err != nil {
-		return err
+func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
+	if !t.s.lock(ctx) {
+		return false, nil
 	}
-	req.MemberID, req.Generation = t.c.cl.GroupMetadata()
-	t.req, t.offsets = req, t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		at := p.commitPositionLocked()
-		return at, !p.revoked && p.needsCommitLocked(at)
+	defer t.s.unlock()
+	if time.Since(t.s.lastCommit) < t.c.cfg.commitInterval { // transactions commit every partition
+		return false, nil
+	}
+	if t.prepare(ctx, func(p *partition) bool { return p.tracker.Settled() }) != nil || len(t.offsets) == 0 {
+		return false, nil // a rebalance is under way
+	}
+	// kgo repeats EndTxn in silence, and the application's records wait meanwhile.
+	overdue := time.AfterFunc(t.c.cfg.requestTimeout, func() { t.s.recordResult(fmt.Errorf("idle commit: %w", monitor.ErrNoResponse)) })
+	defer overdue.Stop()
+	t.s.producer.CommitIdle(ctx, txncommit.Offsets{Request: t.req, Verify: t.verifyTopics}, func(result error) {
+		if tried, err = true, result; err == nil {
+			t.recordCommit()
+		}
 	})
-	if t.s.revoked.Load() || len(t.offsets) > 0 && req.Generation < 0 { // the broker does not fence generation -1
+	return tried, err
+}
+
+// prepare builds the offset commit for the partitions that include selects, with the
+// partition locked. It reads the generation first, so that a later one fences the commit.
+func (t *transaction) prepare(ctx context.Context, include func(*partition) bool) error {
+	t.req = kmsg.NewPtrTxnOffsetCommitRequest()
+	t.req.TransactionalID, t.req.Group, t.req.InstanceID = t.s.transactionalID, t.c.cfg.group, t.s.instanceID
+	t.req.MemberID, t.req.Generation = t.c.cl.GroupMetadata()
+	t.offsets = t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
+		at := p.commitPositionLocked()
+		return at, !p.revoked && include(p) && p.needsCommitLocked(at)
+	})
+	if len(t.offsets) > 0 && t.req.Generation < 0 { // the broker does not fence generation -1
 		return errRevoked
 	}
-	if err := t.addOffsets(ctx); err != nil {
+	if err := t.checkRecreated(t.c.group.committer.lookUpSuspectTopics(ctx, t.offsets)); err != nil {
 		return err
 	}
-	if fn, _ := ctx.Value(t.s.preCommitKey).(kgoopt.PreTxnCommitFn); fn != nil {
-		t.veto = fn(req)
-	}
-	return t.veto
-}
-
-func (t *transaction) addOffsets(ctx context.Context) error {
-	currentIDs := t.c.group.committer.lookUpSuspectTopics(ctx, t.offsets)
 	for topic, offsets := range t.offsets.offsets() {
 		rt := kmsg.NewTxnOffsetCommitRequestTopic()
 		for id, at := range offsets {
 			po := t.offsets[partitionKey{topic: topic, partition: id}]
-			if cmp.Or(currentIDs[topic], po.topicID) != po.topicID {
-				return po.p.recreatedError()
-			}
 			rp := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 			rp.Partition, rp.Offset, rp.LeaderEpoch = id, at.Offset, at.Epoch
 			rp.Metadata = cmp.Or(po.p.metadataToKeep(at.Offset), &t.req.MemberID)
@@ -152,72 +132,69 @@ func (t *transaction) addOffsets(ctx context.Context) error {
 	return nil
 }
 
-// eachOffset visits the consumed partitions in the request, which the application
-// may have edited.
-func (t *transaction) eachOffset(visit func(pendingOffset, *kmsg.TxnOffsetCommitRequestTopicPartition)) {
-	for _, rt := range t.req.Topics {
-		for i, rp := range rt.Partitions {
-			if po := t.pending(rt.Topic, &rp); po.p != nil {
-				visit(po, &rt.Partitions[i])
-			}
+// checkRecreated returns an error if an offset belongs to another ID of its topic.
+func (t *transaction) checkRecreated(currentIDs map[string][16]byte) error {
+	for k, po := range t.offsets {
+		if po.topicID != noTopicID && cmp.Or(currentIDs[k.topic], po.topicID) != po.topicID {
+			return po.p.recreatedError()
 		}
 	}
+	return nil
 }
 
-func (t *transaction) pending(topic string, rp *kmsg.TxnOffsetCommitRequestTopicPartition) pendingOffset {
-	po := t.offsets[partitionKey{topic: topic, partition: rp.Partition}]
-	if po.p == nil {
-		po.p = t.c.partition(topic, rp.Partition)
+// verifyTopics returns an error unless the consumed topics exist with the same IDs.
+func (t *transaction) verifyTopics(ctx context.Context) error {
+	var topics []string
+	for _, rt := range t.req.Topics {
+		if rt.TopicID != noTopicID {
+			topics = append(topics, rt.Topic)
+		}
 	}
-	po.at, po.exact, po.derived = kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, true, false
-	return po
-}
-
-// commitOffsetsOnly sends the offsets in an OffsetCommit. Without a produced
-// record, kgo would not send the EndTxn that commits them.
-func (t *transaction) commitOffsetsOnly(ctx context.Context) error {
-	if err := t.abort(ctx); err != nil {
+	currentIDs, err := t.c.group.committer.currentTopicIDs(ctx, topics)
+	if err != nil {
 		return err
 	}
-	pending, metadata := make(pendingOffsets), make(map[partitionKey]*string)
-	for _, rt := range t.req.Topics {
-		for _, rp := range rt.Partitions {
-			k := partitionKey{topic: rt.Topic, partition: rp.Partition}
-			pending[k], metadata[k] = t.pending(rt.Topic, &rp), rp.Metadata
+	for _, topic := range topics {
+		if currentIDs[topic] == noTopicID {
+			return fmt.Errorf("topic %s: %w", topic, kerr.UnknownTopicOrPartition)
 		}
 	}
-	return t.c.group.committer.commitAndWait(kgo.PreCommitFnContext(ctx, func(req *kmsg.OffsetCommitRequest) error {
-		for _, rt := range req.Topics {
-			for i, rp := range rt.Partitions {
-				rt.Partitions[i].Metadata = metadata[partitionKey{topic: rt.Topic, partition: rp.Partition}]
-			}
-		}
-		return nil
-	}), pending)
+	return t.checkRecreated(currentIDs)
 }
 
-// resolve ends a transaction whose commit is unconfirmed. It returns nil if the
-// commit took effect, and the reason if it did not.
-func (t *transaction) resolve(ctx context.Context, cause error) error {
-	_ = t.abort(ctx) // its result says nothing about the earlier commit
-	if t.s.inDoubt.Active() {
-		return fmt.Errorf("%w: %w; an earlier OffsetCommit is also unconfirmed", ErrTransactionOutcomeUnknown, cause)
-	}
-	var changes []txncommit.Change
-	t.eachOffset(func(po pendingOffset, rp *kmsg.TxnOffsetCommitRequestTopicPartition) {
-		change := txncommit.Change{Topic: po.p.topic, Partition: po.p.id, From: po.p.position().Committed, To: rp.Offset}
-		if rp.Metadata == &t.req.MemberID { // neither edited nor kept from an earlier commit
-			change.MemberID = t.req.MemberID
+// recordCommit records the offsets in the request, which the application may have edited.
+func (t *transaction) recordCommit() {
+	for _, rt := range t.req.Topics {
+		for _, rp := range rt.Partitions {
+			po := t.offsets[partitionKey{topic: rt.Topic, partition: rp.Partition}]
+			if po.p == nil {
+				po.p = t.c.partition(rt.Topic, rp.Partition)
+			}
+			if po.p != nil {
+				po.p.recordCommit(kgo.EpochOffset{Epoch: rp.LeaderEpoch, Offset: rp.Offset}, po.moves)
+				po.p.setCommitMetadata(rp.Metadata)
+			}
 		}
-		if change.From != change.To {
-			changes = append(changes, change)
-		}
-	})
-	switch committed, err := t.s.coordinator.Outcome(ctx, changes); {
-	case err != nil:
-		return fmt.Errorf("%w: %w; %w", ErrTransactionOutcomeUnknown, cause, err)
-	case committed:
-		return nil
 	}
-	return cmp.Or(t.fenced(ctx), cause)
+}
+
+// asOffsetCommit describes an idle commit for AutoCommitCallback. There is no response
+// after an error.
+func asOffsetCommit(txn *kmsg.TxnOffsetCommitRequest, err error) (*kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse) {
+	req, resp := kmsg.NewPtrOffsetCommitRequest(), kmsg.NewPtrOffsetCommitResponse()
+	req.Group, req.Generation, req.MemberID, req.InstanceID = txn.Group, txn.Generation, txn.MemberID, txn.InstanceID
+	for _, t := range txn.Topics {
+		requested, accepted := kmsg.OffsetCommitRequestTopic{Topic: t.Topic, TopicID: t.TopicID}, kmsg.OffsetCommitResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
+		for _, p := range t.Partitions {
+			requested.Partitions = append(requested.Partitions, kmsg.OffsetCommitRequestTopicPartition{
+				Partition: p.Partition, Offset: p.Offset, Timestamp: -1, LeaderEpoch: p.LeaderEpoch, Metadata: p.Metadata,
+			})
+			accepted.Partitions = append(accepted.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition})
+		}
+		req.Topics, resp.Topics = append(req.Topics, requested), append(resp.Topics, accepted)
+	}
+	if err != nil {
+		return req, nil
+	}
+	return req, resp
 }

@@ -257,6 +257,10 @@ func (t *Tracker) Rollback() (to kgo.EpochOffset, ok bool) {
 // the committed offset, because no offset is sent in that case.
 func (t *Tracker) Settle() { t.uncommitted = t.uncommitted && t.committed.Offset < t.returned.Offset }
 
+// Uncommitted reports whether a record was returned, or the position moved by a seek,
+// since the last commit or rollback.
+func (t *Tracker) Uncommitted() bool { return t.uncommitted }
+
 // Settled reports whether a commit of the position would acknowledge neither a
 // record nor a seek.
 func (t *Tracker) Settled() bool { return !t.uncommitted && !t.userSeek }

@@ -145,11 +145,16 @@ func (p *ChunkPool) Concat(parts [][]*kgo.Record) []*kgo.Record {
 	return slices.Clip(p.joined[start:])
 }
 
+// Abandon leaves the retired chunks to the garbage collector, so that their records
+// stay valid.
+func (p *ChunkPool) Abandon() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.retired, p.joined = nil, nil
+}
+
 // Recycle makes the memory of the retired chunks available again.
 func (p *ChunkPool) Recycle() {
-	if p == nil {
-		return
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.retired {

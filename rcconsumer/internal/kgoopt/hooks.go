@@ -7,31 +7,43 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// SetsHooks reports whether opt is a non-empty kgo.WithHooks.
-func SetsHooks(opt kgo.Opt) bool {
-	hooks := 0
-	read := func(cl *kgo.Client) { hooks = len(Value[[]kgo.Hook](cl, kgo.WithHooks)) }
-	// An option that is invalid in isolation cannot be WithHooks, so the error is
-	// irrelevant.
-	_ = Inspect(read, opt)
-	return hooks > 1
+// ReplaceHooks returns opts with other hooks. Hooks accumulate, so a later option
+// could not replace them.
+func ReplaceHooks(opts []kgo.Opt, hooks []kgo.Hook) []kgo.Opt {
+	setsHooks := func(cl *kgo.Client) bool { return len(Value[[]kgo.Hook](cl, kgo.WithHooks)) > 1 } // Inspect adds one
+	return append(without(opts, setsHooks), kgo.WithHooks(hooks...))
 }
 
 // WithoutPollStart returns hooks with their OnPollStart methods hidden from kgo.
-func WithoutPollStart(hooks []kgo.Hook) []kgo.Hook {
-	filtered := make([]kgo.Hook, len(hooks))
-	for i, h := range hooks {
-		filtered[i] = h
+func WithoutPollStart(hooks []kgo.Hook) (filtered []kgo.Hook) {
+	for _, h := range hooks {
 		if _, ok := h.(kgo.HookPollStart); ok {
-			filtered[i] = filteredHook{h}
+			h = lifecycleHook{filteredHook{h}}
 		}
+		filtered = append(filtered, h)
 	}
 	return filtered
 }
 
-// filteredHook forwards all kgo hooks except OnPollStart and the fetch hooks,
-// which a client that does not fetch never calls.
+// withoutLifecycle is like WithoutPollStart, and also hides OnNewClient and
+// OnClientClosed.
+func withoutLifecycle(hooks []kgo.Hook) (filtered []kgo.Hook) {
+	for _, h := range hooks {
+		switch h.(type) {
+		case kgo.HookPollStart, kgo.HookNewClient, kgo.HookClientClosed:
+			h = filteredHook{h}
+		}
+		filtered = append(filtered, h)
+	}
+	return filtered
+}
+
+// filteredHook forwards the hooks for brokers, groups and producing. A client that
+// does not fetch never calls the fetch hooks.
 type filteredHook struct{ hook kgo.Hook }
+
+// lifecycleHook also forwards OnNewClient and OnClientClosed.
+type lifecycleHook struct{ filteredHook }
 
 // forward calls fn if the hook implements T.
 func forward[T any](f filteredHook, fn func(T)) {
@@ -40,12 +52,12 @@ func forward[T any](f filteredHook, fn func(T)) {
 	}
 }
 
-func (f filteredHook) OnNewClient(cl *kgo.Client) {
-	forward(f, func(h kgo.HookNewClient) { h.OnNewClient(cl) })
+func (f lifecycleHook) OnNewClient(cl *kgo.Client) {
+	forward(f.filteredHook, func(h kgo.HookNewClient) { h.OnNewClient(cl) })
 }
 
-func (f filteredHook) OnClientClosed(cl *kgo.Client) {
-	forward(f, func(h kgo.HookClientClosed) { h.OnClientClosed(cl) })
+func (f lifecycleHook) OnClientClosed(cl *kgo.Client) {
+	forward(f.filteredHook, func(h kgo.HookClientClosed) { h.OnClientClosed(cl) })
 }
 
 func (f filteredHook) OnBrokerConnect(m kgo.BrokerMetadata, d time.Duration, conn net.Conn, err error) {

@@ -1,5 +1,3 @@
-// Package txncommit adds consumed offsets to a kgo transaction, and tracks whether
-// the transaction may commit and whether it did.
 package txncommit
 
 import (
@@ -15,38 +13,31 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
-	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// Versions of TxnOffsetCommit.
 const (
-	lastExplicitAdd = 4 // later ones replace AddOffsetsToTxn, and need transaction.version 2
-	lastByName      = 5 // later ones identify topics by ID
+	lastExplicitAdd = 4 // of TxnOffsetCommit; later versions replace AddOffsetsToTxn, and need transaction.version 2
+	lastByName      = 5 // of TxnOffsetCommit; later versions identify topics by ID
+	lastSameEpoch   = 4 // of EndTxn; later versions bump the producer epoch
+
+	groupKey, transactionKey = 0, 1 // coordinator types
 )
 
-// ErrUnsupported means that the broker, or kgo.MaxVersions, predates KIP-447.
-var ErrUnsupported = fmt.Errorf("a transact session needs TxnOffsetCommit v3 and OffsetFetch v7 (KIP-447, Kafka 2.5): %w", kerr.UnsupportedVersion)
-
-// Coordinator sends transactional commits to a group's coordinator. It finds the
-// broker itself, because kgo does not route a request with a restricted version.
+// coordinator sends the requests of a transaction that kgo does not send. It finds
+// the brokers itself, because kgo does not route a request with a restricted version.
 // It is not safe for concurrent use.
-type Coordinator struct {
+type coordinator struct {
 	cl    *kgo.Client
 	group string
 
-	broker      *kgo.Broker // nil if unknown
+	groupBroker *kgo.Broker // nil if unknown
 	negotiated  bool
 	implicitAdd bool // transaction.version 2 (KIP-890)
 }
 
-// NewCoordinator sends no request.
-func NewCoordinator(cl *kgo.Client, group string) *Coordinator {
-	return &Coordinator{cl: cl, group: group}
-}
-
-// Negotiate selects the protocol by kgo's rules, unless it is already known.
-func (c *Coordinator) Negotiate(ctx context.Context) error {
+// negotiate selects the protocol by kgo's rules, unless it is already known.
+func (c *coordinator) negotiate(ctx context.Context) error {
 	if c.negotiated {
 		return nil
 	}
@@ -71,53 +62,89 @@ func (c *Coordinator) Negotiate(ctx context.Context) error {
 		return ErrUnsupported
 	}
 	c.negotiated = true
-	c.implicitAdd = supports(kmsg.Produce, 12) && supports(kmsg.EndTxn, 5) && supports(kmsg.TxnOffsetCommit, lastExplicitAdd+1) &&
+	c.implicitAdd = supports(kmsg.Produce, 12) && supports(kmsg.EndTxn, lastSameEpoch+1) && supports(kmsg.TxnOffsetCommit, lastExplicitAdd+1) &&
 		slices.ContainsFunc(resp.FinalizedFeatures, func(f kmsg.ApiVersionsResponseFinalizedFeature) bool {
 			return f.Name == "transaction.version" && f.MaxVersionLevel >= 2
 		})
 	return nil
 }
 
-// Commit adds the offsets to the transaction. They take effect when it commits.
-func (c *Coordinator) Commit(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) error {
+// commitOffsets adds the offsets to the transaction. They take effect when it commits.
+func (c *coordinator) commitOffsets(ctx context.Context, offsets Offsets) error {
+	req, suspect := offsets.Request, false
 	if len(req.Topics) == 0 {
 		return nil
 	}
-	return c.retry(ctx, func() error {
-		if err := c.Negotiate(ctx); err != nil {
+	return c.retry(ctx, kmsg.TxnOffsetCommit, func() (err error) {
+		if err := c.negotiate(ctx); err != nil {
 			return err
+		}
+		if suspect { // by name, the request would reach a recreated topic
+			if err := offsets.Verify(ctx); err != nil {
+				return err
+			}
 		}
 		if err := c.addOffsets(ctx, req); err != nil {
 			return fmt.Errorf("AddOffsetsToTxn: %w", err)
 		}
-		if err := c.find(ctx); err != nil {
-			return fmt.Errorf("FindCoordinator: %w", err)
+		if c.groupBroker == nil {
+			if c.groupBroker, err = c.find(ctx, groupKey, c.group); err != nil {
+				return err
+			}
 		}
-		err := c.send(ctx, req)
+		err = c.send(ctx, req)
 		if isUnavailable(err) {
-			c.broker, c.negotiated = nil, false
+			c.groupBroker, c.negotiated = nil, false
 		}
+		suspect = suspect || isUnknownTopic(err)
 		return err
+	})
+}
+
+// isUnknownTopic reports whether a broker does not know a topic, perhaps not yet.
+func isUnknownTopic(err error) bool {
+	return isOneOf(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID) && !errors.Is(err, ErrRecreated)
+}
+
+// abort aborts the open transaction, if there is one, without a new producer epoch.
+func (c *coordinator) abort(ctx context.Context) (err error) {
+	req := kmsg.NewPtrEndTxnRequest()
+	req.TransactionalID = kgoopt.Value[string](c.cl, kgo.TransactionalID)
+	if req.ProducerID, req.ProducerEpoch, err = c.cl.ProducerID(ctx); err != nil {
+		return err
+	}
+	return c.retry(ctx, kmsg.EndTxn, func() error {
+		broker, err := c.find(ctx, transactionKey, req.TransactionalID)
+		if err != nil {
+			return err
+		}
+		resp, err := broker.Request(ctx, pinned{req, lastSameEpoch})
+		if err == nil {
+			err = kerr.ErrorForCode(resp.(*kmsg.EndTxnResponse).ErrorCode)
+		}
+		if err == nil || errors.Is(err, kerr.InvalidTxnState) { // none is open
+			return nil
+		}
+		return fmt.Errorf("EndTxn: %w", err)
 	})
 }
 
 // retry repeats a request within kgo.RetryTimeout and kgo.RequestRetries. Waiting
 // for a transaction's markers does not count as a retry.
-func (c *Coordinator) retry(ctx context.Context, attempt func() error) error {
+func (c *coordinator) retry(ctx context.Context, key kmsg.Key, attempt func() error) error {
 	for began, failures := time.Now(), 0; ; {
 		err := attempt()
 		var delay time.Duration
 		switch {
-		case errors.Is(err, kerr.ConcurrentTransactions), errors.Is(err, kerr.UnstableOffsetCommit):
+		case errors.Is(err, kerr.ConcurrentTransactions):
 			delay = max(kgoopt.Value[time.Duration](c.cl, kgo.ConcurrentTransactionsBackoff), min(time.Since(began)/5, time.Second))
-		case isUnavailable(err) && int64(failures) < kgoopt.Value[int64](c.cl, kgo.RequestRetries):
+		case (isUnavailable(err) || isUnknownTopic(err)) && int64(failures) < kgoopt.Value[int64](c.cl, kgo.RequestRetries):
 			failures++
-			delay = kgoopt.Value[func(int) time.Duration](c.cl, kgo.RetryBackoffFn)(failures)
+			delay = retryBackoff(c.cl, failures)
 		default:
 			return err
 		}
-		limit := kgoopt.Value[func(int16) time.Duration](c.cl, kgo.RetryTimeoutFn)(kmsg.TxnOffsetCommit.Int16())
-		if limit > 0 && time.Since(began) >= limit {
+		if limit := retryTimeout(c.cl, key); limit > 0 && time.Since(began) >= limit {
 			return err
 		}
 		if notify.Sleep(ctx, delay, c.cl.Context().Done()); ctx.Err() != nil {
@@ -126,7 +153,15 @@ func (c *Coordinator) retry(ctx context.Context, attempt func() error) error {
 	}
 }
 
-func (c *Coordinator) addOffsets(ctx context.Context, commit *kmsg.TxnOffsetCommitRequest) error {
+func retryBackoff(cl *kgo.Client, failures int) time.Duration {
+	return kgoopt.Value[func(int) time.Duration](cl, kgo.RetryBackoffFn)(failures)
+}
+
+func retryTimeout(cl *kgo.Client, key kmsg.Key) time.Duration {
+	return kgoopt.Value[func(int16) time.Duration](cl, kgo.RetryTimeoutFn)(key.Int16())
+}
+
+func (c *coordinator) addOffsets(ctx context.Context, commit *kmsg.TxnOffsetCommitRequest) error {
 	if c.implicitAdd {
 		return nil
 	}
@@ -139,31 +174,28 @@ func (c *Coordinator) addOffsets(ctx context.Context, commit *kmsg.TxnOffsetComm
 	return kerr.ErrorForCode(resp.ErrorCode)
 }
 
-func (c *Coordinator) find(ctx context.Context) error {
-	if c.broker != nil {
-		return nil
-	}
+func (c *coordinator) find(ctx context.Context, kind int8, key string) (*kgo.Broker, error) {
 	req := kmsg.NewPtrFindCoordinatorRequest()
-	req.CoordinatorKey = c.group
+	req.CoordinatorType, req.CoordinatorKey = kind, key
 	resp, err := req.RequestWith(ctx, c.cl)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
 	if err != nil {
-		return err
+		return nil, fmt.Errorf("FindCoordinator: %w", err)
 	}
-	if resp.ErrorCode == 0 {
-		c.broker = c.cl.Broker(int(resp.NodeID))
-	}
-	return kerr.ErrorForCode(resp.ErrorCode)
+	return c.cl.Broker(int(resp.NodeID)), nil
 }
 
-// pinned is a TxnOffsetCommit request with a lower maximum version.
+// pinned is a request with a lower maximum version.
 type pinned struct {
-	*kmsg.TxnOffsetCommitRequest
+	kmsg.Request
 	maxVersion int16
 }
 
 func (p pinned) MaxVersion() int16 { return p.maxVersion }
 
-func (c *Coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) error {
+func (c *coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) error {
 	version, unanswered := req.MaxVersion(), 0
 	for _, t := range req.Topics {
 		if unanswered += len(t.Partitions); t.TopicID == [16]byte{} {
@@ -173,7 +205,7 @@ func (c *Coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest
 	if !c.implicitAdd {
 		version = lastExplicitAdd
 	}
-	resp, err := c.broker.Request(ctx, pinned{req, version})
+	resp, err := c.groupBroker.Request(ctx, pinned{req, version})
 	if err != nil {
 		return fmt.Errorf("TxnOffsetCommit: %w", err)
 	}
@@ -197,28 +229,4 @@ func topicName(req *kmsg.TxnOffsetCommitRequest, t kmsg.TxnOffsetCommitResponseT
 		}
 	}
 	return t.Topic
-}
-
-// isUnavailable reports whether a coordinator is moving, loading or unreachable.
-func isUnavailable(err error) bool {
-	return isOneOf(err, kerr.NotCoordinator, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress, kerr.RequestTimedOut) ||
-		err != nil && monitor.IsTransport(err)
-}
-
-// IsTransient reports whether a new transaction can succeed once the one that
-// failed with err is aborted.
-func IsTransient(err error) bool {
-	if errors.Is(err, kerr.UnknownTopicID) { // kgo also marks a recreated output topic as abortable
-		return false
-	}
-	return isUnavailable(err) || isFencedByGroup(err) ||
-		isOneOf(err, kerr.ConcurrentTransactions, kerr.OperationNotAttempted, kerr.TransactionAbortable, kerr.UnknownServerError)
-}
-
-func isFencedByGroup(err error) bool {
-	return isOneOf(err, kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.StaleMemberEpoch, kerr.GroupIDNotFound)
-}
-
-func isOneOf(err error, codes ...error) bool {
-	return slices.ContainsFunc(codes, func(code error) bool { return errors.Is(err, code) })
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -11,46 +12,113 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
-// Partition is an output partition.
-type Partition struct {
+type partition struct {
 	topic string
 	id    int32
 }
 
-// Purged reports whether kgo has forgotten the partition. EndTransaction may then
-// return nil without committing.
-func (p *Partition) Purged(cl *kgo.Client) bool {
-	leader, _, err := cl.PartitionLeader(p.topic, p.id)
-	return leader < 0 && err == nil
+// identity is a producer ID and its epoch.
+type identity struct {
+	id    int64
+	epoch int16
 }
 
-// Output is a kgo hook that tracks the records produced in a transaction.
-type Output struct {
+// offsetRange holds the first and last offsets that the broker acknowledged.
+type offsetRange struct{ first, last int64 }
+
+// results summarizes the records of one transaction.
+type results struct {
+	written  map[partition]offsetRange
+	producer identity // of the first acknowledged record
+	failure  error    // of the first record that failed
+	loss     error    // why an acknowledged record is not in the transaction
+}
+
+var (
+	errEpochChanged = errors.New("the producer epoch changed during the transaction, which aborted its records")
+	errPurged       = errors.New("the output topics were purged during the transaction")
+)
+
+// errDiscarded describes an acknowledgement that repeats an offset. A purge restarts
+// kgo's sequence numbers, so the broker can mistake a batch for the retry of an earlier one.
+func errDiscarded(p partition, offset int64) error {
+	return fmt.Errorf("topic %s partition %d: a record is missing, because the broker acknowledged offset %d again; was the topic purged?", p.topic, p.id, offset)
+}
+
+// check returns an error if a commit by producer would omit an acknowledged record.
+func (r results) check(producer identity) error {
+	if r.loss == nil && len(r.written) > 0 && r.producer != producer {
+		return errEpochChanged
+	}
+	return r.loss
+}
+
+// purged reports whether kgo has forgotten every partition that was written. Its
+// EndTransaction then returns nil without committing.
+func (r results) purged(cl *kgo.Client) bool {
+	for p := range r.written {
+		if leader, _, err := cl.PartitionLeader(p.topic, p.id); leader >= 0 || err != nil {
+			return false
+		}
+	}
+	return len(r.written) > 0
+}
+
+// output is a kgo hook that tracks the records produced in a transaction.
+type output struct {
 	pending atomic.Int64
 	drained notify.Broadcaster
-	written atomic.Pointer[Partition]
-	failure atomic.Pointer[error]
+
+	mu      sync.Mutex
+	current results
 }
 
 // OnProduceRecordBuffered implements kgo.HookProduceRecordBuffered.
-func (o *Output) OnProduceRecordBuffered(*kgo.Record) { o.pending.Add(1) }
+func (o *output) OnProduceRecordBuffered(*kgo.Record) { o.pending.Add(1) }
 
 // OnProduceRecordUnbuffered implements kgo.HookProduceRecordUnbuffered.
-func (o *Output) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
+func (o *output) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
 	switch {
-	case err == nil && o.written.Load() == nil:
-		o.written.Store(&Partition{r.Topic, r.Partition})
-	case err != nil && o.failure.Load() == nil && !errors.Is(err, kgo.ErrMaxBuffered): // a full buffer is backpressure
-		o.failure.Store(new(fmt.Errorf("producing to topic %s: %w", r.Topic, err)))
+	case err == nil:
+		o.acknowledge(r)
+	case r.Topic != standInTopic:
+		o.fail(r, err)
 	}
 	if o.pending.Add(-1) == 0 {
 		o.drained.Broadcast()
 	}
 }
 
-// Wait blocks until every record has a result. kgo's Flush does not wait for
+func (o *output) acknowledge(r *kgo.Record) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	p, producer := partition{r.Topic, r.Partition}, identity{r.ProducerID, r.ProducerEpoch}
+	if o.current.written == nil {
+		o.current.written, o.current.producer = make(map[partition]offsetRange), producer
+	}
+	switch offsets, ok := o.current.written[p]; {
+	case producer != o.current.producer:
+		o.current.loss = errEpochChanged
+	case !ok:
+		o.current.written[p] = offsetRange{r.Offset, r.Offset}
+	case r.Offset > offsets.last:
+		o.current.written[p] = offsetRange{offsets.first, r.Offset}
+	case r.Offset >= 0:
+		o.current.loss = errDiscarded(p, r.Offset)
+	}
+}
+
+func (o *output) fail(r *kgo.Record, err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.current.failure == nil && !errors.Is(err, kgo.ErrMaxBuffered) { // a full buffer is backpressure
+		o.current.failure = fmt.Errorf("producing to topic %s: %w", r.Topic, err)
+	}
+}
+
+// wait blocks until every record has a result. kgo's Flush does not wait for
 // records that it rejected before buffering.
-func (o *Output) Wait(ctx context.Context) error {
+func (o *output) wait(ctx context.Context) error {
 	for {
 		drained := o.drained.Wait()
 		if o.pending.Load() <= 0 {
@@ -64,11 +132,11 @@ func (o *Output) Wait(ctx context.Context) error {
 	}
 }
 
-// Take returns and clears the first partition that was written, if any, and
-// the first failure.
-func (o *Output) Take() (written *Partition, failure error) {
-	if first := o.failure.Swap(nil); first != nil {
-		failure = *first
-	}
-	return o.written.Swap(nil), failure
+// take returns and clears the results.
+func (o *output) take() results {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	taken := o.current
+	o.current = results{}
+	return taken
 }

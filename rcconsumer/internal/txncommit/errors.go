@@ -1,0 +1,61 @@
+package txncommit
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"example.com/readcommitted/rcconsumer/internal/monitor"
+)
+
+var (
+	// ErrUnsupported means that the broker, or kgo.MaxVersions, predates KIP-447.
+	ErrUnsupported = fmt.Errorf("a transact session needs TxnOffsetCommit v3 and OffsetFetch v7 (KIP-447, Kafka 2.5): %w", kerr.UnsupportedVersion)
+	// ErrOutcomeUnknown means that a commit may have taken effect.
+	ErrOutcomeUnknown = errors.New("the outcome of the transaction is unknown")
+	// ErrRecreated means that offsets belong to a topic that no longer exists.
+	ErrRecreated = fmt.Errorf("topic was deleted and recreated: %w", kerr.UnknownTopicID)
+	// ErrAborted means that a transaction did not commit, for a transient reason.
+	ErrAborted = errors.New("the transaction was aborted")
+)
+
+// IsTransient reports whether a new transaction can succeed once the one that
+// failed with err is aborted.
+func IsTransient(err error) bool {
+	if errors.Is(err, kerr.UnknownTopicID) { // kgo also marks a recreated output topic as abortable
+		return false
+	}
+	return isUnavailable(err) || isOneOf(err, ErrAborted,
+		kerr.RebalanceInProgress, kerr.IllegalGeneration, kerr.UnknownMemberID, kerr.StaleMemberEpoch, kerr.GroupIDNotFound,
+		kerr.ConcurrentTransactions, kerr.OperationNotAttempted, kerr.TransactionAbortable, kerr.UnknownServerError)
+}
+
+// isUnavailable reports whether a coordinator is moving, loading or unreachable.
+func isUnavailable(err error) bool {
+	return isOneOf(err, kerr.NotCoordinator, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress, kerr.RequestTimedOut) ||
+		err != nil && monitor.IsTransport(err)
+}
+
+// isRefusal reports whether err is a response that says the request had no effect.
+func isRefusal(err error) bool {
+	code, ok := errors.AsType[*kerr.Error](err)
+	return ok && !code.Retriable && !isOneOf(err, kerr.UnknownServerError, kerr.ConcurrentTransactions)
+}
+
+func isOneOf(err error, codes ...error) bool {
+	return slices.ContainsFunc(codes, func(code error) bool { return errors.Is(err, code) })
+}
+
+// Join combines the errors of a commit and of the abort that followed, without
+// repeating a cause. Either may be nil.
+func Join(commit, abort error) error {
+	if abort == nil || errors.Is(commit, abort) {
+		return commit
+	}
+	if commit == nil {
+		return abort
+	}
+	return fmt.Errorf("%w; aborting: %w", commit, abort)
+}

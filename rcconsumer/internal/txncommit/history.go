@@ -1,0 +1,73 @@
+package txncommit
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// history holds the last offsets that one producer epoch wrote. Without KIP-890 an epoch
+// spans transactions, so a purge between two of them can also make the broker discard
+// a batch; see errDiscarded.
+type history struct {
+	producer identity
+	topics   map[string]*topicHistory
+	pruned   time.Time
+}
+
+type topicHistory struct {
+	id      [16]byte // zero if unknown
+	last    map[int32]int64
+	written time.Time
+}
+
+// producerRetention is the longest default for which brokers remember an idle producer.
+const producerRetention = 7 * 24 * time.Hour
+
+// add records a transaction's offsets. It returns an error if one was acknowledged before.
+func (h *history) add(ctx context.Context, cl *kgo.Client, r results) (err error) {
+	if len(r.written) == 0 {
+		return nil
+	}
+	now := time.Now()
+	if h.topics == nil || h.producer != r.producer {
+		h.producer, h.topics = r.producer, make(map[string]*topicHistory)
+	}
+	if now.Sub(h.pruned) > time.Hour {
+		maps.DeleteFunc(h.topics, func(_ string, t *topicHistory) bool { return now.Sub(t.written) > producerRetention })
+		h.pruned = now
+	}
+	for p, offsets := range r.written {
+		t := h.topics[p.topic]
+		if t == nil || t.repeats(p.id, offsets.first) {
+			// The offsets of a recreated topic start over.
+			if id := cachedTopicID(ctx, cl, p.topic); t == nil || id != t.id && id != [16]byte{} && t.id != [16]byte{} {
+				t = &topicHistory{id: id, last: make(map[int32]int64)}
+				h.topics[p.topic] = t
+			}
+		}
+		if t.repeats(p.id, offsets.first) {
+			err = errDiscarded(p, offsets.first)
+		}
+		t.last[p.id], t.written = max(t.last[p.id], offsets.last), now
+	}
+	return err
+}
+
+func (t *topicHistory) repeats(partition int32, offset int64) bool {
+	last, ok := t.last[partition]
+	return ok && offset >= 0 && offset <= last
+}
+
+// cachedTopicID returns the ID under which kgo produces to the topic, or zero.
+func cachedTopicID(ctx context.Context, cl *kgo.Client, topic string) (id [16]byte) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	if resp, err := cl.RequestCachedMetadata(ctx, req, time.Minute); err == nil && len(resp.Topics) == 1 {
+		id = resp.Topics[0].TopicID
+	}
+	return id
+}

@@ -1,0 +1,223 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+)
+
+func TestTransactSessionIdleCommitSkipsPolledRecords(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.copy("a")
+		e.commit()
+		e.copy("bc")
+		time.Sleep(10 * time.Second)
+		require.EqualValues(t, 1, e.cluster.Fake().GroupInfo(e.group).Commits[e.in][0].Offset)
+	})
+}
+
+// abortUpstream appends an aborted record and its marker to the input.
+func (e *etl) abortUpstream() {
+	e.upstream.Produce(e.t, e.in, 0, kafkatest.Values("x"))
+	e.upstream.Abort(e.t)
+}
+
+// stallIdleCommit copies the input, and then keeps an idle commit waiting for the
+// response to a request until resume is called.
+func (e *etl) stallIdleCommit(key kmsg.Key, open bool) (resume func()) {
+	e.copy("abc")
+	e.commit()
+	if open {
+		require.NoError(e.t, e.Begin())
+	}
+	lost := e.wire.lose(-1, key)
+	e.abortUpstream()
+	<-lost
+	return func() { e.wire.set(nil) }
+}
+
+// eachIdleStall runs test during idle commits that borrow an open transaction or
+// precede Begin.
+func eachIdleStall(t *testing.T, test func(t *testing.T, e *etl, resume func()), opts ...kgo.Opt) {
+	for _, key := range []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn} {
+		for _, open := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s open=%t", key.Name(), open), func(t *testing.T) {
+				withETL(t, func(t *testing.T, e *etl) {
+					resume := e.stallIdleCommit(key, open)
+					if !open {
+						require.NoError(t, e.Begin())
+					}
+					test(t, e, resume)
+				}, opts...)
+			})
+		}
+	}
+}
+
+func TestIdleCommitExcludesOutput(t *testing.T) {
+	for try, want := range map[kgo.TransactionEndTry]string{kgo.TryCommit: "abc1234", kgo.TryAbort: "abc"} {
+		for name, produce := range map[string]func(*etl, *kgo.Record){
+			"Produce":     func(e *etl, r *kgo.Record) { e.Produce(e.t.Context(), r, nil) },
+			"ProduceSync": func(e *etl, r *kgo.Record) { require.NoError(e.t, e.ProduceSync(e.t.Context(), r).FirstErr()) },
+			"Kgo":         func(e *etl, r *kgo.Record) { e.Client().Kgo().Produce(e.t.Context(), r, nil) },
+		} {
+			t.Run(fmt.Sprintf("%s commit=%t", name, try), func(t *testing.T) {
+				eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+					began := time.Now()
+					e.TryProduce(t.Context(), kgo.StringRecord("1"), nil)
+					e.TryProduce(t.Context(), kgo.StringRecord("2"), nil)
+					require.Zero(t, time.Since(began), "TryProduce blocked")
+					require.EqualValues(t, 2, e.Client().BufferedProduceRecords())
+					time.AfterFunc(2*time.Second, resume)
+					produce(e, kgo.StringRecord("3"))
+					e.TryProduce(t.Context(), kgo.StringRecord("4"), nil)
+					require.NoError(t, e.Client().Flush(t.Context()))
+					e.end(try, bool(try), nil)
+					e.requireOutput(want)
+				})
+			})
+		}
+	}
+}
+
+func TestIdleCommitDoesNotOutlastContexts(t *testing.T) {
+	async := func(ctx context.Context, produce func(context.Context, *kgo.Record, func(*kgo.Record, error))) error {
+		result := make(chan error, 1)
+		produce(ctx, kgo.StringRecord("late"), func(_ *kgo.Record, err error) { result <- err })
+		return <-result
+	}
+	for name, wait := range map[string]func(context.Context, *etl) error{
+		"Produce": func(ctx context.Context, e *etl) error { return async(ctx, e.Produce) },
+		"Kgo":     func(ctx context.Context, e *etl) error { return async(ctx, e.Client().Kgo().Produce) },
+		"ProduceSync": func(ctx context.Context, e *etl) error {
+			return e.ProduceSync(ctx, kgo.StringRecord("late")).FirstErr()
+		},
+		"Flush": func(ctx context.Context, e *etl) error {
+			e.TryProduce(ctx, kgo.StringRecord("late"), nil)
+			return e.Client().Flush(ctx)
+		},
+		"End": func(ctx context.Context, e *etl) error {
+			e.TryProduce(e.t.Context(), kgo.StringRecord("late"), nil)
+			_, err := e.End(ctx, kgo.TryCommit)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				began := time.Now()
+				err := wait(ctx, e)
+				require.Less(t, time.Since(began), 1100*time.Millisecond)
+				if require.Error(t, err); name != "Kgo" { // kgo may report the lack of a transaction
+					require.ErrorIs(t, err, context.DeadlineExceeded)
+				}
+				resume()
+				committed, _ := e.End(t.Context(), kgo.TryCommit)
+				require.False(t, committed)
+				e.copy("")
+				e.commit()
+				e.requireOutput("abc")
+			})
+		})
+	}
+}
+
+func TestIdleCommitKeepsBufferLimits(t *testing.T) {
+	for name, limit := range map[string]kgo.Opt{"records": kgo.MaxBufferedRecords(1), "bytes": kgo.MaxBufferedBytes(3)} {
+		t.Run(name, func(t *testing.T) {
+			eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+				results := make(chan error, 1)
+				for _, value := range []string{"123", "4"} {
+					e.TryProduce(t.Context(), kgo.StringRecord(value), func(_ *kgo.Record, err error) { results <- err })
+				}
+				require.ErrorIs(t, <-results, kgo.ErrMaxBuffered)
+				require.EqualValues(t, 3, e.Client().BufferedProduceBytes())
+				resume()
+				e.commit()
+				require.NoError(t, <-results)
+				e.requireOutput("abc123")
+			}, limit)
+		})
+	}
+}
+
+func TestAbortBufferedRecordsDuringIdleCommit(t *testing.T) {
+	eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+		result := make(chan error, 1)
+		e.TryProduce(t.Context(), kgo.StringRecord("1"), func(_ *kgo.Record, err error) { result <- err })
+		require.NoError(t, e.Client().AbortBufferedRecords(t.Context()))
+		require.ErrorIs(t, <-result, kgo.ErrAborting)
+		require.Zero(t, e.Client().BufferedProduceBytes())
+		resume()
+		e.end(kgo.TryCommit, false, kgo.ErrAborting)
+		e.requireOutput("abc")
+	})
+}
+
+func TestIdleCommitIsReportedAndSurvivesOutage(t *testing.T) {
+	eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+		time.Sleep(35 * time.Second)
+		require.Contains(t, causes(e.Client().Health()), rcconsumer.CauseCommit)
+		resume()
+		e.waitCommitted(6)
+		e.cluster.Produce(t, e.in, 0, kafkatest.Values("d"))
+		require.NoError(t, e.ProduceSync(t.Context(), kgo.StringRecord(e.poll(1))).FirstErr())
+		e.commit()
+		require.Empty(t, e.Client().Health().Reasons)
+		e.requireOutput("abcd")
+	})
+}
+
+func TestIdleCommitKeepsCauseOfItsFailure(t *testing.T) {
+	eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
+		queued := make(chan error, 1)
+		e.TryProduce(t.Context(), kgo.StringRecord("1"), func(_ *kgo.Record, err error) { queued <- err })
+		for range 2 { // the broker takes the previous epoch for a retry
+			e.cluster.Fence(t, e.group)
+		}
+		resume()
+		require.ErrorIs(t, <-queued, kerr.ProducerFenced)
+		require.ErrorIs(t, e.ProduceSync(t.Context(), kgo.StringRecord("2")).FirstErr(), kerr.ProducerFenced)
+		e.end(kgo.TryCommit, false, kerr.ProducerFenced)
+		require.ErrorIs(t, e.Begin(), kerr.ProducerFenced)
+		time.Sleep(10 * time.Minute)
+		require.Contains(t, fmt.Sprint(e.Client().Health().Reasons), "PRODUCER_FENCED")
+	})
+}
+
+func TestIdleCommitDelaysCloseBriefly(t *testing.T) {
+	eachIdleStall(t, func(t *testing.T, e *etl, _ func()) {
+		began := time.Now()
+		e.Close()
+		require.Less(t, time.Since(began), 5*time.Second)
+	})
+}
+
+func TestIdleCommitCallsAutoCommitCallback(t *testing.T) {
+	type call struct {
+		offset int64
+		err    error
+	}
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		calls := make(chan call, 2)
+		e := newETL(t, c, rcconsumer.AutoCommitCallback(func(_ *rcconsumer.Consumer, req *kmsg.OffsetCommitRequest, _ *kmsg.OffsetCommitResponse, err error) {
+			calls <- call{req.Topics[0].Partitions[0].Offset, err}
+		}))
+		e.copy("abc")
+		e.commit()
+		e.fail(kmsg.TxnOffsetCommit, kerr.GroupAuthorizationFailed, 1)
+		e.abortUpstream()
+		require.ErrorIs(t, (<-calls).err, kerr.GroupAuthorizationFailed)
+		require.Equal(t, call{6, nil}, <-calls)
+	})
+}
