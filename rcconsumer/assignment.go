@@ -18,8 +18,9 @@ import (
 // Topics that are already consumed are unaffected. In particular, a topic with
 // explicit partitions (kgo.ConsumePartitions, [Consumer.AddConsumePartitions])
 // stays limited to them until it is purged. As in kgo, the call does nothing
-// with kgo.ConsumeRegex or after Close.
+// with kgo.ConsumeRegex or after Close, and skips a name that is empty or too long.
 func (c *Consumer) AddConsumeTopics(topics ...string) {
+	topics = slices.DeleteFunc(slices.Clone(topics), c.skipsTopic)
 	if c.group != nil {
 		c.group.add(topics)
 		return
@@ -43,11 +44,13 @@ func (c *Consumer) AddConsumeTopics(topics ...string) {
 //
 // If the whole topic was subscribed, the consumer stops discovering its new
 // partitions. As in kgo, the call does nothing with kgo.ConsumeRegex, in a
-// group, or after Close.
+// group, or after Close, and skips a topic name that is empty or too long.
 func (c *Consumer) AddConsumePartitions(partitions map[string]map[int32]kgo.Offset) {
 	if c.cfg.regex || c.group != nil {
 		return
 	}
+	partitions = maps.Clone(partitions)
+	maps.DeleteFunc(partitions, func(topic string, _ map[int32]kgo.Offset) bool { return c.skipsTopic(topic) })
 	c.updateSubscription(func(s *subscription.State) (removed []*partition) {
 		for topic, ps := range partitions {
 			for id, o := range ps {
@@ -57,6 +60,19 @@ func (c *Consumer) AddConsumePartitions(partitions map[string]map[int32]kgo.Offs
 		return nil
 	})
 	c.meta.refreshNow()
+}
+
+// maxTopicLength is Kafka's limit for a topic name.
+const maxTopicLength = 249
+
+// skipsTopic reports and logs a name that no topic can have. It could make the Metadata
+// request fail for all topics.
+func (c *Consumer) skipsTopic(topic string) bool {
+	invalid := topic == "" || len(topic) > maxTopicLength
+	if invalid {
+		c.report.log(kgo.LogLevelWarn, "skipping a topic whose name is empty or too long", "length", len(topic))
+	}
+	return invalid
 }
 
 // RemoveConsumePartitions stops consuming partitions and drops their buffered

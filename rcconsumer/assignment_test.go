@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -442,4 +443,23 @@ func TestRemovePartitionDiscardsPendingError(t *testing.T) {
 		require.ErrorIs(t, e.Err, kerr.LeaderNotAvailable)
 		requireEmptyPoll(t, c, time.Minute)
 	})
+}
+
+func TestInvalidTopicNamesAreSkipped(t *testing.T) {
+	for name, opts := range map[string][]kgo.Opt{"direct": nil, "group": {kgo.ConsumerGroup("g")}} {
+		t.Run(name, func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.produce(topic, 0, "a")
+				c := env.consumer(opts...)
+				for _, invalid := range []string{"", strings.Repeat("t", 250), strings.Repeat("t", 40_000)} {
+					c.AddConsumeTopics(invalid)
+					c.AddConsumePartitions(map[string]map[int32]kgo.Offset{invalid: {0: kgo.NewOffset()}})
+				}
+				c.AddConsumeTopics(topic)
+				require.Len(t, poll(c, time.Minute).Records(), 1)
+				require.Equal(t, []string{topic}, c.GetConsumeTopics())
+				require.Empty(t, c.Health().Reasons)
+			})
+		})
+	}
 }

@@ -152,7 +152,6 @@ func New(opts ...kgo.Opt) (*Consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.producer, c.producerKgo, c.closeKgo = cl, cl, cl.Close
 	c.open(cl)
 	return c, nil
 }
@@ -190,7 +189,9 @@ func newConsumer(cfg config) *Consumer {
 // open attaches the kgo client, calls the OnNewClient hooks and starts the
 // consumer.
 func (c *Consumer) open(cl *kgo.Client) {
-	c.cl = cl
+	if c.cl = cl; c.session == nil {
+		c.producer, c.producerKgo, c.closeKgo = cl, cl, cl.Close
+	}
 	c.ctx, c.cancel = context.WithCancel(cl.Context())
 	context.AfterFunc(c.ctx, func() { c.ctxEndedAt.Set(c.monitor.Start, time.Now()) })
 	eachHook(c.cfg.hooks, func(h HookNewClient) { h.OnNewClient(c) })

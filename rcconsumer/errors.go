@@ -140,9 +140,11 @@ func isRetriable(err error) bool {
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errPartitionOmitted) || monitor.IsUnknownBroker(err)
 }
 
-// isTooLarge reports whether a response exceeded kgo.BrokerMaxReadBytes. kgo
-// does not export this error.
-func isTooLarge(err error) bool { return strings.Contains(err.Error(), "BrokerMaxReadBytes") }
+// isTooLarge reports whether a request exceeded kgo.BrokerMaxWriteBytes, or its response
+// kgo.BrokerMaxReadBytes. kgo does not export these errors.
+func isTooLarge(err error) bool {
+	return strings.Contains(err.Error(), "BrokerMaxWriteBytes") || strings.Contains(err.Error(), "BrokerMaxReadBytes")
+}
 
 func hasErrorCode(err error, codes ...*kerr.Error) bool {
 	for _, e := range codes {

@@ -276,3 +276,11 @@ func TestNewLeaderIsFoundDuringBackoff(t *testing.T) {
 		require.Less(t, time.Since(movedAt), 2*time.Second)
 	})
 }
+
+func TestOversizedFetchRequestIsReturnedToPolls(t *testing.T) {
+	withEnv(t, 1, 90, func(t *testing.T, env *testEnv) {
+		opts := []kgo.Opt{kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(kgo.NewOffset().At(0)), kgo.BrokerMaxWriteBytes(2048), kgo.ProducerBatchMaxBytes(512)}
+		require.ErrorContains(t, poll(env.kgoClient(opts...), time.Minute).Err(), "BrokerMaxWriteBytes", "kgo")
+		require.ErrorContains(t, poll(env.consumer(opts...), time.Minute).Err(), "BrokerMaxWriteBytes")
+	})
+}

@@ -13,7 +13,6 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
-	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // group connects the consumer to a consumer group. kgo runs the group protocol:
@@ -192,7 +191,7 @@ func (c *Consumer) LeaveGroup() { _ = c.LeaveGroupContext(c.cl.Context()) }
 // nor Close waits for the coordinator.
 func (c *Consumer) LeaveGroupContext(ctx context.Context) error {
 	if c.group != nil {
-		c.group.recordLeaving(ctx)
+		c.group.recordLeaving()
 	}
 	err := c.cl.LeaveGroupContext(ctx)
 	if c.group != nil {
@@ -201,19 +200,8 @@ func (c *Consumer) LeaveGroupContext(ctx context.Context) error {
 	return err
 }
 
-// leaveHeadStart delays the consumer's internal LeaveGroupContext call after the
-// application called it with a done context. kgo starts a goroutine per call and
-// uses the context of the first to run, which must be the application's.
-const leaveHeadStart = 100 * time.Millisecond
-
 // leave leaves the group, if necessary, and waits for completion.
-func (g *group) leave() error {
-	ctx := g.c.cl.Context()
-	if called := g.quickLeaveAt.Get(g.c.monitor.Start); !called.IsZero() {
-		notify.Sleep(ctx, leaveHeadStart-time.Since(called), nil)
-	}
-	return g.c.cl.LeaveGroupContext(ctx)
-}
+func (g *group) leave() error { return g.c.cl.LeaveGroupContext(g.c.cl.Context()) }
 
 // releaseAfterLeave releases all partitions in the background once the member
 // has left. kgo's callbacks omit a partition that was being revoked at that time.
@@ -427,7 +415,6 @@ func (p *partition) recordMissingGroupOffset() {
 type membership struct {
 	joinedAt         monitor.AtomicTime // first join
 	leaveStartedAt   monitor.AtomicTime // LeaveGroup was called, or pollTimer began to leave
-	quickLeaveAt     monitor.AtomicTime // LeaveGroupContext was called with a done context
 	leftAt           monitor.AtomicTime // leaving completed
 	offsetFetchSince monitor.AtomicTime // first of the consecutive OffsetFetch attempts; unset after a response
 	lastOffsetFetch  monitor.AtomicTime // latest OffsetFetch attempt
@@ -443,13 +430,9 @@ func (g *group) recordJoined() {
 }
 
 // recordLeaving records that the member has begun to leave the group permanently.
-func (g *group) recordLeaving(ctx context.Context) {
-	now := time.Now()
+func (g *group) recordLeaving() {
 	if !g.leaveStartedAt.IsSet() {
-		g.leaveStartedAt.Set(g.c.monitor.Start, now)
-	}
-	if ctx != nil && ctx.Err() != nil && !g.quickLeaveAt.IsSet() {
-		g.quickLeaveAt.Set(g.c.monitor.Start, now)
+		g.leaveStartedAt.Set(g.c.monitor.Start, time.Now())
 	}
 }
 

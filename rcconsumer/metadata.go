@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -24,6 +25,8 @@ type metadata struct {
 	c      *Consumer
 	wake   chan struct{} // capacity 1
 	urgent chan struct{} // capacity 1; skips minRefreshInterval
+
+	needsVersion atomic.Bool // of the responses, which RequestCachedMetadata omits
 
 	// Used only by the run goroutine:
 	retries      int
@@ -313,12 +316,34 @@ func (m *metadata) requestOnce(ctx context.Context, named []string, all bool) (*
 			req.Topics = append(req.Topics, t)
 		}
 	}
-	if !all && req.AllowAutoTopicCreation == m.c.cfg.autoCreate {
+	if !all && req.AllowAutoTopicCreation == m.c.cfg.autoCreate && !m.needsVersion.Load() {
 		// This path reports a failure after fewer retries, but it always uses the
 		// client's AllowAutoTopicCreation. The 1 ns age limit bypasses the cache.
-		return m.c.cl.RequestCachedMetadata(ctx, req, time.Nanosecond)
+		resp, err := m.c.cl.RequestCachedMetadata(ctx, req, time.Nanosecond)
+		if err != nil || !slices.ContainsFunc(resp.Topics, mayPredateReliableEpochs) {
+			return resp, err
+		}
+		m.needsVersion.Store(true)
 	}
-	return req.RequestWith(ctx, m.c.cl)
+	resp, err := req.RequestWith(ctx, m.c.cl)
+	if err == nil && resp.Version < minReliableEpochs {
+		for _, t := range resp.Topics {
+			for i := range t.Partitions {
+				t.Partitions[i].LeaderEpoch = -1
+			}
+		}
+	}
+	return resp, err
+}
+
+// minReliableEpochs is the Metadata version of Kafka 2.4. Older brokers can report a
+// stale leader epoch after a reassignment, which the leader rejects (KAFKA-9212).
+const minReliableEpochs = 9
+
+// mayPredateReliableEpochs reports whether a topic has leader epochs but lacks the ID
+// that later versions added.
+func mayPredateReliableEpochs(t kmsg.MetadataResponseTopic) bool {
+	return t.TopicID == noTopicID && slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.LeaderEpoch >= 0 })
 }
 
 // applyTopic applies a topic's new partitions, ID and leaders. It reports

@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 	saslplain "github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"example.com/readcommitted/internal/batchtest"
@@ -374,6 +376,22 @@ func TestWrongPasswordReachesPolls(t *testing.T) {
 					requireEmptyPoll(t, c, time.Second)
 				}
 			}, kfake.EnableSASL(), kfake.Superuser("PLAIN", "user", "right"))
+		})
+	}
+}
+
+// After a reassignment, Kafka 2.1 to 2.3 can report a leader epoch that the leader
+// rejects (KAFKA-9212, twmb/franz-go#1556).
+func TestLeaderEpochIsUsedFromMetadataV9(t *testing.T) {
+	for version, used := range map[int16]bool{7: false, 8: false, 9: true, 10: true} {
+		t.Run(fmt.Sprint("v", version), func(t *testing.T) {
+			withEnv(t, 1, 1, func(t *testing.T, env *testEnv) {
+				env.produce(topic, 0, "a")
+				versions := kversion.Stable()
+				versions.SetMaxKeyVersion(kmsg.Metadata.Int16(), version)
+				require.Len(t, poll(env.consumer(kgo.ConsumeTopics(topic), kgo.MaxVersions(versions)), time.Minute).Records(), 1)
+				env.locked(func() { require.Equal(t, used, env.fetches[0].req.Topics[0].Partitions[0].CurrentLeaderEpoch >= 0) })
+			})
 		})
 	}
 }

@@ -174,7 +174,7 @@ func (t *pollTimer) expire(since time.Time, ps []*partition) {
 	t.overdue.Store(t.pendingErr)
 	t.mu.Unlock()
 	if t.leavesGroup() {
-		t.g.recordLeaving(c.ctx)
+		t.g.recordLeaving()
 	}
 	c.report.log(kgo.LogLevelError, "MaxPollInterval exceeded; giving up assigned partitions",
 		"group", c.cfg.group, "last_poll", since, "allowed", t.limit)

@@ -140,7 +140,9 @@ type request struct {
 var _ kmsg.TimeoutRequest = (*request)(nil)
 
 func (r *request) AppendTo(dst []byte) []byte {
-	dst = r.Request.AppendTo(dst)
+	if dst = r.Request.AppendTo(dst); dst == nil { // a field is too long, which kgo reports
+		return nil
+	}
 	r.tap.mu.Lock()
 	defer r.tap.mu.Unlock()
 	r.frame, r.flexible = &dst[0], r.IsFlexible()
