@@ -53,10 +53,8 @@ func TestEveryOptionIsClassified(t *testing.T) {
 
 // optionFunctions returns the names of kgo's option constructors.
 func optionFunctions(t *testing.T) map[string]bool {
-	dir, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Dir}}", "github.com/twmb/franz-go/pkg/kgo").Output()
-	require.NoError(t, err)
 	names := make(map[string]bool)
-	eachFile(t, strings.TrimSpace(string(dir)), func(file *ast.File) {
+	eachFile(t, kgoDir(t), func(file *ast.File) {
 		for _, decl := range file.Decls {
 			fn, ok := decl.(*ast.FuncDecl)
 			if !ok || fn.Recv != nil || !fn.Name.IsExported() || fn.Type.Results.NumFields() != 1 {
@@ -69,6 +67,12 @@ func optionFunctions(t *testing.T) map[string]bool {
 		}
 	})
 	return names
+}
+
+func kgoDir(t *testing.T) string {
+	dir, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Dir}}", "github.com/twmb/franz-go/pkg/kgo").Output()
+	require.NoError(t, err)
+	return strings.TrimSpace(string(dir))
 }
 
 // eachFile parses the files of a package, without its tests.
