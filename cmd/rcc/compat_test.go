@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.yaml.in/yaml/v3"
@@ -37,6 +39,13 @@ import (
 const (
 	releasedReport       = "testdata/compat/report.json"
 	releasedKnownFailing = "testdata/compat/known-failing.txt"
+)
+
+// rcc at commit b127afe wrote these reports against kfake, the audit with an aborted
+// transaction missing from the Fetch responses. Do not regenerate them.
+const (
+	secondReleaseReport = "testdata/compat/report-b127afe.json"
+	releasedAudit       = "testdata/compat/audit.json"
 )
 
 // requireExit runs rcc, requires the exit code, and returns stdout.
@@ -116,9 +125,14 @@ func TestOutputKeysAreStable(t *testing.T) {
 	record := &kgo.Record{Topic: "orders", Headers: []kgo.RecordHeader{{Key: "\xff", Value: []byte{0xff}}}}
 	require.NoError(t, client.ProduceSync(t.Context(), record).FirstErr())
 	require.NoError(t, client.EndTransaction(t.Context(), kgo.TryCommit))
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, 0, -1)
+	require.NoError(t, cluster.Admin().CommitAllOffsets(t.Context(), "billing", offsets))
 	brokers := " -b " + cluster.Addrs()[0]
 	held := cluster.Topic(t, kafkatest.TopicConfig{})
 	cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: "open", Timeout: 15 * time.Minute}).Produce(t, held, 0, kafkatest.Values("v"))
+	segments := filepath.Join(t.TempDir(), "orders-2")
+	require.NoError(t, writeSegments(segments))
 
 	// The arguments make every optional key appear.
 	for name, tt := range map[string]struct {
@@ -138,6 +152,13 @@ func TestOutputKeysAreStable(t *testing.T) {
 		"explain":  {"explain orders/0@0 -J" + brokers, 0},
 		"count":    {"count orders -J" + brokers, 0},
 		"timeline": {"timeline orders -J" + brokers, 0},
+
+		"lag": {"lag orders -J" + brokers, 0},
+
+		"segment-dump":   {"segment dump -J " + segments, 0},
+		"segment-read":   {"segment read -J " + segments, 0},
+		"segment-txns":   {"segment txns -J " + segments, 0},
+		"segment-verify": {"segment verify -J " + segments, 0},
 
 		"txn-blocked":   {"txn blocked -J" + brokers, 3},
 		"txn-list":      {"txn list -J" + brokers, 0},
@@ -166,13 +187,31 @@ func TestOutputKeysAreStable(t *testing.T) {
 }
 
 func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
-	want, err := os.ReadFile(releasedReport)
+	for _, file := range []string{releasedReport, secondReleaseReport} {
+		want, err := os.ReadFile(file)
+		require.NoError(t, err)
+		report, err := checkreport.Read(file)
+		require.NoError(t, err)
+		got, err := json.Marshal(report)
+		require.NoError(t, err)
+		require.JSONEq(t, string(want), string(got))
+		require.Equal(t, report.Judgement, report.Judge(conformance.Terms{KnownFailing: report.KnownReason, MayPass: report.MayPass}))
+	}
+}
+
+func TestReleasedAuditLoadsWithoutLoss(t *testing.T) {
+	want, err := os.ReadFile(releasedAudit)
 	require.NoError(t, err)
-	report, err := checkreport.Read(releasedReport)
-	require.NoError(t, err)
+	var report checkreport.Audit
+	require.NoError(t, json.Unmarshal(want, &report))
 	got, err := json.Marshal(report)
 	require.NoError(t, err)
 	require.JSONEq(t, string(want), string(got))
+
+	again := checkreport.NewAudit(report.Partitions, report.Began, report.RCCVersion, false)
+	require.Equal(t, report.Schema, again.Schema)
+	require.Equal(t, report.Verdict, again.Verdict)
+	require.Equal(t, cli.ExitFindings, again.ExitCode)
 }
 
 func TestReleasedReportKeepsItsVerdicts(t *testing.T) {

@@ -1,0 +1,22 @@
+package rcprom
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Dashboards depend on the names, types and labels that commit b127afe released. Do
+// not regenerate the file.
+func TestReleasedMetricsAreStable(t *testing.T) {
+	released, err := os.ReadFile("testdata/released-metrics.txt")
+	require.NoError(t, err)
+	var current []string
+	for _, m := range allMetrics() {
+		current = append(current, fmt.Sprint(m.name, " ", m.valueType.ToDTO(), " ", m.labels))
+	}
+	require.Subset(t, current, strings.Split(strings.TrimSpace(string(released)), "\n"))
+}
