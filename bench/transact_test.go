@@ -23,34 +23,40 @@ const transactionsPerRun = 100
 // iteration, in alternating order. It reports the medians of our figures over kgo's.
 func BenchmarkTransact(b *testing.B) {
 	c := kafkatest.Real(b, kafkatest.Config{})
-	for _, records := range []int{10, 1000} {
-		job := newCopyJob(b, c, records)
+	small := newCopyJob(b, c, 10)
+	filtered := small
+	filtered.noOutput = true
+	for _, job := range []copyJob{small, newCopyJob(b, c, 1000), filtered} {
 		for i, versions := range []*kversion.Versions{kversion.V3_9_0(), kversion.Stable()} {
-			b.Run(fmt.Sprintf("records=%d/protocol=%d", records, i+1), func(b *testing.B) {
-				var rate, rateRatio, cpuRatio []float64
+			b.Run(fmt.Sprintf("records=%d/output=%t/protocol=%d", job.records, !job.noOutput, i+1), func(b *testing.B) {
+				var rate, rateRatio, cpuRatio, kgoAborts []float64
 				for oursFirst := false; b.Loop(); oursFirst = !oursFirst {
 					theirs, ours := job.run(b, oursFirst, versions), job.run(b, !oursFirst, versions)
 					if oursFirst {
 						theirs, ours = ours, theirs
 					}
+					require.Zero(b, ours.aborts)
+					kgoAborts = append(kgoAborts, float64(theirs.aborts))
 					rate, rateRatio, cpuRatio = append(rate, ours.rate), append(rateRatio, ours.rate/theirs.rate), append(cpuRatio, ours.cpu/theirs.cpu)
 				}
 				b.ReportMetric(stats.Percentile(rate, 50), "txn/s")
 				b.ReportMetric(stats.Percentile(rateRatio, 50), "rate/kgo")
 				b.ReportMetric(stats.Percentile(cpuRatio, 50), "cpu/kgo")
+				b.ReportMetric(stats.Percentile(kgoAborts, 50), "kgo-aborts")
 			})
 		}
 	}
 }
 
 type copyJob struct {
-	cluster *kafkatest.Cluster
-	in, out string
-	records int // per transaction
+	cluster  *kafkatest.Cluster
+	in, out  string
+	records  int // per transaction
+	noOutput bool
 }
 
 func newCopyJob(b *testing.B, c *kafkatest.Cluster, records int) copyJob {
-	job := copyJob{c, c.Topic(b, kafkatest.TopicConfig{}), c.Topic(b, kafkatest.TopicConfig{}), records}
+	job := copyJob{cluster: c, in: c.Topic(b, kafkatest.TopicConfig{}), out: c.Topic(b, kafkatest.TopicConfig{}), records: records}
 	values := make([]string, records)
 	for i := range values {
 		values[i] = fmt.Sprintf("%010d", i) + strings.Repeat("v", valueBytes-10)
@@ -76,8 +82,11 @@ func newSession(ours bool, opts []kgo.Opt) (transactSession, error) {
 	return kgo.NewGroupTransactSession(opts...)
 }
 
-// copyResult has the rate after the first transaction, and the CPU time of all.
-type copyResult struct{ rate, cpu float64 }
+// copyResult has the rate of commits after the first, and the CPU time of all.
+type copyResult struct {
+	rate, cpu float64
+	aborts    int
+}
 
 func (j copyJob) run(b *testing.B, ours bool, versions *kversion.Versions) copyResult {
 	group, cpuBefore := kafkatest.Name(b), usage.CPU()
@@ -85,15 +94,20 @@ func (j copyJob) run(b *testing.B, ours bool, versions *kversion.Versions) copyR
 		kgo.ConsumerGroup(group), kgo.TransactionalID(group), kgo.ConsumeTopics(j.in), kgo.DefaultProduceTopic(j.out)))
 	require.NoError(b, err)
 	defer s.Close()
-	j.copyOnce(b, s)
-	began := time.Now()
-	for range transactionsPerRun - 1 {
-		j.copyOnce(b, s)
+	var began time.Time
+	aborts := 0
+	for i := range transactionsPerRun {
+		for !j.copyOnce(b, s) {
+			aborts++
+		}
+		if i == 0 {
+			began = time.Now()
+		}
 	}
-	return copyResult{(transactionsPerRun - 1) / time.Since(began).Seconds(), (usage.CPU() - cpuBefore).Seconds()}
+	return copyResult{(transactionsPerRun - 1) / time.Since(began).Seconds(), (usage.CPU() - cpuBefore).Seconds(), aborts}
 }
 
-func (j copyJob) copyOnce(b *testing.B, s transactSession) {
+func (j copyJob) copyOnce(b *testing.B, s transactSession) (committed bool) {
 	ctx := b.Context()
 	require.NoError(b, s.Begin())
 	var first kgo.FirstErrPromise
@@ -101,10 +115,12 @@ func (j copyJob) copyOnce(b *testing.B, s transactSession) {
 		fetches := s.PollRecords(ctx, left)
 		require.NoError(b, fetches.Err())
 		left -= fetches.NumRecords()
-		fetches.EachRecord(func(r *kgo.Record) { s.Produce(ctx, kgo.SliceRecord(r.Value), first.Promise()) })
+		if !j.noOutput {
+			fetches.EachRecord(func(r *kgo.Record) { s.Produce(ctx, kgo.SliceRecord(r.Value), first.Promise()) })
+		}
 	}
 	committed, err := s.End(ctx, kgo.TryCommit)
 	require.NoError(b, err)
 	require.NoError(b, first.Err())
-	require.True(b, committed)
+	return committed
 }

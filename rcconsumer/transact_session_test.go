@@ -233,6 +233,18 @@ func TestTransactSessionErrorResponses(t *testing.T) {
 	}
 }
 
+// Without output, a commit follows the previous one so closely that it often meets
+// that transaction's markers.
+func TestTransactSessionWaitsBrieflyForMarkers(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.read("a")
+		e.fail(kmsg.TxnOffsetCommit, kerr.ConcurrentTransactions, 1)
+		began := time.Now()
+		e.commit()
+		require.Less(t, time.Since(began), time.Second)
+	}, kgo.ConcurrentTransactionsBackoff(time.Second))
+}
+
 // A request that names its topic would commit the old offset in the new topic.
 func TestTransactSessionDoesNotRetryIntoRecreatedTopic(t *testing.T) {
 	withETL(t, func(t *testing.T, e *etl) {

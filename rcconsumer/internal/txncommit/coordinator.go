@@ -137,7 +137,10 @@ func (c *coordinator) retry(ctx context.Context, key kmsg.Key, attempt func() er
 		var delay time.Duration
 		switch {
 		case errors.Is(err, kerr.ConcurrentTransactions):
-			delay = max(kgoopt.Value[time.Duration](c.cl, kgo.ConcurrentTransactionsBackoff), min(time.Since(began)/5, time.Second))
+			// The previous transaction's markers usually take a few milliseconds.
+			waited := time.Since(began)
+			backoff := min(kgoopt.Value[time.Duration](c.cl, kgo.ConcurrentTransactionsBackoff), max(time.Millisecond, waited/2))
+			delay = max(backoff, min(waited/5, time.Second))
 		case (isUnavailable(err) || isUnknownTopic(err)) && int64(failures) < kgoopt.Value[int64](c.cl, kgo.RequestRetries):
 			failures++
 			delay = retryBackoff(c.cl, failures)
