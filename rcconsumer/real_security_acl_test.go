@@ -33,7 +33,7 @@ const (
 	allPartitions        = " topic/-1"
 	firstPartition       = " topic/0"
 	noTopicSession       = " /0 session"
-	maxDeniedRequestRate = 15 // requests per second, including SASL; kgo sends more than 800
+	maxDeniedRequestRate = 15 // requests per second, including SASL
 )
 
 var missingACLs = []missingACL{
