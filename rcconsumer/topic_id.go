@@ -124,5 +124,7 @@ func (p *partition) awaitsTopicIDLocked() bool { return p.fetchedByName && p.idM
 func (p *partition) topicIDSuspect() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.idRejected || p.idMismatches > 0
+	return p.topicIDSuspectLocked()
 }
+
+func (p *partition) topicIDSuspectLocked() bool { return p.idRejected || p.idMismatches > 0 }

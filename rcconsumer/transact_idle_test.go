@@ -3,9 +3,11 @@ package rcconsumer_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -138,7 +140,10 @@ func TestIdleCommitKeepsBufferLimits(t *testing.T) {
 			eachIdleStall(t, func(t *testing.T, e *etl, resume func()) {
 				results := make(chan error, 1)
 				for _, value := range []string{"123", "4"} {
-					e.TryProduce(t.Context(), kgo.StringRecord(value), func(_ *kgo.Record, err error) { results <- err })
+					e.TryProduce(t.Context(), kgo.StringRecord(value), func(r *kgo.Record, err error) {
+						assert.Equal(t, e.out, r.Topic)
+						results <- err
+					})
 				}
 				require.ErrorIs(t, <-results, kgo.ErrMaxBuffered)
 				require.EqualValues(t, 3, e.Client().BufferedProduceBytes())
@@ -146,7 +151,7 @@ func TestIdleCommitKeepsBufferLimits(t *testing.T) {
 				e.commit()
 				require.NoError(t, <-results)
 				e.requireOutput("abc123")
-			}, limit)
+			}, limit, kgo.DefaultProduceTopicAlways())
 		})
 	}
 }
@@ -190,6 +195,7 @@ func TestIdleCommitKeepsCauseOfItsFailure(t *testing.T) {
 		require.ErrorIs(t, e.ProduceSync(t.Context(), kgo.StringRecord("2")).FirstErr(), kerr.ProducerFenced)
 		e.end(kgo.TryCommit, false, kerr.ProducerFenced)
 		require.ErrorIs(t, e.Begin(), kerr.ProducerFenced)
+		require.NotErrorIs(t, e.Begin(), rcconsumer.ErrTransactionOutcomeUnknown, "only markers were at stake")
 		time.Sleep(10 * time.Minute)
 		require.Contains(t, fmt.Sprint(e.Client().Health().Reasons), "PRODUCER_FENCED")
 	})
@@ -219,5 +225,60 @@ func TestIdleCommitCallsAutoCommitCallback(t *testing.T) {
 		e.abortUpstream()
 		require.ErrorIs(t, (<-calls).err, kerr.GroupAuthorizationFailed)
 		require.Equal(t, call{6, nil}, <-calls)
+	})
+}
+
+func TestIdleCommitFollowsEmptyProduceSync(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.copy("abc")
+		e.commit()
+		e.read("")
+		require.Empty(t, e.ProduceSync(t.Context()))
+		e.abortUpstream()
+		e.waitCommitted(6)
+	})
+}
+
+// kgo would have nothing to commit for a topic with only markers and aborted data.
+func TestRealTransactSessionOmitsMarkersOfDeletedTopic(t *testing.T) {
+	t.Parallel()
+	eachProtocol(t, func(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt) {
+		e := newETL(t, c, protocol, kgo.AutoCommitInterval(time.Hour), kgo.RetryTimeout(5*time.Second))
+		deleted := c.Topic(t, kafkatest.TopicConfig{})
+		e.Client().AddConsumeTopics(deleted)
+		e.upstream.Produce(t, deleted, 0, kafkatest.Values("x"))
+		e.upstream.Abort(t)
+		kafkatest.Wait(t, "the position after the marker", func(context.Context) (string, bool) {
+			position, _ := e.Client().Position(deleted, 0)
+			return fmt.Sprint(position), position.Next == 2
+		})
+		e.Client().PauseFetchTopics(deleted) // so that only the commit notices
+		_, err := c.Admin().DeleteTopic(t.Context(), deleted)
+		require.NoError(t, err)
+		kafkatest.Wait(t, "the deletion", func(ctx context.Context) (string, bool) {
+			resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, e.Client())
+			return fmt.Sprint(err), err == nil && !slices.ContainsFunc(resp.Topics, func(t kmsg.MetadataResponseTopic) bool { return *t.Topic == deleted })
+		})
+		e.read("")
+		e.commit()
+		e.read("a")
+		e.commit()
+		e.copy("bc")
+		e.commit()
+		e.requireOutput("bc")
+	})
+}
+
+func TestTransactSessionOmitsMarkersOfForbiddenTopic(t *testing.T) {
+	withETL(t, func(t *testing.T, e *etl) {
+		e.copy("abc")
+		e.commit()
+		fault := e.fail(kmsg.TxnOffsetCommit, kerr.TopicAuthorizationFailed, -1)
+		e.abortUpstream()
+		require.NoError(t, fault.Wait(t.Context(), 2))
+		e.copy("")
+		e.commit()
+		fault.Remove()
+		e.requireOutput("abc")
 	})
 }

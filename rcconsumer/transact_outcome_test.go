@@ -36,6 +36,7 @@ var commitSteps = []commitStep{
 type commitFault struct {
 	delivered bool // the request takes effect, but its response is lost
 	lasting   bool // later requests with its key are lost too
+	late      bool // it takes effect only after the action and a delay
 	action    func(e *etl, cancel func())
 
 	mustCommit bool
@@ -49,6 +50,7 @@ var commitFaults = map[string]commitFault{
 	"outage after the effect": {delivered: true, lasting: true, slow: true},
 	"cancelled":               {action: func(_ *etl, cancel func()) { cancel() }},
 	"cancelled in response":   {delivered: true, action: func(_ *etl, cancel func()) { cancel() }},
+	"cancelled in the write":  {late: true, slow: true, action: func(_ *etl, cancel func()) { cancel() }},
 	"fenced":                  {action: func(e *etl, _ func()) { e.cluster.Fence(e.t, e.group) }},
 	"fenced in response":      {delivered: true, action: func(e *etl, _ func()) { e.cluster.Fence(e.t, e.group) }},
 	"closed":                  {lasting: true, slow: true, action: func(e *etl, _ func()) { go e.Close() }},
@@ -124,7 +126,10 @@ func testOutcome(t *testing.T, c *kafkatest.Cluster, protocol kgo.Opt, kind stri
 		if fault.action != nil {
 			fault.action(&struck, cancel)
 		}
-		return true
+		if fault.late {
+			time.Sleep(50 * time.Millisecond)
+		}
+		return !fault.late
 	})
 	began := time.Now()
 	committed, err := e.End(ctx, kgo.TryCommit)
@@ -227,6 +232,37 @@ func TestTransactSessionNeverCommitsAfterPlainError(t *testing.T) {
 		e.wire.set(nil)
 		require.NoError(t, e.Client().Flush(t.Context()))
 		e.end(kgo.TryCommit, false, nil)
+		e.copy("abc")
+		e.commit()
+		e.requireOutput("abc")
+	})
+}
+
+// Without KIP-890, offsets that arrive after the abort would join the next transaction.
+func TestTransactSessionAbortsAfterAbandonedOffsetCommit(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 2}, func(t *testing.T, c *kafkatest.Cluster) {
+		e, id := newETL(t, c), "id"
+		for c.Fake().CoordinatorFor(id) == c.Fake().CoordinatorFor(e.group) { // so that the requests can overtake
+			id += "1"
+		}
+		e.Close()
+		e.start(kgo.TransactionalID(id), kgo.MaxVersions(kversion.V3_9_0()))
+		e.copy("abc")
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var delayed atomic.Bool
+		e.wire.set(func(r wireRequest) bool {
+			assert.False(t, r.key() == kmsg.EndTxn && delayed.Load(), "the abort overtook the offsets")
+			if r.key() == kmsg.TxnOffsetCommit && ctx.Err() == nil {
+				delayed.Store(true)
+				cancel()
+				time.Sleep(time.Second)
+				delayed.Store(false)
+			}
+			return false
+		})
+		_, err := e.End(ctx, kgo.TryCommit)
+		require.ErrorIs(t, err, context.Canceled)
 		e.copy("abc")
 		e.commit()
 		e.requireOutput("abc")

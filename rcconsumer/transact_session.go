@@ -119,7 +119,7 @@ func (s *GroupTransactSession) Begin() error { return s.producer.Begin(s.c.ctx) 
 // End commits or aborts the transaction and reports whether it committed. A commit
 // covers the produced records and all records polled since the previous End, even if
 // nothing was produced. After an abort, polls return those records again, and seeks
-// are undone.
+// are undone, except one that set a newly assigned partition's start offset.
 //
 // With kgo.TryCommit, End still aborts if a partition was revoked after one of its
 // records was polled or anything was produced, if the offsets were refused, or if a

@@ -21,9 +21,10 @@ type transaction struct {
 	s *GroupTransactSession
 	c *Consumer
 
-	offsets pendingOffsets
-	req     *kmsg.TxnOffsetCommitRequest
-	veto    error // from kgo.PreTxnCommitFnContext
+	offsets  pendingOffsets
+	optional map[string]bool // see txncommit.Offsets
+	req      *kmsg.TxnOffsetCommitRequest
+	veto     error // from kgo.PreTxnCommitFnContext
 }
 
 var errRevoked = fmt.Errorf("a partition was revoked: %w", kerr.RebalanceInProgress)
@@ -44,7 +45,7 @@ func (t *transaction) commit(ctx context.Context) error {
 		return ctx.Err()
 	}
 	defer t.s.unlock()
-	if err := t.prepare(ctx, func(*partition) bool { return true }); err != nil {
+	if err := t.prepare(ctx, false); err != nil {
 		return err
 	}
 	if t.s.revoked.Load() { // after prepare, so that the offsets belong to the assignment that was polled
@@ -56,7 +57,7 @@ func (t *transaction) commit(ctx context.Context) error {
 			return t.veto
 		}
 	}
-	if err := t.s.producer.Commit(ctx, txncommit.Offsets{Request: t.req, Verify: t.verifyTopics}); err != nil {
+	if err := t.s.producer.Commit(ctx, t.toCommit()); err != nil {
 		return err
 	}
 	t.recordCommit()
@@ -88,13 +89,13 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 	if time.Since(t.s.lastCommit) < t.c.cfg.commitInterval { // transactions commit every partition
 		return false, nil
 	}
-	if t.prepare(ctx, func(p *partition) bool { return p.tracker.Settled() }) != nil || len(t.offsets) == 0 {
+	if t.prepare(ctx, true) != nil || len(t.offsets) == 0 {
 		return false, nil // a rebalance is under way
 	}
 	// kgo repeats EndTxn in silence, and the application's records wait meanwhile.
 	overdue := time.AfterFunc(t.c.cfg.requestTimeout, func() { t.s.recordResult(fmt.Errorf("idle commit: %w", monitor.ErrNoResponse)) })
 	defer overdue.Stop()
-	t.s.producer.CommitIdle(ctx, txncommit.Offsets{Request: t.req, Verify: t.verifyTopics}, func(result error) {
+	t.s.producer.CommitIdle(ctx, t.toCommit(), func(result error) {
 		if tried, err = true, result; err == nil {
 			t.recordCommit()
 		}
@@ -102,15 +103,21 @@ func (t *transaction) commitIdle(ctx context.Context) (tried bool, err error) {
 	return tried, err
 }
 
-// prepare builds the offset commit for the partitions that include selects, with the
-// partition locked. It reads the generation first, so that a later one fences the commit.
-func (t *transaction) prepare(ctx context.Context, include func(*partition) bool) error {
+// prepare builds the offset commit. An idle one omits partitions with uncommitted records.
+// It reads the generation first, so that a later one fences the commit.
+func (t *transaction) prepare(ctx context.Context, idle bool) error {
 	t.req = kmsg.NewPtrTxnOffsetCommitRequest()
 	t.req.TransactionalID, t.req.Group, t.req.InstanceID = t.s.transactionalID, t.c.cfg.group, t.s.instanceID
 	t.req.MemberID, t.req.Generation = t.c.cl.GroupMetadata()
+	t.optional = make(map[string]bool)
 	t.offsets = t.c.group.committer.gather(func(p *partition) (kgo.EpochOffset, bool) {
-		at := p.commitPositionLocked()
-		return at, !p.revoked && include(p) && p.needsCommitLocked(at)
+		at, settled := p.commitPositionLocked(), p.tracker.Settled()
+		if p.revoked || !p.needsCommitLocked(at) || idle && !settled || settled && p.topicIDSuspectLocked() {
+			return at, false
+		}
+		optional, seen := t.optional[p.topic]
+		t.optional[p.topic] = settled && (optional || !seen)
+		return at, true
 	})
 	if len(t.offsets) > 0 && t.req.Generation < 0 { // the broker does not fence generation -1
 		return errRevoked
@@ -130,6 +137,10 @@ func (t *transaction) prepare(ctx context.Context, include func(*partition) bool
 		t.req.Topics = append(t.req.Topics, rt)
 	}
 	return nil
+}
+
+func (t *transaction) toCommit() txncommit.Offsets {
+	return txncommit.Offsets{Request: t.req, Optional: t.optional, Verify: t.verifyTopics}
 }
 
 // checkRecreated returns an error if an offset belongs to another ID of its topic.

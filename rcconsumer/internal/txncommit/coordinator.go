@@ -31,7 +31,8 @@ type coordinator struct {
 	cl    *kgo.Client
 	group string
 
-	groupBroker *kgo.Broker // nil if unknown
+	groupBroker *kgo.Broker     // nil if unknown
+	inFlight    <-chan struct{} // closed when the last TxnOffsetCommit has ended
 	negotiated  bool
 	implicitAdd bool // transaction.version 2 (KIP-890)
 }
@@ -92,7 +93,7 @@ func (c *coordinator) commitOffsets(ctx context.Context, offsets Offsets) error 
 				return err
 			}
 		}
-		err = c.send(ctx, req)
+		err = c.sendRequired(ctx, offsets)
 		if isUnavailable(err) {
 			c.groupBroker, c.negotiated = nil, false
 		}
@@ -198,7 +199,21 @@ type pinned struct {
 
 func (p pinned) MaxVersion() int16 { return p.maxVersion }
 
-func (c *coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) error {
+// sendRequired sends the offsets, and again without each optional topic that is rejected.
+func (c *coordinator) sendRequired(ctx context.Context, offsets Offsets) error {
+	for req := offsets.Request; len(req.Topics) > 0; {
+		topic, err := c.send(ctx, req)
+		if !offsets.Optional[topic] || !isUnknownTopic(err) && !errors.Is(err, kerr.TopicAuthorizationFailed) {
+			return err
+		}
+		req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return t.Topic == topic })
+		delete(offsets.Optional, topic)
+	}
+	return nil
+}
+
+// send returns the first error, and its topic if it has one.
+func (c *coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest) (topic string, err error) {
 	version, unanswered := req.MaxVersion(), 0
 	for _, t := range req.Topics {
 		if unanswered += len(t.Partitions); t.TopicID == [16]byte{} {
@@ -208,21 +223,45 @@ func (c *coordinator) send(ctx context.Context, req *kmsg.TxnOffsetCommitRequest
 	if !c.implicitAdd {
 		version = lastExplicitAdd
 	}
-	resp, err := c.groupBroker.Request(ctx, pinned{req, version})
+	resp, err := c.request(ctx, pinned{req, version})
 	if err != nil {
-		return fmt.Errorf("TxnOffsetCommit: %w", err)
+		return "", fmt.Errorf("TxnOffsetCommit: %w", err)
 	}
 	for _, t := range resp.(*kmsg.TxnOffsetCommitResponse).Topics {
 		for _, p := range t.Partitions {
 			if unanswered--; p.ErrorCode != 0 {
-				return fmt.Errorf("TxnOffsetCommit: topic %s partition %d: %w", topicName(req, t), p.Partition, kerr.ErrorForCode(p.ErrorCode))
+				topic = topicName(req, t)
+				return topic, fmt.Errorf("TxnOffsetCommit: topic %s partition %d: %w", topic, p.Partition, kerr.ErrorForCode(p.ErrorCode))
 			}
 		}
 	}
 	if unanswered > 0 {
-		return errors.New("TxnOffsetCommit: the response omits a partition")
+		return "", errors.New("TxnOffsetCommit: the response omits a partition")
 	}
-	return nil
+	return "", nil
+}
+
+// request lets a TxnOffsetCommit finish in the background once ctx is done. An abort
+// waits for it, because it could otherwise overtake it and leave the offsets to the next
+// transaction.
+func (c *coordinator) request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	var (
+		resp kmsg.Response
+		err  error
+	)
+	broker, done := c.groupBroker, make(chan struct{})
+	c.inFlight = done
+	go func() {
+		defer close(done)
+		resp, err = broker.Request(context.WithoutCancel(ctx), req)
+	}()
+	if err := await(ctx, done); err != nil {
+		return nil, err
+	}
+	return resp, err
 }
 
 func topicName(req *kmsg.TxnOffsetCommitRequest, t kmsg.TxnOffsetCommitResponseTopic) string {

@@ -21,6 +21,12 @@ var (
 	ErrAborted = errors.New("the transaction was aborted")
 )
 
+// unconfirmedError is an ErrOutcomeUnknown with its cause.
+type unconfirmedError struct{ cause error }
+
+func (e unconfirmedError) Error() string   { return ErrOutcomeUnknown.Error() + ": " + e.cause.Error() }
+func (e unconfirmedError) Unwrap() []error { return []error{ErrOutcomeUnknown, e.cause} }
+
 // IsTransient reports whether a new transaction can succeed once the one that
 // failed with err is aborted.
 func IsTransient(err error) bool {

@@ -3,7 +3,6 @@ package txncommit
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 
@@ -54,6 +53,9 @@ func (g *Gate) Produce(ctx context.Context, r *kgo.Record, promise func(*kgo.Rec
 
 // ProduceSync is like kgo.Client.ProduceSync, but first waits for an idle commit.
 func (g *Gate) ProduceSync(ctx context.Context, rs ...*kgo.Record) (results kgo.ProduceResults) {
+	if len(rs) == 0 {
+		return kgo.ProduceResults{}
+	}
 	err := g.enter(ctx)
 	if err == nil {
 		return g.cl.ProduceSync(ctx, rs...)
@@ -162,19 +164,15 @@ func (g *Gate) BufferedProduceBytes() int64 {
 	return g.queuedBytes + g.cl.BufferedProduceBytes()
 }
 
-// standInTopic is too long, so kgo fails its records without buffering them.
-var standInTopic = fmt.Sprintf("%-250s", "rejected by the transact session")
-
-// reject fails a record that kgo has not seen. A stand-in takes the promise to kgo's
-// goroutine, because promises must not run concurrently.
+// reject fails a record with err. It goes through kgo, which calls the hooks and runs
+// promises one at a time.
 func (g *Gate) reject(r *kgo.Record, promise func(*kgo.Record, error), err error) {
-	g.output.fail(r, err)
-	if promise == nil {
-		return
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel() // gateHook lets it pass
-	g.cl.TryProduce(ctx, &kgo.Record{Topic: standInTopic}, func(*kgo.Record, error) { promise(r, err) })
+	g.output.reject(r, err)
+	g.cl.TryProduce(context.Background(), r, func(*kgo.Record, error) {
+		if promise != nil {
+			promise(r, err)
+		}
+	})
 }
 
 // gateHook stops records that the application passes to the kgo client itself. kgo
@@ -183,7 +181,7 @@ type gateHook struct{ g *Gate }
 
 // OnProduceRecordBuffered implements kgo.HookProduceRecordBuffered.
 func (h gateHook) OnProduceRecordBuffered(r *kgo.Record) {
-	if !h.g.passing.Load() && h.g.dequeued.Load() != r {
+	if !h.g.output.disguise(r) && !h.g.passing.Load() && h.g.dequeued.Load() != r {
 		_ = h.g.enter(r.Context) // kgo fails the record for either cause
 	}
 }

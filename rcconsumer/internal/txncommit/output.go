@@ -1,6 +1,7 @@
 package txncommit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,13 +65,22 @@ func (r results) purged(cl *kgo.Client) bool {
 	return len(r.written) > 0
 }
 
+// rejection is why kgo must fail a record, and the topic to restore afterwards.
+type rejection struct {
+	err   error
+	topic string
+}
+
 // output is a kgo hook that tracks the records produced in a transaction.
 type output struct {
 	pending atomic.Int64
 	drained notify.Broadcaster
 
-	mu      sync.Mutex
-	current results
+	rejecting atomic.Bool // rejected is not empty
+
+	mu       sync.Mutex
+	current  results
+	rejected map[*kgo.Record]rejection
 }
 
 // OnProduceRecordBuffered implements kgo.HookProduceRecordBuffered.
@@ -78,11 +88,10 @@ func (o *output) OnProduceRecordBuffered(*kgo.Record) { o.pending.Add(1) }
 
 // OnProduceRecordUnbuffered implements kgo.HookProduceRecordUnbuffered.
 func (o *output) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
-	switch {
-	case err == nil:
+	if err == nil {
 		o.acknowledge(r)
-	case r.Topic != standInTopic:
-		o.fail(r, err)
+	} else {
+		o.fail(r, cmp.Or(o.restore(r), err))
 	}
 	if o.pending.Add(-1) == 0 {
 		o.drained.Broadcast()
@@ -114,6 +123,45 @@ func (o *output) fail(r *kgo.Record, err error) {
 	if o.current.failure == nil && !errors.Is(err, kgo.ErrMaxBuffered) { // a full buffer is backpressure
 		o.current.failure = fmt.Errorf("producing to topic %s: %w", r.Topic, err)
 	}
+}
+
+// reject marks a record before it is passed to kgo.
+func (o *output) reject(r *kgo.Record, err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.rejected == nil {
+		o.rejected = make(map[*kgo.Record]rejection)
+	}
+	o.rejected[r] = rejection{err: err}
+	o.rejecting.Store(true)
+}
+
+// disguise removes the topic of a rejected record, and reports whether r is one. kgo has
+// applied the default topic by now, and fails such a record without buffering it.
+func (o *output) disguise(r *kgo.Record) bool {
+	if !o.rejecting.Load() {
+		return false
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	found, ok := o.rejected[r]
+	if ok {
+		o.rejected[r], r.Topic = rejection{found.err, r.Topic}, ""
+	}
+	return ok
+}
+
+// restore undoes disguise and returns the cause, or nil if r was not rejected.
+func (o *output) restore(r *kgo.Record) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	found, ok := o.rejected[r]
+	if ok {
+		r.Topic = found.topic
+		delete(o.rejected, r)
+		o.rejecting.Store(len(o.rejected) > 0)
+	}
+	return found.err
 }
 
 // wait blocks until every record has a result. kgo's Flush does not wait for

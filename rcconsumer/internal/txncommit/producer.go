@@ -48,6 +48,9 @@ type Producer struct {
 // Offsets are the consumed offsets of a transaction.
 type Offsets struct {
 	Request *kmsg.TxnOffsetCommitRequest
+	// Optional has the topics whose offsets pass only markers and aborted data. One that
+	// the coordinator rejects is removed from Request, so that it cannot stop the others.
+	Optional map[string]bool
 	// Verify is called before a request is repeated for an unknown topic. It returns
 	// an error unless the topics exist and are the ones that were consumed.
 	Verify func(context.Context) error
@@ -74,8 +77,9 @@ func (c *requestCounts) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, 
 // NewProducer creates the client. opts must subscribe to no topic.
 func NewProducer(group string, opts ...kgo.Opt) (p *Producer, err error) {
 	p = new(Producer)
-	own := []kgo.Opt{kgo.ConsumerGroup(group), kgo.WithHooks(gateHook{&p.Gate}, &p.output, &p.requests)}
-	if p.session, err = kgo.NewGroupTransactSession(slices.Concat(opts, own)...); err != nil {
+	// The application's hooks come between the two that disguise and restore a rejected record.
+	first, last := kgo.WithHooks(&p.output, &p.requests), kgo.WithHooks(gateHook{&p.Gate})
+	if p.session, err = kgo.NewGroupTransactSession(slices.Concat([]kgo.Opt{first}, opts, []kgo.Opt{last, kgo.ConsumerGroup(group)})...); err != nil {
 		return nil, err
 	}
 	p.cl = p.session.Client()
@@ -158,7 +162,7 @@ func (p *Producer) drain(ctx context.Context, flush func(context.Context) error)
 		return err
 	}
 	if p.begun && !p.ending && p.requests.endTxnSent.Load() > 0 {
-		return p.stop(fmt.Errorf("%w: it was ended through the client instead of the session", ErrOutcomeUnknown))
+		return p.stop(unconfirmedError{errors.New("it was ended through the client instead of the session")})
 	}
 	p.ending = true
 	if err := flush(ctx); err != nil {
@@ -214,9 +218,12 @@ func (p *Producer) commit(ctx context.Context, offsets Offsets) error {
 	if err := p.coordinator.commitOffsets(ctx, offsets); err != nil {
 		return err
 	}
+	if err := ctx.Err(); err != nil { // the outcome is still known
+		return err
+	}
 	err := p.confirm(ctx, p.cl.EndTransaction(ctx, kgo.TryCommit))
 	if err == nil && out.purged(p.cl) { // concurrently, so the EndTxn may have been an abort
-		return fmt.Errorf("%w: %w", ErrOutcomeUnknown, errPurged)
+		return unconfirmedError{errPurged}
 	}
 	return err
 }
@@ -237,7 +244,10 @@ func (p *Producer) commitThroughSession(ctx context.Context, offsets Offsets) er
 		own.MemberID, own.Generation, own.InstanceID = req.MemberID, req.Generation, req.InstanceID
 		own.Topics = []kmsg.TxnOffsetCommitRequestTopic{p.emptyTopic(req)}
 		p.touched = true
-		if refusal = p.coordinator.commitOffsets(ctx, offsets); refusal != nil {
+		if refusal = p.coordinator.commitOffsets(ctx, offsets); refusal == nil && len(req.Topics) == 0 && len(p.results.written) == 0 {
+			refusal = errEmpty // with KIP-890, the broker has no transaction to commit
+		}
+		if refusal != nil {
 			cancel() // kgo sends nothing more
 		}
 		added = refusal == nil
@@ -251,8 +261,13 @@ func (p *Producer) commitThroughSession(ctx context.Context, offsets Offsets) er
 	if committed || triedCommit && err != nil {
 		return p.confirm(ctx, err)
 	}
+	if errors.Is(refusal, errEmpty) {
+		return p.abort(ctx)
+	}
 	return cmp.Or(refusal, err, ErrAborted)
 }
+
+var errEmpty = errors.New("the transaction is empty")
 
 func shallowCopy[T any](v *T) *T { return new(*v) }
 
@@ -274,19 +289,18 @@ func (p *Producer) confirm(ctx context.Context, err error) error {
 		err = p.resend(ctx, kgo.TryCommit, err, kerr.UnknownServerError)
 	}
 	switch {
-	case sent() == 0 && (err == nil || isRefusal(err)):
-		return cmp.Or(err, errors.New("kgo ended the transaction without an EndTxn request"))
-	case sent() == 0: // kgo takes the commit for unconfirmed, and refuses to abort
-		return p.stop(fmt.Errorf("EndTxn was not sent: %w", err))
+	case err == nil && sent() == 0:
+		return errors.New("kgo ended the transaction without an EndTxn request")
 	case err == nil:
 		p.begun, p.touched = false, false
 		return nil
-	case sent() == 1 && isRefusal(err):
+	case isRefusal(err) && sent() <= 1:
 		return err
 	}
 	// The refusal of a repeated request proves nothing: the first may have committed
-	// before the producer was fenced.
-	return fmt.Errorf("%w: EndTxn: %w", ErrOutcomeUnknown, err)
+	// before the producer was fenced. Nor does a count of zero after a cancellation,
+	// because kgo returns before it has written the request.
+	return unconfirmedError{fmt.Errorf("EndTxn: %w", err)}
 }
 
 // resend repeats EndTxn while err is one of codes. kgo repeats it after retriable errors.
@@ -320,6 +334,9 @@ func (p *Producer) abortOutput(ctx context.Context) error {
 
 // abort returns nil once the broker has no open transaction.
 func (p *Producer) abort(ctx context.Context) error {
+	if err := await(ctx, p.coordinator.inFlight); err != nil {
+		return err
+	}
 	err := p.resend(ctx, kgo.TryAbort, p.cl.EndTransaction(ctx, kgo.TryAbort), kerr.UnknownServerError, kerr.TransactionAbortable)
 	if err != nil {
 		return err
@@ -363,14 +380,16 @@ func (p *Producer) commitIdle(ctx context.Context, offsets Offsets) (err error) 
 	if err = p.commitThroughSession(ctx, offsets); err == nil {
 		return nil
 	}
-	cause := err
-	if !errors.Is(err, ErrOutcomeUnknown) {
-		for cause = p.abort(ctx); cause != nil && isUnavailable(cause) && ctx.Err() == nil; cause = p.abort(ctx) {
-			notify.Sleep(ctx, time.Second, nil)
-		}
+	if unconfirmed, ok := errors.AsType[unconfirmedError](err); ok {
+		// The application's transaction is not in doubt: it has no records.
+		return p.stop(fmt.Errorf("an idle commit ended the session: %w", unconfirmed.cause))
 	}
-	if cause != nil {
-		return p.stop(fmt.Errorf("an idle commit ended the session: %w", Join(err, cause)))
+	failure := p.abort(ctx)
+	for ; isUnavailable(failure) && ctx.Err() == nil; failure = p.abort(ctx) {
+		notify.Sleep(ctx, time.Second, nil)
+	}
+	if failure != nil {
+		return p.stop(fmt.Errorf("an idle commit ended the session: %w", Join(err, failure)))
 	}
 	return err
 }
