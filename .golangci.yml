@@ -92,6 +92,13 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/rcconsumer/internal/notify
+        rcconsumer-partition-state:
+          list-mode: strict
+          files: ["**/rcconsumer/internal/cursor/*.go", "**/rcconsumer/internal/readreplica/*.go", "**/rcconsumer/internal/topicid/*.go", "!$test"]
+          allow:
+            - $gostd
+            - example.com/readcommitted/internal/pass
+            - example.com/readcommitted/rcconsumer/internal/backoff
         rcconsumer-leaves:
           list-mode: strict
           files: ["**/rcconsumer/internal/committrack/*.go", "**/rcconsumer/internal/fetchsession/*.go", "**/rcconsumer/internal/kgoopt/*.go", "**/rcconsumer/internal/monitor/*.go", "!$test"]
