@@ -92,9 +92,9 @@ linters:
           allow:
             - $gostd
             - example.com/readcommitted/rcconsumer/internal/notify
-        rcconsumer-partition-state:
+        rcconsumer-fetch-state:
           list-mode: strict
-          files: ["**/rcconsumer/internal/cursor/*.go", "**/rcconsumer/internal/readreplica/*.go", "**/rcconsumer/internal/topicid/*.go", "!$test"]
+          files: ["**/rcconsumer/internal/cursor/*.go", "**/rcconsumer/internal/linklimit/*.go", "**/rcconsumer/internal/readreplica/*.go", "**/rcconsumer/internal/topicid/*.go", "!$test"]
           allow:
             - $gostd
             - example.com/readcommitted/internal/pass
